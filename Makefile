@@ -235,6 +235,9 @@ endef
 .venv/peers/ready: bench/peers/requirements.txt
 	$(venv)
 
+.venv/ray/ready: tools/ray/requirements.txt
+	$(venv)
+
 .venv/kernels/ready: tools/kernels/requirements.txt
 	$(venv)
 

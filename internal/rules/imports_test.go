@@ -49,6 +49,9 @@ var parts = map[string]part{
 	"gpucheck":       {[]string{"bench/scenario", "cuda/nvml"}, "it takes GPUs from who calls it, so that tests run it on the simulator; the kernels' cases are a test binary's"},
 	"cmd/gofsdp":     {[]string{"gpucheck", "bench/report", "bench/scenario", "config", "deploy", "doctor", "launcher", "train", "cpu", "cuda", "nccl", "ray"}, "the simulator is for tests"},
 
+	"internal/bundle":      {nil, "it builds a zip archive, and knows neither Ray nor configurations"},
+	"internal/testcluster": {nil, "it isolates processes, for end-to-end tests"},
+
 	"internal/rules":    {nil, "it reads the code as text"},
 	"internal/golden":   {nil, "it reads golden files, for the tests of any part"},
 	"internal/optest":   {[]string{"device"}, "it tests any implementation of the compute seam against the reference"},
@@ -56,7 +59,7 @@ var parts = map[string]part{
 }
 
 // testOnlyParts are imported by tests alone; the simulator also by what cmd/gofsdp has under its build tag.
-var testOnlyParts = []string{"internal/golden", "internal/optest", "internal/pairwise", "internal/rules", "cuda/sim"}
+var testOnlyParts = []string{"internal/testcluster", "internal/golden", "internal/optest", "internal/pairwise", "internal/rules", "cuda/sim"}
 
 // library is a module of others: which parts may import it, outside tests, and why no others.
 type library struct {

@@ -1,0 +1,184 @@
+// Package bundle builds the zip archive that Ray unpacks as a job's working
+// directory: the gofsdp binary, the user's files and any generated ones. Equal
+// contents give equal bytes, whatever the files' times and owners.
+package bundle
+
+import (
+	"archive/zip"
+	"cmp"
+	"compress/flate"
+	"context"
+	"crypto/sha256"
+	"debug/elf"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+)
+
+// BinaryName is the name of the executable at the root of the archive.
+const BinaryName = "gofsdp"
+
+// Options selects the contents of a bundle.
+type Options struct {
+	Binary     string // a linux/amd64 gofsdp; empty means the running program
+	WorkingDir string // copied to the root of the archive, without .git; may be empty
+	// Exclude lists files and directories to leave out, as absolute paths or
+	// relative to WorkingDir. They need not exist.
+	Exclude []string
+	Files   map[string][]byte // generated files by name; they replace the user's
+}
+
+// Bundle is a list of files, which are read when it is hashed or written.
+type Bundle struct {
+	files map[string]file // by slash-separated name
+}
+
+type file struct {
+	path    string // empty for a generated file
+	content []byte
+	size    int64
+	mode    fs.FileMode
+}
+
+// New lists the files that o selects. All of its errors are the user's to fix.
+func New(o Options) (*Bundle, error) {
+	b := &Bundle{files: map[string]file{}}
+	binary, err := findBinary(o.Binary)
+	if err != nil {
+		return nil, err
+	}
+	if o.WorkingDir != "" {
+		if err := b.addWorkingDir(o.WorkingDir, append([]string{binary.path}, o.Exclude...)); err != nil {
+			return nil, fmt.Errorf("--working-dir: %w", err)
+		}
+	}
+	if delete(b.files, BinaryName); b.Contains(BinaryName) {
+		return nil, fmt.Errorf("--working-dir: %s has a directory named %s, which is the name of the uploaded binary; rename it or choose another working directory", o.WorkingDir, BinaryName)
+	}
+	b.files[BinaryName] = binary
+	for name, content := range o.Files {
+		b.files[name] = file{content: content, size: int64(len(content)), mode: 0o644}
+	}
+	return b, nil
+}
+
+// findBinary checks that the program at path, or else this one, can run on the cluster.
+func findBinary(path string) (file, error) {
+	var err error
+	if path == "" {
+		path, err = os.Executable()
+	} else {
+		path, err = filepath.Abs(path)
+	}
+	if err != nil {
+		return file{}, err
+	}
+	info, err := os.Stat(path)
+	if err != nil {
+		return file{}, fmt.Errorf("--binary: %w", err)
+	}
+	program, err := elf.Open(path)
+	if err == nil {
+		defer program.Close()
+	}
+	if err != nil || program.Machine != elf.EM_X86_64 {
+		return file{}, fmt.Errorf("%s is not a linux/amd64 executable, so the cluster cannot run it; pass a linux/amd64 build of gofsdp with --binary", path)
+	}
+	return file{path: path, size: info.Size(), mode: 0o755}, nil
+}
+
+// Contains reports whether the bundle has a file or directory with this clean,
+// slash-separated name.
+func (b *Bundle) Contains(name string) bool {
+	for have := range b.files {
+		if have == name || strings.HasPrefix(have, name+"/") {
+			return true
+		}
+	}
+	return false
+}
+
+// Entry is a top-level file or directory with its uncompressed size.
+type Entry struct {
+	Name string
+	Size int64
+}
+
+// Entries returns the top-level entries, largest first, and their total size.
+func (b *Bundle) Entries() (entries []Entry, total int64) {
+	sizes := map[string]int64{}
+	for name, f := range b.files {
+		top, _, _ := strings.Cut(name, "/")
+		sizes[top] += f.size
+		total += f.size
+	}
+	for name, size := range sizes {
+		entries = append(entries, Entry{name, size})
+	}
+	slices.SortFunc(entries, func(a, b Entry) int { return cmp.Or(cmp.Compare(b.Size, a.Size), cmp.Compare(a.Name, b.Name)) })
+	return entries, total
+}
+
+// Digest hashes the names, modes and contents. It is much faster than WriteZip.
+func (b *Bundle) Digest(ctx context.Context) (string, error) {
+	return b.copyFiles(ctx, func(string, fs.FileMode) (io.Writer, error) { return io.Discard, nil })
+}
+
+// WriteZip writes the archive and returns the Digest of what it wrote.
+func (b *Bundle) WriteZip(ctx context.Context, w io.Writer) (digest string, err error) {
+	archive := zip.NewWriter(w)
+	compressor, _ := flate.NewWriter(nil, flate.BestSpeed) // fails only for an invalid level
+	archive.RegisterCompressor(zip.Deflate, func(w io.Writer) (io.WriteCloser, error) {
+		compressor.Reset(w)
+		return compressor, nil
+	})
+	digest, err = b.copyFiles(ctx, func(name string, mode fs.FileMode) (io.Writer, error) {
+		header := &zip.FileHeader{Name: name, Method: zip.Deflate, Modified: time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)}
+		header.SetMode(mode)
+		return archive.CreateHeader(header)
+	})
+	if err != nil {
+		return "", err
+	}
+	return digest, archive.Close()
+}
+
+// copyFiles copies the files, sorted by name, to writers from create and returns their digest.
+func (b *Bundle) copyFiles(ctx context.Context, create func(string, fs.FileMode) (io.Writer, error)) (string, error) {
+	all := sha256.New()
+	for _, name := range slices.Sorted(maps.Keys(b.files)) {
+		if err := ctx.Err(); err != nil {
+			return "", err
+		}
+		f, content := b.files[name], sha256.New()
+		w, err := create(name, f.mode)
+		if err != nil {
+			return "", err
+		}
+		if err := f.copyTo(io.MultiWriter(w, content)); err != nil {
+			return "", err
+		}
+		fmt.Fprintf(all, "%q %o %x\n", name, f.mode, content.Sum(nil))
+	}
+	return fmt.Sprintf("%.16x", all.Sum(nil)), nil
+}
+
+func (f file) copyTo(w io.Writer) error {
+	if f.path == "" {
+		_, err := w.Write(f.content)
+		return err
+	}
+	r, err := os.Open(f.path)
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	_, err = io.Copy(w, r)
+	return err
+}
