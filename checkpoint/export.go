@@ -3,12 +3,10 @@ package checkpoint
 import (
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 
-	"golang.org/x/sys/unix"
-
+	"github.com/gofsdp/gofsdp/internal/atomicfile"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/safetensors"
 )
@@ -62,7 +60,7 @@ func WriteHuggingFace(dir string, x Export) error {
 	if err := x.check(dir); err != nil {
 		return err
 	}
-	if err := writeWhole(dir, x.write); err != nil {
+	if err := atomicfile.WriteDir(dir, x.write); err != nil {
 		return fmt.Errorf("writing the model to %s: %w", dir, err)
 	}
 	return nil
@@ -92,50 +90,6 @@ func (x *Export) check(dir string) error {
 		errs = append(errs, fmt.Errorf("writing the model: both a tokenizer and a directory to take it from, %s, are given", x.From))
 	}
 	return errors.Join(errs...)
-}
-
-// writeWhole calls write with a new directory and gives it the name dir when
-// write has returned without an error. Whatever else happens, a panic of write
-// too, nothing stays.
-func writeWhole(dir string, write func(dir string) error) error {
-	parent := filepath.Dir(dir)
-	tmp := filepath.Join(parent, fmt.Sprintf(".%s.partial-%08x", filepath.Base(dir), rand.Uint32()))
-	if err := os.Mkdir(tmp, 0o777); err != nil {
-		return err
-	}
-	renamed := false
-	defer func() {
-		if !renamed {
-			os.RemoveAll(tmp)
-		}
-	}()
-	if err := write(tmp); err != nil {
-		return err
-	}
-	if err := syncDir(tmp); err != nil {
-		return err
-	}
-	// A directory that somebody made meanwhile is replaced where it is empty,
-	// and an error where it is not.
-	if err := os.Rename(tmp, dir); err != nil {
-		return err
-	}
-	renamed = true
-	return syncDir(parent)
-}
-
-// syncDir makes what happened to a directory's names durable. File systems that
-// cannot say so by EINVAL or ENOTSUP; they have no better way.
-func syncDir(dir string) error {
-	f, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	err = f.Sync()
-	if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOTSUP) {
-		err = nil
-	}
-	return errors.Join(err, f.Close())
 }
 
 // write fills dir.

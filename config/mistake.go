@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/text"
 )
 
 // A Source is where a value came from. The zero Source is the default.
@@ -190,37 +192,9 @@ func suggest(word string, candidates []string) string {
 func nearest(word string, candidates []string) string {
 	best, least := "", max(1, len(word)/3)+1
 	for _, c := range candidates {
-		if d := editDistance(strings.ToLower(word), c, least); d < least {
+		if d := text.EditDistance(strings.ToLower(word), c, least); d < least {
 			best, least = c, d
 		}
 	}
 	return best
-}
-
-// editDistance is Damerau's distance with adjacent transpositions (optimal string alignment): the
-// number of insertions, deletions, replacements and swaps of neighbours between a and b. It returns
-// limit as soon as the lengths alone say that it is at least that.
-func editDistance(a, b string, limit int) int {
-	if d := len(a) - len(b); d >= limit || -d >= limit {
-		return limit
-	}
-	before, last, row := make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)
-	for j := range row {
-		row[j] = j
-	}
-	for i := 1; i <= len(a); i++ {
-		before, last, row = last, row, before
-		row[0] = i
-		for j := 1; j <= len(b); j++ {
-			cost := 1
-			if a[i-1] == b[j-1] {
-				cost = 0
-			}
-			row[j] = min(last[j]+1, row[j-1]+1, last[j-1]+cost)
-			if i > 1 && j > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1] {
-				row[j] = min(row[j], before[j-2]+1)
-			}
-		}
-	}
-	return row[len(b)]
 }

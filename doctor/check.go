@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/cuda"
+	"github.com/gofsdp/gofsdp/internal/text"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -134,7 +135,7 @@ func (r *Report) machine() {
 	}
 	r.add(group, "gofsdp", OK, fmt.Sprintf("%s, %s, %s", build, r.Build.Go, r.Host.Platform), "")
 
-	system := fmt.Sprintf("%s, kernel %s", text(r.Host.OS), text(r.Host.Kernel))
+	system := fmt.Sprintf("%s, kernel %s", orUnknown(r.Host.OS), orUnknown(r.Host.Kernel))
 	if len(r.Container) > 0 {
 		system += ", in a container (" + strings.Join(r.Container, ", ") + ")"
 	}
@@ -144,7 +145,7 @@ func (r *Report) machine() {
 	if n, known := r.Host.Cores.Get(); known {
 		cores = fmt.Sprintf("%d cores, ", n) + cores
 	}
-	c := r.add(group, "processor", OK, fmt.Sprintf("%s, %s, kernels: %s", text(r.Host.CPU), cores, r.Processor.ISA), "")
+	c := r.add(group, "processor", OK, fmt.Sprintf("%s, %s, kernels: %s", orUnknown(r.Host.CPU), cores, r.Processor.ISA), "")
 	switch {
 	case r.Needs.Processor != "":
 		c.Verdict, c.Remedy, c.Blocks = Missing, r.Needs.Processor, true
@@ -161,24 +162,24 @@ func (r *Report) memory(group string) {
 		return
 	}
 	limit := m.Total
-	found := fmt.Sprintf("%s, %s available", size(m.Total), size(m.Available))
+	found := fmt.Sprintf("%s, %s available", text.Bytes(m.Total), text.Bytes(m.Available))
 	if m.Limit > 0 {
 		limit = m.Limit
-		found += fmt.Sprintf(", at most %s by the control group", size(m.Limit))
+		found += fmt.Sprintf(", at most %s by the control group", text.Bytes(m.Limit))
 	}
 	c := r.add(group, "memory", OK, found, "")
 	switch {
 	case r.Needs.Memory > limit:
 		c.Verdict, c.Blocks = Missing, true
-		c.Remedy = fmt.Sprintf("%s takes %s; gofsdp plan shows what for", r.Needs.By, size(r.Needs.Memory))
+		c.Remedy = fmt.Sprintf("%s takes %s; gofsdp plan shows what for", r.Needs.By, text.Bytes(r.Needs.Memory))
 	case r.Needs.Memory > m.Available:
 		c.Verdict = Remedy
-		c.Remedy = fmt.Sprintf("%s takes %s: end other programs first", r.Needs.By, size(r.Needs.Memory))
+		c.Remedy = fmt.Sprintf("%s takes %s: end other programs first", r.Needs.By, text.Bytes(r.Needs.Memory))
 	}
 
 	huge := "none set aside"
 	if m.Huge.Total > 0 {
-		huge = fmt.Sprintf("%d of %s set aside, %d free", m.Huge.Total, size(m.Huge.Size), m.Huge.Free)
+		huge = fmt.Sprintf("%d of %s set aside, %d free", m.Huge.Total, text.Bytes(m.Huge.Size), m.Huge.Free)
 	}
 	if t := m.Huge.Transparent; t != "" {
 		huge += "; transparent ones: " + t
@@ -207,13 +208,13 @@ func (r *Report) limits() {
 			c.Remedy = moreShm
 		}
 	} else {
-		c := r.add(group, "/dev/shm", OK, fmt.Sprintf("%s, %s free", size(shm.Size), size(shm.Free)), "")
+		c := r.add(group, "/dev/shm", OK, fmt.Sprintf("%s, %s free", text.Bytes(shm.Size), text.Bytes(shm.Free)), "")
 		if r.severalGPUs() && shm.Free < enoughShm {
 			c.Verdict, c.Remedy = Remedy, moreShm
 		}
 	}
 
-	locked := r.limit(group, "locked memory", r.Locked, size)
+	locked := r.limit(group, "locked memory", r.Locked, text.Bytes)
 	if l, known := r.Locked.Get(); known && l.Soft != Unlimited && r.efa() {
 		locked.Verdict = Remedy
 		locked.Remedy = "EFA locks the memory that it sends from: ulimit -l unlimited, docker run --ulimit memlock=-1, or LimitMEMLOCK=infinity for Kubernetes' container runtime"
@@ -245,20 +246,10 @@ func (r *Report) limit(group, name string, v record.Value[Limit], write func(int
 	return r.add(group, name, OK, found, "")
 }
 
-// text is a value's, in short where it is not known.
-func text(v record.Value[string]) string {
+// orUnknown is a value's, in short where it is not known.
+func orUnknown(v record.Value[string]) string {
 	if s, known := v.Get(); known {
 		return s
 	}
 	return "unknown"
-}
-
-// size writes bytes as people do.
-func size(n int64) string {
-	x, units := float64(n), []string{"B", "KiB", "MiB", "GiB", "TiB"}
-	i := 0
-	for ; x >= 999.5 && i < len(units)-1; i++ {
-		x /= 1024
-	}
-	return fmt.Sprintf("%.3g %s", x, units[i])
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/cuda"
 	"github.com/gofsdp/gofsdp/cuda/nvml"
+	"github.com/gofsdp/gofsdp/internal/text"
 )
 
 const gpuGroup = "GPU"
@@ -32,14 +33,14 @@ func (r *Report) gpus() {
 	}
 	usable := 0
 	for _, d := range g.Devices {
-		text := fmt.Sprintf("%s, compute capability %d.%d, %d SMs, %s, at %s", d.Name, d.Major, d.Minor, d.SMs, size(d.Memory), d.PCI)
-		c := r.add(gpuGroup, fmt.Sprintf("device %d", d.Ordinal), OK, text, "")
+		detail := fmt.Sprintf("%s, compute capability %d.%d, %d SMs, %s, at %s", d.Name, d.Major, d.Minor, d.SMs, text.Bytes(d.Memory), d.PCI)
+		c := r.add(gpuGroup, fmt.Sprintf("device %d", d.Ordinal), OK, detail, "")
 		switch {
 		case d.Problem != "":
 			c.Verdict, c.Remedy = Remedy, said(d.Problem)
 		case d.Memory < r.Needs.GPUMemory:
 			c.Verdict = Missing
-			c.Remedy = fmt.Sprintf("each rank of %s takes %s of its GPU: shard over more ranks, recompute or offload, or take a smaller micro-batch; gofsdp plan shows what for", r.Needs.By, size(r.Needs.GPUMemory))
+			c.Remedy = fmt.Sprintf("each rank of %s takes %s of its GPU: shard over more ranks, recompute or offload, or take a smaller micro-batch; gofsdp plan shows what for", r.Needs.By, text.Bytes(r.Needs.GPUMemory))
 		default:
 			usable++
 		}
@@ -87,15 +88,15 @@ func (r *Report) moment(p cuda.Properties) {
 		return
 	}
 	var found, unknown, trouble []string
-	add := func(what string, known bool, reason, text string) {
+	add := func(what string, known bool, reason, detail string) {
 		if !known {
 			unknown = append(unknown, what+" ("+reason+")")
-		} else if text != "" {
-			found = append(found, text)
+		} else if detail != "" {
+			found = append(found, detail)
 		}
 	}
 	m, ok := d.Memory.Get()
-	add("memory", ok, d.Memory.Reason(), fmt.Sprintf("%s of %s used", size(m.Used), size(m.Total)))
+	add("memory", ok, d.Memory.Reason(), fmt.Sprintf("%s of %s used", text.Bytes(m.Used), text.Bytes(m.Total)))
 	c, ok := d.SMClock.Get()
 	add("clock", ok, d.SMClock.Reason(), fmt.Sprintf("%d of %d MHz", c.Now, c.Max))
 	w, ok := d.Power.Get()
@@ -129,11 +130,11 @@ func (r *Report) moment(p cuda.Properties) {
 	others, ok := d.Processes.Get()
 	add("processes", ok, d.Processes.Reason(), "")
 	for _, o := range others {
-		text := fmt.Sprintf("process %d computes on it", o.PID)
+		detail := fmt.Sprintf("process %d computes on it", o.PID)
 		if o.Memory >= 0 {
-			text += " and holds " + size(o.Memory)
+			detail += " and holds " + text.Bytes(o.Memory)
 		}
-		trouble = append(trouble, text+": end it, or it takes time and memory from a run")
+		trouble = append(trouble, detail+": end it, or it takes time and memory from a run")
 	}
 	if len(unknown) > 0 {
 		found = append(found, "not known: "+strings.Join(unknown, ", "))

@@ -1,8 +1,14 @@
 package model
 
-import "cmp"
+import (
+	"cmp"
 
-import "strings"
+	"github.com/gofsdp/gofsdp/internal/text"
+)
+
+import (
+	"strings"
+)
 
 // builtin is a shape that needs no download. The published ones are the figures of the base models'
 // config.json on the Hub; how many parameters each comes to is in its comment and in a test.
@@ -88,30 +94,9 @@ func nearestBuiltin(name string) string {
 	}
 	nearest, least := "", 1+len(name)/4
 	for _, b := range builtins {
-		if d := distance(name, b.name); d <= least && (nearest == "" || d < least) {
+		if d := text.EditDistance(name, b.name, least+1); d <= least && (nearest == "" || d < least) {
 			nearest, least = b.name, d
 		}
 	}
 	return nearest
-}
-
-// distance is Levenshtein's: the least number of bytes to insert, delete or replace.
-func distance(a, b string) int {
-	row := make([]int, len(b)+1)
-	for j := range row {
-		row[j] = j
-	}
-	for i := range len(a) {
-		next := make([]int, len(b)+1)
-		next[0] = i + 1
-		for j := range len(b) {
-			replace := row[j]
-			if a[i] != b[j] {
-				replace++
-			}
-			next[j+1] = min(replace, row[j+1]+1, next[j]+1)
-		}
-		row = next
-	}
-	return row[len(b)]
 }

@@ -8,6 +8,8 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+
+	"github.com/gofsdp/gofsdp/internal/atomicfile"
 )
 
 // The names that Hugging Face tools give to a directory's files.
@@ -197,8 +199,8 @@ func WriteIndex(dir string, weights map[string]string, totalSize int64) error {
 		return err
 	}
 	path := filepath.Join(dir, IndexFile)
-	if err := writeAtomic(path, append(text, '\n')); err != nil {
-		return fmt.Errorf("safetensors: %s: %w", path, err)
+	if err := atomicfile.Write(path, append(text, '\n'), 0o666); err != nil {
+		return fmt.Errorf("safetensors: %s: %w", path, explain(err))
 	}
 	return nil
 }

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"sync"
 	"unicode/utf8"
+
+	"github.com/gofsdp/gofsdp/internal/atomicfile"
 )
 
 // Align is the boundary at which the data of a written file begins: a cache
@@ -64,7 +66,7 @@ func Create(path string, entries []Entry, metadata map[string]string) (*Writer, 
 	if err := enoughSpace(filepath.Dir(path), w.size()); err != nil {
 		return nil, fmt.Errorf("safetensors: %s: %w", path, err)
 	}
-	w.file, err = createTemporary(path)
+	w.file, err = atomicfile.CreateTemp(path, 0o666)
 	if err != nil {
 		return nil, fmt.Errorf("safetensors: %s: %w", path, err)
 	}
@@ -228,7 +230,7 @@ func (w *Writer) Commit() error {
 	if err := errors.Join(w.file.Close(), os.Rename(w.temporary, w.path)); err != nil {
 		return w.fail(err)
 	}
-	if err := syncDirectory(filepath.Dir(w.path)); err != nil {
+	if err := atomicfile.SyncDir(filepath.Dir(w.path)); err != nil {
 		return fmt.Errorf("safetensors: %s is written, but may not survive a power cut: %w", w.path, err)
 	}
 	return nil

@@ -6,7 +6,6 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
-	"strings"
 	"sync"
 
 	"github.com/gofsdp/gofsdp/checkpoint"
@@ -180,32 +179,4 @@ func initialize(m *model.Config, p model.Param, seed uint64, first int, dst []fl
 		wait.Go(func() { m.InitParam(dst[at:min(at+each, len(dst))], p, seed, first+at) })
 	}
 	wait.Wait()
-}
-
-// Number writes n of a thing: 1 step, 2 steps, 2 batches.
-func Number(n int, thing string) string {
-	switch {
-	case n == 1:
-	case strings.HasSuffix(thing, "ch"):
-		thing += "es"
-	default:
-		thing += "s"
-	}
-	return fmt.Sprintf("%d %s", n, thing)
-}
-
-// Bytes writes a size as people do: 2.13 GiB, 512 KiB.
-func Bytes(n int64) string {
-	x, units := float64(n), []string{"B", "KiB", "MiB", "GiB", "TiB"}
-	i := 0
-	for ; x >= 1024 && i < len(units)-1; i++ {
-		x /= 1024
-	}
-	if i == 0 {
-		return fmt.Sprintf("%d B", n)
-	}
-	if x >= 999.5 {
-		return fmt.Sprintf("%.0f %s", x, units[i]) // %.3g would write 1e+03
-	}
-	return fmt.Sprintf("%.3g %s", x, units[i])
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/bench/scenario"
+	"github.com/gofsdp/gofsdp/internal/text"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -148,7 +149,7 @@ func writeScenario(b *strings.Builder, r *scenario.Result) {
 	if work := describe(r); work != "" {
 		fmt.Fprintf(b, ": %s", work)
 	}
-	fmt.Fprintf(b, "; %s.", count(len(r.Rounds), "round"))
+	fmt.Fprintf(b, "; %s.", text.Count(len(r.Rounds), "round"))
 	f32, bf16, copied := machineLimits(r)
 	if f32.Median > 0 {
 		fmt.Fprintf(b, " Limits: %s GFLOP/s in f32, %s in bf16, copying %s GB/s.", scaled(f32, 1e-9), scaled(bf16, 1e-9), scaled(copied, 1e-9))
@@ -190,7 +191,7 @@ const gpuKind = "cuda"
 func describe(r *scenario.Result) string {
 	w, each := &r.Scenario.Work, "a GPU"
 	if r.Device.Kind != gpuKind {
-		each = count(max(w.Threads, 1), "thread")
+		each = text.Count(max(w.Threads, 1), "thread")
 	}
 	var parts []string
 	add := func(is bool, format string, args ...any) {
@@ -200,16 +201,8 @@ func describe(r *scenario.Result) string {
 	}
 	add(w.Model != "", "%s", w.Model)
 	add(w.Precision != "", "%s", w.Precision)
-	add(w.Ranks > 0, "%s of %s", count(w.Ranks, "rank"), each)
+	add(w.Ranks > 0, "%s of %s", text.Count(w.Ranks, "rank"), each)
 	add(w.Sequences > 0 && w.Length > 0, "%d × %d tokens a micro-batch", w.Sequences, w.Length)
 	add(w.Timed > 0, "%d timed after %d that warm up", w.Timed, w.Warm)
 	return strings.Join(parts, ", ")
-}
-
-// count writes how many there are: "1 rank", "2 ranks".
-func count(n int, thing string) string {
-	if n != 1 {
-		thing += "s"
-	}
-	return fmt.Sprintf("%d %s", n, thing)
 }

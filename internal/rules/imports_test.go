@@ -16,7 +16,7 @@ type part struct {
 	why string   // the reason that is given where it imports another
 }
 
-// parts is the map of DESIGN.md, "Where things live". Imports point down. Tests may import any part.
+// parts is the map of docs/architecture.md, "Packages". Imports point down. Tests may import any part.
 var parts = map[string]part{
 	"device":      {nil, "the compute seam is what everything else stands on"},
 	"safetensors": {nil, "it is a file format, and knows no models"},
@@ -56,7 +56,13 @@ var parts = map[string]part{
 	"internal/golden":   {nil, "it reads golden files, for the tests of any part"},
 	"internal/optest":   {[]string{"device"}, "it tests any implementation of the compute seam against the reference"},
 	"internal/pairwise": {nil, "it chooses cases for the tests of any part"},
+
+	"internal/atomicfile": {nil, "every part may import it"},
+	"internal/text":       {nil, "every part may import it"},
 }
+
+// utilityParts depend on the standard library only, and every part may import them.
+var utilityParts = []string{"internal/atomicfile", "internal/text"}
 
 // testOnlyParts are imported by tests alone; the simulator also by what cmd/gofsdp has under its build tag.
 var testOnlyParts = []string{"internal/testcluster", "internal/golden", "internal/optest", "internal/pairwise", "internal/rules", "cuda/sim"}
@@ -181,7 +187,7 @@ func forbidden(f sourceFile, path string) string {
 		switch {
 		case !known:
 			return "no rule says what it may import"
-		case f.isTest() || target == f.part():
+		case f.isTest() || target == f.part() || slices.Contains(utilityParts, target):
 			return ""
 		case f.sim && f.part() == "cmd/gofsdp" && target == "cuda/sim":
 			return "" // a program for tests, which no user gets
