@@ -96,8 +96,12 @@ mutate: need-go ## Plant mistakes in the kernels' PTX, one at a time, and see wh
 # ---- testing
 
 .PHONY: test
-test: need-go need-cc ## Run all tests (Go and a C compiler, under five minutes)
-	$(GO_TEST) ./...
+test: need-go need-cc ## Run the quick tests (Go and a C compiler, under five minutes)
+	$(GO_TEST) -short ./...
+
+.PHONY: test-long
+test-long: need-go need-cc ## Run the quick and the long tests
+	$(GO_TEST) -timeout 30m ./...
 
 .PHONY: race
 race: need-go need-cc ## Run all tests under the race detector (slow)

@@ -59,13 +59,17 @@ var parts = map[string]part{
 
 	"internal/atomicfile": {nil, "every part may import it"},
 	"internal/text":       {nil, "every part may import it"},
+	"internal/testtier":   {nil, "it marks long tests in any part"},
 }
 
 // utilityParts depend on the standard library only, and every part may import them.
 var utilityParts = []string{"internal/atomicfile", "internal/text"}
 
 // testOnlyParts are imported by tests alone; the simulator also by what cmd/gofsdp has under its build tag.
-var testOnlyParts = []string{"internal/testcluster", "internal/golden", "internal/optest", "internal/pairwise", "internal/rules", "cuda/sim"}
+var (
+	testOnlyParts = []string{"internal/testcluster", "internal/golden", "internal/optest", "internal/pairwise", "internal/rules", "cuda/sim"}
+	testOnlyParts = []string{"internal/golden", "internal/optest", "internal/pairwise", "internal/rules", "internal/testtier", "cuda/sim"}
+)
 
 // library is a module of others: which parts may import it, outside tests, and why no others.
 type library struct {
