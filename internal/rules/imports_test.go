@@ -66,10 +66,7 @@ var parts = map[string]part{
 var utilityParts = []string{"internal/atomicfile", "internal/text"}
 
 // testOnlyParts are imported by tests alone; the simulator also by what cmd/gofsdp has under its build tag.
-var (
-	testOnlyParts = []string{"internal/testcluster", "internal/golden", "internal/optest", "internal/pairwise", "internal/rules", "cuda/sim"}
-	testOnlyParts = []string{"internal/golden", "internal/optest", "internal/pairwise", "internal/rules", "internal/testtier", "cuda/sim"}
-)
+var testOnlyParts = []string{"internal/testcluster", "internal/golden", "internal/optest", "internal/pairwise", "internal/rules", "internal/testtier", "cuda/sim"}
 
 // library is a module of others: which parts may import it, outside tests, and why no others.
 type library struct {
