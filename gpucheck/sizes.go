@@ -1,6 +1,7 @@
 package gpucheck
 
 import (
+	"strings"
 	"time"
 
 	"github.com/gofsdp/gofsdp/device"
@@ -104,7 +105,7 @@ func (s Shape) fit(memory int64) (sequences int, plan *fsdp.Plan, err error) {
 // densePeak returns the bf16 FLOP/s without sparsity that NVIDIA's data sheets give for a GPU of that name;
 // 0 where none is known here. Names are those of nvidia-smi.
 func densePeak(name string) float64 {
-	return densePeaks[name] * 1e12
+	return densePeaks[strings.TrimPrefix(name, "simulated ")] * 1e12
 }
 
 // densePeaks are TFLOP/s: half of what the sheets print with sparsity.

@@ -104,8 +104,7 @@ func (c *Comm) fail(o *operation, waited time.Duration, err error) error {
 	return c.err
 }
 
-// Bind implements collective.Comm. What ranks bind is compared by an all-gather, which also connects them before
-// the first step.
+// Bind implements collective.Comm. An all-gather checks that every rank binds the same collective.
 func (c *Comm) Bind(op collective.Op) ([]device.Op, error) {
 	o, err := c.bound(op)
 	if err != nil {

@@ -133,7 +133,7 @@ func (c *Comm) init(ctx context.Context, id UniqueID, network string, within tim
 		r := C.gofsdp_join(c.library.table, &handle, C.int(len(c.ranks)), (*C.ncclUniqueId)(unsafe.Pointer(&id)), C.int(c.place), c.texts[0], c.texts[1])
 		c.handle = handle
 		if r != success && r != inProgress {
-			return c.refused(r, "ncclCommInitRankConfig", c.asked(network))
+			return c.initError(r, network)
 		}
 		return nil
 	})
@@ -143,7 +143,7 @@ func (c *Comm) init(ctx context.Context, id UniqueID, network string, within tim
 		case r == success:
 			return nil
 		case r != inProgress:
-			err = c.refused(r, "ncclCommInitRankConfig", c.asked(network))
+			err = c.initError(r, network)
 		case ctx.Err() != nil:
 			err = fmt.Errorf("%s: not all of ranks %v have joined it: %w", c.where, c.ranks, context.Cause(ctx))
 		case waited > within:
@@ -153,12 +153,13 @@ func (c *Comm) init(ctx context.Context, id UniqueID, network string, within tim
 	return err
 }
 
-// asked says what a communicator was asked to use.
-func (c *Comm) asked(network string) string {
-	if network == "" {
-		return ""
+// initError describes a failed ncclCommInitRankConfig. network is the required network, if any.
+func (c *Comm) initError(r C.ncclResult_t, network string) error {
+	err := c.refused(r, "ncclCommInitRankConfig", "")
+	if network != "" && err.networkUnavailable() {
+		return fmt.Errorf("%w: NCCL found no EFA device or no aws-ofi-nccl plugin for rank %d; %s (%w)", ErrRequiredNetwork, c.ranks[c.place], efaRemedy, err)
 	}
-	return fmt.Sprintf("scaling.nccl.require demands the network %s: its plugin (aws-ofi-nccl, libnccl-net.so) must be on LD_LIBRARY_PATH, and see an EFA device", network)
+	return err
 }
 
 // refused makes an error of a result.

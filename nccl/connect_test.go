@@ -103,12 +103,12 @@ func TestWhoGivesUpJoiningIsDoneAtOnce(t *testing.T) {
 	}
 }
 
-func TestADemandedNetworkThatIsNotThereIsAnError(t *testing.T) {
+func TestConnectFailsWithoutRequiredNetwork(t *testing.T) {
 	for _, err := range attempt(t, t.Context(), func(_ int, set *nccl.ConnectSettings) { set.Require = "efa" }, nil) {
 		var told *nccl.Error
 		if !errors.As(err, &told) || told.Call != "ncclCommInitRankConfig" || told.Name != "ncclInvalidUsage" ||
-			!strings.Contains(err.Error(), `Failed to initialize any NET plugin: "Libfabric" is demanded`) ||
-			!strings.Contains(err.Error(), "scaling.nccl.require demands the network Libfabric") {
+			!strings.Contains(err.Error(), `Failed to initialize any NET plugin: "Libfabric" was requested`) ||
+			!errors.Is(err, nccl.ErrRequiredNetwork) {
 			t.Errorf("%v", err)
 		}
 	}

@@ -21,10 +21,15 @@ func (e *Error) Error() string {
 	if e.Detail != "" {
 		fmt.Fprintf(&s, ": %s", e.Detail)
 	}
-	if hint := hints[e.Code]; hint != "" {
+	if hint := hints[e.Code]; hint != "" && !e.networkUnavailable() {
 		fmt.Fprintf(&s, "; %s", hint)
 	}
 	return s.String()
+}
+
+// networkUnavailable reports whether NCCL could not initialize the requested network (ncclNetInit).
+func (e *Error) networkUnavailable() bool {
+	return e.Code == invalidUsage && strings.Contains(e.Detail, "Failed to initialize any NET plugin")
 }
 
 // Lost says whether a peer, a link or the device was lost, and not by a call that was wrong.

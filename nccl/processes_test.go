@@ -36,8 +36,11 @@ const ofProcess = "GOFSDP_TEST_NCCL_RANKS"
 type part struct {
 	World   int
 	Mine    []int
-	Version int  // of NCCL; 0: as everybody's
-	Hangs   bool // it binds a collective and does not come to it
+	Version int // of NCCL; 0: as everybody's
+	Node    sim.NCCL
+	Env     []string // added to the environment of the process
+	Idle    bool     // it connects and runs no collective
+	Hangs   bool     // it binds a collective and does not come to it
 }
 
 // TestRanksOfAProcess is one rank alone where no other test says more.
@@ -76,6 +79,9 @@ func TestRanksOfAProcess(t *testing.T) {
 		return
 	}
 	defer leave()
+	if p.Idle {
+		return
+	}
 	if p.Hangs {
 		for _, k := range p.Mine {
 			if _, err := r.groups[k].Comms[0].Bind(&collective.Barrier{Name: "what the others wait in"}); err != nil {
@@ -95,7 +101,8 @@ func TestRanksOfAProcess(t *testing.T) {
 // join makes the process's devices and joins its ranks. Of a version that others do not have, it demands to be told.
 func (p part) join(t *testing.T, ex func(rank int) func(context.Context, []byte) ([][]byte, error)) (r *run, leave func()) {
 	t.Helper()
-	c := sim.Config{NCCL: sim.NCCL{Version: p.Version}}
+	c := sim.Config{NCCL: p.Node}
+	c.NCCL.Version = p.Version
 	for range p.World {
 		c.Devices = append(c.Devices, sim.L4())
 	}
@@ -179,7 +186,7 @@ func spawn(t *testing.T, p part, ex func(rank int) func(context.Context, []byte)
 	}
 	var output bytes.Buffer
 	c := exec.Command(os.Args[0], "-test.run=^TestRanksOfAProcess$")
-	c.Env = append(os.Environ(), ofProcess+"="+string(text))
+	c.Env = slices.Concat(os.Environ(), p.Env, []string{ofProcess + "=" + string(text)})
 	c.ExtraFiles, c.Stdout, c.Stderr = []*os.File{to}, &output, &output
 	in, err := c.StdinPipe()
 	if err == nil {
@@ -293,6 +300,36 @@ func TestAPeersProcessThatIsKilledOrStoppedIsToldByName(t *testing.T) {
 			}
 			_ = others[0].Process.Kill() // where it is only stopped
 		})
+	}
+}
+
+// Each rank is a process with its own address. No collective runs, so the logs hold what Connect alone produces.
+func TestTransportBetweenSimulatedNodes(t *testing.T) {
+	forceTCP := []string{"NCCL_DEBUG=INFO", "NCCL_NET=Socket", "FI_PROVIDER=tcp", "NCCL_NET_PLUGIN=none"}
+	for name, c := range map[string]struct {
+		require   string
+		node      sim.NCCL
+		inherited []string
+		want      string
+		err       error
+	}{
+		"require overrides the environment": {"efa", sim.NCCL{EFA: true}, forceTCP, "efa (simulated)", nil},
+		"NCCL_NET selects TCP":              {"any", sim.NCCL{EFA: true}, []string{"NCCL_NET=Socket"}, "tcp (simulated)", nil},
+		"libfabric without EFA":             {"efa", sim.NCCL{Nets: []string{"Libfabric"}}, nil, "libfabric/tcp (simulated)", nccl.ErrRequiredNetwork},
+		"lazy connection":                   {"any", sim.NCCL{EFA: true}, []string{"NCCL_RUNTIME_CONNECT=1"}, "unknown (simulated)", nil},
+	} {
+		dir, settings := t.TempDir(), nccl.Settings{Require: c.require}
+		t.Run(name, func(t *testing.T) { // returns when the processes have exited
+			ex := exchange(2, nil)
+			for rank := range 2 {
+				variables, _ := settings.RankEnvironment(dir, rank, c.inherited)
+				c.node.Host = fmt.Sprintf("127.0.0.%d", 2+rank)
+				spawn(t, part{World: 2, Mine: []int{rank}, Idle: true, Node: c.node, Env: slices.Concat(c.inherited, variables)}, ex)
+			}
+		})
+		if got, err := settings.Verify(readTransports(t, dir, 2), 2); got != c.want || !errors.Is(err, c.err) {
+			t.Errorf("%s: got %q, %v; want %q, %v", name, got, err, c.want, c.err)
+		}
 	}
 }
 

@@ -3,14 +3,16 @@ package nccl
 import (
 	"fmt"
 	"path/filepath"
+	"slices"
+	"strings"
 )
 
-// Settings are what a user says about NCCL.
+// Settings are the NCCL options of a run's configuration.
 type Settings struct {
-	Require string `yaml:"require" default:"any" enum:"any,efa" help:"Network that NCCL must use between nodes: with efa it fails where its Libfabric plugin is not there or finds no EFA, instead of falling back to TCP; any takes what NCCL finds. Ranks of one node use no network, so nothing is demanded of them."`
+	Require string `yaml:"require" default:"any" enum:"any,efa" help:"Network that NCCL must use between nodes. With efa, the run fails before step 1 unless NCCL's logs show EFA (AWS Elastic Fabric Adapter). With any, NCCL chooses and may fall back to TCP. Ignored on a single node."`
 }
 
-// On returns the settings of ranks that are on so many nodes: those of one use no network, so none is demanded.
+// On returns the settings for a run on the given number of nodes. A single node requires no network.
 func (s Settings) On(nodes int) Settings {
 	if nodes == 1 {
 		s.Require = "any"
@@ -18,38 +20,98 @@ func (s Settings) On(nodes int) Settings {
 	return s
 }
 
-// network is the name of the plugin that is demanded, empty for any. The plugin of AWS calls itself Libfabric
-// since 1.13; Libfabric's provider is then demanded by FI_PROVIDER (see Environment).
+const (
+	efa       = "efa"       // the value of Settings.Require, and the name of the libfabric provider
+	libfabric = "Libfabric" // NCCL's name for the aws-ofi-nccl plugin
+)
+
+// isLibfabric reports whether an NCCL network name denotes aws-ofi-nccl, which also accepts two aliases.
+func isLibfabric(name string) bool { return equalsAny(name, libfabric, "AWS Libfabric", "OFI") }
+
+// equalsAny ignores case, as NCCL does.
+func equalsAny(value string, names ...string) bool {
+	return slices.ContainsFunc(names, func(name string) bool { return strings.EqualFold(value, name) })
+}
+
+// network returns the name of the required NCCL network, or "" if NCCL may choose.
 func (s Settings) network() string {
-	if s.Require == "efa" {
-		return "Libfabric"
+	if s.Require == efa {
+		return libfabric
 	}
 	return ""
 }
 
-// Environment returns the variables that a rank's process is to be started with; without a dir those of the log
-// are left out. The variables go into the
-// environment that the process begins with, since setting them later races with the threads of C libraries.
-//
-// NCCL writes what it decides into a file of the rank's in dir, which must exist: its standard output loses lines
-// when a Go process ends. NCCL puts host and process into the file's name. Its level is INFO, and the subsystems
-// are those that say which network and which paths are used, at initialisation alone.
-//
-// A GPU's communicators are used at once, and NCCL's kernels hold what they have of the GPU while they wait for
-// their peers. So that no two ranks wait for each other with different ones, the GPU runs them in the order in
-// which they were started (NCCL_LAUNCH_ORDER_IMPLICIT, since 2.26), which is the same on all ranks: overlapping
-// with a driver of CUDA 12.3 or newer, one by one with an older one.
+// Environment is RankEnvironment for a process that inherits no variables.
 func (s Settings) Environment(dir string, rank int) []string {
-	var list []string
-	if dir != "" {
-		list = append(list,
-			"NCCL_DEBUG=INFO",
-			"NCCL_DEBUG_SUBSYS=INIT,BOOTSTRAP,ENV,NET,GRAPH,SHM,P2P",
-			"NCCL_DEBUG_FILE="+filepath.Join(dir, fmt.Sprintf("nccl.rank-%04d.%%h.%%p.log", rank)))
-	}
-	list = append(list, "NCCL_LAUNCH_ORDER_IMPLICIT=1")
-	if s.Require == "efa" {
-		list = append(list, "FI_PROVIDER=efa")
-	}
-	return list
+	variables, _ := s.RankEnvironment(dir, rank, nil)
+	return variables
 }
+
+// RankEnvironment returns the NAME=value entries to append to inherited when starting a rank's process. Setting
+// them later would race with the threads of C libraries.
+//
+// NCCL logs to one file per rank in logDir, because its standard output loses lines when a Go process exits. The
+// directory must exist. If logDir is "", logging is not configured.
+//
+// Inherited values are kept, unless they would bypass the required network or hide the log lines that Verify
+// needs. There is one warning for each overridden value, with the same text on every rank.
+func (s Settings) RankEnvironment(logDir string, rank int, inherited []string) (variables, warnings []string) {
+	current := map[string]string{}
+	for _, entry := range inherited {
+		name, value, _ := strings.Cut(entry, "=")
+		current[name] = value
+	}
+	set := func(name, value string, conflicts bool) {
+		old, exists := current[name]
+		if exists && (!conflicts || s.Require != efa) {
+			return
+		}
+		variables = append(variables, name+"="+value)
+		if old != "" && old != value {
+			warnings = append(warnings, fmt.Sprintf("scaling.nccl.require: efa overrides %s=%q from the environment", name, old))
+		}
+	}
+	if logDir != "" {
+		set("NCCL_DEBUG", "INFO", !equalsAny(current["NCCL_DEBUG"], "INFO", "ABORT", "TRACE"))
+		subsystems := withInit(current["NCCL_DEBUG_SUBSYS"])
+		set("NCCL_DEBUG_SUBSYS", subsystems, subsystems != current["NCCL_DEBUG_SUBSYS"])
+		// NCCL expands %h to the host name, %p to the process ID and %% to %.
+		set("NCCL_DEBUG_FILE", filepath.Join(strings.ReplaceAll(logDir, "%", "%%"), logPrefix(rank)+"%h.%p.log"), true)
+	}
+	// A GPU uses several communicators at once, and their kernels block while they wait for peers. Starting them in
+	// host order, which is the same on all ranks, prevents deadlock.
+	set("NCCL_LAUNCH_ORDER_IMPLICIT", "1", false)
+	// Connect every algorithm during initialization. Otherwise step 1 allocates and registers buffers while other
+	// communicators' kernels are waiting, and the log shows no connection before then.
+	set("NCCL_RUNTIME_CONNECT", "0", current["NCCL_RUNTIME_CONNECT"] != "0")
+	// Keep the network plugin loaded. NCCL 2.29 forgets NCCL_NET_PLUGIN when the last communicator closes.
+	set("NCCL_NET_PLUGIN_REF_COUNT", "1", false)
+	// A rank has more streams than the default 8 hardware queues, and streams that share a queue may serialize.
+	set("CUDA_DEVICE_MAX_CONNECTIONS", "32", false)
+	if s.Require == efa {
+		// NCCL_NET takes precedence over ncclConfig_t.netName, and the environment over nccl.conf.
+		set("NCCL_NET", libfabric, !isLibfabric(current["NCCL_NET"]))
+		set("FI_PROVIDER", efa, current["FI_PROVIDER"] != efa)
+		if plugin, exists := current["NCCL_NET_PLUGIN"]; exists {
+			set("NCCL_NET_PLUGIN", "ofi", equalsAny(plugin, "none", ""))
+		}
+	}
+	return variables, warnings
+}
+
+// withInit returns a value of NCCL_DEBUG_SUBSYS that enables INIT, the subsystem of every line that ReadTransport
+// parses. A leading ^ makes the value a list of exclusions.
+func withInit(subsystems string) string {
+	list, excludes := strings.CutPrefix(subsystems, "^")
+	listed := slices.ContainsFunc(strings.Split(list, ","), func(name string) bool { return equalsAny(name, "INIT", "ALL") })
+	switch {
+	case listed != excludes:
+		return subsystems
+	case excludes || list == "":
+		return "INIT,BOOTSTRAP,ENV,NET,GRAPH,SHM,P2P"
+	}
+	return subsystems + ",INIT"
+}
+
+// logPrefix is the start of the name of a rank's log file.
+func logPrefix(rank int) string { return fmt.Sprintf("nccl.rank-%04d.", rank) }

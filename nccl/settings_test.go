@@ -2,31 +2,66 @@ package nccl_test
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/gofsdp/gofsdp/nccl"
 )
 
-func TestTheEnvironmentPutsALogOfEachRankIntoTheFolderAndKeepsTheOrder(t *testing.T) {
-	got := nccl.Settings{Require: "any"}.Environment("evidence", 7)
+func TestEnvironmentDefaults(t *testing.T) {
 	want := []string{
 		"NCCL_DEBUG=INFO",
 		"NCCL_DEBUG_SUBSYS=INIT,BOOTSTRAP,ENV,NET,GRAPH,SHM,P2P",
-		"NCCL_DEBUG_FILE=evidence/nccl.rank-0007.%h.%p.log",
-		"NCCL_LAUNCH_ORDER_IMPLICIT=1",
+		"NCCL_DEBUG_FILE=10%%p/nccl.rank-0007.%h.%p.log",
+		"NCCL_LAUNCH_ORDER_IMPLICIT=1", "NCCL_RUNTIME_CONNECT=0", "NCCL_NET_PLUGIN_REF_COUNT=1", "CUDA_DEVICE_MAX_CONNECTIONS=32",
 	}
-	if !slices.Equal(got, want) {
-		t.Errorf("%q", got)
+	if got := (nccl.Settings{Require: "any"}).Environment("10%p", 7); !slices.Equal(got, want) {
+		t.Errorf("require any: %q", got)
 	}
-	if got := (nccl.Settings{}).Environment("", 7); !slices.Equal(got, []string{"NCCL_LAUNCH_ORDER_IMPLICIT=1"}) {
-		t.Errorf("without a directory for a log: %q", got)
+	if got := (nccl.Settings{}).Environment("", 7); !slices.Equal(got, want[3:]) {
+		t.Errorf("without a log directory: %q", got)
 	}
-	if got := (nccl.Settings{Require: "efa"}).Environment("evidence", 7); !slices.Equal(got, append(want, "FI_PROVIDER=efa")) {
-		t.Errorf("%q", got)
+	if got := (nccl.Settings{Require: "efa"}).Environment("10%p", 7); !slices.Equal(got, append(want, "NCCL_NET=Libfabric", "FI_PROVIDER=efa")) {
+		t.Errorf("require efa: %q", got)
 	}
 }
 
-func TestANetworkIsDemandedBetweenNodesAlone(t *testing.T) {
+func TestRankEnvironmentOverridesOnlyConflicts(t *testing.T) {
+	for _, c := range []struct{ name, inherited, withEFA string }{
+		{"NCCL_DEBUG", "INFO", "INFO"},
+		{"NCCL_DEBUG", "trace", "trace"},
+		{"NCCL_DEBUG", "WARN", "INFO"},
+		{"NCCL_DEBUG_SUBSYS", "ALL", "ALL"},
+		{"NCCL_DEBUG_SUBSYS", "^COLL", "^COLL"},
+		{"NCCL_DEBUG_SUBSYS", "COLL", "COLL,INIT"},
+		{"NCCL_DEBUG_SUBSYS", "^COLL,init", "INIT,BOOTSTRAP,ENV,NET,GRAPH,SHM,P2P"},
+		{"NCCL_DEBUG_FILE", "/dev/stderr", "logs/nccl.rank-0000.%h.%p.log"},
+		{"NCCL_NET", "Socket", "Libfabric"},
+		{"NCCL_NET", "AWS Libfabric", "AWS Libfabric"},
+		{"NCCL_NET_PLUGIN", "none", "ofi"},
+		{"NCCL_NET_PLUGIN", "/opt/plugin.so", "/opt/plugin.so"},
+		{"FI_PROVIDER", "efa", "efa"},
+		{"FI_PROVIDER", "tcp", "efa"},
+		{"NCCL_RUNTIME_CONNECT", "1", "0"},
+		{"NCCL_LAUNCH_ORDER_IMPLICIT", "0", "0"},
+		{"CUDA_DEVICE_MAX_CONNECTIONS", "8", "8"},
+	} {
+		for require, want := range map[string]string{"any": c.inherited, "efa": c.withEFA} {
+			variables, warnings := nccl.Settings{Require: require}.RankEnvironment("logs", 0, []string{c.name + "=" + c.inherited})
+			got := c.inherited
+			for _, v := range variables {
+				if value, ok := strings.CutPrefix(v, c.name+"="); ok {
+					got = value
+				}
+			}
+			if got != want || (len(warnings) > 0) != (want != c.inherited) {
+				t.Errorf("require %s, %s=%s: got %q with warnings %q, want %q", require, c.name, c.inherited, got, warnings, want)
+			}
+		}
+	}
+}
+
+func TestSingleNodeRequiresNoNetwork(t *testing.T) {
 	efa := nccl.Settings{Require: "efa"}
 	if got := efa.On(2); got != efa {
 		t.Errorf("on two nodes it is %+v", got)

@@ -54,10 +54,9 @@ func (c *Comm) look() error {
 	return nil
 }
 
-// waited is how long the oldest collective that has not ended has had its turn, and how long it may. One that NCCL
-// has not taken yet gets more: NCCL connects ranks only when a collective first needs it (NCCL_RUNTIME_CONNECT), in
-// which it finds networks, makes memory known to them, and waits for ranks that come later. What holds a call up
-// behind a full queue of the GPU's is an older collective, for which the deadline holds.
+// waited returns how long the oldest unfinished collective has been at the head of its stream, and its timeout.
+// The longer startup timeout applies to Bind, which ranks reach at different times, and to a collective that NCCL
+// has not enqueued yet, because with NCCL_RUNTIME_CONNECT=1 it connects the ranks first.
 func (c *Comm) waited() (waited, most time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -72,7 +71,7 @@ func (c *Comm) waited() (waited, most time.Duration) {
 	case s.since.IsZero():
 		s.since = time.Now()
 	}
-	if most = c.deadline; !s.launched {
+	if most = c.deadline; !s.launched || s.op.silent {
 		most = max(c.joining, c.deadline)
 	}
 	return time.Since(s.since), most

@@ -89,12 +89,12 @@ func TestDevicesDescribeThemselves(t *testing.T) {
 
 	name := make([]byte, 64)
 	r.ok(r.DeviceGetName(name, device))
-	if got, _, _ := strings.Cut(string(name), "\x00"); got != "NVIDIA H200" {
+	if got, _, _ := strings.Cut(string(name), "\x00"); got != "simulated NVIDIA H200" {
 		t.Errorf("name %q", got)
 	}
 	short := []byte("????????")
 	r.ok(r.DeviceGetName(short[:7], 1))
-	if string(short) != "NVIDIA\x00?" {
+	if string(short) != "simula\x00?" {
 		t.Errorf("the name cut to 7 bytes: %q", short)
 	}
 	r.want(r.DeviceGetName(nil, 1), sim.InvalidValue)

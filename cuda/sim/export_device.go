@@ -129,7 +129,7 @@ func sim_cuDeviceGetName(name *C.char, length C.int, n C.CUdevice) C.CUresult {
 		if err != nil {
 			return err
 		}
-		return putText(name, length, d.Name, false)
+		return putText(name, length, "simulated "+d.Name, false)
 	}))
 }
 

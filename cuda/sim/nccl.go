@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"slices"
 	"sync"
 	"syscall"
@@ -45,7 +44,10 @@ import (
 type NCCL struct {
 	Version int      // what ncclGetVersion says; 0: 22907
 	Polls   int      // how often a call that does not block is said to be under way; 0: twice
-	Nets    []string // networks that a communicator may demand; nil: Socket
+	Nets    []string // available networks, preferred first; nil: Socket. Libfabric without EFA runs over TCP.
+	EFA     bool     // the node has a simulated EFA device and the aws-ofi-nccl plugin
+	Host    string   // address at which other nodes reach this process; "": loopback
+	HostID  string   // identifies the node, like NCCL_HOSTID; "": the host name and Host
 }
 
 // NCCLResult is an ncclResult_t of 2.29; NCCL API reference, "Types".
@@ -204,7 +206,7 @@ var errInProgress = errors.New("in progress")
 // newID is ncclGetUniqueId.
 func (m *Machine) newID() ([128]byte, error) {
 	if m.nccl.hub == nil {
-		h, err := openHub(m.refuse)
+		h, err := openHub(m.config.NCCL.Host, m.refuse)
 		if err != nil {
 			return [128]byte{}, err
 		}
@@ -227,11 +229,7 @@ type commConfig struct {
 }
 
 // check is parseCommConfig.
-func (g commConfig) check(m *Machine) error {
-	nets := m.config.NCCL.Nets
-	if nets == nil {
-		nets = []string{"Socket"}
-	}
+func (g commConfig) check() error {
 	switch {
 	case g.magic != 0xcafebeef:
 		return deny(NCCLInvalidArgument, "magic %#x: ncclConfig_t argument not initialized via NCCL_CONFIG_INITIALIZER", g.magic)
@@ -239,8 +237,6 @@ func (g commConfig) check(m *Machine) error {
 		return deny(NCCLInvalidArgument, "a configuration of %d bytes that says version %d: 72 and 22700 are what 2.27 has", g.size, g.version)
 	case g.blocking != 0 && g.blocking != 1:
 		return deny(NCCLInvalidArgument, "blocking %d", g.blocking)
-	case g.net != "" && !slices.Contains(nets, g.net):
-		return deny(NCCLInvalidUsage, "Failed to initialize any NET plugin: %q is demanded, and there is %q", g.net, nets)
 	}
 	return nil
 }
@@ -250,7 +246,7 @@ func (m *Machine) join(ranks int, id [128]byte, rank int, config commConfig) (*c
 	if ranks < 1 || rank < 0 || rank >= ranks {
 		return nil, deny(NCCLInvalidArgument, "rank %d of %d", rank, ranks)
 	}
-	if err := config.check(m); err != nil {
+	if err := config.check(); err != nil {
 		return nil, err
 	}
 	ctx := m.current[syscall.Gettid()]
@@ -259,6 +255,10 @@ func (m *Machine) join(ranks int, id [128]byte, rank int, config commConfig) (*c
 	}
 	if m.nccl.batches[syscall.Gettid()] != nil {
 		return nil, deny(NCCLInvalidUsage, "a communicator in a group")
+	}
+	network, err := m.config.NCCL.selectNetwork(config.net, ctx.device.number)
+	if err != nil {
+		return nil, err
 	}
 	c := &comm{
 		m: m, ctx: ctx, rank: rank, ranks: ranks, handle: m.handle(kindComm), blocking: config.blocking == 1, tail: closed,
@@ -269,9 +269,12 @@ func (m *Machine) join(ranks int, id [128]byte, rank int, config commConfig) (*c
 		m.nccl.comms = map[uintptr]*comm{}
 	}
 	m.nccl.comms[c.handle] = c
-	hub, who := m.nccl.hub, hello{ID: id, Version: m.ncclVersion(), Ranks: ranks, Rank: rank, Host: hostID(), Bus: ctx.device.busID()}
+	hub, who := m.nccl.hub, hello{
+		ID: id, Version: m.ncclVersion(), Ranks: ranks, Rank: rank,
+		Host: m.config.NCCL.hostID(), Bus: ctx.device.busID(), Device: ctx.device.number, Network: network,
+	}
 	m.mu.Unlock()
-	err := c.enter(hub, who)
+	err = c.enter(hub, who)
 	if err == nil && c.blocking {
 		select {
 		case <-c.known:
@@ -293,15 +296,6 @@ func (m *Machine) join(ranks int, id [128]byte, rank int, config commConfig) (*c
 		return c, errInProgress
 	}
 	return c, nil
-}
-
-// hostID is what machines differ in, as NCCL's getHostHash has it.
-func hostID() string {
-	if id := os.Getenv("NCCL_HOSTID"); id != "" {
-		return id
-	}
-	name, _ := os.Hostname() // without one all processes are on one host, as they are
-	return name
 }
 
 // polls is how often a call that does not block is said to be under way.
@@ -326,6 +320,9 @@ func (m *Machine) comm(handle uintptr) (*comm, error) {
 // asyncError is ncclCommGetAsyncError: also what moves a call on that does not block.
 func (c *comm) asyncError() NCCLResult {
 	if r := c.state(); r != NCCLSuccess {
+		if r != NCCLInProgress {
+			c.m.nccl.last = c.reason()
+		}
 		return r
 	}
 	if c.m.nccl.held && c.then != nil {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"sync"
 	"time"
 )
@@ -33,13 +34,14 @@ type comm struct {
 	known    chan struct{} // closed when it is ready, or has failed
 	meeting  sync.Mutex    // held in a collective
 
-	mu     sync.Mutex // of what follows
-	answer news       // the hub's, to hello
-	line   *line      // nil before it has one
-	joined bool       // all ranks have
-	over   bool       // a rank has left
-	async  NCCLResult
-	why    string // async is not Success
+	mu      sync.Mutex // of what follows
+	answer  news       // the hub's, to hello
+	line    *line      // nil before it has one
+	joined  bool       // all ranks have
+	connect func()     // logs the connections once; by default NCCL connects at the first collective
+	over    bool       // a rank has left
+	async   NCCLResult
+	why     string // async is not Success
 }
 
 // enter joins: it returns when the hub has taken the rank in, or refused it.
@@ -99,10 +101,17 @@ func (c *comm) hear(kind byte, words []byte) error {
 			return nil
 		}
 	case sayReady:
+		ring, err := understood[neighbors](words)
+		if err != nil {
+			return err
+		}
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if !c.joined {
-			c.joined = true
+			c.joined, c.connect = true, sync.OnceFunc(ring.logChannels)
+			if os.Getenv("NCCL_RUNTIME_CONNECT") == "0" {
+				c.connect()
+			}
 			c.know()
 			return nil
 		}
@@ -242,6 +251,7 @@ func (c *comm) exchange(s *share) error {
 	case <-c.stopped:
 		return net.ErrClosed
 	}
+	c.connect()
 	for step := range s.steps(c.ranks) {
 		if isDone(c.stopped) {
 			return net.ErrClosed

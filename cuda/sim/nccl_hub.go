@@ -3,19 +3,20 @@
 package sim
 
 import (
+	"cmp"
 	"crypto/rand"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 )
 
 // hub is what the process that made unique ids does for their ranks, which are in this process or in others:
-// they come by a pipe, or by its loopback socket. It brings them together, and makes what each of them receives
+// they come by a pipe, or by its TCP socket. It brings them together, and makes what each of them receives
 // from what all send. It has no memory of a device's: each rank reads and writes its own.
 type hub struct {
 	refuse  func(call string, err error)
@@ -28,12 +29,15 @@ type hub struct {
 	closed bool
 }
 
-// idBegin is what a unique id begins with; the port of its hub and 32 random bytes follow.
-const idBegin = "sim unique id of the port "
+// A unique ID is idPrefix, the hub's zero-padded address, and random bytes from idRandomOffset on.
+const (
+	idPrefix       = "sim unique id at "
+	idRandomOffset = 96
+)
 
-// openHub listens.
-func openHub(refuse func(call string, err error)) (*hub, error) {
-	socket, err := net.Listen("tcp", "127.0.0.1:0")
+// openHub listens on host, or on loopback if host is empty.
+func openHub(host string, refuse func(call string, err error)) (*hub, error) {
+	socket, err := net.Listen("tcp", net.JoinHostPort(cmp.Or(host, "127.0.0.1"), "0"))
 	if err != nil {
 		return nil, deny(NCCLSystemError, "no socket: %v", err)
 	}
@@ -56,9 +60,8 @@ func openHub(refuse func(call string, err error)) (*hub, error) {
 
 // newID is ncclGetUniqueId.
 func (h *hub) newID() (id [128]byte) {
-	n := copy(id[:], idBegin)
-	binary.LittleEndian.PutUint16(id[n:], uint16(h.socket.Addr().(*net.TCPAddr).Port))
-	_, _ = rand.Read(id[96:]) // never fails
+	copy(id[:], idPrefix+h.socket.Addr().String())
+	_, _ = rand.Read(id[idRandomOffset:]) // never fails
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.groups[id] = &commGroup{seats: map[int]*seat{}}
@@ -79,11 +82,11 @@ func (h *hub) reach(id [128]byte) (net.Conn, error) {
 		h.working.Go(func() { h.serve(its) })
 		return mine, nil
 	}
-	port := binary.LittleEndian.Uint16(id[len(idBegin):])
-	if string(id[:len(idBegin)]) != idBegin || port == 0 {
+	address, ok := strings.CutPrefix(strings.TrimRight(string(id[:idRandomOffset]), "\x00"), idPrefix)
+	if !ok {
 		return nil, deny(NCCLSystemError, "nobody listens where this unique id says")
 	}
-	conn, err := net.DialTimeout("tcp", fmt.Sprintf("127.0.0.1:%d", port), greeting)
+	conn, err := net.DialTimeout("tcp", address, greeting)
 	if err != nil {
 		return nil, deny(NCCLRemoteError, "nobody listens where this unique id says: %v", err)
 	}
@@ -211,10 +214,20 @@ func (h *hub) admit(s *seat, words []byte) error {
 		if why := g.unusable(); why != "" {
 			tell(g.present(nil), sayNews, news{Result: NCCLInvalidUsage, Why: why})
 		} else {
-			tell(g.present(nil), sayReady, nil)
+			announceReady(g.present(nil))
 		}
 	}
 	return nil
+}
+
+// announceReady sends every rank its ring neighbors.
+func announceReady(ring []*seat) {
+	var all sync.WaitGroup
+	for i, s := range ring {
+		prev, next := ring[(i+len(ring)-1)%len(ring)], ring[(i+1)%len(ring)]
+		all.Go(func() { _ = s.line.say(sayReady, neighbors{prev.hello, s.hello, next.hello}) }) // the rank's reader reports errors
+	}
+	all.Wait()
 }
 
 func (g *commGroup) admit(s *seat) (answer news, complete bool) {
@@ -243,6 +256,8 @@ func (g *commGroup) unusable() string {
 			switch {
 			case a.Version != b.Version:
 				return fmt.Sprintf("Mismatched NCCL version detected: rank %d version %d rank %d version %d", b.Rank, b.Version, a.Rank, a.Version)
+			case a.Host != b.Host && a.Network != b.Network:
+				return fmt.Sprintf("rank %d uses network %s and cannot connect to rank %d, which uses %s", b.Rank, b.Network, a.Rank, a.Network)
 			case a.Host == b.Host && a.Bus == b.Bus:
 				return fmt.Sprintf("Duplicate GPU detected: rank %d and rank %d both on CUDA device %x", b.Rank, a.Rank, a.Bus)
 			}

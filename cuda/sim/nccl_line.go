@@ -23,7 +23,7 @@ const (
 
 	// By the hub.
 	sayWelcome // news: the answer to hello
-	sayReady   // all ranks have joined
+	sayReady   // neighbors: all ranks have joined
 	sayGo      // all ranks have come to do the task; data follow, as task.steps has them
 	sayNews    // news: what has happened to the communicator
 	sayOver    // a rank has left, so there will be no more to do
@@ -46,6 +46,8 @@ type hello struct {
 	Rank    int
 	Host    string // machines differ in it: NCCL's hostHash
 	Bus     uint64 // where the device is on its PCI bus: NCCL's busId
+	Device  int    // ordinal
+	Network string // selected for traffic between nodes
 }
 
 // news is what a hub tells a rank.

@@ -22,7 +22,7 @@ func hubAlone(t testing.TB) (h *hub, refused func() string) {
 	noLeaks := goleak.IgnoreCurrent()
 	t.Cleanup(func() { goleak.VerifyNone(t, noLeaks) })
 	why := make(chan string, 100)
-	h, err := openHub(func(_ string, err error) {
+	h, err := openHub("", func(_ string, err error) {
 		select {
 		case why <- err.Error():
 		default:
@@ -149,7 +149,7 @@ func FuzzWhatComesToAHub(f *testing.F) {
 	f.Add(false, inJSON(sayHello, hello{Ranks: 1}))
 	f.Add(false, []byte("GET / HTTP/1.1\r\n\r\n"))
 	f.Fuzz(func(t *testing.T, joins bool, b []byte) {
-		h, err := openHub(func(string, error) {})
+		h, err := openHub("", func(string, error) {})
 		if err != nil {
 			t.Fatal(err)
 		}
