@@ -59,11 +59,13 @@ var parts = map[string]part{
 
 	"internal/atomicfile": {nil, "every part may import it"},
 	"internal/text":       {nil, "every part may import it"},
+	"internal/exit":       {nil, "any part may attach an exit code to an error"},
+	"internal/progress":   {nil, "any part may report progress"},
 	"internal/testtier":   {nil, "it marks long tests in any part"},
 }
 
 // utilityParts depend on the standard library only, and every part may import them.
-var utilityParts = []string{"internal/atomicfile", "internal/text"}
+var utilityParts = []string{"internal/exit", "internal/progress", "internal/atomicfile", "internal/text"}
 
 // testOnlyParts are imported by tests alone; the simulator also by what cmd/gofsdp has under its build tag.
 var testOnlyParts = []string{"internal/testcluster", "internal/golden", "internal/optest", "internal/pairwise", "internal/rules", "internal/testtier", "cuda/sim"}
