@@ -4,26 +4,16 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 
+	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/safetensors"
 )
 
-// companions are the files of a Hugging Face directory that go along with its
-// weights: what AutoTokenizer and generate read (transformers 5.24,
-// tokenization_utils_base.py and generation/configuration_utils.py).
-var companions = []string{
-	"tokenizer.json", "tokenizer_config.json", "special_tokens_map.json", "added_tokens.json",
-	"vocab.json", "merges.txt", "tokenizer.model",
-	"chat_template.jinja", "chat_template.json",
-	"generation_config.json",
-}
-
 // writeCompanions writes all files but the weights and their index.
-func (x *Export) writeCompanions(dir string) error {
+func (x *Export) writeCompanions(out sink) error {
 	// Decoding keeps the numbers as they are spelled, and encoding sorts the
 	// keys, as transformers does.
 	var config map[string]json.RawMessage
@@ -39,14 +29,14 @@ func (x *Export) writeCompanions(dir string) error {
 	}
 	var err error
 	if x.From != "" {
-		err = x.copyCompanions(dir, config)
+		err = x.copyCompanions(out, config)
 	} else if x.Tokenizer != nil {
-		err = x.writeTokenizer(dir, config)
+		err = x.writeTokenizer(out, config)
 	}
 	if err != nil {
 		return err
 	}
-	return writeJSON(dir, "config.json", config)
+	return out.writeJSON("config.json", config)
 }
 
 var torchTypes = map[safetensors.DType]string{safetensors.F32: "float32", safetensors.BF16: "bfloat16"}
@@ -57,20 +47,25 @@ var specialIDs = []string{"bos_token_id", "eos_token_id", "pad_token_id"}
 
 // copyCompanions copies from x.From what is there, and takes the ids of special
 // tokens over into config.
-func (x *Export) copyCompanions(dir string, config map[string]json.RawMessage) error {
-	for _, name := range companions {
+func (x *Export) copyCompanions(out sink, config map[string]json.RawMessage) error {
+	for _, name := range hfcache.Companions {
 		from := filepath.Join(x.From, name)
 		// Not Stat: the end of a link that leads nowhere is missed, not absent.
 		if _, err := os.Lstat(from); errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
-		if err := copyFile(filepath.Join(dir, name), from); err != nil {
+		if err := out.copyFile(name, from); err != nil {
 			return err
 		}
 	}
 	path := filepath.Join(x.From, "config.json")
 	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
+		// A directory with only a tokenizer. Without the id the model still loads.
+		tokenizer, _ := os.ReadFile(filepath.Join(x.From, hfcache.TokenizerFile))
+		if id, err := tokenID(tokenizer, x.EndOfText); err == nil {
+			config["eos_token_id"] = id
+		}
 		return nil
 	}
 	if err != nil {
@@ -92,8 +87,8 @@ func (x *Export) copyCompanions(dir string, config map[string]json.RawMessage) e
 
 // writeTokenizer writes x.Tokenizer and the least that AutoTokenizer needs
 // beside it, and tells generation where to stop.
-func (x *Export) writeTokenizer(dir string, config map[string]json.RawMessage) error {
-	if err := writeFile(dir, "tokenizer.json", x.Tokenizer); err != nil {
+func (x *Export) writeTokenizer(out sink, config map[string]json.RawMessage) error {
+	if err := out.writeBytes("tokenizer.json", x.Tokenizer); err != nil {
 		return err
 	}
 	settings := map[string]any{
@@ -111,11 +106,11 @@ func (x *Export) writeTokenizer(dir string, config map[string]json.RawMessage) e
 		}
 		settings["eos_token"] = x.EndOfText
 		config["eos_token_id"] = id
-		if err := writeJSON(dir, "generation_config.json", map[string]any{"eos_token_id": id}); err != nil {
+		if err := out.writeJSON("generation_config.json", map[string]any{"eos_token_id": id}); err != nil {
 			return err
 		}
 	}
-	return writeJSON(dir, "tokenizer_config.json", settings)
+	return out.writeJSON("tokenizer_config.json", settings)
 }
 
 // tokenID finds the id of a token, an added one or one of the vocabulary, in a
@@ -142,49 +137,4 @@ func tokenID(text []byte, token string) (json.RawMessage, error) {
 		return id, nil
 	}
 	return nil, fmt.Errorf("tokenizer.json has no token %s, the end of text", token)
-}
-
-func writeJSON(dir, name string, fields any) error {
-	return create(filepath.Join(dir, name), func(out io.Writer) error {
-		e := json.NewEncoder(out)
-		e.SetEscapeHTML(false) // <|endoftext|> stays readable
-		e.SetIndent("", "  ")
-		return e.Encode(fields)
-	})
-}
-
-// copyFile copies a regular file, through links: the Hub's cache has links.
-func copyFile(to, from string) error {
-	info, err := os.Stat(from)
-	if err != nil {
-		return err
-	}
-	if !info.Mode().IsRegular() {
-		return fmt.Errorf("%s: not a regular file", from)
-	}
-	in, err := os.Open(from)
-	if err != nil {
-		return err
-	}
-	defer in.Close()
-	return create(to, func(out io.Writer) error {
-		_, err := io.Copy(out, in)
-		return err
-	})
-}
-
-func writeFile(dir, name string, text []byte) error {
-	return create(filepath.Join(dir, name), func(out io.Writer) error {
-		_, err := out.Write(text)
-		return err
-	})
-}
-
-// create writes a new file durably.
-func create(path string, write func(io.Writer) error) error {
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o666)
-	if err != nil {
-		return err
-	}
-	return errors.Join(write(f), f.Sync(), f.Close())
 }

@@ -1,12 +1,11 @@
-// Package checkpoint moves weights between files and engines. Its Hugging Face
-// part reads and writes directories that transformers reads and writes:
-// config.json, model.safetensors (or shards with an index), and the files of
-// the tokenizer and of generation.
+// Package checkpoint reads and writes models in the directory layout of Hugging
+// Face transformers: config.json, model.safetensors (or shards with an index),
+// and the tokenizer and generation files.
 //
-//	OpenWeights, Weights     weights in: checked against a model.Config, then
-//	                         converted to float32 where the caller wants them
-//	WriteHuggingFace, Export weights out: a directory that appears whole
+// [OpenWeights] validates weights against a model.Config and reads them as
+// float32. [WriteHuggingFace] writes a directory atomically, and
+// [StreamHuggingFace] sends the same files to any destination.
 //
-// It knows parameters by their names and shapes, and layouts of units. It must
-// not know training, data or devices, and trusts no file.
+// The package treats every file as untrusted. It must not know training, data
+// or devices.
 package checkpoint

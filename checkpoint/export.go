@@ -3,10 +3,9 @@ package checkpoint
 import (
 	"errors"
 	"fmt"
+	"io"
 	"os"
-	"path/filepath"
 
-	"github.com/gofsdp/gofsdp/internal/atomicfile"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/safetensors"
 )
@@ -39,64 +38,58 @@ type Export struct {
 	// merges alone and cuts text as Qwen does. A tokenizer that cuts otherwise
 	// is there read by PreTrainedTokenizerFast.from_pretrained.
 	Tokenizer []byte
-	// EndOfText is the token of Tokenizer that ends a document, such as
-	// "<|endoftext|>": generation stops there. Empty: none.
+	// EndOfText is the token that ends a document, such as
+	// "<|endoftext|>": generation stops there, unless From has a config.json.
+	// Empty: none.
 	EndOfText string
 }
 
-// WriteHuggingFace writes a directory that transformers and OpenWeights read:
+// StreamHuggingFace writes the files of a model that transformers and
+// OpenWeights load:
 //
 //	config.json                   with the type of the weights as torch_dtype
 //	model.safetensors             or model-00001-of-0000N.safetensors and
 //	                              model.safetensors.index.json
 //	tokenizer.json, ...           see Export.From and Export.Tokenizer
 //
-// The directory appears whole or not at all: everything is written, and made
-// durable, in a hidden directory beside it, which is then renamed. A killed
-// process can leave that one behind; it is safe to delete. A dir that exists is
-// refused; its parent must exist.
-func WriteHuggingFace(dir string, x Export) error {
-	dir = filepath.Clean(dir)
-	if err := x.check(dir); err != nil {
+// It calls create with each file's base name, writes the file sequentially, and
+// closes it before it creates the next. After an error the last file is closed
+// but incomplete, and the caller must discard all of them.
+func StreamHuggingFace(create func(name string) (io.WriteCloser, error), x Export) error {
+	if err := x.validate(); err != nil {
 		return err
 	}
-	if err := atomicfile.WriteDir(dir, x.write); err != nil {
-		return fmt.Errorf("writing the model to %s: %w", dir, err)
-	}
-	return nil
+	return x.write(create)
 }
 
-func (x *Export) check(dir string) error {
+// validate checks x and fills in its defaults.
+func (x *Export) validate() error {
 	var errs []error
-	if _, err := os.Lstat(dir); err == nil {
-		errs = append(errs, fmt.Errorf("writing the model: %s exists already; choose another directory or remove it", dir))
-	}
 	if x.Type == 0 {
 		x.Type = safetensors.F32
 	}
 	if x.Type != safetensors.F32 && x.Type != safetensors.BF16 {
-		errs = append(errs, fmt.Errorf("writing the model: weights can be stored as F32 or BF16, not as %s", x.Type))
+		errs = append(errs, fmt.Errorf("weights can be stored as F32 or BF16, not as %s", x.Type))
 	}
 	if x.MaxShard == 0 {
 		x.MaxShard = 5e9
 	}
 	if x.MaxShard < 0 {
-		errs = append(errs, fmt.Errorf("writing the model: %d bytes are no size of a shard", x.MaxShard))
+		errs = append(errs, fmt.Errorf("invalid shard size of %d bytes", x.MaxShard))
 	}
 	if info, err := os.Stat(x.From); x.From != "" && (err != nil || !info.IsDir()) {
-		errs = append(errs, fmt.Errorf("writing the model: %s, to take the tokenizer from, is no directory", x.From))
+		errs = append(errs, fmt.Errorf("the tokenizer source %s is not a directory", x.From))
 	}
 	if x.From != "" && x.Tokenizer != nil {
-		errs = append(errs, fmt.Errorf("writing the model: both a tokenizer and a directory to take it from, %s, are given", x.From))
+		errs = append(errs, fmt.Errorf("both a tokenizer and a directory to take it from, %s, are given", x.From))
 	}
 	return errors.Join(errs...)
 }
 
-// write fills dir.
-func (x *Export) write(dir string) error {
+func (x *Export) write(out sink) error {
 	// The small files come first: a source that cannot be read is found before
 	// gigabytes are written.
-	if err := x.writeCompanions(dir); err != nil {
+	if err := x.writeCompanions(out); err != nil {
 		return err
 	}
 	shards := x.shards()
@@ -107,7 +100,7 @@ func (x *Export) write(dir string) error {
 		if len(shards) > 1 {
 			name = safetensors.ShardFile(i+1, len(shards))
 		}
-		if err := x.writeShard(filepath.Join(dir, name), s); err != nil {
+		if err := out.write(name, func(w io.Writer) error { return x.writeShard(w, s) }); err != nil {
 			return err
 		}
 		for _, p := range s.params {
@@ -118,7 +111,7 @@ func (x *Export) write(dir string) error {
 	if len(shards) == 1 {
 		return nil
 	}
-	return safetensors.WriteIndex(dir, files, total)
+	return out.writeJSON(safetensors.IndexFile, map[string]any{"metadata": map[string]int64{"total_size": total}, "weight_map": files})
 }
 
 // shard is the parameters of one file.
@@ -141,49 +134,35 @@ func (x *Export) shards() []shard {
 	return list
 }
 
-func (x *Export) writeShard(path string, s shard) error {
+// exportChunk is the number of elements that are converted and written at once.
+const exportChunk = 4 * pieceLen
+
+func (x *Export) writeShard(w io.Writer, s shard) error {
 	entries := make([]safetensors.Entry, len(s.params))
 	for i, p := range s.params {
-		shape := make([]int64, len(p.Shape))
-		for j, d := range p.Shape {
-			shape[j] = int64(d)
-		}
-		entries[i] = safetensors.Entry{Name: p.Name, DType: x.Type, Shape: shape}
+		entries[i] = safetensors.Entry{Name: p.Name, DType: x.Type, Shape: shapeOf(p)}
 	}
-	// transformers 4 refuses a file that does not say which framework's it is.
-	w, err := safetensors.Create(path, entries, map[string]string{"format": "pt"})
+	// transformers 4 rejects a file that does not name its framework.
+	header, err := safetensors.Header(entries, map[string]string{"format": "pt"})
 	if err != nil {
 		return err
 	}
-	defer w.Abort() // does nothing after Commit
+	if _, err := w.Write(header); err != nil {
+		return err
+	}
 	size := int(x.Type.Size())
-	buffers := make([][]byte, workers())
-	errs := make([]error, len(buffers))
-	room := make([]float32, len(buffers)*pieceLen)
+	values, encoded := make([]float32, exportChunk), make([]byte, exportChunk*size)
 	for _, p := range s.params {
-		for first := 0; first < p.Len(); first += len(room) {
-			values := room[:min(len(room), p.Len()-first)]
-			if err := x.Weight(p.Name, first, values); err != nil {
+		for first := 0; first < p.Len(); first += exportChunk {
+			n := min(exportChunk, p.Len()-first)
+			if err := x.Weight(p.Name, first, values[:n]); err != nil {
 				return err
 			}
-			inPieces(len(values), func(worker, begin, end int) {
-				if errs[worker] != nil {
-					return
-				}
-				buf := buffers[worker]
-				if buf == nil {
-					buf = make([]byte, pieceLen*size)
-					buffers[worker] = buf
-				}
-				encode(buf, values[begin:end], x.Type)
-				errs[worker] = w.WritePart(p.Name, int64((first+begin)*size), buf[:(end-begin)*size])
-			})
-			for _, err := range errs { // all are the writer's first one
-				if err != nil {
-					return err
-				}
+			inPieces(n, func(begin, end int) { encode(encoded[begin*size:], values[begin:end], x.Type) })
+			if _, err := w.Write(encoded[:n*size]); err != nil {
+				return err
 			}
 		}
 	}
-	return w.Commit()
+	return nil
 }

@@ -280,7 +280,7 @@ func TestAFailedExportLeavesNothing(t *testing.T) {
 		}, "vocab.json: not a regular file"},
 		"a source that is not there": {func(t *testing.T, x *checkpoint.Export) {
 			x.From = "no/such/directory"
-		}, "no/such/directory, to take the tokenizer from, is no directory"},
+		}, "no/such/directory is not a directory"},
 		"two tokenizers": {func(t *testing.T, x *checkpoint.Export) {
 			x.From, x.Tokenizer = t.TempDir(), []byte("{}")
 		}, "both a tokenizer and a directory"},

@@ -16,22 +16,21 @@ var le = binary.LittleEndian
 // pieceLen is the elements that one core converts at a time: 1 MiB of float32.
 const pieceLen = 1 << 18
 
-// inPieces calls do for pieces that make up 0 to n, on all cores, and returns
-// when all are done. No two calls of the same worker, a number from 0, overlap.
-// An embedding is a third of a small model, so a tensor a core would not do.
-func inPieces(n int, do func(worker, begin, end int)) {
+// inPieces divides 0 to n into pieces of pieceLen, processes them on all cores
+// and waits. One tensor per core would not balance: the embedding dominates.
+func inPieces(n int, do func(begin, end int)) {
 	pieces := (n + pieceLen - 1) / pieceLen
 	var next atomic.Int64
-	work := func(worker int) {
+	work := func() {
 		for i := int(next.Add(1)) - 1; i < pieces; i = int(next.Add(1)) - 1 {
-			do(worker, i*pieceLen, min(n, (i+1)*pieceLen))
+			do(i*pieceLen, min(n, (i+1)*pieceLen))
 		}
 	}
 	var wait sync.WaitGroup
 	for worker := 1; worker < min(pieces, workers()); worker++ {
-		wait.Go(func() { work(worker) })
+		wait.Go(work)
 	}
-	work(0)
+	work()
 	wait.Wait()
 }
 

@@ -137,11 +137,11 @@ func TestPiecesMakeUpTheWhole(t *testing.T) {
 	for _, n := range []int{0, 1, pieceLen - 1, pieceLen, pieceLen + 1, 5*pieceLen + 7} {
 		var mu sync.Mutex
 		seen := make([]int, n)
-		inPieces(n, func(worker, begin, end int) {
+		inPieces(n, func(begin, end int) {
 			mu.Lock()
 			defer mu.Unlock()
-			if worker < 0 || worker >= workers() || begin >= end {
-				t.Errorf("of %d: worker %d got %d to %d", n, worker, begin, end)
+			if begin >= end {
+				t.Errorf("of %d: got %d to %d", n, begin, end)
 			}
 			for i := begin; i < end; i++ {
 				seen[i]++
@@ -165,7 +165,7 @@ func BenchmarkConvert(b *testing.B) {
 		b.Run(fmt.Sprint("from ", typ), func(b *testing.B) {
 			b.SetBytes(n * (4 + typ.Size()))
 			for b.Loop() {
-				inPieces(n, func(_, begin, end int) {
+				inPieces(n, func(begin, end int) {
 					decode(values[begin:end], data[begin*int(typ.Size()):end*int(typ.Size())], typ)
 				})
 			}
@@ -175,7 +175,7 @@ func BenchmarkConvert(b *testing.B) {
 		b.Run(fmt.Sprint("to ", typ), func(b *testing.B) {
 			b.SetBytes(n * (4 + typ.Size()))
 			for b.Loop() {
-				inPieces(n, func(_, begin, end int) {
+				inPieces(n, func(begin, end int) {
 					encode(data[begin*int(typ.Size()):end*int(typ.Size())], values[begin:end], typ)
 				})
 			}
@@ -185,7 +185,7 @@ func BenchmarkConvert(b *testing.B) {
 		other := make([]float32, n)
 		b.SetBytes(2 * 4 * n)
 		for b.Loop() {
-			inPieces(n, func(_, begin, end int) { copy(other[begin:end], values[begin:end]) })
+			inPieces(n, func(begin, end int) { copy(other[begin:end], values[begin:end]) })
 		}
 	})
 }

@@ -2,111 +2,156 @@ package checkpoint
 
 import (
 	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/progress"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/safetensors"
 )
 
-// Weights are the open files of a Hugging Face directory, checked to fit a
+// Weights are the open files of a Hugging Face directory, validated against a
 // model's configuration.
 type Weights struct {
-	dir    *safetensors.Dir
-	params []model.Param
+	dir     *safetensors.Dir
+	params  []model.Param
+	tensors map[string]safetensors.Tensor // by parameter name
 }
 
-// OpenWeights opens the weights of dir and checks that each parameter of cfg is
-// there with its shape and a type that can be read (F32, BF16 or F16), and that
-// nothing else is. All that does not fit is in one error, a line each, that
-// names file, tensor, what is expected and what was found. Weights are mapped
-// and not read, but for a copy of a tied head, which is compared.
+// OpenWeights memory-maps the weights in dir and checks that they are exactly
+// the parameters of cfg, with the right shapes, as F32, BF16 or F16. Prefixes
+// that wrappers such as torch.compile add to names are ignored, and a tied matrix
+// may be stored under either name. The error has a line for each mismatch.
 func OpenWeights(dir string, cfg model.Config) (*Weights, error) {
 	d, err := safetensors.OpenDir(dir)
 	if err != nil {
 		return nil, fmt.Errorf("the weights of %s cannot be used:\n%w", dir, err)
 	}
-	w := &Weights{dir: d, params: cfg.Params()}
-	if mistakes := w.fit(dir, cfg); mistakes != nil {
-		return nil, errors.Join(fmt.Errorf("the weights of %s do not fit its config.json:\n%w", dir, joined(mistakes)), d.Close())
+	w := &Weights{dir: d, params: cfg.Params(), tensors: map[string]safetensors.Tensor{}}
+	// Unexpected tensors come first: they often explain the missing ones.
+	errs := w.index(cfg)
+	if errs = append(errs, w.checkParams(dir)...); len(errs) > 0 {
+		if more := len(errs) - maxErrors; more > 0 {
+			errs = append(errs[:maxErrors], fmt.Errorf("and %d more", more))
+		}
+		return nil, errors.Join(fmt.Errorf("the weights of %s do not fit its config.json:\n%w", dir, errors.Join(errs...)), d.Close())
 	}
 	return w, nil
 }
 
-// mostMistakes bounds what is said about one directory: that of another model
-// has hundreds.
-const mostMistakes = 20
+// maxErrors bounds the report: another model's weights give hundreds of errors.
+const maxErrors = 20
 
-func joined(mistakes []error) error {
-	if more := len(mistakes) - mostMistakes; more > 0 {
-		mistakes = append(mistakes[:mostMistakes:mostMistakes], fmt.Errorf("and %d more", more))
-	}
-	return errors.Join(mistakes...)
-}
-
-// fit lists what does not fit.
-func (w *Weights) fit(dir string, cfg model.Config) []error {
-	var mistakes []error
-	wrong := func(where, format string, args ...any) {
-		mistakes = append(mistakes, fmt.Errorf("%s: tensor %w", where, fmt.Errorf(format, args...)))
-	}
-	known := make(map[string]bool, len(w.params))
+// index fills w.tensors and returns an error for each tensor that is no parameter.
+func (w *Weights) index(cfg model.Config) (errs []error) {
+	known := map[string]bool{headName: true}
 	for _, p := range w.params {
 		known[p.Name] = true
-		t, ok := w.dir.Tensor(p.Name)
-		if !ok {
-			remedy := ""
-			if p.Name == headName {
-				remedy = ` (where the head is the embedding, "tie_word_embeddings": true says so)`
-			}
-			wrong(dir, "%s is missing, expected with the shape %v%s", p.Name, p.Shape, remedy)
-			continue
-		}
-		if !slices.EqualFunc(t.Shape, p.Shape, func(found int64, expected int) bool { return found == int64(expected) }) {
-			wrong(t.File, "%s has the shape %v, expected %v", p.Name, t.Shape, p.Shape)
-		}
-		if !readable(t.DType) {
-			wrong(t.File, "%s has the type %s, expected F32, BF16 or F16", p.Name, t.DType)
-		}
 	}
-	for _, name := range w.dir.Names() {
-		t, _ := w.dir.Tensor(name)
-		switch {
-		case known[name], strings.HasSuffix(name, ".rotary_emb.inv_freq"):
-			// Old exporters stored RoPE's frequencies, which follow from config.json.
-		case name == headName: // of a tied model: it is known else
-			if embed, ok := w.dir.Tensor(model.EmbedName); ok && !sameTensor(t, embed) {
-				wrong(t.File, `%s is expected to be a copy of %s, but differs (where the head is of its own, "tie_word_embeddings": false says so)`, name, model.EmbedName)
-			}
+	canonical := canonicalNames(w.dir.Names())
+	for _, stored := range w.dir.Names() {
+		t, _ := w.dir.Tensor(stored)
+		name := canonical[stored]
+		switch first, duplicate := w.tensors[name]; {
+		case duplicate:
+			errs = append(errs, fmt.Errorf("%s: tensors %s and %s are the same parameter; remove one", t.File, first.Name, stored))
+		case known[name]:
+			w.tensors[name] = t
+		case strings.HasSuffix(name, ".rotary_emb.inv_freq"):
+			// Old exporters stored the RoPE frequencies, which follow from config.json.
 		default:
-			wrong(t.File, "%s, %s %v, is not expected: a %s model with this config.json has none", name, t.DType, t.Shape, cfg.Family)
+			errs = append(errs, fmt.Errorf("%s: tensor %s, %s %v, is not expected: a %s model with this config.json has none", t.File, stored, t.DType, t.Shape, cfg.Family))
 		}
 	}
-	return mistakes
+	if head, ok := w.tensors[headName]; ok && cfg.Tied {
+		if embed, ok := w.tensors[model.EmbedName]; !ok {
+			w.tensors[model.EmbedName] = head
+		} else if !sameTensor(head, embed) {
+			errs = append(errs, fmt.Errorf(`%s: tensor %s is expected to be a copy of %s, but differs (for a separate head, set "tie_word_embeddings": false)`, head.File, head.Name, embed.Name))
+		}
+	}
+	return errs
 }
 
-// headName is the head of a model whose head is not tied.
-var headName = model.Config{}.HeadName()
+// checkParams returns an error for each parameter that is missing or has the wrong shape or type.
+func (w *Weights) checkParams(dir string) (errs []error) {
+	for _, p := range w.params {
+		t, ok := w.tensors[p.Name]
+		if !ok {
+			hint := ""
+			if p.Name == headName {
+				hint = ` (for a head that shares the embedding, set "tie_word_embeddings": true)`
+			}
+			errs = append(errs, fmt.Errorf("%s: tensor %s is missing, expected with the shape %v%s", dir, p.Name, p.Shape, hint))
+			continue
+		}
+		if !slices.Equal(t.Shape, shapeOf(p)) {
+			errs = append(errs, fmt.Errorf("%s: tensor %s has the shape %v, expected %v", t.File, t.Name, t.Shape, p.Shape))
+		}
+		if !readable(t.DType) {
+			errs = append(errs, fmt.Errorf("%s: tensor %s has the type %s, expected F32, BF16 or F16", t.File, t.Name, t.DType))
+		}
+	}
+	return errs
+}
+
+func shapeOf(p model.Param) []int64 {
+	shape := make([]int64, len(p.Shape))
+	for i, n := range p.Shape {
+		shape[i] = int64(n)
+	}
+	return shape
+}
 
 func sameTensor(a, b safetensors.Tensor) bool {
 	return a.DType == b.DType && slices.Equal(a.Shape, b.Shape) && bytes.Equal(a.Data, b.Data)
 }
 
-// Read converts a part of a parameter, which begins with element first, to
-// float32, exactly: as much of it as dst holds. It uses all cores. A parameter
-// that the model does not have, or not so much of, is the caller's mistake.
+// Read converts len(dst) elements of a parameter, from element first on, to
+// float32 without rounding. It uses all cores, and panics if the range is invalid.
 func (w *Weights) Read(param string, first int, dst []float32) {
-	from, _ := w.dir.Tensor(param)
+	from := w.tensors[param]
 	size := int(from.DType.Size())
 	if first < 0 || (first+len(dst))*size > len(from.Data) {
 		panic(fmt.Sprintf("checkpoint: parameter %s is shorter than %d elements from %d on", param, len(dst), first))
 	}
-	inPieces(len(dst), func(_, begin, end int) {
+	inPieces(len(dst), func(begin, end int) {
 		decode(dst[begin:end], from.Data[(first+begin)*size:(first+end)*size], from.DType)
 	})
 }
 
+// Digest returns a hexadecimal hash of the parameters' names, types, shapes and
+// bytes. It does not depend on how they are divided among files. Pieces are
+// hashed with SHA-256 on all cores, and their hashes are hashed in order.
+func (w *Weights) Digest(ctx context.Context) (string, error) {
+	h := sha256.New()
+	for _, p := range w.params {
+		t := w.tensors[p.Name]
+		sums := make([][sha256.Size]byte, (len(t.Data)+pieceLen-1)/pieceLen)
+		inPieces(len(t.Data), func(begin, end int) {
+			if ctx.Err() == nil {
+				sums[begin/pieceLen] = sha256.Sum256(t.Data[begin:end])
+				progress.Tick(ctx)
+			}
+		})
+		if err := ctx.Err(); err != nil {
+			return "", err
+		}
+		fmt.Fprintf(h, "%s %s %v\n", p.Name, t.DType, t.Shape)
+		for _, sum := range sums {
+			h.Write(sum[:])
+		}
+	}
+	return hex.EncodeToString(h.Sum(nil)), nil
+}
+
 // Close unmaps the files. A second call does nothing.
-func (w *Weights) Close() error { return w.dir.Close() }
+func (w *Weights) Close() error {
+	w.tensors = nil
+	return w.dir.Close()
+}

@@ -253,3 +253,46 @@ func TestReadingMoreThanAParameterHasPanics(t *testing.T) {
 	}()
 	w.Read(model.EmbedName, 1, make([]float32, tiny(true).Vocab*tiny(true).Hidden))
 }
+
+func TestWrappedTensorNamesLoad(t *testing.T) {
+	for name, rename := range map[string]func(string) string{
+		"torch.compile":   func(n string) string { return "_orig_mod." + n },
+		"DDP and compile": func(n string) string { return "module._orig_mod." + n },
+		"Lightning":       func(n string) string { return "model." + n },
+		"bare decoder":    func(n string) string { return strings.TrimPrefix(n, "model.") },
+		"wrapped block":   strings.NewReplacer("layers.1.", "layers.1._checkpoint_wrapped_module.").Replace,
+	} {
+		t.Run(name, func(t *testing.T) {
+			d, want := directoryOf(tiny(false), safetensors.F32, 1)
+			renamed := map[string]tensor{}
+			for name, x := range d[safetensors.SingleFile] {
+				renamed[rename(name)] = x
+			}
+			d[safetensors.SingleFile] = renamed
+			sameBits(t, load(t, d.write(t), tiny(false)), want)
+		})
+	}
+}
+
+func TestTiedMatrixStoredAsHeadLoads(t *testing.T) {
+	d, want := directoryOf(tiny(true), safetensors.F32, 1)
+	d[safetensors.SingleFile]["lm_head.weight"] = d[safetensors.SingleFile][model.EmbedName]
+	d.remove(model.EmbedName)
+	sameBits(t, load(t, d.write(t), tiny(true)), want)
+}
+
+func TestDigestDependsOnValuesNotOnShards(t *testing.T) {
+	digest := func(shards int, flip byte) string {
+		d, _ := directoryOf(tiny(true), safetensors.F32, shards)
+		d.change(model.NormName, func(x *tensor) { x.data[len(x.data)-1] ^= flip })
+		w, err := checkpoint.OpenWeights(d.write(t), tiny(true))
+		check(t, err)
+		defer w.Close()
+		sum, err := w.Digest(t.Context())
+		check(t, err)
+		return sum
+	}
+	if base, sharded, changed := digest(1, 0), digest(3, 0), digest(1, 1); sharded != base || changed == base {
+		t.Errorf("digest %s; in three shards %s; with one bit changed %s", base, sharded, changed)
+	}
+}

@@ -43,7 +43,7 @@ type Llama3Scaling struct {
 const (
 	mostWidth     = 1 << 22
 	mostVocab     = 1 << 24
-	mostLayers    = 1 << 12
+	mostLayers    = 512 // planning time is quadratic in this; Llama 3.1 405B has 126
 	mostPositions = 1<<31 - 1
 )
 

@@ -2,7 +2,10 @@ package model
 
 import (
 	"errors"
+	"fmt"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/hfcache"
 )
 
 // ParseConfig reads a config.json. It takes transformers 4's form and transformers 5's, and fills
@@ -13,6 +16,9 @@ import (
 //
 // Defaults: transformers 5.24, configuration_*.py of the families.
 func ParseConfig(text []byte, name string) (Config, error) {
+	if err := hfcache.CheckPlaceholder(text); err != nil {
+		return Config{}, fmt.Errorf("%s: %w", name, err)
+	}
 	f, err := readFields(text, name, "")
 	if err != nil {
 		return Config{}, err
@@ -162,23 +168,36 @@ func refuseUnsupported(f *fields, of family, c Config) {
 			}
 		}
 	}
+	if pruned := f.object("pruned_heads"); pruned != nil && len(pruned.left()) > 0 {
+		f.wrong("pruned_heads", "pruned attention heads are not supported")
+	}
+	f.only("is_causal", "true", "attention is causal")
 	f.ignore(harmless...)
 	for _, key := range f.left() {
-		if strings.HasSuffix(key, "_token_id") {
+		if strings.HasSuffix(key, "_token_id") || strings.HasSuffix(key, "_version") || strings.HasPrefix(key, "_") || strings.HasPrefix(key, "unsloth_") {
 			f.ignore(key)
 		}
 	}
 }
 
-// harmless are the fields that transformers or a well-known tool writes and that no number of a
-// decoder depends on. Precision is the run's choice, sampling the caller's.
+// harmless are fields that transformers or common trainers write and that do not affect the
+// model's outputs. So are token ids, version stamps and private fields, which match by pattern.
 var harmless = []string{
-	"architectures", "dtype", "torch_dtype", "transformers_version", "use_cache",
-	"_name_or_path", "name_or_path", "_commit_hash", "is_llama_config", "pretraining_tp",
-	"_attn_implementation", "attn_implementation", "_attn_implementation_autoset",
-	"output_attentions", "output_hidden_states", "return_dict", "return_dict_in_generate", "torchscript",
+	// Loading and bookkeeping.
+	"architectures", "dtype", "torch_dtype", "use_cache", "name_or_path", "model_name", "is_llama_config",
+	"pretraining_tp", "attn_implementation", "tokenizer_class", "prefix", "transformers.js_config",
+	"base_model_tp_plan", "base_model_pp_plan", "keys_to_ignore_at_inference",
+	// PretrainedConfig's fields for other architectures and frameworks.
+	"output_attentions", "output_hidden_states", "return_dict", "torchscript", "use_bfloat16", "tf_legacy_loss",
 	"id2label", "label2id", "num_labels", "problem_type", "finetuning_task", "task_specific_params",
-	"tokenizer_class", "prefix", "transformers.js_config", "unsloth_fixed", "unsloth_version",
-	"do_sample", "temperature", "top_k", "top_p", "typical_p", "repetition_penalty", "length_penalty",
-	"max_length", "min_length", "num_beams", "num_return_sequences", "max_new_tokens",
+	"is_decoder", "tie_encoder_decoder", "cross_attention_hidden_size",
+	// Trainers.
+	"gradient_checkpointing", "use_flash_attention", "use_flash_attention_2", "use_flash_attn", "loss_type",
+	"tokenizer_padding_side", "tokenizer_model_max_length", "model_max_length", "max_seq_length", "max_sequence_length",
+	// Generation defaults.
+	"do_sample", "temperature", "top_k", "top_p", "min_p", "typical_p", "repetition_penalty", "length_penalty",
+	"max_length", "min_length", "max_new_tokens", "min_new_tokens", "num_return_sequences",
+	"num_beams", "num_beam_groups", "diversity_penalty", "early_stopping", "exponential_decay_length_penalty",
+	"no_repeat_ngram_size", "encoder_no_repeat_ngram_size", "bad_words_ids", "suppress_tokens", "begin_suppress_tokens",
+	"output_scores", "return_dict_in_generate", "remove_invalid_values", "cache_implementation",
 }

@@ -40,6 +40,11 @@ type Model struct {
 	Family     Value[string] `json:"family"`     // such as "qwen2"
 	Source     Value[string] `json:"source"`     // the directory, shape or name it came from
 	Parameters Value[int64]  `json:"parameters"` // a tied matrix counted once
+
+	// Weights is "loaded" or "fresh" (random); it is absent from older records.
+	Weights    string `json:"weights,omitempty"`
+	WeightsDir string `json:"weights_dir,omitempty"` // where loaded weights were read
+	Revision   string `json:"revision,omitempty"`    // the commit of a Hub model
 }
 
 // Data is what the model was trained and measured on.

@@ -12,6 +12,8 @@ import (
 	"strconv"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/gofsdp/gofsdp/internal/hfcache"
 )
 
 const (
@@ -50,6 +52,12 @@ func parseHeader(file []byte) (*header, error) {
 	}
 	n := binary.LittleEndian.Uint64(file)
 	if n > maxHeader {
+		if err := hfcache.CheckPlaceholder(file); err != nil {
+			return nil, err
+		}
+		if bytes.HasPrefix(file, []byte("PK\x03\x04")) || bytes.HasPrefix(file, []byte("GGUF")) {
+			return nil, errors.New("the file is a renamed PyTorch or GGUF checkpoint; convert it with transformers' save_pretrained")
+		}
 		return nil, fmt.Errorf("offset 0: the header claims %d bytes, more than the format's limit of %d: not a safetensors file, or a damaged one", n, maxHeader)
 	}
 	if n > uint64(len(file)-lengthBytes) {

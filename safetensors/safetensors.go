@@ -16,7 +16,7 @@
 // when it is complete.
 //
 // The package knows the format alone. It must not know models, devices, ranks
-// or how a tensor is used; it imports nothing of ours.
+// or how a tensor is used.
 package safetensors
 
 import (

@@ -53,12 +53,7 @@ type span struct{ begin, end int64 }
 // be written are refused, all at once, before anything is created; so is a file
 // that does not fit the free space of the disk.
 func Create(path string, entries []Entry, metadata map[string]string) (*Writer, error) {
-	w := &Writer{
-		path:    path,
-		index:   make(map[string]int, len(entries)),
-		tensors: make([]placed, len(entries)),
-		written: make([][]span, len(entries)),
-	}
+	w := &Writer{path: path, written: make([][]span, len(entries))}
 	head, err := w.layout(entries, metadata)
 	if err != nil {
 		return nil, fmt.Errorf("safetensors: %s: %w", path, err)
@@ -78,8 +73,15 @@ func Create(path string, entries []Entry, metadata map[string]string) (*Writer, 
 	return w, nil
 }
 
+// Header returns the bytes that precede the data in a file with these tensors.
+// To write a file as a stream, follow it with each tensor's bytes in order.
+func Header(entries []Entry, metadata map[string]string) ([]byte, error) {
+	return new(Writer).layout(entries, metadata)
+}
+
 // layout gives every tensor its place and returns the file's first bytes.
 func (w *Writer) layout(entries []Entry, metadata map[string]string) ([]byte, error) {
+	w.index, w.tensors = make(map[string]int, len(entries)), make([]placed, len(entries))
 	var mistakes []error
 	var end int64
 	for i, e := range entries {

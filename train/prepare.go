@@ -1,15 +1,11 @@
 package train
 
 import (
-	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"runtime"
 	"sync"
 
 	"github.com/gofsdp/gofsdp/checkpoint"
-	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/model"
@@ -100,40 +96,6 @@ const prefill = 64
 // Decoding returns the plan of generating one sequence of up to length tokens.
 func Decoding(length int) fsdp.Decoding {
 	return fsdp.Decoding{Seqs: 1, CacheLen: length, Prefill: min(prefill, length)}
-}
-
-// OpenModel resolves a model's name and loads its tokenizer, nil where it has
-// none. The weights are opened, and so checked, where they are there and
-// wanted: mode is auto, load or fresh. The caller closes them.
-func OpenModel(name, mode string) (model.Source, *tokenizer.Tokenizer, *checkpoint.Weights, error) {
-	src, err := model.Resolve(name)
-	if err != nil {
-		return src, nil, nil, err
-	}
-	if mode == "load" && !src.HasWeights {
-		return src, nil, nil, fmt.Errorf("train.weights: load, but the model %s has no weights: name a directory that has, or begin with fresh ones", name)
-	}
-	var errs []error
-	var tok *tokenizer.Tokenizer
-	var weights *checkpoint.Weights
-	if src.Dir != "" {
-		path := filepath.Join(src.Dir, "tokenizer.json")
-		if _, err := os.Stat(path); err == nil {
-			tok, err = tokenizer.Load(path)
-			errs = append(errs, err)
-		}
-		if src.HasWeights && mode != "fresh" {
-			weights, err = checkpoint.OpenWeights(src.Dir, src.Config)
-			errs = append(errs, err)
-		}
-	}
-	if err := errors.Join(errs...); err != nil {
-		if weights != nil {
-			err = errors.Join(err, weights.Close())
-		}
-		return src, nil, nil, err
-	}
-	return src, tok, weights, nil
 }
 
 // CheckMemory returns an error where the plans of so many ranks, which share the

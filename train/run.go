@@ -5,12 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"math"
 
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/safetensors"
@@ -19,8 +21,10 @@ import (
 // Work is what a run does, wherever it runs.
 type Work struct {
 	Model string
-	Data  data.Settings
-	Train Settings
+	// Revision pins a Hub model to a commit in the local cache. It may be empty.
+	Revision string
+	Data     data.Settings
+	Train    Settings
 }
 
 // Place is which of a run's ranks this process is. The zero value is the only
@@ -115,10 +119,11 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	if log == nil {
 		log = func(string, ...any) {}
 	}
-	src, tok, weights, err := OpenModel(w.Model, w.Train.Weights)
+	src, tok, weights, err := OpenModel(hfcache.AtRevision(w.Model, w.Revision), w.Train.Weights)
 	if err != nil {
 		return nil, err
 	}
+	src.Name = w.Model
 	r = &Run{Work: w, Model: src, info: info, apart: place.Apart != nil, weights: weights}
 	defer func() {
 		if err != nil {
@@ -144,14 +149,17 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	if r.Data, err = data.Prepare(ctx, w.Data, tok, log); err != nil {
 		return r, err
 	}
-	if int(r.Data.MaxID) >= src.Config.Vocab {
-		return r, fmt.Errorf("data.tokenizer: the text has token %d, but the model's vocabulary has %d: this is not the model's tokenizer", r.Data.MaxID, src.Config.Vocab)
+	if err := checkVocabulary(r.Data.Tokenizer, r.Data.MaxID, src.Config.Vocab); err != nil {
+		return r, fmt.Errorf("data.tokenizer: %w", err)
 	}
 	if err = errors.Join(r.checkPrompts(r.Plan), r.checkSteps()); err != nil {
 		return r, err
 	}
-	_, err = data.NewSampler(r.Data.Train, w.Train.Batch)
-	return r, err
+	if _, err = data.NewSampler(r.Data.Train, w.Train.Batch); err != nil {
+		return r, err
+	}
+	log("weights: %s", r.weightsOrigin())
+	return r, nil
 }
 
 // checkPrompts finds the samples' prompts that could not be continued.
@@ -207,11 +215,19 @@ func (r *Run) DiskBytes() int64 {
 	return size*r.Model.Config.NumParams() + 1<<20
 }
 
-// Export writes the weights as a Hugging Face directory; of several ranks all
-// call it, and the first writes. It returns when all is written, on all ranks. A fine-tuned model keeps its own tokenizer's
-// and generation's files; a tokenizer that came from elsewhere is written beside
-// the weights.
+// Export writes the model as a Hugging Face directory. It is collective: rank 0
+// writes, and every rank returns once all is written.
 func (r *Run) Export(dir string) error {
+	return r.export(func(x checkpoint.Export) error { return checkpoint.WriteHuggingFace(dir, x) })
+}
+
+// ExportTo is Export through create, which only rank 0 calls. See
+// [checkpoint.StreamHuggingFace] for its contract.
+func (r *Run) ExportTo(create func(name string) (io.WriteCloser, error)) error {
+	return r.export(func(x checkpoint.Export) error { return checkpoint.StreamHuggingFace(create, x) })
+}
+
+func (r *Run) export(write func(checkpoint.Export) error) error {
 	if r.Plan.Rank != 0 {
 		for u := range r.Plan.Units {
 			if err := r.whole(u); err != nil {
@@ -224,20 +240,10 @@ func (r *Run) Export(dir string) error {
 	if r.Work.Train.Export == "bf16" {
 		x.Type = safetensors.BF16
 	}
-	if r.Work.Data.Tokenizer == data.TokenizerModel {
-		x.From = r.Model.Dir
-	} else {
-		tok := r.Data.Tokenizer
-		text, err := tok.MarshalJSON()
-		if err != nil {
-			return err
-		}
-		x.Tokenizer = text
-		if id, ok := tok.EndOfText(); ok {
-			x.EndOfText = string(tok.TokenBytes(id))
-		}
+	if err := r.exportTokenizer(&x); err != nil {
+		return err
 	}
-	if err := checkpoint.WriteHuggingFace(dir, x); err != nil {
+	if err := write(x); err != nil {
 		return err
 	}
 	return r.together()
@@ -311,12 +317,12 @@ func (r *Run) place() string {
 
 // Describe fills in what the run knows of its record.
 func (r *Run) Describe(rec *record.Run) {
-	i, d, src := r.info, r.Data, r.Model
+	i, d := r.info, r.Data
 	rec.ISA, rec.Threads = record.Known(i.ISA), record.Known(i.Threads*r.Plan.Mesh.Size())
 	if i.Threads == 0 {
 		rec.Threads = record.Unknown[int]("they are a GPU's")
 	}
-	rec.Model = record.Model{Family: record.Known(src.Config.Family), Source: record.Known(src.Name), Parameters: record.Known(src.Config.NumParams())}
+	r.describeModel(&rec.Model)
 	rec.Data = record.Data{
 		Fingerprint: record.Known(d.Fingerprint),
 		Documents:   record.Known(int64(d.Train.Documents())), Tokens: record.Known(d.Train.Tokens()),

@@ -1,12 +1,14 @@
 package train
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/model"
 )
 
 // Ready is a model with its weights on a device, for generation or evaluation.
@@ -19,7 +21,11 @@ type Ready struct {
 // of place (its Apart). shape says what the plan is to do; it may count a text's
 // tokens. The caller closes it.
 func OpenForUse(name, precision string, place Place, dev device.Device, shape func(o *fsdp.Options, tokens func(string) int) error) (m *Ready, err error) {
-	src, tok, weights, err := OpenModel(name, "auto")
+	src, err := model.Resolve(name)
+	if err = cmp.Or(err, src.WeightsErr); err != nil {
+		return nil, err
+	}
+	tok, weights, err := openFiles(src, src.HasWeights)
 	if err != nil {
 		return nil, err
 	}
@@ -31,7 +37,7 @@ func OpenForUse(name, precision string, place Place, dev device.Device, shape fu
 		return nil, fmt.Errorf("%s has no tokenizer.json", src.Dir)
 	}
 	o := fsdp.Options{Model: src.Config, Type: Settings{Precision: precision}.Type()}
-	if err := shape(&o, func(text string) int { return len(tok.Encode(nil, text)) }); err != nil {
+	if err := shape(&o, func(text string) int { return len(tok.EncodeDocument(nil, text)) }); err != nil {
 		return nil, err
 	}
 	plan, err := fsdp.NewPlan(o)

@@ -9,19 +9,24 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/hub"
 	"github.com/gofsdp/gofsdp/train"
 )
 
 // modelFlags are the flags of whoever opens a model for use.
 type modelFlags struct {
-	Model     string `arg:"" help:"Directory with weights, such as runs/quickstart-0001/model, or a Hub name in the local cache."`
+	Model     string `arg:"" help:"Directory with weights, such as runs/quickstart-0001/model, or a Hub name, which is downloaded if necessary."`
 	Precision string `default:"f32" enum:"f32,bf16" help:"What weights and activations compute in: f32 or bf16."`
 	Threads   int    `default:"0" help:"Threads that compute; 0 takes all cores."`
 	Device    string `default:"auto" enum:"auto,cpu,cuda,sim" help:"What computes: auto, cpu, cuda or sim, as scaling.device says of a run."`
 }
 
-// open opens the device that the flags name.
+// open downloads the model if necessary and opens the device.
 func (f modelFlags) open(a *app) (device.Device, train.Place, error) {
+	log := func(format string, args ...any) { fmt.Fprintf(a.err, format+"\n", args...) }
+	if err := hub.Fetch(a.ctx, f.Model, hub.Options{Weights: true, Log: log}); err != nil {
+		return nil, train.Place{}, byFlag(err)
+	}
 	s := config.Scaling{Workers: 1, Nodes: 1, Threads: f.Threads, ISA: autoISA, Device: f.Device, Graphs: "auto"}
 	on, err := choose(s, a.err)
 	if err != nil {

@@ -38,6 +38,9 @@ func TestMain(m *testing.M) {
 	if _, err := cuda.Open(cuda.Sources{}); err == nil { // no test is to take a GPU unasked
 		os.Setenv("CUDA_VISIBLE_DEVICES", "")
 	}
+	if strings.HasSuffix(os.Args[0], ".test") { // not the commands, whose environment a test chooses
+		os.Setenv("HF_HUB_OFFLINE", "1")
+	}
 	testscript.Main(m, map[string]func(){"gofsdp": main, differingCommand: differingMain})
 }
 
@@ -68,6 +71,7 @@ func runScripts(t *testing.T, dir string) {
 			}
 			env.Setenv("XDG_CACHE_HOME", filepath.Join(env.WorkDir, ".cache"))
 			env.Setenv("HF_HOME", filepath.Join(env.WorkDir, "hf"))
+			env.Setenv("HF_HUB_OFFLINE", "1")
 			files, err := listing(env.WorkDir)
 			env.Values["files"] = &files
 			return err
@@ -84,6 +88,7 @@ func runScripts(t *testing.T, dir string) {
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
 			"exits": exits, "unchanged": unchanged, "corpus": corpus, "bytes": writeBytes,
 			"same-settings": sameSettings, "json": jsonValue, "held-out": heldOut,
+			"model": completeModel, "hub": serveHub,
 		},
 	})
 }

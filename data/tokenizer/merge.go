@@ -3,6 +3,7 @@ package tokenizer
 import (
 	"math"
 	"math/bits"
+	"slices"
 )
 
 // A pair is two neighbouring ids, the left one in the upper half.
@@ -139,8 +140,8 @@ func (m *merger) scan(table *mergeTable) []int32 {
 // long does the same with a linked list and a heap, in time n log n.
 func (m *merger) long(table *mergeTable) []int32 {
 	n := len(m.ids)
-	m.merges, m.next, m.prev = m.merges[:0], m.next[:0], m.prev[:0]
-	m.queue.items = m.queue.items[:0]
+	m.merges, m.next, m.prev = slices.Grow(m.merges[:0], n), slices.Grow(m.next[:0], n), slices.Grow(m.prev[:0], n)
+	m.queue.items = slices.Grow(m.queue.items[:0], n)
 	m.queue.less = func(a, b merge) bool { return a < b }
 	// look up the merge of the pair at i anew and queue it.
 	look := func(i int32) {

@@ -6,35 +6,44 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/gofsdp/gofsdp/internal/hfcache"
 )
 
-// Load reads a tokenizer.json.
+// Load reads a tokenizer file. If it is named tokenizer.json, Load also reads the
+// model files beside it, as transformers' AutoTokenizer does: they name the
+// end-of-text and stop tokens, and may add tokens.
 func Load(path string) (*Tokenizer, error) {
 	data, err := os.ReadFile(path)
+	var settings modelSettings
+	if err == nil && filepath.Base(path) == hfcache.TokenizerFile {
+		settings, err = readModelSettings(filepath.Dir(path))
+	}
 	if err != nil {
 		return nil, fmt.Errorf("tokenizer: %w", err)
 	}
-	return Parse(data, path)
+	return parseWith(data, path, settings)
 }
 
-// Parse makes a tokenizer of the content of a tokenizer.json. The error, whose
-// lines begin with name, has all mistakes of the file at once. Encode does what
-// the library does with add_special_tokens left on; what would make the two
-// differ is a mistake: truncation, padding, tokens added around a text, and
-// normalizers, pre-tokenizers, models, or settings of them, that this package
-// does not have.
-func Parse(data []byte, name string) (*Tokenizer, error) {
+// Parse builds a tokenizer from the content of a tokenizer.json. It rejects every
+// unsupported setting that would change the ids; each line of the error begins
+// with name. Saved truncation and padding are ignored, as in transformers.
+func Parse(data []byte, name string) (*Tokenizer, error) { return parseWith(data, name, modelSettings{}) }
+
+func parseWith(data []byte, name string, settings modelSettings) (*Tokenizer, error) {
+	if err := hfcache.CheckPlaceholder(data); err != nil {
+		return nil, fmt.Errorf("%s: %w", name, err)
+	}
 	c := &checker{name: name}
 	if !utf8.Valid(data) {
 		return nil, fmt.Errorf("%s: not UTF-8 text, so not a tokenizer.json", name)
 	}
 	var file struct {
 		Version       json.RawMessage `json:"version"`
-		Truncation    json.RawMessage `json:"truncation"`
-		Padding       json.RawMessage `json:"padding"`
 		AddedTokens   json.RawMessage `json:"added_tokens"`
 		Normalizer    json.RawMessage `json:"normalizer"`
 		PreTokenizer  json.RawMessage `json:"pre_tokenizer"`
@@ -55,18 +64,16 @@ func Parse(data []byte, name string) (*Tokenizer, error) {
 	}
 	t := &Tokenizer{}
 	c.oneOf("version", file.Version, `"1.0"`)
-	c.oneOf("truncation", file.Truncation, "null")
-	c.oneOf("padding", file.Padding, "null")
 	c.normalizer(file.Normalizer, &t.rules)
 	c.preTokenizer(file.PreTokenizer, &t.rules)
-	c.postProcessor("post_processor", file.PostProcessor)
+	before, after := c.postProcessor("post_processor", file.PostProcessor)
 	if c.kind("decoder", file.Decoder, "ByteLevel") != "" {
 		c.object("decoder", file.Decoder, fields{"type": nil, "add_prefix_space": nil, "trim_offsets": nil, "use_regex": nil})
 	}
 	c.model(file.Model, &t.rules)
 
 	model, ids := c.vocab(file.Model.Vocab)
-	added := c.addedTokens(file.AddedTokens, model, ids, t.nfc)
+	added := c.addedTokens(file.AddedTokens, settings.tokens, model, ids, t.nfc)
 	if len(c.errs) > 0 {
 		return nil, c.err()
 	}
@@ -75,10 +82,12 @@ func Parse(data []byte, name string) (*Tokenizer, error) {
 	if missing := t.MissingBytes(); len(missing) > 0 && !isNull(file.Model.UnkToken) {
 		c.errorf("model.unk_token", "%s: supported is null when the vocabulary lacks a byte, and it lacks %d, the first is 0x%02X", file.Model.UnkToken, len(missing), missing[0])
 	}
+	t.finish()
+	settings.apply(t)
+	c.addedAroundText(t, before, after)
 	if len(c.errs) > 0 {
 		return nil, c.err()
 	}
-	t.finish()
 	return t, nil
 }
 
@@ -277,20 +286,54 @@ func (c *checker) split(path string, raw json.RawMessage) Pattern {
 	return ""
 }
 
-// postProcessor takes those that leave the ids of a single text as they are.
-func (c *checker) postProcessor(path string, raw json.RawMessage) {
+// postProcessor returns the ids that are added before and after a single text.
+func (c *checker) postProcessor(path string, raw json.RawMessage) (before, after []int32) {
 	switch c.kind(path, raw, "null", "ByteLevel", "TemplateProcessing", "Sequence") {
 	case "Sequence":
 		for i, step := range c.list(path, raw, "processors") {
-			c.postProcessor(fmt.Sprintf("%s.processors[%d]", path, i), step)
+			b, a := c.postProcessor(fmt.Sprintf("%s.processors[%d]", path, i), step)
+			before, after = append(b, before...), append(after, a...)
 		}
 	case "TemplateProcessing":
-		var template struct {
-			Single []map[string]json.RawMessage `json:"single"`
+		return c.template(path, raw)
+	}
+	return before, after
+}
+
+func (c *checker) template(path string, raw json.RawMessage) (before, after []int32) {
+	var template struct {
+		Single []struct{ Sequence, SpecialToken struct{ ID string } } `json:"single"`
+		Tokens map[string]struct{ IDs []int32 }                       `json:"special_tokens"`
+	}
+	valid, texts := json.Unmarshal(raw, &template) == nil, 0
+	for _, piece := range template.Single {
+		switch token, known := template.Tokens[piece.SpecialToken.ID]; {
+		case piece.Sequence.ID != "":
+			texts++
+		case !known:
+			valid = false
+		case texts == 0:
+			before = append(before, token.IDs...)
+		default:
+			after = append(after, token.IDs...)
 		}
-		if json.Unmarshal(raw, &template) != nil || len(template.Single) != 1 || template.Single[0]["Sequence"] == nil {
-			c.errorf(path+".single", "%s: supported is a template that adds nothing to a single text, [{\"Sequence\":{\"id\":\"A\",\"type_id\":0}}]", short(raw))
-		}
+	}
+	if !valid || texts != 1 {
+		c.errorf(path+".single", "%s: expected one Sequence, and tokens listed in special_tokens", short(raw))
+	}
+	return before, after
+}
+
+// addedAroundText checks the post-processor's tokens. A trailing end-of-text
+// token needs no handling, because every document ends with it anyway.
+func (c *checker) addedAroundText(t *Tokenizer, before, after []int32) {
+	if len(before) == 1 && t.TokenBytes(before[0]) != nil {
+		t.beginOfText = before[0]
+	} else if len(before) > 0 {
+		c.errorf("post_processor", "adds the ids %v before a text: expected at most one token of the vocabulary", before)
+	}
+	if len(after) > 0 && !slices.Equal(after, []int32{t.endOfText}) {
+		c.errorf("post_processor", "adds the ids %v after a text: expected at most the end-of-text token", after)
 	}
 }
 

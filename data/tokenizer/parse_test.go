@@ -59,8 +59,6 @@ const (
 
 func TestWhatWouldChangeTheResultIsRefusedByName(t *testing.T) {
 	for name, test := range map[string]struct{ old, new, want string }{
-		"truncation":                  {`"truncation":null`, `"truncation":{"max_length":5}`, `truncation: {"max_length":5}: supported is null`},
-		"padding":                     {`"padding":null`, `"padding":{}`, `padding: {}: supported is null`},
 		"another version":             {`"version":"1.0"`, `"version":"2.0"`, `version: "2.0": supported is "1.0"`},
 		"no version":                  {`"version":"1.0",`, ``, `version: missing`},
 		"another normalizer":          {`"normalizer":null`, `"normalizer":{"type":"NFKC"}`, `normalizer: {"type":"NFKC"}: supported is null or NFC`},
@@ -85,35 +83,35 @@ func TestWhatWouldChangeTheResultIsRefusedByName(t *testing.T) {
 			preTokenizer, `{"type":"Sequence","pretokenizers":[` + preTokenizer + `,` + preTokenizer + `]}`,
 			`supported is ByteLevel alone or Split and ByteLevel`,
 		},
-		"an empty sequence":         {preTokenizer, `{"type":"Sequence","pretokenizers":[]}`, `pre_tokenizer: `},
-		"a template that adds":      {`"post_processor":null`, `"post_processor":{"type":"TemplateProcessing","single":[{"SpecialToken":{"id":"<s>","type_id":0}},{"Sequence":{"id":"A","type_id":0}}]}`, `post_processor.single: `},
-		"another post-processor":    {`"post_processor":null`, `"post_processor":{"type":"BertProcessing"}`, `post_processor: {"type":"BertProcessing"}`},
-		"one hidden in a sequence":  {`"post_processor":null`, `"post_processor":{"type":"Sequence","processors":[{"type":"ByteLevel"},{"type":"RobertaProcessing"}]}`, `post_processor.processors[1]: `},
-		"another decoder":           {`"decoder":{"type":"ByteLevel"`, `"decoder":{"type":"WordPiece"`, `decoder: {"type":"WordPiece"`},
-		"another model":             {`"type":"BPE"`, `"type":"Unigram"`, `model.type: "Unigram": supported is "BPE"`},
-		"dropout":                   {`"dropout":null`, `"dropout":0.1`, `model.dropout: 0.1: supported is null`},
-		"a prefix of subwords":      {`"continuing_subword_prefix":null`, `"continuing_subword_prefix":"##"`, `model.continuing_subword_prefix: "##"`},
-		"a suffix of words":         {`"end_of_word_suffix":null`, `"end_of_word_suffix":"</w>"`, `model.end_of_word_suffix: "</w>"`},
-		"byte fallback":             {`"byte_fallback":false`, `"byte_fallback":true`, `model.byte_fallback: true`},
-		"a merge without token":     {`[["a","b"]]`, `[["a","c"]]`, `model.merges: entry 0, "a" and "c": these two and "ac" must be in model.vocab`},
-		"a merge twice":             {`[["a","b"]]`, `["a b",["a","b"]]`, `model.merges: entry 1, "a" and "b": the pair appears twice`},
-		"a merge of three":          {`[["a","b"]]`, `[["a","b","c"]]`, `model.merges: entry 0 must be`},
-		"a merge of one":            {`[["a","b"]]`, `["ab"]`, `model.merges: entry 0 must be`},
-		"a merge that is a number":  {`[["a","b"]]`, `[7]`, `model.merges: entry 0 must be`},
-		"merges that are no list":   {`[["a","b"]]`, `{}`, `model.merges: {}: must be a list`},
-		"an id twice":               {`"ab":256`, `"ab":255`, `model.vocab: id 255 belongs to two tokens`},
-		"a token twice":             {`"ab":256`, `"ab":256,"ab":257`, `model.vocab: token "ab" appears twice, with ids 256 and 257`},
-		"a huge id":                 {`"ab":256`, `"ab":999999999`, `model.vocab: token "ab": id 999999999: supported are ids from 0 to 1048575`},
-		"a fraction as id":          {`"ab":256`, `"ab":256.5`, `model.vocab: token "ab": its id must be an integer`},
-		"a string as id":            {`"ab":256`, `"ab":"256"`, `model.vocab: token "ab": its id must be an integer`},
-		"an empty token":            {`"ab":256`, `"ab":256,"":257`, `model.vocab: id 257: a token must not be empty`},
-		"a stripping token":         {`"added_tokens":[]`, `"added_tokens":[` + strings.Replace(added(257, "<x>"), `"lstrip":false`, `"lstrip":true`, 1) + `]`, `added_tokens[0] "<x>": lstrip is true: supported is false`},
-		"a single word":             {`"added_tokens":[]`, `"added_tokens":[` + strings.Replace(added(257, "<x>"), `"single_word":false`, `"single_word":true`, 1) + `]`, `single_word is true`},
-		"an empty added token":      {`"added_tokens":[]`, `"added_tokens":[` + added(257, "") + `]`, `content must not be empty`},
-		"an added token twice":      {`"added_tokens":[]`, `"added_tokens":[` + added(257, "<x>") + `,` + added(258, "<x>") + `]`, `added_tokens[1] "<x>": its content appears twice`},
-		"an id the model gave":      {`"added_tokens":[]`, `"added_tokens":[` + added(3, "<x>") + `]`, `added_tokens[0] "<x>": id 3: Hugging Face's library gives it 257`},
-		"another id than the model": {`"added_tokens":[]`, `"added_tokens":[` + added(257, "ab") + `]`, `added_tokens[0] "ab": id 257: Hugging Face's library gives it 256, the id in model.vocab`},
-		"added tokens of one kind":  {`"added_tokens":[]`, `"added_tokens":{}`, `added_tokens: `},
+		"an empty sequence":          {preTokenizer, `{"type":"Sequence","pretokenizers":[]}`, `pre_tokenizer: `},
+		"an unlisted template token": {`"post_processor":null`, `"post_processor":{"type":"TemplateProcessing","single":[{"SpecialToken":{"id":"<s>","type_id":0}},{"Sequence":{"id":"A","type_id":0}}]}`, `post_processor.single: `},
+		"another post-processor":     {`"post_processor":null`, `"post_processor":{"type":"BertProcessing"}`, `post_processor: {"type":"BertProcessing"}`},
+		"one hidden in a sequence":   {`"post_processor":null`, `"post_processor":{"type":"Sequence","processors":[{"type":"ByteLevel"},{"type":"RobertaProcessing"}]}`, `post_processor.processors[1]: `},
+		"another decoder":            {`"decoder":{"type":"ByteLevel"`, `"decoder":{"type":"WordPiece"`, `decoder: {"type":"WordPiece"`},
+		"another model":              {`"type":"BPE"`, `"type":"Unigram"`, `model.type: "Unigram": supported is "BPE"`},
+		"dropout":                    {`"dropout":null`, `"dropout":0.1`, `model.dropout: 0.1: supported is null`},
+		"a prefix of subwords":       {`"continuing_subword_prefix":null`, `"continuing_subword_prefix":"##"`, `model.continuing_subword_prefix: "##"`},
+		"a suffix of words":          {`"end_of_word_suffix":null`, `"end_of_word_suffix":"</w>"`, `model.end_of_word_suffix: "</w>"`},
+		"byte fallback":              {`"byte_fallback":false`, `"byte_fallback":true`, `model.byte_fallback: true`},
+		"a merge without token":      {`[["a","b"]]`, `[["a","c"]]`, `model.merges: entry 0, "a" and "c": these two and "ac" must be in model.vocab`},
+		"a merge twice":              {`[["a","b"]]`, `["a b",["a","b"]]`, `model.merges: entry 1, "a" and "b": the pair appears twice`},
+		"a merge of three":           {`[["a","b"]]`, `[["a","b","c"]]`, `model.merges: entry 0 must be`},
+		"a merge of one":             {`[["a","b"]]`, `["ab"]`, `model.merges: entry 0 must be`},
+		"a merge that is a number":   {`[["a","b"]]`, `[7]`, `model.merges: entry 0 must be`},
+		"merges that are no list":    {`[["a","b"]]`, `{}`, `model.merges: {}: must be a list`},
+		"an id twice":                {`"ab":256`, `"ab":255`, `model.vocab: id 255 belongs to two tokens`},
+		"a token twice":              {`"ab":256`, `"ab":256,"ab":257`, `model.vocab: token "ab" appears twice, with ids 256 and 257`},
+		"a huge id":                  {`"ab":256`, `"ab":999999999`, `model.vocab: token "ab": id 999999999: supported are ids from 0 to 1048575`},
+		"a fraction as id":           {`"ab":256`, `"ab":256.5`, `model.vocab: token "ab": its id must be an integer`},
+		"a string as id":             {`"ab":256`, `"ab":"256"`, `model.vocab: token "ab": its id must be an integer`},
+		"an empty token":             {`"ab":256`, `"ab":256,"":257`, `model.vocab: id 257: a token must not be empty`},
+		"a stripping token":          {`"added_tokens":[]`, `"added_tokens":[` + strings.Replace(added(257, "<x>"), `"lstrip":false`, `"lstrip":true`, 1) + `]`, `added_tokens[0] "<x>": lstrip is true: supported is false`},
+		"a single word":              {`"added_tokens":[]`, `"added_tokens":[` + strings.Replace(added(257, "<x>"), `"single_word":false`, `"single_word":true`, 1) + `]`, `single_word is true`},
+		"an empty added token":       {`"added_tokens":[]`, `"added_tokens":[` + added(257, "") + `]`, `content must not be empty`},
+		"an added token twice":       {`"added_tokens":[]`, `"added_tokens":[` + added(257, "<x>") + `,` + added(258, "<x>") + `]`, `added_tokens[1] "<x>": its content appears twice`},
+		"an id the model gave":       {`"added_tokens":[]`, `"added_tokens":[` + added(3, "<x>") + `]`, `added_tokens[0] "<x>": id 3: Hugging Face's library gives it 257`},
+		"another id than the model":  {`"added_tokens":[]`, `"added_tokens":[` + added(257, "ab") + `]`, `added_tokens[0] "ab": id 257: Hugging Face's library gives it 256, the id in model.vocab`},
+		"added tokens of one kind":   {`"added_tokens":[]`, `"added_tokens":{}`, `added_tokens: `},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := Parse([]byte(edit(t, test.old, test.new)), "test.json")
@@ -134,6 +132,8 @@ func TestWhatDoesNotChangeTheResultIsAccepted(t *testing.T) {
 		"merges as strings":            {`[["a","b"]]`, `["a b"]`},
 		"a head of merges.txt":         {`[["a","b"]]`, `["#version: 0.2","a b"]`},
 		"a post-processor for offsets": {`"post_processor":null`, `"post_processor":{"type":"ByteLevel","add_prefix_space":true,"trim_offsets":false}`},
+		"saved truncation":             {`"truncation":null`, `"truncation":{"max_length":1}`},
+		"saved padding":                {`"padding":null`, `"padding":{"strategy":{"Fixed":64}}`},
 		"a template that adds nothing": {`"post_processor":null`, `"post_processor":{"type":"TemplateProcessing","single":[{"Sequence":{"id":"A","type_id":0}}],"pair":[],"special_tokens":{}}`},
 		"an unknown token never used":  {`"unk_token":null`, `"unk_token":"a"`},
 		"empty affixes":                {`"continuing_subword_prefix":null`, `"continuing_subword_prefix":""`, `"end_of_word_suffix":null`, `"end_of_word_suffix":""`},
@@ -152,11 +152,11 @@ func TestWhatDoesNotChangeTheResultIsAccepted(t *testing.T) {
 }
 
 func TestAllMistakesAreReportedAtOnce(t *testing.T) {
-	_, err := Parse([]byte(edit(t, `"padding":null`, `"padding":{}`, `"normalizer":null`, `"normalizer":{"type":"NFD"}`, `"dropout":null`, `"dropout":1`, `"ab":256`, `"ab":-1`)), "f")
+	_, err := Parse([]byte(edit(t, `"version":"1.0"`, `"version":"2"`, `"normalizer":null`, `"normalizer":{"type":"NFD"}`, `"dropout":null`, `"dropout":1`, `"ab":256`, `"ab":-1`)), "f")
 	if err == nil {
 		t.Fatal("accepted")
 	}
-	for _, want := range []string{"f: padding: ", "f: normalizer: ", "f: model.dropout: ", "f: model.vocab: "} {
+	for _, want := range []string{"f: version: ", "f: normalizer: ", "f: model.dropout: ", "f: model.vocab: "} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("%q is not in %q", want, err)
 		}

@@ -97,31 +97,45 @@ func (s *jsonScanner) merge() (left, right string, ok bool) {
 	return left, right, ok1 && ok2 && s.take(']')
 }
 
+type addedTokenJSON struct {
+	ID         int64  `json:"id"`
+	Content    string `json:"content"`
+	SingleWord bool   `json:"single_word"`
+	LStrip     bool   `json:"lstrip"`
+	RStrip     bool   `json:"rstrip"`
+	Normalized bool   `json:"normalized"`
+	Special    bool   `json:"special"`
+}
+
 // addedTokens reads added_tokens. Hugging Face's library takes the model's id if
 // the model has the token, and otherwise numbers the tokens itself, from the
 // number of the model's tokens on. The ids in the file must agree with that.
-func (c *checker) addedTokens(raw json.RawMessage, model []modelToken, ids map[string]int32, nfc bool) map[int32]addedToken {
-	var tokens []struct {
-		ID         int64  `json:"id"`
-		Content    string `json:"content"`
-		SingleWord bool   `json:"single_word"`
-		LStrip     bool   `json:"lstrip"`
-		RStrip     bool   `json:"rstrip"`
-		Normalized bool   `json:"normalized"`
-		Special    bool   `json:"special"`
-	}
-	if raw == nil {
-		return nil
-	}
-	if err := json.Unmarshal(raw, &tokens); err != nil {
+// The extra tokens, from the model's other files, are numbered the same way.
+func (c *checker) addedTokens(raw json.RawMessage, extra []addedTokenJSON, model []modelToken, ids map[string]int32, nfc bool) map[int32]addedToken {
+	var tokens []addedTokenJSON
+	if err := json.Unmarshal(raw, &tokens); raw != nil && err != nil {
 		c.errorf("added_tokens", "%v", err)
 		return nil
 	}
 	added := make(map[int32]addedToken, len(tokens))
 	contents := make(map[string]bool, len(tokens))
 	next := int32(len(model))
-	for i, a := range tokens {
+	for i, a := range slices.Concat(tokens, extra) {
+		spelling := a.Content
+		if a.Normalized && nfc {
+			spelling = composed(spelling)
+		}
+		want, inModel := ids[a.Content]
+		if !inModel {
+			want = next
+		}
 		path := fmt.Sprintf("added_tokens[%d] %q", i, a.Content)
+		if i >= len(tokens) {
+			if contents[spelling] {
+				continue
+			}
+			path, a.ID = fmt.Sprintf("token %q of the tokenizer's config files", a.Content), int64(want)
+		}
 		for _, flag := range []struct {
 			name string
 			set  bool
@@ -129,10 +143,6 @@ func (c *checker) addedTokens(raw json.RawMessage, model []modelToken, ids map[s
 			if flag.set {
 				c.errorf(path, "%s is true: supported is false", flag.name)
 			}
-		}
-		spelling := a.Content
-		if a.Normalized && nfc {
-			spelling = composed(spelling)
 		}
 		switch {
 		case a.ID < 0 || a.ID >= maxVocab:
@@ -145,9 +155,7 @@ func (c *checker) addedTokens(raw json.RawMessage, model []modelToken, ids map[s
 		}
 		contents[spelling] = true
 		id := int32(a.ID)
-		want, inModel := ids[a.Content]
 		if !inModel {
-			want = next
 			next++
 		}
 		if id != want {

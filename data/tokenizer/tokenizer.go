@@ -1,24 +1,21 @@
 // Package tokenizer turns text into token ids and back, with the ids that
 // Hugging Face's tokenizers library gives for the same tokenizer.json.
 //
-// It knows byte-level byte-pair encoding: how text is cut into words, how the
-// bytes of a word are merged, what added tokens are, how a tokenizer.json
-// spells all this, and how a vocabulary is learned from text. It must not know
-// where text comes from, how documents are packed into sequences, or anything
-// of models.
+// It implements byte-level BPE (pre-tokenization, merges, added tokens and
+// training) for tokenizers of the GPT-2, Qwen 2 and 3, SmolLM2 and Llama 3 kind.
+// [Parse] rejects any unsupported setting that would change the ids, so a
+// tokenizer that loads is exact. The package must not know where text comes from
+// or how documents are packed.
 //
-// Supported are the tokenizer.json files of the GPT-2, Qwen 2 and 3, SmolLM2
-// and Llama 3 kind. [Parse] refuses by name whatever else a file says that
-// would change a result, so a tokenizer that loads is exact.
+// # Invalid UTF-8
 //
-// # Bytes that are not UTF-8
-//
-// Hugging Face's library takes strings, so it never sees such bytes. Here each
-// of them counts as one character that is neither letter, number nor blank,
-// and keeps its value: nothing is replaced, and decoding gives the bytes back.
+// Hugging Face's library accepts only valid strings. Here each invalid byte
+// counts as one character that is not a letter, number or space. It is never
+// replaced, so decoding returns the original bytes.
 package tokenizer
 
 import (
+	"slices"
 	"sync"
 )
 
@@ -33,7 +30,10 @@ type Tokenizer struct {
 
 	raw        matcher // added tokens found in the text as it is
 	normalized matcher // added tokens found after normalization
-	endOfText  int32   // -1 when there is none
+
+	beginOfText, endOfText int32 // -1 when there is none
+	stops                  []int32
+	dir                    string
 
 	// Encoders hold scratch memory and a word cache each. There are never
 	// more of them than there were calls to Encode at the same time.
@@ -55,7 +55,7 @@ type rules struct {
 
 // endOfTextNames are what known vocabularies call the token after a document,
 // best first.
-var endOfTextNames = []string{"<|endoftext|>", "<|end_of_text|>", "<|end▁of▁sentence|>", "</s>", "<eos>"}
+var endOfTextNames = []string{"<|endoftext|>", "<|end_of_text|>", "<|end▁of▁sentence|>", "</s>", "<eos>", "<｜end▁of▁sentence｜>"}
 
 // finish builds what is derived from the vocabulary.
 func (t *Tokenizer) finish() {
@@ -69,7 +69,7 @@ func (t *Tokenizer) finish() {
 	if t.ignoreMerges {
 		t.words = t.vocab.byBytes()
 	}
-	t.endOfText = -1
+	t.beginOfText, t.endOfText = -1, -1
 	for _, name := range endOfTextNames {
 		if id, ok := t.vocab.ids[name]; ok {
 			t.endOfText = id
@@ -87,6 +87,17 @@ func (t *Tokenizer) Encode(dst []int32, text string) []int32 {
 	t.mu.Lock()
 	t.idle = append(t.idle, e)
 	t.mu.Unlock()
+	return dst
+}
+
+// EncodeDocument is Encode for the start of a sequence: it puts the BOS token
+// first, if the tokenizer adds one and the text does not begin with it.
+func (t *Tokenizer) EncodeDocument(dst []int32, text string) []int32 {
+	start := len(dst)
+	dst = t.Encode(dst, text)
+	if bos, ok := t.BeginOfText(); ok && (len(dst) == start || dst[start] != bos) {
+		dst = slices.Insert(dst, start, bos)
+	}
 	return dst
 }
 
@@ -134,9 +145,18 @@ func (t *Tokenizer) Special(id int32) bool {
 	return ok && a.special
 }
 
-// EndOfText returns the id of the token that ends a document: <|endoftext|>,
-// or what the Llama 3, DeepSeek or SentencePiece families call it. False when
-// the vocabulary has none of them.
+// BeginOfText returns the BOS token, if the tokenizer adds one before each text.
+func (t *Tokenizer) BeginOfText() (int32, bool) { return t.beginOfText, t.beginOfText >= 0 }
+
+// IsStop reports whether generation ends at this token: the end-of-text token or
+// one of the model's eos_token_id.
+func (t *Tokenizer) IsStop(id int32) bool { return id == t.endOfText || slices.Contains(t.stops, id) }
+
+// Dir returns the directory in which Load looked for model files, or "".
+func (t *Tokenizer) Dir() string { return t.dir }
+
+// EndOfText returns the token that ends a document: the model's eos_token, or
+// else a token with a well-known name such as <|endoftext|>.
 func (t *Tokenizer) EndOfText() (int32, bool) { return t.endOfText, t.endOfText >= 0 }
 
 // MissingBytes lists the bytes, in rising order, for which the vocabulary has

@@ -51,7 +51,9 @@ func (t *Tokenizer) MarshalJSON() ([]byte, error) {
 	}
 	b.WriteString(`,"pre_tokenizer":`)
 	t.writePreTokenizer(&b)
-	b.WriteString(`,"post_processor":null,"decoder":{"type":"ByteLevel","add_prefix_space":false,"trim_offsets":false,"use_regex":false},`)
+	b.WriteString(`,"post_processor":`)
+	t.writePostProcessor(&b)
+	b.WriteString(`,"decoder":{"type":"ByteLevel","add_prefix_space":false,"trim_offsets":false,"use_regex":false},`)
 	fmt.Fprintf(&b, `"model":{"type":"BPE","dropout":null,"unk_token":null,"continuing_subword_prefix":null,"end_of_word_suffix":null,"fuse_unk":false,"byte_fallback":false,"ignore_merges":%t,"vocab":{`, t.ignoreMerges)
 	names := make(map[int32]string, len(t.vocab.model))
 	for i, m := range t.vocab.model {
@@ -89,6 +91,19 @@ func (t *Tokenizer) writePreTokenizer(b *bytes.Buffer) {
 		b.WriteString(`},"behavior":"Isolated","invert":false},`)
 	}
 	fmt.Fprintf(b, `{"type":"ByteLevel","add_prefix_space":false,"trim_offsets":false,"use_regex":%t}]}`, t.pattern == GPT2)
+}
+
+func (t *Tokenizer) writePostProcessor(b *bytes.Buffer) {
+	id, ok := t.BeginOfText()
+	if !ok {
+		b.WriteString("null")
+		return
+	}
+	var name bytes.Buffer
+	quote(&name, string(t.TokenBytes(id)))
+	single := fmt.Sprintf(`{"SpecialToken":{"id":%s,"type_id":0}},{"Sequence":{"id":"A","type_id":0}}`, &name)
+	fmt.Fprintf(b, `{"type":"TemplateProcessing","single":[%[1]s],"pair":[%[1]s,{"Sequence":{"id":"B","type_id":1}}],`, single)
+	fmt.Fprintf(b, `"special_tokens":{%[1]s:{"id":%[1]s,"ids":[%[2]d],"tokens":[%[1]s]}}}`, &name, id)
 }
 
 func comma(b *bytes.Buffer, i int) {

@@ -47,10 +47,13 @@ var parts = map[string]part{
 	"bench/report":   {[]string{"bench/scenario"}, "it draws what was measured, and measures nothing"},
 	"doctor":         {[]string{"cuda", "cuda/nvml", "record"}, "it says what a machine has, whatever is to run there"},
 	"gpucheck":       {[]string{"bench/scenario", "cuda/nvml"}, "it takes GPUs from who calls it, so that tests run it on the simulator; the kernels' cases are a test binary's"},
-	"cmd/gofsdp":     {[]string{"gpucheck", "bench/report", "bench/scenario", "config", "deploy", "doctor", "launcher", "train", "cpu", "cuda", "nccl", "ray"}, "the simulator is for tests"},
+	"cmd/gofsdp":     {[]string{"internal/hub", "gpucheck", "bench/report", "bench/scenario", "config", "deploy", "doctor", "launcher", "train", "cpu", "cuda", "nccl", "ray"}, "the simulator is for tests"},
 
 	"internal/bundle":      {nil, "it builds a zip archive, and knows neither Ray nor configurations"},
 	"internal/testcluster": {nil, "it isolates processes, for end-to-end tests"},
+
+	"internal/hfcache": {nil, "it describes file layouts, and knows neither the network nor models"},
+	"internal/hub":     {[]string{"internal/hfcache", "internal/exit", "internal/progress"}, "it downloads files, and knows no model families"},
 
 	"internal/rules":    {nil, "it reads the code as text"},
 	"internal/golden":   {nil, "it reads golden files, for the tests of any part"},
@@ -65,7 +68,7 @@ var parts = map[string]part{
 }
 
 // utilityParts depend on the standard library only, and every part may import them.
-var utilityParts = []string{"internal/exit", "internal/progress", "internal/atomicfile", "internal/text"}
+var utilityParts = []string{"internal/hfcache", "internal/exit", "internal/progress", "internal/atomicfile", "internal/text"}
 
 // testOnlyParts are imported by tests alone; the simulator also by what cmd/gofsdp has under its build tag.
 var testOnlyParts = []string{"internal/testcluster", "internal/golden", "internal/optest", "internal/pairwise", "internal/rules", "internal/testtier", "cuda/sim"}

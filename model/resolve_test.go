@@ -1,6 +1,7 @@
 package model
 
 import (
+	"cmp"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -53,6 +54,7 @@ func put(t *testing.T, path, text string) {
 func refused(t *testing.T, name string, wants ...string) {
 	t.Helper()
 	source, err := Resolve(name)
+	err = cmp.Or(err, source.WeightsErr)
 	if err == nil {
 		t.Fatalf("%s: resolved to %+v", name, source)
 	}
@@ -81,6 +83,7 @@ func TestADirectoryIsReadWhereverItsWeightsLie(t *testing.T) {
 		weights bool
 	}{
 		"a shape alone":    {map[string]string{}, false},
+		"trainer state":    {map[string]string{"training_args.bin": ""}, false},
 		"one file":         {map[string]string{"model.safetensors": ""}, true},
 		"several, indexed": {map[string]string{"model.safetensors.index.json": index, "model-1.safetensors": "", "model-2.safetensors": ""}, true},
 	} {
@@ -94,7 +97,7 @@ func TestADirectoryIsReadWhereverItsWeightsLie(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got.Dir != dir || got.Name != dir || got.HasWeights != test.weights || got.Revision != "" || got.Config.MLP != 37 {
+			if got.Dir != dir || got.Name != dir || got.HasWeights != test.weights || got.Revision != "" || got.WeightsErr != nil || got.Config.MLP != 37 {
 				t.Fatalf("%+v", got)
 			}
 		})
@@ -109,10 +112,10 @@ func TestADirectoryThatIsNotWholeIsRefused(t *testing.T) {
 	}{
 		"no config.json":           {map[string]string{"config.json": ""}, "not valid JSON"},
 		"a configuration refused":  {map[string]string{"config.json": with(leastLlama, `"hidden_act": "gelu"`)}, `config.json: hidden_act: "gelu"`},
-		"weights of PyTorch's own": {map[string]string{"pytorch_model.bin": ""}, "pytorch_model.bin: weights in PyTorch's own format are not read"},
-		"a shard missing":          {map[string]string{"model.safetensors.index.json": index, "model-1.safetensors": ""}, "names files that are not there: model-2.safetensors"},
-		"a shard elsewhere":        {map[string]string{"model.safetensors.index.json": `{"weight_map": {"a": "../x"}}`}, `"../x" lies outside the directory`},
-		"an index of nothing":      {map[string]string{"model.safetensors.index.json": `{}`}, "weight_map names no tensor"},
+		"weights of PyTorch's own": {map[string]string{"pytorch_model.bin": ""}, "pytorch_model.bin: only safetensors weights are supported"},
+		"a shard missing":          {map[string]string{"model.safetensors.index.json": index, "model-1.safetensors": ""}, "lists missing files: model-2.safetensors"},
+		"a shard elsewhere":        {map[string]string{"model.safetensors.index.json": `{"weight_map": {"a": "../x"}}`}, `"../x" is outside the directory`},
+		"an index of nothing":      {map[string]string{"model.safetensors.index.json": `{}`}, "weight_map is empty"},
 		"an index that is broken":  {map[string]string{"model.safetensors.index.json": `{`}, "model.safetensors.index.json: "},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -147,6 +150,10 @@ func TestAHubNameIsFoundInTheCache(t *testing.T) {
 			t.Error(err)
 			continue
 		}
+		if (got.WeightsErr == nil) != got.HasWeights {
+			t.Errorf("%s: HasWeights = %v with WeightsErr = %v", name, got.HasWeights, got.WeightsErr)
+		}
+		got.WeightsErr = nil
 		shape, _ := Builtin("qwen2.5-1.5b")
 		want := Source{Name: name, Dir: filepath.Join(snapshots, commit), Config: shape, HasWeights: commit == firstCommit, Revision: commit}
 		if !reflect.DeepEqual(got, want) {
@@ -208,7 +215,7 @@ func TestAModelThatIsNotThereComesWithWhereItWasSoughtAndTheRemedy(t *testing.T)
 		`"hf download Qwen/Qwen2.5-1.5B --revision v2"`)
 	refused(t, "Qwen/Qwen2.5-1.5B@8faed76", "but not its revision 8faed76") // two snapshots begin so
 	refused(t, "Qwen/Qwen2.5-1.5B@../../x", "neither a directory nor a Hub name")
-	refused(t, "Qwen/Qwen2.5-1.5B@a/../../x", "which is no revision")
+	refused(t, "Qwen/Qwen2.5-1.5B@a/../../x", "not a valid revision")
 	refused(t, "qwen2.5-05b", "neither a directory nor a Hub name", "tiny, bench-27m", "did you mean the built-in shape qwen2.5-0.5b?")
 	refused(t, "./missing", "neither a directory nor a Hub name")
 	refused(t, "", "neither a directory nor a Hub name")
@@ -224,6 +231,30 @@ func TestADownloadThatWasBrokenOffIsRefused(t *testing.T) {
 
 	for _, nonsense := range []string{"nonsense", "", ".", "..", "../snapshots", "a/b"} {
 		put(t, filepath.Join(repo, "refs", "main"), nonsense)
-		refused(t, "Qwen/Qwen2.5-1.5B", "but not its revision main", filepath.Join(repo, "refs", "main")+`, which holds "`+nonsense+`" and no commit`)
+		refused(t, "Qwen/Qwen2.5-1.5B", "but not its revision main", filepath.Join(repo, "refs", "main")+` contains "`+nonsense+`", which is not a commit`)
 	}
+}
+
+func TestUnusedWeightsAreReported(t *testing.T) {
+	for file, want := range map[string]string{
+		"model-00001-of-00002.safetensors": "model.safetensors.index.json, is missing",
+		"consolidated.safetensors":         "rename the file",
+		"model.safetensors.part":           "rename the file",
+		"adapter_model.safetensors":        "merge the adapter",
+		"hf_model_0001_0.pt":               "only safetensors",
+		"pytorch_model.bin.index.json":     "only safetensors",
+		"model-Q4.GGUF":                    "only safetensors",
+		"checkpoint-500/model.safetensors": "checkpoint-500 as the model",
+	} {
+		dir := t.TempDir()
+		put(t, filepath.Join(dir, "config.json"), leastLlama)
+		put(t, filepath.Join(dir, file), "")
+		refused(t, dir, file, want)
+	}
+	dir := t.TempDir()
+	put(t, filepath.Join(dir, "config.json"), leastLlama)
+	if err := os.Symlink("../../blobs/0e8c8aa8", filepath.Join(dir, "model.safetensors")); err != nil {
+		t.Fatal(err)
+	}
+	refused(t, dir, "broken symbolic link")
 }

@@ -1,0 +1,43 @@
+package checkpoint
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"syscall"
+
+	"github.com/gofsdp/gofsdp/internal/atomicfile"
+)
+
+// WriteHuggingFace writes the files of [StreamHuggingFace] to a new directory,
+// whose parent must exist.
+//
+// The directory appears atomically: the files are written and synced in a hidden
+// sibling directory, which is then renamed. A killed process can leave that one
+// behind; it is safe to delete.
+func WriteHuggingFace(dir string, x Export) error {
+	dir = filepath.Clean(dir)
+	if _, err := os.Lstat(dir); err == nil {
+		return fmt.Errorf("writing the model: %s exists already; choose another directory or remove it", dir)
+	}
+	err := atomicfile.WriteDir(dir, func(tmp string) error {
+		return StreamHuggingFace(func(name string) (io.WriteCloser, error) {
+			f, err := os.Create(filepath.Join(tmp, name))
+			return syncedFile{f}, err
+		}, x)
+	})
+	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
+		err = fmt.Errorf("%w; free some space or choose another directory", err)
+	}
+	if err != nil {
+		return fmt.Errorf("writing the model to %s: %w", dir, err)
+	}
+	return nil
+}
+
+// syncedFile is a file that is durable once closed.
+type syncedFile struct{ *os.File }
+
+func (f syncedFile) Close() error { return errors.Join(f.Sync(), f.File.Close()) }

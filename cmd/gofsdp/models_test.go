@@ -1,0 +1,55 @@
+package main
+
+import (
+	"encoding/json"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+
+	"github.com/rogpeppe/go-internal/testscript"
+
+	"github.com/gofsdp/gofsdp/internal/hub/hubtest"
+)
+
+// plainModel is a Llama of 6,832 parameters that continues "Ping?" with
+// " Yes.<|im_end|>-MORE".
+const plainModel = "testdata/plain"
+
+// completeModel implements the script command "model DIR...". It copies
+// plainModel into each directory; the fields of JSON files that are already there
+// override the model's.
+func completeModel(ts *testscript.TestScript, neg bool, args []string) {
+	usage(ts, neg, args, 1, "model DIR...")
+	files, err := os.ReadDir(plainModel)
+	ts.Check(err)
+	for _, dir := range args {
+		ts.Check(os.MkdirAll(ts.MkAbs(dir), 0o777))
+		for _, f := range files {
+			content, err := os.ReadFile(filepath.Join(plainModel, f.Name()))
+			ts.Check(err)
+			path := filepath.Join(ts.MkAbs(dir), f.Name())
+			if overrides, err := os.ReadFile(path); err == nil {
+				var fields map[string]json.RawMessage
+				ts.Check(json.Unmarshal(content, &fields))
+				ts.Check(json.Unmarshal(overrides, &fields))
+				content, err = json.Marshal(fields)
+				ts.Check(err)
+			}
+			ts.Check(os.WriteFile(path, content, 0o666))
+		}
+	}
+}
+
+// serveHub implements the script command "hub NAME DIR". It publishes a model on
+// a local Hub, points the environment at it and sets $COMMIT.
+func serveHub(ts *testscript.TestScript, neg bool, args []string) {
+	usage(ts, neg, args, 2, "hub NAME DIR")
+	var hub hubtest.Hub
+	commit, err := hub.Add(args[0], ts.MkAbs(args[1]), "")
+	ts.Check(err)
+	server := httptest.NewServer(&hub)
+	ts.Defer(server.Close)
+	ts.Setenv("HF_ENDPOINT", server.URL)
+	ts.Setenv("HF_HUB_OFFLINE", "0")
+	ts.Setenv("COMMIT", commit)
+}

@@ -1,0 +1,132 @@
+package hfcache
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// File names in a model directory.
+const (
+	ConfigFile    = "config.json"
+	TokenizerFile = "tokenizer.json"
+	WeightsFile   = "model.safetensors"
+	IndexFile     = "model.safetensors.index.json"
+)
+
+// FreshHint ends an error about unavailable weights.
+const FreshHint = " (to train from random weights instead, set train.weights: fresh)"
+
+// Companions are the files that transformers' AutoTokenizer and generate read.
+// TokenizerFile is downloaded last, so its presence implies the others.
+var Companions = []string{
+	"tokenizer_config.json", "special_tokens_map.json", "added_tokens.json",
+	"vocab.json", "merges.txt", "tokenizer.model",
+	"chat_template.jinja", "chat_template.json", "generation_config.json",
+	TokenizerFile,
+}
+
+// Shards returns the sorted file names that the index in dir lists.
+func Shards(dir string) ([]string, error) {
+	path := filepath.Join(dir, IndexFile)
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	var index struct {
+		Files map[string]string `json:"weight_map"`
+	}
+	if err := json.Unmarshal(text, &index); err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	if len(index.Files) == 0 {
+		return nil, fmt.Errorf("%s: weight_map is empty", path)
+	}
+	shards := slices.Compact(slices.Sorted(maps.Values(index.Files)))
+	for _, name := range shards {
+		if !filepath.IsLocal(name) || name != filepath.Base(name) {
+			return nil, fmt.Errorf("%s: weight_map: %q is outside the directory", path, name)
+		}
+	}
+	return shards, nil
+}
+
+// CheckWeights reports whether dir has complete safetensors weights. It returns
+// false without an error only if nothing in dir looks like weights, so that
+// unusable weights never lead to a silent random initialization.
+func CheckWeights(dir string) (bool, error) {
+	if Exists(filepath.Join(dir, WeightsFile)) {
+		return true, nil
+	}
+	shards, err := Shards(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, findUnusedWeights(dir)
+	}
+	if err != nil {
+		return false, err
+	}
+	missing := slices.DeleteFunc(shards, func(name string) bool { return Exists(filepath.Join(dir, name)) })
+	if len(missing) > 0 {
+		return false, fmt.Errorf("%s lists missing files: %s; download or copy them", filepath.Join(dir, IndexFile), strings.Join(missing, ", "))
+	}
+	return true, nil
+}
+
+// findUnusedWeights returns an error for the first weights file in dir or, as
+// trainers leave them, in a subdirectory such as checkpoint-500.
+func findUnusedWeights(dir string) error {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return err
+	}
+	for _, e := range entries {
+		path := filepath.Join(dir, e.Name())
+		if problem := weightsProblem(e.Name()); problem != "" {
+			return fmt.Errorf("%s: %s", path, problem)
+		}
+	}
+	for _, e := range entries {
+		sub := filepath.Join(dir, e.Name())
+		files, _ := os.ReadDir(sub) // fails for all but readable directories
+		for _, f := range files {
+			if weightsProblem(f.Name()) != "" {
+				return fmt.Errorf("%s: weights in a subdirectory are not loaded; use %s as the model", filepath.Join(sub, f.Name()), sub)
+			}
+		}
+	}
+	return nil
+}
+
+// trainerState are prefixes of files that trainers save beside the weights.
+var trainerState = []string{"training_args", "optimizer", "scheduler", "rng_state", "scaler"}
+
+// weightsProblem explains why a file that looks like weights cannot be loaded.
+// It returns "" for other files.
+func weightsProblem(name string) string {
+	if name == WeightsFile || name == IndexFile {
+		return "broken symbolic link; copy the model with cp -L, or download it again"
+	}
+	name = strings.ToLower(name)
+	if slices.ContainsFunc(trainerState, func(prefix string) bool { return strings.HasPrefix(name, prefix) }) {
+		return ""
+	}
+	switch {
+	case strings.HasPrefix(name, "adapter_model."):
+		return "PEFT adapters are not supported; merge the adapter into its base model with merge_and_unload"
+	case strings.HasSuffix(name, ".safetensors") && strings.Contains(name, "-of-"):
+		return "the shard's index, " + IndexFile + ", is missing; download or copy it"
+	case strings.Contains(name, ".safetensors"):
+		return "weights are loaded only from " + WeightsFile + " or through " + IndexFile + "; rename the file if it is complete"
+	}
+	switch filepath.Ext(strings.TrimSuffix(name, ".index.json")) {
+	case ".bin", ".pt", ".pth", ".ckpt", ".distcp", ".pkl", ".gguf", ".ggml", ".h5", ".keras", ".msgpack", ".onnx", ".npz", ".nemo":
+		return "only safetensors weights are supported; convert the model with transformers' save_pretrained"
+	}
+	return ""
+}

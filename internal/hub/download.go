@@ -1,0 +1,242 @@
+package hub
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/url"
+	"os"
+	"path/filepath"
+	"regexp"
+	"syscall"
+	"time"
+
+	"github.com/gofsdp/gofsdp/internal/hfcache"
+	"github.com/gofsdp/gofsdp/internal/progress"
+	"github.com/gofsdp/gofsdp/internal/text"
+)
+
+const (
+	logInterval      = 5 * time.Second
+	lockPollInterval = 100 * time.Millisecond
+)
+
+var blobName = regexp.MustCompile(`^([0-9a-f]{40}|[0-9a-f]{64})$`)
+
+// downloader fills one snapshot.
+type downloader struct {
+	client *client
+	repo   hfcache.Repo
+	commit string
+	log    func(string, ...any)
+}
+
+func (d *downloader) blobPath(f remoteFile) string {
+	return filepath.Join(d.repo.Dir, "blobs", f.digest())
+}
+
+func (d *downloader) linkPath(f remoteFile) string {
+	return filepath.Join(d.repo.Snapshot(d.commit), f.Path)
+}
+
+// fetchMetadata downloads the config, tokenizer and generation files.
+func (d *downloader) fetchMetadata(ctx context.Context, files map[string]remoteFile) error {
+	config, ok := files[hfcache.ConfigFile]
+	if !ok {
+		return errors.New("the repository has no config.json; use a transformers model, not a GGUF or adapter repository")
+	}
+	wanted := []remoteFile{config}
+	for _, name := range hfcache.Companions {
+		if f, ok := files[name]; ok {
+			wanted = append(wanted, f)
+		}
+	}
+	if err := d.fetchAll(ctx, "config and tokenizer", wanted); err != nil {
+		return err
+	}
+	if _, ok := files[hfcache.TokenizerFile]; !ok {
+		return writeFile(noTokenizerMarker(d.repo, d.commit), "")
+	}
+	return nil
+}
+
+// fetchWeights downloads model.safetensors, or the index and its shards.
+func (d *downloader) fetchWeights(ctx context.Context, files map[string]remoteFile) error {
+	if f, ok := files[hfcache.WeightsFile]; ok {
+		return d.fetchAll(ctx, "weights", []remoteFile{f})
+	}
+	index, ok := files[hfcache.IndexFile]
+	if !ok {
+		return errors.New("the repository has no safetensors weights; convert it with transformers' save_pretrained" + hfcache.FreshHint)
+	}
+	if err := d.fetchFile(ctx, index); err != nil {
+		return err
+	}
+	names, err := hfcache.Shards(d.repo.Snapshot(d.commit))
+	if err != nil {
+		return err
+	}
+	shards := make([]remoteFile, len(names))
+	for i, name := range names {
+		if shards[i], ok = files[name]; !ok {
+			return fmt.Errorf("%s lists %s, which is not in the repository", hfcache.IndexFile, name)
+		}
+	}
+	return d.fetchAll(ctx, "weights", shards)
+}
+
+// fetchAll checks that the files fit the disk, then downloads them in order.
+func (d *downloader) fetchAll(ctx context.Context, what string, files []remoteFile) error {
+	var need int64
+	for _, f := range files {
+		if !hfcache.Exists(d.linkPath(f)) && !hfcache.Exists(d.blobPath(f)) {
+			need += max(f.Size-fileSize(d.blobPath(f)+partialSuffix), 0)
+		}
+	}
+	if need > 0 {
+		if err := checkSpace(d.repo.Dir, need); err != nil {
+			return err
+		}
+		d.log("downloading %s of %s@%.8s (%s) to %s", what, d.repo.ID, d.commit, text.Bytes(need), filepath.Dir(d.repo.Dir))
+	}
+	for _, f := range files {
+		if err := d.fetchFile(ctx, f); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// fetchFile downloads a blob, unless another process has, and links it into the snapshot.
+func (d *downloader) fetchFile(ctx context.Context, f remoteFile) error {
+	link, blob := d.linkPath(f), d.blobPath(f)
+	if hfcache.Exists(link) {
+		return nil
+	}
+	if !blobName.MatchString(f.digest()) {
+		// The Hub masks the hashes of a gated model from users without access.
+		return fmt.Errorf("the Hub lists no valid hash for %s; if the model is gated, request access and set HF_TOKEN", f.Path)
+	}
+	lock, err := d.lock(ctx, f)
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	if !hfcache.Exists(link) && !hfcache.Exists(blob) {
+		if err := d.download(ctx, f); err != nil {
+			return fmt.Errorf("downloading %s: %w", f.Path, err)
+		}
+	}
+	if hfcache.Exists(link) {
+		return nil
+	}
+	if err := os.MkdirAll(filepath.Dir(link), 0o777); err != nil {
+		return err
+	}
+	if err := os.Symlink(filepath.Join("..", "..", "blobs", f.digest()), link); err != nil {
+		return os.Rename(blob, link) // a file system without links, as huggingface_hub handles it
+	}
+	return nil
+}
+
+// lock takes the flock that huggingface_hub takes for a blob. Closing the file
+// releases it. The holder's download counts as progress for a waiting process.
+func (d *downloader) lock(ctx context.Context, f remoteFile) (*os.File, error) {
+	cache, repo := filepath.Split(d.repo.Dir)
+	file, err := openOrCreate(filepath.Join(cache, ".locks", repo, f.digest()+".lock"))
+	if err != nil {
+		return nil, err
+	}
+	var seen int64
+	for waited := time.Duration(0); ; waited += lockPollInterval {
+		err := syscall.Flock(int(file.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
+		if err == nil {
+			return file, nil
+		}
+		if errors.Is(err, syscall.EWOULDBLOCK) {
+			err = sleep(ctx, lockPollInterval)
+		}
+		if err != nil {
+			file.Close()
+			return nil, fmt.Errorf("locking %s: %w; set HF_HOME to a file system that supports flock", file.Name(), err)
+		}
+		if waited == time.Second {
+			d.log("waiting for another process to download %s", f.Path)
+		}
+		if size := fileSize(d.blobPath(f) + partialSuffix); size != seen {
+			seen = size
+			progress.Tick(ctx)
+		}
+	}
+}
+
+// download completes and verifies a blob. The caller holds its lock.
+func (d *downloader) download(ctx context.Context, f remoteFile) error {
+	blob, err := openPartial(ctx, d.blobPath(f), f)
+	if err != nil {
+		return err
+	}
+	defer blob.file.Close()
+	resumed := blob.size > 0
+	if resumed {
+		d.log("resuming %s at %s of %s", f.Path, text.Bytes(blob.size), text.Bytes(f.Size))
+	}
+	for {
+		if err := d.transfer(ctx, f, blob); err != nil {
+			return err
+		}
+		got := blob.digest()
+		if got == f.digest() {
+			return blob.commit()
+		}
+		if err := blob.reset(); err != nil {
+			return err
+		}
+		if !resumed {
+			return fmt.Errorf("hash mismatch: got %s, want %s; try again, and check HF_ENDPOINT and any proxy", got, f.digest())
+		}
+		resumed = false // the part from the earlier download may have been corrupt
+	}
+}
+
+// transfer appends the missing bytes to blob, resuming after network errors.
+func (d *downloader) transfer(ctx context.Context, f remoteFile, blob *partialBlob) error {
+	if blob.size >= f.Size {
+		return nil
+	}
+	path := "/" + d.repo.ID + "/resolve/" + d.commit + "/" + url.PathEscape(f.Path)
+	furthest := blob.size
+	return retry(ctx, func() (bool, error) {
+		err := d.client.get(ctx, path, blob.size, func(body io.Reader, partial bool) error {
+			if !partial {
+				if err := blob.reset(); err != nil {
+					return err
+				}
+			}
+			_, err := io.CopyN(blob, d.logProgress(withTicks(ctx, body), f, blob.size), f.Size-blob.size)
+			if err == io.EOF {
+				return fmt.Errorf("%w: the response ended after %d of %d bytes", errNetwork, blob.size, f.Size)
+			}
+			return err
+		})
+		progressed := blob.size > furthest
+		furthest = max(furthest, blob.size)
+		return progressed, err
+	})
+}
+
+// logProgress reports at intervals how much of f has arrived through body.
+func (d *downloader) logProgress(body io.Reader, f remoteFile, done int64) io.Reader {
+	lastTime, lastDone := time.Now(), done
+	return readerFunc(func(p []byte) (int, error) {
+		n, err := body.Read(p)
+		done += int64(n)
+		if elapsed := time.Since(lastTime); elapsed >= logInterval {
+			rate := int64(float64(done-lastDone) / elapsed.Seconds())
+			d.log("%s: %s of %s (%d%%), %s/s", f.Path, text.Bytes(done), text.Bytes(f.Size), 100*done/f.Size, text.Bytes(rate))
+			lastTime, lastDone = time.Now(), done
+		}
+		return n, err
+	})
+}

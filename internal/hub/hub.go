@@ -1,0 +1,176 @@
+// Package hub downloads models from the Hugging Face Hub into the standard
+// cache, which it shares safely with other processes and with huggingface_hub.
+// It honors HF_HOME, HF_HUB_CACHE, HF_ENDPOINT, HF_TOKEN, HF_HUB_OFFLINE and
+// HF_HUB_DOWNLOAD_TIMEOUT. It must not know model families.
+package hub
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
+
+	"github.com/gofsdp/gofsdp/internal/atomicfile"
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/hfcache"
+)
+
+// Options select what Fetch downloads.
+type Options struct {
+	Revision string               // from Pin; empty resolves the name's own revision
+	Weights  bool                 // false fetches only the config and tokenizer files
+	Log      func(string, ...any) // receives progress lines; may be nil
+}
+
+// Pin resolves a Hub name to the commit that all nodes of a run use, and returns
+// "" for directories and built-in shapes. It uses no network if the cached
+// snapshot is complete. If the Hub is unavailable it settles for an incomplete
+// one, because other nodes may have the missing files.
+func Pin(ctx context.Context, name string, weights bool) (revision string, err error) {
+	if !hfcache.IsHubName(name) {
+		return "", nil
+	}
+	repo, err := hfcache.Locate(name)
+	if err == nil {
+		revision, err = pin(ctx, repo, weights)
+	}
+	return revision, userError(ctx, name, err)
+}
+
+func pin(ctx context.Context, repo hfcache.Repo, weights bool) (string, error) {
+	cached, cacheErr := repo.Commit()
+	if cacheErr == nil && complete(repo, cached, weights) {
+		return cached, nil
+	}
+	commit, err := newClient(repo.ID).commit(ctx, repo.Revision)
+	switch {
+	case !unavailable(err):
+		return commit, err
+	case cacheErr == nil:
+		return cached, nil
+	case commitHash.MatchString(repo.Revision):
+		return repo.Revision, nil
+	}
+	return "", notCached(repo, repo.Revision, err)
+}
+
+// Fetch makes sure that the cache holds the model. It does nothing for
+// directories and built-in shapes, and uses no network if the snapshot is
+// complete. Interrupted downloads resume, and every file's hash is verified.
+func Fetch(ctx context.Context, name string, o Options) error {
+	if !hfcache.IsHubName(name) {
+		return nil
+	}
+	if o.Log == nil {
+		o.Log = func(string, ...any) {}
+	}
+	repo, err := hfcache.Locate(name)
+	if err == nil && o.Revision == "" {
+		o.Revision, err = pin(ctx, repo, o.Weights)
+	}
+	if err == nil {
+		err = fetch(ctx, repo, o)
+	}
+	return userError(ctx, name, err)
+}
+
+func fetch(ctx context.Context, repo hfcache.Repo, o Options) error {
+	if complete(repo, o.Revision, o.Weights) {
+		_ = updateRef(repo, o) // a complete cache may be read-only
+		return nil
+	}
+	d := downloader{client: newClient(repo.ID), repo: repo, commit: o.Revision, log: o.Log}
+	files, err := d.client.list(ctx, o.Revision)
+	switch {
+	case err == nil:
+	case !unavailable(err):
+		return err
+	case usable(repo, o.Revision, o.Weights):
+		return nil // only the tokenizer is absent, and the run may bring its own
+	case usable(repo, o.Revision, false):
+		return fmt.Errorf("its weights are not in %s, and %w; %s"+hfcache.FreshHint,
+			repo.Snapshot(o.Revision), err, downloadHint(repo, o.Revision))
+	default:
+		return notCached(repo, o.Revision, err)
+	}
+	if err := d.fetchMetadata(ctx, files); err != nil {
+		return err
+	}
+	if o.Weights {
+		if err := d.fetchWeights(ctx, files); err != nil {
+			return err
+		}
+	}
+	return updateRef(repo, o)
+}
+
+// usable reports whether a snapshot has its config and, if requested, weights.
+func usable(repo hfcache.Repo, commit string, weights bool) bool {
+	dir := repo.Snapshot(commit)
+	if weights {
+		if ok, _ := hfcache.CheckWeights(dir); !ok {
+			return false
+		}
+	}
+	return hfcache.Exists(filepath.Join(dir, hfcache.ConfigFile))
+}
+
+// complete reports whether a snapshot is usable and has its tokenizer, unless
+// the repository is known to have none.
+func complete(repo hfcache.Repo, commit string, weights bool) bool {
+	return usable(repo, commit, weights) &&
+		(hfcache.Exists(filepath.Join(repo.Snapshot(commit), hfcache.TokenizerFile)) || hfcache.Exists(noTokenizerMarker(repo, commit)))
+}
+
+// noTokenizerMarker is where huggingface_hub records that a commit has no tokenizer.json.
+func noTokenizerMarker(repo hfcache.Repo, commit string) string {
+	return filepath.Join(repo.Dir, ".no_exist", commit, hfcache.TokenizerFile)
+}
+
+// updateRef points the requested branch or tag at the fetched commit. A ref to
+// a complete snapshot stays: another node's pin must not change what the name
+// means on this machine.
+func updateRef(repo hfcache.Repo, o Options) error {
+	if current, err := repo.Commit(); err == nil && complete(repo, current, o.Weights) {
+		return nil
+	}
+	return writeFile(repo.Ref(), o.Revision)
+}
+
+func writeFile(path, content string) error {
+	if err := os.MkdirAll(filepath.Dir(path), 0o777); err != nil {
+		return err
+	}
+	return atomicfile.Write(path, []byte(content), 0o666)
+}
+
+func notCached(repo hfcache.Repo, revision string, cause error) error {
+	return fmt.Errorf("it is neither a directory nor cached in %s (%s), and %w; %s",
+		filepath.Dir(repo.Dir), repo.Origin, cause, downloadHint(repo, revision))
+}
+
+func downloadHint(repo hfcache.Repo, revision string) string {
+	command := repo.DownloadCommand(revision)
+	if offline() {
+		return fmt.Sprintf("unset HF_HUB_OFFLINE or fill the cache with %q", command)
+	}
+	return fmt.Sprintf("check HF_ENDPOINT and HTTPS_PROXY, or fill the cache with %q", command)
+}
+
+// userError adds the model's name and, for disk errors, the fix.
+func userError(ctx context.Context, name string, err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
+		err = fmt.Errorf("%w; free some space or set HF_HOME to a larger disk", err)
+	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
+		err = fmt.Errorf("%w; set HF_HOME to a writable directory", err)
+	}
+	return exit.User(fmt.Errorf("model %q: %w", name, err))
+}

@@ -1,0 +1,106 @@
+package train
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/gofsdp/gofsdp/checkpoint"
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/hfcache"
+	"github.com/gofsdp/gofsdp/model"
+	"github.com/gofsdp/gofsdp/record"
+)
+
+// OpenModel resolves a model and opens its tokenizer and weights; each is nil if
+// the model has none. mode is auto, load or fresh, as in Settings.Weights. Unless
+// it is fresh, unusable weights are an error. The caller closes the weights.
+func OpenModel(name, mode string) (model.Source, *tokenizer.Tokenizer, *checkpoint.Weights, error) {
+	src, err := model.Resolve(name)
+	switch {
+	case err != nil:
+		return src, nil, nil, err
+	case mode != "fresh" && src.WeightsErr != nil:
+		return src, nil, nil, fmt.Errorf("%w"+hfcache.FreshHint, src.WeightsErr)
+	case mode == "load" && !src.HasWeights:
+		return src, nil, nil, fmt.Errorf("train.weights: load, but the model %s has no weights: name a directory that has, or begin with fresh ones", name)
+	}
+	tok, weights, err := openFiles(src, src.HasWeights && mode != "fresh")
+	return src, tok, weights, err
+}
+
+func openFiles(src model.Source, withWeights bool) (tok *tokenizer.Tokenizer, weights *checkpoint.Weights, err error) {
+	var tokErr error
+	if path := filepath.Join(src.Dir, hfcache.TokenizerFile); src.Dir != "" {
+		if _, err := os.Lstat(path); err == nil {
+			tok, tokErr = tokenizer.Load(path)
+		}
+	}
+	if withWeights {
+		weights, err = checkpoint.OpenWeights(src.Dir, src.Config)
+	}
+	if tokErr != nil && weights != nil {
+		return nil, nil, errors.Join(tokErr, weights.Close())
+	}
+	return tok, weights, errors.Join(tokErr, err)
+}
+
+// checkVocabulary returns an error if a text's largest token has no embedding.
+func checkVocabulary(tok *tokenizer.Tokenizer, maxID int32, vocab int) error {
+	if int(maxID) < vocab {
+		return nil
+	}
+	return exit.User(fmt.Errorf("the text has token %d, but the model's vocabulary has %d: this is not the model's tokenizer, or %q was added without resize_token_embeddings",
+		maxID, vocab, tok.TokenBytes(maxID)))
+}
+
+func (r *Run) loadsWeights() bool { return r.Model.HasWeights && r.Work.Train.Weights != "fresh" }
+
+// weightsOrigin tells the user where the initial weights come from.
+func (r *Run) weightsOrigin() string {
+	switch src := r.Model; {
+	case r.loadsWeights() && src.Revision != "":
+		return fmt.Sprintf("loaded from %s, revision %s", src.Name, src.Revision)
+	case r.loadsWeights():
+		return "loaded from " + src.Dir
+	case r.Work.Train.Weights == "fresh":
+		return "fresh, randomly initialized (train.weights: fresh)"
+	case src.Dir == "":
+		return fmt.Sprintf("fresh, randomly initialized (%s is a built-in shape)", src.Name)
+	default:
+		return fmt.Sprintf("fresh, randomly initialized (%s has no weight files)", src.Dir)
+	}
+}
+
+func (r *Run) describeModel(m *record.Model) {
+	src := r.Model
+	m.Family, m.Source, m.Parameters = record.Known(src.Config.Family), record.Known(src.Name), record.Known(src.Config.NumParams())
+	m.Weights, m.Revision = "fresh", src.Revision
+	if r.loadsWeights() {
+		m.Weights, m.WeightsDir = "loaded", src.Dir
+	}
+}
+
+// exportTokenizer selects the export's tokenizer files. Those of a model directory
+// are copied, which keeps the chat template and stop tokens.
+func (r *Run) exportTokenizer(x *checkpoint.Export) (err error) {
+	tok := r.Data.Tokenizer
+	if r.Work.Data.Tokenizer == data.TokenizerModel || tok == nil {
+		x.From = r.Model.Dir
+		return nil
+	}
+	if id, ok := tok.EndOfText(); ok {
+		x.EndOfText = string(tok.TokenBytes(id))
+	}
+	for _, name := range hfcache.Companions {
+		if dir := tok.Dir(); dir != "" && name != hfcache.TokenizerFile && hfcache.Exists(filepath.Join(dir, name)) {
+			x.From = dir
+			return nil
+		}
+	}
+	x.Tokenizer, err = tok.MarshalJSON()
+	return err
+}
