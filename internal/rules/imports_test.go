@@ -83,6 +83,10 @@ type library struct {
 var libraries = map[string]library{
 	"github.com/alecthomas/kong":        {[]string{"cmd/gofsdp"}, "the command line is parsed in one place"},
 	"github.com/goccy/go-yaml":          {[]string{"config", "bench/scenario"}, "YAML is read strictly: configurations, and lists of what is compared"},
+	"github.com/ray-project/kuberay":    {[]string{"deploy"}, "only deploy knows Kubernetes"},
+	"k8s.io":                            {[]string{"deploy"}, "only deploy knows Kubernetes"},
+	"go.yaml.in/yaml/v3":                {[]string{"deploy"}, "manifests are read by the parser family that kubectl uses, with line numbers"},
+	"sigs.k8s.io/yaml":                  {nil, "tests read manifests with it, as kubectl does"},
 	"github.com/NVIDIA/go-nvml":         {[]string{"cuda/nvml"}, "the management library is asked in one place"},
 	"golang.org/x/term":                 {[]string{"cmd/gofsdp"}, "only the command line knows terminals"},
 	"golang.org/x/text":                 {[]string{"data"}, "only the tokenizer normalises text"},

@@ -1,0 +1,27 @@
+// Package deploy renders a training run as a KubeRay RayJob, and lints RayJob and
+// RayCluster manifests. Both work offline: they need no cluster and no GPU.
+//
+// It is the only package that uses Kubernetes types. It must not know training code:
+// the caller describes the run as a [Workload].
+package deploy
+
+// A Workload is what a run needs from a cluster.
+type Workload struct {
+	// Config is the run config as YAML. It must not contain "$" or "`", which Ray and
+	// KubeRay expand; write them as \x24 and \x60 in double-quoted strings.
+	Config string
+
+	Nodes        int
+	RanksPerNode int
+	GPU          bool // each rank uses one GPU
+	RequireEFA   bool // the run fails unless NCCL uses EFA between nodes
+
+	// StoragePath is the run's storage path. [Render] needs it to be absolute: see
+	// [Options.StoragePath].
+	StoragePath string
+	// RelativePaths are the model and data files expected in the working directory.
+	RelativePaths []string
+
+	// HostMemory and GPUMemory are the planned bytes per rank, or 0 if unknown.
+	HostMemory, GPUMemory int64
+}

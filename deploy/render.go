@@ -1,0 +1,210 @@
+package deploy
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+const (
+	// configVariable carries the run config to the launcher. KubeRay ignores the
+	// runtime environment in InteractiveMode, so there configAnnotation holds it.
+	configVariable   = "GOFSDP_CONFIG"
+	configAnnotation = "gofsdp-config"
+
+	clusterLabel = "ray.io/cluster"
+	queueLabel   = "kueue.x-k8s.io/queue-name"
+
+	gpuResource corev1.ResourceName = "nvidia.com/gpu"
+	efaResource corev1.ResourceName = "vpc.amazonaws.com/efa"
+
+	// shutdownDelaySeconds lets log followers finish before the cluster is deleted.
+	shutdownDelaySeconds = 30
+)
+
+// A Manifest is a rendered RayJob.
+type Manifest struct {
+	YAML []byte
+	// Instructions are commented shell commands that follow "kubectl apply": submit the
+	// job if needed, follow it, copy the results and delete the cluster.
+	Instructions string
+	// Warnings are about cost, durability and what Lint found.
+	Warnings []string
+}
+
+// runtimeEnv is the part of Ray's runtime environment that gofsdp uses.
+type runtimeEnv struct {
+	WorkingDir string            `json:"working_dir,omitempty" yaml:"working_dir"`
+	EnvVars    map[string]string `json:"env_vars" yaml:"env_vars"`
+}
+
+// Render returns the RayJob that runs a workload, for KubeRay 1.4.0 and later. It fails
+// rather than return a manifest in which [Lint] finds an error.
+func Render(w Workload, o Options) (Manifest, error) {
+	o.Name, o.Namespace = cmp.Or(o.Name, "gofsdp"), cmp.Or(o.Namespace, defaultNamespace)
+	if err := o.validate(w); err != nil {
+		return Manifest{}, err
+	}
+	job, err := newRayJob(w, o)
+	if err != nil {
+		return Manifest{}, err
+	}
+	text, err := encodeYAML(job)
+	if err != nil {
+		return Manifest{}, err
+	}
+	m := Manifest{YAML: append([]byte(header(w, o)), text...), Instructions: instructions(w, o), Warnings: storageWarnings(w, o)}
+	var errs []error
+	for _, f := range Lint(m.YAML, LintOptions{Workload: &w}).Findings {
+		if message := f.Reason + "; " + f.Fix; f.Severity == SeverityError {
+			errs = append(errs, errors.New(message))
+		} else {
+			m.Warnings = append(m.Warnings, message)
+		}
+	}
+	if len(errs) > 0 {
+		return Manifest{}, errors.Join(errs...)
+	}
+	return m, nil
+}
+
+func newRayJob(w Workload, o Options) (*rayv1.RayJob, error) {
+	job := &rayv1.RayJob{
+		TypeMeta:   metav1.TypeMeta{APIVersion: rayv1.GroupVersion.String(), Kind: "RayJob"},
+		ObjectMeta: metav1.ObjectMeta{Name: o.Name, Namespace: o.Namespace},
+	}
+	if o.interactive() {
+		job.Spec.SubmissionMode = rayv1.InteractiveMode
+		job.Annotations = map[string]string{configAnnotation: w.Config}
+	} else {
+		env, err := encodeYAML(runtimeEnv{WorkingDir: o.packageURL(), EnvVars: map[string]string{
+			configVariable:             w.Config,
+			"RAY_JOB_STOP_WAIT_TIME_S": "600", // lets a stopped run finish its step and export
+		}})
+		if err != nil {
+			return nil, err
+		}
+		// K8sJobMode passes the job through a second shell, and fails a healthy job when
+		// its submitter pod loses the log stream.
+		job.Spec.SubmissionMode = rayv1.HTTPMode
+		job.Spec.Entrypoint = cmp.Or(o.BinaryPath, "./gofsdp") + " launch env:" + configVariable
+		job.Spec.RuntimeEnvYAML = string(env)
+	}
+	if o.RayCluster != "" {
+		job.Spec.ClusterSelector = map[string]string{clusterLabel: o.RayCluster}
+		return job, nil
+	}
+	job.Spec.RayClusterSpec = &rayv1.RayClusterSpec{
+		RayVersion:       cmp.Or(o.RayVersion, rayVersionOf(o.image()), awsRayVersion),
+		HeadGroupSpec:    headGroup(o),
+		WorkerGroupSpecs: []rayv1.WorkerGroupSpec{workerGroup(w, o)},
+	}
+	if o.deletesCluster(w) {
+		job.Spec.ShutdownAfterJobFinishes = true
+		job.Spec.TTLSecondsAfterFinished = shutdownDelaySeconds
+	}
+	if o.Queue != "" {
+		job.Labels = map[string]string{queueLabel: o.Queue} // Kueue's webhook suspends the job
+	}
+	return job, nil
+}
+
+func headGroup(o Options) rayv1.HeadGroupSpec {
+	pod := newPod(o, cmp.Or(o.HeadNodeSelector, headNodeLabel), corev1.Container{
+		Name: "ray-head",
+		Env:  []corev1.EnvVar{noGPUs},
+		// The limits are all that the example's m7i.xlarge has. Requests of that size
+		// would exceed what the node can allocate.
+		Resources: corev1.ResourceRequirements{Limits: cpuAndMemory("4", "16Gi"), Requests: cpuAndMemory("2", "8Gi")},
+	})
+	return rayv1.HeadGroupSpec{
+		RayStartParams: map[string]string{"dashboard-host": "0.0.0.0", "num-cpus": "0", "num-gpus": "0"},
+		Template:       corev1.PodTemplateSpec{Spec: pod},
+	}
+}
+
+// noGPUs skips the NVIDIA runtime hook, which fails on a node without GPUs.
+var noGPUs = corev1.EnvVar{Name: "NVIDIA_VISIBLE_DEVICES", Value: "void"}
+
+func workerGroup(w Workload, o Options) rayv1.WorkerGroupSpec {
+	// A rank gets a quarter of the example's g6.12xlarge pod.
+	quarters := min(w.RanksPerNode, 4)
+	limits := cpuAndMemory(cmp.Or(o.WorkerCPU, strconv.Itoa(10*quarters)), cmp.Or(o.WorkerMemory, fmt.Sprintf("%dGi", 40*quarters)))
+	name, selector, gpus, adapters := "cpu-workers", anyNode, 0, 0
+	env := []corev1.EnvVar{noGPUs}
+	if w.GPU {
+		name, selector, gpus = "gpu-workers", workerNodeLabel, w.RanksPerNode
+		limits[gpuResource] = *resource.NewQuantity(int64(gpus), resource.DecimalSI)
+		env = []corev1.EnvVar{{Name: "NCCL_SOCKET_IFNAME", Value: "eth0"}}
+	}
+	if o.EFA != nil {
+		adapters = *o.EFA
+	} else if w.GPU && w.Nodes > 1 {
+		adapters = 1
+	}
+	if adapters > 0 {
+		limits[efaResource] = *resource.NewQuantity(int64(adapters), resource.DecimalSI)
+		env = append(env, corev1.EnvVar{Name: "FI_PROVIDER", Value: "efa"}, corev1.EnvVar{Name: "NCCL_NET_PLUGIN", Value: "ofi"})
+	}
+	pod := newPod(o, cmp.Or(o.WorkerNodeSelector, selector), corev1.Container{
+		Name:      "ray-worker",
+		Env:       env,
+		Resources: corev1.ResourceRequirements{Limits: limits, Requests: limits},
+	})
+	addVolume(&pod, "shm", shmDir, corev1.VolumeSource{
+		EmptyDir: &corev1.EmptyDirVolumeSource{Medium: corev1.StorageMediumMemory, SizeLimit: new(resource.MustParse("16Gi"))},
+	})
+	if w.GPU {
+		pod.Tolerations = []corev1.Toleration{{Key: string(gpuResource), Operator: corev1.TolerationOpExists}}
+	}
+	replicas := new(int32(w.Nodes))
+	return rayv1.WorkerGroupSpec{
+		GroupName: name, Replicas: replicas, MinReplicas: replicas, MaxReplicas: replicas,
+		RayStartParams: map[string]string{"num-gpus": strconv.Itoa(gpus)},
+		Template:       corev1.PodTemplateSpec{Spec: pod},
+	}
+}
+
+// newPod adds the settings that head and workers share to a container.
+func newPod(o Options, nodeSelector string, c corev1.Container) corev1.PodSpec {
+	c.Image = o.image()
+	c.Lifecycle = &corev1.Lifecycle{PreStop: &corev1.LifecycleHandler{Exec: &corev1.ExecAction{Command: []string{"/bin/sh", "-c", "ray stop"}}}}
+	for _, entry := range o.Env {
+		name, value, _ := strings.Cut(entry, "=")
+		c.Env = slices.DeleteFunc(c.Env, func(v corev1.EnvVar) bool { return v.Name == name })
+		// The kubelet expands $(NAME), and reads $$ as $.
+		c.Env = append(c.Env, corev1.EnvVar{Name: name, Value: strings.ReplaceAll(value, "$", "$$")})
+	}
+	if o.HFTokenSecret != "" {
+		c.Env = append(c.Env, corev1.EnvVar{Name: "HF_TOKEN", ValueFrom: &corev1.EnvVarSource{
+			SecretKeyRef: &corev1.SecretKeySelector{LocalObjectReference: corev1.LocalObjectReference{Name: o.HFTokenSecret}, Key: "HF_TOKEN"},
+		}})
+	}
+	pod := corev1.PodSpec{ServiceAccountName: o.ServiceAccount, Containers: []corev1.Container{c}}
+	pod.NodeSelector, _ = parseNodeSelector(nodeSelector) // checked by validate
+	addVolume(&pod, "ray-tmp", rayTempDir, corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}})
+	if o.VolumeClaim != "" {
+		addVolume(&pod, "storage", o.mountPath(), corev1.VolumeSource{
+			PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: o.VolumeClaim},
+		})
+	}
+	return pod
+}
+
+func addVolume(pod *corev1.PodSpec, name, mountPath string, source corev1.VolumeSource) {
+	pod.Volumes = append(pod.Volumes, corev1.Volume{Name: name, VolumeSource: source})
+	c := &pod.Containers[0]
+	c.VolumeMounts = append(c.VolumeMounts, corev1.VolumeMount{Name: name, MountPath: mountPath})
+}
+
+func cpuAndMemory(cpu, memory string) corev1.ResourceList {
+	return corev1.ResourceList{corev1.ResourceCPU: resource.MustParse(cpu), corev1.ResourceMemory: resource.MustParse(memory)}
+}

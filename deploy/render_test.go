@@ -1,0 +1,221 @@
+package deploy
+
+import (
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
+	"pgregory.net/rapid"
+	kubeyaml "sigs.k8s.io/yaml"
+)
+
+const testPackage = "https://example.com/job.zip"
+
+// testToken has the form of a Hugging Face token.
+var testToken = "hf_" + strings.Repeat("x", 34)
+
+func testWorkload(o Options) Workload {
+	return Workload{
+		Config: "model: tiny\n", Nodes: 2, RanksPerNode: 4, GPU: true, RequireEFA: true,
+		StoragePath: o.StoragePath("runs"), HostMemory: 1 << 30, GPUMemory: 8 << 30,
+	}
+}
+
+// mustRender also reads the manifest back with the YAML library that kubectl uses.
+func mustRender(t rapid.TB, w Workload, o Options) (Manifest, rayv1.RayJob) {
+	t.Helper()
+	m, err := Render(w, o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var job rayv1.RayJob
+	if err := kubeyaml.UnmarshalStrict(m.YAML, &job); err != nil {
+		t.Fatalf("%v\n%s", err, m.YAML)
+	}
+	return m, job
+}
+
+func TestRenderDefaultsFollowPublishedExample(t *testing.T) {
+	m, _ := mustRender(t, testWorkload(Options{}), Options{})
+	got := map[string]string{}
+	for _, d := range Lint(m.YAML, LintOptions{}).Differences {
+		got[d.Setting] = d.Value
+	}
+	want := map[string]string{
+		"kind": "RayJob", "head image": defaultImage, "worker image": defaultImage,
+		"head cpu": "4 (request 2)", "head memory": "16Gi (request 8Gi)", "head num-cpus": "0",
+		"worker mount /dev/shm": "emptyDir in memory",
+	}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Error(diff)
+	}
+}
+
+func TestRenderBinaryRoutes(t *testing.T) {
+	for _, c := range []struct {
+		options            Options
+		binary, workingDir string // both empty for InteractiveMode
+	}{
+		{Options{}, "", ""},
+		{Options{RayCluster: "c"}, "", ""},
+		{Options{Package: testPackage}, "./gofsdp", testPackage},
+		{Options{Package: "gcs://a_b.zip", RayCluster: "c"}, "./gofsdp", "gcs://a_b.zip"},
+		{Options{Package: "/fsx/job.zip", VolumeClaim: "v"}, "./gofsdp", "file:///fsx/job.zip"},
+		{Options{BinaryPath: "/fsx/gofsdp", VolumeClaim: "v"}, "/fsx/gofsdp", ""},
+	} {
+		w := testWorkload(c.options)
+		m, job := mustRender(t, w, c.options)
+		var env runtimeEnv
+		if err := kubeyaml.UnmarshalStrict([]byte(job.Spec.RuntimeEnvYAML), &env); err != nil {
+			t.Fatal(err)
+		}
+		binary, _, _ := strings.Cut(job.Spec.Entrypoint, " ")
+		interactive := c.binary == ""
+		got := []any{
+			binary, env.WorkingDir, env.EnvVars[configVariable] + job.Annotations[configAnnotation], job.Spec.ClusterSelector[clusterLabel],
+			job.Spec.SubmissionMode == rayv1.InteractiveMode, strings.Contains(m.Instructions, "gofsdp submit"),
+			Lint(m.YAML, LintOptions{Workload: &w}).Findings,
+		}
+		if diff := cmp.Diff([]any{c.binary, c.workingDir, w.Config, c.options.RayCluster, interactive, interactive, []Finding{}}, got); diff != "" {
+			t.Errorf("%+v: %s", c.options, diff)
+		}
+	}
+}
+
+func TestRenderDeletesClusterOnlyWithDurableResults(t *testing.T) {
+	for _, c := range []struct {
+		options  Options
+		storage  string
+		shutdown bool
+	}{
+		{Options{}, "runs", false},
+		{Options{}, "/fsx/runs", false},
+		{Options{VolumeClaim: "v"}, "runs", true},
+		{Options{VolumeClaim: "v", Queue: "q", MountPath: "/data/"}, "/data", true},
+		{Options{VolumeClaim: "v"}, "../runs", false},
+		{Options{VolumeClaim: "v"}, "/fsx2/runs", false},
+		{Options{VolumeClaim: "v", KeepCluster: true}, "runs", false},
+	} {
+		w := testWorkload(c.options)
+		w.StoragePath = c.options.StoragePath(c.storage)
+		m, job := mustRender(t, w, c.options)
+		warned := strings.Contains(strings.Join(m.Warnings, "\n"), "costing money")
+		copies := strings.Contains(m.Instructions, `"$HEAD":`+w.StoragePath)
+		if job.Spec.ShutdownAfterJobFinishes != c.shutdown || warned == c.shutdown || copies == c.shutdown {
+			t.Errorf("%+v: shutdown %t, cost warning %t, copy command %t", c, job.Spec.ShutdownAfterJobFinishes, warned, copies)
+		}
+	}
+}
+
+func TestRenderSettings(t *testing.T) {
+	digest := "sha256:" + strings.Repeat("ab", 32)
+	o := Options{
+		Name: "on", Namespace: "123", Image: digest, ServiceAccount: "trainer", HFTokenSecret: "hf", VolumeClaim: "fsx",
+		Queue: "gpus", WorkerMemory: "1Ti", EFA: new(4), WorkerNodeSelector: "pool=p5,spot=no", HeadNodeSelector: anyNode,
+	}
+	_, job := mustRender(t, testWorkload(o), o)
+	head, pod := job.Spec.RayClusterSpec.HeadGroupSpec.Template.Spec, job.Spec.RayClusterSpec.WorkerGroupSpecs[0].Template.Spec
+	c := pod.Containers[0]
+	got := []any{
+		job.Name, job.Namespace, c.Image, pod.ServiceAccountName, c.Env[3].ValueFrom.SecretKeyRef.Name, head.Volumes[1].PersistentVolumeClaim.ClaimName,
+		job.Labels[queueLabel], c.Resources.Limits.Memory().String(), group{container: c}.limit(efaResource), pod.NodeSelector, len(head.NodeSelector),
+	}
+	want := []any{
+		"on", "123", "public.ecr.aws/deep-learning-containers/ray@" + digest, "trainer", "hf", "fsx",
+		"gpus", "1Ti", int64(4),
+		map[string]string{"pool": "p5", "spot": "no"},
+		0,
+	}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Error(diff)
+	}
+}
+
+func TestRenderCPUWorkloadRequestsNoDevices(t *testing.T) {
+	w := testWorkload(Options{})
+	w.GPU = false
+	_, job := mustRender(t, w, Options{})
+	pod := job.Spec.RayClusterSpec.WorkerGroupSpecs[0].Template.Spec
+	if limits := pod.Containers[0].Resources.Limits; len(limits) != 2 || pod.NodeSelector != nil {
+		t.Errorf("limits %v, node selector %v", limits, pod.NodeSelector)
+	}
+}
+
+func TestRenderKeepsValuesAsText(t *testing.T) {
+	pieces := rapid.SampledFrom([]string{"a", " ", "\n", "\r", "\t", `"`, "'", `\`, "$(A)", "`", ": ", "#", "---", "no", "1e3", "~", "<<", "=", "é", "\u2028", "\u0085"})
+	rapid.Check(t, func(t *rapid.T) {
+		value := strings.Join(rapid.SliceOfN(pieces, 0, 5).Draw(t, "value"), "")
+		o := Options{Env: []string{"NOTE=" + value}}
+		_, job := mustRender(t, testWorkload(o), o)
+		got := job.Spec.RayClusterSpec.HeadGroupSpec.Template.Spec.Containers[0].Env[1].Value
+		if want := strings.ReplaceAll(value, "$", "$$"); got != want {
+			t.Fatalf("got %q, want %q", got, want)
+		}
+	})
+}
+
+func TestQuotePath(t *testing.T) {
+	const path = "/it's \"a\" $(echo b) `echo c`;*"
+	if out, err := exec.Command("sh", "-c", "printf %s "+quotePath(path)).Output(); err != nil || string(out) != path {
+		t.Errorf("the shell read %q (%v), want %q", out, err, path)
+	}
+}
+
+func TestRenderRejectsBadOptions(t *testing.T) {
+	for want, o := range map[string]Options{
+		"--name: ":                             {Name: "a$(b)"},
+		"at most 47":                           {Name: strings.Repeat("a", 48)},
+		"--namespace: ":                        {Namespace: "a\nb"},
+		"--service-account: ":                  {ServiceAccount: "a b"},
+		"--volume-claim: ":                     {VolumeClaim: `"`},
+		"--image: ":                            {Image: "sha256:abc"},
+		"--ray-version: ":                      {RayVersion: "new"},
+		"has Ray 2.58.0":                       {RayVersion: "2.9.0"},
+		"--worker-memory: ":                    {WorkerMemory: "160GB"},
+		"4 ranks and Ray need":                 {WorkerMemory: "4Gi"},
+		"--worker-node-selector: ":             {WorkerNodeSelector: "gpu"},
+		"scaling.nccl.require is efa":          {EFA: new(0)},
+		"--mount-path: needs":                  {MountPath: "/data"},
+		"--mount-path: /tmp overlaps":          {MountPath: "/tmp", VolumeClaim: "v"},
+		"--queue: Kueue deletes":               {Queue: "q"},
+		"remove --image, --queue":              {RayCluster: "c", Image: "a:1", Queue: "q"},
+		"--package: the pods cannot fetch":     {Package: "job.zip"},
+		"must end in .zip":                     {Package: "https://example.com/job.tar"},
+		"percent-encode":                       {Package: "https://example.com/$(a).zip"},
+		"--package: a gcs://":                  {Package: "gcs://a.zip"},
+		"is not on a volume":                   {Package: "/home/job.zip"},
+		"--binary-path: cannot be combined":    {Package: testPackage, BinaryPath: "/fsx/gofsdp"},
+		`--binary-path: "/fsx/a;b" must`:       {BinaryPath: "/fsx/a;b", VolumeClaim: "v"},
+		"the URL contains credentials":         {Package: "https://user:xxxxxxxx@example.com/job.zip"},
+		"or a signature":                       {Package: testPackage + "?X-Amz-Signature=xxxxxxxx"},
+		"--hf-token-secret: expected the name": {HFTokenSecret: testToken},
+		"--env: WANDB_API_KEY looks like":      {Env: []string{"WANDB_API_KEY=xxxxxxxx"}},
+		"--env: NOTE looks like":               {Env: []string{"NOTE=" + testToken}},
+		"write NAME=VALUE":                     {Env: []string{testToken}},
+	} {
+		_, err := Render(testWorkload(o), o)
+		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "xxxxxxxx") {
+			t.Errorf("got error %v, want one with %q and without the secret", err, want)
+		}
+	}
+}
+
+func TestRenderRejectsBadWorkloads(t *testing.T) {
+	for want, change := range map[string]func(*Workload){
+		`"name" contains a credential`:  func(w *Workload) { w.Config = "run:\n  name: " + testToken },
+		"Ray would expand":              func(w *Workload) { w.Config = "model: $HOME" },
+		"carries at most":               func(w *Workload) { w.Config = strings.Repeat("\n", 1<<16) },
+		"run.storage_path: ":            func(w *Workload) { w.StoragePath = "/a\nb" },
+		"ships no working directory":    func(w *Workload) { w.RelativePaths = []string{"train.csv"} },
+		"outside the working directory": func(w *Workload) { w.RelativePaths = []string{"../train.csv"} },
+	} {
+		o := Options{BinaryPath: "/fsx/gofsdp", VolumeClaim: "v"}
+		w := testWorkload(o)
+		change(&w)
+		if _, err := Render(w, o); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got error %v, want one with %q", err, want)
+		}
+	}
+}
