@@ -28,6 +28,12 @@ func listFiles(ctx context.Context, s Settings) ([]file, error) {
 	var files []file
 	var errs []error
 	for _, p := range s.Path {
+		if p == Stories {
+			var err error
+			if p, err = writeStories(s.CacheDir); err != nil {
+				return nil, err
+			}
+		}
 		found, err := listSource(ctx, p, s.include())
 		if err == nil && len(found) == 0 {
 			err = fmt.Errorf("data.path: %q: no file matches %s; name other files or extend data.include", p, s.patterns())

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"os/exec"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/config"
 )
@@ -16,6 +18,13 @@ const quickstartName = "quickstart"
 
 //go:embed quickstart.yaml
 var quickstart []byte
+
+// storiesName is the built-in configuration that replaces the quickstart where Go,
+// whose sources the quickstart trains on, is not installed.
+const storiesName = "quickstart-stories"
+
+//go:embed quickstart-stories.yaml
+var quickstartStories []byte
 
 // configured are the flags of whoever takes a configuration.
 type configured struct {
@@ -63,10 +72,12 @@ func (s spread) assignments() (list []assignment) {
 func (c configured) load(a *app, assignments ...assignment) (*config.Config, *config.Binding, error) {
 	var cfg config.Config
 	b := config.Bind(&cfg)
-	info, err := os.Stat(c.File)
-	switch {
-	case c.File == quickstartName && (err != nil || info.IsDir()):
-		b.Load(quickstartName, quickstart)
+	_, err := os.Stat(c.File)
+	switch name, text := c.inline(); {
+	case name != "" && len(text) == 0:
+		return nil, nil, asUser(fmt.Errorf("%s: the environment variable is empty; set it to the configuration's YAML text", c.File))
+	case name != "":
+		b.Load(name, text)
 	case err == nil:
 		b.LoadFile(c.File)
 	case errors.Is(err, fs.ErrNotExist):
@@ -88,4 +99,24 @@ func (c configured) load(a *app, assignments ...assignment) (*config.Config, *co
 	}
 	a.sources = b.Sources()
 	return &cfg, b, nil
+}
+
+// inline returns a configuration that is not a file: a built-in one or, for env:NAME,
+// the text of that environment variable. For a file, name is empty.
+func (c configured) inline() (name string, text []byte) {
+	if info, err := os.Stat(c.File); err == nil && !info.IsDir() {
+		return "", nil
+	}
+	switch variable, isEnv := strings.CutPrefix(c.File, "env:"); {
+	case isEnv:
+		return "run", []byte(os.Getenv(variable))
+	case c.File == storiesName:
+		return c.File, quickstartStories
+	case c.File != quickstartName:
+		return "", nil
+	}
+	if _, err := exec.LookPath("go"); err != nil {
+		return c.File, quickstartStories
+	}
+	return c.File, quickstart
 }
