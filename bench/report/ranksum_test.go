@@ -2,82 +2,9 @@ package report
 
 import (
 	"math"
-	"math/rand/v2"
 	"slices"
 	"testing"
 )
-
-// everyWay is rankSum by its definition: all ways to divide the values.
-func everyWay(a, b []float64) float64 {
-	values := slices.Concat(a, b)
-	rank := func(x float64) float64 {
-		below, equal := 0, 0
-		for _, y := range values {
-			switch {
-			case y < x:
-				below++
-			case y == x:
-				equal++
-			}
-		}
-		return float64(below) + float64(equal+1)/2
-	}
-	mean := float64(len(a)) * float64(len(values)+1) / 2
-	far := func(chosen int) (float64, int) {
-		sum, n := 0.0, 0
-		for i, x := range values {
-			if chosen>>i&1 == 1 {
-				sum, n = sum+rank(x), n+1
-			}
-		}
-		return math.Abs(sum - mean), n
-	}
-	seen, _ := far(1<<len(a) - 1)
-	as, every := 0, 0
-	for chosen := range 1 << len(values) {
-		if d, n := far(chosen); n == len(a) {
-			every++
-			if d >= seen {
-				as++
-			}
-		}
-	}
-	return float64(as) / float64(every)
-}
-
-func TestTheRankSumIsThatOfAllWaysToDivideTheValues(t *testing.T) {
-	random := rand.New(rand.NewPCG(1, 1))
-	for i := range 200 {
-		a, b := make([]float64, 1+random.IntN(6)), make([]float64, 1+random.IntN(6))
-		for j := range a {
-			a[j] = float64(random.IntN(1 + i%12)) // with ties
-		}
-		for j := range b {
-			b[j] = float64(random.IntN(1+i%12) + i%3)
-		}
-		if got, want := rankSum(a, b), everyWay(a, b); math.Abs(got-want) > 1e-12 {
-			t.Errorf("%v and %v: %g, want %g", a, b, got, want)
-		}
-	}
-}
-
-func TestTheNormalDistributionAgreesWithTheExactCount(t *testing.T) {
-	random := rand.New(rand.NewPCG(2, 1))
-	for range 20 {
-		a, b := make([]float64, 30), make([]float64, 30)
-		for i := range a {
-			a[i], b[i] = math.Round(20*random.NormFloat64()), math.Round(20*random.NormFloat64()+8)
-		}
-		ranks, sum := doubledRanks(a, b), 0
-		for _, r := range ranks[:len(a)] {
-			sum += r
-		}
-		exact, normal := rankSum(a, b), normalRankSum(ranks, len(a), math.Abs(float64(sum-30*61)))
-		if math.Abs(exact-normal) > 0.003+0.1*exact {
-			t.Errorf("exact %g, normal %g", exact, normal)
-		}
-	}
-}
 
 func TestSamplesThatAreApartHaveTheLeastP(t *testing.T) {
 	for _, c := range []struct {

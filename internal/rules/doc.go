@@ -1,4 +1,4 @@
-// Package rules holds the rules of the code base that the compiler does not: what may import what,
-// and why; that every package says what it is; that no file grows out of hand. Its tests read the
-// source of the module as text, under every build tag. It knows no other package.
+// Package rules tests repository conventions: allowed imports, package comments,
+// file length, and the links and examples in the documentation. It reads the
+// source as text, so it covers every build tag.
 package rules

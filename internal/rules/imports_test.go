@@ -47,7 +47,7 @@ var parts = map[string]part{
 	"bench/report":   {[]string{"bench/scenario"}, "it draws what was measured, and measures nothing"},
 	"doctor":         {[]string{"cuda", "cuda/nvml", "record"}, "it says what a machine has, whatever is to run there"},
 	"gpucheck":       {[]string{"bench/scenario", "cuda/nvml"}, "it takes GPUs from who calls it, so that tests run it on the simulator; the kernels' cases are a test binary's"},
-	"cmd/gofsdp":     {[]string{"internal/hub", "gpucheck", "bench/report", "bench/scenario", "config", "deploy", "doctor", "launcher", "train", "cpu", "cuda", "nccl", "ray"}, "the simulator is for tests"},
+	"cmd/gofsdp":     {[]string{"internal/complete", "internal/hub", "gpucheck", "bench/report", "bench/scenario", "config", "deploy", "doctor", "launcher", "train", "cpu", "cuda", "nccl", "ray"}, "the simulator is for tests"},
 
 	"internal/bundle":      {nil, "it builds a zip archive, and knows neither Ray nor configurations"},
 	"internal/testcluster": {nil, "it isolates processes, for end-to-end tests"},
@@ -61,6 +61,7 @@ var parts = map[string]part{
 	"internal/pairwise": {nil, "it chooses cases for the tests of any part"},
 
 	"internal/atomicfile": {nil, "every part may import it"},
+	"internal/complete":   {nil, "it completes any command line that kong describes"},
 	"internal/text":       {nil, "every part may import it"},
 	"internal/exit":       {nil, "any part may attach an exit code to an error"},
 	"internal/progress":   {nil, "any part may report progress"},
@@ -81,7 +82,7 @@ type library struct {
 
 // libraries are the modules that this one requires; another one is a decision, which is noted here.
 var libraries = map[string]library{
-	"github.com/alecthomas/kong":        {[]string{"cmd/gofsdp"}, "the command line is parsed in one place"},
+	"github.com/alecthomas/kong":        {[]string{"cmd/gofsdp", "internal/complete"}, "the command line is parsed in one place"},
 	"github.com/goccy/go-yaml":          {[]string{"config", "bench/scenario"}, "YAML is read strictly: configurations, and lists of what is compared"},
 	"github.com/ray-project/kuberay":    {[]string{"deploy"}, "only deploy knows Kubernetes"},
 	"k8s.io":                            {[]string{"deploy"}, "only deploy knows Kubernetes"},
@@ -93,6 +94,7 @@ var libraries = map[string]library{
 	"google.golang.org/protobuf":        {[]string{"record", "launcher"}, "only TensorBoard's events and the control plane's messages are protobuf"},
 	"google.golang.org/grpc":            {[]string{"launcher"}, "only the control plane is remote calls: tensors have transports of their own"},
 	"gonum.org/v1/gonum":                {[]string{"bench", "bench/report"}, "statistics are for the bench and for tests: its products are ten times slower than ours"},
+	"golang.org/x/perf":                 {[]string{"bench/report"}, "only bench compare needs significance tests"},
 	"gonum.org/v1/plot":                 {[]string{"bench/report"}, "plots are drawn in one place"},
 	"golang.org/x/sys":                  {[]string{"device", "cpu", "safetensors", "record", "data", "cuda", "nccl", "collective", "launcher", "checkpoint", "doctor", "cmd/gofsdp"}, "whatever knows no operating system stays portable"},
 	"pgregory.net/rapid":                {nil, "it is for tests"},
