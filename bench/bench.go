@@ -132,7 +132,7 @@ func (b *bench) machine(r *Results) error {
 				return nil
 			}
 			done[info.Threads] = true
-			b.log("limits of the machine, %s", computing(onGPU(info), info.Threads))
+			b.log("hardware limits, %s", computing(onGPU(info), info.Threads))
 			m, err := b.limits(info.Threads, l)
 			r.Machine = append(r.Machine, m)
 			return err

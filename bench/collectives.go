@@ -161,9 +161,9 @@ func (s *CollectiveSettings) Check(info device.Info) error {
 	switch {
 	case len(errs) > 0 || info.Memory == 0 || need <= info.Memory:
 	case onGPU(info):
-		errs = append(errs, fmt.Errorf("bench: collectives need %s of each GPU's memory and %s has %s; take smaller sizes", train.Bytes(need), info.Name, train.Bytes(info.Memory)))
+		errs = append(errs, fmt.Errorf("bench: collectives need %s of memory per GPU, but %s has %s; use smaller sizes", train.Bytes(need), info.Name, train.Bytes(info.Memory)))
 	default:
-		errs = append(errs, fmt.Errorf("bench: collectives of %s need %s of memory and this machine has %s; take fewer ranks or smaller sizes",
+		errs = append(errs, fmt.Errorf("bench: collectives of %s need %s of memory, but this machine has %s; use fewer ranks or smaller sizes",
 			train.Number(s.Meshes.World(), "rank"), train.Bytes(need), train.Bytes(info.Memory)))
 	}
 	return errors.Join(errs...)

@@ -64,7 +64,7 @@ func (g *GPU) Runs(op device.Op) error { return cuda.Runs(op) }
 func (g *GPU) Room() (cuda.Room, error) {
 	r, ok := g.Device.(interface{ Room() (cuda.Room, error) })
 	if !ok {
-		return cuda.Room{}, fmt.Errorf("bench: device %s does not tell of its memory", g.Info().Name)
+		return cuda.Room{}, fmt.Errorf("bench: device %s does not report its memory use", g.Info().Name)
 	}
 	return r.Room()
 }

@@ -225,7 +225,7 @@ func TestCollectivesOfGPUsNeedTheMemoryOfOne(t *testing.T) {
 		t.Error(err)
 	}
 	gpu.Memory--
-	if err := s.Check(gpu); err == nil || !strings.Contains(err.Error(), "of each GPU's memory and NVIDIA L4 has") {
+	if err := s.Check(gpu); err == nil || !strings.Contains(err.Error(), "of memory per GPU, but NVIDIA L4 has") {
 		t.Errorf("%v, want what is needed of each", err)
 	}
 	var text bytes.Buffer

@@ -80,7 +80,7 @@ func MeshesOf(ranks ...int) (Meshes, error) {
 	seen := map[int]bool{}
 	for _, n := range ranks {
 		if n < 1 || seen[n] {
-			return nil, fmt.Errorf("ranks: %d of %v is less than 1 or there twice", n, ranks)
+			return nil, fmt.Errorf("ranks: %d in %v is less than 1 or a duplicate", n, ranks)
 		}
 		seen[n] = true
 		all = append(all, fsdp.Mesh{Across: 1, Within: n})

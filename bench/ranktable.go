@@ -15,8 +15,8 @@ func collectiveTables(b *bytes.Buffer, list []Collective, gpu bool) {
 			i += gpuCollectives(b, list[i:], ranks)
 			continue
 		}
-		fmt.Fprintf(b, "\ncollectives over shared memory, %s of %s. The limit is the time in which the same ranks, all at once,\n"+
-			"copy the bytes that each must read from others (an all-reduce both halves) in memory of their own; the aim is 60 %% of it.\n\n",
+		fmt.Fprintf(b, "\ncollectives over shared memory, %s of %s. The limit is a concurrent local memory copy of the bytes\n"+
+			"that each rank reads from its peers (both phases for all-reduce); the target is 60 %% of it.\n\n",
 			train.Number(ranks, "rank"), train.Number(list[i].Threads, "thread"))
 		t := newTable(b)
 		t.row("MB", "ms", "GB/s", "copy GB/s", "% of limit", "collective")
@@ -36,7 +36,7 @@ func collectiveTables(b *bytes.Buffer, list []Collective, gpu bool) {
 // gpuCollectives writes the table of the first, those of so many ranks, and returns
 // how many they are.
 func gpuCollectives(b *bytes.Buffer, list []Collective, ranks int) (n int) {
-	fmt.Fprintf(b, "\ncollectives over NCCL, %s of a GPU each; what a rank reads from others, by the time until the slowest is done.\n\n", train.Number(ranks, "rank"))
+	fmt.Fprintf(b, "\ncollectives over NCCL, %s with one GPU each. GB/s is the bytes a rank receives over the slowest rank's time.\n\n", train.Number(ranks, "rank"))
 	t := newTable(b)
 	t.row("MB", "ms", "GB/s", "collective")
 	for ; n < len(list) && list[n].Ranks == ranks; n++ {
@@ -52,11 +52,11 @@ func gpuCollectives(b *bytes.Buffer, list []Collective, ranks int) (n int) {
 }
 
 func (w *RankedWorkload) table(b *bytes.Buffer, gpu bool) {
-	aims := "' cores at once; the aims\nare 70 % of it on two ranks, and at most 1.05 times the seconds of no_shard.\n\n"
+	aims := "' cores.\nTargets: 70 % MFU on two ranks, and at most 1.05 times the step time of no_shard.\n\n"
 	if gpu {
-		aims = "' GPUs at once.\n\n"
+		aims = "' GPUs.\n\n"
 	}
-	fmt.Fprintf(b, "\n%s in %s, ranks of %s: %d × %d tokens a step of each, recomputation %s. The peak is of all ranks%s",
+	fmt.Fprintf(b, "\n%s in %s, ranks of %s: %d × %d tokens per rank and step, activation checkpointing %s. MFU is relative to the measured peak of all ranks%s",
 		w.Model, w.Precision, computing(gpu, w.Threads), w.Sequences, w.Length, w.Recompute, aims)
 	t := newTable(b)
 	row := func(x, onCores []string, rest ...string) {
@@ -65,7 +65,7 @@ func (w *RankedWorkload) table(b *bytes.Buffer, gpu bool) {
 		}
 		t.row(append(x, rest...)...)
 	}
-	row([]string{"ranks", "mesh", "s a step", "tokens/s", "× one rank", "× no_shard's s", "% of peak", "GFLOP/s peak"}, []string{"% on cores", "% of peak then"}, "GiB a rank", "strategy")
+	row([]string{"ranks", "mesh", "s/step", "tokens/s", "speedup", "time vs no_shard", "MFU %", "GFLOP/s peak"}, []string{"on-CPU %", "on-CPU MFU %"}, "GiB/rank", "strategy")
 	for i := range w.Steps {
 		x := &w.Steps[i]
 		row([]string{

@@ -38,7 +38,7 @@ func readRows(path string, seqLen, vocab int) (rows, error) {
 	}
 	r := rows{make([]int32, len(text)/4), seqLen + 1}
 	if len(text) == 0 || len(text)%(4*r.length) != 0 {
-		return rows{}, fmt.Errorf("%s has %d bytes, which are no rows of %d tokens of 4 bytes each", path, len(text), r.length)
+		return rows{}, fmt.Errorf("%s has %d bytes, which is not a multiple of a row of %d 4-byte tokens", path, len(text), r.length)
 	}
 	for i := range r.tokens {
 		r.tokens[i] = int32(binary.LittleEndian.Uint32(text[4*i:]))

@@ -26,8 +26,8 @@ func TestRowsAreReadInOrderAndAgainFromTheFirst(t *testing.T) {
 
 func TestAFileThatHoldsNoRowsIsRefusedByName(t *testing.T) {
 	for sentence, c := range map[string]struct{ text, want string }{
-		"nothing":               {"", "has 0 bytes, which are no rows of 2 tokens"},
-		"a row and a half":      {strings.Repeat("\x00", 12), "has 12 bytes, which are no rows of 2 tokens"},
+		"nothing":               {"", "has 0 bytes, which is not a multiple of a row of 2 4-byte tokens"},
+		"a row and a half":      {strings.Repeat("\x00", 12), "has 12 bytes, which is not a multiple of a row of 2 4-byte tokens"},
 		"a foreign token":       {"\x00\x00\x00\x00\x09\x00\x00\x00", "row 0 has token 9 at 1, but the model's vocabulary has 9"},
 		"a token that is below": {strings.Repeat("\x00", 8) + "\xff\xff\xff\xff\x00\x00\x00\x00", "row 1 has token -1 at 0"},
 	} {

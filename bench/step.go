@@ -75,7 +75,7 @@ func (t *trainee) step() (float64, error) {
 	t.loss = all.Loss * scale
 	norm := math.Sqrt(all.SquaredNorm)
 	if bad := t.loss + norm; math.IsNaN(bad) || math.IsInf(bad, 0) {
-		return 0, fmt.Errorf("bench: step %d: the loss is %v and the gradient's norm %v; lower the learning rate", t.steps, t.loss, norm)
+		return 0, fmt.Errorf("bench: step %d: loss %v, gradient norm %v; lower the learning rate", t.steps, t.loss, norm)
 	}
 	factor := 1.0
 	if t.clip > 0 {

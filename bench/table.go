@@ -15,11 +15,11 @@ func (r *Results) WriteTable(w io.Writer) error {
 	var b bytes.Buffer
 	gpu := r.Device.Kind == gpuKind
 	fmt.Fprintf(&b, "%s, %s, %s, %s\n", r.Device.Name, r.Device.ISA, train.Number(r.Host.CPUs, "CPU"), r.Host.Platform)
-	fmt.Fprintf(&b, "Figures are medians (least–greatest).\n")
+	fmt.Fprintf(&b, "Values are medians (min–max). An operation's limit is its roofline at the measured peak FLOP/s and bandwidth.\n")
 	if len(r.Machine) > 0 {
 		b.WriteByte('\n')
 		t := newTable(&b)
-		t.row("f32 GFLOP/s", "bf16 GFLOP/s", "copy GB/s", "triad GB/s", "limits with")
+		t.row("f32 GFLOP/s", "bf16 GFLOP/s", "copy GB/s", "triad GB/s", "measured with")
 		for _, m := range r.Machine {
 			t.row(scaled(m.F32, 1e-9), scaled(m.BF16, 1e-9), scaled(m.Copy, 1e-9), scaled(m.Triad, 1e-9), computing(gpu, m.Threads))
 		}
@@ -33,34 +33,34 @@ func (r *Results) WriteTable(w io.Writer) error {
 		r.Ranks.table(&b, gpu)
 	}
 	if r.Short {
-		fmt.Fprintf(&b, "\nThis is the short form: it shows that everything runs, and its figures are not to be judged by.\n")
+		fmt.Fprintf(&b, "\nShort mode is a smoke test; do not use these timings.\n")
 	}
 	_, err := w.Write(b.Bytes())
 	return err
 }
 
 func (w *Workload) table(b *bytes.Buffer, gpu bool) {
-	fmt.Fprintf(b, "\n%s in %s, %s: %d × %d tokens a step, recomputation %s, %.2f GiB of memory\n",
+	fmt.Fprintf(b, "\n%s in %s, %s: %d × %d tokens per step, activation checkpointing %s, %.2f GiB of memory\n",
 		w.Model, w.Precision, computing(gpu, w.Threads), w.Sequences, w.Length, w.Recompute, float64(w.ArenaBytes)/(1<<30))
 	s := w.Step
-	fmt.Fprintf(b, "step: %s s, %s tokens/s, %s %% of the %s GFLOP/s peak\n", scaled(s.Seconds, 1), scaled(s.Tokens, 1), scaled(s.Share, 100), scaled(s.Peak, 1e-9))
+	fmt.Fprintf(b, "step: %s s, %s tokens/s, MFU %s %% of the %s GFLOP/s peak\n", scaled(s.Seconds, 1), scaled(s.Tokens, 1), scaled(s.Share, 100), scaled(s.Peak, 1e-9))
 	if !gpu {
-		fmt.Fprintf(b, "cores: the threads had them %s %% of the time, and then reached %s %% of the peak\n", scaled(s.Cores, 100), scaled(s.OnCores, 100))
+		fmt.Fprintf(b, "cores: threads were on-CPU %s %% of the time, with an on-CPU MFU of %s %%\n", scaled(s.Cores, 100), scaled(s.OnCores, 100))
 	}
 	u := w.Startup
 	fmt.Fprintf(b, "start-up: %.3f s%s: device %.3f, plan %.3f, memory %.3f, weights %.3f; then the first step %.3f\n\n",
 		u.Total(), target(u.Target), u.Device, u.Plan, u.Allocate, u.Weights, u.FirstStep)
 	t := newTable(b)
-	t.row("ms a step", "% of step", "% of limit", "% of step lost", "count", "operations")
+	t.row("ms/step", "% of step", "% of limit", "% of step lost", "count", "operations")
 	for _, k := range w.Kinds {
 		t.row(scaled(k.Seconds, 1e3), percent(k.Part), scaled(k.Share, 100), percent(k.Lost), fmt.Sprint(k.Count), k.Name)
 	}
-	t.row(scaled(w.Outside, 1e3), percent(w.Outside.Median/w.Watched.Median), "", "", "", "outside of operations")
+	t.row(scaled(w.Outside, 1e3), percent(w.Outside.Median/w.Watched.Median), "", "", "", "outside operations")
 	t.end()
 	for _, p := range []struct {
 		program Program
 		title   string
-	}{{InStep, "of a training step"}, {InDecode, "of decoding a token"}, {InNone, "of neither"}} {
+	}{{InStep, "training operation"}, {InDecode, "decoding operation"}, {InNone, "other operation"}} {
 		w.operations(b, p.program, p.title)
 	}
 }
@@ -73,7 +73,7 @@ func (w *Workload) operations(b *bytes.Buffer, p Program, title string) {
 		}
 		if t.rows == 0 {
 			fmt.Fprintln(b)
-			t.row("alone ms", "% of limit", "within ms", "% of limit", "% of time", "% lost", "bound by", "count", title)
+			t.row("isolated ms", "% of limit", "in-step ms", "% of limit", "% of time", "% lost", "bound by", "count", title)
 		}
 		cells := []string{scaled(o.Alone.Seconds, 1e3), scaled(o.Alone.Share, 100)}
 		if p == InNone {

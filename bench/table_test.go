@@ -3,12 +3,15 @@ package bench
 import (
 	"bytes"
 	"errors"
+	"flag"
 	"os"
 	"path/filepath"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
 )
+
+var rewrite = flag.Bool("rewrite", false, "update testdata/table.txt")
 
 func TestTheTableIsAsInTheTranscript(t *testing.T) {
 	golden := filepath.Join("testdata", "table.txt")
@@ -19,6 +22,12 @@ func TestTheTableIsAsInTheTranscript(t *testing.T) {
 	var got bytes.Buffer
 	if err := example().WriteTable(&got); err != nil {
 		t.Fatal(err)
+	}
+	if *rewrite {
+		if err := os.WriteFile(golden, got.Bytes(), 0o666); err != nil {
+			t.Fatal(err)
+		}
+		return
 	}
 	if diff := cmp.Diff(string(want), got.String()); diff != "" {
 		t.Errorf("%s (-golden +written):\n%s", golden, diff)

@@ -118,7 +118,7 @@ func (c *chain) cut() error {
 	}
 	stage, err := c.far.stage(int64(len(tensors)) * chunk * size)
 	if err != nil {
-		return fmt.Errorf("collective: memory to stage %s: %w", c.wire.about, err)
+		return fmt.Errorf("collective: allocating a staging buffer for %s: %w", c.wire.about, err)
 	}
 	for i, t := range tensors {
 		*t = stage.In(c.acc, int64(i)*chunk*size, chunk)

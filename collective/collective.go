@@ -58,7 +58,7 @@ func (o *Barrier) collective() (string, string)       { return "barrier", o.Name
 // Check implements device.Op.
 func (o *AllGather) Check() error {
 	if o.Own.Type != o.Data.Type || o.Own.Len > o.Data.Len {
-		return fmt.Errorf("all-gather of %s: %d of %s are no part of %d of %s", o.Name, o.Own.Len, o.Own.Type, o.Data.Len, o.Data.Type)
+		return fmt.Errorf("all-gather of %s: %d elements of %s are not a shard of %d elements of %s", o.Name, o.Own.Len, o.Own.Type, o.Data.Len, o.Data.Type)
 	}
 	return nil
 }
@@ -66,7 +66,7 @@ func (o *AllGather) Check() error {
 // Check implements device.Op.
 func (o *ReduceScatter) Check() error {
 	if o.Out.Type != o.Data.Type || o.Out.Len > o.Data.Len {
-		return fmt.Errorf("reduce-scatter of %s: %d of %s are no part of %d of %s", o.Name, o.Out.Len, o.Out.Type, o.Data.Len, o.Data.Type)
+		return fmt.Errorf("reduce-scatter of %s: %d elements of %s are not a shard of %d elements of %s", o.Name, o.Out.Len, o.Out.Type, o.Data.Len, o.Data.Type)
 	}
 	return nil
 }
@@ -99,7 +99,7 @@ func (o *Broadcast) Cost() device.Cost { return device.Cost{Bytes: o.Data.Bytes(
 // Cost implements device.Op.
 func (o *Barrier) Cost() device.Cost { return device.Cost{} }
 
-const unbound = "collective: an operation that no Comm has bound was launched"
+const unbound = "collective: launched an operation that is not bound to a Comm"
 
 // Reference implements device.Op; a collective has none on one rank's memory.
 func (o *AllGather) Reference() { panic(unbound) }
@@ -172,7 +172,7 @@ type told struct {
 	text     string
 }
 
-func (e *told) Error() string { return fmt.Sprintf("rank %d says: %s", e.rank, e.text) }
+func (e *told) Error() string { return fmt.Sprintf("rank %d reports: %s", e.rank, e.text) }
 
 // Unwrap returns ErrDeadline where that was the reason.
 func (e *told) Unwrap() error {

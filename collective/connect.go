@@ -64,7 +64,7 @@ func Connect(ctx context.Context, w World, rank int, node *Node, set ConnectSett
 			continue
 		}
 		if waiting[i], err = net.Listen("tcp", net.JoinHostPort(set.Host, "0")); err != nil {
-			return g, fmt.Errorf("collective: rank %d cannot be reached by others: %w", rank, err)
+			return g, fmt.Errorf("collective: rank %d is not reachable by its peers: %w", rank, err)
 		}
 		own[i] = waiting[i].Addr().String()
 	}
@@ -117,7 +117,7 @@ func addressOf(said [][]byte, rank, group, groups int) (string, error) {
 			return list[group], nil
 		}
 	}
-	return "", fmt.Errorf("collective: rank %d did not say where it is reached for group %d: its run is another one", rank, group)
+	return "", fmt.Errorf("collective: rank %d published no address for group %d: its configuration differs", rank, group)
 }
 
 // Abort makes every wait of every rank in this rank's groups fail with reason.

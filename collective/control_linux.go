@@ -111,7 +111,7 @@ func openControl(f *os.File, size int) (*control, error) {
 		return nil, err
 	}
 	if c.head.magic != controlMagic || c.head.size != uint64(size) {
-		return nil, errors.Join(fmt.Errorf("collective: %s is no control file for %d ranks", f.Name(), size), c.close())
+		return nil, errors.Join(fmt.Errorf("collective: %s is not a control file for %d ranks", f.Name(), size), c.close())
 	}
 	return c, nil
 }
@@ -181,7 +181,7 @@ func (h *controlHead) reason() error {
 	}
 	length := h.length
 	if h.state.Load() != over || uint64(length) > uint64(len(h.text)) {
-		return errors.New("a rank gave up and did not say why")
+		return errors.New("a rank aborted without a reason")
 	}
 	return &told{int(h.rank), h.deadline == 1, strings.ToValidUTF8(string(h.text[:length]), "")}
 }

@@ -83,16 +83,16 @@ func TestWhatAControlFileSaysIsChecked(t *testing.T) {
 		want  string
 	}{
 		"a description longer than its place": {func(c *control) { c.ranks[1].length = 1 << 31 }, "a description of 2147483648 bytes"},
-		"data at an odd place":                {func(c *control) { c.ranks[1].off = 3 }, "f32 at odd byte 3"},
-		"data before the window":              {func(c *control) { c.ranks[1].off = -8 }, "has no 400 bytes at -8"},
-		"data behind the window":              {func(c *control) { c.ranks[1].off = 1 << 40 }, "has no 400 bytes at 1099511627776"},
-		"data that ends behind the window":    {func(c *control) { c.ranks[1].off = 4<<20 - 396 }, "has no 400 bytes at 4193908"},
-		"a rank that is meetings ahead":       {func(c *control) { c.ranks[1].arrived.Store(9) }, "rank 1 is said to have come to meeting 9, this is 1"},
+		"data at an odd place":                {func(c *control) { c.ranks[1].off = 3 }, "f32 at misaligned offset 3"},
+		"data before the window":              {func(c *control) { c.ranks[1].off = -8 }, "has no contiguous 400 bytes at offset -8"},
+		"data behind the window":              {func(c *control) { c.ranks[1].off = 1 << 40 }, "has no contiguous 400 bytes at offset 1099511627776"},
+		"data that ends behind the window":    {func(c *control) { c.ranks[1].off = 4<<20 - 396 }, "has no contiguous 400 bytes at offset 4193908"},
+		"a rank that is meetings ahead":       {func(c *control) { c.ranks[1].arrived.Store(9) }, "rank 1 is recorded at barrier 9, but the current one is 1"},
 		"another collective":                  {func(c *control) { copy(c.ranks[1].text[:], "ALL") }, "plans differ"},
-		"an end without a reason":             {func(c *control) { c.head.length = 1 << 31; c.head.state.Store(over) }, "did not say why"},
-		"an end that was never written":       {func(c *control) { c.head.state.Store(ending) }, "did not say why"},
-		"an unknown end":                      {func(c *control) { c.head.state.Store(77) }, "did not say why"},
-		"a reason that is no text":            {func(c *control) { c.head.length = 3; copy(c.head.text[:], "\xffab"); c.head.state.Store(over) }, "says: ab"},
+		"an end without a reason":             {func(c *control) { c.head.length = 1 << 31; c.head.state.Store(over) }, "without a reason"},
+		"an end that was never written":       {func(c *control) { c.head.state.Store(ending) }, "without a reason"},
+		"an unknown end":                      {func(c *control) { c.head.state.Store(77) }, "without a reason"},
+		"a reason that is no text":            {func(c *control) { c.head.length = 3; copy(c.head.text[:], "\xffab"); c.head.state.Store(over) }, "reports: ab"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := newPair(t, time.Minute)
@@ -142,7 +142,7 @@ func TestGarbageInAControlFileIsAnErrorAndNoCrash(t *testing.T) {
 func TestARankJoinsOnlyWhatIsItsOwn(t *testing.T) {
 	p := newPair(t, time.Second)
 	set := p.comm.own.SharedSettings
-	if _, err := NewShared(set); err == nil || !strings.Contains(err.Error(), "there is a rank 0 already") {
+	if _, err := NewShared(set); err == nil || !strings.Contains(err.Error(), "rank 0 has already joined") {
 		t.Errorf("the same rank twice: %v", err)
 	}
 	three := set
@@ -170,7 +170,7 @@ func TestARankJoinsOnlyWhatIsItsOwn(t *testing.T) {
 	}
 	empty := set
 	empty.Control = zeros
-	if _, err := NewShared(empty); err == nil || !strings.Contains(err.Error(), "is no control file for 2 ranks") {
+	if _, err := NewShared(empty); err == nil || !strings.Contains(err.Error(), "is not a control file for 2 ranks") {
 		t.Errorf("a file of zeros: %v", err)
 	}
 	if _, err := NewShared(SharedSettings{Rank: 2, Peers: make([]*device.View, 2)}); err == nil ||
@@ -190,7 +190,7 @@ func TestTheFirstReasonOfAnAbortIsKept(t *testing.T) {
 	if err := p.bind(); !errors.Is(err, first) {
 		t.Errorf("the rank that gave up: %v", err)
 	}
-	if err := p.ctl.head.reason(); err.Error() != "rank 0 says: the disk is full" {
+	if err := p.ctl.head.reason(); err.Error() != "rank 0 reports: the disk is full" {
 		t.Errorf("the other rank: %v", err)
 	}
 	long := newPair(t, time.Minute)

@@ -1,17 +1,15 @@
-// Package collective is the communication seam: what ranks do together over one
-// axis of the mesh (all-gather, reduce-scatter, all-reduce, broadcast, barrier),
-// and the transports of hosts.
+// Package collective defines the collective operations (all-gather,
+// reduce-scatter, all-reduce, broadcast, barrier) and implements them for host
+// memory: in process, over shared memory and over TCP. Package nccl implements
+// them for GPUs.
 //
-// A collective is a value, as an operation of package device is. A Comm turns
-// it into operations for a stream, so that it runs asynchronously and in the
-// order of the stream; sums are done by device.ReduceSum, sources in rank order,
-// so that every transport gives the same bits.
+// A [Comm] binds a collective to device operations, which run asynchronously in
+// stream order. The transports here reduce in rank order, so their results are
+// bitwise identical.
 //
-// A World says which ranks form which groups and which of them share memory;
-// Connect joins a rank's groups, each by the transports that it needs: within a
-// node shared memory, beyond it TCP, and both for a group with several ranks on
-// each of several nodes.
+// A [World] lists the process groups and which ranks share memory. [Connect] joins
+// a rank's groups, using shared memory within a node, TCP between nodes, and a
+// two-level algorithm for groups that need both.
 //
-// The package knows groups of ranks and memory. It must not know models, plans,
-// meshes, kernels or how processes are started.
+// The package does not depend on models, plans or how processes are started.
 package collective

@@ -99,7 +99,7 @@ func (s *local) meet() (missing []int, err error) {
 					missing = append(missing, r)
 				}
 			}
-			g.end(fmt.Errorf("rank %d waited in vain for ranks %v: %w", s.rank, missing, ErrDeadline))
+			g.end(fmt.Errorf("rank %d stopped waiting for ranks %v: %w", s.rank, missing, ErrDeadline))
 			return missing, ErrDeadline
 		}
 	}

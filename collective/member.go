@@ -9,7 +9,7 @@ import (
 )
 
 // ErrDeadline is the reason of a wait that lasted too long.
-var ErrDeadline = errors.New("the deadline passed")
+var ErrDeadline = errors.New("collective timeout")
 
 // link is how one rank meets the others of its group, where each can read the
 // others' memory. Its methods but abort are called by one goroutine at a time.
@@ -113,10 +113,10 @@ func checked(op Op, rank, size int) (signature string, err error) {
 		if op.Root < 0 || op.Root >= size {
 			return refuse("has root %d in a group of %d", op.Root, size)
 		}
-		signature += fmt.Sprintf(" from place %d", op.Root)
+		signature += fmt.Sprintf(" from group rank %d", op.Root)
 	}
 	if part != to-from {
-		return refuse("has %d elements for the rank at place %d of %d, want %d", part, rank, size, to-from)
+		return refuse("has %d elements for group rank %d of %d, want %d", part, rank, size, to-from)
 	}
 	return signature, nil
 }

@@ -42,7 +42,7 @@ func (s *SharedSettings) check() error {
 	for r, p := range s.Peers {
 		refuse(p == nil && r != s.Rank, "rank %d has no window", r)
 	}
-	refuse(s.Deadline <= 0, "the deadline is %v, want more than 0", s.Deadline)
+	refuse(s.Deadline <= 0, "the timeout is %v, want more than 0", s.Deadline)
 	return errors.Join(errs...)
 }
 

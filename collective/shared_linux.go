@@ -31,7 +31,7 @@ func NewShared(s SharedSettings) (*Shared, error) {
 		return nil, err
 	}
 	if !c.ranks[s.Rank].claimed.CompareAndSwap(0, 1) {
-		return nil, errors.Join(fmt.Errorf("collective: control file %s: there is a rank %d already", s.Control.Name(), s.Rank), c.close())
+		return nil, errors.Join(fmt.Errorf("collective: control file %s: rank %d has already joined", s.Control.Name(), s.Rank), c.close())
 	}
 	l := &sharedLink{SharedSettings: s, control: c, crowded: len(s.Peers) > runtime.NumCPU(), patience: spinMost}
 	return &Shared{member{link: l, rank: s.Rank, size: len(s.Peers), names: s.Ranks, deadline: s.Deadline}, l}, nil
@@ -118,7 +118,7 @@ func (l *sharedLink) meet() (missing []int, err error) {
 			missing = append(missing, r)
 		}
 	}
-	l.abort(fmt.Errorf("rank %d waited in vain for ranks %v: %w", l.name(l.Rank), names(l.Ranks).all(missing), ErrDeadline))
+	l.abort(fmt.Errorf("rank %d stopped waiting for ranks %v: %w", l.name(l.Rank), names(l.Ranks).all(missing), ErrDeadline))
 	return missing, ErrDeadline
 }
 
@@ -129,7 +129,7 @@ func (l *sharedLink) all() (bool, error) {
 	for r := range l.ranks {
 		n := l.ranks[r].arrived.Load()
 		if n+1 < l.turn || n > l.turn+1 {
-			err := fmt.Errorf("the control file is spoilt: rank %d is said to have come to meeting %d, this is %d", l.name(r), n, l.turn)
+			err := fmt.Errorf("the control file is corrupted: rank %d is recorded at barrier %d, but the current one is %d", l.name(r), n, l.turn)
 			l.abort(err)
 			return false, err
 		}
@@ -154,7 +154,7 @@ func (l *sharedLink) exchange(o offer) (offers []offer, missing []int, err error
 	for r := range l.ranks {
 		got, err := l.collect(r, o)
 		if err != nil {
-			return nil, nil, fmt.Errorf("what rank %d offers: %w", l.name(r), err)
+			return nil, nil, fmt.Errorf("buffer published by rank %d: %w", l.name(r), err)
 		}
 		offers = append(offers, got)
 	}
@@ -169,7 +169,7 @@ func (l *sharedLink) post(o offer) error {
 	if o.data.Len > 0 {
 		var ok bool
 		if off, ok = l.Window.Offset(o.data.Addr, o.data.Bytes()); !ok {
-			return fmt.Errorf("%s: the memory at %#x lies outside of the window of the rank's device", o.signature, o.data.Addr)
+			return fmt.Errorf("%s: address %#x is outside the device's shared-memory window", o.signature, o.data.Addr)
 		}
 	}
 	if len(o.signature) > len(l.ranks[l.Rank].text) {
@@ -190,7 +190,7 @@ func (l *sharedLink) collect(r int, own offer) (offer, error) {
 	m := &l.ranks[r]
 	off, length := m.off, m.length
 	if uint64(length) > uint64(len(m.text)) {
-		return offer{}, fmt.Errorf("the control file is spoilt: a description of %d bytes", length)
+		return offer{}, fmt.Errorf("the control file is corrupted: a description of %d bytes", length)
 	}
 	o := offer{signature: string(m.text[:length])}
 	if o.signature != own.signature || own.data.Len == 0 {
@@ -198,7 +198,7 @@ func (l *sharedLink) collect(r int, own offer) (offer, error) {
 	}
 	o.data = own.data
 	if off%own.data.Type.Size() != 0 {
-		return o, fmt.Errorf("the control file is spoilt: %s at odd byte %d", own.data.Type, off)
+		return o, fmt.Errorf("the control file is corrupted: %s at misaligned offset %d", own.data.Type, off)
 	}
 	addr, err := l.Peers[r].At(off, own.data.Bytes())
 	o.data.Addr = addr

@@ -357,7 +357,7 @@ func init() {
 			return fmt.Errorf("rank %d: %w", p.rank, err)
 		}
 		// Whoever sees the deadline pass names the rank, and the others what it said.
-		if p.rank != 1 && !slices.Equal(e.Missing, []int{1}) && !strings.Contains(err.Error(), "in vain for ranks [1]") {
+		if p.rank != 1 && !slices.Equal(e.Missing, []int{1}) && !strings.Contains(err.Error(), "stopped waiting for ranks [1]") {
 			return fmt.Errorf("rank %d does not know who is missing: %w", p.rank, err)
 		}
 		if waited := time.Since(began); p.rank != 1 && waited > 10*p.deadline {
@@ -375,7 +375,7 @@ func init() {
 			p.comm.Abort(errors.New("rank 0 has had enough"))
 			return nil
 		}
-		if err := launch(p.stream, ops); err == nil || !strings.Contains(err.Error(), "barrier of x, number 0: rank 0 says: rank 0 has had enough") {
+		if err := launch(p.stream, ops); err == nil || !strings.Contains(err.Error(), "barrier of x, number 0: rank 0 reports: rank 0 has had enough") {
 			return fmt.Errorf("rank %d: %w", p.rank, err)
 		}
 		return nil
@@ -394,7 +394,7 @@ func init() {
 		if p.rank == 0 {
 			x = tensor(p, dev, p.rank, 10)
 		}
-		if _, err := p.comm.Bind(&AllReduce{Data: x, Name: "x"}); err == nil || !strings.Contains(err.Error(), "outside of the window") {
+		if _, err := p.comm.Bind(&AllReduce{Data: x, Name: "x"}); err == nil || !strings.Contains(err.Error(), "outside the device's shared-memory window") {
 			return fmt.Errorf("rank %d: %w", p.rank, err)
 		}
 		return nil

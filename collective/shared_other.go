@@ -7,7 +7,7 @@ import (
 	"os"
 )
 
-var errNotLinux = errors.New("collective: groups over shared memory are there on Linux only; use TCP")
+var errNotLinux = errors.New("collective: the shared-memory transport requires Linux; use TCP")
 
 // Shared is a rank's end of a group over shared memory, of which there are none.
 type Shared struct{ member }

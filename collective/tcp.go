@@ -43,9 +43,9 @@ func (s *TCPSettings) check() error {
 	refuse(s.Rank < 0 || s.Rank >= len(s.Addresses), "rank %d of %d addresses", s.Rank, len(s.Addresses))
 	refuse(s.Ranks != nil && len(s.Ranks) != len(s.Addresses), "names for %d ranks, want %d", len(s.Ranks), len(s.Addresses))
 	refuse(len(s.Secret) < minSecret, "the secret has %d bytes, want at least %d", len(s.Secret), minSecret)
-	refuse(s.Deadline <= 0, "the deadline is %v, want more than 0", s.Deadline)
+	refuse(s.Deadline <= 0, "the timeout is %v, want more than 0", s.Deadline)
 	refuse(s.Connections < 1 || s.Connections > maxConnections, "%d connections, want 1 to %d", s.Connections, maxConnections)
-	refuse(s.Device == nil, "no device to stage sums on")
+	refuse(s.Device == nil, "no device for staging buffers")
 	return errors.Join(errs...)
 }
 
@@ -177,7 +177,7 @@ func (t *TCP) refusal(op Op, began time.Time, missing []int, err error) *Error {
 
 func since(t time.Time) time.Duration { return time.Since(t).Round(time.Millisecond) }
 
-var errClosed = errors.New("this rank has closed its end of the group")
+var errClosed = errors.New("this rank has closed its communicator")
 
 // Close implements io.Closer: it leaves the group, ends all goroutines and gives
 // the staging memory back to the device. Peers that have all they wait for from

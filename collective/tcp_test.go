@@ -329,8 +329,8 @@ func TestOverTCPRanksThatBindDifferentCollectivesAreTold(t *testing.T) {
 		"(10 of f32)|(11 of f32)": func(r tcpRank, x device.Tensor) Op {
 			return &AllReduce{Data: x.Slice(0, int64(10+r.Rank())), Name: "x"}
 		},
-		"of x (|of y (":             func(r tcpRank, x device.Tensor) Op { return &AllReduce{Data: x, Name: string(rune('x' + r.Rank()))} },
-		"from place 0|from place 1": func(r tcpRank, x device.Tensor) Op { return &Broadcast{Data: x, Root: r.Rank(), Name: "x"} },
+		"of x (|of y (":                       func(r tcpRank, x device.Tensor) Op { return &AllReduce{Data: x, Name: string(rune('x' + r.Rank()))} },
+		"from group rank 0|from group rank 1": func(r tcpRank, x device.Tensor) Op { return &Broadcast{Data: x, Root: r.Rank(), Name: "x"} },
 		"all-reduce of x|broadcast of x": func(r tcpRank, x device.Tensor) Op {
 			return []Op{&AllReduce{Data: x, Name: "x"}, &Broadcast{Data: x, Name: "x"}}[r.Rank()]
 		},
@@ -381,7 +381,7 @@ func TestOverTCPAbortEndsEveryWaitWithItsReason(t *testing.T) {
 	})
 	for r := 1; r < 3; r++ {
 		var e *Error
-		if !errors.As(errs[r], &e) || e.Rank != r || !strings.Contains(e.Error(), "rank 0 says: loss is not finite") {
+		if !errors.As(errs[r], &e) || e.Rank != r || !strings.Contains(e.Error(), "rank 0 reports: loss is not finite") {
 			t.Errorf("rank %d: %v", r, errs[r])
 		}
 	}
@@ -430,13 +430,13 @@ func TestOverTCPForeignBytesAmongDataAreAnErrorThatNamesThePeer(t *testing.T) {
 		return func(r tcpRank, _ []device.Op) { _, _ = r.peers[1].control.Write([]byte(b)) }
 	}
 	for want, corrupt := range map[string]func(r tcpRank, ops []device.Op){
-		"bytes that are no frame of this group: 474554": func(r tcpRank, _ []device.Op) {
+		"malformed data frame: 474554": func(r tcpRank, _ []device.Op) {
 			_, _ = r.peers[1].links[0].conn.Write([]byte(strings.Repeat("GET / HTTP/1.1\r\n", 10)))
 		},
-		"bytes that are no word of a rank: ff":       word("\xff\xff\xff\xff\xffGET /"),
-		"bytes that are no word of a rank: 02ffffff": word("\x02\xff\xff\xff\x7f"), // an abort of 2 GB
-		"it binds ahead of the group":                word(strings.Repeat("\x01\x00\x00\x00\x00", 10)),
-		"where 4000 bytes of part 0 of number 0 (broadcast, bound as number 0) are due": func(r tcpRank, ops []device.Op) {
+		"malformed control message: ff":             word("\xff\xff\xff\xff\xffGET /"),
+		"malformed control message: 02ffffff":       word("\x02\xff\xff\xff\x7f"), // an abort of 2 GB
+		"the peer set up a collective out of order": word(strings.Repeat("\x01\x00\x00\x00\x00", 10)),
+		"expected 4000 bytes of part 0 of number 0 (broadcast, bound as number 0)": func(r tcpRank, ops []device.Op) {
 			ops[0].(*exchange).do.post[0].frame.length = 1 << 60
 			_ = launch(r.stream, ops) // may hear the other's complaint
 		},
@@ -468,10 +468,10 @@ func TestOverTCPAPartOfAWrongSizeIsRefusedByBind(t *testing.T) {
 	mustAll(t, tcpRanks(t, 1, 1, time.Second, func(r tcpRank) error {
 		x := tensor(t, r.dev, 0, 10)
 		for want, op := range map[string]Op{
-			"has 9 elements for the rank at place 0 of 1, want 10": &AllGather{Own: x.Slice(0, 9), Data: x, Name: "x"},
-			"has 8 elements for the rank at place 0 of 1, want 10": &ReduceScatter{Data: x, Out: x.Slice(0, 8), Name: "x"},
-			"all-reduce of x has no data":                          &AllReduce{Name: "x"},
-			"has root 1 in a group of 1":                           &Broadcast{Data: x, Root: 1, Name: "x"},
+			"has 9 elements for group rank 0 of 1, want 10": &AllGather{Own: x.Slice(0, 9), Data: x, Name: "x"},
+			"has 8 elements for group rank 0 of 1, want 10": &ReduceScatter{Data: x, Out: x.Slice(0, 8), Name: "x"},
+			"all-reduce of x has no data":                   &AllReduce{Name: "x"},
+			"has root 1 in a group of 1":                    &Broadcast{Data: x, Root: 1, Name: "x"},
 		} {
 			if _, err := r.Bind(op); err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("%v, want %q", err, want)
@@ -549,7 +549,7 @@ func TestOverTCPAReasonIsReadAsItWasTold(t *testing.T) {
 	for _, missing := range [][]int{nil, {1}, {0, 2}} {
 		for _, reason := range []error{errors.New("no"), errors.New(""), deadline} {
 			got, err := parseAbort(abortText(1, missing, reason), 2)
-			if !slices.Equal(got, missing) || err.Error() != "rank 1 says: "+reason.Error() || errors.Is(err, ErrDeadline) != errors.Is(reason, ErrDeadline) {
+			if !slices.Equal(got, missing) || err.Error() != "rank 1 reports: "+reason.Error() || errors.Is(err, ErrDeadline) != errors.Is(reason, ErrDeadline) {
 				t.Errorf("%v, %v became %v, %v", missing, reason, got, err)
 			}
 			// Passed on, it is still rank 1's.

@@ -66,7 +66,7 @@ func (t *TCP) agree(op Op, mine string) error {
 						missing = append(missing, q.name)
 					}
 				}
-				t.fail(missing, fmt.Errorf("rank %d waited in vain: %w", t.name(t.set.Rank), ErrDeadline))
+				t.fail(missing, fmt.Errorf("rank %d stopped waiting for peers: %w", t.name(t.set.Rank), ErrDeadline))
 				return t.errorOf(op, began)
 			}
 		}

@@ -80,7 +80,7 @@ func TestOverTCPACancelledSetUpEnds(t *testing.T) {
 func TestOverTCPAnyMistakeInTheSettingsIsToldAtOnce(t *testing.T) {
 	ls, _ := listeners(t, 1)
 	_, err := NewTCP(context.Background(), ls[0], TCPSettings{Secret: []byte("short")})
-	for _, want := range []string{"has no name", "rank 0 of 0 addresses", "the secret has 5 bytes, want at least 16", "the deadline is 0s", "0 connections, want 1 to 64", "no device"} {
+	for _, want := range []string{"has no name", "rank 0 of 0 addresses", "the secret has 5 bytes, want at least 16", "the timeout is 0s", "0 connections, want 1 to 64", "no device"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)
 		}
@@ -93,10 +93,10 @@ func TestOverTCPAPeerThatDiffersIsRefusedOnBothSides(t *testing.T) {
 		change        func(*TCPSettings)
 		accepts, says string
 	}{
-		{"another secret", func(s *TCPSettings) { s.Secret = []byte("a secret of another run") }, "did not prove the secret", "it has another secret or group"},
-		{"another group", func(s *TCPSettings) { s.Group = "y" }, "did not prove the secret", "it has another secret or group"},
-		{"another size", func(s *TCPSettings) { s.Addresses = append(s.Addresses, "127.0.0.1:1") }, "its group has 3 ranks, this one 2", "its group has another size"},
-		{"more connections", func(s *TCPSettings) { s.Connections = 2 }, "it wants 2 connections, this rank 1", "another number of connections"},
+		{"another secret", func(s *TCPSettings) { s.Secret = []byte("a secret of another run") }, "did not authenticate", "the peer has a different secret or group"},
+		{"another group", func(s *TCPSettings) { s.Group = "y" }, "did not authenticate", "the peer has a different secret or group"},
+		{"another size", func(s *TCPSettings) { s.Addresses = append(s.Addresses, "127.0.0.1:1") }, "the peer's group has 3 ranks, this one 2", "group size mismatch"},
+		{"more connections", func(s *TCPSettings) { s.Connections = 2 }, "the peer wants 2 connections, this rank 1", "connection count mismatch"},
 	} {
 		patient(t, short, func(deadline time.Duration) error {
 			ls, addresses := listeners(t, 2)
@@ -107,7 +107,7 @@ func TestOverTCPAPeerThatDiffersIsRefusedOnBothSides(t *testing.T) {
 				errs[1] = setUp(ls[1], c.change, TCPSettings{Rank: 1, Addresses: slices.Clone(addresses), Deadline: deadline})
 			})
 			wait.Wait()
-			if errs[0] == nil || !strings.Contains(errs[0].Error(), c.accepts) || !strings.Contains(errs[0].Error(), "refused 127.0.0.1:") {
+			if errs[0] == nil || !strings.Contains(errs[0].Error(), c.accepts) || !strings.Contains(errs[0].Error(), "rejected 127.0.0.1:") {
 				return fmt.Errorf("%s: rank 0: %w", c.name, errs[0])
 			}
 			if errs[1] == nil || !strings.Contains(errs[1].Error(), c.says) {
@@ -128,7 +128,7 @@ func TestOverTCPTwoThatComeAsOneRankAreNotBothLetIn(t *testing.T) {
 		}
 		wait.Wait()
 		all := errors.Join(errs...)
-		if all == nil || !strings.Contains(all.Error(), "it refused this rank: another process has come as this rank") || !strings.Contains(errs[0].Error(), "another process has come as rank 1") {
+		if all == nil || !strings.Contains(all.Error(), "the peer rejected this rank: another process has already joined as this rank") || !strings.Contains(errs[0].Error(), "another process has already joined as rank 1") {
 			return fmt.Errorf("they say: %w", all)
 		}
 		return nil
@@ -177,8 +177,8 @@ func TestOverTCPWhoRefusesStrangersSaysWhoTheyWere(t *testing.T) {
 			t.Fatal(err)
 		}
 		err = setUp(ls[0], nil, TCPSettings{Rank: 0, Addresses: addresses, Deadline: deadline})
-		if err == nil || !strings.Contains(err.Error(), fmt.Sprintf("refused %s: it is no gofsdp rank", c.LocalAddr())) {
-			return fmt.Errorf("it says: %w", err)
+		if err == nil || !strings.Contains(err.Error(), fmt.Sprintf("rejected %s: the peer is not a gofsdp rank", c.LocalAddr())) {
+			return fmt.Errorf("it reports: %w", err)
 		}
 		return nil
 	})
@@ -204,7 +204,7 @@ func TestOverTCPSomethingThatSaysNothingAtAPeersAddressIsNamed(t *testing.T) {
 	ls, addresses := listeners(t, 2) // of which the first accepts, and nobody reads
 	var e *Error
 	err := setUp(ls[1], nil, TCPSettings{Rank: 1, Addresses: addresses, Deadline: short})
-	if !errors.As(err, &e) || !errors.Is(e, ErrDeadline) || !slices.Equal(e.Missing, []int{0}) || !strings.Contains(e.Error(), "rank 0 at "+addresses[0]+": it did not answer as a gofsdp rank does") {
+	if !errors.As(err, &e) || !errors.Is(e, ErrDeadline) || !slices.Equal(e.Missing, []int{0}) || !strings.Contains(e.Error(), "rank 0 at "+addresses[0]+": invalid handshake reply") {
 		t.Error(err)
 	}
 }

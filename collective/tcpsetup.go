@@ -42,10 +42,10 @@ const (
 )
 
 var answers = map[byte]string{
-	otherRank:        "it is another rank",
-	otherSize:        "its group has another size",
-	otherConnections: "its group has another number of connections",
-	seatTaken:        "another process has come as this rank",
+	otherRank:        "rank mismatch",
+	otherSize:        "group size mismatch",
+	otherConnections: "connection count mismatch",
+	seatTaken:        "another process has already joined as this rank",
 }
 
 // seat is one connection of the mesh, as seen by one side: 0 is for control, the
@@ -136,7 +136,7 @@ func (m *mesh) accept(ctx context.Context, listener net.Listener, ended *sync.Wa
 				_ = conn.Close()
 				m.mu.Lock()
 				if len(m.refused) < refusals && ctx.Err() == nil {
-					m.refused = append(m.refused, fmt.Errorf("refused %s: %w", conn.RemoteAddr(), err))
+					m.refused = append(m.refused, fmt.Errorf("rejected %s: %w", conn.RemoteAddr(), err))
 				}
 				m.mu.Unlock()
 			}
@@ -166,10 +166,10 @@ func (m *mesh) admit(ctx context.Context, conn net.Conn) error {
 	defer limit(ctx, conn)()
 	in := make([]byte, helloSize)
 	if _, err := io.ReadFull(conn, in); err != nil {
-		return fmt.Errorf("it did not introduce itself: %w", err)
+		return fmt.Errorf("no handshake received: %w", err)
 	}
 	if string(in[:len(hello)]) != hello {
-		return errors.New("it is no gofsdp rank")
+		return errors.New("the peer is not a gofsdp rank")
 	}
 	var f [5]int // from, to, size, connections, index
 	for i := range f {
@@ -183,11 +183,11 @@ func (m *mesh) admit(ctx context.Context, conn net.Conn) error {
 	}
 	switch size := m.Size(); {
 	case f[2] != size:
-		return refuse(otherSize, "its group has %d ranks, this one %d", f[2], size)
+		return refuse(otherSize, "the peer's group has %d ranks, this one %d", f[2], size)
 	case f[3] != m.set.Connections:
-		return refuse(otherConnections, "it wants %d connections, this rank %d", f[3], m.set.Connections)
+		return refuse(otherConnections, "the peer wants %d connections, this rank %d", f[3], m.set.Connections)
 	case f[1] != m.set.Rank || f[0] <= m.set.Rank || f[0] >= size || f[4] > m.set.Connections:
-		return refuse(otherRank, "it is at place %d and wants place %d, connection %d", f[0], f[1], f[4])
+		return refuse(otherRank, "unexpected handshake from group rank %d to group rank %d, connection %d", f[0], f[1], f[4])
 	}
 	_, _ = rand.Read(out[1:][:nonceSize]) // it never fails
 	nonce := out[1:][:nonceSize]
@@ -197,16 +197,16 @@ func (m *mesh) admit(ctx context.Context, conn net.Conn) error {
 	}
 	theirs := make([]byte, sha256.Size)
 	if _, err := io.ReadFull(conn, theirs); err != nil {
-		return fmt.Errorf("as rank %d it did not prove the secret: %w", m.name(f[0]), err)
+		return fmt.Errorf("rank %d did not authenticate: %w", m.name(f[0]), err)
 	}
 	if !hmac.Equal(theirs, m.proof("dial", in, nonce)) {
-		return fmt.Errorf("as rank %d it has another secret or group", m.name(f[0]))
+		return fmt.Errorf("rank %d has a different secret or group", m.name(f[0]))
 	}
 	// Its seat is taken before it is told, so that it is told the truth.
 	s := seat{f[0], f[4]}
 	if !m.take(s, conn) {
 		_, _ = conn.Write([]byte{seatTaken})
-		return fmt.Errorf("another process has come as rank %d, connection %d", m.name(s.rank), s.index)
+		return fmt.Errorf("another process has already joined as rank %d, connection %d", m.name(s.rank), s.index)
 	}
 	if _, err := conn.Write([]byte{letIn}); err != nil {
 		m.mu.Lock()
@@ -300,20 +300,20 @@ func (m *mesh) introduce(ctx context.Context, conn net.Conn, s seat) error {
 	}
 	in := make([]byte, answerSize)
 	if _, err := io.ReadFull(conn, in); err != nil {
-		return fmt.Errorf("it did not answer as a gofsdp rank does: %w", err)
+		return fmt.Errorf("invalid handshake reply: %w", err)
 	}
 	if in[0] != letIn {
 		return refused(in[0])
 	}
 	nonce := in[1:][:nonceSize]
 	if !hmac.Equal(in[1+nonceSize:], m.proof("accept", out, nonce)) {
-		return errors.New("it has another secret or group")
+		return errors.New("the peer has a different secret or group")
 	}
 	if _, err := conn.Write(m.proof("dial", out, nonce)); err != nil {
 		return err
 	}
 	if _, err := io.ReadFull(conn, in[:1]); err != nil {
-		return fmt.Errorf("it did not accept this rank's proof: %w", err)
+		return fmt.Errorf("the peer did not accept this rank's credentials: %w", err)
 	}
 	if in[0] != letIn {
 		return refused(in[0])
@@ -323,9 +323,9 @@ func (m *mesh) introduce(ctx context.Context, conn net.Conn, s seat) error {
 
 func refused(code byte) error {
 	if why, ok := answers[code]; ok {
-		return errors.New("it refused this rank: " + why)
+		return errors.New("the peer rejected this rank: " + why)
 	}
-	return errors.New("it is no gofsdp rank")
+	return errors.New("the peer is not a gofsdp rank")
 }
 
 // proof is what a side sends to show that it knows the secret.

@@ -127,7 +127,7 @@ func (t *TCP) wait(l *latch, began time.Time) bool {
 				}
 			}
 			if missing != nil {
-				t.fail(missing, fmt.Errorf("rank %d waited in vain: %w", t.name(t.set.Rank), ErrDeadline))
+				t.fail(missing, fmt.Errorf("rank %d stopped waiting for peers: %w", t.name(t.set.Rank), ErrDeadline))
 				return false
 			}
 		}
@@ -214,7 +214,7 @@ func (b *binding) sum(data, out device.Tensor) (steps []device.Op, err error) {
 	chunk = (chunk + 63) / 64 * 64
 	stage, err := b.comm.stage(2 * int64(n-1) * chunk * width)
 	if err != nil {
-		return nil, fmt.Errorf("collective: memory to stage %s: %w", b.about, err)
+		return nil, fmt.Errorf("collective: allocating a staging buffer for %s: %w", b.about, err)
 	}
 	chunks := max((longest+chunk-1)/chunk, 1)
 	// cut is a chunk of a rank's part of the data.
@@ -353,7 +353,7 @@ func (t *TCP) stage(size int64) (device.Buffer, error) {
 	}
 	t.stages = append(t.stages, b)
 	if b.Host == nil {
-		return b, fmt.Errorf("device %s keeps its memory from the host", t.set.Device.Info().Name)
+		return b, fmt.Errorf("the memory of device %s is not host-accessible", t.set.Device.Info().Name)
 	}
 	return b, nil
 }

@@ -87,9 +87,9 @@ func (f *frame) put(b *[frameHead]byte) {
 func (f *frame) explain(got *[frameHead]byte) error {
 	le := binary.LittleEndian
 	if le.Uint32(got[:]) != frameMagic || le.Uint64(got[8:]) != f.group || le.Uint32(got[32:]) != f.from || le.Uint32(got[36:]) != f.to {
-		return fmt.Errorf("it sent bytes that are no frame of this group: %x", got[:16])
+		return fmt.Errorf("malformed data frame: %x", got[:16])
 	}
-	return fmt.Errorf("it sent %d bytes of part %d of collective number %d (%s, bound as number %d) where %d bytes of part %d of number %d (%s, bound as number %d) are due",
+	return fmt.Errorf("received %d bytes of part %d of collective number %d (%s, bound as number %d), expected %d bytes of part %d of number %d (%s, bound as number %d)",
 		le.Uint64(got[40:]), le.Uint32(got[28:]), le.Uint64(got[16:]), kindName(got[4]), le.Uint32(got[24:]),
 		f.length, f.part, f.number, kindName(f.kind), f.bound)
 }
@@ -238,7 +238,7 @@ func (t *TCP) listen(p *tcpPeer) {
 		}
 		n := binary.LittleEndian.Uint32(head[1:])
 		if n > wordLimit || head[0] < wordBind || head[0] > wordLeave {
-			strange("it sent bytes that are no word of a rank: %x", head)
+			strange("malformed control message: %x", head)
 			return
 		}
 		text := make([]byte, n)
@@ -251,7 +251,7 @@ func (t *TCP) listen(p *tcpPeer) {
 			select {
 			case p.bound <- text:
 			default:
-				strange("it binds ahead of the group")
+				strange("the peer set up a collective out of order")
 				return
 			}
 		case wordAbort:
@@ -292,7 +292,7 @@ func parseAbort(b []byte, peer int) (missing []int, reason error) {
 		return int(n)
 	}
 	if len(b) < 9 {
-		return []int{peer}, fmt.Errorf("rank %d ended the group without a reason", peer)
+		return []int{peer}, fmt.Errorf("rank %d aborted the group without a reason", peer)
 	}
 	e := &told{deadline: b[0] == 1}
 	b = b[1:]

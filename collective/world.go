@@ -19,7 +19,7 @@ type World struct {
 // Check returns all that is wrong with a world.
 func (w World) Check() error {
 	if w.Ranks < 1 || w.Sharing < 1 || w.Ranks%w.Sharing != 0 {
-		return fmt.Errorf("collective: %d ranks of which %d each share memory", w.Ranks, w.Sharing)
+		return fmt.Errorf("collective: cannot divide %d ranks into nodes of %d", w.Ranks, w.Sharing)
 	}
 	var errs []error
 	for i, g := range w.Groups {
@@ -34,7 +34,7 @@ func (w World) Check() error {
 		of := w.nodes(g)
 		for _, ranks := range of {
 			if len(ranks) != len(of[0]) {
-				errs = append(errs, fmt.Errorf("collective: group %d of ranks %v: nodes of %d ranks have unequal parts %v of it", i, g, w.Sharing, of))
+				errs = append(errs, fmt.Errorf("collective: group %d of ranks %v is spread unevenly over nodes of %d ranks: %v", i, g, w.Sharing, of))
 				break
 			}
 		}

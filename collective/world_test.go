@@ -35,13 +35,13 @@ func TestAWorldIsCutByNodes(t *testing.T) {
 		}
 	}
 	for want, w := range map[string]World{
-		"0 ranks":                                 {Sharing: 1},
-		"6 ranks of which 4 each share memory":    {Ranks: 6, Sharing: 4},
-		"group 0 of ranks [1 0]":                  {Ranks: 2, Sharing: 1, Groups: [][]int{{1, 0}}},
-		"group 0 of ranks [0]: want several":      {Ranks: 2, Sharing: 1, Groups: [][]int{{0}}},
-		"group 1 of ranks [0 2]":                  {Ranks: 2, Sharing: 1, Groups: [][]int{{0, 1}, {0, 2}}},
-		"unequal parts [[0 1] [2]]":               {Ranks: 4, Sharing: 2, Groups: [][]int{{0, 1, 2}}},
-		"group 0 of ranks [1 1]: want several of": {Ranks: 2, Sharing: 2, Groups: [][]int{{1, 1}}},
+		"0 ranks":                                     {Sharing: 1},
+		"6 ranks into nodes of 4":                     {Ranks: 6, Sharing: 4},
+		"group 0 of ranks [1 0]":                      {Ranks: 2, Sharing: 1, Groups: [][]int{{1, 0}}},
+		"group 0 of ranks [0]: want several":          {Ranks: 2, Sharing: 1, Groups: [][]int{{0}}},
+		"group 1 of ranks [0 2]":                      {Ranks: 2, Sharing: 1, Groups: [][]int{{0, 1}, {0, 2}}},
+		"unevenly over nodes of 2 ranks: [[0 1] [2]]": {Ranks: 4, Sharing: 2, Groups: [][]int{{0, 1, 2}}},
+		"group 0 of ranks [1 1]: want several of":     {Ranks: 2, Sharing: 2, Groups: [][]int{{1, 1}}},
 	} {
 		if err := w.Check(); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%+v: %v, want: %s", w, err, want)
@@ -160,9 +160,9 @@ func TestRanksOfAWorldGoByTheRunsNumbers(t *testing.T) {
 func TestARankOfAnotherRunIsNotConnected(t *testing.T) {
 	w := World{Ranks: 2, Sharing: 1, Groups: [][]int{{0, 1}}}
 	for want, change := range map[string]func(*ConnectSettings){
-		"it has another secret or group":  func(s *ConnectSettings) { s.Run = "other" },
-		"it has another secret or group ": func(s *ConnectSettings) { s.Secret = []byte("a secret of another run") },
-		"rank 1 did not say where it is reached for group": func(s *ConnectSettings) {
+		"the peer has a different secret or group":  func(s *ConnectSettings) { s.Run = "other" },
+		"the peer has a different secret or group ": func(s *ConnectSettings) { s.Secret = []byte("a secret of another run") },
+		"rank 1 published no address for group": func(s *ConnectSettings) {
 			give := s.Exchange
 			s.Exchange = func(ctx context.Context, _ []byte) ([][]byte, error) { return give(ctx, []byte("\n\n")) }
 		},

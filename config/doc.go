@@ -1,53 +1,49 @@
-// Package config is the one YAML file: it composes the settings structs of other packages by
-// reflection, fills them from defaults, files and --set, and remembers where every value came from.
+// Package config loads the run configuration. It composes the settings structs of
+// other packages by reflection, fills them from defaults, YAML files and --set
+// flags, and records the source of every value. The package that owns a setting
+// defines and validates it.
 //
-// It knows keys, types, defaults, limits and places in files. It must not know what a setting means:
-// what "sequence_length" does, and whether it fits the model, is said by the package that owns it.
+// # Usage
 //
-// # Use
+//	var c config.Config
+//	b := config.Bind(&c) // applies the defaults
+//	b.LoadFile("run.yaml")
+//	b.ReplaceFile("cluster.yaml", "scaling", "run") // --cluster
+//	b.Set("data.sequence_length=512")               // --set
+//	if err := b.Check(); err != nil { ... }
 //
-//	var c Config // sections: structs of settings, one a package
-//	b := config.Bind(&c)                                 // every default is in place
-//	b.LoadFile("run.yaml")                               // strict
-//	b.ReplaceFile("cluster.yaml", "scaling", "run")      // --cluster: these sections alone
-//	b.Set("data.sequence_length=512")                    // --set
-//	if err := b.Check(); err != nil { ... }              // all mistakes of all of them, in order
-//
-// Loading never stops at the first mistake and never returns one: it notes them, and [Binding.Check]
-// returns them all, each with its place:
+// Errors accumulate, and [Binding.Check] returns all of them with their positions:
 //
 //	run.yaml:7:3: data.seqence_length: unknown key; did you mean data.sequence_length?
 //
-// # How a section is added
+// # Adding a setting
 //
-// A package that is configured has one struct beside what it configures. Every exported field has
-// tags:
+// Add a tagged field to the owning package's settings struct:
 //
 //	type Settings struct {
-//		SequenceLength int    `yaml:"sequence_length" default:"512" min:"1" help:"Tokens in a pack."`
-//		Precision      string `yaml:"precision" default:"auto" enum:"auto,fp32,bf16" help:"Compute type."`
+//		SequenceLength int `yaml:"sequence_length" default:"512" min:"1" help:"Tokens per sequence."`
 //	}
 //
-// The tags are these:
+// The tags are:
 //
-//   - yaml names the key; "-" leaves the field out.
-//   - default is written as in YAML, a list as "a,b" or "[a, b]"; without it, the zero value holds.
-//   - help is one sentence, unit included; it becomes the comment of the template and of the schema.
-//   - enum lists the allowed words; min and max bound numbers and durations, both inclusive.
+//   - yaml: the key; "-" omits the field.
+//   - default: the value in YAML syntax, a list as "a,b" or "[a, b]"; otherwise the zero value.
+//   - help: the description for gofsdp init, the JSON Schema and the reference.
+//   - enum: the allowed strings.
+//   - min, max: inclusive bounds of a number or duration.
 //
-// A field is a string, bool, int, int64, float64, []string, time.Duration or a struct of such fields
-// (its help tag describes the section). What a tag cannot say is said by a method of the struct,
+// A field is a string, bool, int, int64, float64, []string, time.Duration, or a
+// struct of such fields, which becomes a section. For further validation, give the
+// struct a method
 //
-//	func (s *Settings) Check() []error // each error begins with a key: "data.sequence_length: ..."
+//	func (s *Settings) Check() []error
 //
-// which Check calls and whose errors it places at the line that set the key. Then the struct becomes
-// a field of the top-level one, with its own yaml and help tags, and nothing else has to be changed:
-// defaults, strict loading, the template, the schema and the list of keys follow from it.
+// whose errors start with a key ("data.sequence_length: ..."). They are reported
+// at the line that set the key.
 //
-// # YAML, the part of it that is read
+// # Supported YAML
 //
-// One document of at most 256 KiB, in UTF-8, that is a mapping. Plain values are read by the core
-// schema of YAML 1.2, so "yes" and "on" are words and 1e-3 is a number; 10_000 is a number too.
-// Anchors, aliases, merge keys, tags and directives are refused by name: a configuration says each
-// thing once, in the open. So are duplicate keys.
+// A file is one UTF-8 mapping of at most 256 KiB. Scalars follow the YAML 1.2 core
+// schema: "yes" and "on" are strings and 1e-3 is a number. 10_000 is also a number.
+// Anchors, aliases, merge keys, tags, directives and duplicate keys are rejected.
 package config

@@ -79,7 +79,7 @@ func (b *Binding) Replace(name string, text []byte, sections ...string) {
 	for _, pair := range b.parse(name, text) {
 		key, _ := plainKey(pair.Key)
 		if f := b.byKey[key]; f != nil && !slices.Contains(sections, key) {
-			b.note(key, place(name, pair.Key), "does not belong in %s, which may have %s alone",
+			b.note(key, place(name, pair.Key), "is not allowed in %s, which may only contain %s",
 				filepath.Base(name), strings.Join(sections, " and "))
 			continue
 		}
@@ -107,11 +107,11 @@ func parse(name string, text []byte) (pairs []*ast.MappingValueNode, m *Mistake)
 	}
 	defer func() {
 		if r := recover(); r != nil {
-			pairs, m = nil, wrong(whole, "is no YAML that can be read")
+			pairs, m = nil, wrong(whole, "is not valid YAML")
 		}
 	}()
 	if len(text) > maxBytes {
-		return nil, wrong(whole, "has %d bytes, and a configuration has at most %d", len(text), maxBytes)
+		return nil, wrong(whole, "has %d bytes; the limit for a configuration is %d", len(text), maxBytes)
 	}
 	if !utf8.Valid(text) {
 		return nil, wrong(whole, "is not UTF-8 text")
@@ -124,19 +124,19 @@ func parse(name string, text []byte) (pairs []*ast.MappingValueNode, m *Mistake)
 	if err != nil {
 		var syntax *yaml.SyntaxError
 		if errors.As(err, &syntax) && syntax.Token != nil {
-			return nil, wrong(tokenPlace(name, syntax.Token), "not YAML: %s", syntax.Message)
+			return nil, wrong(tokenPlace(name, syntax.Token), "invalid YAML: %s", syntax.Message)
 		}
-		return nil, wrong(whole, "not YAML: %w", err)
+		return nil, wrong(whole, "invalid YAML: %w", err)
 	}
 	var body ast.Node
 	for _, doc := range file.Docs {
 		switch n := doc.Body.(type) {
 		case nil, *ast.CommentGroupNode:
 		case *ast.DirectiveNode:
-			return nil, wrong(place(name, n), "has a directive (%%), which a configuration may not; remove the line")
+			return nil, wrong(place(name, n), "YAML directives (%%) are not supported; remove the line")
 		default:
 			if body != nil {
-				return nil, wrong(place(name, n), "is a second document; a configuration has one")
+				return nil, wrong(place(name, n), "multiple YAML documents are not supported")
 			}
 			body = n
 		}
@@ -149,7 +149,7 @@ func parse(name string, text []byte) (pairs []*ast.MappingValueNode, m *Mistake)
 	case *ast.MappingValueNode:
 		return []*ast.MappingValueNode{n}, nil
 	default:
-		return nil, wrong(place(name, n), "expected sections of keys, found %s", describe(n))
+		return nil, wrong(place(name, n), "expected a top-level mapping, found %s", describe(n))
 	}
 }
 
@@ -187,7 +187,7 @@ func (b *Binding) loadSection(name string, section *field, pairs []*ast.MappingV
 		}
 		full := strings.TrimPrefix(section.key+"."+key, ".")
 		if line, twice := seen[key]; twice {
-			b.note(full, at, "given a second time, after line %d", line)
+			b.note(full, at, "duplicate key, first set on line %d", line)
 			continue
 		}
 		seen[key] = at.Line
@@ -208,7 +208,7 @@ func (b *Binding) loadSection(name string, section *field, pairs []*ast.MappingV
 		case *ast.MappingValueNode:
 			b.loadSection(name, f, []*ast.MappingValueNode{body})
 		default:
-			b.note(f.key, at, "expected a section of keys, found %s", describe(body))
+			b.note(f.key, at, "expected a mapping, found %s", describe(body))
 		}
 	}
 }
@@ -220,7 +220,7 @@ func (b *Binding) take(f *field, at Source, n ast.Node) {
 	if list, ok := n.(*ast.SequenceNode); ok && f.kind == (listKind{}) {
 		v, err = readList(list)
 	} else if _, isNull := n.(*ast.NullNode); isNull {
-		err = fmt.Errorf("has no value; leave the key out for the default, %s", f.kind.print(f.initial))
+		err = fmt.Errorf("has no value; omit the key to use the default, %s", f.kind.print(f.initial))
 	} else {
 		v, err = readScalar(f.kind, n)
 	}
@@ -240,7 +240,7 @@ func plainKey(n ast.MapKeyNode) (key, why string) {
 	case *ast.StringNode:
 		return n.Value, ""
 	case *ast.MergeKeyNode:
-		return "", "merge keys (<<) are not read; write the values out"
+		return "", "merge keys (<<) are not supported; write the values out"
 	case *ast.IntegerNode, *ast.FloatNode, *ast.BoolNode, *ast.NullNode, *ast.InfinityNode, *ast.NanNode:
 		return n.GetToken().Value, ""
 	}
@@ -280,7 +280,7 @@ func readScalar(k kind, n ast.Node) (reflect.Value, error) {
 	case durationKind:
 	default:
 		if quoted {
-			remedy = "; leave out the quotes"
+			remedy = "; remove the quotes"
 		}
 	}
 	if remedy == "" {
@@ -321,22 +321,22 @@ func describe(n ast.Node) string {
 	case nil:
 		return "nothing"
 	case *ast.MappingNode, *ast.MappingValueNode:
-		return "a section of keys"
+		return "a mapping"
 	case *ast.SequenceNode:
 		return "a list"
 	case *ast.AnchorNode, *ast.AliasNode:
-		return "an anchor or alias (& or *), which is not read; write the value out, or put text in quotes"
+		return "an anchor or alias (& or *), which is not supported; write the value out, or quote the string"
 	case *ast.TagNode:
-		return "a tag (!), which is not read; write the value alone, or put text in quotes"
+		return "a tag (!), which is not supported; remove the tag, or quote the string"
 	default:
 		text, quoted, ok := scalar(n)
 		switch {
 		case !ok:
 			return "a " + strings.ToLower(n.Type().YAMLName())
 		case len(text) > 40:
-			return "a long text"
+			return "a long string"
 		case quoted || resolvesToText(text):
-			return "the text " + fmt.Sprintf("%q", text)
+			return "the string " + fmt.Sprintf("%q", text)
 		}
 		return text
 	}
@@ -370,7 +370,7 @@ func (b *Binding) SetBy(name, assignment string) {
 	key, text, found := strings.Cut(assignment, "=")
 	key = strings.TrimSpace(key)
 	if !found {
-		b.note("", at, "%q is no assignment; write KEY=VALUE, such as %s=VALUE", assignment, b.exampleKey(key))
+		b.note("", at, "invalid assignment %q; use KEY=VALUE, such as %s=VALUE", assignment, b.exampleKey(key))
 		return
 	}
 	f := b.byKey[key]

@@ -57,13 +57,13 @@ func kindOf(t reflect.Type) kind {
 
 func (textKind) want() string     { return "text" }
 func (boolKind) want() string     { return "true or false" }
-func (intKind) want() string      { return "a whole number" }
+func (intKind) want() string      { return "an integer" }
 func (floatKind) want() string    { return "a number" }
 func (durationKind) want() string { return "a duration such as 30s, 10m or 1h30m" }
-func (listKind) want() string     { return "a list of texts" }
+func (listKind) want() string     { return "a list of strings" }
 
 // errUnlike says that a text is not of the kind at all; the caller knows how to quote what it found.
-var errUnlike = errors.New("not of this kind")
+var errUnlike = errors.New("wrong type")
 
 // wholeNumber and number are the core schema's forms (YAML 1.2.2, §10.3.2) without octal and
 // hexadecimal, which no setting wants, with "_" between digits and without leading zeros, which other
@@ -76,7 +76,7 @@ var (
 
 func (textKind) parse(text string) (reflect.Value, error) {
 	if !utf8.ValidString(text) {
-		return reflect.Value{}, errors.New("the text is not UTF-8, which a YAML file could not hold")
+		return reflect.Value{}, errors.New("the string is not valid UTF-8")
 	}
 	return reflect.ValueOf(text), nil
 }
@@ -93,14 +93,14 @@ func (boolKind) parse(text string) (reflect.Value, error) {
 
 func (k intKind) parse(text string) (reflect.Value, error) {
 	if leadingZero.MatchString(text) {
-		return reflect.Value{}, fmt.Errorf("%s begins with a zero, which some take for octal; leave it out", text)
+		return reflect.Value{}, fmt.Errorf("%s has a leading zero, which some parsers read as octal; remove it", text)
 	}
 	if !wholeNumber.MatchString(text) {
 		return reflect.Value{}, errUnlike
 	}
 	n, err := strconv.ParseInt(strings.ReplaceAll(text, "_", ""), 10, 64)
 	if err != nil {
-		return reflect.Value{}, fmt.Errorf("%s is out of the range of whole numbers", text)
+		return reflect.Value{}, fmt.Errorf("%s is out of range for an integer", text)
 	}
 	return reflect.ValueOf(n).Convert(k.of), nil
 }
@@ -111,7 +111,7 @@ func (floatKind) parse(text string) (reflect.Value, error) {
 	}
 	x, err := strconv.ParseFloat(strings.ReplaceAll(text, "_", ""), 64)
 	if err != nil {
-		return reflect.Value{}, fmt.Errorf("%s is out of the range of numbers", text)
+		return reflect.Value{}, fmt.Errorf("%s is out of range for a number", text)
 	}
 	return reflect.ValueOf(x), nil
 }
@@ -127,7 +127,7 @@ func (durationKind) parse(text string) (reflect.Value, error) {
 // parse reads "a,b,c", or "[a, b, c]" as YAML has it.
 func (listKind) parse(text string) (reflect.Value, error) {
 	if !utf8.ValidString(text) {
-		return reflect.Value{}, errors.New("the text is not UTF-8, which a YAML file could not hold")
+		return reflect.Value{}, errors.New("the string is not valid UTF-8")
 	}
 	if strings.HasPrefix(strings.TrimSpace(text), "[") {
 		pairs, mistake := parse("", []byte("list: "+text))
@@ -279,15 +279,15 @@ func (l limits) check(k kind, v reflect.Value) error {
 				if len(item) > 3 { // gpu is no slip of cpu
 					near = suggest(item, l.enum)
 				}
-				return fmt.Errorf("%s is none of %s%s", quoteText(item), strings.Join(l.enum, ", "), near)
+				return fmt.Errorf("%s is not one of %s%s", quoteText(item), strings.Join(l.enum, ", "), near)
 			}
 		}
 	}
 	if l.min != nil && less(v, l.min.value) {
-		return fmt.Errorf("%s is below the least allowed, %s", k.print(v), l.min.text)
+		return fmt.Errorf("%s is below the minimum, %s", k.print(v), l.min.text)
 	}
 	if l.max != nil && less(l.max.value, v) {
-		return fmt.Errorf("%s is above the most allowed, %s", k.print(v), l.max.text)
+		return fmt.Errorf("%s is above the maximum, %s", k.print(v), l.max.text)
 	}
 	return nil
 }

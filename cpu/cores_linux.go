@@ -20,7 +20,7 @@ import (
 func Bind(part, parts, threads int) (bound bool, err error) {
 	var may unix.CPUSet
 	if err := unix.SchedGetaffinity(0, &may); err != nil {
-		return false, fmt.Errorf("cpu: the cores that this process may use: %w", err)
+		return false, fmt.Errorf("cpu: reading the CPU affinity: %w", err)
 	}
 	if parts < 2 || parts*threads != may.Count() {
 		return false, nil
@@ -41,7 +41,7 @@ func Bind(part, parts, threads int) (bound bool, err error) {
 		fresh = false
 		tasks, err := os.ReadDir("/proc/self/task")
 		if err != nil {
-			return false, fmt.Errorf("cpu: this process's threads: %w", err)
+			return false, fmt.Errorf("cpu: listing threads: %w", err)
 		}
 		for _, t := range tasks {
 			id, err := strconv.Atoi(t.Name())

@@ -32,7 +32,7 @@ func New(o Options) (device.Device, error) {
 			return nil, err
 		}
 		if asked > level {
-			return nil, fmt.Errorf("cpu: instruction set %v is asked for, this machine has %v", asked, level)
+			return nil, fmt.Errorf("cpu: instruction set %v was requested, but this machine supports %v", asked, level)
 		}
 		level = asked
 	}

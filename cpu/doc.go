@@ -1,19 +1,16 @@
-// Package cpu is device.Device on the host. Streams are goroutines; operations are C kernels, called
-// through cgo, that share the rows, columns or heads of an operation among a pool of threads.
+// Package cpu implements device.Device on the host. Streams are goroutines, and
+// operations are C kernels that run on a thread pool.
 //
-// Kernels are written for four levels of instruction set (ISA), of which one is chosen at run time.
-// What is not a matrix product is written once, over vectors of sixteen floats, and compiled for each
-// level. In fp32 all levels and all numbers of threads give the same bits: sums have one order, which
-// depends on shapes alone, and a fused multiply-add is one at every level. In bf16 a tensor is widened
-// exactly as it is read, computed with in fp32, and rounded once as it is written; only matrix
-// products use the dot-product instruction where there is one, and differ in bits from levels without.
+// Kernels are compiled for four instruction sets, one of which is selected at run
+// time. In fp32, results are bitwise identical across instruction sets and thread
+// counts, because the summation order depends only on shapes. In bf16, kernels
+// compute in fp32 and round once on output; matrix multiplications use the
+// AVX-512 bf16 dot product where available, which changes the low bits.
 //
-// The kernels trust sizes, which an operation's Check has seen. What they index by (token ids, targets,
-// positions, starts) is checked at each launch; a wrong number becomes the stream's error, a
-// device.IndexError. Not-a-numbers are never lost on the way from an input to what depends on it.
+// Kernels trust the sizes that an operation's Check has validated. Indices (token
+// ids, targets, positions, document starts) are checked at each launch, and an
+// invalid one fails the stream with a device.IndexError. NaNs always propagate.
 //
-// Without cgo, or on another architecture, the same API runs the operations' references in Go.
-//
-// The package knows the operations of package device and this machine. It must not know models, ranks,
-// plans or files, and no file of it may ask the Go compiler or cgo for flags that a plain build lacks.
+// Without cgo, or on architectures other than amd64, the same API runs the Go
+// reference implementations. The package must build without special compiler flags.
 package cpu

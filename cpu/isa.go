@@ -33,5 +33,5 @@ func ParseISA(name string) (ISA, error) {
 			return ISA(i), nil
 		}
 	}
-	return 0, fmt.Errorf("cpu: unknown instruction set %q; known are %v", name, isaNames)
+	return 0, fmt.Errorf("cpu: unknown instruction set %q; choose one of %v", name, isaNames)
 }

@@ -45,7 +45,7 @@ func PeakBandwidth(threads int, d time.Duration) (float64, error) {
 	const array = 128 << 20
 	rate := k.peakBandwidth(triadTraffic, array, d)
 	if rate == 0 {
-		return 0, fmt.Errorf("cpu: no memory for three arrays of %d MiB to measure the bandwidth with", array>>20)
+		return 0, fmt.Errorf("cpu: cannot allocate three arrays of %d MiB for the bandwidth measurement", array>>20)
 	}
 	return rate, nil
 }

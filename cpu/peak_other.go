@@ -9,7 +9,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-var errNoKernels = errors.New("cpu: this build has no C kernels whose limits could be measured; build with cgo on amd64")
+var errNoKernels = errors.New("cpu: measuring peak performance requires the C kernels; build with cgo on amd64")
 
 // PeakFLOPS fails: it measures what C kernels could reach.
 func PeakFLOPS(threads int, isa ISA, typ device.DType, d time.Duration) (float64, error) {

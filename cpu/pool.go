@@ -39,11 +39,11 @@ func newPool(threads int, isa ISA) (*kernels, error) {
 		return nil, fmt.Errorf("cpu: a pool needs at least 1 thread, not %d", threads)
 	}
 	if best := Detect(); isa < Generic || isa > best {
-		return nil, fmt.Errorf("cpu: instruction set %v is asked for, this machine has %v", isa, best)
+		return nil, fmt.Errorf("cpu: instruction set %v was requested, but this machine supports %v", isa, best)
 	}
 	ctx := C.new_context(C.int(threads), scratchBytes, C.int(isa))
 	if ctx == nil {
-		return nil, fmt.Errorf("cpu: no memory or threads for a pool of %d threads; ask for fewer threads", threads)
+		return nil, fmt.Errorf("cpu: cannot create a pool of %d threads; use fewer threads", threads)
 	}
 	return &kernels{ctx: ctx}, nil
 }

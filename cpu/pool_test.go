@@ -73,8 +73,8 @@ func TestAPoolRefusesWhatTheMachineCannotDo(t *testing.T) {
 		says    string
 	}{
 		{0, Generic, "at least 1 thread"},
-		{1, Detect() + 1, "this machine has"},
-		{1, Generic - 1, "this machine has"},
+		{1, Detect() + 1, "this machine supports"},
+		{1, Generic - 1, "this machine supports"},
 	} {
 		if pool, err := newPool(c.threads, c.isa); err == nil || !strings.Contains(err.Error(), c.says) {
 			t.Errorf("newPool(%d, %v) = %v, %v; want an error with %q", c.threads, c.isa, pool, err, c.says)

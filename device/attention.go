@@ -154,7 +154,7 @@ func (o *AttentionBackward) Check() error {
 	if o.Heads > 0 && o.KVHeads > 0 && rows > 0 {
 		parts := AttentionParts(typ, o.Seqs, o.SeqLen, o.Heads, o.KVHeads)
 		if parts == 1 && !o.Parts.Absent() {
-			c.failf("Parts where there is one part")
+			c.failf("Parts is set, but the operation is not split")
 		}
 		c.tensor("Parts", o.Parts, parts == 1, parts*2*k, F32)
 	}

@@ -121,7 +121,7 @@ func (m *hostMemory) Alloc(size int64, in Memory) (Buffer, error) {
 	}
 	bytes, err := unix.Mmap(-1, 0, int(size), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_ANON|unix.MAP_PRIVATE)
 	if err != nil {
-		return Buffer{}, fmt.Errorf("device: %d bytes of memory: %w", size, err)
+		return Buffer{}, fmt.Errorf("device: allocating %d bytes of memory: %w", size, err)
 	}
 	adviseHugePages(bytes)
 	addr := addrOf(bytes)

@@ -136,7 +136,7 @@ func TestCheckSaysAllThatIsWrongAtOnce(t *testing.T) {
 		"heads that do not divide": {&Attention{
 			Q: f(18), K: f(12), V: f(12), Start: ints(1), Out: f(18), LSE: f(3),
 			Seqs: 1, SeqLen: 1, Heads: 3, KVHeads: 2, HeadSize: 6,
-		}, []string{"Attention: Heads (3) is no multiple of KVHeads (2)"}},
+		}, []string{"Attention: Heads (3) is not a multiple of KVHeads (2)"}},
 		"an odd head": {&Attention{
 			Q: f(3), K: f(3), V: f(3), Start: ints(1), Out: f(3), LSE: f(1),
 			Seqs: 1, SeqLen: 1, Heads: 1, KVHeads: 1, HeadSize: 3,

@@ -200,7 +200,7 @@ func checkHeads(c *checker, rows, heads, kvHeads, headSize int) {
 		c.failf("HeadSize is %d, want an even number", headSize)
 	}
 	if kvHeads > 0 && heads%kvHeads != 0 {
-		c.failf("Heads (%d) is no multiple of KVHeads (%d)", heads, kvHeads)
+		c.failf("Heads (%d) is not a multiple of KVHeads (%d)", heads, kvHeads)
 	}
 }
 

@@ -82,7 +82,7 @@ func (w *Window) Alloc(size int64) (Buffer, error) {
 	defer w.mu.Unlock()
 	off, long := w.size, aligned(size)
 	if err := w.file.Truncate(off + long); err != nil {
-		return Buffer{}, fmt.Errorf("device: %d bytes more for window %s: %w", long, w.file.Name(), err)
+		return Buffer{}, fmt.Errorf("device: allocating %d bytes in shared-memory window %s: %w", long, w.file.Name(), err)
 	}
 	w.size += long
 	bytes, err := mapWindow(w.file, off, long, unix.PROT_READ|unix.PROT_WRITE)
@@ -177,7 +177,7 @@ func (v *View) At(off, size int64) (Addr, error) {
 			return addrOf(s.bytes) + Addr(in), nil
 		}
 	}
-	return 0, fmt.Errorf("device: window %s of %d bytes has no %d bytes at %d in one piece", v.file.Name(), end, size, off)
+	return 0, fmt.Errorf("device: window %s of %d bytes has no contiguous %d bytes at offset %d", v.file.Name(), end, size, off)
 }
 
 // Mapped returns the bytes that the View maps.

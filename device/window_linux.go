@@ -38,10 +38,10 @@ func windowSize(f *os.File) (size int64, err error) {
 		statErr = unix.Fstat(int(fd), &st)
 	})
 	if err = errors.Join(err, sealErr, statErr); err != nil {
-		return 0, fmt.Errorf("device: window %s is no memory file: %w", f.Name(), err)
+		return 0, fmt.Errorf("device: window %s is not a memfd: %w", f.Name(), err)
 	}
 	if seals&unix.F_SEAL_SHRINK == 0 {
-		return 0, fmt.Errorf("device: window %s could shrink under its readers; make it with NewWindowFile", f.Name())
+		return 0, fmt.Errorf("device: window %s is not sealed against shrinking; create it with NewWindowFile", f.Name())
 	}
 	return st.Size, nil
 }

@@ -7,7 +7,7 @@ import (
 	"os"
 )
 
-var errNoWindows = errors.New("device: memory that processes share is there on Linux only; reach the other ranks over TCP")
+var errNoWindows = errors.New("device: shared memory between processes requires Linux; use the TCP transport")
 
 // NewWindowFile fails: only Linux has files of memory without a path.
 func NewWindowFile(string) (*os.File, error) { return nil, errNoWindows }

@@ -35,7 +35,7 @@ var differences = map[string]func(*Options){
 	"smaller pieces of the head":      func(o *Options) { o.HeadRows = 3 },
 	"no evaluation":                   func(o *Options) { o.Eval = false },
 	"longer samples":                  func(o *Options) { o.Decoding.CacheLen++ },
-	"recomputation":                   func(o *Options) { o.Recompute = RecomputeBlock },
+	"recompute":                       func(o *Options) { o.Recompute = RecomputeBlock },
 	"another decay of weights":        func(o *Options) { o.Optimizer.WeightDecay = 0.2 },
 	"another decay of means":          func(o *Options) { o.Optimizer.Beta1 = 0.8 },
 	"another decay of squares":        func(o *Options) { o.Optimizer.Beta2 = 0.99 },
@@ -97,9 +97,9 @@ func TestAPlanThatDiffersOnOneRankIsRefusedByNameBeforeTheFirstStep(t *testing.T
 // A rank with another mesh is mostly not even in the groups that it needs.
 func TestAnotherMeshOnOneRankIsRefusedBeforeTheFirstStep(t *testing.T) {
 	for mesh, want := range map[Mesh]string{
-		{1, 4}: "rank 1 of a mesh of 1x4 has no fitting end of the group within",
-		{4, 1}: "rank 1 of a mesh of 4x1 has no fitting end of the group across",
-		{2, 4}: "rank 1 of a mesh of 2x4 has no fitting end of the group within",
+		{1, 4}: "rank 1 of mesh 1x4 has a missing or mismatched communicator on axis within",
+		{4, 1}: "rank 1 of mesh 4x1 has a missing or mismatched communicator on axis across",
+		{2, 4}: "rank 1 of mesh 2x4 has a missing or mismatched communicator on axis within",
 		{1, 2}: "their plans differ", // its agreement is one of fewer numbers
 	} {
 		o := toTrain(Options{Model: twoBlocks(true), Seqs: 1, SeqLen: 8, Mesh: Mesh{2, 2}, Strategy: FullShard})

@@ -1,12 +1,11 @@
-// Package fsdp turns a model into a plan and runs it: flat units, the plan of a
-// step as a value, and the engine that executes the plan on a device.
+// Package fsdp implements fully sharded data parallel training as a static plan and
+// an engine that executes it.
 //
-// A pure function makes a Plan from a model's shape, a batch and a precision:
-// every buffer with its size and place, and every operation in its order. The
-// Plan is verified when built, printed by the command line, and bound to memory
-// once by an Engine, so that the step loop allocates nothing. A Flight remembers
-// what an engine ran last, by the plan's names.
+// A [Plan] is a pure function of the model shape, batch, precision, mesh and
+// sharding strategy. It lists every buffer with its size and offset, and every
+// operation and collective in order, and is verified when it is built. An [Engine]
+// binds a Plan to device memory once, so the training loop allocates nothing. A
+// [Flight] records an engine's most recent operations for diagnosing failures.
 //
-// The package knows units, buffers and the order of work. It must not know
-// CUDA, tokens' meaning, files or processes.
+// The package reaches hardware only through device.Device and collective.Comm.
 package fsdp

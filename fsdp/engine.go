@@ -73,7 +73,7 @@ func (f *Flight) NewEngine(p *Plan, dev device.Device, comms Comms) (e *Engine, 
 	for _, axis := range []Axis{Across, Within} {
 		for _, c := range []collective.Comm{comms.Gather[axis], comms.Reduce[axis]} {
 			if n := p.Mesh.Along(axis); n > 1 && (c == nil || c.Size() != n || c.Rank() != p.Mesh.At(p.Rank, axis)) {
-				return nil, fmt.Errorf("fsdp: rank %d of a mesh of %v has no fitting end of the group %v", p.Rank, p.Mesh, axis)
+				return nil, fmt.Errorf("fsdp: rank %d of mesh %v has a missing or mismatched communicator on axis %v", p.Rank, p.Mesh, axis)
 			}
 		}
 	}
@@ -95,11 +95,11 @@ func (f *Flight) NewEngine(p *Plan, dev device.Device, comms Comms) (e *Engine, 
 			continue
 		}
 		if e.arenas[m], err = dev.Alloc(a.Bytes, device.Memory(m)); err != nil {
-			return nil, fmt.Errorf("fsdp: the plan's %d bytes of %v memory: %w", a.Bytes, device.Memory(m), err)
+			return nil, fmt.Errorf("fsdp: allocating %d bytes of %v memory: %w", a.Bytes, device.Memory(m), err)
 		}
 	}
 	if pinned := e.arenas[device.Pinned]; len(pinned.Host) == 0 || &pinned.Host[0] != (*byte)(pinned.In(device.I32, 0, 1).Pointer()) {
-		return nil, fmt.Errorf("fsdp: device %s does not show its %v memory to the host at the device's address", dev.Info().Name, device.Pinned)
+		return nil, fmt.Errorf("fsdp: device %s does not map its %v memory at the same address on the host", dev.Info().Name, device.Pinned)
 	}
 	e.queues[Computing] = f.stream(dev, Computing)
 	// The plans are compared before anything else is bound: ranks with different

@@ -16,12 +16,12 @@ func (e *Engine) Forget() { clear(e.cached) }
 func (e *Engine) Extend(tokens [][]int32) ([]float32, error) {
 	d := e.Plan.Decoding
 	if len(tokens) != d.Seqs {
-		return nil, fmt.Errorf("fsdp: tokens for %d sequences in a plan of %d", len(tokens), d.Seqs)
+		return nil, fmt.Errorf("fsdp: got tokens for %d sequences, but the plan has %d", len(tokens), d.Seqs)
 	}
 	most := 0
 	for s, t := range tokens {
 		if e.cached[s]+len(t) > d.CacheLen {
-			return nil, fmt.Errorf("fsdp: sequence %d has %d tokens and cannot take %d more: the plan caches %d", s, e.cached[s], len(t), d.CacheLen)
+			return nil, fmt.Errorf("fsdp: sequence %d has %d tokens and cannot take %d more: the KV cache holds %d", s, e.cached[s], len(t), d.CacheLen)
 		}
 		most = max(most, len(t))
 	}

@@ -63,5 +63,5 @@ func (e *Engine) compare() error {
 			others = append(others, r)
 		}
 	}
-	return fmt.Errorf("fsdp: the plans of ranks %v differ from the others': they have another configuration or another program", others)
+	return fmt.Errorf("fsdp: the plans of ranks %v differ from the others; all ranks must use the same configuration and gofsdp binary", others)
 }

@@ -187,7 +187,7 @@ func TestADeviceWithoutMemoryThatBothSeeIsRefused(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := NewEngine(p, dev, Comms{}); err == nil || !strings.Contains(err.Error(), "device reference does not show its host memory to the host") {
+		if _, err := NewEngine(p, dev, Comms{}); err == nil || !strings.Contains(err.Error(), "device reference does not map its host memory at the same address") {
 			t.Errorf("%s: %v", what, err)
 		}
 		if err := dev.Close(); err != nil {

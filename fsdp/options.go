@@ -43,11 +43,11 @@ func (o Offload) parameters() bool { return o == OffloadParameters || o == Offlo
 
 // Optimizer is AdamW's constants, the same for the whole run.
 type Optimizer struct {
-	Beta1       float64 `yaml:"beta1" default:"0.9" min:"0" max:"1" help:"Decay of the gradient's running mean."`
-	Beta2       float64 `yaml:"beta2" default:"0.95" min:"0" max:"1" help:"Decay of the squared gradient's running mean."`
-	Eps         float64 `yaml:"eps" default:"1e-8" min:"0" help:"Added to the root of the second moment."`
-	WeightDecay float64 `yaml:"weight_decay" default:"0.1" min:"0" help:"Decoupled decay of matrices; norms and biases never decay."`
-	Stochastic  bool    `yaml:"stochastic_rounding" default:"false" help:"Round the bf16 copy of the weights up or down at random by distance, instead of to nearest (bf16 only)."`
+	Beta1       float64 `yaml:"beta1" default:"0.9" min:"0" max:"1" help:"Decay rate of the first moment estimate."`
+	Beta2       float64 `yaml:"beta2" default:"0.95" min:"0" max:"1" help:"Decay rate of the second moment estimate."`
+	Eps         float64 `yaml:"eps" default:"1e-8" min:"0" help:"Term added to the denominator for numerical stability."`
+	WeightDecay float64 `yaml:"weight_decay" default:"0.1" min:"0" help:"Decoupled weight decay; not applied to norms and biases."`
+	Stochastic  bool    `yaml:"stochastic_rounding" default:"false" help:"Round the bf16 copy of the weights stochastically instead of to nearest (bf16 only)."`
 }
 
 // Decoding is the shape of generation; the zero value plans none.
@@ -102,7 +102,7 @@ func (o *Options) check() error {
 	var errs []error
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf("fsdp: "+format, args...)) }
 	if o.Type != device.F32 && o.Type != device.BF16 {
-		bad("weights compute in f32 or bf16, not in %s", o.Type)
+		bad("precision must be f32 or bf16, not %s", o.Type)
 	}
 	if o.Train || o.Eval {
 		if o.Seqs < 1 || o.SeqLen < 1 {
@@ -119,20 +119,20 @@ func (o *Options) check() error {
 		bad("a step cannot have %d micro-batches", o.MicroBatches)
 	}
 	if o.Prefetch < 0 {
-		bad("weights cannot be gathered %d units ahead", o.Prefetch)
+		bad("invalid prefetch depth %d", o.Prefetch)
 	}
 	if _, ok := strategies[o.Strategy]; !ok && o.Strategy != "" {
-		bad("strategy %q is none of %s", o.Strategy, strategyNames())
+		bad("strategy %q is not one of %s", o.Strategy, strategyNames())
 	}
 	switch o.Recompute {
 	case "", RecomputeNone, RecomputeSelective, RecomputeBlock:
 	default:
-		bad("recomputation %q is none of none, selective, block", o.Recompute)
+		bad("recompute %q is not one of none, selective, block", o.Recompute)
 	}
 	switch o.Offload {
 	case "", OffloadNone, OffloadOptimizer, OffloadParameters, OffloadAll:
 	default:
-		bad("offload %q is none of none, optimizer, parameters, all", o.Offload)
+		bad("offload %q is not one of none, optimizer, parameters, all", o.Offload)
 	}
 	if d := o.Decoding; d != (Decoding{}) {
 		if d.Seqs < 1 || d.CacheLen < 1 || d.Prefill < 1 {

@@ -9,12 +9,12 @@ import (
 // Sharding is the part of the configuration that says how the work is spread
 // over ranks. It changes where numbers are kept, and not which come out.
 type Sharding struct {
-	Mesh                string `yaml:"mesh" default:"" help:"Ranks across nodes and within one, such as 2x4; empty makes a row of each node."`
-	Strategy            string `yaml:"strategy" default:"full_shard" enum:"no_shard,shard_optimizer,shard_grad_op,full_shard,hybrid_shard,hybrid_full_shard" help:"What is sharded: nothing (DDP); optimizer state (ZeRO-1); gradients too (ZeRO-2); weights too (FSDP, ZeRO-3); the same within nodes only (HSDP); or weights within nodes and optimizer state over all (HFSDP)."`
-	ReshardAfterForward bool   `yaml:"reshard_after_forward" default:"true" help:"Release gathered weights after the forward and gather them again for the backward."`
-	Prefetch            int    `yaml:"prefetch" default:"1" min:"0" help:"Units whose weights are gathered ahead of their use."`
-	Offload             string `yaml:"offload" default:"none" enum:"none,optimizer,parameters,all" help:"Keep in the host's memory: master weights and moments (optimizer), the weights that compute (parameters), or both (all). It is for devices with memory of their own; on a CPU it only costs copies."`
-	ReduceEachMicro     bool   `yaml:"reduce_each_micro_batch" default:"true" help:"Reduce gradients after each micro-batch; false adds up whole gradients and reduces them once a step, with fewer collectives and more memory."`
+	Mesh                string `yaml:"mesh" default:"" help:"Device mesh as AxB: A groups across nodes, each of B ranks within a node, such as 2x4. Empty uses nodes x ranks per node."`
+	Strategy            string `yaml:"strategy" default:"full_shard" enum:"no_shard,shard_optimizer,shard_grad_op,full_shard,hybrid_shard,hybrid_full_shard" help:"Sharding strategy: no_shard is DDP, shard_optimizer ZeRO-1, shard_grad_op ZeRO-2 and full_shard FSDP (ZeRO-3). hybrid_shard (HSDP) shards within a node and replicates across nodes; hybrid_full_shard also shards optimizer state across nodes."`
+	ReshardAfterForward bool   `yaml:"reshard_after_forward" default:"true" help:"Free unsharded weights after the forward pass and all-gather them again for the backward pass."`
+	Prefetch            int    `yaml:"prefetch" default:"1" min:"0" help:"Number of FSDP units (a transformer block, the embedding or the head) to all-gather ahead of use."`
+	Offload             string `yaml:"offload" default:"none" enum:"none,optimizer,parameters,all" help:"CPU offload: keep master weights and optimizer state (optimizer), compute weights (parameters) or both (all) in host memory. Only useful on GPUs."`
+	ReduceEachMicro     bool   `yaml:"reduce_each_micro_batch" default:"true" help:"Reduce gradients after every micro-batch. false accumulates unsharded gradients and reduces once per step, like PyTorch's no_sync: fewer collectives, more memory."`
 }
 
 // ParseMesh reads a mesh as String writes it.
@@ -23,7 +23,7 @@ func ParseMesh(text string) (Mesh, error) {
 	a, err1 := strconv.Atoi(across)
 	w, err2 := strconv.Atoi(within)
 	if !ok || err1 != nil || err2 != nil || a < 1 || w < 1 {
-		return Mesh{}, fmt.Errorf("mesh: %q is no mesh; write it as 2x4", text)
+		return Mesh{}, fmt.Errorf("mesh: invalid mesh %q; use the form 2x4", text)
 	}
 	return Mesh{a, w}, nil
 }

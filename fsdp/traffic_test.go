@@ -57,9 +57,9 @@ func TestAMeshIsReadAsItIsWritten(t *testing.T) {
 		{"2x4", 8, Mesh{2, 4}, ""},
 		{"1x1", 1, Mesh{1, 1}, ""},
 		{"2x3", 8, Mesh{}, "2x3 has 6 ranks, the run has 8"},
-		{"2*4", 8, Mesh{}, "write it as 2x4"},
-		{"x", 8, Mesh{}, "write it as 2x4"},
-		{"-2x-4", 8, Mesh{}, "write it as 2x4"},
+		{"2*4", 8, Mesh{}, "use the form 2x4"},
+		{"x", 8, Mesh{}, "use the form 2x4"},
+		{"-2x-4", 8, Mesh{}, "use the form 2x4"},
 	} {
 		var o Options
 		err := Sharding{Mesh: c.mesh, Strategy: "full_shard", ReshardAfterForward: true, ReduceEachMicro: true}.Over(c.ranks, &o)

@@ -42,9 +42,9 @@ func (p *Plan) verify(prog *Program) error {
 				return fail(o, "there is no buffer %d", o.T.Buf)
 			}
 			if b := p.Buffers[o.T.Buf-1]; o.T.Off < 0 || o.T.Off+o.T.Bytes() > b.Bytes {
-				return fail(o, "it lies outside of %s", b.Name)
+				return fail(o, "it is outside %s", b.Name)
 			} else if a := p.Arenas[b.In]; b.Off+b.Bytes > a.Bytes || b.Off != align(b.Off) || !b.Lasts && b.Off < a.Scratch {
-				return fail(o, "%s lies outside of its part of the arena, or is not aligned", b.Name)
+				return fail(o, "%s is outside its arena region or is not aligned", b.Name)
 			}
 		}
 		if a, b, ok := p.collision(step.Op, operands); ok {
@@ -405,7 +405,7 @@ func (p *Plan) shadow(prog *Program) (*shadow, error) {
 			s.put(piece{span: b.span(), buf: device.Buf(i + 1), unread: b.Kind == Gradients && prog == &p.Micro[1]})
 		}
 		if b.Off < ends[b.In] || b.Off+b.Bytes > p.Arenas[b.In].Scratch || b.Off != align(b.Off) {
-			return nil, fmt.Errorf("fsdp: %s does not lie behind what comes before it, aligned and within what lasts", b.Name)
+			return nil, fmt.Errorf("fsdp: persistent buffer %s overlaps its predecessor, is not aligned, or is outside the persistent region", b.Name)
 		}
 		ends[b.In] = b.Off + b.Bytes
 	}

@@ -185,9 +185,9 @@ func TestWhatCannotBeBoundIsRefusedByName(t *testing.T) {
 		"all-reduce of x has no data":                                             &collective.AllReduce{Name: "x"},
 		"broadcast of x has root 2 in a group of 2":                               &collective.Broadcast{Data: x, Root: 2, Name: "x"},
 		"broadcast of x has root -1 in a group of 2":                              &collective.Broadcast{Data: x, Root: -1, Name: "x"},
-		"all-gather of x has 3 elements for the rank at place 0 of 2, want 4":     &collective.AllGather{Data: x, Own: x.Slice(0, 3), Name: "x"},
-		"reduce-scatter of x has 5 elements for the rank at place 0 of 2, want 4": &collective.ReduceScatter{Data: x, Out: x.Slice(0, 5), Name: "x"},
-		"all-gather of x: 9 of f32 are no part of 8 of f32":                       &collective.AllGather{Data: x, Own: device.Tensor{Type: device.F32, Len: 9}, Name: "x"},
+		"all-gather of x has 3 elements for group rank 0 of 2, want 4":            &collective.AllGather{Data: x, Own: x.Slice(0, 3), Name: "x"},
+		"reduce-scatter of x has 5 elements for group rank 0 of 2, want 4":        &collective.ReduceScatter{Data: x, Out: x.Slice(0, 5), Name: "x"},
+		"all-gather of x: 9 elements of f32 are not a shard of 8 elements of f32": &collective.AllGather{Data: x, Own: device.Tensor{Type: device.F32, Len: 9}, Name: "x"},
 	} {
 		if _, err := c.Bind(op); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)

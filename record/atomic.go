@@ -27,9 +27,9 @@ func WriteFileAtomic(path string, data []byte, perm fs.FileMode) error {
 func explain(err error) error {
 	switch {
 	case errors.Is(err, unix.ENOSPC), errors.Is(err, unix.EDQUOT):
-		return fmt.Errorf("%w: free some space or choose another place", err)
+		return fmt.Errorf("%w: free some space or choose another directory", err)
 	case errors.Is(err, os.ErrPermission), errors.Is(err, unix.EROFS), errors.Is(err, unix.ENOTDIR):
-		return fmt.Errorf("%w: choose a place that can be written", err)
+		return fmt.Errorf("%w: choose a writable directory", err)
 	}
 	return err
 }

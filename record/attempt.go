@@ -41,7 +41,7 @@ func NewAttempt(number, nodes, ranks int) Attempt {
 		Number: number, Began: time.Now(), Ended: Unknown[time.Time](notEnded), Ranks: nodes * ranks,
 		Outcome: Outcome{State: Running, ExitCode: Unknown[int](notEnded)},
 	}
-	const silent = "the node has not said"
+	const silent = "not reported by the node"
 	for i := range nodes {
 		a.Nodes = append(a.Nodes, Node{
 			Number: i, Ranks: ranks,

@@ -38,7 +38,7 @@ func TestARecordTakesTheAttemptsOfItsLauncherWhileTheRunGoesOn(t *testing.T) {
 	if h, known := told.Host.Get(); !known || h != ThisHost() {
 		t.Errorf("its machine is %+v", told.Host)
 	}
-	if _, known := silent.Host.Get(); known || silent.Host.Reason() != "the node has not said" || silent.Ranks != 4 {
+	if _, known := silent.Host.Get(); known || silent.Host.Reason() != "not reported by the node" || silent.Ranks != 4 {
 		t.Errorf("the node that said nothing: %+v", silent)
 	}
 	if second.Number != 1 || second.Outcome.State != Running || second.Ended.Reason() == "" {
@@ -102,7 +102,7 @@ func TestANodesGPUsAreReadAsTheyWereWritten(t *testing.T) {
 	if !known || len(is.Devices) != 1 || is.Devices[0] != was.Devices[0] || is.Driver != was.Driver || is.CUDA != was.CUDA || is.BLASLt != was.BLASLt {
 		t.Errorf("read as %+v, want %+v", is, was)
 	}
-	if why := list[0].Nodes[1].GPUs.Reason(); why != "the node has not said" {
+	if why := list[0].Nodes[1].GPUs.Reason(); why != "not reported by the node" {
 		t.Errorf("of the other node they are not known because %s", why)
 	}
 }

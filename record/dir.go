@@ -1,23 +1,21 @@
-// Package record owns the run directory and the run's record: where each file
-// of a run lies, and how it is written so that a reader never sees half of it.
+// Package record reads and writes the run directory.
 //
-//	config.yaml       the configuration as resolved
-//	run.json          the record: what ran, where, on what data, how it ended (Run)
-//	attempts.json     its attempts and nodes, while several processes run (Attempt)
-//	result.json       the last report, with Ray Train's keys (Result)
-//	progress.csv      every report, a line each (Progress)
-//	events.out.*      the same for TensorBoard (Events)
-//	logs/             what the processes said, and where ranks stood when a run failed (Flight)
-//	evidence/         files that back a figure of the record, where there are any
-//	model/            the weights, as a Hugging Face directory
-//	trace.json        what ranks did over some steps, where it was asked for (Trace)
+//	config.yaml    the resolved configuration
+//	run.json       build, hardware, data and outcome (Run)
+//	attempts.json  attempts and nodes, while the run is in progress (Attempt)
+//	result.json    the latest metrics, with Ray Train's keys (Result)
+//	progress.csv   one line of metrics per step (Progress)
+//	events.out.*   the same metrics for TensorBoard (Events)
+//	logs/          rank logs and flight recorder dumps (Flight)
+//	evidence/      files that support run.json, such as NCCL logs
+//	model/         the weights, in Hugging Face format
+//	trace.json     the operation trace, if requested (Trace)
 //
-// A value that is not known is recorded as not known, with the reason, and is
-// never a guess (Value). Every format of ours carries its number; a newer one is
-// refused by name.
+// JSON files are replaced atomically. A value that could not be determined is
+// recorded as unknown with the reason ([Value]). Formats are versioned, and a
+// version newer than this package supports is rejected.
 //
-// The package must not know tensors, models or clusters: who knows a figure
-// hands it over. It imports nothing of ours.
+// The package does not depend on tensors, models or clusters.
 package record
 
 import (

@@ -91,11 +91,11 @@ func TestAPlaceThatCannotBeWrittenIsNamed(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err := Create(filepath.Join(file, "run"))
-	says(t, err, filepath.Join(file, "run"), "not a directory", "choose a place")
+	says(t, err, filepath.Join(file, "run"), "not a directory", "choose a writable directory")
 	_, err = Create(file)
 	says(t, err, file, "not a directory")
 	_, err = NextNumbered(file, "run")
-	says(t, err, file, "not a directory", "choose a place")
+	says(t, err, file, "not a directory", "choose a writable directory")
 	err = WriteFileAtomic(filepath.Join(file, "x"), nil, 0o600)
 	says(t, err, filepath.Join(file, "x"), "not a directory")
 }

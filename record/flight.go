@@ -138,7 +138,7 @@ func (f *Flight) At() string {
 	}
 	switch {
 	case best == nil && f.Unseen:
-		return "where its GPU stood is not known"
+		return "GPU progress is not recorded"
 	case best == nil:
 		return f.idle()
 	}
@@ -157,9 +157,9 @@ func (f *Flight) idle() string {
 	case last.Program == "":
 		return "before its first operation"
 	case last.State == FlightSkipped:
-		return "giving up " + last.Program
+		return "aborting " + last.Program
 	}
-	return fmt.Sprintf("between programs, since %s ended%s", last.Program, seconds(f.Time.Sub(last.Ended), ", for "))
+	return fmt.Sprintf("idle since %s ended%s", last.Program, seconds(f.Time.Sub(last.Ended), ", for "))
 }
 
 // stands says what state an operation is in.

@@ -71,14 +71,14 @@ func TestTheReportNamesWhoIsMissingInWhichCollective(t *testing.T) {
 			}}, map[int]string{1: "stopped because of another: rank 0 was killed by signal 9 (killed)"}),
 			at: []string{"waiting in all-gather of block 3 weights, number 412, for 10.0 s"},
 			report: `
-1 of 2 ranks left a flight recorder; not rank 0
+1 of 2 ranks wrote a flight recorder dump; missing: rank 0
 
 rank 1, after step 11: stopped because of another: rank 0 was killed by signal 9 (killed)
 
-all-gather of block 3 weights, number 412 (gather within): rank 1 waited for 10.0 s, and these had not come:
-  rank 0: left no flight recorder: it was killed, stopped or cut off
+all-gather of block 3 weights, number 412 (gather within): rank 1 waited for 10.0 s; these ranks had not arrived:
+  rank 0: no flight recorder dump: it was killed, stopped or disconnected
 
-stream   rank  step  stood
+stream   rank  step  state
 compute  1     11    before MatMul of block 3, mlp.up, which waits for stream gather (micro-batch, step 31)
 gather   1     11    waiting in all-gather of block 3 weights, number 412 (micro-batch, step 31)
 `,
@@ -89,26 +89,26 @@ gather   1     11    waiting in all-gather of block 3 weights, number 412 (micro
 				1: {flightStream("compute", waits), flightStream("gather", flown("all-gather of block 3 weights", "gather across", 77, FlightDone, 2, 2.5), flown("all-gather of block 3 weights", "gather within", 412, FlightFailed, 2.5, 12))},
 				2: {flightStream("compute", flown("MatMul", "", 85, FlightUnderWay, 1.2, 0)), flightStream("gather", flown("all-gather of block 2 weights", "gather across", 76, FlightDone, 1, 1.1))},
 				3: {flightStream("compute", waits), flightStream("gather", flown("all-gather of block 3 weights", "gather across", 77, FlightDone, 2, 2.5), flown("all-gather of block 3 weights", "gather within", 412, FlightFailed, 2.6, 12))},
-			}, map[int]string{0: "waited in vain\nat length", 1: "gave up", 2: "stopped because of another", 3: "gave up"}),
+			}, map[int]string{0: "stopped waiting for peers\nat length", 1: "gave up", 2: "stopped because of another", 3: "gave up"}),
 			at: []string{
 				"failed in all-gather of block 3 weights, number 77, after 10.0 s", "failed in all-gather of block 3 weights, number 412, after 9.5 s",
 				"in MatMul of block 3, mlp.up, for 11.0 s", "failed in all-gather of block 3 weights, number 412, after 9.4 s",
 			},
 			report: `
-4 of 4 ranks left a flight recorder
+4 of 4 ranks wrote a flight recorder dump
 
-rank 0, after step 11: waited in vain
+rank 0, after step 11: stopped waiting for peers
 ranks 1, 3, after step 11: gave up
 rank 2, after step 11: stopped because of another
 
-all-gather of block 3 weights, number 77 (gather across): rank 0 waited for 10.0 s, and these had not come:
+all-gather of block 3 weights, number 77 (gather across): rank 0 waited for 10.0 s; these ranks had not arrived:
   rank 2: after step 11, in MatMul of block 3, mlp.up, for 11.0 s
-all-gather of block 3 weights, number 412 (gather within): rank 1 waited for 9.5 s, and these had not come:
+all-gather of block 3 weights, number 412 (gather within): rank 1 waited for 9.5 s; these ranks had not arrived:
   rank 0: after step 11, failed in all-gather of block 3 weights, number 77, after 10.0 s
-all-gather of block 3 weights, number 412 (gather within): rank 3 waited for 9.4 s, and these had not come:
+all-gather of block 3 weights, number 412 (gather within): rank 3 waited for 9.4 s; these ranks had not arrived:
   rank 2: after step 11, in MatMul of block 3, mlp.up, for 11.0 s
 
-stream   rank    step  stood
+stream   rank    step  state
 compute  0-1, 3  11    before MatMul of block 3, mlp.up, which waits for stream gather (micro-batch, step 31)
          2       11    in MatMul of block 3, mlp.up (micro-batch, step 31)
 gather   0       11    failed in all-gather of block 3 weights, number 77 (micro-batch, step 31)
@@ -123,35 +123,35 @@ gather   0       11    failed in all-gather of block 3 weights, number 77 (micro
 			}, map[int]string{0: "the link broke", 1: "the link broke"}),
 			at: []string{"failed in all-reduce of agreement, number 3, after 1.0 s", "waiting in all-reduce of agreement, number 3, for 10.0 s"},
 			report: `
-2 of 2 ranks left a flight recorder
+2 of 2 ranks wrote a flight recorder dump
 
 ranks 0-1, after step 0: the link broke
 
-all-reduce of agreement, number 3 (reduce within): ranks 0-1 waited for 10.0 s; all had come
+all-reduce of agreement, number 3 (reduce within): ranks 0-1 waited for 10.0 s; all ranks had arrived
 
-stream   rank  step  stood
+stream   rank  step  state
 compute  0     0     failed in all-reduce of agreement, number 3 (micro-batch, step 31)
          1     0     waiting in all-reduce of agreement, number 3 (micro-batch, step 31)
 `,
 		},
-		"one has not begun and the other binds": {
+		"one not started and the other binds": {
 			flights: flights(2, 0, pair, map[int][]FlightStream{
 				0: {flightStream("set-up", flown("all-reduce of agreement", "reduce within", 0, FlightUnderWay, 2, 0))},
 				1: {},
 			}, map[int]string{0: "stopped because of another", 1: "text/3.txt: no such file"}),
 			at: []string{"waiting in all-reduce of agreement, number 0, for 10.0 s", "before its first operation"},
 			report: `
-2 of 2 ranks left a flight recorder
+2 of 2 ranks wrote a flight recorder dump
 
 rank 0, after step 0: stopped because of another
 rank 1, after step 0: text/3.txt: no such file
 
-all-reduce of agreement, number 0 (reduce within): rank 0 waited for 10.0 s, and these had not come:
+all-reduce of agreement, number 0 (reduce within): rank 0 waited for 10.0 s; these ranks had not arrived:
   rank 1: after step 0, before its first operation
 
-stream  rank  step  stood
+stream  rank  step  state
 set-up  0     0     waiting in all-reduce of agreement, number 0 (micro-batch, step 31)
-        1     0     has not begun
+        1     0     not started
 `,
 		},
 		"the only rank meets a NaN": {
@@ -161,11 +161,11 @@ set-up  0     0     waiting in all-reduce of agreement, number 0 (micro-batch, s
 			}}, map[int]string{0: "the gradient is not finite"}),
 			at: []string{"failed in MatMul of block 3, mlp.up, after 200 ms"},
 			report: `
-1 of 1 ranks left a flight recorder
+1 of 1 ranks wrote a flight recorder dump
 
 rank 0, after step 4: the gradient is not finite
 
-stream   rank  step  stood
+stream   rank  step  state
 compute  0     4     at the end of micro-batch
 replay   0     4     failed in MatMul of block 3, mlp.up (micro-batch, step 31)
 `,
@@ -174,8 +174,8 @@ replay   0     4     failed in MatMul of block 3, mlp.up (micro-batch, step 31)
 			flights: flights(1, 4, func(int) map[string][]int { return nil }, map[int][]FlightStream{0: {
 				flightStream("compute", flown("AdamW", "", 9, FlightDone, 1, 11)),
 			}}, map[int]string{0: "quit"}),
-			at:     []string{"between programs, since micro-batch ended, for 1.0 s"},
-			report: "\n1 of 1 ranks left a flight recorder\n\nrank 0, after step 4: quit\n\nstream   rank  step  stood\ncompute  0     4     at the end of micro-batch\n",
+			at:     []string{"idle since micro-batch ended, for 1.0 s"},
+			report: "\n1 of 1 ranks wrote a flight recorder dump\n\nrank 0, after step 4: quit\n\nstream   rank  step  state\ncompute  0     4     at the end of micro-batch\n",
 		},
 	} {
 		var at []string
@@ -240,10 +240,10 @@ func TestOfADeviceThatDoesNotShowWhatItIsAtNothingIsMadeUp(t *testing.T) {
 	f := &Flight{Rank: 0, World: 1, Steps: 4, Reason: "the device is lost", Unseen: true, Streams: []FlightStream{
 		flightStream("set-up", flown("all-gather of block 2", "gather within", 7, FlightDone, 1, 2)),
 	}}
-	if got := f.At(); got != "where its GPU stood is not known" {
+	if got := f.At(); got != "GPU progress is not recorded" {
 		t.Errorf("it stood %q", got)
 	}
-	const want = "rank 0, after step 4: the device is lost\nWhat GPUs were at is not to be seen; where it is known, the reason names it.\n"
+	const want = "rank 0, after step 4: the device is lost\nGPU stream progress is not recorded; the errors above name the operation if it is known.\n"
 	if got := FlightReport([]*Flight{f}); !strings.Contains(got, want) {
 		t.Errorf("the report is\n%s\nand lacks\n%s", got, want)
 	}

@@ -17,14 +17,14 @@ import (
 func FlightReport(flights []*Flight) string {
 	var out strings.Builder
 	missing := missingRanks(flights)
-	fmt.Fprintf(&out, "%d of %d ranks left a flight recorder", len(flights), flights[0].World)
+	fmt.Fprintf(&out, "%d of %d ranks wrote a flight recorder dump", len(flights), flights[0].World)
 	if len(missing) > 0 {
-		fmt.Fprintf(&out, "; not %s", ranksNamed(missing))
+		fmt.Fprintf(&out, "; missing: %s", ranksNamed(missing))
 	}
 	out.WriteString("\n\n")
 	reportReasons(&out, flights)
 	if slices.ContainsFunc(flights, func(f *Flight) bool { return f.Unseen }) {
-		out.WriteString("What GPUs were at is not to be seen; where it is known, the reason names it.\n")
+		out.WriteString("GPU stream progress is not recorded; the errors above name the operation if it is known.\n")
 	}
 	reportMeetings(&out, flights)
 	reportStreams(&out, flights)
@@ -108,12 +108,12 @@ func reportMeetings(out *strings.Builder, flights []*Flight) {
 		}
 		fmt.Fprintf(out, "%s, number %d (%s): %s waited%s", m.op.Operation, m.op.Collective, m.op.Group, ranksNamed(m.ranks), seconds(m.longest, " for "))
 		if len(m.missing) == 0 {
-			out.WriteString("; all had come\n")
+			out.WriteString("; all ranks had arrived\n")
 			continue
 		}
-		out.WriteString(", and these had not come:\n")
+		out.WriteString("; these ranks had not arrived:\n")
 		for _, r := range m.missing {
-			at := "left no flight recorder: it was killed, stopped or cut off"
+			at := "no flight recorder dump: it was killed, stopped or disconnected"
 			if f := flightOf(flights, r); f != nil {
 				at = fmt.Sprintf("after step %d, %s", f.Steps, f.At())
 			}
@@ -164,7 +164,7 @@ func meetings(flights []*Flight) (all []*meeting) {
 // reportStreams writes the table: a line for the ranks that stood alike.
 func reportStreams(out *strings.Builder, flights []*Flight) {
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(table, "\nstream\trank\tstep\tstood\n")
+	fmt.Fprintf(table, "\nstream\trank\tstep\tstate\n")
 	var names []string
 	for _, f := range flights {
 		for _, s := range f.Streams {
@@ -182,7 +182,7 @@ func reportStreams(out *strings.Builder, flights []*Flight) {
 		stands := name != flightSetUp // that is over for all, mostly
 		ranks := map[place][]int{}
 		for _, f := range flights {
-			p := place{f.Steps, "has not begun"}
+			p := place{f.Steps, "not started"}
 			for i := range f.Streams {
 				if s := &f.Streams[i]; s.Name == name {
 					p.at = s.stands()
@@ -213,5 +213,5 @@ func (s *FlightStream) stands() string {
 	if n := len(s.Ops); n > 0 {
 		return "at the end of " + s.Ops[n-1].Program
 	}
-	return "has not begun"
+	return "not started"
 }

@@ -23,7 +23,7 @@ func readWith[T any](path string, parse func(text string) (T, bool)) (value T, e
 	}
 	value, ok := parse(string(text))
 	if !ok {
-		return value, fmt.Errorf("%s does not say", path)
+		return value, fmt.Errorf("not listed in %s", path)
 	}
 	return value, nil
 }

@@ -29,7 +29,7 @@ func TestWhatProcSaysIsReadAndWhatItDoesNotIsUnknown(t *testing.T) {
 		t.Errorf("memory was made up: %d", got)
 	}
 	_, err := readWith("/proc/cpuinfo", func(string) (int, bool) { return 0, false })
-	says(t, err, "/proc/cpuinfo does not say")
+	says(t, err, "not listed in /proc/cpuinfo")
 	_, err = readWith("testdata/absent", cpuModel)
 	says(t, err, "testdata/absent")
 }

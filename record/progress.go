@@ -38,7 +38,7 @@ func newProgress(file *os.File, columns []string) (*Progress, error) {
 	p := &Progress{file: file, columns: slices.Clone(columns)}
 	for i, c := range columns {
 		if c == "" || slices.Contains(columns[:i], c) {
-			return nil, fmt.Errorf("writing %s: column %d, %q, is empty or there twice", file.Name(), i+1, c)
+			return nil, fmt.Errorf("writing %s: column %d, %q, is empty or a duplicate", file.Name(), i+1, c)
 		}
 	}
 	return p, p.line(columns)
@@ -49,7 +49,7 @@ func newProgress(file *os.File, columns []string) (*Progress, error) {
 func (p *Progress) Append(m Metrics) error {
 	for _, name := range m.names() {
 		if !slices.Contains(p.columns, name) {
-			return fmt.Errorf("writing %s: metric %q is no column (%s)", p.file.Name(), name, strings.Join(p.columns, ", "))
+			return fmt.Errorf("writing %s: metric %q is not a column (%s)", p.file.Name(), name, strings.Join(p.columns, ", "))
 		}
 	}
 	cells := make([]string, len(p.columns))

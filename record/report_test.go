@@ -94,7 +94,7 @@ func TestProgressIsATableThatGrowsByWholeLines(t *testing.T) {
 			t.Fatalf("the file is %q (%v), want %q", got, err, want)
 		}
 	}
-	says(t, p.Append(Metrics{"loss": 1, "los": 1}), d.ProgressFile(), `"los" is no column`, "training_iteration, loss, eval_loss")
+	says(t, p.Append(Metrics{"loss": 1, "los": 1}), d.ProgressFile(), `"los" is not a column`, "training_iteration, loss, eval_loss")
 	if err := p.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -112,7 +112,7 @@ func TestProgressNeedsDistinctColumnsAndItsOwnFile(t *testing.T) {
 	d := create(t)
 	for _, columns := range [][]string{{"a", "b", "a"}, {"a", ""}} {
 		_, err := d.CreateProgress(columns...)
-		says(t, err, d.ProgressFile(), "empty or there twice")
+		says(t, err, d.ProgressFile(), "empty or a duplicate")
 	}
 	if got := names(t, d.Path()); len(got) != 1 {
 		t.Errorf("the directory holds %q", got)

@@ -54,7 +54,7 @@ func (r Result) MarshalJSON() ([]byte, error) {
 	text = text[:len(text)-1] // the closing brace comes after the metrics
 	for _, name := range r.Metrics.names() {
 		if _, ok := taken[name]; ok {
-			return nil, fmt.Errorf("metric %q has the name of a key that every result has", name)
+			return nil, fmt.Errorf("metric %q has a reserved name", name)
 		}
 		key, err := json.Marshal(name)
 		if err != nil {

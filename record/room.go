@@ -40,7 +40,7 @@ func CheckSpace(path string, bytes int64) error {
 		return fmt.Errorf("run directory %s: free space of %s: %w", path, at, err)
 	}
 	if free := int64(fs.Bavail) * int64(fs.Bsize); free < bytes {
-		return fmt.Errorf("run directory %s: the run will write at least %d bytes and the disk has %d free: free some, or name another run.storage_path", path, bytes, free)
+		return fmt.Errorf("run directory %s: the run will write at least %d bytes and the disk has %d free: free some space or change run.storage_path", path, bytes, free)
 	}
 	return nil
 }

@@ -186,7 +186,7 @@ func readJSON(path string, newest int, v any) error {
 	case head.Format > newest:
 		err = fmt.Errorf("it has format %d, this program reads up to %d: use a newer gofsdp", head.Format, newest)
 	case head.Format < 1:
-		err = errors.New("it has no format number: not a file of gofsdp's")
+		err = errors.New("it has no format number: not a gofsdp file")
 	default:
 		err = json.Unmarshal(text, v)
 	}

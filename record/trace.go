@@ -30,8 +30,8 @@ type Trace struct {
 }
 
 // TraceClock says in a trace's file what its times are worth.
-const TraceClock = "Times are microseconds since the origin. Each rank read its machine's wall clock once, as its process began, and went on by the machine's monotonic clock: " +
-	"ranks of one machine have one time, those of several differ by as much as the machines' clocks."
+const TraceClock = "Times are microseconds since the origin. Each rank reads the wall clock once at startup and then uses the monotonic clock: " +
+	"ranks on one machine share a timeline; ranks on different machines differ by the clock skew."
 
 // TraceRank is a rank's part of a trace.
 type TraceRank struct {
@@ -125,7 +125,7 @@ func (d *Dir) MergeTrace() (*Trace, error) {
 			return nil, err
 		}
 		if len(part.Ranks) != 1 {
-			return nil, fmt.Errorf("reading %s: it is of %d ranks, not the part of one", file, len(part.Ranks))
+			return nil, fmt.Errorf("reading %s: it holds %d ranks, want one", file, len(part.Ranks))
 		}
 		parts = append(parts, part)
 	}

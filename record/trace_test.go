@@ -68,7 +68,7 @@ func TestRanksPartsBecomeOneTraceOnOneTime(t *testing.T) {
 func TestAPartThatCannotBeReadIsNamedAndStays(t *testing.T) {
 	for what, c := range map[string]struct{ text, want string }{
 		"a newer one":      {`{"format": 2}`, "it has format 2, this program reads up to 1"},
-		"one of two ranks": {`{"format": 1, "ranks": [{}, {}]}`, "it is of 2 ranks"},
+		"one of two ranks": {`{"format": 1, "ranks": [{}, {}]}`, "it holds 2 ranks"},
 		"half of one":      {`{"format": 1, "ranks"`, "unexpected end of JSON input"},
 	} {
 		dir, err := Create(filepath.Join(t.TempDir(), "run"))

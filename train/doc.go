@@ -1,8 +1,6 @@
-// Package train is one rank's run: the loop over steps with its schedule and
-// accumulation, evaluation on held-out text, generation, and the metrics that
-// the run leaves behind.
+// Package train runs one rank's training loop: learning rate schedule, gradient
+// accumulation, evaluation, text generation and metrics.
 //
-// It knows when what happens and what is reported. It must not know how a step
-// is laid out in memory (fsdp), which device computes, or how processes are
-// started.
+// The caller supplies the device and communicators, and package fsdp lays out the
+// step. To run a complete job from a configuration, use package runner.
 package train

@@ -40,12 +40,12 @@ func (a *Apart) Check(p *fsdp.Plan, info device.Info) error {
 	}
 	need, host := a.Needs(p)
 	if info.Memory > 0 && need > info.Memory {
-		return fmt.Errorf("a rank needs %s of its GPU's memory, %s of them besides its plan, and %s has %s: shard over more ranks, take a smaller train.micro_batch, train.recompute block, scaling.sharding.offload, a shorter data.sequence_length or a smaller model (gofsdp plan shows what takes how much)",
+		return fmt.Errorf("each rank needs %s of GPU memory, including %s of overhead, but %s has %s: shard over more ranks, lower train.micro_batch or data.sequence_length, set train.recompute=block or scaling.sharding.offload, or use a smaller model (gofsdp plan shows the breakdown)",
 			Bytes(need), Bytes(a.Besides), info.Name, Bytes(info.Memory))
 	}
 	ranks := max(a.Ranks, 1)
 	if all := int64(ranks) * host; a.Host > 0 && all > a.Host {
-		return fmt.Errorf("%s of this machine %s %s of the host's memory, which has %s: offload less (scaling.sharding.offload), or take more machines",
+		return fmt.Errorf("%s on this machine %s %s of host memory, but it has %s: offload less (scaling.sharding.offload) or use more nodes",
 			Number(ranks, "rank"), map[bool]string{true: "needs", false: "need"}[ranks == 1], Bytes(all), Bytes(a.Host))
 	}
 	return nil

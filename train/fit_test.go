@@ -33,9 +33,9 @@ func TestAPlanFitsADeviceWithMemoryOfItsOwnOrIsRefusedByWhatItLacks(t *testing.T
 	}{
 		"exactly":                       {own + 100, Apart{Besides: 100, Process: 50, Host: 2 * (pinned + 50), Ranks: 2, Lacks: can}, ""},
 		"memories that are not known":   {0, Apart{Besides: 1 << 50, Process: 1 << 50, Ranks: 8, Lacks: can}, ""},
-		"a byte of the device's":        {own + 99, Apart{Besides: 100, Lacks: can}, "of its GPU's memory, 100 B of them besides its plan, and a GPU has"},
-		"a byte of the host's":          {own, Apart{Process: 50, Host: 2*(pinned+50) - 1, Ranks: 2, Lacks: can}, "2 ranks of this machine need"},
-		"a byte of the host's, for one": {own, Apart{Host: pinned - 1, Lacks: can}, "1 rank of this machine needs"},
+		"a byte of the device's":        {own + 99, Apart{Besides: 100, Lacks: can}, "of GPU memory, including 100 B of overhead, but a GPU has"},
+		"a byte of the host's":          {own, Apart{Process: 50, Host: 2*(pinned+50) - 1, Ranks: 2, Lacks: can}, "2 ranks on this machine need"},
+		"a byte of the host's, for one": {own, Apart{Host: pinned - 1, Lacks: can}, "1 rank on this machine needs"},
 		"an operation": {own, Apart{Lacks: func(op device.Op) error {
 			if _, ok := op.(*device.AttentionBackward); ok {
 				return errors.New("no kernel for it")

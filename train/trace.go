@@ -39,11 +39,11 @@ func ParseWindow(text string) (w Window, err error) {
 	}
 	switch n := w.Last - w.First + 1; {
 	case w.First < 1 || w.Last < 1 || !both && number(first) < 1:
-		err = fmt.Errorf("%q is neither a number of steps nor the first and the last of them, counted from 1, such as %v", text, DefaultWindow)
+		err = fmt.Errorf("%q is not a step count or a range of steps counted from 1, such as %v", text, DefaultWindow)
 	case n < 1:
 		err = fmt.Errorf("%s: the last step is before the first", text)
 	case n > traceMost:
-		err = fmt.Errorf("%s: %d steps are more than the %d that a trace holds", text, n, traceMost)
+		err = fmt.Errorf("%s: %d steps exceed the trace limit of %d", text, n, traceMost)
 	}
 	return w, err
 }
@@ -69,10 +69,10 @@ func (w Window) String() string {
 // cannot be observed.
 func (r *Run) CheckTrace(w Window) error {
 	if w != (Window{}) && r.apart {
-		return fmt.Errorf("run.trace: what a GPU does is not timed yet; leave it out, or trace a run on CPUs (scaling.device: cpu)")
+		return fmt.Errorf("run.trace: tracing is not supported on GPUs; remove the setting, or trace on CPUs (scaling.device: cpu)")
 	}
 	if steps := r.Work.Train.StepsOver(r.Data.Train); w.First > steps {
-		return fmt.Errorf("run.trace: %v begins with step %d of a run of %d; name earlier ones, such as 1-%d", w, w.First, steps, steps)
+		return fmt.Errorf("run.trace: %v starts at step %d, but the run ends at step %d; choose earlier steps, such as 1-%d", w, w.First, steps, steps)
 	}
 	return nil
 }

@@ -30,9 +30,9 @@ func TestAWindowOfStepsIsRead(t *testing.T) {
 		}
 	}
 	for text, want := range map[string]string{
-		"0": "neither a number", "-3": "neither a number", "0-3": "neither a number", "3-": "neither a number", "a": "neither a number", "1-2-3": "neither a number",
-		"3-99999999999": "neither a number", "+3": "neither a number",
-		"5-4": "the last step is before the first", "1-101": "101 steps are more than the 100", "2147483647": "are more than the 100",
+		"0": "not a step count", "-3": "not a step count", "0-3": "not a step count", "3-": "not a step count", "a": "not a step count", "1-2-3": "not a step count",
+		"3-99999999999": "not a step count", "+3": "not a step count",
+		"5-4": "the last step is before the first", "1-101": "101 steps exceed the trace limit of 100", "2147483647": "exceed the trace limit of 100",
 	} {
 		if got, err := ParseWindow(text); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, %v, want %s", text, got, err, want)
@@ -312,7 +312,7 @@ func TestATraceOfStepsThatTheRunDoesNotHaveIsRefused(t *testing.T) {
 		}
 		return r.CheckTrace(Window{5, 9})
 	})
-	if want := "run.trace: 5-9 begins with step 5 of a run of 4; name earlier ones, such as 1-4"; errs[0] == nil || errs[0].Error() != want {
+	if want := "run.trace: 5-9 starts at step 5, but the run ends at step 4; choose earlier steps, such as 1-4"; errs[0] == nil || errs[0].Error() != want {
 		t.Errorf("%v, want %s", errs[0], want)
 	}
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // whiskers says how every chart of rows is read.
-const whiskers = "medians; whiskers from the lowest to the highest"
+const whiskers = "medians; whiskers show min and max"
 
 // charts lists the charts that the set has something for.
 func (s *Set) charts() []chart {
@@ -123,8 +123,8 @@ func (s *Set) training(precision string, colours map[string]color.Color) []chart
 	if len(groups) == 0 {
 		return nil
 	}
-	return []chart{newRowChart("training-"+precision, "Training step, "+precision, "the model's FLOPs as a share of the peak measured in the same run: "+whiskers,
-		rows{groups: groups, axis: "% of the machine's peak"})}
+	return []chart{newRowChart("training-"+precision, "Training step, "+precision, "model FLOP/s over the peak measured in the same run: "+whiskers,
+		rows{groups: groups, axis: "MFU (%)"})}
 }
 
 // figureRows makes a row of each figure of a measure.
@@ -152,7 +152,7 @@ func (s *Set) speed(colours map[string]color.Color) []chart {
 	if len(groups) == 0 {
 		return nil
 	}
-	return []chart{newRowChart("speed", "Training speed as a ratio", "of the first over the second, round by round: "+whiskers,
+	return []chart{newRowChart("speed", "Training speedup", "first variant over second, paired by round: "+whiskers,
 		rows{groups: groups, axis: "times as fast", dots: true, even: 1, least: leastOf(groups, 1)})}
 }
 
@@ -164,7 +164,7 @@ func (s *Set) shares(colours map[string]color.Color) []chart {
 	if len(groups) == 0 {
 		return nil
 	}
-	return []chart{newRowChart("shares", "Share of the limit that was reached", "steps and operations against the limits measured in the same run: "+whiskers,
+	return []chart{newRowChart("shares", "Hardware utilization", "steps and operations against the limits measured in the same run: "+whiskers,
 		rows{groups: groups, axis: "% of the limit"})}
 }
 
@@ -181,7 +181,7 @@ func (s *Set) memory(colours map[string]color.Color) []chart {
 	if len(groups) == 0 {
 		return nil
 	}
-	return []chart{newRowChart("memory", "Peak memory of a rank", "of the greatest rank, after its first step: "+whiskers,
+	return []chart{newRowChart("memory", "Peak memory per rank", "largest rank, after its first step: "+whiskers,
 		rows{groups: groups, axis: "GB"})}
 }
 
@@ -195,6 +195,6 @@ func (s *Set) startup(colours map[string]color.Color) []chart {
 	if len(groups) == 0 {
 		return nil
 	}
-	return []chart{newRowChart("startup", "Start-up", "from the command until the first step has ended: "+whiskers,
+	return []chart{newRowChart("startup", "Start-up", "from the command to the end of the first step: "+whiskers,
 		rows{groups: groups, axis: "seconds"})}
 }

@@ -42,7 +42,7 @@ func collectives(r *scenario.Result, colours map[string]color.Color) []chart {
 	var panels []panel
 	c := chart{
 		name: r.Scenario.Name, title: orElse(r.Scenario.Title, r.Scenario.Name), width: chartWidth,
-		note: "bytes of the whole tensor (MB of 2^20) over the slowest rank's seconds: " + whiskers,
+		note: "full tensor size (MiB) over the slowest rank's time: " + whiskers,
 	}
 	add := func(kind string, size float64, of string, style draw.LineStyle, seconds bench.Spread) {
 		i := slices.IndexFunc(panels, func(p panel) bool { return p.title == kind })

@@ -60,7 +60,7 @@ type Comparison struct {
 // machine's day; and a round counts once, with its median, since the steps of
 // one run share its luck.
 //
-// The test is Mann–Whitney's, exact, adjusted for the number of figures by
+// The test is Mann–Whitney's, adjusted for the number of figures by
 // Benjamini and Hochberg. Of five rounds a side the least p value is 1/126: one
 // figure alone can be found among six at most, and 5 % slower with 2 % of noise
 // is, six times of ten; among more figures, several must have changed together.
@@ -69,7 +69,7 @@ type Comparison struct {
 func Compare(older, newer *Set) *Comparison {
 	c := new(Comparison)
 	if a, b := older.machine(), newer.machine(); a != b {
-		c.warn("the sets are of different machines, %s and %s: their ratios may differ for that reason", a, b)
+		c.warn("the results come from different machines, %s and %s, which may explain differences", a, b)
 	}
 	before, after := byName(older), byName(newer)
 	var tested []int
@@ -145,7 +145,7 @@ func (c *Comparison) limit(tested []int) {
 	}
 	// By Benjamini and Hochberg the k-th least p value may be level·k/m.
 	if k := int(math.Ceil(least * float64(len(tested)) / level)); k > 1 {
-		c.limited = fmt.Sprintf("With so few rounds a change is found where at least %d of the %d figures show one; measure more rounds to find fewer.", k, len(tested))
+		c.limited = fmt.Sprintf("With this few rounds, a change is significant only if at least %d of the %d metrics change; run more rounds.", k, len(tested))
 	}
 }
 
@@ -255,7 +255,7 @@ func sameWork(a, b *scenario.Work) bool {
 
 // Table is the comparison as a table, with what it cannot show below.
 func (c *Comparison) Table() string {
-	t := newTable("scenario", "figure", ">old", ">new", ">change %", ">p", "verdict")
+	t := newTable("scenario", "metric", ">old", ">new", ">change %", ">p", "verdict")
 	for i := range c.Changes {
 		x := &c.Changes[i]
 		cells := []string{x.Scenario, x.Figure, x.value(x.Old), x.value(x.New), none, none, string(x.Verdict)}

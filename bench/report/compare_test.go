@@ -200,7 +200,7 @@ func TestARoundCountsOnce(t *testing.T) {
 		}
 		s.Results[0].Shares = []scenario.ShareFigure{f}
 	}
-	x := only(t, Compare(older, newer), "share of peak of gofsdp")
+	x := only(t, Compare(older, newer), "MFU of gofsdp")
 	if x.Verdict != TooFew || x.OldRounds != 2 {
 		t.Errorf("%+v, want too few rounds", x)
 	}
@@ -209,7 +209,7 @@ func TestARoundCountsOnce(t *testing.T) {
 func TestTheTableSaysWhatSoFewRoundsCannotShow(t *testing.T) {
 	random := rand.New(rand.NewPCG(5, 5))
 	few := Compare(synthetic(random, 20, 5, 1), synthetic(random, 20, 5, 1)).Table()
-	if want := "at least 4 of the 20 figures"; !strings.Contains(few, want) { // 4·0.05/20 is above 1/126
+	if want := "at least 4 of the 20 metrics"; !strings.Contains(few, want) { // 4·0.05/20 is above 1/126
 		t.Errorf("the table does not say %q:\n%s", want, few)
 	}
 	if many := Compare(synthetic(random, 20, 15, 1), synthetic(random, 20, 15, 1)).Table(); strings.Contains(many, "at least") {

@@ -1,8 +1,5 @@
-// Package report shows what comparisons gave: as tables and charts, and as the
-// figures that have changed between two sets of results.
+// Package report renders the results of package scenario as Markdown tables and
+// SVG charts, and tests two sets of results for significant differences.
 //
-// It knows the results that bench/scenario writes, how a table is written and a
-// chart is drawn, and when a difference is more than chance. It must not know
-// how anything is measured, nor judge what the results have judged already: a
-// verdict is shown as it was recorded. The same results give the same bytes.
+// It measures nothing and shows verdicts as recorded. Its output is deterministic.
 package report

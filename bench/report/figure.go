@@ -58,7 +58,10 @@ func figures(r *scenario.Result) []Figure {
 func (f *Figure) Name() string {
 	switch f.Measure {
 	case byShare:
-		return fmt.Sprintf("share of %s of %s", f.Limit, f.Of)
+		if f.Limit == "peak" {
+			return "MFU of " + f.Of
+		}
+		return "roofline utilization of " + f.Of
 	case scenario.ByMemory:
 		return "memory of " + f.sides(" to ")
 	}
@@ -130,9 +133,13 @@ func (f *Figure) verdict() string {
 	case f.Verdict == scenario.NoTarget && (f.Firm != 0 || f.Aim != 0):
 		return "not measured"
 	case f.Verdict == scenario.NoTarget:
-		return "shown"
+		return "no target"
 	case f.fell > 0:
 		return fmt.Sprintf("%s (%d of %d)", word, f.fell, f.alike)
+	case f.Verdict == scenario.Firm:
+		return "passed"
+	case f.Verdict == scenario.Aimed:
+		return "target met"
 	}
 	return word
 }
@@ -193,7 +200,7 @@ func (s *Set) Judged() string {
 }
 
 func (s *Set) tableOf(shown func(*scenario.Result, *Figure) bool) string {
-	t := newTable("scenario", "figure", ">median (low–high)", ">pairs", ">firm", ">aim", "verdict")
+	t := newTable("scenario", "metric", ">median (min–max)", ">pairs", ">required", ">target", "verdict")
 	for _, r := range s.Results {
 		for _, f := range condense(figures(r)) {
 			if !shown(r, &f) {
@@ -201,7 +208,7 @@ func (s *Set) tableOf(shown func(*scenario.Result, *Figure) bool) string {
 			}
 			name := f.Name()
 			if f.alike > 1 {
-				name += fmt.Sprintf(", the worst of %d", f.alike)
+				name += fmt.Sprintf(", worst of %d", f.alike)
 			}
 			t.row(f.Scenario, name, f.measured(), fmt.Sprint(f.Spread.Count), f.target(f.Firm), f.target(f.Aim), f.verdict())
 		}
@@ -213,7 +220,7 @@ func (s *Set) tableOf(shown func(*scenario.Result, *Figure) bool) string {
 // What is said beside figures has a column where there is anything.
 func figureTable(r *scenario.Result) string {
 	all := figures(r)
-	head := []string{"figure", ">median (low–high)", ">pairs", ">firm", ">aim", "verdict"}
+	head := []string{"metric", ">median (min–max)", ">pairs", ">required", ">target", "verdict"}
 	noted := slices.ContainsFunc(all, func(f Figure) bool { return f.Why != "" })
 	if noted {
 		head = append(head, "note")

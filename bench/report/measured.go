@@ -147,14 +147,14 @@ func measuredTable(r *scenario.Result) string {
 		value func(*measured) bench.Spread
 	}
 	var columns []column
-	share := "% of peak"
+	share := "MFU %"
 	if r.Scenario.Work.Kind != scenario.Steps {
 		share = "% of limit"
 	}
 	for _, c := range []column{
 		{"tokens/s", 1, func(m *measured) bench.Spread { return m.tokens }},
 		{share, 100, func(m *measured) bench.Spread { return m.share }},
-		{"peak GB a rank", 1e-9, func(m *measured) bench.Spread { return m.peak }},
+		{"peak GB/rank", 1e-9, func(m *measured) bench.Spread { return m.peak }},
 	} {
 		if slices.ContainsFunc(all, func(m measured) bool { return c.value(&m).Count > 0 }) {
 			columns, head = append(columns, c), append(head, ">"+c.head)

@@ -156,11 +156,11 @@ func TestNumbersHaveThreeDigits(t *testing.T) {
 
 func TestResultsThatCannotBeReadAreRefusedByName(t *testing.T) {
 	for _, c := range []struct{ file, text, want string }{
-		{"a.json", "{", "a.json: no result of gofsdp bench run: unexpected end"},
-		{"a.json", `{"format": 1}`, "a.json: no result of gofsdp bench run: it names no scenario"},
+		{"a.json", "{", "a.json: not a result of gofsdp bench run: unexpected end"},
+		{"a.json", `{"format": 1}`, "a.json: not a result of gofsdp bench run: it names no scenario"},
 		{"a.json", `{"format": 99, "scenario": {"name": "a"}}`, "a.json: format 99, want 1"},
-		{"a.json", `{"format": 1, "scenario": {"name": "../a"}}`, `a.json: "../a" is no name of a scenario`},
-		{"a.json", `{"format": 1, "scenario": {"name": "a", "work": {"kind": "tea"}}}`, `a.json: work of the kind "tea"`},
+		{"a.json", `{"format": 1, "scenario": {"name": "../a"}}`, `a.json: invalid scenario name "../a"`},
+		{"a.json", `{"format": 1, "scenario": {"name": "a", "work": {"kind": "tea"}}}`, `a.json: unknown work kind "tea"`},
 		{"a.txt", "", "has no results"},
 	} {
 		dir := t.TempDir()
@@ -181,7 +181,7 @@ func TestAScenarioThatIsThereTwiceIsRefused(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "copy.json"), []byte(read(t, filepath.Join(dir, "startup.json"))), 0o666); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := ReadSet(dir); err == nil || !strings.Contains(err.Error(), "startup.json: the scenario startup is there already") {
+	if _, err := ReadSet(dir); err == nil || !strings.Contains(err.Error(), "startup.json: scenario startup is also in another file") {
 		t.Errorf("%v", err)
 	}
 }
@@ -254,11 +254,11 @@ func TestMarkersThatAreWrongAreRefused(t *testing.T) {
 	}
 	const begin, end = "<!-- bench:begin -->\n", "<!-- bench:end -->\n"
 	for _, c := range []struct{ text, want string }{
-		{"nothing\n", "the line <!-- bench:begin --> is there not at all, want once"},
-		{begin, "the line <!-- bench:end --> is there not at all, want once"},
-		{begin + begin + end, "the line <!-- bench:begin --> is there twice, want once"},
-		{begin + end + end + end, "the line <!-- bench:end --> is there 3 times, want once"},
-		{end + begin, "<!-- bench:end --> stands before <!-- bench:begin -->; swap them"},
+		{"nothing\n", "the marker <!-- bench:begin --> occurs 0 times, want once"},
+		{begin, "the marker <!-- bench:end --> occurs 0 times, want once"},
+		{begin + begin + end, "the marker <!-- bench:begin --> occurs twice, want once"},
+		{begin + end + end + end, "the marker <!-- bench:end --> occurs 3 times, want once"},
+		{end + begin, "<!-- bench:end --> comes before <!-- bench:begin -->; swap them"},
 	} {
 		file := filepath.Join(t.TempDir(), "README.md")
 		if err := os.WriteFile(file, []byte(c.text), 0o666); err != nil {

@@ -57,7 +57,7 @@ func directories(dir string) ([]string, error) {
 		}
 	}
 	if len(found) == 0 {
-		return nil, fmt.Errorf("%s has no results: no file SCENARIO.json, nor directories with such; name the directory that gofsdp bench run wrote to", dir)
+		return nil, fmt.Errorf("%s has no results: no SCENARIO.json in it or its subdirectories; pass the output directory of gofsdp bench run", dir)
 	}
 	return found, nil
 }
@@ -103,7 +103,7 @@ func ReadSet(path string) (*Set, error) {
 			continue
 		}
 		if i := slices.IndexFunc(set.Results, func(o *scenario.Result) bool { return o.Scenario.Name == r.Scenario.Name }); i >= 0 {
-			errs = append(errs, fmt.Errorf("%s: the scenario %s is there already, in another file; keep one", file, r.Scenario.Name))
+			errs = append(errs, fmt.Errorf("%s: scenario %s is also in another file; keep one", file, r.Scenario.Name))
 			continue
 		}
 		set.Results = append(set.Results, r)
@@ -130,17 +130,17 @@ func readResult(file string) (*scenario.Result, error) {
 	}
 	r := new(scenario.Result)
 	if err := json.Unmarshal(text, r); err != nil {
-		return nil, fmt.Errorf("%s: no result of gofsdp bench run: %w", file, err)
+		return nil, fmt.Errorf("%s: not a result of gofsdp bench run: %w", file, err)
 	}
 	switch name := r.Scenario.Name; {
 	case name == "":
-		return nil, fmt.Errorf("%s: no result of gofsdp bench run: it names no scenario", file)
+		return nil, fmt.Errorf("%s: not a result of gofsdp bench run: it names no scenario", file)
 	case r.Format != scenario.Format:
 		return nil, fmt.Errorf("%s: format %d, want %d: another version of gofsdp wrote it; measure again with gofsdp bench run", file, r.Format, scenario.Format)
 	case name != filepath.Base(name):
-		return nil, fmt.Errorf("%s: %q is no name of a scenario: charts are files of that name", file, name)
+		return nil, fmt.Errorf("%s: invalid scenario name %q: it must be usable as a file name", file, name)
 	case kindOrder(r) < 0:
-		return nil, fmt.Errorf("%s: work of the kind %q, which this version does not know", file, r.Scenario.Work.Kind)
+		return nil, fmt.Errorf("%s: unknown work kind %q", file, r.Scenario.Work.Kind)
 	}
 	return r, nil
 }

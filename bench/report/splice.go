@@ -33,11 +33,11 @@ func (s *Set) Splice(file string) error {
 		return fmt.Errorf("%s: %w", file, err)
 	}
 	if to < from {
-		return fmt.Errorf("%s: %s stands before %s; swap them", file, endMarker, beginMarker)
+		return fmt.Errorf("%s: %s comes before %s; swap them", file, endMarker, beginMarker)
 	}
 	page, err := filepath.Rel(filepath.Dir(file), filepath.Join(s.Dir, PageFile))
 	if err != nil {
-		return fmt.Errorf("%s: no link leads from it to %s: %w", file, s.Dir, err)
+		return fmt.Errorf("%s: cannot make a relative link to %s: %w", file, s.Dir, err)
 	}
 	var out bytes.Buffer
 	out.Write(text[:from+len(beginMarker)])
@@ -64,7 +64,7 @@ func markerLine(text []byte, marker string) (int, error) {
 		offset += len(line)
 	}
 	if found != 1 {
-		return 0, fmt.Errorf("the line %s is there %s, want once; put it around the place where the summary belongs", marker, times(found))
+		return 0, fmt.Errorf("the marker %s occurs %s, want once; put the markers around the summary", marker, times(found))
 	}
 	return at, nil
 }
@@ -72,7 +72,7 @@ func markerLine(text []byte, marker string) (int, error) {
 func times(n int) string {
 	switch n {
 	case 0:
-		return "not at all"
+		return "0 times"
 	case 2:
 		return "twice"
 	}

@@ -27,11 +27,11 @@ func (s *Scenario) check(wrong func(key, format string, args ...any)) {
 		{"fair", s.Fair, "why that is fair"},
 	} {
 		if text.value == "" {
-			wrong(text.key, "is missing; say %s", text.is)
+			wrong(text.key, "is missing; describe %s", text.is)
 		}
 	}
 	if s.Rounds < 1 {
-		wrong("rounds", "is %d; every side runs once in a round, and 5 rounds are the least to judge by", s.Rounds)
+		wrong("rounds", "is %d; each side runs once per round, and a reliable result needs at least 5 rounds", s.Rounds)
 	}
 	s.Work.check(wrong)
 	s.checkSides(wrong)
@@ -39,10 +39,10 @@ func (s *Scenario) check(wrong func(key, format string, args ...any)) {
 		key := index("ratios", i)
 		of, against := s.checkName(key+".of", r.Of, wrong), s.checkName(key+".against", r.Against, wrong)
 		if of && against && strings.HasSuffix(r.Against, "*") && !strings.HasSuffix(r.Of, "*") {
-			wrong(key+".against", `stands for several cases, and "of" for one; write a case, or a * in both`)
+			wrong(key+".against", `matches several cases, but "of" matches one; name a case, or use * in both`)
 		}
 		if r.Of == r.Against {
-			wrong(key+".against", "is what it is compared with; name another side or case")
+			wrong(key+".against", "is compared with itself; name another side or case")
 		}
 		better := 1.0
 		switch r.By {
@@ -60,7 +60,7 @@ func (s *Scenario) check(wrong func(key, format string, args ...any)) {
 		checkTargets(key, sh.Firm, sh.Aim, 1, wrong)
 	}
 	if s.Agree < 0 || s.Agree > 0 && s.Work.Kind != Steps {
-		wrong("agree", "is %v; it is the greatest relative difference of the losses of training steps, or left out", s.Agree)
+		wrong("agree", "is %v; set the maximum relative difference between training losses, or omit it", s.Agree)
 	}
 }
 
@@ -74,19 +74,19 @@ func (s *Scenario) checkSides(wrong func(key, format string, args ...any)) {
 		case side.Name == "" || strings.ContainsAny(side.Name, "/*"):
 			wrong(key+".name", "is %q; name the side, without / and *", side.Name)
 		case slices.ContainsFunc(s.Sides[:i], func(o Side) bool { return o.Name == side.Name }):
-			wrong(key+".name", "is %q a second time; give each side a name of its own", side.Name)
+			wrong(key+".name", "duplicates %q; side names must be unique", side.Name)
 		}
 		if len(side.Command) == 0 || side.Command[0] == "" {
 			wrong(key+".command", "is empty; write the program and its arguments as a list")
 		}
 		switch {
 		case s.Work.Kind == Startup && side.Marker == "":
-			wrong(key+".marker", "is missing; write a regular expression of the line that ends the start-up")
+			wrong(key+".marker", "is missing; write a regular expression for the output line that ends startup")
 		case s.Work.Kind != Startup && side.Marker != "":
-			wrong(key+".marker", "is for work of kind %s alone; remove it", Startup)
+			wrong(key+".marker", "only applies to work of kind %s; remove it", Startup)
 		}
 		if _, err := regexp.Compile(side.Marker); err != nil {
-			wrong(key+".marker", "is no regular expression: %v", err)
+			wrong(key+".marker", "is not a valid regular expression: %v", err)
 		}
 	}
 }
@@ -116,7 +116,7 @@ func (w *Work) check(wrong func(key, format string, args ...any)) {
 		case n.needed && (n.value < 1 || n.value > n.most):
 			wrong(n.key, "is %d; for work of kind %s write a number from 1 to %d", n.value, w.Kind, n.most)
 		case !n.needed && n.value != 0:
-			wrong(n.key, "is not for work of kind %s; remove it", w.Kind)
+			wrong(n.key, "does not apply to work of kind %s; remove it", w.Kind)
 		}
 	}
 	switch {
@@ -126,7 +126,7 @@ func (w *Work) check(wrong func(key, format string, args ...any)) {
 		wrong("work.ranks", "is %d; operations are measured on 1", w.Ranks)
 	}
 	if w.Warm < 0 || w.Warm > 0 && w.Kind == Startup {
-		wrong("work.warm", "is %d; write how many repetitions are not counted, of a start-up none", w.Warm)
+		wrong("work.warm", "is %d; set the number of warmup repetitions (0 for startup)", w.Warm)
 	}
 	if trains {
 		if _, err := model.Resolve(w.Model); err != nil {
@@ -145,14 +145,14 @@ func (w *Work) check(wrong func(key, format string, args ...any)) {
 			}
 		}
 	} else if w.Precision != "" {
-		wrong("work.precision", "is not for work of kind %s; remove it", w.Kind)
+		wrong("work.precision", "does not apply to work of kind %s; remove it", w.Kind)
 	}
 	w.checkCases(wrong)
 	switch {
 	case w.Kind != Collectives && len(w.Sizes) > 0:
-		wrong("work.sizes", "is not for work of kind %s; remove it", w.Kind)
+		wrong("work.sizes", "does not apply to work of kind %s; remove it", w.Kind)
 	case w.Kind == Collectives && len(w.Sizes) == 0:
-		wrong("work.sizes", "is empty; write sizes of the whole tensor in MB, such as [1, 16]")
+		wrong("work.sizes", "is empty; list full tensor sizes in MB, such as [1, 16]")
 	}
 	for i, mb := range w.Sizes {
 		if mb < 1 || mb > mostMB || slices.Contains(w.Sizes[:i], mb) {
@@ -164,10 +164,10 @@ func (w *Work) check(wrong func(key, format string, args ...any)) {
 func (w *Work) checkCases(wrong func(key, format string, args ...any)) {
 	switch {
 	case w.Kind != Steps && len(w.Cases) > 0:
-		wrong("work.cases", "is not for work of kind %s; remove it", w.Kind)
+		wrong("work.cases", "does not apply to work of kind %s; remove it", w.Kind)
 		return
 	case w.Kind == Steps && len(w.Cases) == 0:
-		wrong("work.cases", "is empty; write at least one way to do the step, with name and strategy")
+		wrong("work.cases", "is empty; list at least one case with a name and a strategy")
 	}
 	for i, c := range w.Cases {
 		key := index("work.cases", i)
@@ -175,10 +175,10 @@ func (w *Work) checkCases(wrong func(key, format string, args ...any)) {
 		case c.Name == "" || strings.ContainsAny(c.Name, "*"):
 			wrong(key+".name", "is %q; name the case, without *", c.Name)
 		case slices.ContainsFunc(w.Cases[:i], func(o StepCase) bool { return o.Name == c.Name }):
-			wrong(key+".name", "is %q a second time; give each case a name of its own", c.Name)
+			wrong(key+".name", "duplicates %q; case names must be unique", c.Name)
 		}
 		if c.Ranks < 0 || c.Ranks > max(w.Ranks, 0) {
-			wrong(key+".ranks", "is %d; write at most the %d of work.ranks, which is the greatest number", c.Ranks, w.Ranks)
+			wrong(key+".ranks", "is %d; it must not exceed work.ranks (%d)", c.Ranks, w.Ranks)
 		}
 		if c.Mesh != "" {
 			if m, err := fsdp.ParseMesh(c.Mesh); err != nil {
@@ -222,7 +222,7 @@ func (s *Scenario) checkName(key, name string, wrong func(key, format string, ar
 		for _, o := range s.Sides {
 			names = append(names, o.Name)
 		}
-		wrong(key, "names the side %q, and there are only: %s", side, strings.Join(names, ", "))
+		wrong(key, "names the unknown side %q; choose one of: %s", side, strings.Join(names, ", "))
 		return false
 	}
 	if s.Work.Kind != Steps { // what cases those have, the sides say
@@ -240,7 +240,7 @@ func (s *Scenario) checkName(key, name string, wrong func(key, format string, ar
 	case !cased && len(names) > 1:
 		wrong(key, "names a side that has several cases; write %s/CASE with one of: %s", side, strings.Join(names, ", "))
 	case cased && !slices.ContainsFunc(names, func(o string) bool { return caseMatches(c, o) }):
-		wrong(key, "names the case %q, and there are only: %s", c, strings.Join(names, ", "))
+		wrong(key, "names the unknown case %q; choose one of: %s", c, strings.Join(names, ", "))
 	default:
 		return true
 	}
@@ -257,13 +257,13 @@ func caseMatches(name, c string) bool {
 // more is better and -1 where less is.
 func checkTargets(key string, firm, aim, better float64, wrong func(key, format string, args ...any)) {
 	if firm < 0 || math.IsInf(firm, 0) || firm != firm {
-		wrong(key+".firm", "is %v; write what must be reached, or leave it out", firm)
+		wrong(key+".firm", "is %v; set a positive threshold, or omit it", firm)
 	}
 	switch {
 	case aim != 0 && firm == 0:
-		wrong(key+".aim", "is a target beyond the firm one, which is missing; write firm")
+		wrong(key+".aim", "is a target without a required threshold; set firm too")
 	case aim != 0 && (aim <= 0 || math.IsInf(aim, 0) || aim != aim || (aim-firm)*better < 0):
-		wrong(key+".aim", "is %v, no better than the firm target of %v; write a better one, or leave it out", aim, firm)
+		wrong(key+".aim", "is %v, no better than the required threshold (firm) of %v; set a stricter target, or omit it", aim, firm)
 	}
 }
 

@@ -61,7 +61,7 @@ func TestAStartUpTakesNoSimulatedGPUs(t *testing.T) {
 	s := &Scenario{Name: "x", Work: Work{Kind: Startup}}
 	for on, refused := range map[string]bool{"cpu": false, "cuda": false, "sim": true} {
 		r.Device = on
-		if err := r.Check(s); (err != nil) != refused || refused && !strings.Contains(err.Error(), "x: a start-up ") {
+		if err := r.Check(s); (err != nil) != refused || refused && !strings.Contains(err.Error(), "x: startup scenarios ") {
 			t.Errorf("on %s: %v", on, err)
 		}
 	}

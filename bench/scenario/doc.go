@@ -1,8 +1,7 @@
-// Package scenario compares programs that do the same work: it runs them in
-// turns, and judges them by the ratios within a turn.
+// Package scenario benchmarks programs that do the same work against each other.
 //
-// It knows what a scenario file says, how a program is told its work and how it
-// reports what it measured, and how ratios come of that. It must not know what
-// any of the programs is made of: gofsdp is measured as every other one is, by
-// a command.
+// A scenario file defines the workload and its sides: the programs under test.
+// Each side is a command that reads a [Task] and writes a [Sample]; gofsdp is run
+// like any other. Sides run once per round, and ratios are paired within a round
+// to cancel machine noise.
 package scenario

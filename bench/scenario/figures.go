@@ -164,9 +164,9 @@ func (r *Result) ratio(ratio Ratio) RatioFigure {
 	}
 	f.Failure = cmp.Or(f.Failure, r.failure(againstSide, againstCase))
 	if f.Failure == "" {
-		f.Failure = "the two sides never ran well in one round"
+		f.Failure = "the two sides never succeeded in the same round"
 		if ratio.By == ByMemory {
-			f.Failure = "a side did not say what memory it had"
+			f.Failure = "a side did not report its memory use"
 		}
 	}
 	return f
@@ -205,10 +205,10 @@ func (r *Result) share(share Share) ShareFigure {
 	}
 	f.Failure = r.failure(side, name)
 	if f.Failure == "" && r.Device.Kind == gpu && r.Scenario.Work.Kind == Collectives {
-		f.Failure = side + ": between GPUs a copy is no limit" // and no target can be missed
+		f.Failure = side + ": no copy limit applies between GPUs" // and no target can be missed
 		return f
 	}
-	f.Failure = cmp.Or(f.Failure, side+": knows no limit")
+	f.Failure = cmp.Or(f.Failure, side+": no limit was measured")
 	if share.Firm > 0 {
 		f.Verdict = Missed
 	}
@@ -299,7 +299,7 @@ func (r *Result) Err() error {
 		}
 	}
 	if d := r.Disagreement; d != nil && d.Relative > r.Scenario.Agree {
-		errs = append(errs, fmt.Errorf("%s: the losses of %s and %s disagree at step %d of %s: %v and %v differ by %.2g of the greater, and may by %v; the sides do not do the same work",
+		errs = append(errs, fmt.Errorf("%s: the losses of %s and %s disagree at step %d of %s: %v and %v differ by %.2g (relative), tolerance %v; the sides do not do the same work",
 			r.Scenario.Name, d.A, d.B, d.Step, d.Case, d.LossA, d.LossB, d.Relative, r.Scenario.Agree))
 	}
 	return errors.Join(errs...)

@@ -142,7 +142,7 @@ func TestACaseWithoutALimitHasNoShareAmongOthers(t *testing.T) {
 	}
 	r.Scenario.Shares = []Share{{Of: "mine/*"}, {Of: "mine/other", Firm: 1}}
 	r.judge()
-	if len(r.Shares) != 2 || r.Shares[0].Of != "mine/plain" || r.Shares[1].Failure != "mine: knows no limit" || r.Shares[1].Verdict != Missed {
+	if len(r.Shares) != 2 || r.Shares[0].Of != "mine/plain" || r.Shares[1].Failure != "mine: no limit was measured" || r.Shares[1].Verdict != Missed {
 		t.Errorf("the shares are %+v", r.Shares)
 	}
 }
@@ -198,7 +198,7 @@ func TestLossesThatDisagreeAreNamedWithStepAndValues(t *testing.T) {
 		t.Errorf("a difference of 0.2 is refused where 0.3 is allowed: %v", err)
 	}
 	r.Scenario.Agree = 0.19
-	const want = "made: the losses of mine and theirs disagree at step 3 of plain: 2 and 2.5 differ by 0.2 of the greater, and may by 0.19"
+	const want = "made: the losses of mine and theirs disagree at step 3 of plain: 2 and 2.5 differ by 0.2 (relative), tolerance 0.19"
 	if err := r.Err(); err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("the error is\n%v\nwant\n%s", err, want)
 	}
@@ -227,7 +227,7 @@ func TestASampleOfOtherWorkIsRefused(t *testing.T) {
 		"it has no cases":                              func(m *Sample) { m.Cases = nil },
 		`it has no case "b"`:                           func(m *Sample) { m.Cases = m.Cases[:1] },
 		`there is no case "c" in the task`:             func(m *Sample) { m.Cases[0].Name = "c" },
-		`case "b" is there twice`:                      func(m *Sample) { m.Cases[0].Name = "b" },
+		`case "b" is a duplicate`:                      func(m *Sample) { m.Cases[0].Name = "b" },
 		`case "a" has 1 times, want 2`:                 func(m *Sample) { m.Cases[0].Seconds = []float64{1} },
 		`case "b" has 1 limits for 2 times`:            func(m *Sample) { m.Cases[1].Limit = []float64{1} },
 		`case "a" has times or limits that are not`:    func(m *Sample) { m.Cases[0].Seconds[1] = 0 },
@@ -259,11 +259,11 @@ func TestTheSummaryHasALineForEachFigure(t *testing.T) {
 	}
 	const want = `
 made: Two sides
-  mine/plain against theirs/plain          2.5× (2–3)                       firm 2, aim 3  firm reached
+  mine/plain against theirs/plain          2.5× (2–3)                       required 2, target 3  passed
   mine/plain against theirs/plain, memory  0.5× (0.5–0.5)
-  mine/plain against none/plain            none: was not run                firm 2
-  mine/plain, share of its limit           0.25 (0.125–0.5)                 firm 0.3  missed
-  losses of mine and theirs                differ by 2.0e-01 at the most    may by 3.0e-01
+  mine/plain against none/plain            none: was not run                required 2
+  mine/plain, fraction of hardware limit           0.25 (0.125–0.5)                 required 0.3  missed
+  losses of mine and theirs                differ by at most 2.0e-01  tolerance 3.0e-01
 `
 	squeeze := func(s string) string { return strings.Join(strings.Fields(s), " ") }
 	if squeeze(out.String()) != squeeze(want) {

@@ -66,18 +66,18 @@ func (f *file) read(text []byte, into reflect.Value) {
 	}
 	defer func() {
 		if recover() != nil { // goccy/go-yaml issues 750 and 776
-			fail(1, "is no YAML that can be read")
+			fail(1, "is not valid YAML")
 		}
 	}()
 	doc, err := parser.ParseBytes(text, 0, parser.AllowDuplicateMapKey())
 	var syntax *yaml.SyntaxError
 	switch {
 	case errors.As(err, &syntax) && syntax.Token != nil:
-		fail(syntax.Token.Position.Line, "not YAML: "+syntax.Message)
+		fail(syntax.Token.Position.Line, "invalid YAML: "+syntax.Message)
 	case err != nil:
-		fail(1, "not YAML: "+err.Error())
+		fail(1, "invalid YAML: "+err.Error())
 	case len(doc.Docs) != 1 || doc.Docs[0].Body == nil:
-		fail(1, "holds no scenario; a file holds one, from title to sides")
+		fail(1, "holds no scenario; each file must define exactly one")
 	default:
 		f.value("", doc.Docs[0].Body, into)
 	}
@@ -109,7 +109,7 @@ func (f *file) value(key string, n ast.Node, into reflect.Value) {
 func (f *file) section(key string, n ast.Node, into reflect.Value) {
 	mapping, ok := n.(ast.MapNode)
 	if !ok {
-		f.wrong(key, "is %s; write keys with values", describe(n))
+		f.wrong(key, "is %s; write a mapping", describe(n))
 		return
 	}
 	fields := map[string]int{}
@@ -122,7 +122,7 @@ func (f *file) section(key string, n ast.Node, into reflect.Value) {
 		name := each.Key().GetToken().Value
 		at := strings.TrimPrefix(key+"."+name, ".")
 		if _, twice := f.lines[at]; twice {
-			f.wrong(at, "is there twice, also in line %d; keep one", lineOf(each.Key()))
+			f.wrong(at, "is a duplicate key, also on line %d; keep one", lineOf(each.Key()))
 			continue
 		}
 		f.lines[at] = lineOf(each.Key())
@@ -133,7 +133,7 @@ func (f *file) section(key string, n ast.Node, into reflect.Value) {
 				names = append(names, known)
 			}
 			slices.Sort(names)
-			f.wrong(at, "is no key here; there are %s", strings.Join(names, ", "))
+			f.wrong(at, "is an unknown key; valid keys are %s", strings.Join(names, ", "))
 			continue
 		}
 		f.value(at, each.Value(), into.Field(i))
@@ -168,7 +168,7 @@ func (f *file) scalar(key string, n ast.Node, into reflect.Value) {
 	case reflect.Int, reflect.Int64:
 		v, err := strconv.ParseInt(text, 10, 64)
 		if err != nil || !isNumber {
-			f.wrong(key, "is %q; write a whole number", text)
+			f.wrong(key, "is %q; write an integer", text)
 			return
 		}
 		into.SetInt(v)
@@ -195,7 +195,7 @@ func lineOf(n ast.Node) int {
 func describe(n ast.Node) string {
 	switch n.(type) {
 	case *ast.MappingNode, *ast.MappingValueNode:
-		return "a section of keys"
+		return "a mapping"
 	case *ast.SequenceNode:
 		return "a list"
 	case *ast.NullNode:

@@ -53,19 +53,19 @@ func (r *Runner) Close() error {
 func (r *Runner) Check(s *Scenario) error {
 	var errs []error
 	if s.Work.Kind == Startup && r.Device == simulated {
-		errs = append(errs, fmt.Errorf("%s: a start-up is of programs as they are, which take no simulated GPUs", s.Name))
+		errs = append(errs, fmt.Errorf("%s: startup scenarios do not support simulated GPUs", s.Name))
 	}
 	for _, side := range s.Sides {
 		command := r.commandOf(side, "")
 		if info, err := os.Stat(command[0]); side.Command[0] == "python" && (err != nil || info.IsDir()) {
-			errs = append(errs, fmt.Errorf("%s: side %s needs %s, which is not there; make it with: make bench-peers", s.Name, side.Name, command[0]))
+			errs = append(errs, fmt.Errorf("%s: side %s needs %s, which is missing; install it with: make bench-peers", s.Name, side.Name, command[0]))
 		}
 		for _, arg := range command[1:] {
 			if !strings.HasSuffix(arg, ".py") {
 				continue
 			}
 			if _, err := os.Stat(filepath.Join(r.Dir, arg)); err != nil && !filepath.IsAbs(arg) {
-				errs = append(errs, fmt.Errorf("%s: side %s runs %s, which is not in %s; run this where the repository is", s.Name, side.Name, arg, r.Dir))
+				errs = append(errs, fmt.Errorf("%s: side %s runs %s, which is not in %s; run this from the repository root", s.Name, side.Name, arg, r.Dir))
 			}
 		}
 	}
@@ -108,7 +108,7 @@ func (r *Runner) Run(ctx context.Context, s *Scenario) (*Result, error) {
 	r.Say("%s: %s", s.Name, s.Title)
 	task, err := r.starts.task(s.Work)
 	if err != nil {
-		return nil, fmt.Errorf("%s: preparing what all sides start from: %w", s.Name, err)
+		return nil, fmt.Errorf("%s: preparing the shared weights and tokens: %w", s.Name, err)
 	}
 	task.Device = r.Device
 	given := map[string]*Failure{} // sides that are not tried again

@@ -217,7 +217,7 @@ func TestSidesTakeTurnsAndAreJudgedByRound(t *testing.T) {
 	if res.Parameters != 3_150_144 || res.Device.Name != "fake" || res.Rounds[0].Runs[0].Sample.Versions["fake"] != "1" {
 		t.Errorf("the result describes %d parameters on %q by %v", res.Parameters, res.Device.Name, res.Rounds[0].Runs[0].Sample.Versions)
 	}
-	if want := "fakes: round 2 of 3: b: 2 s a step\n"; !strings.Contains(said.String(), want) {
+	if want := "fakes: round 2 of 3: b: 2 s per step\n"; !strings.Contains(said.String(), want) {
 		t.Errorf("it says\n%s\nwant %s", said, want)
 	}
 	if n := strings.Count(log.String(), "=== fakes: "); n != 9 {
@@ -247,11 +247,11 @@ func TestASideThatFailsIsRecordedAsWhatItDiedOf(t *testing.T) {
 		"an error":                    {[]string{"says", "ValueError: no"}, Failed, "line 99\nValueError: no", 2},
 		"where it lies":               {[]string{"tells where"}, Failed, "task TASK/sample.json, program ./side.py, others ", 2},
 		"a signal without a word":     {[]string{"kills itself"}, Failed, "signal: killed", 2},
-		"no sample":                   {[]string{"nothing"}, Failed, "it ended well but wrote no sample", 2},
+		"no sample":                   {[]string{"nothing"}, Failed, "it exited successfully but wrote no sample", 2},
 		"garbage":                     {[]string{"writes", "not JSON"}, Failed, "its sample cannot be read: invalid character", 2},
 		"a number that JSON has none": {[]string{"writes", `{"format": 1, "cases": [{"name": "plain", "losses": [NaN]}]}`}, Failed, "its sample cannot be read: ", 2},
 		"a key that nobody knows":     {[]string{"writes", `{"format": 1, "speed": 3}`}, Failed, `its sample cannot be read: json: unknown field "speed"`, 2},
-		"a sample of other work":      {[]string{"writes", `{"format": 1, "cases": [{"name": "x", "seconds": [1]}]}`}, Failed, `its sample does not fit the task: there is no case "x"`, 2},
+		"a sample of other work":      {[]string{"writes", `{"format": 1, "cases": [{"name": "x", "seconds": [1]}]}`}, Failed, `its sample does not match the task: there is no case "x"`, 2},
 	} {
 		t.Run(what, func(t *testing.T) {
 			t.Parallel()
@@ -446,7 +446,7 @@ func TestNothingRunsWithoutItsPrograms(t *testing.T) {
 		t.Fatal("accepted")
 	}
 	for _, want := range []string{
-		"x: side theirs needs " + r.Python + ", which is not there; make it with: make bench-peers",
+		"x: side theirs needs " + r.Python + ", which is missing; install it with: make bench-peers",
 		"x: side theirs runs bench/peers/none.py, which is not in " + r.Dir,
 	} {
 		if !strings.Contains(err.Error(), want) {

@@ -15,7 +15,7 @@ import (
 func readSample(path string, s *Scenario) (*Sample, error) {
 	text, err := os.ReadFile(path)
 	if errors.Is(err, os.ErrNotExist) {
-		return nil, errors.New("it ended well but wrote no sample to the file that the task names")
+		return nil, errors.New("it exited successfully but wrote no sample to the task's output file")
 	}
 	if err != nil {
 		return nil, err
@@ -27,7 +27,7 @@ func readSample(path string, s *Scenario) (*Sample, error) {
 		return nil, fmt.Errorf("its sample cannot be read: %w", err)
 	}
 	if err := sample.fit(s); err != nil {
-		return nil, fmt.Errorf("its sample does not fit the task: %w", err)
+		return nil, fmt.Errorf("its sample does not match the task: %w", err)
 	}
 	return &sample, nil
 }
@@ -44,7 +44,7 @@ func (m *Sample) fit(s *Scenario) error {
 	}
 	for i, c := range m.Cases {
 		if slices.ContainsFunc(m.Cases[:i], func(o Case) bool { return o.Name == c.Name }) {
-			wrong("case %q is there twice", c.Name)
+			wrong("case %q is a duplicate", c.Name)
 		}
 		if n := len(c.Seconds); n == 0 || s.Work.Kind == Steps && n != s.Work.Timed {
 			wrong("case %q has %d times, want %d", c.Name, n, s.Work.Timed)

@@ -32,10 +32,10 @@ func (r *Result) WriteSummary(out io.Writer) error {
 		line(w, what, "×", f.Spread, f.Failure, f.Firm, f.Aim, f.Verdict)
 	}
 	for _, f := range r.Shares {
-		line(w, f.Of+", share of its limit", "", f.Spread, f.Failure, f.Firm, f.Aim, f.Verdict)
+		line(w, f.Of+", fraction of hardware limit", "", f.Spread, f.Failure, f.Firm, f.Aim, f.Verdict)
 	}
 	if d := r.Disagreement; d != nil {
-		fmt.Fprintf(w, "  losses of %s and %s\tdiffer by %.1e at the most\tmay by %.1e\n", d.A, d.B, d.Relative, r.Scenario.Agree)
+		fmt.Fprintf(w, "  losses of %s and %s\tdiffer by at most %.1e\ttolerance %.1e\n", d.A, d.B, d.Relative, r.Scenario.Agree)
 	}
 	return w.Flush() // which has all earlier errors
 }
@@ -47,13 +47,13 @@ func line(w io.Writer, what, unit string, s bench.Spread, failure string, firm, 
 	}
 	fmt.Fprintf(w, "  %s\t%s", what, figure)
 	if firm != 0 {
-		fmt.Fprintf(w, "\tfirm %g", firm)
+		fmt.Fprintf(w, "\trequired %g", firm)
 	}
 	if aim != 0 {
-		fmt.Fprintf(w, ", aim %g", aim)
+		fmt.Fprintf(w, ", target %g", aim)
 	}
 	if v != NoTarget {
-		fmt.Fprintf(w, "\t%s", map[Verdict]string{Missed: "missed", Firm: "firm reached", Aimed: "aim reached"}[v])
+		fmt.Fprintf(w, "\t%s", map[Verdict]string{Missed: "missed", Firm: "passed", Aimed: "target met"}[v])
 	}
 	fmt.Fprintln(w)
 }
@@ -72,7 +72,7 @@ func (r *Run) summary() string {
 	for _, c := range r.Sample.Cases {
 		text := fmt.Sprintf("%.3g s", bench.SpreadOf(c.Seconds).Median)
 		if c.Tokens > 0 {
-			text += " a step"
+			text += " per step"
 		}
 		if len(r.Sample.Cases) > 1 {
 			text = c.Name + " " + text

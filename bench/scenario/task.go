@@ -72,16 +72,16 @@ func ReadTask(path string) (*Task, error) {
 		mistakes = append(mistakes, fmt.Errorf("%s: %s: %w", path, key, fmt.Errorf(format, args...)))
 	}
 	if t.Format != TaskFormat {
-		wrong("format", "is %d; this is gofsdp of format %d", t.Format, TaskFormat)
+		wrong("format", "is %d; this gofsdp reads format %d", t.Format, TaskFormat)
 	}
 	if dir, err := os.Stat(filepath.Dir(t.Out)); t.Out == "" || err != nil || !dir.IsDir() {
-		wrong("out", "is %q; name a file to write to, in a directory that is there", t.Out)
+		wrong("out", "is %q; name an output file in an existing directory", t.Out)
 	}
 	if devices := []string{"", "auto", "cpu", "cuda", "sim"}; !slices.Contains(devices, t.Device) {
 		wrong("device", "is %q; write one of %s, or leave it out", t.Device, strings.Join(devices[1:], ", "))
 	}
 	if t.Work.Kind == Startup {
-		wrong("work.kind", "is %s, which is a command of its own, without a task", Startup)
+		wrong("work.kind", "is %s, which runs as a plain command and takes no task", Startup)
 	} else {
 		t.Work.check(wrong)
 	}
@@ -105,7 +105,7 @@ func (o *Optimizer) check(wrong func(key, format string, args ...any)) {
 		{"beta2", o.Beta2, o.Beta2 >= 0 && float32(o.Beta2) < 1, "from 0 to below 1"},
 		{"eps", o.Eps, float32(o.Eps) > 0, "more than 0"},
 		{"weight_decay", o.WeightDecay, o.WeightDecay >= 0, "at least 0"},
-		{"clip", o.Clip, o.Clip >= 0, "at least 0, which clips nothing"},
+		{"clip", o.Clip, o.Clip >= 0, "at least 0 (0 disables clipping)"},
 	} {
 		if !x.right {
 			wrong("optimizer."+x.key, "is %g; write a number, %s", x.value, x.want)

@@ -1,12 +1,11 @@
-title: Four micro-batches against one, 98 M in fp32
+title: Gradient accumulation, 98 M in fp32
 compared: >
-  gofsdp's optimizer step over four micro-batches with the step over one, both with full_shard.
+  An optimizer step of four micro-batches against a step of one, both with full_shard.
 counted: >
-  Tokens a second over both ranks, which is micro-batches a second: the step of four has four times the
-  tokens. The cases take turns within one run. One step warms up.
+  Tokens per second over both ranks. Cases are interleaved within one run, after one warmup step.
 fair: >
-  The cases are one program on the same weights. The optimizer runs once a step, so the step of four
-  does less of it for each micro-batch; every micro-batch gathers and reduces as often.
+  Both cases use the same program and weights. Accumulation amortizes the optimizer update; every micro-batch
+  still runs the same collectives.
 rounds: 5
 work:
   kind: steps
@@ -29,6 +28,6 @@ ratios:
     against: gofsdp/one
     by: speed
     firm: 0.97
-    why: The time of a micro-batch may be 3 % longer at the most.
+    why: A micro-batch may take at most 3 % longer.
 shares:
   - of: gofsdp/*

@@ -1,16 +1,15 @@
 title: Collectives of two ranks on one machine
 compared: >
-  gofsdp's collectives over shared memory with those of PyTorch's gloo, as FSDP2 uses it on a CPU, on fp32
-  tensors of 1 to 256 MB; and with a plain copy of the bytes that each rank must read from the other.
+  gofsdp's shared-memory collectives against gloo, which FSDP2 uses on CPUs, on fp32 tensors of 1 to 256 MB;
+  and against a plain copy of the bytes that each rank reads from its peer.
 counted: >
-  Seconds until the slowest rank is done, from when both are there. The first repetitions do not count.
-  A ratio is of the medians of two runs of the same round. A share is the copy's time over the collective's,
-  both measured in turns by the same two processes at the same time.
+  Time from the arrival of both ranks until the slower one finishes, after warmup. Ratios pair the medians of
+  the same round. Utilization is the copy's time over the collective's, measured alternately by the same
+  processes.
 fair: >
-  Both sides have two processes of one thread, the same tensors and the same results. Sizes are of the whole
-  tensor on each rank. The copy is between buffers larger than the caches; smaller ones may be faster than it.
-  A sum reads the rank's own part as well: three accesses to memory where a copy past the caches has two. So
-  of a large reduce-scatter two thirds can be had, and of an all-reduce four fifths.
+  Both programs use two single-threaded processes and the same tensors. Sizes are of the full tensor. The copy
+  uses buffers larger than the caches, so small collectives can beat it. A reduction makes three memory
+  accesses where the copy makes two, which caps a large reduce-scatter at 2/3 and an all-reduce at 4/5.
 rounds: 5
 work:
   kind: collectives

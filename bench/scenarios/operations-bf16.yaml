@@ -1,13 +1,13 @@
 title: Operations of the training step, 98 M in bf16
 compared: >
-  Each operation of gofsdp's training step beside the products, with what this machine allows: the bandwidth
-  of memory for what mostly moves data, the peak of multiply-adds for attention.
+  Each non-GEMM operation of a training step against its roofline: memory bandwidth for memory-bound
+  operations, peak FLOP/s for attention.
 counted: >
-  Seconds of all operations of a kind within whole steps on one thread; the first step does not count. The limit is
-  of the bytes and FLOPs that the operations must have, at the peak and the bandwidth measured in between.
+  Total time per kind of operation within full steps on one thread, after one warmup step. The roofline uses
+  the minimum bytes and FLOPs, with peak and bandwidth measured between steps.
 fair: >
-  Bytes count once for every operand that is read or written, as STREAM counts them. What is in a cache from
-  the operation before can be faster than the limit; attention counts as causal.
+  Each operand counts once per read or write, as in STREAM. Operands still in cache can beat the roofline.
+  Attention FLOPs are counted as causal.
 rounds: 2
 work:
   kind: operations
@@ -25,28 +25,28 @@ sides:
 shares:
   - of: gofsdp/SwiGLU
     firm: 0.8
-    why: Of the bandwidth of memory.
+    why: Memory-bound.
   - of: gofsdp/SwiGLUBackward
     firm: 0.8
-    why: Of the bandwidth of memory.
+    why: Memory-bound.
   - of: gofsdp/AddRMSNorm
     firm: 0.8
-    why: Of the bandwidth of memory.
+    why: Memory-bound.
   - of: gofsdp/AddRMSNormBackward
     firm: 0.8
-    why: Of the bandwidth of memory.
+    why: Memory-bound.
   - of: gofsdp/QKNormRoPE
     firm: 0.8
-    why: Of the bandwidth of memory.
+    why: Memory-bound.
   - of: gofsdp/QKNormRoPEBackward
     firm: 0.8
-    why: Of the bandwidth of memory.
+    why: Memory-bound.
   - of: gofsdp/AdamW
     firm: 0.8
-    why: Of the bandwidth of memory.
+    why: Memory-bound.
   - of: gofsdp/Attention
     firm: 0.6
-    why: Of the peak in bf16.
+    why: Compute-bound (bf16).
   - of: gofsdp/AttentionBackward
     firm: 0.6
-    why: Of the peak in bf16.
+    why: Compute-bound (bf16).

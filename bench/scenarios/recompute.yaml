@@ -1,12 +1,11 @@
-title: Recomputation of blocks, 98 M in fp32
+title: Activation checkpointing, 98 M in fp32
 compared: >
-  gofsdp's optimizer step that keeps only each block's input and computes the block again in the backward,
-  with the step that keeps all activations.
+  An optimizer step with per-block activation checkpointing against one that keeps all activations.
 counted: >
-  Tokens a second over both ranks, step by step; the cases take turns within one run. One step warms up.
-  FLOPs that are spent again do not count as the model's. Memory is the greatest resident size of a rank.
+  Tokens per second over both ranks. Cases are interleaved within one run, after one warmup step. Recomputed
+  FLOPs do not count toward MFU. Memory is the peak RSS of a rank.
 fair: >
-  The cases are one program on the same weights and tokens, and give the same bits.
+  Both cases use the same program, weights and tokens, and give bitwise identical results on CPUs.
 rounds: 5
 work:
   kind: steps
@@ -38,4 +37,4 @@ ratios:
 shares:
   - of: gofsdp/none
   - of: gofsdp/block
-    why: The forward that is computed again does not count as work.
+    why: Recomputed FLOPs are not counted.

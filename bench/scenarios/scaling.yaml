@@ -1,13 +1,12 @@
-title: From one rank to two, 98 M in fp32
+title: Weak scaling from one rank to two, 98 M in fp32
 compared: >
-  gofsdp's optimizer step on two ranks of one thread, sharded, with the step of one rank of one thread, while
-  the other core is idle.
+  An optimizer step on two sharded single-threaded ranks against one rank with the other core idle.
 counted: >
-  Tokens a second over all ranks, step by step: two ranks train on twice the tokens. The cases take
-  turns within one run. One step warms up.
+  Tokens per second over all ranks; two ranks train on twice the tokens. Cases are interleaved within one run,
+  after one warmup step.
 fair: >
-  Each rank has a core of its own and the same micro-batch. A core that is alone may have more of the
-  caches, of the bandwidth of memory and of the clock; that loss counts against the two.
+  Each rank has its own core and the same micro-batch. The single rank may get more cache, memory bandwidth
+  and clock speed; this is not corrected for.
 rounds: 5
 work:
   kind: steps

@@ -1,11 +1,10 @@
-title: The harness itself, with a tiny model
+title: Smoke test of the harness, tiny model
 compared: >
-  gofsdp's optimizer step with itself, as two sides that are one command.
+  gofsdp against itself.
 counted: >
-  Seconds of a step, as in the other scenarios; there is no target, since runs of a fraction of a second
-  say nothing about speed.
+  Step time. There is no threshold, because the runs are too short to measure speed.
 fair: >
-  Both sides do the same work, so their losses are the same.
+  Both sides do the same work, so their losses must match.
 rounds: 2
 work:
   kind: steps

@@ -1,13 +1,13 @@
-title: Start-up to the end of the first step, tiny model
+title: Time to first step, tiny model
 compared: >
-  What a user waits for before training goes on: gofsdp train, torchrun and Ray Train, each from the command
-  to the end of the first optimizer step of a model of 3 million parameters on two ranks of one machine.
+  gofsdp train, torchrun and Ray Train, each training a model of 3 million parameters on two ranks of one
+  machine.
 counted: >
-  Seconds from the start of the command until it prints the line about its first step. Nothing is warmed up
-  but the machine's own cache of files; Ray starts and ends with the command.
+  Time from starting the command until it reports its first optimizer step. Only the page cache is warm; Ray's
+  time includes starting a local cluster.
 fair: >
-  Every side starts its own processes, joins two ranks, shards the model and trains one step. gofsdp also
-  reads text and trains its tokenizer on it, which the others, given random tokens, do not.
+  Each program starts its processes, connects two ranks, shards the model and trains one step. gofsdp also
+  reads text and trains a tokenizer, while the others use random tokens.
 rounds: 5
 work:
   kind: startup

@@ -1,25 +1,19 @@
 title: Training step of Qwen2.5-0.5B in fp32
 compared: >
-  The optimizer step of gofsdp and of PyTorch FSDP2 (fully_shard over gloo): eager, as its wheel comes, and
-  with torch.compile and its products tuned;
-  Qwen2.5-0.5B, 896 wide, 24 layers, a vocabulary of 151,936; two ranks of one thread, weights, gradients and optimizer state sharded.
+  One optimizer step of gofsdp against PyTorch FSDP2 (fully_shard over gloo), both stock eager and tuned with
+  torch.compile. Model: Qwen2.5-0.5B, hidden size 896, 24 layers, a vocabulary of 151,936. Two single-threaded
+  ranks, fully sharded.
 counted: >
-  Seconds of a whole step: forward, backward, reduction, clipping and AdamW, until the slowest rank is done.
-  1 step of each run warms up, 2 count; what torch.compile compiles is compiled before those.
-  A ratio is of the medians of two runs of the same round; a share is of the peak that this machine had
-  just before and just after. Memory is the greatest resident size of a rank from the end of the first step on.
+  The slowest rank's time for forward, backward, gradient reduction, clipping and AdamW, after compilation and
+  one warmup step. Ratios pair the medians of the same round. MFU uses the peak measured just before and
+  after. Memory is a rank's peak RSS after the first step.
 fair: >
-  All sides begin with the same weights, see the same tokens in the same order (1 sequence of 512 a rank),
-  clip at the same norm, and have as many threads and processes. Sides take turns, so that whatever else
-  the machine does disturbs all of them. All numbers are fp32 on every side.
-  What is tuned (bench/peers/tuned.py) no user of the wheel has by default: fp32 products of MKL at full speed
-  on other makers' CPUs than Intel's. Memory is given back when it is freed, as the wheel does: kept, as it is
-  in the other scenarios, PyTorch's two ranks grow beyond the 24 GB of the machine that this was made for.
-  Losses must agree at every step, so the work is the same.
-  Only 512 tokens share what a rank does once a step, whatever their number: of a traced step AdamW has 2.6 %, and
-  what gathers and reductions copy takes about 5 % of the computing cores, which are all that there are. Products
-  run at 86 to 89 % of the peak (packing of weights included), so 80 to 82 % are the most that can be had of this
-  shape; with the memory's bandwidth at its lowest (17 GB/s copied, at other times 26) it is 78 to 80.
+  All programs use the same weights, tokens, gradient clipping, threads and processes, and run interleaved.
+  Their losses must match at every step. All compute in fp32. Tuning (bench/peers/tuned.py) enables MKL's fast
+  fp32 GEMM on non-Intel CPUs. Allocator tuning is off here, because PyTorch's two ranks would exceed 24 GB
+  with it. With only 512 tokens per rank, AdamW takes 2.6 % of a step and collectives about 5 %. GEMMs run at
+  86 to 89 % of peak, which caps MFU at 80 to 82 %, or 78 to 80 % when copy bandwidth drops from 26 to 17
+  GB/s.
 rounds: 5
 work:
   kind: steps

@@ -1,20 +1,16 @@
 title: Training step of 98 M in fp32
 compared: >
-  The optimizer step of gofsdp and of PyTorch FSDP2 (fully_shard over gloo): eager, as its wheel comes, and
-  with torch.compile and all that could be tuned;
-  98 M, Qwen2 shape, 768 wide, 12 layers; two ranks of one thread, weights, gradients and optimizer state sharded.
+  One optimizer step of gofsdp against PyTorch FSDP2 (fully_shard over gloo), both stock eager and tuned with
+  torch.compile. Model: 98 M, Qwen2 shape, hidden size 768, 12 layers. Two single-threaded ranks, fully
+  sharded.
 counted: >
-  Seconds of a whole step: forward, backward, reduction, clipping and AdamW, until the slowest rank is done.
-  1 step of each run warms up, 2 count; what torch.compile compiles is compiled before those.
-  A ratio is of the medians of two runs of the same round; a share is of the peak that this machine had
-  just before and just after. Memory is the greatest resident size of a rank from the end of the first step on.
+  The slowest rank's time for forward, backward, gradient reduction, clipping and AdamW, after compilation and
+  one warmup step. Ratios pair the medians of the same round. MFU uses the peak measured just before and
+  after. Memory is a rank's peak RSS after the first step.
 fair: >
-  All sides begin with the same weights, see the same tokens in the same order (2 sequences of 512 a rank),
-  clip at the same norm, and have as many threads and processes. Sides take turns, so that whatever else
-  the machine does disturbs all of them. All numbers are fp32 on every side.
-  What is tuned (bench/peers/tuned.py) no user of the wheel has by default: fp32 products of MKL at full speed
-  on other makers' CPUs than Intel's, and memory that is kept when it is freed.
-  Losses must agree at every step, so the work is the same.
+  All programs use the same weights, tokens, gradient clipping, threads and processes, and run interleaved.
+  Their losses must match at every step. All compute in fp32. Tuning (bench/peers/tuned.py) enables MKL's fast
+  fp32 GEMM on non-Intel CPUs and makes the allocator keep freed memory.
 rounds: 5
 work:
   kind: steps

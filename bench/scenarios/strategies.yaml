@@ -1,13 +1,12 @@
 title: Sharding strategies on two ranks, 98 M in fp32
 compared: >
-  gofsdp's optimizer step by each strategy that differs on one node, with its step by no_shard, where every
-  rank keeps all weights, gradients and optimizer state and gradients alone are reduced.
+  An optimizer step under each single-node sharding strategy against no_shard (DDP).
 counted: >
-  Tokens a second over both ranks, step by step: the cases take turns within one run, and a ratio is of
-  two steps of one turn. One step warms up.
+  Tokens per second over both ranks, with ratios paired by step. Cases are interleaved within one run, after
+  one warmup step.
 fair: >
-  The cases are one program on the same weights and tokens. What a strategy moves in addition is the point:
-  it must be hidden behind the computation.
+  All cases use the same program, weights and tokens. The benchmark shows how well the extra communication
+  overlaps with compute.
 rounds: 5
 work:
   kind: steps

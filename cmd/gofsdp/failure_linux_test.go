@@ -33,7 +33,7 @@ const (
 
 // falseAlarm is what a run says that ends because the machine is so loaded that a
 // process was not heard in time. It is done again with a longer deadline.
-var falseAlarm = regexp.MustCompile(`has not been heard for|has not answered for|was stopped for|waited .* for ranks .*: the deadline passed|ended with exit code 6 before|lost: rpc error: code = Canceled`)
+var falseAlarm = regexp.MustCompile(`has not been heard for|has not answered for|was stopped for|waited .* for ranks .*: collective timeout|ended with exit code 6 before|lost: rpc error: code = Canceled`)
 
 // failure is one thing that goes wrong with one process of a run of the whole
 // program at one moment.
@@ -272,14 +272,14 @@ func (f failure) outcomes() (all []outcome) {
 	case agent && f.kind == garbage:
 		add(5, who+` was lost: .*`)
 	case f.kind == garbage && f.speaksTCP():
-		add(5, `rank \d: .* it sent bytes that are no .*`)
+		add(5, `rank \d: .* malformed .*`)
 	case f.kind == garbage:
 		add(5, who+` speaks garbage to its agent: .*`)
 		add(5, `rank \d: its agent speaks garbage to it: .*`)
 	case f.kind == "SIGSTOP":
 		add(4, who+` has not been heard for .*`)
 		if _, n, rank := strings.Cut(f.process, "rank "); rank { // its peers may notice first
-			add(4, `rank \d: .* for ranks \[`+n+`\]: the deadline passed.*`)
+			add(4, `rank \d: .* for ranks \[`+n+`\]: collective timeout.*`)
 		}
 	case f.kind == "SIGKILL":
 		add(5, who+` was killed by signal 9 .*`)

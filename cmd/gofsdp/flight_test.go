@@ -39,7 +39,7 @@ func TestAKilledRankLeavesTheOthersWithTheCollectiveTheyWaitIn(t *testing.T) {
 			t.Errorf("it does not say %q:\n%s", hint, &s.out)
 		}
 		report, err := exec.Command("gofsdp", "flight", filepath.Join(s.dir, "runs", "mine")).CombinedOutput()
-		missing := fmt.Sprintf("and these had not come:\n  rank %d: left no flight recorder", 1-f.Rank)
+		missing := fmt.Sprintf("these ranks had not arrived:\n  rank %d: no flight recorder", 1-f.Rank)
 		if err != nil || !strings.Contains(string(report), missing) {
 			t.Errorf("%v; the report does not say %q:\n%s", err, missing, report)
 		}

@@ -66,7 +66,7 @@ func TestWhatARunOnGPUsLacksIsNamedWithTheRemedy(t *testing.T) {
 			driverControl{12040, 0, 1, 8},
 			nil,
 			[]string{"--ranks", "1", "--set", "model=qwen2.5-7b"},
-			[]string{"a rank needs ", " of its GPU's memory, ", "and Test GPU 0 has 24 GiB: shard over more ranks, take a smaller train.micro_batch"},
+			[]string{"each rank needs ", " of GPU memory, ", "but Test GPU 0 has 24 GiB: shard over more ranks, lower train.micro_batch"},
 		},
 		"an older NCCL": {
 			driverControl{12040, 0, 2, 8},

@@ -10,7 +10,7 @@ import (
 )
 
 type initCommand struct {
-	File string `arg:"" default:"gofsdp.yaml" help:"Where to write it; - is standard output."`
+	File string `arg:"" default:"gofsdp.yaml" help:"Output file, or - for standard output."`
 }
 
 // Run writes the template.
@@ -43,7 +43,7 @@ func vacant(path string) error {
 }
 
 type configCommand struct {
-	Schema schemaCommand `cmd:"" help:"Print the JSON Schema of configurations, for editors."`
+	Schema schemaCommand `cmd:"" help:"Print the configuration's JSON Schema, for editors."`
 }
 
 type schemaCommand struct{}

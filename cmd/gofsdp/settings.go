@@ -34,17 +34,17 @@ type configured struct {
 
 // changed are the flags that change what a configuration says.
 type changed struct {
-	Set     []string `sep:"none" placeholder:"KEY=VALUE" help:"Set one key, such as train.lr=1e-3; may be repeated."`
-	Cluster string   `placeholder:"FILE" help:"Take the sections scaling and run from this file instead."`
+	Set     []string `sep:"none" placeholder:"KEY=VALUE" help:"Override a configuration key, such as train.lr=1e-3. Repeatable."`
+	Cluster string   `placeholder:"FILE" help:"Replace the scaling and run sections with those in this file."`
 }
 
 // spread are the flags of whoever spreads work over ranks; they stand for keys
 // of the configuration. A nil one is not given.
 type spread struct {
-	Ranks    *int    `placeholder:"N" help:"Processes that train together (scaling.num_workers)."`
-	Nodes    *int    `placeholder:"N" help:"Nodes that they are on (scaling.nodes)."`
-	Mesh     *string `placeholder:"AxB" help:"Ranks across nodes and within one, such as 2x4 (scaling.sharding.mesh)."`
-	Strategy *string `placeholder:"NAME" help:"What they shard: no_shard, shard_optimizer, shard_grad_op, full_shard, hybrid_shard or hybrid_full_shard (scaling.sharding.strategy)."`
+	Ranks    *int    `placeholder:"N" help:"World size: the number of training processes, one per GPU (scaling.num_workers)."`
+	Nodes    *int    `placeholder:"N" help:"Number of nodes (scaling.nodes)."`
+	Mesh     *string `placeholder:"AxB" help:"Device mesh, across nodes x within a node, such as 2x4 (scaling.sharding.mesh)."`
+	Strategy *string `placeholder:"NAME" help:"Sharding strategy: no_shard, shard_optimizer, shard_grad_op, full_shard, hybrid_shard or hybrid_full_shard (scaling.sharding.strategy)."`
 }
 
 // assignment is what a flag sets.

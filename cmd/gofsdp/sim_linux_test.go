@@ -143,7 +143,7 @@ func TestWhatHappensToASimulatedRankEndsTheRun(t *testing.T) {
 				t.Fatal(err)
 			}
 			s.failed(c.code, c.want)
-			if said := s.out.String(); strings.Contains(said, "between programs") {
+			if said := s.out.String(); strings.Contains(said, "idle since") {
 				t.Errorf("it makes up where a rank stood: %s", said)
 			}
 			await(t, "the end of all", func() bool { return len(marked(t, mark)) == 0 })

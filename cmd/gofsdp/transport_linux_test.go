@@ -63,7 +63,7 @@ type loss struct {
 var allLosses = []loss{
 	{"rank", syscall.SIGKILL, unwaited, exitLost, `^gofsdp: rank \d was killed by signal 9 `},
 	// Its peers may notice first.
-	{"rank", syscall.SIGSTOP, waited, exitHung, `^gofsdp: (rank \d has not been heard for |rank \d: .* for ranks \[\d\]: the deadline passed)`},
+	{"rank", syscall.SIGSTOP, waited, exitHung, `^gofsdp: (rank \d has not been heard for |rank \d: .* for ranks \[\d\]: collective timeout)`},
 	{"agent", syscall.SIGKILL, unwaited, exitLost, `^gofsdp: the agent of node \d was killed by signal 9 `},
 	{"agent", syscall.SIGSTOP, waited, exitHung, `^gofsdp: the agent of node \d has not been heard for `},
 	{"launcher", syscall.SIGKILL, unwaited, -1, `^$`},
@@ -258,11 +258,11 @@ func TestOverTCPWhatHappensToALinkEndsTheRunWithAReasonThatNamesTheCollective(t 
 		"it breaks": {func(fd int) { _ = unix.Shutdown(fd, unix.SHUT_RDWR) }, unwaited, exitLost, place},
 		"garbage on it": {func(fd int) {
 			_, _ = unix.Write(fd, []byte(strings.Repeat("GET / HTTP/1.1\r\n", 10)))
-		}, unwaited, exitLost, place + `it sent bytes that are no (frame of this group|word of a rank)`},
+		}, unwaited, exitLost, place + `malformed (data frame|control message)`},
 		// A byte a second.
 		"it stalls": {func(fd int) {
 			_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_MAX_PACING_RATE, 1)
-		}, waited, exitHung, place + `the deadline passed`},
+		}, waited, exitHung, place + `collective timeout`},
 	} {
 		for way, args := range overTCP {
 			if x.code == exitHung && way != "a row over two" && os.Getenv("FULL") != "1" {

@@ -1,9 +1,8 @@
-// Package golden gives tests the numbers that Hugging Face transformers and PyTorch came to.
+// Package golden loads reference results of transformers and PyTorch for tests.
 //
-// It knows the formula that weights and token ids come from, and the layout of the cases under
-// model/testdata/golden, which tools/golden/model/make.py writes, and of the runs under
-// fsdp/testdata/fsdp2, which tools/golden/fsdp2/make.py writes. It must not know the packages that
-// it helps to test, so that each of them may use it.
+// It reads the files that tools/golden writes to model/testdata/golden and
+// fsdp/testdata/fsdp2, and regenerates their weights and token ids from a formula.
+// It imports none of the packages under test, so all of them can use it.
 package golden
 
 import (

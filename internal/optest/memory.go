@@ -1,9 +1,8 @@
-// Package optest makes random operations of package device, over memory of
-// their own, and compares what two implementations made of them. It knows the
-// operations' contracts and nothing of any implementation.
+// Package optest generates random device operations and compares the results of
+// two implementations.
 //
-// Memory that an operation must write holds NaNs before, and the bytes around
-// every tensor are checked when the test ends.
+// Outputs are prefilled with NaNs, and guard bytes around every tensor are checked
+// when the test ends.
 package optest
 
 import (

@@ -1,7 +1,5 @@
-// Package pairwise chooses cases for tests with many factors: a few in which
-// every two values of different factors meet, since most mistakes need no more
-// than two, or all of them where there is time. It knows what a factor is and
-// nothing of what is tested.
+// Package pairwise selects cases for tests with many parameters: either a small set
+// that covers every pair of values, or all combinations.
 package pairwise
 
 import (
