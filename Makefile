@@ -205,6 +205,10 @@ lint: need-go need-cc $(TOOLS)/built ## Check format, vet, staticcheck and dead 
 		dead=$$(echo "$$dead" | sed '/^cuda\/sim\/[a-z_]*\.go:/d'); if [ -n "$$dead" ]; then \
 		echo "nothing reaches:"; echo "$$dead"; exit 1; fi
 
+.PHONY: docs
+docs: need-go need-cc ## Regenerate docs/commands.md and docs/configuration.md
+	go test ./cmd/gofsdp -run TestReferenceDocs -rewrite
+
 .PHONY: fmt
 fmt: need-go $(TOOLS)/built ## Format the Go code
 	$(TOOLS)/gofumpt -w .

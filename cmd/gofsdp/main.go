@@ -1,6 +1,5 @@
-// Command gofsdp trains Qwen-family language models. Each file is one
-// sub-command, which reads its flags, picks implementations and calls the
-// packages that do the work; nothing else of the program may choose a device.
+// Command gofsdp trains and fine-tunes language models with fully sharded data
+// parallelism. See docs/commands.md for its subcommands.
 package main
 
 import (
@@ -31,18 +30,21 @@ const (
 
 // commands is the command line. Its flags are frozen by a test.
 type commands struct {
-	Train    trainCommand    `cmd:"" help:"Train a model by a configuration."`
-	Plan     planCommand     `cmd:"" help:"Show what a configuration would take, without running it."`
+	Train    trainCommand    `cmd:"" help:"Train or fine-tune a model."`
+	Plan     planCommand     `cmd:"" help:"Check whether a run fits in memory, without starting it."`
 	Init     initCommand     `cmd:"" help:"Write a commented configuration with all defaults."`
-	Config   configCommand   `cmd:"" help:"About configurations."`
-	Generate generateCommand `cmd:"" help:"Continue a text with a model."`
+	Config   configCommand   `cmd:"" help:"Inspect the configuration format."`
+	Generate generateCommand `cmd:"" help:"Generate text from a prompt."`
 	Eval     evalCommand     `cmd:"" help:"Measure a model's loss on a text."`
 	Data     dataCommand     `cmd:"" help:"Prepare data."`
-	Bench    benchCommand    `cmd:"" help:"Measure this machine and the operations on it."`
-	Doctor   doctorCommand   `cmd:"" help:"Show what this machine has of what training needs, and what to do about what it lacks."`
-	GPUCheck gpuCheckCommand `cmd:"" name:"gpu-check" help:"Hold this machine's GPUs against all that is claimed of them."`
-	Flight   flightCommand   `cmd:"" help:"Show where the ranks of a failed run stood."`
+	Bench    benchCommand    `cmd:"" help:"Run benchmarks."`
+	Doctor   doctorCommand   `cmd:"" help:"Check this machine's hardware, drivers and libraries, and suggest fixes."`
+	GPUCheck gpuCheckCommand `cmd:"" name:"gpu-check" help:"Run GPU correctness and performance checks."`
+	Flight   flightCommand   `cmd:"" help:"Show what each rank was doing when a run failed (flight recorder)."`
 	Version  versionCommand  `cmd:"" help:"Print the version."`
+
+	Completion  completionCommand `cmd:"" help:"Print a shell completion script. Load it with: source <(gofsdp completion bash)"`
+	VersionFlag versionFlag       `name:"version" help:"Print the version."`
 
 	// What the launcher starts.
 	Agent agentCommand `cmd:"" hidden:"" help:"A node's part of a run: started by gofsdp train."`
@@ -84,7 +86,7 @@ func run(args []string, stdout, stderr io.Writer) int {
 		return exitUser
 	}
 	command, err := parser.Parse(args)
-	if code >= 0 { // --help has been printed
+	if code >= 0 { // --help or --version has been printed
 		return code
 	}
 	if err != nil {
@@ -103,7 +105,7 @@ func run(args []string, stdout, stderr io.Writer) int {
 // newParser returns the parser of the command line.
 func newParser(options ...kong.Option) *kong.Kong {
 	return kong.Must(&commands{}, append(options, kong.Name("gofsdp"),
-		kong.Description("Trains Qwen-family language models with fully sharded data parallelism, in one binary."))...)
+		kong.Description("Train Qwen and Llama models with fully sharded data parallelism (FSDP)."))...)
 }
 
 // usageError says what is wrong with a command line, and where to look.
@@ -122,7 +124,7 @@ func usageError(err error) string {
 
 // parserWords puts the parser's words for types and places into a user's.
 var parserWords = strings.NewReplacer(
-	"a valid 64 bit int", "a whole number", "a valid 64 bit uint", "a whole number that is not negative",
+	"a valid 64 bit int", "an integer", "a valid 64 bit uint", "a non-negative integer",
 	"expected float value", "expected a number", " (short flag)", "", `, expecting "<arg>"`, "",
 	`expected "<`, `missing argument "<`,
 )
