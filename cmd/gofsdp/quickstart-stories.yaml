@@ -6,7 +6,7 @@ data:
   holdout: 0.12
   sequence_length: 128
   tokenizer: train
-  vocab_size: 640
+  vocab_size: 600
 train:
   steps: 120
   batch: 8
