@@ -3,6 +3,8 @@ package data
 import (
 	"context"
 	"math"
+
+	"github.com/gofsdp/gofsdp/internal/progress"
 )
 
 // trigram is a model of each byte given the two before it: the yardstick that a
@@ -52,6 +54,7 @@ func (d *Data) eachText(ctx context.Context, set *Dataset, use func(text []byte,
 		if err := ctx.Err(); err != nil {
 			return context.Cause(ctx)
 		}
+		progress.Tick(ctx)
 		text = text[:0]
 		n := set.file.length(doc) - 1
 		for at := int64(0); at < n; at += chunk {

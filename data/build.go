@@ -10,6 +10,8 @@ import (
 	"runtime"
 	"sync"
 	"time"
+
+	"github.com/gofsdp/gofsdp/internal/progress"
 )
 
 // Encoder is what this package needs of a tokenizer. It must be safe for
@@ -77,6 +79,7 @@ func (b *builder) write(ctx context.Context, f *os.File, key [32]byte) error {
 	index := make([]byte, 0, len(b.docs)*indexEntry)
 	meter := newMeter(b.docs, b.log)
 	err := b.encodeAll(ctx, func(e *encoded) error {
+		progress.Tick(ctx)
 		h.documents++
 		h.tokens += uint64(len(e.ids) / b.width)
 		h.maxID = max(h.maxID, uint32(e.maxID))

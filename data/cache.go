@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/gofsdp/gofsdp/internal/progress"
 )
 
 // cache is a directory of token files and trained tokenizers, each named by a
@@ -55,7 +57,7 @@ func (b *builder) key() [32]byte {
 // same file one makes it while the others wait.
 func (c cache) tokens(ctx context.Context, b *builder) (t *tokenFile, found bool, err error) {
 	key := b.key()
-	path := filepath.Join(c.dir, fmt.Sprintf("%x.tokens", key))
+	path := c.tokensPath(key)
 	if t, err = c.open(path, key); t != nil || err != nil {
 		return t, t != nil, err
 	}
@@ -73,6 +75,10 @@ func (c cache) tokens(ctx context.Context, b *builder) (t *tokenFile, found bool
 	}
 	t, err = openTokenFile(path, key)
 	return t, false, err
+}
+
+func (c cache) tokensPath(key [32]byte) string {
+	return filepath.Join(c.dir, fmt.Sprintf("%x.tokens", key))
 }
 
 // open returns nothing where the file has to be made.
@@ -153,6 +159,7 @@ func (c cache) lock(ctx context.Context, path string) (unlock func(), err error)
 			said = true
 		}
 		f.Close()
+		progress.Tick(ctx) // the lock holder is working
 		select {
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)

@@ -13,6 +13,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"unicode/utf8"
+
+	"github.com/gofsdp/gofsdp/internal/progress"
 )
 
 // document is one file of the corpus, or one line of a JSON Lines file, read once
@@ -36,6 +38,7 @@ func scan(ctx context.Context, files []file) ([]document, error) {
 	err := parallel(ctx, len(files), func() func(int) error {
 		var buf []byte
 		return func(i int) error {
+			progress.Tick(ctx)
 			var err error
 			buf, err = readFile(files[i].path, buf)
 			if err != nil {

@@ -52,6 +52,8 @@ type Dataset struct {
 	tokens  int64
 	packs   int
 
+	randomVocab int // if positive, packs are random ids below it
+
 	mu     sync.Mutex
 	recent []*epoch // the last ones used, latest first
 }
@@ -128,6 +130,9 @@ func (d *Dataset) Bytes() int64 {
 // Valid is the number of targets of a pack that are not masked. It is found from
 // the index; no token is read.
 func (d *Dataset) Valid(epoch, pack int) int {
+	if d.randomVocab > 0 {
+		return d.length - 1
+	}
 	e := d.epoch(epoch)
 	from := d.at(e, pack)
 	to := min(from+int64(d.length), d.tokens)
@@ -142,6 +147,10 @@ func (d *Dataset) Read(epoch, pack int, dst Pack) {
 	if len(dst.IDs) != d.length || len(dst.Targets) != d.length || len(dst.Start) != d.length || len(dst.Pos) != d.length {
 		panic(fmt.Sprintf("data: a pack of %d, %d, %d, %d positions was given to a data set of %d",
 			len(dst.IDs), len(dst.Targets), len(dst.Start), len(dst.Pos), d.length))
+	}
+	if d.randomVocab > 0 {
+		d.readRandom(epoch, pack, dst)
+		return
 	}
 	e := d.epoch(epoch)
 	from := d.at(e, pack)

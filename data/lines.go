@@ -12,6 +12,8 @@ import (
 	"maps"
 	"os"
 	"slices"
+
+	"github.com/gofsdp/gofsdp/internal/progress"
 )
 
 // line is where in a JSON Lines file a document stands.
@@ -102,6 +104,7 @@ func (c *lineScan) file(ctx context.Context, in file) error {
 		if err := context.Cause(ctx); err != nil {
 			return err
 		}
+		progress.Tick(ctx)
 		raw, err = readLine(r, raw[:0])
 		if err != nil && err != io.EOF {
 			c.errs = append(c.errs, fmt.Errorf("data.path: cannot read: %w", err))

@@ -27,8 +27,10 @@ type Data struct {
 	Fingerprint string
 	Stats       Stats
 
-	file    *tokenFile
-	encoder Encoder
+	file     *tokenFile
+	encoder  Encoder
+	cacheDir string
+	trained  string // file name of the trained tokenizer in the cache
 }
 
 // Stats tell what Prepare found and did.
@@ -50,15 +52,39 @@ type Stats struct {
 // model. log gets lines for the user; nil drops them. It blocks until all is
 // done or ctx ends. The caller closes the result.
 func Prepare(ctx context.Context, s Settings, model *tokenizer.Tokenizer, log func(format string, args ...any)) (*Data, error) {
+	return Open(ctx, s, Options{Tokenizer: model, Log: log})
+}
+
+// Options tell Open about the model and the caller.
+type Options struct {
+	Tokenizer *tokenizer.Tokenizer             // the model's; nil if it has none
+	Vocab     int                              // the model's vocabulary size, which bounds random ids
+	Index     []byte                           // from Data.Index for the same settings; nil reads the corpus
+	Log       func(format string, args ...any) // receives lines for the user; may be nil
+}
+
+// Open is Prepare with more options.
+func Open(ctx context.Context, s Settings, o Options) (*Data, error) {
+	model, log := o.Tokenizer, o.Log
 	if log == nil {
 		log = func(string, ...any) {}
 	}
 	if err := errors.Join(s.Check()...); err != nil {
 		return nil, err
 	}
+	if s.Random() {
+		return randomData(s, model, o.Vocab)
+	}
 	c, err := newCache(s.CacheDir, log)
 	if err != nil {
 		return nil, err
+	}
+	if len(o.Index) > 0 {
+		d, err := c.openIndex(s, o)
+		if err != nil {
+			return nil, fmt.Errorf("data.cache_dir: cannot open the prepared data: %w; do not clear the cache while a run starts", err)
+		}
+		return d, nil
 	}
 	began := time.Now()
 	docs, err := readCorpus(ctx, s)
@@ -74,7 +100,7 @@ func Prepare(ctx context.Context, s Settings, model *tokenizer.Tokenizer, log fu
 	if err != nil {
 		return nil, err
 	}
-	d.Tokenizer = t
+	d.Tokenizer, d.cacheDir, d.trained = t, c.dir, trainedName(s.VocabSize, docs)
 	d.Stats.ScanTime = scanned
 	return d, nil
 }
@@ -113,23 +139,29 @@ func prepare(ctx context.Context, s Settings, docs []document, e Encoder, finger
 	}
 	d := &Data{file: file, encoder: e, MaxID: int32(file.maxID)}
 	d.Stats = Stats{Documents: len(docs), Cached: cached, TokenTime: time.Since(began)}
-	if err := d.divide(s, docs); err != nil {
+	var held bitset
+	for i := range docs {
+		d.Stats.TextBytes += docs[i].size
+		if docs[i].heldOut {
+			d.Stats.HeldOutBytes += docs[i].size
+			held.set(i)
+		}
+	}
+	d.Stats.TrainBytes = d.Stats.TextBytes - d.Stats.HeldOutBytes
+	if err := d.divide(s, held); err != nil {
 		return nil, errors.Join(err, d.Close())
 	}
 	return d, nil
 }
 
 // divide makes the two data sets of the token file.
-func (d *Data) divide(s Settings, docs []document) (err error) {
+func (d *Data) divide(s Settings, heldOut bitset) (err error) {
 	var train, held []int32
-	for i := range docs {
-		d.Stats.TextBytes += docs[i].size
-		if docs[i].heldOut {
-			d.Stats.HeldOutBytes += docs[i].size
-			held = append(held, int32(i))
+	for i := range int32(d.file.documents) {
+		if heldOut.has(int(i)) {
+			held = append(held, i)
 		} else {
-			d.Stats.TrainBytes += docs[i].size
-			train = append(train, int32(i))
+			train = append(train, i)
 		}
 	}
 	if d.Train, err = newDataset(d.file, train, s.SequenceLength, uint64(s.Seed), true); err != nil {

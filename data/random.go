@@ -19,6 +19,7 @@ const (
 	useHoldout   use = 1 // which documents are held out
 	useDocuments use = 2 // the order of documents in an epoch
 	usePacks     use = 3 // the order of packs in an epoch
+	useTokens    use = 4 // the ids of random data
 )
 
 // mix is the output function of SplitMix64: a bijection of 64 bits.

@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/progress"
 )
 
 // file is a file that was chosen, not yet read.
@@ -151,6 +153,7 @@ func (w *walker) directory(dir string) {
 		return
 	}
 	for _, e := range entries {
+		progress.Tick(w.ctx)
 		if !strings.HasPrefix(e.Name(), ".") {
 			w.entry(filepath.Join(dir, e.Name()), e)
 		}

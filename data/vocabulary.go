@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 
 	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/progress"
 )
 
 // trainerFormat is raised when the trainer gives another tokenizer for the same
@@ -46,14 +47,7 @@ func (c cache) chooseTokenizer(ctx context.Context, s Settings, model *tokenizer
 // trained returns the tokenizer that is trained on the training split, from the
 // cache where it is there.
 func (c cache) trained(ctx context.Context, vocabSize int, docs []document) (*tokenizer.Tokenizer, error) {
-	h := sha256.New()
-	fmt.Fprintf(h, "gofsdp tokenizer %d %d\n", trainerFormat, vocabSize)
-	for i := range docs {
-		if !docs[i].heldOut {
-			h.Write(docs[i].hash[:])
-		}
-	}
-	path := filepath.Join(c.dir, fmt.Sprintf("%x.tokenizer.json", h.Sum(nil)))
+	path := filepath.Join(c.dir, trainedName(vocabSize, docs))
 	if t := c.loadTrained(path, vocabSize); t != nil {
 		return t, nil
 	}
@@ -97,6 +91,7 @@ func trainingTexts(ctx context.Context, docs []document) iter.Seq2[string, error
 			if docs[i].heldOut {
 				continue
 			}
+			progress.Tick(ctx)
 			err := context.Cause(ctx)
 			if err == nil {
 				buf, err = docs[i].read(buf)
@@ -106,4 +101,15 @@ func trainingTexts(ctx context.Context, docs []document) iter.Seq2[string, error
 			}
 		}
 	}
+}
+
+func trainedName(vocabSize int, docs []document) string {
+	h := sha256.New()
+	fmt.Fprintf(h, "gofsdp tokenizer %d %d\n", trainerFormat, vocabSize)
+	for i := range docs {
+		if !docs[i].heldOut {
+			h.Write(docs[i].hash[:])
+		}
+	}
+	return fmt.Sprintf("%x.tokenizer.json", h.Sum(nil))
 }

@@ -136,6 +136,9 @@ func (j *Job) Run(ctx context.Context) (Summary, error) {
 func (j *Job) alone() bool { return j.Engine.Plan.Mesh.Size() == 1 }
 
 func (j *Job) evaluate(ctx context.Context, step, packs int, sum *Summary) error {
+	if j.HeldOut.Packs() == 0 {
+		return nil // no validation set
+	}
 	j.trace.phase("evaluate")
 	ev, err := Evaluate(ctx, j.Engine, j.HeldOut, packs)
 	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {

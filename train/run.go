@@ -25,6 +25,9 @@ type Work struct {
 	Revision string
 	Data     data.Settings
 	Train    Settings
+	// DataIndex, from data.Data.Index on this machine, opens the prepared token
+	// cache without reading the corpus again. It may be nil.
+	DataIndex []byte
 }
 
 // Place is which of a run's ranks this process is. The zero value is the only
@@ -124,6 +127,10 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 		return nil, err
 	}
 	src.Name = w.Model
+	random := w.Data.Random()
+	if random {
+		w.Data.Tokenizer = data.TokenizerModel // only samples and the export use it
+	}
 	r = &Run{Work: w, Model: src, info: info, apart: place.Apart != nil, weights: weights}
 	defer func() {
 		if err != nil {
@@ -137,7 +144,7 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	if err := place.fit(r.Plan, info); err != nil {
 		return r, err
 	}
-	if w.Data.Tokenizer == data.TokenizerModel && tok == nil {
+	if w.Data.Tokenizer == data.TokenizerModel && tok == nil && !random {
 		return r, fmt.Errorf("data.tokenizer: the model %s has no tokenizer; give the path of a tokenizer.json, or train to make one", w.Model)
 	}
 	if w.Data.Tokenizer == data.TokenizerTrain && w.Data.VocabSize > src.Config.Vocab {
@@ -146,7 +153,8 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	if w.Data.Tokenizer == data.TokenizerTrain && weights != nil {
 		log("the weights of %s were made with another tokenizer than the one that is trained here; data.tokenizer: model takes theirs, train.weights: fresh does without them", w.Model)
 	}
-	if r.Data, err = data.Prepare(ctx, w.Data, tok, log); err != nil {
+	options := data.Options{Tokenizer: tok, Vocab: src.Config.Vocab, Index: w.DataIndex, Log: log}
+	if r.Data, err = data.Open(ctx, w.Data, options); err != nil {
 		return r, err
 	}
 	if err := checkVocabulary(r.Data.Tokenizer, r.Data.MaxID, src.Config.Vocab); err != nil {
@@ -164,6 +172,9 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 
 // checkPrompts finds the samples' prompts that could not be continued.
 func (r *Run) checkPrompts(p *fsdp.Plan) error {
+	if r.Data.Tokenizer == nil && len(r.Work.Train.Sample.Prompts) > 0 {
+		return fmt.Errorf("train.sample.prompts: the model %s has no tokenizer and data.path is random; set the prompts to []", r.Work.Model)
+	}
 	var errs []error
 	for i, prompt := range r.Work.Train.Sample.Prompts {
 		if _, err := promptTokens(r.Data.Tokenizer, prompt, p.Decoding.CacheLen, p.Model.Vocab); err != nil {

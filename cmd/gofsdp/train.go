@@ -324,7 +324,7 @@ func (j *job) finish(sum *train.Summary) error {
 			return j.interrupted(err)
 		}
 	}
-	if j.cfg.Train.Baseline == "none" {
+	if j.cfg.Train.Baseline == "none" || j.run.Data.HeldOut.Packs() == 0 {
 		return nil
 	}
 	base, err := j.run.Data.TrigramBitsPerByte(j.ctx)
