@@ -142,7 +142,7 @@ func NewPlan(o Options) (*Plan, error) {
 	p.Refresh = p.program("refresh", p.refresh)
 	for u := range p.Units {
 		if p.rows.end.has(sharded) {
-			p.Whole = append(p.Whole, p.program("whole "+p.Units[u].Name, p.gatherMaster(u)))
+			p.Whole = append(p.Whole, p.program("unshard "+p.Units[u].Name, p.gatherMaster(u)))
 		}
 	}
 	if o.Eval {
@@ -212,7 +212,7 @@ func (p *Plan) state() {
 		p.master = append(p.master, p.offload(p.Offload.optimizer(), p.keep(u.Name+" weights", Parameters, device.F32, p.held(u.Len, p.rows.end).len())))
 		var c device.Buf
 		if computes {
-			c = p.offload(p.Offload.parameters(), p.keep(u.Name+" computing weights", ComputeCopy, p.Type, p.held(u.Len, p.rows.params).len()))
+			c = p.offload(p.Offload.parameters(), p.keep(u.Name+" compute weights", ComputeCopy, p.Type, p.held(u.Len, p.rows.params).len()))
 		}
 		p.copies = append(p.copies, c)
 	}

@@ -29,7 +29,7 @@ func (p *Plan) gatherMaster(unit int) func(*builder) {
 	return func(b *builder) {
 		b.unit = unit
 		u := p.Units[unit]
-		own, whole := p.held(u.Len, p.rows.end), b.Value("whole weights", device.F32, u.Len)
+		own, whole := p.held(u.Len, p.rows.end), b.Value("unsharded weights", device.F32, u.Len)
 		b.set(whole.Slice(int64(own.from), int64(own.len())), p.flat(p.master[unit], device.F32, 0, own.len()))
 		b.collect(whole, 0, p.rows.end, spread{})
 		p.whole = append(p.whole, whole.Buf)
@@ -43,7 +43,7 @@ func (b *builder) leave(keep bool) {
 	}
 }
 
-// shard returns what this rank holds of a unit's computing weights.
+// shard returns what this rank holds of a unit's compute weights.
 func (p *Plan) shard(unit int) device.Tensor {
 	own := p.held(p.Units[unit].Len, p.rows.params)
 	if p.copies[unit] != 0 {
@@ -84,7 +84,7 @@ func (b *builder) part(t device.Tensor, origin int, sp spread) device.Tensor {
 
 func (b *builder) name(what string) string { return b.plan.Units[b.unit].Name + " " + what }
 
-// copies returns where the unit's lasting computing weights are made: in their
+// copies returns where the unit's lasting compute weights are made: in their
 // place, or where that is offloaded on the device.
 func (b *builder) copies() device.Tensor {
 	p, unit := b.plan, b.unit
@@ -93,12 +93,12 @@ func (b *builder) copies() device.Tensor {
 	}
 	t := p.copied(unit, p.held(p.Units[unit].Len, p.rows.params))
 	if p.offloaded(t) {
-		return b.Value("computing weights on the device", t.Type, int(t.Len))
+		return b.Value("compute weights on the device", t.Type, int(t.Len))
 	}
 	return t
 }
 
-// align emits what brings a unit's lasting computing weights in line, which are
+// align emits what brings a unit's lasting compute weights in line, which are
 // made in copies: this rank's part from its master weights, unless the optimizer
 // has written it, and what others have.
 func (b *builder) align(copies, master device.Tensor, own bool) {
@@ -130,7 +130,7 @@ func (b *builder) stored(t, on device.Tensor) {
 	}
 }
 
-// gradient returns the buffer of the unit's whole gradient of this micro-batch.
+// gradient returns the buffer of the unit's unsharded gradient of this micro-batch.
 // Where it does not last, what lies between parameters is zeroed as it begins: it
 // is added up too, and counts in the norm.
 func (b *builder) gradient() device.Buf {
@@ -140,7 +140,7 @@ func (b *builder) gradient() device.Buf {
 	p, u := b.plan, b.plan.Units[b.unit]
 	buf := p.grad[b.unit]
 	if p.rows.between.has(sharded) {
-		buf = b.Value("whole gradient", device.F32, u.Len).Buf
+		buf = b.Value("unsharded gradient", device.F32, u.Len).Buf
 	}
 	if !p.Buffers[buf-1].Lasts {
 		for _, g := range u.gaps() {

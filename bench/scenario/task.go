@@ -129,7 +129,7 @@ type Case struct {
 	// machine's limits at that time; empty where the side does not know them.
 	Limit []float64 `json:"limit_seconds,omitempty"`
 	// Tokens is what one of Seconds is for, over all ranks, and FLOPs their
-	// model's (gofsdp's DESIGN.md, Numbers); 0 where it is no training.
+	// model's (docs/benchmarks.md, Method); 0 where it is no training.
 	Tokens int64   `json:"tokens,omitempty"`
 	FLOPs  float64 `json:"flops,omitempty"` // 0: the runner counts them from the model
 	// Losses are means over the step's targets, also those of the steps that are
