@@ -138,6 +138,12 @@ func (n *Node) Processes() []Process {
 	return list
 }
 
+// ProcFile returns the content of /proc/PID/name, or "" if the process is gone.
+func (n *Node) ProcFile(pid int, name string) string {
+	text, _ := os.ReadFile(fmt.Sprintf("/proc/%s/root/proc/%d/%s", n.holder.pid, pid, name))
+	return string(text)
+}
+
 // Signal sends a signal to one of the node's processes.
 func (n *Node) Signal(pid int, signal syscall.Signal) error {
 	return run(n.Command("sh", "-c", fmt.Sprintf("kill -%d %d", signal, pid)))

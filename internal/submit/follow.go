@@ -1,0 +1,132 @@
+package submit
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/ray"
+)
+
+const (
+	minPoll, maxPoll = 200 * time.Millisecond, 2 * time.Second
+	outageTimeout    = 30 * time.Second // how long the dashboard may be unreachable
+	// Each poll transfers the whole log, so long logs are polled less often.
+	logBytesPerSecond = 128 << 10
+)
+
+// Follow copies the job's log to out until the job ends, and returns an error
+// with the job's exit code. If ctx ends first, the job keeps running.
+//
+// It polls, because Ray's log WebSocket lags by seconds and closes in the same
+// way whether the job ended or its node was lost.
+func (j Job) Follow(ctx context.Context, out io.Writer) error {
+	var printed string
+	var due time.Time
+	var logErr error
+	state, err := j.wait(ctx, func(state ray.Job) error {
+		if state.Status == ray.Pending || !state.Status.Done() && time.Now().Before(due) {
+			return nil
+		}
+		var log string
+		if log, logErr = j.Client.Logs(ctx, j.ID); logErr != nil {
+			return nil // the next poll catches up
+		}
+		if !state.Status.Done() {
+			log = log[:strings.LastIndexByte(log, '\n')+1]
+		}
+		_, err := io.WriteString(out, dropRayLines(newText(printed, log), j.ID))
+		printed, due = log, time.Now().Add(time.Duration(len(log))*time.Second/logBytesPerSecond)
+		return err
+	})
+	if err != nil {
+		if ctx.Err() != nil {
+			fmt.Fprintf(out, "detached; Ray job %s is still running\n", j.ID)
+			j.PrintCommands(out)
+		}
+		return err
+	}
+	if logErr != nil {
+		fmt.Fprintf(out, "cannot read the end of the log: %v\nRay reports: %s\n", logErr, strings.TrimSpace(state.Message))
+	}
+	if state.Status == ray.Stopped {
+		fmt.Fprintf(out, "Ray job %s was stopped\n", j.ID)
+	}
+	return j.result(state)
+}
+
+// wait polls until the job ends, and calls observe with every state, the last included.
+func (j Job) wait(ctx context.Context, observe func(ray.Job) error) (ray.Job, error) {
+	start := time.Now()
+	for contact := start; ; {
+		state, err := j.Client.Job(ctx, j.ID)
+		switch {
+		case ctx.Err() != nil:
+			return state, ctx.Err()
+		case err == nil:
+			contact = time.Now()
+			if err := observe(state); err != nil || state.Status.Done() {
+				return state, err
+			}
+		case hasStatus(err, http.StatusNotFound):
+			return state, exit.WithCode(fmt.Errorf("the Ray cluster at %s no longer has job %s: the head restarted or the job was deleted", j.Client.Address, j.ID), exit.Lost)
+		case time.Since(contact) >= outageTimeout:
+			return state, exit.WithCode(fmt.Errorf("lost contact with the Ray head at %s: %v\n"+
+				"If the head died, the run has ended and the workers stop by themselves.\n"+
+				"If only this connection broke, reattach: %s", j.Client.Address, err, j.command("logs", "--follow")), exit.Lost)
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(min(max(time.Since(start)/50, minPoll), maxPoll)):
+		}
+	}
+}
+
+// result converts the final state of the job to an error with its exit code.
+func (j Job) result(state ray.Job) error {
+	switch code := state.ExitCode; {
+	case state.Status == ray.Succeeded:
+		return nil
+	case state.Status == ray.Stopped:
+		return exit.WithCode(fmt.Errorf("job %s was stopped", j.ID), exit.Terminated)
+	case code == nil || *code == 0:
+		// The message may be a long traceback: a summary first, the cause last.
+		lines := strings.Split(strings.TrimSpace(state.Message), "\n")
+		if len(lines) > 2 {
+			lines = []string{lines[0], lines[len(lines)-1]}
+		}
+		return exit.WithCode(fmt.Errorf("job %s failed in Ray: %s", j.ID, strings.Join(lines, "\n")), exit.Lost)
+	case *code < 0:
+		return exit.WithCode(fmt.Errorf("the launcher of job %s was killed by signal %d", j.ID, -*code), 128-*code)
+	default:
+		return exit.WithCode(fmt.Errorf("job %s failed with exit code %d", j.ID, *code), *code)
+	}
+}
+
+// newText returns the part of log that follows printed, an earlier copy of it.
+func newText(printed, log string) string {
+	if rest, ok := strings.CutPrefix(log, printed); ok {
+		return rest
+	}
+	// Ray has dropped the start of a long log.
+	anchor := printed[max(0, len(printed)-4096):]
+	if i := strings.LastIndex(log, anchor); i >= 0 {
+		return log[i+len(anchor):]
+	}
+	return log
+}
+
+// dropRayLines removes the two lines that Ray adds to every job's log.
+func dropRayLines(log, id string) string {
+	var kept strings.Builder
+	for line := range strings.Lines(log) {
+		if !strings.HasPrefix(line, "Running entrypoint for job "+id) && !strings.Contains(line, " -- Runtime env is setting up.") {
+			kept.WriteString(line)
+		}
+	}
+	return kept.String()
+}

@@ -1,0 +1,135 @@
+package ray
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/launcher"
+)
+
+const (
+	pollInterval     = 500 * time.Millisecond
+	reminderInterval = 30 * time.Second // between identical status lines
+)
+
+// Placer is a [launcher.ClusterPlacer] that runs each agent as a Ray job pinned
+// to its own node. The Jobs API has no gang scheduling, so the placer submits
+// nothing until enough nodes are free. A Placer must not be copied after use.
+type Placer struct {
+	Client     *Client
+	ID         string // prefix of the agents' submission IDs; must be unique in the cluster
+	Entrypoint string // shell command that starts an agent
+	RuntimeEnv RuntimeEnv
+	// Device is the value of scaling.device: "cpu" reserves CPUs, "auto" or ""
+	// reserves GPUs if the cluster has any, and all others reserve a GPU per rank.
+	Device      string
+	CPUsPerRank int // reserved when GPUs are not; 0 means 1
+
+	attempts atomic.Int32
+}
+
+// PlaceNodes waits for nodes until ctx ends, then submits the agents. The
+// placements outlive ctx. After an error, all submitted jobs were asked to stop.
+func (p *Placer) PlaceNodes(ctx context.Context, r launcher.Request) ([]launcher.Placement, error) {
+	if r.Status == nil {
+		r.Status = func(string) {}
+	}
+	nodes, d, err := p.waitForNodes(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	attempt := p.attempts.Add(1)
+	placements, errs := make([]launcher.Placement, len(nodes)), make([]error, len(nodes))
+	var submits sync.WaitGroup
+	for i, n := range nodes {
+		spec := p.agentSpec(fmt.Sprintf("%s-a%d-n%d", p.ID, attempt, i), n, d, r.Environment(i))
+		r.Status(fmt.Sprintf("node %d: reserving %s on %s as Ray job %s", i, d.perNode(), n.IP, spec.ID))
+		submits.Go(func() {
+			if err := p.Client.Submit(ctx, spec); err != nil {
+				errs[i] = fmt.Errorf("submitting the agent of node %d (%s) to Ray: %w", i, n.IP, err)
+			}
+			// A request that failed may still have created the job.
+			placements[i] = watchJob(p.Client, spec.ID)
+		})
+	}
+	submits.Wait()
+	if err := errors.Join(errs...); err != nil {
+		for _, placement := range placements {
+			placement.Kill()
+		}
+		for _, placement := range placements {
+			<-placement.Ended()
+		}
+		return nil, err
+	}
+	return placements, nil
+}
+
+func (p *Placer) waitForNodes(ctx context.Context, r launcher.Request) ([]node, demand, error) {
+	missing := "no response from the Ray dashboard at " + p.Client.Address
+	var reported time.Time
+	for {
+		state, err := p.Client.state(ctx)
+		if err == nil {
+			d := p.demand(r, state)
+			var nodes []node
+			if nodes, err = state.choose(d); err == nil {
+				return nodes, d, nil
+			}
+		}
+		if code := statusCode(err); code == http.StatusUnauthorized || code == http.StatusForbidden {
+			return nil, demand{}, exit.User(err)
+		}
+		if ctx.Err() == nil && (err.Error() != missing || time.Since(reported) >= reminderInterval) {
+			missing, reported = err.Error(), time.Now()
+			r.Status("waiting for nodes: " + missing)
+		}
+		select {
+		case <-time.After(pollInterval):
+		case <-ctx.Done():
+			if errors.Is(ctx.Err(), context.Canceled) {
+				return nil, demand{}, context.Cause(ctx)
+			}
+			return nil, demand{}, fmt.Errorf("timed out waiting for nodes: %s; add workers, change scaling.nodes and scaling.num_workers, or raise run.processes.start_within", missing)
+		}
+	}
+}
+
+func (p *Placer) demand(r launcher.Request, state clusterState) demand {
+	if auto := p.Device == "" || p.Device == "auto"; p.Device == "cpu" || auto && !state.hasGPUs() {
+		return demand{r.Nodes, r.RanksPerNode * max(p.CPUsPerRank, 1), cpu}
+	}
+	return demand{r.Nodes, r.RanksPerNode, gpu}
+}
+
+func (p *Placer) agentSpec(id string, n node, d demand, environment []string) JobSpec {
+	env := map[string]string{}
+	maps.Copy(env, p.RuntimeEnv.EnvVars)
+	for _, assignment := range environment {
+		name, value, _ := strings.Cut(assignment, "=")
+		env[name] = value
+	}
+	// Only Placement.Kill stops the job, after the launcher's own grace period.
+	env["RAY_JOB_STOP_WAIT_TIME_S"] = "1"
+	spec := JobSpec{
+		ID: id, Entrypoint: p.Entrypoint,
+		RuntimeEnv: RuntimeEnv{WorkingDir: p.RuntimeEnv.WorkingDir, EnvVars: env},
+		Resources:  map[string]float64{"node:" + n.IP: 0.001}, // only that node has this resource
+	}
+	if d.resource == gpu {
+		spec.GPUs = d.amount
+		env["GOFSDP_RESERVED_GPUS"] = strconv.Itoa(d.amount)
+	} else {
+		spec.CPUs = d.amount
+	}
+	return spec
+}
