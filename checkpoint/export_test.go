@@ -109,7 +109,7 @@ func TestBrainFloatsOutAreTheRoundedWeights(t *testing.T) {
 	want := formula(cfg)
 	for _, values := range want {
 		for i, v := range values {
-			// To nearest even, by the value: scaled so that a bfloat16 is a whole number.
+			// To nearest even, by the value: scaled so that a bfloat16 is an integer.
 			_, exp := math.Frexp(float64(v))
 			values[i] = float32(math.Ldexp(math.RoundToEven(math.Ldexp(float64(v), 8-exp)), exp-8))
 		}

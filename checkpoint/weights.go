@@ -39,7 +39,7 @@ func OpenWeights(dir string, cfg model.Config) (*Weights, error) {
 		if more := len(errs) - maxErrors; more > 0 {
 			errs = append(errs[:maxErrors], fmt.Errorf("and %d more", more))
 		}
-		return nil, errors.Join(fmt.Errorf("the weights of %s do not fit its config.json:\n%w", dir, errors.Join(errs...)), d.Close())
+		return nil, errors.Join(fmt.Errorf("the weights of %s do not match its config.json:\n%w", dir, errors.Join(errs...)), d.Close())
 	}
 	return w, nil
 }

@@ -86,13 +86,13 @@ func (c Config) check() []mistake {
 			wrong("num_key_value_heads", "%d does not divide num_attention_heads, %d", c.KVHeads, c.Heads)
 		}
 		if c.HeadSize%2 != 0 {
-			wrong("head_dim", "%d is odd, and RoPE turns pairs", c.HeadSize)
+			wrong("head_dim", "%d is odd, and RoPE rotates pairs", c.HeadSize)
 		}
 		if c.Heads*c.HeadSize > mostWidth {
 			wrong("head_dim", "%d heads of %d are more than %d elements", c.Heads, c.HeadSize, mostWidth)
 		}
 		if of.evenHeads && c.Hidden%c.Heads != 0 {
-			wrong("hidden_size", "%d is no multiple of num_attention_heads, %d, as transformers wants it of a %s", c.Hidden, c.Heads, of.name)
+			wrong("hidden_size", "%d is not a multiple of num_attention_heads, %d, which transformers requires for %s", c.Hidden, c.Heads, of.name)
 		}
 	}
 	if !(c.NormEps > 0 && c.NormEps < 1) {

@@ -23,7 +23,7 @@ type fields struct {
 	doubted map[string]bool
 }
 
-// readFields reads text, which must be one JSON object. A field that is there twice is a mistake.
+// readFields reads text, which must be one JSON object. A field that appears twice is a mistake.
 func readFields(text []byte, name, where string) (*fields, error) {
 	d := json.NewDecoder(bytes.NewReader(text))
 	fail := func(err error) (*fields, error) {
@@ -33,7 +33,7 @@ func readFields(text []byte, name, where string) (*fields, error) {
 			at = int(syntax.Offset)
 		}
 		if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-			at, err = len(text), errors.New("the file ends too early")
+			at, err = len(text), errors.New("unexpected end of file")
 		}
 		line := 1 + bytes.Count(text[:min(at, len(text))], []byte("\n"))
 		return nil, fmt.Errorf("%s:%d: not valid JSON: %w", name, line, err)
@@ -43,7 +43,7 @@ func readFields(text []byte, name, where string) (*fields, error) {
 	case err != nil:
 		return fail(err)
 	case open != json.Delim('{'):
-		return fail(errors.New("it is no object"))
+		return fail(errors.New("expected an object"))
 	}
 	for d.More() {
 		token, err := d.Token()
@@ -52,14 +52,14 @@ func readFields(text []byte, name, where string) (*fields, error) {
 		}
 		key, ok := token.(string)
 		if !ok {
-			return fail(fmt.Errorf("%v is no field's name", token))
+			return fail(fmt.Errorf("%v is not a field name", token))
 		}
 		var value json.RawMessage
 		if err := d.Decode(&value); err != nil {
 			return fail(err)
 		}
 		if first, twice := f.raw[key]; twice {
-			f.wrong(key, "is there twice: %s and %s", short(first), short(value))
+			f.wrong(key, "appears twice: %s and %s", short(first), short(value))
 		}
 		f.raw[key] = value
 	}
@@ -67,7 +67,7 @@ func readFields(text []byte, name, where string) (*fields, error) {
 		return fail(err)
 	}
 	if _, err := d.Token(); err != io.EOF {
-		return fail(errors.New("there is more after the object"))
+		return fail(errors.New("trailing data after the object"))
 	}
 	return f, nil
 }
@@ -114,7 +114,7 @@ func (f *fields) take(key, kind string, to any) bool {
 
 func (f *fields) integer(key string, absent int) int {
 	var n int
-	if f.take(key, "a whole number", &n) {
+	if f.take(key, "an integer", &n) {
 		return n
 	}
 	return absent
@@ -220,7 +220,7 @@ func (f *fields) left() []string { return slices.Sorted(maps.Keys(f.raw)) }
 func (f *fields) refuseUnknown() {
 	for _, key := range f.left() {
 		if f.has(key) {
-			f.wrong(key, "%s: the field is unknown, and might change the model's numbers; remove it if it does not", short(f.raw[key]))
+			f.wrong(key, "%s: the field is unknown and might affect the model's outputs; remove it if it does not", short(f.raw[key]))
 		}
 	}
 }

@@ -76,7 +76,7 @@ func readSizes(f *fields, of family, c *Config) {
 	case c.Hidden%c.Heads == 0:
 		c.HeadSize = c.Hidden / c.Heads
 	default:
-		f.wrong("head_dim", "is missing, and hidden_size %d is no multiple of num_attention_heads %d", c.Hidden, c.Heads)
+		f.wrong("head_dim", "is missing, and hidden_size %d is not a multiple of num_attention_heads %d", c.Hidden, c.Heads)
 	}
 
 	c.MaxPositions = f.integer("max_position_embeddings", of.positions)
@@ -93,7 +93,7 @@ func readRope(f *fields, c *Config) string {
 	c.RopeTheta = f.number("rope_theta", 10000) // transformers' default of all families
 	old, now := f.object("rope_scaling"), f.object("rope_parameters")
 	if old != nil && now != nil {
-		f.wrong("rope_scaling", "is there beside rope_parameters; one of them must go")
+		f.wrong("rope_scaling", "conflicts with rope_parameters; remove one of them")
 	}
 	rope := now
 	if rope == nil {
@@ -113,7 +113,7 @@ func readRope(f *fields, c *Config) string {
 	} else if older != kind {
 		rope.wrong("type", "%q differs from rope_type, %q", older, kind)
 	}
-	rope.only("partial_rotary_factor", "1", "every pair of a head is turned")
+	rope.only("partial_rotary_factor", "1", "partial RoPE is not implemented")
 	switch kind {
 	case "", "default":
 	case "llama3":
@@ -134,17 +134,17 @@ func readRope(f *fields, c *Config) string {
 
 // refuseUnsupported names the fields that would change the numbers, each with the value that does not.
 func refuseUnsupported(f *fields, of family, c Config) {
-	f.only("hidden_act", `"silu"`, "the MLP's gate is SiLU")
-	f.only("attention_dropout", "0", "there is no dropout")
-	f.only("use_sliding_window", "false", "attention reaches over the whole document")
+	f.only("hidden_act", `"silu"`, "the MLP is SwiGLU")
+	f.only("attention_dropout", "0", "dropout is not implemented")
+	f.only("use_sliding_window", "false", "sliding-window attention is not implemented")
 	f.only("mlp_bias", "false", "the MLP has no biases")
-	f.only("quantization_config", "null", "weights are not quantised")
-	f.only("partial_rotary_factor", "1", "every pair of a head is turned")
-	f.only("rope_interleaved", "false", "RoPE turns the two halves of a head")
-	f.only("use_mrope", "false", "positions are those of text")
-	f.only("is_encoder_decoder", "false", "the model is a decoder alone")
-	f.only("add_cross_attention", "false", "the model is a decoder alone")
-	f.only("chunk_size_feed_forward", "0", "the MLP is computed in one piece")
+	f.only("quantization_config", "null", "use the unquantized model")
+	f.only("partial_rotary_factor", "1", "partial RoPE is not implemented")
+	f.only("rope_interleaved", "false", "interleaved RoPE is not implemented")
+	f.only("use_mrope", "false", "multimodal RoPE is not implemented")
+	f.only("is_encoder_decoder", "false", "models must be decoder-only")
+	f.only("add_cross_attention", "false", "models must be decoder-only")
+	f.only("chunk_size_feed_forward", "0", "MLP chunking is not implemented")
 	if of.qkvBias {
 		f.only("attention_bias", "true", "a "+of.name+" always has query, key and value biases")
 	} else {
@@ -155,7 +155,7 @@ func refuseUnsupported(f *fields, of family, c Config) {
 		// Only the length of a window that use_sliding_window turns on.
 		f.ignore("sliding_window", "max_window_layers")
 	case absent:
-		f.only("sliding_window", "null", "attention reaches over the whole document")
+		f.only("sliding_window", "null", "sliding-window attention is not implemented")
 	}
 	if kinds := f.texts("layer_types"); kinds != nil {
 		if c.Layers > 0 && len(kinds) != c.Layers {

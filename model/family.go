@@ -15,7 +15,7 @@ type family struct {
 	headSize  int  // of head_dim; 0: hidden_size / num_attention_heads
 	kvHeads   bool // num_key_value_heads is num_attention_heads; false: a file must say it
 
-	window    window // how a file says that attention reaches over the whole document
+	window    window // how a file says that sliding-window attention is not implemented
 	evenHeads bool   // transformers wants hidden_size to be a multiple of num_attention_heads
 	mlpBias   bool   // a file says that the MLP has no biases
 }

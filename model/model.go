@@ -1,11 +1,9 @@
-// Package model describes decoder families (Qwen2, Qwen2.5, Qwen3, Llama) as
-// data: a configuration, a table of parameters with Hugging Face's names in
-// units, and for each unit the list of device operations of its forward, its
-// backward and its decoding.
+// Package model describes the decoder families (Qwen2, Qwen2.5, Qwen3, Llama) as
+// data: a configuration, the parameters under their Hugging Face names, and the
+// device operations of the forward pass, backward pass and decoding.
 //
-// It knows the architecture and the names of its weights. It must not know
-// ranks, shards, memory addresses, files of weights, optimizers or devices:
-// tensors come from an Emitter, which decides where they live.
+// It must not know ranks, shards, memory addresses, optimizers or devices: an
+// Emitter supplies the tensors and decides where they are stored.
 package model
 
 import (

@@ -53,14 +53,14 @@ func OpenDir(dir string) (*Dir, error) {
 	index := filepath.Join(dir, IndexFile)
 	weights, err := readIndex(index)
 	if errors.Is(err, os.ErrNotExist) {
-		return nil, fmt.Errorf("safetensors: %s has neither %s nor %s: it is no directory of safetensors weights", dir, SingleFile, IndexFile)
+		return nil, fmt.Errorf("safetensors: %s has neither %s nor %s", dir, SingleFile, IndexFile)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("safetensors: %s: %w", index, err)
 	}
 	d, err := openShards(dir, weights)
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("safetensors: %s does not fit its files", index), err, d.Close())
+		return nil, errors.Join(fmt.Errorf("safetensors: %s does not match its files", index), err, d.Close())
 	}
 	return d, nil
 }
@@ -78,7 +78,7 @@ func openShards(dir string, weights map[string]string) (*Dir, error) {
 		shards[name] = nil
 		// A path in an index from elsewhere could reach outside the directory.
 		if name != filepath.Base(name) || !filepath.IsLocal(name) {
-			mistakes = append(mistakes, fmt.Errorf("the index lists the file %q, which is no plain file name", name))
+			mistakes = append(mistakes, fmt.Errorf("the index lists the file %q, which is not a plain file name", name))
 			continue
 		}
 		f, err := Open(filepath.Join(dir, name))

@@ -115,7 +115,7 @@ func TestAllMistakesOfAnIndexAreToldAtOnce(t *testing.T) {
 	_, err := OpenDir(dir)
 	for _, want := range []string{
 		filepath.Join(dir, IndexFile), `tensor "d" is not in model-00001-of-00002.safetensors`, `tensor "c" is not in`,
-		"absent.safetensors: no such file", `"../outside.safetensors", which is no plain file name`, `the file ""`, `the file ".."`, `the file "inside/x.safetensors"`, "broken.safetensors",
+		"absent.safetensors: no such file", `"../outside.safetensors", which is not a plain file name`, `the file ""`, `the file ".."`, `the file "inside/x.safetensors"`, "broken.safetensors",
 	} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("the error does not say %q:\n%v", want, err)

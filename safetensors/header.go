@@ -158,7 +158,7 @@ func (t *placed) read(p *parser) error {
 	}
 	// Duplicate and unknown keys are refused, so three keys are the three.
 	if seen != 3 {
-		return fmt.Errorf("offset %d: dtype, shape and data_offsets are not all there", t.at)
+		return fmt.Errorf("offset %d: dtype, shape and data_offsets are all required", t.at)
 	}
 	return nil
 }
@@ -205,7 +205,7 @@ func (h *header) checkLayout(p *parser, size int64) {
 		p.mistake("tensor %q (offset %d, data %d to %d): it ends after the end of the data at %d%s: the file is truncated", t.Name, t.at, t.begin, t.end, size, others)
 	}
 	if !p.mistaken() && filled != size {
-		p.mistake("offset %d: %d bytes after the last tensor belong to none", h.dataStart+filled, size-filled)
+		p.mistake("offset %d: %d bytes after the last tensor are unused", h.dataStart+filled, size-filled)
 	}
 }
 
@@ -347,7 +347,7 @@ func (p *parser) numbers(what string) ([]int64, error) {
 		}
 		n, err := strconv.ParseInt(number.String(), 10, 64)
 		if err != nil || number[0] == '-' {
-			return nil, fmt.Errorf("offset %d: %s has %s, which is no integer from 0 to 2^63-1", p.offset(), what, number)
+			return nil, fmt.Errorf("offset %d: %s has %s, which is not an integer from 0 to 2^63-1", p.offset(), what, number)
 		}
 		list = append(list, n)
 	}

@@ -155,7 +155,7 @@ func (w *Writer) WriteTensor(name string, data []byte) error {
 func (w *Writer) WritePart(name string, offset int64, data []byte) error {
 	i, ok := w.index[name]
 	if !ok {
-		return fmt.Errorf("safetensors: %s: no tensor %q was announced", w.path, name)
+		return fmt.Errorf("safetensors: %s: no tensor %q was declared", w.path, name)
 	}
 	t := &w.tensors[i]
 	part := span{offset, offset + int64(len(data))}

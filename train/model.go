@@ -26,7 +26,7 @@ func OpenModel(name, mode string) (model.Source, *tokenizer.Tokenizer, *checkpoi
 	case mode != "fresh" && src.WeightsErr != nil:
 		return src, nil, nil, fmt.Errorf("%w"+hfcache.FreshHint, src.WeightsErr)
 	case mode == "load" && !src.HasWeights:
-		return src, nil, nil, fmt.Errorf("train.weights: load, but the model %s has no weights: name a directory that has, or begin with fresh ones", name)
+		return src, nil, nil, fmt.Errorf("train.weights: load, but the model %s has no weights: choose a model with weights, or set it to fresh", name)
 	}
 	tok, weights, err := openFiles(src, src.HasWeights && mode != "fresh")
 	return src, tok, weights, err

@@ -80,7 +80,7 @@ func parseWith(data []byte, name string, settings modelSettings) (*Tokenizer, er
 	t.vocab = newVocabulary(model, ids, added)
 	t.merges = c.merges(file.Model.Merges, &t.vocab)
 	if missing := t.MissingBytes(); len(missing) > 0 && !isNull(file.Model.UnkToken) {
-		c.errorf("model.unk_token", "%s: supported is null when the vocabulary lacks a byte, and it lacks %d, the first is 0x%02X", file.Model.UnkToken, len(missing), missing[0])
+		c.errorf("model.unk_token", "%s: expected null when the vocabulary lacks a byte, and it lacks %d, the first is 0x%02X", file.Model.UnkToken, len(missing), missing[0])
 	}
 	t.finish()
 	settings.apply(t)
@@ -127,7 +127,7 @@ func (c *checker) errorf(field, format string, args ...any) {
 
 func (c *checker) err() error {
 	if c.more > 0 {
-		c.errs = append(c.errs, fmt.Errorf("%s: and %d more mistakes", c.name, c.more))
+		c.errs = append(c.errs, fmt.Errorf("%s: and %d more errors", c.name, c.more))
 	}
 	return errors.Join(c.errs...)
 }
@@ -155,7 +155,7 @@ func (c *checker) oneOf(field string, raw json.RawMessage, supported ...string) 
 	if isNull(raw) && slices.Contains(supported, "null") || slices.Contains(supported, string(raw)) {
 		return
 	}
-	c.errorf(field, "%s: supported is %s", short(raw), strings.Join(supported, " or "))
+	c.errorf(field, "%s: expected %s", short(raw), strings.Join(supported, " or "))
 }
 
 // fields are the JSON texts supported for each field of an object, nil for
@@ -171,7 +171,7 @@ func (c *checker) object(path string, raw json.RawMessage, supported fields) {
 	}
 	for _, key := range sortedKeys(have) {
 		if _, known := supported[key]; !known {
-			c.errorf(path+"."+key, "%s: a field that is not supported", short(have[key]))
+			c.errorf(path+"."+key, "%s: unsupported field", short(have[key]))
 		}
 	}
 	for _, key := range sortedKeys(supported) {
@@ -197,14 +197,14 @@ func (c *checker) kind(path string, raw json.RawMessage, supported ...string) st
 		if slices.Contains(supported, "null") {
 			return "null"
 		}
-		c.errorf(path, "null: supported is %s", strings.Join(supported, " or "))
+		c.errorf(path, "null: expected %s", strings.Join(supported, " or "))
 		return ""
 	}
 	var object struct {
 		Type string `json:"type"`
 	}
 	if err := json.Unmarshal(raw, &object); err != nil || !slices.Contains(supported, object.Type) || object.Type == "null" {
-		c.errorf(path, "%s: supported is %s", short(raw), strings.Join(supported, " or "))
+		c.errorf(path, "%s: expected %s", short(raw), strings.Join(supported, " or "))
 		return ""
 	}
 	return object.Type
@@ -262,7 +262,7 @@ func (c *checker) preTokenizer(raw json.RawMessage, r *rules) {
 		r.pattern = c.split(paths[0], steps[0])
 		byteLevel["use_regex"] = []string{"false"}
 	default:
-		c.errorf(path, "%s: supported is ByteLevel alone or Split and ByteLevel, with or without Digits before", short(raw))
+		c.errorf(path, "%s: expected ByteLevel alone or Split and ByteLevel, with or without Digits before", short(raw))
 		return
 	}
 	last := len(steps) - 1
@@ -282,7 +282,7 @@ func (c *checker) split(path string, raw json.RawMessage) Pattern {
 			return Llama3
 		}
 	}
-	c.errorf(path+".pattern", "%s: supported is the regular expression of Qwen 2 or of Llama 3", short(step.Pattern))
+	c.errorf(path+".pattern", "%s: expected the regular expression of Qwen 2 or of Llama 3", short(step.Pattern))
 	return ""
 }
 

@@ -59,37 +59,37 @@ const (
 
 func TestWhatWouldChangeTheResultIsRefusedByName(t *testing.T) {
 	for name, test := range map[string]struct{ old, new, want string }{
-		"another version":             {`"version":"1.0"`, `"version":"2.0"`, `version: "2.0": supported is "1.0"`},
+		"another version":             {`"version":"1.0"`, `"version":"2.0"`, `version: "2.0": expected "1.0"`},
 		"no version":                  {`"version":"1.0",`, ``, `version: missing`},
-		"another normalizer":          {`"normalizer":null`, `"normalizer":{"type":"NFKC"}`, `normalizer: {"type":"NFKC"}: supported is null or NFC`},
-		"a setting of the normalizer": {`"normalizer":null`, `"normalizer":{"type":"NFC","x":1}`, `normalizer.x: 1: a field that is not supported`},
-		"no pre-tokenizer":            {preTokenizer, `null`, `pre_tokenizer: null: supported is Sequence or ByteLevel`},
-		"another pre-tokenizer":       {preTokenizer, `{"type":"Metaspace"}`, `pre_tokenizer: {"type":"Metaspace"}: supported`},
-		"a prefix space":              {preTokenizer, strings.Replace(preTokenizer, `"add_prefix_space":false`, `"add_prefix_space":true`, 1), `pre_tokenizer.add_prefix_space: true: supported is false`},
+		"another normalizer":          {`"normalizer":null`, `"normalizer":{"type":"NFKC"}`, `normalizer: {"type":"NFKC"}: expected null or NFC`},
+		"a setting of the normalizer": {`"normalizer":null`, `"normalizer":{"type":"NFC","x":1}`, `normalizer.x: 1: unsupported field`},
+		"no pre-tokenizer":            {preTokenizer, `null`, `pre_tokenizer: null: expected Sequence or ByteLevel`},
+		"another pre-tokenizer":       {preTokenizer, `{"type":"Metaspace"}`, `pre_tokenizer: {"type":"Metaspace"}: expected`},
+		"a prefix space":              {preTokenizer, strings.Replace(preTokenizer, `"add_prefix_space":false`, `"add_prefix_space":true`, 1), `pre_tokenizer.add_prefix_space: true: expected false`},
 		"no pattern":                  {preTokenizer, afterSplit, `pre_tokenizer.use_regex: false`},
 		"digits in groups": {
 			preTokenizer, `{"type":"Sequence","pretokenizers":[{"type":"Digits","individual_digits":false},` + preTokenizer + `]}`,
-			`pre_tokenizer.pretokenizers[0].individual_digits: false: supported is true`,
+			`pre_tokenizer.pretokenizers[0].individual_digits: false: expected true`,
 		},
 		"another expression": {
 			preTokenizer, `{"type":"Sequence","pretokenizers":[{"type":"Split","pattern":{"Regex":"\\s+"},"behavior":"Isolated","invert":false},` + afterSplit + `]}`,
-			`pre_tokenizer.pretokenizers[0].pattern: {"Regex":"\\s+"}: supported is the regular expression of Qwen 2 or of Llama 3`,
+			`pre_tokenizer.pretokenizers[0].pattern: {"Regex":"\\s+"}: expected the regular expression of Qwen 2 or of Llama 3`,
 		},
 		"another behaviour": {
 			preTokenizer, `{"type":"Sequence","pretokenizers":[{"type":"Split","pattern":{"String":" "},"behavior":"Removed","invert":true},` + afterSplit + `]}`,
-			`pre_tokenizer.pretokenizers[0].behavior: "Removed": supported is "Isolated"`,
+			`pre_tokenizer.pretokenizers[0].behavior: "Removed": expected "Isolated"`,
 		},
 		"two patterns": {
 			preTokenizer, `{"type":"Sequence","pretokenizers":[` + preTokenizer + `,` + preTokenizer + `]}`,
-			`supported is ByteLevel alone or Split and ByteLevel`,
+			`expected ByteLevel alone or Split and ByteLevel`,
 		},
 		"an empty sequence":          {preTokenizer, `{"type":"Sequence","pretokenizers":[]}`, `pre_tokenizer: `},
 		"an unlisted template token": {`"post_processor":null`, `"post_processor":{"type":"TemplateProcessing","single":[{"SpecialToken":{"id":"<s>","type_id":0}},{"Sequence":{"id":"A","type_id":0}}]}`, `post_processor.single: `},
 		"another post-processor":     {`"post_processor":null`, `"post_processor":{"type":"BertProcessing"}`, `post_processor: {"type":"BertProcessing"}`},
 		"one hidden in a sequence":   {`"post_processor":null`, `"post_processor":{"type":"Sequence","processors":[{"type":"ByteLevel"},{"type":"RobertaProcessing"}]}`, `post_processor.processors[1]: `},
 		"another decoder":            {`"decoder":{"type":"ByteLevel"`, `"decoder":{"type":"WordPiece"`, `decoder: {"type":"WordPiece"`},
-		"another model":              {`"type":"BPE"`, `"type":"Unigram"`, `model.type: "Unigram": supported is "BPE"`},
-		"dropout":                    {`"dropout":null`, `"dropout":0.1`, `model.dropout: 0.1: supported is null`},
+		"another model":              {`"type":"BPE"`, `"type":"Unigram"`, `model.type: "Unigram": expected "BPE"`},
+		"dropout":                    {`"dropout":null`, `"dropout":0.1`, `model.dropout: 0.1: expected null`},
 		"a prefix of subwords":       {`"continuing_subword_prefix":null`, `"continuing_subword_prefix":"##"`, `model.continuing_subword_prefix: "##"`},
 		"a suffix of words":          {`"end_of_word_suffix":null`, `"end_of_word_suffix":"</w>"`, `model.end_of_word_suffix: "</w>"`},
 		"byte fallback":              {`"byte_fallback":false`, `"byte_fallback":true`, `model.byte_fallback: true`},
@@ -101,11 +101,11 @@ func TestWhatWouldChangeTheResultIsRefusedByName(t *testing.T) {
 		"merges that are no list":    {`[["a","b"]]`, `{}`, `model.merges: {}: must be a list`},
 		"an id twice":                {`"ab":256`, `"ab":255`, `model.vocab: id 255 belongs to two tokens`},
 		"a token twice":              {`"ab":256`, `"ab":256,"ab":257`, `model.vocab: token "ab" appears twice, with ids 256 and 257`},
-		"a huge id":                  {`"ab":256`, `"ab":999999999`, `model.vocab: token "ab": id 999999999: supported are ids from 0 to 1048575`},
+		"a huge id":                  {`"ab":256`, `"ab":999999999`, `model.vocab: token "ab": id 999999999: expected ids from 0 to 1048575`},
 		"a fraction as id":           {`"ab":256`, `"ab":256.5`, `model.vocab: token "ab": its id must be an integer`},
 		"a string as id":             {`"ab":256`, `"ab":"256"`, `model.vocab: token "ab": its id must be an integer`},
 		"an empty token":             {`"ab":256`, `"ab":256,"":257`, `model.vocab: id 257: a token must not be empty`},
-		"a stripping token":          {`"added_tokens":[]`, `"added_tokens":[` + strings.Replace(added(257, "<x>"), `"lstrip":false`, `"lstrip":true`, 1) + `]`, `added_tokens[0] "<x>": lstrip is true: supported is false`},
+		"a stripping token":          {`"added_tokens":[]`, `"added_tokens":[` + strings.Replace(added(257, "<x>"), `"lstrip":false`, `"lstrip":true`, 1) + `]`, `added_tokens[0] "<x>": lstrip is true: expected false`},
 		"a single word":              {`"added_tokens":[]`, `"added_tokens":[` + strings.Replace(added(257, "<x>"), `"single_word":false`, `"single_word":true`, 1) + `]`, `single_word is true`},
 		"an empty added token":       {`"added_tokens":[]`, `"added_tokens":[` + added(257, "") + `]`, `content must not be empty`},
 		"an added token twice":       {`"added_tokens":[]`, `"added_tokens":[` + added(257, "<x>") + `,` + added(258, "<x>") + `]`, `added_tokens[1] "<x>": its content appears twice`},
@@ -162,7 +162,7 @@ func TestAllMistakesAreReportedAtOnce(t *testing.T) {
 		}
 	}
 	_, err = Parse([]byte(edit(t, `[["a","b"]]`, `[`+strings.Repeat(`["x","y"],`, 99)+`["x","y"]]`)), "f")
-	if err == nil || !strings.Contains(err.Error(), "f: and 80 more mistakes") {
+	if err == nil || !strings.Contains(err.Error(), "f: and 80 more errors") {
 		t.Errorf("a hundred mistakes: %v", err)
 	}
 }

@@ -27,7 +27,7 @@ func (c *checker) vocab(raw json.RawMessage) ([]modelToken, map[string]int32) {
 			c.errorf("model.vocab", "token %q: its id must be an integer", token)
 			return nil, nil
 		case id < 0 || id >= maxVocab:
-			c.errorf("model.vocab", "token %q: id %d: supported are ids from 0 to %d", token, id, maxVocab-1)
+			c.errorf("model.vocab", "token %q: id %d: expected ids from 0 to %d", token, id, maxVocab-1)
 		case token == "":
 			c.errorf("model.vocab", "id %d: a token must not be empty", id)
 		default:
@@ -141,12 +141,12 @@ func (c *checker) addedTokens(raw json.RawMessage, extra []addedTokenJSON, model
 			set  bool
 		}{{"single_word", a.SingleWord}, {"lstrip", a.LStrip}, {"rstrip", a.RStrip}} {
 			if flag.set {
-				c.errorf(path, "%s is true: supported is false", flag.name)
+				c.errorf(path, "%s is true: expected false", flag.name)
 			}
 		}
 		switch {
 		case a.ID < 0 || a.ID >= maxVocab:
-			c.errorf(path, "id %d: supported are ids from 0 to %d", a.ID, maxVocab-1)
+			c.errorf(path, "id %d: expected ids from 0 to %d", a.ID, maxVocab-1)
 			continue
 		case a.Content == "":
 			c.errorf(path, "content must not be empty")

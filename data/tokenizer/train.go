@@ -27,7 +27,7 @@ type TooLittleError struct {
 }
 
 func (e *TooLittleError) Error() string {
-	return fmt.Sprintf("tokenizer: the text is too little for a vocabulary of %d entries: after %d no pair of tokens occurs twice; give more text or ask for at most %d",
+	return fmt.Sprintf("tokenizer: the text is too short for a vocabulary of %d entries: after %d no pair of tokens occurs twice; give more text or ask for at most %d",
 		e.VocabSize, e.Most, e.Most)
 }
 
@@ -85,7 +85,7 @@ func Train(texts iter.Seq2[string, error], o Options) (*Tokenizer, error) {
 		name := model[best.left()].name + model[best.right()].name
 		id, known := ids[name]
 		if known && int(id) >= wanted {
-			return nil, fmt.Errorf("tokenizer: special token %q is also a token that the text teaches; choose another", name)
+			return nil, fmt.Errorf("tokenizer: special token %q is also learned from the text; choose another", name)
 		}
 		if !known {
 			id = int32(len(model))
@@ -108,7 +108,7 @@ func Train(texts iter.Seq2[string, error], o Options) (*Tokenizer, error) {
 func (o *Options) check() error {
 	var errs []error
 	if o.Pattern != Qwen2 && o.Pattern != GPT2 && o.Pattern != Llama3 {
-		errs = append(errs, fmt.Errorf("tokenizer: pattern %q: supported are %s, %s and %s", o.Pattern, Qwen2, GPT2, Llama3))
+		errs = append(errs, fmt.Errorf("tokenizer: pattern %q: expected %s, %s or %s", o.Pattern, Qwen2, GPT2, Llama3))
 	}
 	if least := 256 + len(o.SpecialTokens); o.VocabSize < least || o.VocabSize > maxVocab {
 		errs = append(errs, fmt.Errorf("tokenizer: vocabulary size %d: must be from %d (256 bytes and %d special tokens) to %d", o.VocabSize, least, len(o.SpecialTokens), maxVocab))

@@ -148,13 +148,13 @@ func TestMistakesInTheOptionsAreAllNamed(t *testing.T) {
 	if err == nil {
 		t.Fatal("accepted")
 	}
-	for _, want := range []string{"vocabulary size 5: must be from 261", `pattern "words": supported are qwen2, gpt2 and llama3`, `special token "": `, `special token "<a>": appears twice`, `special token "x": is the name of a byte`, `special token "\xff": `} {
+	for _, want := range []string{"vocabulary size 5: must be from 261", `pattern "words": expected qwen2, gpt2 or llama3`, `special token "": `, `special token "<a>": appears twice`, `special token "x": is the name of a byte`, `special token "\xff": `} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("%q is not in %q", want, err)
 		}
 	}
 	_, err = Train(texts(strings.Repeat("so no go ", 30)), Options{VocabSize: 270, SpecialTokens: []string{"Ġno"}})
-	if err == nil || !strings.Contains(err.Error(), `special token "Ġno" is also a token that the text teaches`) {
+	if err == nil || !strings.Contains(err.Error(), `special token "Ġno" is also learned from the text`) {
 		t.Errorf("got %v", err)
 	}
 }
