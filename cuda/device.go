@@ -222,7 +222,7 @@ func (g *gpu) alloc(size int64, in device.Memory) (device.Buffer, error) {
 		e.Detail = fmt.Sprintf("%d bytes of %v memory", size, in)
 		var unused, total C.size_t
 		if C.call_cuMemGetInfo(table, &unused, &total) == 0 {
-			e.Detail += fmt.Sprintf(", of which the device has %d free of %d", unused, total)
+			e.Detail += fmt.Sprintf("; the device has %d free of %d", unused, total)
 		}
 		return device.Buffer{}, e
 	}
@@ -231,7 +231,7 @@ func (g *gpu) alloc(size int64, in device.Memory) (device.Buffer, error) {
 		err = g.failed(C.call_cuStreamSynchronize(table, g.filling), "cuStreamSynchronize")
 	}
 	if err == nil && at%256 != 0 {
-		err = fmt.Errorf("cuda: %s: the driver gives memory at %#x, which is no multiple of 256", g.name, uint64(at))
+		err = fmt.Errorf("cuda: %s: the driver returned address %#x, which is not 256-byte aligned", g.name, uint64(at))
 	}
 	if err != nil {
 		C.call_cuMemFree(table, at)
@@ -247,13 +247,13 @@ func (g *gpu) allocHost(size int64) (device.Buffer, error) {
 	var host unsafe.Pointer
 	if r := C.call_cuMemHostAlloc(table, &host, C.size_t(size), portable|mapped); r != 0 {
 		e := g.driver.failure(r, "cuMemHostAlloc", g.name)
-		e.Detail = fmt.Sprintf("%d bytes of the host's memory, pinned", size)
+		e.Detail = fmt.Sprintf("%d bytes of pinned host memory", size)
 		return device.Buffer{}, e
 	}
 	var at C.CUdeviceptr
 	err := g.failed(C.call_cuMemHostGetDevicePointer(table, &at, host, 0), "cuMemHostGetDevicePointer")
 	if err == nil && uintptr(at) != uintptr(host) {
-		err = fmt.Errorf("cuda: %s sees the host's memory at other addresses (%#x for %p), which is not supported", g.name, uint64(at), host)
+		err = fmt.Errorf("cuda: %s maps host memory at a different address (%#x for %p), which is not supported", g.name, uint64(at), host)
 	}
 	if err != nil {
 		C.call_cuMemFreeHost(table, host)

@@ -100,7 +100,7 @@ func TestMemoryIsZeroedAlignedAndFreedOnce(t *testing.T) {
 	}
 	c.fail("cuMemAlloc_v2", 2, 0)
 	_, err := d.Alloc(5<<30, device.Local)
-	const want = "device 0: cuMemAlloc: CUDA_ERROR_OUT_OF_MEMORY (2): out of memory: 5368709120 bytes of local memory, of which the device has 1048576 free of 25769803776; another process may hold the memory; nvidia-smi shows which"
+	const want = "device 0: cuMemAlloc: CUDA_ERROR_OUT_OF_MEMORY (2): out of memory: 5368709120 bytes of local memory; the device has 1048576 free of 25769803776; another process may hold the memory; nvidia-smi shows which"
 	if err == nil || err.Error() != want {
 		t.Errorf("%v\nwant %s", err, want)
 	}
@@ -253,8 +253,8 @@ func TestWhatTheGPUFindsLaterIsToldBySync(t *testing.T) {
 		ops  int
 		want string
 	}{
-		{1, "this stream had started SwiGLU; cuda.Options.Synchronous finds which operation it was"},
-		{3, "this stream had started 3 operations, SwiGLU to Fill; cuda.Options.Synchronous finds which it was"},
+		{1, "this stream had started SwiGLU; set cuda.Options.Synchronous to find the failing operation"},
+		{3, "this stream had started 3 operations, SwiGLU to Fill; set cuda.Options.Synchronous to find the failing one"},
 	} {
 		d, control := testDevice(t, Options{})
 		s := d.NewStream("a")
@@ -266,7 +266,7 @@ func TestWhatTheGPUFindsLaterIsToldBySync(t *testing.T) {
 			s.Launch(&device.Fill{Dst: op.Out, N: 100})
 		}
 		control.fail("cuEventSynchronize", 700, 0)
-		want := "stream a: cuEventSynchronize: CUDA_ERROR_ILLEGAL_ADDRESS (700): an illegal memory access was encountered: " + c.want + "; work that was started earlier on this device did it, and nothing more can be done on it"
+		want := "stream a: cuEventSynchronize: CUDA_ERROR_ILLEGAL_ADDRESS (700): an illegal memory access was encountered: " + c.want + "; earlier asynchronous work caused this, and the device is unusable until the process restarts"
 		if err := s.Sync(); err == nil || err.Error() != want {
 			t.Errorf("%v\nwant %s", err, want)
 		}
@@ -317,10 +317,10 @@ func TestWhatNoKernelCanDoIsTheStreamsError(t *testing.T) {
 	wrong := *good
 	wrong.N = 99
 	for want, op := range map[string]device.Op{
-		"stream a: cuda: SwiGLU: operand Out (400 bytes at 0x":                                       &beyond,
-		"stream a: cuda: SwiGLU: operand Up (400 bytes at 0x0) does not lie in a buffer of device 0": &unbound,
-		"stream a: cuda: SwiGLU: Gate has 100 elements, want 99":                                     &wrong,
-		"stream a: cuda: SwiGLU: operands of f64: ":                                                  &device.SwiGLU{Gate: f64(0), Up: f64(1), Out: f64(2), N: 100},
+		"stream a: cuda: SwiGLU: operand Out (400 bytes at 0x":                                     &beyond,
+		"stream a: cuda: SwiGLU: operand Up (400 bytes at 0x0) is not inside a buffer of device 0": &unbound,
+		"stream a: cuda: SwiGLU: Gate has 100 elements, want 99":                                   &wrong,
+		"stream a: cuda: SwiGLU: operands of f64: ":                                                &device.SwiGLU{Gate: f64(0), Up: f64(1), Out: f64(2), N: 100},
 		"stream a: no link":               &native{func() error { return errors.New("no link") }},
 		"stream a: native: of somebody\n": &native{func() error { panic("of somebody") }},
 	} {
@@ -399,7 +399,7 @@ func TestAnEventOfAnotherDeviceIsAMistake(t *testing.T) {
 	d, _ := testDevice(t, Options{})
 	other, _ := testDevice(t, Options{})
 	defer func() {
-		if p := recover(); p == nil || !strings.Contains(fmt.Sprint(p), "stream a of device 0 is given an event of another device") {
+		if p := recover(); p == nil || !strings.Contains(fmt.Sprint(p), "stream a of device 0 cannot use an event of another device") {
 			t.Error(p)
 		}
 	}()
@@ -480,7 +480,7 @@ func TestWhateverFailsAtTheStartIsNamedAndTheRestGivenBack(t *testing.T) {
 		if c.Live != 0 {
 			t.Errorf("%s fails: %d things were not given back", call, c.Live)
 		}
-		if call == "cuModuleLoadDataEx" && !strings.Contains(err.Error(), " of kernels: cuModuleLoadDataEx: CUDA_ERROR_ILLEGAL_ADDRESS (700): an illegal memory access was encountered: ptxas fatal : line 7 of ") {
+		if call == "cuModuleLoadDataEx" && !strings.Contains(err.Error(), "kernel module adamw: cuModuleLoadDataEx: CUDA_ERROR_ILLEGAL_ADDRESS (700): an illegal memory access was encountered: ptxas fatal : line 7 of ") {
 			t.Error(err)
 		}
 	}

@@ -1,18 +1,18 @@
-// Package cuda is device.Device on NVIDIA GPUs. It opens the driver and cuBLAS
-// at run time, so that nothing of NVIDIA's is needed where it is built or where
-// there is no GPU, and runs operations as kernels of package kernels, compiled
-// by the driver from PTX, and as products of cuBLAS.
+// Package cuda implements device.Device on NVIDIA GPUs. GEMMs run in cuBLAS. Other
+// operations run as the kernels of package kernels, which the driver compiles from
+// PTX. The package knows nothing of models or ranks.
 //
-// It knows operations, and neither models nor ranks. What it calls through is
-// tables of functions (table.h, blas.h), which a simulator may fill as well.
+// The driver and cuBLAS are loaded at run time and called through function tables
+// (table.h, blas.h), which the simulator can also fill. Building, and running on a
+// CPU, need no NVIDIA software.
 //
-// Sources.Find says what a machine has, Open takes it, and New makes a device
-// of one GPU. A device has one thread, on which the GPU's primary context is
-// current: it makes all calls, in the order in which they were asked for, and
-// never waits for the GPU in a step; whoever calls Sync waits on a thread of
-// their own. An operation becomes calls when it is launched for the first time,
-// and again only where it has changed, so a step allocates nothing.
+// [Sources.Find] reports the installed libraries and GPUs, [Open] loads the driver,
+// and [New] opens one GPU. Each device owns an OS thread on which the GPU's primary
+// context is current. That thread issues all calls in submission order and does not
+// synchronize with the GPU during a step; Sync blocks only its caller. An operation
+// is lowered to driver calls on its first launch and again only if it changes, so a
+// steady-state step allocates nothing.
 //
-// Addresses are numbers here (device.Addr, CUdeviceptr) and never Go pointers.
-// Of the memory that a device gives out, the host sees only what is Pinned.
+// Device addresses are integers (device.Addr, CUdeviceptr), never Go pointers. The
+// host can access only Pinned buffers.
 package cuda

@@ -83,7 +83,7 @@ func (s Sources) candidates(w wanted) (list []candidate, err error) {
 	if w.override != "" {
 		if file := s.env(w.override); file != "" {
 			if _, err = os.Stat(file); err != nil {
-				return nil, fmt.Errorf("%s: %w; let it name the library's file, or unset it", w.override, err)
+				return nil, fmt.Errorf("%s: %w; set it to the library's path, or unset it", w.override, err)
 			}
 			// The loader would look for a name without a folder in the system's alone.
 			if file, err = filepath.Abs(file); err != nil {
@@ -178,19 +178,19 @@ func (s Sources) sitePackages() (list []string) {
 
 // missing says that none of the candidates is there, and what to do.
 func (w wanted) missing(s Sources, failures []string) error {
-	text := fmt.Sprintf("%s is not here: not where the system looks", w.sonames[0])
+	text := fmt.Sprintf("%s was not found on the system library path", w.sonames[0])
 	if folders := s.folders(w); len(folders) > 0 {
-		text += fmt.Sprintf(", and not in any of %s", strings.Join(folders, ", "))
+		text += fmt.Sprintf(" or in %s", strings.Join(folders, ", "))
 	}
 	if len(failures) > 0 {
 		text = fmt.Sprintf("%s cannot be opened: %s", w.sonames[0], strings.Join(failures, "; "))
 	}
-	remedy := fmt.Sprintf("install NVIDIA's wheel of it (pip install %s)", w.wheel())
+	remedy := fmt.Sprintf("install it (pip install %s)", w.wheel())
 	if w.name == driver.name {
 		remedy = "install NVIDIA's driver, or start the container with its GPUs (docker run --gpus all, nvidia.com/gpu in Kubernetes)"
 	}
 	if w.override != "" {
-		remedy += fmt.Sprintf(", or let %s name its file", w.override)
+		remedy += fmt.Sprintf(", or set %s to its path", w.override)
 	}
 	return fmt.Errorf("%w: %s; %s", ErrNoLibrary, text, remedy)
 }

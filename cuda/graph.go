@@ -87,7 +87,7 @@ func (s *stream) unwatched(ops []device.Op) error {
 	}
 	for _, op := range ops {
 		if _, ok := op.(Watched); ok {
-			return fmt.Errorf("stream %s: %s cannot be in a list of operations that becomes a graph: launch it by itself", s.name, device.Name(op))
+			return fmt.Errorf("stream %s: %s cannot be captured in a CUDA graph; launch it separately", s.name, device.Name(op))
 		}
 	}
 	return nil

@@ -178,7 +178,7 @@ func TestWhatIsWatchedIsRefusedInAListThatBecomesAGraph(t *testing.T) {
 		s := d.NewStream("reduce").(lister)
 		s.LaunchAll(ops)
 		err := s.Sync()
-		if graphs != (err != nil && strings.Contains(err.Error(), "stream reduce: watched cannot be in a list of operations that becomes a graph")) {
+		if graphs != (err != nil && strings.Contains(err.Error(), "stream reduce: watched cannot be captured in a CUDA graph")) {
 			t.Errorf("graphs %v: %v", graphs, err)
 		}
 	}

@@ -43,7 +43,7 @@ func (g *gpu) compile(name, text string) (m C.CUmodule, err error) {
 	defer C.free(unsafe.Pointer(ptx))
 	defer C.free(unsafe.Pointer(log))
 	if r := C.gofsdp_compile(g.driver.table, &m, ptx, log, size); r != 0 {
-		e := g.driver.failure(r, "cuModuleLoadDataEx", fmt.Sprintf("%s: module %s of kernels", g.name, name))
+		e := g.driver.failure(r, "cuModuleLoadDataEx", fmt.Sprintf("%s: kernel module %s", g.name, name))
 		e.Detail = strings.TrimSpace(C.GoString(log))
 		return nil, e
 	}
@@ -67,7 +67,7 @@ func (g *gpu) function(m C.CUmodule, k kernels.Kernel, p Properties) (f C.CUfunc
 		return nil, g.driver.failure(r, "cuModuleGetFunction", fmt.Sprintf("%s: kernel %s of module %s", g.name, k.Name, k.Module))
 	}
 	if int64(k.Shared) > p.Shared {
-		return nil, fmt.Errorf("cuda: %s, %s, has %d bytes of shared memory for a block, and kernel %s needs %d", g.name, p.Name, p.Shared, k.Name, k.Shared)
+		return nil, fmt.Errorf("cuda: %s (%s) has %d bytes of shared memory per block, but kernel %s needs %d", g.name, p.Name, p.Shared, k.Name, k.Shared)
 	}
 	if k.Shared > withoutConsent {
 		if r := C.call_cuFuncSetAttribute(g.driver.table, f, maxDynamicShared, C.int(k.Shared)); r != 0 {

@@ -52,7 +52,7 @@ func (g *gpu) Mark(e device.Event, stream unsafe.Pointer) error {
 	mine, ok := e.(*event)
 	switch {
 	case !ok || mine.gpu != g:
-		panic(fmt.Sprintf("cuda: %s is to record an event of another device", g.name))
+		panic(fmt.Sprintf("cuda: %s cannot record an event of another device", g.name))
 	case mine.broken != nil:
 		return mine.broken
 	}

@@ -36,7 +36,7 @@ func Open(s Sources) (*Driver, error) {
 	}
 	handle, _, lib, err := s.openBLAS(d.version)
 	if err != nil {
-		d.noBLAS = fmt.Errorf("cuda: matrix products need cuBLAS: %w", err)
+		d.noBLAS = fmt.Errorf("cuda: GEMM needs cuBLAS: %w", err)
 		return d, nil
 	}
 	d.blas, d.noBLAS = fillBLAS(handle, lib)
@@ -49,7 +49,7 @@ func fillBLAS(handle unsafe.Pointer, lib Library) (*C.gofsdp_blas, error) {
 	var missing [4]*C.char
 	if lacks := int(C.gofsdp_fill_blas(handle, table, &missing[0], C.int(len(missing)))); lacks > 0 {
 		C.free(unsafe.Pointer(table))
-		return nil, fmt.Errorf("cuda: %s (%s, version %s) has no %s; one of CUDA 12 or 13 is needed: install NVIDIA's wheel of it (pip install nvidia-cublas-cu12), or let %s name its file", lib.Name, lib.Path, lib.Version, named(missing[:], lacks), OverrideBLAS)
+		return nil, fmt.Errorf("cuda: %s (%s, version %s) has no %s; cuBLAS 12 or 13 is needed: install it (pip install nvidia-cublas-cu12), or set %s to its path", lib.Name, lib.Path, lib.Version, named(missing[:], lacks), OverrideBLAS)
 	}
 	return table, nil
 }
@@ -106,7 +106,7 @@ func (d *Driver) described() string {
 		s += " (" + d.library.Path + ")"
 	}
 	if d.version > 0 {
-		s += ", of CUDA " + versionText(d.version) + ","
+		s += ", for CUDA " + versionText(d.version) + ","
 	}
 	return s
 }
@@ -119,13 +119,13 @@ func (d *Driver) start() error {
 	}
 	switch r := C.call_cuInit(d.table, 0); {
 	case r == noDevice:
-		return fmt.Errorf("%w: %s is here and sees no GPU; a container gets its GPUs from its runtime (docker run --gpus all, nvidia.com/gpu in Kubernetes), and CUDA_VISIBLE_DEVICES hides them", ErrNoDevice, d.described())
+		return fmt.Errorf("%w: %s found no GPU; give the container GPUs (docker run --gpus all, nvidia.com/gpu in Kubernetes) and check CUDA_VISIBLE_DEVICES", ErrNoDevice, d.described())
 	case r != 0:
 		return d.failure(r, "cuInit", "the driver")
 	}
 	n, err := d.Count()
 	if err == nil && n == 0 {
-		err = fmt.Errorf("%w: %s is here and counts no GPU; CUDA_VISIBLE_DEVICES may hide them", ErrNoDevice, d.described())
+		err = fmt.Errorf("%w: %s reports 0 GPUs; check CUDA_VISIBLE_DEVICES", ErrNoDevice, d.described())
 	}
 	return err
 }
@@ -169,7 +169,7 @@ func (d *Driver) Properties(ordinal int) (Properties, error) {
 	}
 	if ask("cuDeviceGet", C.call_cuDeviceGet(d.table, &dev, C.int(ordinal))); err != nil {
 		if n, _ := d.Count(); ordinal >= n {
-			err = fmt.Errorf("there are %d devices, counted from 0: %w", n, err)
+			err = fmt.Errorf("there are %d devices, numbered from 0: %w", n, err)
 		}
 		return p, err
 	}
@@ -192,7 +192,7 @@ func (d *Driver) Properties(ordinal int) (Properties, error) {
 
 // failure makes an error of a result, with CUDA's own words for it.
 func (d *Driver) failure(r C.CUresult, call, where string) *Error {
-	e := &Error{Call: call, Code: int(r), Where: where, Name: "unknown error", Text: "the driver has no words for it"}
+	e := &Error{Call: call, Code: int(r), Where: where, Name: "unknown error", Text: "no description from the driver"}
 	var text *C.char
 	if C.call_cuGetErrorName(d.table, r, &text) == 0 && text != nil {
 		e.Name = C.GoString(text)
@@ -235,7 +235,7 @@ func (s Sources) load(w wanted) (unsafe.Pointer, Library, error) {
 		return handle, lib, nil
 	}
 	if w.override != "" && s.env(w.override) != "" {
-		return fail(fmt.Errorf("%w: %s: %s; let it name the library's file, or unset it", ErrNoLibrary, w.override, strings.Join(failures, "; ")))
+		return fail(fmt.Errorf("%w: %s: %s; set it to the library's path, or unset it", ErrNoLibrary, w.override, strings.Join(failures, "; ")))
 	}
 	return fail(w.missing(s, failures))
 }

@@ -16,7 +16,7 @@ func TestAMachineWithoutADriverIsToldWhatToInstall(t *testing.T) {
 	}
 	s := Sources{Root: t.TempDir(), Env: func(string) string { return "" }}
 	_, err := Open(s)
-	if !errors.Is(err, ErrNoLibrary) || !strings.Contains(err.Error(), "libcuda.so.1 is not here") ||
+	if !errors.Is(err, ErrNoLibrary) || !strings.Contains(err.Error(), "libcuda.so.1 was not found") ||
 		!strings.Contains(err.Error(), "GOFSDP_LIBCUDA") || errors.Is(err, ErrNoDevice) {
 		t.Fatal(err)
 	}
@@ -27,7 +27,7 @@ func TestAMachineWithoutADriverIsToldWhatToInstall(t *testing.T) {
 
 func TestAFileThatIsNoLibraryIsNamed(t *testing.T) {
 	s := image(t, map[string]string{OverrideDriver: "ROOT/libcuda.so.1"}, "/libcuda.so.1")
-	says := ": GOFSDP_LIBCUDA: " + s.Root + "/libcuda.so.1: file too short; let it name the library's file, or unset it"
+	says := ": GOFSDP_LIBCUDA: " + s.Root + "/libcuda.so.1: file too short; set it to the library's path, or unset it"
 	if _, err := Open(s); !errors.Is(err, ErrNoLibrary) || !strings.HasSuffix(err.Error(), says) {
 		t.Fatal(err)
 	}
@@ -49,31 +49,31 @@ func TestADriverAnswersByWhatItIs(t *testing.T) {
 		"found": {state: Ready},
 		"no device": {
 			set: func(c *control) { c.Init = 100 }, state: NoDevice,
-			want: []string{"no device: libcuda.so.535.161.08 (", "of CUDA 12.4, is here and sees no GPU", "--gpus all"},
+			want: []string{"no device: libcuda.so.535.161.08 (", "for CUDA 12.4, found no GPU", "--gpus all"},
 		},
 		"a driver that counts none": {
 			set: func(c *control) { c.Devices = 0 }, state: NoDevice,
-			want: []string{"no device: ", "counts no GPU; CUDA_VISIBLE_DEVICES"},
+			want: []string{"no device: ", "reports 0 GPUs; check CUDA_VISIBLE_DEVICES"},
 		},
 		"the toolkit's stub": {
 			set: func(c *control) { c.Init = 34 }, state: Unusable,
-			want: []string{"the driver: cuInit: unknown error (34)", "stub for linking"},
+			want: []string{"the driver: cuInit: unknown error (34)", "link-time stub"},
 		},
 		"another release than the kernel's": {
 			set: func(c *control) { c.Init = 803 }, state: Unusable,
-			want: []string{"(803)", "of different releases"},
+			want: []string{"(803)", "different versions"},
 		},
 		"too old": {
 			set: func(c *control) { c.Version = 11080 }, state: Unusable,
-			want: []string{"of CUDA 11.8, is too old; the kernels need a driver of CUDA 12.2 (R535) or newer", "cuda-compat"},
+			want: []string{"for CUDA 11.8, is too old; a driver for CUDA 12.2 (R535) or newer is needed", "cuda-compat"},
 		},
 		"functions missing": {
 			set: func(c *control) { c.Version = 11020 }, flags: []string{"-DWITHOUT_GRAPHS"}, state: Unusable,
-			want: []string{"of CUDA 11.2, has no cuStreamBeginCapture_v2, cuStreamEndCapture, cuGraphInstantiateWithFlags, cuGraphLaunch, 2 more; "},
+			want: []string{"for CUDA 11.2, has no cuStreamBeginCapture_v2, cuStreamEndCapture, cuGraphInstantiateWithFlags, cuGraphLaunch, 2 more; "},
 		},
 		"a GPU without bf16": {
 			set: func(c *control) { c.Major = 7 }, state: Unusable,
-			want: []string{"device 0, Test GPU 0, is of compute capability 7.9 and has no bf16"},
+			want: []string{"device 0 (Test GPU 0) has compute capability 7.9 and no bf16"},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -117,7 +117,7 @@ func TestDevicesAreDescribed(t *testing.T) {
 	if err != nil || d.Version() != "12.4" {
 		t.Fatal(err, d)
 	}
-	if _, err := New(d, Options{Ordinal: 2}); err == nil || !strings.HasPrefix(err.Error(), "there are 2 devices, counted from 0: device 2: cuDeviceGet: ") {
+	if _, err := New(d, Options{Ordinal: 2}); err == nil || !strings.HasPrefix(err.Error(), "there are 2 devices, numbered from 0: device 2: cuDeviceGet: ") {
 		t.Fatal(err)
 	}
 }
@@ -141,7 +141,7 @@ func TestLinksToALibraryAreFollowed(t *testing.T) {
 func TestCuBLASAndNCCLAreFoundInWheels(t *testing.T) {
 	const site = "/opt/venv/lib/python3.13/site-packages/nvidia/"
 	nothing := Sources{Root: t.TempDir(), Env: func(string) string { return "" }}
-	if r := nothing.Find(); r.NCCL.Path == "" && (!strings.Contains(r.NCCL.Problem, "no library: libnccl.so.2 is not here") || !strings.Contains(r.NCCL.Problem, OverrideNCCL)) {
+	if r := nothing.Find(); r.NCCL.Path == "" && (!strings.Contains(r.NCCL.Problem, "no library: libnccl.so.2 was not found") || !strings.Contains(r.NCCL.Problem, OverrideNCCL)) {
 		t.Errorf("%+v", r.NCCL)
 	}
 	for name, c := range map[string]struct {

@@ -14,7 +14,7 @@ type Driver struct{}
 
 // Open says that this build has no CUDA.
 func Open(Sources) (*Driver, error) {
-	return nil, fmt.Errorf("%w: CUDA needs a build with cgo for Linux, and this is one of %s without; build with CGO_ENABLED=1 and a C compiler", ErrNoLibrary, runtime.GOOS)
+	return nil, fmt.Errorf("%w: CUDA needs a build with cgo for Linux (this binary is for %s); build on Linux with CGO_ENABLED=1 and a C compiler", ErrNoLibrary, runtime.GOOS)
 }
 
 // Find says that this build has no CUDA.

@@ -12,6 +12,6 @@ import "unsafe"
 // their functions give must look like addresses that are not Go's: none below 4096, which Go's memory
 // management takes for mistakes.
 func OpenTable(table, blas unsafe.Pointer) (*Driver, error) {
-	d := &Driver{table: (*C.gofsdp_driver)(table), blas: (*C.gofsdp_blas)(blas), library: Library{Name: "a table"}}
+	d := &Driver{table: (*C.gofsdp_driver)(table), blas: (*C.gofsdp_blas)(blas), library: Library{Name: "the simulated driver"}}
 	return d, d.start()
 }

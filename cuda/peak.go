@@ -92,7 +92,7 @@ func (g *gpu) peak(typ device.DType, n int, d time.Duration) (rate float64, err 
 		return 0, err
 	}
 	if took <= 0 {
-		return 0, fmt.Errorf("cuda: %s: %d products took no time", g.name, times)
+		return 0, fmt.Errorf("cuda: %s: the timer measured zero for %d GEMMs", g.name, times)
 	}
 	return 2 * float64(n) * float64(whole) * float64(times) / took.Seconds(), nil
 }
@@ -112,7 +112,7 @@ func draw(t device.Tensor) error {
 			x[i] = device.ToBF16(float32(r.NormFloat64()))
 		}
 	default:
-		return fmt.Errorf("cuda: the peak of products of %s is not measured: f32 and bf16 are", t.Type)
+		return fmt.Errorf("cuda: cannot measure peak GEMM throughput for %s: only f32 and bf16 are supported", t.Type)
 	}
 	return nil
 }

@@ -52,13 +52,13 @@ func (g *gpu) products(o *device.MatMul, s *stream) ([]part, error) {
 		return nil, fmt.Errorf("cuda: MatMul: "+format, args...)
 	}
 	if g.driver.blas == nil {
-		return fail("there is no cuBLAS for products")
+		return fail("cuBLAS is not loaded")
 	}
 	if o.A.Type != device.F32 && o.A.Type != device.BF16 {
-		return fail("operands of %s: cuBLAS is called for f32 and bf16", o.A.Type)
+		return fail("unsupported operand type %s, want f32 or bf16", o.A.Type)
 	}
 	if max(o.M, o.N, o.K) > math.MaxInt32 {
-		return fail("sizes %d × %d × %d are more than cuBLAS counts", o.M, o.N, o.K)
+		return fail("sizes %d × %d × %d exceed the 32-bit limit of cuBLAS", o.M, o.N, o.K)
 	}
 	p := C.gofsdp_product{
 		m: C.int(o.N), n: C.int(o.M), k: C.int(o.K), ldc: C.int(o.N), lda: C.int(o.N), ldb: C.int(o.K),
@@ -213,7 +213,7 @@ func (m *multiplier) open(s *stream) error {
 	}
 	if r := C.gofsdp_blas_open(g.driver.blas, &m.handle, s.handle, m.workspace, g.workspace); r != 0 {
 		e := blasFailure(r, "cublasCreate", g.name)
-		e.Detail = "a handle with its stream and workspace"
+		e.Detail = "creating a cuBLAS handle"
 		return e
 	}
 	return nil
@@ -234,7 +234,7 @@ func (m *multiplier) close(g *gpu) (err error) {
 }
 
 func blasFailure(r C.cublasStatus_t, call, where string) *Error {
-	e := &Error{Call: call, Code: int(r), Name: "unknown status", Text: "cuBLAS refuses", Where: where}
+	e := &Error{Call: call, Code: int(r), Name: "unknown status", Text: "the cuBLAS call failed", Where: where}
 	if s, ok := statuses[int(r)]; ok {
 		e.Name, e.Text = s[0], s[1]
 	}
@@ -243,13 +243,13 @@ func blasFailure(r C.cublasStatus_t, call, where string) *Error {
 
 // statuses are those of cublasStatus_t.
 var statuses = map[int][2]string{
-	1:  {"CUBLAS_STATUS_NOT_INITIALIZED", "cuBLAS finds no driver that it can use: that of CUDA 13 needs a driver of CUDA 13 (R580)"},
-	3:  {"CUBLAS_STATUS_ALLOC_FAILED", "cuBLAS finds no memory on the device"},
-	7:  {"CUBLAS_STATUS_INVALID_VALUE", "a size or an address is wrong"},
-	8:  {"CUBLAS_STATUS_ARCH_MISMATCH", "the device lacks what was asked for"},
-	11: {"CUBLAS_STATUS_MAPPING_ERROR", "memory cannot be reached"},
-	13: {"CUBLAS_STATUS_EXECUTION_FAILED", "a kernel of cuBLAS could not be started"},
-	14: {"CUBLAS_STATUS_INTERNAL_ERROR", "something failed inside cuBLAS"},
-	15: {"CUBLAS_STATUS_NOT_SUPPORTED", "cuBLAS has no product of these types"},
-	16: {"CUBLAS_STATUS_LICENSE_ERROR", "a licence is missing"},
+	1:  {"CUBLAS_STATUS_NOT_INITIALIZED", "cuBLAS found no usable driver; cuBLAS 13 needs a CUDA 13 driver (R580)"},
+	3:  {"CUBLAS_STATUS_ALLOC_FAILED", "cuBLAS ran out of GPU memory"},
+	7:  {"CUBLAS_STATUS_INVALID_VALUE", "invalid size or address"},
+	8:  {"CUBLAS_STATUS_ARCH_MISMATCH", "the GPU does not support the requested feature"},
+	11: {"CUBLAS_STATUS_MAPPING_ERROR", "GPU memory access failed"},
+	13: {"CUBLAS_STATUS_EXECUTION_FAILED", "a cuBLAS kernel failed to launch"},
+	14: {"CUBLAS_STATUS_INTERNAL_ERROR", "internal cuBLAS error"},
+	15: {"CUBLAS_STATUS_NOT_SUPPORTED", "cuBLAS has no GEMM for these types"},
+	16: {"CUBLAS_STATUS_LICENSE_ERROR", "a license is missing"},
 }

@@ -159,7 +159,7 @@ func TestAProductThatCuBLASRefusesIsTheStreamsError(t *testing.T) {
 	b := alloc(t, d, 8*300, device.Local)
 	op := &device.MatMul{A: b.In(device.F64, 0, 100), B: b.In(device.F64, 800, 100), C: b.In(device.F64, 1600, 100), M: 10, N: 10, K: 10}
 	s.Launch(op)
-	if err := s.Sync(); err == nil || !strings.HasPrefix(err.Error(), "stream compute: cuda: MatMul: operands of f64: ") {
+	if err := s.Sync(); err == nil || !strings.HasPrefix(err.Error(), "stream compute: cuda: MatMul: unsupported operand type f64") {
 		t.Error(err)
 	}
 	c.fail("cuMemAlloc_v2", 2, 0)
@@ -252,8 +252,8 @@ func TestADriverWithoutCuBLASIsNoDevice(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = New(d, Options{})
-	if !errors.Is(err, ErrNoLibrary) || !strings.HasPrefix(err.Error(), "cuda: matrix products need cuBLAS: no library: ") ||
-		!strings.Contains(err.Error(), "GOFSDP_LIBCUBLAS: "+none+": file too short; let it name the library's file, or unset it") {
+	if !errors.Is(err, ErrNoLibrary) || !strings.HasPrefix(err.Error(), "cuda: GEMM needs cuBLAS: no library: ") ||
+		!strings.Contains(err.Error(), "GOFSDP_LIBCUBLAS: "+none+": file too short; set it to the library's path, or unset it") {
 		t.Error(err)
 	}
 }
@@ -268,7 +268,7 @@ func TestACuBLASThatLacksWhatIsCalledIsNamed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := "cuda: libcublas.so.12 (" + old + ", version 12.1.2) has no cublasCreate_v2, cublasDestroy_v2, cublasSetStream_v2, cublasSetWorkspace_v2, 12 more; one of CUDA 12 or 13 is needed: install NVIDIA's wheel of it (pip install nvidia-cublas-cu12), or let GOFSDP_LIBCUBLAS name its file"
+	want := "cuda: libcublas.so.12 (" + old + ", version 12.1.2) has no cublasCreate_v2, cublasDestroy_v2, cublasSetStream_v2, cublasSetWorkspace_v2, 12 more; cuBLAS 12 or 13 is needed: install it (pip install nvidia-cublas-cu12), or set GOFSDP_LIBCUBLAS to its path"
 	if _, err := New(d, Options{}); err == nil || err.Error() != want {
 		t.Errorf("%v\nwant %s", err, want)
 	}

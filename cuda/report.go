@@ -67,9 +67,9 @@ type Properties struct {
 func (p Properties) check() error {
 	switch {
 	case p.Major < 8:
-		return fmt.Errorf("cuda: device %d, %s, is of compute capability %d.%d and has no bf16: 8.0 (A100, L4, H100 and newer) is needed", p.Ordinal, p.Name, p.Major, p.Minor)
+		return fmt.Errorf("cuda: device %d (%s) has compute capability %d.%d and no bf16; 8.0 or newer (A100, L4, H100) is needed", p.Ordinal, p.Name, p.Major, p.Minor)
 	case !p.Unified:
-		return fmt.Errorf("cuda: device %d, %s, has addresses of its own for the host's memory (no unified addressing), which is not supported", p.Ordinal, p.Name)
+		return fmt.Errorf("cuda: device %d (%s) has no unified addressing, which is required", p.Ordinal, p.Name)
 	}
 	return nil
 }
@@ -124,9 +124,9 @@ func (e *Error) Error() string {
 		fmt.Fprintf(&s, ": %s", e.Detail)
 	}
 	if late(e.Code) && e.Op != nil {
-		s.WriteString("; nothing more can be done on this device")
+		s.WriteString("; the device is unusable until the process restarts")
 	} else if late(e.Code) {
-		s.WriteString("; work that was started earlier on this device did it, and nothing more can be done on it")
+		s.WriteString("; earlier asynchronous work caused this, and the device is unusable until the process restarts")
 	} else if hint := hints[e.Code]; hint != "" {
 		fmt.Fprintf(&s, "; %s", hint)
 	}
@@ -145,16 +145,16 @@ const (
 // hints say what to do about an error.
 var hints = map[int]string{
 	outOfMemory: "another process may hold the memory; nvidia-smi shows which",
-	34:          "this libcuda is the toolkit's stub for linking and no driver; take its folder from LD_LIBRARY_PATH",
-	46:          "another process has the device for itself; nvidia-smi -q -d COMPUTE shows its compute mode",
-	101:         "CUDA_VISIBLE_DEVICES says which devices there are",
-	218:         "this PTX is not what the driver takes",
-	221:         "the driver's compiler of PTX, libnvidia-ptxjitcompiler.so.1, is not found: the folder of the libcuda that was taken has it, and belongs first on LD_LIBRARY_PATH",
+	34:          "this libcuda is the toolkit's link-time stub, not a driver; remove its directory from LD_LIBRARY_PATH",
+	46:          "another process has exclusive use of the device; nvidia-smi -q -d COMPUTE shows its compute mode",
+	101:         "check CUDA_VISIBLE_DEVICES",
+	218:         "the driver rejected the PTX",
+	221:         "the PTX JIT compiler, libnvidia-ptxjitcompiler.so.1, was not found; put the directory of the loaded libcuda first on LD_LIBRARY_PATH",
 	222:         tooOld,
-	802:         "the fabric manager of this server may not be running",
-	803:         "libcuda and the kernel's driver are of different releases; in a container, take /usr/local/cuda/compat from LD_LIBRARY_PATH or update the host's driver",
-	804:         "cuda-compat does not support this GPU: take /usr/local/cuda/compat from LD_LIBRARY_PATH and update the host's driver",
-	999:         "the kernel's modules may not be loaded or the device files not be there; nvidia-smi tells more",
+	802:         "check that NVIDIA Fabric Manager is running",
+	803:         "libcuda and the kernel driver have different versions; in a container, remove /usr/local/cuda/compat from LD_LIBRARY_PATH or update the host's driver",
+	804:         "cuda-compat does not support this GPU; remove /usr/local/cuda/compat from LD_LIBRARY_PATH and update the host's driver",
+	999:         "the NVIDIA kernel modules or device files may be missing; run nvidia-smi",
 }
 
 // late says whether a result tells of work that was started before, after which the context is lost.
@@ -171,7 +171,7 @@ func late(code int) bool {
 // oldest is the CUDA that a driver must offer: that of the kernels' PTX, 8.2.
 const oldest = 12020
 
-const tooOld = "the kernels need a driver of CUDA 12.2 (R535) or newer: update the host's driver, or on a data-centre GPU put the cuda-compat package's folder, such as /usr/local/cuda/compat, first on LD_LIBRARY_PATH"
+const tooOld = "a driver for CUDA 12.2 (R535) or newer is needed: update the host's driver or, on a data center GPU, put the cuda-compat directory (such as /usr/local/cuda/compat) first on LD_LIBRARY_PATH"
 
 // versionText reads a version as the driver tells it: 12020 is "12.2".
 func versionText(v int) string { return fmt.Sprintf("%d.%d", v/1000, v%1000/10) }

@@ -55,11 +55,11 @@ type begun struct {
 func (b begun) since() string {
 	switch b.started {
 	case 0:
-		return "no operation of this stream is under way"
+		return "this stream has no pending operation"
 	case 1:
-		return fmt.Sprintf("this stream had started %s; cuda.Options.Synchronous finds which operation it was", device.Name(b.last))
+		return fmt.Sprintf("this stream had started %s; set cuda.Options.Synchronous to find the failing operation", device.Name(b.last))
 	}
-	return fmt.Sprintf("this stream had started %d operations, %s to %s; cuda.Options.Synchronous finds which it was", b.started, device.Name(b.first), device.Name(b.last))
+	return fmt.Sprintf("this stream had started %d operations, %s to %s; set cuda.Options.Synchronous to find the failing one", b.started, device.Name(b.first), device.Name(b.last))
 }
 
 func (s *stream) Launch(op device.Op) { s.gpu.queue <- command{stream: s, op: op} }
@@ -79,7 +79,7 @@ func (s *stream) Wait(e device.Event) {
 func (s *stream) own(e device.Event) *event {
 	mine, ok := e.(*event)
 	if !ok || mine.gpu != s.gpu {
-		panic(fmt.Sprintf("cuda: stream %s of %s is given an event of another device", s.name, s.gpu.name))
+		panic(fmt.Sprintf("cuda: stream %s of %s cannot use an event of another device", s.name, s.gpu.name))
 	}
 	return mine
 }

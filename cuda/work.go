@@ -130,7 +130,7 @@ func (g *gpu) lower(op device.Op, s *stream) ([]part, error) {
 	}
 	for _, o := range device.Operands(op) {
 		if _, ok := g.buffer(*o.T); !ok {
-			return nil, fmt.Errorf("cuda: %s: operand %s (%d bytes at %#x) does not lie in a buffer of %s", device.Name(op), o.Name, o.T.Bytes(), o.T.Addr, g.name)
+			return nil, fmt.Errorf("cuda: %s: operand %s (%d bytes at %#x) is not inside a buffer of %s", device.Name(op), o.Name, o.T.Bytes(), o.T.Addr, g.name)
 		}
 	}
 	switch o := op.(type) {

@@ -128,7 +128,7 @@ func (r *Report) machine() {
 	const group = "machine"
 	build := r.Build.Version.String()
 	if _, known := r.Build.Version.Get(); !known {
-		build = "without a version"
+		build = "unknown version"
 	}
 	if commit, known := r.Build.Commit.Get(); known {
 		build += ", commit " + commit[:min(len(commit), 12)]
@@ -158,36 +158,36 @@ func (r *Report) machine() {
 func (r *Report) memory(group string) {
 	m, known := r.Memory.Get()
 	if !known {
-		r.add(group, "memory", Missing, "not known: "+r.Memory.Reason(), "")
+		r.add(group, "memory", Missing, "unknown: "+r.Memory.Reason(), "")
 		return
 	}
 	limit := m.Total
 	found := fmt.Sprintf("%s, %s available", text.Bytes(m.Total), text.Bytes(m.Available))
 	if m.Limit > 0 {
 		limit = m.Limit
-		found += fmt.Sprintf(", at most %s by the control group", text.Bytes(m.Limit))
+		found += fmt.Sprintf(", cgroup limit %s", text.Bytes(m.Limit))
 	}
 	c := r.add(group, "memory", OK, found, "")
 	switch {
 	case r.Needs.Memory > limit:
 		c.Verdict, c.Blocks = Missing, true
-		c.Remedy = fmt.Sprintf("%s takes %s; gofsdp plan shows what for", r.Needs.By, text.Bytes(r.Needs.Memory))
+		c.Remedy = fmt.Sprintf("%s needs %s; run gofsdp plan for a breakdown", r.Needs.By, text.Bytes(r.Needs.Memory))
 	case r.Needs.Memory > m.Available:
 		c.Verdict = Remedy
-		c.Remedy = fmt.Sprintf("%s takes %s: end other programs first", r.Needs.By, text.Bytes(r.Needs.Memory))
+		c.Remedy = fmt.Sprintf("%s needs %s; stop other programs to free memory", r.Needs.By, text.Bytes(r.Needs.Memory))
 	}
 
-	huge := "none set aside"
+	huge := "none reserved"
 	if m.Huge.Total > 0 {
-		huge = fmt.Sprintf("%d of %s set aside, %d free", m.Huge.Total, text.Bytes(m.Huge.Size), m.Huge.Free)
+		huge = fmt.Sprintf("%d of %s reserved, %d free", m.Huge.Total, text.Bytes(m.Huge.Size), m.Huge.Free)
 	}
 	if t := m.Huge.Transparent; t != "" {
-		huge += "; transparent ones: " + t
+		huge += "; transparent huge pages: " + t
 	}
 	c = r.add(group, "huge pages", OK, huge, "")
 	if m.Huge.Transparent == "never" {
 		c.Verdict = Remedy
-		c.Remedy = "the CPU's memory is slower without transparent ones: echo madvise > /sys/kernel/mm/transparent_hugepage/enabled, as root of the host"
+		c.Remedy = "CPU training is slower without transparent huge pages; as root on the host, run: echo madvise > /sys/kernel/mm/transparent_hugepage/enabled"
 	}
 }
 
@@ -203,7 +203,7 @@ const (
 func (r *Report) limits() {
 	const group = "limits"
 	if shm, known := r.Shm.Get(); !known {
-		c := r.add(group, "/dev/shm", Missing, "not known: "+r.Shm.Reason(), "")
+		c := r.add(group, "/dev/shm", Missing, "unknown: "+r.Shm.Reason(), "")
 		if r.severalGPUs() {
 			c.Remedy = moreShm
 		}
@@ -217,21 +217,21 @@ func (r *Report) limits() {
 	locked := r.limit(group, "locked memory", r.Locked, text.Bytes)
 	if l, known := r.Locked.Get(); known && l.Soft != Unlimited && r.efa() {
 		locked.Verdict = Remedy
-		locked.Remedy = "EFA locks the memory that it sends from: ulimit -l unlimited, docker run --ulimit memlock=-1, or LimitMEMLOCK=infinity for Kubernetes' container runtime"
+		locked.Remedy = "EFA needs locked memory; use ulimit -l unlimited, docker run --ulimit memlock=-1, or LimitMEMLOCK=infinity for the Kubernetes container runtime"
 	}
 	files := r.limit(group, "open files", r.OpenFiles, func(n int64) string { return fmt.Sprint(n) })
 	if l, known := r.OpenFiles.Get(); known && l.Soft != Unlimited && l.Soft < enoughFiles {
 		files.Verdict = Remedy
-		files.Remedy = fmt.Sprintf("connections and files of weights may need %d: ulimit -n %d, or docker run --ulimit nofile=%d", enoughFiles, enoughFiles, enoughFiles)
+		files.Remedy = fmt.Sprintf("sockets and weight files may need %d descriptors; use ulimit -n %d, or docker run --ulimit nofile=%d", enoughFiles, enoughFiles, enoughFiles)
 	}
 }
 
-const moreShm = "NCCL shares up to 9.2 MiB a channel and direction between GPUs there: docker run --shm-size=8g, or in Kubernetes an emptyDir of medium Memory at /dev/shm"
+const moreShm = "NCCL uses up to 9.2 MiB of /dev/shm per channel and direction; use docker run --shm-size=8g, or in Kubernetes mount an emptyDir with medium Memory at /dev/shm"
 
 func (r *Report) limit(group, name string, v record.Value[Limit], write func(int64) string) *Check {
 	l, known := v.Get()
 	if !known {
-		return r.add(group, name, Missing, "not known: "+v.Reason(), "")
+		return r.add(group, name, Missing, "unknown: "+v.Reason(), "")
 	}
 	word := func(n int64) string {
 		if n == Unlimited {
@@ -241,7 +241,7 @@ func (r *Report) limit(group, name string, v record.Value[Limit], write func(int
 	}
 	found := word(l.Soft)
 	if l.Hard != l.Soft {
-		found += ", may be raised to " + word(l.Hard)
+		found += ", hard limit " + word(l.Hard)
 	}
 	return r.add(group, name, OK, found, "")
 }

@@ -40,18 +40,18 @@ func (r *Report) gpus() {
 			c.Verdict, c.Remedy = Remedy, said(d.Problem)
 		case d.Memory < r.Needs.GPUMemory:
 			c.Verdict = Missing
-			c.Remedy = fmt.Sprintf("each rank of %s takes %s of its GPU: shard over more ranks, recompute or offload, or take a smaller micro-batch; gofsdp plan shows what for", r.Needs.By, text.Bytes(r.Needs.GPUMemory))
+			c.Remedy = fmt.Sprintf("each rank of %s needs %s of GPU memory; use more ranks, activation checkpointing (train.recompute), offloading or a smaller micro-batch; run gofsdp plan for a breakdown", r.Needs.By, text.Bytes(r.Needs.GPUMemory))
 		default:
 			usable++
 		}
 		r.moment(d)
 	}
 	if len(g.Devices) > 0 && len(r.NVML.Devices) == 0 {
-		r.add(gpuGroup, "NVML", Missing, "none: how the devices are just now is not known", said(r.NVML.Problem))
+		r.add(gpuGroup, "NVML", Missing, "unavailable, so GPU status is unknown", said(r.NVML.Problem))
 	}
 	if g.State != cuda.NoLibrary && g.State != cuda.NoDevice && usable < r.Needs.GPUs && len(g.Devices) > 0 {
-		c := r.add(gpuGroup, "devices", Missing, fmt.Sprintf("%d of those can be used, and %s asks for %d", usable, r.Needs.By, r.Needs.GPUs),
-			"ask for fewer ranks on a machine, or give the container more GPUs; CUDA_VISIBLE_DEVICES hides some")
+		c := r.add(gpuGroup, "devices", Missing, fmt.Sprintf("%d usable, but %s needs %d", usable, r.Needs.By, r.Needs.GPUs),
+			"use fewer ranks per node, give the container more GPUs, or check CUDA_VISIBLE_DEVICES")
 		c.Blocks = true
 	}
 	for _, l := range []struct {
@@ -67,7 +67,7 @@ func (r *Report) gpus() {
 			c.Verdict, c.Remedy, c.Blocks = Remedy, said(l.Problem), l.needed
 			continue
 		case l.Problem == "":
-			c.Verdict, c.Found = Missing, "not looked for, as there is no way to call it" // the driver's line says why
+			c.Verdict, c.Found = Missing, "not checked, because this build cannot load it" // the driver's line says why
 			continue
 		}
 		c.Verdict, c.Found, c.Blocks = Missing, "none", l.needed
@@ -83,7 +83,7 @@ func (r *Report) moment(p cuda.Properties) {
 	d, known := r.NVML.Find(p.UUID)
 	if !known {
 		if len(r.NVML.Devices) > 0 {
-			r.add(gpuGroup, name, Missing, "not known: NVML does not list it", said(r.NVML.Problem))
+			r.add(gpuGroup, name, Missing, "unknown: NVML does not list this GPU", said(r.NVML.Problem))
 		}
 		return
 	}
@@ -106,38 +106,38 @@ func (r *Report) moment(p cuda.Properties) {
 	k, ok := d.Link.Get()
 	add("PCIe", ok, d.Link.Reason(), fmt.Sprintf("PCIe %d ×%d of %d ×%d", k.Generation, k.Width, k.MaxGeneration, k.MaxWidth))
 	if ok && k.Width < k.MaxWidth {
-		trouble = append(trouble, fmt.Sprintf("%d of %d PCIe lanes are connected, so copies from and to the host are slower: the machine's type, or the slot", k.Width, k.MaxWidth))
+		trouble = append(trouble, fmt.Sprintf("only %d of %d PCIe lanes are connected, which slows host transfers; check the instance type or the slot", k.Width, k.MaxWidth))
 	}
 	slowed, ok := d.Slowed.Get()
-	add("what slows it", ok, d.Slowed.Reason(), "")
+	add("throttle reasons", ok, d.Slowed.Reason(), "")
 	slowed = slices.DeleteFunc(slices.Clone(slowed), nvml.Harmless)
 	if len(slowed) > 0 {
-		trouble = append(trouble, "it is slowed down ("+strings.Join(slowed, ", ")+"), so what is measured now is too slow: nvidia-smi -q -d PERFORMANCE")
+		trouble = append(trouble, "the GPU is throttled ("+strings.Join(slowed, ", ")+"), so benchmarks will be slow; see nvidia-smi -q -d PERFORMANCE")
 	}
 	e, ok := d.ECC.Get()
 	add("ECC", ok, d.ECC.Reason(), "")
 	switch {
 	case e.Uncorrected > 0:
-		trouble = append(trouble, fmt.Sprintf("its memory has had %d errors that ECC could not correct: take the machine out of use and reset the GPU (nvidia-smi -r)", e.Uncorrected))
+		trouble = append(trouble, fmt.Sprintf("%d uncorrectable ECC errors; drain the node and reset the GPU (nvidia-smi -r)", e.Uncorrected))
 	case e.Corrected > 0:
 		found = append(found, fmt.Sprintf("%d errors corrected by ECC", e.Corrected))
 	}
 	mig, ok := d.MIG.Get()
 	add("MIG", ok, d.MIG.Reason(), "")
 	if mig {
-		trouble = append(trouble, "it is divided (MIG), and a run has a part of it alone: nvidia-smi -mig 0 makes it whole")
+		trouble = append(trouble, "MIG is enabled, so a run gets only part of the GPU; disable it with nvidia-smi -mig 0")
 	}
 	others, ok := d.Processes.Get()
 	add("processes", ok, d.Processes.Reason(), "")
 	for _, o := range others {
-		detail := fmt.Sprintf("process %d computes on it", o.PID)
+		detail := fmt.Sprintf("process %d is using the GPU", o.PID)
 		if o.Memory >= 0 {
 			detail += " and holds " + text.Bytes(o.Memory)
 		}
-		trouble = append(trouble, detail+": end it, or it takes time and memory from a run")
+		trouble = append(trouble, detail+"; stop it to free compute and memory")
 	}
 	if len(unknown) > 0 {
-		found = append(found, "not known: "+strings.Join(unknown, ", "))
+		found = append(found, "unknown: "+strings.Join(unknown, ", "))
 	}
 	line := r.add(gpuGroup, name, OK, strings.Join(found, ", "), strings.Join(trouble, "; "))
 	if len(trouble) > 0 {
@@ -151,11 +151,11 @@ func (r *Report) kernelDriver(concerns bool) {
 	k, known := r.Kernel.Get()
 	switch {
 	case !known && concerns:
-		r.add(gpuGroup, name, Missing, "not known: "+r.Kernel.Reason(), "")
+		r.add(gpuGroup, name, Missing, "unknown: "+r.Kernel.Reason(), "")
 	case !known:
 		r.add(gpuGroup, name, Missing, "none", "")
 	case len(k.Devices) == 0:
-		r.add(gpuGroup, name, Remedy, k.Release+", and no device files of GPUs", "the host has NVIDIA's driver; give the container its GPUs (docker run --gpus all, nvidia.com/gpu in Kubernetes)")
+		r.add(gpuGroup, name, Remedy, k.Release+", but no GPU device files", "the host has NVIDIA's driver; give the container its GPUs (docker run --gpus all, nvidia.com/gpu in Kubernetes)")
 	default:
 		r.add(gpuGroup, name, OK, k.Release+", device files "+strings.Join(k.Devices, ", "), "")
 	}

@@ -20,13 +20,13 @@ func (r *Report) network() {
 	demanded := r.Needs.EFA
 	expected := demanded || r.setting("FI_PROVIDER") == "efa" // the container is made for it
 	for _, a := range n.Adapters {
-		kind := "no EFA"
+		kind := "not EFA"
 		if a.EFA {
 			kind = "EFA"
 		}
 		c := r.add(networkGroup, a.Name, OK, fmt.Sprintf("%s (%s), port %s", kind, a.PCI, strings.ToLower(a.State)), "")
 		if a.EFA && a.State != "ACTIVE" {
-			c.Verdict, c.Remedy = Remedy, "its port is not active: the instance, or its security group, may not be set up for EFA"
+			c.Verdict, c.Remedy = Remedy, "the port is not active; check that the instance and its security group are set up for EFA"
 		}
 	}
 	switch {
@@ -37,11 +37,11 @@ func (r *Report) network() {
 			if demanded {
 				who = r.Needs.By
 			}
-			c.Remedy, c.Blocks = who+" asks for it: give the pod vpc.amazonaws.com/efa: 1, on an instance that has EFA", demanded
+			c.Remedy, c.Blocks = who+" requires EFA; request vpc.amazonaws.com/efa: 1 for the pod, on an instance with EFA", demanded
 		}
 	case len(n.Verbs) == 0:
 		c := r.add(networkGroup, "EFA", Remedy, "no device file /dev/infiniband/uverbs*",
-			"the host has it, and the container does not: vpc.amazonaws.com/efa: 1 in Kubernetes, or docker run --device /dev/infiniband/uverbs0")
+			"the host has EFA but the container cannot access it; request vpc.amazonaws.com/efa: 1 in Kubernetes, or use docker run --device /dev/infiniband/uverbs0")
 		c.Blocks = demanded
 	default:
 		r.add(networkGroup, "EFA", OK, "device files "+strings.Join(n.Verbs, ", "), "")
@@ -62,7 +62,7 @@ func (r *Report) fabrics(expected bool) {
 	if f.Path == "" {
 		c := r.add(networkGroup, name, Missing, "no fi_info", "")
 		if concerns {
-			c.Remedy = "EFA's installer puts it into " + efaBin + "; it shows what NCCL's plugin will find"
+			c.Remedy = "the EFA installer puts fi_info in " + efaBin + "; it lists the providers available to aws-ofi-nccl"
 		}
 		return
 	}
@@ -93,7 +93,7 @@ func (r *Report) fabrics(expected bool) {
 	}
 	c := r.add(networkGroup, name, Missing, found, "")
 	if concerns {
-		c.Remedy = "without it NCCL's plugin does not start: look at the lines of EFA above, and at FI_ variables"
+		c.Remedy = "aws-ofi-nccl needs this provider; check the EFA lines above and the FI_* variables"
 		c.Blocks = r.Needs.EFA // fi_info has answered as the plugin will be
 	}
 }
@@ -104,7 +104,7 @@ func (r *Report) plugins() {
 	if len(r.Network.Plugins) == 0 {
 		c := r.add(networkGroup, name, Missing, "none", "")
 		if r.efa() || r.Needs.EFA {
-			c.Remedy = "without aws-ofi-nccl NCCL goes over TCP: EFA's installer brings it, or let NCCL_NET_PLUGIN name its file"
+			c.Remedy = "without aws-ofi-nccl, NCCL falls back to TCP; run the EFA installer, or set NCCL_NET_PLUGIN to the plugin's path"
 			c.Blocks = r.Needs.EFA
 		}
 		return
@@ -116,7 +116,7 @@ func (r *Report) plugins() {
 			found = "aws-ofi-nccl " + p.Version + ", " + found
 		}
 		if !p.Found {
-			found += ", which NCCL does not look at"
+			found += ", which NCCL will not load"
 		}
 		finds = finds || p.Found
 		r.add(networkGroup, name, OK, found, "")
@@ -124,7 +124,7 @@ func (r *Report) plugins() {
 	if wants := len(wantedPlugins(r.setting("NCCL_NET_PLUGIN"))) > 0; !finds && (wants || r.Needs.EFA) {
 		c := &r.Checks[len(r.Checks)-1]
 		c.Verdict, c.Blocks = Remedy, r.Needs.EFA
-		c.Remedy = "put its folder on LD_LIBRARY_PATH, as the image's environment does, or let NCCL_NET_PLUGIN name the file; without it NCCL goes over TCP"
+		c.Remedy = "add its directory to LD_LIBRARY_PATH, or set NCCL_NET_PLUGIN to its path; otherwise NCCL falls back to TCP"
 	}
 }
 
@@ -136,7 +136,7 @@ func (r *Report) settings() {
 			found += " (" + x.From + ")"
 		}
 		if x.Over != "" {
-			found += ", which hides another value in " + x.Over
+			found += ", overriding the value in " + x.Over
 		}
 		c := r.add("settings", x.Name, OK, found, "")
 		if c.Remedy = r.advice(x.Name, x.Value); c.Remedy != "" {
@@ -150,15 +150,15 @@ func (r *Report) advice(name, value string) string {
 	lower := strings.ToLower(value)
 	switch {
 	case name == "NCCL_NET_PLUGIN" && lower == "none" && r.efa():
-		return "NCCL loads no plugin so and goes over TCP, though there is an EFA; unset it"
+		return "this disables the plugin, so NCCL uses TCP although EFA is available; unset it"
 	case name == "NCCL_NET" && lower == "socket" && r.efa():
-		return "NCCL goes over TCP so, though there is an EFA; unset it"
+		return "this makes NCCL use TCP although EFA is available; unset it"
 	case name == "FI_PROVIDER" && lower != "efa" && r.efa():
-		return "libfabric is kept from the EFA; let it be efa"
+		return "this may keep libfabric from using EFA; set it to efa"
 	case name == "NVIDIA_DRIVER_CAPABILITIES" && lower != "all" && !slices.Contains(strings.Split(lower, ","), "compute"):
-		return "the container runtime leaves out libcuda so; add compute"
+		return "with this value the container runtime does not mount libcuda; add compute"
 	case name == "NCCL_SOCKET_IFNAME" && len(r.Network.Interfaces) > 0 && !matchesInterface(value, r.Network.Interfaces):
-		return "none of this machine's interfaces is meant, which are " + strings.Join(r.Network.Interfaces, ", ") + ": NCCL does not start"
+		return "this matches none of the interfaces ( " + strings.Join(r.Network.Interfaces, ", ") + "), so NCCL will fail to start"
 	}
 	return ""
 }

@@ -1,10 +1,9 @@
-// Package doctor says what a machine has of what training needs, and what to
-// do about what it lacks: its memory and limits, libraries and GPUs, network
-// adapters and the settings of NCCL and libfabric.
+// Package doctor checks whether a machine meets the requirements of a training run
+// and suggests a fix for each problem. It covers memory, resource limits, NVIDIA
+// libraries, GPUs, network adapters, and NCCL and libfabric settings.
 //
-// It reads files, asks fi_info, and takes what others have found of the
-// processor and of the GPUs (cuda.Report). It changes nothing, starts nothing
-// on a device, and knows neither configurations nor models: whoever asks says
-// what is needed. It judges no speed, and claims no path of data, such as from
-// an adapter to a GPU's memory, that only a run can show.
+// [Sources.Find] reads system files, queries the NVIDIA libraries and runs fi_info.
+// It changes nothing and launches no GPU work. [Machine.Check] compares the result
+// with the caller's [Needs]; the package knows nothing of configs or models. It does
+// not measure speed or prove which network a run will use.
 package doctor

@@ -114,7 +114,7 @@ func (m *machine) report(t *testing.T) Report {
 		CPU: record.Known("Test CPU"), Cores: record.Known(24), CPUs: 48, Memory: record.Known(int64(192 << 30)),
 	}
 	found.Processor.ISA = "avx2"
-	const noNVML = "nvml: no library: libnvidia-ml.so.1 is not here"
+	const noNVML = "nvml: no library: libnvidia-ml.so.1 was not found"
 	found.GPU, found.NVML = cuda.Report{}, nvml.Report{Problem: noNVML, Release: record.Unknown[string](noNVML)}
 	m.decode(t, "processor", &found.Processor)
 	m.decode(t, "gpu", &found.GPU)
@@ -234,10 +234,10 @@ func TestAnFiInfoThatHangsOrSaysNothingIsNamed(t *testing.T) {
 		script, want string
 		patience     time.Duration
 	}{
-		"it hangs":          {"exec sleep 1000", "fi_info -p efa gave no answer in 100ms", 100 * time.Millisecond},
-		"it says nothing":   {"exit 0", "fi_info -p efa names no provider", 0},
-		"it fails in words": {"echo no luck >&2; exit 3", "fi_info -p efa says: no luck", 0},
-		"it fails silently": {"exit 3", "fi_info -p efa fails: exit status 3", 0},
+		"it hangs":          {"exec sleep 1000", "fi_info -p efa timed out after 100ms", 100 * time.Millisecond},
+		"it says nothing":   {"exit 0", "fi_info -p efa lists no provider", 0},
+		"it fails in words": {"echo no luck >&2; exit 3", "fi_info -p efa failed: no luck", 0},
+		"it fails silently": {"exit 3", "fi_info -p efa failed: exit status 3", 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := Sources{Root: t.TempDir(), Environ: []string{"PATH=bin:/sbin:/usr/bin"}, patience: c.patience}
@@ -260,18 +260,18 @@ func TestFilesThatSayNonsenseAreNamed(t *testing.T) {
 	}{
 		"memory that is no number": {
 			"proc/meminfo", "MemTotal: much kB\n", func(m Machine) string { return m.Memory.Reason() },
-			`/proc/meminfo: "MemTotal: much kB" is no number`,
+			`/proc/meminfo: invalid number in "MemTotal: much kB"`,
 		},
 		"memory without a total": {
-			"proc/meminfo", "MemFree: 1 kB\n", func(m Machine) string { return m.Memory.Reason() }, "/proc/meminfo does not say",
+			"proc/meminfo", "MemFree: 1 kB\n", func(m Machine) string { return m.Memory.Reason() }, "/proc/meminfo has no memory totals",
 		},
 		"a limit that is no number": {
 			"proc/self/limits", "Max open files  many  many  files\n", func(m Machine) string { return m.OpenFiles.Reason() },
-			`/proc/self/limits: "many" is no number`,
+			`/proc/self/limits: "many" is not a number`,
 		},
 		"a limit that is cut off": {
 			"proc/self/limits", "Max open files  12\n", func(m Machine) string { return m.OpenFiles.Reason() },
-			`/proc/self/limits: "Max open files  12" has no two numbers`,
+			`/proc/self/limits: expected two numbers in "Max open files  12"`,
 		},
 		"limits without the line": {
 			"proc/self/limits", "Max open files  1 1 files\n", func(m Machine) string { return m.Locked.Reason() },
@@ -279,10 +279,10 @@ func TestFilesThatSayNonsenseAreNamed(t *testing.T) {
 		},
 		"a driver without a release": {
 			"proc/driver/nvidia/version", "NVRM version: x86_64\n", func(m Machine) string { return m.Kernel.Reason() },
-			"/proc/driver/nvidia/version names no release",
+			"/proc/driver/nvidia/version contains no driver version",
 		},
 		"a file in place of a directory": {
-			"dev/shm", "", func(m Machine) string { return m.Shm.Reason() }, "/dev/shm is no directory",
+			"dev/shm", "", func(m Machine) string { return m.Shm.Reason() }, "/dev/shm is not a directory",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -206,7 +206,7 @@ func (s Sources) memory() (m Memory, err error) {
 			value, kib := strings.CutSuffix(strings.TrimSpace(value), " kB")
 			n, err := strconv.ParseInt(value, 10, 64)
 			if err != nil {
-				return m, fmt.Errorf("/proc/meminfo: %q is no number", strings.TrimSpace(line))
+				return m, fmt.Errorf("/proc/meminfo: invalid number in %q", strings.TrimSpace(line))
 			}
 			if kib {
 				n <<= 10
@@ -215,7 +215,7 @@ func (s Sources) memory() (m Memory, err error) {
 		}
 	}
 	if m.Total == 0 {
-		return m, errors.New("/proc/meminfo does not say")
+		return m, errors.New("/proc/meminfo has no memory totals")
 	}
 	// Of the control groups' two versions; the older one writes a huge number for no limit.
 	for _, file := range []string{"/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"} {
@@ -234,7 +234,7 @@ func (s Sources) shm() (Space, error) {
 	if info, err := os.Stat(s.Root + path); err != nil {
 		return Space{}, below(path, err)
 	} else if !info.IsDir() {
-		return Space{}, fmt.Errorf("%s is no directory", path)
+		return Space{}, fmt.Errorf("%s is not a directory", path)
 	}
 	if s.space != nil {
 		return s.space(path)
@@ -264,13 +264,13 @@ func (s Sources) limit(name string) (Limit, error) {
 		fields := strings.Fields(rest)
 		for i, at := range []*int64{&l.Soft, &l.Hard} {
 			if i >= len(fields) {
-				return l, fmt.Errorf("%s: %q has no two numbers", path, strings.TrimSpace(line))
+				return l, fmt.Errorf("%s: expected two numbers in %q", path, strings.TrimSpace(line))
 			}
 			if *at = Unlimited; fields[i] == "unlimited" {
 				continue
 			}
 			if *at, err = strconv.ParseInt(fields[i], 10, 64); err != nil {
-				return l, fmt.Errorf("%s: %q is no number", path, fields[i])
+				return l, fmt.Errorf("%s: %q is not a number", path, fields[i])
 			}
 		}
 		return l, nil
@@ -294,5 +294,5 @@ func (s Sources) kernelDriver() (k KernelDriver, err error) {
 			return k, nil
 		}
 	}
-	return k, fmt.Errorf("%s names no release", path)
+	return k, fmt.Errorf("%s contains no driver version", path)
 }

@@ -112,13 +112,13 @@ func (s Sources) fabrics() (f Fabrics) {
 	f.Endpoints = parseFabrics(string(out))
 	switch said := firstLine(stderr.String()); {
 	case ctx.Err() != nil:
-		f.Problem = fmt.Sprintf("fi_info -p efa gave no answer in %v", patience)
+		f.Problem = fmt.Sprintf("fi_info -p efa timed out after %v", patience)
 	case err != nil && said != "":
-		f.Problem = "fi_info -p efa says: " + said
+		f.Problem = "fi_info -p efa failed: " + said
 	case err != nil:
-		f.Problem = fmt.Sprintf("fi_info -p efa fails: %v", err)
+		f.Problem = fmt.Sprintf("fi_info -p efa failed: %v", err)
 	case len(f.Endpoints) == 0:
-		f.Problem = "fi_info -p efa names no provider"
+		f.Problem = "fi_info -p efa lists no provider"
 	}
 	return f
 }

@@ -65,9 +65,9 @@ func (r Report) Summary() string {
 	case r.Needs.By == "":
 		return "ready to compute: " + ready
 	case r.Met:
-		return fmt.Sprintf("%s: all that it needs is here; ready to compute: %s", r.Needs.By, ready)
+		return fmt.Sprintf("%s: all requirements are met; ready to compute: %s", r.Needs.By, ready)
 	}
-	return fmt.Sprintf("%s: what it needs and is not here stands in capitals; ready to compute: %s", r.Needs.By, ready)
+	return fmt.Sprintf("%s: requirements are not met (see the lines marked MISSING or REMEDY); ready to compute: %s", r.Needs.By, ready)
 }
 
 // wrap breaks text into lines between words, and lists of paths behind a colon.

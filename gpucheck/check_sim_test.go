@@ -219,8 +219,8 @@ func TestAFaultMakesItsPartFail(t *testing.T) {
 		want       string // in the reason
 	}{
 		{"a library that is missing", "loader", func(m *gpucheck.Machine) {
-			m.Report.NCCL = cuda.Library{Name: "libnccl.so.2", Problem: "libnccl.so.2 is not here"}
-		}, "NCCL: libnccl.so.2 is not here"},
+			m.Report.NCCL = cuda.Library{Name: "libnccl.so.2", Problem: "libnccl.so.2 was not found"}
+		}, "NCCL: libnccl.so.2 was not found"},
 		{"a GPU that cannot be used", "loader", func(m *gpucheck.Machine) {
 			m.Report.Devices[1].Problem = "device 1 has no bf16"
 		}, "device 1 has no bf16"},
@@ -235,7 +235,7 @@ func TestAFaultMakesItsPartFail(t *testing.T) {
 		{"a product whose second half is lost", "gemm", tampered[*device.MatMul](func(o *device.MatMul) device.Op {
 			n := o.C.Len / 2
 			return &device.Fill{Dst: o.C.Slice(o.C.Len-n, n), N: int(n)}
-		}), "times as far from its value in float64 as rounding explains"},
+		}), "times the rounding bound"},
 		{"a bias that is another's", "gemm", tampered[*device.MatMul](func(o *device.MatMul) device.Op {
 			if o.Bias.Absent() {
 				return nil
@@ -243,14 +243,14 @@ func TestAFaultMakesItsPartFail(t *testing.T) {
 			wrong := *o
 			wrong.Bias = o.A.Slice(8, int64(o.N))
 			return &wrong
-		}), ", bias in f32: an element is "},
+		}), ", bias in f32: the error against float64 is "},
 		{"an operation that fails", "shares", refusing[*device.SwiGLU], "SwiGLU is refused"},
 		{"a list that loses a number", "graphs", tampered[*device.ReduceSum](func(o *device.ReduceSum) device.Op {
 			return &device.Fill{Dst: o.Dst.Slice(7, 1), N: 1, Value: 3}
 		}), "element 7 is 3"},
 		{"no NCCL", "nccl", func(m *gpucheck.Machine) {
-			m.NCCL = func() (*nccl.Library, error) { return nil, errors.New("no library: libnccl.so.2 is not here") }
-		}, "libnccl.so.2 is not here"},
+			m.NCCL = func() (*nccl.Library, error) { return nil, errors.New("no library: libnccl.so.2 was not found") }
+		}, "libnccl.so.2 was not found"},
 		{"a wrong sum", "nccl-all", spoilt, "element 3 is 99"},
 		{"a norm that forgets", "engine", tampered[*device.AddRMSNorm](func(o *device.AddRMSNorm) device.Op {
 			n := o.Out.Len / 2
@@ -258,7 +258,7 @@ func TestAFaultMakesItsPartFail(t *testing.T) {
 		}), "step 1: the loss is "},
 		{"an update that is lost with graphs", "engine", forgetful, ": with graphs the loss is "},
 		{"an update that is lost on one rank", "engine-all", forgetful, "step 2: the loss is "},
-		{"memory that nobody accounts for", "memory", hoarding, "the rows add up to "},
+		{"memory that nobody accounts for", "memory", hoarding, "the components add up to "},
 		{"a witness that disagrees", "witness", func(m *gpucheck.Machine) {
 			if err := os.WriteFile(filepath.Join(m.Tools, "witness.test"), []byte("#!/bin/sh\necho the copies differ; exit 1\n"), 0o700); err != nil {
 				t.Fatal(err)
@@ -287,12 +287,12 @@ func TestWhatAMachineLacksIsNotRun(t *testing.T) {
 		change     func(*gpucheck.Machine)
 		want       string
 	}{
-		{"no test binary", "kernels", func(m *gpucheck.Machine) { m.Tools = t.TempDir() }, "gpucheck.test is not there"},
-		{"one GPU", "nccl-all", func(m *gpucheck.Machine) { m.Report.Devices = m.Report.Devices[:1] }, "this machine has 1 GPU that can be used"},
-		{"no witness", "witness", func(*gpucheck.Machine) {}, "witness.test is not there"},
-		{"no Python", "pytorch-tiny", func(m *gpucheck.Machine) { m.Pythons = nil }, "there is no Python"},
+		{"no test binary", "kernels", func(m *gpucheck.Machine) { m.Tools = t.TempDir() }, "gpucheck.test was not found"},
+		{"one GPU", "nccl-all", func(m *gpucheck.Machine) { m.Report.Devices = m.Report.Devices[:1] }, "this machine has 1 GPU available"},
+		{"no witness", "witness", func(*gpucheck.Machine) {}, "witness.test was not found"},
+		{"no Python", "pytorch-tiny", func(m *gpucheck.Machine) { m.Pythons = nil }, "Python was not found"},
 		{"no PyTorch", "pytorch-tiny", func(m *gpucheck.Machine) { m.Environment = []string{plantVariable + "=no torch"} }, "No module named 'torch'"},
-		{"too little memory", "pytorch-tiny", func(m *gpucheck.Machine) { m.Report.Devices[0].Memory = 1 << 20 }, ", and the GPU has 1 MiB, of which 60 % are used here at most"},
+		{"too little memory", "pytorch-tiny", func(m *gpucheck.Machine) { m.Report.Devices[0].Memory = 1 << 20 }, "; the GPU has 1 MiB, and this check uses at most 60 %"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			o := run(t, c.part, c.change)
@@ -333,7 +333,7 @@ func TestWhereNoGPUCanBeUsedTheLoaderAloneIsRun(t *testing.T) {
 			if i == 0 {
 				want = gpucheck.Failed // this one leaves no result
 			}
-			if p.State != want || p.State == gpucheck.NotRun && !strings.Contains(p.Reason, "no GPU of this machine can be used") {
+			if p.State != want || p.State == gpucheck.NotRun && !strings.Contains(p.Reason, "no usable GPU") {
 				t.Errorf("%s: %s: %s", p.Name, p.State, p.Reason)
 			}
 		}
@@ -358,7 +358,7 @@ func TestAPartWhoseProcessEndsHasFailed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if p := result.Parts[1]; p.State != gpucheck.Failed || !strings.Contains(p.Reason, "ended without a result (signal: segmentation fault") || !strings.Contains(p.Reason, "a fault") {
+	if p := result.Parts[1]; p.State != gpucheck.Failed || !strings.Contains(p.Reason, "exited without a result (signal: segmentation fault") || !strings.Contains(p.Reason, "a fault") {
 		t.Errorf("%s: %s", p.State, p.Reason)
 	}
 	if result.Parts[0].State != gpucheck.OK || result.Err() == nil || result.Err().Error() != "failed: graphs" {
@@ -401,8 +401,8 @@ func TestAPartThatHangsIsEnded(t *testing.T) {
 		want  gpucheck.State
 		says  string
 	}{
-		{false, gpucheck.Failed, "not done after %v; its last words: waiting"},
-		{true, gpucheck.NotRun, "%v for the whole check were over; gofsdp gpu-check --parts graphs"},
+		{false, gpucheck.Failed, "timed out after %v; last output: waiting"},
+		{true, gpucheck.NotRun, "%v was reached; run gofsdp gpu-check --parts graphs"},
 	} {
 		// A busy machine may take longer than a limit to start the part, which then has said nothing.
 		for limit := time.Second / 4; ; limit *= 4 {

@@ -34,7 +34,7 @@ func (c *check) several() (n int, err error) {
 		}
 	}
 	if n < 2 {
-		err = lacks("this machine has %s that can be used; several ranks need several", train.Number(n, "GPU"))
+		err = lacks("needs at least 2 GPUs; this machine has %s available", train.Number(n, "GPU"))
 	}
 	return n, err
 }
@@ -97,8 +97,8 @@ func (c *check) collectives(ctx context.Context, n int) error {
 	if err != nil {
 		return err
 	}
-	t := c.table(fmt.Sprintf("NCCL %s on %s", library.Version(), train.Number(n, "GPU")), Column{"collective", Text}, Column{"type", Text}, Column{"tensor", Byte}, Column{"time", Second}, Column{"tensor / time", Rate}, Column{"bus", Rate})
-	t.Note = "The time is of the slowest rank. Bus: what each link carries, as NCCL's own tests count it: 2(n−1)/n of an all-reduce, (n−1)/n of the others. Sums are of small whole numbers and must be exact."
+	t := c.table(fmt.Sprintf("NCCL %s on %s", library.Version(), train.Number(n, "GPU")), Column{"collective", Text}, Column{"type", Text}, Column{"tensor", Byte}, Column{"time", Second}, Column{"algorithm bandwidth", Rate}, Column{"bus bandwidth", Rate})
+	t.Note = "Times are those of the slowest rank. Bus bandwidth follows nccl-tests: algorithm bandwidth × 2(n−1)/n for all-reduce and × (n−1)/n otherwise. Inputs are small integers, so sums must be exact."
 	rows := make([][][]any, n)
 	err = c.ranks(ctx, library, n, [][]int{everyone(n)}, func(ctx context.Context, rank int, g *gpu, ends []collective.Comm) (err error) {
 		m := &member{gpu: g, rank: rank, ranks: n, pieces: map[device.DType]device.Tensor{}}
@@ -169,9 +169,9 @@ func (m *member) all(ctx context.Context, end collective.Comm, s Sizes) (rows []
 				kind string
 				op   collective.Op
 			}{
-				{"all-gather", &collective.AllGather{Own: part, Data: m.data, Name: "a check"}},
-				{"reduce-scatter", &collective.ReduceScatter{Data: m.data, Out: part, Name: "a check"}},
-				{"all-reduce", &collective.AllReduce{Data: m.data, Name: "a check"}},
+				{"all-gather", &collective.AllGather{Own: part, Data: m.data, Name: "test data"}},
+				{"reduce-scatter", &collective.ReduceScatter{Data: m.data, Out: part, Name: "test data"}},
+				{"all-reduce", &collective.AllReduce{Data: m.data, Name: "test data"}},
 			} {
 				if err := ctx.Err(); err != nil {
 					return rows, err

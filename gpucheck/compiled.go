@@ -20,18 +20,18 @@ func compiles(_ context.Context, c *check) (err error) {
 	defer func() { err = errors.Join(err, d.Close()) }()
 	made := cuda.CompiledKernels(d)
 	if len(made) == 0 {
-		return lacks("device %s does not tell what was made of its kernels", d.Info().Name)
+		return lacks("device %s does not report kernel attributes", d.Info().Name)
 	}
-	compiled(c, made).Note += fmt.Sprintf(" Opening the GPU took %.1f seconds: compiling, unless the driver still had the kernels from before.", took)
+	compiled(c, made).Note += fmt.Sprintf(" Opening the GPU took %.1f seconds, including JIT compilation unless the kernels were cached.", took)
 	return nil
 }
 
 // compiled lists kernels. One of which another compiler has made something larger than is wanted, with more
 // registers or with spilled ones, is right and may be slow: that fails nothing.
 func compiled(c *check, list []cuda.Compiled) *Table {
-	t := c.table("Kernels as the driver's compiler has made them", Column{"kernel", Text}, Column{"threads of a block", Count}, Column{"blocks wanted at once", Count},
-		Column{"registers of a thread", Count}, Column{"spilled", Byte}, Column{"shared memory of a block", Byte}, Column{"larger than it is meant to be", Text})
-	t.Note = "Registers decide how many blocks a multiprocessor has at a time, which hide each other's waiting for memory."
+	t := c.table("Kernel resource use after JIT compilation", Column{"kernel", Text}, Column{"threads per block", Count}, Column{"target blocks per SM", Count},
+		Column{"registers per thread", Count}, Column{"spilled", Byte}, Column{"shared memory per block", Byte}, Column{"over budget", Text})
+	t.Note = "Register use limits occupancy: the number of resident blocks per streaming multiprocessor (SM)."
 	for _, k := range list {
 		wrong := ""
 		if err := k.Kernel.Fits(k.Registers, k.Spilled); err != nil {

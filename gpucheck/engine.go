@@ -88,7 +88,7 @@ func engineOfAll(ctx context.Context, c *check) error {
 	for rank, list := range byRank {
 		for i := range list {
 			if list[i] != byRank[0][i] {
-				c.fail("step %d: rank %d knows another loss or norm (%v) than rank 0 (%v)", i+1, rank, list[i], byRank[0][i])
+				c.fail("step %d: rank %d reports loss and gradient norm %v, but rank 0 reports %v", i+1, rank, list[i], byRank[0][i])
 			}
 		}
 	}
@@ -135,8 +135,8 @@ func (c *check) steps(ctx context.Context, plan *fsdp.Plan, d device.Device, com
 
 // parity holds steps on GPUs against those on the CPU.
 func (c *check) parity(on string, cpu, gpu []stepped) {
-	t := c.table(fmt.Sprintf("Training %s in bf16 on %s", c.Engine.Model, on), Column{"step", Count}, Column{"loss, CPU", Text}, Column{"loss, GPU", Text}, Column{"differs by", Error}, Column{"norm, CPU", Text}, Column{"norm, GPU", Text}, Column{"differs by", Error})
-	t.Note = fmt.Sprintf("Losses may differ by %g and gradient norms by %g, relatively.", lossTolerance, normTolerance)
+	t := c.table(fmt.Sprintf("Training %s in bf16 on %s", c.Engine.Model, on), Column{"step", Count}, Column{"loss, CPU", Text}, Column{"loss, GPU", Text}, Column{"relative difference", Error}, Column{"norm, CPU", Text}, Column{"norm, GPU", Text}, Column{"relative difference", Error})
+	t.Note = fmt.Sprintf("Relative tolerance: %g for losses, %g for gradient norms.", lossTolerance, normTolerance)
 	for i, want := range cpu {
 		loss, norm := relative(gpu[i].loss, want.loss), relative(gpu[i].norm, want.norm)
 		t.add(float64(i+1), number(want.loss), number(gpu[i].loss), loss, number(want.norm), number(gpu[i].norm), norm)
@@ -144,7 +144,7 @@ func (c *check) parity(on string, cpu, gpu []stepped) {
 			c.fail("step %d: the loss is %v on %s and %v on the CPU", i+1, gpu[i].loss, on, want.loss)
 		}
 		if !(norm <= normTolerance) {
-			c.fail("step %d: the gradient's norm is %v on %s and %v on the CPU", i+1, gpu[i].norm, on, want.norm)
+			c.fail("step %d: the gradient norm is %v on %s and %v on the CPU", i+1, gpu[i].norm, on, want.norm)
 		}
 	}
 }

@@ -43,8 +43,8 @@ func gemm(ctx context.Context, c *check) (err error) {
 		if err != nil {
 			return err
 		}
-		t := c.table("Products of "+m.Model, Column{"product", Text}, Column{"type", Text}, Column{"worst of its bound", Share}, Column{"time", Second}, Column{"speed", FLOPS}, Column{"share of the large product", Share})
-		t.Note = fmt.Sprintf("The bound of an element is that of summing in f32, of bf16 as tensor cores do: TF32 would be far beyond it. %d elements of each product are computed again in float64.", samples)
+		t := c.table("GEMMs of "+m.Model, Column{"GEMM", Text}, Column{"type", Text}, Column{"max error / bound", Share}, Column{"time", Second}, Column{"speed", FLOPS}, Column{"fraction of peak GEMM", Share})
+		t.Note = fmt.Sprintf("The error bound assumes f32 accumulation, with tensor-core rounding for bf16 inputs; TF32 would far exceed it. %d elements of each GEMM are recomputed in float64.", samples)
 		var biases [][]any
 		for _, o := range products {
 			if err := ctx.Err(); err != nil {
@@ -61,7 +61,7 @@ func gemm(ctx context.Context, c *check) (err error) {
 				}
 				t.add(shapeText(o), typ.String(), worst, seconds, speed, speed/peak)
 				if worst > 1 || worst != worst {
-					c.fail("%s in %s: an element is %.3g times as far from its value in float64 as rounding explains", shapeText(o), typ, worst)
+					c.fail("%s in %s: the error against float64 is %.3g times the rounding bound", shapeText(o), typ, worst)
 				}
 				if o.Bias.Absent() {
 					continue
@@ -76,7 +76,7 @@ func gemm(ctx context.Context, c *check) (err error) {
 			}
 		}
 		if len(biases) > 0 {
-			t := c.table("Biases of "+m.Model, Column{"product", Text}, Column{"type", Text}, Column{"time", Second}, Column{"without the bias", Second}, Column{"ratio", Times})
+			t := c.table("GEMMs with bias of "+m.Model, Column{"GEMM", Text}, Column{"type", Text}, Column{"time", Second}, Column{"without the bias", Second}, Column{"ratio", Times})
 			if t.Note, err = g.epilogues(); err != nil {
 				return err
 			}
@@ -95,7 +95,7 @@ func (g *gpu) epilogues() (string, error) {
 		return "", nil
 	}
 	fused, apart, err := d.Epilogues()
-	return fmt.Sprintf("Of the products with a bias so far, by shape and type, cuBLASLt has added it to %d itself, and had no algorithm for %d, to which it is added in two steps.", fused, apart), err
+	return fmt.Sprintf("cuBLASLt fused the bias for %d combinations of shape and type so far. For %d it had no algorithm, and a separate kernel applies the bias.", fused, apart), err
 }
 
 // products returns the products of a model's training step, each shape once. Their tensors have no memory.
@@ -148,7 +148,7 @@ func shapeText(o *device.MatMul) string {
 		text += ", bias"
 	}
 	if o.Accumulate {
-		text += ", added"
+		text += ", accumulating"
 	}
 	return text
 }

@@ -14,8 +14,8 @@ type listing interface{ LaunchAll(ops []device.Op) }
 
 // graphs launches a list of small operations with and without graphs: what it costs then is launching.
 func graphs(ctx context.Context, c *check) error {
-	t := c.table("Launching a list of small operations", Column{"way", Text}, Column{"operations", Count}, Column{"an operation", Second})
-	t.Note = "Seconds from the first launch to the end on the GPU, divided by operations; of the fastest of some repetitions."
+	t := c.table("Launching a list of small operations", Column{"method", Text}, Column{"operations", Count}, Column{"time per operation", Second})
+	t.Note = "Time from the first launch to completion on the GPU, divided by the number of operations; best of several repetitions."
 	for _, on := range []bool{false, true} {
 		if err := ctx.Err(); err != nil {
 			return err
@@ -43,7 +43,7 @@ func (c *check) list(graphs bool) (each float64, err error) {
 	defer func() { err = errors.Join(err, g.Close()) }()
 	l, ok := g.Stream.(listing)
 	if !ok {
-		return 0, errors.New("the device's streams take no lists of operations")
+		return 0, errors.New("the device's streams cannot launch lists of operations")
 	}
 	counter, err := g.Local(device.F32, n)
 	if err != nil {
@@ -82,7 +82,7 @@ func (c *check) list(graphs bool) (each float64, err error) {
 		want := float32((turn + 1) * len(ops))
 		for i, x := range back.F32() {
 			if x != want {
-				c.fail("graphs %v, turn %d: element %d is %v, want %v", graphs, turn+1, i, x, want)
+				c.fail("graphs %v, repetition %d: element %d is %v, want %v", graphs, turn+1, i, x, want)
 				break
 			}
 		}

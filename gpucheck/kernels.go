@@ -38,7 +38,7 @@ type CaseResult struct {
 func kernels(ctx context.Context, c *check) error {
 	binary := filepath.Join(c.Tools, "gpucheck.test")
 	if _, err := os.Stat(binary); err != nil {
-		return lacks("the test binary %s is not there; make gpu-check-bundle builds it", binary)
+		return lacks("the test binary %s was not found; make gpu-check-bundle builds it", binary)
 	}
 	dir, err := os.MkdirTemp("", "gofsdp-gpu-check-")
 	if err != nil {
@@ -79,7 +79,7 @@ func failed(binary string, err error, said string) error {
 			break
 		}
 	}
-	return fmt.Errorf("%s: %s\n%w; it said:\n%s", filepath.Base(binary), cause, err, said)
+	return fmt.Errorf("%s: %s\n%w; output:\n%s", filepath.Base(binary), cause, err, said)
 }
 
 // lastLines returns the end of a text.
@@ -107,7 +107,7 @@ func readCases(path string) (list []CaseResult, err error) {
 		return list, err
 	}
 	if len(list) == 0 {
-		return nil, errors.New("the test binary has run no case")
+		return nil, errors.New("the test binary ran no cases")
 	}
 	return list, nil
 }
@@ -139,8 +139,8 @@ func (c *check) cases(results []CaseResult) {
 			n.right++
 		}
 	}
-	t := c.table("Random operations against their Go reference", Column{"operation", Text}, Column{"type", Text}, Column{"equal within bounds", Count}, Column{"wrong", Count}, Column{"refused by name", Count})
-	t.Note = "A case is refused where no kernel is meant to take it, such as a head size that no model has."
+	t := c.table("Random operations against their Go reference", Column{"operation", Text}, Column{"type", Text}, Column{"within tolerance", Count}, Column{"wrong", Count}, Column{"unsupported", Count})
+	t.Note = "Unsupported cases, such as unusual head sizes, have no kernel and are rejected with an error."
 	for _, name := range slices.Sorted(maps.Keys(by)) {
 		for _, typ := range types {
 			n := by[name][typ]
@@ -149,7 +149,7 @@ func (c *check) cases(results []CaseResult) {
 			}
 			t.add(name, typ, n.right, n.wrong, n.refused)
 			if n.right == 0 && n.wrong == 0 {
-				c.fail("no case of %s in %s has run: all were refused or none was made", name, typ)
+				c.fail("no case of %s in %s ran: all were unsupported, or none was generated", name, typ)
 			}
 		}
 	}

@@ -128,7 +128,7 @@ func (l limits) least(typ device.DType, c device.Cost) (seconds float64, by stri
 
 // add writes the limits into the table that shares are of.
 func (l limits) add(c *check) {
-	t := c.table("Limits that were measured", Column{"limit", Text}, Column{"products", FLOPS}, Column{"bytes", Rate})
+	t := c.table("Measured roofline limits", Column{"limit", Text}, Column{"GEMM", FLOPS}, Column{"bandwidth", Rate})
 	t.add(fmt.Sprintf("a copy of %s", train.Bytes(c.Copy)), nil, l.copy)
 	t.add(fmt.Sprintf("cuBLAS, bf16, %d × %d × %d", c.Edge, c.Edge, c.Edge), l.bf16, nil)
 	t.add(fmt.Sprintf("cuBLAS, f32, %d × %d × %d", c.Edge, c.Edge, c.Edge), l.f32, nil)
@@ -139,5 +139,5 @@ func ncclDevice(d device.Device) (nccl.Device, error) {
 	if n, ok := d.(nccl.Device); ok {
 		return n, nil
 	}
-	return nil, fmt.Errorf("gpucheck: device %s is none that NCCL takes", d.Info().Name)
+	return nil, fmt.Errorf("gpucheck: device %s does not support NCCL", d.Info().Name)
 }

@@ -38,23 +38,23 @@ func memory(ctx context.Context, c *check) error {
 			queues[s.Stream] = true
 		}
 	}
-	t := c.table("A GPU's memory", Column{"what", Text}, Column{"memory", Byte}, Column{"how", Text})
-	t.Note = "Measured pieces are those of a device that was opened for it; the last row is of another one, on which the plan is trained. What other processes have is in the first row, and is taken to stay as it is."
+	t := c.table("GPU memory", Column{"component", Text}, Column{"memory", Byte}, Column{"source", Text})
+	t.Note = "Components are measured one at a time; the total is measured on a reopened device after a training step. Other processes' memory is assumed constant. These communicators have one rank and no transport buffers; the mesh part includes those."
 	var sum int64
 	row := func(what, how string, bytes int64) {
 		t.add(what, float64(bytes), how)
 		sum += bytes
 	}
-	row("the context, and what other processes have", "measured", each.context)
+	row("CUDA context and other processes", "measured", each.context)
 	row("kernels", "measured", each.kernels)
-	row("the first stream with its cuBLAS", "measured", each.firstStream)
+	row("first stream and cuBLAS handle", "measured", each.firstStream)
 	if more := len(queues) - 1; more > 0 {
-		row(fmt.Sprintf("streams with their cuBLAS, %d more", more), "measured", int64(more)*each.stream)
+		row(fmt.Sprintf("further streams and cuBLAS handles (%d)", more), "measured", int64(more)*each.stream)
 	}
-	row("the first communicator", "measured", each.firstComm)
-	row("the second communicator", "measured", each.comm)
+	row("first communicator", "measured", each.firstComm)
+	row("second communicator", "measured", each.comm)
 	arenas, _ := plan.Apart()
-	row("the plan's arenas for "+shape.Model, "planned", arenas)
+	row("planned buffers for "+shape.Model, "planned", arenas)
 	used, byNVML, err := c.inUse(ctx, library, plan)
 	if err != nil {
 		return err
@@ -63,15 +63,15 @@ func memory(ctx context.Context, c *check) error {
 		off := math.Abs(float64(used-sum)) / float64(used)
 		c.figure("memory off, "+who, off)
 		if !(off <= memoryTolerance) {
-			c.fail("the rows add up to %s, and %s counts %s in use: %.1f %% apart, where %.0f %% are allowed", train.Bytes(sum), who, train.Bytes(used), 100*off, 100*memoryTolerance)
+			c.fail("the components add up to %s, but %s reports %s in use: a difference of %.1f %%, tolerance %.0f %%", train.Bytes(sum), who, train.Bytes(used), 100*off, 100*memoryTolerance)
 		}
 	}
-	t.add("sum of these", float64(sum), "")
-	t.add("in use after a step, as the driver counts", float64(used), "measured")
+	t.add("total", float64(sum), "")
+	t.add("in use after a step (driver)", float64(used), "measured")
 	apart(sum, used, "the driver")
 	if byNVML > 0 {
-		t.add("what the driver keeps for itself and NVML counts besides", float64(each.reserved), "measured")
-		t.add("in use after a step, as NVML counts", float64(byNVML), "measured")
+		t.add("reserved by the driver (counted by NVML only)", float64(each.reserved), "measured")
+		t.add("in use after a step (NVML)", float64(byNVML), "measured")
 		apart(sum+each.reserved, byNVML, "NVML")
 	}
 	return nil
@@ -94,7 +94,7 @@ type pieces struct{ total, context, kernels, firstStream, stream, firstComm, com
 func room(d device.Device) (cuda.Room, error) {
 	r, ok := d.(roomy)
 	if !ok {
-		return cuda.Room{}, errors.New("the device does not tell of its memory")
+		return cuda.Room{}, errors.New("the device does not report its memory use")
 	}
 	return r.Room()
 }

@@ -15,7 +15,7 @@ func (r *Result) Page(out *bytes.Buffer) {
 	line("# GPU check of %s", r.Time.Format("2006-01-02 15:04 UTC"))
 	line("")
 	if r.Simulated {
-		line("**On the simulator, not on a GPU: what is right here is right in the simulator, and no time means anything.**")
+		line("**Simulated GPUs: these results do not cover real hardware, and the timings are meaningless.**")
 		line("")
 	}
 	for _, d := range r.Machine.Devices {
@@ -27,16 +27,16 @@ func (r *Result) Page(out *bytes.Buffer) {
 	} else if modified, ok := r.Build.Modified.Get(); ok && modified {
 		commit += ", modified"
 	}
-	line("- driver of CUDA %s, cuBLAS %s, NCCL %s", or(r.Machine.Driver.Version), or(r.Machine.BLAS.Version), or(r.Machine.NCCL.Version))
+	line("- CUDA driver %s, cuBLAS %s, NCCL %s", or(r.Machine.Driver.Version), or(r.Machine.BLAS.Version), or(r.Machine.NCCL.Version))
 	line("- gofsdp %s", commit)
 	counts := map[State]int{}
 	for _, p := range r.Parts {
 		counts[p.State]++
 	}
 	line("")
-	line("%d parts ok, %d failed, %d not run, in %.0f seconds. What was not run is not known to work.", counts[OK], counts[Failed], counts[NotRun], r.Seconds)
+	line("%d parts ok, %d failed, %d not run, in %.0f seconds. Parts that were not run are unverified.", counts[OK], counts[Failed], counts[NotRun], r.Seconds)
 	line("")
-	line("| part | | seconds | what it says |")
+	line("| part | result | seconds | details |")
 	line("|---|---|---|---|")
 	for _, p := range r.Parts {
 		said := p.Claim
@@ -49,7 +49,7 @@ func (r *Result) Page(out *bytes.Buffer) {
 		line("")
 		line("## Goals")
 		line("")
-		line("| goal | figure | |")
+		line("| goal | measured | result |")
 		line("|---|---|---|")
 		for _, g := range r.Goals {
 			line("| %s | %s | %s |", plainCell(g.Goal), g.Figure, g.Verdict)

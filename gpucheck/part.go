@@ -193,23 +193,23 @@ func Parts(s Sizes) []Part {
 	parts := []Part{
 		loaderPart,
 		{"compiled", "the driver compiles every kernel for this GPU", long, compiles},
-		{"kernels", "every operation on the GPU equals its Go reference within the bounds of its formats, in f32 and bf16, at odd sizes", long, kernels},
-		{"gemm", "products of cuBLAS at the models' shapes are right, in f32 without TF32 and in bf16", short, gemm},
-		{"shares", "every operation of a training step runs at the models' shapes, each measured against its limit", short, shares},
-		{"graphs", "a CUDA graph computes what its operations do", short, graphs},
-		{"nccl", "NCCL's collectives on one GPU are right", short, oneGPU},
-		{"nccl-all", "NCCL's collectives over all GPUs of this machine are right", long, allGPUs},
-		{"engine", "training steps on the GPU are those on the CPU, in bf16, with and without graphs", long, engine},
-		{"engine-all", "training steps over all GPUs, sharded over NCCL, are those of the same sequences on the CPU", long, engineOfAll},
-		{"memory", "what the plan and the measured rows say a GPU's memory holds is what the driver counts, to 5 %", short, memory},
-		{"witness", "an independent binding of the driver (gorgonia.org/cu) sees the same device and the same copies", short, witness},
-		{"sustained", "a large product of cuBLAS is sustained: the yardstick of speed", s.Sustained + short, sustained},
+		{"kernels", "every GPU operation matches its Go reference within rounding tolerance, in f32 and bf16, at odd sizes", long, kernels},
+		{"gemm", "GEMMs at the models' shapes are correct, in f32 (without TF32) and in bf16", short, gemm},
+		{"shares", "every operation of a training step runs at the models' shapes and is timed against the roofline", short, shares},
+		{"graphs", "a CUDA graph gives the same results as separate launches", short, graphs},
+		{"nccl", "NCCL collectives on one GPU are correct", short, oneGPU},
+		{"nccl-all", "NCCL collectives across all local GPUs are correct (ranks in one process)", long, allGPUs},
+		{"engine", "training steps on the GPU match the CPU, in bf16, with and without CUDA graphs", long, engine},
+		{"engine-all", "sharded training steps across all local GPUs match the CPU (ranks in one process)", long, engineOfAll},
+		{"memory", "planned memory plus measured overhead is within 5 % of what the driver reports", short, memory},
+		{"witness", "an independent driver binding (gorgonia.org/cu) gets the same device properties and results", short, witness},
+		{"sustained", "sustained throughput of a large GEMM is measured as the speed baseline", s.Sustained + short, sustained},
 	}
 	for _, m := range s.Models {
 		parts = append(parts, Part{"training-" + m.Name, "training in bf16 runs at the shape of " + m.Model, long, training(m)})
 	}
 	for _, m := range slices.Backward(s.Models) { // the largest first: it is what speed is judged by, if time runs out
-		parts = append(parts, Part{"pytorch-" + m.Name, "training in bf16 is compared with PyTorch (FSDP2, SDPA, torch.compile) on the same GPU, in turns, and the losses agree", longest, pytorch(m)})
+		parts = append(parts, Part{"pytorch-" + m.Name, "training in bf16 is compared with PyTorch (FSDP2, SDPA, torch.compile) in alternating runs on one GPU, and the losses match", longest, pytorch(m)})
 	}
 	return parts
 }

@@ -31,7 +31,7 @@ const needed = `
 import os, shutil, sys
 import numpy, safetensors, torch, transformers
 if not torch.cuda.is_available():
-    sys.exit("its PyTorch %s sees no GPU" % torch.__version__)
+    sys.exit("PyTorch %s found no GPU" % torch.__version__)
 if shutil.which(os.environ.get("CXX", "g++")) is None:
     sys.exit("torch.compile needs a C++ compiler, and there is none")
 try:  # Triton compiles its access to the driver, by a C compiler and Python's headers, as the first it does
@@ -47,7 +47,7 @@ func pytorch(s Shape) func(context.Context, *check) error {
 	return func(ctx context.Context, c *check) error {
 		peer := filepath.Join(c.Tools, "bench", "peers", "fsdp2.py")
 		if _, err := os.Stat(peer); err != nil {
-			return lacks("%s is not there", peer)
+			return lacks("%s was not found", peer)
 		}
 		python, versions, err := c.python(ctx)
 		if err != nil {
@@ -64,7 +64,7 @@ func pytorch(s Shape) func(context.Context, *check) error {
 // python returns the first Python that can run the peer, and what it has.
 func (c *check) python(ctx context.Context) (path, versions string, err error) {
 	if len(c.Pythons) == 0 {
-		return "", "", lacks("there is no Python; GOFSDP_PYTHON names one that has PyTorch")
+		return "", "", lacks("Python was not found; set GOFSDP_PYTHON to an interpreter with PyTorch")
 	}
 	var why []string
 	for _, path := range c.Pythons {
@@ -77,7 +77,7 @@ func (c *check) python(ctx context.Context) (path, versions string, err error) {
 		}
 		why = append(why, fmt.Sprintf("%s: %s", path, lastLines(said, 1)))
 	}
-	return "", "", lacks("no Python can run the peer; GOFSDP_PYTHON names one that can (%s)", strings.Join(why, "; "))
+	return "", "", lacks("no Python can run the PyTorch baseline; set GOFSDP_PYTHON to one that can (%s)", strings.Join(why, "; "))
 }
 
 // compare runs the scenario.
@@ -103,8 +103,8 @@ func (c *check) compare(ctx context.Context, s Shape, sequences int, python, ver
 	if err != nil {
 		return err
 	}
-	t := c.table(s.title(sequences), Column{"round", Count}, Column{"side", Text}, Column{"tokens a second", Tokens}, Column{"FLOP/s of the model", FLOPS}, Column{"last loss", Text})
-	t.Note = fmt.Sprintf("%s. Both begin with the same weights and see the same tokens; each line is the median of %d steps of a run, runs in turns.", versions, c.Timed)
+	t := c.table(s.title(sequences), Column{"round", Count}, Column{"variant", Text}, Column{"tokens/s", Tokens}, Column{"model FLOP/s", FLOPS}, Column{"last loss", Text})
+	t.Note = fmt.Sprintf("%s. Both use the same initial weights and tokens, in alternating runs. Each row is the median of %d steps.", versions, c.Timed)
 	for round, done := range result.Rounds {
 		for _, run := range done.Runs {
 			switch f := run.Failure; {
@@ -124,7 +124,7 @@ func (c *check) compare(ctx context.Context, s Shape, sequences int, python, ver
 	}
 	for _, f := range result.Ratios {
 		if f.Failure == "" {
-			ratio := c.table("Speed of gofsdp over PyTorch's", Column{"pairs", Count}, Column{"median", Times}, Column{"least", Times}, Column{"most", Times})
+			ratio := c.table("Speedup over PyTorch", Column{"pairs", Count}, Column{"median", Times}, Column{"min", Times}, Column{"max", Times})
 			ratio.add(float64(f.Spread.Count), f.Spread.Median, f.Spread.Low, f.Spread.High)
 			c.figure("speed over PyTorch's", f.Spread.Median)
 		}
@@ -161,7 +161,7 @@ func Side(ctx context.Context, m *Machine, s Sizes, file string) (err error) {
 	}
 	w, o := task.Work, task.Optimizer
 	if w.Kind != scenario.Steps || len(w.Cases) != 1 || w.Ranks != 1 {
-		return fmt.Errorf("%s: a GPU's side does training steps of one rank, in one case", file)
+		return fmt.Errorf("%s: a GPU task must have exactly one case of training steps on one rank", file)
 	}
 	d, err := m.open(cuda.Options{Graphs: true, Urgent: asRanks.Urgent})
 	if err != nil {

@@ -71,7 +71,7 @@ func (r *Result) Write(dir string) error {
 	)
 }
 
-// judge holds the figures against the goals: DESIGN.md and issue 6 name them.
+// judge compares the measurements with the performance goals.
 func (r *Result) judge(models []Shape) {
 	figure := func(part, name string) float64 {
 		for _, p := range r.Parts {
@@ -99,7 +99,7 @@ func (r *Result) judge(models []Shape) {
 	name := (&Machine{Report: r.Machine}).first().Name
 	for _, m := range models {
 		flops := figure("training-"+m.Name, "training FLOP/s")
-		goal, of, want := "80 % of what cuBLAS sustains", sustained, 0.8
+		goal, of, want := "80 % of sustained cuBLAS throughput", sustained, 0.8
 		if strings.Contains(name, "H100") || strings.Contains(name, "H200") {
 			goal, of, want = "50 % of the data sheet's dense peak", sheet, 0.5
 		}

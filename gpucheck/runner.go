@@ -55,7 +55,7 @@ func (r *Runner) Run(ctx context.Context, s Sizes, parts []Part) (*Result, error
 	}
 	for _, p := range parts {
 		if useless && p.Name != loaderPart.Name {
-			o := Outcome{Name: p.Name, Claim: p.Claim, State: NotRun, Reason: "no GPU of this machine can be used, which part " + loaderPart.Name + " says more of"}
+			o := Outcome{Name: p.Name, Claim: p.Claim, State: NotRun, Reason: "no usable GPU; see the " + loaderPart.Name + " part"}
 			result.Parts = append(result.Parts, o)
 			continue
 		}
@@ -75,7 +75,7 @@ func (r *Runner) Run(ctx context.Context, s Sizes, parts []Part) (*Result, error
 		result.Parts = append(result.Parts, o)
 	}
 	if useless {
-		r.Say("nothing else was run: no GPU of this machine can be used")
+		r.Say("skipped all other parts: no usable GPU")
 	}
 	result.Seconds = time.Since(began).Seconds()
 	result.judge(s.Models)
@@ -101,15 +101,15 @@ func (r *Runner) part(ctx context.Context, p Part, left time.Duration, file stri
 	text, unread := os.ReadFile(file)
 	switch {
 	case within.Err() != nil && left < p.Within:
-		o.State, o.Reason = NotRun, fmt.Sprintf("the %v for the whole check were over; gofsdp gpu-check --parts %s runs it alone", r.Within, p.Name)
+		o.State, o.Reason = NotRun, fmt.Sprintf("the overall time limit of %v was reached; run gofsdp gpu-check --parts %s", r.Within, p.Name)
 	case within.Err() != nil:
-		o.Reason = fmt.Sprintf("not done after %v; its last words: %s", p.Within, end.text())
+		o.Reason = fmt.Sprintf("timed out after %v; last output: %s", p.Within, end.text())
 	case unread != nil:
-		o.Reason = fmt.Sprintf("its process has ended without a result (%v); its last words: %s", err, end.text())
+		o.Reason = fmt.Sprintf("the process exited without a result (%v); last output: %s", err, end.text())
 	default:
 		took := o.Seconds
 		if err := json.Unmarshal(text, &o); err != nil {
-			o.State, o.Reason = Failed, fmt.Sprintf("its result cannot be read: %v", err)
+			o.State, o.Reason = Failed, fmt.Sprintf("cannot read the result: %v", err)
 		}
 		o.Seconds = took // opening the program included
 	}

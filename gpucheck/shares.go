@@ -61,16 +61,16 @@ func (s Shape) shares(ctx context.Context, c *check, g *gpu, l limits) (err erro
 	slices.SortStableFunc(seen.list, func(a, b *seenOp) int {
 		return cmp.Compare(b.seconds*float64(b.count), a.seconds*float64(a.count))
 	})
-	table := c.table("Operations of a step of "+s.Model, Column{"operation", Text}, Column{"in a step", Count}, Column{"time", Second}, Column{"part of the step's operations", Share},
-		Column{"speed", FLOPS}, Column{"bytes", Rate}, Column{"limit", Text}, Column{"share of the limit", Share})
-	table.Note = "Of a model of few layers with all other sizes as they are, most time first; each alone, again and again on the same memory: one that fits the GPU's second-level cache may be faster than memory is. Bytes and FLOPs are those that cannot be avoided."
+	table := c.table("Operations in a training step of "+s.Model, Column{"operation", Text}, Column{"calls per step", Count}, Column{"time", Second}, Column{"fraction of total time", Share},
+		Column{"speed", FLOPS}, Column{"bandwidth", Rate}, Column{"limit", Text}, Column{"fraction of roofline", Share})
+	table.Note = "Measured on the model with fewer layers, sorted by time. Each operation is repeated alone on the same buffers, so one that fits the L2 cache can exceed memory bandwidth. Bytes and FLOPs are theoretical minimums."
 	for _, o := range seen.list {
 		cost := o.op.Cost()
 		least, by := l.least(device.Operands(o.op)[0].T.Type, cost)
 		table.add(o.name, float64(o.count), o.seconds, o.seconds*float64(o.count)/all, float64(cost.FLOPs)/o.seconds, float64(cost.Bytes)/o.seconds, by, least/o.seconds)
 	}
 	if len(seen.list) == 0 {
-		c.fail("a step of %s has launched no operation that was seen", s.Model)
+		c.fail("no operations were recorded in a step of %s", s.Model)
 	}
 	return nil
 }

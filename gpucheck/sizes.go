@@ -98,7 +98,7 @@ func (s Shape) fit(memory int64) (sequences int, plan *fsdp.Plan, err error) {
 			return sequences, plan, nil
 		}
 	}
-	return 0, nil, lacks("training %s with %s takes %s, and the GPU has %s, of which %.0f %% are used here at most",
+	return 0, nil, lacks("training %s with %s needs %s; the GPU has %s, and this check uses at most %.0f %% of it",
 		s.Model, train.Number(sequences, "sequence"), train.Bytes(own), train.Bytes(memory), 100*mostOfMemory)
 }
 

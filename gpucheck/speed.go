@@ -30,8 +30,8 @@ func sustained(ctx context.Context, c *check) (err error) {
 	if err != nil {
 		return err
 	}
-	t := c.table(fmt.Sprintf("cuBLAS, bf16, %d × %d × %d, in a row", c.Edge, c.Edge, c.Edge), Column{"after", Second}, Column{"speed", FLOPS}, Column{"share of the data sheet's dense peak", Share}, Column{"clock", Text}, Column{"power", Text}, Column{"temperature", Text}, Column{"slowed by", Text})
-	t.Note = "The last row is the yardstick. The peak of a data sheet is no measurement."
+	t := c.table(fmt.Sprintf("cuBLAS, bf16, %d × %d × %d, back to back", c.Edge, c.Edge, c.Edge), Column{"after", Second}, Column{"speed", FLOPS}, Column{"fraction of data sheet peak (dense)", Share}, Column{"clock", Text}, Column{"power", Text}, Column{"temperature", Text}, Column{"throttled by", Text})
+	t.Note = "The last row is the baseline. The data sheet peak is NVIDIA's specification, not a measurement."
 	peak := densePeak(g.Info().Name)
 	began := time.Now()
 	var last float64
@@ -110,7 +110,7 @@ func training(s Shape) func(context.Context, *check) error {
 			return err
 		}
 		tokens, flops := speeds(times)
-		t := c.table(s.title(sequences), Column{"", Text}, Column{"median", Tokens}, Column{"least", Tokens}, Column{"most", Tokens}, Column{"FLOP/s of the model", FLOPS}, Column{"share of cuBLAS at that time", Share})
+		t := c.table(s.title(sequences), Column{"", Text}, Column{"median", Tokens}, Column{"min", Tokens}, Column{"max", Tokens}, Column{"model FLOP/s", FLOPS}, Column{"MFU (of measured GEMM peak)", Share})
 		var shares []float64
 		for i, limit := range times.Limit() {
 			shares = append(shares, limit/times.Seconds[i])

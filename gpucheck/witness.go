@@ -10,7 +10,7 @@ import (
 func witness(ctx context.Context, c *check) error {
 	binary := filepath.Join(c.Tools, "witness.test")
 	if _, err := os.Stat(binary); err != nil {
-		return lacks("%s is not there; make witness-binary builds it, with NVIDIA's headers of CUDA 12", binary)
+		return lacks("%s was not found; make witness-binary builds it", binary)
 	}
 	said, err := c.start(ctx, nil, binary, "-gpu", "-test.v", "-test.count", "1")
 	if err != nil {

@@ -119,11 +119,11 @@ func (c *Comm) Bind(op collective.Op) ([]device.Op, error) {
 		c.stream.Launch(step)
 	}
 	if err := c.stream.Sync(); err != nil {
-		return nil, fmt.Errorf("%s: to bind %s: %w", c.where, o.about, err)
+		return nil, fmt.Errorf("%s: bind %s: %w", c.where, o.about, err)
 	}
 	for place, r := range c.ranks {
 		if theirs := C.GoString((*C.char)(unsafe.Pointer(&slot(place)[0]))); theirs != o.about {
-			return nil, c.fail(o, 0, fmt.Errorf("rank %d has bound %s where this rank has %s: their plans differ", r, theirs, o.about))
+			return nil, c.fail(o, 0, fmt.Errorf("collective mismatch: rank %d bound %s, but this rank bound %s; their plans differ", r, theirs, o.about))
 		}
 	}
 	return []device.Op{o}, nil
@@ -136,7 +136,7 @@ func (c *Comm) agreement() []device.Op {
 	host, there := c.host.In(device.I32, 0, n), c.slots.In(device.I32, 0, n)
 	at := int64(c.place) * words
 	own := there.Slice(at, words)
-	gather := &operation{comm: c, kind: "all-gather", name: "what ranks bind", silent: true}
+	gather := &operation{comm: c, kind: "all-gather", name: "collective signatures", silent: true}
 	gather.calls = []C.gofsdp_collective{call(C.ALL_GATHER, own, there, words, 0)}
 	return []device.Op{
 		&device.Copy{Src: host.Slice(at, words), Dst: own, N: words},
@@ -173,7 +173,7 @@ func (c *Comm) depart() error {
 }
 
 // errHeld is a communicator that stays.
-var errHeld = errors.New("NCCL was told to abort the communicator and has not done so within the deadline, as it may where a peer has not aborted its end; this process has to end")
+var errHeld = errors.New("ncclCommAbort timed out, possibly because a peer did not abort; this process must exit")
 
 // finish lets NCCL complete what is under way, and gives the communicator back.
 func (c *Comm) finish() error {
@@ -184,7 +184,7 @@ func (c *Comm) finish() error {
 				return err
 			}
 			if time.Since(began) > c.deadline {
-				return fmt.Errorf("%s: %s: not ended after %v: %w", c.where, call, c.deadline, collective.ErrDeadline)
+				return fmt.Errorf("%s: %s timed out after %v: %w", c.where, call, c.deadline, collective.ErrDeadline)
 			}
 		}
 		if r != success {

@@ -153,7 +153,7 @@ func TestWhatRanksBindMustBeTheSame(t *testing.T) {
 	})
 	for rank, err := range errs {
 		var told *collective.Error
-		want := fmt.Sprintf("rank %d has bound all-reduce of grad (%d of f32) where this rank has all-reduce of grad (%d of f32): their plans differ", 1-rank, 5-rank, 4+rank)
+		want := fmt.Sprintf("rank %d bound all-reduce of grad (%d of f32), but this rank bound all-reduce of grad (%d of f32); their plans differ", 1-rank, 5-rank, 4+rank)
 		if !errors.As(err, &told) || told.Rank != rank || told.Kind != "all-reduce" || told.Name != "grad" || !strings.Contains(err.Error(), want) {
 			t.Errorf("rank %d: %v", rank, err)
 		}
@@ -223,8 +223,8 @@ func TestAPeerThatDoesNotComeEndsAtTheDeadline(t *testing.T) {
 	}
 	if told.Rank != 0 || told.Kind != "all-reduce" || told.Name != "gradient of block 3" || told.Number != 2 ||
 		told.Missing != nil || told.Waited < deadline || !errors.Is(err, collective.ErrDeadline) ||
-		!strings.Contains(err.Error(), "stream reduce: rank 0: all-reduce of gradient of block 3, number 2: after ") ||
-		!strings.Contains(err.Error(), "which of ranks [0 1] did not come") {
+		!strings.Contains(err.Error(), "stream reduce: rank 0: all-reduce of gradient of block 3, number 2: timed out after ") ||
+		!strings.Contains(err.Error(), "waiting for ranks [0 1]") {
 		t.Errorf("%+v: %v", told, err)
 	}
 	streams[0].Launch(ops[0][0])
@@ -368,7 +368,7 @@ func TestAPeerThatDiesIsTold(t *testing.T) {
 	var told *collective.Error
 	if !errors.As(err, &told) || told.Kind != "all-reduce" || told.Name != "x" || told.Number != 0 ||
 		!strings.Contains(err.Error(), "ncclRemoteError (6): remote process exited or there was a network error") ||
-		!strings.Contains(err.Error(), "that rank's own log says why") {
+		!strings.Contains(err.Error(), "see that rank's log") {
 		t.Errorf("%v", err)
 	}
 }

@@ -145,9 +145,9 @@ func (c *Comm) init(ctx context.Context, id UniqueID, network string, within tim
 		case r != inProgress:
 			err = c.initError(r, network)
 		case ctx.Err() != nil:
-			err = fmt.Errorf("%s: not all of ranks %v have joined it: %w", c.where, c.ranks, context.Cause(ctx))
+			err = fmt.Errorf("%s: canceled while waiting for ranks %v to join: %w", c.where, c.ranks, context.Cause(ctx))
 		case waited > within:
-			err = fmt.Errorf("%s: after %v not all of ranks %v have joined it, and NCCL does not tell which: %w; the log of NCCL (NCCL_DEBUG_FILE) says how far it came, and NCCL_SOCKET_IFNAME which interface the ranks meet on", c.where, waited.Round(time.Millisecond), c.ranks, collective.ErrDeadline)
+			err = fmt.Errorf("%s: timed out after %v waiting for ranks %v to join: %w; see the NCCL log (NCCL_DEBUG_FILE), and check that NCCL_SOCKET_IFNAME selects an interface that all nodes can reach", c.where, waited.Round(time.Millisecond), c.ranks, collective.ErrDeadline)
 		}
 	}
 	return err

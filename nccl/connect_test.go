@@ -38,7 +38,7 @@ func TestRanksWithDifferentVersionsAreToldByName(t *testing.T) {
 		}
 		return value
 	}) {
-		want := "ranks have loaded different versions of NCCL, which cannot work together: 2.27.5 on ranks [1] (/usr/lib/libnccl.so.2), 2.29.7 on ranks [0] (in memory)"
+		want := "ranks have loaded different versions of NCCL: 2.27.5 on ranks [1] (/usr/lib/libnccl.so.2), 2.29.7 on ranks [0] (simulated)"
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v", err)
 		}
@@ -48,13 +48,13 @@ func TestRanksWithDifferentVersionsAreToldByName(t *testing.T) {
 func TestAnotherRunIsRefused(t *testing.T) {
 	errs := attempt(t, t.Context(), nil, func(_ int, value []byte) []byte { return altered(value, "ids", nil) })
 	for _, err := range errs {
-		if err == nil || !strings.Contains(err.Error(), "rank 0 gives no unique id for group 0 of ranks [0 1]") {
+		if err == nil || !strings.Contains(err.Error(), "rank 0 sent no unique ID for group 0 (ranks [0 1])") {
 			t.Errorf("%v", err)
 		}
 	}
 	errs = attempt(t, t.Context(), nil, func(int, []byte) []byte { return []byte("hello") })
 	for _, err := range errs {
-		if err == nil || !strings.Contains(err.Error(), "rank 0 does not say what it has") {
+		if err == nil || !strings.Contains(err.Error(), "malformed handshake from rank 0") {
 			t.Errorf("%v", err)
 		}
 	}
@@ -73,8 +73,8 @@ func TestAPeerThatNeverJoinsEndsAtTheDeadline(t *testing.T) {
 		})
 		return err
 	})
-	if err := failed[0]; failed[1] != nil || !errors.Is(err, collective.ErrDeadline) || !strings.Contains(err.Error(), `rank 0: communicator "run test, group 0": after `) ||
-		!strings.Contains(err.Error(), "not all of ranks [0 1] have joined it") {
+	if err := failed[0]; failed[1] != nil || !errors.Is(err, collective.ErrDeadline) || !strings.Contains(err.Error(), `rank 0: communicator "run test, group 0": timed out after `) ||
+		!strings.Contains(err.Error(), "waiting for ranks [0 1] to join") {
 		t.Errorf("%v", failed)
 	}
 }
@@ -128,7 +128,7 @@ func TestAVersionThatIsNotSupportedIsRefused(t *testing.T) {
 	defer s.m.SetNCCLVersion(0)
 	for v, text := range map[int]string{22605: "NCCL 2.26.5", 30000: "NCCL 3.0.0"} {
 		s.m.SetNCCLVersion(v)
-		if _, err := nccl.OpenTable(s.m.NCCLTable()); err == nil || !strings.Contains(err.Error(), "(in memory) is "+text+", which is not supported; NCCL 2.27 or newer is needed") {
+		if _, err := nccl.OpenTable(s.m.NCCLTable()); err == nil || !strings.Contains(err.Error(), "(simulated) is "+text+", which is not supported; NCCL 2.27 or newer is needed") {
 			t.Errorf("%d: %v", v, err)
 		}
 	}
@@ -140,7 +140,7 @@ func TestAVersionThatIsNotSupportedIsRefused(t *testing.T) {
 
 func TestAnErrorSaysWhatIsKnown(t *testing.T) {
 	for want, e := range map[string]*nccl.Error{
-		"rank 3: ncclAllGather: ncclSystemError (2): unhandled system error: no space left; a call of the system's failed within NCCL: /dev/shm may be full": {
+		"rank 3: ncclAllGather: ncclSystemError (2): unhandled system error: no space left; a system call failed inside NCCL; check free space in /dev/shm": {
 			Call: "ncclAllGather", Code: 2, Name: "ncclSystemError", Text: "unhandled system error", Where: "rank 3", Detail: "no space left",
 		},
 		"NCCL: ncclGetVersion: unknown result (42): unknown result code": {

@@ -63,10 +63,10 @@ var resultNames = map[int]string{
 
 // hints say what to do about an error.
 var hints = map[int]string{
-	unhandledCUDA: "a call of CUDA's failed within NCCL; its log (NCCL_DEBUG_FILE) says which",
-	systemError:   "a call of the system's failed within NCCL: /dev/shm may be full, memory may not be locked (ulimit -l), or no network be there; its log (NCCL_DEBUG_FILE) says which",
-	invalidUsage:  "the log of NCCL (NCCL_DEBUG_FILE) says which rule was broken: two ranks on one GPU, different versions of NCCL, or a network that was demanded and is not there",
-	remoteError:   "a peer has ended, or its connection; that rank's own log says why",
+	unhandledCUDA: "a CUDA call failed inside NCCL; see the NCCL log (NCCL_DEBUG_FILE)",
+	systemError:   "a system call failed inside NCCL; check free space in /dev/shm, the locked-memory limit (ulimit -l), the network and the NCCL log (NCCL_DEBUG_FILE)",
+	invalidUsage:  "common causes are two ranks on one GPU, mixed NCCL versions and an unavailable network; see the NCCL log (NCCL_DEBUG_FILE)",
+	remoteError:   "a peer exited or lost its connection; see that rank's log",
 }
 
 // versionText says a version as people do: 22907 is "2.29.7".

@@ -81,7 +81,7 @@ func heard(said [][]byte) ([]word, error) {
 	by := map[string][]int{}
 	for r, text := range said {
 		if err := json.Unmarshal(text, &words[r]); err != nil {
-			return nil, fmt.Errorf("nccl: rank %d does not say what it has: its run is another one (%w)", r, err)
+			return nil, fmt.Errorf("nccl: malformed handshake from rank %d, which may belong to another run: %w", r, err)
 		}
 		v := words[r].Version
 		if by[v] == nil {
@@ -98,7 +98,7 @@ func heard(said [][]byte) ([]word, error) {
 		first := by[v][0]
 		list = append(list, fmt.Sprintf("%s on ranks %v (%s)", v, by[v], words[first].File))
 	}
-	return nil, fmt.Errorf("nccl: ranks have loaded different versions of NCCL, which cannot work together: %s; install one on all machines, or let GOFSDP_LIBNCCL name its file", strings.Join(list, ", "))
+	return nil, fmt.Errorf("nccl: ranks have loaded different versions of NCCL: %s; install the same version on all nodes, or set GOFSDP_LIBNCCL to its path", strings.Join(list, ", "))
 }
 
 // idOf returns a group's unique id, as its first rank has said it.
@@ -106,5 +106,5 @@ func idOf(words []word, group int, ranks []int) (id [128]byte, err error) {
 	if first := ranks[0]; first < len(words) && len(words[first].IDs[group]) == len(id) {
 		return [128]byte(words[first].IDs[group]), nil
 	}
-	return id, fmt.Errorf("nccl: rank %d gives no unique id for group %d of ranks %v: its run is another one", ranks[0], group, ranks)
+	return id, fmt.Errorf("nccl: rank %d sent no unique ID for group %d (ranks %v); it may belong to another run", ranks[0], group, ranks)
 }

@@ -138,7 +138,7 @@ func TestAnAbortThatDoesNotEndEndsTheWaitAllTheSame(t *testing.T) {
 	if err := s.Sync(); !errors.Is(err, reason) {
 		t.Errorf("who waits is told %v", err)
 	}
-	if err := mine.Close(); err == nil || !strings.Contains(err.Error(), "rank 0: communicator \"run hang, group 0\": NCCL was told to abort") || !strings.Contains(err.Error(), "this process has to end") {
+	if err := mine.Close(); err == nil || !strings.Contains(err.Error(), "rank 0: communicator \"run hang, group 0\": ncclCommAbort timed out") || !strings.Contains(err.Error(), "this process must exit") {
 		t.Errorf("%v", err)
 	}
 	if err := d.Close(); err != nil { // which has the communicator's memory

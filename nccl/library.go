@@ -38,7 +38,7 @@ func Open(s cuda.Sources) (*Library, error) {
 			names = append(names, C.GoString(name))
 		}
 		C.free(unsafe.Pointer(l.table))
-		return nil, fmt.Errorf("nccl: %s (%s) lacks %d functions, %s first; %s", found.Name, found.Path, lacks, strings.Join(names, ", "), wantedVersion)
+		return nil, fmt.Errorf("nccl: %s (%s) is missing %d functions, including %s; %s", found.Name, found.Path, lacks, strings.Join(names, ", "), wantedVersion)
 	}
 	if err := l.start(); err != nil {
 		return nil, err
@@ -46,7 +46,7 @@ func Open(s cuda.Sources) (*Library, error) {
 	return l, nil
 }
 
-const wantedVersion = "NCCL 2.27 or newer is needed: install NVIDIA's wheel of it (pip install nvidia-nccl-cu12), or let " + cuda.OverrideNCCL + " name its file"
+const wantedVersion = "NCCL 2.27 or newer is needed: install it (pip install nvidia-nccl-cu12), or set " + cuda.OverrideNCCL + " to its path"
 
 // start asks for the version.
 func (l *Library) start() error {

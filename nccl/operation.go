@@ -74,14 +74,14 @@ func (c *Comm) bound(op collective.Op) (*operation, error) {
 		return refuse("has no data")
 	}
 	if types[whole.Type] == 0 {
-		return refuse("is of %s, which NCCL is not called with", whole.Type)
+		return refuse("has unsupported type %s", whole.Type)
 	}
 	o.about = fmt.Sprintf("%s of %s (%d of %s)", o.kind, o.name, whole.Len, whole.Type)
 	if o.kind == "broadcast" {
 		if root < 0 || root >= size {
 			return refuse("has root %d in a group of %d", root, size)
 		}
-		o.about += fmt.Sprintf(" from place %d", root)
+		o.about += fmt.Sprintf(" from group rank %d", root)
 	}
 	if len(o.about) >= slotBytes {
 		h := fnv.New64a()
@@ -90,7 +90,7 @@ func (c *Comm) bound(op collective.Op) (*operation, error) {
 	}
 	from, to := collective.Part(whole.Len, c.place, size)
 	if !part.Absent() && part.Len != to-from {
-		return refuse("has %d elements for the rank at place %d of %d, want %d", part.Len, c.place, size, to-from)
+		return refuse("has %d elements for group rank %d of %d, want %d", part.Len, c.place, size, to-from)
 	}
 	o.calls = c.callsOf(o.kind, whole, part, root)
 	return o, nil
@@ -143,7 +143,7 @@ func (o *operation) Cost() device.Cost {
 
 // Reference implements device.Op; a collective has none on one rank's memory.
 func (o *operation) Reference() {
-	panic("nccl: " + o.kind + " of " + o.name + " is for a stream of a GPU")
+	panic("nccl: " + o.kind + " of " + o.name + " must run on a GPU stream")
 }
 
 // Watch implements cuda.Watched.
@@ -159,7 +159,7 @@ func (o *operation) Start(stream unsafe.Pointer) error {
 	}
 	if len(o.calls) > 0 {
 		if r := c.launch(o.calls, stream); r != success {
-			return c.fail(o, 0, c.refused(r, callNames[o.calls[0].kind], fmt.Sprintf("%d in one group, the first of %d elements", len(o.calls), o.calls[0].count)))
+			return c.fail(o, 0, c.refused(r, callNames[o.calls[0].kind], fmt.Sprintf("group of %d calls, the first with %d elements", len(o.calls), o.calls[0].count)))
 		}
 	}
 	if s == nil {

@@ -15,7 +15,7 @@ type Library struct{}
 
 // Open says that this build has no NCCL.
 func Open(cuda.Sources) (*Library, error) {
-	return nil, fmt.Errorf("%w: NCCL needs a build with cgo for Linux, and this is one of %s without; build with CGO_ENABLED=1 and a C compiler", cuda.ErrNoLibrary, runtime.GOOS)
+	return nil, fmt.Errorf("%w: NCCL needs a build with cgo for Linux (this binary is for %s); build on Linux with CGO_ENABLED=1 and a C compiler", cuda.ErrNoLibrary, runtime.GOOS)
 }
 
 // Version cannot be reached: there is no Library.

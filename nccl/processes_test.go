@@ -277,7 +277,7 @@ func TestAPeersProcessThatIsKilledOrStoppedIsToldByName(t *testing.T) {
 		want     string
 	}{
 		"killed":  {syscall.SIGKILL, patient, "ncclRemoteError (6): remote process exited or there was a network error"},
-		"stopped": {syscall.SIGSTOP, 10 * time.Second, "which of ranks [0 1] did not come"},
+		"stopped": {syscall.SIGSTOP, 10 * time.Second, "waiting for ranks [0 1]"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r, others := among(t, c.deadline, []int{0}, part{Mine: []int{1}, Hangs: true})
@@ -340,7 +340,7 @@ func TestProcessesWithDifferentVersionsOfNCCLAreToldByName(t *testing.T) {
 	_, err := l.Connect(t.Context(), [][]int{{0, 1}}, 0, nccl.ConnectSettings{
 		Run: "run test, attempt 1", Deadline: patient, Device: s.gpus[0], Exchange: ex(0),
 	})
-	if err == nil || !strings.Contains(err.Error(), "2.27.3 on ranks [1] (in memory), 2.29.7 on ranks [0] (in memory)") {
+	if err == nil || !strings.Contains(err.Error(), "2.27.3 on ranks [1] (simulated), 2.29.7 on ranks [0] (simulated)") {
 		t.Errorf("%v", err)
 	}
 }

@@ -220,7 +220,7 @@ func TestAFileThatIsNoNCCLIsRefused(t *testing.T) {
 		t.Skip("this system has no libm to take for NCCL")
 	}
 	file = matches[0]
-	if _, err := nccl.Open(s); err == nil || !strings.Contains(err.Error(), "lacks 16 functions, ncclGetVersion, ncclGetUniqueId") || !strings.Contains(err.Error(), "2.27 or newer") {
+	if _, err := nccl.Open(s); err == nil || !strings.Contains(err.Error(), "is missing 16 functions, including ncclGetVersion, ncclGetUniqueId") || !strings.Contains(err.Error(), "2.27 or newer") {
 		t.Errorf("no NCCL: %v", err)
 	}
 }

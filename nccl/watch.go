@@ -42,7 +42,7 @@ func (c *Comm) look() error {
 		return err // before anything is asked of the driver, which may be held up
 	}
 	if waited, most := c.waited(); waited > most {
-		return c.fail(nil, waited, fmt.Errorf("after %v it has not ended, and NCCL does not tell which of ranks %v did not come: %w", waited.Round(time.Millisecond), c.ranks, collective.ErrDeadline))
+		return c.fail(nil, waited, fmt.Errorf("timed out after %v waiting for ranks %v (NCCL does not report which is missing): %w", waited.Round(time.Millisecond), c.ranks, collective.ErrDeadline))
 	}
 	if !c.calls.TryLock() {
 		return nil // a call is under way, which finds errors itself

@@ -14,12 +14,12 @@ import (
 )
 
 type doctorCommand struct {
-	File string `arg:"" optional:"" name:"config" help:"Configuration whose needs are looked for: the exit code is 1 where one of them is not met. Without a configuration it is 0 where anything can compute."`
+	File string `arg:"" optional:"" name:"config" help:"Check the machine against this config, and exit with 1 if a requirement is not met. Without a config or --gpus, only report."`
 	changed
 	spread
-	GPUs int    `name:"gpus" default:"0" placeholder:"N" help:"Need this many GPUs, and with a configuration one for each rank at least, with all that trains on them."`
-	Root string `placeholder:"DIR" help:"Look below this folder for what belongs to the system: for an image that lies unpacked there."`
-	JSON bool   `name:"json" help:"Print all that was found as JSON."`
+	GPUs int    `name:"gpus" default:"0" placeholder:"N" help:"Require at least this many GPUs and the libraries to train on them. With a config, also require one GPU per rank."`
+	Root string `placeholder:"DIR" help:"Inspect the file system under this directory, such as an unpacked container image."`
+	JSON bool   `name:"json" help:"Print the full report as JSON."`
 }
 
 // Run looks, and says what it has found. A machine that lacks what is needed is
@@ -37,7 +37,7 @@ func (c *doctorCommand) Run(a *app) error {
 		if info, err := os.Stat(root); err != nil {
 			return asUser(fmt.Errorf("--root: %w", err))
 		} else if !info.IsDir() {
-			return asUser(fmt.Errorf("--root: %s is no directory", c.Root))
+			return asUser(fmt.Errorf("--root: %s is not a directory", c.Root))
 		}
 	}
 	m := doctor.Sources{Root: root}.Find()
@@ -70,7 +70,7 @@ func processor() (doctor.Processor, error) {
 	here, err := thisMachine()
 	p := doctor.Processor{ISA: here.ISA}
 	if here.ISA == slowISA {
-		p.Remedy = "this program was built without C and computes by its Go reference, hundreds of times slower: build it with CGO_ENABLED=1 and a C compiler"
+		p.Remedy = "this binary was built without cgo and uses the Go reference kernels, which are hundreds of times slower; rebuild it with CGO_ENABLED=1 and a C compiler"
 	}
 	return p, err
 }
@@ -79,12 +79,12 @@ func processor() (doctor.Processor, error) {
 func (c *doctorCommand) configuration(a *app) (*config.Config, error) {
 	switch {
 	case c.GPUs < 0:
-		return nil, asUser(fmt.Errorf("--gpus: %d is no number of GPUs", c.GPUs))
+		return nil, asUser(fmt.Errorf("--gpus: must not be negative, got %d", c.GPUs))
 	case c.File != "":
 		cfg, _, err := configured{c.File, c.changed}.load(a, c.assignments()...)
 		return cfg, err
 	case len(c.Set)+len(c.assignments()) > 0 || c.Cluster != "":
-		return nil, asUser(fmt.Errorf("there is no configuration to change; name one, such as %s", quickstartName))
+		return nil, asUser(fmt.Errorf("these flags override a config, but none was given; name one, such as %s", quickstartName))
 	}
 	return nil, nil
 }

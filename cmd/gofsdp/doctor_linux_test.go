@@ -29,7 +29,7 @@ func TestTheDoctorTellsOfDrivers(t *testing.T) {
 			out: []string{
 				"ok driver CUDA 12.4 (release 535.161.08), " + driver, "ok device 0 Test GPU 0, compute capability 8.9, 58 SMs, 24 GiB, at 0000:01:00.0",
 				"ok device 1 Test GPU 1, compute capability 8.9, 58 SMs, 24 GiB, at 0000:02:00.0", "ok cuBLASLt 13.1.2, ", "ok cuBLAS 13.1.2, ", "ok NCCL 2.29.7, " + nccl,
-				"--gpus 2: all that it needs is here; ready to compute: the CPU (", ") and 2 GPUs\n",
+				"--gpus 2: all requirements are met; ready to compute: the CPU (", ") and 2 GPUs\n",
 			},
 		},
 		"two GPUs, and nothing asked": {
@@ -38,54 +38,54 @@ func TestTheDoctorTellsOfDrivers(t *testing.T) {
 		},
 		"a configuration of two ranks on one GPU": {
 			is: driverControl{12040, 0, 1, 8}, args: []string{"quickstart", "--ranks", "2", "--gpus", "1"}, code: 1,
-			out: []string{"MISSING devices 1 of those can be used, and quickstart asks for 2"},
-			err: "gofsdp: GPU devices: 1 of those can be used, and quickstart asks for 2; ",
+			out: []string{"MISSING devices 1 usable, but quickstart needs 2"},
+			err: "gofsdp: GPU devices: 1 usable, but quickstart needs 2; ",
 		},
 		"a configuration that fits": {
 			is: driverControl{12040, 0, 2, 8}, args: []string{"quickstart", "--ranks", "2", "--gpus", "2"},
-			out: []string{"quickstart: all that it needs is here"},
+			out: []string{"quickstart: all requirements are met"},
 		},
 		"a configuration that is too large for a GPU": {
 			is: driverControl{12040, 0, 2, 8}, args: []string{"quickstart", "--set", "model=qwen2.5-7b", "--ranks", "2", "--gpus", "2"}, code: 1,
-			out: []string{"missing device 0 Test GPU 0", "each rank of quickstart takes ", "MISSING devices 0 of those can be used, and quickstart asks for 2"},
-			err: "gofsdp: GPU devices: 0 of those can be used, and quickstart asks for 2; ",
+			out: []string{"missing device 0 Test GPU 0", "each rank of quickstart needs ", "MISSING devices 0 usable, but quickstart needs 2"},
+			err: "gofsdp: GPU devices: 0 usable, but quickstart needs 2; ",
 		},
 		"a configuration that takes what there is": {
 			is: driverControl{12040, 0, 2, 8}, args: []string{"quickstart", "--ranks", "2", "--set", "scaling.device=auto", "--set", "model=qwen2.5-7b"}, code: 1,
-			out: []string{"MISSING devices 0 of those can be used, and quickstart asks for 2"},
-			err: "gofsdp: GPU devices: 0 of those can be used",
+			out: []string{"MISSING devices 0 usable, but quickstart needs 2"},
+			err: "gofsdp: GPU devices: 0 usable",
 		},
 		"a configuration that takes what there is, which is fewer GPUs than ranks": {
 			is: driverControl{12040, 0, 1, 8}, args: []string{"quickstart", "--ranks", "2", "--set", "scaling.device=auto"}, code: 1,
-			out: []string{"MISSING devices 1 of those can be used, and quickstart asks for 2"},
-			err: "gofsdp: GPU devices: 1 of those can be used",
+			out: []string{"MISSING devices 1 usable, but quickstart needs 2"},
+			err: "gofsdp: GPU devices: 1 usable",
 		},
 		"a configuration that would take GPUs, which cannot talk": {
 			is: driverControl{12040, 0, 2, 8}, env: map[string]string{cuda.OverrideNCCL: "/nowhere"}, args: []string{"quickstart", "--ranks", "2", "--set", "scaling.device=auto"},
-			out: []string{"quickstart: all that it needs is here; ready to compute: the CPU ("},
+			out: []string{"quickstart: all requirements are met; ready to compute: the CPU ("},
 		},
 		"a configuration of two nodes, of which this is one": {
 			is: driverControl{12040, 0, 2, 8}, args: []string{"quickstart", "--ranks", "4", "--nodes", "2", "--set", "scaling.device=cuda"},
-			out: []string{"quickstart: all that it needs is here"},
+			out: []string{"quickstart: all requirements are met"},
 		},
 		"a configuration that demands EFA between nodes": {
 			is: driverControl{12040, 0, 2, 8}, args: []string{"quickstart", "--ranks", "4", "--nodes", "2", "--set", "scaling.device=cuda", "--set", "scaling.nccl.require=efa"}, code: 1,
-			out: []string{"MISSING EFA no device quickstart asks for it: give the pod vpc.amazonaws.com/efa: 1", "MISSING NCCL's plugin none without aws-ofi-nccl NCCL goes over TCP"},
-			err: "gofsdp: network EFA: no device; quickstart asks for it: ",
+			out: []string{"MISSING EFA no device quickstart requires EFA; request vpc.amazonaws.com/efa: 1", "MISSING NCCL's plugin none without aws-ofi-nccl, NCCL falls back to TCP"},
+			err: "gofsdp: network EFA: no device; quickstart requires EFA; ",
 		},
 		"a configuration that demands EFA on one node, which needs none": {
 			is: driverControl{12040, 0, 2, 8}, args: []string{"quickstart", "--ranks", "2", "--set", "scaling.device=cuda", "--set", "scaling.nccl.require=efa"},
-			out: []string{"missing EFA no device", "quickstart: all that it needs is here"},
+			out: []string{"missing EFA no device", "quickstart: all requirements are met"},
 		},
 		"fewer GPUs than are asked for": {
 			is: driverControl{12040, 0, 1, 8}, args: []string{"--gpus", "4"}, code: 1,
-			out: []string{"ok device 0 Test GPU 0", "MISSING devices 1 of those can be used, and --gpus 4 asks for 4"},
-			err: "gofsdp: GPU devices: 1 of those can be used, and --gpus 4 asks for 4; ask for fewer ranks",
+			out: []string{"ok device 0 Test GPU 0", "MISSING devices 1 usable, but --gpus 4 needs 4"},
+			err: "gofsdp: GPU devices: 1 usable, but --gpus 4 needs 4; use fewer ranks",
 		},
 		"no device": {
 			is: driverControl{12040, 100, 0, 8}, args: []string{"--gpus", "1"}, code: 1,
 			out: []string{"ok driver CUDA 12.4", "MISSING devices none libcuda.so.535.161.08 ("},
-			err: "gofsdp: GPU devices: none; libcuda.so.535.161.08 (" + driver + "), of CUDA 12.4, is here and sees no GPU; ",
+			err: "gofsdp: GPU devices: none; libcuda.so.535.161.08 (" + driver + "), for CUDA 12.4, found no GPU; ",
 		},
 		"no device, and none asked for": {
 			is:  driverControl{12040, 100, 0, 8},
@@ -94,16 +94,16 @@ func TestTheDoctorTellsOfDrivers(t *testing.T) {
 		"too old a driver": {
 			is: driverControl{11080, 0, 1, 8}, args: []string{"--gpus", "1"}, code: 1,
 			out: []string{"REMEDY driver CUDA 11.8 (release 535.161.08), "},
-			err: "is too old; the kernels need a driver of CUDA 12.2 (R535) or newer: update the host's driver",
+			err: "is too old; a driver for CUDA 12.2 (R535) or newer is needed: update the host's driver",
 		},
 		"too old a driver, and a configuration for the CPU": {
 			is: driverControl{11080, 0, 1, 8}, args: []string{"quickstart"},
-			out: []string{"remedy driver CUDA 11.8", "quickstart: all that it needs is here; ready to compute: the CPU ("},
+			out: []string{"remedy driver CUDA 11.8", "quickstart: all requirements are met; ready to compute: the CPU ("},
 		},
 		"a GPU without bf16": {
 			is: driverControl{12040, 0, 1, 7}, args: []string{"--gpus", "1"}, code: 1,
-			out: []string{"remedy device 0 Test GPU 0, compute capability 7.9", "has no bf16", "MISSING devices 0 of those can be used"},
-			err: "gofsdp: GPU devices: 0 of those can be used",
+			out: []string{"remedy device 0 Test GPU 0, compute capability 7.9", "no bf16", "MISSING devices 0 usable"},
+			err: "gofsdp: GPU devices: 0 usable",
 		},
 		"no cuBLAS": {
 			is: driverControl{12040, 0, 1, 8}, env: map[string]string{cuda.OverrideBLAS: "/nowhere/libcublas.so.13"}, args: []string{"--gpus", "1"}, code: 1,
@@ -117,13 +117,13 @@ func TestTheDoctorTellsOfDrivers(t *testing.T) {
 		},
 		"an NCCL of a version that is not supported": {
 			is: driverControl{12040, 0, 2, 8}, env: map[string]string{cuda.OverrideNCCL: there.older}, args: []string{"quickstart", "--ranks", "2", "--gpus", "2"}, code: 1,
-			out: []string{"REMEDY NCCL 2.26.5, " + there.older, "is NCCL 2.26.5, which is not supported; NCCL 2.27 or newer is needed: install NVIDIA's wheel of it", ") and 1 GPU\n"},
+			out: []string{"REMEDY NCCL 2.26.5, " + there.older, "is NCCL 2.26.5, which is not supported; NCCL 2.27 or newer is needed: install it", ") and 1 GPU\n"},
 			err: "gofsdp: GPU NCCL: 2.26.5, " + there.older + "; libnccl.so.2.26.5 (" + there.older + ") is NCCL 2.26.5, which is not supported; ",
 		},
 		"an NCCL that lacks what is called": {
 			is: driverControl{12040, 0, 2, 8}, env: map[string]string{cuda.OverrideNCCL: there.lackingNCCL}, args: []string{"--gpus", "2"}, code: 1,
 			out: []string{"REMEDY NCCL 2.18.5, "},
-			err: "lacks 15 functions, ncclGetUniqueId, ",
+			err: "is missing 15 functions, including ncclGetUniqueId, ",
 		},
 		"a cuBLAS that lacks what is called": {
 			is: driverControl{12040, 0, 2, 8}, env: map[string]string{cuda.OverrideBLAS: there.lackingBLAS}, args: []string{"--gpus", "1"}, code: 1,

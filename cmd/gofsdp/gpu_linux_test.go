@@ -24,25 +24,25 @@ func TestWhatARunOnGPUsLacksIsNamedWithTheRemedy(t *testing.T) {
 			driverControl{11080, 0, 1, 8},
 			nil,
 			[]string{"--ranks", "1"},
-			[]string{"scaling.device: cuda, and this machine has no GPU to compute on: libcuda.so.535.161.08", "is too old; the kernels need a driver of CUDA 12.2 (R535) or newer", "cuda-compat"},
+			[]string{"scaling.device: cuda, and this machine has no GPU to compute on: libcuda.so.535.161.08", "is too old; a driver for CUDA 12.2 (R535) or newer is needed", "cuda-compat"},
 		},
 		"no device": {
 			driverControl{12040, 100, 0, 8},
 			nil,
 			[]string{"--ranks", "1"},
-			[]string{"is here and sees no GPU; a container gets its GPUs from its runtime"},
+			[]string{"found no GPU; give the container GPUs"},
 		},
 		"a device without bf16": {
 			driverControl{12040, 0, 1, 7},
 			nil,
 			[]string{"--ranks", "1"},
-			[]string{"device 0, Test GPU 0, is of compute capability 7.9 and has no bf16: 8.0 (A100, L4, H100 and newer) is needed"},
+			[]string{"device 0 (Test GPU 0) has compute capability 7.9 and no bf16; 8.0 or newer (A100, L4, H100) is needed"},
 		},
 		"no cuBLAS": {
 			driverControl{12040, 0, 1, 8},
 			map[string]string{cuda.OverrideBLAS: "/nowhere/libcublas.so.13"},
 			[]string{"--ranks", "1"},
-			[]string{"matrix products need cuBLAS: GOFSDP_LIBCUBLAS: /nowhere/libcublas.so.13: no such file or directory; let it name the library's file, or unset it"},
+			[]string{"matrix products need cuBLAS: GOFSDP_LIBCUBLAS: /nowhere/libcublas.so.13: no such file or directory; set it to the library's path, or unset it"},
 		},
 		"no NCCL for two": {
 			driverControl{12040, 0, 2, 8},
@@ -54,7 +54,7 @@ func TestWhatARunOnGPUsLacksIsNamedWithTheRemedy(t *testing.T) {
 			driverControl{12040, 0, 1, 8},
 			map[string]string{cuda.OverrideBLAS: there.lackingBLAS},
 			[]string{"--ranks", "1"},
-			[]string{"matrix products need cuBLAS: libcublas.so.12 (" + there.lackingBLAS + ", version 12.1.2) has no ", "one of CUDA 12 or 13 is needed: install NVIDIA's wheel of it (pip install nvidia-cublas-cu12), or let GOFSDP_LIBCUBLAS name its file"},
+			[]string{"matrix products need cuBLAS: libcublas.so.12 (" + there.lackingBLAS + ", version 12.1.2) has no ", "cuBLAS 12 or 13 is needed: install it (pip install nvidia-cublas-cu12), or set GOFSDP_LIBCUBLAS to its path"},
 		},
 		"fewer GPUs than ranks": {
 			driverControl{12040, 0, 2, 8},
@@ -72,13 +72,13 @@ func TestWhatARunOnGPUsLacksIsNamedWithTheRemedy(t *testing.T) {
 			driverControl{12040, 0, 2, 8},
 			map[string]string{cuda.OverrideNCCL: there.older},
 			[]string{"--ranks", "2"},
-			[]string{"libnccl.so.2.26.5 (" + there.older + ") is NCCL 2.26.5, which is not supported; NCCL 2.27 or newer is needed: install NVIDIA's wheel of it"},
+			[]string{"libnccl.so.2.26.5 (" + there.older + ") is NCCL 2.26.5, which is not supported; NCCL 2.27 or newer is needed: install it"},
 		},
 		"an NCCL that is none": {
 			driverControl{12040, 0, 2, 8},
 			map[string]string{cuda.OverrideNCCL: there.lackingNCCL},
 			[]string{"--ranks", "2"},
-			[]string{"libnccl.so.2.18.5 (" + there.lackingNCCL + ") lacks ", "NCCL 2.27 or newer is needed: install NVIDIA's wheel of it (pip install nvidia-nccl-cu12), or let GOFSDP_LIBNCCL name its file"},
+			[]string{"libnccl.so.2.18.5 (" + there.lackingNCCL + ") is missing ", "NCCL 2.27 or newer is needed: install it (pip install nvidia-nccl-cu12), or set GOFSDP_LIBNCCL to its path"},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -19,17 +19,17 @@ import (
 
 // gpuCheckCommand checks GPUs.
 type gpuCheckCommand struct {
-	All gpuCheckAll `cmd:"" name:"all" default:"withargs" help:"Check this machine's GPUs, part by part, and write one page and one JSON; this is what gpu-check alone does."`
+	All gpuCheckAll `cmd:"" name:"all" default:"withargs" help:"Run the GPU checks and write a Markdown and a JSON report (default)."`
 
 	// What it starts.
-	Part gpuCheckPart `cmd:"" hidden:"" help:"One part of a check: started by gofsdp gpu-check."`
-	Side gpuCheckSide `cmd:"" hidden:"" help:"Gofsdp's side of a comparison on a GPU: started by gofsdp gpu-check."`
+	Part gpuCheckPart `cmd:"" hidden:"" help:"Run one part of the check (internal)."`
+	Side gpuCheckSide `cmd:"" hidden:"" help:"Run the gofsdp variant of a GPU benchmark (internal)."`
 }
 
 // gpuTools are the flags for what a check is of, and what it needs besides this program.
 type gpuTools struct {
-	Device string `default:"cuda" enum:"cuda,sim" help:"GPUs to check: this machine's, or with little work the two of the simulator, in a program that has it."`
-	Tools  string `placeholder:"DIR" help:"Folder of gpucheck.test, witness.test and bench/peers, as make gpu-check-bundle makes it; by default that of this program."`
+	Device string `default:"cuda" enum:"cuda,sim" help:"GPUs to check: cuda for this machine's, or sim for a small workload on simulated GPUs (needs a build with -tags sim)."`
+	Tools  string `placeholder:"DIR" help:"Directory with gpucheck.test, witness.test and bench/peers, as built by make gpu-check-bundle. Defaults to this binary's directory."`
 }
 
 // exitNoGPU says that there was nothing to check.
@@ -44,10 +44,10 @@ func (n noGPU) Error() string { return "there is no GPU to check: " + n.why }
 func (noGPU) ExitCode() int { return exitNoGPU }
 
 type gpuCheckAll struct {
-	Out     string        `default:"gpu-check" placeholder:"DIR" help:"Folder for gpu-check.md, gpu-check.json and the log."`
+	Out     string        `default:"gpu-check" placeholder:"DIR" help:"Output directory for gpu-check.md, gpu-check.json and gpu-check.log."`
 	Parts   []string      `placeholder:"NAME" help:"Run these parts only, such as kernels,nccl; --parts list shows all."`
-	Within  time.Duration `default:"8m" help:"The longest that all parts may take together; what does not fit is not run."`
-	Verbose bool          `help:"Show what the parts write, too."`
+	Within  time.Duration `default:"8m" help:"Time limit for the whole check. Parts that do not finish in time are reported as not run."`
+	Verbose bool          `help:"Also print each part's output."`
 	gpuTools
 }
 
@@ -67,7 +67,7 @@ func (c *gpuCheckAll) Run(a *app) (err error) {
 		}
 	}
 	if c.Within <= 0 {
-		return asUser(fmt.Errorf("--within: %v is no time", c.Within))
+		return asUser(fmt.Errorf("--within: must be positive, got %v", c.Within))
 	}
 	found, err := c.gpus()
 	if err != nil {
@@ -81,11 +81,11 @@ func (c *gpuCheckAll) Run(a *app) (err error) {
 		return err
 	}
 	if err := os.MkdirAll(c.Out, 0o777); err != nil {
-		return asUser(fmt.Errorf("--out: %w; choose another folder", err))
+		return asUser(fmt.Errorf("--out: %w; choose another directory", err))
 	}
 	log, err := os.Create(filepath.Join(c.Out, "gpu-check.log"))
 	if err != nil {
-		return asUser(fmt.Errorf("--out: %w; choose another folder", err))
+		return asUser(fmt.Errorf("--out: %w; choose another directory", err))
 	}
 	defer func() { err = errors.Join(err, log.Close()) }()
 	r := &gpucheck.Runner{
@@ -102,7 +102,7 @@ func (c *gpuCheckAll) Run(a *app) (err error) {
 	if err := result.Write(c.Out); err != nil {
 		return asUser(err)
 	}
-	a.say("the page is %s, with all figures in gpu-check.json beside it", filepath.Join(c.Out, "gpu-check.md"))
+	a.say("wrote %s and gpu-check.json", filepath.Join(c.Out, "gpu-check.md"))
 	return result.Err()
 }
 
@@ -177,7 +177,7 @@ func (t gpuTools) machine(a *app) (*gpucheck.Machine, error) {
 
 type gpuCheckPart struct {
 	Name string `arg:"" help:"Name of the part."`
-	File string `arg:"" help:"File for what came of it."`
+	File string `arg:"" help:"File to write the result to."`
 	gpuTools
 }
 
@@ -199,7 +199,7 @@ func (c *gpuCheckPart) Run(a *app) error {
 }
 
 type gpuCheckSide struct {
-	Task string `required:"" placeholder:"FILE" help:"What to do: a task as JSON."`
+	Task string `required:"" placeholder:"FILE" help:"Benchmark task, as a JSON file."`
 	gpuTools
 }
 

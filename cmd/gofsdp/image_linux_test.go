@@ -304,7 +304,7 @@ func TestTheContainersLibrariesAreFound(t *testing.T) {
 		},
 		{
 			name: "without a driver", found: with("libcuda", ""), args: four, code: 1,
-			says: []string{"gofsdp: GPU driver: none; libcuda.so.1 is not here", "nvidia.com/gpu in Kubernetes", "GOFSDP_LIBCUDA"},
+			says: []string{"gofsdp: GPU driver: none; libcuda.so.1 was not found", "nvidia.com/gpu in Kubernetes", "GOFSDP_LIBCUDA"},
 		},
 		{name: "complete", driver: pods, args: four, found: whole},
 		{name: "complete, seen from outside", driver: pods, args: four, outside: true, found: whole},
@@ -314,12 +314,12 @@ func TestTheContainersLibrariesAreFound(t *testing.T) {
 		},
 		{
 			name: "a driver that sees no GPU", driver: driverControl{13000, 100, 0, 8}, args: four, found: whole, code: 1,
-			says: []string{"gofsdp: GPU devices: none; libcuda.so.1 (" + host + "), of CUDA 13.0, is here and sees no GPU"},
+			says: []string{"gofsdp: GPU devices: none; libcuda.so.1 (" + host + "), for CUDA 13.0, found no GPU"},
 		},
 		{
 			name: "a host whose driver is too old", driver: driverControl{11080, 0, 4, 8}, args: four, code: 1,
 			found: with("libcuda", host+" 11.8"),
-			says:  []string{"is too old; the kernels need a driver of CUDA 12.2 (R535) or newer", "such as /usr/local/cuda/compat, first on LD_LIBRARY_PATH"},
+			says:  []string{"is too old; a driver for CUDA 12.2 (R535) or newer is needed", "such as /usr/local/cuda/compat) first on LD_LIBRARY_PATH"},
 		},
 		{
 			name: "the same, and the entry point has put the image's own driver first", driver: driverControl{11080, 0, 4, 8}, args: four,
@@ -337,13 +337,13 @@ func TestTheContainersLibrariesAreFound(t *testing.T) {
 		{
 			name: "without any cuBLAS", driver: pods, args: four, code: 1, found: with("libcublas", ""),
 			without: []string{venv + "libcublas.so.13", old + "libcublas.so.13"},
-			says:    []string{"gofsdp: GPU cuBLAS: none; libcublas.so.13 is not here", venv[:len(venv)-1], "install NVIDIA's wheel of it (pip install nvidia-cublas), or let GOFSDP_LIBCUBLAS name its file"},
+			says:    []string{"gofsdp: GPU cuBLAS: none; libcublas.so.13 was not found", venv[:len(venv)-1], "install it (pip install nvidia-cublas), or set GOFSDP_LIBCUBLAS to its path"},
 		},
 		{
 			name: "without any cuBLASLt", driver: pods, args: four, code: 1, found: with("libcublasLt", "", "libcublas", ""),
 			without: []string{venv + "libcublasLt.so.13", old + "libcublasLt.so.13"},
 			says: []string{
-				"gofsdp: GPU cuBLASLt: none; libcublasLt.so.13 is not here", "install NVIDIA's wheel of it",
+				"gofsdp: GPU cuBLASLt: none; libcublasLt.so.13 was not found", "install it",
 				"GPU cuBLAS: none; libcublas.so.13 cannot be opened: libcublasLt.so.13: cannot open shared object file",
 			},
 		},
@@ -354,7 +354,7 @@ func TestTheContainersLibrariesAreFound(t *testing.T) {
 		{
 			name: "without any NCCL", driver: pods, args: four, code: 1, found: with("libnccl", ""),
 			without: []string{comm + "libnccl.so.2", imageSystem + "/libnccl.so.2"},
-			says:    []string{"gofsdp: GPU NCCL: none; libnccl.so.2 is not here", comm[:len(comm)-1], "GOFSDP_LIBNCCL"},
+			says:    []string{"gofsdp: GPU NCCL: none; libnccl.so.2 was not found", comm[:len(comm)-1], "GOFSDP_LIBNCCL"},
 		},
 		{
 			name: "without any NCCL, for one GPU", driver: pods, args: []string{"--gpus", "1"}, found: with("libnccl", ""),

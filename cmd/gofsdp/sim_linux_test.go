@@ -125,7 +125,7 @@ func TestWhatHappensToASimulatedRankEndsTheRun(t *testing.T) {
 		want     string
 	}{
 		"it is killed":     {syscall.SIGKILL, "1m", exitLost, `^gofsdp: rank \d was killed by signal 9 `},
-		"it is stopped":    {syscall.SIGSTOP, "8s", exitHung, `^gofsdp: rank \d( has not been heard for |: .* did not come)`}, // its peer may notice first
+		"it is stopped":    {syscall.SIGSTOP, "8s", exitHung, `^gofsdp: rank \d( has not been heard for |: .* waiting for ranks)`}, // its peer may notice first
 		"it is told to go": {syscall.SIGTERM, "1m", exitLost, `^gofsdp: rank \d was told to end: interrupted by SIGTERM`},
 	} {
 		t.Run(name, func(t *testing.T) {

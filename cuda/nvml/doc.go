@@ -1,15 +1,13 @@
-// Package nvml asks NVIDIA's management library what must be known of GPUs to judge a measurement: clocks,
-// power, temperature, what holds the GPU back, errors of its memory, who else uses it. It binds the library
-// by NVIDIA's go-nvml.
+// Package nvml reads GPU status from the NVIDIA Management Library through go-nvml: clocks, power,
+// temperature, throttling, ECC errors, memory use and running processes. GPUs are identified by UUID.
 //
-// It knows GPUs by their UUID and nothing of what computes on them. The library belongs to the driver: a
-// machine without one is a normal answer (ErrNoLibrary), and so is a value that this driver, this GPU or a
-// container does not give: each value may be unknown, with the reason.
+// The library is part of the driver, so its absence is expected on some machines (ErrNoLibrary). Any single value
+// may be unknown, with a reason, if the driver, GPU or container does not provide it.
 //
-// It needs cgo, on Linux. go-nvml links without the library and leaves its functions undefined, and so the program
-// would not start where all are looked for at once, and would end where one is called that an older driver lacks.
-// So they are defined here (forward_linux.c) and call those of the library that was opened. go-nvml's flag for
-// the linker lets any C function of the program be missing, so a test of cmd/gofsdp looks for such.
+// The package needs cgo and Linux. go-nvml leaves the NVML symbols undefined at link time, which would crash the
+// program under eager symbol binding or when an older driver lacks a function. forward_linux.c therefore defines
+// them and forwards each call to the loaded library. Because go-nvml's linker flag permits any undefined symbol, a
+// test in cmd/gofsdp checks the binary for them.
 package nvml
 
 import (

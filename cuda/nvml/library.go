@@ -62,7 +62,7 @@ func bind(file string) error {
 	name := C.CString(file)
 	defer C.free(unsafe.Pointer(name))
 	if why := C.gofsdp_nvml_open(name); why != nil {
-		return fmt.Errorf("nvml: %w: %s; NVIDIA's driver brings it, and a container gets it with NVIDIA_DRIVER_CAPABILITIES=utility", ErrNoLibrary, C.GoString(why))
+		return fmt.Errorf("nvml: %w: %s; NVML is part of NVIDIA's driver; in a container, add utility to NVIDIA_DRIVER_CAPABILITIES", ErrNoLibrary, C.GoString(why))
 	}
 	return nil
 }
@@ -76,7 +76,7 @@ func (s Sources) files() (list []string, err error) {
 	}
 	if file := env(Override); file != "" {
 		if _, err := os.Stat(file); err != nil {
-			return nil, fmt.Errorf("nvml: %s: %w; let it name the library's file, or unset it", Override, err)
+			return nil, fmt.Errorf("nvml: %s: %w; set it to the library's path, or unset it", Override, err)
 		}
 		return []string{file}, nil
 	}

@@ -168,7 +168,7 @@ func TestALibraryThatCannotBeUsedSaysWhy(t *testing.T) {
 	}
 	none := filepath.Join(t.TempDir(), soname)
 	env := func(name string) string { return map[string]string{Override: none}[name] }
-	if _, err := Open(Sources{Env: env}); err == nil || errors.Is(err, ErrNoLibrary) || !strings.Contains(err.Error(), "let it name the library's file, or unset it") {
+	if _, err := Open(Sources{Env: env}); err == nil || errors.Is(err, ErrNoLibrary) || !strings.Contains(err.Error(), "set it to the library's path, or unset it") {
 		t.Error(err)
 	}
 	if err := os.WriteFile(none, nil, 0o644); err != nil {
@@ -184,7 +184,7 @@ func TestAMachineWithoutTheLibraryIsANormalAnswer(t *testing.T) {
 	if err == nil {
 		t.Skip("this machine has the library: " + l.Report().Release.String())
 	}
-	if !errors.Is(err, ErrNoLibrary) || !strings.Contains(err.Error(), "NVIDIA's driver brings it") {
+	if !errors.Is(err, ErrNoLibrary) || !strings.Contains(err.Error(), "NVML is part of NVIDIA's driver") {
 		t.Error(err)
 	}
 }

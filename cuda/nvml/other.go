@@ -9,7 +9,7 @@ type Library struct{}
 
 // Open says that there is none.
 func Open(Sources) (*Library, error) {
-	return nil, fmt.Errorf("nvml: %w: this program was built without C, or not for Linux", ErrNoLibrary)
+	return nil, fmt.Errorf("nvml: %w: NVML needs a build with cgo for Linux", ErrNoLibrary)
 }
 
 // Close does nothing.

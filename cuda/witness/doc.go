@@ -1,22 +1,17 @@
-// Package witness reaches the driver by gorgonia.org/cu, a binding that others have written, so that what
-// our own layer says of a device is not told by that layer alone: its facts, allocations, copies, events
-// and launches must agree with ours, on the simulated driver and on a real one.
-//
-// It knows the driver by that binding, our kernels, and operations; what it has of package cuda is the
-// loader. Its tests hold the one against the other. It is there under the tags cu and sim:
+// Package witness cross-checks package cuda against gorgonia.org/cu, an independent driver binding. Both must
+// give the same device properties and the same results for allocations, copies, events and kernel launches, on
+// the simulator and on a real driver. It needs the build tags cu and sim:
 //
 //	make witness
 //
-// It is a module of its own. The binding drags in a module graph of its time, a hundred modules of which it
-// uses two; it asks for NVIDIA's cuda.h when it is compiled and for a libcuda when it is linked, and it ends
-// any program that it is linked into on a machine without a driver. None of that is for the product's module.
+// It is a separate module because that binding pulls in about a hundred modules, needs cuda.h and libcuda to
+// build, and terminates any program that starts without a driver.
 //
-// So that one test binary can stand before either driver, what it is linked with is a static libcuda.a of
-// our own (libcuda.sh): every function of cuda.h, which jumps through a slot. Simulate fills the slots with
-// the simulator's functions, Open with a real driver's. A slot that is empty answers CUDA_ERROR_NOT_SUPPORTED
-// and is named by Missed; that of cuInit answers success, since the binding calls it before anything else of
-// the program runs.
+// So that one test binary can use either driver, it links a generated libcuda.a (libcuda.sh) in which every
+// function jumps through a slot. Simulate fills the slots from the simulator, and Open from a real driver. An
+// empty slot returns CUDA_ERROR_NOT_SUPPORTED and is listed by Missed. The exception is cuInit, which succeeds
+// because the binding calls it during package initialization.
 //
-// What the binding has no call for is not witnessed: pinned memory, stream capture and graphs. One call of that
-// kind is made beside it, through the same slots: kernels must be let have more than 48 KiB of shared memory.
+// The binding lacks pinned memory, stream capture and graphs, so those are not cross-checked. The call that
+// raises a kernel's shared memory limit above 48 KiB goes directly through the slots.
 package witness

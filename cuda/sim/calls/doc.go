@@ -1,5 +1,5 @@
-// Package calls calls a driver and cuBLAS through the C pointers of their tables,
-// one method a function, and counts which of them have been called and what they
-// answered. It is what tests of a table use, since tests cannot contain C; it
-// knows nothing of who filled the table. Build tag sim, with cgo, on Linux.
+// Package calls wraps the C function tables of the driver, cuBLAS and NCCL in Go
+// methods, because test files cannot use cgo. It records which functions were called
+// and what they returned, and works with any implementation of the tables. It needs
+// the build tag sim, cgo and Linux.
 package calls

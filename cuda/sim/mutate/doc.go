@@ -1,7 +1,6 @@
-// Package mutate plants mistakes in kernels that were compiled to PTX, one at a time, so that it can be seen
-// whether tests notice. It knows the text of PTX as NVRTC writes it, an instruction a line, and neither what
-// a kernel is for nor how a mistake is looked for.
+// Package mutate generates mutants of PTX kernels for mutation testing. It expects NVRTC's layout, with one
+// instruction per line, and knows neither what a kernel computes nor how it is tested.
 //
-// A mutant differs from its kernel in one instruction. What cannot matter is left out by rule, and the rules
-// stand beside the changes that they restrict (rules.go).
+// A mutant differs from its kernel in one instruction. rules.go defines the mutations and excludes those that
+// cannot affect the result.
 package mutate
