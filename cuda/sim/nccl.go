@@ -12,13 +12,12 @@ import (
 	"syscall"
 )
 
-// NCCL says how the simulated NCCL is. Its communicators join devices of one
-// machine and of others: goroutines or threads of one process, and processes of
-// one computer, each with a machine of its own. The process that made the unique
-// id brings them together (hub), and so must live as long as the communicator;
-// with NCCL until all have joined. What a collective does it does in its streams,
-// once the streams of all ranks have come to it; sums are made in the order of
-// ranks, in fp32 for bf16.
+// NCCL configures the simulated NCCL. Ranks can be goroutines of one process, or
+// separate processes on any hosts that reach each other. All data goes through the
+// process that created the unique ID (the hub), which must therefore outlive the
+// communicator. A collective runs once every rank's stream has reached it. Sums
+// follow a ring and are rounded at every hop, so all-reduce and reduce-scatter can
+// give different bits, as in NCCL. Connections are logged to NCCL_DEBUG_FILE.
 //
 // Where it is stricter than NCCL, on purpose: a thread must have the context of
 // the communicator's device, also to end one, where NCCL would make a context on

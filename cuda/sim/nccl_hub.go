@@ -371,19 +371,21 @@ func carried(t task, seats []*seat) bool {
 	for step := range t.steps(len(seats)) {
 		piece := buffer[:step.n]
 		sum = sum[:0]
-		for rank, s := range seats {
-			if !step.sends(rank) {
+		for hop := range seats {
+			// A ring reduction ends at its receiver; an all-reduce (to is -1) ends at the last rank.
+			s := seats[(step.to+1+hop)%len(seats)]
+			if !step.sends(s.Rank) {
 				continue
 			}
 			if s.line.receive(piece) != nil {
 				return false
 			}
 			if t.adds() {
-				sum = add(t.Type, sum, piece, rank == 0)
+				sum = add(t.Type, sum, piece, hop == 0)
 			}
 		}
 		if t.adds() {
-			piece = t.finish(sum)
+			piece = sum
 		}
 		for _, s := range outward {
 			if step.receives(s.Rank) && s.line.send(piece) != nil {

@@ -5,9 +5,9 @@ package sim
 import (
 	"fmt"
 	"iter"
-	"math"
-	"slices"
 	"unsafe"
+
+	host "github.com/gofsdp/gofsdp/device"
 )
 
 // task is a collective, as all ranks must have it alike.
@@ -106,11 +106,8 @@ func sizeOf(typ int) uint64 {
 	return 0
 }
 
-// add adds a rank's numbers to a sum, which is fp32 for bf16. The first ones are the sum.
+// add adds a rank's elements to a partial sum of the same type.
 func add(typ int, sum, b []byte, first bool) []byte {
-	if typ == ncclBFloat16 {
-		return addBFloat16(sum, b, first)
-	}
 	if first {
 		return append(sum, b...)
 	}
@@ -121,6 +118,11 @@ func add(typ int, sum, b []byte, first bool) []byte {
 		addTo[float32](sum, b)
 	case ncclFloat64:
 		addTo[float64](sum, b)
+	case ncclBFloat16:
+		to := seen[uint16](sum)
+		for i, x := range seen[uint16](b) {
+			to[i] = host.ToBF16(host.FromBF16(to[i]) + host.FromBF16(x))
+		}
 	}
 	return sum
 }
@@ -132,44 +134,8 @@ func addTo[T int32 | float32 | float64](sum, b []byte) {
 	}
 }
 
-func addBFloat16(sum, b []byte, first bool) []byte {
-	if first {
-		sum = slices.Grow(sum, 2*len(b))[:2*len(b)]
-	}
-	to := seen[float32](sum)
-	for i, half := range seen[uint16](b) {
-		x := math.Float32frombits(uint32(half) << 16)
-		if !first {
-			x += to[i]
-		}
-		to[i] = x
-	}
-	return sum
-}
-
 // seen is bytes as what they are, on a host whose bytes have the order of the device's.
 func seen[T any](b []byte) []T {
 	var element T
 	return unsafe.Slice((*T)(unsafe.Pointer(unsafe.SliceData(b))), len(b)/int(unsafe.Sizeof(element)))
-}
-
-// finish makes a sum what ranks receive.
-func (t task) finish(sum []byte) []byte {
-	if t.Type == ncclBFloat16 {
-		return rounded(sum)
-	}
-	return sum
-}
-
-// rounded rounds fp32 to bf16, to nearest even.
-func rounded(wide []byte) []byte {
-	out := make([]byte, len(wide)/2)
-	halves := seen[uint16](out)
-	for i, b := range seen[uint32](wide) {
-		halves[i] = uint16((b + 0x7fff + b>>16&1) >> 16)
-		if f := math.Float32frombits(b); f != f {
-			halves[i] = uint16(b>>16) | 0x40
-		}
-	}
-	return out
 }

@@ -216,7 +216,22 @@ func TestNCCLsCollectivesDoWhatTheyAreFor(t *testing.T) {
 	}
 }
 
-func TestSumsOfNCCLAreInTheOrderOfRanks(t *testing.T) {
+func TestNCCLReduceScatterSumsInRingOrder(t *testing.T) {
+	r := ranks(t, 3, sim.Config{})
+	var out [3]uint64
+	for k, x := range []float64{1e8, 1, -1e8} {
+		r.on(k)
+		out[k] = r.alloc(4)
+		r.started(k, r.ReduceScatter(r.upload(encode(f32, x, x, x)), out[k], 1, f32, 0, r.comms[k], r.streams[k]))
+	}
+	// The 1 survives rounding only in the ring that adds it last, which ends at rank 1.
+	for k, want := range []float64{0, 1, 0} {
+		r.on(k)
+		r.expect(out[k], encode(f32, want))
+	}
+}
+
+func TestNCCLAllReduceRounding(t *testing.T) {
 	r := ranks(t, 4, sim.Config{})
 	for _, c := range []struct {
 		typ    int
@@ -224,7 +239,7 @@ func TestSumsOfNCCLAreInTheOrderOfRanks(t *testing.T) {
 		want   float64
 	}{
 		{f32, [4]float64{1e8, 1, -1e8, 1}, 1}, // ((1e8 + 1) - 1e8) + 1, where 1e8 + 1 is 1e8
-		{bf16, [4]float64{256, 1, 1, 0}, 258}, // rounded once: 256 + 1 is 256 in bf16
+		{bf16, [4]float64{256, 1, 1, 0}, 256}, // rounded at every hop: 256 + 1 is 256 in bf16
 		{bf16, [4]float64{256, 1, 0, 0}, 256}, // a tie goes to the even one
 		{f64, [4]float64{1e16, 1, -1e16, 1}, 1},
 	} {
