@@ -87,12 +87,14 @@ func (all outcomes) of(t *testing.T, w variant, steps, sequences int) outcome {
 	return all[key]
 }
 
-// Every way to train comes to the numbers of one rank, and to the same bits as
-// every other that adds up in the same order. FULL=1 tries all variants in fewer
-// steps, which takes an hour or two (-timeout 3h), and FULL=2/50 every fiftieth from
-// the second on; variants with one plan are one.
+// Every configuration matches a single rank within the tolerances of near, and is
+// bit-identical to any other with the same summation order. In fp32 whole runs are
+// compared; in bf16 each step is (see checkEachStep).
+//
+// FULL=1 runs all combinations for fewer steps, which takes an hour or two
+// (-timeout 3h); FULL=2/50 runs the second of fifty shards of them.
 func TestEveryWayToTrainComesToOneRanksNumbers(t *testing.T) {
-	steps := 20 // those over which DESIGN.md promises its limits
+	steps := 20 // the documented tolerances hold for this many steps
 	cases := pairwise.Cover(factors, possible, 0)
 	if len(cases) > 40 {
 		t.Errorf("%d cases are more than a test has time for", len(cases))
@@ -125,10 +127,16 @@ func TestEveryWayToTrainComesToOneRanksNumbers(t *testing.T) {
 			tried[key] = true
 		}
 		t.Run(c.Name, func(t *testing.T) {
-			got := trained(t, o, steps, sequences, nil)
+			got, history := trainedWithHistory(t, o, steps, sequences)
 			same(t, "the plainest way that adds up in the same order", got, known.of(t, c.It.plainest(), steps, sequences))
 			one := variant{Options: Options{Model: o.Model, Type: o.Type, Optimizer: o.Optimizer}, ranks: 1, nodes: 1, micros: 1}
-			near(t, "one rank", o.Type, got, known.of(t, one, steps, sequences))
+			if o.Type == device.BF16 {
+				single, _ := one.options()
+				single.Seqs, single.MicroBatches = sequences, 0
+				checkEachStep(t, single, got, history)
+			} else {
+				near(t, "one rank", got, known.of(t, one, steps, sequences))
+			}
 		})
 	}
 	t.Logf("%d of %d cases have a plan of their own", len(tried), len(cases))

@@ -165,7 +165,12 @@ func toTrain(o Options) Options {
 }
 
 // trainRank is a rank's part in trained.
-func trainRank(e *Engine, steps, sequences int) (s share, err error) {
+func trainRank(e *Engine, steps, sequences int) (share, error) {
+	return trainRankWithHook(e, steps, sequences, func(int) error { return nil })
+}
+
+// trainRankWithHook calls afterStep after each optimizer update. Steps count from 0.
+func trainRankWithHook(e *Engine, steps, sequences int, afterStep func(step int) error) (s share, err error) {
 	p, n := e.Plan, e.Plan.Mesh.Size()
 	if err := fresh(e, 5); err != nil {
 		return s, err
@@ -191,6 +196,9 @@ func trainRank(e *Engine, steps, sequences int) (s share, err error) {
 			return s, err
 		}
 		s.Losses, s.Norms = append(s.Losses, a.Loss*float64(scale)), append(s.Norms, norm)
+		if err := afterStep(step); err != nil {
+			return s, err
+		}
 	}
 	s.Owned, err = ownedBy(e)
 	return s, err
@@ -226,30 +234,19 @@ func together(t *testing.T, o Options, shares []share) outcome {
 	return out
 }
 
-// near requires what DESIGN.md promises of runs that add in another order. It
-// promises nothing of bf16, where what is off in the last bit of a master weight
-// is now and then off by one of bf16: after the first step the limits are what
-// was seen, with a margin.
-func near(t *testing.T, what string, typ device.DType, got, want outcome) {
+// near checks the tolerances for runs that differ only in the order of fp32 sums.
+func near(t *testing.T, what string, got, want outcome) {
 	t.Helper()
-	losses, norms, weights, biases := 1e-5, 1e-4, 1e-4, 1e-4
 	for i := range want.losses {
-		if off(got.losses[i], want.losses[i]) > losses || off(got.norms[i], want.norms[i]) > norms {
-			t.Errorf("%s: step %d has loss %v and norm %v, there %v and %v", what, i, got.losses[i], got.norms[i], want.losses[i], want.norms[i])
-		}
-		if typ == device.BF16 {
-			losses, norms, weights, biases = 2e-3, 0.5, 2e-2, 0.2
+		if off(got.losses[i], want.losses[i]) > 1e-5 || off(got.norms[i], want.norms[i]) > 1e-4 {
+			t.Errorf("%s: step %d has loss %v and norm %v, want %v and %v", what, i, got.losses[i], got.norms[i], want.losses[i], want.norms[i])
 		}
 	}
 	for name, w := range want.weights {
-		limit := weights
-		switch {
-		case strings.HasSuffix(name, "k_proj.bias"):
-			continue // its gradient is all rounding but for RoPE, and Adam makes steps of that
-		case strings.HasSuffix(name, ".bias"):
-			limit = biases
+		if strings.HasSuffix(name, "k_proj.bias") {
+			continue // its gradient is mostly rounding noise, which Adam scales up to full steps
 		}
-		if r := relative(got.weights[name], w, 0); r > limit {
+		if r := relative(got.weights[name], w, 0); r > 1e-4 {
 			t.Errorf("%s: %s is off by %.2g", what, name, r)
 		}
 	}
