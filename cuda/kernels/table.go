@@ -68,12 +68,12 @@ func kernelsOf[A any](module, name string, threads, blocks int) []Kernel {
 	return []Kernel{f32, bf16}
 }
 
-//go:embed *.ptx
+//go:embed generated/*.ptx
 var compiled embed.FS
 
 // Modules returns the names of the families, in order.
 func Modules() []string {
-	entries, err := compiled.ReadDir(".")
+	entries, err := compiled.ReadDir("generated")
 	if err != nil {
 		panic(fmt.Sprintf("kernels: %v", err)) // it is part of the program
 	}
@@ -86,7 +86,7 @@ func Modules() []string {
 
 // PTX returns the text of a family's module. It panics where there is none.
 func PTX(module string) string {
-	text, err := compiled.ReadFile(module + ".ptx")
+	text, err := compiled.ReadFile("generated/" + module + ".ptx")
 	if err != nil {
 		panic(fmt.Sprintf("kernels: %v", err))
 	}

@@ -1,4 +1,4 @@
-"""Compiles the CUDA sources of a directory to PTX beside them, with NVRTC and without a GPU.
+"""Compiles the CUDA sources of a directory to PTX in its generated/ folder, with NVRTC and without a GPU.
 
     python tools/kernels/compile.py cuda/kernels            writes what changed
     python tools/kernels/compile.py --check cuda/kernels    writes nothing, fails where PTX is not what its source gives
@@ -107,7 +107,7 @@ def main():
         sys.exit(f"there is no {unknown}.cu in {args.directory}")
     for family in args.families or families:
         path = families[family]
-        target = path[: -len(".cu")] + ".ptx"
+        target = os.path.join("generated", family + ".ptx")
         with open(path, "rb") as f:
             source = f.read()
         headers = headers_of(source)
@@ -133,8 +133,8 @@ def main():
             f.write(ptx)
         print(shown)
     if not args.families:
-        for target in sorted(glob.glob("*.ptx")):
-            if target[: -len(".ptx")] not in families:
+        for target in sorted(glob.glob("generated/*.ptx")):
+            if os.path.basename(target)[: -len(".ptx")] not in families:
                 print(f"{os.path.join(args.directory, target)} has no source", file=sys.stderr)
                 failed = True
     sys.exit(1 if failed else 0)
