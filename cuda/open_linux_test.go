@@ -207,12 +207,11 @@ func TestCuBLASAndNCCLAreFoundInWheels(t *testing.T) {
 	}
 }
 
-// TestTheWheelsOfNVIDIAAreOpened takes those of the peers that the bench compares with, where they are
-// installed.
+// TestTheWheelsOfNVIDIAAreOpened finds NVIDIA's real libraries through VIRTUAL_ENV.
 func TestTheWheelsOfNVIDIAAreOpened(t *testing.T) {
-	const venv = "../.venv/peers"
+	const venv = "../.venv/image"
 	if found, _ := filepath.Glob(venv + "/lib/python3*/site-packages/nvidia/nccl/lib/libnccl.so.2"); len(found) == 0 {
-		t.Skip("there are none; make bench-peers installs them")
+		t.Skip("NVIDIA's wheels are not installed; run make e2e-image")
 	}
 	r := Sources{Root: t.TempDir(), Env: func(name string) string { return map[string]string{"VIRTUAL_ENV": venv}[name] }}.Find()
 	for _, l := range []Library{r.BLASLt, r.BLAS, r.NCCL} {

@@ -124,6 +124,22 @@ func moved(t *testing.T, d device.Device, rng *rand.Rand, op device.Op) (there d
 	return there, to, from
 }
 
+// lacksKernel reports the only test cases that the GPU may reject: attention with a head size other than 64 or 128.
+func lacksKernel(op device.Op) bool {
+	var size int
+	switch o := op.(type) {
+	case *device.Attention:
+		size = o.HeadSize
+	case *device.AttentionBackward:
+		size = o.HeadSize
+	case *device.AttentionDecode:
+		size = o.HeadSize
+	default:
+		return false
+	}
+	return size != 64 && size != 128
+}
+
 func TestEveryOperationIsItsReferenceOnTheSimulatedGPU(t *testing.T) {
 	rng := optest.Rand(t)
 	d := simulated(t, 1, sim.Config{Seed: rng.Uint64(), Pause: 100 * time.Microsecond}, cuda.Options{})[0]
@@ -145,13 +161,16 @@ func TestEveryOperationIsItsReferenceOnTheSimulatedGPU(t *testing.T) {
 				there, to, from := moved(t, d, rng, got)
 				to(s)
 				s.Launch(there)
-				if err := s.Sync(); err != nil {
-					// What is refused is refused by name.
-					if name := device.Name(c.Op); name == "MatMul" || !strings.HasPrefix(err.Error(), "stream compute: cuda: "+name+": ") {
-						t.Fatal(err)
+				err := s.Sync()
+				if name := device.Name(c.Op); lacksKernel(c.Op) {
+					if err == nil || !strings.HasPrefix(err.Error(), "stream compute: cuda: "+name+": ") {
+						t.Fatalf("got %v, want an error that names %s", err, name)
 					}
-					refused[device.Name(c.Op)]++
+					refused[name]++
 					return
+				}
+				if err != nil {
+					t.Fatal(err)
 				}
 				from(s)
 				if err := optest.Compare(got, want, bounds); err != nil {
