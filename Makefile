@@ -21,14 +21,18 @@ export CGO_CFLAGS ?= -g -O2 -Wno-deprecated-declarations
 ARGS ?=
 DEVICE ?=
 SCENARIO ?= $(filter-out short,$(basename $(notdir $(sort $(wildcard bench/scenarios/*.yaml)))))
-GO_TEST ?= go test
+GO_TEST ?= "$(CURDIR)/tools/gotest.sh"
 FUZZTIME ?= 10s
 KERNELS ?=
 MUTANTS ?= all
 TOOLS := .cache/tools
 
-# Packages whose tests are quick on the Go reference kernels.
-NOCGO := config cpu cuda/kernels cuda/sim/ptx data device doctor internal model record safetensors
+# The commit of the last release.
+RELEASED := c0d9031
+
+# The project's own build tags: every word of a build constraint that the toolchain does not define.
+TAGS = $(shell grep -rh --include='*.go' --exclude-dir=witness '^//go:build ' */ | grep -oE '[a-z0-9_]+' | sort -u | \
+	grep -vxE "go|build|cgo|race|unix|ignore|$$(go tool dist list | tr '/\n' '||')gc" | paste -sd, -)
 
 .PHONY: help
 help: ## List the targets
@@ -107,16 +111,27 @@ test-long: need-go need-cc ## Run the quick and the long tests
 race: need-go need-cc ## Run all tests under the race detector (slow)
 	$(GO_TEST) -race -timeout 30m ./...
 
+.PHONY: test-race
+test-race: need-go need-cc ## Run the quick tests of launcher, runner and collective under the race detector
+	$(GO_TEST) -race -short ./launcher $(wildcard ./runner) ./collective
+
+# The cpu package's own tests cover every level in one run.
+.PHONY: test-avx2
+test-avx2: need-go need-cc ## On a CPU with AVX-512, repeat the numeric tests with the AVX2 kernels
+ifeq ($(shell grep -lsw avx512f /proc/cpuinfo),)
+	@echo "this CPU has no AVX-512: make test-long and make test-sim already run without it"
+else
+	GODEBUG=cpu.avx512f=off $(GO_TEST) -count=1 -timeout 30m ./fsdp ./train
+	GODEBUG=cpu.avx512f=off tools/test-tagged.sh sim ./fsdp
+endif
+
 .PHONY: test-nocgo
 test-nocgo: need-go ## Run the tests of the Go reference kernels, as without a C compiler
-	CGO_ENABLED=0 $(GO_TEST) $(foreach p,$(NOCGO),$(if $(wildcard $(p)),./$(p)/...))
+	CGO_ENABLED=0 $(GO_TEST) ./cpu ./config ./doctor
 
 .PHONY: test-sim
-test-sim: need-go need-cc ## Run the GPU's device on a simulated driver, which executes its kernels
-	$(GO_TEST) -tags sim ./cuda ./cuda/sim ./cuda/sim/calls ./nccl ./gpucheck
-	$(GO_TEST) -tags sim -run 'GPU' ./bench
-	$(GO_TEST) -tags sim -run 'GPU' ./fsdp
-	$(GO_TEST) -tags sim -run 'Simulated' ./cmd/gofsdp
+test-sim: need-go need-cc ## Run the tests that need the GPU simulator (build tag sim)
+	tools/test-tagged.sh sim ./...
 
 # What the witness is compiled and linked with: cuda.h of NVIDIA's wheel, and a libcuda.a of our own.
 WITNESS := $(CURDIR)/.cache/witness
@@ -140,8 +155,8 @@ witness-binary: need-go need-cc .cache/witness/libcuda.a ## Build bin/witness.te
 e2e-image: build .venv/image/ready ## Find the real cuBLAS and NCCL in the AWS container's layout, each missing in turn (630 MB from the network once, Python; root or user namespaces)
 	@set -e; site=$$(echo $(CURDIR)/.venv/image/lib/python*/site-packages); \
 	GOFSDP_IMAGE_WHEELS="$$site" GOFSDP_IMAGE_PROGRAM=$(CURDIR)/bin/gofsdp $(GO_TEST) -count=1 -run 'Container' ./cmd/gofsdp; \
-	GOFSDP_LIBNCCL="$$site/nvidia/nccl/lib/libnccl.so.2" $(GO_TEST) -count=1 -run 'TheRealNCCL' ./nccl; \
-	GOFSDP_LIBCUBLAS="$$site/nvidia/cu13/lib/libcublas.so.13" $(GO_TEST) -count=1 -run 'TheRealCuBLAS' ./cuda
+	GOFSDP_LIBNCCL="$$site/nvidia/nccl/lib/libnccl.so.2" $(GO_TEST) -count=1 -run 'TheReal' ./nccl; \
+	GOFSDP_LIBCUBLAS="$$site/nvidia/cu13/lib/libcublas.so.13" $(GO_TEST) -count=1 -run 'TheRealCuBLAS|TheWheelsOfNVIDIA' ./cuda
 
 .PHONY: test-tokenizer
 test-tokenizer: need-go ## Compare the tokenizer with Qwen's real vocabulary (network, Python, npm)
@@ -193,25 +208,37 @@ gpu-check-nogpu: gpu-check-bundle ## Build the bundle and see it say that there 
 # ---- the code itself
 
 .PHONY: lint
-lint: need-go need-cc $(TOOLS)/built ## Check format, vet, staticcheck and dead code
-	@set -e; unformatted=$$($(TOOLS)/gofumpt -l .); if [ -n "$$unformatted" ]; then \
+lint: lint-go lint-python ## Run all linters
+
+.PHONY: lint-go
+lint-go: need-go need-cc $(TOOLS)/built ## Run gofumpt, vet, staticcheck and deadcode, with and without build tags
+	@set -e; unformatted=$$($(TOOLS)/gofumpt -l */); if [ -n "$$unformatted" ]; then \
 		echo "not formatted; run make fmt:"; echo "$$unformatted"; exit 1; fi
 	go vet ./...
-	go vet -tags sim ./cuda/... ./nccl ./fsdp ./gpucheck ./bench ./cmd/gofsdp
+	go vet -tags $(TAGS) ./...
 	$(TOOLS)/staticcheck ./...
-	$(TOOLS)/staticcheck -tags sim ./cuda/... ./nccl ./fsdp ./gpucheck ./bench ./cmd/gofsdp
+	$(TOOLS)/staticcheck -tags $(TAGS) ./...
 	@# The simulator's functions are called from C, which deadcode does not see.
-	@set -e; dead=$$($(TOOLS)/deadcode -test -tags sim ./...); \
+	@set -e; dead=$$($(TOOLS)/deadcode -test -tags $(TAGS) ./...); \
 		dead=$$(echo "$$dead" | sed '/^cuda\/sim\/[a-z_]*\.go:/d'); if [ -n "$$dead" ]; then \
-		echo "nothing reaches:"; echo "$$dead"; exit 1; fi
+		echo "unreachable functions:"; echo "$$dead"; exit 1; fi
 
 .PHONY: docs
 docs: need-go need-cc ## Regenerate docs/commands.md and docs/configuration.md
 	go test ./cmd/gofsdp -run TestReferenceDocs -rewrite
 
+.PHONY: lint-python
+lint-python: .venv/lint/ready ## Run ruff, and mypy outside tests (network once, Python)
+	.venv/lint/bin/ruff check
+	.venv/lint/bin/ruff check --show-files | sed -E 's|^$(CURDIR)/||; /(^|\/)(test_|tests\/|testdata\/)|_test\.py$$/d' | xargs -r .venv/lint/bin/mypy
+
+.PHONY: api-check
+api-check: need-go need-cc $(TOOLS)/built ## Check with apidiff that the Go API is compatible with the last release
+	tools/apidiff.sh $(RELEASED)
+
 .PHONY: fmt
 fmt: need-go $(TOOLS)/built ## Format the Go code
-	$(TOOLS)/gofumpt -w .
+	$(TOOLS)/gofumpt -w */
 
 .PHONY: tools
 tools: $(TOOLS)/built ## Build the development tools that tools/go.mod pins
@@ -238,6 +265,12 @@ define venv
 endef
 
 .venv/%/ready: tools/golden/%/requirements.txt
+	$(venv)
+
+# Byte-compiling all of torch takes minutes; Python compiles the modules that it imports.
+.venv/model/ready: PIP_INSTALL := --no-compile
+
+.venv/lint/ready: tools/lint/requirements.txt
 	$(venv)
 
 .venv/peers/ready: bench/peers/requirements.txt

@@ -22,4 +22,4 @@ GOFSDP_QWEN_GOLDEN=$cache/qwen.ids.json
 export GOFSDP_QWEN_TOKENIZER GOFSDP_QWEN_GOLDEN
 PYTHONDONTWRITEBYTECODE=1 "$cache/venv/bin/python" "$here/real.py" "$GOFSDP_QWEN_TOKENIZER" "$GOFSDP_QWEN_GOLDEN"
 cd "$here/../../.."
-go test -count=1 -v -run 'ARealVocabulary' -bench 'ARealVocabulary' ./data/tokenizer
+tools/gotest.sh -count=1 -v -run 'ARealVocabulary' -bench 'ARealVocabulary' ./data/tokenizer

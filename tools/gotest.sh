@@ -1,0 +1,23 @@
+#!/usr/bin/env bash
+# Runs `go test` with the given arguments, and fails if a -run filter selects no test in one of the
+# packages. Vet is off because `make lint` runs it.
+#
+# If TEST_RESULTS names a directory (CI sets it), the tests run uncached under gotestsum and their
+# JSON events are saved there for tools/test-audit.sh.
+set -euo pipefail
+
+if [ -n "${TEST_RESULTS:-}" ]; then
+	mkdir -p "$TEST_RESULTS"
+	log=$(mktemp "$TEST_RESULTS/events.XXXXXX")
+	"$(dirname "$0")/../.cache/tools/gotestsum" --format pkgname-and-test-fails --hide-summary skipped --jsonfile "$log" \
+		-- -vet=off -count=1 -timeout=30m "$@"
+else
+	log=$(mktemp)
+	trap 'rm -f "$log"' EXIT
+	go test -vet=off "$@" | tee "$log"
+fi
+
+if [[ " $* " == *" -run"[\ =]* ]] && grep -o 'ok .*\[no tests to run\]' "$log" >&2; then
+	echo "FAIL: the -run filter matches no test in the packages above: go test $*" >&2
+	exit 1
+fi

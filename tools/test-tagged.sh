@@ -1,0 +1,26 @@
+#!/usr/bin/env bash
+# Runs exactly the tests that a build tag adds: tools/test-tagged.sh TAG PACKAGE...
+# Tests are selected by their file's build constraint, so renaming one cannot drop it.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+tag=$1
+shift
+
+test_files() { # GO_LIST_ARGUMENT...
+	go list -e -f '{{range .TestGoFiles}}{{$.Dir}}/{{println .}}{{end}}{{range .XTestGoFiles}}{{$.Dir}}/{{println .}}{{end}}' "$@" | sort
+}
+
+names=()
+packages=()
+while IFS=: read -r file declaration; do
+	packages+=("${file%/*}")
+	names+=("${declaration#func }")
+done < <(comm -13 <(test_files "$@") <(test_files -tags "$tag" "$@") | tr '\n' '\0' |
+	xargs -0 grep -HoE '^func (Test|Fuzz|Example)\w*' | grep -v ' TestMain$')
+
+if [ "${#names[@]}" = 0 ]; then
+	echo "FAIL: build tag $tag adds no test to $*" >&2
+	exit 1
+fi
+IFS='|'
+exec tools/gotest.sh -count=1 -timeout 30m -tags "$tag" -run "^(${names[*]})\$" "${packages[@]}"
