@@ -96,7 +96,7 @@ func TestTargetBytesAreThoseThatTheHeldOutTargetsDecodeTo(t *testing.T) {
 func TestCountsStayAtTheirMaximum(t *testing.T) {
 	m := newTrigram()
 	m.counts['a'] = math.MaxUint32
-	m.count([]byte("a"), 0)
+	m.count([]byte("a"), true)
 	if got := m.counts['a']; got != math.MaxUint32 {
 		t.Errorf("the count is %d", got)
 	}

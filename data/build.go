@@ -2,237 +2,191 @@ package data
 
 import (
 	"bufio"
+	"cmp"
 	"context"
+	"crypto/sha256"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"hash/crc32"
+	"io"
 	"os"
+	"path/filepath"
 	"runtime"
-	"sync"
-	"time"
 
-	"github.com/gofsdp/gofsdp/internal/progress"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/gofsdp/gofsdp/internal/chat"
 )
 
-// Encoder is what this package needs of a tokenizer. It must be safe for
-// concurrent use.
-type Encoder interface {
-	// Encode appends the token ids of text to dst.
-	Encode(dst []int32, text string) []int32
-	// TokenBytes returns the bytes that id decodes to.
-	TokenBytes(id int32) []byte
-	// VocabSize is one more than the greatest id.
-	VocabSize() int
-	// EndOfText is the id that ends a document, if there is one.
-	EndOfText() (int32, bool)
-}
-
-// encoded is one document as it stands in the token file.
-type encoded struct {
-	ids   []byte // packed, end-of-text included
-	entry [indexEntry]byte
-	maxID int32
-	size  int64 // of the text
-	err   error
-}
-
-// builder makes a token file.
+// builder writes the token file of a corpus.
 type builder struct {
-	docs        []document
-	encoder     Encoder
-	fingerprint [32]byte // changes whenever encoder may give other ids
-	endOfText   int32
-	width       int
-	lengths     []int32 // decoded bytes of each id
-	log         func(format string, args ...any)
+	corpus    *corpus
+	encoder   documentEncoder
+	template  *chat.Template // nil if there are no chats
+	key       [32]byte       // hash of all that the file depends on; file names are not part of it
+	endOfText int32
+	width     int
+	lengths   []int32 // decoded bytes of each id
 }
 
-// newBuilder takes the width and the lengths from the tokenizer.
-func newBuilder(docs []document, e Encoder, fingerprint [32]byte, log func(string, ...any)) (*builder, error) {
+// newBuilder scans and splits the corpus. fingerprint identifies the tokenizer.
+func newBuilder(ctx context.Context, c *corpus, e documentEncoder, fingerprint [32]byte) (*builder, error) {
 	eot, ok := e.EndOfText()
 	if !ok {
-		return nil, fmt.Errorf("data.tokenizer: it has no end-of-text token, which ends every document; add one such as <|endoftext|> to its added_tokens")
+		return nil, errors.New("data.tokenizer: it has no end-of-text token; set eos_token in tokenizer_config.json, or add <|endoftext|> to its added_tokens")
 	}
-	b := &builder{docs: docs, encoder: e, fingerprint: fingerprint, endOfText: eot, log: log}
-	b.width, b.lengths = 4, make([]int32, e.VocabSize())
-	if len(b.lengths) <= 1<<16 {
-		b.width = 2
-	}
+	b := &builder{corpus: c, encoder: e, endOfText: eot, width: 4, lengths: make([]int32, e.VocabSize())}
 	if eot < 0 || int(eot) >= len(b.lengths) {
 		return nil, fmt.Errorf("data.tokenizer: end-of-text is %d, outside the vocabulary of %d", eot, len(b.lengths))
 	}
 	for id := range b.lengths {
 		b.lengths[id] = int32(len(e.TokenBytes(int32(id))))
 	}
+	prefix := binary.LittleEndian.AppendUint32(fmt.Appendf(nil, "gofsdp tokens %d\n%s", textFormat, fingerprint[:]), uint32(eot))
+	err := c.split(ctx, digestOf{prefix: prefix})
+	if err != nil {
+		return nil, err
+	}
+	if !c.examples {
+		if b.key = c.digest; len(b.lengths) <= 1<<16 {
+			b.width = 2
+		}
+		return b, nil
+	}
+	var template [32]byte
+	if c.chats {
+		if c.settings.Tokenizer == TokenizerTrain {
+			return nil, errors.New("data.tokenizer: chats need a chat template, which a newly trained tokenizer lacks; use an instruct model's tokenizer")
+		}
+		if b.template, err = c.chat(); err != nil {
+			return nil, fmt.Errorf("data.path: the rows are chats: %w", err)
+		}
+		template = b.template.Digest()
+	}
+	b.key = sha256.Sum256(fmt.Appendf(nil, "gofsdp tokens %d\n%x %x %v %v",
+		exampleFormat, c.digest, template, c.settings.Loss == lossOnAll, c.settings.BadRows == skipBadRows))
 	return b, nil
 }
 
-// write streams the token file of all documents to f, which it neither syncs
-// nor closes. Documents are encoded on all cores and written in order; at most
-// two for each core are in memory.
-func (b *builder) write(ctx context.Context, f *os.File, key [32]byte) error {
-	h := header{width: uint32(b.width), key: key, endOfText: uint32(b.endOfText), maxID: uint32(b.endOfText)}
-	out := bufio.NewWriterSize(f, 1<<20)
-	if _, err := out.Write(make([]byte, headerSize)); err != nil {
+// write streams the token file to f, which it neither syncs nor closes.
+func (b *builder) write(ctx context.Context, f *os.File) error {
+	// The index follows the tokens, so it waits in an unlinked file.
+	spill, err := os.CreateTemp(filepath.Dir(f.Name()), ".index-*")
+	if err != nil {
 		return err
 	}
-	index := make([]byte, 0, len(b.docs)*indexEntry)
-	meter := newMeter(b.docs, b.log)
-	err := b.encodeAll(ctx, func(e *encoded) error {
-		progress.Tick(ctx)
-		h.documents++
-		h.tokens += uint64(len(e.ids) / b.width)
-		h.maxID = max(h.maxID, uint32(e.maxID))
-		h.tokensSum = crc32.Update(h.tokensSum, castagnoli, e.ids)
-		index = append(index, e.entry[:]...)
-		meter.add(e.size)
-		_, err := out.Write(e.ids)
+	defer spill.Close()
+	if err := os.Remove(spill.Name()); err != nil {
+		return err
+	}
+	if _, err := f.Seek(headerSize, io.SeekStart); err != nil {
+		return err
+	}
+	tokensSum, indexSum := crc32.New(castagnoli), crc32.New(castagnoli)
+	tokens, index := io.MultiWriter(f, tokensSum), bufio.NewWriterSize(io.MultiWriter(spill, indexSum), 64<<10)
+	h := header{examples: b.corpus.examples, width: uint32(b.width), key: b.key, endOfText: uint32(b.endOfText), maxID: uint32(b.endOfText)}
+	meter := newMeter("tokenized", b.corpus.stats.TextBytes, b.corpus.log)
+	var doc entry // sum of the current document's pieces
+	var rejected error
+	err = b.encodeAll(ctx, func(x *batch) error {
+		for i, e := range x.entries {
+			if doc = (entry{doc.tokens + e.tokens, doc.bytes + e.bytes, cmp.Or(doc.first, e.first)}); x.docs[i].more {
+				continue
+			}
+			if _, err := index.Write(doc.append(index.AvailableBuffer())); err != nil {
+				return err
+			}
+			h.documents, h.tokens, doc = h.documents+1, h.tokens+uint64(doc.tokens), entry{}
+		}
+		h.maxID, rejected = max(h.maxID, uint32(x.maxID)), cmp.Or(rejected, x.rejected)
+		meter.add(x.size)
+		_, err := tokens.Write(x.ids)
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	padding := make([]byte, h.indexAt()-headerSize-int64(h.tokens)*int64(b.width))
-	h.tokensSum = crc32.Update(h.tokensSum, castagnoli, padding)
-	h.indexSum = crc32.Checksum(index, castagnoli)
-	for _, part := range [][]byte{padding, index} {
-		if _, err := out.Write(part); err != nil {
-			return err
-		}
+	if rejected != nil {
+		b.corpus.log("data: skipping rows such as %v", rejected)
 	}
-	if err := out.Flush(); err != nil {
+	_, err = tokens.Write(make([]byte, h.indexAt()-headerSize-int64(h.tokens)*int64(b.width)))
+	if err := cmp.Or(err, index.Flush()); err != nil {
 		return err
 	}
+	if _, err := io.Copy(f, io.NewSectionReader(spill, 0, int64(h.documents)*indexEntry)); err != nil {
+		return err
+	}
+	h.tokensSum, h.indexSum = tokensSum.Sum32(), indexSum.Sum32()
 	_, err = f.WriteAt(h.append(nil), 0)
 	return err
 }
 
-// encodeAll gives all documents to take, encoded, in order. What take gets is
-// good until it returns.
-func (b *builder) encodeAll(ctx context.Context, take func(*encoded) error) error {
-	type job struct {
-		doc  *document
-		into *encoded
-		done chan struct{}
+// batch is the unit of parallel tokenization.
+type batch struct {
+	docs []document
+	size int64      // bytes of text
+	done chan error // receives the result of encodeBatch
+
+	ids      []byte  // as in the token file
+	entries  []entry // one per element of docs
+	maxID    int32
+	rejected error // of a skipped row
+	scratch  []int32
+}
+
+const (
+	batchDocuments = 1024
+	maxWorkers     = 16 // more would outrun the single reader
+)
+
+// encodeAll tokenizes batches in parallel and passes them to take in order. A
+// fixed pool of batches bounds the memory.
+func (b *builder) encodeAll(ctx context.Context, take func(*batch) error) error {
+	pool := min(runtime.GOMAXPROCS(0), maxWorkers) + 2
+	free, ordered := make(chan *batch, pool), make(chan *batch, pool)
+	for range pool {
+		free <- &batch{done: make(chan error, 1)}
 	}
-	workers := runtime.GOMAXPROCS(0)
-	jobs, order := make(chan job), make(chan job, 2*workers)
-	free := make(chan *encoded, 2*workers)
-	for range cap(free) {
-		free <- new(encoded)
+	group, groupCtx := errgroup.WithContext(ctx)
+	submit := func(x *batch) {
+		ordered <- x
+		group.Go(func() error { x.done <- b.encodeBatch(x); return nil })
 	}
-	ctx, cancel := context.WithCancel(ctx)
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	defer cancel()
-	wg.Go(func() {
-		defer close(jobs)
-		defer close(order)
-		for i := range b.docs {
-			select {
-			case e := <-free:
-				j := job{&b.docs[i], e, make(chan struct{})}
-				order <- j // never blocks: it holds as many as free gives out
-				select {
-				case jobs <- j:
-				case <-ctx.Done():
-					return
-				}
-			case <-ctx.Done():
-				return
+	group.Go(func() error {
+		defer close(ordered)
+		x, retained := <-free, 0
+		err := b.corpus.each(groupCtx, func(d *document) error {
+			x.docs, x.size = append(x.docs, *d), x.size+d.size()
+			if retained += len(d.row.JSON()) + len(d.text); retained < pieceBytes && len(x.docs) < batchDocuments {
+				return nil
 			}
-		}
-	})
-	for range workers {
-		wg.Go(func() {
-			var text []byte
-			var ids []int32
-			for j := range jobs {
-				text, ids = b.encode(j.doc, text, ids, j.into)
-				close(j.done)
+			submit(x)
+			select {
+			case x = <-free:
+				clear(x.docs)
+				x.docs, x.size, retained = x.docs[:0], 0, 0
+				return nil
+			case <-groupCtx.Done():
+				return context.Cause(groupCtx)
 			}
 		})
-	}
-	for j := range order {
-		select {
-		case <-j.done:
-		case <-ctx.Done():
-			return context.Cause(ctx)
+		if err == nil {
+			submit(x)
 		}
-		if j.into.err != nil {
-			return j.into.err
+		return err
+	})
+	group.Go(func() error {
+		for x := range ordered {
+			if err := <-x.done; err != nil {
+				return err
+			}
+			if err := take(x); err != nil {
+				return err
+			}
+			free <- x
 		}
-		if err := take(j.into); err != nil {
-			return err
-		}
-		free <- j.into
-	}
-	return context.Cause(ctx)
+		return context.Cause(groupCtx)
+	})
+	return group.Wait()
 }
-
-// encode reads and encodes one document into e. It returns its two buffers for
-// the next.
-func (b *builder) encode(d *document, text []byte, ids []int32, e *encoded) ([]byte, []int32) {
-	text, e.err = d.read(text)
-	if e.err != nil {
-		e.err = fmt.Errorf("data.path: %w", e.err)
-		return text, ids
-	}
-	e.size = int64(len(text))
-	ids = b.encoder.Encode(ids[:0], string(text))
-	e.maxID, e.ids = 0, e.ids[:0]
-	var bytes, first int64
-	for i, id := range ids {
-		if id < 0 || int(id) >= len(b.lengths) {
-			e.err = fmt.Errorf("data.tokenizer: it gives id %d for %s, outside its vocabulary of %d", id, d.name, len(b.lengths))
-			return text, ids
-		}
-		if i == 0 {
-			first = int64(b.lengths[id])
-		}
-		bytes += int64(b.lengths[id])
-		e.maxID = max(e.maxID, id)
-		e.ids = appendID(e.ids, id, b.width)
-	}
-	e.ids = appendID(e.ids, b.endOfText, b.width)
-	binary.LittleEndian.PutUint64(e.entry[0:], uint64(len(ids)+1))
-	binary.LittleEndian.PutUint64(e.entry[8:], uint64(bytes))
-	binary.LittleEndian.PutUint64(e.entry[16:], uint64(first))
-	return text, ids
-}
-
-func appendID(b []byte, id int32, width int) []byte {
-	if width == 2 {
-		return binary.LittleEndian.AppendUint16(b, uint16(id))
-	}
-	return binary.LittleEndian.AppendUint32(b, uint32(id))
-}
-
-// meter logs the progress of a long tokenisation.
-type meter struct {
-	done, total int64
-	start, last time.Time
-	log         func(string, ...any)
-}
-
-// meterEvery is the time between two lines of a meter.
-const meterEvery = 5 * time.Second
-
-func newMeter(docs []document, log func(string, ...any)) *meter {
-	m := &meter{start: time.Now(), log: log}
-	m.last = m.start
-	for i := range docs {
-		m.total += docs[i].size
-	}
-	return m
-}
-
-func (m *meter) add(n int64) {
-	m.done += n
-	if now := time.Now(); now.Sub(m.last) >= meterEvery {
-		m.last = now
-		m.log("tokenised %.0f of %.0f MB, %.1f MB/s", mb(m.done), mb(m.total), mb(m.done)/now.Sub(m.start).Seconds())
-	}
-}
-
-func mb(bytes int64) float64 { return float64(bytes) / 1e6 }

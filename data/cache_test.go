@@ -53,7 +53,7 @@ func TestASecondRunTakesItsTokensFromTheCache(t *testing.T) {
 		t.Error("the two runs differ")
 	}
 	// Another split, seed and length use the same tokens, but are other data.
-	docs[0].heldOut, s.SequenceLength = true, 9
+	docs[0].validation, s.SequenceLength = true, 9
 	third := mustPrepare(t, s, docs, p)
 	if !third.Stats.Cached || third.Fingerprint == first.Fingerprint {
 		t.Errorf("another split: cached %v, fingerprint %s", third.Stats.Cached, third.Fingerprint)
@@ -100,7 +100,7 @@ func TestADamagedTokenFileIsMadeAnewAndSaidSo(t *testing.T) {
 			d, err := prepareWith(t.Context(), s, docs, newPairs(), l)
 			must(t, err)
 			defer d.Close()
-			if d.Stats.Cached || !strings.Contains(l.String(), path+": damaged token file") || !strings.Contains(l.String(), "made anew") {
+			if d.Stats.Cached || !strings.Contains(l.String(), path+": damaged token file") || !strings.Contains(l.String(), "rebuilding") {
 				t.Errorf("cached %v, said %q", d.Stats.Cached, l)
 			}
 			if got := read(d.Train, 0); fmt.Sprint(got) != fmt.Sprint(want) {
@@ -185,12 +185,11 @@ func TestAStoppedRunLeavesNothingInTheCache(t *testing.T) {
 func TestWhatAKilledRunLeftIsRemoved(t *testing.T) {
 	docs := documentsOf(t, 1, someTexts(3)...)
 	dir := t.TempDir()
-	b, err := newBuilder(docs, newPairs(), [32]byte{}, new(lines).log)
-	must(t, err)
+	b := builderOf(t, docs, newPairs())
 	c, err := newCache(dir, new(lines).log)
 	must(t, err)
-	name := fmt.Sprintf("%x.tokens", b.key())
-	for _, left := range []string{name + ".partial-123", name + ".lock", "other.tokens.partial-1"} {
+	name := fmt.Sprintf("%x.tokens", b.key)
+	for _, left := range []string{"." + name + ".partial-123", name + ".lock", "other.tokens.partial-1"} {
 		must(t, os.WriteFile(filepath.Join(dir, left), nil, 0o644))
 	}
 	f, _, err := c.tokens(t.Context(), b)
@@ -208,14 +207,13 @@ func TestAWaitingRunSaysSoAndCanBeStopped(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	c, err := newCache(dir, func(format string, args ...any) { l.log(format, args...); cancel() })
 	must(t, err)
-	b, err := newBuilder(docs, newPairs(), [32]byte{}, c.log)
-	must(t, err)
-	held, err := os.Create(filepath.Join(dir, fmt.Sprintf("%x.tokens.lock", b.key())))
+	b := builderOf(t, docs, newPairs())
+	held, err := os.Create(filepath.Join(dir, fmt.Sprintf("%x.tokens.lock", b.key)))
 	must(t, err)
 	defer held.Close()
 	must(t, unix.Flock(int(held.Fd()), unix.LOCK_EX))
 	_, _, err = c.tokens(ctx, b)
-	if !errors.Is(err, context.Canceled) || !strings.Contains(l.String(), "another process is making") {
+	if !errors.Is(err, context.Canceled) || !strings.Contains(l.String(), "another process is writing") {
 		t.Errorf("got %v, said %q", err, l)
 	}
 }
@@ -230,7 +228,7 @@ func TestACacheThatCannotBeWrittenIsRefusedWithARemedy(t *testing.T) {
 	t.Setenv("XDG_CACHE_HOME", "")
 	_, err = prepareWith(t.Context(), Settings{SequenceLength: 2}, docs, newPairs(), new(lines))
 	wantError(t, err, "data.cache_dir: no directory for token files", "set data.cache_dir")
-	wantError(t, cacheFull(fmt.Errorf("write: %w", unix.ENOSPC)), "data.cache_dir", "make room")
+	wantError(t, cacheFull(fmt.Errorf("write: %w", unix.ENOSPC)), "data.cache_dir", "free disk space")
 }
 
 func TestATokenizerThatDoesNotFitIsRefused(t *testing.T) {
@@ -238,9 +236,9 @@ func TestATokenizerThatDoesNotFitIsRefused(t *testing.T) {
 	s := Settings{SequenceLength: 2, CacheDir: t.TempDir()}
 	c, err := newCache(s.CacheDir, new(lines).log)
 	must(t, err)
-	_, err = prepare(t.Context(), s, docs, endless{newPairs()}, [32]byte{}, c)
+	_, err = c.prepare(t.Context(), corpusOf(s, docs), endless{newPairs()}, [32]byte{})
 	wantError(t, err, "data.tokenizer: it has no end-of-text token", "added_tokens")
-	_, err = prepare(t.Context(), s, docs, narrow{newPairs()}, [32]byte{}, c)
+	_, err = c.prepare(t.Context(), corpusOf(s, docs), narrow{newPairs()}, [32]byte{})
 	wantError(t, err, "data.tokenizer: it gives id 257", "outside its vocabulary of 257")
 	if got := cacheFiles(t, s.CacheDir); len(got) != 0 {
 		t.Errorf("left in the cache: %q", got)
@@ -258,12 +256,12 @@ func (narrow) VocabSize() int            { return pairsEnd + 1 }
 
 func TestALongTokenisationTellsItsProgress(t *testing.T) {
 	l := new(lines)
-	m := newMeter([]document{{file: file{size: 300e6}}, {file: file{size: 100e6}}}, l.log)
+	m := newMeter("tokenized", 400e6, l.log)
 	m.add(300e6)
 	m.last, m.start = m.last.Add(-meterEvery), m.start.Add(-1000*time.Second)
 	m.add(100e6)
 	m.add(0)
-	if got, want := l.String(), "tokenised 400 of 400 MB, 0.4 MB/s"; got != want {
+	if got, want := l.String(), "data: tokenized 400 of 400 MB of text, 0.4 MB/s"; got != want {
 		t.Errorf("said %q, want %q", got, want)
 	}
 }

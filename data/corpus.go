@@ -1,175 +1,296 @@
 package data
 
 import (
+	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
-	"os"
-	"runtime"
 	"slices"
-	"sync"
-	"sync/atomic"
-	"unicode/utf8"
+	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/jinja"
 	"github.com/gofsdp/gofsdp/internal/progress"
+	"github.com/gofsdp/gofsdp/internal/rows"
+	"github.com/gofsdp/gofsdp/internal/text"
 )
 
-// document is one file of the corpus, or one line of a JSON Lines file, read once
-// and found to be UTF-8.
-type document struct {
-	file                      // size is that of the text
-	line    *line             // nil for a whole file
-	hash    [sha256.Size]byte // of its text
-	heldOut bool
+// corpus streams the documents of a set of files, any number of times. It keeps
+// one bit per document in memory.
+type corpus struct {
+	*decoder
+	files     []file // of data.path, then of data.validation
+	log       func(string, ...any)
+	logged    map[string]bool
+	threshold float64 // documents that draw a lower number are held out
+	summary           // of the last scan
 }
 
-// maxListed is how many mistakes of one kind are named before the rest are
-// counted.
-const maxListed = 10
-
-// scan reads all files in parallel, checks that they are UTF-8 and hashes them.
-// Every file that cannot be used is reported, in order.
-func scan(ctx context.Context, files []file) ([]document, error) {
-	docs := make([]document, len(files))
-	errs := make([]error, len(files))
-	err := parallel(ctx, len(files), func() func(int) error {
-		var buf []byte
-		return func(i int) error {
-			progress.Tick(ctx)
-			var err error
-			buf, err = readFile(files[i].path, buf)
-			if err != nil {
-				errs[i] = fmt.Errorf("data.path: cannot read: %w", err)
-				return nil
-			}
-			if at := invalidUTF8(buf); at >= 0 {
-				errs[i] = fmt.Errorf("data.path: %s is not UTF-8 at byte %d (0x%02x); convert it or leave it out by data.include",
-					files[i].path, at, buf[at])
-			}
-			docs[i] = document{file: files[i], hash: sha256.Sum256(buf)}
-			docs[i].size = int64(len(buf))
-			return nil
-		}
-	})
+// newCorpus lists the files of s. templateDir holds the chat template, if any.
+func newCorpus(ctx context.Context, s Settings, templateDir string, log func(string, ...any)) (*corpus, error) {
+	x, err := newDecoder(s, templateDir)
 	if err != nil {
 		return nil, err
 	}
-	return docs, firstErrors(errs, "files")
+	c := &corpus{decoder: x, log: orDiscard(log), logged: map[string]bool{}, threshold: s.Holdout}
+	if c.files, err = listFiles(ctx, s, "data.path", s.Path, c.log); err != nil || len(s.Validation) == 0 {
+		return c, err
+	}
+	validation, err := listFiles(ctx, s, "data.validation", s.Validation, c.log)
+	if err != nil {
+		return nil, err
+	}
+	// A validation file inside the training directory is not trained on.
+	held := map[string]bool{}
+	for i := range validation {
+		validation[i].validation, held[realPath(validation[i].path)] = true, true
+	}
+	if c.files = slices.DeleteFunc(c.files, func(f file) bool { return held[realPath(f.path)] }); len(c.files) == 0 {
+		return nil, errors.New("data.validation: includes every file of data.path, which leaves nothing to train on")
+	}
+	c.files, c.threshold = append(c.files, validation...), 0
+	return c, nil
 }
 
-// firstErrors joins the first of errs, those that are nil left out, and counts
-// the others.
-func firstErrors(errs []error, what string) error {
-	errs = slices.DeleteFunc(errs, func(err error) bool { return err == nil })
-	if len(errs) > maxListed {
-		more := fmt.Errorf("data.path: and %d more %s", len(errs)-maxListed, what)
-		errs = append(errs[:maxListed], more)
+func orDiscard(log func(string, ...any)) func(string, ...any) {
+	if log == nil {
+		return func(string, ...any) {}
+	}
+	return log
+}
+
+// logOnce logs only the first message of each format, over all files and passes.
+func (c *corpus) logOnce(format string, args ...any) {
+	if !c.logged[format] {
+		c.logged[format] = true
+		c.log(format, args...)
+	}
+}
+
+// errStop ends a pass early without an error; errFull does so for the files of data.path.
+var (
+	errStop = errors.New("stop")
+	errFull = errors.New("data.max_bytes reached")
+)
+
+// maxListed is the number of unreadable files that one error lists.
+const maxListed = 10
+
+// pass is one reading of the corpus.
+type pass struct {
+	*corpus
+	ctx      context.Context
+	visit    func(*document) error
+	aborted  error  // from ctx or visit
+	used     int64  // bytes counted against data.max_bytes
+	checksum uint64 // of the current file's documents
+	buf      []byte
+}
+
+// each calls visit for every document in order. The pointer is valid during the
+// call; a copy of the document stays valid.
+func (c *corpus) each(ctx context.Context, visit func(*document) error) error {
+	p := &pass{corpus: c, ctx: ctx, visit: visit}
+	var errs []error
+	full := false
+	for i := range c.files {
+		f := &c.files[i]
+		if full && !f.validation {
+			continue
+		}
+		p.checksum = 1
+		err := p.readFile(f)
+		if err == errFull {
+			full, err = true, nil
+		}
+		switch {
+		case p.aborted == errStop:
+			return nil
+		case p.aborted != nil:
+			return p.aborted
+		case err != nil && len(errs) == maxListed:
+			return errors.Join(append(errs, fmt.Errorf("%s: more files have errors", f.key()))...)
+		case err != nil:
+			errs = append(errs, fmt.Errorf("%s: %w", f.key(), err))
+		case f.checksum != 0 && f.checksum != p.checksum:
+			return fmt.Errorf("%s: %s changed while it was read; start again when nothing writes to it", f.key(), f.path)
+		}
+		f.checksum = p.checksum
 	}
 	return errors.Join(errs...)
 }
 
-// read returns the document's text, in buf where it fits. A file that has
-// changed since it was scanned is an error, as its split and its key would lie.
-func (d *document) read(buf []byte) ([]byte, error) {
-	var err error
-	if d.line == nil {
-		buf, err = readFile(d.path, buf)
-	} else {
-		buf, err = d.line.read(d.path, buf)
-	}
-	if err == nil && sha256.Sum256(buf) != d.hash {
-		err = fmt.Errorf("%s changed while it was read; start again when nothing writes to it", d.path)
-	}
-	return buf, err
+func (p *pass) emit(d *document) error {
+	p.checksum = mix(p.checksum + d.splitKey)
+	p.aborted = p.visit(d)
+	return p.aborted
 }
 
-// readFile reads a whole file into buf, which it grows where needed.
-func readFile(path string, buf []byte) ([]byte, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return buf, err
+// poll reports progress and checks for cancellation.
+func (p *pass) poll() error {
+	progress.Tick(p.ctx)
+	p.aborted = context.Cause(p.ctx)
+	return p.aborted
+}
+
+// reserve counts a document against data.max_bytes.
+func (p *pass) reserve(f *file, size int64) error {
+	switch limit := p.settings.MaxBytes; {
+	case limit <= 0 || f.validation || p.used+size <= limit:
+		p.used += size
+		return nil
+	case p.used == 0:
+		p.aborted = fmt.Errorf("data.max_bytes: %d is less than the first document, in %s, of %d bytes; raise it or set 0 for all", limit, f.name, size)
 	}
-	defer f.Close()
-	info, err := f.Stat()
+	return errFull
+}
+
+func (p *pass) readFile(f *file) error {
+	in, err := rows.Open(f.path)
 	if err != nil {
-		return buf, err
+		return fmt.Errorf("cannot read: %w", err)
 	}
-	// One byte more than the size shows the end without a second growth.
-	buf = slices.Grow(buf[:0], int(info.Size())+1)
-	for {
-		n, err := f.Read(buf[len(buf):cap(buf)])
-		buf = buf[:len(buf)+n]
-		if err == io.EOF {
-			return buf, nil
+	defer in.Close()
+	format, err := p.formatOf(f, in)
+	switch {
+	case err != nil:
+		return err
+	case format != FormatText:
+		return p.readRows(f, in, format)
+	case p.settings.Template.isSet() || !isAuto(p.settings.Rows) && p.settings.Rows != "text":
+		return fmt.Errorf("%s is read as plain text, which has no columns; set data.format to its format", f.path)
+	}
+	if err := p.reserve(f, f.size); err != nil {
+		return err
+	}
+	if isAuto(p.settings.Format) {
+		f.detected = strings.TrimSpace(in.Compression + " plain text")
+	}
+	return p.readText(f, in)
+}
+
+func (p *pass) formatOf(f *file, in *rows.File) (string, error) {
+	switch format := p.settings.Format; {
+	case f.knownText:
+		return FormatText, nil
+	case isAuto(format):
+		return in.Format("")
+	case format != FormatText:
+		return in.Format(format)
+	}
+	if detected, err := in.Format(""); err != nil {
+		p.logOnce("warning: %v", err)
+	} else if detected != FormatText {
+		p.logOnce("warning: %s looks like %s, but data.format is text, so its raw syntax is used as text; set data.format to auto", f.path, detected)
+	}
+	return FormatText, nil
+}
+
+// pollRows is the number of rows between two polls, unless they are long.
+const pollRows = 64
+
+func (p *pass) readRows(f *file, in *rows.File, format string) error {
+	var decode func(*document) error
+	var d document
+	good := 0
+	f.skipped, f.firstSkipped = 0, nil
+	for row, err := range in.Rows(rows.Options{Format: format, Columns: p.columns}) {
+		if ((good+f.skipped)%pollRows == 0 || len(row.JSON()) > pieceBytes) && p.poll() != nil {
+			return p.aborted
+		}
+		if err == nil && decode == nil {
+			if decode, err = p.chooseLayout(f, row, strings.TrimSpace(in.Compression+" "+format)); err != nil && p.settings.BadRows != skipBadRows {
+				return err
+			}
+		}
+		if d = (document{file: f, row: row}); err == nil {
+			err = decodeRow(&d, decode)
 		}
 		if err != nil {
-			return buf, err
+			if err := p.settings.rejectRow(err); err != nil {
+				return err
+			}
+			f.skipped, f.firstSkipped = f.skipped+1, cmp.Or(f.firstSkipped, err)
+			continue
 		}
-		buf = slices.Grow(buf, 1)
-	}
-}
-
-// invalidUTF8 returns the offset of the first byte that is not UTF-8, or -1.
-func invalidUTF8(b []byte) int {
-	if utf8.Valid(b) {
-		return -1
-	}
-	for i := 0; i < len(b); {
-		r, n := utf8.DecodeRune(b[i:])
-		if r == utf8.RuneError && n == 1 {
-			return i
+		if err := p.reserve(f, d.size()); err != nil {
+			return err
 		}
-		i += n
-	}
-	return -1
-}
-
-// split marks the documents that are held out: those whose content hash, mixed
-// with the seed, falls below the share. So a document stays on its side when
-// others come and go, and copies of one text are all on the same side.
-func split(docs []document, holdout float64, seed uint64) error {
-	held, lowest := 0, 1.0
-	for i := range docs {
-		u := unit(key(seed, useHoldout, binary.LittleEndian.Uint64(docs[i].hash[:8])))
-		lowest = min(lowest, u)
-		if docs[i].heldOut = u < holdout; docs[i].heldOut {
-			held++
+		good++
+		p.buf = d.hashRow(p.buf)
+		if err := p.emit(&d); err != nil {
+			return err
 		}
 	}
-	switch {
-	case len(docs) == 1:
-		return fmt.Errorf("data.path: one document, %s, cannot be both trained on and held out; split it into several files, or into lines of data.format jsonl", docs[0].name)
-	case held == 0:
-		return fmt.Errorf("data.holdout: none of %d documents is held out at %v with data.seed %d; set data.holdout above %.4g, or add documents",
-			len(docs), holdout, seed, lowest)
-	case held == len(docs):
-		return fmt.Errorf("data.holdout: all %d documents are held out at %v with data.seed %d; lower data.holdout, or add documents",
-			len(docs), holdout, seed)
+	if good == 0 {
+		return f.firstSkipped
 	}
 	return nil
 }
 
-// parallel calls work for each i below n, on all cores. start makes one worker's
-// function, which may own a buffer. It returns ctx's error or the first that a
-// worker returned, after all workers have ended.
-func parallel(ctx context.Context, n int, start func() func(i int) error) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	var next atomic.Int64
-	var wg sync.WaitGroup
-	for range min(n, runtime.GOMAXPROCS(0)) {
-		wg.Go(func() {
-			work := start()
-			for i := int(next.Add(1)) - 1; i < n && ctx.Err() == nil; i = int(next.Add(1)) - 1 {
-				if err := work(i); err != nil {
-					cancel(err)
-				}
-			}
-		})
+func decodeRow(d *document, decode func(*document) error) error {
+	if err := decode(d); err != nil {
+		return d.row.Bad(err)
 	}
-	wg.Wait()
-	return context.Cause(ctx)
+	for text := range d.texts {
+		if longWord(text) >= 0 {
+			return d.row.Bad(errLongWord)
+		}
+	}
+	return nil
+}
+
+// rejectRow returns nil if err concerns one row and such rows are skipped.
+// Template limits are fatal, since every row could take that long to fail.
+func (s Settings) rejectRow(err error) error {
+	if _, ok := errors.AsType[*rows.BadRowError](err); !ok || errors.Is(err, jinja.ErrLimit) {
+		return err
+	}
+	if s.BadRows == skipBadRows {
+		return nil
+	}
+	return fmt.Errorf("%w (to leave out such rows, set data.bad_rows to skip)", err)
+}
+
+// chooseLayout decides from a file's first row how its rows are read.
+func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*document) error, error) {
+	found, err := p.detect(row)
+	if err != nil {
+		return nil, row.Bad(err)
+	}
+	best := found[0]
+	if len(found) > 1 {
+		p.logOnce("warning: %s has both %s and %s columns; using %[2]s (set data.rows to choose)", f.path, best.name, found[1].name)
+	}
+	f.detected = fmt.Sprintf("%s with %s rows", format, best.name)
+	if keys := row.Keys(); best.name == "text" && len(keys) > 1 {
+		f.detected += fmt.Sprintf(" (only column %q of %d is used)", best.columns[0], len(keys))
+	}
+	return best.decode, nil
+}
+
+// logFormats reports what the last pass detected and skipped.
+func (c *corpus) logFormats() {
+	const maxNamed = 3
+	var formats []string
+	var firstSkipped error
+	names := map[string][]string{}
+	for _, f := range c.files {
+		if f.detected != "" && names[f.detected] == nil {
+			formats = append(formats, f.detected)
+		}
+		names[f.detected], firstSkipped = append(names[f.detected], f.name), cmp.Or(firstSkipped, f.firstSkipped)
+	}
+	for i, format := range formats {
+		if files := names[format]; len(files) > maxNamed {
+			formats[i] += " in " + text.Count(len(files), "file")
+		} else {
+			formats[i] += " in " + strings.Join(files, ", ")
+		}
+	}
+	if len(formats) > 0 {
+		c.logOnce("data: detected %s", strings.Join(formats, "; "))
+	}
+	if firstSkipped != nil {
+		c.logOnce("data: skipped %s; the first is %v", text.Count(c.stats.Skipped, "bad row"), firstSkipped)
+	}
 }

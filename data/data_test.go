@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -105,35 +106,59 @@ func settings(dir string) Settings {
 	}
 }
 
-// documentsOf writes texts to files and scans them. The held-out ones are the
-// last n.
-func documentsOf(t testing.TB, heldOut int, texts ...string) []document {
+func (p *pairs) EncodeDocument(dst []int32, text string) []int32 { return p.Encode(dst, text) }
+
+// documentsOf writes texts to files, of which the last heldOut are validation files.
+func documentsOf(t testing.TB, heldOut int, texts ...string) []file {
 	t.Helper()
-	files := map[string]string{}
+	dir, files := t.TempDir(), make([]file, len(texts))
 	for i, text := range texts {
-		files[fmt.Sprintf("%06d.txt", i)] = text
+		path := filepath.Join(dir, fmt.Sprintf("%06d.txt", i))
+		must(t, os.WriteFile(path, []byte(text), 0o644))
+		files[i] = file{name: path, path: path, size: int64(len(text)), validation: i >= len(texts)-heldOut}
 	}
-	found, err := listSource(t.Context(), writeFiles(t, files), []string{"*.txt"})
-	must(t, err)
-	docs, err := scan(t.Context(), found)
-	must(t, err)
-	for i := range docs {
-		docs[i].heldOut = i >= len(docs)-heldOut
-	}
-	return docs
+	return files
 }
 
-// prepareWith makes data of documents with a test tokenizer.
-func prepareWith(ctx context.Context, s Settings, docs []document, p *pairs, l *lines) (*Data, error) {
+func corpusOf(s Settings, files []file) *corpus {
+	return &corpus{decoder: &decoder{settings: s}, files: slices.Clone(files), log: orDiscard(nil), logged: map[string]bool{}, threshold: s.Holdout}
+}
+
+func builderOf(t testing.TB, files []file, p *pairs) *builder {
+	t.Helper()
+	b, err := newBuilder(t.Context(), corpusOf(Settings{}, files), p, p.fingerprint())
+	must(t, err)
+	return b
+}
+
+func listPath(t *testing.T, s Settings) ([]file, error) {
+	return listFiles(t.Context(), s, "data.path", s.Path, t.Logf)
+}
+
+// textsOf returns the texts that s selects.
+func textsOf(t *testing.T, s Settings) (all []string, err error) {
+	texts, err := Texts(t.Context(), s)
+	if err != nil {
+		return nil, err
+	}
+	for text, err := range texts {
+		must(t, err)
+		all = append(all, text)
+	}
+	return all, nil
+}
+
+// prepareWith prepares files with a test tokenizer.
+func prepareWith(ctx context.Context, s Settings, docs []file, p *pairs, l *lines) (*Data, error) {
 	c, err := newCache(s.CacheDir, l.log)
 	if err != nil {
 		return nil, err
 	}
-	return prepare(ctx, s, docs, p, p.fingerprint(), c)
+	return c.prepare(ctx, corpusOf(s, docs), p, p.fingerprint())
 }
 
 // mustPrepare is prepareWith in a directory of its own, closed with the test.
-func mustPrepare(t testing.TB, s Settings, docs []document, p *pairs) *Data {
+func mustPrepare(t testing.TB, s Settings, docs []file, p *pairs) *Data {
 	t.Helper()
 	if s.CacheDir == "" {
 		s.CacheDir = t.TempDir()

@@ -3,7 +3,6 @@ package data
 import (
 	"fmt"
 	"slices"
-	"sort"
 	"sync"
 )
 
@@ -34,60 +33,75 @@ func (p Pack) Pad(at int, id int32) {
 	}
 }
 
-// Dataset is one split of a corpus as packs. All its methods may be called
-// concurrently.
+// setDocument derives targets and positions for the n ids that start at index at.
+func (p Pack) setDocument(at, n int) {
+	copy(p.Targets[at:], p.IDs[at+1:at+n])
+	p.Targets[at+n-1] = Masked
+	for i := range n {
+		p.Start[at+i], p.Pos[at+i] = int32(at), int32(i)
+	}
+}
+
+// Dataset is one split of a corpus as packs. It is safe for concurrent use.
 //
-// The stream of an epoch is the split's documents one after another, each its
-// tokens and one end-of-text. Pack k of the stream is its positions
-// [k·S, (k+1)·S). A training set puts the documents and then the packs into an
-// order of the epoch's own, and leaves out the tail that fills no pack: other
-// tokens each epoch. A held-out set keeps the natural order and pads the last
-// pack, so that every target is there exactly once.
+// A training set shuffles its documents and packs in every epoch, and leaves
+// out plain text that does not fill the last pack. A held-out set has a fixed
+// order and contains every target exactly once; it may be empty.
 type Dataset struct {
 	file    *tokenFile
-	docs    []int32 // of file, in natural order
+	encoder Encoder
+	packer  packer
+	docs    []int32 // of file, ascending
 	length  int
 	seed    uint64
 	shuffle bool
 	tokens  int64
 	packs   int
 
-	randomVocab int // if positive, packs are random ids below it
-
 	mu     sync.Mutex
-	recent []*epoch // the last ones used, latest first
+	recent []*epoch // most recently used first
 }
 
-// recentEpochs is how many epochs' orders are kept: a step may cross from one to
-// the next while another reader still is in the last.
+// packer is a way to fill packs. Pack numbers are those before shuffling.
+type packer interface {
+	order(number int) *epoch
+	valid(e *epoch, pack int) int
+	read(e *epoch, pack int, dst Pack) (filled int)
+}
+
+// recentEpochs is the number of cached epoch orders: a step may cross into the
+// next epoch while another reader is still in the previous one.
 const recentEpochs = 3
 
 // epoch is the order of one epoch.
 type epoch struct {
 	number int
-	docs   []int32 // of the file, in the order of the stream
-	starts []int64 // where in the stream each begins, and the stream's end
-	packs  []int32 // the stream's pack that stands at each place; nil: as they are
+	docs   []int32 // in packing order
+	marks  []int64 // stream position of every markEvery-th document of plain text
+	packs  []int32 // permutation of the packs; nil keeps their order
 }
 
-// newDataset is a view of the given documents of file.
+func (e *epoch) pack(i int) int {
+	if e.packs == nil {
+		return i
+	}
+	return int(e.packs[i])
+}
+
+// newDataset packs the given plain-text documents of file.
 func newDataset(file *tokenFile, docs []int32, length int, seed uint64, shuffle bool) (*Dataset, error) {
 	d := &Dataset{file: file, docs: docs, length: length, seed: seed, shuffle: shuffle}
 	for _, doc := range docs {
 		d.tokens += file.length(doc)
 	}
 	packs := d.tokens / int64(length)
-	if !shuffle {
+	if !shuffle || packs == 0 {
 		packs = (d.tokens + int64(length) - 1) / int64(length)
 	}
-	switch {
-	case packs == 0:
-		return nil, fmt.Errorf("data.sequence_length: the training split has %d tokens, less than one pack of %d; lower data.sequence_length or add text",
-			d.tokens, length)
-	case packs > 1<<31-1:
-		return nil, fmt.Errorf("data.sequence_length: %d packs of %d tokens are more than 2^31-1; raise data.sequence_length", packs, length)
+	if packs > 1<<31-1 {
+		return nil, fmt.Errorf("data.sequence_length: %d sequences of %d tokens exceed the limit of 2^31-1; raise data.sequence_length", packs, length)
 	}
-	d.packs = int(packs)
+	d.packer, d.packs = streamPacker{d}, int(packs)
 	return d, nil
 }
 
@@ -110,85 +124,69 @@ func (d *Dataset) EndOfText() int32 { return int32(d.file.endOfText) }
 // decode to; an end-of-text counts none. The loss summed over all targets,
 // divided by this and by ln 2, is bits per byte. The bytes of each document's
 // first token are not among them, as nothing predicts it.
-func (d *Dataset) TargetBytes() int64 {
-	var n int64
-	for _, doc := range d.docs {
-		n += d.file.bytes[doc] - d.file.first[doc]
+func (d *Dataset) TargetBytes() (n int64) {
+	for doc, e := range d.file.entries(d.docs) {
+		if d.file.examples {
+			d.decode(doc, func(text []byte, target bool) {
+				if target {
+					n += int64(len(text))
+				}
+			})
+		} else {
+			n += e.bytes - e.first
+		}
 	}
 	return n
 }
 
-// Bytes is the number of bytes that all tokens decode to.
-func (d *Dataset) Bytes() int64 {
-	var n int64
-	for _, doc := range d.docs {
-		n += d.file.bytes[doc]
+// usedTokens is a document's length after truncation.
+func (d *Dataset) usedTokens(doc int32) int64 {
+	if d.file.examples {
+		return min(d.file.length(doc), int64(d.length))
+	}
+	return d.file.length(doc)
+}
+
+// decode passes the text of each used token to visit, except for the end-of-text
+// tokens that close a document or a message.
+func (d *Dataset) decode(doc int32, visit func(text []byte, target bool)) {
+	n := d.usedTokens(doc)
+	for i := range n {
+		token := d.file.token(doc, i)
+		if id := token &^ noLoss; id != d.EndOfText() || !d.file.examples && i < n-1 {
+			visit(d.encoder.TokenBytes(id), i > 0 && token&noLoss == 0)
+		}
+		if (i+1)%(residentBytes/4) == 0 {
+			d.file.release()
+		}
+	}
+}
+
+// Bytes is the number of bytes that all tokens decode to, before truncation.
+func (d *Dataset) Bytes() (n int64) {
+	for _, e := range d.file.entries(d.docs) {
+		n += e.bytes
 	}
 	return n
 }
 
-// Valid is the number of targets of a pack that are not masked. It is found from
-// the index; no token is read.
+// Valid is the number of targets of a pack that are not masked.
 func (d *Dataset) Valid(epoch, pack int) int {
-	if d.randomVocab > 0 {
-		return d.length - 1
-	}
 	e := d.epoch(epoch)
-	from := d.at(e, pack)
-	to := min(from+int64(d.length), d.tokens)
-	// All positions have a target but the last of each document. The documents
-	// that end in (from, to] are those whose successor begins there.
-	return int(to-from) - (after(e.starts, to) - after(e.starts, from))
+	return d.packer.valid(e, e.pack(pack))
 }
 
-// Read fills dst with a pack. It allocates nothing, but where the epoch is not
-// among the last ones that were used.
+// Read fills dst with a pack. It allocates only when a new epoch begins.
 func (d *Dataset) Read(epoch, pack int, dst Pack) {
 	if len(dst.IDs) != d.length || len(dst.Targets) != d.length || len(dst.Start) != d.length || len(dst.Pos) != d.length {
 		panic(fmt.Sprintf("data: a pack of %d, %d, %d, %d positions was given to a data set of %d",
 			len(dst.IDs), len(dst.Targets), len(dst.Start), len(dst.Pos), d.length))
 	}
-	if d.randomVocab > 0 {
-		d.readRandom(epoch, pack, dst)
-		return
-	}
 	e := d.epoch(epoch)
-	from := d.at(e, pack)
-	at := 0
-	for j := after(e.starts, from) - 1; at < d.length && j < len(e.docs); j++ {
-		doc := e.docs[j]
-		skip := max(0, from-e.starts[j])
-		n := int(min(d.file.length(doc)-skip, int64(d.length-at)))
-		d.file.copy(dst.IDs[at:at+n], doc, skip)
-		// The targets are the same tokens one further on, but after the
-		// document's last there is none.
-		targets := int(min(int64(n), d.file.length(doc)-skip-1))
-		d.file.copy(dst.Targets[at:at+targets], doc, skip+1)
-		if targets < n {
-			dst.Targets[at+targets] = Masked
-		}
-		for i := range n {
-			dst.Start[at+i], dst.Pos[at+i] = int32(at), int32(i)
-		}
-		at += n
-	}
-	dst.Pad(at, d.EndOfText())
+	dst.Pad(d.packer.read(e, e.pack(pack), dst), d.EndOfText())
 }
 
-// at is the position in the stream where a pack begins.
-func (d *Dataset) at(e *epoch, pack int) int64 {
-	if e.packs == nil {
-		return int64(pack) * int64(d.length)
-	}
-	return int64(e.packs[pack]) * int64(d.length)
-}
-
-// after is the number of starts that are not after position p.
-func after(starts []int64, p int64) int {
-	return sort.Search(len(starts), func(i int) bool { return starts[i] > p })
-}
-
-// epoch returns the order of an epoch, made where it is not among the last used.
+// epoch returns the order of an epoch, computing it unless it is cached.
 func (d *Dataset) epoch(number int) *epoch {
 	if !d.shuffle {
 		number = 0
@@ -201,7 +199,7 @@ func (d *Dataset) epoch(number int) *epoch {
 			d.recent = append(d.recent, nil)
 		}
 		i = len(d.recent) - 1
-		d.recent[i] = d.order(number)
+		d.recent[i] = d.packer.order(number)
 	}
 	e := d.recent[i]
 	copy(d.recent[1:i+1], d.recent[:i])
@@ -209,23 +207,17 @@ func (d *Dataset) epoch(number int) *epoch {
 	return e
 }
 
-// order makes the order of an epoch: a function of the documents' natural order,
-// the seed, the number and the length alone.
-func (d *Dataset) order(number int) *epoch {
-	e := &epoch{number: number, docs: d.docs, starts: make([]int64, len(d.docs)+1)}
-	if d.shuffle {
-		e.docs = slices.Clone(d.docs)
-		docs := random{key(d.seed, useDocuments, uint64(number))}
-		docs.shuffle(e.docs)
-		e.packs = make([]int32, d.packs)
-		for i := range e.packs {
-			e.packs[i] = int32(i)
-		}
-		packs := random{key(d.seed, usePacks, uint64(number))}
-		packs.shuffle(e.packs)
+func (d *Dataset) shuffledDocs(epoch int) []int32 {
+	docs, r := slices.Clone(d.docs), random{key(d.seed, useDocuments, uint64(epoch))}
+	r.shuffle(docs)
+	return docs
+}
+
+func (d *Dataset) shuffledPacks(epoch int) []int32 {
+	packs, r := make([]int32, d.packs), random{key(d.seed, usePacks, uint64(epoch))}
+	for i := range packs {
+		packs[i] = int32(i)
 	}
-	for i, doc := range e.docs {
-		e.starts[i+1] = e.starts[i] + d.file.length(doc)
-	}
-	return e
+	r.shuffle(packs)
+	return packs
 }

@@ -19,8 +19,6 @@ func memoryFile(docs [][]int32) *tokenFile {
 		}
 		f.ids = appendID(f.ids, pairsEnd, 4)
 		f.starts = append(f.starts, f.starts[len(f.starts)-1]+int64(len(ids))+1)
-		f.bytes = append(f.bytes, int64(len(ids)))
-		f.first = append(f.first, int64(min(1, len(ids))))
 	}
 	return f
 }
@@ -88,7 +86,7 @@ func TestPacksAreThoseOfThePlainMeaning(t *testing.T) {
 		// Ids count up, so that each token of the corpus is told from each other.
 		var docs [][]int32
 		next := int32(1000)
-		for range rapid.IntRange(1, 12).Draw(t, "documents") {
+		for range rapid.IntRange(1, 40).Draw(t, "documents") {
 			n := rapid.OneOf(rapid.IntRange(0, 5), rapid.IntRange(0, 60)).Draw(t, "tokens")
 			ids := make([]int32, n)
 			for i := range ids {
@@ -101,14 +99,14 @@ func TestPacksAreThoseOfThePlainMeaning(t *testing.T) {
 		epoch := rapid.IntRange(0, 9).Draw(t, "epoch")
 		d, err := newDataset(memoryFile(docs), allDocs(len(docs)), length, rapid.Uint64().Draw(t, "seed"), shuffle)
 		if err != nil {
-			t.Skip("fewer tokens than a pack")
+			t.Fatal(err)
 		}
 		e := d.epoch(epoch)
 		ordered := make([][]int32, len(docs))
 		for i, doc := range e.docs {
 			ordered[i] = docs[doc]
 		}
-		natural := packsOf(ordered, length, !shuffle)
+		natural := packsOf(ordered, length, !shuffle || d.Tokens() < int64(length))
 		want := natural
 		if shuffle {
 			want = make([]Pack, len(natural))
@@ -187,11 +185,6 @@ func TestEachHeldOutTargetIsScoredExactlyOnce(t *testing.T) {
 			t.Errorf("length %d: targets %v, want %v", length, got, want)
 		}
 	}
-}
-
-func TestATrainingSetThatFillsNoPackIsRefused(t *testing.T) {
-	_, err := newDataset(memoryFile([][]int32{{1, 2}}), allDocs(1), 4, 0, true)
-	wantError(t, err, "data.sequence_length", "3 tokens", "lower data.sequence_length")
 }
 
 func TestReadingAllocatesNothing(t *testing.T) {

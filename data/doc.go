@@ -1,15 +1,15 @@
-// Package data turns text into packs: fixed-length sequences of token ids with
+// Package data turns files into packs: fixed-length sequences of token ids with
 // their targets and document boundaries.
 //
-// The way of a text is: Settings name files; each file is a document; a corpus
-// is the list of documents, each checked and hashed; a part of the documents is
-// held out; all documents are tokenised once into a token file, which is mapped
-// into memory and found again by its content; a Dataset is the view of one split
-// that cuts packs; a Sampler says which packs a training step takes.
+// A document is a text file or one row of a dataset. A first pass over the files
+// validates and hashes the documents and splits off the held-out (validation)
+// set. Unless the cache already has the result, a second pass tokenizes them
+// into a token file, which is memory-mapped. A Dataset packs one split of that
+// file, and a Sampler selects the packs of a training step.
 //
-// Everything after the tokeniser is a pure function of (text, tokenizer, seed,
-// epoch, sequence length), so that a run can be stopped, resumed and compared.
+// Plain text is concatenated and cut at the sequence length. Examples, meaning
+// chats and prompt/completion pairs, are packed whole and carry a loss mask.
 //
-// The package knows tokenizers and files. It must not know devices, models,
-// ranks or the optimizer: whoever trains divides a step's packs among ranks.
+// Packs depend only on the documents, the tokenizer and the settings, so runs
+// are reproducible. The package knows nothing of devices, models or ranks.
 package data

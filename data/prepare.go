@@ -6,17 +6,20 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math/bits"
 	"time"
 
 	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/text"
 )
 
 // Data is a corpus ready to train on.
 type Data struct {
 	Train   *Dataset
-	HeldOut *Dataset
+	HeldOut *Dataset // has no packs if there is no validation set
 
 	// Tokenizer is the one in use: the model's, the named or the trained one.
+	// It may be nil for random data.
 	Tokenizer *tokenizer.Tokenizer
 	// MaxID is the greatest token id that occurs. The model's vocabulary has to
 	// be larger.
@@ -28,7 +31,7 @@ type Data struct {
 	Stats       Stats
 
 	file     *tokenFile
-	encoder  Encoder
+	held     *bitset
 	cacheDir string
 	trained  string // file name of the trained tokenizer in the cache
 }
@@ -44,13 +47,15 @@ type Stats struct {
 	Cached        bool          `json:"tokens_from_cache"` // the token file was there already
 	ScanTime      time.Duration `json:"scan_ns"`           // listing, reading, hashing
 	TokenTime     time.Duration `json:"tokenise_ns"`       // opening or making the token file
+
+	Skipped   int `json:"skipped_rows,omitempty"`   // bad rows
+	Truncated int `json:"truncated_rows,omitempty"` // examples cut at the sequence length
+	Dropped   int `json:"dropped_rows,omitempty"`   // examples that are too long or have no targets
 }
 
-// Prepare reads, splits and tokenises the text that s names, or finds the tokens
-// in the cache, and returns it as two data sets. model is the tokenizer of the
-// model's directory, nil where there is none; it is used when s.Tokenizer is
-// model. log gets lines for the user; nil drops them. It blocks until all is
-// done or ctx ends. The caller closes the result.
+// Prepare reads, splits and tokenizes the files of s, or finds their tokens in
+// the cache. model is the model's tokenizer, or nil if it has none. log receives
+// lines for the user and may be nil. The caller closes the result.
 func Prepare(ctx context.Context, s Settings, model *tokenizer.Tokenizer, log func(format string, args ...any)) (*Data, error) {
 	return Open(ctx, s, Options{Tokenizer: model, Log: log})
 }
@@ -65,125 +70,176 @@ type Options struct {
 
 // Open is Prepare with more options.
 func Open(ctx context.Context, s Settings, o Options) (*Data, error) {
-	model, log := o.Tokenizer, o.Log
-	if log == nil {
-		log = func(string, ...any) {}
-	}
 	if err := errors.Join(s.Check()...); err != nil {
 		return nil, err
 	}
 	if s.Random() {
-		return randomData(s, model, o.Vocab)
+		return randomData(s, o.Tokenizer, o.Vocab)
 	}
+	c, err := newCache(s.CacheDir, o.Log)
+	if err != nil {
+		return nil, err
+	}
+	if len(o.Index) == 0 {
+		return c.openFiles(ctx, s, o.Tokenizer)
+	}
+	d, err := c.openIndex(ctx, s, o)
+	if err != nil {
+		return nil, fmt.Errorf("data.cache_dir: cannot open the prepared data: %w; do not clear the cache while a run starts", err)
+	}
+	return d, nil
+}
+
+// PrepareHeldOut prepares all of s.Path as one held-out set, for evaluation.
+// Train is nil; s.Holdout, s.Validation and s.Tokenizer are ignored. The caller
+// closes the result.
+func PrepareHeldOut(ctx context.Context, s Settings, t *tokenizer.Tokenizer, log func(format string, args ...any)) (*Data, error) {
 	c, err := newCache(s.CacheDir, log)
 	if err != nil {
 		return nil, err
 	}
-	if len(o.Index) > 0 {
-		d, err := c.openIndex(s, o)
-		if err != nil {
-			return nil, fmt.Errorf("data.cache_dir: cannot open the prepared data: %w; do not clear the cache while a run starts", err)
+	s.Holdout, s.Validation, s.Tokenizer = holdOutAll, nil, TokenizerModel
+	d, err := c.openFiles(ctx, s, t)
+	if err == nil {
+		d.Train = nil
+	}
+	return d, err
+}
+
+// openFiles loads or trains the tokenizer and prepares the files of s.
+func (c cache) openFiles(ctx context.Context, s Settings, model *tokenizer.Tokenizer) (*Data, error) {
+	t, err := loadTokenizer(s, model)
+	if err != nil {
+		return nil, err
+	}
+	var templateDir, trained string
+	if t != nil {
+		templateDir = t.Dir()
+	}
+	docs, err := newCorpus(ctx, s, templateDir, c.log)
+	if err != nil {
+		return nil, err
+	}
+	if t == nil {
+		if t, trained, err = c.trainTokenizer(ctx, docs); err != nil {
+			return nil, err
 		}
-		return d, nil
 	}
+	if missing := t.MissingBytes(); len(missing) > 0 {
+		c.log("data: the tokenizer has no token for %d of the 256 byte values and drops them", len(missing))
+	}
+	json, err := t.MarshalJSON()
+	if err != nil {
+		return nil, err
+	}
+	d, err := c.prepare(ctx, docs, t, sha256.Sum256(json))
+	if err == nil {
+		d.Tokenizer, d.trained = t, trained
+	}
+	return d, err
+}
+
+// prepare scans the corpus and opens or builds its token file. fingerprint identifies e.
+func (c cache) prepare(ctx context.Context, docs *corpus, e documentEncoder, fingerprint [32]byte) (*Data, error) {
 	began := time.Now()
-	docs, err := readCorpus(ctx, s)
+	b, err := newBuilder(ctx, docs, e, fingerprint)
 	if err != nil {
 		return nil, err
 	}
-	scanned := time.Since(began)
-	t, fingerprint, err := c.chooseTokenizer(ctx, s, model, docs)
-	if err != nil {
-		return nil, err
-	}
-	d, err := prepare(ctx, s, docs, t, fingerprint, c)
-	if err != nil {
-		return nil, err
-	}
-	d.Tokenizer, d.cacheDir, d.trained = t, c.dir, trainedName(s.VocabSize, docs)
-	d.Stats.ScanTime = scanned
-	return d, nil
-}
-
-// readCorpus lists, checks and splits the documents.
-func readCorpus(ctx context.Context, s Settings) ([]document, error) {
-	docs, err := readDocuments(ctx, s)
-	if err != nil {
-		return nil, err
-	}
-	return docs, split(docs, s.Holdout, uint64(s.Seed))
-}
-
-// readDocuments lists and checks the documents.
-func readDocuments(ctx context.Context, s Settings) ([]document, error) {
-	files, err := listFiles(ctx, s)
-	if err != nil {
-		return nil, err
-	}
-	if s.Format == FormatJSONL {
-		return scanLines(ctx, files, s)
-	}
-	return scan(ctx, files)
-}
-
-// prepare makes the data sets of documents that are split already.
-func prepare(ctx context.Context, s Settings, docs []document, e Encoder, fingerprint [32]byte, c cache) (*Data, error) {
-	b, err := newBuilder(docs, e, fingerprint, c.log)
-	if err != nil {
-		return nil, err
-	}
-	began := time.Now()
+	scanned := time.Now()
 	file, cached, err := c.tokens(ctx, b)
 	if err != nil {
 		return nil, err
 	}
-	d := &Data{file: file, encoder: e, MaxID: int32(file.maxID)}
-	d.Stats = Stats{Documents: len(docs), Cached: cached, TokenTime: time.Since(began)}
-	var held bitset
-	for i := range docs {
-		d.Stats.TextBytes += docs[i].size
-		if docs[i].heldOut {
-			d.Stats.HeldOutBytes += docs[i].size
-			held.set(i)
-		}
+	d := &Data{MaxID: int32(file.maxID), Stats: docs.stats, file: file, cacheDir: c.dir}
+	d.Stats.Cached, d.Stats.ScanTime, d.Stats.TokenTime = cached, scanned.Sub(began), time.Since(scanned)
+	omitted, err := d.divide(docs.settings, e, docs.held)
+	if err == nil {
+		d.report(omitted, c.log)
+		err = d.checkTargets(docs, omitted)
 	}
-	d.Stats.TrainBytes = d.Stats.TextBytes - d.Stats.HeldOutBytes
-	if err := d.divide(s, held); err != nil {
+	if err != nil {
 		return nil, errors.Join(err, d.Close())
 	}
 	return d, nil
 }
 
-// divide makes the two data sets of the token file.
-func (d *Data) divide(s Settings, heldOut bitset) (err error) {
-	var train, held []int32
-	for i := range int32(d.file.documents) {
-		if heldOut.has(int(i)) {
-			held = append(held, i)
-		} else {
-			train = append(train, i)
-		}
+// divide creates the two datasets and the fingerprint.
+func (d *Data) divide(s Settings, e Encoder, heldOut bitset) (omitted omissions, err error) {
+	count := 0
+	for _, b := range heldOut {
+		count += bits.OnesCount8(b)
 	}
-	if d.Train, err = newDataset(d.file, train, s.SequenceLength, uint64(s.Seed), true); err != nil {
-		return err
-	}
-	if d.HeldOut, err = newDataset(d.file, held, s.SequenceLength, uint64(s.Seed), false); err != nil {
-		return err
-	}
-	if d.HeldOut.TargetBytes() == 0 {
-		return fmt.Errorf("data.holdout: no held-out document has text to predict (documents: %d); raise data.holdout or change data.seed", len(held))
-	}
-	d.Stats.TrainTokens, d.Stats.HeldOutTokens = d.Train.Tokens(), d.HeldOut.Tokens()
 	h := sha256.New()
 	h.Write(d.file.key[:])
-	for _, n := range []uint64{uint64(s.Seed), uint64(s.SequenceLength), uint64(len(held))} {
+	for _, n := range []uint64{uint64(s.Seed), uint64(s.SequenceLength), uint64(count)} {
 		h.Write(binary.LittleEndian.AppendUint64(nil, n))
 	}
-	for _, doc := range held {
-		h.Write(binary.LittleEndian.AppendUint32(nil, uint32(doc)))
+	train, held := make([]int32, 0, max(int(d.file.documents)-count, 0)), make([]int32, 0, count)
+	var scratch [4]byte
+	for doc := range int32(d.file.documents) {
+		if heldOut.has(int(doc)) {
+			held = append(held, doc)
+			h.Write(binary.LittleEndian.AppendUint32(scratch[:0], uint32(doc)))
+		} else {
+			train = append(train, doc)
+		}
 	}
+	if d.file.examples {
+		fmt.Fprint(h, s.LongRows == dropLongRows)
+		d.Train, d.HeldOut = newExampleSet(d.file, train, s, true, &omitted), newExampleSet(d.file, held, s, false, &omitted)
+	} else {
+		if d.Train, err = newDataset(d.file, train, s.SequenceLength, uint64(s.Seed), true); err != nil {
+			return omitted, err
+		}
+		if d.HeldOut, err = newDataset(d.file, held, s.SequenceLength, uint64(s.Seed), false); err != nil {
+			return omitted, err
+		}
+	}
+	d.Train.encoder, d.HeldOut.encoder, d.held = e, e, &heldOut
+	d.Stats.TrainTokens, d.Stats.HeldOutTokens = d.Train.Tokens(), d.HeldOut.Tokens()
 	d.Fingerprint = fmt.Sprintf("%x", h.Sum(nil))
-	return nil
+	return omitted, nil
+}
+
+// report logs and records the examples that are not used in full.
+func (d *Data) report(o omissions, log func(string, ...any)) {
+	d.Stats.Truncated, d.Stats.Dropped = o.truncated, o.tooLong+o.noTargets
+	d.Stats.Skipped += o.rejected
+	warn := func(verb string, n int, reason string) {
+		if n > 0 {
+			log("warning: %s %d of %s: %s", verb, n, text.Count(d.Stats.Documents, "example"), reason)
+		}
+	}
+	long := fmt.Sprintf("longer than data.sequence_length (%d)", d.Train.length)
+	warn("truncated", o.truncated, long)
+	warn("dropped", o.tooLong, long)
+	warn("dropped", o.noTargets, "no assistant message or completion")
+	warn("skipped", o.rejected, "empty or rejected by the chat template")
+}
+
+// checkTargets rejects a split that is needed but has nothing to predict.
+func (d *Data) checkTargets(docs *corpus, o omissions) error {
+	evalOnly := docs.threshold == holdOutAll
+	noTraining := !evalOnly && d.Train.tokens == int64(d.Train.Documents())
+	noHeldOut := (docs.heldDocs > 0 || len(docs.settings.Validation) > 0) && d.HeldOut.TargetBytes() == 0
+	switch {
+	case !noTraining && !noHeldOut:
+		return nil
+	case o.tooLong > 0:
+		var longest int64
+		for doc := range int32(d.file.documents) {
+			longest = max(longest, d.file.length(doc))
+		}
+		return fmt.Errorf("data.sequence_length: too few examples fit in %d tokens; raise it (the longest has %d)", d.Train.length, longest)
+	case (noTraining || evalOnly) && d.file.examples:
+		return errors.New("data.path: there is no text to predict: no row has a usable assistant message or completion")
+	case noTraining || evalOnly:
+		return fmt.Errorf("data.path: there is no text to predict: no document has more than one token (documents: %d)", d.Stats.Documents)
+	case len(docs.settings.Validation) > 0:
+		return errors.New("data.validation: the files have no text to predict")
+	}
+	return fmt.Errorf("data.holdout: no held-out document has text to predict (documents: %d); raise data.holdout, or set it to 0 to train without validation", docs.heldDocs)
 }
 
 // Close unmaps the tokens. No data set may be read afterwards.

@@ -9,8 +9,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-
-	"github.com/gofsdp/gofsdp/data/tokenizer"
 )
 
 // library is the first part of Go's standard library with a small tokenizer.
@@ -52,11 +50,11 @@ func TestATextBecomesDataWithATokenizerOfItsOwn(t *testing.T) {
 	for _, p := range read(d.HeldOut, 0) {
 		got = d.Tokenizer.Decode(got, p.IDs)
 	}
-	docs, err := readCorpus(t.Context(), s)
+	docs, err := listPath(t, s)
 	must(t, err)
 	var want []byte
 	for i := range docs {
-		if docs[i].heldOut {
+		if d.held.has(i) {
 			b, err := os.ReadFile(docs[i].path)
 			must(t, err)
 			want = append(append(want, b...), "<|endoftext|>"...)
@@ -89,7 +87,7 @@ func TestASecondPreparationTrainsAndTokenisesNothing(t *testing.T) {
 	third, err := Prepare(t.Context(), s, nil, l.log)
 	must(t, err)
 	defer third.Close()
-	if !strings.Contains(l.String(), "trained anew") || !third.Stats.Cached || third.Fingerprint != first.Fingerprint {
+	if !strings.Contains(l.String(), "training it again") || !third.Stats.Cached || third.Fingerprint != first.Fingerprint {
 		t.Errorf("said %q; cached %v", l, third.Stats.Cached)
 	}
 }
@@ -117,7 +115,7 @@ func TestTheTokenizerIsTheOneThatIsAskedFor(t *testing.T) {
 		t.Error("the same tokenizer gives other data when it comes from elsewhere")
 	}
 	_, err = Prepare(t.Context(), s, nil, nil)
-	wantError(t, err, "data.tokenizer: the model comes without a tokenizer", "path of a tokenizer.json, or train")
+	wantError(t, err, "data.tokenizer: the model has no tokenizer", "path of a tokenizer.json, or train")
 	s.Tokenizer = path + ".none"
 	_, err = Prepare(t.Context(), s, nil, nil)
 	wantError(t, err, "data.tokenizer", path+".none")
@@ -132,7 +130,6 @@ func TestPreparationFailsBeforeAnythingIsWritten(t *testing.T) {
 	}{
 		"settings that are wrong":             {good, func(s *Settings) { s.Holdout = 2 }, "data.holdout: 2"},
 		"a text that is not UTF-8":            {map[string]string{"a.txt": "\xff"}, nil, "not UTF-8 at byte 0"},
-		"one document":                        {map[string]string{"a.txt": "some text"}, nil, "one document"},
 		"no text":                             {map[string]string{"a.txt": ""}, nil, "the corpus is empty"},
 		"too little text for the vocabulary":  {good, func(s *Settings) { s.VocabSize = 4000 }, "data.vocab_size: "},
 		"a model's tokenizer that is missing": {good, func(s *Settings) { s.Tokenizer = TokenizerModel }, "data.tokenizer"},
@@ -164,40 +161,10 @@ func TestAStoppedPreparationGivesTheReason(t *testing.T) {
 	reason := errors.New("enough")
 	cancel(reason)
 	s := settings(writeFiles(t, map[string]string{"a.txt": "a", "b.txt": "b"}))
-	s.CacheDir = t.TempDir()
+	s.Tokenizer, s.CacheDir = TokenizerTrain, t.TempDir()
 	if _, err := Prepare(ctx, s, nil, nil); !errors.Is(err, reason) && !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v", err)
 	}
-}
-
-// BenchmarkTokenise is the way from files to the token file, on all cores.
-func BenchmarkTokenise(b *testing.B) {
-	s := library(b, 10_000_000)
-	s.VocabSize = 4096
-	docs, err := readCorpus(b.Context(), s)
-	must(b, err)
-	c, err := newCache(s.CacheDir, new(lines).log)
-	must(b, err)
-	tok, fingerprint, err := c.chooseTokenizer(b.Context(), s, nil, docs)
-	must(b, err)
-	build, err := newBuilder(docs, tok, fingerprint, c.log)
-	must(b, err)
-	b.SetBytes(newMeter(docs, c.log).total)
-	for b.Loop() {
-		must(b, c.create(filepath.Join(s.CacheDir, "made"), func(f *os.File) error { return build.write(b.Context(), f, [32]byte{}) }))
-	}
-}
-
-// BenchmarkScan is listing, reading, checking and hashing all files.
-func BenchmarkScan(b *testing.B) {
-	s := library(b, 10_000_000)
-	var total int64
-	for b.Loop() {
-		docs, err := readCorpus(b.Context(), s)
-		must(b, err)
-		total = newMeter(docs, nil).total
-	}
-	b.SetBytes(total)
 }
 
 // BenchmarkTrigram is the baseline, counted and scored.
@@ -208,18 +175,6 @@ func BenchmarkTrigram(b *testing.B) {
 	b.SetBytes(d.Stats.TextBytes)
 	for b.Loop() {
 		_, err := d.TrigramBitsPerByte(b.Context())
-		must(b, err)
-	}
-}
-
-// BenchmarkTrainTokenizer is the training of the quickstart's vocabulary.
-func BenchmarkTrainTokenizer(b *testing.B) {
-	s := library(b, 10_000_000)
-	docs, err := readCorpus(b.Context(), s)
-	must(b, err)
-	b.SetBytes(newMeter(docs, nil).total)
-	for b.Loop() {
-		_, err := tokenizer.Train(trainingTexts(b.Context(), docs), tokenizer.Options{VocabSize: 4096})
 		must(b, err)
 	}
 }

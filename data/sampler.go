@@ -21,7 +21,7 @@ type Sampler struct {
 // NewSampler gives steps of batch packs. A batch may be larger than an epoch.
 func NewSampler(set *Dataset, batch int) (*Sampler, error) {
 	if batch < 1 {
-		return nil, fmt.Errorf("data: a batch of %d packs; it takes at least 1", batch)
+		return nil, fmt.Errorf("data: a batch of %d packs; it must have at least 1", batch)
 	}
 	return &Sampler{set: set, batch: batch, refs: make([]PackRef, batch)}, nil
 }

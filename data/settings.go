@@ -3,6 +3,7 @@ package data
 import (
 	"fmt"
 	"path"
+	"reflect"
 	"slices"
 	"strings"
 )
@@ -12,9 +13,14 @@ const (
 	// GoSource stands in Settings.Path for the .go files of Go's own standard
 	// library.
 	GoSource = "gosource"
-	// FormatText and FormatJSONL are the values of Settings.Format.
-	FormatText  = "text"
-	FormatJSONL = "jsonl"
+	// The values of Settings.Format.
+	FormatAuto    = "auto"
+	FormatText    = "text"
+	FormatJSONL   = "jsonl"
+	FormatJSON    = "json"
+	FormatCSV     = "csv"
+	FormatTSV     = "tsv"
+	FormatParquet = "parquet"
 	// TokenizerModel stands in Settings.Tokenizer for the tokenizer in the
 	// model's directory.
 	TokenizerModel = "model"
@@ -23,23 +29,48 @@ const (
 	TokenizerTrain = "train"
 )
 
-// Settings say which text is read and how it is cut into packs.
+// The values of Loss, LongRows and BadRows other than their defaults.
+const (
+	lossOnAll    = "all"
+	dropLongRows = "drop"
+	skipBadRows  = "skip"
+)
+
+func isAuto(value string) bool { return value == "" || value == FormatAuto }
+
+// Settings select the data and how it is packed. An empty enum field means its default.
 type Settings struct {
-	Path           []string `yaml:"path" help:"Directories, globs or files of text; gosource is the .go files of Go's own standard library."`
-	Format         string   `yaml:"format" default:"text" enum:"text,jsonl" help:"text: each file is a document; jsonl: each line of a file is a JSON object with a document."`
-	TextKey        string   `yaml:"text_key" default:"text" help:"Key of a JSON object's text; used with format: jsonl."`
-	Include        []string `yaml:"include" help:"Patterns of the file names that are read in a directory; empty means the usual endings of text and source code, for jsonl *.jsonl; a file that is named itself is always read."`
-	MaxBytes       int64    `yaml:"max_bytes" default:"0" min:"0" help:"Bytes of text to use: whole files in sorted order while they fit; 0 means all."`
-	Holdout        float64  `yaml:"holdout" default:"0.02" help:"Share of the documents that is held out for evaluation, more than 0 and less than 1."`
-	Seed           int64    `yaml:"seed" default:"0" help:"Decides which documents are held out, and the order of documents and packs."`
-	SequenceLength int      `yaml:"sequence_length" default:"512" min:"2" help:"Tokens in one pack."`
-	Tokenizer      string   `yaml:"tokenizer" default:"model" help:"Path of a tokenizer.json; model is the one in the model's directory, train makes one from the training split."`
-	VocabSize      int      `yaml:"vocab_size" default:"4096" min:"257" help:"Entries of the tokenizer that is trained, end-of-text included; used with tokenizer: train."`
-	CacheDir       string   `yaml:"cache_dir" help:"Directory of token files and trained tokenizers; empty means gofsdp in the user's cache directory."`
+	Path           []string `yaml:"path" help:"Training files, directories or globs. gosource is the source of Go's standard library; builtin:stories is generated sample text; random is random token ids, for checking infrastructure."`
+	Validation     []string `yaml:"validation" help:"Validation files, directories or globs. If set, holdout is ignored."`
+	Format         string   `yaml:"format" default:"auto" enum:"auto,text,jsonl,json,csv,tsv,parquet" help:"File format; auto detects it per file. With text each file is one document, otherwise each row is. gzip and zstd are always detected."`
+	Rows           string   `yaml:"rows" default:"auto" enum:"auto,text,messages,sharegpt,prompt_completion,alpaca" help:"Row layout; auto detects it from the columns of each file's first row."`
+	TextKey        string   `yaml:"text_key" default:"text" help:"Column that holds the text of plain-text rows."`
+	Template       Template `yaml:"template" help:"Jinja templates that build a document from any columns. They take precedence over rows."`
+	Loss           string   `yaml:"loss" default:"completion" enum:"completion,all" help:"Tokens of chats and prompt/completion pairs that the loss covers: assistant messages and completions with their end token, or all."`
+	LongRows       string   `yaml:"long_rows" default:"truncate" enum:"truncate,drop" help:"What to do with a chat or prompt/completion pair longer than sequence_length."`
+	BadRows        string   `yaml:"bad_rows" default:"error" enum:"error,skip" help:"What to do with a malformed row: fail with its file and line, or skip and count it."`
+	Include        []string `yaml:"include" help:"File name patterns to read inside directories; empty selects the usual extensions of the format."`
+	MaxBytes       int64    `yaml:"max_bytes" default:"0" min:"0" help:"Read whole documents of path, in order, up to this many bytes of text; 0 reads all."`
+	Holdout        float64  `yaml:"holdout" default:"0.02" help:"Fraction of the documents held out for validation, below 1; 0 trains without validation."`
+	Seed           int64    `yaml:"seed" default:"0" help:"Seed for the held-out split and for shuffling."`
+	SequenceLength int      `yaml:"sequence_length" default:"512" min:"2" help:"Tokens per packed sequence."`
+	Tokenizer      string   `yaml:"tokenizer" default:"model" help:"model uses the model's tokenizer; train trains one on the training split; anything else is the path of a tokenizer.json."`
+	VocabSize      int      `yaml:"vocab_size" default:"4096" min:"257" help:"Vocabulary size for tokenizer: train, including the end-of-text token."`
+	CacheDir       string   `yaml:"cache_dir" help:"Directory for tokenized data and trained tokenizers; empty uses gofsdp in the user's cache directory."`
 }
 
-// Check returns every mistake that shows without looking at a file. Each error
-// begins with its key.
+// Template builds documents from columns. Set either Text, or Prompt and Completion.
+type Template struct {
+	Text       string `yaml:"text" help:"Template of a plain-text document, such as '{{ title }}: {{ body }}'."`
+	Prompt     string `yaml:"prompt" help:"Template of the prompt, such as '{{ question }}'."`
+	Completion string `yaml:"completion" help:"Template of the completion, such as '{{ answer }}'."`
+	Chat       bool   `yaml:"chat" default:"false" help:"Render prompt and completion as a user and an assistant message with the model's chat template."`
+}
+
+func (t Template) isSet() bool { return t.Text != "" || t.Prompt != "" || t.Completion != "" }
+
+// Check returns all errors that can be found without reading a file. Each
+// begins with its config key.
 func (s Settings) Check() []error {
 	var errs []error
 	bad := func(key, format string, args ...any) {
@@ -48,24 +79,29 @@ func (s Settings) Check() []error {
 	if len(s.Path) == 0 {
 		bad("path", "no text is named; give directories, globs or files, or %s", GoSource)
 	}
-	for i, p := range s.Path {
-		switch {
-		case p == "":
-			bad("path", "entry %d is empty", i+1)
-		case strings.Contains(p, "**"):
-			bad("path", "%q: ** is not supported; name the directory, which is read with all its subdirectories by data.include", p)
-		case hasMeta(p) && !validPattern(p):
-			bad("path", "%q is not a valid pattern", p)
+	checkPaths := func(key string, paths []string) {
+		for i, p := range paths {
+			if p == "" {
+				bad(key, "entry %d is empty", i+1)
+			} else if hasMeta(p) && !validPattern(p) {
+				bad(key, "%q is not a valid pattern", p)
+			}
 		}
 	}
-	if s.Format != FormatText && s.Format != FormatJSONL {
-		bad("format", "%q is neither %s nor %s", s.Format, FormatText, FormatJSONL)
+	checkPaths("path", s.Path)
+	checkPaths("validation", s.Validation)
+	for field, value := range reflect.ValueOf(s).Fields() {
+		if enum := field.Tag.Get("enum"); enum != "" && !value.IsZero() && !slices.Contains(strings.Split(enum, ","), value.String()) {
+			bad(field.Tag.Get("yaml"), "%q is not one of %s", value, enum)
+		}
 	}
+	_, templateErrs := s.Template.compile()
+	errs = append(errs, templateErrs...)
 	if s.Format == FormatJSONL && s.TextKey == "" {
-		bad("text_key", "is empty; name the key of the text in each line's object")
+		bad("text_key", "is empty; name the column that holds the text")
 	}
-	if s.Format == FormatJSONL && slices.Contains(s.Path, GoSource) {
-		bad("path", "%s is text, not %s", GoSource, FormatJSONL)
+	if !isAuto(s.Format) && s.Format != FormatText && slices.Contains(s.Path, GoSource) {
+		bad("path", "%s is text, not %s", GoSource, s.Format)
 	}
 	for _, p := range s.Include {
 		switch {
@@ -78,8 +114,8 @@ func (s Settings) Check() []error {
 	if s.MaxBytes < 0 {
 		bad("max_bytes", "%d is negative; 0 means all", s.MaxBytes)
 	}
-	if !(s.Holdout > 0 && s.Holdout < 1) {
-		bad("holdout", "%v is not more than 0 and less than 1", s.Holdout)
+	if !(s.Holdout >= 0 && s.Holdout < 1) {
+		bad("holdout", "%v must be at least 0 and less than 1", s.Holdout)
 	}
 	if s.SequenceLength < 2 {
 		bad("sequence_length", "%d is less than 2 tokens", s.SequenceLength)
@@ -91,31 +127,6 @@ func (s Settings) Check() []error {
 		bad("vocab_size", "%d is less than 257: the 256 bytes and end-of-text", s.VocabSize)
 	}
 	return errs
-}
-
-// textPatterns are the endings that a directory is read by where the settings
-// name none.
-var textPatterns = strings.Fields(`*.txt *.text *.md *.rst *.tex *.org
-	*.go *.py *.c *.h *.cc *.cpp *.cxx *.hpp *.cu *.cuh *.rs *.java *.kt *.scala *.js *.jsx *.ts *.tsx *.rb *.php *.cs
-	*.swift *.jl *.lua *.pl *.r *.hs *.ml *.sh *.sql *.proto *.html *.css *.yaml *.yml *.toml`)
-
-// include returns the patterns that a directory is read by.
-func (s Settings) include() []string {
-	switch {
-	case len(s.Include) > 0:
-		return s.Include
-	case s.Format == FormatJSONL:
-		return []string{"*.jsonl"}
-	}
-	return textPatterns
-}
-
-// patterns names what include returns, for messages.
-func (s Settings) patterns() string {
-	if len(s.Include) == 0 && s.Format != FormatJSONL {
-		return fmt.Sprintf("the %d usual endings of text and source code (*.txt, *.md, *.go, ...)", len(textPatterns))
-	}
-	return "the patterns " + strings.Join(s.include(), " ")
 }
 
 func validPattern(p string) bool {

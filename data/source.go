@@ -12,90 +12,83 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/bmatcuk/doublestar/v4"
+
 	"github.com/gofsdp/gofsdp/internal/progress"
 )
 
-// file is a file that was chosen, not yet read.
+// file is one input file.
 type file struct {
-	// name is what the file is sorted and called by: its path as the settings
-	// lead to it, for gosource relative to GOROOT/src.
-	name string
-	path string
-	size int64
+	name       string // sort key: the path as configured, or relative to GOROOT/src for gosource
+	path       string
+	size       int64
+	validation bool  // from data.validation
+	knownText  bool  // selected as text or source code, so its format is not detected
+	tailAt     int64 // if positive, the text from about here on is held out
+
+	// Results of the last pass.
+	checksum     uint64 // 0 before the first
+	detected     string
+	textBytes    int64 // of a plain-text file
+	skipped      int
+	firstSkipped error
 }
 
-// listFiles returns the chosen files of all sources, each once, sorted by name.
-// Whole files, which are documents, are cut at s.MaxBytes. All paths that lead nowhere are reported at once.
-func listFiles(ctx context.Context, s Settings) ([]file, error) {
+// key is the config key that selected the file.
+func (f *file) key() string {
+	if f.validation {
+		return "data.validation"
+	}
+	return "data.path"
+}
+
+// listFiles expands paths, the value of the config key, into distinct files
+// sorted by name. It reports all paths that match nothing.
+func listFiles(ctx context.Context, s Settings, key string, paths []string, log func(string, ...any)) ([]file, error) {
 	var files []file
 	var errs []error
-	for _, p := range s.Path {
-		if p == Stories {
-			var err error
-			if p, err = writeStories(s.CacheDir); err != nil {
-				return nil, err
-			}
-		}
-		found, err := listSource(ctx, p, s.include())
+	for _, p := range paths {
+		found, err := listSource(ctx, s, p, log)
 		if err == nil && len(found) == 0 {
-			err = fmt.Errorf("data.path: %q: no file matches %s; name other files or extend data.include", p, s.patterns())
+			err = fmt.Errorf("%q: no file matches %s; name other files or extend data.include", p, s.describePatterns())
 		}
-		errs = append(errs, err)
+		if err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", key, err))
+		}
 		files = append(files, found...)
 	}
-	if err := errors.Join(errs...); err != nil {
-		return nil, err
-	}
 	slices.SortStableFunc(files, func(a, b file) int { return cmp.Compare(a.name, b.name) })
-	files = slices.CompactFunc(files, func(a, b file) bool { return a.path == b.path })
-	if s.Format == FormatJSONL {
-		return files, nil
-	}
-	return firstBytes(files, s)
+	return slices.CompactFunc(files, func(a, b file) bool { return a.path == b.path }), errors.Join(errs...)
 }
 
-// firstBytes takes files in order while they fit into s.MaxBytes.
-func firstBytes(files []file, s Settings) ([]file, error) {
-	var total int64
-	for i, f := range files {
-		if s.MaxBytes > 0 && total+f.size > s.MaxBytes {
-			if files = files[:i]; total == 0 {
-				return nil, fmt.Errorf("data.max_bytes: %d is less than the first file, %s of %d bytes; raise it or set 0 for all",
-					s.MaxBytes, f.name, f.size)
-			}
-			break
-		}
-		total += f.size
-	}
-	if total == 0 {
-		return nil, emptyCorpus(len(files), s)
-	}
-	return files, nil
-}
-
-func emptyCorpus(files int, s Settings) error {
-	return fmt.Errorf("data.path: the corpus is empty: no text in %s (files without any: %d); name other files or extend data.include",
-		strings.Join(s.Path, " "), files)
-}
-
-// listSource lists one entry of Settings.Path.
-func listSource(ctx context.Context, p string, include []string) ([]file, error) {
+// listSource expands one path.
+func listSource(ctx context.Context, s Settings, p string, log func(string, ...any)) ([]file, error) {
 	if p == GoSource {
 		return listGoSource(ctx)
 	}
-	paths := []string{filepath.Clean(p)}
-	if _, err := os.Lstat(p); err != nil {
-		if !hasMeta(p) {
-			return nil, fmt.Errorf("data.path: %w; name an existing directory, file or pattern", err)
-		}
-		if paths, err = filepath.Glob(p); err != nil {
-			return nil, fmt.Errorf("data.path: %q: %w", p, err)
-		}
-		if len(paths) == 0 {
-			return nil, fmt.Errorf("data.path: the pattern %q matches nothing", p)
+	if p == Stories {
+		var err error
+		if p, err = writeStories(s.CacheDir); err != nil {
+			return nil, err
 		}
 	}
-	w := walker{ctx: ctx, include: include, seen: map[string]bool{}}
+	paths := []string{filepath.Clean(p)}
+	if _, err := os.Lstat(p); err != nil {
+		if strings.Contains(p, "://") {
+			return nil, fmt.Errorf("%s is a URL; download the data and give its path", p)
+		}
+		if !hasMeta(p) {
+			return nil, fmt.Errorf("%w; name an existing directory, file or pattern", err)
+		}
+		if paths, err = glob(p); err != nil {
+			return nil, fmt.Errorf("%q: %w", p, err)
+		}
+		if len(paths) == 0 {
+			return nil, fmt.Errorf("the pattern %q matches nothing", p)
+		}
+	}
+	var named []file
+	w := walker{ctx: ctx, include: slices.Concat(s.patternGroups()...), seen: map[string]bool{}}
 	for _, path := range paths {
 		info, err := os.Stat(path)
 		switch {
@@ -104,12 +97,36 @@ func listSource(ctx context.Context, p string, include []string) ([]file, error)
 		case info.IsDir():
 			w.directory(path)
 		case info.Mode().IsRegular():
-			w.files = append(w.files, file{path, path, info.Size()})
+			named = append(named, file{name: path, path: path, size: info.Size()})
 		default:
 			w.fail(fmt.Errorf("%s is not a regular file (%s)", path, info.Mode().Type()))
 		}
 	}
-	return w.files, errors.Join(w.errs...)
+	return append(named, s.selectGroup(w.files, log)...), errors.Join(w.errs...)
+}
+
+// glob is filepath.Glob, where ** also matches any number of directories.
+func glob(pattern string) ([]string, error) {
+	if !strings.Contains(pattern, "**") {
+		return filepath.Glob(pattern)
+	}
+	for part := range strings.SplitSeq(pattern, "/") {
+		if part != "**" && strings.Contains(part, "**") {
+			return nil, errors.New("** must be a whole path element, as in dir/**/*.txt")
+		}
+	}
+	return doublestar.FilepathGlob(pattern, doublestar.WithFilesOnly(), doublestar.WithNoFollow(), doublestar.WithNoHidden(), doublestar.WithFailOnIOErrors())
+}
+
+// realPath resolves a path as far as it can, for comparing files.
+func realPath(path string) string {
+	if abs, err := filepath.Abs(path); err == nil {
+		path = abs
+	}
+	if resolved, err := filepath.EvalSymlinks(path); err == nil {
+		return resolved
+	}
+	return path
 }
 
 // walker collects the files below directories. Symbolic links are followed; a
@@ -125,7 +142,7 @@ type walker struct {
 }
 
 func (w *walker) fail(err error) {
-	w.errs = append(w.errs, fmt.Errorf("data.path: cannot read: %w", err))
+	w.errs = append(w.errs, fmt.Errorf("cannot read: %w", err))
 }
 
 func (w *walker) directory(dir string) {
@@ -135,14 +152,7 @@ func (w *walker) directory(dir string) {
 		}
 		return
 	}
-	real, err := filepath.EvalSymlinks(dir)
-	if err == nil {
-		real, err = filepath.Abs(real)
-	}
-	if err != nil {
-		w.fail(err)
-		return
-	}
+	real := realPath(dir)
 	if w.seen[real] {
 		return
 	}
@@ -161,10 +171,7 @@ func (w *walker) directory(dir string) {
 }
 
 func (w *walker) entry(path string, e fs.DirEntry) {
-	chosen := slices.ContainsFunc(w.include, func(pattern string) bool {
-		ok, _ := filepath.Match(pattern, e.Name())
-		return ok
-	})
+	chosen := matchesAny(w.include, e.Name())
 	link := e.Type()&fs.ModeSymlink != 0
 	if !chosen && !link && !e.IsDir() {
 		return
@@ -180,7 +187,7 @@ func (w *walker) entry(path string, e fs.DirEntry) {
 			w.directory(path)
 		}
 	case chosen && info.Mode().IsRegular():
-		w.files = append(w.files, file{path, path, info.Size()})
+		w.files = append(w.files, file{name: path, path: path, size: info.Size()})
 	}
 }
 
@@ -190,7 +197,7 @@ func (w *walker) entry(path string, e fs.DirEntry) {
 func listGoSource(ctx context.Context) ([]file, error) {
 	out, err := exec.CommandContext(ctx, "go", "env", "GOROOT").Output()
 	if err != nil {
-		return nil, fmt.Errorf("data.path: %s: go env GOROOT: %w; install Go and put it on PATH, or name text of your own", GoSource, err)
+		return nil, fmt.Errorf("%s: go env GOROOT: %w; install Go and put it on PATH, or use your own files", GoSource, err)
 	}
 	src := filepath.Join(strings.TrimSpace(string(out)), "src")
 	w := walker{ctx: ctx, include: []string{"*.go"}, seen: map[string]bool{}}
@@ -203,10 +210,10 @@ func listGoSource(ctx context.Context) ([]file, error) {
 		if err != nil {
 			w.fail(err)
 		}
-		w.files[i].name = filepath.ToSlash(rel)
+		w.files[i].name, w.files[i].knownText = filepath.ToSlash(rel), true
 	}
 	if err := errors.Join(w.errs...); err != nil {
-		return nil, fmt.Errorf("%s: the sources of Go are not whole: %w; install Go with its sources, or name text of your own", GoSource, err)
+		return nil, fmt.Errorf("%s: Go's source tree is incomplete: %w; install Go with its sources, or use your own files", GoSource, err)
 	}
 	return w.files, nil
 }

@@ -2,22 +2,20 @@ package data
 
 import (
 	"fmt"
-	"regexp"
-	"strconv"
 	"testing"
 )
 
 // heldOutOf splits texts and tells for each whether it is held out.
 func heldOutOf(t *testing.T, holdout float64, seed uint64, texts ...string) (map[string]bool, error) {
 	t.Helper()
-	docs := documentsOf(t, 0, texts...)
-	err := split(docs, holdout, seed)
+	c := corpusOf(Settings{Holdout: holdout, Seed: int64(seed)}, documentsOf(t, 0, texts...))
+	err := c.split(t.Context(), digestOf{})
 	held := map[string]bool{}
-	for i := range docs {
-		if was, ok := held[texts[i]]; ok && was != docs[i].heldOut {
+	for i := range texts {
+		if was, ok := held[texts[i]]; ok && was != c.held.has(i) {
 			t.Errorf("copies of %q are on both sides", texts[i])
 		}
-		held[texts[i]] = docs[i].heldOut
+		held[texts[i]] = c.held.has(i)
 	}
 	return held, err
 }
@@ -60,20 +58,4 @@ func TestADocumentKeepsItsSideWhenOthersComeAndGo(t *testing.T) {
 	if fmt.Sprint(other) == fmt.Sprint(more) {
 		t.Error("two seeds hold out the same documents")
 	}
-}
-
-func TestASplitWithAnEmptySideSaysHowToMendIt(t *testing.T) {
-	_, err := heldOutOf(t, 0.5, 0, "alone")
-	wantError(t, err, "data.path: one document", "split it into several files")
-	_, err = heldOutOf(t, 1e-9, 0, "a", "b", "c")
-	wantError(t, err, "data.holdout: none of 3 documents")
-	found := regexp.MustCompile(`set data.holdout above ([0-9.e-]+),`).FindStringSubmatch(err.Error())
-	if found == nil {
-		t.Fatalf("no remedy in %v", err)
-	}
-	share, _ := strconv.ParseFloat(found[1], 64)
-	_, err = heldOutOf(t, share*1.001, 0, "a", "b", "c")
-	must(t, err)
-	_, err = heldOutOf(t, 1-1e-9, 0, "a", "b", "c")
-	wantError(t, err, "data.holdout: all 3 documents", "lower data.holdout")
 }

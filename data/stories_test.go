@@ -10,7 +10,7 @@ func TestStoriesAreRegeneratedIdentically(t *testing.T) {
 	s := Settings{Path: []string{Stories}, Format: FormatText, CacheDir: t.TempDir()}
 	var versions [2][]byte
 	for i := range versions {
-		files, err := listFiles(t.Context(), s)
+		files, err := listPath(t, s)
 		if err != nil || len(files) != 50 {
 			t.Fatalf("got %d files and error %v, want 50 files", len(files), err)
 		}

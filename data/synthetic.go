@@ -33,9 +33,12 @@ func randomData(s Settings, t *tokenizer.Tokenizer, vocab int) (*Data, error) {
 	if vocab < 1 {
 		return nil, fmt.Errorf("data.path: %s needs the model's vocabulary size", RandomTokens)
 	}
+	if len(s.Validation) > 0 {
+		return nil, fmt.Errorf("data.validation: cannot be used with data.path: %s; set it to []", RandomTokens)
+	}
 	file := new(tokenFile)
 	train := &Dataset{
-		file: file, length: s.SequenceLength, seed: uint64(s.Seed), randomVocab: vocab,
+		file: file, length: s.SequenceLength, shuffle: true, packer: randomPacker{uint64(s.Seed), vocab, s.SequenceLength},
 		packs: randomPacks, tokens: randomPacks * int64(s.SequenceLength),
 	}
 	sum := sha256.Sum256(fmt.Appendf(nil, "gofsdp random %d %d %d", vocab, s.Seed, s.SequenceLength))
@@ -45,11 +48,20 @@ func randomData(s Settings, t *tokenizer.Tokenizer, vocab int) (*Data, error) {
 	}, nil
 }
 
-// readRandom fills dst with one document of random ids, new in every epoch.
-func (d *Dataset) readRandom(epoch, pack int, dst Pack) {
-	r := random{key(d.seed, useTokens, uint64(epoch)*randomPacks+uint64(pack))}
+// randomPacker fills each pack with one document of random ids, new in every epoch.
+type randomPacker struct {
+	seed          uint64
+	vocab, length int
+}
+
+func (randomPacker) order(number int) *epoch { return &epoch{number: number} }
+func (p randomPacker) valid(*epoch, int) int { return p.length - 1 }
+
+func (p randomPacker) read(e *epoch, pack int, dst Pack) int {
+	r := random{key(p.seed, useTokens, uint64(e.number)*randomPacks+uint64(pack))}
 	for i := range dst.IDs {
-		dst.IDs[i], dst.Start[i], dst.Pos[i] = int32(r.below(uint64(d.randomVocab))), 0, int32(i)
+		dst.IDs[i] = int32(r.below(uint64(p.vocab)))
 	}
-	dst.Targets[copy(dst.Targets, dst.IDs[1:])] = Masked
+	dst.setDocument(0, p.length)
+	return p.length
 }

@@ -1,14 +1,19 @@
 package data
 
 import (
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"iter"
 	"math"
 	"os"
+	"slices"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/gofsdp/gofsdp/internal/progress"
 )
 
 // The token file, all numbers little-endian:
@@ -17,23 +22,40 @@ import (
 //	tokens   tokens × width bytes: the documents one after another, each its
 //	         tokens and one end-of-text
 //	padding  zeros to a multiple of 8
-//	index    for each document three uint64: tokens with end-of-text; bytes
-//	         that the tokens before end-of-text decode to; bytes of the first of
-//	         them
+//	index    three uint64 per document, see entry
 //
-// The file is found by its key and checked as a whole when it is opened: that
-// costs less than hashing the text, which is done on the same occasion.
+// Format 1 holds plain text. Format 2 holds examples: tokens are 4 bytes wide
+// and carry the noLoss flag, and a chat ends as its template ends it.
+//
+// The file is named by its key and verified in full when it is opened.
 const (
-	tokenMagic  = "GOFSDPTK"
-	tokenFormat = 1
-	headerSize  = 128
-	indexEntry  = 24
+	tokenMagic    = "GOFSDPTK"
+	textFormat    = 1
+	exampleFormat = 2
+	headerSize    = 128
+	indexEntry    = 24
 )
+
+// noLoss is the top bit of a token that is context only, never a target.
+const noLoss int32 = math.MinInt32
+
+// entry describes one document.
+type entry struct {
+	tokens int64 // including end-of-text
+	bytes  int64 // decoded; for plain text without the final end-of-text
+	first  int64 // plain text: bytes of the first token; example: position of the first target, 0 if none
+}
+
+func (e entry) append(b []byte) []byte {
+	le := binary.LittleEndian
+	return le.AppendUint64(le.AppendUint64(le.AppendUint64(b, uint64(e.tokens)), uint64(e.bytes)), uint64(e.first))
+}
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // header is the first part of a token file.
 type header struct {
+	examples  bool     // format 2
 	width     uint32   // bytes of a token: 2 or 4
 	documents uint64   // entries of the index
 	tokens    uint64   // of all documents, end-of-texts included
@@ -55,7 +77,11 @@ func (h header) append(b []byte) []byte {
 	at := len(b)
 	le := binary.LittleEndian
 	b = append(b, tokenMagic...)
-	b = le.AppendUint32(b, tokenFormat)
+	format := uint32(textFormat)
+	if h.examples {
+		format = exampleFormat
+	}
+	b = le.AppendUint32(b, format)
 	b = le.AppendUint32(b, h.width)
 	b = le.AppendUint64(b, h.documents)
 	b = le.AppendUint64(b, h.tokens)
@@ -75,13 +101,14 @@ func readHeader(b []byte, size int64) (header, error) {
 	if len(b) < headerSize || string(b[:8]) != tokenMagic {
 		return header{}, fmt.Errorf("%w: it does not begin with a header", errDamaged)
 	}
-	if format := le.Uint32(b[8:]); format > tokenFormat {
-		return header{}, fmt.Errorf("%w: format %d, this program reads format %d", errNewer, format, tokenFormat)
+	if format := le.Uint32(b[8:]); format > exampleFormat {
+		return header{}, fmt.Errorf("%w: format %d, this program reads up to format %d", errNewer, format, exampleFormat)
 	}
 	if got, want := crc32.Checksum(b[:headerSize-4], castagnoli), le.Uint32(b[headerSize-4:]); got != want {
 		return header{}, fmt.Errorf("%w: the header's checksum is %08x, expected %08x", errDamaged, got, want)
 	}
 	h := header{
+		examples:  le.Uint32(b[8:]) == exampleFormat,
 		width:     le.Uint32(b[12:]),
 		documents: le.Uint64(b[16:]),
 		tokens:    le.Uint64(b[24:]),
@@ -116,17 +143,16 @@ func (h header) size() int64 { return h.indexAt() + int64(h.documents)*indexEntr
 // until it is closed.
 type tokenFile struct {
 	header
-	mapped []byte
+	mapped []byte  // nil unless it came from mmap
 	ids    []byte  // the tokens within mapped
 	starts []int64 // start of each document in tokens, and the end of the last
-	bytes  []int64 // decoded bytes of each document
-	first  []int64 // decoded bytes of each document's first token
+	index  []byte
 }
 
 // openTokenFile maps the file at path and checks it whole: that its key is the
 // wanted one, its sizes agree and its checksums are right. A missing file gives
 // an error that is fs.ErrNotExist.
-func openTokenFile(path string, key [32]byte) (*tokenFile, error) {
+func openTokenFile(ctx context.Context, path string, key [32]byte) (*tokenFile, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, err
@@ -143,7 +169,8 @@ func openTokenFile(path string, key [32]byte) (*tokenFile, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: cannot be mapped: %w", path, err)
 	}
-	t, err := parseTokenFile(mapped)
+	t := &tokenFile{mapped: mapped}
+	err = t.parse(ctx, mapped)
 	if err == nil && t.key != key {
 		err = fmt.Errorf("%w: its key is %x", errDamaged, t.key[:8])
 	}
@@ -153,36 +180,81 @@ func openTokenFile(path string, key [32]byte) (*tokenFile, error) {
 	return t, nil
 }
 
-// parseTokenFile reads and checks a whole token file. The result keeps b.
-func parseTokenFile(b []byte) (*tokenFile, error) {
-	h, err := readHeader(b, int64(len(b)))
-	if err != nil {
-		return nil, err
+// parse verifies a whole token file and keeps b.
+func (t *tokenFile) parse(ctx context.Context, b []byte) (err error) {
+	if t.header, err = readHeader(b, int64(len(b))); err != nil {
+		return err
 	}
-	t := &tokenFile{header: h, mapped: b, ids: b[headerSize : headerSize+int64(h.tokens)*int64(h.width)]}
-	index := b[h.indexAt():]
-	if got := crc32.Checksum(index, castagnoli); got != h.indexSum {
-		return nil, fmt.Errorf("%w: the index's checksum is %08x, expected %08x", errDamaged, got, h.indexSum)
-	}
-	if got := crc32.Checksum(b[headerSize:h.indexAt()], castagnoli); got != h.tokensSum {
-		return nil, fmt.Errorf("%w: the tokens' checksum is %08x, expected %08x", errDamaged, got, h.tokensSum)
-	}
-	n := int(h.documents)
-	t.starts, t.bytes, t.first = make([]int64, n+1), make([]int64, n), make([]int64, n)
-	for i := range n {
-		e := index[i*indexEntry:]
-		count := binary.LittleEndian.Uint64(e)
-		t.bytes[i] = int64(binary.LittleEndian.Uint64(e[8:]))
-		t.first[i] = int64(binary.LittleEndian.Uint64(e[16:]))
-		if count == 0 || count > h.tokens-uint64(t.starts[i]) {
-			return nil, fmt.Errorf("%w: document %d has %d tokens", errDamaged, i, count)
+	t.ids, t.index = b[headerSize:headerSize+int64(t.tokens)*int64(t.width)], b[t.indexAt():]
+	checksum := func(b []byte) (sum uint32) {
+		for part := range slices.Chunk(b, residentBytes) {
+			sum = crc32.Update(sum, castagnoli, part)
+			t.release()
+			progress.Tick(ctx)
 		}
-		t.starts[i+1] = t.starts[i] + int64(count)
+		return sum
 	}
-	if t.starts[n] != int64(h.tokens) {
-		return nil, fmt.Errorf("%w: the documents have %d tokens, the header says %d", errDamaged, t.starts[n], h.tokens)
+	if got := checksum(t.index); got != t.indexSum {
+		return fmt.Errorf("%w: the index's checksum is %08x, expected %08x", errDamaged, got, t.indexSum)
 	}
-	return t, nil
+	if got := checksum(b[headerSize:t.indexAt()]); got != t.tokensSum {
+		return fmt.Errorf("%w: the tokens' checksum is %08x, expected %08x", errDamaged, got, t.tokensSum)
+	}
+	t.starts = make([]int64, t.documents+1)
+	for doc := range int32(t.documents) {
+		count := t.entry(doc).tokens
+		if count <= 0 || count > int64(t.tokens)-t.starts[doc] {
+			return fmt.Errorf("%w: document %d has %d tokens", errDamaged, doc, count)
+		}
+		t.starts[doc+1] = t.starts[doc] + count
+		if doc%(residentBytes/indexEntry) == 0 {
+			t.release()
+		}
+	}
+	if sum := t.starts[t.documents]; sum != int64(t.tokens) {
+		return fmt.Errorf("%w: the documents have %d tokens, the header says %d", errDamaged, sum, t.tokens)
+	}
+	return nil
+}
+
+// residentBytes is how much of the mapping a sequential pass reads before it releases it.
+const residentBytes = 16 << 20
+
+// release drops the mapped pages from the resident set. They stay in the page
+// cache and remain readable.
+func (t *tokenFile) release() {
+	if len(t.mapped) > residentBytes {
+		_ = unix.Madvise(t.mapped, unix.MADV_DONTNEED) // only advice
+	}
+}
+
+func (t *tokenFile) entry(doc int32) entry {
+	le, e := binary.LittleEndian, t.index[int(doc)*indexEntry:]
+	return entry{int64(le.Uint64(e)), int64(le.Uint64(e[8:])), int64(le.Uint64(e[16:]))}
+}
+
+// entries iterates over ascending docs, releasing the pages that it has passed.
+func (t *tokenFile) entries(docs []int32) iter.Seq2[int32, entry] {
+	return func(yield func(int32, entry) bool) {
+		var released int64
+		for _, doc := range docs {
+			if passed := int64(doc)*indexEntry + t.starts[doc]*int64(t.width); passed-released > residentBytes {
+				released = passed
+				t.release()
+			}
+			if !yield(doc, t.entry(doc)) {
+				return
+			}
+		}
+	}
+}
+
+// token returns one token of a document, with its noLoss flag.
+func (t *tokenFile) token(doc int32, at int64) int32 {
+	if at += t.starts[doc]; t.width == 2 {
+		return int32(binary.LittleEndian.Uint16(t.ids[2*at:]))
+	}
+	return int32(binary.LittleEndian.Uint32(t.ids[4*at:]))
 }
 
 // length is the number of tokens of document doc, end-of-text included.
@@ -210,6 +282,6 @@ func (t *tokenFile) close() error {
 		return nil
 	}
 	err := unix.Munmap(t.mapped)
-	t.mapped, t.ids = nil, nil
+	t.mapped, t.ids, t.index = nil, nil, nil
 	return err
 }

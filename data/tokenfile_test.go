@@ -2,6 +2,7 @@ package data
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
 	"errors"
 	"flag"
@@ -22,18 +23,22 @@ var goldenTexts = []string{"the hermit", "", "é", "in\x00her"}
 // tokenFileOf makes a token file and returns its path and key.
 func tokenFileOf(t testing.TB, p *pairs, texts ...string) (string, [32]byte) {
 	t.Helper()
-	b, err := newBuilder(documentsOf(t, 1, texts...), p, p.fingerprint(), new(lines).log)
-	must(t, err)
+	b := builderOf(t, documentsOf(t, 1, texts...), p)
 	path := filepath.Join(t.TempDir(), "file")
 	f, err := os.Create(path)
 	must(t, err)
-	must(t, b.write(t.Context(), f, b.key()))
+	must(t, b.write(t.Context(), f))
 	must(t, f.Close())
-	return path, b.key()
+	return path, b.key
 }
 
-// text decodes a document of a token file without its end-of-text.
-func text(f *tokenFile, p *pairs, doc int32) string {
+func parseTokenFile(b []byte) (*tokenFile, error) {
+	t := new(tokenFile)
+	return t, t.parse(context.Background(), b)
+}
+
+// decoded decodes a document of a token file without its end-of-text.
+func decoded(f *tokenFile, p *pairs, doc int32) string {
 	ids := make([]int32, f.length(doc))
 	f.copy(ids, doc, 0)
 	var b []byte
@@ -52,13 +57,13 @@ func TestATokenFileHoldsTheDocuments(t *testing.T) {
 			p := newPairs()
 			p.extra = extra
 			path, key := tokenFileOf(t, p, goldenTexts...)
-			f, err := openTokenFile(path, key)
+			f, err := openTokenFile(t.Context(), path, key)
 			must(t, err)
 			defer f.close()
 			first := []int64{2, 0, 2, 2}
 			for i, want := range goldenTexts {
-				if got := text(f, p, int32(i)); got != want || f.bytes[i] != int64(len(want)) || f.first[i] != first[i] {
-					t.Errorf("document %d is %q of %d bytes, the first %d; want %q, %d", i, got, f.bytes[i], f.first[i], want, first[i])
+				if got := decoded(f, p, int32(i)); got != want || f.entry(int32(i)).bytes != int64(len(want)) || f.entry(int32(i)).first != first[i] {
+					t.Errorf("document %d is %q of %d bytes, the first %d; want %q, %d", i, got, f.entry(int32(i)).bytes, f.entry(int32(i)).first, want, first[i])
 				}
 			}
 			if f.maxID != 261 || f.endOfText != pairsEnd {
@@ -76,11 +81,11 @@ func TestTheGoldenTokenFileStaysReadableAndIsStillWritten(t *testing.T) {
 		must(t, err)
 		must(t, os.WriteFile(golden1, b, 0o644))
 	}
-	f, err := openTokenFile(golden1, key)
+	f, err := openTokenFile(t.Context(), golden1, key)
 	must(t, err)
 	defer f.close()
 	for i, want := range goldenTexts {
-		if got := text(f, newPairs(), int32(i)); got != want {
+		if got := decoded(f, newPairs(), int32(i)); got != want {
 			t.Errorf("document %d is %q, want %q", i, got, want)
 		}
 	}
@@ -114,22 +119,22 @@ func TestEveryDamagedBitIsNoticed(t *testing.T) {
 
 func TestOpeningATokenFileNamesWhatIsWrong(t *testing.T) {
 	path, key := tokenFileOf(t, newPairs(), goldenTexts...)
-	_, err := openTokenFile(path, [32]byte{1})
+	_, err := openTokenFile(t.Context(), path, [32]byte{1})
 	wantError(t, err, path, "damaged", "its key is")
-	_, err = openTokenFile(path+".none", key)
+	_, err = openTokenFile(t.Context(), path+".none", key)
 	if !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("a missing file gives %v", err)
 	}
 	must(t, os.Truncate(path, 5))
-	_, err = openTokenFile(path, key)
+	_, err = openTokenFile(t.Context(), path, key)
 	wantError(t, err, path, "5 bytes are less than a header")
 }
 
 func TestANewerFormatIsRefusedByName(t *testing.T) {
 	b := header{width: 2, key: [32]byte{}}.append(nil)
-	binary.LittleEndian.PutUint32(b[8:], 2)
+	binary.LittleEndian.PutUint32(b[8:], 3)
 	_, err := readHeader(b, headerSize)
-	wantError(t, err, "newer format: format 2, this program reads format 1")
+	wantError(t, err, "newer format: format 3, this program reads up to format 2")
 }
 
 func FuzzTokenFile(f *testing.F) {

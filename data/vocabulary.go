@@ -2,7 +2,6 @@ package data
 
 import (
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -11,43 +10,46 @@ import (
 	"path/filepath"
 
 	"github.com/gofsdp/gofsdp/data/tokenizer"
-	"github.com/gofsdp/gofsdp/internal/progress"
 )
 
 // trainerFormat is raised when the trainer gives another tokenizer for the same
 // text.
 const trainerFormat = 1
 
-// chooseTokenizer returns the tokenizer that s asks for and a hash of all that
-// its ids depend on.
-func (c cache) chooseTokenizer(ctx context.Context, s Settings, model *tokenizer.Tokenizer, docs []document) (t *tokenizer.Tokenizer, fingerprint [32]byte, err error) {
+// loadTokenizer returns the tokenizer that s selects, or nil if it has to be trained.
+func loadTokenizer(s Settings, model *tokenizer.Tokenizer) (*tokenizer.Tokenizer, error) {
 	switch s.Tokenizer {
-	case TokenizerModel:
-		if t = model; t == nil {
-			err = fmt.Errorf("the model comes without a tokenizer; give the path of a tokenizer.json, or %s", TokenizerTrain)
-		}
 	case TokenizerTrain:
-		t, err = c.trained(ctx, s.VocabSize, docs)
-	default:
-		t, err = tokenizer.Load(s.Tokenizer)
+		return nil, nil
+	case TokenizerModel:
+		if model == nil {
+			return nil, fmt.Errorf("data.tokenizer: the model has no tokenizer; give the path of a tokenizer.json, or %s", TokenizerTrain)
+		}
+		return model, nil
 	}
-	if little := (*tokenizer.TooLittleError)(nil); errors.As(err, &little) {
-		return nil, fingerprint, fmt.Errorf("data.vocab_size: %w", err)
-	}
+	t, err := tokenizer.Load(s.Tokenizer)
 	if err != nil {
-		return nil, fingerprint, fmt.Errorf("data.tokenizer: %w", err)
+		return nil, fmt.Errorf("data.tokenizer: %w", err)
 	}
-	if missing := t.MissingBytes(); len(missing) > 0 {
-		c.log("the tokenizer has no token for %d of the 256 bytes, which are dropped where they occur", len(missing))
-	}
-	json, err := t.MarshalJSON()
-	return t, sha256.Sum256(json), err
+	return t, nil
 }
 
-// trained returns the tokenizer that is trained on the training split, from the
-// cache where it is there.
-func (c cache) trained(ctx context.Context, vocabSize int, docs []document) (*tokenizer.Tokenizer, error) {
-	path := filepath.Join(c.dir, trainedName(vocabSize, docs))
+// trainTokenizer returns a tokenizer for the training split and its file name in the cache.
+func (c cache) trainTokenizer(ctx context.Context, docs *corpus) (*tokenizer.Tokenizer, string, error) {
+	vocabSize := docs.settings.VocabSize
+	prefix := fmt.Appendf(nil, "gofsdp tokenizer %d %d\n", trainerFormat, vocabSize)
+	if err := docs.split(ctx, digestOf{prefix: prefix, trainingOnly: true}); err != nil {
+		return nil, "", err
+	}
+	name := fmt.Sprintf("%x.tokenizer.json", docs.digest)
+	t, err := c.loadOrTrain(ctx, filepath.Join(c.dir, name), vocabSize, docs)
+	if _, ok := errors.AsType[*tokenizer.TooLittleError](err); ok {
+		err = fmt.Errorf("data.vocab_size: %w", err)
+	}
+	return t, name, err
+}
+
+func (c cache) loadOrTrain(ctx context.Context, path string, vocabSize int, docs *corpus) (*tokenizer.Tokenizer, error) {
 	if t := c.loadTrained(path, vocabSize); t != nil {
 		return t, nil
 	}
@@ -78,38 +80,47 @@ func (c cache) loadTrained(path string, vocabSize int) *tokenizer.Tokenizer {
 		return t
 	}
 	if !errors.Is(err, fs.ErrNotExist) {
-		c.log("%v; it is trained anew", err)
+		c.log("%v; training it again", err)
 	}
 	return nil
 }
 
-// trainingTexts gives the documents that are not held out, one at a time.
-func trainingTexts(ctx context.Context, docs []document) iter.Seq2[string, error] {
-	return func(yield func(string, error) bool) {
-		var buf []byte
-		for i := range docs {
-			if docs[i].heldOut {
-				continue
-			}
-			progress.Tick(ctx)
-			err := context.Cause(ctx)
-			if err == nil {
-				buf, err = docs[i].read(buf)
-			}
-			if !yield(string(buf), err) || err != nil {
-				return
-			}
-		}
-	}
+// Texts streams the text of s.Path for training a tokenizer. A long file comes
+// in pieces that end at word boundaries. An error ends the sequence.
+func Texts(ctx context.Context, s Settings) (iter.Seq2[string, error], error) {
+	return TextsWithLog(ctx, s, nil)
 }
 
-func trainedName(vocabSize int, docs []document) string {
-	h := sha256.New()
-	fmt.Fprintf(h, "gofsdp tokenizer %d %d\n", trainerFormat, vocabSize)
-	for i := range docs {
-		if !docs[i].heldOut {
-			h.Write(docs[i].hash[:])
+// TextsWithLog is Texts, and logs the detected formats and progress.
+func TextsWithLog(ctx context.Context, s Settings, log func(format string, args ...any)) (iter.Seq2[string, error], error) {
+	s.Holdout, s.Validation = 0, nil
+	c, err := newCorpus(ctx, s, "", log)
+	if err != nil {
+		return nil, err
+	}
+	if err := c.scan(ctx, digestOf{}); err != nil {
+		return nil, err
+	}
+	return trainingTexts(ctx, c), nil
+}
+
+// trainingTexts streams the text that is not held out.
+func trainingTexts(ctx context.Context, c *corpus) iter.Seq2[string, error] {
+	return func(yield func(string, error) bool) {
+		number := 0
+		err := c.each(ctx, func(d *document) error {
+			for text := range d.texts {
+				if !c.held.has(number) && !yield(text, nil) {
+					return errStop
+				}
+			}
+			if !d.more {
+				number++
+			}
+			return nil
+		})
+		if err != nil {
+			yield("", err)
 		}
 	}
-	return fmt.Sprintf("%x.tokenizer.json", h.Sum(nil))
 }

@@ -54,6 +54,10 @@ type Data struct {
 	Tokens           Value[int64]  `json:"tokens"`      // for training
 	HeldOutDocuments Value[int64]  `json:"held_out_documents"`
 	HeldOutTokens    Value[int64]  `json:"held_out_tokens"`
+
+	SkippedRows   int `json:"skipped_rows,omitempty"`   // malformed
+	TruncatedRows int `json:"truncated_rows,omitempty"` // cut at the sequence length
+	DroppedRows   int `json:"dropped_rows,omitempty"`   // too long, or without targets
 }
 
 // Figures is what came out.

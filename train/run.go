@@ -160,6 +160,9 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	if err := checkVocabulary(r.Data.Tokenizer, r.Data.MaxID, src.Config.Vocab); err != nil {
 		return r, fmt.Errorf("data.tokenizer: %w", err)
 	}
+	if w.Train.Baseline == "beat" && !random && r.Data.HeldOut.Packs() == 0 {
+		return r, errors.New("train.baseline: beat needs held-out data; set data.holdout or data.validation")
+	}
 	if err = errors.Join(r.checkPrompts(r.Plan), r.checkSteps()); err != nil {
 		return r, err
 	}
@@ -338,6 +341,7 @@ func (r *Run) Describe(rec *record.Run) {
 		Fingerprint: record.Known(d.Fingerprint),
 		Documents:   record.Known(int64(d.Train.Documents())), Tokens: record.Known(d.Train.Tokens()),
 		HeldOutDocuments: record.Known(int64(d.HeldOut.Documents())), HeldOutTokens: record.Known(d.HeldOut.Tokens()),
+		SkippedRows: d.Stats.Skipped, TruncatedRows: d.Stats.Truncated, DroppedRows: d.Stats.Dropped,
 	}
 	rec.Seeds = map[string]uint64{"data": uint64(r.Work.Data.Seed), "train": uint64(r.Work.Train.Seed)}
 }

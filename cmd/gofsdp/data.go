@@ -1,36 +1,87 @@
 package main
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
-	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/internal/atomicfile"
+	"github.com/gofsdp/gofsdp/internal/hub"
+	"github.com/gofsdp/gofsdp/train"
 )
 
 type dataCommand struct {
+	Inspect   inspectCommand   `cmd:"" help:"Prepare a config's data, and show examples with their loss masks and a histogram of lengths."`
 	Tokenizer tokenizerCommand `cmd:"" help:"Train a byte-level BPE tokenizer on text and write it as a tokenizer.json."`
+}
+
+// dataFlags tell commands without a config how to read their files.
+type dataFlags struct {
+	Format string   `default:"auto" enum:"auto,text,jsonl,json,csv,tsv,parquet" help:"File format (data.format): auto, text, jsonl, json, csv, tsv or parquet."`
+	Set    []string `sep:"none" placeholder:"KEY=VALUE" help:"Set a config key that controls how rows are read, such as data.text_key=body; may be repeated."`
+}
+
+// readingKeys are the keys of the data section that dataFlags.Set accepts.
+var readingKeys = []string{"format", "rows", "text_key", "template.text", "template.prompt", "template.completion", "template.chat", "loss", "long_rows", "bad_rows", "include"}
+
+func (f dataFlags) dataSettings(paths []string) (data.Settings, error) {
+	var cfg config.Config
+	b := config.Bind(&cfg)
+	cfg.Data.Path, cfg.Data.Format = paths, f.Format
+	for _, s := range f.Set {
+		if key, _, _ := strings.Cut(s, "="); !slices.Contains(readingKeys, strings.TrimPrefix(key, "data.")) {
+			return cfg.Data, asUser(fmt.Errorf("--set %s: this command accepts only data.%s", key, strings.Join(readingKeys, ", data.")))
+		}
+		b.Set(s)
+	}
+	err := b.Check()
+	return cfg.Data, asUser(err)
+}
+
+// notef prints a line to standard error, which keeps standard output for the result.
+func (a *app) notef(format string, args ...any) { fmt.Fprintf(a.err, format+"\n", args...) }
+
+type inspectCommand struct {
+	configured
+	Examples uint16 `short:"n" default:"3" help:"Number of training examples to show."`
+}
+
+// Run prepares the data without loading the model's weights.
+func (c *inspectCommand) Run(a *app) error {
+	cfg, _, err := c.load(a)
+	if err != nil {
+		return err
+	}
+	if err := hub.Fetch(a.ctx, cfg.Model, hub.Options{Log: a.notef}); err != nil {
+		return err
+	}
+	src, tok, _, err := train.OpenModel(cfg.Model, "fresh")
+	if err != nil {
+		return asUser(err)
+	}
+	log := func(format string, args ...any) { a.printf(format+"\n", args...) }
+	d, err := data.Open(a.ctx, cfg.Data, data.Options{Tokenizer: tok, Vocab: src.Config.Vocab, Log: log})
+	if err != nil {
+		return cmp.Or(a.ctx.Err(), asUser(err))
+	}
+	return errors.Join(d.Inspect(a.out, int(c.Examples)), d.Close())
 }
 
 type tokenizerCommand struct {
 	Text      []string `arg:"" help:"Files, directories or globs; gosource is Go's standard library."`
 	Out       string   `short:"o" default:"tokenizer.json" help:"File to write."`
-	VocabSize int      `default:"4096" help:"Entries, end-of-text included."`
-	Pattern   string   `default:"qwen2" enum:"qwen2,gpt2,llama3" help:"How text is cut into words: qwen2, gpt2 or llama3."`
-	MaxBytes  int64    `default:"0" help:"Most bytes of text to learn from; 0 takes all."`
+	VocabSize int      `default:"4096" help:"Vocabulary size, including the end-of-text token."`
+	Pattern   string   `default:"qwen2" enum:"qwen2,gpt2,llama3" help:"Pre-tokenizer pattern: qwen2, gpt2 or llama3."`
+	MaxBytes  int64    `default:"0" help:"Maximum bytes of text to train on; 0 uses all."`
+	dataFlags
 }
 
-// defaultData returns the settings of a text that is named on the command
-// line.
-func defaultData(path []string) data.Settings {
-	var cfg config.Config
-	config.Bind(&cfg)
-	cfg.Data.Path = path
-	return cfg.Data
-}
-
-// Run trains and writes.
+// Run trains the tokenizer and writes it.
 func (c *tokenizerCommand) Run(a *app) error {
 	if err := vacant(c.Out); err != nil {
 		return asUser(err)
@@ -38,9 +89,12 @@ func (c *tokenizerCommand) Run(a *app) error {
 	if c.VocabSize < 257 {
 		return asUser(fmt.Errorf("--vocab-size: %d is less than 257: the 256 bytes and end-of-text", c.VocabSize))
 	}
-	text := defaultData(c.Text)
+	text, err := c.dataSettings(c.Text)
+	if err != nil {
+		return err
+	}
 	text.MaxBytes = c.MaxBytes
-	texts, err := data.Texts(a.ctx, text)
+	texts, err := data.TextsWithLog(a.ctx, text, a.notef)
 	if err != nil {
 		return a.textError(err)
 	}
@@ -52,7 +106,7 @@ func (c *tokenizerCommand) Run(a *app) error {
 	if err != nil {
 		return err
 	}
-	if err := record.WriteFileAtomic(c.Out, append(file, '\n'), 0o644); err != nil {
+	if err := atomicfile.Write(c.Out, append(file, '\n'), 0o644); err != nil {
 		return asUser(err)
 	}
 	a.printf("wrote %s: %d entries\n", c.Out, tok.VocabSize())

@@ -11,6 +11,7 @@ import (
 
 type evalCommand struct {
 	modelFlags
+	dataFlags
 	Text           []string `arg:"" help:"Files, directories or globs; all of it is evaluated."`
 	CacheDir       string   `placeholder:"DIR" help:"Directory of token files; empty means gofsdp in the user's cache directory."`
 	SequenceLength int      `default:"0" help:"Tokens that the model sees at once; 0 takes 512, or the model's positions where they are fewer."`
@@ -20,6 +21,10 @@ type evalCommand struct {
 func (c *evalCommand) Run(a *app) (err error) {
 	if c.SequenceLength != 0 && c.SequenceLength < 2 {
 		return asUser(fmt.Errorf("--sequence-length: %d is below the least allowed, 2", c.SequenceLength))
+	}
+	text, err := c.dataSettings(c.Text)
+	if err != nil {
+		return err
 	}
 	dev, place, err := c.open(a)
 	if err != nil {
@@ -41,9 +46,8 @@ func (c *evalCommand) Run(a *app) (err error) {
 		return byFlag(err)
 	}
 	defer func() { err = errors.Join(err, m.Close()) }()
-	text := defaultData(c.Text)
 	text.SequenceLength, text.CacheDir = c.SequenceLength, c.CacheDir
-	set, err := data.PrepareHeldOut(a.ctx, text, m.Tokenizer, nil)
+	set, err := data.PrepareHeldOut(a.ctx, text, m.Tokenizer, a.notef)
 	if err != nil {
 		return a.textError(err)
 	}

@@ -1,0 +1,166 @@
+package data
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/chat"
+)
+
+// Encoder is what this package needs of a tokenizer. It must be safe for
+// concurrent use.
+type Encoder interface {
+	// Encode appends the token ids of text to dst.
+	Encode(dst []int32, text string) []int32
+	// TokenBytes returns the bytes that id decodes to.
+	TokenBytes(id int32) []byte
+	// VocabSize is one more than the greatest id.
+	VocabSize() int
+	// EndOfText is the id that ends a document, if there is one.
+	EndOfText() (int32, bool)
+}
+
+// documentEncoder also knows the model's BOS token.
+type documentEncoder interface {
+	Encoder
+	EncodeDocument(dst []int32, text string) []int32
+}
+
+// encodeBatch tokenizes a batch's documents into its ids and entries.
+func (b *builder) encodeBatch(x *batch) error {
+	x.ids, x.entries, x.rejected = x.ids[:0], x.entries[:0], nil
+	for i := range x.docs {
+		d := &x.docs[i]
+		ids, err := b.encode(x.scratch[:0], d)
+		if errors.Is(err, chat.ErrNoSpans) {
+			return fmt.Errorf("data.loss: %w; set data.loss to all", err)
+		}
+		if err != nil {
+			if err := b.corpus.settings.rejectRow(d.row.Bad(err)); err != nil {
+				return fmt.Errorf("%s: %w", d.file.key(), err)
+			}
+			ids, x.rejected = append(ids[:0], b.endOfText), d.row.Bad(err)
+		}
+		e := entry{tokens: int64(len(ids))}
+		for _, flagged := range ids {
+			id := flagged &^ noLoss
+			if int(id) >= len(b.lengths) {
+				return fmt.Errorf("data.tokenizer: it gives id %d for %s, outside its vocabulary of %d", id, d.file.name, len(b.lengths))
+			}
+			e.bytes += int64(b.lengths[id])
+			x.maxID = max(x.maxID, id)
+			x.ids = appendID(x.ids, flagged, b.width)
+		}
+		if d.kind != plainText {
+			e.first = int64(1 + slices.IndexFunc(ids[1:], func(id int32) bool { return id&noLoss == 0 }))
+		} else if len(ids) > 0 {
+			if !d.more {
+				e.bytes -= int64(b.lengths[b.endOfText])
+			}
+			e.first = min(e.bytes, int64(b.lengths[ids[0]]))
+		}
+		x.entries, x.scratch = append(x.entries, e), ids
+	}
+	return nil
+}
+
+// encode fills the empty ids with a document's tokens, flagged with noLoss where masked.
+func (b *builder) encode(ids []int32, d *document) ([]int32, error) {
+	switch {
+	case d.kind == conversation:
+		return b.encodeChat(ids, d.chat)
+	case d.kind == promptCompletion:
+		// The prompt is tokenized on its own, as it is at inference time.
+		ids = b.encoder.EncodeDocument(ids, d.prompt)
+		prompt := len(ids)
+		if b.corpus.settings.Loss != lossOnAll {
+			for i := range ids {
+				ids[i] |= noLoss
+			}
+		}
+		if ids = b.encoder.Encode(ids, d.text); len(ids) > prompt && ids[len(ids)-1] == b.endOfText {
+			return ids, nil
+		}
+	case d.continued:
+		ids = b.encoder.Encode(ids, d.text)
+	default:
+		ids = b.encoder.EncodeDocument(ids, d.text)
+	}
+	if d.more {
+		return ids, nil
+	}
+	return append(ids, b.endOfText), nil
+}
+
+// encodeChat tokenizes the rendered text as a whole, as transformers does. A
+// token is trained on if it overlaps an assistant span.
+func (b *builder) encodeChat(ids []int32, c chat.Conversation) (_ []int32, err error) {
+	var text string
+	var spans []chat.Span
+	if b.corpus.settings.Loss == lossOnAll {
+		text, err = b.template.Render(c, false)
+		spans = []chat.Span{{End: len(text)}}
+	} else {
+		text, spans, err = b.template.RenderSpans(c)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if longWord(text) >= 0 {
+		return nil, errLongWord
+	}
+	if ids = b.encoder.Encode(ids, text); len(ids) == 0 {
+		return nil, errors.New("the chat template's output is empty")
+	}
+	if !b.decodesTo(ids, text) {
+		b.normalizeSpans(text, spans)
+	}
+	start := 0
+	for i, id := range ids {
+		for len(spans) > 0 && spans[0].End <= start {
+			spans = spans[1:]
+		}
+		end := start + len(b.encoder.TokenBytes(id))
+		if len(spans) == 0 || end <= spans[0].Start {
+			ids[i] |= noLoss
+		}
+		start = end
+	}
+	return ids, nil
+}
+
+func (b *builder) decodesTo(ids []int32, text string) bool {
+	for _, id := range ids {
+		var ok bool
+		if text, ok = strings.CutPrefix(text, string(b.encoder.TokenBytes(id))); !ok {
+			return false
+		}
+	}
+	return text == ""
+}
+
+// normalizeSpans converts offsets in text to offsets in its decoded tokens,
+// which differ if the tokenizer applied NFC or dropped bytes.
+func (b *builder) normalizeSpans(text string, spans []chat.Span) {
+	from, decoded := 0, 0
+	advance := func(to int) int {
+		for _, id := range b.encoder.Encode(nil, text[from:to]) {
+			decoded += len(b.encoder.TokenBytes(id))
+		}
+		from = to
+		return decoded
+	}
+	for i, s := range spans {
+		spans[i] = chat.Span{Start: advance(s.Start), End: advance(s.End)}
+	}
+}
+
+func appendID(b []byte, id int32, width int) []byte {
+	if width == 2 {
+		return binary.LittleEndian.AppendUint16(b, uint16(id))
+	}
+	return binary.LittleEndian.AppendUint32(b, uint32(id))
+}

@@ -1,0 +1,100 @@
+package data
+
+import (
+	"fmt"
+	"io"
+	"math/bits"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/text"
+)
+
+// Inspect writes a report for people: the size of each split, the first few
+// training documents with their loss masks, and a histogram of lengths.
+func (d *Data) Inspect(w io.Writer, documents int) error {
+	if d.file.documents == 0 {
+		_, err := fmt.Fprintf(w, "random token ids from 0 to %d, %d sequences of %d per epoch\n", d.MaxID, d.Train.packs, d.Train.length)
+		return err
+	}
+	var b strings.Builder
+	shown := d.HeldOut
+	if d.Train != nil {
+		shown = d.Train
+		fmt.Fprintf(&b, "training: %s\n", d.Train.describe())
+	}
+	fmt.Fprintf(&b, "held out: %s\n", d.HeldOut.describe())
+	for _, doc := range shown.docs[:min(max(documents, 0), len(shown.docs))] {
+		shown.writeMask(&b, doc)
+	}
+	d.file.writeHistogram(&b)
+	_, err := io.WriteString(w, b.String())
+	return err
+}
+
+func (d *Dataset) noun() string {
+	if d.file.examples {
+		return "example"
+	}
+	return "document"
+}
+
+func (d *Dataset) describe() string {
+	if d.packs == 0 {
+		return "none"
+	}
+	padding := max(0, 1-float64(d.tokens)/float64(d.packs*d.length))
+	return fmt.Sprintf("%s, %d tokens in %s of %d, %.1f%% padding",
+		text.Count(len(d.docs), d.noun()), d.tokens, text.Count(d.packs, "sequence"), d.length, 100*padding)
+}
+
+// writeMask prints a document as runs of tokens that are treated the same.
+func (d *Dataset) writeMask(b *strings.Builder, doc int32) {
+	const edge = 48 // tokens shown at each end of a long run
+	length := d.file.length(doc)
+	label := func(i int64) string {
+		switch {
+		case i >= d.usedTokens(doc):
+			return "cut off"
+		case i == 0 || d.file.token(doc, i)&noLoss != 0:
+			return "masked"
+		}
+		return "trained"
+	}
+	decode := func(from, to int64) (decoded []byte) {
+		for i := from; i < to; i++ {
+			decoded = append(decoded, d.encoder.TokenBytes(d.file.token(doc, i)&^noLoss)...)
+		}
+		return decoded
+	}
+	fmt.Fprintf(b, "\n%s %d, %s:\n", d.noun(), doc+1, text.Count(int(length), "token"))
+	for from, to := int64(0), int64(0); from < length; from = to {
+		run := label(from)
+		for to < length && label(to) == run {
+			to++
+		}
+		fmt.Fprintf(b, "  %-7s %5d  ", run, to-from)
+		if to-from > 2*edge {
+			fmt.Fprintf(b, "%q ... %q\n", decode(from, from+edge), decode(to-edge, to))
+		} else {
+			fmt.Fprintf(b, "%q\n", decode(from, to))
+		}
+	}
+}
+
+// writeHistogram counts the documents by powers of two of their length.
+func (t *tokenFile) writeHistogram(b *strings.Builder) {
+	const barWidth = 40
+	bucket := func(length int64) int { return bits.Len64(uint64(length - 1)) }
+	var counts [64]int
+	shortest, longest, peak := t.length(0), t.length(0), 0
+	for doc := range int32(t.documents) {
+		n := t.length(doc)
+		counts[bucket(n)]++
+		shortest, longest, peak = min(shortest, n), max(longest, n), max(peak, counts[bucket(n)])
+	}
+	fmt.Fprintf(b, "\nlength in tokens, before truncation (min %d, mean %.1f, max %d):\n", shortest, float64(t.tokens)/float64(t.documents), longest)
+	for i := bucket(shortest); i <= bucket(longest); i++ {
+		line := fmt.Sprintf("%15s %9d  %s", fmt.Sprint(1<<i/2+1, "-", 1<<i), counts[i], strings.Repeat("#", (counts[i]*barWidth+peak-1)/peak))
+		fmt.Fprintln(b, strings.TrimRight(line, " "))
+	}
+}

@@ -1,0 +1,97 @@
+package data
+
+import (
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/text"
+)
+
+var textPatterns = strings.Fields(`*.txt *.text *.md *.rst *.tex *.org
+	*.go *.py *.c *.h *.cc *.cpp *.cxx *.hpp *.cu *.cuh *.rs *.java *.kt *.scala *.js *.jsx *.ts *.tsx *.rb *.php *.cs
+	*.swift *.jl *.lua *.pl *.r *.hs *.ml *.sh *.sql *.proto *.html *.css *.yaml *.yml *.toml`)
+
+// cardPatterns match the text files that accompany a dataset.
+var cardPatterns = []string{"readme*", "licen[sc]e*"}
+
+func compressed(patterns ...string) (all []string) {
+	for _, p := range patterns {
+		all = append(all, p+".gz", p+".zst")
+	}
+	return all
+}
+
+// patternGroups returns the file name patterns for directories. Only the first
+// group with a match is read, so that fixtures in a source tree, or metadata
+// next to a dataset, do not become training data.
+func (s Settings) patternGroups() [][]string {
+	switch {
+	case len(s.Include) > 0:
+		return [][]string{s.Include}
+	case s.Format == FormatText:
+		return [][]string{textPatterns, compressed("*.txt")}
+	case !isAuto(s.Format):
+		return [][]string{{"*." + s.Format}, compressed("*." + s.Format)}
+	}
+	tables := []string{"*.jsonl", "*.ndjson", "*.csv", "*.tsv"}
+	groups := [][]string{textPatterns, slices.Concat(tables, compressed(tables...), compressed("*.json", "*.txt"), []string{"*.parquet"}), {"*.json"}}
+	if s.Template.isSet() || !isAuto(s.Rows) {
+		return groups[1:]
+	}
+	return groups
+}
+
+// selectGroup applies patternGroups to the files found in directories.
+func (s Settings) selectGroup(files []file, log func(string, ...any)) []file {
+	if len(s.Include) > 0 {
+		return files
+	}
+	var cards, chosen, ignored []file
+	for _, patterns := range s.patternGroups() {
+		var group []file
+		isText := slices.Equal(patterns, textPatterns)
+		onlyCards := isText
+		for _, f := range files {
+			if name := filepath.Base(f.path); matchesAny(patterns, name) {
+				f.knownText = isText
+				group, onlyCards = append(group, f), onlyCards && matchesAny(cardPatterns, strings.ToLower(name))
+			}
+		}
+		switch {
+		case onlyCards:
+			cards = group
+		case chosen == nil:
+			chosen = group
+		default:
+			ignored = append(ignored, group...)
+		}
+	}
+	if len(ignored) > 0 {
+		log("warning: ignoring %s in other formats, such as %s; to read them, name them directly", text.Count(len(ignored), "file"), ignored[0].path)
+	}
+	if chosen == nil {
+		return cards
+	}
+	return chosen
+}
+
+// describePatterns summarizes patternGroups for an error message.
+func (s Settings) describePatterns() string {
+	const maxShown = 3
+	var shown []string
+	for _, patterns := range s.patternGroups() {
+		if len(s.Include) == 0 && len(patterns) > maxShown {
+			patterns = append(patterns[:maxShown:maxShown], "...")
+		}
+		shown = append(shown, patterns...)
+	}
+	return "the patterns " + strings.Join(shown, " ")
+}
+
+func matchesAny(patterns []string, name string) bool {
+	return slices.ContainsFunc(patterns, func(pattern string) bool {
+		ok, _ := filepath.Match(pattern, name)
+		return ok
+	})
+}

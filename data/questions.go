@@ -1,0 +1,84 @@
+package data
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/chat"
+)
+
+// Question is an example split before its final answer, for task evaluation.
+type Question struct {
+	Where     string  // file:line
+	Prompt    string  // for a chat, rendered with the generation prompt
+	PromptIDs []int32 // tokenized as in training
+	Answer    string  // the completion or the last assistant message
+	Chat      bool
+	Row       string // all columns, as a JSON object
+}
+
+// Questions streams the chats or prompt/completion rows of s.Path, read as in
+// training. The columns prompt or question, with answer, are accepted too. An
+// error ends the sequence.
+func Questions(ctx context.Context, s Settings, t *tokenizer.Tokenizer) iter.Seq2[Question, error] {
+	s.Validation, s.MaxBytes = nil, 0
+	return func(yield func(Question, error) bool) {
+		c, err := newCorpus(ctx, s, t.Dir(), nil)
+		if err != nil {
+			yield(Question{}, err)
+			return
+		}
+		c.expectAnswers()
+		err = c.each(ctx, func(d *document) error {
+			q, err := c.question(d, t)
+			if err != nil {
+				return s.rejectRow(err)
+			}
+			if !yield(q, nil) {
+				return errStop
+			}
+			return nil
+		})
+		if err != nil {
+			yield(Question{}, err)
+		}
+	}
+}
+
+// expectAnswers replaces the plain-text layout with those of common task files.
+func (x *decoder) expectAnswers() {
+	x.layouts = slices.DeleteFunc(x.layouts, func(l layout) bool { return l.name == "text" })
+	for _, prompt := range []string{"prompt", "question"} {
+		l := layout{prompt + "_answer", []string{prompt, "answer"}, func(d *document) error { return x.decodeColumns(d, prompt, "answer") }}
+		x.layouts, x.columns = append(x.layouts, l), append(x.columns, l.columns...)
+	}
+}
+
+func (c *corpus) question(d *document, t *tokenizer.Tokenizer) (Question, error) {
+	q := Question{Where: d.row.Where(), Row: d.row.JSON(), Prompt: d.prompt, Answer: d.text}
+	switch d.kind {
+	case plainText:
+		return q, fmt.Errorf("%s has plain text, not prompts and answers; set data.template.prompt and data.template.completion", d.file.path)
+	case promptCompletion:
+		q.PromptIDs = t.EncodeDocument(nil, q.Prompt)
+		return q, nil
+	}
+	template, err := c.chat()
+	if err != nil {
+		return q, err
+	}
+	for i, m := range slices.Backward(d.chat.Messages) {
+		if m.Role == chat.Assistant {
+			if q.Prompt, err = template.Render(chat.Conversation{Messages: d.chat.Messages[:i], Tools: d.chat.Tools}, true); err != nil {
+				return q, d.row.Bad(err)
+			}
+			q.Chat, q.Answer, q.PromptIDs = true, m.Content, t.Encode(nil, q.Prompt)
+			return q, nil
+		}
+	}
+	return q, d.row.Bad(errors.New("the chat has no assistant message"))
+}

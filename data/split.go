@@ -1,0 +1,139 @@
+package data
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"math"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/text"
+)
+
+// summary is the result of scanning a corpus.
+type summary struct {
+	stats    Stats
+	held     bitset
+	heldDocs int
+	lowest   float64 // smallest draw of a document that is not empty
+	examples bool    // pairs or chats rather than plain text
+	chats    bool
+	digest   [32]byte // see digestOf
+}
+
+// digestOf defines summary.digest: a hash of prefix and the documents' hashes.
+type digestOf struct {
+	prefix       []byte
+	trainingOnly bool
+}
+
+// scan validates, hashes and splits all documents. Each draws a number from its
+// contents and the seed, so it stays in its split when other documents are added
+// or removed, and duplicates stay together.
+func (c *corpus) scan(ctx context.Context, of digestOf) error {
+	c.summary = summary{lowest: 1}
+	digest, meter := sha256.New(), newMeter("read", 0, c.log)
+	digest.Write(of.prefix)
+	var first *file
+	var size int64
+	err := c.each(ctx, func(d *document) error {
+		if example := d.kind != plainText; first == nil {
+			first, c.examples = d.file, example
+		} else if example != c.examples {
+			return fmt.Errorf("%s: %s and %s mix plain text with chats or prompt/completion pairs; use one kind per run", d.file.key(), first.path, d.file.path)
+		}
+		n := d.size()
+		meter.add(n)
+		if size += n; d.more {
+			return nil
+		}
+		if c.stats.Documents == math.MaxInt32 {
+			return errors.New("data.path: more than 2^31-1 documents; set data.max_bytes")
+		}
+		draw := unit(key(uint64(c.settings.Seed), useHoldout, d.splitKey))
+		if size > 0 {
+			c.lowest = min(c.lowest, draw)
+		}
+		held := draw < c.threshold || d.tail || d.file.validation
+		if held {
+			c.held.set(c.stats.Documents)
+			c.heldDocs++
+			c.stats.HeldOutBytes += size
+		}
+		if !held || !of.trainingOnly {
+			digest.Write(d.hash[:])
+		}
+		c.chats = c.chats || d.kind == conversation
+		c.stats.Documents++
+		c.stats.TextBytes += size
+		size = 0
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	if c.stats.TextBytes == 0 {
+		return fmt.Errorf("data.path: the corpus is empty: no text in %s (%s)", strings.Join(c.settings.Path, " "), text.Count(len(c.files), "file"))
+	}
+	for _, f := range c.files {
+		c.stats.Skipped += f.skipped
+	}
+	c.stats.TrainBytes = c.stats.TextBytes - c.stats.HeldOutBytes
+	digest.Sum(c.digest[:0])
+	c.logFormats()
+	return nil
+}
+
+// minTail is the least that is held out of a text file, up to half of it.
+const minTail = 64
+
+// split scans the corpus. If the draws leave one split empty, as happens with
+// few documents, it holds out the end of the largest text file or else one row.
+func (c *corpus) split(ctx context.Context, of digestOf) error {
+	bothSplits := func() bool { return 0 < c.heldDocs && c.heldDocs < c.stats.Documents }
+	if err := c.scan(ctx, of); err != nil || c.threshold == 0 || c.threshold == holdOutAll || bothSplits() {
+		return err
+	}
+	largest := &c.files[0]
+	for i := range c.files {
+		if c.files[i].textBytes > largest.textBytes {
+			largest = &c.files[i]
+		}
+	}
+	if size := largest.textBytes; size > 1 {
+		tail := min(max(int64(c.threshold*float64(c.stats.TextBytes)), minTail), size/2)
+		c.threshold, largest.tailAt, largest.checksum = 0, size-tail, 0
+		if err := c.scan(ctx, of); err != nil {
+			return err
+		}
+		c.log("data: holding out the last %s of %s", text.Bytes(c.stats.HeldOutBytes), largest.name)
+		return nil
+	}
+	c.threshold = math.Nextafter(c.lowest, 1)
+	if err := c.scan(ctx, of); err != nil {
+		return err
+	}
+	if bothSplits() {
+		c.log("data: holding out %d of %d rows", c.heldDocs, c.stats.Documents)
+		return nil
+	}
+	c.log("warning: there is only one distinct row, so nothing is held out")
+	c.threshold = 0
+	return c.scan(ctx, of)
+}
+
+// holdOutAll is the threshold of a corpus that is only evaluated.
+const holdOutAll = 1
+
+// bitset is a set of document numbers.
+type bitset []byte
+
+func (b bitset) has(i int) bool { return i/8 < len(b) && b[i/8]&(1<<(i%8)) != 0 }
+
+func (b *bitset) set(i int) {
+	for len(*b) <= i/8 {
+		*b = append(*b, 0)
+	}
+	(*b)[i/8] |= 1 << (i % 8)
+}

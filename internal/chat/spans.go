@@ -1,0 +1,114 @@
+package chat
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// Span is the byte range [Start, End) of a rendered conversation.
+type Span struct{ Start, End int }
+
+// ErrNoSpans is returned for a template whose output cannot be attributed to messages.
+var ErrNoSpans = errors.New("cannot locate the assistant messages, because the chat template does not print them in a loop over the messages")
+
+// boundary separates the output of loop iterations. It is not UTF-8, so no
+// message contains it.
+const boundary = "\xff"
+
+// RenderSpans renders a conversation for training. It also returns, in order,
+// the span of each trained assistant message: from after its role header
+// through its end token.
+//
+// Spans come from tracing the template's loop over the messages. Searching for
+// markers would be misled by markers typed in a message, and rendering prefixes
+// fails for templates such as Qwen3's, which treat the last message differently.
+func (t *Template) RenderSpans(c Conversation) (string, []Span, error) {
+	frame, err := t.framing()
+	if err != nil {
+		return "", nil, err
+	}
+	text, turns, err := t.renderTurns(c)
+	if err != nil {
+		return "", nil, err
+	}
+	var spans []Span
+	for i, m := range c.Messages {
+		if m.Role != Assistant || m.NoLoss {
+			continue
+		}
+		if m.callsTools() && !strings.Contains(t.source, "tool_calls") {
+			return "", nil, fmt.Errorf("message %d has tool calls, which the model's chat template would drop", i+1)
+		}
+		s := turns[i]
+		if s.Start == s.End {
+			return "", nil, fmt.Errorf("the chat template does not print message %d", i+1)
+		}
+		s.Start += commonPrefix(text[s.Start:s.End], frame.header)
+		if strings.HasSuffix(text[s.Start:s.End], frame.separator) {
+			s.End -= len(frame.separator)
+		}
+		if text[s.End:] == t.special["eos_token"] {
+			s.End = len(text) // printed after the loop
+		}
+		spans = append(spans, s)
+	}
+	slices.SortFunc(spans, func(a, b Span) int { return a.Start - b.Start })
+	return text, spans, nil
+}
+
+// renderTurns returns the text and, by message, the range that its iteration printed.
+func (t *Template) renderTurns(c Conversation) (string, []Span, error) {
+	owners := []int{-1}
+	marked, err := t.render(c, false, func(message int) string {
+		owners = append(owners, message)
+		return boundary
+	})
+	if err != nil {
+		return "", nil, err
+	}
+	parts := strings.Split(marked, boundary)
+	if len(parts) != len(owners) {
+		return "", nil, errors.New("the chat template's output is not UTF-8")
+	}
+	turns, at := make([]Span, len(c.Messages)), 0
+	for i, part := range parts {
+		if m := owners[i]; m >= 0 && len(part) > turns[m].End-turns[m].Start {
+			turns[m] = Span{at, at + len(part)}
+		}
+		at += len(part)
+	}
+	return strings.Join(parts, ""), turns, nil
+}
+
+// framing is the part of an assistant turn that the model does not generate.
+type framing struct {
+	header    string // such as "<|im_start|>assistant\n"
+	separator string // whitespace after the end token
+}
+
+// probeFraming finds the framing by rendering a known conversation.
+func (t *Template) probeFraming() (framing, error) {
+	question, answer := Message{Role: User, Content: "PROBE1"}, Message{Role: Assistant, Content: "PROBE2"}
+	text, turns, err := t.renderTurns(Conversation{Messages: []Message{question, answer, question, answer}})
+	if err != nil {
+		return framing{}, err
+	}
+	header, end, found := strings.Cut(text[turns[1].Start:turns[1].End], answer.Content)
+	if !found {
+		return framing{}, ErrNoSpans
+	}
+	f := framing{header: header}
+	if token := strings.TrimRight(end, " \t\n"); token != "" {
+		f.separator = end[len(token):]
+	}
+	return f, nil
+}
+
+func commonPrefix(a, b string) (n int) {
+	for n < len(a) && n < len(b) && a[n] == b[n] {
+		n++
+	}
+	return n
+}

@@ -1,0 +1,154 @@
+// Package chat reads conversations from rows, renders them with a model's chat
+// template, and locates the assistant's text in the result. It does not tokenize.
+package chat
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+
+	engine "github.com/ardanlabs/jinja"
+	"github.com/tidwall/gjson"
+
+	"github.com/gofsdp/gofsdp/internal/jinja"
+)
+
+// ErrNoTemplate is returned by Load for a model without a chat template.
+var ErrNoTemplate = errors.New("the model has no chat template; use an instruct model, or put a chat_template.jinja next to its tokenizer.json")
+
+// Template is a model's chat template. It is safe for concurrent use.
+type Template struct {
+	source   string
+	special  map[string]string // bos_token and the like
+	compiled *jinja.Template
+	framing  func() (framing, error)
+}
+
+// Load reads the template of a model directory from chat_template.jinja,
+// tokenizer_config.json or chat_template.json, in that order.
+func Load(dir string) (*Template, error) {
+	if dir == "" {
+		return nil, ErrNoTemplate
+	}
+	var source, from string
+	special := map[string]string{}
+	// Later files override earlier ones.
+	for _, name := range []string{"special_tokens_map.json", "chat_template.json", "tokenizer_config.json", "chat_template.jinja"} {
+		path := filepath.Join(dir, name)
+		file, err := os.ReadFile(path)
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		} else if err != nil {
+			return nil, err
+		}
+		text := strings.TrimPrefix(string(file), "\uFEFF")
+		if filepath.Ext(name) == ".json" {
+			text = parseConfig(gjson.Parse(text), special)
+		}
+		if text != "" {
+			source, from = text, path
+		}
+	}
+	if source == "" {
+		return nil, ErrNoTemplate
+	}
+	t, err := newTemplate(source, special)
+	if err != nil {
+		return nil, fmt.Errorf("%s: chat template: %w", from, err)
+	}
+	return t, nil
+}
+
+// parseConfig adds a config's special tokens to special and returns its template.
+func parseConfig(config gjson.Result, special map[string]string) string {
+	for key, token := range config.ForEach {
+		if !strings.HasSuffix(key.Str, "_token") {
+			continue
+		}
+		if token.IsObject() {
+			token = token.Get("content")
+		}
+		if token.Type == gjson.String {
+			special[key.Str] = token.Str
+		}
+	}
+	template := config.Get("chat_template")
+	if template.IsArray() {
+		template = template.Get(`#(name=="default").template`)
+	}
+	return template.Str
+}
+
+func newTemplate(source string, special map[string]string) (*Template, error) {
+	compiled, err := jinja.Compile(source)
+	t := &Template{source: source, special: special, compiled: compiled}
+	t.framing = sync.OnceValues(t.probeFraming)
+	return t, err
+}
+
+// Digest changes whenever the template may render differently.
+func (t *Template) Digest() [32]byte {
+	return sha256.Sum256(fmt.Appendf(nil, "%q %q", t.source, t.special))
+}
+
+// Render returns the text that transformers' apply_chat_template returns.
+func (t *Template) Render(c Conversation, addGenerationPrompt bool) (string, error) {
+	return t.render(c, addGenerationPrompt, nil)
+}
+
+// render calls mark, if not nil, wherever a top-level loop moves on: with the
+// index of the next message, or -1 for anything else.
+func (t *Template) render(c Conversation, addGenerationPrompt bool, mark func(message int) string) (text string, err error) {
+	messages := make([]jinja.Value, len(c.Messages))
+	indexOf := make(map[*engine.Dict]int, len(messages))
+	for i, m := range c.Messages {
+		if messages[i], err = m.value(); err != nil {
+			return "", err
+		}
+		indexOf[messages[i].AsDict()] = i
+	}
+	vars := map[string]jinja.Value{
+		"messages": engine.NewList(messages), "documents": engine.None(),
+		"add_generation_prompt": engine.NewBool(addGenerationPrompt),
+	}
+	if vars["tools"], err = jinja.FromJSON(gjson.Parse(c.Tools)); err != nil {
+		return "", err
+	}
+	for name, token := range t.special {
+		vars[name] = engine.NewString(token)
+	}
+	text, err = t.compiled.Render(vars, func(item jinja.Value) string {
+		if mark == nil {
+			return ""
+		}
+		if item.IsDict() {
+			if i, ok := indexOf[item.AsDict()]; ok {
+				return mark(i)
+			}
+		}
+		return mark(-1)
+	})
+	if err != nil {
+		return "", fmt.Errorf("chat template: %w", err)
+	}
+	return text, nil
+}
+
+func (m Message) value() (jinja.Value, error) {
+	v := engine.NewDict()
+	v.AsDict().Set("role", engine.NewString(m.Role))
+	v.AsDict().Set("content", engine.NewString(m.Content))
+	for _, field := range m.Extra {
+		value, err := jinja.FromJSON(gjson.Parse(field.JSON))
+		if err != nil {
+			return v, err
+		}
+		v.AsDict().Set(field.Name, value)
+	}
+	return v, nil
+}

@@ -1,0 +1,234 @@
+package rows
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/klauspost/compress/gzip"
+	"github.com/klauspost/compress/zstd"
+	"golang.org/x/text/encoding/unicode"
+)
+
+// The file formats.
+const (
+	Text    = "text"
+	JSONL   = "jsonl"
+	JSON    = "json"
+	CSV     = "csv"
+	TSV     = "tsv"
+	Parquet = "parquet"
+)
+
+// BOM is the UTF-8 byte order mark.
+const BOM = "\uFEFF"
+
+const (
+	sniffBytes    = 64 << 10 // prefix examined to detect the format
+	maxExpansion  = 500      // decompressed bytes per file byte, beyond MaxRowBytes
+	maxZstdWindow = 128 << 20
+)
+
+var errExpansion = fmt.Errorf("the data expands to more than %d times the file's size; if that is expected, store it as uncompressed text or JSONL", maxExpansion)
+
+func expansionLimit(size int64) int64 { return max(MaxRowBytes, maxExpansion*size) }
+
+// File reads a file's decompressed contents, without a byte order mark and with
+// UTF-16 converted to UTF-8.
+type File struct {
+	Compression string // "gzip", "zstd" or empty
+	HadBOM      bool   // a UTF-8 byte order mark was removed
+
+	path string
+	size int64
+	file *os.File
+	zstd *zstd.Decoder
+	text *bufio.Reader
+}
+
+// Open opens a file. The caller closes it.
+func Open(path string) (*File, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	f := &File{path: path, file: file}
+	if err := f.decode(); err != nil {
+		f.Close()
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	return f, nil
+}
+
+// decode stacks the decoders that the first bytes call for.
+func (f *File) decode() error {
+	info, err := f.file.Stat()
+	if err != nil {
+		return err
+	}
+	f.size = info.Size()
+	f.text = bufio.NewReaderSize(f.file, int(min(f.size+1, sniffBytes)))
+	var r io.Reader
+	switch {
+	case f.startsWith("\x1f\x8b"):
+		f.Compression = "gzip"
+		r, err = gzip.NewReader(f.text)
+	case f.startsWith("\x28\xb5\x2f\xfd"), f.startsWith("\x50\x2a\x4d\x18"): // pzstd starts with a skippable frame
+		f.Compression = "zstd"
+		f.zstd, err = zstd.NewReader(f.text, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(maxZstdWindow))
+		r = f.zstd
+	}
+	if err != nil {
+		return decompressError(err)
+	}
+	if r != nil {
+		f.text = bufio.NewReaderSize(&decompressor{r: r, left: expansionLimit(f.size)}, sniffBytes)
+	}
+	if f.startsWith("\xff\xfe") || f.startsWith("\xfe\xff") {
+		utf16 := unicode.UTF16(unicode.LittleEndian, unicode.ExpectBOM)
+		f.text = bufio.NewReaderSize(utf16.NewDecoder().Reader(f.text), sniffBytes)
+	}
+	if f.HadBOM = f.startsWith(BOM); f.HadBOM {
+		_, err = f.text.Discard(len(BOM))
+	}
+	return err
+}
+
+func (f *File) startsWith(prefix string) bool {
+	head, _ := f.text.Peek(len(prefix))
+	return string(head) == prefix
+}
+
+func (f *File) Read(p []byte) (int, error) { return f.text.Read(p) }
+
+// Close releases the file.
+func (f *File) Close() {
+	if f.zstd != nil {
+		f.zstd.Close()
+	}
+	f.file.Close()
+}
+
+// decompressor enforces the expansion limit. Its errors are sticky, so one that
+// a Peek ignored is returned again by the next Read.
+type decompressor struct {
+	r    io.Reader
+	left int64
+	err  error
+}
+
+func (d *decompressor) Read(p []byte) (n int, err error) {
+	if d.err != nil {
+		return 0, d.err
+	}
+	n, d.err = d.r.Read(p)
+	if d.left -= int64(n); d.left < 0 {
+		d.err = errExpansion
+	} else if d.err != nil && d.err != io.EOF {
+		d.err = decompressError(d.err)
+	}
+	return n, d.err
+}
+
+func decompressError(err error) error {
+	return fmt.Errorf("cannot decompress: %w; check that the file is complete", err)
+}
+
+// unsupported lists the signatures of files that are commonly mistaken for data.
+var unsupported = []struct{ magic, problem string }{
+	{"version https://git-lfs", "a Git LFS pointer, not the data; run git lfs pull"},
+	{"PK\x03\x04", "a zip archive or an Excel workbook; extract it, or save the sheet as CSV"},
+	{"\xd0\xcf\x11\xe0", "an Office document; save it as CSV or text"},
+	{"ARROW1\x00", "an Arrow file; convert it with Dataset.to_parquet"},
+	{"\xff\xff\xff\xff", "an Arrow stream; convert it with Dataset.to_parquet"},
+	{"\xfd7zXZ", "xz-compressed; decompress it, or use gzip or zstd"},
+	{"BZh91AY", "bzip2-compressed; decompress it, or use gzip or zstd"},
+	{"%PDF-", "a PDF document; extract its text"},
+}
+
+var extensions = map[string]string{".jsonl": JSONL, ".ndjson": JSONL, ".json": JSON, ".csv": CSV, ".tsv": TSV, ".parquet": Parquet}
+
+// Format returns the format to read the file in: the requested one, or the
+// detected one if requested is empty. JSON and JSONL stand in for each other,
+// because the contents tell them apart. Call it before reading.
+func (f *File) Format(requested string) (string, error) {
+	for _, u := range unsupported {
+		if f.startsWith(u.magic) {
+			return "", fmt.Errorf("%s is %s", f.path, u.problem)
+		}
+	}
+	head, _ := f.text.Peek(sniffBytes)
+	if len(head) > 257 && bytes.HasPrefix(head[256:], []byte("\x00ustar")) {
+		return "", fmt.Errorf("%s is a tar archive; extract it", f.path)
+	}
+	detected := detect(f.path, head)
+	switch {
+	case detected == Parquet && f.Compression != "":
+		return "", fmt.Errorf("%s is Parquet inside %s; decompress it first", f.path, f.Compression)
+	case requested == "" || family(requested) == family(detected) && requested != TSV:
+		return detected, nil
+	case detected == Text || requested == TSV && family(detected) == CSV:
+		return requested, nil
+	}
+	return "", fmt.Errorf("%s is a %s file, but data.format is %s; set it to auto", f.path, detected, requested)
+}
+
+func family(format string) string {
+	switch format {
+	case JSONL:
+		return JSON
+	case TSV:
+		return CSV
+	}
+	return format
+}
+
+// detect goes by the contents where they are conclusive, and else by the extension.
+func detect(path string, head []byte) string {
+	if bytes.HasPrefix(head, []byte("PAR1\x15")) {
+		return Parquet
+	}
+	name := strings.ToLower(path)
+	for _, ext := range []string{".gz", ".zst", ".zstd"} {
+		name = strings.TrimSuffix(name, ext)
+	}
+	named := extensions[filepath.Ext(name)]
+	truncated := len(head) == sniffBytes
+	head = bytes.TrimSpace(head)
+	first, rest, _ := bytes.Cut(head, []byte("\n"))
+	first, rest = bytes.TrimSpace(first), bytes.TrimSpace(rest)
+	opens := func(b []byte, c byte) bool { return len(b) > 0 && b[0] == c }
+	switch {
+	case opens(first, '{') && json.Valid(first) && (len(rest) == 0 || opens(rest, '{')):
+		return JSONL
+	case named == JSONL && (opens(head, '[') || string(first) == "{"):
+		return JSON
+	case named != "":
+		return named
+	case opens(head, '{') || opens(head, '[') && opens(bytes.TrimSpace(head[1:]), '{'):
+		if json.Valid(head) || truncated && json.NewDecoder(bytes.NewReader(head)).Decode(new(json.RawMessage)) == io.ErrUnexpectedEOF {
+			return JSON
+		}
+	}
+	return Text
+}
+
+// InvalidUTF8 returns the offset of the first byte that is not UTF-8, or -1.
+func InvalidUTF8(b []byte) int {
+	if utf8.Valid(b) {
+		return -1
+	}
+	for i := 0; ; {
+		r, n := utf8.DecodeRune(b[i:])
+		if r == utf8.RuneError && n == 1 {
+			return i
+		}
+		i += n
+	}
+}

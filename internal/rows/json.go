@@ -1,0 +1,156 @@
+package rows
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+)
+
+func readJSONL(r *bufio.Reader, out *emitter) error {
+	var line []byte
+	for more := true; more; out.line++ {
+		var err error
+		if line, err = appendLine(line[:0], r); err == io.EOF {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		// Concatenated files have a byte order mark in the middle.
+		switch value := bytes.TrimSpace(bytes.TrimPrefix(line, []byte(BOM))); {
+		case len(value) == 0:
+		case json.Valid(value):
+			more = out.row(value)
+		case bytes.Contains(value, []byte("}\r{")):
+			return errBareCR
+		default:
+			more = out.bad(fmt.Errorf("invalid JSON: %w", json.Unmarshal(value, new(any))))
+		}
+	}
+	return nil
+}
+
+var errBareCR = errors.New("lines end in a bare carriage return; save the file with LF or CRLF line endings")
+
+// appendLine appends the next line with its newline to buf, which may grow to
+// MaxRowBytes. It returns io.EOF only if nothing was left.
+func appendLine(buf []byte, r *bufio.Reader) ([]byte, error) {
+	for start := len(buf); ; {
+		part, err := r.ReadSlice('\n')
+		if len(buf)+len(part) > MaxRowBytes {
+			return buf, errRowSize
+		}
+		buf = append(buf, part...)
+		if err == io.EOF && len(buf) > start {
+			return buf, nil
+		}
+		if err != bufio.ErrBufferFull {
+			return buf, err
+		}
+	}
+}
+
+// readJSON streams the elements of an array, or a sequence of top-level objects.
+func readJSON(r *bufio.Reader, out *emitter) error {
+	head, _ := r.Peek(sniffBytes)
+	array := bytes.HasPrefix(bytes.TrimSpace(head), []byte("["))
+	in := &lineCounter{r: r}
+	dec := json.NewDecoder(in)
+	if array {
+		if _, err := dec.Token(); err != nil {
+			return jsonError(err)
+		}
+	}
+	var value json.RawMessage
+	for dec.More() {
+		start := dec.InputOffset()
+		err := dec.Decode(&value)
+		out.line = in.lineOfValue(start)
+		if err != nil {
+			return jsonError(err)
+		}
+		if !out.row(value) {
+			return nil
+		}
+		out.line = in.lineOfValue(dec.InputOffset())
+	}
+	if array {
+		if _, err := dec.Token(); err != nil {
+			return jsonError(err)
+		}
+	}
+	switch _, err := dec.Token(); err {
+	case io.EOF:
+		return nil
+	case nil:
+		return errors.New("unexpected data after the JSON array; use one array, or one object per line")
+	default:
+		return jsonError(err)
+	}
+}
+
+func jsonError(err error) error {
+	if err == io.EOF || err == io.ErrUnexpectedEOF {
+		return errors.New("invalid JSON: unexpected end of file; check that the file is complete")
+	}
+	if _, ok := errors.AsType[*json.SyntaxError](err); ok {
+		return fmt.Errorf("invalid JSON: %w", err)
+	}
+	return err
+}
+
+// lineCounter maps a decoder's offsets to lines and enforces MaxRowBytes.
+type lineCounter struct {
+	r       io.Reader
+	pending bytes.Buffer // the bytes read from offset on
+	offset  int64
+	lines   int // newlines before offset
+}
+
+func (c *lineCounter) Read(p []byte) (int, error) {
+	if c.pending.Len() > MaxRowBytes {
+		return 0, errRowSize
+	}
+	n, err := c.r.Read(p[:min(len(p), sniffBytes)])
+	c.pending.Write(p[:n])
+	return n, err
+}
+
+// lineOfValue returns the line of the first value at or after offset, which
+// must not decrease between calls.
+func (c *lineCounter) lineOfValue(offset int64) int {
+	c.lines += bytes.Count(c.pending.Next(int(offset-c.offset)), []byte("\n"))
+	c.offset = offset
+	rest := c.pending.Bytes()
+	gap := rest[:len(rest)-len(bytes.TrimLeft(rest, ", \t\r\n"))]
+	return 1 + c.lines + bytes.Count(gap, []byte("\n"))
+}
+
+// AppendString appends s as a JSON string with only the required escapes, as
+// Python's json.dumps does with ensure_ascii=False. Invalid UTF-8 is kept.
+func AppendString(b []byte, s string) []byte {
+	b = append(b, '"')
+	for i := range len(s) {
+		switch c := s[i]; {
+		case c == '"' || c == '\\':
+			b = append(b, '\\', c)
+		case c >= ' ':
+			b = append(b, c)
+		case c >= '\b' && c <= '\r' && c != '\v':
+			b = append(b, '\\', "btnvfr"[c-'\b'])
+		default:
+			b = fmt.Appendf(b, `\u%04x`, c)
+		}
+	}
+	return append(b, '"')
+}
+
+// appendKey starts the next member of the open JSON object in b.
+func appendKey(b []byte, key string) []byte {
+	if b[len(b)-1] != '{' {
+		b = append(b, ',')
+	}
+	return append(AppendString(b, key), ':')
+}

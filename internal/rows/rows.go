@@ -1,0 +1,155 @@
+// Package rows streams the rows of JSONL, JSON, CSV, TSV and Parquet files as
+// JSON objects. It detects the format, the compression and the text encoding,
+// and does not interpret columns.
+package rows
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"iter"
+	"strings"
+
+	"github.com/tidwall/gjson"
+)
+
+// MaxRowBytes is the size limit of one row.
+const MaxRowBytes = 64 << 20
+
+var errRowSize = fmt.Errorf("row exceeds the limit of %d MiB; split it into shorter rows", MaxRowBytes>>20)
+
+// Row is one JSON object with its position in a file.
+type Row struct {
+	path   string
+	line   int // row number in Parquet
+	object string
+}
+
+// Where returns "file:line".
+func (r Row) Where() string { return fmt.Sprintf("%s:%d", r.path, r.line) }
+
+// JSON returns the row as a valid JSON object in UTF-8.
+func (r Row) JSON() string { return r.object }
+
+// Keys returns the column names in file order.
+func (r Row) Keys() (keys []string) {
+	for key := range gjson.Parse(r.object).ForEach {
+		keys = append(keys, key.Str)
+	}
+	return keys
+}
+
+// Get returns a column's value. The last of duplicate keys wins, as in Python.
+func (r Row) Get(column string) (found gjson.Result) {
+	for key, value := range gjson.Parse(r.object).ForEach {
+		if key.Str == column {
+			found = value
+		}
+	}
+	return found
+}
+
+// Has reports whether the column exists and is not null.
+func (r Row) Has(column string) bool { return r.Get(column).Type != gjson.Null }
+
+// Text returns a column's string, or its number or boolean as written.
+func (r Row) Text(column string) (string, error) {
+	switch v := r.Get(column); {
+	case !v.Exists():
+		return "", fmt.Errorf("no column %q; the row has %.40q", column, r.Keys())
+	case v.Type == gjson.Null || v.Type == gjson.JSON:
+		return "", fmt.Errorf("column %q is not a string", column)
+	case v.Type != gjson.String:
+		return v.Raw, nil
+	case strings.Contains(v.Str, "\uFFFD"):
+		// gjson drops an escape that follows a lone surrogate.
+		var s string
+		err := json.Unmarshal([]byte(v.Raw), &s)
+		return s, err
+	default:
+		return v.Str, nil
+	}
+}
+
+// Bad returns err as a BadRowError at this row.
+func (r Row) Bad(err error) error { return &BadRowError{r.Where(), err} }
+
+// BadRowError concerns one row only; reading may continue after it.
+type BadRowError struct {
+	Where string
+	Err   error
+}
+
+func (e *BadRowError) Error() string { return e.Where + ": " + e.Err.Error() }
+func (e *BadRowError) Unwrap() error { return e.Err }
+
+// Options control how a file is read.
+type Options struct {
+	Format  string   // empty detects it
+	Columns []string // names that may occur; they identify a CSV header below a title
+}
+
+// Read opens a file and streams its rows; see File.Rows.
+func Read(path string, o Options) iter.Seq2[Row, error] {
+	return func(yield func(Row, error) bool) {
+		f, err := Open(path)
+		if err != nil {
+			yield(Row{}, err)
+			return
+		}
+		defer f.Close()
+		f.Rows(o)(yield)
+	}
+}
+
+// Rows streams the rows, leaving out blank ones. Any error other than a
+// BadRowError ends the sequence.
+func (f *File) Rows(o Options) iter.Seq2[Row, error] {
+	return func(yield func(Row, error) bool) {
+		format, err := f.Format(o.Format)
+		if err != nil {
+			yield(Row{}, err)
+			return
+		}
+		out := &emitter{path: f.path, line: 1, yield: yield}
+		switch format {
+		case JSONL:
+			err = readJSONL(f.text, out)
+		case JSON:
+			err = readJSON(f.text, out)
+		case CSV, TSV:
+			err = readCSV(f.text, format, o.Columns, out)
+		case Parquet:
+			err = readParquet(f.file, f.size, out)
+		default:
+			err = errors.New("plain text has no columns; use JSONL, JSON, CSV, TSV or Parquet")
+		}
+		if err != nil {
+			yield(Row{}, fmt.Errorf("%s:%d: %w", f.path, out.line, err))
+		}
+	}
+}
+
+// emitter passes a reader's rows to the caller. Its methods return false when
+// the caller has stopped.
+type emitter struct {
+	path  string
+	line  int // where the current row starts
+	yield func(Row, error) bool
+}
+
+// row emits a syntactically valid JSON value.
+func (e *emitter) row(value []byte) bool {
+	if at := InvalidUTF8(value); at >= 0 {
+		return e.bad(fmt.Errorf("not UTF-8 (byte 0x%02x); save the file as UTF-8", value[at]))
+	}
+	if value[0] != '{' {
+		return e.bad(errors.New(`not a JSON object; write each row like {"text": "..."}`))
+	}
+	return e.yield(Row{e.path, e.line, string(value)}, nil)
+}
+
+func (e *emitter) bad(err error) bool {
+	r := Row{path: e.path, line: e.line}
+	return e.yield(r, r.Bad(err))
+}
