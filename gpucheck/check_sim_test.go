@@ -83,7 +83,7 @@ func TestACheckOfSimulatedGPUs(t *testing.T) {
 	}
 	for _, p := range result.Parts {
 		want := gpucheck.OK
-		if p.Name == "witness" {
+		if p.Name == "witness" || p.Name == "mesh" {
 			want = gpucheck.NotRun
 		}
 		if p.State != want {

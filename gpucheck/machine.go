@@ -11,7 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/train"
 )
 
-// Machine is what is checked, as its user opens it. All fields but Pythons and the last must be set.
+// Machine gives access to the GPUs under test. Only Pythons, Simulated and Environment are optional.
 type Machine struct {
 	Report cuda.Report
 	// Open opens a GPU: a device of package cuda, or what stands in for one.
@@ -30,6 +30,8 @@ type Machine struct {
 	Log interface{ Write([]byte) (int, error) }
 	// State tells how a GPU is just now, by its UUID, as NVML does; false where nobody tells.
 	State func(uuid string) (nvml.Device, bool)
+	// Simulated makes the runs that Gofsdp starts use simulated GPUs.
+	Simulated bool
 	// Environment is added to that of the test binaries that are started.
 	Environment []string
 }

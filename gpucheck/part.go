@@ -202,6 +202,7 @@ func Parts(s Sizes) []Part {
 		{"engine", "training steps on the GPU match the CPU, in bf16, with and without CUDA graphs", long, engine},
 		{"engine-all", "sharded training steps across all local GPUs match the CPU (ranks in one process)", long, engineOfAll},
 		{"memory", "planned memory plus measured overhead is within 5 % of what the driver reports", short, memory},
+		{"mesh", "the train command runs the largest model as four processes on a 2x2 mesh; step time and memory are measured", long, mesh},
 		{"witness", "an independent driver binding (gorgonia.org/cu) gets the same device properties and results", short, witness},
 		{"sustained", "sustained throughput of a large GEMM is measured as the speed baseline", s.Sustained + short, sustained},
 	}

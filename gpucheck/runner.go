@@ -90,13 +90,16 @@ func (r *Runner) part(ctx context.Context, p Part, left time.Duration, file stri
 	end := &ending{}
 	cmd.Stdout = io.MultiWriter(r.Log, end)
 	cmd.Stderr = cmd.Stdout
-	cmd.Env = slices.Concat(os.Environ(), compiledIn(filepath.Dir(file)), ncclIn(filepath.Dir(file)))
+	dir := filepath.Dir(file)
+	ncclVariables, _ := nccl.Settings{}.RankEnvironment(dir, 0, os.Environ()) // no warnings without a required network
+	// Run removes dir, so a killed part leaves no temporary files, such as exported weights.
+	cmd.Env = slices.Concat(os.Environ(), compiledIn(dir), ncclVariables, []string{"TMPDIR=" + dir})
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = grace
 	began := time.Now()
 	err := cmd.Run()
-	r.keepNCCL(filepath.Dir(file))
+	r.keepNCCL(dir)
 	o := Outcome{Name: p.Name, Claim: p.Claim, State: Failed, Seconds: time.Since(began).Seconds()}
 	text, unread := os.ReadFile(file)
 	switch {
@@ -132,23 +135,13 @@ func compiledIn(dir string) []string {
 // ncclLogs are the files that NCCL writes while a part runs.
 const ncclLogs = "nccl.*.log"
 
-// ncclIn lets NCCL say in a file of the folder what it does, since what it says on the standard output is lost when a
-// Go process ends, and start what several communicators of a GPU do in one order, as ranks that train have it. What a
-// user says to NCCL holds.
-func ncclIn(dir string) []string {
-	return slices.DeleteFunc(nccl.Settings{}.Environment(dir, 0), func(v string) bool {
-		name, _, _ := strings.Cut(v, "=")
-		_, set := os.LookupEnv(name)
-		return set
-	})
-}
-
 // keepNCCL moves what NCCL has said into the log.
 func (r *Runner) keepNCCL(dir string) {
 	files, _ := filepath.Glob(filepath.Join(dir, ncclLogs)) // the pattern is good
 	for _, file := range files {
 		if text, err := os.ReadFile(file); err == nil && len(text) > 0 {
-			fmt.Fprintf(r.Log, "=== %s\n%s", filepath.Base(file), text)
+			// All processes of a part inherit the same rank in the file name; host and process ID identify them.
+			fmt.Fprintf(r.Log, "=== %s\n%s", strings.Replace(filepath.Base(file), "rank-0000.", "", 1), text)
 		}
 		_ = os.Remove(file) // else it is there once more
 	}

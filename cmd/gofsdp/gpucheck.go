@@ -107,7 +107,7 @@ func (c *gpuCheckAll) Run(a *app) (err error) {
 }
 
 // simulatedGPUs is how many the simulator has for a check.
-const simulatedGPUs = 2
+const simulatedGPUs = 4
 
 // gpus are those to check.
 func (t gpuTools) gpus() (*gpus, error) { return gpusOf(t.Device, simulatedGPUs, 0) }
@@ -158,7 +158,7 @@ func (t gpuTools) machine(a *app) (*gpucheck.Machine, error) {
 			return found.open(o)
 		},
 		CPU:  func() (device.Device, error) { return cpu.New(cpu.Options{}) },
-		NCCL: found.nccl, State: stateOf,
+		NCCL: found.nccl, State: stateOf, Simulated: t.Device == simDevice,
 		Gofsdp: self, Side: append([]string{"gpu-check", "side"}, t.flags()...), Tools: t.Tools, Log: a.err,
 	}
 	if m.Tools == "" {
