@@ -4,32 +4,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
-	"path/filepath"
-	"strconv"
 	"sync"
 	"syscall"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/status"
 
+	"github.com/gofsdp/gofsdp/internal/exit"
 	pb "github.com/gofsdp/gofsdp/launcher/gofsdpv1"
 )
-
-// What an agent reads from its environment.
-const (
-	controlVariable  = "GOFSDP_CONTROL"  // path of the control file
-	nodeVariable     = "GOFSDP_NODE"     // its number
-	deadlineVariable = "GOFSDP_DEADLINE" // Settings.Deadline
-)
-
-func agentEnvironment(file string, node int, deadline time.Duration) []string {
-	return []string{controlVariable + "=" + file, nodeVariable + "=" + strconv.Itoa(node), deadlineVariable + "=" + deadline.String()}
-}
 
 // Node is what a program gives the ranks of its node. Either may be nil.
 type Node struct {
@@ -59,41 +44,33 @@ func RunAgent(ctx context.Context, command []string, node Node) int {
 }
 
 func runAgent(told context.Context, command []string, of Node) (code int, err error) {
-	// Where nobody made it the leader of a group, so that all can be killed at
-	// once, it makes itself one; a session's leader is one already.
-	syscall.Setpgid(0, 0)
-	known, err := readControl(os.Getenv(controlVariable))
+	t, err := readTicket()
 	if err != nil {
-		return exitFailure, err
+		return exit.Code(told, err), err
 	}
-	node, err := strconv.Atoi(os.Getenv(nodeVariable))
-	if err != nil {
-		return exitFailure, fmt.Errorf("%s is no number: %w", nodeVariable, err)
-	}
-	deadline, err := time.ParseDuration(os.Getenv(deadlineVariable))
-	if err != nil {
-		return exitFailure, fmt.Errorf("%s is no duration: %w", deadlineVariable, err)
+	if !t.remote {
+		// Lead a process group, so that the placer can kill the ranks with the agent.
+		// A remote agent stays in the group that its scheduler or shell signals.
+		syscall.Setpgid(0, 0)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	gone := make(chan struct{})
 	a := &agent{
-		command: command, node: of, timing: timingOf(deadline), launcher: newPulse(),
+		command: command, node: of, timing: t.timing(), control: t.control, launcher: newPulse(),
 		gone: gone, forsake: sync.OnceFunc(func() { close(gone) }),
 		out: make(chan *pb.AgentMessage, 256), ended: make(chan *rank),
 	}
-	silent := time.AfterFunc(a.timing.silence, cancel)
-	connection, stream, err := attend(ctx, known)
-	if err == nil {
-		defer connection.Close()
-	}
-	if !silent.Stop() {
-		return exitLost, fmt.Errorf("the launcher at %s has not answered for %v: it is stopped, or its machine is", known.Address, a.timing.silence)
-	}
+	connection, stream, err := t.connect(ctx, told)
 	if err != nil {
 		return exitLost, err
 	}
-	register := &pb.AgentMessage{Kind: &pb.AgentMessage_Register{Register: &pb.Register{Node: int32(node), Host: hostTowards(known.Address)}}}
+	defer connection.Close()
+	a.launcher.beat()
+	host, hostErr := localAddress(t.Interface, t.Address)
+	name, _ := os.Hostname() // only for messages
+	register := &pb.AgentMessage{Kind: &pb.AgentMessage_Register{Register: &pb.Register{Node: int32(t.Node), Host: host, Name: name}}}
+	a.startErr = exit.User(hostErr)
 	stream.Send(register) // before any beat; a failure shows in Recv
 	sent := make(chan error, 1)
 	go func() {
@@ -123,6 +100,7 @@ func runAgent(told context.Context, command []string, of Node) (code int, err er
 		}
 	}()
 	err = a.run(told, received, lost)
+	a.closeScratch(err == nil)
 	// What was said last must arrive before the process is gone, if anybody listens.
 	patience := a.timing.silence
 	if err != nil {
@@ -138,38 +116,13 @@ func runAgent(told context.Context, command []string, of Node) (code int, err er
 	case <-lost: // the launcher has read all, and ends the stream
 	case <-time.After(patience):
 	}
+	if exit.Code(ctx, err) == exit.Usage {
+		return exit.Usage, err
+	}
 	if err != nil || a.aborted {
 		return exitStopped, err
 	}
 	return 0, nil
-}
-
-// attend opens an agent's stream.
-func attend(ctx context.Context, known control) (*grpc.ClientConn, grpc.BidiStreamingClient[pb.AgentMessage, pb.ToAgent], error) {
-	connection, err := grpc.NewClient("passthrough:///"+known.Address,
-		grpc.WithTransportCredentials(credentials.NewTLS(known.clientTLS())), grpc.WithPerRPCCredentials(known),
-		grpc.WithNoProxy(), // a proxy is for the world outside
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessage), grpc.MaxCallSendMsgSize(maxMessage)))
-	if err != nil {
-		return nil, nil, fmt.Errorf("reaching the launcher at %s: %w", known.Address, err)
-	}
-	stream, err := pb.NewControlClient(connection).Attend(ctx)
-	if err != nil {
-		connection.Close()
-		return nil, nil, fmt.Errorf("reaching the launcher at %s: %w", known.Address, err)
-	}
-	return connection, stream, nil
-}
-
-// hostTowards returns the address of this node on the way to another.
-func hostTowards(address string) string {
-	conn, err := net.Dial("udp", address) // sends nothing
-	if err != nil {
-		return "127.0.0.1"
-	}
-	defer conn.Close()
-	host, _, _ := net.SplitHostPort(conn.LocalAddr().String())
-	return host
 }
 
 // agent is one node's. One goroutine owns it, but for out.
@@ -182,6 +135,10 @@ type agent struct {
 	forsake  func()          // closes gone
 	out      chan *pb.AgentMessage
 	ended    chan *rank // a rank, when its process and all that it said are through
+
+	control  control // holds the run's secret once the ranks have started
+	scratch  string  // stands in for a run directory that the node does not share
+	startErr error   // reported in place of starting the ranks
 
 	ranks   []*rank
 	running int
@@ -243,10 +200,10 @@ func (a *agent) run(told context.Context, received <-chan *pb.ToAgent, lost <-ch
 		slept, judge := awake.tick()
 		switch {
 		case slept > 0 && err == nil:
-			err = fmt.Errorf("this agent was stopped for %v, longer than others wait", slept.Round(time.Millisecond))
+			err = fmt.Errorf("this agent was stopped for %v, longer than the heartbeat timeout", slept.Round(time.Millisecond))
 		case judge:
 			if silent := a.launcher.silence(); silent > a.timing.silence && err == nil {
-				err = fmt.Errorf("the launcher has not been heard for %v: it is stopped, or its machine is", silent.Round(time.Millisecond))
+				err = fmt.Errorf("the launcher sent no heartbeat for %v: it is suspended, its machine is down, or the network is partitioned", silent.Round(time.Millisecond))
 			}
 			a.listen()
 		}
@@ -261,7 +218,7 @@ func (a *agent) run(told context.Context, received <-chan *pb.ToAgent, lost <-ch
 	return err
 }
 
-// giveUp ends all hope of the launcher. Where that is there after all, it hears why.
+// giveUp marks the launcher as unreachable, and sends the reason in case it still reads.
 func (a *agent) giveUp(err error) {
 	select {
 	case <-a.gone:
@@ -277,16 +234,19 @@ func (a *agent) giveUp(err error) {
 
 func lostLauncher(cause error) error {
 	if s, ok := status.FromError(cause); ok && s.Code() == codes.Unauthenticated {
-		return errors.New("the launcher refused this agent: " + s.Message())
+		return exit.User(errors.New("the launcher rejected this agent: " + s.Message()))
 	}
-	return fmt.Errorf("the launcher was lost: %w", cause)
+	return fmt.Errorf("lost the connection to the launcher: %w", cause)
 }
 
 // start starts all ranks. Where one cannot be started, the launcher hears why.
 func (a *agent) start(s *pb.StartRanks) {
 	var shared []*os.File
-	var err error
-	if a.node.Files != nil {
+	err := a.startErr
+	if err == nil {
+		err = a.chooseDir(s)
+	}
+	if err == nil && a.node.Files != nil {
 		shared, err = a.node.Files(startOf(s.Ranks[0]))
 	}
 	defer closeAll(shared)
@@ -296,7 +256,7 @@ func (a *agent) start(s *pb.StartRanks) {
 			r, err = startRank(a, s, start, shared)
 		}
 		if err != nil {
-			a.sayLater(lostMessage(start.Rank, exitFailure, "rank %d could not be started: %v", start.Rank, err))
+			a.sayLater(lostMessage(start.Rank, int32(exit.Code(context.Background(), err)), "rank %d could not be started: %v", start.Rank, err))
 			return
 		}
 		a.ranks = append(a.ranks, r)
@@ -311,7 +271,7 @@ func lostMessage(rank, code int32, format string, args ...any) *pb.AgentMessage 
 func (a *agent) tellAll(m *pb.ToRank) {
 	for _, r := range a.ranks {
 		if !r.gone && !r.tell(m) && !r.killed.Load() {
-			a.sayLater(lostMessage(r.start.Rank, exitHung, "rank %d does not read what its agent says", r.start.Rank))
+			a.sayLater(lostMessage(r.start.Rank, exitHung, "rank %d is not reading its control messages", r.start.Rank))
 			r.kill()
 		}
 	}
@@ -345,7 +305,7 @@ func (a *agent) listen() {
 		}
 		// One that is done and does not leave is ended; that is no failure.
 		if r.done.Load() == nil && !a.aborted {
-			a.sayLater(lostMessage(r.start.Rank, exitHung, "rank %d has not been heard for %v: it is stopped, or its machine is overloaded", r.start.Rank, silent.Round(time.Millisecond)))
+			a.sayLater(lostMessage(r.start.Rank, exitHung, "rank %d sent no heartbeat for %v: it is suspended or its machine is overloaded", r.start.Rank, silent.Round(time.Millisecond)))
 		}
 		r.kill()
 	}
@@ -356,8 +316,4 @@ func closeAll(files []*os.File) {
 	for _, f := range files {
 		f.Close()
 	}
-}
-
-func logPath(logs string, rank int32) string {
-	return filepath.Join(logs, "rank-"+strconv.Itoa(int(rank))+".log")
 }

@@ -35,22 +35,33 @@ type Start struct {
 	// RunAgent's memory made them. They belong to the rank, and are not inherited
 	// on.
 	Files []int
+
+	// Dir is where the rank writes diagnostics. If Shared, it is the launcher's run
+	// directory. Otherwise it is a scratch directory, which the agent uploads to the
+	// run directory after the node's ranks have exited.
+	Dir    string
+	Shared bool
+	// ClockOffset converts this node's wall clock to the launcher's. Its error is the
+	// latency of one control message.
+	ClockOffset time.Duration
 }
 
 // Stopped is the error of whatever was ended because the run has failed
 // elsewhere.
 type Stopped struct{ Reason string }
 
-func (s Stopped) Error() string { return "stopped because of another: " + s.Reason }
+func (s Stopped) Error() string { return "stopped after a failure elsewhere: " + s.Reason }
 
 // ExitCode is that of a rank which is not the reason.
 func (Stopped) ExitCode() int { return exitStopped }
 
-// Garbled is the error of whatever was ended because the agent speaks garbage:
+// Garbled is the error of whatever was ended because the agent sent a malformed message:
 // unlike one that is gone it can be told.
 type Garbled struct{ err error }
 
-func (g Garbled) Error() string { return "its agent speaks garbage to it: " + g.err.Error() }
+func (g Garbled) Error() string {
+	return "its agent sent a malformed control message: " + g.err.Error()
+}
 
 // ExitCode is that of a rank that has lost a peer.
 func (Garbled) ExitCode() int { return exitLost }
@@ -58,6 +69,7 @@ func (Garbled) ExitCode() int { return exitLost }
 // Client is a rank's connection to its agent. All methods may be called at once.
 type Client struct {
 	start    Start
+	control  control
 	link     *link
 	timing   timing
 	out      chan *pb.RankMessage
@@ -81,7 +93,7 @@ type Client struct {
 func Join() (*Client, error) {
 	fd, err := strconv.Atoi(os.Getenv(rankVariable))
 	if err != nil {
-		return nil, fmt.Errorf("this process is no rank of a run: %s names no socket; ranks are started by gofsdp train", rankVariable)
+		return nil, fmt.Errorf("this process is not a rank of a run: %s is not set; ranks are started by gofsdp train", rankVariable)
 	}
 	os.Unsetenv(rankVariable) // no child of this process is that rank
 	l, err := newLink(os.NewFile(uintptr(fd), "agent"))
@@ -92,7 +104,7 @@ func Join() (*Client, error) {
 	for first.GetStart() == nil {
 		if err := l.read(first); err != nil {
 			l.Close()
-			return nil, fmt.Errorf("waiting for the agent's word to start: %w", err)
+			return nil, fmt.Errorf("waiting for the agent's start message: %w", err)
 		}
 	}
 	c := &Client{
@@ -104,7 +116,9 @@ func Join() (*Client, error) {
 			syscall.CloseOnExec(fd)
 		}
 	}
-	c.timing = timingOf(c.start.Deadline)
+	s := first.GetStart()
+	c.control = control{Address: s.Launcher, Fingerprint: s.Fingerprint, Secret: string(s.Secret)}
+	c.timing = Settings{Deadline: c.start.Deadline, HeartbeatTimeout: time.Duration(s.HeartbeatTimeoutNs), KillGrace: time.Duration(s.KillGraceNs)}.timing()
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	c.stop = sync.OnceFunc(func() { close(c.stopping) })
 	c.leave = sync.OnceFunc(func() { close(c.left) })
@@ -123,6 +137,7 @@ func startOf(s *pb.Start) Start {
 		Run: s.Run, Attempt: int(s.Attempt), Rank: int(s.Rank), World: int(s.World), Node: int(s.Node), Nodes: int(s.Nodes),
 		LocalRank: int(s.LocalRank), LocalRanks: int(s.LocalRanks), Mesh: s.Mesh, Hosts: s.Hosts, Secret: s.Secret,
 		Config: s.Config, Deadline: time.Duration(s.DeadlineNs), Files: files,
+		Dir: s.Dir, Shared: s.Shared, ClockOffset: time.Duration(s.ClockOffsetNs),
 	}
 }
 
@@ -142,7 +157,7 @@ func (c *Client) Stopping() <-chan struct{} { return c.stopping }
 // exchange is through.
 func (c *Client) Exchange(ctx context.Context, key string, value []byte) ([][]byte, error) {
 	if len(value) > MaxValue {
-		return nil, fmt.Errorf("exchange of %q: a value of %d bytes, and %d is the most: large things go by a collective", key, len(value), MaxValue)
+		return nil, fmt.Errorf("exchange of %q: the value has %d bytes and the limit is %d; use a collective", key, len(value), MaxValue)
 	}
 	answer := make(chan [][]byte, 1)
 	c.mutex.Lock()
@@ -152,7 +167,7 @@ func (c *Client) Exchange(ctx context.Context, key string, value []byte) ([][]by
 	}
 	c.mutex.Unlock()
 	if taken {
-		return nil, fmt.Errorf("exchange of %q: this rank has one under way", key)
+		return nil, fmt.Errorf("exchange of %q: already in progress on this rank", key)
 	}
 	if err := c.say(&pb.RankMessage{Kind: &pb.RankMessage_Give{Give: &pb.Give{Key: key, Value: value}}}); err != nil {
 		return nil, fmt.Errorf("exchange of %q: %w", key, err)
@@ -169,7 +184,7 @@ func (c *Client) Exchange(ctx context.Context, key string, value []byte) ([][]by
 	}
 }
 
-var errLeft = errors.New("this rank has said that it is done")
+var errLeft = errors.New("this rank has already finished")
 
 // Report tells the launcher something: its kind, and a text or JSON.
 func (c *Client) Report(kind, text string) error {
@@ -273,7 +288,7 @@ func (c *Client) listen() {
 		case <-ticks.C:
 		}
 		if _, judge := awake.tick(); judge && c.agent.silence() > c.timing.silence {
-			c.lost(fmt.Errorf("its agent has not been heard for %v", c.agent.silence().Round(time.Millisecond)))
+			c.lost(fmt.Errorf("its agent sent no heartbeat for %v", c.agent.silence().Round(time.Millisecond)))
 			return
 		}
 	}

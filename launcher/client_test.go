@@ -42,7 +42,7 @@ func joined(t *testing.T) (*Client, *link) {
 }
 
 func TestAProcessThatIsNoRankIsToldSo(t *testing.T) {
-	if _, err := Join(); err == nil || !strings.Contains(err.Error(), "no rank of a run") {
+	if _, err := Join(); err == nil || !strings.Contains(err.Error(), "not a rank of a run") {
 		t.Errorf("joining nothing brings %v", err)
 	}
 }
@@ -58,7 +58,7 @@ func TestARankIsToldWhatItIs(t *testing.T) {
 
 func TestAnExchangeRefusesWhatItCannotCarry(t *testing.T) {
 	c, _ := joined(t)
-	if _, err := c.Exchange(context.Background(), "key", make([]byte, MaxValue+1)); err == nil || !strings.Contains(err.Error(), "65536 is the most") {
+	if _, err := c.Exchange(context.Background(), "key", make([]byte, MaxValue+1)); err == nil || !strings.Contains(err.Error(), "the limit is 65536") {
 		t.Errorf("too large a value brings %v", err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -66,7 +66,7 @@ func TestAnExchangeRefusesWhatItCannotCarry(t *testing.T) {
 	if _, err := c.Exchange(ctx, "key", nil); !errors.Is(err, context.Canceled) {
 		t.Errorf("a context that has ended brings %v", err)
 	}
-	if _, err := c.Exchange(context.Background(), "key", nil); err == nil || !strings.Contains(err.Error(), "one under way") {
+	if _, err := c.Exchange(context.Background(), "key", nil); err == nil || !strings.Contains(err.Error(), "already in progress") {
 		t.Errorf("a second exchange of the key brings %v", err)
 	}
 }
@@ -114,7 +114,7 @@ func TestAnAgentThatSpeaksGarbageIsALostPeerAndIsTold(t *testing.T) {
 			t.Fatalf("the agent was not told: %v", err)
 		}
 	}
-	if d := m.GetDone(); d.Code != exitLost || !strings.HasPrefix(d.Reason, "its agent speaks garbage to it: ") {
+	if d := m.GetDone(); d.Code != exitLost || !strings.HasPrefix(d.Reason, "its agent sent a malformed control message: ") {
 		t.Errorf("the agent was told %v", d)
 	}
 }

@@ -1,6 +1,13 @@
 package launcher
 
-import "context"
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"sync"
+)
 
 // ClusterPlacer starts agents on machines that need not share files or an
 // environment with the launcher.
@@ -20,4 +27,76 @@ type Request struct {
 	Environment func(node int) []string
 	// Status prints a line for the user, such as the resources still missing.
 	Status func(line string)
+}
+
+// Manual is a ClusterPlacer that prints the command to run on each node.
+type Manual struct{}
+
+// PlaceNodes implements ClusterPlacer.
+func (Manual) PlaceNodes(_ context.Context, r Request) ([]Placement, error) {
+	placements := make([]Placement, r.Nodes)
+	for i := range placements {
+		for _, v := range r.Environment(i) {
+			if token, ok := strings.CutPrefix(v, JoinVariable+"="); ok {
+				r.Status(fmt.Sprintf("on node %d, run: gofsdp agent --join %s", i, token))
+			}
+		}
+		placements[i] = &manualPlacement{ended: make(chan struct{})}
+	}
+	return placements, nil
+}
+
+// manualPlacement ends with the agent's stream. The launcher cannot kill such an
+// agent, which exits when it loses the stream.
+type manualPlacement struct {
+	ended chan struct{}
+	once  sync.Once
+}
+
+func (*manualPlacement) Running() bool            { return false }
+func (*manualPlacement) How() (string, bool)      { return "disconnected", true }
+func (p *manualPlacement) Ended() <-chan struct{} { return p.ended }
+func (p *manualPlacement) Kill()                  { p.once.Do(func() { close(p.ended) }) }
+
+// place starts the agents. If that fails, it records the failure and returns those
+// already started.
+func (g *gang) place(ctx context.Context) (placements []Placement) {
+	if g.job.Cluster != nil {
+		return g.placeOnCluster(ctx)
+	}
+	file, _ := filepath.Abs(controlPath(g.job.Dir)) // Run has checked this
+	for i := range g.nodes {
+		p, err := g.job.Placer.Place(agentEnvironment(file, i, g.job.Settings))
+		if err != nil {
+			g.fail(reason, -1, exitNoResources, "node %d: %v", i, err)
+			break
+		}
+		placements = append(placements, p)
+	}
+	return placements
+}
+
+func (g *gang) placeOnCluster(ctx context.Context) []Placement {
+	bounded, cancel := context.WithTimeout(ctx, g.job.StartWithin)
+	defer cancel()
+	placements, err := g.job.Cluster.PlaceNodes(bounded, Request{
+		Nodes: g.job.Nodes, RanksPerNode: g.job.Ranks, Status: g.status,
+		Environment: func(node int) []string {
+			t := newTicket(g.control, node, g.job.Settings)
+			t.Secret = g.tokens.issue(node)
+			return []string{JoinVariable + "=" + t.encode()}
+		},
+	})
+	var coded interface{ ExitCode() int }
+	switch {
+	case err == nil:
+		return placements
+	case ctx.Err() != nil:
+		g.interrupt(interruptionOf(ctx))
+	case errors.As(err, &coded):
+		g.fail(reason, -1, coded.ExitCode(), "%v", err)
+	default:
+		g.fail(reason, -1, exitNoResources, "%v", err)
+	}
+	return nil
 }

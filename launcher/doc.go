@@ -1,22 +1,17 @@
-// Package launcher runs the processes of one training run and sees to it that
-// they end together. It knows processes, nodes and messages; it knows no
-// tensors, no model and no collective, and imports of the project only record.
+// Package launcher starts and supervises the processes of one training run. It
+// must not know tensors, models or collectives.
 //
-// The launcher (Run) is one process a run. It starts an agent on each node
-// through a Placer. An agent (RunAgent) starts the node's ranks, watches them
-// and relays for them. A rank (Join) is one process with one device. Agents
-// reach the launcher by gRPC under TLS; ranks reach their agent by a socket that
-// they inherit, so nobody else can speak on it.
+// The launcher (Run) starts one agent per node, through a Placer or a
+// ClusterPlacer. An agent (RunAgent) starts the node's ranks and relays their
+// messages and output. A rank (Join) is one process with one device. Agents reach
+// the launcher by gRPC under TLS with a pinned key; ranks reach their agent through
+// an inherited socket. Nodes that do not share the run directory upload files to it.
 //
-// The start has two phases: all agents register, then each rank gets one Start.
-// From then on everybody beats: whoever has not been heard for seven tenths of
-// the deadline counts as lost, the rest of the deadline is for ending. A failure
-// of any process ends all. What caused it is the first failure that was not
-// itself a consequence: a rank that ended because of another says so by exit
-// code 6, and a rank that lost a peer (5) or waited for one in vain (4) waits for a
-// better reason to turn up.
+// Ranks start once all agents have registered. Every process then sends
+// heartbeats, and any failure ends the run. The root cause is the first failure
+// that is not a consequence of another: exit code 6 marks a consequence, and a lost
+// peer (5) or a timeout (4) yields to a more specific cause that arrives later.
 //
-// On Linux a process also dies with its parent, by a signal that the kernel
-// sends, so that nothing outlives kill -9 of any one of them. Elsewhere closed
-// sockets and missing beats do the same more slowly.
+// On Linux the kernel kills a process when its parent dies, so nothing outlives a
+// kill -9. Elsewhere closed sockets and heartbeat timeouts do the same, more slowly.
 package launcher

@@ -17,7 +17,7 @@ func (g *gang) give(rank int, give *pb.Give) {
 		g.exchanges[give.Key] = x
 	}
 	if x.given[rank] {
-		g.fail(reason, rank, exitFailure, "rank %d gave %q twice in one exchange", rank, give.Key)
+		g.fail(reason, rank, exitFailure, "rank %d entered barrier %q twice", rank, give.Key)
 		return
 	}
 	x.values[rank], x.given[rank] = give.Value, true
@@ -39,7 +39,7 @@ func (g *gang) checkExchanges() {
 			case g.stop != nil: // it left as it was asked to
 				g.fail(suspicion, g.stop.Rank, g.stop.Code, "%s", g.stop.Reason)
 			default:
-				g.fail(suspicion, r, exitFailure, "rank %d left while others exchange %q", r, key)
+				g.fail(suspicion, r, exitFailure, "rank %d exited while its peers wait at barrier %q", r, key)
 			}
 		}
 	}

@@ -110,7 +110,7 @@ func TestWhateverIsKilledOrStoppedEndsAllWithItsReason(t *testing.T) {
 
 // falseAlarm is what a run says that ends because the machine is so loaded that a
 // process was not heard in time. It is done again with a longer deadline.
-var falseAlarm = regexp.MustCompile(`has not been heard for|was stopped for|lost: .* code = Canceled|ended with exit code 6`)
+var falseAlarm = regexp.MustCompile(`sent no heartbeat for|was stopped for|lost: .* code = Canceled|ended with exit code 6`)
 
 func (c failureCase) run(t *testing.T) {
 	for within := time.Second; ; within *= 3 {
@@ -158,7 +158,7 @@ func (c failureCase) try(t *testing.T, within time.Duration) (alarm string) {
 		noteSlowest(c.String(), time.Since(acted))
 		// Its agents count from the last beat that they heard, it from what it
 		// last did, which may have been later.
-		time.Sleep(4 * timingOf(within).every)
+		time.Sleep(4 * Settings{Deadline: within}.timing().every)
 		acted = time.Now()
 		syscall.Kill(pid, syscall.SIGCONT)
 	}
@@ -212,14 +212,14 @@ func (c failureCase) outcome() (code int, why *regexp.Regexp) {
 	case c.process == "launcher":
 		return exitTerminated, regexp.MustCompile("^interrupted$")
 	case c.signal == syscall.SIGSTOP:
-		return exitHung, regexp.MustCompile("^" + who + " has not been heard for ")
+		return exitHung, regexp.MustCompile("^" + who + " sent no heartbeat for ")
 	case c.signal == syscall.SIGKILL:
 		return exitLost, regexp.MustCompile(killed)
 	case c.moment == ranksRun:
-		return exitLost, regexp.MustCompile("^" + who + " was told to end: interrupted$")
+		return exitLost, regexp.MustCompile("^" + who + " was shut down: interrupted$")
 	}
 	// A process that has just begun does not hear signals yet.
-	return exitLost, regexp.MustCompile("^" + who + " was told to end: interrupted$|" + killed)
+	return exitLost, regexp.MustCompile("^" + who + " was shut down: interrupted$|" + killed)
 }
 
 func TestARankThatEndsEndsAllWithItsReason(t *testing.T) {
@@ -233,12 +233,12 @@ func TestARankThatEndsEndsAllWithItsReason(t *testing.T) {
 		"resources that never came":                     {"done 3", 3, "rank 1: by its own word"},
 		"a hang that it found":                          {"done 4", 4, "rank 1: by its own word"},
 		"a lost device":                                 {"done 5", 5, "rank 1: by its own word"},
-		"because of another, but of nobody":             {"done 6", 5, "nobody said why: rank 1"},
-		"well, but too early":                           {"done 0", 1, "rank 1 left while others exchange \"step\""},
-		"without a word":                                {"exit 7", 1, "rank 1 ended with exit code 7 without a word"},
-		"well without a word":                           {"exit 0", 1, "rank 1 ended with exit code 0 without a word"},
+		"because of another, but of nobody":             {"done 6", 5, "no root cause was reported: rank 1"},
+		"well, but too early":                           {"done 0", 1, "rank 1 exited while its peers wait at barrier \"step\""},
+		"without a word":                                {"exit 7", 1, "rank 1 ended with exit code 7 without reporting a cause"},
+		"well without a word":                           {"exit 0", 1, "rank 1 ended with exit code 0 without reporting a cause"},
 		"in a panic, which is no mistake of the user's": {"panic 0", 1, "panic: out of its mind"},
-		"in garbage to its agent":                       {"garbage 0", 5, "rank 1 speaks garbage"},
+		"in garbage to its agent":                       {"garbage 0", 5, "rank 1 sent a malformed control message"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -315,7 +315,7 @@ func TestAnAgentThatNobodyAnswersEndsWithinTheDeadline(t *testing.T) {
 	}
 	var said strings.Builder
 	agent := exec.Command(os.Args[0], "agent")
-	agent.Env = append(os.Environ(), agentEnvironment(controlPath(dir), 0, hang)...)
+	agent.Env = append(os.Environ(), agentEnvironment(controlPath(dir), 0, Settings{Deadline: hang})...)
 	agent.Stderr = &said
 	began := time.Now()
 	agent.Run() // its error is the exit code
@@ -367,7 +367,7 @@ func TestAnAgentThatHearsNothingSaysSoAndEndsWithinTheDeadline(t *testing.T) {
 	}
 	agent := exec.Command(os.Args[0], "agent")
 	const within = hang
-	agent.Env = append(os.Environ(), agentEnvironment(controlPath(dir), 0, within)...)
+	agent.Env = append(os.Environ(), agentEnvironment(controlPath(dir), 0, Settings{Deadline: within})...)
 	began := time.Now()
 	agent.Run() // its error is the exit code
 	if took := time.Since(began); agent.ProcessState.ExitCode() != exitStopped || took > within+slack {
@@ -379,7 +379,7 @@ func TestAnAgentThatHearsNothingSaysSoAndEndsWithinTheDeadline(t *testing.T) {
 			why = l.Reason
 		}
 	}
-	if !strings.HasPrefix(why, "the launcher has not been heard for ") {
+	if !strings.HasPrefix(why, "the launcher sent no heartbeat for ") {
 		t.Errorf("the launcher was told %q", why)
 	}
 }
@@ -420,7 +420,7 @@ func TestASecondSignalEndsAllAtOnce(t *testing.T) {
 
 // TestABetterReasonReplacesASuspicion shows the order of reasons, without processes.
 func TestABetterReasonReplacesASuspicion(t *testing.T) {
-	g := newGang(&Job{Settings: Settings{Deadline: deadline}, Nodes: 1, Ranks: 3}, control{}, "")
+	g := newGang(&Job{Settings: Settings{Deadline: deadline}, Nodes: 1, Ranks: 3}, control{}, nil)
 	for _, c := range []struct {
 		weight, rank, want int
 		what               string
@@ -438,7 +438,7 @@ func TestABetterReasonReplacesASuspicion(t *testing.T) {
 	}
 }
 
-func TestWhoLosesAPeerThatLeftAsItWasAskedIsNoReason(t *testing.T) {
+func TestPeerLossDuringShutdownIsNotRootCause(t *testing.T) {
 	for _, c := range []struct {
 		code, want int
 		what       string
@@ -448,7 +448,7 @@ func TestWhoLosesAPeerThatLeftAsItWasAskedIsNoReason(t *testing.T) {
 		{exitHung, exitHung, "but not one that never comes"},
 		{exitFailure, exitFailure, "and not a failure of its own"},
 	} {
-		g := newGang(&Job{Settings: Settings{Deadline: deadline}, Nodes: 1, Ranks: 2}, control{}, "")
+		g := newGang(&Job{Settings: Settings{Deadline: deadline}, Nodes: 1, Ranks: 2}, control{}, nil)
 		g.started = true
 		g.interrupt(Outcome{Code: exitTerminated, Reason: "interrupted", Rank: -1})
 		g.done(0, &pb.Done{Code: exitInterrupted})

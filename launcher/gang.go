@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"time"
 
@@ -17,7 +18,8 @@ import (
 type gang struct {
 	job     *Job
 	control control
-	logs    string
+	tokens  *joinTokens
+	status  func(line string)
 	timing  timing
 
 	nodes     []*node
@@ -34,6 +36,7 @@ type node struct {
 	agent     *attendance // nil before it registers
 	left      bool        // its stream has ended
 	gone      bool        // its placement has
+	abandoned bool        // it is unreachable, so shutdown does not wait for it
 }
 
 type rankState struct {
@@ -41,36 +44,26 @@ type rankState struct {
 	exited bool
 }
 
-func newGang(job *Job, known control, logs string) *gang {
+func newGang(job *Job, known control, tokens *joinTokens) *gang {
 	return &gang{
-		job: job, control: known, logs: logs, timing: timingOf(job.Deadline),
+		job: job, control: known, tokens: tokens, timing: job.timing(),
 		nodes: make([]*node, job.Nodes), ranks: make([]rankState, job.Nodes*job.Ranks), exchanges: map[string]*exchange{},
 	}
 }
 
 // run places the agents and follows them to their end.
 func (g *gang) run(ctx context.Context, events <-chan event) Outcome {
-	gone := make(chan int)
+	late := time.After(g.job.StartWithin)
+	placements := g.place(ctx)
+	gone := make(chan int, len(placements))
 	over := make(chan struct{})
 	defer close(over)
-	file, err := filepath.Abs(controlPath(g.job.Dir))
-	if err != nil {
-		return Outcome{Code: exitFailure, Reason: err.Error(), Rank: -1}
-	}
-	for i := range g.nodes {
-		placement, err := g.job.Placer.Place(agentEnvironment(file, i, g.job.Deadline))
-		if err != nil {
-			g.fail(reason, -1, exitNoResources, "node %d: %v", i, err)
-			break
-		}
+	for i, placement := range placements {
 		g.nodes[i] = &node{placement: placement}
 		go func() {
 			select {
 			case <-placement.Ended():
-				select {
-				case gone <- i:
-				case <-over:
-				}
+				gone <- i
 			case <-over:
 			}
 		}()
@@ -78,13 +71,15 @@ func (g *gang) run(ctx context.Context, events <-chan event) Outcome {
 	ticks := time.NewTicker(g.timing.every)
 	defer ticks.Stop()
 	awake := wakefulness{g.timing, time.Now()}
-	late := time.After(g.job.StartWithin)
 	interrupted := ctx.Done()
 	var settled <-chan time.Time // when a failure has had its time
 	for !g.over() {
 		if g.cause != nil && settled == nil {
 			g.tellAll(&pb.ToAgent{Kind: &pb.ToAgent_Abort{Abort: &pb.Abort{Reason: g.cause.Reason}}})
-			settled = time.After(g.timing.grace + g.timing.grace/4)
+			settled = time.After(g.shutdownTime())
+		}
+		if settled == nil && g.succeeded() && g.disconnected() {
+			settled = time.After(teardownTimeout)
 		}
 		var act func()
 		select {
@@ -107,7 +102,7 @@ func (g *gang) run(ctx context.Context, events <-chan event) Outcome {
 		// one, nobody may be judged before all that was said has been read.
 		slept, judge := awake.tick()
 		if slept > 0 && g.cause == nil {
-			g.fail(reason, -1, exitHung, "the launcher was stopped for %v, longer than its agents wait", slept.Round(time.Millisecond))
+			g.fail(reason, -1, exitHung, "the launcher was stopped for %v, longer than the heartbeat timeout", slept.Round(time.Millisecond))
 			break
 		}
 		act()
@@ -136,7 +131,8 @@ func interruptionOf(ctx context.Context) Outcome {
 // late gives up when the agents have not come in time.
 func (g *gang) late() {
 	if !g.started {
-		g.fail(reason, -1, exitNoResources, "%d of %d nodes registered within %v; give them longer by launcher.start_within, or ask for fewer", g.registered(), len(g.nodes), g.job.StartWithin)
+		g.fail(reason, -1, exitNoResources, "%d of %d nodes registered within %v; check that they can reach the launcher at %s, or raise run.processes.start_within",
+			g.registered(), len(g.nodes), g.job.StartWithin, g.control.Address)
 	}
 }
 
@@ -157,29 +153,48 @@ func (g *gang) interrupt(why Outcome) {
 // told is for an agent or a rank whose process somebody told to end: its machine
 // is taken away, perhaps. All end well, and the run counts as one that lost it.
 func (g *gang) told(rank int, who string, t *pb.Told) {
-	g.interrupt(Outcome{Code: exitLost, Reason: fmt.Sprintf("%s was told to end: %s", who, t.How), Rank: rank})
+	g.interrupt(Outcome{Code: exitLost, Reason: fmt.Sprintf("%s was shut down: %s", who, t.How), Rank: rank})
 }
 
-// over says whether nobody is left.
+// over reports whether no agent is left to wait for.
 func (g *gang) over() bool {
-	for _, n := range g.nodes {
-		if n != nil && !n.gone {
-			return false
-		}
-	}
-	return true
+	return !slices.ContainsFunc(g.nodes, func(n *node) bool { return n != nil && !n.gone && !n.abandoned })
 }
 
-// end kills what is left, and returns when it is gone.
+// disconnected reports whether all agents have closed their streams.
+func (g *gang) disconnected() bool {
+	return !slices.ContainsFunc(g.nodes, func(n *node) bool { return n != nil && !n.left })
+}
+
+// shutdownTime is how long agents get to exit before they are killed.
+func (g *gang) shutdownTime() time.Duration {
+	d := g.timing.grace + g.timing.grace/4
+	if g.job.Cluster != nil && g.started {
+		d += g.timing.silence // to upload diagnostics
+	}
+	return d
+}
+
+// teardownTimeout bounds the wait for killed agents. A scheduler may need minutes
+// to notice an unreachable node, whose agent exits on its own heartbeat timeout.
+const teardownTimeout = 10 * time.Second
+
+// end kills the remaining agents and waits for them.
 func (g *gang) end() {
 	for _, n := range g.nodes {
 		if n != nil {
 			n.placement.Kill()
 		}
 	}
+	timeout := time.After(teardownTimeout)
 	for _, n := range g.nodes {
-		if n != nil {
-			<-n.placement.Ended()
+		if n == nil {
+			continue
+		}
+		select {
+		case <-n.placement.Ended():
+		case <-timeout:
+			return
 		}
 	}
 }
@@ -195,14 +210,23 @@ func (g *gang) take(e event) {
 	case e.message == nil && e.ended == nil:
 		if n.agent == nil {
 			n.agent, n.pulse = e.from, e.from.pulse
+			if g.job.Cluster != nil {
+				g.status(g.nodeName(i) + " joined")
+			}
 			g.start()
 		}
 	case e.from != n.agent: // a second agent of the node is not listened to
 	case e.ended != nil:
 		n.left = true
-		if !g.finished(i) && !errors.Is(e.ended, io.EOF) && n.placement != nil {
-			// How the agent ended is the better reason, if that is known soon.
-			g.fail(suspicion, -1, exitLost, "the agent of node %d was lost: %v", i, e.ended)
+		if !g.finished(i) && !errors.Is(e.ended, io.EOF) {
+			if n.abandoned = g.job.Cluster != nil; n.abandoned {
+				g.fail(reason, -1, exitLost, "the agent of %s was lost: its connection closed; check whether the pod was deleted, evicted or out of memory", g.nodeName(i))
+			} else { // its exit status follows at once and is the better reason
+				g.fail(suspicion, -1, exitLost, "the agent of node %d was lost: %v", i, e.ended)
+			}
+		}
+		if p, ok := n.placement.(*manualPlacement); ok {
+			p.Kill()
 		}
 	default:
 		g.hear(i, e.message)
@@ -219,12 +243,12 @@ func (g *gang) hear(node int, m *pb.AgentMessage) {
 	case *pb.AgentMessage_Lost:
 		switch r := int(k.Lost.Rank); {
 		case r < 0: // the agent gives up all, the launcher first
-			g.fail(reason, -1, int(k.Lost.Code), "the agent of node %d: %s", node, k.Lost.Reason)
+			g.fail(reason, -1, int(k.Lost.Code), "the agent of %s: %s", g.nodeName(node), k.Lost.Reason)
 		case g.owns(node, r):
 			g.fail(reason, r, int(k.Lost.Code), "%s", k.Lost.Reason)
 		}
 	case *pb.AgentMessage_Told:
-		g.told(-1, fmt.Sprintf("the agent of node %d", node), k.Told)
+		g.told(-1, "the agent of "+g.nodeName(node), k.Told)
 	case *pb.AgentMessage_FromRank:
 		r := int(k.FromRank.Rank)
 		if !g.owns(node, r) {
@@ -269,14 +293,14 @@ func (g *gang) exited(rank int, e *pb.Exited) {
 	s.exited = true
 	said := ""
 	if e.Last != "" {
-		said = "; its last words: " + e.Last
+		said = "; last output: " + e.Last
 	}
 	switch code := int(e.Code); {
 	case s.done != nil: // it has said all, whatever its process then did
 	case e.Signal != 0:
 		signal := syscall.Signal(e.Signal)
 		if signal == syscall.SIGKILL && said == "" {
-			said = " (by somebody, or for want of memory: see the kernel's log)"
+			said = " (possibly by the out-of-memory killer; check the kernel log)"
 		}
 		g.fail(reason, rank, exitLost, "rank %d was killed by signal %d (%v)%s", rank, e.Signal, signal, said)
 	case code == exitStopped, code == exitLost, code == exitNoResources, code == exitHung:
@@ -284,7 +308,7 @@ func (g *gang) exited(rank int, e *pb.Exited) {
 	case g.stop != nil && (code == exitInterrupted || code == exitTerminated):
 	default:
 		// A Go program that panics exits with 2, so only a word makes that the user's mistake.
-		g.fail(reason, rank, exitFailure, "rank %d ended with exit code %d without a word of why%s", rank, code, said)
+		g.fail(reason, rank, exitFailure, "rank %d ended with exit code %d without reporting a cause%s", rank, code, said)
 	}
 }
 
@@ -304,7 +328,7 @@ func (g *gang) lose(i int) {
 		}
 		// Where its ranks failed, the agent's own end says nothing more.
 		if g.cause == nil || g.cause.weight < reason {
-			g.fail(weight, -1, exitLost, "the agent of node %d %s %s", i, how, what)
+			g.fail(weight, -1, exitLost, "the agent of %s %s %s", g.nodeName(i), how, what)
 		}
 	}
 }
@@ -319,22 +343,23 @@ func (g *gang) finished(node int) bool {
 	return true
 }
 
-// listen fails for an agent that is silent. One that has not registered is, once
-// its process is known to be there; before, it is waited for.
+// listen checks the agents' heartbeats. A local agent is checked from the start of
+// its process; one on a cluster has until start_within to register.
 func (g *gang) listen() {
 	for i, n := range g.nodes {
-		if n == nil || n.gone || n.left {
+		if n == nil || n.gone || n.left || n.abandoned {
 			continue
 		}
-		if n.pulse == nil && n.placement.Running() {
+		if n.pulse == nil && g.job.Cluster == nil && n.placement.Running() {
 			n.pulse = newPulse()
 		}
 		if n.pulse == nil {
 			continue
 		}
 		if silent := n.pulse.silence(); silent > g.timing.silence {
-			g.fail(reason, -1, exitHung, "the agent of node %d has not been heard for %v: it is stopped, or its machine is", i, silent.Round(time.Millisecond))
-			n.placement.Kill() // it could not even hear that all is over
+			g.fail(reason, -1, exitHung, "the agent of %s sent no heartbeat for %v: it is suspended, its machine is down, or the network is partitioned", g.nodeName(i), silent.Round(time.Millisecond))
+			n.abandoned = true
+			n.placement.Kill()
 		}
 	}
 }
@@ -359,7 +384,11 @@ func (g *gang) start() {
 		hosts[r] = g.nodes[r/g.job.Ranks].agent.host
 	}
 	for i, n := range g.nodes {
-		message := &pb.StartRanks{Environment: g.job.Environment, Logs: g.logs}
+		message := &pb.StartRanks{Environment: g.job.Environment, Dir: g.job.Dir}
+		if g.job.Cluster != nil {
+			message.Dir, _ = filepath.Abs(g.job.Dir) // Run has checked this
+			message.ClockNs = time.Now().UnixNano()
+		}
 		for local := range g.job.Ranks {
 			message.Ranks = append(message.Ranks, &pb.Start{
 				Run: g.job.Run, Attempt: int32(g.job.Attempt),
@@ -368,6 +397,7 @@ func (g *gang) start() {
 				LocalRank: int32(local), LocalRanks: int32(g.job.Ranks),
 				Mesh: g.job.Mesh, Hosts: hosts, Secret: []byte(g.control.Secret),
 				Config: g.job.Config, DeadlineNs: int64(g.job.Deadline),
+				HeartbeatTimeoutNs: int64(g.job.HeartbeatTimeout), KillGraceNs: int64(g.job.KillGrace),
 			})
 		}
 		g.tell(i, n, &pb.ToAgent{Kind: &pb.ToAgent_Start{Start: message}})
@@ -387,6 +417,6 @@ func (g *gang) tell(i int, n *node, m *pb.ToAgent) {
 	select {
 	case n.agent.out <- m:
 	default:
-		g.fail(suspicion, -1, exitHung, "the agent of node %d does not read", i)
+		g.fail(suspicion, -1, exitHung, "the agent of node %d is not reading its control messages", i)
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"path/filepath"
 	"time"
@@ -28,12 +27,6 @@ const (
 	exitTerminated  = 143 // SIGTERM
 )
 
-// Settings are how patient a run is.
-type Settings struct {
-	Deadline    time.Duration `yaml:"deadline" default:"10s" min:"1s" max:"1h" help:"Time within which a process that hangs, is stopped or dies ends the run."`
-	StartWithin time.Duration `yaml:"start_within" default:"10m" min:"1s" max:"24h" help:"Time to wait for all nodes before the run is given up."`
-}
-
 // Job is one attempt at a run.
 type Job struct {
 	Settings
@@ -47,7 +40,8 @@ type Job struct {
 	Dir         string   // the run directory, which exists
 
 	Placer         Placer
-	Listen         string // address to listen at; "" is 127.0.0.1 at any port
+	Cluster        ClusterPlacer // used instead of Placer if set
+	Listen         string        // overrides Settings.Listen
 	Stdout, Stderr io.Writer
 	// OnReport is called with what ranks report, in each rank's order, and
 	// never twice at once. It may be nil, and must not block for long.
@@ -68,12 +62,12 @@ func (j *Job) check() error {
 		wrong = append(wrong, fmt.Errorf("a run of %d nodes with %d ranks each: both must be 1 or more", j.Nodes, j.Ranks))
 	}
 	if j.Deadline < 100*time.Millisecond {
-		wrong = append(wrong, fmt.Errorf("launcher.deadline: %v is too short for processes to answer in; take 1s or more", j.Deadline))
+		wrong = append(wrong, fmt.Errorf("launcher.deadline: %v is too short; use 1s or more", j.Deadline))
 	}
 	if j.StartWithin <= 0 {
-		wrong = append(wrong, fmt.Errorf("launcher.start_within: %v leaves no time to start; take 1s or more", j.StartWithin))
+		wrong = append(wrong, fmt.Errorf("launcher.start_within: %v is too short; use 1s or more", j.StartWithin))
 	}
-	if j.Placer == nil || j.Stdout == nil || j.Stderr == nil {
+	if j.Placer == nil && j.Cluster == nil || j.Stdout == nil || j.Stderr == nil {
 		wrong = append(wrong, errors.New("a job needs a Placer, Stdout and Stderr"))
 	}
 	return errors.Join(wrong...)
@@ -92,40 +86,40 @@ func Run(ctx context.Context, job Job) (Outcome, error) {
 		return Outcome{}, err
 	}
 	if err := os.MkdirAll(logs, 0o777); err != nil {
-		return Outcome{}, fmt.Errorf("making a folder for the ranks' output: %w", err)
+		return Outcome{}, fmt.Errorf("creating the log directory: %w", err)
 	}
-	address := job.Listen
-	if address == "" {
-		address = "127.0.0.1:0"
-	}
-	listener, err := net.Listen("tcp", address)
+	listener, address, err := job.listen()
 	if err != nil {
-		return Outcome{}, fmt.Errorf("listening for agents: %w", err)
+		return Outcome{}, err
 	}
 	known, certificate, err := newControl()
 	if err != nil {
 		listener.Close()
-		return Outcome{}, fmt.Errorf("making the run's key: %w", err)
+		return Outcome{}, fmt.Errorf("generating the run's TLS key: %w", err)
 	}
-	known.Address = listener.Addr().String()
+	known.Address = address
 	if err := known.write(job.Dir); err != nil {
 		listener.Close()
-		return Outcome{}, fmt.Errorf("writing how agents reach the launcher: %w", err)
+		return Outcome{}, fmt.Errorf("writing the control file: %w", err)
 	}
 	defer os.Remove(controlPath(job.Dir))
 
-	printer := newPrinter(job.Stdout, job.Stderr)
+	printer := newPrinter(job.Stdout, job.Stderr, logs)
 	defer printer.close()
+	for r := range job.Nodes * job.Ranks { // a rank that prints nothing has an empty log
+		appendLog(logs, r, nil)
+	}
 	service := &service{
-		control: known, timing: timingOf(job.Deadline), perNode: job.Ranks, printer: printer,
+		control: known, timing: job.timing(), tokens: &joinTokens{}, perNode: job.Ranks, printer: printer,
 		events: make(chan event), done: make(chan struct{}),
 	}
 	server := grpc.NewServer(
 		grpc.Creds(credentials.NewTLS(&tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{certificate}})),
-		grpc.StreamInterceptor(service.guard), grpc.MaxRecvMsgSize(maxMessage), grpc.MaxSendMsgSize(maxMessage),
+		grpc.MaxRecvMsgSize(maxMessage), grpc.MaxSendMsgSize(maxMessage),
 		grpc.ConnectionTimeout(job.Deadline), grpc.WaitForHandlers(true),
 	)
 	pb.RegisterControlServer(server, service)
+	pb.RegisterFilesServer(server, &fileService{control: known, dir: job.Dir})
 	served := make(chan struct{})
 	go func() {
 		defer close(served)
@@ -136,7 +130,8 @@ func Run(ctx context.Context, job Job) (Outcome, error) {
 		server.Stop()
 		<-served
 	}()
-	g := newGang(&job, known, logs)
+	g := newGang(&job, known, service.tokens)
+	g.status = func(line string) { printer.lines <- printedLine{rank: -1, text: []byte(line)} }
 	return g.run(ctx, service.events), nil
 }
 

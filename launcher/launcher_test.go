@@ -193,7 +193,7 @@ func TestStrangersAreRefusedAndDisturbNobody(t *testing.T) {
 	}
 	wrong = known
 	wrong.Fingerprint = strings.Repeat("0", 64)
-	if err := visit(wrong); err == nil || !strings.Contains(err.Error(), "not the run's own") {
+	if err := visit(wrong); err == nil || !strings.Contains(err.Error(), "TLS key does not match") {
 		t.Errorf("another's key brings %v", err)
 	}
 	if err := visit(known); status.Code(err) != codes.InvalidArgument {

@@ -39,7 +39,7 @@ type Local struct {
 // Place starts the agent at once.
 func (l Local) Place(environment []string) (Placement, error) {
 	if len(l.Command) == 0 {
-		return nil, fmt.Errorf("launcher.Local has no command to start an agent by")
+		return nil, fmt.Errorf("launcher.Local has no agent command")
 	}
 	command := exec.Command(l.Command[0], l.Command[1:]...)
 	command.Env = append(os.Environ(), environment...)

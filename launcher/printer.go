@@ -3,12 +3,14 @@ package launcher
 import (
 	"fmt"
 	"io"
+	"os"
+	"path/filepath"
 	"sync"
 )
 
-// printer writes the ranks' lines: rank 0's as they are, as it speaks for the
-// run, and the others' behind their number. It has a goroutine of its own, so
-// that a terminal that is held up stops nobody from beating.
+// printer appends each rank's output to its log file and prints it: rank 0's lines
+// as they are, the others' with a prefix. It has its own goroutine, so a blocked
+// terminal does not delay heartbeats.
 type printer struct {
 	out, err io.Writer
 	lines    chan printedLine
@@ -16,21 +18,24 @@ type printer struct {
 }
 
 type printedLine struct {
-	rank  int
+	rank  int // -1 for the launcher
 	error bool
 	text  []byte
 }
 
-func newPrinter(out, err io.Writer) *printer {
+func newPrinter(out, err io.Writer, logs string) *printer {
 	p := &printer{out: out, err: err, lines: make(chan printedLine, 256)}
 	p.done.Go(func() {
 		for l := range p.lines {
+			if l.rank >= 0 {
+				appendLog(logs, l.rank, append(l.text, '\n'))
+			}
 			to := p.out
 			if l.error {
 				to = p.err
 			}
 			prefix := ""
-			if l.rank != 0 {
+			if l.rank > 0 {
 				prefix = fmt.Sprintf("[rank %d] ", l.rank)
 			}
 			// What cannot be printed is still in the rank's log.
@@ -38,6 +43,15 @@ func newPrinter(out, err io.Writer) *printer {
 		}
 	})
 	return p
+}
+
+// appendLog ignores errors: a lost log line must not end a run.
+func appendLog(dir string, rank int, text []byte) {
+	f, err := os.OpenFile(filepath.Join(dir, fmt.Sprintf("rank-%d.log", rank)), os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o666)
+	if err == nil {
+		f.Write(text)
+		f.Close()
+	}
 }
 
 // close returns when all lines are written. No line may come after it.

@@ -5,14 +5,6 @@ import (
 	"time"
 )
 
-// timing divides a deadline: so much silence is a loss, then grace is left to
-// end well, before the rest goes to killing.
-type timing struct{ every, silence, grace time.Duration }
-
-func timingOf(deadline time.Duration) timing {
-	return timing{every: deadline / 20, silence: deadline * 7 / 10, grace: deadline * 2 / 10}
-}
-
 // pulse is when somebody was last heard. While what it said is being passed on,
 // it is not silent: then the one who waits is the reader.
 type pulse struct {

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"bytes"
 	"errors"
-	"fmt"
 	"io"
 	"os"
 	"os/exec"
@@ -40,13 +39,13 @@ type rank struct {
 
 	readers sync.WaitGroup
 	writer  sync.WaitGroup
-	log     *rankLog
+	stderr  stderrTail // owned by its reader until that ends
 }
 
 // startRank starts a rank's process and the goroutines that follow it.
 func startRank(a *agent, all *pb.StartRanks, start *pb.Start, shared []*os.File) (*rank, error) {
 	if len(a.command) == 0 {
-		return nil, errors.New("the agent was given no command to start ranks by")
+		return nil, errors.New("the agent has no rank command")
 	}
 	ours, theirs, err := linkPair()
 	if err != nil {
@@ -67,12 +66,7 @@ func startRank(a *agent, all *pb.StartRanks, start *pb.Start, shared []*os.File)
 		}
 		environment = append(environment, own...)
 	}
-	log, err := newRankLog(all.Logs, start.Rank)
-	if err != nil {
-		ours.Close()
-		return nil, err
-	}
-	r := &rank{start: start, link: ours, pulse: newPulse(), out: make(chan *pb.ToRank, 64), left: make(chan struct{}), log: log}
+	r := &rank{start: start, link: ours, pulse: newPulse(), out: make(chan *pb.ToRank, 64), left: make(chan struct{})}
 	command := exec.Command(a.command[0], a.command[1:]...)
 	command.Env = append(environment, rankVariable+"="+strconv.Itoa(firstInherited))
 	command.ExtraFiles = inherited
@@ -84,7 +78,6 @@ func startRank(a *agent, all *pb.StartRanks, start *pb.Start, shared []*os.File)
 	}
 	if err != nil {
 		ours.Close()
-		log.close()
 		for _, f := range outputs {
 			f.Close()
 		}
@@ -140,7 +133,7 @@ func (r *rank) hear(a *agent) {
 		m := &pb.RankMessage{}
 		if err := r.link.read(m); err != nil {
 			if foreign(err) {
-				a.say(lostMessage(r.start.Rank, exitLost, "rank %d speaks garbage to its agent: %v", r.start.Rank, err))
+				a.say(lostMessage(r.start.Rank, exitLost, "rank %d sent a malformed control message: %v", r.start.Rank, err))
 			}
 			return // its process has ended, or is silent from now on
 		}
@@ -165,7 +158,9 @@ func (r *rank) relay(a *agent, from io.Reader, isError bool) {
 		line, err := in.ReadSlice('\n')
 		if len(line) > 0 {
 			text := bytes.Clone(bytes.TrimSuffix(line, []byte("\n")))
-			r.log.line(text, isError)
+			if isError {
+				r.stderr.add(text)
+			}
 			a.say(&pb.AgentMessage{Kind: &pb.AgentMessage_Line{Line: &pb.Line{Rank: r.start.Rank, Error: isError, Text: text}}})
 		}
 		if err != nil && !errors.Is(err, bufio.ErrBufferFull) {
@@ -192,7 +187,7 @@ func (r *rank) kill() {
 // exit says how the rank ended. One that the agent killed did so because of
 // another, or of what has been said already.
 func (r *rank) exit() *pb.Exited {
-	e := &pb.Exited{Rank: r.start.Rank, Code: int32(r.child.code), Signal: int32(r.child.signal), Last: r.log.last()}
+	e := &pb.Exited{Rank: r.start.Rank, Code: int32(r.child.code), Signal: int32(r.child.signal), Last: string(r.stderr.line)}
 	if r.killed.Load() {
 		e.Code, e.Signal = exitStopped, 0
 	}
@@ -203,50 +198,18 @@ func (r *rank) close() {
 	close(r.left)
 	r.link.Close() // ends a write that nobody reads
 	r.writer.Wait()
-	r.log.close()
 }
 
-// rankLog is a rank's file of all that it wrote, and its last words.
-type rankLog struct {
-	mutex sync.Mutex
-	file  *os.File // nil for none
-	words []byte
+// stderrTail keeps the line of a rank's stderr that best explains its exit: the
+// first line of a Go panic, or else the last line.
+type stderrTail struct {
+	line  []byte
 	fatal bool
 }
 
-func newRankLog(folder string, rank int32) (*rankLog, error) {
-	if folder == "" {
-		return &rankLog{}, nil
-	}
-	file, err := os.OpenFile(logPath(folder, rank), os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o666)
-	if err != nil {
-		return nil, fmt.Errorf("opening its log: %w", err)
-	}
-	return &rankLog{file: file}, nil
-}
-
-// line notes a line. Of standard error it keeps the last for the reason, or the
-// one by which Go begins a panic.
-func (l *rankLog) line(text []byte, isError bool) {
-	l.mutex.Lock()
-	defer l.mutex.Unlock()
-	if l.file != nil {
-		l.file.Write(append(bytes.Clone(text), '\n')) // a full disk must not end a run
-	}
-	if isError && !l.fatal && len(bytes.TrimSpace(text)) > 0 {
-		l.words = text[:min(len(text), 1000)]
-		l.fatal = bytes.HasPrefix(text, []byte("panic: ")) || bytes.HasPrefix(text, []byte("fatal error: "))
-	}
-}
-
-func (l *rankLog) last() string {
-	l.mutex.Lock()
-	defer l.mutex.Unlock()
-	return string(bytes.ToValidUTF8(l.words, []byte("?")))
-}
-
-func (l *rankLog) close() {
-	if l.file != nil {
-		l.file.Close()
+func (t *stderrTail) add(text []byte) {
+	if !t.fatal && len(bytes.TrimSpace(text)) > 0 {
+		t.line = bytes.ToValidUTF8(text[:min(len(text), 1000)], []byte("?"))
+		t.fatal = bytes.HasPrefix(text, []byte("panic: ")) || bytes.HasPrefix(text, []byte("fatal error: "))
 	}
 }

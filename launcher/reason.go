@@ -34,7 +34,7 @@ func (g *gang) outcome() Outcome {
 	case g.stop != nil && !g.succeeded():
 		return *g.stop
 	case g.cause != nil:
-		return Outcome{Code: exitLost, Reason: "nobody said why: " + g.cause.Reason, Rank: g.cause.Rank}
+		return Outcome{Code: exitLost, Reason: "no root cause was reported: " + g.cause.Reason, Rank: g.cause.Rank}
 	}
 	return Outcome{Rank: -1}
 }
@@ -49,9 +49,21 @@ func (g *gang) succeeded() bool {
 	return true
 }
 
+// nodeName names a node in messages; on a cluster, with its host.
+func (g *gang) nodeName(i int) string {
+	if n := g.nodes[i]; g.job.Cluster != nil && n != nil && n.agent != nil {
+		return fmt.Sprintf("node %d (%s, %s)", i, n.agent.name, n.agent.host)
+	}
+	return fmt.Sprintf("node %d", i)
+}
+
 // fail notes a failure, and keeps the better reason.
 func (g *gang) fail(weight, rank, code int, format string, args ...any) {
 	if g.cause == nil || weight > g.cause.weight {
-		g.cause = &failure{Outcome{Code: code, Reason: fmt.Sprintf(format, args...), Rank: rank}, weight}
+		text := fmt.Sprintf(format, args...)
+		if rank >= 0 && g.job.Cluster != nil {
+			text = g.nodeName(rank/g.job.Ranks) + ": " + text
+		}
+		g.cause = &failure{Outcome{Code: code, Reason: text, Rank: rank}, weight}
 	}
 }

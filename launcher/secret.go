@@ -20,6 +20,8 @@ import (
 	"path/filepath"
 	"time"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/metadata"
 
 	"github.com/gofsdp/gofsdp/record"
@@ -74,7 +76,7 @@ func (c control) write(dir string) error {
 func readControl(path string) (c control, err error) {
 	text, err := os.ReadFile(path)
 	if err != nil {
-		return c, fmt.Errorf("reading how to reach the launcher: %w", err)
+		return c, fmt.Errorf("reading the control file: %w", err)
 	}
 	if err := json.Unmarshal(text, &c); err != nil {
 		return c, fmt.Errorf("reading %s: %w", path, err)
@@ -93,7 +95,7 @@ func (c control) clientTLS() *tls.Config {
 		VerifyConnection: func(state tls.ConnectionState) error {
 			sum := sha256.Sum256(state.PeerCertificates[0].Raw)
 			if !same(hex.EncodeToString(sum[:]), c.Fingerprint) {
-				return errors.New("the launcher's key is not the run's own: somebody else listens at its address, or the control file is of another run")
+				return errWrongKey
 			}
 			return nil
 		},
@@ -107,11 +109,25 @@ func (c control) GetRequestMetadata(context.Context, ...string) (map[string]stri
 
 func (control) RequireTransportSecurity() bool { return true }
 
-// proven says whether a caller has shown the secret.
-func (c control) proven(ctx context.Context) bool {
-	shown := metadata.ValueFromIncomingContext(ctx, secretHeader)
-	return len(shown) == 1 && same(shown[0], c.Secret)
+// proven reports whether the caller presented the run's secret.
+func (c control) proven(ctx context.Context) bool { return same(presentedSecret(ctx), c.Secret) }
+
+func presentedSecret(ctx context.Context) string {
+	if values := metadata.ValueFromIncomingContext(ctx, secretHeader); len(values) == 1 {
+		return values[0]
+	}
+	return ""
 }
+
+// dial returns a new connection to the launcher, which connects on first use.
+func (c control) dial() (*grpc.ClientConn, error) {
+	return grpc.NewClient("passthrough:///"+c.Address,
+		grpc.WithTransportCredentials(credentials.NewTLS(c.clientTLS())), grpc.WithPerRPCCredentials(c),
+		grpc.WithNoProxy(), // HTTPS_PROXY is for traffic that leaves the cluster
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessage), grpc.MaxCallSendMsgSize(maxMessage)))
+}
+
+var errWrongKey = errors.New("the TLS key does not match: the join token or control file belongs to another run")
 
 // Key returns a key that the ranks of a run have alike and nobody else, for one
 // use: who learns it learns neither the run's secret nor the keys of other uses.

@@ -15,6 +15,7 @@ import (
 type service struct {
 	pb.UnimplementedControlServer
 	control control
+	tokens  *joinTokens
 	timing  timing
 	perNode int // ranks
 	printer *printer
@@ -26,6 +27,7 @@ type service struct {
 type attendance struct {
 	node  int
 	host  string
+	name  string
 	out   chan *pb.ToAgent // to the agent
 	pulse *pulse
 }
@@ -38,16 +40,12 @@ type event struct {
 	ended   error
 }
 
-// guard refuses callers that do not know the secret, before anything is read.
-func (s *service) guard(server any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
-	if !s.control.proven(stream.Context()) {
-		return status.Error(codes.Unauthenticated, "the secret is not this run's")
-	}
-	return handle(server, stream)
-}
-
 // Attend serves one agent until its stream ends.
 func (s *service) Attend(stream grpc.BidiStreamingServer[pb.AgentMessage, pb.ToAgent]) error {
+	node, redeemed := s.tokens.redeem(presentedSecret(stream.Context()))
+	if !redeemed && !s.control.proven(stream.Context()) {
+		return status.Error(codes.Unauthenticated, "the join token is invalid or was already used; each token admits one agent, once")
+	}
 	first, err := stream.Recv()
 	if err != nil {
 		return err
@@ -56,7 +54,10 @@ func (s *service) Attend(stream grpc.BidiStreamingServer[pb.AgentMessage, pb.ToA
 	if register == nil {
 		return status.Error(codes.InvalidArgument, "an agent begins by registering")
 	}
-	a := &attendance{node: int(register.Node), host: register.Host, out: make(chan *pb.ToAgent, 64), pulse: newPulse()}
+	if !redeemed {
+		node = int(register.Node)
+	}
+	a := &attendance{node: node, host: register.Host, name: register.Name, out: make(chan *pb.ToAgent, 64), pulse: newPulse()}
 	left := make(chan struct{})
 	var sender sync.WaitGroup
 	defer sender.Wait() // nothing may be sent once this returns

@@ -264,7 +264,7 @@ func (f failure) outcomes() (all []outcome) {
 	case f.process == "launcher" && f.kind == "SIGSTOP":
 		add(4, `the launcher was stopped for .*`)
 		// It counts from what it did last, its agents from what they heard last.
-		add(4, `the agent of node \d: the launcher has not been heard for .*`)
+		add(4, `the agent of node \d: the launcher sent no heartbeat for .*`)
 	case f.process == "launcher" && f.kind == "SIGTERM":
 		add(exitTerminated, "")
 	case f.process == "launcher": // garbage, too, which changes nothing
@@ -274,17 +274,17 @@ func (f failure) outcomes() (all []outcome) {
 	case f.kind == garbage && f.speaksTCP():
 		add(5, `rank \d: .* malformed .*`)
 	case f.kind == garbage:
-		add(5, who+` speaks garbage to its agent: .*`)
-		add(5, `rank \d: its agent speaks garbage to it: .*`)
+		add(5, who+` sent a malformed control message: .*`)
+		add(5, `rank \d: its agent sent a malformed control message: .*`)
 	case f.kind == "SIGSTOP":
-		add(4, who+` has not been heard for .*`)
+		add(4, who+` sent no heartbeat for .*`)
 		if _, n, rank := strings.Cut(f.process, "rank "); rank { // its peers may notice first
 			add(4, `rank \d: .* for ranks \[`+n+`\]: collective timeout.*`)
 		}
 	case f.kind == "SIGKILL":
 		add(5, who+` was killed by signal 9 .*`)
 	default:
-		add(5, who+` was told to end: interrupted by `+f.kind)
+		add(5, who+` was shut down: interrupted by `+f.kind)
 		if f.moment == placed || f.moment == loading { // before it hears signals
 			add(5, fmt.Sprintf(`%s was killed by signal %d .*`, who, signal))
 		}

@@ -65,7 +65,7 @@ var allLosses = []loss{
 	// Its peers may notice first.
 	{"rank", syscall.SIGSTOP, waited, exitHung, `^gofsdp: (rank \d has not been heard for |rank \d: .* for ranks \[\d\]: collective timeout)`},
 	{"agent", syscall.SIGKILL, unwaited, exitLost, `^gofsdp: the agent of node \d was killed by signal 9 `},
-	{"agent", syscall.SIGSTOP, waited, exitHung, `^gofsdp: the agent of node \d has not been heard for `},
+	{"agent", syscall.SIGSTOP, waited, exitHung, `^gofsdp: the agent of node \d sent no heartbeat for `},
 	{"launcher", syscall.SIGKILL, unwaited, -1, `^$`},
 	{"launcher", syscall.SIGSTOP, waited, exitHung, `^gofsdp: the launcher was stopped for `},
 }
