@@ -16,11 +16,11 @@ import (
 // the work; Scaling and Run say where and how it runs, and --cluster replaces
 // those two alone.
 type Config struct {
-	Model   string         `yaml:"model" default:"tiny" help:"A directory with a Hugging Face config.json; a built-in shape, which needs no download (tiny, smollm2-135m, qwen3-0.6b, qwen2.5-0.5b, -1.5b, -3b, -7b); or a Hub name such as Qwen/Qwen2.5-1.5B, found in the local Hugging Face cache."`
-	Data    data.Settings  `yaml:"data" help:"The text, and how it is cut into sequences."`
-	Train   train.Settings `yaml:"train" help:"The training itself."`
-	Scaling Scaling        `yaml:"scaling" help:"What computes."`
-	Run     Run            `yaml:"run" help:"Where the run leaves its files."`
+	Model   string         `yaml:"model" default:"tiny" help:"A directory in Hugging Face format; a Hub name such as Qwen/Qwen2.5-1.5B, which is downloaded into the Hugging Face cache; or a built-in architecture with random weights (tiny, smollm2-135m, qwen3-0.6b, qwen2.5-0.5b, -1.5b, -3b, -7b)."`
+	Data    data.Settings  `yaml:"data" help:"The dataset and how it is packed into sequences."`
+	Train   train.Settings `yaml:"train" help:"Batch size, optimizer, schedule and evaluation."`
+	Scaling Scaling        `yaml:"scaling" help:"Ranks, nodes, devices and sharding."`
+	Run     Run            `yaml:"run" help:"The run directory and process supervision."`
 }
 
 // Cluster names the sections that --cluster replaces.
@@ -28,25 +28,25 @@ var Cluster = []string{"scaling", "run"}
 
 // Scaling says what computes. Its name is Ray Train's.
 type Scaling struct {
-	Workers   int           `yaml:"num_workers" default:"1" min:"1" max:"65536" help:"Ranks: processes that train together, each with a part of every batch."`
-	Nodes     int           `yaml:"nodes" default:"1" min:"1" max:"65536" help:"Nodes that the ranks are on, the same number on each; all are processes of this machine, with an agent for each node."`
-	Sharding  fsdp.Sharding `yaml:"sharding" help:"What several ranks share, and how."`
-	Device    string        `yaml:"device" default:"auto" enum:"auto,cpu,cuda,sim" help:"What computes: the cpu; cuda, an NVIDIA GPU for each rank, its node's by the rank's place on it; or sim, simulated GPUs, which are for tests and only in a program that was built with them (go build -tags sim). auto takes GPUs where every rank's machine has one for it, CPUs where none has, and refuses a mixture."`
-	Graphs    string        `yaml:"graphs" default:"auto" enum:"auto,on,off" help:"Hand a GPU the operations between two waits as one CUDA graph, which costs the host less than one by one; auto does so on GPUs, and on refuses to compute on anything else."`
-	NCCL      nccl.Settings `yaml:"nccl" help:"How ranks on GPUs reach each other, which they do by NVIDIA's NCCL."`
-	Transport string        `yaml:"transport" default:"auto" enum:"auto,shared,tcp" help:"How ranks of one node reach each other on CPUs: by shared memory or over TCP; auto shares memory where the system has it, which is Linux. Ranks of different nodes always use TCP."`
-	Threads   int           `yaml:"threads" default:"0" min:"0" max:"1024" help:"Threads of each rank that compute; 0 divides all cores that the process may use among the ranks. The number changes no result."`
-	BindCores bool          `yaml:"bind_cores" default:"true" help:"Give each rank cores of its own where the threads of a node's ranks are as many as its cores. Turn it off where other programs compute, too."`
-	ISA       string        `yaml:"isa" default:"auto" enum:"auto,generic,avx2,avx512,avx512bf16" help:"Instruction set of the kernels; auto takes the best of the machine."`
+	Workers   int           `yaml:"num_workers" default:"1" min:"1" max:"65536" help:"World size: the number of ranks, each one process with one device."`
+	Nodes     int           `yaml:"nodes" default:"1" min:"1" max:"65536" help:"Number of nodes, each with the same number of ranks. gofsdp submit places them on Ray workers; gofsdp train runs them all on this machine."`
+	Sharding  fsdp.Sharding `yaml:"sharding" help:"How parameters, gradients and optimizer state are sharded."`
+	Device    string        `yaml:"device" default:"auto" enum:"auto,cpu,cuda,sim" help:"cpu; cuda, one NVIDIA GPU per rank; or sim, simulated GPUs for tests (needs go build -tags sim). auto uses GPUs if every rank has one and CPUs if none has, and rejects a mix."`
+	Graphs    string        `yaml:"graphs" default:"auto" enum:"auto,on,off" help:"Launch kernels as CUDA graphs, which reduces host overhead. auto enables them on GPUs; on also rejects a run on CPUs."`
+	NCCL      nccl.Settings `yaml:"nccl" help:"NCCL settings, for collectives between GPUs."`
+	Transport string        `yaml:"transport" default:"auto" enum:"auto,shared,tcp" help:"Transport between CPU ranks of one node: shared memory or TCP. auto uses shared memory on Linux. CPU ranks on different nodes always use TCP."`
+	Threads   int           `yaml:"threads" default:"0" min:"0" max:"1024" help:"Compute threads per CPU rank; 0 divides a machine's cores among its ranks. It does not affect results."`
+	BindCores bool          `yaml:"bind_cores" default:"true" help:"Pin each rank to its own cores when a node's threads equal its cores. Turn it off on a busy machine."`
+	ISA       string        `yaml:"isa" default:"auto" enum:"auto,generic,avx2,avx512,avx512bf16" help:"Instruction set of the CPU kernels; auto uses the best one that all nodes support."`
 }
 
 // Run says where a run leaves its files. Its names are Ray Train's.
 type Run struct {
-	Name        string `yaml:"name" default:"" help:"Name of the run's directory, which must not exist; empty takes a new numbered one."`
-	StoragePath string `yaml:"storage_path" default:"runs" help:"Directory in which the run's directory is made."`
-	Trace       string `yaml:"trace" default:"" help:"Steps of which the run's directory gets a trace of all operations, trace.json, to be opened in Perfetto: FIRST-LAST, or a number of steps, which begin with the third; empty takes none."`
+	Name        string `yaml:"name" default:"" help:"Name of the run directory, which must not exist; empty creates a numbered one."`
+	StoragePath string `yaml:"storage_path" default:"runs" help:"Parent directory of the run directory."`
+	Trace       string `yaml:"trace" default:"" help:"Steps to record in trace.json, for Perfetto: FIRST-LAST, or a count starting at step 3; empty records none."`
 
-	Processes launcher.Settings `yaml:"processes" help:"How patient several ranks are with each other."`
+	Processes launcher.Settings `yaml:"processes" help:"Startup and failure-detection timeouts, and control-plane addresses."`
 }
 
 // Check returns what is wrong between sections.
@@ -91,7 +91,7 @@ func (r Run) Check() []error {
 	case r.StoragePath == "":
 		errs = append(errs, fmt.Errorf("run.storage_path: is empty; name a directory, such as runs"))
 	case strings.Contains(r.StoragePath, "://"):
-		errs = append(errs, fmt.Errorf("run.storage_path: %s is no directory of this machine", r.StoragePath))
+		errs = append(errs, fmt.Errorf("run.storage_path: %s is a URI; only directories are supported", r.StoragePath))
 	}
 	if r.Name == "." || r.Name == ".." || strings.ContainsAny(r.Name, "/\\\x00") {
 		errs = append(errs, fmt.Errorf("run.name: %q is not the name of a single directory; its parents go into run.storage_path", r.Name))

@@ -101,6 +101,9 @@ func runAgent(told context.Context, command []string, of Node) (code int, err er
 	}()
 	err = a.run(told, received, lost)
 	a.closeScratch(err == nil)
+	if t.remote && a.aborted && err == nil { // whoever reads this node's log has no other explanation
+		fmt.Fprintf(os.Stderr, "the run failed: %s\n", a.abortReason)
+	}
 	// What was said last must arrive before the process is gone, if anybody listens.
 	patience := a.timing.silence
 	if err != nil {
@@ -140,11 +143,12 @@ type agent struct {
 	scratch  string  // stands in for a run directory that the node does not share
 	startErr error   // reported in place of starting the ranks
 
-	ranks   []*rank
-	running int
-	saying  sync.WaitGroup
-	aborted bool
-	killAt  <-chan time.Time
+	ranks       []*rank
+	running     int
+	saying      sync.WaitGroup
+	aborted     bool
+	abortReason string
+	killAt      <-chan time.Time
 }
 
 // say queues a message for the launcher.
@@ -283,7 +287,7 @@ func (a *agent) abort(reason string) {
 	if a.aborted {
 		return
 	}
-	a.aborted = true
+	a.aborted, a.abortReason = true, reason
 	a.tellAll(&pb.ToRank{Kind: &pb.ToRank_Abort{Abort: &pb.Abort{Reason: reason}}})
 	a.killAt = time.After(a.timing.grace)
 }

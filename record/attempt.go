@@ -69,9 +69,8 @@ type attempts struct {
 	Attempts []Attempt `json:"attempts"`
 }
 
-// WriteAttempts writes attempts.json, in place of an earlier one. It is the
-// launcher's part of the record while the first rank has run.json, so that no
-// file has two writers; Conclude brings them together.
+// WriteAttempts replaces attempts.json, which exists while a run of several processes
+// is in progress. Conclude removes it.
 func (d *Dir) WriteAttempts(list []Attempt) error {
 	return writeJSON(d.AttemptsFile(), attempts{AttemptsFormat, list})
 }

@@ -94,6 +94,9 @@ func Open(path string) (*Dir, error) {
 	return d, nil
 }
 
+// At returns a directory with the layout of a run, without checking what it holds.
+func At(path string) *Dir { return &Dir{path: path} }
+
 // NextNumbered makes a new empty directory parent/prefix-NNNN with the number
 // after the highest that is there, beginning with 0001, and returns its path.
 // Several processes may ask at once: each gets its own.

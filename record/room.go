@@ -25,9 +25,21 @@ func Vacant(path string) error {
 // CheckSpace returns an error where the disk that holds path, which need not
 // exist yet, has fewer than bytes free.
 func CheckSpace(path string, bytes int64) error {
+	free, err := FreeSpace(path)
+	if err != nil {
+		return err
+	}
+	if free < bytes {
+		return fmt.Errorf("run directory %s: the run will write at least %d bytes and the disk has %d free: free some space or change run.storage_path", path, bytes, free)
+	}
+	return nil
+}
+
+// FreeSpace returns the bytes available on the disk of path, which need not exist.
+func FreeSpace(path string) (int64, error) {
 	at, err := filepath.Abs(path)
 	if err != nil {
-		return fmt.Errorf("run directory %s: %w", path, err)
+		return 0, fmt.Errorf("run directory %s: %w", path, err)
 	}
 	var fs unix.Statfs_t
 	for {
@@ -37,10 +49,7 @@ func CheckSpace(path string, bytes int64) error {
 		at = filepath.Dir(at)
 	}
 	if err != nil {
-		return fmt.Errorf("run directory %s: free space of %s: %w", path, at, err)
+		return 0, fmt.Errorf("run directory %s: free space of %s: %w", path, at, err)
 	}
-	if free := int64(fs.Bavail) * int64(fs.Bsize); free < bytes {
-		return fmt.Errorf("run directory %s: the run will write at least %d bytes and the disk has %d free: free some space or change run.storage_path", path, bytes, free)
-	}
-	return nil
+	return int64(fs.Bavail) * int64(fs.Bsize), nil
 }

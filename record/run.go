@@ -27,12 +27,15 @@ type Run struct {
 	Threads    Value[int]        `json:"threads"`     // threads that computed, all ranks of the host together
 	Mesh       Value[string]     `json:"mesh"`        // ranks across nodes and within one, such as "2x4"
 	Strategy   Value[string]     `json:"strategy"`    // what the ranks sharded
-	Attempts   []Attempt         `json:"attempts"`    // the starts of its processes; empty while attempts.json is there
+	Attempts   []Attempt         `json:"attempts"`    // the starts of its processes
 	ConfigHash Value[string]     `json:"config_hash"` // of config.yaml, as Hash gives it
 	Model      Model             `json:"model"`
 	Data       Data              `json:"data"`
 	Seeds      map[string]uint64 `json:"seeds"` // by use
 	Figures    Figures           `json:"figures"`
+
+	SharedStorage      Value[bool] `json:"shared_storage,omitzero"`             // all nodes could write to the run directory
+	InfrastructureOnly bool        `json:"infrastructure_check_only,omitempty"` // the tokens were random
 }
 
 // Model is which model was trained.
@@ -73,6 +76,13 @@ type Figures struct {
 	BitsPerByte         Value[float64] `json:"bits_per_byte"`          // of the held-out text
 	BaselineBitsPerByte Value[float64] `json:"baseline_bits_per_byte"` // of the byte model, on the same text
 	PeakMemory          Value[int64]   `json:"peak_memory_bytes"`      // of the process
+
+	// Transport is what carried the collectives of several ranks: "efa", "tcp", "shm" and
+	// so on, followed by " (simulated)" on the simulator. On GPUs it comes from NCCL's logs.
+	Transport Value[string] `json:"transport,omitzero"`
+	// The EFA adapters' counters during training, summed over the nodes.
+	EFABytesSent     Value[int64] `json:"efa_bytes_sent,omitzero"`
+	EFABytesReceived Value[int64] `json:"efa_bytes_received,omitzero"`
 }
 
 // State says how a run ended, or that it has not.

@@ -44,12 +44,10 @@ func (s Settings) NewPlan(cfg model.Config, seqLen int) (*fsdp.Plan, error) {
 // A micro-batch beyond what any device holds is refused before it is planned,
 // which would take minutes.
 func (s Settings) NewPlanOver(ranks, rank int, sharding fsdp.Sharding, cfg model.Config, seqLen int) (*fsdp.Plan, error) {
-	if s.Batch%ranks != 0 {
-		return nil, fmt.Errorf("train.batch: %d sequences cannot be divided among %d ranks", s.Batch, ranks)
+	if err := s.CheckBatch(ranks); err != nil {
+		return nil, err
 	}
-	if s.Batch /= ranks; s.MicroBatch > 0 && s.Batch%s.MicroBatch != 0 {
-		return nil, fmt.Errorf("train.micro_batch: %d does not divide the %d sequences of a rank", s.MicroBatch, s.Batch)
-	}
+	s.Batch /= ranks
 	if seqLen > cfg.MaxPositions {
 		return nil, fmt.Errorf("data.sequence_length: %d tokens are more than the model's %d positions (max_position_embeddings)", seqLen, cfg.MaxPositions)
 	}
@@ -69,6 +67,18 @@ func (s Settings) NewPlanOver(ranks, rank int, sharding fsdp.Sharding, cfg model
 	}
 	o.Rank, o.MicroBatches = rank, s.Batch/o.Seqs
 	return fsdp.NewPlan(o)
+}
+
+// CheckBatch returns an error if the batch does not divide into whole micro-batches
+// for this many ranks.
+func (s Settings) CheckBatch(ranks int) error {
+	if s.Batch%ranks != 0 {
+		return fmt.Errorf("train.batch: %d sequences cannot be divided among %d ranks", s.Batch, ranks)
+	}
+	if s.Batch /= ranks; s.MicroBatch > 0 && s.Batch%s.MicroBatch != 0 {
+		return fmt.Errorf("train.micro_batch: %d does not divide the %d sequences of a rank", s.MicroBatch, s.Batch)
+	}
+	return nil
 }
 
 // CheckRows returns an error where a micro-batch is beyond what any device
@@ -111,6 +121,14 @@ func CheckMemory(p *fsdp.Plan, info device.Info, ranks int) error {
 // SetWeights fills an engine from files, or where weights is nil with fresh
 // values from seed, on all cores.
 func SetWeights(e *fsdp.Engine, weights *checkpoint.Weights, seed uint64) error {
+	if err := writeShards(e, weights, seed, func() {}); err != nil {
+		return err
+	}
+	return e.Refresh()
+}
+
+// writeShards sets this rank's master weights, without any collective.
+func writeShards(e *fsdp.Engine, weights *checkpoint.Weights, seed uint64, tick func()) error {
 	room := make([]float32, pieceLen)
 	for _, p := range e.Plan.Model.Params() {
 		first, n := e.Owned(p.Name)
@@ -121,12 +139,13 @@ func SetWeights(e *fsdp.Engine, weights *checkpoint.Weights, seed uint64) error 
 			} else {
 				initialize(&e.Plan.Model, p, seed, first, values)
 			}
+			tick()
 			if err := e.WriteOwned(p.Name, first, values); err != nil {
 				return err
 			}
 		}
 	}
-	return e.Refresh()
+	return nil
 }
 
 // pieceLen is the elements of a parameter that pass to or from an engine at once.

@@ -16,6 +16,8 @@ type Console struct {
 	// FLOPsPerToken over PeakFLOPS, both per second, is the share of the
 	// machine's peak; 0 leaves it out.
 	FLOPsPerToken, PeakFLOPS float64
+	// Transport, if set, is printed beside the throughput.
+	Transport string
 
 	began, printed time.Time
 	seconds        float64 // of training steps
@@ -52,6 +54,9 @@ func (c *Console) Step(r StepReport) error {
 	c.printed = now
 	perSecond := c.recent.tokens / c.recent.seconds
 	line := fmt.Sprintf("step %*d/%d  loss %.4f  %s tokens/s", digits(r.Steps), r.Step, r.Steps, r.Loss, count(perSecond))
+	if c.Transport != "" {
+		line += " over " + c.Transport
+	}
 	if c.PeakFLOPS > 0 {
 		line += fmt.Sprintf("  %.0f%% of peak", 100*perSecond*c.FLOPsPerToken/c.PeakFLOPS)
 	}

@@ -47,6 +47,10 @@ type Place struct {
 	// Apart is of a device whose memory is apart from the host's; nil: ranks share
 	// the memory of their devices.
 	Apart *Apart
+	// HostRanks is the number of ranks that share this machine's memory; 0 means all.
+	HostRanks int
+	// Progress, if not nil, is called as weights are loaded and exported.
+	Progress func()
 }
 
 // fit returns an error where a plan cannot run on the devices of a place.
@@ -54,23 +58,24 @@ func (p Place) fit(plan *fsdp.Plan, info device.Info) error {
 	if p.Apart != nil {
 		return p.Apart.Check(plan, info)
 	}
-	return CheckMemory(plan, info, max(p.Ranks, 1))
+	return CheckMemory(plan, info, cmp.Or(p.HostRanks, p.Ranks, 1))
 }
 
 // Run is a run that is ready to go: everything that can be wrong with its
 // model, its text and its size has been found.
 type Run struct {
 	Work
-	Model  model.Source
-	Data   *data.Data
-	Plan   *fsdp.Plan
-	Engine *fsdp.Engine // nil where the run was only checked
-	info   device.Info
-	apart  bool // its memory is, and so it is none that can be observed
-	dev    device.Device
-	meet   func() error
-	flight *fsdp.Flight // the engine's
-	trace  *trace       // of Train; nil: none
+	Model    model.Source
+	Data     *data.Data
+	Plan     *fsdp.Plan
+	Engine   *fsdp.Engine // nil where the run was only checked
+	info     device.Info
+	apart    bool // its memory is, and so it is none that can be observed
+	dev      device.Device
+	meet     func() error
+	progress func()
+	flight   *fsdp.Flight // the engine's
+	trace    *trace       // of Train; nil: none
 
 	weights *checkpoint.Weights // nil: fresh ones
 }
@@ -82,26 +87,10 @@ func Open(ctx context.Context, w Work, place Place, dev device.Device, log func(
 	if err != nil {
 		return nil, err
 	}
-	if err := r.start(place, dev); err != nil {
+	if err := r.Start(place, dev); err != nil {
 		return nil, errors.Join(err, r.Close())
 	}
 	return r, nil
-}
-
-func (r *Run) start(place Place, dev device.Device) (err error) {
-	var comms fsdp.Comms
-	if place.Ranks > 1 {
-		if comms, err = place.Join(r.Plan); err != nil {
-			return err
-		}
-	}
-	r.dev, r.meet = dev, place.Meet
-	r.flight = cmp.Or(place.Flight, fsdp.NewFlight())
-	if r.Engine, err = r.flight.NewEngine(r.Plan, dev, comms); err != nil {
-		return err
-	}
-	err = SetWeights(r.Engine, r.weights, uint64(r.Work.Train.Seed))
-	return errors.Join(err, r.closeWeights())
 }
 
 // closeWeights closes the weights' files. They are mapped, so as long as they are
@@ -248,7 +237,7 @@ func (r *Run) export(write func(checkpoint.Export) error) error {
 				return err
 			}
 		}
-		return r.together()
+		return r.barrier()
 	}
 	x := checkpoint.Export{Config: r.Model.Config, Weight: r.wholeWeights()}
 	if r.Work.Train.Export == "bf16" {
@@ -260,11 +249,11 @@ func (r *Run) export(write func(checkpoint.Export) error) error {
 	if err := write(x); err != nil {
 		return err
 	}
-	return r.together()
+	return r.barrier()
 }
 
-// together waits for all ranks.
-func (r *Run) together() error {
+// barrier waits for all ranks.
+func (r *Run) barrier() error {
 	if r.meet == nil {
 		return nil
 	}
@@ -273,7 +262,7 @@ func (r *Run) together() error {
 
 // whole gathers a unit's weights once all ranks are there.
 func (r *Run) whole(unit int) error {
-	if err := r.together(); err != nil {
+	if err := r.barrier(); err != nil {
 		return err
 	}
 	return r.Engine.Whole(unit)
@@ -295,6 +284,7 @@ func (r *Run) wholeWeights() func(param string, first int, dst []float32) error 
 					}
 					gathered = u
 				}
+				r.tick()
 				return r.Engine.ReadWhole(slot.Off+first, dst)
 			}
 		}
@@ -307,7 +297,7 @@ func (r *Run) Outline() string {
 	p, s := r.Plan, r.Work.Train
 	steps, of := s.StepsOver(r.Data.Train), ""
 	if p.Mesh.Size() > 1 {
-		of = " a rank"
+		of = " per rank"
 	}
 	return fmt.Sprintf("%s parameters in %s, %s of %d × %d tokens, %s of memory%s, %s",
 		count(float64(p.Model.NumParams())), s.Precision, Number(steps, "step"), s.Batch, p.SeqLen, Bytes(p.Bytes()), of, r.place())
@@ -334,7 +324,7 @@ func (r *Run) Describe(rec *record.Run) {
 	i, d := r.info, r.Data
 	rec.ISA, rec.Threads = record.Known(i.ISA), record.Known(i.Threads*r.Plan.Mesh.Size())
 	if i.Threads == 0 {
-		rec.Threads = record.Unknown[int]("they are a GPU's")
+		rec.Threads = record.Unknown[int]("the run uses GPUs")
 	}
 	r.describeModel(&rec.Model)
 	rec.Data = record.Data{

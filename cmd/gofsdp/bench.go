@@ -9,6 +9,7 @@ import (
 	"github.com/gofsdp/gofsdp/bench"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/exit"
 )
 
 // benchCommand is what is measured, a command each. All write the same form of
@@ -60,18 +61,18 @@ type operationsCommand struct {
 // Run measures and prints.
 func (c *operationsCommand) Run(a *app) error {
 	if err := errors.Join(c.sizes(), c.vacant()); err != nil {
-		return asUser(err)
+		return exit.User(err)
 	}
 	on, err := c.choose(a.err, 1)
 	if err == nil {
-		err = asUser(on.ofCPUs(c.Threads, 0, c.ISA))
+		err = exit.User(checkCPUFlags(on, c.Threads, 0, c.ISA))
 	}
 	if err != nil {
 		return err
 	}
-	results, err := bench.Run(a.ctx, c.settings(), on.measured(c.ISA), a.say)
+	results, err := bench.Run(a.ctx, c.settings(), benchOpener(on, c.ISA), a.say)
 	if err != nil { // the model, its length, its memory, the device that was asked for
-		return asUser(err)
+		return exit.User(err)
 	}
 	return c.write(a, results)
 }
@@ -89,7 +90,7 @@ func (c *benchModel) sizes() error {
 // write writes results to the file, if one is named, and as tables.
 func (c *benchOutput) write(a *app, results *bench.Results) (err error) {
 	if c.JSON != "" {
-		err = asUser(results.WriteFile(c.JSON))
+		err = exit.User(results.WriteFile(c.JSON))
 	}
 	return errors.Join(err, results.WriteTable(a.out))
 }

@@ -6,16 +6,16 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"runtime"
 	"slices"
 	"time"
 
 	"github.com/gofsdp/gofsdp/bench"
 	"github.com/gofsdp/gofsdp/collective"
 	"github.com/gofsdp/gofsdp/config"
-	"github.com/gofsdp/gofsdp/cpu"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/backend"
+	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/launcher"
 )
 
@@ -26,7 +26,7 @@ type benchRanks struct {
 	isa
 	benchDevice
 
-	on choice // what all compute on, once it is chosen
+	on backend.Choice // what all compute on, once it is chosen
 }
 
 type collectivesCommand struct {
@@ -64,7 +64,7 @@ func (c *collectivesCommand) Run(a *app) error {
 	}
 	s.Threads = c.Threads
 	if err := s.Check(info); err != nil {
-		return asUser(err)
+		return exit.User(err)
 	}
 	r := bench.NewResults(s.Short)
 	r.Device = bench.DeviceOf(info)
@@ -109,7 +109,7 @@ func (c *ranksCommand) Run(a *app) error {
 		err = s.Check(info)
 	}
 	if err != nil {
-		return asUser(err)
+		return exit.User(err)
 	}
 	r := bench.NewResults(c.Short)
 	r.Device = bench.DeviceOf(info)
@@ -128,8 +128,8 @@ func (c *ranksCommand) Run(a *app) error {
 func (c *benchRanks) check(a *app, err error) (device.Info, error) {
 	for i, n := range c.Ranks {
 		switch {
-		case n < 2 || n > mostWorkers:
-			err = errors.Join(err, fmt.Errorf("--ranks: %d is not between 2 and %d", n, mostWorkers))
+		case n < 2 || n > backend.MaxHostRanks:
+			err = errors.Join(err, fmt.Errorf("--ranks: %d is not between 2 and %d", n, backend.MaxHostRanks))
 		case slices.Contains(c.Ranks[:i], n):
 			err = errors.Join(err, fmt.Errorf("--ranks: %d is there twice", n))
 		}
@@ -138,13 +138,13 @@ func (c *benchRanks) check(a *app, err error) (device.Info, error) {
 		err = errors.Join(err, fmt.Errorf("--threads: %d, want at least 1", c.Threads))
 	}
 	if err != nil {
-		return device.Info{}, asUser(err)
+		return device.Info{}, exit.User(err)
 	}
 	if err := c.choose(a, slices.Max(c.Ranks)); err != nil {
 		return device.Info{}, err
 	}
-	if err := c.on.ofCPUs(c.Threads, 1, c.ISA); err != nil {
-		return device.Info{}, asUser(err)
+	if err := checkCPUFlags(c.on, c.Threads, 1, c.ISA); err != nil {
+		return device.Info{}, exit.User(err)
 	}
 	return c.device()
 }
@@ -157,12 +157,12 @@ func (c *benchRanks) choose(a *app, ranks int) (err error) {
 
 // device is what each rank's will be, as it was chosen.
 func (c *benchRanks) device() (device.Info, error) {
-	if c.on.gpus != nil {
+	if c.on.GPUs != nil {
 		c.Threads = 0 // that compute
-	} else if !shares("shared") {
-		return device.Info{}, asUser(errors.New("ranks are measured over shared memory, as processes share it only on Linux"))
+	} else if !backend.SharesMemory("shared") {
+		return device.Info{}, exit.User(errors.New("ranks are measured over shared memory, as processes share it only on Linux"))
 	}
-	return c.on.info(config.Scaling{Threads: c.Threads, ISA: c.ISA})
+	return c.on.Info(config.Scaling{Threads: c.Threads, ISA: c.ISA})
 }
 
 // benchTask is what ranks are told to measure: one of the two.
@@ -184,7 +184,7 @@ const sampleReport = "sample"
 // launch starts rank processes as training does, and returns what each has
 // reported.
 func (c *benchRanks) launch(a *app, meshes bench.Meshes, task benchTask) (reported [][]bench.Sample, err error) {
-	task.Device, task.Threads, task.ISA = c.on.kind, c.Threads, c.ISA
+	task.Device, task.Threads, task.ISA = c.on.Kind, c.Threads, c.ISA
 	text, err := json.Marshal(task)
 	if err != nil {
 		return nil, err
@@ -214,7 +214,7 @@ func (c *benchRanks) launch(a *app, meshes bench.Meshes, task benchTask) (report
 		},
 	})
 	if err == nil && outcome.Code != 0 {
-		err = outcomeError(outcome)
+		err = exit.WithCode(errors.New(outcome.Reason), outcome.Code)
 	}
 	return reported, errors.Join(err, unread)
 }
@@ -229,21 +229,16 @@ func (benchAgentCommand) Run(a *app) error {
 	}
 	os.Exit(launcher.RunAgent(a.ctx, []string{self, "bench", "rank"}, launcher.Node{Environment: benchEnvironment, Files: func(first launcher.Start) ([]*os.File, error) {
 		var task benchTask
-		if err := json.Unmarshal(first.Config, &task); err != nil || task.Device != cpuDevice {
+		if err := json.Unmarshal(first.Config, &task); err != nil || task.Device != backend.CPU {
 			return nil, err // between GPUs nothing is shared
 		}
 		meshes, err := bench.ParseMeshes(first.Mesh)
 		if err != nil {
 			return nil, err
 		}
-		return benchWorld(meshes, first).NodeFiles(first.Rank)
+		return backend.NodeFiles(config.Scaling{}, first, meshes.Groups())
 	}}))
 	return nil
-}
-
-// benchWorld is all groups of all meshes, over shared memory.
-func benchWorld(m bench.Meshes, start launcher.Start) collective.World {
-	return collective.World{Ranks: start.World, Sharing: start.LocalRanks, Groups: m.Groups()}
 }
 
 type benchRankCommand struct{}
@@ -257,7 +252,7 @@ func (benchRankCommand) Run(a *app) error {
 	// There is nothing to save: who is interrupted, or is stopped because another
 	// has failed, ends at once.
 	go func() {
-		code, reason := exitInterrupted, "interrupted"
+		code, reason := exit.Interrupted, "interrupted"
 		select {
 		case <-client.Stopping():
 		case <-client.Context().Done():
@@ -270,8 +265,12 @@ func (benchRankCommand) Run(a *app) error {
 		client.Done(code, reason)
 		os.Exit(code)
 	}()
-	a.leave(client, benchRank(client))
-	return nil
+	if err := benchRank(client); err != nil {
+		code := exit.Code(a.ctx, err)
+		client.Done(code, exit.Plain(err.Error()))
+		os.Exit(code) // the launcher prints the reason
+	}
+	return client.Done(0, "")
 }
 
 // benchRank measures as one of several.
@@ -285,32 +284,33 @@ func benchRank(client *launcher.Client) (err error) {
 	if err != nil {
 		return err
 	}
-	if task.Device != cpuDevice {
-		return task.onGPU(client, meshes)
-	}
-	world := benchWorld(meshes, start)
-	node, err := openNode(world, start)
+	found, err := backend.Find(task.Device, backend.Slot{Ranks: start.LocalRanks, Ordinal: start.LocalRank})
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, node.Close()) }()
-	runtime.GOMAXPROCS(max(runtime.GOMAXPROCS(0), processors)) // as in rank
-	if _, err := cpu.Bind(start.LocalRank, start.LocalRanks, task.Threads); err != nil {
-		return err
+	if why := found.Describe(start.LocalRank, start.LocalRanks, start.World > 1).Lacks; why != "" {
+		return exit.User(errors.New(why))
 	}
-	dev, err := openCPU(node.Window, config.Scaling{Threads: task.Threads, ISA: task.ISA})
+	on := found.For(task.Device)
+	rank, err := on.OpenRank(backend.RankOptions{
+		Scaling: config.Scaling{Threads: task.Threads, ISA: task.ISA, BindCores: true},
+		Start:   start, Groups: meshes.Groups(), Ordinal: start.LocalRank, Timeout: start.Deadline,
+	})
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, dev.Close()) }()
-	groups, err := connect(client.Context(), world, node, dev, client)
+	defer func() { err = errors.Join(err, rank.Close()) }()
+	if err := rank.Connect(client.Context(), client); err != nil {
+		return err
+	}
+	dev, err := measurable(on, rank.Device)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, groups.Close()) }()
-	if err = task.measure(client, dev, groups.Comms); err != nil {
-		groups.Abort(err) // nobody has to wait for this rank any more
-		err = lost(client.Context(), err)
+	rank.Device = dev // closing it closes the device that it wraps
+	if err = task.measure(client, dev, rank.Comms); err != nil {
+		rank.Abort(err)
+		err = on.Classify(client.Context(), err)
 	}
 	return err
 }

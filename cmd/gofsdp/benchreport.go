@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/bench/report"
+	"github.com/gofsdp/gofsdp/internal/exit"
 )
 
 type benchReportCommand struct {
@@ -16,15 +17,15 @@ type benchReportCommand struct {
 func (c *benchReportCommand) Run(a *app) error {
 	sets, err := report.Sets(c.Dir)
 	if err != nil {
-		return asUser(err)
+		return exit.User(err)
 	}
 	if c.Readme != "" && len(sets) != 1 {
-		return asUser(fmt.Errorf("--readme takes one set, and %s has %d: name the directory of one", c.Dir, len(sets)))
+		return exit.User(fmt.Errorf("--readme takes one set, and %s has %d: name the directory of one", c.Dir, len(sets)))
 	}
 	for _, s := range sets {
 		files, err := s.Write()
 		if err != nil {
-			return asUser(err)
+			return exit.User(err)
 		}
 		a.printf("%s\n", s.Summary())
 		for _, file := range files {
@@ -35,7 +36,7 @@ func (c *benchReportCommand) Run(a *app) error {
 		return nil
 	}
 	if err := sets[0].Splice(c.Readme); err != nil {
-		return asUser(err)
+		return exit.User(err)
 	}
 	a.printf("wrote %s\n", c.Readme)
 	return nil
@@ -60,7 +61,7 @@ func (c *benchCompareCommand) Run(a *app) error {
 	older, err := report.ReadSet(c.Old)
 	newer, err2 := report.ReadSet(c.New)
 	if err := errors.Join(err, err2); err != nil {
-		return asUser(err)
+		return exit.User(err)
 	}
 	compared := report.Compare(older, newer)
 	for _, w := range compared.Warnings {

@@ -13,6 +13,8 @@ import (
 	"unicode"
 
 	"github.com/gofsdp/gofsdp/bench/scenario"
+	"github.com/gofsdp/gofsdp/internal/backend"
+	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -34,7 +36,7 @@ const resultsDir = "bench/results"
 func (c *benchRunCommand) Run(a *app) (err error) {
 	scenarios, whole, err := c.load()
 	if err != nil {
-		return asUser(err)
+		return exit.User(err)
 	}
 	self, err := os.Executable()
 	if err != nil {
@@ -49,7 +51,7 @@ func (c *benchRunCommand) Run(a *app) (err error) {
 		return err
 	}
 	r := &scenario.Runner{
-		Device: on.kind, Open: on.measured(autoISA),
+		Device: on.Kind, Open: benchOpener(on, backend.Auto),
 		Gofsdp: self, Python: filepath.Join(dir, ".venv", "peers", "bin", "python"), Dir: dir,
 		Within: c.Within, Command: append([]string{"gofsdp"}, os.Args[1:]...), Say: a.say,
 	}
@@ -58,10 +60,10 @@ func (c *benchRunCommand) Run(a *app) (err error) {
 		missing = append(missing, r.Check(s))
 	}
 	if err := errors.Join(missing...); err != nil {
-		return asUser(err)
+		return exit.User(err)
 	}
 	defer func() { err = errors.Join(err, r.Close()) }()
-	usual := filepath.Join(dir, resultsDir, machineName(record.ThisHost(), on.gpus))
+	usual := filepath.Join(dir, resultsDir, machineName(record.ThisHost(), on.GPUs))
 	var wrong []error
 	for i, s := range scenarios {
 		out := c.Out
@@ -118,7 +120,7 @@ func (c *benchRunCommand) load() (all []*scenario.Scenario, whole []bool, err er
 
 // possible chooses what all sides compute on, and leaves out the scenarios that take
 // more ranks than there are GPUs; it says so. Where all do, that is an error.
-func (c *benchRunCommand) possible(a *app, all []*scenario.Scenario, whole []bool) (left []*scenario.Scenario, leftWhole []bool, on choice, err error) {
+func (c *benchRunCommand) possible(a *app, all []*scenario.Scenario, whole []bool) (left []*scenario.Scenario, leftWhole []bool, on backend.Choice, err error) {
 	most := 1
 	for _, s := range all {
 		most = max(most, s.Work.Ranks)
@@ -132,7 +134,7 @@ func (c *benchRunCommand) possible(a *app, all []*scenario.Scenario, whole []boo
 		chosen, lacking := c.among(found, notes, max(s.Work.Ranks, 1))
 		notes = io.Discard // they are the same
 		if lacking != nil {
-			a.say("%s is left out: %s", s.Name, a.oneLine(lacking))
+			a.say("%s is left out: %s", s.Name, strings.Join(exit.Messages(lacking, a.sources), "; "))
 			err = lacking
 			continue
 		}
@@ -154,11 +156,11 @@ func (c *benchRunCommand) one(a *app, r *scenario.Runner, s *scenario.Scenario, 
 	logFile := filepath.Join(out, s.Name+".log")
 	if out != "" {
 		if err := os.MkdirAll(out, 0o777); err != nil {
-			return asUser(err)
+			return exit.User(err)
 		}
 		log, created := os.Create(logFile)
 		if created != nil {
-			return asUser(created)
+			return exit.User(created)
 		}
 		defer func() { err = errors.Join(err, log.Close()) }()
 		r.Log = io.MultiWriter(r.Log, log)
@@ -198,14 +200,14 @@ func repositoryOf(file string) (string, error) {
 
 // machineName is what a machine's results are called, such as amd-epyc-2-cpus or,
 // where GPUs compute, nvidia-l4-8-gpus. Machines of one kind share it.
-func machineName(h record.Host, g *gpus) string {
+func machineName(h record.Host, g *backend.GPUs) string {
 	name, known := h.CPU.Get()
 	if !known {
 		name = h.Platform
 	}
 	count, of := h.CPUs, "cpus"
 	if g != nil {
-		name, count, of = g.report.Devices[0].Name, len(g.report.Devices), "gpus"
+		name, count, of = g.Report.Devices[0].Name, len(g.Report.Devices), "gpus"
 	}
 	words := strings.FieldsFunc(strings.ToLower(name), func(c rune) bool { return !unicode.IsLetter(c) && !unicode.IsDigit(c) })
 	return strings.Join(append(words, strconv.Itoa(count), of), "-")

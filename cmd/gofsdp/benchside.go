@@ -12,6 +12,8 @@ import (
 	"github.com/gofsdp/gofsdp/bench/scenario"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/backend"
+	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -23,7 +25,7 @@ type benchSideCommand struct {
 func (c *benchSideCommand) Run(a *app) error {
 	s, err := readTask(c.Task)
 	if err != nil {
-		return asUser(err)
+		return exit.User(err)
 	}
 	if err := s.ranks.choose(a, s.Work.Ranks); err != nil {
 		return err
@@ -47,7 +49,7 @@ func (c *benchSideCommand) Run(a *app) error {
 	if err != nil {
 		return err
 	}
-	return asUser(record.WriteFileAtomic(s.Out, append(text, '\n'), 0o644))
+	return exit.User(record.WriteFileAtomic(s.Out, append(text, '\n'), 0o644))
 }
 
 // steps measures training steps.
@@ -70,7 +72,7 @@ func (s *side) steps(a *app) ([]scenario.Case, error) {
 	}
 	x.Threads = s.ranks.Threads
 	if err := x.Check(info); err != nil {
-		return nil, asUser(s.inFile(err))
+		return nil, exit.User(s.inFile(err))
 	}
 	reported, err := s.ranks.launch(a, x.Meshes(), benchTask{Steps: &x})
 	if err != nil {
@@ -102,7 +104,7 @@ func (s *side) collectives(a *app) ([]scenario.Case, error) {
 	}
 	x.Threads = s.ranks.Threads
 	if err := x.Check(info); err != nil {
-		return nil, asUser(s.inFile(err))
+		return nil, exit.User(s.inFile(err))
 	}
 	reported, err := s.ranks.launch(a, x.Meshes, benchTask{Collectives: &x})
 	if err != nil {
@@ -125,9 +127,9 @@ func (s *side) operations(a *app) ([]scenario.Case, error) {
 	w, x := s.Work, bench.Full()
 	x.Model, x.Length, x.Sequences, x.Precisions = w.Model, w.Length, w.Sequences, []device.DType{s.precision()}
 	x.Threads, x.Watched = w.Threads, w.Timed
-	times, err := bench.Watch(a.ctx, x, w.Warm, s.ranks.on.measured(s.ranks.ISA))
+	times, err := bench.Watch(a.ctx, x, w.Warm, benchOpener(s.ranks.on, s.ranks.ISA))
 	if err != nil { // the model, its length, its memory
-		return nil, asUser(s.inFile(err))
+		return nil, exit.User(s.inFile(err))
 	}
 	var list []scenario.Case
 	for _, t := range times {
@@ -163,7 +165,7 @@ func (s *side) precision() device.DType {
 // inFile gives what cannot be done the task's file.
 func (s *side) inFile(err error) error {
 	var all []error
-	for _, e := range flatten(err) {
+	for _, e := range exit.Split(err) {
 		all = append(all, fmt.Errorf("%s: %w", s.file, e))
 	}
 	return errors.Join(all...)
@@ -184,10 +186,10 @@ func (s *side) versions() (map[string]string, error) {
 		version += " modified"
 	}
 	all := map[string]string{"gofsdp": version, "go": runtime.Version(), "isa": info.ISA}
-	if g := s.ranks.on.gpus; g != nil {
-		all["driver"] = driverOf(g.report)
+	if g := s.ranks.on.GPUs; g != nil {
+		all["driver"] = backend.DriverName(g.Report)
 		if s.Work.Ranks > 1 {
-			all["nccl"] = g.report.NCCL.Version
+			all["nccl"] = g.Report.NCCL.Version
 		}
 	}
 	return all, err

@@ -17,6 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/train"
 )
 
@@ -87,7 +88,7 @@ func trainAlone(t *testing.T, dir string, steps int) (scenario.Task, *trained) {
 			t.Fatal(err)
 		}
 	}
-	dev, err := openCPU(nil, config.Scaling{Threads: 1, ISA: autoISA})
+	dev, err := backend.OpenCPU(nil, config.Scaling{Threads: 1, ISA: backend.Auto})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,6 +6,7 @@ import (
 	"github.com/gofsdp/gofsdp/bench"
 	"github.com/gofsdp/gofsdp/bench/scenario"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/backend"
 )
 
 // side is a task that this program does as one side of a comparison.
@@ -22,7 +23,7 @@ func readTask(path string) (*side, error) {
 		return nil, err
 	}
 	s := &side{Task: task, file: path}
-	s.ranks.Device, s.ranks.Threads, s.ranks.ISA = cmp.Or(task.Device, autoDevice), task.Work.Threads, autoISA
+	s.ranks.Device, s.ranks.Threads, s.ranks.ISA = cmp.Or(task.Device, backend.Auto), task.Work.Threads, backend.Auto
 	return s, nil
 }
 

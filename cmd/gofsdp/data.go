@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/atomicfile"
+	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/hub"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -35,12 +36,12 @@ func (f dataFlags) dataSettings(paths []string) (data.Settings, error) {
 	cfg.Data.Path, cfg.Data.Format = paths, f.Format
 	for _, s := range f.Set {
 		if key, _, _ := strings.Cut(s, "="); !slices.Contains(readingKeys, strings.TrimPrefix(key, "data.")) {
-			return cfg.Data, asUser(fmt.Errorf("--set %s: this command accepts only data.%s", key, strings.Join(readingKeys, ", data.")))
+			return cfg.Data, exit.User(fmt.Errorf("--set %s: this command accepts only data.%s", key, strings.Join(readingKeys, ", data.")))
 		}
 		b.Set(s)
 	}
 	err := b.Check()
-	return cfg.Data, asUser(err)
+	return cfg.Data, exit.User(err)
 }
 
 // notef prints a line to standard error, which keeps standard output for the result.
@@ -62,12 +63,12 @@ func (c *inspectCommand) Run(a *app) error {
 	}
 	src, tok, _, err := train.OpenModel(cfg.Model, "fresh")
 	if err != nil {
-		return asUser(err)
+		return exit.User(err)
 	}
 	log := func(format string, args ...any) { a.printf(format+"\n", args...) }
 	d, err := data.Open(a.ctx, cfg.Data, data.Options{Tokenizer: tok, Vocab: src.Config.Vocab, Log: log})
 	if err != nil {
-		return cmp.Or(a.ctx.Err(), asUser(err))
+		return cmp.Or(a.ctx.Err(), exit.User(err))
 	}
 	return errors.Join(d.Inspect(a.out, int(c.Examples)), d.Close())
 }
@@ -84,10 +85,10 @@ type tokenizerCommand struct {
 // Run trains the tokenizer and writes it.
 func (c *tokenizerCommand) Run(a *app) error {
 	if err := vacant(c.Out); err != nil {
-		return asUser(err)
+		return exit.User(err)
 	}
 	if c.VocabSize < 257 {
-		return asUser(fmt.Errorf("--vocab-size: %d is less than 257: the 256 bytes and end-of-text", c.VocabSize))
+		return exit.User(fmt.Errorf("--vocab-size: %d is less than 257: the 256 bytes and end-of-text", c.VocabSize))
 	}
 	text, err := c.dataSettings(c.Text)
 	if err != nil {
@@ -100,14 +101,14 @@ func (c *tokenizerCommand) Run(a *app) error {
 	}
 	tok, err := tokenizer.Train(texts, tokenizer.Options{VocabSize: c.VocabSize, Pattern: tokenizer.Pattern(c.Pattern)})
 	if err != nil {
-		return asUser(err)
+		return exit.User(err)
 	}
 	file, err := tok.MarshalJSON()
 	if err != nil {
 		return err
 	}
 	if err := atomicfile.Write(c.Out, append(file, '\n'), 0o644); err != nil {
-		return asUser(err)
+		return exit.User(err)
 	}
 	a.printf("wrote %s: %d entries\n", c.Out, tok.VocabSize())
 	return nil

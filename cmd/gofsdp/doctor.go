@@ -10,6 +10,8 @@ import (
 	"github.com/gofsdp/gofsdp/cpu"
 	"github.com/gofsdp/gofsdp/cuda"
 	"github.com/gofsdp/gofsdp/doctor"
+	"github.com/gofsdp/gofsdp/internal/backend"
+	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -35,20 +37,20 @@ func (c *doctorCommand) Run(a *app) error {
 			return err
 		}
 		if info, err := os.Stat(root); err != nil {
-			return asUser(fmt.Errorf("--root: %w", err))
+			return exit.User(fmt.Errorf("--root: %w", err))
 		} else if !info.IsDir() {
-			return asUser(fmt.Errorf("--root: %s is not a directory", c.Root))
+			return exit.User(fmt.Errorf("--root: %s is not a directory", c.Root))
 		}
 	}
 	m := doctor.Sources{Root: root}.Find()
-	judgeNCCL(&m.GPU, cuda.Sources{Root: root})
+	backend.CheckNCCL(&m.GPU, cuda.Sources{Root: root})
 	m.Processor, err = processor()
 	if err != nil {
 		return err
 	}
 	needs, err := c.needs(cfg, m)
 	if err != nil {
-		return asUser(err)
+		return exit.User(err)
 	}
 	r := m.Check(needs)
 	if c.JSON {
@@ -67,9 +69,9 @@ func (c *doctorCommand) Run(a *app) error {
 
 // processor describes what the CPU's kernels find.
 func processor() (doctor.Processor, error) {
-	here, err := thisMachine()
+	here, err := backend.ThisMachine()
 	p := doctor.Processor{ISA: here.ISA}
-	if here.ISA == slowISA {
+	if here.ISA == backend.ReferenceISA {
 		p.Remedy = "this binary was built without cgo and uses the Go reference kernels, which are hundreds of times slower; rebuild it with CGO_ENABLED=1 and a C compiler"
 	}
 	return p, err
@@ -79,12 +81,12 @@ func processor() (doctor.Processor, error) {
 func (c *doctorCommand) configuration(a *app) (*config.Config, error) {
 	switch {
 	case c.GPUs < 0:
-		return nil, asUser(fmt.Errorf("--gpus: must not be negative, got %d", c.GPUs))
+		return nil, exit.User(fmt.Errorf("--gpus: must not be negative, got %d", c.GPUs))
 	case c.File != "":
 		cfg, _, err := configured{c.File, c.changed}.load(a, c.assignments()...)
 		return cfg, err
 	case len(c.Set)+len(c.assignments()) > 0 || c.Cluster != "":
-		return nil, asUser(fmt.Errorf("these flags override a config, but none was given; name one, such as %s", quickstartName))
+		return nil, exit.User(fmt.Errorf("these flags override a config, but none was given; name one, such as %s", quickstartName))
 	}
 	return nil, nil
 }
@@ -100,7 +102,7 @@ func (c *doctorCommand) needs(cfg *config.Config, m doctor.Machine) (n doctor.Ne
 	s := cfg.Scaling
 	// As in commonDevice: auto takes GPUs where a rank has one, and asks for all then.
 	some := m.UsableGPUs() > 0 && (s.Workers == 1 || m.GPU.NCCL.Problem == "")
-	onGPUs := c.GPUs > 0 || s.Device == cudaDevice || s.Device == autoDevice && some
+	onGPUs := c.GPUs > 0 || s.Device == backend.CUDA || s.Device == backend.Auto && some
 	if n, err = needsOf(cfg, onGPUs, m.GPU); err != nil {
 		return n, err
 	}
@@ -124,29 +126,29 @@ func needsOf(cfg *config.Config, onGPUs bool, found cuda.Report) (n doctor.Needs
 		return n, err
 	}
 	n.Ranks = s.Workers
-	if onGPUs || canLaunch(s) != nil { // as plan: nodes have machines of their own
+	if onGPUs || backend.CheckHost(s, s.Workers) != nil { // as plan: nodes have machines of their own
 		n.Ranks = s.Workers / s.Nodes
 	}
 	if onGPUs {
-		apart := choice{kind: cudaDevice, gpus: &gpus{kind: cudaDevice, report: found}}.apart(s, plan.Mesh)
+		apart := backend.Choice{Kind: backend.CUDA, GPUs: &backend.GPUs{Kind: backend.CUDA, Report: found}}.Limits(s, plan.Mesh)
 		own, host := apart.Needs(plan)
 		n.GPUMemory, n.Memory = own, int64(n.Ranks)*host
 		return n, apart.Supports(plan)
 	}
-	n.Memory = int64(n.Ranks) * (plan.Bytes() + processMemory(s))
-	if s.Device == simDevice { // whose memory is the host's
-		simulated, err := gpusOf(s.Device, n.Ranks, -1)
+	n.Memory = int64(n.Ranks) * (plan.Bytes() + backend.ProcessMemory(s))
+	if s.Device == backend.Sim { // whose memory is the host's
+		simulated, err := backend.Find(s.Device, backend.Slot{Ranks: n.Ranks, Ordinal: -1})
 		if err != nil {
 			return n, err
 		}
-		if why := simulated.lacks(n.Ranks-1, n.Ranks, s.Workers > 1); why != "" {
+		if why := simulated.Problem(n.Ranks-1, n.Ranks, s.Workers > 1); why != "" {
 			return n, fmt.Errorf("scaling.device: sim: %s", why)
 		}
-		n.Simulated = len(simulated.report.Devices)
-		return n, choice{kind: simDevice, gpus: simulated}.apart(s, plan.Mesh).Supports(plan)
+		n.Simulated = len(simulated.Report.Devices)
+		return n, backend.Choice{Kind: backend.Sim, GPUs: simulated}.Limits(s, plan.Mesh).Supports(plan)
 	}
-	if s.ISA != autoISA {
-		if err := checkISA(s.ISA, cpu.Detect()); err != nil {
+	if s.ISA != backend.Auto {
+		if err := backend.CheckISA(s.ISA, cpu.Detect()); err != nil {
 			n.Processor = err.Error()
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/config"
-	"github.com/gofsdp/gofsdp/cpu"
+	"github.com/gofsdp/gofsdp/internal/exit"
 )
 
 func TestAnErrorIsToldInTheUsersWords(t *testing.T) {
@@ -21,7 +21,7 @@ func TestAnErrorIsToldInTheUsersWords(t *testing.T) {
 	}{
 		{"a key with its place", errors.New("train.batch: 3 is odd"), "gofsdp: run.yaml:7: train.batch: 3 is odd\n"},
 		{"a key that has its default", errors.New("train.lr: is low"), "gofsdp: train.lr: is low\n"},
-		{"joined errors, a line each", asUser(two), "gofsdp: one\ngofsdp: two\n"},
+		{"joined errors, a line each", exit.User(two), "gofsdp: one\ngofsdp: two\n"},
 		{"the same noticed again", errors.Join(errors.New("step 3: no space"), errors.New("no space")), "gofsdp: step 3: no space\n"},
 		{"what belongs to one, indented", fmt.Errorf("do not fit:\n%w", two), "gofsdp: do not fit:\n  one\n  two\n"},
 		{"many lines, the first of them", errors.New(strings.Repeat("a\n", 40) + "a"), "gofsdp: a\n" + strings.Repeat("  a\n", 15) + "  and 25 more\n"},
@@ -43,7 +43,7 @@ func TestAnErrorIsToldInTheUsersWords(t *testing.T) {
 func TestExitCodesTellWhoIsToAct(t *testing.T) {
 	ended := func(by syscall.Signal) context.Context {
 		ctx, cancel := context.WithCancelCause(context.Background())
-		cancel(interruption{by})
+		cancel(exit.Signal(by))
 		return ctx
 	}
 	broken := errors.New("broken")
@@ -57,33 +57,13 @@ func TestExitCodesTellWhoIsToAct(t *testing.T) {
 		{"nothing wrong when Ctrl-C came", ended(syscall.SIGINT), nil, 0},
 		{"a failure", context.Background(), broken, 1},
 		{"a failure when Ctrl-C came", ended(syscall.SIGINT), broken, 1},
-		{"the user's mistake", context.Background(), fmt.Errorf("x: %w", asUser(broken)), 2},
+		{"the user's mistake", context.Background(), fmt.Errorf("x: %w", exit.User(broken)), 2},
 		{"Ctrl-C", ended(syscall.SIGINT), fmt.Errorf("x: %w", context.Canceled), 130},
-		{"SIGTERM, passed on as the context's cause", ended(syscall.SIGTERM), interruption{syscall.SIGTERM}, 143},
+		{"SIGTERM, passed on as the context's cause", ended(syscall.SIGTERM), exit.Signal(syscall.SIGTERM), 143},
 		{"a cancellation that nobody asked for", context.Background(), context.Canceled, 1},
 	} {
-		if got := (&app{ctx: c.ctx}).codeOf(c.err); got != c.want {
+		if got := exit.Code(c.ctx, c.err); got != c.want {
 			t.Errorf("%s: exit code %d, want %d", c.name, got, c.want)
-		}
-	}
-}
-
-func TestAnInstructionSetThatTheMachineLacksIsRefused(t *testing.T) {
-	for _, c := range []struct {
-		asked string
-		has   cpu.ISA
-		want  string
-	}{
-		{"avx2", cpu.AVX512, ""},
-		{"generic", cpu.Generic, ""},
-		{"avx512", cpu.AVX2, "scaling.isa: avx512 is more than this machine has, which is avx2; auto takes the best that there is"},
-	} {
-		got := ""
-		if err := checkISA(c.asked, c.has); err != nil {
-			got = err.Error()
-		}
-		if got != c.want {
-			t.Errorf("%s on a machine of %v: %q, want %q", c.asked, c.has, got, c.want)
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/train"
 )
 
@@ -20,7 +21,7 @@ type evalCommand struct {
 // Run prints loss and bits per byte.
 func (c *evalCommand) Run(a *app) (err error) {
 	if c.SequenceLength != 0 && c.SequenceLength < 2 {
-		return asUser(fmt.Errorf("--sequence-length: %d is below the least allowed, 2", c.SequenceLength))
+		return exit.User(fmt.Errorf("--sequence-length: %d is below the least allowed, 2", c.SequenceLength))
 	}
 	text, err := c.dataSettings(c.Text)
 	if err != nil {

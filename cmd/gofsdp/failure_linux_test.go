@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -33,7 +34,7 @@ const (
 
 // falseAlarm is what a run says that ends because the machine is so loaded that a
 // process was not heard in time. It is done again with a longer deadline.
-var falseAlarm = regexp.MustCompile(`has not been heard for|has not answered for|was stopped for|waited .* for ranks .*: collective timeout|ended with exit code 6 before|lost: rpc error: code = Canceled`)
+var falseAlarm = regexp.MustCompile(`sent no heartbeat for|has not answered for|was stopped for|waited .* for ranks .*: collective timeout|ended with exit code 6 before|lost: rpc error: code = Canceled`)
 
 // failure is one thing that goes wrong with one process of a run of the whole
 // program at one moment.
@@ -266,9 +267,9 @@ func (f failure) outcomes() (all []outcome) {
 		// It counts from what it did last, its agents from what they heard last.
 		add(4, `the agent of node \d: the launcher sent no heartbeat for .*`)
 	case f.process == "launcher" && f.kind == "SIGTERM":
-		add(exitTerminated, "")
+		add(exit.Terminated, "")
 	case f.process == "launcher": // garbage, too, which changes nothing
-		add(exitInterrupted, "")
+		add(exit.Interrupted, "")
 	case agent && f.kind == garbage:
 		add(5, who+` was lost: .*`)
 	case f.kind == garbage && f.speaksTCP():
@@ -295,6 +296,9 @@ func (f failure) outcomes() (all []outcome) {
 // checkRecord compares what the run's record says with how the launcher ended.
 func (f failure) checkRecord(t *testing.T, w *whole, code int, said string) {
 	run, err := record.LoadRun(filepath.Join(w.runDir(), "run.json"))
+	if _, absent := os.Stat(w.runDir()); absent != nil && (f.moment == placed || f.moment == loading) && code >= exit.Interrupted {
+		return // a run that is interrupted before step 1 leaves no directory
+	}
 	if err != nil {
 		t.Error(err)
 		return

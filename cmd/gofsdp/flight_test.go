@@ -2,8 +2,6 @@ package main
 
 import (
 	"bytes"
-	"context"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -13,10 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/gofsdp/gofsdp/collective"
-	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/record"
-	"github.com/gofsdp/gofsdp/train"
 )
 
 func TestAKilledRankLeavesTheOthersWithTheCollectiveTheyWaitIn(t *testing.T) {
@@ -35,7 +31,7 @@ func TestAKilledRankLeavesTheOthersWithTheCollectiveTheyWaitIn(t *testing.T) {
 		if err != nil || !bytes.Contains(log, []byte(told)) || !strings.Contains(s.out.String(), told) {
 			t.Errorf("%v; neither the log nor the output may be without %q:\n%s\n%s", err, told, log, &s.out)
 		}
-		if hint := "where the ranks stood: gofsdp flight " + filepath.Join("runs", "mine") + "\n"; !strings.Contains(s.out.String(), hint) {
+		if hint := "last operations of each rank: gofsdp flight " + filepath.Join("runs", "mine") + "\n"; !strings.Contains(s.out.String(), hint) {
 			t.Errorf("it does not say %q:\n%s", hint, &s.out)
 		}
 		report, err := exec.Command("gofsdp", "flight", filepath.Join(s.dir, "runs", "mine")).CombinedOutput()
@@ -66,8 +62,8 @@ func awaitedAndKilled(t *testing.T, long time.Duration) (*session, *record.Dir, 
 	syscall.Kill(victim, syscall.SIGSTOP)
 	time.Sleep(long)
 	syscall.Kill(victim, syscall.SIGKILL)
-	if status := s.end(); status.ExitStatus() != exitLost {
-		t.Fatalf("exit code %d, want %d\n%s%s", status.ExitStatus(), exitLost, &s.out, &s.err)
+	if status := s.end(); status.ExitStatus() != exit.Lost {
+		t.Fatalf("exit code %d, want %d\n%s%s", status.ExitStatus(), exit.Lost, &s.out, &s.err)
 	}
 	dir, err := record.Open(filepath.Join(s.dir, "runs", "mine"))
 	if err != nil {
@@ -95,73 +91,5 @@ func TestSIGQUITLeavesTheFlightRecorderAndTheStacks(t *testing.T) {
 	flights, err := dir.ReadFlights()
 	if err != nil || len(flights) != 1 || flights[0].Reason != "SIGQUIT: quit" || len(flights[0].Streams) == 0 || len(flights[0].Streams[0].Ops) == 0 {
 		t.Errorf("%v, %+v", err, flights)
-	}
-}
-
-// recorderIn returns the recorder of the second of three ranks in a directory of
-// its own, and what is printed.
-func recorderIn(t *testing.T) (*flight, *bytes.Buffer) {
-	t.Helper()
-	dir, err := record.Create(filepath.Join(t.TempDir(), "run"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	out := &bytes.Buffer{}
-	return &flight{Flight: fsdp.NewFlight(), app: &app{ctx: context.Background(), out: out}, dir: dir, rank: 1, world: 3}, out
-}
-
-func TestAPanicLeavesTheFlightRecorderAndGoesOn(t *testing.T) {
-	f, _ := recorderIn(t)
-	var went any
-	func() {
-		defer func() { went = recover() }()
-		defer f.panicked()
-		panic("the invariant is broken")
-	}()
-	flights, err := f.dir.ReadFlights()
-	if err != nil || len(flights) != 1 || flights[0].Reason != "panic: the invariant is broken" || flights[0].Rank != 1 || flights[0].World != 3 {
-		t.Errorf("%v, %+v", err, flights)
-	}
-	if went != "the invariant is broken" {
-		t.Errorf("the panic became %v", went)
-	}
-}
-
-func TestTheFlightRecorderIsLeftForFailuresOfTheWorkAndNoOthers(t *testing.T) {
-	for name, c := range map[string]struct {
-		err    error
-		finite bool
-		want   int
-	}{
-		"none":                                 {nil, true, 0},
-		"the user stops it":                    {interruption{syscall.SIGINT}, true, 0},
-		"the disk is full":                     {errors.New("no space left"), true, 0},
-		"a collective":                         {fmt.Errorf("step 3: %w", &collective.Error{Err: collective.ErrDeadline}), true, 1},
-		"a gradient that is not finite":        {&train.NotFinite{Step: 3}, true, 1},
-		"a held-out loss that is not finite":   {errors.New("the held-out loss is not finite"), false, 1},
-		"stopped, but with what is not finite": {context.Canceled, false, 0},
-	} {
-		f, out := recorderIn(t)
-		f.note(c.err, c.finite)
-		flights, err := f.dir.ReadFlights()
-		if err != nil || len(flights) != c.want || strings.Count(out.String(), "flight recorder: ") != c.want {
-			t.Errorf("%s: %d recorders, %v; it said %q", name, len(flights), err, out)
-		}
-	}
-}
-
-func TestTheFlightRecorderKeepsTheFirstReason(t *testing.T) {
-	f, out := recorderIn(t)
-	f.write() // nothing to write yet
-	f.stand(errors.New("the first"))
-	f.stand(errors.New("the second"))
-	f.write()
-	f.write()
-	flights, err := f.dir.ReadFlights()
-	if err != nil || len(flights) != 1 || flights[0].Reason != "the first" {
-		t.Errorf("%v, %+v", err, flights)
-	}
-	if want := "before its first operation; flight recorder: " + f.dir.FlightFile(1) + "\n"; out.String() != want {
-		t.Errorf("it said %q, want %q", out, want)
 	}
 }

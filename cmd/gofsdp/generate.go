@@ -9,6 +9,8 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/backend"
+	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/hub"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -27,13 +29,13 @@ func (f modelFlags) open(a *app) (device.Device, train.Place, error) {
 	if err := hub.Fetch(a.ctx, f.Model, hub.Options{Weights: true, Log: log}); err != nil {
 		return nil, train.Place{}, byFlag(err)
 	}
-	s := config.Scaling{Workers: 1, Nodes: 1, Threads: f.Threads, ISA: autoISA, Device: f.Device, Graphs: "auto"}
-	on, err := choose(s, a.err)
+	s := config.Scaling{Workers: 1, Nodes: 1, Threads: f.Threads, ISA: backend.Auto, Device: f.Device, Graphs: "auto"}
+	on, err := backend.Choose(s, a.err)
 	if err != nil {
 		return nil, train.Place{}, byFlag(err)
 	}
-	dev, err := on.open(s)
-	return dev, train.Place{Apart: on.apart(s, fsdp.Mesh{})}, err
+	dev, err := on.Open(s)
+	return dev, train.Place{Apart: on.Limits(s, fsdp.Mesh{})}, err
 }
 
 type generateCommand struct {
@@ -63,7 +65,7 @@ func (c *generateCommand) check() error {
 // Run prints the prompt and its continuation.
 func (c *generateCommand) Run(a *app) (err error) {
 	if err := c.check(); err != nil {
-		return asUser(err)
+		return exit.User(err)
 	}
 	if c.Prompt == "-" {
 		text, err := io.ReadAll(os.Stdin)

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/cuda"
+	"github.com/gofsdp/gofsdp/internal/exit"
 )
 
 // TestWhatARunOnGPUsLacksIsNamedWithTheRemedy starts runs on machines whose driver
@@ -24,7 +25,7 @@ func TestWhatARunOnGPUsLacksIsNamedWithTheRemedy(t *testing.T) {
 			driverControl{11080, 0, 1, 8},
 			nil,
 			[]string{"--ranks", "1"},
-			[]string{"scaling.device: cuda, and this machine has no GPU to compute on: libcuda.so.535.161.08", "is too old; a driver for CUDA 12.2 (R535) or newer is needed", "cuda-compat"},
+			[]string{"scaling.device: cuda, and this machine has no usable GPU: libcuda.so.535.161.08", "is too old; a driver for CUDA 12.2 (R535) or newer is needed", "cuda-compat"},
 		},
 		"no device": {
 			driverControl{12040, 100, 0, 8},
@@ -42,25 +43,25 @@ func TestWhatARunOnGPUsLacksIsNamedWithTheRemedy(t *testing.T) {
 			driverControl{12040, 0, 1, 8},
 			map[string]string{cuda.OverrideBLAS: "/nowhere/libcublas.so.13"},
 			[]string{"--ranks", "1"},
-			[]string{"matrix products need cuBLAS: GOFSDP_LIBCUBLAS: /nowhere/libcublas.so.13: no such file or directory; set it to the library's path, or unset it"},
+			[]string{"GEMMs need cuBLAS: GOFSDP_LIBCUBLAS: /nowhere/libcublas.so.13: no such file or directory; set it to the library's path, or unset it"},
 		},
 		"no NCCL for two": {
 			driverControl{12040, 0, 2, 8},
 			map[string]string{cuda.OverrideNCCL: "/nowhere"},
 			[]string{"--ranks", "2"},
-			[]string{"rank 0 on this machine has no GPU to compute on: GOFSDP_LIBNCCL: /nowhere: no such file or directory"},
+			[]string{"rank 0 on this machine has no usable GPU: GOFSDP_LIBNCCL: /nowhere: no such file or directory"},
 		},
 		"a cuBLAS that is none": {
 			driverControl{12040, 0, 1, 8},
 			map[string]string{cuda.OverrideBLAS: there.lackingBLAS},
 			[]string{"--ranks", "1"},
-			[]string{"matrix products need cuBLAS: libcublas.so.12 (" + there.lackingBLAS + ", version 12.1.2) has no ", "cuBLAS 12 or 13 is needed: install it (pip install nvidia-cublas-cu12), or set GOFSDP_LIBCUBLAS to its path"},
+			[]string{"GEMMs need cuBLAS: libcublas.so.12 (" + there.lackingBLAS + ", version 12.1.2) has no ", "cuBLAS 12 or 13 is needed: install it (pip install nvidia-cublas-cu12), or set GOFSDP_LIBCUBLAS to its path"},
 		},
 		"fewer GPUs than ranks": {
 			driverControl{12040, 0, 2, 8},
 			nil,
 			[]string{"--ranks", "4"},
-			[]string{"rank 2 on this machine has no GPU to compute on: 2 GPUs for 4 ranks that take one each: start as many as there are, by scaling.num_workers, or look at CUDA_VISIBLE_DEVICES"},
+			[]string{"rank 2 on this machine has no usable GPU: 2 GPUs for 4 ranks; lower scaling.num_workers or check CUDA_VISIBLE_DEVICES"},
 		},
 		"too little memory": {
 			driverControl{12040, 0, 1, 8},
@@ -87,8 +88,8 @@ func TestWhatARunOnGPUsLacksIsNamedWithTheRemedy(t *testing.T) {
 				t.Setenv(name, value)
 			}
 			var stdout, stderr bytes.Buffer
-			if code := run(append([]string{"train", "quickstart", "--set", "scaling.device=cuda", "--set", "run.storage_path=" + t.TempDir()}, c.args...), &stdout, &stderr); code != exitUser || stdout.Len() > 0 {
-				t.Errorf("exit code %d, want %d; it said\n%s", code, exitUser, &stdout)
+			if code := run(append([]string{"train", "quickstart", "--set", "scaling.device=cuda", "--set", "run.storage_path=" + t.TempDir()}, c.args...), &stdout, &stderr); code != exit.Usage || stdout.Len() > 0 {
+				t.Errorf("exit code %d, want %d; it said\n%s", code, exit.Usage, &stdout)
 			}
 			for _, want := range c.want {
 				if !strings.Contains(stderr.String(), want) {

@@ -15,6 +15,8 @@ import (
 	"github.com/gofsdp/gofsdp/cuda/nvml"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/gpucheck"
+	"github.com/gofsdp/gofsdp/internal/backend"
+	"github.com/gofsdp/gofsdp/internal/exit"
 )
 
 // gpuCheckCommand checks GPUs.
@@ -63,33 +65,33 @@ func (c *gpuCheckAll) Run(a *app) (err error) {
 	}
 	if len(c.Parts) > 0 {
 		if parts, err = gpucheck.Choose(parts, c.Parts); err != nil {
-			return asUser(fmt.Errorf("--parts: %w", err))
+			return exit.User(fmt.Errorf("--parts: %w", err))
 		}
 	}
 	if c.Within <= 0 {
-		return asUser(fmt.Errorf("--within: must be positive, got %v", c.Within))
+		return exit.User(fmt.Errorf("--within: must be positive, got %v", c.Within))
 	}
 	found, err := c.gpus()
 	if err != nil {
 		return err
 	}
-	if s := found.report.State; s == cuda.NoLibrary || s == cuda.NoDevice {
-		return noGPU{found.report.Problem}
+	if s := found.Report.State; s == cuda.NoLibrary || s == cuda.NoDevice {
+		return noGPU{found.Report.Problem}
 	}
 	self, err := os.Executable()
 	if err != nil {
 		return err
 	}
 	if err := os.MkdirAll(c.Out, 0o777); err != nil {
-		return asUser(fmt.Errorf("--out: %w; choose another directory", err))
+		return exit.User(fmt.Errorf("--out: %w; choose another directory", err))
 	}
 	log, err := os.Create(filepath.Join(c.Out, "gpu-check.log"))
 	if err != nil {
-		return asUser(fmt.Errorf("--out: %w; choose another directory", err))
+		return exit.User(fmt.Errorf("--out: %w; choose another directory", err))
 	}
 	defer func() { err = errors.Join(err, log.Close()) }()
 	r := &gpucheck.Runner{
-		Command: append([]string{self, "gpu-check", "part"}, c.flags()...), Report: found.report, Simulated: c.Device == simDevice,
+		Command: append([]string{self, "gpu-check", "part"}, c.flags()...), Report: found.Report, Simulated: c.Device == backend.Sim,
 		Within: c.Within, Log: log, Say: a.say,
 	}
 	if c.Verbose {
@@ -100,7 +102,7 @@ func (c *gpuCheckAll) Run(a *app) (err error) {
 		return err
 	}
 	if err := result.Write(c.Out); err != nil {
-		return asUser(err)
+		return exit.User(err)
 	}
 	a.say("wrote %s and gpu-check.json", filepath.Join(c.Out, "gpu-check.md"))
 	return result.Err()
@@ -110,11 +112,13 @@ func (c *gpuCheckAll) Run(a *app) (err error) {
 const simulatedGPUs = 4
 
 // gpus are those to check.
-func (t gpuTools) gpus() (*gpus, error) { return gpusOf(t.Device, simulatedGPUs, 0) }
+func (t gpuTools) gpus() (*backend.GPUs, error) {
+	return backend.Find(t.Device, backend.Slot{Ranks: simulatedGPUs, Ordinal: 0})
+}
 
 // sizes are how much work is done.
 func (t gpuTools) sizes() gpucheck.Sizes {
-	if t.Device == simDevice {
+	if t.Device == backend.Sim {
 		return gpucheck.Short()
 	}
 	return gpucheck.Full()
@@ -150,15 +154,15 @@ func (t gpuTools) machine(a *app) (*gpucheck.Machine, error) {
 		return nil, err
 	}
 	m := &gpucheck.Machine{
-		Report: found.report,
+		Report: found.Report,
 		Open: func(o cuda.Options) (device.Device, error) {
-			if found.open == nil {
-				return nil, errors.New(found.report.Problem)
+			if found.Open == nil {
+				return nil, errors.New(found.Report.Problem)
 			}
-			return found.open(o)
+			return found.Open(o)
 		},
 		CPU:  func() (device.Device, error) { return cpu.New(cpu.Options{}) },
-		NCCL: found.nccl, State: stateOf, Simulated: t.Device == simDevice,
+		NCCL: found.NCCL, State: stateOf, Simulated: t.Device == backend.Sim,
 		Gofsdp: self, Side: append([]string{"gpu-check", "side"}, t.flags()...), Tools: t.Tools, Log: a.err,
 	}
 	if m.Tools == "" {
@@ -195,7 +199,7 @@ func (c *gpuCheckPart) Run(a *app) error {
 		o := p.Run(a.ctx, m, sizes)
 		return o.WriteFile(c.File)
 	}
-	return asUser(fmt.Errorf("there is no part %q", c.Name))
+	return exit.User(fmt.Errorf("there is no part %q", c.Name))
 }
 
 type gpuCheckSide struct {

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -21,10 +22,10 @@ func (c *initCommand) Run(a *app) error {
 		return err
 	}
 	if err := vacant(c.File); err != nil {
-		return asUser(err)
+		return exit.User(err)
 	}
 	if err := record.WriteFileAtomic(c.File, text, 0o644); err != nil {
-		return asUser(err)
+		return exit.User(err)
 	}
 	a.printf("wrote %s; set data.path in it, then: gofsdp train %s\n", c.File, c.File)
 	return nil

@@ -18,6 +18,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -112,7 +113,7 @@ func TestASignalEndsTrainingAfterTheStepWithEverythingWritten(t *testing.T) {
 	for _, c := range []struct {
 		signal syscall.Signal
 		code   int
-	}{{syscall.SIGINT, exitInterrupted}, {syscall.SIGTERM, exitTerminated}} {
+	}{{syscall.SIGINT, exit.Interrupted}, {syscall.SIGTERM, exit.Terminated}} {
 		s := begin(t, nil, "train", "run.yaml")
 		s.until("step ")
 		s.signal(c.signal)
@@ -164,14 +165,14 @@ func TestARunWhoseWeightsCannotBeWrittenHasFailed(t *testing.T) {
 	}
 	s.signal(syscall.SIGINT)
 	const want = "gofsdp: writing the model: runs/mine/model exists already; choose another directory or remove it\n"
-	if status := s.end(); status.ExitStatus() != exitFailure || s.err.String() != want {
-		t.Errorf("exit code %d, want %d and %q; it said\n%s%s", status.ExitStatus(), exitFailure, want, &s.out, &s.err)
+	if status := s.end(); status.ExitStatus() != exit.Failure || s.err.String() != want {
+		t.Errorf("exit code %d, want %d and %q; it said\n%s%s", status.ExitStatus(), exit.Failure, want, &s.out, &s.err)
 	}
 	run, err := record.LoadRun(filepath.Join(s.dir, "runs", "mine", "run.json"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if code, _ := run.Outcome.ExitCode.Get(); run.Outcome.State != record.Failed || code != exitFailure || "gofsdp: "+run.Outcome.Reason+"\n" != want {
+	if code, _ := run.Outcome.ExitCode.Get(); run.Outcome.State != record.Failed || code != exit.Failure || "gofsdp: "+run.Outcome.Reason+"\n" != want {
 		t.Errorf("recorded as %+v", run.Outcome)
 	}
 }
@@ -203,7 +204,7 @@ func TestASecondCtrlCEndsAtOnce(t *testing.T) {
 		if status.Signaled() && status.Signal() == syscall.SIGINT {
 			return
 		}
-		if status.ExitStatus() != exitInterrupted || batch > 500_000 {
+		if status.ExitStatus() != exit.Interrupted || batch > 500_000 {
 			t.Fatalf("the program ended with %v, want at once by the signal\n%s%s", status, &s.out, &s.err)
 		}
 		t.Logf("a step of %d ended before the second signal came", batch)
@@ -232,8 +233,8 @@ func TestASignalDuringPreparationLeavesNoRun(t *testing.T) {
 		}
 		began := time.Now()
 		s.signal(syscall.SIGINT)
-		if status := s.end(); status.ExitStatus() != exitInterrupted || s.err.Len() > 0 || time.Since(began) > time.Minute {
-			t.Errorf("%s: exit code %d after %v, want %d at once and no word; it said\n%s%s", args, status.ExitStatus(), time.Since(began), exitInterrupted, &s.out, &s.err)
+		if status := s.end(); status.ExitStatus() != exit.Interrupted || s.err.Len() > 0 || time.Since(began) > time.Minute {
+			t.Errorf("%s: exit code %d after %v, want %d at once and no word; it said\n%s%s", args, status.ExitStatus(), time.Since(began), exit.Interrupted, &s.out, &s.err)
 		}
 		left, err := os.ReadDir(s.dir)
 		if err != nil {
@@ -252,7 +253,7 @@ func TestRanksEndTogetherAfterASignal(t *testing.T) {
 	for _, c := range []struct {
 		signal syscall.Signal
 		code   int
-	}{{syscall.SIGINT, exitInterrupted}, {syscall.SIGTERM, exitTerminated}} {
+	}{{syscall.SIGINT, exit.Interrupted}, {syscall.SIGTERM, exit.Terminated}} {
 		s := begin(t, nil, "train", "run.yaml", "--ranks", "2")
 		s.until("step ")
 		s.signal(c.signal)
@@ -290,15 +291,15 @@ func TestAKilledRankEndsTheRunWithItsNameAndNothingIsLeft(t *testing.T) {
 		}
 		syscall.Kill(ranks[rank], syscall.SIGKILL)
 		status := s.end()
-		if status.ExitStatus() != exitLost || strings.Count(s.err.String(), "gofsdp: ") != 1 || !strings.Contains(s.err.String(), "was killed by signal 9") {
-			t.Errorf("exit code %d, want %d and one word of who was killed; it said\n%s%s", status.ExitStatus(), exitLost, &s.out, &s.err)
+		if status.ExitStatus() != exit.Lost || strings.Count(s.err.String(), "gofsdp: ") != 1 || !strings.Contains(s.err.String(), "was killed by signal 9") {
+			t.Errorf("exit code %d, want %d and one word of who was killed; it said\n%s%s", status.ExitStatus(), exit.Lost, &s.out, &s.err)
 		}
 		await(t, "the end of all", func() bool { return len(marked(t, mark)) == 0 })
 		run, err := record.LoadRun(filepath.Join(s.dir, "runs", "mine", "run.json"))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if code, _ := run.Outcome.ExitCode.Get(); run.Outcome.State != record.Failed || code != exitLost {
+		if code, _ := run.Outcome.ExitCode.Get(); run.Outcome.State != record.Failed || code != exit.Lost {
 			t.Errorf("recorded as %+v", run.Outcome)
 		}
 	}

@@ -8,24 +8,14 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/signal"
 	"regexp"
 	"strings"
-	"syscall"
 
 	"github.com/alecthomas/kong"
-	"golang.org/x/sys/unix"
 	"golang.org/x/term"
 
 	"github.com/gofsdp/gofsdp/config"
-)
-
-// The exit codes of this program, as README lists them.
-const (
-	exitFailure     = 1 // it would fail again
-	exitUser        = 2 // the user's mistake
-	exitInterrupted = 130
-	exitTerminated  = 143
+	"github.com/gofsdp/gofsdp/internal/exit"
 )
 
 // commands is the command line. Its flags are frozen by a test.
@@ -47,7 +37,7 @@ type commands struct {
 	VersionFlag versionFlag       `name:"version" help:"Print the version."`
 
 	// What the launcher starts.
-	Agent agentCommand `cmd:"" hidden:"" help:"A node's part of a run: started by gofsdp train."`
+	Agent agentCommand `cmd:"" help:"Join this machine to a run started with train --manual."`
 	Rank  rankCommand  `cmd:"" hidden:"" help:"A rank's part of a run: started by an agent."`
 }
 
@@ -72,7 +62,7 @@ func main() { os.Exit(run(os.Args[1:], os.Stdout, os.Stderr)) }
 
 // run parses and executes a command line and returns the exit code.
 func run(args []string, stdout, stderr io.Writer) int {
-	ctx, stop := interruptible()
+	ctx, stop := exit.HandleSignals()
 	defer stop()
 	a := &app{ctx: ctx, out: stdout, err: stderr}
 	if f, ok := stdout.(*os.File); ok {
@@ -83,7 +73,7 @@ func run(args []string, stdout, stderr io.Writer) int {
 	if len(args) == 0 { // to be shown what there is, but no success
 		parser.Stdout = stderr
 		parser.Parse([]string{"--help"})
-		return exitUser
+		return exit.Usage
 	}
 	command, err := parser.Parse(args)
 	if code >= 0 { // --help or --version has been printed
@@ -91,12 +81,12 @@ func run(args []string, stdout, stderr io.Writer) int {
 	}
 	if err != nil {
 		fmt.Fprintf(stderr, "gofsdp: %s\n", usageError(err))
-		return exitUser
+		return exit.Usage
 	}
 	if err = command.Run(a); err == nil {
 		err = a.unsaid
 	}
-	if code = a.codeOf(err); code != 0 && code != exitInterrupted && code != exitTerminated {
+	if code = exit.Code(a.ctx, err); code != 0 && code != exit.Interrupted && code != exit.Terminated {
 		a.complain(err)
 	}
 	return code
@@ -131,57 +121,3 @@ var parserWords = strings.NewReplacer(
 
 // noValue is what the parser says of a flag at the command line's end.
 var noValue = regexp.MustCompile(`expected \w+ value but got "EOL" \(<EOL>\)`)
-
-// codeOf returns the exit code for an error.
-func (a *app) codeOf(err error) int {
-	var user userError
-	var by interface{ ExitCode() int } // an interruption, or that the run failed elsewhere
-	switch {
-	case err == nil:
-		return 0
-	case errors.Is(err, context.Canceled) && errors.As(context.Cause(a.ctx), &by):
-		return by.ExitCode()
-	case errors.As(err, &user):
-		return exitUser
-	}
-	var coded interface{ ExitCode() int }
-	if errors.As(err, &coded) {
-		return coded.ExitCode()
-	}
-	return exitFailure
-}
-
-// interruption is why the context of an app ends.
-type interruption struct{ signal syscall.Signal }
-
-func (i interruption) Error() string { return "interrupted by " + unix.SignalName(i.signal) }
-
-// ExitCode is that of a process which the interruption ends.
-func (i interruption) ExitCode() int {
-	if i.signal == syscall.SIGTERM {
-		return exitTerminated
-	}
-	return exitInterrupted
-}
-
-// Is makes an interruption a cancellation to those who pass on its cause.
-func (interruption) Is(target error) bool { return target == context.Canceled }
-
-// interruptible returns a context that the first Ctrl-C or SIGTERM ends. A
-// second one ends the program at once.
-func interruptible() (context.Context, func()) {
-	ctx, cancel := context.WithCancelCause(context.Background())
-	signals := make(chan os.Signal, 1)
-	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
-	go func() {
-		if s, ok := <-signals; ok {
-			signal.Stop(signals)
-			cancel(interruption{s.(syscall.Signal)}) // there are no others
-		}
-	}()
-	return ctx, func() {
-		signal.Stop(signals)
-		close(signals)
-		cancel(nil)
-	}
-}

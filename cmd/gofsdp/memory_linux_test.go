@@ -17,6 +17,8 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/backend"
+	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -64,10 +66,10 @@ func TestARanksProcessTakesThePlansMemoryAndStaysSo(t *testing.T) {
 			}
 			after(t, s, last)
 			sharing := 1
-			if shares(cfg.Scaling.Transport) {
+			if backend.SharesMemory(cfg.Scaling.Transport) {
 				sharing = cfg.Scaling.Workers
 			}
-			besides := processMemory(cfg.Scaling)
+			besides := backend.ProcessMemory(cfg.Scaling)
 			if besides > 64e6 {
 				t.Errorf("a process of one thread is said to take %d bytes besides, want 64 MB at most", besides)
 			}
@@ -83,7 +85,7 @@ func TestARanksProcessTakesThePlansMemoryAndStaysSo(t *testing.T) {
 				}
 			}
 			s.signal(syscall.SIGINT)
-			if status := s.end(); status.ExitStatus() != exitInterrupted {
+			if status := s.end(); status.ExitStatus() != exit.Interrupted {
 				t.Errorf("exit code %d; it said\n%s%s", status.ExitStatus(), &s.out, &s.err)
 			}
 		})

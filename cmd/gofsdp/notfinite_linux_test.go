@@ -16,6 +16,8 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/collective"
+	"github.com/gofsdp/gofsdp/internal/backend"
+	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
@@ -71,15 +73,15 @@ func TestTheRankThatMeetsANaNFirstIsTheReasonForAll(t *testing.T) {
 		code, out, said := gofsdp(args...)
 		word := regexp.MustCompile(`^gofsdp: (rank (\d): step (\d+): the gradient is not finite: micro-batch \d: .*` + c.where + `.*; lower train.lr, .*)\n$`)
 		found := word.FindStringSubmatch(said)
-		if code != exitFailure || found == nil {
-			t.Errorf("%s: exit code %d, want %d and %q; it said\n%s%s", name, code, exitFailure, word, out, said)
+		if code != exit.Failure || found == nil {
+			t.Errorf("%s: exit code %d, want %d and %q; it said\n%s%s", name, code, exit.Failure, word, out, said)
 			continue
 		}
 		run, err := record.LoadRun(filepath.Join(dir, "runs", name, "run.json"))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, _ := run.Outcome.ExitCode.Get(); got != exitFailure || run.Outcome.State != record.Failed || run.Outcome.Reason != found[1] {
+		if got, _ := run.Outcome.ExitCode.Get(); got != exit.Failure || run.Outcome.State != record.Failed || run.Outcome.Reason != found[1] {
 			t.Errorf("%s: recorded as %+v, it said %s", name, run.Outcome, said)
 		}
 		// All have kept the weights of the step before, as one rank does.
@@ -153,7 +155,7 @@ func TestOnlyWhoIsTheReasonEndsAsTheReason(t *testing.T) {
 		{"a rank that waited in vain", going, &collective.Error{Missing: []int{1}, Err: collective.ErrDeadline}, 4},
 		{"a rank that lost a peer", going, &collective.Error{Missing: []int{1}, Err: errors.New("reset by peer")}, 5},
 	} {
-		if code := (&app{ctx: context.Background()}).codeOf(lost(c.word, c.err)); code != c.code {
+		if code := exit.Code(context.Background(), (backend.Choice{}).Classify(c.word, c.err)); code != c.code {
 			t.Errorf("%s ends with %d, want %d", c.name, code, c.code)
 		}
 	}

@@ -7,6 +7,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/backend"
+	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -26,12 +28,12 @@ func (c *planCommand) Run(a *app) error {
 	}
 	src, err := model.Resolve(cfg.Model)
 	if err != nil {
-		return asUser(err)
+		return exit.User(err)
 	}
 	ranks := cfg.Scaling.Workers
 	plan, err := cfg.Train.NewPlanOver(ranks, 0, cfg.Scaling.Layout(), src.Config, cfg.Data.SequenceLength)
 	if err != nil {
-		return asUser(err)
+		return exit.User(err)
 	}
 	on, err := foreseen(cfg.Scaling)
 	if err != nil {
@@ -80,25 +82,25 @@ func (c *planCommand) Run(a *app) error {
 			}
 		}
 	}
-	if on.gpus == nil {
+	if on.GPUs == nil {
 		return c.fit(a, plan, cfg.Scaling, limit, what)
 	}
-	if err := on.apart(cfg.Scaling, plan.Mesh).Supports(plan); err != nil {
-		return asUser(err)
+	if err := on.Limits(cfg.Scaling, plan.Mesh).Supports(plan); err != nil {
+		return exit.User(err)
 	}
 	return c.fitGPUs(a, plan, on, cfg.Scaling, limit, what)
 }
 
 // foreseen is what a run would compute on, as far as that is known here: GPUs need
 // not be here to be planned for.
-func foreseen(s config.Scaling) (on choice, err error) {
-	on.kind = s.Device
-	if on.gpus, err = gpusOf(s.Device, s.Workers/s.Nodes, -1); err != nil {
+func foreseen(s config.Scaling) (on backend.Choice, err error) {
+	on.Kind = s.Device
+	if on.GPUs, err = backend.Find(s.Device, backend.Slot{Ranks: s.Workers / s.Nodes, Ordinal: -1}); err != nil {
 		return on, err
 	}
-	if s.Device == autoDevice {
-		if on.kind = cudaDevice; on.gpus.lacks(0, 1, false) != "" {
-			on.kind, on.gpus = cpuDevice, nil
+	if s.Device == backend.Auto {
+		if on.Kind = backend.CUDA; on.GPUs.Problem(0, 1, false) != "" {
+			on.Kind, on.GPUs = backend.CPU, nil
 		}
 	}
 	return on, nil
@@ -120,15 +122,15 @@ func (c *planCommand) traffic(a *app, plan *fsdp.Plan, microBatches, node int) {
 }
 
 // limit returns the memory to compare with, and what has it.
-func (c *planCommand) limit(on choice, scaling config.Scaling) (int64, string, error) {
+func (c *planCommand) limit(on backend.Choice, scaling config.Scaling) (int64, string, error) {
 	if c.Memory != "" {
 		n, err := parseSize(c.Memory)
-		return n, "the given memory", asUser(err)
+		return n, "the given memory", exit.User(err)
 	}
-	if on.gpus != nil && len(on.gpus.report.Devices) == 0 {
+	if on.GPUs != nil && len(on.GPUs.Report.Devices) == 0 {
 		return 0, "a GPU, of which there is none here (--memory says it),", nil
 	}
-	info, err := on.info(scaling)
+	info, err := on.Info(scaling)
 	return info.Memory, info.Name, err
 }
 

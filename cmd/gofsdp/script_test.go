@@ -41,7 +41,7 @@ func TestMain(m *testing.M) {
 	if strings.HasSuffix(os.Args[0], ".test") { // not the commands, whose environment a test chooses
 		os.Setenv("HF_HUB_OFFLINE", "1")
 	}
-	testscript.Main(m, map[string]func(){"gofsdp": main, differingCommand: differingMain})
+	testscript.Main(m, map[string]func(){"gofsdp": main})
 }
 
 // TestScripts runs the sessions of a user in testdata/script. Beside

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/exit"
 )
 
 // quickstartName stands for the built-in configuration where no file has that
@@ -75,15 +76,15 @@ func (c configured) load(a *app, assignments ...assignment) (*config.Config, *co
 	_, err := os.Stat(c.File)
 	switch name, text := c.inline(); {
 	case name != "" && len(text) == 0:
-		return nil, nil, asUser(fmt.Errorf("%s: the environment variable is empty; set it to the configuration's YAML text", c.File))
+		return nil, nil, exit.User(fmt.Errorf("%s: the environment variable is empty; set it to the configuration's YAML text", c.File))
 	case name != "":
 		b.Load(name, text)
 	case err == nil:
 		b.LoadFile(c.File)
 	case errors.Is(err, fs.ErrNotExist):
-		return nil, nil, asUser(fmt.Errorf("there is no file %s; gofsdp init %s writes one with all defaults, and %s is a built-in configuration", c.File, c.File, quickstartName))
+		return nil, nil, exit.User(fmt.Errorf("there is no file %s; gofsdp init %s writes one with all defaults, and %s is a built-in configuration", c.File, c.File, quickstartName))
 	default:
-		return nil, nil, asUser(err)
+		return nil, nil, exit.User(err)
 	}
 	if c.Cluster != "" {
 		b.ReplaceFile(c.Cluster, config.Cluster...)
@@ -95,7 +96,7 @@ func (c configured) load(a *app, assignments ...assignment) (*config.Config, *co
 		b.SetBy(x.flag, x.text)
 	}
 	if err := b.Check(); err != nil {
-		return nil, nil, asUser(err)
+		return nil, nil, exit.User(err)
 	}
 	a.sources = b.Sources()
 	return &cfg, b, nil

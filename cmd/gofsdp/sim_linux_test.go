@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/internal/backend"
+	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -110,7 +112,7 @@ func TestSimulatedGPUsTrainAsTheCPUDoes(t *testing.T) {
 			if !known || len(gpus.Devices) != n.Ranks || gpus.Devices[0].Name != "simulated NVIDIA L4" || gpus.Devices[0].Capability != "8.9" || gpus.CUDA != record.Known("12.2") || gpus.NCCL.Version != record.Known("2.29.7") {
 				t.Errorf("the GPUs are recorded as %+v", n.GPUs)
 			}
-			if run.Device != record.Known(simDevice) || run.ISA != record.Known("sm_89") {
+			if run.Device != record.Known(backend.Sim) || run.ISA != record.Known("sm_89") {
 				t.Errorf("recorded as computed on %v by %v", run.Device, run.ISA)
 			}
 		})
@@ -124,9 +126,9 @@ func TestWhatHappensToASimulatedRankEndsTheRun(t *testing.T) {
 		code     int
 		want     string
 	}{
-		"it is killed":     {syscall.SIGKILL, "1m", exitLost, `^gofsdp: rank \d was killed by signal 9 `},
-		"it is stopped":    {syscall.SIGSTOP, "8s", exitHung, `^gofsdp: rank \d( has not been heard for |: .* waiting for ranks)`}, // its peer may notice first
-		"it is told to go": {syscall.SIGTERM, "1m", exitLost, `^gofsdp: rank \d was told to end: interrupted by SIGTERM`},
+		"it is killed":     {syscall.SIGKILL, "1m", exit.Lost, `^gofsdp: rank \d was killed by signal 9 `},
+		"it is stopped":    {syscall.SIGSTOP, "8s", exit.Hung, `^gofsdp: rank \d( sent no heartbeat for |: .* waiting for ranks)`}, // its peer may notice first
+		"it is told to go": {syscall.SIGTERM, "1m", exit.Lost, `^gofsdp: rank \d was told to end: interrupted by SIGTERM`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			mark := "GOFSDP_TEST_MARK=" + t.TempDir()

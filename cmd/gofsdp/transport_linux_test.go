@@ -20,6 +20,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -61,13 +62,13 @@ type loss struct {
 }
 
 var allLosses = []loss{
-	{"rank", syscall.SIGKILL, unwaited, exitLost, `^gofsdp: rank \d was killed by signal 9 `},
+	{"rank", syscall.SIGKILL, unwaited, exit.Lost, `^gofsdp: rank \d was killed by signal 9 `},
 	// Its peers may notice first.
-	{"rank", syscall.SIGSTOP, waited, exitHung, `^gofsdp: (rank \d has not been heard for |rank \d: .* for ranks \[\d\]: collective timeout)`},
-	{"agent", syscall.SIGKILL, unwaited, exitLost, `^gofsdp: the agent of node \d was killed by signal 9 `},
-	{"agent", syscall.SIGSTOP, waited, exitHung, `^gofsdp: the agent of node \d sent no heartbeat for `},
+	{"rank", syscall.SIGSTOP, waited, exit.Hung, `^gofsdp: (rank \d sent no heartbeat for |rank \d: .* for ranks \[\d\]: collective timeout)`},
+	{"agent", syscall.SIGKILL, unwaited, exit.Lost, `^gofsdp: the agent of node \d was killed by signal 9 `},
+	{"agent", syscall.SIGSTOP, waited, exit.Hung, `^gofsdp: the agent of node \d sent no heartbeat for `},
 	{"launcher", syscall.SIGKILL, unwaited, -1, `^$`},
-	{"launcher", syscall.SIGSTOP, waited, exitHung, `^gofsdp: the launcher was stopped for `},
+	{"launcher", syscall.SIGSTOP, waited, exit.Hung, `^gofsdp: the launcher was stopped for `},
 }
 
 func TestOverTCPWhateverIsLostEndsAllWithItsReason(t *testing.T) {
@@ -255,17 +256,17 @@ func TestOverTCPWhatHappensToALinkEndsTheRunWithAReasonThatNamesTheCollective(t 
 		code     int
 		want     string
 	}{
-		"it breaks": {func(fd int) { _ = unix.Shutdown(fd, unix.SHUT_RDWR) }, unwaited, exitLost, place},
+		"it breaks": {func(fd int) { _ = unix.Shutdown(fd, unix.SHUT_RDWR) }, unwaited, exit.Lost, place},
 		"garbage on it": {func(fd int) {
 			_, _ = unix.Write(fd, []byte(strings.Repeat("GET / HTTP/1.1\r\n", 10)))
-		}, unwaited, exitLost, place + `malformed (data frame|control message)`},
+		}, unwaited, exit.Lost, place + `malformed (data frame|control message)`},
 		// A byte a second.
 		"it stalls": {func(fd int) {
 			_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_MAX_PACING_RATE, 1)
-		}, waited, exitHung, place + `collective timeout`},
+		}, waited, exit.Hung, place + `collective timeout`},
 	} {
 		for way, args := range overTCP {
-			if x.code == exitHung && way != "a row over two" && os.Getenv("FULL") != "1" {
+			if x.code == exit.Hung && way != "a row over two" && os.Getenv("FULL") != "1" {
 				continue // each takes the deadline
 			}
 			t.Run(what+", "+way, func(t *testing.T) {

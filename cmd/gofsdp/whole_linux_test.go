@@ -247,11 +247,11 @@ func (w *whole) lastWord() string {
 // again runs the configuration once more, beside what is left of the first run.
 func (w *whole) again() {
 	w.t.Helper()
-	next := w.command("train", "run.yaml", "--set", "train.steps=1", "--set", "train.sample.prompts=[]", "--set", "run.processes.deadline=20s")
+	next := w.command("train", "run.yaml", "--set", "train.steps=1", "--set", "train.sample.prompts=[]", "--set", "run.processes.deadline=20s", "--set", "run.name=next")
 	if out, err := next.CombinedOutput(); err != nil {
 		w.t.Errorf("the next run: %v\n%s", err, out)
 	}
-	if run, err := record.LoadRun(filepath.Join(w.dir, "runs", "run-0002", "run.json")); err != nil || run.Outcome.State != record.Succeeded {
+	if run, err := record.LoadRun(filepath.Join(w.dir, "runs", "next", "run.json")); err != nil || run.Outcome.State != record.Succeeded {
 		w.t.Errorf("the next run is recorded as %+v (%v)", run, err)
 	}
 }

@@ -42,12 +42,15 @@ var parts = map[string]part{
 		"it composes settings, those of nccl too, and chooses no implementation",
 	},
 
+	"internal/backend": {[]string{"config", "train", "cpu", "cuda", "nccl", "collective", "launcher"}, "it opens devices and communicators, and knows no command line"},
+	"runner":           {[]string{"internal/backend", "internal/hub"}, "it runs a configuration, and knows no flags, Ray or Kubernetes"},
+
 	"bench":          {[]string{"config", "train", "cpu", "cuda", "nccl", "collective", "ray"}, "it measures everything but the command line"},
 	"bench/scenario": {[]string{"bench"}, "it compares programs, which it starts as commands, ours too"},
 	"bench/report":   {[]string{"bench/scenario"}, "it draws what was measured, and measures nothing"},
 	"doctor":         {[]string{"cuda", "cuda/nvml", "record"}, "it says what a machine has, whatever is to run there"},
 	"gpucheck":       {[]string{"bench/scenario", "cuda/nvml"}, "it takes GPUs from who calls it, so that tests run it on the simulator; the kernels' cases are a test binary's"},
-	"cmd/gofsdp":     {[]string{"internal/submit", "internal/complete", "internal/hub", "gpucheck", "bench/report", "bench/scenario", "config", "deploy", "doctor", "launcher", "train", "cpu", "cuda", "nccl", "ray"}, "the simulator is for tests"},
+	"cmd/gofsdp":     {[]string{"runner", "internal/submit", "internal/complete", "internal/hub", "gpucheck", "bench/report", "bench/scenario", "config", "deploy", "doctor", "launcher", "train", "cpu", "cuda", "nccl", "ray"}, "the simulator is for tests"},
 
 	"internal/submit":      {[]string{"config", "ray", "internal/bundle"}, "it connects a run to Ray, and parses no flags"},
 	"e2e/ray":              {nil, "it has only tests"},
@@ -77,7 +80,7 @@ var parts = map[string]part{
 // utilityParts depend on the standard library only, and every part may import them.
 var utilityParts = []string{"internal/hfcache", "internal/exit", "internal/progress", "internal/atomicfile", "internal/text"}
 
-// testOnlyParts are imported by tests alone; the simulator also by what cmd/gofsdp has under its build tag.
+// testOnlyParts are imported by tests alone; the simulator also by what internal/backend has under its build tag.
 var testOnlyParts = []string{"internal/testcluster", "internal/golden", "internal/optest", "internal/pairwise", "internal/rules", "internal/testtier", "cuda/sim"}
 
 // library is a module of others: which parts may import it, outside tests, and why no others.
@@ -108,7 +111,7 @@ var libraries = map[string]library{
 	"gonum.org/v1/gonum":                {[]string{"bench", "bench/report"}, "statistics are for the bench and for tests: its products are ten times slower than ours"},
 	"golang.org/x/perf":                 {[]string{"bench/report"}, "only bench compare needs significance tests"},
 	"gonum.org/v1/plot":                 {[]string{"bench/report"}, "plots are drawn in one place"},
-	"golang.org/x/sys":                  {[]string{"device", "cpu", "safetensors", "record", "data", "cuda", "nccl", "collective", "launcher", "checkpoint", "doctor", "cmd/gofsdp"}, "whatever knows no operating system stays portable"},
+	"golang.org/x/sys":                  {[]string{"runner", "internal/exit", "device", "cpu", "safetensors", "record", "data", "cuda", "nccl", "collective", "launcher", "checkpoint", "doctor", "cmd/gofsdp"}, "whatever knows no operating system stays portable"},
 	"pgregory.net/rapid":                {nil, "it is for tests"},
 	"go.uber.org/goleak":                {nil, "it is for tests"},
 	"github.com/google/go-cmp":          {nil, "it is for tests, and panics by design"},
@@ -174,8 +177,8 @@ func TestTheRulesForbid(t *testing.T) {
 		{"train/loop.go", module + "/internal/golden", "tests alone"},
 		{"cmd/gofsdp/train.go", module + "/cpu", ""},
 		{"cmd/gofsdp/gpu.go", module + "/cuda/sim", "tests alone"},
-		{"cmd/gofsdp/gpu_sim.go,sim", module + "/cuda/sim", ""},
-		{"cmd/gofsdp/gpu_sim.go,sim", module + "/internal/golden", "tests alone"},
+		{"internal/backend/sim.go,sim", module + "/cuda/sim", ""},
+		{"internal/backend/sim.go,sim", module + "/internal/golden", "tests alone"},
 		{"train/loop.go,sim", module + "/cuda/sim", "tests alone"},
 		{"config/config.go", module + "/nccl", ""},
 		{"cmd/gofsdp/train.go", "github.com/alecthomas/kong", ""},
@@ -213,7 +216,7 @@ func forbidden(f sourceFile, path string) string {
 			return "no rule says what it may import"
 		case f.isTest() || target == f.part() || slices.Contains(utilityParts, target):
 			return ""
-		case f.sim && f.part() == "cmd/gofsdp" && target == "cuda/sim":
+		case f.sim && f.part() == "internal/backend" && target == "cuda/sim":
 			return "" // a program for tests, which no user gets
 		case slices.Contains(testOnlyParts, target):
 			return target + " is for tests alone"

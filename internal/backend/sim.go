@@ -1,6 +1,6 @@
 //go:build sim && cgo && linux
 
-package main
+package backend
 
 import (
 	"bytes"
@@ -8,30 +8,29 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 	"sync"
 	"sync/atomic"
 
-	"github.com/gofsdp/gofsdp/bench"
 	"github.com/gofsdp/gofsdp/cuda"
 	"github.com/gofsdp/gofsdp/cuda/sim"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/nccl"
 )
 
-// simVariable says in JSON how the simulated machine differs from one of L4s, as
-// many as there are ranks on it.
+// simVariable holds a simulation as JSON.
 const simVariable = "GOFSDP_SIM"
 
-// simulation is what simVariable says.
+// simulation overrides the default simulated machine: one L4 per rank and no EFA.
 type simulation struct {
 	Devices *int        `json:"devices"` // GPUs; nil: one a rank
 	Memory  uint64      `json:"memory"`  // bytes of each; 0: an L4's
 	NCCL    map[int]int `json:"nccl"`    // what ncclGetVersion says to ranks, by their place on the node
+	EFA     bool        `json:"efa"`     // the nodes have a simulated EFA adapter
 }
 
-// simulated starts the simulated machine of this process, of so many ranks; of
-// them it is for the local-th. It lives as long as the process.
-func simulated(ranks, local int) (*gpus, error) {
+// simulated starts this process's simulated machine, which lasts until it exits.
+func simulated(slot Slot) (*GPUs, error) {
 	var s simulation
 	if text := os.Getenv(simVariable); text != "" {
 		d := json.NewDecoder(bytes.NewReader([]byte(text)))
@@ -40,10 +39,14 @@ func simulated(ranks, local int) (*gpus, error) {
 			return nil, fmt.Errorf("%s: %w", simVariable, err)
 		}
 	}
+	ranks := slot.Ranks
+	if visible := os.Getenv("CUDA_VISIBLE_DEVICES"); visible != "" && os.Getenv(reservedVariable) != "" {
+		ranks = strings.Count(visible, ",") + 1 // the GPUs that the scheduler assigned
+	}
 	if s.Devices != nil {
 		ranks = *s.Devices
 	}
-	c := sim.Config{NCCL: sim.NCCL{Version: s.NCCL[local]}}
+	c := sim.Config{NCCL: sim.NCCL{Version: s.NCCL[slot.Ordinal], Host: slot.Host, HostID: fmt.Sprint("node ", slot.Node), EFA: s.EFA}}
 	for range ranks {
 		d := sim.L4()
 		if s.Memory > 0 {
@@ -55,28 +58,28 @@ func simulated(ranks, local int) (*gpus, error) {
 	if err != nil {
 		return nil, err
 	}
-	g := &gpus{kind: simDevice, sizes: bench.GPUSizes{Edge: 64, Copy: 64 << 10}, nccl: sync.OnceValues(func() (*nccl.Library, error) { return nccl.OpenTable(m.NCCLTable()) })}
+	g := &GPUs{Kind: Sim, NCCL: sync.OnceValues(func() (*nccl.Library, error) { return nccl.OpenTable(m.NCCLTable()) })}
 	driver, err := cuda.OpenTable(m.Table(), m.BLAS())
 	if err != nil {
-		g.report = cuda.Report{State: cuda.NoDevice, Problem: err.Error()}
+		g.Report = cuda.Report{State: cuda.NoDevice, Problem: err.Error()}
 		return g, nil
 	}
-	g.report = cuda.Report{State: cuda.Ready, Driver: cuda.Library{Name: "the simulator", Path: "in memory", Version: driver.Version()}}
+	g.Report = cuda.Report{State: cuda.Ready, Driver: cuda.Library{Name: "the simulator", Path: "in memory", Version: driver.Version()}}
 	for i := range c.Devices {
 		p, err := driver.Properties(i)
 		if err != nil {
 			return nil, err
 		}
-		g.report.Devices = append(g.report.Devices, p)
+		g.Report.Devices = append(g.Report.Devices, p)
 	}
-	g.report.NCCL = cuda.Library{Name: "the simulator"}
-	if l, err := g.nccl(); err == nil {
-		g.report.NCCL = l.Found()
+	g.Report.NCCL = cuda.Library{Name: "the simulator"}
+	if l, err := g.NCCL(); err == nil {
+		g.Report.NCCL = l.Found()
 	} else {
-		g.report.NCCL.Problem = err.Error()
+		g.Report.NCCL.Problem = err.Error()
 	}
 	var open atomic.Int32
-	g.open = func(o cuda.Options) (device.Device, error) {
+	g.Open = func(o cuda.Options) (device.Device, error) {
 		dev, err := cuda.New(driver, o)
 		if err != nil {
 			return nil, err
@@ -87,8 +90,7 @@ func simulated(ranks, local int) (*gpus, error) {
 	return g, nil
 }
 
-// simulatedDevice ends with what the simulator has seen go wrong, which a real
-// device would have let pass.
+// simulatedDevice reports on Close the faults that a real GPU would not detect.
 type simulatedDevice struct {
 	nccl.Device
 	m    *sim.Machine

@@ -1,4 +1,4 @@
-package main
+package backend
 
 import (
 	"context"
@@ -6,51 +6,43 @@ import (
 
 	"github.com/gofsdp/gofsdp/collective"
 	"github.com/gofsdp/gofsdp/cuda"
-	"github.com/gofsdp/gofsdp/launcher"
+	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/nccl"
 	"github.com/gofsdp/gofsdp/train"
 )
 
-// The exit codes of a rank whose peers do not answer, and of one that has lost a
-// peer.
-const (
-	exitHung = 4
-	exitLost = 5
-)
-
-// coded is an error with an exit code.
-type coded struct {
-	error
-	code int
+// Classify attaches the exit code from which the launcher finds the root cause. ended
+// is the context that is canceled when the run has failed elsewhere.
+func (c Choice) Classify(ended context.Context, err error) error {
+	switch {
+	case errors.Is(err, nccl.ErrRequiredNetwork):
+		return exit.User(err)
+	case c.GPUs != nil:
+		return classifyGPU(ended, err)
+	}
+	return classifyCPU(ended, err)
 }
 
-func (c coded) Unwrap() error { return c.error }
-
-// ExitCode is what the process ends with.
-func (c coded) ExitCode() int { return c.code }
-
-// lost gives an error of a collective the exit code of a lost peer, and one that
-// another's failure caused that of a rank which is not the reason. ended is the
-// launcher's word, which ends where the run does.
-func lost(ended context.Context, err error) error {
+// classifyCPU distinguishes a timeout, a lost peer and another rank's failure.
+func classifyCPU(ended context.Context, err error) error {
 	c := failedCollective(err)
-	var spoilt *train.NotFinite
+	var nonFinite *train.NotFinite
 	caused := c != nil && c.Missing == nil
 	switch {
-	case errors.As(err, &spoilt) && spoilt.Elsewhere:
-		return coded{err, launcher.Stopped{}.ExitCode()}
-	case spoilt != nil: // whatever failed after it
-		return err
+	case errors.As(err, &nonFinite) && nonFinite.Elsewhere:
+		return exit.WithCode(err, exit.Stopped)
+	case nonFinite != nil: // the root cause, whatever failed after it
+		return exit.WithCode(err, exit.Failure)
 	case ended.Err() != nil && (caused || errors.Is(err, context.Canceled)):
 		return context.Cause(ended)
 	case caused:
-		return coded{err, launcher.Stopped{}.ExitCode()}
+		return exit.WithCode(err, exit.Stopped)
 	case c == nil:
 		return err
 	case errors.Is(c, collective.ErrDeadline):
-		return coded{err, exitHung}
+		return exit.WithCode(err, exit.Hung)
 	}
-	return coded{err, exitLost}
+	return exit.WithCode(err, exit.Lost)
 }
 
 // failedCollective returns, of the collectives that have failed in err, the first
@@ -77,25 +69,24 @@ func failedCollective(err error) (first *collective.Error) {
 	return first
 }
 
-// lostOnGPU is lost for ranks on GPUs. NCCL does not tell which peer is gone, nor
-// whether another's failure is the reason: what it says counts as a peer that is
-// lost, or that hangs, until the launcher knows better.
-func lostOnGPU(ended context.Context, err error) error {
-	var spoilt *train.NotFinite
+// classifyGPU reports a timeout or a lost peer, since NCCL does not say which peer
+// failed or why. The launcher may learn a better cause.
+func classifyGPU(ended context.Context, err error) error {
+	var nonFinite *train.NotFinite
 	var c *collective.Error
 	var n *nccl.Error
 	var d *cuda.Error
 	hung := errors.Is(err, collective.ErrDeadline)
 	gone := errors.As(err, &n) && n.Lost() || errors.As(err, &d) && d.Lost()
 	switch {
-	case errors.As(err, &spoilt):
-		return lost(ended, err)
+	case errors.As(err, &nonFinite):
+		return classifyCPU(ended, err)
 	case ended.Err() != nil && (errors.As(err, &c) || hung || gone || errors.Is(err, context.Canceled)):
 		return context.Cause(ended)
 	case hung:
-		return coded{err, exitHung}
+		return exit.WithCode(err, exit.Hung)
 	case gone:
-		return coded{err, exitLost}
+		return exit.WithCode(err, exit.Lost)
 	}
 	return err
 }

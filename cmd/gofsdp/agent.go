@@ -1,0 +1,32 @@
+package main
+
+import (
+	"os"
+
+	"github.com/gofsdp/gofsdp/launcher"
+	"github.com/gofsdp/gofsdp/runner"
+)
+
+type agentCommand struct {
+	Join string `placeholder:"TOKEN" help:"Single-use token printed by gofsdp train --manual; also read from GOFSDP_JOIN."`
+}
+
+// Run runs a node's agent. The launcher prints why a run failed.
+func (c *agentCommand) Run(a *app) error {
+	self, err := os.Executable()
+	if err == nil && c.Join != "" {
+		err = os.Setenv(launcher.JoinVariable, c.Join)
+	}
+	if err == nil {
+		os.Exit(runner.Agent(a.ctx, []string{self, "rank"}))
+	}
+	return err
+}
+
+type rankCommand struct{}
+
+// Run runs a rank for the agent that started this process.
+func (rankCommand) Run(a *app) error {
+	os.Exit(runner.Rank(a.ctx))
+	return nil
+}

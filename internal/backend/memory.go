@@ -1,0 +1,135 @@
+package backend
+
+import (
+	"cmp"
+	"fmt"
+	"runtime"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/cpu"
+	"github.com/gofsdp/gofsdp/cuda"
+	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/text"
+	"github.com/gofsdp/gofsdp/train"
+)
+
+// Estimates of the memory that a GPU rank needs beyond its plan. They come from
+// NCCL's constants and commonly reported sizes, and are not measured.
+const (
+	contextBytes = 450 << 20 // the CUDA context, with per-thread stacks
+	modulesBytes = 128 << 20 // machine code of our kernels and of cuBLAS
+	// NCCL 2.29 allocates ncclBufferBytes (LL, LL128 and Simple together; see its
+	// src/transport/shm.cc) per channel and ring neighbor. It uses 2 to 4 channels
+	// over PCIe and up to 32 over NVLink.
+	ncclBufferBytes = 9637888
+	ncclChannels    = 8
+	ncclNeighbours  = 2
+	agreementBytes  = 64 << 10  // package nccl's scratch buffer per communicator
+	gpuProcess      = 600 << 20 // host memory of the driver and libraries
+)
+
+// Measured host memory of a rank beyond its plan. The base covers the Go and C heaps
+// and a 150,000-entry tokenizer; a bf16 GEMM fills up to 13 MiB of scratch per thread.
+const (
+	processBase   = 44 << 20
+	processThread = 14 << 20
+)
+
+// ProcessMemory is an upper estimate of a CPU rank's memory beyond its plan.
+func ProcessMemory(s config.Scaling) int64 {
+	threads := cmp.Or(threadsPerRank(s, s.Workers/max(s.Nodes, 1)), runtime.GOMAXPROCS(0))
+	return processBase + int64(threads)*processThread
+}
+
+// ownStreams are the compute, gather and reduce streams, and one to measure peak FLOP/s.
+const ownStreams = 4
+
+// Overhead is GPU memory that a rank needs beyond its plan.
+type Overhead struct {
+	Bytes int64
+	Use   string
+	Exact bool // gofsdp allocates it, so it is not an estimate
+}
+
+// GPUOverhead lists a rank's overheads. The simulator has no context or machine code.
+func (c Choice) GPUOverhead(mesh fsdp.Mesh) []Overhead {
+	kind, major := c.Kind, c.major()
+	comms := 0
+	for _, axis := range []fsdp.Axis{fsdp.Across, fsdp.Within} {
+		if mesh.Along(axis) > 1 {
+			comms += 2 // one gathers and one reduces
+		}
+	}
+	streams := ownStreams + comms
+	var rows []Overhead
+	if kind == CUDA {
+		rows = append(rows,
+			Overhead{Bytes: contextBytes, Use: "the driver's context"},
+			Overhead{Bytes: modulesBytes, Use: "code of kernels, ours and cuBLAS's"})
+	}
+	rows = append(rows, Overhead{int64(streams) * cuda.Workspace(major), fmt.Sprintf("cuBLAS's workspaces of %d streams", streams), true})
+	if comms > 0 {
+		each := int64(agreementBytes)
+		if kind == CUDA {
+			each += ncclChannels * ncclNeighbours * ncclBufferBytes
+		}
+		rows = append(rows, Overhead{int64(comms) * each, text.Count(comms, "communicator") + " of NCCL's", kind == Sim})
+	}
+	return rows
+}
+
+// Limits returns what is needed to check that a plan fits the GPUs; nil for the CPU.
+func (c Choice) Limits(s config.Scaling, mesh fsdp.Mesh) *train.Apart {
+	if c.GPUs == nil {
+		return nil
+	}
+	a := &train.Apart{Process: c.HostOverhead(s), Host: hostMemory(), Ranks: s.Workers / s.Nodes, Lacks: noKernel}
+	for _, row := range c.GPUOverhead(mesh) {
+		a.Besides += row.Bytes
+	}
+	return a
+}
+
+// HostOverhead is an upper estimate of a rank's host memory beyond its plan.
+func (c Choice) HostOverhead(s config.Scaling) int64 {
+	if c.Kind == CUDA {
+		return ProcessMemory(s) + gpuProcess
+	}
+	return ProcessMemory(s)
+}
+
+// unknownMajor is assumed for an absent GPU, because it has the largest workspaces.
+const unknownMajor = 9
+
+// major is the first number of the GPUs' compute capability.
+func (c Choice) major() int {
+	if devices := c.GPUs.Report.Devices; len(devices) > 0 {
+		return devices[0].Major
+	}
+	return unknownMajor
+}
+
+// hostMemory returns the memory available to this machine's ranks, or 0 if unknown.
+func hostMemory() int64 {
+	dev, err := cpu.New(cpu.Options{Threads: 1})
+	if err != nil {
+		return 0
+	}
+	defer dev.Close()
+	return dev.Info().Memory
+}
+
+// noKernel says why GPUs cannot do an operation of a plan.
+func noKernel(op device.Op) error {
+	err := cuda.Runs(op)
+	if err == nil {
+		return nil
+	}
+	remedy := "use a supported model"
+	switch op.(type) {
+	case *device.Attention, *device.AttentionBackward, *device.AttentionDecode:
+		remedy += " (head_dim of its config.json, or hidden_size / num_attention_heads where that is left out)"
+	}
+	return fmt.Errorf("%w; %s, or set scaling.device: cpu", err, remedy)
+}

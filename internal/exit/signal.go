@@ -1,0 +1,63 @@
+package exit
+
+import (
+	"context"
+	"os"
+	"os/signal"
+	"sync/atomic"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// Signal is the cause of a context that SIGINT or SIGTERM has canceled.
+type Signal syscall.Signal
+
+func (s Signal) Error() string { return "interrupted by " + unix.SignalName(syscall.Signal(s)) }
+
+// ExitCode follows the shell's convention for a process ended by a signal.
+func (s Signal) ExitCode() int { return 128 + int(s) }
+
+// Is makes a Signal match context.Canceled.
+func (Signal) Is(target error) bool { return target == context.Canceled }
+
+var quitHook atomic.Pointer[func()]
+
+// OnQuit sets a function to run before SIGQUIT ends the process. It has an effect
+// only in a program that called HandleSignals.
+func OnQuit(f func()) (remove func()) {
+	quitHook.Store(&f)
+	return func() { quitHook.CompareAndSwap(&f, nil) }
+}
+
+// HandleSignals returns a context that the first SIGINT or SIGTERM cancels; a second
+// one ends the process. It is for package main.
+func HandleSignals() (ctx context.Context, stop func()) {
+	ctx, cancel := context.WithCancelCause(context.Background())
+	interrupt, quit, done := make(chan os.Signal, 1), make(chan os.Signal, 1), make(chan struct{})
+	signal.Notify(interrupt, os.Interrupt, syscall.SIGTERM)
+	signal.Notify(quit, syscall.SIGQUIT)
+	go func() {
+		for {
+			select {
+			case s := <-interrupt:
+				signal.Stop(interrupt)
+				cancel(Signal(s.(syscall.Signal)))
+			case <-quit:
+				if f := quitHook.Load(); f != nil {
+					(*f)()
+				}
+				signal.Reset(syscall.SIGQUIT)
+				syscall.Kill(os.Getpid(), syscall.SIGQUIT) // the Go runtime prints all stacks
+			case <-done:
+				return
+			}
+		}
+	}()
+	return ctx, func() {
+		signal.Stop(interrupt)
+		signal.Stop(quit)
+		close(done)
+		cancel(nil)
+	}
+}

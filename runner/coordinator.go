@@ -1,0 +1,180 @@
+package runner
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/backend"
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train"
+)
+
+// coordinator is the launcher's state: it turns the ranks' events into the run
+// directory. One goroutine at a time uses it.
+type coordinator struct {
+	options    Options
+	spec       *spec
+	sources    map[string]config.Source
+	configFile []byte
+
+	rec         *record.Run
+	dir         *runDir          // nil until it is created
+	metrics     *train.Recorder  // nil until training starts
+	inputErrors map[int][]string // by rank
+}
+
+// Timeouts on a cluster, unless run.processes.deadline is given. Shared networks and
+// throttled pods cause pauses that one machine does not have.
+const (
+	clusterHeartbeatTimeout  = 30 * time.Second
+	clusterCollectiveTimeout = 5 * time.Minute
+	clusterKillGrace         = 5 * time.Second
+)
+
+// newCoordinator runs all checks that need neither a node's hardware nor its inputs.
+func newCoordinator(cfg config.Config, o Options) (*coordinator, error) {
+	s := &spec{Cluster: o.Placer != nil}
+	c := &coordinator{options: o, spec: s, rec: record.NewRun(), inputErrors: map[int][]string{}}
+	b := config.Bind(&s.Config)
+	defaultDeadline := s.Config.Run.Processes.Deadline
+	s.Config = cfg
+	c.configFile = b.Marshal()
+	if o.Binding != nil {
+		c.sources = o.Binding.Sources()
+		if bytes.Equal(o.Binding.Marshal(), c.configFile) {
+			c.configFile = o.Binding.MarshalSources()
+		}
+	}
+	b.Load("config", b.Marshal()) // applies the limits to values set in Go
+	if err := b.Check(); err != nil {
+		return nil, err
+	}
+	scaling, p := cfg.Scaling, &s.Config.Run.Processes
+	if s.Cluster && p.Deadline == defaultDeadline && c.sources["run.processes.deadline"] == (config.Source{}) {
+		p.HeartbeatTimeout = cmp.Or(p.HeartbeatTimeout, clusterHeartbeatTimeout)
+		p.CollectiveTimeout = cmp.Or(p.CollectiveTimeout, clusterCollectiveTimeout)
+		p.KillGrace = cmp.Or(p.KillGrace, clusterKillGrace)
+	}
+	s.YAML, s.Terminal = string(b.Marshal()), o.Terminal && c.inProcess()
+	c.rec.Attempts = []record.Attempt{record.NewAttempt(0, scaling.Nodes, scaling.Workers/scaling.Nodes)}
+
+	hostRanks := scaling.Workers
+	if s.Cluster {
+		hostRanks /= scaling.Nodes
+	}
+	if err := errors.Join(checkStorage(cfg.Run), backend.CheckHost(scaling, hostRanks)); err != nil {
+		return nil, err
+	}
+	return c, cfg.Train.CheckBatch(scaling.Workers)
+}
+
+func (c *coordinator) inProcess() bool { return !c.spec.Cluster && c.spec.Config.Scaling.Workers == 1 }
+
+// createDir creates the run directory with its first files.
+func (c *coordinator) createDir() (err error) {
+	if c.dir, err = createRunDir(c.spec.Config.Run, cmp.Or(c.options.Name, "run")); err != nil {
+		return exit.User(err)
+	}
+	hash, err := c.dir.WriteConfig(c.configFile)
+	if err != nil {
+		return exit.User(err)
+	}
+	c.rec.ConfigHash = record.Known(hash)
+	return exit.User(c.writeRecord())
+}
+
+func (c *coordinator) writeRecord() error {
+	switch {
+	case c.dir == nil:
+		return nil
+	case c.inProcess():
+		return c.dir.WriteRun(c.rec)
+	}
+	return errors.Join(c.dir.WriteRun(c.rec), c.dir.WriteAttempts(c.rec.Attempts))
+}
+
+// handle records one event of a rank.
+func (c *coordinator) handle(rank int, e event) error {
+	if e.Record != nil {
+		c.adopt(*e.Record)
+	}
+	switch {
+	case e.Errors != nil:
+		c.inputErrors[rank] = e.Errors
+	case e.Node != nil:
+		nodes := c.rec.Attempts[len(c.rec.Attempts)-1].Nodes
+		if n := e.Node.Number; n >= 0 && n < len(nodes) {
+			nodes[n] = *e.Node
+		}
+		return c.writeRecord()
+	case e.Started:
+		return c.startMetrics()
+	case e.Step != nil:
+		return c.reporters().Step(*e.Step)
+	case e.Eval != nil:
+		return c.reporters().Evaluated(e.Eval.Step, e.Eval.decode())
+	}
+	return nil
+}
+
+// adopt takes rank 0's record, except for the fields that the launcher owns.
+func (c *coordinator) adopt(r record.Run) {
+	own := c.rec
+	r.Format, r.Gofsdp, r.Command, r.Host, r.ConfigHash = own.Format, own.Gofsdp, own.Command, own.Host, own.ConfigHash
+	r.Started, r.Ended, r.Outcome, r.Attempts = own.Started, own.Ended, own.Outcome, own.Attempts
+	*c.rec = r
+}
+
+func (c *coordinator) startMetrics() (err error) {
+	if c.dir == nil {
+		err = c.createDir()
+	} else {
+		err = c.writeRecord()
+	}
+	if err == nil {
+		c.metrics, err = train.NewRecorder(c.dir.Dir, c.rec.Started, c.spec.Config.Tree())
+	}
+	return exit.User(err)
+}
+
+func (c *coordinator) reporters() (all train.Reporters) {
+	if c.metrics != nil {
+		all = append(all, c.metrics)
+	}
+	if c.options.Reporter != nil {
+		all = append(all, c.options.Reporter)
+	}
+	return all
+}
+
+// finish records how the run ended. A run that was rejected or interrupted before
+// training leaves no directory, so its name stays free, unless NCCL's logs explain why.
+func (c *coordinator) finish(ctx context.Context, err error) (Result, error) {
+	if c.dir == nil {
+		return Result{}, err
+	}
+	code := exit.Code(ctx, err)
+	harmless := code == exit.Usage || code == exit.NoResources || code == exit.Interrupted || code == exit.Terminated
+	if _, connecting := c.rec.Device.Get(); c.metrics == nil && harmless && !(connecting && c.dir.hasEvidence()) {
+		c.dir.discard()
+		return Result{}, err
+	}
+	c.dir.releaseReserve()
+	if c.metrics != nil {
+		err = errors.Join(err, c.metrics.Close())
+		c.mergeTrace()
+	}
+	if flights, _ := c.dir.ReadFlights(); len(flights) > 0 && !c.inProcess() {
+		fmt.Fprintf(c.options.Stdout, "last operations of each rank: gofsdp flight %s\n", c.dir.Path())
+	}
+	c.rec.End(record.OutcomeOf(exit.Code(ctx, err), strings.Join(messages(err, c.sources), "; ")))
+	shared, _ := c.rec.SharedStorage.Get()
+	return Result{Dir: c.dir.Path(), SharedStorage: shared, Record: c.rec}, errors.Join(err, c.dir.Conclude(c.rec, c.rec.Attempts))
+}

@@ -1,0 +1,154 @@
+package runner
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/backend"
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/hub"
+	"github.com/gofsdp/gofsdp/internal/text"
+	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train"
+)
+
+// inputs identifies what a node's first rank has read.
+type inputs struct {
+	Config, Weights, Data string // digests
+	DataIndex             []byte // lets the node's other ranks open the token cache
+}
+
+// prepare downloads, tokenizes and validates the inputs. Each node's first rank does
+// the work; the others then open its results.
+func (r *rank) prepare(ctx context.Context) (err error) {
+	r.watchdog.enter("prepare")
+	defer func() {
+		if err != nil && ctx.Err() != nil { // the error is only that of the interrupted work
+			err = stopCause(ctx)
+		}
+	}()
+	r.setPlace()
+	work := train.Work{Model: r.cfg.Model, Data: r.cfg.Data, Train: r.cfg.Train}
+	if work.Revision, err = r.pinRevision(ctx); err != nil {
+		return err
+	}
+	var mine inputs
+	if r.start.LocalRank == 0 {
+		if mine, err = r.prepareNode(ctx, work); err != nil {
+			return r.inputError(err)
+		}
+	}
+	if r.start.Rank == 0 {
+		if err := cmp.Or(r.run.CheckTrace(traceWindow(r.cfg)), r.checkSpace()); err != nil {
+			return exit.User(err)
+		}
+	}
+	all, err := allGather(r, "inputs", mine)
+	if err != nil {
+		return err
+	}
+	if err := r.compareInputs(all); err != nil {
+		return exit.User(err)
+	}
+	if r.start.LocalRank != 0 {
+		work.DataIndex = all[r.start.Rank-r.start.LocalRank].DataIndex
+		if r.run, err = train.Check(ctx, work, r.place, r.backend.Device.Info(), nil); err != nil {
+			return r.inputError(err)
+		}
+	}
+	r.run.Describe(&r.rec)
+	r.rec.Device = record.Known(r.choice.Kind)
+	r.rec.Mesh = record.Known(r.run.Plan.Mesh.String())
+	r.rec.Strategy = record.Known(string(cmp.Or(r.run.Plan.Strategy, fsdp.NoShard)))
+	r.rec.InfrastructureOnly = r.cfg.Data.Random()
+	if err := r.send(event{Record: &r.rec}); err != nil {
+		return err
+	}
+	return r.endPhase(ctx, "prepare")
+}
+
+func (r *rank) setPlace() {
+	s := r.cfg.Scaling
+	_, hostRanks := backend.HostRanks(r.start)
+	r.place = train.Place{
+		Ranks: s.Workers, Rank: r.start.Rank, HostRanks: hostRanks, Sharding: s.Layout(),
+		Flight: r.flight.Flight, Apart: r.choice.Limits(s, meshOf(s)), Progress: r.watchdog.tick,
+		Join: func(p *fsdp.Plan) (fsdp.Comms, error) { return p.Mesh.Comms(r.backend.Comms), nil },
+		Meet: func() error {
+			_, err := r.Exchange(r.session.Context(), "weights", nil)
+			return err
+		},
+	}
+	if r.place.Apart != nil {
+		r.place.Apart.Ranks = hostRanks
+	}
+}
+
+func (r *rank) loadsWeights() bool { return r.cfg.Train.Weights != "fresh" }
+
+// pinRevision returns the Hub commit that rank 0 resolved, so that a push to the
+// repository cannot give nodes different files.
+func (r *rank) pinRevision(ctx context.Context) (revision string, err error) {
+	if r.start.Rank == 0 {
+		if revision, err = hub.Pin(ctx, r.cfg.Model, r.loadsWeights()); err != nil {
+			return "", r.inputError(err)
+		}
+	}
+	all, err := allGather(r, "revision", revision)
+	if err != nil {
+		return "", err
+	}
+	return all[0], nil
+}
+
+func (r *rank) prepareNode(ctx context.Context, work train.Work) (in inputs, err error) {
+	if err := hub.Fetch(ctx, work.Model, hub.Options{Revision: work.Revision, Weights: r.loadsWeights(), Log: r.logf}); err != nil {
+		return in, err
+	}
+	logf := r.logf
+	if r.start.Rank != 0 {
+		logf = nil // every node would print the same lines
+	}
+	if r.run, err = train.Check(ctx, work, r.place, r.backend.Device.Info(), logf); err != nil {
+		return in, err
+	}
+	in = inputs{Data: r.run.Data.Fingerprint, DataIndex: r.run.Data.Index()}
+	if r.spec.Cluster && r.start.Nodes > 1 {
+		in.Config, in.Weights, err = r.run.ModelDigests(ctx)
+	}
+	return in, err
+}
+
+// compareInputs rejects nodes that read different files under the same names, which
+// would otherwise train without any symptom.
+func (r *rank) compareInputs(all []inputs) error {
+	for node, name := range r.nodeNames {
+		first, in := all[0], all[node*r.start.LocalRanks]
+		for _, d := range []struct{ what, got, want string }{
+			{"model: config.json differs", in.Config, first.Config},
+			{"model: the weights differ", in.Weights, first.Weights},
+			{"data.path: the dataset or its tokenizer differs", in.Data, first.Data},
+		} {
+			if d.got != d.want {
+				return fmt.Errorf("%s between %s and %s (%.19s, %.19s); put the same files on all nodes",
+					d.what, name, r.nodeNames[0], cmp.Or(d.got, "none"), cmp.Or(d.want, "none"))
+			}
+		}
+	}
+	return nil
+}
+
+// checkSpace checks the disk that will receive the exported model.
+func (r *rank) checkSpace() error {
+	need := r.run.DiskBytes()
+	if !r.spec.Cluster {
+		return record.CheckSpace(r.cfg.Run.StoragePath, need)
+	}
+	if need > r.spec.FreeBytes {
+		return fmt.Errorf("run.storage_path: the exported model needs %s, but %s on %s has %s free; free some space or choose another path",
+			text.Bytes(need), r.cfg.Run.StoragePath, r.spec.Launcher, text.Bytes(r.spec.FreeBytes))
+	}
+	return nil
+}

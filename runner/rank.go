@@ -1,0 +1,204 @@
+package runner
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/backend"
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/progress"
+	"github.com/gofsdp/gofsdp/launcher"
+	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train"
+)
+
+// rank is the state of one rank. Each phase fills in more of it.
+type rank struct {
+	session  session
+	start    launcher.Start
+	spec     *spec
+	cfg      *config.Config
+	out      io.Writer // discards on ranks other than 0
+	outErr   error     // the first failed write to out
+	log      *slog.Logger
+	watchdog *watchdog
+	flight   *flightRecorder
+	rec      record.Run // the ranks' part of run.json; rank 0 sends it
+
+	nodeNames []string
+	choice    backend.Choice
+	backend   *backend.Rank
+	place     train.Place
+	run       *train.Run
+	peakFLOPS float64 // of all ranks; 0 if unknown
+}
+
+// runRank is the lifecycle of every rank. Canceling ctx requests a stop, which all
+// ranks act on together at the next barrier or step.
+func runRank(ctx context.Context, s session, job *spec, out io.Writer) (err error) {
+	r := &rank{session: s, start: s.Start(), spec: job, cfg: &job.Config, out: io.Discard}
+	if r.start.Rank == 0 {
+		r.out = out
+	}
+	r.log = slog.New(lineHandler{out: out})
+	if job.Cluster {
+		r.log = r.log.With("node", r.start.Node)
+	}
+	r.watchdog = s.watch(r.cfg.Run.Processes.StallTimeout)
+	defer r.watchdog.stop()
+	ctx = progress.With(ctx, r.watchdog.tick)
+	r.flight = &flightRecorder{Flight: fsdp.NewFlight(), out: out, rank: r.start.Rank, world: r.start.World, quiet: job.Cluster}
+	defer exit.OnQuit(func() { r.flight.dump(errors.New("SIGQUIT: quit")) })()
+
+	if err := r.register(); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, r.backend.Close()) }()
+	defer func() {
+		if r.run != nil {
+			err = errors.Join(err, r.run.Close())
+		}
+	}()
+	if err := r.prepare(ctx); err != nil {
+		return err
+	}
+	r.flight.arm(r.start.Dir, r.choice.GPUs != nil)
+	defer r.flight.dumpOnPanic()
+	defer func() { err = r.failed(err) }()
+	if err := r.connect(); err != nil {
+		return err
+	}
+	// A failure elsewhere must not leave this rank blocked in a collective.
+	defer context.AfterFunc(s.Context(), func() {
+		cause := context.Cause(s.Context())
+		r.flight.capture(cause)
+		r.backend.Abort(cause)
+		r.flight.write()
+	})()
+	if err := r.load(ctx); err != nil {
+		return err
+	}
+	return errors.Join(r.train(ctx), r.outErr)
+}
+
+// failed releases the peers and saves the flight recorder after a failure, and gives
+// err the exit code from which the launcher finds the root cause.
+func (r *rank) failed(err error) error {
+	ended := r.session.Context()
+	if err == nil || r.start.World == 1 || errors.Is(err, context.Canceled) && ended.Err() == nil {
+		return err
+	}
+	if ended.Err() != nil {
+		r.flight.dump(err)
+	}
+	r.flight.dumpIfRelevant(err, true)
+	r.backend.Abort(err)
+	return r.choice.Classify(ended, err)
+}
+
+// load allocates the engine and fills in the weights.
+func (r *rank) load(ctx context.Context) error {
+	r.watchdog.enter("load")
+	if err := r.run.Start(r.place, r.backend.Device); err != nil {
+		if r.start.World == 1 {
+			return exit.User(err) // with no peers to blame, the run does not fit
+		}
+		return err
+	}
+	if r.start.Rank == 0 {
+		r.measurePeak()
+	}
+	return r.endPhase(ctx, "load")
+}
+
+// Exchange implements backend.Exchanger. Time spent waiting is not a stall.
+func (r *rank) Exchange(ctx context.Context, key string, value []byte) ([][]byte, error) {
+	r.watchdog.setWaiting(true)
+	defer r.watchdog.setWaiting(false)
+	return r.session.Exchange(ctx, key, value)
+}
+
+// allGather returns every rank's value, by rank. It is a barrier without a timeout,
+// which only the failure of the run interrupts.
+func allGather[T any](r *rank, key string, value T) ([]T, error) {
+	data, err := json.Marshal(value)
+	if err != nil {
+		return nil, err
+	}
+	parts, err := r.Exchange(r.session.Context(), key, data)
+	if err != nil {
+		return nil, err
+	}
+	all := make([]T, len(parts))
+	for i, part := range parts {
+		if err := json.Unmarshal(part, &all[i]); err != nil {
+			return nil, fmt.Errorf("decoding %q from rank %d: %w; run the same gofsdp binary on all nodes", key, i, err)
+		}
+	}
+	return all, nil
+}
+
+// endPhase is a barrier at which all ranks stop if any of them was asked to.
+func (r *rank) endPhase(ctx context.Context, phase string) error {
+	stops, err := allGather(r, phase, ctx.Err() != nil)
+	if slices.Contains(stops, true) {
+		return stopCause(ctx)
+	}
+	return err
+}
+
+// stopCause is the error of a rank that stops on its own or another rank's request.
+func stopCause(ctx context.Context) error {
+	if cause := context.Cause(ctx); cause != nil {
+		return exit.WithCode(cause, stopCode(cause))
+	}
+	return errStopRequested
+}
+
+func stopCode(cause error) int {
+	var coded interface{ ExitCode() int }
+	if errors.As(cause, &coded) {
+		return coded.ExitCode()
+	}
+	return exit.Interrupted
+}
+
+// send reports an event from rank 0, and does nothing on other ranks.
+func (r *rank) send(e event) error {
+	if r.start.Rank != 0 {
+		return nil
+	}
+	return r.session.send(e)
+}
+
+// printf prints on rank 0. A failed write fails the run at its end.
+func (r *rank) printf(format string, args ...any) {
+	_, err := fmt.Fprintf(r.out, format, args...)
+	r.outErr = cmp.Or(r.outErr, err)
+}
+
+// inputError marks err as bad input and, on a cluster, names this node in it.
+func (r *rank) inputError(err error) error {
+	if err == nil || !r.spec.Cluster || errors.Is(err, context.Canceled) {
+		return exit.User(err)
+	}
+	var all []error
+	for _, message := range messages(err, nil) {
+		all = append(all, fmt.Errorf("%s: %s", r.nodeName(), message))
+	}
+	return exit.User(errors.Join(all...))
+}
+
+func (r *rank) nodeName() string {
+	host, _ := os.Hostname() // only for messages
+	return fmt.Sprintf("node %d (%s, %s)", r.start.Node, host, r.start.Hosts[r.start.Rank])
+}

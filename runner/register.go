@@ -1,0 +1,132 @@
+package runner
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/internal/backend"
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/record"
+)
+
+// registration is what a rank tells its peers about its node.
+type registration struct {
+	backend.Machine
+	Node     string
+	Shared   bool
+	Binary   string // digest; from each cluster node's first rank
+	Warnings string // about NCCL's environment
+}
+
+// register negotiates the device with the other ranks and opens it.
+func (r *rank) register() error {
+	r.watchdog.enter("register")
+	start, scaling, p := r.start, r.cfg.Scaling, r.cfg.Run.Processes
+	slot := backend.Slot{Ranks: start.LocalRanks, Ordinal: start.LocalRank, Node: start.Node, Host: start.Hosts[start.Rank]}
+	if !r.spec.Cluster { // all nodes see the same GPUs
+		slot.Ranks, slot.Ordinal = start.World, start.Rank
+	}
+	gpus, err := backend.Find(scaling.Device, slot)
+	if err == nil {
+		err = gpus.CheckReserved()
+	}
+	if err != nil {
+		return r.inputError(err)
+	}
+	mine, err := r.describeNode(gpus, slot)
+	if err != nil {
+		return err
+	}
+	all, err := allGather(r, "register", mine)
+	if err != nil {
+		return err
+	}
+	n, err := r.negotiate(all)
+	if err != nil {
+		return err
+	}
+	r.choice, scaling.ISA = gpus.For(n.Device), n.ISA
+	r.backend, err = r.session.openDevice(r.choice, backend.RankOptions{
+		Scaling: scaling, Start: start, Groups: meshOf(scaling).Groups(), Ordinal: slot.Ordinal, Timeout: cmp.Or(p.CollectiveTimeout, p.Deadline),
+	})
+	return err
+}
+
+// describeNode probes the host. Each node's first rank also reports it to the launcher.
+func (r *rank) describeNode(gpus *backend.GPUs, slot backend.Slot) (reg registration, err error) {
+	reg = registration{Node: r.nodeName(), Shared: r.start.Shared, Warnings: os.Getenv(warningsVariable)}
+	if reg.Machine, err = backend.ThisMachine(); err != nil {
+		return reg, err
+	}
+	reg.Host, reg.GPU = backend.ThisHost, gpus.Describe(slot.Ordinal, slot.Ranks, r.start.World > 1)
+	if r.spec.Cluster {
+		reg.Host = reg.Node
+	}
+	if r.start.LocalRank != 0 {
+		return reg, nil
+	}
+	if r.spec.Cluster {
+		if reg.Binary, err = binaryDigest(); err != nil {
+			return reg, err
+		}
+	}
+	node := record.ThisNode(r.start.Node, r.start.LocalRanks, os.Getppid(), reg.ISA)
+	node.GPUs = gpus.Record()
+	return reg, r.session.send(event{Node: &node})
+}
+
+// negotiate compares the nodes, picks the device and prints each warning once.
+func (r *rank) negotiate(all []registration) (n backend.Negotiated, err error) {
+	var machines []backend.Machine
+	var warnings []string
+	shared := true
+	for i, reg := range all {
+		machines = append(machines, reg.Machine)
+		if i%r.start.LocalRanks != 0 {
+			continue
+		}
+		if reg.Binary != all[0].Binary {
+			return n, exit.User(fmt.Errorf("the gofsdp binary differs between %s and %s; run the same build on all nodes", reg.Node, all[0].Node))
+		}
+		r.nodeNames, shared = append(r.nodeNames, reg.Node), shared && reg.Shared
+		if reg.Warnings != "" && !slices.Contains(warnings, reg.Warnings) {
+			warnings = append(warnings, reg.Warnings)
+		}
+	}
+	r.rec.SharedStorage = record.Known(shared)
+	if n, err = backend.Negotiate(r.cfg.Scaling, machines); err != nil {
+		return n, err
+	}
+	switch {
+	case n.Device != backend.CPU:
+		n.Notes = append(n.Notes, warnings...)
+	case all[0].ISA == backend.ReferenceISA:
+		n.Notes = append(n.Notes, "warning: this build has no C kernels and uses the Go reference, which is hundreds of times slower")
+	}
+	if !shared {
+		n.Notes = append(n.Notes, fmt.Sprintf("run.storage_path is not shared by all nodes: results are sent to %s and last only as long as its disk", r.spec.Launcher))
+	}
+	for _, note := range n.Notes {
+		r.printf("%s\n", note)
+	}
+	return n, nil
+}
+
+func binaryDigest() (string, error) {
+	path, err := os.Executable()
+	if err != nil {
+		return "", err
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return "", err
+	}
+	defer f.Close()
+	h := sha256.New()
+	_, err = io.Copy(h, f)
+	return fmt.Sprintf("sha256:%x", h.Sum(nil)), err
+}

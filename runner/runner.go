@@ -1,0 +1,117 @@
+package runner
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"syscall"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/launcher"
+	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train"
+)
+
+// Options control how a run is started. The zero value trains on this machine and
+// prints nothing.
+type Options struct {
+	// Placer starts the agents on a cluster. If nil, all nodes are on this machine.
+	Placer launcher.ClusterPlacer
+	// AgentCommand starts a local process that calls Agent. The default is this
+	// executable with the argument "agent".
+	AgentCommand []string
+	// Name is the prefix of numbered run directories; the default is "run".
+	Name string
+	// Binding, if the configuration was loaded by one, gives the source of each value.
+	Binding *config.Binding
+	// Reporter also receives the steps and evaluations. Its error stops the run.
+	Reporter train.Reporter
+
+	Stdout, Stderr io.Writer
+	Terminal       bool // Stdout is a terminal, so progress may overwrite its line
+}
+
+// Result describes a run, including one that failed.
+type Result struct {
+	// Dir is the run directory. It is empty if the run was rejected or interrupted
+	// before training and left nothing.
+	Dir string
+	// SharedStorage reports whether all nodes could write to Dir. If not, the results
+	// exist only on the launcher's machine.
+	SharedStorage bool
+	// Record is the content of run.json, or nil if Dir is empty.
+	Record *record.Run
+}
+
+// Train runs cfg to its end. Canceling ctx stops after the current step and exports
+// the model. If an error in the returned chain has a method ExitCode() int, that is
+// the command's exit code.
+func Train(ctx context.Context, cfg config.Config, o Options) (result Result, err error) {
+	o.Stdout, o.Stderr = cmp.Or(o.Stdout, io.Discard), cmp.Or(o.Stderr, io.Discard)
+	c, err := newCoordinator(cfg, o)
+	if err != nil {
+		return Result{}, exit.User(err)
+	}
+	defer func() {
+		if p := recover(); p != nil {
+			defer panic(p)
+			err = fmt.Errorf("panic: %v", p)
+		}
+		result, err = c.finish(ctx, err)
+	}()
+	if c.inProcess() {
+		return result, runRank(ctx, localSession{c}, c.spec, o.Stdout)
+	}
+	return result, c.launch(ctx)
+}
+
+// Agent runs a node's agent and returns the exit code for its process. rankCommand
+// starts a process that calls Rank. The environment names the run to join.
+// Canceling ctx asks the launcher to stop the run.
+func Agent(ctx context.Context, rankCommand []string) int {
+	return launcher.RunAgent(ctx, rankCommand, launcher.Node{Files: nodeFiles, Environment: rankEnvironment})
+}
+
+// Rank runs a rank that an agent started and returns the exit code for its process.
+// Canceling ctx asks the launcher to stop the run.
+func Rank(ctx context.Context) int {
+	client, err := launcher.Join()
+	if err != nil {
+		fmt.Fprintf(os.Stderr, "gofsdp: %v\n", err)
+		return exit.Failure
+	}
+	defer context.AfterFunc(ctx, func() { client.Told(context.Cause(ctx).Error()) })()
+	stop, cancel := context.WithCancelCause(client.Context())
+	defer cancel(nil)
+	go func() {
+		select {
+		case <-client.Stopping():
+			cancel(errStopRequested)
+		case <-stop.Done():
+		}
+	}()
+	s := remoteSession{client}
+	job, err := decodeSpec(client.Start())
+	if err == nil {
+		err = runRank(stop, s, job, os.Stdout)
+	}
+	return s.done(exit.Code(stop, err), err)
+}
+
+// errStopRequested ends a rank after a stop request. The launcher, which knows who
+// asked, replaces its exit code.
+const errStopRequested = exit.Signal(syscall.SIGINT)
+
+// messages returns err's lines as users see them.
+func messages(err error, sources map[string]config.Source) []string {
+	if err == nil {
+		return nil
+	}
+	return exit.Messages(err, sources)
+}
+
+func oneLine(err error) string { return strings.Join(messages(err, nil), "; ") }

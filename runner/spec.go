@@ -1,0 +1,94 @@
+package runner
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/backend"
+	"github.com/gofsdp/gofsdp/launcher"
+	"github.com/gofsdp/gofsdp/record"
+)
+
+// spec is what the launcher sends to every agent and rank.
+type spec struct {
+	Config   config.Config `json:"-"`
+	YAML     string        // Config as it is sent: JSON cannot hold every float
+	Cluster  bool          // the nodes are other machines
+	Terminal bool
+
+	// The rest is set on a cluster only.
+	Dir       string   // the run directory, as the launcher sees it
+	Launcher  string   // its host name
+	FreeBytes int64    // in Dir
+	Defaults  []string // NAME=value, for variables that a node does not set
+}
+
+func decodeSpec(start launcher.Start) (*spec, error) {
+	s := &spec{}
+	if err := json.Unmarshal(start.Config, s); err != nil {
+		return nil, fmt.Errorf("decoding the launcher's start message: %w; run the same gofsdp binary on all machines", err)
+	}
+	b := config.Bind(&s.Config)
+	b.Load("the run's configuration", []byte(s.YAML))
+	return s, b.Check()
+}
+
+// meshOf returns the mesh of a valid configuration.
+func meshOf(s config.Scaling) fsdp.Mesh {
+	var o fsdp.Options
+	_ = s.Layout().Over(s.Workers, &o) // Scaling.Check has run this
+	return o.Mesh
+}
+
+// forwardedName matches the launcher's variables that become defaults on a cluster's
+// nodes. Credentials such as HF_TOKEN are deliberately absent.
+var forwardedName = regexp.MustCompile(`^((NCCL|FI|OFI_NCCL)_\w+|HF_HOME|HF_HUB_CACHE|HF_HUB_OFFLINE|XDG_CACHE_HOME)=`)
+
+func forwardedEnvironment() []string {
+	return slices.DeleteFunc(os.Environ(), func(v string) bool { return !forwardedName.MatchString(v) })
+}
+
+// nodeFiles implements launcher.Node.Files.
+func nodeFiles(first launcher.Start) ([]*os.File, error) {
+	s, err := decodeSpec(first)
+	if err != nil {
+		return nil, err
+	}
+	return backend.NodeFiles(s.Config.Scaling, first, meshOf(s.Config.Scaling).Groups())
+}
+
+// warningsVariable passes warnings about a rank's environment from its agent, whose
+// own output does not reach the user on a cluster.
+const warningsVariable = "GOFSDP_ENVIRONMENT_WARNINGS"
+
+// rankEnvironment implements launcher.Node.Environment. The agent sets these
+// variables because C libraries read them when they are loaded.
+func rankEnvironment(start launcher.Start, _ []string) ([]string, error) {
+	s, err := decodeSpec(start)
+	if err != nil {
+		return nil, err
+	}
+	env := slices.DeleteFunc(s.Defaults, func(v string) bool {
+		name, _, _ := strings.Cut(v, "=")
+		_, set := os.LookupEnv(name)
+		return set
+	})
+	if s.Config.Scaling.Device == backend.CPU {
+		return env, nil
+	}
+	// NCCL may open its log as soon as it is loaded. An unused directory is removed.
+	dir := record.At(start.Dir)
+	logs, err := filepath.Abs(dir.EvidenceDir())
+	if err != nil {
+		return nil, err
+	}
+	vars, warnings := s.Config.Scaling.NCCL.On(start.Nodes).RankEnvironment(logs, start.Rank, append(os.Environ(), env...))
+	return append(append(env, vars...), warningsVariable+"="+strings.Join(warnings, "\n")), dir.MakeEvidence()
+}

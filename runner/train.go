@@ -1,0 +1,160 @@
+package runner
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"runtime"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train"
+)
+
+// train runs the steps, the export and the final evaluations.
+func (r *rank) train(ctx context.Context) (err error) {
+	r.watchdog.enter("") // the collective timeout covers steps, which may be long
+	if err := r.send(event{Record: &r.rec, Started: true}); err != nil {
+		return err
+	}
+	r.start = r.session.Start() // a local session has a directory only now
+	r.flight.arm(r.start.Dir, r.choice.GPUs != nil)
+	r.printf("%s: %s; results in %s\n", r.run.Model.Name, r.run.Outline(), r.resultDir().Path())
+	r.traceSteps()
+
+	flops := r.run.Model.Config.FLOPsPerToken(r.cfg.Data.SequenceLength)
+	console := &train.Console{Out: r.out, Terminal: r.spec.Terminal, FLOPsPerToken: flops, PeakFLOPS: r.peakFLOPS}
+	if r.start.Nodes > 1 || r.choice.GPUs != nil {
+		console.Transport, _ = r.rec.Figures.Transport.Get()
+	}
+	var reporters train.Reporters
+	if r.start.Rank == 0 {
+		reporters = train.Reporters{eventReporter{r.session}, console}
+	}
+	before := r.readEFACounters()
+	sum, err := r.run.Train(ctx, reporters)
+	err = errors.Join(err, console.End())
+	r.flight.dumpIfRelevant(err, sum.Finite()) // before later operations overwrite it
+	defer func() {
+		r.flight.dumpIfRelevant(err, true)
+		sum.Figures(&r.rec, flops, r.peakFLOPS)
+		r.rec.Figures.PeakMemory = peakMemory()
+		err = errors.Join(err, r.send(event{Record: &r.rec}))
+	}()
+	if err == nil {
+		err = r.reportThroughput(sum, r.readEFACounters().since(before))
+	}
+	if err := r.export(sum, err); err != nil {
+		return err
+	}
+	if sum.Interrupted {
+		return stopCause(ctx)
+	}
+	if err = r.assess(ctx, sum); errors.Is(err, context.Canceled) {
+		return stopCause(ctx)
+	}
+	return err
+}
+
+// resultDir is the run directory as the user sees it.
+func (r *rank) resultDir() *record.Dir { return record.At(cmp.Or(r.spec.Dir, r.start.Dir)) }
+
+// export writes the model if training, which ended with err, left usable weights and
+// all ranks can still take part. It returns err with its own error.
+func (r *rank) export(sum train.Summary, err error) error {
+	r.watchdog.enter("export")
+	defer r.watchdog.enter("")
+	inStep := err == nil || r.start.World == 1 || errors.As(err, new(*train.NotFinite))
+	where := "there are no weights to keep"
+	if sum.Steps > 0 && sum.Finite() && inStep {
+		where = "the weights are in " + r.resultDir().ModelDir()
+		exportErr := r.session.export(r.run)
+		if exportErr == nil { // no rank may report err, and so abort the run, before the commit
+			exportErr = r.place.Meet()
+		}
+		if exportErr != nil {
+			where, err = "the weights could not be written", errors.Join(err, exportErr)
+		}
+	}
+	switch {
+	case err != nil && sum.Steps > 0:
+		r.printf("failed after step %d; %s\n", sum.Steps, where)
+	case err != nil:
+	case sum.Interrupted:
+		r.printf("stopped after step %d; %s\n", sum.Steps, where)
+	default:
+		r.printf("%s\n", where)
+	}
+	return err
+}
+
+// assess generates the samples, which is collective, and compares with the baseline.
+func (r *rank) assess(ctx context.Context, sum train.Summary) error {
+	for _, prompt := range r.cfg.Train.Sample.Prompts {
+		r.printf("\n--- %q continued:\n%s", prompt, prompt)
+		err := r.run.Generate(ctx, prompt, func(piece []byte) { r.printf("%s", piece) })
+		r.printf("\n")
+		if err != nil {
+			return err
+		}
+	}
+	if r.rec.InfrastructureOnly {
+		r.printf("infrastructure check only: the tokens were random, so the loss says nothing about learning\n")
+		return nil
+	}
+	if r.start.Rank != 0 || r.cfg.Train.Baseline == "none" || r.run.Data.HeldOut.Packs() == 0 {
+		return nil
+	}
+	base, err := r.run.Data.TrigramBitsPerByte(ctx)
+	if err != nil {
+		return err
+	}
+	r.rec.Figures.BaselineBitsPerByte = record.Known(base)
+	r.printf("held-out: %.3f bits per byte; byte trigram baseline: %.3f\n", sum.HeldOut.BitsPerByte, base)
+	if r.cfg.Train.Baseline == "beat" && !(sum.HeldOut.BitsPerByte < base) {
+		return fmt.Errorf("the model needs %.3f bits per byte of held-out text, no better than the %.3f of the byte trigram baseline (train.baseline: beat)", sum.HeldOut.BitsPerByte, base)
+	}
+	return nil
+}
+
+// Durations of the peak measurement. A GPU's clock needs time to follow its load.
+const (
+	cpuPeakTime = 100 * time.Millisecond
+	gpuPeakTime = 400 * time.Millisecond
+)
+
+// measurePeak estimates the FLOP/s of all ranks from this rank's device.
+func (r *rank) measurePeak() {
+	dev, ok := r.backend.Device.(interface {
+		PeakFLOPS(device.DType, time.Duration) float64
+	})
+	if !ok {
+		r.rec.Figures.PeakFLOPS = record.Unknown[float64]("the device cannot measure its peak")
+		return
+	}
+	devices, duration := float64(r.start.World), gpuPeakTime
+	if threads := r.backend.Device.Info().Threads; threads > 0 {
+		// Ranks beyond a machine's cores add nothing.
+		perHost := max(float64(runtime.NumCPU())/float64(threads), 1)
+		devices, duration = devices*min(1, perHost/float64(r.place.HostRanks)), cpuPeakTime
+	}
+	if r.peakFLOPS = dev.PeakFLOPS(r.cfg.Train.Type(), duration) * devices; r.peakFLOPS > 0 {
+		r.rec.Figures.PeakFLOPS = record.Known(r.peakFLOPS)
+	}
+}
+
+// peakMemory returns this process's maximum resident set size.
+func peakMemory() record.Value[int64] {
+	var usage unix.Rusage
+	if err := unix.Getrusage(unix.RUSAGE_SELF, &usage); err != nil {
+		return record.Unknown[int64](err.Error())
+	}
+	if runtime.GOOS == "darwin" { // which counts bytes; Linux counts KiB
+		return record.Known(usage.Maxrss)
+	}
+	return record.Known(usage.Maxrss << 10)
+}

@@ -1,0 +1,57 @@
+package train
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+
+	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/record"
+)
+
+// Start allocates the engine of a checked run on dev and sets its weights. It is
+// collective. place must be the one given to Check.
+func (r *Run) Start(place Place, dev device.Device) (err error) {
+	var comms fsdp.Comms
+	if place.Ranks > 1 {
+		if comms, err = place.Join(r.Plan); err != nil {
+			return err
+		}
+	}
+	r.dev, r.meet, r.progress = dev, place.Meet, place.Progress
+	r.flight = cmp.Or(place.Flight, fsdp.NewFlight())
+	// Ranks tokenize and read weights at different speeds. A barrier after each keeps
+	// that difference out of the next collective, which has a timeout.
+	if err := r.barrier(); err != nil {
+		return err
+	}
+	if r.Engine, err = r.flight.NewEngine(r.Plan, dev, comms); err != nil {
+		return err
+	}
+	err = writeShards(r.Engine, r.weights, uint64(r.Work.Train.Seed), r.tick)
+	if err = errors.Join(err, r.closeWeights()); err != nil {
+		return err
+	}
+	if err := r.barrier(); err != nil {
+		return err
+	}
+	return r.Engine.Refresh()
+}
+
+func (r *Run) tick() {
+	if r.progress != nil {
+		r.progress()
+	}
+}
+
+// ModelDigests identifies the architecture and the weights that Start will load;
+// weights is empty for a fresh model. It reads all weights, and must precede Start.
+func (r *Run) ModelDigests(ctx context.Context) (architecture, weights string, err error) {
+	encoded, err := json.Marshal(r.Model.Config)
+	if err == nil && r.weights != nil {
+		weights, err = r.weights.Digest(ctx)
+	}
+	return record.Hash(encoded), weights, err
+}
