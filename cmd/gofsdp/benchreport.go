@@ -9,8 +9,8 @@ import (
 )
 
 type benchReportCommand struct {
-	Dir    string `arg:"" optional:"" default:"bench/results" help:"Results of one machine, as gofsdp bench run writes them, or a directory of such."`
-	Readme string `placeholder:"FILE" help:"Put the summary of the one set into this file, too, between the lines <!-- bench:begin --> and <!-- bench:end -->."`
+	Dir    string `arg:"" optional:"" default:"bench/results" help:"Output directory of bench run, or a directory that contains several."`
+	Readme string `placeholder:"FILE" help:"Also insert the summary into this file, between the lines <!-- bench:begin --> and <!-- bench:end -->."`
 }
 
 // Run writes the pages and charts of all sets.
@@ -43,17 +43,16 @@ func (c *benchReportCommand) Run(a *app) error {
 }
 
 type benchCompareCommand struct {
-	Old string `arg:"" help:"A result file, or a directory of them, from before."`
-	New string `arg:"" help:"The same from after."`
+	Old string `arg:"" help:"Baseline: a result file or a directory of them."`
+	New string `arg:"" help:"Results to compare with the baseline."`
 }
 
 // Help says what is compared, and what the exit code says.
 func (benchCompareCommand) Help() string {
-	return "Ratios and shares of the same scenario are compared, and never seconds, which change with the machine's day. " +
-		"What differs by at least 1 % and by more than chance (exact Mann-Whitney test over the rounds, adjusted for the number of figures, p at most 0.05) is called slower or faster; " +
-		"of memory, slower means more. The exit code is 1 if anything has become slower.\n\n" +
-		"With five rounds a side one change can be told from chance only among six figures, and one of 5 % with 2 % of noise then six times of ten; " +
-		"with fifteen rounds always, among many."
+	return "Compares ratios and utilization, not absolute times, which vary with machine load. " +
+		"A metric is slower or faster if it changed by at least 1% with p <= 0.05 (Mann-Whitney U test over the rounds, corrected for the number of metrics). " +
+		"For memory, slower means more. The exit code is 1 if any metric regressed.\n\n" +
+		"Five rounds can detect a single change only among at most six metrics; use 15 rounds for a full set."
 }
 
 // Run prints what has changed. It fails where anything has become slower.
@@ -72,8 +71,8 @@ func (c *benchCompareCommand) Run(a *app) error {
 	case 0:
 		return nil
 	case 1:
-		return errors.New("one figure has become worse")
+		return errors.New("1 metric regressed")
 	default:
-		return fmt.Errorf("%d figures have become worse", n)
+		return fmt.Errorf("%d metrics regressed", n)
 	}
 }

@@ -65,16 +65,16 @@ func (c Choice) GPUOverhead(mesh fsdp.Mesh) []Overhead {
 	var rows []Overhead
 	if kind == CUDA {
 		rows = append(rows,
-			Overhead{Bytes: contextBytes, Use: "the driver's context"},
-			Overhead{Bytes: modulesBytes, Use: "code of kernels, ours and cuBLAS's"})
+			Overhead{Bytes: contextBytes, Use: "CUDA context"},
+			Overhead{Bytes: modulesBytes, Use: "kernel and cuBLAS code"})
 	}
-	rows = append(rows, Overhead{int64(streams) * cuda.Workspace(major), fmt.Sprintf("cuBLAS's workspaces of %d streams", streams), true})
+	rows = append(rows, Overhead{int64(streams) * cuda.Workspace(major), fmt.Sprintf("cuBLAS workspaces for %d streams", streams), true})
 	if comms > 0 {
 		each := int64(agreementBytes)
 		if kind == CUDA {
 			each += ncclChannels * ncclNeighbours * ncclBufferBytes
 		}
-		rows = append(rows, Overhead{int64(comms) * each, text.Count(comms, "communicator") + " of NCCL's", kind == Sim})
+		rows = append(rows, Overhead{int64(comms) * each, text.Count(comms, "NCCL communicator"), kind == Sim})
 	}
 	return rows
 }

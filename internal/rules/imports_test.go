@@ -50,7 +50,7 @@ var parts = map[string]part{
 	"bench/report":   {[]string{"bench/scenario"}, "it draws what was measured, and measures nothing"},
 	"doctor":         {[]string{"cuda", "cuda/nvml", "record"}, "it says what a machine has, whatever is to run there"},
 	"gpucheck":       {[]string{"bench/scenario", "cuda/nvml"}, "it takes GPUs from who calls it, so that tests run it on the simulator; the kernels' cases are a test binary's"},
-	"cmd/gofsdp":     {[]string{"runner", "internal/submit", "internal/complete", "internal/hub", "gpucheck", "bench/report", "bench/scenario", "config", "deploy", "doctor", "launcher", "train", "cpu", "cuda", "nccl", "ray"}, "the simulator is for tests"},
+	"cmd/gofsdp":     {[]string{"runner", "internal/submit", "internal/benchrun", "internal/planreport", "internal/complete", "internal/hub", "gpucheck", "bench/report", "bench/scenario", "config", "deploy", "doctor", "launcher", "train", "cpu", "cuda", "nccl", "ray"}, "the simulator is for tests"},
 
 	"internal/submit":      {[]string{"config", "ray", "internal/bundle"}, "it connects a run to Ray, and parses no flags"},
 	"e2e/ray":              {nil, "it has only tests"},
@@ -63,6 +63,9 @@ var parts = map[string]part{
 
 	"internal/hfcache": {nil, "it describes file layouts, and knows neither the network nor models"},
 	"internal/hub":     {[]string{"internal/hfcache", "internal/exit", "internal/progress"}, "it downloads files, and knows no model families"},
+
+	"internal/benchrun":   {[]string{"bench/scenario", "internal/backend"}, "it starts benchmarks, and parses no flags"},
+	"internal/planreport": {[]string{"internal/backend", "internal/hub"}, "it describes a run, and starts none"},
 
 	"internal/rules":    {nil, "it reads the code as text"},
 	"internal/golden":   {nil, "it reads golden files, for the tests of any part"},

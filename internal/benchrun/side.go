@@ -1,15 +1,19 @@
-package main
+package benchrun
 
 import (
+	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"runtime"
 	"slices"
 	"time"
 
 	"github.com/gofsdp/gofsdp/bench"
 	"github.com/gofsdp/gofsdp/bench/scenario"
+	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/backend"
@@ -17,27 +21,35 @@ import (
 	"github.com/gofsdp/gofsdp/record"
 )
 
-type benchSideCommand struct {
-	Task string `required:"" placeholder:"FILE" help:"What to do: a task as JSON."`
+// side is gofsdp's part in a scenario.
+type side struct {
+	*scenario.Task
+	file    string
+	machine *Machine
 }
 
-// Run does the work of a task and writes the sample.
-func (c *benchSideCommand) Run(a *app) error {
-	s, err := readTask(c.Task)
+// peakReading is how long peak FLOP/s is measured before and after a step.
+const peakReading = 100 * time.Millisecond
+
+// RunTask runs the scenario.Task in file and writes its sample.
+func RunTask(ctx context.Context, file string, log io.Writer) error {
+	task, err := scenario.ReadTask(file)
 	if err != nil {
 		return exit.User(err)
 	}
-	if err := s.ranks.choose(a, s.Work.Ranks); err != nil {
+	s := &side{Task: task, file: file}
+	scaling := config.Scaling{Device: cmp.Or(task.Device, backend.Auto), Workers: task.Work.Ranks, Threads: task.Work.Threads, ISA: backend.Auto}
+	if s.machine, err = Select(scaling, log); err != nil {
 		return err
 	}
 	sample := scenario.Sample{Format: scenario.TaskFormat}
 	switch s.Work.Kind {
 	case scenario.Steps:
-		sample.Cases, err = s.steps(a)
+		sample.Cases, err = s.steps(ctx)
 	case scenario.Collectives:
-		sample.Cases, err = s.collectives(a)
+		sample.Cases, err = s.collectives(ctx)
 	case scenario.Operations:
-		sample.Cases, err = s.operations(a)
+		sample.Cases, err = s.operations(ctx)
 	}
 	if err != nil {
 		return err
@@ -52,29 +64,23 @@ func (c *benchSideCommand) Run(a *app) error {
 	return exit.User(record.WriteFileAtomic(s.Out, append(text, '\n'), 0o644))
 }
 
-// steps measures training steps.
-func (s *side) steps(a *app) ([]scenario.Case, error) {
+func (s *side) steps(ctx context.Context) ([]scenario.Case, error) {
 	w, o := s.Work, s.Optimizer
 	cases, err := s.cases()
 	if err != nil {
 		return nil, err
 	}
 	x := bench.StepSettings{
-		Cases: cases, Model: w.Model, Length: w.Length, Sequences: w.Sequences, Precision: s.precision(), Threads: w.Threads,
+		Cases: cases, Model: w.Model, Length: w.Length, Sequences: w.Sequences, Precision: s.precision(), Threads: s.machine.Threads,
 		Start: s.Start, Tokens: s.Tokens,
 		Optimizer: fsdp.Optimizer{Beta1: o.Beta1, Beta2: o.Beta2, Eps: o.Eps, WeightDecay: o.WeightDecay}, LR: o.LR, Clip: o.Clip,
 		Warm: w.Warm, Reading: peakReading,
 	}
 	x.Rounds, x.Steps = turns(len(x.Cases), w.Timed)
-	info, err := s.ranks.device()
-	if err != nil {
-		return nil, err
-	}
-	x.Threads = s.ranks.Threads
-	if err := x.Check(info); err != nil {
+	if _, err := s.machine.check(x.Check); err != nil {
 		return nil, exit.User(s.inFile(err))
 	}
-	reported, err := s.ranks.launch(a, x.Meshes(), benchTask{Steps: &x})
+	reported, err := s.machine.launch(ctx, x.Meshes(), rankTask{Steps: &x})
 	if err != nil {
 		return nil, err
 	}
@@ -90,23 +96,40 @@ func (s *side) steps(a *app) ([]scenario.Case, error) {
 	return list, err
 }
 
-// collectives measures what ranks do together.
-func (s *side) collectives(a *app) ([]scenario.Case, error) {
+// cases returns the task's training cases with defaults applied.
+func (s *side) cases() (list []bench.StepCase, err error) {
+	for _, c := range s.Work.Cases {
+		x := bench.StepCase{
+			Name: c.Name, Strategy: fsdp.Strategy(c.Strategy), MicroBatches: max(c.MicroBatches, 1),
+			Mesh: fsdp.Mesh{Across: 1, Within: c.Ranks}, Recompute: fsdp.Recompute(c.Recompute),
+		}
+		switch {
+		case c.Mesh != "":
+			if x.Mesh, err = fsdp.ParseMesh(c.Mesh); err != nil {
+				return nil, err
+			}
+		case c.Ranks == 0:
+			x.Mesh.Within = s.Work.Ranks
+		}
+		if x.Recompute == "" {
+			x.Recompute = fsdp.RecomputeNone
+		}
+		list = append(list, x)
+	}
+	return list, nil
+}
+
+func (s *side) collectives(ctx context.Context) ([]scenario.Case, error) {
 	w := s.Work
 	x := bench.FullCollectives(bench.Meshes{{Across: 1, Within: w.Ranks}})
-	x.Threads, x.Least, x.Most, x.Warm, x.Sizes = w.Threads, w.Timed, w.Timed, w.Warm, nil
+	x.Threads, x.Least, x.Most, x.Warm, x.Sizes = s.machine.Threads, w.Timed, w.Timed, w.Warm, nil
 	for _, mb := range w.Sizes {
 		x.Sizes = append(x.Sizes, mb<<20)
 	}
-	info, err := s.ranks.device()
-	if err != nil {
-		return nil, err
-	}
-	x.Threads = s.ranks.Threads
-	if err := x.Check(info); err != nil {
+	if _, err := s.machine.check(x.Check); err != nil {
 		return nil, exit.User(s.inFile(err))
 	}
-	reported, err := s.ranks.launch(a, x.Meshes, benchTask{Collectives: &x})
+	reported, err := s.machine.launch(ctx, x.Meshes, rankTask{Collectives: &x})
 	if err != nil {
 		return nil, err
 	}
@@ -122,13 +145,13 @@ func (s *side) collectives(a *app) ([]scenario.Case, error) {
 	return list, err
 }
 
-// operations measures those of a training step, each kind within its steps.
-func (s *side) operations(a *app) ([]scenario.Case, error) {
+// operations measures each kind of operation inside training steps.
+func (s *side) operations(ctx context.Context) ([]scenario.Case, error) {
 	w, x := s.Work, bench.Full()
 	x.Model, x.Length, x.Sequences, x.Precisions = w.Model, w.Length, w.Sequences, []device.DType{s.precision()}
 	x.Threads, x.Watched = w.Threads, w.Timed
-	times, err := bench.Watch(a.ctx, x, w.Warm, benchOpener(s.ranks.on, s.ranks.ISA))
-	if err != nil { // the model, its length, its memory
+	times, err := bench.Watch(ctx, x, w.Warm, s.machine.OpenDevice)
+	if err != nil {
 		return nil, exit.User(s.inFile(err))
 	}
 	var list []scenario.Case
@@ -138,11 +161,8 @@ func (s *side) operations(a *app) ([]scenario.Case, error) {
 	return list, nil
 }
 
-// peakReading is how long the peaks are read before and after a step.
-const peakReading = 100 * time.Millisecond
-
-// turns cuts timed steps into rounds in which several cases take turns: of two
-// steps or three, if that is possible, since each turn begins with warm ones.
+// turns splits the timed steps into interleaved rounds. It prefers two or three steps
+// per round, because each round starts with warmup steps.
 func turns(cases, timed int) (rounds, steps int) {
 	if cases == 1 {
 		return 1, timed
@@ -162,7 +182,7 @@ func (s *side) precision() device.DType {
 	return device.F32
 }
 
-// inFile gives what cannot be done the task's file.
+// inFile prefixes each error with the task's file name.
 func (s *side) inFile(err error) error {
 	var all []error
 	for _, e := range exit.Split(err) {
@@ -171,9 +191,9 @@ func (s *side) inFile(err error) error {
 	return errors.Join(all...)
 }
 
-// versions are those of what the work was done by.
+// versions lists the software that produced the sample.
 func (s *side) versions() (map[string]string, error) {
-	info, err := s.ranks.device()
+	info, err := s.machine.info()
 	b := record.ThisBuild()
 	version := "unknown"
 	if v, ok := b.Version.Get(); ok {
@@ -186,7 +206,7 @@ func (s *side) versions() (map[string]string, error) {
 		version += " modified"
 	}
 	all := map[string]string{"gofsdp": version, "go": runtime.Version(), "isa": info.ISA}
-	if g := s.ranks.on.GPUs; g != nil {
+	if g := s.machine.GPUs; g != nil {
 		all["driver"] = backend.DriverName(g.Report)
 		if s.Work.Ranks > 1 {
 			all["nccl"] = g.Report.NCCL.Version
