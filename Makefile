@@ -80,6 +80,31 @@ bench-short: build ## Show in a minute that everything can be measured, without 
 bench-peers: .venv/peers/ready ## Install PyTorch and Ray to be compared with, and hold the peers against plain training (network, Python, 7 GB)
 	.venv/peers/bin/python bench/peers/check.py
 
+# ---- fine-tuning
+
+DATA ?= .cache/banking77
+BANKING77_URL := https://raw.githubusercontent.com/PolyAI-LDN/task-specific-datasets/57ec275d8078af65b7731c2a98be812d844a6d6b/banking_data
+finetune-on = bin/gofsdp train examples/banking77.yaml --set data.path=$(1)/train.csv --set train.task.path=$(1)/test.csv
+
+.PHONY: finetune
+finetune: build $(DATA)/train.csv $(DATA)/test.csv ## Fine-tune SmolLM2 on BANKING77 and print test accuracy before and after (network; DATA=DIR uses a local copy)
+	$(call finetune-on,$(DATA)) $(ARGS)
+
+.PHONY: finetune-short
+finetune-short: build ## Fine-tune SmolLM2 on 36 bundled rows and require 75% test accuracy (network)
+	$(call finetune-on,bench/finetune/testdata) --set data.sequence_length=48 --set train.steps=14 --set train.warmup=2 \
+		--set train.task.batch=6 --set train.task.min_accuracy=0.75 --set train.export=bf16 $(ARGS)
+
+.PHONY: finetune-compare
+finetune-compare: build .venv/model/ready $(DATA)/train.csv $(DATA)/test.csv ## Compare accuracy and training time with PyTorch on the same BANKING77 rows (network, Python)
+	.venv/model/bin/python bench/finetune/compare.py $(DATA) $(ARGS)
+
+.cache/banking77/%.csv:
+	curl -fsSL --retry 3 --create-dirs -o $@.part $(BANKING77_URL)/$(@F)
+	@sum=$$($$(command -v sha256sum || echo shasum -a 256) <$@.part | cut -c1-64); \
+	grep -qxF "$$sum  $(@F)" bench/finetune/banking77.sha256 || { echo "$@: checksum mismatch" >&2; exit 1; }
+	mv $@.part $@
+
 # ---- the kernels
 
 .PHONY: kernels

@@ -13,12 +13,17 @@ func (e *Engine) Forget() { clear(e.cached) }
 // returns the logits of each sequence's newest token, [Seqs,Vocab]. They stay
 // valid until the next Extend. Tokens are taken Prefill at a time while a
 // sequence has more than one left. It is an error to go beyond CacheLen.
-func (e *Engine) Extend(tokens [][]int32) ([]float32, error) {
+func (e *Engine) Extend(tokens [][]int32) ([]float32, error) { return e.ExtendPadded(tokens, 0) }
+
+// ExtendPadded is Extend with the steps that width tokens would take. Ranks that
+// extend different sequences pass the greatest length of any rank, so that all
+// issue the same collectives.
+func (e *Engine) ExtendPadded(tokens [][]int32, width int) ([]float32, error) {
 	d := e.Plan.Decoding
 	if len(tokens) != d.Seqs {
 		return nil, fmt.Errorf("fsdp: got tokens for %d sequences, but the plan has %d", len(tokens), d.Seqs)
 	}
-	most := 0
+	most := width
 	for s, t := range tokens {
 		if e.cached[s]+len(t) > d.CacheLen {
 			return nil, fmt.Errorf("fsdp: sequence %d has %d tokens and cannot take %d more: the KV cache holds %d", s, e.cached[s], len(t), d.CacheLen)

@@ -36,6 +36,7 @@ type Run struct {
 
 	SharedStorage      Value[bool] `json:"shared_storage,omitzero"`             // all nodes could write to the run directory
 	InfrastructureOnly bool        `json:"infrastructure_check_only,omitempty"` // the tokens were random
+	Task               *Task       `json:"task,omitempty"`
 }
 
 // Model is which model was trained.

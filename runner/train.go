@@ -24,6 +24,11 @@ func (r *rank) train(ctx context.Context) (err error) {
 	r.start = r.session.Start() // a local session has a directory only now
 	r.flight.arm(r.start.Dir, r.choice.GPUs != nil)
 	r.printf("%s: %s; results in %s\n", r.run.Model.Name, r.run.Outline(), r.resultDir().Path())
+	if err := r.run.EvaluateTaskBefore(ctx, r.printLine); errors.Is(err, context.Canceled) {
+		return stopCause(ctx)
+	} else if err != nil {
+		return err
+	}
 	r.traceSteps()
 
 	flops := r.run.Model.Config.FLOPsPerToken(r.cfg.Data.SequenceLength)
@@ -57,7 +62,20 @@ func (r *rank) train(ctx context.Context) (err error) {
 	if err = r.assess(ctx, sum); errors.Is(err, context.Canceled) {
 		return stopCause(ctx)
 	}
+	if r.start.Rank == 0 {
+		err = errors.Join(err, r.rec.Task.Err())
+	}
 	return err
+}
+
+func (r *rank) printLine(format string, args ...any) { r.printf(format+"\n", args...) }
+
+// evaluateTask measures and records the final task accuracy, if the run has a task.
+func (r *rank) evaluateTask(ctx context.Context) (err error) {
+	if r.rec.Task, err = r.run.EvaluateTask(ctx, r.printLine); r.rec.Task == nil {
+		return err
+	}
+	return r.place.Meet() // a missed threshold must not abort a peer's last collective
 }
 
 // resultDir is the run directory as the user sees it.
@@ -92,7 +110,8 @@ func (r *rank) export(sum train.Summary, err error) error {
 	return err
 }
 
-// assess generates the samples, which is collective, and compares with the baseline.
+// assess generates the samples and evaluates the task, which are collective, and
+// compares with the baseline.
 func (r *rank) assess(ctx context.Context, sum train.Summary) error {
 	for _, prompt := range r.cfg.Train.Sample.Prompts {
 		r.printf("\n--- %q continued:\n%s", prompt, prompt)
@@ -101,6 +120,9 @@ func (r *rank) assess(ctx context.Context, sum train.Summary) error {
 		if err != nil {
 			return err
 		}
+	}
+	if err := r.evaluateTask(ctx); err != nil {
+		return err
 	}
 	if r.rec.InfrastructureOnly {
 		r.printf("infrastructure check only: the tokens were random, so the loss says nothing about learning\n")

@@ -2,36 +2,42 @@ package train
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/progress"
 )
 
-// Generate continues prompt by up to s.Tokens tokens and hands each piece of
-// text to emit as it comes; pieces need not be whole characters. It stops
-// before any stop token. The engine's plan must decode one sequence.
-// When ctx ends, of any rank, it returns context.Canceled or ctx's error: what was
-// emitted is all. A model whose weights are not numbers is another.
+// Generate continues prompt by up to s.Tokens tokens, or until a stop token, and
+// passes each token's bytes to emit; they need not be whole characters. The
+// engine's plan must include decoding. Generate is collective: if ctx ends on
+// any rank, all return a context error.
 func Generate(ctx context.Context, e *fsdp.Engine, tok *tokenizer.Tokenizer, prompt string, s Sample, seed uint64, emit func([]byte)) error {
-	cache := e.Plan.Decoding.CacheLen
-	next, err := promptTokens(tok, prompt, cache, e.Plan.Model.Vocab)
+	ids, err := promptTokens(tok, prompt, e.Plan.Decoding.CacheLen, e.Plan.Model.Vocab)
 	if err != nil {
 		return err
 	}
+	return generate(ctx, e, tok, ids, s, seed, emit)
+}
+
+func generate(ctx context.Context, e *fsdp.Engine, tok *tokenizer.Tokenizer, prompt []int32, s Sample, seed uint64, emit func([]byte)) error {
 	e.Forget()
 	c := chooser{temperature: s.Temperature, topP: s.TopP, seed: seed}
-	used := 0
-	for n := 0; n < s.Tokens && used+len(next) <= cache; n++ {
+	next := make([][]int32, e.Plan.Decoding.Seqs) // all but the first stay idle
+	next[0] = prompt
+	for range min(s.Tokens, e.Plan.Decoding.CacheLen-len(prompt)+1) {
 		if stop, err := wished(ctx, e); err != nil || stop {
 			return stopped(ctx, err)
 		}
-		logits, err := e.Extend([][]int32{next})
+		logits, err := e.Extend(next)
 		if err != nil {
 			return err
 		}
-		used += len(next)
+		progress.Tick(ctx)
+		logits = logits[:e.Plan.Model.Vocab]
 		if !finite(float64(slices.Max(logits))) {
 			return fmt.Errorf("the model gives %v as a logit: its weights are not finite, or overflow", slices.Max(logits))
 		}
@@ -40,24 +46,27 @@ func Generate(ctx context.Context, e *fsdp.Engine, tok *tokenizer.Tokenizer, pro
 			return nil
 		}
 		emit(tok.TokenBytes(id))
-		next = []int32{id}
+		next[0] = []int32{id}
 	}
 	return nil
 }
 
-// promptTokens encodes a prompt, an empty one as end-of-text. It fails where the
-// prompt fills the cache or has a token beyond the vocabulary.
-func promptTokens(tok *tokenizer.Tokenizer, prompt string, cache, vocab int) ([]int32, error) {
+// promptTokens encodes and checks a prompt. Without a BOS token, an empty prompt
+// becomes the end-of-text token.
+func promptTokens(tok *tokenizer.Tokenizer, prompt string, contextLen, vocab int) ([]int32, error) {
 	ids := tok.EncodeDocument(nil, prompt)
-	if len(ids) == 0 {
-		eot, ok := tok.EndOfText()
-		if !ok {
-			return nil, fmt.Errorf("the prompt is empty and the tokenizer has no end-of-text token to begin with")
-		}
+	if eot, ok := tok.EndOfText(); ok && len(ids) == 0 {
 		ids = []int32{eot}
 	}
-	if len(ids) >= cache {
-		return nil, fmt.Errorf("the prompt has %d tokens, which leaves no room in the %d that the model sees at once; shorten it", len(ids), cache)
+	return ids, checkPrompt(tok, ids, contextLen, vocab)
+}
+
+func checkPrompt(tok *tokenizer.Tokenizer, ids []int32, contextLen, vocab int) error {
+	if len(ids) == 0 {
+		return errors.New("the prompt is empty")
 	}
-	return ids, checkVocabulary(tok, slices.Max(ids), vocab)
+	if len(ids) >= contextLen {
+		return fmt.Errorf("the prompt has %d tokens, which leaves no room in the context length of %d; shorten it", len(ids), contextLen)
+	}
+	return checkVocabulary(tok, slices.Max(ids), vocab)
 }

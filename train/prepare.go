@@ -26,7 +26,9 @@ func (s Settings) PlanOptions(cfg model.Config, seqLen int) fsdp.Options {
 		Model: cfg, Type: s.Type(), Train: true, Eval: true, Seqs: s.Micro(seqLen), SeqLen: seqLen, HeadRows: s.HeadRows,
 		Recompute: fsdp.Recompute(s.Recompute), Optimizer: s.Optimizer, Seed: uint64(s.Seed),
 	}
-	if len(s.Sample.Prompts) > 0 {
+	if s.Task.enabled() {
+		o.Decoding = s.Task.decoding(min(seqLen, cfg.MaxPositions))
+	} else if len(s.Sample.Prompts) > 0 {
 		o.Decoding = Decoding(min(seqLen, cfg.MaxPositions))
 	}
 	return o
@@ -112,7 +114,7 @@ func Decoding(length int) fsdp.Decoding {
 // device's memory, cannot fit it.
 func CheckMemory(p *fsdp.Plan, info device.Info, ranks int) error {
 	if need := p.Bytes() * int64(ranks); info.Memory > 0 && need > info.Memory {
-		return fmt.Errorf("the run needs %s of memory and %s has %s: take a smaller train.micro_batch, train.recompute block, a shorter data.sequence_length or a smaller model (gofsdp plan shows what takes how much)",
+		return fmt.Errorf("the run needs %s of memory and %s has %s: reduce train.micro_batch or data.sequence_length, set train.recompute to block, or use a smaller model (gofsdp plan shows the breakdown)",
 			Bytes(need), info.Name, Bytes(info.Memory))
 	}
 	return nil

@@ -13,6 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/hfcache"
+	"github.com/gofsdp/gofsdp/internal/task"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/safetensors"
@@ -78,6 +79,9 @@ type Run struct {
 	trace    *trace       // of Train; nil: none
 
 	weights *checkpoint.Weights // nil: fresh ones
+
+	task       *task.Task // nil: none
+	taskBefore *task.Outcome
 }
 
 // Open prepares a run on dev, as Check does, takes its memory and sets the
@@ -156,6 +160,9 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 		return r, err
 	}
 	if _, err = data.NewSampler(r.Data.Train, w.Train.Batch); err != nil {
+		return r, err
+	}
+	if err := r.loadTask(ctx, log); err != nil {
 		return r, err
 	}
 	log("weights: %s", r.weightsOrigin())

@@ -33,7 +33,8 @@ type Settings struct {
 	Export   string `yaml:"export" default:"f32" enum:"f32,bf16" help:"Data type of the weights exported at the end of the run."`
 	Baseline string `yaml:"baseline" default:"show" enum:"none,show,beat" help:"Compare the final model with a byte trigram model fitted to the training data: skip it, print its bits per byte, or also fail the run unless the model beats it."`
 
-	Sample Sample `yaml:"sample" help:"Sample text generated at the end of the run."`
+	Task   TaskSettings `yaml:"task" help:"Accuracy on prompts with known answers, measured before and after training."`
+	Sample Sample       `yaml:"sample" help:"Sample text generated at the end of the run."`
 }
 
 // Sample says what is generated at the end of a run.

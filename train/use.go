@@ -17,37 +17,43 @@ type Ready struct {
 	Tokenizer *tokenizer.Tokenizer
 }
 
-// OpenForUse opens a model that has weights and a tokenizer, on a device that is
-// of place (its Apart). shape says what the plan is to do; it may count a text's
-// tokens. The caller closes it.
+// OpenForUse loads a model that has weights and a tokenizer onto dev. shape
+// selects what the plan contains, and may count a prompt's tokens to do so. The
+// caller closes the result.
 func OpenForUse(name, precision string, place Place, dev device.Device, shape func(o *fsdp.Options, tokens func(string) int) error) (m *Ready, err error) {
-	src, err := model.Resolve(name)
+	return Inference{name, precision, place, dev}.open(func(o *fsdp.Options, tok *tokenizer.Tokenizer) error {
+		return shape(o, func(text string) int { return len(tok.EncodeDocument(nil, text)) })
+	})
+}
+
+func (in Inference) open(shape func(*fsdp.Options, *tokenizer.Tokenizer) error) (m *Ready, err error) {
+	src, err := model.Resolve(in.Model)
 	if err = cmp.Or(err, src.WeightsErr); err != nil {
 		return nil, err
 	}
-	tok, weights, err := openFiles(src, src.HasWeights)
+	if !src.HasWeights {
+		return nil, fmt.Errorf("the model %s has no weights: name a directory that has model.safetensors", in.Model)
+	}
+	tok, weights, err := openFiles(src, true)
 	if err != nil {
 		return nil, err
-	}
-	if weights == nil {
-		return nil, fmt.Errorf("the model %s has no weights: name a directory that has model.safetensors", name)
 	}
 	defer func() { err = errors.Join(err, weights.Close()) }()
 	if tok == nil {
 		return nil, fmt.Errorf("%s has no tokenizer.json", src.Dir)
 	}
-	o := fsdp.Options{Model: src.Config, Type: Settings{Precision: precision}.Type()}
-	if err := shape(&o, func(text string) int { return len(tok.EncodeDocument(nil, text)) }); err != nil {
+	o := fsdp.Options{Model: src.Config, Type: Settings{Precision: in.Precision}.Type()}
+	if err := shape(&o, tok); err != nil {
 		return nil, err
 	}
 	plan, err := fsdp.NewPlan(o)
 	if err != nil {
 		return nil, err
 	}
-	if err := place.fit(plan, dev.Info()); err != nil {
+	if err := in.Place.fit(plan, in.Device.Info()); err != nil {
 		return nil, err
 	}
-	e, err := fsdp.NewEngine(plan, dev, fsdp.Comms{})
+	e, err := fsdp.NewEngine(plan, in.Device, fsdp.Comms{})
 	if err != nil {
 		return nil, err
 	}
@@ -57,5 +63,5 @@ func OpenForUse(name, precision string, place Place, dev device.Device, shape fu
 	return &Ready{e, tok}, nil
 }
 
-// Close gives back the engine's memory. The device stays open.
+// Close frees the engine's memory. The device stays open.
 func (m *Ready) Close() error { return m.Engine.Close() }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/hfcache"
 )
 
 // mostLines bounds what is printed of one statement: that of a damaged file may
@@ -26,7 +27,8 @@ func (a *app) complain(err error) {
 }
 
 // byFlags words remedies for those who have flags and no configuration.
-var byFlags = strings.NewReplacer("data.cache_dir", "--cache-dir", " or extend data.include", "", " by data.include", "", "scaling.device: ", "--device ")
+var byFlags = strings.NewReplacer("data.cache_dir", "--cache-dir", "data.sequence_length", "--sequence-length", hfcache.FreshHint, "",
+	" or extend data.include", "", " by data.include", "", "scaling.device: ", "--device ")
 
 // byFlag is asUser for errors about what flags ask for.
 func byFlag(err error) error {

@@ -1,11 +1,12 @@
 package main
 
 import (
+	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/data"
-	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -13,50 +14,62 @@ import (
 type evalCommand struct {
 	modelFlags
 	dataFlags
-	Text           []string `arg:"" help:"Files, directories or globs; all of it is evaluated."`
-	CacheDir       string   `placeholder:"DIR" help:"Directory of token files; empty means gofsdp in the user's cache directory."`
-	SequenceLength int      `default:"0" help:"Tokens that the model sees at once; 0 takes 512, or the model's positions where they are fewer."`
+	Text           []string `arg:"" help:"Files, directories or globs to evaluate."`
+	CacheDir       string   `placeholder:"DIR" help:"Directory for tokenized data; empty uses gofsdp in the user's cache directory."`
+	SequenceLength int      `default:"0" help:"Context length for the loss; 0 uses 512, or the model's limit if that is less."`
+
+	Task        bool    `help:"Measure accuracy on prompts and answers instead of the loss: multiple choice if the rows have a choices column, otherwise exact match."`
+	Limit       uint32  `placeholder:"N" help:"With --task: evaluate a fixed random sample of N rows."`
+	Batch       uint16  `default:"16" help:"With --task: answers to generate at once."`
+	MinAccuracy float64 `placeholder:"FRACTION" help:"With --task: exit with code 1 if the accuracy is below this."`
+	JSON        bool    `help:"With --task: print the result as JSON, and the report to standard error."`
 }
 
-// Run prints loss and bits per byte.
-func (c *evalCommand) Run(a *app) (err error) {
-	if c.SequenceLength != 0 && c.SequenceLength < 2 {
-		return exit.User(fmt.Errorf("--sequence-length: %d is below the least allowed, 2", c.SequenceLength))
+func (c *evalCommand) check() error {
+	switch {
+	case c.SequenceLength != 0 && c.SequenceLength < 2:
+		return fmt.Errorf("--sequence-length: %d is below the minimum, 2", c.SequenceLength)
+	case c.Batch < 1:
+		return errors.New("--batch: 0 is below the minimum, 1")
+	case !(c.MinAccuracy >= 0 && c.MinAccuracy <= 1):
+		return fmt.Errorf("--min-accuracy: %v is not between 0 and 1", c.MinAccuracy)
+	case !c.Task && (c.Limit > 0 || c.MinAccuracy > 0 || c.JSON):
+		return errors.New("--limit, --min-accuracy and --json need --task")
 	}
-	text, err := c.dataSettings(c.Text)
-	if err != nil {
-		return err
-	}
-	dev, place, err := c.open(a)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, dev.Close()) }()
-	m, err := train.OpenForUse(c.Model, c.Precision, place, dev, func(o *fsdp.Options, _ func(string) int) error {
-		if c.SequenceLength == 0 {
-			c.SequenceLength = min(512, o.Model.MaxPositions)
-		}
-		if c.SequenceLength > o.Model.MaxPositions {
-			return fmt.Errorf("--sequence-length: %d tokens are more than the model's %d positions (max_position_embeddings)", c.SequenceLength, o.Model.MaxPositions)
-		}
-		o.Eval, o.SeqLen = true, c.SequenceLength
-		o.Seqs = max(2048/c.SequenceLength, 1)
-		return nil
-	})
-	if err != nil {
-		return byFlag(err)
-	}
-	defer func() { err = errors.Join(err, m.Close()) }()
-	text.SequenceLength, text.CacheDir = c.SequenceLength, c.CacheDir
-	set, err := data.PrepareHeldOut(a.ctx, text, m.Tokenizer, a.notef)
-	if err != nil {
-		return a.textError(err)
-	}
-	defer func() { err = errors.Join(err, set.Close()) }()
-	ev, err := train.Evaluate(a.ctx, m.Engine, set.HeldOut, 0)
-	if err != nil {
-		return err
-	}
-	a.printf("loss %.4f nats a token over %d tokens, %.3f bits per byte over %d bytes\n", ev.Loss, ev.Targets, ev.BitsPerByte, set.HeldOut.TargetBytes())
 	return nil
+}
+
+// Run prints the loss and bits per byte, or the task accuracy.
+func (c *evalCommand) Run(a *app) error {
+	if err := c.check(); err != nil {
+		return exit.User(err)
+	}
+	rows, err := c.dataSettings(c.Text)
+	if err != nil {
+		return err
+	}
+	rows.SequenceLength, rows.CacheDir = c.SequenceLength, c.CacheDir
+	return c.withModel(a, func(model train.Inference) error {
+		if c.Task {
+			return c.printTask(a, model, rows)
+		}
+		ev, bytes, err := model.Loss(a.ctx, rows, a.notef)
+		if err == nil {
+			a.printf("loss %.4f nats a token over %d tokens, %.3f bits per byte over %d bytes\n", ev.Loss, ev.Targets, ev.BitsPerByte, bytes)
+		}
+		return err
+	})
+}
+
+func (c *evalCommand) printTask(a *app, model train.Inference, rows data.Settings) error {
+	log := func(format string, args ...any) { a.printf(format+"\n", args...) }
+	if c.JSON {
+		log = a.notef
+	}
+	task := train.TaskSettings{Path: c.Text, Limit: int(c.Limit), Batch: int(c.Batch), MinAccuracy: c.MinAccuracy}
+	result, err := model.Task(a.ctx, task, rows, log)
+	if err == nil && c.JSON {
+		err = json.NewEncoder(a.out).Encode(result)
+	}
+	return cmp.Or(err, result.Err())
 }

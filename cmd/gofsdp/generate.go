@@ -15,18 +15,17 @@ import (
 	"github.com/gofsdp/gofsdp/train"
 )
 
-// modelFlags are the flags of whoever opens a model for use.
+// modelFlags are the flags that eval and generate share.
 type modelFlags struct {
 	Model     string `arg:"" help:"Directory with weights, such as runs/quickstart-0001/model, or a Hub name, which is downloaded if necessary."`
-	Precision string `default:"f32" enum:"f32,bf16" help:"What weights and activations compute in: f32 or bf16."`
-	Threads   int    `default:"0" help:"Threads that compute; 0 takes all cores."`
-	Device    string `default:"auto" enum:"auto,cpu,cuda,sim" help:"What computes: auto, cpu, cuda or sim, as scaling.device says of a run."`
+	Precision string `default:"f32" enum:"f32,bf16" help:"Compute precision: f32 or bf16."`
+	Threads   int    `default:"0" help:"CPU threads; 0 uses all cores."`
+	Device    string `default:"auto" enum:"auto,cpu,cuda,sim" help:"Device: auto, cpu, cuda or sim (see scaling.device)."`
 }
 
 // open downloads the model if necessary and opens the device.
 func (f modelFlags) open(a *app) (device.Device, train.Place, error) {
-	log := func(format string, args ...any) { fmt.Fprintf(a.err, format+"\n", args...) }
-	if err := hub.Fetch(a.ctx, f.Model, hub.Options{Weights: true, Log: log}); err != nil {
+	if err := hub.Fetch(a.ctx, f.Model, hub.Options{Weights: true, Log: a.notef}); err != nil {
 		return nil, train.Place{}, byFlag(err)
 	}
 	s := config.Scaling{Workers: 1, Nodes: 1, Threads: f.Threads, ISA: backend.Auto, Device: f.Device, Graphs: "auto"}
@@ -38,32 +37,51 @@ func (f modelFlags) open(a *app) (device.Device, train.Place, error) {
 	return dev, train.Place{Apart: on.Limits(s, fsdp.Mesh{})}, err
 }
 
+// withModel calls use with the model on an open device, and rewords input errors
+// in terms of flags.
+func (f modelFlags) withModel(a *app, use func(train.Inference) error) error {
+	dev, place, err := f.open(a)
+	if err != nil {
+		return err
+	}
+	err = use(train.Inference{Model: f.Model, Precision: f.Precision, Place: place, Device: dev})
+	if exit.Code(a.ctx, err) == exit.Usage {
+		err = a.textError(err)
+	}
+	return errors.Join(err, dev.Close())
+}
+
 type generateCommand struct {
 	modelFlags
 	Prompt      string  `short:"p" help:"Text to continue; - reads standard input."`
-	Tokens      int     `short:"n" default:"128" help:"Most tokens to add."`
-	Temperature float64 `default:"0.8" help:"0 always takes the likeliest token."`
-	TopP        float64 `default:"0.95" help:"Draw from the likeliest tokens that together have this probability."`
-	Seed        uint64  `default:"0" help:"The same seed draws the same text."`
+	Chat        bool    `help:"Send the prompt as a user message through the model's chat template, and print only the reply."`
+	System      string  `placeholder:"TEXT" help:"With --chat: the system message."`
+	Tokens      int     `short:"n" default:"128" help:"Maximum number of new tokens."`
+	Temperature float64 `default:"0.8" help:"Sampling temperature; 0 is greedy decoding."`
+	TopP        float64 `default:"0.95" help:"Nucleus sampling: keep the most likely tokens up to this total probability."`
+	Seed        uint64  `default:"0" help:"Random seed for sampling."`
 }
 
 // check returns what is wrong with the flags.
 func (c *generateCommand) check() error {
 	var errs []error
 	if c.Tokens < 1 {
-		errs = append(errs, fmt.Errorf("--tokens: %d is below the least allowed, 1", c.Tokens))
+		errs = append(errs, fmt.Errorf("--tokens: %d is below the minimum, 1", c.Tokens))
 	}
 	if !(c.Temperature >= 0) {
-		errs = append(errs, fmt.Errorf("--temperature: %v is below the least allowed, 0", c.Temperature))
+		errs = append(errs, fmt.Errorf("--temperature: %v is below the minimum, 0", c.Temperature))
 	}
 	if !(c.TopP >= 0 && c.TopP <= 1) {
 		errs = append(errs, fmt.Errorf("--top-p: %v is not between 0 and 1", c.TopP))
 	}
+	if c.System != "" && !c.Chat {
+		errs = append(errs, errors.New("--system needs --chat"))
+	}
 	return errors.Join(errs...)
 }
 
-// Run prints the prompt and its continuation.
-func (c *generateCommand) Run(a *app) (err error) {
+// Run prints the prompt and its continuation, or the chat reply.
+func (c *generateCommand) Run(a *app) error {
 	if err := c.check(); err != nil {
 		return exit.User(err)
 	}
@@ -74,26 +92,17 @@ func (c *generateCommand) Run(a *app) (err error) {
 		}
 		c.Prompt = string(text)
 	}
-	dev, place, err := c.open(a)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, dev.Close()) }()
-	m, err := train.OpenForUse(c.Model, c.Precision, place, dev, func(o *fsdp.Options, tokens func(string) int) error {
-		prompt := max(tokens(c.Prompt), 1) // an empty one begins with end-of-text
-		if prompt >= o.Model.MaxPositions {
-			return fmt.Errorf("the prompt has %d tokens, which leaves no room in the model's %d positions; shorten it", prompt, o.Model.MaxPositions)
+	prompt := train.Prompt{Text: c.Prompt, Chat: c.Chat, System: c.System}
+	sample := train.Sample{Tokens: c.Tokens, Temperature: c.Temperature, TopP: c.TopP}
+	return c.withModel(a, func(model train.Inference) error {
+		printed := false
+		err := model.Generate(a.ctx, prompt, sample, c.Seed, func(text []byte) {
+			a.printf("%s", text)
+			printed = true
+		})
+		if printed {
+			a.printf("\n")
 		}
-		o.Decoding = train.Decoding(min(prompt+c.Tokens, o.Model.MaxPositions))
-		return nil
+		return err
 	})
-	if err != nil {
-		return byFlag(err)
-	}
-	defer func() { err = errors.Join(err, m.Close()) }()
-	a.printf("%s", c.Prompt)
-	s := train.Sample{Tokens: c.Tokens, Temperature: c.Temperature, TopP: c.TopP}
-	err = train.Generate(a.ctx, m.Engine, m.Tokenizer, c.Prompt, s, c.Seed, func(text []byte) { a.printf("%s", text) })
-	a.printf("\n")
-	return errors.Join(err, a.ctx.Err())
 }

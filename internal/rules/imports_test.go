@@ -34,7 +34,7 @@ var parts = map[string]part{
 	"fsdp":       {[]string{"model", "collective", "device"}, "the plan is pure and reaches devices through the seams: it knows no CUDA"},
 	"checkpoint": {[]string{"fsdp", "model", "collective", "safetensors", "record"}, "it stores layouts and names, and knows no training"},
 	"data":       {[]string{"record", "internal/chat"}, "packs are a function of data and seed: they know no model and no rank"},
-	"train":      {[]string{"fsdp", "checkpoint", "data", "record"}, "the loop reaches hardware through the seams alone"},
+	"train":      {[]string{"internal/task", "fsdp", "checkpoint", "data", "record"}, "the loop reaches hardware through the seams alone"},
 	"launcher":   {[]string{"record"}, "it starts processes, and knows no tensors"},
 	"ray":        {[]string{"launcher"}, "it is one way to place agents"},
 	"config": {
@@ -62,6 +62,7 @@ var parts = map[string]part{
 	"internal/chat":  {[]string{"internal/jinja"}, "it renders conversations as text, and knows no tokens"},
 
 	"internal/hfcache": {nil, "it describes file layouts, and knows neither the network nor models"},
+	"internal/task":    {[]string{"fsdp", "data", "record"}, "it scores answers, and knows no training"},
 	"internal/hub":     {[]string{"internal/hfcache", "internal/exit", "internal/progress"}, "it downloads files, and knows no model families"},
 
 	"internal/benchrun":   {[]string{"bench/scenario", "internal/backend"}, "it starts benchmarks, and parses no flags"},

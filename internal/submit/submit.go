@@ -141,5 +141,11 @@ func checkInputs(cfg *config.Config, files *bundle.Bundle) error {
 	for _, path := range cfg.Data.Path {
 		check("data.path", path, "random", "gosource")
 	}
+	for _, path := range cfg.Data.Validation {
+		check("data.validation", path)
+	}
+	for _, path := range cfg.Train.Task.Path {
+		check("train.task.path", path)
+	}
 	return errors.Join(errs...)
 }

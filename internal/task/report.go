@@ -1,0 +1,74 @@
+package task
+
+import (
+	"encoding/hex"
+	"fmt"
+
+	"github.com/gofsdp/gofsdp/internal/text"
+	"github.com/gofsdp/gofsdp/record"
+)
+
+// String describes the task in one line.
+func (t *Task) String() string {
+	size := text.Count(len(t.examples), "example")
+	if len(t.examples) < t.rows {
+		size += fmt.Sprintf(" sampled from %d", t.rows)
+	}
+	if t.MultipleChoice() {
+		return fmt.Sprintf("multiple choice by likelihood, %s, answers given as %s", size, t.answerForm)
+	}
+	return "exact match by greedy generation, " + size
+}
+
+// Result builds the record of an evaluation. before may be nil.
+func (t *Task) Result(before, after *Outcome, minAccuracy float64) *record.Task {
+	r := &record.Task{
+		Metric: "exact_match", Fingerprint: hex.EncodeToString(t.fingerprint()), Examples: len(t.examples),
+		MajorityBaseline: t.majorityBaseline(), Score: after.Score(), MinAccuracy: minAccuracy,
+	}
+	if t.MultipleChoice() {
+		r.Metric = "multiple_choice"
+	}
+	if before != nil {
+		r.Before, r.Change = new(before.Score()), pairedChange(before.correct, after.correct)
+	}
+	return r
+}
+
+// String formats the accuracy with its confidence interval.
+func (o *Outcome) String() string { return formatScore(o.Score(), len(o.correct)) }
+
+func formatScore(s record.TaskScore, examples int) string {
+	return fmt.Sprintf("%.1f%% (%d of %d; 95%% CI %.1f to %.1f)", 100*s.Accuracy, s.Correct, examples, 100*s.Interval[0], 100*s.Interval[1])
+}
+
+// Print writes a result for the user, one line per call of log.
+func Print(r *record.Task, log func(string, ...any)) {
+	if len(r.Score.Wrong) > 0 {
+		log("wrong answers (%d of %d):", len(r.Score.Wrong), r.Examples-r.Score.Correct)
+	}
+	for _, w := range r.Score.Wrong {
+		log("  %s: %q", w.Where, w.Prompt)
+		log("    expected %q, got %q", w.Expected, w.Got)
+	}
+	log("task accuracy: %s", formatScore(r.Score, r.Examples))
+	if c := r.Change; c != nil {
+		log("  before training: %s", formatScore(*r.Before, r.Examples))
+		log("  paired difference: %+.1f points (95%% CI %+.1f to %+.1f); %d improved, %d regressed",
+			100*c.Difference, 100*c.Interval[0], 100*c.Interval[1], c.Improved, c.Regressed)
+	}
+	log("  majority-class baseline: %.1f%%", 100*r.MajorityBaseline)
+	if r.MinAccuracy > 0 && r.Err() == nil {
+		log("  passed: the required minimum is %.1f%%", 100*r.MinAccuracy)
+	}
+}
+
+// abbreviate drops the middle of a long text. It keeps more of the end, where a
+// prompt has its question.
+func abbreviate(s string) string {
+	const head, tail = 40, 120
+	if r := []rune(s); len(r) > head+tail {
+		return string(r[:head]) + "…" + string(r[len(r)-tail:])
+	}
+	return s
+}

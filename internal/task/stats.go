@@ -1,0 +1,64 @@
+package task
+
+import (
+	"math"
+
+	"github.com/gofsdp/gofsdp/record"
+)
+
+// z95 is the normal quantile of a two-sided 95% interval.
+const z95 = 1.959963984540054
+
+// wilson returns the Wilson score interval of a proportion.
+func wilson(successes, trials int) [2]float64 {
+	k, n := float64(successes), float64(trials)
+	center := (k + z95*z95/2) / (n + z95*z95)
+	half := z95 * math.Sqrt(k*(n-k)/n+z95*z95/4) / (n + z95*z95)
+	return [2]float64{max(center-half, 0), min(center+half, 1)}
+}
+
+// pairedChange compares two outcomes on the same examples. The Agresti-Min
+// interval is Wald's after adding half an example to each cell of the 2×2 table,
+// so it keeps a width when few examples change.
+func pairedChange(before, after []bool) *record.TaskChange {
+	c := &record.TaskChange{}
+	for i := range after {
+		switch {
+		case after[i] && !before[i]:
+			c.Improved++
+		case before[i] && !after[i]:
+			c.Regressed++
+		}
+	}
+	net, n := float64(c.Improved-c.Regressed), float64(len(after)+2)
+	half := z95 * math.Sqrt(float64(c.Improved+c.Regressed+1)-net*net/n) / n
+	c.Difference = net / float64(len(after))
+	c.Interval = [2]float64{max(net/n-half, -1), min(net/n+half, 1)}
+	return c
+}
+
+// majorityBaseline is the accuracy of always giving the most frequent answer or,
+// if that is better, the most frequently correct position among the choices.
+func (t *Task) majorityBaseline() float64 {
+	byText, byPosition, best := map[string]int{}, map[int]int{}, 0
+	for _, x := range t.examples {
+		byText[x.Answer]++
+		if t.MultipleChoice() {
+			byPosition[x.correct]++
+		}
+		best = max(best, byText[x.Answer], byPosition[x.correct])
+	}
+	return float64(best) / float64(len(t.examples))
+}
+
+// Score summarizes the outcome.
+func (o *Outcome) Score() record.TaskScore {
+	s := record.TaskScore{Wrong: o.wrong}
+	for _, correct := range o.correct {
+		if correct {
+			s.Correct++
+		}
+	}
+	s.Accuracy, s.Interval = float64(s.Correct)/float64(len(o.correct)), wilson(s.Correct, len(o.correct))
+	return s
+}

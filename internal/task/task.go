@@ -1,0 +1,129 @@
+// Package task measures a model's accuracy on prompts with known answers: exact
+// match by batched greedy generation, or multiple choice by likelihood. The
+// examples are divided among the ranks of an engine, and all ranks get the same
+// result. The package must not know file formats or training.
+package task
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"iter"
+	"math/rand/v2"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/data/tokenizer"
+)
+
+const (
+	// answerSlack is how many tokens beyond the longest answer are generated, since
+	// a model may spell the same text with more tokens.
+	answerSlack = 4
+	// maxTokens bounds the examples that every rank keeps in memory.
+	maxTokens = 1 << 25
+)
+
+// Task is a set of tokenized examples.
+type Task struct {
+	tok      *tokenizer.Tokenizer
+	examples []example
+	rows     int // in the files, before sampling
+
+	answerForm   string // how answers name a choice; empty for exact match
+	maxNewTokens int
+	multiline    bool // an answer has a line break, so none ends generation
+}
+
+type example struct {
+	data.Question
+	choices []choice
+	correct int // index into choices
+	// answerLen is the tokens of the answer, or of the longest choice.
+	answerLen int
+}
+
+// New reads and tokenizes a task. It is multiple choice if the rows have a
+// "choices" column. A positive limit keeps a fixed random sample of that many
+// rows, because files are often sorted by answer.
+func New(questions iter.Seq2[data.Question, error], tok *tokenizer.Tokenizer, limit int) (*Task, error) {
+	t := &Task{tok: tok}
+	random, tokens := rand.New(rand.NewPCG(0, 0)), 0
+	for q, err := range questions {
+		if err != nil {
+			return nil, err
+		}
+		if len(q.PromptIDs) == 0 || strings.TrimSpace(q.Answer) == "" {
+			return nil, fmt.Errorf("%s: the prompt or the answer is empty", q.Where)
+		}
+		t.rows++
+		q.PromptIDs = slices.Clone(q.PromptIDs)
+		if limit <= 0 || t.rows <= limit {
+			t.examples = append(t.examples, example{Question: q})
+			tokens += len(q.PromptIDs)
+		} else if i := random.IntN(t.rows); i < limit { // reservoir sampling
+			t.examples[i] = example{Question: q}
+		}
+		if tokens > maxTokens {
+			return nil, fmt.Errorf("%s: the prompts exceed %d tokens in total; set a limit to evaluate a sample", q.Where, maxTokens)
+		}
+	}
+	if t.rows == 0 {
+		return nil, errors.New("the task has no rows")
+	}
+	if err := t.readChoices(); err != nil || t.MultipleChoice() {
+		return t, err
+	}
+	for i := range t.examples {
+		x := &t.examples[i]
+		ids := tok.Encode(nil, x.Answer)
+		// Decoding applies the tokenizer's Unicode normalization, as in the output.
+		x.Answer, x.answerLen = strings.TrimSpace(string(tok.Decode(nil, ids))), len(ids)
+		t.maxNewTokens = max(t.maxNewTokens, len(ids)+answerSlack)
+		t.multiline = t.multiline || strings.Contains(x.Answer, "\n")
+	}
+	return t, nil
+}
+
+// MultipleChoice reports whether Evaluate needs a plan with Eval. Otherwise it
+// needs one with Decoding.
+func (t *Task) MultipleChoice() bool { return t.answerForm != "" }
+
+// Length returns the longest sequence that Evaluate can use, in tokens.
+func (t *Task) Length() (n int) {
+	for _, x := range t.examples {
+		n = max(n, len(x.PromptIDs)+max(x.answerLen, t.maxNewTokens))
+	}
+	return n
+}
+
+// CheckLength returns an error for the first example that is longer than limit,
+// which the message calls name.
+func (t *Task) CheckLength(limit int, name string) error {
+	for _, x := range t.examples {
+		if n := len(x.PromptIDs) + x.answerLen; n > limit {
+			return fmt.Errorf("%s: prompt and answer have %d tokens, more than %s (%d)", x.Where, n, name, limit)
+		}
+	}
+	return nil
+}
+
+// MaxID returns the largest token that the model will be given.
+func (t *Task) MaxID() (id int32) {
+	for _, x := range t.examples {
+		id = max(id, slices.Max(x.PromptIDs))
+		for _, c := range x.choices {
+			id = max(id, slices.Max(c.ids))
+		}
+	}
+	return id
+}
+
+func (t *Task) fingerprint() []byte {
+	h := sha256.New()
+	for _, x := range t.examples {
+		fmt.Fprintln(h, x.PromptIDs, x.Answer, x.choices)
+	}
+	return h.Sum(nil)
+}

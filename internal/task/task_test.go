@@ -1,0 +1,108 @@
+package task
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/data/tokenizer"
+)
+
+// newTask builds a task with a byte tokenizer and one example per answer.
+func newTask(t *testing.T, row string, limit int, answers ...string) (*Task, error) {
+	tok, err := tokenizer.Train(func(yield func(string, error) bool) { yield("a", nil) }, tokenizer.Options{VocabSize: 257})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return New(func(yield func(data.Question, error) bool) {
+		for i, answer := range answers {
+			if !yield(data.Question{Where: fmt.Sprint("f:", i+1), Prompt: "q", PromptIDs: []int32{1}, Answer: answer, Row: row}, nil) {
+				return
+			}
+		}
+	}, tok, limit)
+}
+
+func TestAnswerFormIsChosenForTheWholeFile(t *testing.T) {
+	for _, row := range []string{`{"choices": ["2", "7", "1"]}`, `{"choices": "[\"2\", \"7\", \"1\"]"}`} {
+		for answers, want := range map[string][2]int{"2 7": {0, 1}, "2 0": {2, 0}, "C b": {2, 1}} {
+			task, err := newTask(t, row, 0, strings.Fields(answers)...)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got := [2]int{task.examples[0].correct, task.examples[1].correct}; got != want {
+				t.Errorf("answers %q select %v, want %v", answers, got, want)
+			}
+		}
+	}
+}
+
+func TestInvalidRows(t *testing.T) {
+	for _, c := range []struct{ row, answers, want string }{
+		{`{"choices": ["x", "y"]}`, "0,1,2", `f:3: the answer "2" names none of the 2 choices`},
+		{`{"choices": "x|y"}`, "x", `f:1: "choices" must be a JSON list`},
+		{`{"choices": ["x", " "]}`, "x", "f:1: a choice is empty"},
+		{`{}`, "x, ", "f:2: the prompt or the answer is empty"},
+	} {
+		if _, err := newTask(t, c.row, 0, strings.Split(c.answers, ",")...); err == nil || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("error = %v, want %q", err, c.want)
+		}
+	}
+}
+
+func TestLimitSamplesTheWholeFile(t *testing.T) {
+	sorted := strings.Fields(strings.Repeat("a ", 500) + strings.Repeat("b ", 500))
+	task, err := newTask(t, "{}", 100, sorted...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(task.examples) != 100 || task.majorityBaseline() > 0.65 {
+		t.Errorf("%v, of which %v share an answer", task, task.majorityBaseline())
+	}
+}
+
+func TestAnswerEndsAtLineBreakOrStopToken(t *testing.T) {
+	for _, want := range []string{"a", "a\nb"} {
+		task, err := newTask(t, "{}", 0, want)
+		if err != nil {
+			t.Fatal(err)
+		}
+		got, ended := "", false
+		for ids := task.tok.Encode(nil, "\n a\nb<|endoftext|>c"); !ended; ids = ids[1:] {
+			got, ended = task.appendToken(got, ids[0])
+		}
+		if got != want {
+			t.Errorf("answer %q, want %q", got, want)
+		}
+	}
+}
+
+func TestOnlyTheChoiceIsScored(t *testing.T) {
+	p := data.NewPack(5)
+	p.Pad(0, 0)
+	candidate{prompt: []int32{1, 2}, choice: []int32{3, 4}, offset: 1}.write(p)
+	if got, want := fmt.Sprint(p), "{[0 1 2 3 0] [-1 -1 3 4 -1] [0 1 1 1 4] [0 0 1 2 0]}"; got != want {
+		t.Errorf("ids, targets, starts and positions = %s, want %s", got, want)
+	}
+}
+
+func TestConfidenceIntervals(t *testing.T) {
+	before := slices.Concat(slices.Repeat([]bool{true}, 5), make([]bool, 95))
+	after := slices.Concat(make([]bool, 80), slices.Repeat([]bool{true}, 20))
+	change := pairedChange(before, after)
+	if change.Improved != 20 || change.Regressed != 5 || change.Difference != 0.15 {
+		t.Errorf("change = %+v", change)
+	}
+	for _, c := range []struct{ got, want [2]float64 }{
+		{wilson(81, 263), [2]float64{0.2553, 0.3662}},
+		{wilson(0, 20), [2]float64{0, 0.1611}},
+		{change.Interval, [2]float64{0.0533, 0.2408}},
+	} {
+		if math.Abs(c.got[0]-c.want[0]) > 1e-4 || math.Abs(c.got[1]-c.want[1]) > 1e-4 {
+			t.Errorf("interval %.4f, want %.4f", c.got, c.want)
+		}
+	}
+}

@@ -1,0 +1,129 @@
+package train
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/chat"
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/task"
+	"github.com/gofsdp/gofsdp/record"
+)
+
+const defaultEvalLength = 512
+
+// Inference runs a saved model on one device. Each method loads the model with a
+// plan sized for its input, and frees it before it returns.
+type Inference struct {
+	Model     string // a directory or a cached Hub name
+	Precision string // "f32" or "bf16"
+	Place     Place
+	Device    device.Device
+}
+
+// Prompt is the input of generation.
+type Prompt struct {
+	Text   string
+	Chat   bool   // Text is a user message, for the model's chat template
+	System string // an optional system message of the chat
+}
+
+func (p Prompt) encode(tok *tokenizer.Tokenizer, contextLen, vocab int) ([]int32, error) {
+	if !p.Chat {
+		return promptTokens(tok, p.Text, contextLen, vocab)
+	}
+	template, err := chat.Load(tok.Dir())
+	if err != nil {
+		return nil, err
+	}
+	var c chat.Conversation
+	if p.System != "" {
+		c.Messages = append(c.Messages, chat.Message{Role: "system", Content: p.System})
+	}
+	c.Messages = append(c.Messages, chat.Message{Role: "user", Content: p.Text})
+	text, err := template.Render(c, true)
+	if err != nil {
+		return nil, err
+	}
+	ids := tok.Encode(nil, text) // the template supplies any BOS token
+	return ids, checkPrompt(tok, ids, contextLen, vocab)
+}
+
+// Generate emits the prompt and its continuation or, for a chat, only the reply.
+func (in Inference) Generate(ctx context.Context, p Prompt, s Sample, seed uint64, emit func([]byte)) (err error) {
+	var ids []int32
+	m, err := in.open(func(o *fsdp.Options, tok *tokenizer.Tokenizer) (err error) {
+		ids, err = p.encode(tok, o.Model.MaxPositions, o.Model.Vocab)
+		o.Decoding = Decoding(len(ids) + min(s.Tokens, o.Model.MaxPositions-len(ids)))
+		return err
+	})
+	if err != nil {
+		return exit.User(err)
+	}
+	defer func() { err = errors.Join(err, m.Close()) }()
+	if !p.Chat {
+		emit([]byte(p.Text))
+	}
+	return generate(ctx, m.Engine, m.Tokenizer, ids, s, seed, emit)
+}
+
+// Loss evaluates all of a dataset, and also returns the bytes of text that it
+// scored. A SequenceLength of 0 means 512, or the model's limit if that is less.
+func (in Inference) Loss(ctx context.Context, s data.Settings, log func(string, ...any)) (ev Evaluation, textBytes int64, err error) {
+	m, err := OpenForUse(in.Model, in.Precision, in.Place, in.Device, func(o *fsdp.Options, _ func(string) int) error {
+		s.SequenceLength = cmp.Or(s.SequenceLength, min(defaultEvalLength, o.Model.MaxPositions))
+		if s.SequenceLength > o.Model.MaxPositions {
+			return fmt.Errorf("data.sequence_length: %d tokens are more than the model's %d positions (max_position_embeddings)", s.SequenceLength, o.Model.MaxPositions)
+		}
+		planEvaluation(o, s.SequenceLength)
+		return nil
+	})
+	if err != nil {
+		return ev, 0, exit.User(err)
+	}
+	defer func() { err = errors.Join(err, m.Close()) }()
+	set, err := data.PrepareHeldOut(ctx, s, m.Tokenizer, log)
+	if err != nil {
+		return ev, 0, exit.User(err)
+	}
+	defer func() { err = errors.Join(err, set.Close()) }()
+	if err := checkVocabulary(m.Tokenizer, set.MaxID, m.Engine.Plan.Model.Vocab); err != nil {
+		return ev, 0, err
+	}
+	ev, err = Evaluate(ctx, m.Engine, set.HeldOut, 0)
+	return ev, set.HeldOut.TargetBytes(), err
+}
+
+// Task measures accuracy on the files of s, whose format and templates are those
+// of rows. log receives the progress and the report; it may be nil.
+func (in Inference) Task(ctx context.Context, s TaskSettings, rows data.Settings, log func(string, ...any)) (result *record.Task, err error) {
+	var t *task.Task
+	m, err := in.open(func(o *fsdp.Options, tok *tokenizer.Tokenizer) (err error) {
+		if t, err = s.load(ctx, rows, tok, o.Model.Vocab); err != nil {
+			return err
+		}
+		if t.MultipleChoice() {
+			planEvaluation(o, min(max(t.Length(), defaultEvalLength), o.Model.MaxPositions))
+		} else {
+			o.Decoding = s.decoding(min(t.Length(), o.Model.MaxPositions))
+		}
+		return t.CheckLength(o.Model.MaxPositions, "the model's max_position_embeddings")
+	})
+	if err != nil {
+		return nil, exit.User(err)
+	}
+	defer func() { err = errors.Join(err, m.Close()) }()
+	log = orDiscard(log)
+	log("task: %v", t)
+	return s.evaluate(ctx, t, m.Engine, nil, log)
+}
+
+func planEvaluation(o *fsdp.Options, seqLen int) {
+	o.Eval, o.SeqLen, o.Seqs = true, seqLen, max(autoRows/seqLen, 1)
+}

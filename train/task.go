@@ -1,0 +1,112 @@
+package train
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/task"
+	"github.com/gofsdp/gofsdp/record"
+)
+
+// TaskSettings configure the measurement of accuracy on prompts with known answers.
+type TaskSettings struct {
+	Path        []string `yaml:"path" default:"[]" help:"Files of prompts and answers; empty disables task evaluation. Rows with a choices column are scored by likelihood, others by exact match."`
+	Prompt      string   `yaml:"prompt" default:"" help:"Jinja template of the prompt; empty uses data.template.prompt."`
+	Answer      string   `yaml:"answer" default:"" help:"Jinja template of the answer; empty uses data.template.completion."`
+	Limit       int      `yaml:"limit" default:"0" min:"0" help:"Evaluate a fixed random sample of this many rows; 0 evaluates all."`
+	Batch       int      `yaml:"batch" default:"16" min:"1" max:"1024" help:"Answers that each rank generates at once. Each needs a KV cache of data.sequence_length tokens."`
+	Before      bool     `yaml:"before" default:"true" help:"Also evaluate before training, and report the paired difference."`
+	MinAccuracy float64  `yaml:"min_accuracy" default:"0" min:"0" max:"1" help:"Fail the run, after the export, if the final accuracy is below this fraction."`
+}
+
+func (s TaskSettings) enabled() bool { return len(s.Path) > 0 }
+
+// decoding returns the shape of batched generation. A prefill chunk is padded to
+// its full size, so it shrinks with the sequences.
+func (s TaskSettings) decoding(length int) fsdp.Decoding {
+	return fsdp.Decoding{Seqs: max(s.Batch, 1), CacheLen: length, Prefill: min(max(length/16, 8), prefill, length)}
+}
+
+// load reads the task's files with the row settings of rows.
+func (s TaskSettings) load(ctx context.Context, rows data.Settings, tok *tokenizer.Tokenizer, vocab int) (*task.Task, error) {
+	if tok == nil {
+		return nil, errors.New("task evaluation needs a tokenizer, and the model has none")
+	}
+	rows.Path, rows.BadRows = s.Path, "error" // a skipped row would change the score unnoticed
+	rows.Template.Prompt = cmp.Or(s.Prompt, rows.Template.Prompt)
+	rows.Template.Completion = cmp.Or(s.Answer, rows.Template.Completion)
+	if (rows.Template.Prompt == "") != (rows.Template.Completion == "") {
+		return nil, errors.New("set both train.task.prompt and train.task.answer, or neither")
+	}
+	t, err := task.New(data.Questions(ctx, rows, tok), tok, s.Limit)
+	if err != nil {
+		return nil, err
+	}
+	return t, checkVocabulary(tok, t.MaxID(), vocab)
+}
+
+// loadTask reads and checks the run's task, if it has one. The task shares the
+// training data's templates, but not its file format or filters.
+func (r *Run) loadTask(ctx context.Context, log func(string, ...any)) (err error) {
+	s, rows := r.Work.Train.Task, r.Work.Data
+	if !s.enabled() {
+		return nil
+	}
+	rows.Format, rows.Rows, rows.Include, rows.Template.Text = data.FormatAuto, "auto", nil, ""
+	if r.task, err = s.load(ctx, rows, r.Data.Tokenizer, r.Plan.Model.Vocab); err == nil {
+		err = r.task.CheckLength(r.Plan.SeqLen, "data.sequence_length")
+	}
+	if err != nil {
+		return cmp.Or(ctx.Err(), fmt.Errorf("train.task.path: %s", strings.TrimPrefix(err.Error(), "data.path: ")))
+	}
+	log("task: %v", r.task)
+	return nil
+}
+
+// EvaluateTaskBefore measures the task accuracy of the initial weights, if the
+// settings ask for it. It is collective, and is called before Train. log
+// receives lines for the user; it may be nil.
+func (r *Run) EvaluateTaskBefore(ctx context.Context, log func(string, ...any)) (err error) {
+	if r.task == nil || !r.Work.Train.Task.Before {
+		return nil
+	}
+	log = orDiscard(log)
+	if r.taskBefore, err = r.task.Evaluate(ctx, r.Engine, log); err != nil {
+		return err
+	}
+	log("task accuracy before training: %v", r.taskBefore)
+	return nil
+}
+
+// EvaluateTask measures the task accuracy of the current weights and compares it
+// with that of EvaluateTaskBefore. It is collective, and every rank gets the same
+// result: nil if the run has no task. The result's Err applies the threshold.
+func (r *Run) EvaluateTask(ctx context.Context, log func(string, ...any)) (*record.Task, error) {
+	if r.task == nil {
+		return nil, nil
+	}
+	return r.Work.Train.Task.evaluate(ctx, r.task, r.Engine, r.taskBefore, orDiscard(log))
+}
+
+func (s TaskSettings) evaluate(ctx context.Context, t *task.Task, e *fsdp.Engine, before *task.Outcome, log func(string, ...any)) (*record.Task, error) {
+	after, err := t.Evaluate(ctx, e, log)
+	if err != nil {
+		return nil, err
+	}
+	result := t.Result(before, after, s.MinAccuracy)
+	task.Print(result, log)
+	return result, nil
+}
+
+func orDiscard(log func(string, ...any)) func(string, ...any) {
+	if log == nil {
+		return func(string, ...any) {}
+	}
+	return log
+}

@@ -1,0 +1,115 @@
+package train
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/record"
+)
+
+// taskWork trains on seven prompts of different lengths. Its task has the same
+// rows, of which the last expects an answer that training contradicts.
+func taskWork(t *testing.T, extraColumns string) Work {
+	var rows string
+	for i, prompt := range []string{"a", "bb", "c d e f g h i", "j k", "l", "m n o p q", "z z"} {
+		answer := []string{"red", "deep blue"}[i%2]
+		rows += fmt.Sprintf(`{"prompt": %q, "completion": " %s"%s}`+"\n", prompt, answer, extraColumns)
+	}
+	write := func(content string) []string {
+		path := filepath.Join(t.TempDir(), "rows.jsonl")
+		if err := os.WriteFile(path, []byte(content), 0o666); err != nil {
+			t.Fatal(err)
+		}
+		return []string{path}
+	}
+	w := work(t)
+	w.Data.Path, w.Data.Format, w.Data.Holdout, w.Data.SequenceLength = write(strings.Repeat(rows, 8)), data.FormatAuto, 0, 32
+	w.Data.VocabSize = 260
+	w.Train.Steps, w.Train.Batch = 240, 6
+	w.Train.Task = TaskSettings{Path: write(strings.Replace(rows, `z", "completion": " red`, `z", "completion": " deep blue`, 1)), Before: true}
+	return w
+}
+
+type silentReporter struct{}
+
+func (silentReporter) Step(StepReport) error           { return nil }
+func (silentReporter) Evaluated(int, Evaluation) error { return nil }
+
+func trainWithTask(t *testing.T, w Work, ranks, batch int) []*record.Task {
+	t.Helper()
+	w.Train.Task.Batch = batch
+	results := make([]*record.Task, ranks)
+	errs := onRanks(w, ranks, sharded(fsdp.FullShard), func(ctx context.Context, _ func(), r *Run) (err error) {
+		if err := r.EvaluateTaskBefore(ctx, nil); err != nil {
+			return err
+		}
+		if _, err := r.Train(ctx, silentReporter{}); err != nil {
+			return err
+		}
+		results[r.Plan.Rank], err = r.EvaluateTask(ctx, nil)
+		return err
+	})
+	if err := errors.Join(errs...); err != nil {
+		t.Fatal(err)
+	}
+	return results
+}
+
+func TestTaskResultIsIndependentOfRanksAndBatch(t *testing.T) {
+	for metric, columns := range map[string]string{"exact_match": "", "multiple_choice": `, "choices": ["x", "deep blue", "red"]`} {
+		t.Run(metric, func(t *testing.T) {
+			w := taskWork(t, columns)
+			want := trainWithTask(t, w, 1, 1)[0]
+			if want.Metric != metric || want.Before.Correct != 0 || want.Score.Correct != 6 || want.Change.Improved != 6 ||
+				want.MajorityBaseline != 4.0/7 || want.Score.Wrong[0].Got != "red" {
+				t.Fatalf("result %+v with %d correct before; want 0 before and 6 after", want, want.Before.Correct)
+			}
+			// Seven examples leave two of the three ranks idle in the last round.
+			for rank, got := range trainWithTask(t, w, 3, 2) {
+				if diff := cmp.Diff(want, got); diff != "" {
+					t.Errorf("rank %d differs from the single rank:\n%s", rank, diff)
+				}
+			}
+		})
+	}
+}
+
+func TestTaskCancellationReachesAllRanks(t *testing.T) {
+	errs := onRanks(taskWork(t, ""), 3, sharded(fsdp.FullShard), func(ctx context.Context, cancel func(), r *Run) error {
+		if r.Plan.Rank == 1 {
+			cancel()
+		}
+		if _, err := r.EvaluateTask(ctx, nil); !errors.Is(err, context.Canceled) {
+			return fmt.Errorf("rank %d: error %v, want context.Canceled", r.Plan.Rank, err)
+		}
+		return nil
+	})
+	if err := errors.Join(errs...); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestTaskMustBeIdenticalOnAllRanks(t *testing.T) {
+	errs := onRanks(taskWork(t, ""), 3, sharded(fsdp.FullShard), func(ctx context.Context, _ func(), r *Run) error {
+		r.Work.Train.Task.Limit = 7 - r.Plan.Rank/2
+		if err := r.loadTask(ctx, t.Logf); err != nil {
+			return err
+		}
+		if _, err := r.EvaluateTask(ctx, nil); err == nil || !strings.Contains(err.Error(), "differ between ranks") {
+			return fmt.Errorf("rank %d: error %v, want a mismatch", r.Plan.Rank, err)
+		}
+		return nil
+	})
+	if err := errors.Join(errs...); err != nil {
+		t.Error(err)
+	}
+}
