@@ -21,6 +21,9 @@ import (
 // commands is the command line. Its flags are frozen by a test.
 type commands struct {
 	Train    trainCommand    `cmd:"" help:"Train or fine-tune a model."`
+	Submit   submitCommand   `cmd:"" help:"Train on a Ray cluster."`
+	Job      jobCommand      `cmd:"" help:"Inspect or stop a submitted Ray job."`
+	Launch   launchCommand   `cmd:"" help:"Train as the entrypoint of a Ray job or RayJob."`
 	Plan     planCommand     `cmd:"" help:"Check whether a run fits in memory, without starting it."`
 	Init     initCommand     `cmd:"" help:"Write a commented configuration with all defaults."`
 	Config   configCommand   `cmd:"" help:"Inspect the configuration format."`

@@ -102,6 +102,9 @@ func probe(ctx context.Context, c *ray.Client) error {
 	case err == nil || ctx.Err() != nil:
 		return ctx.Err()
 	case !unauthorized(err):
+		if strings.Contains(err.Error(), "malformed HTTP") { // the rest is binary noise
+			err = errors.New("that port does not serve HTTP")
+		}
 		return exit.User(fmt.Errorf("cannot reach a Ray dashboard at %s: %v; check the address (the default port is 8265), or on Kubernetes run: kubectl port-forward service/CLUSTER-head-svc 8265", c.Address, err))
 	case c.Token == "":
 		return exit.User(fmt.Errorf("the Ray cluster at %s requires a token; %s", c.Address, tokenFix))

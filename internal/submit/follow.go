@@ -50,7 +50,7 @@ func (j Job) Follow(ctx context.Context, out io.Writer) error {
 		}
 		return err
 	}
-	if logErr != nil {
+	if logErr != nil && state.ExitCode != nil { // otherwise the result explains it
 		fmt.Fprintf(out, "cannot read the end of the log: %v\nRay reports: %s\n", logErr, strings.TrimSpace(state.Message))
 	}
 	if state.Status == ray.Stopped {
@@ -97,7 +97,7 @@ func (j Job) result(state ray.Job) error {
 		// The message may be a long traceback: a summary first, the cause last.
 		lines := strings.Split(strings.TrimSpace(state.Message), "\n")
 		if len(lines) > 2 {
-			lines = []string{lines[0], lines[len(lines)-1]}
+			lines = []string{lines[0], strings.TrimSpace(lines[len(lines)-1])}
 		}
 		return exit.WithCode(fmt.Errorf("job %s failed in Ray: %s", j.ID, strings.Join(lines, "\n")), exit.Lost)
 	case *code < 0:

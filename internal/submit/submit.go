@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/bundle"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/ray"
@@ -139,7 +140,10 @@ func checkInputs(cfg *config.Config, files *bundle.Bundle) error {
 	check("model", cfg.Model)
 	check("data.tokenizer", cfg.Data.Tokenizer, "model", "train")
 	for _, path := range cfg.Data.Path {
-		check("data.path", path, "random", "gosource")
+		check("data.path", path, data.RandomTokens, data.GoSource)
+	}
+	for _, path := range cfg.Data.Validation {
+		check("data.validation", path)
 	}
 	for _, path := range cfg.Data.Validation {
 		check("data.validation", path)

@@ -1,0 +1,77 @@
+package main
+
+import (
+	"fmt"
+	"os"
+
+	"github.com/gofsdp/gofsdp/internal/bundle"
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/submit"
+)
+
+type submitCommand struct {
+	configured
+	spread
+	rayAddress
+	WorkingDir string   `placeholder:"DIR" help:"Directory to upload, without .git and run.storage_path. Relative model and data paths resolve inside it."`
+	Exclude    []string `sep:"none" placeholder:"PATH" help:"File or directory, relative to --working-dir, to leave out of the upload; may be repeated."`
+	Binary     string   `placeholder:"FILE" help:"linux/amd64 build of gofsdp to run on the cluster (default: this program)."`
+	Env        []string `sep:"none" placeholder:"NAME=VALUE" help:"Environment variable for all processes of the run; may be repeated. Every dashboard user can read it."`
+	ID         string   `name:"id" placeholder:"ID" help:"Ray submission ID (default: a random one)."`
+	NoWait     bool     `help:"Exit once the job is submitted."`
+}
+
+// rayAddress is the flag of commands that call a Ray cluster.
+type rayAddress struct {
+	Address string `placeholder:"URL" help:"Ray dashboard, such as http://HEAD:8265 (default: from RAY_API_SERVER_ADDRESS or RAY_ADDRESS). A token is read from RAY_AUTH_TOKEN or RAY_AUTH_TOKEN_PATH."`
+}
+
+// Run submits the run and follows it to its end.
+func (c *submitCommand) Run(a *app) (err error) {
+	if name, _ := c.inline(); name == quickstartName {
+		c.File = storiesName // the nodes have no Go sources to train on
+	}
+	r := submit.Request{
+		Set: c.Set, ID: c.ID, Env: c.Env,
+		Files: bundle.Options{Binary: c.Binary, WorkingDir: c.WorkingDir, Exclude: c.Exclude},
+	}
+	for _, flag := range c.assignments() {
+		r.Set = append(r.Set, flag.text)
+	}
+	if r.Config, _, err = c.load(a, c.assignments()...); err != nil {
+		return err
+	}
+	if r.File, err = rereadConfig(c.File); err != nil {
+		return err
+	}
+	if c.Cluster != "" {
+		if r.Cluster, err = rereadConfig(c.Cluster); err != nil {
+			return err
+		}
+	}
+	client, err := submit.Connect(c.Address)
+	if err != nil {
+		return err
+	}
+	job, err := submit.Submit(a.ctx, client, r, a.out)
+	if err != nil {
+		return err
+	}
+	if c.NoWait {
+		job.PrintCommands(a.out)
+		return nil
+	}
+	return job.Follow(a.ctx, a.out)
+}
+
+// rereadConfig returns the text of a configuration that load has accepted.
+func rereadConfig(file string) (submit.ConfigFile, error) {
+	if name, text := (configured{File: file}).inline(); name != "" {
+		return submit.ConfigFile{Name: name + ".yaml", Text: text}, nil
+	}
+	if info, err := os.Stat(file); err == nil && !info.Mode().IsRegular() {
+		return submit.ConfigFile{}, exit.User(fmt.Errorf("%s cannot be uploaded because it is not a regular file; save the configuration to a file", file))
+	}
+	text, err := os.ReadFile(file)
+	return submit.ConfigFile{Name: file, Text: text}, exit.User(err)
+}
