@@ -190,7 +190,18 @@ test-tokenizer: need-go ## Compare the tokenizer with Qwen's real vocabulary (ne
 .PHONY: test-huggingface
 test-huggingface: need-go need-cc .venv/model/ready ## Let transformers read what is written, and the other way (network, Python, 6 GB)
 	GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python \
-		$(GO_TEST) -count=1 -run 'Transformers' ./checkpoint ./model
+		$(GO_TEST) -count=1 -run 'Transformers' ./checkpoint ./model ./train
+
+.venv/chat/ready: PIP_INSTALL := --no-deps
+
+.PHONY: test-chat
+test-chat: need-go .venv/model/ready .venv/chat/ready ## Compare real models' chat templates with transformers (network, Python, 6 GB)
+	GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python GOFSDP_CHAT_TEMPLATES=$$(echo $(CURDIR)/.venv/chat/lib/*/site-packages/trl/chat_templates) \
+		$(GO_TEST) -count=1 -run 'Transformers' ./internal/chat
+
+.PHONY: bench-data
+bench-data: build .venv/model/ready ## Measure data preparation, and transformers on chats (network, Python, 6 GB)
+	.venv/model/bin/python bench/peers/prepare.py bin/gofsdp $(DATA_BENCH)
 
 .PHONY: fuzz
 fuzz: need-go need-cc ## Fuzz every target for FUZZTIME

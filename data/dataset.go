@@ -139,22 +139,28 @@ func (d *Dataset) TargetBytes() (n int64) {
 	return n
 }
 
-// usedTokens is a document's length after truncation.
-func (d *Dataset) usedTokens(doc int32) int64 {
-	if d.file.examples {
-		return min(d.file.length(doc), int64(d.length))
+// window returns the range of a document's tokens that is used. A long example
+// loses its end. If that would leave no target, it loses the start of its prompt
+// first, until the answer fits or has half of the sequence.
+func (d *Dataset) window(doc int32) (from, to int64) {
+	n, limit := d.file.length(doc), int64(d.length)
+	if !d.file.examples || n <= limit {
+		return 0, n
 	}
-	return d.file.length(doc)
+	if firstTarget := d.file.entry(doc).first; firstTarget >= limit {
+		from = min(n-limit, firstTarget-limit/2)
+	}
+	return from, from + limit
 }
 
 // decode passes the text of each used token to visit, except for the end-of-text
 // tokens that close a document or a message.
 func (d *Dataset) decode(doc int32, visit func(text []byte, target bool)) {
-	n := d.usedTokens(doc)
-	for i := range n {
+	from, to := d.window(doc)
+	for i := from; i < to; i++ {
 		token := d.file.token(doc, i)
-		if id := token &^ noLoss; id != d.EndOfText() || !d.file.examples && i < n-1 {
-			visit(d.encoder.TokenBytes(id), i > 0 && token&noLoss == 0)
+		if id := token &^ noLoss; id != d.EndOfText() || !d.file.examples && i < to-1 {
+			visit(d.encoder.TokenBytes(id), i > from && token&noLoss == 0)
 		}
 		if (i+1)%(residentBytes/4) == 0 {
 			d.file.release()

@@ -16,7 +16,7 @@ type examplePacker struct {
 // omissions counts the examples that are not used in full.
 type omissions struct {
 	truncated int
-	tooLong   int // dropped by choice, or because no target fits
+	tooLong   int // and dropped
 	noTargets int
 	rejected  int // by the chat template
 }
@@ -33,7 +33,7 @@ func newExampleSet(file *tokenFile, docs []int32, s Settings, shuffle bool, omit
 			omitted.rejected++
 		case e.first == 0:
 			omitted.noTargets++
-		case long && (s.LongRows == dropLongRows || e.first >= int64(d.length)):
+		case long && s.LongRows == dropLongRows:
 			omitted.tooLong++
 		default:
 			if long {
@@ -80,8 +80,9 @@ func (p *examplePacker) order(number int) *epoch {
 
 func (p *examplePacker) valid(e *epoch, pack int) (n int) {
 	for _, doc := range e.docs[p.bounds[pack]:p.bounds[pack+1]] {
-		for i := 1; i < p.size(doc); i++ {
-			if p.file.token(doc, int64(i))&noLoss == 0 {
+		from, to := p.window(doc)
+		for i := from + 1; i < to; i++ {
+			if p.file.token(doc, i)&noLoss == 0 {
 				n++
 			}
 		}
@@ -91,8 +92,9 @@ func (p *examplePacker) valid(e *epoch, pack int) (n int) {
 
 func (p *examplePacker) read(e *epoch, pack int, dst Pack) (filled int) {
 	for _, doc := range e.docs[p.bounds[pack]:p.bounds[pack+1]] {
-		n := p.size(doc)
-		p.file.copy(dst.IDs[filled:filled+n], doc, 0)
+		from, to := p.window(doc)
+		n := int(to - from)
+		p.file.copy(dst.IDs[filled:filled+n], doc, from)
 		dst.setDocument(filled, n)
 		filled += n
 	}

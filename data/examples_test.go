@@ -112,18 +112,18 @@ func TestCacheKeyCoversTemplateAndLoss(t *testing.T) {
 }
 
 func TestLongRowsAreCounted(t *testing.T) {
-	s := fixture(t, "", "a.csv", "prompt,completion\nqq,a\nqq,abcdef\nqqqq,a\n")
+	s := fixture(t, "", "a.csv", "prompt,completion\nqq,a\nqq,abcdef\n1234,a\n12345,abcd\n")
 	s.SequenceLength = 4
-	for policy, want := range map[string]string{"truncate": "[qq[a$] qq[ab]] 1 1", "drop": "[qq[a$]] 0 2"} {
+	for policy, want := range map[string]string{"truncate": "[34[a$] 45[ab] qq[a$] qq[ab]] 3 0", "drop": "[qq[a$]] 0 3"} {
 		s.LongRows = policy
 		d := mustOpen(t, s, Options{})
 		if got := fmt.Sprint(showMasks(t, d.Train, 0), d.Stats.Truncated, d.Stats.Dropped); got != want {
 			t.Errorf("%s: got %s, want %s", policy, got, want)
 		}
 	}
-	s.SequenceLength = 2
+	s.SequenceLength, s.LongRows = 2, "drop"
 	_, err := Open(t.Context(), s, Options{})
-	wantError(t, err, "data.sequence_length", "the longest has 9")
+	wantError(t, err, "data.sequence_length", "the longest has 10")
 }
 
 func TestBadRowsFailOrAreCounted(t *testing.T) {

@@ -51,11 +51,12 @@ func (d *Dataset) describe() string {
 func (d *Dataset) writeMask(b *strings.Builder, doc int32) {
 	const edge = 48 // tokens shown at each end of a long run
 	length := d.file.length(doc)
+	first, end := d.window(doc)
 	label := func(i int64) string {
 		switch {
-		case i >= d.usedTokens(doc):
+		case i < first || i >= end:
 			return "cut off"
-		case i == 0 || d.file.token(doc, i)&noLoss != 0:
+		case i == first || d.file.token(doc, i)&noLoss != 0:
 			return "masked"
 		}
 		return "trained"

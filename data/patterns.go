@@ -59,7 +59,7 @@ func (s Settings) selectGroup(files []file, log func(string, ...any)) []file {
 			}
 		}
 		switch {
-		case onlyCards:
+		case onlyCards && len(group) <= len(cardPatterns):
 			cards = group
 		case chosen == nil:
 			chosen = group

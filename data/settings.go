@@ -47,7 +47,7 @@ type Settings struct {
 	TextKey        string   `yaml:"text_key" default:"text" help:"Column that holds the text of plain-text rows."`
 	Template       Template `yaml:"template" help:"Jinja templates that build a document from any columns. They take precedence over rows."`
 	Loss           string   `yaml:"loss" default:"completion" enum:"completion,all" help:"Tokens of chats and prompt/completion pairs that the loss covers: assistant messages and completions with their end token, or all."`
-	LongRows       string   `yaml:"long_rows" default:"truncate" enum:"truncate,drop" help:"What to do with a chat or prompt/completion pair longer than sequence_length."`
+	LongRows       string   `yaml:"long_rows" default:"truncate" enum:"truncate,drop" help:"What to do with a chat or prompt/completion pair longer than sequence_length: cut its end (and the start of a prompt that leaves no room for the answer), or leave it out."`
 	BadRows        string   `yaml:"bad_rows" default:"error" enum:"error,skip" help:"What to do with a malformed row: fail with its file and line, or skip and count it."`
 	Include        []string `yaml:"include" help:"File name patterns to read inside directories; empty selects the usual extensions of the format."`
 	MaxBytes       int64    `yaml:"max_bytes" default:"0" min:"0" help:"Read whole documents of path, in order, up to this many bytes of text; 0 reads all."`

@@ -20,6 +20,7 @@ type kwargs = map[string]Value
 
 // hooks are the functions that rewritten templates call.
 var hooks = map[string]func(*rendering, []Value, kwargs) (Value, error){
+	"_text":         (*rendering).printText,
 	"_print":        (*rendering).print,
 	"_assign":       (*rendering).assign,
 	"_require":      (*rendering).requireValue,
@@ -55,6 +56,10 @@ func (r *rendering) print(args []Value, _ kwargs) (Value, error) {
 	return v, r.charge(0, len(v.AsString()))
 }
 
+func (r *rendering) printText(args []Value, _ kwargs) (Value, error) {
+	return r.print(r.texts[args[0].AsInt():], nil)
+}
+
 func (r *rendering) assign(args []Value, _ kwargs) (Value, error) {
 	const valueBytes = 24
 	switch v := args[0]; {
@@ -78,11 +83,11 @@ func (r *rendering) iterate(args []Value, _ kwargs) (mark Value, err error) {
 	if len(args) > 0 && r.trace != nil {
 		mark = engine.NewString(r.trace(args[0]))
 	}
-	return mark, r.charge(1, r.literal)
+	return mark, r.charge(1, 0)
 }
 
 func (r *rendering) enterMacro([]Value, kwargs) (Value, error) {
-	return Value{}, r.charge(macroSteps, r.literal)
+	return Value{}, r.charge(macroSteps, 0)
 }
 
 // repeat charges for string * count before the engine allocates the result.

@@ -25,6 +25,9 @@ func TestRenderRow(t *testing.T) {
 		{"{{ o | tojson }}", "{\"z\": 20.0, \"a\": [1e-05, \"<\u2028\\n\", true, {}]}"},
 		{"{{ list | tojson(indent=1) }}", "[\n \"it's\",\n \"b\"\n]"},
 		{"{% for i in range(3, 0, -1) %}\n{{ i }}\n  {% endfor -%}  .", "3\n2\n1\n."},
+		// Whitespace control affects only the text next to a tag.
+		{"{% if a %}{{ a }}\n {{ a }}{% endif %}{{ a -}}{{ a }} {{ a }}{{- a }}", "x_y\n x_yx_yx_y x_yx_y"},
+		{"  {# c #}\n\n{{ a }} {% if a %} b\n\t{% endif %}\n", "\nx_y  b\n"},
 		{"{% macro m(x) %}<{{ x }}>{% endmacro %}{% set y = m(a) %}{{ y }}", "<x_y>"},
 	} {
 		if got, err := renderRow(c[0]); got != c[1] || err != nil {
@@ -42,7 +45,7 @@ func TestRenderErrors(t *testing.T) {
 		{"{{ a", "unclosed"},
 		{"{{ range(a) }}", "invalid operation"},
 		{"{% for i in range(9999999999) %}{% endfor %}", limit},
-		{"{% set r = range(999) %}{% for i in r %}{% for j in r %}" + strings.Repeat("x", 5000) + "{% endfor %}{% endfor %}", limit},
+		{"{% set r = range(990000)[:200] %}{% for i in r %}{% for j in r %}{% endfor %}{% endfor %}", limit},
 		{"{% macro m() %}{{ m() }}{% endmacro %}{{ m() }}", limit},
 		{"{{ a * 99999999999 }}", limit},
 		{"{% set n = namespace(s=a) %}{% for i in range(99) %}{% set n.s = n.s + n.s %}{% endfor %}", limit},

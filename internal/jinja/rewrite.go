@@ -5,6 +5,9 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"unicode"
+
+	engine "github.com/ardanlabs/jinja"
 )
 
 const quoted = `'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"`
@@ -19,33 +22,52 @@ var (
 // rewriter inserts calls to hooks into a template's source, because the engine
 // exposes neither its syntax tree nor its built-in filters.
 type rewriter struct {
-	strict  bool     // printing a missing value is an error
-	hooks   []string // used by the rewritten source
-	names   []string
-	literal int // bytes outside tags
-	depth   int // of open loops and blocks that capture output
+	strict bool     // printing a missing value is an error
+	hooks  []string // used by the rewritten source
+	names  []string
+	texts  []Value // between the tags
+	depth  int     // of open loops and blocks that capture output
 }
 
+// rewrite returns a source that consists of tags only. It applies whitespace
+// control itself, because the engine's reaches across neighboring tags.
 func (w *rewriter) rewrite(source string) string {
-	w.literal = len(source)
-	return tagPattern.ReplaceAllStringFunc(source, func(tag string) string {
-		w.literal -= len(tag)
-		from, to := 2, len(tag)-2
-		if tag[from] == '-' {
-			from++
+	var out strings.Builder
+	previous, end := "", 0
+	for _, at := range tagPattern.FindAllStringIndex(source, -1) {
+		tag := source[at[0]:at[1]]
+		out.WriteString(w.text(previous, source[end:at[0]], tag))
+		previous, end = tag, at[1]
+		body := strings.TrimSuffix(strings.TrimPrefix(tag[2:len(tag)-2], "-"), "-")
+		switch tokens := tokenPattern.FindAllString(body, -1); tag[1] {
+		case '{':
+			out.WriteString("{{ " + w.output(tokens) + " }}")
+		case '%':
+			out.WriteString(w.statement(tokens))
 		}
-		if to > from && tag[to-1] == '-' {
-			to--
-		}
-		tokens := tokenPattern.FindAllString(tag[from:to], -1)
-		switch {
-		case tag[1] == '#' || len(tokens) == 0:
-			return tag
-		case tag[1] == '{':
-			return tag[:from] + " " + w.output(tokens) + " " + tag[to:]
-		}
-		return tag[:from] + " " + w.statement(tokens) + " " + tag[to:]
-	})
+	}
+	return out.String() + w.text(previous, source[end:], "")
+}
+
+// text rewrites the text between two tags, with Jinja's trim_blocks and lstrip_blocks.
+func (w *rewriter) text(before, text, after string) string {
+	isBlock := func(tag string) bool { return tag != "" && tag[1] != '{' }
+	line := strings.LastIndexByte(text, '\n') + 1
+	if after != "" && after[2] == '-' {
+		text = strings.TrimRightFunc(text, unicode.IsSpace)
+	} else if isBlock(after) && (line > 0 || before == "") && strings.TrimSpace(text[line:]) == "" {
+		text = text[:line]
+	}
+	if before != "" && before[len(before)-3] == '-' {
+		text = strings.TrimLeftFunc(text, unicode.IsSpace)
+	} else if isBlock(before) {
+		text = strings.TrimPrefix(text, "\n")
+	}
+	if text == "" {
+		return ""
+	}
+	w.texts = append(w.texts, engine.NewString(text))
+	return fmt.Sprintf("{{ %s(%d) }}", w.use("_text"), len(w.texts)-1)
 }
 
 // use records that the template needs a hook and returns its name.
@@ -71,15 +93,14 @@ func (w *rewriter) require(expression, label string) string {
 	return fmt.Sprintf("%s((%s), %q)", w.use("_require"), expression, label)
 }
 
-// statement rewrites the inside of {% %}.
+// statement rewrites a {% %} tag.
 func (w *rewriter) statement(tokens []string) string {
 	if i := slices.Index(tokens, "="); tokens[0] == "set" && i > 0 {
-		return fmt.Sprintf("set %s = %s((%s))", strings.Join(tokens[1:i], ""), w.use("_assign"), w.expression(tokens[i+1:], false))
+		return fmt.Sprintf("{%% set %s = %s((%s)) %%}", strings.Join(tokens[1:i], ""), w.use("_assign"), w.expression(tokens[i+1:], false))
 	}
-	text := tokens[0] + " " + w.expression(tokens[1:], false)
-	// The empty if ends in the original closing delimiter, so whitespace control is unchanged.
+	text := "{% " + tokens[0] + " " + w.expression(tokens[1:], false) + " %}"
 	thenCall := func(hook, argument string) string {
-		return text + " %}{{ " + w.use(hook) + "(" + argument + ") }}{% if 0 %}{% endif"
+		return text + "{{ " + w.use(hook) + "(" + argument + ") }}"
 	}
 	switch tokens[0] {
 	case "for":

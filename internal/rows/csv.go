@@ -38,10 +38,12 @@ func readCSV(r *bufio.Reader, format string, columns []string, out *emitter) err
 			more = out.bad(err)
 		case filled(record) == 0:
 		case header == nil:
-			if header, err = parseHeader(record); err != nil {
+			if header, err = parseHeader(record, columns); err != nil {
 				return err
 			}
-		case len(header) > 1 && slices.Equal(record, header): // concatenated files repeat it
+			// A header such as "a, b" shows that the space belongs to the delimiter.
+			in.csv.TrimLeadingSpace = layout.delimiter != '\t' && len(record) > 1 && strings.HasPrefix(record[1], " ")
+		case len(header) > 1 && slices.EqualFunc(record, header, strings.EqualFold): // concatenated files repeat it
 		case len(record) < len(header) || filled(record[len(header):]) > 0:
 			more = out.bad(fmt.Errorf("the header on line %d has %d columns, but this row has %d; quote fields that contain %q or a line break",
 				layout.headerLine, len(header), len(record), layout.delimiter))
@@ -59,10 +61,19 @@ func readCSV(r *bufio.Reader, format string, columns []string, out *emitter) err
 	return nil
 }
 
-func parseHeader(record []string) ([]string, error) {
+// findColumn returns the index of a header field in columns, ignoring case, or -1.
+func findColumn(columns []string, field string) int {
+	return slices.IndexFunc(columns, func(c string) bool { return strings.EqualFold(c, strings.TrimSpace(field)) })
+}
+
+// parseHeader returns the column names, spelled as in columns where only the case differs.
+func parseHeader(record, columns []string) ([]string, error) {
 	header, seen := make([]string, len(record)), map[string]bool{}
 	for i, name := range record {
 		name = strings.TrimSpace(name)
+		if j := findColumn(columns, name); j >= 0 && !slices.Contains(columns, name) && !slices.Contains(record, columns[j]) {
+			name = columns[j]
+		}
 		if name != "" && seen[name] {
 			return nil, fmt.Errorf("the header has two columns named %.40q; rename one", name)
 		}
@@ -124,13 +135,17 @@ func tryDelimiter(head []byte, delimiter rune, columns []string) layout {
 			width = len(record)
 		}
 	}
-	expected := func(name string) bool { return slices.Contains(columns, strings.TrimSpace(name)) }
+	expected := func(name string) bool { return findColumn(columns, name) >= 0 }
 	for i, record := range records {
 		l := layout{delimiter: delimiter, headerLine: lines[i]}
 		if len(record) > 1 {
 			l.score = counts[len(record)]
 		}
-		if slices.ContainsFunc(record, expected) {
+		// A title may be a column's name by chance, as "Messages" is.
+		isTitle := filled(record) == 1 && slices.ContainsFunc(records[i+1:min(i+3, len(records))], func(next []string) bool {
+			return filled(next) > 1 && slices.ContainsFunc(next, expected)
+		})
+		if !isTitle && slices.ContainsFunc(record, expected) {
 			l.score += sniffRecords + 1
 			return l
 		}

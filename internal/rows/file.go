@@ -173,7 +173,8 @@ func (f *File) Format(requested string) (string, error) {
 		return "", fmt.Errorf("%s is Parquet inside %s; decompress it first", f.path, f.Compression)
 	case requested == "" || family(requested) == family(detected) && requested != TSV:
 		return detected, nil
-	case detected == Text || requested == TSV && family(detected) == CSV:
+	case detected == Text && (family(requested) != JSON || len(bytes.TrimSpace(head)) == 0 || bytes.ContainsAny(head, "{[")),
+		requested == TSV && family(detected) == CSV:
 		return requested, nil
 	}
 	return "", fmt.Errorf("%s is a %s file, but data.format is %s; set it to auto", f.path, detected, requested)

@@ -17,6 +17,8 @@ import (
 	"github.com/klauspost/compress/gzip"
 	"github.com/klauspost/compress/zstd"
 	"golang.org/x/text/encoding/unicode"
+
+	"github.com/gofsdp/gofsdp/internal/testtier"
 )
 
 func must[T any](v T, err error) T {
@@ -70,6 +72,7 @@ func TestContainersGiveTheSameRows(t *testing.T) {
 		"blank.csv":      strings.ReplaceAll(cleanCSV, "\n", "\n\n,\n"),
 		"title.csv":      "Export of \"lamps\"\nMay,\nRows:,2\n\n" + cleanCSV,
 		"semicolon.csv":  "sep=;\ntext; n\n\"a, \"\"b\"\"\";1\n\"é; c\";2",
+		"spaced.csv":     "Text\nn, TEXT\n1, \"a, \"\"b\"\"\"\n2, é; c\n",
 		"index.csv":      ",text,n\n0,\"a, \"\"b\"\"\",1\n1,é; c,2\n",
 		"repeated.csv":   cleanCSV + "text,n\n",
 		"quoted.tsv":     "text\tn\n\"a, \"\"b\"\"\"\t1\né; c\t2\n",
@@ -135,6 +138,7 @@ type endless struct{}
 func (endless) Read(p []byte) (int, error) { return copy(p, strings.Repeat("a", len(p))), nil }
 
 func TestSizeLimits(t *testing.T) {
+	testtier.Long(t)
 	if _, err := appendLine(make([]byte, 0, MaxRowBytes), bufio.NewReader(endless{})); err != errRowSize {
 		t.Errorf("endless line: %v", err)
 	}
