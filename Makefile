@@ -1,10 +1,10 @@
-# Everything that is done with this code has a target here; `make` alone lists them.
-# Needs GNU make, Go as go.mod says, and a C compiler; each target says what else it needs.
+# Run `make` to list the targets.
+# Needs GNU make, the Go version in go.mod and a C compiler; a target's help lists anything else.
 
 .DEFAULT_GOAL := help
 SHELL := bash
 
-# The Go that is installed, and no download of another one in the middle of a build.
+# Never download another Go toolchain during a build.
 export GOTOOLCHAIN := local
 
 # Without a C compiler Go would quietly build the slow reference kernels, so cgo is asked for by name.
@@ -15,7 +15,7 @@ CC := $(firstword $(foreach c,gcc clang cc,$(if $(shell command -v $(c)),$(c))))
 endif
 export CC
 
-# go-nvml calls functions that NVIDIA has deprecated, a screenful of them, which is not for whoever builds this.
+# Silence the deprecation warnings from go-nvml.
 export CGO_CFLAGS ?= -g -O2 -Wno-deprecated-declarations
 
 ARGS ?=
@@ -37,9 +37,12 @@ TAGS = $(shell grep -rh --include='*.go' --exclude-dir=witness '^//go:build ' */
 .PHONY: help
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
-	@echo '  ARGS="..." is passed on by train and bench, SCENARIO="scaling startup" is what bench runs,'
-	@echo '  FUZZTIME=10s bounds each fuzz target, KERNELS="norm rope" is what kernels compiles, and mutate'
-	@echo '  changes, MUTANTS=60 how many mutants it tries.'
+	@echo
+	@echo '  ARGS="..."                  extra flags for train and bench'
+	@echo '  SCENARIO="scaling startup"  scenarios for bench'
+	@echo '  KERNELS="norm rope"         kernels for kernels and mutate'
+	@echo '  MUTANTS=60                  sample size for mutate'
+	@echo '  FUZZTIME=10s                time per fuzz target'
 
 # ---- building and running
 
@@ -53,31 +56,31 @@ ifeq ($(DEVICE),sim)
 train: build-sim
 	bin/gofsdp-sim train cmd/gofsdp/testdata/sim/run.yaml $(ARGS)
 else
-train: build ## Train a small model on Go's standard library, in two minutes; DEVICE=sim: a smaller one, for three steps on simulated GPUs
+train: build ## Train a small model on Go's standard library; DEVICE=sim runs three steps on simulated GPUs
 	bin/gofsdp train quickstart $(if $(DEVICE),--set scaling.device=$(DEVICE)) $(ARGS)
 endif
 
 .PHONY: build-sim
-build-sim: need-go need-cc ## Build bin/gofsdp-sim, which has simulated GPUs, for tests
+build-sim: need-go need-cc ## Build bin/gofsdp-sim, which includes the GPU simulator
 	@mkdir -p bin
 	go build -buildvcs=auto -tags sim -o bin/gofsdp-sim ./cmd/gofsdp
 
 SCENARIO_FILES = $(SCENARIO:%=bench/scenarios/%.yaml)
 
 .PHONY: bench
-bench: build $(if $(shell grep -ls 'python' $(SCENARIO_FILES)),.venv/peers/ready) ## Compare gofsdp with its peers and with itself, as SCENARIO says (all: up to 100 minutes), and draw the results
+bench: build $(if $(shell grep -ls 'python' $(SCENARIO_FILES)),.venv/peers/ready) ## Run the benchmark scenarios and render the report (all of them: up to 100 minutes)
 	bin/gofsdp bench run $(SCENARIO_FILES) $(ARGS)
 	bin/gofsdp bench report
 
 .PHONY: bench-short
-bench-short: build ## Show in a minute that everything can be measured, without peers
+bench-short: build ## Smoke-test the benchmarks, without PyTorch
 	bin/gofsdp bench operations --short
 	bin/gofsdp bench collectives --short
 	bin/gofsdp bench ranks --short
 	bin/gofsdp bench run bench/scenarios/short.yaml --out .cache/bench
 
 .PHONY: bench-peers
-bench-peers: .venv/peers/ready ## Install PyTorch and Ray to be compared with, and hold the peers against plain training (network, Python, 7 GB)
+bench-peers: .venv/peers/ready ## Install and check the PyTorch and Ray baselines (network, Python, 7 GB)
 	.venv/peers/bin/python bench/peers/check.py
 
 # ---- fine-tuning
@@ -108,17 +111,17 @@ finetune-compare: build .venv/model/ready $(DATA)/train.csv $(DATA)/test.csv ## 
 # ---- the kernels
 
 .PHONY: kernels
-kernels: .venv/kernels/ready ## Compile the CUDA kernels to the PTX that is committed (network once, Python; no GPU)
+kernels: .venv/kernels/ready ## Compile the CUDA kernels to PTX (network once, Python; no GPU)
 	.venv/kernels/bin/python tools/kernels/compile.py cuda/kernels $(KERNELS)
 
 .PHONY: kernels-check
-kernels-check: need-go .venv/kernels/ready ## Hold the committed PTX against its sources and against what ptxas makes of it
+kernels-check: need-go .venv/kernels/ready ## Check that the PTX is current, and its register use with ptxas
 	.venv/kernels/bin/python tools/kernels/compile.py --check cuda/kernels
 	GOFSDP_PTXAS="$$(echo $(CURDIR)/.venv/kernels/lib/python*/site-packages/nvidia/cuda_nvcc/bin/ptxas)" \
 		$(GO_TEST) -count=1 -run 'Ptxas' ./cuda/kernels
 
 .PHONY: mutate
-mutate: need-go ## Plant mistakes in the kernels' PTX, one at a time, and see whether the tests find them (25 minutes on two cores)
+mutate: need-go ## Run mutation tests on the kernels' PTX (25 minutes on two cores)
 	GOFSDP_MUTANTS=$(MUTANTS) GOFSDP_MUTANTS_OF="$(KERNELS)" \
 		$(GO_TEST) -count=1 -timeout 0 -v -run 'Mutants' ./cuda/kernels
 
@@ -151,7 +154,7 @@ else
 endif
 
 .PHONY: test-nocgo
-test-nocgo: need-go ## Run the tests of the Go reference kernels, as without a C compiler
+test-nocgo: need-go ## Test the build without cgo, which uses the Go reference kernels
 	CGO_ENABLED=0 $(GO_TEST) ./cpu ./config ./doctor
 
 .PHONY: test-sim
@@ -164,12 +167,12 @@ WITNESS_HEADERS = $$(echo $(CURDIR)/.venv/witness/lib/python*/site-packages/nvid
 in-witness = cd cuda/witness && CGO_CFLAGS="-g -O2 -w -I$(WITNESS_HEADERS)" CGO_LDFLAGS="-L$(WITNESS)"
 
 .PHONY: witness
-witness: need-go need-cc .cache/witness/libcuda.a ## Let another binding of the driver tell of the simulated GPU what ours does (network once, Python)
+witness: need-go need-cc .cache/witness/libcuda.a ## Cross-check the CUDA binding against a third-party one, on the simulator (network once, Python)
 	$(in-witness) go vet -tags cu,sim ./...
 	$(in-witness) $(GO_TEST) -tags cu,sim ./...
 
 .PHONY: witness-binary
-witness-binary: need-go need-cc .cache/witness/libcuda.a ## Build bin/witness.test, which with -gpu tells of a real GPU
+witness-binary: need-go need-cc .cache/witness/libcuda.a ## Build that cross-check as bin/witness.test; its -gpu flag uses a real GPU
 	@mkdir -p bin
 	$(in-witness) go test -c -tags cu,sim -ldflags '-s -w' -o $(CURDIR)/bin/witness.test .
 
@@ -177,7 +180,7 @@ witness-binary: need-go need-cc .cache/witness/libcuda.a ## Build bin/witness.te
 	sh cuda/witness/libcuda.sh "$(WITNESS_HEADERS)" $(@D)
 
 .PHONY: e2e-image
-e2e-image: build .venv/image/ready ## Find the real cuBLAS and NCCL in the AWS container's layout, each missing in turn (630 MB from the network once, Python; root or user namespaces)
+e2e-image: build .venv/image/ready ## Test loading the real cuBLAS and NCCL from the AWS image's layout (630 MB once, Python; root or user namespaces)
 	@set -e; site=$$(echo $(CURDIR)/.venv/image/lib/python*/site-packages); \
 	GOFSDP_IMAGE_WHEELS="$$site" GOFSDP_IMAGE_PROGRAM=$(CURDIR)/bin/gofsdp $(GO_TEST) -count=1 -run 'Container' ./cmd/gofsdp; \
 	GOFSDP_LIBNCCL="$$site/nvidia/nccl/lib/libnccl.so.2" $(GO_TEST) -count=1 -run 'TheReal' ./nccl; \
@@ -188,7 +191,7 @@ test-tokenizer: need-go ## Compare the tokenizer with Qwen's real vocabulary (ne
 	tools/golden/tokenizer/qwen.sh .cache/qwen
 
 .PHONY: test-huggingface
-test-huggingface: need-go need-cc .venv/model/ready ## Let transformers read what is written, and the other way (network, Python, 6 GB)
+test-huggingface: need-go need-cc .venv/model/ready ## Test model import and export against transformers (network, Python, 6 GB)
 	GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python \
 		$(GO_TEST) -count=1 -run 'Transformers' ./checkpoint ./model ./train
 
@@ -221,12 +224,12 @@ BUNDLE := bin/gpu-check
 OUT ?= runs/gpu-check
 
 .PHONY: gpu-check
-gpu-check: gpu-check-bundle ## Check this machine's GPUs in under eight minutes: one page and one JSON in OUT (a GPU)
+gpu-check: gpu-check-bundle ## Check this machine's GPUs in under eight minutes and write a report to OUT
 	@# What make bench-peers has installed is taken where nothing else is named.
 	$(if $(wildcard .venv/peers/ready),GOFSDP_PYTHON="$${GOFSDP_PYTHON:-$(CURDIR)/.venv/peers/bin/python}" VIRTUAL_ENV="$${VIRTUAL_ENV:-$(CURDIR)/.venv/peers}") $(BUNDLE)/run "$(OUT)" $(ARGS)
 
 .PHONY: gpu-check-bundle
-gpu-check-bundle: need-go need-cc ## Build bin/gpu-check, which checks GPUs where there is no Go, compiler or network
+gpu-check-bundle: need-go need-cc ## Build bin/gpu-check, for GPU machines without Go, a compiler or a network
 	@rm -rf $(BUNDLE) && mkdir -p $(BUNDLE)/bench/peers
 	go build -buildvcs=auto -ldflags='-s -w' -o $(BUNDLE)/ ./cmd/gofsdp
 	go test -c -ldflags='-s -w' -o $(BUNDLE)/gpucheck.test ./gpucheck
@@ -237,7 +240,7 @@ gpu-check-bundle: need-go need-cc ## Build bin/gpu-check, which checks GPUs wher
 	@du -sm $(BUNDLE) | awk '{ print $$1 " MB in " $$2; if ($$1 > 60) { print "more than 60 MB" > "/dev/stderr"; exit 1 } }'
 
 .PHONY: gpu-check-nogpu
-gpu-check-nogpu: gpu-check-bundle ## Build the bundle and see it say that there is no GPU
+gpu-check-nogpu: gpu-check-bundle ## Test that the bundle reports a missing GPU
 	@CUDA_VISIBLE_DEVICES=-1 $(BUNDLE)/run .cache/gpu-check; code=$$?; \
 		if [ $$code != 3 ]; then echo "exit code $$code, want 3" >&2; exit 1; fi
 
@@ -287,7 +290,7 @@ $(TOOLS)/built: tools/go.mod tools/go.sum
 	@touch $@
 
 .PHONY: golden
-golden: .venv/model/ready .venv/tokenizer/ready ## Make the golden data again with the pinned Python libraries (network, Python, 6 GB)
+golden: .venv/model/ready .venv/tokenizer/ready ## Regenerate the reference data with the pinned Python libraries (network, Python, 6 GB)
 	.venv/model/bin/python tools/golden/model/make.py model/testdata/golden
 	.venv/model/bin/python tools/golden/fsdp2/make.py fsdp/testdata/fsdp2
 	.venv/model/bin/python tools/golden/huggingface/make.py checkpoint/testdata/transformers
@@ -326,10 +329,10 @@ endef
 	$(venv)
 
 .PHONY: clean
-clean: ## Remove what was built; runs and Go's own caches stay
+clean: ## Remove build output and virtual environments; keep runs
 	rm -rf bin .cache .venv
 
-# ---- what has to be there
+# ---- prerequisites
 
 .PHONY: need-go
 need-go:

@@ -13,4 +13,6 @@
 //
 // Without cgo, or on architectures other than amd64, the same API runs the Go
 // reference implementations. The package must build without special compiler flags.
+//
+// [New] opens a device.
 package cpu
