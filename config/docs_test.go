@@ -1,0 +1,80 @@
+package config_test
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/config"
+)
+
+var (
+	yamlBlock   = regexp.MustCompile("(?ms)^```yaml\n(.*?)^```")
+	topLevelKey = regexp.MustCompile(`(?m)^(model|data|train|scaling|run):`)
+	keyMention  = regexp.MustCompile("(?:`|--set )((?:data|train|scaling|run)(?:\\.[a-z_0-9]+)+)[`:=]")
+	fileName    = regexp.MustCompile(`\.(yaml|jsonl?|csv|txt|parquet|zip)$`)
+)
+
+// readFiles returns the contents of the files that match the patterns.
+func readFiles(t *testing.T, patterns ...string) map[string]string {
+	t.Helper()
+	files := map[string]string{}
+	for _, pattern := range patterns {
+		names, err := filepath.Glob(pattern)
+		if err != nil || len(names) == 0 {
+			t.Fatalf("no files match %s: %v", pattern, err)
+		}
+		for _, name := range names {
+			content, err := os.ReadFile(name)
+			if err != nil {
+				t.Fatal(err)
+			}
+			files[name] = string(content)
+		}
+	}
+	return files
+}
+
+func TestDocExamplesAreValidConfigs(t *testing.T) {
+	examples := map[string]string{}
+	for name, page := range readFiles(t, "../README.md", "../docs/*.md") {
+		for i, block := range yamlBlock.FindAllStringSubmatch(page, -1) {
+			examples[fmt.Sprintf("%s, YAML block %d", name, i+1)] = block[1]
+		}
+	}
+	checked := 0
+	for name, example := range examples {
+		if !topLevelKey.MatchString(example) {
+			continue // a Kubernetes manifest
+		}
+		checked++
+		var c config.Config
+		b := config.Bind(&c)
+		b.Load(name, []byte(example))
+		if len(c.Data.Path) == 0 { // an excerpt
+			b.Set("data.path=train.jsonl")
+		}
+		if err := b.Check(); err != nil {
+			t.Error(err)
+		}
+	}
+	if checked == 0 {
+		t.Error("found no example configurations")
+	}
+}
+
+func TestDocsMentionOnlyExistingKeys(t *testing.T) {
+	keys := config.Bind(new(config.Config)).Keys()
+	for name, page := range readFiles(t, "../*.md", "../docs/*.md") {
+		for _, m := range keyMention.FindAllStringSubmatch(page, -1) {
+			exists := slices.ContainsFunc(keys, func(key string) bool { return strings.HasPrefix(key+".", m[1]+".") })
+			if !exists && !fileName.MatchString(m[1]) {
+				t.Errorf("%s mentions the unknown key %s", name, m[1])
+			}
+		}
+	}
+}
