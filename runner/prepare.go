@@ -81,6 +81,9 @@ func (r *rank) setPlace() {
 			return err
 		},
 	}
+	if s.Workers == 1 {
+		r.place.Sharding = fsdp.Sharding{Offload: s.Sharding.Offload} // the rest needs peers
+	}
 	if r.place.Apart != nil {
 		r.place.Apart.Ranks = hostRanks
 	}

@@ -4,6 +4,7 @@ package main
 
 import (
 	"bytes"
+	"os/exec"
 	"strings"
 	"testing"
 
@@ -88,7 +89,10 @@ func TestWhatARunOnGPUsLacksIsNamedWithTheRemedy(t *testing.T) {
 				t.Setenv(name, value)
 			}
 			var stdout, stderr bytes.Buffer
-			if code := run(append([]string{"train", "quickstart", "--set", "scaling.device=cuda", "--set", "run.storage_path=" + t.TempDir()}, c.args...), &stdout, &stderr); code != exit.Usage || stdout.Len() > 0 {
+			cmd := exec.Command("gofsdp", append([]string{"train", "quickstart", "--set", "scaling.device=cuda", "--set", "run.storage_path=" + t.TempDir()}, c.args...)...)
+			cmd.Stdout, cmd.Stderr = &stdout, &stderr
+			cmd.Run() // its error is the exit code
+			if code := cmd.ProcessState.ExitCode(); code != exit.Usage || stdout.Len() > 0 {
 				t.Errorf("exit code %d, want %d; it said\n%s", code, exit.Usage, &stdout)
 			}
 			for _, want := range c.want {
