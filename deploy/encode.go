@@ -12,7 +12,7 @@ import (
 
 // leadingKeys come first in a mapping, in this order. Other keys follow alphabetically.
 var leadingKeys = []string{
-	"apiVersion", "kind", "name", "namespace", "groupName", "replicas", "image", "working_dir",
+	"apiVersion", "kind", "name", "namespace", "groupName", "replicas", "minReplicas", "image", "working_dir",
 	"submissionMode", "entrypoint", "runtimeEnvYAML", "shutdownAfterJobFinishes", "ttlSecondsAfterFinished",
 	"rayVersion", "serviceAccountName", "nodeSelector", "tolerations",
 }

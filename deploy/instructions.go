@@ -71,9 +71,9 @@ kill "$FORWARD"
 {{if .DeletesCluster -}}
 # The cluster is deleted when the job ends. The results stay in {{.Results}} on the claim {{.VolumeClaim}}.
 {{else -}}
-# Copy the results to ./$JOB, then delete the RayJob{{if not .RayCluster}} and its cluster{{end}}:
+# Copy the results to runs/$JOB, then delete the RayJob{{if not .RayCluster}} and its cluster{{end}}:
 {{$kubectl}} wait {{$job}} --timeout=1m --for=jsonpath='{.status.endTime}' &&
-  {{$kubectl}} cp --retries=5 "$HEAD":{{.Results}} "$JOB" && ls "$JOB" &&
+  {{$kubectl}} cp --retries=5 "$HEAD":{{.Results}} "runs/$JOB" && ls "runs/$JOB" &&
   {{$kubectl}} delete {{$job}}
 {{end}}`))
 

@@ -19,8 +19,9 @@ import (
 type LintOptions struct {
 	// Workload applies to every object in the file.
 	Workload *Workload
-	// ParseConfig reads the config that [Render] embedded in a RayJob. It is optional,
-	// and only used if Workload is nil.
+	// ParseConfig reads the config that [Render] embedded in a RayJob. It is optional.
+	// Workload overrides its result, except for the storage path, which rendering may
+	// have moved onto the volume.
 	ParseConfig func(config []byte) (Workload, error)
 }
 
@@ -110,7 +111,7 @@ func (o *object) workload(options LintOptions) *Workload {
 	if config == "" {
 		config, at = o.meta.Annotations[configAnnotation], "metadata.annotations."+configAnnotation
 	}
-	if options.Workload != nil || options.ParseConfig == nil || config == "" {
+	if options.ParseConfig == nil || config == "" {
 		return options.Workload
 	}
 	w, err := options.ParseConfig([]byte(config))
@@ -118,9 +119,14 @@ func (o *object) workload(options LintOptions) *Workload {
 		for line := range strings.SplitSeq(err.Error(), "\n") {
 			o.fail("config", at, fmt.Sprintf("invalid run config: %s", line), "correct the config and render the manifest again")
 		}
-		return nil
+		return options.Workload
 	}
-	return &w
+	if options.Workload == nil {
+		return &w
+	}
+	given := *options.Workload
+	given.StoragePath = w.StoragePath
+	return &given
 }
 
 // targetCluster returns the object that defines a job's cluster, if the file has it.

@@ -29,6 +29,7 @@ type commands struct {
 	Config   configCommand   `cmd:"" help:"Inspect the configuration format."`
 	Generate generateCommand `cmd:"" help:"Generate text from a prompt."`
 	Eval     evalCommand     `cmd:"" help:"Measure a model's loss on a text."`
+	Deploy   deployCommand   `cmd:"" help:"Run on Kubernetes as a KubeRay RayJob."`
 	Data     dataCommand     `cmd:"" help:"Prepare data."`
 	Bench    benchCommand    `cmd:"" help:"Run benchmarks."`
 	Doctor   doctorCommand   `cmd:"" help:"Check this machine's hardware, drivers and libraries, and suggest fixes."`

@@ -133,3 +133,19 @@ func noKernel(op device.Op) error {
 	}
 	return fmt.Errorf("%w; %s, or set scaling.device: cpu", err, remedy)
 }
+
+// RankMemory estimates the GPU and host bytes of one rank on another machine. It probes
+// no hardware.
+func RankMemory(s config.Scaling, plan *fsdp.Plan, gpu bool) (gpuBytes, hostBytes int64) {
+	const assumedThreads = 12 // a quarter of a g6.12xlarge
+	s.Threads = cmp.Or(s.Threads, assumedThreads)
+	if !gpu {
+		return 0, plan.Bytes() + ProcessMemory(s)
+	}
+	c := Choice{Kind: CUDA, GPUs: &GPUs{}}
+	gpuBytes, hostBytes = plan.Apart()
+	for _, row := range c.GPUOverhead(plan.Mesh) {
+		gpuBytes += row.Bytes
+	}
+	return gpuBytes, hostBytes + c.HostOverhead(s)
+}

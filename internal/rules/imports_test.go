@@ -50,9 +50,11 @@ var parts = map[string]part{
 	"bench/report":   {[]string{"bench/scenario"}, "it draws what was measured, and measures nothing"},
 	"doctor":         {[]string{"cuda", "cuda/nvml", "record"}, "it says what a machine has, whatever is to run there"},
 	"gpucheck":       {[]string{"bench/scenario", "cuda/nvml"}, "it takes GPUs from who calls it, so that tests run it on the simulator; the kernels' cases are a test binary's"},
-	"cmd/gofsdp":     {[]string{"runner", "internal/submit", "internal/benchrun", "internal/planreport", "internal/complete", "internal/hub", "gpucheck", "bench/report", "bench/scenario", "config", "deploy", "doctor", "launcher", "train", "cpu", "cuda", "nccl", "ray"}, "the simulator is for tests"},
+	"cmd/gofsdp":     {[]string{"runner", "internal/submit", "internal/benchrun", "internal/planreport", "internal/complete", "internal/workload", "internal/hub", "gpucheck", "bench/report", "bench/scenario", "config", "deploy", "doctor", "launcher", "train", "cpu", "cuda", "nccl", "ray"}, "the simulator is for tests"},
 
 	"internal/submit":      {[]string{"runner", "ray", "internal/bundle"}, "it connects a run to Ray, and parses no flags"},
+	"internal/workload":    {[]string{"deploy", "internal/backend", "internal/bundle"}, "it describes a configuration to deploy, offline"},
+	"e2e/kube":             {nil, "it has only tests"},
 	"e2e/ray":              {nil, "it has only tests"},
 	"internal/bundle":      {nil, "it builds a zip archive, and knows neither Ray nor configurations"},
 	"internal/testcluster": {nil, "it isolates processes, for end-to-end tests"},

@@ -1,0 +1,157 @@
+package main
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/gofsdp/gofsdp/deploy"
+	"github.com/gofsdp/gofsdp/internal/bundle"
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/submit"
+	"github.com/gofsdp/gofsdp/internal/text"
+	"github.com/gofsdp/gofsdp/internal/workload"
+)
+
+type deployCommand struct {
+	Render  deployRenderCommand  `cmd:"" help:"Print a KubeRay RayJob for kubectl apply -f -. The next steps go to standard error."`
+	Lint    deployLintCommand    `cmd:"" help:"Check the RayJobs and RayClusters in a manifest."`
+	Package deployPackageCommand `cmd:"" help:"Build the zip with the binary and data that a RayJob runs."`
+}
+
+type deployRenderCommand struct {
+	configured
+	spread
+	renderFlags
+}
+
+// renderFlags has the fields of deploy.Options.
+type renderFlags struct {
+	Name      string `placeholder:"NAME" help:"Name of the RayJob (default: from the config's file name)."`
+	Namespace string `short:"n" placeholder:"NAME" help:"Namespace (default: ray-train)."`
+
+	Package    string `placeholder:"URL" help:"Zip from gofsdp deploy package: an https://, s3:// or gcs:// URL, or its path on the volume. By default the RayJob waits for an upload from this machine."`
+	BinaryPath string `placeholder:"PATH" help:"Path of the gofsdp binary on the volume, instead of --package."`
+	RayCluster string `placeholder:"NAME" help:"Run on this existing RayCluster instead of creating one."`
+
+	Image          string   `placeholder:"IMAGE" help:"Container image, or a sha256: digest of the default one (default: AWS's ray:train-ml-cuda-v1.1.0)."`
+	RayVersion     string   `placeholder:"VERSION" help:"Ray version in the image (default: from its tag, or 2.58.0)."`
+	ServiceAccount string   `placeholder:"NAME" help:"Service account of the pods."`
+	HFTokenSecret  string   `name:"hf-token-secret" placeholder:"NAME" help:"Secret with the key HF_TOKEN, for gated models."`
+	Env            []string `sep:"none" placeholder:"NAME=VALUE" help:"Environment variable for all pods. Repeatable. Credentials are rejected."`
+
+	VolumeClaim string `placeholder:"NAME" help:"ReadWriteMany PersistentVolumeClaim for the results. The cluster is then deleted when the job ends."`
+	MountPath   string `placeholder:"DIR" help:"Where the pods mount the claim (default: /fsx)."`
+	KeepCluster bool   `help:"Keep the cluster after the job even with --volume-claim."`
+	Queue       string `placeholder:"NAME" help:"Kueue LocalQueue. Needs --volume-claim."`
+
+	WorkerCPU          string `name:"worker-cpu" placeholder:"N" help:"CPUs per worker pod (default: 10 per rank, at most 40)."`
+	WorkerMemory       string `placeholder:"SIZE" help:"Memory per worker pod (default: 40Gi per rank, at most 160Gi)."`
+	EFA                *int   `name:"efa" placeholder:"N" help:"EFA adapters per worker pod (default: 1 for GPUs on several nodes, otherwise 0)."`
+	HeadNodeSelector   string `placeholder:"LABELS" help:"Node labels for the head, as KEY=VALUE,... or none (default: role=system)."`
+	WorkerNodeSelector string `placeholder:"LABELS" help:"Node labels for the workers, or none (default for GPUs: role=gpu-worker)."`
+}
+
+// Run prints the manifest, then warnings and instructions.
+func (c *deployRenderCommand) Run(a *app) error {
+	c.Name = cmp.Or(c.Name, workload.JobName(c.File))
+	if name, _ := c.inline(); name == quickstartName {
+		c.File = storiesName // the pods have no Go
+	}
+	cfg, binding, err := c.load(a, c.assignments()...)
+	if err != nil {
+		return err
+	}
+	m, err := workload.Render(cfg, binding, deploy.Options(c.renderFlags))
+	if err != nil {
+		return exit.User(err)
+	}
+	a.printf("%s", m.YAML)
+	for _, warning := range m.Warnings {
+		fmt.Fprintf(a.err, "# Warning: %s.\n\n", warning)
+	}
+	fmt.Fprint(a.err, m.Instructions)
+	return nil
+}
+
+type deployLintCommand struct {
+	File   string `arg:"" help:"YAML or JSON manifest, or - for standard input."`
+	Config string `placeholder:"FILE" help:"Run config to check ranks, memory and storage against (default: the one embedded by deploy render)."`
+	JSON   bool   `name:"json" help:"Print the report as JSON."`
+}
+
+// Run prints the report, and fails if it has errors.
+func (c *deployLintCommand) Run(a *app) (err error) {
+	var manifest []byte
+	if c.File == "-" {
+		c.File = "stdin"
+		manifest, err = io.ReadAll(os.Stdin)
+	} else {
+		manifest, err = os.ReadFile(c.File)
+	}
+	if err != nil {
+		return exit.User(err)
+	}
+	options := deploy.LintOptions{ParseConfig: workload.Parse}
+	if c.Config != "" {
+		cfg, binding, err := configured{File: c.Config}.load(a)
+		if err != nil {
+			return err
+		}
+		w, err := workload.ForManifest(manifest, cfg, binding)
+		if err != nil {
+			return exit.User(err)
+		}
+		options.Workload = &w
+	}
+	report := deploy.Lint(manifest, options)
+	if c.JSON {
+		encoder := json.NewEncoder(a.out)
+		encoder.SetIndent("", "  ")
+		err = encoder.Encode(report)
+	} else {
+		a.printf("%s", report.Text(c.File))
+	}
+	if n := report.Errors(); n > 0 {
+		return exit.User(fmt.Errorf("%s has %s", c.File, text.Count(n, "error")))
+	}
+	return err
+}
+
+type deployPackageCommand struct {
+	WorkingDir string   `placeholder:"DIR" help:"Directory to include, without .git and runs. Relative model and data paths resolve inside it."`
+	Exclude    []string `sep:"none" placeholder:"PATH" help:"File or directory, relative to --working-dir, to leave out. Repeatable."`
+	Binary     string   `placeholder:"FILE" help:"linux/amd64 build of gofsdp to include (default: this program)."`
+	Out        string   `short:"o" xor:"destination" placeholder:"FILE" help:"Zip file to write (default: gofsdp-DIGEST.zip)."`
+	Upload     string   `xor:"destination" placeholder:"URL" help:"Upload to this Ray dashboard instead of writing a file."`
+}
+
+// Run prints the package's path or URI, and everything else to standard error.
+func (c *deployPackageCommand) Run(a *app) error {
+	files, err := workload.NewPackage(bundle.Options{Binary: c.Binary, WorkingDir: c.WorkingDir, Exclude: c.Exclude}, c.Out, a.err)
+	if err != nil {
+		return exit.User(err)
+	}
+	if c.Upload == "" {
+		path, err := workload.WritePackage(a.ctx, files, c.Out)
+		if err != nil {
+			return exit.User(err)
+		}
+		a.printf("%s\n", path)
+		fmt.Fprintln(a.err, "copy it to a web server, S3 or the volume, then: gofsdp deploy render CONFIG --package URL")
+		return nil
+	}
+	client, err := submit.Connect(c.Upload)
+	if err != nil {
+		return err
+	}
+	uri, err := submit.Upload(a.ctx, client, files, a.err)
+	if err != nil {
+		return err
+	}
+	a.printf("%s\n", uri)
+	fmt.Fprintf(a.err, "Ray keeps it for 10 minutes; next: gofsdp deploy render CONFIG --ray-cluster NAME --package %s\n", uri)
+	return nil
+}

@@ -1,0 +1,126 @@
+# Rendered by gofsdp deploy render: 8 GPU ranks on 2 worker pods.
+# The cluster keeps running after the job ends, until this RayJob is deleted.
+apiVersion: ray.io/v1
+kind: RayJob
+metadata:
+  name: gofsdp-published
+  namespace: ray-train
+  annotations:
+    gofsdp-config: |
+      model: Qwen/Qwen2.5-1.5B
+      data:
+        path: [random]
+        sequence_length: 128
+      train:
+        steps: 5
+        batch: 8
+        precision: bf16
+        lr: 2.0e-05
+        schedule: constant
+        clip: 0.0
+        export: bf16
+      scaling:
+        num_workers: 8
+        nodes: 2
+        sharding:
+          strategy: full_shard
+        device: cuda
+        nccl:
+          require: efa
+spec:
+  submissionMode: InteractiveMode
+  rayClusterSpec:
+    rayVersion: 2.58.0
+    headGroupSpec:
+      rayStartParams:
+        dashboard-agent-grpc-port: "8266"
+        dashboard-host: 0.0.0.0
+        num-cpus: "0"
+        num-gpus: "0"
+        runtime-env-agent-port: "8267"
+      template:
+        spec:
+          nodeSelector:
+            role: system
+          containers:
+            - name: ray-head
+              image: public.ecr.aws/deep-learning-containers/ray:train-ml-cuda-v1.1.0
+              env:
+                - name: NVIDIA_VISIBLE_DEVICES
+                  value: void
+              lifecycle:
+                preStop:
+                  exec:
+                    command:
+                      - /bin/sh
+                      - -c
+                      - ray stop
+              resources:
+                limits:
+                  cpu: "4"
+                  memory: 16Gi
+                requests:
+                  cpu: "2"
+                  memory: 8Gi
+              volumeMounts:
+                - name: ray-tmp
+                  mountPath: /tmp/ray
+          volumes:
+            - name: ray-tmp
+              emptyDir: {}
+    workerGroupSpecs:
+      - groupName: gpu-workers
+        replicas: 2
+        minReplicas: 2
+        maxReplicas: 2
+        rayStartParams:
+          dashboard-agent-grpc-port: "8266"
+          num-gpus: "4"
+          runtime-env-agent-port: "8267"
+        template:
+          spec:
+            nodeSelector:
+              role: gpu-worker
+            tolerations:
+              - key: nvidia.com/gpu
+                operator: Exists
+            containers:
+              - name: ray-worker
+                image: public.ecr.aws/deep-learning-containers/ray:train-ml-cuda-v1.1.0
+                env:
+                  - name: NCCL_SOCKET_IFNAME
+                    value: eth0
+                  - name: FI_PROVIDER
+                    value: efa
+                  - name: NCCL_NET_PLUGIN
+                    value: ofi
+                lifecycle:
+                  preStop:
+                    exec:
+                      command:
+                        - /bin/sh
+                        - -c
+                        - ray stop
+                resources:
+                  limits:
+                    cpu: "40"
+                    memory: 160Gi
+                    nvidia.com/gpu: "4"
+                    vpc.amazonaws.com/efa: "1"
+                  requests:
+                    cpu: "40"
+                    memory: 160Gi
+                    nvidia.com/gpu: "4"
+                    vpc.amazonaws.com/efa: "1"
+                volumeMounts:
+                  - name: ray-tmp
+                    mountPath: /tmp/ray
+                  - name: shm
+                    mountPath: /dev/shm
+            volumes:
+              - name: ray-tmp
+                emptyDir: {}
+              - name: shm
+                emptyDir:
+                  medium: Memory
+                  sizeLimit: 16Gi

@@ -1,0 +1,37 @@
+package workload
+
+import (
+	"strings"
+
+	"github.com/gofsdp/gofsdp/config"
+)
+
+// expansionEscaper hides the characters that Ray and shells expand. Binding.Marshal writes
+// them only in double-quoted strings, where YAML reads the escapes back.
+var expansionEscaper = strings.NewReplacer("$", `\x24`, "`", `\x60`)
+
+// marshal returns the lines of Binding.Marshal whose keys were set explicitly.
+func marshal(b *config.Binding) string {
+	explicit := map[string]bool{} // keys and their sections
+	for key, source := range b.Sources() {
+		for ; key != "" && source != (config.Source{}); key = key[:max(0, strings.LastIndex(key, "."))] {
+			explicit[key] = true
+		}
+	}
+	var out strings.Builder
+	var path []string
+	for line := range strings.Lines(string(b.Marshal())) {
+		content := strings.TrimLeft(line, " ")
+		if content == "\n" {
+			continue
+		}
+		if !strings.HasPrefix(content, "- ") { // a list item belongs to the last key
+			name, _, _ := strings.Cut(content, ":")
+			path = append(path[:(len(line)-len(content))/2], name)
+		}
+		if explicit[strings.Join(path, ".")] {
+			out.WriteString(expansionEscaper.Replace(line))
+		}
+	}
+	return out.String()
+}
