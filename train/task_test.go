@@ -13,6 +13,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/testtier"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -65,6 +66,7 @@ func trainWithTask(t *testing.T, w Work, ranks, batch int) []*record.Task {
 }
 
 func TestTaskResultIsIndependentOfRanksAndBatch(t *testing.T) {
+	testtier.Long(t)
 	for metric, columns := range map[string]string{"exact_match": "", "multiple_choice": `, "choices": ["x", "deep blue", "red"]`} {
 		t.Run(metric, func(t *testing.T) {
 			w := taskWork(t, columns)
