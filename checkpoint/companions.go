@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -138,3 +139,24 @@ func tokenID(text []byte, token string) (json.RawMessage, error) {
 	}
 	return nil, fmt.Errorf("tokenizer.json has no token %s, the end of text", token)
 }
+
+// Companions returns the files of the export other than its weights, by name.
+func (x Export) Companions() (map[string][]byte, error) {
+	if err := x.validate(); err != nil {
+		return nil, err
+	}
+	files := map[string][]byte{}
+	return files, x.writeCompanions(func(name string) (io.WriteCloser, error) { return memoryFile{files, name}, nil })
+}
+
+type memoryFile struct {
+	files map[string][]byte
+	name  string
+}
+
+func (f memoryFile) Write(p []byte) (int, error) {
+	f.files[f.name] = append(f.files[f.name], p...)
+	return len(p), nil
+}
+
+func (memoryFile) Close() error { return nil }

@@ -42,11 +42,13 @@ type Scaling struct {
 
 // Run says where a run leaves its files. Its names are Ray Train's.
 type Run struct {
-	Name        string `yaml:"name" default:"" help:"Name of the run directory, which must not exist; empty creates a numbered one."`
+	Name        string `yaml:"name" default:"" help:"Name of the run directory; empty creates a numbered one. An unfinished run of this name is resumed."`
 	StoragePath string `yaml:"storage_path" default:"runs" help:"Parent directory of the run directory."`
 	Trace       string `yaml:"trace" default:"" help:"Steps to record in trace.json, for Perfetto: FIRST-LAST, or a count starting at step 3; empty records none."`
 
-	Processes launcher.Settings `yaml:"processes" help:"Startup and failure-detection timeouts, and control-plane addresses."`
+	Checkpoint Checkpoint        `yaml:"checkpoint" help:"Saving and resuming."`
+	Failure    Failure           `yaml:"failure" help:"Automatic recovery."`
+	Processes  launcher.Settings `yaml:"processes" help:"Startup and failure-detection timeouts, and control-plane addresses."`
 }
 
 // Check returns what is wrong between sections.

@@ -19,34 +19,28 @@ func (e *Engine) Owned(param string) (first, n int) {
 	return from - s.Off, to - from
 }
 
-// owned returns where len(x) elements of a parameter's master weights lie, from
+// owned returns where len(x) elements of a parameter's state are, from
 // element first on. That others hold them is the caller's mistake.
-func (e *Engine) owned(param string, first int, x []float32) device.Tensor {
+func (e *Engine) owned(state State, param string, first int, x []float32) device.Tensor {
 	p := e.Plan
 	if at, n := e.Owned(param); first < at || first+len(x) > at+n {
 		panic(fmt.Sprintf("fsdp: rank %d holds the elements %d to %d of %s, and is asked for %d to %d", p.Rank, at, at+n, param, first, first+len(x)))
 	}
 	s := p.slot(param)
 	own := p.held(p.Units[s.Unit].Len, p.rows.end)
-	return p.flat(p.master[s.Unit], device.F32, s.Off+first-own.from, len(x))
+	return p.flat([...][]device.Buf{p.master, p.m, p.v}[state][s.Unit], device.F32, s.Off+first-own.from, len(x))
 }
 
 // ReadOwned copies master weights of a parameter that this rank holds to dst, from
 // element first on. It blocks until they are there, as the next two do.
 func (e *Engine) ReadOwned(param string, first int, dst []float32) error {
-	if err := e.read(e.owned(param, first, dst), dst); err != nil {
-		return fmt.Errorf("fsdp: reading %s: %w", param, err)
-	}
-	return nil
+	return e.ReadState(MasterWeights, param, first, dst)
 }
 
 // WriteOwned sets master weights of a parameter that this rank holds to src, from
 // element first on. After all that is to be set call Refresh.
 func (e *Engine) WriteOwned(param string, first int, src []float32) error {
-	if err := e.write(e.owned(param, first, src), src); err != nil {
-		return fmt.Errorf("fsdp: writing %s: %w", param, err)
-	}
-	return nil
+	return e.WriteState(MasterWeights, param, first, src)
 }
 
 // Whole gathers the master weights of a unit, by its index in the plan, for

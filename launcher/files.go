@@ -26,9 +26,10 @@ type fileService struct {
 	pb.UnimplementedFilesServer
 	control control
 	dir     string
+	served  string // Job.Serve
 }
 
-var errNotProven = status.Error(codes.Unauthenticated, "uploads need the run's secret")
+var errNotProven = status.Error(codes.Unauthenticated, "transfers need the run's secret")
 
 func (s *fileService) Upload(stream grpc.ClientStreamingServer[pb.Chunk, pb.Stored]) error {
 	if !s.control.proven(stream.Context()) {
@@ -92,7 +93,7 @@ func (c *Client) Commit(from, to string) error {
 		defer conn.Close()
 		_, err = pb.NewFilesClient(conn).Commit(c.ctx, &pb.Rename{From: from, To: to})
 	}
-	return uploadError(c.ctx, to, err)
+	return transferError(c.ctx, to, err)
 }
 
 type upload struct {
@@ -106,12 +107,12 @@ type upload struct {
 func (c control) upload(ctx context.Context, name string) (io.WriteCloser, error) {
 	conn, err := c.dial()
 	if err != nil {
-		return nil, uploadError(ctx, name, err)
+		return nil, transferError(ctx, name, err)
 	}
 	u := &upload{ctx: ctx, name: name, conn: conn}
 	if u.stream, err = pb.NewFilesClient(conn).Upload(ctx); err != nil {
 		conn.Close()
-		return nil, uploadError(ctx, name, err)
+		return nil, transferError(ctx, name, err)
 	}
 	u.send(&pb.Chunk{Name: name})
 	return u, nil
@@ -125,7 +126,7 @@ func (u *upload) send(chunk *pb.Chunk) {
 	if errors.Is(err, io.EOF) { // the launcher has ended the stream; its status has the cause
 		_, err = u.stream.CloseAndRecv()
 	}
-	u.err = uploadError(u.ctx, u.name, err)
+	u.err = transferError(u.ctx, u.name, err)
 }
 
 func (u *upload) Write(p []byte) (n int, err error) {
@@ -144,18 +145,18 @@ func (u *upload) Close() error {
 		return u.err
 	}
 	_, err := u.stream.CloseAndRecv()
-	return uploadError(u.ctx, u.name, err)
+	return transferError(u.ctx, u.name, err)
 }
 
-func uploadError(ctx context.Context, name string, err error) error {
+func transferError(ctx context.Context, name string, err error) error {
 	if err == nil {
 		return nil
 	}
 	if ctx.Err() != nil {
-		return fmt.Errorf("uploading %s: %w", filepath.Base(name), context.Cause(ctx))
+		return fmt.Errorf("transferring %s: %w", filepath.Base(name), context.Cause(ctx))
 	}
 	s := status.Convert(err)
-	err = fmt.Errorf("uploading %s to the launcher: %s", filepath.Base(name), s.Message())
+	err = fmt.Errorf("transferring %s: launcher: %s", filepath.Base(name), s.Message())
 	if s.Code() == codes.Unavailable {
 		return exit.WithCode(err, exit.Lost)
 	}

@@ -38,6 +38,7 @@ type Job struct {
 	Config      []byte   // the resolved configuration, passed on
 	Environment []string // NAME=value each, added to every rank's
 	Dir         string   // the run directory, which exists
+	Serve       string   // a directory that ranks may read with Client.Download; optional
 
 	Placer         Placer
 	Cluster        ClusterPlacer // used instead of Placer if set
@@ -119,7 +120,7 @@ func Run(ctx context.Context, job Job) (Outcome, error) {
 		grpc.ConnectionTimeout(job.Deadline), grpc.WaitForHandlers(true),
 	)
 	pb.RegisterControlServer(server, service)
-	pb.RegisterFilesServer(server, &fileService{control: known, dir: job.Dir})
+	pb.RegisterFilesServer(server, &fileService{control: known, dir: job.Dir, served: job.Serve})
 	served := make(chan struct{})
 	go func() {
 		defer close(served)

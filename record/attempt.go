@@ -22,6 +22,9 @@ type Attempt struct {
 	Outcome Outcome          `json:"outcome"`
 	Ranks   int              `json:"ranks"` // of all nodes
 	Nodes   []Node           `json:"nodes"` // by number
+
+	ResumedFrom string `json:"resumed_from,omitempty"` // the checkpoint that it loaded
+	ResumedStep int    `json:"resumed_step,omitempty"`
 }
 
 // Node is a machine's part in an attempt.

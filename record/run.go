@@ -34,6 +34,7 @@ type Run struct {
 	Seeds      map[string]uint64 `json:"seeds"` // by use
 	Figures    Figures           `json:"figures"`
 
+	Resumable          bool        `json:"resumable,omitempty"`                 // training is unfinished, and the same run.name continues it
 	SharedStorage      Value[bool] `json:"shared_storage,omitzero"`             // all nodes could write to the run directory
 	InfrastructureOnly bool        `json:"infrastructure_check_only,omitempty"` // the tokens were random
 	Task               *Task       `json:"task,omitempty"`

@@ -6,18 +6,22 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/snapshot"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
 )
 
 // coordinator is the launcher's state: it turns the ranks' events into the run
-// directory. One goroutine at a time uses it.
+// directory.
 type coordinator struct {
 	options    Options
 	spec       *spec
@@ -28,6 +32,12 @@ type coordinator struct {
 	dir         *runDir          // nil until it is created
 	metrics     *train.Recorder  // nil until training starts
 	inputErrors map[int][]string // by rank
+
+	previous *record.Run           // the record of a reopened run, until training starts
+	damaged  []string              // checkpoints newer than the one being resumed
+	shards   map[int][]*savedShard // of uncommitted checkpoints, by step
+
+	mu sync.Mutex // serializes handle: shards are reported in the background
 }
 
 // Timeouts on a cluster, unless run.processes.deadline is given. Shared networks and
@@ -41,7 +51,8 @@ const (
 // newCoordinator runs all checks that need neither a node's hardware nor its inputs.
 func newCoordinator(cfg config.Config, o Options) (*coordinator, error) {
 	s := &spec{Cluster: o.Placer != nil}
-	c := &coordinator{options: o, spec: s, rec: record.NewRun(), inputErrors: map[int][]string{}}
+	c := &coordinator{options: o, spec: s, rec: record.NewRun()}
+	c.rec.Resumable = true
 	b := config.Bind(&s.Config)
 	defaultDeadline := s.Config.Run.Processes.Deadline
 	s.Config = cfg
@@ -63,25 +74,31 @@ func newCoordinator(cfg config.Config, o Options) (*coordinator, error) {
 		p.KillGrace = cmp.Or(p.KillGrace, clusterKillGrace)
 	}
 	s.YAML, s.Terminal = string(b.Marshal()), o.Terminal && c.inProcess()
-	c.rec.Attempts = []record.Attempt{record.NewAttempt(0, scaling.Nodes, scaling.Workers/scaling.Nodes)}
 
 	hostRanks := scaling.Workers
 	if s.Cluster {
 		hostRanks /= scaling.Nodes
 	}
-	if err := errors.Join(checkStorage(cfg.Run), backend.CheckHost(scaling, hostRanks)); err != nil {
+	if err := cmp.Or(backend.CheckHost(scaling, hostRanks), cfg.Train.CheckBatch(scaling.Workers)); err != nil {
 		return nil, err
 	}
-	return c, cfg.Train.CheckBatch(scaling.Workers)
+	return c, c.reopen()
 }
 
-func (c *coordinator) inProcess() bool { return !c.spec.Cluster && c.spec.Config.Scaling.Workers == 1 }
+// inProcess reports whether the run is a single local rank that needs no supervisor.
+func (c *coordinator) inProcess() bool {
+	return !c.spec.Cluster && c.spec.Config.Scaling.Workers == 1 && c.spec.Config.Run.Failure.MaxFailures == 0
+}
 
 // createDir creates the run directory with its first files.
 func (c *coordinator) createDir() (err error) {
 	if c.dir, err = createRunDir(c.spec.Config.Run, cmp.Or(c.options.Name, "run")); err != nil {
 		return exit.User(err)
 	}
+	return c.writeConfig()
+}
+
+func (c *coordinator) writeConfig() error {
 	hash, err := c.dir.WriteConfig(c.configFile)
 	if err != nil {
 		return exit.User(err)
@@ -102,6 +119,8 @@ func (c *coordinator) writeRecord() error {
 
 // handle records one event of a rank.
 func (c *coordinator) handle(rank int, e event) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	if e.Record != nil {
 		c.adopt(*e.Record)
 	}
@@ -109,11 +128,13 @@ func (c *coordinator) handle(rank int, e event) error {
 	case e.Errors != nil:
 		c.inputErrors[rank] = e.Errors
 	case e.Node != nil:
-		nodes := c.rec.Attempts[len(c.rec.Attempts)-1].Nodes
+		nodes := c.attempt().Nodes
 		if n := e.Node.Number; n >= 0 && n < len(nodes) {
 			nodes[n] = *e.Node
 		}
 		return c.writeRecord()
+	case e.Shard != nil:
+		c.collectShard(e.Shard)
 	case e.Started:
 		return c.startMetrics()
 	case e.Step != nil:
@@ -132,14 +153,24 @@ func (c *coordinator) adopt(r record.Run) {
 	*c.rec = r
 }
 
+// startMetrics makes the directory match the step at which the attempt starts.
 func (c *coordinator) startMetrics() (err error) {
+	if c.metrics != nil {
+		err, c.metrics = c.metrics.Close(), nil
+	}
 	if c.dir == nil {
 		err = c.createDir()
 	} else {
-		err = c.writeRecord()
+		err = cmp.Or(err, setAside(c.dir.ModelDir(), c.dir.previousModel()), c.writeConfig())
+	}
+	for _, dir := range c.damaged {
+		err = cmp.Or(err, setAside(dir, dir+".damaged"))
 	}
 	if err == nil {
-		c.metrics, err = train.NewRecorder(c.dir.Dir, c.rec.Started, c.spec.Config.Tree())
+		c.metrics, err = train.ResumeRecorder(c.dir.Dir, c.rec.Started, c.spec.Config.Tree(), c.spec.summary())
+	}
+	if err == nil {
+		c.previous = nil
 	}
 	return exit.User(err)
 }
@@ -160,9 +191,14 @@ func (c *coordinator) finish(ctx context.Context, err error) (Result, error) {
 	if c.dir == nil {
 		return Result{}, err
 	}
+	defer c.dir.release()
 	code := exit.Code(ctx, err)
 	harmless := code == exit.Usage || code == exit.NoResources || code == exit.Interrupted || code == exit.Terminated
-	if _, connecting := c.rec.Device.Get(); c.metrics == nil && harmless && !(connecting && c.dir.hasEvidence()) {
+	if c.previous != nil && harmless { // a rejected resume leaves the record as it was
+		c.dir.releaseReserve()
+		return Result{}, errors.Join(err, c.dir.Conclude(c.previous, c.previous.Attempts))
+	}
+	if _, connecting := c.rec.Device.Get(); c.metrics == nil && len(c.rec.Attempts) == 1 && harmless && !(connecting && c.dir.hasEvidence()) {
 		c.dir.discard()
 		return Result{}, err
 	}
@@ -170,6 +206,12 @@ func (c *coordinator) finish(ctx context.Context, err error) (Result, error) {
 	if c.metrics != nil {
 		err = errors.Join(err, c.metrics.Close())
 		c.mergeTrace()
+	}
+	if _, missing := os.Stat(c.dir.ModelDir()); missing == nil {
+		os.RemoveAll(c.dir.previousModel())
+	}
+	if saved, _ := snapshot.List(c.dir.Path()); len(saved) > 0 && c.rec.Resumable && (code == exit.Lost || code == exit.Hung) {
+		fmt.Fprintf(c.options.Stdout, "to resume from %s, repeat the command with run.name set to %q\n", saved[0], filepath.Base(c.dir.Path()))
 	}
 	if flights, _ := c.dir.ReadFlights(); len(flights) > 0 && !c.inProcess() {
 		fmt.Fprintf(c.options.Stdout, "last operations of each rank: gofsdp flight %s\n", c.dir.Path())

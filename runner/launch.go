@@ -20,8 +20,10 @@ const eventBacklog = 1 << 16
 
 // launch runs the ranks as processes and records their events.
 func (c *coordinator) launch(ctx context.Context) error {
-	if err := c.createDir(); err != nil {
-		return err
+	if c.dir == nil {
+		if err := c.createDir(); err != nil {
+			return err
+		}
 	}
 	job, err := c.job()
 	if err != nil {
@@ -71,7 +73,7 @@ func (c *coordinator) job() (job launcher.Job, err error) {
 	s, o, dir := c.spec, c.options, c.dir.Path()
 	scaling := s.Config.Scaling
 	job = launcher.Job{
-		Settings: s.Config.Run.Processes, Run: filepath.Base(dir), Dir: dir,
+		Settings: s.Config.Run.Processes, Run: filepath.Base(dir), Attempt: c.attempt().Number, Dir: dir, Serve: s.ResumeDir,
 		Nodes: scaling.Nodes, Ranks: scaling.Workers / scaling.Nodes, Mesh: meshOf(scaling).String(),
 		Cluster: o.Placer, Stdout: o.Stdout, Stderr: o.Stderr,
 	}

@@ -18,6 +18,7 @@ import (
 type inputs struct {
 	Config, Weights, Data string // digests
 	DataIndex             []byte // lets the node's other ranks open the token cache
+	Checkpoints           bool   // rank 0's decision to save them
 }
 
 // prepare downloads, tokenizes and validates the inputs. Each node's first rank does
@@ -41,7 +42,10 @@ func (r *rank) prepare(ctx context.Context) (err error) {
 		}
 	}
 	if r.start.Rank == 0 {
-		if err := cmp.Or(r.run.CheckTrace(traceWindow(r.cfg)), r.checkSpace()); err != nil {
+		if err := cmp.Or(r.run.CheckTrace(traceWindow(r.cfg)), r.checkResume()); err != nil {
+			return exit.User(err)
+		}
+		if mine.Checkpoints, err = r.checkSpace(); err != nil {
 			return exit.User(err)
 		}
 	}
@@ -58,6 +62,7 @@ func (r *rank) prepare(ctx context.Context) (err error) {
 			return r.inputError(err)
 		}
 	}
+	r.checkpoints, r.rec.Resumable = all[0].Checkpoints, true
 	r.run.Describe(&r.rec)
 	r.rec.Device = record.Known(r.choice.Kind)
 	r.rec.Mesh = record.Known(r.run.Plan.Mesh.String())
@@ -143,15 +148,18 @@ func (r *rank) compareInputs(all []inputs) error {
 	return nil
 }
 
-// checkSpace checks the disk that will receive the exported model.
-func (r *rank) checkSpace() error {
-	need := r.run.DiskBytes()
+// checkSpace checks the disk that will receive the exported model, and reports
+// whether checkpoints are to be saved there too.
+func (r *rank) checkSpace() (checkpoints bool, err error) {
+	need, free := r.run.DiskBytes(), r.spec.FreeBytes
 	if !r.spec.Cluster {
-		return record.CheckSpace(r.cfg.Run.StoragePath, need)
+		free, err = record.FreeSpace(r.cfg.Run.StoragePath)
+		if err := cmp.Or(err, record.CheckSpace(r.cfg.Run.StoragePath, need)); err != nil {
+			return false, err
+		}
+	} else if need > free {
+		return false, fmt.Errorf("run.storage_path: the exported model needs %s, but %s on %s has %s free; free some space or choose another path",
+			text.Bytes(need), r.cfg.Run.StoragePath, r.spec.Launcher, text.Bytes(free))
 	}
-	if need > r.spec.FreeBytes {
-		return fmt.Errorf("run.storage_path: the exported model needs %s, but %s on %s has %s free; free some space or choose another path",
-			text.Bytes(need), r.cfg.Run.StoragePath, r.spec.Launcher, text.Bytes(r.spec.FreeBytes))
-	}
-	return nil
+	return r.checkpointsFit(free)
 }

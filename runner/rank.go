@@ -34,12 +34,14 @@ type rank struct {
 	flight   *flightRecorder
 	rec      record.Run // the ranks' part of run.json; rank 0 sends it
 
-	nodeNames []string
-	choice    backend.Choice
-	backend   *backend.Rank
-	place     train.Place
-	run       *train.Run
-	peakFLOPS float64 // of all ranks; 0 if unknown
+	nodeNames   []string
+	choice      backend.Choice
+	backend     *backend.Rank
+	place       train.Place
+	run         *train.Run
+	checkpoints bool    // the run saves them
+	saved       bool    // a checkpoint was loaded or begun
+	peakFLOPS   float64 // of all ranks; 0 if unknown
 }
 
 // runRank is the lifecycle of every rank. Canceling ctx requests a stop, which all
@@ -94,7 +96,10 @@ func runRank(ctx context.Context, s session, job *spec, out io.Writer) (err erro
 // err the exit code from which the launcher finds the root cause.
 func (r *rank) failed(err error) error {
 	ended := r.session.Context()
-	if err == nil || r.start.World == 1 || errors.Is(err, context.Canceled) && ended.Err() == nil {
+	if err == nil || errors.Is(err, context.Canceled) && ended.Err() == nil {
+		return err
+	}
+	if ended.Done() == nil { // in the launcher's process: no peers, and no restart
 		return err
 	}
 	if ended.Err() != nil {
@@ -108,6 +113,7 @@ func (r *rank) failed(err error) error {
 // load allocates the engine and fills in the weights.
 func (r *rank) load(ctx context.Context) error {
 	r.watchdog.enter("load")
+	defer r.resume()()
 	if err := r.run.Start(r.place, r.backend.Device); err != nil {
 		if r.start.World == 1 {
 			return exit.User(err) // with no peers to blame, the run does not fit

@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -40,10 +41,11 @@ func checkStorage(r config.Run) error {
 	return record.Vacant(path)
 }
 
-// runDir is a run directory that this process created and can discard.
+// runDir is a run directory that this launcher owns.
 type runDir struct {
 	*record.Dir
 	created []string // directories that did not exist before, deepest first
+	lock    *os.File
 }
 
 // reserveBytes stay allocated during a run, so that its outcome fits on a full disk.
@@ -67,7 +69,8 @@ func createRunDir(r config.Run, prefix string) (_ *runDir, err error) {
 	if d.Dir, err = record.Create(path); err != nil {
 		return nil, err
 	}
-	if err := record.WriteFileAtomic(d.reserveFile(), make([]byte, reserveBytes), 0o600); err != nil {
+	_ = d.acquire() // where locks are unsupported, nobody can reopen the run either
+	if err := d.reserve(); err != nil {
 		return nil, err
 	}
 	return d, nil
@@ -93,6 +96,7 @@ func (d *runDir) hasEvidence() bool {
 // discard removes what the run created. Directories that another run uses stay.
 func (d *runDir) discard() {
 	if d.Dir != nil {
+		d.release()
 		entries, _ := os.ReadDir(d.Path())
 		for _, e := range entries {
 			os.RemoveAll(filepath.Join(d.Path(), e.Name()))
@@ -101,4 +105,55 @@ func (d *runDir) discard() {
 	for _, dir := range d.created {
 		unix.Rmdir(dir)
 	}
+}
+
+var errLocked = errors.New("another launcher is running it; stop that one or choose another run.name")
+
+// acquire takes the run's lock, which the kernel releases if the launcher dies.
+func (d *runDir) acquire() (err error) {
+	if d.lock, err = os.OpenFile(filepath.Join(d.LogsDir(), "launcher.lock"), os.O_RDWR|os.O_CREATE, 0o666); err == nil {
+		err = unix.Flock(int(d.lock.Fd()), unix.LOCK_EX|unix.LOCK_NB)
+	}
+	if err == nil {
+		return nil
+	}
+	d.release()
+	if errors.Is(err, unix.EWOULDBLOCK) {
+		return fmt.Errorf("run directory %s: %w", d.Path(), errLocked)
+	}
+	return fmt.Errorf("run directory %s: cannot lock it: %w; continue under another run.name with --resume %[1]s", d.Path(), err)
+}
+
+func (d *runDir) release() { d.lock.Close() }
+
+// archive moves an ended attempt's diagnostics to logs/attempt-N, where they cannot pass
+// for the next attempt's, and removes its partial files.
+func (d *runDir) archive(attempt int) (err error) {
+	files, to := os.DirFS(d.Path()), filepath.Join(d.LogsDir(), fmt.Sprint("attempt-", attempt))
+	for _, pattern := range []string{"logs/flight-*", "evidence/*"} {
+		names, _ := fs.Glob(files, pattern)
+		for _, name := range names {
+			err = cmp.Or(err, os.MkdirAll(to, 0o777), os.Rename(filepath.Join(d.Path(), name), filepath.Join(to, filepath.Base(name))))
+		}
+	}
+	partial, _ := fs.Glob(files, ".*.partial-*")
+	for _, name := range partial {
+		os.RemoveAll(filepath.Join(d.Path(), name)) // a lost node may still be writing there
+	}
+	return cmp.Or(err, d.reserve())
+}
+
+func (d *runDir) reserve() error {
+	return record.WriteFileAtomic(d.reserveFile(), make([]byte, reserveBytes), 0o600)
+}
+
+// previousModel holds an earlier attempt's export until a new one exists.
+func (d *runDir) previousModel() string { return d.ModelDir() + ".previous" }
+
+// setAside renames path, if it exists, replacing the target.
+func setAside(path, to string) error {
+	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return cmp.Or(os.RemoveAll(to), os.Rename(path, to))
 }

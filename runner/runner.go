@@ -1,12 +1,12 @@
 package runner
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io"
 	"os"
 	"strings"
+	"sync"
 	"syscall"
 
 	"github.com/gofsdp/gofsdp/config"
@@ -47,11 +47,13 @@ type Result struct {
 	Record *record.Run
 }
 
-// Train runs cfg to its end. Canceling ctx stops after the current step and exports
-// the model. If an error in the returned chain has a method ExitCode() int, that is
+// Train runs cfg to its end. Canceling ctx stops after the current step, saves a
+// checkpoint and exports the model. An unfinished run of the same name is resumed.
+// If an error in the returned chain has a method ExitCode() int, that is
 // the command's exit code.
 func Train(ctx context.Context, cfg config.Config, o Options) (result Result, err error) {
-	o.Stdout, o.Stderr = cmp.Or(o.Stdout, io.Discard), cmp.Or(o.Stderr, io.Discard)
+	var output sync.Mutex
+	o.Stdout, o.Stderr = serialized(o.Stdout, &output), serialized(o.Stderr, &output)
 	c, err := newCoordinator(cfg, o)
 	if err != nil {
 		return Result{}, exit.User(err)
@@ -63,10 +65,7 @@ func Train(ctx context.Context, cfg config.Config, o Options) (result Result, er
 		}
 		result, err = c.finish(ctx, err)
 	}()
-	if c.inProcess() {
-		return result, runRank(ctx, localSession{c}, c.spec, o.Stdout)
-	}
-	return result, c.launch(ctx)
+	return result, c.run(ctx)
 }
 
 // Agent runs a node's agent and returns the exit code for its process. rankCommand

@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"io"
@@ -9,8 +10,10 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/gofsdp/gofsdp/internal/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/snapshot"
 	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
@@ -26,20 +29,24 @@ type session interface {
 	send(event) error
 	// export writes the model into the run directory. It is collective.
 	export(*train.Run) error
+	// store durably writes a file in a subdirectory of the run directory.
+	store(name string, fill func(io.Writer) error) error
+	openCheckpoint(*spec) (readAt snapshot.ReadAt, done func())
 	// openDevice returns the rank's device. Ranks of one machine share its cores.
 	openDevice(backend.Choice, backend.RankOptions) (*backend.Rank, error)
 	// watch starts a watchdog, or returns nil if stalls cannot end this process.
 	watch(timeout time.Duration) *watchdog
 }
 
-// event is a report from a rank to the launcher. Only Node and Errors come from
-// ranks other than 0.
+// event is a report from a rank to the launcher. Only Node, Shard and Errors come
+// from ranks other than 0.
 type event struct {
 	Node    *record.Node      `json:",omitempty"`
 	Record  *record.Run       `json:",omitempty"` // the ranks' part of run.json
 	Started bool              `json:",omitempty"` // all checks have passed and step 1 is next
 	Step    *train.StepReport `json:",omitempty"`
 	Eval    *evaluation       `json:",omitempty"`
+	Shard   *savedShard       `json:",omitempty"`
 	Errors  []string          `json:",omitempty"` // the rank's input errors
 }
 
@@ -67,7 +74,7 @@ func (r eventReporter) Evaluated(step int, e train.Evaluation) error {
 type localSession struct{ c *coordinator }
 
 func (s localSession) Start() launcher.Start {
-	start := launcher.Start{World: 1, Nodes: 1, LocalRanks: 1, Hosts: []string{""}, Shared: true}
+	start := launcher.Start{Attempt: s.c.attempt().Number, World: 1, Nodes: 1, LocalRanks: 1, Hosts: []string{""}, Shared: true}
 	if s.c.dir != nil { // from the Started event on
 		start.Dir = s.c.dir.Path()
 	}
@@ -92,6 +99,21 @@ func (localSession) Exchange(_ context.Context, _ string, value []byte) ([][]byt
 func (localSession) openDevice(c backend.Choice, o backend.RankOptions) (*backend.Rank, error) {
 	dev, err := c.Open(o.Scaling)
 	return &backend.Rank{Device: dev}, err
+}
+
+func (s localSession) store(name string, fill func(io.Writer) error) error {
+	return storeFile(filepath.Join(s.c.dir.Path(), name), fill)
+}
+
+func (localSession) openCheckpoint(job *spec) (snapshot.ReadAt, func()) {
+	return snapshot.InDir(job.ResumeDir), func() {}
+}
+
+func storeFile(path string, fill func(io.Writer) error) error {
+	if err := os.MkdirAll(filepath.Dir(path), 0o777); err != nil {
+		return err
+	}
+	return atomicfile.WriteFunc(path, 0o666, func(f *os.File) error { return fill(f) })
 }
 
 // remoteSession serves a rank in its own process.
@@ -119,6 +141,24 @@ func (s remoteSession) export(r *train.Run) error {
 		return err
 	}
 	return s.Commit(staging, record.At("").ModelDir())
+}
+
+func (s remoteSession) store(name string, fill func(io.Writer) error) error {
+	if start := s.Start(); start.Shared {
+		return storeFile(filepath.Join(start.Dir, name), fill)
+	}
+	w, err := s.Upload(name)
+	if err != nil {
+		return err
+	}
+	return cmp.Or(fill(w), w.Close())
+}
+
+func (s remoteSession) openCheckpoint(job *spec) (snapshot.ReadAt, func()) {
+	if m, err := snapshot.Load(job.ResumeDir); err == nil && s.Start().Shared && m.Created.Equal(job.Resume.Created) {
+		return snapshot.InDir(job.ResumeDir), func() {}
+	}
+	return s.Download()
 }
 
 // watch exits the process on a stall: the rank may be blocked in a system call.

@@ -12,7 +12,9 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/backend"
+	"github.com/gofsdp/gofsdp/internal/snapshot"
 	"github.com/gofsdp/gofsdp/launcher"
+	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -22,6 +24,11 @@ type spec struct {
 	YAML     string        // Config as it is sent: JSON cannot hold every float
 	Cluster  bool          // the nodes are other machines
 	Terminal bool
+
+	Resume          *snapshot.Manifest // nil for a start from step 0
+	ResumeDir       string
+	ResumeModel     model.Config
+	CheckpointBytes int64 // that the run's checkpoints already occupy
 
 	// The rest is set on a cluster only.
 	Dir       string   // the run directory, as the launcher sees it

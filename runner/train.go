@@ -41,6 +41,10 @@ func (r *rank) train(ctx context.Context) (err error) {
 		reporters = train.Reporters{eventReporter{r.session}, console}
 	}
 	before := r.readEFACounters()
+	saver := r.newSaver(console)
+	if r.checkpoints {
+		r.run.AfterStep = saver.afterStep
+	}
 	sum, err := r.run.Train(ctx, reporters)
 	err = errors.Join(err, console.End())
 	r.flight.dumpIfRelevant(err, sum.Finite()) // before later operations overwrite it
@@ -50,6 +54,9 @@ func (r *rank) train(ctx context.Context) (err error) {
 		r.rec.Figures.PeakMemory = peakMemory()
 		err = errors.Join(err, r.send(event{Record: &r.rec}))
 	}()
+	if r.checkpoints && r.inLockstep(err) {
+		err = errors.Join(err, saver.finish(sum, sum.Interrupted && err == nil))
+	}
 	if err == nil {
 		err = r.reportThroughput(sum, r.readEFACounters().since(before))
 	}
@@ -59,6 +66,7 @@ func (r *rank) train(ctx context.Context) (err error) {
 	if sum.Interrupted {
 		return stopCause(ctx)
 	}
+	r.rec.Resumable = false
 	if err = r.assess(ctx, sum); errors.Is(err, context.Canceled) {
 		return stopCause(ctx)
 	}
@@ -78,6 +86,12 @@ func (r *rank) evaluateTask(ctx context.Context) (err error) {
 	return r.place.Meet() // a missed threshold must not abort a peer's last collective
 }
 
+// inLockstep reports whether all ranks can still run collectives after training ended
+// with err.
+func (r *rank) inLockstep(err error) bool {
+	return err == nil || r.start.World == 1 || errors.As(err, new(*train.NotFinite))
+}
+
 // resultDir is the run directory as the user sees it.
 func (r *rank) resultDir() *record.Dir { return record.At(cmp.Or(r.spec.Dir, r.start.Dir)) }
 
@@ -86,9 +100,11 @@ func (r *rank) resultDir() *record.Dir { return record.At(cmp.Or(r.spec.Dir, r.s
 func (r *rank) export(sum train.Summary, err error) error {
 	r.watchdog.enter("export")
 	defer r.watchdog.enter("")
-	inStep := err == nil || r.start.World == 1 || errors.As(err, new(*train.NotFinite))
 	where := "there are no weights to keep"
-	if sum.Steps > 0 && sum.Finite() && inStep {
+	if r.saved {
+		where = "the model was not exported"
+	}
+	if sum.Steps > 0 && sum.Finite() && r.inLockstep(err) {
 		where = "the weights are in " + r.resultDir().ModelDir()
 		exportErr := r.session.export(r.run)
 		if exportErr == nil { // no rank may report err, and so abort the run, before the commit

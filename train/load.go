@@ -30,14 +30,21 @@ func (r *Run) Start(place Place, dev device.Device) (err error) {
 	if r.Engine, err = r.flight.NewEngine(r.Plan, dev, comms); err != nil {
 		return err
 	}
-	err = writeShards(r.Engine, r.weights, uint64(r.Work.Train.Seed), r.tick)
+	if r.Resume != nil {
+		err = r.restore(fsdp.MasterWeights)
+	} else {
+		err = writeShards(r.Engine, r.weights, uint64(r.Work.Train.Seed), r.tick)
+	}
 	if err = errors.Join(err, r.closeWeights()); err != nil {
 		return err
 	}
 	if err := r.barrier(); err != nil {
 		return err
 	}
-	return r.Engine.Refresh()
+	if err := r.Engine.Refresh(); err != nil || r.Resume == nil {
+		return err
+	}
+	return r.restoreOptimizer()
 }
 
 func (r *Run) tick() {

@@ -1,6 +1,7 @@
 package train
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -58,6 +59,7 @@ type Job struct {
 	Report   Reporter
 
 	trace *trace // nil: none
+	run   *Run   // for Resume and AfterStep; may be nil
 }
 
 // NotFinite is the error of a run whose gradient became NaN or infinite. All of
@@ -105,7 +107,11 @@ func (j *Job) Run(ctx context.Context) (Summary, error) {
 		return sum, err
 	}
 	defer j.trace.close()
-	for step := range steps {
+	run := cmp.Or(j.run, &Run{})
+	if run.Resume != nil {
+		sum = run.Resume.Summary
+	}
+	for step := sum.Steps; step < steps; step++ {
 		if sum.Interrupted || j.alone() && ctx.Err() != nil {
 			sum.Interrupted = true
 			return sum, nil
@@ -124,6 +130,11 @@ func (j *Job) Run(ctx context.Context) (Summary, error) {
 		j.trace.reported(step+1, steps)
 		if every := j.Settings.EvalEvery; !sum.Interrupted && every > 0 && (step+1)%every == 0 && step+1 < steps {
 			if err := j.evaluate(ctx, step+1, j.Settings.EvalPacks, &sum); err != nil || sum.Interrupted {
+				return sum, err
+			}
+		}
+		if run.AfterStep != nil && !sum.Interrupted && step+1 < steps {
+			if err := run.AfterStep(sum); err != nil {
 				return sum, err
 			}
 		}

@@ -21,7 +21,7 @@ type Console struct {
 
 	began, printed time.Time
 	seconds        float64 // of training steps
-	tokens         int64
+	steps          int     // reported here; a resumed run has done more
 	recent         rate
 	open           bool // the terminal's line waits to be overwritten
 }
@@ -40,7 +40,7 @@ func (c *Console) Step(r StepReport) error {
 	if c.began.IsZero() {
 		c.began = now
 	}
-	c.tokens += r.Tokens
+	c.steps++
 	c.seconds += r.Seconds
 	c.recent.add(float64(r.Tokens), r.Seconds)
 	every := 10 * time.Second
@@ -63,7 +63,7 @@ func (c *Console) Step(r StepReport) error {
 	if last {
 		line += "  took " + short(c.seconds)
 	} else {
-		line += "  left " + short(c.seconds/float64(r.Step)*float64(r.Steps-r.Step))
+		line += "  left " + short(c.seconds/float64(c.steps)*float64(r.Steps-r.Step))
 	}
 	return c.print(line, last)
 }

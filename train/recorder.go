@@ -2,6 +2,7 @@ package train
 
 import (
 	"errors"
+	"maps"
 	"math"
 	"time"
 
@@ -40,6 +41,35 @@ func NewRecorder(dir *record.Dir, began time.Time, config any) (*Recorder, error
 	}
 	return r, nil
 }
+
+// ResumeRecorder is NewRecorder for a run that has completed the steps of done. It drops
+// later metrics from existing files, so that no step appears twice.
+func ResumeRecorder(dir *record.Dir, began time.Time, config any, done Summary) (r *Recorder, err error) {
+	r = &Recorder{began: began, last: record.Metrics{}, step: done.Steps, tokens: done.Tokens}
+	if r.results, err = dir.CreateResults(began, config); err != nil {
+		return nil, err
+	}
+	if err := dir.RemoveEvents(); err != nil { // they are rebuilt from progress.csv
+		return nil, err
+	}
+	if r.events, err = dir.CreateEvents(); err != nil {
+		return nil, err
+	}
+	r.progress, err = dir.RewindProgress(done.Steps, func(m record.Metrics) error {
+		step, at := int64(m["step"]), began.Add(time.Duration(m["time_total_s"]*float64(time.Second)))
+		delete(m, "step")
+		delete(m, "time_total_s")
+		maps.Copy(r.last, m)
+		return r.events.Scalars(step, at, m)
+	}, columns...)
+	if err != nil {
+		return nil, errors.Join(err, r.events.Close())
+	}
+	return r, nil
+}
+
+// Sync makes progress.csv durable.
+func (r *Recorder) Sync() error { return r.progress.Sync() }
 
 // Step implements Reporter.
 func (r *Recorder) Step(s StepReport) error {

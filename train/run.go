@@ -66,10 +66,17 @@ func (p Place) fit(plan *fsdp.Plan, info device.Info) error {
 // model, its text and its size has been found.
 type Run struct {
 	Work
-	Model    model.Source
-	Data     *data.Data
-	Plan     *fsdp.Plan
-	Engine   *fsdp.Engine // nil where the run was only checked
+	Model  model.Source
+	Data   *data.Data
+	Plan   *fsdp.Plan
+	Engine *fsdp.Engine // nil where the run was only checked
+
+	// Resume, if set before Start, replaces the initial weights and skips its steps.
+	Resume *Resume
+	// AfterStep, if set, is called between steps, after any evaluation. All ranks call it
+	// at the same steps, so it may be collective.
+	AfterStep func(Summary) error
+
 	info     device.Info
 	apart    bool // its memory is, and so it is none that can be observed
 	dev      device.Device
@@ -207,7 +214,7 @@ func (r *Run) Close() error {
 
 // Train runs all steps and the last evaluation; see Job.
 func (r *Run) Train(ctx context.Context, report Reporter) (Summary, error) {
-	j := Job{Settings: r.Work.Train, Engine: r.Engine, Device: r.dev, Train: r.Data.Train, HeldOut: r.Data.HeldOut, Report: report, trace: r.trace}
+	j := Job{Settings: r.Work.Train, Engine: r.Engine, Device: r.dev, Train: r.Data.Train, HeldOut: r.Data.HeldOut, Report: report, trace: r.trace, run: r}
 	return j.Run(ctx)
 }
 

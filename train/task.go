@@ -73,7 +73,7 @@ func (r *Run) loadTask(ctx context.Context, log func(string, ...any)) (err error
 // settings ask for it. It is collective, and is called before Train. log
 // receives lines for the user; it may be nil.
 func (r *Run) EvaluateTaskBefore(ctx context.Context, log func(string, ...any)) (err error) {
-	if r.task == nil || !r.Work.Train.Task.Before {
+	if r.task == nil || !r.Work.Train.Task.Before || r.Resume != nil { // a resumed model is already trained
 		return nil
 	}
 	log = orDiscard(log)

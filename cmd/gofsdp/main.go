@@ -37,6 +37,7 @@ type commands struct {
 	Flight   flightCommand   `cmd:"" help:"Show what each rank was doing when a run failed (flight recorder)."`
 	Version  versionCommand  `cmd:"" help:"Print the version."`
 
+	Checkpoint  checkpointCommand `cmd:"" help:"List, verify and export checkpoints."`
 	Completion  completionCommand `cmd:"" help:"Print a shell completion script. Load it with: source <(gofsdp completion bash)"`
 	VersionFlag versionFlag       `name:"version" help:"Print the version."`
 

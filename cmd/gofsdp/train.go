@@ -14,6 +14,7 @@ type trainCommand struct {
 	configured
 	spread
 	Trace  traceFlag `placeholder:"STEPS" help:"Write a Perfetto trace of these steps to trace.json: FIRST-LAST, or a count starting at step 3; without a value, 3-5 (run.trace)."`
+	Resume string    `placeholder:"PATH" help:"Start from this checkpoint, or from the newest of this run directory (run.checkpoint.resume_from)."`
 	Manual bool      `help:"Start no ranks here; print a gofsdp agent --join command for each node and wait for them."`
 }
 
@@ -21,7 +22,11 @@ type trainCommand struct {
 func (c *trainCommand) Run(a *app) error {
 	// With SIGPIPE ignored, a closed pipe is a write error and the run still saves its files.
 	signal.Ignore(syscall.SIGPIPE)
-	cfg, binding, err := c.load(a, append(c.assignments(), c.Trace.assignments()...)...)
+	flags := append(c.assignments(), c.Trace.assignments()...)
+	if c.Resume != "" {
+		flags = append(flags, assignment{"--resume", "run.checkpoint.resume_from=" + c.Resume})
+	}
+	cfg, binding, err := c.load(a, flags...)
 	if err != nil {
 		return err
 	}

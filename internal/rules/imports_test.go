@@ -42,8 +42,9 @@ var parts = map[string]part{
 		"it composes settings, those of nccl too, and chooses no implementation",
 	},
 
-	"internal/backend": {[]string{"config", "train", "cpu", "cuda", "nccl", "collective", "launcher"}, "it opens devices and communicators, and knows no command line"},
-	"runner":           {[]string{"internal/backend", "internal/hub"}, "it runs a configuration, and knows no flags, Ray or Kubernetes"},
+	"internal/backend":  {[]string{"config", "train", "cpu", "cuda", "nccl", "collective", "launcher"}, "it opens devices and communicators, and knows no command line"},
+	"internal/snapshot": {[]string{"checkpoint"}, "it is a file format, and knows no ranks"},
+	"runner":            {[]string{"internal/backend", "internal/hub", "internal/snapshot"}, "it runs a configuration, and knows no flags, Ray or Kubernetes"},
 
 	"bench":          {[]string{"config", "train", "cpu", "cuda", "nccl", "collective", "ray"}, "it measures everything but the command line"},
 	"bench/scenario": {[]string{"bench"}, "it compares programs, which it starts as commands, ours too"},

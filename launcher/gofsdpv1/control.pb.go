@@ -25,6 +25,66 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type Extent struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Offset        int64                  `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
+	Length        int64                  `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Extent) Reset() {
+	*x = Extent{}
+	mi := &file_control_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Extent) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Extent) ProtoMessage() {}
+
+func (x *Extent) ProtoReflect() protoreflect.Message {
+	mi := &file_control_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Extent.ProtoReflect.Descriptor instead.
+func (*Extent) Descriptor() ([]byte, []int) {
+	return file_control_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *Extent) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Extent) GetOffset() int64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *Extent) GetLength() int64 {
+	if x != nil {
+		return x.Length
+	}
+	return 0
+}
+
 type Chunk struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // relative to the run directory; first chunk only
@@ -35,7 +95,7 @@ type Chunk struct {
 
 func (x *Chunk) Reset() {
 	*x = Chunk{}
-	mi := &file_control_proto_msgTypes[0]
+	mi := &file_control_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -47,7 +107,7 @@ func (x *Chunk) String() string {
 func (*Chunk) ProtoMessage() {}
 
 func (x *Chunk) ProtoReflect() protoreflect.Message {
-	mi := &file_control_proto_msgTypes[0]
+	mi := &file_control_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -60,7 +120,7 @@ func (x *Chunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Chunk.ProtoReflect.Descriptor instead.
 func (*Chunk) Descriptor() ([]byte, []int) {
-	return file_control_proto_rawDescGZIP(), []int{0}
+	return file_control_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *Chunk) GetName() string {
@@ -87,7 +147,7 @@ type Rename struct {
 
 func (x *Rename) Reset() {
 	*x = Rename{}
-	mi := &file_control_proto_msgTypes[1]
+	mi := &file_control_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -99,7 +159,7 @@ func (x *Rename) String() string {
 func (*Rename) ProtoMessage() {}
 
 func (x *Rename) ProtoReflect() protoreflect.Message {
-	mi := &file_control_proto_msgTypes[1]
+	mi := &file_control_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -112,7 +172,7 @@ func (x *Rename) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rename.ProtoReflect.Descriptor instead.
 func (*Rename) Descriptor() ([]byte, []int) {
-	return file_control_proto_rawDescGZIP(), []int{1}
+	return file_control_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Rename) GetFrom() string {
@@ -137,7 +197,7 @@ type Stored struct {
 
 func (x *Stored) Reset() {
 	*x = Stored{}
-	mi := &file_control_proto_msgTypes[2]
+	mi := &file_control_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -149,7 +209,7 @@ func (x *Stored) String() string {
 func (*Stored) ProtoMessage() {}
 
 func (x *Stored) ProtoReflect() protoreflect.Message {
-	mi := &file_control_proto_msgTypes[2]
+	mi := &file_control_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -162,7 +222,7 @@ func (x *Stored) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stored.ProtoReflect.Descriptor instead.
 func (*Stored) Descriptor() ([]byte, []int) {
-	return file_control_proto_rawDescGZIP(), []int{2}
+	return file_control_proto_rawDescGZIP(), []int{3}
 }
 
 type AgentMessage struct {
@@ -183,7 +243,7 @@ type AgentMessage struct {
 
 func (x *AgentMessage) Reset() {
 	*x = AgentMessage{}
-	mi := &file_control_proto_msgTypes[3]
+	mi := &file_control_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -195,7 +255,7 @@ func (x *AgentMessage) String() string {
 func (*AgentMessage) ProtoMessage() {}
 
 func (x *AgentMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_control_proto_msgTypes[3]
+	mi := &file_control_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -208,7 +268,7 @@ func (x *AgentMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgentMessage.ProtoReflect.Descriptor instead.
 func (*AgentMessage) Descriptor() ([]byte, []int) {
-	return file_control_proto_rawDescGZIP(), []int{3}
+	return file_control_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *AgentMessage) GetKind() isAgentMessage_Kind {
@@ -343,7 +403,7 @@ type ToAgent struct {
 
 func (x *ToAgent) Reset() {
 	*x = ToAgent{}
-	mi := &file_control_proto_msgTypes[4]
+	mi := &file_control_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -355,7 +415,7 @@ func (x *ToAgent) String() string {
 func (*ToAgent) ProtoMessage() {}
 
 func (x *ToAgent) ProtoReflect() protoreflect.Message {
-	mi := &file_control_proto_msgTypes[4]
+	mi := &file_control_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -368,7 +428,7 @@ func (x *ToAgent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ToAgent.ProtoReflect.Descriptor instead.
 func (*ToAgent) Descriptor() ([]byte, []int) {
-	return file_control_proto_rawDescGZIP(), []int{4}
+	return file_control_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ToAgent) GetKind() isToAgent_Kind {
@@ -474,7 +534,7 @@ type RankMessage struct {
 
 func (x *RankMessage) Reset() {
 	*x = RankMessage{}
-	mi := &file_control_proto_msgTypes[5]
+	mi := &file_control_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -486,7 +546,7 @@ func (x *RankMessage) String() string {
 func (*RankMessage) ProtoMessage() {}
 
 func (x *RankMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_control_proto_msgTypes[5]
+	mi := &file_control_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -499,7 +559,7 @@ func (x *RankMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RankMessage.ProtoReflect.Descriptor instead.
 func (*RankMessage) Descriptor() ([]byte, []int) {
-	return file_control_proto_rawDescGZIP(), []int{5}
+	return file_control_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *RankMessage) GetKind() isRankMessage_Kind {
@@ -605,7 +665,7 @@ type ToRank struct {
 
 func (x *ToRank) Reset() {
 	*x = ToRank{}
-	mi := &file_control_proto_msgTypes[6]
+	mi := &file_control_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -617,7 +677,7 @@ func (x *ToRank) String() string {
 func (*ToRank) ProtoMessage() {}
 
 func (x *ToRank) ProtoReflect() protoreflect.Message {
-	mi := &file_control_proto_msgTypes[6]
+	mi := &file_control_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -630,7 +690,7 @@ func (x *ToRank) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ToRank.ProtoReflect.Descriptor instead.
 func (*ToRank) Descriptor() ([]byte, []int) {
-	return file_control_proto_rawDescGZIP(), []int{6}
+	return file_control_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ToRank) GetKind() isToRank_Kind {
@@ -728,7 +788,7 @@ type Beat struct {
 
 func (x *Beat) Reset() {
 	*x = Beat{}
-	mi := &file_control_proto_msgTypes[7]
+	mi := &file_control_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -740,7 +800,7 @@ func (x *Beat) String() string {
 func (*Beat) ProtoMessage() {}
 
 func (x *Beat) ProtoReflect() protoreflect.Message {
-	mi := &file_control_proto_msgTypes[7]
+	mi := &file_control_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -753,7 +813,7 @@ func (x *Beat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Beat.ProtoReflect.Descriptor instead.
 func (*Beat) Descriptor() ([]byte, []int) {
-	return file_control_proto_rawDescGZIP(), []int{7}
+	return file_control_proto_rawDescGZIP(), []int{8}
 }
 
 // Register is an agent's first message.
@@ -768,7 +828,7 @@ type Register struct {
 
 func (x *Register) Reset() {
 	*x = Register{}
-	mi := &file_control_proto_msgTypes[8]
+	mi := &file_control_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -780,7 +840,7 @@ func (x *Register) String() string {
 func (*Register) ProtoMessage() {}
 
 func (x *Register) ProtoReflect() protoreflect.Message {
-	mi := &file_control_proto_msgTypes[8]
+	mi := &file_control_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -793,7 +853,7 @@ func (x *Register) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Register.ProtoReflect.Descriptor instead.
 func (*Register) Descriptor() ([]byte, []int) {
-	return file_control_proto_rawDescGZIP(), []int{8}
+	return file_control_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Register) GetNode() int32 {
@@ -829,7 +889,7 @@ type Line struct {
 
 func (x *Line) Reset() {
 	*x = Line{}
-	mi := &file_control_proto_msgTypes[9]
+	mi := &file_control_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -841,7 +901,7 @@ func (x *Line) String() string {
 func (*Line) ProtoMessage() {}
 
 func (x *Line) ProtoReflect() protoreflect.Message {
-	mi := &file_control_proto_msgTypes[9]
+	mi := &file_control_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -854,7 +914,7 @@ func (x *Line) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Line.ProtoReflect.Descriptor instead.
 func (*Line) Descriptor() ([]byte, []int) {
-	return file_control_proto_rawDescGZIP(), []int{9}
+	return file_control_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Line) GetRank() int32 {
@@ -889,7 +949,7 @@ type FromRank struct {
 
 func (x *FromRank) Reset() {
 	*x = FromRank{}
-	mi := &file_control_proto_msgTypes[10]
+	mi := &file_control_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -901,7 +961,7 @@ func (x *FromRank) String() string {
 func (*FromRank) ProtoMessage() {}
 
 func (x *FromRank) ProtoReflect() protoreflect.Message {
-	mi := &file_control_proto_msgTypes[10]
+	mi := &file_control_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -914,7 +974,7 @@ func (x *FromRank) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FromRank.ProtoReflect.Descriptor instead.
 func (*FromRank) Descriptor() ([]byte, []int) {
-	return file_control_proto_rawDescGZIP(), []int{10}
+	return file_control_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *FromRank) GetRank() int32 {
@@ -944,7 +1004,7 @@ type Exited struct {
 
 func (x *Exited) Reset() {
 	*x = Exited{}
-	mi := &file_control_proto_msgTypes[11]
+	mi := &file_control_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -956,7 +1016,7 @@ func (x *Exited) String() string {
 func (*Exited) ProtoMessage() {}
 
 func (x *Exited) ProtoReflect() protoreflect.Message {
-	mi := &file_control_proto_msgTypes[11]
+	mi := &file_control_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -969,7 +1029,7 @@ func (x *Exited) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exited.ProtoReflect.Descriptor instead.
 func (*Exited) Descriptor() ([]byte, []int) {
-	return file_control_proto_rawDescGZIP(), []int{11}
+	return file_control_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Exited) GetRank() int32 {
@@ -1013,7 +1073,7 @@ type Lost struct {
 
 func (x *Lost) Reset() {
 	*x = Lost{}
-	mi := &file_control_proto_msgTypes[12]
+	mi := &file_control_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1025,7 +1085,7 @@ func (x *Lost) String() string {
 func (*Lost) ProtoMessage() {}
 
 func (x *Lost) ProtoReflect() protoreflect.Message {
-	mi := &file_control_proto_msgTypes[12]
+	mi := &file_control_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1038,7 +1098,7 @@ func (x *Lost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lost.ProtoReflect.Descriptor instead.
 func (*Lost) Descriptor() ([]byte, []int) {
-	return file_control_proto_rawDescGZIP(), []int{12}
+	return file_control_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Lost) GetRank() int32 {
@@ -1073,7 +1133,7 @@ type Told struct {
 
 func (x *Told) Reset() {
 	*x = Told{}
-	mi := &file_control_proto_msgTypes[13]
+	mi := &file_control_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1085,7 +1145,7 @@ func (x *Told) String() string {
 func (*Told) ProtoMessage() {}
 
 func (x *Told) ProtoReflect() protoreflect.Message {
-	mi := &file_control_proto_msgTypes[13]
+	mi := &file_control_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1098,7 +1158,7 @@ func (x *Told) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Told.ProtoReflect.Descriptor instead.
 func (*Told) Descriptor() ([]byte, []int) {
-	return file_control_proto_rawDescGZIP(), []int{13}
+	return file_control_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Told) GetHow() string {
@@ -1122,7 +1182,7 @@ type StartRanks struct {
 
 func (x *StartRanks) Reset() {
 	*x = StartRanks{}
-	mi := &file_control_proto_msgTypes[14]
+	mi := &file_control_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1134,7 +1194,7 @@ func (x *StartRanks) String() string {
 func (*StartRanks) ProtoMessage() {}
 
 func (x *StartRanks) ProtoReflect() protoreflect.Message {
-	mi := &file_control_proto_msgTypes[14]
+	mi := &file_control_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1147,7 +1207,7 @@ func (x *StartRanks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRanks.ProtoReflect.Descriptor instead.
 func (*StartRanks) Descriptor() ([]byte, []int) {
-	return file_control_proto_rawDescGZIP(), []int{14}
+	return file_control_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *StartRanks) GetRanks() []*Start {
@@ -1216,7 +1276,7 @@ type Start struct {
 
 func (x *Start) Reset() {
 	*x = Start{}
-	mi := &file_control_proto_msgTypes[15]
+	mi := &file_control_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1228,7 +1288,7 @@ func (x *Start) String() string {
 func (*Start) ProtoMessage() {}
 
 func (x *Start) ProtoReflect() protoreflect.Message {
-	mi := &file_control_proto_msgTypes[15]
+	mi := &file_control_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1241,7 +1301,7 @@ func (x *Start) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Start.ProtoReflect.Descriptor instead.
 func (*Start) Descriptor() ([]byte, []int) {
-	return file_control_proto_rawDescGZIP(), []int{15}
+	return file_control_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Start) GetRun() string {
@@ -1402,7 +1462,7 @@ type Give struct {
 
 func (x *Give) Reset() {
 	*x = Give{}
-	mi := &file_control_proto_msgTypes[16]
+	mi := &file_control_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1414,7 +1474,7 @@ func (x *Give) String() string {
 func (*Give) ProtoMessage() {}
 
 func (x *Give) ProtoReflect() protoreflect.Message {
-	mi := &file_control_proto_msgTypes[16]
+	mi := &file_control_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1427,7 +1487,7 @@ func (x *Give) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Give.ProtoReflect.Descriptor instead.
 func (*Give) Descriptor() ([]byte, []int) {
-	return file_control_proto_rawDescGZIP(), []int{16}
+	return file_control_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Give) GetKey() string {
@@ -1455,7 +1515,7 @@ type Gathered struct {
 
 func (x *Gathered) Reset() {
 	*x = Gathered{}
-	mi := &file_control_proto_msgTypes[17]
+	mi := &file_control_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1467,7 +1527,7 @@ func (x *Gathered) String() string {
 func (*Gathered) ProtoMessage() {}
 
 func (x *Gathered) ProtoReflect() protoreflect.Message {
-	mi := &file_control_proto_msgTypes[17]
+	mi := &file_control_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1480,7 +1540,7 @@ func (x *Gathered) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gathered.ProtoReflect.Descriptor instead.
 func (*Gathered) Descriptor() ([]byte, []int) {
-	return file_control_proto_rawDescGZIP(), []int{17}
+	return file_control_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Gathered) GetKey() string {
@@ -1508,7 +1568,7 @@ type Report struct {
 
 func (x *Report) Reset() {
 	*x = Report{}
-	mi := &file_control_proto_msgTypes[18]
+	mi := &file_control_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1520,7 +1580,7 @@ func (x *Report) String() string {
 func (*Report) ProtoMessage() {}
 
 func (x *Report) ProtoReflect() protoreflect.Message {
-	mi := &file_control_proto_msgTypes[18]
+	mi := &file_control_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1533,7 +1593,7 @@ func (x *Report) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Report.ProtoReflect.Descriptor instead.
 func (*Report) Descriptor() ([]byte, []int) {
-	return file_control_proto_rawDescGZIP(), []int{18}
+	return file_control_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Report) GetKind() string {
@@ -1561,7 +1621,7 @@ type Done struct {
 
 func (x *Done) Reset() {
 	*x = Done{}
-	mi := &file_control_proto_msgTypes[19]
+	mi := &file_control_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1573,7 +1633,7 @@ func (x *Done) String() string {
 func (*Done) ProtoMessage() {}
 
 func (x *Done) ProtoReflect() protoreflect.Message {
-	mi := &file_control_proto_msgTypes[19]
+	mi := &file_control_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1586,7 +1646,7 @@ func (x *Done) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Done.ProtoReflect.Descriptor instead.
 func (*Done) Descriptor() ([]byte, []int) {
-	return file_control_proto_rawDescGZIP(), []int{19}
+	return file_control_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Done) GetCode() int32 {
@@ -1612,7 +1672,7 @@ type Stop struct {
 
 func (x *Stop) Reset() {
 	*x = Stop{}
-	mi := &file_control_proto_msgTypes[20]
+	mi := &file_control_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1624,7 +1684,7 @@ func (x *Stop) String() string {
 func (*Stop) ProtoMessage() {}
 
 func (x *Stop) ProtoReflect() protoreflect.Message {
-	mi := &file_control_proto_msgTypes[20]
+	mi := &file_control_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1637,7 +1697,7 @@ func (x *Stop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stop.ProtoReflect.Descriptor instead.
 func (*Stop) Descriptor() ([]byte, []int) {
-	return file_control_proto_rawDescGZIP(), []int{20}
+	return file_control_proto_rawDescGZIP(), []int{21}
 }
 
 // Abort says that the run has failed; whoever hears it exits with 6.
@@ -1650,7 +1710,7 @@ type Abort struct {
 
 func (x *Abort) Reset() {
 	*x = Abort{}
-	mi := &file_control_proto_msgTypes[21]
+	mi := &file_control_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1662,7 +1722,7 @@ func (x *Abort) String() string {
 func (*Abort) ProtoMessage() {}
 
 func (x *Abort) ProtoReflect() protoreflect.Message {
-	mi := &file_control_proto_msgTypes[21]
+	mi := &file_control_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1675,7 +1735,7 @@ func (x *Abort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Abort.ProtoReflect.Descriptor instead.
 func (*Abort) Descriptor() ([]byte, []int) {
-	return file_control_proto_rawDescGZIP(), []int{21}
+	return file_control_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Abort) GetReason() string {
@@ -1689,7 +1749,11 @@ var File_control_proto protoreflect.FileDescriptor
 
 const file_control_proto_rawDesc = "" +
 	"\n" +
-	"\rcontrol.proto\x12\tgofsdp.v1\"/\n" +
+	"\rcontrol.proto\x12\tgofsdp.v1\"L\n" +
+	"\x06Extent\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x16\n" +
+	"\x06length\x18\x03 \x01(\x03R\x06length\"/\n" +
 	"\x05Chunk\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04data\x18\x02 \x01(\fR\x04data\",\n" +
@@ -1799,10 +1863,11 @@ const file_control_proto_rawDesc = "" +
 	"\x05Abort\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason2D\n" +
 	"\aControl\x129\n" +
-	"\x06Attend\x12\x17.gofsdp.v1.AgentMessage\x1a\x12.gofsdp.v1.ToAgent(\x010\x012h\n" +
+	"\x06Attend\x12\x17.gofsdp.v1.AgentMessage\x1a\x12.gofsdp.v1.ToAgent(\x010\x012\x95\x01\n" +
 	"\x05Files\x12/\n" +
 	"\x06Upload\x12\x10.gofsdp.v1.Chunk\x1a\x11.gofsdp.v1.Stored(\x01\x12.\n" +
-	"\x06Commit\x12\x11.gofsdp.v1.Rename\x1a\x11.gofsdp.v1.StoredB,Z*github.com/gofsdp/gofsdp/launcher/gofsdpv1b\x06proto3"
+	"\x06Commit\x12\x11.gofsdp.v1.Rename\x1a\x11.gofsdp.v1.Stored\x12+\n" +
+	"\x04Read\x12\x11.gofsdp.v1.Extent\x1a\x10.gofsdp.v1.ChunkB,Z*github.com/gofsdp/gofsdp/launcher/gofsdpv1b\x06proto3"
 
 var (
 	file_control_proto_rawDescOnce sync.Once
@@ -1816,64 +1881,67 @@ func file_control_proto_rawDescGZIP() []byte {
 	return file_control_proto_rawDescData
 }
 
-var file_control_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_control_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_control_proto_goTypes = []any{
-	(*Chunk)(nil),        // 0: gofsdp.v1.Chunk
-	(*Rename)(nil),       // 1: gofsdp.v1.Rename
-	(*Stored)(nil),       // 2: gofsdp.v1.Stored
-	(*AgentMessage)(nil), // 3: gofsdp.v1.AgentMessage
-	(*ToAgent)(nil),      // 4: gofsdp.v1.ToAgent
-	(*RankMessage)(nil),  // 5: gofsdp.v1.RankMessage
-	(*ToRank)(nil),       // 6: gofsdp.v1.ToRank
-	(*Beat)(nil),         // 7: gofsdp.v1.Beat
-	(*Register)(nil),     // 8: gofsdp.v1.Register
-	(*Line)(nil),         // 9: gofsdp.v1.Line
-	(*FromRank)(nil),     // 10: gofsdp.v1.FromRank
-	(*Exited)(nil),       // 11: gofsdp.v1.Exited
-	(*Lost)(nil),         // 12: gofsdp.v1.Lost
-	(*Told)(nil),         // 13: gofsdp.v1.Told
-	(*StartRanks)(nil),   // 14: gofsdp.v1.StartRanks
-	(*Start)(nil),        // 15: gofsdp.v1.Start
-	(*Give)(nil),         // 16: gofsdp.v1.Give
-	(*Gathered)(nil),     // 17: gofsdp.v1.Gathered
-	(*Report)(nil),       // 18: gofsdp.v1.Report
-	(*Done)(nil),         // 19: gofsdp.v1.Done
-	(*Stop)(nil),         // 20: gofsdp.v1.Stop
-	(*Abort)(nil),        // 21: gofsdp.v1.Abort
+	(*Extent)(nil),       // 0: gofsdp.v1.Extent
+	(*Chunk)(nil),        // 1: gofsdp.v1.Chunk
+	(*Rename)(nil),       // 2: gofsdp.v1.Rename
+	(*Stored)(nil),       // 3: gofsdp.v1.Stored
+	(*AgentMessage)(nil), // 4: gofsdp.v1.AgentMessage
+	(*ToAgent)(nil),      // 5: gofsdp.v1.ToAgent
+	(*RankMessage)(nil),  // 6: gofsdp.v1.RankMessage
+	(*ToRank)(nil),       // 7: gofsdp.v1.ToRank
+	(*Beat)(nil),         // 8: gofsdp.v1.Beat
+	(*Register)(nil),     // 9: gofsdp.v1.Register
+	(*Line)(nil),         // 10: gofsdp.v1.Line
+	(*FromRank)(nil),     // 11: gofsdp.v1.FromRank
+	(*Exited)(nil),       // 12: gofsdp.v1.Exited
+	(*Lost)(nil),         // 13: gofsdp.v1.Lost
+	(*Told)(nil),         // 14: gofsdp.v1.Told
+	(*StartRanks)(nil),   // 15: gofsdp.v1.StartRanks
+	(*Start)(nil),        // 16: gofsdp.v1.Start
+	(*Give)(nil),         // 17: gofsdp.v1.Give
+	(*Gathered)(nil),     // 18: gofsdp.v1.Gathered
+	(*Report)(nil),       // 19: gofsdp.v1.Report
+	(*Done)(nil),         // 20: gofsdp.v1.Done
+	(*Stop)(nil),         // 21: gofsdp.v1.Stop
+	(*Abort)(nil),        // 22: gofsdp.v1.Abort
 }
 var file_control_proto_depIdxs = []int32{
-	7,  // 0: gofsdp.v1.AgentMessage.beat:type_name -> gofsdp.v1.Beat
-	8,  // 1: gofsdp.v1.AgentMessage.register:type_name -> gofsdp.v1.Register
-	9,  // 2: gofsdp.v1.AgentMessage.line:type_name -> gofsdp.v1.Line
-	10, // 3: gofsdp.v1.AgentMessage.from_rank:type_name -> gofsdp.v1.FromRank
-	11, // 4: gofsdp.v1.AgentMessage.exited:type_name -> gofsdp.v1.Exited
-	12, // 5: gofsdp.v1.AgentMessage.lost:type_name -> gofsdp.v1.Lost
-	13, // 6: gofsdp.v1.AgentMessage.told:type_name -> gofsdp.v1.Told
-	7,  // 7: gofsdp.v1.ToAgent.beat:type_name -> gofsdp.v1.Beat
-	14, // 8: gofsdp.v1.ToAgent.start:type_name -> gofsdp.v1.StartRanks
-	17, // 9: gofsdp.v1.ToAgent.gathered:type_name -> gofsdp.v1.Gathered
-	20, // 10: gofsdp.v1.ToAgent.stop:type_name -> gofsdp.v1.Stop
-	21, // 11: gofsdp.v1.ToAgent.abort:type_name -> gofsdp.v1.Abort
-	7,  // 12: gofsdp.v1.RankMessage.beat:type_name -> gofsdp.v1.Beat
-	16, // 13: gofsdp.v1.RankMessage.give:type_name -> gofsdp.v1.Give
-	18, // 14: gofsdp.v1.RankMessage.report:type_name -> gofsdp.v1.Report
-	19, // 15: gofsdp.v1.RankMessage.done:type_name -> gofsdp.v1.Done
-	13, // 16: gofsdp.v1.RankMessage.told:type_name -> gofsdp.v1.Told
-	7,  // 17: gofsdp.v1.ToRank.beat:type_name -> gofsdp.v1.Beat
-	15, // 18: gofsdp.v1.ToRank.start:type_name -> gofsdp.v1.Start
-	17, // 19: gofsdp.v1.ToRank.gathered:type_name -> gofsdp.v1.Gathered
-	20, // 20: gofsdp.v1.ToRank.stop:type_name -> gofsdp.v1.Stop
-	21, // 21: gofsdp.v1.ToRank.abort:type_name -> gofsdp.v1.Abort
-	5,  // 22: gofsdp.v1.FromRank.message:type_name -> gofsdp.v1.RankMessage
-	15, // 23: gofsdp.v1.StartRanks.ranks:type_name -> gofsdp.v1.Start
-	3,  // 24: gofsdp.v1.Control.Attend:input_type -> gofsdp.v1.AgentMessage
-	0,  // 25: gofsdp.v1.Files.Upload:input_type -> gofsdp.v1.Chunk
-	1,  // 26: gofsdp.v1.Files.Commit:input_type -> gofsdp.v1.Rename
-	4,  // 27: gofsdp.v1.Control.Attend:output_type -> gofsdp.v1.ToAgent
-	2,  // 28: gofsdp.v1.Files.Upload:output_type -> gofsdp.v1.Stored
-	2,  // 29: gofsdp.v1.Files.Commit:output_type -> gofsdp.v1.Stored
-	27, // [27:30] is the sub-list for method output_type
-	24, // [24:27] is the sub-list for method input_type
+	8,  // 0: gofsdp.v1.AgentMessage.beat:type_name -> gofsdp.v1.Beat
+	9,  // 1: gofsdp.v1.AgentMessage.register:type_name -> gofsdp.v1.Register
+	10, // 2: gofsdp.v1.AgentMessage.line:type_name -> gofsdp.v1.Line
+	11, // 3: gofsdp.v1.AgentMessage.from_rank:type_name -> gofsdp.v1.FromRank
+	12, // 4: gofsdp.v1.AgentMessage.exited:type_name -> gofsdp.v1.Exited
+	13, // 5: gofsdp.v1.AgentMessage.lost:type_name -> gofsdp.v1.Lost
+	14, // 6: gofsdp.v1.AgentMessage.told:type_name -> gofsdp.v1.Told
+	8,  // 7: gofsdp.v1.ToAgent.beat:type_name -> gofsdp.v1.Beat
+	15, // 8: gofsdp.v1.ToAgent.start:type_name -> gofsdp.v1.StartRanks
+	18, // 9: gofsdp.v1.ToAgent.gathered:type_name -> gofsdp.v1.Gathered
+	21, // 10: gofsdp.v1.ToAgent.stop:type_name -> gofsdp.v1.Stop
+	22, // 11: gofsdp.v1.ToAgent.abort:type_name -> gofsdp.v1.Abort
+	8,  // 12: gofsdp.v1.RankMessage.beat:type_name -> gofsdp.v1.Beat
+	17, // 13: gofsdp.v1.RankMessage.give:type_name -> gofsdp.v1.Give
+	19, // 14: gofsdp.v1.RankMessage.report:type_name -> gofsdp.v1.Report
+	20, // 15: gofsdp.v1.RankMessage.done:type_name -> gofsdp.v1.Done
+	14, // 16: gofsdp.v1.RankMessage.told:type_name -> gofsdp.v1.Told
+	8,  // 17: gofsdp.v1.ToRank.beat:type_name -> gofsdp.v1.Beat
+	16, // 18: gofsdp.v1.ToRank.start:type_name -> gofsdp.v1.Start
+	18, // 19: gofsdp.v1.ToRank.gathered:type_name -> gofsdp.v1.Gathered
+	21, // 20: gofsdp.v1.ToRank.stop:type_name -> gofsdp.v1.Stop
+	22, // 21: gofsdp.v1.ToRank.abort:type_name -> gofsdp.v1.Abort
+	6,  // 22: gofsdp.v1.FromRank.message:type_name -> gofsdp.v1.RankMessage
+	16, // 23: gofsdp.v1.StartRanks.ranks:type_name -> gofsdp.v1.Start
+	4,  // 24: gofsdp.v1.Control.Attend:input_type -> gofsdp.v1.AgentMessage
+	1,  // 25: gofsdp.v1.Files.Upload:input_type -> gofsdp.v1.Chunk
+	2,  // 26: gofsdp.v1.Files.Commit:input_type -> gofsdp.v1.Rename
+	0,  // 27: gofsdp.v1.Files.Read:input_type -> gofsdp.v1.Extent
+	5,  // 28: gofsdp.v1.Control.Attend:output_type -> gofsdp.v1.ToAgent
+	3,  // 29: gofsdp.v1.Files.Upload:output_type -> gofsdp.v1.Stored
+	3,  // 30: gofsdp.v1.Files.Commit:output_type -> gofsdp.v1.Stored
+	1,  // 31: gofsdp.v1.Files.Read:output_type -> gofsdp.v1.Chunk
+	28, // [28:32] is the sub-list for method output_type
+	24, // [24:28] is the sub-list for method input_type
 	24, // [24:24] is the sub-list for extension type_name
 	24, // [24:24] is the sub-list for extension extendee
 	0,  // [0:24] is the sub-list for field type_name
@@ -1884,7 +1952,7 @@ func file_control_proto_init() {
 	if File_control_proto != nil {
 		return
 	}
-	file_control_proto_msgTypes[3].OneofWrappers = []any{
+	file_control_proto_msgTypes[4].OneofWrappers = []any{
 		(*AgentMessage_Beat)(nil),
 		(*AgentMessage_Register)(nil),
 		(*AgentMessage_Line)(nil),
@@ -1893,21 +1961,21 @@ func file_control_proto_init() {
 		(*AgentMessage_Lost)(nil),
 		(*AgentMessage_Told)(nil),
 	}
-	file_control_proto_msgTypes[4].OneofWrappers = []any{
+	file_control_proto_msgTypes[5].OneofWrappers = []any{
 		(*ToAgent_Beat)(nil),
 		(*ToAgent_Start)(nil),
 		(*ToAgent_Gathered)(nil),
 		(*ToAgent_Stop)(nil),
 		(*ToAgent_Abort)(nil),
 	}
-	file_control_proto_msgTypes[5].OneofWrappers = []any{
+	file_control_proto_msgTypes[6].OneofWrappers = []any{
 		(*RankMessage_Beat)(nil),
 		(*RankMessage_Give)(nil),
 		(*RankMessage_Report)(nil),
 		(*RankMessage_Done)(nil),
 		(*RankMessage_Told)(nil),
 	}
-	file_control_proto_msgTypes[6].OneofWrappers = []any{
+	file_control_proto_msgTypes[7].OneofWrappers = []any{
 		(*ToRank_Beat)(nil),
 		(*ToRank_Start)(nil),
 		(*ToRank_Gathered)(nil),
@@ -1920,7 +1988,7 @@ func file_control_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_control_proto_rawDesc), len(file_control_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   22,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

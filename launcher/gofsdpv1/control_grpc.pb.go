@@ -131,6 +131,7 @@ var Control_ServiceDesc = grpc.ServiceDesc{
 const (
 	Files_Upload_FullMethodName = "/gofsdp.v1.Files/Upload"
 	Files_Commit_FullMethodName = "/gofsdp.v1.Files/Commit"
+	Files_Read_FullMethodName   = "/gofsdp.v1.Files/Read"
 )
 
 // FilesClient is the client API for Files service.
@@ -144,6 +145,8 @@ type FilesClient interface {
 	Upload(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[Chunk, Stored], error)
 	// Commit renames an uploaded directory.
 	Commit(ctx context.Context, in *Rename, opts ...grpc.CallOption) (*Stored, error)
+	// Read returns part of a file in the directory that the launcher serves.
+	Read(ctx context.Context, in *Extent, opts ...grpc.CallOption) (*Chunk, error)
 }
 
 type filesClient struct {
@@ -177,6 +180,16 @@ func (c *filesClient) Commit(ctx context.Context, in *Rename, opts ...grpc.CallO
 	return out, nil
 }
 
+func (c *filesClient) Read(ctx context.Context, in *Extent, opts ...grpc.CallOption) (*Chunk, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Chunk)
+	err := c.cc.Invoke(ctx, Files_Read_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // FilesServer is the server API for Files service.
 // All implementations must embed UnimplementedFilesServer
 // for forward compatibility.
@@ -188,6 +201,8 @@ type FilesServer interface {
 	Upload(grpc.ClientStreamingServer[Chunk, Stored]) error
 	// Commit renames an uploaded directory.
 	Commit(context.Context, *Rename) (*Stored, error)
+	// Read returns part of a file in the directory that the launcher serves.
+	Read(context.Context, *Extent) (*Chunk, error)
 	mustEmbedUnimplementedFilesServer()
 }
 
@@ -203,6 +218,9 @@ func (UnimplementedFilesServer) Upload(grpc.ClientStreamingServer[Chunk, Stored]
 }
 func (UnimplementedFilesServer) Commit(context.Context, *Rename) (*Stored, error) {
 	return nil, status.Error(codes.Unimplemented, "method Commit not implemented")
+}
+func (UnimplementedFilesServer) Read(context.Context, *Extent) (*Chunk, error) {
+	return nil, status.Error(codes.Unimplemented, "method Read not implemented")
 }
 func (UnimplementedFilesServer) mustEmbedUnimplementedFilesServer() {}
 func (UnimplementedFilesServer) testEmbeddedByValue()               {}
@@ -250,6 +268,24 @@ func _Files_Commit_Handler(srv interface{}, ctx context.Context, dec func(interf
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Files_Read_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(Extent)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(FilesServer).Read(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Files_Read_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(FilesServer).Read(ctx, req.(*Extent))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Files_ServiceDesc is the grpc.ServiceDesc for Files service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -260,6 +296,10 @@ var Files_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Commit",
 			Handler:    _Files_Commit_Handler,
+		},
+		{
+			MethodName: "Read",
+			Handler:    _Files_Read_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

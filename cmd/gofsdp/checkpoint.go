@@ -1,0 +1,70 @@
+package main
+
+import (
+	"errors"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/snapshot"
+	"github.com/gofsdp/gofsdp/safetensors"
+)
+
+type checkpointCommand struct {
+	Ls     checkpointListCommand   `cmd:"" help:"List a run's checkpoints, newest first."`
+	Verify checkpointVerifyCommand `cmd:"" help:"Verify the checksums of a checkpoint, or of all checkpoints of a run."`
+	Export checkpointExportCommand `cmd:"" help:"Write a checkpoint, or a run's newest, as a Hugging Face directory."`
+}
+
+type checkpointPath struct {
+	Path string `arg:"" help:"Checkpoint or run directory."`
+}
+
+// print lists the checkpoints that read accepts, and returns the others' errors.
+func (c checkpointPath) print(a *app, suffix string, read func(dir string) (*snapshot.Manifest, error)) error {
+	dirs, err := snapshot.Find(c.Path)
+	if err != nil {
+		return exit.User(err)
+	}
+	var errs []error
+	for _, dir := range dirs {
+		m, err := read(dir)
+		if errs = append(errs, err); err == nil {
+			a.printf("%s  %v%s\n", dir, m, suffix)
+		}
+	}
+	return errors.Join(errs...)
+}
+
+type checkpointListCommand struct{ checkpointPath }
+
+// Run reads only the manifests.
+func (c *checkpointListCommand) Run(a *app) error { return c.print(a, "", snapshot.Load) }
+
+type checkpointVerifyCommand struct{ checkpointPath }
+
+// Run reads every byte.
+func (c *checkpointVerifyCommand) Run(a *app) error {
+	return c.print(a, "  ok", func(dir string) (*snapshot.Manifest, error) { return snapshot.Verify(a.ctx, dir) })
+}
+
+type checkpointExportCommand struct {
+	checkpointPath
+	Out       string `arg:"" help:"Directory to create."`
+	Precision string `default:"f32" enum:"f32,bf16" help:"Type of the exported weights: f32 or bf16."`
+}
+
+// Run exports without loading the model into memory.
+func (c *checkpointExportCommand) Run(a *app) error {
+	dtype, err := safetensors.ParseDType(strings.ToUpper(c.Precision))
+	if err != nil {
+		return err
+	}
+	dirs, err := snapshot.Find(c.Path)
+	if err == nil {
+		err = snapshot.Export(a.ctx, dirs[0], c.Out, dtype)
+	}
+	if err == nil {
+		a.printf("exported %s to %s\n", dirs[0], c.Out)
+	}
+	return exit.User(err)
+}

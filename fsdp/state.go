@@ -1,0 +1,43 @@
+package fsdp
+
+import "fmt"
+
+// State selects one of the fp32 tensors that the optimizer keeps per parameter.
+type State int
+
+// The optimizer's state. A rank holds the same range, Engine.Owned, of all three.
+const (
+	MasterWeights State = iota
+	FirstMoment
+	SecondMoment
+)
+
+// Exclusive returns a range of a parameter within Owned. Under every strategy the
+// ranks' ranges partition the parameter, so that each element is saved once.
+func (e *Engine) Exclusive(param string) (first, n int) {
+	p := e.Plan
+	s := p.slot(param)
+	size := p.Units[s.Unit].Len / p.Mesh.Size()
+	start := p.finest(p.Rank) * size
+	from, to := max(s.Off, start), min(s.Off+s.Len(), start+size)
+	if from >= to {
+		return 0, 0
+	}
+	return from - s.Off, to - from
+}
+
+// ReadState is ReadOwned for any State.
+func (e *Engine) ReadState(s State, param string, first int, dst []float32) error {
+	if err := e.read(e.owned(s, param, first, dst), dst); err != nil {
+		return fmt.Errorf("fsdp: reading %s: %w", param, err)
+	}
+	return nil
+}
+
+// WriteState is WriteOwned for any State.
+func (e *Engine) WriteState(s State, param string, first int, src []float32) error {
+	if err := e.write(e.owned(s, param, first, src), src); err != nil {
+		return fmt.Errorf("fsdp: writing %s: %w", param, err)
+	}
+	return nil
+}

@@ -1,0 +1,171 @@
+package snapshot
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/checkpoint"
+	"github.com/gofsdp/gofsdp/model"
+	"github.com/gofsdp/gofsdp/safetensors"
+)
+
+// ReadAt fills dst from a file of a checkpoint.
+type ReadAt func(name string, offset int64, dst []byte) error
+
+// InDir reads from the checkpoint in a local directory.
+func InDir(dir string) ReadAt {
+	return func(name string, offset int64, dst []byte) error {
+		f, err := os.Open(filepath.Join(dir, name))
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		_, err = f.ReadAt(dst, offset)
+		return err
+	}
+}
+
+// Reader reads any range of a checkpoint's tensors and verifies each block that it
+// touches. It holds one block in memory and is not safe for concurrent use.
+type Reader struct {
+	readAt  ReadAt
+	tensors map[string][]located
+	block   []float32
+	cached  *uint32 // the checksum entry of the block in memory
+}
+
+type located struct {
+	Range
+	file string
+}
+
+// NewReader returns a reader of the checkpoint that m describes.
+func NewReader(m *Manifest, readAt ReadAt) *Reader {
+	r := &Reader{readAt: readAt, tensors: map[string][]located{}, block: make([]float32, BlockLen)}
+	for _, f := range m.Files {
+		for _, x := range f.Ranges {
+			r.tensors[x.Tensor] = append(r.tensors[x.Tensor], located{x, f.Name})
+		}
+	}
+	return r
+}
+
+// Read fills dst with a tensor's elements, starting at element first.
+func (r *Reader) Read(tensor string, first int, dst []float32) error {
+	ranges := r.tensors[tensor]
+	for len(dst) > 0 {
+		i := slices.IndexFunc(ranges, func(x located) bool { return x.First <= first && first < x.First+x.Len })
+		if i < 0 {
+			return fmt.Errorf("the checkpoint lacks element %d of %s", first, tensor)
+		}
+		at := first - ranges[i].First
+		if err := r.load(ranges[i], at/BlockLen); err != nil {
+			return err
+		}
+		n := copy(dst, r.block[at%BlockLen:])
+		first, dst = first+n, dst[n:]
+	}
+	return nil
+}
+
+func (r *Reader) load(x located, block int) error {
+	if r.cached == &x.CRC[block] {
+		return nil
+	}
+	r.cached, r.block = nil, r.block[:min(BlockLen, x.Len-block*BlockLen)]
+	offset := x.Offset + 4*int64(block)*BlockLen
+	if err := r.readAt(x.file, offset, asBytes(r.block)); err != nil {
+		return fmt.Errorf("reading %s: %w", x.file, err)
+	}
+	if checksum(asBytes(r.block)) != x.CRC[block] {
+		return fmt.Errorf("%s is corrupt: checksum mismatch in %s, in the block at byte %d", x.file, x.Tensor, offset)
+	}
+	r.cached = &x.CRC[block]
+	return nil
+}
+
+// Verify checks every byte of the checkpoint in dir and returns its manifest.
+func Verify(ctx context.Context, dir string) (*Manifest, error) {
+	m, err := Load(dir)
+	if err != nil {
+		return nil, err
+	}
+	r := NewReader(m, InDir(dir))
+	for _, f := range m.Files {
+		if err := verifyHead(dir, f); err != nil {
+			return nil, err
+		}
+		for _, x := range f.Ranges {
+			for block := range x.CRC {
+				if err := cmp.Or(ctx.Err(), r.load(located{x, f.Name}, block)); err != nil {
+					return nil, fmt.Errorf("%s: %w", dir, err)
+				}
+			}
+		}
+	}
+	return m, nil
+}
+
+// verifyHead checks a file's size and its bytes outside any range.
+func verifyHead(dir string, f File) error {
+	file, err := os.Open(filepath.Join(dir, f.Name))
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	info, err := file.Stat()
+	if err != nil {
+		return err
+	}
+	if info.Size() != f.Bytes {
+		return fmt.Errorf("%s has %d bytes, but the manifest lists %d", file.Name(), info.Size(), f.Bytes)
+	}
+	head, h := f.Bytes, crc32.New(castagnoli)
+	if len(f.Ranges) > 0 {
+		head = f.Ranges[0].Offset
+	}
+	if _, err := io.CopyN(h, file, head); err != nil {
+		return fmt.Errorf("reading %s: %w", file.Name(), err)
+	}
+	if h.Sum32() != f.CRC {
+		return fmt.Errorf("%s is corrupt: checksum mismatch in its first %d bytes", file.Name(), head)
+	}
+	return nil
+}
+
+// Model returns the architecture of the checkpoint in dir.
+func Model(dir string) (model.Config, error) {
+	path := filepath.Join(dir, "config.json")
+	content, err := os.ReadFile(path)
+	if err != nil {
+		return model.Config{}, err
+	}
+	return model.ParseConfig(content, path)
+}
+
+// Export streams the weights of the checkpoint in dir into a Hugging Face directory.
+func Export(ctx context.Context, dir, out string, dtype safetensors.DType) error {
+	m, err := Load(dir)
+	if err != nil {
+		return err
+	}
+	for _, f := range m.Files {
+		if err := verifyHead(dir, f); err != nil {
+			return err
+		}
+	}
+	cfg, err := Model(dir)
+	if err != nil {
+		return err
+	}
+	r := NewReader(m, InDir(dir))
+	return checkpoint.WriteHuggingFace(out, checkpoint.Export{Config: cfg, Type: dtype, From: dir, Weight: func(param string, first int, dst []float32) error {
+		return cmp.Or(ctx.Err(), r.Read(States[0]+param, first, dst))
+	}})
+}

@@ -1,0 +1,80 @@
+package runner
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/record"
+)
+
+// restartPause keeps a failure that recurs at once from becoming a busy loop.
+const restartPause = time.Second
+
+// run makes attempts until one ends for a reason that a restart cannot fix.
+func (c *coordinator) run(ctx context.Context) error {
+	limit := c.spec.Config.Run.Failure.MaxFailures
+	for failures := 1; ; failures++ {
+		err := c.runAttempt(ctx)
+		code := exit.Code(ctx, err)
+		if code != exit.Hung && code != exit.Lost || ctx.Err() != nil || limit >= 0 && failures > limit || !c.rec.Resumable {
+			return err
+		}
+		c.attempt().End(record.OutcomeOf(code, oneLine(err)))
+		c.warnf("%s; restarting (failure %d, run.failure.max_failures: %d)", oneLine(err), failures, limit)
+		select {
+		case <-ctx.Done():
+			return stopCause(ctx)
+		case <-time.After(restartPause):
+		}
+	}
+}
+
+func (c *coordinator) attempt() *record.Attempt { return &c.rec.Attempts[len(c.rec.Attempts)-1] }
+
+func (c *coordinator) runAttempt(ctx context.Context) error {
+	if err := c.chooseCheckpoint(ctx); err != nil {
+		return exit.User(err)
+	}
+	s, number := c.spec.Config.Scaling, len(c.rec.Attempts)
+	c.rec.Attempts = append(c.rec.Attempts, record.NewAttempt(number, s.Nodes, s.Workers/s.Nodes))
+	c.attempt().ResumedStep, c.attempt().ResumedFrom = c.spec.summary().Steps, c.spec.ResumeDir
+	c.inputErrors, c.shards = map[int][]string{}, map[int][]*savedShard{}
+	if c.dir != nil {
+		if err := c.dir.archive(number - 1); err != nil {
+			return err
+		}
+	}
+	if c.inProcess() {
+		return runRank(ctx, localSession{c}, c.spec, c.options.Stdout)
+	}
+	return c.launch(ctx)
+}
+
+func (c *coordinator) warnf(format string, args ...any) {
+	fmt.Fprintf(c.options.Stderr, "warning: "+format+"\n", args...)
+}
+
+// lockedWriter serializes the launcher's output with that of its ranks.
+type lockedWriter struct {
+	mu *sync.Mutex
+	w  io.Writer
+}
+
+func (l lockedWriter) Write(p []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.w.Write(p)
+}
+
+func serialized(w io.Writer, mu *sync.Mutex) io.Writer {
+	if _, ok := w.(*os.File); ok { // already safe, and agents inherit it directly
+		return w
+	}
+	return lockedWriter{mu, cmp.Or(w, io.Discard)}
+}

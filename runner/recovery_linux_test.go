@@ -1,0 +1,190 @@
+package runner
+
+import (
+	"bytes"
+	"context"
+	"math"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/snapshot"
+	"github.com/gofsdp/gofsdp/internal/testtier"
+	"github.com/gofsdp/gofsdp/record"
+)
+
+func weightsOf(t *testing.T, r Result) string {
+	return readFile(t, r.Dir, "model", "model.safetensors")
+}
+
+// metricsOf returns progress.csv without its timings.
+func metricsOf(t *testing.T, r Result) string {
+	return regexp.MustCompile(`(?m)^((?:[^,\n]*,){5})[^,]*,[^,]*`).ReplaceAllString(readFile(t, r.Dir, "progress.csv"), "$1")
+}
+
+func mustTrain(t *testing.T, cfg config.Config) Result {
+	t.Helper()
+	var out bytes.Buffer
+	r, err := Train(t.Context(), cfg, Options{Stdout: &out, Stderr: &out})
+	if err != nil {
+		t.Fatalf("%v\n%s", err, &out)
+	}
+	return r
+}
+
+// interruptAt stops a single-rank run after a step.
+func interruptAt(t *testing.T, cfg config.Config, at int) Result {
+	t.Helper()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	r, err := Train(ctx, cfg, Options{Reporter: onStep(func(step int) error {
+		if step == at {
+			cancel()
+		}
+		return nil
+	})})
+	wantError(t, err, exit.Interrupted, "canceled")
+	return r
+}
+
+func TestResumeIsBitIdentical(t *testing.T) {
+	inputs := newInputs(t)
+	for _, settings := range [][]string{nil, {"train.precision=bf16", "train.optimizer.stochastic_rounding=true"}, {"scaling.sharding.offload=all"}} {
+		settings = append(settings, "train.steps=6", "train.eval_every=2")
+		want, cfg := mustTrain(t, testConfig(t, inputs, settings...)), testConfig(t, inputs, settings...)
+		interruptAt(t, cfg, 3)
+		interruptAt(t, cfg, 6) // before the final evaluation
+		got := mustTrain(t, cfg)
+		if weightsOf(t, got) != weightsOf(t, want) || metricsOf(t, got) != metricsOf(t, want) {
+			t.Errorf("%v: the resumed run differs:\n%s\nwant\n%s", settings, metricsOf(t, got), metricsOf(t, want))
+		}
+		if a := got.Record.Attempts; len(a) != 3 || a[1].ResumedStep != 3 || a[2].ResumedStep != 6 {
+			t.Errorf("attempts: %+v", a)
+		}
+		_, err := Train(t.Context(), cfg, Options{})
+		wantError(t, err, exit.Usage, "not empty")
+	}
+}
+
+func TestResumeRejectsChanges(t *testing.T) {
+	inputs := newInputs(t)
+	cfg := testConfig(t, inputs)
+	dir := interruptAt(t, cfg, 1).Dir
+	before := readFile(t, dir, "run.json")
+	cfg.Train.LR, cfg.Train.Steps = 0.5, 4
+	_, err := Train(t.Context(), cfg, Options{})
+	wantError(t, err, exit.Usage, `^train.lr: "0.5" differs .*; train.steps: "4" differs from "3"`)
+	cfg.Run.Checkpoint.AllowChanges = "train.lr, train.steps"
+	writeFile(t, filepath.Join(inputs, "src", "new.go"), "more text")
+	_, err = Train(t.Context(), cfg, Options{})
+	wantError(t, err, exit.Usage, `^data.path: the dataset`)
+	if readFile(t, dir, "run.json") != before {
+		t.Error("a rejected resume changed run.json")
+	}
+	cfg.Run.Checkpoint.AllowChanges += ",data.path"
+	_, err = Train(t.Context(), cfg, Options{Reporter: onStep(func(int) error {
+		_, err := Train(t.Context(), cfg, Options{})
+		wantError(t, err, exit.Usage, "another launcher")
+		return nil
+	})})
+	must(t, err)
+}
+
+func TestDamagedCheckpointFallsBack(t *testing.T) {
+	inputs := newInputs(t)
+	want := mustTrain(t, testConfig(t, inputs))
+	flip := func(path string) error {
+		content := []byte(readFile(t, path))
+		content[len(content)/2] ^= 1
+		return os.WriteFile(path, content, 0o666)
+	}
+	for _, name := range []string{snapshot.ShardName(0), snapshot.ManifestFile, "tokenizer.json"} {
+		for _, damage := range []func(string) error{flip, os.Remove, func(path string) error { return os.Truncate(path, 9) }} {
+			cfg := testConfig(t, inputs, "run.checkpoint.every=1")
+			must(t, damage(filepath.Join(interruptAt(t, cfg, 2).Dir, snapshot.Name(2), name)))
+			var out bytes.Buffer
+			got, err := Train(t.Context(), cfg, Options{Stdout: &out, Stderr: &out})
+			must(t, err)
+			if !strings.Contains(out.String(), name) || !strings.Contains(out.String(), "resuming from step 1 ") ||
+				weightsOf(t, got) != weightsOf(t, want) || metricsOf(t, got) != metricsOf(t, want) {
+				t.Errorf("%s: wrong output or result:\n%s", name, &out)
+			}
+		}
+	}
+}
+
+func TestFailedSaveKeepsOlderCheckpoint(t *testing.T) {
+	cfg := testConfig(t, newInputs(t), "run.checkpoint.every=1ns", "run.checkpoint.num_to_keep=1")
+	dir := filepath.Join(cfg.Run.StoragePath, "test")
+	var out bytes.Buffer
+	_, err := Train(t.Context(), cfg, Options{Stderr: &out, Reporter: onStep(func(int) error {
+		return os.WriteFile(filepath.Join(dir, snapshot.StagingName(2, 0)), nil, 0o666) // blocks the directory
+	})})
+	must(t, err)
+	if _, err := snapshot.Verify(t.Context(), filepath.Join(dir, snapshot.Name(1))); err != nil || !strings.Contains(out.String(), "step 2 was not saved") {
+		t.Errorf("%v\n%s", err, &out)
+	}
+}
+
+// TestReshardingFollowsOneRank moves one run through all strategies, two steps in each,
+// so that the second loss depends on the restored moments.
+func TestReshardingFollowsOneRank(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	inputs := newInputs(t)
+	common := []string{"train.steps=16", "train.batch=24", "train.lr=0.01", "run.checkpoint.every=2", "run.checkpoint.num_to_keep=0"}
+	first := mustTrain(t, testConfig(t, inputs, common...))
+	want, _ := first.Record.Figures.Loss.Get()
+	from := first.Dir
+	for i, layout := range []string{"3 1x3 full_shard", "2 1x2 no_shard", "8 2x4 hybrid_shard", "4 2x2 shard_optimizer", "3 3x1 shard_grad_op", "4 2x2 hybrid_full_shard", "1 1x1 full_shard"} {
+		f := strings.Fields(layout)
+		cfg := testConfig(t, inputs, append(common, "scaling.num_workers="+f[0], "scaling.sharding.mesh="+f[1], "scaling.sharding.strategy="+f[2])...)
+		cfg.Run.Checkpoint.ResumeFrom = filepath.Join(from, snapshot.Name(2*i+2))
+		r := mustTrain(t, cfg)
+		if got, _ := r.Record.Figures.Loss.Get(); math.Abs(got-want) > 1e-4*want || r.Record.Attempts[0].ResumedStep != 2*i+2 {
+			t.Errorf("%s: loss %v, want %v", layout, got, want)
+		}
+		from = r.Dir
+	}
+}
+
+func TestClusterRecoversWithoutSharedStorage(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	settings := []string{"train.steps=200", "run.checkpoint.every=10", "run.failure.max_failures=1", "train.precision=bf16", "train.optimizer.stochastic_rounding=true"}
+	want := mustTrain(t, testConfig(t, newInputs(t), append(settings, "scaling.num_workers=4", "scaling.nodes=2")...))
+	c := newTestCluster(t, settings...)
+	var kill sync.Once
+	got, err := Train(t.Context(), c.cfg, Options{Placer: c, Reporter: onStep(func(int) error {
+		dir := record.At(filepath.Join(c.cfg.Run.StoragePath, "test"))
+		if saved, _ := snapshot.List(dir.Path()); len(saved) == 0 {
+			return nil
+		}
+		rec, err := dir.ReadRun()
+		if err != nil {
+			return err
+		}
+		if pid, ok := rec.Attempts[0].Nodes[1].PID.Get(); ok {
+			kill.Do(func() { syscall.Kill(pid, syscall.SIGKILL) })
+		}
+		return nil
+	})})
+	must(t, err)
+	if a := got.Record.Attempts; len(a) != 2 || a[1].ResumedStep == 0 || weightsOf(t, got) != weightsOf(t, want) || metricsOf(t, got) != metricsOf(t, want) {
+		t.Errorf("the recovered run differs; attempts: %+v", a)
+	}
+}
+
+func TestNonFiniteGradientIsNotRetried(t *testing.T) {
+	r, err := Train(t.Context(), testConfig(t, newInputs(t), "train.lr=1e30", "run.failure.max_failures=3"), Options{})
+	wantError(t, err, exit.Failure, "not finite")
+	if n := len(r.Record.Attempts); n != 1 {
+		t.Errorf("%d attempts", n)
+	}
+}

@@ -1,0 +1,167 @@
+package runner
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/snapshot"
+	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train"
+)
+
+// trainingKey matches the keys that decide what a run learns, as opposed to where it
+// runs and what it reports.
+var trainingKey = regexp.MustCompile(`^(model|data\..*|train\.(steps|epochs|batch|precision|lr|min_lr|schedule|warmup|decay_steps|clip|seed|optimizer\..*))$`)
+
+func trainingSettings(cfg config.Config) map[string]string {
+	settings := map[string]string{}
+	var walk func(prefix string, tree map[string]any)
+	walk = func(prefix string, tree map[string]any) {
+		for name, v := range tree {
+			if section, ok := v.(map[string]any); ok {
+				walk(prefix+name+".", section)
+			} else if key := prefix + name; trainingKey.MatchString(key) && key != "data.cache_dir" {
+				settings[key] = fmt.Sprint(v)
+			}
+		}
+	}
+	walk("", cfg.Tree())
+	return settings
+}
+
+func changeAllowed(cfg *config.Config, key string) bool {
+	return slices.Contains(strings.Fields(strings.ReplaceAll(cfg.Run.Checkpoint.AllowChanges, ",", " ")), key)
+}
+
+// compareSettings rejects each key that differs from the saved settings of origin.
+func compareSettings(cfg *config.Config, saved map[string]string, origin string) error {
+	var errs []error
+	now := trainingSettings(*cfg)
+	for _, key := range slices.Sorted(maps.Keys(now)) {
+		if was, ok := saved[key]; ok && was != now[key] && !changeAllowed(cfg, key) {
+			errs = append(errs, fmt.Errorf("%s: %q differs from %q in %s; restore it, list it in run.checkpoint.allow_changes, or start a new run", key, now[key], was, origin))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// reopen takes over the directory of an unfinished run with the same name, if there is one.
+func (c *coordinator) reopen() error {
+	r := c.spec.Config.Run
+	dir := &runDir{Dir: record.At(filepath.Join(r.StoragePath, r.Name))}
+	if rec, err := dir.ReadRun(); r.Name == "" || err != nil || !rec.Resumable {
+		return checkStorage(r)
+	}
+	if err := dir.acquire(); err != nil {
+		return err
+	}
+	rec, err := dir.ReadRun() // its launcher may have finished since
+	if err != nil || !rec.Resumable {
+		dir.release()
+		return checkStorage(r)
+	}
+	c.dir, c.previous = dir, rec
+	fresh := *c.rec
+	*c.rec = *rec
+	c.rec.Attempts = slices.Clone(rec.Attempts)
+	c.rec.End(record.OutcomeOf(exit.Lost, "the launcher was lost")) // closes an attempt left running
+	c.rec.Gofsdp, c.rec.Command, c.rec.Host, c.rec.Ended, c.rec.Outcome = fresh.Gofsdp, fresh.Command, fresh.Host, fresh.Ended, fresh.Outcome
+	return nil
+}
+
+// chooseCheckpoint sets the checkpoint of the next attempt: the newest intact one of
+// this run, or else of run.checkpoint.resume_from.
+func (c *coordinator) chooseCheckpoint(ctx context.Context) (err error) {
+	s, cfg := c.spec, &c.spec.Config
+	s.Resume, s.ResumeDir, s.CheckpointBytes, c.damaged = nil, "", 0, nil
+	var own []string
+	if c.dir != nil {
+		if own, err = snapshot.List(c.dir.Path()); err != nil {
+			return err
+		}
+	}
+	candidates, from := own, cfg.Run.Checkpoint.ResumeFrom
+	switch {
+	case len(own) > 0 && from != "":
+		c.warnf("ignoring %s: %s has checkpoints of its own", from, c.dir.Path())
+	case from != "":
+		if candidates, err = snapshot.Find(from); err != nil {
+			return fmt.Errorf("run.checkpoint.resume_from: %w", err)
+		}
+	case len(own) == 0 && c.previous != nil:
+		var was config.Config
+		config.Bind(&was).LoadFile(c.dir.ConfigFile())
+		return compareSettings(cfg, trainingSettings(was), c.dir.ConfigFile())
+	}
+	for i, dir := range candidates {
+		if s.Resume, err = snapshot.Verify(ctx, dir); err == nil {
+			if len(own) > 0 {
+				c.damaged, s.CheckpointBytes = own[:i], int64(len(own)-i)*s.Resume.Bytes()
+			}
+			s.ResumeDir = dir
+			s.ResumeModel, err = snapshot.Model(dir)
+			return cmp.Or(err, compareSettings(cfg, s.Resume.Settings, dir))
+		}
+		if ctx.Err() != nil || errors.Is(err, snapshot.ErrNewerFormat) {
+			return err
+		}
+		if i == len(candidates)-1 {
+			return fmt.Errorf("no intact checkpoint: %w; restore the file or start a new run", err)
+		}
+		c.warnf("%s; using the previous checkpoint", oneLine(err))
+	}
+	return nil
+}
+
+// summary returns the progress at which an attempt starts.
+func (s *spec) summary() train.Summary {
+	if m := s.Resume; m != nil {
+		return train.Summary{Steps: m.Step, Tokens: m.Tokens, Seconds: m.Seconds, Loss: m.Metrics["loss"]}
+	}
+	return train.Summary{}
+}
+
+// checkResume compares the checkpoint with the model and data that the node has read.
+func (r *rank) checkResume() error {
+	m, dir := r.spec.Resume, r.spec.ResumeDir
+	if m == nil {
+		return nil
+	}
+	switch steps := r.cfg.Train.StepsOver(r.run.Data.Train); {
+	case !reflect.DeepEqual(r.spec.ResumeModel, r.run.Model.Config):
+		return fmt.Errorf("model: its architecture differs from the config.json in %s; use the model that the checkpoint was trained from", dir)
+	case m.DataFingerprint != r.run.Data.Fingerprint && !changeAllowed(r.cfg, "data.path"):
+		return fmt.Errorf("data.path: the dataset or its tokenizer has changed since %s; restore it, or list data.path in run.checkpoint.allow_changes", dir)
+	case m.Step > steps:
+		return fmt.Errorf("train.steps: the run has %d steps, but %s is at step %d; raise it", steps, dir, m.Step)
+	}
+	return nil
+}
+
+// resume makes the run load the checkpoint, if any, instead of the model's weights.
+func (r *rank) resume() (done func()) {
+	if r.spec.Resume == nil {
+		if r.start.Attempt > 0 {
+			r.printf("no checkpoint yet: starting again from step 0\n")
+		}
+		return func() {}
+	}
+	r.printf("resuming from step %d (%s)\n", r.spec.Resume.Step, r.spec.ResumeDir)
+	readAt, done := r.session.openCheckpoint(r.spec)
+	reader := snapshot.NewReader(r.spec.Resume, readAt)
+	r.run.Resume = &train.Resume{Summary: r.spec.summary(), Read: func(s fsdp.State, param string, first int, dst []float32) error {
+		return reader.Read(snapshot.States[s]+param, first, dst)
+	}}
+	return done
+}

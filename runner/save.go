@@ -1,0 +1,229 @@
+package runner
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/snapshot"
+	"github.com/gofsdp/gofsdp/internal/text"
+	"github.com/gofsdp/gofsdp/train"
+)
+
+// saver writes a rank's shard of each checkpoint. The launcher commits them.
+type saver struct {
+	*rank
+	console   *train.Console
+	async     bool      // the host has memory for the staging copy
+	staging   []float32 // allocated at the first asynchronous save
+	writing   sync.WaitGroup
+	lastStep  int
+	lastTime  time.Time
+	nextCheck int // the step at which to look at the clock again
+}
+
+// savedShard reports a rank's part of a checkpoint. Files lists only its own.
+type savedShard struct {
+	snapshot.Manifest
+	Error string
+}
+
+// stateBytes is the size of one parameter's master weight and two moments.
+const stateBytes = 12
+
+// checkpointsFit decides whether the run saves checkpoints, given the free disk space.
+func (r *rank) checkpointsFit(free int64) (bool, error) {
+	c := r.cfg.Run.Checkpoint
+	if c.Every == "off" {
+		return false, nil
+	}
+	count := max(c.NumToKeep, 1) + 1 // the oldest is deleted only after the next is durable
+	if c.ScoreAttribute != "none" {
+		count++
+	}
+	size := stateBytes * r.run.Model.Config.NumParams()
+	need, free := int64(count)*size+r.run.DiskBytes(), free+r.spec.CheckpointBytes
+	if need <= free {
+		return true, nil
+	}
+	problem := fmt.Sprintf("%d checkpoints of %s and the model need %s, but %s has %s free; free some space or lower run.checkpoint.num_to_keep",
+		count, text.Bytes(size), text.Bytes(need), r.cfg.Run.StoragePath, text.Bytes(free))
+	if c.Every != "auto" {
+		return false, errors.New("run.checkpoint.every: " + problem)
+	}
+	r.printf("warning: checkpoints are off: %s\n", problem)
+	return false, nil
+}
+
+func (r *rank) newSaver(console *train.Console) *saver {
+	s := &saver{rank: r, console: console, lastTime: time.Now()}
+	if r.spec.Resume != nil {
+		s.lastStep, s.saved = r.spec.Resume.Step, true
+	}
+	used, limit := r.run.Plan.Bytes()+r.choice.HostOverhead(r.cfg.Scaling), r.backend.Device.Info().Memory
+	if gpu := r.place.Apart; gpu != nil {
+		_, used = gpu.Needs(r.run.Plan)
+		limit = gpu.Host
+	}
+	used += stateBytes * r.run.Model.Config.NumParams() / int64(r.start.World)
+	s.async = used*int64(r.place.HostRanks) <= limit/10*8 // leave room for the rest of the machine
+	return s
+}
+
+// afterStep saves a checkpoint if one is due. It is collective.
+func (s *saver) afterStep(sum train.Summary) error {
+	steps, period := s.cfg.Run.Checkpoint.Interval()
+	if steps > 0 && sum.Steps%steps != 0 || sum.Steps < s.nextCheck {
+		return nil
+	}
+	if period > 0 {
+		// Rank 0's clock decides. Checking again after half the remaining time takes only
+		// a few messages per interval.
+		elapsed := max(time.Since(s.lastTime), 1)
+		left := float64(period-elapsed) / float64(elapsed) * float64(sum.Steps-s.lastStep)
+		all, err := allGather(s.rank, "checkpoint clock", int(math.Ceil(left/2)))
+		if err != nil {
+			return err
+		}
+		if s.nextCheck = sum.Steps + all[0]; all[0] > 0 {
+			return nil
+		}
+	}
+	return s.save(sum, s.async)
+}
+
+// finish waits for the last write, and saves the state of an interrupted run.
+func (s *saver) finish(sum train.Summary, interrupted bool) error {
+	if interrupted && sum.Steps > s.lastStep {
+		return s.save(sum, false)
+	}
+	s.watchdog.enter("checkpoint")
+	defer s.watchdog.enter("")
+	s.writing.Wait()
+	return nil
+}
+
+// save writes the rank's state. If async, training pauses only for a copy.
+func (s *saver) save(sum train.Summary, async bool) error {
+	s.watchdog.enter("checkpoint")
+	defer s.watchdog.enter("")
+	s.writing.Wait()
+	s.saved, s.outErr = true, cmp.Or(s.outErr, s.console.End())
+	s.printf("saving %s\n", filepath.Join(s.resultDir().Path(), snapshot.Name(sum.Steps)))
+	ranges, total := s.ranges()
+	if async {
+		if s.staging == nil {
+			s.staging = make([]float32, total)
+		}
+		rest := s.staging
+		for _, x := range ranges {
+			if err := s.read(x.Tensor, x.First, rest[:x.Len]); err != nil {
+				return err
+			}
+			rest = rest[x.Len:]
+		}
+		rest = s.staging
+		s.writing.Go(func() {
+			s.write(sum, ranges, func(_ string, _, n int) (block []float32, _ error) {
+				s.watchdog.tick()
+				block, rest = rest[:n], rest[n:]
+				return block, nil
+			})
+		})
+	} else {
+		block := make([]float32, snapshot.BlockLen)
+		s.write(sum, ranges, func(tensor string, first, n int) ([]float32, error) {
+			return block[:n], s.read(tensor, first, block[:n])
+		})
+	}
+	err := s.place.Meet() // a slow disk must not count against the next collective
+	s.lastStep, s.lastTime = sum.Steps, time.Now()
+	return err
+}
+
+func (s *saver) ranges() (all []snapshot.Range, total int) {
+	for _, state := range snapshot.States {
+		for _, p := range s.run.Plan.Model.Params() {
+			if first, n := s.run.Engine.Exclusive(p.Name); n > 0 {
+				all, total = append(all, snapshot.Range{Tensor: state + p.Name, First: first, Len: n}), total+n
+			}
+		}
+	}
+	return all, total
+}
+
+func (s *saver) read(tensor string, first int, dst []float32) error {
+	s.watchdog.tick()
+	state, param, _ := strings.Cut(tensor, "/")
+	return s.run.Engine.ReadState(fsdp.State(slices.Index(snapshot.States[:], state+"/")), param, first, dst)
+}
+
+// write stores the rank's files and reports them. A failure costs only this checkpoint.
+func (s *saver) write(sum train.Summary, ranges []snapshot.Range, src snapshot.Source) {
+	shard := savedShard{Manifest: snapshot.Manifest{
+		Step: sum.Steps, Tokens: sum.Tokens, Seconds: sum.Seconds, Metrics: map[string]float64{"loss": sum.Loss}, DataFingerprint: s.run.Data.Fingerprint,
+	}}
+	if sum.Evaluated == sum.Steps && sum.HeldOut.Targets > 0 {
+		shard.Metrics["eval_loss"] = sum.HeldOut.Loss
+	}
+	store := func(name string, fill func(io.Writer) (snapshot.File, error)) error {
+		return s.session.store(filepath.Join(snapshot.StagingName(sum.Steps, s.start.Attempt), name), func(w io.Writer) error {
+			f, err := fill(w)
+			shard.Files = append(shard.Files, f)
+			return err
+		})
+	}
+	name := snapshot.ShardName(s.start.Rank)
+	err := store(name, func(w io.Writer) (snapshot.File, error) { return snapshot.WriteShard(w, name, ranges, src) })
+	if err == nil && s.start.Rank == 0 {
+		var files map[string][]byte
+		files, err = s.run.Companions()
+		for name, content := range files {
+			err = cmp.Or(err, store(name, func(w io.Writer) (snapshot.File, error) { return snapshot.WriteFile(w, name, content) }))
+		}
+	}
+	shard.Error = oneLine(err)
+	s.session.send(event{Shard: &shard}) // fails only if the run has already ended
+}
+
+// collectShard commits a checkpoint once all ranks have reported their shards.
+func (c *coordinator) collectShard(shard *savedShard) {
+	all := append(c.shards[shard.Step], shard)
+	if c.shards[shard.Step] = all; len(all) < c.spec.Config.Scaling.Workers {
+		return
+	}
+	delete(c.shards, shard.Step)
+	m := shard.Manifest
+	m.Files, m.Settings = nil, trainingSettings(c.spec.Config)
+	var err error
+	for _, s := range all {
+		if m.Files = append(m.Files, s.Files...); s.Error != "" {
+			err = errors.New(s.Error)
+		}
+	}
+	staging := filepath.Join(c.dir.Path(), snapshot.StagingName(m.Step, c.attempt().Number))
+	if err == nil && c.metrics != nil {
+		err = c.metrics.Sync() // a resumed run must find the metrics of all saved steps
+	}
+	if err == nil {
+		err = snapshot.Commit(staging, m)
+	}
+	if err != nil {
+		os.RemoveAll(staging)
+		c.warnf("the checkpoint of step %d was not saved: %s", m.Step, oneLine(err))
+		return
+	}
+	keep := c.spec.Config.Run.Checkpoint
+	if err := snapshot.Prune(c.dir.Path(), keep.NumToKeep, keep.ScoreAttribute, keep.ScoreOrder == "max"); err != nil {
+		c.warnf("deleting old checkpoints: %s", oneLine(err))
+	}
+}

@@ -1,0 +1,73 @@
+package train
+
+import (
+	"github.com/gofsdp/gofsdp/checkpoint"
+	"github.com/gofsdp/gofsdp/fsdp"
+)
+
+// Resume is the state from which a run continues.
+type Resume struct {
+	Summary Summary // of the completed steps
+	// Read fills dst with a parameter's saved state, starting at element first.
+	Read func(s fsdp.State, param string, first int, dst []float32) error
+}
+
+// restore loads this rank's part of the given states.
+func (r *Run) restore(states ...fsdp.State) error {
+	buffer := make([]float32, pieceLen)
+	for _, s := range states {
+		for _, p := range r.Plan.Model.Params() {
+			first, n := r.Engine.Owned(p.Name)
+			for end := first + n; first < end; first += len(buffer) {
+				values := buffer[:min(len(buffer), end-first)]
+				if err := r.Resume.Read(s, p.Name, first, values); err != nil {
+					return err
+				}
+				if err := r.Engine.WriteState(s, p.Name, first, values); err != nil {
+					return err
+				}
+				r.tick()
+			}
+		}
+	}
+	return nil
+}
+
+// restoreOptimizer completes a resume once the weights are in place. It is collective.
+func (r *Run) restoreOptimizer() error {
+	if r.Plan.Optimizer.Stochastic {
+		if err := r.replayRounding(); err != nil {
+			return err
+		}
+	}
+	if err := r.restore(fsdp.FirstMoment, fsdp.SecondMoment); err != nil {
+		return err
+	}
+	return r.barrier()
+}
+
+// replayRounding recreates the stochastically rounded bf16 weights, which are not saved.
+// They depend only on the master weights and the step number, so repeating the last
+// update with a zero gradient and learning rate gives the same bits.
+func (r *Run) replayRounding() error {
+	b := newBatch(r.Plan.Seqs, r.Plan.SeqLen)
+	for i := range r.Plan.Seqs {
+		b.pack(i).Pad(0, 0)
+	}
+	if err := r.Engine.MicroBatch(b.Batch, 1, true); err != nil {
+		return err
+	}
+	if _, err := r.Engine.Agree(0, false); err != nil {
+		return err
+	}
+	return r.Engine.Update(fsdp.Hyper{Step: r.Resume.Summary.Steps})
+}
+
+// Companions returns the files that an export writes beside the weights, by name.
+func (r *Run) Companions() (map[string][]byte, error) {
+	x := checkpoint.Export{Config: r.Model.Config}
+	if err := r.exportTokenizer(&x); err != nil {
+		return nil, err
+	}
+	return x.Companions()
+}
