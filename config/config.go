@@ -30,6 +30,7 @@ var Cluster = []string{"scaling", "run"}
 type Scaling struct {
 	Workers   int           `yaml:"num_workers" default:"1" min:"1" max:"65536" help:"World size: the number of ranks, each one process with one device."`
 	Nodes     int           `yaml:"nodes" default:"1" min:"1" max:"65536" help:"Number of nodes, each with the same number of ranks. gofsdp submit places them on Ray workers; gofsdp train runs them all on this machine."`
+	MinNodes  int           `yaml:"min_nodes" default:"0" min:"0" help:"Fewest nodes on which to restart after a failure if the lost ones are not replaced; 0 means nodes."`
 	Sharding  fsdp.Sharding `yaml:"sharding" help:"How parameters, gradients and optimizer state are sharded."`
 	Device    string        `yaml:"device" default:"auto" enum:"auto,cpu,cuda,sim" help:"cpu; cuda, one NVIDIA GPU per rank; or sim, simulated GPUs for tests (needs go build -tags sim). auto uses GPUs if every rank has one and CPUs if none has, and rejects a mix."`
 	Graphs    string        `yaml:"graphs" default:"auto" enum:"auto,on,off" help:"Launch kernels as CUDA graphs, which reduces host overhead. auto enables them on GPUs; on also rejects a run on CPUs."`
@@ -64,6 +65,9 @@ func (c Config) Check() []error {
 func (s Scaling) Check() []error {
 	if s.Nodes < 1 || s.Workers%s.Nodes != 0 {
 		return []error{fmt.Errorf("scaling.nodes: %d ranks cannot be divided among %d nodes", s.Workers, s.Nodes)}
+	}
+	if s.MinNodes > 0 && s.MinNodes < s.Nodes && s.Sharding.Mesh != "" {
+		return []error{fmt.Errorf("scaling.min_nodes: the mesh %s cannot shrink; remove scaling.sharding.mesh", s.Sharding.Mesh)}
 	}
 	var o fsdp.Options
 	if err := s.Layout().Over(s.Workers, &o); err != nil {

@@ -22,7 +22,6 @@ type ClusterPlacer interface {
 type Request struct {
 	Nodes        int
 	RanksPerNode int
-	Attempt      int // from 0; a run calls its placer again after a failure
 	// Environment returns the NAME=value pairs to add to a node's agent. They hold
 	// a single-use join token and no lasting secret.
 	Environment func(node int) []string
@@ -81,7 +80,7 @@ func (g *gang) placeOnCluster(ctx context.Context) []Placement {
 	bounded, cancel := context.WithTimeout(ctx, g.job.StartWithin)
 	defer cancel()
 	placements, err := g.job.Cluster.PlaceNodes(bounded, Request{
-		Nodes: g.job.Nodes, RanksPerNode: g.job.Ranks, Attempt: g.job.Attempt, Status: g.status,
+		Nodes: g.job.Nodes, RanksPerNode: g.job.Ranks, Status: g.status,
 		Environment: func(node int) []string {
 			t := newTicket(g.control, node, g.job.Settings)
 			t.Secret = g.tokens.issue(node)

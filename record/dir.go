@@ -72,7 +72,7 @@ func (d *Dir) create() (err error) {
 	return probe(d.path)
 }
 
-var errTaken = errors.New("it exists and is not empty: choose another name (a run cannot be resumed yet), or remove it")
+var errTaken = errors.New("it exists and is not empty: choose another name (only an unfinished run can be resumed), or remove it")
 
 // probe writes and removes a small file, to find a full disk before an hour of
 // training does.

@@ -9,7 +9,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/text"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -21,6 +23,11 @@ func (c *coordinator) run(ctx context.Context) error {
 	limit := c.spec.Config.Run.Failure.MaxFailures
 	for failures := 1; ; failures++ {
 		err := c.runAttempt(ctx)
+		for failures > 1 && exit.Code(ctx, err) == exit.NoResources && c.shrink() {
+			c.attempt().End(record.OutcomeOf(exit.NoResources, oneLine(err)))
+			c.warnf("%s; trying %s", oneLine(err), text.Count(c.spec.Config.Scaling.Nodes, "node"))
+			err = c.runAttempt(ctx)
+		}
 		code := exit.Code(ctx, err)
 		if code != exit.Hung && code != exit.Lost || ctx.Err() != nil || limit >= 0 && failures > limit || !c.rec.Resumable {
 			return err
@@ -33,6 +40,35 @@ func (c *coordinator) run(ctx context.Context) error {
 		case <-time.After(restartPause):
 		}
 	}
+}
+
+// fewerNodes returns the next smaller configuration that scaling.min_nodes and the
+// batch allow, with the same number of ranks per node.
+func fewerNodes(cfg config.Config) (config.Config, bool) {
+	for s := &cfg.Scaling; s.MinNodes > 0 && s.Nodes > s.MinNodes; {
+		s.Workers, s.Nodes = s.Workers-s.Workers/s.Nodes, s.Nodes-1
+		if cfg.Train.CheckBatch(s.Workers) == nil {
+			return cfg, true
+		}
+	}
+	return cfg, false
+}
+
+func checkMinNodes(cfg config.Config) error {
+	if _, ok := fewerNodes(cfg); !ok && cfg.Scaling.MinNodes > 0 && cfg.Scaling.MinNodes < cfg.Scaling.Nodes {
+		return fmt.Errorf("scaling.min_nodes: no smaller number of nodes divides the batch of %d; change train.batch or train.micro_batch", cfg.Train.Batch)
+	}
+	return nil
+}
+
+func (c *coordinator) shrink() bool {
+	cfg, ok := fewerNodes(c.spec.Config)
+	if ok {
+		b := config.Bind(&c.spec.Config)
+		c.spec.Config = cfg
+		c.spec.YAML = string(b.Marshal())
+	}
+	return ok
 }
 
 func (c *coordinator) attempt() *record.Attempt { return &c.rec.Attempts[len(c.rec.Attempts)-1] }

@@ -39,7 +39,7 @@ func (c *testCluster) PlaceNodes(_ context.Context, r launcher.Request) (all []l
 	if err != nil {
 		return nil, err
 	}
-	for i, dir := range c.dirs {
+	for i, dir := range c.dirs[:r.Nodes] {
 		local := launcher.Local{Command: []string{"sh", "-c", `cd "$0" && PATH="$0/bin:$PATH" TMPDIR="$0" exec "$1" agent`, dir, self}, Stderr: os.Stderr}
 		p, err := local.Place(r.Environment(i))
 		if err != nil {

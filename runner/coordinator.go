@@ -79,7 +79,7 @@ func newCoordinator(cfg config.Config, o Options) (*coordinator, error) {
 	if s.Cluster {
 		hostRanks /= scaling.Nodes
 	}
-	if err := cmp.Or(backend.CheckHost(scaling, hostRanks), cfg.Train.CheckBatch(scaling.Workers)); err != nil {
+	if err := cmp.Or(backend.CheckHost(scaling, hostRanks), cfg.Train.CheckBatch(scaling.Workers), checkMinNodes(cfg)); err != nil {
 		return nil, err
 	}
 	return c, c.reopen()

@@ -73,12 +73,12 @@ func runRank(ctx context.Context, s session, job *spec, out io.Writer) (err erro
 	if err := r.prepare(ctx); err != nil {
 		return err
 	}
-	r.flight.arm(r.start.Dir, r.choice.GPUs != nil)
-	defer r.flight.dumpOnPanic()
 	defer func() { err = r.failed(err) }()
 	if err := r.connect(); err != nil {
 		return err
 	}
+	r.flight.arm(r.start.Dir, r.choice.GPUs != nil)
+	defer r.flight.dumpOnPanic()
 	// A failure elsewhere must not leave this rank blocked in a collective.
 	defer context.AfterFunc(s.Context(), func() {
 		cause := context.Cause(s.Context())

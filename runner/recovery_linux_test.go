@@ -3,6 +3,7 @@ package runner
 import (
 	"bytes"
 	"context"
+	"errors"
 	"math"
 	"os"
 	"path/filepath"
@@ -16,6 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/snapshot"
 	"github.com/gofsdp/gofsdp/internal/testtier"
+	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -186,5 +188,49 @@ func TestNonFiniteGradientIsNotRetried(t *testing.T) {
 	wantError(t, err, exit.Failure, "not finite")
 	if n := len(r.Record.Attempts); n != 1 {
 		t.Errorf("%d attempts", n)
+	}
+}
+
+// TestFormat1CheckpointResumes must keep passing with the committed files, which two
+// ranks wrote from the run.yaml beside them.
+func TestFormat1CheckpointResumes(t *testing.T) {
+	t.Chdir(filepath.Join("testdata", "format1"))
+	var cfg config.Config
+	config.Bind(&cfg).LoadFile("run.yaml")
+	cfg.Run.StoragePath = t.TempDir()
+	want, _ := mustTrain(t, cfg).Record.Figures.Loss.Get()
+	cfg.Run.Checkpoint.ResumeFrom = snapshot.Name(2)
+	r := mustTrain(t, cfg).Record
+	if got, _ := r.Figures.Loss.Get(); math.Abs(got-want) > 1e-5*want || r.Attempts[0].ResumedStep != 2 {
+		t.Errorf("loss %v after %+v, want %v", got, r.Attempts, want)
+	}
+}
+
+// shrinkingCluster loses node 1 as soon as it is placed, and never gets it back.
+type shrinkingCluster struct {
+	*testCluster
+	lost bool
+}
+
+func (c *shrinkingCluster) PlaceNodes(ctx context.Context, r launcher.Request) ([]launcher.Placement, error) {
+	if c.lost && r.Nodes > 1 {
+		return nil, errors.New("need 2 nodes, found 1")
+	}
+	all, err := c.testCluster.PlaceNodes(ctx, r)
+	if err == nil && !c.lost {
+		c.lost = true
+		all[1].Kill()
+	}
+	return all, err
+}
+
+func TestRestartOnFewerNodes(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	c := &shrinkingCluster{testCluster: newTestCluster(t, "scaling.min_nodes=1", "run.failure.max_failures=1", "run.processes.kill_grace=1s")}
+	r, err := Train(t.Context(), c.cfg, Options{Placer: c})
+	must(t, err)
+	if r.Record.Mesh != record.Known("1x2") || len(r.Record.Attempts) != 3 {
+		t.Errorf("mesh %v after %+v", r.Record.Mesh, r.Record.Attempts)
 	}
 }

@@ -37,9 +37,6 @@ type savedShard struct {
 	Error string
 }
 
-// stateBytes is the size of one parameter's master weight and two moments.
-const stateBytes = 12
-
 // checkpointsFit decides whether the run saves checkpoints, given the free disk space.
 func (r *rank) checkpointsFit(free int64) (bool, error) {
 	c := r.cfg.Run.Checkpoint
@@ -50,7 +47,7 @@ func (r *rank) checkpointsFit(free int64) (bool, error) {
 	if c.ScoreAttribute != "none" {
 		count++
 	}
-	size := stateBytes * r.run.Model.Config.NumParams()
+	size := snapshot.BytesPerParameter * r.run.Model.Config.NumParams()
 	need, free := int64(count)*size+r.run.DiskBytes(), free+r.spec.CheckpointBytes
 	if need <= free {
 		return true, nil
@@ -74,7 +71,7 @@ func (r *rank) newSaver(console *train.Console) *saver {
 		_, used = gpu.Needs(r.run.Plan)
 		limit = gpu.Host
 	}
-	used += stateBytes * r.run.Model.Config.NumParams() / int64(r.start.World)
+	used += snapshot.BytesPerParameter * r.run.Model.Config.NumParams() / int64(r.start.World)
 	s.async = used*int64(r.place.HostRanks) <= limit/10*8 // leave room for the rest of the machine
 	return s
 }

@@ -2,6 +2,7 @@ package runner
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/text"
@@ -38,6 +39,9 @@ func (r *rank) connect() error {
 		}
 	case r.start.Nodes == 1 && backend.SharesMemory(r.cfg.Scaling.Transport):
 		name = "shm"
+	}
+	if r.choice.Kind == backend.Sim && !strings.Contains(name, "simulated") { // the user turned NCCL's log off
+		name += " (simulated)"
 	}
 	r.rec.Figures.Transport = record.Known(name)
 	return nil

@@ -7,6 +7,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/backend"
+	"github.com/gofsdp/gofsdp/internal/snapshot"
 	"github.com/gofsdp/gofsdp/internal/text"
 )
 
@@ -82,6 +83,9 @@ func (r *Report) writeMemory(w io.Writer) {
 		}
 	}
 	row(r.device.HostOverhead(s), "overhead: process (host, estimate)")
+	if r.cfg.Run.Checkpoint.Every != "off" {
+		row(snapshot.BytesPerParameter*r.plan.Model.NumParams()/int64(s.Workers), "checkpoint staging (host, only if it fits)")
+	}
 	if peers := r.plan.PeerWindows(r.ranksPerNode()); peers > 0 && r.device.GPUs == nil && backend.SharesMemory(s.Transport) {
 		row(peers, "mapped from other ranks (in RSS, but no extra RAM)")
 	}

@@ -69,7 +69,7 @@ var parts = map[string]part{
 	"internal/hub":     {[]string{"internal/hfcache", "internal/exit", "internal/progress"}, "it downloads files, and knows no model families"},
 
 	"internal/benchrun":   {[]string{"bench/scenario", "internal/backend"}, "it starts benchmarks, and parses no flags"},
-	"internal/planreport": {[]string{"internal/backend", "internal/hub"}, "it describes a run, and starts none"},
+	"internal/planreport": {[]string{"internal/snapshot", "internal/backend", "internal/hub"}, "it describes a run, and starts none"},
 
 	"internal/rules":    {nil, "it reads the code as text"},
 	"internal/golden":   {nil, "it reads golden files, for the tests of any part"},

@@ -26,6 +26,9 @@ const ManifestFile = "manifest.json"
 // BlockLen is the number of float32 elements that one checksum covers.
 const BlockLen = 1 << 20
 
+// BytesPerParameter is the size of a master weight and its two moments.
+const BytesPerParameter = 12
+
 // States are the prefixes of a parameter's tensors, with PyTorch's names for the moments.
 var States = [3]string{"weight/", "exp_avg/", "exp_avg_sq/"}
 

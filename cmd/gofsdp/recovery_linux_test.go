@@ -1,0 +1,77 @@
+package main
+
+import (
+	"bytes"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/gofsdp/gofsdp/internal/snapshot"
+	"github.com/gofsdp/gofsdp/internal/testtier"
+)
+
+// TestRandomKillsResumeBitIdentical kills ranks, agents and launchers of one run. It
+// saves at every step, so most kills hit a save.
+func TestRandomKillsResumeBitIdentical(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	kills := 20
+	if os.Getenv("FULL") == "1" {
+		kills = 500
+	}
+	storage, mark := t.TempDir(), markOf(t)
+	start := func(name string, settings ...string) *session {
+		args := []string{"train", "run.yaml", "--ranks", "2"}
+		for _, s := range append(settings, "run.name="+name, "run.storage_path="+storage, "train.schedule=constant", "run.processes.deadline=1m") {
+			args = append(args, "--set", s)
+		}
+		return begin(t, []string{mark}, args...)
+	}
+	random := rand.New(rand.NewPCG(1, 0))
+	committed := 0
+	for range kills {
+		s := start("killed", "run.checkpoint.every=1")
+		if committed > 0 {
+			s.until(fmt.Sprintf("resuming from step %d ", committed))
+		}
+		if committed == 0 || random.IntN(4) > 0 { // otherwise the kill hits the load
+			s.until("saving ")
+		}
+		time.Sleep(time.Duration(random.IntN(100)) * time.Millisecond)
+		pids := marked(t, mark)
+		if len(pids) != 4 {
+			t.Fatalf("processes %v\n%s", pids, &s.out)
+		}
+		syscall.Kill(pids[random.IntN(len(pids))], syscall.SIGKILL)
+		s.end()
+		await(t, "the end of all processes", func() bool { return len(marked(t, mark)) == 0 })
+		if dirs, _ := snapshot.List(filepath.Join(storage, "killed")); len(dirs) > 0 {
+			m, err := snapshot.Verify(t.Context(), dirs[0])
+			if err != nil || m.Step < committed {
+				t.Fatalf("after step %d: %v, %v", committed, m, err)
+			}
+			committed = m.Step
+		}
+	}
+	if committed == 0 {
+		t.Fatal("no checkpoint was committed")
+	}
+	var weights [2][]byte
+	for i, name := range []string{"killed", "undisturbed"} {
+		s := start(name, fmt.Sprint("train.steps=", committed+3), "run.checkpoint.allow_changes=train.steps")
+		status := s.end()
+		weights[i], _ = os.ReadFile(filepath.Join(storage, name, "model", "model.safetensors"))
+		rows, _ := os.ReadFile(filepath.Join(storage, name, "progress.csv"))
+		// One row per step, the header and the evaluation.
+		if status != 0 || len(weights[i]) == 0 || bytes.Count(rows, []byte("\n")) != committed+3+2 {
+			t.Fatalf("%s: %v\n%s%s%s", name, status, &s.out, &s.err, rows)
+		}
+	}
+	if !bytes.Equal(weights[0], weights[1]) {
+		t.Error("the final weights differ")
+	}
+}
