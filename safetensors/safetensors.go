@@ -15,6 +15,8 @@
 // order and from several goroutines, and a file appears under its name only
 // when it is complete.
 //
+// [Open] reads one file, [OpenDir] a sharded model, and [Create] writes a file.
+//
 // The package knows the format alone. It must not know models, devices, ranks
 // or how a tensor is used.
 package safetensors

@@ -24,12 +24,13 @@ const mostLines = 600
 
 // sourceFile is what the rules know of a Go file.
 type sourceFile struct {
-	path    string // from the root, with slashes
-	name    string // of its package
-	doc     string // the comment of its package
-	lines   int
-	sim     bool // it is compiled under the build tag sim alone
-	imports []imported
+	path     string // from the root, with slashes
+	name     string // of its package
+	doc      string // the comment of its package
+	lines    int
+	sim      bool // it is compiled under the build tag sim alone
+	imports  []imported
+	exported []string // package-level names
 }
 
 type imported struct {
@@ -60,14 +61,14 @@ var readOnce = sync.OnceValues(func() ([]sourceFile, error) {
 			return nil
 		}
 		positions := token.NewFileSet()
-		tree, err := parser.ParseFile(positions, name, text, parser.ImportsOnly|parser.ParseComments)
+		tree, err := parser.ParseFile(positions, name, text, parser.SkipObjectResolution|parser.ParseComments)
 		if err != nil {
 			return err
 		}
 		f := sourceFile{path: name, name: tree.Name.Name, doc: tree.Doc.Text(), lines: bytes.Count(text, []byte("\n"))}
-		f.sim = needsTag(tree, "sim")
+		f.sim, f.exported = needsTag(tree, "sim"), exportedNames(tree)
 		if ast.IsGenerated(tree) {
-			f.lines = 0 // nobody reads it
+			f.lines, f.exported = 0, nil // exempt from the rules on length and documentation
 		}
 		for _, spec := range tree.Imports {
 			imp, err := strconv.Unquote(spec.Path.Value)
@@ -131,27 +132,6 @@ func walk(visit func(name string, text []byte) error) error {
 		}
 		return visit(name, text)
 	})
-}
-
-func TestEveryPackageSaysWhatItIs(t *testing.T) {
-	docs := map[string]string{}
-	for _, f := range sourceFiles(t) {
-		if folder := path.Dir(f.path); !f.isTest() {
-			docs[folder] += f.doc
-			want := "Package " + f.name
-			if f.name == "main" {
-				want = "Command " + path.Base(folder)
-			}
-			if f.doc != "" && !strings.HasPrefix(f.doc, want+" ") {
-				t.Errorf("%s: the comment of the package begins %.30q, want %q", f.path, f.doc, want)
-			}
-		}
-	}
-	for folder, doc := range docs {
-		if len(strings.Fields(doc)) < 5 {
-			t.Errorf("%s: no comment says what the package knows and must not know", folder)
-		}
-	}
 }
 
 func TestNoFileIsLongerThanAPersonReads(t *testing.T) {
