@@ -141,7 +141,7 @@ race: need-go need-cc ## Run all tests under the race detector (slow)
 
 .PHONY: test-race
 test-race: need-go need-cc ## Run the quick tests of launcher, runner and collective under the race detector
-	$(GO_TEST) -race -short ./launcher $(wildcard ./runner) ./collective
+	$(GO_TEST) -race -short ./launcher ./runner ./collective
 
 # The cpu package's own tests cover every level in one run.
 .PHONY: test-avx2

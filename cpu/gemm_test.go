@@ -14,6 +14,7 @@ import (
 	"unsafe"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testtier"
 )
 
 // fma32 is a·b+c in fp32 with one rounding, without the instruction: the product is exact in float64,
@@ -239,6 +240,7 @@ func TestEveryElementIsOneChainOfFusedMultiplyAddsInTheOrderOfK(t *testing.T) {
 
 // Shapes that go through every loop: blocks of rows, of k, and of the columns of a bf16 result.
 func TestLargeProductsHaveTheBitsOfTheChainAtAnyThreadCount(t *testing.T) {
+	testtier.Long(t)
 	r, pools := seed(t), pools(t)
 	shapes := []struct{ m, n, k int }{{1040, 200, 1030}, {70, 33, 4200}, {1030, 2200, 2090}, {1, 1000, 5000}}
 	for _, shape := range shapes {

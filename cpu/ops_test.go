@@ -10,6 +10,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testtier"
 )
 
 func TestWhatIsNotFiniteIsNeverLost(t *testing.T) {
@@ -107,6 +108,7 @@ func attention(m optest.Memory, typ device.DType, seqs, seqLen, heads, kvHeads, 
 // Heads that are fewer than threads are cut, and what exceeds the scratch is packed again: both by other
 // code than the common case, with the same bits.
 func TestAttentionIsTheSameHoweverItIsCut(t *testing.T) {
+	testtier.Long(t)
 	rng := optest.Rand(t)
 	best := Detect()
 	for name, c := range map[string]struct {

@@ -14,6 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/cpu"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/pairwise"
+	"github.com/gofsdp/gofsdp/internal/testtier"
 )
 
 // late is a way to train whose ranks are held up in a transport.
@@ -46,6 +47,7 @@ var transports = []transport{
 const longest = 100 * time.Microsecond
 
 func TestDelaysAtEveryEdgeOfEveryTransportChangeNoBit(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	const steps = 2
 	delays := []pairwise.Factor[late]{

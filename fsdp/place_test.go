@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testtier"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -57,6 +58,7 @@ func activations(p *Plan) (sum int64) {
 // every shape that is built in, with gradients among it or not, and planning even
 // the largest takes no time that anybody would notice.
 func TestPlacesAreTightAndPlansAreQuick(t *testing.T) {
+	testtier.Long(t)
 	for _, name := range []string{"qwen2.5-7b", "qwen2.5-0.5b", "qwen3-0.6b", "smollm2-135m", "tiny"} {
 		src, err := model.Resolve(name)
 		if err != nil {

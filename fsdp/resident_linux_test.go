@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testtier"
 )
 
 // takes repeats a step and looks at what the process takes, at step 5 and at the
@@ -54,6 +55,7 @@ func resident() (bytes int64, err error) {
 
 // A leak of a few bytes an element and step would be many times these limits.
 func TestAProcessTakesThePlansMemoryAndPeersWindowsAndStaysSo(t *testing.T) {
+	testtier.Long(t)
 	big := twoBlocks(true)
 	big.Vocab, big.Hidden = 12_011, 132
 	for what, c := range map[string]struct {

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testtier"
 )
 
 // gauge is a device that notes how far into each buffer operations reach, and
@@ -204,6 +205,7 @@ func wantNone(t *testing.T, what string, allocated []uint64, runtimes uint64) {
 }
 
 func TestRanksAllocateNothingFromStepFiveOn(t *testing.T) {
+	testtier.Long(t)
 	dev, _, leave, err := inProcess(Mesh{})(0)
 	if err != nil {
 		t.Fatal(err)

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testtier"
 )
 
 // shapes are plans of every kind, with small sizes and chunks that do not
@@ -135,6 +136,7 @@ func TestAWrongAccumulateFlagIsFound(t *testing.T) {
 }
 
 func TestAnOperandAnywhereElseIsFound(t *testing.T) {
+	testtier.Long(t)
 	fields, letters := 0, 0
 	for name, p := range shapes(t) {
 		for k, prog := range p.Programs() {
@@ -230,6 +232,7 @@ func lifeOf(p *Plan, prog *Program, b device.Buf, bytes int64) life {
 }
 
 func TestTwoLivesAtOneAddressAreFound(t *testing.T) {
+	testtier.Long(t)
 	r := rand.New(rand.NewPCG(7, 8))
 	planted, gradients := 0, 0
 	for name, p := range shapes(t) {

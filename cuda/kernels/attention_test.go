@@ -10,6 +10,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testtier"
 )
 
 // attentionShape is a forward and its backward to try.
@@ -114,6 +115,7 @@ func (s attentionShape) operations(m optest.Memory) (*device.Attention, *device.
 }
 
 func TestAttentionIsRightWhereTilesEndAndDocumentsBegin(t *testing.T) {
+	testtier.Long(t)
 	for _, name := range slices.Sorted(maps.Keys(attentionShapes)) {
 		s := attentionShapes[name]
 		t.Run(name, func(t *testing.T) {
@@ -241,6 +243,7 @@ func TestAScoreOfMinusInfinityCountsForNothing(t *testing.T) {
 }
 
 func TestAStartBehindItsRowStopsAttention(t *testing.T) {
+	testtier.Long(t)
 	for _, typ := range []device.DType{device.F32, device.BF16} {
 		memory := optest.NewMemory(t, optest.Rand(t))
 		for _, size := range []int{64, 128} {

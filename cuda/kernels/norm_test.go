@@ -6,10 +6,12 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testtier"
 )
 
 // Rows of models, rows that take all warps of a block, and such as do not fit into its registers.
 func TestNormsOfRowsOfAnyWidthAreRight(t *testing.T) {
+	testtier.Long(t)
 	rng := optest.Rand(t)
 	memory := optest.NewMemory(t, rng)
 	for _, typ := range []device.DType{device.F32, device.BF16} {

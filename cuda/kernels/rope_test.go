@@ -6,10 +6,12 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testtier"
 )
 
 // Rows and heads that make several parts, the last of which is shorter, and whose key-value heads leave parts empty.
 func TestGradientsOfTheHeadsWeightsAreSummedInParts(t *testing.T) {
+	testtier.Long(t)
 	rng := optest.Rand(t)
 	memory := optest.NewMemory(t, rng)
 	for _, c := range []struct {

@@ -6,10 +6,12 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testtier"
 )
 
 // Powers of scores that are not relative to the largest would be infinite or zero.
 func TestAttentionOfLargeScoresIsFinite(t *testing.T) {
+	testtier.Long(t)
 	for _, typ := range []device.DType{device.F32, device.BF16} {
 		for _, size := range []int{64, 128} {
 			t.Run(fmt.Sprintf("%s, head %d", typ, size), func(t *testing.T) {
@@ -43,6 +45,7 @@ func TestAttentionOfLargeScoresIsFinite(t *testing.T) {
 
 // Each row has one key, at another place of tiles, whose score is above all others by more than powers can have.
 func TestTheGreatestScoreMayBeAnywhere(t *testing.T) {
+	testtier.Long(t)
 	rng := optest.Rand(t)
 	for _, typ := range []device.DType{device.F32, device.BF16} {
 		for _, size := range []int{64, 128} {

@@ -12,6 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/cuda/sim/ptx"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testtier"
 )
 
 func reduceSumOf(m optest.Memory, typ, to device.DType, n, count, in int) *device.ReduceSum {
@@ -229,6 +230,7 @@ func edges(m optest.Memory, seed func(i int) float64) map[string]device.Op {
 }
 
 func TestSumsLossAndUpdateHoldAtTheirEdges(t *testing.T) {
+	testtier.Long(t)
 	rng := optest.Rand(t)
 	memory := optest.NewMemory(t, rng)
 	ops := edges(memory, func(int) float64 { return rng.NormFloat64() })

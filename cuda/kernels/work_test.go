@@ -11,6 +11,7 @@ import (
 	"text/tabwriter"
 
 	"github.com/gofsdp/gofsdp/cuda/sim/ptx"
+	"github.com/gofsdp/gofsdp/internal/testtier"
 )
 
 var update = goflag.Bool("update", false, "write work.txt")
@@ -22,6 +23,7 @@ const counted = 0
 // tile too many, or stores in every lane what one has to. So what the kernels execute on the operations of these
 // tests is a file, and a change of a source or of the compiler shows there what it costs or saves.
 func TestKernelsDoTheWorkThatTheirTableSays(t *testing.T) {
+	testtier.Long(t)
 	work := map[string]*ptx.Stats{}
 	for _, c := range verified(t, counted, verifying) {
 		if c.traps {
