@@ -18,6 +18,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/backend"
+	"github.com/gofsdp/gofsdp/internal/testtier"
 	"github.com/gofsdp/gofsdp/train"
 )
 
@@ -147,6 +148,7 @@ func rowsOf(t *testing.T, set *data.Dataset, batch, steps int) (text []byte) {
 }
 
 func TestASideOfAComparisonTrainsAsTrainDoes(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	task, want := trainAlone(t, t.TempDir(), 4)
 	task.Work.Warm, task.Work.Timed = 2, 4
@@ -176,6 +178,7 @@ func TestASideOfAComparisonTrainsAsTrainDoes(t *testing.T) {
 }
 
 func TestAStepFromFreshWeightsIsThatOfTrain(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	task, want := trainAlone(t, t.TempDir(), 3)
 	task.Start, task.Work.Timed = "", 3
@@ -189,6 +192,7 @@ func TestAStepFromFreshWeightsIsThatOfTrain(t *testing.T) {
 }
 
 func TestCollectivesAndOperationsOfATaskHaveTheirLimits(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	s := sample(t, scenario.Task{Work: scenario.Work{Kind: scenario.Collectives, Ranks: 2, Threads: 1, Warm: 1, Timed: 3, Sizes: []int64{1}}})
 	if got, want := namesOf(s), []string{"barrier", "all-gather 1 MB", "reduce-scatter 1 MB", "all-reduce 1 MB", "broadcast 1 MB"}; !slices.Equal(got, want) {

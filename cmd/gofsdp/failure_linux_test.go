@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/testtier"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -112,6 +113,7 @@ func (f failure) late() bool { return f.moment == exporting || f.moment == endin
 // TestWhateverHappensToOneProcessEndsTheRunWithItsReason draws cases over
 // process, kind and moment, with all of the program in them.
 func TestWhateverHappensToOneProcessEndsTheRunWithItsReason(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	cases := *failureCases
 	full := os.Getenv("FULL") == "1"

@@ -19,6 +19,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/testtier"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -30,6 +31,7 @@ const wideShape = `{"model_type": "qwen2", "vocab_size": 16384, "hidden_size": 2
 
 // FULL=1 goes on to step 200.
 func TestARanksProcessTakesThePlansMemoryAndStaysSo(t *testing.T) {
+	testtier.Long(t)
 	last := 60
 	if os.Getenv("FULL") == "1" {
 		last = 200

@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/testtier"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -72,6 +73,7 @@ var allLosses = []loss{
 }
 
 func TestOverTCPWhateverIsLostEndsAllWithItsReason(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	seed, n := uint64(time.Now().UnixNano()), *losses
 	if text := os.Getenv("SEED"); text != "" {
@@ -248,6 +250,7 @@ func borrowed(t *testing.T, pid int, state string) (fds []int) {
 }
 
 func TestOverTCPWhatHappensToALinkEndsTheRunWithAReasonThatNamesTheCollective(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	const place = `^gofsdp: rank \d: .*rank \d: (all-gather|reduce-scatter|all-reduce) of .*, number \d+, waited \d.* for ranks \[\d\]: .*`
 	for what, x := range map[string]struct {
@@ -285,6 +288,7 @@ func TestOverTCPWhatHappensToALinkEndsTheRunWithAReasonThatNamesTheCollective(t 
 }
 
 func TestStrangersAtARanksPortDoNotDisturbTheRun(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	// A rank's port is open while the ranks find each other, which takes
 	// milliseconds. So one rank is made slow: the others wait for it there.
