@@ -72,6 +72,9 @@ func New(questions iter.Seq2[data.Question, error], tok *tokenizer.Tokenizer, li
 	if t.rows == 0 {
 		return nil, errors.New("the task has no rows")
 	}
+	if err := t.addPreamble(); err != nil {
+		return nil, err
+	}
 	if err := t.readChoices(); err != nil || t.MultipleChoice() {
 		return t, err
 	}

@@ -1,0 +1,45 @@
+package task
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/chat"
+)
+
+// addPreamble extends chat prompts with the text that the template puts between
+// the generation prompt and the final answer, such as Qwen3's empty think block.
+// A model trained on that text would otherwise never match an answer.
+func (t *Task) addPreamble() error {
+	if !slices.ContainsFunc(t.examples, func(x example) bool { return x.Chat }) {
+		return nil
+	}
+	template, err := chat.Load(t.tok.Dir())
+	if err != nil {
+		return err
+	}
+	preamble := answerPreamble(template)
+	for i := range t.examples {
+		if x := &t.examples[i]; x.Chat && !strings.HasSuffix(x.Prompt, preamble) {
+			x.Prompt += preamble
+			x.PromptIDs = t.tok.Encode(nil, x.Prompt)
+		}
+	}
+	return nil
+}
+
+// answerPreamble finds the preamble in a probe chat. It returns "" if the template
+// rejects the probe, or if the preamble is whitespace, which belongs to the
+// answer's first token.
+func answerPreamble(template *chat.Template) string {
+	const marker = "PROBE-ANSWER"
+	probe := []chat.Message{{Role: "user", Content: "question"}, {Role: chat.Assistant, Content: marker}}
+	prompt, promptErr := template.Render(chat.Conversation{Messages: probe[:1]}, true)
+	full, fullErr := template.Render(chat.Conversation{Messages: probe}, false)
+	reply, continues := strings.CutPrefix(full, prompt)
+	preamble, _, found := strings.Cut(reply, marker)
+	if promptErr != nil || fullErr != nil || !continues || !found || strings.TrimSpace(preamble) == "" {
+		return ""
+	}
+	return preamble
+}
