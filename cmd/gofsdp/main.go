@@ -43,7 +43,7 @@ type commands struct {
 
 	// What the launcher starts.
 	Agent agentCommand `cmd:"" help:"Join this machine to a run started with train --manual."`
-	Rank  rankCommand  `cmd:"" hidden:"" help:"A rank's part of a run: started by an agent."`
+	Rank  rankCommand  `cmd:"" hidden:"" help:"Run one rank; started by an agent."`
 }
 
 // app is what sub-commands run with.

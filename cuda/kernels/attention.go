@@ -74,7 +74,7 @@ type attentionBackwardArgs struct {
 func attentionName(kernel string, headSize int, scale float32, typ device.DType, aligned uint32) (string, error) {
 	name, err := named(fmt.Sprintf("%s_h%d", kernel, headSize), typ)
 	if headSize != 64 && headSize != 128 {
-		err = errors.Join(err, fmt.Errorf("heads of %d numbers: there are kernels for 64 and 128", headSize))
+		err = errors.Join(err, fmt.Errorf("unsupported head size %d: the GPU kernels need 64 or 128", headSize))
 	}
 	if !(scale > 0) { // the greatest score is looked for before it is scaled
 		err = errors.Join(err, fmt.Errorf("scores scaled by %v: the kernels need a positive scale", scale))

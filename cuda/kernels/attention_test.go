@@ -265,7 +265,7 @@ func TestAStartBehindItsRowStopsAttention(t *testing.T) {
 func TestAttentionRefusesByNameWhatItsKernelsCannotDo(t *testing.T) {
 	memory := optest.NewMemory(t, optest.Rand(t))
 	for want, change := range map[string]func(*attentionShape){
-		"heads of 80 numbers: there are kernels for 64 and 128": func(s *attentionShape) { s.size = 80 },
+		"unsupported head size 80: the GPU kernels need 64 or 128": func(s *attentionShape) { s.size = 80 },
 		"operands of f64": func(s *attentionShape) { s.typ = device.F64 },
 	} {
 		s := attentionShape{device.BF16, 1, 3, 2, 1, 64, one}
@@ -279,7 +279,7 @@ func TestAttentionRefusesByNameWhatItsKernelsCannotDo(t *testing.T) {
 		}
 	}
 	large := &device.AttentionBackward{Q: memory.Blank(device.BF16, 1), Seqs: 60000, SeqLen: 60000, Heads: 2, KVHeads: 1, HeadSize: 64, Scale: 1}
-	if _, err := Lower(large); err == nil || !strings.Contains(err.Error(), "more than can be counted; make the micro-batch smaller") {
+	if _, err := Lower(large); err == nil || !strings.Contains(err.Error(), "overflow the kernel's index; make the micro-batch smaller") {
 		t.Error(err)
 	}
 	forward, _ := attentionShape{device.BF16, 1, 3, 2, 1, 64, one}.operations(memory)

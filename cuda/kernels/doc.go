@@ -1,5 +1,4 @@
-// Package kernels holds the CUDA sources of the operations, the PTX that was
-// made of them, and how an operation becomes launches of them: entry point,
-// grid, and the bytes of its arguments. It is plain Go and knows no driver, so
-// that whatever can execute PTX can run it.
+// Package kernels holds the CUDA sources and their generated PTX. [Lower] turns a device
+// operation into kernel launches: entry point, grid and argument bytes. The package does
+// not use the driver, so the same launches run on a GPU and on the simulator.
 package kernels

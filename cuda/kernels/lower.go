@@ -67,7 +67,7 @@ func lower(op device.Op) ([]Launch, error) {
 	case *device.AdamW:
 		return adamW(o)
 	case *device.MatMul:
-		return nil, errors.New("it has no kernel here: matrix products are cuBLAS's")
+		return nil, errors.New("it has no kernel here: GEMMs use cuBLAS")
 	}
 	return nil, errors.New("it has no kernel")
 }

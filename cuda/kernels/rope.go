@@ -49,7 +49,7 @@ func headLanes(headSize int, typ device.DType, vector uint32) uint32 {
 // countHeads refuses what the kernels' 32-bit indices cannot count.
 func countHeads(rows, heads, kvHeads int) error {
 	if n := int64(rows) * int64(heads+kvHeads); n > math.MaxInt32 {
-		return fmt.Errorf("%d heads in %d rows are more than can be counted; make the micro-batch smaller", n, rows)
+		return fmt.Errorf("%d heads in %d rows overflow the kernel's index; make the micro-batch smaller", n, rows)
 	}
 	return nil
 }
