@@ -75,7 +75,7 @@ func (s Scaling) Check() []error {
 	}
 	// Then all groups have as many ranks on each of their nodes.
 	if row, node := o.Mesh.Along(fsdp.Within), s.Workers/s.Nodes; row%node != 0 && node%row != 0 {
-		return []error{fmt.Errorf("scaling.sharding.mesh: %v has rows of %d ranks, and each of %d nodes has %d: a node must have whole rows, or a row whole nodes", o.Mesh, row, s.Nodes, node)}
+		return []error{fmt.Errorf("scaling.sharding.mesh: %v has rows of %d ranks, and each of %d nodes has %d: one of these two sizes must divide the other", o.Mesh, row, s.Nodes, node)}
 	}
 	return nil
 }

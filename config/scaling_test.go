@@ -23,7 +23,7 @@ func TestNodesHaveEvenPartsOfTheMesh(t *testing.T) {
 		"columns of one rank":             {4, 2, "4x1", "4x1"},
 		"more nodes than ranks":           {2, 4, "", "scaling.nodes: 2 ranks cannot be divided among 4 nodes"},
 		"another mesh than ranks":         {4, 2, "2x4", "scaling.sharding.mesh: 2x4 has 8 ranks, the run has 4"},
-		"a node with a row and a half":    {12, 2, "3x4", "scaling.sharding.mesh: 3x4 has rows of 4 ranks, and each of 2 nodes has 6: a node must have whole rows, or a row whole nodes"},
+		"a node with a row and a half":    {12, 2, "3x4", "scaling.sharding.mesh: 3x4 has rows of 4 ranks, and each of 2 nodes has 6: one of these two sizes must divide the other"},
 		"a row of a node and half of one": {12, 3, "2x6", "2x6 has rows of 6 ranks, and each of 3 nodes has 4"},
 	} {
 		s := config.Scaling{Workers: x.ranks, Nodes: x.nodes, Sharding: fsdp.Sharding{Mesh: x.mesh}}

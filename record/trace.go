@@ -30,7 +30,7 @@ type Trace struct {
 }
 
 // TraceClock says in a trace's file what its times are worth.
-const TraceClock = "Times are microseconds since the origin. Each rank reads the wall clock once at startup and then uses the monotonic clock: " +
+const TraceClock = "Times are microseconds since the origin. Each rank read its machine's wall clock once, as its process began, and went on by the machine's monotonic clock: " +
 	"ranks on one machine share a timeline; other machines are aligned to the launcher's clock, to within the latency of one message."
 
 // TraceRank is a rank's part of a trace.

@@ -73,10 +73,10 @@ type NotFinite struct {
 
 func (e *NotFinite) Error() string {
 	if e.Elsewhere {
-		return fmt.Sprintf("step %d: the gradient is not finite, which another rank met first", e.Step)
+		return fmt.Sprintf("step %d: the gradient is not finite; the cause is on another rank", e.Step)
 	}
 	if e.Where == nil {
-		return fmt.Sprintf("step %d: the gradient is not finite, though no operation of a replay gave anything that is not; a sum overflowed", e.Step)
+		return fmt.Sprintf("step %d: the gradient is not finite: a sum overflowed (a replay found no operation with a non-finite output)", e.Step)
 	}
 	where := e.Where
 	if found := (*device.NotFiniteError)(nil); errors.As(where, &found) {
@@ -163,7 +163,7 @@ func (j *Job) evaluate(ctx context.Context, step, packs int, sum *Summary) error
 	if err := j.Report.Evaluated(step, ev); err != nil || sum.Finite() {
 		return err
 	}
-	return fmt.Errorf("step %d: the held-out loss is not finite, so the weights are not; lower train.lr or raise train.warmup", step)
+	return fmt.Errorf("step %d: the held-out loss is not finite: training diverged; lower train.lr or raise train.warmup", step)
 }
 
 // loop is what lasts from step to step.
@@ -177,7 +177,7 @@ type loop struct {
 func newLoop(j *Job, steps int) (*loop, error) {
 	seqs, ranks := j.Engine.Plan.Seqs, j.Engine.Plan.Mesh.Size()
 	if j.Settings.Batch%(seqs*ranks) != 0 {
-		return nil, fmt.Errorf("train.batch: %d sequences cannot be cut in micro-batches of %d for %s", j.Settings.Batch, seqs, Number(ranks, "rank"))
+		return nil, fmt.Errorf("train.batch: %d sequences cannot be split into micro-batches of %d for %s", j.Settings.Batch, seqs, Number(ranks, "rank"))
 	}
 	sampler, err := data.NewSampler(j.Train, j.Settings.Batch)
 	if err != nil {

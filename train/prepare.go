@@ -88,10 +88,10 @@ func (s Settings) CheckBatch(ranks int) error {
 // length.
 func CheckRows(seqs, seqLen int) error {
 	if seqs == 1 && seqLen > mostRows {
-		return fmt.Errorf("a sequence of %d tokens has more than the %d that can be planned; take shorter ones", seqLen, mostRows)
+		return fmt.Errorf("a sequence of %d tokens has more than the %d that a micro-batch can hold; use shorter sequences", seqLen, mostRows)
 	}
 	if seqs > mostRows/seqLen {
-		return fmt.Errorf("%d sequences of %d tokens are more at once than the %d tokens that can be planned; take fewer", seqs, seqLen, mostRows)
+		return fmt.Errorf("%d sequences of %d tokens exceed the limit of %d tokens per micro-batch; use fewer", seqs, seqLen, mostRows)
 	}
 	return nil
 }

@@ -151,7 +151,7 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 		return r, fmt.Errorf("data.vocab_size: a tokenizer of %d entries is more than the model's vocabulary of %d; lower it", w.Data.VocabSize, src.Config.Vocab)
 	}
 	if w.Data.Tokenizer == data.TokenizerTrain && weights != nil {
-		log("the weights of %s were made with another tokenizer than the one that is trained here; data.tokenizer: model takes theirs, train.weights: fresh does without them", w.Model)
+		log("the weights of %s do not match the newly trained tokenizer; set data.tokenizer: model to use their tokenizer, or train.weights: fresh", w.Model)
 	}
 	options := data.Options{Tokenizer: tok, Vocab: src.Config.Vocab, Index: w.DataIndex, Log: log}
 	if r.Data, err = data.Open(ctx, w.Data, options); err != nil {

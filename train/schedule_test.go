@@ -84,7 +84,7 @@ func TestAMicroBatchThatNoDeviceHoldsIsRefusedBeforeItIsPlanned(t *testing.T) {
 	}{
 		"many sequences":                {100_000_000, 32, 0, "train.micro_batch: "},
 		"a product beyond 64 bits":      {math.MaxInt, 2048, 0, "train.micro_batch: "},
-		"one sequence that is too long": {1, 3_000_000, 0, "data.sequence_length: a sequence of 3000000 tokens has more than the 1048576 that can be planned; take shorter ones"},
+		"one sequence that is too long": {1, 3_000_000, 0, "data.sequence_length: a sequence of 3000000 tokens has more than the 1048576 that a micro-batch can hold; use shorter sequences"},
 		"one of several, by default":    {0, 3_000_000, 0, "data.sequence_length: a sequence of 3000000 tokens "},
 		"the loss in too many pieces":   {16, 2048, 1, "train.head_rows: "},
 		"the loss a row at a time":      {2, 2048, 1, ""},

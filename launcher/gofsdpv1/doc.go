@@ -1,5 +1,5 @@
-// Package gofsdpv1 is the control plane's messages and service, generated from
-// control.proto. It knows what is said, and not who says it when.
+// Package gofsdpv1 holds the gRPC messages and services that launcher, agents and ranks
+// use, generated from control.proto.
 package gofsdpv1
 
 // The generated files are committed. Whoever changes control.proto runs go
