@@ -31,7 +31,7 @@ type Trace struct {
 
 // TraceClock says in a trace's file what its times are worth.
 const TraceClock = "Times are microseconds since the origin. Each rank read its machine's wall clock once, as its process began, and went on by the machine's monotonic clock: " +
-	"ranks on one machine share a timeline; other machines are aligned to the launcher's clock, to within the latency of one message."
+	"ranks of one machine have one time, those of several differ by as much as the machines' clocks."
 
 // TraceRank is a rank's part of a trace.
 type TraceRank struct {
