@@ -130,7 +130,7 @@ func (c *lineCounter) lineOfValue(offset int64) int {
 
 // AppendString appends s as a JSON string with only the required escapes, as
 // Python's json.dumps does with ensure_ascii=False. Invalid UTF-8 is kept.
-func AppendString(b []byte, s string) []byte {
+func AppendString[S string | []byte](b []byte, s S) []byte {
 	b = append(b, '"')
 	for i := range len(s) {
 		switch c := s[i]; {

@@ -28,7 +28,7 @@ func readParquet(r io.ReaderAt, size int64, out *emitter) error {
 			return errExpansion
 		}
 	}
-	in := parquetReader{schema: file.Schema(), groups: file.RowGroups()}
+	in := parquetReader{schema: file.Schema(), groups: file.RowGroups(), stringColumns: stringColumns(file.Schema())}
 	defer in.closeGroup()
 	for ; ; out.line++ {
 		if err := guardParquet(in.next); err == io.EOF {
@@ -69,6 +69,32 @@ type parquetReader struct {
 	pending []parquet.Row
 	values  map[string]any
 	object  []byte // the current row
+
+	stringColumns []string
+}
+
+// stringColumns returns the column names if all columns are strings, and else
+// nil. Such tables are converted without reflection.
+func stringColumns(schema *parquet.Schema) (names []string) {
+	for _, field := range schema.Fields() {
+		if !field.Leaf() || field.Repeated() || field.Type().String() != "STRING" {
+			return nil
+		}
+		names = append(names, field.Name())
+	}
+	return names
+}
+
+func appendStrings(b []byte, names []string, row parquet.Row) []byte {
+	b = append(b, '{')
+	for i, name := range names {
+		if b = appendKey(b, name); row[i].IsNull() {
+			b = append(b, "null"...)
+		} else {
+			b = AppendString(b, row[i].ByteArray())
+		}
+	}
+	return append(b, '}')
 }
 
 func (p *parquetReader) closeGroup() {
@@ -95,11 +121,16 @@ func (p *parquetReader) next() error {
 			p.closeGroup()
 		}
 	}
+	row := p.pending[0]
+	p.pending = p.pending[1:]
+	if p.stringColumns != nil {
+		p.object = appendStrings(p.object[:0], p.stringColumns, row)
+		return nil
+	}
 	clear(p.values)
-	if err := p.schema.Reconstruct(&p.values, p.pending[0]); err != nil {
+	if err := p.schema.Reconstruct(&p.values, row); err != nil {
 		return err
 	}
-	p.pending = p.pending[1:]
 	p.object = appendParquet(p.object[:0], p.values, p.schema)
 	return nil
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/klauspost/compress/gzip"
 	"github.com/klauspost/compress/zstd"
+	"github.com/parquet-go/parquet-go"
 	"golang.org/x/text/encoding/unicode"
 
 	"github.com/gofsdp/gofsdp/internal/testtier"
@@ -56,7 +57,14 @@ const (
 )
 
 func TestContainersGiveTheSameRows(t *testing.T) {
+	var table strings.Builder
+	must(0, parquet.Write(&table, []struct {
+		Text   string `parquet:"text"`
+		Absent *string
+		N      string `parquet:"n"`
+	}{{`a, "b"`, nil, "1"}, {"é; c", nil, "2"}}))
 	for name, content := range map[string]string{
+		"a.parquet":      table.String(),
 		"a.jsonl":        cleanJSONL,
 		"lines.json":     cleanJSONL,
 		"lines.txt":      cleanJSONL,
