@@ -214,8 +214,12 @@ func TestTheWheelsOfNVIDIAAreOpened(t *testing.T) {
 		t.Skip("NVIDIA's wheels are not installed; run make e2e-image")
 	}
 	r := Sources{Root: t.TempDir(), Env: func(name string) string { return map[string]string{"VIRTUAL_ENV": venv}[name] }}.Find()
+	dir, err := filepath.EvalSymlinks(venv)
+	if err != nil {
+		t.Fatal(err)
+	}
 	for _, l := range []Library{r.BLASLt, r.BLAS, r.NCCL} {
-		if !strings.Contains(l.Path, venv[3:]) || l.Version == "" || l.Problem != "" {
+		if !strings.Contains(l.Path, strings.TrimLeft(dir, "./")) || l.Version == "" || l.Problem != "" {
 			t.Errorf("%+v", l)
 		}
 		t.Logf("%s is %s", l.Name, l.Version)
