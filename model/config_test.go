@@ -212,21 +212,24 @@ func TestTransformersLoadsWhatIsWritten(t *testing.T) {
 		}
 		configs[name] = string(parsed.JSON())
 	}
+	// One Python process for all configurations: importing transformers takes seconds.
+	dirs, args := map[string]string{}, []string{"-c", `
+import sys, transformers
+for path in sys.argv[1:]:
+    transformers.AutoConfig.from_pretrained(path).save_pretrained(path)
+`}
 	for name, text := range configs {
-		dir := t.TempDir()
-		if err := os.WriteFile(dir+"/config.json", []byte(text), 0o644); err != nil {
+		dirs[name] = t.TempDir()
+		if err := os.WriteFile(dirs[name]+"/config.json", []byte(text), 0o644); err != nil {
 			t.Fatal(err)
 		}
-		out, err := exec.Command(python, "-c", `
-import sys, transformers
-c = transformers.AutoConfig.from_pretrained(sys.argv[1])
-c.save_pretrained(sys.argv[1])
-`, dir).CombinedOutput()
-		if err != nil {
-			t.Errorf("%s: %v\n%s", name, err, out)
-			continue
-		}
-		saved, err := os.ReadFile(dir + "/config.json")
+		args = append(args, dirs[name])
+	}
+	if out, err := exec.Command(python, args...).CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	for name, text := range configs {
+		saved, err := os.ReadFile(dirs[name] + "/config.json")
 		if err != nil {
 			t.Fatal(err)
 		}
