@@ -47,6 +47,9 @@ type Job struct {
 	// OnReport is called with what ranks report, in each rank's order, and
 	// never twice at once. It may be nil, and must not block for long.
 	OnReport func(rank int, kind, text string)
+	// OnEnd, if set, gets the outcome before Run waits for uploads and output, which a
+	// hung disk can block.
+	OnEnd func(Outcome)
 }
 
 // Outcome is how a run ended.
@@ -133,7 +136,11 @@ func Run(ctx context.Context, job Job) (Outcome, error) {
 	}()
 	g := newGang(&job, known, service.tokens)
 	g.status = func(line string) { printer.lines <- printedLine{rank: -1, text: []byte(line)} }
-	return g.run(ctx, service.events), nil
+	outcome := g.run(ctx, service.events)
+	if job.OnEnd != nil {
+		job.OnEnd(outcome)
+	}
+	return outcome, nil
 }
 
 // exitCodeOf returns the exit code of a run whose context ended by a cause.

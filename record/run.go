@@ -35,6 +35,7 @@ type Run struct {
 	Figures    Figures           `json:"figures"`
 
 	Resumable          bool        `json:"resumable,omitempty"`                 // training is unfinished, and the same run.name continues it
+	ExportedStep       int         `json:"exported_step,omitempty"`             // the step of the latest export
 	SharedStorage      Value[bool] `json:"shared_storage,omitzero"`             // all nodes could write to the run directory
 	InfrastructureOnly bool        `json:"infrastructure_check_only,omitempty"` // the tokens were random
 	Task               *Task       `json:"task,omitempty"`

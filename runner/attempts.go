@@ -3,6 +3,7 @@ package runner
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -21,6 +22,7 @@ const restartPause = time.Second
 // run makes attempts until one ends for a reason that a restart cannot fix.
 func (c *coordinator) run(ctx context.Context) error {
 	limit := c.spec.Config.Run.Failure.MaxFailures
+	var cause error // of the last restart
 	for failures := 1; ; failures++ {
 		err := c.runAttempt(ctx)
 		for failures > 1 && exit.Code(ctx, err) == exit.NoResources && c.shrink() {
@@ -29,6 +31,12 @@ func (c *coordinator) run(ctx context.Context) error {
 			err = c.runAttempt(ctx)
 		}
 		code := exit.Code(ctx, err)
+		if code == exit.NoResources && cause != nil {
+			return fmt.Errorf("%s; the restart failed: %w", oneLine(cause), err)
+		}
+		if cause = err; errors.Is(err, errLauncherBlocked) {
+			return err
+		}
 		if code != exit.Hung && code != exit.Lost || ctx.Err() != nil || limit >= 0 && failures > limit || !c.rec.Resumable {
 			return err
 		}

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -135,6 +134,9 @@ func (c *coordinator) handle(rank int, e event) error {
 		return c.writeRecord()
 	case e.Shard != nil:
 		c.collectShard(e.Shard)
+	case e.Exported:
+		c.dir.removeExportsUpTo(c.rec.ExportedStep)
+		_ = c.writeRecord() // finish writes it again, with the reserved space
 	case e.Started:
 		return c.startMetrics()
 	case e.Step != nil:
@@ -150,6 +152,7 @@ func (c *coordinator) adopt(r record.Run) {
 	own := c.rec
 	r.Format, r.Gofsdp, r.Command, r.Host, r.ConfigHash = own.Format, own.Gofsdp, own.Command, own.Host, own.ConfigHash
 	r.Started, r.Ended, r.Outcome, r.Attempts = own.Started, own.Ended, own.Outcome, own.Attempts
+	r.ExportedStep = cmp.Or(r.ExportedStep, own.ExportedStep)
 	*c.rec = r
 }
 
@@ -161,7 +164,7 @@ func (c *coordinator) startMetrics() (err error) {
 	if c.dir == nil {
 		err = c.createDir()
 	} else {
-		err = cmp.Or(err, setAside(c.dir.ModelDir(), c.dir.previousModel()), c.writeConfig())
+		err = cmp.Or(err, c.dir.setExportAside(c.rec.ExportedStep), c.writeConfig())
 	}
 	for _, dir := range c.damaged {
 		err = cmp.Or(err, setAside(dir, dir+".damaged"))
@@ -188,7 +191,7 @@ func (c *coordinator) reporters() (all train.Reporters) {
 // finish records how the run ended. A run that was rejected or interrupted before
 // training leaves no directory, so its name stays free, unless NCCL's logs explain why.
 func (c *coordinator) finish(ctx context.Context, err error) (Result, error) {
-	if c.dir == nil {
+	if errors.Is(err, errLauncherBlocked) || c.dir == nil {
 		return Result{}, err
 	}
 	defer c.dir.release()
@@ -207,10 +210,7 @@ func (c *coordinator) finish(ctx context.Context, err error) (Result, error) {
 		err = errors.Join(err, c.metrics.Close())
 		c.mergeTrace()
 	}
-	if _, missing := os.Stat(c.dir.ModelDir()); missing == nil {
-		os.RemoveAll(c.dir.previousModel())
-	}
-	if saved, _ := snapshot.List(c.dir.Path()); len(saved) > 0 && c.rec.Resumable && (code == exit.Lost || code == exit.Hung) {
+	if saved, _ := snapshot.List(c.dir.Path()); len(saved) > 0 && c.rec.Resumable && (code == exit.Lost || code == exit.Hung || code == exit.NoResources) {
 		fmt.Fprintf(c.options.Stdout, "to resume from %s, repeat the command with run.name set to %q\n", saved[0], filepath.Base(c.dir.Path()))
 	}
 	if flights, _ := c.dir.ReadFlights(); len(flights) > 0 && !c.inProcess() {

@@ -5,9 +5,11 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"sync"
+	"time"
 
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/launcher"
@@ -52,11 +54,15 @@ func (c *coordinator) launch(ctx context.Context) error {
 			}
 		}
 	})
-	outcome, err := launcher.Run(ctx, job)
-	close(reports)
-	writer.Wait()
-	if err = cmp.Or(err, recordErr); err != nil || outcome.Code == 0 {
+	outcome, err := runJob(ctx, job, func() {
+		close(reports)
+		writer.Wait()
+	})
+	if err != nil {
 		return err
+	}
+	if recordErr != nil || outcome.Code == 0 {
+		return recordErr
 	}
 	if cause := context.Cause(ctx); cause != nil && outcome.Reason == cause.Error() {
 		return exit.WithCode(cause, outcome.Code)
@@ -67,6 +73,37 @@ func (c *coordinator) launch(ctx context.Context) error {
 		errs = append(errs, errors.New(message))
 	}
 	return exit.WithCode(cmp.Or(errors.Join(errs...), errors.New(outcome.Reason)), outcome.Code)
+}
+
+// errLauncherBlocked means that a goroutine still owns the coordinator's state.
+var errLauncherBlocked = errors.New("the launcher is blocked writing the run directory or its output; check the disk of run.storage_path")
+
+// runJob runs job and then flush. Once the ranks have failed, it waits at most the stall
+// timeout for pending writes: a hung disk may be the reason.
+func runJob(ctx context.Context, job launcher.Job, flush func()) (launcher.Outcome, error) {
+	var outcome launcher.Outcome
+	var err error
+	ended, done := make(chan launcher.Outcome, 1), make(chan struct{})
+	job.OnEnd = func(o launcher.Outcome) { ended <- o }
+	go func() {
+		defer close(done)
+		outcome, err = launcher.Run(ctx, job)
+		flush()
+	}()
+	var failure launcher.Outcome
+	var timeout <-chan time.Time
+	for {
+		select {
+		case <-done:
+			return outcome, err
+		case failure = <-ended:
+			if failure.Code != 0 && job.StallTimeout > 0 {
+				timeout = time.After(job.StallTimeout)
+			}
+		case <-timeout:
+			return failure, exit.WithCode(fmt.Errorf("%s; %w", failure.Reason, errLauncherBlocked), exit.Hung)
+		}
+	}
 }
 
 func (c *coordinator) job() (job launcher.Job, err error) {

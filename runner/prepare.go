@@ -16,9 +16,9 @@ import (
 
 // inputs identifies what a node's first rank has read.
 type inputs struct {
-	Config, Weights, Data string // digests
-	DataIndex             []byte // lets the node's other ranks open the token cache
-	Checkpoints           bool   // rank 0's decision to save them
+	Config, Weights, Data, Task string // digests
+	DataIndex                   []byte // lets the node's other ranks open the token cache
+	Checkpoints                 bool   // rank 0's decision to save them
 }
 
 // prepare downloads, tokenizes and validates the inputs. Each node's first rank does
@@ -122,7 +122,7 @@ func (r *rank) prepareNode(ctx context.Context, work train.Work) (in inputs, err
 	if r.run, err = train.Check(ctx, work, r.place, r.backend.Device.Info(), logf); err != nil {
 		return in, err
 	}
-	in = inputs{Data: r.run.Data.Fingerprint, DataIndex: r.run.Data.Index()}
+	in = inputs{Data: r.run.Data.Fingerprint, Task: r.run.TaskDigest(), DataIndex: r.run.Data.Index()}
 	if r.spec.Cluster && r.start.Nodes > 1 {
 		in.Config, in.Weights, err = r.run.ModelDigests(ctx)
 	}
@@ -138,6 +138,7 @@ func (r *rank) compareInputs(all []inputs) error {
 			{"model: config.json differs", in.Config, first.Config},
 			{"model: the weights differ", in.Weights, first.Weights},
 			{"data.path: the dataset or its tokenizer differs", in.Data, first.Data},
+			{"train.task.path: the task differs", in.Task, first.Task},
 		} {
 			if d.got != d.want {
 				return fmt.Errorf("%s between %s and %s (%.19s, %.19s); put the same files on all nodes",

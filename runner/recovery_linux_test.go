@@ -234,3 +234,40 @@ func TestRestartOnFewerNodes(t *testing.T) {
 		t.Errorf("mesh %v after %+v", r.Record.Mesh, r.Record.Attempts)
 	}
 }
+
+func TestResumeKeepsExportsWithoutCheckpoint(t *testing.T) {
+	cfg := testConfig(t, newInputs(t), "train.steps=6", "run.checkpoint.every=off")
+	interruptAt(t, cfg, 2)
+	_, err := Train(t.Context(), cfg, Options{})
+	wantError(t, err, exit.Usage, "has a model but no checkpoint")
+
+	cfg.Run.Name, cfg.Run.Checkpoint.Every = "second", "auto"
+	interruptAt(t, cfg, 1)
+	cfg.Run.Checkpoint.Every = "off"
+	want := weightsOf(t, interruptAt(t, cfg, 4))
+	dir := interruptAt(t, cfg, 2).Dir
+	if readFile(t, dir, "model.step_4", "model.safetensors") != want {
+		t.Error("the export of step 4 changed")
+	}
+	must(t, os.RemoveAll(filepath.Join(dir, "logs")))
+	mustTrain(t, cfg)
+	if left, _ := filepath.Glob(filepath.Join(dir, "model.*")); len(left) > 0 {
+		t.Errorf("superseded exports remain: %v", left)
+	}
+}
+
+func TestDamagedMetricsRejectResumeBeforeTraining(t *testing.T) {
+	cfg := testConfig(t, newInputs(t))
+	writeFile(t, filepath.Join(interruptAt(t, cfg, 1).Dir, "progress.csv"), "edited\n")
+	cfg.Scaling.Workers = 2
+	_, err := Train(t.Context(), cfg, Options{Reporter: onStep(func(int) error { t.Error("it trained"); return nil })})
+	wantError(t, err, exit.Usage, "progress.csv: unexpected columns")
+}
+
+func TestBlockedLauncherStillExits(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	cfg := testConfig(t, newInputs(t), "scaling.num_workers=2", "train.lr=1e30", "run.processes.stall_timeout=8s")
+	_, err := Train(t.Context(), cfg, Options{Reporter: onStep(func(int) error { select {} })})
+	wantError(t, err, exit.Hung, "not finite.*the launcher is blocked")
+}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
 	"path/filepath"
 	"reflect"
 	"regexp"
@@ -91,6 +92,11 @@ func (c *coordinator) chooseCheckpoint(ctx context.Context) (err error) {
 			return err
 		}
 	}
+	if c.previous != nil {
+		if err := c.checkReopened(len(own) > 0); err != nil {
+			return err
+		}
+	}
 	candidates, from := own, cfg.Run.Checkpoint.ResumeFrom
 	switch {
 	case len(own) > 0 && from != "":
@@ -99,15 +105,11 @@ func (c *coordinator) chooseCheckpoint(ctx context.Context) (err error) {
 		if candidates, err = snapshot.Find(from); err != nil {
 			return fmt.Errorf("run.checkpoint.resume_from: %w", err)
 		}
-	case len(own) == 0 && c.previous != nil:
-		var was config.Config
-		config.Bind(&was).LoadFile(c.dir.ConfigFile())
-		return compareSettings(cfg, trainingSettings(was), c.dir.ConfigFile())
 	}
 	for i, dir := range candidates {
 		if s.Resume, err = snapshot.Verify(ctx, dir); err == nil {
 			if len(own) > 0 {
-				c.damaged, s.CheckpointBytes = own[:i], int64(len(own)-i)*s.Resume.Bytes()
+				c.damaged, s.CheckpointBytes = own[:i], int64(len(own))*s.Resume.Bytes()
 			}
 			s.ResumeDir = dir
 			s.ResumeModel, err = snapshot.Model(dir)
@@ -122,6 +124,19 @@ func (c *coordinator) chooseCheckpoint(ctx context.Context) (err error) {
 		c.warnf("%s; using the previous checkpoint", oneLine(err))
 	}
 	return nil
+}
+
+// checkReopened rejects a resume that would lose the run's results, before any rank starts.
+func (c *coordinator) checkReopened(hasCheckpoint bool) error {
+	if hasCheckpoint {
+		return train.CheckMetrics(c.dir.Dir)
+	}
+	if _, err := os.Stat(c.dir.ModelDir()); err == nil {
+		return fmt.Errorf("run.name: %s has a model but no checkpoint to resume from; choose another name, and set model to %s to train it further", c.dir.Path(), c.dir.ModelDir())
+	}
+	var was config.Config
+	config.Bind(&was).LoadFile(c.dir.ConfigFile())
+	return compareSettings(&c.spec.Config, trainingSettings(was), c.dir.ConfigFile())
 }
 
 // summary returns the progress at which an attempt starts.

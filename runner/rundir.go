@@ -8,6 +8,8 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
+	"strings"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -111,6 +113,7 @@ var errLocked = errors.New("another launcher is running it; stop that one or cho
 
 // acquire takes the run's lock, which the kernel releases if the launcher dies.
 func (d *runDir) acquire() (err error) {
+	os.Mkdir(d.LogsDir(), 0o777) // the user may have deleted the logs
 	if d.lock, err = os.OpenFile(filepath.Join(d.LogsDir(), "launcher.lock"), os.O_RDWR|os.O_CREATE, 0o666); err == nil {
 		err = unix.Flock(int(d.lock.Fd()), unix.LOCK_EX|unix.LOCK_NB)
 	}
@@ -147,8 +150,22 @@ func (d *runDir) reserve() error {
 	return record.WriteFileAtomic(d.reserveFile(), make([]byte, reserveBytes), 0o600)
 }
 
-// previousModel holds an earlier attempt's export until a new one exists.
-func (d *runDir) previousModel() string { return d.ModelDir() + ".previous" }
+// earlierExport, followed by its step, names the export of an earlier attempt.
+const earlierExport = "model.step_"
+
+func (d *runDir) setExportAside(step int) error {
+	return setAside(d.ModelDir(), filepath.Join(d.Path(), fmt.Sprint(earlierExport, step)))
+}
+
+// removeExportsUpTo removes the earlier exports that one of this step supersedes.
+func (d *runDir) removeExportsUpTo(step int) {
+	names, _ := fs.Glob(os.DirFS(d.Path()), earlierExport+"*")
+	for _, name := range names {
+		if n, err := strconv.Atoi(strings.TrimPrefix(name, earlierExport)); err == nil && n > 0 && n <= step {
+			os.RemoveAll(filepath.Join(d.Path(), name))
+		}
+	}
+}
 
 // setAside renames path, if it exists, replacing the target.
 func setAside(path, to string) error {

@@ -49,6 +49,9 @@ func (r *rank) checkpointsFit(free int64) (bool, error) {
 	}
 	size := snapshot.BytesPerParameter * r.run.Model.Config.NumParams()
 	need, free := int64(count)*size+r.run.DiskBytes(), free+r.spec.CheckpointBytes
+	if r.spec.CheckpointBytes == 0 {
+		need += r.run.DiskBytes() // an interrupted run's export stays until the final one
+	}
 	if need <= free {
 		return true, nil
 	}
@@ -208,7 +211,9 @@ func (c *coordinator) collectShard(shard *savedShard) {
 		}
 	}
 	staging := filepath.Join(c.dir.Path(), snapshot.StagingName(m.Step, c.attempt().Number))
-	if err == nil && c.metrics != nil {
+	if c.metrics == nil {
+		err = errors.New("its metrics are not recorded")
+	} else if err == nil {
 		err = c.metrics.Sync() // a resumed run must find the metrics of all saved steps
 	}
 	if err == nil {

@@ -41,13 +41,14 @@ type session interface {
 // event is a report from a rank to the launcher. Only Node, Shard and Errors come
 // from ranks other than 0.
 type event struct {
-	Node    *record.Node      `json:",omitempty"`
-	Record  *record.Run       `json:",omitempty"` // the ranks' part of run.json
-	Started bool              `json:",omitempty"` // all checks have passed and step 1 is next
-	Step    *train.StepReport `json:",omitempty"`
-	Eval    *evaluation       `json:",omitempty"`
-	Shard   *savedShard       `json:",omitempty"`
-	Errors  []string          `json:",omitempty"` // the rank's input errors
+	Node     *record.Node      `json:",omitempty"`
+	Record   *record.Run       `json:",omitempty"` // the ranks' part of run.json
+	Started  bool              `json:",omitempty"` // all checks have passed and step 1 is next
+	Step     *train.StepReport `json:",omitempty"`
+	Eval     *evaluation       `json:",omitempty"`
+	Exported bool              `json:",omitempty"` // the model is in the run directory
+	Shard    *savedShard       `json:",omitempty"`
+	Errors   []string          `json:",omitempty"` // the rank's input errors
 }
 
 // evaluation carries floats as bits, because JSON has no NaN.

@@ -66,7 +66,6 @@ func (r *rank) train(ctx context.Context) (err error) {
 	if sum.Interrupted {
 		return stopCause(ctx)
 	}
-	r.rec.Resumable = false
 	if err = r.assess(ctx, sum); errors.Is(err, context.Canceled) {
 		return stopCause(ctx)
 	}
@@ -107,6 +106,10 @@ func (r *rank) export(sum train.Summary, err error) error {
 	if sum.Steps > 0 && sum.Finite() && r.inLockstep(err) {
 		where = "the weights are in " + r.resultDir().ModelDir()
 		exportErr := r.session.export(r.run)
+		if exportErr == nil { // reported at once, so that a later failure cannot restart a finished run
+			r.rec.ExportedStep, r.rec.Resumable = sum.Steps, err != nil || sum.Interrupted
+			exportErr = r.send(event{Record: &r.rec, Exported: true})
+		}
 		if exportErr == nil { // no rank may report err, and so abort the run, before the commit
 			exportErr = r.place.Meet()
 		}

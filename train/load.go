@@ -3,6 +3,7 @@ package train
 import (
 	"cmp"
 	"context"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 
@@ -61,4 +62,12 @@ func (r *Run) ModelDigests(ctx context.Context) (architecture, weights string, e
 		weights, err = r.weights.Digest(ctx)
 	}
 	return record.Hash(encoded), weights, err
+}
+
+// TaskDigest identifies the rows of train.task, and is empty without a task.
+func (r *Run) TaskDigest() string {
+	if r.task == nil {
+		return ""
+	}
+	return hex.EncodeToString(r.task.Fingerprint())
 }

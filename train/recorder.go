@@ -68,6 +68,15 @@ func ResumeRecorder(dir *record.Dir, began time.Time, config any, done Summary) 
 	return r, nil
 }
 
+// CheckMetrics returns an error if ResumeRecorder could not continue dir's metrics.
+func CheckMetrics(dir *record.Dir) error {
+	p, err := dir.RewindProgress(math.MaxInt, func(record.Metrics) error { return nil }, columns...)
+	if err != nil {
+		return err
+	}
+	return p.Close()
+}
+
 // Sync makes progress.csv durable.
 func (r *Recorder) Sync() error { return r.progress.Sync() }
 

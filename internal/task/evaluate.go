@@ -35,7 +35,7 @@ type answer struct {
 // rank, all return a context error. log receives occasional progress lines.
 func (t *Task) Evaluate(ctx context.Context, e *fsdp.Engine, log func(string, ...any)) (*Outcome, error) {
 	g := &group{Engine: e, log: log, lastLog: time.Now()}
-	hash := float64(binary.LittleEndian.Uint32(t.fingerprint()))
+	hash := float64(binary.LittleEndian.Uint32(t.Fingerprint()))
 	if g.any(g.broadcast(0, hash) != hash) {
 		g.fail(errors.New("the task's examples differ between ranks; put the same file on every node"))
 	}

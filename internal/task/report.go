@@ -23,7 +23,7 @@ func (t *Task) String() string {
 // Result builds the record of an evaluation. before may be nil.
 func (t *Task) Result(before, after *Outcome, minAccuracy float64) *record.Task {
 	r := &record.Task{
-		Metric: "exact_match", Fingerprint: hex.EncodeToString(t.fingerprint()), Examples: len(t.examples),
+		Metric: "exact_match", Fingerprint: hex.EncodeToString(t.Fingerprint()), Examples: len(t.examples),
 		MajorityBaseline: t.majorityBaseline(), Score: after.Score(), MinAccuracy: minAccuracy,
 	}
 	if t.MultipleChoice() {

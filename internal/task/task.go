@@ -123,7 +123,7 @@ func (t *Task) MaxID() (id int32) {
 	return id
 }
 
-func (t *Task) fingerprint() []byte {
+func (t *Task) Fingerprint() []byte {
 	h := sha256.New()
 	for _, x := range t.examples {
 		fmt.Fprintln(h, x.PromptIDs, x.Answer, x.choices)
