@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/gofsdp/gofsdp/internal/exit"
@@ -23,7 +23,8 @@ const (
 
 // Placer is a [launcher.ClusterPlacer] that runs each agent as a Ray job pinned
 // to its own node. The Jobs API has no gang scheduling, so the placer submits
-// nothing until enough nodes are free. A Placer must not be copied after use.
+// nothing until enough nodes are free. It serves one run, whose attempts call
+// PlaceNodes one after another.
 type Placer struct {
 	Client     *Client
 	ID         string // prefix of the agents' submission IDs; must be unique in the cluster
@@ -34,7 +35,9 @@ type Placer struct {
 	Device      string
 	CPUsPerRank int // reserved when GPUs are not; 0 means 1
 
-	attempts atomic.Int32
+	attempts  int
+	previous  []string // the last attempt's jobs that may still be running
+	avoidHead bool     // the first attempt used only workers, so a restart waits for new ones
 }
 
 // PlaceNodes waits for nodes until ctx ends, then submits the agents. The
@@ -47,11 +50,14 @@ func (p *Placer) PlaceNodes(ctx context.Context, r launcher.Request) ([]launcher
 	if err != nil {
 		return nil, err
 	}
-	attempt := p.attempts.Add(1)
+	if p.attempts++; p.attempts == 1 {
+		p.avoidHead = !slices.ContainsFunc(nodes, isHead)
+	}
 	placements, errs := make([]launcher.Placement, len(nodes)), make([]error, len(nodes))
 	var submits sync.WaitGroup
 	for i, n := range nodes {
-		spec := p.agentSpec(fmt.Sprintf("%s-a%d-n%d", p.ID, attempt, i), n, d, r.Environment(i))
+		spec := p.agentSpec(fmt.Sprintf("%s-a%d-n%d", p.ID, p.attempts, i), n, d, r.Environment(i))
+		p.previous = append(p.previous, spec.ID)
 		r.Status(fmt.Sprintf("node %d: reserving %s on %s as Ray job %s", i, d.perNode(), n.IP, spec.ID))
 		submits.Go(func() {
 			if err := p.Client.Submit(ctx, spec); err != nil {
@@ -78,7 +84,7 @@ func (p *Placer) waitForNodes(ctx context.Context, r launcher.Request) ([]node, 
 	missing := "no response from the Ray dashboard at " + p.Client.Address
 	var reported time.Time
 	for {
-		state, err := p.Client.state(ctx)
+		state, err := p.candidates(ctx)
 		if err == nil {
 			d := p.demand(r, state)
 			var nodes []node
@@ -103,6 +109,27 @@ func (p *Placer) waitForNodes(ctx context.Context, r launcher.Request) ([]node, 
 		}
 	}
 }
+
+// candidates returns the cluster's state once the last attempt's agents have ended.
+// Ray lists a lost node as alive for up to a minute, and its job as running for
+// just as long.
+func (p *Placer) candidates(ctx context.Context) (clusterState, error) {
+	for ; len(p.previous) > 0; p.previous = p.previous[1:] {
+		switch job, err := p.Client.Job(ctx, p.previous[0]); {
+		case err != nil && statusCode(err) != http.StatusNotFound:
+			return clusterState{}, fmt.Errorf("querying Ray job %s: %w", p.previous[0], err)
+		case job.Status == Running:
+			return clusterState{}, fmt.Errorf("job %s of the last attempt has not yet ended in Ray", p.previous[0])
+		}
+	}
+	state, err := p.Client.state(ctx)
+	if p.avoidHead {
+		state.nodes = slices.DeleteFunc(state.nodes, isHead)
+	}
+	return state, err
+}
+
+func isHead(n node) bool { return n.Head }
 
 func (p *Placer) demand(r launcher.Request, state clusterState) demand {
 	if auto := p.Device == "" || p.Device == "auto"; p.Device == "cpu" || auto && !state.hasGPUs() {

@@ -139,6 +139,28 @@ func TestPlacerWaitsForLateNode(t *testing.T) {
 	})
 }
 
+func TestRestartWaitsForReplacementNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, d, r := newPlacer(head, worker("a", 0), worker("b", 0))
+		d.job = `{"status":"RUNNING"}`
+		time.AfterFunc(time.Minute, func() { d.change(func() { d.nodes[2].State, d.job = "DEAD", `{"status":"FAILED"}` }) })
+		time.AfterFunc(2*time.Minute, func() { d.change(func() { d.nodes = append(d.nodes, worker("c", 0)) }) })
+		for range 2 {
+			placements, err := p.PlaceNodes(t.Context(), r)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, placement := range placements {
+				placement.Kill()
+				<-placement.Ended()
+			}
+		}
+		if got := d.submitted["run-a2-n1"].Resources; got["node:c"] == 0 {
+			t.Errorf("node 1 of the second attempt is pinned to %v, want node c", got)
+		}
+	})
+}
+
 func TestFailedSubmissionStopsAllAgents(t *testing.T) {
 	p, d, r := newPlacer(worker("a", 4), worker("b", 4))
 	d.reject = "run-a1-n1"
