@@ -186,6 +186,21 @@ e2e-image: build .venv/image/ready ## Test loading the real cuBLAS and NCCL from
 	GOFSDP_LIBNCCL="$$site/nvidia/nccl/lib/libnccl.so.2" $(GO_TEST) -count=1 -run 'TheReal' ./nccl; \
 	GOFSDP_LIBCUBLAS="$$site/nvidia/cu13/lib/libcublas.so.13" $(GO_TEST) -count=1 -run 'TheRealCuBLAS|TheWheelsOfNVIDIA' ./cuda
 
+.PHONY: e2e-ray
+e2e-ray: build build-sim .venv/ray/ready .venv/model/ready .cache/smollm2/ready ## Train and inject failures on a real three-node Ray cluster (root, iproute2, Python, network once)
+	GOFSDP_RAY_VENV=$(CURDIR)/.venv/ray GOFSDP_RAY_MODEL=$(CURDIR)/.cache/smollm2 GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python \
+		$(GO_TEST) -count=1 -timeout=30m ./e2e/ray $(ARGS)
+
+.PHONY: bench-ray
+bench-ray: build .venv/peers/ready ## Measure submit to first step against Ray Train, and launcher memory (root, iproute2, Python, 16 GB of memory)
+	GOFSDP_RAY_VENV=$(CURDIR)/.venv/peers go test -timeout=60m -run '^$$' -bench SubmitToFirstStep -benchtime=5x ./e2e/ray $(ARGS)
+	GOFSDP_RAY_VENV=$(CURDIR)/.venv/peers go test -timeout=60m -run '^$$' -bench LauncherMemory -benchtime=1x ./e2e/ray
+
+.cache/smollm2/ready: | .venv/model/ready
+	HF_HUB_DISABLE_TELEMETRY=1 .venv/model/bin/python -c 'import sys, huggingface_hub as hub; hub.snapshot_download(sys.argv[1], local_dir="$(@D)", allow_patterns=sys.argv[2:])' \
+		HuggingFaceTB/SmolLM2-135M-Instruct config.json generation_config.json model.safetensors tokenizer.json tokenizer_config.json
+	@touch $@
+
 .PHONY: test-tokenizer
 test-tokenizer: need-go ## Compare the tokenizer with Qwen's real vocabulary (network, Python, npm)
 	tools/golden/tokenizer/qwen.sh .cache/qwen

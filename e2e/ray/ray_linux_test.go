@@ -1,0 +1,93 @@
+package e2e
+
+import (
+	"encoding/json"
+	"net/http"
+	"os"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/gofsdp/gofsdp/internal/hub/hubtest"
+	"github.com/gofsdp/gofsdp/internal/testcluster"
+)
+
+// suite is a cluster with a model hub, and a user's project on the client.
+type suite struct {
+	*cluster
+	hub    hubtest.Hub
+	smolLM string // directory with the real model's files
+}
+
+// TestRay shares one cluster among its subtests, each of which can run alone.
+func TestRay(t *testing.T) {
+	s := &suite{smolLM: requireEnv(t, "GOFSDP_RAY_MODEL"), cluster: startCluster(t)}
+	s.writeProject(t)
+	s.serveHub(t)
+
+	// This run spends a minute waiting for its slow node, so others overlap with it.
+	var slow sync.WaitGroup
+	slow.Go(func() { t.Run("SmolLM2WithSlowNode", s.smolLM2WithSlowNode) })
+	t.Run("EightSimulatedGPUs", s.eightSimulatedGPUs)
+	t.Run("RayJobSubmit", s.rayJobSubmit)
+	t.Run("BadClientInput", s.badClientInput)
+	t.Run("BadClusterInput", s.badClusterInput)
+	slow.Wait()
+
+	t.Run("JobCommands", s.jobCommands)
+	t.Run("StopFromRay", s.stopFromRay)
+	t.Run("KilledRank", s.killedRank)
+	t.Run("Partition", s.partition)
+	// The rest destroy nodes.
+	t.Run("ReplacedPod", s.replacedPod)
+	t.Run("KilledPod", s.killedPod)
+	t.Run("DeadHead", s.deadHead)
+}
+
+// writeProject gives the client the configs, and the license's paragraphs as training text.
+func (c *cluster) writeProject(t testing.TB) {
+	check(t, os.CopyFS(c.client.Path("/root/project"), os.DirFS("testdata")))
+	var rows strings.Builder
+	for paragraph := range strings.SplitSeq(readFile(t, "../../LICENSE"), "\n\n") {
+		if words := strings.Fields(paragraph); len(words) > 10 {
+			check(t, json.NewEncoder(&rows).Encode(map[string]string{"text": strings.Join(words, " ")}))
+		}
+	}
+	writeFile(t, c.client, "/root/project/text.jsonl", rows.String())
+	writeFile(t, c.client, "/root/project/.git/HEAD", "not uploaded")
+	writeFile(t, c.client, "/root/project/runs/old/run.json", "not uploaded")
+}
+
+// serveHub serves SmolLM2 to holders of the pods' token, and to worker 1 a minute late.
+func (s *suite) serveHub(t *testing.T) {
+	_, err := s.hub.Add("HuggingFaceTB/SmolLM2-135M-Instruct", s.smolLM, hubToken)
+	check(t, err)
+	_, err = s.hub.Add("example/gated", "testdata/qwen", "another token")
+	check(t, err)
+	listener, err := s.network.Listen(testcluster.BridgeIP + ":80")
+	check(t, err)
+	slowNode := s.workers[1].IP + ":"
+	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasPrefix(r.RemoteAddr, slowNode) && strings.HasSuffix(r.URL.Path, ".safetensors") {
+			w = &slowWriter{w, 60}
+		}
+		s.hub.ServeHTTP(w, r)
+	})}
+	go server.Serve(listener)
+	t.Cleanup(func() { server.Close() })
+}
+
+// slowWriter delays each of its first writes by a second.
+type slowWriter struct {
+	http.ResponseWriter
+	delays int
+}
+
+func (w *slowWriter) Write(p []byte) (int, error) {
+	if w.delays > 0 {
+		w.delays--
+		time.Sleep(time.Second)
+	}
+	return w.ResponseWriter.Write(p)
+}
