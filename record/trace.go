@@ -23,13 +23,18 @@ const TraceFormat = 1
 type Trace struct {
 	Format int          `json:"format"`
 	Unit   string       `json:"displayTimeUnit"` // of the viewer: "ms"
-	Clock  string       `json:"clock"`           // TraceClock
+	Clock  string       `json:"clock"`           // how to read the timestamps
 	World  int          `json:"world"`           // ranks of the run
 	Ranks  []TraceRank  `json:"ranks"`           // those that left a part
 	Events []TraceEvent `json:"traceEvents"`
 }
 
-// TraceClock says in a trace's file what its times are worth.
+// traceClock describes the timestamps in a trace file.
+const traceClock = "Times are microseconds since the origin. Each rank reads the wall clock once at startup and then uses the monotonic clock: " +
+	"ranks on one machine share a timeline; other machines are aligned to the launcher's clock, to within the latency of one message."
+
+// TraceClock is the description of timestamps in traces of the first release, which did
+// not align the clocks of different machines.
 const TraceClock = "Times are microseconds since the origin. Each rank read its machine's wall clock once, as its process began, and went on by the machine's monotonic clock: " +
 	"ranks of one machine have one time, those of several differ by as much as the machines' clocks."
 
@@ -178,7 +183,7 @@ func (d *Dir) ReadTrace() (*Trace, error) {
 // writeTrace writes an event a line.
 func writeTrace(path string, t *Trace) error {
 	head := *t
-	head.Format, head.Unit, head.Clock, head.Events = TraceFormat, "ms", TraceClock, []TraceEvent{}
+	head.Format, head.Unit, head.Clock, head.Events = TraceFormat, "ms", traceClock, []TraceEvent{}
 	text, err := json.Marshal(head)
 	if err != nil {
 		return fmt.Errorf("writing %s: %w", path, err)
