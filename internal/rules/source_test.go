@@ -10,6 +10,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -56,7 +57,7 @@ func sourceFiles(t *testing.T) []sourceFile {
 
 var readOnce = sync.OnceValues(func() ([]sourceFile, error) {
 	var files []sourceFile
-	err := walk(func(name string, text []byte) error {
+	err := walk(codeExtensions, func(name string, text []byte) error {
 		if !strings.HasSuffix(name, ".go") {
 			return nil
 		}
@@ -97,9 +98,11 @@ func needsTag(tree *ast.File, tag string) bool {
 	return false
 }
 
-// walk calls visit for each file of the module: not of hidden folders, of test data, of what builds
-// and runs leave behind, or of a module within.
-func walk(visit func(name string, text []byte) error) error {
+var codeExtensions = []string{".go", ".c", ".h", ".cu", ".cuh"}
+
+// walk visits the module's files that have one of the extensions. It skips test data,
+// build and run output, and nested modules.
+func walk(extensions []string, visit func(name string, text []byte) error) error {
 	return filepath.WalkDir(root, func(full string, entry fs.DirEntry, err error) error {
 		if err != nil {
 			return err
@@ -121,9 +124,7 @@ func walk(visit func(name string, text []byte) error) error {
 			}
 			return nil
 		}
-		switch path.Ext(name) {
-		case ".go", ".c", ".h", ".cu", ".cuh":
-		default:
+		if !slices.Contains(extensions, path.Ext(name)) {
 			return nil
 		}
 		text, err := os.ReadFile(full)
@@ -140,7 +141,7 @@ func TestNoFileIsLongerThanAPersonReads(t *testing.T) {
 			t.Errorf("%s has %d lines; divide it by %d", f.path, f.lines, mostLines)
 		}
 	}
-	err := walk(func(name string, text []byte) error {
+	err := walk(codeExtensions, func(name string, text []byte) error {
 		if n := bytes.Count(text, []byte("\n")); path.Ext(name) != ".go" && n > mostLines {
 			t.Errorf("%s has %d lines; divide it by %d", name, n, mostLines)
 		}

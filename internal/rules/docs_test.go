@@ -1,0 +1,72 @@
+package rules
+
+import (
+	"os"
+	"path"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+var (
+	fencedCode  = regexp.MustCompile("(?ms)^ *```.*?^ *```")
+	inlineCode  = regexp.MustCompile("`[^`\n]*`")
+	linkTarget  = regexp.MustCompile(`\]\(([^)\s]+)\)`)
+	heading     = regexp.MustCompile(`(?m)^#+ (.*)$`)
+	punctuation = regexp.MustCompile(`[^\pL\pN _-]`)
+)
+
+// markdownPages returns the text of every Markdown file without its code blocks.
+func markdownPages(t *testing.T) map[string]string {
+	t.Helper()
+	pages := map[string]string{}
+	err := walk([]string{".md"}, func(name string, text []byte) error {
+		pages[name] = fencedCode.ReplaceAllString(string(text), "")
+		return nil
+	})
+	if err != nil || pages["README.md"] == "" {
+		t.Fatalf("reading the documentation: %d pages, %v", len(pages), err)
+	}
+	return pages
+}
+
+// hasAnchor reports whether GitHub gives one of the page's headings this anchor.
+func hasAnchor(page, anchor string) bool {
+	for _, m := range heading.FindAllStringSubmatch(page, -1) {
+		if strings.ReplaceAll(punctuation.ReplaceAllString(strings.ToLower(m[1]), ""), " ", "-") == anchor {
+			return true
+		}
+	}
+	return false
+}
+
+func TestDocLinksResolve(t *testing.T) {
+	pages := markdownPages(t)
+	for name, text := range pages {
+		for _, m := range linkTarget.FindAllStringSubmatch(inlineCode.ReplaceAllString(text, ""), -1) {
+			if strings.Contains(m[1], "://") {
+				continue
+			}
+			target := name
+			file, anchor, _ := strings.Cut(m[1], "#")
+			if file != "" {
+				target = path.Join(path.Dir(name), file)
+			}
+			if _, err := os.Stat(filepath.Join(root, target)); err != nil {
+				t.Errorf("%s: link to missing file %s", name, m[1])
+			} else if anchor != "" && !hasAnchor(pages[target], anchor) {
+				t.Errorf("%s: link to missing heading %s", name, m[1])
+			}
+		}
+	}
+}
+
+func TestReadmeListsEveryDocPage(t *testing.T) {
+	pages := markdownPages(t)
+	for name := range pages {
+		if path.Dir(name) == "docs" && !strings.Contains(pages["README.md"], "]("+name+")") {
+			t.Errorf("README.md does not link to %s", name)
+		}
+	}
+}
