@@ -1,0 +1,32 @@
+#!/usr/bin/env bash
+# Checks the release of the committed HEAD: two clones give the same archive, and both the
+# unpacked binary and one from go install train without Go and without the sources.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+
+git -c advice.detachedHead=false clone -q . "$work/first"
+cd "$work"
+first/tools/release/build.sh dist
+(umask 077 && git -c advice.detachedHead=false clone -q first second && second/tools/release/build.sh again)
+cmp dist/SHA256SUMS again/SHA256SUMS
+(cd dist && sha256sum -c SHA256SUMS)
+tar -xzf dist/gofsdp-linux-amd64.tar.gz
+GOBIN=$work/installed go -C first install ./cmd/gofsdp
+rm -rf first second
+
+sections=$(readelf --sections gofsdp-linux-amd64/gofsdp)
+if grep -E '\.(symtab|debug_)' <<<"$sections"; then
+	echo "the release binary is not stripped" >&2
+	exit 1
+fi
+
+train() { # DIRECTORY FLAG...: with only that directory on PATH, and an empty home
+	local home
+	home=$(mktemp -d -p "$work")
+	env -i -C "$home" HOME="$home" PATH="$work/$1" gofsdp train quickstart "${@:2}"
+	test -s "$home/runs/quickstart-0001/model/model.safetensors"
+}
+train gofsdp-linux-amd64
+train installed --set train.steps=3 --set train.warmup=1 --set train.baseline=none
