@@ -126,16 +126,9 @@ func headGroup(o Options) rayv1.HeadGroupSpec {
 		Resources: corev1.ResourceRequirements{Limits: cpuAndMemory("4", "16Gi"), Requests: cpuAndMemory("2", "8Gi")},
 	})
 	return rayv1.HeadGroupSpec{
-		RayStartParams: withAgentPorts(map[string]string{"dashboard-host": "0.0.0.0", "num-cpus": "0", "num-gpus": "0"}),
+		RayStartParams: map[string]string{"dashboard-host": "0.0.0.0", "num-cpus": "0", "num-gpus": "0"},
 		Template:       corev1.PodTemplateSpec{Spec: pod},
 	}
-}
-
-// withAgentPorts fixes the ports of Ray's agents. Otherwise the raylet waits for the agents
-// to choose them, and aborts if that takes over 15 s, as it can on a cold or busy node.
-func withAgentPorts(params map[string]string) map[string]string {
-	params["dashboard-agent-grpc-port"], params["runtime-env-agent-port"] = "8266", "8267"
-	return params
 }
 
 // noGPUs skips the NVIDIA runtime hook, which fails on a node without GPUs.
@@ -175,7 +168,7 @@ func workerGroup(w Workload, o Options) rayv1.WorkerGroupSpec {
 	replicas := new(int32(w.Nodes))
 	return rayv1.WorkerGroupSpec{
 		GroupName: name, Replicas: replicas, MinReplicas: replicas, MaxReplicas: replicas,
-		RayStartParams: withAgentPorts(map[string]string{"num-gpus": strconv.Itoa(gpus)}),
+		RayStartParams: map[string]string{"num-gpus": strconv.Itoa(gpus)},
 		Template:       corev1.PodTemplateSpec{Spec: pod},
 	}
 }

@@ -46,8 +46,6 @@ func TestRenderDefaultsFollowPublishedExample(t *testing.T) {
 	want := map[string]string{
 		"kind": "RayJob", "head image": defaultImage, "worker image": defaultImage,
 		"head cpu": "4 (request 2)", "head memory": "16Gi (request 8Gi)", "head num-cpus": "0",
-		"head dashboard-agent-grpc-port": "8266", "head runtime-env-agent-port": "8267",
-		"worker dashboard-agent-grpc-port": "8266", "worker runtime-env-agent-port": "8267",
 		"worker mount /dev/shm": "emptyDir in memory",
 	}
 	if diff := cmp.Diff(want, got); diff != "" {

@@ -33,11 +33,9 @@ spec:
     rayVersion: 2.58.0
     headGroupSpec:
       rayStartParams:
-        dashboard-agent-grpc-port: "8266"
         dashboard-host: 0.0.0.0
         num-cpus: "0"
         num-gpus: "0"
-        runtime-env-agent-port: "8267"
       template:
         spec:
           nodeSelector:
@@ -74,9 +72,7 @@ spec:
         minReplicas: 2
         maxReplicas: 2
         rayStartParams:
-          dashboard-agent-grpc-port: "8266"
           num-gpus: "4"
-          runtime-env-agent-port: "8267"
         template:
           spec:
             nodeSelector:
