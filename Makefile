@@ -233,6 +233,34 @@ cross: need-go ## Compile and vet for the other platforms, without C
 		go build ./...; go vet ./...; \
 	done
 
+# ---- Kubernetes and releases
+
+KUBE := $(CURDIR)/.cache/kube
+KUBERAY := github.com/ray-project/kuberay/ray-operator@v1.4.0
+
+.PHONY: e2e-kube
+e2e-kube: build-sim .venv/ray/ready .cache/kube/ready ## Run rendered RayJobs on real Kubernetes, KubeRay and Ray (root, iproute2, wget, micromamba, Python, network once)
+	@command -v wget >/dev/null || { echo "wget is missing, and KubeRay's readiness probes use it; apt-get install wget" >&2; exit 1; }
+	GOFSDP_KUBE_TOOLS=$(KUBE) GOFSDP_RAY_VENV=$(CURDIR)/.venv/ray $(GO_TEST) -count=1 -timeout=30m ./e2e/kube $(ARGS)
+
+# The operator is built without optimization, which compiles faster.
+.cache/kube/ready:
+	@command -v micromamba >/dev/null || { echo "micromamba is missing; it installs Kubernetes and etcd from conda-forge" >&2; exit 1; }
+	rm -rf $(KUBE)
+	micromamba create -q -y -p $(KUBE)/env -c conda-forge --override-channels \
+		kubernetes-server=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16 socat
+	CGO_ENABLED=0 GOBIN=$(KUBE)/operator go install -trimpath -gcflags='all=-N -l -dwarf=false' -ldflags='-s -w' $(KUBERAY)
+	cp -r --no-preserve=mode "$$(go env GOMODCACHE)/$(KUBERAY)/config/crd/bases" $(KUBE)/operator/crds
+	@touch $@
+
+.PHONY: release
+release: need-go need-cc ## Build the reproducible linux/amd64 archive and its checksums in dist/
+	tools/release/build.sh dist
+
+.PHONY: release-check
+release-check: need-go need-cc ## Check that the release of HEAD is reproducible and trains without Go
+	tools/release/check.sh
+
 # ---- on a machine with GPUs
 
 BUNDLE := bin/gpu-check
