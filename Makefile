@@ -301,7 +301,8 @@ lint-go: need-go need-cc $(TOOLS)/built ## Run gofumpt, vet, staticcheck and dea
 	$(TOOLS)/staticcheck ./...
 	$(TOOLS)/staticcheck -tags $(TAGS) ./...
 	@# The simulator's functions are called from C, which deadcode does not see.
-	@set -e; dead=$$($(TOOLS)/deadcode -test -tags $(TAGS) ./...); \
+	@# With -trimpath, cached cgo output carries the paths of whichever checkout built it first.
+	@set -e; dead=$$(GOFLAGS= $(TOOLS)/deadcode -test -tags $(TAGS) ./...); \
 		dead=$$(echo "$$dead" | sed '/^cuda\/sim\/[a-z_]*\.go:/d'); if [ -n "$$dead" ]; then \
 		echo "unreachable functions:"; echo "$$dead"; exit 1; fi
 

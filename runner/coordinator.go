@@ -169,8 +169,12 @@ func (c *coordinator) startMetrics() (err error) {
 	for _, dir := range c.damaged {
 		err = cmp.Or(err, setAside(dir, dir+".damaged"))
 	}
-	if err == nil {
-		c.metrics, err = train.ResumeRecorder(c.dir.Dir, c.rec.Started, c.spec.Config.Tree(), c.spec.summary())
+	switch tree := c.spec.Config.Tree(); {
+	case err != nil:
+	case c.attempt().Number == 0 && c.spec.Resume == nil:
+		c.metrics, err = train.NewRecorder(c.dir.Dir, c.rec.Started, tree)
+	default:
+		c.metrics, err = train.ResumeRecorder(c.dir.Dir, c.rec.Started, tree, c.spec.summary())
 	}
 	if err == nil {
 		c.previous = nil

@@ -172,7 +172,7 @@ func (r *rank) resume() (done func()) {
 		}
 		return func() {}
 	}
-	r.printf("resuming from step %d (%s)\n", r.spec.Resume.Step, r.spec.ResumeDir)
+	r.printf("resuming from step %d with the weights and optimizer state of %s\n", r.spec.Resume.Step, r.spec.ResumeDir)
 	readAt, done := r.session.openCheckpoint(r.spec)
 	reader := snapshot.NewReader(r.spec.Resume, readAt)
 	r.run.Resume = &train.Resume{Summary: r.spec.summary(), Read: func(s fsdp.State, param string, first int, dst []float32) error {
