@@ -101,7 +101,7 @@ func runAgent(told context.Context, command []string, of Node) (code int, err er
 	}()
 	err = a.run(told, received, lost)
 	a.closeScratch(err == nil)
-	if t.remote && a.aborted && err == nil { // whoever reads this node's log has no other explanation
+	if t.remote && a.aborted && err == nil { // this node's log has no other explanation
 		fmt.Fprintf(os.Stderr, "the run failed: %s\n", a.abortReason)
 	}
 	// What was said last must arrive before the process is gone, if anybody listens.

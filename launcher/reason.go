@@ -11,7 +11,7 @@ type failure struct {
 // How much a failure explains: more replaces less, and the first of its weight stays.
 const (
 	consequence = iota // it ended because of another
-	suspicion          // it lost a peer or waited for one in vain, and another may say why
+	suspicion          // it lost a peer or timed out; another process may report why
 	reason
 )
 

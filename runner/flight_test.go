@@ -29,7 +29,7 @@ func recorderIn(t *testing.T) (*flightRecorder, *bytes.Buffer) {
 	return &flightRecorder{Flight: fsdp.NewFlight(), out: out, dir: dir, rank: 1, world: 3}, out
 }
 
-func TestAPanicLeavesTheFlightRecorderAndGoesOn(t *testing.T) {
+func TestFlightRecorderDumpsOnPanic(t *testing.T) {
 	f, _ := recorderIn(t)
 	var went any
 	func() {
@@ -46,7 +46,7 @@ func TestAPanicLeavesTheFlightRecorderAndGoesOn(t *testing.T) {
 	}
 }
 
-func TestTheFlightRecorderIsLeftForFailuresOfTheWorkAndNoOthers(t *testing.T) {
+func TestFlightRecorderDumpsOnlyRelevantFailures(t *testing.T) {
 	for name, c := range map[string]struct {
 		err    error
 		finite bool

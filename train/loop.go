@@ -143,7 +143,7 @@ func (j *Job) Run(ctx context.Context) (Summary, error) {
 }
 
 // alone reports whether this is the only rank. Of several, none may act on what
-// it alone knows: they would wait for each other in vain.
+// it alone knows: the others would time out waiting for it.
 func (j *Job) alone() bool { return j.Engine.Plan.Mesh.Size() == 1 }
 
 func (j *Job) evaluate(ctx context.Context, step, packs int, sum *Summary) error {

@@ -28,7 +28,7 @@ type commands struct {
 	Init     initCommand     `cmd:"" help:"Write a commented configuration with all defaults."`
 	Config   configCommand   `cmd:"" help:"Inspect the configuration format."`
 	Generate generateCommand `cmd:"" help:"Generate text from a prompt."`
-	Eval     evalCommand     `cmd:"" help:"Measure a model's loss on a text."`
+	Eval     evalCommand     `cmd:"" help:"Measure a model's loss on a dataset, or its accuracy on a task."`
 	Deploy   deployCommand   `cmd:"" help:"Run on Kubernetes as a KubeRay RayJob."`
 	Data     dataCommand     `cmd:"" help:"Prepare data."`
 	Bench    benchCommand    `cmd:"" help:"Run benchmarks."`

@@ -128,7 +128,7 @@ func TestWhatHappensToASimulatedRankEndsTheRun(t *testing.T) {
 	}{
 		"it is killed":     {syscall.SIGKILL, "1m", exit.Lost, `^gofsdp: rank \d was killed by signal 9 `},
 		"it is stopped":    {syscall.SIGSTOP, "8s", exit.Hung, `^gofsdp: rank \d( sent no heartbeat for |: .* waiting for ranks)`}, // its peer may notice first
-		"it is told to go": {syscall.SIGTERM, "1m", exit.Lost, `^gofsdp: rank \d was told to end: interrupted by SIGTERM`},
+		"it is told to go": {syscall.SIGTERM, "1m", exit.Lost, `^gofsdp: rank \d was shut down: interrupted by SIGTERM`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			mark := "GOFSDP_TEST_MARK=" + t.TempDir()

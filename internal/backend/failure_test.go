@@ -15,7 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/train"
 )
 
-func TestARanksExitCodeIsThatOfTheCollectiveThatMissesARank(t *testing.T) {
+func TestClassifyCPUFailures(t *testing.T) {
 	late := &collective.Error{Missing: []int{1}, Err: collective.ErrDeadline}
 	gone := &collective.Error{Missing: []int{1}, Err: errors.New("its connection ended")}
 	passed := &collective.Error{Err: errors.New("rank 1 says: the disk is full")}
@@ -46,7 +46,7 @@ func TestARanksExitCodeIsThatOfTheCollectiveThatMissesARank(t *testing.T) {
 	}
 }
 
-func TestWhatARankGivesUpBecauseTheRunFailedIsNoReason(t *testing.T) {
+func TestCancellationTakesExitCodeOfCause(t *testing.T) {
 	for _, cause := range []struct {
 		error
 		code int
@@ -59,7 +59,7 @@ func TestWhatARankGivesUpBecauseTheRunFailedIsNoReason(t *testing.T) {
 	}
 }
 
-func TestWhatFailsOnAGPUHasTheExitCodesOfWhatFailsElsewhere(t *testing.T) {
+func TestClassifyGPUFailures(t *testing.T) {
 	ended, end := context.WithCancelCause(t.Context())
 	stopped := launcher.Stopped{Reason: "rank 1 was killed"}
 	end(stopped)

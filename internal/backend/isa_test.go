@@ -10,7 +10,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/exit"
 )
 
-func TestRanksComputeByTheLowestLevelOfTheirMachines(t *testing.T) {
+func TestCommonISA(t *testing.T) {
 	on := func(levels ...string) (all []Machine) {
 		for i, l := range levels {
 			all = append(all, Machine{Host: fmt.Sprintf("node-%c", 'a'+i), ISA: l})
@@ -55,7 +55,7 @@ func TestRanksComputeByTheLowestLevelOfTheirMachines(t *testing.T) {
 	}
 }
 
-func TestAnInstructionSetThatTheMachineLacksIsRefused(t *testing.T) {
+func TestCheckISA(t *testing.T) {
 	for _, c := range []struct {
 		asked string
 		has   cpu.ISA

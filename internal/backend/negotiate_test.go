@@ -7,7 +7,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/exit"
 )
 
-func TestRanksComputeOnGPUsWhereAllHaveOneAndOnCPUsWhereNoneHas(t *testing.T) {
+func TestCommonDevice(t *testing.T) {
 	l4 := GPU{Name: "NVIDIA L4", Capability: "8.9", Driver: "535.161.08"}
 	l40s := GPU{Name: "NVIDIA L40S", Capability: "8.9", Driver: "535.161.08"}
 	h200 := GPU{Name: "NVIDIA H200", Capability: "9.0", Driver: "580.1"}
