@@ -25,6 +25,10 @@ type Attempt struct {
 
 	ResumedFrom string `json:"resumed_from,omitempty"` // the checkpoint that it loaded
 	ResumedStep int    `json:"resumed_step,omitempty"`
+	LastStep    int    `json:"last_step,omitempty"` // the last one that it completed
+
+	Phases    []Phase     `json:"phases,omitempty"`     // it ended, or still is, in the last one
+	RankStats []RankStats `json:"rank_stats,omitempty"` // sorted by rank
 }
 
 // Node is a machine's part in an attempt.
@@ -35,6 +39,8 @@ type Node struct {
 	Host   Value[Host]   `json:"host"`
 	ISA    Value[string] `json:"isa"` // the best level that it has; Run.ISA is what computed
 	GPUs   Value[GPUs]   `json:"gpus,omitzero"`
+
+	Software Value[Software] `json:"software,omitzero"`
 }
 
 // NewAttempt returns an attempt that begins now, with so many nodes of so many
@@ -49,6 +55,7 @@ func NewAttempt(number, nodes, ranks int) Attempt {
 		a.Nodes = append(a.Nodes, Node{
 			Number: i, Ranks: ranks,
 			PID: Unknown[int](silent), Host: Unknown[Host](silent), ISA: Unknown[string](silent), GPUs: Unknown[GPUs](silent),
+			Software: Unknown[Software](silent),
 		})
 	}
 	return a

@@ -12,8 +12,8 @@ import (
 // and all older ones.
 const RunFormat = 1
 
-// Run is run.json: what ran, where, on what data, and how it ended. Whoever
-// knows a value fills it in; what stays empty is recorded as not known.
+// Run is run.json: what ran, where, on what data, and how it ended. Values
+// that are never set are recorded as unknown.
 type Run struct {
 	Format     int               `json:"format"`
 	Gofsdp     Build             `json:"gofsdp"`
@@ -39,6 +39,11 @@ type Run struct {
 	SharedStorage      Value[bool] `json:"shared_storage,omitzero"`             // all nodes could write to the run directory
 	InfrastructureOnly bool        `json:"infrastructure_check_only,omitempty"` // the tokens were random
 	Task               *Task       `json:"task,omitempty"`
+	Samples            []Sample    `json:"samples,omitempty"`
+
+	Note         string            `json:"note,omitempty"` // run.note
+	BinaryDigest Value[string]     `json:"binary_digest"`  // of the launcher
+	Deployment   Value[Deployment] `json:"deployment"`
 }
 
 // Model is which model was trained.
@@ -51,6 +56,9 @@ type Model struct {
 	Weights    string `json:"weights,omitempty"`
 	WeightsDir string `json:"weights_dir,omitempty"` // where loaded weights were read
 	Revision   string `json:"revision,omitempty"`    // the commit of a Hub model
+
+	ConfigDigest  Value[string] `json:"config_digest"`  // of the architecture
+	WeightsDigest Value[string] `json:"weights_digest"` // of the initial tensors, regardless of file layout
 }
 
 // Data is what the model was trained and measured on.
@@ -60,6 +68,8 @@ type Data struct {
 	Tokens           Value[int64]  `json:"tokens"`      // for training
 	HeldOutDocuments Value[int64]  `json:"held_out_documents"`
 	HeldOutTokens    Value[int64]  `json:"held_out_tokens"`
+	TokenizerDigest  Value[string] `json:"tokenizer_digest"`
+	TemplateDigest   Value[string] `json:"template_digest"` // of the chat template and data.template
 
 	SkippedRows   int `json:"skipped_rows,omitempty"`   // malformed
 	TruncatedRows int `json:"truncated_rows,omitempty"` // cut at the sequence length
