@@ -44,6 +44,8 @@ var parts = map[string]part{
 
 	"internal/backend":  {[]string{"config", "train", "cpu", "cuda", "nccl", "collective", "launcher"}, "it opens devices and communicators, and knows no command line"},
 	"internal/snapshot": {[]string{"checkpoint"}, "it is a file format, and knows no ranks"},
+	"internal/hardware": {nil, "it is a file format and a table, and measures nothing"},
+	"internal/predict":  {[]string{"fsdp", "internal/hardware"}, "it prices plans, and knows neither configurations nor devices"},
 	"runner":            {[]string{"internal/backend", "internal/hub", "internal/snapshot"}, "it runs a configuration, and knows no flags, Ray or Kubernetes"},
 
 	"bench":          {[]string{"config", "train", "cpu", "cuda", "nccl", "collective", "ray"}, "it measures everything but the command line"},

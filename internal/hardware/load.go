@@ -1,0 +1,96 @@
+package hardware
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+const maxFileBytes = 1 << 20
+
+// Load returns the profile that ref stands for: a built-in name, the path of a JSON
+// file, or the JSON text itself.
+func Load(ref string) (Profile, error) {
+	if p, ok := builtin(ref); ok {
+		return p, nil
+	}
+	if strings.HasPrefix(ref, "{") {
+		return parse([]byte(ref), "custom")
+	}
+	f, err := os.Open(ref)
+	if errors.Is(err, fs.ErrNotExist) {
+		return Profile{}, fmt.Errorf("%q is neither a file nor a built-in profile (%s)", ref, strings.Join(Names(), ", "))
+	} else if err != nil {
+		return Profile{}, err
+	}
+	defer f.Close()
+	data, err := io.ReadAll(io.LimitReader(f, maxFileBytes))
+	if err != nil {
+		return Profile{}, err
+	}
+	p, err := parse(data, filepath.Base(ref))
+	if err != nil {
+		return p, fmt.Errorf("%s: %w", ref, err)
+	}
+	return p, nil
+}
+
+func parse(data []byte, defaultName string) (p Profile, err error) {
+	data = bytes.TrimPrefix(data, []byte("\ufeff"))
+	var values map[string]json.RawMessage
+	if err := json.Unmarshal(data, &values); err != nil {
+		if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
+			return p, fmt.Errorf("line %d: %w; a profile is a JSON object in UTF-8", 1+bytes.Count(data[:syntax.Offset], []byte("\n")), err)
+		}
+		return p, errors.New("a profile must be a JSON object")
+	}
+	var base string
+	if raw, ok := values["base"]; ok {
+		err := json.Unmarshal(raw, &base)
+		if p, ok = builtin(base); err != nil || !ok {
+			return p, fmt.Errorf("base %q is not a built-in profile (%s)", base, strings.Join(Names(), ", "))
+		}
+		p.Name = ""
+	}
+	fields := map[string]any{"base": &base, "name": &p.Name, "device": &p.Device, "gpu": &p.GPU, "gpus_per_node": &p.GPUs, "memory": &p.Memory}
+	for _, r := range p.Rates() {
+		fields[r.Key] = r.Rate
+	}
+	for _, key := range slices.Sorted(maps.Keys(values)) {
+		if fields[key] == nil {
+			return p, fmt.Errorf("unknown key %q; the keys are %s", key, strings.Join(slices.Sorted(maps.Keys(fields)), ", "))
+		}
+		if want, ok := decodeField(values[key], fields[key]); !ok {
+			return p, fmt.Errorf("%s must be %s", key, want)
+		}
+	}
+	p.Name = cmp.Or(p.Name, defaultName)
+	return p, p.validate()
+}
+
+// decodeField decodes raw into field, and describes the form that the field accepts.
+func decodeField(raw []byte, field any) (want string, ok bool) {
+	switch f := field.(type) {
+	case *string:
+		want = "a string"
+	case *Rate:
+		*f, want = Rate{}, `a number, or an object such as {"value": 4.2e9, "measured": true}`
+		if raw[0] != '{' {
+			field = &f.Value
+		}
+	default:
+		want = "an integer, without an exponent or unit"
+	}
+	d := json.NewDecoder(bytes.NewReader(raw))
+	d.DisallowUnknownFields()
+	return want, d.Decode(field) == nil
+}

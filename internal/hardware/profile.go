@@ -1,0 +1,115 @@
+// Package hardware describes a cluster by its compute and link rates, for predicting
+// step times. It holds the built-in profiles and the JSON file format, and measures
+// nothing itself.
+package hardware
+
+import (
+	"encoding/json"
+	"fmt"
+)
+
+// Values of Profile.Device.
+const (
+	CPU  = "cpu"
+	CUDA = "cuda"
+)
+
+// Profile describes one node of a cluster of identical nodes. Rates are sustained
+// rates per rank unless noted, in FLOP/s, bytes/s and seconds.
+type Profile struct {
+	Name   string `json:"name"`
+	Device string `json:"device"`                  // CPU or CUDA
+	GPU    string `json:"gpu,omitempty"`           // the driver's name for it
+	GPUs   int    `json:"gpus_per_node,omitempty"` // 0 if unknown
+	Memory int64  `json:"memory,omitempty"`        // bytes of one GPU, or of a CPU node; 0 if unknown
+
+	F32             Rate `json:"f32_flops"` // of GEMMs and attention
+	BF16            Rate `json:"bf16_flops"`
+	MemoryBandwidth Rate `json:"memory_bandwidth"`
+	// IntraNode is what each rank receives in a collective within a node (NCCL's bus
+	// bandwidth). InterNode is what a whole node receives from other nodes, summed over
+	// its ranks. Both links are full duplex.
+	IntraNode Rate `json:"intra_node_bandwidth"`
+	InterNode Rate `json:"inter_node_bandwidth"`
+	// HostBandwidth is, for a GPU, the rate of copies to or from host memory. For a CPU
+	// rank it is the rate at which TCP traffic would occupy all of the rank's cores.
+	HostBandwidth Rate `json:"host_bandwidth"`
+	// The latencies are those of a small collective between two ranks.
+	IntraNodeLatency Rate `json:"intra_node_latency"`
+	InterNodeLatency Rate `json:"inter_node_latency"`
+}
+
+// Rate is a figure that was either measured on the hardware or assumed.
+type Rate struct {
+	Value    float64 `json:"value"`
+	Measured bool    `json:"measured"`
+}
+
+// NamedRate is a Rate of a Profile with its key in the file.
+type NamedRate struct {
+	*Rate
+	Key  string
+	unit string
+}
+
+// Rates lists the profile's rates in file order.
+func (p *Profile) Rates() []NamedRate {
+	return []NamedRate{
+		{&p.F32, "f32_flops", "FLOP/s"},
+		{&p.BF16, "bf16_flops", "FLOP/s"},
+		{&p.MemoryBandwidth, "memory_bandwidth", "B/s"},
+		{&p.IntraNode, "intra_node_bandwidth", "B/s"},
+		{&p.InterNode, "inter_node_bandwidth", "B/s"},
+		{&p.HostBandwidth, "host_bandwidth", "B/s"},
+		{&p.IntraNodeLatency, "intra_node_latency", "s"},
+		{&p.InterNodeLatency, "inter_node_latency", "s"},
+	}
+}
+
+// String formats the value with its unit, such as "4.2 GB/s".
+func (r NamedRate) String() string {
+	scale, prefix := 1e6, "M"
+	switch {
+	case r.unit == "s":
+		scale, prefix = 1e-6, "µ"
+	case r.Value >= 1e12:
+		scale, prefix = 1e12, "T"
+	case r.Value >= 1e9:
+		scale, prefix = 1e9, "G"
+	}
+	return fmt.Sprintf("%.4g %s%s", r.Value/scale, prefix, r.unit)
+}
+
+// Marshal validates the profile and returns it as a file that Load reads.
+func (p Profile) Marshal() ([]byte, error) {
+	if err := p.validate(); err != nil {
+		return nil, err
+	}
+	data, err := json.MarshalIndent(p, "", "  ")
+	return append(data, '\n'), err
+}
+
+func (p *Profile) validate() error {
+	switch {
+	case p.Device != CPU && p.Device != CUDA:
+		return fmt.Errorf(`device is %q; set it to cpu or cuda, or name a built-in profile in "base"`, p.Device)
+	case p.Memory != 0 && p.Memory < 1<<20:
+		return fmt.Errorf("memory is %d; give it in bytes", p.Memory)
+	case p.GPUs < 0:
+		return fmt.Errorf("gpus_per_node is %d; it cannot be negative", p.GPUs)
+	}
+	// The bounds catch values given in GB/s, TFLOP/s or microseconds.
+	for _, r := range p.Rates() {
+		switch {
+		case r.unit == "s":
+			if !(r.Value >= 0 && r.Value < 1) {
+				return fmt.Errorf("%s is %g; give it in seconds, below 1, such as 30e-6", r.Key, r.Value)
+			}
+		case r.Value == 0:
+			return fmt.Errorf(`%s is missing or 0; give it in %s, or inherit it from a built-in profile with "base"`, r.Key, r.unit)
+		case !(r.Value >= 1e4 && r.Value <= 1e20):
+			return fmt.Errorf("%s is %g; give it in %s without a prefix, such as 4.2e9", r.Key, r.Value, r.unit)
+		}
+	}
+	return nil
+}
