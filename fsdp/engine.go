@@ -23,6 +23,8 @@ type Engine struct {
 	flight *Flight
 
 	passing  bool // gradients that do not last are there
+	micros   int  // micro-batches run in this step
+	stale    bool // the all-gathers that Update deferred have not run
 	gathered int  // the unit that Whole was called for
 
 	logits []float32 // [Decoding.Seqs,Vocab]: of each sequence's newest token
@@ -212,11 +214,30 @@ func (e *Engine) mail(t device.Tensor) device.Tensor { return e.at(e.Plan.mail(t
 // Refresh brings the weights that compute in line with the master weights.
 func (e *Engine) Refresh() error { return e.run(&e.Plan.Refresh) }
 
+// GatherWeights runs the all-gathers that the last Update deferred, if any. All ranks
+// call it together. Evaluate and Extend begin with it.
+func (e *Engine) GatherWeights() error {
+	if !e.stale {
+		return nil
+	}
+	return e.run(&e.Plan.Gather)
+}
+
 // run executes a program and waits for it.
 func (e *Engine) run(p *Program) error {
 	b := e.bound[p]
 	if b == nil {
 		return nil // nothing to do on this mesh
+	}
+	switch plan := e.Plan; p {
+	case &plan.Update:
+		e.stale = true
+	case &plan.Micro[0], &plan.Gather, &plan.Refresh:
+		e.stale = false
+	case &plan.Evaluation, &plan.Prefill, &plan.Decode:
+		if err := e.GatherWeights(); err != nil {
+			return err
+		}
 	}
 	e.pass(p)
 	for i := range b.ops {
@@ -310,11 +331,16 @@ func (e *Engine) MicroBatch(b Batch, scale float32, first bool) error {
 func (e *Engine) micro(first bool) *Program {
 	switch {
 	case first:
-		return &e.Plan.Micro[0]
+		e.micros = 0
 	case !e.Plan.accumulates():
 		panic("fsdp: a second micro-batch, for a plan whose steps have one")
+	case e.Plan.Overlap && e.micros == e.Plan.MicroBatches:
+		panic(fmt.Sprintf("fsdp: more than the planned %d micro-batches in a step", e.micros))
+	default:
+		e.micros = max(e.micros, 1)
 	}
-	return &e.Plan.Micro[1]
+	e.micros++
+	return e.Plan.microProgram(e.micros - 1)
 }
 
 // Evaluate runs the forward alone; Losses holds each row's loss afterwards.
@@ -340,6 +366,9 @@ type Agreement struct {
 // device.SumSquares defines them, over each finest shard of each unit, units in
 // order, then ranks in order.
 func (e *Engine) Agree(loss float64, stop bool) (Agreement, error) {
+	if p := e.Plan; p.Overlap && e.micros != p.MicroBatches {
+		return Agreement{}, fmt.Errorf("fsdp: the step ran %d of its %d planned micro-batches", e.micros, p.MicroBatches)
+	}
 	for _, prog := range []*Program{&e.Plan.Reduce, &e.Plan.Norm} {
 		if err := e.run(prog); err != nil {
 			return Agreement{}, err

@@ -152,6 +152,9 @@ func (o *Options) row() strategy {
 	if o.Strategy == "" {
 		t = strategies[NoShard]
 	}
+	if o.KeepStepWeights {
+		t.params = spread{replicated, replicated}
+	}
 	if o.LateReduce {
 		t.between = spread{partial, partial}
 	}

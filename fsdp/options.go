@@ -92,6 +92,17 @@ type Options struct {
 	// LateReduce adds up whole gradients over the micro-batches of a step and
 	// reduces them once at its end: fewer collectives, more memory.
 	LateReduce bool
+	// ReduceType is the type in which ranks exchange gradients: F32 (also the zero
+	// value) or BF16. Gradients always accumulate over micro-batches in fp32.
+	ReduceType device.DType
+	// KeepStepWeights keeps the compute weights unsharded, so that they are
+	// all-gathered once per step instead of in every micro-batch.
+	KeepStepWeights bool
+	// Overlap selects the schedule that hides the most communication: the last
+	// micro-batch completes the reductions, the first one all-gathers the updated
+	// weights, and the two mesh axes are pipelined. Every step must then run exactly
+	// MicroBatches micro-batches. See also Engine.GatherWeights.
+	Overlap bool
 }
 
 // headBytes bounds a chunk of logits: large enough that packing the head's
@@ -117,6 +128,12 @@ func (o *Options) check() error {
 	}
 	if o.MicroBatches < 0 {
 		bad("a step cannot have %d micro-batches", o.MicroBatches)
+	}
+	if o.Overlap && o.Train && o.MicroBatches == 0 {
+		bad("Overlap needs a fixed number of micro-batches; set MicroBatches")
+	}
+	if t := o.ReduceType; t != device.None && t != device.F32 && t != device.BF16 {
+		bad("the reduce type must be f32 or bf16, not %s", t)
 	}
 	if o.Prefetch < 0 {
 		bad("invalid prefetch depth %d", o.Prefetch)

@@ -82,7 +82,7 @@ func (p *Plan) lives() (lists [device.Memories][]life) {
 				if l.buf == 0 {
 					l.buf, l.first = o.T.Buf, at+i
 				}
-				l.last = at + until[i]
+				l.last = max(l.last, at+until[i])
 			}
 		}
 		at += len(prog.Steps)
@@ -178,23 +178,28 @@ func stack(lives []life) (height int64, highest int) {
 	return height, highest
 }
 
-// linger returns, for each step, until which one what it is the last to use keeps
-// its place. What is reduced, or stored, does so until the next unit's turn is
-// over, so that the computation need not wait for it to be through: while one
-// unit's gradient is reduced the next one is computed. That takes one gradient
-// more; without prefetch nothing is to run ahead, and memory comes first.
+// linger returns, for each step, the step until which its operands keep their memory.
+// Those of a reduction or an offload store stay until the next unit's begins, so that
+// computation does not wait for them. The stage across nodes gets one more unit, and
+// bf16 gradients, being half the size, Prefetch more. Without prefetch, memory comes first.
 func (p *Plan) linger(prog *Program) []int {
 	until := make([]int, len(prog.Steps))
-	at := len(prog.Steps) - 1 // where the next unit's are reduced
-	for i := len(prog.Steps) - 1; i >= 0; i-- {
+	starts := []int{len(prog.Steps) - 1} // of the later units' reductions, nearest last
+	for i, s := range slices.Backward(prog.Steps) {
 		until[i] = i
-		s := prog.Steps[i]
-		if p.Prefetch == 0 || s.Stream != Reducing {
+		if p.Prefetch == 0 || s.Stream != Reducing && s.Stream != ReducingAcross {
 			continue
 		}
-		until[i] = at
-		if i == 0 || prog.Steps[i-1].Unit != s.Unit || prog.Steps[i-1].Stream != Reducing {
-			at = i
+		units := 1
+		if s.Stream == ReducingAcross {
+			units++
+		}
+		if p.ReduceType == device.BF16 && s.Cut == "reduce" {
+			units += min(p.Prefetch, len(starts))
+		}
+		until[i] = starts[max(len(starts)-units, 0)]
+		if s.Stream == Reducing && (i == 0 || prog.Steps[i-1].Unit != s.Unit || prog.Steps[i-1].Stream != Reducing) {
+			starts = append(starts, i)
 		}
 	}
 	return until

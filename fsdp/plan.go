@@ -2,6 +2,7 @@ package fsdp
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/model"
@@ -76,7 +77,12 @@ type Plan struct {
 	// Micro holds forward and backward of a micro-batch: [0] for a step's
 	// first, which overwrites gradients, [1] for the others, which add, where
 	// there are any.
-	Micro      [2]Program
+	Micro [2]Program
+	// With Overlap, LastMicro is the last of several micro-batches if it has
+	// reductions to complete, and replaces Reduce. Gather holds the all-gathers
+	// that Update leaves to Micro[0], for when another program runs first.
+	LastMicro, Gather Program
+
 	Reduce     Program // what of the gradients is added up over ranks only at the step's end
 	Norm       Program // squared norms of the gradients, by unit and finest shard
 	Agree      Program // the small all-reduce of a step
@@ -128,11 +134,17 @@ func NewPlan(o Options) (*Plan, error) {
 	p.inputs()
 	p.pinned()
 	if o.Train {
-		p.Micro[0] = p.program("micro-batch (first)", p.micro(false))
-		if o.accumulates() {
-			p.Micro[1] = p.program("micro-batch", p.micro(true))
+		p.Micro[0] = p.program("micro-batch (first)", p.micro(&p.Micro[0]))
+		if o.accumulates() && p.microProgram(1) == &p.Micro[1] {
+			p.Micro[1] = p.program("micro-batch", p.micro(&p.Micro[1]))
 		}
-		p.Reduce = p.program("reduce", p.reduce)
+		if p.microProgram(o.MicroBatches-1) == &p.LastMicro {
+			p.LastMicro = p.program("micro-batch (last)", p.micro(&p.LastMicro))
+		}
+		if !o.Overlap {
+			p.Reduce = p.program("reduce", p.reduce)
+		}
+		p.Gather = p.program("gather", p.gatherDeferred)
 		p.Norm = p.program("norm", p.norm)
 		p.Update = p.program("update", p.update)
 	}
@@ -165,7 +177,7 @@ func NewPlan(o Options) (*Plan, error) {
 // the order in which it runs them.
 func (p *Plan) Programs() []*Program {
 	var list []*Program
-	for _, prog := range []*Program{&p.Micro[0], &p.Micro[1], &p.Reduce, &p.Norm, &p.Agree, &p.Update, &p.Refresh, &p.Evaluation, &p.Prefill, &p.Decode} {
+	for _, prog := range []*Program{&p.Micro[0], &p.Micro[1], &p.LastMicro, &p.Reduce, &p.Norm, &p.Agree, &p.Update, &p.Gather, &p.Refresh, &p.Evaluation, &p.Prefill, &p.Decode} {
 		if len(prog.Steps) > 0 {
 			list = append(list, prog)
 		}
@@ -174,6 +186,28 @@ func (p *Plan) Programs() []*Program {
 		list = append(list, &p.Whole[u])
 	}
 	return list
+}
+
+// StepPrograms returns the programs that one optimizer step runs, in order. All
+// streams synchronize after each program.
+func (p *Plan) StepPrograms(microBatches int) []*Program {
+	var list []*Program
+	for i := range microBatches {
+		list = append(list, p.microProgram(i))
+	}
+	list = append(list, &p.Reduce, &p.Norm, &p.Agree, &p.Update)
+	return slices.DeleteFunc(list, func(prog *Program) bool { return len(prog.Steps) == 0 })
+}
+
+// microProgram returns the program of a step's micro-batch i, counted from 0.
+func (p *Plan) microProgram(i int) *Program {
+	switch {
+	case i == 0:
+		return &p.Micro[0]
+	case p.Overlap && i == p.MicroBatches-1 && p.rows.between != p.rows.end:
+		return &p.LastMicro
+	}
+	return &p.Micro[1]
 }
 
 // slot returns a parameter's place. A name that the model does not have is the

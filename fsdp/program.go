@@ -16,6 +16,10 @@ type builder struct {
 	written map[string]bool // gradients that this micro-batch has written to
 	add     bool            // gradients that last hold the sum of earlier micro-batches
 
+	reduceTo spread // how this micro-batch leaves the gradients
+	stream   Stream // of the steps being emitted
+
+	stale    map[int]bool       // units whose all-gather after the update is still due
 	weights  map[int]device.Buf // by unit: gathered weights
 	segments []segment          // of a program that goes from unit to unit
 	ahead    bool               // what is emitted may run ahead of the segments before
@@ -65,15 +69,18 @@ func (b *builder) step(s Step) {
 	if err := s.Op.Check(); err != nil {
 		panic(fmt.Sprintf("fsdp: %s, %s: %v", b.plan.Units[s.Unit].Name, s.Cut, err))
 	}
-	n := len(b.segments)
-	switch {
-	case n == 0:
+	s.Stream = b.stream
+	if n := len(b.segments); n > 0 {
+		b.segments[n-1].add(s, b.ahead)
+	} else {
 		b.prog.Steps = append(b.prog.Steps, s)
-	case b.ahead:
-		b.segments[n-1].gathers = append(b.segments[n-1].gathers, s)
-	default:
-		b.segments[n-1].rest = append(b.segments[n-1].rest, s)
 	}
+}
+
+// begin starts a segment for a unit.
+func (b *builder) begin(unit int) {
+	b.unit = unit
+	b.segments = append(b.segments, segment{})
 }
 
 func (p *Plan) decoder(seqs, seqLen int) *model.Decoder {
@@ -86,14 +93,18 @@ func (p *Plan) decoder(seqs, seqLen int) *model.Decoder {
 // micro emits forward and backward of a micro-batch. Weights are gathered as a
 // unit begins; they are released behind it, but for the last block's, which
 // the backward begins with, and reduced gradients follow each unit's backward.
-func (p *Plan) micro(add bool) func(*builder) {
+func (p *Plan) micro(prog *Program) func(*builder) {
 	return func(b *builder) {
-		b.add = add
+		b.add, b.reduceTo = prog != &p.Micro[0], p.gradientsAfter(prog)
+		if !b.add {
+			b.markStale()
+		}
+		split := b.splitsEmbedding()
 		d, acts := p.decoder(p.Seqs, p.SeqLen), make([]model.Acts, p.Model.Layers)
 		b.upload(p.letterOf(p.in.IDs))
 		b.enter(0)
 		s := d.Embed(b, p.in)
-		b.leave(p.KeepWeights)
+		b.leave(p.keepsEmbedding())
 		for l := range acts {
 			b.enter(1 + l)
 			s, acts[l] = d.Block(b, l, p.in, s)
@@ -102,8 +113,8 @@ func (p *Plan) micro(add bool) func(*builder) {
 		b.enter(d.HeadUnit())
 		dh := d.HeadLoss(b, p.in, s, p.loss, true)
 		b.leave(false)
-		if !p.Model.Tied {
-			b.settle()
+		if !p.Model.Tied || split {
+			b.reduceUnit()
 		}
 		for l := len(acts) - 1; l >= 0; l-- {
 			b.enter(1 + l)
@@ -116,11 +127,15 @@ func (p *Plan) micro(add bool) func(*builder) {
 			}
 			dh = d.BlockBackward(b, l, p.in, a, dh)
 			b.leave(false)
-			b.settle()
+			b.reduceUnit()
 		}
-		b.unit = 0 // the gradient of the look-up needs no weights
-		d.EmbedBackward(b, p.in, dh)
-		b.settle()
+		b.begin(0) // the gradient of the look-up needs no weights
+		if split {
+			b.addLookups(dh)
+		} else {
+			d.EmbedBackward(b, p.in, dh)
+			b.reduceUnit()
+		}
 		b.download(p.loss)
 	}
 }
@@ -130,7 +145,7 @@ func (p *Plan) evaluation(b *builder) {
 	b.upload(p.letterOf(p.in.IDs))
 	b.enter(0)
 	s := d.Embed(b, p.in)
-	b.leave(p.KeepWeights)
+	b.leave(p.keepsEmbedding())
 	for l := range p.Model.Layers {
 		b.enter(1 + l)
 		s, _ = d.Block(b, l, p.in, s)
@@ -185,7 +200,7 @@ func (p *Plan) update(b *builder) {
 	for i, u := range p.Units {
 		b.unit = i
 		if p.Offload.optimizer() || p.Offload.parameters() {
-			b.segments = append(b.segments, segment{})
+			b.begin(i)
 		}
 		own := p.held(u.Len, p.rows.end)
 		var state [3]device.Tensor
@@ -214,7 +229,7 @@ func (p *Plan) update(b *builder) {
 			b.Emit("update", op)
 		}
 		if p.copies[i] != 0 {
-			b.align(copies, state[0], p.Type == device.F32)
+			b.align(copies, state[0], p.Type == device.F32, p.weightsAfterUpdate(i))
 		}
 		for k, buf := range []device.Buf{p.master[i], p.m[i], p.v[i]} {
 			b.stored(p.flat(buf, device.F32, 0, own.len()), state[k])
@@ -227,16 +242,8 @@ func (p *Plan) update(b *builder) {
 func (p *Plan) refresh(b *builder) {
 	for i, u := range p.Units {
 		if b.unit = i; p.copies[i] != 0 {
-			b.align(b.copies(), p.flat(p.master[i], device.F32, 0, p.held(u.Len, p.rows.end).len()), true)
+			b.align(b.copies(), p.flat(p.master[i], device.F32, 0, p.held(u.Len, p.rows.end).len()), true, p.rows.params)
 		}
-	}
-}
-
-// reduce emits what of the gradients is left to add up over ranks.
-func (p *Plan) reduce(b *builder) {
-	for i, u := range p.Units {
-		b.unit = i
-		b.sum(p.flat(p.grad[i], device.F32, 0, p.held(u.Len, p.rows.between).len()), p.held(u.Len, p.rows.between).from, p.rows.between, p.rows.end, device.Tensor{})
 	}
 }
 

@@ -4,10 +4,12 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/device"
 )
 
 // Sharding is the part of the configuration that says how the work is spread
-// over ranks. It changes where numbers are kept, and not which come out.
+// over ranks. Except for ReduceDType, it affects results only through summation order.
 type Sharding struct {
 	Mesh                string `yaml:"mesh" default:"" help:"Device mesh as AxB: A groups across nodes, each of B ranks within a node, such as 2x4. Empty uses nodes x ranks per node."`
 	Strategy            string `yaml:"strategy" default:"full_shard" enum:"no_shard,shard_optimizer,shard_grad_op,full_shard,hybrid_shard,hybrid_full_shard" help:"Sharding strategy: no_shard is DDP, shard_optimizer ZeRO-1, shard_grad_op ZeRO-2 and full_shard FSDP (ZeRO-3). hybrid_shard (HSDP) shards within a node and replicates across nodes; hybrid_full_shard also shards optimizer state across nodes."`
@@ -15,6 +17,9 @@ type Sharding struct {
 	Prefetch            int    `yaml:"prefetch" default:"1" min:"0" help:"Number of FSDP units (a transformer block, the embedding or the head) to all-gather ahead of use."`
 	Offload             string `yaml:"offload" default:"none" enum:"none,optimizer,parameters,all" help:"CPU offload: keep master weights and optimizer state (optimizer), compute weights (parameters) or both (all) in host memory. Only useful on GPUs."`
 	ReduceEachMicro     bool   `yaml:"reduce_each_micro_batch" default:"true" help:"Reduce gradients after every micro-batch. false accumulates unsharded gradients and reduces once per step, like PyTorch's no_sync: fewer collectives, more memory."`
+	KeepGathered        bool   `yaml:"keep_gathered" default:"false" help:"Keep unsharded weights for the whole step: one all-gather per step instead of up to two per micro-batch, and a full copy of the compute weights on every rank."`
+	ReduceDType         string `yaml:"reduce_dtype" default:"f32" enum:"f32,bf16" help:"Type in which ranks exchange gradients. bf16 halves that traffic; gradients still accumulate over micro-batches in fp32."`
+	Overlap             string `yaml:"overlap" default:"auto" enum:"auto,full,basic" help:"Communication schedule. full also overlaps the last reductions and the all-gathers after the update with computation, and pipelines the mesh axes, for a few percent more memory. basic only prefetches and reduces per unit. auto is full unless only basic fits."`
 }
 
 // ParseMesh reads a mesh as String writes it.
@@ -42,6 +47,9 @@ func (s Sharding) Over(ranks int, o *Options) error {
 		o.Mesh = m
 	}
 	o.Strategy, o.KeepWeights, o.Prefetch, o.LateReduce = Strategy(s.Strategy), !s.ReshardAfterForward, s.Prefetch, !s.ReduceEachMicro
-	o.Offload = Offload(s.Offload)
+	o.Offload, o.KeepStepWeights, o.ReduceType = Offload(s.Offload), s.KeepGathered, device.None
+	if s.ReduceDType == "bf16" {
+		o.ReduceType = device.BF16
+	}
 	return nil
 }

@@ -11,41 +11,89 @@ import (
 // Stream names the queue that a step runs in.
 type Stream uint8
 
-// The streams of a rank: gathers and reductions run beside the computation, and
-// what is offloaded is fetched and stored with them.
+// The streams of a rank. All-gathers and offload fetches run on Gathering, reductions
+// and offload stores on Reducing. A pipelined plan moves the collectives between
+// nodes to the last two.
 const (
 	Computing Stream = iota
 	Gathering
 	Reducing
+	GatheringAcross
+	ReducingAcross
 	streams
 )
 
-func (s Stream) String() string { return [...]string{"compute", "gather", "reduce"}[s] }
+func (s Stream) String() string {
+	return [...]string{"compute", "gather", "reduce", "gather across", "reduce across"}[s]
+}
 
-// flatten puts the segments in the order in which they are launched: each
-// segment's gathers so many segments ahead of their use, everything else in
-// place. Run one after the other, the steps do the same in this order as in the
-// one before; order keeps it so on several streams.
-func (b *builder) flatten() {
-	ahead := 0
-	for k, seg := range b.segments {
-		for ; ahead < len(b.segments) && ahead <= k+b.plan.Prefetch; ahead++ {
-			for _, s := range b.segments[ahead].gathers {
-				s.Stream = Gathering
-				b.prog.Steps = append(b.prog.Steps, s)
-			}
-		}
-		for _, s := range seg.rest {
-			if _, fill := s.Op.(*device.Fill); s.Cut == "reduce" && !fill || s.Cut == "store" {
-				s.Stream = Reducing
-			}
-			b.prog.Steps = append(b.prog.Steps, s)
-		}
+// pipelined reports whether each mesh axis has its own streams, so that one unit
+// crosses the network while its neighbor moves within the node.
+func (o *Options) pipelined() bool {
+	return o.Overlap && o.Prefetch > 0 && o.Mesh.Along(Across) > 1 && o.Mesh.Along(Within) > 1
+}
+
+// on emits to stream s until the returned function is called.
+func (b *builder) on(s Stream) (restore func()) {
+	previous := b.stream
+	b.stream = s
+	return func() { b.stream = previous }
+}
+
+// prefetching is on(Gathering) for steps that are launched ahead of their segment.
+func (b *builder) prefetching() (restore func()) {
+	b.stream, b.ahead = Gathering, true
+	return func() { b.stream, b.ahead = Computing, false }
+}
+
+// along switches from a communication stream to its counterpart for axis a.
+func (b *builder) along(a Axis) {
+	if !b.plan.pipelined() {
+		return
+	}
+	switch b.stream {
+	case Gathering, GatheringAcross:
+		b.stream = [...]Stream{Across: GatheringAcross, Within: Gathering}[a]
+	case Reducing, ReducingAcross:
+		b.stream = [...]Stream{Across: ReducingAcross, Within: Reducing}[a]
 	}
 }
 
-// segment is what a unit's turn emits.
-type segment struct{ gathers, rest []Step }
+// segment holds the steps of one unit's forward, backward or update, by pipeline stage.
+type segment struct{ gatherAcross, gather, body, reduceAcross []Step }
+
+func (seg *segment) add(s Step, ahead bool) {
+	stage := &seg.body
+	switch {
+	case ahead && s.Stream == GatheringAcross:
+		stage = &seg.gatherAcross
+	case ahead:
+		stage = &seg.gather
+	case s.Stream == ReducingAcross:
+		stage = &seg.reduceAcross
+	}
+	*stage = append(*stage, s)
+}
+
+// flatten puts the segments in launch order, as a software pipeline: gathers come
+// Prefetch segments before their body, gathers across nodes one more, and reductions
+// across nodes one after. NCCL starts collectives in launch order, even on different
+// streams, so a stage launched right after the one it waits for would block the rest.
+func (b *builder) flatten() {
+	n := len(b.segments)
+	at := func(k int) segment {
+		if k < 0 || k >= n {
+			return segment{}
+		}
+		return b.segments[k]
+	}
+	depth := min(b.plan.Prefetch, n)
+	for k := -depth - 1; k <= n; k++ {
+		for _, stage := range [][]Step{at(k + depth).gather, at(k + depth + 1).gatherAcross, at(k - 1).reduceAcross, at(k).body} {
+			b.prog.Steps = append(b.prog.Steps, stage...)
+		}
+	}
+}
 
 // order gives each step of prog the steps of other streams that it has to wait
 // for: those that touched the same memory before, where one of the two writes.

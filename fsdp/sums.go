@@ -11,25 +11,14 @@ import (
 // reduction must find its axis still to be added up, and none may be left at the
 // program's end.
 func (p *Plan) verifySums(prog *Program) error {
-	begin, end := p.rows.between, p.rows.between
+	var begin, end spread
 	switch prog {
-	case &p.Micro[0], &p.Micro[1]:
-		for a := range begin {
-			if begin[a] == sharded {
-				begin[a] = partial
-			}
-		}
+	case &p.Micro[0], &p.Micro[1], &p.LastMicro:
+		begin, end = p.unreduced(), p.gradientsAfter(prog)
 	case &p.Reduce:
-		end = p.rows.end
+		begin, end = p.rows.between, p.rows.end
 	case &p.Agree:
-		begin, end = spread{}, spread{}
-		for _, a := range []Axis{Across, Within} {
-			if p.Mesh.Along(a) > 1 {
-				begin[a] = partial
-			}
-		}
-	default:
-		begin, end = spread{}, spread{}
+		begin = p.unreduced()
 	}
 	left := make([]spread, len(p.Units))
 	for u := range left {

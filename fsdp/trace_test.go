@@ -53,7 +53,7 @@ func TestATraceKeepsEveryOperationOfItsTimeWithWhatItCameAfter(t *testing.T) {
 // isTrace wants all to be so many runs of a program.
 func isTrace(t *testing.T, prog *Program, runs int, all []TracedStream) {
 	t.Helper()
-	if len(all) != int(streams) {
+	if len(all) != 3 {
 		t.Fatalf("%d streams are traced, want %d", len(all), streams)
 	}
 	for _, s := range all {

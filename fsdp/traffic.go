@@ -21,10 +21,10 @@ type Traffic struct {
 // first use. The one small all-reduce of the agreement is among it.
 func (p *Plan) Traffic(microBatches int) []Traffic {
 	var list []Traffic
-	add := func(prog *Program, times int) {
+	for _, prog := range p.StepPrograms(microBatches) {
 		for _, s := range prog.Steps {
 			op, ok := s.Op.(collective.Op)
-			if !ok || times == 0 {
+			if !ok {
 				continue
 			}
 			t := Traffic{Kind: device.Name(op), Axis: s.Axis}
@@ -35,14 +35,9 @@ func (p *Plan) Traffic(microBatches int) []Traffic {
 			if at == len(list) {
 				list = append(list, t)
 			}
-			list[at].Count += times
-			list[at].Bytes += int64(times) * moved(op, p.Mesh.Along(s.Axis))
+			list[at].Count++
+			list[at].Bytes += moved(op, p.Mesh.Along(s.Axis))
 		}
-	}
-	add(&p.Micro[0], min(microBatches, 1))
-	add(&p.Micro[1], max(microBatches-1, 0))
-	for _, prog := range []*Program{&p.Reduce, &p.Agree, &p.Update} {
-		add(prog, 1)
 	}
 	return list
 }

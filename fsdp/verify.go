@@ -31,6 +31,7 @@ func (p *Plan) verify(prog *Program) error {
 		return err
 	}
 	var read []span
+	writable := slices.Concat(d.writes, d.mayWrite)
 	for i, step := range prog.Steps {
 		fail := func(o device.Operand, format string, args ...any) error {
 			return fmt.Errorf("fsdp: program %s, step %d (%s, %s, %s.%s): %s", prog.Name, i, p.Units[step.Unit].Name, step.Cut,
@@ -68,7 +69,7 @@ func (p *Plan) verify(prog *Program) error {
 			}
 			b, r := p.Buffers[o.T.Buf-1], p.span(*o.T)
 			if b.Kind != Activations {
-				if !slices.ContainsFunc(d.writes, func(s span) bool { return s.from <= r.from && r.to <= s.to }) {
+				if !slices.ContainsFunc(writable, func(s span) bool { return s.from <= r.from && r.to <= s.to }) {
 					return fail(o, "the program may not write to %s there", b.Name)
 				}
 				// Gradients are sums; a reduction over two axes goes over them twice.
@@ -85,6 +86,13 @@ func (p *Plan) verify(prog *Program) error {
 				x = piece{span: r}
 			}
 			s.put(x)
+			if step.Cut == lookupCut && o.Name == "DTable" {
+				// Only this rank's shard of the table is a result.
+				e := p.held(p.Units[0].Len, p.gradientsAfter(prog))
+				shard := p.span(p.flat(o.T.Buf, device.F32, e.from, e.len()))
+				s.read(span{r.from, shard.from}, o.T.Buf)
+				s.read(span{shard.to, b.span().to}, o.T.Buf)
+			}
 		}
 	}
 	var errs []error
@@ -110,157 +118,6 @@ func (p *Plan) verify(prog *Program) error {
 		}
 	}
 	return errors.Join(append(errs, p.verifyWaits(prog))...)
-}
-
-// duty is what a program has to do with what lasts. It reads at least all of
-// reads; it writes all of writes and nothing else, and no operation to two of them.
-type duty struct{ reads, writes []span }
-
-func (p *Plan) duty(prog *Program) (d duty) {
-	whole := func(bufs ...[]device.Buf) (list []span) {
-		for _, units := range bufs {
-			for _, b := range units {
-				if b == 0 {
-					continue
-				}
-				list = append(list, p.Buffers[b-1].span())
-			}
-		}
-		return list
-	}
-	// Gaps between parameters belong to no program but Norm and Update, which
-	// find zeros there, and to the micro-batch whose gradients do not last.
-	params := func(units []device.Buf, typ device.DType) (list []span) {
-		for i, u := range p.Units {
-			for _, slot := range u.Slots {
-				list = append(list, p.span(p.flat(units[i], typ, slot.Off, slot.Len())))
-			}
-		}
-		return list
-	}
-	inputs := func(ts ...device.Tensor) (list []span) {
-		for _, t := range ts {
-			list = append(list, p.span(t))
-		}
-		return append(list, p.span(p.in.Cos), p.span(p.in.Sin))
-	}
-	// What this rank holds of the weights that compute: all of their parameters,
-	// or its part of the vector.
-	weights := func() []span {
-		switch {
-		case p.rows.params.has(sharded) && p.copies[0] != 0:
-			return whole(p.copies)
-		case p.rows.params.has(sharded):
-			return whole(p.master)
-		case p.copies[0] != 0:
-			return params(p.copies, p.Type)
-		}
-		return params(p.master, p.Type)
-	}
-	gradients := func(sp spread) (list []span) {
-		for i, u := range p.Units {
-			list = append(list, p.span(p.gradient(i, p.held(u.Len, sp))))
-		}
-		return list
-	}
-	upload := func(t device.Tensor) {
-		d.reads, d.writes = append(d.reads, p.span(p.mail(t))), append(d.writes, p.span(t))
-	}
-	download := func(t device.Tensor) {
-		d.reads, d.writes = append(d.reads, p.span(t)), append(d.writes, p.span(p.mail(t)))
-	}
-	switch prog {
-	case &p.Micro[0], &p.Micro[1]:
-		d.reads = append(weights(), inputs(p.in.IDs, p.in.Targets, p.in.Start, p.in.Pos, p.in.Scale)...)
-		d.writes = []span{p.span(p.loss)}
-		upload(p.letterOf(p.in.IDs))
-		download(p.loss)
-		if p.rows.between.has(sharded) {
-			d.writes = append(d.writes, whole(p.grad)...)
-			break
-		}
-		d.writes = append(d.writes, params(p.grad, device.F32)...)
-		if p.accumulates() {
-			break
-		}
-		for i, u := range p.Units {
-			for _, g := range u.gaps() {
-				d.writes = append(d.writes, p.span(p.gradient(i, g)))
-			}
-		}
-	case &p.Reduce:
-		// The first reduction leaves the most; what follows lies within.
-		left := p.rows.between
-		for _, a := range []Axis{Across, Within} {
-			if left[a] == partial && (a == Within || left[Within] != partial) {
-				left[a] = p.rows.end[a]
-			}
-		}
-		d.reads, d.writes = whole(p.grad), gradients(left)
-	case &p.Norm:
-		d.reads = gradients(p.rows.end)
-		for i, u := range p.Units {
-			own, n := p.held(u.Len, p.rows.end), u.Len/p.Mesh.Size()
-			for at := own.from / n; at < own.to/n; at++ {
-				d.writes = append(d.writes, p.span(p.norms.Slice(int64(at*len(p.Units)+i), 1)))
-			}
-		}
-		download(p.ownNorms())
-	case &p.Agree:
-		upload(p.agreed)
-		download(p.agreed)
-	case &p.Update:
-		d.reads, d.writes = append(gradients(p.rows.end), p.span(p.hyper)), append(whole(p.master, p.m, p.v), whole(p.copies)...)
-		upload(p.hyper)
-	case &p.Refresh:
-		d.reads, d.writes = whole(p.master), whole(p.copies)
-	case &p.Evaluation:
-		d.reads = append(weights(), inputs(p.in.IDs, p.in.Targets, p.in.Start, p.in.Pos)...)
-		d.writes = []span{p.span(p.loss)}
-		upload(p.letterOf(p.in.IDs))
-		download(p.loss)
-	case &p.Prefill, &p.Decode:
-		in := p.decode[0]
-		if prog == &p.Decode {
-			in = p.decode[1]
-		}
-		d.reads = append(weights(), inputs(in.IDs, in.Pos, in.Cached, in.Last)...)
-		d.writes = []span{p.span(p.logits)}
-		for _, c := range p.caches {
-			d.writes = append(d.writes, p.span(c.K), p.span(c.V))
-		}
-		upload(p.letterOf(in.IDs))
-		download(p.logits)
-	default: // of Whole
-		for u := range p.Whole {
-			if prog == &p.Whole[u] {
-				d.reads, d.writes = whole(p.master[u:u+1]), whole(p.whole[u:u+1])
-			}
-		}
-	}
-	return d
-}
-
-// passed returns the gradients that prog finds, and those that it has to leave to
-// the programs that follow, of a step whose gradients do not last.
-func (p *Plan) passed(prog *Program) (found, left []device.Tensor) {
-	if p.accumulates() {
-		return nil, nil
-	}
-	for i, u := range p.Units[:len(p.grad)] {
-		between, end := p.gradient(i, p.held(u.Len, p.rows.between)), p.gradient(i, p.held(u.Len, p.rows.end))
-		switch prog {
-		case &p.Micro[0]:
-			left = append(left, between)
-		case &p.Reduce:
-			found, left = append(found, between), append(left, end)
-		case &p.Norm, &p.Agree:
-			found, left = append(found, end), append(left, end)
-		case &p.Update:
-			found = append(found, end)
-		}
-	}
-	return found, left
 }
 
 // accesses returns op's operands. A loss without a backward leaves its logits as
@@ -402,12 +259,17 @@ func (p *Plan) shadow(prog *Program) (*shadow, error) {
 			continue
 		}
 		if b.Kind != Inputs && b.Kind != Outputs && (b.Kind != Gradients || prog != &p.Micro[0]) {
-			s.put(piece{span: b.span(), buf: device.Buf(i + 1), unread: b.Kind == Gradients && prog == &p.Micro[1]})
+			s.put(piece{span: b.span(), buf: device.Buf(i + 1), unread: b.Kind == Gradients && (prog == &p.Micro[1] || prog == &p.LastMicro)})
 		}
 		if b.Off < ends[b.In] || b.Off+b.Bytes > p.Arenas[b.In].Scratch || b.Off != align(b.Off) {
 			return nil, fmt.Errorf("fsdp: persistent buffer %s overlaps its predecessor, is not aligned, or is outside the persistent region", b.Name)
 		}
 		ends[b.In] = b.Off + b.Bytes
+	}
+	if prog == &p.Micro[0] || prog == &p.Gather {
+		for _, r := range p.staleWeights() {
+			s.put(piece{span: r})
+		}
 	}
 	found, _ := p.passed(prog)
 	for _, t := range found {

@@ -49,7 +49,7 @@ func shapes(t testing.TB) map[string]*Plan {
 // change has spoilt.
 func verifyAfter(p *Plan, k int, change func(*Plan, *Program)) error {
 	q := *p
-	q.Buffers = slices.Clone(p.Buffers)
+	q.Buffers, q.Whole = slices.Clone(p.Buffers), slices.Clone(p.Whole)
 	prog := q.Programs()[k]
 	prog.Steps = slices.Clone(prog.Steps)
 	for i := range prog.Steps {

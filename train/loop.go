@@ -128,6 +128,12 @@ func (j *Job) Run(ctx context.Context) (Summary, error) {
 			return sum, err
 		}
 		j.trace.reported(step+1, steps)
+		if stop || step+1 == steps {
+			// With unsharded weights, the caller may go on to use one rank alone.
+			if err := j.Engine.GatherWeights(); err != nil {
+				return sum, err
+			}
+		}
 		if every := j.Settings.EvalEvery; !sum.Interrupted && every > 0 && (step+1)%every == 0 && step+1 < steps {
 			if err := j.evaluate(ctx, step+1, j.Settings.EvalPacks, &sum); err != nil || sum.Interrupted {
 				return sum, err

@@ -68,6 +68,7 @@ func (s Settings) NewPlanOver(ranks, rank int, sharding fsdp.Sharding, cfg model
 		return nil, err
 	}
 	o.Rank, o.MicroBatches = rank, s.Batch/o.Seqs
+	o.Overlap = ranks > 1 && (sharding.Overlap == "auto" || sharding.Overlap == "full")
 	return fsdp.NewPlan(o)
 }
 

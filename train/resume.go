@@ -54,8 +54,10 @@ func (r *Run) replayRounding() error {
 	for i := range r.Plan.Seqs {
 		b.pack(i).Pad(0, 0)
 	}
-	if err := r.Engine.MicroBatch(b.Batch, 1, true); err != nil {
-		return err
+	for m := range r.Plan.MicroBatches {
+		if err := r.Engine.MicroBatch(b.Batch, 1, m == 0); err != nil {
+			return err
+		}
 	}
 	if _, err := r.Engine.Agree(0, false); err != nil {
 		return err

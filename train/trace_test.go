@@ -169,12 +169,7 @@ func (r ran) add(stream, program string, step int, op string) {
 
 // stepOf returns the operations of a step of so many micro-batches.
 func stepOf(plan *fsdp.Plan, micros int) ran {
-	programs := []*fsdp.Program{&plan.Micro[0]}
-	for range micros - 1 {
-		programs = append(programs, &plan.Micro[1])
-	}
-	all := ran{}
-	for _, p := range append(programs, &plan.Reduce, &plan.Norm, &plan.Agree, &plan.Update) {
+	for _, p := range plan.StepPrograms(plan.MicroBatches) {
 		for i, s := range p.Steps {
 			all.add(s.Stream.String(), p.Name, i, shown(s.Op))
 		}

@@ -1,0 +1,174 @@
+package fsdp
+
+import "github.com/gofsdp/gofsdp/device"
+
+// duty is what a program has to do with what lasts. It reads at least all of
+// reads; it writes all of writes, any of mayWrite and nothing else. No operation writes
+// to two spans.
+type duty struct{ reads, writes, mayWrite []span }
+
+func (p *Plan) duty(prog *Program) (d duty) {
+	whole := func(bufs ...[]device.Buf) (list []span) {
+		for _, units := range bufs {
+			for _, b := range units {
+				if b == 0 {
+					continue
+				}
+				list = append(list, p.Buffers[b-1].span())
+			}
+		}
+		return list
+	}
+	// Gaps between parameters belong to no program but Norm and Update, which
+	// find zeros there, and to the micro-batch whose gradients do not last.
+	params := func(units []device.Buf, typ device.DType) (list []span) {
+		for i, u := range p.Units {
+			for _, slot := range u.Slots {
+				list = append(list, p.span(p.flat(units[i], typ, slot.Off, slot.Len())))
+			}
+		}
+		return list
+	}
+	inputs := func(ts ...device.Tensor) (list []span) {
+		for _, t := range ts {
+			list = append(list, p.span(t))
+		}
+		return append(list, p.span(p.in.Cos), p.span(p.in.Sin))
+	}
+	// What this rank holds of the weights that compute: all of their parameters,
+	// or its part of the vector.
+	weights := func() []span {
+		switch {
+		case p.rows.params.has(sharded) && p.copies[0] != 0:
+			return whole(p.copies)
+		case p.rows.params.has(sharded):
+			return whole(p.master)
+		case p.copies[0] != 0:
+			return params(p.copies, p.Type)
+		}
+		return params(p.master, p.Type)
+	}
+	gradients := func(sp spread) (list []span) {
+		for i, u := range p.Units {
+			list = append(list, p.span(p.gradient(i, p.held(u.Len, sp))))
+		}
+		return list
+	}
+	upload := func(t device.Tensor) {
+		d.reads, d.writes = append(d.reads, p.span(p.mail(t))), append(d.writes, p.span(t))
+	}
+	download := func(t device.Tensor) {
+		d.reads, d.writes = append(d.reads, p.span(t)), append(d.writes, p.span(p.mail(t)))
+	}
+	switch prog {
+	case &p.Micro[0], &p.Micro[1], &p.LastMicro:
+		d.reads = append(weights(), inputs(p.in.IDs, p.in.Targets, p.in.Start, p.in.Pos, p.in.Scale)...)
+		d.writes = []span{p.span(p.loss)}
+		upload(p.letterOf(p.in.IDs))
+		download(p.loss)
+		if prog == &p.Micro[0] {
+			d.writes = append(d.writes, p.staleWeights()...)
+		}
+		if p.gradientsAfter(prog) != p.rows.between {
+			d.mayWrite = whole(p.grad)
+		}
+		if p.rows.between.has(sharded) {
+			d.writes = append(d.writes, whole(p.grad)...)
+			break
+		}
+		d.writes = append(d.writes, params(p.grad, device.F32)...)
+		if p.accumulates() {
+			break
+		}
+		for i, u := range p.Units {
+			for _, g := range u.gaps() {
+				d.writes = append(d.writes, p.span(p.gradient(i, g)))
+			}
+		}
+	case &p.Reduce:
+		d.reads, d.writes, d.mayWrite = whole(p.grad), gradients(p.rows.end), whole(p.grad)
+	case &p.Norm:
+		d.reads = gradients(p.rows.end)
+		for i, u := range p.Units {
+			own, n := p.held(u.Len, p.rows.end), u.Len/p.Mesh.Size()
+			for at := own.from / n; at < own.to/n; at++ {
+				d.writes = append(d.writes, p.span(p.norms.Slice(int64(at*len(p.Units)+i), 1)))
+			}
+		}
+		download(p.ownNorms())
+	case &p.Agree:
+		upload(p.agreed)
+		download(p.agreed)
+	case &p.Update:
+		d.reads, d.writes = append(gradients(p.rows.end), p.span(p.hyper)), whole(p.master, p.m, p.v)
+		for i, u := range p.Units {
+			if p.copies[i] != 0 {
+				d.writes = append(d.writes, p.span(p.copied(i, p.held(u.Len, p.weightsAfterUpdate(i)))))
+			}
+		}
+		upload(p.hyper)
+	case &p.Gather:
+		d.writes = p.staleWeights()
+	case &p.Refresh:
+		d.reads, d.writes = whole(p.master), whole(p.copies)
+	case &p.Evaluation:
+		d.reads = append(weights(), inputs(p.in.IDs, p.in.Targets, p.in.Start, p.in.Pos)...)
+		d.writes = []span{p.span(p.loss)}
+		upload(p.letterOf(p.in.IDs))
+		download(p.loss)
+	case &p.Prefill, &p.Decode:
+		in := p.decode[0]
+		if prog == &p.Decode {
+			in = p.decode[1]
+		}
+		d.reads = append(weights(), inputs(in.IDs, in.Pos, in.Cached, in.Last)...)
+		d.writes = []span{p.span(p.logits)}
+		for _, c := range p.caches {
+			d.writes = append(d.writes, p.span(c.K), p.span(c.V))
+		}
+		upload(p.letterOf(in.IDs))
+		download(p.logits)
+	default: // of Whole
+		for u := range p.Whole {
+			if prog == &p.Whole[u] {
+				d.reads, d.writes = whole(p.master[u:u+1]), whole(p.whole[u:u+1])
+			}
+		}
+	}
+	return d
+}
+
+// staleWeights returns the compute weights that Update leaves out of date.
+func (p *Plan) staleWeights() (list []span) {
+	for i, u := range p.Units {
+		all, current := p.held(u.Len, p.rows.params), p.held(u.Len, p.weightsAfterUpdate(i))
+		for _, e := range []extent{{all.from, current.from}, {current.to, all.to}} {
+			if e.len() > 0 {
+				list = append(list, p.span(p.copied(i, e)))
+			}
+		}
+	}
+	return list
+}
+
+// passed returns the gradients that prog finds, and those that it has to leave to
+// the programs that follow, of a step whose gradients do not last.
+func (p *Plan) passed(prog *Program) (found, left []device.Tensor) {
+	if p.accumulates() {
+		return nil, nil
+	}
+	for i, u := range p.Units[:len(p.grad)] {
+		between, end := p.gradient(i, p.held(u.Len, p.rows.between)), p.gradient(i, p.held(u.Len, p.rows.end))
+		switch prog {
+		case &p.Micro[0]:
+			left = append(left, p.gradient(i, p.held(u.Len, p.gradientsAfter(prog))))
+		case &p.Reduce:
+			found, left = append(found, between), append(left, end)
+		case &p.Norm, &p.Agree:
+			found, left = append(found, end), append(left, end)
+		case &p.Update:
+			found = append(found, end)
+		}
+	}
+	return found, left
+}

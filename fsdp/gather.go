@@ -1,0 +1,195 @@
+package fsdp
+
+import (
+	"strings"
+
+	"github.com/gofsdp/gofsdp/collective"
+	"github.com/gofsdp/gofsdp/device"
+)
+
+// enter starts a unit's segment, and all-gathers its weights unless they are present.
+func (b *builder) enter(unit int) {
+	p := b.plan
+	b.begin(unit)
+	defer b.prefetching()()
+	b.gatherStale()
+	if p.lasting(unit) != 0 || b.weights[unit] != 0 {
+		return
+	}
+	from, shard := p.rows.params, p.shard(unit)
+	whole := b.Value("gathered weights", p.Type, p.Units[unit].Len)
+	if p.pipelined() && from[Across] == sharded {
+		// The first stage runs a segment earlier. With a buffer of its own it does
+		// not extend the life of the much larger unsharded one.
+		to := spread{Across: replicated, Within: sharded}
+		e := p.held(p.Units[unit].Len, to)
+		staged := b.Value("staged weights", p.Type, e.len())
+		b.along(Across)
+		b.set(b.part(staged, e.from, from), shard)
+		b.collect(staged, e.from, from, to)
+		from, shard = to, staged
+	}
+	b.along(Within)
+	b.set(b.part(whole, 0, from), shard)
+	b.collect(whole, 0, from, spread{})
+	b.weights[unit] = whole.Buf
+}
+
+// keepsEmbedding reports whether the embedding stays gathered after the look-up. A tied
+// one costs no memory: the peak is at the head, which needs it again.
+func (p *Plan) keepsEmbedding() bool { return p.KeepWeights || p.Overlap && p.Model.Tied }
+
+// weightsAfterUpdate returns which of a unit's compute weights Update leaves current.
+// With Overlap the next forward pass gathers the rest. That pass cannot start without
+// the embedding, so its first all-gather overlaps the other units' AdamW instead.
+func (p *Plan) weightsAfterUpdate(unit int) spread {
+	if !p.Overlap || p.Offload.parameters() {
+		return p.rows.params
+	}
+	sp := p.rows.end
+	if unit > 0 {
+		return sp
+	}
+	if sp[Across] == p.rows.params[Across] {
+		return p.rows.params
+	}
+	sp[Across] = p.rows.params[Across]
+	return sp
+}
+
+// markStale notes that the program starts with the weights as Update leaves them.
+func (b *builder) markStale() {
+	b.stale = map[int]bool{}
+	for u := range b.plan.Units {
+		b.stale[u] = b.plan.weightsAfterUpdate(u) != b.plan.rows.params
+	}
+}
+
+// gatherStale emits the current unit's all-gathers that Update deferred, once.
+func (b *builder) gatherStale() {
+	if p := b.plan; b.stale[b.unit] {
+		e := p.held(p.Units[b.unit].Len, p.rows.params)
+		b.collect(p.copied(b.unit, e), e.from, p.weightsAfterUpdate(b.unit), p.rows.params)
+		b.stale[b.unit] = false
+	}
+}
+
+// gatherDeferred emits all the all-gathers that Update deferred.
+func (p *Plan) gatherDeferred(b *builder) {
+	b.markStale()
+	for b.unit = range p.Units {
+		b.gatherStale()
+	}
+}
+
+// gatherMaster emits the gathers of a unit's master weights.
+func (p *Plan) gatherMaster(unit int) func(*builder) {
+	return func(b *builder) {
+		b.unit = unit
+		u := p.Units[unit]
+		own, whole := p.held(u.Len, p.rows.end), b.Value("unsharded weights", device.F32, u.Len)
+		b.set(whole.Slice(int64(own.from), int64(own.len())), p.flat(p.master[unit], device.F32, 0, own.len()))
+		b.collect(whole, 0, p.rows.end, spread{})
+		p.whole = append(p.whole, whole.Buf)
+	}
+}
+
+// leave releases the unit's gathered weights, unless they are kept.
+func (b *builder) leave(keep bool) {
+	if !keep {
+		delete(b.weights, b.unit)
+	}
+}
+
+// shard returns what this rank holds of a unit's compute weights.
+func (p *Plan) shard(unit int) device.Tensor {
+	own := p.held(p.Units[unit].Len, p.rows.params)
+	if p.copies[unit] != 0 {
+		return p.copied(unit, own)
+	}
+	return p.flat(p.master[unit], device.F32, 0, own.len())
+}
+
+// set emits dst = src, rounded where dst is bf16.
+func (b *builder) set(dst, src device.Tensor) {
+	if dst.Type == src.Type {
+		b.Emit("gather", &device.Copy{Src: src, Dst: dst, N: int(src.Len)})
+		return
+	}
+	b.Emit("gather", &device.Cast{Src: src, Dst: dst, N: int(src.Len)})
+}
+
+// collect emits the gathers that turn t, which begins at element origin of the
+// unit's vector and is spread as from, into to: across first, so that every
+// gather's parts lie side by side.
+func (b *builder) collect(t device.Tensor, origin int, from, to spread) {
+	for _, a := range []Axis{Across, Within} {
+		if from[a] != sharded || to[a] == sharded {
+			continue
+		}
+		own := b.part(t, origin, from)
+		from[a] = replicated
+		b.along(a)
+		b.step(Step{Op: &collective.AllGather{Own: own, Data: b.part(t, origin, from), Name: b.name("weights")}, Unit: b.unit, Cut: "gather", Axis: a})
+	}
+}
+
+// part returns of t, which begins at element origin, what a rank holds of a
+// vector that is spread so.
+func (b *builder) part(t device.Tensor, origin int, sp spread) device.Tensor {
+	e := b.plan.held(b.plan.Units[b.unit].Len, sp)
+	return t.Slice(int64(e.from-origin), int64(e.len()))
+}
+
+func (b *builder) name(what string) string { return b.plan.Units[b.unit].Name + " " + what }
+
+// copies returns where the unit's lasting compute weights are made: in their
+// place, or where that is offloaded on the device.
+func (b *builder) copies() device.Tensor {
+	p, unit := b.plan, b.unit
+	if p.copies[unit] == 0 {
+		return device.Tensor{}
+	}
+	t := p.copied(unit, p.held(p.Units[unit].Len, p.rows.params))
+	if p.offloaded(t) {
+		return b.Value("compute weights on the device", t.Type, int(t.Len))
+	}
+	return t
+}
+
+// align rebuilds a unit's compute weights in copies: this rank's part from its master
+// weights if own is set, then the other ranks' parts until they are spread as to.
+func (b *builder) align(copies, master device.Tensor, own bool, to spread) {
+	p, u := b.plan, b.plan.Units[b.unit]
+	has, need := p.held(u.Len, p.rows.end), p.held(u.Len, p.rows.params)
+	if own {
+		b.set(copies.Slice(int64(has.from-need.from), int64(has.len())), master)
+	}
+	if p.Overlap {
+		defer b.on(Gathering)()
+	}
+	b.collect(copies, need.from, p.rows.end, to)
+	b.stored(p.copied(b.unit, need), copies)
+}
+
+// fetched returns t, or where it is offloaded a copy on the device.
+func (b *builder) fetched(t device.Tensor) device.Tensor {
+	if !b.plan.offloaded(t) {
+		return t
+	}
+	on := b.Value(strings.TrimPrefix(b.plan.Buffers[t.Buf-1].Name, b.plan.Units[b.unit].Name+" ")+" on the device", t.Type, int(t.Len))
+	defer b.prefetching()()
+	b.Emit("fetch", &device.Copy{Src: t, Dst: on, N: int(t.Len)})
+	return on
+}
+
+// stored emits t = on, where t is offloaded.
+func (b *builder) stored(t, on device.Tensor) {
+	if !b.plan.offloaded(t) {
+		return
+	}
+	if len(b.segments) > 0 {
+		defer b.on(Reducing)()
+	}
+	b.Emit("store", &device.Copy{Src: on, Dst: t, N: int(t.Len)})
+}

@@ -1,0 +1,193 @@
+package fsdp
+
+import (
+	"github.com/gofsdp/gofsdp/collective"
+	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/model"
+)
+
+// unreduced returns the spread of a gradient as the backward pass computes it.
+func (p *Plan) unreduced() (sp spread) {
+	for _, a := range []Axis{Across, Within} {
+		if p.Mesh.Along(a) > 1 {
+			sp[a] = partial
+		}
+	}
+	return sp
+}
+
+// gradientsAfter returns the spread of the gradients after a micro-batch program.
+func (p *Plan) gradientsAfter(prog *Program) spread {
+	if p.Overlap && prog == p.microProgram(p.MicroBatches-1) {
+		return p.rows.end
+	}
+	return p.rows.between
+}
+
+// gradient returns the buffer of the unit's unsharded gradient in this micro-batch. The
+// padding of a temporary buffer is zeroed first, because reductions and the norm read it.
+func (b *builder) gradient() device.Buf {
+	if buf := b.grads[b.unit]; buf != 0 {
+		return buf
+	}
+	p, u := b.plan, b.plan.Units[b.unit]
+	buf := p.grad[b.unit]
+	if p.rows.between.has(sharded) {
+		buf = b.Value("unsharded gradient", device.F32, u.Len).Buf
+	}
+	if !p.Buffers[buf-1].Lasts {
+		for _, g := range u.gaps() {
+			b.Emit("reduce", &device.Fill{Dst: p.flat(buf, device.F32, g.from, g.len()), N: g.len()})
+		}
+	}
+	b.grads[b.unit] = buf
+	return buf
+}
+
+// reduceUnit ends a unit's backward pass. It reduces a temporary gradient into the
+// accumulated shard, and then reduces the accumulated gradient as far as reduceTo.
+func (b *builder) reduceUnit() {
+	defer b.on(Computing)()
+	if p := b.plan; p.rows.between.has(sharded) {
+		whole := p.flat(b.grads[b.unit], device.F32, 0, p.Units[b.unit].Len)
+		b.sum(whole, p.unreduced(), p.rows.between, b.add)
+	}
+	b.sumAccumulated(b.reduceTo)
+}
+
+// reduce emits the reductions that remain after the last micro-batch.
+func (p *Plan) reduce(b *builder) {
+	for b.unit = range p.Units {
+		b.sumAccumulated(p.rows.end)
+	}
+}
+
+func (b *builder) sumAccumulated(to spread) {
+	if from := b.plan.rows.between; from != to {
+		b.sum(b.accumulated(from), from, to, false)
+	}
+}
+
+// accumulated returns this rank's part, under sp, of the unit's accumulated gradient.
+func (b *builder) accumulated(sp spread) device.Tensor {
+	return b.plan.gradient(b.unit, b.plan.held(b.plan.Units[b.unit].Len, sp))
+}
+
+// sum reduces the fp32 gradient t from one spread to another, and stores the result in
+// the accumulated gradient or adds it there. Every strategy reduces within a node first,
+// so that all have one summation order. The builder stays on the last collective's stream.
+func (b *builder) sum(t device.Tensor, from, to spread, add bool) {
+	p, out := b.plan, b.accumulated(to)
+	if p.ReduceType == device.BF16 {
+		t = b.cast(t, b.Value("bf16 gradient", device.BF16, int(t.Len)))
+	}
+	if len(b.segments) > 0 {
+		b.stream = Reducing
+	}
+	for _, a := range []Axis{Within, Across} {
+		if from[a] == to[a] {
+			continue
+		}
+		origin := p.held(p.Units[b.unit].Len, from).from
+		from[a] = to[a]
+		var op device.Op = &collective.AllReduce{Data: t, Name: b.name("gradient")}
+		if to[a] == sharded {
+			shard := b.part(t, origin, from)
+			switch {
+			case from == to && !add && t.Type == out.Type:
+				shard = out
+			case from != to && p.pipelined() && t.Buf != out.Buf && b.unit > 0:
+				// This frees the large buffer before the second stage. The
+				// embedding's is in use until the end anyway.
+				shard = b.Value("staged gradient", t.Type, int(shard.Len))
+			}
+			op, t = &collective.ReduceScatter{Data: t, Out: shard, Name: b.name("gradient")}, shard
+		}
+		b.along(a)
+		b.step(Step{Op: op, Unit: b.unit, Cut: "reduce", Axis: a})
+	}
+	switch {
+	case add:
+		if t.Type != out.Type {
+			t = b.cast(t, b.Value("reduced gradient", device.F32, int(t.Len)))
+		}
+		b.Emit("reduce", &device.ReduceSum{Srcs: []device.Tensor{out, t}, Dst: out, N: int(out.Len)})
+	case t != out:
+		b.cast(t, out)
+	}
+}
+
+func (b *builder) cast(src, dst device.Tensor) device.Tensor {
+	b.Emit("reduce", &device.Cast{Src: src, Dst: dst, N: int(src.Len)})
+	return dst
+}
+
+// splitsEmbedding reports whether a tied embedding's gradient is reduced in two pieces.
+// Whole, it is complete only when no computation is left to hide its reduction. But the
+// head's dense piece is ready before the blocks' backward pass, and the look-up's piece
+// has only one row per token. That pays while all ranks' rows are few against the table.
+func (b *builder) splitsEmbedding() bool {
+	p := b.plan
+	return p.Overlap && p.Model.Tied && b.reduceTo != p.unreduced() && 4*p.Mesh.Size()*p.Seqs*p.SeqLen <= p.Model.Vocab
+}
+
+// lookupCut is the cut point of addLookups.
+const lookupCut = "embed.rows"
+
+// addLookups adds the look-up's gradient to the already reduced gradient of the head:
+// it all-gathers dx and the token ids over the reduced axes and scatters every row.
+// Shards do not end at rows, so this uses the unsharded buffer, of which only this
+// rank's shard is meaningful.
+func (b *builder) addLookups(dx device.Tensor) {
+	p := b.plan
+	ids, rows := b.gatherRows("token ids", p.in.IDs), b.gatherRows("row gradients", dx)
+	table, _ := b.Grad(model.EmbedName)
+	shard := b.accumulated(b.reduceTo)
+	inTable := b.part(p.flat(table.Buf, device.F32, 0, p.Units[0].Len), 0, b.reduceTo)
+	if shard != inTable {
+		b.Emit(lookupCut, &device.Copy{Src: shard, Dst: inTable, N: int(shard.Len)})
+	}
+	b.Emit(lookupCut, &device.EmbedBackward{DOut: rows, IDs: ids, DTable: table, Rows: int(ids.Len), Dim: p.Model.Hidden, Vocab: p.Model.Vocab})
+	if shard != inTable {
+		b.Emit(lookupCut, &device.Copy{Src: inTable, Dst: shard, N: int(shard.Len)})
+	}
+}
+
+// gatherRows concatenates t over the ranks whose gradients this micro-batch sums.
+func (b *builder) gatherRows(name string, t device.Tensor) device.Tensor {
+	p, n := b.plan, int(t.Len)
+	var sp spread
+	for _, a := range []Axis{Across, Within} {
+		if b.reduceTo[a] != p.unreduced()[a] {
+			sp[a], n = sharded, n*p.Mesh.Along(a)
+		}
+	}
+	all := b.Value(name, t.Type, n)
+	held := func() device.Tensor {
+		e := p.held(n, sp)
+		return all.Slice(int64(e.from), int64(e.len()))
+	}
+	b.Emit(lookupCut, &device.Copy{Src: t, Dst: held(), N: int(t.Len)})
+	for _, a := range []Axis{Across, Within} {
+		if own := held(); sp[a] == sharded {
+			sp[a] = replicated
+			b.step(Step{Op: &collective.AllGather{Own: own, Data: held(), Name: b.name(name)}, Unit: b.unit, Cut: lookupCut, Axis: a})
+		}
+	}
+	return all
+}
+
+// agree emits the all-reduce of what ranks tell each other in a step.
+func (p *Plan) agree(b *builder) {
+	b.upload(p.agreed)
+	for _, a := range []Axis{Within, Across} {
+		if p.Mesh.Along(a) > 1 {
+			b.step(Step{Op: &collective.AllReduce{Data: p.agreed, Name: "agreement"}, Cut: "agree", Axis: a})
+		}
+	}
+	b.download(p.agreed)
+}
+
+// agreeLen is the numbers that ranks agree on: for each rank a squared norm and
+// a loss, then the wishes to stop.
+func agreeLen(ranks int) int { return 2*ranks + 1 }
