@@ -201,6 +201,17 @@ bench-ray: build .venv/peers/ready ## Measure submit to first step against Ray T
 		HuggingFaceTB/SmolLM2-135M-Instruct config.json generation_config.json model.safetensors tokenizer.json tokenizer_config.json
 	@touch $@
 
+.PHONY: test-s3
+test-s3: need-go need-cc .cache/s3/ready ## Test s3:// storage against SeaweedFS on loopback (micromamba, network once)
+	GOFSDP_WEED=$(CURDIR)/.cache/s3/bin/weed $(GO_TEST) -count=1 -run '^TestS3' \
+		$$(grep -rl --include='*_test.go' '^func TestS3' ./*/ | xargs -n1 dirname | sort -u) $(ARGS)
+
+.cache/s3/ready:
+	@command -v micromamba >/dev/null || { echo "micromamba is missing; it installs SeaweedFS from conda-forge" >&2; exit 1; }
+	rm -rf $(@D)
+	micromamba create -q -y -p $(CURDIR)/$(@D) -c conda-forge --override-channels seaweedfs=4.18
+	@touch $@
+
 .PHONY: test-tokenizer
 test-tokenizer: need-go ## Compare the tokenizer with Qwen's real vocabulary (network, Python, npm)
 	tools/golden/tokenizer/qwen.sh .cache/qwen

@@ -43,7 +43,7 @@ var parts = map[string]part{
 	},
 
 	"internal/backend":  {[]string{"config", "train", "cpu", "cuda", "nccl", "collective", "launcher"}, "it opens devices and communicators, and knows no command line"},
-	"internal/snapshot": {[]string{"checkpoint"}, "it is a file format, and knows no ranks"},
+	"internal/snapshot": {[]string{"checkpoint", "internal/store"}, "it is a file format, and knows no ranks"},
 	"internal/hardware": {nil, "it is a file format and a table, and measures nothing"},
 	"internal/predict":  {[]string{"fsdp", "internal/hardware"}, "it prices plans, and knows neither configurations nor devices"},
 	"runner":            {[]string{"internal/backend", "internal/hub", "internal/snapshot"}, "it runs a configuration, and knows no flags, Ray or Kubernetes"},
@@ -61,6 +61,9 @@ var parts = map[string]part{
 	"e2e/ray":              {nil, "it has only tests"},
 	"internal/bundle":      {nil, "it builds a zip archive, and knows neither Ray nor configurations"},
 	"internal/testcluster": {nil, "it isolates processes, for end-to-end tests"},
+
+	"internal/store":        {nil, "it moves files to and from S3, and does not know their contents"},
+	"internal/store/s3test": {[]string{"internal/store"}, "it runs an S3 server for tests"},
 
 	"internal/rows":  {nil, "it reads file formats, and does not interpret columns"},
 	"internal/jinja": {[]string{"internal/rows"}, "it renders templates, and knows no chats"},
@@ -90,7 +93,7 @@ var parts = map[string]part{
 var utilityParts = []string{"internal/hfcache", "internal/exit", "internal/progress", "internal/atomicfile", "internal/text"}
 
 // testOnlyParts are imported by tests alone; the simulator also by what internal/backend has under its build tag.
-var testOnlyParts = []string{"internal/testcluster", "internal/golden", "internal/optest", "internal/pairwise", "internal/rules", "internal/testtier", "cuda/sim"}
+var testOnlyParts = []string{"internal/store/s3test", "internal/testcluster", "internal/golden", "internal/optest", "internal/pairwise", "internal/rules", "internal/testtier", "cuda/sim"}
 
 // library is a module of others: which parts may import it, outside tests, and why no others.
 type library struct {
@@ -109,7 +112,8 @@ var libraries = map[string]library{
 	"github.com/NVIDIA/go-nvml":         {[]string{"cuda/nvml"}, "the management library is asked in one place"},
 	"golang.org/x/term":                 {[]string{"cmd/gofsdp"}, "only the command line knows terminals"},
 	"golang.org/x/text":                 {[]string{"data", "internal/rows"}, "only the tokenizer and the file readers convert text"},
-	"golang.org/x/sync":                 {[]string{"data"}, "it is for worker pools"},
+	"golang.org/x/sync":                 {[]string{"data", "internal/store"}, "it is for worker pools"},
+	"github.com/aws":                    {[]string{"internal/store"}, "S3 is accessed in one place"},
 	"github.com/ardanlabs/jinja":        {[]string{"internal/jinja", "internal/chat"}, "templates are rendered in one place, under work limits"},
 	"github.com/bmatcuk/doublestar/v4":  {[]string{"data"}, "only data paths are globs"},
 	"github.com/klauspost/compress":     {[]string{"internal/rows"}, "data files are decompressed in one place"},

@@ -1,0 +1,84 @@
+package store
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/http"
+	"strings"
+	"syscall"
+
+	"github.com/aws/smithy-go"
+	smithyhttp "github.com/aws/smithy-go/transport/http"
+)
+
+// ErrConflict means that an object did not meet a request's Condition.
+var ErrConflict = errors.New("another process has written it")
+
+// RequestError is a request that S3 rejected or did not answer, after retries.
+type RequestError struct{ message string }
+
+func (e *RequestError) Error() string { return e.message }
+
+// IsRequestError reports whether err includes a RequestError.
+func IsRequestError(err error) bool { return errors.As(err, new(*RequestError)) }
+
+// explain rewords the SDK's error. action is the IAM action that the request needs.
+func explain(ctx context.Context, uri, action string, err error) error {
+	if err == nil {
+		return nil
+	}
+	if errors.Is(ctx.Err(), context.Canceled) {
+		return ctx.Err()
+	}
+	var status int
+	var code, detail, region string
+	if e, ok := errors.AsType[*smithyhttp.ResponseError](err); ok && e.Response != nil && e.Response.Response != nil {
+		status, region = e.HTTPStatusCode(), e.Response.Header.Get("X-Amz-Bucket-Region")
+	}
+	if e, ok := errors.AsType[smithy.APIError](err); ok {
+		code, detail = e.ErrorCode(), strings.TrimSuffix(e.ErrorMessage(), ".")
+	}
+	fail := func(format string, args ...any) error {
+		return &RequestError{uri + ": " + fmt.Sprintf(format, args...)}
+	}
+	if e, ok := errors.AsType[credentialsError](err); ok {
+		return fail("no AWS credentials (%v); on EKS give the pod's service account an IAM role, elsewhere set AWS_PROFILE or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY", rootCause(e.error))
+	}
+	switch {
+	case code == "NoSuchBucket":
+		return fail("the bucket does not exist; create it or correct its name")
+	case code == "NoSuchKey", code == "NotFound":
+		return notExist(uri)
+	case status == http.StatusPreconditionFailed, code == "ConditionalRequestConflict":
+		return fmt.Errorf("%s: %w", uri, ErrConflict)
+	case status == http.StatusMovedPermanently, code == "AuthorizationHeaderMalformed", code == "IllegalLocationConstraintException":
+		return fail("the bucket is in another region; set AWS_REGION to %s", cmp.Or(region, "the bucket's region"))
+	case code == "InvalidAccessKeyId", code == "SignatureDoesNotMatch", code == "ExpiredToken", code == "InvalidToken":
+		return fail("S3 rejected the credentials (%s); renew or correct them", code)
+	case code == "AccessDenied", code == "Forbidden":
+		if strings.Contains(detail, "not authorized") { // AWS names the role and the action, which may be a KMS one
+			return fail("access denied: %s", detail)
+		}
+		return fail("access denied; the IAM role or user needs %s", action)
+	case code != "":
+		return fail("S3 returned %d %s: %s", status, code, detail)
+	}
+	return fail("S3 is unreachable (%v); check the network, AWS_REGION and AWS_ENDPOINT_URL", rootCause(err))
+}
+
+func notExist(uri string) error { return &fs.PathError{Op: "open", Path: uri, Err: syscall.ENOENT} }
+
+// rootCause removes the SDK's layers of context from err.
+func rootCause(err error) error {
+	for errors.Unwrap(err) != nil {
+		if _, ok := err.(*net.OpError); ok { // it names the address
+			break
+		}
+		err = errors.Unwrap(err)
+	}
+	return err
+}

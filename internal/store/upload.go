@@ -1,0 +1,206 @@
+package store
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"io/fs"
+	"mime"
+	"path"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/gofsdp/gofsdp/internal/progress"
+)
+
+const (
+	partSize      = 16 << 20
+	parallelParts = 4
+	// cleanupTimeout bounds the requests that follow a failure or a cancellation.
+	cleanupTimeout = 10 * time.Second
+	// writeIDKey is object metadata that identifies the write which created the object.
+	writeIDKey = "gofsdp-write"
+)
+
+// Condition is checked by S3 atomically with a write, which otherwise fails with ErrConflict.
+type Condition struct{ match, noneMatch *string }
+
+// Conditions that need no ETag.
+var (
+	Always   = Condition{}
+	IfAbsent = Condition{noneMatch: new("*")}
+)
+
+// IfMatch requires that the object has this ETag or, for "", does not exist.
+func IfMatch(etag string) Condition {
+	if etag == "" {
+		return IfAbsent
+	}
+	return Condition{match: &etag}
+}
+
+// Put writes an object and returns its ETag.
+func Put(ctx context.Context, uri string, cond Condition, data []byte) (etag string, err error) {
+	w := NewWriter(ctx, uri, cond)
+	w.Write(data) // Close returns its error
+	err = w.Close()
+	return w.etag, err
+}
+
+// Writer uploads an object of unknown size, in parallel parts if it is large.
+type Writer struct {
+	ctx      context.Context
+	uri      string
+	cond     Condition
+	metadata map[string]string
+	buffer   []byte
+	etag     string
+	err      error
+
+	uploadID *string // nil until the first part is full
+	parts    []*types.CompletedPart
+	group    *errgroup.Group
+	groupCtx context.Context
+	free     chan []byte // buffers of uploaded parts
+}
+
+// NewWriter starts an upload. The object appears at Close, unless ctx is canceled first.
+func NewWriter(ctx context.Context, uri string, cond Condition) *Writer {
+	return &Writer{ctx: ctx, uri: uri, cond: cond, metadata: map[string]string{writeIDKey: rand.Text()}}
+}
+
+// Write blocks while parallelParts parts are in flight.
+func (w *Writer) Write(data []byte) (written int, _ error) {
+	for w.err == nil && written < len(data) {
+		size := partSize * (1 + len(w.parts)/1000) // S3 allows 10,000 parts
+		n := min(size-len(w.buffer), len(data)-written)
+		w.buffer = append(w.buffer, data[written:written+n]...)
+		if written += n; len(w.buffer) == size {
+			w.err = w.sendPart()
+		}
+	}
+	return written, w.err
+}
+
+func (w *Writer) contentType() *string {
+	return new(cmp.Or(mime.TypeByExtension(path.Ext(w.uri)), "application/octet-stream"))
+}
+
+func (w *Writer) explain(err error) error { return explain(w.ctx, w.uri, "s3:PutObject", err) }
+
+// sendPart uploads the buffer in the background.
+func (w *Writer) sendPart() error {
+	client, at, err := connect(w.ctx, w.uri)
+	if err != nil {
+		return err
+	}
+	if w.uploadID == nil {
+		out, err := client.CreateMultipartUpload(w.ctx, &s3.CreateMultipartUploadInput{
+			Bucket: at.bucket, Key: at.key, Metadata: w.metadata, ContentType: w.contentType(), ChecksumAlgorithm: types.ChecksumAlgorithmCrc32,
+		})
+		if err != nil {
+			return w.explain(err)
+		}
+		w.uploadID, w.free = out.UploadId, make(chan []byte, parallelParts+1)
+		w.group, w.groupCtx = errgroup.WithContext(w.ctx)
+		w.group.SetLimit(parallelParts)
+	}
+	data, part := w.buffer, &types.CompletedPart{PartNumber: new(int32(len(w.parts) + 1))}
+	w.parts = append(w.parts, part)
+	w.group.Go(func() error {
+		out, err := client.UploadPart(w.groupCtx, &s3.UploadPartInput{
+			Bucket: at.bucket, Key: at.key, UploadId: w.uploadID, PartNumber: part.PartNumber, Body: bytes.NewReader(data), ChecksumAlgorithm: types.ChecksumAlgorithmCrc32,
+		})
+		if err == nil {
+			part.ETag, part.ChecksumCRC32 = out.ETag, out.ChecksumCRC32
+			w.free <- data[:0]
+			progress.Tick(w.ctx)
+		}
+		return w.explain(err)
+	})
+	select {
+	case w.buffer = <-w.free:
+	default:
+		w.buffer = make([]byte, 0, partSize)
+	}
+	return context.Cause(w.groupCtx)
+}
+
+// Close creates the object, or discards the upload after an error.
+func (w *Writer) Close() error {
+	if w.uploadID != nil {
+		if w.err == nil && len(w.buffer) > 0 {
+			w.err = w.sendPart()
+		}
+		w.err = cmp.Or(w.err, w.group.Wait())
+	}
+	if w.err == nil {
+		w.err = w.commit()
+	}
+	if w.err != nil {
+		w.abort()
+	}
+	return w.err
+}
+
+func (w *Writer) commit() error {
+	client, at, err := connect(w.ctx, w.uri)
+	if err != nil {
+		return err
+	}
+	etag, err := w.putOrComplete(client, at)
+	if err = w.explain(err); errors.Is(err, fs.ErrNotExist) && w.cond.match != nil {
+		return &fs.PathError{Op: "write", Path: w.uri, Err: ErrConflict}
+	}
+	if errors.Is(err, ErrConflict) || err != nil && w.uploadID != nil {
+		// If a response was lost, the retry fails because the first request succeeded.
+		out, headErr := client.HeadObject(w.ctx, &s3.HeadObjectInput{Bucket: at.bucket, Key: at.key})
+		if headErr == nil && out.Metadata[writeIDKey] == w.metadata[writeIDKey] {
+			etag, err = out.ETag, nil
+		}
+	}
+	w.etag = aws.ToString(etag)
+	return err
+}
+
+func (w *Writer) putOrComplete(client *s3.Client, at address) (etag *string, _ error) {
+	if w.uploadID == nil {
+		out, err := client.PutObject(w.ctx, &s3.PutObjectInput{
+			Bucket: at.bucket, Key: at.key, Body: bytes.NewReader(w.buffer), Metadata: w.metadata, ContentType: w.contentType(), IfMatch: w.cond.match, IfNoneMatch: w.cond.noneMatch,
+		})
+		if err != nil {
+			return nil, err
+		}
+		return out.ETag, nil
+	}
+	var upload types.CompletedMultipartUpload
+	for _, part := range w.parts {
+		upload.Parts = append(upload.Parts, *part)
+	}
+	out, err := client.CompleteMultipartUpload(w.ctx, &s3.CompleteMultipartUploadInput{
+		Bucket: at.bucket, Key: at.key, UploadId: w.uploadID, MultipartUpload: &upload, IfMatch: w.cond.match, IfNoneMatch: w.cond.noneMatch,
+	})
+	if err != nil {
+		return nil, err
+	}
+	return out.ETag, nil
+}
+
+// abort discards the uploaded parts, on a best-effort basis.
+func (w *Writer) abort() {
+	if w.uploadID == nil {
+		return
+	}
+	w.group.Wait()
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.ctx), cleanupTimeout)
+	defer cancel()
+	if client, at, err := connect(ctx, w.uri); err == nil {
+		client.AbortMultipartUpload(ctx, &s3.AbortMultipartUploadInput{Bucket: at.bucket, Key: at.key, UploadId: w.uploadID})
+	}
+}
