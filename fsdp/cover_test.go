@@ -29,6 +29,7 @@ var factors = []pairwise.Factor[variant]{
 	pairwise.Of("recompute", func(w *variant, r Recompute) { w.Recompute = r }, RecomputeNone, RecomputeSelective, RecomputeBlock),
 	pairwise.Of("type", func(w *variant, x device.DType) { w.Type = x }, device.F32, device.BF16),
 	pairwise.Of("rounded at random", func(w *variant, x bool) { w.Optimizer.Stochastic = x }, false, true),
+	pairwise.Of("overlap", func(w *variant, x bool) { w.Overlap = x }, false, true),
 	pairwise.Of("tied", func(w *variant, x bool) { w.Model = twoBlocks(x) }, false, true),
 }
 
@@ -80,6 +81,7 @@ type outcomes map[string]outcome
 func (all outcomes) of(t *testing.T, w variant, steps, sequences int) outcome {
 	o, _ := w.options()
 	o.Seqs, o.MicroBatches = sequences/w.ranks/w.micros, 0 // gradients last
+	o.Overlap = false
 	key := fmt.Sprintf("%+v %d", o, sequences)
 	if _, ok := all[key]; !ok {
 		all[key] = trained(t, o, steps, sequences, nil)

@@ -33,6 +33,7 @@ func TestTwentyStepsEqualFSDP2(t *testing.T) {
 			"full_shard":                {Strategy: FullShard, Prefetch: 1},
 			"full_shard, keeps weights": {Strategy: FullShard, Prefetch: 1, KeepWeights: true, Recompute: RecomputeBlock},
 			"full_shard, reduces late":  {Strategy: FullShard, Prefetch: 1, LateReduce: true},
+			"shard_optimizer, overlap":  {Strategy: ShardOptimizer, Prefetch: 1, Overlap: true, MicroBatches: ref.MicroBatches},
 		} {
 			t.Run(name+", "+how, func(t *testing.T) {
 				o.Model, o.Type, o.Train = cfg, device.F32, true

@@ -169,7 +169,8 @@ func (r ran) add(stream, program string, step int, op string) {
 
 // stepOf returns the operations of a step of so many micro-batches.
 func stepOf(plan *fsdp.Plan, micros int) ran {
-	for _, p := range plan.StepPrograms(plan.MicroBatches) {
+	all := ran{}
+	for _, p := range plan.StepPrograms(micros) {
 		for i, s := range p.Steps {
 			all.add(s.Stream.String(), p.Name, i, shown(s.Op))
 		}

@@ -1,0 +1,29 @@
+//go:build sim && cgo && linux
+
+package fsdp
+
+import (
+	"testing"
+
+	"github.com/gofsdp/gofsdp/cuda"
+	"github.com/gofsdp/gofsdp/device"
+)
+
+// Five streams, CUDA graphs, bf16 reductions and the split embedding give the CPU's results.
+func TestOverlapOnSimulatedGPUs(t *testing.T) {
+	for i, s := range Strategies() {
+		t.Run(string(s), func(t *testing.T) {
+			o := overlapped(Mesh{2, 2}, s, 1+i/2%2)
+			o.Model = forGPUs("qwen2", true)
+			o.Model.Vocab = 128
+			if i%2 == 1 {
+				o.Type, o.ReduceType = device.BF16, device.BF16
+			}
+			const steps = 3
+			sequences := 4 * o.MicroBatches
+			onGPUs(t, 4, conduct(1, i), cuda.Options{Graphs: true}, func(g *gpus) {
+				alike(t, o, steps, sequences, g.trained(t, o, steps, sequences))
+			})
+		})
+	}
+}
