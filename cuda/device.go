@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"runtime"
 	"slices"
+	"strings"
 	"sync"
 	"unsafe"
 
@@ -39,6 +40,7 @@ type gpu struct {
 	gone   bool           // under alive: there is no context any more
 
 	compiled []Compiled // by New
+	monitor  monitor
 
 	peaks     sync.Mutex // held while the peak is measured
 	measuring *stream    // by which, once it has been; under peaks
@@ -117,10 +119,8 @@ func (g *gpu) serve() {
 		switch {
 		case c.call != nil:
 			c.call()
-		case c.op != nil:
-			c.stream.perform(c.op)
-		case len(c.ops) > 0:
-			c.stream.performAll(c.ops)
+		case c.op != nil || len(c.ops) > 0:
+			c.stream.launch(c)
 		case c.event == nil:
 			c.stream.answer()
 		case c.turn > 0:
@@ -300,7 +300,7 @@ func (g *gpu) NewStream(name string) device.Stream {
 	s := &stream{gpu: g, name: name, answers: make(chan answer, 1)}
 	s.err = g.Do(func() error {
 		priority := g.priority.least
-		if slices.Contains(g.options.Urgent, name) {
+		if slices.ContainsFunc(g.options.Urgent, func(prefix string) bool { return strings.HasPrefix(name, prefix) }) {
 			priority = g.priority.greatest
 		}
 		g.streams = append(g.streams, s)

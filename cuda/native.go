@@ -32,6 +32,7 @@ func (s *stream) watching(op Native) {
 	if w, ok := op.(Watched); ok {
 		if f := w.Watch(); !slices.Contains(s.watched, f) {
 			s.watched = append(s.watched, f)
+			s.gpu.monitor.watch(f)
 		}
 	}
 }

@@ -86,7 +86,7 @@ type Compiled struct {
 type Options struct {
 	// Ordinal is the GPU, as the driver counts those that it shows (CUDA_VISIBLE_DEVICES).
 	Ordinal int
-	// Urgent names the streams whose work goes before that of all others.
+	// Urgent gives high priority to the streams whose names start with one of its entries.
 	Urgent []string
 	// Graphs makes CUDA graphs of lists of operations (LaunchAll).
 	Graphs bool

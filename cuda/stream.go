@@ -31,6 +31,7 @@ type stream struct {
 	blas     multiplier
 	broken   error // why it could not be made
 	answers  chan answer
+	progress progress
 
 	// The thread's own.
 	err     error     // the first since the last Sync
@@ -85,7 +86,7 @@ func (s *stream) own(e device.Event) *event {
 }
 
 // Sync implements device.Stream. It waits on the caller's thread, so other streams go on.
-func (s *stream) Sync() error {
+func (s *stream) Sync() (err error) {
 	g := s.gpu
 	if !g.enter() {
 		return fmt.Errorf("stream %s: its device is closed", s.name)
@@ -93,6 +94,7 @@ func (s *stream) Sync() error {
 	defer g.users.Done()
 	g.queue <- command{stream: s}
 	a := <-s.answers
+	defer func() { s.flushProgress(err) }()
 	if s.broken != nil {
 		return s.broken
 	}
@@ -172,6 +174,7 @@ func (s *stream) answer() {
 	}
 	s.answers <- answer{s.err, s.watched, s.begun}
 	s.err, s.begun = s.broken, begun{}
+	s.progress.plain.used, s.progress.timed.used = 0, 0
 }
 
 // record makes e fire, whether the stream has failed or not.
@@ -194,6 +197,7 @@ func (s *stream) wait(e *event) {
 	if s.broken != nil || e.lost.Load() {
 		return
 	}
+	s.progress.waited = true
 	if r := C.call_cuStreamWaitEvent(s.gpu.driver.table, s.handle, e.handle, 0); r != 0 && s.err == nil {
 		s.err = s.failed(r, "cuStreamWaitEvent", s.since())
 	}

@@ -218,12 +218,19 @@ func waitsFor(s flown) string {
 // stream makes an engine's stream and follows it.
 func (f *Flight) stream(dev device.Device, s Stream) device.Stream {
 	q := dev.NewStream(s.String())
-	f.rings[s].follow(q)
+	if gpu, ok := q.(monitoredStream); ok {
+		f.rings[s].monitor(gpu, f.plan.Load())
+	} else {
+		f.rings[s].follow(q)
+	}
 	return q
 }
 
 // replay follows a stream of Locate's caller.
 func (f *Flight) replay(s device.Stream) {
+	if _, gpu := f.rings[Computing].stream.(monitoredStream); gpu {
+		return // the NaN finder's stream does not report a GPU's progress
+	}
 	if r := &f.rings[replays]; r.stream != s {
 		r.follow(s)
 	}
@@ -273,6 +280,10 @@ type ring struct {
 	launched int64
 	at       int64   // operations that have ended
 	kept     []flown // all that end while a trace is taken; nil otherwise
+
+	polled      bool          // times are those of polls, not of the device
+	computeTime time.Duration // in timed operations other than collectives
+	readings    int           // calls of ComputeTime
 }
 
 // ringLen is more than what can be queued, so that whatever has not ended is
@@ -313,10 +324,15 @@ func (r *ring) queue(prog *Program, step, parts int, number int64) {
 	}
 	now := time.Since(r.epoch)
 	r.mu.Lock()
-	r.slots[r.launched%ringLen] = flown{prog: prog, step: step, parts: parts, number: number, queued: now}
-	r.launched++
+	if r.launched-r.at+flightEnded < int64(len(r.slots)) { // a failed GPU reports no more progress
+		*r.slot(r.launched) = flown{prog: prog, step: step, parts: parts, number: number, queued: now}
+		r.launched++
+	}
 	r.mu.Unlock()
 }
+
+// slot returns the entry of the stream's n-th operation.
+func (r *ring) slot(n int64) *flown { return &r.slots[n%int64(len(r.slots))] }
 
 // Begin implements device.Observer.
 func (r *ring) Begin() {
@@ -362,7 +378,7 @@ func (r *ring) now() *flown {
 	if r.at == r.launched {
 		return nil
 	}
-	return &r.slots[r.at%ringLen]
+	return r.slot(r.at)
 }
 
 // pass goes on behind an operation's last part.
@@ -370,6 +386,9 @@ func (r *ring) pass(s *flown) {
 	if s.part == s.parts {
 		if s.ended == 0 {
 			s.ended = time.Since(r.epoch)
+		}
+		if _, waits := s.prog.Steps[s.step].Op.(collective.Op); !waits && !r.polled && s.begun > 0 {
+			r.computeTime += s.ended - s.begun
 		}
 		if r.kept != nil {
 			r.kept = append(r.kept, *s)
@@ -383,10 +402,10 @@ func (r *ring) copy() (slots []flown, s FlightStream) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for n := max(r.at-flightEnded, 0); n < r.launched; n++ {
-		slots = append(slots, r.slots[n%ringLen])
+		slots = append(slots, *r.slot(n))
 	}
 	s.Launched, s.Queued = r.launched, r.launched-r.at
-	if r.at < r.launched && r.slots[r.at%ringLen].begun > 0 {
+	if r.at < r.launched && r.slot(r.at).begun > 0 {
 		s.Queued-- // it is under way
 	}
 	return slots, s

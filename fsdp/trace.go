@@ -31,9 +31,10 @@ type TracedOp struct {
 // TracedRef is an operation by its place in what Traced returns.
 type TracedRef struct{ Stream, Op int }
 
-// Trace begins to keep every operation that ends, until Traced is called. What
-// it takes is a hundred bytes an operation.
+// Trace records every operation, at about 100 bytes each, until Traced is called.
+// On a GPU, both must be called while the engine is idle.
 func (f *Flight) Trace() {
+	f.rings[Computing].setTiming(true, true)
 	for i := range f.rings {
 		r := &f.rings[i]
 		r.mu.Lock()
@@ -46,6 +47,7 @@ func (f *Flight) Trace() {
 // operations in the order in which they ran. Those that were skipped because an
 // earlier one failed are not among them.
 func (f *Flight) Traced() (all []TracedStream) {
+	f.rings[Computing].setTiming(false, false)
 	p := f.plan.Load()
 	for i := range f.rings {
 		r := &f.rings[i]

@@ -21,19 +21,18 @@ type flightRecorder struct {
 	rank, world int
 	quiet       bool // on a cluster, a line per rank would bury the root cause
 
-	mu           sync.Mutex
-	dir          *record.Dir // nil until arm
-	unobservable bool        // the device's streams record nothing
-	snapshot     *record.Flight
-	written      bool
+	mu       sync.Mutex
+	dir      *record.Dir // nil until arm
+	snapshot *record.Flight
+	written  bool
 }
 
 // arm enables writing to dir, unless that is empty.
-func (f *flightRecorder) arm(dir string, unobservable bool) {
+func (f *flightRecorder) arm(dir string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if dir != "" {
-		f.dir, f.unobservable = record.At(dir), unobservable
+		f.dir = record.At(dir)
 	}
 }
 
@@ -43,7 +42,7 @@ func (f *flightRecorder) capture(reason error) {
 	defer f.mu.Unlock()
 	if f.snapshot == nil && f.dir != nil {
 		f.snapshot = train.FlightRecord(f.Flight, f.rank, f.world)
-		f.snapshot.Unseen, f.snapshot.Reason = f.unobservable, oneLine(reason)
+		f.snapshot.Reason = oneLine(reason)
 	}
 }
 

@@ -77,7 +77,7 @@ func runRank(ctx context.Context, s session, job *spec, out io.Writer) (err erro
 	if err := r.connect(); err != nil {
 		return err
 	}
-	r.flight.arm(r.start.Dir, r.choice.GPUs != nil)
+	r.flight.arm(r.start.Dir)
 	defer r.flight.dumpOnPanic()
 	// A failure elsewhere must not leave this rank blocked in a collective.
 	defer context.AfterFunc(s.Context(), func() {

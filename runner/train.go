@@ -22,7 +22,7 @@ func (r *rank) train(ctx context.Context) (err error) {
 		return err
 	}
 	r.start = r.session.Start() // a local session has a directory only now
-	r.flight.arm(r.start.Dir, r.choice.GPUs != nil)
+	r.flight.arm(r.start.Dir)
 	r.printf("%s: %s; results in %s\n", r.run.Model.Name, r.run.Outline(), r.resultDir().Path())
 	if err := r.run.EvaluateTaskBefore(ctx, r.printLine); errors.Is(err, context.Canceled) {
 		return stopCause(ctx)

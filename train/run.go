@@ -78,7 +78,6 @@ type Run struct {
 	AfterStep func(Summary) error
 
 	info     device.Info
-	apart    bool // its memory is, and so it is none that can be observed
 	dev      device.Device
 	meet     func() error
 	progress func()
@@ -131,7 +130,7 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	if random {
 		w.Data.Tokenizer = data.TokenizerModel // only samples and the export use it
 	}
-	r = &Run{Work: w, Model: src, info: info, apart: place.Apart != nil, weights: weights}
+	r = &Run{Work: w, Model: src, info: info, weights: weights}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, r.Close())

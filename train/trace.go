@@ -65,12 +65,8 @@ func (w Window) String() string {
 	return fmt.Sprintf("%d-%d", w.First, w.Last)
 }
 
-// CheckTrace refuses a window of which the run has no step, and any where devices
-// cannot be observed.
+// CheckTrace rejects a window that starts after the last step.
 func (r *Run) CheckTrace(w Window) error {
-	if w != (Window{}) && r.apart {
-		return fmt.Errorf("run.trace: tracing is not supported on GPUs; remove the setting, or trace on CPUs (scaling.device: cpu)")
-	}
 	if steps := r.Work.Train.StepsOver(r.Data.Train); w.First > steps {
 		return fmt.Errorf("run.trace: %v starts at step %d, but the run ends at step %d; choose earlier steps, such as 1-%d", w, w.First, steps, steps)
 	}

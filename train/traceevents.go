@@ -3,6 +3,7 @@ package train
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -10,8 +11,8 @@ import (
 	"github.com/gofsdp/gofsdp/record"
 )
 
-// The streams of a rank's part of a trace, by their numbers in it, in the order in
-// which they are shown.
+// traceStreams are the tracks with fixed numbers, in display order. The plan's other
+// streams follow them.
 var traceStreams = []string{"steps", "host", "compute", "gather", "reduce", "set-up", "replay"}
 
 // The streams of a trace that are none of the engine's.
@@ -56,6 +57,7 @@ type part struct {
 	origin  time.Time
 	steps   []span // that ended
 	streams []fsdp.TracedStream
+	tracks  []string // stream names, by thread ID
 	flows   int64
 }
 
@@ -66,6 +68,12 @@ func tracePart(rank, world int, steps, phases []span, streams []fsdp.TracedStrea
 	for _, s := range steps {
 		if !s.end.IsZero() {
 			p.steps = append(p.steps, s)
+		}
+	}
+	p.tracks = slices.Clone(traceStreams)
+	for _, s := range streams {
+		if !slices.Contains(p.tracks, s.Name) {
+			p.tracks = append(p.tracks, s.Name)
 		}
 	}
 	p.names()
@@ -94,7 +102,7 @@ func (p *part) names() {
 	}
 	meta(0, "process_name", "name", fmt.Sprintf("rank %d", p.rank))
 	meta(0, "process_sort_index", "sort_index", p.rank)
-	for i, name := range traceStreams {
+	for i, name := range p.tracks {
 		used := i <= traceHost
 		for _, s := range p.streams {
 			used = used || s.Name == name
@@ -123,7 +131,7 @@ func (p *part) add(stream int, category, name string, begun, ended time.Time, ar
 // stream adds a stream's operations, and before those of the computation the time
 // for which it waited for another stream, with an arrow from there.
 func (p *part) stream(s *fsdp.TracedStream) {
-	tid := streamNumber(s.Name)
+	tid := slices.Index(p.tracks, s.Name)
 	free := p.origin // since when the stream had nothing to run
 	for i := range s.Ops {
 		op := &s.Ops[i]
@@ -145,15 +153,6 @@ func (p *part) stream(s *fsdp.TracedStream) {
 		p.add(tid, category, traceName(op), op.Begun, op.Ended, args)
 		free = op.Ended
 	}
-}
-
-func streamNumber(name string) int {
-	for i, n := range traceStreams {
-		if n == name {
-			return i
-		}
-	}
-	panic("train: no stream " + name + " in a trace")
 }
 
 // traceName is short enough to be read in a viewer.
@@ -197,7 +196,7 @@ func (p *part) arrow(dep *dependency, op *fsdp.TracedOp, tid int) {
 	// From the last moment that is of the operation.
 	from := max(p.at(of.Ended)-1, p.at(of.Begun))
 	e := record.TraceEvent{Name: traceWait, Category: traceWait, Rank: p.rank, Flow: int64(p.rank)<<32 + p.flows}
-	e.Phase, e.At, e.Stream = record.TraceFlowFrom, from, streamNumber(p.streams[dep.Stream].Name)
+	e.Phase, e.At, e.Stream = record.TraceFlowFrom, from, slices.Index(p.tracks, p.streams[dep.Stream].Name)
 	p.Events = append(p.Events, e)
 	e.Phase, e.At, e.Stream, e.Binds = record.TraceFlowTo, p.at(op.Begun), tid, "e"
 	p.Events = append(p.Events, e)

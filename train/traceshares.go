@@ -1,7 +1,9 @@
 package train
 
 import (
+	"slices"
 	"sort"
+	"strings"
 	"time"
 
 	"github.com/gofsdp/gofsdp/fsdp"
@@ -59,8 +61,8 @@ func (p *part) shares(s span) record.TraceStep {
 		if n <= 0 {
 			return
 		}
-		r := underWay(streams["reduce"], from, to)
-		g := min(underWay(streams["gather"], from, to), n-r)
+		r := p.busy("reduce", from, to)
+		g := min(p.busy("gather", from, to), n-r)
 		reduce, gather, host = reduce+r, gather+g, host+n-r-g
 	}
 	free := s.begun
@@ -74,7 +76,7 @@ func (p *part) shares(s span) record.TraceStep {
 			dep, from, until := p.wait(op, free)
 			if dep != nil {
 				waited := until.Sub(from)
-				if p.streams[dep.Stream].Name == "gather" {
+				if strings.HasPrefix(p.streams[dep.Stream].Name, "gather") {
 					gather += waited
 				} else {
 					reduce += waited
@@ -98,18 +100,23 @@ func (p *part) shares(s span) record.TraceStep {
 	}
 }
 
-// underWay returns for how long of an interval a stream ran something. The stream
-// may be nil.
-func underWay(s *fsdp.TracedStream, from, to time.Time) (sum time.Duration) {
-	if s == nil {
-		return 0
-	}
-	first := sort.Search(len(s.Ops), func(i int) bool { return s.Ops[i].Ended.After(from) })
-	for _, op := range s.Ops[first:] {
-		if !op.Begun.Before(to) {
-			break
+// busy returns how much of an interval any stream with the name prefix was running.
+func (p *part) busy(prefix string, from, to time.Time) (sum time.Duration) {
+	var ops []*fsdp.TracedOp
+	for _, s := range p.streams {
+		if !strings.HasPrefix(s.Name, prefix) {
+			continue
 		}
-		sum += earlier(op.Ended, to).Sub(later(op.Begun, from))
+		i := sort.Search(len(s.Ops), func(i int) bool { return s.Ops[i].Ended.After(from) })
+		for ; i < len(s.Ops) && s.Ops[i].Begun.Before(to); i++ {
+			ops = append(ops, &s.Ops[i])
+		}
+	}
+	slices.SortFunc(ops, func(a, b *fsdp.TracedOp) int { return a.Begun.Compare(b.Begun) })
+	for _, op := range ops {
+		end := earlier(op.Ended, to)
+		sum += max(end.Sub(later(op.Begun, from)), 0)
+		from = later(from, end)
 	}
 	return sum
 }

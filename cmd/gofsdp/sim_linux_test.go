@@ -4,10 +4,13 @@ package main
 
 import (
 	"encoding/csv"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"math"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -145,11 +148,51 @@ func TestWhatHappensToASimulatedRankEndsTheRun(t *testing.T) {
 				t.Fatal(err)
 			}
 			s.failed(c.code, c.want)
-			if said := s.out.String(); strings.Contains(said, "idle since") {
-				t.Errorf("it makes up where a rank stood: %s", said)
+			if c.signal == syscall.SIGSTOP {
+				checkHangIsLocated(t, filepath.Join(s.dir, "runs", "mine"))
 			}
 			await(t, "the end of all", func() bool { return len(marked(t, mark)) == 0 })
 		})
+	}
+}
+
+func checkHangIsLocated(t *testing.T, dir string) {
+	flights, err := record.At(dir).ReadFlights()
+	if err != nil || len(flights) != 1 {
+		t.Fatalf("%d flight recorder dumps, want the surviving rank's: %v", len(flights), err)
+	}
+	report, rank := record.FlightReport(flights), flights[0].Rank
+	t.Log(report)
+	want := fmt.Sprintf(`number \d+ .*: rank %d waited for .* had not arrived:\n  rank %d: `, rank, 1-rank)
+	if !regexp.MustCompile(want).MatchString(report) {
+		t.Errorf("the report does not match %#q", want)
+	}
+}
+
+func TestSimulatedGPUTrace(t *testing.T) {
+	args := []string{"--set", "train.steps=4", "--set", "scaling.device=sim", "--ranks", "2", "--set", "run.processes.deadline=2m"}
+	s := beginSimulated(t, nil, append(args, "--trace", "3-3")...)
+	if got, want := lossesOf(s), lossesOf(beginSimulated(t, nil, args...)); !slices.Equal(got, want) {
+		t.Errorf("losses are %v with a trace and %v without", got, want)
+	}
+	t.Log(&s.out)
+	var trace record.Trace
+	data, err := os.ReadFile(filepath.Join(s.dir, "runs", "mine", "trace.json"))
+	if err = errors.Join(err, json.Unmarshal(data, &trace)); err != nil || len(trace.Ranks) != 2 {
+		t.Fatalf("trace of %d ranks: %v", len(trace.Ranks), err)
+	}
+	for _, r := range trace.Ranks {
+		m := r.Mean()
+		if sum := m.Compute + m.Gather + m.Reduce + m.Agree + m.Host + m.Start; m.Compute <= 0 || math.Abs(sum-1) > 1e-6 {
+			t.Errorf("rank %d: the shares %+v add up to %g", r.Rank, m, sum)
+		}
+		for _, name := range []string{"MatMul", "Attention", "AdamW", "all-gather", "reduce-scatter"} {
+			if !slices.ContainsFunc(trace.Events, func(e record.TraceEvent) bool {
+				return e.Rank == r.Rank && strings.HasPrefix(e.Name, name) && *e.Duration > 0
+			}) {
+				t.Errorf("rank %d has no timed %s", r.Rank, name)
+			}
+		}
 	}
 }
 

@@ -1,0 +1,90 @@
+package fsdp
+
+import (
+	"time"
+
+	"github.com/gofsdp/gofsdp/device"
+)
+
+// monitoredStream is a stream that runs ahead of its device, as on a GPU, and reports
+// its operations after the fact.
+type monitoredStream interface {
+	device.Stream
+	Monitor(progressObserver)
+	// SetTiming turns exact times on for the whole device: of each launch, or of
+	// each operation.
+	SetTiming(on, perOperation bool)
+}
+
+// progressObserver is an alias so that package cuda can name the same type.
+type progressObserver = interface {
+	BeginAt(time.Time)
+	EndAt(time.Time)
+	Fail()
+}
+
+// monitor starts recording s. A whole program can be pending on it.
+func (r *ring) monitor(s monitoredStream, p *Plan) {
+	size := ringLen
+	for _, prog := range p.Programs() {
+		size = max(size, len(prog.Steps)+flightEnded)
+	}
+	r.mu.Lock()
+	r.stream, r.slots, r.polled = s, make([]flown, size), true
+	r.mu.Unlock()
+	s.Monitor(r)
+}
+
+func (r *ring) setTiming(on, perOperation bool) {
+	if s, ok := r.stream.(monitoredStream); ok {
+		s.SetTiming(on, perOperation)
+		r.mu.Lock()
+		r.polled = !on
+		r.mu.Unlock()
+	}
+}
+
+// A GPU's compute time is sampled in one of every sampleInterval steps, starting after
+// its CUDA graphs have been captured.
+const sampleAfter, sampleInterval = 2, 50
+
+// ComputeTime returns the total time that the compute stream has spent in operations
+// other than collectives. Call it once after each step, while the engine is idle. On a
+// GPU it grows only in traced steps and in a sample of the others.
+func (f *Flight) ComputeTime() time.Duration {
+	r := &f.rings[Computing]
+	r.mu.Lock()
+	r.readings++
+	total, sample := r.computeTime, r.readings%sampleInterval == sampleAfter
+	change := r.kept == nil && sample == r.polled
+	r.mu.Unlock()
+	if change {
+		r.setTiming(sample, false)
+	}
+	return total
+}
+
+// BeginAt implements progressObserver.
+func (r *ring) BeginAt(t time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if s := r.now(); s != nil {
+		if s.part++; s.part == 1 {
+			s.begun = t.Sub(r.epoch)
+		}
+	}
+}
+
+// EndAt implements progressObserver.
+func (r *ring) EndAt(t time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if s := r.now(); s != nil && s.part == s.parts {
+		s.ended = t.Sub(r.epoch)
+		r.pass(s)
+	}
+}
+
+// Fail implements progressObserver. It marks no operation, because a GPU does not
+// report which one faulted.
+func (r *ring) Fail() { r.failed.Store(true) }
