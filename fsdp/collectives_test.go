@@ -188,20 +188,14 @@ func TestEveryRankTakesTheSameMemory(t *testing.T) {
 	}
 }
 
-func TestAllRanksHoldEveryFinestShardOnceAmongThoseThatSpeak(t *testing.T) {
+func TestEachRankHoldsADistinctFinestShard(t *testing.T) {
 	for _, m := range []Mesh{{1, 1}, {1, 4}, {3, 1}, {2, 3}, {4, 2}} {
 		for _, s := range Strategies() {
-			spoken := make([]int, m.Size())
 			for r := range m.Size() {
 				o := Options{Mesh: m, Rank: r, Strategy: s}
-				for f := range m.Size() {
-					if o.first(o.row().end) && o.holds(f) {
-						spoken[f]++
-					}
+				if held, f := o.held(m.Size(), o.row().end), o.finest(r); f < held.from || f >= held.to {
+					t.Errorf("mesh %v, %s: rank %d holds %v, without its finest shard %d", m, s, r, held, f)
 				}
-			}
-			if slices.ContainsFunc(spoken, func(n int) bool { return n != 1 }) {
-				t.Errorf("mesh %v, %s: the finest shards are spoken for %v times", m, s, spoken)
 			}
 			seen := map[int]bool{}
 			for r := range m.Size() {

@@ -88,14 +88,11 @@ func (p *Plan) duty(prog *Program) (d duty) {
 	case &p.Reduce:
 		d.reads, d.writes, d.mayWrite = whole(p.grad), gradients(p.rows.end), whole(p.grad)
 	case &p.Norm:
-		d.reads = gradients(p.rows.end)
-		for i, u := range p.Units {
-			own, n := p.held(u.Len, p.rows.end), u.Len/p.Mesh.Size()
-			for at := own.from / n; at < own.to/n; at++ {
-				d.writes = append(d.writes, p.span(p.norms.Slice(int64(at*len(p.Units)+i), 1)))
-			}
+		for i := range p.Units {
+			d.reads = append(d.reads, p.span(p.finestGradient(i)))
 		}
-		download(p.ownNorms())
+		d.writes = append(d.writes, p.span(p.norms))
+		download(p.norms)
 	case &p.Agree:
 		upload(p.agreed)
 		download(p.agreed)

@@ -72,6 +72,9 @@ func NewEngine(p *Plan, dev device.Device, comms Comms) (*Engine, error) {
 // NewEngine is the function NewEngine with this recorder from the first
 // operation on.
 func (f *Flight) NewEngine(p *Plan, dev device.Device, comms Comms) (e *Engine, err error) {
+	if p.sketch {
+		return nil, errors.New("fsdp: a sketch cannot be run; use NewPlan")
+	}
 	for _, axis := range []Axis{Across, Within} {
 		for _, c := range []collective.Comm{comms.Gather[axis], comms.Reduce[axis]} {
 			if n := p.Mesh.Along(axis); n > 1 && (c == nil || c.Size() != n || c.Rank() != p.Mesh.At(p.Rank, axis)) {
@@ -374,38 +377,29 @@ func (e *Engine) Agree(loss float64, stop bool) (Agreement, error) {
 			return Agreement{}, err
 		}
 	}
-	p, norms := e.Plan, e.mail(e.Plan.norms)
-	return e.agree(loss, stop, func(rank int) (sum float64) {
-		units := len(p.Units)
-		for _, norm := range norms.F64()[p.finest(rank)*units:][:units] {
-			sum += norm
-		}
-		return sum
-	})
+	var norm float64
+	for _, ofUnit := range e.mail(e.Plan.norms).F64() {
+		norm += ofUnit
+	}
+	return e.agree(loss, stop, norm)
 }
 
 // Total returns the sum of a number of each rank, in the order of ranks.
 func (e *Engine) Total(x float64) (float64, error) {
-	a, err := e.agree(x, false, func(int) float64 { return 0 })
+	a, err := e.agree(x, false, 0)
 	return a.Loss, err
 }
 
-// agree exchanges numbers: for each rank the squared norm of its finest shard,
-// which the first that holds it tells, then each rank's loss, then the wishes
-// to stop. Only one rank gives a number, the others zero, so sums are exact.
-func (e *Engine) agree(loss float64, stop bool, norm func(rank int) float64) (a Agreement, err error) {
+// agree all-reduces each rank's squared norm, each rank's loss and the stop requests.
+// Ranks fill only their own entries, so the sums are exact.
+func (e *Engine) agree(loss float64, stop bool, norm float64) (a Agreement, err error) {
 	p, n := e.Plan, e.Plan.Mesh.Size()
 	if n == 1 {
-		return Agreement{Loss: loss, SquaredNorm: norm(0), Stop: stop}, nil
+		return Agreement{Loss: loss, SquaredNorm: norm, Stop: stop}, nil
 	}
 	x := e.mail(p.agreed).F64()
 	clear(x)
-	for r := range n {
-		if f := p.finest(r); p.first(p.rows.end) && p.holds(f) {
-			x[r] = norm(r)
-		}
-	}
-	x[n+p.Rank] = loss
+	x[p.Rank], x[n+p.Rank] = norm, loss
 	if stop {
 		x[2*n] = 1
 	}

@@ -2,7 +2,6 @@ package fsdp
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/collective"
@@ -193,17 +192,4 @@ func (o *Options) held(length int, sp spread) extent {
 // in such shards.
 func (o *Options) finest(rank int) int {
 	return o.Mesh.At(rank, Within)*o.Mesh.Along(Across) + o.Mesh.At(rank, Across)
-}
-
-// first reports whether this rank speaks for those that hold the same: it is
-// the first along every axis where sp is replicated.
-func (o *Options) first(sp spread) bool {
-	return !slices.ContainsFunc([]Axis{Across, Within}, func(a Axis) bool { return sp[a] != sharded && o.Mesh.At(o.Rank, a) != 0 })
-}
-
-// holds reports whether this rank's part of the master weights has the finest
-// shard at that place.
-func (o *Options) holds(finest int) bool {
-	e := o.held(o.Mesh.Size(), o.row().end)
-	return e.from <= finest && finest < e.to
 }

@@ -10,11 +10,18 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// layOut gives every buffer its place, what lasts before what does not, and every
-// step what it waits for.
+// layOut assigns every buffer its address and every step its waits.
 func (p *Plan) layOut() {
-	progs := p.Programs()
-	for _, prog := range progs {
+	p.placePersistent()
+	p.place()
+	for _, prog := range p.Programs() {
+		p.order(prog)
+	}
+}
+
+// placePersistent assigns all buffers to arenas, and addresses to the persistent ones.
+func (p *Plan) placePersistent() {
+	for _, prog := range p.Programs() {
 		for _, s := range prog.Steps {
 			if _, ok := s.Op.(collective.Op); !ok {
 				continue
@@ -35,10 +42,6 @@ func (p *Plan) layOut() {
 		b.Off = a.Bytes
 		a.Bytes += align(b.Bytes)
 		a.Scratch = a.Bytes
-	}
-	p.place()
-	for _, prog := range progs {
-		p.order(prog)
 	}
 }
 

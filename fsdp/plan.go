@@ -84,7 +84,7 @@ type Plan struct {
 	LastMicro, Gather Program
 
 	Reduce     Program // what of the gradients is added up over ranks only at the step's end
-	Norm       Program // squared norms of the gradients, by unit and finest shard
+	Norm       Program // squared norms of this rank's finest shard of the gradients, by unit
 	Agree      Program // the small all-reduce of a step
 	Update     Program // AdamW, and the weights that compute brought in line
 	Refresh    Program // the weights that compute brought in line with the master weights
@@ -95,6 +95,7 @@ type Plan struct {
 	// Prefill and Decode generate; see model.Decoder.Decode.
 	Prefill, Decode Program
 
+	sketch bool // made by Sketch
 	slots  map[string]Slot
 	rows   strategy     // how things are spread on this mesh
 	master []device.Buf // by unit, spread as rows.end; m and v alike
@@ -103,7 +104,7 @@ type Plan struct {
 	m, v   []device.Buf
 	in     model.Inputs
 	loss   device.Tensor         // [T] F32
-	norms  device.Tensor         // [ranks,units] F64, finest shards in the order of their places
+	norms  device.Tensor         // [units] F64
 	agreed device.Tensor         // F64; see Engine.agree
 	hyper  device.Tensor         // [HyperLen] F32
 	decode [2]model.DecodeInputs // prefill, decode
@@ -119,6 +120,21 @@ type Plan struct {
 
 // NewPlan plans what o asks for and verifies the result.
 func NewPlan(o Options) (*Plan, error) {
+	p, err := emitPlan(o)
+	if err != nil {
+		return nil, err
+	}
+	p.layOut()
+	for _, prog := range p.Programs() {
+		if err := p.verify(prog); err != nil {
+			return nil, err
+		}
+	}
+	return p, nil
+}
+
+// emitPlan creates the buffers and programs, without addresses or waits.
+func emitPlan(o Options) (*Plan, error) {
 	if err := o.check(); err != nil {
 		return nil, err
 	}
@@ -163,12 +179,6 @@ func NewPlan(o Options) (*Plan, error) {
 	if o.Decoding.Seqs > 0 {
 		p.Prefill = p.program("prefill", p.decoding(0, o.Decoding.Prefill))
 		p.Decode = p.program("decode", p.decoding(1, 1))
-	}
-	p.layOut()
-	for _, prog := range p.Programs() {
-		if err := p.verify(prog); err != nil {
-			return nil, err
-		}
 	}
 	return p, nil
 }
@@ -292,7 +302,7 @@ func (p *Plan) inputs() {
 		positions = p.SeqLen
 	}
 	if p.Train {
-		p.norms = alone("squared norms", Outputs, device.F64, p.Mesh.Size()*len(p.Units))
+		p.norms = alone("squared norms", Outputs, device.F64, len(p.Units))
 		p.hyper = alone("learning rate and clip factor", Inputs, device.F32, device.HyperLen)
 	}
 	if n := p.Mesh.Size(); n > 1 {

@@ -168,27 +168,23 @@ func (p *Plan) decoding(which, seqLen int) func(*builder) {
 	}
 }
 
-// norm emits the squared norm of each unit's gradient, a finest shard at a
-// time, so that its sum is the same under every strategy. Gaps and tail are
-// zero.
+// norm emits the squared norm of this rank's finest shard of each unit's gradient. A
+// rank holds that shard under every strategy, so the global norm has the same bits
+// under all of them. Padding is zero.
 func (p *Plan) norm(b *builder) {
-	for i, u := range p.Units {
+	for i := range p.Units {
 		b.unit = i
-		n := u.Len / p.Mesh.Size()
-		for at := p.held(u.Len, p.rows.end).from; at < p.held(u.Len, p.rows.end).to; at += n {
-			b.Emit("norm", &device.SumSquares{
-				X: p.gradient(i, extent{at, at + n}), Parts: b.Value("norm.parts", device.F64, device.NormBlocks(n)),
-				Out: p.norms.Slice(int64(at/n*len(p.Units)+i), 1), N: n,
-			})
-		}
+		shard := p.finestGradient(i)
+		n := int(shard.Len)
+		b.Emit("norm", &device.SumSquares{
+			X: shard, Parts: b.Value("norm.parts", device.F64, device.NormBlocks(n)), Out: p.norms.Slice(int64(i), 1), N: n,
+		})
 	}
-	b.download(p.ownNorms())
+	b.download(p.norms)
 }
 
-// ownNorms returns where the squared norms of this rank's finest shards are.
-func (p *Plan) ownNorms() device.Tensor {
-	own, units := p.held(p.Mesh.Size(), p.rows.end), len(p.Units)
-	return p.norms.Slice(int64(own.from*units), int64(own.len()*units))
+func (p *Plan) finestGradient(unit int) device.Tensor {
+	return p.gradient(unit, p.held(p.Units[unit].Len, spread{sharded, sharded}))
 }
 
 // update emits AdamW over what of each unit's decayed range this rank holds,
