@@ -33,6 +33,7 @@ type Scaling struct {
 	MinNodes  int           `yaml:"min_nodes" default:"0" min:"0" help:"Fewest nodes on which to restart after a failure if the lost ones are not replaced; 0 means nodes."`
 	Sharding  fsdp.Sharding `yaml:"sharding" help:"How parameters, gradients and optimizer state are sharded."`
 	Device    string        `yaml:"device" default:"auto" enum:"auto,cpu,cuda,sim" help:"cpu; cuda, one NVIDIA GPU per rank; or sim, simulated GPUs for tests (needs go build -tags sim). auto uses GPUs if every rank has one and CPUs if none has, and rejects a mix."`
+	Hardware  string        `yaml:"hardware" default:"" help:"Hardware profile for strategy: auto and gofsdp plan: a built-in name such as g6.12xlarge, or a JSON file. Empty picks a built-in one by the device."`
 	Graphs    string        `yaml:"graphs" default:"auto" enum:"auto,on,off" help:"Launch kernels as CUDA graphs, which reduces host overhead. auto enables them on GPUs; on also rejects a run on CPUs."`
 	NCCL      nccl.Settings `yaml:"nccl" help:"NCCL settings, for collectives between GPUs."`
 	Transport string        `yaml:"transport" default:"auto" enum:"auto,shared,tcp" help:"Transport between CPU ranks of one node: shared memory or TCP. auto uses shared memory on Linux. CPU ranks on different nodes always use TCP."`

@@ -23,6 +23,8 @@ type Attempt struct {
 	Ranks   int              `json:"ranks"` // of all nodes
 	Nodes   []Node           `json:"nodes"` // by number
 
+	Auto *Auto `json:"auto,omitempty"`
+
 	ResumedFrom string `json:"resumed_from,omitempty"` // the checkpoint that it loaded
 	ResumedStep int    `json:"resumed_step,omitempty"`
 	LastStep    int    `json:"last_step,omitempty"` // the last one that it completed

@@ -38,6 +38,7 @@ type Run struct {
 	ExportedStep       int         `json:"exported_step,omitempty"`             // the step of the latest export
 	SharedStorage      Value[bool] `json:"shared_storage,omitzero"`             // all nodes could write to the run directory
 	InfrastructureOnly bool        `json:"infrastructure_check_only,omitempty"` // the tokens were random
+	Auto               *Auto       `json:"auto,omitempty"`                      // of the latest attempt
 	Task               *Task       `json:"task,omitempty"`
 	Samples            []Sample    `json:"samples,omitempty"`
 

@@ -78,7 +78,7 @@ func newCoordinator(cfg config.Config, o Options) (*coordinator, error) {
 	if s.Cluster {
 		hostRanks /= scaling.Nodes
 	}
-	if err := cmp.Or(backend.CheckHost(scaling, hostRanks), cfg.Train.CheckBatch(scaling.Workers), checkMinNodes(cfg)); err != nil {
+	if err := cmp.Or(backend.CheckHost(scaling, hostRanks), cfg.Train.CheckBatch(scaling.Workers), checkMinNodes(cfg), c.prepareAuto()); err != nil {
 		return nil, err
 	}
 	return c, c.reopen()
@@ -154,6 +154,7 @@ func (c *coordinator) adopt(r record.Run) {
 	r.Started, r.Ended, r.Outcome, r.Attempts = own.Started, own.Ended, own.Outcome, own.Attempts
 	r.ExportedStep = cmp.Or(r.ExportedStep, own.ExportedStep)
 	*c.rec = r
+	c.attempt().Auto = r.Auto
 }
 
 // startMetrics makes the directory match the step at which the attempt starts.

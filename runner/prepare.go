@@ -35,6 +35,9 @@ func (r *rank) prepare(ctx context.Context) (err error) {
 	if work.Revision, err = r.pinRevision(ctx); err != nil {
 		return err
 	}
+	if err := r.chooseSettings(ctx, &work); err != nil {
+		return err
+	}
 	var mine inputs
 	if r.start.LocalRank == 0 {
 		if mine, err = r.prepareNode(ctx, work); err != nil {

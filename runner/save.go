@@ -204,6 +204,7 @@ func (c *coordinator) collectShard(shard *savedShard) {
 	delete(c.shards, shard.Step)
 	m := shard.Manifest
 	m.Files, m.Settings = nil, trainingSettings(c.spec.Config)
+	m.Auto = c.rec.Auto
 	var err error
 	for _, s := range all {
 		if m.Files = append(m.Files, s.Files...); s.Error != "" {

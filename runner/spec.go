@@ -12,6 +12,8 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/backend"
+	"github.com/gofsdp/gofsdp/internal/hardware"
+	"github.com/gofsdp/gofsdp/internal/predict"
 	"github.com/gofsdp/gofsdp/internal/snapshot"
 	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/model"
@@ -24,6 +26,9 @@ type spec struct {
 	YAML     string        // Config as it is sent: JSON cannot hold every float
 	Cluster  bool          // the nodes are other machines
 	Terminal bool
+
+	Free     predict.Setting   // the settings that the ranks choose
+	Hardware *hardware.Profile // scaling.hardware; nil if unset
 
 	Resume          *snapshot.Manifest // nil for a start from step 0
 	ResumeDir       string

@@ -46,30 +46,39 @@ func (s Settings) NewPlan(cfg model.Config, seqLen int) (*fsdp.Plan, error) {
 // A micro-batch beyond what any device holds is refused before it is planned,
 // which would take minutes.
 func (s Settings) NewPlanOver(ranks, rank int, sharding fsdp.Sharding, cfg model.Config, seqLen int) (*fsdp.Plan, error) {
-	if err := s.CheckBatch(ranks); err != nil {
+	o, err := s.OptionsOver(ranks, rank, sharding, cfg, seqLen)
+	if err != nil {
 		return nil, err
+	}
+	return fsdp.NewPlan(o)
+}
+
+// OptionsOver returns the options from which NewPlanOver builds its plan.
+func (s Settings) OptionsOver(ranks, rank int, sharding fsdp.Sharding, cfg model.Config, seqLen int) (o fsdp.Options, err error) {
+	if err := s.CheckBatch(ranks); err != nil {
+		return o, err
 	}
 	s.Batch /= ranks
 	if seqLen > cfg.MaxPositions {
-		return nil, fmt.Errorf("data.sequence_length: %d tokens are more than the model's %d positions (max_position_embeddings)", seqLen, cfg.MaxPositions)
+		return o, fmt.Errorf("data.sequence_length: %d tokens are more than the model's %d positions (max_position_embeddings)", seqLen, cfg.MaxPositions)
 	}
-	o := s.PlanOptions(cfg, seqLen)
+	o = s.PlanOptions(cfg, seqLen)
 	if err := CheckRows(o.Seqs, seqLen); err != nil {
 		key := "train.micro_batch"
 		if o.Seqs == 1 {
 			key = "data.sequence_length"
 		}
-		return nil, fmt.Errorf("%s: %w", key, err)
+		return o, fmt.Errorf("%s: %w", key, err)
 	}
 	if rows := o.Seqs * seqLen; s.HeadRows > 0 && rows/s.HeadRows > mostPieces {
-		return nil, fmt.Errorf("train.head_rows: %d cuts the %d tokens of a micro-batch into more than %d pieces; raise it, or set 0", s.HeadRows, rows, mostPieces)
+		return o, fmt.Errorf("train.head_rows: %d cuts the %d tokens of a micro-batch into more than %d pieces; raise it, or set 0", s.HeadRows, rows, mostPieces)
 	}
 	if err := sharding.Over(ranks, &o); err != nil {
-		return nil, err
+		return o, err
 	}
 	o.Rank, o.MicroBatches = rank, s.Batch/o.Seqs
 	o.Overlap = ranks > 1 && (sharding.Overlap == "auto" || sharding.Overlap == "full")
-	return fsdp.NewPlan(o)
+	return o, nil
 }
 
 // CheckBatch returns an error if the batch does not divide into whole micro-batches

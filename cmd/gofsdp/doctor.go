@@ -10,6 +10,7 @@ import (
 	"github.com/gofsdp/gofsdp/cpu"
 	"github.com/gofsdp/gofsdp/cuda"
 	"github.com/gofsdp/gofsdp/doctor"
+	"github.com/gofsdp/gofsdp/internal/autoplan"
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/model"
@@ -48,7 +49,7 @@ func (c *doctorCommand) Run(a *app) error {
 	if err != nil {
 		return err
 	}
-	needs, err := c.needs(cfg, m)
+	needs, err := c.needs(cfg, a.sources, m)
 	if err != nil {
 		return exit.User(err)
 	}
@@ -92,7 +93,7 @@ func (c *doctorCommand) configuration(a *app) (*config.Config, error) {
 }
 
 // needs returns what is asked of a machine.
-func (c *doctorCommand) needs(cfg *config.Config, m doctor.Machine) (n doctor.Needs, err error) {
+func (c *doctorCommand) needs(cfg *config.Config, sources map[string]config.Source, m doctor.Machine) (n doctor.Needs, err error) {
 	if cfg == nil {
 		if c.GPUs > 0 {
 			n.GPUs, n.By = c.GPUs, fmt.Sprintf("--gpus %d", c.GPUs)
@@ -103,7 +104,7 @@ func (c *doctorCommand) needs(cfg *config.Config, m doctor.Machine) (n doctor.Ne
 	// As in commonDevice: auto takes GPUs where a rank has one, and asks for all then.
 	some := m.UsableGPUs() > 0 && (s.Workers == 1 || m.GPU.NCCL.Problem == "")
 	onGPUs := c.GPUs > 0 || s.Device == backend.CUDA || s.Device == backend.Auto && some
-	if n, err = needsOf(cfg, onGPUs, m.GPU); err != nil {
+	if n, err = needsOf(cfg, sources, onGPUs, m.GPU); err != nil {
 		return n, err
 	}
 	if n.By = c.File; onGPUs {
@@ -115,13 +116,13 @@ func (c *doctorCommand) needs(cfg *config.Config, m doctor.Machine) (n doctor.Ne
 
 // needsOf returns what a configuration asks of this machine for the ranks that
 // are started here, on its CPU or a GPU each of those that were found.
-func needsOf(cfg *config.Config, onGPUs bool, found cuda.Report) (n doctor.Needs, err error) {
+func needsOf(cfg *config.Config, sources map[string]config.Source, onGPUs bool, found cuda.Report) (n doctor.Needs, err error) {
 	src, err := model.Resolve(cfg.Model)
 	if err != nil {
 		return n, err
 	}
 	s := cfg.Scaling
-	plan, err := cfg.Train.NewPlanOver(s.Workers, 0, s.Layout(), src.Config, cfg.Data.SequenceLength)
+	plan, err := autoplan.SmallestPlan(*cfg, autoplan.Free(*cfg, sources), src.Config)
 	if err != nil {
 		return n, err
 	}

@@ -11,13 +11,19 @@ import (
 type planCommand struct {
 	configured
 	spread
-	Memory string `placeholder:"SIZE" help:"Memory of one GPU (for CPU training, of one node), such as 24GiB; defaults to this machine's."`
-	Ops    bool   `help:"Also list every operation, with its stream and dependencies."`
+	Hardware string `placeholder:"PROFILE" help:"Predict the speed of each strategy on this hardware: a built-in profile such as g6.12xlarge, or a JSON file (scaling.hardware)."`
+	Memory   string `placeholder:"SIZE" help:"Memory of one GPU (for CPU training, of one node), such as 24GiB; defaults to the profile's or this machine's."`
+	Ops      bool   `xor:"format" help:"Also list every operation, with its stream and dependencies."`
+	JSON     bool   `xor:"format" help:"Print the verdict and the predictions as JSON."`
 }
 
 // Run prints the plan, and fails if it does not fit.
 func (c *planCommand) Run(a *app) error {
-	cfg, _, err := c.load(a, c.assignments()...)
+	flags := c.assignments()
+	if c.Hardware != "" {
+		flags = append(flags, assignment{"--hardware", "scaling.hardware=" + c.Hardware})
+	}
+	cfg, _, err := c.load(a, flags...)
 	if err != nil {
 		return err
 	}
@@ -27,9 +33,12 @@ func (c *planCommand) Run(a *app) error {
 			return exit.User(fmt.Errorf("--memory: %w", err))
 		}
 	}
-	report, err := planreport.New(a.ctx, cfg, memory, a.say)
+	report, err := planreport.New(a.ctx, cfg, a.sources, memory, a.say)
 	if err != nil {
 		return err
+	}
+	if c.JSON {
+		return errors.Join(report.WriteJSON(a.out), report.Err())
 	}
 	return errors.Join(report.Write(a.out, c.Ops), report.Err())
 }

@@ -62,6 +62,9 @@ func (c Choice) GPUOverhead(mesh fsdp.Mesh) []Overhead {
 		}
 	}
 	streams := ownStreams + comms
+	if comms == 4 {
+		streams += 2 // gathers and reductions across nodes have their own
+	}
 	var rows []Overhead
 	if kind == CUDA {
 		rows = append(rows,
@@ -84,7 +87,7 @@ func (c Choice) Limits(s config.Scaling, mesh fsdp.Mesh) *train.Apart {
 	if c.GPUs == nil {
 		return nil
 	}
-	a := &train.Apart{Process: c.HostOverhead(s), Host: hostMemory(), Ranks: s.Workers / s.Nodes, Lacks: noKernel}
+	a := &train.Apart{Process: c.HostOverhead(s), Host: HostMemory(), Ranks: s.Workers / s.Nodes, Lacks: noKernel}
 	for _, row := range c.GPUOverhead(mesh) {
 		a.Besides += row.Bytes
 	}
@@ -110,8 +113,8 @@ func (c Choice) major() int {
 	return unknownMajor
 }
 
-// hostMemory returns the memory available to this machine's ranks, or 0 if unknown.
-func hostMemory() int64 {
+// HostMemory returns the memory available to this machine's ranks, or 0 if unknown.
+func HostMemory() int64 {
 	dev, err := cpu.New(cpu.Options{Threads: 1})
 	if err != nil {
 		return 0

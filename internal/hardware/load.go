@@ -17,14 +17,13 @@ import (
 
 const maxFileBytes = 1 << 20
 
-// Load returns the profile that ref stands for: a built-in name, the path of a JSON
-// file, or the JSON text itself.
+// IsFile reports whether Load would read ref as a file.
+func IsFile(ref string) bool { return ref != "" && !slices.Contains(Names(), ref) }
+
+// Load returns the profile that ref stands for: a built-in name or a JSON file.
 func Load(ref string) (Profile, error) {
 	if p, ok := builtin(ref); ok {
 		return p, nil
-	}
-	if strings.HasPrefix(ref, "{") {
-		return parse([]byte(ref), "custom")
 	}
 	f, err := os.Open(ref)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -61,7 +60,7 @@ func parse(data []byte, defaultName string) (p Profile, err error) {
 		}
 		p.Name = ""
 	}
-	fields := map[string]any{"base": &base, "name": &p.Name, "device": &p.Device, "gpu": &p.GPU, "gpus_per_node": &p.GPUs, "memory": &p.Memory}
+	fields := map[string]any{"base": &base, "name": &p.Name, "device": &p.Device, "gpu": &p.GPU, "gpu_major": &p.GPUMajor, "gpus_per_node": &p.GPUs, "memory": &p.Memory}
 	for _, r := range p.Rates() {
 		fields[r.Key] = r.Rate
 	}

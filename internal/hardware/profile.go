@@ -17,11 +17,12 @@ const (
 // Profile describes one node of a cluster of identical nodes. Rates are sustained
 // rates per rank unless noted, in FLOP/s, bytes/s and seconds.
 type Profile struct {
-	Name   string `json:"name"`
-	Device string `json:"device"`                  // CPU or CUDA
-	GPU    string `json:"gpu,omitempty"`           // the driver's name for it
-	GPUs   int    `json:"gpus_per_node,omitempty"` // 0 if unknown
-	Memory int64  `json:"memory,omitempty"`        // bytes of one GPU, or of a CPU node; 0 if unknown
+	Name     string `json:"name"`
+	Device   string `json:"device"`                  // CPU or CUDA
+	GPU      string `json:"gpu,omitempty"`           // the driver's name for it
+	GPUMajor int    `json:"gpu_major,omitempty"`     // of the compute capability; 0 if unknown
+	GPUs     int    `json:"gpus_per_node,omitempty"` // 0 if unknown
+	Memory   int64  `json:"memory,omitempty"`        // bytes of one GPU, or of a CPU node; 0 if unknown
 
 	F32             Rate `json:"f32_flops"` // of GEMMs and attention
 	BF16            Rate `json:"bf16_flops"`

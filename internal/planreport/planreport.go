@@ -1,5 +1,6 @@
-// Package planreport answers whether a run fits in memory, and breaks down its memory,
-// compute and communication per rank. It needs no GPU, weights or data.
+// Package planreport answers whether a run fits in memory, breaks down its memory,
+// compute and communication per rank, and predicts its speed.
+// It needs no GPU, weights or data.
 package planreport
 
 import (
@@ -8,9 +9,11 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/autoplan"
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/hub"
+	"github.com/gofsdp/gofsdp/internal/predict"
 	"github.com/gofsdp/gofsdp/internal/text"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -22,6 +25,10 @@ type Report struct {
 	plan    *fsdp.Plan
 	device  backend.Choice
 	budgets []budget // the device's memory first
+	notes   []string
+
+	problem     autoplan.Problem
+	predictions []prediction // nil without a profile or strategy: auto
 }
 
 // budget compares the need for one kind of memory with its size.
@@ -42,9 +49,9 @@ func (b budget) String() string {
 }
 
 // New plans the run. memory is the size of one GPU or, for CPU training, of one node;
-// 0 means this machine's. For a Hub model, New downloads everything but the weights and
-// reports progress to log.
-func New(ctx context.Context, cfg *config.Config, memory int64, log func(string, ...any)) (*Report, error) {
+// 0 means that of scaling.hardware or this machine. For a Hub model, New downloads
+// everything but the weights and reports progress to log.
+func New(ctx context.Context, cfg *config.Config, sources map[string]config.Source, memory int64, log func(string, ...any)) (*Report, error) {
 	if err := hub.Fetch(ctx, cfg.Model, hub.Options{Log: log}); err != nil {
 		return nil, err
 	}
@@ -52,80 +59,49 @@ func New(ctx context.Context, cfg *config.Config, memory int64, log func(string,
 	if err != nil {
 		return nil, exit.User(err)
 	}
-	r, s := &Report{cfg: cfg, name: src.Name}, cfg.Scaling
-	if r.plan, err = cfg.Train.NewPlanOver(s.Workers, 0, s.Layout(), src.Config, cfg.Data.SequenceLength); err != nil {
-		return nil, exit.User(err)
-	}
-	if r.device, err = expectedDevice(s); err != nil {
+	r := &Report{cfg: cfg, name: src.Name}
+	r.problem = autoplan.Problem{Config: *cfg, Free: autoplan.Free(*cfg, sources), Model: src.Config}
+	if err := r.setTarget(memory); err != nil {
 		return nil, err
 	}
-	if r.device.GPUs == nil {
-		r.budgets, err = r.cpuBudgets(memory)
-	} else {
-		r.budgets, err = r.gpuBudgets(memory)
+	if err := r.choosePlan(); err != nil {
+		return nil, exit.User(err)
 	}
-	return r, err
-}
-
-// expectedDevice returns the device to plan for. Requested GPUs need not be present.
-func expectedDevice(s config.Scaling) (backend.Choice, error) {
-	gpus, err := backend.Find(s.Device, backend.Slot{Ranks: s.Workers / s.Nodes, Ordinal: -1})
-	switch {
-	case err != nil || s.Device != backend.Auto:
-		return gpus.For(s.Device), err
-	case s.NCCL.Require == "efa" && s.Nodes > 1, gpus.Problem(0, 1, false) == "":
-		return gpus.For(backend.CUDA), nil
-	}
-	return gpus.For(backend.CPU), nil
+	return r, exit.User(r.setNeeds())
 }
 
 func (r *Report) ranksPerNode() int { return r.cfg.Scaling.Workers / r.cfg.Scaling.Nodes }
 
-// nodeBudget is the host memory that all ranks of one node need.
-func (r *Report) nodeBudget(perRank int64) budget {
-	ranks := r.ranksPerNode()
-	b := budget{need: int64(ranks) * perRank, scope: "of RAM"}
+// hostBudget covers all ranks of one node.
+func (r *Report) hostBudget() *budget { return &r.budgets[len(r.budgets)-1] }
+
+// setNeeds enters the plan's memory in the budgets. It fails if GPUs cannot run the plan.
+func (r *Report) setNeeds() error {
+	perRank := r.plan.Bytes() + r.problem.Memory.HostOverhead
+	if limits := r.device.Limits(r.cfg.Scaling, r.plan.Mesh); limits != nil {
+		if err := limits.Supports(r.plan); err != nil {
+			return err
+		}
+		r.budgets[0].scope = "per GPU"
+		r.budgets[0].need, perRank = limits.Needs(r.plan)
+	}
+	host, ranks := r.hostBudget(), r.ranksPerNode()
+	host.need, host.scope = int64(ranks)*perRank, "of RAM"
 	if r.cfg.Scaling.Nodes > 1 {
-		b.scope += " per node"
+		host.scope += " per node"
 	}
 	if ranks > 1 {
-		b.scope += fmt.Sprintf(" (%d ranks × %s)", ranks, text.Bytes(perRank))
+		host.scope += fmt.Sprintf(" (%d ranks × %s)", ranks, text.Bytes(perRank))
 	}
-	return b
-}
-
-func (r *Report) cpuBudgets(memory int64) ([]budget, error) {
-	host := r.nodeBudget(r.plan.Bytes() + r.device.HostOverhead(r.cfg.Scaling))
-	host.limit, host.source = memory, "--memory"
-	if memory == 0 {
-		info, err := r.device.Info(r.cfg.Scaling)
-		if err != nil {
-			return nil, err
-		}
-		host.limit, host.source = info.Memory, "this machine"
-	}
-	return []budget{host}, nil
-}
-
-func (r *Report) gpuBudgets(memory int64) ([]budget, error) {
-	limits := r.device.Limits(r.cfg.Scaling, r.plan.Mesh)
-	if err := limits.Supports(r.plan); err != nil {
-		return nil, exit.User(err)
-	}
-	onGPU, onHost := limits.Needs(r.plan)
-	gpu, host := budget{need: onGPU, limit: memory, scope: "per GPU", source: "--memory"}, r.nodeBudget(onHost)
-	// This machine's RAM is a limit only if its GPUs are the ones being planned for.
-	if local := r.device.GPUs.Report.Devices; memory == 0 && len(local) > 0 {
-		info := local[0].Info()
-		gpu.limit, gpu.source = info.Memory, info.Name
-		host.limit, host.source = limits.Host, "this machine"
-	}
-	return []budget{gpu, host}, nil
+	return nil
 }
 
 // Err returns a usage error if the run is known not to fit.
 func (r *Report) Err() error {
 	fix := "lower train.micro_batch, set train.recompute=block, or shard over more GPUs or nodes"
+	if r.problem.Free.Has(predict.MicroBatch) && r.problem.Free.Has(predict.Recompute) {
+		fix = "shard over more GPUs or nodes, lower data.sequence_length or, on GPUs, set scaling.sharding.offload"
+	}
 	for _, b := range r.budgets {
 		if b.exceeded() {
 			return exit.User(fmt.Errorf("the run does not fit: it needs %v; %s", b, fix))

@@ -16,6 +16,7 @@ func (r *Report) Write(out io.Writer, ops bool) error {
 	w := bufio.NewWriter(out) // Flush returns the first write error
 	r.writeVerdict(w)
 	r.writeRun(w)
+	r.writePredictions(w)
 	r.writeMemory(w)
 	r.writeCompute(w)
 	r.writeTraffic(w)
@@ -42,8 +43,8 @@ func (r *Report) writeVerdict(w io.Writer) {
 	for _, b := range r.budgets[1:] {
 		fmt.Fprintf(w, "Host: %v\n", b)
 	}
-	if r.cfg.Scaling.Device == backend.Auto && r.device.GPUs == nil {
-		fmt.Fprintln(w, "Planned for CPUs, as this machine has no usable GPU. For GPUs, add --set scaling.device=cuda.")
+	for _, note := range r.notes {
+		fmt.Fprintln(w, note)
 	}
 }
 

@@ -41,7 +41,7 @@ func (p Prediction) Bottleneck() string {
 func Replay(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode int) (total Prediction) {
 	m := &costModel{plan, hw, ranksPerNode}
 	replayed := map[*fsdp.Program]Prediction{}
-	for _, prog := range slices.Concat([]*fsdp.Program{&plan.Micro[0]}, slices.Repeat([]*fsdp.Program{&plan.Micro[1]}, max(plan.MicroBatches-1, 0)), []*fsdp.Program{&plan.Reduce, &plan.Norm, &plan.Agree, &plan.Update}) {
+	for _, prog := range plan.StepPrograms(max(plan.MicroBatches, 1)) {
 		p, ok := replayed[prog]
 		if !ok {
 			p = newTimeline(m, prog.Steps).run()

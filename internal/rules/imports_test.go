@@ -44,9 +44,10 @@ var parts = map[string]part{
 
 	"internal/backend":  {[]string{"config", "train", "cpu", "cuda", "nccl", "collective", "launcher"}, "it opens devices and communicators, and knows no command line"},
 	"internal/snapshot": {[]string{"checkpoint", "internal/store"}, "it is a file format, and knows no ranks"},
+	"internal/autoplan": {[]string{"config", "internal/predict"}, "it chooses settings, and probes no hardware"},
 	"internal/hardware": {nil, "it is a file format and a table, and measures nothing"},
 	"internal/predict":  {[]string{"fsdp", "internal/hardware"}, "it prices plans, and knows neither configurations nor devices"},
-	"runner":            {[]string{"internal/backend", "internal/hub", "internal/snapshot"}, "it runs a configuration, and knows no flags, Ray or Kubernetes"},
+	"runner":            {[]string{"internal/autoplan", "internal/backend", "internal/hub", "internal/snapshot"}, "it runs a configuration, and knows no flags, Ray or Kubernetes"},
 
 	"bench":          {[]string{"config", "train", "cpu", "cuda", "nccl", "collective", "ray"}, "it measures everything but the command line"},
 	"bench/scenario": {[]string{"bench"}, "it compares programs, which it starts as commands, ours too"},
@@ -56,7 +57,7 @@ var parts = map[string]part{
 	"cmd/gofsdp":     {[]string{"runner", "internal/submit", "internal/benchrun", "internal/planreport", "internal/complete", "internal/workload", "internal/hub", "gpucheck", "bench/report", "bench/scenario", "config", "deploy", "doctor", "launcher", "train", "cpu", "cuda", "nccl", "ray"}, "the simulator is for tests"},
 
 	"internal/submit":      {[]string{"runner", "ray", "internal/bundle"}, "it connects a run to Ray, and parses no flags"},
-	"internal/workload":    {[]string{"deploy", "internal/backend", "internal/bundle"}, "it describes a configuration to deploy, offline"},
+	"internal/workload":    {[]string{"internal/autoplan", "deploy", "internal/backend", "internal/bundle"}, "it describes a configuration to deploy, offline"},
 	"e2e/kube":             {nil, "it has only tests"},
 	"e2e/ray":              {nil, "it has only tests"},
 	"internal/bundle":      {nil, "it builds a zip archive, and knows neither Ray nor configurations"},
@@ -74,7 +75,7 @@ var parts = map[string]part{
 	"internal/hub":     {[]string{"internal/hfcache", "internal/exit", "internal/progress"}, "it downloads files, and knows no model families"},
 
 	"internal/benchrun":   {[]string{"bench/scenario", "internal/backend"}, "it starts benchmarks, and parses no flags"},
-	"internal/planreport": {[]string{"internal/snapshot", "internal/backend", "internal/hub"}, "it describes a run, and starts none"},
+	"internal/planreport": {[]string{"internal/autoplan", "internal/snapshot", "internal/backend", "internal/hub"}, "it describes a run, and starts none"},
 
 	"internal/rules":    {nil, "it reads the code as text"},
 	"internal/golden":   {nil, "it reads golden files, for the tests of any part"},

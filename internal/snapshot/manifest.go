@@ -15,6 +15,8 @@ import (
 	"path/filepath"
 	"slices"
 	"time"
+
+	"github.com/gofsdp/gofsdp/record"
 )
 
 // Format is the newest checkpoint format, which this package writes.
@@ -45,6 +47,9 @@ type Manifest struct {
 	Settings        map[string]string `json:"settings"`
 	DataFingerprint string            `json:"data_fingerprint"`
 	Files           []File            `json:"files"`
+
+	// Auto is what strategy: auto chose; a resume on the same mesh keeps it.
+	Auto *record.Auto `json:"auto,omitempty"`
 }
 
 // File is a shard, or a model's config or tokenizer file.

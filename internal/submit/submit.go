@@ -15,6 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/bundle"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/hardware"
 	"github.com/gofsdp/gofsdp/ray"
 )
 
@@ -138,6 +139,9 @@ func checkInputs(cfg *config.Config, files *bundle.Bundle) error {
 		}
 	}
 	check("model", cfg.Model)
+	if hardware.IsFile(cfg.Scaling.Hardware) {
+		check("scaling.hardware", cfg.Scaling.Hardware)
+	}
 	check("data.tokenizer", cfg.Data.Tokenizer, "model", "train")
 	for _, path := range cfg.Data.Path {
 		check("data.path", path, data.RandomTokens, data.GoSource)

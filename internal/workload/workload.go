@@ -14,7 +14,9 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/deploy"
+	"github.com/gofsdp/gofsdp/internal/autoplan"
 	"github.com/gofsdp/gofsdp/internal/backend"
+	"github.com/gofsdp/gofsdp/internal/hardware"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -100,7 +102,12 @@ func describe(cfg *config.Config, b *config.Binding) (deploy.Workload, error) {
 	if !known {
 		return w, err
 	}
-	plan, err := cfg.Train.NewPlanOver(s.Workers, 0, s.Layout(), shape, cfg.Data.SequenceLength)
+	// A run adapts to its GPUs' memory, whereas CPU pods are sized to the run.
+	free := autoplan.Free(*cfg, b.Sources())
+	if !w.GPU {
+		free = 0
+	}
+	plan, err := autoplan.SmallestPlan(*cfg, free, shape)
 	if err != nil {
 		return w, err
 	}
@@ -132,6 +139,9 @@ func relativePaths(cfg *config.Config) []string {
 	}
 	if t := cfg.Data.Tokenizer; t != data.TokenizerModel && t != data.TokenizerTrain {
 		paths = append(paths, t)
+	}
+	if hardware.IsFile(cfg.Scaling.Hardware) {
+		paths = append(paths, cfg.Scaling.Hardware)
 	}
 	if _, builtin := model.Builtin(cfg.Model); !builtin && (isDir(cfg.Model) || strings.HasPrefix(cfg.Model, ".")) {
 		paths = append(paths, cfg.Model)
