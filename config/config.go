@@ -3,6 +3,7 @@ package config
 import (
 	"fmt"
 	"reflect"
+	"regexp"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/data"
@@ -45,7 +46,7 @@ type Scaling struct {
 // Run says where a run leaves its files. Its names are Ray Train's.
 type Run struct {
 	Name        string `yaml:"name" default:"" help:"Name of the run directory; empty creates a numbered one. An unfinished run of this name is resumed."`
-	StoragePath string `yaml:"storage_path" default:"runs" help:"Parent directory of the run directory."`
+	StoragePath string `yaml:"storage_path" default:"runs" help:"Parent of the run directory: a directory or s3://BUCKET/PREFIX."`
 	Trace       string `yaml:"trace" default:"" help:"Steps to record in trace.json, for Perfetto: FIRST-LAST, or a count starting at step 3; empty records none."`
 
 	Checkpoint Checkpoint        `yaml:"checkpoint" help:"Saving and resuming."`
@@ -58,6 +59,9 @@ func (c Config) Check() []error {
 	var errs []error
 	if c.Model == "" {
 		errs = append(errs, fmt.Errorf("model: is empty; name a directory, a built-in shape or a Hub name"))
+	}
+	if strings.Contains(c.Data.CacheDir, "://") {
+		errs = append(errs, fmt.Errorf("data.cache_dir: is a URI; name a local directory"))
 	}
 	return errs
 }
@@ -91,14 +95,16 @@ func (s Scaling) Layout() fsdp.Sharding {
 	return spread
 }
 
-// Check returns what is wrong with the place of a run.
+var s3URI = regexp.MustCompile(`^s3://[A-Za-z0-9][\w.-]*(/[^?]*)?$`)
+
+// Check validates the run's location and trace window.
 func (r Run) Check() []error {
 	var errs []error
 	switch {
 	case r.StoragePath == "":
 		errs = append(errs, fmt.Errorf("run.storage_path: is empty; name a directory, such as runs"))
-	case strings.Contains(r.StoragePath, "://"):
-		errs = append(errs, fmt.Errorf("run.storage_path: %s is a URI; only directories are supported", r.StoragePath))
+	case strings.Contains(r.StoragePath, "://") && !s3URI.MatchString(r.StoragePath): // not quoted, since it may contain a secret
+		errs = append(errs, fmt.Errorf("run.storage_path: unsupported URI; use a directory or s3://BUCKET/PREFIX, without credentials or options"))
 	}
 	if r.Name == "." || r.Name == ".." || strings.ContainsAny(r.Name, "/\\\x00") {
 		errs = append(errs, fmt.Errorf("run.name: %q is not the name of a single directory; its parents go into run.storage_path", r.Name))

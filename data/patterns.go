@@ -42,6 +42,11 @@ func (s Settings) patternGroups() [][]string {
 	return groups
 }
 
+// Includes reports whether a file with this base name may be read when a path names its directory.
+func (s Settings) Includes(name string) bool {
+	return matchesAny(slices.Concat(s.patternGroups()...), name)
+}
+
 // selectGroup applies patternGroups to the files found in directories.
 func (s Settings) selectGroup(files []file, log func(string, ...any)) []file {
 	if len(s.Include) > 0 {

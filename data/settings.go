@@ -40,7 +40,7 @@ func isAuto(value string) bool { return value == "" || value == FormatAuto }
 
 // Settings select the data and how it is packed. An empty enum field means its default.
 type Settings struct {
-	Path           []string `yaml:"path" help:"Training files, directories or globs. gosource is the source of Go's standard library; builtin:stories is generated sample text; random is random token ids, for checking infrastructure."`
+	Path           []string `yaml:"path" help:"Training files, directories or globs, local or s3://. gosource is the source of Go's standard library; builtin:stories is generated sample text; random is random token ids, for checking infrastructure."`
 	Validation     []string `yaml:"validation" help:"Validation files, directories or globs. If set, holdout is ignored."`
 	Format         string   `yaml:"format" default:"auto" enum:"auto,text,jsonl,json,csv,tsv,parquet" help:"File format; auto detects it per file. With text each file is one document, otherwise each row is. gzip and zstd are always detected."`
 	Rows           string   `yaml:"rows" default:"auto" enum:"auto,text,messages,sharegpt,prompt_completion,alpaca" help:"Row layout; auto detects it from the columns of each file's first row."`

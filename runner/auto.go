@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"github.com/gofsdp/gofsdp/internal/autoplan"
+	"github.com/gofsdp/gofsdp/internal/fetch"
 	"github.com/gofsdp/gofsdp/internal/hardware"
 	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/internal/hub"
@@ -68,10 +69,11 @@ func (r *rank) smallestMemory() (autoplan.Memory, error) {
 
 // solve makes and prints the choice. It returns nil if the configuration stays as it is.
 func (r *rank) solve(ctx context.Context, work train.Work, memory autoplan.Memory) (*record.Auto, error) {
-	if err := hub.Fetch(ctx, work.Model, hub.Options{Revision: work.Revision, Log: r.logf}); err != nil {
+	name, err := fetch.Model(ctx, work.Model, work.Data.CacheDir, hub.Options{Revision: work.Revision, Log: r.logf})
+	if err != nil {
 		return nil, err
 	}
-	src, err := model.Resolve(hfcache.AtRevision(work.Model, work.Revision))
+	src, err := model.Resolve(hfcache.AtRevision(name, work.Revision))
 	if err != nil {
 		return nil, err
 	}

@@ -29,6 +29,7 @@ type coordinator struct {
 
 	rec         *record.Run
 	dir         *runDir          // nil until it is created
+	s3          *s3Run           // nil unless run.storage_path is on S3
 	metrics     *train.Recorder  // nil until training starts
 	inputErrors map[int][]string // by rank
 
@@ -81,7 +82,7 @@ func newCoordinator(cfg config.Config, o Options) (*coordinator, error) {
 	if err := cmp.Or(backend.CheckHost(scaling, hostRanks), cfg.Train.CheckBatch(scaling.Workers), checkMinNodes(cfg), c.prepareAuto()); err != nil {
 		return nil, err
 	}
-	return c, c.reopen()
+	return c, nil
 }
 
 // inProcess reports whether the run is a single local rank that needs no supervisor.
@@ -91,7 +92,7 @@ func (c *coordinator) inProcess() bool {
 
 // createDir creates the run directory with its first files.
 func (c *coordinator) createDir() (err error) {
-	if c.dir, err = createRunDir(c.spec.Config.Run, cmp.Or(c.options.Name, "run")); err != nil {
+	if c.dir, err = createRunDir(c.localRun(), cmp.Or(c.options.Name, "run")); err != nil {
 		return exit.User(err)
 	}
 	return c.writeConfig()
@@ -103,6 +104,7 @@ func (c *coordinator) writeConfig() error {
 		return exit.User(err)
 	}
 	c.rec.ConfigHash = record.Known(hash)
+	defer c.s3.syncSoon()
 	return exit.User(c.writeRecord())
 }
 
@@ -135,6 +137,7 @@ func (c *coordinator) handle(rank int, e event) error {
 	case e.Shard != nil:
 		c.collectShard(e.Shard)
 	case e.Exported:
+		c.s3.queueExport(c.rec.ExportedStep)
 		c.dir.removeExportsUpTo(c.rec.ExportedStep)
 		_ = c.writeRecord() // finish writes it again, with the reserved space
 	case e.Started:
@@ -165,7 +168,7 @@ func (c *coordinator) startMetrics() (err error) {
 	if c.dir == nil {
 		err = c.createDir()
 	} else {
-		err = cmp.Or(err, c.dir.setExportAside(c.rec.ExportedStep), c.writeConfig())
+		err = cmp.Or(err, c.setExportAside(), c.writeConfig())
 	}
 	for _, dir := range c.damaged {
 		err = cmp.Or(err, setAside(dir, dir+".damaged"))
@@ -215,11 +218,13 @@ func (c *coordinator) finish(ctx context.Context, err error) (Result, error) {
 		err = errors.Join(err, c.metrics.Close())
 		c.mergeTrace()
 	}
-	if saved, _ := snapshot.List(c.dir.Path()); len(saved) > 0 && c.rec.Resumable && (code == exit.Lost || code == exit.Hung || code == exit.NoResources) {
-		fmt.Fprintf(c.options.Stdout, "to resume from %s, repeat the command with run.name set to %q\n", saved[0], filepath.Base(c.dir.Path()))
+	if c.rec.Resumable && (code == exit.Lost || code == exit.Hung || code == exit.NoResources) {
+		if saved, _ := snapshot.List(context.WithoutCancel(ctx), c.location()); len(saved) > 0 {
+			fmt.Fprintf(c.options.Stdout, "to resume from %s, repeat the command with run.name set to %q\n", saved[0], filepath.Base(c.dir.Path()))
+		}
 	}
-	if flights, _ := c.dir.ReadFlights(); len(flights) > 0 && !c.inProcess() {
-		fmt.Fprintf(c.options.Stdout, "last operations of each rank: gofsdp flight %s\n", c.dir.Path())
+	if flights, _ := c.dir.ReadFlights(); len(flights) > 0 && (!c.inProcess() || c.s3 != nil) {
+		fmt.Fprintf(c.options.Stdout, "last operations of each rank: gofsdp flight %s\n", c.location())
 	}
 	c.rec.End(record.OutcomeOf(exit.Code(ctx, err), strings.Join(messages(err, c.sources), "; ")))
 	shared, _ := c.rec.SharedStorage.Get()

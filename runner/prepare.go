@@ -8,6 +8,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/fetch"
 	"github.com/gofsdp/gofsdp/internal/hub"
 	"github.com/gofsdp/gofsdp/internal/text"
 	"github.com/gofsdp/gofsdp/record"
@@ -19,6 +20,13 @@ type inputs struct {
 	Config, Weights, Data, Task string // digests
 	DataIndex                   []byte // lets the node's other ranks open the token cache
 	Checkpoints                 bool   // rank 0's decision to save them
+	Paths                       inputPaths
+}
+
+// inputPaths are a run's inputs on one node, with downloads in place of s3:// URIs.
+type inputPaths struct {
+	Model, Tokenizer       string
+	Data, Validation, Task []string
 }
 
 // prepare downloads, tokenizes and validates the inputs. Each node's first rank does
@@ -60,12 +68,15 @@ func (r *rank) prepare(ctx context.Context) (err error) {
 		return exit.User(err)
 	}
 	if r.start.LocalRank != 0 {
-		work.DataIndex = all[r.start.Rank-r.start.LocalRank].DataIndex
+		node := all[r.start.Rank-r.start.LocalRank]
+		work.DataIndex, work.Model, work.Data.Tokenizer = node.DataIndex, node.Paths.Model, node.Paths.Tokenizer
+		work.Data.Path, work.Data.Validation, work.Train.Task.Path = node.Paths.Data, node.Paths.Validation, node.Paths.Task
 		if r.run, err = train.Check(ctx, work, r.place, r.backend.Device.Info(), nil); err != nil {
 			return r.inputError(err)
 		}
 	}
 	r.checkpoints, r.rec.Resumable = all[0].Checkpoints, true
+	r.run.Model.Name = r.cfg.Model // not its download
 	r.run.Describe(&r.rec)
 	r.rec.Device = record.Known(r.choice.Kind)
 	r.rec.Mesh = record.Known(r.run.Plan.Mesh.String())
@@ -115,7 +126,13 @@ func (r *rank) pinRevision(ctx context.Context) (revision string, err error) {
 }
 
 func (r *rank) prepareNode(ctx context.Context, work train.Work) (in inputs, err error) {
-	if err := hub.Fetch(ctx, work.Model, hub.Options{Revision: work.Revision, Weights: r.loadsWeights(), Log: r.logf}); err != nil {
+	if err := r.checkS3Access(ctx); err != nil {
+		return in, err
+	}
+	if err := fetch.Data(ctx, &work.Data, &work.Train.Task.Path, r.logf); err != nil {
+		return in, err
+	}
+	if work.Model, err = fetch.Model(ctx, work.Model, work.Data.CacheDir, hub.Options{Revision: work.Revision, Weights: r.loadsWeights(), Log: r.logf}); err != nil {
 		return in, err
 	}
 	logf := r.logf
@@ -126,6 +143,7 @@ func (r *rank) prepareNode(ctx context.Context, work train.Work) (in inputs, err
 		return in, err
 	}
 	in = inputs{Data: r.run.Data.Fingerprint, Task: r.run.TaskDigest(), DataIndex: r.run.Data.Index()}
+	in.Paths = inputPaths{work.Model, work.Data.Tokenizer, work.Data.Path, work.Data.Validation, work.Train.Task.Path}
 	if r.spec.Cluster && r.start.Nodes > 1 {
 		in.Config, in.Weights, err = r.run.ModelDigests(ctx)
 	}
@@ -156,6 +174,12 @@ func (r *rank) compareInputs(all []inputs) error {
 // whether checkpoints are to be saved there too.
 func (r *rank) checkSpace() (checkpoints bool, err error) {
 	need, free := r.run.DiskBytes(), r.spec.FreeBytes
+	if r.spec.URI != "" {
+		if need > free {
+			return false, fmt.Errorf("run.storage_path: the exported model needs %s in the launcher's temporary directory until it is uploaded, but %s is free; set TMPDIR to a larger disk", text.Bytes(need), text.Bytes(free))
+		}
+		return r.cfg.Run.Checkpoint.Every != "off", nil
+	}
 	if !r.spec.Cluster {
 		free, err = record.FreeSpace(r.cfg.Run.StoragePath)
 		if err := cmp.Or(err, record.CheckSpace(r.cfg.Run.StoragePath, need)); err != nil {

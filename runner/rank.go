@@ -58,7 +58,7 @@ func runRank(ctx context.Context, s session, job *spec, out io.Writer) (err erro
 	r.watchdog = s.watch(r.cfg.Run.Processes.StallTimeout)
 	defer r.watchdog.stop()
 	ctx = progress.With(ctx, r.watchdog.tick)
-	r.flight = &flightRecorder{Flight: fsdp.NewFlight(), out: out, rank: r.start.Rank, world: r.start.World, quiet: job.Cluster}
+	r.flight = &flightRecorder{Flight: fsdp.NewFlight(), out: out, rank: r.start.Rank, world: r.start.World, quiet: job.Cluster || job.URI != ""}
 	defer exit.OnQuit(func() { r.flight.dump(errors.New("SIGQUIT: quit")) })()
 
 	if err := r.register(); err != nil {

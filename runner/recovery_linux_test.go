@@ -165,7 +165,7 @@ func TestClusterRecoversWithoutSharedStorage(t *testing.T) {
 	var kill sync.Once
 	got, err := Train(t.Context(), c.cfg, Options{Placer: c, Reporter: onStep(func(int) error {
 		dir := record.At(filepath.Join(c.cfg.Run.StoragePath, "test"))
-		if saved, _ := snapshot.List(dir.Path()); len(saved) == 0 {
+		if saved, _ := snapshot.List(t.Context(), dir.Path()); len(saved) == 0 {
 			return nil
 		}
 		rec, err := dir.ReadRun()

@@ -97,6 +97,7 @@ func (r *rank) negotiate(all []registration) (n backend.Negotiated, err error) {
 			warnings = append(warnings, reg.Warnings)
 		}
 	}
+	shared = shared || r.spec.URI != ""
 	r.rec.SharedStorage = record.Known(shared)
 	if n, err = backend.Negotiate(r.cfg.Scaling, machines); err != nil {
 		return n, err

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"path/filepath"
 	"reflect"
 	"regexp"
@@ -17,6 +16,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/snapshot"
+	"github.com/gofsdp/gofsdp/internal/store"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -59,7 +59,7 @@ func compareSettings(cfg *config.Config, saved map[string]string, origin string)
 
 // reopen takes over the directory of an unfinished run with the same name, if there is one.
 func (c *coordinator) reopen() error {
-	r := c.spec.Config.Run
+	r := c.localRun()
 	dir := &runDir{Dir: record.At(filepath.Join(r.StoragePath, r.Name))}
 	if rec, err := dir.ReadRun(); r.Name == "" || err != nil || !rec.Resumable {
 		return checkStorage(r)
@@ -83,26 +83,38 @@ func (c *coordinator) reopen() error {
 
 // chooseCheckpoint sets the checkpoint of the next attempt: the newest intact one of
 // this run, or else of run.checkpoint.resume_from.
-func (c *coordinator) chooseCheckpoint(ctx context.Context) (err error) {
+func (c *coordinator) chooseCheckpoint(ctx context.Context) error {
+	choose := func() error {
+		if err := c.findCheckpoint(ctx); err != nil || c.s3 == nil {
+			return err
+		}
+		return c.clearCheckpoints(ctx)
+	}
+	return c.retry(ctx, "the restart needs the last checkpoint", choose, func(err error, timedOut bool) bool {
+		return c.dir != nil && store.IsOutage(err) && !timedOut
+	})
+}
+
+func (c *coordinator) findCheckpoint(ctx context.Context) (err error) {
 	s, cfg := c.spec, &c.spec.Config
 	s.Resume, s.ResumeDir, s.CheckpointBytes, c.damaged = nil, "", 0, nil
 	var own []string
 	if c.dir != nil {
-		if own, err = snapshot.List(c.dir.Path()); err != nil {
+		if own, err = snapshot.List(ctx, c.location()); err != nil {
 			return err
 		}
 	}
 	if c.previous != nil {
-		if err := c.checkReopened(len(own) > 0); err != nil {
-			return err
+		if err := c.checkReopened(ctx, len(own) > 0); err != nil {
+			return c.relocate(err)
 		}
 	}
 	candidates, from := own, cfg.Run.Checkpoint.ResumeFrom
 	switch {
 	case len(own) > 0 && from != "":
-		c.warnf("ignoring %s: %s has checkpoints of its own", from, c.dir.Path())
+		c.warnf("ignoring %s: %s has checkpoints of its own", from, c.location())
 	case from != "":
-		if candidates, err = snapshot.Find(from); err != nil {
+		if candidates, err = snapshot.Find(ctx, from); err != nil {
 			return fmt.Errorf("run.checkpoint.resume_from: %w", err)
 		}
 	}
@@ -112,10 +124,10 @@ func (c *coordinator) chooseCheckpoint(ctx context.Context) (err error) {
 				c.damaged, s.CheckpointBytes = own[:i], int64(len(own))*s.Resume.Bytes()
 			}
 			s.ResumeDir = dir
-			s.ResumeModel, err = snapshot.Model(dir)
+			s.ResumeModel, err = snapshot.Model(ctx, dir)
 			return cmp.Or(err, compareSettings(cfg, s.Resume.Settings, dir))
 		}
-		if ctx.Err() != nil || errors.Is(err, snapshot.ErrNewerFormat) {
+		if ctx.Err() != nil || errors.Is(err, snapshot.ErrNewerFormat) || store.IsRequestError(err) { // not damage
 			return err
 		}
 		if i == len(candidates)-1 {
@@ -127,11 +139,13 @@ func (c *coordinator) chooseCheckpoint(ctx context.Context) (err error) {
 }
 
 // checkReopened rejects a resume that would lose the run's results, before any rank starts.
-func (c *coordinator) checkReopened(hasCheckpoint bool) error {
+func (c *coordinator) checkReopened(ctx context.Context, hasCheckpoint bool) error {
 	if hasCheckpoint {
 		return train.CheckMetrics(c.dir.Dir)
 	}
-	if _, err := os.Stat(c.dir.ModelDir()); err == nil {
+	if exported, err := c.hasModel(ctx); err != nil {
+		return err
+	} else if exported {
 		return fmt.Errorf("run.name: %s has a model but no checkpoint to resume from; choose another name, and set model to %s to train it further", c.dir.Path(), c.dir.ModelDir())
 	}
 	var was config.Config

@@ -15,8 +15,29 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/store"
 	"github.com/gofsdp/gofsdp/record"
 )
+
+// Names in a run directory.
+const (
+	runFile  = "run.json"
+	lockFile = "logs/launcher.lock"
+	modelDir = "model"
+)
+
+// location returns the path or URI of a file in the run directory, as the user sees it.
+func (c *coordinator) location(name ...string) string {
+	if c.s3 != nil {
+		return store.Join(c.s3.uri, name...)
+	}
+	return store.Join(c.dir.Path(), name...)
+}
+
+// location is coordinator.location for a rank.
+func (r *rank) location(name ...string) string {
+	return store.Join(cmp.Or(r.spec.URI, r.spec.Dir, r.start.Dir), name...)
+}
 
 // checkStorage rejects a run directory that is taken or cannot be created.
 func checkStorage(r config.Run) error {
@@ -114,7 +135,7 @@ var errLocked = errors.New("another launcher is running it; stop that one or cho
 // acquire takes the run's lock, which the kernel releases if the launcher dies.
 func (d *runDir) acquire() (err error) {
 	os.Mkdir(d.LogsDir(), 0o777) // the user may have deleted the logs
-	if d.lock, err = os.OpenFile(filepath.Join(d.LogsDir(), "launcher.lock"), os.O_RDWR|os.O_CREATE, 0o666); err == nil {
+	if d.lock, err = os.OpenFile(filepath.Join(d.Path(), lockFile), os.O_RDWR|os.O_CREATE, 0o666); err == nil {
 		err = unix.Flock(int(d.lock.Fd()), unix.LOCK_EX|unix.LOCK_NB)
 	}
 	if err == nil {
@@ -161,10 +182,16 @@ func (d *runDir) setExportAside(step int) error {
 func (d *runDir) removeExportsUpTo(step int) {
 	names, _ := fs.Glob(os.DirFS(d.Path()), earlierExport+"*")
 	for _, name := range names {
-		if n, err := strconv.Atoi(strings.TrimPrefix(name, earlierExport)); err == nil && n > 0 && n <= step {
+		if supersededExport(name, step) {
 			os.RemoveAll(filepath.Join(d.Path(), name))
 		}
 	}
+}
+
+func supersededExport(name string, step int) bool {
+	digits, ok := strings.CutPrefix(name, earlierExport)
+	n, err := strconv.Atoi(digits)
+	return ok && err == nil && n > 0 && n <= step
 }
 
 // setAside renames path, if it exists, replacing the target.

@@ -37,7 +37,7 @@ type Options struct {
 
 // Result describes a run, including one that failed.
 type Result struct {
-	// Dir is the run directory. It is empty if the run was rejected or interrupted
+	// Dir is the run directory or its s3:// URI. It is empty if the run was rejected or interrupted
 	// before training and left nothing.
 	Dir string
 	// SharedStorage reports whether all nodes could write to Dir. If not, the results
@@ -58,12 +58,18 @@ func Train(ctx context.Context, cfg config.Config, o Options) (result Result, er
 	if err != nil {
 		return Result{}, exit.User(err)
 	}
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	if err := c.openStorage(ctx, stop); err != nil {
+		return Result{}, exit.User(err)
+	}
 	defer func() {
 		if p := recover(); p != nil {
 			defer panic(p)
 			err = fmt.Errorf("panic: %v", p)
 		}
 		result, err = c.finish(ctx, err)
+		result, err = c.closeStorage(ctx, result, err)
 	}()
 	return result, c.run(ctx)
 }

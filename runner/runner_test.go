@@ -25,6 +25,12 @@ func TestMain(m *testing.M) {
 		switch os.Args[1] {
 		case "agent":
 			os.Exit(Agent(context.Background(), []string{os.Args[0], "rank"}))
+		case "launcher": // for tests that signal it
+			var cfg config.Config
+			config.Bind(&cfg).Load("argument", []byte(os.Args[2]))
+			_, err := Train(context.Background(), cfg, Options{Stdout: os.Stdout, Stderr: os.Stderr})
+			fmt.Println(err)
+			os.Exit(exit.Code(context.Background(), err))
 		case "rank":
 			os.Exit(Rank(context.Background()))
 		}

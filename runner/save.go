@@ -2,6 +2,7 @@ package runner
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -118,7 +119,7 @@ func (s *saver) save(sum train.Summary, async bool) error {
 	defer s.watchdog.enter("")
 	s.writing.Wait()
 	s.saved, s.outErr = true, cmp.Or(s.outErr, s.console.End())
-	s.printf("saving %s\n", filepath.Join(s.resultDir().Path(), snapshot.Name(sum.Steps)))
+	s.printf("saving %s\n", s.location(snapshot.Name(sum.Steps)))
 	ranges, total := s.ranges()
 	if async {
 		if s.staging == nil {
@@ -176,7 +177,7 @@ func (s *saver) write(sum train.Summary, ranges []snapshot.Range, src snapshot.S
 		shard.Metrics["eval_loss"] = sum.HeldOut.Loss
 	}
 	store := func(name string, fill func(io.Writer) (snapshot.File, error)) error {
-		return s.session.store(filepath.Join(snapshot.StagingName(sum.Steps, s.start.Attempt), name), func(w io.Writer) error {
+		return s.storeFile(sum.Steps, name, func(w io.Writer) error {
 			f, err := fill(w)
 			shard.Files = append(shard.Files, f)
 			return err
@@ -193,6 +194,13 @@ func (s *saver) write(sum train.Summary, ranges []snapshot.Range, src snapshot.S
 	}
 	shard.Error = oneLine(err)
 	s.session.send(event{Shard: &shard}) // fails only if the run has already ended
+}
+
+func (s *saver) storeFile(step int, name string, fill func(io.Writer) error) error {
+	if s.spec.URI != "" {
+		return s.uploadCheckpointFile(step, name, fill)
+	}
+	return s.session.store(filepath.Join(snapshot.StagingName(step, s.start.Attempt), name), fill)
 }
 
 // collectShard commits a checkpoint once all ranks have reported their shards.
@@ -217,8 +225,11 @@ func (c *coordinator) collectShard(shard *savedShard) {
 	} else if err == nil {
 		err = c.metrics.Sync() // a resumed run must find the metrics of all saved steps
 	}
-	if err == nil {
-		err = snapshot.Commit(staging, m)
+	ctx := context.Background() // a stop request must not cancel its own checkpoint
+	if err == nil && c.s3 != nil {
+		err = c.s3.commit(ctx, m)
+	} else if err == nil {
+		err = snapshot.Commit(ctx, staging, m)
 	}
 	if err != nil {
 		os.RemoveAll(staging)
@@ -226,7 +237,7 @@ func (c *coordinator) collectShard(shard *savedShard) {
 		return
 	}
 	keep := c.spec.Config.Run.Checkpoint
-	if err := snapshot.Prune(c.dir.Path(), keep.NumToKeep, keep.ScoreAttribute, keep.ScoreOrder == "max"); err != nil {
+	if err := snapshot.Prune(ctx, c.location(), keep.NumToKeep, keep.ScoreAttribute, keep.ScoreOrder == "max"); err != nil {
 		c.warnf("deleting old checkpoints: %s", oneLine(err))
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/snapshot"
+	"github.com/gofsdp/gofsdp/internal/store"
 	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
@@ -106,8 +107,8 @@ func (s localSession) store(name string, fill func(io.Writer) error) error {
 	return storeFile(filepath.Join(s.c.dir.Path(), name), fill)
 }
 
-func (localSession) openCheckpoint(job *spec) (snapshot.ReadAt, func()) {
-	return snapshot.InDir(job.ResumeDir), func() {}
+func (s localSession) openCheckpoint(job *spec) (snapshot.ReadAt, func()) {
+	return snapshot.InDir(s.Context(), job.ResumeDir), func() {}
 }
 
 func storeFile(path string, fill func(io.Writer) error) error {
@@ -156,8 +157,11 @@ func (s remoteSession) store(name string, fill func(io.Writer) error) error {
 }
 
 func (s remoteSession) openCheckpoint(job *spec) (snapshot.ReadAt, func()) {
-	if m, err := snapshot.Load(job.ResumeDir); err == nil && s.Start().Shared && m.Created.Equal(job.Resume.Created) {
-		return snapshot.InDir(job.ResumeDir), func() {}
+	if store.IsURI(job.ResumeDir) {
+		return snapshot.InDir(s.Context(), job.ResumeDir), func() {}
+	}
+	if m, err := snapshot.Load(s.Context(), job.ResumeDir); err == nil && s.Start().Shared && m.Created.Equal(job.Resume.Created) {
+		return snapshot.InDir(s.Context(), job.ResumeDir), func() {}
 	}
 	return s.Download()
 }

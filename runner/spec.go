@@ -35,11 +35,14 @@ type spec struct {
 	ResumeModel     model.Config
 	CheckpointBytes int64 // that the run's checkpoints already occupy
 
+	// URI is the run directory if it is on S3, and LeaseID identifies the launcher's lock on it.
+	URI, LeaseID string
+	FreeBytes    int64 // on the launcher's disk; set on a cluster and with S3
+
 	// The rest is set on a cluster only.
-	Dir       string   // the run directory, as the launcher sees it
-	Launcher  string   // its host name
-	FreeBytes int64    // in Dir
-	Defaults  []string // NAME=value, for variables that a node does not set
+	Dir      string   // the run directory, as the launcher sees it
+	Launcher string   // its host name
+	Defaults []string // NAME=value, for variables that a node does not set
 }
 
 func decodeSpec(start launcher.Start) (*spec, error) {
@@ -61,7 +64,7 @@ func meshOf(s config.Scaling) fsdp.Mesh {
 
 // forwardedName matches the launcher's variables that become defaults on a cluster's
 // nodes. Credentials such as HF_TOKEN are deliberately absent.
-var forwardedName = regexp.MustCompile(`^((NCCL|FI|OFI_NCCL)_\w+|HF_HOME|HF_HUB_CACHE|HF_HUB_OFFLINE|XDG_CACHE_HOME)=`)
+var forwardedName = regexp.MustCompile(`^((NCCL|FI|OFI_NCCL)_\w+|HF_HOME|HF_HUB_CACHE|HF_HUB_OFFLINE|XDG_CACHE_HOME|AWS_REGION|AWS_DEFAULT_REGION)=`)
 
 func forwardedEnvironment() []string {
 	return slices.DeleteFunc(os.Environ(), func(v string) bool { return !forwardedName.MatchString(v) })

@@ -38,7 +38,7 @@ func (c *coordinator) mergeTrace() {
 	case t == nil:
 		fmt.Fprintf(out, "no trace: the run ended before step %d\n", w.First)
 	default:
-		fmt.Fprint(out, traceTable(t, c.dir.TraceFile()))
+		fmt.Fprint(out, traceTable(t, c.location(record.At("").TraceFile())))
 	}
 }
 

@@ -1,7 +1,6 @@
 package runner
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,7 +22,7 @@ func (r *rank) train(ctx context.Context) (err error) {
 	}
 	r.start = r.session.Start() // a local session has a directory only now
 	r.flight.arm(r.start.Dir)
-	r.printf("%s: %s; results in %s\n", r.run.Model.Name, r.run.Outline(), r.resultDir().Path())
+	r.printf("%s: %s; results in %s\n", r.run.Model.Name, r.run.Outline(), r.location())
 	if err := r.run.EvaluateTaskBefore(ctx, r.printLine); errors.Is(err, context.Canceled) {
 		return stopCause(ctx)
 	} else if err != nil {
@@ -91,9 +90,6 @@ func (r *rank) inLockstep(err error) bool {
 	return err == nil || r.start.World == 1 || errors.As(err, new(*train.NotFinite))
 }
 
-// resultDir is the run directory as the user sees it.
-func (r *rank) resultDir() *record.Dir { return record.At(cmp.Or(r.spec.Dir, r.start.Dir)) }
-
 // export writes the model if training, which ended with err, left usable weights and
 // all ranks can still take part. It returns err with its own error.
 func (r *rank) export(sum train.Summary, err error) error {
@@ -104,7 +100,10 @@ func (r *rank) export(sum train.Summary, err error) error {
 		where = "the model was not exported"
 	}
 	if sum.Steps > 0 && sum.Finite() && r.inLockstep(err) {
-		where = "the weights are in " + r.resultDir().ModelDir()
+		where = "the weights are in " + r.location(modelDir)
+		if r.spec.URI != "" { // the launcher reports the result
+			where = "uploading the weights"
+		}
 		exportErr := r.session.export(r.run)
 		if exportErr == nil { // reported at once, so that a later failure cannot restart a finished run
 			r.rec.ExportedStep, r.rec.Resumable = sum.Steps, err != nil || sum.Interrupted

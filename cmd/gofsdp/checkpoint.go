@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"strings"
 
@@ -16,18 +17,18 @@ type checkpointCommand struct {
 }
 
 type checkpointPath struct {
-	Path string `arg:"" help:"Checkpoint or run directory."`
+	Path string `arg:"" help:"Checkpoint or run directory, local or s3://."`
 }
 
 // print lists the checkpoints that read accepts, and returns the others' errors.
-func (c checkpointPath) print(a *app, suffix string, read func(dir string) (*snapshot.Manifest, error)) error {
-	dirs, err := snapshot.Find(c.Path)
+func (c checkpointPath) print(a *app, suffix string, read func(context.Context, string) (*snapshot.Manifest, error)) error {
+	dirs, err := snapshot.Find(a.ctx, c.Path)
 	if err != nil {
 		return exit.User(err)
 	}
 	var errs []error
 	for _, dir := range dirs {
-		m, err := read(dir)
+		m, err := read(a.ctx, dir)
 		if errs = append(errs, err); err == nil {
 			a.printf("%s  %v%s\n", dir, m, suffix)
 		}
@@ -44,12 +45,12 @@ type checkpointVerifyCommand struct{ checkpointPath }
 
 // Run reads every byte.
 func (c *checkpointVerifyCommand) Run(a *app) error {
-	return c.print(a, "  ok", func(dir string) (*snapshot.Manifest, error) { return snapshot.Verify(a.ctx, dir) })
+	return c.print(a, "  ok", snapshot.Verify)
 }
 
 type checkpointExportCommand struct {
 	checkpointPath
-	Out       string `arg:"" help:"Directory to create."`
+	Out       string `arg:"" help:"Directory to create, local or s3://."`
 	Precision string `default:"f32" enum:"f32,bf16" help:"Type of the exported weights: f32 or bf16."`
 }
 
@@ -59,7 +60,7 @@ func (c *checkpointExportCommand) Run(a *app) error {
 	if err != nil {
 		return err
 	}
-	dirs, err := snapshot.Find(c.Path)
+	dirs, err := snapshot.Find(a.ctx, c.Path)
 	if err == nil {
 		err = snapshot.Export(a.ctx, dirs[0], c.Out, dtype)
 	}

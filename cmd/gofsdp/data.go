@@ -12,7 +12,9 @@ import (
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/fetch"
 	"github.com/gofsdp/gofsdp/internal/hub"
+	"github.com/gofsdp/gofsdp/internal/store"
 	"github.com/gofsdp/gofsdp/train"
 )
 
@@ -58,7 +60,10 @@ func (c *inspectCommand) Run(a *app) error {
 	if err != nil {
 		return err
 	}
-	if err := hub.Fetch(a.ctx, cfg.Model, hub.Options{Log: a.notef}); err != nil {
+	if err := fetch.Data(a.ctx, &cfg.Data, nil, a.notef); err != nil {
+		return err
+	}
+	if cfg.Model, err = fetch.Model(a.ctx, cfg.Model, cfg.Data.CacheDir, hub.Options{Log: a.notef}); err != nil {
 		return err
 	}
 	src, tok, _, err := train.OpenModel(cfg.Model, "fresh")
@@ -84,6 +89,9 @@ type tokenizerCommand struct {
 
 // Run trains the tokenizer and writes it.
 func (c *tokenizerCommand) Run(a *app) error {
+	if store.IsURI(c.Out) {
+		return exit.User(errors.New("--out: is on S3; write a local file and upload it"))
+	}
 	if err := vacant(c.Out); err != nil {
 		return exit.User(err)
 	}
@@ -95,6 +103,9 @@ func (c *tokenizerCommand) Run(a *app) error {
 		return err
 	}
 	text.MaxBytes = c.MaxBytes
+	if err := fetch.Data(a.ctx, &text, nil, a.notef); err != nil {
+		return a.textError(err)
+	}
 	texts, err := data.TextsWithLog(a.ctx, text, a.notef)
 	if err != nil {
 		return a.textError(err)

@@ -13,6 +13,9 @@ import (
 	"github.com/gofsdp/gofsdp/internal/autoplan"
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/fetch"
+	"github.com/gofsdp/gofsdp/internal/hub"
+	"github.com/gofsdp/gofsdp/internal/store"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -85,6 +88,9 @@ func (c *doctorCommand) configuration(a *app) (*config.Config, error) {
 		return nil, exit.User(fmt.Errorf("--gpus: must not be negative, got %d", c.GPUs))
 	case c.File != "":
 		cfg, _, err := configured{c.File, c.changed}.load(a, c.assignments()...)
+		if err == nil && store.IsURI(cfg.Model) {
+			cfg.Model, err = fetch.Model(a.ctx, cfg.Model, cfg.Data.CacheDir, hub.Options{})
+		}
 		return cfg, err
 	case len(c.Set)+len(c.assignments()) > 0 || c.Cluster != "":
 		return nil, exit.User(fmt.Errorf("these flags override a config, but none was given; name one, such as %s", quickstartName))

@@ -8,6 +8,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/fetch"
 	"github.com/gofsdp/gofsdp/train"
 )
 
@@ -49,7 +50,10 @@ func (c *evalCommand) Run(a *app) error {
 		return err
 	}
 	rows.SequenceLength, rows.CacheDir = c.SequenceLength, c.CacheDir
-	return c.withModel(a, func(model train.Inference) error {
+	if err := fetch.Data(a.ctx, &rows, nil, a.notef); err != nil {
+		return a.textError(err)
+	}
+	return c.withModel(a, c.CacheDir, func(model train.Inference) error {
 		if c.Task {
 			return c.printTask(a, model, rows)
 		}
@@ -66,7 +70,7 @@ func (c *evalCommand) printTask(a *app, model train.Inference, rows data.Setting
 	if c.JSON {
 		log = a.notef
 	}
-	task := train.TaskSettings{Path: c.Text, Limit: int(c.Limit), Batch: int(c.Batch), MinAccuracy: c.MinAccuracy}
+	task := train.TaskSettings{Path: rows.Path, Limit: int(c.Limit), Batch: int(c.Batch), MinAccuracy: c.MinAccuracy}
 	result, err := model.Task(a.ctx, task, rows, log)
 	if err == nil && c.JSON {
 		err = json.NewEncoder(a.out).Encode(result)

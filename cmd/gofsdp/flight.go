@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/fetch"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -13,7 +14,11 @@ type flightCommand struct {
 
 // Run prints where the ranks of a failed run stood.
 func (c *flightCommand) Run(a *app) error {
-	dir, err := record.Open(c.Directory)
+	local, err := fetch.Dir(a.ctx, c.Directory, "{run.json,logs/flight-*}")
+	if err != nil {
+		return exit.User(err)
+	}
+	dir, err := record.Open(local)
 	if err != nil {
 		return exit.User(err)
 	}

@@ -11,23 +11,21 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/fetch"
 	"github.com/gofsdp/gofsdp/internal/hub"
 	"github.com/gofsdp/gofsdp/train"
 )
 
 // modelFlags are the flags that eval and generate share.
 type modelFlags struct {
-	Model     string `arg:"" help:"Directory with weights, such as runs/quickstart-0001/model, or a Hub name, which is downloaded if necessary."`
+	Model     string `arg:"" help:"Directory with weights, such as runs/quickstart-0001/model, or a Hub name or s3:// URI, which is downloaded if necessary."`
 	Precision string `default:"f32" enum:"f32,bf16" help:"Compute precision: f32 or bf16."`
 	Threads   int    `default:"0" help:"CPU threads; 0 uses all cores."`
 	Device    string `default:"auto" enum:"auto,cpu,cuda,sim" help:"Device: auto, cpu, cuda or sim (see scaling.device)."`
 }
 
-// open downloads the model if necessary and opens the device.
+// open opens the device.
 func (f modelFlags) open(a *app) (device.Device, train.Place, error) {
-	if err := hub.Fetch(a.ctx, f.Model, hub.Options{Weights: true, Log: a.notef}); err != nil {
-		return nil, train.Place{}, byFlag(err)
-	}
 	s := config.Scaling{Workers: 1, Nodes: 1, Threads: f.Threads, ISA: backend.Auto, Device: f.Device, Graphs: "auto"}
 	on, err := backend.Choose(s, a.err)
 	if err != nil {
@@ -39,12 +37,16 @@ func (f modelFlags) open(a *app) (device.Device, train.Place, error) {
 
 // withModel calls use with the model on an open device, and rewords input errors
 // in terms of flags.
-func (f modelFlags) withModel(a *app, use func(train.Inference) error) error {
+func (f modelFlags) withModel(a *app, cacheDir string, use func(train.Inference) error) error {
+	name, err := fetch.Model(a.ctx, f.Model, cacheDir, hub.Options{Weights: true, Log: a.notef})
+	if err != nil {
+		return byFlag(err)
+	}
 	dev, place, err := f.open(a)
 	if err != nil {
 		return err
 	}
-	err = use(train.Inference{Model: f.Model, Precision: f.Precision, Place: place, Device: dev})
+	err = use(train.Inference{Model: name, Precision: f.Precision, Place: place, Device: dev})
 	if exit.Code(a.ctx, err) == exit.Usage {
 		err = a.textError(err)
 	}
@@ -94,7 +96,7 @@ func (c *generateCommand) Run(a *app) error {
 	}
 	prompt := train.Prompt{Text: c.Prompt, Chat: c.Chat, System: c.System}
 	sample := train.Sample{Tokens: c.Tokens, Temperature: c.Temperature, TopP: c.TopP}
-	return c.withModel(a, func(model train.Inference) error {
+	return c.withModel(a, "", func(model train.Inference) error {
 		printed := false
 		err := model.Generate(a.ctx, prompt, sample, c.Seed, func(text []byte) {
 			a.printf("%s", text)

@@ -49,7 +49,7 @@ func TestRandomKillsResumeBitIdentical(t *testing.T) {
 		syscall.Kill(pids[random.IntN(len(pids))], syscall.SIGKILL)
 		s.end()
 		await(t, "the end of all processes", func() bool { return len(marked(t, mark)) == 0 })
-		if dirs, _ := snapshot.List(filepath.Join(storage, "killed")); len(dirs) > 0 {
+		if dirs, _ := snapshot.List(t.Context(), filepath.Join(storage, "killed")); len(dirs) > 0 {
 			m, err := snapshot.Verify(t.Context(), dirs[0])
 			if err != nil || m.Step < committed {
 				t.Fatalf("after step %d: %v, %v", committed, m, err)

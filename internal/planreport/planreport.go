@@ -12,6 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/autoplan"
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/fetch"
 	"github.com/gofsdp/gofsdp/internal/hub"
 	"github.com/gofsdp/gofsdp/internal/predict"
 	"github.com/gofsdp/gofsdp/internal/text"
@@ -49,17 +50,18 @@ func (b budget) String() string {
 }
 
 // New plans the run. memory is the size of one GPU or, for CPU training, of one node;
-// 0 means that of scaling.hardware or this machine. For a Hub model, New downloads
+// 0 means that of scaling.hardware or this machine. For a remote model, New downloads
 // everything but the weights and reports progress to log.
 func New(ctx context.Context, cfg *config.Config, sources map[string]config.Source, memory int64, log func(string, ...any)) (*Report, error) {
-	if err := hub.Fetch(ctx, cfg.Model, hub.Options{Log: log}); err != nil {
+	name, err := fetch.Model(ctx, cfg.Model, cfg.Data.CacheDir, hub.Options{Log: log})
+	if err != nil {
 		return nil, err
 	}
-	src, err := model.Resolve(cfg.Model)
+	src, err := model.Resolve(name)
 	if err != nil {
 		return nil, exit.User(err)
 	}
-	r := &Report{cfg: cfg, name: src.Name}
+	r := &Report{cfg: cfg, name: cfg.Model}
 	r.problem = autoplan.Problem{Config: *cfg, Free: autoplan.Free(*cfg, sources), Model: src.Config}
 	if err := r.setTarget(memory); err != nil {
 		return nil, err

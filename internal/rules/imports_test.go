@@ -47,7 +47,7 @@ var parts = map[string]part{
 	"internal/autoplan": {[]string{"config", "internal/predict"}, "it chooses settings, and probes no hardware"},
 	"internal/hardware": {nil, "it is a file format and a table, and measures nothing"},
 	"internal/predict":  {[]string{"fsdp", "internal/hardware"}, "it prices plans, and knows neither configurations nor devices"},
-	"runner":            {[]string{"internal/autoplan", "internal/backend", "internal/hub", "internal/snapshot"}, "it runs a configuration, and knows no flags, Ray or Kubernetes"},
+	"runner":            {[]string{"internal/autoplan", "internal/backend", "internal/fetch", "internal/snapshot"}, "it runs a configuration, and knows no flags, Ray or Kubernetes"},
 
 	"bench":          {[]string{"config", "train", "cpu", "cuda", "nccl", "collective", "ray"}, "it measures everything but the command line"},
 	"bench/scenario": {[]string{"bench"}, "it compares programs, which it starts as commands, ours too"},
@@ -64,6 +64,7 @@ var parts = map[string]part{
 	"internal/testcluster": {nil, "it isolates processes, for end-to-end tests"},
 
 	"internal/store":        {nil, "it moves files to and from S3, and does not know their contents"},
+	"internal/fetch":        {[]string{"internal/store", "internal/hub", "data"}, "it downloads inputs, and reads none"},
 	"internal/store/s3test": {[]string{"internal/store"}, "it runs an S3 server for tests"},
 
 	"internal/rows":  {nil, "it reads file formats, and does not interpret columns"},
@@ -75,7 +76,7 @@ var parts = map[string]part{
 	"internal/hub":     {[]string{"internal/hfcache", "internal/exit", "internal/progress"}, "it downloads files, and knows no model families"},
 
 	"internal/benchrun":   {[]string{"bench/scenario", "internal/backend"}, "it starts benchmarks, and parses no flags"},
-	"internal/planreport": {[]string{"internal/autoplan", "internal/snapshot", "internal/backend", "internal/hub"}, "it describes a run, and starts none"},
+	"internal/planreport": {[]string{"internal/autoplan", "internal/snapshot", "internal/backend", "internal/fetch"}, "it describes a run, and starts none"},
 
 	"internal/rules":    {nil, "it reads the code as text"},
 	"internal/golden":   {nil, "it reads golden files, for the tests of any part"},
@@ -113,10 +114,10 @@ var libraries = map[string]library{
 	"github.com/NVIDIA/go-nvml":         {[]string{"cuda/nvml"}, "the management library is asked in one place"},
 	"golang.org/x/term":                 {[]string{"cmd/gofsdp"}, "only the command line knows terminals"},
 	"golang.org/x/text":                 {[]string{"data", "internal/rows"}, "only the tokenizer and the file readers convert text"},
-	"golang.org/x/sync":                 {[]string{"data", "internal/store"}, "it is for worker pools"},
+	"golang.org/x/sync":                 {[]string{"data", "internal/store", "internal/fetch"}, "it is for worker pools"},
 	"github.com/aws":                    {[]string{"internal/store"}, "S3 is accessed in one place"},
 	"github.com/ardanlabs/jinja":        {[]string{"internal/jinja", "internal/chat"}, "templates are rendered in one place, under work limits"},
-	"github.com/bmatcuk/doublestar/v4":  {[]string{"data"}, "only data paths are globs"},
+	"github.com/bmatcuk/doublestar/v4":  {[]string{"data", "internal/fetch"}, "only data paths are globs"},
 	"github.com/klauspost/compress":     {[]string{"internal/rows"}, "data files are decompressed in one place"},
 	"github.com/parquet-go/parquet-go":  {[]string{"internal/rows"}, "data files are parsed in one place"},
 	"github.com/tidwall/gjson":          {[]string{"internal/rows", "internal/jinja", "internal/chat"}, "only rows need ordered JSON without reflection"},

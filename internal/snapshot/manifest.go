@@ -1,21 +1,22 @@
 // Package snapshot is the format of training checkpoints: a directory with one
 // safetensors shard per rank and a manifest. Tensors are stored by name and element
 // range, so any world size can load them. It must not know ranks, devices or plans.
-// docs/checkpoints.md specifies the format.
+// Directories may be s3:// URIs. docs/checkpoints.md specifies the format.
 package snapshot
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"hash/crc32"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 	"time"
 
+	"github.com/gofsdp/gofsdp/internal/store"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -91,9 +92,9 @@ func checksum(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
 var ErrNewerFormat = errors.New("use a newer gofsdp")
 
 // Load reads and validates the manifest of the checkpoint in dir.
-func Load(dir string) (*Manifest, error) {
-	path := filepath.Join(dir, ManifestFile)
-	content, err := os.ReadFile(path)
+func Load(ctx context.Context, dir string) (*Manifest, error) {
+	path := store.Join(dir, ManifestFile)
+	content, err := store.ReadFile(ctx, path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%s is not a checkpoint: it has no %s", dir, ManifestFile)
 	} else if err != nil {

@@ -7,10 +7,10 @@ import (
 	"hash/crc32"
 	"io"
 	"os"
-	"path/filepath"
 	"slices"
 
 	"github.com/gofsdp/gofsdp/checkpoint"
+	"github.com/gofsdp/gofsdp/internal/store"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/safetensors"
 )
@@ -18,16 +18,10 @@ import (
 // ReadAt fills dst from a file of a checkpoint.
 type ReadAt func(name string, offset int64, dst []byte) error
 
-// InDir reads from the checkpoint in a local directory.
-func InDir(dir string) ReadAt {
+// InDir reads from the checkpoint in dir.
+func InDir(ctx context.Context, dir string) ReadAt {
 	return func(name string, offset int64, dst []byte) error {
-		f, err := os.Open(filepath.Join(dir, name))
-		if err != nil {
-			return err
-		}
-		defer f.Close()
-		_, err = f.ReadAt(dst, offset)
-		return err
+		return store.ReadAt(ctx, store.Join(dir, name), offset, dst)
 	}
 }
 
@@ -92,13 +86,13 @@ func (r *Reader) load(x located, block int) error {
 
 // Verify checks every byte of the checkpoint in dir and returns its manifest.
 func Verify(ctx context.Context, dir string) (*Manifest, error) {
-	m, err := Load(dir)
+	m, err := Load(ctx, dir)
 	if err != nil {
 		return nil, err
 	}
-	r := NewReader(m, InDir(dir))
+	r := NewReader(m, InDir(ctx, dir))
 	for _, f := range m.Files {
-		if err := verifyHead(dir, f); err != nil {
+		if err := verifyHead(ctx, dir, f); err != nil {
 			return nil, err
 		}
 		for _, x := range f.Ranges {
@@ -113,8 +107,9 @@ func Verify(ctx context.Context, dir string) (*Manifest, error) {
 }
 
 // verifyHead checks a file's size and its bytes outside any range.
-func verifyHead(dir string, f File) error {
-	file, err := os.Open(filepath.Join(dir, f.Name))
+func verifyHead(ctx context.Context, dir string, f File) error {
+	path := store.Join(dir, f.Name)
+	file, err := store.Open(ctx, path)
 	if err != nil {
 		return err
 	}
@@ -124,25 +119,25 @@ func verifyHead(dir string, f File) error {
 		return err
 	}
 	if info.Size() != f.Bytes {
-		return fmt.Errorf("%s has %d bytes, but the manifest lists %d", file.Name(), info.Size(), f.Bytes)
+		return fmt.Errorf("%s has %d bytes, but the manifest lists %d", path, info.Size(), f.Bytes)
 	}
 	head, h := f.Bytes, crc32.New(castagnoli)
 	if len(f.Ranges) > 0 {
 		head = f.Ranges[0].Offset
 	}
 	if _, err := io.CopyN(h, file, head); err != nil {
-		return fmt.Errorf("reading %s: %w", file.Name(), err)
+		return fmt.Errorf("reading %s: %w", path, err)
 	}
 	if h.Sum32() != f.CRC {
-		return fmt.Errorf("%s is corrupt: checksum mismatch in its first %d bytes", file.Name(), head)
+		return fmt.Errorf("%s is corrupt: checksum mismatch in its first %d bytes", path, head)
 	}
 	return nil
 }
 
 // Model returns the architecture of the checkpoint in dir.
-func Model(dir string) (model.Config, error) {
-	path := filepath.Join(dir, "config.json")
-	content, err := os.ReadFile(path)
+func Model(ctx context.Context, dir string) (model.Config, error) {
+	path := store.Join(dir, "config.json")
+	content, err := store.ReadFile(ctx, path)
 	if err != nil {
 		return model.Config{}, err
 	}
@@ -151,21 +146,34 @@ func Model(dir string) (model.Config, error) {
 
 // Export streams the weights of the checkpoint in dir into a Hugging Face directory.
 func Export(ctx context.Context, dir, out string, dtype safetensors.DType) error {
-	m, err := Load(dir)
+	m, err := Load(ctx, dir)
 	if err != nil {
 		return err
 	}
 	for _, f := range m.Files {
-		if err := verifyHead(dir, f); err != nil {
+		if err := verifyHead(ctx, dir, f); err != nil {
 			return err
 		}
 	}
-	cfg, err := Model(dir)
+	cfg, err := Model(ctx, dir)
 	if err != nil {
 		return err
 	}
-	r := NewReader(m, InDir(dir))
-	return checkpoint.WriteHuggingFace(out, checkpoint.Export{Config: cfg, Type: dtype, From: dir, Weight: func(param string, first int, dst []float32) error {
+	r := NewReader(m, InDir(ctx, dir))
+	x := checkpoint.Export{Config: cfg, Type: dtype, From: dir, Weight: func(param string, first int, dst []float32) error {
 		return cmp.Or(ctx.Err(), r.Read(States[0]+param, first, dst))
-	}})
+	}}
+	if store.IsURI(dir) {
+		if x.From, err = os.MkdirTemp("", "gofsdp-export-"); err != nil {
+			return err
+		}
+		defer os.RemoveAll(x.From)
+		if err := downloadCompanions(ctx, m, dir, x.From); err != nil {
+			return err
+		}
+	}
+	if store.IsURI(out) {
+		return exportToS3(ctx, out, x)
+	}
+	return checkpoint.WriteHuggingFace(out, x)
 }

@@ -30,7 +30,7 @@ func save(t *testing.T, run string, m Manifest, cuts ...int) string {
 		must(t, os.WriteFile(filepath.Join(staging, f.Name), content.Bytes(), 0o666))
 		m.Files = append(m.Files, f)
 	}
-	must(t, Commit(staging, m))
+	must(t, Commit(t.Context(), staging, m))
 	return filepath.Join(run, Name(m.Step))
 }
 
@@ -47,7 +47,7 @@ func TestReadAcrossBlocksAndShards(t *testing.T) {
 	dir := save(t, t.TempDir(), Manifest{Step: 1}, 0, 7, BlockLen+20, total)
 	m, err := Verify(t.Context(), dir)
 	must(t, err)
-	r := NewReader(m, InDir(dir))
+	r := NewReader(m, InDir(t.Context(), dir))
 	for _, c := range [][2]int{{0, total}, {6, 2}, {BlockLen, 30}, {total - 1, 1}} {
 		got := make([]float32, c[1])
 		must(t, r.Read("x", c[0], got))
@@ -95,8 +95,8 @@ func TestPrune(t *testing.T) {
 		for i, loss := range []float64{9, 1, 8, 5} {
 			save(t, run, Manifest{Step: i + 1, Metrics: map[string]float64{"loss": loss}})
 		}
-		must(t, Prune(run, c.keep, c.metric, c.maximize))
-		got, _ := List(run)
+		must(t, Prune(t.Context(), run, c.keep, c.metric, c.maximize))
+		got, _ := List(t.Context(), run)
 		if !slices.EqualFunc(got, c.want, func(dir string, step int) bool { return filepath.Base(dir) == Name(step) }) {
 			t.Errorf("%+v: kept %v", c, got)
 		}

@@ -1,6 +1,7 @@
 package snapshot
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -12,6 +13,7 @@ import (
 	"unsafe"
 
 	"github.com/gofsdp/gofsdp/internal/atomicfile"
+	"github.com/gofsdp/gofsdp/internal/store"
 	"github.com/gofsdp/gofsdp/safetensors"
 )
 
@@ -66,8 +68,8 @@ func WriteFile(w io.Writer, name string, content []byte) (File, error) {
 }
 
 // Commit turns staging, whose files are synced, into a durable checkpoint in the same
-// parent directory.
-func Commit(staging string, m Manifest) error {
+// parent directory. On S3, staging already has the checkpoint's name.
+func Commit(ctx context.Context, staging string, m Manifest) error {
 	m.Format, m.Created = Format, time.Now()
 	slices.SortFunc(m.Files, func(a, b File) int { return strings.Compare(a.Name, b.Name) })
 	body, err := json.Marshal(m)
@@ -75,6 +77,10 @@ func Commit(staging string, m Manifest) error {
 		return err
 	}
 	content := fmt.Appendf(nil, "{\"crc32c\":%d,\"manifest\":%s}\n", checksum(body), body)
+	if store.IsURI(staging) {
+		_, err := store.Put(ctx, store.Join(staging, ManifestFile), store.IfAbsent, content)
+		return err
+	}
 	if err := atomicfile.Write(filepath.Join(staging, ManifestFile), content, 0o666); err != nil {
 		return err
 	}

@@ -19,12 +19,21 @@ import (
 var ErrConflict = errors.New("another process has written it")
 
 // RequestError is a request that S3 rejected or did not answer, after retries.
-type RequestError struct{ message string }
+type RequestError struct {
+	message string
+	outage  bool
+}
 
 func (e *RequestError) Error() string { return e.message }
 
 // IsRequestError reports whether err includes a RequestError.
 func IsRequestError(err error) bool { return errors.As(err, new(*RequestError)) }
+
+// IsOutage reports whether err is a network or server failure, which may end by itself.
+func IsOutage(err error) bool {
+	e, ok := errors.AsType[*RequestError](err)
+	return ok && e.outage
+}
 
 // explain rewords the SDK's error. action is the IAM action that the request needs.
 func explain(ctx context.Context, uri, action string, err error) error {
@@ -43,7 +52,8 @@ func explain(ctx context.Context, uri, action string, err error) error {
 		code, detail = e.ErrorCode(), strings.TrimSuffix(e.ErrorMessage(), ".")
 	}
 	fail := func(format string, args ...any) error {
-		return &RequestError{uri + ": " + fmt.Sprintf(format, args...)}
+		outage := code == "" || code == "RequestTimeout" || status == http.StatusTooManyRequests || status >= 500
+		return &RequestError{uri + ": " + fmt.Sprintf(format, args...), outage}
 	}
 	if e, ok := errors.AsType[credentialsError](err); ok {
 		return fail("no AWS credentials (%v); on EKS give the pod's service account an IAM role, elsewhere set AWS_PROFILE or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY", rootCause(e.error))

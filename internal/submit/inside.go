@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/store"
 	"github.com/gofsdp/gofsdp/ray"
 )
 
@@ -75,6 +76,10 @@ func (j currentJob) agentEntrypoint(program, dir string) string {
 func printLocation(out io.Writer, dir string, shared bool) {
 	host, _ := os.Hostname()
 	local := "./" + filepath.Base(dir)
+	if store.IsURI(dir) {
+		fmt.Fprintf(out, "results: %s\ncopy:    %s\n", dir, shellJoin("aws", "s3", "sync", "--exclude", "checkpoint_*", dir, local))
+		return
+	}
 	command := []string{"scp", "-r", host + ":" + dir, local}
 	if os.Getenv("KUBERNETES_SERVICE_HOST") != "" {
 		host = cmp.Or(os.Getenv("RAY_CLOUD_INSTANCE_ID"), host)

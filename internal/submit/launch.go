@@ -8,6 +8,7 @@ import (
 	"syscall"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/store"
 	"github.com/gofsdp/gofsdp/ray"
 	"github.com/gofsdp/gofsdp/runner"
 )
@@ -37,7 +38,7 @@ func Launch(ctx context.Context, address string, cfg *config.Config, o runner.Op
 		Entrypoint: job.agentEntrypoint(program, dir), RuntimeEnv: job.RuntimeEnv,
 		Device: cfg.Scaling.Device, CPUsPerRank: cfg.Scaling.Threads,
 	}
-	if !filepath.IsAbs(cfg.Run.StoragePath) {
+	if !filepath.IsAbs(cfg.Run.StoragePath) && !store.IsURI(cfg.Run.StoragePath) {
 		cfg.Run.StoragePath = filepath.Join(StorageRoot, cfg.Run.StoragePath)
 	}
 	if p := &cfg.Run.Processes; p.Listen == "" && p.Advertise == "" && p.Interface == "" {

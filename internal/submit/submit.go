@@ -65,7 +65,7 @@ func Submit(ctx context.Context, c *ray.Client, r Request, out io.Writer) (Job, 
 var (
 	validID      = regexp.MustCompile(`^\w[\w.-]{0,127}$`) // Ray uses it in URLs and file names
 	variableName = regexp.MustCompile(`^[A-Za-z_]\w*$`)
-	credential   = regexp.MustCompile(`(?i)(^|_)(TOKEN|SECRET|PASSWORD|API_KEY|ACCESS_KEY)$`)
+	credential   = regexp.MustCompile(`(?i)(^|_)(TOKEN|SECRET|PASSWORD|API_KEY|ACCESS_KEY(_ID)?|SECRET_KEY)$`)
 )
 
 // prepare validates the request and returns the job without its working directory.
@@ -145,9 +145,6 @@ func checkInputs(cfg *config.Config, files *bundle.Bundle) error {
 	check("data.tokenizer", cfg.Data.Tokenizer, "model", "train")
 	for _, path := range cfg.Data.Path {
 		check("data.path", path, data.RandomTokens, data.GoSource)
-	}
-	for _, path := range cfg.Data.Validation {
-		check("data.validation", path)
 	}
 	for _, path := range cfg.Data.Validation {
 		check("data.validation", path)

@@ -32,8 +32,6 @@ const (
 
 // Server is a running SeaweedFS.
 type Server struct {
-	// DirectURL is an endpoint that Intercept does not affect.
-	DirectURL string
 	intercept atomic.Pointer[Interceptor]
 }
 
@@ -58,7 +56,6 @@ func Start(t testing.TB) *Server {
 	dir := t.TempDir()
 	s := &Server{}
 	target := &url.URL{Scheme: "http", Host: startWeed(t, weed, dir)}
-	s.DirectURL = target.String()
 	proxy := httputil.NewSingleHostReverseProxy(target)
 	proxy.ErrorLog, proxy.Transport = log.New(io.Discard, "", 0), &http.Transport{DisableCompression: true}
 	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -1,0 +1,131 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+)
+
+// Mirror keeps a copy of a local directory on S3, under a lease. It is not safe for concurrent use.
+type Mirror struct {
+	Dir, URI string
+	Lease    *Lease
+	// Exclude, if set, selects files and directories to ignore, by slash-separated relative name.
+	Exclude func(name string) bool
+	// Marker is a file that describes the others. It must exist, and is uploaded last.
+	Marker string
+
+	synced map[string]fs.FileInfo // the local files as S3 has them
+}
+
+func (m *Mirror) excludes(name string) bool { return m.Exclude != nil && m.Exclude(name) }
+
+// Download fills the local directory from S3.
+func (m *Mirror) Download(ctx context.Context) error {
+	objects, err := List(ctx, m.URI)
+	if err != nil {
+		return err
+	}
+	m.synced = map[string]fs.FileInfo{}
+	for _, o := range objects {
+		if m.excludes(o.Name) {
+			continue
+		}
+		path := filepath.Join(m.Dir, o.Name)
+		if err := o.Download(ctx, path); err != nil {
+			return err
+		}
+		if m.synced[o.Name], err = os.Stat(path); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Sync uploads the files that have changed and deletes the copies of removed ones.
+//
+// Each upload is conditional on an ETag that was read before the lease was renewed. A holder
+// that is paused at any point therefore cannot overwrite what its successor has written.
+func (m *Mirror) Sync(ctx context.Context) error {
+	names, err := m.localFiles()
+	if err != nil {
+		return err
+	}
+	objects, err := List(ctx, m.URI)
+	if err != nil {
+		return err
+	}
+	if err := m.Lease.Renew(ctx); err != nil {
+		return err
+	}
+	etags := map[string]string{}
+	for _, o := range objects {
+		etags[o.Name] = o.ETag
+	}
+	if m.synced == nil {
+		m.synced = map[string]fs.FileInfo{}
+	}
+	for _, name := range names {
+		if err := m.upload(ctx, name, etags[name]); err != nil {
+			return err
+		}
+	}
+	for name := range m.synced {
+		if !slices.Contains(names, name) {
+			if err := Delete(ctx, Join(m.URI, name)); err != nil {
+				return err
+			}
+			delete(m.synced, name)
+		}
+	}
+	return nil
+}
+
+// localFiles returns the files to mirror, with the marker last.
+func (m *Mirror) localFiles() (names []string, _ error) {
+	if _, err := os.Stat(filepath.Join(m.Dir, m.Marker)); err != nil {
+		return nil, err // a wiped directory must not wipe its copy
+	}
+	err := fs.WalkDir(os.DirFS(m.Dir), ".", func(name string, e fs.DirEntry, err error) error {
+		switch {
+		case errors.Is(err, fs.ErrNotExist): // removed during the walk
+		case err != nil || name == ".":
+			return err
+		case m.excludes(name) && e.IsDir():
+			return fs.SkipDir
+		case !m.excludes(name) && e.Type().IsRegular() && name != m.Marker:
+			names = append(names, name)
+		}
+		return nil
+	})
+	return append(names, m.Marker), err
+}
+
+func (m *Mirror) upload(ctx context.Context, name, etag string) error {
+	f, err := os.Open(filepath.Join(m.Dir, name))
+	if errors.Is(err, fs.ErrNotExist) && name != m.Marker {
+		return nil // removed since the walk
+	} else if err != nil {
+		return err
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	if old := m.synced[name]; etag != "" && os.SameFile(old, info) && old.Size() == info.Size() && old.ModTime().Equal(info.ModTime()) {
+		return nil
+	}
+	err = Upload(ctx, Join(m.URI, name), IfMatch(etag), func(w io.Writer) error {
+		_, err := io.Copy(w, f)
+		return err
+	})
+	if err == nil {
+		m.synced[name] = info
+	}
+	return err
+}

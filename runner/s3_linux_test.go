@@ -1,0 +1,377 @@
+package runner
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/snapshot"
+	"github.com/gofsdp/gofsdp/internal/store"
+	"github.com/gofsdp/gofsdp/internal/store/s3test"
+	"github.com/gofsdp/gofsdp/launcher"
+)
+
+// s3Fixture is a six-step run on S3 that saves at steps 2 and 4.
+type s3Fixture struct {
+	*s3test.Server
+	inputs string
+	cfg    config.Config
+	uri    string
+	want   Result // of the same run in a directory
+}
+
+func TestS3Run(t *testing.T) {
+	server, inputs := s3test.Start(t), newInputs(t)
+	cfg := testConfig(t, inputs, "train.steps=6", "run.checkpoint.every=2")
+	want := mustTrain(t, cfg)
+	for name, test := range map[string]func(*s3Fixture, *testing.T){
+		"Resume": (*s3Fixture).testResume, "RejectedRun": (*s3Fixture).testRejectedRun, "Damage": (*s3Fixture).testDamage,
+		"EarlierExport": (*s3Fixture).testEarlierExport, "Outage": (*s3Fixture).testOutage, "FailedUpload": (*s3Fixture).testFailedUpload,
+		"KilledLauncher": (*s3Fixture).testKilledLauncher, "SecondLauncher": (*s3Fixture).testSecondLauncher,
+		"StaleLauncher": (*s3Fixture).testStaleLauncher, "Cluster": (*s3Fixture).testCluster,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Setenv("TMPDIR", t.TempDir())
+			defer server.Intercept(nil)
+			f := &s3Fixture{Server: server, inputs: inputs, cfg: cfg, want: want}
+			f.cfg.Run.StoragePath = store.Join(s3test.Bucket, name)
+			f.setName("test")
+			test(f, t)
+		})
+	}
+}
+
+func (f *s3Fixture) setName(name string) {
+	f.cfg.Run.Name, f.uri = name, store.Join(f.cfg.Run.StoragePath, name)
+}
+
+// listing returns the names and ETags of the run's objects.
+func (f *s3Fixture) listing(t *testing.T) (lines string) {
+	objects, err := store.List(t.Context(), f.uri)
+	must(t, err)
+	for _, o := range objects {
+		lines += o.Name + " " + o.ETag + "\n"
+	}
+	return lines
+}
+
+// finish trains to the end, compares what S3 holds with the undisturbed run, and returns the output.
+func (f *s3Fixture) finish(t *testing.T, o Options) string {
+	t.Helper()
+	var out bytes.Buffer
+	if o.Stdout = &out; o.Stderr == nil {
+		o.Stderr = &out
+	}
+	got, err := Train(t.Context(), f.cfg, o)
+	if err != nil || got.Dir != f.uri || strings.Contains(out.String(), "gofsdp-run-") {
+		t.Fatalf("%v, results in %s:\n%s", err, got.Dir, &out)
+	}
+	got.Dir = t.TempDir()
+	must(t, (&store.Mirror{Dir: got.Dir, URI: f.uri}).Download(t.Context()))
+	if weightsOf(t, got) != weightsOf(t, f.want) || metricsOf(t, got) != metricsOf(t, f.want) {
+		t.Errorf("the run differs from the undisturbed one:\n%s\n%s", metricsOf(t, got), &out)
+	}
+	if got, want := recordNames(t, got.Dir), recordNames(t, f.want.Dir); got != want {
+		t.Errorf("S3 has %s, want %s", got, want)
+	}
+	eachFile(t, got.Dir, func(name, content string) {
+		if strings.Contains(content, s3test.SecretKey) || strings.Contains(content, s3test.AccessKey) {
+			t.Errorf("%s contains credentials", name)
+		}
+	})
+	return out.String()
+}
+
+// recordNames lists the top-level files of a run.
+func recordNames(t *testing.T, dir string) (names string) {
+	eachFile(t, dir, func(name, _ string) {
+		if name, _, _ = strings.Cut(name, ".tfevents"); !strings.Contains(name, "/") {
+			names += name + " "
+		}
+	})
+	return names
+}
+
+func eachFile(t *testing.T, dir string, visit func(name, content string)) {
+	must(t, fs.WalkDir(os.DirFS(dir), ".", func(name string, e fs.DirEntry, err error) error {
+		if err == nil && !e.IsDir() {
+			visit(name, readFile(t, dir, name))
+		}
+		return err
+	}))
+}
+
+func wantMatch(t *testing.T, text, pattern string) {
+	t.Helper()
+	if !regexp.MustCompile("(?s)" + pattern).MatchString(text) {
+		t.Errorf("no match for %q in:\n%s", pattern, text)
+	}
+}
+
+func (f *s3Fixture) wantAbsent(t *testing.T, pattern string) {
+	t.Helper()
+	if found := regexp.MustCompile(pattern).FindString(f.listing(t)); found != "" {
+		t.Errorf("S3 still has %s", found)
+	}
+}
+
+func isPut(r *http.Request, part string) bool {
+	return r.Method == http.MethodPut && strings.Contains(r.URL.Path, part)
+}
+
+func (f *s3Fixture) testResume(t *testing.T) {
+	interruptAt(t, f.cfg, 3)
+	changed := f.cfg
+	changed.Train.LR = 0.5
+	before := f.listing(t)
+	_, err := Train(t.Context(), changed, Options{})
+	wantError(t, err, exit.Usage, "^train.lr: .* in s3://")
+	if f.listing(t) != before {
+		t.Error("a rejected resume changed the run")
+	}
+	wantMatch(t, f.finish(t, Options{}), "resuming from step 3 .*the weights are in "+f.uri+"/model\n")
+	f.wantAbsent(t, "checkpoint_000002|launcher.lock")
+	if left, _ := filepath.Glob(filepath.Join(os.TempDir(), "gofsdp-*")); len(left) > 0 {
+		t.Errorf("working directories remain: %v", left)
+	}
+	t.Setenv("AWS_ACCESS_KEY_ID", s3test.ReadOnlyKey) // the rest must not write
+	_, err = Train(t.Context(), f.cfg, Options{})
+	wantError(t, err, exit.Usage, "s3://.* not empty")
+	f.cfg.Run.StoragePath, f.cfg.Run.Checkpoint.ResumeFrom = t.TempDir(), f.uri
+	if got := mustTrain(t, f.cfg); got.Record.Attempts[0].ResumedStep != 4 || weightsOf(t, got) != weightsOf(t, f.want) {
+		t.Error("a local run that resumed from S3 differs")
+	}
+}
+
+func (f *s3Fixture) testRejectedRun(t *testing.T) {
+	f.cfg.Scaling.Workers, f.cfg.Data.Path = 2, []string{s3test.Bucket + "/absent"}
+	_, err := Train(t.Context(), f.cfg, Options{})
+	wantError(t, err, exit.Usage, "^data.path: s3://test/absent does not exist")
+	f.wantAbsent(t, ".+")
+	must(t, store.WriteFile(t.Context(), f.uri+"/notes.txt", nil))
+	_, err = Train(t.Context(), f.cfg, Options{})
+	wantError(t, err, exit.Usage, "not empty")
+	wantMatch(t, f.listing(t), "^notes.txt")
+}
+
+func (f *s3Fixture) testDamage(t *testing.T) {
+	ctx, shard := t.Context(), snapshot.ShardName(0)
+	flip := func(b []byte) []byte { b[len(b)/2] ^= 1; return b }
+	for i, c := range []struct {
+		file   string
+		change func([]byte) []byte // nil deletes the file
+	}{{shard, flip}, {shard, func(b []byte) []byte { return b[:9] }}, {shard, nil}, {snapshot.ManifestFile, flip}, {snapshot.ManifestFile, nil}} {
+		f.setName(fmt.Sprint(i))
+		dir := store.Join(interruptAt(t, f.cfg, 4).Dir, snapshot.Name(4))
+		content, err := store.ReadFile(ctx, store.Join(dir, c.file))
+		must(t, err)
+		if must(t, store.Delete(ctx, store.Join(dir, c.file))); c.change != nil {
+			must(t, store.WriteFile(ctx, store.Join(dir, c.file), c.change(content)))
+		}
+		wantMatch(t, f.finish(t, Options{}), c.file+".*resuming from step 2 ")
+		_, err = snapshot.Verify(ctx, dir) // saved again
+		must(t, err)
+	}
+}
+
+func (f *s3Fixture) testEarlierExport(t *testing.T) {
+	interruptAt(t, f.cfg, 1)
+	f.cfg.Run.Checkpoint.Every = "off"
+	interruptAt(t, f.cfg, 4)
+	interruptAt(t, f.cfg, 2)
+	wantMatch(t, f.listing(t), "model.step_4/model.safetensors")
+	f.finish(t, Options{})
+	f.wantAbsent(t, "model.step_")
+	f.setName("no-checkpoint")
+	interruptAt(t, f.cfg, 2)
+	_, err := Train(t.Context(), f.cfg, Options{})
+	wantError(t, err, exit.Usage, f.uri+" has a model but no checkpoint")
+}
+
+// onWarning is a writer that passes each write to a function.
+type onWarning func(string)
+
+func (f onWarning) Write(p []byte) (int, error) { f(string(p)); return len(p), nil }
+
+// testOutage takes S3 away during the verification of a checkpoint, and again from a save
+// until after the export.
+func (f *s3Fixture) testOutage(t *testing.T) {
+	f.cfg.Run.Checkpoint.NumToKeep = 1
+	interruptAt(t, f.cfg, 2)
+	var down atomic.Bool
+	var verifying sync.Once
+	f.Intercept(func(w http.ResponseWriter, r *http.Request, s3 http.Handler) {
+		if strings.HasSuffix(r.URL.Path, snapshot.ShardName(0)) {
+			verifying.Do(func() { down.Store(true) })
+		}
+		if isPut(r, "checkpoint_000004/manifest") {
+			down.Store(true)
+		}
+		if down.Load() {
+			s3test.Outage(w, r, s3)
+		}
+		s3.ServeHTTP(w, r)
+	})
+	var warnings string
+	f.finish(t, Options{Stderr: onWarning(func(line string) {
+		if warnings += line; strings.Contains(line, "retrying") {
+			down.Store(false)
+		}
+	})})
+	wantMatch(t, warnings, "needs the last checkpoint.*step 4 was not saved.*until the upload succeeds")
+	_, err := snapshot.Verify(t.Context(), store.Join(f.uri, snapshot.Name(2)))
+	must(t, err)
+}
+
+func (f *s3Fixture) testFailedUpload(t *testing.T) {
+	f.cfg.Run.Processes.StallTimeout = time.Millisecond
+	f.Intercept(func(w http.ResponseWriter, r *http.Request, s3 http.Handler) {
+		if isPut(r, "model.safetensors") {
+			http.Error(w, "<Error><Code>AccessDenied</Code></Error>", http.StatusForbidden)
+		} else {
+			s3.ServeHTTP(w, r)
+		}
+	})
+	got, err := Train(t.Context(), f.cfg, Options{})
+	wantError(t, err, exit.Failure, "not uploaded: .*access denied.* they are in "+got.Dir)
+	if weightsOf(t, got) != weightsOf(t, f.want) {
+		t.Error("the local model differs")
+	}
+	f.Intercept(nil)
+	wantMatch(t, f.finish(t, Options{}), "resuming from step 4 ")
+}
+
+// signalLauncher starts a launcher process with its own disk, and signals it when it writes
+// the object that part names, after its first checkpoint. That request is held until resume, and
+// then delivered unless the process was killed. resume returns the process's output.
+func (f *s3Fixture) signalLauncher(t *testing.T, part string, signal syscall.Signal) (resume func() string) {
+	var cfg config.Config
+	b := config.Bind(&cfg)
+	cfg = f.cfg
+	cfg.Run.Processes.HeartbeatTimeout = time.Second
+	var out bytes.Buffer
+	cmd := exec.CommandContext(t.Context(), os.Args[0], "launcher", string(b.Marshal()))
+	cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), "TMPDIR="+t.TempDir()), &out, &out
+	reached, exited := make(chan struct{}), make(chan error, 1)
+	held, release := context.WithCancel(t.Context())
+	t.Cleanup(release)
+	var committed, seen atomic.Bool
+	f.Intercept(func(w http.ResponseWriter, r *http.Request, s3 http.Handler) {
+		if committed.Load() && isPut(r, part) && !seen.Swap(true) {
+			close(reached)
+			if <-held.Done(); signal == syscall.SIGKILL {
+				return
+			}
+		}
+		if isPut(r, snapshot.ManifestFile) {
+			committed.Store(true)
+		}
+		s3.ServeHTTP(w, r)
+	})
+	must(t, cmd.Start())
+	go func() { exited <- cmd.Wait() }()
+	select {
+	case <-reached:
+		must(t, cmd.Process.Signal(signal))
+	case err := <-exited:
+		t.Fatalf("the launcher ended before it wrote %s: %v\n%s", part, err, &out)
+	}
+	return func() string {
+		release()
+		cmd.Process.Signal(syscall.SIGCONT)
+		<-exited
+		return out.String()
+	}
+}
+
+func (f *s3Fixture) testKilledLauncher(t *testing.T) {
+	for part, step := range map[string]string{"000004/rank": "2", "000004/manifest": "2", "model/config.json": "4"} {
+		f.setName(filepath.Base(part))
+		f.signalLauncher(t, part, syscall.SIGKILL)()
+		wantMatch(t, f.finish(t, Options{}), "resuming from step "+step)
+	}
+}
+
+func (f *s3Fixture) testStaleLauncher(t *testing.T) {
+	for _, part := range []string{"000004/rank", "000004/manifest", "progress.csv"} {
+		f.setName(filepath.Base(part))
+		resume := f.signalLauncher(t, part, syscall.SIGSTOP)
+		f.finish(t, Options{})
+		before := f.listing(t)
+		wantMatch(t, resume(), "lost its lock")
+		if after := f.listing(t); after != before {
+			t.Errorf("a launcher paused at %s changed\n%s\nto\n%s", part, before, after)
+		}
+	}
+}
+
+func (f *s3Fixture) testSecondLauncher(t *testing.T) {
+	f.cfg.Run.Processes.HeartbeatTimeout = 6 * time.Second
+	f.finish(t, Options{Reporter: onStep(func(step int) error {
+		if step == 1 {
+			_, err := Train(t.Context(), f.cfg, Options{})
+			wantError(t, err, exit.Usage, "another launcher is running it")
+		}
+		return nil
+	})})
+}
+
+// s3Cluster has nodes that do not see the launcher's working directory.
+type s3Cluster struct {
+	*testCluster
+	lastNode atomic.Pointer[launcher.Placement]
+}
+
+func (c *s3Cluster) PlaceNodes(ctx context.Context, r launcher.Request) ([]launcher.Placement, error) {
+	markers, _ := filepath.Glob(filepath.Join(os.TempDir(), "gofsdp-run-*", "*", "control.json"))
+	if err := os.Remove(markers[0]); err != nil {
+		return nil, err
+	}
+	all, err := c.testCluster.PlaceNodes(ctx, r)
+	if err == nil {
+		c.lastNode.Store(&all[len(all)-1])
+	}
+	return all, err
+}
+
+// testCluster reads its inputs from S3, and loses a node during a save.
+func (f *s3Fixture) testCluster(t *testing.T) {
+	settings := []string{"train.steps=6", "run.checkpoint.every=2", "train.weights=fresh", "run.failure.max_failures=1", "scaling.num_workers=4", "scaling.nodes=2"}
+	f.want = mustTrain(t, testConfig(t, f.inputs, settings...))
+	root := f.cfg.Run.StoragePath
+	eachFile(t, newInputs(t), func(name, content string) {
+		must(t, store.WriteFile(t.Context(), store.Join(root, name), []byte(content)))
+	})
+	c := &s3Cluster{testCluster: newTestCluster(t, append(settings, "run.storage_path="+root, "model="+root+"/model")...)}
+	f.cfg, c.shared = c.cfg, true // PlaceNodes above removes the marker
+	f.cfg.Data.Path = []string{root + "/src"}
+	var killed atomic.Bool
+	committed, commit := context.WithCancel(t.Context())
+	defer commit()
+	f.Intercept(func(w http.ResponseWriter, r *http.Request, s3 http.Handler) {
+		if isPut(r, "000004/"+snapshot.ShardName(3)) && !killed.Swap(true) {
+			<-committed.Done()
+			(*c.lastNode.Load()).Kill()
+			s3test.Outage(w, r, s3)
+		}
+		if s3.ServeHTTP(w, r); isPut(r, snapshot.ManifestFile) {
+			commit()
+		}
+	})
+	wantMatch(t, f.finish(t, Options{Placer: c}), "restarting.*resuming from step 2 ")
+	wantMatch(t, f.listing(t), "checkpoint_000004/manifest.json.*logs/rank")
+}

@@ -1,0 +1,84 @@
+package runner
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"math"
+
+	"github.com/gofsdp/gofsdp/internal/progress"
+	"github.com/gofsdp/gofsdp/internal/snapshot"
+	"github.com/gofsdp/gofsdp/internal/store"
+)
+
+// storageContext is for a rank's requests to S3, which a stop request must not cancel.
+func (r *rank) storageContext() context.Context {
+	return progress.With(r.session.Context(), r.watchdog.tick)
+}
+
+// checkS3Access finds a node without credentials before training, not at its first checkpoint.
+func (r *rank) checkS3Access(ctx context.Context) error {
+	if r.spec.URI == "" || !r.spec.Cluster || r.cfg.Run.Checkpoint.Every == "off" {
+		return nil
+	}
+	probe := r.location(fmt.Sprint(lockFile, ".probe-", r.start.Node))
+	err := store.WriteFile(ctx, probe, nil)
+	if err == nil {
+		err = store.Delete(ctx, probe)
+	}
+	if err != nil {
+		return fmt.Errorf("run.storage_path: %w", err)
+	}
+	return nil
+}
+
+// uploadCheckpointFile never overwrites, so a rank that outlives its attempt cannot damage a checkpoint.
+func (r *rank) uploadCheckpointFile(step int, name string, fill func(io.Writer) error) error {
+	ctx := r.storageContext()
+	if err := store.CheckLease(ctx, r.location(lockFile), r.spec.LeaseID); err != nil {
+		return err
+	}
+	return store.Upload(ctx, r.location(snapshot.Name(step), name), store.IfAbsent, fill)
+}
+
+// commit completes a checkpoint whose files the ranks have uploaded. The records go first:
+// a resumed run must find the metrics of all saved steps.
+//
+// A commit that fails may still have reached S3, so its files stay until the next one.
+func (s *s3Run) commit(ctx context.Context, m snapshot.Manifest) error {
+	if err := s.sync(ctx); err != nil {
+		return err
+	}
+	if err := snapshot.Commit(ctx, store.Join(s.uri, snapshot.Name(m.Step)), m); err != nil {
+		return err
+	}
+	failed, _ := snapshot.Incomplete(ctx, s.uri, m.Step) // the next commit tries again
+	for _, dir := range failed {
+		_ = snapshot.Remove(ctx, dir)
+	}
+	return nil
+}
+
+// clearCheckpoints frees the names of damaged and incomplete checkpoints for the next attempt.
+func (c *coordinator) clearCheckpoints(ctx context.Context) error {
+	incomplete, err := snapshot.Incomplete(ctx, c.s3.uri, math.MaxInt)
+	if err != nil {
+		return err
+	}
+	if err := c.s3.lease.Renew(ctx); err != nil {
+		return err
+	}
+	for _, dir := range incomplete {
+		c.warnf("removing the incomplete checkpoint %s, which has no %s", dir, snapshot.ManifestFile)
+		if err := snapshot.Remove(ctx, dir); err != nil {
+			return err
+		}
+	}
+	for _, dir := range c.damaged {
+		if err := store.MoveDir(ctx, dir, dir+".damaged", snapshot.ManifestFile); err != nil {
+			return err
+		}
+	}
+	c.damaged = nil
+	return nil
+}
