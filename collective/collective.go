@@ -26,7 +26,8 @@ type AllGather struct {
 }
 
 // ReduceScatter gives this rank in Out the sum over ranks, in their order, of
-// its part of Data. What Data holds afterwards is not defined.
+// its part of Data. What Data holds afterwards is not defined. This package's
+// transports sum bf16 in fp32 and round once, here and in AllReduce.
 type ReduceScatter struct {
 	Data device.Tensor `op:"r"`
 	Out  device.Tensor `op:"w"` // the size of the part; may be the part itself

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/gofsdp/gofsdp/device"
@@ -29,6 +30,9 @@ type ConnectSettings struct {
 type Groups struct {
 	Comms []Comm // by group; nil where the rank is not in it
 	far   []*TCP
+
+	relay     sync.WaitGroup
+	stopRelay func() // nil on a single node
 }
 
 // Connect joins the groups of a world: within the node over shared memory, beyond
@@ -107,6 +111,9 @@ func Connect(ctx context.Context, w World, rank int, node *Node, set ConnectSett
 			g.Comms[i] = &levels{near: &near.member, far: c}
 		}
 	}
+	done := make(chan struct{})
+	g.stopRelay = sync.OnceFunc(func() { close(done) })
+	g.relay.Go(func() { g.relayProgress(done, node, set.Deadline) })
 	return g, nil
 }
 
@@ -131,6 +138,10 @@ func (g *Groups) Abort(reason error) {
 
 // Close leaves the groups beyond the node. Nothing that was bound may be running.
 func (g *Groups) Close() error {
+	if g.stopRelay != nil {
+		g.stopRelay()
+		g.relay.Wait()
+	}
 	var errs []error
 	for _, c := range g.far {
 		errs = append(errs, c.Close())

@@ -44,9 +44,10 @@ type controlHead struct {
 
 // controlRank is a rank's page. Only the rank writes to it.
 type controlRank struct {
-	arrived atomic.Uint64 // meetings that it has come to
-	claimed atomic.Uint32
-	_       [52]byte
+	arrived  atomic.Uint64 // meetings that it has come to
+	claimed  atomic.Uint32
+	progress atomic.Uint64 // the progress counter that it last announced
+	_        [40]byte
 
 	off    int64 // of the data that it offers, in its window; -1: none
 	length uint32

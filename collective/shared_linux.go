@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -61,6 +62,8 @@ type sharedLink struct {
 	crowded  bool          // there are more ranks than cores: who spins is in the way
 	patience time.Duration // how long the next wait spins
 
+	lastProgress atomic.Pointer[time.Time] // when the progress counter last rose
+
 	closing sync.Mutex // held by abort and Close
 	closed  bool
 	mine    error // the reason of this rank's abort, if it was the first
@@ -108,6 +111,9 @@ func (l *sharedLink) meet() (missing []int, err error) {
 		if err := l.ended(); err != nil {
 			return nil, err
 		}
+		if last := l.lastProgress.Load(); last != nil {
+			waited = min(waited, time.Since(*last))
+		}
 		if waited >= l.Deadline {
 			break
 		}
@@ -120,6 +126,18 @@ func (l *sharedLink) meet() (missing []int, err error) {
 	}
 	l.abort(fmt.Errorf("rank %d stopped waiting for ranks %v: %w", l.name(l.Rank), names(l.Ranks).all(missing), ErrDeadline))
 	return missing, ErrDeadline
+}
+
+func (l *sharedLink) peerProgress() (counter uint64) {
+	for r := range l.ranks {
+		counter = max(counter, l.ranks[r].progress.Load())
+	}
+	return counter
+}
+
+func (l *sharedLink) announceProgress(counter uint64) {
+	l.ranks[l.Rank].progress.Store(counter)
+	l.lastProgress.Store(new(time.Now()))
 }
 
 // all says whether all ranks have come to this meeting. A rank cannot be more

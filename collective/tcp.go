@@ -128,25 +128,25 @@ func (t *TCP) fail(missing []int, reason error) {
 	}
 	t.cause, t.missing = reason, missing
 	close(t.failed)
-	word := abortText(t.name(t.set.Rank), missing, reason)
+	message := abortText(t.name(t.set.Rank), missing, reason)
 	for _, p := range t.peers {
 		if p == nil {
 			continue
 		}
-		// Whether the peer still hears it is its own affair.
-		_ = p.tell(wordAbort, word, t.patience())
+		// Best effort: the peer may be gone.
+		_ = p.sendControl(msgAbort, message, t.controlTimeout())
 		p.leave()
 	}
 }
 
-// patience is how long a word to or from a peer may take: it is short and fits into
-// the socket's buffers, so that only one that is gone keeps it waiting.
-func (t *TCP) patience() time.Duration { return min(t.set.Deadline, time.Second) }
+// controlTimeout limits the wait for a control message. Messages fit into the
+// socket buffer, so only an unresponsive peer reaches it.
+func (t *TCP) controlTimeout() time.Duration { return min(t.set.Deadline, time.Second) }
 
 // lost fails for a broken connection. The peer may have said why on another one,
 // and its word counts more.
 func (t *TCP) lost(p *tcpPeer, err error) {
-	grace := time.NewTimer(t.patience())
+	grace := time.NewTimer(t.controlTimeout())
 	defer grace.Stop()
 	select {
 	case <-t.failed:
@@ -190,7 +190,7 @@ func (t *TCP) Close() (err error) {
 			close(t.failed)
 			for _, p := range t.peers {
 				if p != nil {
-					_ = p.tell(wordLeave, nil, t.patience()) // to one that is gone already: no matter
+					_ = p.sendControl(msgLeave, nil, t.controlTimeout()) // to one that is gone already: no matter
 				}
 			}
 		}

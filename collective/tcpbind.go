@@ -36,7 +36,7 @@ func (t *TCP) agree(op Op, mine string) error {
 		if p == nil {
 			continue
 		}
-		if err := p.tell(wordBind, []byte(mine), t.patience()); err != nil {
+		if err := p.sendControl(msgBind, []byte(mine), t.controlTimeout()); err != nil {
 			t.lost(p, err)
 			return t.errorOf(op, began)
 		}

@@ -15,13 +15,14 @@ import (
 
 // tcpPeer is another rank and the connections to it.
 type tcpPeer struct {
-	rank    int // its place
-	name    int // what messages call it
-	address string
-	links   []*tcpLink
-	last    atomic.Int64 // when bytes last went either way, in Unix nanoseconds
-	bound   chan []byte  // what it says that it has bound
-	left    chan struct{}
+	rank     int // its place
+	name     int // what messages call it
+	address  string
+	links    []*tcpLink
+	last     atomic.Int64  // time of the last progress, in Unix nanoseconds
+	progress atomic.Uint64 // the progress counter that it last announced
+	bound    chan []byte   // what it says that it has bound
+	left     chan struct{}
 
 	mu      sync.Mutex // of writing to control
 	control net.Conn
@@ -32,6 +33,8 @@ type tcpPeer struct {
 type tcpLink struct {
 	peer            *tcpPeer
 	conn            net.Conn
+	batcher         *readBatcher
+	advanced        atomic.Bool // see TCP.receiving
 	index           byte
 	sends, receives chan transfer
 	vector          [2][]byte
@@ -109,9 +112,10 @@ type foreign struct{ error }
 func newPeer(t *TCP, rank int, conns map[seat]net.Conn) *tcpPeer {
 	p := &tcpPeer{rank: rank, name: t.name(rank), address: t.set.Addresses[rank], control: conns[seat{rank, 0}], bound: make(chan []byte, 4), left: make(chan struct{})}
 	for i := range t.set.Connections {
+		conn := conns[seat{rank, i + 1}]
 		// A handful of transfers is under way at most: those of two parts ahead.
 		p.links = append(p.links, &tcpLink{
-			peer: p, conn: conns[seat{rank, i + 1}], index: byte(i),
+			peer: p, conn: conn, batcher: newReadBatcher(conn, progressInterval(t.set.Deadline)), index: byte(i),
 			sends: make(chan transfer, 8), receives: make(chan transfer, 8),
 		})
 	}
@@ -170,13 +174,15 @@ func (l *tcpLink) receive(x *transfer) error {
 	}
 	l.peer.moved()
 	for len(x.memory) > 0 {
-		n, err := l.conn.Read(x.memory)
+		l.advanced.Store(true)
+		n, err := l.batcher.read(l.conn, x.memory)
 		if err != nil {
 			return err
 		}
 		l.peer.moved()
 		x.memory = x.memory[n:]
 	}
+	l.advanced.Store(false)
 	return nil
 }
 
@@ -184,24 +190,24 @@ func (p *tcpPeer) String() string { return fmt.Sprintf("rank %d at %s", p.name, 
 
 func (p *tcpPeer) moved() { p.last.Store(time.Now().UnixNano()) }
 
-// What goes over the control connection: a byte that says what, a length, and so
-// many bytes.
+// A control message is a type byte, a 32-bit length and a payload.
 const (
-	wordBind  byte = iota + 1 // the signature of what the rank binds
-	wordAbort                 // why the group ends
-	wordLeave                 // the rank closes its end
+	msgBind     byte = iota + 1 // the signature of what the rank binds
+	msgAbort                    // why the group ends
+	msgLeave                    // the rank closes its end
+	msgProgress                 // the progress counter
 
-	wordHead  = 5
-	wordLimit = 64 << 10
+	msgHead  = 5
+	msgLimit = 64 << 10
 )
 
-// tell sends a word to the peer.
-func (p *tcpPeer) tell(what byte, text []byte, patience time.Duration) error {
-	text = text[:min(len(text), wordLimit)]
-	b := binary.LittleEndian.AppendUint32([]byte{what}, uint32(len(text)))
+// sendControl sends a control message to the peer.
+func (p *tcpPeer) sendControl(kind byte, text []byte, timeout time.Duration) error {
+	text = text[:min(len(text), msgLimit)]
+	b := binary.LittleEndian.AppendUint32([]byte{kind}, uint32(len(text)))
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	_ = p.control.SetWriteDeadline(time.Now().Add(patience)) // the write says what is wrong
+	_ = p.control.SetWriteDeadline(time.Now().Add(timeout)) // the write says what is wrong
 	_, err := p.control.Write(append(b, text...))
 	return err
 }
@@ -225,19 +231,19 @@ func (p *tcpPeer) close() {
 	_ = p.control.Close()
 }
 
-// listen hears what a peer tells, until its end.
+// listen handles a peer's control messages until it leaves or fails.
 func (t *TCP) listen(p *tcpPeer) {
 	strange := func(format string, args ...any) {
 		t.fail([]int{p.name}, fmt.Errorf("%v: "+format, append([]any{p}, args...)...))
 	}
-	var head [wordHead]byte
+	var head [msgHead]byte
 	for {
 		if _, err := io.ReadFull(p.control, head[:]); err != nil {
 			t.fail([]int{p.name}, fmt.Errorf("%v is gone: its connection ended: %w", p, err))
 			return
 		}
 		n := binary.LittleEndian.Uint32(head[1:])
-		if n > wordLimit || head[0] < wordBind || head[0] > wordLeave {
+		if n > msgLimit || head[0] < msgBind || head[0] > msgProgress || head[0] == msgProgress && n != 8 {
 			strange("malformed control message: %x", head)
 			return
 		}
@@ -247,14 +253,16 @@ func (t *TCP) listen(p *tcpPeer) {
 			return
 		}
 		switch head[0] {
-		case wordBind:
+		case msgBind:
 			select {
 			case p.bound <- text:
 			default:
 				strange("the peer set up a collective out of order")
 				return
 			}
-		case wordAbort:
+		case msgProgress:
+			p.progress.Store(binary.LittleEndian.Uint64(text))
+		case msgAbort:
 			missing, reason := parseAbort(text, p.name)
 			t.fail(missing, reason)
 			return

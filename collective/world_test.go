@@ -4,12 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
+	"github.com/gofsdp/gofsdp/cpu"
 	"github.com/gofsdp/gofsdp/device"
 )
 
@@ -68,35 +71,53 @@ func (e *together) exchange(rank int, value []byte) [][]byte {
 	return e.values
 }
 
-// connected runs f for each rank of a world without shared memory, side by side.
+// connected runs f for each rank of a world, concurrently in this process.
 func connected(t *testing.T, w World, change func(rank int, set *ConnectSettings), f func(rank int, g *Groups, dev device.Device) error) []error {
 	t.Helper()
 	errs := make([]error, w.Ranks)
 	e := &together{values: make([][]byte, w.Ranks), all: make(chan struct{})}
 	var wait sync.WaitGroup
+	var nodeFiles []*os.File
 	for rank := range w.Ranks {
+		if rank%w.Sharing == 0 {
+			var err error
+			if nodeFiles, err = w.NodeFiles(rank); err != nil {
+				t.Fatal(err)
+			}
+			defer closeFiles(nodeFiles)
+		}
+		var files []*os.File // each rank closes its own descriptors
+		for _, f := range nodeFiles {
+			fd, err := syscall.Dup(int(f.Fd()))
+			if err != nil {
+				t.Fatal(err)
+			}
+			files = append(files, os.NewFile(uintptr(fd), f.Name()))
+		}
 		wait.Go(func() {
 			errs[rank] = func() (err error) {
-				node, err := w.OpenNode(rank, nil, time.Second)
-				if err != nil {
-					return err
-				}
-				defer func() { err = errors.Join(err, node.Close()) }()
-				dev := device.NewReference()
-				defer func() { err = errors.Join(err, dev.Close()) }()
 				set := ConnectSettings{
-					Run: "test", Host: "127.0.0.1", Secret: tcpSecret, Deadline: 20 * time.Second, Connections: 1, Device: dev,
+					Run: "test", Host: "127.0.0.1", Secret: tcpSecret, Deadline: 20 * time.Second, Connections: 1,
 					Exchange: func(_ context.Context, value []byte) ([][]byte, error) { return e.exchange(rank, value), nil },
 				}
 				if change != nil {
 					change(rank, &set)
 				}
+				node, err := w.OpenNode(rank, files, set.Deadline)
+				if err != nil {
+					return err
+				}
+				defer func() { err = errors.Join(err, node.Close()) }()
+				if set.Device, err = cpu.New(cpu.Options{Threads: 1, Window: node.Window}); err != nil {
+					return err
+				}
+				defer func() { err = errors.Join(err, set.Device.Close()) }()
 				g, err := Connect(context.Background(), w, rank, node, set)
 				if err != nil {
 					return err
 				}
 				defer func() { err = errors.Join(err, g.Close()) }()
-				return f(rank, g, dev)
+				return f(rank, g, set.Device)
 			}()
 		})
 	}

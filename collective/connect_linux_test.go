@@ -1,0 +1,103 @@
+package collective
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/gofsdp/gofsdp/device"
+)
+
+func TestBF16ReductionsRoundOnceOnEveryTransport(t *testing.T) {
+	const world, size = 4, 1_500_003 // uneven shards of more than one chunk
+	sums := make([]float32, size)
+	for rank := range world {
+		for i, x := range numbers(rank, size) {
+			sums[i] += device.FromBF16(device.ToBF16(x))
+		}
+	}
+	check := func(kind string, got device.Tensor, sums []float32) error {
+		for i, x := range got.BF16() {
+			if want := device.ToBF16(sums[i]); x != want {
+				return fmt.Errorf("%s: element %d is %#x, want %#x", kind, i, x, want)
+			}
+		}
+		return nil
+	}
+	for name, ranksPerNode := range map[string]int{"tcp": 1, "hierarchical": 2, "shared": 4} {
+		t.Run(name, func(t *testing.T) {
+			w := World{Ranks: world, Sharing: ranksPerNode, Groups: [][]int{{0, 1, 2, 3}}}
+			mustAll(t, connected(t, w, nil, func(rank int, g *Groups, dev device.Device) error {
+				from, to := Part(size, rank, world)
+				x, y := typed(t, dev, device.BF16, rank, size), typed(t, dev, device.BF16, rank, size)
+				shard := y.Slice(from, to-from)
+				allReduce, err1 := g.Comms[0].Bind(&AllReduce{Data: x, Name: "x"})
+				reduceScatter, err2 := g.Comms[0].Bind(&ReduceScatter{Data: y, Out: shard, Name: "y"})
+				return errors.Join(err1, err2, launch(dev.NewStream("reduce"), slices.Concat(allReduce, reduceScatter)),
+					check("all-reduce", x, sums), check("reduce-scatter", shard, sums[from:to]))
+			}))
+		})
+	}
+}
+
+// throttledConn pauses before each 4 KiB that it writes.
+type throttledConn struct {
+	net.Conn
+	pause time.Duration
+}
+
+func (c throttledConn) Write(b []byte) (int, error) {
+	for chunk := range slices.Chunk(b, 4<<10) {
+		time.Sleep(c.pause)
+		if _, err := c.Conn.Write(chunk); err != nil {
+			return 0, err
+		}
+	}
+	return len(b), nil
+}
+
+// Rank 0 sends less than one read batch to rank 2, over three timeouts. Rank 3
+// waits for rank 2 in shared memory, and rank 1 for rank 3 over TCP.
+func TestSlowTransferExtendsEveryRanksTimeout(t *testing.T) {
+	w := World{Ranks: 4, Sharing: 2, Groups: [][]int{{0, 2}, {2, 3}, {1, 3}}}
+	patient(t, 400*time.Millisecond, func(timeout time.Duration) error {
+		finished := make(chan struct{})
+		setTimeout := func(_ int, s *ConnectSettings) { s.Deadline = timeout }
+		return errors.Join(connected(t, w, setTimeout, func(rank int, g *Groups, dev device.Device) error {
+			if rank == 1 {
+				defer close(finished)
+			}
+			var steps []device.Op
+			for i, op := range []Op{&Broadcast{Data: tensor(t, dev, rank, 60<<10), Name: "slow"}, &Barrier{}, &Barrier{}} {
+				if g.Comms[i] != nil {
+					bound, err := g.Comms[i].Bind(op)
+					if err != nil {
+						return err
+					}
+					steps = append(steps, bound...)
+				}
+			}
+			if rank == 0 {
+				link := g.far[0].peers[1].links[0]
+				link.conn = throttledConn{link.conn, timeout / 20}
+			}
+			stream := dev.NewStream("comm")
+			if err := launch(stream, steps); err != nil {
+				return err
+			}
+			// The transfer is over, so a barrier that rank 3 skips must time out.
+			if rank != 1 {
+				select {
+				case <-finished:
+				case <-time.After(time.Minute + timeout):
+				}
+			} else if err := launch(stream, steps); !errors.Is(err, ErrDeadline) {
+				return fmt.Errorf("got %v, want a timeout", err)
+			}
+			return nil
+		})...)
+	})
+}
