@@ -79,6 +79,10 @@ bench-short: build ## Smoke-test the benchmarks, without PyTorch
 	bin/gofsdp bench ranks --short
 	bin/gofsdp bench run bench/scenarios/short.yaml --out .cache/bench
 
+.PHONY: bench-network
+bench-network: need-go need-cc .venv/peers/ready ## Measure two nodes on a rate-limited link, against FSDP2 (root, iproute2, g++, Python)
+	go test ./bench -timeout=0 -v -run '^$$' -bench Network -benchtime=1x $(ARGS)
+
 .PHONY: bench-peers
 bench-peers: .venv/peers/ready ## Install and check the PyTorch and Ray baselines (network, Python, 7 GB)
 	.venv/peers/bin/python bench/peers/check.py

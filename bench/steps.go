@@ -60,11 +60,11 @@ func (s *StepSettings) Meshes() (all Meshes) {
 	return all
 }
 
-// options returns a rank's plan's.
+// options returns a rank's plan options, with the schedule that training uses by default.
 func (s *StepSettings) options(c model.Config, x StepCase, rank int) fsdp.Options {
 	o := trainOptions(c, s.Precision, s.Sequences, s.Length, x.Recompute)
 	o.Mesh, o.Rank, o.Strategy, o.Prefetch, o.Optimizer = x.Mesh, rank, x.Strategy, 1, s.Optimizer
-	o.MicroBatches = x.MicroBatches
+	o.MicroBatches, o.Overlap = x.MicroBatches, x.Mesh.Size() > 1
 	return o
 }
 

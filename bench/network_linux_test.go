@@ -1,0 +1,280 @@
+package bench
+
+import (
+	"cmp"
+	"encoding/json"
+	"flag"
+	"fmt"
+	"io"
+	"math"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/hardware"
+	"github.com/gofsdp/gofsdp/internal/predict"
+	"github.com/gofsdp/gofsdp/internal/testtier"
+	"github.com/gofsdp/gofsdp/model"
+)
+
+type networkFlags struct {
+	links, strategies, peers                string
+	model, precision, reduce, options, tcp  string
+	length, sequences, microBatches, rounds int
+}
+
+func newNetworkFlags(set *flag.FlagSet) *networkFlags {
+	f := new(networkFlags)
+	set.StringVar(&f.links, "net.links", "half,equal,tenfold", "transfer times, relative to compute time")
+	set.StringVar(&f.strategies, "net.strategies", "no_shard,shard_optimizer,shard_grad_op,full_shard,auto", "the first sets the rate of the equal link; the last is paired with FSDP2")
+	set.StringVar(&f.peers, "net.peers", "sharded,replicated", "FSDP2 layouts to run on the equal link")
+	set.StringVar(&f.model, "net.model", "bench-98m", "built-in model")
+	set.StringVar(&f.precision, "net.precision", "f32", "compute dtype")
+	set.StringVar(&f.reduce, "net.reduce", "f32", "gradient reduction dtype")
+	set.StringVar(&f.options, "net.options", "{}", "fields of fsdp.Options to override, as JSON")
+	set.StringVar(&f.tcp, "net.tcp", "cubic", "TCP congestion control")
+	set.IntVar(&f.length, "net.length", 512, "tokens per sequence")
+	set.IntVar(&f.sequences, "net.sequences", 1, "sequences per micro-batch")
+	set.IntVar(&f.microBatches, "net.micro-batches", 1, "micro-batches per step")
+	set.IntVar(&f.rounds, "net.rounds", 3, "timed steps per configuration and link; the tenfold link gets one")
+	return f
+}
+
+var networkCommandLine = newNetworkFlags(flag.CommandLine)
+
+// BenchmarkNetwork trains on two nodes with a rate-limited link; see docs/benchmarks.md.
+func BenchmarkNetwork(b *testing.B) {
+	for b.Loop() {
+		runNetworkBenchmark(b, networkCommandLine, os.Stdout)
+	}
+}
+
+func TestNetworkBenchmark(t *testing.T) {
+	testtier.Long(t)
+	if err := exec.Command("unshare", strings.Fields("--net --pid --fork --mount-proc tc qdisc add dev lo root tbf rate 1gbit burst 1m limit 1m")...).Run(); err != nil {
+		t.Skipf("needs root, util-linux and iproute2: %v", err)
+	}
+	f := newNetworkFlags(new(flag.FlagSet))
+	f.model, f.length, f.rounds, f.strategies, f.peers = "tiny", 16, 1, "no_shard,auto", ""
+	n := runNetworkBenchmark(t, f, t.Output())
+
+	// An all-reduce between two ranks sends every gradient once in each direction.
+	step, payload := n.results[0].steps["tenfold"][0], 4*float64(n.base.Model.NumParams())
+	if step.bytes < payload || step.bytes > 1.5*payload {
+		t.Errorf("counted %.0f bytes for a payload of %.0f", step.bytes, payload)
+	}
+	if step.utilization() > 1.05 {
+		t.Errorf("the rate limit had no effect: %+v", step)
+	}
+}
+
+// transferRatios is transfer time over compute time, by link.
+var transferRatios = map[string]float64{"half": 0.5, "equal": 1, "tenfold": 10}
+
+type networkBenchmark struct {
+	*testbed
+	*networkFlags
+	out      io.Writer
+	settings StepSettings
+	base     fsdp.Options
+	gofsdp   *rankPair
+
+	equalLink        hardware.Profile // calibrated on the first strategy, and used by all
+	results          []strategyResult
+	predictionErrors []float64
+}
+
+type strategyResult struct {
+	name  string
+	steps map[string][]linkStep // by link and round
+}
+
+func (r strategyResult) medianSeconds(link string) float64 {
+	var seconds []float64
+	for _, s := range r.steps[link] {
+		seconds = append(seconds, s.seconds)
+	}
+	return SpreadOf(seconds).Median
+}
+
+func runNetworkBenchmark(t testing.TB, f *networkFlags, out io.Writer) *networkBenchmark {
+	list := func(name, value string, allowed ...string) []string {
+		items := strings.Fields(strings.ReplaceAll(value, ",", " "))
+		for _, item := range items {
+			if !slices.Contains(allowed, item) {
+				t.Fatalf("-net.%s: %q is not one of %v", name, item, allowed)
+			}
+		}
+		return items
+	}
+	links := list("links", f.links, "half", "equal", "tenfold")
+	layouts := list("peers", f.peers, "sharded", "replicated")
+	// With one rank per node, the hybrid strategies equal the first two.
+	strategies := list("strategies", f.strategies, "no_shard", "shard_optimizer", "shard_grad_op", "full_shard", "auto")
+	list("model", f.model, model.BuiltinNames()...)
+	list("precision", f.precision, "f32", "bf16")
+	list("reduce", f.reduce, "f32", "bf16")
+	if len(strategies) == 0 || strategies[0] == "auto" {
+		t.Fatal("-net.strategies must start with an explicit strategy, which calibrates auto")
+	}
+	if min(f.length, f.sequences, f.microBatches, f.rounds, len(links)) < 1 {
+		t.Fatal("-net.length, -net.sequences, -net.micro-batches and -net.rounds must be positive, and -net.links not empty")
+	}
+	withPyTorch := len(layouts) > 0 && slices.Contains(links, "equal")
+
+	n := &networkBenchmark{testbed: newTestbed(t, f.tcp, withPyTorch), networkFlags: f, out: out}
+	n.prepare()
+	n.printf("%s, %d x %d x %d tokens per rank, %s compute, %s reduction, TCP %s", f.model, f.microBatches, f.sequences, f.length, f.precision, f.reduce, f.tcp)
+	n.printf("%-17s %-9s %7s %7s %8s %11s %11s", "configuration", "link", "MB", "MB/s", "seconds", "utilization", "predicted s")
+	for _, strategy := range strategies {
+		n.measureStrategy(strategy, links)
+	}
+	n.printf("=> prediction error, %%: %s", formatSpread(n.predictionErrors))
+	n.compareAuto()
+	if withPyTorch {
+		n.comparePyTorch(layouts)
+	}
+	n.printf("=> largest relative loss difference: %.1e (loss %.3f to %.3f)", n.lossError, n.losses[0], n.losses[len(n.losses)-1])
+	return n
+}
+
+func (n *networkBenchmark) prepare() {
+	dtypes := map[string]device.DType{"f32": device.F32, "bf16": device.BF16}
+	config, _ := model.Builtin(n.model)
+	n.settings = StepSettings{
+		Model: n.model, Length: n.length, Sequences: n.sequences, Precision: dtypes[n.precision], Optimizer: usual, LR: 1e-4, Clip: 1,
+	}
+	n.base = n.settings.options(config, StepCase{Mesh: twoNodes, MicroBatches: n.microBatches, Recompute: fsdp.RecomputeNone}, 0)
+	n.base.ReduceType = dtypes[n.reduce]
+	overrides := json.NewDecoder(strings.NewReader(n.options))
+	overrides.DisallowUnknownFields()
+	if err := overrides.Decode(&n.base); err != nil {
+		n.Fatalf("-net.options: %v", err)
+	}
+	n.tolerance = 1e-4
+	if n.precision == "bf16" || n.reduce == "bf16" {
+		n.tolerance = 2e-3
+	}
+	n.settings.Start, n.settings.Tokens = n.writeInputs(config, n.length)
+	n.gofsdp = n.startGofsdp()
+}
+
+func (n *networkBenchmark) plan(strategy string) *fsdp.Plan {
+	o := n.base
+	o.Strategy = fsdp.Strategy(strategy)
+	if strategy == "auto" {
+		best, err := predict.Search{Base: n.base, Free: predict.Strategy | predict.Schedule, Hardware: n.equalLink, RanksPerNode: 1}.Best()
+		n.check(err)
+		o = best.Plan.Options
+		n.printf("auto chose %s (KeepWeights %t, KeepStepWeights %t, LateReduce %t, Prefetch %d)", o.Strategy, o.KeepWeights, o.KeepStepWeights, o.LateReduce, o.Prefetch)
+	}
+	plan, err := fsdp.NewPlan(o)
+	n.check(err)
+	return plan
+}
+
+// measureStrategy starts each round with a step on the unlimited link, whose
+// time and bytes set the round's rates.
+func (n *networkBenchmark) measureStrategy(strategy string, links []string) {
+	plan := n.plan(strategy)
+	n.gofsdp.load(strategy, rankRequest{Settings: &n.settings, Options: &plan.Options})
+	steps := map[string][]linkStep{}
+	for round := range n.rounds {
+		unlimited := n.gofsdp.step(0)
+		steps["unlimited"] = append(steps["unlimited"], unlimited)
+		n.printf("%-17s %-9s %7.1f %7s %8.3f", strategy, "unlimited", unlimited.bytes/1e6, "", unlimited.seconds)
+		if len(n.results) == 0 && round == 0 {
+			n.equalLink = calibrate(plan, unlimited.seconds, unlimited.bytes/unlimited.seconds)
+		}
+		for _, link := range links {
+			rate := unlimited.bytes / (transferRatios[link] * unlimited.seconds)
+			if link == "equal" {
+				rate = n.equalLink.InterNode.Value
+			} else if link == "tenfold" && round > 0 {
+				continue
+			}
+			predicted := predict.Replay(plan, calibrate(plan, unlimited.seconds, rate), 1).Step
+			step := n.gofsdp.step(rate)
+			steps[link] = append(steps[link], step)
+			n.predictionErrors = append(n.predictionErrors, 100*math.Abs(predicted/step.seconds-1))
+			n.printf("%s %11.3f", formatStep(strategy, link, step), predicted)
+		}
+	}
+	if half := steps["half"]; half != nil {
+		n.printf("=> %s, step time on the half link over unlimited: %s", strategy, formatRatios(half, steps["unlimited"]))
+	}
+	n.results = append(n.results, strategyResult{strategy, steps})
+}
+
+// calibrate returns a CPU profile with the given link rate, whose other rates
+// are scaled to reproduce the step time on the unlimited link.
+func calibrate(plan *fsdp.Plan, unlimitedSeconds, rate float64) hardware.Profile {
+	p := hardware.ForCPU()
+	p.InterNode.Value = 1e12
+	scale := predict.Replay(plan, p, 1).Step / unlimitedSeconds
+	for _, r := range []*hardware.Rate{&p.F32, &p.BF16, &p.MemoryBandwidth, &p.HostBandwidth} {
+		r.Value *= scale
+	}
+	p.InterNode.Value = rate
+	return p
+}
+
+func (n *networkBenchmark) compareAuto() {
+	best := slices.MinFunc(n.results, func(a, b strategyResult) int {
+		return cmp.Compare(a.medianSeconds("equal"), b.medianSeconds("equal"))
+	})
+	for _, r := range n.results {
+		if r.name == "auto" && r.steps["equal"] != nil {
+			n.printf("=> auto, step time on the equal link over the best measured (%s): %.3f", best.name, r.medianSeconds("equal")/best.medianSeconds("equal"))
+		}
+	}
+}
+
+// comparePyTorch alternates steps of FSDP2 and of the strategy that ran last.
+func (n *networkBenchmark) comparePyTorch(layouts []string) {
+	peer, s := n.startRanks("python", "/repo/bench/peers/network.py"), n.settings
+	for _, layout := range layouts {
+		peer.load("FSDP2 "+layout, rankRequest{Task: map[string]any{
+			"layout": layout, "start": s.Start, "tokens": s.Tokens, "precision": n.precision, "reduce": n.reduce, "micro_batches": n.microBatches,
+			"work": map[string]int{"length": s.Length, "sequences": s.Sequences},
+			"optimizer": map[string]float64{
+				"lr": s.LR, "clip": s.Clip, "beta1": usual.Beta1, "beta2": usual.Beta2, "eps": usual.Eps, "weight_decay": usual.WeightDecay,
+			},
+		}})
+		steps := map[*rankPair][]linkStep{}
+		for range n.rounds {
+			for _, p := range []*rankPair{peer, n.gofsdp} {
+				step := p.step(n.equalLink.InterNode.Value)
+				steps[p] = append(steps[p], step)
+				n.printf("%s", formatStep(p.name, "equal", step))
+			}
+		}
+		n.printf("=> %s, speedup over %s: %s", n.gofsdp.name, peer.name, formatRatios(steps[peer], steps[n.gofsdp]))
+	}
+}
+
+func (n *networkBenchmark) printf(format string, args ...any) {
+	fmt.Fprintf(n.out, format+"\n", args...)
+}
+
+func formatStep(name, link string, s linkStep) string {
+	return fmt.Sprintf("%-17s %-9s %7.1f %7.1f %8.3f %10.1f%%", name, link, s.bytes/1e6, s.rate/1e6, s.seconds, 100*s.utilization())
+}
+
+// formatRatios summarizes a's step times over b's, paired by round.
+func formatRatios(a, b []linkStep) string {
+	ratios := make([]float64, len(a))
+	for i := range a {
+		ratios[i] = a[i].seconds / b[i].seconds
+	}
+	return formatSpread(ratios)
+}
+
+func formatSpread(values []float64) string {
+	s := SpreadOf(values)
+	return fmt.Sprintf("median %.3f (%.3f to %.3f, n=%d)", s.Median, s.Low, s.High, s.Count)
+}

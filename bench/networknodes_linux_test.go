@@ -1,0 +1,197 @@
+package bench
+
+import (
+	"encoding/binary"
+	"encoding/json"
+	"math"
+	"os"
+	"path/filepath"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/gofsdp/gofsdp/checkpoint"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/testcluster"
+	"github.com/gofsdp/gofsdp/model"
+)
+
+var (
+	twoNodes  = fsdp.Mesh{Across: 2, Within: 1}
+	nodeNames = []string{"node0", "node1"}
+)
+
+// testbed is two nodes that share a directory, /shared, and a link of adjustable rate.
+type testbed struct {
+	testing.TB
+	nodes  []*testcluster.Node
+	shared string
+
+	losses    []float64 // by step, from the first configuration that reached it
+	tolerance float64   // relative, on losses
+	lossError float64   // the largest relative difference so far
+}
+
+func (b *testbed) check(err error) {
+	b.Helper()
+	if err != nil {
+		b.Fatal(err)
+	}
+}
+
+func newTestbed(t testing.TB, congestionControl string, withPyTorch bool) *testbed {
+	b := &testbed{TB: t, shared: t.TempDir()}
+	var image testcluster.NodeOptions
+	if withPyTorch {
+		image = b.pytorchImage()
+	}
+	self, err := os.Executable()
+	b.check(err)
+	image.Mounts = append(image.Mounts,
+		testcluster.Mount{Source: self, Target: "/bench.test"},
+		testcluster.Mount{Source: b.shared, Target: "/shared", Writable: true})
+	network := testcluster.New(t)
+	for _, name := range nodeNames {
+		node, err := network.AddNode(name, image)
+		b.check(err)
+		b.check(node.ConfigureLink(9001, congestionControl)) // EC2's MTU
+		b.nodes = append(b.nodes, node)
+	}
+	return b
+}
+
+func (b *testbed) pytorchImage() testcluster.NodeOptions {
+	root, err := filepath.Abs("..")
+	b.check(err)
+	venv, err := filepath.EvalSymlinks(filepath.Join(root, ".venv/peers"))
+	if err != nil {
+		b.Fatalf("PyTorch is missing; use make bench-network, or pass -net.peers= to skip it: %v", err)
+	}
+	image, err := testcluster.RayImage(venv)
+	b.check(err)
+	cache := filepath.Join(root, ".cache/torchinductor")
+	b.check(os.MkdirAll(cache, 0o755))
+	image.Mounts = append(image.Mounts,
+		testcluster.Mount{Source: filepath.Join(root, "bench/peers"), Target: "/repo/bench/peers"},
+		testcluster.Mount{Source: cache, Target: "/cache", Writable: true})
+	image.Env = append(image.Env, "HF_HUB_OFFLINE=1", "TORCHINDUCTOR_CACHE_DIR=/cache", "PYTHONPYCACHEPREFIX=/cache/bytecode", "TMPDIR=/cache")
+	return image
+}
+
+// writeInputs writes the weights and tokens that all configurations start from,
+// and returns their paths on a node.
+func (b *testbed) writeInputs(c model.Config, length int) (weights, tokens string) {
+	params := map[string]model.Param{}
+	for _, p := range c.Params() {
+		params[p.Name] = p
+	}
+	initialize := func(name string, first int, dst []float32) error {
+		c.InitParam(dst, params[name], 1, first)
+		return nil
+	}
+	b.check(checkpoint.WriteHuggingFace(filepath.Join(b.shared, "model"), checkpoint.Export{Config: c, Weight: initialize}))
+	// With few distinct tokens the loss falls quickly, so a wrong update changes it.
+	data, err := binary.Append(nil, binary.LittleEndian, randomRows(256, length, c.Vocab/16).tokens)
+	b.check(err)
+	b.check(os.WriteFile(filepath.Join(b.shared, "tokens"), data, 0o644))
+	return "/shared/model", "/shared/tokens"
+}
+
+func (b *testbed) sentBytes() (total int64) {
+	for _, node := range b.nodes {
+		n, err := node.SentBytes()
+		b.check(err)
+		total += n
+	}
+	return total
+}
+
+// rankPair is one program's process on each node. Idle ranks block on stdin.
+type rankPair struct {
+	*testbed
+	pipes []jsonPipe
+	name  string // of the current configuration
+	steps int    // since it was loaded
+}
+
+func (b *testbed) startRanks(program, argument string) *rankPair {
+	p := &rankPair{testbed: b, name: program}
+	for rank, node := range b.nodes {
+		cmd := node.Command(program, argument, strconv.Itoa(rank))
+		cmd.Stderr = os.Stderr
+		stdin, err := cmd.StdinPipe()
+		b.check(err)
+		stdout, err := cmd.StdoutPipe()
+		b.check(err)
+		b.check(cmd.Start())
+		b.Cleanup(func() {
+			node.Kill()
+			cmd.Wait()
+		})
+		p.pipes = append(p.pipes, jsonPipe{json.NewDecoder(stdout), json.NewEncoder(stdin)})
+	}
+	return p
+}
+
+func (b *testbed) startGofsdp() *rankPair {
+	p := b.startRanks("/bench.test", rankArgument)
+	hello := p.replies()
+	p.call(rankRequest{Addresses: [][]byte{hello[0].Address, hello[1].Address}})
+	return p
+}
+
+func (p *rankPair) call(request rankRequest) [2]rankReply {
+	for _, pipe := range p.pipes {
+		p.check(pipe.Encode(request))
+	}
+	return p.replies()
+}
+
+func (p *rankPair) replies() (replies [2]rankReply) {
+	for rank, pipe := range p.pipes {
+		if err := pipe.Decode(&replies[rank]); err != nil {
+			p.Fatalf("%s: rank %d did not reply: %v", p.name, rank, err)
+		}
+	}
+	return replies
+}
+
+// load restarts training with another configuration and runs the warmup step.
+func (p *rankPair) load(name string, request rankRequest) {
+	p.name, p.steps = name, 0
+	p.limitRate(0)
+	p.call(request)
+	p.step(0)
+}
+
+func (b *testbed) limitRate(rate float64) {
+	for _, node := range b.nodes {
+		b.check(node.LimitRate(rate))
+	}
+}
+
+// linkStep is one measured training step. Bytes and rate are per direction.
+type linkStep struct{ seconds, bytes, rate float64 }
+
+func (s linkStep) utilization() float64 { return s.bytes / s.rate / s.seconds }
+
+// step times a training step at a rate in bytes per second (0: unlimited) and checks its loss.
+func (p *rankPair) step(rate float64) linkStep {
+	p.limitRate(rate)
+	sent := p.sentBytes()
+	began := time.Now()
+	replies := p.call(rankRequest{})
+	s := linkStep{time.Since(began).Seconds(), float64(p.sentBytes()-sent) / 2, rate}
+
+	loss := (replies[0].Loss + replies[1].Loss) / 2
+	if p.steps == len(p.losses) {
+		p.losses = append(p.losses, loss)
+	}
+	difference := math.Abs(loss/p.losses[p.steps] - 1)
+	if !(difference <= p.tolerance) {
+		p.Errorf("%s: loss %v at step %d, want %v", p.name, loss, p.steps+1, p.losses[p.steps])
+	}
+	p.lossError = max(p.lossError, difference)
+	p.steps++
+	return s
+}
