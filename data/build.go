@@ -69,6 +69,17 @@ func newBuilder(ctx context.Context, c *corpus, e documentEncoder, fingerprint [
 	return b, nil
 }
 
+// templateDigest identifies the templates that render the rows, and is empty without any.
+func (b *builder) templateDigest(rows Template) string {
+	sources := fmt.Appendf(nil, "%q %q %q", rows.Text, rows.Prompt, rows.Completion)
+	if b.template != nil {
+		sources = fmt.Appendf(sources, " %x", b.template.Digest())
+	} else if !rows.isSet() {
+		return ""
+	}
+	return fmt.Sprintf("sha256:%x", sha256.Sum256(sources))
+}
+
 // write streams the token file to f, which it neither syncs nor closes.
 func (b *builder) write(ctx context.Context, f *os.File) error {
 	// The index follows the tokens, so it waits in an unlinked file.

@@ -29,6 +29,9 @@ type Data struct {
 	// packs.
 	Fingerprint string
 	Stats       Stats
+	// TokenizerDigest identifies the tokenizer, and TemplateDigest the chat and row
+	// templates. Each is empty if there is none, or if the data was opened from an index.
+	TokenizerDigest, TemplateDigest string
 
 	file     *tokenFile
 	held     *bitset
@@ -153,6 +156,7 @@ func (c cache) prepare(ctx context.Context, docs *corpus, e documentEncoder, fin
 	}
 	d := &Data{MaxID: int32(file.maxID), Stats: docs.stats, file: file, cacheDir: c.dir}
 	d.Stats.Cached, d.Stats.ScanTime, d.Stats.TokenTime = cached, scanned.Sub(began), time.Since(scanned)
+	d.TokenizerDigest, d.TemplateDigest = fmt.Sprintf("sha256:%x", fingerprint), b.templateDigest(docs.settings.Template)
 	omitted, err := d.divide(docs.settings, e, docs.held)
 	if err == nil {
 		d.report(omitted, c.log)

@@ -22,6 +22,9 @@ type Workload struct {
 	// RelativePaths are the model and data files expected in the working directory.
 	RelativePaths []string
 
+	// MetricsListen is the address of the launcher's Prometheus endpoint, or empty.
+	MetricsListen string
+
 	// HostMemory and GPUMemory are the planned bytes per rank, or 0 if unknown.
 	HostMemory, GPUMemory int64
 }

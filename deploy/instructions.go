@@ -5,6 +5,7 @@ import (
 	"strings"
 	"text/template"
 
+	"github.com/gofsdp/gofsdp/internal/provenance"
 	"github.com/gofsdp/gofsdp/internal/text"
 )
 
@@ -56,8 +57,9 @@ HEAD=$({{$kubectl}} get raycluster "$CLUSTER" -o jsonpath='{.status.head.podName
 {{if .Interactive -}}
 # Upload the binary{{if .NeedsFiles}} and the current directory{{end}}, submit the job, and set spec.jobId. Nothing trains until then:
 JOB={{.Name}}-$(date +%s)
+DIGEST=$({{$kubectl}} get {{$job}} -o jsonpath='{.metadata.annotations.` + digestAnnotation + `}')
 ` + configVariable + `=$({{$kubectl}} get {{$job}} -o jsonpath='{.metadata.annotations.` + configAnnotation + `}') \
-  gofsdp submit env:` + configVariable + ` {{$address}} --id "$JOB" --no-wait{{if .NeedsFiles}} --working-dir .{{end}} &&
+  gofsdp submit env:` + configVariable + ` {{$address}} --env ` + provenance.ManifestVariable + `="$DIGEST" --id "$JOB" --no-wait{{if .NeedsFiles}} --working-dir .{{end}} &&
   {{$kubectl}} patch {{$job}} --type merge -p '{"spec":{"jobId":"'"$JOB"'"}}'
 
 {{end -}}

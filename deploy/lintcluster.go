@@ -63,6 +63,7 @@ func (o *object) checkImages(groups []group) {
 	}
 	headImage := groups[0].container.Image
 	for _, g := range groups {
+		o.checkImageVariable(g)
 		image := g.container.Image
 		if image == "" || !g.head && image == headImage {
 			continue

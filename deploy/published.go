@@ -9,6 +9,8 @@ import (
 
 	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/gofsdp/gofsdp/internal/provenance"
 )
 
 // publishedExample holds the settings of AWS's Ray Train example (the directory
@@ -74,7 +76,7 @@ func (o *object) summarize() map[string]string {
 	}
 	if o.job != nil && o.job.SubmissionMode != rayv1.InteractiveMode {
 		for name, value := range o.runtimeEnv.EnvVars {
-			if name != configVariable {
+			if name != configVariable && name != provenance.ManifestVariable {
 				settings["job env "+name] = redact(name, value)
 			}
 		}
@@ -111,6 +113,7 @@ func (g group) summarize() map[string]string {
 			settings["env "+v.Name] = "valueFrom"
 		}
 	}
+	delete(settings, "env "+provenance.ImageVariable) // repeats the image
 	for _, m := range g.container.VolumeMounts {
 		v, _ := g.volume(m.Name)
 		settings["mount "+m.MountPath] = describeVolume(v)

@@ -12,6 +12,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/gofsdp/gofsdp/internal/provenance"
 )
 
 const (
@@ -55,6 +57,9 @@ func Render(w Workload, o Options) (Manifest, error) {
 	}
 	job, err := newRayJob(w, o)
 	if err != nil {
+		return Manifest{}, err
+	}
+	if err := cmp.Or(exposeMetrics(job, w.MetricsListen), addDigest(job)); err != nil {
 		return Manifest{}, err
 	}
 	text, err := encodeYAML(job)
@@ -176,6 +181,7 @@ func workerGroup(w Workload, o Options) rayv1.WorkerGroupSpec {
 // newPod adds the settings that head and workers share to a container.
 func newPod(o Options, nodeSelector string, c corev1.Container) corev1.PodSpec {
 	c.Image = o.image()
+	c.Env = append(c.Env, corev1.EnvVar{Name: provenance.ImageVariable, Value: c.Image})
 	c.Lifecycle = &corev1.Lifecycle{PreStop: &corev1.LifecycleHandler{Exec: &corev1.ExecAction{Command: []string{"/bin/sh", "-c", "ray stop"}}}}
 	for _, entry := range o.Env {
 		name, value, _ := strings.Cut(entry, "=")

@@ -6,6 +6,8 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+
+	"github.com/gofsdp/gofsdp/internal/redact"
 )
 
 // printer appends each rank's output to its log file and prints it: rank 0's lines
@@ -49,7 +51,7 @@ func newPrinter(out, err io.Writer, logs string) *printer {
 func appendLog(dir string, rank int, text []byte) {
 	f, err := os.OpenFile(filepath.Join(dir, fmt.Sprintf("rank-%d.log", rank)), os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o666)
 	if err == nil {
-		f.Write(text)
+		f.WriteString(redact.Text(string(text)))
 		f.Close()
 	}
 }

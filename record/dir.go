@@ -26,6 +26,8 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/redact"
 )
 
 // Dir is a run directory. Its files may be written from several goroutines, each
@@ -165,8 +167,9 @@ func (d *Dir) MakeEvidence() error {
 // when there are weights.
 func (d *Dir) ModelDir() string { return filepath.Join(d.path, "model") }
 
-// WriteConfig writes config.yaml and returns its hash, for the record.
+// WriteConfig writes config.yaml without credentials and returns its hash, for the record.
 func (d *Dir) WriteConfig(text []byte) (hash string, err error) {
+	text = []byte(redact.Text(string(text)))
 	if err := WriteFileAtomic(d.ConfigFile(), text, 0o666); err != nil {
 		return "", err
 	}

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"os"
 	"time"
+
+	"github.com/gofsdp/gofsdp/internal/redact"
 )
 
 // RunFormat is the format of run.json that this package writes. It reads this
@@ -188,13 +190,13 @@ func LoadRun(path string) (*Run, error) {
 	return &r, nil
 }
 
-// writeJSON writes v, indented, as one atomic file.
+// writeJSON writes v, indented and without credentials, as one atomic file.
 func writeJSON(path string, v any) error {
 	text, err := json.MarshalIndent(v, "", "  ")
 	if err != nil {
 		return fmt.Errorf("writing %s: %w", path, err)
 	}
-	return WriteFileAtomic(path, append(text, '\n'), 0o666)
+	return WriteFileAtomic(path, append(redact.JSON(text), '\n'), 0o666)
 }
 
 // readJSON reads a file of a numbered format into v, where the number is at most

@@ -81,13 +81,19 @@ func (c *coordinator) shrink() bool {
 
 func (c *coordinator) attempt() *record.Attempt { return &c.rec.Attempts[len(c.rec.Attempts)-1] }
 
-func (c *coordinator) runAttempt(ctx context.Context) error {
+func (c *coordinator) runAttempt(ctx context.Context) (err error) {
 	if err := c.chooseCheckpoint(ctx); err != nil {
 		return exit.User(err)
 	}
 	s, number := c.spec.Config.Scaling, len(c.rec.Attempts)
 	c.rec.Attempts = append(c.rec.Attempts, record.NewAttempt(number, s.Nodes, s.Workers/s.Nodes))
 	c.attempt().ResumedStep, c.attempt().ResumedFrom = c.spec.summary().Steps, c.spec.ResumeDir
+	c.track(event{Phase: "place"})
+	defer func() {
+		if !errors.Is(err, errLauncherBlocked) {
+			c.handle(0, event{}) // times the last phase
+		}
+	}()
 	c.inputErrors, c.shards = map[int][]string{}, map[int][]*savedShard{}
 	if c.dir != nil {
 		if err := c.dir.archive(number - 1); err != nil {

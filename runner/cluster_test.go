@@ -113,8 +113,8 @@ func TestClusterRejectsBadNode(t *testing.T) {
 		damage(c)
 		result, err := c.train(t)
 		wantError(t, err, exit.Usage, want)
-		if left, _ := os.ReadDir(c.cfg.Run.StoragePath); result.Dir != "" || len(left) > 0 {
-			t.Errorf("a rejected run left %v", left)
+		if r := result.Record; r == nil || r.Outcome.State != record.Failed || mayHaveTrained(r) {
+			t.Errorf("a rejected run left the record %+v", r)
 		}
 	}
 }

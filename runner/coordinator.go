@@ -32,6 +32,7 @@ type coordinator struct {
 	s3          *s3Run           // nil unless run.storage_path is on S3
 	metrics     *train.Recorder  // nil until training starts
 	inputErrors map[int][]string // by rank
+	monitor     monitor
 
 	previous *record.Run           // the record of a reopened run, until training starts
 	damaged  []string              // checkpoints newer than the one being resumed
@@ -95,6 +96,7 @@ func (c *coordinator) createDir() (err error) {
 	if c.dir, err = createRunDir(c.localRun(), cmp.Or(c.options.Name, "run")); err != nil {
 		return exit.User(err)
 	}
+	c.publish()
 	return c.writeConfig()
 }
 
@@ -109,6 +111,7 @@ func (c *coordinator) writeConfig() error {
 }
 
 func (c *coordinator) writeRecord() error {
+	c.monitor.written = time.Now()
 	switch {
 	case c.dir == nil:
 		return nil
@@ -125,6 +128,7 @@ func (c *coordinator) handle(rank int, e event) error {
 	if e.Record != nil {
 		c.adopt(*e.Record)
 	}
+	c.track(e)
 	switch {
 	case e.Errors != nil:
 		c.inputErrors[rank] = e.Errors
@@ -155,6 +159,7 @@ func (c *coordinator) adopt(r record.Run) {
 	own := c.rec
 	r.Format, r.Gofsdp, r.Command, r.Host, r.ConfigHash = own.Format, own.Gofsdp, own.Command, own.Host, own.ConfigHash
 	r.Started, r.Ended, r.Outcome, r.Attempts = own.Started, own.Ended, own.Outcome, own.Attempts
+	r.Note, r.BinaryDigest, r.Deployment = own.Note, own.BinaryDigest, own.Deployment
 	r.ExportedStep = cmp.Or(r.ExportedStep, own.ExportedStep)
 	*c.rec = r
 	c.attempt().Auto = r.Auto
@@ -196,15 +201,26 @@ func (c *coordinator) reporters() (all train.Reporters) {
 	return all
 }
 
-// finish records how the run ended. A run that was rejected or interrupted before
-// training leaves no directory, so its name stays free, unless NCCL's logs explain why.
+// finish records how the run ended. A run that was interrupted before training, or
+// rejected without involving a cluster, leaves no directory unless NCCL's logs explain why.
 func (c *coordinator) finish(ctx context.Context, err error) (Result, error) {
-	if errors.Is(err, errLauncherBlocked) || c.dir == nil {
+	if errors.Is(err, errLauncherBlocked) {
+		return Result{}, err
+	}
+	code, attempted := exit.Code(ctx, err), c.monitor.state.Phase != ""
+	rejected := code == exit.Usage || code == exit.NoResources
+	harmless := rejected || code == exit.Interrupted || code == exit.Terminated
+	if c.dir == nil && attempted && !harmless {
+		_ = c.createDir() // err matters more than a missing record
+	}
+	if c.dir == nil {
 		return Result{}, err
 	}
 	defer c.dir.release()
-	code := exit.Code(ctx, err)
-	harmless := code == exit.Usage || code == exit.NoResources || code == exit.Interrupted || code == exit.Terminated
+	if rejected && c.spec.Cluster && attempted && !mayHaveTrained(c.previous) {
+		harmless = false    // the record is the only evidence of what the nodes had
+		_ = c.writeConfig() // a reopened run still has the earlier one
+	}
 	if c.previous != nil && harmless { // a rejected resume leaves the record as it was
 		c.dir.releaseReserve()
 		return Result{}, errors.Join(err, c.dir.Conclude(c.previous, c.previous.Attempts))

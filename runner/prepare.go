@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/backend"
@@ -32,7 +33,7 @@ type inputPaths struct {
 // prepare downloads, tokenizes and validates the inputs. Each node's first rank does
 // the work; the others then open its results.
 func (r *rank) prepare(ctx context.Context) (err error) {
-	r.watchdog.enter("prepare")
+	r.enter("prepare")
 	defer func() {
 		if err != nil && ctx.Err() != nil { // the error is only that of the interrupted work
 			err = stopCause(ctx)
@@ -75,13 +76,10 @@ func (r *rank) prepare(ctx context.Context) (err error) {
 			return r.inputError(err)
 		}
 	}
-	r.checkpoints, r.rec.Resumable = all[0].Checkpoints, true
-	r.run.Model.Name = r.cfg.Model // not its download
-	r.run.Describe(&r.rec)
+	r.checkpoints = all[0].Checkpoints
 	r.rec.Device = record.Known(r.choice.Kind)
 	r.rec.Mesh = record.Known(r.run.Plan.Mesh.String())
 	r.rec.Strategy = record.Known(string(cmp.Or(r.run.Plan.Strategy, fsdp.NoShard)))
-	r.rec.InfrastructureOnly = r.cfg.Data.Random()
 	if err := r.send(event{Record: &r.rec}); err != nil {
 		return err
 	}
@@ -144,10 +142,28 @@ func (r *rank) prepareNode(ctx context.Context, work train.Work) (in inputs, err
 	}
 	in = inputs{Data: r.run.Data.Fingerprint, Task: r.run.TaskDigest(), DataIndex: r.run.Data.Index()}
 	in.Paths = inputPaths{work.Model, work.Data.Tokenizer, work.Data.Path, work.Data.Validation, work.Train.Task.Path}
-	if r.spec.Cluster && r.start.Nodes > 1 {
-		in.Config, in.Weights, err = r.run.ModelDigests(ctx)
+	if in.Config, in.Weights, err = r.run.ModelDigests(ctx); err != nil {
+		return in, err
 	}
-	return in, err
+	return in, r.recordInputs(in)
+}
+
+// recordInputs reports rank 0's model and data at once, in case another node fails.
+func (r *rank) recordInputs(in inputs) error {
+	digest := func(value, absent string) record.Value[string] {
+		if value == "" {
+			return record.Unknown[string](absent)
+		}
+		return record.Known("sha256:" + strings.TrimPrefix(value, "sha256:"))
+	}
+	r.run.Model.Name = r.cfg.Model // not its download
+	r.run.Describe(&r.rec)
+	r.rec.Resumable, r.rec.InfrastructureOnly = true, r.cfg.Data.Random()
+	r.rec.Model.ConfigDigest = record.Known(in.Config)
+	r.rec.Model.WeightsDigest = digest(in.Weights, "the weights are randomly initialized")
+	r.rec.Data.TokenizerDigest = digest(r.run.Data.TokenizerDigest, "the tokens are random")
+	r.rec.Data.TemplateDigest = digest(r.run.Data.TemplateDigest, "the data uses no template")
+	return r.send(event{Record: &r.rec})
 }
 
 // compareInputs rejects nodes that read different files under the same names, which

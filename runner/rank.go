@@ -32,6 +32,7 @@ type rank struct {
 	log      *slog.Logger
 	watchdog *watchdog
 	flight   *flightRecorder
+	stats    statsReporter
 	rec      record.Run // the ranks' part of run.json; rank 0 sends it
 
 	nodeNames   []string
@@ -73,6 +74,9 @@ func runRank(ctx context.Context, s session, job *spec, out io.Writer) (err erro
 	if err := r.prepare(ctx); err != nil {
 		return err
 	}
+	r.stats.rank = r
+	r.stats.send() // the planned memory explains a rank that is killed while loading
+	defer r.stats.send()
 	defer func() { err = r.failed(err) }()
 	if err := r.connect(); err != nil {
 		return err
@@ -112,7 +116,7 @@ func (r *rank) failed(err error) error {
 
 // load allocates the engine and fills in the weights.
 func (r *rank) load(ctx context.Context) error {
-	r.watchdog.enter("load")
+	r.enter("load")
 	defer r.resume()()
 	if err := r.run.Start(r.place, r.backend.Device); err != nil {
 		if r.start.World == 1 {
@@ -151,6 +155,16 @@ func allGather[T any](r *rank, key string, value T) ([]T, error) {
 		}
 	}
 	return all, nil
+}
+
+// enter starts a phase under the watchdog.
+func (r *rank) enter(phase string) {
+	r.watchdog.enter(phase)
+	r.reportPhase(phase)
+}
+
+func (r *rank) reportPhase(phase string) {
+	r.session.send(event{Phase: phase}) // fails only if the run has already ended
 }
 
 // endPhase is a barrier at which all ranks stop if any of them was asked to.

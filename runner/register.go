@@ -2,14 +2,14 @@ package runner
 
 import (
 	"cmp"
-	"crypto/sha256"
 	"fmt"
-	"io"
 	"os"
 	"slices"
 
+	"github.com/gofsdp/gofsdp/doctor"
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/provenance"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -18,28 +18,28 @@ type registration struct {
 	backend.Machine
 	Node     string
 	Shared   bool
-	Binary   string // digest; from each cluster node's first rank
+	Binary   string // digest; from each node's first rank
 	Warnings string // about NCCL's environment
 }
 
 // register negotiates the device with the other ranks and opens it.
 func (r *rank) register() error {
-	r.watchdog.enter("register")
+	r.enter("register")
 	start, scaling, p := r.start, r.cfg.Scaling, r.cfg.Run.Processes
 	slot := backend.Slot{Ranks: start.LocalRanks, Ordinal: start.LocalRank, Node: start.Node, Host: start.Hosts[start.Rank]}
 	if !r.spec.Cluster { // all nodes see the same GPUs
 		slot.Ranks, slot.Ordinal = start.World, start.Rank
 	}
 	gpus, err := backend.Find(scaling.Device, slot)
-	if err == nil {
-		err = gpus.CheckReserved()
-	}
 	if err != nil {
 		return r.inputError(err)
 	}
 	mine, err := r.describeNode(gpus, slot)
 	if err != nil {
 		return err
+	}
+	if err := gpus.CheckReserved(); err != nil { // after describeNode, so that the record shows the cause
+		return r.inputError(err)
 	}
 	all, err := allGather(r, "register", mine)
 	if err != nil {
@@ -69,13 +69,12 @@ func (r *rank) describeNode(gpus *backend.GPUs, slot backend.Slot) (reg registra
 	if r.start.LocalRank != 0 {
 		return reg, nil
 	}
-	if r.spec.Cluster {
-		if reg.Binary, err = binaryDigest(); err != nil {
-			return reg, err
-		}
-	}
+	software := doctor.Sources{}.Software()
+	delete(software.Settings, "NCCL_DEBUG_FILE") // differs in every run
+	software.Image, software.BinaryDigest = provenance.Image(), provenance.BinaryDigest()
+	reg.Binary = software.BinaryDigest.String()
 	node := record.ThisNode(r.start.Node, r.start.LocalRanks, os.Getppid(), reg.ISA)
-	node.GPUs = gpus.Record()
+	node.GPUs, node.Software = gpus.Record(), record.Known(software)
 	return reg, r.session.send(event{Node: &node})
 }
 
@@ -115,19 +114,4 @@ func (r *rank) negotiate(all []registration) (n backend.Negotiated, err error) {
 		r.printf("%s\n", note)
 	}
 	return n, nil
-}
-
-func binaryDigest() (string, error) {
-	path, err := os.Executable()
-	if err != nil {
-		return "", err
-	}
-	f, err := os.Open(path)
-	if err != nil {
-		return "", err
-	}
-	defer f.Close()
-	h := sha256.New()
-	_, err = io.Copy(h, f)
-	return fmt.Sprintf("sha256:%x", h.Sum(nil)), err
 }

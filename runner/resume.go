@@ -15,6 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/redact"
 	"github.com/gofsdp/gofsdp/internal/snapshot"
 	"github.com/gofsdp/gofsdp/internal/store"
 	"github.com/gofsdp/gofsdp/record"
@@ -33,7 +34,7 @@ func trainingSettings(cfg config.Config) map[string]string {
 			if section, ok := v.(map[string]any); ok {
 				walk(prefix+name+".", section)
 			} else if key := prefix + name; trainingKey.MatchString(key) && key != "data.cache_dir" {
-				settings[key] = fmt.Sprint(v)
+				settings[key] = redact.Text(fmt.Sprint(v))
 			}
 		}
 	}
@@ -50,7 +51,7 @@ func compareSettings(cfg *config.Config, saved map[string]string, origin string)
 	var errs []error
 	now := trainingSettings(*cfg)
 	for _, key := range slices.Sorted(maps.Keys(now)) {
-		if was, ok := saved[key]; ok && was != now[key] && !changeAllowed(cfg, key) {
+		if was, ok := saved[key]; ok && redact.Text(was) != now[key] && !changeAllowed(cfg, key) {
 			errs = append(errs, fmt.Errorf("%s: %q differs from %q in %s; restore it, list it in run.checkpoint.allow_changes, or start a new run", key, now[key], was, origin))
 		}
 	}
@@ -147,6 +148,9 @@ func (c *coordinator) checkReopened(ctx context.Context, hasCheckpoint bool) err
 		return err
 	} else if exported {
 		return fmt.Errorf("run.name: %s has a model but no checkpoint to resume from; choose another name, and set model to %s to train it further", c.dir.Path(), c.dir.ModelDir())
+	}
+	if !mayHaveTrained(c.previous) {
+		return nil // the user may be correcting the setting that made it fail
 	}
 	var was config.Config
 	config.Bind(&was).LoadFile(c.dir.ConfigFile())

@@ -21,6 +21,8 @@ import (
 type Options struct {
 	// Placer starts the agents on a cluster. If nil, all nodes are on this machine.
 	Placer launcher.ClusterPlacer
+	// Ray describes the Ray job, if any, that this process runs in. It is only recorded.
+	Ray *record.Ray
 	// AgentCommand starts a local process that calls Agent. The default is this
 	// executable with the argument "agent".
 	AgentCommand []string
@@ -71,6 +73,12 @@ func Train(ctx context.Context, cfg config.Config, o Options) (result Result, er
 		result, err = c.finish(ctx, err)
 		result, err = c.closeStorage(ctx, result, err)
 	}()
+	c.describeLaunch()
+	stopMetrics, err := c.serveMetrics()
+	if err != nil {
+		return result, exit.User(err)
+	}
+	defer stopMetrics()
 	return result, c.run(ctx)
 }
 

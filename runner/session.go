@@ -39,9 +39,11 @@ type session interface {
 	watch(timeout time.Duration) *watchdog
 }
 
-// event is a report from a rank to the launcher. Only Node, Shard and Errors come
-// from ranks other than 0.
+// event is a report from a rank to the launcher. Only Phase, Stats, Node, Shard and
+// Errors come from ranks other than 0.
 type event struct {
+	Phase    string            `json:",omitempty"` // that the rank enters
+	Stats    *record.RankStats `json:",omitempty"`
 	Node     *record.Node      `json:",omitempty"`
 	Record   *record.Run       `json:",omitempty"` // the ranks' part of run.json
 	Started  bool              `json:",omitempty"` // all checks have passed and step 1 is next

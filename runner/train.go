@@ -17,6 +17,7 @@ import (
 // train runs the steps, the export and the final evaluations.
 func (r *rank) train(ctx context.Context) (err error) {
 	r.watchdog.enter("") // the collective timeout covers steps, which may be long
+	r.reportPhase("train")
 	if err := r.send(event{Record: &r.rec, Started: true}); err != nil {
 		return err
 	}
@@ -35,9 +36,10 @@ func (r *rank) train(ctx context.Context) (err error) {
 	if r.start.Nodes > 1 || r.choice.GPUs != nil {
 		console.Transport, _ = r.rec.Figures.Transport.Get()
 	}
-	var reporters train.Reporters
+	r.stats.lap() // loading and the initial evaluation are not part of a step
+	reporters := train.Reporters{&r.stats}
 	if r.start.Rank == 0 {
-		reporters = train.Reporters{eventReporter{r.session}, console}
+		reporters = append(reporters, eventReporter{r.session}, console)
 	}
 	before := r.readEFACounters()
 	saver := r.newSaver(console)
@@ -93,6 +95,9 @@ func (r *rank) inLockstep(err error) bool {
 // export writes the model if training, which ended with err, left usable weights and
 // all ranks can still take part. It returns err with its own error.
 func (r *rank) export(sum train.Summary, err error) error {
+	if err == nil && !sum.Interrupted { // otherwise the attempt ended in training
+		r.reportPhase("export")
+	}
 	r.watchdog.enter("export")
 	defer r.watchdog.enter("")
 	where := "there are no weights to keep"
@@ -131,9 +136,15 @@ func (r *rank) export(sum train.Summary, err error) error {
 // assess generates the samples and evaluates the task, which are collective, and
 // compares with the baseline.
 func (r *rank) assess(ctx context.Context, sum train.Summary) error {
+	r.reportPhase("evaluate")
 	for _, prompt := range r.cfg.Train.Sample.Prompts {
 		r.printf("\n--- %q continued:\n%s", prompt, prompt)
-		err := r.run.Generate(ctx, prompt, func(piece []byte) { r.printf("%s", piece) })
+		var sample []byte
+		err := r.run.Generate(ctx, prompt, func(piece []byte) {
+			sample = append(sample, piece...)
+			r.printf("%s", piece)
+		})
+		r.rec.Samples = append(r.rec.Samples, record.Sample{Prompt: prompt, Text: string(sample)})
 		r.printf("\n")
 		if err != nil {
 			return err

@@ -16,7 +16,7 @@ func (r *rank) connect() error {
 	if r.start.World == 1 {
 		return nil
 	}
-	r.watchdog.enter("connect")
+	r.enter("connect")
 	if err := r.backend.Connect(r.session.Context(), r); err != nil {
 		return err
 	}
@@ -44,7 +44,7 @@ func (r *rank) connect() error {
 		name += " (simulated)"
 	}
 	r.rec.Figures.Transport = record.Known(name)
-	return nil
+	return r.send(event{Record: &r.rec})
 }
 
 // efaCounters are a node's EFA byte counters.

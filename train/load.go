@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 
+	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/record"
@@ -58,10 +59,16 @@ func (r *Run) tick() {
 // weights is empty for a fresh model. It reads all weights, and must precede Start.
 func (r *Run) ModelDigests(ctx context.Context) (architecture, weights string, err error) {
 	encoded, err := json.Marshal(r.Model.Config)
-	if err == nil && r.weights != nil {
-		weights, err = r.weights.Digest(ctx)
+	if err != nil || r.weights == nil {
+		return record.Hash(encoded), "", err
 	}
-	return record.Hash(encoded), weights, err
+	// A separate mapping keeps the other ranks' weights out of this one's memory during Start.
+	files, err := checkpoint.OpenWeights(r.Model.Dir, r.Model.Config)
+	if err != nil {
+		return "", "", err
+	}
+	weights, err = files.Digest(ctx)
+	return record.Hash(encoded), weights, errors.Join(err, files.Close())
 }
 
 // TaskDigest identifies the rows of train.task, and is empty without a task.

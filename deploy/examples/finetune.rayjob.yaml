@@ -5,6 +5,8 @@ kind: RayJob
 metadata:
   name: gofsdp-finetune
   namespace: ray-train
+  annotations:
+    gofsdp-manifest-digest: sha256:1c4d65f61df11c6454d85b614cc7b0cc9f4faf2ea9536d073ab6612c43bcb8bb
 spec:
   submissionMode: HTTPMode
   entrypoint: ./gofsdp launch env:GOFSDP_CONFIG
@@ -41,6 +43,7 @@ spec:
             require: efa
         run:
           storage_path: /fsx/runs
+      GOFSDP_MANIFEST_DIGEST: sha256:1c4d65f61df11c6454d85b614cc7b0cc9f4faf2ea9536d073ab6612c43bcb8bb
       RAY_JOB_STOP_WAIT_TIME_S: "600"
   shutdownAfterJobFinishes: true
   ttlSecondsAfterFinished: 30
@@ -61,6 +64,8 @@ spec:
               env:
                 - name: NVIDIA_VISIBLE_DEVICES
                   value: void
+                - name: GOFSDP_IMAGE
+                  value: public.ecr.aws/deep-learning-containers/ray:train-ml-cuda-v1.1.0
                 - name: HF_HOME
                   value: /fsx/hf_cache
               lifecycle:
@@ -112,6 +117,8 @@ spec:
                     value: efa
                   - name: NCCL_NET_PLUGIN
                     value: ofi
+                  - name: GOFSDP_IMAGE
+                    value: public.ecr.aws/deep-learning-containers/ray:train-ml-cuda-v1.1.0
                   - name: HF_HOME
                     value: /fsx/hf_cache
                 lifecycle:

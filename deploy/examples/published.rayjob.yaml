@@ -27,6 +27,7 @@ metadata:
         device: cuda
         nccl:
           require: efa
+    gofsdp-manifest-digest: sha256:7d15f6d48ba6e8d015558de1197be63c3a7910c1f664a8b6bceffdd8f32dc617
 spec:
   submissionMode: InteractiveMode
   rayClusterSpec:
@@ -46,6 +47,8 @@ spec:
               env:
                 - name: NVIDIA_VISIBLE_DEVICES
                   value: void
+                - name: GOFSDP_IMAGE
+                  value: public.ecr.aws/deep-learning-containers/ray:train-ml-cuda-v1.1.0
               lifecycle:
                 preStop:
                   exec:
@@ -90,6 +93,8 @@ spec:
                     value: efa
                   - name: NCCL_NET_PLUGIN
                     value: ofi
+                  - name: GOFSDP_IMAGE
+                    value: public.ecr.aws/deep-learning-containers/ray:train-ml-cuda-v1.1.0
                 lifecycle:
                   preStop:
                     exec:

@@ -48,11 +48,12 @@ func TestRayJob(t *testing.T) {
 // interactiveMode runs the commands that render prints by default. Before the last of
 // them, which deletes the cluster, it runs more RayJobs there.
 func (s *suite) interactiveMode(t *testing.T) {
-	instructions := s.apply(t, "interactive", simulatedEFA)
+	instructions := s.apply(t, "interactive", simulatedEFA+recordFlags)
 	expect(t, instructions, "costing money")
 	submit, cleanUp, _ := strings.Cut(instructions, "# Copy")
 	expectEightRanks(t, s.run(t, submit+"declare -p HEAD JOB >~/variables"))
 	status := s.awaitEnd(t, "interactive", rayv1.JobStatusSucceeded)
+	s.checkRecord(t, "interactive", "/volumes/pods/interactive*/tmp/ray/gofsdp/runs/*")
 
 	t.Run("ExistingCluster", func(t *testing.T) { s.existingCluster(t, status) })
 
@@ -79,7 +80,7 @@ func (s *suite) existingCluster(t *testing.T, owner rayv1.RayJobStatus) {
 		expect(t, s.awaitEnd(t, "bad", rayv1.JobStatusFailed).Message, `exit code 2`, `data\.path.*missing\.jsonl`)
 	})
 	t.Run("DeleteWhileTraining", func(t *testing.T) {
-		s.apply(t, "endless", cluster+upload(t)+" --set train.steps=10000000")
+		s.apply(t, "endless", cluster+upload(t)+metricsFlag+" --set train.steps=10000000")
 		waitFor(t, "the first step", func() bool {
 			status := s.status(t, "endless")
 			if status.EndTime != nil {
@@ -87,6 +88,7 @@ func (s *suite) existingCluster(t *testing.T, owner rayv1.RayJobStatus) {
 			}
 			return status.JobStatus == rayv1.JobStatusRunning && strings.Contains(s.run(t, "gofsdp job logs "+status.JobId+" --address "+address), "1/10000000")
 		})
+		s.awaitMetrics(t)
 		isGofsdp := regexp.MustCompile(`^\S+ (launch|agent|rank)\b`).MatchString
 		training := func() bool { return slices.ContainsFunc(s.kubelet.processes(""), isGofsdp) }
 		if !training() {
@@ -105,10 +107,11 @@ func (s *suite) packageURL(t *testing.T) {
 	defer listener.Close()
 	go http.Serve(listener, http.FileServer(http.Dir(s.laptop.Path("/root/www"))))
 
-	instructions := s.apply(t, "url", fmt.Sprintf("--package http://%s/job.zip", listener.Addr())+simulatedEFA+
+	instructions := s.apply(t, "url", fmt.Sprintf("--package http://%s/job.zip", listener.Addr())+simulatedEFA+recordFlags+
 		` --volume-claim shared --queue gpus --service-account trainer --hf-token-secret hf-token --set "run.name=$AWKWARD"`)
 	expectEightRanks(t, s.run(t, instructions))
 	s.awaitEnd(t, "url", rayv1.JobStatusSucceeded)
+	s.checkRecord(t, "url", `"/volumes/claims/shared/runs/$AWKWARD"`)
 	s.awaitNoPods(t, "url")
 	expect(t, s.run(t, `gofsdp eval "/volumes/claims/shared/runs/$AWKWARD/model" text.jsonl`), `loss`)
 }

@@ -49,6 +49,7 @@ func (s *suite) badClusterInput(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			run := s.submit(t, "qwen.yaml", strings.Fields(c.flags)...)
 			run.expectCause(t, c.code, c.want)
+			s.checkFailureRecord(t, c.code)
 			if strings.Contains(run.output(), "tokens/s") {
 				t.Error("training started")
 			}

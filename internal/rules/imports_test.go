@@ -21,7 +21,7 @@ var parts = map[string]part{
 	"device":      {nil, "the compute seam is what everything else stands on"},
 	"safetensors": {nil, "it is a file format, and knows no models"},
 	"record":      {nil, "it knows neither tensors nor clusters, so that anything can be recorded"},
-	"deploy":      {nil, "Kubernetes stays here, and here stays out of the rest: cmd hands it what the plan needs"},
+	"deploy":      {[]string{"internal/provenance"}, "Kubernetes stays here, and here stays out of the rest: cmd hands it what the plan needs"},
 
 	"model":      {[]string{"device"}, "a model is data and operations: it knows no ranks and no hardware"},
 	"cpu":        {[]string{"device"}, "kernels know operations, and neither models nor ranks"},
@@ -47,7 +47,7 @@ var parts = map[string]part{
 	"internal/autoplan": {[]string{"config", "internal/predict"}, "it chooses settings, and probes no hardware"},
 	"internal/hardware": {nil, "it is a file format and a table, and measures nothing"},
 	"internal/predict":  {[]string{"fsdp", "internal/hardware"}, "it prices plans, and knows neither configurations nor devices"},
-	"runner":            {[]string{"internal/autoplan", "internal/backend", "internal/fetch", "internal/snapshot"}, "it runs a configuration, and knows no flags, Ray or Kubernetes"},
+	"runner":            {[]string{"internal/autoplan", "internal/backend", "internal/fetch", "internal/snapshot", "internal/metrics", "internal/provenance", "doctor"}, "it runs a configuration, and knows no flags, Ray or Kubernetes"},
 
 	"bench":          {[]string{"config", "train", "cpu", "cuda", "nccl", "collective", "ray"}, "it measures everything but the command line"},
 	"bench/scenario": {[]string{"bench"}, "it compares programs, which it starts as commands, ours too"},
@@ -66,6 +66,10 @@ var parts = map[string]part{
 	"internal/store":        {nil, "it moves files to and from S3, and does not know their contents"},
 	"internal/fetch":        {[]string{"internal/store", "internal/hub", "data"}, "it downloads inputs, and reads none"},
 	"internal/store/s3test": {[]string{"internal/store"}, "it runs an S3 server for tests"},
+
+	"internal/metrics":    {[]string{"train"}, "it serves a run's state, and controls nothing"},
+	"internal/provenance": {[]string{"record"}, "it describes this process, and knows no training"},
+	"internal/redact":     {nil, "any part may remove credentials from text"},
 
 	"internal/rows":  {nil, "it reads file formats, and does not interpret columns"},
 	"internal/jinja": {[]string{"internal/rows"}, "it renders templates, and knows no chats"},
@@ -92,7 +96,7 @@ var parts = map[string]part{
 }
 
 // utilityParts depend on the standard library only, and every part may import them.
-var utilityParts = []string{"internal/hfcache", "internal/exit", "internal/progress", "internal/atomicfile", "internal/text"}
+var utilityParts = []string{"internal/redact", "internal/hfcache", "internal/exit", "internal/progress", "internal/atomicfile", "internal/text"}
 
 // testOnlyParts are imported by tests alone; the simulator also by what internal/backend has under its build tag.
 var testOnlyParts = []string{"internal/store/s3test", "internal/testcluster", "internal/golden", "internal/optest", "internal/pairwise", "internal/rules", "internal/testtier", "cuda/sim"}
@@ -105,6 +109,7 @@ type library struct {
 
 // libraries are the modules that this one requires; another one is a decision, which is noted here.
 var libraries = map[string]library{
+	"github.com/prometheus":             {[]string{"internal/metrics"}, "metrics are served in one place"},
 	"github.com/alecthomas/kong":        {[]string{"cmd/gofsdp", "internal/complete"}, "the command line is parsed in one place"},
 	"github.com/goccy/go-yaml":          {[]string{"config", "bench/scenario"}, "YAML is read strictly: configurations, and lists of what is compared"},
 	"github.com/ray-project/kuberay":    {[]string{"deploy"}, "only deploy knows Kubernetes"},

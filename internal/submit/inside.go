@@ -21,6 +21,8 @@ import (
 // the volume that Ray pods mount, outside the working directory that Ray deletes.
 const StorageRoot = "/tmp/ray/gofsdp"
 
+const jobConfigVariable = "RAY_JOB_CONFIG_JSON_ENV_VAR"
+
 // currentJob is what Ray tells an entrypoint about its own job.
 type currentJob struct {
 	RuntimeEnv ray.RuntimeEnv `json:"runtime_env"`
@@ -30,7 +32,7 @@ type currentJob struct {
 }
 
 func readCurrentJob() (job currentJob, err error) {
-	if err := json.Unmarshal([]byte(os.Getenv("RAY_JOB_CONFIG_JSON_ENV_VAR")), &job); err != nil || job.Metadata.ID == "" {
+	if err := json.Unmarshal([]byte(os.Getenv(jobConfigVariable)), &job); err != nil || job.Metadata.ID == "" {
 		return job, exit.User(errors.New("gofsdp launch runs only as the entrypoint of a Ray job; use gofsdp submit to start one, or gofsdp train on this machine"))
 	}
 	return job, nil

@@ -8,8 +8,10 @@ import (
 	"syscall"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/provenance"
 	"github.com/gofsdp/gofsdp/internal/store"
 	"github.com/gofsdp/gofsdp/ray"
+	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/runner"
 )
 
@@ -44,6 +46,7 @@ func Launch(ctx context.Context, address string, cfg *config.Config, o runner.Op
 	if p := &cfg.Run.Processes; p.Listen == "" && p.Advertise == "" && p.Interface == "" {
 		p.Advertise = nodeIP()
 	}
+	o.Ray = &record.Ray{Version: record.ValueOf(client.Version(ctx)), JobID: job.Metadata.ID, RuntimeEnv: provenance.RuntimeEnv(os.Getenv(jobConfigVariable))}
 	result, err := runner.Train(ctx, *cfg, o)
 	if result.Dir != "" {
 		printLocation(o.Stdout, result.Dir, result.SharedStorage)

@@ -96,6 +96,7 @@ func describe(cfg *config.Config, b *config.Binding) (deploy.Workload, error) {
 		GPU:           s.Device != "cpu",
 		RequireEFA:    s.NCCL.Require == "efa",
 		StoragePath:   deploy.Options{}.StoragePath(cfg.Run.StoragePath),
+		MetricsListen: cfg.Run.Metrics.Listen,
 		RelativePaths: relativePaths(cfg),
 	}
 	shape, known, err := modelShape(cfg.Model)

@@ -1,0 +1,36 @@
+package redact
+
+import (
+	"cmp"
+	"strings"
+	"testing"
+)
+
+func TestText(t *testing.T) {
+	t.Setenv("WANDB_API_KEY", "planted-key\n")
+	t.Setenv("DB_PASSWORD", "planted-key-2")
+	t.Setenv("HF_HUB_DISABLE_IMPLICIT_TOKEN", "true")
+	for in, want := range map[string]string{ // "" means unchanged
+		"planted-key, planted-key-2":             "REDACTED, REDACTED",
+		"https://me:p@ss@host/a@b":               "https://REDACTED@host/a@b",
+		"stat https:/token@host/a?sig=x: gone":   "stat https:/REDACTED@host/a?REDACTED: gone",
+		`[s3://b/k?a=1,2&s=x==, "s3://b/k?s=y"]`: `[s3://b/k?REDACTED, "s3://b/k?REDACTED"]`,
+		"hf_" + strings.Repeat("x", 34):          "REDACTED",
+		"s3://bucket/part-?.parquet":             "",
+		"host:5000/ray@sha256:ab is true":        "",
+		"Qwen/Qwen2.5-1.5B@main":                 "",
+	} {
+		if got, want := Text(in), cmp.Or(want, in); got != want || Text(got) != got {
+			t.Errorf("Text(%q) = %q, want %q", in, got, want)
+		}
+	}
+}
+
+func TestJSONKeepsKeysAndNumbers(t *testing.T) {
+	t.Setenv("A_TOKEN", "12345678")
+	t.Setenv("B_TOKEN", `a"b<c>d\e`)
+	got := string(JSON([]byte(`{"12345678": [12345678, "12345678", "a\"b\u003cc\u003ed\\e", "http://h/?a=1\u0026b=2"]}`)))
+	if want := `{"12345678": [12345678, "REDACTED", "REDACTED", "http://h/?REDACTED"]}`; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}

@@ -1,0 +1,93 @@
+package runner
+
+import (
+	"time"
+
+	"github.com/gofsdp/gofsdp/cuda"
+	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train"
+)
+
+// statsInterval is the least time between a rank's reports during training.
+const statsInterval = 5 * time.Second
+
+// statsReporter measures a rank's step time and memory. It uses no collective.
+type statsReporter struct {
+	rank          *rank
+	step, compute stepMean
+	computeBefore time.Duration // the flight recorder's total when the step began
+	gpuPeak       int64
+	sent          time.Time
+}
+
+// stepMean averages durations. The first, which includes warm-up, counts only while it
+// is the only one.
+type stepMean struct {
+	n   int
+	sum float64
+}
+
+func (m *stepMean) add(seconds float64) {
+	if m.n++; m.n == 2 {
+		m.sum = 0
+	}
+	m.sum += seconds
+}
+
+func (m stepMean) value() record.Value[float64] {
+	if m.n == 0 {
+		return record.Unknown[float64]("no step was timed")
+	}
+	return record.Known(m.sum / float64(max(m.n-1, 1)))
+}
+
+// lap returns the compute time since the last call.
+func (s *statsReporter) lap() time.Duration {
+	before := s.computeBefore
+	s.computeBefore = s.rank.flight.ComputeTime()
+	return s.computeBefore - before
+}
+
+// Step implements train.Reporter.
+func (s *statsReporter) Step(r train.StepReport) error {
+	s.step.add(r.Seconds)
+	if d := s.lap(); d > 0 { // GPUs time only a sample of the steps
+		s.compute.add(d.Seconds())
+	}
+	if s.step.n == 1 || r.Step == r.Steps || time.Since(s.sent) >= statsInterval {
+		s.sampleGPU()
+		s.send()
+	}
+	return nil
+}
+
+// Evaluated implements train.Reporter. It keeps the evaluation out of the next step.
+func (s *statsReporter) Evaluated(int, train.Evaluation) error {
+	s.lap()
+	return nil
+}
+
+// sampleGPU must follow a successful step: after a failure, the driver may block.
+func (s *statsReporter) sampleGPU() {
+	if gpu, ok := s.rank.backend.Device.(interface{ Room() (cuda.Room, error) }); ok {
+		if room, err := gpu.Room(); err == nil {
+			s.gpuPeak = max(s.gpuPeak, room.Total-room.Unused)
+		}
+	}
+}
+
+func (s *statsReporter) send() {
+	r := s.rank
+	stats := record.RankStats{
+		Rank: r.start.Rank, Node: r.start.Node, Steps: s.step.n, StepSeconds: s.step.value(), ComputeSeconds: s.compute.value(),
+		HostMemory: record.Memory{Planned: r.run.Plan.Bytes() + r.choice.HostOverhead(r.cfg.Scaling), Measured: peakMemory()},
+	}
+	if gpu := r.place.Apart; gpu != nil {
+		stats.GPUMemory.Planned, stats.HostMemory.Planned = gpu.Needs(r.run.Plan)
+	}
+	if s.gpuPeak > 0 {
+		stats.GPUMemory.Measured = record.Known(s.gpuPeak)
+	}
+	s.sent = time.Now()
+	r.session.send(event{Stats: &stats}) // fails only if the run has already ended
+}
