@@ -216,6 +216,13 @@ test-s3: need-go need-cc .cache/s3/ready ## Test s3:// storage against SeaweedFS
 	micromamba create -q -y -p $(CURDIR)/$(@D) -c conda-forge --override-channels seaweedfs=4.18
 	@touch $@
 
+CHROMIUM ?= $(firstword $(foreach c,chromium chromium-browser google-chrome,$(shell command -v $(c))))
+
+.PHONY: test-browser
+test-browser: need-go need-cc ## Test report.html in a headless browser (Chromium on PATH, or CHROMIUM=FILE)
+	@[ -n "$(CHROMIUM)" ] || { echo "Chromium is missing; install it, e.g. apt-get install chromium" >&2; exit 1; }
+	GOFSDP_CHROMIUM="$(CHROMIUM)" $(GO_TEST) -count=1 -run 'InChromium' ./internal/report
+
 .PHONY: test-tokenizer
 test-tokenizer: need-go ## Compare the tokenizer with Qwen's real vocabulary (network, Python, npm)
 	tools/golden/tokenizer/qwen.sh .cache/qwen

@@ -243,6 +243,7 @@ func (c *coordinator) finish(ctx context.Context, err error) (Result, error) {
 		fmt.Fprintf(c.options.Stdout, "last operations of each rank: gofsdp flight %s\n", c.location())
 	}
 	c.rec.End(record.OutcomeOf(exit.Code(ctx, err), strings.Join(messages(err, c.sources), "; ")))
+	defer c.writeReport(ctx) // after Conclude
 	shared, _ := c.rec.SharedStorage.Get()
 	return Result{Dir: c.dir.Path(), SharedStorage: shared, Record: c.rec}, errors.Join(err, c.dir.Conclude(c.rec, c.rec.Attempts))
 }

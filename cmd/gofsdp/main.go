@@ -29,6 +29,9 @@ type commands struct {
 	Config   configCommand   `cmd:"" help:"Inspect the configuration format."`
 	Generate generateCommand `cmd:"" help:"Generate text from a prompt."`
 	Eval     evalCommand     `cmd:"" help:"Measure a model's loss on a dataset, or its accuracy on a task."`
+	Report   reportCommand   `cmd:"" help:"Summarize what a run showed, and write its report.html."`
+	Diff     diffCommand     `cmd:"" help:"List the inputs and results that differ between two runs."`
+	Runs     runsCommand     `cmd:"" help:"List runs with their outcomes and notes."`
 	Deploy   deployCommand   `cmd:"" help:"Run on Kubernetes as a KubeRay RayJob."`
 	Data     dataCommand     `cmd:"" help:"Prepare data."`
 	Bench    benchCommand    `cmd:"" help:"Run benchmarks."`

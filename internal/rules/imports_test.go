@@ -47,7 +47,7 @@ var parts = map[string]part{
 	"internal/autoplan": {[]string{"config", "internal/predict"}, "it chooses settings, and probes no hardware"},
 	"internal/hardware": {nil, "it is a file format and a table, and measures nothing"},
 	"internal/predict":  {[]string{"fsdp", "internal/hardware"}, "it prices plans, and knows neither configurations nor devices"},
-	"runner":            {[]string{"internal/autoplan", "internal/backend", "internal/fetch", "internal/snapshot", "internal/metrics", "internal/provenance", "doctor"}, "it runs a configuration, and knows no flags, Ray or Kubernetes"},
+	"runner":            {[]string{"internal/autoplan", "internal/backend", "internal/fetch", "internal/snapshot", "internal/metrics", "internal/provenance", "doctor", "internal/report"}, "it runs a configuration, and knows no flags, Ray or Kubernetes"},
 
 	"bench":          {[]string{"config", "train", "cpu", "cuda", "nccl", "collective", "ray"}, "it measures everything but the command line"},
 	"bench/scenario": {[]string{"bench"}, "it compares programs, which it starts as commands, ours too"},
@@ -70,6 +70,7 @@ var parts = map[string]part{
 	"internal/metrics":    {[]string{"train"}, "it serves a run's state, and controls nothing"},
 	"internal/provenance": {[]string{"record"}, "it describes this process, and knows no training"},
 	"internal/redact":     {nil, "any part may remove credentials from text"},
+	"internal/report":     {[]string{"record", "config", "internal/store"}, "it reads run directories, and opens no device"},
 
 	"internal/rows":  {nil, "it reads file formats, and does not interpret columns"},
 	"internal/jinja": {[]string{"internal/rows"}, "it renders templates, and knows no chats"},
@@ -111,7 +112,7 @@ type library struct {
 var libraries = map[string]library{
 	"github.com/prometheus":             {[]string{"internal/metrics"}, "metrics are served in one place"},
 	"github.com/alecthomas/kong":        {[]string{"cmd/gofsdp", "internal/complete"}, "the command line is parsed in one place"},
-	"github.com/goccy/go-yaml":          {[]string{"config", "bench/scenario"}, "YAML is read strictly: configurations, and lists of what is compared"},
+	"github.com/goccy/go-yaml":          {[]string{"config", "bench/scenario", "internal/report"}, "YAML is read strictly: configurations, and lists of what is compared"},
 	"github.com/ray-project/kuberay":    {[]string{"deploy"}, "only deploy knows Kubernetes"},
 	"k8s.io":                            {[]string{"deploy"}, "only deploy knows Kubernetes"},
 	"go.yaml.in/yaml/v3":                {[]string{"deploy"}, "manifests are read by the parser family that kubectl uses, with line numbers"},
@@ -119,7 +120,7 @@ var libraries = map[string]library{
 	"github.com/NVIDIA/go-nvml":         {[]string{"cuda/nvml"}, "the management library is asked in one place"},
 	"golang.org/x/term":                 {[]string{"cmd/gofsdp"}, "only the command line knows terminals"},
 	"golang.org/x/text":                 {[]string{"data", "internal/rows"}, "only the tokenizer and the file readers convert text"},
-	"golang.org/x/sync":                 {[]string{"data", "internal/store", "internal/fetch"}, "it is for worker pools"},
+	"golang.org/x/sync":                 {[]string{"data", "internal/store", "internal/fetch", "internal/report"}, "it is for worker pools"},
 	"github.com/aws":                    {[]string{"internal/store"}, "S3 is accessed in one place"},
 	"github.com/ardanlabs/jinja":        {[]string{"internal/jinja", "internal/chat"}, "templates are rendered in one place, under work limits"},
 	"github.com/bmatcuk/doublestar/v4":  {[]string{"data", "internal/fetch"}, "only data paths are globs"},

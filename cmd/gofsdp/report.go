@@ -1,0 +1,68 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/report"
+)
+
+type reportFormat struct {
+	Format string `default:"text" enum:"text,markdown,json" help:"Output format: text, markdown or json."`
+}
+
+type reportCommand struct {
+	Location string `arg:"" name:"run" help:"Run directory or s3:// URI."`
+	reportFormat
+	Out string `placeholder:"FILE" help:"Write the page here instead of RUN/report.html."`
+}
+
+// Run prints the summary even if the page cannot be written.
+func (c *reportCommand) Run(a *app) error {
+	r, err := report.Open(a.ctx, c.Location)
+	if err != nil {
+		return exit.User(err)
+	}
+	page, pageErr := r.WritePage(a.ctx, c.Out)
+	if err := report.Print(a.out, r, c.Format); err != nil {
+		return err
+	}
+	if pageErr != nil {
+		return exit.User(fmt.Errorf("%w; choose another location with --out", pageErr))
+	}
+	if c.Format == "text" {
+		a.printf("\nwrote %s\n", report.EscapeControls(page))
+	}
+	return nil
+}
+
+type diffCommand struct {
+	A string `arg:"" name:"run-a" help:"Baseline run: a directory or s3:// URI."`
+	B string `arg:"" name:"run-b" help:"Run to compare with it."`
+	reportFormat
+}
+
+// Run succeeds whether or not the runs differ.
+func (c *diffCommand) Run(a *app) error {
+	first, errA := report.Open(a.ctx, c.A)
+	second, errB := report.Open(a.ctx, c.B)
+	if err := errors.Join(errA, errB); err != nil {
+		return exit.User(err)
+	}
+	return report.Print(a.out, report.Compare(first, second), c.Format)
+}
+
+type runsCommand struct {
+	Path string `arg:"" optional:"" default:"runs" help:"Directory or s3:// URI that holds the runs (run.storage_path)."`
+	reportFormat
+}
+
+// Run lists the runs, oldest first.
+func (c *runsCommand) Run(a *app) error {
+	list, err := report.List(a.ctx, c.Path)
+	if err != nil {
+		return exit.User(err)
+	}
+	return report.Print(a.out, list, c.Format)
+}

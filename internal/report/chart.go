@@ -1,0 +1,130 @@
+package report
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+)
+
+// maxChartPoints bounds the page's size. Longer series are drawn as the means of buckets,
+// with a band from minimum to maximum so that spikes stay visible.
+const maxChartPoints = 400
+
+// chart is a line chart over steps. Positions are percentages from the top left, so the
+// page can stretch the plot without scaling its labels.
+type chart struct {
+	Title    string
+	Curves   []curve
+	X, Y     []tick
+	Restarts []float64
+}
+
+type curve struct {
+	Label, Class     string
+	Line, Band, Dots string // SVG paths
+	points           series
+}
+
+type tick struct {
+	At           float64
+	Label, Right string
+	value        float64
+}
+
+type axis struct{ low, high float64 }
+
+func (a axis) position(v float64) float64 { return math.Round(1e4*(v-a.low)/(a.high-a.low)) / 100 }
+
+// ticks returns up to six round values that are at least minStep apart.
+func (a axis) ticks(minStep float64) (ticks []tick) {
+	rough := max(math.Abs(a.high-a.low)/5, minStep)
+	step := math.Pow(10, math.Floor(math.Log10(rough)))
+	for _, factor := range []float64{1, 2, 5, 10} {
+		if step*factor >= rough {
+			step *= factor
+			break
+		}
+	}
+	for i := int(math.Ceil(min(a.low, a.high) / step)); float64(i)*step <= max(a.low, a.high); i++ {
+		v := float64(i) * step
+		label := fmt.Sprintf("%.6g", v)
+		if step >= 1000 && v != 0 && v < 1e8 {
+			label = fmt.Sprintf("%.6gk", v/1000)
+		}
+		ticks = append(ticks, tick{At: a.position(v), Label: label, value: v})
+	}
+	return ticks
+}
+
+func (r *run) newChart(title string, fromZero bool, curves ...curve) chart {
+	c := chart{Title: title, Curves: slices.DeleteFunc(curves, func(c curve) bool { return len(c.points) == 0 })}
+	if len(c.Curves) == 0 {
+		return c
+	}
+	x, low, high := axis{math.Inf(1), 0}, math.Inf(1), math.Inf(-1)
+	for _, curve := range c.Curves {
+		for _, p := range curve.points {
+			x = axis{min(x.low, float64(p.step-1)), max(x.high, float64(p.step))}
+			low, high = min(low, p.value), max(high, p.value)
+		}
+	}
+	margin := max(0.06*(high-low), 0.01*math.Abs(high), 1e-6)
+	y := axis{high + margin, low - margin}
+	if fromZero && low >= 0 {
+		y = axis{1.05*high + margin, 0}
+	}
+	c.X, c.Y = x.ticks(1), y.ticks(0)
+	for i := range c.Curves {
+		c.Curves[i].draw(x, y)
+	}
+	for i, a := range r.Attempts {
+		if at := x.position(float64(a.ResumedStep)); i > 0 && at >= 0 && at <= 100 {
+			c.Restarts = append(c.Restarts, at)
+		}
+	}
+	return c
+}
+
+func (c *curve) draw(x, y axis) {
+	var means, lows, highs []string
+	for bucket := range slices.Chunk(c.points, (len(c.points)+maxChartPoints-1)/maxChartPoints) {
+		sum, low, high := 0.0, math.Inf(1), math.Inf(-1)
+		for _, p := range bucket {
+			sum, low, high = sum+p.value, min(low, p.value), max(high, p.value)
+		}
+		at := func(v float64) string {
+			return fmt.Sprintf("%g,%g", x.position(float64(bucket[0].step+bucket.last().step)/2), y.position(v))
+		}
+		means, lows, highs = append(means, at(sum/float64(len(bucket)))), append(lows, at(low)), append(highs, at(high))
+	}
+	c.Line = "M" + strings.Join(means, " ")
+	if len(means) < len(c.points) {
+		slices.Reverse(lows)
+		c.Band = "M" + strings.Join(append(highs, lows...), " ") + "Z"
+	} else if len(means) <= 30 {
+		c.Dots = "M" + strings.Join(means, "h0M") + "h0" // round caps turn empty segments into dots
+	}
+}
+
+func (r *run) charts() []chart {
+	loss := r.newChart("Loss", false,
+		curve{Label: "training", Class: "blue", points: r.loss},
+		curve{Label: "held-out subset", Class: "purple", points: r.subsetEval},
+		curve{Label: "held-out", Class: "orange", points: r.fullEval})
+	speed := r.newChart("Throughput", true, curve{Label: "tokens/s", Class: "blue", points: r.throughput})
+	ranks := r.trainingAttempt().Ranks
+	scale := r.mfuScale()
+	for _, a := range r.Attempts {
+		if a.Ranks != ranks { // the recorded peak does not apply to that attempt
+			scale = 0
+		}
+	}
+	if scale > 0 && len(speed.Curves) > 0 {
+		speed.Title, speed.Curves[0].Label = "Throughput and MFU", "tokens/s (left), MFU (right)"
+		for i, t := range speed.Y {
+			speed.Y[i].Right = fmt.Sprintf("%.0f%%", 100*scale*t.value)
+		}
+	}
+	return []chart{loss, speed}
+}

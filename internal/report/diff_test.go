@@ -1,0 +1,77 @@
+package report
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/record"
+)
+
+func TestDiffFindsExactlyTheChangedInput(t *testing.T) {
+	for want, change := range map[string]func(*fixture){
+		"image/digest": func(f *fixture) {
+			f.software[0].Image.Digest, f.software[1].Image.Digest = record.Known("sha256:i2"), record.Known("sha256:i2")
+		},
+		"libraries/NCCL":            func(f *fixture) { f.gpus.NCCL.Version = record.Known("2.28.0") },
+		"hardware/GPU":              func(f *fixture) { f.gpus.Devices[0].Name = "A10G" },
+		"deployment/env NCCL_PROTO": func(f *fixture) { f.software[1].Settings["NCCL_PROTO"] = "simple" },
+		"deployment/runtime_env.pip": func(f *fixture) {
+			f.deployment.Ray = record.Known(record.Ray{RuntimeEnv: map[string]string{"pip": "boto3"}})
+		},
+		"code/binary digest":  func(f *fixture) { f.BinaryDigest = record.Known("sha256:b2") },
+		"config/train.lr":     func(f *fixture) { f.config = strings.Replace(f.config, "0.001", "0.002", 1) },
+		"config/train.warmup": func(f *fixture) { f.config += "  warmup: 5\n" },
+		"config/train.recompute": func(f *fixture) {
+			f.attempt.Auto = &record.Auto{Settings: map[string]string{"train.recompute": "block"}}
+		},
+		"data/fingerprint": func(f *fixture) { f.Data.Fingerprint = record.Known("d2") },
+		"model/revision":   func(f *fixture) { f.Model.Revision = "r2" },
+		"": func(f *fixture) { // identities, a new key at its default, and an unknown value
+			f.hosts[0].Name, f.gpus.Devices[0].UUID = record.Known("other"), "other"
+			f.config += "  warmup: 0\nrun: {name: other, note: other}\n"
+			f.BinaryDigest = record.Unknown[string]("unreadable")
+		},
+	} {
+		var got []string
+		for _, c := range Compare(reportWith(t), reportWith(t, change)).Inputs {
+			got = append(got, c.Group+"/"+c.Name)
+		}
+		if strings.Join(got, ", ") != want {
+			t.Errorf("got changes %q, want %q", got, want)
+		}
+	}
+}
+
+func TestDiffResults(t *testing.T) {
+	for _, tc := range []struct {
+		result, want, warning string
+		change                func(*fixture)
+	}{
+		{"tokens/s", "identical", "", func(*fixture) {}},
+		{"tokens/s", "+1.0%, within spread", "", func(f *fixture) { f.rate = 1010 }},
+		{"tokens/s", "-20.0%, beyond spread", "", func(f *fixture) { f.rate = 800 }},
+		{"tokens/s", "not comparable", "differ in data.sequence_length", func(f *fixture) { f.config = strings.Replace(f.config, "1024", "512", 1) }},
+		{"tokens/s", "not comparable", "simulated", simulate},
+		{"tokens/s", "not comparable", "fewer than 10", func(f *fixture) { f.steps = 15 }},
+		{"tokens/s", "not comparable", "unknown", func(f *fixture) { f.config = "" }},
+		{"held-out loss", "+10.0%, spread unknown", "", func(f *fixture) { f.Figures.HeldOutLoss = record.Known(2.2) }},
+		{"held-out loss", "not comparable", "Losses", func(f *fixture) { f.Data.Fingerprint = record.Known("d2") }},
+		{"task accuracy", "+2.0 points, within spread", "", func(f *fixture) { f.Task.Score.Accuracy = 0.82 }},
+		{"task accuracy", "not comparable", "examples", func(f *fixture) { f.Task.Fingerprint = "other" }},
+		{"task accuracy", "not comparable", "", func(f *fixture) { f.Task = nil }},
+	} {
+		d := Compare(reportWith(t), reportWith(t, tc.change))
+		got := d.Results[slices.IndexFunc(d.Results, func(c ResultChange) bool { return c.Name == tc.result })].change()
+		if got != tc.want || (tc.warning == "") != (len(d.Warnings) == 0) {
+			t.Errorf("%s: got %q with warnings %q, want %q", tc.result, got, d.Warnings, tc.want)
+		}
+		wantText(t, strings.Join(d.Warnings, " "), tc.warning)
+	}
+}
+
+func TestQuartiles(t *testing.T) {
+	if lower, median, upper := (series{{1, 40}, {2, 10}, {3, 30}, {4, 20}}).quartiles(); lower != 17.5 || median != 25 || upper != 32.5 {
+		t.Errorf("got %v, %v, %v", lower, median, upper)
+	}
+}

@@ -1,0 +1,151 @@
+package report
+
+import (
+	"context"
+	"encoding/json"
+	"html"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/gofsdp/gofsdp/record"
+)
+
+const markup = `</title></pre>"><img src=/image><script>document.body.remove()</script><a href=/link>&amp;`
+
+// pageWithMarkup returns a page with markup and a long word in every kind of user text.
+func pageWithMarkup(t *testing.T) (page []byte, texts []string) {
+	text := func(field string) string {
+		texts = append(texts, field+markup+strings.Repeat("w", 200))
+		return texts[len(texts)-1]
+	}
+	r := reportWith(t, slowNode, func(f *fixture) {
+		f.fail(5, text("reason"))
+		f.Note, f.Model.Source = text("note"), record.Known(text("model"))
+		f.config += "model: '" + text("config") + "'\n"
+		f.software[0].Settings[text("variable")] = text("value")
+		f.Samples = []record.Sample{{Prompt: text("prompt"), Text: text("sample")}}
+		f.Task.Score.Wrong = []record.WrongAnswer{{Where: text("where"), Prompt: text("question"), Expected: text("expected"), Got: text("got")}}
+	})
+	r.Name = text("name")
+	page, err := r.html()
+	must(t, err)
+	return page, texts
+}
+
+func TestPageEscapesUserText(t *testing.T) {
+	page, texts := pageWithMarkup(t)
+	wantText(t, html.UnescapeString(string(page)), texts...)
+	if found := regexp.MustCompile(`<img|<script|<a |ZgotmplZ|NaN`).Find(page); found != nil {
+		t.Errorf("the page contains %s", found)
+	}
+}
+
+func TestPageInChromium(t *testing.T) {
+	browser := os.Getenv("GOFSDP_CHROMIUM")
+	if browser == "" {
+		t.Skip("needs GOFSDP_CHROMIUM; run make test-browser")
+	}
+	page, texts := pageWithMarkup(t)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.Path {
+		case "/":
+			http.ServeFile(w, r, "testdata/probe.html")
+		case "/report.html":
+			w.Write(page)
+		default:
+			t.Errorf("the page requested %s", r.URL)
+		}
+	}))
+	defer server.Close()
+
+	type view struct {
+		Text                                                 string
+		Claims, Stragglers                                   []string
+		Columns, Overflows, Injected, Curves, Bars, Restarts int
+	}
+	var views [2]view
+	_, output, _ := strings.Cut(dumpDOM(t, browser, server.URL), "<output>")
+	must(t, json.NewDecoder(strings.NewReader(html.UnescapeString(output))).Decode(&views))
+	for i, columns := range []int{3, 1} {
+		want := view{
+			Text: views[i].Text, Columns: columns, Curves: 3, Bars: 17, Restarts: 2, Stragglers: []string{"rank 2", "rank 3"},
+			Claims: []string{"shown", "shown", "not shown", "shown", "shown", "shown"},
+		}
+		if diff := cmp.Diff(want, views[i]); diff != "" {
+			t.Errorf("view %d (-want +got):\n%s", i, diff)
+		}
+		wantText(t, views[i].Text, append(texts, "19 GiB / 20 GiB", "Throughput and MFU", "from the checkpoint of step 10")...)
+	}
+}
+
+// dumpDOM loads a loopback URL in a browser that can resolve no other host.
+func dumpDOM(t *testing.T, browser, url string) string {
+	args := []string{
+		"--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-dev-shm-usage",
+		"--disable-background-networking", "--disable-component-update", "--disable-sync", "--no-proxy-server",
+		"--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1", "--user-data-dir=" + t.TempDir(),
+	}
+	if os.Geteuid() == 0 { // Chromium's sandbox does not run as root
+		args = append(args, "--no-sandbox")
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	defer cancel()
+	var stderr strings.Builder
+	cmd := exec.CommandContext(ctx, browser, append(args, "--dump-dom", url)...)
+	cmd.Stderr, cmd.WaitDelay = &stderr, time.Minute
+	dom, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("%s: %v\n%s", browser, err, &stderr)
+	}
+	return string(dom)
+}
+
+func TestLongCurveKeepsSpikes(t *testing.T) {
+	c := curve{points: make(series, 100_000)}
+	for i := range c.points {
+		c.points[i] = point{i + 1, 1}
+	}
+	c.points[54_321].value = 9
+	c.draw(axis{0, 100_000}, axis{10, 0})
+	if got := strings.Count(c.Line, ","); got != maxChartPoints {
+		t.Errorf("got %d points, want %d", got, maxChartPoints)
+	}
+	wantText(t, c.Band, " 54.38,10 ")
+}
+
+func TestBarChartKeepsSlowestRanks(t *testing.T) {
+	c := barChart{Bars: append(make([]bar, 99), bar{Label: "rank 99", Value: 2, Reference: 4})}.fit()
+	if want := (bar{Label: "rank 99", Value: 50, Reference: 100}); c.Bars[0] != want || c.Omitted != 100-maxBars {
+		t.Errorf("got %+v and %d omitted, want %+v", c.Bars[0], c.Omitted, want)
+	}
+}
+
+// BenchmarkReport100kSteps does the work of gofsdp report, from files to files.
+func BenchmarkReport100kSteps(b *testing.B) {
+	f, dir := newFixture(), b.TempDir()
+	f.steps = 100_000
+	for step := 100; step < f.steps; step += 100 {
+		f.evals[step] = "2.5,"
+	}
+	must(b, os.CopyFS(dir, f.files(b)))
+	var page string
+	for b.Loop() {
+		r, err := Open(b.Context(), dir)
+		must(b, err)
+		page, err = r.WritePage(b.Context(), "")
+		must(b, err)
+		must(b, Print(io.Discard, r, "text"))
+	}
+	info, err := os.Stat(page)
+	must(b, err)
+	b.ReportMetric(float64(info.Size()), "page-bytes")
+}

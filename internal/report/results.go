@@ -1,0 +1,117 @@
+package report
+
+import (
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/internal/text"
+	"github.com/gofsdp/gofsdp/record"
+)
+
+// Result is one measured outcome of a run.
+type Result struct {
+	Name  string    `json:"name"`
+	Value float64   `json:"value"`
+	Unit  string    `json:"unit"`
+	Range []float64 `json:"range,omitempty"` // low and high; absent for a single measurement
+	Basis string    `json:"basis"`           // what Value and Range are
+}
+
+func (r Result) format(v float64) string {
+	switch {
+	case r.Unit == "fraction":
+		return percent(v)
+	case r.Unit == "bytes":
+		return text.Bytes(int64(v))
+	case math.Abs(v) >= 100 && math.Abs(v) < 1e9:
+		return fmt.Sprintf("%.0f", v)
+	}
+	return fmt.Sprintf("%#.4g", v)
+}
+
+func percent(fraction float64) string { return fmt.Sprintf("%.1f%%", 100*fraction) }
+
+// Text formats the value.
+func (r Result) Text() string { return r.format(r.Value) }
+
+// Spread formats the range, if there is one.
+func (r Result) Spread() string {
+	if r.Range == nil {
+		return ""
+	}
+	return fmt.Sprintf("(%s to %s)", r.format(r.Range[0]), r.format(r.Range[1]))
+}
+
+// warmupSteps are left out of speeds: they include page faults and CUDA graph capture.
+const warmupSteps = 2
+
+// steadyThroughput covers one attempt, because others may have had other hardware.
+func (r *run) steadyThroughput() series {
+	return r.throughput.after(r.trainingAttempt().ResumedStep + warmupSteps)
+}
+
+// mfuScale converts tokens per second to MFU. It is 0 if MFU is unknown or meaningless.
+func (r *run) mfuScale() float64 {
+	rate := orZero(r.Figures.TokensPerSecond)
+	if rate <= 0 || r.simulated() {
+		return 0
+	}
+	return orZero(r.Figures.ShareOfPeak) / rate
+}
+
+func (r *run) results() []Result {
+	all := []Result{}
+	median := func(name, unit string, s series, scale float64) {
+		if len(s) == 0 || scale == 0 {
+			return
+		}
+		lower, median, upper := s.quartiles()
+		result := Result{name, median * scale, unit, nil, fmt.Sprintf("step %d", s[0].step)}
+		if len(s) > 1 {
+			result.Range = []float64{lower * scale, upper * scale}
+			result.Basis = fmt.Sprintf("median and quartiles of steps %d to %d", s[0].step, s.last().step)
+		}
+		all = append(all, result)
+	}
+	median("training loss", "nats/token", r.loss[len(r.loss)*9/10:], 1)
+	if loss, ok := r.Figures.HeldOutLoss.Get(); ok {
+		all = append(all, Result{"held-out loss", loss, "nats/token", nil, "final weights, all held-out data"})
+	}
+	if t := r.Task; t != nil {
+		all = append(all, Result{"task accuracy", t.Score.Accuracy, "fraction", t.Score.Interval[:], "95% interval, " + text.Count(t.Examples, "example")})
+	}
+	median("tokens/s", "tokens/s", r.steadyThroughput(), 1)
+	median("MFU", "fraction", r.steadyThroughput(), r.mfuScale())
+
+	var host, gpu int64
+	for _, s := range r.trainingAttempt().RankStats {
+		host, gpu = max(host, orZero(s.HostMemory.Measured)), max(gpu, orZero(s.GPUMemory.Measured))
+	}
+	if gpu > 0 {
+		all = append(all, Result{"GPU memory", float64(gpu), "bytes", nil, "peak of the largest rank"})
+	}
+	if host > 0 {
+		all = append(all, Result{"host memory", float64(host), "bytes", nil, "peak RSS of the largest rank"})
+	} else if host, ok := r.Figures.PeakMemory.Get(); ok {
+		all = append(all, Result{"host memory", float64(host), "bytes", nil, "peak RSS of rank 0"})
+	}
+	return all
+}
+
+// stragglerLimit returns the compute time per step above which a rank is a straggler,
+// or +Inf if fewer than two ranks were timed.
+func stragglerLimit(stats []record.RankStats) float64 {
+	var times []float64
+	for _, s := range stats {
+		if t := orZero(s.ComputeSeconds); t > 0 {
+			times = append(times, t)
+		}
+	}
+	if len(times) < 2 {
+		return math.Inf(1)
+	}
+	slices.Sort(times)
+	// The lower median also finds a slow node that has half of all ranks.
+	return stragglerRatio * times[(len(times)-1)/2]
+}
