@@ -134,7 +134,9 @@ func runNetworkBenchmark(t testing.TB, f *networkFlags, out io.Writer) *networkB
 		n.measureStrategy(strategy, links)
 	}
 	n.printf("=> prediction error, %%: %s", formatSpread(n.predictionErrors))
-	n.compareAuto()
+	if n.gofsdp.name == "auto" && slices.Contains(links, "equal") {
+		n.compareAuto()
+	}
 	if withPyTorch {
 		n.comparePyTorch(layouts)
 	}
@@ -223,18 +225,31 @@ func calibrate(plan *fsdp.Plan, unlimitedSeconds, rate float64) hardware.Profile
 	return p
 }
 
+// compareAuto pairs auto, which ran last, with the fastest explicit strategy.
+// Their earlier steps were minutes apart, and a minimum of noisy times is biased.
 func (n *networkBenchmark) compareAuto() {
-	best := slices.MinFunc(n.results, func(a, b strategyResult) int {
+	fastest := slices.MinFunc(n.results[:len(n.results)-1], func(a, b strategyResult) int {
 		return cmp.Compare(a.medianSeconds("equal"), b.medianSeconds("equal"))
-	})
-	for _, r := range n.results {
-		if r.name == "auto" && r.steps["equal"] != nil {
-			n.printf("=> auto, step time on the equal link over the best measured (%s): %.3f", best.name, r.medianSeconds("equal")/best.medianSeconds("equal"))
-		}
-	}
+	}).name
+	other := n.startGofsdp()
+	other.load(fastest, rankRequest{Settings: &n.settings, Options: &n.plan(fastest).Options})
+	n.printf("=> auto, step time over the fastest strategy (%s): %s", fastest, n.alternate(n.gofsdp, other))
 }
 
-// comparePyTorch alternates steps of FSDP2 and of the strategy that ran last.
+// alternate interleaves steps on the equal link and summarizes a's times over b's.
+func (n *networkBenchmark) alternate(a, b *rankPair) string {
+	var steps [2][]linkStep
+	for range n.rounds {
+		for i, p := range []*rankPair{a, b} {
+			step := p.step(n.equalLink.InterNode.Value)
+			steps[i] = append(steps[i], step)
+			n.printf("%s", formatStep(p.name, "equal", step))
+		}
+	}
+	return formatRatios(steps[0], steps[1])
+}
+
+// comparePyTorch pairs FSDP2 with the strategy that ran last.
 func (n *networkBenchmark) comparePyTorch(layouts []string) {
 	peer, s := n.startRanks("python", "/repo/bench/peers/network.py"), n.settings
 	for _, layout := range layouts {
@@ -245,15 +260,7 @@ func (n *networkBenchmark) comparePyTorch(layouts []string) {
 				"lr": s.LR, "clip": s.Clip, "beta1": usual.Beta1, "beta2": usual.Beta2, "eps": usual.Eps, "weight_decay": usual.WeightDecay,
 			},
 		}})
-		steps := map[*rankPair][]linkStep{}
-		for range n.rounds {
-			for _, p := range []*rankPair{peer, n.gofsdp} {
-				step := p.step(n.equalLink.InterNode.Value)
-				steps[p] = append(steps[p], step)
-				n.printf("%s", formatStep(p.name, "equal", step))
-			}
-		}
-		n.printf("=> %s, speedup over %s: %s", n.gofsdp.name, peer.name, formatRatios(steps[peer], steps[n.gofsdp]))
+		n.printf("=> %s, speedup over %s: %s", n.gofsdp.name, peer.name, n.alternate(peer, n.gofsdp))
 	}
 }
 
