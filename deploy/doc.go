@@ -16,14 +16,18 @@ type Workload struct {
 	GPU          bool // each rank uses one GPU
 	RequireEFA   bool // the run fails unless NCCL uses EFA between nodes
 
-	// StoragePath is the run's storage path. [Render] needs it to be absolute: see
-	// [Options.StoragePath].
+	// StoragePath is the run's storage path. [Render] needs it to be absolute or an
+	// s3:// URI: see [Options.StoragePath].
 	StoragePath string
 	// RelativePaths are the model and data files expected in the working directory.
 	RelativePaths []string
 
 	// MetricsListen is the address of the launcher's Prometheus endpoint, or empty.
 	MetricsListen string
+
+	RunName         string // run.name in Config: see [Options.RunName]
+	Checkpoints     bool   // the run saves checkpoints
+	CheckpointBytes int64  // the size of one, or 0 if unknown
 
 	// HostMemory and GPUMemory are the planned bytes per rank, or 0 if unknown.
 	HostMemory, GPUMemory int64

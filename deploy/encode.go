@@ -13,7 +13,7 @@ import (
 // leadingKeys come first in a mapping, in this order. Other keys follow alphabetically.
 var leadingKeys = []string{
 	"apiVersion", "kind", "name", "namespace", "groupName", "replicas", "minReplicas", "image", "working_dir",
-	"submissionMode", "entrypoint", "runtimeEnvYAML", "shutdownAfterJobFinishes", "ttlSecondsAfterFinished",
+	"submissionMode", "entrypoint", "runtimeEnvYAML", "backoffLimit", "shutdownAfterJobFinishes", "ttlSecondsAfterFinished",
 	"rayVersion", "serviceAccountName", "nodeSelector", "tolerations",
 }
 

@@ -19,25 +19,38 @@ func header(w Workload, o Options) string {
 	if o.RayCluster != "" {
 		lifetime = "The job runs on the existing cluster " + o.RayCluster + "."
 	} else if o.deletesCluster(w) {
-		lifetime = "The cluster is deleted when the job ends. The results stay on the claim " + o.VolumeClaim + "."
+		lifetime = "The cluster is deleted when the job ends. The results stay on " + storageName(w, o) + "."
 	}
 	return fmt.Sprintf("# Rendered by gofsdp deploy render: %s on %s.\n# %s\n",
 		text.Count(w.Nodes*w.RanksPerNode, device), text.Count(w.Nodes, "worker pod"), lifetime)
 }
 
-func storageWarnings(w Workload, o Options) []string {
+// storageName names durable storage.
+func storageName(w Workload, o Options) string {
+	if isS3(w.StoragePath) {
+		return "S3"
+	}
+	return "the claim " + o.VolumeClaim
+}
+
+func storageWarnings(w Workload, o Options) (warnings []string) {
 	const cost = "the cluster keeps running, and costing money, until you delete the RayJob"
 	switch {
+	case isS3(w.StoragePath):
+		if o.ServiceAccount == "" && o.RayCluster == "" {
+			warnings = append(warnings, "the pods need credentials for run.storage_path; pass --service-account with an IAM role that can write there")
+		}
 	case o.RayCluster != "":
 		return []string{fmt.Sprintf("unless %s is on a persistent volume, the results last only as long as the head pod of %s", w.StoragePath, o.RayCluster)}
 	case o.VolumeClaim == "":
 		return []string{"the results will exist only on the head pod, so " + cost + "; with --volume-claim it shuts down by itself"}
 	case !o.onVolume(w.StoragePath):
 		return []string{fmt.Sprintf("run.storage_path %s is outside the volume at %s, so the results will exist only on the head pod and %s", w.StoragePath, o.mountPath(), cost)}
-	case o.KeepCluster:
-		return []string{cost}
 	}
-	return nil
+	if o.KeepCluster {
+		warnings = append(warnings, cost)
+	}
+	return warnings
 }
 
 // The local port is not 8265, so that the commands never reach a Ray on the user's own
@@ -70,8 +83,15 @@ JOB=$({{$kubectl}} get {{$job}} -o jsonpath='{.status.jobId}')
 gofsdp job logs "$JOB" {{$address}} --follow
 kill "$FORWARD"
 
+{{if .Resumes -}}
+# If the job is retried or created again, it resumes {{printf "%q" .Resumes}}.
+# After a retry, repeat the commands above. To train again from step 0, set another run.name.
+{{end -}}
 {{if .DeletesCluster -}}
-# The cluster is deleted when the job ends. The results stay in {{.Results}} on the claim {{.VolumeClaim}}.
+# The cluster is deleted when the job ends. The results stay in {{.Results}} on {{.Storage}}.
+{{else if .OnS3 -}}
+# The results are in {{.Results}}. Delete the RayJob{{if not .RayCluster}} and its cluster{{end}}:
+{{$kubectl}} wait {{$job}} --timeout=1m --for=jsonpath='{.status.endTime}' && {{$kubectl}} delete {{$job}}
 {{else -}}
 # Copy the results to runs/$JOB, then delete the RayJob{{if not .RayCluster}} and its cluster{{end}}:
 {{$kubectl}} wait {{$job}} --timeout=1m --for=jsonpath='{.status.endTime}' &&
@@ -81,12 +101,16 @@ kill "$FORWARD"
 
 // instructions returns shell commands. Names have been validated and need no quoting.
 func instructions(w Workload, o Options) string {
+	resumes := ""
+	if o.resumable(w) && w.RunName != "" {
+		resumes = strings.TrimSuffix(w.StoragePath, "/") + "/" + w.RunName
+	}
 	var out strings.Builder
 	err := instructionsTemplate.Execute(&out, struct {
 		Options
-		Interactive, DeletesCluster, NeedsFiles bool
-		Results                                 string
-	}{o, o.interactive(), o.deletesCluster(w), len(w.RelativePaths) > 0, quotePath(w.StoragePath)})
+		Interactive, DeletesCluster, NeedsFiles, OnS3 bool
+		Results, Storage, Resumes                     string
+	}{o, o.interactive(), o.deletesCluster(w), len(w.RelativePaths) > 0, isS3(w.StoragePath), quotePath(w.StoragePath), storageName(w, o), resumes})
 	if err != nil {
 		panic(err) // a bug in the template
 	}

@@ -20,8 +20,8 @@ type LintOptions struct {
 	// Workload applies to every object in the file.
 	Workload *Workload
 	// ParseConfig reads the config that [Render] embedded in a RayJob. It is optional.
-	// Workload overrides its result, except for the storage path, which rendering may
-	// have moved onto the volume.
+	// Workload overrides its result, except for the storage path and the run name, which
+	// rendering may have set.
 	ParseConfig func(config []byte) (Workload, error)
 }
 
@@ -125,7 +125,7 @@ func (o *object) workload(options LintOptions) *Workload {
 		return &w
 	}
 	given := *options.Workload
-	given.StoragePath = w.StoragePath
+	given.StoragePath, given.RunName = w.StoragePath, w.RunName
 	return &given
 }
 

@@ -44,6 +44,9 @@ func (o *object) checkCluster(w *Workload) {
 		o.checkCommand(g)
 		o.checkVolumes(g)
 		o.checkSecrets(g)
+		if w != nil {
+			o.checkEviction(g, *w)
+		}
 		if g.gpus() > 0 {
 			o.checkShm(g)
 			if multiNode {

@@ -46,6 +46,7 @@ func (o *object) checkJob(w *Workload) {
 	o.checkEntrypoint()
 	o.checkShutdown()
 	o.checkResults(w)
+	o.checkRetries(w)
 	for name, value := range o.runtimeEnv.EnvVars {
 		if isCredential(name, value) {
 			o.fail("secret", "spec.runtimeEnvYAML", name+" holds a credential that every dashboard user can read", secretFix)
@@ -154,19 +155,15 @@ func (o *object) checkResults(w *Workload) {
 	}
 	// The launcher runs on the head and collects the results there.
 	head := o.groups()[0]
-	durable := func(path string) bool {
-		v, _ := head.volumeAt(path)
-		return v.PersistentVolumeClaim != nil || v.NFS != nil || v.CSI != nil
-	}
-	at, fix := "spec."+field, "write the results to a volume claim that all pods mount, or remove "+field
+	at, fix := "spec."+field, "write the results to s3:// or a volume claim that all pods mount, or remove "+field
 	switch {
 	case w != nil:
-		if !durable(w.StoragePath) {
+		if !head.durable(w.StoragePath) {
 			o.fail("results", at, fmt.Sprintf("%s deletes the results: run.storage_path %q is not on a persistent volume of the head", field, w.StoragePath), fix)
 		}
-	case !slices.ContainsFunc(head.container.VolumeMounts, func(m corev1.VolumeMount) bool { return durable(m.MountPath) }):
+	case !slices.ContainsFunc(head.container.VolumeMounts, func(m corev1.VolumeMount) bool { return head.durable(m.MountPath) }):
 		// Another program may upload its results itself.
-		o.report(errorIf(strings.Contains(o.job.Entrypoint, "gofsdp")), "results", at, field+" deletes the cluster, and the head has no persistent volume for results", fix)
+		o.report(errorIf(strings.Contains(o.job.Entrypoint, "gofsdp")), "results", at, field+" deletes the cluster, and the head has no persistent volume for results", fix+"; pass --config if they go to S3")
 	case strings.Contains(o.job.Entrypoint, "gofsdp"):
 		o.warn("results", at, field+" deletes the results unless run.storage_path is on the persistent volume", "pass --config to check it")
 	}

@@ -171,3 +171,9 @@ func (g group) volumeAt(file string) (v corev1.VolumeSource, at string) {
 	}
 	return v, at
 }
+
+// durable reports whether a path, as the group's pods see it, outlives them.
+func (g group) durable(path string) bool {
+	v, _ := g.volumeAt(path)
+	return isS3(path) || v.PersistentVolumeClaim != nil || v.NFS != nil || v.CSI != nil
+}

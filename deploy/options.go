@@ -62,6 +62,8 @@ type Options struct {
 	KeepCluster bool   // keep the cluster after the job even with durable storage
 	Queue       string // Kueue's LocalQueue
 
+	BackoffLimit *int32 // retries on a new cluster; default 2 where a retry can resume the run
+
 	WorkerCPU          string
 	WorkerMemory       string
 	EFA                *int   // adapters per worker; default 1 for GPUs on several nodes
@@ -69,10 +71,17 @@ type Options struct {
 	WorkerNodeSelector string
 }
 
+func (o Options) withDefaults() Options {
+	o.Name, o.Namespace = cmp.Or(o.Name, "gofsdp"), cmp.Or(o.Namespace, defaultNamespace)
+	return o
+}
+
 // StoragePath returns the path in the pods for a configured storage path. A relative
 // path goes on the volume claim if there is one, and on the head pod otherwise.
 func (o Options) StoragePath(configured string) string {
 	switch {
+	case isS3(configured):
+		return configured
 	case path.IsAbs(configured):
 		return path.Clean(configured)
 	case o.VolumeClaim != "":
@@ -88,8 +97,15 @@ func (o Options) interactive() bool { return o.Package == "" && o.BinaryPath == 
 // onVolume reports whether a path is on the volume claim.
 func (o Options) onVolume(p string) bool { return o.VolumeClaim != "" && within(p, o.mountPath()) }
 
+func isS3(p string) bool { return strings.HasPrefix(p, "s3://") }
+
+// durable reports whether the results outlive the cluster.
+func (o Options) durable(w Workload) bool { return isS3(w.StoragePath) || o.onVolume(w.StoragePath) }
+
 // deletesCluster reports whether KubeRay deletes the cluster when the job ends.
-func (o Options) deletesCluster(w Workload) bool { return o.onVolume(w.StoragePath) && !o.KeepCluster }
+func (o Options) deletesCluster(w Workload) bool {
+	return o.durable(w) && !o.KeepCluster && o.RayCluster == ""
+}
 
 func (o Options) image() string {
 	if digest := strings.TrimPrefix(o.Image, "@"); strings.HasPrefix(digest, "sha256:") {
@@ -129,6 +145,7 @@ func (o Options) validate(w Workload) error {
 		o.validatePods(&p)
 		o.validateStorage(&p, w)
 	}
+	o.validateRetries(&p, w)
 	w.validate(&p)
 	return errors.Join(p...)
 }
@@ -160,8 +177,8 @@ func (w Workload) validate(p *problems) {
 	if w.Nodes < 1 || w.RanksPerNode < 1 {
 		p.add("scaling", "needs at least one node and one rank per node")
 	}
-	if !path.IsAbs(w.StoragePath) || !utf8.ValidString(w.StoragePath) || strings.ContainsFunc(w.StoragePath, unicode.IsControl) {
-		p.add("run.storage_path", "%q must be an absolute path without control characters", w.StoragePath)
+	if !path.IsAbs(w.StoragePath) && !isS3(w.StoragePath) || !utf8.ValidString(w.StoragePath) || strings.ContainsFunc(w.StoragePath, unicode.IsControl) {
+		p.add("run.storage_path", "%q must be an absolute path or an s3:// URI, without control characters", w.StoragePath)
 	}
 }
 
@@ -306,6 +323,6 @@ func (o Options) validateStorage(p *problems, w Workload) {
 		p.add("--mount-path", "%s overlaps the pods' %s or %s; choose another directory", mount, rayTempDir, shmDir)
 	}
 	if o.Queue != "" && !o.deletesCluster(w) {
-		p.add("--queue", "Kueue deletes the cluster when the job ends, so the results need durable storage; pass --volume-claim, keep run.storage_path under %s, and omit --keep-cluster", o.mountPath())
+		p.add("--queue", "Kueue deletes the cluster when the job ends, so the results need durable storage; put run.storage_path on s3://, or under %s with --volume-claim, and omit --keep-cluster", o.mountPath())
 	}
 }

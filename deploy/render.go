@@ -51,7 +51,7 @@ type runtimeEnv struct {
 // Render returns the RayJob that runs a workload, for KubeRay 1.4.0 and later. It fails
 // rather than return a manifest in which [Lint] finds an error.
 func Render(w Workload, o Options) (Manifest, error) {
-	o.Name, o.Namespace = cmp.Or(o.Name, "gofsdp"), cmp.Or(o.Namespace, defaultNamespace)
+	o = o.withDefaults()
 	if err := o.validate(w); err != nil {
 		return Manifest{}, err
 	}
@@ -92,7 +92,7 @@ func newRayJob(w Workload, o Options) (*rayv1.RayJob, error) {
 	} else {
 		env, err := encodeYAML(runtimeEnv{WorkingDir: o.packageURL(), EnvVars: map[string]string{
 			configVariable:             w.Config,
-			"RAY_JOB_STOP_WAIT_TIME_S": "600", // lets a stopped run finish its step and export
+			"RAY_JOB_STOP_WAIT_TIME_S": fmt.Sprint(w.graceSeconds()),
 		}})
 		if err != nil {
 			return nil, err
@@ -109,12 +109,15 @@ func newRayJob(w Workload, o Options) (*rayv1.RayJob, error) {
 	}
 	job.Spec.RayClusterSpec = &rayv1.RayClusterSpec{
 		RayVersion:       cmp.Or(o.RayVersion, rayVersionOf(o.image()), awsRayVersion),
-		HeadGroupSpec:    headGroup(o),
+		HeadGroupSpec:    headGroup(w, o),
 		WorkerGroupSpecs: []rayv1.WorkerGroupSpec{workerGroup(w, o)},
 	}
 	if o.deletesCluster(w) {
 		job.Spec.ShutdownAfterJobFinishes = true
 		job.Spec.TTLSecondsAfterFinished = shutdownDelaySeconds
+	}
+	if o.canRetry(w) {
+		job.Spec.BackoffLimit = new(valueOr(o.BackoffLimit, defaultBackoffLimit))
 	}
 	if o.Queue != "" {
 		job.Labels = map[string]string{queueLabel: o.Queue} // Kueue's webhook suspends the job
@@ -122,8 +125,8 @@ func newRayJob(w Workload, o Options) (*rayv1.RayJob, error) {
 	return job, nil
 }
 
-func headGroup(o Options) rayv1.HeadGroupSpec {
-	pod := newPod(o, cmp.Or(o.HeadNodeSelector, headNodeLabel), corev1.Container{
+func headGroup(w Workload, o Options) rayv1.HeadGroupSpec {
+	pod := newPod(w, o, cmp.Or(o.HeadNodeSelector, headNodeLabel), corev1.Container{
 		Name: "ray-head",
 		Env:  []corev1.EnvVar{noGPUs},
 		// The limits are all that the example's m7i.xlarge has. Requests of that size
@@ -159,7 +162,7 @@ func workerGroup(w Workload, o Options) rayv1.WorkerGroupSpec {
 		limits[efaResource] = *resource.NewQuantity(int64(adapters), resource.DecimalSI)
 		env = append(env, corev1.EnvVar{Name: "FI_PROVIDER", Value: "efa"}, corev1.EnvVar{Name: "NCCL_NET_PLUGIN", Value: "ofi"})
 	}
-	pod := newPod(o, cmp.Or(o.WorkerNodeSelector, selector), corev1.Container{
+	pod := newPod(w, o, cmp.Or(o.WorkerNodeSelector, selector), corev1.Container{
 		Name:      "ray-worker",
 		Env:       env,
 		Resources: corev1.ResourceRequirements{Limits: limits, Requests: limits},
@@ -179,10 +182,10 @@ func workerGroup(w Workload, o Options) rayv1.WorkerGroupSpec {
 }
 
 // newPod adds the settings that head and workers share to a container.
-func newPod(o Options, nodeSelector string, c corev1.Container) corev1.PodSpec {
+func newPod(w Workload, o Options, nodeSelector string, c corev1.Container) corev1.PodSpec {
 	c.Image = o.image()
 	c.Env = append(c.Env, corev1.EnvVar{Name: provenance.ImageVariable, Value: c.Image})
-	c.Lifecycle = &corev1.Lifecycle{PreStop: &corev1.LifecycleHandler{Exec: &corev1.ExecAction{Command: []string{"/bin/sh", "-c", "ray stop"}}}}
+	c.Lifecycle = &corev1.Lifecycle{PreStop: &corev1.LifecycleHandler{Exec: &corev1.ExecAction{Command: []string{"/bin/bash", "-c", preStopScript}}}}
 	for _, entry := range o.Env {
 		name, value, _ := strings.Cut(entry, "=")
 		c.Env = slices.DeleteFunc(c.Env, func(v corev1.EnvVar) bool { return v.Name == name })
@@ -194,7 +197,7 @@ func newPod(o Options, nodeSelector string, c corev1.Container) corev1.PodSpec {
 			SecretKeyRef: &corev1.SecretKeySelector{LocalObjectReference: corev1.LocalObjectReference{Name: o.HFTokenSecret}, Key: "HF_TOKEN"},
 		}})
 	}
-	pod := corev1.PodSpec{ServiceAccountName: o.ServiceAccount, Containers: []corev1.Container{c}}
+	pod := corev1.PodSpec{ServiceAccountName: o.ServiceAccount, TerminationGracePeriodSeconds: new(w.graceSeconds()), Containers: []corev1.Container{c}}
 	pod.NodeSelector, _ = parseNodeSelector(nodeSelector) // checked by validate
 	addVolume(&pod, "ray-tmp", rayTempDir, corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}})
 	if o.VolumeClaim != "" {

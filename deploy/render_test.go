@@ -179,6 +179,7 @@ func TestRenderRejectsBadOptions(t *testing.T) {
 		"scaling.nccl.require is efa":          {EFA: new(0)},
 		"--mount-path: needs":                  {MountPath: "/data"},
 		"--mount-path: /tmp overlaps":          {MountPath: "/tmp", VolumeClaim: "v"},
+		"--backoff-limit: a retry needs":       {BackoffLimit: new(int32(1))},
 		"--queue: Kueue deletes":               {Queue: "q"},
 		"remove --image, --queue":              {RayCluster: "c", Image: "a:1", Queue: "q"},
 		"--package: the pods cannot fetch":     {Package: "job.zip"},

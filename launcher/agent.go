@@ -40,6 +40,9 @@ func RunAgent(ctx context.Context, command []string, node Node) int {
 	if err != nil {
 		fmt.Fprintf(os.Stderr, "gofsdp: agent: %v\n", err)
 	}
+	if errors.Is(context.Cause(ctx), exit.ErrEvicted) {
+		return exitTerminated // tells the placer not to use this node again
+	}
 	return code
 }
 

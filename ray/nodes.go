@@ -45,6 +45,12 @@ func (c *Client) state(ctx context.Context) (s clusterState, err error) {
 	return s, err
 }
 
+// nodeDied reports whether Ray is known to have lost a node.
+func (c *Client) nodeDied(ctx context.Context, id string) bool {
+	nodes, _ := list[node](ctx, c, "nodes", "")
+	return slices.ContainsFunc(nodes, func(n node) bool { return n.ID == id && n.State == "DEAD" })
+}
+
 // list queries the state API which, unlike the dashboard's summaries, is not cached.
 func list[T any](ctx context.Context, c *Client, kind, filter string) ([]T, error) {
 	var reply struct {

@@ -19,6 +19,9 @@ import (
 const (
 	pollInterval     = 500 * time.Millisecond
 	reminderInterval = 30 * time.Second // between identical status lines
+	// drainTimeout is how long a restart avoids an evicted node, which Ray still lists as
+	// alive while its pod shuts down.
+	drainTimeout = 2 * time.Minute
 )
 
 // Placer is a [launcher.ClusterPlacer] that runs each agent as a Ray job pinned
@@ -36,9 +39,12 @@ type Placer struct {
 	CPUsPerRank int // reserved when GPUs are not; 0 means 1
 
 	attempts  int
-	previous  []string // the last attempt's jobs that may still be running
-	avoidHead bool     // the first attempt used only workers, so a restart waits for new ones
+	previous  []agentJob           // the last attempt's jobs that may still be running
+	avoidHead bool                 // the first attempt used only workers, so a restart waits for new ones
+	evicted   map[string]time.Time // by node ID
 }
+
+type agentJob struct{ id, nodeID string }
 
 // PlaceNodes waits for nodes until ctx ends, then submits the agents. The
 // placements outlive ctx. After an error, all submitted jobs were asked to stop.
@@ -51,20 +57,21 @@ func (p *Placer) PlaceNodes(ctx context.Context, r launcher.Request) ([]launcher
 		return nil, err
 	}
 	if p.attempts++; p.attempts == 1 {
+		p.evicted = map[string]time.Time{}
 		p.avoidHead = !slices.ContainsFunc(nodes, isHead)
 	}
 	placements, errs := make([]launcher.Placement, len(nodes)), make([]error, len(nodes))
 	var submits sync.WaitGroup
 	for i, n := range nodes {
 		spec := p.agentSpec(fmt.Sprintf("%s-a%d-n%d", p.ID, p.attempts, i), n, d, r.Environment(i))
-		p.previous = append(p.previous, spec.ID)
+		p.previous = append(p.previous, agentJob{spec.ID, n.ID})
 		r.Status(fmt.Sprintf("node %d: reserving %s on %s as Ray job %s", i, d.perNode(), n.IP, spec.ID))
 		submits.Go(func() {
 			if err := p.Client.Submit(ctx, spec); err != nil {
 				errs[i] = fmt.Errorf("submitting the agent of node %d (%s) to Ray: %w", i, n.IP, err)
 			}
 			// A request that failed may still have created the job.
-			placements[i] = watchJob(p.Client, spec.ID)
+			placements[i] = watchJob(p.Client, spec.ID, n.ID)
 		})
 	}
 	submits.Wait()
@@ -115,14 +122,21 @@ func (p *Placer) waitForNodes(ctx context.Context, r launcher.Request) ([]node, 
 // just as long.
 func (p *Placer) candidates(ctx context.Context) (clusterState, error) {
 	for ; len(p.previous) > 0; p.previous = p.previous[1:] {
-		switch job, err := p.Client.Job(ctx, p.previous[0]); {
+		switch job, err := p.Client.Job(ctx, p.previous[0].id); {
 		case err != nil && statusCode(err) != http.StatusNotFound:
-			return clusterState{}, fmt.Errorf("querying Ray job %s: %w", p.previous[0], err)
+			return clusterState{}, fmt.Errorf("querying Ray job %s: %w", p.previous[0].id, err)
 		case job.Status == Running:
-			return clusterState{}, fmt.Errorf("job %s of the last attempt has not yet ended in Ray", p.previous[0])
+			return clusterState{}, fmt.Errorf("job %s of the last attempt has not yet ended in Ray", p.previous[0].id)
+		case job.Status == Failed && job.ExitCode != nil && *job.ExitCode == exit.Terminated:
+			p.evicted[p.previous[0].nodeID] = time.Now()
 		}
 	}
 	state, err := p.Client.state(ctx)
+	for i, n := range state.nodes {
+		if time.Since(p.evicted[n.ID]) < drainTimeout {
+			state.nodes[i].State = "DRAINING"
+		}
+	}
 	if p.avoidHead {
 		state.nodes = slices.DeleteFunc(state.nodes, isHead)
 	}

@@ -140,11 +140,20 @@ func TestPlacerWaitsForLateNode(t *testing.T) {
 }
 
 func TestRestartWaitsForReplacementNode(t *testing.T) {
+	testReplacement(t, "DEAD", `{"status":"FAILED"}`)
+}
+
+func TestRestartAvoidsEvictedNode(t *testing.T) {
+	testReplacement(t, "ALIVE", `{"status":"FAILED","driver_exit_code":143}`)
+}
+
+// testReplacement ends the first attempt with the given states of node b and of the jobs.
+func testReplacement(t *testing.T, nodeState, job string) {
 	synctest.Test(t, func(t *testing.T) {
 		p, d, r := newPlacer(head, worker("a", 0), worker("b", 0))
 		d.job = `{"status":"RUNNING"}`
-		time.AfterFunc(time.Minute, func() { d.change(func() { d.nodes[2].State, d.job = "DEAD", `{"status":"FAILED"}` }) })
-		time.AfterFunc(2*time.Minute, func() { d.change(func() { d.nodes = append(d.nodes, worker("c", 0)) }) })
+		time.AfterFunc(time.Minute, func() { d.change(func() { d.nodes[2].State, d.job = nodeState, job }) })
+		time.AfterFunc(2*time.Minute, func() { d.change(func() { d.nodes = append(d.nodes, worker("c", 0), worker("d", 0)) }) })
 		for range 2 {
 			placements, err := p.PlaceNodes(t.Context(), r)
 			if err != nil {
@@ -155,8 +164,21 @@ func TestRestartWaitsForReplacementNode(t *testing.T) {
 				<-placement.Ended()
 			}
 		}
-		if got := d.submitted["run-a2-n1"].Resources; got["node:c"] == 0 {
-			t.Errorf("node 1 of the second attempt is pinned to %v, want node c", got)
+		if got := d.submitted["run-a2-n1"].Resources; got["node:c"]+got["node:d"] == 0 {
+			t.Errorf("node 1 of the second attempt is pinned to %v, want a new node", got)
+		}
+	})
+}
+
+func TestPendingJobEndsWithItsNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, d, _ := newPlacer(node{ID: "a", State: "DEAD"})
+		d.job = `{"status":"PENDING"}`
+		placement := watchJob(p.Client, "x", "a")
+		time.AfterFunc(time.Minute, placement.Kill)
+		<-placement.Ended()
+		if how, _ := placement.How(); !strings.HasSuffix(how, "lost its node") {
+			t.Error(how)
 		}
 	})
 }
@@ -180,7 +202,7 @@ func TestPlacementSurvivesOutageAndReportsEnd(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			p, d, _ := newPlacer()
-			placement := watchJob(p.Client, "x")
+			placement := watchJob(p.Client, "x", "a")
 			for i, job := range []string{`{"status":"PENDING"}`, `{"status":"RUNNING"}`, "", final} {
 				d.change(func() { d.job = job })
 				if time.Sleep(time.Minute); placement.Running() != (i > 0) {

@@ -44,8 +44,10 @@ type renderFlags struct {
 
 	VolumeClaim string `placeholder:"NAME" help:"ReadWriteMany PersistentVolumeClaim for the results. The cluster is then deleted when the job ends."`
 	MountPath   string `placeholder:"DIR" help:"Where the pods mount the claim (default: /fsx)."`
-	KeepCluster bool   `help:"Keep the cluster after the job even with --volume-claim."`
-	Queue       string `placeholder:"NAME" help:"Kueue LocalQueue. Needs --volume-claim."`
+	KeepCluster bool   `help:"Keep the cluster after the job even with --volume-claim or s3:// storage."`
+	Queue       string `placeholder:"NAME" help:"Kueue LocalQueue. Needs --volume-claim or s3:// storage."`
+
+	BackoffLimit *int32 `placeholder:"N" help:"Retries of a failed job on a new cluster (default: 2 with --package or --binary-path and durable storage)."`
 
 	WorkerCPU          string `name:"worker-cpu" placeholder:"N" help:"CPUs per worker pod (default: 10 per rank, at most 40)."`
 	WorkerMemory       string `placeholder:"SIZE" help:"Memory per worker pod (default: 40Gi per rank, at most 160Gi)."`

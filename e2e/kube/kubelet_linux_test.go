@@ -50,13 +50,14 @@ func startKubelet(t *testing.T, api *controlPlane, image testcluster.NodeOptions
 				if pod.Spec.NodeName == "" {
 					continue
 				}
-				if stop[pod.Name] == nil {
+				id := string(pod.UID) // a new head pod has the name of the old one
+				if stop[id] == nil {
 					ctx, cancel := context.WithCancel(t.Context())
-					stop[pod.Name] = cancel
+					stop[id] = cancel
 					workers.Go(func() { k.managePod(ctx, pod) })
 				}
 				if pod.DeletionTimestamp != nil {
-					stop[pod.Name]()
+					stop[id]()
 				}
 			}
 		}
@@ -113,7 +114,7 @@ func (k *kubelet) runPod(ctx context.Context, pod corev1.Pod) error {
 		return cmd
 	}
 	defer context.AfterFunc(ctx, func() {
-		if main.Lifecycle != nil && main.Lifecycle.PreStop != nil {
+		if k.t.Context().Err() == nil && main.Lifecycle != nil && main.Lifecycle.PreStop != nil {
 			grace := time.AfterFunc(time.Duration(*pod.Spec.TerminationGracePeriodSeconds)*time.Second, node.Kill)
 			defer grace.Stop()
 			command(main, main.Lifecycle.PreStop.Exec.Command).Run()
@@ -237,6 +238,22 @@ func (k *kubelet) processes(prefix string) []string {
 		}
 	}
 	return list
+}
+
+// find returns a pod that runs a gofsdp subcommand, and the process's ID there.
+func (k *kubelet) find(t *testing.T, subcommand string) (*testcluster.Node, int) {
+	t.Helper()
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for _, node := range k.sandboxes {
+		for _, p := range node.Processes() {
+			if len(p.Args) > 1 && p.Args[1] == subcommand {
+				return node, p.PID
+			}
+		}
+	}
+	t.Fatalf("no pod runs gofsdp %s", subcommand)
+	return nil, 0
 }
 
 // environment holds a container's variables.

@@ -40,8 +40,8 @@ func TestRayJob(t *testing.T) {
 		expect(t, out, `(rayjob.ray.io/\S+ created.*\n){2}`)
 	})
 	// The nodes hold one Ray cluster at a time.
-	if t.Run("InteractiveMode", s.interactiveMode) {
-		t.Run("PackageURL", s.packageURL)
+	if t.Run("InteractiveMode", s.interactiveMode) && t.Run("PackageURL", s.packageURL) {
+		t.Run("Recovery", s.recovery)
 	}
 }
 

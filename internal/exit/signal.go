@@ -21,6 +21,15 @@ func (s Signal) ExitCode() int { return 128 + int(s) }
 // Is makes a Signal match context.Canceled.
 func (Signal) Is(target error) bool { return target == context.Canceled }
 
+// ErrEvicted is the cause of a context that SIGUSR1 has canceled. That signal announces
+// that the machine is about to stop.
+var ErrEvicted error = evicted{Signal(syscall.SIGTERM)}
+
+type evicted struct{ Signal }
+
+func (evicted) Error() string   { return "evicted (SIGUSR1)" }
+func (e evicted) Unwrap() error { return e.Signal }
+
 var quitHook atomic.Pointer[func()]
 
 // OnQuit sets a function to run before SIGQUIT ends the process. It has an effect
@@ -31,18 +40,23 @@ func OnQuit(f func()) (remove func()) {
 }
 
 // HandleSignals returns a context that the first SIGINT or SIGTERM cancels; a second
-// one ends the process. It is for package main.
+// one ends the process. SIGUSR1 also cancels it, but never ends the process. It is for
+// package main.
 func HandleSignals() (ctx context.Context, stop func()) {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	interrupt, quit, done := make(chan os.Signal, 1), make(chan os.Signal, 1), make(chan struct{})
 	signal.Notify(interrupt, os.Interrupt, syscall.SIGTERM)
 	signal.Notify(quit, syscall.SIGQUIT)
+	evict := make(chan os.Signal, 1)
+	signal.Notify(evict, syscall.SIGUSR1)
 	go func() {
 		for {
 			select {
 			case s := <-interrupt:
 				signal.Stop(interrupt)
 				cancel(Signal(s.(syscall.Signal)))
+			case <-evict:
+				cancel(ErrEvicted)
 			case <-quit:
 				if f := quitHook.Load(); f != nil {
 					(*f)()
@@ -57,6 +71,7 @@ func HandleSignals() (ctx context.Context, stop func()) {
 	return ctx, func() {
 		signal.Stop(interrupt)
 		signal.Stop(quit)
+		signal.Stop(evict)
 		close(done)
 		cancel(nil)
 	}

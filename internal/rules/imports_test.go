@@ -57,7 +57,7 @@ var parts = map[string]part{
 	"cmd/gofsdp":     {[]string{"runner", "internal/submit", "internal/benchrun", "internal/planreport", "internal/complete", "internal/workload", "internal/hub", "gpucheck", "bench/report", "bench/scenario", "config", "deploy", "doctor", "launcher", "train", "cpu", "cuda", "nccl", "ray"}, "the simulator is for tests"},
 
 	"internal/submit":      {[]string{"runner", "ray", "internal/bundle"}, "it connects a run to Ray, and parses no flags"},
-	"internal/workload":    {[]string{"internal/autoplan", "deploy", "internal/backend", "internal/bundle"}, "it describes a configuration to deploy, offline"},
+	"internal/workload":    {[]string{"internal/autoplan", "deploy", "internal/snapshot", "internal/backend", "internal/bundle"}, "it describes a configuration to deploy, offline"},
 	"e2e/kube":             {nil, "it has only tests"},
 	"e2e/ray":              {nil, "it has only tests"},
 	"internal/bundle":      {nil, "it builds a zip archive, and knows neither Ray nor configurations"},

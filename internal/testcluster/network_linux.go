@@ -55,13 +55,34 @@ func New(t testing.TB) *Network {
 
 func (n *Network) hostsFile() string { return filepath.Join(n.dir, "hosts") }
 
-// AddHost adds a line to /etc/hosts of all present and future nodes.
+// AddHost adds a line to /etc/hosts of all present and future nodes. It replaces
+// earlier lines that end with the same name.
 func (n *Network) AddHost(ip string, names ...string) error {
+	if err := n.removeHost(names[len(names)-1]); err != nil {
+		return err
+	}
 	f, err := os.OpenFile(n.hostsFile(), os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o644)
 	if err != nil {
 		return err
 	}
 	_, err = fmt.Fprintln(f, ip, strings.Join(names, " "))
+	return errors.Join(err, f.Close())
+}
+
+// removeHost comments lines out in place, because nodes have the file mounted.
+func (n *Network) removeHost(name string) error {
+	f, err := os.OpenFile(n.hostsFile(), os.O_WRONLY|os.O_CREATE, 0o644)
+	if err != nil {
+		return err
+	}
+	content, err := os.ReadFile(f.Name())
+	offset := 0
+	for line := range strings.Lines(string(content)) {
+		if err == nil && strings.HasSuffix(line, " "+name+"\n") {
+			_, err = f.WriteAt([]byte("#"), int64(offset))
+		}
+		offset += len(line)
+	}
 	return errors.Join(err, f.Close())
 }
 

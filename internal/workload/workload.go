@@ -17,6 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/autoplan"
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/hardware"
+	"github.com/gofsdp/gofsdp/internal/snapshot"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -37,6 +38,10 @@ func Render(cfg *config.Config, b *config.Binding, o deploy.Options) (deploy.Man
 	w, err := forCluster(cfg, b)
 	if err != nil {
 		return deploy.Manifest{}, err
+	}
+	if name := o.RunName(w); name != w.RunName {
+		b.SetBy("deploy default", "run.name="+name)
+		w.RunName, w.Config = name, marshal(b)
 	}
 	return deploy.Render(w, o)
 }
@@ -98,6 +103,8 @@ func describe(cfg *config.Config, b *config.Binding) (deploy.Workload, error) {
 		StoragePath:   deploy.Options{}.StoragePath(cfg.Run.StoragePath),
 		MetricsListen: cfg.Run.Metrics.Listen,
 		RelativePaths: relativePaths(cfg),
+		RunName:       cfg.Run.Name,
+		Checkpoints:   cfg.Run.Checkpoint.Every != "off",
 	}
 	shape, known, err := modelShape(cfg.Model)
 	if !known {
@@ -112,6 +119,7 @@ func describe(cfg *config.Config, b *config.Binding) (deploy.Workload, error) {
 	if err != nil {
 		return w, err
 	}
+	w.CheckpointBytes = snapshot.BytesPerParameter * shape.NumParams()
 	w.GPUMemory, w.HostMemory = backend.RankMemory(s, plan, w.GPU)
 	return w, nil
 }
@@ -147,7 +155,9 @@ func relativePaths(cfg *config.Config) []string {
 	if _, builtin := model.Builtin(cfg.Model); !builtin && (isDir(cfg.Model) || strings.HasPrefix(cfg.Model, ".")) {
 		paths = append(paths, cfg.Model)
 	}
-	return slices.DeleteFunc(paths, func(p string) bool { return path.IsAbs(p) || p == data.GoSource || p == data.Stories })
+	return slices.DeleteFunc(paths, func(p string) bool {
+		return path.IsAbs(p) || strings.HasPrefix(p, "s3://") || p == data.GoSource || p == data.Stories
+	})
 }
 
 func isDir(name string) bool {

@@ -1,0 +1,75 @@
+package deploy
+
+import (
+	"strings"
+	"testing"
+)
+
+func checkpointingWorkload(o Options, storage string) Workload {
+	w := testWorkload(o)
+	w.StoragePath, w.Checkpoints, w.CheckpointBytes = o.StoragePath(storage), true, 90e9
+	w.RunName = o.RunName(w)
+	return w
+}
+
+func TestRenderRetriesOnlyResumableJobs(t *testing.T) {
+	for _, c := range []struct {
+		options Options
+		storage string
+		named   bool
+		retries int32
+	}{
+		{Options{Package: testPackage, VolumeClaim: "v"}, "runs", true, 2},
+		{Options{Package: testPackage, VolumeClaim: "v", BackoffLimit: new(int32(0))}, "runs", true, 0},
+		{Options{Package: testPackage, Queue: "q", BackoffLimit: new(int32(7))}, "s3://bucket/runs", true, 7},
+		{Options{Package: testPackage, RayCluster: "c"}, "s3://bucket/runs", true, 0},
+		{Options{Package: testPackage, VolumeClaim: "v"}, "/elsewhere", false, 0},
+		{Options{Package: testPackage}, "runs", false, 0},
+		{Options{VolumeClaim: "v"}, "runs", false, 0},
+	} {
+		w := checkpointingWorkload(c.options, c.storage)
+		m, job := mustRender(t, w, c.options)
+		retries, findings := valueOr(job.Spec.BackoffLimit, 0), Lint(m.YAML, LintOptions{Workload: &w}).Findings
+		if (w.RunName != "") != c.named || retries != c.retries || len(findings) > 0 {
+			t.Errorf("%+v: run.name %q, backoffLimit %d, findings %v", c, w.RunName, retries, findings)
+		}
+		if isS3(c.storage) && strings.Contains(m.Instructions, " cp ") {
+			t.Errorf("results on S3 are copied from the head:\n%s", m.Instructions)
+		}
+	}
+}
+
+func TestRunNameChangesWithJob(t *testing.T) {
+	w, o := Workload{Config: "a", Checkpoints: true, StoragePath: "s3://bucket"}, Options{Package: testPackage}
+	names := map[string]bool{o.RunName(w): true}
+	for _, field := range []*string{new(string), &w.Config, &o.Package, &o.Name, &w.RunName} {
+		*field += "x"
+		names[o.RunName(w)] = true
+	}
+	if len(names) != 5 || !names["x"] {
+		t.Errorf("got %v, want four derived names and the configured one", names)
+	}
+}
+
+func TestLintRecovery(t *testing.T) {
+	o := Options{Package: testPackage, VolumeClaim: "v", KeepCluster: true}
+	w := checkpointingWorkload(o, "runs")
+	m, _ := mustRender(t, w, o)
+	expect := func(want, manifest string, w Workload) {
+		if got := Lint([]byte(manifest), LintOptions{Workload: &w}).Text(""); !strings.Contains(got, want) {
+			t.Errorf("no %q in:\n%s", want, got)
+		}
+	}
+	expect("without backoffLimit", strings.ReplaceAll(string(m.YAML), "backoffLimit: 2", ""), w)
+	expect("no preStop hook", strings.ReplaceAll(string(m.YAML), "USR1", "TERM"), w)
+	for want, change := range map[string]func(*Workload){
+		"has no name":              func(w *Workload) { w.RunName = "" },
+		"deleted with the cluster": func(w *Workload) { w.StoragePath = "/tmp/ray/runs" },
+		"every is off":             func(w *Workload) { w.Checkpoints = false },
+		"grace period of 2232 s":   func(w *Workload) { w.CheckpointBytes *= 2 },
+	} {
+		changed := w
+		change(&changed)
+		expect(want, string(m.YAML), changed)
+	}
+}

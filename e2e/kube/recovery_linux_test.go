@@ -1,0 +1,107 @@
+package kube
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
+
+	"github.com/gofsdp/gofsdp/internal/snapshot"
+	"github.com/gofsdp/gofsdp/record"
+)
+
+// A fault removes the pod that runs a gofsdp subcommand.
+type fault struct {
+	process string
+	evict   bool // with its preStop hook and grace period, instead of SIGKILL
+	reason  string
+}
+
+// recovery removes pods from under one RayJob, which must end with the weights of an
+// undisturbed run. Faults of the head restart all of Ray, so they need FULL=1.
+func (s *suite) recovery(t *testing.T) {
+	faults := []fault{{"agent", true, "evicted"}, {"agent", false, "was lost|no heartbeat"}}
+	if os.Getenv("FULL") == "1" {
+		faults = append(faults, fault{"launch", true, "evicted"}, fault{"launch", false, "launcher was lost"})
+	}
+	settings := fmt.Sprint(smallRun, " --set train.steps=", 300*len(faults))
+	s.run(t, "gofsdp train run.yaml --set run.storage_path=/root --set run.name=undisturbed --set run.processes.deadline=5m"+settings+
+		"; mkdir -p /volumes/claims/shared; cp ~/www/job.zip /volumes/claims/shared")
+	instructions := s.apply(t, "recovery", "--volume-claim shared --package /fsx/job.zip --set run.checkpoint.every=25 --set run.failure.max_failures=2"+settings)
+	name := regexp.MustCompile(`runs/recovery-\w+`).FindString(instructions)
+	dir := record.At(filepath.Join(s.kubelet.dir, "claims", "shared", name))
+
+	for attempt, f := range faults {
+		s.awaitCheckpoint(t, dir, attempt)
+		s.inject(t, f)
+	}
+	s.awaitEnd(t, "recovery", rayv1.JobStatusSucceeded)
+	s.run(t, "cmp ~/undisturbed/model/model.safetensors /volumes/claims/shared/"+name+"/model/model.safetensors")
+
+	run, err := dir.ReadRun()
+	check(t, err)
+	if len(run.Attempts) != len(faults)+1 {
+		t.Fatalf("each fault should cost one attempt: %+v", run.Attempts)
+	}
+	log := s.run(t, "cat /volumes/claims/shared/"+name+"/logs/rank-0.log")
+	for i, f := range faults {
+		ended, _ := json.Marshal(run.Attempts[i])
+		expect(t, string(ended), f.reason)
+		step := run.Attempts[i+1].ResumedStep
+		t.Logf("%+v: resumed from step %d", f, step)
+		if step <= run.Attempts[i].ResumedStep {
+			t.Errorf("the checkpoints of attempt %d were not used", i)
+		}
+		if f.evict { // no step is lost
+			expect(t, log, fmt.Sprintf("stopped after step %d;", step))
+		}
+	}
+}
+
+// awaitCheckpoint returns as soon as an attempt has committed a checkpoint.
+func (s *suite) awaitCheckpoint(t *testing.T, dir *record.Dir, attempt int) {
+	t.Helper()
+	waitFor(t, fmt.Sprint("attempt ", attempt), func() bool {
+		if status := s.status(t, "recovery"); status.EndTime != nil {
+			t.Fatalf("the job ended: %s", status.Message)
+		}
+		run, err := dir.ReadRun()
+		return err == nil && len(run.Attempts) > attempt
+	})
+	run, err := dir.ReadRun()
+	check(t, err)
+	for start := time.Now(); time.Since(start) < timeout; time.Sleep(10 * time.Millisecond) {
+		if saved, _ := snapshot.List(dir.Path()); len(saved) > 0 && filepath.Base(saved[0]) > snapshot.Name(run.Attempts[attempt].ResumedStep) {
+			return
+		}
+	}
+	t.Fatalf("attempt %d saved no checkpoint", attempt)
+}
+
+// inject suspends a rank until the fault has taken effect, so that the run cannot finish first.
+func (s *suite) inject(t *testing.T, f fault) {
+	t.Helper()
+	worker, rank := s.kubelet.find(t, "rank")
+	check(t, worker.Signal(rank, syscall.SIGSTOP))
+	defer worker.Signal(rank, syscall.SIGCONT) // fails if the pod was killed
+	pod, _ := s.kubelet.find(t, f.process)
+	t.Logf("%s: removing pod %s: %+v", time.Now().Format(time.TimeOnly), pod.Name, f)
+	if !f.evict {
+		pod.Kill()
+	}
+	eviction := map[string]any{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": map[string]string{"name": pod.Name}}
+	check(t, s.api.call("POST", coreAPI+"/pods/"+pod.Name+"/eviction", eviction, nil))
+	if f.evict {
+		waitFor(t, "the preStop hook", func() bool {
+			return slices.ContainsFunc(s.kubelet.processes(pod.Name), func(command string) bool { return strings.Contains(command, "kill -USR1") })
+		})
+	}
+}
