@@ -28,7 +28,7 @@ func (e *Engine) Exclusive(param string) (first, n int) {
 
 // ReadState is ReadOwned for any State.
 func (e *Engine) ReadState(s State, param string, first int, dst []float32) error {
-	if err := e.read(e.owned(s, param, first, dst), dst); err != nil {
+	if err := e.read(e.owned(s, param, first, len(dst)), dst); err != nil {
 		return fmt.Errorf("fsdp: reading %s: %w", param, err)
 	}
 	return nil
@@ -36,8 +36,22 @@ func (e *Engine) ReadState(s State, param string, first int, dst []float32) erro
 
 // WriteState is WriteOwned for any State.
 func (e *Engine) WriteState(s State, param string, first int, src []float32) error {
-	if err := e.write(e.owned(s, param, first, src), src); err != nil {
+	if err := e.write(e.owned(s, param, first, len(src)), src); err != nil {
 		return fmt.Errorf("fsdp: writing %s: %w", param, err)
 	}
 	return nil
+}
+
+// HostState returns the Owned range of a parameter's state in place, or nil if the host
+// cannot address it. Use it only between steps.
+func (e *Engine) HostState(s State, param string) []float32 {
+	first, n := e.Owned(param)
+	if n == 0 {
+		return nil
+	}
+	t := e.owned(s, param, first, n)
+	if e.arenas[e.Plan.Buffers[t.Buf-1].In].Host == nil {
+		return nil
+	}
+	return e.at(t).F32()
 }

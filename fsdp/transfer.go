@@ -19,16 +19,16 @@ func (e *Engine) Owned(param string) (first, n int) {
 	return from - s.Off, to - from
 }
 
-// owned returns where len(x) elements of a parameter's state are, from
-// element first on. That others hold them is the caller's mistake.
-func (e *Engine) owned(state State, param string, first int, x []float32) device.Tensor {
+// owned returns count elements of a parameter's state, starting at element first. It
+// panics if they are outside Owned.
+func (e *Engine) owned(state State, param string, first, count int) device.Tensor {
 	p := e.Plan
-	if at, n := e.Owned(param); first < at || first+len(x) > at+n {
-		panic(fmt.Sprintf("fsdp: rank %d holds the elements %d to %d of %s, and is asked for %d to %d", p.Rank, at, at+n, param, first, first+len(x)))
+	if at, n := e.Owned(param); first < at || first+count > at+n {
+		panic(fmt.Sprintf("fsdp: rank %d holds the elements %d to %d of %s, and is asked for %d to %d", p.Rank, at, at+n, param, first, first+count))
 	}
 	s := p.slot(param)
 	own := p.held(p.Units[s.Unit].Len, p.rows.end)
-	return p.flat([...][]device.Buf{p.master, p.m, p.v}[state][s.Unit], device.F32, s.Off+first-own.from, len(x))
+	return p.flat([...][]device.Buf{p.master, p.m, p.v}[state][s.Unit], device.F32, s.Off+first-own.from, count)
 }
 
 // ReadOwned copies master weights of a parameter that this rank holds to dst, from

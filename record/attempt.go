@@ -25,6 +25,8 @@ type Attempt struct {
 
 	Auto *Auto `json:"auto,omitempty"`
 
+	CheckpointSeconds CheckpointTimes `json:"checkpoint_seconds,omitzero"`
+
 	ResumedFrom string `json:"resumed_from,omitempty"` // the checkpoint that it loaded
 	ResumedStep int    `json:"resumed_step,omitempty"`
 	LastStep    int    `json:"last_step,omitempty"` // the last one that it completed

@@ -82,6 +82,7 @@ func (c *coordinator) shrink() bool {
 func (c *coordinator) attempt() *record.Attempt { return &c.rec.Attempts[len(c.rec.Attempts)-1] }
 
 func (c *coordinator) runAttempt(ctx context.Context) (err error) {
+	start := time.Now()
 	if err := c.chooseCheckpoint(ctx); err != nil {
 		return exit.User(err)
 	}
@@ -94,6 +95,9 @@ func (c *coordinator) runAttempt(ctx context.Context) (err error) {
 			c.handle(0, event{}) // times the last phase
 		}
 	}()
+	if c.spec.Resume != nil {
+		c.attempt().CheckpointSeconds.Verify = time.Since(start).Seconds()
+	}
 	c.inputErrors, c.shards = map[int][]string{}, map[int][]*savedShard{}
 	if c.dir != nil {
 		if err := c.dir.archive(number - 1); err != nil {

@@ -138,6 +138,8 @@ func (c *coordinator) handle(rank int, e event) error {
 			nodes[n] = *e.Node
 		}
 		return c.writeRecord()
+	case e.LoadSeconds > 0:
+		c.attempt().CheckpointSeconds.Load = e.LoadSeconds
 	case e.Shard != nil:
 		c.collectShard(e.Shard)
 	case e.Exported:

@@ -40,7 +40,7 @@ func (r *rank) prepare(ctx context.Context) (err error) {
 		}
 	}()
 	r.setPlace()
-	work := train.Work{Model: r.cfg.Model, Data: r.cfg.Data, Train: r.cfg.Train}
+	work := train.Work{Model: r.cfg.Model, Data: r.cfg.Data, Train: r.cfg.Train, Resuming: r.spec.Resume != nil}
 	if work.Revision, err = r.pinRevision(ctx); err != nil {
 		return err
 	}

@@ -24,8 +24,8 @@ import (
 type saver struct {
 	*rank
 	console   *train.Console
-	async     bool      // the host has memory for the staging copy
-	staging   []float32 // allocated at the first asynchronous save
+	async     bool            // the host has memory for the staging copy
+	staging   *fsdp.StateCopy // allocated at the first asynchronous save
 	writing   sync.WaitGroup
 	lastStep  int
 	lastTime  time.Time
@@ -35,7 +35,8 @@ type saver struct {
 // savedShard reports a rank's part of a checkpoint. Files lists only its own.
 type savedShard struct {
 	snapshot.Manifest
-	Error string
+	Error          string
+	Elapsed, Pause time.Duration
 }
 
 // checkpointsFit decides whether the run saves checkpoints, given the free disk space.
@@ -115,64 +116,70 @@ func (s *saver) finish(sum train.Summary, interrupted bool) error {
 
 // save writes the rank's state. If async, training pauses only for a copy.
 func (s *saver) save(sum train.Summary, async bool) error {
+	start := time.Now()
 	s.watchdog.enter("checkpoint")
 	defer s.watchdog.enter("")
 	s.writing.Wait()
 	s.saved, s.outErr = true, cmp.Or(s.outErr, s.console.End())
 	s.printf("saving %s\n", s.location(snapshot.Name(sum.Steps)))
-	ranges, total := s.ranges()
-	if async {
-		if s.staging == nil {
-			s.staging = make([]float32, total)
-		}
-		rest := s.staging
-		for _, x := range ranges {
-			if err := s.read(x.Tensor, x.First, rest[:x.Len]); err != nil {
-				return err
-			}
-			rest = rest[x.Len:]
-		}
-		rest = s.staging
-		s.writing.Go(func() {
-			s.write(sum, ranges, func(_ string, _, n int) (block []float32, _ error) {
-				s.watchdog.tick()
-				block, rest = rest[:n], rest[n:]
-				return block, nil
-			})
-		})
-	} else {
-		block := make([]float32, snapshot.BlockLen)
-		s.write(sum, ranges, func(tensor string, first, n int) ([]float32, error) {
-			return block[:n], s.read(tensor, first, block[:n])
-		})
+	if async && s.staging == nil {
+		s.staging, _ = s.run.Engine.NewStateCopy() // without the memory, training waits for the write
 	}
-	err := s.place.Meet() // a slow disk must not count against the next collective
+	var err error
+	if async = async && s.staging != nil; async {
+		err = s.staging.Capture()
+	} else {
+		s.write(sum, s.run.Engine.ReadState, start, 0)
+	}
+	if err == nil {
+		err = s.place.Meet() // a slow disk must not count against the next collective
+	}
+	if pause := time.Since(start); async && err == nil {
+		s.writing.Go(func() { s.write(sum, s.staging.Read, start, pause) })
+	}
 	s.lastStep, s.lastTime = sum.Steps, time.Now()
 	return err
 }
 
-func (s *saver) ranges() (all []snapshot.Range, total int) {
+// close frees the staging memory. It does not wait for a write, which a failed run abandons.
+func (s *saver) close() error {
+	if s.staging == nil {
+		return nil
+	}
+	return s.staging.Close()
+}
+
+func (s *saver) ranges() (all []snapshot.Range) {
 	for _, state := range snapshot.States {
 		for _, p := range s.run.Plan.Model.Params() {
 			if first, n := s.run.Engine.Exclusive(p.Name); n > 0 {
-				all, total = append(all, snapshot.Range{Tensor: state + p.Name, First: first, Len: n}), total+n
+				all = append(all, snapshot.Range{Tensor: state + p.Name, First: first, Len: n})
 			}
 		}
 	}
-	return all, total
+	return all
 }
 
-func (s *saver) read(tensor string, first int, dst []float32) error {
-	s.watchdog.tick()
-	state, param, _ := strings.Cut(tensor, "/")
-	return s.run.Engine.ReadState(fsdp.State(slices.Index(snapshot.States[:], state+"/")), param, first, dst)
+// stateReader reads the engine's state, or a copy of it.
+type stateReader func(s fsdp.State, param string, first int, dst []float32) error
+
+func (s *saver) source(read stateReader) snapshot.Source {
+	block := make([]float32, snapshot.BlockLen)
+	return func(tensor string, first, n int) ([]float32, error) {
+		s.watchdog.tick()
+		state, param, _ := strings.Cut(tensor, "/")
+		return block[:n], read(fsdp.State(slices.Index(snapshot.States[:], state+"/")), param, first, block[:n])
+	}
 }
 
 // write stores the rank's files and reports them. A failure costs only this checkpoint.
-func (s *saver) write(sum train.Summary, ranges []snapshot.Range, src snapshot.Source) {
+// pause is 0 if training waits for the write.
+func (s *saver) write(sum train.Summary, read stateReader, start time.Time, pause time.Duration) {
+	ranges, src := s.ranges(), s.source(read)
 	shard := savedShard{Manifest: snapshot.Manifest{
 		Step: sum.Steps, Tokens: sum.Tokens, Seconds: sum.Seconds, Metrics: map[string]float64{"loss": sum.Loss}, DataFingerprint: s.run.Data.Fingerprint,
 	}}
+	shard.TaskBefore = s.run.TaskBefore()
 	if sum.Evaluated == sum.Steps && sum.HeldOut.Targets > 0 {
 		shard.Metrics["eval_loss"] = sum.HeldOut.Loss
 	}
@@ -192,7 +199,8 @@ func (s *saver) write(sum train.Summary, ranges []snapshot.Range, src snapshot.S
 			err = cmp.Or(err, store(name, func(w io.Writer) (snapshot.File, error) { return snapshot.WriteFile(w, name, content) }))
 		}
 	}
-	shard.Error = oneLine(err)
+	shard.Error, shard.Elapsed = oneLine(err), time.Since(start)
+	shard.Pause = cmp.Or(pause, shard.Elapsed)
 	s.session.send(event{Shard: &shard}) // fails only if the run has already ended
 }
 
@@ -210,7 +218,7 @@ func (c *coordinator) collectShard(shard *savedShard) {
 		return
 	}
 	delete(c.shards, shard.Step)
-	m := shard.Manifest
+	m, start := shard.Manifest, time.Now().Add(-shard.Elapsed)
 	m.Files, m.Settings = nil, trainingSettings(c.spec.Config)
 	m.Auto = c.rec.Auto
 	var err error
@@ -236,6 +244,8 @@ func (c *coordinator) collectShard(shard *savedShard) {
 		c.warnf("the checkpoint of step %d was not saved: %s", m.Step, oneLine(err))
 		return
 	}
+	times := &c.attempt().CheckpointSeconds
+	times.Save, times.Pause = time.Since(start).Seconds(), shard.Pause.Seconds()
 	keep := c.spec.Config.Run.Checkpoint
 	if err := snapshot.Prune(ctx, c.location(), keep.NumToKeep, keep.ScoreAttribute, keep.ScoreOrder == "max"); err != nil {
 		c.warnf("deleting old checkpoints: %s", oneLine(err))

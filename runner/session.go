@@ -52,6 +52,8 @@ type event struct {
 	Exported bool              `json:",omitempty"` // the model is in the run directory
 	Shard    *savedShard       `json:",omitempty"`
 	Errors   []string          `json:",omitempty"` // the rank's input errors
+
+	LoadSeconds float64 `json:",omitempty"` // spent loading a checkpoint
 }
 
 // evaluation carries floats as bits, because JSON has no NaN.

@@ -7,7 +7,8 @@ import (
 
 // Resume is the state from which a run continues.
 type Resume struct {
-	Summary Summary // of the completed steps
+	Summary    Summary // of the completed steps
+	TaskBefore []byte  // from Run.TaskBefore
 	// Read fills dst with a parameter's saved state, starting at element first.
 	Read func(s fsdp.State, param string, first int, dst []float32) error
 }
@@ -17,18 +18,31 @@ func (r *Run) restore(states ...fsdp.State) error {
 	buffer := make([]float32, pieceLen)
 	for _, s := range states {
 		for _, p := range r.Plan.Model.Params() {
-			first, n := r.Engine.Owned(p.Name)
-			for end := first + n; first < end; first += len(buffer) {
-				values := buffer[:min(len(buffer), end-first)]
-				if err := r.Resume.Read(s, p.Name, first, values); err != nil {
-					return err
-				}
-				if err := r.Engine.WriteState(s, p.Name, first, values); err != nil {
-					return err
-				}
-				r.tick()
+			if err := r.restoreTensor(s, p.Name, buffer); err != nil {
+				return err
 			}
 		}
+	}
+	return nil
+}
+
+// restoreTensor reads into the engine's memory, or through buffer if that is on a GPU.
+func (r *Run) restoreTensor(s fsdp.State, param string, buffer []float32) error {
+	first, n := r.Engine.Owned(param)
+	inPlace := r.Engine.HostState(s, param)
+	for at := 0; at < n; at += len(buffer) {
+		values := buffer[:min(len(buffer), n-at)]
+		if inPlace != nil {
+			values = inPlace[at : at+len(values)]
+		}
+		err := r.Resume.Read(s, param, first+at, values)
+		if err == nil && inPlace == nil {
+			err = r.Engine.WriteState(s, param, first+at, values)
+		}
+		if err != nil {
+			return err
+		}
+		r.tick()
 	}
 	return nil
 }

@@ -29,6 +29,8 @@ type Work struct {
 	// DataIndex, from data.Data.Index on this machine, opens the prepared token
 	// cache without reading the corpus again. It may be nil.
 	DataIndex []byte
+	// Resuming announces Run.Resume, so that the model's own weights are not reported as loaded.
+	Resuming bool
 }
 
 // Place is which of a run's ranks this process is. The zero value is the only
@@ -171,7 +173,9 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	if err := r.loadTask(ctx, log); err != nil {
 		return r, err
 	}
-	log("weights: %s", r.weightsOrigin())
+	if !w.Resuming {
+		log("weights: %s", r.weightsOrigin())
+	}
 	return r, nil
 }
 

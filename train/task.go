@@ -71,17 +71,30 @@ func (r *Run) loadTask(ctx context.Context, log func(string, ...any)) (err error
 
 // EvaluateTaskBefore measures the task accuracy of the initial weights, if the
 // settings ask for it. It is collective, and is called before Train. log
-// receives lines for the user; it may be nil.
+// receives lines for the user; it may be nil. A resumed run reports the saved result.
 func (r *Run) EvaluateTaskBefore(ctx context.Context, log func(string, ...any)) (err error) {
-	if r.task == nil || !r.Work.Train.Task.Before || r.Resume != nil { // a resumed model is already trained
+	if r.task == nil || !r.Work.Train.Task.Before {
 		return nil
 	}
 	log = orDiscard(log)
-	if r.taskBefore, err = r.task.Evaluate(ctx, r.Engine, log); err != nil {
+	if r.Resume != nil {
+		if r.taskBefore = r.task.DecodeOutcome(r.Resume.TaskBefore); r.taskBefore == nil {
+			log("task: the checkpoint has no accuracy before training for these examples")
+			return nil
+		}
+	} else if r.taskBefore, err = r.task.Evaluate(ctx, r.Engine, log); err != nil {
 		return err
 	}
 	log("task accuracy before training: %v", r.taskBefore)
 	return nil
+}
+
+// TaskBefore returns the result of EvaluateTaskBefore as JSON, or nil if there is none.
+func (r *Run) TaskBefore() []byte {
+	if r.taskBefore == nil {
+		return nil
+	}
+	return r.task.EncodeOutcome(r.taskBefore)
 }
 
 // EvaluateTask measures the task accuracy of the current weights and compares it

@@ -44,6 +44,8 @@ type Manifest struct {
 	Seconds float64   `json:"seconds"` // spent in those steps
 	// Metrics has "loss", and "eval_loss" if this step was evaluated.
 	Metrics map[string]float64 `json:"metrics"`
+	// TaskBefore is the task evaluation before step 1, if there was one.
+	TaskBefore json.RawMessage `json:"task_before,omitempty"`
 	// Settings are the config values that determine the result of training.
 	Settings        map[string]string `json:"settings"`
 	DataFingerprint string            `json:"data_fingerprint"`

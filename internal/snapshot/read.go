@@ -59,6 +59,13 @@ func (r *Reader) Read(tensor string, first int, dst []float32) error {
 			return fmt.Errorf("the checkpoint lacks element %d of %s", first, tensor)
 		}
 		at := first - ranges[i].First
+		if n := min(BlockLen, ranges[i].Len-at); at%BlockLen == 0 && n <= len(dst) { // a whole block needs no copy
+			if err := r.readBlock(ranges[i], at/BlockLen, dst[:n]); err != nil {
+				return err
+			}
+			first, dst = first+n, dst[n:]
+			continue
+		}
 		if err := r.load(ranges[i], at/BlockLen); err != nil {
 			return err
 		}
@@ -73,14 +80,22 @@ func (r *Reader) load(x located, block int) error {
 		return nil
 	}
 	r.cached, r.block = nil, r.block[:min(BlockLen, x.Len-block*BlockLen)]
-	offset := x.Offset + 4*int64(block)*BlockLen
-	if err := r.readAt(x.file, offset, asBytes(r.block)); err != nil {
-		return fmt.Errorf("reading %s: %w", x.file, err)
-	}
-	if checksum(asBytes(r.block)) != x.CRC[block] {
-		return fmt.Errorf("%s is corrupt: checksum mismatch in %s, in the block at byte %d", x.file, x.Tensor, offset)
+	if err := r.readBlock(x, block, r.block); err != nil {
+		return err
 	}
 	r.cached = &x.CRC[block]
+	return nil
+}
+
+// readBlock fills dst, which has the block's length, and verifies it.
+func (r *Reader) readBlock(x located, block int, dst []float32) error {
+	offset := x.Offset + 4*int64(block)*BlockLen
+	if err := r.readAt(x.file, offset, asBytes(dst)); err != nil {
+		return fmt.Errorf("reading %s: %w", x.file, err)
+	}
+	if checksum(asBytes(dst)) != x.CRC[block] {
+		return fmt.Errorf("%s is corrupt: checksum mismatch in %s, in the block at byte %d", x.file, x.Tensor, offset)
+	}
 	return nil
 }
 
