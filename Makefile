@@ -243,6 +243,10 @@ test-chat: need-go .venv/model/ready .venv/chat/ready ## Compare real models' ch
 bench-data: build .venv/model/ready ## Measure data preparation, and transformers on chats (network, Python, 6 GB)
 	.venv/model/bin/python bench/peers/prepare.py bin/gofsdp $(DATA_BENCH)
 
+.PHONY: bench-checkpoint
+bench-checkpoint: build .venv/peers/ready ## Measure checkpoints against torch.distributed.checkpoint and the disk (Python, 6 GB of disk, 4 GB of /dev/shm)
+	.venv/peers/bin/python bench/peers/checkpoint.py bin/gofsdp $(ARGS)
+
 .PHONY: fuzz
 fuzz: need-go need-cc ## Fuzz every target for FUZZTIME
 	tools/fuzz.sh $(FUZZTIME)

@@ -10,7 +10,7 @@ func (e *Engine) own(param string) (weights []float32, first int) {
 	if n == 0 {
 		return nil, 0
 	}
-	return e.at(e.owned(MasterWeights, param, first, make([]float32, n))).F32(), first
+	return e.at(e.owned(MasterWeights, param, first, n)).F32(), first
 }
 
 // param returns a parameter's master weights where one rank holds all of them.

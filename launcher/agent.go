@@ -89,6 +89,7 @@ func runAgent(told context.Context, command []string, of Node) (code int, err er
 			m, err := stream.Recv()
 			if err != nil {
 				lost <- err
+				close(lost) // shutdown also waits for it
 				return
 			}
 			a.launcher.beat()

@@ -40,9 +40,10 @@ type rank struct {
 	backend     *backend.Rank
 	place       train.Place
 	run         *train.Run
-	checkpoints bool    // the run saves them
-	saved       bool    // a checkpoint was loaded or begun
-	peakFLOPS   float64 // of all ranks; 0 if unknown
+	staging     *fsdp.StateCopy // allocated at the first asynchronous save
+	checkpoints bool            // the run saves them
+	saved       bool            // a checkpoint was loaded or begun
+	peakFLOPS   float64         // of all ranks; 0 if unknown
 }
 
 // runRank is the lifecycle of every rank. Canceling ctx requests a stop, which all
@@ -67,6 +68,9 @@ func runRank(ctx context.Context, s session, job *spec, out io.Writer) (err erro
 	}
 	defer func() { err = errors.Join(err, r.backend.Close()) }()
 	defer func() {
+		if r.staging != nil { // a failed run abandons its write
+			err = errors.Join(err, r.staging.Close())
+		}
 		if r.run != nil {
 			err = errors.Join(err, r.run.Close())
 		}

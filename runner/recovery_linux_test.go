@@ -7,6 +7,7 @@ import (
 	"math"
 	"os"
 	"path/filepath"
+	"reflect"
 	"regexp"
 	"strings"
 	"sync"
@@ -134,25 +135,26 @@ func TestFailedSaveKeepsOlderCheckpoint(t *testing.T) {
 	}
 }
 
-// TestReshardingFollowsOneRank moves one run through all strategies, two steps in each,
-// so that the second loss depends on the restored moments.
-func TestReshardingFollowsOneRank(t *testing.T) {
-	testtier.Long(t)
-	t.Parallel()
+func TestResumeKeepsTaskAccuracyBefore(t *testing.T) {
 	inputs := newInputs(t)
-	common := []string{"train.steps=16", "train.batch=24", "train.lr=0.01", "run.checkpoint.every=2", "run.checkpoint.num_to_keep=0"}
-	first := mustTrain(t, testConfig(t, inputs, common...))
-	want, _ := first.Record.Figures.Loss.Get()
-	from := first.Dir
-	for i, layout := range []string{"3 1x3 full_shard", "2 1x2 no_shard", "8 2x4 hybrid_shard", "4 2x2 shard_optimizer", "3 3x1 shard_grad_op", "4 2x2 hybrid_full_shard", "1 1x1 full_shard"} {
-		f := strings.Fields(layout)
-		cfg := testConfig(t, inputs, append(common, "scaling.num_workers="+f[0], "scaling.sharding.mesh="+f[1], "scaling.sharding.strategy="+f[2])...)
-		cfg.Run.Checkpoint.ResumeFrom = filepath.Join(from, snapshot.Name(2*i+2))
-		r := mustTrain(t, cfg)
-		if got, _ := r.Record.Figures.Loss.Get(); math.Abs(got-want) > 1e-4*want || r.Record.Attempts[0].ResumedStep != 2*i+2 {
-			t.Errorf("%s: loss %v, want %v", layout, got, want)
-		}
-		from = r.Dir
+	questions := filepath.Join(inputs, "task.jsonl")
+	rows := strings.Repeat(`{"prompt": "the", "completion": "a", "choices": ["a", "b"]}`+"\n"+`{"prompt": "the", "completion": "b", "choices": ["a", "b"]}`+"\n", 5)
+	writeFile(t, questions, rows)
+	want := mustTrain(t, testConfig(t, inputs, "train.task.path="+questions)).Record.Task
+	cfg := testConfig(t, inputs, "train.task.path="+questions)
+	interruptAt(t, cfg, 1)
+	interruptAt(t, cfg, 2)
+	var out bytes.Buffer
+	got, err := Train(t.Context(), cfg, Options{Stdout: &out})
+	must(t, err)
+	if want.Before.Correct != 5 || !reflect.DeepEqual(got.Record.Task, want) || strings.Contains(out.String(), "weights: ") {
+		t.Errorf("got %+v, want %+v and no origin of the base weights:\n%s", got.Record.Task, want, &out)
+	}
+
+	writeFile(t, questions, strings.ReplaceAll(rows, "the", "old"))
+	cfg.Run.Name, cfg.Run.Checkpoint.ResumeFrom = "other", got.Dir
+	if task := mustTrain(t, cfg).Record.Task; task.Before != nil {
+		t.Errorf("the result of other examples was used: %+v", task)
 	}
 }
 

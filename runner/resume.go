@@ -192,14 +192,14 @@ func (r *rank) resume() (done func()) {
 		return func() {}
 	}
 	r.printf("resuming from step %d with the weights and optimizer state of %s\n", r.spec.Resume.Step, r.spec.ResumeDir)
-	readAt, done := r.session.openCheckpoint(r.spec)
+	readAt, closeFiles := r.session.openCheckpoint(r.spec)
 	reader := snapshot.NewReader(r.spec.Resume, readAt)
 	r.run.Resume = &train.Resume{Summary: r.spec.summary(), TaskBefore: r.spec.Resume.TaskBefore, Read: func(s fsdp.State, param string, first int, dst []float32) error {
 		return reader.Read(snapshot.States[s]+param, first, dst)
 	}}
 	start := time.Now()
 	return func() {
-		done()
+		closeFiles()
 		r.send(event{LoadSeconds: time.Since(start).Seconds()}) // fails only if the run has already ended
 	}
 }

@@ -24,8 +24,7 @@ import (
 type saver struct {
 	*rank
 	console   *train.Console
-	async     bool            // the host has memory for the staging copy
-	staging   *fsdp.StateCopy // allocated at the first asynchronous save
+	async     bool // the host has memory for the staging copy
 	writing   sync.WaitGroup
 	lastStep  int
 	lastTime  time.Time
@@ -139,14 +138,6 @@ func (s *saver) save(sum train.Summary, async bool) error {
 	}
 	s.lastStep, s.lastTime = sum.Steps, time.Now()
 	return err
-}
-
-// close frees the staging memory. It does not wait for a write, which a failed run abandons.
-func (s *saver) close() error {
-	if s.staging == nil {
-		return nil
-	}
-	return s.staging.Close()
 }
 
 func (s *saver) ranges() (all []snapshot.Range) {

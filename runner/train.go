@@ -43,7 +43,6 @@ func (r *rank) train(ctx context.Context) (err error) {
 	}
 	before := r.readEFACounters()
 	saver := r.newSaver(console)
-	defer func() { err = errors.Join(err, saver.close()) }()
 	if r.checkpoints {
 		r.run.AfterStep = saver.afterStep
 	}

@@ -23,13 +23,13 @@ func TestRandomKillsResumeBitIdentical(t *testing.T) {
 	if os.Getenv("FULL") == "1" {
 		kills = 500
 	}
-	storage, mark := t.TempDir(), markOf(t)
+	storage, cache, mark := t.TempDir(), t.TempDir(), markOf(t)
 	start := func(name string, settings ...string) *session {
-		args := []string{"train", "run.yaml", "--ranks", "2"}
+		args := []string{"train", "run.yaml", "--ranks", "2", "--set", "scaling.threads=1"}
 		for _, s := range append(settings, "run.name="+name, "run.storage_path="+storage, "train.schedule=constant", "run.processes.deadline=1m") {
 			args = append(args, "--set", s)
 		}
-		return begin(t, []string{mark}, args...)
+		return begin(t, []string{mark, "XDG_CACHE_HOME=" + cache}, args...)
 	}
 	random := rand.New(rand.NewPCG(1, 0))
 	committed := 0
@@ -41,7 +41,7 @@ func TestRandomKillsResumeBitIdentical(t *testing.T) {
 		if committed == 0 || random.IntN(4) > 0 { // otherwise the kill hits the load
 			s.until("saving ")
 		}
-		time.Sleep(time.Duration(random.IntN(100)) * time.Millisecond)
+		time.Sleep(time.Duration(random.IntN(50_000)) * time.Microsecond)
 		pids := marked(t, mark)
 		if len(pids) != 4 {
 			t.Fatalf("processes %v\n%s", pids, &s.out)
@@ -73,5 +73,22 @@ func TestRandomKillsResumeBitIdentical(t *testing.T) {
 	}
 	if !bytes.Equal(weights[0], weights[1]) {
 		t.Error("the final weights differ")
+	}
+}
+
+// Deleting a RayJob sends both Ray's SIGTERM and the preStop hook's SIGUSR1.
+func TestEvictionSignalNeverKills(t *testing.T) {
+	t.Parallel()
+	for _, first := range []syscall.Signal{syscall.SIGTERM, syscall.SIGUSR1} {
+		s := begin(t, nil, "train", "run.yaml")
+		s.until("step ")
+		s.signal(first)
+		s.until("saving ")
+		s.signal(syscall.SIGUSR1)
+		status := s.end()
+		saved, _ := filepath.Glob(filepath.Join(s.dir, "runs", "mine", "checkpoint_*", snapshot.ManifestFile))
+		if status.ExitStatus() != 143 || len(saved) != 1 || s.err.Len() > 0 {
+			t.Errorf("%v: status %v, checkpoints %v\n%s%s", first, status, saved, &s.out, &s.err)
+		}
 	}
 }

@@ -1,0 +1,85 @@
+//go:build sim && cgo
+
+package runner
+
+import (
+	"encoding/binary"
+	"fmt"
+	"math"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/pairwise"
+)
+
+type testLayout struct {
+	ranks    int
+	strategy fsdp.Strategy
+	device   string
+}
+
+func (l testLayout) settings() []string {
+	mesh := fsdp.Mesh{Across: 1, Within: l.ranks}
+	if hybrid := strings.HasPrefix(string(l.strategy), "hybrid"); l.ranks == 8 || hybrid && l.ranks%2 == 0 {
+		mesh = fsdp.Mesh{Across: 2, Within: l.ranks / 2}
+	}
+	return []string{
+		fmt.Sprint("scaling.num_workers=", l.ranks), "scaling.device=" + l.device,
+		"scaling.sharding.mesh=" + mesh.String(), "scaling.sharding.strategy=" + string(l.strategy),
+	}
+}
+
+// reshardingCover returns pairs of layouts: the one that saves and the one that loads.
+func reshardingCover() []pairwise.Case[[2]testLayout] {
+	var factors []pairwise.Factor[[2]testLayout]
+	for i, side := range []string{"from", "to"} {
+		factors = append(factors,
+			pairwise.Of(side, func(c *[2]testLayout, v int) { c[i].ranks = v }, 1, 2, 3, 4, 8),
+			pairwise.Of("as", func(c *[2]testLayout, v fsdp.Strategy) { c[i].strategy = v },
+				fsdp.NoShard, fsdp.ShardOptimizer, fsdp.ShardGradOp, fsdp.FullShard, fsdp.HybridShard, fsdp.HybridFullShard),
+			pairwise.Of("on", func(c *[2]testLayout, v string) { c[i].device = v }, "cpu", "sim"))
+	}
+	return pairwise.Cover(factors, nil, 1)
+}
+
+// TestReshardingCover saves after step 1 and runs step 2 in another layout. A wrong weight,
+// moment or batch moves a weight by a good part of the learning rate; rounding does not.
+func TestReshardingCover(t *testing.T) {
+	const lr = 0.01
+	inputs := newInputs(t)
+	writeFile(t, filepath.Join(inputs, "model", "config.json"), `{"model_type": "qwen2", "vocab_size": 32, "hidden_size": 64, "intermediate_size": 32,
+	 "num_hidden_layers": 1, "num_attention_heads": 1, "num_key_value_heads": 1, "head_dim": 64, "max_position_embeddings": 64, "tie_word_embeddings": true}`)
+	run := func(t *testing.T, l testLayout, from string) Result {
+		cfg := testConfig(t, inputs, append(l.settings(), "data.path=random", "data.holdout=0", "data.sequence_length=4", "train.steps=2", "train.batch=24",
+			fmt.Sprint("train.micro_batch=", 24/l.ranks), fmt.Sprint("train.lr=", lr), "train.schedule=constant", "train.optimizer.eps=1e-5", "run.checkpoint.every=1")...)
+		cfg.Run.Checkpoint.ResumeFrom = from
+		return mustTrain(t, cfg)
+	}
+	want := exportedFloats(t, run(t, testLayout{1, fsdp.FullShard, "cpu"}, ""))
+	for _, c := range reshardingCover() {
+		t.Run(c.Name, func(t *testing.T) {
+			t.Parallel()
+			r := run(t, c.It[1], run(t, c.It[0], "").Dir)
+			got := exportedFloats(t, r)
+			if step := r.Record.Attempts[0].ResumedStep; step != 1 || len(got) != len(want) {
+				t.Fatalf("resumed from step %d and exported %d of %d weights", step, len(got), len(want))
+			}
+			for i := range want {
+				if !(math.Abs(float64(got[i]-want[i])) < lr/100) {
+					t.Fatalf("weight %d is %v, want %v", i, got[i], want[i])
+				}
+			}
+		})
+	}
+}
+
+func exportedFloats(t *testing.T, r Result) []float32 {
+	file := []byte(weightsOf(t, r))
+	tensors := file[8+binary.LittleEndian.Uint64(file):]
+	values := make([]float32, len(tensors)/4)
+	_, err := binary.Decode(tensors, binary.LittleEndian, values)
+	must(t, err)
+	return values
+}
