@@ -42,9 +42,11 @@ spec:
           nccl:
             require: efa
         run:
+          name: gofsdp-finetune-998cec5b
           storage_path: /fsx/runs
       GOFSDP_MANIFEST_DIGEST: sha256:1c4d65f61df11c6454d85b614cc7b0cc9f4faf2ea9536d073ab6612c43bcb8bb
       RAY_JOB_STOP_WAIT_TIME_S: "600"
+  backoffLimit: 2
   shutdownAfterJobFinishes: true
   ttlSecondsAfterFinished: 30
   rayClusterSpec:
@@ -72,9 +74,21 @@ spec:
                 preStop:
                   exec:
                     command:
-                      - /bin/sh
+                      - /bin/bash
                       - -c
-                      - ray stop
+                      - |
+                        # Let gofsdp save a checkpoint, and Ray record its exit, before Ray stops.
+                        cd /proc
+                        for pid in [0-9]*; do
+                          mapfile -d '' args <$pid/cmdline || continue
+                          [[ ${args[1]} =~ ^(agent|launch)$ ]] && grep -qs RAY_JOB_CONFIG $pid/environ &&
+                            kill -USR1 $pid && saving+=" $pid/environ"
+                        done
+                        if [[ $saving ]]; then
+                          while grep -qs RAY_JOB_CONFIG $saving; do sleep 1; done
+                          sleep 4
+                        fi
+                        ray stop
               resources:
                 limits:
                   cpu: "4"
@@ -87,6 +101,7 @@ spec:
                   mountPath: /tmp/ray
                 - name: storage
                   mountPath: /fsx
+          terminationGracePeriodSeconds: 600
           volumes:
             - name: ray-tmp
               emptyDir: {}
@@ -125,9 +140,21 @@ spec:
                   preStop:
                     exec:
                       command:
-                        - /bin/sh
+                        - /bin/bash
                         - -c
-                        - ray stop
+                        - |
+                          # Let gofsdp save a checkpoint, and Ray record its exit, before Ray stops.
+                          cd /proc
+                          for pid in [0-9]*; do
+                            mapfile -d '' args <$pid/cmdline || continue
+                            [[ ${args[1]} =~ ^(agent|launch)$ ]] && grep -qs RAY_JOB_CONFIG $pid/environ &&
+                              kill -USR1 $pid && saving+=" $pid/environ"
+                          done
+                          if [[ $saving ]]; then
+                            while grep -qs RAY_JOB_CONFIG $saving; do sleep 1; done
+                            sleep 4
+                          fi
+                          ray stop
                 resources:
                   limits:
                     cpu: "40"
@@ -146,6 +173,7 @@ spec:
                     mountPath: /fsx
                   - name: shm
                     mountPath: /dev/shm
+            terminationGracePeriodSeconds: 600
             volumes:
               - name: ray-tmp
                 emptyDir: {}

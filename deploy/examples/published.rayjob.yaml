@@ -53,9 +53,21 @@ spec:
                 preStop:
                   exec:
                     command:
-                      - /bin/sh
+                      - /bin/bash
                       - -c
-                      - ray stop
+                      - |
+                        # Let gofsdp save a checkpoint, and Ray record its exit, before Ray stops.
+                        cd /proc
+                        for pid in [0-9]*; do
+                          mapfile -d '' args <$pid/cmdline || continue
+                          [[ ${args[1]} =~ ^(agent|launch)$ ]] && grep -qs RAY_JOB_CONFIG $pid/environ &&
+                            kill -USR1 $pid && saving+=" $pid/environ"
+                        done
+                        if [[ $saving ]]; then
+                          while grep -qs RAY_JOB_CONFIG $saving; do sleep 1; done
+                          sleep 4
+                        fi
+                        ray stop
               resources:
                 limits:
                   cpu: "4"
@@ -66,6 +78,7 @@ spec:
               volumeMounts:
                 - name: ray-tmp
                   mountPath: /tmp/ray
+          terminationGracePeriodSeconds: 600
           volumes:
             - name: ray-tmp
               emptyDir: {}
@@ -99,9 +112,21 @@ spec:
                   preStop:
                     exec:
                       command:
-                        - /bin/sh
+                        - /bin/bash
                         - -c
-                        - ray stop
+                        - |
+                          # Let gofsdp save a checkpoint, and Ray record its exit, before Ray stops.
+                          cd /proc
+                          for pid in [0-9]*; do
+                            mapfile -d '' args <$pid/cmdline || continue
+                            [[ ${args[1]} =~ ^(agent|launch)$ ]] && grep -qs RAY_JOB_CONFIG $pid/environ &&
+                              kill -USR1 $pid && saving+=" $pid/environ"
+                          done
+                          if [[ $saving ]]; then
+                            while grep -qs RAY_JOB_CONFIG $saving; do sleep 1; done
+                            sleep 4
+                          fi
+                          ray stop
                 resources:
                   limits:
                     cpu: "40"
@@ -118,6 +143,7 @@ spec:
                     mountPath: /tmp/ray
                   - name: shm
                     mountPath: /dev/shm
+            terminationGracePeriodSeconds: 600
             volumes:
               - name: ray-tmp
                 emptyDir: {}

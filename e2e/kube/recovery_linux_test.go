@@ -79,7 +79,7 @@ func (s *suite) awaitCheckpoint(t *testing.T, dir *record.Dir, attempt int) {
 	run, err := dir.ReadRun()
 	check(t, err)
 	for start := time.Now(); time.Since(start) < timeout; time.Sleep(10 * time.Millisecond) {
-		if saved, _ := snapshot.List(dir.Path()); len(saved) > 0 && filepath.Base(saved[0]) > snapshot.Name(run.Attempts[attempt].ResumedStep) {
+		if saved, _ := snapshot.List(t.Context(), dir.Path()); len(saved) > 0 && filepath.Base(saved[0]) > snapshot.Name(run.Attempts[attempt].ResumedStep) {
 			return
 		}
 	}
