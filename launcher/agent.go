@@ -83,7 +83,7 @@ func runAgent(told context.Context, command []string, of Node) (code int, err er
 		sent <- err
 	}()
 	received := make(chan *pb.ToAgent)
-	lost := make(chan error, 1)
+	lost, finished := make(chan error, 1), make(chan struct{})
 	go func() {
 		for {
 			m, err := stream.Recv()
@@ -98,12 +98,12 @@ func runAgent(told context.Context, command []string, of Node) (code int, err er
 			}
 			select {
 			case received <- m:
-			case <-ctx.Done():
-				return
+			case <-finished: // drop it, and read on to the end of the stream
 			}
 		}
 	}()
 	err = a.run(told, received, lost)
+	close(finished)
 	a.closeScratch(err == nil)
 	if t.remote && a.aborted && err == nil { // this node's log has no other explanation
 		fmt.Fprintf(os.Stderr, "the run failed: %s\n", a.abortReason)

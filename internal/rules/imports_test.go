@@ -120,7 +120,7 @@ var libraries = map[string]library{
 	"github.com/NVIDIA/go-nvml":         {[]string{"cuda/nvml"}, "the management library is asked in one place"},
 	"golang.org/x/term":                 {[]string{"cmd/gofsdp"}, "only the command line knows terminals"},
 	"golang.org/x/text":                 {[]string{"data", "internal/rows"}, "only the tokenizer and the file readers convert text"},
-	"golang.org/x/sync":                 {[]string{"data", "internal/store", "internal/fetch", "internal/report"}, "it is for worker pools"},
+	"golang.org/x/sync":                 {[]string{"data", "internal/snapshot", "internal/store", "internal/fetch", "internal/report"}, "it is for worker pools"},
 	"github.com/aws":                    {[]string{"internal/store"}, "S3 is accessed in one place"},
 	"github.com/ardanlabs/jinja":        {[]string{"internal/jinja", "internal/chat"}, "templates are rendered in one place, under work limits"},
 	"github.com/bmatcuk/doublestar/v4":  {[]string{"data", "internal/fetch"}, "only data paths are globs"},

@@ -9,6 +9,8 @@ import (
 	"os"
 	"slices"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/store"
 	"github.com/gofsdp/gofsdp/model"
@@ -105,20 +107,33 @@ func Verify(ctx context.Context, dir string) (*Manifest, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := NewReader(m, InDir(ctx, dir))
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(verifyStreams)
 	for _, f := range m.Files {
-		if err := verifyHead(ctx, dir, f); err != nil {
-			return nil, err
-		}
-		for _, x := range f.Ranges {
-			for block := range x.CRC {
-				if err := cmp.Or(ctx.Err(), r.load(located{x, f.Name}, block)); err != nil {
-					return nil, fmt.Errorf("%s: %w", dir, err)
-				}
+		group.Go(func() error { return verifyFile(ctx, dir, f) })
+	}
+	if err := group.Wait(); err != nil {
+		return nil, err
+	}
+	return m, nil
+}
+
+// verifyStreams files are read at once: one stream does not saturate network storage.
+const verifyStreams = 8
+
+func verifyFile(ctx context.Context, dir string, f File) error {
+	if err := verifyHead(ctx, dir, f); err != nil || len(f.Ranges) == 0 {
+		return err
+	}
+	r := NewReader(&Manifest{}, InDir(ctx, dir))
+	for _, x := range f.Ranges {
+		for block := range x.CRC {
+			if err := cmp.Or(ctx.Err(), r.load(located{x, f.Name}, block)); err != nil {
+				return fmt.Errorf("%s: %w", dir, err)
 			}
 		}
 	}
-	return m, nil
+	return nil
 }
 
 // verifyHead checks a file's size and its bytes outside any range.
