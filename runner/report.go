@@ -2,8 +2,10 @@ package runner
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/gofsdp/gofsdp/internal/report"
+	"github.com/gofsdp/gofsdp/record"
 )
 
 // writeReport writes report.html from the concluded run's files, in which secrets are
@@ -21,5 +23,7 @@ func (c *coordinator) writeReport(ctx context.Context) {
 	}
 	if err != nil {
 		c.warnf("report.html was not written: %s", oneLine(err))
+	} else if r.State == record.Succeeded { // otherwise the cause stays the last line
+		fmt.Fprintf(c.options.Stdout, "report: %s\n", c.location("report.html"))
 	}
 }

@@ -184,7 +184,7 @@ func (r *run) efficiencyClaim() Claim {
 	mfu := rate * r.mfuScale()
 	if mfu == 0 {
 		return notTested.because("The median step ran at %.0f tokens/s, but MFU was not recorded.", rate).
-			next("MFU needs a run that ends in an orderly way, and a build with cgo.")
+			next("Let the run finish: MFU is recorded at its end, by builds with cgo.")
 	}
 	speed := fmt.Sprintf("The median step ran at %.0f tokens/s, or %s MFU of the measured peak (threshold: %.0f%%).", rate, percent(mfu), 100*minMFU)
 	attempt := r.trainingAttempt()
@@ -220,6 +220,8 @@ func (r *run) learningClaim() Claim {
 		return notShown.because("Training diverged.").next("Lower train.lr or raise train.warmup.")
 	case r.damaged(metricsFile):
 		return unreadable(metricsFile)
+	case r.steps() == 0:
+		return notTested.because("No step was completed.").next(finishRun)
 	case counted && heldOut == 0:
 		return notTested.because("The run had no held-out data.").next("Set data.holdout or data.validation.")
 	}
@@ -247,7 +249,7 @@ func (r *run) learningClaim() Claim {
 	}
 	switch {
 	case evidence == nil:
-		return notTested.because("The run has no two evaluations of the same held-out data to compare.").
+		return notTested.because("The run did not evaluate the same held-out data twice.").
 			next("Set train.eval_every, and train.eval_packs: 0.")
 	case !passed:
 		return notShown.because("%s", strings.Join(evidence, " ")).next("Train longer if held-out loss is falling; otherwise tune train.lr or add data.")
@@ -261,7 +263,7 @@ func (r *run) recoveryClaim() Claim {
 		next("Set run.checkpoint.every and run.failure.max_failures, then kill a rank during a run.")
 	for i, a := range r.Attempts {
 		reached := a.LastStep
-		if i == len(r.Attempts)-1 && a.Outcome.State == record.Succeeded {
+		if a.Phases == nil && a.Outcome.State == record.Succeeded { // older records have no LastStep
 			reached = r.steps()
 		}
 		switch {

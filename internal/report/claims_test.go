@@ -30,7 +30,7 @@ func TestClaims(t *testing.T) {
 		{"deployment", notShown, "got 2 ranks on 1 node", func(f *fixture) { f.attempt.Nodes = f.attempt.Nodes[:1] }},
 		{"deployment", notShown, "(device cpu)", func(f *fixture) { f.Device = record.Known("cpu") }},
 		{"deployment", notShown, "different images", func(f *fixture) { f.software[1].Image.Digest = record.Known("sha256:i2") }},
-		{"deployment", notShown, "no step", func(f *fixture) { f.steps = 0 }},
+		{"deployment", notShown, "no step", func(f *fixture) { f.steps, f.Attempts[0].LastStep = 0, 0 }},
 		{"deployment", shown, "simulated GPUs", simulate},
 
 		{"transport", notTested, "simulated", simulate},
@@ -52,6 +52,7 @@ func TestClaims(t *testing.T) {
 
 		{"learning", notTested, "random", func(f *fixture) { f.InfrastructureOnly = true }},
 		{"learning", notTested, "no held-out data", func(f *fixture) { f.Data.HeldOutTokens = record.Known[int64](0) }},
+		{"learning", notTested, "No step", func(f *fixture) { f.steps, f.Attempts[0].LastStep = 0, 0 }},
 		// Neither a subset against the full set, nor pretrained weights against the baseline.
 		{"learning", notTested, "same held-out data", func(f *fixture) { f.evals[10] = "3.0," }},
 		{"learning", shown, "subset went from 3.0000 at step 10 to 2.5000 at step 20", func(f *fixture) { f.evals[10], f.evals[20] = "3.0,", "2.5," }},

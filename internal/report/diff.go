@@ -84,7 +84,7 @@ func (d *Diff) compareInputs(a, b *run) {
 	for _, key := range union.keys() {
 		c := InputChange{key.group, key.name, a.lookup(inputsA, key, defaults), b.lookup(inputsB, key, defaults)}
 		switch {
-		case c.A.Reason() != "" || c.B.Reason() != "" || c.A == c.B && orZero(c.A) == "REDACTED":
+		case c.A.Reason() != "" || c.B.Reason() != "" || c.A == c.B && strings.Contains(orZero(c.A), "REDACTED"):
 			d.Unknown = append(d.Unknown, c)
 		case c.A != c.B:
 			d.Inputs = append(d.Inputs, c)
@@ -154,9 +154,9 @@ func (d *Diff) print(p *printer) {
 		if a == b {
 			a, b = orZero(c.A), orZero(c.B)
 		}
-		rows = append(rows, []string{c.Group, c.Name, a, b})
+		rows = append(rows, []string{c.Group, c.Name, a + " → " + b}) // one long value must not pad all rows
 	}
-	if p.table([]string{"Group", "Changed input", "A", "B"}, rows); rows == nil {
+	if p.table([]string{"Group", "Changed input", "A → B"}, rows); rows == nil {
 		p.heading("No recorded input changed")
 	}
 	rows = nil
@@ -176,7 +176,7 @@ func (d *Diff) print(p *printer) {
 		}
 	}
 	if len(d.Unknown) > 0 {
-		p.heading("Not compared, because unknown in A or B")
+		p.heading("Not compared, because unknown or redacted in A or B")
 	}
 	unknown := map[string][]string{}
 	for _, c := range d.Unknown {

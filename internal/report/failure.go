@@ -31,10 +31,7 @@ func (r *run) failure() *Failure {
 	if r.Outcome.State != record.Failed {
 		return nil
 	}
-	f := &Failure{ExitCode: orZero(r.Outcome.ExitCode), Reason: r.Outcome.Reason}
-	if phases := r.lastAttempt().Phases; len(phases) > 0 {
-		f.Phase = phases[len(phases)-1].Name
-	}
+	f := &Failure{ExitCode: orZero(r.Outcome.ExitCode), Phase: lastPhase(r.lastAttempt()), Reason: r.Outcome.Reason}
 	switch {
 	case f.ExitCode == exit.Failure && modellingError.MatchString(f.Reason):
 		f.Class, f.Next = "modelling", "Change the hyperparameters or the data; a retry would fail again."

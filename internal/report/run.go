@@ -55,6 +55,10 @@ func readRun(fsys fs.FS, name string) (*run, error) {
 	case r.recordedSteps() > 0 || !errors.Is(err, fs.ErrNotExist): // a run that never trained has no metrics
 		r.addProblem(metricsFile, err)
 	}
+	// During training the record lags behind the metrics, which the attempt has rewound.
+	if a := r.lastAttempt(); r.state() == record.Running && lastPhase(a) == "train" {
+		r.Attempts[len(r.Attempts)-1].LastStep = max(a.LastStep, r.loss.last().step)
+	}
 	text, err := fs.ReadFile(fsys, configFile)
 	if err == nil {
 		r.config, err = parseConfig(text)
@@ -187,6 +191,13 @@ func (r *run) lastAttempt() record.Attempt {
 	return r.Attempts[len(r.Attempts)-1]
 }
 
+func lastPhase(a record.Attempt) string {
+	if len(a.Phases) == 0 {
+		return ""
+	}
+	return a.Phases[len(a.Phases)-1].Name
+}
+
 // trainingAttempt returns the last attempt that completed a step, or else the last one.
 func (r *run) trainingAttempt() record.Attempt {
 	last := r.lastAttempt()
@@ -198,16 +209,19 @@ func (r *run) trainingAttempt() record.Attempt {
 	return last
 }
 
-// recordedSteps is the final step according to run.json, or 0 if the run has not ended.
+// recordedSteps is the last step that progress.csv must have, or 0 if that is unknown.
 func (r *run) recordedSteps() int {
 	if r.Outcome.State == record.Running {
 		return 0
 	}
-	return max(int(orZero(r.Figures.Steps)), r.lastAttempt().LastStep)
+	if a := r.lastAttempt(); a.Phases != nil { // the figures may be those of an earlier attempt
+		return a.LastStep
+	}
+	return int(orZero(r.Figures.Steps))
 }
 
 func (r *run) steps() int {
-	return max(r.recordedSteps(), r.lastAttempt().LastStep, r.loss.last().step)
+	return max(r.recordedSteps(), r.trainingAttempt().LastStep, r.loss.last().step)
 }
 
 func (r *run) state() record.State {

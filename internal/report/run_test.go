@@ -12,6 +12,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/store"
 	"github.com/gofsdp/gofsdp/internal/store/s3test"
+	"github.com/gofsdp/gofsdp/record"
 )
 
 // The binary of commit c0d9031 wrote this run; its run.json has the command.
@@ -28,7 +29,7 @@ func TestReleasedRun(t *testing.T) {
 		t.Errorf("got %q with problems %v, want %q", got, r.Problems, want)
 	}
 	wantText(t, printed(t, r, "markdown"), "2 ranks on 1 node", "7.6302 at step 4 to 6.8035 at step 8", "| tokens/s | 464 (427 to 493) |", "83.1 MiB")
-	wantText(t, printed(t, Compare(r, reportWith(t)), "markdown"), "| config | train.batch | 2 | 8 |", "**code:** binary digest")
+	wantText(t, printed(t, Compare(r, reportWith(t)), "markdown"), "| config | train.batch | 2 → 8 |", "**code:** binary digest")
 	list, err := List(t.Context(), "testdata")
 	must(t, err)
 	wantText(t, printed(t, list, "markdown"), "| released |", "| succeeded | 12 | tiny |")
@@ -86,8 +87,16 @@ func TestKilledLauncher(t *testing.T) {
 	f := newFixture()
 	f.Outcome.State, f.Attempts = "running", nil
 	files := f.files(t)
-	files["attempts.json"] = &fstest.MapFile{Data: []byte(`{"format": 1, "attempts": [{"ranks": 6, "nodes": [{}]}]}`)}
-	wantText(t, printed(t, reportOf(t, files), "text"), "40 steps, 6 ranks on 1 node", "its launcher was killed")
+	files["attempts.json"] = &fstest.MapFile{Data: []byte(`{"format": 1, "attempts": [{"ranks": 6, "nodes": [{}],
+		"resumed_step": 10, "phases": [{"name": "train"}]}]}`)}
+	wantText(t, printed(t, reportOf(t, files), "text"), "40 steps, 6 ranks on 1 node", "its launcher was killed", "trained on to step 40")
+}
+
+func TestStaleFiguresAreNotDamage(t *testing.T) {
+	r := reportWith(t, func(f *fixture) { f.Figures.Steps = record.Known[int64](50) })
+	if r.Steps != 40 || r.Problems != nil {
+		t.Errorf("got %d steps and problems %v, want 40 and none", r.Steps, r.Problems)
+	}
 }
 
 func FuzzReport(f *testing.F) {
