@@ -156,6 +156,7 @@ func TestCreateRunDirKeepsAnotherRun(t *testing.T) {
 
 func TestForwardedVariablesAreDefaultsWithoutCredentials(t *testing.T) {
 	t.Setenv("HF_TOKEN", "secret")
+	t.Setenv("AWS_SECRET_ACCESS_KEY", "secret")
 	t.Setenv("NCCL_ALGO", "Ring")
 	t.Setenv("NCCL_SOCKET_IFNAME", "head0")
 	job, err := json.Marshal(spec{YAML: "data: {path: [x]}\nscaling: {device: cuda}", Defaults: forwardedEnvironment()})

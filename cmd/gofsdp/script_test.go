@@ -72,6 +72,7 @@ func runScripts(t *testing.T, dir string) {
 			env.Setenv("XDG_CACHE_HOME", filepath.Join(env.WorkDir, ".cache"))
 			env.Setenv("HF_HOME", filepath.Join(env.WorkDir, "hf"))
 			env.Setenv("HF_HUB_OFFLINE", "1")
+			env.Setenv("AWS_EC2_METADATA_DISABLED", "true")
 			files, err := listing(env.WorkDir)
 			env.Values["files"] = &files
 			return err
@@ -88,7 +89,7 @@ func runScripts(t *testing.T, dir string) {
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
 			"exits": exits, "unchanged": unchanged, "corpus": corpus, "bytes": writeBytes,
 			"same-settings": sameSettings, "json": jsonValue, "held-out": heldOut,
-			"model": completeModel, "hub": serveHub,
+			"model": completeModel, "hub": serveHub, "s3": s3Command,
 		},
 	})
 }

@@ -86,6 +86,9 @@ func get(ctx context.Context, uri string, in s3.GetObjectInput, read func(*s3.Ge
 	if err != nil {
 		return err
 	}
+	if *at.key == "" {
+		return notExist(uri)
+	}
 	in.Bucket, in.Key = at.bucket, at.key
 	for range 3 {
 		var out *s3.GetObjectOutput

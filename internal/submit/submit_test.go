@@ -98,6 +98,8 @@ func TestSubmitRejectsBadRequestOffline(t *testing.T) {
 	for want, change := range map[string]func(*Request){
 		"not a valid job ID":                   func(r *Request) { r.ID = "../x" },
 		"expected NAME=VALUE":                  func(r *Request) { r.Env = []string{"NCCL_DEBUG"} },
+		"--env AWS_ACCESS_KEY_ID: Ray":         func(r *Request) { r.Env = []string{"AWS_ACCESS_KEY_ID=x"} },
+		"--env AWS_SECRET_ACCESS_KEY: Ray":     func(r *Request) { r.Env = []string{"AWS_SECRET_ACCESS_KEY=x"} },
 		"--env HF_TOKEN: Ray shows":            func(r *Request) { r.Env = []string{"HF_TOKEN=x"} },
 		"data.path: *.go is not in the upload": func(r *Request) { r.Config.Data.Path = []string{"*.go"} },
 		"model: ../exit is not in the upload":  func(r *Request) { r.Config.Model, r.Files.WorkingDir = "../exit", "." },
