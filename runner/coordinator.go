@@ -128,6 +128,9 @@ func (c *coordinator) handle(rank int, e event) error {
 	if e.Record != nil {
 		c.adopt(*e.Record)
 	}
+	if e.Exported { // before anything writes run.json
+		c.s3.queueExport(c.rec.ExportedStep)
+	}
 	c.track(e)
 	switch {
 	case e.Errors != nil:
@@ -143,7 +146,6 @@ func (c *coordinator) handle(rank int, e event) error {
 	case e.Shard != nil:
 		c.collectShard(e.Shard)
 	case e.Exported:
-		c.s3.queueExport(c.rec.ExportedStep)
 		c.dir.removeExportsUpTo(c.rec.ExportedStep)
 		_ = c.writeRecord() // finish writes it again, with the reserved space
 	case e.Started:

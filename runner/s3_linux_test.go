@@ -307,7 +307,7 @@ func (f *s3Fixture) testKilledLauncher(t *testing.T) {
 }
 
 func (f *s3Fixture) testStaleLauncher(t *testing.T) {
-	for _, part := range []string{"000004/rank", "000004/manifest", "progress.csv"} {
+	for _, part := range []string{"000004/rank", "000004/manifest", "progress.csv", "model.safetensors"} {
 		f.setName(filepath.Base(part))
 		resume := f.signalLauncher(t, part, syscall.SIGSTOP)
 		f.finish(t, Options{})

@@ -125,13 +125,16 @@ func (s *s3Run) createRecord(ctx context.Context) error {
 // uploadExport replaces the model on S3. As in a directory, the export of a later step is
 // kept as model.step_N until one supersedes it.
 func (s *s3Run) uploadExport(ctx context.Context) error {
+	earlier, err := store.List(ctx, s.export.URI) // before the renewal, so it cannot be a successor's
+	if err != nil {
+		return err
+	}
 	if err := s.lease.Renew(ctx); err != nil {
 		return err
 	}
-	var err error
 	if s.storedStep > s.exportStep {
 		err = store.MoveDir(ctx, s.export.URI, store.Join(s.uri, fmt.Sprint(earlierExport, s.storedStep)), hfcache.ConfigFile)
-	} else {
+	} else if len(earlier) > 0 {
 		err = store.DeleteDir(ctx, s.export.URI, hfcache.ConfigFile)
 	}
 	if err != nil {

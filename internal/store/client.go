@@ -30,9 +30,6 @@ const (
 )
 
 // shared is the process's client, which caches credentials and connections.
-//
-// The client is never stored in an interface, or in a type that is: the linker would then
-// keep all of its operations, several megabytes of code.
 var shared struct {
 	sync.Mutex
 	environment []string // the AWS_ variables that configured client

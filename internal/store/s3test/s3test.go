@@ -103,7 +103,7 @@ func startWeed(t testing.TB, weed, dir string) (address string) {
 		{"name": "reader", "credentials": [{"accessKey": %[2]q, "secretKey": %[3]q}], "actions": ["Read", "List"]}]}`, AccessKey, ReadOnlyKey, SecretKey)
 	check(t, os.WriteFile(filepath.Join(dir, "users.json"), users, 0o600))
 	cmd := exec.Command(weed, "-logtostderr", "server", "-dir=.", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.telemetry=false",
-		"-master.volumeSizeLimitMB=256", "-volume.max=32", "-volume.minFreeSpace=0", "-filer.localSocket=filer.sock",
+		"-master.volumeSizeLimitMB=1024", "-volume.max=32", "-volume.minFreeSpace=0", "-filer.localSocket=filer.sock",
 		"-s3", "-s3.config=users.json", "-s3.ip.bind=127.0.0.1", "-s3.port.iceberg=0", "-s3.localSocket=s3.sock")
 	var reserved []net.Listener
 	for _, service := range []string{"master", "volume", "filer", "s3"} {
@@ -111,7 +111,9 @@ func startWeed(t testing.TB, weed, dir string) (address string) {
 			l, err := net.Listen("tcp", "127.0.0.1:0")
 			check(t, err)
 			reserved, address = append(reserved, l), l.Addr().String()
-			cmd.Args = append(cmd.Args, fmt.Sprintf("-%s.%s=%d", service, flag, l.Addr().(*net.TCPAddr).Port))
+			port := l.Addr().(*net.TCPAddr).Port
+			cmd.Args = append(cmd.Args, fmt.Sprintf("-%s.%s=%d", service, flag, port))
+			t.Cleanup(func() { os.Remove(fmt.Sprintf("/tmp/seaweedfs-%s-grpc-%d.sock", service, port)) }) // it ignores TMPDIR
 		}
 	}
 	for _, l := range reserved {
@@ -121,6 +123,7 @@ func startWeed(t testing.TB, weed, dir string) (address string) {
 	check(t, err)
 	defer output.Close()
 	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = dir, []string{"HOME=" + dir, "TMPDIR=" + dir}, output, output
+	cmd.Env = append(cmd.Env, "WEED_MASTER_VOLUME_GROWTH_COPY_1=1") // adding more volumes stalls writes for 15 seconds
 	check(t, cmd.Start())
 	t.Cleanup(func() {
 		cmd.Process.Kill()
