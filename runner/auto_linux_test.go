@@ -6,7 +6,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/testtier"
 	"github.com/gofsdp/gofsdp/record"
 )

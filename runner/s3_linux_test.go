@@ -93,6 +93,9 @@ func (f *s3Fixture) finish(t *testing.T, o Options) string {
 			t.Errorf("%s contains credentials", name)
 		}
 	})
+	if strings.Contains(readFile(t, got.Dir, "report.html"), "gofsdp-run-") {
+		t.Error("report.html names the working directory")
+	}
 	return out.String()
 }
 
@@ -170,7 +173,7 @@ func (f *s3Fixture) testRejectedRun(t *testing.T) {
 
 func (f *s3Fixture) testDamage(t *testing.T) {
 	ctx, shard := t.Context(), snapshot.ShardName(0)
-	flip := func(b []byte) []byte { b[len(b)/2] ^= 1; return b }
+	flip := func(b []byte) []byte { b[len(b)/4] ^= 1; return b } // in a shard, this is a weight
 	for i, c := range []struct {
 		file   string
 		change func([]byte) []byte // nil deletes the file
@@ -182,6 +185,10 @@ func (f *s3Fixture) testDamage(t *testing.T) {
 		if must(t, store.Delete(ctx, store.Join(dir, c.file))); c.change != nil {
 			must(t, store.WriteFile(ctx, store.Join(dir, c.file), c.change(content)))
 		}
+		if snapshot.Export(ctx, dir, f.uri+"/candidate", 0) == nil {
+			t.Errorf("case %d: a damaged checkpoint was exported", i)
+		}
+		f.wantAbsent(t, "candidate/")
 		wantMatch(t, f.finish(t, Options{}), c.file+".*resuming from step 2 ")
 		_, err = snapshot.Verify(ctx, dir) // saved again
 		must(t, err)
