@@ -3,7 +3,6 @@ package record
 // CheckpointTimes are the seconds that an attempt spent on checkpoints.
 type CheckpointTimes struct {
 	Verify float64 `json:"verify,omitempty"` // checking the resumed checkpoint, in the launcher
-	Load   float64 `json:"load,omitempty"`   // allocating the ranks' memory and reading it
 	Save   float64 `json:"save,omitempty"`   // from the start of the last save to its commit
 	Pause  float64 `json:"pause,omitempty"`  // the part of Save in which training waited
 }

@@ -141,8 +141,6 @@ func (c *coordinator) handle(rank int, e event) error {
 			nodes[n] = *e.Node
 		}
 		return c.writeRecord()
-	case e.LoadSeconds > 0:
-		c.attempt().CheckpointSeconds.Load = e.LoadSeconds
 	case e.Shard != nil:
 		c.collectShard(e.Shard)
 	case e.Exported:

@@ -11,7 +11,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/fsdp"
@@ -192,14 +191,10 @@ func (r *rank) resume() (done func()) {
 		return func() {}
 	}
 	r.printf("resuming from step %d with the weights and optimizer state of %s\n", r.spec.Resume.Step, r.spec.ResumeDir)
-	readAt, closeFiles := r.session.openCheckpoint(r.spec)
+	readAt, done := r.session.openCheckpoint(r.spec)
 	reader := snapshot.NewReader(r.spec.Resume, readAt)
 	r.run.Resume = &train.Resume{Summary: r.spec.summary(), TaskBefore: r.spec.Resume.TaskBefore, Read: func(s fsdp.State, param string, first int, dst []float32) error {
 		return reader.Read(snapshot.States[s]+param, first, dst)
 	}}
-	start := time.Now()
-	return func() {
-		closeFiles()
-		r.send(event{LoadSeconds: time.Since(start).Seconds()}) // fails only if the run has already ended
-	}
+	return done
 }

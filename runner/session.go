@@ -52,8 +52,6 @@ type event struct {
 	Exported bool              `json:",omitempty"` // the model is in the run directory
 	Shard    *savedShard       `json:",omitempty"`
 	Errors   []string          `json:",omitempty"` // the rank's input errors
-
-	LoadSeconds float64 `json:",omitempty"` // spent loading a checkpoint
 }
 
 // evaluation carries floats as bits, because JSON has no NaN.
@@ -119,7 +117,7 @@ func storeFile(path string, fill func(io.Writer) error) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o777); err != nil {
 		return err
 	}
-	return atomicfile.WriteFunc(path, 0o666, func(f *os.File) error { return fill(f) })
+	return atomicfile.WriteFunc(path, 0o666, func(f *os.File) error { return fill(withWriteback(f)) })
 }
 
 // remoteSession serves a rank in its own process.

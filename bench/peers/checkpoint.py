@@ -21,7 +21,6 @@ import ranks
 import torch
 import torch.distributed as dist
 import torch.distributed.checkpoint as dcp
-from safetensors import safe_open
 from torch.distributed import tensor as dtensor
 from torch.distributed.device_mesh import init_device_mesh
 
@@ -59,7 +58,9 @@ def train(binary: str, directory: Path, every: str, stop_at: str) -> Sample:
     if process.returncode not in (0, 128 + signal.SIGTERM):
         sys.exit(f"gofsdp exited with code {process.returncode}")
     run = json.loads((directory / "run.json").read_text())
-    return {**run["attempts"][-1].get("checkpoint_seconds", {}), "rss": run["figures"]["peak_memory_bytes"]}
+    attempt = run["attempts"][-1]
+    load = next(phase["seconds"] for phase in attempt["phases"] if phase["name"] == "load")
+    return {**attempt.get("checkpoint_seconds", {}), "load": load, "rss": run["figures"]["peak_memory_bytes"]}
 
 
 def timed(action: Callable[[], object]) -> float:
@@ -125,9 +126,10 @@ def measure_machine(path: Path, size: int) -> Sample:
 
 def measure(rank: int, _task: object, binary: str, work: Path, rounds: int) -> list[Sample]:
     """Run interleaved rounds. Both PyTorch ranks sleep while gofsdp runs."""
-    with safe_open(work / "run/model/model.safetensors", framework="pt") as model:
-        names = model.keys()
-        shapes = {f"{state}/{name}": model.get_slice(name).get_shape() for state in STATES for name in names}
+    with (work / "run/model/model.safetensors").open("rb") as file:
+        header = json.loads(file.read(int.from_bytes(file.read(8), "little")))
+    header.pop("__metadata__", None)
+    shapes = {f"{state}/{name}": entry["shape"] for state in STATES for name, entry in header.items()}
     size = 4 * sum(torch.Size(shape).numel() for shape in shapes.values())
     mesh, scratch, samples = init_device_mesh("cpu", (WORLD,)), work / "scratch", []
     for _ in range(rounds):

@@ -48,9 +48,10 @@ func Launch(ctx context.Context, address string, cfg *config.Config, o runner.Op
 	}
 	o.Ray = &record.Ray{Version: record.ValueOf(client.Version(ctx)), JobID: job.Metadata.ID, RuntimeEnv: provenance.RuntimeEnv(os.Getenv(jobConfigVariable))}
 	result, err := runner.Train(ctx, *cfg, o)
-	if result.Dir != "" {
-		printLocation(o.Stdout, result.Dir, result.SharedStorage)
+	if result.Dir == "" {
+		return withEarlierFailure(ctx, cfg.Run, err)
 	}
+	printLocation(o.Stdout, result.Dir, result.SharedStorage)
 	return err
 }
 

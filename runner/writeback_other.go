@@ -1,0 +1,10 @@
+//go:build !linux
+
+package runner
+
+import (
+	"io"
+	"os"
+)
+
+func withWriteback(f *os.File) io.Writer { return f }
