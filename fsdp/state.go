@@ -1,6 +1,10 @@
 package fsdp
 
-import "fmt"
+import (
+	"fmt"
+
+	"github.com/gofsdp/gofsdp/device"
+)
 
 // State selects one of the fp32 tensors that the optimizer keeps per parameter.
 type State int
@@ -50,8 +54,12 @@ func (e *Engine) HostState(s State, param string) []float32 {
 		return nil
 	}
 	t := e.owned(s, param, first, n)
-	if e.arenas[e.Plan.Buffers[t.Buf-1].In].Host == nil {
+	if !e.onHost(t) {
 		return nil
 	}
 	return e.at(t).F32()
+}
+
+func (e *Engine) onHost(t device.Tensor) bool {
+	return e.arenas[e.Plan.Buffers[t.Buf-1].In].Host != nil
 }

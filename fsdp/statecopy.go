@@ -49,8 +49,12 @@ func (e *Engine) NewStateCopy() (_ *StateCopy, err error) {
 // Capture copies the engine's current state. It must not overlap a step or a Read.
 func (c *StateCopy) Capture() error {
 	q := c.engine.queues[Computing]
-	for i := range c.copies {
-		q.Launch(&c.copies[i])
+	for i, x := range c.copies {
+		if c.engine.onHost(x.Src) {
+			copy(x.Dst.F32(), x.Src.F32()) // Go's large copies bypass the cache
+		} else {
+			q.Launch(&c.copies[i])
+		}
 	}
 	return q.Sync()
 }

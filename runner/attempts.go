@@ -24,11 +24,11 @@ func (c *coordinator) run(ctx context.Context) error {
 	limit := c.spec.Config.Run.Failure.MaxFailures
 	var cause error // of the last restart
 	for failures := 1; ; failures++ {
-		err := c.runAttempt(ctx)
+		err := c.runWithFallback(ctx)
 		for failures > 1 && exit.Code(ctx, err) == exit.NoResources && c.shrink() {
 			c.attempt().End(record.OutcomeOf(exit.NoResources, oneLine(err)))
 			c.warnf("%s; trying %s", oneLine(err), text.Count(c.spec.Config.Scaling.Nodes, "node"))
-			err = c.runAttempt(ctx)
+			err = c.runWithFallback(ctx)
 		}
 		code := exit.Code(ctx, err)
 		if code == exit.NoResources && cause != nil {
@@ -48,6 +48,18 @@ func (c *coordinator) run(ctx context.Context) error {
 		case <-time.After(restartPause):
 		}
 	}
+}
+
+// runWithFallback runs an attempt, and another if the ranks find its checkpoint damaged.
+// Verifying ahead would read every checkpoint twice, once through the launcher's link.
+func (c *coordinator) runWithFallback(ctx context.Context) error {
+	verified := c.sawDamage
+	err := c.runAttempt(ctx)
+	if verified || errors.Is(err, errLauncherBlocked) || !c.sawDamage || ctx.Err() != nil {
+		return err
+	}
+	c.attempt().End(record.OutcomeOf(exit.Failure, oneLine(err)))
+	return c.runAttempt(ctx)
 }
 
 // fewerNodes returns the next smaller configuration that scaling.min_nodes and the

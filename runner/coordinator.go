@@ -34,9 +34,10 @@ type coordinator struct {
 	inputErrors map[int][]string // by rank
 	monitor     monitor
 
-	previous *record.Run           // the record of a reopened run, until training starts
-	damaged  []string              // checkpoints newer than the one being resumed
-	shards   map[int][]*savedShard // of uncommitted checkpoints, by step
+	previous  *record.Run           // the record of a reopened run, until training starts
+	damaged   []string              // checkpoints newer than the one being resumed
+	sawDamage bool                  // a rank found damage, so checkpoints are now verified before loading
+	shards    map[int][]*savedShard // of uncommitted checkpoints, by step
 
 	mu sync.Mutex // serializes handle: shards are reported in the background
 }
@@ -141,6 +142,8 @@ func (c *coordinator) handle(rank int, e event) error {
 			nodes[n] = *e.Node
 		}
 		return c.writeRecord()
+	case e.Damaged:
+		c.sawDamage = true
 	case e.Shard != nil:
 		c.collectShard(e.Shard)
 	case e.Exported:

@@ -122,6 +122,28 @@ func TestDamagedCheckpointFallsBack(t *testing.T) {
 	}
 }
 
+func TestClusterFallsBackWhenOneRankFindsDamage(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	c := newTestCluster(t, "run.checkpoint.every=1", "scaling.num_workers=2")
+	want, err := c.train(t)
+	must(t, err)
+	shard := filepath.Join(want.Dir, snapshot.Name(2), snapshot.ShardName(1))
+	content := []byte(readFile(t, shard))
+	content[len(content)-1] ^= 1
+	writeFile(t, shard, string(content))
+
+	c.cfg.Run.Name, c.cfg.Run.Checkpoint.ResumeFrom = "second", filepath.Dir(shard)
+	_, err = c.train(t)
+	wantError(t, err, exit.Usage, "no intact checkpoint: .*rank-00001")
+	c.cfg.Run.Name, c.cfg.Run.Checkpoint.ResumeFrom = "third", want.Dir
+	got, err := c.train(t)
+	must(t, err)
+	if a := got.Record.Attempts; len(a) != 2 || a[1].ResumedStep != 1 || weightsOf(t, got) != weightsOf(t, want) {
+		t.Errorf("the resumed run differs; attempts: %+v", a)
+	}
+}
+
 func TestFailedSaveKeepsOlderCheckpoint(t *testing.T) {
 	cfg := testConfig(t, newInputs(t), "run.checkpoint.every=1ns", "run.checkpoint.num_to_keep=1")
 	dir := filepath.Join(cfg.Run.StoragePath, "test")

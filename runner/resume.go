@@ -11,6 +11,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/fsdp"
@@ -18,6 +19,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/redact"
 	"github.com/gofsdp/gofsdp/internal/snapshot"
 	"github.com/gofsdp/gofsdp/internal/store"
+	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -119,8 +121,12 @@ func (c *coordinator) findCheckpoint(ctx context.Context) (err error) {
 			return fmt.Errorf("run.checkpoint.resume_from: %w", err)
 		}
 	}
+	verify := snapshot.VerifyHeaders
+	if _, manual := c.options.Placer.(launcher.Manual); c.sawDamage || manual { // manual nodes do not rejoin by themselves
+		verify = snapshot.Verify
+	}
 	for i, dir := range candidates {
-		if s.Resume, err = snapshot.Verify(ctx, dir); err == nil {
+		if s.Resume, err = verify(ctx, dir); err == nil {
 			if len(own) > 0 {
 				c.damaged, s.CheckpointBytes = own[:i], int64(len(own))*s.Resume.Bytes()
 			}
@@ -191,10 +197,15 @@ func (r *rank) resume() (done func()) {
 		return func() {}
 	}
 	r.printf("resuming from step %d with the weights and optimizer state of %s\n", r.spec.Resume.Step, r.spec.ResumeDir)
-	readAt, done := r.session.openCheckpoint(r.spec)
+	strategy := r.run.Plan.Strategy
+	readAt, done := r.session.openCheckpoint(r.spec, r.start.World > 1 && (strategy == fsdp.NoShard || strategy == fsdp.HybridShard))
 	reader := snapshot.NewReader(r.spec.Resume, readAt)
 	r.run.Resume = &train.Resume{Summary: r.spec.summary(), TaskBefore: r.spec.Resume.TaskBefore, Read: func(s fsdp.State, param string, first int, dst []float32) error {
-		return reader.Read(snapshot.States[s]+param, first, dst)
+		err := reader.Read(snapshot.States[s]+param, first, dst)
+		if errors.Is(err, snapshot.ErrChecksum) || errors.Is(err, syscall.EIO) {
+			r.session.send(event{Damaged: true}) // fails only if the attempt has already ended
+		}
+		return err
 	}}
 	return done
 }

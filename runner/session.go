@@ -32,14 +32,15 @@ type session interface {
 	export(*train.Run) error
 	// store durably writes a file in a subdirectory of the run directory.
 	store(name string, fill func(io.Writer) error) error
-	openCheckpoint(*spec) (readAt snapshot.ReadAt, done func())
+	// openCheckpoint reads job.ResumeDir. replicated means that several ranks load the same ranges.
+	openCheckpoint(job *spec, replicated bool) (readAt snapshot.ReadAt, done func())
 	// openDevice returns the rank's device. Ranks of one machine share its cores.
 	openDevice(backend.Choice, backend.RankOptions) (*backend.Rank, error)
 	// watch starts a watchdog, or returns nil if stalls cannot end this process.
 	watch(timeout time.Duration) *watchdog
 }
 
-// event is a report from a rank to the launcher. Only Phase, Stats, Node, Shard and
+// event is a report from a rank to the launcher. Only Phase, Stats, Node, Shard, Damaged and
 // Errors come from ranks other than 0.
 type event struct {
 	Phase    string            `json:",omitempty"` // that the rank enters
@@ -51,6 +52,7 @@ type event struct {
 	Eval     *evaluation       `json:",omitempty"`
 	Exported bool              `json:",omitempty"` // the model is in the run directory
 	Shard    *savedShard       `json:",omitempty"`
+	Damaged  bool              `json:",omitempty"` // the rank could not load its part of the checkpoint
 	Errors   []string          `json:",omitempty"` // the rank's input errors
 }
 
@@ -109,15 +111,15 @@ func (s localSession) store(name string, fill func(io.Writer) error) error {
 	return storeFile(filepath.Join(s.c.dir.Path(), name), fill)
 }
 
-func (s localSession) openCheckpoint(job *spec) (snapshot.ReadAt, func()) {
-	return snapshot.InDir(s.Context(), job.ResumeDir), func() {}
+func (s localSession) openCheckpoint(job *spec, replicated bool) (snapshot.ReadAt, func()) {
+	return openShards(s.Context(), job.ResumeDir, replicated)
 }
 
 func storeFile(path string, fill func(io.Writer) error) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o777); err != nil {
 		return err
 	}
-	return atomicfile.WriteFunc(path, 0o666, func(f *os.File) error { return fill(withWriteback(f)) })
+	return atomicfile.WriteFunc(path, 0o666, func(f *os.File) error { return fill(&shardWriter{file: f}) })
 }
 
 // remoteSession serves a rank in its own process.
@@ -158,12 +160,12 @@ func (s remoteSession) store(name string, fill func(io.Writer) error) error {
 	return cmp.Or(fill(w), w.Close())
 }
 
-func (s remoteSession) openCheckpoint(job *spec) (snapshot.ReadAt, func()) {
+func (s remoteSession) openCheckpoint(job *spec, replicated bool) (snapshot.ReadAt, func()) {
 	if store.IsURI(job.ResumeDir) {
-		return snapshot.InDir(s.Context(), job.ResumeDir), func() {}
+		return openShards(s.Context(), job.ResumeDir, replicated)
 	}
 	if m, err := snapshot.Load(s.Context(), job.ResumeDir); err == nil && s.Start().Shared && m.Created.Equal(job.Resume.Created) {
-		return snapshot.InDir(s.Context(), job.ResumeDir), func() {}
+		return openShards(s.Context(), job.ResumeDir, replicated)
 	}
 	return s.Download()
 }

@@ -17,6 +17,7 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
+import numpy as np
 import ranks
 import torch
 import torch.distributed as dist
@@ -36,7 +37,7 @@ def train(binary: str, directory: Path, every: str, stop_at: str) -> Sample:
     """Start or resume a run, send SIGTERM when it prints stop_at, and return its times and peak RSS."""
     config = {
         "model": "bench-98m",
-        "data": {"path": ["random"], "sequence_length": 128},
+        "data": {"path": ["random"], "sequence_length": 32},
         "train": {"steps": 1000, "batch": WORLD, "export": "bf16"},
         "scaling": {"device": "cpu", "num_workers": WORLD, "threads": 1, "sharding": {"strategy": "full_shard"}},
         "run": {
@@ -79,6 +80,8 @@ def drop_cache(directory: Path) -> None:
 
 
 def measure_dcp(directory: Path, shapes: dict[str, list[int]], mesh: Any) -> Sample:
+    """Load the previous round's checkpoint into new memory, then save one."""
+
     def allocate() -> dict[str, Any]:
         return {name: dtensor.empty(shape, device_mesh=mesh, placements=[dtensor.Shard(0)]) for name, shape in shapes.items()}
 
@@ -89,26 +92,26 @@ def measure_dcp(directory: Path, shapes: dict[str, list[int]], mesh: Any) -> Sam
             os.fsync(descriptor)
             os.close(descriptor)
 
-    cpu = torch.device("cpu")
+    sample, cpu = {}, torch.device("cpu")
+    if directory.exists():
+        sample["dcp_load"] = timed(lambda: dcp.load(allocate(), checkpoint_id=directory))
+        shutil.rmtree(directory, ignore_errors=True)
     ranks.reset_peak(cpu)
     state = allocate()
     for tensor in state.values():
         tensor.to_local().uniform_()
-    sample = {"dcp_save": timed(save), "dcp_rss": ranks.peak(cpu)}
-    state.clear()
-    drop_cache(directory)
-    sample["dcp_load"] = timed(lambda: dcp.load(allocate(), checkpoint_id=directory))
-    return sample
+    return sample | {"dcp_save": timed(save), "dcp_rss": ranks.peak(cpu)}
 
 
 def measure_machine(path: Path, size: int) -> Sample:
-    """Write, read and copy size bytes on each rank."""
-    block = bytearray(os.urandom(BLOCK))
+    """Read the previous round's file, then write and copy size bytes on each rank."""
+    block = bytearray(BLOCK)
+    source, target = memoryview(np.random.default_rng().random(size // 8)).cast("B"), memoryview(np.ones(size, np.uint8))
 
     def write() -> None:
         with path.open("wb", buffering=0) as file:
-            for _ in range(size // BLOCK):
-                file.write(block)
+            for offset in range(0, size, BLOCK):
+                file.write(source[offset : offset + BLOCK])
             os.fsync(file.fileno())
 
     def read() -> None:
@@ -116,10 +119,11 @@ def measure_machine(path: Path, size: int) -> Sample:
             while file.readinto(block):
                 pass
 
-    sample = {"disk_save": timed(write)}
-    drop_cache(path.parent)
-    sample["disk_load"] = timed(read)
-    source, target = (memoryview(bytearray(b"x") * size) for _ in range(2))
+    sample = {}
+    if path.exists():
+        sample["disk_load"] = timed(read)
+        path.unlink()
+    sample["disk_save"] = timed(write)
     sample["copy"] = median(timed(lambda: target.__setitem__(slice(None), source)) for _ in range(3))
     return sample
 
@@ -131,18 +135,16 @@ def measure(rank: int, _task: object, binary: str, work: Path, rounds: int) -> l
     header.pop("__metadata__", None)
     shapes = {f"{state}/{name}": entry["shape"] for state in STATES for name, entry in header.items()}
     size = 4 * sum(torch.Size(shape).numel() for shape in shapes.values())
-    mesh, scratch, samples = init_device_mesh("cpu", (WORLD,)), work / "scratch", []
-    for _ in range(rounds):
+    mesh, samples = init_device_mesh("cpu", (WORLD,)), []
+    for number in range(rounds + 1):  # round 0 warms up and writes the first files
         sample: Sample = {"bytes": size}
-        if rank == 0:
-            shutil.rmtree(scratch, ignore_errors=True)
-            scratch.mkdir()
+        if rank == 0 and number > 0:
             drop_cache(work)
             sample |= train(binary, work / "run", "1h", "results in")
             sample["load"] += sample["verify"]
         dist.barrier()
-        samples.append(sample | measure_machine(scratch / str(rank), size // WORLD) | measure_dcp(scratch / "dcp", shapes, mesh))
-    return samples
+        samples.append(sample | measure_machine(work / str(rank), size // WORLD) | measure_dcp(work / "dcp", shapes, mesh))
+    return samples[1:]
 
 
 def report(samples: list[Sample], off: Sample, background: Sample) -> bool:
@@ -161,7 +163,6 @@ def report(samples: list[Sample], off: Sample, background: Sample) -> bool:
             print(f"{action} {name:6} {mid[key]:6.2f} s {mid['bytes'] / mid[key] / 1e6:6.0f} MB/s  (rounds: {rounds})")
         peer, disk = mid[f"dcp_{action}"] / mid[action], mid[f"disk_{action}"] / mid[action]
         check(f"{action}: {peer:.2f} x DCP's speed, {disk:.0%} of the disk's (needs 1.5 x or 80%)", peer >= 1.5 or disk >= 0.8)
-    print(f"load includes {mid['verify']:.2f} s of verification")
     pause = background["pause"] / mid["copy"]
     check(f"pause: {1e3 * background['pause']:.0f} ms, {pause:.2f} x a memory copy (at most 1.5 x)", pause <= 1.5)
     print(f"peak RSS of rank 0: {off['rss'] / 1e6:.0f} MB without checkpoints; DCP's save, without training, {mid['dcp_rss'] / 1e6:.0f} MB")
@@ -178,7 +179,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary", help="path of gofsdp")
     parser.add_argument("--dir", default=".", help="directory on the disk to measure; needs 6 GB")
-    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--rounds", type=int, default=2)
     args = parser.parse_args()
     os.environ["CUDA_VISIBLE_DEVICES"] = ""
     # In memory, the first save ends before the second starts, so the pause is only the copy.

@@ -3,6 +3,7 @@ package snapshot
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"hash/crc32"
 	"io"
@@ -16,6 +17,9 @@ import (
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/safetensors"
 )
+
+// ErrChecksum marks a block of tensor data that differs from what was saved.
+var ErrChecksum = errors.New("checksum mismatch")
 
 // ReadAt fills dst from a file of a checkpoint.
 type ReadAt func(name string, offset int64, dst []byte) error
@@ -96,13 +100,22 @@ func (r *Reader) readBlock(x located, block int, dst []float32) error {
 		return fmt.Errorf("reading %s: %w", x.file, err)
 	}
 	if checksum(asBytes(dst)) != x.CRC[block] {
-		return fmt.Errorf("%s is corrupt: checksum mismatch in %s, in the block at byte %d", x.file, x.Tensor, offset)
+		return fmt.Errorf("%s is corrupt: %w in %s, in the block at byte %d", x.file, ErrChecksum, x.Tensor, offset)
 	}
 	return nil
 }
 
 // Verify checks every byte of the checkpoint in dir and returns its manifest.
 func Verify(ctx context.Context, dir string) (*Manifest, error) {
+	return verifyFiles(ctx, dir, verifyFile)
+}
+
+// VerifyHeaders is Verify without the tensor data, which a Reader checks as it reads.
+func VerifyHeaders(ctx context.Context, dir string) (*Manifest, error) {
+	return verifyFiles(ctx, dir, verifyHead)
+}
+
+func verifyFiles(ctx context.Context, dir string, verify func(context.Context, string, File) error) (*Manifest, error) {
 	m, err := Load(ctx, dir)
 	if err != nil {
 		return nil, err
@@ -110,7 +123,7 @@ func Verify(ctx context.Context, dir string) (*Manifest, error) {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(verifyStreams)
 	for _, f := range m.Files {
-		group.Go(func() error { return verifyFile(ctx, dir, f) })
+		group.Go(func() error { return verify(ctx, dir, f) })
 	}
 	if err := group.Wait(); err != nil {
 		return nil, err
@@ -176,14 +189,9 @@ func Model(ctx context.Context, dir string) (model.Config, error) {
 
 // Export streams the weights of the checkpoint in dir into a Hugging Face directory.
 func Export(ctx context.Context, dir, out string, dtype safetensors.DType) error {
-	m, err := Load(ctx, dir)
+	m, err := VerifyHeaders(ctx, dir)
 	if err != nil {
 		return err
-	}
-	for _, f := range m.Files {
-		if err := verifyHead(ctx, dir, f); err != nil {
-			return err
-		}
 	}
 	cfg, err := Model(ctx, dir)
 	if err != nil {
