@@ -207,7 +207,7 @@ bench-ray: build .venv/peers/ready ## Measure submit to first step against Ray T
 
 .PHONY: test-s3
 test-s3: need-go need-cc .cache/s3/ready ## Test s3:// storage against SeaweedFS on loopback (micromamba, network once)
-	GOFSDP_WEED=$(CURDIR)/.cache/s3/bin/weed $(GO_TEST) -count=1 -run '^TestS3' \
+	GOFSDP_WEED=$(CURDIR)/.cache/s3/bin/weed $(GO_TEST) -count=1 -p 4 -run '^TestS3' \
 		$$(grep -rl --include='*_test.go' '^func TestS3' ./*/ | xargs -n1 dirname | sort -u) $(ARGS)
 
 .cache/s3/ready:

@@ -69,6 +69,9 @@ func Start(t testing.TB) *Server {
 	setEnvironment(t, front.URL)
 	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(200 * time.Millisecond) {
 		err := store.WriteFile(t.Context(), Bucket+"/ready", []byte("ready")) // an admin's write creates the bucket
+		if err == nil {                                                       // the second write blocks until the master has warmed up, which must not delay a test's lease
+			err = store.WriteFile(t.Context(), Bucket+"/ready", []byte("warm"))
+		}
 		if err == nil {
 			check(t, store.Delete(t.Context(), Bucket+"/ready"))
 			return s
@@ -123,7 +126,7 @@ func startWeed(t testing.TB, weed, dir string) (address string) {
 	check(t, err)
 	defer output.Close()
 	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = dir, []string{"HOME=" + dir, "TMPDIR=" + dir}, output, output
-	cmd.Env = append(cmd.Env, "WEED_MASTER_VOLUME_GROWTH_COPY_1=1") // adding more volumes stalls writes for 15 seconds
+	cmd.Env = append(cmd.Env, "WEED_MASTER_VOLUME_GROWTH_COPY_1=1")
 	check(t, cmd.Start())
 	t.Cleanup(func() {
 		cmd.Process.Kill()
