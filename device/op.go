@@ -5,8 +5,10 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
+	"unsafe"
 )
 
 // Op is an operation: a pointer to one of this package's structs. The set is
@@ -55,43 +57,44 @@ type Operand struct {
 // Operands lists the operands that are present, in the order of the struct.
 // Writing to an Operand's T changes op. It allocates: for plans, wrappers and
 // tests, not for a step.
-func Operands(op Op) []Operand {
-	v := reflect.ValueOf(op).Elem()
-	fields := fieldsOf(v.Type())
-	list := make([]Operand, 0, len(fields))
-	for _, f := range fields {
-		o := Operand{Name: f.name, Access: f.access, Scratch: f.scratch}
-		if f.accumulates && v.FieldByName("Accumulate").Bool() {
+func Operands(op Op) []Operand { return AppendOperands(nil, op) }
+
+// AppendOperands appends the Operands of op to list, so that a loop can reuse one slice.
+func AppendOperands(list []Operand, op Op) []Operand {
+	v := reflect.ValueOf(op)
+	base, fields := v.UnsafePointer(), fieldsOf(v.Type().Elem())
+	list = slices.Grow(list, len(fields))
+	for i := range fields {
+		f := &fields[i]
+		o, at := Operand{Name: f.name, Access: f.access, Scratch: f.scratch}, unsafe.Add(base, f.offset)
+		if f.accumulates && *(*bool)(unsafe.Add(base, f.accumulateOffset)) {
 			o.Access = ReadWrite
 		}
-		switch at := v.Field(f.index).Addr().Interface().(type) {
-		case *Tensor:
-			if o.T = at; !at.Absent() {
+		if !f.slice {
+			if o.T = (*Tensor)(at); !o.T.Absent() {
 				list = append(list, o)
 			}
-		case *[]Tensor:
-			for j := range *at {
-				o.Name, o.T = fmt.Sprintf("%s[%d]", f.name, j), &(*at)[j]
-				if !o.T.Absent() {
-					list = append(list, o)
-				}
+			continue
+		}
+		tensors := *(*[]Tensor)(at)
+		for j := range tensors {
+			if o.Name, o.T = f.name+"["+strconv.Itoa(j)+"]", &tensors[j]; !o.T.Absent() {
+				list = append(list, o)
 			}
 		}
 	}
 	return list
 }
 
-// field is what an operation's struct says of one of its operands, or of a
-// list of them.
+// field describes a Tensor or []Tensor field of an operation's struct.
 type field struct {
-	index                int
-	name                 string
-	access               Access
-	scratch, accumulates bool
+	offset, accumulateOffset    uintptr
+	name                        string
+	access                      Access
+	slice, scratch, accumulates bool
 }
 
-// knownFields are the fields by the operation's type: a plan asks thousands of
-// times, and reflection is slow.
+// knownFields caches fieldsOf: planning visits millions of operands.
 var knownFields sync.Map // reflect.Type → []field
 
 func fieldsOf(typ reflect.Type) []field {
@@ -104,7 +107,7 @@ func fieldsOf(typ reflect.Type) []field {
 		if f.Type != reflect.TypeFor[Tensor]() && f.Type != reflect.TypeFor[[]Tensor]() {
 			continue
 		}
-		o := field{index: i, name: f.Name}
+		o := field{offset: f.Offset, name: f.Name, slice: f.Type.Kind() == reflect.Slice}
 		switch tag := f.Tag.Get("op"); tag {
 		case "r":
 			o.access = Read
@@ -115,7 +118,11 @@ func fieldsOf(typ reflect.Type) []field {
 		case "rw":
 			o.access = ReadWrite
 		case "acc":
-			o.access, o.accumulates = Write, true
+			flag, _ := typ.FieldByName("Accumulate")
+			if flag.Type != reflect.TypeFor[bool]() {
+				panic(fmt.Sprintf("device: operand %s.%s needs a bool field Accumulate", typ.Name(), f.Name))
+			}
+			o.access, o.accumulates, o.accumulateOffset = Write, true, flag.Offset
 		default:
 			panic(fmt.Sprintf("device: operand %s.%s has no access tag", typ.Name(), f.Name))
 		}

@@ -2,9 +2,9 @@ package fsdp
 
 import (
 	"cmp"
-	"maps"
 	"math"
 	"slices"
+	"sort"
 
 	"github.com/gofsdp/gofsdp/collective"
 	"github.com/gofsdp/gofsdp/device"
@@ -77,10 +77,13 @@ type life struct {
 // it to the update.
 func (p *Plan) lives() (lists [device.Memories][]life) {
 	of, at := make([]life, len(p.Buffers)), 0
+	var operands []device.Operand
+	lists[device.Local] = make([]life, 0, len(of))
 	for _, prog := range p.Programs() {
 		until := p.linger(prog)
 		for i, s := range prog.Steps {
-			for _, o := range device.Operands(s.Op) {
+			operands = device.AppendOperands(operands[:0], s.Op)
+			for _, o := range operands {
 				l := &of[o.T.Buf-1]
 				if l.buf == 0 {
 					l.buf, l.first = o.T.Buf, at+i
@@ -143,27 +146,29 @@ func (p *Plan) place() {
 
 // mostAlive returns the largest sum of sizes at one step.
 func mostAlive(lives []life) (most int64) {
-	change := map[int]int64{}
+	change := make([]int64, endOf(lives)+1)
 	for _, l := range lives {
 		change[l.first] += l.bytes
 		change[l.last+1] -= l.bytes
 	}
 	var now int64
-	for _, at := range slices.Sorted(maps.Keys(change)) {
-		now += change[at]
+	for _, bytes := range change {
+		now += bytes
 		most = max(most, now)
 	}
 	return most
 }
 
-// stack gives each life in turn the lowest place where it meets none whose steps
-// overlap its own. It returns how high that is, and which reaches there.
+// stack gives each life in turn the lowest offset at which it overlaps no concurrent
+// one. It returns the total height and the index of the life that reaches it.
 func stack(lives []life) (height int64, highest int) {
-	placed := make([]life, 0, len(lives)) // sorted by place
+	group, groups := independentGroups(lives)
+	placed := make([][]int32, groups) // indices of lives, sorted by offset
 	for i := range lives {
-		l := &lives[i]
+		l, others := &lives[i], placed[group[lives[i].first]]
 		l.off = 0
-		for _, q := range placed {
+		for _, j := range others {
+			q := &lives[j]
 			if q.last < l.first || l.last < q.first {
 				continue
 			}
@@ -175,10 +180,35 @@ func stack(lives []life) (height int64, highest int) {
 		if top := l.off + l.bytes; top > height {
 			height, highest = top, i
 		}
-		at, _ := slices.BinarySearchFunc(placed, l.off+1, func(q life, off int64) int { return cmp.Compare(q.off, off) })
-		placed = slices.Insert(placed, at, *l)
+		at := sort.Search(len(others), func(k int) bool { return lives[others[k]].off > l.off })
+		placed[group[l.first]] = slices.Insert(others, at, int32(i))
 	}
 	return height, highest
+}
+
+// independentGroups splits the steps wherever no buffer stays alive, as between most
+// programs, and returns each step's group. Placement is quadratic only within a group.
+func independentGroups(lives []life) (group []int, groups int) {
+	reach := make([]int, endOf(lives)) // the last step of any life that begins here
+	for _, l := range lives {
+		reach[l.first] = max(reach[l.first], l.last)
+	}
+	group, until := make([]int, len(reach)), -1
+	for step, last := range reach {
+		if step > until {
+			groups++
+		}
+		group[step], until = groups-1, max(until, last)
+	}
+	return group, groups
+}
+
+// endOf returns the step after the last one of any life.
+func endOf(lives []life) (end int) {
+	for _, l := range lives {
+		end = max(end, l.last+1)
+	}
+	return end
 }
 
 // linger returns, for each step, the step until which its operands keep their memory.

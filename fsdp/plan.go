@@ -120,7 +120,7 @@ type Plan struct {
 
 // NewPlan plans what o asks for and verifies the result.
 func NewPlan(o Options) (*Plan, error) {
-	p, err := emitPlan(o)
+	p, err := emitPlan(o, false)
 	if err != nil {
 		return nil, err
 	}
@@ -134,11 +134,11 @@ func NewPlan(o Options) (*Plan, error) {
 }
 
 // emitPlan creates the buffers and programs, without addresses or waits.
-func emitPlan(o Options) (*Plan, error) {
+func emitPlan(o Options, sketch bool) (*Plan, error) {
 	if err := o.check(); err != nil {
 		return nil, err
 	}
-	p := &Plan{Options: o, slots: map[string]Slot{}, rows: o.row()}
+	p := &Plan{Options: o, sketch: sketch, slots: map[string]Slot{}, rows: o.row()}
 	for i, mu := range o.Model.Units() {
 		u := layout(i, mu, o.Mesh.Size())
 		p.Units = append(p.Units, u)
@@ -173,7 +173,7 @@ func emitPlan(o Options) (*Plan, error) {
 			p.Whole = append(p.Whole, p.program("unshard "+p.Units[u].Name, p.gatherMaster(u)))
 		}
 	}
-	if o.Eval {
+	if o.Eval && !(sketch && o.Train) { // it needs less memory than training
 		p.Evaluation = p.program("evaluation", p.evaluation)
 	}
 	if o.Decoding.Seqs > 0 {
@@ -232,6 +232,9 @@ func (p *Plan) slot(param string) Slot {
 
 // buffer adds a buffer without a place.
 func (p *Plan) buffer(name string, kind Kind, bytes int64) device.Buf {
+	if n := len(p.Buffers); n == cap(p.Buffers) { // append would grow it by only a quarter
+		p.Buffers = slices.Grow(p.Buffers, max(n, 64*len(p.Units)))
+	}
 	p.Buffers = append(p.Buffers, Buffer{Name: name, Kind: kind, Bytes: bytes})
 	return device.Buf(len(p.Buffers))
 }

@@ -80,7 +80,11 @@ func (b *builder) step(s Step) {
 // begin starts a segment for a unit.
 func (b *builder) begin(unit int) {
 	b.unit = unit
-	b.segments = append(b.segments, segment{})
+	var next segment
+	if n := len(b.segments); n > 0 { // blocks have equally many steps
+		next.body = make([]Step, 0, len(b.segments[n-1].body))
+	}
+	b.segments = append(b.segments, next)
 }
 
 func (p *Plan) decoder(seqs, seqLen int) *model.Decoder {

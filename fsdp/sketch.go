@@ -1,19 +1,59 @@
 package fsdp
 
-// Sketch returns the operations that NewPlan would plan, several times faster, for
-// comparing many options. The result cannot be run: its buffers have no addresses and
-// its steps no waits. Its arenas are lower bounds, usually within 2% of the plan's.
+import (
+	"slices"
+
+	"github.com/gofsdp/gofsdp/device"
+)
+
+// Sketch returns an optimistic outline of a training plan, several times faster than
+// NewPlan, for comparing many options. It cannot be run: buffers have no addresses, and
+// steps wait for their inputs but not for reused memory. Its arena sizes are lower
+// bounds, usually within 2% of the plan's.
 func Sketch(o Options) (*Plan, error) {
-	p, err := emitPlan(o)
+	p, err := emitPlan(o, true)
 	if err != nil {
 		return nil, err
 	}
-	p.sketch = true
 	p.placePersistent()
 	for m, lives := range p.lives() {
 		p.Arenas[m].Bytes += mostAlive(lives)
 	}
+	p.orderByDataFlow()
 	return p, nil
+}
+
+// orderByDataFlow makes each step wait for the steps on other streams that wrote its operands.
+func (p *Plan) orderByDataFlow() {
+	type write struct {
+		span
+		step, previous int // previous is the buffer's write before this one
+	}
+	writes, latest := make([]write, 1, 2*len(p.Buffers)), make([]int, len(p.Buffers)+1)
+	var operands []device.Operand
+	for _, prog := range p.Programs() {
+		first := len(writes)
+		for i := range prog.Steps {
+			s := &prog.Steps[i]
+			operands = device.AppendOperands(operands[:0], s.Op)
+			for _, o := range operands {
+				r := span{o.T.Off, o.T.Off + o.T.Bytes()}
+				for at := latest[o.T.Buf]; at >= first; at = writes[at].previous {
+					w := &writes[at]
+					if w.from < r.to && r.from < w.to && prog.Steps[w.step].Stream != s.Stream && !slices.Contains(s.Waits, w.step) {
+						s.Waits = append(s.Waits, w.step)
+					}
+					if w.from <= r.from && r.to <= w.to {
+						break // it has waited for the earlier ones
+					}
+				}
+				if o.Access&device.Write != 0 {
+					writes = append(writes, write{r, i, latest[o.T.Buf]})
+					latest[o.T.Buf] = len(writes) - 1
+				}
+			}
+		}
+	}
 }
 
 // HeadChunkRows returns the rows in one chunk of logits, after defaults and limits.

@@ -88,6 +88,11 @@ func (b *builder) flatten() {
 		return b.segments[k]
 	}
 	depth := min(b.plan.Prefetch, n)
+	steps := 0
+	for _, s := range b.segments {
+		steps += len(s.gather) + len(s.gatherAcross) + len(s.reduceAcross) + len(s.body)
+	}
+	b.prog.Steps = slices.Grow(b.prog.Steps, steps)
 	for k := -depth - 1; k <= n; k++ {
 		for _, stage := range [][]Step{at(k + depth).gather, at(k + depth + 1).gatherAcross, at(k - 1).reduceAcross, at(k).body} {
 			b.prog.Steps = append(b.prog.Steps, stage...)
@@ -167,8 +172,9 @@ func (c *clocks) done(i int, on Stream) {
 // touched remembers which step of each stream was the last to read and to write
 // each byte of the arena.
 type touched struct {
-	plan   *Plan
-	pieces []touchedPiece // in the order of addresses, side by side or apart
+	plan     *Plan
+	operands []device.Operand // reused
+	pieces   []touchedPiece   // in the order of addresses, side by side or apart
 }
 
 type touchedPiece struct {
@@ -179,7 +185,8 @@ type touchedPiece struct {
 // conflicts returns for each stream 1 + the index of its last step that step s
 // must come after.
 func (t *touched) conflicts(s Step) (last clock) {
-	for _, o := range device.Operands(s.Op) {
+	t.operands = device.AppendOperands(t.operands[:0], s.Op)
+	for _, o := range t.operands {
 		r := t.plan.span(*o.T)
 		for i := t.first(r.from); i < len(t.pieces) && t.pieces[i].from < r.to; i++ {
 			for st := range last {
@@ -195,7 +202,8 @@ func (t *touched) conflicts(s Step) (last clock) {
 
 // touch notes what step i, which is s, reads and writes.
 func (t *touched) touch(i int, s Step) {
-	for _, o := range device.Operands(s.Op) {
+	t.operands = device.AppendOperands(t.operands[:0], s.Op)
+	for _, o := range t.operands {
 		r := t.plan.span(*o.T)
 		if r.from == r.to {
 			continue

@@ -7,8 +7,6 @@
 package model
 
 import (
-	"fmt"
-
 	"github.com/gofsdp/gofsdp/device"
 )
 
@@ -116,7 +114,7 @@ func (d *Decoder) normBackward(e Emitter, cut, weight string, dout, dsum, sum, r
 
 // linear emits Y[rows,out] = X[rows,in]·Wᵀ (+ bias).
 func (d *Decoder) linear(e Emitter, cut, param string, bias bool, x device.Tensor, rows, in, out int) device.Tensor {
-	y := e.Value(fmt.Sprintf("%s.%s", cut, leaf(param)), d.Type, rows*out)
+	y := e.Value(cut+"."+leaf(param), d.Type, rows*out)
 	op := &device.MatMul{A: x, B: e.Weight(param + ".weight"), C: y, M: rows, N: out, K: in, TransB: true}
 	if bias {
 		op.Bias = e.Weight(param + ".bias")

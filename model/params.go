@@ -2,6 +2,7 @@ package model
 
 import (
 	"fmt"
+	"strconv"
 	"strings"
 )
 
@@ -103,7 +104,7 @@ func (c Config) FLOPsPerToken(seqLen int) float64 {
 	return 6*n + 6*float64(c.Layers)*float64(c.Heads*c.HeadSize)*float64(seqLen)
 }
 
-func blockName(layer int) string { return fmt.Sprintf("model.layers.%d.", layer) }
+func blockName(layer int) string { return "model.layers." + strconv.Itoa(layer) + "." }
 
 // leaf returns the last part of a dotted name.
 func leaf(name string) string { return name[strings.LastIndexByte(name, '.')+1:] }

@@ -2,10 +2,10 @@ package predict
 
 import (
 	"cmp"
-	"math"
 	"slices"
 	"sync"
 
+	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/hardware"
 )
@@ -14,7 +14,7 @@ const (
 	// minGain is the speedup that justifies using more memory.
 	minGain = 1.01
 	// finalists is how many of a strategy's sketches are planned in full, at most.
-	finalists = 3
+	finalists = 2
 	// A search fills at most these shares of memory, unless nothing fits in them. A
 	// GPU's overheads are only estimates, and RAM is shared with other programs.
 	gpuFill, cpuFill = 0.96, 0.75
@@ -23,8 +23,8 @@ const (
 // Search finds the fastest plan that fits in memory.
 //
 // A full plan is too slow to build for every combination of settings. So a search
-// first ranks sketches (fsdp.Sketch), whose replay assumes perfect overlap, then plans
-// the best few in full, and last tunes the settings that affect overlap.
+// first ranks sketches (fsdp.Sketch), whose predictions are optimistic, and then plans
+// the best few in full and tunes their prefetch depth.
 type Search struct {
 	// Base is the starting point. Its Seqs × MicroBatches is a rank's batch.
 	Base         fsdp.Options
@@ -75,6 +75,9 @@ func Choose(all []Candidate) Candidate {
 // PerStrategy returns the fastest plan of each distinct strategy, or the strategy's
 // smallest plan if memory is short.
 func (s Search) PerStrategy() ([]Candidate, error) {
+	if s.Fill == nil {
+		s.Fill = func(*fsdp.Plan) float64 { return 0 }
+	}
 	strategies := s.strategies()
 	all, errs := make([]Candidate, len(strategies)), make([]error, len(strategies))
 	var wg sync.WaitGroup
@@ -103,7 +106,8 @@ func (t *tuner) tune() (best Candidate) {
 			break
 		}
 		if c := t.fit(fsdp.NewPlan, sketch.Plan.Options); c.headroom {
-			if planned++; c.beats(best) {
+			planned++
+			if c = t.tunePrefetch(c, best); c.beats(best) {
 				best = c
 			}
 		}
@@ -111,7 +115,7 @@ func (t *tuner) tune() (best Candidate) {
 	if best.Plan == nil {
 		return t.smallest()
 	}
-	return t.climb(t.climb(best, t.deeperPrefetch), t.largerMicroBatch)
+	return best
 }
 
 // smallest is the last resort when no plan leaves headroom.
@@ -128,51 +132,71 @@ func (t *tuner) smallest() Candidate {
 // shortlist returns a sketch for each schedule and recomputation worth trying, fastest first.
 func (t *tuner) shortlist() (list []Candidate) {
 	for _, o := range t.schedules() {
-		for _, o.Recompute = range t.recomputations() {
-			c, limited := t.sizeMicroBatch(o)
-			if c.headroom {
-				list = append(list, c)
-			}
-			if !limited { // more recomputation would only cost time
-				break
-			}
-		}
+		list = t.sketchSchedule(list, o)
 	}
 	slices.SortStableFunc(list, byStep)
 	return list
 }
 
-// sizeMicroBatch shrinks the micro-batch until it fits, or grows it while that pays.
-// limited reports that memory decided the result.
-func (t *tuner) sizeMicroBatch(o fsdp.Options) (best Candidate, limited bool) {
-	best = t.fit(fsdp.Sketch, o)
-	limited = !best.headroom
-	for !best.headroom && t.smallerMicroBatch(&o) {
-		best = t.fit(fsdp.Sketch, o)
-	}
-	for !limited && o.Seqs < 2*best.Plan.Seqs && t.largerMicroBatch(&o) {
+// sketchSchedule appends the sketches of one schedule. It adds recomputation only where
+// memory limits the micro-batch or the head chunks.
+func (t *tuner) sketchSchedule(list []Candidate, o fsdp.Options) []Candidate {
+	for level, recompute := range t.recomputations() {
+		o.Recompute = recompute
 		c := t.fit(fsdp.Sketch, o)
-		if limited = !c.headroom; !limited && c.beats(best) {
+		if c.Plan == nil || !t.hasHeadroomWithout(c.Plan, transientBytes(c.Plan)) {
+			break
+		}
+		if level > 0 && len(list) > 0 && c.Prediction.Compute > slices.MinFunc(list, byStep).Prediction.Step {
+			break // its compute alone takes longer than a known step
+		}
+		c, blocked := t.sizeMicroBatch(c)
+		if c.headroom {
+			list = append(list, c)
+		}
+		if blocked == nil {
+			break
+		}
+		o = blocked.Options
+	}
+	return list
+}
+
+// sizeMicroBatch shrinks a sketch's micro-batch until it fits, or grows it while that
+// pays. blocked is the smallest sketch that needed more memory, if any.
+func (t *tuner) sizeMicroBatch(c Candidate) (best Candidate, blocked *fsdp.Plan) {
+	o := c.Plan.Options
+	for best = c; !best.headroom; best = t.fit(fsdp.Sketch, o) {
+		if blocked = best.Plan; !t.stepMicroBatch(&o, -1) {
+			return best, blocked
+		}
+	}
+	for blocked == nil && o.Seqs < 2*best.Plan.Seqs && t.stepMicroBatch(&o, +1) {
+		if c = t.fit(fsdp.Sketch, o); !c.headroom {
+			blocked = c.Plan
+		} else if c.beats(best) {
 			best = c
 		}
 	}
-	return best, limited || best.Plan.HeadRows != t.headRows(best.Plan.Options)[0]
+	if best.Plan.HeadRows != t.headRows(best.Plan.Options)[0] {
+		blocked = best.Plan
+	}
+	return best, blocked
 }
 
-// climb repeats a change while it makes the step faster.
-func (t *tuner) climb(best Candidate, change func(*fsdp.Options) bool) Candidate {
-	for o := best.Plan.Options; change(&o); {
-		sketch := t.fit(fsdp.Sketch, o)
-		if !sketch.headroom || !sketch.beats(best) {
+// tunePrefetch doubles the prefetch depth while that speeds c up and could beat rival.
+func (t *tuner) tunePrefetch(c, rival Candidate) Candidate {
+	for o := c.Plan.Options; t.deeperPrefetch(&o); {
+		if sketch := t.evaluate(fsdp.Sketch, o); !sketch.headroom || !sketch.beats(c) || !sketch.beats(rival) {
 			break
 		}
-		c := t.evaluate(fsdp.NewPlan, sketch.Plan.Options)
-		if !c.headroom || !c.beats(best) {
+		deeper := t.evaluate(fsdp.NewPlan, o)
+		if !deeper.headroom || !deeper.beats(c) {
 			break
 		}
-		best = c
+		c = deeper
 	}
-	return best
+	return c
 }
 
 type planner func(fsdp.Options) (*fsdp.Plan, error)
@@ -180,7 +204,8 @@ type planner func(fsdp.Options) (*fsdp.Plan, error)
 // fit evaluates o with the largest head chunks that leave headroom.
 func (t *tuner) fit(plan planner, o fsdp.Options) (c Candidate) {
 	for _, o.HeadRows = range t.headRows(o) {
-		if c = t.evaluate(plan, o); c.headroom || c.Plan == nil {
+		logits := int64(o.HeadChunkRows()) * int64(o.Model.Vocab) * o.Type.Size()
+		if c = t.evaluate(plan, o); c.headroom || c.Plan == nil || !t.hasHeadroomWithout(c.Plan, logits) {
 			break
 		}
 	}
@@ -191,15 +216,29 @@ func (t *tuner) evaluate(plan planner, o fsdp.Options) Candidate {
 	p, err := plan(o)
 	if err != nil {
 		t.err = cmp.Or(t.err, err)
-		return Candidate{fill: math.Inf(1)}
+		return Candidate{}
 	}
-	c, limit := Candidate{Plan: p, Prediction: Replay(p, t.Hardware, t.RanksPerNode)}, cpuFill
-	if t.Hardware.Device == hardware.CUDA {
-		limit = gpuFill
+	fill := t.Fill(p)
+	return Candidate{Plan: p, Prediction: Replay(p, t.Hardware, t.RanksPerNode), Fits: fill <= 1, fill: fill, headroom: fill <= t.maxFill()}
+}
+
+func (s Search) maxFill() float64 {
+	if s.Hardware.Device == hardware.CUDA {
+		return gpuFill
 	}
-	if t.Fill != nil {
-		c.fill = t.Fill(p)
+	return cpuFill
+}
+
+// hasHeadroomWithout reports whether saving this much device memory would be enough.
+func (s Search) hasHeadroomWithout(p *fsdp.Plan, bytes int64) bool {
+	smaller := *p
+	smaller.Arenas[device.Local].Bytes -= bytes
+	return s.Fill(&smaller) <= s.maxFill()
+}
+
+func transientBytes(p *fsdp.Plan) (bytes int64) {
+	for _, a := range p.Arenas {
+		bytes += a.Bytes - a.Scratch
 	}
-	c.Fits, c.headroom = c.fill <= 1, c.fill <= limit
-	return c
+	return bytes
 }

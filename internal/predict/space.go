@@ -112,11 +112,7 @@ func (s Search) headRows(o fsdp.Options) (list []int) {
 	return append(slices.Compact(list), o.HeadRows)
 }
 
-// The following methods move one setting to its next value, and report whether there is one.
-
-func (s Search) largerMicroBatch(o *fsdp.Options) bool  { return s.stepMicroBatch(o, +1) }
-func (s Search) smallerMicroBatch(o *fsdp.Options) bool { return s.stepMicroBatch(o, -1) }
-
+// stepMicroBatch moves to the next larger (+1) or smaller (-1) divisor of the batch, if any.
 func (s Search) stepMicroBatch(o *fsdp.Options, direction int) bool {
 	batch, tokens := o.Seqs*o.MicroBatches, maxMicroBatchTokens
 	if rows := s.Base.HeadRows; rows > 0 {
