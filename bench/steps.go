@@ -69,7 +69,7 @@ func (s *StepSettings) options(c model.Config, x StepCase, rank int) fsdp.Option
 }
 
 // Check returns all that keeps cases from being planned, or from fitting a
-// device like that.
+// device like that. It replaces fsdp.AutoStrategy with the fastest predicted strategy.
 func (s *StepSettings) Check(info device.Info) error {
 	src, err := model.Resolve(s.Model)
 	if err != nil {
@@ -79,7 +79,13 @@ func (s *StepSettings) Check(info device.Info) error {
 		return err
 	}
 	var errs []error
-	for _, c := range s.Cases {
+	for i, c := range s.Cases {
+		if c.Strategy == fsdp.AutoStrategy {
+			if c.Strategy, err = fastestStrategy(s.options(src.Config, c, 0), info); err != nil {
+				return fmt.Errorf("%s: %w", c.Name, err)
+			}
+			s.Cases[i] = c
+		}
 		plan, err := fsdp.NewPlan(s.options(src.Config, c, 0))
 		switch {
 		case err != nil:

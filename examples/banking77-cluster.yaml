@@ -26,4 +26,5 @@ scaling:
   num_workers: 8
   nodes: 2
   device: cuda
+  sharding: {strategy: auto, reduce_dtype: bf16}
   nccl: {require: efa}

@@ -22,3 +22,4 @@ train:
     batch: 32
 scaling:
   num_workers: 2
+  sharding: {strategy: auto}

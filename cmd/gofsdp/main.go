@@ -24,7 +24,7 @@ type commands struct {
 	Submit   submitCommand   `cmd:"" help:"Train on a Ray cluster."`
 	Job      jobCommand      `cmd:"" help:"Inspect or stop a submitted Ray job."`
 	Launch   launchCommand   `cmd:"" help:"Train as the entrypoint of a Ray job or RayJob."`
-	Plan     planCommand     `cmd:"" help:"Check whether a run fits in memory, without starting it."`
+	Plan     planCommand     `cmd:"" help:"Check whether a run fits in memory, and predict its speed."`
 	Init     initCommand     `cmd:"" help:"Write a commented configuration with all defaults."`
 	Config   configCommand   `cmd:"" help:"Inspect the configuration format."`
 	Generate generateCommand `cmd:"" help:"Generate text from a prompt."`

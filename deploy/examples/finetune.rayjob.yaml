@@ -37,7 +37,8 @@ spec:
           num_workers: 8
           nodes: 2
           sharding:
-            strategy: full_shard
+            strategy: auto
+            reduce_dtype: bf16
           device: cuda
           nccl:
             require: efa

@@ -31,6 +31,7 @@ scaling:
   num_workers: 8
   nodes: 2
   sharding:
-    strategy: full_shard
+    strategy: auto
+    reduce_dtype: bf16
   nccl:
     require: efa

@@ -23,7 +23,8 @@ metadata:
         num_workers: 8
         nodes: 2
         sharding:
-          strategy: full_shard
+          strategy: auto
+          reduce_dtype: bf16
         device: cuda
         nccl:
           require: efa

@@ -1,4 +1,4 @@
-# The workload of AWS's Ray Train example: Qwen2.5-1.5B on random tokens, fully sharded
+# The workload of AWS's Ray Train example: Qwen2.5-1.5B on random tokens, sharded
 # over 8 GPUs on two nodes. It checks the infrastructure; the weights are of no use.
 #
 # published.rayjob.yaml is the output of:
@@ -20,6 +20,7 @@ scaling:
   num_workers: 8
   nodes: 2
   sharding:
-    strategy: full_shard
+    strategy: auto
+    reduce_dtype: bf16
   nccl:
     require: efa

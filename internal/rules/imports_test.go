@@ -49,7 +49,7 @@ var parts = map[string]part{
 	"internal/predict":  {[]string{"fsdp", "internal/hardware"}, "it prices plans, and knows neither configurations nor devices"},
 	"runner":            {[]string{"internal/autoplan", "internal/backend", "internal/fetch", "internal/snapshot", "internal/metrics", "internal/provenance", "doctor", "internal/report"}, "it runs a configuration, and knows no flags, Ray or Kubernetes"},
 
-	"bench":          {[]string{"config", "train", "cpu", "cuda", "nccl", "collective", "ray"}, "it measures everything but the command line"},
+	"bench":          {[]string{"internal/predict", "config", "train", "cpu", "cuda", "nccl", "collective", "ray"}, "it measures everything but the command line"},
 	"bench/scenario": {[]string{"bench"}, "it compares programs, which it starts as commands, ours too"},
 	"bench/report":   {[]string{"bench/scenario"}, "it draws what was measured, and measures nothing"},
 	"doctor":         {[]string{"cuda", "cuda/nvml", "record"}, "it says what a machine has, whatever is to run there"},

@@ -1,0 +1,67 @@
+package hardware
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func TestBuiltinProfilesRoundTrip(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "profile.json")
+	for _, name := range Names() {
+		want, _ := Load(name)
+		want.IntraNode.Measured = true
+		data, err := want.Marshal()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(path, data, 0o644); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := Load(path); err != nil || got != want || got.Name != name {
+			t.Errorf("%s: loaded %+v, %v; want %+v", name, got, err, want)
+		}
+	}
+}
+
+func TestBaseSuppliesMissingRates(t *testing.T) {
+	got, err := parse([]byte("\ufeff"+`{"intra_node_bandwidth": 1e10, "base": "g6.12xlarge", "bf16_flops": {"value": 7e13, "measured": true}}`), "mine")
+	want, _ := Load("g6.12xlarge")
+	want.Name, want.IntraNode, want.BF16 = "mine", Rate{1e10, false}, Rate{7e13, true}
+	if err != nil || got != want {
+		t.Errorf("got %+v, %v; want %+v", got, err, want)
+	}
+}
+
+var badProfiles = map[string]string{
+	"":                  "line 1",
+	"{\n\"base\": cpu}": "line 2",
+	`[]`:                "must be a JSON object",
+	`null`:              `device is ""`,
+	`{"base": "g7"}`:    `base "g7" is not a built-in profile (cpu, `,
+	`{"device": "cpu"}`: "f32_flops is missing",
+
+	`{"base": "cpu", "flops": 1}`:                  `unknown key "flops"`,
+	`{"base": "cpu", "memory": 24}`:                "give it in bytes",
+	`{"base": "cpu", "memory": "24GiB"}`:           "memory must be an integer",
+	`{"base": "cpu", "inter_node_bandwidth": 4.2}`: "inter_node_bandwidth is 4.2; give it in B/s",
+	`{"base": "cpu", "inter_node_latency": 30}`:    "give it in seconds",
+	`{"base": "cpu", "f32_flops": {"rate": 1e12}}`: "f32_flops must be a number, or",
+}
+
+func TestParseRejectsBadProfiles(t *testing.T) {
+	for text, want := range badProfiles {
+		if _, err := parse([]byte(text), "test"); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %q", text, err, want)
+		}
+	}
+}
+
+func TestForGPU(t *testing.T) {
+	for gpu, want := range map[string]string{"NVIDIA L4": "g6.12xlarge", "NVIDIA L40S": "g6e.12xlarge", "NVIDIA A100-SXM4-80GB": "p4d.24xlarge", "NVIDIA H100 PCIe": "generic-gpu", "": "generic-gpu"} {
+		if p := ForGPU(gpu); p.Name != want || p.Memory != 0 || p.validate() != nil {
+			t.Errorf("%q: got %+v, want the rates of %s", gpu, p, want)
+		}
+	}
+}
