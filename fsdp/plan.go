@@ -2,6 +2,7 @@ package fsdp
 
 import (
 	"fmt"
+	"iter"
 	"slices"
 
 	"github.com/gofsdp/gofsdp/device"
@@ -202,11 +203,27 @@ func (p *Plan) Programs() []*Program {
 // streams synchronize after each program.
 func (p *Plan) StepPrograms(microBatches int) []*Program {
 	var list []*Program
-	for i := range microBatches {
-		list = append(list, p.microProgram(i))
+	for prog, n := range p.StepCounts(microBatches) {
+		list = append(list, slices.Repeat([]*Program{prog}, n)...)
 	}
-	list = append(list, &p.Reduce, &p.Norm, &p.Agree, &p.Update)
-	return slices.DeleteFunc(list, func(prog *Program) bool { return len(prog.Steps) == 0 })
+	return list
+}
+
+// StepCounts is StepPrograms without repetition: it yields each program with the number
+// of times it runs, in time independent of microBatches.
+func (p *Plan) StepCounts(microBatches int) iter.Seq2[*Program, int] {
+	return func(yield func(*Program, int) bool) {
+		last := 0
+		if p.MicroBatches > 1 && p.MicroBatches <= microBatches && p.microProgram(p.MicroBatches-1) == &p.LastMicro {
+			last = 1
+		}
+		counts := []int{min(microBatches, 1), microBatches - 1 - last, last, 1, 1, 1, 1}
+		for i, prog := range []*Program{&p.Micro[0], &p.Micro[1], &p.LastMicro, &p.Reduce, &p.Norm, &p.Agree, &p.Update} {
+			if counts[i] > 0 && len(prog.Steps) > 0 && !yield(prog, counts[i]) {
+				return
+			}
+		}
+	}
 }
 
 // microProgram returns the program of a step's micro-batch i, counted from 0.

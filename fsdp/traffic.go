@@ -21,7 +21,7 @@ type Traffic struct {
 // first use. The one small all-reduce of the agreement is among it.
 func (p *Plan) Traffic(microBatches int) []Traffic {
 	var list []Traffic
-	for _, prog := range p.StepPrograms(microBatches) {
+	for prog, times := range p.StepCounts(microBatches) {
 		for _, s := range prog.Steps {
 			op, ok := s.Op.(collective.Op)
 			if !ok {
@@ -35,8 +35,8 @@ func (p *Plan) Traffic(microBatches int) []Traffic {
 			if at == len(list) {
 				list = append(list, t)
 			}
-			list[at].Count++
-			list[at].Bytes += moved(op, p.Mesh.Along(s.Axis))
+			list[at].Count += times
+			list[at].Bytes += int64(times) * moved(op, p.Mesh.Along(s.Axis))
 		}
 	}
 	return list

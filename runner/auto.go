@@ -3,6 +3,7 @@ package runner
 import (
 	"cmp"
 	"context"
+	"runtime/debug"
 
 	"github.com/gofsdp/gofsdp/internal/autoplan"
 	"github.com/gofsdp/gofsdp/internal/fetch"
@@ -83,6 +84,7 @@ func (r *rank) solve(ctx context.Context, work train.Work, memory autoplan.Memor
 	}
 	problem := autoplan.Problem{Config: *r.cfg, Free: r.spec.Free, Model: src.Config, Hardware: r.hardwareProfile(), Memory: memory}
 	auto, err := problem.Solve(saved)
+	debug.FreeOSMemory() // steps allocate nothing, so the search's garbage would stay resident
 	if err != nil {
 		return nil, err
 	}

@@ -40,18 +40,13 @@ func (p Prediction) Bottleneck() string {
 // adapter for all ranksPerNode.
 func Replay(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode int) (total Prediction) {
 	m := &costModel{plan, hw, ranksPerNode}
-	replayed := map[*fsdp.Program]Prediction{}
-	for _, prog := range plan.StepPrograms(max(plan.MicroBatches, 1)) {
-		p, ok := replayed[prog]
-		if !ok {
-			p = newTimeline(m, prog.Steps).run()
-			replayed[prog] = p
-		}
-		total.Step += p.Step
-		total.Compute += p.Compute
-		total.IntraNode += p.IntraNode
-		total.InterNode += p.InterNode
-		total.Offload += p.Offload
+	for prog, times := range plan.StepCounts(max(plan.MicroBatches, 1)) {
+		p, n := newTimeline(m, prog.Steps).run(), float64(times)
+		total.Step += n * p.Step
+		total.Compute += n * p.Compute
+		total.IntraNode += n * p.IntraNode
+		total.InterNode += n * p.InterNode
+		total.Offload += n * p.Offload
 	}
 	return total
 }

@@ -116,7 +116,7 @@ func (s Search) headRows(o fsdp.Options) (list []int) {
 func (s Search) stepMicroBatch(o *fsdp.Options, direction int) bool {
 	batch, tokens := o.Seqs*o.MicroBatches, maxMicroBatchTokens
 	if rows := s.Base.HeadRows; rows > 0 {
-		tokens = min(tokens, rows*maxHeadChunks)
+		tokens = min(tokens, min(rows, tokens)*maxHeadChunks)
 	}
 	largest := max(o.Seqs, min(batch, tokens/o.SeqLen))
 	for n := o.Seqs + direction; s.Free.Has(MicroBatch) && n >= 1 && n <= largest; n += direction {
