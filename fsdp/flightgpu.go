@@ -45,11 +45,12 @@ func (r *ring) setTiming(on, perOperation bool) {
 }
 
 // A GPU's compute time is sampled in one of every sampleInterval steps, starting after
-// its CUDA graphs have been captured.
-const sampleAfter, sampleInterval = 2, 50
+// its CUDA graphs have been captured. The interval is prime so that it does not align
+// with evaluations.
+const sampleAfter, sampleInterval = 3, 53
 
 // ComputeTime returns the total time that the compute stream has spent in operations
-// other than collectives. Call it once after each step, while the engine is idle. On a
+// other than collectives. Call it between steps, while the engine is idle. On a
 // GPU it grows only in traced steps and in a sample of the others.
 func (f *Flight) ComputeTime() time.Duration {
 	r := &f.rings[Computing]
