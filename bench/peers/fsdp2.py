@@ -87,7 +87,7 @@ def train(rank, task, case, compiled):
     work, on = task["work"], ranks.device(rank)
     torch.manual_seed(0)
     transformers.logging.set_verbosity_error()
-    model, loss_of = build(task["start"], work["precision"], case["ranks"], on, compiled)
+    model, loss_of = build(task["start"], work["precision"], case["ranks"], on, compiled, task.get("reduce", "f32"))
     optimizer = adamw(model, task["optimizer"])
     rows = Rows(task, case, rank, on)
     micro_batches = case["micro_batches"]
@@ -128,7 +128,7 @@ def train(rank, task, case, compiled):
     return {"seconds": seconds, "losses": [loss.item() for loss in losses], "peak": ranks.peak(on)}
 
 
-def build(start, precision, world, on, compiled):
+def build(start, precision, world, on, compiled, reduce="f32"):
     """The model of the directory, sharded, and its loss."""
     config = transformers.AutoConfig.from_pretrained(start)
     with torch.device("meta"):
@@ -141,9 +141,10 @@ def build(start, precision, world, on, compiled):
             block.forward = torch.compile(block.forward, fullgraph=True, dynamic=False)
         loss_of = torch.compile(cross_entropy, fullgraph=True, dynamic=False)
     mesh = init_device_mesh(on.type, (world,))
-    policy = MixedPrecisionPolicy()
+    reduce_dtype = torch.bfloat16 if reduce == "bf16" else torch.float32
+    policy = MixedPrecisionPolicy(reduce_dtype=reduce_dtype)
     if precision == "bf16":
-        policy = MixedPrecisionPolicy(param_dtype=torch.bfloat16, reduce_dtype=torch.float32)
+        policy = MixedPrecisionPolicy(param_dtype=torch.bfloat16, reduce_dtype=reduce_dtype)
     for block in model.model.layers:
         fully_shard(block, mesh=mesh, mp_policy=policy, reshard_after_forward=True)
     # By default the root alone stays gathered after the forward: its head is the first in the backward.
@@ -159,6 +160,11 @@ def load(model, start, on):
         model.lm_head.weight = model.model.embed_tokens.weight
     # The frequencies of RoPE are in no file.
     model.model.rotary_emb = type(model.model.rotary_emb)(config=model.config).to(on)
+    if os.listdir(start) == ["config.json"]:  # an architecture without weights
+        torch.manual_seed(dist.get_rank())
+        for name, parameter in model.named_parameters():
+            parameter.detach().to_local().normal_(float("norm" in name), model.config.initializer_range)
+        return
     names = shards_of(start)
     with contextlib.ExitStack() as stack:
         files = {}

@@ -45,7 +45,7 @@ def backend():
 
 def device(rank):
     """Where a rank computes; one GPU each, where there are GPUs."""
-    return torch.device("cuda", rank) if torch.cuda.is_available() else torch.device("cpu")
+    return torch.device("cuda", int(os.environ.get("LOCAL_RANK", rank))) if torch.cuda.is_available() else torch.device("cpu")
 
 
 def run(work, ranks, task, *args):

@@ -19,6 +19,7 @@ type benchCommand struct {
 	Operations  operationsCommand   `cmd:"" default:"withargs" help:"Benchmark one rank's training step and each of its operations (the default)."`
 	Collectives collectivesCommand  `cmd:"" help:"Benchmark collectives by size, over shared memory or NCCL."`
 	Ranks       ranksCommand        `cmd:"" help:"Benchmark the training step by sharding strategy and number of ranks."`
+	Cluster     benchClusterCommand `cmd:"" help:"Benchmark a Ray cluster: hardware profile, EFA against TCP, and PyTorch FSDP2."`
 	Run         benchRunCommand     `cmd:"" help:"Run benchmark scenarios, such as gofsdp against PyTorch FSDP2."`
 	Report      benchReportCommand  `cmd:"" help:"Render the results of bench run as tables and charts."`
 	Compare     benchCompareCommand `cmd:"" help:"Test two sets of results for significant differences."`
@@ -26,6 +27,8 @@ type benchCommand struct {
 	Side  benchSideCommand  `cmd:"" hidden:"" help:"Run one task of a scenario; started by bench run."`
 	Agent benchAgentCommand `cmd:"" hidden:"" help:"Run a benchmark's node agent; started by bench."`
 	Rank  benchRankCommand  `cmd:"" hidden:"" help:"Run one rank of a benchmark; started by its agent."`
+
+	ClusterProcess benchClusterProcessCommand `cmd:"" hidden:"" help:"Run one process of bench cluster; started through Ray."`
 }
 
 type benchModel struct {

@@ -80,6 +80,10 @@ func startCluster(t testing.TB, env ...string) *cluster {
 	image.Env = slices.Concat(image.Env, env, []string{
 		"RAY_AUTH_MODE=token", "RAY_AUTH_TOKEN=" + rayToken, "HF_ENDPOINT=http://" + testcluster.BridgeIP,
 	})
+	if python := os.Getenv("GOFSDP_PYTHON"); python != "" { // the image's PyTorch
+		venv := filepath.Dir(filepath.Dir(python))
+		image.Mounts = append(image.Mounts, testcluster.Mount{Source: venv, Target: venv})
+	}
 	c := &cluster{owner: t, network: testcluster.New(t), image: image}
 	bin, err := filepath.Abs("../../bin")
 	check(t, err)

@@ -35,6 +35,8 @@ func TestRay(t *testing.T) {
 	t.Run("BadClusterInput", s.badClusterInput)
 	slow.Wait()
 
+	t.Run("BenchCluster", s.benchCluster)
+	t.Run("BenchClusterInterrupted", s.benchClusterInterrupted)
 	t.Run("JobCommands", s.jobCommands)
 	t.Run("StopFromRay", s.stopFromRay)
 	t.Run("KilledRank", s.killedRank)

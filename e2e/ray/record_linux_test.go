@@ -48,7 +48,9 @@ func (s *suite) checkRecord(t *testing.T) {
 func (s *suite) checkFailureRecord(t *testing.T, code int) {
 	dir := runDir(t)
 	if strings.HasSuffix(t.Name(), "DiskTooSmall") {
-		dir = strings.Replace(dir, "/tmp/ray/gofsdp/runs", "/small", 1)
+		// The small disk is mounted only in the head's namespace.
+		dir = "/tmp/" + jobID(t)
+		start(t, s.head.Command("cp", "-r", "/small/"+jobID(t), dir)).expect(t, 0)
 	}
 	rec, err := record.At(s.head.Path(dir)).ReadRun()
 	check(t, err)

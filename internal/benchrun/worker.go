@@ -61,16 +61,19 @@ func rankEnvironment(rank launcher.Start, _ []string) ([]string, error) {
 	return vars, nil
 }
 
-// Rank runs one rank of a benchmark and returns the process's exit code; the launcher
-// prints the reason. A benchmark has nothing to save, so on a stop request Rank returns
+// Rank runs one rank of a local benchmark.
+func Rank(ctx context.Context) (int, error) { return ServeRank(ctx, runRank) }
+
+// ServeRank joins the run, calls measure and returns the process's exit code; the launcher
+// prints the reason. A benchmark has nothing to save, so on a stop request it returns
 // without waiting for the measurement, and the caller must exit.
-func Rank(ctx context.Context) (int, error) {
+func ServeRank(ctx context.Context, measure func(*launcher.Client) error) (int, error) {
 	client, err := launcher.Join()
 	if err != nil {
 		return 0, err
 	}
 	done := make(chan error, 1)
-	go func() { done <- runRank(client) }()
+	go func() { done <- measure(client) }()
 	select {
 	case err = <-done:
 	case <-client.Stopping():

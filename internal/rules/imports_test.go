@@ -54,7 +54,7 @@ var parts = map[string]part{
 	"bench/report":   {[]string{"bench/scenario"}, "it draws what was measured, and measures nothing"},
 	"doctor":         {[]string{"cuda", "cuda/nvml", "record"}, "it says what a machine has, whatever is to run there"},
 	"gpucheck":       {[]string{"bench/scenario", "cuda/nvml"}, "it takes GPUs from who calls it, so that tests run it on the simulator; the kernels' cases are a test binary's"},
-	"cmd/gofsdp":     {[]string{"runner", "internal/submit", "internal/benchrun", "internal/planreport", "internal/complete", "internal/workload", "internal/hub", "gpucheck", "bench/report", "bench/scenario", "config", "deploy", "doctor", "launcher", "train", "cpu", "cuda", "nccl", "ray"}, "the simulator is for tests"},
+	"cmd/gofsdp":     {[]string{"runner", "internal/submit", "internal/benchcluster", "internal/benchrun", "internal/planreport", "internal/complete", "internal/workload", "internal/hub", "gpucheck", "bench/report", "bench/scenario", "config", "deploy", "doctor", "launcher", "train", "cpu", "cuda", "nccl", "ray"}, "the simulator is for tests"},
 
 	"internal/submit":      {[]string{"runner", "ray", "internal/bundle"}, "it connects a run to Ray, and parses no flags"},
 	"internal/workload":    {[]string{"internal/autoplan", "deploy", "internal/snapshot", "internal/backend", "internal/bundle"}, "it describes a configuration to deploy, offline"},
@@ -71,6 +71,8 @@ var parts = map[string]part{
 	"internal/provenance": {[]string{"record"}, "it describes this process, and knows no training"},
 	"internal/redact":     {nil, "any part may remove credentials from text"},
 	"internal/report":     {[]string{"record", "config", "internal/store"}, "it reads run directories, and opens no device"},
+
+	"internal/benchcluster": {[]string{"internal/benchrun", "internal/submit", "internal/hardware"}, "it benchmarks a Ray cluster, and parses no flags"},
 
 	"internal/rows":  {nil, "it reads file formats, and does not interpret columns"},
 	"internal/jinja": {[]string{"internal/rows"}, "it renders templates, and knows no chats"},

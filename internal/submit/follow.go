@@ -1,6 +1,7 @@
 package submit
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -57,6 +58,21 @@ func (j Job) Follow(ctx context.Context, out io.Writer) error {
 		fmt.Fprintf(out, "Ray job %s was stopped\n", j.ID)
 	}
 	return j.result(state)
+}
+
+// FollowOrStop is like Follow, but stops the job when ctx ends, and then follows it for
+// at most timeout.
+func (j Job) FollowOrStop(ctx context.Context, out io.Writer, timeout time.Duration) error {
+	following, detach := context.WithCancel(context.WithoutCancel(ctx))
+	defer detach()
+	defer context.AfterFunc(ctx, func() {
+		time.AfterFunc(timeout, detach)
+		if j.Client.Stop(following, j.ID) != nil {
+			detach() // Follow prints the command that stops it
+		}
+	})()
+	err := j.Follow(following, out)
+	return cmp.Or(context.Cause(ctx), err)
 }
 
 // wait polls until the job ends, and calls observe with every state, the last included.

@@ -64,14 +64,14 @@ func (j currentJob) connect(ctx context.Context, address string) (*ray.Client, e
 	return nil, exit.User(first)
 }
 
-// agentEntrypoint returns the command that runs program as an agent on another
+// entrypoint returns the command that runs program with args on another
 // node: from the job's working directory dir if it came with it, and otherwise
 // from the same path on the image or a volume.
-func (j currentJob) agentEntrypoint(program, dir string) string {
+func (j currentJob) entrypoint(program, dir string, args ...string) string {
 	if rel, err := filepath.Rel(dir, program); err == nil && filepath.IsLocal(rel) && j.RuntimeEnv.WorkingDir != "" {
-		return uploadedCommand("./"+rel, "agent")
+		return uploadedCommand(append([]string{"./" + rel}, args...)...)
 	}
-	return "exec " + shellJoin(program, "agent")
+	return "exec " + shellJoin(append([]string{program}, args...)...)
 }
 
 // printLocation says where the run directory is and how to copy it out of the cluster.

@@ -47,6 +47,27 @@ func Submit(ctx context.Context, c *ray.Client, r Request, out io.Writer) (Job, 
 	if err != nil {
 		return Job{}, exit.User(err)
 	}
+	return start(ctx, c, spec, files, out)
+}
+
+// Command uploads files and starts gofsdp with args as a Ray job on the head. env holds
+// NAME=value entries.
+func Command(ctx context.Context, c *ray.Client, args []string, files bundle.Options, env []string, out io.Writer) (Job, error) {
+	vars, err := jobEnvironment(env)
+	if err != nil {
+		return Job{}, exit.User(err)
+	}
+	b, err := bundle.New(files)
+	if err != nil {
+		return Job{}, exit.User(err)
+	}
+	entrypoint := uploadedCommand(append([]string{"./" + bundle.BinaryName}, args...)...)
+	return start(ctx, c, ray.JobSpec{ID: newJobID(), Entrypoint: entrypoint, RuntimeEnv: ray.RuntimeEnv{EnvVars: vars}}, b, out)
+}
+
+func newJobID() string { return "gofsdp-" + strings.ToLower(rand.Text()[:8]) }
+
+func start(ctx context.Context, c *ray.Client, spec ray.JobSpec, files *bundle.Bundle, out io.Writer) (_ Job, err error) {
 	if spec.RuntimeEnv.WorkingDir, err = Upload(ctx, c, files, out); err != nil {
 		return Job{}, err
 	}
@@ -71,7 +92,7 @@ var (
 // prepare validates the request and returns the job without its working directory.
 func (r Request) prepare() (spec ray.JobSpec, files *bundle.Bundle, err error) {
 	if spec.ID = r.ID; r.ID == "" {
-		spec.ID = "gofsdp-" + strings.ToLower(rand.Text()[:8])
+		spec.ID = newJobID()
 	} else if !validID.MatchString(r.ID) {
 		return spec, nil, fmt.Errorf("--id: %q is not a valid job ID; use up to 128 letters, digits, '.', '_' and '-', starting with a letter or digit", r.ID)
 	}

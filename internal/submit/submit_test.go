@@ -182,7 +182,7 @@ func TestAgentEntrypoint(t *testing.T) {
 		{"", "/fsx/gofsdp", "/", "exec /fsx/gofsdp agent"},
 	} {
 		job := currentJob{RuntimeEnv: ray.RuntimeEnv{WorkingDir: c.uri}}
-		if got := job.agentEntrypoint(c.program, c.dir); got != c.want {
+		if got := job.entrypoint(c.program, c.dir, "agent"); got != c.want {
 			t.Errorf("%+v: got %q", c, got)
 		}
 	}

@@ -1,0 +1,98 @@
+package benchcluster
+
+import (
+	"context"
+	"errors"
+	"io"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/nccl"
+)
+
+func TestDefaultWorkloadIsThePublishedOne(t *testing.T) {
+	cfg, _, err := Spec{Rounds: 1}.load()
+	const want = "qwen2.5-1.5b in bf16, 8 × 128 random tokens per step, 8 ranks as 2x4, steps 4-20 timed"
+	if got := describeWorkload(cfg); err != nil || got != want {
+		t.Errorf("got %q, %v; want %q", got, err, want)
+	}
+}
+
+func TestPyTorchGetsTheSameBatch(t *testing.T) {
+	for _, set := range [][]string{{"scaling.num_workers=16"}, {"train.batch=32"}, {"train.batch=64", "train.micro_batch=2"}} {
+		cfg, _, err := Spec{Rounds: 1, Set: set}.load()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if w := (&task{Config: *cfg}).torchTask().Work; w.Ranks*w.Sequences*w.Cases[0].MicroBatches != cfg.Train.Batch || w.Timed != 17 {
+			t.Errorf("%v: PyTorch's work is %+v", set, w)
+		}
+	}
+}
+
+func TestBadSpecIsRejectedBeforeUpload(t *testing.T) {
+	for _, set := range []string{"scaling.device=auto", "train.steps=1", "data.path=[a.txt]", "train.batch=9", "scaling.nodes=3", "model=none"} {
+		key, _, _ := strings.Cut(set, "=")
+		if _, err := (Spec{Rounds: 1, Set: []string{set}}).files(t.Context()); err == nil || !strings.Contains(err.Error(), key) {
+			t.Errorf("%s: got %v, want an error that names the key", set, err)
+		}
+	}
+}
+
+func TestMissingEFAIsTriedOnceAndIsNoFailure(t *testing.T) {
+	attempts := 0
+	r := results{Parts: partsFor(config.Scaling{Nodes: 2, Device: "cuda"})}
+	err := r.collect(t.Context(), 2, func(_ context.Context, p part) (sample, error) {
+		if p.Network != efaNetwork {
+			return sample{}, nil
+		}
+		attempts++
+		return sample{}, exit.User(nccl.ErrRequiredNetwork)
+	}, io.Discard)
+	if err = errors.Join(err, r.err()); err != nil || attempts != 1 {
+		t.Errorf("%d attempts, error %v", attempts, err)
+	}
+}
+
+func TestPartsAlternateAndSurviveFailures(t *testing.T) {
+	var order []string
+	run := func(_ context.Context, p part) (sample, error) {
+		order = append(order, p.Program[:1]+"-"+p.Network)
+		round := len(p.Rounds)
+		switch p.name() {
+		case "rates":
+			return sample{}, errors.New("rank 3 was killed")
+		case "pytorch over efa":
+			return sample{}, exit.User(errors.New("no plugin"))
+		case "pytorch over tcp":
+			return sample{Transport: []string{"tcp", "ib", "tcp"}[round], StepSeconds: []float64{float64(4 + round)}}, nil
+		}
+		return sample{Transport: p.Network, StepSeconds: [][]float64{{9, 9}, {1, 1}, {1, 3}}[round]}, nil
+	}
+	var out strings.Builder
+	log := &logFilter{out: &out}
+	r := results{TokensPerStep: 1000, Parts: partsFor(config.Scaling{Nodes: 2, Device: "cuda"})}
+	if err := r.collect(t.Context(), 3, run, log); err != nil {
+		t.Fatal(err)
+	}
+	if want := strings.Fields("r-any g-efa g-tcp p-efa p-tcp g-efa g-tcp p-tcp g-efa g-tcp p-tcp"); !slices.Equal(order, want) {
+		t.Errorf("ran %v, want %v", order, want)
+	}
+	out.Reset()
+	log.results.print(&out)
+	for _, want := range []string{
+		`gofsdp +efa +3 +2.000 +1.000-9.000 +500 `, `pytorch +tcp +2 +5.000 `, `pytorch +ib +1 `,
+		`rates: failed: rank 3 was killed`, `pytorch over efa: not run: no plugin`,
+	} {
+		if !regexp.MustCompile(want).MatchString(out.String()) {
+			t.Errorf("no match for %#q in:\n%s", want, &out)
+		}
+	}
+	if log.results.err() == nil {
+		t.Error("a failed part must fail the command")
+	}
+}
