@@ -6,7 +6,7 @@ metadata:
   name: gofsdp-finetune
   namespace: ray-train
   annotations:
-    gofsdp-manifest-digest: sha256:1c4d65f61df11c6454d85b614cc7b0cc9f4faf2ea9536d073ab6612c43bcb8bb
+    gofsdp-manifest-digest: sha256:78ebc7f74c57358674051e5ee528fb41c392317f86a801c6590db7c5e54fdb21
 spec:
   submissionMode: HTTPMode
   entrypoint: ./gofsdp launch env:GOFSDP_CONFIG
@@ -43,9 +43,9 @@ spec:
           nccl:
             require: efa
         run:
-          name: gofsdp-finetune-998cec5b
+          name: gofsdp-finetune-c021eda3
           storage_path: /fsx/runs
-      GOFSDP_MANIFEST_DIGEST: sha256:1c4d65f61df11c6454d85b614cc7b0cc9f4faf2ea9536d073ab6612c43bcb8bb
+      GOFSDP_MANIFEST_DIGEST: sha256:78ebc7f74c57358674051e5ee528fb41c392317f86a801c6590db7c5e54fdb21
       RAY_JOB_STOP_WAIT_TIME_S: "600"
   backoffLimit: 2
   shutdownAfterJobFinishes: true

@@ -28,7 +28,7 @@ metadata:
         device: cuda
         nccl:
           require: efa
-    gofsdp-manifest-digest: sha256:7d15f6d48ba6e8d015558de1197be63c3a7910c1f664a8b6bceffdd8f32dc617
+    gofsdp-manifest-digest: sha256:9791d477082b9f8445de4c421d88a67ca5d98c5ca5d5e49cfa79dcdaa09ba988
 spec:
   submissionMode: InteractiveMode
   rayClusterSpec:
