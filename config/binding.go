@@ -79,6 +79,9 @@ func (b *Binding) grow(section *field) {
 			b.grow(f)
 			continue
 		}
+		if sf.Tag.Get("accepts") == "integer" {
+			f.kind = countKind{}
+		}
 		if f.help == "" {
 			panic(where + " has no help")
 		}

@@ -48,7 +48,7 @@ type Run struct {
 	Name        string `yaml:"name" default:"" help:"Name of the run directory; empty creates a numbered one. An unfinished run of this name is resumed."`
 	StoragePath string `yaml:"storage_path" default:"runs" help:"Parent of the run directory: a directory or s3://BUCKET/PREFIX."`
 	Note        string `yaml:"note" default:"" help:"Free text for run.json and reports, such as the purpose of the run."`
-	Trace       string `yaml:"trace" default:"" help:"Steps to record in trace.json, for Perfetto: FIRST-LAST, or a count starting at step 3; empty records none."`
+	Trace       string `yaml:"trace" default:"" accepts:"integer" help:"Steps to record in trace.json, for Perfetto: FIRST-LAST, or a count starting at step 3; empty records none."`
 
 	Checkpoint Checkpoint        `yaml:"checkpoint" help:"Saving and resuming."`
 	Failure    Failure           `yaml:"failure" help:"Automatic recovery."`

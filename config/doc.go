@@ -30,6 +30,7 @@
 //   - default: the value in YAML syntax, a list as "a,b" or "[a, b]"; otherwise the zero value.
 //   - help: the description for gofsdp init, the JSON Schema and the reference.
 //   - enum: the allowed strings.
+//   - accepts: "integer" lets a string be written as a number without quotes.
 //   - min, max: inclusive bounds of a number or duration.
 //
 // A field is a string, bool, int, int64, float64, []string, time.Duration, or a

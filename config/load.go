@@ -275,6 +275,8 @@ func readScalar(k kind, n ast.Node) (reflect.Value, error) {
 			return reflect.Value{}, fmt.Errorf("expected %s, found %s; put it in quotes", k.want(), found)
 		}
 		return k.parse(text)
+	case countKind:
+		return k.parse(text)
 	case listKind:
 		return reflect.Value{}, fmt.Errorf("expected %s, found %s; put it in brackets", k.want(), found)
 	case durationKind:

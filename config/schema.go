@@ -99,6 +99,7 @@ func schemaDefault(v reflect.Value) any {
 }
 
 func (textKind) schema() object  { return object{{"type", "string"}} }
+func (countKind) schema() object { return object{{"type", []string{"string", "integer"}}} }
 func (boolKind) schema() object  { return object{{"type", "boolean"}} }
 func (intKind) schema() object   { return object{{"type", "integer"}} }
 func (floatKind) schema() object { return object{{"type", "number"}} }

@@ -36,6 +36,9 @@ type (
 	listKind     struct{}
 )
 
+// countKind is text that may also be written as a bare integer.
+type countKind struct{ textKind }
+
 // kindOf returns the kind of a type, nil where it has none.
 func kindOf(t reflect.Type) kind {
 	switch t {

@@ -11,8 +11,10 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/text"
+	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -60,6 +62,13 @@ func (c *coordinator) runWithFallback(ctx context.Context) error {
 	}
 	c.attempt().End(record.OutcomeOf(exit.Failure, oneLine(err)))
 	return c.runAttempt(ctx)
+}
+
+// canRepeatAttempt is false for manual nodes, which do not rejoin by themselves, and for the
+// simulator, which starts only once in a process.
+func (c *coordinator) canRepeatAttempt() bool {
+	_, manual := c.options.Placer.(launcher.Manual)
+	return !manual && !(c.inProcess() && c.spec.Config.Scaling.Device == backend.Sim)
 }
 
 // fewerNodes returns the next smaller configuration that scaling.min_nodes and the

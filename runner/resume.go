@@ -19,7 +19,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/redact"
 	"github.com/gofsdp/gofsdp/internal/snapshot"
 	"github.com/gofsdp/gofsdp/internal/store"
-	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -122,7 +121,7 @@ func (c *coordinator) findCheckpoint(ctx context.Context) (err error) {
 		}
 	}
 	verify := snapshot.VerifyHeaders
-	if _, manual := c.options.Placer.(launcher.Manual); c.sawDamage || manual { // manual nodes do not rejoin by themselves
+	if c.sawDamage || !c.canRepeatAttempt() {
 		verify = snapshot.Verify
 	}
 	for i, dir := range candidates {
