@@ -157,6 +157,14 @@ else
 	GODEBUG=cpu.avx512f=off tools/test-tagged.sh sim ./fsdp
 endif
 
+# The skipped tests start other arm64 programs, expect the speed of real hardware, or cover x86 stores.
+.PHONY: test-arm64
+test-arm64: need-go ## Test the NEON kernels under emulation (needs aarch64-linux-gnu-gcc and qemu-aarch64)
+	@hash aarch64-linux-gnu-gcc qemu-aarch64 || \
+		{ echo "on Debian or Ubuntu: apt-get install gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user" >&2; exit 1; }
+	GOARCH=arm64 CGO_ENABLED=1 CC=aarch64-linux-gnu-gcc $(GO_TEST) -short -skip '^Test(PoolStress|Bind|Measured|NonTemporal)' \
+		-exec 'qemu-aarch64 -cpu cortex-a72 -L /usr/aarch64-linux-gnu' $(ARGS) ./cpu
+
 .PHONY: test-nocgo
 test-nocgo: need-go ## Test the build without cgo, which uses the Go reference kernels
 	CGO_ENABLED=0 $(GO_TEST) ./cpu ./config ./doctor

@@ -33,7 +33,7 @@ func LimitsOf(dev device.Device) (Limits, error) {
 	if onGPU(i) {
 		return nil, fmt.Errorf("bench: cannot measure the peak FLOP/s and bandwidth of device %s; leave 512 MiB of its memory free and check nvidia-smi", i.Name)
 	}
-	return nil, fmt.Errorf("bench: cannot measure the peak FLOP/s and bandwidth of device %s (%s); build with a C compiler (CGO_ENABLED=1) on amd64, and leave 1 GiB of memory free", i.Name, i.ISA)
+	return nil, fmt.Errorf("bench: cannot measure the peak FLOP/s and bandwidth of device %s (%s); build with a C compiler (CGO_ENABLED=1) on amd64 or arm64, and leave 1 GiB of memory free", i.Name, i.ISA)
 }
 
 // Bound says what limits an operation.

@@ -18,6 +18,13 @@ enum {
   SCORES = KEYS + 16 // leading dimension of scores: no power of two, so that rows differ in cache set
 };
 
+// UNROLL_K unrolls a micro-kernel's loop over k under AVX2, where one iteration takes only 4 to 6 cycles.
+#if GK_LEVEL == 1
+#define UNROLL_K _Pragma("GCC unroll 4")
+#else
+#define UNROLL_K
+#endif
+
 // tile computes c = a·b, or c += a·b, for rows × 16·vectors elements: one chain of fused
 // multiply-adds each, k ascending.
 INLINED void tile(float *c, int64_t ldc, const float *a, int64_t row_step, int64_t k_step, const float *b,
@@ -27,6 +34,7 @@ INLINED void tile(float *c, int64_t ldc, const float *a, int64_t row_step, int64
   for (int i = 0; i < rows; i++)
     GK_UNROLL
     for (int j = 0; j < vectors; j++) acc[i][j] = add ? v_load(c + i * ldc + j * LANES) : v_set(0);
+  UNROLL_K
   for (int64_t k = 0; k < depth; k++) {
     vf bk[2];
     GK_UNROLL
@@ -99,8 +107,8 @@ INLINED void pack_row(float *dst, const void *src, int type, int size, int padde
 static void pack_across(const head *h, const void *src, int64_t begin, float *dst) {
   int64_t many = h->keys - begin < KEYS ? h->keys - begin : KEYS, panels = (many + PANEL - 1) / PANEL;
   memset(dst + panels * PANEL * h->size, 0, (size_t)((KEYS - panels * PANEL) * h->size) * sizeof *dst);
-#if GK_LEVEL > 0
-  gk_pack_avx2(&(gk_pack){.src = at(src, h->type, begin * h->stride),
+#if GK_SIMD
+  gk_pack_simd(&(gk_pack){.src = at(src, h->type, begin * h->stride),
                           .stride = h->stride * (h->type == GK_BF16 ? 2 : 4),
                           .k_contiguous = 1,
                           .unit = h->type == GK_BF16 ? GK_UNIT_WIDEN : GK_UNIT_F32,
@@ -186,6 +194,7 @@ INLINED void score(const memory_forward *m, int i, int key, int64_t base, const 
   for (int r = 0; r < rows; r++)
     GK_UNROLL
     for (int j = 0; j < vectors; j++) s[r][j] = v_set(0);
+  UNROLL_K
   for (int64_t k = 0; k < size; k++) {
     vf bk[2];
     GK_UNROLL
@@ -227,6 +236,11 @@ static __attribute__((noinline)) void score_strip(const memory_forward *m, int i
         if (to - key < PANEL) SCORE(8, 1, 1);
         else if (all_seen(m->first + row, m->end + row, 8, base + key, PANEL)) SCORE(8, 2, 0);
         else SCORE(8, 2, 1);
+        continue;
+      }
+#elif GK_LEVEL == 1
+      if (all_seen(m->first + row, m->end + row, 4, base + key, LANES)) {
+        SCORE(4, 1, 0);
         continue;
       }
 #endif

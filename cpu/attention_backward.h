@@ -4,7 +4,7 @@
 // bits: where heads are enough for all threads, and a head's gradients fit the scratch, both
 // directions are done together; else DQ by tiles and DK, DV by blocks, each computing P and S for itself.
 //
-// Scores never leave the registers: both products of 4 rows and 32 keys fill 16 sums, which become P and S
+// Under AVX-512, scores stay in registers: both products of 4 rows and 32 keys fill 16 sums, which become P and S
 // there. That, and to fetch rows ahead, gave 3 to 6 %. Reached as attention.h says: 75-79 % of the peak,
 // 72-74 % out of the caches.
 
@@ -142,25 +142,68 @@ static __attribute__((noinline)) void score_strip_backward(const memory_backward
     }
 }
 
-// meet lets the loaded tile, rows [begin, begin+many), meet one block of keys.
-static void meet(const head *h, memory_backward *m, int64_t begin, int many, int64_t block, int want_dq,
-                    int want_dkv) {
+// dense_product is product for any even number of rows from 4 up. Its 6×16 tiles have enough accumulators to hide
+// the FMA latency under AVX2.
+INLINED void dense_product(float *c, int64_t ldc, const float *a, int64_t row_step, int64_t k_step, const float *b,
+                           int64_t ldb, int64_t panel, int64_t depth, int rows, int cols, int add) {
+  const int tiled = (rows - 4) / 6 * 6; // leaves 4, 6 or 8 rows
+  for (int col = 0; col < cols; col += LANES)
+    for (int row = 0; row < tiled; row += 6)
+      tile(c + row * ldc + col, ldc, a + row * row_step, row_step, k_step, b + col / PANEL * panel + col % PANEL, ldb, depth,
+           6, 1, add);
+  product(c + tiled * ldc, ldc, a + tiled * row_step, row_step, k_step, b, ldb, panel, depth, rows - tiled, cols, add);
+}
+
+// backward_unmasked handles the leading keys of a packed block that every row of a full tile attends to,
+// as plain GEMMs, and returns their number, a multiple of PANEL. The summation order is backward_block's.
+static __attribute__((noinline)) int backward_unmasked(const head *h, const memory_backward *m, float *block, int64_t base,
+                                                       int want_dq, int want_dkv) {
+  const int padded = h->padded;
+  const int64_t part = KEYS * (int64_t)padded, visible = m->end[0] - base;
+  const int keys = visible < KEYS ? (int)visible / PANEL * PANEL : KEYS;
+  if (keys <= 0 || !all_seen(m->first, m->end, ROWS, base, keys)) return 0;
+  dense_product(m->p, SCORES, m->q, padded, 1, block, PANEL, PANEL * h->size, h->size, ROWS, keys, 0);
+  dense_product(m->s, SCORES, m->dout, padded, 1, block + part, PANEL, PANEL * h->size, h->size, ROWS, keys, 0);
+  for (int r = 0; r < ROWS; r++) {
+    const vf lse = v_set(m->lse[r]), d = v_set(m->d[r]);
+    float *p = m->p + r * SCORES, *s = m->s + r * SCORES;
+    for (int j = 0; j < keys; j += LANES) {
+      vf weight = v_sub(v_load(p + j), lse);
+      v_weights(&weight, 1);
+      v_store(p + j, weight);
+      v_store(s + j, v_mul(weight, v_sub(v_load(s + j), d)));
+    }
+  }
+  if (want_dq) dense_product(m->dq, padded, m->s, SCORES, 1, block + 2 * part, padded, PANEL, keys, ROWS, padded, 1);
+  if (want_dkv) {
+    dense_product(block + 3 * part, padded, m->s, 1, SCORES, m->q, padded, PANEL, ROWS, keys, padded, 1);
+    dense_product(block + 4 * part, padded, m->p, 1, SCORES, m->dout, padded, PANEL, ROWS, keys, padded, 1);
+  }
+  return keys;
+}
+
+// backward_block accumulates the gradients of the loaded tile, rows [begin, begin+many), and one block of keys.
+static void backward_block(const head *h, memory_backward *m, int64_t begin, int many, int64_t block, int want_dq,
+                           int want_dkv) {
   int padded = h->padded;
   int64_t base = block * KEYS, part = KEYS * (int64_t)padded, first, last;
   span(h, begin, begin + many, &first, &last);
   if (first >= base + KEYS || last <= base) return;
   float *f = packed_block(h, m, block);
+  // With 16 registers, score_both needs one load per FMA, so AVX2 uses it only where a mask applies.
+  const int done = GK_LEVEL == 1 && many == ROWS ? backward_unmasked(h, m, f, base, want_dq, want_dkv) : 0;
+  if (done == KEYS) return;
   int low = KEYS, high = 0; // keys that any strip sees
   for (int i = 0; i < many; i += STRIP) {
     int rows = many - i < STRIP ? many - i : STRIP;
     span(h, begin + i, begin + i + rows, &first, &last);
     if (last <= base) continue; // none of the products below takes these rows
-    int sees = first <= base ? 0 : first < base + KEYS ? (int)(first - base) : KEYS;
+    int sees = first <= base ? done : first < base + KEYS ? (int)(first - base) : KEYS;
     int end = last < base + KEYS ? (int)(last - base) : KEYS;
     int from = sees / PANEL * PANEL, to = (end + WIDTH - 1) / WIDTH * WIDTH;
     for (int r = i; r < i + rows; r++) {
-      memset(m->p + r * SCORES, 0, (size_t)from * sizeof *m->p);
-      memset(m->s + r * SCORES, 0, (size_t)from * sizeof *m->s);
+      memset(m->p + r * SCORES + done, 0, (size_t)(from - done) * sizeof *m->p);
+      memset(m->s + r * SCORES + done, 0, (size_t)(from - done) * sizeof *m->s);
     }
     if (sees >= end) continue;
     if (sees < low) low = sees / STRIP * STRIP;
@@ -205,7 +248,7 @@ static void store_block(const head *h, memory_backward *m, int64_t block, int64_
 enum { BACK_ROWS = ROWS };
 #include "attention_backward_parts.h"
 
-// sum_d computes D of up to STRIP rows. Each is one chain in the order in which meet multiplies DOut with
+// sum_d computes D of up to STRIP rows. Each is one chain in the order in which backward_block multiplies DOut with
 // a value: a row that sees a single key, whose value is its Out, so gets a score gradient of exactly zero.
 static void sum_d(const gk_attention_args *o, memory_backward *m, int type, int64_t row, int many) {
   int size = (int)o->head_size, padded = (size + LANES - 1) / LANES * LANES;

@@ -1,5 +1,5 @@
 // How threads share the backward of attention, by tiles of BACK_ROWS rows and blocks of KEYS keys. It is the
-// same for all kernels: who includes it has their head, memory_backward, load_tile, meet, store_dq and store_block.
+// same for all kernels: who includes it has their head, memory_backward, load_tile, backward_block, store_dq and store_block.
 
 // backward_part computes a head: DQ of tiles [tile, tile_end), DK and DV of blocks [first, end).
 static void backward_part(const head *h, memory_backward *m, int64_t seq, int64_t kv_head, int64_t tile, int64_t tile_end,
@@ -16,7 +16,7 @@ static void backward_part(const head *h, memory_backward *m, int64_t seq, int64_
     if (to > end) to = end;
     if (from >= to) continue;
     load_tile(h, m, begin, many);
-    for (int64_t b = from; b < to; b++) meet(h, m, begin, many, b, want_dq, want_dkv);
+    for (int64_t b = from; b < to; b++) backward_block(h, m, begin, many, b, want_dq, want_dkv);
     if (want_dq) store_dq(h, m, begin, many);
   }
   if (want_dkv)

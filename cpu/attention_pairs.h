@@ -70,7 +70,7 @@ INLINED void fetch_rows(const head *h, const void *tensor, int64_t begin, int64_
 // pack_across transposes a block's keys or values: panels of 32 of them, [pair of the head][32]. The last
 // panel is filled with zeros.
 static void pack_across(const head *h, const void *src, int64_t begin, uint32_t *dst) {
-  gk_pack_avx2(&(gk_pack){.src = at(src, GK_BF16, begin * h->stride),
+  gk_pack_simd(&(gk_pack){.src = at(src, GK_BF16, begin * h->stride),
                           .stride = h->stride * (int64_t)sizeof(gk_bf16),
                           .k_contiguous = 1,
                           .unit = GK_UNIT_PAIR,

@@ -173,8 +173,8 @@ static __attribute__((noinline)) void add_dkv(float *c, const uint32_t *s, const
   add_product(c, padded, s, 1, ACROSS, along, BACK_ROWS / 2 * PANEL, depth, padded);
 }
 
-// meet lets the loaded tile, rows [begin, begin+many), meet one block of keys.
-static void meet(const head *h, memory_backward *m, int64_t begin, int many, int64_t number, int want_dq, int want_dkv) {
+// backward_block accumulates the gradients of the loaded tile, rows [begin, begin+many), and one block of keys.
+static void backward_block(const head *h, memory_backward *m, int64_t begin, int many, int64_t number, int want_dq, int want_dkv) {
   const int64_t depth = pairs_of(h->size), base = number * KEYS;
   const int whole = (many + STRIP - 1) / STRIP * STRIP;
   int64_t first, last;

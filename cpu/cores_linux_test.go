@@ -55,7 +55,7 @@ func allCores() string {
 	return ""
 }
 
-func TestProcessesThatTakeAllCoresHaveTheirOwn(t *testing.T) {
+func TestBindPartitionsCores(t *testing.T) {
 	var may unix.CPUSet
 	if err := unix.SchedGetaffinity(0, &may); err != nil {
 		t.Fatal(err)

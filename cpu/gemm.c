@@ -1,4 +1,4 @@
-//go:build cgo && amd64
+//go:build cgo && (amd64 || arm64)
 
 // The loops of a matrix product. Threads divide C among them, each packs what it needs for itself.
 //
@@ -30,16 +30,16 @@
 
 enum {
   MAX_UNITS = 1024,      // longest block of k
-  MAX_GROUP = 72,        // columns in a group: 64, or 72 in panels of 24; with 1024 units 288 KiB
-  MAX_ROWS = 1024,       // of a packed block of A, or of partial sums
+  GROUP = 64,            // columns of B packed at a time: at most 256 KiB, half of a small L2
+  MAX_ROWS = 1024,       // of a packed block of A, or of partial sums; rounded up to whole tiles
   VECTOR_COLUMNS = 2048, // of a product with one row: their sums stay in the first-level cache
   // Multiply-adds that are not worth a second thread, which costs 1 to 3 µs. A product with one row
   // waits for memory, so it is slower for its size.
   SMALL = 1 << 18,
   SMALL_VECTOR = 1 << 16,
   // A thread's scratch, in bytes.
-  PACKED_B = 4 * MAX_UNITS * MAX_GROUP,
-  PACKED_A = 4 * MAX_UNITS * MAX_ROWS,
+  PACKED_B = 4 * MAX_UNITS * GROUP,
+  PACKED_A = 4 * MAX_UNITS * (MAX_ROWS + 8),
   PARTIAL = 8 << 20, // fp32 sums of a bf16 result between blocks of k
 };
 
@@ -111,10 +111,10 @@ static void multiply_group(const plan *p, const block *b, char *packed_b) {
   const int64_t units = (b->len + p->unit_k - 1) / p->unit_k, width = p->tile->cols;
   const int first = b->k == 0, last = b->k + b->len == x->k;
   const char *src = (const char *)x->b + (x->trans_b ? b->col * x->k + b->k : b->k * x->n + b->col) * p->size_ab;
-  gk_pack_avx2(&(gk_pack){.src = src, .stride = (x->trans_b ? x->k : x->n) * p->size_ab, .k_contiguous = x->trans_b,
+  gk_pack_simd(&(gk_pack){.src = src, .stride = (x->trans_b ? x->k : x->n) * p->size_ab, .k_contiguous = x->trans_b,
                           .unit = p->unit, .count = b->cols, .k = b->len, .width = (int)width, .dst = packed_b});
 
-  float start[MAX_GROUP] = {0};
+  float start[GROUP] = {0};
   if (x->bias != NULL)
     for (int64_t j = 0; j < b->cols; j++)
       start[j] = read_float((const char *)x->bias + (b->col + j) * p->size_ab, x->dtype_a == GK_BF16);
@@ -164,10 +164,9 @@ static void multiply(void *arg, int thread, int threads) {
 
   char *packed_b = gk_pool_scratch(p->ctx->pool, thread);
   char *packed_a = packed_b + PACKED_B, *partial = packed_a + PACKED_A;
-  const int64_t group = round_up(64, p->tile->cols);
   const int sums = x->k > p->block_k && x->dtype_c == GK_BF16;
-  int64_t max_rows = p->pack_a || sums ? MAX_ROWS : x->m, max_cols = x->n;
-  if (sums) max_cols = PARTIAL / 4 / least(max_rows, round_up(x->m, 8)) / group * group;
+  int64_t max_rows = p->pack_a || sums ? round_up(MAX_ROWS, p->tile->rows) : x->m, max_cols = x->n;
+  if (sums) max_cols = PARTIAL / 4 / least(max_rows, round_up(x->m, 8)) / GROUP * GROUP;
 
   for (int64_t i = row; i < row_end; i += max_rows) {
     block b = {.row = i, .rows = least(max_rows, row_end - i)};
@@ -177,13 +176,13 @@ static void multiply(void *arg, int thread, int threads) {
         b.len = least(p->block_k, x->k - b.k);
         if (p->pack_a) {
           const char *src = (const char *)x->a + (x->trans_a ? b.k * x->m + i : i * x->k + b.k) * p->size_ab;
-          gk_pack_avx2(&(gk_pack){.src = src, .stride = (x->trans_a ? x->m : x->k) * p->size_ab,
+          gk_pack_simd(&(gk_pack){.src = src, .stride = (x->trans_a ? x->m : x->k) * p->size_ab,
                                   .k_contiguous = !x->trans_a, .unit = p->unit, .count = b.rows, .k = b.len,
                                   .width = p->tile->rows, .dst = packed_a});
           b.packed_a = packed_a;
         }
-        for (b.col = j; b.col < j_end; b.col += group) {
-          b.cols = least(group, j_end - b.col);
+        for (b.col = j; b.col < j_end; b.col += GROUP) {
+          b.cols = least(GROUP, j_end - b.col);
           if (sums) {
             b.partial = partial + (b.col - j) * 4;
             b.partial_row = (j_end - j) * 4;
@@ -268,19 +267,29 @@ static void multiply_plain(void *arg, int thread, int threads) {
   }
 }
 
+// select_tile returns the micro-kernels of a level, or NULL if it has none.
+static const gk_tile_table *select_tile(int isa, int dots) {
+#ifdef __aarch64__
+  (void)isa, (void)dots;
+  return &gk_tile_neon;
+#else
+  if (dots) return &gk_tile_avx512bf16;
+  return isa >= GK_AVX512 ? &gk_tile_avx512 : isa == GK_AVX2 ? &gk_tile_avx2 : NULL;
+#endif
+}
+
 void gk_matmul(gk_ctx *ctx, const gk_matmul_args *x) {
   const int half = x->dtype_a == GK_BF16, dots = half && ctx->isa >= GK_AVX512BF16;
-  plan p = {.args = x, .ctx = ctx};
+  plan p = {.args = x, .ctx = ctx, .tile = select_tile(ctx->isa, dots)};
   p.size_ab = half ? 2 : 4;
   p.size_c = x->dtype_c == GK_BF16 ? 2 : 4;
-  if (ctx->isa < GK_AVX2) {
+  if (p.tile == NULL) {
     gk_pool_share(ctx->pool, multiply_plain, &p);
     return;
   }
-  p.tile = dots ? &gk_tile_avx512bf16 : ctx->isa >= GK_AVX512 ? &gk_tile_avx512 : &gk_tile_avx2;
   p.unit = dots ? GK_UNIT_PAIR : half ? GK_UNIT_WIDEN : GK_UNIT_F32;
   p.unit_k = dots ? 2 : 1;
-  // Rows of A that are already units along k are read where they lie.
+  // Rows of A that are already units along k are read in place.
   p.pack_a = x->trans_a || (half && !(dots && x->k % 2 == 0));
   int64_t units = (x->k + p.unit_k - 1) / p.unit_k, blocks = (units + MAX_UNITS - 1) / MAX_UNITS;
   p.block_k = round_up((units + blocks - 1) / blocks, 8) * p.unit_k;

@@ -1,6 +1,7 @@
 //go:build cgo && amd64
 
-// AVX2: a tile of 4×24 is 12 accumulators, 3 vectors of B and one broadcast: all 16 registers.
+// The AVX2 micro-kernel. A 6×16 tile takes 12 accumulators, 2 vectors of B and one broadcast. It reads
+// one cache line of B from L2 per 12 FMAs, and its width divides common layer sizes.
 #include "gemm_parts.h"
 
 #include <immintrin.h>
@@ -24,8 +25,9 @@ GK_INLINE GK_TARGET_AVX2 void store_bf16(void *p, __m256 v) {
 #define TILE_TABLE gk_tile_avx2
 #define TILE_(x) avx2_##x
 #define TILE_TARGET GK_TARGET_AVX2
-#define ROWS 4
-#define VECS 3
+#define UNROLL_K _Pragma("GCC unroll 4")
+#define ROWS 6
+#define VECS 2
 #define VEC __m256
 #define LANES 8
 #define FACTOR __m256

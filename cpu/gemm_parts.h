@@ -33,7 +33,7 @@ typedef struct gk_tile_table {
   gk_tile_func strided[9], packed[9]; // by number of rows
 } gk_tile_table;
 
-extern const gk_tile_table gk_tile_avx2, gk_tile_avx512, gk_tile_avx512bf16;
+extern const gk_tile_table gk_tile_avx2, gk_tile_avx512, gk_tile_avx512bf16, gk_tile_neon;
 
 // gk_pack packs `count` vectors of k units each (rows of op(A), columns of op(B)) into panels
 // [count/width][units][width], the last one padded with zero vectors.
@@ -43,15 +43,15 @@ typedef struct gk_pack {
   int k_contiguous;   // elements of one vector are adjacent; else those of one k
   int unit;           // enum gk_unit
   int64_t count, k;   // k in elements; GK_UNIT_PAIR pads an odd one with zero
-  int width;          // 4, 8, 24 or 32
+  int width;          // 6, 8, 16 or 32
   char *dst;
 } gk_pack;
 
-void gk_pack_avx2(const gk_pack *p);
+void gk_pack_simd(const gk_pack *p);
 
 // gk_vector is a row vector times a matrix, without packing: sum[v] continues its chain over
 // a[u] and unit u of vector v of b, for all of them. Of b, width and dst are not used. GK_UNIT_PAIR
-// needs level avx512bf16, the others avx2.
+// needs level avx512bf16, the others AVX2 or NEON.
 void gk_vector(const gk_pack *b, const int32_t *a, float *sum);
 
 #endif

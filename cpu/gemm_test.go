@@ -1,4 +1,4 @@
-//go:build cgo && amd64
+//go:build cgo && (amd64 || arm64)
 
 package cpu
 
@@ -7,6 +7,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"os"
+	"runtime"
 	"slices"
 	"strconv"
 	"syscall"
@@ -14,6 +15,7 @@ import (
 	"unsafe"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/optest"
 	"github.com/gofsdp/gofsdp/internal/testtier"
 )
 
@@ -238,6 +240,32 @@ func TestEveryElementIsOneChainOfFusedMultiplyAddsInTheOrderOfK(t *testing.T) {
 	}
 }
 
+// Every remainder of rows and columns, in every layout and type, and more rows than one packed block holds.
+// Operands end at a guard page, so packing cannot read past them.
+func TestGEMMEdgeTiles(t *testing.T) {
+	r := optest.Rand(t)
+	shapes := [][3]int{{1033, 17, 9}}
+	for i := range 17 {
+		shapes = append(shapes, [3]int{1 + i, 32 + i, 24 - i})
+	}
+	for _, isa := range levels() {
+		k := pool(t, 1, isa)
+		for _, s := range shapes {
+			for _, typ := range types {
+				for _, layout := range layouts {
+					p := newProduct(r, s[0], s[1], s[2], layout.transA, layout.transB, typ.ab, typ.c, "accumulate")
+					for e, got := range p.run(t, k) {
+						if i, j := e/p.N, e%p.N; got != p.at(i, j) {
+							t.Fatalf("%v: %s %v %v->%v: C[%d,%d] = %x, want %x", isa, layout.name, s, typ.ab, typ.c, i, j, got, p.at(i, j))
+						}
+					}
+					unmap()
+				}
+			}
+		}
+	}
+}
+
 // Shapes that go through every loop: blocks of rows, of k, and of the columns of a bf16 result.
 func TestLargeProductsHaveTheBitsOfTheChainAtAnyThreadCount(t *testing.T) {
 	testtier.Long(t)
@@ -249,7 +277,7 @@ func TestLargeProductsHaveTheBitsOfTheChainAtAnyThreadCount(t *testing.T) {
 				p := newProduct(r, shape.m, shape.n, shape.k, layout.transA, layout.transB, typ.ab, typ.c, "accumulate")
 				first := map[bool][]float32{}
 				for name, pool := range pools {
-					if pool.isa() == Generic {
+					if pool.isa() == Generic && runtime.GOARCH == "amd64" {
 						continue // slow, and tested above
 					}
 					got := p.run(t, pool)

@@ -10,7 +10,7 @@ type ISA int
 
 // The levels, lowest first. Their numbers are those of isa.h.
 const (
-	Generic    ISA = iota // portable C
+	Generic    ISA = iota // the baseline: portable C on amd64, NEON on arm64
 	AVX2                  // AVX2 and FMA
 	AVX512                // AVX-512 F, BW, DQ and VL
 	AVX512BF16            // and the bf16 dot product

@@ -2,5 +2,5 @@
 
 package cpu
 
-// Detect is Generic: this build has no C kernels.
+// Detect returns Generic, the only level on arm64 and in builds without C kernels.
 func Detect() ISA { return Generic }

@@ -1,4 +1,4 @@
-//go:build cgo && amd64
+//go:build cgo && (amd64 || arm64)
 
 package cpu
 
@@ -9,7 +9,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-func TestADeviceMeasuresItsOwnLimits(t *testing.T) {
+func TestMeasuredDeviceLimits(t *testing.T) {
 	dev, err := New(Options{Threads: 1, ISA: "generic"})
 	if err != nil {
 		t.Fatal(err)

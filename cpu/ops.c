@@ -1,4 +1,4 @@
-//go:build cgo && amd64
+//go:build cgo && (amd64 || arm64)
 
 #include "ops.h"
 
@@ -111,17 +111,26 @@ static int64_t scratch_of(int op, const void *args) {
   return 0;
 }
 
+// select_task returns the kernel of an operation at a level.
+static gk_task select_task(int isa, int op, int type) {
+  switch (isa) {
+#ifdef __x86_64__
+    case GK_AVX512BF16:
+      if (type == GK_BF16 && op == GK_OP_ATTENTION) return gk_attention_pairs;
+      if (type == GK_BF16 && op == GK_OP_ATTENTION_BACKWARD) return gk_attention_backward_pairs;
+      return gk_tasks_avx512bf16[op][type];
+    case GK_AVX512: return gk_tasks_avx512[op][type];
+    case GK_AVX2: return gk_tasks_avx2[op][type];
+#endif
+    default: return gk_tasks_generic[op][type];
+  }
+}
+
 int gk_run(gk_ctx *ctx, int op, int type, const void *args) {
-  static const gk_task(*const levels[])[2] = {gk_tasks_generic, gk_tasks_avx2, gk_tasks_avx512,
-                                            gk_tasks_avx512bf16};
   if (scratch_of(op, args) > (int64_t)gk_pool_scratch_bytes(ctx->pool)) return 1;
   atomic_llong taken[2] = {0, 0};
   gk_call call = {.ctx = ctx, .args = args, .taken = taken};
-  gk_task task = levels[ctx->isa][op][type];
-  if (type == GK_BF16 && ctx->isa == GK_AVX512BF16) {
-    if (op == GK_OP_ATTENTION) task = gk_attention_pairs;
-    if (op == GK_OP_ATTENTION_BACKWARD) task = gk_attention_backward_pairs;
-  }
+  gk_task task = select_task(ctx->isa, op, type);
   const int alone = size_of_work(op, args) < ALONE;
   const int phases = phases_of(ctx, op, args, alone ? 1 : gk_pool_threads(ctx->pool));
   for (; call.phase < phases; call.phase++) {

@@ -1,4 +1,4 @@
-//go:build cgo && amd64
+//go:build cgo && (amd64 || arm64)
 
 package cpu
 
@@ -13,7 +13,7 @@ import (
 // From some size on, copies and sums are stored past the caches, in whole
 // aligned lines: what begins or ends elsewhere must be right all the same, and
 // nothing beside it be written.
-func TestWhatIsStoredPastTheCachesIsWhatIsStoredThroughThem(t *testing.T) {
+func TestNonTemporalStores(t *testing.T) {
 	const enough = 4 << 20 / 4 // PAST of vec.h, in fp32
 	rng := optest.Rand(t)
 	memory := optest.NewMemory(t, rng)

@@ -1,11 +1,15 @@
-//go:build cgo && amd64
+//go:build cgo && (amd64 || arm64)
 
 #ifndef _GNU_SOURCE
 #define _GNU_SOURCE
 #endif
 #include "peak.h"
 
+#ifdef __aarch64__
+#include <arm_neon.h>
+#else
 #include <immintrin.h>
+#endif
 #include <sys/mman.h>
 #include <time.h>
 
@@ -16,7 +20,7 @@ static double now(void) {
 }
 
 // Two units with a latency of 4 cycles (6 for the dot product) need 8 (12) independent chains.
-// AVX2 has 16 registers: 12 chains fit beside the factors; AVX-512 has 32. Values stay 0: neither
+// AVX2 has 16 registers: 12 chains fit beside the factors; AVX-512 and NEON have 32. Values stay 0: neither
 // denormals nor infinities disturb. The empty assembler statement keeps the loop from being folded.
 enum { CHAINS = 12, WIDE_CHAINS = 24, ROUNDS = 4096 };
 
@@ -34,6 +38,10 @@ enum { CHAINS = 12, WIDE_CHAINS = 24, ROUNDS = 4096 };
     }                                                                      \
   }
 
+#ifdef __aarch64__
+FLOP_LOOP(flops_neon, WIDE_CHAINS, , float32x4_t, vdupq_n_f32(0), float32x4_t, vdupq_n_f32(0),
+          vfmaq_f32(sum[i], x, x), "+w")
+#else
 FLOP_LOOP(flops_generic, CHAINS, , float, 0, float, 0, sum[i] * x + x, "+x")
 FLOP_LOOP(flops_avx2, CHAINS, GK_TARGET_AVX2, __m256, _mm256_setzero_ps(), __m256,
           _mm256_setzero_ps(), _mm256_fmadd_ps(x, x, sum[i]), "+x")
@@ -41,6 +49,7 @@ FLOP_LOOP(flops_avx512, WIDE_CHAINS, GK_TARGET_AVX512, __m512, _mm512_setzero_ps
           _mm512_setzero_ps(), _mm512_fmadd_ps(x, x, sum[i]), "+v")
 FLOP_LOOP(flops_bf16, WIDE_CHAINS, GK_TARGET_AVX512BF16, __m512, _mm512_setzero_ps(), __m512i,
           _mm512_setzero_si512(), _mm512_dpbf16_ps(sum[i], (__m512bh)x, (__m512bh)x), "+v")
+#endif
 
 // A measurement is cut into slices, each started together, and the best one counts: other processes
 // disturb some. A slice is longer than a scheduler's turn, so threads that share a core show it.
@@ -88,10 +97,15 @@ double gk_peak_flops(gk_ctx *ctx, int dtype, double seconds) {
   double rates[SLICES * threads];
   peak_task p = {.ctx = ctx, .seconds = seconds / SLICES, .rates = rates};
   int flops_a_lane = 2, lanes = 1, chains = CHAINS;
+#ifdef __aarch64__
+  (void)dtype;
+  p.loop = flops_neon, lanes = 4, chains = WIDE_CHAINS;
+#else
   p.loop = flops_generic;
   if (ctx->isa >= GK_AVX2) p.loop = flops_avx2, lanes = 8;
   if (ctx->isa >= GK_AVX512) p.loop = flops_avx512, lanes = 16, chains = WIDE_CHAINS;
   if (ctx->isa >= GK_AVX512BF16 && dtype == GK_BF16) p.loop = flops_bf16, flops_a_lane = 4;
+#endif
   p.flops = (double)ROUNDS * chains * lanes * flops_a_lane;
   gk_pool_run(ctx->pool, measure_flops, &p);
   return best_slice(rates, threads);

@@ -1,4 +1,4 @@
-//go:build !(cgo && amd64)
+//go:build !(cgo && (amd64 || arm64))
 
 package cpu
 
@@ -9,7 +9,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-var errNoKernels = errors.New("cpu: measuring peak performance requires the C kernels; build with cgo on amd64")
+var errNoKernels = errors.New("cpu: measuring peak performance requires the C kernels; build with cgo on amd64 or arm64")
 
 // PeakFLOPS fails: it measures what C kernels could reach.
 func PeakFLOPS(threads int, isa ISA, typ device.DType, d time.Duration) (float64, error) {

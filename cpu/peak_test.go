@@ -1,8 +1,9 @@
-//go:build cgo && amd64
+//go:build cgo && (amd64 || arm64)
 
 package cpu
 
 import (
+	"runtime"
 	"testing"
 	"time"
 
@@ -18,6 +19,9 @@ func TestMeasuredPeaksArePossible(t *testing.T) {
 		}
 		for _, typ := range []device.DType{device.F32, device.BF16} {
 			lanes := map[ISA]float64{Generic: 1, AVX2: 8, AVX512: 16, AVX512BF16: 16}[isa]
+			if runtime.GOARCH == "arm64" {
+				lanes = 4
+			}
 			if isa == AVX512BF16 && typ == device.BF16 {
 				lanes *= 2
 			}
@@ -46,7 +50,7 @@ func TestMeasuredBandwidthIsPossible(t *testing.T) {
 	}
 }
 
-func TestTheMachinesLimitsAreMeasuredInOneCall(t *testing.T) {
+func TestMeasuredPeaksPublicAPI(t *testing.T) {
 	if got, err := PeakFLOPS(1, Detect(), device.F32, 10*time.Millisecond); err != nil || got < 1e8 {
 		t.Errorf("PeakFLOPS = %v, %v", got, err)
 	}

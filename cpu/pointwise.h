@@ -102,10 +102,22 @@ INLINED void swiglu_backward(const gk_call *c, int thread, int threads, int type
   }
 }
 
+// narrow_vectors rounds the full vectors of [i, end) to bf16 and returns where they end.
+INLINED int64_t narrow_vectors(gk_bf16 *dst, const float *src, int64_t i, int64_t end) {
+  enum { PREFETCH_ELEMENTS = 512 };
+  for (; i + LANES <= end; i += LANES) {
+    __builtin_prefetch(src + i + PREFETCH_ELEMENTS);
+    __builtin_prefetch(dst + i + PREFETCH_ELEMENTS, 1);
+    v_store_bf16(dst + i, v_load(src + i));
+  }
+  return i;
+}
+
 INLINED void cast(const gk_call *c, int thread, int threads, int type) {
   const gk_move_args *o = c->args;
   int64_t begin, end;
   gk_split(o->n, GRANULE, thread, threads, &begin, &end);
+  if (GK_LEVEL == 1 && type == GK_F32 && o->dst_type == GK_BF16) begin = narrow_vectors(o->dst, o->src, begin, end);
   for (int64_t i = begin; i < end; i += STEP_LANES) {
     vf x[STEP];
     v_lds(x, STEP, o->src, type, i, end);

@@ -1,4 +1,4 @@
-//go:build cgo && amd64
+//go:build cgo && (amd64 || arm64)
 
 #ifndef _GNU_SOURCE
 #define _GNU_SOURCE
@@ -52,7 +52,11 @@ struct gk_pool {
 static void wait_change(gk_pool *pool, atomic_uint *count, unsigned old) {
   for (int i = 0; i < pool->spins; i++) {
     if (atomic_load_explicit(count, memory_order_acquire) != old) return;
+#ifdef __aarch64__
+    __asm__ volatile("isb"); // yield does not delay on most cores
+#else
     __builtin_ia32_pause();
+#endif
   }
   pthread_mutex_lock(&pool->mutex);
   // Sequential consistency on both sides: either we see the new count, or announce_change sees us.

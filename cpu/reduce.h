@@ -1,28 +1,47 @@
 // Sums over ranks, rows and vectors, the loss of a row of logits, and the optimizer.
 
+// reduce_source returns the address of source s.
+INLINED const void *reduce_source(const gk_reduce_sum_args *o, int64_t s) {
+  const void *src;
+  memcpy(&src, o->srcs + s * o->stride, sizeof src);
+  return src;
+}
+
+// reduce_chunks sums [i, end) in chunks of four vectors, which amortizes the loop over the sources, and
+// returns where the last full chunk ends. With `streaming` the stores are non-temporal.
+INLINED int64_t reduce_chunks(const gk_reduce_sum_args o, int type, int streaming, int64_t i, int64_t end) {
+  enum { VECTORS = 4, CHUNK = VECTORS * LANES };
+  for (; i + CHUNK <= end; i += CHUNK) {
+    vf sum[VECTORS], x[VECTORS];
+    v_lds(sum, VECTORS, reduce_source(&o, 0), type, i, i + CHUNK);
+    for (int64_t s = 1; s < o.count; s++) {
+      v_lds(x, VECTORS, reduce_source(&o, s), type, i, i + CHUNK);
+      EACH_OF(VECTORS) sum[k] = v_add(sum[k], x[k]);
+    }
+    if (streaming) EACH_OF(VECTORS) v_store_past((float *)o.dst + i + k * LANES, sum[k]);
+    else v_sts(o.dst, VECTORS, o.dst_type, i, i + CHUNK, sum);
+  }
+  return i;
+}
+
 INLINED void reduce_sum(const gk_call *c, int thread, int threads, int type) {
   const gk_reduce_sum_args *o = c->args;
   int64_t begin, end;
   gk_split(o->n, GRANULE, thread, threads, &begin, &end);
   // Not in place: there the lines are read anyway.
-  int far = o->dst_type == GK_F32 && past((float *)o->dst + begin, (end - begin) * 4);
-  for (int64_t s = 0; s < o->count; s++) {
-    const void *src;
-    memcpy(&src, o->srcs + s * o->stride, sizeof src);
-    far = far && src != o->dst;
-  }
+  int streaming = o->dst_type == GK_F32 && past((float *)o->dst + begin, (end - begin) * 4);
+  for (int64_t s = 0; s < o->count; s++) streaming = streaming && reduce_source(o, s) != o->dst;
+  if (GK_LEVEL == 1) begin = reduce_chunks(*o, type, streaming, begin, end);
   for (int64_t i = begin; i < end; i += LANES) {
     vf sum = v_set(0);
     for (int64_t s = 0; s < o->count; s++) {
-      const void *src;
-      memcpy(&src, o->srcs + s * o->stride, sizeof src);
-      vf x = v_ld(src, type, i, end);
+      vf x = v_ld(reduce_source(o, s), type, i, end);
       sum = s == 0 ? x : v_add(sum, x);
     }
-    if (far && end - i >= LANES) v_store_past((float *)o->dst + i, sum);
+    if (streaming && end - i >= LANES) v_store_past((float *)o->dst + i, sum);
     else v_st(o->dst, o->dst_type, i, end, sum);
   }
-  if (far) v_settle();
+  if (streaming) v_settle();
 }
 
 // ADDED rows are added to a sum before it is stored: sums that are loaded and stored for each row keep
@@ -101,7 +120,9 @@ typedef struct {
 } vd;
 INLINED vd vd_zero(void) { return (vd){{0}}; }
 INLINED vd vd_add_squares(vd s, vf x) {
-  for (int i = 0; i < LANES; i++) s.x[i] += (double)x.x[i] * (double)x.x[i];
+  float lanes[LANES];
+  v_store(lanes, x);
+  for (int i = 0; i < LANES; i++) s.x[i] += (double)lanes[i] * (double)lanes[i];
   return s;
 }
 INLINED void vd_store(double *p, vd s) { memcpy(p, s.x, sizeof s.x); }

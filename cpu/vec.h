@@ -1,7 +1,6 @@
 // vf is sixteen floats, the unit of every kernel of this package: one register of AVX-512, two of
-// AVX2, a plain array elsewhere (GK_LEVEL 2, 1, 0). All levels round alike: a fused multiply-add is
-// one wherever it is written and nowhere else, and sums across lanes have one order. So the levels
-// give the same bits.
+// AVX2 (GK_LEVEL 2 and 1), and at level 0 four of NEON or a plain array. All levels give the same bits:
+// a multiply-add is fused only where it is written as one, and sums across lanes have a fixed order.
 //
 // Included by each level's file after it has set the compiler's target.
 
@@ -13,11 +12,17 @@
 #include <immintrin.h>
 #endif
 
+#if GK_LEVEL > 0 || defined(__aarch64__)
+#define GK_SIMD 1
+#else
+#define GK_SIMD 0
+#endif
+
 enum { LANES = 16 };
 
 // INLINED functions are inlined, so that a type is a constant in them and vectors stay in registers.
 // The portable level would only take long to compile.
-#if GK_LEVEL > 0
+#if GK_SIMD
 #define INLINED GK_INLINE
 #else
 #define INLINED static __attribute__((unused))
@@ -223,6 +228,10 @@ INLINED float v_max_across(vf x) {
   for (int i = 1; i < 8; i++) m[0] = m[0] > m[i] ? m[0] : m[i];
   return m[0];
 }
+
+#elif defined(__aarch64__)
+
+#include "vec_neon.h"
 
 #else
 
