@@ -91,5 +91,5 @@ func decodeField(raw []byte, field any) (want string, ok bool) {
 	}
 	d := json.NewDecoder(bytes.NewReader(raw))
 	d.DisallowUnknownFields()
-	return want, d.Decode(field) == nil
+	return want, d.Decode(field) == nil && string(raw) != "null"
 }
