@@ -26,7 +26,12 @@ func (g *gang) give(rank int, give *pb.Give) {
 		return
 	}
 	delete(g.exchanges, give.Key)
-	g.tellAll(&pb.ToAgent{Kind: &pb.ToAgent_Gathered{Gathered: &pb.Gathered{Key: give.Key, Values: x.values}}})
+	result := &pb.ToAgent{Kind: &pb.ToAgent_Gathered{Gathered: &pb.Gathered{Key: give.Key, Values: x.values}}}
+	if g.job.Gate != nil && give.Key == g.job.GateKey {
+		g.gate, g.gated = g.job.Gate, result
+		return
+	}
+	g.tellAll(result)
 }
 
 // checkExchanges ends a run in which somebody waits for a rank that has left.

@@ -25,6 +25,8 @@ type gang struct {
 	nodes     []*node
 	ranks     []rankState
 	exchanges map[string]*exchange
+	gate      <-chan struct{} // Job.Gate, while gated waits for it
+	gated     *pb.ToAgent
 	started   bool
 	stop      *Outcome // of ranks that were asked to end, nil while they were not
 	cause     *failure // the best reason so far, nil while all is well
@@ -87,6 +89,9 @@ func (g *gang) run(ctx context.Context, events <-chan event) Outcome {
 			act = func() { g.take(e) }
 		case i := <-gone:
 			act = func() { g.lose(i) }
+		case <-g.gate:
+			g.gate = nil
+			act = func() { g.tellAll(g.gated) }
 		case <-late:
 			act = g.late
 		case <-interrupted:

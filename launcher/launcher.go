@@ -50,6 +50,9 @@ type Job struct {
 	// OnEnd, if set, gets the outcome before Run waits for uploads and output, which a
 	// hung disk can block.
 	OnEnd func(Outcome)
+	// Gate, if set, delays the end of the exchange with the key GateKey until it is closed.
+	Gate    <-chan struct{}
+	GateKey string
 }
 
 // Outcome is how a run ended.

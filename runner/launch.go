@@ -20,6 +20,10 @@ import (
 // launcher, which also checks heartbeats, has to wait too.
 const eventBacklog = 1 << 16
 
+// exportBarrier holds the export until the launcher has handled the Started event, which
+// would otherwise set the new model aside as that of an earlier attempt.
+const exportBarrier = "export"
+
 // launch runs the ranks as processes and records their events.
 func (c *coordinator) launch(ctx context.Context) error {
 	if c.dir == nil {
@@ -39,6 +43,8 @@ func (c *coordinator) launch(ctx context.Context) error {
 	}
 	reports := make(chan report, eventBacklog)
 	job.OnReport = func(rank int, _, data string) { reports <- report{rank, data} }
+	started := make(chan struct{})
+	job.Gate, job.GateKey = started, exportBarrier
 	var recordErr error
 	var writer sync.WaitGroup
 	writer.Go(func() {
@@ -47,6 +53,9 @@ func (c *coordinator) launch(ctx context.Context) error {
 			err := json.Unmarshal([]byte(r.data), &e)
 			if err == nil {
 				err = c.handle(r.rank, e)
+			}
+			if e.Started {
+				close(started)
 			}
 			if err != nil && recordErr == nil {
 				recordErr = err

@@ -138,6 +138,9 @@ func (remoteSession) openDevice(c backend.Choice, o backend.RankOptions) (*backe
 }
 
 func (s remoteSession) export(r *train.Run) error {
+	if _, err := s.Exchange(s.Context(), exportBarrier, nil); err != nil {
+		return err
+	}
 	if start := s.Start(); start.Shared || start.Rank != 0 {
 		return r.Export(record.At(start.Dir).ModelDir())
 	}

@@ -109,7 +109,10 @@ func (r *rank) export(sum train.Summary, err error) error {
 		if r.spec.URI != "" { // the launcher reports the result
 			where = "uploading the weights"
 		}
-		exportErr := r.session.export(r.run)
+		exportErr := r.place.Meet() // waiting for a peer's last save is not a stall
+		if exportErr == nil {
+			exportErr = r.session.export(r.run)
+		}
 		if exportErr == nil { // reported at once, so that a later failure cannot restart a finished run
 			r.rec.ExportedStep, r.rec.Resumable = sum.Steps, err != nil || sum.Interrupted
 			exportErr = r.send(event{Record: &r.rec, Exported: true})
