@@ -5,6 +5,7 @@ docs/checkpoints.md describes the method. The exit code is 1 if a threshold is m
 
 import argparse
 import json
+import mmap
 import os
 import shutil
 import signal
@@ -51,7 +52,7 @@ def train(binary: str, directory: Path, every: str, stop_at: str) -> Sample:
     path.write_text(json.dumps(config))
     command = ["taskset", "-c", ",".join(map(str, CORES)), binary, "train", str(path)]
     if not stop_at:  # end after the second asynchronous save
-        command += ["--set", "train.steps=5"]
+        command += ["--set", f"train.steps={2 * int(every) + 1}"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         if stop_at and any(stop_at in line for line in process.stdout or ()):
             process.terminate()
@@ -103,20 +104,30 @@ def measure_dcp(directory: Path, shapes: dict[str, list[int]], mesh: Any) -> Sam
     return sample | {"dcp_save": timed(save), "dcp_rss": ranks.peak(cpu)}
 
 
+def aligned_buffer(size: int) -> memoryview:
+    buffer = mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE)
+    buffer.madvise(mmap.MADV_HUGEPAGE)
+    return memoryview(buffer)
+
+
 def measure_machine(path: Path, size: int) -> Sample:
     """Read the previous round's file, then write and copy size bytes on each rank."""
-    block = bytearray(BLOCK)
-    source, target = memoryview(np.random.default_rng().random(size // 8)).cast("B"), memoryview(np.ones(size, np.uint8))
+    size -= size % mmap.PAGESIZE
+    source, target = aligned_buffer(size), aligned_buffer(size)
+    np.random.default_rng().random(out=np.frombuffer(source))
+
+    def direct(name: str, flags: int) -> int:
+        return os.open(name, flags | os.O_DIRECT)
 
     def write() -> None:
-        with path.open("wb", buffering=0) as file:
+        with open(path, "wb", buffering=0, opener=direct) as file:
             for offset in range(0, size, BLOCK):
                 file.write(source[offset : offset + BLOCK])
             os.fsync(file.fileno())
 
     def read() -> None:
-        with path.open("rb", buffering=0) as file:
-            while file.readinto(block):
+        with open(path, "rb", buffering=0, opener=direct) as file:
+            while file.readinto(target[:BLOCK]):
                 pass
 
     sample = {}
@@ -124,7 +135,7 @@ def measure_machine(path: Path, size: int) -> Sample:
         sample["disk_load"] = timed(read)
         path.unlink()
     sample["disk_save"] = timed(write)
-    sample["copy"] = median(timed(lambda: target.__setitem__(slice(None), source)) for _ in range(3))
+    sample["copy"] = median(timed(lambda: target.__setitem__(slice(None), source)) for _ in range(5))
     return sample
 
 
@@ -182,10 +193,10 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=2)
     args = parser.parse_args()
     os.environ["CUDA_VISIBLE_DEVICES"] = ""
-    # In memory, the first save ends before the second starts, so the pause is only the copy.
+    # In memory and seven steps apart, the first save ends before the second starts.
     with tempfile.TemporaryDirectory(dir="/dev/shm") as memory:
         off = train(args.binary, Path(memory, "off"), "off", "results in")
-        background = train(args.binary, Path(memory, "background"), "2", "")
+        background = train(args.binary, Path(memory, "background"), "7", "")
     with tempfile.TemporaryDirectory(dir=args.dir) as directory:
         work = Path(directory).resolve()
         train(args.binary, work / "run", "1h", "results in")
