@@ -55,6 +55,9 @@ func TestReshardingCover(t *testing.T) {
 		cfg := testConfig(t, inputs, append(l.settings(), "data.path=random", "data.holdout=0", "data.sequence_length=4", "train.steps=2", "train.batch=24",
 			fmt.Sprint("train.micro_batch=", 24/l.ranks), fmt.Sprint("train.lr=", lr), "train.schedule=constant", "train.optimizer.eps=1e-5", "run.checkpoint.every=1")...)
 		cfg.Run.Checkpoint.ResumeFrom = from
+		if l.ranks == 1 && l.device == "sim" {
+			cfg.Run.Failure.MaxFailures = 1 // gives the rank its own process, which each simulator needs
+		}
 		return mustTrain(t, cfg)
 	}
 	want := exportedFloats(t, run(t, testLayout{1, fsdp.FullShard, "cpu"}, ""))
