@@ -46,8 +46,9 @@ func (r *ring) setTiming(on, perOperation bool) {
 
 // A GPU's compute time is sampled in one of every sampleInterval steps, starting after
 // its CUDA graphs have been captured. The interval is prime so that it does not align
-// with evaluations.
-const sampleAfter, sampleInterval = 3, 53
+// with evaluations. The first interval is sampled more often, so that a short run's
+// stragglers do not rest on one step.
+const sampleAfter, earlyInterval, sampleInterval = 3, 7, 53
 
 // ComputeTime returns the total time that the compute stream has spent in operations
 // other than collectives. Call it between steps, while the engine is idle. On a
@@ -56,7 +57,8 @@ func (f *Flight) ComputeTime() time.Duration {
 	r := &f.rings[Computing]
 	r.mu.Lock()
 	r.readings++
-	total, sample := r.computeTime, r.readings%sampleInterval == sampleAfter
+	early := r.readings < sampleInterval && r.readings%earlyInterval == sampleAfter
+	total, sample := r.computeTime, early || r.readings%sampleInterval == sampleAfter
 	change := r.kept == nil && sample == r.polled
 	r.mu.Unlock()
 	if change {

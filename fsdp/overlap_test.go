@@ -196,7 +196,7 @@ func TestOverlapSchedule(t *testing.T) {
 		}
 		o.ReduceType, o.KeepStepWeights = device.BF16, true
 		p, gathers := mustPlan(t, o), map[string]int{}
-		for _, prog := range p.StepPrograms(3) {
+		for prog := range p.StepCounts(3) {
 			for i, step := range prog.Steps {
 				if _, ok := step.Op.(collective.Op); !ok || prog == &p.Agree || step.Cut == lookupCut {
 					continue

@@ -199,18 +199,8 @@ func (p *Plan) Programs() []*Program {
 	return list
 }
 
-// StepPrograms returns the programs that one optimizer step runs, in order. All
-// streams synchronize after each program.
-func (p *Plan) StepPrograms(microBatches int) []*Program {
-	var list []*Program
-	for prog, n := range p.StepCounts(microBatches) {
-		list = append(list, slices.Repeat([]*Program{prog}, n)...)
-	}
-	return list
-}
-
-// StepCounts is StepPrograms without repetition: it yields each program with the number
-// of times it runs, in time independent of microBatches.
+// StepCounts yields the programs of one optimizer step in order, each with the number of
+// times it runs. All streams synchronize after each run.
 func (p *Plan) StepCounts(microBatches int) iter.Seq2[*Program, int] {
 	return func(yield func(*Program, int) bool) {
 		last := 0

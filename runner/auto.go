@@ -29,6 +29,9 @@ func (c *coordinator) prepareAuto() (err error) {
 // chooseSettings fills in the free settings of work and r.place. Rank 0 chooses for all
 // ranks, within the memory of the smallest.
 func (r *rank) chooseSettings(ctx context.Context, work *train.Work) error {
+	if r.place.Sharding.Overlap == "auto" {
+		r.place.Sharding.Overlap = "full" // unless the search finds memory short
+	}
 	if !r.spec.Free.Has(predict.Strategy) && r.choice.GPUs == nil && r.start.World == 1 {
 		return nil
 	}
@@ -59,6 +62,10 @@ func (r *rank) smallestMemory() (autoplan.Memory, error) {
 	m := autoplan.Memory{Host: size / ranks, HostOverhead: r.choice.HostOverhead(r.cfg.Scaling)}
 	if limits := r.place.Apart; limits != nil {
 		m.GPU, m.GPUOverhead, m.Host = size, limits.Besides, limits.Host/ranks
+		// Use beyond this rank's overhead belongs to other processes.
+		if room, ok := r.gpuRoom(); ok {
+			m.GPU = min(size, room.Unused+limits.Besides)
+		}
 	}
 	all, err := allGather(r, "memory", [2]int64{m.GPU, m.Host})
 	minKnown := func(a, b int64) int64 { return min(cmp.Or(a, b), cmp.Or(b, a)) }

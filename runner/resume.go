@@ -25,7 +25,7 @@ import (
 
 // trainingKey matches the keys that decide what a run learns, as opposed to where it
 // runs and what it reports.
-var trainingKey = regexp.MustCompile(`^(model|data\..*|train\.(steps|epochs|batch|precision|lr|min_lr|schedule|warmup|decay_steps|clip|seed|optimizer\..*))$`)
+var trainingKey = regexp.MustCompile(`^(model|scaling\.sharding\.reduce_dtype|data\..*|train\.(steps|epochs|batch|precision|lr|min_lr|schedule|warmup|decay_steps|clip|seed|optimizer\..*))$`)
 
 func trainingSettings(cfg config.Config) map[string]string {
 	settings := map[string]string{}

@@ -4,6 +4,8 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/cuda"
+	"github.com/gofsdp/gofsdp/internal/backend"
+	"github.com/gofsdp/gofsdp/internal/snapshot"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -69,11 +71,19 @@ func (s *statsReporter) Evaluated(int, train.Evaluation) error {
 
 // sampleGPU must follow a successful step: after a failure, the driver may block.
 func (s *statsReporter) sampleGPU() {
-	if gpu, ok := s.rank.backend.Device.(interface{ Room() (cuda.Room, error) }); ok {
-		if room, err := gpu.Room(); err == nil {
-			s.gpuPeak = max(s.gpuPeak, room.Total-room.Unused)
-		}
+	if room, ok := s.rank.gpuRoom(); ok {
+		s.gpuPeak = max(s.gpuPeak, room.Total-room.Unused)
 	}
+}
+
+// gpuRoom returns the driver's view of the GPU's memory, if there is one.
+func (r *rank) gpuRoom() (cuda.Room, bool) {
+	gpu, ok := r.backend.Device.(interface{ Room() (cuda.Room, error) })
+	if !ok {
+		return cuda.Room{}, false
+	}
+	room, err := gpu.Room()
+	return room, err == nil
 }
 
 func (s *statsReporter) send() {
@@ -84,6 +94,11 @@ func (s *statsReporter) send() {
 	}
 	if gpu := r.place.Apart; gpu != nil {
 		stats.GPUMemory.Planned, stats.HostMemory.Planned = gpu.Needs(r.run.Plan)
+	} else if s := r.cfg.Scaling; backend.SharesMemory(s.Transport) {
+		stats.HostMemory.Planned += r.run.Plan.PeerWindows(s.Workers / s.Nodes) // RSS counts them
+	}
+	if r.staging != nil {
+		stats.HostMemory.Planned += snapshot.BytesPerParameter * r.run.Model.Config.NumParams() / int64(r.start.World)
 	}
 	if s.gpuPeak > 0 {
 		stats.GPUMemory.Measured = record.Known(s.gpuPeak)

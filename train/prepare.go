@@ -46,6 +46,11 @@ func (s Settings) NewPlan(cfg model.Config, seqLen int) (*fsdp.Plan, error) {
 // A micro-batch beyond what any device holds is refused before it is planned,
 // which would take minutes.
 func (s Settings) NewPlanOver(ranks, rank int, sharding fsdp.Sharding, cfg model.Config, seqLen int) (*fsdp.Plan, error) {
+	// The full overlap restricts how an engine may be driven, so it must be asked for
+	// by name. Package runner resolves auto, which depends on the available memory.
+	if sharding.Overlap == "auto" {
+		sharding.Overlap = "basic"
+	}
 	o, err := s.OptionsOver(ranks, rank, sharding, cfg, seqLen)
 	if err != nil {
 		return nil, err

@@ -170,9 +170,11 @@ func (r ran) add(stream, program string, step int, op string) {
 // stepOf returns the operations of a step of so many micro-batches.
 func stepOf(plan *fsdp.Plan, micros int) ran {
 	all := ran{}
-	for _, p := range plan.StepPrograms(micros) {
+	for p, times := range plan.StepCounts(micros) {
 		for i, s := range p.Steps {
-			all.add(s.Stream.String(), p.Name, i, shown(s.Op))
+			for range times {
+				all.add(s.Stream.String(), p.Name, i, shown(s.Op))
+			}
 		}
 	}
 	return all

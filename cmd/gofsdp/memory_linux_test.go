@@ -112,6 +112,7 @@ func planned(t *testing.T, dir string, flags []string) (*config.Config, *fsdp.Pl
 	if err != nil {
 		t.Fatal(err)
 	}
+	cfg.Scaling.Sharding.Overlap = "full" // as the runner resolves it
 	plan, err := cfg.Train.NewPlanOver(cfg.Scaling.Workers, 0, cfg.Scaling.Layout(), src.Config, cfg.Data.SequenceLength)
 	if err != nil {
 		t.Fatal(err)

@@ -121,7 +121,7 @@ func (t *tuner) tune() (best Candidate) {
 // smallest is the last resort when no plan leaves headroom.
 func (t *tuner) smallest() Candidate {
 	c := t.evaluate(fsdp.NewPlan, (t.Free &^ Overlap).Smallest(t.Base))
-	if !c.Fits && t.Base.Overlap && t.Free.Has(Overlap) {
+	if !c.headroom && t.Base.Overlap && t.Free.Has(Overlap) {
 		if basic := t.evaluate(fsdp.NewPlan, t.Free.Smallest(t.Base)); basic.fill < c.fill {
 			return basic
 		}

@@ -22,6 +22,8 @@ const minSecretLen = 8
 
 var (
 	secretName = regexp.MustCompile(`(?i)(^|_)(token|secret|password|passwd|passphrase|credentials?|auth|headers|(api)?key)(_id)?$`)
+	// These name an object or a record, and their values often occur in paths.
+	lookupKey  = regexp.MustCompile(`(?i)(^|_)(s3|object|cache|data|dataset|model|run|partition|sort|primary)_key$`)
 	userInfo   = regexp.MustCompile(`(\w://?)[^/\s"]+@`) // cleaning a path leaves one slash
 	query      = regexp.MustCompile(`(\w:/[^\s"?]+\?)[^\s"'\\]*=([^\s"'\\]*[^\s"'\\,:;)\]])?`)
 	token      = regexp.MustCompile(`\bhf_[A-Za-z0-9]{30,}|\bA[KS]IA[A-Z0-9]{16}\b`)
@@ -66,7 +68,7 @@ func replace(s string, secrets []string) string {
 func environmentSecrets() (secrets []string) {
 	for _, v := range os.Environ() {
 		name, value, _ := strings.Cut(v, "=")
-		if value = strings.TrimSpace(value); len(value) >= minSecretLen && secretName.MatchString(name) {
+		if value = strings.TrimSpace(value); len(value) >= minSecretLen && secretName.MatchString(name) && !lookupKey.MatchString(name) {
 			secrets = append(secrets, value)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 
 func TestText(t *testing.T) {
 	t.Setenv("WANDB_API_KEY", "planted-key\n")
+	t.Setenv("S3_KEY", "part-?.parquet")
 	t.Setenv("DB_PASSWORD", "planted-key-2")
 	t.Setenv("HF_HUB_DISABLE_IMPLICIT_TOKEN", "true")
 	for in, want := range map[string]string{ // "" means unchanged

@@ -102,6 +102,15 @@ func (r *run) inputs() inputSet {
 	if resolved != nil && attempt.Auto != nil {
 		maps.Copy(resolved, attempt.Auto.Settings)
 	}
+	// A run records the choice only if it was not full. The first release had only basic.
+	const overlap = "scaling.sharding.overlap"
+	switch value, ok := resolved[overlap]; {
+	case resolved == nil || r.damaged(configFile):
+	case !ok && attempt.Ranks > 1:
+		resolved[overlap] = "basic"
+	case !ok || value == "auto":
+		resolved[overlap] = "full"
+	}
 	for key, value := range resolved {
 		if key != "run.name" && key != "run.note" {
 			s.add("config", key, value)
