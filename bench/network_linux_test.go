@@ -208,6 +208,12 @@ func (n *networkBenchmark) measureStrategy(strategy string, links []string) {
 	}
 	if half := steps["half"]; half != nil {
 		n.printf("=> %s, step time on the half link over unlimited: %s", strategy, formatRatios(half, steps["unlimited"]))
+		// This ratio is within one step, so a machine whose speed varies affects it less.
+		var exposed []float64
+		for _, s := range half {
+			exposed = append(exposed, s.seconds/s.compute)
+		}
+		n.printf("=> %s, step time on the half link over its kernel time: %s", strategy, formatSpread(exposed))
 	}
 	n.results = append(n.results, strategyResult{strategy, steps})
 }

@@ -171,7 +171,10 @@ func (b *testbed) limitRate(rate float64) {
 }
 
 // linkStep is one measured training step. Bytes and rate are per direction.
-type linkStep struct{ seconds, bytes, rate float64 }
+type linkStep struct {
+	seconds, bytes, rate float64
+	compute              float64 // seconds that the slower rank spent in kernels
+}
 
 func (s linkStep) utilization() float64 { return s.bytes / s.rate / s.seconds }
 
@@ -181,7 +184,7 @@ func (p *rankPair) step(rate float64) linkStep {
 	sent := p.sentBytes()
 	began := time.Now()
 	replies := p.call(rankRequest{})
-	s := linkStep{time.Since(began).Seconds(), float64(p.sentBytes()-sent) / 2, rate}
+	s := linkStep{time.Since(began).Seconds(), float64(p.sentBytes()-sent) / 2, rate, max(replies[0].Compute, replies[1].Compute)}
 
 	loss := (replies[0].Loss + replies[1].Loss) / 2
 	if p.steps == len(p.losses) {

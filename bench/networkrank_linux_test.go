@@ -43,6 +43,7 @@ type rankRequest struct {
 type rankReply struct {
 	Address []byte  `json:"address"`
 	Loss    float64 `json:"loss"`
+	Compute float64 `json:"compute"` // seconds of the step in kernels; gofsdp only
 }
 
 // jsonPipe is either end of a rank's stdin and stdout.
@@ -91,15 +92,19 @@ func serveRank(number string) error {
 	if err := rank.Connect(context.Background(), pipe); err != nil {
 		return err
 	}
+	var flight *fsdp.Flight
+	var compute time.Duration
 	for t := new(trainee); ; {
-		request, err := pipe.next(rankReply{Loss: t.loss})
+		request, err := pipe.next(rankReply{Loss: t.loss, Compute: compute.Seconds()})
 		switch {
 		case err != nil:
 		case request.Options == nil:
+			before := flight.ComputeTime()
 			_, err = t.step()
+			compute = flight.ComputeTime() - before
 		default:
-			request.Options.Rank = index
-			err = t.restart(rank, request.Settings, *request.Options)
+			request.Options.Rank, flight = index, fsdp.NewFlight()
+			err = t.restart(rank, flight, request.Settings, *request.Options)
 		}
 		if err != nil {
 			return err
@@ -108,7 +113,7 @@ func serveRank(number string) error {
 }
 
 // restart replaces the engine and returns to the initial weights and tokens.
-func (t *trainee) restart(rank *backend.Rank, s *StepSettings, o fsdp.Options) error {
+func (t *trainee) restart(rank *backend.Rank, flight *fsdp.Flight, s *StepSettings, o fsdp.Options) error {
 	if t.engine != nil {
 		if err := t.engine.Close(); err != nil {
 			return err
@@ -120,7 +125,7 @@ func (t *trainee) restart(rank *backend.Rank, s *StepSettings, o fsdp.Options) e
 	if err := errors.Join(errTokens, errPlan); err != nil {
 		return err
 	}
-	engine, err := fsdp.NewEngine(plan, rank.Device, twoNodes.Comms(rank.Comms))
+	engine, err := flight.NewEngine(plan, rank.Device, twoNodes.Comms(rank.Comms))
 	if err != nil {
 		return err
 	}
