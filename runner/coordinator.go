@@ -178,7 +178,7 @@ func (c *coordinator) startMetrics() (err error) {
 	if c.dir == nil {
 		err = c.createDir()
 	} else {
-		err = cmp.Or(err, c.setExportAside(), c.writeConfig())
+		err = cmp.Or(err, c.dir.setExportAside(c.rec.ExportedStep), c.writeConfig())
 	}
 	for _, dir := range c.damaged {
 		err = cmp.Or(err, setAside(dir, dir+".damaged"))

@@ -16,6 +16,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/provenance"
 	"github.com/gofsdp/gofsdp/internal/snapshot"
 	"github.com/gofsdp/gofsdp/internal/testtier"
 	"github.com/gofsdp/gofsdp/launcher"
@@ -71,7 +72,7 @@ func TestResumeIsBitIdentical(t *testing.T) {
 			t.Errorf("attempts: %+v", a)
 		}
 		_, err := Train(t.Context(), cfg, Options{})
-		wantError(t, err, exit.Usage, "not empty")
+		wantError(t, err, exit.Usage, "not empty.*this run succeeded")
 	}
 }
 
@@ -213,6 +214,28 @@ func TestNonFiniteGradientIsNotRetried(t *testing.T) {
 	if n := len(r.Record.Attempts); n != 1 {
 		t.Errorf("%d attempts", n)
 	}
+}
+
+func TestSameManifestDoesNotRepeatTrainingFailure(t *testing.T) {
+	t.Setenv(provenance.ManifestVariable, "sha256:1")
+	cfg := testConfig(t, newInputs(t), "train.lr=1e30", "run.checkpoint.every=1")
+	r, err := Train(t.Context(), cfg, Options{})
+	wantError(t, err, exit.Failure, "not finite")
+	before := readFile(t, r.Dir, runFile)
+	_, err = Train(t.Context(), cfg, Options{})
+	wantError(t, err, exit.Usage, "same manifest.*failed: step 2: .*not finite")
+	if readFile(t, r.Dir, runFile) != before {
+		t.Error("the rejected retry changed run.json")
+	}
+	for _, digest := range []string{"sha256:2", "", ""} {
+		t.Setenv(provenance.ManifestVariable, digest)
+		_, err = Train(t.Context(), cfg, Options{})
+		wantError(t, err, exit.Failure, "^step 2: .*not finite")
+	}
+	t.Setenv(provenance.ManifestVariable, "sha256:1")
+	cfg = testConfig(t, newInputs(t))
+	interruptAt(t, cfg, 1)
+	mustTrain(t, cfg)
 }
 
 // TestFormat1CheckpointResumes must keep passing with the committed files, which two

@@ -16,6 +16,7 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/provenance"
 	"github.com/gofsdp/gofsdp/internal/redact"
 	"github.com/gofsdp/gofsdp/internal/snapshot"
 	"github.com/gofsdp/gofsdp/internal/store"
@@ -64,7 +65,7 @@ func (c *coordinator) reopen() error {
 	r := c.localRun()
 	dir := &runDir{Dir: record.At(filepath.Join(r.StoragePath, r.Name))}
 	if rec, err := dir.ReadRun(); r.Name == "" || err != nil || !rec.Resumable {
-		return checkStorage(r)
+		return withOutcome(checkStorage(r), rec)
 	}
 	if err := dir.acquire(); err != nil {
 		return err
@@ -72,7 +73,12 @@ func (c *coordinator) reopen() error {
 	rec, err := dir.ReadRun() // its launcher may have finished since
 	if err != nil || !rec.Resumable {
 		dir.release()
-		return checkStorage(r)
+		return withOutcome(checkStorage(r), rec)
+	}
+	if repeatsFailure(rec) {
+		dir.release()
+		return withOutcome(fmt.Errorf("run directory %s: the same manifest would fail again: change the config and render it again, or remove %s from it to resume anyway",
+			dir.Path(), provenance.ManifestVariable), rec)
 	}
 	c.dir, c.previous = dir, rec
 	fresh := *c.rec
@@ -83,16 +89,47 @@ func (c *coordinator) reopen() error {
 	return nil
 }
 
+// repeatsFailure reports whether this launcher's RayJob manifest has already failed in training
+// with an error that is not retried. KubeRay resubmits a job whatever its exit code.
+//
+// Failures before step 1 are checked again instead: their cause, such as a missing file or
+// an S3 outage, can go away without a change to the manifest.
+func repeatsFailure(rec *record.Run) bool {
+	deployment, _ := rec.Deployment.Get()
+	digest, rendered := provenance.ManifestDigest().Get()
+	return rendered && deployment.ManifestDigest == record.Known(digest) && rec.Outcome.ExitCode == record.Known(exit.Failure) &&
+		len(rec.Attempts) > 0 && reached(rec.Attempts[len(rec.Attempts)-1], "train")
+}
+
+// withOutcome adds a run's recorded outcome to the error that rejects it. Both may be nil.
+func withOutcome(err error, rec *record.Run) error {
+	if err == nil || rec == nil {
+		return err
+	}
+	switch rec.Outcome.State {
+	case record.Succeeded:
+		return fmt.Errorf("%w; the previous launch of this run succeeded", err)
+	case record.Failed:
+		return fmt.Errorf("%w; the previous launch of this run failed: %s", err, rec.Outcome.Reason)
+	case record.Interrupted:
+		return fmt.Errorf("%w; the previous launch of this run was interrupted", err)
+	}
+	return err
+}
+
 // chooseCheckpoint sets the checkpoint of the next attempt: the newest intact one of
 // this run, or else of run.checkpoint.resume_from.
 func (c *coordinator) chooseCheckpoint(ctx context.Context) error {
 	choose := func() error {
+		if err := c.s3.flushAttempt(ctx); err != nil {
+			return err
+		}
 		if err := c.findCheckpoint(ctx); err != nil || c.s3 == nil {
 			return err
 		}
 		return c.clearCheckpoints(ctx)
 	}
-	return c.retry(ctx, "the restart needs the last checkpoint", choose, func(err error, timedOut bool) bool {
+	return c.retry(ctx, c.spec.Config.Run.Processes.StallTimeout, "the restart needs the last checkpoint", choose, func(err error, timedOut bool) bool {
 		return c.dir != nil && store.IsOutage(err) && !timedOut
 	})
 }

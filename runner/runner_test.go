@@ -24,7 +24,8 @@ func TestMain(m *testing.M) {
 	if len(os.Args) > 1 {
 		switch os.Args[1] {
 		case "agent":
-			os.Exit(Agent(context.Background(), []string{os.Args[0], "rank"}))
+			ctx, _ := exit.HandleSignals()
+			os.Exit(Agent(ctx, []string{os.Args[0], "rank"}))
 		case "launcher": // for tests that signal it
 			var cfg config.Config
 			config.Bind(&cfg).Load("argument", []byte(os.Args[2]))

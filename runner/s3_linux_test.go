@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -23,6 +24,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/store"
 	"github.com/gofsdp/gofsdp/internal/store/s3test"
 	"github.com/gofsdp/gofsdp/launcher"
+	"github.com/gofsdp/gofsdp/record"
 )
 
 // s3Fixture is a six-step run on S3 that saves at steps 2 and 4.
@@ -43,6 +45,7 @@ func TestS3Run(t *testing.T) {
 		"EarlierExport": (*s3Fixture).testEarlierExport, "Outage": (*s3Fixture).testOutage, "FailedUpload": (*s3Fixture).testFailedUpload,
 		"KilledLauncher": (*s3Fixture).testKilledLauncher, "SecondLauncher": (*s3Fixture).testSecondLauncher,
 		"StaleLauncher": (*s3Fixture).testStaleLauncher, "Cluster": (*s3Fixture).testCluster,
+		"CommitRetry": (*s3Fixture).testCommitRetry, "Eviction": (*s3Fixture).testEviction, "TempCleaner": (*s3Fixture).testTempCleaner,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Setenv("TMPDIR", t.TempDir())
@@ -153,7 +156,7 @@ func (f *s3Fixture) testResume(t *testing.T) {
 	}
 	t.Setenv("AWS_ACCESS_KEY_ID", s3test.ReadOnlyKey) // the rest must not write
 	_, err = Train(t.Context(), f.cfg, Options{})
-	wantError(t, err, exit.Usage, "s3://.* not empty")
+	wantError(t, err, exit.Usage, "s3://.* not empty.*this run succeeded")
 	f.cfg.Run.StoragePath, f.cfg.Run.Checkpoint.ResumeFrom = t.TempDir(), f.uri
 	if got := mustTrain(t, f.cfg); got.Record.Attempts[0].ResumedStep != 4 || weightsOf(t, got) != weightsOf(t, f.want) {
 		t.Error("a local run that resumed from S3 differs")
@@ -220,13 +223,13 @@ func (f *s3Fixture) testOutage(t *testing.T) {
 	f.cfg.Run.Checkpoint.NumToKeep = 1
 	interruptAt(t, f.cfg, 2)
 	var down atomic.Bool
-	var verifying sync.Once
+	var verifying, committing sync.Once
 	f.Intercept(func(w http.ResponseWriter, r *http.Request, s3 http.Handler) {
 		if strings.HasSuffix(r.URL.Path, snapshot.ShardName(0)) {
 			verifying.Do(func() { down.Store(true) })
 		}
 		if isPut(r, "checkpoint_000004/manifest") {
-			down.Store(true)
+			committing.Do(func() { down.Store(true) })
 		}
 		if down.Load() {
 			s3test.Outage(w, r, s3)
@@ -242,10 +245,15 @@ func (f *s3Fixture) testOutage(t *testing.T) {
 	wantMatch(t, warnings, "needs the last checkpoint.*step 4 was not saved.*until the upload succeeds")
 	_, err := snapshot.Verify(t.Context(), store.Join(f.uri, snapshot.Name(2)))
 	must(t, err)
+	wantMatch(t, f.listing(t), "checkpoint_000004/manifest")
 }
 
 func (f *s3Fixture) testFailedUpload(t *testing.T) {
-	f.cfg.Run.Processes.StallTimeout = time.Millisecond
+	defer func(d time.Duration) { finalSyncTimeout = d }(finalSyncTimeout)
+	f.cfg.Run.Processes.StallTimeout, finalSyncTimeout = 0, time.Millisecond
+	interruptAt(t, f.cfg, 1)
+	model := regexp.MustCompile(`(model/.*\n)+`)
+	earlier := model.FindString(f.listing(t))
 	f.Intercept(func(w http.ResponseWriter, r *http.Request, s3 http.Handler) {
 		if isPut(r, "model.safetensors") {
 			http.Error(w, "<Error><Code>AccessDenied</Code></Error>", http.StatusForbidden)
@@ -257,6 +265,9 @@ func (f *s3Fixture) testFailedUpload(t *testing.T) {
 	wantError(t, err, exit.Failure, "not uploaded: .*access denied.* they are in "+got.Dir)
 	if weightsOf(t, got) != weightsOf(t, f.want) {
 		t.Error("the local model differs")
+	}
+	if now := model.FindString(f.listing(t)); now == "" || now != earlier {
+		t.Errorf("the failed upload changed the earlier model from\n%s\nto\n%s", earlier, now)
 	}
 	f.Intercept(nil)
 	wantMatch(t, f.finish(t, Options{}), "resuming from step 4 ")
@@ -344,8 +355,7 @@ type s3Cluster struct {
 }
 
 func (c *s3Cluster) PlaceNodes(ctx context.Context, r launcher.Request) ([]launcher.Placement, error) {
-	markers, _ := filepath.Glob(filepath.Join(os.TempDir(), "gofsdp-run-*", "*", "control.json"))
-	if err := os.Remove(markers[0]); err != nil {
+	if err := os.Remove(workingFiles("control.json")[0]); err != nil {
 		return nil, err
 	}
 	all, err := c.testCluster.PlaceNodes(ctx, r)
@@ -381,4 +391,82 @@ func (f *s3Fixture) testCluster(t *testing.T) {
 	})
 	wantMatch(t, f.finish(t, Options{Placer: c}), "restarting.*resuming from step 2 ")
 	wantMatch(t, f.listing(t), "checkpoint_000004/manifest.json.*logs/rank")
+}
+
+// testCommitRetry drops the request or the response of a stopping run's only commit.
+func (f *s3Fixture) testCommitRetry(t *testing.T) {
+	for _, lost := range []string{"request", "response"} {
+		f.setName(lost)
+		var failed atomic.Bool
+		f.Intercept(func(w http.ResponseWriter, r *http.Request, s3 http.Handler) {
+			if isPut(r, snapshot.ManifestFile) && !failed.Swap(true) {
+				if lost == "response" {
+					s3.ServeHTTP(httptest.NewRecorder(), r)
+				}
+				s3test.Outage(w, r, s3)
+			}
+			s3.ServeHTTP(w, r)
+		})
+		interruptAt(t, f.cfg, 1)
+		wantMatch(t, f.finish(t, Options{}), "resuming from step 1 ")
+	}
+}
+
+// testEviction evicts an agent, and fails all commits until the restart.
+func (f *s3Fixture) testEviction(t *testing.T) {
+	f.cfg.Run.Failure.MaxFailures, f.cfg.Train.Steps, f.cfg.Run.Checkpoint.Every = 1, 1e6, "1h"
+	var restarting atomic.Bool
+	f.Intercept(func(w http.ResponseWriter, r *http.Request, s3 http.Handler) {
+		if isPut(r, snapshot.ManifestFile) && !restarting.Load() {
+			s3test.Outage(w, r, s3)
+		}
+		s3.ServeHTTP(w, r)
+	})
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	got, err := Train(ctx, f.cfg, Options{
+		Stderr: onWarning(func(line string) { restarting.CompareAndSwap(false, strings.Contains(line, "restarting")) }),
+		Reporter: onStep(func(step int) error {
+			if restarting.Load() && ctx.Err() == nil {
+				wantMatch(t, f.listing(t), "model/config.json")
+				if left := workingFiles("model*"); len(left) > 0 {
+					t.Errorf("the uploaded export remains in %v", left)
+				}
+				cancel()
+			} else if step == 1 {
+				rec, err := record.LoadRun(workingFiles(runFile)[0])
+				if err != nil {
+					return err
+				}
+				if agent, ok := rec.Attempts[0].Nodes[0].PID.Get(); ok {
+					return syscall.Kill(agent, syscall.SIGUSR1)
+				}
+				return os.ErrProcessDone
+			}
+			return nil
+		}),
+	})
+	wantError(t, err, exit.Interrupted, "canceled")
+	if a := got.Record.Attempts; len(a) != 2 || a[1].ResumedStep != a[0].LastStep {
+		t.Errorf("the restart did not resume from the eviction's checkpoint: %+v", a)
+	}
+}
+
+// workingFiles matches pattern in the launcher's working directory.
+func workingFiles(pattern string) []string {
+	names, _ := filepath.Glob(filepath.Join(os.TempDir(), "gofsdp-run-*", "*", pattern))
+	return names
+}
+
+func (f *s3Fixture) testTempCleaner(t *testing.T) {
+	interruptAt(t, f.cfg, 1)
+	must(t, store.WriteFile(t.Context(), f.uri+"/evidence/nccl.log", []byte("log")))
+	f.finish(t, Options{Reporter: onStep(func(step int) error {
+		if step == 6 {
+			return os.Remove(workingFiles("config.yaml")[0])
+		}
+		return nil
+	})})
+	wantMatch(t, f.listing(t), "config.yaml.*logs/attempt-0/nccl.log")
+	f.wantAbsent(t, "evidence/")
 }

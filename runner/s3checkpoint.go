@@ -2,6 +2,7 @@ package runner
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"math"
@@ -41,15 +42,41 @@ func (r *rank) uploadCheckpointFile(step int, name string, fill func(io.Writer) 
 	return store.Upload(ctx, r.location(snapshot.Name(step), name), store.IfAbsent, fill)
 }
 
-// commit completes a checkpoint whose files the ranks have uploaded. The records go first:
-// a resumed run must find the metrics of all saved steps.
-//
-// A commit that fails may still have reached S3, so its files stay until the next one.
+// commit completes a checkpoint whose files the ranks have uploaded. If it fails, each sync
+// retries it until the next commit or attempt.
 func (s *s3Run) commit(ctx context.Context, m snapshot.Manifest) error {
-	if err := s.sync(ctx); err != nil {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.uncommitted = &m
+	err := s.createRecord(ctx)
+	if err == nil {
+		err = s.commitPending(ctx)
+	}
+	if store.IsOutage(err) {
+		return fmt.Errorf("%w; its commit will be retried", err)
+	}
+	return err
+}
+
+// commitPending commits s.uncommitted, if any. The records go first: a resumed run must find
+// the metrics of all saved steps. The caller holds s.mu.
+func (s *s3Run) commitPending(ctx context.Context) error {
+	m := s.uncommitted
+	if m == nil {
+		return nil
+	}
+	syncRecords := s.records.Sync
+	if s.exportPending { // run.json must not precede its model
+		syncRecords = s.records.SyncExceptMarker
+	}
+	if err := syncRecords(ctx); err != nil {
 		return err
 	}
-	if err := snapshot.Commit(ctx, store.Join(s.uri, snapshot.Name(m.Step)), m); err != nil {
+	err := snapshot.Commit(ctx, store.Join(s.uri, snapshot.Name(m.Step)), *m)
+	if err == nil || errors.Is(err, store.ErrConflict) { // an earlier try may have reached S3
+		s.uncommitted = nil
+	}
+	if err != nil {
 		return err
 	}
 	failed, _ := snapshot.Incomplete(ctx, s.uri, m.Step) // the next commit tries again

@@ -38,7 +38,7 @@ func (c *coordinator) openStorage(ctx context.Context, stop context.CancelCauseF
 		return fmt.Errorf("a run on S3 needs a local working directory: %w; set TMPDIR", err)
 	}
 	s := &s3Run{uri: uri, dir: filepath.Join(temp, path.Base(uri)), lease: lease, wake: make(chan struct{}, 1)}
-	s.records = store.Mirror{Dir: s.dir, URI: uri, Lease: lease, Exclude: notRecord, Marker: runFile}
+	s.records = store.Mirror{Dir: s.dir, URI: uri, Lease: lease, Exclude: notRecord, Marker: runFile, Replaced: replacedRecord}
 	c.s3, c.spec.URI, c.spec.LeaseID = s, uri, lease.ID()
 	if c.spec.FreeBytes, err = record.FreeSpace(temp); err == nil {
 		err = s.records.Download(ctx)
@@ -109,7 +109,7 @@ func checkAvailable(ctx context.Context, uri string) error {
 	}
 	var rec record.Run
 	if json.Unmarshal(content, &rec) != nil || !rec.Resumable {
-		return fmt.Errorf("run directory %s: it exists and is not empty: choose another name (only an unfinished run can be resumed), or remove it", uri)
+		return withOutcome(fmt.Errorf("run directory %s: it exists and is not empty: choose another name (only an unfinished run can be resumed), or remove it", uri), &rec)
 	}
 	return nil
 }

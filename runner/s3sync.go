@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,11 +9,13 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/gofsdp/gofsdp/internal/hfcache"
+	"github.com/gofsdp/gofsdp/internal/snapshot"
 	"github.com/gofsdp/gofsdp/internal/store"
 )
 
@@ -20,6 +23,9 @@ const (
 	syncInterval  = 30 * time.Second
 	maxRetryPause = 15 * time.Second
 )
+
+// finalSyncTimeout replaces a stall timeout of 0 in finalSync. Tests shorten it.
+var finalSyncTimeout = time.Minute
 
 // s3Run is a run on S3. The launcher works in a temporary run directory and mirrors it,
 // including the exported model. Checkpoints bypass that directory.
@@ -30,12 +36,13 @@ type s3Run struct {
 	wake     chan struct{}
 	stopSync func()
 
-	mu         sync.Mutex // held during a sync
-	records    store.Mirror
-	hasRecord  bool          // a sync has written run.json
-	export     *store.Mirror // the model that awaits upload, or nil
-	exportStep int
-	storedStep int // of the model on S3; 0 if unknown
+	mu            sync.Mutex // held during a sync
+	records       store.Mirror
+	hasRecord     bool               // a sync has written run.json
+	uncommitted   *snapshot.Manifest // the last checkpoint, if its commit failed
+	exportPending bool               // the local model awaits upload
+	exportStep    int
+	storedStep    int // of the model on S3; 0 if unknown
 }
 
 // notRecord matches the files that s3Run.records leaves out. control.json holds the secret
@@ -44,6 +51,23 @@ func notRecord(name string) bool {
 	top, _, _ := strings.Cut(name, "/")
 	return top == "control.json" || top == "attempts.json" || top == modelDir || strings.HasPrefix(top, earlierExport) ||
 		strings.HasPrefix(top, "checkpoint_") || strings.HasPrefix(name, lockFile) || strings.Contains("/"+name, "/.")
+}
+
+// replacedRecord reports whether the launcher has rewritten, merged or archived the missing
+// file as one of the present files. It removes records in no other way.
+func replacedRecord(missing string, present []string) bool {
+	const events = "events.out.tfevents."
+	return slices.ContainsFunc(present, func(name string) bool {
+		switch {
+		case strings.HasPrefix(missing, events):
+			return strings.HasPrefix(name, events)
+		case strings.HasPrefix(missing, "trace/"):
+			return name == "trace.json"
+		case strings.HasPrefix(missing, "logs/flight-"), strings.HasPrefix(missing, "evidence/"):
+			return strings.HasPrefix(name, "logs/attempt-") && path.Base(name) == path.Base(missing)
+		}
+		return false
+	})
 }
 
 func (s *s3Run) syncInBackground(warnf func(string, ...any)) {
@@ -88,32 +112,37 @@ func (s *s3Run) queueExport(step int) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.exportStep = step
-	s.export = &store.Mirror{Dir: filepath.Join(s.dir, modelDir), URI: store.Join(s.uri, modelDir), Lease: s.lease, Marker: hfcache.ConfigFile}
+	s.exportPending, s.exportStep = true, step
 	s.syncSoon()
 }
 
-// sync uploads the queued model and the changed records. Success implies that the lease is held.
+// sync retries a failed commit, then uploads the queued model and the changed records.
+// Success implies that the lease is held.
 func (s *s3Run) sync(ctx context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.isNew && !s.hasRecord {
-		if err := s.createRecord(ctx); err != nil {
-			return err
-		}
+	return s.syncLocked(ctx)
+}
+
+func (s *s3Run) syncLocked(ctx context.Context) error {
+	if err := s.createRecord(ctx); err != nil {
+		return err
 	}
-	if s.export != nil {
+	if err := s.commitPending(ctx); store.IsOutage(err) { // a rejected commit must not block the model
+		return err
+	}
+	if s.exportPending {
 		if err := s.uploadExport(ctx); err != nil {
 			return err
 		}
-		s.export, s.storedStep = nil, s.exportStep
+		s.exportPending, s.storedStep = false, s.exportStep
 	}
 	return s.records.Sync(ctx)
 }
 
 // createRecord uploads run.json before any other file, so that a crash leaves a resumable run.
 func (s *s3Run) createRecord(ctx context.Context) error {
-	if s.export != nil { // run.json may already say that the run has finished
+	if !s.isNew || s.hasRecord || s.exportPending { // after an export, run.json may already say that the run has finished
 		return nil
 	}
 	first := store.Mirror{Dir: s.dir, URI: s.uri, Lease: s.lease, Marker: runFile, Exclude: func(string) bool { return true }}
@@ -122,10 +151,11 @@ func (s *s3Run) createRecord(ctx context.Context) error {
 	return err
 }
 
-// uploadExport replaces the model on S3. As in a directory, the export of a later step is
+// vacateModel empties model/ on S3. As in a directory, the export of a later step is
 // kept as model.step_N until one supersedes it.
-func (s *s3Run) uploadExport(ctx context.Context) error {
-	earlier, err := store.List(ctx, s.export.URI) // before the renewal, so it cannot be a successor's
+func (s *s3Run) vacateModel(ctx context.Context) error {
+	uri := store.Join(s.uri, modelDir)
+	earlier, err := store.List(ctx, uri) // before the renewal, so it cannot be a successor's
 	if err != nil {
 		return err
 	}
@@ -133,15 +163,23 @@ func (s *s3Run) uploadExport(ctx context.Context) error {
 		return err
 	}
 	if s.storedStep > s.exportStep {
-		err = store.MoveDir(ctx, s.export.URI, store.Join(s.uri, fmt.Sprint(earlierExport, s.storedStep)), hfcache.ConfigFile)
+		err = store.MoveDir(ctx, uri, store.Join(s.uri, fmt.Sprint(earlierExport, s.storedStep)), hfcache.ConfigFile)
 	} else if len(earlier) > 0 {
-		err = store.DeleteDir(ctx, s.export.URI, hfcache.ConfigFile)
+		err = store.DeleteDir(ctx, uri, hfcache.ConfigFile)
 	}
-	if err != nil {
+	if err == nil {
+		s.storedStep = 0
+	}
+	return err
+}
+
+// uploadExport replaces the model on S3.
+func (s *s3Run) uploadExport(ctx context.Context) error {
+	if err := s.lease.Renew(ctx); err != nil { // saves a stale launcher the transfer
 		return err
 	}
-	s.storedStep = 0
-	if err := s.export.Sync(ctx); err != nil {
+	vacate := func() error { return s.vacateModel(ctx) }
+	if err := store.ReplaceDir(ctx, filepath.Join(s.dir, modelDir), store.Join(s.uri, modelDir), hfcache.ConfigFile, vacate); err != nil {
 		return err
 	}
 	objects, _ := store.List(ctx, s.uri) // a superseded export only wastes space
@@ -153,16 +191,21 @@ func (s *s3Run) uploadExport(ctx context.Context) error {
 	return nil
 }
 
-// setExportAside renames the model of an earlier attempt, which may still await upload.
-func (c *coordinator) setExportAside() error {
-	if s := c.s3; s != nil {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		if s.export != nil {
-			s.export.Dir = filepath.Join(s.dir, fmt.Sprint(earlierExport, s.exportStep))
+// flushAttempt finishes the previous attempt's commit and model upload, which would block the
+// next attempt's events, and frees the model's disk space for the next export. s may be nil.
+func (s *s3Run) flushAttempt(ctx context.Context) error {
+	if s == nil {
+		return nil
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.uncommitted != nil || s.exportPending {
+		if err := s.syncLocked(context.WithoutCancel(ctx)); err != nil {
+			return err
 		}
 	}
-	return c.dir.setExportAside(c.rec.ExportedStep)
+	s.uncommitted = nil // if S3 rejected it, clearCheckpoints deletes its shards
+	return os.RemoveAll(filepath.Join(s.dir, modelDir))
 }
 
 // closeStorage uploads what finish has written, releases the lease, and returns the
@@ -219,21 +262,22 @@ func (s *s3Run) undo(ctx context.Context) {
 // disk may go when the job ends, it waits out an outage of any length unless ctx is canceled.
 func (c *coordinator) finalSync(ctx context.Context) error {
 	uninterrupted := context.WithoutCancel(ctx)
-	return c.retry(uninterrupted, "the results are in "+c.s3.dir+" until the upload succeeds",
+	timeout := cmp.Or(c.spec.Config.Run.Processes.StallTimeout, finalSyncTimeout)
+	return c.retry(uninterrupted, timeout, "the results are in "+c.s3.dir+" until the upload succeeds",
 		func() error { return c.s3.sync(uninterrupted) },
 		func(err error, timedOut bool) bool {
 			if timedOut {
-				return store.IsOutage(err) && c.s3.export != nil && ctx.Err() == nil
+				return store.IsOutage(err) && c.s3.exportPending && ctx.Err() == nil
 			}
 			return store.IsRequestError(err) || errors.Is(err, store.ErrConflict)
 		})
 }
 
 // retry repeats try for as long as again accepts its error. timedOut reports whether the
-// stall timeout has passed since the first failure, which is printed with note.
-func (c *coordinator) retry(ctx context.Context, note string, try func() error, again func(err error, timedOut bool) bool) error {
+// timeout, unless 0, has passed since the first failure, which is printed with note.
+func (c *coordinator) retry(ctx context.Context, timeout time.Duration, note string, try func() error, again func(err error, timedOut bool) bool) error {
 	err := try()
-	timeout, began := c.spec.Config.Run.Processes.StallTimeout, time.Now()
+	began := time.Now()
 	for pause := time.Second; err != nil && again(err, timeout > 0 && time.Since(began) > timeout); pause = min(2*pause, maxRetryPause) {
 		if pause == time.Second {
 			c.warnf("%s; retrying (%s)", oneLine(err), note)

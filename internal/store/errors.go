@@ -11,6 +11,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/aws/aws-sdk-go-v2/aws/retry"
 	"github.com/aws/smithy-go"
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 )
@@ -51,11 +52,12 @@ func explain(ctx context.Context, uri, action string, err error) error {
 	if e, ok := errors.AsType[smithy.APIError](err); ok {
 		code, detail = e.ErrorCode(), strings.TrimSuffix(e.ErrorMessage(), ".")
 	}
+	outage := code == "" || code == "RequestTimeout" || status == http.StatusTooManyRequests || status >= 500
 	fail := func(format string, args ...any) error {
-		outage := code == "" || code == "RequestTimeout" || status == http.StatusTooManyRequests || status >= 500
 		return &RequestError{uri + ": " + fmt.Sprintf(format, args...), outage}
 	}
 	if e, ok := errors.AsType[credentialsError](err); ok {
+		outage = !e.rejected()
 		return fail("no AWS credentials (%v); on EKS give the pod's service account an IAM role, elsewhere set AWS_PROFILE or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY", rootCause(e.error))
 	}
 	switch {
@@ -78,6 +80,18 @@ func explain(ctx context.Context, uri, action string, err error) error {
 		return fail("S3 returned %d %s: %s", status, code, detail)
 	}
 	return fail("S3 is unreachable (%v); check the network, AWS_REGION and AWS_ENDPOINT_URL", rootCause(err))
+}
+
+// rejected reports whether the credential service answered with a 4xx that is not transient.
+// STS also uses 400 for throttling and for an unreachable identity provider.
+func (e credentialsError) rejected() bool {
+	if api, ok := errors.AsType[smithy.APIError](e.error); ok {
+		if _, throttled := retry.DefaultThrottleErrorCodes[api.ErrorCode()]; throttled || api.ErrorCode() == "IDPCommunicationError" {
+			return false
+		}
+	}
+	var response interface{ HTTPStatusCode() int }
+	return errors.As(e.error, &response) && response.HTTPStatusCode()/100 == 4 && response.HTTPStatusCode() != http.StatusTooManyRequests
 }
 
 func notExist(uri string) error { return &fs.PathError{Op: "open", Path: uri, Err: syscall.ENOENT} }

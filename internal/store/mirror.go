@@ -18,6 +18,9 @@ type Mirror struct {
 	Exclude func(name string) bool
 	// Marker is a file that describes the others. It must exist, and is uploaded last.
 	Marker string
+	// Replaced, if set, reports whether one of the present files replaces a missing one. Only
+	// then is its copy deleted, because a temp cleaner may also remove local files.
+	Replaced func(missing string, present []string) bool
 
 	synced map[string]fs.FileInfo // the local files as S3 has them
 }
@@ -46,15 +49,21 @@ func (m *Mirror) Download(ctx context.Context) error {
 	return nil
 }
 
-// Sync uploads the files that have changed and deletes the copies of removed ones.
+// Sync uploads the files that have changed and deletes the copies of replaced ones.
 //
 // Each upload is conditional on an ETag that was read before the lease was renewed. A holder
 // that is paused at any point therefore cannot overwrite what its successor has written.
-func (m *Mirror) Sync(ctx context.Context) error {
+func (m *Mirror) Sync(ctx context.Context) error { return m.sync(ctx, m.Marker) }
+
+// SyncExceptMarker is Sync, but leaves the marker on S3 unchanged.
+func (m *Mirror) SyncExceptMarker(ctx context.Context) error { return m.sync(ctx) }
+
+func (m *Mirror) sync(ctx context.Context, last ...string) error {
 	names, err := m.localFiles()
 	if err != nil {
 		return err
 	}
+	names = append(names, last...)
 	objects, err := List(ctx, m.URI)
 	if err != nil {
 		return err
@@ -75,7 +84,7 @@ func (m *Mirror) Sync(ctx context.Context) error {
 		}
 	}
 	for name := range m.synced {
-		if !slices.Contains(names, name) {
+		if !slices.Contains(names, name) && m.Replaced != nil && m.Replaced(name, names) {
 			if err := Delete(ctx, Join(m.URI, name)); err != nil {
 				return err
 			}
@@ -85,10 +94,10 @@ func (m *Mirror) Sync(ctx context.Context) error {
 	return nil
 }
 
-// localFiles returns the files to mirror, with the marker last.
+// localFiles returns the files to mirror, except the marker.
 func (m *Mirror) localFiles() (names []string, _ error) {
 	if _, err := os.Stat(filepath.Join(m.Dir, m.Marker)); err != nil {
-		return nil, err // a wiped directory must not wipe its copy
+		return nil, err
 	}
 	err := fs.WalkDir(os.DirFS(m.Dir), ".", func(name string, e fs.DirEntry, err error) error {
 		switch {
@@ -102,7 +111,7 @@ func (m *Mirror) localFiles() (names []string, _ error) {
 		}
 		return nil
 	})
-	return append(names, m.Marker), err
+	return names, err
 }
 
 func (m *Mirror) upload(ctx context.Context, name, etag string) error {
@@ -128,4 +137,35 @@ func (m *Mirror) upload(ctx context.Context, name, etag string) error {
 		m.synced[name] = info
 	}
 	return err
+}
+
+// ReplaceDir uploads the local directory dir as multipart uploads, calls vacate to empty uri,
+// and only then completes them, marker last. A failed transfer therefore leaves uri unchanged.
+func ReplaceDir(ctx context.Context, dir, uri, marker string, vacate func() error) error {
+	names, err := (&Mirror{Dir: dir, Marker: marker}).localFiles()
+	if err != nil {
+		return err
+	}
+	var staged []*Writer
+	defer func() {
+		for _, w := range staged {
+			w.abort()
+		}
+	}()
+	for _, name := range append(names, marker) {
+		w := NewWriter(ctx, Join(uri, name), IfAbsent)
+		staged = append(staged, w)
+		if err := w.stage(filepath.Join(dir, name)); err != nil {
+			return err
+		}
+	}
+	if err := vacate(); err != nil {
+		return err
+	}
+	for ; len(staged) > 0; staged = staged[1:] {
+		if err := staged[0].commit(); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -155,7 +155,12 @@ func testErrors(t *testing.T, server *s3test.Server, uri string) {
 
 // testEKSCredentials sets the variables that EKS injects, with mocks of STS and the Pod Identity agent.
 func testEKSCredentials(t *testing.T, _ *s3test.Server, uri string) {
+	var failure atomic.Int32
 	issuer := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if status := failure.Load(); status != 0 {
+			w.WriteHeader(int(status))
+			return
+		}
 		switch "pod-token" {
 		case r.FormValue("WebIdentityToken"):
 			fmt.Fprintf(w, `<AssumeRoleWithWebIdentityResponse><AssumeRoleWithWebIdentityResult><Credentials><AccessKeyId>%s</AccessKeyId>
@@ -180,6 +185,13 @@ func testEKSCredentials(t *testing.T, _ *s3test.Server, uri string) {
 			for variable, value := range variables {
 				t.Setenv(variable, value)
 			}
+			for status, outage := range map[int32]bool{http.StatusForbidden: false, http.StatusNotImplemented: true} {
+				failure.Store(status)
+				if err := store.WriteFile(t.Context(), uri, nil); err == nil || store.IsOutage(err) != outage {
+					t.Errorf("status %d: IsOutage(%v) is not %v", status, err, outage)
+				}
+			}
+			failure.Store(0)
 			must(t, store.WriteFile(t.Context(), uri, []byte(name)))
 			wantContent(t, uri, []byte(name))
 		})

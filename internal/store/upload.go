@@ -6,8 +6,10 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"io"
 	"io/fs"
 	"mime"
+	"os"
 	"path"
 	"time"
 
@@ -132,13 +134,33 @@ func (w *Writer) sendPart() error {
 	return context.Cause(w.groupCtx)
 }
 
+// flush sends the last part, waits for all parts and frees their buffers.
+func (w *Writer) flush() {
+	if w.err == nil && len(w.buffer) > 0 {
+		w.err = w.sendPart()
+	}
+	if w.uploadID != nil {
+		w.err = cmp.Or(w.err, w.group.Wait())
+	}
+	w.buffer, w.free = nil, nil
+}
+
+// stage transfers a local file without creating the object. The caller commits or aborts.
+func (w *Writer) stage(name string) error {
+	f, err := os.Open(name)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	_, w.err = io.Copy(w, f)
+	w.flush()
+	return w.err
+}
+
 // Close creates the object, or discards the upload after an error.
 func (w *Writer) Close() error {
 	if w.uploadID != nil {
-		if w.err == nil && len(w.buffer) > 0 {
-			w.err = w.sendPart()
-		}
-		w.err = cmp.Or(w.err, w.group.Wait())
+		w.flush()
 	}
 	if w.err == nil {
 		w.err = w.commit()
