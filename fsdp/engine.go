@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/gofsdp/gofsdp/collective"
 	"github.com/gofsdp/gofsdp/device"
@@ -294,8 +295,8 @@ func (e *Engine) pass(p *Program) {
 	}
 }
 
-// sync waits for all streams. Of several that failed the computation's error
-// comes first: the others may have waited for it.
+// sync waits for all streams. One failure aborts the other streams' collectives, so
+// errors of collectives that name no missing rank come last.
 func (e *Engine) sync() error {
 	var errs []error
 	for _, q := range e.queues {
@@ -305,6 +306,13 @@ func (e *Engine) sync() error {
 			}
 		}
 	}
+	aborted := func(err error) int {
+		if c := (*collective.Error)(nil); errors.As(err, &c) && len(c.Missing) == 0 {
+			return 1
+		}
+		return 0
+	}
+	slices.SortStableFunc(errs, func(a, b error) int { return aborted(a) - aborted(b) })
 	return errors.Join(errs...)
 }
 

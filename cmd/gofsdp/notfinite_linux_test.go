@@ -63,7 +63,7 @@ func TestTheRankThatMeetsANaNFirstIsTheReasonForAll(t *testing.T) {
 	}{
 		{"2", "no_shard", `Embed: Out.* embed`},
 		{"2", "full_shard", `embed`}, // all have it, as soon as it is gathered
-		{"4 --mesh 2x2", "shard_optimizer", `Embed: Out.* embed`},
+		{"4 --mesh 2x2", "shard_optimizer", `embed, gather`},
 		{"4 --mesh 2x2", "hybrid_shard", `embed`},
 	} {
 		name := strings.NewReplacer(" --mesh ", "-").Replace(c.ranks) + "-" + c.strategy
