@@ -171,8 +171,8 @@ func (r ran) add(stream, program string, step int, op string) {
 func stepOf(plan *fsdp.Plan, micros int) ran {
 	all := ran{}
 	for p, times := range plan.StepCounts(micros) {
-		for i, s := range p.Steps {
-			for range times {
+		for range times {
+			for i, s := range p.Steps {
 				all.add(s.Stream.String(), p.Name, i, shown(s.Op))
 			}
 		}
