@@ -177,7 +177,7 @@ func (b *builder) gatherRows(name string, t device.Tensor) device.Tensor {
 	return all
 }
 
-// agree emits the all-reduce of what ranks tell each other in a step.
+// agree emits the all-reduce of a step's gradient norms, losses and stop requests.
 func (p *Plan) agree(b *builder) {
 	b.upload(p.agreed)
 	for _, a := range []Axis{Within, Across} {
@@ -188,6 +188,6 @@ func (p *Plan) agree(b *builder) {
 	b.download(p.agreed)
 }
 
-// agreeLen is the numbers that ranks agree on: for each rank a squared norm and
-// a loss, then the wishes to stop.
+// agreeLen is the length of that all-reduce: a squared gradient norm and a loss per
+// rank, then the number of stop requests.
 func agreeLen(ranks int) int { return 2*ranks + 1 }
