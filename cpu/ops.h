@@ -102,6 +102,7 @@ typedef struct {
   const int32_t *ids;
   void *out;
   int64_t rows, dim;
+  int64_t first, held; // the elements of the flat table that `table` holds; the others read as zero
 } gk_embed_args;
 
 typedef struct {

@@ -10,12 +10,20 @@ enum { LINE = 64, AHEAD = 4 };
 
 INLINED void embed(const gk_call *c, int thread, int threads, int type) {
   const gk_embed_args *o = c->args;
-  int64_t begin, end, bytes = o->dim * (type == GK_BF16 ? 2 : 4), lines = bytes / LINE * LINE;
+  const char *table = o->table;
+  const int64_t size = type == GK_BF16 ? 2 : 4, first = o->first * size, held = o->held * size;
+  int64_t begin, end, bytes = o->dim * size, lines = bytes / LINE * LINE;
   gk_split(o->rows, 1, thread, threads, &begin, &end);
   for (int64_t r = begin; r < end; r++) {
-    const char *from = (const char *)o->table + o->ids[r] * bytes;
-    const char *ahead = (const char *)o->table + o->ids[r + AHEAD < end ? r + AHEAD : r] * bytes;
+    const int64_t at = o->ids[r] * bytes - first, next = o->ids[r + AHEAD < end ? r + AHEAD : r] * bytes - first;
     char *to = (char *)o->out + r * bytes;
+    if (at < 0 || at + bytes > held) { // part or all of the row is in another shard
+      const int64_t low = at > 0 ? at : 0, high = at + bytes < held ? at + bytes : held;
+      memset(to, 0, (size_t)bytes);
+      if (low < high) memcpy(to + (low - at), table + low, (size_t)(high - low));
+      continue;
+    }
+    const char *from = table + at, *ahead = next >= 0 && next + bytes <= held ? table + next : from;
     for (int64_t b = 0; b < lines; b += LINE) {
       __builtin_prefetch(ahead + b);
       memcpy(to + b, from + b, LINE);

@@ -136,6 +136,7 @@ func (k *kernels) embed(o *device.Embed) (bool, error) {
 	}
 	args := C.gk_embed_args{
 		table: o.Table.Pointer(), ids: intsAt(o.IDs), out: o.Out.Pointer(), rows: C.int64_t(o.Rows), dim: C.int64_t(o.Dim),
+		first: C.int64_t(o.First), held: C.int64_t(o.Table.Len),
 	}
 	return k.run(C.GK_OP_EMBED, o.Table.Type, unsafe.Pointer(&args)), nil
 }

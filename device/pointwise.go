@@ -10,6 +10,11 @@ type Embed struct {
 	Out   Tensor `op:"w"` // [Rows,Dim]
 
 	Rows, Dim, Vocab int
+
+	// With Sharded, Table holds any number of the flat table's elements from First on, and
+	// the others read as zero. The results of all shards then sum to the whole lookup.
+	Sharded bool
+	First   int
 }
 
 // Check implements Op.
@@ -18,7 +23,14 @@ func (o *Embed) Check() error {
 	c.positive("Rows", o.Rows)
 	c.positive("Dim", o.Dim)
 	c.positive("Vocab", o.Vocab)
-	c.tensor("Table", o.Table, false, o.Vocab*o.Dim, F32, BF16, F64)
+	held := o.Vocab * o.Dim
+	if o.Sharded {
+		held = int(o.Table.Len)
+	}
+	if o.First < 0 || o.First > 0 && !o.Sharded {
+		c.failf("First is %d, want 0, or more with Sharded", o.First)
+	}
+	c.tensor("Table", o.Table, false, held, F32, BF16, F64)
 	c.tensor("IDs", o.IDs, false, o.Rows, I32)
 	c.tensor("Out", o.Out, false, o.Rows*o.Dim, o.Table.Type)
 	return c.err()
@@ -29,10 +41,15 @@ func (o *Embed) Cost() Cost { return Cost{0, 2*o.Out.Bytes() + o.IDs.Bytes()} }
 
 // Reference implements Op. It copies bits.
 func (o *Embed) Reference() {
-	table, out, row := raw(o.Table), raw(o.Out), int(o.Table.Type.Size())*o.Dim
+	size := int(o.Table.Type.Size())
+	table, out, row := raw(o.Table), raw(o.Out), size*o.Dim
+	clear(out)
 	for t, id := range o.IDs.I32() {
 		mustIndex(o, "IDs", t, id, 0, int32(o.Vocab-1))
-		copy(out[t*row:(t+1)*row], table[int(id)*row:])
+		at := int(id)*row - o.First*size
+		if from, to := max(at, 0), min(at+row, len(table)); from < to {
+			copy(out[t*row+from-at:], table[from:to])
+		}
 	}
 }
 

@@ -29,8 +29,10 @@ struct EmbedArgs {
   void *out;
   i64 rows;
   i64 dim;
+  i64 first; // `table` holds `held` elements of the flat table from this one on; the others read as zero
+  i64 held;
   int vocab;
-  u32 vector; // rows are whole multiples of 16 bytes, too
+  u32 vector; // rows and `first` are whole multiples of 16 bytes, too
 };
 
 // Moves 6 bytes an element, in either direction.
@@ -78,17 +80,18 @@ template <typename T> struct Fill {
 template <typename T> __device__ __forceinline__ void embed(const EmbedArgs &a) {
   i64 row = i64(blockIdx.x) * (blockDim.x / 32) + threadIdx.x / 32;
   if (row >= a.rows) return;
-  i64 from = in_range(a.ids[row], a.vocab) * a.dim, to = row * a.dim;
+  i64 from = in_range(a.ids[row], a.vocab) * a.dim - a.first, to = row * a.dim;
   const T *table = static_cast<const T *>(a.table) + from;
   T *out = static_cast<T *>(a.out) + to;
-  if (a.vector) {
+  if (a.vector && from >= 0 && from + a.dim <= a.held) {
     const Words *source = reinterpret_cast<const Words *>(table);
     Words *target = reinterpret_cast<Words *>(out);
     i64 n = a.dim / full<T>;
 #pragma unroll 4
     for (i64 i = threadIdx.x % 32; i < n; i += 32) target[i] = source[i];
   } else {
-    for (i64 i = threadIdx.x % 32; i < a.dim; i += 32) out[i] = table[i];
+#pragma unroll 1
+    for (i64 i = threadIdx.x % 32; i < a.dim; i += 32) out[i] = u64(from + i) < u64(a.held) ? table[i] : T(0);
   }
 }
 

@@ -38,6 +38,7 @@ type fillArgs struct {
 type embedArgs struct {
 	table, ids, out uint64
 	rows, dim       int64
+	first, held     int64
 	vocab           int32
 	vector          uint32
 }
@@ -89,8 +90,8 @@ func embedRows(o *device.Embed) ([]Launch, error) {
 	if err != nil {
 		return nil, err
 	}
-	vector := aligned(o.Table, o.Out) & wholePacks(o.Dim, o.Table.Type)
+	vector := aligned(o.Table, o.Out) & wholePacks(o.Dim, o.Table.Type) & wholePacks(o.First, o.Table.Type)
 	return []Launch{line(kernel, cover(o.Rows, 8), 256, pack(embedArgs{
-		at(o.Table), at(o.IDs), at(o.Out), int64(o.Rows), int64(o.Dim), int32(o.Vocab), vector,
+		at(o.Table), at(o.IDs), at(o.Out), int64(o.Rows), int64(o.Dim), int64(o.First), o.Table.Len, int32(o.Vocab), vector,
 	}))}, nil
 }

@@ -61,8 +61,18 @@ func TestEmbeddingsOfAnyWidthAreCopied(t *testing.T) {
 					Table: memory.Normal(typ, 5*dim, 0, 1), IDs: memory.Ints(9, func(int) int { return rng.IntN(5) }),
 					Out: memory.Blank(typ, 9*dim), Rows: 9, Dim: dim, Vocab: 5,
 				}
-				if err := verify(memory, rng, op, schedules[0]); err != nil {
-					t.Errorf("%s: %v", device.Format(op), err)
+				ops := []*device.Embed{op}
+				// Shards that start at a row, inside one, and inside a 16-byte pack.
+				for _, first := range []int{dim, 8, 1} {
+					shard := *op
+					shard.Table, shard.Sharded, shard.First = memory.Normal(typ, 3*dim-1, 0, 1), true, first
+					shard.Out = memory.Blank(typ, 9*dim)
+					ops = append(ops, &shard)
+				}
+				for _, op := range ops {
+					if err := verify(memory, rng, op, schedules[0]); err != nil {
+						t.Errorf("%s: %v", device.Format(op), err)
+					}
 				}
 			}
 		}

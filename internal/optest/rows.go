@@ -8,7 +8,11 @@ import (
 
 func (g generator) embed() device.Op {
 	o := &device.Embed{Rows: g.between(1, 70), Dim: g.between(1, 150), Vocab: g.oneOf(1, 33, 257)}
-	o.Table, o.Out = g.normal(o.Vocab*o.Dim), g.out(o.Rows*o.Dim)
+	held := o.Vocab * o.Dim
+	if o.Sharded = g.rng.IntN(2) == 0; o.Sharded {
+		o.First, held = g.between(0, held), g.between(1, held)
+	}
+	o.Table, o.Out = g.normal(held), g.out(o.Rows*o.Dim)
 	o.IDs = g.Ints(o.Rows, func(int) int { return g.rng.IntN(o.Vocab) })
 	return o
 }
