@@ -6,8 +6,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/cuda"
+	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/autoplan"
+	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/testtier"
+	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train"
 )
 
 const autoStrategy = "scaling.sharding.strategy=auto"
@@ -40,5 +46,44 @@ func TestAutoChoosesAgainOnFewerNodes(t *testing.T) {
 	if auto.Mesh != "1x2" || auto.FromCheckpoint || auto.Settings["train.micro_batch"] != "2" ||
 		r.Record.Strategy != record.Known(auto.Settings["scaling.sharding.strategy"]) || !strings.Contains(out.String(), "strategy: auto chose") {
 		t.Errorf("chose %+v:\n%s", auto, &out)
+	}
+}
+
+func TestRunnerResolvesAutoOverlap(t *testing.T) {
+	for overlap, want := range map[string]string{"auto": "full", "basic": "basic"} {
+		cfg := testConfig(t, newInputs(t), "scaling.num_workers=2", "scaling.sharding.overlap="+overlap)
+		r := rank{
+			session: localSession{}, start: launcher.Start{World: 2}, cfg: &cfg, spec: &spec{Free: autoplan.Free(cfg, nil)}, out: t.Output(),
+			backend: &backend.Rank{Device: fakeDevice{room: cuda.Room{Total: 24 << 30}}},
+			place:   train.Place{HostRanks: 2, Sharding: cfg.Scaling.Layout()},
+		}
+		must(t, r.chooseSettings(t.Context(), &train.Work{Model: cfg.Model}))
+		if got := r.place.Sharding.Overlap; got != want {
+			t.Errorf("overlap %s resolved to %s, want %s", overlap, got, want)
+		}
+	}
+}
+
+// fakeDevice reports its memory and supports nothing else.
+type fakeDevice struct {
+	device.Device
+	room cuda.Room
+}
+
+func (g fakeDevice) Info() device.Info        { return device.Info{Memory: g.room.Total} }
+func (g fakeDevice) Room() (cuda.Room, error) { return g.room, nil }
+
+func TestAutoBudgetIsCappedByFreeGPUMemory(t *testing.T) {
+	const total, overhead = 24 << 30, 1 << 30
+	cfg := testConfig(t, "")
+	for free, want := range map[int64]int64{total - overhead/2: total, total / 2: total/2 + overhead} {
+		r := rank{
+			session: localSession{}, cfg: &cfg,
+			backend: &backend.Rank{Device: fakeDevice{room: cuda.Room{Total: total, Unused: free}}},
+			place:   train.Place{HostRanks: 1, Apart: &train.Apart{Besides: overhead}},
+		}
+		if got, err := r.smallestMemory(); err != nil || got.GPU != want {
+			t.Errorf("%d bytes free: budget %d, %v; want %d", free, got.GPU, err, want)
+		}
 	}
 }

@@ -318,3 +318,14 @@ func TestBlockedLauncherStillExits(t *testing.T) {
 	_, err := Train(t.Context(), cfg, Options{Reporter: onStep(func(int) error { select {} })})
 	wantError(t, err, exit.Hung, "not finite.*the launcher is blocked")
 }
+
+func TestResumeRejectsChangedReduceDType(t *testing.T) {
+	inputs := newInputs(t)
+	saved := mustTrain(t, testConfig(t, inputs, "scaling.num_workers=2", "run.checkpoint.every=2"))
+	cfg := testConfig(t, inputs, "scaling.num_workers=2", "scaling.sharding.reduce_dtype=bf16")
+	cfg.Run.Checkpoint.ResumeFrom = filepath.Join(saved.Dir, "checkpoint_000002")
+	_, err := Train(t.Context(), cfg, Options{})
+	wantError(t, err, exit.Usage, `reduce_dtype: "bf16" differs from "f32"`)
+	cfg.Run.Checkpoint.AllowChanges = "scaling.sharding.reduce_dtype"
+	mustTrain(t, cfg)
+}

@@ -58,7 +58,8 @@ func (s Settings) NewPlanOver(ranks, rank int, sharding fsdp.Sharding, cfg model
 	return fsdp.NewPlan(o)
 }
 
-// OptionsOver returns the options from which NewPlanOver builds its plan.
+// OptionsOver returns the options from which NewPlanOver builds its plan, except that
+// it treats overlap: auto as full, the starting point of a search.
 func (s Settings) OptionsOver(ranks, rank int, sharding fsdp.Sharding, cfg model.Config, seqLen int) (o fsdp.Options, err error) {
 	if err := s.CheckBatch(ranks); err != nil {
 		return o, err

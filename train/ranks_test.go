@@ -236,3 +236,16 @@ func TestOneRankOffloadsToo(t *testing.T) {
 		}
 	}
 }
+
+func TestNewPlanOverTreatsAutoOverlapAsBasic(t *testing.T) {
+	settings, sharding := work(t).Train, sharded(fsdp.FullShard)
+	for _, sharding.Overlap = range []string{"", "auto", "basic", "full"} {
+		plan, err := settings.NewPlanOver(2, 0, sharding, shape, 16)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if want := sharding.Overlap == "full"; plan.Overlap != want {
+			t.Errorf("overlap %q: Plan.Overlap is %v, want %v", sharding.Overlap, plan.Overlap, want)
+		}
+	}
+}
