@@ -7,10 +7,12 @@ import (
 	"math"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train"
 )
 
 // Diff is what changed between two runs.
@@ -83,6 +85,9 @@ func (d *Diff) compareInputs(a, b *run) {
 	maps.Copy(union, inputsB)
 	for _, key := range union.keys() {
 		c := InputChange{key.group, key.name, a.lookup(inputsA, key, defaults), b.lookup(inputsB, key, defaults)}
+		if key.name == "train.micro_batch" && c.A != c.B {
+			c.A, c.B = a.resolveMicroBatch(c.A), b.resolveMicroBatch(c.B)
+		}
 		switch {
 		case c.A.Reason() != "" || c.B.Reason() != "" || c.A == c.B && strings.Contains(orZero(c.A), "REDACTED"):
 			d.Unknown = append(d.Unknown, c)
@@ -90,6 +95,17 @@ func (d *Diff) compareInputs(a, b *run) {
 			d.Inputs = append(d.Inputs, c)
 		}
 	}
+}
+
+// resolveMicroBatch replaces a train.micro_batch of 0 with the size that the run used.
+func (r *run) resolveMicroBatch(value record.Value[string]) record.Value[string] {
+	batch, _ := strconv.Atoi(r.config["train.batch"])
+	seqLen, _ := strconv.Atoi(r.config["data.sequence_length"])
+	ranks := r.trainingAttempt().Ranks
+	if value != record.Known("0") || ranks < 1 || batch < ranks || seqLen < 1 {
+		return value
+	}
+	return record.Known(strconv.Itoa(train.Settings{Batch: batch / ranks}.Micro(seqLen)))
 }
 
 // lookup also interprets an input's absence: an unset variable, or a configuration key

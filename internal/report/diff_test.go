@@ -43,6 +43,20 @@ func TestDiffFindsExactlyTheChangedInput(t *testing.T) {
 	}
 }
 
+func TestDiffResolvesDefaultMicroBatch(t *testing.T) {
+	for chosen, want := range map[string][]InputChange{
+		"2": nil,
+		"1": {{"config", "train.micro_batch", record.Known("2"), record.Known("1")}},
+	} {
+		auto := reportWith(t, func(f *fixture) {
+			f.attempt.Auto = &record.Auto{Settings: map[string]string{"train.micro_batch": chosen}}
+		})
+		if got := Compare(reportWith(t), auto).Inputs; !slices.Equal(got, want) {
+			t.Errorf("auto chose %s: got %v, want %v", chosen, got, want)
+		}
+	}
+}
+
 func TestDiffResults(t *testing.T) {
 	for _, tc := range []struct {
 		result, want, warning string
