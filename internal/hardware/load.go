@@ -9,6 +9,7 @@ import (
 	"io"
 	"io/fs"
 	"maps"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -56,7 +57,7 @@ func parse(data []byte, defaultName string) (p Profile, err error) {
 	if raw, ok := values["base"]; ok {
 		err := json.Unmarshal(raw, &base)
 		if p, ok = builtin(base); err != nil || !ok {
-			return p, fmt.Errorf("base %q is not a built-in profile (%s)", base, strings.Join(Names(), ", "))
+			return p, fmt.Errorf("base %s is not a built-in profile (%s)", raw, strings.Join(Names(), ", "))
 		}
 		p.Name = ""
 	}
@@ -82,7 +83,7 @@ func decodeField(raw []byte, field any) (want string, ok bool) {
 	case *string:
 		want = "a string"
 	case *Rate:
-		*f, want = Rate{}, `a number, or an object such as {"value": 4.2e9, "measured": true}`
+		*f, want = Rate{Value: math.NaN()}, `a number, or an object such as {"value": 4.2e9, "measured": true}`
 		if raw[0] != '{' {
 			field = &f.Value
 		}
@@ -91,5 +92,9 @@ func decodeField(raw []byte, field any) (want string, ok bool) {
 	}
 	d := json.NewDecoder(bytes.NewReader(raw))
 	d.DisallowUnknownFields()
-	return want, d.Decode(field) == nil && string(raw) != "null"
+	ok = d.Decode(field) == nil && string(raw) != "null"
+	if rate, isRate := field.(*Rate); isRate && math.IsNaN(rate.Value) { // an object without "value"
+		return want, false
+	}
+	return want, ok
 }

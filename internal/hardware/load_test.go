@@ -40,10 +40,12 @@ var badProfiles = map[string]string{
 	`[]`:                "must be a JSON object",
 	`null`:              `device is ""`,
 	`{"base": "g7"}`:    `base "g7" is not a built-in profile (cpu, `,
+	`{"base": 3}`:       "base 3 is not",
 	`{"device": "cpu"}`: "f32_flops is missing",
 
 	`{"base": "cpu", "flops": 1}`:                  `unknown key "flops"`,
 	`{"base": "cpu", "inter_node_latency": null}`:  "must be a number",
+	`{"base": "cpu", "inter_node_latency": {}}`:    "must be a number",
 	`{"base": "cpu", "memory": 24}`:                "give it in bytes",
 	`{"base": "cpu", "memory": "24GiB"}`:           "memory must be an integer",
 	`{"base": "cpu", "inter_node_bandwidth": 4.2}`: "inter_node_bandwidth is 4.2; give it in B/s",
