@@ -39,21 +39,31 @@ func (b *builder) enter(unit int) {
 // one costs no memory: the peak is at the head, which needs it again.
 func (p *Plan) keepsEmbedding() bool { return p.KeepWeights || p.Overlap && p.Model.Tied }
 
+// gatheredInUpdate returns the units that the forward pass needs first. Their all-gathers
+// overlap the other units' AdamW. Update waits for them, so several blocks never exceed
+// the embedding's size.
+func (p *Plan) gatheredInUpdate() (first, last int) {
+	if !p.defersEmbedding() || p.rows.end == p.rows.params {
+		return 0, 0
+	}
+	return 1, max(1, min(p.Prefetch, p.embeddingInBlocks()))
+}
+
 // weightsAfterUpdate returns which of a unit's compute weights Update leaves current.
-// With Overlap the next forward pass gathers the rest. That pass cannot start without
-// the embedding, so its first all-gather overlaps the other units' AdamW instead.
+// With Overlap the next forward pass gathers the rest.
 func (p *Plan) weightsAfterUpdate(unit int) spread {
 	if !p.Overlap || p.Offload.parameters() {
 		return p.rows.params
 	}
 	sp := p.rows.end
-	if unit > 0 {
+	first, last := p.gatheredInUpdate()
+	if unit < first || unit > last {
 		return sp
 	}
-	if sp[Across] == p.rows.params[Across] {
+	if unit < last || sp[Across] == p.rows.params[Across] {
 		return p.rows.params
 	}
-	sp[Across] = p.rows.params[Across]
+	sp[Across] = p.rows.params[Across] // the last unit stays in the pipeline
 	return sp
 }
 

@@ -13,10 +13,10 @@ import (
 	"github.com/gofsdp/gofsdp/model"
 )
 
-// overlapped returns options whose vocabulary is large enough for splitsEmbedding.
+// overlapped returns options whose vocabulary is large enough for exchangesRows.
 func overlapped(m Mesh, s Strategy, micros int) Options {
 	cfg := twoBlocks(true)
-	cfg.Vocab = 171
+	cfg.Vocab = 341
 	return toTrain(Options{Model: cfg, Mesh: m, Strategy: s, Seqs: 1, SeqLen: 7, HeadRows: 5, MicroBatches: micros, Prefetch: 1, Overlap: true})
 }
 
@@ -145,7 +145,7 @@ func TestVerifierCoversOverlap(t *testing.T) {
 		for k, prog := range p.Programs() {
 			for i, s := range prog.Steps {
 				_, isCollective := s.Op.(collective.Op)
-				if _, isCast := s.Op.(*device.Cast); !isCollective && !isCast && s.Cut != lookupCut {
+				if _, isCast := s.Op.(*device.Cast); !isCollective && !isCast && s.Cut != lookupCut && s.Cut != shardLookupCut {
 					continue
 				}
 				if verifyAfter(p, k, func(q *Plan, prog *Program) {
@@ -198,7 +198,7 @@ func TestOverlapSchedule(t *testing.T) {
 		p, gathers := mustPlan(t, o), map[string]int{}
 		for prog := range p.StepCounts(3) {
 			for i, step := range prog.Steps {
-				if _, ok := step.Op.(collective.Op); !ok || prog == &p.Agree || step.Cut == lookupCut {
+				if _, ok := step.Op.(collective.Op); !ok || prog == &p.Agree || step.Cut == lookupCut || step.Cut == shardLookupCut {
 					continue
 				}
 				want := [...]Stream{Across: ReducingAcross, Within: Reducing}

@@ -19,6 +19,8 @@ type builder struct {
 	reduceTo spread // how this micro-batch leaves the gradients
 	stream   Stream // of the steps being emitted
 
+	forwardLead int // prefetch depth beyond Prefetch, for the forward pass and the head
+
 	stale    map[int]bool       // units whose all-gather after the update is still due
 	weights  map[int]device.Buf // by unit: gathered weights
 	segments []segment          // of a program that goes from unit to unit
@@ -106,9 +108,7 @@ func (p *Plan) micro(prog *Program) func(*builder) {
 		split := b.splitsEmbedding()
 		d, acts := p.decoder(p.Seqs, p.SeqLen), make([]model.Acts, p.Model.Layers)
 		b.upload(p.letterOf(p.in.IDs))
-		b.enter(0)
-		s := d.Embed(b, p.in)
-		b.leave(p.keepsEmbedding())
+		s := b.embed(d)
 		for l := range acts {
 			b.enter(1 + l)
 			s, acts[l] = d.Block(b, l, p.in, s)
@@ -197,7 +197,10 @@ func (p *Plan) finestGradient(unit int) device.Tensor {
 func (p *Plan) update(b *builder) {
 	o := p.Optimizer
 	b.upload(p.hyper)
-	for i, u := range p.Units {
+	first, _ := p.gatheredInUpdate()
+	for k := range p.Units {
+		i := (first + k) % len(p.Units)
+		u := p.Units[i]
 		b.unit = i
 		if p.Offload.optimizer() || p.Offload.parameters() {
 			b.begin(i)

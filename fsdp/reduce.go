@@ -3,7 +3,6 @@ package fsdp
 import (
 	"github.com/gofsdp/gofsdp/collective"
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/model"
 )
 
 // unreduced returns the spread of a gradient as the backward pass computes it.
@@ -120,61 +119,6 @@ func (b *builder) sum(t device.Tensor, from, to spread, add bool) {
 func (b *builder) cast(src, dst device.Tensor) device.Tensor {
 	b.Emit("reduce", &device.Cast{Src: src, Dst: dst, N: int(src.Len)})
 	return dst
-}
-
-// splitsEmbedding reports whether a tied embedding's gradient is reduced in two pieces.
-// Whole, it is complete only when no computation is left to hide its reduction. But the
-// head's dense piece is ready before the blocks' backward pass, and the look-up's piece
-// has only one row per token. That pays while all ranks' rows are few against the table.
-func (b *builder) splitsEmbedding() bool {
-	p := b.plan
-	return p.Overlap && p.Model.Tied && b.reduceTo != p.unreduced() && 4*p.Mesh.Size()*p.Seqs*p.SeqLen <= p.Model.Vocab
-}
-
-// lookupCut is the cut point of addLookups.
-const lookupCut = "embed.rows"
-
-// addLookups adds the look-up's gradient to the already reduced gradient of the head:
-// it all-gathers dx and the token ids over the reduced axes and scatters every row.
-// Shards do not end at rows, so this uses the unsharded buffer, of which only this
-// rank's shard is meaningful.
-func (b *builder) addLookups(dx device.Tensor) {
-	p := b.plan
-	ids, rows := b.gatherRows("token ids", p.in.IDs), b.gatherRows("row gradients", dx)
-	table, _ := b.Grad(model.EmbedName)
-	shard := b.accumulated(b.reduceTo)
-	inTable := b.part(p.flat(table.Buf, device.F32, 0, p.Units[0].Len), 0, b.reduceTo)
-	if shard != inTable {
-		b.Emit(lookupCut, &device.Copy{Src: shard, Dst: inTable, N: int(shard.Len)})
-	}
-	b.Emit(lookupCut, &device.EmbedBackward{DOut: rows, IDs: ids, DTable: table, Rows: int(ids.Len), Dim: p.Model.Hidden, Vocab: p.Model.Vocab})
-	if shard != inTable {
-		b.Emit(lookupCut, &device.Copy{Src: inTable, Dst: shard, N: int(shard.Len)})
-	}
-}
-
-// gatherRows concatenates t over the ranks whose gradients this micro-batch sums.
-func (b *builder) gatherRows(name string, t device.Tensor) device.Tensor {
-	p, n := b.plan, int(t.Len)
-	var sp spread
-	for _, a := range []Axis{Across, Within} {
-		if b.reduceTo[a] != p.unreduced()[a] {
-			sp[a], n = sharded, n*p.Mesh.Along(a)
-		}
-	}
-	all := b.Value(name, t.Type, n)
-	held := func() device.Tensor {
-		e := p.held(n, sp)
-		return all.Slice(int64(e.from), int64(e.len()))
-	}
-	b.Emit(lookupCut, &device.Copy{Src: t, Dst: held(), N: int(t.Len)})
-	for _, a := range []Axis{Across, Within} {
-		if own := held(); sp[a] == sharded {
-			sp[a] = replicated
-			b.step(Step{Op: &collective.AllGather{Own: own, Data: held(), Name: b.name(name)}, Unit: b.unit, Cut: lookupCut, Axis: a})
-		}
-	}
-	return all
 }
 
 // agree emits the all-reduce of a step's gradient norms, losses and stop requests.

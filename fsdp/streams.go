@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sort"
 
+	"github.com/gofsdp/gofsdp/collective"
 	"github.com/gofsdp/gofsdp/device"
 )
 
@@ -93,10 +94,12 @@ func (b *builder) flatten() {
 		steps += len(s.gather) + len(s.gatherAcross) + len(s.reduceAcross) + len(s.body)
 	}
 	b.prog.Steps = slices.Grow(b.prog.Steps, steps)
-	for k := -depth - 1; k <= n; k++ {
-		for _, stage := range [][]Step{at(k + depth).gather, at(k + depth + 1).gatherAcross, at(k - 1).reduceAcross, at(k).body} {
-			b.prog.Steps = append(b.prog.Steps, stage...)
+	gathered := -1 // the next segment to gather
+	for k := 0; k <= n; k++ {
+		for ; gathered <= max(k+depth, min(k+depth+b.forwardLead, b.plan.Model.Layers)); gathered++ {
+			b.prog.Steps = append(append(b.prog.Steps, at(gathered).gather...), at(gathered+1).gatherAcross...)
 		}
+		b.prog.Steps = append(append(b.prog.Steps, at(k-1).reduceAcross...), at(k).body...)
 	}
 }
 
@@ -120,10 +123,15 @@ func (p *Plan) order(prog *Program) {
 	}
 }
 
-// verifyWaits makes sure that the steps' waits order all that touches the same
-// memory.
+// verifyWaits checks that the waits order all steps that use the same memory or the
+// same communicator.
 func (p *Plan) verifyWaits(prog *Program) error {
 	t, c := touched{plan: p}, newClocks(len(prog.Steps))
+	type communicator struct {
+		gathers bool
+		axis    Axis
+	}
+	lastUse := map[communicator]int{}
 	for i, s := range prog.Steps {
 		for _, w := range s.Waits {
 			if w < 0 || w >= i {
@@ -135,6 +143,14 @@ func (p *Plan) verifyWaits(prog *Program) error {
 			if j > 0 && !c.knows(s.Stream, Stream(from), j) {
 				return fmt.Errorf("fsdp: program %s, step %d (%s, %s) does not wait for step %d of stream %v, which uses the same memory", prog.Name, i, p.Units[s.Unit].Name, s.Cut, j-1, Stream(from))
 			}
+		}
+		if _, ok := s.Op.(collective.Op); ok {
+			_, gathers := s.Op.(*collective.AllGather)
+			comm := communicator{gathers, s.Axis}
+			if j, used := lastUse[comm]; used && !c.knows(s.Stream, prog.Steps[j].Stream, j+1) {
+				return fmt.Errorf("fsdp: program %s, step %d (%s, %s) does not wait for step %d, which uses the same communicator", prog.Name, i, p.Units[s.Unit].Name, s.Cut, j)
+			}
+			lastUse[comm] = i
 		}
 		c.done(i, s.Stream)
 		t.touch(i, s)

@@ -25,6 +25,9 @@ func (p *Plan) verifySums(prog *Program) error {
 		left[u] = begin
 	}
 	for i, s := range prog.Steps {
+		if s.Cut == shardLookupCut { // not in place, and not a gradient
+			continue
+		}
 		var to place
 		switch s.Op.(type) {
 		case *collective.AllReduce:
