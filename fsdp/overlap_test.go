@@ -174,6 +174,34 @@ func TestRandomShardedPlansVerify(t *testing.T) {
 	}
 }
 
+func TestNoShardSendsEachGradientOncePerNode(t *testing.T) {
+	for _, prefetch := range []int{0, 1} {
+		o := overlapped(Mesh{2, 4}, NoShard, 1)
+		o.Prefetch = prefetch
+		p := mustPlan(t, o)
+		want := int64(8 * agreeLen(8)) // the step's small all-reduce
+		for _, u := range p.Units {
+			want += 4 * int64(u.Len/o.Mesh.Within)
+		}
+		traffic := p.Traffic(1)
+		got := traffic[slices.IndexFunc(traffic, func(x Traffic) bool { return x.Kind == "AllReduce" && x.Axis == Across })]
+		if got.Bytes != want {
+			t.Errorf("prefetch %d: a rank all-reduces %d bytes across nodes, want %d", prefetch, got.Bytes, want)
+		}
+	}
+}
+
+func TestVerifierOrdersEachCommunicator(t *testing.T) {
+	p := mustPlan(t, overlapped(Mesh{2, 1}, ShardOptimizer, 1))
+	err := verifyAfter(p, slices.Index(p.Programs(), &p.Gather), func(q *Plan, prog *Program) {
+		prog.Steps[0].Stream = Reducing
+		q.order(prog)
+	})
+	if err == nil || !strings.Contains(err.Error(), "same communicator") {
+		t.Errorf("concurrent all-gathers on one communicator: %v", err)
+	}
+}
+
 func TestOverlapRejectsShortStep(t *testing.T) {
 	world(t, overlapped(Mesh{1, 2}, NoShard, 2), nil, func(e *Engine) error {
 		if _, err := trainRank(e, 1, 2); err == nil || !strings.Contains(err.Error(), "ran 1 of its 2 planned micro-batches") {

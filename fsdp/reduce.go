@@ -83,6 +83,10 @@ func (b *builder) sum(t device.Tensor, from, to spread, add bool) {
 	if len(b.segments) > 0 {
 		b.stream = Reducing
 	}
+	if p.Overlap && from == (spread{partial, partial}) && !to.has(sharded) {
+		b.allReduceHierarchically(t)
+		from = to
+	}
 	for _, a := range []Axis{Within, Across} {
 		if from[a] == to[a] {
 			continue
@@ -114,6 +118,20 @@ func (b *builder) sum(t device.Tensor, from, to spread, add bool) {
 	case t != out:
 		b.cast(t, out)
 	}
+}
+
+// allReduceHierarchically sums t over both axes so that a node sends it once, not once per
+// rank: a reduce-scatter within nodes, an all-reduce across them and an all-gather within.
+func (b *builder) allReduceHierarchically(t device.Tensor) {
+	shard, name := b.part(t, 0, spread{Within: sharded}), b.name("gradient")
+	emit := func(a Axis, op device.Op) {
+		b.along(a)
+		b.step(Step{Op: op, Unit: b.unit, Cut: "reduce", Axis: a})
+	}
+	emit(Within, &collective.ReduceScatter{Data: t, Out: shard, Name: name})
+	emit(Across, &collective.AllReduce{Data: shard, Name: name})
+	b.stream = Gathering
+	emit(Within, &collective.AllGather{Own: shard, Data: t, Name: name})
 }
 
 func (b *builder) cast(src, dst device.Tensor) device.Tensor {

@@ -61,7 +61,7 @@ func (b *builder) along(a Axis) {
 }
 
 // segment holds the steps of one unit's forward, backward or update, by pipeline stage.
-type segment struct{ gatherAcross, gather, body, reduceAcross []Step }
+type segment struct{ gatherAcross, gather, body, reduceAcross, gatherReduced []Step }
 
 func (seg *segment) add(s Step, ahead bool) {
 	stage := &seg.body
@@ -72,14 +72,17 @@ func (seg *segment) add(s Step, ahead bool) {
 		stage = &seg.gather
 	case s.Stream == ReducingAcross:
 		stage = &seg.reduceAcross
+	case s.Stream == Gathering && len(seg.reduceAcross) > 0:
+		stage = &seg.gatherReduced
 	}
 	*stage = append(*stage, s)
 }
 
 // flatten puts the segments in launch order, as a software pipeline: gathers come
-// Prefetch segments before their body, gathers across nodes one more, and reductions
-// across nodes one after. NCCL starts collectives in launch order, even on different
-// streams, so a stage launched right after the one it waits for would block the rest.
+// Prefetch segments before their body, gathers across nodes one more, reductions across
+// nodes one after, and all-gathers of their results two. NCCL starts collectives in launch
+// order, even on different streams, so a stage launched right after the one it waits for
+// would block the rest.
 func (b *builder) flatten() {
 	n := len(b.segments)
 	at := func(k int) segment {
@@ -91,15 +94,21 @@ func (b *builder) flatten() {
 	depth := min(b.plan.Prefetch, n)
 	steps := 0
 	for _, s := range b.segments {
-		steps += len(s.gather) + len(s.gatherAcross) + len(s.reduceAcross) + len(s.body)
+		steps += len(s.gather) + len(s.gatherAcross) + len(s.body) + len(s.reduceAcross) + len(s.gatherReduced)
 	}
 	b.prog.Steps = slices.Grow(b.prog.Steps, steps)
-	gathered := -1 // the next segment to gather
-	for k := 0; k <= n; k++ {
-		for ; gathered <= max(k+depth, min(k+depth+b.forwardLead, b.plan.Model.Layers)); gathered++ {
-			b.prog.Steps = append(append(b.prog.Steps, at(gathered).gather...), at(gathered+1).gatherAcross...)
+	launch := func(stages ...[]Step) {
+		for _, stage := range stages {
+			b.prog.Steps = append(b.prog.Steps, stage...)
 		}
-		b.prog.Steps = append(append(b.prog.Steps, at(k-1).reduceAcross...), at(k).body...)
+	}
+	head := b.plan.Model.Layers // with a forwardLead, the lookup has no segment
+	gathered := -1              // the next segment to gather
+	for k := 0; k <= n+1; k++ {
+		for ; gathered <= max(k+depth, min(k+depth+b.forwardLead, head)); gathered++ {
+			launch(at(gathered).gather, at(gathered+1).gatherAcross)
+		}
+		launch(at(k-1).reduceAcross, at(k-2).gatherReduced, at(k).body)
 	}
 }
 

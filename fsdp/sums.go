@@ -28,16 +28,20 @@ func (p *Plan) verifySums(prog *Program) error {
 		if s.Cut == shardLookupCut { // not in place, and not a gradient
 			continue
 		}
-		var to place
+		from, to := partial, replicated
 		switch s.Op.(type) {
 		case *collective.AllReduce:
-			to = replicated
+		case *collective.AllGather:
+			if s.Cut != "reduce" {
+				continue
+			}
+			from = sharded
 		case *collective.ReduceScatter:
 			to = sharded
 		default:
 			continue
 		}
-		if left[s.Unit][s.Axis] != partial {
+		if left[s.Unit][s.Axis] != from {
 			return fmt.Errorf("fsdp: program %s, step %d: %s is added up %s again", prog.Name, i, p.Units[s.Unit].Name, s.Axis)
 		}
 		left[s.Unit][s.Axis] = to
