@@ -72,6 +72,7 @@ func shape(op device.Op) string {
 	for i := range v.NumField() {
 		name := v.Type().Field(i).Name
 		switch f := v.Field(i); {
+		case name == "First": // an offset; stored results name Embed without it
 		case f.Kind() == reflect.Int:
 			parts = append(parts, fmt.Sprintf("%s=%d", name, f.Int()))
 		case f.Kind() == reflect.Bool && f.Bool():

@@ -45,9 +45,11 @@ func (b *builder) embed(d *model.Decoder) model.Stream {
 
 // embeddingLead returns the forward pass's additional prefetch depth, in blocks, that hides
 // the embedding's all-gather. The blocks use the memory that the embedding's unsharded
-// gradient takes later, so there is none if that gradient is persistent.
+// gradient takes later, so there is none if that gradient is persistent, or in another
+// arena because only its bf16 copy is communicated.
 func (p *Plan) embeddingLead() int {
-	if p.rows.params.has(sharded) && p.accumulates() && !p.rows.between.has(sharded) {
+	persistent := p.accumulates() && !p.rows.between.has(sharded)
+	if p.rows.params.has(sharded) && (persistent || p.ReduceType == device.BF16) {
 		return 0
 	}
 	return p.embeddingInBlocks()

@@ -53,3 +53,16 @@ func TestShardLookupIsExact(t *testing.T) {
 		}
 	}
 }
+
+func TestDeferredEmbeddingNeedsLittleMemory(t *testing.T) {
+	cfg, _ := model.Builtin("bench-98m")
+	for name, o := range overlapCases() {
+		// One more token is too many for defersEmbedding.
+		o.Model, o.SeqLen, o.HeadRows = cfg, cfg.Vocab/8/o.Mesh.Size(), 0
+		deferred := mustPlan(t, o).Arenas[device.Shared].Bytes
+		o.SeqLen++
+		if plain := mustPlan(t, o).Arenas[device.Shared].Bytes; deferred > plain*110/100 {
+			t.Errorf("%s: communication buffers take %d bytes, and %d without deferral", name, deferred, plain)
+		}
+	}
+}

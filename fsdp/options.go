@@ -80,7 +80,8 @@ type Options struct {
 	// KeepWeights keeps gathered weights from the forward for the backward
 	// (reshard_after_forward: false).
 	KeepWeights bool
-	// Prefetch is how many units ahead of their use weights are gathered.
+	// Prefetch is how many units ahead of their use weights are gathered. With Overlap
+	// the forward pass may gather more, into memory that is idle until the head.
 	Prefetch int
 	// Offload says what is kept in the host's memory.
 	Offload Offload

@@ -9,13 +9,16 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// Five streams, CUDA graphs, bf16 reductions and the split embedding give the CPU's results.
+// Five streams, CUDA graphs, bf16 reductions and the embedding's row exchanges give the CPU's results.
 func TestOverlapOnSimulatedGPUs(t *testing.T) {
 	for i, s := range Strategies() {
 		t.Run(string(s), func(t *testing.T) {
 			o := overlapped(Mesh{2, 2}, s, 1+i/2%2)
 			o.Model = forGPUs("qwen2", true)
-			o.Model.Vocab = 128
+			o.Model.Vocab = 256
+			if !mustPlan(t, o).defersEmbedding() {
+				t.Fatal("the vocabulary is too small for the lookup on shards")
+			}
 			if i%2 == 1 {
 				o.Type, o.ReduceType = device.BF16, device.BF16
 			}
