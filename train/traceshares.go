@@ -76,17 +76,20 @@ func (p *part) shares(s span) record.TraceStep {
 			dep, from, until := p.wait(op, free)
 			if dep != nil {
 				waited := until.Sub(from)
-				if strings.HasPrefix(p.streams[dep.Stream].Name, "gather") {
+				if purpose(p.streams[dep.Stream].Name, dep.of(p.streams)) == "gather" {
 					gather += waited
 				} else {
 					reduce += waited
 				}
 			}
 			start += max(op.Begun.Sub(until), 0)
-			if op.Group == "" {
-				compute += op.Ended.Sub(op.Begun)
-			} else {
-				agree += op.Ended.Sub(op.Begun)
+			switch took := op.Ended.Sub(op.Begun); {
+			case op.Group == "":
+				compute += took
+			case op.Cut == "embed.shards": // replaces the wait for the embedding's all-gather
+				gather += took
+			default:
+				agree += took
 			}
 			free = op.Ended
 		}
@@ -100,16 +103,25 @@ func (p *part) shares(s span) record.TraceStep {
 	}
 }
 
-// busy returns how much of an interval any stream with the name prefix was running.
-func (p *part) busy(prefix string, from, to time.Time) (sum time.Duration) {
+// purpose returns the first word of the stream's name, except that all-gathers of
+// gradients count as "reduce".
+func purpose(stream string, op *fsdp.TracedOp) string {
+	kind, _, _ := strings.Cut(stream, " ")
+	if kind == "gather" && (op.Cut == "reduce" || op.Cut == "embed.rows") {
+		return "reduce"
+	}
+	return kind
+}
+
+// busy returns how much of an interval any operation with that purpose was running.
+func (p *part) busy(kind string, from, to time.Time) (sum time.Duration) {
 	var ops []*fsdp.TracedOp
 	for _, s := range p.streams {
-		if !strings.HasPrefix(s.Name, prefix) {
-			continue
-		}
 		i := sort.Search(len(s.Ops), func(i int) bool { return s.Ops[i].Ended.After(from) })
 		for ; i < len(s.Ops) && s.Ops[i].Begun.Before(to); i++ {
-			ops = append(ops, &s.Ops[i])
+			if purpose(s.Name, &s.Ops[i]) == kind {
+				ops = append(ops, &s.Ops[i])
+			}
 		}
 	}
 	slices.SortFunc(ops, func(a, b *fsdp.TracedOp) int { return a.Begun.Compare(b.Begun) })
