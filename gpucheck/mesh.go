@@ -20,10 +20,11 @@ import (
 // checkMesh is the smallest mesh with two axes. It gives each GPU four communicators, as a run on two nodes does.
 var checkMesh = fsdp.Mesh{Across: 2, Within: 2}
 
+// meshConfig leaves no setting to be chosen, so that the run has meshMemory's plan.
 const meshConfig = `model: %q
 data: {path: [random], sequence_length: %d}
-train: {steps: %d, batch: %d, precision: bf16, export: bf16, weights: fresh, baseline: none}
-scaling: {device: %s, num_workers: %d, sharding: {mesh: "%v", strategy: full_shard, prefetch: 1}}
+train: {steps: %d, batch: %d, precision: bf16, export: bf16, weights: fresh, baseline: none, head_rows: 2048}
+scaling: {device: %s, num_workers: %d, sharding: {mesh: "%v", strategy: full_shard, prefetch: 1, overlap: full}}
 run: {storage_path: %q, name: run}
 `
 
@@ -73,6 +74,7 @@ func (s Shape) meshMemory() (int64, error) {
 	}
 	o := s.options(src.Config, 1)
 	o.Mesh, o.Strategy, o.Prefetch, o.Eval = checkMesh, fsdp.FullShard, 1, true
+	o.Overlap, o.HeadRows = true, 2048
 	plan, err := fsdp.NewPlan(o)
 	if err != nil {
 		return 0, err
