@@ -35,7 +35,7 @@ func TestPyTorchGetsTheSameBatch(t *testing.T) {
 }
 
 func TestBadSpecIsRejectedBeforeUpload(t *testing.T) {
-	for _, set := range []string{"scaling.device=auto", "train.steps=1", "data.path=[a.txt]", "train.batch=9", "scaling.nodes=3", "model=none"} {
+	for _, set := range []string{"scaling.device=auto", "train.steps=1", "data.path=[a.txt]", "train.batch=9", "scaling.nodes=3", "model=none", "scaling.hardware=cpu"} {
 		key, _, _ := strings.Cut(set, "=")
 		if _, err := (Spec{Rounds: 1, Set: []string{set}}).files(t.Context()); err == nil || !strings.Contains(err.Error(), key) {
 			t.Errorf("%s: got %v, want an error that names the key", set, err)

@@ -59,6 +59,7 @@ type driver struct {
 	Spec
 	cluster *submit.Cluster
 	dir     string // holds each part's logs
+	profile string // the file with the measured rates, once they exist
 	out     io.Writer
 }
 
@@ -131,7 +132,11 @@ func (d *driver) runPart(ctx context.Context, p part) (sample, error) {
 	if p.Network == efaNetwork {
 		require = efaNetwork
 	}
-	cfg, binding, err := d.load("model="+modelDir, "run.storage_path="+d.dir, "run.name="+name, "scaling.nccl.require="+require)
+	overrides := []string{"model=" + modelDir, "run.storage_path=" + d.dir, "run.name=" + name, "scaling.nccl.require=" + require}
+	if d.profile != "" {
+		overrides = append(overrides, "scaling.hardware="+d.profile)
+	}
+	cfg, binding, err := d.load(overrides...)
 	if err != nil {
 		return sample{}, err
 	}
@@ -147,7 +152,11 @@ func (d *driver) runPart(ctx context.Context, p part) (sample, error) {
 	if p.Program == gofsdpProgram {
 		return timeTraining(ctx, cfg, runner.Options{Placer: placer, Binding: binding, Stdout: d.out, Stderr: d.out})
 	}
-	return d.launch(ctx, task{Program: p.Program, Python: d.Python, Config: *cfg}, placer)
+	s, err := d.launch(ctx, task{Program: p.Program, Python: d.Python, Config: *cfg}, placer)
+	if err == nil && s.Profile != nil {
+		d.profile, err = saveProfile(s.Profile, d.dir)
+	}
+	return s, err
 }
 
 // timeTraining times an ordinary run, and deletes its export.

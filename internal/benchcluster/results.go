@@ -159,13 +159,21 @@ func (r *results) save(dir string, out io.Writer) error {
 	if r.profile() == nil {
 		return nil
 	}
-	if data, err = r.profile().Marshal(); err != nil {
-		return fmt.Errorf("the measured profile is invalid: %w", err)
-	}
-	file = filepath.Join(dir, "hardware.json")
-	if err := atomicfile.Write(file, data, 0o666); err != nil {
+	if file, err = saveProfile(r.profile(), dir); err != nil {
 		return err
 	}
 	fmt.Fprintf(out, "profile: %s (for gofsdp plan --hardware)\n", file)
 	return nil
+}
+
+func saveProfile(p *hardware.Profile, dir string) (file string, err error) {
+	data, err := p.Marshal()
+	if err != nil {
+		return "", fmt.Errorf("the measured profile is invalid: %w", err)
+	}
+	file = filepath.Join(dir, "hardware.json")
+	if err := atomicfile.Write(file, data, 0o666); err != nil {
+		return "", err
+	}
+	return file, nil
 }

@@ -34,6 +34,7 @@ func (s Spec) load(overrides ...string) (*config.Config, *config.Binding, error)
 	for _, assignment := range s.Set {
 		b.Set(assignment)
 	}
+	setsProfile := cfg.Scaling.Hardware != ""
 	if b.Sources()["train.batch"] == (config.Source{}) {
 		overrides = append(overrides, fmt.Sprint("train.batch=", cfg.Scaling.Workers))
 	}
@@ -49,6 +50,8 @@ func (s Spec) load(overrides ...string) (*config.Config, *config.Binding, error)
 		err = errors.New("--ranks must be at least 2; gofsdp bench measures a single device")
 	case cfg.Scaling.Device == backend.Auto:
 		err = errors.New("scaling.device: bench cluster needs cuda, cpu or sim, so that all parts use the same device")
+	case setsProfile:
+		err = errors.New("scaling.hardware: bench cluster measures its own profile; remove this setting")
 	case cfg.Train.Steps < 2:
 		err = errors.New("train.steps: bench cluster needs at least 2 steps, because the first is not timed")
 	case !cfg.Data.Random():
