@@ -8,12 +8,12 @@ import (
 
 func (g generator) embed() device.Op {
 	o := &device.Embed{Rows: g.between(1, 70), Dim: g.between(1, 150), Vocab: g.oneOf(1, 33, 257)}
-	held := o.Vocab * o.Dim
-	if o.Sharded = g.rng.IntN(2) == 0; o.Sharded {
-		o.First, held = g.between(0, held), g.between(1, held)
-	}
-	o.Table, o.Out = g.normal(held), g.out(o.Rows*o.Dim)
+	o.Table, o.Out = g.normal(o.Vocab*o.Dim), g.out(o.Rows*o.Dim)
 	o.IDs = g.Ints(o.Rows, func(int) int { return g.rng.IntN(o.Vocab) })
+	if o.Sharded = o.Rows%2 == 0; o.Sharded { // the middle half, which can start and end inside a row
+		o.First = o.Vocab * o.Dim / 4
+		o.Table = o.Table.Slice(int64(o.First), (o.Table.Len+1)/2)
+	}
 	return o
 }
 
