@@ -35,10 +35,12 @@ func (s *suite) startBench(t *testing.T, args ...string) *process {
 }
 
 func (s *suite) benchCluster(t *testing.T) {
-	s.startBench(t, "--ranks=4", "--rounds=1", simBinary, "--set=scaling.device=sim", `--env=GOFSDP_SIM={"efa":true}`,
-		"--python="+requireEnv(t, "GOFSDP_PYTHON")).expect(t, 0,
+	run := s.startBench(t, "--ranks=4", "--rounds=1", simBinary, "--set=scaling.device=sim", `--env=GOFSDP_SIM={"efa":true}`,
+		"--python="+requireEnv(t, "GOFSDP_PYTHON"))
+	run.expect(t, 0,
 		`gofsdp +efa \(simulated\) +1 `, `gofsdp +tcp \(simulated\) +1 `, `pytorch +tcp \(gloo\) +1 .*FSDP2 2\.`,
-		`pytorch over efa: not run: `, `The GPUs were simulated`, `auto chose .* profile .*2x2 simulated NVIDIA L4`)
+		`pytorch over efa: not run: `, `The GPUs were simulated`)
+	run.await(t, `auto chose .* profile 2x2 simulated NVIDIA L4`)
 	plan := s.gofsdp(t, "plan", "project/random.yaml", "--set=scaling.device=cuda", "--hardware="+jobID(t)+"/hardware.json")
 	plan.expect(t, 0)
 	plan.await(t, `2x2 simulated NVIDIA L4 over efa \(simulated\)`)
