@@ -108,19 +108,14 @@ func startWeed(t testing.TB, weed, dir string) (address string) {
 	cmd := exec.Command(weed, "-logtostderr", "server", "-dir=.", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.telemetry=false",
 		"-master.volumeSizeLimitMB=1024", "-volume.max=32", "-volume.minFreeSpace=0", "-filer.localSocket=filer.sock",
 		"-s3", "-s3.config=users.json", "-s3.ip.bind=127.0.0.1", "-s3.port.iceberg=0", "-s3.localSocket=s3.sock")
-	var reserved []net.Listener
+	ports := reservePorts(t, 8)
 	for _, service := range []string{"master", "volume", "filer", "s3"} {
 		for _, flag := range []string{"port.grpc", "port"} {
-			l, err := net.Listen("tcp", "127.0.0.1:0")
-			check(t, err)
-			reserved, address = append(reserved, l), l.Addr().String()
-			port := l.Addr().(*net.TCPAddr).Port
+			port := ports[0]
+			ports, address = ports[1:], fmt.Sprint("127.0.0.1:", port)
 			cmd.Args = append(cmd.Args, fmt.Sprintf("-%s.%s=%d", service, flag, port))
 			t.Cleanup(func() { os.Remove(fmt.Sprintf("/tmp/seaweedfs-%s-grpc-%d.sock", service, port)) }) // it ignores TMPDIR
 		}
-	}
-	for _, l := range reserved {
-		l.Close()
 	}
 	output, err := os.Create(filepath.Join(dir, "log"))
 	check(t, err)
@@ -133,6 +128,32 @@ func startWeed(t testing.TB, weed, dir string) (address string) {
 		cmd.Wait()
 	})
 	return address
+}
+
+// reservePorts returns n free ports. SeaweedFS binds them seconds later, so they are below
+// the ephemeral range, and a listener on the preceding port keeps other tests out of the block.
+func reservePorts(t testing.TB, n int) []int {
+	listen := func(port int) (net.Listener, error) { return net.Listen("tcp", fmt.Sprint("127.0.0.1:", port)) }
+	const first, last = 21000, 22000
+	for base := first; base+n <= last; base += n + 1 {
+		lock, err := listen(base)
+		if err != nil {
+			continue
+		}
+		t.Cleanup(func() { lock.Close() })
+		var ports []int
+		for port := base + 1; port <= base+n; port++ {
+			if l, err := listen(port); err == nil {
+				l.Close()
+				ports = append(ports, port)
+			}
+		}
+		if len(ports) == n {
+			return ports
+		}
+	}
+	t.Fatalf("no %d consecutive free ports from %d to %d", n+1, first, last)
+	return nil
 }
 
 func check(t testing.TB, err error) {
