@@ -20,7 +20,8 @@ func (p *Plan) exchangesRows(ratio int) bool {
 }
 
 // defersEmbedding reports whether a micro-batch gathers the embedding only for the head.
-// The forward pass hides half as much as the backward pass, hence the stricter ratio.
+// The rows are extra traffic, which slows a link-bound forward pass, so the ratio is
+// stricter than splitsEmbedding's.
 func (p *Plan) defersEmbedding() bool {
 	return p.exchangesRows(8) && p.Prefetch > 0 && !p.Offload.parameters()
 }

@@ -82,7 +82,7 @@ func (seg *segment) add(s Step, ahead bool) {
 // Prefetch segments before their body, gathers across nodes one more, reductions across
 // nodes one after, and all-gathers of their results two. NCCL starts collectives in launch
 // order, even on different streams, so a stage launched right after the one it waits for
-// would block the rest.
+// would block the rest. Gathers up to the head's come another forwardLead segments earlier.
 func (b *builder) flatten() {
 	n := len(b.segments)
 	at := func(k int) segment {
