@@ -56,7 +56,11 @@ func TestShardLookupIsExact(t *testing.T) {
 
 func TestDeferredEmbeddingNeedsLittleMemory(t *testing.T) {
 	cfg, _ := model.Builtin("bench-98m")
-	for name, o := range overlapCases() {
+	bf16, noSync := overlapped(Mesh{2, 4}, FullShard, 2), overlapped(Mesh{2, 4}, FullShard, 2)
+	bf16.ReduceType, noSync.LateReduce = device.BF16, true
+	cases := overlapCases()
+	cases["full_shard with bf16 reduction"], cases["full_shard without sync"] = bf16, noSync
+	for name, o := range cases {
 		// One more token is too many for defersEmbedding.
 		o.Model, o.SeqLen, o.HeadRows = cfg, cfg.Vocab/8/o.Mesh.Size(), 0
 		deferred := mustPlan(t, o).Arenas[device.Shared].Bytes
