@@ -251,23 +251,6 @@ func (s Settings) rejectRow(err error) error {
 	return fmt.Errorf("%w (to leave out such rows, set data.bad_rows to skip)", err)
 }
 
-// chooseLayout decides from a file's first row how its rows are read.
-func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*document) error, error) {
-	found, err := p.detect(row)
-	if err != nil {
-		return nil, row.Bad(err)
-	}
-	best := found[0]
-	if len(found) > 1 {
-		p.logOnce("warning: %s has both %s and %s columns; using %[2]s (set data.rows to choose)", f.path, best.name, found[1].name)
-	}
-	f.detected = fmt.Sprintf("%s with %s rows", format, best.name)
-	if keys := row.Keys(); best.name == "text" && len(keys) > 1 {
-		f.detected += fmt.Sprintf(" (only column %q of %d is used)", best.columns[0], len(keys))
-	}
-	return best.decode, nil
-}
-
 // logFormats reports what the last pass detected and skipped.
 func (c *corpus) logFormats() {
 	const maxNamed = 3

@@ -208,3 +208,20 @@ func (x *decoder) decodeAlpaca(d *document) error {
 	d.kind, d.prompt, d.text = promptCompletion, prompt.String()+alpacaHeadings[chat.Assistant], output
 	return nil
 }
+
+// chooseLayout decides from a file's first row how its rows are read.
+func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*document) error, error) {
+	found, err := p.detect(row)
+	if err != nil {
+		return nil, row.Bad(err)
+	}
+	best := found[0]
+	if len(found) > 1 {
+		p.logOnce("warning: %s has both %s and %s columns; using %[2]s (set data.rows to choose)", f.path, best.name, found[1].name)
+	}
+	f.detected = fmt.Sprintf("%s with %s rows", format, best.name)
+	if keys := row.Keys(); best.name == "text" && len(keys) > 1 {
+		f.detected += fmt.Sprintf(" (only column %q of %d is used)", best.columns[0], len(keys))
+	}
+	return best.decode, nil
+}
