@@ -6,6 +6,7 @@ package jinja
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	engine "github.com/ardanlabs/jinja"
@@ -65,6 +66,17 @@ func recoverTo(err *error) {
 
 // Names returns the variables and subscript keys that the template mentions.
 func (t *Template) Names() []string { return t.names }
+
+// UsesWholeRow reports whether a row template may read columns that Names lacks.
+func (t *Template) UsesWholeRow() bool { return slices.Contains(t.names, "row") }
+
+// Corrected reports whether earlier releases may have rendered a chat template
+// differently from Jinja2, so that their token caches must not be reused.
+func (t *Template) Corrected() bool { return false }
+
+// IsFatal reports whether a rendering failed because of the template, so that
+// skipping the row is no remedy.
+func IsFatal(err error) bool { return errors.Is(err, ErrLimit) }
 
 // RenderRow renders a JSON object. Each column is a variable, and row['a b']
 // reaches columns whose names are not identifiers.
