@@ -23,6 +23,7 @@ func readCSV(r *bufio.Reader, format string, columns []string, out *emitter) err
 	}
 	layout := sniffLayout(head, format, columns)
 	in := newRecordReader(r, layout.delimiter)
+	out.schema = cellType
 	var header []string
 	var object []byte
 	for more := true; more; {

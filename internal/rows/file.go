@@ -24,6 +24,7 @@ const (
 	CSV     = "csv"
 	TSV     = "tsv"
 	Parquet = "parquet"
+	Arrow   = "arrow"
 )
 
 // BOM is the UTF-8 byte order mark.
@@ -50,6 +51,8 @@ type File struct {
 	file *os.File
 	zstd *zstd.Decoder
 	text *bufio.Reader
+
+	corrections []string
 }
 
 // Open opens a file. The caller closes it.

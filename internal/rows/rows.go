@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"slices"
 	"strings"
 
 	"github.com/tidwall/gjson"
@@ -21,8 +22,10 @@ var errRowSize = fmt.Errorf("row exceeds the limit of %d MiB; split it into shor
 // Row is one JSON object with its position in a file.
 type Row struct {
 	path   string
-	line   int // row number in Parquet
+	line   int // row number in Parquet and Arrow
 	object string
+	schema *Type // a Struct, cellType, or nil for JSON
+	padded bool  // a struct in it has a null field
 }
 
 // Where returns "file:line".
@@ -87,7 +90,17 @@ func (e *BadRowError) Unwrap() error { return e.Err }
 type Options struct {
 	Format  string   // empty detects it
 	Columns []string // names that may occur; they identify a CSV header below a title
+
+	// Select receives the column names of a Parquet or Arrow file, and returns
+	// those to decode. The others are null in every row. A value that has no text
+	// form, such as an image, makes the row bad in a column of use, and becomes
+	// the string "<binary>" in a column of peek. Nil uses all columns.
+	Select func(columns []string) (use, peek []string)
 }
+
+// Corrections describes the ways in which the rows read so far differ from what
+// earlier releases read, for example `Parquet column "day" (date)`.
+func (f *File) Corrections() []string { return f.corrections }
 
 // Read opens a file and streams its rows; see File.Rows.
 func Read(path string, o Options) iter.Seq2[Row, error] {
@@ -111,7 +124,7 @@ func (f *File) Rows(o Options) iter.Seq2[Row, error] {
 			yield(Row{}, err)
 			return
 		}
-		out := &emitter{path: f.path, line: 1, yield: yield}
+		out := &emitter{path: f.path, line: 1, yield: yield, corrections: &f.corrections}
 		switch format {
 		case JSONL:
 			err = readJSONL(f.text, out)
@@ -136,6 +149,17 @@ type emitter struct {
 	path  string
 	line  int // where the current row starts
 	yield func(Row, error) bool
+
+	schema      *Type
+	padded      bool // of the current row
+	corrections *[]string
+}
+
+// corrected records that earlier releases read the current row differently.
+func (e *emitter) corrected(what string) {
+	if e.corrections != nil && !slices.Contains(*e.corrections, what) {
+		*e.corrections = append(*e.corrections, what)
+	}
 }
 
 // row emits a syntactically valid JSON value.
@@ -146,7 +170,7 @@ func (e *emitter) row(value []byte) bool {
 	if value[0] != '{' {
 		return e.bad(errors.New(`not a JSON object; write each row like {"text": "..."}`))
 	}
-	return e.yield(Row{e.path, e.line, string(value)}, nil)
+	return e.yield(Row{e.path, e.line, string(value), e.schema, e.padded}, nil)
 }
 
 func (e *emitter) bad(err error) bool {
