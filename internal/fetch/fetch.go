@@ -63,8 +63,12 @@ func isMetadata(name string) bool {
 }
 
 // Data downloads the s3:// paths in s and in task, which is train.task.path or nil, and
-// replaces them with local ones. It does not modify the original slices.
-func Data(ctx context.Context, s *data.Settings, task *[]string, log func(string, ...any)) error {
+// replaces them with local ones; likewise the chat template. It does not modify the
+// original slices.
+func Data(ctx context.Context, s *data.Settings, task *[]string, log func(string, ...any)) (err error) {
+	if s.ChatTemplate, err = ChatTemplate(ctx, s.ChatTemplate, s.CacheDir, log); err != nil {
+		return err
+	}
 	var objects []store.Object
 	var uris []*string
 	var errs []error

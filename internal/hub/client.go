@@ -60,14 +60,22 @@ func newClient(repo string) *client {
 	return c
 }
 
-// accessToken returns HF_TOKEN, or the token that "hf auth login" saved.
+// accessToken returns HF_TOKEN, or else the token in the file HF_TOKEN_PATH, which
+// defaults to where "hf auth login" saves it. The file is read for each client, so
+// a mounted Secret may be rotated.
 func accessToken() string {
-	token := os.Getenv("HF_TOKEN")
-	if home, _, err := hfcache.Home(); token == "" && err == nil {
-		saved, _ := os.ReadFile(filepath.Join(home, "token")) // public models need none
-		token = string(saved)
+	if token := strings.TrimSpace(cmp.Or(os.Getenv("HF_TOKEN"), os.Getenv("HUGGING_FACE_HUB_TOKEN"))); token != "" {
+		return token
 	}
-	return strings.TrimSpace(token)
+	path := os.ExpandEnv(os.Getenv("HF_TOKEN_PATH"))
+	if rest, ok := strings.CutPrefix(path, "~/"); ok {
+		path = filepath.Join(os.Getenv("HOME"), rest)
+	}
+	if home, _, err := hfcache.Home(); path == "" && err == nil {
+		path = filepath.Join(home, "token")
+	}
+	saved, _ := os.ReadFile(path) // public repositories need no token
+	return strings.TrimSpace(string(saved))
 }
 
 // httpClient keeps the token from the CDN that large files redirect to. Go's

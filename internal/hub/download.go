@@ -56,7 +56,7 @@ func (d *downloader) fetchMetadata(ctx context.Context, files map[string]remoteF
 		return err
 	}
 	if _, ok := files[hfcache.TokenizerFile]; !ok {
-		return writeFile(noTokenizerMarker(d.repo, d.commit), "")
+		return writeFile(absentMarker(d.repo, d.commit, hfcache.TokenizerFile), "")
 	}
 	return nil
 }

@@ -1,7 +1,7 @@
 // Package hub downloads models from the Hugging Face Hub into the standard
 // cache, which it shares safely with other processes and with huggingface_hub.
-// It honors HF_HOME, HF_HUB_CACHE, HF_ENDPOINT, HF_TOKEN, HF_HUB_OFFLINE and
-// HF_HUB_DOWNLOAD_TIMEOUT. It must not know model families.
+// It honors HF_HOME, HF_HUB_CACHE, HF_ENDPOINT, HF_TOKEN, HF_TOKEN_PATH,
+// HF_HUB_OFFLINE and HF_HUB_DOWNLOAD_TIMEOUT. It must not know model families.
 package hub
 
 import (
@@ -64,9 +64,7 @@ func Fetch(ctx context.Context, name string, o Options) error {
 	if !hfcache.IsHubName(name) {
 		return nil
 	}
-	if o.Log == nil {
-		o.Log = func(string, ...any) {}
-	}
+	o.Log = orDiscard(o.Log)
 	repo, err := hfcache.Locate(name)
 	if err == nil && o.Revision == "" {
 		o.Revision, err = pin(ctx, repo, o.Weights)
@@ -122,12 +120,19 @@ func usable(repo hfcache.Repo, commit string, weights bool) bool {
 // the repository is known to have none.
 func complete(repo hfcache.Repo, commit string, weights bool) bool {
 	return usable(repo, commit, weights) &&
-		(hfcache.Exists(filepath.Join(repo.Snapshot(commit), hfcache.TokenizerFile)) || hfcache.Exists(noTokenizerMarker(repo, commit)))
+		(hfcache.Exists(filepath.Join(repo.Snapshot(commit), hfcache.TokenizerFile)) || hfcache.Exists(absentMarker(repo, commit, hfcache.TokenizerFile)))
 }
 
-// noTokenizerMarker is where huggingface_hub records that a commit has no tokenizer.json.
-func noTokenizerMarker(repo hfcache.Repo, commit string) string {
-	return filepath.Join(repo.Dir, ".no_exist", commit, hfcache.TokenizerFile)
+// absentMarker is where huggingface_hub records that a commit lacks a file.
+func absentMarker(repo hfcache.Repo, commit, name string) string {
+	return filepath.Join(repo.Dir, ".no_exist", commit, name)
+}
+
+func orDiscard(log func(string, ...any)) func(string, ...any) {
+	if log == nil {
+		return func(string, ...any) {}
+	}
+	return log
 }
 
 // updateRef points the requested branch or tag at the fetched commit. A ref to

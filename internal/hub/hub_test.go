@@ -43,7 +43,7 @@ type fixture struct {
 }
 
 func newFixture(t *testing.T) *fixture {
-	for _, key := range []string{"HF_HUB_CACHE", "HF_HUB_OFFLINE", "HF_TOKEN", "HF_HUB_DOWNLOAD_TIMEOUT"} {
+	for _, key := range []string{"HF_HUB_CACHE", "HF_HUB_OFFLINE", "HF_TOKEN", "HUGGING_FACE_HUB_TOKEN", "HF_TOKEN_PATH", "HF_HUB_DOWNLOAD_TIMEOUT"} {
 		t.Setenv(key, "")
 	}
 	t.Setenv("HF_HOME", t.TempDir())
