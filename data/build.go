@@ -28,6 +28,8 @@ type builder struct {
 	endOfText int32
 	width     int
 	lengths   []int32 // decoded bytes of each id
+	special   []bool  // by id
+	notes     notes   // of the last encodeAll, or from the cache
 }
 
 // newBuilder scans and splits the corpus. fingerprint identifies the tokenizer.
@@ -40,8 +42,12 @@ func newBuilder(ctx context.Context, c *corpus, e documentEncoder, fingerprint [
 	if eot < 0 || int(eot) >= len(b.lengths) {
 		return nil, fmt.Errorf("data.tokenizer: end-of-text is %d, outside the vocabulary of %d", eot, len(b.lengths))
 	}
-	for id := range b.lengths {
-		b.lengths[id] = int32(len(e.TokenBytes(int32(id))))
+	b.special = make([]bool, len(b.lengths))
+	for id := range int32(len(b.lengths)) {
+		b.lengths[id], b.special[id] = int32(len(e.TokenBytes(id))), e.Special(id)
+	}
+	if b.special[eot] {
+		c.endToken = string(e.TokenBytes(eot))
 	}
 	prefix := binary.LittleEndian.AppendUint32(fmt.Appendf(nil, "gofsdp tokens %d\n%s", textFormat, fingerprint[:]), uint32(eot))
 	err := c.split(ctx, digestOf{prefix: prefix})
@@ -49,7 +55,7 @@ func newBuilder(ctx context.Context, c *corpus, e documentEncoder, fingerprint [
 		return nil, err
 	}
 	if !c.examples {
-		if b.key = c.digest; len(b.lengths) <= 1<<16 {
+		if b.key = c.correctedKey(c.digest); len(b.lengths) <= 1<<16 {
 			b.width = 2
 		}
 		return b, nil
@@ -62,10 +68,15 @@ func newBuilder(ctx context.Context, c *corpus, e documentEncoder, fingerprint [
 		if b.template, err = c.chat(); err != nil {
 			return nil, fmt.Errorf("data.path: the rows are chats: %w", err)
 		}
-		template = b.template.Digest()
+		if template = b.template.Digest(); b.template.Corrected() {
+			c.correctTokens(exactTemplate)
+		}
+		for _, note := range b.template.Notes() {
+			c.log("warning: data.chat_template: %s", note)
+		}
 	}
-	b.key = sha256.Sum256(fmt.Appendf(nil, "gofsdp tokens %d\n%x %x %v %v",
-		exampleFormat, c.digest, template, c.settings.Loss == lossOnAll, c.settings.BadRows == skipBadRows))
+	b.key = c.correctedKey(sha256.Sum256(fmt.Appendf(nil, "gofsdp tokens %d\n%x %x %v %v",
+		exampleFormat, c.digest, template, c.settings.Loss == lossOnAll, c.settings.BadRows == skipBadRows)))
 	return b, nil
 }
 
@@ -129,6 +140,7 @@ func (b *builder) write(ctx context.Context, f *os.File) error {
 		return err
 	}
 	h.tokensSum, h.indexSum = tokensSum.Sum32(), indexSum.Sum32()
+	b.notes.TokensSum = h.tokensSum
 	_, err = f.WriteAt(h.append(nil), 0)
 	return err
 }
@@ -143,7 +155,9 @@ type batch struct {
 	entries  []entry // one per element of docs
 	maxID    int32
 	rejected error // of a skipped row
+	endings  endings
 	scratch  []int32
+	replies  []chat.Span // token ranges in the current document
 }
 
 const (
@@ -151,8 +165,8 @@ const (
 	maxWorkers     = 16 // more would outrun the single reader
 )
 
-// encodeAll tokenizes batches in parallel and passes them to take in order. A
-// fixed pool of batches bounds the memory.
+// encodeAll tokenizes batches in parallel and passes them to take in order, and
+// sets b.notes. A fixed pool of batches bounds the memory.
 func (b *builder) encodeAll(ctx context.Context, take func(*batch) error) error {
 	pool := min(runtime.GOMAXPROCS(0), maxWorkers) + 2
 	free, ordered := make(chan *batch, pool), make(chan *batch, pool)
@@ -187,7 +201,9 @@ func (b *builder) encodeAll(ctx context.Context, take func(*batch) error) error 
 		}
 		return err
 	})
+	b.notes = notes{Format: notesFormat}
 	group.Go(func() error {
+		var ends endings
 		for x := range ordered {
 			if err := <-x.done; err != nil {
 				return err
@@ -195,8 +211,10 @@ func (b *builder) encodeAll(ctx context.Context, take func(*batch) error) error 
 			if err := take(x); err != nil {
 				return err
 			}
+			ends.merge(x.endings)
 			free <- x
 		}
+		b.notes.StopTokens = ends.stopTokens()
 		return context.Cause(groupCtx)
 	})
 	return group.Wait()

@@ -44,7 +44,7 @@ func newCache(dir string, log func(string, ...any)) (cache, error) {
 func (c cache) tokens(ctx context.Context, b *builder) (t *tokenFile, found bool, err error) {
 	key := b.key
 	path := c.tokensPath(key)
-	if t, err = c.open(ctx, path, key); t != nil || err != nil {
+	if t, err = c.open(ctx, b, c.log); t != nil || err != nil {
 		return t, t != nil, err
 	}
 	unlock, err := c.lock(ctx, path)
@@ -53,10 +53,17 @@ func (c cache) tokens(ctx context.Context, b *builder) (t *tokenFile, found bool
 	}
 	defer unlock()
 	// Another process may have made it in the meantime.
-	if t, err = openTokenFile(ctx, path, key); err == nil {
+	if t, _ = c.open(ctx, b, orDiscard(nil)); t != nil {
 		return t, true, nil
 	}
-	if err := c.create(path, func(f *os.File) error { return b.write(ctx, f) }); err != nil {
+	err = c.create(path, func(f *os.File) error {
+		err := b.write(ctx, f)
+		if err == nil {
+			c.saveNotes(b)
+		}
+		return err
+	})
+	if err != nil {
 		return nil, false, err
 	}
 	t, err = openTokenFile(ctx, path, key)
@@ -68,18 +75,25 @@ func (c cache) tokensPath(key [32]byte) string {
 }
 
 // open returns nothing where the file has to be made.
-func (c cache) open(ctx context.Context, path string, key [32]byte) (*tokenFile, error) {
-	t, err := openTokenFile(ctx, path, key)
+func (c cache) open(ctx context.Context, b *builder, log func(string, ...any)) (*tokenFile, error) {
+	t, err := openTokenFile(ctx, c.tokensPath(b.key), b.key)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, nil
 	case errors.Is(err, errDamaged):
-		c.log("%v; rebuilding it", err)
+		log("%v; rebuilding it", err)
 		return nil, nil
 	case err != nil:
 		return nil, fmt.Errorf("data.cache_dir: %w; remove it or set another data.cache_dir", err)
 	}
-	return t, nil
+	current, err := c.loadNotes(ctx, b, t)
+	if current {
+		return t, nil
+	}
+	if err == nil {
+		log("data: %s holds other tokens than the data gives now; rebuilding it", c.tokensPath(b.key))
+	}
+	return nil, errors.Join(err, t.close())
 }
 
 // create writes the file at path atomically.

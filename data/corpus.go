@@ -121,6 +121,7 @@ func (c *corpus) each(ctx context.Context, visit func(*document) error) error {
 
 func (p *pass) emit(d *document) error {
 	p.checksum = mix(p.checksum + d.splitKey)
+	p.observe(d)
 	p.aborted = p.visit(d)
 	return p.aborted
 }
@@ -240,9 +241,9 @@ func decodeRow(d *document, decode func(*document) error) error {
 }
 
 // rejectRow returns nil if err concerns one row and such rows are skipped.
-// Template limits are fatal, since every row could take that long to fail.
+// Errors for which a template is at fault are fatal.
 func (s Settings) rejectRow(err error) error {
-	if _, ok := errors.AsType[*rows.BadRowError](err); !ok || errors.Is(err, jinja.ErrLimit) {
+	if _, ok := errors.AsType[*rows.BadRowError](err); !ok || jinja.IsFatal(err) {
 		return err
 	}
 	if s.BadRows == skipBadRows {

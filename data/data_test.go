@@ -61,6 +61,7 @@ func (p *pairs) TokenBytes(id int32) []byte {
 	return nil
 }
 
+func (p *pairs) Special(id int32) bool    { return id == pairsEnd }
 func (p *pairs) VocabSize() int           { return pairsEnd + 1 + len(p.list) + p.extra }
 func (p *pairs) EndOfText() (int32, bool) { return pairsEnd, true }
 

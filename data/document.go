@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"unicode"
 
+	"github.com/tidwall/gjson"
+
 	"github.com/gofsdp/gofsdp/internal/chat"
 	"github.com/gofsdp/gofsdp/internal/rows"
 )
@@ -46,6 +48,30 @@ func (d *document) texts(yield func(string) bool) {
 			return
 		}
 	}
+}
+
+// exchange returns the final answer and the last user message before it. They do
+// not depend on the row layout, the system prompt or the chat template. Plain
+// text is an answer without a prompt.
+func (d *document) exchange() (prompt, answer string) {
+	if d.kind != conversation {
+		return d.prompt, d.text
+	}
+	var asked string
+	for _, m := range d.chat.Messages {
+		switch {
+		case m.Role == chat.Assistant:
+			prompt, answer = asked, m.Content
+			for _, f := range m.Extra {
+				if f.Name == "tool_calls" && f.JSON != "[]" {
+					answer += gjson.Get(f.JSON, "#.function|@ugly").Raw
+				}
+			}
+		case m.Role == chat.User:
+			asked = m.Content
+		}
+	}
+	return prompt, answer
 }
 
 func (d *document) size() (n int64) {

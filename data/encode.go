@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/chat"
+	"github.com/gofsdp/gofsdp/internal/jinja"
 )
 
 // Encoder is what this package needs of a tokenizer. It must be safe for
@@ -23,10 +24,11 @@ type Encoder interface {
 	EndOfText() (int32, bool)
 }
 
-// documentEncoder also knows the model's BOS token.
+// documentEncoder also knows the model's BOS token and special tokens.
 type documentEncoder interface {
 	Encoder
 	EncodeDocument(dst []int32, text string) []int32
+	Special(id int32) bool
 }
 
 // encodeBatch tokenizes a batch's documents into its ids and entries.
@@ -34,7 +36,7 @@ func (b *builder) encodeBatch(x *batch) error {
 	x.ids, x.entries, x.rejected = x.ids[:0], x.entries[:0], nil
 	for i := range x.docs {
 		d := &x.docs[i]
-		ids, err := b.encode(x.scratch[:0], d)
+		ids, err := b.encode(x, d)
 		if errors.Is(err, chat.ErrNoSpans) {
 			return fmt.Errorf("data.loss: %w; set data.loss to all", err)
 		}
@@ -54,6 +56,9 @@ func (b *builder) encodeBatch(x *batch) error {
 			x.maxID = max(x.maxID, id)
 			x.ids = appendID(x.ids, flagged, b.width)
 		}
+		for _, reply := range x.replies {
+			b.addEnding(&x.endings, ids[reply.Start:reply.End])
+		}
 		if d.kind != plainText {
 			e.first = int64(1 + slices.IndexFunc(ids[1:], func(id int32) bool { return id&noLoss == 0 }))
 		} else if len(ids) > 0 {
@@ -67,11 +72,16 @@ func (b *builder) encodeBatch(x *batch) error {
 	return nil
 }
 
-// encode fills the empty ids with a document's tokens, flagged with noLoss where masked.
-func (b *builder) encode(ids []int32, d *document) ([]int32, error) {
+// encode returns a document's tokens in x.scratch, flagged with noLoss where
+// masked. It sets x.replies.
+func (b *builder) encode(x *batch, d *document) ([]int32, error) {
+	ids, text, ended := x.scratch[:0], d.text, false
+	if x.replies = x.replies[:0]; !d.more {
+		text, ended = cutAfterEnd(text, b.corpus.endToken)
+	}
 	switch {
 	case d.kind == conversation:
-		return b.encodeChat(ids, d.chat)
+		return b.encodeChat(x, d.chat)
 	case d.kind == promptCompletion:
 		// The prompt is tokenized on its own, as it is at inference time.
 		ids = b.encoder.EncodeDocument(ids, d.prompt)
@@ -81,15 +91,14 @@ func (b *builder) encode(ids []int32, d *document) ([]int32, error) {
 				ids[i] |= noLoss
 			}
 		}
-		if ids = b.encoder.Encode(ids, d.text); len(ids) > prompt && ids[len(ids)-1] == b.endOfText {
-			return ids, nil
-		}
+		ids = b.encoder.Encode(ids, text)
+		ended, x.replies = len(ids) > prompt, append(x.replies, chat.Span{Start: prompt, End: len(ids)})
 	case d.continued:
-		ids = b.encoder.Encode(ids, d.text)
+		ids = b.encoder.Encode(ids, text)
 	default:
-		ids = b.encoder.EncodeDocument(ids, d.text)
+		ids = b.encoder.EncodeDocument(ids, text)
 	}
-	if d.more {
+	if d.more || ended && ids[len(ids)-1] == b.endOfText {
 		return ids, nil
 	}
 	return append(ids, b.endOfText), nil
@@ -97,14 +106,11 @@ func (b *builder) encode(ids []int32, d *document) ([]int32, error) {
 
 // encodeChat tokenizes the rendered text as a whole, as transformers does. A
 // token is trained on if it overlaps an assistant span.
-func (b *builder) encodeChat(ids []int32, c chat.Conversation) (_ []int32, err error) {
-	var text string
-	var spans []chat.Span
-	if b.corpus.settings.Loss == lossOnAll {
+func (b *builder) encodeChat(x *batch, c chat.Conversation) ([]int32, error) {
+	all := b.corpus.settings.Loss == lossOnAll
+	text, spans, err := b.template.RenderSpans(c)
+	if all && err != nil && !jinja.IsFatal(err) {
 		text, err = b.template.Render(c, false)
-		spans = []chat.Span{{End: len(text)}}
-	} else {
-		text, spans, err = b.template.RenderSpans(c)
 	}
 	if err != nil {
 		return nil, err
@@ -112,19 +118,25 @@ func (b *builder) encodeChat(ids []int32, c chat.Conversation) (_ []int32, err e
 	if longWord(text) >= 0 {
 		return nil, errLongWord
 	}
-	if ids = b.encoder.Encode(ids, text); len(ids) == 0 {
+	ids := b.encoder.Encode(x.scratch[:0], text)
+	if len(ids) == 0 {
 		return nil, errors.New("the chat template's output is empty")
 	}
 	if !b.decodesTo(ids, text) {
 		b.normalizeSpans(text, spans)
 	}
-	start := 0
+	start, replyEnd := 0, -1
 	for i, id := range ids {
 		for len(spans) > 0 && spans[0].End <= start {
 			spans = spans[1:]
 		}
 		end := start + len(b.encoder.TokenBytes(id))
-		if len(spans) == 0 || end <= spans[0].Start {
+		if len(spans) > 0 && end > spans[0].Start {
+			if spans[0].End != replyEnd {
+				replyEnd, x.replies = spans[0].End, append(x.replies, chat.Span{Start: i})
+			}
+			x.replies[len(x.replies)-1].End = i + 1
+		} else if !all {
 			ids[i] |= noLoss
 		}
 		start = end

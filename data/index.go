@@ -17,6 +17,7 @@ type index struct {
 	Trained     string   // file name of the trained tokenizer, if any
 	Fingerprint string
 	Stats       Stats
+	Findings    *findings
 }
 
 // Index returns a small description of d with which other processes on this
@@ -30,7 +31,7 @@ func (d *Data) Index() []byte {
 	if atomicfile.Write(cache{dir: d.cacheDir}.splitPath(d.Fingerprint), *d.held, 0o644) != nil {
 		return nil
 	}
-	text, _ := json.Marshal(index{d.file.key, d.trained, d.Fingerprint, d.Stats}) // cannot fail
+	text, _ := json.Marshal(index{d.file.key, d.trained, d.Fingerprint, d.Stats, d.findings}) // cannot fail
 	return text
 }
 
@@ -59,7 +60,7 @@ func (c cache) openIndex(ctx context.Context, s Settings, o Options) (*Data, err
 	if err != nil {
 		return nil, err
 	}
-	d := &Data{Tokenizer: t, MaxID: int32(file.maxID), Stats: x.Stats, file: file, cacheDir: c.dir, trained: x.Trained}
+	d := &Data{Tokenizer: t, MaxID: int32(file.maxID), Stats: x.Stats, file: file, cacheDir: c.dir, trained: x.Trained, findings: x.Findings}
 	d.Stats.Cached = true
 	if _, err = d.divide(s, t, held); err == nil && d.Fingerprint != x.Fingerprint {
 		err = fmt.Errorf("fingerprint is %.12s, expected %.12s", d.Fingerprint, x.Fingerprint)

@@ -27,6 +27,8 @@ type decoder struct {
 	columns   []string // all that may be used
 	templates rowTemplates
 	chat      func() (*chat.Template, error) // loads on first use
+	endToken  string                         // text of the end-of-text token, if known
+	corrections
 }
 
 // rowTemplates is a compiled Template. Unset parts are nil.
@@ -65,12 +67,14 @@ func newDecoder(s Settings, dir string) (*decoder, error) {
 	if len(errs) > 0 {
 		return nil, errors.Join(errs...)
 	}
-	x := &decoder{settings: s, templates: templates, chat: sync.OnceValues(func() (*chat.Template, error) { return chat.Load(dir) })}
+	x := &decoder{settings: s, templates: templates, chat: sync.OnceValues(func() (*chat.Template, error) { return chat.LoadFrom(s.ChatTemplate, dir) })}
 	if s.Template.isSet() {
 		x.layouts = []layout{{"templated", nil, x.decodeTemplated}}
 		for _, t := range []*jinja.Template{templates.text, templates.prompt, templates.completion} {
 			if t != nil {
-				x.columns = append(x.columns, t.Names()...)
+				if x.columns = append(x.columns, t.Names()...); t.Corrected() {
+					x.correct("data.template is rendered as Jinja2 renders it")
+				}
 			}
 		}
 		return x, nil
@@ -207,6 +211,14 @@ func (x *decoder) decodeAlpaca(d *document) error {
 	}
 	d.kind, d.prompt, d.text = promptCompletion, prompt.String()+alpacaHeadings[chat.Assistant], output
 	return nil
+}
+
+// observe sees every document of a pass, in order.
+func (p *pass) observe(d *document) {
+	// A completion that ends exactly with the token never got a second one.
+	if text, ended := cutAfterEnd(d.text, p.endToken); ended && !d.more && (d.kind == plainText || text != d.text) {
+		p.correctTokens(singleEndToken)
+	}
 }
 
 // chooseLayout decides from a file's first row how its rows are read.

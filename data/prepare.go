@@ -1,12 +1,14 @@
 package data
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"math/bits"
+	"slices"
 	"time"
 
 	"github.com/gofsdp/gofsdp/data/tokenizer"
@@ -37,7 +39,29 @@ type Data struct {
 	held     *bitset
 	cacheDir string
 	trained  string // file name of the trained tokenizer in the cache
+	findings *findings
 }
+
+// findings are results of preparation that travel in the index. Data holds them
+// by pointer to stay comparable.
+type findings struct {
+	StopTokens   []int32
+	ChatTemplate string
+	Corrections  []string
+}
+
+func (d *Data) found() *findings { return cmp.Or(d.findings, &findings{}) }
+
+// StopTokens returns the sorted ids of the tokens that end trained replies.
+// Generation has to stop at these, besides the model's own stop tokens.
+func (d *Data) StopTokens() []int32 { return slices.Clone(d.found().StopTokens) }
+
+// ChatTemplate returns the source of Settings.ChatTemplate, or "" if that is not set.
+func (d *Data) ChatTemplate() string { return d.found().ChatTemplate }
+
+// Corrections describes how the data is read otherwise than by earlier releases.
+// If there is none, the fingerprint is the one that those releases computed.
+func (d *Data) Corrections() []string { return slices.Clone(d.found().Corrections) }
 
 // Stats tell what Prepare found and did.
 type Stats struct {
@@ -123,6 +147,14 @@ func (c cache) openFiles(ctx context.Context, s Settings, model *tokenizer.Token
 	if err != nil {
 		return nil, err
 	}
+	var chatTemplate string
+	if s.ChatTemplate != "" {
+		template, err := docs.chat()
+		if err != nil {
+			return nil, err
+		}
+		chatTemplate = template.Source()
+	}
 	if t == nil {
 		if t, trained, err = c.trainTokenizer(ctx, docs); err != nil {
 			return nil, err
@@ -137,7 +169,7 @@ func (c cache) openFiles(ctx context.Context, s Settings, model *tokenizer.Token
 	}
 	d, err := c.prepare(ctx, docs, t, sha256.Sum256(json))
 	if err == nil {
-		d.Tokenizer, d.trained = t, trained
+		d.Tokenizer, d.trained, d.findings.ChatTemplate = t, trained, chatTemplate
 	}
 	return d, err
 }
@@ -157,6 +189,7 @@ func (c cache) prepare(ctx context.Context, docs *corpus, e documentEncoder, fin
 	d := &Data{MaxID: int32(file.maxID), Stats: docs.stats, file: file, cacheDir: c.dir}
 	d.Stats.Cached, d.Stats.ScanTime, d.Stats.TokenTime = cached, scanned.Sub(began), time.Since(scanned)
 	d.TokenizerDigest, d.TemplateDigest = fmt.Sprintf("sha256:%x", fingerprint), b.templateDigest(docs.settings.Template)
+	d.findings = &findings{StopTokens: b.stopTokens(file), Corrections: docs.corrections.names}
 	omitted, err := d.divide(docs.settings, e, docs.held)
 	if err == nil {
 		d.report(omitted, c.log)

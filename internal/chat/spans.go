@@ -106,6 +106,20 @@ func (t *Template) probeFraming() (framing, error) {
 	return f, nil
 }
 
+// ReplyEnding returns what the template prints after the text of a final reply,
+// without surrounding whitespace.
+func (t *Template) ReplyEnding() (string, error) {
+	text, err := t.Render(Conversation{Messages: []Message{{Role: User, Content: "PROBE1"}, {Role: Assistant, Content: "PROBE2"}}}, false)
+	if err != nil {
+		return "", err
+	}
+	_, ending, found := strings.Cut(text, "PROBE2")
+	if !found {
+		return "", errors.New("the chat template does not print replies")
+	}
+	return strings.TrimSpace(ending), nil
+}
+
 func commonPrefix(a, b string) (n int) {
 	for n < len(a) && n < len(b) && a[n] == b[n] {
 		n++

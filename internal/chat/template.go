@@ -4,12 +4,7 @@ package chat
 
 import (
 	"crypto/sha256"
-	"errors"
 	"fmt"
-	"io/fs"
-	"os"
-	"path/filepath"
-	"strings"
 	"sync"
 
 	engine "github.com/ardanlabs/jinja"
@@ -18,70 +13,13 @@ import (
 	"github.com/gofsdp/gofsdp/internal/jinja"
 )
 
-// ErrNoTemplate is returned by Load for a model without a chat template.
-var ErrNoTemplate = errors.New("the model has no chat template; use an instruct model, or put a chat_template.jinja next to its tokenizer.json")
-
 // Template is a model's chat template. It is safe for concurrent use.
 type Template struct {
 	source   string
 	special  map[string]string // bos_token and the like
 	compiled *jinja.Template
 	framing  func() (framing, error)
-}
-
-// Load reads the template of a model directory from chat_template.jinja,
-// tokenizer_config.json or chat_template.json, in that order.
-func Load(dir string) (*Template, error) {
-	if dir == "" {
-		return nil, ErrNoTemplate
-	}
-	var source, from string
-	special := map[string]string{}
-	// Later files override earlier ones.
-	for _, name := range []string{"special_tokens_map.json", "chat_template.json", "tokenizer_config.json", "chat_template.jinja"} {
-		path := filepath.Join(dir, name)
-		file, err := os.ReadFile(path)
-		if errors.Is(err, fs.ErrNotExist) {
-			continue
-		} else if err != nil {
-			return nil, err
-		}
-		text := strings.TrimPrefix(string(file), "\uFEFF")
-		if filepath.Ext(name) == ".json" {
-			text = parseConfig(gjson.Parse(text), special)
-		}
-		if text != "" {
-			source, from = text, path
-		}
-	}
-	if source == "" {
-		return nil, ErrNoTemplate
-	}
-	t, err := newTemplate(source, special)
-	if err != nil {
-		return nil, fmt.Errorf("%s: chat template: %w", from, err)
-	}
-	return t, nil
-}
-
-// parseConfig adds a config's special tokens to special and returns its template.
-func parseConfig(config gjson.Result, special map[string]string) string {
-	for key, token := range config.ForEach {
-		if !strings.HasSuffix(key.Str, "_token") {
-			continue
-		}
-		if token.IsObject() {
-			token = token.Get("content")
-		}
-		if token.Type == gjson.String {
-			special[key.Str] = token.Str
-		}
-	}
-	template := config.Get("chat_template")
-	if template.IsArray() {
-		template = template.Get(`#(name=="default").template`)
-	}
-	return template.Str
+	notes    []string
 }
 
 func newTemplate(source string, special map[string]string) (*Template, error) {
@@ -90,6 +28,15 @@ func newTemplate(source string, special map[string]string) (*Template, error) {
 	t.framing = sync.OnceValues(t.probeFraming)
 	return t, err
 }
+
+// Source returns the template's Jinja source.
+func (t *Template) Source() string { return t.source }
+
+// Notes describes special tokens that differ from what the template was written for.
+func (t *Template) Notes() []string { return t.notes }
+
+// Corrected reports whether earlier releases may have rendered the template differently.
+func (t *Template) Corrected() bool { return t.compiled.Corrected() }
 
 // Digest changes whenever the template may render differently.
 func (t *Template) Digest() [32]byte {

@@ -1,0 +1,119 @@
+package data
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+	"unicode"
+)
+
+// endings collects the special tokens that end trained replies.
+type endings struct {
+	final []int32 // seen at the end of a reply
+	inner []int32 // seen before more text of a reply, so they cannot stop generation
+}
+
+func (e *endings) merge(other endings) {
+	for _, id := range other.final {
+		e.final = insertSorted(e.final, id)
+	}
+	for _, id := range other.inner {
+		e.inner = insertSorted(e.inner, id)
+	}
+}
+
+func (e endings) stopTokens() []int32 {
+	return slices.DeleteFunc(slices.Clone(e.final), func(id int32) bool { return slices.Contains(e.inner, id) })
+}
+
+// addEnding records how a reply ends. A reply that is a single special token is
+// an answer, such as a class label, and ends nothing.
+func (b *builder) addEnding(e *endings, reply []int32) {
+	reply = b.trimEnd(reply)
+	for i, id := range reply {
+		switch id &^= noLoss; {
+		case !b.special[id]:
+		case i < len(reply)-1:
+			e.inner = insertSorted(e.inner, id)
+		case i > 0:
+			e.final = insertSorted(e.final, id)
+		}
+	}
+}
+
+// trimEnd removes trailing whitespace and end-of-text tokens.
+func (b *builder) trimEnd(ids []int32) []int32 {
+	for len(ids) > 0 {
+		if id := ids[len(ids)-1] &^ noLoss; id != b.endOfText && len(bytes.TrimSpace(b.encoder.TokenBytes(id))) > 0 {
+			break
+		}
+		ids = ids[:len(ids)-1]
+	}
+	return ids
+}
+
+// textStopTokens returns the special tokens that end at least a tenth of a
+// sample of plain-text documents, as they do in chats that are already rendered.
+func (b *builder) textStopTokens(t *tokenFile) (stop []int32) {
+	const maxSample, tailTokens = 256, 8
+	sample, counts := min(int64(t.documents), maxSample), map[int32]int64{}
+	for i := range sample {
+		doc := int32(i * int64(t.documents) / sample)
+		tail := make([]int32, min(t.length(doc), tailTokens))
+		t.copy(tail, doc, t.length(doc)-int64(len(tail)))
+		if tail = b.trimEnd(tail); len(tail) > 1 && b.special[tail[len(tail)-1]] {
+			id := tail[len(tail)-1]
+			if counts[id]++; 10*counts[id] >= sample {
+				stop = insertSorted(stop, id)
+			}
+		}
+	}
+	t.release()
+	return stop
+}
+
+// turnStopToken returns the token with which the chat template ends a reply.
+// It warns if there is none, because the model then cannot learn to stop.
+func (b *builder) turnStopToken() (int32, bool) {
+	ending, err := b.template.ReplyEnding()
+	if err != nil {
+		return 0, false // the rows fail with the same error, unless only the probe does
+	}
+	ids := b.encoder.Encode(nil, ending)
+	for _, id := range ids {
+		// Some tokenizers do not mark their chat tokens as special.
+		if token := b.encoder.TokenBytes(id); b.special[id] || id == b.endOfText || len(token) > 4 && token[0] == '<' && token[len(token)-1] == '>' {
+			return id, true
+		}
+	}
+	const fix = "set data.chat_template to a template that ends replies with {{ eos_token }} or another special token of this model"
+	if ending == "" {
+		b.corpus.log("warning: the chat template prints no end token after a reply, so the model will not learn to stop; %s", fix)
+	} else {
+		b.corpus.log("warning: the chat template ends a reply with %.40q, which is not a single special token of the model's tokenizer, so generation will not stop there; %s", ending, fix)
+	}
+	return 0, false
+}
+
+// stopTokens returns the sorted ids that end the trained replies.
+func (b *builder) stopTokens(t *tokenFile) []int32 {
+	if !t.examples {
+		return b.textStopTokens(t)
+	}
+	stop := b.notes.StopTokens
+	if b.template != nil {
+		if id, ok := b.turnStopToken(); ok {
+			stop = insertSorted(stop, id)
+		}
+	}
+	return stop
+}
+
+// cutAfterEnd returns text without the whitespace that follows a final end
+// token, and whether there is such a token.
+func cutAfterEnd(text, endToken string) (string, bool) {
+	if trimmed := strings.TrimRightFunc(text, unicode.IsSpace); endToken != "" && strings.HasSuffix(trimmed, endToken) {
+		return trimmed, true
+	}
+	return text, false
+}
