@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -13,13 +12,19 @@ import (
 	"github.com/gofsdp/gofsdp/safetensors"
 )
 
-// writeCompanions writes all files but the weights and their index.
-func (x *Export) writeCompanions(out sink) error {
-	// Decoding keeps the numbers as they are spelled, and encoding sorts the
-	// keys, as transformers does.
-	var config map[string]json.RawMessage
+// Companions returns the files of the export other than its weights, by name.
+func (x Export) Companions() (map[string][]byte, error) {
+	if err := x.validate(); err != nil {
+		return nil, err
+	}
+	return x.companions()
+}
+
+// companions builds all files but the weights and their index.
+func (x *Export) companions() (companions, error) {
+	var config jsonObject
 	if err := json.Unmarshal(x.Config.JSON(), &config); err != nil {
-		return fmt.Errorf("config.json: %w", err)
+		return nil, fmt.Errorf("config.json: %w", err)
 	}
 	// The type that transformers 5 loads weights as, and 4 where it is asked for
 	// "auto"; both read this, the older, name.
@@ -28,16 +33,21 @@ func (x *Export) writeCompanions(out sink) error {
 	for _, key := range specialIDs {
 		config[key] = json.RawMessage("null")
 	}
+	files := companions{}
 	var err error
 	if x.From != "" {
-		err = x.copyCompanions(out, config)
+		err = x.copyCompanions(files, config)
 	} else if x.Tokenizer != nil {
-		err = x.writeTokenizer(out, config)
+		err = x.addTokenizer(files, config)
 	}
-	if err != nil {
-		return err
+	if err == nil && x.ChatTemplate != "" {
+		err = files.setChatTemplate(x.ChatTemplate)
 	}
-	return out.writeJSON("config.json", config)
+	if err == nil && len(x.StopTokens) > 0 {
+		err = files.addStopTokens(config, x.StopTokens)
+	}
+	files[hfcache.ConfigFile] = encodeJSON(config)
+	return files, err
 }
 
 var torchTypes = map[safetensors.DType]string{safetensors.F32: "float32", safetensors.BF16: "bfloat16"}
@@ -48,16 +58,18 @@ var specialIDs = []string{"bos_token_id", "eos_token_id", "pad_token_id"}
 
 // copyCompanions copies from x.From what is there, and takes the ids of special
 // tokens over into config.
-func (x *Export) copyCompanions(out sink, config map[string]json.RawMessage) error {
+func (x *Export) copyCompanions(files companions, config jsonObject) error {
 	for _, name := range hfcache.Companions {
 		from := filepath.Join(x.From, name)
 		// Not Stat: the end of a link that leads nowhere is missed, not absent.
 		if _, err := os.Lstat(from); errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
-		if err := out.copyFile(name, from); err != nil {
+		content, err := readRegularFile(from)
+		if err != nil {
 			return err
 		}
+		files[name] = content
 	}
 	path := filepath.Join(x.From, "config.json")
 	text, err := os.ReadFile(path)
@@ -86,12 +98,10 @@ func (x *Export) copyCompanions(out sink, config map[string]json.RawMessage) err
 	return nil
 }
 
-// writeTokenizer writes x.Tokenizer and the least that AutoTokenizer needs
+// addTokenizer adds x.Tokenizer and the least that AutoTokenizer needs
 // beside it, and tells generation where to stop.
-func (x *Export) writeTokenizer(out sink, config map[string]json.RawMessage) error {
-	if err := out.writeBytes("tokenizer.json", x.Tokenizer); err != nil {
-		return err
-	}
+func (x *Export) addTokenizer(files companions, config jsonObject) error {
+	files[hfcache.TokenizerFile] = x.Tokenizer
 	settings := map[string]any{
 		"tokenizer_class":  "PreTrainedTokenizerFast",
 		"model_max_length": x.Config.MaxPositions,
@@ -107,11 +117,10 @@ func (x *Export) writeTokenizer(out sink, config map[string]json.RawMessage) err
 		}
 		settings["eos_token"] = x.EndOfText
 		config["eos_token_id"] = id
-		if err := out.writeJSON("generation_config.json", map[string]any{"eos_token_id": id}); err != nil {
-			return err
-		}
+		files[generationConfigFile] = encodeJSON(jsonObject{stopKey: id})
 	}
-	return out.writeJSON("tokenizer_config.json", settings)
+	files[tokenizerConfigFile] = encodeJSON(settings)
+	return nil
 }
 
 // tokenID finds the id of a token, an added one or one of the vocabulary, in a
@@ -140,23 +149,14 @@ func tokenID(text []byte, token string) (json.RawMessage, error) {
 	return nil, fmt.Errorf("tokenizer.json has no token %s, the end of text", token)
 }
 
-// Companions returns the files of the export other than its weights, by name.
-func (x Export) Companions() (map[string][]byte, error) {
-	if err := x.validate(); err != nil {
+// readRegularFile reads a file through links, which the Hub's cache has.
+func readRegularFile(path string) ([]byte, error) {
+	info, err := os.Stat(path)
+	if err != nil {
 		return nil, err
 	}
-	files := map[string][]byte{}
-	return files, x.writeCompanions(func(name string) (io.WriteCloser, error) { return memoryFile{files, name}, nil })
+	if !info.Mode().IsRegular() {
+		return nil, fmt.Errorf("%s: not a regular file", path)
+	}
+	return os.ReadFile(path)
 }
-
-type memoryFile struct {
-	files map[string][]byte
-	name  string
-}
-
-func (f memoryFile) Write(p []byte) (int, error) {
-	f.files[f.name] = append(f.files[f.name], p...)
-	return len(p), nil
-}
-
-func (memoryFile) Close() error { return nil }

@@ -4,7 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
+	"slices"
 
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/safetensors"
@@ -28,8 +30,9 @@ type Export struct {
 	MaxShard int64
 
 	// From is the directory that a fine-tuned model came from. The files of
-	// its tokenizer and of its generation settings are copied, byte for byte,
-	// and its config.json's ids of special tokens are kept. Empty: none.
+	// its tokenizer and of its generation settings are copied, byte for byte
+	// unless ChatTemplate or StopTokens change them, and its config.json's ids of
+	// special tokens are kept. Empty: none.
 	From string
 	// Tokenizer is the content of a tokenizer.json of our own, which excludes
 	// From; what transformers needs beside it is made up. Nil: none.
@@ -42,6 +45,12 @@ type Export struct {
 	// "<|endoftext|>": generation stops there, unless From has a config.json.
 	// Empty: none.
 	EndOfText string
+
+	// ChatTemplate is the Jinja source of a template that replaces the one in
+	// From. Empty: that one is kept.
+	ChatTemplate string
+	// StopTokens end generation, in addition to the stop tokens of From or EndOfText.
+	StopTokens []int32
 }
 
 // StreamHuggingFace writes the files of a model that transformers and
@@ -89,8 +98,14 @@ func (x *Export) validate() error {
 func (x *Export) write(out sink) error {
 	// The small files come first: a source that cannot be read is found before
 	// gigabytes are written.
-	if err := x.writeCompanions(out); err != nil {
+	small, err := x.companions()
+	if err != nil {
 		return err
+	}
+	for _, name := range slices.Sorted(maps.Keys(small)) {
+		if err := out.writeBytes(name, small[name]); err != nil {
+			return err
+		}
 	}
 	shards := x.shards()
 	files := map[string]string{} // of each parameter
@@ -111,7 +126,7 @@ func (x *Export) write(out sink) error {
 	if len(shards) == 1 {
 		return nil
 	}
-	return out.writeJSON(safetensors.IndexFile, map[string]any{"metadata": map[string]int64{"total_size": total}, "weight_map": files})
+	return out.writeBytes(safetensors.IndexFile, encodeJSON(map[string]any{"metadata": map[string]int64{"total_size": total}, "weight_map": files}))
 }
 
 // shard is the parameters of one file.
