@@ -32,7 +32,9 @@ func Resolve(name string) (Source, error) {
 		return Source{Name: name, Config: c}, nil
 	}
 	if info, err := os.Stat(name); err == nil {
-		if !info.IsDir() {
+		if dir := filepath.Dir(name); !info.IsDir() && hfcache.Exists(filepath.Join(dir, hfcache.CheckpointShard)) {
+			return Source{}, hfcache.CheckpointError(dir)
+		} else if !info.IsDir() {
 			return Source{}, fmt.Errorf("model %q is a file; give the directory that has config.json", name)
 		}
 		return fromDir(name, name)
@@ -72,6 +74,9 @@ func fromDir(name, dir string) (Source, error) {
 func missingConfigHint(dir string) string {
 	if export := filepath.Join(dir, "model"); hfcache.Exists(filepath.Join(export, hfcache.ConfigFile)) {
 		return "did you mean " + export + "?" // dir is a run directory
+	}
+	if shards, _ := fs.Glob(os.DirFS(dir), "checkpoint_*/"+hfcache.CheckpointShard); len(shards) > 0 {
+		return hfcache.CheckpointError(dir).Error() // a run that exported no model
 	}
 	if hfcache.Exists(filepath.Join(dir, "adapter_config.json")) {
 		return "this is a PEFT adapter: merge it into its base model with merge_and_unload"

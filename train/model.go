@@ -23,6 +23,8 @@ func OpenModel(name, mode string) (model.Source, *tokenizer.Tokenizer, *checkpoi
 	switch {
 	case err != nil:
 		return src, nil, nil, err
+	case mode != "fresh" && errors.Is(src.WeightsErr, hfcache.ErrCheckpoint):
+		return src, nil, nil, fmt.Errorf("model: %w", src.WeightsErr)
 	case mode != "fresh" && src.WeightsErr != nil:
 		return src, nil, nil, fmt.Errorf("%w"+hfcache.FreshHint, src.WeightsErr)
 	case mode == "load" && !src.HasWeights:

@@ -23,6 +23,17 @@ const (
 // FreshHint ends an error about unavailable weights.
 const FreshHint = " (to train from random weights instead, set train.weights: fresh)"
 
+// CheckpointShard is a file that every gofsdp checkpoint has, and no model.
+const CheckpointShard = "rank-00000.safetensors"
+
+// ErrCheckpoint marks a training checkpoint that was given as a model.
+var ErrCheckpoint = errors.New("holds a training checkpoint, not a model")
+
+// CheckpointError explains how to use a checkpoint, or a run that has one, as a model.
+func CheckpointError(dir string) error {
+	return fmt.Errorf("%s %w; convert it with `gofsdp checkpoint export %s DIR`, or continue its run with `gofsdp train --resume`", dir, ErrCheckpoint, dir)
+}
+
 // Companions are the files that transformers' AutoTokenizer and generate read.
 // TokenizerFile is downloaded last, so its presence implies the others.
 var Companions = []string{
@@ -66,6 +77,9 @@ func CheckWeights(dir string) (bool, error) {
 	}
 	shards, err := Shards(dir)
 	if errors.Is(err, fs.ErrNotExist) {
+		if Exists(filepath.Join(dir, CheckpointShard)) {
+			return false, CheckpointError(dir)
+		}
 		return false, findUnusedWeights(dir)
 	}
 	if err != nil {
