@@ -14,7 +14,7 @@ type submitCommand struct {
 	spread
 	rayAddress
 	WorkingDir string   `placeholder:"DIR" help:"Directory to upload, without .git and run.storage_path. Relative model and data paths resolve inside it."`
-	Exclude    []string `sep:"none" placeholder:"PATH" help:"File or directory, relative to --working-dir, to leave out of the upload; may be repeated."`
+	Exclude    []string `sep:"none" placeholder:"PATH" help:"File, directory or pattern such as '*.log', relative to --working-dir, to leave out of the upload; may be repeated."`
 	Binary     string   `placeholder:"FILE" help:"linux/amd64 build of gofsdp to run on the cluster (default: this program)."`
 	Env        []string `sep:"none" placeholder:"NAME=VALUE" help:"Environment variable for all processes of the run; may be repeated. Every dashboard user can read it."`
 	ID         string   `name:"id" placeholder:"ID" help:"Ray submission ID (default: a random one)."`
@@ -32,7 +32,7 @@ func (c *submitCommand) Run(a *app) (err error) {
 		c.File = storiesName // the nodes have no Go sources to train on
 	}
 	r := submit.Request{
-		Set: c.Set, ID: c.ID, Env: c.Env,
+		Set: c.Set, ID: c.ID, Env: c.Env, Warn: a.err,
 		Files: bundle.Options{Binary: c.Binary, WorkingDir: c.WorkingDir, Exclude: c.Exclude},
 	}
 	for _, flag := range c.assignments() {

@@ -28,15 +28,23 @@ const BinaryName = "gofsdp"
 type Options struct {
 	Binary     string // a linux/amd64 gofsdp; empty means the running program
 	WorkingDir string // copied to the root of the archive, without .git; may be empty
-	// Exclude lists files and directories to leave out, as absolute paths or
-	// relative to WorkingDir. They need not exist.
+	// Only, unless it is nil, restricts the copy to these clean, slash-separated paths in
+	// WorkingDir. Hidden files inside the listed directories are left out.
+	Only []string
+	// Exclude is the user's list of paths and patterns to leave out.
 	Exclude []string
-	Files   map[string][]byte // generated files by name; they replace the user's
+	// Omit lists paths to leave out unless Only names them. They need not exist. Like those
+	// of Exclude, they are absolute or relative to WorkingDir.
+	Omit  []string
+	Files map[string][]byte // generated files by name; they replace the user's
 }
 
 // Bundle is a list of files, which are read when it is hashed or written.
 type Bundle struct {
-	files map[string]file // by slash-separated name
+	Warnings []string // about Options.Exclude
+
+	files   map[string]file   // by slash-separated name
+	skipped map[string]Status // entries of the working directory that were left out
 }
 
 type file struct {
@@ -48,14 +56,26 @@ type file struct {
 
 // New lists the files that o selects. All of its errors are the user's to fix.
 func New(o Options) (*Bundle, error) {
-	b := &Bundle{files: map[string]file{}}
+	b := &Bundle{files: map[string]file{}, skipped: map[string]Status{}}
 	binary, err := findBinary(o.Binary)
 	if err != nil {
 		return nil, err
 	}
+	exclusions := make([]*exclusion, len(o.Exclude))
+	for i, text := range o.Exclude {
+		if exclusions[i], err = parseExclusion(o.WorkingDir, text); err != nil {
+			return nil, err
+		}
+	}
 	if o.WorkingDir != "" {
-		if err := b.addWorkingDir(o.WorkingDir, append([]string{binary.path}, o.Exclude...)); err != nil {
+		o.Omit = append([]string{binary.path}, o.Omit...)
+		if err := b.addWorkingDir(o, exclusions); err != nil {
 			return nil, fmt.Errorf("--working-dir: %w", err)
+		}
+	}
+	for _, e := range exclusions {
+		if warning := e.warning(b, o); warning != "" {
+			b.Warnings = append(b.Warnings, warning)
 		}
 	}
 	if delete(b.files, BinaryName); b.Contains(BinaryName) {
@@ -97,7 +117,7 @@ func findBinary(path string) (file, error) {
 // slash-separated name.
 func (b *Bundle) Contains(name string) bool {
 	for have := range b.files {
-		if have == name || strings.HasPrefix(have, name+"/") {
+		if within(have, name) {
 			return true
 		}
 	}

@@ -1,65 +1,171 @@
 package bundle
 
 import (
-	"errors"
 	"fmt"
 	"io/fs"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
+	"strings"
 	"unicode/utf8"
 )
 
-func (b *Bundle) addWorkingDir(dir string, exclude []string) error {
-	root, err := os.Stat(dir)
+// Status says whether a path of the working directory is in the bundle, or why not.
+type Status int
+
+const (
+	Included Status = iota
+	Excluded        // by Options.Exclude
+	Omitted         // by Options.Omit, or as .git, the binary or a link cycle
+	DeadLink
+	Special // a pipe, socket or device
+)
+
+// walker adds the files of a working directory to a bundle. It follows symbolic links,
+// because their targets do not exist on the cluster.
+type walker struct {
+	bundle     *Bundle
+	root       string
+	exclusions []*exclusion
+	omit       []fs.FileInfo
+	skipHidden bool
+}
+
+func (b *Bundle) addWorkingDir(o Options, exclusions []*exclusion) error {
+	root, err := os.Stat(o.WorkingDir)
 	if err != nil {
 		return err
 	}
 	if !root.IsDir() {
-		return fmt.Errorf("%s is not a directory", dir)
+		return fmt.Errorf("%s is not a directory", o.WorkingDir)
 	}
-	skip := []fs.FileInfo{root}
-	for _, path := range exclude {
-		if !filepath.IsAbs(path) {
-			path = filepath.Join(dir, path)
-		}
-		if info, err := os.Stat(path); err == nil {
-			skip = append(skip, info)
+	w := walker{bundle: b, root: o.WorkingDir, exclusions: exclusions, skipHidden: o.Only != nil}
+	for _, name := range o.Omit {
+		if info := stat(o.WorkingDir, name); info != nil {
+			w.omit = append(w.omit, info)
 		}
 	}
-	return b.addDir(dir, "", skip)
+	if o.Only == nil || slices.Contains(o.Only, ".") {
+		if err := w.addDir(".", []fs.FileInfo{root}); err != nil {
+			return err
+		}
+	}
+	for _, name := range o.Only {
+		if !fs.ValidPath(name) {
+			return fmt.Errorf("%q is not a path inside %s", name, o.WorkingDir)
+		}
+		if name == "." || w.parentExcluded(name) {
+			continue
+		}
+		if err := w.add(name, nil); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
-// addDir adds the regular files below dir. It follows symbolic links, because
-// their targets do not exist on the cluster. skip holds the excluded files and,
-// to break link cycles, the directories being walked.
-func (b *Bundle) addDir(dir, prefix string, skip []fs.FileInfo) error {
-	entries, err := os.ReadDir(dir)
+// stat follows links, and returns nil after any error. name is absolute or relative to dir.
+func stat(dir, name string) fs.FileInfo {
+	if !filepath.IsAbs(name) {
+		name = filepath.Join(dir, name)
+	}
+	info, err := os.Stat(name)
+	if err != nil {
+		return nil
+	}
+	return info
+}
+
+func (w *walker) addDir(dir string, parents []fs.FileInfo) error {
+	entries, err := os.ReadDir(filepath.Join(w.root, dir))
 	if err != nil {
 		return err
 	}
 	for _, entry := range entries {
-		path, name := filepath.Join(dir, entry.Name()), prefix+entry.Name()
-		info, err := os.Stat(path)
-		switch {
-		case entry.Name() == ".git":
-		case errors.Is(err, fs.ErrNotExist): // a dangling link, such as an editor's lock
-		case err != nil:
+		if entry.Name() == ".git" || w.skipHidden && strings.HasPrefix(entry.Name(), ".") {
+			w.bundle.skipped[path.Join(dir, entry.Name())] = Omitted
+		} else if err := w.add(path.Join(dir, entry.Name()), parents); err != nil {
 			return err
-		case slices.ContainsFunc(skip, func(s fs.FileInfo) bool { return os.SameFile(s, info) }):
-		case !utf8.ValidString(name):
-			return fmt.Errorf("the name %q is not valid UTF-8, so Ray would change it; rename the file", path)
-		case info.IsDir():
-			if err := b.addDir(path, name+"/", append(skip, info)); err != nil {
-				return err
-			}
-		case info.Mode().IsRegular():
-			f := file{path: path, size: info.Size(), mode: 0o644}
-			if info.Mode()&0o100 != 0 {
-				f.mode = 0o755
-			}
-			b.files[name] = f
 		}
 	}
 	return nil
+}
+
+// add adds a file or directory. parents are the directories being walked, and are nil
+// for an entry of Options.Only.
+func (w *walker) add(name string, parents []fs.FileInfo) error {
+	local := filepath.Join(w.root, name)
+	info, err := os.Stat(local)
+	same := func(other fs.FileInfo) bool { return os.SameFile(info, other) }
+	delete(w.bundle.skipped, name)
+	switch {
+	case w.excluded(name, info):
+		w.bundle.skipped[name] = Excluded
+	case err != nil:
+		if _, notLink := os.Readlink(local); notLink == nil {
+			w.bundle.skipped[name] = DeadLink
+		} else if !os.IsNotExist(err) { // a temporary file may vanish during the walk
+			return err
+		}
+	case parents != nil && (slices.ContainsFunc(w.omit, same) || slices.ContainsFunc(parents, same)):
+		w.bundle.skipped[name] = Omitted
+	case !utf8.ValidString(name):
+		return fmt.Errorf("the name %q is not valid UTF-8, so Ray would change it; rename the file", local)
+	case info.IsDir():
+		return w.addDir(name, append(parents, info))
+	case info.Mode().IsRegular():
+		f := file{path: local, size: info.Size(), mode: 0o644}
+		if info.Mode()&0o100 != 0 {
+			f.mode = 0o755
+		}
+		w.bundle.files[name] = f
+	default:
+		w.bundle.skipped[name] = Special
+	}
+	return nil
+}
+
+func (w *walker) excluded(name string, info fs.FileInfo) (excluded bool) {
+	for _, e := range w.exclusions {
+		if e.matches(name, info) {
+			e.used, excluded = true, true
+		}
+	}
+	return excluded
+}
+
+func (w *walker) parentExcluded(name string) bool {
+	for dir := path.Dir(name); dir != "."; dir = path.Dir(dir) {
+		if w.excluded(dir, stat(w.root, dir)) {
+			w.bundle.skipped[dir] = Excluded
+			return true
+		}
+	}
+	return false
+}
+
+// Below returns the status of every file at or below the clean, slash-separated name,
+// by its full name. A directory that was left out is one entry, even if it is above name.
+func (b *Bundle) Below(name string) map[string]Status {
+	if _, ok := b.files[name]; ok {
+		return map[string]Status{name: Included}
+	}
+	found := map[string]Status{}
+	for have := range b.files {
+		if within(have, name) {
+			found[have] = Included
+		}
+	}
+	for have, status := range b.skipped {
+		if within(have, name) || within(name, have) && !b.Contains(name) {
+			found[have] = status
+		}
+	}
+	return found
+}
+
+func within(name, dir string) bool {
+	rest, ok := strings.CutPrefix(name, dir)
+	return dir == "." || ok && (rest == "" || rest[0] == '/')
 }

@@ -12,10 +12,8 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/config"
-	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/bundle"
 	"github.com/gofsdp/gofsdp/internal/exit"
-	"github.com/gofsdp/gofsdp/internal/hardware"
 	"github.com/gofsdp/gofsdp/ray"
 )
 
@@ -39,6 +37,20 @@ type Request struct {
 	ID    string // submission ID; empty generates one
 	Files bundle.Options
 	Env   []string // NAME=value, for the launcher and all nodes
+
+	Warn io.Writer // receives the warnings of Check and Submit; may be nil
+}
+
+// ErrJobExists is in the error of Submit if the cluster already has a job with the ID.
+var ErrJobExists = errors.New("the cluster already has a job")
+
+// Check reports every error of Submit that can be found without a cluster.
+func (r Request) Check() error {
+	_, files, err := r.prepare()
+	if err != nil {
+		return exit.User(err)
+	}
+	return exit.User(checkSize(files))
 }
 
 // Submit uploads the run and starts its launcher as a Ray job.
@@ -75,7 +87,7 @@ func start(ctx context.Context, c *ray.Client, spec ray.JobSpec, files *bundle.B
 	// An interruption here could leave a job running that the user knows nothing of.
 	switch err := c.Submit(context.WithoutCancel(ctx), spec); {
 	case err != nil && strings.Contains(err.Error(), "already exists"):
-		return Job{}, exit.User(fmt.Errorf("--id: the cluster already has a job %s; choose another ID", spec.ID))
+		return Job{}, exit.User(fmt.Errorf("--id: %w %s; choose another ID", ErrJobExists, spec.ID))
 	case err != nil:
 		return Job{}, fmt.Errorf("submitting the job: %w; check whether it started: %s", err, job.command("status"))
 	}
@@ -101,17 +113,23 @@ func (r Request) prepare() (spec ray.JobSpec, files *bundle.Bundle, err error) {
 	}
 	o := r.Files
 	spec.Entrypoint, o.Files = r.entrypoint()
-	o.Exclude = slices.Clone(o.Exclude)
+	o.Omit = slices.Clone(o.Omit)
 	for _, dir := range []string{r.Config.Run.StoragePath, r.Config.Data.CacheDir} {
 		// Local runs may have started here or in the working directory.
 		if abs, err := filepath.Abs(dir); dir != "" && err == nil {
-			o.Exclude = append(o.Exclude, dir, abs)
+			o.Omit = append(o.Omit, dir, abs)
 		}
 	}
 	if files, err = bundle.New(o); err != nil {
 		return spec, nil, err
 	}
-	return spec, files, checkInputs(r.Config, files)
+	warnings, err := checkInputs(r.Config, o.WorkingDir, files)
+	if r.Warn != nil {
+		for _, warning := range slices.Concat(files.Warnings, warnings) {
+			fmt.Fprintln(r.Warn, "warning:", warning)
+		}
+	}
+	return spec, files, err
 }
 
 // entrypoint returns the launcher's command and the files that it names.
@@ -144,34 +162,4 @@ func jobEnvironment(assignments []string) (map[string]string, error) {
 		env[name] = value
 	}
 	return env, nil
-}
-
-// checkInputs rejects relative paths that exist on this machine but are not
-// uploaded. The nodes check all other paths.
-func checkInputs(cfg *config.Config, files *bundle.Bundle) error {
-	var errs []error
-	check := func(key, path string, keywords ...string) {
-		if filepath.IsAbs(path) || slices.Contains(keywords, path) {
-			return
-		}
-		matches, _ := filepath.Glob(filepath.Clean(path))
-		if len(matches) > 0 && !slices.ContainsFunc(matches, func(m string) bool { return m == "." || files.Contains(filepath.ToSlash(m)) }) {
-			errs = append(errs, fmt.Errorf("%s: %s is not in the upload; relative paths must be inside --working-dir (try --working-dir .) and outside run.storage_path and --exclude", key, path))
-		}
-	}
-	check("model", cfg.Model)
-	if hardware.IsFile(cfg.Scaling.Hardware) {
-		check("scaling.hardware", cfg.Scaling.Hardware)
-	}
-	check("data.tokenizer", cfg.Data.Tokenizer, "model", "train")
-	for _, path := range cfg.Data.Path {
-		check("data.path", path, data.RandomTokens, data.GoSource)
-	}
-	for _, path := range cfg.Data.Validation {
-		check("data.validation", path)
-	}
-	for _, path := range cfg.Train.Task.Path {
-		check("train.task.path", path)
-	}
-	return errors.Join(errs...)
 }

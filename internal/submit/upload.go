@@ -23,7 +23,7 @@ func Upload(ctx context.Context, c *ray.Client, b *bundle.Bundle, out io.Writer)
 	var archive packageBuffer
 	compress := sync.OnceValues(func() (string, error) { return b.WriteZip(ctx, &archive) })
 	var digest string
-	if _, size := b.Entries(); size > ray.MaxPackageSize/2 {
+	if mayExceedLimit(b) {
 		digest, err = compress() // stops at the limit, whereas hashing would read everything
 	} else {
 		digest, err = b.Digest(ctx)
@@ -51,6 +51,25 @@ func Upload(ctx context.Context, c *ray.Client, b *bundle.Bundle, out io.Writer)
 		return "", fmt.Errorf("uploading to %s: %w", c.Address, err)
 	}
 	return uri, nil
+}
+
+// checkSize verifies that the files are readable and that Ray accepts their archive.
+func checkSize(b *bundle.Bundle) (err error) {
+	if mayExceedLimit(b) {
+		_, err = b.WriteZip(context.Background(), new(packageBuffer))
+	} else {
+		_, err = b.Digest(context.Background())
+	}
+	if errors.Is(err, errTooLarge) {
+		return explainTooLarge(b, err)
+	}
+	return err
+}
+
+// mayExceedLimit leaves room for the archive's headers.
+func mayExceedLimit(b *bundle.Bundle) bool {
+	_, size := b.Entries()
+	return size > ray.MaxPackageSize/2
 }
 
 var errTooLarge = fmt.Errorf("the upload exceeds Ray's limit of %d MiB after compression", ray.MaxPackageSize>>20)
