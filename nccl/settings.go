@@ -9,13 +9,17 @@ import (
 
 // Settings are the NCCL options of a run's configuration.
 type Settings struct {
-	Require string `yaml:"require" default:"any" enum:"any,efa" help:"Network that NCCL must use between nodes. With efa, the run fails before step 1 unless NCCL's logs show EFA (AWS Elastic Fabric Adapter). With any, NCCL chooses and may fall back to TCP. Ignored on a single node."`
+	Require string `yaml:"require" default:"any" enum:"any,efa,auto" help:"Network that NCCL must use between nodes. With efa, the run fails before step 1 unless NCCL's logs show EFA (AWS Elastic Fabric Adapter). With any, NCCL chooses and may fall back to TCP. auto is efa on GPUs and any on CPUs, where efa is an error. Ignored on a single node."`
 }
 
-// On returns the settings for a run on the given number of nodes. A single node requires no network.
+// On returns the settings for GPU ranks on the given number of nodes, with auto resolved. A single node requires
+// no network.
 func (s Settings) On(nodes int) Settings {
-	if nodes == 1 {
+	switch {
+	case nodes == 1:
 		s.Require = "any"
+	case s.Require == "auto":
+		s.Require = efa
 	}
 	return s
 }

@@ -20,7 +20,8 @@ import (
 // unset, and the hardware profile.
 func (c *coordinator) prepareAuto() (err error) {
 	s := c.spec
-	s.Free = autoplan.Free(s.Config, c.sources)
+	s.Free, s.Unset = autoplan.Free(s.Config, c.sources), autoplan.Unset(s.Config, c.sources)
+	s.Advise = c.options.Ray == nil // submit and deploy warn on the client
 	c.configFile = autoplan.CommentOut(c.configFile, s.Free)
 	s.Hardware, err = autoplan.Profile(s.Config.Scaling)
 	return err
@@ -31,9 +32,6 @@ func (c *coordinator) prepareAuto() (err error) {
 func (r *rank) chooseSettings(ctx context.Context, work *train.Work) error {
 	if r.place.Sharding.Overlap == "auto" {
 		r.place.Sharding.Overlap = "full" // unless the search finds memory short
-	}
-	if !r.spec.Free.Has(predict.Strategy) && r.choice.GPUs == nil && r.start.World == 1 {
-		return nil
 	}
 	memory, err := r.smallestMemory()
 	if err != nil {
@@ -90,8 +88,17 @@ func (r *rank) solve(ctx context.Context, work train.Work, memory autoplan.Memor
 		saved = r.spec.Resume.Auto
 	}
 	problem := autoplan.Problem{Config: *r.cfg, Free: r.spec.Free, Model: src.Config, Hardware: r.hardwareProfile(), Memory: memory}
+	defer debug.FreeOSMemory() // steps allocate nothing, so the search's garbage would stay resident
+	// A resumed run cannot change its precision, and a restarted one has already warned.
+	if r.spec.Advise && r.spec.Resume == nil && r.start.Attempt == 0 {
+		if warning := problem.SpeedWarning(r.spec.Unset); warning != "" {
+			r.printf("warning: %s\n", warning)
+		}
+	}
+	if !r.spec.Free.Has(predict.Strategy) && r.choice.GPUs == nil && r.start.World == 1 {
+		return nil, nil
+	}
 	auto, err := problem.Solve(saved)
-	debug.FreeOSMemory() // steps allocate nothing, so the search's garbage would stay resident
 	if err != nil {
 		return nil, err
 	}

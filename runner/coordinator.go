@@ -129,6 +129,9 @@ func (c *coordinator) handle(rank int, e event) error {
 	if e.Record != nil {
 		c.adopt(*e.Record)
 	}
+	if e.Resolved != nil {
+		c.adoptTypes(e.Resolved)
+	}
 	if e.Exported { // before anything writes run.json
 		c.s3.queueExport(c.rec.ExportedStep)
 	}

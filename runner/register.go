@@ -50,6 +50,9 @@ func (r *rank) register() error {
 		return err
 	}
 	r.choice, scaling.ISA = gpus.For(n.Device), n.ISA
+	if err := r.resolveTypes(); err != nil {
+		return err
+	}
 	r.backend, err = r.session.openDevice(r.choice, backend.RankOptions{
 		Scaling: scaling, Start: start, Groups: meshOf(scaling).Groups(), Ordinal: slot.Ordinal, Timeout: cmp.Or(p.CollectiveTimeout, p.Deadline),
 	})

@@ -47,6 +47,7 @@ type event struct {
 	Stats    *record.RankStats `json:",omitempty"`
 	Node     *record.Node      `json:",omitempty"`
 	Record   *record.Run       `json:",omitempty"` // the ranks' part of run.json
+	Resolved map[string]string `json:",omitempty"` // the values that replace auto, by key
 	Started  bool              `json:",omitempty"` // all checks have passed and step 1 is next
 	Step     *train.StepReport `json:",omitempty"`
 	Eval     *evaluation       `json:",omitempty"`

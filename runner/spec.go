@@ -29,6 +29,8 @@ type spec struct {
 
 	Free     predict.Setting   // the settings that the ranks choose
 	Hardware *hardware.Profile // scaling.hardware; nil if unset
+	Unset    predict.Setting   // the settings that strategy: auto would choose
+	Advise   bool              // rank 0 warns if another plan is much faster
 
 	Resume          *snapshot.Manifest // nil for a start from step 0
 	ResumeDir       string

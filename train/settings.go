@@ -12,7 +12,7 @@ type Settings struct {
 	Epochs     int    `yaml:"epochs" default:"1" min:"1" help:"Passes over the training data; used when steps is 0."`
 	Batch      int    `yaml:"batch" default:"8" min:"1" help:"Global batch size: sequences per optimizer step, summed over all ranks."`
 	MicroBatch int    `yaml:"micro_batch" default:"0" min:"0" help:"Sequences per forward pass on each rank; must divide batch. Gradient accumulation covers the rest. 0 picks the largest size within 2,048 tokens or, with strategy: auto, the fastest that fits."`
-	Precision  string `yaml:"precision" default:"f32" enum:"f32,bf16" help:"Compute precision of weights and activations (bf16 is mixed precision). Master weights, optimizer state and accumulated gradients are always f32."`
+	Precision  string `yaml:"precision" default:"f32" enum:"auto,f32,bf16" help:"Compute precision of weights and activations (bf16 is mixed precision). auto is bf16 on GPUs and f32 on CPUs; a resumed run keeps what it had. Master weights, optimizer state and accumulated gradients are always f32."`
 	Recompute  string `yaml:"recompute" default:"none" enum:"none,selective,block" help:"Activation checkpointing: selective recomputes norms and SwiGLU in the backward pass, block recomputes each transformer block. Saves memory without changing results."`
 	HeadRows   int    `yaml:"head_rows" default:"0" min:"0" help:"Tokens per chunk of the LM head and loss; 0 picks as many as fit in 128 MiB of logits or, on GPUs with enough memory, up to 2,048."`
 
@@ -27,6 +27,7 @@ type Settings struct {
 
 	Weights   string `yaml:"weights" default:"auto" enum:"auto,load,fresh" help:"Initial weights: the model's pretrained weights, or fresh (random, from the seed). auto uses pretrained weights if the model has them."`
 	Seed      int64  `yaml:"seed" default:"0" help:"Seed for weight initialization, stochastic rounding and text sampling."`
+	EvalFirst bool   `yaml:"eval_first" default:"false" help:"Also evaluate on all held-out data before step 1, so that the report can compare the final loss with the initial one."`
 	EvalEvery int    `yaml:"eval_every" default:"0" min:"0" help:"Steps between evaluations on the held-out (validation) data; 0 evaluates only at the end. The final evaluation always uses all held-out data."`
 	EvalPacks int    `yaml:"eval_packs" default:"32" min:"0" help:"Held-out sequences per intermediate evaluation; 0 uses all."`
 

@@ -128,7 +128,7 @@ func needsOf(cfg *config.Config, sources map[string]config.Source, onGPUs bool, 
 		return n, err
 	}
 	s := cfg.Scaling
-	plan, err := autoplan.SmallestPlan(*cfg, autoplan.Free(*cfg, sources), src.Config)
+	plan, err := autoplan.SmallestPlan(autoplan.Resolve(*cfg, onGPUs || s.Device == backend.Sim, nil), autoplan.Free(*cfg, sources), src.Config)
 	if err != nil {
 		return n, err
 	}

@@ -37,6 +37,9 @@ func (c *planCommand) Run(a *app) error {
 	if err != nil {
 		return err
 	}
+	if warning := report.SpeedWarning(); warning != "" {
+		defer a.notef("warning: %s", warning)
+	}
 	if c.JSON {
 		return errors.Join(report.WriteJSON(a.out), report.Err())
 	}

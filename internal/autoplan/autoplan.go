@@ -102,16 +102,16 @@ func (p Problem) Solve(saved *record.Auto) (_ *record.Auto, err error) {
 			return nil, err
 		}
 	}
-	auto := &record.Auto{
+	choice := &record.Auto{
 		Mesh: c.Plan.Mesh.String(), Settings: Settings(c.Plan.Options, p.Free), FromCheckpoint: kept,
 		Hardware: p.Hardware.Name, PredictedStepSeconds: c.Prediction.Step,
 	}
 	for _, r := range p.Hardware.Rates() {
 		if !r.Measured {
-			auto.AssumedRates = append(auto.AssumedRates, r.Key)
+			choice.AssumedRates = append(choice.AssumedRates, r.Key)
 		}
 	}
-	return auto, nil
+	return choice, nil
 }
 
 // keep evaluates a saved choice, and reports whether it still applies.

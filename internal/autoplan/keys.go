@@ -55,20 +55,30 @@ func defaults() map[string]any {
 	return cfg.Tree()
 }
 
-// Free returns the settings that cfg leaves to a search. sources tells a default from
+// Unset returns the settings that strategy: auto would choose. sources tells a default from
 // the same value set explicitly; it is nil for a configuration built in Go.
-func Free(cfg config.Config, sources map[string]config.Source) (free predict.Setting) {
+func Unset(cfg config.Config, sources map[string]config.Source) (unset predict.Setting) {
 	values, initial := cfg.Tree(), defaults()
 	for _, k := range keys {
 		explicit := openIfAbsent.Has(k.setting) && sources[k.path] != config.Source{}
 		if k.in(values) == k.in(initial) && !explicit {
-			free |= k.setting
+			unset |= k.setting
 		}
 	}
+	return unset | predict.Strategy
+}
+
+// Free returns the settings that cfg leaves to a search. sources is as for Unset.
+func Free(cfg config.Config, sources map[string]config.Source) predict.Setting {
+	return searched(cfg, Unset(cfg, sources))
+}
+
+// searched returns the part of unset that a search may change under cfg's strategy.
+func searched(cfg config.Config, unset predict.Setting) predict.Setting {
 	if cfg.Scaling.Sharding.Strategy != fsdp.AutoStrategy {
-		return free & (predict.HeadRows | predict.Overlap)
+		return unset & (predict.HeadRows | predict.Overlap)
 	}
-	return free | predict.Strategy
+	return unset
 }
 
 // Settings returns the selected options as configuration values, by key.
@@ -128,10 +138,22 @@ func Describe(settings map[string]string, free predict.Setting) string {
 // CommentOut disables the free keys in the output of config.Binding.Marshal, which lists
 // every key. Loading that file would otherwise fix them at their defaults.
 func CommentOut(yaml []byte, free predict.Setting) []byte {
+	return replaceLines(yaml, free, "$1# $2 is left to strategy: auto")
+}
+
+// Template is config.Binding.Template with the keys commented out that would otherwise
+// restrict strategy: auto.
+func Template() []byte {
+	return replaceLines(config.Bind(new(config.Config)).Template(), openIfAbsent, "$1# $2: $3")
+}
+
+// replaceLines rewrites the lines of the selected keys that are open only if absent. In
+// replacement, $1 is the indentation, $2 the key and $3 the value.
+func replaceLines(yaml []byte, selected predict.Setting, replacement string) []byte {
 	for _, k := range keys {
-		if (free & openIfAbsent).Has(k.setting) {
-			line := regexp.MustCompile(`(?m)^( +)(` + k.name() + `): .*$`)
-			yaml = line.ReplaceAll(yaml, []byte("$1# $2 is left to strategy: auto"))
+		if (selected & openIfAbsent).Has(k.setting) {
+			line := regexp.MustCompile(`(?m)^( +)(` + k.name() + `): (.*)$`)
+			yaml = line.ReplaceAll(yaml, []byte(replacement))
 		}
 	}
 	return yaml

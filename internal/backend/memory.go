@@ -102,6 +102,16 @@ func (c Choice) HostOverhead(s config.Scaling) int64 {
 	return ProcessMemory(s)
 }
 
+// ForProfile returns a device that need not be present, for estimates of memory. major is
+// the first number of a GPU's compute capability, or 0 if unknown.
+func ForProfile(kind string, major int) Choice {
+	gpus := &GPUs{}
+	if major > 0 {
+		gpus.Report.Devices = []cuda.Properties{{Major: major}}
+	}
+	return gpus.For(kind)
+}
+
 // unknownMajor is assumed for an absent GPU, because it has the largest workspaces.
 const unknownMajor = 9
 

@@ -80,7 +80,7 @@ func negotiateDevice(s config.Scaling, all []Machine) (kind string, notes []stri
 func checkNetwork(s config.Scaling, kind string) (note string, err error) {
 	asked := s.NCCL.Require
 	switch {
-	case asked == "any", asked == "":
+	case asked == "any", asked == Auto, asked == "":
 	case s.Nodes == 1:
 		note = fmt.Sprintf("scaling.nccl.require: %s has no effect: all ranks are on one node", asked)
 	case kind == CPU:

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/autoplan"
 	"github.com/gofsdp/gofsdp/internal/backend"
 )
 
@@ -42,6 +43,7 @@ func (s Spec) load(overrides ...string) (*config.Config, *config.Binding, error)
 		b.SetBy("bench cluster", assignment)
 	}
 	err := b.Check()
+	*cfg = autoplan.Resolve(*cfg, cfg.Scaling.Device != backend.CPU, nil)
 	switch {
 	case err != nil:
 	case s.Rounds < 1:

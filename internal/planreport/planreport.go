@@ -29,6 +29,7 @@ type Report struct {
 	notes   []string
 
 	problem     autoplan.Problem
+	unset       predict.Setting
 	predictions []prediction // nil without a profile or strategy: auto
 }
 
@@ -61,16 +62,21 @@ func New(ctx context.Context, cfg *config.Config, sources map[string]config.Sour
 	if err != nil {
 		return nil, exit.User(err)
 	}
-	r := &Report{cfg: cfg, name: cfg.Model}
+	r := &Report{cfg: cfg, name: cfg.Model, unset: autoplan.Unset(*cfg, sources)}
 	r.problem = autoplan.Problem{Config: *cfg, Free: autoplan.Free(*cfg, sources), Model: src.Config}
 	if err := r.setTarget(memory); err != nil {
 		return nil, err
 	}
+	r.problem.Config = autoplan.Resolve(*cfg, r.device.GPUs != nil, nil)
+	r.cfg = &r.problem.Config
 	if err := r.choosePlan(); err != nil {
 		return nil, exit.User(err)
 	}
 	return r, exit.User(r.setNeeds())
 }
+
+// SpeedWarning names the keys to set for a much faster plan, or returns "".
+func (r *Report) SpeedWarning() string { return r.problem.SpeedWarning(r.unset) }
 
 func (r *Report) ranksPerNode() int { return r.cfg.Scaling.Workers / r.cfg.Scaling.Nodes }
 

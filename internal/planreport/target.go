@@ -52,11 +52,7 @@ func (r *Report) setTarget(memory int64) error {
 
 func (r *Report) targetProfile(p hardware.Profile) error {
 	r.problem.Hardware, r.budgets = p, []budget{{limit: p.Memory, source: p.Name}}
-	gpus := &backend.GPUs{}
-	if p.GPUMajor > 0 {
-		gpus.Report.Devices = []cuda.Properties{{Major: p.GPUMajor}}
-	}
-	r.device = gpus.For(p.Device)
+	r.device = backend.ForProfile(p.Device, p.GPUMajor)
 	if device := r.cfg.Scaling.Device; device != backend.Auto && device != p.Device {
 		r.notes = append(r.notes, fmt.Sprintf("Planned for the profile's device, %s, although scaling.device is %s.", p.Device, device))
 	}
