@@ -12,7 +12,7 @@ type Settings struct {
 	Epochs     int    `yaml:"epochs" default:"1" min:"1" help:"Passes over the training data; used when steps is 0."`
 	Batch      int    `yaml:"batch" default:"8" min:"1" help:"Global batch size: sequences per optimizer step, summed over all ranks."`
 	MicroBatch int    `yaml:"micro_batch" default:"0" min:"0" help:"Sequences per forward pass on each rank; must divide batch. Gradient accumulation covers the rest. 0 picks the largest size within 2,048 tokens or, with strategy: auto, the fastest that fits."`
-	Precision  string `yaml:"precision" default:"f32" enum:"auto,f32,bf16" help:"Compute precision of weights and activations (bf16 is mixed precision). auto is bf16 on GPUs and f32 on CPUs; a resumed run keeps what it had. Master weights, optimizer state and accumulated gradients are always f32."`
+	Precision  string `yaml:"precision" default:"f32" enum:"f32,bf16,auto" help:"Compute precision of weights and activations (bf16 is mixed precision). auto is bf16 on GPUs and f32 on CPUs; a resumed run keeps what it had. Master weights, optimizer state and accumulated gradients are always f32."`
 	Recompute  string `yaml:"recompute" default:"none" enum:"none,selective,block" help:"Activation checkpointing: selective recomputes norms and SwiGLU in the backward pass, block recomputes each transformer block. Saves memory without changing results."`
 	HeadRows   int    `yaml:"head_rows" default:"0" min:"0" help:"Tokens per chunk of the LM head and loss; 0 picks as many as fit in 128 MiB of logits or, on GPUs with enough memory, up to 2,048."`
 
