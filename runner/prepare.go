@@ -19,15 +19,16 @@ import (
 // inputs identifies what a node's first rank has read.
 type inputs struct {
 	Config, Weights, Data, Task string // digests
+	ChatTemplate                string // digest of data.chat_template
 	DataIndex                   []byte // lets the node's other ranks open the token cache
 	Checkpoints                 bool   // rank 0's decision to save them
 	Paths                       inputPaths
 }
 
-// inputPaths are a run's inputs on one node, with downloads in place of s3:// URIs.
+// inputPaths are a run's inputs on one node, with downloads in place of remote names.
 type inputPaths struct {
-	Model, Tokenizer       string
-	Data, Validation, Task []string
+	Model, Tokenizer, ChatTemplate string
+	Data, Validation, Task         []string
 }
 
 // prepare downloads, tokenizes and validates the inputs. Each node's first rank does
@@ -71,6 +72,7 @@ func (r *rank) prepare(ctx context.Context) (err error) {
 	if r.start.LocalRank != 0 {
 		node := all[r.start.Rank-r.start.LocalRank]
 		work.DataIndex, work.Model, work.Data.Tokenizer = node.DataIndex, node.Paths.Model, node.Paths.Tokenizer
+		work.Data.ChatTemplate = node.Paths.ChatTemplate
 		work.Data.Path, work.Data.Validation, work.Train.Task.Path = node.Paths.Data, node.Paths.Validation, node.Paths.Task
 		if r.run, err = train.Check(ctx, work, r.place, r.backend.Device.Info(), nil); err != nil {
 			return r.inputError(err)
@@ -140,12 +142,20 @@ func (r *rank) prepareNode(ctx context.Context, work train.Work) (in inputs, err
 	if r.run, err = train.Check(ctx, work, r.place, r.backend.Device.Info(), logf); err != nil {
 		return in, err
 	}
-	in = inputs{Data: r.run.Data.Fingerprint, Task: r.run.TaskDigest(), DataIndex: r.run.Data.Index()}
-	in.Paths = inputPaths{work.Model, work.Data.Tokenizer, work.Data.Path, work.Data.Validation, work.Train.Task.Path}
+	in = inputs{Data: r.run.Data.Fingerprint, Task: r.run.TaskDigest(), ChatTemplate: r.chatTemplateDigest(), DataIndex: r.run.Data.Index()}
+	in.Paths = inputPaths{work.Model, work.Data.Tokenizer, work.Data.ChatTemplate, work.Data.Path, work.Data.Validation, work.Train.Task.Path}
 	if in.Config, in.Weights, err = r.run.ModelDigests(ctx); err != nil {
 		return in, err
 	}
 	return in, r.recordInputs(in)
+}
+
+// chatTemplateDigest identifies the text of data.chat_template, and is empty if that is unset.
+func (r *rank) chatTemplateDigest() string {
+	if source := r.run.Data.ChatTemplate(); source != "" {
+		return record.Hash([]byte(source))
+	}
+	return ""
 }
 
 // recordInputs reports rank 0's model and data at once, in case another node fails.
@@ -174,6 +184,7 @@ func (r *rank) compareInputs(all []inputs) error {
 		for _, d := range []struct{ what, got, want string }{
 			{"model: config.json differs", in.Config, first.Config},
 			{"model: the weights differ", in.Weights, first.Weights},
+			{"data.chat_template: the template differs", in.ChatTemplate, first.ChatTemplate},
 			{"data.path: the dataset or its tokenizer differs", in.Data, first.Data},
 			{"train.task.path: the task differs", in.Task, first.Task},
 		} {

@@ -48,12 +48,16 @@ func changeAllowed(cfg *config.Config, key string) bool {
 	return slices.Contains(strings.Fields(strings.ReplaceAll(cfg.Run.Checkpoint.AllowChanges, ",", " ")), key)
 }
 
-// compareSettings rejects each key that differs from the saved settings of origin.
+// compareSettings rejects each key that differs from the saved settings of origin. A key
+// that an earlier release did not save had its default.
 func compareSettings(cfg *config.Config, saved map[string]string, origin string) error {
 	var errs []error
-	now := trainingSettings(*cfg)
+	var defaults config.Config
+	config.Bind(&defaults)
+	before, now := trainingSettings(defaults), trainingSettings(*cfg)
+	maps.Copy(before, saved)
 	for _, key := range slices.Sorted(maps.Keys(now)) {
-		if was, ok := saved[key]; ok && redact.Text(was) != now[key] && !changeAllowed(cfg, key) {
+		if was := before[key]; redact.Text(was) != now[key] && !changeAllowed(cfg, key) {
 			errs = append(errs, fmt.Errorf("%s: %q differs from %q in %s; restore it, list it in run.checkpoint.allow_changes, or start a new run", key, now[key], was, origin))
 		}
 	}
@@ -216,12 +220,30 @@ func (r *rank) checkResume() error {
 	switch steps := r.cfg.Train.StepsOver(r.run.Data.Train); {
 	case !reflect.DeepEqual(r.spec.ResumeModel, r.run.Model.Config):
 		return fmt.Errorf("model: its architecture differs from the config.json in %s; use the model that the checkpoint was trained from", dir)
-	case m.DataFingerprint != r.run.Data.Fingerprint && !changeAllowed(r.cfg, "data.path"):
-		return fmt.Errorf("data.path: the dataset or its tokenizer has changed since %s; restore it, or list data.path in run.checkpoint.allow_changes", dir)
 	case m.Step > steps:
 		return fmt.Errorf("train.steps: the run has %d steps, but %s is at step %d; raise it", steps, dir, m.Step)
 	}
-	return nil
+	return r.checkResumedData(m, dir)
+}
+
+// checkResumedData rejects tokens other than those the checkpoint was trained on, and
+// names the most specific cause.
+func (r *rank) checkResumedData(m *snapshot.Manifest, dir string) error {
+	if m.ChatTemplateDigest != r.chatTemplateDigest() {
+		if changeAllowed(r.cfg, "data.chat_template") {
+			return nil // the fingerprint covers the template, so it differs too
+		}
+		return fmt.Errorf("data.chat_template: the template has changed since %s; restore it, or list data.chat_template in run.checkpoint.allow_changes", dir)
+	}
+	if m.DataFingerprint == r.run.Data.Fingerprint || changeAllowed(r.cfg, "data.path") {
+		return nil
+	}
+	corrections := slices.DeleteFunc(slices.Clone(r.run.Data.Corrections()), func(c string) bool { return slices.Contains(m.Corrections, c) })
+	if len(corrections) > 0 {
+		return fmt.Errorf("data.path: %s was trained without a correction that now applies to this dataset (%s); list data.path in run.checkpoint.allow_changes to continue on the corrected data, or start a new run",
+			dir, strings.Join(corrections, "; "))
+	}
+	return fmt.Errorf("data.path: the dataset, its tokenizer or the model's chat template has changed since %s; restore it, or list data.path in run.checkpoint.allow_changes", dir)
 }
 
 // resume makes the run load the checkpoint, if any, instead of the model's weights.

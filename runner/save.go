@@ -170,7 +170,8 @@ func (s *saver) write(sum train.Summary, read stateReader, start time.Time, paus
 	shard := savedShard{Manifest: snapshot.Manifest{
 		Step: sum.Steps, Tokens: sum.Tokens, Seconds: sum.Seconds, Metrics: map[string]float64{"loss": sum.Loss}, DataFingerprint: s.run.Data.Fingerprint,
 	}}
-	shard.TaskBefore = s.run.TaskBefore()
+	shard.TaskBefore, shard.ChatTemplateDigest = s.run.TaskBefore(), s.chatTemplateDigest()
+	shard.Corrections, shard.HasStopTokens = s.run.Data.Corrections(), true
 	if sum.Evaluated == sum.Steps && sum.HeldOut.Targets > 0 {
 		shard.Metrics["eval_loss"] = sum.HeldOut.Loss
 	}

@@ -20,10 +20,11 @@ func Generate(ctx context.Context, e *fsdp.Engine, tok *tokenizer.Tokenizer, pro
 	if err != nil {
 		return err
 	}
-	return generate(ctx, e, tok, ids, s, seed, emit)
+	return generate(ctx, e, tok, ids, nil, s, seed, emit)
 }
 
-func generate(ctx context.Context, e *fsdp.Engine, tok *tokenizer.Tokenizer, prompt []int32, s Sample, seed uint64, emit func([]byte)) error {
+// generate also ends at stops, in addition to the tokenizer's stop tokens.
+func generate(ctx context.Context, e *fsdp.Engine, tok *tokenizer.Tokenizer, prompt, stops []int32, s Sample, seed uint64, emit func([]byte)) error {
 	e.Forget()
 	c := chooser{temperature: s.Temperature, topP: s.TopP, seed: seed}
 	next := make([][]int32, e.Plan.Decoding.Seqs) // all but the first stay idle
@@ -42,7 +43,7 @@ func generate(ctx context.Context, e *fsdp.Engine, tok *tokenizer.Tokenizer, pro
 			return fmt.Errorf("the model gives %v as a logit: its weights are not finite, or overflow", slices.Max(logits))
 		}
 		id := c.choose(logits)
-		if tok.IsStop(id) {
+		if tok.IsStop(id) || slices.Contains(stops, id) {
 			return nil
 		}
 		emit(tok.TokenBytes(id))

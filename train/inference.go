@@ -34,13 +34,18 @@ type Prompt struct {
 	System string // an optional system message of the chat
 }
 
-func (p Prompt) encode(tok *tokenizer.Tokenizer, contextLen, vocab int) ([]int32, error) {
+// encode also returns the token that ends a chat's reply, which the generation
+// settings of a base model may lack.
+func (p Prompt) encode(tok *tokenizer.Tokenizer, contextLen, vocab int) (ids, stops []int32, err error) {
 	if !p.Chat {
-		return promptTokens(tok, p.Text, contextLen, vocab)
+		ids, err = promptTokens(tok, p.Text, contextLen, vocab)
+		return ids, nil, err
 	}
 	template, err := chat.Load(tok.Dir())
-	if err != nil {
-		return nil, err
+	if errors.Is(err, chat.ErrNoTemplate) {
+		return nil, nil, errors.New("the model has no chat template; leave out --chat, use an instruct model, or fine-tune this one with data.chat_template")
+	} else if err != nil {
+		return nil, nil, err
 	}
 	var c chat.Conversation
 	if p.System != "" {
@@ -49,17 +54,17 @@ func (p Prompt) encode(tok *tokenizer.Tokenizer, contextLen, vocab int) ([]int32
 	c.Messages = append(c.Messages, chat.Message{Role: "user", Content: p.Text})
 	text, err := template.Render(c, true)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	ids := tok.Encode(nil, text) // the template supplies any BOS token
-	return ids, checkPrompt(tok, ids, contextLen, vocab)
+	ids = tok.Encode(nil, text) // the template supplies any BOS token
+	return ids, template.StopTokens(tok), checkPrompt(tok, ids, contextLen, vocab)
 }
 
 // Generate emits the prompt and its continuation or, for a chat, only the reply.
 func (in Inference) Generate(ctx context.Context, p Prompt, s Sample, seed uint64, emit func([]byte)) (err error) {
-	var ids []int32
+	var ids, stops []int32
 	m, err := in.open(func(o *fsdp.Options, tok *tokenizer.Tokenizer) (err error) {
-		ids, err = p.encode(tok, o.Model.MaxPositions, o.Model.Vocab)
+		ids, stops, err = p.encode(tok, o.Model.MaxPositions, o.Model.Vocab)
 		o.Decoding = Decoding(len(ids) + min(s.Tokens, o.Model.MaxPositions-len(ids)))
 		return err
 	})
@@ -70,7 +75,7 @@ func (in Inference) Generate(ctx context.Context, p Prompt, s Sample, seed uint6
 	if !p.Chat {
 		emit([]byte(p.Text))
 	}
-	return generate(ctx, m.Engine, m.Tokenizer, ids, s, seed, emit)
+	return generate(ctx, m.Engine, m.Tokenizer, ids, stops, s, seed, emit)
 }
 
 // Loss evaluates all of a dataset, and also returns the bytes of text that it
@@ -105,7 +110,7 @@ func (in Inference) Loss(ctx context.Context, s data.Settings, log func(string, 
 func (in Inference) Task(ctx context.Context, s TaskSettings, rows data.Settings, log func(string, ...any)) (result *record.Task, err error) {
 	var t *task.Task
 	m, err := in.open(func(o *fsdp.Options, tok *tokenizer.Tokenizer) (err error) {
-		if t, err = s.load(ctx, rows, tok, o.Model.Vocab); err != nil {
+		if t, err = s.load(ctx, rows, tok, o.Model.Vocab, nil); err != nil {
 			return err
 		}
 		if t.MultipleChoice() {

@@ -87,9 +87,17 @@ func (r *Run) describeModel(m *record.Model) {
 }
 
 // exportTokenizer selects the export's tokenizer files. Those of a model directory
-// are copied, which keeps the chat template and stop tokens.
+// are copied. The export gets data.chat_template, and stops at every token that
+// ended a trained reply or document.
 func (r *Run) exportTokenizer(x *checkpoint.Export) (err error) {
 	tok := r.Data.Tokenizer
+	x.ChatTemplate = r.Data.ChatTemplate()
+	if tok != nil && !r.Work.Data.Random() {
+		if id, ok := tok.EndOfText(); ok {
+			x.StopTokens = []int32{id}
+		}
+		x.StopTokens = append(x.StopTokens, r.Data.StopTokens()...)
+	}
 	if r.Work.Data.Tokenizer == data.TokenizerModel || tok == nil {
 		x.From = r.Model.Dir
 		return nil

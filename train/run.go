@@ -223,7 +223,12 @@ func (r *Run) Train(ctx context.Context, report Reporter) (Summary, error) {
 
 // Generate continues a prompt as the settings' sample says.
 func (r *Run) Generate(ctx context.Context, prompt string, emit func([]byte)) error {
-	return Generate(ctx, r.Engine, r.Data.Tokenizer, prompt, r.Work.Train.Sample, uint64(r.Work.Train.Seed), emit)
+	tok := r.Data.Tokenizer
+	ids, err := promptTokens(tok, prompt, r.Plan.Decoding.CacheLen, r.Plan.Model.Vocab)
+	if err != nil {
+		return err
+	}
+	return generate(ctx, r.Engine, tok, ids, r.Data.StopTokens(), r.Work.Train.Sample, uint64(r.Work.Train.Seed), emit)
 }
 
 // DiskBytes is what the run's directory will need at the least: the weights.

@@ -33,8 +33,9 @@ func (s TaskSettings) decoding(length int) fsdp.Decoding {
 	return fsdp.Decoding{Seqs: max(s.Batch, 1), CacheLen: length, Prefill: min(max(length/16, 8), prefill, length)}
 }
 
-// load reads the task's files with the row settings of rows.
-func (s TaskSettings) load(ctx context.Context, rows data.Settings, tok *tokenizer.Tokenizer, vocab int) (*task.Task, error) {
+// load reads the task's files with the row settings of rows. stops end an
+// answer, in addition to the model's stop tokens.
+func (s TaskSettings) load(ctx context.Context, rows data.Settings, tok *tokenizer.Tokenizer, vocab int, stops []int32) (*task.Task, error) {
 	if tok == nil {
 		return nil, errors.New("task evaluation needs a tokenizer, and the model has none")
 	}
@@ -44,7 +45,7 @@ func (s TaskSettings) load(ctx context.Context, rows data.Settings, tok *tokeniz
 	if (rows.Template.Prompt == "") != (rows.Template.Completion == "") {
 		return nil, errors.New("set both train.task.prompt and train.task.answer, or neither")
 	}
-	t, err := task.New(data.Questions(ctx, rows, tok), tok, s.Limit)
+	t, err := task.New(data.Questions(ctx, rows, tok), tok, task.Options{Limit: s.Limit, ChatTemplate: rows.ChatTemplate, Stops: stops})
 	if err != nil {
 		return nil, err
 	}
@@ -59,7 +60,7 @@ func (r *Run) loadTask(ctx context.Context, log func(string, ...any)) (err error
 		return nil
 	}
 	rows.Format, rows.Rows, rows.Include, rows.Template.Text = data.FormatAuto, "auto", nil, ""
-	if r.task, err = s.load(ctx, rows, r.Data.Tokenizer, r.Plan.Model.Vocab); err == nil {
+	if r.task, err = s.load(ctx, rows, r.Data.Tokenizer, r.Plan.Model.Vocab, r.Data.StopTokens()); err == nil {
 		err = r.task.CheckLength(r.Plan.SeqLen, "data.sequence_length")
 	}
 	if err != nil {

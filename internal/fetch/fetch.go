@@ -47,6 +47,9 @@ func modelObjects(ctx context.Context, uri string, weights bool) ([]store.Object
 		return nil, err
 	case !has(hfcache.ConfigFile) && has("model/"+hfcache.ConfigFile):
 		return nil, fmt.Errorf("%s has no %s; did you mean %s?", uri, hfcache.ConfigFile, store.Join(uri, "model"))
+	case (weights || !has(hfcache.ConfigFile)) && !has(hfcache.WeightsFile) && !has(hfcache.IndexFile) &&
+		slices.ContainsFunc(objects, func(o store.Object) bool { return path.Base(o.Name) == hfcache.CheckpointShard }):
+		return nil, hfcache.CheckpointError(uri)
 	case !has(hfcache.ConfigFile):
 		return nil, fmt.Errorf("%s has no %s; name the prefix of a model in Hugging Face's layout", uri, hfcache.ConfigFile)
 	case weights && !has(hfcache.WeightsFile) && !has(hfcache.IndexFile):

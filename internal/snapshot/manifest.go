@@ -51,6 +51,14 @@ type Manifest struct {
 	DataFingerprint string            `json:"data_fingerprint"`
 	Files           []File            `json:"files"`
 
+	// ChatTemplateDigest identifies the text of data.chat_template, if that was set.
+	ChatTemplateDigest string `json:"chat_template_digest,omitempty"`
+	// Corrections name the ways in which the dataset was read otherwise than by earlier releases.
+	Corrections []string `json:"corrections,omitempty"`
+	// HasStopTokens is set if the generation settings include the tokens that ended the
+	// trained replies. Earlier releases copied those of the base model.
+	HasStopTokens bool `json:"has_stop_tokens,omitempty"`
+
 	// Auto is what strategy: auto chose; a resume on the same mesh keeps it.
 	Auto *record.Auto `json:"auto,omitempty"`
 }

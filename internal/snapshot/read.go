@@ -8,11 +8,15 @@ import (
 	"hash/crc32"
 	"io"
 	"os"
+	"path/filepath"
 	"slices"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/gofsdp/gofsdp/checkpoint"
+	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/chat"
+	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/internal/store"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/safetensors"
@@ -210,8 +214,25 @@ func Export(ctx context.Context, dir, out string, dtype safetensors.DType) error
 			return err
 		}
 	}
+	if !m.HasStopTokens {
+		x.StopTokens = templateStopTokens(x.From)
+	}
 	if store.IsURI(out) {
 		return exportToS3(ctx, out, x)
 	}
 	return checkpoint.WriteHuggingFace(out, x)
+}
+
+// templateStopTokens returns the token that ends a reply in the chat template of dir.
+// A model without a usable tokenizer and template was not trained on chats, and has none.
+func templateStopTokens(dir string) []int32 {
+	template, err := chat.Load(dir)
+	if err != nil {
+		return nil
+	}
+	tok, err := tokenizer.Load(filepath.Join(dir, hfcache.TokenizerFile))
+	if err != nil {
+		return nil
+	}
+	return template.StopTokens(tok)
 }

@@ -81,7 +81,7 @@ func (t *Task) decode(g *group, prompts [][]int32, width int, proceed func() boo
 
 // appendToken extends an answer, which ends at a stop token or with its first line.
 func (t *Task) appendToken(text string, id int32) (_ string, ended bool) {
-	if t.tok.IsStop(id) {
+	if t.tok.IsStop(id) || slices.Contains(t.stops, id) {
 		return text, true
 	}
 	text = strings.TrimLeftFunc(text+string(t.tok.TokenBytes(id)), unicode.IsSpace)

@@ -7,17 +7,18 @@ import (
 	"github.com/gofsdp/gofsdp/internal/chat"
 )
 
-// addPreamble extends chat prompts with the text that the template puts between
-// the generation prompt and the final answer, such as Qwen3's empty think block.
+// applyTemplate adds the chat template's stop token, and extends chat prompts with the
+// text that the template puts between the generation prompt and the final answer, such as Qwen3's empty think block.
 // A model trained on that text would otherwise never match an answer.
-func (t *Task) addPreamble() error {
+func (t *Task) applyTemplate(o Options) error {
 	if !slices.ContainsFunc(t.examples, func(x example) bool { return x.Chat }) {
 		return nil
 	}
-	template, err := chat.Load(t.tok.Dir())
+	template, err := chat.LoadFrom(o.ChatTemplate, t.tok.Dir())
 	if err != nil {
 		return err
 	}
+	t.stops = slices.Concat(t.stops, template.StopTokens(t.tok))
 	preamble := answerPreamble(template)
 	for i := range t.examples {
 		if x := &t.examples[i]; x.Chat && !strings.HasSuffix(x.Prompt, preamble) {

@@ -28,6 +28,7 @@ const (
 // Task is a set of tokenized examples.
 type Task struct {
 	tok      *tokenizer.Tokenizer
+	stops    []int32 // in addition to the tokenizer's
 	examples []example
 	rows     int // in the files, before sampling
 
@@ -44,11 +45,19 @@ type example struct {
 	answerLen int
 }
 
+// Options select a task's rows and how answers are generated.
+type Options struct {
+	// Limit, if positive, keeps a fixed random sample of that many rows, because
+	// files are often sorted by answer.
+	Limit        int
+	ChatTemplate string  // the local data.chat_template; empty for the model's own
+	Stops        []int32 // end an answer, in addition to the tokenizer's and the template's
+}
+
 // New reads and tokenizes a task. It is multiple choice if the rows have a
-// "choices" column. A positive limit keeps a fixed random sample of that many
-// rows, because files are often sorted by answer.
-func New(questions iter.Seq2[data.Question, error], tok *tokenizer.Tokenizer, limit int) (*Task, error) {
-	t := &Task{tok: tok}
+// "choices" column.
+func New(questions iter.Seq2[data.Question, error], tok *tokenizer.Tokenizer, o Options) (*Task, error) {
+	t, limit := &Task{tok: tok, stops: o.Stops}, o.Limit
 	random, tokens := rand.New(rand.NewPCG(0, 0)), 0
 	for q, err := range questions {
 		if err != nil {
@@ -72,7 +81,7 @@ func New(questions iter.Seq2[data.Question, error], tok *tokenizer.Tokenizer, li
 	if t.rows == 0 {
 		return nil, errors.New("the task has no rows")
 	}
-	if err := t.addPreamble(); err != nil {
+	if err := t.applyTemplate(o); err != nil {
 		return nil, err
 	}
 	if err := t.readChoices(); err != nil || t.MultipleChoice() {

@@ -23,7 +23,7 @@ func newTask(t *testing.T, row string, limit int, answers ...string) (*Task, err
 				return
 			}
 		}
-	}, tok, limit)
+	}, tok, Options{Limit: limit})
 }
 
 func TestAnswerFormIsChosenForTheWholeFile(t *testing.T) {
