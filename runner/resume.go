@@ -15,6 +15,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/autoplan"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/provenance"
 	"github.com/gofsdp/gofsdp/internal/redact"
@@ -57,7 +58,7 @@ func compareSettings(cfg *config.Config, saved map[string]string, origin string)
 	before, now := trainingSettings(defaults), trainingSettings(*cfg)
 	maps.Copy(before, saved)
 	for _, key := range slices.Sorted(maps.Keys(now)) {
-		if was := before[key]; redact.Text(was) != now[key] && !changeAllowed(cfg, key) {
+		if was := before[key]; redact.Text(was) != now[key] && !autoplan.KeepsSaved(key, now[key]) && !changeAllowed(cfg, key) {
 			errs = append(errs, fmt.Errorf("%s: %q differs from %q in %s; restore it, list it in run.checkpoint.allow_changes, or start a new run", key, now[key], was, origin))
 		}
 	}

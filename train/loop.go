@@ -111,6 +111,11 @@ func (j *Job) Run(ctx context.Context) (Summary, error) {
 	if run.Resume != nil {
 		sum = run.Resume.Summary
 	}
+	if j.Settings.EvalFirst && sum.Steps == 0 {
+		if err := j.evaluate(ctx, 0, 0, &sum); err != nil || sum.Interrupted {
+			return sum, err
+		}
+	}
 	for step := sum.Steps; step < steps; step++ {
 		if sum.Interrupted || j.alone() && ctx.Err() != nil {
 			sum.Interrupted = true
