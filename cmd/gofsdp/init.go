@@ -1,34 +1,76 @@
 package main
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/autoplan"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/starter"
 	"github.com/gofsdp/gofsdp/record"
 )
 
 type initCommand struct {
-	File string `arg:"" default:"gofsdp.yaml" help:"Output file, or - for standard output."`
+	File         string   `arg:"" default:"gofsdp.yaml" help:"Output file, or - for standard output."`
+	Model        string   `placeholder:"MODEL" help:"Model to fine-tune: a Hub name or a directory. With --data, init measures both and writes a short configuration for them."`
+	Data         []string `sep:"none" placeholder:"PATH" help:"Training file, directory, glob or URI; may be repeated."`
+	ChatTemplate string   `placeholder:"SOURCE" help:"Jinja file, or a model whose chat template to use (default: the model's own, or else that of its instruct version)."`
+	dataFlags
 }
 
-// Run writes the template.
+// Run writes a configuration for a model and its data, or else one with all defaults.
 func (c *initCommand) Run(a *app) error {
-	text := config.Bind(new(config.Config)).Template()
+	if c.File != "-" {
+		if err := vacant(c.File); err != nil {
+			return exit.User(err)
+		}
+	}
+	if c.Model != "" || c.Data != nil || c.ChatTemplate != "" || c.Set != nil || c.Format != data.FormatAuto {
+		return c.writeStarter(a)
+	}
+	if err := c.write(a, autoplan.Template()); err != nil || c.File == "-" {
+		return err
+	}
+	a.printf("wrote %s; set data.path in it, then: gofsdp train %s\n", c.File, c.File)
+	return nil
+}
+
+func (c *initCommand) writeStarter(a *app) error {
+	if c.Model == "" || c.Data == nil {
+		return exit.User(errors.New("init needs both --model and --data to choose settings; without flags, it writes all defaults"))
+	}
+	for i, arg := range c.Data {
+		c.Data[i] = starter.DataPath(arg)
+	}
+	reading, err := c.dataSettings(c.Data)
+	if err != nil {
+		return err
+	}
+	reading.ChatTemplate = cmp.Or(c.ChatTemplate, reading.ChatTemplate)
+	cfg, err := starter.New(a.ctx, c.Model, reading, a.notef)
+	if err != nil {
+		return err
+	}
+	if err := c.write(a, cfg.YAML()); err != nil {
+		return err
+	}
+	if c.File == "-" {
+		return cfg.WriteNextSteps(a.err, "")
+	}
+	return cfg.WriteNextSteps(a.out, c.File)
+}
+
+func (c *initCommand) write(a *app, text []byte) error {
 	if c.File == "-" {
 		_, err := a.out.Write(text)
 		return err
 	}
-	if err := vacant(c.File); err != nil {
-		return exit.User(err)
-	}
-	if err := record.WriteFileAtomic(c.File, text, 0o644); err != nil {
-		return exit.User(err)
-	}
-	a.printf("wrote %s; set data.path in it, then: gofsdp train %s\n", c.File, c.File)
-	return nil
+	return exit.User(record.WriteFileAtomic(c.File, text, 0o644))
 }
 
 // vacant returns an error where no new file can be made at path.

@@ -5,6 +5,7 @@ package planreport
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/config"
@@ -13,6 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/fetch"
+	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/internal/hub"
 	"github.com/gofsdp/gofsdp/internal/predict"
 	"github.com/gofsdp/gofsdp/internal/text"
@@ -61,6 +63,12 @@ func New(ctx context.Context, cfg *config.Config, sources map[string]config.Sour
 	src, err := model.Resolve(name)
 	if err != nil {
 		return nil, exit.User(err)
+	}
+	if errors.Is(src.WeightsErr, hfcache.ErrCheckpoint) && cfg.Train.Weights != "fresh" {
+		return nil, exit.User(src.WeightsErr)
+	}
+	if _, err := fetch.ChatTemplate(ctx, cfg.Data.ChatTemplate, cfg.Data.CacheDir, log); err != nil {
+		return nil, err
 	}
 	r := &Report{cfg: cfg, name: cfg.Model, unset: autoplan.Unset(*cfg, sources)}
 	r.problem = autoplan.Problem{Config: *cfg, Free: autoplan.Free(*cfg, sources), Model: src.Config}

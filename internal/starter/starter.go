@@ -1,0 +1,193 @@
+// Package starter implements gofsdp init --model --data: it measures a dataset with a
+// model's tokenizer and writes a short configuration that fine-tunes the model on it.
+// It never downloads weights and probes no hardware, so the result runs anywhere.
+package starter
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/hfcache"
+	"github.com/gofsdp/gofsdp/internal/text"
+)
+
+// Config is a configuration with the reasons for its values.
+type Config struct {
+	cfg     config.Config
+	binding *config.Binding
+	reasons map[string]string // by key; these keys are written even if they have their defaults
+
+	summary string
+	notes   []string
+	todo    []string // what the user must fill in before training
+	chats   bool
+}
+
+// New chooses the settings for training a model on the data that reading selects. log
+// receives progress lines and the data's warnings.
+func New(ctx context.Context, modelName string, reading data.Settings, log func(string, ...any)) (*Config, error) {
+	c := &Config{reasons: map[string]string{}}
+	c.binding = config.Bind(&c.cfg)
+	c.cfg.Model, c.cfg.Data = modelName, reading
+	for _, input := range c.inputs() {
+		if !utf8.ValidString(input) {
+			return nil, exit.User(fmt.Errorf("%q is not UTF-8, so YAML cannot hold it; rename it", input))
+		}
+	}
+	m, err := openModel(ctx, modelName, reading.CacheDir, log)
+	if err != nil {
+		return nil, err
+	}
+	c.describeModel(m)
+	s, err := c.measure(ctx, m, log)
+	if err != nil {
+		return nil, err
+	}
+	c.chooseTraining(m, s)
+	c.choosePortable()
+	c.notePaths()
+	return c, nil
+}
+
+// set assigns a value that needs no quoting.
+func (c *Config) set(key string, value any, reason string, args ...any) {
+	c.binding.Set(fmt.Sprint(key, "=", value))
+	c.explain(key, reason, args...)
+}
+
+func (c *Config) explain(key, reason string, args ...any) {
+	c.reasons[key] = fmt.Sprintf(reason, args...)
+}
+
+func (c *Config) describeModel(m *baseModel) {
+	size := fmt.Sprintf("%.3gM", float64(m.Config.NumParams())/1e6)
+	if m.Config.NumParams() >= 999.5e6 {
+		size = fmt.Sprintf("%.3gB", float64(m.Config.NumParams())/1e9)
+	}
+	if m.pretrained {
+		c.explain("model", "%s parameters, pretrained", size)
+		return
+	}
+	c.explain("model", "%s parameters, randomly initialized", size)
+	c.notes = append(c.notes, fmt.Sprintf("%s has no weights, so it is trained from scratch; to fine-tune, name a Hub model (OWNER/NAME) or a directory with weights", m.Name))
+	if m.tokenizer == nil {
+		c.set("data.tokenizer", data.TokenizerTrain, "the model has none")
+		if m.Config.Vocab < c.cfg.Data.VocabSize {
+			c.set("data.vocab_size", m.Config.Vocab, "the model's vocabulary")
+		}
+	}
+}
+
+func (c *Config) chooseTraining(m *baseModel, s survey) {
+	r := s.schedule()
+	c.set("train.batch", r.batch, "sequences per step, over all ranks; suits 1, 2, 4 or 8")
+	if s.estimated { // a number of epochs could turn out shorter than the warmup
+		c.set("train.steps", r.steps, "about %s, estimated", text.Count(r.epochs, "epoch"))
+	} else if r.repeated {
+		c.set("train.epochs", r.epochs, "%d steps; fewer would learn little from so small a dataset", r.steps)
+	} else {
+		c.set("train.epochs", r.epochs, "%s", text.Count(r.steps, "step"))
+	}
+	purpose := "training from scratch"
+	if m.pretrained {
+		purpose = "fine-tuning"
+		c.set("train.baseline", "none", "a pretrained model is compared with step 0, not with a trigram model")
+	}
+	c.set("train.lr", learningRate(m.Config.NumParams(), m.pretrained), "for %s a model of this size; cosine decay", purpose)
+	c.set("train.warmup", r.warmup, "steps; avoids large first updates")
+	c.set("train.eval_first", true, "held-out loss before training, so that the report can show learning")
+	c.set("train.eval_every", r.evalEvery, "steps; a rising held-out loss means overfitting")
+	c.summary = fmt.Sprintf("%s, %s of %d × %d tokens", s.count(s.documents), text.Count(r.steps, "step"), r.batch, s.length)
+}
+
+// choosePortable sets the values that adapt to the hardware.
+func (c *Config) choosePortable() {
+	c.set("train.precision", "auto", "bf16 on GPUs, f32 on CPUs")
+	c.set("train.export", "bf16", "half the size of f32")
+	c.set("scaling.sharding.strategy", fsdp.AutoStrategy, "the fastest sharding and micro-batch that fit in memory")
+	c.set("scaling.sharding.reduce_dtype", "auto", "bf16 on GPUs, which halves gradient traffic")
+	c.set("scaling.nccl.require", "auto", "GPU nodes must use EFA; set any on a cluster without it")
+}
+
+// inputs returns the paths and names of what the run reads. Some may be empty.
+func (c *Config) inputs() []string {
+	return slices.Concat(c.cfg.Data.Path, []string{c.cfg.Data.ChatTemplate, c.cfg.Model})
+}
+
+// notePaths names an input that a cluster would not receive.
+func (c *Config) notePaths() {
+	for _, path := range c.inputs() {
+		if path != "" && !filepath.IsLocal(path) && !strings.Contains(path, "://") {
+			c.notes = append(c.notes, fmt.Sprintf("%s is absolute or outside this directory, so it is not uploaded to a cluster; there it must exist on every node", path))
+			return
+		}
+	}
+}
+
+// WriteNextSteps prints what the user must know and do once the configuration is in file.
+// An empty file means that it went to standard output.
+func (c *Config) WriteNextSteps(w io.Writer, file string) error {
+	var b strings.Builder
+	if file != "" {
+		fmt.Fprintf(&b, "wrote %s: %s\n", file, c.summary)
+	}
+	for _, note := range c.notes {
+		fmt.Fprintf(&b, "note: %s\n", note)
+	}
+	for _, todo := range c.todo {
+		fmt.Fprintf(&b, "before training: %s\n", todo)
+	}
+	if file != "" {
+		chat := ""
+		if c.chats {
+			chat = " --chat"
+		}
+		fmt.Fprintf(&b, `next, from this directory:
+  gofsdp data inspect %[1]s  # show the tokens that are trained
+  gofsdp train %[1]s         # on this machine
+  gofsdp deploy run %[1]s    # or as a RayJob on Kubernetes
+  gofsdp generate runs/NAME/model%[2]s -p 'Hello'
+`, shellWord(file), chat)
+	}
+	_, err := io.WriteString(w, b.String())
+	return err
+}
+
+var plainWord = regexp.MustCompile(`^[\w./+-]+$`)
+
+// shellWord quotes a file name for a command line.
+func shellWord(file string) string {
+	if strings.HasPrefix(file, "-") {
+		file = "./" + file
+	}
+	if plainWord.MatchString(file) {
+		return file
+	}
+	return "'" + strings.ReplaceAll(file, "'", `'\''`) + "'"
+}
+
+var globEscaper = strings.NewReplacer(`\`, `\\`, "[", `\[`, "*", `\*`, "?", `\?`)
+
+// DataPath returns the entry of data.path for a command-line argument. The name of an
+// existing file is changed if it would be read as a keyword or as an invalid pattern.
+func DataPath(arg string) string {
+	switch _, err := filepath.Match(arg, ""); {
+	case !hfcache.Exists(arg):
+		return arg
+	case err != nil:
+		return globEscaper.Replace(arg)
+	case arg == data.GoSource, arg == data.Stories, data.Settings{Path: []string{arg}}.Random():
+		return "./" + arg
+	}
+	return arg
+}
