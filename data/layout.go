@@ -108,7 +108,7 @@ func (x *decoder) detect(row rows.Row) ([]layout, error) {
 		if x.layouts[0].name == "text" {
 			fix = "set data.text_key to the text column, or " + fix
 		}
-		return nil, fmt.Errorf("found the columns %.40q, expected one of: %s; %s", row.Keys(), strings.Join(expected, ", "), fix)
+		return nil, fmt.Errorf("%w, expected one of: %s; %s", rows.UnknownColumns(row.Keys()), strings.Join(expected, ", "), fix)
 	}
 	return found, nil
 }
