@@ -1,8 +1,7 @@
 // Package deploy renders a training run as a KubeRay RayJob, and lints RayJob and
 // RayCluster manifests. Both work offline: they need no cluster and no GPU.
 //
-// It is the only package that uses Kubernetes types. It must not know training code:
-// the caller describes the run as a [Workload].
+// It must not know training code: the caller describes the run as a [Workload].
 package deploy
 
 // A Workload is what a run needs from a cluster.
@@ -13,6 +12,7 @@ type Workload struct {
 
 	Nodes        int
 	RanksPerNode int
+	Threads      int  // per CPU rank; 0 divides a pod's CPUs among its ranks
 	GPU          bool // each rank uses one GPU
 	RequireEFA   bool // the run fails unless NCCL uses EFA between nodes
 
@@ -31,4 +31,9 @@ type Workload struct {
 
 	// HostMemory and GPUMemory are the planned bytes per rank, or 0 if unknown.
 	HostMemory, GPUMemory int64
+
+	// Disk space in bytes, or 0 if unknown. ResultBytes is the peak under StoragePath,
+	// and ExportBytes the size of one exported model. InputBytes is what each worker pod
+	// keeps on its own disk: downloads and token caches.
+	ResultBytes, ExportBytes, InputBytes int64
 }

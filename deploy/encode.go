@@ -13,9 +13,12 @@ import (
 // leadingKeys come first in a mapping, in this order. Other keys follow alphabetically.
 var leadingKeys = []string{
 	"apiVersion", "kind", "name", "namespace", "groupName", "replicas", "minReplicas", "image", "working_dir",
-	"submissionMode", "entrypoint", "runtimeEnvYAML", "backoffLimit", "shutdownAfterJobFinishes", "ttlSecondsAfterFinished",
-	"rayVersion", "serviceAccountName", "nodeSelector", "tolerations",
+	"submissionMode", "entrypoint", "runtimeEnvYAML", "activeDeadlineSeconds", "backoffLimit", "shutdownAfterJobFinishes", "ttlSecondsAfterFinished",
+	"rayVersion", "authOptions", "serviceAccountName", "nodeSelector", "tolerations", "affinity", "podSelector", "policyTypes",
 }
+
+// meaningfulIfEmpty are the keys for which {} differs from no value.
+var meaningfulIfEmpty = map[string]bool{"emptyDir": true, "namespaceSelector": true}
 
 // needsEscapes matches strings that survive every YAML parser only in double quotes:
 // leading white space, Unicode line breaks, and the merge key.
@@ -57,7 +60,7 @@ func toNode(v any) (*yaml.Node, error) {
 		node.Kind = yaml.MappingNode
 		rest := slices.DeleteFunc(slices.Sorted(maps.Keys(v)), func(key string) bool { return slices.Contains(leadingKeys, key) })
 		for _, key := range slices.Concat(leadingKeys, rest) {
-			if key == "emptyDir" || !isEmpty(v[key]) {
+			if _, set := v[key]; set && meaningfulIfEmpty[key] || !isEmpty(v[key]) {
 				children = append(children, key, v[key])
 			}
 		}

@@ -1,11 +1,11 @@
 package deploy
 
 import (
+	"cmp"
 	"fmt"
+	"regexp"
 	"strings"
-	"text/template"
 
-	"github.com/gofsdp/gofsdp/internal/provenance"
 	"github.com/gofsdp/gofsdp/internal/text"
 )
 
@@ -34,91 +34,71 @@ func storageName(w Workload, o Options) string {
 }
 
 func storageWarnings(w Workload, o Options) (warnings []string) {
+	if isS3(w.StoragePath) && o.ServiceAccount == "" && o.RayCluster == "" {
+		warnings = append(warnings, "the pods need credentials for run.storage_path; pass --service-account with an IAM role that can write there")
+	}
 	const cost = "the cluster keeps running, and costing money, until you delete the RayJob"
 	switch {
-	case isS3(w.StoragePath):
-		if o.ServiceAccount == "" && o.RayCluster == "" {
-			warnings = append(warnings, "the pods need credentials for run.storage_path; pass --service-account with an IAM role that can write there")
-		}
-	case o.RayCluster != "":
-		return []string{fmt.Sprintf("unless %s is on a persistent volume, the results last only as long as the head pod of %s", w.StoragePath, o.RayCluster)}
-	case o.VolumeClaim == "":
-		return []string{"the results will exist only on the head pod, so " + cost + "; with --volume-claim it shuts down by itself"}
-	case !o.onVolume(w.StoragePath):
-		return []string{fmt.Sprintf("run.storage_path %s is outside the volume at %s, so the results will exist only on the head pod and %s", w.StoragePath, o.mountPath(), cost)}
-	}
-	if o.KeepCluster {
+	case o.Attended:
+	case o.KeepCluster && o.durable(w):
 		warnings = append(warnings, cost)
+	case o.durable(w):
+	case o.RayCluster != "":
+		warnings = append(warnings, fmt.Sprintf("unless %s is on a persistent volume, the results last only as long as the head pod of %s", w.StoragePath, o.RayCluster))
+	case o.VolumeClaim == "":
+		warnings = append(warnings, "the results will exist only on the head pod, so "+cost+"; with --volume-claim it shuts down by itself")
+	default:
+		warnings = append(warnings, fmt.Sprintf("run.storage_path %s is outside the volume at %s, so the results will exist only on the head pod and %s", w.StoragePath, o.mountPath(), cost))
 	}
 	return warnings
 }
 
-// The local port is not 8265, so that the commands never reach a Ray on the user's own
-// machine. Copy and delete are one && chain, so that pasting everything cannot lose results.
-var instructionsTemplate = template.Must(template.New("").Parse(`
-{{- $kubectl := printf "kubectl -n %s" .Namespace}}{{$job := printf "rayjob/%s" .Name}}{{$address := "--address http://127.0.0.1:18265" -}}
-{{if and .Package .NeedsFiles -}}
-# The config has relative paths, so build the package with: gofsdp deploy package --working-dir .
-
-{{end -}}
-# After kubectl apply, wait for the cluster and connect to it:
-{{$kubectl}} wait {{$job}} --timeout=1h --for=jsonpath={{if .Interactive}}'{.status.jobDeploymentStatus}'=Waiting{{else}}'{.status.jobStatus}'{{end}}
-CLUSTER=$({{$kubectl}} get {{$job}} -o jsonpath='{.status.rayClusterName}')
-HEAD=$({{$kubectl}} get raycluster "$CLUSTER" -o jsonpath='{.status.head.podName}')
-{{$kubectl}} port-forward "$HEAD" 18265:8265 >/dev/null & FORWARD=$! ; sleep 5
-
-{{if .Interactive -}}
-# Upload the binary{{if .NeedsFiles}} and the current directory{{end}}, submit the job, and set spec.jobId. Nothing trains until then:
-JOB={{.Name}}-$(date +%s)
-DIGEST=$({{$kubectl}} get {{$job}} -o jsonpath='{.metadata.annotations.` + digestAnnotation + `}')
-` + configVariable + `=$({{$kubectl}} get {{$job}} -o jsonpath='{.metadata.annotations.` + configAnnotation + `}') \
-  gofsdp submit env:` + configVariable + ` {{$address}} --env ` + provenance.ManifestVariable + `="$DIGEST" --id "$JOB" --no-wait{{if .NeedsFiles}} --working-dir .{{end}} &&
-  {{$kubectl}} patch {{$job}} --type merge -p '{"spec":{"jobId":"'"$JOB"'"}}'
-
-{{end -}}
-# Follow the run:
-{{if not .Interactive -}}
-JOB=$({{$kubectl}} get {{$job}} -o jsonpath='{.status.jobId}')
-{{end -}}
-gofsdp job logs "$JOB" {{$address}} --follow
-kill "$FORWARD"
-
-{{if .Resumes -}}
-# If the job is retried or created again, it resumes {{printf "%q" .Resumes}}.
-# After a retry, repeat the commands above. To train again from step 0, set another run.name.
-{{end -}}
-{{if .DeletesCluster -}}
-# The cluster is deleted when the job ends. The results stay in {{.Results}} on {{.Storage}}.
-{{else if .OnS3 -}}
-# The results are in {{.Results}}. Delete the RayJob{{if not .RayCluster}} and its cluster{{end}}:
-{{$kubectl}} wait {{$job}} --timeout=1m --for=jsonpath='{.status.endTime}' && {{$kubectl}} delete {{$job}}
-{{else -}}
-# Copy the results to runs/$JOB, then delete the RayJob{{if not .RayCluster}} and its cluster{{end}}:
-{{$kubectl}} wait {{$job}} --timeout=1m --for=jsonpath='{.status.endTime}' &&
-  {{$kubectl}} cp --retries=5 "$HEAD":{{.Results}} "runs/$JOB" && ls "runs/$JOB" &&
-  {{$kubectl}} delete {{$job}}
-{{end}}`))
-
 // instructions returns shell commands. Names have been validated and need no quoting.
 func instructions(w Workload, o Options) string {
-	resumes := ""
-	if o.resumable(w) && w.RunName != "" {
-		resumes = strings.TrimSuffix(w.StoragePath, "/") + "/" + w.RunName
-	}
 	var out strings.Builder
-	err := instructionsTemplate.Execute(&out, struct {
-		Options
-		Interactive, DeletesCluster, NeedsFiles, OnS3 bool
-		Results, Storage, Resumes                     string
-	}{o, o.interactive(), o.deletesCluster(w), len(w.RelativePaths) > 0, isS3(w.StoragePath), quotePath(w.StoragePath), storageName(w, o), resumes})
-	if err != nil {
-		panic(err) // a bug in the template
+	line := func(format string, args ...any) { fmt.Fprintf(&out, format+"\n", args...) }
+	job, owned := o.Name+" -n "+o.Namespace, "the RayJob and its cluster"
+	if o.RayCluster != "" {
+		owned = "the RayJob"
+	} else {
+		line("# %s\n", describeDisk(w, o))
+	}
+	if o.Package != "" && len(w.RelativePaths) > 0 {
+		line("# The config has relative paths, so build the package with: gofsdp deploy package --working-dir .\n")
+	}
+	if o.interactive() {
+		line("# After kubectl apply, upload the binary and the inputs, and follow the run. Nothing trains until then:")
+		line("gofsdp deploy run %s --name %s", quotePath(cmp.Or(o.ConfigFile, "CONFIG")), job)
+	} else {
+		line("# After kubectl apply, the job starts by itself. Check on it with:")
+		line("gofsdp deploy status %s", job)
+	}
+	if o.resumable(w) && w.RunName != "" {
+		line("\n# If the job is retried or created again, it resumes %q.", strings.TrimSuffix(w.StoragePath, "/")+"/"+w.RunName)
+		line("# To train again from step 0, set another run.name.")
+	}
+	switch {
+	case o.deletesCluster(w):
+		line("\n# The cluster is deleted when the job ends. The results stay in %s on %s.", quotePath(w.StoragePath), storageName(w, o))
+	case o.interactive(): // deploy run fetches and deletes
+	case isS3(w.StoragePath):
+		line("\n# The results are in %s. When the job has ended, delete %s:", quotePath(w.StoragePath), owned)
+		line("gofsdp deploy delete %s", job)
+	default: // one && chain, so that pasting it cannot lose results
+		line("\n# When the job has ended, fetch the results into runs/, then delete %s:", owned)
+		line("gofsdp deploy fetch %s && gofsdp deploy delete %[1]s", job)
 	}
 	return out.String()
 }
 
+var shellWord = regexp.MustCompile(`^[\w./:+-]+$`)
+
+// quotePath quotes a path as one shell argument that is not a flag.
 func quotePath(p string) string {
-	if plainPath.MatchString(p) {
+	if strings.HasPrefix(p, "-") {
+		p = "./" + p
+	}
+	if shellWord.MatchString(p) {
 		return p
 	}
 	return "'" + strings.ReplaceAll(p, "'", `'\''`) + "'"

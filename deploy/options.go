@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 	"unicode"
 	"unicode/utf8"
 
@@ -47,6 +48,16 @@ type Options struct {
 	// uses InteractiveMode and waits for "gofsdp submit".
 	Package    string
 	BinaryPath string
+	// Sidecar submits the job from the head pod (SidecarMode, KubeRay 1.5 and later).
+	Sidecar bool
+
+	ActiveDeadline time.Duration // after which KubeRay fails the job; 0 for none
+
+	// ConfigFile is the config's name in [Manifest.Instructions].
+	ConfigFile string
+	// Attended means that the caller applies the manifest unchanged, fetches the results
+	// and deletes the cluster, so that warnings about its lifetime are left out.
+	Attended bool
 
 	// RayCluster names an existing cluster to run on. It excludes all fields below.
 	RayCluster string
@@ -57,6 +68,10 @@ type Options struct {
 	HFTokenSecret  string   // Secret with the key HF_TOKEN
 	Env            []string // NAME=VALUE, for all pods
 
+	TokenAuth     bool     // Ray requires a token (KubeRay 1.5.1, Ray 2.52 and later)
+	NetworkPolicy bool     // add a NetworkPolicy that admits only the job's pods and the operator
+	AllowFrom     []string // CIDRs and namespaces that the NetworkPolicy also admits
+
 	VolumeClaim string // ReadWriteMany claim that all pods mount
 	MountPath   string
 	KeepCluster bool   // keep the cluster after the job even with durable storage
@@ -66,9 +81,12 @@ type Options struct {
 
 	WorkerCPU          string
 	WorkerMemory       string
+	HeadDisk           string // ephemeral-storage request; default from the workload, "0" for none
+	WorkerDisk         string
 	EFA                *int   // adapters per worker; default 1 for GPUs on several nodes
 	HeadNodeSelector   string // KEY=VALUE,... or "none"
 	WorkerNodeSelector string
+	Tolerations        []string // KEY[=VALUE][:EFFECT], for all pods
 }
 
 func (o Options) withDefaults() Options {
@@ -115,6 +133,10 @@ func (o Options) image() string {
 	return cmp.Or(o.Image, defaultImage)
 }
 
+func (o Options) rayVersion() string {
+	return cmp.Or(o.RayVersion, rayVersionOf(o.image()), awsRayVersion)
+}
+
 // within reports whether p is dir or lies below it.
 func within(p, dir string) bool {
 	return strings.HasPrefix(path.Clean(p)+"/", strings.TrimSuffix(path.Clean(dir), "/")+"/")
@@ -144,8 +166,10 @@ func (o Options) validate(w Workload) error {
 	} else {
 		o.validatePods(&p)
 		o.validateStorage(&p, w)
+		o.validateAccess(&p)
 	}
 	o.validateRetries(&p, w)
+	o.validateSubmission(&p, w)
 	w.validate(&p)
 	return errors.Join(p...)
 }
@@ -273,6 +297,8 @@ func (o Options) validateExistingCluster(p *problems) {
 		"--mount-path": o.MountPath != "", "--keep-cluster": o.KeepCluster, "--queue": o.Queue != "",
 		"--worker-cpu": o.WorkerCPU != "", "--worker-memory": o.WorkerMemory != "", "--efa": o.EFA != nil,
 		"--head-node-selector": o.HeadNodeSelector != "", "--worker-node-selector": o.WorkerNodeSelector != "",
+		"--head-disk": o.HeadDisk != "", "--worker-disk": o.WorkerDisk != "", "--toleration": len(o.Tolerations) > 0,
+		"--sidecar": o.Sidecar, "--token-auth": o.TokenAuth, "--network-policy": o.NetworkPolicy, "--allow-from": len(o.AllowFrom) > 0,
 	} {
 		if set {
 			flags = append(flags, flag)
@@ -293,6 +319,16 @@ func (o Options) validatePods(p *problems) {
 	for _, f := range [][2]string{{"--worker-cpu", o.WorkerCPU}, {"--worker-memory", o.WorkerMemory}} {
 		if q, err := resource.ParseQuantity(f[1]); f[1] != "" && (err != nil || q.Sign() <= 0) {
 			p.add(f[0], "%q is not a positive Kubernetes quantity, such as 40 for CPUs or 160Gi for memory", f[1])
+		}
+	}
+	for _, f := range [][2]string{{"--head-disk", o.HeadDisk}, {"--worker-disk", o.WorkerDisk}} {
+		if q, err := resource.ParseQuantity(f[1]); f[1] != "" && (err != nil || !q.IsZero() && q.CmpInt64(1<<20) < 0) {
+			p.add(f[0], "%q is not a disk size; write a Kubernetes quantity such as 100Gi, or 0 for no request", f[1])
+		}
+	}
+	for _, s := range o.Tolerations {
+		if problem := tolerationProblem(parseToleration(s)); problem != "" {
+			p.add("--toleration", "%q is invalid: %s; write KEY[=VALUE][:EFFECT]", s, problem)
 		}
 	}
 	for _, f := range [][2]string{{"--head-node-selector", o.HeadNodeSelector}, {"--worker-node-selector", o.WorkerNodeSelector}} {

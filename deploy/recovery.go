@@ -3,7 +3,10 @@ package deploy
 import (
 	"crypto/sha256"
 	"fmt"
+	"math"
+	"strconv"
 	"strings"
+	"time"
 
 	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -71,6 +74,24 @@ func (o Options) validateRetries(p *problems, w Workload) {
 		p.add("--backoff-limit", "must be 0 or more, got %d", limit)
 	case limit > 0 && !o.canRetry(w):
 		p.add("--backoff-limit", "a retry needs --package or --binary-path, checkpoints on --volume-claim or s3://, and no --ray-cluster")
+	}
+}
+
+// validateSubmission checks the options that decide who submits the job, and until when.
+func (o Options) validateSubmission(p *problems, w Workload) {
+	if o.Queue != "" && o.interactive() {
+		p.add("--queue", "Kueue's preemption deletes the cluster and its upload, and nothing would submit the job again; add --package or --binary-path")
+	}
+	if o.Sidecar && o.interactive() {
+		p.add("--sidecar", "needs --package or --binary-path")
+	}
+	// KubeRay quotes the job for bash with strconv.Quote, whose escapes for these
+	// characters are not all valid JSON.
+	if o.Sidecar && strings.ContainsFunc(w.Config+o.Package, func(r rune) bool { return r != '\n' && !strconv.IsPrint(r) }) {
+		p.add("--sidecar", "cannot pass on the unprintable characters in the config or --package; write them as escapes")
+	}
+	if d := o.ActiveDeadline; d != 0 && (d < time.Second || d > math.MaxInt32*time.Second) {
+		p.add("--active-deadline", "must be between 1s and 68 years, got %s", d)
 	}
 }
 

@@ -33,7 +33,7 @@ func TestRenderRetriesOnlyResumableJobs(t *testing.T) {
 		if (w.RunName != "") != c.named || retries != c.retries || len(findings) > 0 {
 			t.Errorf("%+v: run.name %q, backoffLimit %d, findings %v", c, w.RunName, retries, findings)
 		}
-		if isS3(c.storage) && strings.Contains(m.Instructions, " cp ") {
+		if isS3(c.storage) && strings.Contains(m.Instructions, "deploy fetch") {
 			t.Errorf("results on S3 are copied from the head:\n%s", m.Instructions)
 		}
 	}

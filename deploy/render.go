@@ -4,14 +4,18 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/gofsdp/gofsdp/internal/provenance"
 )
@@ -24,6 +28,9 @@ const (
 
 	clusterLabel = "ray.io/cluster"
 	queueLabel   = "kueue.x-k8s.io/queue-name"
+	// jobLabel holds the RayJob's name on its pods. KubeRay's own labels have only the
+	// cluster's name, which is random.
+	jobLabel = "gofsdp-job"
 
 	gpuResource corev1.ResourceName = "nvidia.com/gpu"
 	efaResource corev1.ResourceName = "vpc.amazonaws.com/efa"
@@ -34,9 +41,10 @@ const (
 
 // A Manifest is a rendered RayJob.
 type Manifest struct {
+	// YAML is the RayJob, followed by a NetworkPolicy of the same name if one was asked for.
 	YAML []byte
 	// Instructions are commented shell commands that follow "kubectl apply": submit the
-	// job if needed, follow it, copy the results and delete the cluster.
+	// job if needed, fetch the results and delete the cluster.
 	Instructions string
 	// Warnings are about cost, durability and what Lint found.
 	Warnings []string
@@ -48,8 +56,8 @@ type runtimeEnv struct {
 	EnvVars    map[string]string `json:"env_vars" yaml:"env_vars"`
 }
 
-// Render returns the RayJob that runs a workload, for KubeRay 1.4.0 and later. It fails
-// rather than return a manifest in which [Lint] finds an error.
+// Render returns the RayJob that runs a workload, for KubeRay 1.4.0 and later unless an
+// option says otherwise. It fails rather than return a manifest in which [Lint] finds an error.
 func Render(w Workload, o Options) (Manifest, error) {
 	o = o.withDefaults()
 	if err := o.validate(w); err != nil {
@@ -59,14 +67,14 @@ func Render(w Workload, o Options) (Manifest, error) {
 	if err != nil {
 		return Manifest{}, err
 	}
-	if err := cmp.Or(exposeMetrics(job, w.MetricsListen), addDigest(job)); err != nil {
+	if err := cmp.Or(exposeMetrics(job, w.MetricsListen), addDigest(job, o)); err != nil {
 		return Manifest{}, err
 	}
-	text, err := encodeYAML(job)
+	text, err := encodeObjects(job, o)
 	if err != nil {
 		return Manifest{}, err
 	}
-	m := Manifest{YAML: append([]byte(header(w, o)), text...), Instructions: instructions(w, o), Warnings: storageWarnings(w, o)}
+	m := Manifest{YAML: append([]byte(header(w, o)), text...), Instructions: instructions(w, o), Warnings: slices.Concat(storageWarnings(w, o), diskWarnings(w, o))}
 	var errs []error
 	for _, f := range Lint(m.YAML, LintOptions{Workload: &w}).Findings {
 		if message := f.Reason + "; " + f.Fix; f.Severity == SeverityError {
@@ -100,15 +108,21 @@ func newRayJob(w Workload, o Options) (*rayv1.RayJob, error) {
 		// K8sJobMode passes the job through a second shell, and fails a healthy job when
 		// its submitter pod loses the log stream.
 		job.Spec.SubmissionMode = rayv1.HTTPMode
+		if o.Sidecar {
+			job.Spec.SubmissionMode = sidecarMode
+		}
 		job.Spec.Entrypoint = cmp.Or(o.BinaryPath, "./gofsdp") + " launch env:" + configVariable
 		job.Spec.RuntimeEnvYAML = string(env)
+	}
+	if o.ActiveDeadline > 0 {
+		job.Spec.ActiveDeadlineSeconds = new(int32(o.ActiveDeadline / time.Second))
 	}
 	if o.RayCluster != "" {
 		job.Spec.ClusterSelector = map[string]string{clusterLabel: o.RayCluster}
 		return job, nil
 	}
 	job.Spec.RayClusterSpec = &rayv1.RayClusterSpec{
-		RayVersion:       cmp.Or(o.RayVersion, rayVersionOf(o.image()), awsRayVersion),
+		RayVersion:       o.rayVersion(),
 		HeadGroupSpec:    headGroup(w, o),
 		WorkerGroupSpecs: []rayv1.WorkerGroupSpec{workerGroup(w, o)},
 	}
@@ -125,6 +139,23 @@ func newRayJob(w Workload, o Options) (*rayv1.RayJob, error) {
 	return job, nil
 }
 
+// encodeObjects returns the manifest's documents.
+func encodeObjects(job *rayv1.RayJob, o Options) ([]byte, error) {
+	fields, err := runtime.DefaultUnstructuredConverter.ToUnstructured(job)
+	if err == nil && o.TokenAuth { // KubeRay 1.4.0's types lack the field
+		err = unstructured.SetNestedField(fields, "token", "spec", "rayClusterSpec", "authOptions", "mode")
+	}
+	if err != nil {
+		return nil, err
+	}
+	text, err := encodeYAML(fields)
+	if err != nil || !o.NetworkPolicy {
+		return text, err
+	}
+	policy, err := encodeYAML(networkPolicy(o))
+	return slices.Concat(text, []byte("---\n"), policy), err
+}
+
 func headGroup(w Workload, o Options) rayv1.HeadGroupSpec {
 	pod := newPod(w, o, cmp.Or(o.HeadNodeSelector, headNodeLabel), corev1.Container{
 		Name: "ray-head",
@@ -133,9 +164,10 @@ func headGroup(w Workload, o Options) rayv1.HeadGroupSpec {
 		// would exceed what the node can allocate.
 		Resources: corev1.ResourceRequirements{Limits: cpuAndMemory("4", "16Gi"), Requests: cpuAndMemory("2", "8Gi")},
 	})
+	requestDisk(&pod, o.headDisk(w))
 	return rayv1.HeadGroupSpec{
 		RayStartParams: map[string]string{"dashboard-host": "0.0.0.0", "num-cpus": "0", "num-gpus": "0"},
-		Template:       corev1.PodTemplateSpec{Spec: pod},
+		Template:       newTemplate(o, pod),
 	}
 }
 
@@ -145,7 +177,7 @@ var noGPUs = corev1.EnvVar{Name: "NVIDIA_VISIBLE_DEVICES", Value: "void"}
 func workerGroup(w Workload, o Options) rayv1.WorkerGroupSpec {
 	// A rank gets a quarter of the example's g6.12xlarge pod.
 	quarters := min(w.RanksPerNode, 4)
-	limits := cpuAndMemory(cmp.Or(o.WorkerCPU, strconv.Itoa(10*quarters)), cmp.Or(o.WorkerMemory, fmt.Sprintf("%dGi", 40*quarters)))
+	limits := cpuAndMemory(cmp.Or(o.WorkerCPU, strconv.Itoa(max(10*quarters, w.reservedCPUs()))), cmp.Or(o.WorkerMemory, fmt.Sprintf("%dGi", 40*quarters)))
 	name, selector, gpus, adapters := "cpu-workers", anyNode, 0, 0
 	env := []corev1.EnvVar{noGPUs}
 	if w.GPU {
@@ -165,19 +197,23 @@ func workerGroup(w Workload, o Options) rayv1.WorkerGroupSpec {
 	pod := newPod(w, o, cmp.Or(o.WorkerNodeSelector, selector), corev1.Container{
 		Name:      "ray-worker",
 		Env:       env,
-		Resources: corev1.ResourceRequirements{Limits: limits, Requests: limits},
+		Resources: corev1.ResourceRequirements{Limits: limits, Requests: maps.Clone(limits)},
 	})
+	requestDisk(&pod, o.workerDisk(w))
 	addVolume(&pod, "shm", shmDir, corev1.VolumeSource{
 		EmptyDir: &corev1.EmptyDirVolumeSource{Medium: corev1.StorageMediumMemory, SizeLimit: new(resource.MustParse("16Gi"))},
 	})
 	if w.GPU {
-		pod.Tolerations = []corev1.Toleration{{Key: string(gpuResource), Operator: corev1.TolerationOpExists}}
+		pod.Tolerations = append(pod.Tolerations, parseToleration(string(gpuResource)))
+	}
+	if adapters > 0 && w.Nodes > 1 {
+		pod.Affinity = sameZone(o)
 	}
 	replicas := new(int32(w.Nodes))
 	return rayv1.WorkerGroupSpec{
 		GroupName: name, Replicas: replicas, MinReplicas: replicas, MaxReplicas: replicas,
 		RayStartParams: map[string]string{"num-gpus": strconv.Itoa(gpus)},
-		Template:       corev1.PodTemplateSpec{Spec: pod},
+		Template:       newTemplate(o, pod),
 	}
 }
 
@@ -199,6 +235,9 @@ func newPod(w Workload, o Options, nodeSelector string, c corev1.Container) core
 	}
 	pod := corev1.PodSpec{ServiceAccountName: o.ServiceAccount, TerminationGracePeriodSeconds: new(w.graceSeconds()), Containers: []corev1.Container{c}}
 	pod.NodeSelector, _ = parseNodeSelector(nodeSelector) // checked by validate
+	for _, s := range o.Tolerations {
+		pod.Tolerations = append(pod.Tolerations, parseToleration(s))
+	}
 	addVolume(&pod, "ray-tmp", rayTempDir, corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}})
 	if o.VolumeClaim != "" {
 		addVolume(&pod, "storage", o.mountPath(), corev1.VolumeSource{

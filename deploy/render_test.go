@@ -20,6 +20,7 @@ func testWorkload(o Options) Workload {
 	return Workload{
 		Config: "model: tiny\n", Nodes: 2, RanksPerNode: 4, GPU: true, RequireEFA: true,
 		StoragePath: o.StoragePath("runs"), HostMemory: 1 << 30, GPUMemory: 8 << 30,
+		ResultBytes: 20 << 30, ExportBytes: 2 << 30, InputBytes: 3 << 30,
 	}
 }
 
@@ -46,7 +47,7 @@ func TestRenderDefaultsFollowPublishedExample(t *testing.T) {
 	want := map[string]string{
 		"kind": "RayJob", "head image": defaultImage, "worker image": defaultImage,
 		"head cpu": "4 (request 2)", "head memory": "16Gi (request 8Gi)", "head num-cpus": "0",
-		"worker mount /dev/shm": "emptyDir in memory",
+		"worker mount /dev/shm": "emptyDir in memory", "head ephemeral-storage": "no limit (request 21Gi)", "worker ephemeral-storage": "no limit (request 4Gi)",
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Error(diff)
@@ -75,7 +76,7 @@ func TestRenderBinaryRoutes(t *testing.T) {
 		interactive := c.binary == ""
 		got := []any{
 			binary, env.WorkingDir, env.EnvVars[configVariable] + job.Annotations[configAnnotation], job.Spec.ClusterSelector[clusterLabel],
-			job.Spec.SubmissionMode == rayv1.InteractiveMode, strings.Contains(m.Instructions, "gofsdp submit"),
+			job.Spec.SubmissionMode == rayv1.InteractiveMode, strings.Contains(m.Instructions, "gofsdp deploy run"),
 			Lint(m.YAML, LintOptions{Workload: &w}).Findings,
 		}
 		if diff := cmp.Diff([]any{c.binary, c.workingDir, w.Config, c.options.RayCluster, interactive, interactive, []Finding{}}, got); diff != "" {
@@ -93,7 +94,7 @@ func TestRenderDeletesClusterOnlyWithDurableResults(t *testing.T) {
 		{Options{}, "runs", false},
 		{Options{}, "/fsx/runs", false},
 		{Options{VolumeClaim: "v"}, "runs", true},
-		{Options{VolumeClaim: "v", Queue: "q", MountPath: "/data/"}, "/data", true},
+		{Options{VolumeClaim: "v", Queue: "q", Package: testPackage, MountPath: "/data/"}, "/data", true},
 		{Options{VolumeClaim: "v"}, "../runs", false},
 		{Options{VolumeClaim: "v"}, "/fsx2/runs", false},
 		{Options{VolumeClaim: "v", KeepCluster: true}, "runs", false},
@@ -102,9 +103,13 @@ func TestRenderDeletesClusterOnlyWithDurableResults(t *testing.T) {
 		w.StoragePath = c.options.StoragePath(c.storage)
 		m, job := mustRender(t, w, c.options)
 		warned := strings.Contains(strings.Join(m.Warnings, "\n"), "costing money")
-		copies := strings.Contains(m.Instructions, `"$HEAD":`+w.StoragePath)
-		if job.Spec.ShutdownAfterJobFinishes != c.shutdown || warned == c.shutdown || copies == c.shutdown {
-			t.Errorf("%+v: shutdown %t, cost warning %t, copy command %t", c, job.Spec.ShutdownAfterJobFinishes, warned, copies)
+		announced := strings.Contains(m.Instructions, "The cluster is deleted")
+		if job.Spec.ShutdownAfterJobFinishes != c.shutdown || warned == c.shutdown || announced != c.shutdown {
+			t.Errorf("%+v: shutdown %t, cost warning %t, announced %t", c, job.Spec.ShutdownAfterJobFinishes, warned, announced)
+		}
+		c.options.Attended = true
+		if attended, _ := mustRender(t, w, c.options); len(attended.Warnings) > 0 || string(attended.YAML) != string(m.YAML) {
+			t.Errorf("%+v: got the warnings %q or another manifest", c, attended.Warnings)
 		}
 	}
 }
@@ -113,7 +118,7 @@ func TestRenderSettings(t *testing.T) {
 	digest := "sha256:" + strings.Repeat("ab", 32)
 	o := Options{
 		Name: "on", Namespace: "123", Image: digest, ServiceAccount: "trainer", HFTokenSecret: "hf", VolumeClaim: "fsx",
-		Queue: "gpus", WorkerMemory: "1Ti", EFA: new(4), WorkerNodeSelector: "pool=p5,spot=no", HeadNodeSelector: anyNode,
+		Package: testPackage, Queue: "gpus", WorkerMemory: "1Ti", EFA: new(4), WorkerNodeSelector: "pool=p5,spot=no", HeadNodeSelector: anyNode,
 	}
 	_, job := mustRender(t, testWorkload(o), o)
 	head, pod := job.Spec.RayClusterSpec.HeadGroupSpec.Template.Spec, job.Spec.RayClusterSpec.WorkerGroupSpecs[0].Template.Spec
@@ -180,6 +185,17 @@ func TestRenderRejectsBadOptions(t *testing.T) {
 		"--mount-path: needs":                  {MountPath: "/data"},
 		"--mount-path: /tmp overlaps":          {MountPath: "/tmp", VolumeClaim: "v"},
 		"--backoff-limit: a retry needs":       {BackoffLimit: new(int32(1))},
+		"--queue: Kueue's preemption":          {Queue: "q", VolumeClaim: "v"},
+		"--sidecar: needs":                     {Sidecar: true},
+		"remove --sidecar, --token-auth":       {RayCluster: "c", Package: testPackage, Sidecar: true, TokenAuth: true},
+		"--active-deadline: ":                  {ActiveDeadline: -1},
+		"--head-disk: ":                        {HeadDisk: "100"},
+		"--worker-disk: ":                      {WorkerDisk: "1GB"},
+		"the key is empty":                     {Tolerations: []string{":NoSchedule"}},
+		`the effect "Never"`:                   {Tolerations: []string{"a=b:Never"}},
+		`the value "b c"`:                      {Tolerations: []string{"a=b c"}},
+		"--allow-from: needs":                  {AllowFrom: []string{"monitoring"}},
+		"neither a namespace nor a CIDR":       {NetworkPolicy: true, AllowFrom: []string{"10.0.0.1"}},
 		"--queue: Kueue deletes":               {Queue: "q"},
 		"remove --image, --queue":              {RayCluster: "c", Image: "a:1", Queue: "q"},
 		"--package: the pods cannot fetch":     {Package: "job.zip"},

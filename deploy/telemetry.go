@@ -50,9 +50,9 @@ func exposeMetrics(job *rayv1.RayJob, address string) error {
 }
 
 // addDigest hashes a complete job and passes the digest to its launcher. In
-// InteractiveMode the instructions do that, from the annotation.
-func addDigest(job *rayv1.RayJob) error {
-	text, err := encodeYAML(job)
+// InteractiveMode the submitter does that, from the annotation.
+func addDigest(job *rayv1.RayJob, o Options) error {
+	text, err := encodeObjects(job, o)
 	if err != nil {
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"time"
 
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/internal/bundle"
@@ -34,6 +35,13 @@ type renderFlags struct {
 
 	Package    string `placeholder:"URL" help:"Zip from gofsdp deploy package: an https://, s3:// or gcs:// URL, or its path on the volume. By default the RayJob waits for an upload from this machine."`
 	BinaryPath string `placeholder:"PATH" help:"Path of the gofsdp binary on the volume, instead of --package."`
+	Sidecar    bool   `help:"Submit from the head pod (SidecarMode), so that a lost head is retried. Needs KubeRay 1.5, and --package or --binary-path."`
+
+	ActiveDeadline time.Duration `placeholder:"DURATION" help:"Fail the job after this time, such as 12h (default: no limit)."`
+
+	ConfigFile string `kong:"-"`
+	Attended   bool   `kong:"-"`
+
 	RayCluster string `placeholder:"NAME" help:"Run on this existing RayCluster instead of creating one."`
 
 	Image          string   `placeholder:"IMAGE" help:"Container image, or a sha256: digest of the default one (default: AWS's ray:train-ml-cuda-v1.1.0)."`
@@ -42,18 +50,26 @@ type renderFlags struct {
 	HFTokenSecret  string   `name:"hf-token-secret" placeholder:"NAME" help:"Secret with the key HF_TOKEN, for gated models."`
 	Env            []string `sep:"none" placeholder:"NAME=VALUE" help:"Environment variable for all pods. Repeatable. Credentials are rejected."`
 
+	TokenAuth     bool     `help:"Require a token for Ray's dashboard and API. Needs KubeRay 1.5.1 and Ray 2.52."`
+	NetworkPolicy bool     `help:"Add a NetworkPolicy that admits only the job's pods and the KubeRay operator."`
+	AllowFrom     []string `placeholder:"SOURCE" help:"CIDR or namespace that --network-policy also admits. Repeatable."`
+
 	VolumeClaim string `placeholder:"NAME" help:"ReadWriteMany PersistentVolumeClaim for the results. The cluster is then deleted when the job ends."`
 	MountPath   string `placeholder:"DIR" help:"Where the pods mount the claim (default: /fsx)."`
 	KeepCluster bool   `help:"Keep the cluster after the job even with --volume-claim or s3:// storage."`
-	Queue       string `placeholder:"NAME" help:"Kueue LocalQueue. Needs --volume-claim or s3:// storage."`
+	Queue       string `placeholder:"NAME" help:"Kueue LocalQueue. Needs --package or --binary-path, and --volume-claim or s3:// storage."`
 
 	BackoffLimit *int32 `placeholder:"N" help:"Retries of a failed job on a new cluster (default: 2 with --package or --binary-path and durable storage)."`
 
-	WorkerCPU          string `name:"worker-cpu" placeholder:"N" help:"CPUs per worker pod (default: 10 per rank, at most 40)."`
+	WorkerCPU          string `name:"worker-cpu" placeholder:"N" help:"CPUs per worker pod (default: 10 per rank up to 40, or as many as the threads of its CPU ranks)."`
 	WorkerMemory       string `placeholder:"SIZE" help:"Memory per worker pod (default: 40Gi per rank, at most 160Gi)."`
+	HeadDisk           string `placeholder:"SIZE" help:"Ephemeral storage that the head requests, or 0 (default: what the checkpoints and the exported model need)."`
+	WorkerDisk         string `placeholder:"SIZE" help:"Ephemeral storage that each worker pod requests, or 0 (default: what downloads and token caches need)."`
 	EFA                *int   `name:"efa" placeholder:"N" help:"EFA adapters per worker pod (default: 1 for GPUs on several nodes, otherwise 0)."`
 	HeadNodeSelector   string `placeholder:"LABELS" help:"Node labels for the head, as KEY=VALUE,... or none (default: role=system)."`
 	WorkerNodeSelector string `placeholder:"LABELS" help:"Node labels for the workers, or none (default for GPUs: role=gpu-worker)."`
+
+	Tolerations []string `name:"toleration" placeholder:"TAINT" help:"Taint that all pods tolerate, as KEY[=VALUE][:EFFECT]. Repeatable."`
 }
 
 // Run prints the manifest, then warnings and instructions.
@@ -62,6 +78,7 @@ func (c *deployRenderCommand) Run(a *app) error {
 	if name, _ := c.inline(); name == quickstartName {
 		c.File = storiesName // the pods have no Go
 	}
+	c.ConfigFile = c.File
 	cfg, binding, err := c.load(a, c.assignments()...)
 	if err != nil {
 		return err
@@ -124,7 +141,7 @@ func (c *deployLintCommand) Run(a *app) (err error) {
 
 type deployPackageCommand struct {
 	WorkingDir string   `placeholder:"DIR" help:"Directory to include, without .git and runs. Relative model and data paths resolve inside it."`
-	Exclude    []string `sep:"none" placeholder:"PATH" help:"File or directory, relative to --working-dir, to leave out. Repeatable."`
+	Exclude    []string `sep:"none" placeholder:"PATH" help:"File, directory or pattern such as '*.log', relative to --working-dir, to leave out. Repeatable."`
 	Binary     string   `placeholder:"FILE" help:"linux/amd64 build of gofsdp to include (default: this program)."`
 	Out        string   `short:"o" xor:"destination" placeholder:"FILE" help:"Zip file to write (default: gofsdp-DIGEST.zip)."`
 	Upload     string   `xor:"destination" placeholder:"URL" help:"Upload to this Ray dashboard instead of writing a file."`

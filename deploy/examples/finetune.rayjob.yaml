@@ -6,7 +6,7 @@ metadata:
   name: gofsdp-finetune
   namespace: ray-train
   annotations:
-    gofsdp-manifest-digest: sha256:78ebc7f74c57358674051e5ee528fb41c392317f86a801c6590db7c5e54fdb21
+    gofsdp-manifest-digest: sha256:4fabbec9f56091764de53822a234692c3d5b92a8d8b3b039d7876de1962c404d
 spec:
   submissionMode: HTTPMode
   entrypoint: ./gofsdp launch env:GOFSDP_CONFIG
@@ -45,7 +45,9 @@ spec:
         run:
           name: gofsdp-finetune-c021eda3
           storage_path: /fsx/runs
-      GOFSDP_MANIFEST_DIGEST: sha256:78ebc7f74c57358674051e5ee528fb41c392317f86a801c6590db7c5e54fdb21
+          failure:
+            max_failures: 3
+      GOFSDP_MANIFEST_DIGEST: sha256:4fabbec9f56091764de53822a234692c3d5b92a8d8b3b039d7876de1962c404d
       RAY_JOB_STOP_WAIT_TIME_S: "600"
   backoffLimit: 2
   shutdownAfterJobFinishes: true
@@ -58,6 +60,12 @@ spec:
         num-cpus: "0"
         num-gpus: "0"
       template:
+        metadata:
+          annotations:
+            cluster-autoscaler.kubernetes.io/safe-to-evict: "false"
+            karpenter.sh/do-not-disrupt: "true"
+          labels:
+            gofsdp-job: gofsdp-finetune
         spec:
           nodeSelector:
             role: system
@@ -96,6 +104,7 @@ spec:
                   memory: 16Gi
                 requests:
                   cpu: "2"
+                  ephemeral-storage: 1Gi
                   memory: 8Gi
               volumeMounts:
                 - name: ray-tmp
@@ -117,12 +126,26 @@ spec:
         rayStartParams:
           num-gpus: "4"
         template:
+          metadata:
+            annotations:
+              cluster-autoscaler.kubernetes.io/safe-to-evict: "false"
+              karpenter.sh/do-not-disrupt: "true"
+            labels:
+              gofsdp-job: gofsdp-finetune
           spec:
             nodeSelector:
               role: gpu-worker
             tolerations:
               - key: nvidia.com/gpu
                 operator: Exists
+            affinity:
+              podAffinity:
+                requiredDuringSchedulingIgnoredDuringExecution:
+                  - labelSelector:
+                      matchLabels:
+                        gofsdp-job: gofsdp-finetune
+                        ray.io/node-type: worker
+                    topologyKey: topology.kubernetes.io/zone
             containers:
               - name: ray-worker
                 image: public.ecr.aws/deep-learning-containers/ray:train-ml-cuda-v1.1.0
@@ -164,6 +187,7 @@ spec:
                     vpc.amazonaws.com/efa: "1"
                   requests:
                     cpu: "40"
+                    ephemeral-storage: 1Gi
                     memory: 160Gi
                     nvidia.com/gpu: "4"
                     vpc.amazonaws.com/efa: "1"

@@ -28,7 +28,10 @@ metadata:
         device: cuda
         nccl:
           require: efa
-    gofsdp-manifest-digest: sha256:9791d477082b9f8445de4c421d88a67ca5d98c5ca5d5e49cfa79dcdaa09ba988
+      run:
+        failure:
+          max_failures: 3
+    gofsdp-manifest-digest: sha256:8ad1a3d7cbd39620cdfee8ab337328c0d69d8282bfad95ca897bfab7b8cfd8dc
 spec:
   submissionMode: InteractiveMode
   rayClusterSpec:
@@ -39,6 +42,12 @@ spec:
         num-cpus: "0"
         num-gpus: "0"
       template:
+        metadata:
+          annotations:
+            cluster-autoscaler.kubernetes.io/safe-to-evict: "false"
+            karpenter.sh/do-not-disrupt: "true"
+          labels:
+            gofsdp-job: gofsdp-published
         spec:
           nodeSelector:
             role: system
@@ -75,6 +84,7 @@ spec:
                   memory: 16Gi
                 requests:
                   cpu: "2"
+                  ephemeral-storage: 59Gi
                   memory: 8Gi
               volumeMounts:
                 - name: ray-tmp
@@ -91,12 +101,26 @@ spec:
         rayStartParams:
           num-gpus: "4"
         template:
+          metadata:
+            annotations:
+              cluster-autoscaler.kubernetes.io/safe-to-evict: "false"
+              karpenter.sh/do-not-disrupt: "true"
+            labels:
+              gofsdp-job: gofsdp-published
           spec:
             nodeSelector:
               role: gpu-worker
             tolerations:
               - key: nvidia.com/gpu
                 operator: Exists
+            affinity:
+              podAffinity:
+                requiredDuringSchedulingIgnoredDuringExecution:
+                  - labelSelector:
+                      matchLabels:
+                        gofsdp-job: gofsdp-published
+                        ray.io/node-type: worker
+                    topologyKey: topology.kubernetes.io/zone
             containers:
               - name: ray-worker
                 image: public.ecr.aws/deep-learning-containers/ray:train-ml-cuda-v1.1.0
@@ -136,6 +160,7 @@ spec:
                     vpc.amazonaws.com/efa: "1"
                   requests:
                     cpu: "40"
+                    ephemeral-storage: 4Gi
                     memory: 160Gi
                     nvidia.com/gpu: "4"
                     vpc.amazonaws.com/efa: "1"

@@ -19,7 +19,7 @@ var defaultPackageName = regexp.MustCompile(`^gofsdp-[0-9a-f]{12}\.zip$`)
 // NewPackage selects the files of a package and lists the largest in log. It leaves out
 // the default storage path, earlier packages, and the output file, which may be "".
 func NewPackage(o bundle.Options, output string, log io.Writer) (*bundle.Bundle, error) {
-	o.Exclude = append(slices.Clone(o.Exclude), "runs")
+	o.Omit = append(slices.Clone(o.Omit), "runs")
 	if output != "" {
 		if filepath.Ext(output) != ".zip" {
 			return nil, fmt.Errorf("--out: %q must end in .zip, or Ray will not unpack it", output)
@@ -28,17 +28,23 @@ func NewPackage(o bundle.Options, output string, log io.Writer) (*bundle.Bundle,
 		if err != nil {
 			return nil, err
 		}
-		o.Exclude = append(o.Exclude, absolute)
+		o.Omit = append(o.Omit, absolute)
 	}
 	existing, _ := os.ReadDir(o.WorkingDir) // bundle.New reports any error
 	for _, file := range existing {
 		if defaultPackageName.MatchString(file.Name()) {
-			o.Exclude = append(o.Exclude, file.Name())
+			o.Omit = append(o.Omit, file.Name())
 		}
 	}
 	files, err := bundle.New(o)
 	if err != nil {
 		return nil, err
+	}
+	for _, warning := range files.Warnings {
+		fmt.Fprintln(log, "warning:", warning)
+	}
+	for _, name := range files.DeadLinks() {
+		fmt.Fprintf(log, "warning: %s is a link whose target is missing, and is left out; restore the target, or pass --exclude\n", name)
 	}
 	const maxListed = 20
 	entries, total := files.Entries()

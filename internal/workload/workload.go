@@ -3,6 +3,7 @@
 package workload
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path"
@@ -16,7 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/internal/autoplan"
 	"github.com/gofsdp/gofsdp/internal/backend"
-	"github.com/gofsdp/gofsdp/internal/hardware"
+	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/internal/snapshot"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -26,6 +27,9 @@ const (
 	defaultNodes = 2
 	gpusPerNode  = 4
 )
+
+// defaultMaxFailures lets a job outlive a few evicted workers.
+const defaultMaxFailures = 3
 
 // Render completes a config for a cluster and renders its RayJob. b is bound to cfg.
 func Render(cfg *config.Config, b *config.Binding, o deploy.Options) (deploy.Manifest, error) {
@@ -41,9 +45,24 @@ func Render(cfg *config.Config, b *config.Binding, o deploy.Options) (deploy.Man
 	}
 	if name := o.RunName(w); name != w.RunName {
 		b.SetBy("deploy default", "run.name="+name)
-		w.RunName, w.Config = name, marshal(b)
+		w.RunName = name
 	}
-	return deploy.Render(w, o)
+	// This follows RunName, which hashes the config, so that a job rendered before the
+	// default existed still finds its run.
+	if key := "run.failure.max_failures"; b.Sources()[key] == (config.Source{}) {
+		b.SetBy("deploy default", fmt.Sprintf("%s=%d", key, defaultMaxFailures))
+	}
+	w.Config, w.InputBytes = marshal(b), inputBytes(cfg, o)
+	warnings, inputErr := checkInputs(cfg, o)
+	m, err := deploy.Render(w, o)
+	if err := errors.Join(err, inputErr); err != nil {
+		return deploy.Manifest{}, err
+	}
+	if warning := SpeedWarning(*cfg, b.Sources(), w.GPU); warning != "" {
+		warnings = append(warnings, warning)
+	}
+	m.Warnings = append(warnings, m.Warnings...)
+	return m, nil
 }
 
 // ForManifest describes a config as it would run under a manifest: with Render's default
@@ -93,11 +112,13 @@ func describe(cfg *config.Config, b *config.Binding) (deploy.Workload, error) {
 	if err := b.Check(); err != nil {
 		return deploy.Workload{}, err
 	}
-	s := cfg.Scaling
+	resolved := autoplan.Resolve(*cfg, cfg.Scaling.Device != "cpu", nil) // the embedded config keeps auto
+	s := resolved.Scaling
 	w := deploy.Workload{
 		Config:        marshal(b),
 		Nodes:         s.Nodes,
 		RanksPerNode:  s.Workers / s.Nodes,
+		Threads:       s.Threads,
 		GPU:           s.Device != "cpu",
 		RequireEFA:    s.NCCL.Require == "efa",
 		StoragePath:   deploy.Options{}.StoragePath(cfg.Run.StoragePath),
@@ -106,58 +127,49 @@ func describe(cfg *config.Config, b *config.Binding) (deploy.Workload, error) {
 		RunName:       cfg.Run.Name,
 		Checkpoints:   cfg.Run.Checkpoint.Every != "off",
 	}
-	shape, known, err := modelShape(cfg.Model)
+	source, known, err := resolveModel(cfg.Model)
 	if !known {
 		return w, err
 	}
+	if errors.Is(source.WeightsErr, hfcache.ErrCheckpoint) && cfg.Train.Weights != "fresh" {
+		return w, source.WeightsErr
+	}
+	shape := source.Config
 	// A run adapts to its GPUs' memory, whereas CPU pods are sized to the run.
 	free := autoplan.Free(*cfg, b.Sources())
 	if !w.GPU {
 		free = 0
 	}
-	plan, err := autoplan.SmallestPlan(*cfg, free, shape)
+	plan, err := autoplan.SmallestPlan(resolved, free, shape)
 	if err != nil {
 		return w, err
 	}
 	w.CheckpointBytes = snapshot.BytesPerParameter * shape.NumParams()
+	w.ResultBytes, w.ExportBytes = resultBytes(cfg, shape.NumParams())
 	w.GPUMemory, w.HostMemory = backend.RankMemory(s, plan, w.GPU)
 	return w, nil
 }
 
-// modelShape returns a model's architecture if that needs no download. It is no error if
-// the model may exist only on the Hub or in the pods.
+// modelShape returns the architecture of the model that resolveModel finds.
 func modelShape(name string) (shape model.Config, known bool, err error) {
-	source, err := model.Resolve(name)
+	source, known, err := resolveModel(name)
+	return source.Config, known, err
+}
+
+// resolveModel finds a model's architecture if that needs no download. It is no error if
+// the model may exist only on the Hub or in the pods.
+func resolveModel(name string) (source model.Source, known bool, err error) {
+	source, err = model.Resolve(name)
 	if err == nil {
-		return source.Config, true, nil
+		return source, true, nil
 	}
 	if isDir(name) || !strings.Contains(name, "/") {
-		return shape, false, err
+		return source, false, err
 	}
 	// The built-in shapes are named after their Hub models.
 	repository, _, _ := strings.Cut(strings.ToLower(name), "@")
-	shape, known = model.Builtin(strings.TrimSuffix(path.Base(repository), "-instruct"))
-	return shape, known, nil
-}
-
-// relativePaths returns the files that a run expects in its working directory.
-func relativePaths(cfg *config.Config) []string {
-	var paths []string
-	if !cfg.Data.Random() {
-		paths = slices.Concat(cfg.Data.Path, cfg.Data.Validation, cfg.Train.Task.Path)
-	}
-	if t := cfg.Data.Tokenizer; t != data.TokenizerModel && t != data.TokenizerTrain {
-		paths = append(paths, t)
-	}
-	if hardware.IsFile(cfg.Scaling.Hardware) {
-		paths = append(paths, cfg.Scaling.Hardware)
-	}
-	if _, builtin := model.Builtin(cfg.Model); !builtin && (isDir(cfg.Model) || strings.HasPrefix(cfg.Model, ".")) {
-		paths = append(paths, cfg.Model)
-	}
-	return slices.DeleteFunc(paths, func(p string) bool {
-		return path.IsAbs(p) || strings.HasPrefix(p, "s3://") || p == data.GoSource || p == data.Stories
-	})
+	source.Config, known = model.Builtin(strings.TrimSuffix(path.Base(repository), "-instruct"))
+	return source, known, nil
 }
 
 func isDir(name string) bool {

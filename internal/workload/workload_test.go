@@ -35,7 +35,7 @@ func TestEmbeddedConfigRoundTrips(t *testing.T) {
 		t.Errorf("%s\nembedded config:\n%s", diff, embedded)
 	}
 	// Some timeouts have another default on a cluster, but only while they are unset.
-	if strings.Contains(embedded, "run:") {
+	if strings.Contains(embedded, "timeout") {
 		t.Errorf("unset keys were written:\n%s", embedded)
 	}
 }

@@ -1,0 +1,96 @@
+package deploy
+
+import (
+	"fmt"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+
+	"github.com/gofsdp/gofsdp/internal/text"
+)
+
+const (
+	// baseDisk is an allowance for the package, zipped and unpacked, and for logs.
+	baseDisk = 1 << 30
+	// exampleDisk is what Kubernetes can allocate of the published example's 80 GiB disks.
+	exampleDisk = 70 << 30
+)
+
+// headBytes returns the space that the results take on the head's own disk.
+func (o Options) headBytes(w Workload) int64 {
+	switch {
+	case isS3(w.StoragePath):
+		return w.ExportBytes // until it is uploaded
+	case o.onVolume(w.StoragePath):
+		return 0
+	}
+	return w.ResultBytes
+}
+
+func (o Options) headDisk(w Workload) resource.Quantity {
+	return diskRequest(o.HeadDisk, o.headBytes(w))
+}
+
+func (o Options) workerDisk(w Workload) resource.Quantity {
+	return diskRequest(o.WorkerDisk, w.InputBytes)
+}
+
+// diskRequest returns a validated override, or the need in whole GiB.
+func diskRequest(override string, need int64) resource.Quantity {
+	if override != "" {
+		return resource.MustParse(override)
+	}
+	const gib = 1 << 30
+	return *resource.NewQuantity((need+baseDisk+gib-1)/gib*gib, resource.BinarySI)
+}
+
+// requestDisk reserves space for the emptyDir and the container's layer together. It sets
+// no limit, because the kubelet evicts a pod that exceeds one.
+func requestDisk(pod *corev1.PodSpec, size resource.Quantity) {
+	if !size.IsZero() {
+		pod.Containers[0].Resources.Requests[corev1.ResourceEphemeralStorage] = size
+	}
+}
+
+func describeDisk(w Workload, o Options) string {
+	describe := func(request resource.Quantity, need int64, what string) string {
+		if need == 0 {
+			return request.String()
+		}
+		return fmt.Sprintf("%s (%s of %s)", &request, text.Bytes(need), what)
+	}
+	return fmt.Sprintf("Disk: the head requests %s, and each worker %s.",
+		describe(o.headDisk(w), o.headBytes(w), "results"), describe(o.workerDisk(w), w.InputBytes, "downloads and caches"))
+}
+
+func diskWarnings(w Workload, o Options) (warnings []string) {
+	if o.RayCluster != "" {
+		return nil
+	}
+	var unknown []string
+	for _, pod := range []struct {
+		name, flag, override, selector string
+		request                        resource.Quantity
+		need                           int64
+		fix                            string
+	}{
+		{"the head", "--head-disk", o.HeadDisk, o.HeadNodeSelector, o.headDisk(w), o.headBytes(w), "put the results on --volume-claim"},
+		{"each worker", "--worker-disk", o.WorkerDisk, o.WorkerNodeSelector, o.workerDisk(w), w.InputBytes, "put HF_HOME and data.cache_dir on --volume-claim"},
+	} {
+		switch {
+		case pod.override != "":
+			if !pod.request.IsZero() && pod.request.CmpInt64(pod.need) < 0 {
+				warnings = append(warnings, fmt.Sprintf("%s is %s, but %s may write %s; raise it, or %s", pod.flag, pod.override, pod.name, text.Bytes(pod.need), pod.fix))
+			}
+		case w.ExportBytes == 0:
+			unknown = append(unknown, pod.flag)
+		case pod.selector == "" && pod.request.CmpInt64(exampleDisk) > 0:
+			warnings = append(warnings, fmt.Sprintf("%s requests %s of disk, and stays Pending on the published example's 80 GiB disks; use larger ones, %s, or set %s", pod.name, &pod.request, pod.fix, pod.flag))
+		}
+	}
+	if len(unknown) > 0 {
+		warnings = append(warnings, "the disk requests leave out the model, because its config.json is not on this machine; run gofsdp plan on the config first, or set "+strings.Join(unknown, " and "))
+	}
+	return warnings
+}
