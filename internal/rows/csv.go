@@ -3,8 +3,6 @@ package rows
 import (
 	"bufio"
 	"bytes"
-	"encoding/csv"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -18,9 +16,6 @@ const (
 
 func readCSV(r *bufio.Reader, format string, columns []string, out *emitter) error {
 	head, _ := r.Peek(sniffBytes)
-	if first, _, _ := bytes.Cut(head, []byte("\n")); bytes.Contains(bytes.TrimSpace(first), []byte("\r")) {
-		return errBareCR
-	}
 	layout := sniffLayout(head, format, columns)
 	in := newRecordReader(r, layout.delimiter)
 	out.schema = cellType
@@ -32,23 +27,28 @@ func readCSV(r *bufio.Reader, format string, columns []string, out *emitter) err
 		switch {
 		case err == io.EOF:
 			return nil
-		case err != nil && err != errQuote:
+		case err != nil:
 			return err
 		case in.start < layout.headerLine: // a title
-		case err != nil:
-			more = out.bad(err)
 		case filled(record) == 0:
 		case header == nil:
+			// A header such as "a, b" shows that the space belongs to the delimiter.
+			if in.trimSpace = layout.delimiter != '\t' && len(record) > 1 && strings.HasPrefix(record[1], " "); in.trimSpace {
+				for i, name := range record {
+					record[i] = strings.Trim(name, ` "`)
+				}
+			}
 			if header, err = parseHeader(record, columns); err != nil {
 				return err
 			}
-			// A header such as "a, b" shows that the space belongs to the delimiter.
-			in.csv.TrimLeadingSpace = layout.delimiter != '\t' && len(record) > 1 && strings.HasPrefix(record[1], " ")
 		case len(header) > 1 && slices.EqualFunc(record, header, strings.EqualFold): // concatenated files repeat it
 		case len(record) < len(header) || filled(record[len(header):]) > 0:
 			more = out.bad(fmt.Errorf("the header on line %d has %d columns, but this row has %d; quote fields that contain %q or a line break",
 				layout.headerLine, len(header), len(record), layout.delimiter))
 		default:
+			if in.correction != "" {
+				out.corrected(in.correction)
+			}
 			object = append(object[:0], '{')
 			for i, name := range header {
 				if name != "" {
@@ -120,15 +120,17 @@ func sniffLayout(head []byte, format string, columns []string) layout {
 // column or is as wide as the table.
 func tryDelimiter(head []byte, delimiter rune, columns []string) layout {
 	in := newRecordReader(bufio.NewReader(bytes.NewReader(head)), delimiter)
+	expected := func(name string) bool { return findColumn(columns, strings.Trim(name, ` "`)) >= 0 }
 	var records [][]string
 	var lines []int
 	counts, width := map[int]int{}, 0
 	for len(records) < sniffRecords {
 		record, err := in.next()
-		if err != nil && err != errQuote {
+		if err != nil {
 			break
 		}
-		if filled(record) == 0 {
+		// Quotes in odd places suggest another delimiter.
+		if filled(record) == 0 || in.oddQuotes && delimiter != '\t' && !slices.ContainsFunc(record, expected) {
 			continue
 		}
 		records, lines = append(records, slices.Clone(record)), append(lines, in.start)
@@ -136,7 +138,6 @@ func tryDelimiter(head []byte, delimiter rune, columns []string) layout {
 			width = len(record)
 		}
 	}
-	expected := func(name string) bool { return findColumn(columns, name) >= 0 }
 	for i, record := range records {
 		l := layout{delimiter: delimiter, headerLine: lines[i]}
 		if len(record) > 1 {
@@ -156,77 +157,4 @@ func tryDelimiter(head []byte, delimiter rune, columns []string) layout {
 		}
 	}
 	return layout{delimiter: delimiter, headerLine: 1}
-}
-
-var errQuote = errors.New(`stray quote; enclose the field in quotes and double the quotes inside it`)
-
-// recordReader feeds encoding/csv one line at a time, which gives it the raw
-// text of each record and lets it enforce the limits.
-type recordReader struct {
-	r     *bufio.Reader
-	csv   *csv.Reader
-	raw   []byte // of the current record
-	fed   int    // bytes of raw that csv has read
-	start int    // first line of the current record
-	line  int    // last line read
-	err   error  // of reading r
-}
-
-func newRecordReader(r *bufio.Reader, delimiter rune) *recordReader {
-	in := &recordReader{r: r}
-	in.csv = csv.NewReader(in)
-	in.csv.Comma, in.csv.FieldsPerRecord, in.csv.ReuseRecord = delimiter, -1, true
-	return in
-}
-
-func (in *recordReader) Read(p []byte) (int, error) {
-	for in.err == nil && in.fed == len(in.raw) {
-		if in.line++; in.fed == 0 {
-			in.start = in.line
-		}
-		in.raw, in.err = appendLine(in.raw, in.r)
-		if string(in.raw) == "\n" || string(in.raw) == "\r\n" {
-			in.raw = in.raw[:0]
-		}
-		if line := in.raw[in.fed:]; len(line) > maxColumns && countDelimiters(line, byte(in.csv.Comma), in.fed > 0) >= maxColumns {
-			in.err = fmt.Errorf("row exceeds the limit of %d columns", maxColumns)
-		}
-	}
-	if in.err != nil {
-		return 0, in.err
-	}
-	n := copy(p, in.raw[in.fed:])
-	in.fed += n
-	return n, nil
-}
-
-// countDelimiters counts the delimiters outside quotes.
-func countDelimiters(line []byte, delimiter byte, quoted bool) (n int) {
-	for _, c := range line {
-		if c == '"' {
-			quoted = !quoted
-		} else if c == delimiter && !quoted {
-			n++
-		}
-	}
-	return n
-}
-
-// next returns a record that is valid until the next call. Reading may continue
-// after errQuote.
-func (in *recordReader) next() ([]string, error) {
-	in.raw, in.fed = in.raw[:0], 0
-	record, err := in.csv.Read()
-	parse, ok := errors.AsType[*csv.ParseError](err)
-	switch {
-	case !ok:
-		return record, err
-	case parse.Line > parse.StartLine:
-		// The field may have swallowed any number of rows, so it cannot be skipped.
-		return nil, errors.New("a quoted field is not closed correctly; add the closing quote, and double the quotes inside it")
-	case in.csv.Comma == '\t':
-		// Many TSV writers do not quote at all.
-		return strings.Split(strings.TrimRight(string(in.raw), "\r\n"), "\t"), nil
-	}
-	return nil, errQuote
 }

@@ -148,14 +148,16 @@ var unsupported = []struct{ magic, problem string }{
 	{"version https://git-lfs", "a Git LFS pointer, not the data; run git lfs pull"},
 	{"PK\x03\x04", "a zip archive or an Excel workbook; extract it, or save the sheet as CSV"},
 	{"\xd0\xcf\x11\xe0", "an Office document; save it as CSV or text"},
-	{"ARROW1\x00", "an Arrow file; convert it with Dataset.to_parquet"},
-	{"\xff\xff\xff\xff", "an Arrow stream; convert it with Dataset.to_parquet"},
+	{"FEA1\x00", "a Feather version 1 file; write it again with version 2"},
 	{"\xfd7zXZ", "xz-compressed; decompress it, or use gzip or zstd"},
 	{"BZh91AY", "bzip2-compressed; decompress it, or use gzip or zstd"},
 	{"%PDF-", "a PDF document; extract its text"},
 }
 
-var extensions = map[string]string{".jsonl": JSONL, ".ndjson": JSONL, ".json": JSON, ".csv": CSV, ".tsv": TSV, ".parquet": Parquet}
+var extensions = map[string]string{
+	".jsonl": JSONL, ".ndjson": JSONL, ".json": JSON, ".csv": CSV, ".tsv": TSV, ".parquet": Parquet,
+	".arrow": Arrow, ".feather": Arrow,
+}
 
 // Format returns the format to read the file in: the requested one, or the
 // detected one if requested is empty. JSON and JSONL stand in for each other,
@@ -174,6 +176,8 @@ func (f *File) Format(requested string) (string, error) {
 	switch {
 	case detected == Parquet && f.Compression != "":
 		return "", fmt.Errorf("%s is Parquet inside %s; decompress it first", f.path, f.Compression)
+	case detected == Arrow && f.Compression != "":
+		return "", fmt.Errorf("%s is Arrow inside %s; decompress it first", f.path, f.Compression)
 	case requested == "" || family(requested) == family(detected) && requested != TSV:
 		return detected, nil
 	case detected == Text && (family(requested) != JSON || len(bytes.TrimSpace(head)) == 0 || bytes.ContainsAny(head, "{[")),
@@ -197,6 +201,9 @@ func family(format string) string {
 func detect(path string, head []byte) string {
 	if bytes.HasPrefix(head, []byte("PAR1\x15")) {
 		return Parquet
+	}
+	if bytes.HasPrefix(head, []byte(arrowFileMagic+"\x00")) || bytes.HasPrefix(head, []byte(arrowContinuation)) {
+		return Arrow
 	}
 	name := strings.ToLower(path)
 	for _, ext := range []string{".gz", ".zst", ".zstd"} {

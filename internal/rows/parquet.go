@@ -1,182 +1,203 @@
 package rows
 
 import (
-	"encoding/json"
+	"bytes"
+	"encoding/base64"
+	"errors"
 	"fmt"
 	"io"
-	"math"
-	"unicode/utf8"
+	"runtime"
+	"slices"
+	"unsafe"
 
-	"github.com/parquet-go/parquet-go"
+	"github.com/apache/arrow-go/v18/arrow"
+	"github.com/parquet-go/parquet-go/encoding/thrift"
+	"github.com/parquet-go/parquet-go/format"
 )
 
-// parquetBatch is the number of rows decoded at once.
-const parquetBatch = 64
-
-func readParquet(r io.ReaderAt, size int64, out *emitter) error {
-	var file *parquet.File
-	err := guardParquet(func() (err error) {
-		file, err = parquet.OpenFile(r, size, parquet.SkipPageIndex(true), parquet.SkipBloomFilters(true))
-		return err
-	})
-	if err != nil {
-		return err
-	}
-	left := expansionLimit(size)
-	for _, group := range file.Metadata().RowGroups {
-		if group.TotalByteSize > left {
-			return errExpansion
-		}
-	}
-	in := parquetReader{schema: file.Schema(), groups: file.RowGroups(), stringColumns: stringColumns(file.Schema())}
-	defer in.closeGroup()
-	for ; ; out.line++ {
-		if err := guardParquet(in.next); err == io.EOF {
-			return nil
-		} else if err != nil {
-			return err
-		}
-		if len(in.object) > MaxRowBytes {
-			return errRowSize
-		}
-		if left -= int64(len(in.object)); left < 0 {
-			return errExpansion
-		}
-		if !out.row(in.object) {
-			return nil
-		}
-	}
-}
-
-// guardParquet calls into the library, which panics on some corrupt files.
-func guardParquet(call func() error) (err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			err = fmt.Errorf("%v", p)
-		}
-		if err != nil && err != io.EOF {
-			err = fmt.Errorf("invalid Parquet file: %w; check that the file is complete", err)
-		}
-	}()
-	return call()
-}
-
+// parquetReader streams the rows of a file. parquet-go parses the metadata, but
+// its page reader is not used: that expands whole pages, of any claimed size,
+// before a limit can apply.
 type parquetReader struct {
-	schema  *parquet.Schema
-	groups  []parquet.RowGroup // not yet opened
-	group   parquet.Rows
-	batch   [parquetBatch]parquet.Row
-	pending []parquet.Row
-	values  map[string]any
-	object  []byte // the current row
-
-	stringColumns []string
+	r      io.ReaderAt
+	size   int64
+	budget *budget
+	codecs parquetCodecs
+	groups []format.RowGroup // not yet started
+	rows   int64             // left in the current group
+	leaves []*parquetLeaf    // of the selected columns
 }
 
-// stringColumns returns the column names if all columns are strings, and else
-// nil. Such tables are converted without reflection.
-func stringColumns(schema *parquet.Schema) (names []string) {
-	for _, field := range schema.Fields() {
-		if !field.Leaf() || field.Repeated() || field.Type().String() != "STRING" {
-			return nil
-		}
-		names = append(names, field.Name())
-	}
-	return names
-}
-
-func appendStrings(b []byte, names []string, row parquet.Row) []byte {
-	b = append(b, '{')
-	for i, name := range names {
-		if b = appendKey(b, name); row[i].IsNull() {
-			b = append(b, "null"...)
-		} else {
-			b = AppendString(b, row[i].ByteArray())
-		}
-	}
-	return append(b, '}')
-}
-
-func (p *parquetReader) closeGroup() {
-	if p.group != nil {
-		p.group.Close()
-		p.group = nil
-	}
-}
-
-// next decodes a row into p.object.
-func (p *parquetReader) next() error {
-	for len(p.pending) == 0 {
-		if p.group == nil {
-			if len(p.groups) == 0 {
-				return io.EOF
-			}
-			p.group, p.groups, p.values = p.groups[0].Rows(), p.groups[1:], map[string]any{}
-		}
-		n, err := p.group.ReadRows(p.batch[:])
-		if err != nil && err != io.EOF {
-			return err
-		}
-		if p.pending = p.batch[:n]; n == 0 {
-			p.closeGroup()
-		}
-	}
-	row := p.pending[0]
-	p.pending = p.pending[1:]
-	if p.stringColumns != nil {
-		p.object = appendStrings(p.object[:0], p.stringColumns, row)
-		return nil
-	}
-	clear(p.values)
-	if err := p.schema.Reconstruct(&p.values, row); err != nil {
+func readParquet(r io.ReaderAt, size int64, o Options, out *emitter) error {
+	p := &parquetReader{r: r, size: size, budget: newBudget(size)}
+	defer p.codecs.close()
+	var e *encoder
+	if err := guardFormat("Parquet", func() (err error) { e, err = p.open(o, out); return err }); err != nil {
 		return err
 	}
-	p.object = appendParquet(p.object[:0], p.values, p.schema)
+	return e.emitAll(p.nextRow)
+}
+
+func (p *parquetReader) open(o Options, out *emitter) (*encoder, error) {
+	footer, err := p.readFooter()
+	if err != nil {
+		return nil, err
+	}
+	p.groups = footer.RowGroups
+	root, err := parseParquetSchema(footer.Schema)
+	if err != nil {
+		return nil, err
+	}
+	var names []string
+	for _, field := range root.children {
+		names = append(names, field.Name)
+	}
+	e := newEncoder(out, "Parquet", p.size, names, o)
+	hints := storedArrowFields(footer.KeyValueMetadata, e.columns)
+	for i, field := range root.children {
+		if e.column = &e.columns[i]; e.column.decoded {
+			b := nodeBuilder{e: e, reader: p}
+			n := b.field(field, hints[field.Name], levels{}, false)
+			p.leaves = append(p.leaves, b.leaves...)
+			e.bind(e.column, n.Type, n.encodeNext)
+		}
+	}
+	return e, nil
+}
+
+func (p *parquetReader) readFooter() (*format.FileMetaData, error) {
+	var tail [8]byte
+	if p.size < 12 {
+		return nil, io.ErrUnexpectedEOF
+	}
+	if err := readAt(p.r, tail[:], p.size-8); err != nil {
+		return nil, err
+	}
+	size := int64(unsigned(tail[:4]))
+	if string(tail[4:]) == "PARE" {
+		return nil, errEncrypted
+	} else if string(tail[4:]) != "PAR1" || size > p.size-12 {
+		return nil, errors.New("the footer is missing")
+	}
+	if err := p.budget.reserve(size); err != nil {
+		return nil, err
+	}
+	b := make([]byte, size)
+	if err := readAt(p.r, b, p.size-8-size); err != nil {
+		return nil, err
+	}
+	footer := new(format.FileMetaData)
+	return footer, decodeThrift(new(thrift.CompactProtocol).NewReaderFromBytes(b), footer, p.budget.limit)
+}
+
+var errEncrypted = limitError{errors.New("encrypted Parquet is not supported; decrypt the file")}
+
+// storedArrowFields returns the selected fields of the schema that Arrow writers
+// store in the footer. Only it has time zones and durations. It is optional, so
+// one that cannot be read is ignored.
+func storedArrowFields(metadata []format.KeyValue, columns []tableColumn) map[string]arrow.Field {
+	fields := map[string]arrow.Field{}
+	i := slices.IndexFunc(metadata, func(pair format.KeyValue) bool { return pair.Key == "ARROW:schema" })
+	if i < 0 {
+		return fields
+	}
+	_ = guardFormat("Arrow", func() error {
+		b, err := base64.StdEncoding.DecodeString(metadata[i].Value)
+		if err != nil {
+			return err
+		}
+		messages, err := openArrow(bytes.NewReader(b), int64(len(b)), newBudget(0))
+		if err != nil || len(messages.columns) != len(columns) {
+			return err
+		}
+		in, err := messages.project(columns)
+		if err != nil {
+			return err
+		}
+		defer in.Release()
+		for _, f := range in.Schema().Fields() {
+			fields[f.Name] = f
+		}
+		return nil
+	})
+	return fields
+}
+
+// nextRow moves every leaf to the start of the next row.
+func (p *parquetReader) nextRow() error {
+	for ; p.rows <= 0; p.groups = p.groups[1:] {
+		if slices.ContainsFunc(p.leaves, func(l *parquetLeaf) bool { return l.more }) {
+			return errors.New("a column has more rows than its row group")
+		}
+		if len(p.groups) == 0 {
+			return io.EOF
+		}
+		if p.rows = p.groups[0].NumRows; p.rows < 0 {
+			return errors.New("a row group has a negative number of rows")
+		}
+		for _, l := range p.leaves {
+			if err := l.start(&p.groups[0]); err != nil {
+				return fmt.Errorf("column %.40q: %w", l.column, err)
+			}
+		}
+	}
+	p.rows--
+	for _, l := range p.leaves {
+		if !l.more || l.at.rep != 0 {
+			return fmt.Errorf("column %.40q: %w", l.column, errLevels)
+		}
+	}
 	return nil
 }
 
-// appendParquet appends a value as JSON, with struct fields in schema order.
-// Values that JSON cannot hold, such as images and NaN, become null.
-func appendParquet(b []byte, value any, node parquet.Node) []byte {
-	switch v := value.(type) {
-	case string:
-		if node.Type().LogicalType() == nil && !utf8.ValidString(v) {
-			return append(b, "null"...)
-		}
-		return AppendString(b, v)
-	case []byte:
-		return appendParquet(b, string(v), parquet.Leaf(parquet.ByteArrayType))
-	case float64:
-		if v == math.Trunc(v) && math.Abs(v) < 1e16 {
-			return fmt.Appendf(b, "%.1f", v)
-		}
-	case []any:
-		if node.Type().String() == "LIST" {
-			if node = node.Fields()[0]; len(node.Fields()) == 1 {
-				node = node.Fields()[0]
-			}
-		}
-		b = append(b, '[')
-		for i, element := range v {
-			if i > 0 {
-				b = append(b, ',')
-			}
-			b = appendParquet(b, element, node)
-		}
-		return append(b, ']')
-	case map[string]any:
-		if node.Leaf() || node.Type().LogicalType() != nil {
-			break // a map or a JSON column, not a struct
-		}
-		b = append(b, '{')
-		for _, field := range node.Fields() {
-			b = appendParquet(appendKey(b, field.Name()), v[field.Name()], field)
-		}
-		return append(b, '}')
+// decodeThrift decodes metadata into at most about limit bytes.
+func decodeThrift(r thrift.Reader, v any, limit int64) error {
+	return unexpectedEOF(thrift.NewDecoder(&boundedThrift{thriftReader: r, left: limit}).Decode(v))
+}
+
+// boundedThrift stops the decoder before it exhausts the heap with long lists,
+// or the stack with nested values.
+type boundedThrift struct {
+	thriftReader
+	left  int64
+	calls int
+}
+
+// thriftReader names the embedded field, since the interface has a method Reader.
+type thriftReader = thrift.Reader
+
+// checkDepth samples the stack, since the decoder does not say when a list ends.
+func (t *boundedThrift) checkDepth(err error) error {
+	const maxFrames = 1 << 12
+	if t.calls++; err == nil && t.calls%maxFrames == 0 && runtime.Callers(maxFrames, make([]uintptr, 1)) > 0 {
+		return errors.New("the metadata is nested too deeply")
 	}
-	text, err := json.Marshal(value)
-	if err != nil {
-		return append(b, "null"...)
+	return err
+}
+
+func (t *boundedThrift) ReadField() (thrift.Field, error) {
+	field, err := t.thriftReader.ReadField()
+	return field, t.checkDepth(err)
+}
+
+func (t *boundedThrift) ReadList() (thrift.List, error) {
+	list, err := t.thriftReader.ReadList()
+	size := unsafe.Sizeof("")
+	if list.Type == thrift.STRUCT {
+		size = unsafe.Sizeof(format.ColumnChunk{}) // the largest
 	}
-	return append(b, text...)
+	if t.left -= int64(max(list.Size, 0)) * int64(size); t.left < 0 {
+		return list, errors.New("the metadata is too large")
+	}
+	return list, t.checkDepth(err)
+}
+
+// Parquet's metadata has no sets or maps.
+
+func (t *boundedThrift) ReadSet() (thrift.Set, error) {
+	return thrift.Set{}, errors.New("the metadata has a set")
+}
+
+func (t *boundedThrift) ReadMap() (thrift.Map, error) {
+	return thrift.Map{}, errors.New("the metadata has a map")
 }

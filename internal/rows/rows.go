@@ -1,6 +1,6 @@
-// Package rows streams the rows of JSONL, JSON, CSV, TSV and Parquet files as
-// JSON objects. It detects the format, the compression and the text encoding,
-// and does not interpret columns.
+// Package rows streams the rows of JSONL, JSON, CSV, TSV, Parquet and Arrow
+// files as JSON objects. It detects the format, the compression and the text
+// encoding, and does not interpret columns.
 package rows
 
 import (
@@ -133,9 +133,11 @@ func (f *File) Rows(o Options) iter.Seq2[Row, error] {
 		case CSV, TSV:
 			err = readCSV(f.text, format, o.Columns, out)
 		case Parquet:
-			err = readParquet(f.file, f.size, out)
+			err = readParquet(f.file, f.size, o, out)
+		case Arrow:
+			err = readArrow(f.file, f.size, o, out)
 		default:
-			err = errors.New("plain text has no columns; use JSONL, JSON, CSV, TSV or Parquet")
+			err = errors.New("plain text has no columns; use JSONL, JSON, CSV, TSV, Parquet or Arrow")
 		}
 		if err != nil {
 			yield(Row{}, fmt.Errorf("%s:%d: %w", f.path, out.line, err))

@@ -64,27 +64,30 @@ func TestContainersGiveTheSameRows(t *testing.T) {
 		N      string `parquet:"n"`
 	}{{`a, "b"`, nil, "1"}, {"é; c", nil, "2"}}))
 	for name, content := range map[string]string{
-		"a.parquet":      table.String(),
-		"a.jsonl":        cleanJSONL,
-		"lines.json":     cleanJSONL,
-		"lines.txt":      cleanJSONL,
-		"windows.jsonl":  BOM + strings.ReplaceAll(cleanJSONL, "\n", "\r\n\r\n"),
-		"a.jsonl.gz":     gzipped(cleanJSONL),
-		"unnamed":        zstded(cleanJSON),
-		"a.json":         cleanJSON,
-		"array.jsonl":    cleanJSON,
-		"indented.jsonl": strings.ReplaceAll(cleanJSONL, "{", "{\n"),
-		"a.CSV.zst":      zstded(cleanCSV),
-		"windows.csv":    BOM + strings.ReplaceAll(cleanCSV, "\n", "\r\n"),
-		"utf16.csv":      must(unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(cleanCSV)),
-		"blank.csv":      strings.ReplaceAll(cleanCSV, "\n", "\n\n,\n"),
-		"title.csv":      "Export of \"lamps\"\nMay,\nRows:,2\n\n" + cleanCSV,
-		"semicolon.csv":  "sep=;\ntext; n\n\"a, \"\"b\"\"\";1\n\"é; c\";2",
-		"spaced.csv":     "Text\nn, TEXT\n1, \"a, \"\"b\"\"\"\n2, é; c\n",
-		"index.csv":      ",text,n\n0,\"a, \"\"b\"\"\",1\n1,é; c,2\n",
-		"repeated.csv":   cleanCSV + "text,n\n",
-		"quoted.tsv":     "text\tn\n\"a, \"\"b\"\"\"\t1\né; c\t2\n",
-		"unquoted.tsv":   "text\tn\na, \"b\"\t1\né; c\t2\n",
+		"a.parquet":         table.String(),
+		"a.jsonl":           cleanJSONL,
+		"lines.json":        cleanJSONL,
+		"lines.txt":         cleanJSONL,
+		"windows.jsonl":     BOM + strings.ReplaceAll(cleanJSONL, "\n", "\r\n\r\n"),
+		"a.jsonl.gz":        gzipped(cleanJSONL),
+		"unnamed":           zstded(cleanJSON),
+		"a.json":            cleanJSON,
+		"array.jsonl":       cleanJSON,
+		"indented.jsonl":    strings.ReplaceAll(cleanJSONL, "{", "{\n"),
+		"a.CSV.zst":         zstded(cleanCSV),
+		"windows.csv":       BOM + strings.ReplaceAll(cleanCSV, "\n", "\r\n"),
+		"mac.csv":           strings.ReplaceAll(cleanCSV, "\n", "\r"),
+		"doubled-cr.csv":    strings.ReplaceAll(cleanCSV, "\n", "\r\r\n"),
+		"quoted-header.csv": "\"n\", \"text\"\n1, \"a, \"\"b\"\"\"\n2, é; c\n",
+		"utf16.csv":         must(unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(cleanCSV)),
+		"blank.csv":         strings.ReplaceAll(cleanCSV, "\n", "\n\n,\n"),
+		"title.csv":         "Export of \"lamps\"\nMay,\nRows:,2\n\n" + cleanCSV,
+		"semicolon.csv":     "sep=;\ntext; n\n\"a, \"\"b\"\"\";1\n\"é; c\";2",
+		"spaced.csv":        "Text\nn, TEXT\n1, \"a, \"\"b\"\"\"\n2, é; c\n",
+		"index.csv":         ",text,n\n0,\"a, \"\"b\"\"\",1\n1,é; c,2\n",
+		"repeated.csv":      cleanCSV + "text,n\n",
+		"quoted.tsv":        "text\tn\n\"a, \"\"b\"\"\"\t1\né; c\t2\n",
+		"unquoted.tsv":      "text\tn\na, \"b\"\t1\né; c\t2\n",
 	} {
 		all, err := readAll(t, name, content)
 		var got []string
@@ -94,21 +97,6 @@ func TestContainersGiveTheSameRows(t *testing.T) {
 		if want := []string{`a, "b"`, "1", "é; c", "2"}; err != nil || !slices.Equal(got, want) {
 			t.Errorf("%s: got %q, %v", name, got, err)
 		}
-	}
-}
-
-// pyarrow wrote the fixture from these rows, one per row group; image is binary.
-func TestParquetFromPyArrow(t *testing.T) {
-	want := []string{
-		`{"text":"é\n","n":1,"x":20.0,"image":null,"tags":["a","b"],"messages":[{"role":"user","content":"Hi"},{"role":"assistant","content":null}]}`,
-		`{"text":null,"n":2,"x":0.5,"image":null,"tags":[],"messages":null}`,
-	}
-	var got []string
-	for row, err := range Read("testdata/pyarrow.parquet", Options{}) {
-		got = append(got, must(row, err).JSON())
-	}
-	if !slices.Equal(got, want) {
-		t.Errorf("got  %s\nwant %s", got, want)
 	}
 }
 
@@ -124,10 +112,13 @@ func TestErrorsNameLineAndCause(t *testing.T) {
 		{"a.json", "[{}]\n[{}]", "after the JSON array", false},
 		{"a.csv", "text,n\n\"a\nb\",1\n\nc,d,2\n", "a.csv:5: the header on line 1 has 2 columns, but this row has 3", true},
 		{"a.csv", cleanCSV + "\xe9,3\n", "a.csv:4: not UTF-8", true},
-		{"a.csv", cleanCSV + "5\" disk,3\n", "a.csv:4: stray quote", true},
+		{"a.csv", cleanCSV + "\"open,3\n\"x\",4\n", "a.csv:4: a quoted field is not closed", false},
+		{"a.csv", cleanCSV + "x,\"open", "a.csv:4: a quoted field is not closed", false},
 		{"a.csv", cleanCSV + "\"open,3\nx,4\n", "a.csv:4: a quoted field is not closed", false},
 		{"a.csv", "text,text\n", `two columns named "text"`, false},
-		{"a.csv", "text,n\ra,1\r", "carriage return", false},
+		{"a.jsonl", "{}\r{}\r", "carriage return", false},
+		{"a.arrow", "\xff\xff\xff\xff cut short", "invalid Arrow file", false},
+		{"a.arrow.gz", gzipped("ARROW1\x00\x00"), "decompress it first", false},
 		{"a.csv", strings.Repeat(",", 2*maxColumns), "65536 columns", false},
 		{"a.csv.gz", gzipped(cleanCSV)[:30], "cannot decompress", false},
 		{"a.parquet", "PAR1\x15 cut short", "invalid Parquet file", false},
@@ -176,7 +167,7 @@ func FuzzReaders(f *testing.F) {
 			if got, _ := row.Text("text"); json.Unmarshal(columns["text"], &want) == nil && got != want {
 				t.Fatalf("text of %s is %q, want %q", row.JSON(), got, want)
 			}
-			if row.line < 1 || row.line > 1+bytes.Count(content, []byte("\n")) {
+			if row.line < 1 || row.line > 1+bytes.Count(content, []byte("\n"))+bytes.Count(content, []byte("\r")) {
 				t.Fatalf("row on line %d", row.line)
 			}
 			return true

@@ -14,8 +14,8 @@ const (
 	Plain   Kind = iota // the value that Python's json.loads gives
 	Cell                // a string from CSV or TSV, which has no types
 	Float               // a number, or one of the strings "nan", "inf" and "-inf"
-	Decimal             // a number whose digits are significant, such as 19.90
-	Printed             // a string holding Python's str of a date, time, timestamp, duration or UUID
+	Decimal             // a string holding Python's str of a Decimal, such as "19.90"
+	Printed             // a string holding Python's str of a date, time, timestamp, duration, UUID or bytes
 	List                // an array of Elem
 	Struct              // an object that has all of Fields, with null for those that a row lacks
 	Map                 // an object of Elem; a key is the text of a value of type Key
@@ -53,6 +53,13 @@ func (t *Type) Member(name string) *Type {
 		return t.Fields[i].Type
 	}
 	return t.Elem
+}
+
+func (t *Type) brackets() string {
+	if t.Kind == List {
+		return "[]"
+	}
+	return "{}"
 }
 
 // Type returns a column's type.
