@@ -20,6 +20,9 @@ import (
 // placeholder is a row template that uses no column, which no command accepts.
 const placeholder = "TODO"
 
+// minVocab is the size of a tokenizer without merges.
+const minVocab = 257
+
 // Stand-ins for the templates that the user has yet to supply, to estimate lengths.
 const (
 	standInChat = `{% for m in messages %}{{ m.role + ':\n' + (m.content or '') + '\n\n' }}{% endfor %}` +
@@ -39,6 +42,10 @@ type reader struct {
 
 func (r *reader) open(ctx context.Context, log func(string, ...any)) (*data.Data, error) {
 	d, err := data.Open(ctx, r.settings, data.Options{Tokenizer: r.model.tokenizer, Vocab: r.model.Config.Vocab, Log: log})
+	if err != nil && strings.HasPrefix(err.Error(), "data.vocab_size:") && r.settings.VocabSize > minVocab {
+		r.settings.VocabSize = max(r.settings.VocabSize/2, minVocab) // the text is too short to train a larger tokenizer
+		return r.open(ctx, log)
+	}
 	if err != nil {
 		return nil, cmp.Or(ctx.Err(), exit.User(err))
 	}
@@ -101,6 +108,9 @@ func (c *Config) measure(ctx context.Context, m *baseModel, log func(string, ...
 	}
 	s.packs = d.Train.Packs()
 	c.chats = c.cfg.Data.Template.Chat || d.TemplateDigest != "" && r.settings.Template == data.Template{}
+	if c.cfg.Data.Tokenizer == data.TokenizerTrain {
+		c.set("data.vocab_size", r.settings.VocabSize, "within what the text and the model allow")
+	}
 	c.explain("data.path", "%s, %s%d tokens", s.count(s.documents), s.about(), s.tokens)
 	c.set("data.sequence_length", s.length, "%s", s.lengthReason())
 	c.set("data.holdout", r.settings.Holdout, "keeps %s for evaluation", s.count(d.HeldOut.Documents()))

@@ -158,7 +158,7 @@ func (s survey) about() string {
 }
 
 func (s survey) lengthReason() string {
-	sizes := fmt.Sprintf("%smedian %d, longest %d tokens", s.about(), s.median, s.longest)
+	sizes := fmt.Sprintf("median %s%d, longest %[1]s%[3]d tokens", s.about(), s.median, s.longest)
 	switch {
 	case !s.examples:
 		return "text is packed and split to this length (" + sizes + ")"

@@ -82,9 +82,7 @@ func (c *Config) describeModel(m *baseModel) {
 	c.notes = append(c.notes, fmt.Sprintf("%s has no weights, so it is trained from scratch; to fine-tune, name a Hub model (OWNER/NAME) or a directory with weights", m.Name))
 	if m.tokenizer == nil {
 		c.set("data.tokenizer", data.TokenizerTrain, "the model has none")
-		if m.Config.Vocab < c.cfg.Data.VocabSize {
-			c.set("data.vocab_size", m.Config.Vocab, "the model's vocabulary")
-		}
+		c.cfg.Data.VocabSize = min(c.cfg.Data.VocabSize, m.Config.Vocab)
 	}
 }
 

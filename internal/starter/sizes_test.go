@@ -1,0 +1,62 @@
+package starter
+
+import (
+	"math"
+	"math/rand/v2"
+	"slices"
+	"testing"
+)
+
+func TestSizesAreValidForAnyDataset(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	logUniform := func(limit float64) int64 { return int64(math.Pow(limit, random.Float64())) }
+	for range 300 {
+		lengths, scale := make([]int64, logUniform(2e4)), logUniform(1e5)
+		for i := range lengths {
+			lengths[i] = 2 + random.Int64N(scale)
+		}
+		positions := []int{48, 2048, 131072}[random.IntN(3)]
+		s := surveyOf(lengths, random.IntN(2) == 0, positions)
+		s.packs = max(int(s.tokens)/s.length, 1)
+		r := s.schedule()
+		if s.length < 2 || s.length > min(positions, maxExampleLength) || r.batch%8 != 0 || r.steps < minTextSteps ||
+			r.warmup < 1 || r.warmup > r.steps/4 || r.evalEvery < 1 || r.evalEvery >= r.steps {
+			t.Errorf("%+v with %d positions gives %+v", s, positions, r)
+		}
+	}
+}
+
+func TestSequenceLength(t *testing.T) {
+	many := func(n int, length int64) []int64 { return slices.Repeat([]int64{length}, n) }
+	for name, c := range map[string]struct {
+		lengths      []int64
+		text         bool
+		want, longer int
+	}{
+		"short examples":   {lengths: many(60, 50), want: 64},
+		"the longest fits": {lengths: append(many(1000, 700), 1300), want: 1344},
+		"an outlier":       {lengths: append(many(1000, 700), 30000), want: 704, longer: 1},
+		"many short ones":  {lengths: many(100_000, 50), want: 512},
+		"a book":           {lengths: many(1, 1e7), text: true, want: 2048, longer: 1},
+		"a page":           {lengths: many(1, 3000), text: true, want: 64, longer: 1},
+	} {
+		if s := surveyOf(c.lengths, !c.text, 32768); s.length != c.want || s.longer != c.longer {
+			t.Errorf("%s: got length %d with %d longer, want %d with %d", name, s.length, s.longer, c.want, c.longer)
+		}
+	}
+}
+
+func TestLargeDatasetGetsOneEpochOfLargeSteps(t *testing.T) {
+	s := survey{examples: true, documents: 1e6, tokens: 5e8, length: 1024, packs: 490_000}
+	if got, want := s.schedule(), (schedule{batch: 32, epochs: 1, steps: 15312, warmup: 100, evalEvery: 500}); got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
+
+func TestLearningRate(t *testing.T) {
+	for parameters, want := range map[int64]float64{135e6: 1e-4, 494e6: 6e-5, 1544e6: 2e-5, 7616e6: 1e-5} {
+		if got := learningRate(parameters, true); got != want {
+			t.Errorf("%d parameters: got %g, want %g", parameters, got, want)
+		}
+	}
+}
