@@ -51,7 +51,7 @@ func newBuilder(ctx context.Context, c *corpus, e documentEncoder, fingerprint [
 	}
 	prefix := binary.LittleEndian.AppendUint32(fmt.Appendf(nil, "gofsdp tokens %d\n%s", textFormat, fingerprint[:]), uint32(eot))
 	err := c.split(ctx, digestOf{prefix: prefix})
-	if err != nil {
+	if c.stats.MarkedWrong = c.reportColumns(); err != nil {
 		return nil, err
 	}
 	if !c.examples {
@@ -156,6 +156,7 @@ type batch struct {
 	maxID    int32
 	rejected error // of a skipped row
 	endings  endings
+	omitted  omittedParts
 	scratch  []int32
 	replies  []chat.Span // token ranges in the current document
 }
@@ -212,6 +213,7 @@ func (b *builder) encodeAll(ctx context.Context, take func(*batch) error) error 
 				return err
 			}
 			ends.merge(x.endings)
+			b.notes.Omitted.merge(x.omitted)
 			free <- x
 		}
 		b.notes.StopTokens = ends.stopTokens()

@@ -192,10 +192,15 @@ const pollRows = 64
 func (p *pass) readRows(f *file, in *rows.File, format string) error {
 	var decode func(*document) error
 	var d document
-	good := 0
+	good, seen := 0, 0
 	f.skipped, f.firstSkipped = 0, nil
-	for row, err := range in.Rows(rows.Options{Format: format, Columns: p.columns}) {
-		if ((good+f.skipped)%pollRows == 0 || len(row.JSON()) > pieceBytes) && p.poll() != nil {
+	defer func() {
+		for _, name := range in.Corrections() {
+			p.correct(name)
+		}
+	}()
+	for row, err := range in.Rows(rows.Options{Format: format, Columns: p.columns, Select: p.selectColumns}) {
+		if seen++; (seen%pollRows == 1 || len(row.JSON()) > pieceBytes) && p.poll() != nil {
 			return p.aborted
 		}
 		if err == nil && decode == nil {
@@ -206,7 +211,9 @@ func (p *pass) readRows(f *file, in *rows.File, format string) error {
 		if d = (document{file: f, row: row}); err == nil {
 			err = decodeRow(&d, decode)
 		}
-		if err != nil {
+		if errors.Is(err, errMarkedWrong) {
+			continue
+		} else if err != nil {
 			if err := p.settings.rejectRow(err); err != nil {
 				return err
 			}
@@ -243,7 +250,7 @@ func decodeRow(d *document, decode func(*document) error) error {
 // rejectRow returns nil if err concerns one row and such rows are skipped.
 // Errors for which a template is at fault are fatal.
 func (s Settings) rejectRow(err error) error {
-	if _, ok := errors.AsType[*rows.BadRowError](err); !ok || jinja.IsFatal(err) {
+	if _, ok := errors.AsType[*rows.BadRowError](err); !ok || jinja.IsFatal(err) || errors.Is(err, errPreference) {
 		return err
 	}
 	if s.BadRows == skipBadRows {

@@ -7,8 +7,6 @@ import (
 	"strconv"
 	"unicode"
 
-	"github.com/tidwall/gjson"
-
 	"github.com/gofsdp/gofsdp/internal/chat"
 	"github.com/gofsdp/gofsdp/internal/rows"
 )
@@ -30,6 +28,8 @@ type document struct {
 	text   string // the plain text or the completion
 	chat   chat.Conversation
 
+	usesVariables bool // chat.Variables change the text
+
 	continued, more bool // pieces precede, follow
 
 	// Set in the last piece.
@@ -48,30 +48,6 @@ func (d *document) texts(yield func(string) bool) {
 			return
 		}
 	}
-}
-
-// exchange returns the final answer and the last user message before it. They do
-// not depend on the row layout, the system prompt or the chat template. Plain
-// text is an answer without a prompt.
-func (d *document) exchange() (prompt, answer string) {
-	if d.kind != conversation {
-		return d.prompt, d.text
-	}
-	var asked string
-	for _, m := range d.chat.Messages {
-		switch {
-		case m.Role == chat.Assistant:
-			prompt, answer = asked, m.Content
-			for _, f := range m.Extra {
-				if f.Name == "tool_calls" && f.JSON != "[]" {
-					answer += gjson.Get(f.JSON, "#.function|@ugly").Raw
-				}
-			}
-		case m.Role == chat.User:
-			asked = m.Content
-		}
-	}
-	return prompt, answer
 }
 
 func (d *document) size() (n int64) {
@@ -101,6 +77,11 @@ func (d *document) hashRow(b []byte) []byte {
 			add(m.Role, m.Content, strconv.FormatBool(m.NoLoss), strconv.Itoa(len(m.Extra)))
 			for _, f := range m.Extra {
 				add(f.Name, f.JSON)
+			}
+		}
+		if d.usesVariables {
+			for _, f := range d.chat.Variables {
+				add("variable", f.Name, f.JSON)
 			}
 		}
 	}

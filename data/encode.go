@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/chat"
-	"github.com/gofsdp/gofsdp/internal/jinja"
 )
 
 // Encoder is what this package needs of a tokenizer. It must be safe for
@@ -33,7 +32,7 @@ type documentEncoder interface {
 
 // encodeBatch tokenizes a batch's documents into its ids and entries.
 func (b *builder) encodeBatch(x *batch) error {
-	x.ids, x.entries, x.rejected = x.ids[:0], x.entries[:0], nil
+	x.ids, x.entries, x.rejected, x.omitted = x.ids[:0], x.entries[:0], nil, omittedParts{}
 	for i := range x.docs {
 		d := &x.docs[i]
 		ids, err := b.encode(x, d)
@@ -108,11 +107,13 @@ func (b *builder) encode(x *batch, d *document) ([]int32, error) {
 // token is trained on if it overlaps an assistant span.
 func (b *builder) encodeChat(x *batch, c chat.Conversation) ([]int32, error) {
 	all := b.corpus.settings.Loss == lossOnAll
-	text, spans, err := b.template.RenderSpans(c)
-	if all && err != nil && !jinja.IsFatal(err) {
-		text, err = b.template.Render(c, false)
-	}
+	rendering, err := b.template.Trace(c)
 	if err != nil {
+		return nil, err
+	}
+	text := rendering.Text
+	spans, err := rendering.Spans()
+	if err != nil && !all {
 		return nil, err
 	}
 	if longWord(text) >= 0 {
@@ -122,6 +123,7 @@ func (b *builder) encodeChat(x *batch, c chat.Conversation) ([]int32, error) {
 	if len(ids) == 0 {
 		return nil, errors.New("the chat template's output is empty")
 	}
+	x.omitted.add(rendering.Omitted())
 	if !b.decodesTo(ids, text) {
 		b.normalizeSpans(text, spans)
 	}

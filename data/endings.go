@@ -72,19 +72,11 @@ func (b *builder) textStopTokens(t *tokenFile) (stop []int32) {
 	return stop
 }
 
-// turnStopToken returns the token with which the chat template ends a reply.
-// It warns if there is none, because the model then cannot learn to stop.
-func (b *builder) turnStopToken() (int32, bool) {
+// warnOfEndlessReplies explains why a template has no stop token.
+func (b *builder) warnOfEndlessReplies() {
 	ending, err := b.template.ReplyEnding()
 	if err != nil {
-		return 0, false // the rows fail with the same error, unless only the probe does
-	}
-	ids := b.encoder.Encode(nil, ending)
-	for _, id := range ids {
-		// Some tokenizers do not mark their chat tokens as special.
-		if token := b.encoder.TokenBytes(id); b.special[id] || id == b.endOfText || len(token) > 4 && token[0] == '<' && token[len(token)-1] == '>' {
-			return id, true
-		}
+		return // only the probe fails, since the rows have been rendered
 	}
 	const fix = "set data.chat_template to a template that ends replies with {{ eos_token }} or another special token of this model"
 	if ending == "" {
@@ -92,7 +84,6 @@ func (b *builder) turnStopToken() (int32, bool) {
 	} else {
 		b.corpus.log("warning: the chat template ends a reply with %.40q, which is not a single special token of the model's tokenizer, so generation will not stop there; %s", ending, fix)
 	}
-	return 0, false
 }
 
 // stopTokens returns the sorted ids that end the trained replies.
@@ -102,7 +93,11 @@ func (b *builder) stopTokens(t *tokenFile) []int32 {
 	}
 	stop := b.notes.StopTokens
 	if b.template != nil {
-		if id, ok := b.turnStopToken(); ok {
+		ids := b.template.StopTokens(b.encoder)
+		if len(ids) == 0 {
+			b.warnOfEndlessReplies()
+		}
+		for _, id := range ids {
 			stop = insertSorted(stop, id)
 		}
 	}

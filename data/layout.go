@@ -4,9 +4,12 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
+
+	"github.com/tidwall/gjson"
 
 	"github.com/gofsdp/gofsdp/internal/chat"
 	"github.com/gofsdp/gofsdp/internal/jinja"
@@ -28,11 +31,18 @@ type decoder struct {
 	templates rowTemplates
 	chat      func() (*chat.Template, error) // loads on first use
 	endToken  string                         // text of the end-of-text token, if known
+	wholeRows bool                           // the caller needs all columns of a row
 	corrections
+
+	cells  chat.Columns            // of the current row, unless it is plain text
+	audits map[string]*columnAudit // of the last pass, by file path
 }
 
 // rowTemplates is a compiled Template. Unset parts are nil.
-type rowTemplates struct{ text, prompt, completion *jinja.Template }
+type rowTemplates struct {
+	text, prompt, completion *jinja.Template
+	wholeRow                 bool // they may read any column
+}
 
 func (t Template) compile() (c rowTemplates, errs []error) {
 	switch {
@@ -56,7 +66,7 @@ func (t Template) compile() (c rowTemplates, errs []error) {
 		}
 		return compiled
 	}
-	c = rowTemplates{compile("text", t.Text), compile("prompt", t.Prompt), compile("completion", t.Completion)}
+	c = rowTemplates{text: compile("text", t.Text), prompt: compile("prompt", t.Prompt), completion: compile("completion", t.Completion)}
 	return c, errs
 }
 
@@ -68,10 +78,12 @@ func newDecoder(s Settings, dir string) (*decoder, error) {
 		return nil, errors.Join(errs...)
 	}
 	x := &decoder{settings: s, templates: templates, chat: sync.OnceValues(func() (*chat.Template, error) { return chat.LoadFrom(s.ChatTemplate, dir) })}
+	x.audits = map[string]*columnAudit{}
 	if s.Template.isSet() {
 		x.layouts = []layout{{"templated", nil, x.decodeTemplated}}
 		for _, t := range []*jinja.Template{templates.text, templates.prompt, templates.completion} {
 			if t != nil {
+				x.templates.wholeRow = x.templates.wholeRow || t.UsesWholeRow()
 				if x.columns = append(x.columns, t.Names()...); t.Corrected() {
 					x.correct("data.template is rendered as Jinja2 renders it")
 				}
@@ -81,8 +93,8 @@ func newDecoder(s Settings, dir string) (*decoder, error) {
 	}
 	for _, l := range []layout{
 		{"text", []string{s.TextKey}, x.decodeText},
-		{"messages", []string{"messages"}, decodeChat},
-		{"sharegpt", []string{"conversations"}, decodeShareGPT},
+		{"messages", []string{"messages"}, x.decodeChat},
+		{"sharegpt", []string{"conversations"}, func(d *document) error { return x.decodeMessages(d, "conversations") }},
 		{"prompt_completion", []string{"prompt", "completion"}, x.decodePair},
 		{"alpaca", []string{"instruction", "output"}, x.decodeAlpaca},
 	} {
@@ -118,30 +130,57 @@ func (x *decoder) decodeText(d *document) (err error) {
 	return err
 }
 
-func decodeChat(d *document) (err error) {
-	d.kind = conversation
-	d.chat, err = chat.FromRow(d.row)
-	return err
+func (x *decoder) decodeChat(d *document) error {
+	if x.cells.Get("messages").Type == gjson.Null && x.cells.Get("conversations").Type != gjson.Null {
+		return x.decodeMessages(d, "conversations")
+	}
+	return x.decodeMessages(d, "messages")
 }
 
-func decodeShareGPT(d *document) (err error) {
-	d.kind = conversation
-	d.chat, err = chat.FromColumns(d.row, "conversations")
-	return err
-}
+const paddingCorrection = "null fields of Parquet structs are left out of tool calls and tools"
 
-func (x *decoder) decodePair(d *document) (err error) {
-	if d.row.Get("prompt").IsArray() {
-		d.kind = conversation
-		d.chat, err = chat.FromColumns(d.row, "prompt", "completion")
+func (x *decoder) decodeMessages(d *document, columns ...string) (err error) {
+	d.kind = conversation
+	row := d.row.WithoutPadding()
+	if len(row.JSON()) == len(d.row.JSON()) {
+		d.chat, err = chat.FromColumns(x.cells, columns...)
 		return err
+	}
+	if d.chat, err = chat.FromColumns(chat.AppendColumns(nil, row), columns...); !slices.Contains(x.corrections.names, paddingCorrection) {
+		if padded, _ := chat.FromColumns(x.cells, columns...); !reflect.DeepEqual(padded, d.chat) {
+			x.correct(paddingCorrection)
+		}
+	}
+	return err
+}
+
+func (x *decoder) decodePair(d *document) error {
+	if x.cells.Get("prompt").IsArray() {
+		return x.decodeMessages(d, "prompt", "completion")
+	}
+	if isMessageList(x.cells.Get("prompt")) && isMessageList(x.cells.Get("completion")) {
+		x.correct("lists of messages in strings are read as chats")
+		return x.decodeMessages(d, "prompt", "completion")
 	}
 	return x.decodeColumns(d, "prompt", "completion")
 }
 
+// isMessageList reports whether a string holds a JSON list of messages, as a CSV cell does.
+func isMessageList(v gjson.Result) bool {
+	return strings.HasPrefix(v.Str, "[") && chat.EmbeddedJSON(v).Get("0.role").Exists()
+}
+
+// text is rows.Row.Text for the current row, which it does not parse again in the usual case.
+func (x *decoder) text(d *document, column string) (string, error) {
+	if v := x.cells.Get(column); v.Type == gjson.String && !strings.Contains(v.Str, "\uFFFD") {
+		return v.Str, nil
+	}
+	return d.row.Text(column)
+}
+
 func (x *decoder) decodeColumns(d *document, promptColumn, completionColumn string) error {
-	prompt, promptErr := d.row.Text(promptColumn)
-	completion, err := d.row.Text(completionColumn)
+	prompt, promptErr := x.text(d, promptColumn)
+	completion, err := x.text(d, completionColumn)
 	x.setPair(d, prompt, completion)
 	return cmp.Or(promptErr, err)
 }
@@ -179,61 +218,40 @@ var alpacaHeadings = map[string]string{chat.User: "### Instruction:\n", chat.Ass
 
 // decodeAlpaca makes a chat or, for a model without a chat template, a prompt with headings.
 func (x *decoder) decodeAlpaca(d *document) error {
-	instruction, instructionErr := d.row.Text("instruction")
-	output, err := d.row.Text("output")
+	instruction, instructionErr := x.text(d, "instruction")
+	output, err := x.text(d, "output")
 	if err := cmp.Or(instructionErr, err); err != nil {
 		return err
 	}
-	if input := d.row.Get("input").String(); input != "" {
+	c := &d.chat
+	if input := c.OptionalText(x.cells, "input", "context").String(); input != "" {
 		instruction += "\n\n" + input
 	}
-	var messages []chat.Message
-	if system := d.row.Get("system").Str; system != "" {
-		messages = append(messages, chat.Message{Role: chat.System, Content: system})
-	}
-	if history := d.row.Get("history"); history.String() != "" && history.String() != "[]" {
+	if history := chat.EmbeddedJSON(c.OptionalText(x.cells, "history")); !chat.IsEmpty(history) {
 		for _, turn := range history.Array() {
 			pair := turn.Array()
 			if len(pair) != 2 {
 				return errors.New(`column "history" is not a list of [instruction, response] pairs`)
 			}
-			messages = append(messages, exchange(pair[0].String(), pair[1].String())...)
+			c.Messages = append(c.Messages, exchange(pair[0].String(), pair[1].String())...)
 		}
 	}
-	messages = append(messages, exchange(instruction, output)...)
+	c.Messages = append(c.Messages, exchange(instruction, output)...)
+	options := x.cells
+	if row := d.row.WithoutPadding(); len(row.JSON()) != len(d.row.JSON()) {
+		options = chat.AppendColumns(nil, row)
+	}
+	c.ReadOptions(options)
 	if _, err := x.chat(); !errors.Is(err, chat.ErrNoTemplate) {
-		d.kind, d.chat.Messages = conversation, messages
+		d.kind = conversation
 		return nil
 	}
+	messages := c.Messages
+	d.chat = chat.Conversation{Corrections: c.Corrections}
 	var prompt strings.Builder
 	for _, m := range messages[:len(messages)-1] {
 		prompt.WriteString(alpacaHeadings[m.Role] + m.Content + "\n\n")
 	}
 	d.kind, d.prompt, d.text = promptCompletion, prompt.String()+alpacaHeadings[chat.Assistant], output
 	return nil
-}
-
-// observe sees every document of a pass, in order.
-func (p *pass) observe(d *document) {
-	// A completion that ends exactly with the token never got a second one.
-	if text, ended := cutAfterEnd(d.text, p.endToken); ended && !d.more && (d.kind == plainText || text != d.text) {
-		p.correctTokens(singleEndToken)
-	}
-}
-
-// chooseLayout decides from a file's first row how its rows are read.
-func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*document) error, error) {
-	found, err := p.detect(row)
-	if err != nil {
-		return nil, row.Bad(err)
-	}
-	best := found[0]
-	if len(found) > 1 {
-		p.logOnce("warning: %s has both %s and %s columns; using %[2]s (set data.rows to choose)", f.path, best.name, found[1].name)
-	}
-	f.detected = fmt.Sprintf("%s with %s rows", format, best.name)
-	if keys := row.Keys(); best.name == "text" && len(keys) > 1 {
-		f.detected += fmt.Sprintf(" (only column %q of %d is used)", best.columns[0], len(keys))
-	}
-	return best.decode, nil
 }

@@ -4,10 +4,13 @@ import (
 	"context"
 	"encoding/json"
 	"hash/crc32"
+	"maps"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/atomicfile"
+	"github.com/gofsdp/gofsdp/internal/text"
 )
 
 // notes are what tokenizing examples reveals besides the tokens. They are cached
@@ -16,9 +19,49 @@ type notes struct {
 	Format     int
 	TokensSum  uint32 // of the token file that they describe
 	StopTokens []int32
+	Omitted    omittedParts
 }
 
-const notesFormat = 1
+const notesFormat = 2
+
+// omittedParts counts the chats of which the template left out a part.
+type omittedParts struct {
+	Chats int
+	Parts map[string]int // chats by the description of a part
+}
+
+func (o *omittedParts) add(parts []string) {
+	if len(parts) > 0 {
+		o.Chats++
+	}
+	for _, part := range parts {
+		o.count(part, 1)
+	}
+}
+
+func (o *omittedParts) merge(other omittedParts) {
+	o.Chats += other.Chats
+	for _, part := range slices.Sorted(maps.Keys(other.Parts)) {
+		o.count(part, other.Parts[part])
+	}
+}
+
+func (o *omittedParts) count(part string, chats int) {
+	if o.Parts == nil {
+		o.Parts = map[string]int{}
+	}
+	if o.Parts[part] > 0 || len(o.Parts) < maxWarnings {
+		o.Parts[part] += chats
+	}
+}
+
+// report warns of each part. total is the number of examples.
+func (o omittedParts) report(total int, log func(string, ...any)) {
+	for _, part := range slices.Sorted(maps.Keys(o.Parts)) {
+		log("warning: the chat template leaves out part of %d of %s: %s; see `gofsdp data inspect`, and if it matters, set data.chat_template or change the rows",
+			o.Parts[part], text.Count(total, "example"), part)
+	}
+}
 
 func (c cache) notesPath(key [32]byte) string {
 	return strings.TrimSuffix(c.tokensPath(key), ".tokens") + ".notes"
@@ -27,8 +70,8 @@ func (c cache) notesPath(key [32]byte) string {
 // saveNotes may fail, as in a read-only cache: the next run then collects them again.
 func (c cache) saveNotes(b *builder) {
 	if b.corpus.examples {
-		text, _ := json.Marshal(b.notes) // cannot fail
-		_ = atomicfile.Write(c.notesPath(b.key), text, 0o644)
+		encoded, _ := json.Marshal(b.notes) // cannot fail
+		_ = atomicfile.Write(c.notesPath(b.key), encoded, 0o644)
 	}
 }
 
@@ -39,8 +82,10 @@ func (c cache) loadNotes(ctx context.Context, b *builder, t *tokenFile) (current
 	if !t.examples {
 		return true, nil
 	}
-	text, err := os.ReadFile(c.notesPath(b.key))
-	if err == nil && json.Unmarshal(text, &b.notes) == nil && b.notes.Format == notesFormat && b.notes.TokensSum == t.tokensSum {
+	encoded, err := os.ReadFile(c.notesPath(b.key))
+	var saved notes
+	if err == nil && json.Unmarshal(encoded, &saved) == nil && saved.Format == notesFormat && saved.TokensSum == t.tokensSum {
+		b.notes = saved
 		return true, nil
 	}
 	sum, size := crc32.New(castagnoli), 0

@@ -78,6 +78,9 @@ type Stats struct {
 	Skipped   int `json:"skipped_rows,omitempty"`   // bad rows
 	Truncated int `json:"truncated_rows,omitempty"` // examples cut at the sequence length
 	Dropped   int `json:"dropped_rows,omitempty"`   // examples that are too long or have no targets
+
+	Incomplete  int `json:"incomplete_rows,omitempty"`   // chats of which the template leaves out a part
+	MarkedWrong int `json:"marked_wrong_rows,omitempty"` // left out because their label is false
 }
 
 // Prepare reads, splits and tokenizes the files of s, or finds their tokens in
@@ -190,6 +193,8 @@ func (c cache) prepare(ctx context.Context, docs *corpus, e documentEncoder, fin
 	d.Stats.Cached, d.Stats.ScanTime, d.Stats.TokenTime = cached, scanned.Sub(began), time.Since(scanned)
 	d.TokenizerDigest, d.TemplateDigest = fmt.Sprintf("sha256:%x", fingerprint), b.templateDigest(docs.settings.Template)
 	d.findings = &findings{StopTokens: b.stopTokens(file), Corrections: docs.corrections.names}
+	d.Stats.Incomplete = b.notes.Omitted.Chats
+	b.notes.Omitted.report(d.Stats.Documents, c.log)
 	omitted, err := d.divide(docs.settings, e, docs.held)
 	if err == nil {
 		d.report(omitted, c.log)

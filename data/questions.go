@@ -51,6 +51,7 @@ func Questions(ctx context.Context, s Settings, t *tokenizer.Tokenizer) iter.Seq
 
 // expectAnswers replaces the plain-text layout with those of common task files.
 func (x *decoder) expectAnswers() {
+	x.wholeRows = true
 	x.layouts = slices.DeleteFunc(x.layouts, func(l layout) bool { return l.name == "text" })
 	for _, prompt := range []string{"prompt", "question"} {
 		l := layout{prompt + "_answer", []string{prompt, "answer"}, func(d *document) error { return x.decodeColumns(d, prompt, "answer") }}
@@ -73,7 +74,7 @@ func (c *corpus) question(d *document, t *tokenizer.Tokenizer) (Question, error)
 	}
 	for i, m := range slices.Backward(d.chat.Messages) {
 		if m.Role == chat.Assistant {
-			if q.Prompt, err = template.Render(chat.Conversation{Messages: d.chat.Messages[:i], Tools: d.chat.Tools}, true); err != nil {
+			if q.Prompt, err = template.Render(chat.Conversation{Messages: d.chat.Messages[:i], Tools: d.chat.Tools, Variables: d.chat.Variables}, true); err != nil {
 				return q, d.row.Bad(err)
 			}
 			q.Chat, q.Answer, q.PromptIDs = true, m.Content, t.Encode(nil, q.Prompt)

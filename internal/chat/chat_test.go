@@ -22,6 +22,19 @@ func must[T any](v T, err error) T {
 	return v
 }
 
+func (t *Template) RenderSpans(c Conversation) (string, []Span, error) {
+	r, err := t.Trace(c)
+	if err != nil {
+		return "", nil, err
+	}
+	spans, err := r.Spans()
+	return r.Text, spans, err
+}
+
+func FromRow(row rows.Row) (Conversation, error) {
+	return FromColumns(AppendColumns(nil, row), "messages")
+}
+
 func spanTexts(text string, spans []Span) (texts []string) {
 	for _, s := range spans {
 		texts = append(texts, text[s.Start:s.End])

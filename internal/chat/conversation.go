@@ -17,19 +17,41 @@ const (
 	System    = "system"
 	User      = "user"
 	Assistant = "assistant"
+	Tool      = "tool"
 )
 
-// roles maps the names that datasets use to those of chat templates. Other
-// roles are rejected, because many templates drop them silently.
-var roles = map[string]string{
-	System: System, User: User, Assistant: Assistant, "tool": "tool", "ipython": "tool", "observation": "tool", "function": "tool",
-	"developer": System, "human": User, "gpt": Assistant, "chatgpt": Assistant, "bot": Assistant, "model": Assistant, "function_call": Assistant,
-}
+// The fields that messages are normalized to.
+const (
+	toolCallsField = "tool_calls"
+	reasoningField = "reasoning_content"
+)
 
 // Conversation is the input of a chat template.
 type Conversation struct {
-	Messages []Message
-	Tools    string // JSON array of tool definitions, or empty
+	Messages  []Message
+	Tools     string  // JSON array of tool definitions, or empty
+	Variables []Field // further template variables, from chat_template_kwargs
+
+	Corrections []string // how the row is read otherwise than by earlier releases
+	Ignored     []string // parts of the row that look meaningful but have no effect
+}
+
+func (c *Conversation) correct(name string) { c.Corrections = addOnce(c.Corrections, name) }
+
+func (c *Conversation) ignore(format, name string) {
+	if len(c.Ignored) < maxReported {
+		c.Ignored = addOnce(c.Ignored, fmt.Sprintf(format, name))
+	}
+}
+
+// maxReported bounds the parts of one row that are named as ignored or left out.
+const maxReported = 16
+
+func addOnce(list []string, s string) []string {
+	if slices.Contains(list, s) {
+		return list
+	}
+	return append(list, s)
 }
 
 // Message is one turn.
@@ -39,34 +61,51 @@ type Message struct {
 	NoLoss        bool    // context only, even if the assistant wrote it
 }
 
-// Field is a member of a message that is passed to the template unchanged.
+// Field is a named JSON value that is passed to the template.
 type Field struct{ Name, JSON string }
 
-func (m Message) callsTools() bool {
-	return slices.ContainsFunc(m.Extra, func(f Field) bool { return f.Name == "tool_calls" && f.JSON != "[]" })
+// field returns the JSON of a field, or "".
+func (m Message) field(name string) string {
+	for _, f := range slices.Backward(m.Extra) {
+		if f.Name == name {
+			return f.JSON
+		}
+	}
+	return ""
 }
 
-// FromRow reads a row with a messages or a ShareGPT conversations column.
-func FromRow(row rows.Row) (Conversation, error) {
-	if !row.Has("messages") && row.Has("conversations") {
-		return FromColumns(row, "conversations")
+func (m *Message) setField(name, value string) {
+	for i, f := range slices.Backward(m.Extra) {
+		if f.Name == name {
+			m.Extra[i].JSON = value
+			return
+		}
 	}
-	return FromColumns(row, "messages")
+	m.Extra = append(m.Extra, Field{name, value})
 }
+
+func (m *Message) deleteField(name string) {
+	m.Extra = slices.DeleteFunc(m.Extra, func(f Field) bool { return f.Name == name })
+}
+
+func (m Message) callsTools() bool { return !IsEmpty(gjson.Parse(m.field(toolCallsField))) }
+
+// OptionalColumns are the columns that FromColumns reads besides the messages, in any case.
+var OptionalColumns = []string{"system", "system_prompt", "tools", "functions", "chat_template_kwargs"}
 
 // FromColumns joins the message lists in the given columns, of which only the
-// last is trained on. It also reads the optional columns system and tools.
-func FromColumns(row rows.Row, columns ...string) (c Conversation, err error) {
+// last is trained on, and reads OptionalColumns. Template.Normalize completes the result.
+func FromColumns(all Columns, columns ...string) (c Conversation, err error) {
 	for i, column := range columns {
-		list := embeddedJSON(row.Get(column))
+		list := EmbeddedJSON(all.Get(column))
 		if !list.Exists() {
-			return c, fmt.Errorf("no column %q; the row has %.40q", column, row.Keys())
+			return c, fmt.Errorf("no column %q; the row has %.40q", column, all.names())
 		}
 		if !list.IsArray() {
 			return c, fmt.Errorf("column %q is not a JSON list of messages", column)
 		}
 		for _, item := range list.ForEach {
-			m, err := parseMessage(item)
+			m, err := c.parseMessage(item)
 			if err != nil {
 				return c, fmt.Errorf("message %d: %w", len(c.Messages)+1, err)
 			}
@@ -77,75 +116,88 @@ func FromColumns(row rows.Row, columns ...string) (c Conversation, err error) {
 	if len(c.Messages) == 0 {
 		return c, errors.New("the list of messages is empty")
 	}
-	if system := row.Get("system").Str; system != "" && c.Messages[0].Role != System {
-		c.Messages = slices.Insert(c.Messages, 0, Message{Role: System, Content: system})
-	}
-	if tools := embeddedJSON(row.Get("tools")); tools.IsArray() {
+	if tools := EmbeddedJSON(all.Get("tools")); tools.IsArray() {
 		c.Tools = tools.Raw
-	} else if tools.String() != "" {
+	} else if tools.String() != "" && !isTool(tools) {
 		return c, errors.New(`column "tools" is not a JSON list`)
+	}
+	if len(all) > len(columns) {
+		c.ReadOptions(all)
 	}
 	return c, nil
 }
 
-// embeddedJSON parses JSON that is stored in a string, as in a CSV cell.
-func embeddedJSON(v gjson.Result) gjson.Result {
+// ReadOptions adds the values of OptionalColumns to a conversation that has messages.
+func (c *Conversation) ReadOptions(all Columns) {
+	if c.Messages[0].Role != System {
+		if system := c.OptionalText(all, "system", "system_prompt").Str; system != "" {
+			c.Messages = slices.Insert(c.Messages, 0, Message{Role: System, Content: system})
+		}
+	}
+	for _, column := range []string{"tools", "functions"} {
+		name, value := all.Find(column)
+		if value = EmbeddedJSON(value); IsEmpty(value) || value.Raw == c.Tools {
+			continue
+		}
+		if !isTool(items(value)[0]) || !IsEmpty(gjson.Parse(c.Tools)) {
+			c.ignore("column %.40q", name)
+			continue
+		}
+		if c.Tools = value.Raw; !value.IsArray() {
+			c.Tools = "[" + value.Raw + "]"
+		}
+		c.correct(fmt.Sprintf("column %q is read", name))
+	}
+	column, variables := all.Find("chat_template_kwargs")
+	if variables = EmbeddedJSON(variables); !variables.IsObject() {
+		if !IsEmpty(variables) {
+			c.ignore("column %q, which is not a JSON object", column)
+		}
+		return
+	}
+	for name, value := range variables.ForEach {
+		switch {
+		case value.Type == gjson.Null:
+		case name.Str == "tools" && IsEmpty(gjson.Parse(c.Tools)) && value.IsArray() && !IsEmpty(value):
+			c.Tools = value.Raw
+			c.correct(variablesCorrection)
+		default:
+			c.Variables = append(c.Variables, Field{name.Str, value.Raw})
+		}
+	}
+}
+
+// OptionalText returns the first of the named columns that has a value. Earlier
+// releases read only the first name, in lower case.
+func (c *Conversation) OptionalText(all Columns, names ...string) gjson.Result {
+	for _, name := range names {
+		if found, value := all.Find(name); !IsEmpty(value) {
+			if found != names[0] {
+				c.correct(fmt.Sprintf("column %q is read", found))
+			}
+			return value
+		}
+	}
+	return all.Get(names[0])
+}
+
+// EmbeddedJSON parses JSON that is stored in a string, as in a CSV cell.
+func EmbeddedJSON(v gjson.Result) gjson.Result {
 	if v.Type == gjson.String && json.Valid([]byte(v.Str)) {
-		return gjson.Parse(v.Str)
+		return gjson.Parse(strings.TrimSpace(v.Str))
 	}
 	return v
 }
 
-func parseMessage(object gjson.Result) (m Message, err error) {
-	if !object.IsObject() {
-		return m, errors.New(`not an object with "role" and "content"`)
-	}
-	var role string
-	var content gjson.Result
-	for key, value := range object.ForEach {
-		if value.Type == gjson.Null {
-			continue // Parquet fills absent fields with null
-		}
-		switch key.Str {
-		case "role", "from":
-			role = value.String()
-		case "content", "value":
-			content = value
-		case "weight":
-			m.NoLoss = value.Float() == 0
-		default:
-			m.Extra = append(m.Extra, Field{key.Str, value.Raw})
-		}
-	}
-	if m.Role = roles[strings.ToLower(role)]; m.Role == "" {
-		return m, fmt.Errorf("unknown role %.40q; use system, user, assistant or tool", role)
-	}
-	switch {
-	case role == "function_call":
-		call := embeddedJSON(content)
-		if !call.IsObject() {
-			return m, errors.New("the function call is not a JSON object")
-		}
-		m.Extra = append(m.Extra, Field{"tool_calls", `[{"type":"function","function":` + call.Raw + `}]`})
-	case content.Type == gjson.String:
-		m.Content = content.Str
-	case content.IsArray():
-		m.Content, err = joinParts(content)
-	case content.Exists() || !m.callsTools():
-		err = errors.New("the content is missing or not a string")
-	}
-	return m, err
-}
+// quote returns s as a JSON string.
+func quote(s string) string { return string(rows.AppendString(nil, s)) }
 
-// joinParts concatenates content of the form [{"type": "text", "text": ...}].
-func joinParts(parts gjson.Result) (string, error) {
-	var b strings.Builder
-	for _, part := range parts.ForEach {
-		text := part.Get("text")
-		if text.Type != gjson.String {
-			return "", errors.New("the content has a part that is not text")
+// firstOf returns the first of an object's named members that is not null.
+func firstOf(object gjson.Result, names ...string) (found gjson.Result) {
+	for _, name := range names {
+		if found = object.Get(name); found.Type != gjson.Null {
+			break
 		}
-		b.WriteString(text.Str)
 	}
-	return b.String(), nil
+	return found
 }

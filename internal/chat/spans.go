@@ -17,21 +17,26 @@ var ErrNoSpans = errors.New("cannot locate the assistant messages, because the c
 // message contains it.
 const boundary = "\xff"
 
-// RenderSpans renders a conversation for training. It also returns, in order,
-// the span of each trained assistant message: from after its role header
-// through its end token.
+// Rendering is a conversation's text for training.
+type Rendering struct {
+	Text string
+
+	t     *Template
+	c     Conversation
+	turns []Span // by message, the range that its iteration of the template's loop printed
+}
+
+// Spans returns, in order, the span of each trained assistant message: from
+// after its role header through its end token.
 //
 // Spans come from tracing the template's loop over the messages. Searching for
 // markers would be misled by markers typed in a message, and rendering prefixes
 // fails for templates such as Qwen3's, which treat the last message differently.
-func (t *Template) RenderSpans(c Conversation) (string, []Span, error) {
+func (r Rendering) Spans() ([]Span, error) {
+	t, c, text, turns := r.t, r.c, r.Text, r.turns
 	frame, err := t.framing()
 	if err != nil {
-		return "", nil, err
-	}
-	text, turns, err := t.renderTurns(c)
-	if err != nil {
-		return "", nil, err
+		return nil, err
 	}
 	var spans []Span
 	for i, m := range c.Messages {
@@ -39,11 +44,11 @@ func (t *Template) RenderSpans(c Conversation) (string, []Span, error) {
 			continue
 		}
 		if m.callsTools() && !strings.Contains(t.source, "tool_calls") {
-			return "", nil, fmt.Errorf("message %d has tool calls, which the model's chat template would drop", i+1)
+			return nil, fmt.Errorf("message %d has tool calls, which the model's chat template would drop", i+1)
 		}
 		s := turns[i]
 		if s.Start == s.End {
-			return "", nil, fmt.Errorf("the chat template does not print message %d", i+1)
+			return nil, fmt.Errorf("the chat template does not print message %d", i+1)
 		}
 		s.Start += commonPrefix(text[s.Start:s.End], frame.header)
 		if strings.HasSuffix(text[s.Start:s.End], frame.separator) {
@@ -55,22 +60,22 @@ func (t *Template) RenderSpans(c Conversation) (string, []Span, error) {
 		spans = append(spans, s)
 	}
 	slices.SortFunc(spans, func(a, b Span) int { return a.Start - b.Start })
-	return text, spans, nil
+	return spans, nil
 }
 
-// renderTurns returns the text and, by message, the range that its iteration printed.
-func (t *Template) renderTurns(c Conversation) (string, []Span, error) {
+// Trace renders a conversation for training, and notes where each message went.
+func (t *Template) Trace(c Conversation) (Rendering, error) {
 	owners := []int{-1}
 	marked, err := t.render(c, false, func(message int) string {
 		owners = append(owners, message)
 		return boundary
 	})
 	if err != nil {
-		return "", nil, err
+		return Rendering{}, err
 	}
 	parts := strings.Split(marked, boundary)
 	if len(parts) != len(owners) {
-		return "", nil, errors.New("the chat template's output is not UTF-8")
+		return Rendering{}, errors.New("the chat template's output is not UTF-8")
 	}
 	turns, at := make([]Span, len(c.Messages)), 0
 	for i, part := range parts {
@@ -79,7 +84,7 @@ func (t *Template) renderTurns(c Conversation) (string, []Span, error) {
 		}
 		at += len(part)
 	}
-	return strings.Join(parts, ""), turns, nil
+	return Rendering{strings.Join(parts, ""), t, c, turns}, nil
 }
 
 // framing is the part of an assistant turn that the model does not generate.
@@ -91,11 +96,11 @@ type framing struct {
 // probeFraming finds the framing by rendering a known conversation.
 func (t *Template) probeFraming() (framing, error) {
 	question, answer := Message{Role: User, Content: "PROBE1"}, Message{Role: Assistant, Content: "PROBE2"}
-	text, turns, err := t.renderTurns(Conversation{Messages: []Message{question, answer, question, answer}})
+	r, err := t.Trace(Conversation{Messages: []Message{question, answer, question, answer}})
 	if err != nil {
 		return framing{}, err
 	}
-	header, end, found := strings.Cut(text[turns[1].Start:turns[1].End], answer.Content)
+	header, end, found := strings.Cut(r.Text[r.turns[1].Start:r.turns[1].End], answer.Content)
 	if !found {
 		return framing{}, ErrNoSpans
 	}

@@ -19,13 +19,14 @@ type Template struct {
 	special  map[string]string // bos_token and the like
 	compiled *jinja.Template
 	framing  func() (framing, error)
+	dialect  func() dialect
 	notes    []string
 }
 
 func newTemplate(source string, special map[string]string) (*Template, error) {
 	compiled, err := jinja.Compile(source)
 	t := &Template{source: source, special: special, compiled: compiled}
-	t.framing = sync.OnceValues(t.probeFraming)
+	t.framing, t.dialect = sync.OnceValues(t.probeFraming), sync.OnceValue(t.probeDialect)
 	return t, err
 }
 
@@ -68,6 +69,11 @@ func (t *Template) render(c Conversation, addGenerationPrompt bool, mark func(me
 	}
 	for name, token := range t.special {
 		vars[name] = engine.NewString(token)
+	}
+	for _, f := range c.Variables {
+		if vars[f.Name], err = jinja.FromJSON(gjson.Parse(f.JSON)); err != nil {
+			return "", err
+		}
 	}
 	text, err = t.compiled.Render(vars, func(item jinja.Value) string {
 		if mark == nil {

@@ -41,6 +41,17 @@ func TestModelTemplatesMatchTransformers(t *testing.T) {
 	}
 }
 
+// checkOmissions compares the omissions with what the test chats are known to hold.
+func checkOmissions(t *testing.T, r Rendering, row rows.Row) {
+	var want bool
+	for _, word := range []string{"why", "hm", "Dims", "Both."} {
+		want = want || strings.Contains(row.JSON(), word) && !strings.Contains(r.Text, word)
+	}
+	if got := r.Omitted(); want != (len(got) > 0) {
+		t.Errorf("%s: omitted %q in %q", row.Where(), got, r.Text)
+	}
+}
+
 func checkRendering(t *testing.T, template *Template, row rows.Row, want [2]string) {
 	c := must(FromRow(row))
 	for i, generationPrompt := range []bool{false, true} {
@@ -51,6 +62,9 @@ func checkRendering(t *testing.T, template *Template, row rows.Row, want [2]stri
 	text, spans, err := template.RenderSpans(c)
 	if err != nil && c.Tools != "" && !strings.Contains(want[0], `"dim"`) {
 		return // the template drops or rejects the tool calls
+	}
+	if r, err := template.Trace(c); err == nil {
+		checkOmissions(t, r, row)
 	}
 	var turns []string
 	for _, match := range assistantTurn.FindAllStringSubmatch(want[0], -1) {

@@ -1,0 +1,281 @@
+package data
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/gofsdp/gofsdp/internal/chat"
+	"github.com/gofsdp/gofsdp/internal/text"
+)
+
+// columnRole is what the name of a column says about a row that is read without it.
+type columnRole uint8
+
+const (
+	unknownColumn  columnRole = iota // matters if it holds prose
+	metadataColumn                   // never matters
+	contentColumn                    // matters unless it is empty or repeats the example
+	mediaColumn                      // images, audio or video
+	labelColumn                      // false marks a wrong answer, as in KTO
+	verdictColumn                    // false or 0 suggests a wrong answer
+	weightColumn                     // matters unless it is 1
+	chosenColumn                     // of a preference pair
+	rejectedColumn
+)
+
+// contentWords end the names of columns that are part of an example.
+var contentWords = strings.Fields(`system prompt instruction input context question query passage document paragraph article background
+	evidence table schema choice option hint history message conversation answer response output completion reply solution target
+	reasoning thinking thought think cot rationale explanation analysis scratchpad tool function call kwargs persona prefix suffix content text`)
+
+func roleOf(column string) columnRole {
+	words := chat.NameWords(column)
+	if len(words) == 0 {
+		return metadataColumn
+	}
+	last := strings.TrimSuffix(words[len(words)-1], "s")
+	has := func(names ...string) bool {
+		return slices.ContainsFunc(words, func(w string) bool { return slices.Contains(names, w) })
+	}
+	media := []string{"image", "img", "audio", "video"}
+	switch name := strings.Join(words, "_"); {
+	case name == "label" || name == "kto_tag":
+		return labelColumn
+	case slices.Contains(media, last) || slices.Contains(media, words[0]) && slices.Contains([]string{"url", "path", "file"}, last):
+		return mediaColumn
+	case chat.IsMetadata(column) || has("chosen", "rejected") && has("score", "scores", "rating", "model", "reward", "logps"):
+		return metadataColumn
+	case has("chosen", "preferred"):
+		return chosenColumn
+	case has("rejected", "dispreferred"):
+		return rejectedColumn
+	case slices.Contains([]string{"correct", "correctnes", "desirable", "accepted", "good", "valid", "reward", "passed"}, last):
+		return verdictColumn
+	case last == "weight":
+		return weightColumn
+	case slices.Contains(contentWords, last) || slices.Contains(contentWords, words[len(words)-1]):
+		return contentColumn
+	}
+	return unknownColumn
+}
+
+var (
+	// errMarkedWrong is returned for a row that is left out on purpose.
+	errMarkedWrong = errors.New("the answer is marked as wrong")
+	// errPreference is never a reason to skip a row, since a dataset has only such rows.
+	errPreference = errors.New("preference pairs (DPO) are not supported")
+)
+
+func preferenceError(chosen, rejected string) error {
+	return fmt.Errorf("columns %.40q and %.40q: %w; to fine-tune on the preferred answers, append %[1]q to the messages and remove both columns, "+
+		`or set data.template.prompt and data.template.completion, such as "{{ %[1]s }}"`, chosen, rejected, errPreference)
+}
+
+// findPreference returns an error if the columns are those of a preference pair,
+// unless the document's answer is the chosen one.
+func findPreference(columns chat.Columns, d *document) error {
+	var chosen, rejected *chat.Column
+	for i, c := range columns {
+		if _, flag := chat.Flag(c.Value); flag && c.Value.Type != gjson.String {
+			continue
+		}
+		if role := roleOf(c.Name); role == chosenColumn {
+			chosen = &columns[i]
+		} else if role == rejectedColumn {
+			rejected = &columns[i]
+		}
+	}
+	if chosen == nil || rejected == nil {
+		return nil
+	}
+	if d != nil {
+		final := chat.EmbeddedJSON(chosen.Value)
+		if list := final.Array(); final.IsArray() && len(list) > 0 {
+			final = list[len(list)-1]
+		}
+		answer := d.text
+		if n := len(d.chat.Messages); n > 0 && d.chat.Messages[n-1].Role == chat.Assistant {
+			answer = d.chat.Messages[n-1].Content
+		}
+		for _, v := range []gjson.Result{chosen.Value, final.Get("content"), final.Get("value")} {
+			if v.Str != "" && strings.TrimSpace(v.Str) == strings.TrimSpace(answer) {
+				return nil
+			}
+		}
+	}
+	return preferenceError(chosen.Name, rejected.Name)
+}
+
+// columnAudit finds the parts of one file's rows that are not trained on.
+type columnAudit struct {
+	read      func(column string) bool // whether the layout reads all of a column
+	templated bool                     // the user chose the columns
+	roles     map[string]columnRole    // of the columns seen; metadataColumn for those that are read
+
+	rows, wrong int
+	label       string         // the column that marked rows as wrong
+	ignored     map[string]int // rows by the description of a part
+}
+
+// maxAudited bounds the names that are remembered for one file.
+const maxAudited = 256
+
+func (a *columnAudit) role(column string) columnRole {
+	role, known := a.roles[column]
+	if !known {
+		if role = metadataColumn; !a.read(column) {
+			role = roleOf(column)
+		}
+		if len(a.roles) < maxAudited {
+			a.roles[strings.Clone(column)] = role
+		}
+	}
+	return role
+}
+
+func (a *columnAudit) count(part string) {
+	if a.ignored[part] > 0 || len(a.ignored) < maxAudited {
+		a.ignored[part]++
+	}
+}
+
+// check examines the columns of a decoded example. It returns errMarkedWrong, an
+// error that makes the row bad, or one that wraps errPreference.
+func (a *columnAudit) check(columns chat.Columns, d *document) error {
+	a.rows++
+	for _, part := range d.chat.Ignored {
+		a.count(part)
+	}
+	var preference bool
+	for i := range columns {
+		c := &columns[i]
+		role := a.role(c.Name)
+		if role == metadataColumn || chat.IsEmpty(c.Value) {
+			continue
+		}
+		number, isFlag := chat.Flag(c.Value)
+		isFalse := c.Value.Type == gjson.False || strings.EqualFold(strings.TrimSpace(c.Value.Str), "false")
+		var matters bool
+		switch {
+		case role == labelColumn && isFalse && !a.templated:
+			a.wrong, a.label = a.wrong+1, c.Name
+			return errMarkedWrong
+		case role == labelColumn || role == verdictColumn:
+			if isFalse || isFlag && number <= 0 && !a.templated {
+				a.count(fmt.Sprintf("column %.40q, which seems to mark the answer as wrong", c.Name))
+			}
+		case role == mediaColumn && (d.contains("<image") || d.contains("<audio") || d.contains("<video")):
+			return fmt.Errorf("column %.40q: %w", c.Name, errMedia)
+		case role == mediaColumn:
+			matters = true
+		case role == weightColumn:
+			matters = isFlag && number != 1
+		case a.templated:
+		case c.Name == "text" && d.isRestatedIn(c.Value.Str):
+		case role == rejectedColumn && (isFlag || preference), role == chosenColumn && preference:
+		case role == chosenColumn:
+			preference = true
+			if err := findPreference(columns, d); err != nil {
+				return err
+			}
+			matters = !isFlag && !d.repeats(c.Value, false, new(int))
+		default:
+			matters = c.Value.Type != gjson.True && c.Value.Type != gjson.False && !d.repeats(c.Value, role == unknownColumn, new(int))
+		}
+		if matters {
+			a.count(fmt.Sprintf("column %.40q", c.Name))
+		}
+	}
+	return nil
+}
+
+var errMedia = errors.New("the text refers to an image, audio or video, which cannot be trained on")
+
+// isRestatedIn reports whether text is the whole example in another format, as
+// the text column of the Alpaca dataset is.
+func (d *document) isRestatedIn(text string) bool {
+	prompt, answer := d.prompt, d.text
+	if n := len(d.chat.Messages); n > 1 {
+		prompt, answer = d.chat.Messages[n-2].Content, d.chat.Messages[n-1].Content
+	}
+	prompt, _, _ = strings.Cut(strings.TrimPrefix(prompt, alpacaHeadings[chat.User]), "\n")
+	return strings.Contains(text, prompt) && strings.Contains(text, answer)
+}
+
+func (d *document) contains(s string) bool {
+	for text := range d.texts {
+		if strings.Contains(text, s) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(d.chat.Messages, func(m chat.Message) bool {
+		return slices.ContainsFunc(m.Extra, func(f chat.Field) bool { return gjson.Parse(f.JSON).Str == s })
+	})
+}
+
+// repeats reports whether the document has the values in v, or with proseOnly
+// those that read like sentences. It examines a bounded number of them.
+func (d *document) repeats(v gjson.Result, proseOnly bool, examined *int) bool {
+	const maxValues, proseSpaces, proseRunes = 64, 2, 8
+	if *examined++; *examined > maxValues || v.Type == gjson.Null {
+		return true
+	}
+	if v.Type != gjson.JSON {
+		s := strings.TrimSpace(v.String())
+		// Chinese and Japanese have no spaces, and three bytes per character.
+		prose := strings.Count(s, " ") >= proseSpaces || len(s)-utf8.RuneCountInString(s) >= 2*proseRunes
+		return proseOnly && !prose || d.contains(s)
+	}
+	for key, member := range v.ForEach {
+		describes := slices.Contains([]string{"role", "from", "type", "id"}, key.Str) || proseOnly && v.IsObject() && chat.IsMetadata(key.Str)
+		if !describes && !d.repeats(member, proseOnly, examined) {
+			return false
+		}
+	}
+	return true
+}
+
+// reportColumns logs what the last pass left out of the rows, and returns the
+// number of rows that are marked as wrong.
+func (c *corpus) reportColumns() (wrong int) {
+	total, label, ignored, unused := 0, "", map[string]int{}, map[string]bool{}
+	for _, f := range c.files {
+		a := c.audits[f.path]
+		if a == nil {
+			continue
+		}
+		if total, wrong = total+a.rows, wrong+a.wrong; a.wrong > 0 {
+			label = a.label
+		}
+		for part, n := range a.ignored {
+			ignored[part] += n
+		}
+		for column, role := range a.roles {
+			if role == unknownColumn || role == contentColumn && a.templated {
+				unused[column] = true
+			}
+		}
+	}
+	of := text.Count(total, "row")
+	if wrong > 0 {
+		c.log("warning: left out %d of %s whose column %q is false, which marks a wrong answer; to keep them, rename the column or set data.template", wrong, of, label)
+	}
+	parts := slices.Sorted(maps.Keys(ignored))
+	for _, part := range parts[:min(len(parts), maxWarnings)] {
+		c.log("warning: ignored in %d of %s: %s; if it matters, change or filter the rows, or build them with data.template", ignored[part], of, part)
+	}
+	maps.DeleteFunc(unused, func(column string, _ bool) bool { return ignored[fmt.Sprintf("column %.40q", column)] > 0 })
+	if names := slices.Sorted(maps.Keys(unused)); len(names) > 0 {
+		c.log("data: unused columns: %.40q", names[:min(len(names), maxWarnings)])
+	}
+	return wrong
+}
+
+// maxWarnings bounds the ignored or omitted parts that are named.
+const maxWarnings = 10

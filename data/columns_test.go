@@ -1,0 +1,143 @@
+package data
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+)
+
+// withColumns adds members to a row of JSON.
+func withColumns(row, columns string) string {
+	return strings.TrimSuffix(strings.TrimSpace(row), "}") + ", " + columns + "}\n"
+}
+
+const (
+	pairRow   = `{"prompt": "2+2=", "completion": "4"}`
+	alpacaRow = `{"instruction": "Translate.", "output": "Hello"}`
+)
+
+func TestColumnsThatAreRead(t *testing.T) {
+	o := Options{Tokenizer: baseTokenizer(t, "{{ '!' if brief }}"+turnTemplate)}
+	for _, c := range [][3]string{
+		{"a.csv", "Instruction,Input,Output\nTranslate.,Bonjour,Hello\n", "Translate.\n\nBonjour<|im_end|>"},
+		{"a.csv", "prompt,completion\n" + `"[{""role"": ""user"", ""content"": ""Q""}]","[{""role"": ""assistant"", ""content"": ""A""}]"`, "assistant\n[A<|im_end|>]"},
+		{"a.jsonl", withColumns(alpacaRow, `"context": "Bonjour"`), "Translate.\n\nBonjour<|im_end|>"},
+		{"a.jsonl", withColumns(pingRow, `"system_prompt": "Be brief."`), "system\nBe brief."},
+		{"a.jsonl", withColumns(pingRow, `"chat_template_kwargs": {"brief": true}`), "!<|im_start|>user"},
+	} {
+		d, log := openLogged(t, rowSettings(t, c[0], c[1]), o)
+		if got := markedText(d); !strings.Contains(got, c[2]) || strings.Contains(log, "warning") || len(d.Corrections()) != 1 {
+			t.Errorf("%s: got %q, corrections %q, log %q", c[1], got, d.Corrections(), log)
+		}
+	}
+}
+
+func TestIgnoredPartsAreNamed(t *testing.T) {
+	o := Options{Tokenizer: baseTokenizer(t, turnTemplate)}
+	for _, c := range [][3]string{
+		{pairRow, `"system": "Use French."`, `column "system"`},
+		{pairRow, `"tools": [{"name": "sky"}]`, `column "tools"`},
+		{pairRow, `"Choices": ["5", "6"]`, `column "Choices"`},
+		{pairRow, `"lore": "In this world, sums are odd."`, `column "lore"`},
+		{pairRow, `"is_correct": false`, `column "is_correct", which seems to mark the answer as wrong`},
+		{pairRow, `"label": 0`, `column "label"`},
+		{pairRow, `"sample_weight": 0.5`, `column "sample_weight"`},
+		{alpacaRow, `"input": "Bonjour", "context": "Formal"`, `column "context"`},
+		{alpacaRow, `"reasoning": "French"`, `column "reasoning"`},
+		{pingRow, `"images": ["1.jpg"]`, `column "images"`},
+		{pingRow, `"rejected_response": "Pang."`, `column "rejected_response"`},
+		{pingRow, `"chat_template_kwargs": {"brief": true}`, `"brief" in column "chat_template_kwargs"`},
+		{pingRow, `"tools": [{"name": "sky"}]`, `"tools"`},
+	} {
+		// The first row lacks the column.
+		s := rowSettings(t, "a.jsonl", strings.TrimSpace(c[0])+"\n"+withColumns(c[0], c[1]))
+		for _, pass := range []string{"fresh", "cached"} {
+			if _, log := openLogged(t, s, o); strings.Count(log, "warning") != 1 || !strings.Contains(log, "1 of 2 ") || !strings.Contains(log, c[2]) {
+				t.Errorf("%s, %s: %q", c[1], pass, log)
+			}
+		}
+	}
+}
+
+func TestMetadataChangesNothing(t *testing.T) {
+	o := Options{Tokenizer: baseTokenizer(t, "{% if add_generation_prompt and think %}?{% endif %}"+turnTemplate)}
+	const metadata = `"id": 7, "source": "a web page of ours", "createdAt": "1 May 2024", "meta": {"text": "seen by a reviewer"}, "quality_score": 0, "shard": "b7", "images": [], "label": true`
+	for _, c := range [][2]string{
+		{pairRow, metadata},
+		{pingRow, metadata},
+		{alpacaRow, metadata + `, "input": "", "system": null`},
+		{pingRow, `"prompt": "Ping?", "chosen": [{"role": "user", "content": "Ping?"}, {"role": "assistant", "content": "Pong."}], "rejected": [{"content": "No."}], "score_chosen": 8`},
+		{pingRow, `"chat_template_kwargs": {"think": false}`},
+	} {
+		plain, _ := openLogged(t, rowSettings(t, "a.jsonl", c[0]), o)
+		d, log := openLogged(t, rowSettings(t, "a.jsonl", withColumns(c[0], c[1])), o)
+		if d.Fingerprint != plain.Fingerprint || strings.Contains(log, "warning") || len(d.Corrections()) > 0 {
+			t.Errorf("%s: corrections %q, log %q", c[1], d.Corrections(), log)
+		}
+	}
+}
+
+func TestWrongAnswersAreLeftOut(t *testing.T) {
+	o := Options{Tokenizer: baseTokenizer(t, "")}
+	jsonl := withColumns(pairRow, `"label": true`) + `{"prompt": "2+2=", "completion": "5", "label": false}`
+	for name, content := range map[string]string{"a.jsonl": jsonl, "a.csv": "prompt,completion,Label\n2+2=,4,TRUE\n2+2=,5,FALSE\n"} {
+		d, log := openLogged(t, rowSettings(t, name, content), o)
+		if got := markedText(d); got != "2+2=[4<|endoftext|>]" || d.Stats.MarkedWrong != 1 || !strings.Contains(log, "left out 1 of 2 rows") {
+			t.Errorf("%s: got %q, log %q", name, got, log)
+		}
+	}
+	for completion, warns := range map[string]bool{"{{ completion }} {{ label }}": false, "{{ completion }}": true} {
+		s := rowSettings(t, "a.jsonl", jsonl)
+		s.Template = Template{Prompt: "{{ prompt }}", Completion: completion}
+		if d, log := openLogged(t, s, o); d.Stats.Documents != 2 || strings.Contains(log, `"label"`) != warns {
+			t.Errorf("%s: %d rows, log %q", completion, d.Stats.Documents, log)
+		}
+	}
+}
+
+func TestPreferenceRowsAreRefused(t *testing.T) {
+	o := Options{Tokenizer: baseTokenizer(t, turnTemplate)}
+	for _, rows := range []string{
+		`{"prompt": "2+2=", "chosen": "4", "rejected": "5"}`,
+		`{"text": "2+2=", "chosen": "4", "rejected": "5"}`,
+		pingRow + withColumns(pingRow, `"chosen": {"from": "gpt", "value": "4"}, "rejected": {"from": "gpt", "value": "5"}`),
+	} {
+		for _, badRows := range []string{"error", skipBadRows} {
+			s := rowSettings(t, "a.jsonl", rows)
+			s.BadRows = badRows
+			_, err := Open(t.Context(), s, o)
+			if wantError(t, err, `"chosen" and "rejected": preference pairs`); strings.Contains(err.Error(), "bad_rows") {
+				t.Error(err)
+			}
+		}
+	}
+}
+
+func TestRowWithImageIsBad(t *testing.T) {
+	s := rowSettings(t, "a.jsonl", withColumns(strings.Replace(pingRow, "Ping", "<image>", 1), `"image": "1.jpg"`))
+	_, err := Open(t.Context(), s, Options{Tokenizer: baseTokenizer(t, turnTemplate)})
+	wantError(t, err, "a.jsonl:1", `column "image"`, "data.bad_rows")
+}
+
+// FuzzRows checks that any row is refused or gives tokens, the same on a cache hit.
+func FuzzRows(f *testing.F) {
+	for _, row := range []string{pairRow, pingRow, alpacaRow} {
+		f.Add(withColumns(row, `"system": "S", "history": [["q", "a"]], "label": true, "tools": "[{\"name\": \"f\"}]"`))
+		f.Add(withColumns(row, `"chosen": [{"content": "4"}], "rejected": "5", "functions": {}`))
+	}
+	o := Options{Tokenizer: baseTokenizer(f, turnTemplate)}
+	f.Fuzz(func(t *testing.T, row string) {
+		if !json.Valid([]byte(row)) {
+			t.Skip()
+		}
+		s := rowSettings(t, "a.jsonl", row)
+		d, err := Open(t.Context(), s, o)
+		if err != nil {
+			return
+		}
+		defer d.Close()
+		if cached, _ := openLogged(t, s, o); cached.Fingerprint != d.Fingerprint || cached.Stats.Incomplete != d.Stats.Incomplete {
+			t.Errorf("the cache gives %+v, want %+v", cached.Stats, d.Stats)
+		}
+	})
+}

@@ -1,0 +1,134 @@
+package data
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/chat"
+	"github.com/gofsdp/gofsdp/internal/rows"
+)
+
+// optionalColumns returns the columns that a layout reads if they exist, in any case.
+func (l layout) optionalColumns() []string {
+	switch l.name {
+	case "messages", "sharegpt", "prompt_completion":
+		return chat.OptionalColumns
+	case "alpaca":
+		return append([]string{"input", "context", "history"}, chat.OptionalColumns...)
+	}
+	return nil
+}
+
+func containsFold(names []string, name string) bool {
+	return slices.ContainsFunc(names, func(n string) bool { return strings.EqualFold(n, name) })
+}
+
+// reads reports whether the layout needs a column.
+func (x *decoder) reads(l layout, column string) bool {
+	if l.name == "templated" {
+		return x.templates.wholeRow || slices.Contains(x.columns, column)
+	}
+	return slices.Contains(l.columns, column) || containsFold(l.optionalColumns(), column)
+}
+
+// selectColumns is rows.Options.Select: it uses the columns of the layout, and
+// peeks at those that may change a row's meaning.
+func (x *decoder) selectColumns(columns []string) (use, peek []string) {
+	i := slices.IndexFunc(x.layouts, func(l layout) bool {
+		return !slices.ContainsFunc(l.columns, func(c string) bool { return !slices.Contains(columns, c) })
+	})
+	if i < 0 {
+		return nil, nil
+	}
+	l := x.layouts[i]
+	for _, column := range columns {
+		switch role := roleOf(column); {
+		case x.reads(l, column):
+			use = append(use, column)
+		case x.wholeRows:
+			peek = append(peek, column)
+		case l.name == "text" || role == unknownColumn || role == metadataColumn:
+		case l.name != "templated" || role != contentColumn && role != chosenColumn && role != rejectedColumn:
+			peek = append(peek, column)
+		}
+	}
+	return use, peek
+}
+
+// chooseLayout decides from a file's first row how its rows are read.
+func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*document) error, error) {
+	found, err := p.detect(row)
+	if err != nil || found[0].name == "text" && roleOf(p.settings.TextKey) != chosenColumn {
+		if preference := findPreference(chat.AppendColumns(nil, row), nil); preference != nil {
+			err = preference
+		}
+	}
+	if err != nil {
+		return nil, row.Bad(err)
+	}
+	best := found[0]
+	if len(found) > 1 {
+		p.logOnce("warning: %s has both %s and %s columns; using %[2]s (set data.rows to choose)", f.path, best.name, found[1].name)
+	}
+	f.detected = fmt.Sprintf("%s with %s rows", format, best.name)
+	if best.name == "text" {
+		if keys := row.Keys(); len(keys) > 1 {
+			f.detected += fmt.Sprintf(" (only column %q of %d is used)", best.columns[0], len(keys))
+		}
+		return best.decode, nil
+	}
+	audit := &columnAudit{templated: best.name == "templated", roles: map[string]columnRole{}, ignored: map[string]int{}}
+	p.audits[f.path] = audit
+	var isChat bool // the current row
+	audit.read = func(column string) bool {
+		// The text of the other optional columns is looked for in each example.
+		whole := isChat && containsFold([]string{"tools", "functions", "chat_template_kwargs"}, column) ||
+			best.name == "alpaca" && strings.EqualFold(column, "history") || audit.templated && p.reads(best, column)
+		// The columns of a second layout are named in the warning above.
+		return whole || slices.ContainsFunc(found, func(l layout) bool { return slices.Contains(l.columns, column) })
+	}
+	return func(d *document) error {
+		p.cells = chat.AppendColumns(p.cells[:0], d.row)
+		err := best.decode(d)
+		if isChat = d.kind == conversation; err == nil && isChat {
+			err = p.normalize(d)
+		}
+		for _, name := range d.chat.Corrections {
+			p.correct(name)
+		}
+		// In a task file, a column such as label says nothing about the answer.
+		if err != nil || strings.HasSuffix(best.name, "_answer") {
+			return err
+		}
+		switch err = audit.check(p.cells, d); {
+		case err == errMarkedWrong:
+			p.correct("rows whose answer is marked as wrong are left out")
+		case errors.Is(err, errMedia):
+			p.correct("rows with images, audio or video are bad rows")
+		}
+		return err
+	}, nil
+}
+
+// normalize adapts a chat to the template. A missing template is reported later, once.
+func (x *decoder) normalize(d *document) error {
+	template, err := x.chat()
+	if err != nil {
+		return nil
+	}
+	if err := template.Normalize(&d.chat); err != nil {
+		return err
+	}
+	d.usesVariables = template.UsesVariables(&d.chat)
+	return nil
+}
+
+// observe sees every document of a pass, in order.
+func (p *pass) observe(d *document) {
+	// A completion that ends exactly with the token never got a second one.
+	if text, ended := cutAfterEnd(d.text, p.endToken); ended && !d.more && (d.kind == plainText || text != d.text) {
+		p.correctTokens(singleEndToken)
+	}
+}

@@ -1,0 +1,171 @@
+package chat
+
+import (
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/tidwall/gjson"
+)
+
+// legacyCallField holds a single call in OpenAI's older form.
+const legacyCallField = "function_call"
+
+var errCall = errors.New(`a tool call is not a JSON object like {"name": ..., "arguments": {...}}`)
+
+// items returns the elements of a list, or a value that is no list by itself.
+// Either may be JSON in a string.
+func items(v gjson.Result) []gjson.Result {
+	list := EmbeddedJSON(v).Array()
+	for i := range list {
+		list[i] = EmbeddedJSON(list[i])
+	}
+	return list
+}
+
+// mapList rewrites the items of list. It returns list itself if none changes,
+// because the JSON text is hashed.
+func mapList(list string, rewrite func(gjson.Result) (string, error)) (string, error) {
+	parsed := gjson.Parse(list)
+	elements, changed := parsed.Array(), !parsed.IsArray()
+	if changed {
+		elements = items(parsed)
+	}
+	out := make([]string, len(elements))
+	for i, e := range elements {
+		var err error
+		if out[i], err = rewrite(EmbeddedJSON(e)); err != nil {
+			return "", err
+		}
+		changed = changed || out[i] != e.Raw
+	}
+	if !changed {
+		return list, nil
+	}
+	return "[" + strings.Join(out, ",") + "]", nil
+}
+
+// replaceMember returns an object in which the member old has another name and
+// value. An empty value removes it.
+func replaceMember(object gjson.Result, old, name, value string) string {
+	var members []string
+	for key, member := range object.ForEach {
+		if key.Str != old {
+			members = append(members, key.Raw+":"+member.Raw)
+		} else if value != "" {
+			members = append(members, quote(name)+":"+value)
+		}
+	}
+	return "{" + strings.Join(members, ",") + "}"
+}
+
+func isTool(v gjson.Result) bool {
+	return v.IsObject() && firstOf(v, "name", "function").Type != gjson.Null
+}
+
+func wrapFunction(function string) string { return `{"type":"function","function":` + function + `}` }
+
+// addCalls appends a call or a list of calls to the message's tool_calls.
+func (m *Message) addCalls(v gjson.Result) error {
+	var calls []string
+	for _, call := range items(gjson.Parse(m.field(toolCallsField))) {
+		if !IsEmpty(call) {
+			calls = append(calls, call.Raw)
+		}
+	}
+	for _, call := range items(v) {
+		switch {
+		case !call.IsObject():
+			return errCall
+		case call.Get("function").Exists():
+			calls = append(calls, call.Raw)
+		default:
+			calls = append(calls, wrapFunction(call.Raw))
+		}
+	}
+	if len(calls) == 0 {
+		return errCall
+	}
+	m.setField(toolCallsField, "["+strings.Join(calls, ",")+"]")
+	return nil
+}
+
+// normalizeCall returns a call as {"type": "function", "function": {"name":
+// ..., "arguments": {...}}}, unless the template prints it correctly as it is.
+func (d dialect) normalizeCall(call gjson.Result) (string, error) {
+	if !call.IsObject() {
+		return "", errCall
+	}
+	member := call.Get("function")
+	if member.Type == gjson.Null {
+		function, err := d.normalizeArguments(call)
+		if !d.bareCalls && call.Get("name").Exists() {
+			function = wrapFunction(function)
+		}
+		return function, err
+	}
+	function, err := d.normalizeArguments(EmbeddedJSON(member))
+	if function == member.Raw || err != nil {
+		return call.Raw, err
+	}
+	return replaceMember(call, "function", "function", function), nil
+}
+
+func (d dialect) normalizeArguments(function gjson.Result) (string, error) {
+	if !function.IsObject() {
+		return "", errCall
+	}
+	names := []string{"arguments", "parameters", "args", "input"}
+	i := slices.IndexFunc(names, func(name string) bool { return function.Get(name).Exists() })
+	if i < 0 {
+		return function.Raw, nil
+	}
+	written := function.Get(names[i])
+	arguments := written
+	if inner := EmbeddedJSON(arguments); inner.Type == gjson.String && EmbeddedJSON(inner).IsObject() {
+		arguments = inner // possibly encoded twice
+	}
+	if text := strings.TrimSpace(arguments.Str); arguments.Type == gjson.String {
+		switch parsed := EmbeddedJSON(arguments); {
+		case text == "":
+			arguments = gjson.Parse("{}")
+		case d.stringArguments:
+		case parsed.Type == gjson.JSON:
+			arguments = parsed
+		case text[0] == '{':
+			return "", errors.New("the arguments of a tool call are not valid JSON")
+		}
+	}
+	if i == 0 && arguments.Raw == written.Raw {
+		return function.Raw, nil
+	}
+	return replaceMember(function, names[i], "arguments", arguments.Raw), nil
+}
+
+// normalizeTool returns a tool as {"type": "function", "function": {"name": ...,
+// "parameters": {...}}}. Other kinds of tools stay as they are.
+func (d dialect) normalizeTool(tool gjson.Result) (string, error) {
+	if !tool.IsObject() {
+		return tool.Raw, nil
+	}
+	if member := tool.Get("function"); member.Type != gjson.Null {
+		if function := parseParameters(EmbeddedJSON(member)); function != member.Raw {
+			return replaceMember(tool, "function", "function", function), nil
+		}
+		return tool.Raw, nil
+	}
+	if kind := tool.Get("type"); d.bareTools || !tool.Get("name").Exists() || kind.Exists() && kind.Str != "function" {
+		return parseParameters(tool), nil
+	} else if kind.Exists() {
+		tool = gjson.Parse(replaceMember(tool, "type", "", ""))
+	}
+	return wrapFunction(parseParameters(tool)), nil
+}
+
+// parseParameters parses a function's schema if it is JSON in a string.
+func parseParameters(function gjson.Result) string {
+	if written := function.Get("parameters"); function.IsObject() && written.Type == gjson.String && EmbeddedJSON(written).IsObject() {
+		return replaceMember(function, "parameters", "parameters", EmbeddedJSON(written).Raw)
+	}
+	return function.Raw
+}
