@@ -8,46 +8,62 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/dataset"
 	"github.com/gofsdp/gofsdp/internal/jinja"
 	"github.com/gofsdp/gofsdp/internal/progress"
 	"github.com/gofsdp/gofsdp/internal/rows"
 	"github.com/gofsdp/gofsdp/internal/text"
 )
 
-// corpus streams the documents of a set of files, any number of times. It keeps
-// one bit per document in memory.
+// corpus streams the documents of a set of files, any number of times. Between
+// passes it keeps one bit per document in memory.
 type corpus struct {
 	*decoder
 	files     []file // of data.path, then of data.validation
 	log       func(string, ...any)
 	logged    map[string]bool
 	threshold float64 // documents that draw a lower number are held out
-	summary           // of the last scan
+	task      taskIndex
+	summary   // of the last scan
 }
 
 // newCorpus lists the files of s. templateDir holds the chat template, if any.
 func newCorpus(ctx context.Context, s Settings, templateDir string, log func(string, ...any)) (*corpus, error) {
+	return newTrainingCorpus(ctx, s, taskIndex{}, templateDir, log)
+}
+
+// newTrainingCorpus is newCorpus for a run with a task.
+func newTrainingCorpus(ctx context.Context, s Settings, task taskIndex, templateDir string, log func(string, ...any)) (*corpus, error) {
 	x, err := newDecoder(s, templateDir)
 	if err != nil {
 		return nil, err
 	}
-	c := &corpus{decoder: x, log: orDiscard(log), logged: map[string]bool{}, threshold: s.Holdout}
-	if c.files, err = listFiles(ctx, s, "data.path", s.Path, c.log); err != nil || len(s.Validation) == 0 {
-		return c, err
+	c := &corpus{decoder: x, log: orDiscard(log), logged: map[string]bool{}, threshold: s.Holdout, task: task}
+	use := dataset.Training
+	if s.Holdout == holdOutAll {
+		use = dataset.Testing
 	}
-	validation, err := listFiles(ctx, s, "data.validation", s.Validation, c.log)
+	files, err := listFiles(ctx, s, "data.path", s.Path, use, c.log)
 	if err != nil {
 		return nil, err
 	}
-	// A validation file inside the training directory is not trained on.
-	held := map[string]bool{}
-	for i := range validation {
-		validation[i].validation, held[realPath(validation[i].path)] = true, true
+	var validation []file
+	if len(s.Validation) > 0 {
+		if validation, err = listFiles(ctx, s, "data.validation", s.Validation, dataset.Validation, c.log); err != nil {
+			return nil, err
+		}
+		validation, c.threshold = c.selectSplits(validation, dataset.Validation), 0
+		for i := range validation {
+			validation[i].validation = true
+		}
+		// A validation file inside the training directory is not trained on.
+		held := realPaths(validation)
+		if files = slices.DeleteFunc(files, func(f file) bool { return held[realPath(f.path)] }); !slices.ContainsFunc(files, isCandidate) {
+			return nil, errors.New("data.validation: includes every file of data.path, which leaves nothing to train on")
+		}
 	}
-	if c.files = slices.DeleteFunc(c.files, func(f file) bool { return held[realPath(f.path)] }); len(c.files) == 0 {
-		return nil, errors.New("data.validation: includes every file of data.path, which leaves nothing to train on")
-	}
-	c.files, c.threshold = append(c.files, validation...), 0
+	// Names are examined last: what remains of a folder may need no choice of split.
+	c.files = append(c.selectSplits(c.withoutTaskFiles(files), use), validation...)
 	return c, nil
 }
 

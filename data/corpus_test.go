@@ -156,7 +156,7 @@ func TestAllMistakesOfTheSettingsAreToldAtOnce(t *testing.T) {
 	want := []string{
 		"data.path: entry 1 is empty",
 		`data.path: "[x" is not a valid pattern`,
-		`data.format: "xml" is not one of auto,text,jsonl,json,csv,tsv,parquet`,
+		`data.format: "xml" is not one of auto,text,jsonl,json,csv,tsv,parquet,arrow`,
 		"data.template.prompt: needs data.template.completion too",
 		"data.template.prompt: uses no column; write a column as {{ name }}",
 		`data.include: "src/*.go": patterns match the file's name alone; leave out the directory`,

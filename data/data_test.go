@@ -13,6 +13,8 @@ import (
 	"testing"
 
 	"go.uber.org/goleak"
+
+	"github.com/gofsdp/gofsdp/internal/dataset"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -133,7 +135,7 @@ func builderOf(t testing.TB, files []file, p *pairs) *builder {
 }
 
 func listPath(t *testing.T, s Settings) ([]file, error) {
-	return listFiles(t.Context(), s, "data.path", s.Path, t.Logf)
+	return listFiles(t.Context(), s, "data.path", s.Path, dataset.Training, t.Logf)
 }
 
 // textsOf returns the texts that s selects.

@@ -5,15 +5,21 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/dataset"
+	"github.com/gofsdp/gofsdp/internal/rows"
 	"github.com/gofsdp/gofsdp/internal/text"
 )
 
-var textPatterns = strings.Fields(`*.txt *.text *.md *.rst *.tex *.org
-	*.go *.py *.c *.h *.cc *.cpp *.cxx *.hpp *.cu *.cuh *.rs *.java *.kt *.scala *.js *.jsx *.ts *.tsx *.rb *.php *.cs
-	*.swift *.jl *.lua *.pl *.r *.hs *.ml *.sh *.sql *.proto *.html *.css *.yaml *.yml *.toml`)
+var (
+	textPatterns = append(strings.Fields(`*.txt *.text *.md *.rst *.tex *.org`), codePatterns...)
+	codePatterns = strings.Fields(`*.go *.py *.c *.h *.cc *.cpp *.cxx *.hpp *.cu *.cuh *.rs *.java *.kt *.scala *.js *.jsx *.ts *.tsx
+	*.rb *.php *.cs *.swift *.jl *.lua *.pl *.r *.hs *.ml *.sh *.sql *.proto *.html *.css *.yaml *.yml *.toml`)
+)
 
 // cardPatterns match the text files that accompany a dataset.
 var cardPatterns = []string{"readme*", "licen[sc]e*"}
+
+func isCard(name string) bool { return matchesAny(cardPatterns, strings.ToLower(name)) }
 
 func compressed(patterns ...string) (all []string) {
 	for _, p := range patterns {
@@ -31,20 +37,23 @@ func (s Settings) patternGroups() [][]string {
 		return [][]string{s.Include}
 	case s.Format == FormatText:
 		return [][]string{textPatterns, compressed("*.txt")}
+	case s.Format == rows.Arrow:
+		return [][]string{{"*.arrow", "*.feather"}}
 	case !isAuto(s.Format):
 		return [][]string{{"*." + s.Format}, compressed("*." + s.Format)}
 	}
 	tables := []string{"*.jsonl", "*.ndjson", "*.csv", "*.tsv"}
-	groups := [][]string{textPatterns, slices.Concat(tables, compressed(tables...), compressed("*.json", "*.txt"), []string{"*.parquet"}), {"*.json"}}
+	groups := [][]string{textPatterns, slices.Concat(tables, compressed(tables...), compressed("*.json", "*.txt"), []string{"*.parquet", "*.arrow", "*.feather"}), {"*.json"}}
 	if s.Template.isSet() || !isAuto(s.Rows) {
 		return groups[1:]
 	}
 	return groups
 }
 
-// Includes reports whether a file with this base name may be read when a path names its directory.
+// Includes reports whether a file with this base name may be read when a path names its
+// directory, as data or as the description of a dataset.
 func (s Settings) Includes(name string) bool {
-	return matchesAny(slices.Concat(s.patternGroups()...), name)
+	return dataset.IsDescription(name) || matchesAny(slices.Concat(s.patternGroups()...), name)
 }
 
 // selectGroup applies patternGroups to the files found in directories.
@@ -52,6 +61,9 @@ func (s Settings) selectGroup(files []file, log func(string, ...any)) []file {
 	if len(s.Include) > 0 {
 		return files
 	}
+	files = slices.DeleteFunc(files, func(f file) bool {
+		return dataset.IsMetadata(f.path) || f.otherSplit && isBookkeeping(f.path)
+	})
 	var cards, chosen, ignored []file
 	for _, patterns := range s.patternGroups() {
 		var group []file
@@ -60,7 +72,7 @@ func (s Settings) selectGroup(files []file, log func(string, ...any)) []file {
 		for _, f := range files {
 			if name := filepath.Base(f.path); matchesAny(patterns, name) {
 				f.knownText = isText
-				group, onlyCards = append(group, f), onlyCards && matchesAny(cardPatterns, strings.ToLower(name))
+				group, onlyCards = append(group, f), onlyCards && isCard(name)
 			}
 		}
 		switch {

@@ -81,6 +81,10 @@ type Stats struct {
 
 	Incomplete  int `json:"incomplete_rows,omitempty"`   // chats of which the template leaves out a part
 	MarkedWrong int `json:"marked_wrong_rows,omitempty"` // left out because their label is false
+
+	LeakedHeldOut int `json:"leaked_held_out_rows,omitempty"` // held-out documents that also occur in training
+	TaskRows      int `json:"task_rows,omitempty"`            // of Options.Task
+	LeakedTask    int `json:"leaked_task_rows,omitempty"`     // those whose prompt occurs in training
 }
 
 // Prepare reads, splits and tokenizes the files of s, or finds their tokens in
@@ -96,6 +100,7 @@ type Options struct {
 	Vocab     int                              // the model's vocabulary size, which bounds random ids
 	Index     []byte                           // from Data.Index for the same settings; nil reads the corpus
 	Log       func(format string, args ...any) // receives lines for the user; may be nil
+	Task      TaskRows                         // its files are not trained on, and Stats counts its rows that are
 }
 
 // Open is Prepare with more options.
@@ -111,7 +116,7 @@ func Open(ctx context.Context, s Settings, o Options) (*Data, error) {
 		return nil, err
 	}
 	if len(o.Index) == 0 {
-		return c.openFiles(ctx, s, o.Tokenizer)
+		return c.openFiles(ctx, s, o.Tokenizer, o.Task)
 	}
 	d, err := c.openIndex(ctx, s, o)
 	if err != nil {
@@ -129,7 +134,7 @@ func PrepareHeldOut(ctx context.Context, s Settings, t *tokenizer.Tokenizer, log
 		return nil, err
 	}
 	s.Holdout, s.Validation, s.Tokenizer = holdOutAll, nil, TokenizerModel
-	d, err := c.openFiles(ctx, s, t)
+	d, err := c.openFiles(ctx, s, t, TaskRows{})
 	if err == nil {
 		d.Train = nil
 	}
@@ -137,7 +142,7 @@ func PrepareHeldOut(ctx context.Context, s Settings, t *tokenizer.Tokenizer, log
 }
 
 // openFiles loads or trains the tokenizer and prepares the files of s.
-func (c cache) openFiles(ctx context.Context, s Settings, model *tokenizer.Tokenizer) (*Data, error) {
+func (c cache) openFiles(ctx context.Context, s Settings, model *tokenizer.Tokenizer, task TaskRows) (*Data, error) {
 	t, err := loadTokenizer(s, model)
 	if err != nil {
 		return nil, err
@@ -146,7 +151,7 @@ func (c cache) openFiles(ctx context.Context, s Settings, model *tokenizer.Token
 	if t != nil {
 		templateDir = t.Dir()
 	}
-	docs, err := newCorpus(ctx, s, templateDir, c.log)
+	docs, err := newTrainingCorpus(ctx, s, indexTask(ctx, s, task, templateDir, c.log), templateDir, c.log)
 	if err != nil {
 		return nil, err
 	}
@@ -184,6 +189,7 @@ func (c cache) prepare(ctx context.Context, docs *corpus, e documentEncoder, fin
 	if err != nil {
 		return nil, err
 	}
+	docs.reportLeaks()
 	scanned := time.Now()
 	file, cached, err := c.tokens(ctx, b)
 	if err != nil {

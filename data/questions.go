@@ -25,7 +25,7 @@ type Question struct {
 // training. The columns prompt or question, with answer, are accepted too. An
 // error ends the sequence.
 func Questions(ctx context.Context, s Settings, t *tokenizer.Tokenizer) iter.Seq2[Question, error] {
-	s.Validation, s.MaxBytes = nil, 0
+	s.Validation, s.MaxBytes, s.Holdout = nil, 0, holdOutAll
 	return func(yield func(Question, error) bool) {
 		c, err := newCorpus(ctx, s, t.Dir(), nil)
 		if err != nil {

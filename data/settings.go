@@ -6,6 +6,8 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/dataset"
 )
 
 // Values of Settings with a meaning of their own.
@@ -40,9 +42,9 @@ func isAuto(value string) bool { return value == "" || value == FormatAuto }
 
 // Settings select the data and how it is packed. An empty enum field means its default.
 type Settings struct {
-	Path           []string `yaml:"path" help:"Training files, directories or globs, local or s3://. gosource is the source of Go's standard library; builtin:stories is generated sample text; random is random token ids, for checking infrastructure."`
-	Validation     []string `yaml:"validation" help:"Validation files, directories or globs. If set, holdout is ignored."`
-	Format         string   `yaml:"format" default:"auto" enum:"auto,text,jsonl,json,csv,tsv,parquet" help:"File format; auto detects it per file. With text each file is one document, otherwise each row is. gzip and zstd are always detected."`
+	Path           []string `yaml:"path" help:"Training files, directories or globs, local or s3://, or Hub datasets as hf://datasets/OWNER/NAME[@REVISION][?config=NAME&split=NAME]. Of a dataset with splits, train is read. gosource is the source of Go's standard library; builtin:stories is generated sample text; random is random token ids, for checking infrastructure."`
+	Validation     []string `yaml:"validation" help:"Validation files, directories, globs or Hub datasets; of a dataset with splits, validation or else test. If set, holdout is ignored."`
+	Format         string   `yaml:"format" default:"auto" enum:"auto,text,jsonl,json,csv,tsv,parquet,arrow" help:"File format; auto detects it per file. With text each file is one document, otherwise each row is. gzip and zstd are always detected."`
 	Rows           string   `yaml:"rows" default:"auto" enum:"auto,text,messages,sharegpt,prompt_completion,alpaca" help:"Row layout; auto detects it from the columns of each file's first row."`
 	TextKey        string   `yaml:"text_key" default:"text" help:"Column that holds the text of plain-text rows."`
 	Template       Template `yaml:"template" help:"Jinja templates that build a document from any columns. They take precedence over rows."`
@@ -84,6 +86,10 @@ func (s Settings) Check() []error {
 		for i, p := range paths {
 			if p == "" {
 				bad(key, "entry %d is empty", i+1)
+			} else if dataset.IsURI(p) {
+				if _, err := dataset.ParseURI(p); err != nil {
+					bad(key, "%w", err)
+				}
 			} else if hasMeta(p) && !validPattern(p) {
 				bad(key, "%q is not a valid pattern", p)
 			}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/bmatcuk/doublestar/v4"
 
+	"github.com/gofsdp/gofsdp/internal/dataset"
 	"github.com/gofsdp/gofsdp/internal/progress"
 )
 
@@ -25,6 +26,7 @@ type file struct {
 	validation bool  // from data.validation
 	knownText  bool  // selected as text or source code, so its format is not detected
 	tailAt     int64 // if positive, the text from about here on is held out
+	origin
 
 	// Results of the last pass.
 	checksum     uint64 // 0 before the first
@@ -42,14 +44,22 @@ func (f *file) key() string {
 	return "data.path"
 }
 
+func isCandidate(f file) bool { return !f.otherSplit }
+
+// precedence orders the ways in which several paths selected one file. The lowest counts.
+func (f file) precedence() int {
+	return slices.Index([]bool{f.origin == origin{}, f.dir == "", !f.otherSplit, true}, true)
+}
+
 // listFiles expands paths, the value of the config key, into distinct files
-// sorted by name. It reports all paths that match nothing.
-func listFiles(ctx context.Context, s Settings, key string, paths []string, log func(string, ...any)) ([]file, error) {
+// sorted by name. It reports all paths that match nothing. corpus.selectSplits
+// completes the selection.
+func listFiles(ctx context.Context, s Settings, key string, paths []string, use dataset.Use, log func(string, ...any)) ([]file, error) {
 	var files []file
 	var errs []error
 	for _, p := range paths {
-		found, err := listSource(ctx, s, p, log)
-		if err == nil && len(found) == 0 {
+		found, err := listSource(ctx, s, p, use, log)
+		if err == nil && !slices.ContainsFunc(found, isCandidate) {
 			err = fmt.Errorf("%q: no file matches %s; name other files or extend data.include", p, s.describePatterns())
 		}
 		if err != nil {
@@ -57,12 +67,12 @@ func listFiles(ctx context.Context, s Settings, key string, paths []string, log 
 		}
 		files = append(files, found...)
 	}
-	slices.SortStableFunc(files, func(a, b file) int { return cmp.Compare(a.name, b.name) })
+	slices.SortStableFunc(files, func(a, b file) int { return cmp.Or(cmp.Compare(a.name, b.name), a.precedence()-b.precedence()) })
 	return slices.CompactFunc(files, func(a, b file) bool { return a.path == b.path }), errors.Join(errs...)
 }
 
 // listSource expands one path.
-func listSource(ctx context.Context, s Settings, p string, log func(string, ...any)) ([]file, error) {
+func listSource(ctx context.Context, s Settings, p string, use dataset.Use, log func(string, ...any)) ([]file, error) {
 	if p == GoSource {
 		return listGoSource(ctx)
 	}
@@ -72,14 +82,15 @@ func listSource(ctx context.Context, s Settings, p string, log func(string, ...a
 			return nil, err
 		}
 	}
-	paths := []string{filepath.Clean(p)}
+	paths, pattern := []string{filepath.Clean(p)}, ""
 	if _, err := os.Lstat(p); err != nil {
 		if strings.Contains(p, "://") {
-			return nil, fmt.Errorf("%s is a URL; download the data and give its path", p)
+			return nil, fmt.Errorf("%s is a URL; download the data and give its path%s", p, dataset.Hint(p))
 		}
 		if !hasMeta(p) {
-			return nil, fmt.Errorf("%w; name an existing directory, file or pattern", err)
+			return nil, fmt.Errorf("%w; name an existing directory, file or pattern%s", err, dataset.Hint(p))
 		}
+		pattern = filepath.Clean(p)
 		if paths, err = glob(p); err != nil {
 			return nil, fmt.Errorf("%q: %w", p, err)
 		}
@@ -87,7 +98,7 @@ func listSource(ctx context.Context, s Settings, p string, log func(string, ...a
 			return nil, fmt.Errorf("the pattern %q matches nothing", p)
 		}
 	}
-	var named []file
+	var named, searched []file
 	w := walker{ctx: ctx, include: slices.Concat(s.patternGroups()...), seen: map[string]bool{}}
 	for _, path := range paths {
 		info, err := os.Stat(path)
@@ -95,14 +106,26 @@ func listSource(ctx context.Context, s Settings, p string, log func(string, ...a
 		case err != nil:
 			w.fail(err)
 		case info.IsDir():
+			w.files, w.paths = nil, nil
 			w.directory(path)
+			for i := range w.files {
+				w.files[i].origin = origin{dir: path, glob: pattern}
+			}
+			files, whole, err := s.applyDescriptions(path, &w, use, log)
+			if err != nil {
+				w.errs = append(w.errs, err)
+			} else if whole {
+				named = append(named, files...)
+			} else {
+				searched = append(searched, files...)
+			}
 		case info.Mode().IsRegular():
-			named = append(named, file{name: path, path: path, size: info.Size()})
+			named = append(named, file{name: path, path: path, size: info.Size(), origin: origin{glob: pattern}})
 		default:
 			w.fail(fmt.Errorf("%s is not a regular file (%s)", path, info.Mode().Type()))
 		}
 	}
-	return append(named, s.selectGroup(w.files, log)...), errors.Join(w.errs...)
+	return append(named, s.selectGroup(searched, log)...), errors.Join(w.errs...)
 }
 
 // glob is filepath.Glob, where ** also matches any number of directories.
@@ -129,6 +152,14 @@ func realPath(path string) string {
 	return path
 }
 
+func realPaths(files []file) map[string]bool {
+	set := map[string]bool{}
+	for _, f := range files {
+		set[realPath(f.path)] = true
+	}
+	return set
+}
+
 // walker collects the files below directories. Symbolic links are followed; a
 // directory that is reached a second time, as in a loop of links, is passed
 // over. Names that begin with a dot are passed over.
@@ -138,6 +169,7 @@ type walker struct {
 	skip    func(path, name string) bool
 	seen    map[string]bool
 	files   []file
+	paths   []string // of all data files and descriptions, also those that include leaves out
 	errs    []error
 }
 
@@ -173,6 +205,9 @@ func (w *walker) directory(dir string) {
 func (w *walker) entry(path string, e fs.DirEntry) {
 	chosen := matchesAny(w.include, e.Name())
 	link := e.Type()&fs.ModeSymlink != 0
+	if !e.IsDir() && dataset.IsRelevant(e.Name()) {
+		w.paths = append(w.paths, path)
+	}
 	if !chosen && !link && !e.IsDir() {
 		return
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/text"
@@ -19,6 +20,7 @@ type summary struct {
 	lowest   float64 // smallest draw of a document that is not empty
 	examples bool    // pairs or chats rather than plain text
 	chats    bool
+	leaks    leaks
 	digest   [32]byte // see digestOf
 }
 
@@ -35,6 +37,8 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 	c.summary = summary{lowest: 1}
 	digest, meter := sha256.New(), newMeter("read", 0, c.log)
 	digest.Write(of.prefix)
+	holdsOut := c.threshold > 0 || slices.ContainsFunc(c.files, func(f file) bool { return f.validation || f.tailAt > 0 })
+	check := &leakCheck{task: c.task, active: c.threshold != holdOutAll && (holdsOut || c.task.rows != nil)}
 	var first *file
 	var size int64
 	err := c.each(ctx, func(d *document) error {
@@ -46,6 +50,7 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 		n := d.size()
 		meter.add(n)
 		if size += n; d.more {
+			check.add(d, false)
 			return nil
 		}
 		if c.stats.Documents == math.MaxInt32 {
@@ -56,6 +61,7 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 			c.lowest = min(c.lowest, draw)
 		}
 		held := draw < c.threshold || d.tail || d.file.validation
+		check.add(d, held)
 		if held {
 			c.held.set(c.stats.Documents)
 			c.heldDocs++
@@ -81,6 +87,7 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 	}
 	c.stats.TrainBytes = c.stats.TextBytes - c.stats.HeldOutBytes
 	digest.Sum(c.digest[:0])
+	c.leaks = check.finish()
 	c.logFormats()
 	return nil
 }

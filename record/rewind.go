@@ -44,7 +44,7 @@ func (d *Dir) RewindProgress(step int, keep func(Metrics) error, columns ...stri
 					row[columns[i]] = v
 				}
 			}
-			if row[columns[0]] > float64(step) {
+			if row[columns[0]] > float64(step) || step == 0 { // a new start repeats the evaluation at step 0
 				break
 			}
 			if err := keep(row); err != nil {

@@ -44,6 +44,9 @@ type Run struct {
 	Task               *Task       `json:"task,omitempty"`
 	Samples            []Sample    `json:"samples,omitempty"`
 
+	// DatasetRevisions has the commit of each Hub dataset, by OWNER/NAME@REVISION.
+	DatasetRevisions map[string]string `json:"dataset_revisions,omitempty"`
+
 	Note         string            `json:"note,omitempty"` // run.note
 	BinaryDigest Value[string]     `json:"binary_digest"`  // of the launcher
 	Deployment   Value[Deployment] `json:"deployment"`
@@ -77,6 +80,10 @@ type Data struct {
 	SkippedRows   int `json:"skipped_rows,omitempty"`   // malformed
 	TruncatedRows int `json:"truncated_rows,omitempty"` // cut at the sequence length
 	DroppedRows   int `json:"dropped_rows,omitempty"`   // too long, or without targets
+
+	LeakedHeldOutRows int `json:"leaked_held_out_rows,omitempty"` // held-out documents that also occur in training
+	TaskRows          int `json:"task_rows,omitempty"`            // in the task's files, before sampling
+	LeakedTaskRows    int `json:"leaked_task_rows,omitempty"`     // those whose prompt occurs in training
 }
 
 // Figures is what came out.

@@ -45,6 +45,9 @@ func (r *rank) prepare(ctx context.Context) (err error) {
 	if work.Revision, err = r.pinRevision(ctx); err != nil {
 		return err
 	}
+	if err := r.pinDatasets(ctx); err != nil {
+		return err
+	}
 	if err := r.chooseSettings(ctx, &work); err != nil {
 		return err
 	}
@@ -129,7 +132,7 @@ func (r *rank) prepareNode(ctx context.Context, work train.Work) (in inputs, err
 	if err := r.checkS3Access(ctx); err != nil {
 		return in, err
 	}
-	if err := fetch.Data(ctx, &work.Data, &work.Train.Task.Path, r.logf); err != nil {
+	if err := fetch.PinnedData(ctx, &work.Data, &work.Train.Task.Path, r.rec.DatasetRevisions, r.logf); err != nil {
 		return in, err
 	}
 	if work.Model, err = fetch.Model(ctx, work.Model, work.Data.CacheDir, hub.Options{Revision: work.Revision, Weights: r.loadsWeights(), Log: r.logf}); err != nil {

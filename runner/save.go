@@ -212,6 +212,7 @@ func (c *coordinator) collectShard(shard *savedShard) {
 	delete(c.shards, shard.Step)
 	m, start := shard.Manifest, time.Now().Add(-shard.Elapsed)
 	m.Files, m.Settings = nil, trainingSettings(c.spec.Config)
+	saveRevisions(m.Settings, c.rec.DatasetRevisions)
 	m.Auto = c.rec.Auto
 	var err error
 	for _, s := range all {

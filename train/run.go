@@ -155,6 +155,7 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 		log("the weights of %s do not match the newly trained tokenizer; set data.tokenizer: model to use their tokenizer, or train.weights: fresh", w.Model)
 	}
 	options := data.Options{Tokenizer: tok, Vocab: src.Config.Vocab, Index: w.DataIndex, Log: log}
+	options.Task = data.TaskRows{Path: w.Train.Task.Path, Prompt: w.Train.Task.Prompt, Answer: w.Train.Task.Answer}
 	if r.Data, err = data.Open(ctx, w.Data, options); err != nil {
 		return r, err
 	}
@@ -354,6 +355,7 @@ func (r *Run) Describe(rec *record.Run) {
 		Documents:   record.Known(int64(d.Train.Documents())), Tokens: record.Known(d.Train.Tokens()),
 		HeldOutDocuments: record.Known(int64(d.HeldOut.Documents())), HeldOutTokens: record.Known(d.HeldOut.Tokens()),
 		SkippedRows: d.Stats.Skipped, TruncatedRows: d.Stats.Truncated, DroppedRows: d.Stats.Dropped,
+		LeakedHeldOutRows: d.Stats.LeakedHeldOut, TaskRows: d.Stats.TaskRows, LeakedTaskRows: d.Stats.LeakedTask,
 	}
 	rec.Seeds = map[string]uint64{"data": uint64(r.Work.Data.Seed), "train": uint64(r.Work.Train.Seed)}
 }

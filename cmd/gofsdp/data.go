@@ -25,7 +25,7 @@ type dataCommand struct {
 
 // dataFlags tell commands without a config how to read their files.
 type dataFlags struct {
-	Format string   `default:"auto" enum:"auto,text,jsonl,json,csv,tsv,parquet" help:"File format (data.format): auto, text, jsonl, json, csv, tsv or parquet."`
+	Format string   `default:"auto" enum:"auto,text,jsonl,json,csv,tsv,parquet,arrow" help:"File format (data.format): auto, text, jsonl, json, csv, tsv, parquet or arrow."`
 	Set    []string `sep:"none" placeholder:"KEY=VALUE" help:"Set a config key that controls how rows are read, such as data.text_key=body; may be repeated."`
 }
 
@@ -60,7 +60,8 @@ func (c *inspectCommand) Run(a *app) error {
 	if err != nil {
 		return err
 	}
-	if err := fetch.Data(a.ctx, &cfg.Data, nil, a.notef); err != nil {
+	task := data.TaskRows{Path: cfg.Train.Task.Path, Prompt: cfg.Train.Task.Prompt, Answer: cfg.Train.Task.Answer}
+	if err := fetch.Data(a.ctx, &cfg.Data, &task.Path, a.notef); err != nil {
 		return err
 	}
 	if cfg.Model, err = fetch.Model(a.ctx, cfg.Model, cfg.Data.CacheDir, hub.Options{Log: a.notef}); err != nil {
@@ -71,7 +72,7 @@ func (c *inspectCommand) Run(a *app) error {
 		return exit.User(err)
 	}
 	log := func(format string, args ...any) { a.printf(format+"\n", args...) }
-	d, err := data.Open(a.ctx, cfg.Data, data.Options{Tokenizer: tok, Vocab: src.Config.Vocab, Log: log})
+	d, err := data.Open(a.ctx, cfg.Data, data.Options{Tokenizer: tok, Vocab: src.Config.Vocab, Log: log, Task: task})
 	if err != nil {
 		return cmp.Or(a.ctx.Err(), exit.User(err))
 	}

@@ -50,7 +50,7 @@ func (c *evalCommand) Run(a *app) error {
 		return err
 	}
 	rows.SequenceLength, rows.CacheDir = c.SequenceLength, c.CacheDir
-	if err := fetch.Data(a.ctx, &rows, nil, a.notef); err != nil {
+	if err := fetch.EvalData(a.ctx, &rows, a.notef); err != nil {
 		return a.textError(err)
 	}
 	return c.withModel(a, c.CacheDir, func(model train.Inference) error {

@@ -14,6 +14,7 @@ import (
 	"github.com/bmatcuk/doublestar/v4"
 
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/dataset"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/internal/hub"
@@ -65,11 +66,29 @@ func isMetadata(name string) bool {
 	return name == hfcache.ConfigFile || slices.Contains(hfcache.Companions, name)
 }
 
-// Data downloads the s3:// paths in s and in task, which is train.task.path or nil, and
-// replaces them with local ones; likewise the chat template. It does not modify the
-// original slices.
-func Data(ctx context.Context, s *data.Settings, task *[]string, log func(string, ...any)) (err error) {
+// Data downloads the s3:// and hf:// paths in s and in task, which is train.task.path or
+// nil, and replaces them with local ones; likewise the chat template. It does not modify
+// the original slices.
+func Data(ctx context.Context, s *data.Settings, task *[]string, log func(string, ...any)) error {
+	return PinnedData(ctx, s, task, nil, log)
+}
+
+// PinnedData is Data with Hub datasets at the commits that PinData returned.
+func PinnedData(ctx context.Context, s *data.Settings, task *[]string, pins Revisions, log func(string, ...any)) error {
+	return fetchData(ctx, s, pathLists(s, task), pins, log)
+}
+
+// EvalData is Data for an s.Path that is only evaluated, and so means a dataset's test split.
+func EvalData(ctx context.Context, s *data.Settings, log func(string, ...any)) error {
+	return fetchData(ctx, s, []pathList{{"data.path", &s.Path, dataset.Testing, *s}}, nil, log)
+}
+
+func fetchData(ctx context.Context, s *data.Settings, lists []pathList, pins Revisions, log func(string, ...any)) (err error) {
 	if s.ChatTemplate, err = ChatTemplate(ctx, s.ChatTemplate, s.CacheDir, log); err != nil {
+		return err
+	}
+	h := newHubReader(pins, log)
+	if err := eachURI(ctx, lists, func(l pathList, u dataset.URI) ([]string, error) { return h.download(ctx, l, u) }); err != nil {
 		return err
 	}
 	var objects []store.Object
@@ -83,16 +102,11 @@ func Data(ctx context.Context, s *data.Settings, task *[]string, log func(string
 			}
 		}
 	}
-	addAll := func(key string, paths *[]string, settings data.Settings) {
-		*paths = slices.Clone(*paths)
-		for i := range *paths {
-			add(key, &(*paths)[i], dataSelector(settings.Includes).objects)
+	for _, l := range lists {
+		*l.paths = slices.Clone(*l.paths)
+		for i := range *l.paths {
+			add(l.key, &(*l.paths)[i], dataSelector(l.settings.Includes).objects)
 		}
-	}
-	addAll("data.path", &s.Path, *s)
-	addAll("data.validation", &s.Validation, *s)
-	if task != nil {
-		addAll("train.task.path", task, data.Settings{})
 	}
 	add("data.tokenizer", &s.Tokenizer, tokenizerObjects)
 	if len(errs) > 0 || len(uris) == 0 {

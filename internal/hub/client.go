@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/internal/hfcache"
+	"github.com/gofsdp/gofsdp/internal/progress"
 )
 
 const (
@@ -31,6 +32,7 @@ const (
 var (
 	retryDelay = 500 * time.Millisecond // doubles with each attempt
 	commitHash = regexp.MustCompile(`^[0-9a-f]{40}$`)
+	nextPage   = regexp.MustCompile(`<[^>?]*(\?[^>]*)>\s*;\s*rel="?next"?`)
 
 	errOffline = errors.New("HF_HUB_OFFLINE forbids downloads")
 	errNetwork = errors.New("the Hub is unreachable") // marks errors worth a retry
@@ -46,13 +48,30 @@ func offline() bool {
 // client makes the HTTP requests for one repository.
 type client struct {
 	endpoint, repo, token string
+	kind                  string // "model" or "dataset"
 	idleTimeout           time.Duration
 }
+
+func newDatasetClient(repo string) *client {
+	c := newClient(repo)
+	c.kind = "dataset"
+	return c
+}
+
+// repoPath is the URL path of the repository's page.
+func (c *client) repoPath() string {
+	if c.kind == "model" {
+		return "/" + c.repo
+	}
+	return "/datasets/" + c.repo
+}
+
+func (c *client) apiPath(path string) string { return "/api/" + c.kind + "s/" + c.repo + "/" + path }
 
 func newClient(repo string) *client {
 	c := &client{
 		endpoint: strings.TrimRight(cmp.Or(os.Getenv("HF_ENDPOINT"), defaultEndpoint), "/"),
-		repo:     repo, token: accessToken(), idleTimeout: defaultIdleTimeout,
+		repo:     repo, kind: "model", token: accessToken(), idleTimeout: defaultIdleTimeout,
 	}
 	if seconds, err := strconv.ParseFloat(os.Getenv("HF_HUB_DOWNLOAD_TIMEOUT"), 64); err == nil && seconds > 0 {
 		c.idleTimeout = time.Duration(seconds * float64(time.Second))
@@ -95,7 +114,7 @@ func (c *client) commit(ctx context.Context, revision string) (string, error) {
 	var info struct {
 		SHA string `json:"sha"`
 	}
-	if err := c.api(ctx, "revision/"+url.PathEscape(revision), &info); err != nil {
+	if _, err := c.api(ctx, c.apiPath("revision/"+url.PathEscape(revision)), &info); err != nil {
 		return "", err
 	}
 	if !commitHash.MatchString(info.SHA) {
@@ -106,6 +125,7 @@ func (c *client) commit(ctx context.Context, revision string) (string, error) {
 
 // remoteFile is an entry of a repository listing.
 type remoteFile struct {
+	Type string `json:"type"`
 	Path string `json:"path"`
 	Size int64  `json:"size"`
 	OID  string `json:"oid"` // Git blob hash
@@ -119,20 +139,42 @@ func (f remoteFile) digest() string { return cmp.Or(f.LFS.OID, f.OID) }
 
 // list returns the top-level files of a commit by name.
 func (c *client) list(ctx context.Context, commit string) (map[string]remoteFile, error) {
-	var entries []remoteFile
-	if err := c.api(ctx, "tree/"+url.PathEscape(commit), &entries); err != nil {
-		return nil, err
-	}
-	files := make(map[string]remoteFile, len(entries))
-	for _, f := range entries {
-		files[f.Path] = f
-	}
-	return files, nil
+	return c.listTree(ctx, commit, false)
 }
 
-func (c *client) api(ctx context.Context, path string, result any) error {
-	return retry(ctx, func() (bool, error) {
-		return false, c.get(ctx, "/api/models/"+c.repo+"/"+path, 0, func(body io.Reader, _ bool) error {
+// listTree returns the files of a commit by path, from all pages of the listing.
+func (c *client) listTree(ctx context.Context, commit string, recursive bool) (map[string]remoteFile, error) {
+	path, query := c.apiPath("tree/"+url.PathEscape(commit)), ""
+	if recursive {
+		query = "?recursive=true"
+	}
+	files := map[string]remoteFile{}
+	for seen := map[string]bool{}; !seen[query]; {
+		seen[query] = true
+		var entries []remoteFile
+		header, err := c.api(ctx, path+query, &entries)
+		if err != nil {
+			return nil, err
+		}
+		for _, f := range entries {
+			if f.Type != "directory" {
+				files[f.Path] = f
+			}
+		}
+		// Only the cursor is taken from the link, so the token stays with HF_ENDPOINT.
+		next := nextPage.FindStringSubmatch(strings.Join(header.Values("Link"), ","))
+		if next == nil {
+			return files, nil
+		}
+		query = next[1]
+		progress.Tick(ctx)
+	}
+	return nil, errors.New("the Hub repeats a page of the file listing; check HF_ENDPOINT")
+}
+
+func (c *client) api(ctx context.Context, path string, result any) (header http.Header, err error) {
+	err = retry(ctx, func() (bool, error) {
+		return false, c.get(ctx, path, 0, func(body io.Reader, resp *http.Response) error {
 			text, err := io.ReadAll(io.LimitReader(body, maxAPIResponse))
 			if err != nil {
 				return err
@@ -140,9 +182,11 @@ func (c *client) api(ctx context.Context, path string, result any) error {
 			if err := json.Unmarshal(text, result); err != nil {
 				return fmt.Errorf("unexpected response from the Hub: %w; check HF_ENDPOINT", err)
 			}
+			header = resp.Header
 			return nil
 		})
 	})
+	return header, err
 }
 
 // retry repeats attempt after network errors, with exponential backoff. An
@@ -171,9 +215,9 @@ func sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// get requests path from offset on and passes the body to read. partial is false
-// if the body starts at byte 0. The request fails once it is idle for too long.
-func (c *client) get(ctx context.Context, path string, offset int64, read func(body io.Reader, partial bool) error) error {
+// get requests path from offset on and passes the body to read. It starts at
+// byte 0 unless the status is 206. The request fails once it is idle for too long.
+func (c *client) get(ctx context.Context, path string, offset int64, read func(body io.Reader, resp *http.Response) error) error {
 	if offline() {
 		return errOffline
 	}
@@ -217,7 +261,7 @@ func (c *client) get(ctx context.Context, path string, offset int64, read func(b
 		}
 		return n, err
 	})
-	return read(body, resp.StatusCode == http.StatusPartialContent)
+	return read(body, resp)
 }
 
 type readerFunc func([]byte) (int, error)
@@ -233,14 +277,18 @@ func (c *client) statusError(resp *http.Response) error {
 	}
 	switch resp.Header.Get("X-Error-Code") {
 	case "GatedRepo":
-		return fmt.Errorf("the model is gated; request access at %s/%s and %s", defaultEndpoint, c.repo, tokenHint)
+		return fmt.Errorf("the %s is gated; request access at %s%s and %s", c.kind, defaultEndpoint, c.repoPath(), tokenHint)
 	case "RevisionNotFound":
 		return errors.New("the Hub has no such revision; check the branch, tag or commit after @")
 	}
 	switch resp.StatusCode {
 	case http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound:
-		return fmt.Errorf("not a directory, and not found on %s (HTTP %d); check the name, or for a private or gated model %s",
-			resp.Request.URL.Host, resp.StatusCode, tokenHint)
+		problem := "not found"
+		if c.kind == "model" {
+			problem = "not a directory, and not found"
+		}
+		return fmt.Errorf("%s on %s (HTTP %d); check the name, or for a private or gated %s %s",
+			problem, resp.Request.URL.Host, resp.StatusCode, c.kind, tokenHint)
 	}
 	return fmt.Errorf("%s returned HTTP %s", resp.Request.URL.Host, resp.Status)
 }

@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"net/url"
 	"os"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"syscall"
 	"time"
 
@@ -116,7 +118,7 @@ func (d *downloader) fetchFile(ctx context.Context, f remoteFile) error {
 	}
 	if !blobName.MatchString(f.digest()) {
 		// The Hub masks the hashes of a gated model from users without access.
-		return fmt.Errorf("the Hub lists no valid hash for %s; if the model is gated, request access and set HF_TOKEN", f.Path)
+		return fmt.Errorf("the Hub lists no valid hash for %s; if the %s is gated, request access and set HF_TOKEN", f.Path, d.client.kind)
 	}
 	lock, err := d.lock(ctx, f)
 	if err != nil {
@@ -134,7 +136,8 @@ func (d *downloader) fetchFile(ctx context.Context, f remoteFile) error {
 	if err := os.MkdirAll(filepath.Dir(link), 0o777); err != nil {
 		return err
 	}
-	if err := os.Symlink(filepath.Join("..", "..", "blobs", f.digest()), link); err != nil {
+	up := strings.Repeat("../", 2+strings.Count(f.Path, "/"))
+	if err := os.Symlink(filepath.Join(up, "blobs", f.digest()), link); err != nil {
 		return os.Rename(blob, link) // a file system without links, as huggingface_hub handles it
 	}
 	return nil
@@ -205,11 +208,11 @@ func (d *downloader) transfer(ctx context.Context, f remoteFile, blob *partialBl
 	if blob.size >= f.Size {
 		return nil
 	}
-	path := "/" + d.repo.ID + "/resolve/" + d.commit + "/" + url.PathEscape(f.Path)
+	path := d.client.repoPath() + "/resolve/" + d.commit + "/" + strings.ReplaceAll(url.PathEscape(f.Path), "%2F", "/")
 	furthest := blob.size
 	return retry(ctx, func() (bool, error) {
-		err := d.client.get(ctx, path, blob.size, func(body io.Reader, partial bool) error {
-			if !partial {
+		err := d.client.get(ctx, path, blob.size, func(body io.Reader, resp *http.Response) error {
+			if resp.StatusCode != http.StatusPartialContent {
 				if err := blob.reset(); err != nil {
 					return err
 				}

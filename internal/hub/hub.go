@@ -1,5 +1,5 @@
-// Package hub downloads models from the Hugging Face Hub into the standard
-// cache, which it shares safely with other processes and with huggingface_hub.
+// Package hub downloads models and datasets from the Hugging Face Hub into the
+// standard cache, which it shares safely with other processes and with huggingface_hub.
 // It honors HF_HOME, HF_HUB_CACHE, HF_ENDPOINT, HF_TOKEN, HF_TOKEN_PATH,
 // HF_HUB_OFFLINE and HF_HUB_DOWNLOAD_TIMEOUT. It must not know model families.
 package hub
@@ -158,7 +158,10 @@ func notCached(repo hfcache.Repo, revision string, cause error) error {
 }
 
 func downloadHint(repo hfcache.Repo, revision string) string {
-	command := repo.DownloadCommand(revision)
+	return fillHint(repo.DownloadCommand(revision))
+}
+
+func fillHint(command string) string {
 	if offline() {
 		return fmt.Sprintf("unset HF_HUB_OFFLINE or fill the cache with %q", command)
 	}
@@ -167,15 +170,23 @@ func downloadHint(repo hfcache.Repo, revision string) string {
 
 // userError adds the model's name and, for disk errors, the fix.
 func userError(ctx context.Context, name string, err error) error {
+	if err = withFix(ctx, err); err == nil || ctx.Err() != nil {
+		return err
+	}
+	return exit.User(fmt.Errorf("model %q: %w", name, err))
+}
+
+// withFix adds the fix to a disk error.
+func withFix(ctx context.Context, err error) error {
 	switch {
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
-		err = fmt.Errorf("%w; free some space or set HF_HOME to a larger disk", err)
+		return fmt.Errorf("%w; free some space or set HF_HOME to a larger disk", err)
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
-		err = fmt.Errorf("%w; set HF_HOME to a writable directory", err)
+		return fmt.Errorf("%w; set HF_HOME to a writable directory", err)
 	}
-	return exit.User(fmt.Errorf("model %q: %w", name, err))
+	return err
 }

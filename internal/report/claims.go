@@ -18,6 +18,7 @@ const (
 	minTimedSteps  = 10
 	stragglerRatio = 1.2
 	minLossDrop    = 0.01 // relative
+	maxLeakage     = 0.01 // share of the held-out or task rows that is trained on
 )
 
 // Status is the verdict on a claim.
@@ -247,14 +248,29 @@ func (r *run) learningClaim() Claim {
 		}
 		evidence = append(evidence, fmt.Sprintf("At %.3f bits per byte, the model %s the byte trigram baseline (%.3f).", bits, verb, baseline))
 	}
-	switch {
-	case evidence == nil:
+	if evidence == nil {
 		return notTested.because("The run did not evaluate the same held-out data twice.").
-			next("Set train.eval_every, and train.eval_packs: 0.")
+			next("Set train.eval_first: true.")
+	}
+	leaked, note := leakage(r.Data.LeakedHeldOutRows, int(orZero(r.Data.HeldOutDocuments)), "held-out row")
+	evidence[len(evidence)-1] += note
+	switch {
+	case leaked > maxLeakage:
+		return notShown.because("%s", strings.Join(evidence, " ")).next("Remove the held-out rows and their repeats from data.path.")
 	case !passed:
 		return notShown.because("%s", strings.Join(evidence, " ")).next("Train longer if held-out loss is falling; otherwise tune train.lr or add data.")
 	}
 	return shown.because("%s", strings.Join(evidence, " ")).next("Check the task result: a lower loss does not imply better answers.")
+}
+
+// leakage returns the share of rows that are trained on and, if there are any, a sentence to
+// append to the evidence.
+func leakage(leaked, rows int, noun string) (share float64, note string) {
+	if leaked == 0 {
+		return 0, ""
+	}
+	rows = max(rows, leaked)
+	return float64(leaked) / float64(rows), fmt.Sprintf(" Training included %d of %s (limit: %.0f%%).", leaked, text.Count(rows, noun), 100*maxLeakage)
 }
 
 func (r *run) recoveryClaim() Claim {
@@ -301,13 +317,18 @@ func (r *run) taskClaim() Claim {
 	} else {
 		score += " It was not measured before training, so the effect of training is unknown."
 	}
+	// A claim has to hold even if every leaked row was answered from memory.
+	leaked, note := leakage(r.Data.LeakedTaskRows, r.Data.TaskRows, "task row")
+	score += note
 	const improve = "Read the wrong answers; train longer, or evaluate more examples."
 	switch {
+	case leaked > maxLeakage:
+		return notShown.because("%s", score).next("Remove the task's rows from data.path.")
 	case t.Err() != nil:
 		return notShown.because("%s The required minimum is %s.", score, percent(t.MinAccuracy)).next(improve)
-	case t.Score.Interval[0] <= t.MajorityBaseline:
+	case t.Score.Interval[0]-leaked <= t.MajorityBaseline:
 		return notShown.because("%s The accuracy is not significantly above the baseline.", score).next(improve)
-	case t.Change != nil && t.Change.Interval[0] <= 0:
+	case t.Change != nil && t.Change.Interval[0]-leaked <= 0:
 		return notShown.because("%s That is no significant improvement.", score).next(improve)
 	}
 	return shown.because("%s", score).next("Guard later runs with train.task.min_accuracy.")

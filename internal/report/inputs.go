@@ -137,6 +137,9 @@ func (r *run) inputs() inputSet {
 	s.add("data", "held-out tokens", r.Data.HeldOutTokens)
 	s.add("data", "tokenizer digest", r.Data.TokenizerDigest)
 	s.add("data", "template digest", r.Data.TemplateDigest)
+	for name, commit := range r.DatasetRevisions {
+		s.add("data", "revision of "+name, commit)
+	}
 	if r.Task != nil {
 		s.add("data", "task fingerprint", r.Task.Fingerprint)
 	}

@@ -1,0 +1,331 @@
+package data
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/gofsdp/gofsdp/internal/chat"
+	"github.com/gofsdp/gofsdp/internal/dataset"
+	"github.com/gofsdp/gofsdp/internal/text"
+)
+
+// wordHash is a running FNV-1a hash of a text's words. White space only separates them.
+type wordHash struct {
+	sum    uint64 // zero for no words
+	inWord bool
+}
+
+// write continues the text, and so possibly its last word.
+func (h *wordHash) write(s string) {
+	const prime = 1099511628211
+	sum, inWord := h.sum, h.inWord
+	for i := range len(s) {
+		if b := s[i]; b > ' ' {
+			sum, inWord = (sum^uint64(b))*prime, true
+		} else if inWord {
+			sum, inWord = (sum^' ')*prime, false
+		}
+	}
+	h.sum, h.inWord = sum, inWord
+}
+
+// with returns the hash after the further words of s.
+func (h wordHash) with(s string) wordHash {
+	h.write(s)
+	h.write(" ")
+	return h
+}
+
+// turn is a row up to one of its answers. Its hashes cover only words, so they do not depend
+// on the file format, the layout, the names of roles or the chat template.
+type turn struct {
+	prompt uint64 // all that precedes the answer, except system messages
+	whole  uint64 // the prompt and the answer
+	system uint64 // zero if there is no system message
+	answer int    // bytes
+}
+
+// turns yields a turn for each answer of a pair or chat that is trained on.
+func (d *document) turns(yield func(turn) bool) {
+	var system, h wordHash
+	if d.kind == promptCompletion {
+		prompt := d.prompt
+		if strings.HasSuffix(prompt, alpacaHeadings[chat.Assistant]) {
+			if before, after, ok := strings.Cut(prompt, alpacaHeadings[chat.User]); ok {
+				system, prompt = system.with(before), after
+			}
+			for _, heading := range alpacaHeadings {
+				prompt = strings.ReplaceAll(prompt, heading, " ")
+			}
+		}
+		h = h.with(prompt)
+		yield(turn{h.sum, h.with(d.text).sum, system.sum, len(d.text)})
+		return
+	}
+	for _, m := range d.chat.Messages {
+		if m.Role == chat.System {
+			system = system.with(m.Content)
+			continue
+		}
+		prompt := h.sum
+		h = h.with(m.Content)
+		for _, f := range m.Extra {
+			if f.Name == "tool_calls" {
+				for _, call := range gjson.Get(f.JSON, "#.function").Array() {
+					h = h.with(call.Get("name").Str).with(call.Get("arguments|@ugly").Raw)
+				}
+			}
+		}
+		if m.Role == chat.Assistant && !m.NoLoss && !yield(turn{prompt, h.sum, system.sum, len(m.Content)}) {
+			return
+		}
+	}
+}
+
+func (d *document) lastTurn() (last turn) {
+	for last = range d.turns {
+	}
+	return last
+}
+
+// longAnswer is the size from which an answer is unlikely to recur by chance.
+const longAnswer = 32
+
+// content identifies a row, or a task's prompt. Two are the same if their words are, unless
+// both have a system message and those differ: it may hold the text that the row is about.
+type content struct{ words, system uint64 }
+
+func (t turn) row() content {
+	if t.answer >= longAnswer {
+		return content{words: t.whole}
+	}
+	return content{t.whole, t.system}
+}
+
+func (t turn) question() content { return content{^t.prompt, t.system} }
+
+// anySystem stands for a system message of any text.
+const anySystem = 1
+
+func (c content) key(system uint64) uint64 { return mix(c.words + mix(system)) }
+
+// contentSet takes 8 bytes per entry, or 16 with a system message. It is split into
+// buckets so that it grows and sorts in small pieces.
+type contentSet [1024][]uint64
+
+func (s *contentSet) add(c content) {
+	add := func(key uint64) { s[key>>54] = append(s[key>>54], key) }
+	if add(c.key(c.system)); c.system != 0 {
+		add(c.key(anySystem))
+	}
+}
+
+// sort has to be called between add and has.
+func (s *contentSet) sort() {
+	for _, bucket := range s {
+		slices.Sort(bucket)
+	}
+}
+
+func (s *contentSet) has(c content) bool {
+	has := func(key uint64) bool {
+		_, found := slices.BinarySearch(s[key>>54], key)
+		return found
+	}
+	return has(c.key(0)) || has(c.key(cmp.Or(c.system, anySystem)))
+}
+
+// TaskRows names the rows of a task evaluation.
+type TaskRows struct {
+	Path           []string
+	Prompt, Answer string // templates; each that is empty is that of Settings.Template
+}
+
+// taskIndex holds what identifies the rows of a task. The zero value has none.
+type taskIndex struct {
+	files []file
+	rows  []taskRow
+	words map[uint64]bool // of all rows' contents
+}
+
+type taskRow struct {
+	where    string
+	contents []content // the row is trained on if any of them is
+}
+
+// maxTaskRows bounds the rows of a task that are looked for in the training data.
+const maxTaskRows = 200_000
+
+// indexTask reads the task's rows. It ignores errors, which loading the task reports.
+func indexTask(ctx context.Context, s Settings, task TaskRows, templateDir string, log func(string, ...any)) (x taskIndex) {
+	if len(task.Path) == 0 {
+		return x
+	}
+	s.Path, s.Validation, s.Holdout, s.MaxBytes = task.Path, nil, holdOutAll, 0
+	s.Format, s.Rows, s.Include, s.BadRows = FormatAuto, FormatAuto, nil, skipBadRows
+	asTask := s
+	asTask.Template = Template{Prompt: cmp.Or(task.Prompt, s.Template.Prompt), Completion: cmp.Or(task.Answer, s.Template.Completion), Chat: s.Template.Chat}
+	c, err := newCorpus(ctx, asTask, templateDir, log)
+	if err != nil {
+		return x
+	}
+	c.log, x.files, x.words = orDiscard(nil), c.files, map[uint64]bool{}
+	c.expectAnswers()
+	numbers := map[string]int{}
+	add := func(d *document) {
+		n, known := numbers[d.row.Where()]
+		if !known {
+			return
+		}
+		for _, c := range d.taskContents() {
+			x.rows[n].contents, x.words[c.words] = append(x.rows[n].contents, c), true
+		}
+	}
+	_ = c.each(ctx, func(d *document) error {
+		if d.kind == plainText || len(x.rows) == maxTaskRows {
+			return errStop
+		}
+		numbers[d.row.Where()], x.rows = len(x.rows), append(x.rows, taskRow{where: d.row.Where()})
+		add(d)
+		return nil
+	})
+	// With templates of its own, a task's row looks different than it would in training.
+	if asTask.Template == s.Template && task.Prompt == "" {
+		return x
+	}
+	if c, err = newCorpus(ctx, s, templateDir, nil); err == nil {
+		_ = c.each(ctx, func(d *document) error { add(d); return nil })
+	}
+	return x
+}
+
+// taskContents returns the forms in which training could contain a task's row: its prompt
+// with any answer, or all of it as plain text.
+func (d *document) taskContents() []content {
+	var joined wordHash
+	joined.write(d.prompt)
+	if d.kind == plainText {
+		return []content{{words: joined.with(d.text).sum}}
+	}
+	t := d.lastTurn()
+	contents := []content{t.question(), {t.whole, t.system}}
+	if d.kind == promptCompletion {
+		contents = append(contents, content{words: joined.with(d.text).sum})
+	}
+	return contents
+}
+
+// maxEarlierTurns bounds the turns that are remembered besides each chat's last, and so
+// the memory for long chats.
+const maxEarlierTurns = 1 << 22
+
+// leakCheck finds the held-out and task rows that are also trained on, during a scan.
+type leakCheck struct {
+	task         taskIndex
+	active       bool
+	trained      contentSet
+	held         [][]content // in chunks
+	earlierTurns int
+	text         wordHash // of the current plain text, which may come in pieces
+}
+
+// add takes each piece of a document. held is needed only with the last.
+func (l *leakCheck) add(d *document, held bool) {
+	if !l.active {
+		return
+	}
+	var row content
+	switch {
+	case d.kind == plainText && d.more:
+		l.text.write(d.text)
+		return
+	case d.kind == plainText:
+		row.words, l.text = l.text.with(d.text).sum, wordHash{}
+	case held:
+		row = d.lastTurn().row()
+	default:
+		for t := range d.turns {
+			if row.words != 0 && l.earlierTurns < maxEarlierTurns {
+				l.trained.add(row)
+				l.earlierTurns++
+			}
+			if row = t.row(); l.task.words[t.question().words] {
+				l.trained.add(t.question())
+			}
+		}
+	}
+	switch last := len(l.held) - 1; {
+	case row.words == 0:
+	case !held:
+		l.trained.add(row)
+	case last < 0 || len(l.held[last]) == 1<<16:
+		l.held = append(l.held, []content{row})
+	default:
+		l.held[last] = append(l.held[last], row)
+	}
+}
+
+// leaks is the result of a leakCheck.
+type leaks struct {
+	heldOut, task int
+	firstTaskRow  string
+}
+
+func (l *leakCheck) finish() (found leaks) {
+	l.trained.sort()
+	for _, chunk := range l.held {
+		for _, row := range chunk {
+			if l.trained.has(row) {
+				found.heldOut++
+			}
+		}
+	}
+	for _, row := range l.task.rows {
+		if slices.ContainsFunc(row.contents, l.trained.has) {
+			found.task, found.firstTaskRow = found.task+1, cmp.Or(found.firstTaskRow, row.where)
+		}
+	}
+	return found
+}
+
+// reportLeaks logs and records what the last scan found.
+func (c *corpus) reportLeaks() {
+	c.stats.LeakedHeldOut, c.stats.TaskRows, c.stats.LeakedTask = c.leaks.heldOut, len(c.task.rows), c.leaks.task
+	trainedOn := func(n, of int, noun string) string {
+		verb := map[bool]string{true: "is", false: "are"}[n == 1]
+		return fmt.Sprintf("%d of %s %s trained on", n, text.Count(of, noun), verb)
+	}
+	if n := c.leaks.heldOut; n > 0 && len(c.settings.Validation) > 0 {
+		c.log("warning: %s, so the held-out loss is too low; remove the rows of data.validation from data.path", trainedOn(n, c.heldDocs, "validation row"))
+	} else if n > 0 {
+		c.log("warning: %s as a near-duplicate or as the start of a longer chat, so the held-out loss is too low; remove the repeats, or set data.validation", trainedOn(n, c.heldDocs, "held-out row"))
+	}
+	if n := c.leaks.task; n > 0 {
+		c.log("warning: %s (the first is %s), so the accuracy is too high; remove the rows of train.task.path from data.path", trainedOn(n, len(c.task.rows), "task row"), c.leaks.firstTaskRow)
+	}
+}
+
+// withoutTaskFiles removes the task's files, unless that leaves nothing to train on.
+func (c *corpus) withoutTaskFiles(files []file) []file {
+	held := realPaths(c.task.files)
+	var kept []file
+	var names []string
+	for _, f := range files {
+		if len(held) > 0 && !f.otherSplit && held[realPath(f.path)] {
+			names = append(names, f.name)
+		} else {
+			kept = append(kept, f)
+		}
+	}
+	if names == nil || !slices.ContainsFunc(kept, isCandidate) {
+		return files
+	}
+	c.log("data: not training on the task's %s", dataset.List(names))
+	c.correct("the files of train.task.path are not trained on")
+	return kept
+}

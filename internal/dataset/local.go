@@ -1,0 +1,104 @@
+package dataset
+
+import (
+	"fmt"
+	"slices"
+)
+
+// Described selects from a local folder whose card or save_to_disk files assign files to
+// splits. It returns nil for other folders. Without a default configuration, those of the
+// card are read together.
+func (f Folder) Described(use Use) (*Selection, error) {
+	s, err := f.saved()
+	var warnings []string
+	if s == nil && err == nil {
+		s, warnings, err = f.cardSplits()
+	}
+	if s == nil {
+		return nil, err
+	}
+	var selection Selection
+	switch name := s.defaultFor(use); {
+	case name != "" && len(s[name]) == 0:
+		return nil, fmt.Errorf("the files of the split %s are missing; copy them, or name the files to read", name)
+	case name != "":
+		selection = s.only(name)
+	case !s.anyHeldOut():
+		selection.Files = s.only("").Others
+		selection.Files = append(selection.Files, s[""]...)
+	default:
+		return nil, fmt.Errorf("the dataset has the splits %s; name the files or the directory of the one to read", List(s.names()))
+	}
+	selection.Warnings = warnings
+	return &selection, nil
+}
+
+// cardSplits returns nil if there is no card, or if it describes none of the files.
+func (f Folder) cardSplits() (all splits, warnings []string, err error) {
+	configs, err := f.configs()
+	if i := defaultConfig(configs); i >= 0 {
+		configs = configs[i : i+1]
+	}
+	all, found := splits{}, false
+	for _, c := range configs {
+		warnings = append(warnings, c.warnings()...)
+		for name, files := range c.splitsIn(f) {
+			all[name], found = append(all[name], files...), found || len(files) > 0
+		}
+	}
+	if !found {
+		return nil, nil, err
+	}
+	return all, slices.Compact(warnings), nil
+}
+
+// ByName selects from the files of a local folder by their names. Unlike datasets, it
+// reads a folder whole unless that mixes training data with a validation or test split,
+// because most folders were not laid out for that library.
+func ByName(names []string, use Use) Selection {
+	var kinds [unknownUse + 1][]string
+	var exact, loose []string // held-out files
+	for _, name := range names {
+		kind, isExact := kindOfFile(name)
+		kinds[kind] = append(kinds[kind], name)
+		if kind.heldOut() && isExact {
+			exact = append(exact, name)
+		} else if kind.heldOut() {
+			loose = append(loose, name)
+		}
+	}
+	train, unassigned := kinds[Training], kinds[unknownUse]
+	whole := Selection{Files: names}
+	// In a collection of texts, a few titles have such words by chance.
+	chance := !slices.ContainsFunc(names, IsTable) && (train == nil || len(unassigned) > len(names)/2)
+	switch {
+	case exact == nil && loose == nil, chance, train == nil && use != Training:
+		return whole
+	case train == nil:
+		s := whole
+		if exact != nil && unassigned != nil {
+			s = Selection{Split: "train", Files: slices.Concat(unassigned, loose), Others: exact}
+		} else {
+			loose = slices.Concat(exact, loose)
+		}
+		if loose != nil {
+			s.Warnings = []string{fmt.Sprintf("training on %s, named like a validation or test split; to choose, name the files in data.path", List(loose))}
+		}
+		return s
+	}
+	all := splits{}
+	for kind, list := range keywords {
+		if kinds[kind] != nil {
+			all[list[0]] = kinds[kind]
+		}
+	}
+	s := all.only(all.defaultFor(use))
+	if unassigned != nil && use == Training {
+		s.Warnings = []string{unassignedWarning(unassigned)}
+	}
+	return s
+}
+
+func unassignedWarning(names []string) string {
+	return fmt.Sprintf("ignoring %s, in no split; to read such files, name them directly", List(names))
+}

@@ -1,0 +1,139 @@
+package dataset
+
+import (
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// keywords are the words by which datasets recognizes a split in a name (data_files.py).
+// The first of each kind is the split's own name.
+var keywords = [...][]string{
+	Training:   {"train", "training"},
+	Validation: {"validation", "valid", "dev", "val"},
+	Testing:    {"test", "testing", "eval", "evaluation"},
+}
+
+// shardName matches the files that push_to_hub writes: split, index and count.
+var shardName = regexp.MustCompile(`^(\w+(?:\.\w+)*)-(\d{5})-of-(\d{5}).*\.`)
+
+func words(name string) []string {
+	return strings.FieldsFunc(strings.ToLower(name), func(r rune) bool { return strings.ContainsRune("-._ 0123456789", r) })
+}
+
+// kindOf returns the kind of split that a name's words suggest. Training wins over the others.
+func kindOf(name string) Use {
+	all := words(name)
+	for kind, list := range keywords {
+		if slices.ContainsFunc(all, func(word string) bool { return slices.Contains(list, word) }) {
+			return Use(kind)
+		}
+	}
+	return unknownUse
+}
+
+// kindOfFile returns the kind of split that a path suggests. exact is set if a directory or
+// the file is named by nothing but the keyword and numbers. Such a name wins, so that
+// training_data/test.csv is a test file; otherwise the outermost one does.
+func kindOfFile(name string) (kind Use, exact bool) {
+	parts := strings.Split(name, "/")
+	last := &parts[len(parts)-1]
+	if m := shardName.FindStringSubmatch(*last); m != nil {
+		*last = m[1]
+	} else {
+		*last = uncompressed(*last)
+		*last = strings.TrimSuffix(*last, path.Ext(*last))
+	}
+	kind = unknownUse
+	for _, part := range parts {
+		k := kindOf(part)
+		if k != unknownUse && len(words(part)) == 1 {
+			return k, true
+		}
+		if kind == unknownUse {
+			kind = k
+		}
+	}
+	return kind, false
+}
+
+// tableExtensions are the formats with rows, in the order in which datasets prefers them.
+var tableExtensions = []string{".parquet", ".arrow", ".feather", ".jsonl", ".ndjson", ".json", ".csv", ".tsv"}
+
+func uncompressed(name string) string {
+	return strings.TrimSuffix(strings.TrimSuffix(name, ".gz"), ".zst")
+}
+
+func extension(name string) string { return path.Ext(uncompressed(strings.ToLower(name))) }
+
+// IsTable reports whether a file's extension is that of a format with rows.
+func IsTable(name string) bool { return slices.Contains(tableExtensions, extension(name)) }
+
+func isData(name string) bool { return IsTable(name) || extension(name) == ".txt" }
+
+// IsRelevant reports whether Folder.Described needs a file in the listing.
+func IsRelevant(name string) bool { return isData(name) || IsDescription(name) }
+
+// IsMetadata reports whether a file is one that datasets never reads as data.
+func IsMetadata(name string) bool {
+	return slices.Contains([]string{"config.json", "dataset_info.json", "dataset_infos.json", dictFile}, path.Base(name))
+}
+
+// IsDescription reports whether a file may tell which files of its directory are data.
+func IsDescription(name string) bool {
+	return slices.Contains([]string{cardFile, stateFile, dictFile}, path.Base(name))
+}
+
+// dataFiles returns the files of the most frequent format with rows, or else the text files.
+// The variants of JSON count as one format.
+func dataFiles(names []string) []string {
+	formats := map[string][]string{}
+	for _, name := range names {
+		hidden := strings.Contains("/"+name, "/.") || strings.Contains("/"+path.Dir(name), "/__")
+		if format := extension(name); !hidden && !IsMetadata(name) {
+			if format == ".ndjson" || format == ".json" {
+				format = ".jsonl"
+			}
+			formats[format] = append(formats[format], name)
+		}
+	}
+	var best []string
+	for _, format := range tableExtensions {
+		if len(formats[format]) > len(best) {
+			best = formats[format]
+		}
+	}
+	if best == nil {
+		return formats[".txt"]
+	}
+	return best
+}
+
+// splitsByName assigns files to splits as datasets does without a card. unassigned are the
+// files that are in none.
+func splitsByName(names []string) (s splits, unassigned []string) {
+	s = splits{}
+	for _, name := range names {
+		if m := shardName.FindStringSubmatch(path.Base(name)); m != nil && path.Dir(name) == "data" {
+			s[m[1]] = append(s[m[1]], name)
+		} else {
+			unassigned = append(unassigned, name)
+		}
+	}
+	if len(s) > 0 {
+		return s, unassigned
+	}
+	unassigned = nil
+	for _, name := range names {
+		if kind, _ := kindOfFile(name); kind == unknownUse {
+			unassigned = append(unassigned, name)
+		} else {
+			s[keywords[kind][0]] = append(s[keywords[kind][0]], name)
+		}
+	}
+	if s["train"] == nil && unassigned != nil {
+		s["train"], unassigned = unassigned, nil
+	}
+	return s, unassigned
+}
