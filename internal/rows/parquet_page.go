@@ -223,10 +223,11 @@ func (l *parquetLeaf) startPageV2(h format.DataPageHeaderV2, stored []byte, size
 }
 
 func (l *parquetLeaf) startValues(encoding format.Encoding, data []byte, entries int32) (err error) {
-	if entries < 0 || int64(entries) > l.chunkLeft {
+	if entries < 0 {
 		return errPage
 	}
-	l.pageLeft, l.chunkLeft = int(entries), l.chunkLeft-int64(entries)
+	l.pageLeft = int(min(int64(entries), l.chunkLeft))
+	l.chunkLeft -= int64(l.pageLeft)
 	l.values, err = l.newValueDecoder(encoding, data)
 	return err
 }

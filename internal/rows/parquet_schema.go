@@ -70,9 +70,9 @@ func (f *parquetField) logicalType() format.LogicalTypeValue {
 	case deprecated.TimeMicros:
 		return &format.TimeType{Unit: micros}
 	case deprecated.TimestampMillis:
-		return &format.TimestampType{Unit: millis}
+		return &format.TimestampType{IsAdjustedToUTC: true, Unit: millis}
 	case deprecated.TimestampMicros:
-		return &format.TimestampType{Unit: micros}
+		return &format.TimestampType{IsAdjustedToUTC: true, Unit: micros}
 	case deprecated.Uint8, deprecated.Uint16, deprecated.Uint32, deprecated.Uint64:
 		return &format.IntType{}
 	case deprecated.Json:
@@ -220,9 +220,10 @@ func parquetScalar(f *parquetField, hint arrow.Field, inStruct bool) (s scalar, 
 		} else if t.IsAdjustedToUTC {
 			zone = "UTC"
 		}
-		if isInteger {
-			return timestampScalar(unitOf(t.Unit), zone), true
+		if !isInteger {
+			return unsupportedScalar("timestamp of more than 64 bits"), false
 		}
+		return timestampScalar(unitOf(t.Unit), zone), true
 	case *format.IntType:
 		if isInteger && !t.IsSigned {
 			return unsignedScalar, false

@@ -85,14 +85,16 @@ func encodeString(e *encoder, raw []byte) error {
 	return nil
 }
 
+// encodeJSON keeps the order of keys and the spelling of numbers.
 func encodeJSON(e *encoder, raw []byte) error {
 	if err := e.checkSize(len(raw)); err != nil {
 		return err
 	}
-	if !json.Valid(raw) {
+	row := bytes.NewBuffer(e.b)
+	if json.Compact(row, raw) != nil {
 		return e.reject("invalid JSON")
 	}
-	e.b = append(e.b, bytes.TrimSpace(raw)...)
+	e.b = row.Bytes()
 	return nil
 }
 
