@@ -1,6 +1,7 @@
 package deploy
 
 import (
+	"fmt"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -9,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+	"k8s.io/apimachinery/pkg/util/version"
 )
 
 const dashboardPort = 8265
@@ -44,6 +46,17 @@ func networkPolicy(o Options) *networkingv1.NetworkPolicy {
 
 // isAddress tells a CIDR, valid or not, from a namespace.
 func isAddress(source string) bool { return strings.ContainsAny(source, "./:") }
+
+// checkAuth checks a cluster's authOptions.
+func (o *object) checkAuth() {
+	const rule, minimum = "auth", "2.52.0"
+	at := o.clusterPath + ".authOptions"
+	mode := lookup(o.node, strings.Split(at+".mode", ".")...).Value
+	o.checkChoice(at+".mode", mode, "token", "disabled")
+	if v, err := version.ParseGeneric(o.cluster.RayVersion); mode == "token" && (err != nil || v.LessThan(version.MustParseGeneric(minimum))) {
+		o.fail(rule, at, fmt.Sprintf("token authentication needs Ray %s or later, but rayVersion is %q", minimum, o.cluster.RayVersion), "use a newer image and rayVersion, or a NetworkPolicy instead")
+	}
+}
 
 func (o Options) validateAccess(p *problems) {
 	if len(o.AllowFrom) > 0 && !o.NetworkPolicy {

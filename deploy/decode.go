@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
 	"go.yaml.in/yaml/v3"
 	"k8s.io/apimachinery/pkg/api/resource"
 
@@ -48,16 +49,30 @@ func (o *object) decode(path string, n *yaml.Node, v reflect.Value) {
 	}
 }
 
+// laterFields are the fields that KubeRay added between 1.4.0, whose types this package
+// uses, and 1.8.0. Their values are not decoded.
+var laterFields = map[reflect.Type][]string{
+	reflect.TypeFor[rayv1.RayJobSpec]():               {"deletionStrategy", "preRunningDeadlineSeconds"},
+	reflect.TypeFor[rayv1.RayClusterSpec]():           {"authOptions", "historyServerOptions", "idleSuspend", "idleTerminationOptions", "networkPolicy", "tlsOptions", "upgradeStrategy"},
+	reflect.TypeFor[rayv1.HeadGroupSpec]():            {"ingressOptions", "labels", "resources"},
+	reflect.TypeFor[rayv1.WorkerGroupSpec]():          {"labelRefs", "labels", "priority", "resources"},
+	reflect.TypeFor[rayv1.ScaleStrategy]():            {"scaleGate"},
+	reflect.TypeFor[rayv1.AutoscalerOptions]():        {"args", "command"},
+	reflect.TypeFor[rayv1.GcsFaultToleranceOptions](): {"activePassiveHeadOptions", "backend", "storage"},
+}
+
 func (o *object) decodeStruct(path string, n *yaml.Node, v reflect.Value) {
 	fields := map[string]reflect.Value{}
 	collectFields(v, fields)
 	for key, e := range entries(n) {
 		at := strings.TrimPrefix(path+"."+key, ".")
 		o.lines[at] = e.line
-		if field, known := fields[key]; !known {
-			o.unknownField(at, key, slices.Sorted(maps.Keys(fields)))
-		} else if at != "status" {
+		switch field, known := fields[key]; {
+		case at == "status" || slices.Contains(laterFields[v.Type()], key):
+		case known:
 			o.decode(at, e.value, field)
+		default:
+			o.unknownField(at, key, slices.Concat(slices.Sorted(maps.Keys(fields)), laterFields[v.Type()]))
 		}
 	}
 }
@@ -78,12 +93,16 @@ func collectFields(v reflect.Value, fields map[string]reflect.Value) {
 // KubeRay or Kubernetes release.
 func (o *object) unknownField(path, key string, known []string) {
 	for _, name := range known {
-		if text.EditDistance(strings.ToLower(key), strings.ToLower(name), 3) <= min(2, len(key)/3) {
+		if isTypo(key, name) {
 			o.fail("schema", path, fmt.Sprintf("unknown field %q", key), "rename it to "+name)
 			return
 		}
 	}
-	o.warn("schema", path, fmt.Sprintf("KubeRay 1.4.0 has no field %q here", key), "check its indentation, or that your KubeRay version has it")
+	o.warn("schema", path, fmt.Sprintf("KubeRay 1.4 to 1.8 have no field %q here", key), "check its indentation, or that your KubeRay version has it")
+}
+
+func isTypo(key, name string) bool {
+	return text.EditDistance(strings.ToLower(key), strings.ToLower(name), 3) <= min(2, len(key)/3)
 }
 
 // yaml11Bool matches the extra booleans of YAML 1.1, which kubectl reads.

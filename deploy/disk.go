@@ -75,7 +75,7 @@ func diskWarnings(w Workload, o Options) (warnings []string) {
 		need                           int64
 		fix                            string
 	}{
-		{"the head", "--head-disk", o.HeadDisk, o.HeadNodeSelector, o.headDisk(w), o.headBytes(w), "put the results on --volume-claim"},
+		{"the head", "--head-disk", o.HeadDisk, o.HeadNodeSelector, o.headDisk(w), o.headBytes(w), "put the results on --volume-claim, turn run.checkpoint.every off"},
 		{"each worker", "--worker-disk", o.WorkerDisk, o.WorkerNodeSelector, o.workerDisk(w), w.InputBytes, "put HF_HOME and data.cache_dir on --volume-claim"},
 	} {
 		switch {

@@ -68,7 +68,7 @@ func instructions(w Workload, o Options) string {
 	}
 	if o.interactive() {
 		line("# After kubectl apply, upload the binary and the inputs, and follow the run. Nothing trains until then:")
-		line("gofsdp deploy run %s --name %s", quotePath(cmp.Or(o.ConfigFile, "CONFIG")), job)
+		line("gofsdp deploy run %s", cmp.Or(quoteWords(o.Arguments...), "CONFIG --name "+job))
 	} else {
 		line("# After kubectl apply, the job starts by itself. Check on it with:")
 		line("gofsdp deploy status %s", job)
@@ -79,10 +79,10 @@ func instructions(w Workload, o Options) string {
 	}
 	switch {
 	case o.deletesCluster(w):
-		line("\n# The cluster is deleted when the job ends. The results stay in %s on %s.", quotePath(w.StoragePath), storageName(w, o))
+		line("\n# The cluster is deleted when the job ends. The results stay in %s on %s.", quoteWords(w.StoragePath), storageName(w, o))
 	case o.interactive(): // deploy run fetches and deletes
 	case isS3(w.StoragePath):
-		line("\n# The results are in %s. When the job has ended, delete %s:", quotePath(w.StoragePath), owned)
+		line("\n# The results are in %s. When the job has ended, delete %s:", quoteWords(w.StoragePath), owned)
 		line("gofsdp deploy delete %s", job)
 	default: // one && chain, so that pasting it cannot lose results
 		line("\n# When the job has ended, fetch the results into runs/, then delete %s:", owned)
@@ -91,15 +91,15 @@ func instructions(w Workload, o Options) string {
 	return out.String()
 }
 
-var shellWord = regexp.MustCompile(`^[\w./:+-]+$`)
+var shellWord = regexp.MustCompile(`^[\w./-][\w./:=,@+-]*$`)
 
-// quotePath quotes a path as one shell argument that is not a flag.
-func quotePath(p string) string {
-	if strings.HasPrefix(p, "-") {
-		p = "./" + p
+// quoteWords joins arguments for a shell.
+func quoteWords(words ...string) string {
+	quoted := make([]string, len(words))
+	for i, word := range words {
+		if quoted[i] = word; !shellWord.MatchString(word) {
+			quoted[i] = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+		}
 	}
-	if shellWord.MatchString(p) {
-		return p
-	}
-	return "'" + strings.ReplaceAll(p, "'", `'\''`) + "'"
+	return strings.Join(quoted, " ")
 }

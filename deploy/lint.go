@@ -49,6 +49,8 @@ func Lint(manifest []byte, options LintOptions) Report {
 		if target := o.targetCluster(objects); target != nil {
 			selected[target] = true
 			target.checkCluster(w)
+			target.checkDashboard(o.job.SubmissionMode)
+			o.checkLaunch(target, w)
 		}
 	}
 	for _, o := range objects {

@@ -71,7 +71,7 @@ func TestLintRules(t *testing.T) {
 		{"", "run.yaml", `'a; $(b)' "c; d" e\;`},
 		{"9 error results", claim, "emptyDir: {}"},
 		{"9 error results", "mountPath: /fsx", "mountPath: /fs"},
-		{"9 error results, 9 warning schema", claim, "hostPath: {path: /a}", shutdown, "deletionStrategy: {onSuccess: {policy: DeleteCluster}}"},
+		{"9 error results", claim, "hostPath: {path: /a}", shutdown, "deletionStrategy: {onSuccess: {policy: DeleteCluster}}"},
 		{"", claim, "emptyDir: {}", shutdown, ""},
 		{"6 error shutdown", "name: train", "name: train\n  labels: {kueue.x-k8s.io/queue-name: q}", shutdown, ""},
 		{"39 error secret", variable, "HF_TOKEN, value: " + testToken},
@@ -82,6 +82,12 @@ func TestLintRules(t *testing.T) {
 		{"43 error schema", "160Gi", "160GB"},
 		{"9 error yaml", shutdown, "entrypoint: again"},
 		{"9 error yaml", shutdown, "a: b: c"},
+		{"7 error submission-mode", "K8sJobMode", "InteractiveMode", "name: train", "{name: train, labels: {kueue.x-k8s.io/queue-name: q}}"},
+		{"7 warning submission-mode, 9 error submission-mode", "K8sJobMode", "SidecarMode", shutdown, "submitterConfig: {backoffLimit: 1}"},
+		{"9 error schema", shutdown, "activeDeadlineSeconds: 0"},
+		{"", shutdown, "preRunningDeadlineSeconds: 60", "rayVersion:", "authOptions: {mode: token}\n    rayVersion:"},
+		{"11 error schema", "rayVersion:", "authOption: {mode: token}\n    rayVersion:"},
+		{"11 error schema", "rayVersion:", "authOptions: {mode: Token}\n    rayVersion:"},
 		{"1 error schema", "kind: RayJob", "kind: Job"},
 	} {
 		r := Lint([]byte(strings.NewReplacer(c[1:]...).Replace(validJob)), LintOptions{Workload: &lintWorkload})

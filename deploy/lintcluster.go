@@ -34,12 +34,17 @@ func (o *object) checkCluster(w *Workload) {
 	}
 	multiNode := gpuPods > 1 && (w == nil || w.GPU && w.Nodes > 1)
 	o.checkImages(groups)
+	o.checkGroupNames()
+	o.checkReplicas()
+	o.checkAuth()
 	for _, g := range groups {
 		if g.container.Image == "" {
 			o.fail("schema", g.field("image"), g.name+" has no container image", "set template.spec.containers[0].image")
 			continue
 		}
-		o.checkResources(g)
+		o.checkPod(g.path+".template", g.template)
+		o.checkResources(g.name, g.path+".template.spec", g.pod)
+		o.checkRayFits(g)
 		o.checkNumGPUs(g)
 		o.checkCommand(g)
 		o.checkVolumes(g)
@@ -56,6 +61,7 @@ func (o *object) checkCluster(w *Workload) {
 	}
 	if w != nil {
 		o.checkWorkload(groups, *w)
+		o.checkDisk(groups[0], *w)
 	}
 }
 
@@ -88,18 +94,6 @@ func (o *object) checkImages(groups []group) {
 	}
 }
 
-// checkResources finds requests for which the API server would reject the pod. KubeRay
-// admits such a cluster and then waits forever.
-func (o *object) checkResources(g group) {
-	for name, request := range g.container.Resources.Requests {
-		limit, limited := g.container.Resources.Limits[name]
-		if extended := strings.Contains(string(name), "/"); extended && !request.Equal(limit) || limited && request.Cmp(limit) > 0 {
-			o.fail("resources", g.field("resources.requests."+string(name)),
-				fmt.Sprintf("%s requests %s of %s with a limit of %s, so Kubernetes rejects its pods", g.name, &request, name, &limit), "make the request and the limit equal")
-		}
-	}
-}
-
 func (o *object) checkNumGPUs(g group) {
 	value, set := g.params["num-gpus"]
 	if !set {
@@ -120,7 +114,7 @@ func (o *object) checkCommand(g group) {
 	}
 	switch {
 	case command == "":
-	case g.annotations[overwrite] == "true" || o.meta.Annotations[overwrite] == "true":
+	case g.template.Annotations[overwrite] == "true" || o.meta.Annotations[overwrite] == "true":
 		if !strings.Contains(command, "KUBERAY_GEN_RAY_START_CMD") {
 			o.warn("command", at, g.name+" replaces KubeRay's command, so rayStartParams are ignored", "run $KUBERAY_GEN_RAY_START_CMD in the command")
 		}
@@ -144,12 +138,10 @@ func (o *object) checkVolumes(g group) {
 }
 
 func (o *object) checkSecrets(g group) {
-	for field, containers := range map[string][]corev1.Container{"containers": g.pod.Containers, "initContainers": g.pod.InitContainers} {
-		for i, c := range containers {
-			for j, v := range c.Env {
-				if isCredential(v.Name, v.Value) && !strings.HasPrefix(v.Value, "$(") {
-					o.fail("secret", index(index(g.path+".template.spec."+field, i)+".env", j), v.Name+" holds a credential in plain text", secretFix)
-				}
+	for at, c := range containersOf(g.path+".template.spec", g.pod) {
+		for i, v := range c.Env {
+			if isCredential(v.Name, v.Value) && !strings.HasPrefix(v.Value, "$(") {
+				o.fail("secret", index(at+".env", i), v.Name+" holds a credential in plain text", secretFix)
 			}
 		}
 	}
@@ -165,7 +157,7 @@ func (o *object) checkShm(g group) {
 	case v.HostPath != nil:
 	case v.EmptyDir == nil || v.EmptyDir.Medium != corev1.StorageMediumMemory:
 		o.fail("shm", at, "/dev/shm of "+g.name+" is on disk, and NCCL uses it between the GPUs of a node", fix)
-	case v.EmptyDir.SizeLimit != nil && v.EmptyDir.SizeLimit.Value() < minShm:
+	case v.EmptyDir.SizeLimit != nil && v.EmptyDir.SizeLimit.Value() < minShm && !isTiny(*v.EmptyDir.SizeLimit, minVolume):
 		o.fail("shm", at+".emptyDir.sizeLimit", fmt.Sprintf("/dev/shm of %s has %s, too small for NCCL's buffers", g.name, v.EmptyDir.SizeLimit), fix)
 	}
 }
@@ -214,7 +206,7 @@ func (o *object) checkWorkload(groups []group, w Workload) {
 	pods, gpus := 0, 0
 	for _, g := range groups {
 		gpus += g.pods * int(g.gpus())
-		if w.GPU && g.gpus() < int64(w.RanksPerNode) || !w.GPU && g.params["num-cpus"] == "0" {
+		if cpus, known := g.cpus(); w.GPU && g.gpus() < int64(w.RanksPerNode) || known && cpus < int64(w.reservedCPUs()) {
 			continue
 		}
 		pods += g.pods
@@ -223,10 +215,13 @@ func (o *object) checkWorkload(groups []group, w Workload) {
 		}
 	}
 	at, need := groups[len(groups)-1].path+".replicas", text.Count(w.Nodes, "pod")
+	fix := "make replicas equal to scaling.nodes, and the GPU limit equal to scaling.num_workers / scaling.nodes"
 	if w.GPU {
 		need += " with " + text.Count(w.RanksPerNode, "GPU")
+	} else {
+		need += " with " + text.Count(w.reservedCPUs(), "CPU")
+		fix = "make replicas equal to scaling.nodes, and raise the worker CPUs or lower scaling.threads"
 	}
-	const fix = "make replicas equal to scaling.nodes, and the GPU limit equal to scaling.num_workers / scaling.nodes"
 	switch ranks := w.Nodes * w.RanksPerNode; {
 	case pods < w.Nodes:
 		o.fail("ranks", at, fmt.Sprintf("the run needs %s for %s, but the cluster has %d", need, text.Count(ranks, "rank"), pods), fix)
@@ -237,13 +232,17 @@ func (o *object) checkWorkload(groups []group, w Workload) {
 
 func (o *object) checkMemory(g group, w Workload) {
 	at := g.limitPath(corev1.ResourceMemory)
-	if w.HostMemory == 0 {
+	limit := g.limit(corev1.ResourceMemory)
+	if limit > 0 && limit < minRayMemory {
+		return // checkRayFits reports it
+	}
+	if w.HostMemory == 0 && (limit == 0 || limit > rayMemory) {
 		o.warn("memory", at, "memory was not checked, because the model's config.json is not on this machine", "run gofsdp plan on the config first, or check where the model is stored")
 		return
 	}
 	need := int64(w.RanksPerNode)*w.HostMemory + rayMemory
-	if limit := g.limit(corev1.ResourceMemory); limit > 0 && need > limit {
-		o.fail("memory", at, fmt.Sprintf("%s has %s of memory, but %s and Ray need %s", g.name, text.Bytes(limit), text.Count(w.RanksPerNode, "rank"), text.Bytes(need)),
+	if limit > 0 && need >= limit {
+		o.fail("memory", at, fmt.Sprintf("%s has %s of memory, but %s and Ray need at least %s", g.name, text.Bytes(limit), text.Count(w.RanksPerNode, "rank"), text.Bytes(need)),
 			fmt.Sprintf("raise the worker memory to at least %dGi", need>>30+1))
 	}
 	family, _, _ := strings.Cut(g.pod.NodeSelector[corev1.LabelInstanceTypeStable], ".")

@@ -26,6 +26,7 @@ func (o *object) checkMetadata() {
 	default:
 		o.fail("schema", "apiVersion", fmt.Sprintf("apiVersion %q has no %s", version, o.kind), "use ray.io/v1")
 	}
+	o.checkObjectMeta("metadata", o.meta)
 	limit := maxClusterName
 	if o.job != nil {
 		limit = maxJobName
@@ -42,7 +43,14 @@ func (o *object) checkJob(w *Workload) {
 	if o.cluster == nil && o.job.ClusterSelector[clusterLabel] == "" {
 		o.fail("schema", "spec.clusterSelector", "the RayJob has no cluster", "add rayClusterSpec, or clusterSelector with the key "+clusterLabel)
 	}
+	o.checkOptionalName("spec.clusterSelector."+clusterLabel, "cluster name", o.job.ClusterSelector[clusterLabel], objectName)
+	if t := o.job.SubmitterPodTemplate; t != nil {
+		o.checkPod("spec.submitterPodTemplate", *t)
+		o.checkResources("the submitter", "spec.submitterPodTemplate.spec", t.Spec)
+	}
+	o.checkLimits()
 	o.checkSubmissionMode()
+	o.checkRuntimeEnv()
 	o.checkEntrypoint()
 	o.checkShutdown()
 	o.checkResults(w)
@@ -58,6 +66,25 @@ func (o *object) checkJob(w *Workload) {
 	}
 }
 
+// checkLimits finds the numbers for which KubeRay never starts the job.
+func (o *object) checkLimits() {
+	for _, f := range []struct {
+		name         string
+		value, least int32
+	}{
+		{"activeDeadlineSeconds", valueOr(o.job.ActiveDeadlineSeconds, 1), 1},
+		{"backoffLimit", valueOr(o.job.BackoffLimit, 0), 0},
+		{"ttlSecondsAfterFinished", o.job.TTLSecondsAfterFinished, 0},
+	} {
+		if f.value < f.least {
+			o.fail("schema", "spec."+f.name, fmt.Sprintf("KubeRay rejects %s %d", f.name, f.value), fmt.Sprintf("use %d or more, or remove it", f.least))
+		}
+	}
+	if len(o.job.ClusterSelector) > 0 && o.job.Suspend {
+		o.fail("shutdown", "spec.suspend", "KubeRay cannot suspend a job on an existing cluster", "remove suspend")
+	}
+}
+
 func (o *object) checkSubmissionMode() {
 	const rule, at = "submission-mode", "spec.submissionMode"
 	switch mode := o.job.SubmissionMode; mode {
@@ -66,11 +93,30 @@ func (o *object) checkSubmissionMode() {
 		if valueOr(o.job.BackoffLimit, 0) > 0 {
 			o.fail(rule, "spec.backoffLimit", "InteractiveMode does not support retries", "remove backoffLimit")
 		}
+		if o.meta.Labels[queueLabel] != "" {
+			o.fail(rule, at, "Kueue's preemption deletes the cluster and the submitted job, and in InteractiveMode nothing submits it again", "use HTTPMode with an entrypoint, or remove the queue label")
+		}
 	case sidecarMode:
 		o.warn(rule, at, "SidecarMode needs KubeRay 1.5; version 1.4 never submits the job", "use HTTPMode unless your operator is newer")
+		o.checkSidecar()
 	default:
 		o.fail(rule, at, fmt.Sprintf("submissionMode %q is invalid: the cluster would start, but the job would never be submitted", mode),
-			"use HTTPMode, K8sJobMode or InteractiveMode")
+			"use HTTPMode, SidecarMode, K8sJobMode or InteractiveMode")
+	}
+}
+
+// checkSidecar finds the fields that KubeRay rejects in SidecarMode.
+func (o *object) checkSidecar() {
+	restarts := o.cluster != nil && cmp.Or(o.groups()[0].pod.RestartPolicy, corev1.RestartPolicyNever) != corev1.RestartPolicyNever
+	for at, set := range map[string]bool{
+		"spec.clusterSelector":      len(o.job.ClusterSelector) > 0,
+		"spec.submitterPodTemplate": o.job.SubmitterPodTemplate != nil,
+		"spec.submitterConfig":      o.job.SubmitterConfig != nil,
+		"spec.rayClusterSpec.headGroupSpec.template.spec.restartPolicy": restarts,
+	} {
+		if name := at[strings.LastIndex(at, ".")+1:]; set {
+			o.fail("submission-mode", at, "SidecarMode does not support this "+name, "remove it, or use HTTPMode")
+		}
 	}
 }
 

@@ -1,9 +1,11 @@
 package deploy
 
 import (
+	"iter"
 	"path"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 
 	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
@@ -74,14 +76,14 @@ func (o *object) report(severity Severity, rule, path, reason, fix string) {
 
 // A group is the head or one worker group of a cluster.
 type group struct {
-	name        string // for messages
-	path        string
-	head        bool
-	pods        int // the most that the group can have
-	params      map[string]string
-	annotations map[string]string
-	pod         corev1.PodSpec
-	container   corev1.Container // Ray's, which is the first; zero if there is none
+	name      string // for messages
+	path      string
+	head      bool
+	pods      int // the most that the group can have
+	params    map[string]string
+	template  corev1.PodTemplateSpec
+	pod       corev1.PodSpec
+	container corev1.Container // Ray's, which is the first; zero if there is none
 }
 
 // groups returns the head, followed by the worker groups.
@@ -96,14 +98,17 @@ func (o *object) groups() []group {
 		if !valueOr(o.cluster.EnableInTreeAutoscaling, false) {
 			replicas = min(replicas, max(valueOr(spec.Replicas, 0), valueOr(spec.MinReplicas, 0)))
 		}
-		g.pods = int(replicas) * int(max(spec.NumOfHosts, 1))
+		if valueOr(spec.Suspend, false) {
+			replicas = 0
+		}
+		g.pods = int(max(replicas, 0)) * int(max(spec.NumOfHosts, 1))
 		groups = append(groups, g)
 	}
 	return groups
 }
 
 func newGroup(name, path string, params map[string]string, t corev1.PodTemplateSpec) group {
-	g := group{name: name, path: path, params: params, annotations: t.Annotations, pod: t.Spec}
+	g := group{name: name, path: path, params: params, template: t, pod: t.Spec}
 	if len(t.Spec.Containers) > 0 {
 		g.container = t.Spec.Containers[0]
 	}
@@ -138,6 +143,33 @@ func (g group) gpus() int64 {
 		}
 	}
 	return n
+}
+
+// cpus returns the number of CPUs that Ray sees, unless that depends on the node.
+func (g group) cpus() (n int64, known bool) {
+	if value, set := g.params["num-cpus"]; set {
+		n, err := strconv.ParseInt(value, 10, 64)
+		return n, err == nil
+	}
+	if n = g.limit(corev1.ResourceCPU); n == 0 {
+		n = g.container.Resources.Requests.Cpu().Value()
+	}
+	return n, n > 0
+}
+
+// containersOf yields all containers of the pod spec at a path, with their paths.
+func containersOf(at string, pod corev1.PodSpec) iter.Seq2[string, corev1.Container] {
+	return func(yield func(string, corev1.Container) bool) {
+		for i, c := range slices.Concat(pod.InitContainers, pod.Containers) {
+			path := index(at+".initContainers", i)
+			if n := len(pod.InitContainers); i >= n {
+				path = index(at+".containers", i-n)
+			}
+			if !yield(path, c) {
+				return
+			}
+		}
+	}
 }
 
 // env returns the literal value of a container variable and its path, or "" for both.

@@ -53,8 +53,8 @@ type Options struct {
 
 	ActiveDeadline time.Duration // after which KubeRay fails the job; 0 for none
 
-	// ConfigFile is the config's name in [Manifest.Instructions].
-	ConfigFile string
+	// Arguments are those of "gofsdp deploy render", for [Manifest.Instructions] to repeat.
+	Arguments []string
 	// Attended means that the caller applies the manifest unchanged, fetches the results
 	// and deletes the cluster, so that warnings about its lifetime are left out.
 	Attended bool

@@ -1,8 +1,15 @@
 package deploy
 
 import (
+	"encoding/json"
+	"errors"
+	"os/exec"
+	"strconv"
 	"strings"
 	"testing"
+	"time"
+
+	kubeyaml "sigs.k8s.io/yaml"
 )
 
 func checkpointingWorkload(o Options, storage string) Workload {
@@ -71,5 +78,30 @@ func TestLintRecovery(t *testing.T) {
 		changed := w
 		change(&changed)
 		expect(want, string(m.YAML), changed)
+	}
+}
+
+// In SidecarMode, KubeRay converts the runtime environment to JSON and pastes it into a
+// bash command with strconv.Quote.
+func TestSidecarJobSurvivesKubeRaysQuoting(t *testing.T) {
+	o := Options{Package: testPackage + "?a=1&b=!2", Sidecar: true, ActiveDeadline: 90 * time.Minute}
+	w := testWorkload(o)
+	w.Config = `prompts: ["it's \"a\" \\ \x24(id) \x60id\x60 <b> & !! é🙂 \u00a0", '#; *']` + "\n"
+	_, job := mustRender(t, w, o)
+	if job.Spec.SubmissionMode != "SidecarMode" || valueOr(job.Spec.ActiveDeadlineSeconds, 0) != 5400 {
+		t.Errorf("mode %s, deadline %v", job.Spec.SubmissionMode, job.Spec.ActiveDeadlineSeconds)
+	}
+	asJSON, err := kubeyaml.YAMLToJSON([]byte(job.Spec.RuntimeEnvYAML))
+	if err != nil {
+		t.Fatal(err)
+	}
+	out, err := exec.Command("bash", "-c", "printf %s "+strconv.Quote(string(asJSON))).Output()
+	var env runtimeEnv
+	if err := errors.Join(err, json.Unmarshal(out, &env)); err != nil || env.EnvVars[configVariable] != w.Config || env.WorkingDir != o.Package {
+		t.Errorf("Ray would get %s (%v)", out, err)
+	}
+	w.Config = "name: \U000e0001\n"
+	if _, err := Render(w, o); err == nil || !strings.Contains(err.Error(), "unprintable") {
+		t.Errorf("got %v", err)
 	}
 }

@@ -161,9 +161,9 @@ func TestRenderKeepsValuesAsText(t *testing.T) {
 	})
 }
 
-func TestQuotePath(t *testing.T) {
+func TestQuoteWords(t *testing.T) {
 	const path = "/it's \"a\" $(echo b) `echo c`;*"
-	if out, err := exec.Command("sh", "-c", "printf %s "+quotePath(path)).Output(); err != nil || string(out) != path {
+	if out, err := exec.Command("sh", "-c", "printf %s "+quoteWords(path)).Output(); err != nil || string(out) != path {
 		t.Errorf("the shell read %q (%v), want %q", out, err, path)
 	}
 }
@@ -186,6 +186,8 @@ func TestRenderRejectsBadOptions(t *testing.T) {
 		"--mount-path: /tmp overlaps":          {MountPath: "/tmp", VolumeClaim: "v"},
 		"--backoff-limit: a retry needs":       {BackoffLimit: new(int32(1))},
 		"--queue: Kueue's preemption":          {Queue: "q", VolumeClaim: "v"},
+		"token authentication needs Ray":       {TokenAuth: true, Image: "rayproject/ray:2.51.0"},
+		"only 160 bytes of memory":             {WorkerMemory: "160"},
 		"--sidecar: needs":                     {Sidecar: true},
 		"remove --sidecar, --token-auth":       {RayCluster: "c", Package: testPackage, Sidecar: true, TokenAuth: true},
 		"--active-deadline: ":                  {ActiveDeadline: -1},

@@ -6,7 +6,10 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"time"
+
+	"github.com/alecthomas/kong"
 
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/internal/bundle"
@@ -39,8 +42,8 @@ type renderFlags struct {
 
 	ActiveDeadline time.Duration `placeholder:"DURATION" help:"Fail the job after this time, such as 12h (default: no limit)."`
 
-	ConfigFile string `kong:"-"`
-	Attended   bool   `kong:"-"`
+	Arguments []string `kong:"-"`
+	Attended  bool     `kong:"-"`
 
 	RayCluster string `placeholder:"NAME" help:"Run on this existing RayCluster instead of creating one."`
 
@@ -73,12 +76,12 @@ type renderFlags struct {
 }
 
 // Run prints the manifest, then warnings and instructions.
-func (c *deployRenderCommand) Run(a *app) error {
+func (c *deployRenderCommand) Run(a *app, k *kong.Context) error {
 	c.Name = cmp.Or(c.Name, workload.JobName(c.File))
 	if name, _ := c.inline(); name == quickstartName {
 		c.File = storiesName // the pods have no Go
 	}
-	c.ConfigFile = c.File
+	c.Arguments = k.Args[slices.Index(k.Args, "render")+1:]
 	cfg, binding, err := c.load(a, c.assignments()...)
 	if err != nil {
 		return err

@@ -1,0 +1,134 @@
+package workload
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/deploy"
+)
+
+const testPackage = "https://example.com/job.zip"
+
+// inProject changes to a directory with these files, and empties the Hub cache.
+func inProject(t *testing.T, files map[string]string) {
+	t.Chdir(t.TempDir())
+	t.Setenv("HF_HUB_CACHE", "hub")
+	for name, content := range files {
+		if err := os.MkdirAll(filepath.Dir(name), 0o777); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(name, []byte(content), 0o666); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func render(config string, o deploy.Options, settings ...string) (deploy.Manifest, error) {
+	cfg, b := load(config)
+	for _, s := range settings {
+		b.SetBy("test", s)
+	}
+	return Render(cfg, b, o)
+}
+
+func TestRenderChecksInputs(t *testing.T) {
+	inProject(t, map[string]string{"rows.jsonl": "{}", "runs/a/run.json": "{}", "saved/manifest.json": "{}"})
+	volume := deploy.Options{VolumeClaim: "v"}
+	for _, c := range []struct {
+		setting string
+		options deploy.Options
+		want    string // "warning: ", "error: " or nothing, then part of the message
+	}{
+		{"data.path=rows.*", deploy.Options{}, ""},
+		{"data.path=hf://datasets/owner/name", deploy.Options{}, ""},
+		{"data.path=rowz.jsonl", deploy.Options{}, "warning: does not exist"},
+		{"data.path=rowz.jsonl", deploy.Options{Attended: true}, "error: does not exist"},
+		{"data.chat_template=templates/chat.jinja", deploy.Options{Package: testPackage, Attended: true}, "warning: check that the package has it"},
+		{"data.path=/fsx/rows.jsonl", deploy.Options{}, "warning: pass --volume-claim"},
+		{"data.tokenizer=/fsx/tokenizer.json", deploy.Options{Attended: true}, "error: pass --volume-claim"},
+		{"model=/fsx2/model", volume, "warning: under --mount-path (/fsx)"},
+		{"data.path=/fsx/rows.jsonl", volume, ""},
+		{"data.path=/data/rows.jsonl", deploy.Options{Image: "trainer:1.0.0"}, ""},
+		{"data.path=/fsx/rows.jsonl", deploy.Options{RayCluster: "c"}, ""},
+		{"run.checkpoint.resume_from=runs/a", deploy.Options{}, "error: --volume-claim and /fsx/runs/a"},
+		{"run.checkpoint.resume_from=old/a", volume, "error: write /fsx/old/a"},
+		{"run.checkpoint.resume_from=runs/a", deploy.Options{RayCluster: "c"}, "error: write /tmp/ray/gofsdp/runs/a"},
+		{"run.checkpoint.resume_from=/fsx/runs/a", volume, ""},
+		{"run.checkpoint.resume_from=saved", deploy.Options{Package: testPackage}, ""},
+	} {
+		m, err := render("data: {path: [rows.jsonl]}", c.options, c.setting)
+		key, _, _ := strings.Cut(c.setting, "=")
+		got := ""
+		for _, warning := range m.Warnings {
+			if strings.HasPrefix(warning, key+": ") {
+				got = "warning: " + warning
+			}
+		}
+		if err != nil {
+			got = fmt.Sprint("error: ", err)
+		}
+		if severity, part, _ := strings.Cut(c.want, " "); !strings.HasPrefix(got, severity) || !strings.Contains(got, part) || (got == "") != (c.want == "") {
+			t.Errorf("%s with %+v: got %q, want %q", c.setting, c.options, got, c.want)
+		}
+	}
+}
+
+func TestRenderSizesDisks(t *testing.T) {
+	commit := strings.Repeat("a", 40)
+	inProject(t, map[string]string{
+		"rows.jsonl":                          "{}",
+		"large.jsonl":                         "",
+		"hub/models--owner--cached/refs/main": commit,
+		"hub/models--owner--cached/snapshots/" + commit + "/config.json": `{"model_type": "llama", "torch_dtype": "float32", "vocab_size": 262144, "hidden_size": 2048,
+			"intermediate_size": 2048, "num_hidden_layers": 1, "num_attention_heads": 16, "max_position_embeddings": 2048, "tie_word_embeddings": true}`,
+	})
+	if err := os.Truncate("large.jsonl", 1<<30); err != nil {
+		t.Fatal(err)
+	}
+	// Qwen2.5-1.5B has 1.544e9 parameters: 18.5 GB in a checkpoint, 6.2 GB in f32, 3.1 GB in bf16.
+	for _, c := range []struct {
+		settings     string
+		options      deploy.Options
+		head, worker string
+	}{
+		{"", deploy.Options{}, "65Gi", "4Gi"}, // 3 checkpoints and 2 exports, below the example's 70Gi
+		{"train.export=bf16", deploy.Options{}, "59Gi", "4Gi"},
+		{"run.checkpoint.every=off", deploy.Options{}, "7Gi", "4Gi"},
+		{"run.checkpoint.num_to_keep=5", deploy.Options{}, "48Gi", "4Gi"}, // auto can keep one instead
+		{"run.checkpoint.num_to_keep=5 run.checkpoint.every=100", deploy.Options{}, "117Gi", "4Gi"},
+		{"run.storage_path=s3://bucket/runs train.weights=fresh", deploy.Options{}, "7Gi", "2Gi"},
+		{"data.path=large.jsonl", deploy.Options{}, "65Gi", "8Gi"},
+		{"data.path=s3://bucket/rows.jsonl", deploy.Options{}, "65Gi", "8Gi"},
+		{"data.path=/fsx/rows.jsonl data.cache_dir=/fsx/cache", deploy.Options{VolumeClaim: "v", Env: []string{"HF_HOME=/fsx/hf"}}, "1Gi", "1Gi"},
+		{"model=owner/cached", deploy.Options{}, "25Gi", "4Gi"}, // 0.566e9 parameters, stored in f32
+	} {
+		m, err := render("model: Qwen/Qwen2.5-1.5B\ndata: {path: [rows.jsonl]}", c.options, strings.Fields(c.settings)...)
+		var got []string
+		for line := range strings.Lines(string(m.YAML)) {
+			if _, size, ok := strings.Cut(line, "ephemeral-storage: "); ok {
+				got = append(got, strings.TrimSpace(size))
+			}
+		}
+		if fmt.Sprint(got) != fmt.Sprint([]string{c.head, c.worker}) {
+			t.Errorf("%q: got %v (%v), want %s and %s", c.settings, got, err, c.head, c.worker)
+		}
+	}
+}
+
+func TestRenderDefaultsMaxFailures(t *testing.T) {
+	const config = "data: {path: [random]}"
+	o := deploy.Options{Package: testPackage, VolumeClaim: "v"}
+	for want, settings := range map[string][]string{
+		"max_failures: 3": nil,
+		"max_failures: 0": {"run.failure.max_failures=0"},
+		// Release b290857 gave this job this name, under which its checkpoints are stored.
+		"name: gofsdp-bb7af6cc": nil,
+	} {
+		if m, err := render(config, o, settings...); err != nil || !strings.Contains(string(m.YAML), want) {
+			t.Errorf("no %q (%v) in:\n%s", want, err, m.YAML)
+		}
+	}
+}
