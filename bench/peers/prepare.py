@@ -1,8 +1,9 @@
-"""Measure data preparation in CPU time, with transformers beside it for chats.
+"""Measure data preparation in CPU time and peak memory, beside a baseline binary or transformers.
 
-The rows are random excerpts of Python's built-in reference manual. gofsdp is
-measured as a whole process with an empty cache. transformers is measured
-without its imports, tokenizer loading or output. Needs Linux.
+The rows are distinct random excerpts of Python's built-in reference manual. A
+validation file turns on the check for repeated rows. gofsdp is measured as a
+whole process with an empty cache. transformers is measured without its
+imports, tokenizer loading or output. Needs Linux.
 """
 
 import argparse
@@ -16,7 +17,11 @@ from collections.abc import Callable
 from pathlib import Path
 from pydoc_data.topics import topics
 
-TEXT = " ".join(" ".join(topics.values()).encode("ascii", "ignore").decode().split())
+TEXT = " ".join(" ".join(topics.values()).encode("ascii", "ignore").decode().replace("@", "").split())
+
+MEMORY_BASE_MB = 300
+MEMORY_PER_ROW = 48
+VALIDATION_SHARE = 0.02
 
 
 def excerpt(length: int) -> str:
@@ -24,34 +29,45 @@ def excerpt(length: int) -> str:
     return TEXT[start : start + length]
 
 
-ROWS: dict[str, Callable[[], object]] = {
-    "short": lambda: {"text": excerpt(37)},  # 50 bytes per line
-    "long": lambda: {"text": excerpt(4000)},
-    "chat": lambda: {
-        "messages": [{"role": role, "content": excerpt(random.randrange(20, 300))} for role in ["user", "assistant"] * 2]
-    },
+def chat(tag: str) -> object:
+    turns = [("user", tag), ("assistant", ""), ("user", ""), ("assistant", "")]
+    return {"messages": [{"role": role, "content": excerpt(random.randrange(20, 300)) + end} for role, end in turns]}
+
+
+# Each function takes a tag of 9 bytes that makes its row unique.
+ROWS: dict[str, Callable[[str], object]] = {
+    "short": lambda tag: {"text": excerpt(28) + tag},  # 50 bytes per line
+    "long": lambda tag: {"text": excerpt(4000) + tag},
+    "chat": chat,
 }
 
 
-def write_rows(path: Path, kind: str, megabytes: int) -> int:
-    """Repeat a block of 10 MB, and return the number of rows."""
-    block = bytearray()
-    while len(block) < 10e6:
-        block += json.dumps(ROWS[kind]()).encode() + b"\n"
-    repeats = max(megabytes // 10, 1)
-    with path.open("wb") as file:
-        file.writelines([block] * repeats)
-    return repeats * block.count(b"\n")
+def write_files(directory: Path, kind: str, megabytes: int) -> int:
+    """Write train.jsonl and validation.jsonl from one block with varied tags, and return the number of rows."""
+    block, rows = bytearray(), 0
+    while len(block) < min(megabytes, 10) * 1e6:
+        block += json.dumps(ROWS[kind](f" {rows:05x}@@@")).encode() + b"\n"
+        rows += 1
+    blocks = max(megabytes // 10, 1)
+    with (directory / "train.jsonl").open("wb") as file:
+        file.writelines(block.replace(b"@@@", b"%03x" % i) for i in range(blocks))
+    whole, fraction = divmod(blocks * VALIDATION_SHARE, 1)
+    parts = [block] * int(whole) + [block[: block.index(b"\n", int(fraction * len(block))) + 1]]
+    with (directory / "validation.jsonl").open("wb") as file:
+        file.writelines(part.replace(b"@@@", b"%03x" % i) for i, part in enumerate(parts, blocks))
+    return blocks * rows + sum(part.count(b"\n") for part in parts)
 
 
-def run_gofsdp(binary: str, model: str, path: Path) -> tuple[float, float]:
+def run_gofsdp(binary: str, model: str, directory: Path) -> tuple[float, float]:
     """Return CPU seconds and peak resident megabytes."""
-    config = path.with_name("run.yaml")
-    config.write_text(json.dumps({"model": model, "data": {"path": [str(path)], "cache_dir": str(path.parent)}}))
-    with subprocess.Popen([binary, "data", "inspect", config], stdout=subprocess.DEVNULL) as process:
-        _, status, usage = os.wait4(process.pid, 0)
+    with tempfile.TemporaryDirectory(dir=directory) as cache:
+        data = {"path": [str(directory / "train.jsonl")], "validation": [str(directory / "validation.jsonl")], "cache_dir": cache}
+        config = directory / "run.yaml"
+        config.write_text(json.dumps({"model": model, "data": data}))
+        with subprocess.Popen([binary, "data", "inspect", config], stdout=subprocess.DEVNULL) as process:
+            _, status, usage = os.wait4(process.pid, 0)
     if status != 0:
-        raise SystemExit("gofsdp failed")
+        raise SystemExit(f"{binary} failed")
     return usage.ru_utime + usage.ru_stime, usage.ru_maxrss * 1024 / 1e6
 
 
@@ -69,24 +85,39 @@ def run_transformers(model: str, path: Path) -> float:
         return file.tell() / 1e6 / (time.process_time() - start)
 
 
+def measure(args: argparse.Namespace, kind: str, directory: Path) -> None:
+    random.seed(0)
+    rows = write_files(directory, kind, args.megabytes)
+    size = sum(path.stat().st_size for path in directory.iterdir()) / 1e6
+    binaries = [args.binary, args.baseline] if args.baseline else [args.binary]
+    # The binaries take turns, so that a change in the machine's load affects both.
+    runs = [[run_gofsdp(binary, args.model, directory) for binary in binaries] for _ in range(args.runs)]
+    rates = [size / min(run[i][0] for run in runs) for i in range(len(binaries))]
+    peaks = [max(run[i][1] for run in runs) for i in range(len(binaries))]
+    budget = MEMORY_BASE_MB + MEMORY_PER_ROW * rows / 1e6
+    verdict = "within" if peaks[0] <= budget else "OVER"
+    print(f"{kind}: {rows} rows, {size:.0f} MB, {rates[0]:.1f} MB per CPU-second")
+    print(f"  peak {peaks[0]:.0f} MB, {verdict} {budget:.0f} MB ({MEMORY_BASE_MB} MB + {MEMORY_PER_ROW} bytes per row)")
+    if args.baseline:
+        print(f"  baseline: {rates[1]:.1f} MB per CPU-second, peak {peaks[1]:.0f} MB; rate ratio {rates[0] / rates[1]:.2f}")
+    if kind == "chat" and args.transformers:
+        rate = run_transformers(args.model, directory / "train.jsonl")
+        print(f"  transformers: {rate:.1f} MB per CPU-second; gofsdp is {rates[0] / rate:.1f}x as fast")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary")
+    parser.add_argument("--baseline", help="another gofsdp binary, to run on the same files")
     parser.add_argument("--model", default="HuggingFaceTB/SmolLM2-135M-Instruct")
-    parser.add_argument("--megabytes", type=int, default=200)
+    parser.add_argument("--megabytes", type=int, default=200, help="size of the training file")
     parser.add_argument("--rows", choices=ROWS)
+    parser.add_argument("--runs", type=int, default=1, help="runs of each binary; the best rate and the highest peak count")
+    parser.add_argument("--transformers", action=argparse.BooleanOptionalAction, default=True, help="also measure it on chats")
     args = parser.parse_args()
     for kind in [args.rows] if args.rows else ROWS:
-        random.seed(0)
         with tempfile.TemporaryDirectory() as directory:
-            path = Path(directory, "rows.jsonl")
-            rows = write_rows(path, kind, args.megabytes)
-            size = path.stat().st_size / 1e6
-            seconds, peak = run_gofsdp(args.binary, args.model, path)
-            print(f"{kind}: {rows} rows, {size:.0f} MB, {size / seconds:.1f} MB per CPU-second, peak {peak:.0f} MB")
-            if kind == "chat":
-                rate = run_transformers(args.model, path)
-                print(f"transformers: {rate:.1f} MB per CPU-second; gofsdp is {size / seconds / rate:.1f}x as fast")
+            measure(args, kind, Path(directory))
 
 
 if __name__ == "__main__":
