@@ -71,7 +71,7 @@ func (j currentJob) entrypoint(program, dir string, args ...string) string {
 	if rel, err := filepath.Rel(dir, program); err == nil && filepath.IsLocal(rel) && j.RuntimeEnv.WorkingDir != "" {
 		return uploadedCommand(append([]string{"./" + rel}, args...)...)
 	}
-	return "exec " + shellJoin(append([]string{program}, args...)...)
+	return "exec " + ShellJoin(append([]string{program}, args...)...)
 }
 
 // printLocation says where the run directory is and how to copy it out of the cluster.
@@ -79,7 +79,7 @@ func printLocation(out io.Writer, dir string, shared bool) {
 	host, _ := os.Hostname()
 	local := "./" + filepath.Base(dir)
 	if store.IsURI(dir) {
-		fmt.Fprintf(out, "results: %s\ncopy:    %s\n", dir, shellJoin("aws", "s3", "sync", "--exclude", "checkpoint_*", dir, local))
+		fmt.Fprintf(out, "results: %s\ncopy:    %s\n", dir, ShellJoin("aws", "s3", "sync", "--exclude", "checkpoint_*", dir, local))
 		return
 	}
 	command := []string{"scp", "-r", host + ":" + dir, local}
@@ -96,7 +96,7 @@ func printLocation(out io.Writer, dir string, shared bool) {
 	} else {
 		fmt.Fprintf(out, "results: %s on %s (copy them before you delete the cluster)\n", dir, host)
 	}
-	fmt.Fprintf(out, "copy:    %s\n", shellJoin(command...))
+	fmt.Fprintf(out, "copy:    %s\n", ShellJoin(command...))
 }
 
 func podNamespace() string {

@@ -19,7 +19,7 @@ type Job struct {
 
 // command returns a gofsdp job command line for the user to copy.
 func (j Job) command(verb string, flags ...string) string {
-	return shellJoin(append([]string{"gofsdp", "job", verb, j.ID, "--address", j.Client.Address}, flags...)...)
+	return ShellJoin(append([]string{"gofsdp", "job", verb, j.ID, "--address", j.Client.Address}, flags...)...)
 }
 
 // PrintCommands tells the user how to follow and stop the job.

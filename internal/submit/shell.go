@@ -7,8 +7,8 @@ import (
 
 var shellSafe = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
 
-// shellJoin quotes words so that a POSIX shell reads each as one literal argument.
-func shellJoin(words ...string) string {
+// ShellJoin quotes words so that a POSIX shell reads each as one literal argument.
+func ShellJoin(words ...string) string {
 	quoted := make([]string, len(words))
 	for i, word := range words {
 		if quoted[i] = word; !shellSafe.MatchString(word) {
@@ -22,5 +22,5 @@ func shellJoin(words ...string) string {
 // Older Ray versions drop the executable bit. Without exec, the shell would hide
 // the program from the signals that Ray sends when its node shuts down.
 func uploadedCommand(words ...string) string {
-	return "chmod +x " + shellJoin(words[0]) + " && exec " + shellJoin(words...)
+	return "chmod +x " + ShellJoin(words[0]) + " && exec " + ShellJoin(words...)
 }

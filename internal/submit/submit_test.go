@@ -85,7 +85,7 @@ func TestProbeRejectsOtherServers(t *testing.T) {
 
 func TestShellJoinKeepsText(t *testing.T) {
 	words := []string{"", "a b", "it's", `"$(echo x)"`, "`echo x`", "line\n", "*", "~", `\`, "--set=a=é;b"}
-	got, err := exec.Command("sh", "-c", "printf '%s|' "+shellJoin(words...)).Output()
+	got, err := exec.Command("sh", "-c", "printf '%s|' "+ShellJoin(words...)).Output()
 	if want := strings.Join(words, "|") + "|"; string(got) != want {
 		t.Errorf("the shell read %q (%v), want %q", got, err, want)
 	}
