@@ -59,6 +59,16 @@ func TestIgnoredPartsAreNamed(t *testing.T) {
 	}
 }
 
+func TestContentBesideTextIsNamed(t *testing.T) {
+	for columns, warns := range map[string]bool{`"response": "No."`: true, `"id": 1, "label": false, "prefix": "Is"`: false} {
+		s := rowSettings(t, "a.jsonl", withColumns(`{"text": "Is it late?"}`, columns))
+		s.SequenceLength = 4
+		if _, log := openLogged(t, s, Options{Tokenizer: baseTokenizer(t, "")}); strings.Contains(log, "warning") != warns {
+			t.Errorf("%s: %q", columns, log)
+		}
+	}
+}
+
 func TestMetadataChangesNothing(t *testing.T) {
 	o := Options{Tokenizer: baseTokenizer(t, "{% if add_generation_prompt and think %}?{% endif %}"+turnTemplate)}
 	const metadata = `"id": 7, "source": "a web page of ours", "createdAt": "1 May 2024", "meta": {"text": "seen by a reviewer"}, "quality_score": 0, "shard": "b7", "images": [], "label": true`

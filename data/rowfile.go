@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tidwall/gjson"
+
 	"github.com/gofsdp/gofsdp/internal/chat"
 	"github.com/gofsdp/gofsdp/internal/rows"
 )
@@ -77,6 +79,9 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 		if keys := row.Keys(); len(keys) > 1 {
 			f.detected += fmt.Sprintf(" (only column %q of %d is used)", best.columns[0], len(keys))
 		}
+		if len(found) == 1 && p.settings.TextKey == "text" {
+			p.warnOfContentBesideText(f, row)
+		}
 		return best.decode, nil
 	}
 	audit := &columnAudit{templated: best.name == "templated", roles: map[string]columnRole{}, ignored: map[string]int{}}
@@ -110,6 +115,19 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 		}
 		return err
 	}, nil
+}
+
+// warnOfContentBesideText names a column, such as an answer, which suggests that
+// the rows are not plain text. It sees only a file's first row.
+func (p *pass) warnOfContentBesideText(f *file, row rows.Row) {
+	columns := chat.AppendColumns(nil, row)
+	d := &document{text: columns.Get("text").Str}
+	for _, c := range columns {
+		// A Parquet column that is not in use is null.
+		if c.Name != "text" && roleOf(c.Name) == contentColumn && (c.Value.Type == gjson.Null || !d.repeats(c.Value, false, new(int))) {
+			p.logOnce("warning: %s is read as plain text, without its column %.40q; if that matters, set data.template", f.path, c.Name)
+		}
+	}
 }
 
 // normalize adapts a chat to the template. A missing template is reported later, once.
