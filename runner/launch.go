@@ -127,6 +127,7 @@ func (c *coordinator) job() (job launcher.Job, err error) {
 	case s.Cluster:
 		s.Dir, s.Defaults = dir, forwardedEnvironment()
 		s.Launcher, _ = os.Hostname() // only for messages
+		s.ReservedBytes = evictionReserve(dir)
 		if s.FreeBytes, err = record.FreeSpace(dir); err != nil {
 			return job, err
 		}

@@ -11,17 +11,16 @@ import (
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/fetch"
 	"github.com/gofsdp/gofsdp/internal/hub"
-	"github.com/gofsdp/gofsdp/internal/text"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
 )
 
 // inputs identifies what a node's first rank has read.
 type inputs struct {
-	Config, Weights, Data, Task string // digests
-	ChatTemplate                string // digest of data.chat_template
-	DataIndex                   []byte // lets the node's other ranks open the token cache
-	Checkpoints                 bool   // rank 0's decision to save them
+	Config, Weights, Data, Task string    // digests
+	ChatTemplate                string    // digest of data.chat_template
+	DataIndex                   []byte    // lets the node's other ranks open the token cache
+	Checkpoints                 retention // rank 0's decision
 	Paths                       inputPaths
 }
 
@@ -198,26 +197,4 @@ func (r *rank) compareInputs(all []inputs) error {
 		}
 	}
 	return nil
-}
-
-// checkSpace checks the disk that will receive the exported model, and reports
-// whether checkpoints are to be saved there too.
-func (r *rank) checkSpace() (checkpoints bool, err error) {
-	need, free := r.run.DiskBytes(), r.spec.FreeBytes
-	if r.spec.URI != "" {
-		if need > free {
-			return false, fmt.Errorf("run.storage_path: the exported model needs %s in the launcher's temporary directory until it is uploaded, but %s is free; set TMPDIR to a larger disk", text.Bytes(need), text.Bytes(free))
-		}
-		return r.cfg.Run.Checkpoint.Every != "off", nil
-	}
-	if !r.spec.Cluster {
-		free, err = record.FreeSpace(r.cfg.Run.StoragePath)
-		if err := cmp.Or(err, record.CheckSpace(r.cfg.Run.StoragePath, need)); err != nil {
-			return false, err
-		}
-	} else if need > free {
-		return false, fmt.Errorf("run.storage_path: the exported model needs %s, but %s on %s has %s free; free some space or choose another path",
-			text.Bytes(need), r.cfg.Run.StoragePath, r.spec.Launcher, text.Bytes(free))
-	}
-	return r.checkpointsFit(free)
 }

@@ -41,9 +41,9 @@ type rank struct {
 	place       train.Place
 	run         *train.Run
 	staging     *fsdp.StateCopy // allocated at the first asynchronous save
-	checkpoints bool            // the run saves them
-	saved       bool            // a checkpoint was loaded or begun
-	peakFLOPS   float64         // of all ranks; 0 if unknown
+	checkpoints retention
+	saved       bool    // a checkpoint was loaded or begun
+	peakFLOPS   float64 // of all ranks; 0 if unknown
 }
 
 // runRank is the lifecycle of every rank. Canceling ctx requests a stop, which all

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"math"
 	"os"
@@ -16,7 +15,6 @@ import (
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/snapshot"
-	"github.com/gofsdp/gofsdp/internal/text"
 	"github.com/gofsdp/gofsdp/train"
 )
 
@@ -35,34 +33,8 @@ type saver struct {
 type savedShard struct {
 	snapshot.Manifest
 	Error          string
+	OnlyNewest     bool // the disk has no space for the checkpoints that the settings keep
 	Elapsed, Pause time.Duration
-}
-
-// checkpointsFit decides whether the run saves checkpoints, given the free disk space.
-func (r *rank) checkpointsFit(free int64) (bool, error) {
-	c := r.cfg.Run.Checkpoint
-	if c.Every == "off" {
-		return false, nil
-	}
-	count := max(c.NumToKeep, 1) + 1 // the oldest is deleted only after the next is durable
-	if c.ScoreAttribute != "none" {
-		count++
-	}
-	size := snapshot.BytesPerParameter * r.run.Model.Config.NumParams()
-	need, free := int64(count)*size+r.run.DiskBytes(), free+r.spec.CheckpointBytes
-	if r.spec.CheckpointBytes == 0 {
-		need += r.run.DiskBytes() // an interrupted run's export stays until the final one
-	}
-	if need <= free {
-		return true, nil
-	}
-	problem := fmt.Sprintf("%d checkpoints of %s and the model need %s, but %s has %s free; free some space or lower run.checkpoint.num_to_keep",
-		count, text.Bytes(size), text.Bytes(need), r.cfg.Run.StoragePath, text.Bytes(free))
-	if c.Every != "auto" {
-		return false, errors.New("run.checkpoint.every: " + problem)
-	}
-	r.printf("warning: checkpoints are off: %s\n", problem)
-	return false, nil
 }
 
 func (r *rank) newSaver(console *train.Console) *saver {
@@ -171,6 +143,7 @@ func (s *saver) write(sum train.Summary, read stateReader, start time.Time, paus
 		Step: sum.Steps, Tokens: sum.Tokens, Seconds: sum.Seconds, Metrics: map[string]float64{"loss": sum.Loss}, DataFingerprint: s.run.Data.Fingerprint,
 	}}
 	shard.TaskBefore, shard.ChatTemplateDigest = s.run.TaskBefore(), s.chatTemplateDigest()
+	shard.OnlyNewest = s.checkpoints == keepNewest
 	shard.Corrections, shard.HasStopTokens = s.run.Data.Corrections(), true
 	if sum.Evaluated == sum.Steps && sum.HeldOut.Targets > 0 {
 		shard.Metrics["eval_loss"] = sum.HeldOut.Loss
@@ -240,6 +213,9 @@ func (c *coordinator) collectShard(shard *savedShard) {
 	times := &c.attempt().CheckpointSeconds
 	times.Save, times.Pause = time.Since(start).Seconds(), shard.Pause.Seconds()
 	keep := c.spec.Config.Run.Checkpoint
+	if shard.OnlyNewest {
+		keep.NumToKeep, keep.ScoreAttribute = 1, "none"
+	}
 	if err := snapshot.Prune(ctx, c.location(), keep.NumToKeep, keep.ScoreAttribute, keep.ScoreOrder == "max"); err != nil {
 		c.warnf("deleting old checkpoints: %s", oneLine(err))
 	}

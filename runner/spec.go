@@ -38,8 +38,9 @@ type spec struct {
 	CheckpointBytes int64 // that the run's checkpoints already occupy
 
 	// URI is the run directory if it is on S3, and LeaseID identifies the launcher's lock on it.
-	URI, LeaseID string
-	FreeBytes    int64 // on the launcher's disk; set on a cluster and with S3
+	URI, LeaseID  string
+	FreeBytes     int64 // on the launcher's disk; set on a cluster and with S3
+	ReservedBytes int64 // of FreeBytes, see evictionReserve; set on a cluster
 
 	// The rest is set on a cluster only.
 	Dir      string   // the run directory, as the launcher sees it

@@ -43,7 +43,7 @@ func (r *rank) train(ctx context.Context) (err error) {
 	}
 	before := r.readEFACounters()
 	saver := r.newSaver(console)
-	if r.checkpoints {
+	if r.checkpoints != keepNone {
 		r.run.AfterStep = saver.afterStep
 	}
 	sum, err := r.run.Train(ctx, reporters)
@@ -55,7 +55,7 @@ func (r *rank) train(ctx context.Context) (err error) {
 		r.rec.Figures.PeakMemory = peakMemory()
 		err = errors.Join(err, r.send(event{Record: &r.rec}))
 	}()
-	if r.checkpoints && r.inLockstep(err) {
+	if r.checkpoints != keepNone && r.inLockstep(err) {
 		err = errors.Join(err, saver.finish(sum, sum.Interrupted && err == nil))
 	}
 	if err == nil {

@@ -1,0 +1,27 @@
+package runner
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+)
+
+// evictionReserve returns the free bytes that the disk of path must keep if this process
+// is in a Kubernetes pod: by default the kubelet evicts pods below 10% of the node's disk.
+// Network and memory file systems have no reserve. path need not exist yet.
+func evictionReserve(path string) int64 {
+	if os.Getenv("KUBERNETES_SERVICE_HOST") == "" {
+		return 0
+	}
+	var fs unix.Statfs_t
+	for errors.Is(unix.Statfs(path, &fs), unix.ENOENT) && path != filepath.Dir(path) {
+		path = filepath.Dir(path)
+	}
+	switch int64(fs.Type) {
+	case unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.OVERLAYFS_SUPER_MAGIC:
+		return int64(fs.Blocks) * int64(fs.Bsize) / 10
+	}
+	return 0
+}
