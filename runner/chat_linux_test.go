@@ -1,0 +1,167 @@
+package runner
+
+import (
+	"encoding/json"
+	"fmt"
+	"hash/crc32"
+	"maps"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/snapshot"
+	"github.com/gofsdp/gofsdp/safetensors"
+)
+
+const turnTemplate = "{% for m in messages %}{{ m.role[0] }}:{{ m.content }}<|end|>{% endfor %}{% if add_generation_prompt %}a:{% endif %}"
+
+// addChatInputs gives the model in dir a byte tokenizer that stops at id 256 and has
+// <|end|> as id 257, and adds chats and a template. It returns the settings that use them.
+func addChatInputs(t *testing.T, dir string) []string {
+	tok, err := tokenizer.Train(func(yield func(string, error) bool) { yield("a", nil) }, tokenizer.Options{VocabSize: 257})
+	must(t, err)
+	encoded, err := tok.MarshalJSON()
+	must(t, err)
+	writeFile(t, filepath.Join(dir, "model", "tokenizer.json"), string(encoded))
+	writeFile(t, filepath.Join(dir, "model", "tokenizer_config.json"), `{"eos_token": "<|endoftext|>", "additional_special_tokens": ["<|end|>"]}`)
+	writeFile(t, filepath.Join(dir, "chat.jinja"), turnTemplate)
+	var chats string
+	for i := range 16 {
+		chats += fmt.Sprintf(`{"messages": [{"role": "user", "content": "q%d"}, {"role": "assistant", "content": "a"}]}`+"\n", i)
+	}
+	writeFile(t, filepath.Join(dir, "chats.jsonl"), chats)
+	return []string{"data.tokenizer=model", "data.path=chats.jsonl", "data.chat_template=chat.jinja", "run.checkpoint.every=2"}
+}
+
+// chatConfig changes into a new directory of inputs.
+func chatConfig(t *testing.T) config.Config {
+	dir := newInputs(t)
+	t.Chdir(dir)
+	return testConfig(t, "", addChatInputs(t, dir)...)
+}
+
+// smallFiles returns the files of a model directory other than its weights.
+func smallFiles(t *testing.T, dir string) map[string]string {
+	entries, err := os.ReadDir(dir)
+	must(t, err)
+	files := map[string]string{}
+	for _, e := range entries {
+		if e.Name() != safetensors.SingleFile {
+			files[e.Name()] = readFile(t, dir, e.Name())
+		}
+	}
+	return files
+}
+
+func exportCheckpoint(t *testing.T, dir string) map[string]string {
+	out := filepath.Join(t.TempDir(), "model")
+	must(t, snapshot.Export(t.Context(), dir, out, safetensors.F32))
+	return smallFiles(t, out)
+}
+
+func wantStopTokens(t *testing.T, files map[string]string, want string) {
+	t.Helper()
+	if got := strings.Join(strings.Fields(files["generation_config.json"]), ""); got != `{"eos_token_id":`+want+"}" {
+		t.Errorf("generation_config.json is %s, want the stop tokens %s", got, want)
+	}
+}
+
+// editManifest rewrites a checkpoint's manifest with a valid checksum.
+func editManifest(t *testing.T, dir string, edit func(*snapshot.Manifest)) {
+	m, err := snapshot.Load(t.Context(), dir)
+	must(t, err)
+	edit(m)
+	encoded, err := json.Marshal(m)
+	must(t, err)
+	writeFile(t, filepath.Join(dir, snapshot.ManifestFile),
+		fmt.Sprintf(`{"crc32c": %d, "manifest": %s}`, crc32.Checksum(encoded, crc32.MakeTable(crc32.Castagnoli)), encoded))
+}
+
+func TestClusterExportsChatTemplateAndStopTokens(t *testing.T) {
+	t.Parallel()
+	for _, shared := range []bool{false, true} {
+		c := newTestCluster(t, addChatInputs(t, t.TempDir())...)
+		c.shared = shared
+		for _, dir := range c.dirs {
+			addChatInputs(t, dir)
+		}
+		r, err := c.train(t)
+		must(t, err)
+		files := smallFiles(t, filepath.Join(r.Dir, "model"))
+		wantStopTokens(t, files, "[256,257]")
+		if files["chat_template.jinja"] != turnTemplate {
+			t.Errorf("shared %v: the exported template is %q", shared, files["chat_template.jinja"])
+		}
+		if diff := cmp.Diff(files, exportCheckpoint(t, filepath.Join(r.Dir, snapshot.Name(2)))); diff != "" {
+			t.Errorf("shared %v: the checkpoint's export differs from the run's:\n%s", shared, diff)
+		}
+	}
+}
+
+func TestClusterRejectsDifferentChatTemplates(t *testing.T) {
+	t.Parallel()
+	c := newTestCluster(t, addChatInputs(t, t.TempDir())...)
+	for _, dir := range c.dirs {
+		addChatInputs(t, dir)
+	}
+	writeFile(t, filepath.Join(c.dirs[1], "chat.jinja"), "!"+turnTemplate)
+	_, err := c.train(t)
+	wantError(t, err, exit.Usage, "data.chat_template: the template differs between")
+}
+
+func TestResumeRejectsChangedChatTemplate(t *testing.T) {
+	cfg := chatConfig(t)
+	interruptAt(t, cfg, 1)
+	writeFile(t, "chat.jinja", "!"+turnTemplate)
+	_, err := Train(t.Context(), cfg, Options{})
+	wantError(t, err, exit.Usage, "^data.chat_template: the template has changed.*allow_changes")
+	cfg.Run.Checkpoint.AllowChanges = "data.chat_template"
+	if got := readFile(t, mustTrain(t, cfg).Dir, "model", "chat_template.jinja"); got != "!"+turnTemplate {
+		t.Errorf("the exported template is %q", got)
+	}
+}
+
+func TestMissingCheckpointKeyComparesAsDefault(t *testing.T) {
+	cfg := testConfig(t, "")
+	saved := trainingSettings(cfg)
+	maps.DeleteFunc(saved, func(key, _ string) bool { return key == "data.chat_template" || key == "data.loss" })
+	must(t, compareSettings(&cfg, saved, "old"))
+	cfg.Data.ChatTemplate, cfg.Data.Loss = "chat.jinja", "all"
+	wantError(t, exit.User(compareSettings(&cfg, saved, "old")), exit.Usage, `^data.chat_template: "chat.jinja" differs from "" .*data.loss: "all" differs from "completion"`)
+}
+
+func TestResumeNamesCorrectedReading(t *testing.T) {
+	cfg := chatConfig(t)
+	cfg.Data.Path, cfg.Data.ChatTemplate = []string{"ended.jsonl"}, ""
+	var rows string
+	for i := range 16 {
+		rows += fmt.Sprintf(`{"text": "document number %d of this file<|endoftext|>"}`+"\n", i)
+	}
+	writeFile(t, "ended.jsonl", rows)
+	dir := filepath.Join(interruptAt(t, cfg, 1).Dir, snapshot.Name(1))
+	editManifest(t, dir, func(m *snapshot.Manifest) { m.DataFingerprint = "changed" })
+	_, err := Train(t.Context(), cfg, Options{})
+	wantError(t, err, exit.Usage, "^data.path: the dataset.* has changed")
+
+	editManifest(t, dir, func(m *snapshot.Manifest) { m.Corrections = nil })
+	_, err = Train(t.Context(), cfg, Options{})
+	wantError(t, err, exit.Usage, `^data.path: .* without a correction .*end token.*run.checkpoint.allow_changes`)
+	cfg.Run.Checkpoint.AllowChanges = "data.path"
+	mustTrain(t, cfg)
+}
+
+func TestOldCheckpointExportStopsAtTemplateEnd(t *testing.T) {
+	// Plain text leaves <|end|> out of the stop tokens, as earlier releases did for chats.
+	cfg := chatConfig(t)
+	cfg.Data.Path = []string{"src"}
+	dir := filepath.Join(mustTrain(t, cfg).Dir, snapshot.Name(2))
+	wantStopTokens(t, exportCheckpoint(t, dir), "[256]")
+	editManifest(t, dir, func(m *snapshot.Manifest) { m.HasStopTokens = false })
+	wantStopTokens(t, exportCheckpoint(t, dir), "[256,257]")
+}
