@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/chat"
@@ -17,6 +18,7 @@ type Question struct {
 	Prompt    string  // for a chat, rendered with the generation prompt
 	PromptIDs []int32 // tokenized as in training
 	Answer    string  // the completion or the last assistant message
+	Reply     string  // for a chat, what the template prints after Prompt, with any reasoning; may be empty
 	Chat      bool
 	Row       string // all columns, as a JSON object
 }
@@ -74,8 +76,13 @@ func (c *corpus) question(d *document, t *tokenizer.Tokenizer) (Question, error)
 	}
 	for i, m := range slices.Backward(d.chat.Messages) {
 		if m.Role == chat.Assistant {
-			if q.Prompt, err = template.Render(chat.Conversation{Messages: d.chat.Messages[:i], Tools: d.chat.Tools, Variables: d.chat.Variables}, true); err != nil {
+			before, through := d.chat, d.chat
+			before.Messages, through.Messages = d.chat.Messages[:i], d.chat.Messages[:i+1]
+			if q.Prompt, err = template.Render(before, true); err != nil {
 				return q, d.row.Bad(err)
+			}
+			if full, err := template.Render(through, false); err == nil && strings.HasPrefix(full, q.Prompt) {
+				q.Reply = full[len(q.Prompt):]
 			}
 			q.Chat, q.Answer, q.PromptIDs = true, m.Content, t.Encode(nil, q.Prompt)
 			return q, nil

@@ -21,6 +21,8 @@ type TaskScore struct {
 	Accuracy float64       `json:"accuracy"`
 	Interval [2]float64    `json:"interval"` // 95%, Wilson
 	Wrong    []WrongAnswer `json:"wrong"`    // a sample
+	// Advice names the settings that explain most wrong answers, such as a token limit.
+	Advice []string `json:"advice,omitempty"`
 }
 
 // TaskChange is the paired difference in accuracy that training made.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/data"
@@ -23,6 +24,30 @@ type TaskSettings struct {
 	Batch       int      `yaml:"batch" default:"16" min:"1" max:"1024" help:"Answers that each rank generates at once. Each needs a KV cache of data.sequence_length tokens."`
 	Before      bool     `yaml:"before" default:"true" help:"Also evaluate before training, and report the paired difference."`
 	MinAccuracy float64  `yaml:"min_accuracy" default:"0" min:"0" max:"1" help:"Fail the run, after the export, if the final accuracy is below this fraction."`
+
+	AnswerPattern string `yaml:"answer_pattern" default:"" help:"Regular expression that extracts the answer from a reply and from the expected text: its last match, or that match's group. Empty compares all text after a think block."`
+	MaxNewTokens  int    `yaml:"max_new_tokens" default:"0" min:"0" max:"1048576" help:"Maximum tokens of a reply, including its reasoning; 0 allows at least 256 for reasoning. Prompt and reply must also fit in data.sequence_length."`
+	Think         bool   `yaml:"think" default:"false" help:"Let the model reason even for chats without reasoning, to which templates such as Qwen3's add an empty think block."`
+}
+
+// Check returns the errors that can be found without reading a file. Each begins with its key.
+func (s TaskSettings) Check() []error {
+	if _, err := s.pattern(); err != nil {
+		return []error{err}
+	}
+	return nil
+}
+
+// pattern returns nil if there is none.
+func (s TaskSettings) pattern() (*regexp.Regexp, error) {
+	if s.AnswerPattern == "" {
+		return nil, nil
+	}
+	pattern, err := regexp.Compile(s.AnswerPattern)
+	if err != nil {
+		return nil, fmt.Errorf(`train.task.answer_pattern: %w; use RE2 syntax, which has no lookaround, with a group around the answer, as in '####\s*(.+)'`, err)
+	}
+	return pattern, nil
 }
 
 func (s TaskSettings) enabled() bool { return len(s.Path) > 0 }
@@ -45,7 +70,13 @@ func (s TaskSettings) load(ctx context.Context, rows data.Settings, tok *tokeniz
 	if (rows.Template.Prompt == "") != (rows.Template.Completion == "") {
 		return nil, errors.New("set both train.task.prompt and train.task.answer, or neither")
 	}
-	t, err := task.New(data.Questions(ctx, rows, tok), tok, task.Options{Limit: s.Limit, ChatTemplate: rows.ChatTemplate, Stops: stops})
+	pattern, err := s.pattern()
+	if err != nil {
+		return nil, err
+	}
+	t, err := task.New(data.Questions(ctx, rows, tok), tok, task.Options{
+		Limit: s.Limit, ChatTemplate: rows.ChatTemplate, Stops: stops, Pattern: pattern, MaxNewTokens: s.MaxNewTokens, Think: s.Think,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -83,7 +114,7 @@ func (r *Run) EvaluateTaskBefore(ctx context.Context, log func(string, ...any)) 
 			log("task: the checkpoint has no accuracy before training for these examples")
 			return nil
 		}
-	} else if r.taskBefore, err = r.task.Evaluate(ctx, r.Engine, log); err != nil {
+	} else if r.taskBefore, err = r.task.Evaluate(ctx, r.Engine, false, log); err != nil {
 		return err
 	}
 	log("task accuracy before training: %v", r.taskBefore)
@@ -109,7 +140,7 @@ func (r *Run) EvaluateTask(ctx context.Context, log func(string, ...any)) (*reco
 }
 
 func (s TaskSettings) evaluate(ctx context.Context, t *task.Task, e *fsdp.Engine, before *task.Outcome, log func(string, ...any)) (*record.Task, error) {
-	after, err := t.Evaluate(ctx, e, log)
+	after, err := t.Evaluate(ctx, e, true, log)
 	if err != nil {
 		return nil, err
 	}

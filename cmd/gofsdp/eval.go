@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/exit"
@@ -24,6 +25,10 @@ type evalCommand struct {
 	Batch       uint16  `default:"16" help:"With --task: answers to generate at once."`
 	MinAccuracy float64 `placeholder:"FRACTION" help:"With --task: exit with code 1 if the accuracy is below this."`
 	JSON        bool    `help:"With --task: print the result as JSON, and the report to standard error."`
+
+	AnswerPattern string `placeholder:"REGEXP" help:"With --task: compare only the last match, or its group, in the reply and in the expected text."`
+	MaxNewTokens  uint16 `placeholder:"N" help:"With --task: maximum tokens of a reply, including its reasoning; by default at least 256 for reasoning."`
+	Think         bool   `help:"With --task: let the model reason even where the chat template would add an empty think block."`
 }
 
 func (c *evalCommand) check() error {
@@ -36,8 +41,20 @@ func (c *evalCommand) check() error {
 		return fmt.Errorf("--min-accuracy: %v is not between 0 and 1", c.MinAccuracy)
 	case !c.Task && (c.Limit > 0 || c.MinAccuracy > 0 || c.JSON):
 		return errors.New("--limit, --min-accuracy and --json need --task")
+	case !c.Task && (c.AnswerPattern != "" || c.MaxNewTokens > 0 || c.Think):
+		return errors.New("--answer-pattern, --max-new-tokens and --think need --task")
+	}
+	if err := errors.Join(c.taskSettings(nil).Check()...); err != nil {
+		return errors.New(strings.Replace(err.Error(), "train.task.answer_pattern", "--answer-pattern", 1))
 	}
 	return nil
+}
+
+func (c *evalCommand) taskSettings(paths []string) train.TaskSettings {
+	return train.TaskSettings{
+		Path: paths, Limit: int(c.Limit), Batch: int(c.Batch), MinAccuracy: c.MinAccuracy,
+		AnswerPattern: c.AnswerPattern, MaxNewTokens: int(c.MaxNewTokens), Think: c.Think,
+	}
 }
 
 // Run prints the loss and bits per byte, or the task accuracy.
@@ -70,8 +87,7 @@ func (c *evalCommand) printTask(a *app, model train.Inference, rows data.Setting
 	if c.JSON {
 		log = a.notef
 	}
-	task := train.TaskSettings{Path: rows.Path, Limit: int(c.Limit), Batch: int(c.Batch), MinAccuracy: c.MinAccuracy}
-	result, err := model.Task(a.ctx, task, rows, log)
+	result, err := model.Task(a.ctx, c.taskSettings(rows.Path), rows, log)
 	if err == nil && c.JSON {
 		err = json.NewEncoder(a.out).Encode(result)
 	}

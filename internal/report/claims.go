@@ -320,10 +320,14 @@ func (r *run) taskClaim() Claim {
 	// A claim has to hold even if every leaked row was answered from memory.
 	leaked, note := leakage(r.Data.LeakedTaskRows, r.Data.TaskRows, "task row")
 	score += note
-	const improve = "Read the wrong answers; train longer, or evaluate more examples."
+	improve, guard := "Read the wrong answers; train longer, or evaluate more examples.", "Guard later runs with train.task.min_accuracy."
+	if len(t.Score.Advice) > 0 {
+		improve = strings.Join(t.Score.Advice, ". ") + "."
+		guard = improve
+	}
 	switch {
 	case leaked > maxLeakage:
-		return notShown.because("%s", score).next("Remove the task's rows from data.path.")
+		return notShown.because("%s", score).next(strings.Join(append([]string{"Remove the task's rows from data.path"}, t.Score.Advice...), ". ") + ".")
 	case t.Err() != nil:
 		return notShown.because("%s The required minimum is %s.", score, percent(t.MinAccuracy)).next(improve)
 	case t.Score.Interval[0]-leaked <= t.MajorityBaseline:
@@ -331,5 +335,5 @@ func (r *run) taskClaim() Claim {
 	case t.Change != nil && t.Change.Interval[0]-leaked <= 0:
 		return notShown.because("%s That is no significant improvement.", score).next(improve)
 	}
-	return shown.because("%s", score).next("Guard later runs with train.task.min_accuracy.")
+	return shown.because("%s", score).next(guard)
 }

@@ -23,27 +23,27 @@ var errNotFinite = errors.New("the model's output is not finite: its weights con
 type Outcome struct {
 	correct []bool
 	wrong   []record.WrongAnswer
-}
-
-// answer is the model's answer to an example. Only the owning rank has the text.
-type answer struct {
-	text  string
-	owner int
+	advice  []string
 }
 
 // Evaluate runs the model on all examples. It is collective; if ctx ends on any
-// rank, all return a context error. log receives occasional progress lines.
-func (t *Task) Evaluate(ctx context.Context, e *fsdp.Engine, log func(string, ...any)) (*Outcome, error) {
+// rank, all return a context error. log receives occasional progress lines. With
+// advise, it looks for a setting that explains most wrong answers, which may generate more.
+func (t *Task) Evaluate(ctx context.Context, e *fsdp.Engine, advise bool, log func(string, ...any)) (*Outcome, error) {
 	g := &group{Engine: e, log: log, lastLog: time.Now()}
 	hash := float64(binary.LittleEndian.Uint32(t.Fingerprint()))
 	if g.any(g.broadcast(0, hash) != hash) {
 		g.fail(errors.New("the task's examples differ between ranks; put the same file on every node"))
 	}
-	answerAll := t.generate
+	var answers []reply
 	if t.MultipleChoice() {
-		answerAll = t.choose
+		answers = t.choose(ctx, g)
+	} else {
+		answers = t.generate(ctx, g, t.examples, t.format)
+		for i := range answers {
+			answers[i].text = t.format.answer(answers[i].text)
+		}
 	}
-	answers := answerAll(ctx, g)
 
 	o := &Outcome{correct: make([]bool, len(answers))}
 	var wrong []int
@@ -60,6 +60,9 @@ func (t *Task) Evaluate(ctx context.Context, e *fsdp.Engine, log func(string, ..
 			Where: x.Where, Prompt: abbreviate(x.Prompt), Expected: abbreviate(x.Answer),
 			Got: g.broadcastText(answers[i].owner, abbreviate(answers[i].text)),
 		}
+	}
+	if advise && !t.MultipleChoice() {
+		o.advice = t.advise(ctx, g, answers, wrong)
 	}
 	if g.err != nil {
 		return nil, g.err

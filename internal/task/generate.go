@@ -4,47 +4,47 @@ import (
 	"context"
 	"math"
 	"slices"
-	"strings"
-	"unicode"
 )
 
-// generate answers every example by greedy decoding, in rounds of one batch per
-// rank. Examples are sorted by prompt length to minimize padding.
-func (t *Task) generate(ctx context.Context, g *group) []answer {
-	promptLen := func(i int) int { return len(t.examples[i].PromptIDs) }
-	order := make([]int, len(t.examples))
+// generate replies to examples by greedy decoding, in rounds of one batch per rank. The
+// replies of other ranks are empty. Examples are sorted by prompt length to minimize padding.
+func (t *Task) generate(ctx context.Context, g *group, examples []example, f replyFormat) []reply {
+	promptLen := func(i int) int { return len(examples[i].PromptIDs) }
+	order := make([]int, len(examples))
 	for i := range order {
 		order[i] = i
 	}
 	slices.SortStableFunc(order, func(a, b int) int { return promptLen(a) - promptLen(b) })
 
-	answers := make([]answer, len(order))
+	replies := make([]reply, len(order))
 	ranks, seqs, done := g.Plan.Mesh.Size(), g.Plan.Decoding.Seqs, 0
 	for round := range slices.Chunk(order, ranks*seqs) {
-		var own []int
+		var own []*reply
 		prompts := make([][]int32, seqs)
 		for k, i := range round {
-			if answers[i].owner = k % ranks; answers[i].owner == g.Plan.Rank {
-				prompts[len(own)] = t.examples[i].PromptIDs
-				own = append(own, i)
+			if replies[i].owner = k % ranks; replies[i].owner == g.Plan.Rank {
+				prompts[len(own)], replies[i].text = examples[i].PromptIDs, openThinkTag(examples[i].Prompt)
+				own = append(own, &replies[i])
 			}
 		}
-		texts := t.decode(g, prompts, promptLen(round[len(round)-1]), func() bool { return g.proceed(ctx, done, len(order)) })
-		for s, i := range own {
-			answers[i].text = strings.TrimSpace(texts[s])
-		}
+		t.decode(g, f, prompts, own, promptLen(round[len(round)-1]), func() bool { return g.proceed(ctx, done, len(order)) })
 		done += len(round)
 	}
-	return answers
+	for i, r := range replies {
+		if r.cutOff == notCutOff {
+			replies[i].text = dropUnusedTag(examples[i].Prompt, r.text)
+		}
+	}
+	return replies
 }
 
-// decode continues a batch of prompts, of which empty ones are idle. width is the
-// longest prompt on any rank. A rank that has finished keeps running forward
+// decode continues a batch of prompts, of which empty ones are idle, into replies. width
+// is the longest prompt on any rank. A rank that has finished keeps running forward
 // passes, because the others gather its shard of the weights.
-func (t *Task) decode(g *group, prompts [][]int32, width int, proceed func() bool) []string {
-	texts, next, vocab := make([]string, len(prompts)), slices.Clone(prompts), g.Plan.Model.Vocab
+func (t *Task) decode(g *group, f replyFormat, prompts [][]int32, replies []*reply, width int, proceed func() bool) {
+	next, vocab := slices.Clone(prompts), g.Plan.Model.Vocab
 	g.Forget()
-	for step := 1; step <= t.maxNewTokens && proceed(); step++ {
+	for step := 1; proceed(); step++ {
 		logits, err := g.ExtendPadded(next, width)
 		if err != nil {
 			g.fail(err)
@@ -63,8 +63,12 @@ func (t *Task) decode(g *group, prompts [][]int32, width int, proceed func() boo
 				continue
 			}
 			id := int32(slices.Index(row, best))
-			var ended bool
-			if texts[s], ended = t.appendToken(texts[s], id); !ended && len(prompts[s])+step <= g.Plan.Decoding.CacheLen {
+			switch r := replies[s]; {
+			case t.tok.IsStop(id) || slices.Contains(t.stops, id):
+			case f.extend(r, t.tok.TokenBytes(id)):
+			case len(prompts[s])+step > g.Plan.Decoding.CacheLen:
+				r.cutOff = atContextLength
+			default:
 				next[s], active = []int32{id}, true
 			}
 		}
@@ -76,19 +80,6 @@ func (t *Task) decode(g *group, prompts [][]int32, width int, proceed func() boo
 		}
 		width = 1
 	}
-	return texts
-}
-
-// appendToken extends an answer, which ends at a stop token or with its first line.
-func (t *Task) appendToken(text string, id int32) (_ string, ended bool) {
-	if t.tok.IsStop(id) || slices.Contains(t.stops, id) {
-		return text, true
-	}
-	text = strings.TrimLeftFunc(text+string(t.tok.TokenBytes(id)), unicode.IsSpace)
-	if !t.multiline {
-		text, _, ended = strings.Cut(text, "\n")
-	}
-	return text, ended
 }
 
 func finite(x float64) bool { return !math.IsNaN(x) && !math.IsInf(x, 0) }

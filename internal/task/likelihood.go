@@ -44,12 +44,12 @@ func (t *Task) pack(seqLen int) (sequences [][]candidate) {
 }
 
 // choose answers every example with its most likely choice.
-func (t *Task) choose(ctx context.Context, g *group) []answer {
+func (t *Task) choose(ctx context.Context, g *group) []reply {
 	losses := t.choiceLosses(ctx, g)
 	if g.err != nil {
 		return nil
 	}
-	answers := make([]answer, len(t.examples))
+	answers := make([]reply, len(t.examples))
 	for i, x := range t.examples {
 		answers[i].text = x.choices[slices.Index(losses[i], slices.Min(losses[i]))].text
 	}

@@ -3,13 +3,15 @@ package task
 import (
 	"slices"
 	"strings"
+	"unicode"
 
 	"github.com/gofsdp/gofsdp/internal/chat"
 )
 
 // applyTemplate adds the chat template's stop token, and extends chat prompts with the
-// text that the template puts between the generation prompt and the final answer, such as Qwen3's empty think block.
-// A model trained on that text would otherwise never match an answer.
+// text that the template puts between the generation prompt and the final answer, such
+// as Qwen3's empty think block. A row with reasoning is rendered without that text, so
+// its prompt stays as it is.
 func (t *Task) applyTemplate(o Options) error {
 	if !slices.ContainsFunc(t.examples, func(x example) bool { return x.Chat }) {
 		return nil
@@ -20,11 +22,21 @@ func (t *Task) applyTemplate(o Options) error {
 	}
 	t.stops = slices.Concat(t.stops, template.StopTokens(t.tok))
 	preamble := answerPreamble(template)
+	afterThinking, _ := skipThinking(preamble)
+	hasThinkBlock := afterThinking != strings.TrimLeftFunc(preamble, unicode.IsSpace)
 	for i := range t.examples {
-		if x := &t.examples[i]; x.Chat && !strings.HasSuffix(x.Prompt, preamble) {
-			x.Prompt += preamble
-			x.PromptIDs = t.tok.Encode(nil, x.Prompt)
+		x := &t.examples[i]
+		if !x.Chat || strings.HasSuffix(x.Prompt, preamble) {
+			continue
 		}
+		if hasThinkBlock && !t.MultipleChoice() {
+			if o.Think || x.Reply != "" && !strings.HasPrefix(x.Reply, preamble) {
+				continue
+			}
+			x.thinkPromptIDs = x.PromptIDs
+		}
+		x.Prompt += preamble
+		x.PromptIDs = t.tok.Encode(nil, x.Prompt)
 	}
 	return nil
 }

@@ -17,6 +17,9 @@ func (t *Task) String() string {
 	if t.MultipleChoice() {
 		return fmt.Sprintf("multiple choice by likelihood, %s, answers given as %s", size, t.answerForm)
 	}
+	if t.format.pattern != nil {
+		size += fmt.Sprintf(", answers extracted by '%s'", t.format.pattern)
+	}
 	return "exact match by greedy generation, " + size
 }
 
@@ -60,6 +63,9 @@ func Print(r *record.Task, log func(string, ...any)) {
 	log("  majority-class baseline: %.1f%%", 100*r.MajorityBaseline)
 	if r.MinAccuracy > 0 && r.Err() == nil {
 		log("  passed: the required minimum is %.1f%%", 100*r.MinAccuracy)
+	}
+	for _, advice := range r.Score.Advice {
+		log("warning: %s", advice)
 	}
 }
 

@@ -53,7 +53,7 @@ func (t *Task) majorityBaseline() float64 {
 
 // Score summarizes the outcome.
 func (o *Outcome) Score() record.TaskScore {
-	s := record.TaskScore{Wrong: o.wrong}
+	s := record.TaskScore{Wrong: o.wrong, Advice: o.advice}
 	for _, correct := range o.correct {
 		if correct {
 			s.Correct++

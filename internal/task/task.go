@@ -5,11 +5,13 @@
 package task
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"errors"
 	"fmt"
 	"iter"
 	"math/rand/v2"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -21,6 +23,9 @@ const (
 	// answerSlack is how many tokens beyond the longest answer are generated, since
 	// a model may spell the same text with more tokens.
 	answerSlack = 4
+	// minReasoningTokens is the default room for reasoning before an answer. Rows
+	// with reasoning get twice the longest, if that is more.
+	minReasoningTokens = 256
 	// maxTokens bounds the examples that every rank keeps in memory.
 	maxTokens = 1 << 25
 )
@@ -32,9 +37,10 @@ type Task struct {
 	examples []example
 	rows     int // in the files, before sampling
 
-	answerForm   string // how answers name a choice; empty for exact match
-	maxNewTokens int
-	multiline    bool // an answer has a line break, so none ends generation
+	answerForm string      // how answers name a choice; empty for exact match
+	format     replyFormat // of exact match
+	// settings are the options that change a score without changing the examples.
+	settings string
 }
 
 type example struct {
@@ -43,6 +49,10 @@ type example struct {
 	correct int // index into choices
 	// answerLen is the tokens of the answer, or of the longest choice.
 	answerLen int
+	// expected is the row's answer before the pattern is applied.
+	expected string
+	// thinkPromptIDs is the prompt without the template's empty think block; nil if it has none.
+	thinkPromptIDs []int32
 }
 
 // Options select a task's rows and how answers are generated.
@@ -52,6 +62,10 @@ type Options struct {
 	Limit        int
 	ChatTemplate string  // the local data.chat_template; empty for the model's own
 	Stops        []int32 // end an answer, in addition to the tokenizer's and the template's
+
+	Pattern      *regexp.Regexp // extracts the answer from a reply and from a row; may be nil
+	MaxNewTokens int            // of a reply, with its reasoning; 0 derives it from the rows
+	Think        bool           // leave the template's empty think block out of prompts
 }
 
 // New reads and tokenizes a task. It is multiple choice if the rows have a
@@ -81,22 +95,54 @@ func New(questions iter.Seq2[data.Question, error], tok *tokenizer.Tokenizer, o 
 	if t.rows == 0 {
 		return nil, errors.New("the task has no rows")
 	}
-	if err := t.applyTemplate(o); err != nil {
+	if err := t.readChoices(); err != nil {
 		return nil, err
 	}
-	if err := t.readChoices(); err != nil || t.MultipleChoice() {
+	if t.MultipleChoice() && (o.Pattern != nil || o.MaxNewTokens > 0 || o.Think) {
+		return nil, errors.New("the rows have choices, which are scored without generating; leave out the answer pattern, the limit on new tokens and think")
+	}
+	if err := t.applyTemplate(o); err != nil || t.MultipleChoice() {
 		return t, err
 	}
+	return t, t.readAnswers(o)
+}
+
+// readAnswers extracts the expected answers, and derives the format of replies from them.
+func (t *Task) readAnswers(o Options) error {
+	f := replyFormat{pattern: o.Pattern}
+	if f.pattern == nil && !slices.ContainsFunc(t.examples, func(x example) bool { return !gsm8kAnswer.MatchString(x.Answer) }) {
+		f.pattern = gsm8kPattern
+	}
+	longestAnswer, longestReply, multiline := 0, 0, false
 	for i := range t.examples {
 		x := &t.examples[i]
-		ids := tok.Encode(nil, x.Answer)
+		ids := t.tok.Encode(nil, x.Answer)
 		// Decoding applies the tokenizer's Unicode normalization, as in the output.
-		x.Answer, x.answerLen = strings.TrimSpace(string(tok.Decode(nil, ids))), len(ids)
-		t.maxNewTokens = max(t.maxNewTokens, len(ids)+answerSlack)
-		t.multiline = t.multiline || strings.Contains(x.Answer, "\n")
+		text := string(t.tok.Decode(nil, ids))
+		x.expected = dropUnusedTag(x.Prompt, openThinkTag(x.Prompt)+text)
+		if x.Answer, x.answerLen = f.answer(x.expected), len(ids); x.Answer == "" {
+			return fmt.Errorf("%s: the answer is empty after its think block or the answer pattern", x.Where)
+		}
+		if x.Answer != strings.TrimSpace(text) {
+			x.answerLen = len(t.tok.Encode(nil, x.Answer))
+		}
+		longestAnswer, multiline = max(longestAnswer, x.answerLen), multiline || strings.Contains(x.Answer, "\n")
+		longestReply = max(longestReply, max(len(ids), len(t.tok.Encode(nil, x.Reply)))-x.answerLen)
+		x.Reply = ""
 	}
-	return t, nil
+	f.firstLine = f.pattern == nil && !multiline
+	f.maxTokens = cmp.Or(o.MaxNewTokens, max(minReasoningTokens, 2*longestReply)+longestAnswer+answerSlack)
+	if f.pattern == nil && o.MaxNewTokens == 0 {
+		f.maxAnswerTokens = longestAnswer + answerSlack
+	}
+	if t.format = f; f.pattern != nil || o.MaxNewTokens > 0 {
+		t.settings = fmt.Sprint(f.pattern, o.MaxNewTokens)
+	}
+	return nil
 }
+
+// gsm8kAnswer matches steps that are followed by a line such as "#### 42".
+var gsm8kAnswer = regexp.MustCompile(`\n#### .+\s*$`)
 
 // MultipleChoice reports whether Evaluate needs a plan with Eval. Otherwise it
 // needs one with Decoding.
@@ -105,7 +151,7 @@ func (t *Task) MultipleChoice() bool { return t.answerForm != "" }
 // Length returns the longest sequence that Evaluate can use, in tokens.
 func (t *Task) Length() (n int) {
 	for _, x := range t.examples {
-		n = max(n, len(x.PromptIDs)+max(x.answerLen, t.maxNewTokens))
+		n = max(n, len(x.PromptIDs)+max(x.answerLen, t.format.maxTokens))
 	}
 	return n
 }
@@ -132,10 +178,12 @@ func (t *Task) MaxID() (id int32) {
 	return id
 }
 
+// Fingerprint identifies the examples and how they are scored.
 func (t *Task) Fingerprint() []byte {
 	h := sha256.New()
 	for _, x := range t.examples {
 		fmt.Fprintln(h, x.PromptIDs, x.Answer, x.choices)
 	}
+	fmt.Fprint(h, t.settings)
 	return h.Sum(nil)
 }

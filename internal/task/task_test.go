@@ -12,7 +12,7 @@ import (
 )
 
 // newTask builds a task with a byte tokenizer and one example per answer.
-func newTask(t *testing.T, row string, limit int, answers ...string) (*Task, error) {
+func newTask(t *testing.T, row string, o Options, answers ...string) (*Task, error) {
 	tok, err := tokenizer.Train(func(yield func(string, error) bool) { yield("a", nil) }, tokenizer.Options{VocabSize: 257})
 	if err != nil {
 		t.Fatal(err)
@@ -23,13 +23,13 @@ func newTask(t *testing.T, row string, limit int, answers ...string) (*Task, err
 				return
 			}
 		}
-	}, tok, Options{Limit: limit})
+	}, tok, o)
 }
 
 func TestAnswerFormIsChosenForTheWholeFile(t *testing.T) {
 	for _, row := range []string{`{"choices": ["2", "7", "1"]}`, `{"choices": "[\"2\", \"7\", \"1\"]"}`} {
 		for answers, want := range map[string][2]int{"2 7": {0, 1}, "2 0": {2, 0}, "C b": {2, 1}} {
-			task, err := newTask(t, row, 0, strings.Fields(answers)...)
+			task, err := newTask(t, row, Options{}, strings.Fields(answers)...)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -47,7 +47,7 @@ func TestInvalidRows(t *testing.T) {
 		{`{"choices": ["x", " "]}`, "x", "f:1: a choice is empty"},
 		{`{}`, "x, ", "f:2: the prompt or the answer is empty"},
 	} {
-		if _, err := newTask(t, c.row, 0, strings.Split(c.answers, ",")...); err == nil || !strings.Contains(err.Error(), c.want) {
+		if _, err := newTask(t, c.row, Options{}, strings.Split(c.answers, ",")...); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("error = %v, want %q", err, c.want)
 		}
 	}
@@ -55,28 +55,12 @@ func TestInvalidRows(t *testing.T) {
 
 func TestLimitSamplesTheWholeFile(t *testing.T) {
 	sorted := strings.Fields(strings.Repeat("a ", 500) + strings.Repeat("b ", 500))
-	task, err := newTask(t, "{}", 100, sorted...)
+	task, err := newTask(t, "{}", Options{Limit: 100}, sorted...)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if len(task.examples) != 100 || task.majorityBaseline() > 0.65 {
 		t.Errorf("%v, of which %v share an answer", task, task.majorityBaseline())
-	}
-}
-
-func TestAnswerEndsAtLineBreakOrStopToken(t *testing.T) {
-	for _, want := range []string{"a", "a\nb"} {
-		task, err := newTask(t, "{}", 0, want)
-		if err != nil {
-			t.Fatal(err)
-		}
-		got, ended := "", false
-		for ids := task.tok.Encode(nil, "\n a\nb<|endoftext|>c"); !ended; ids = ids[1:] {
-			got, ended = task.appendToken(got, ids[0])
-		}
-		if got != want {
-			t.Errorf("answer %q, want %q", got, want)
-		}
 	}
 }
 

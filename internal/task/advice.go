@@ -1,0 +1,123 @@
+package task
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"slices"
+)
+
+// adviceSamples is the number of wrong examples that are answered again to find a cause.
+const adviceSamples = 8
+
+// The settings that advice names.
+const (
+	patternSetting   = "train.task.answer_pattern (eval: --answer-pattern)"
+	maxTokensSetting = "train.task.max_new_tokens (eval: --max-new-tokens)"
+	thinkSetting     = "train.task.think (eval: --think)"
+)
+
+// gsm8kPattern matches the last line of an answer in the GSM8K dataset.
+var gsm8kPattern = regexp.MustCompile(`####\s*(.+)`)
+
+// commonPatterns match the usual ways to give an answer after reasoning, most specific first.
+var commonPatterns = []*regexp.Regexp{
+	gsm8kPattern,
+	regexp.MustCompile(`\\boxed\{(.+)\}`),
+	regexp.MustCompile(`(?s)<answer>(.*?)</answer>`),
+	regexp.MustCompile(`(?im)answer(?: is:?|:)\s*(.+?)\.?$`),
+	regexp.MustCompile(`</[^<>]+>([^<]+)$`), // after a block with other tags than thinkTags
+	regexp.MustCompile(`(.+)\s*$`),          // the last line
+	regexp.MustCompile(`-?\d+(?:[.,]\d+)*`), // the last number
+}
+
+// advise returns what to set if most wrong answers fail because of how they are read, and
+// not because of what the model knows. It is collective, and all ranks get the same result.
+func (t *Task) advise(ctx context.Context, g *group, replies []reply, wrong []int) []string {
+	if advice := t.adviseOnLimits(g, replies, wrong); advice != nil || 2*len(wrong) <= len(t.examples) {
+		return advice
+	}
+	sample := make([]example, min(len(wrong), adviceSamples))
+	for k := range sample {
+		sample[k] = t.examples[wrong[k*len(wrong)/len(sample)]]
+	}
+	whole := replyFormat{maxTokens: t.format.maxTokens}
+	var fallback []string // two settings, if one does not do
+	if thinking, differs := withoutEmptyThinkBlocks(sample); differs {
+		replies = t.generate(ctx, g, thinking, whole)
+		const text = "%d of %d sampled wrong answers are right if the prompt does not end with the template's empty think block; set %s"
+		if n := countRight(g, t.format, sample, replies); 2*n > len(sample) {
+			return []string{fmt.Sprintf(text, n, len(sample), thinkSetting)}
+		}
+		if pattern, n := findPattern(g, sample, replies); pattern != nil {
+			fallback = []string{fmt.Sprintf(text+", and %s to '%s'", n, len(sample), thinkSetting, patternSetting, pattern)}
+		}
+	}
+	replies = t.generate(ctx, g, sample, whole)
+	if pattern, n := findPattern(g, sample, replies); pattern != nil {
+		return []string{fmt.Sprintf("%d of %d sampled wrong replies have the right answer among other text; set %s to '%s'", n, len(sample), patternSetting, pattern)}
+	}
+	unfinished := count(g, replies, func(_ int, r reply) bool { return r.cutOff != notCutOff })
+	if fallback == nil && 2*unfinished > len(sample) {
+		return []string{fmt.Sprintf("%d of %d sampled wrong replies do not end within %d tokens or the context length; if the model reasons before it answers, set %s and raise %s",
+			unfinished, len(sample), whole.maxTokens, patternSetting, maxTokensSetting)}
+	}
+	return fallback
+}
+
+// withoutEmptyThinkBlocks returns the examples with the prompts that Options.Think gives.
+func withoutEmptyThinkBlocks(examples []example) (_ []example, differs bool) {
+	examples = slices.Clone(examples)
+	for i, x := range examples {
+		if x.thinkPromptIDs != nil {
+			examples[i].PromptIDs, differs = x.thinkPromptIDs, true
+		}
+	}
+	return examples, differs
+}
+
+// adviseOnLimits names the limits that cut off most of the wrong replies.
+func (t *Task) adviseOnLimits(g *group, replies []reply, wrong []int) (advice []string) {
+	cutOffAt := func(limit cutOff) int {
+		return count(g, wrong, func(_, i int) bool { return replies[i].cutOff == limit })
+	}
+	byTokens, byContext := cutOffAt(atTokenLimit), cutOffAt(atContextLength)
+	if 2*(byTokens+byContext) <= len(wrong) {
+		return nil
+	}
+	if byTokens > 0 {
+		advice = append(advice, fmt.Sprintf("%d of %d wrong replies were cut off after %d tokens; raise %s", byTokens, len(wrong), t.format.maxTokens, maxTokensSetting))
+	}
+	if length := g.Plan.Decoding.CacheLen; byContext > 0 && length < g.Plan.Model.MaxPositions {
+		advice = append(advice, fmt.Sprintf("%d of %d wrong replies were cut off at data.sequence_length (%d); raise it, or run gofsdp eval --task on the exported model", byContext, len(wrong), length))
+	} else if byContext > 0 {
+		advice = append(advice, fmt.Sprintf("%d of %d wrong replies were cut off at the model's max_position_embeddings (%d); shorten the prompts", byContext, len(wrong), length))
+	}
+	return advice
+}
+
+// findPattern returns the first common pattern with which most replies are right, and their number.
+func findPattern(g *group, sample []example, replies []reply) (*regexp.Regexp, int) {
+	for _, pattern := range commonPatterns {
+		if n := countRight(g, replyFormat{pattern: pattern}, sample, replies); 2*n > len(sample) {
+			return pattern, n
+		}
+	}
+	return nil, 0
+}
+
+func countRight(g *group, f replyFormat, sample []example, replies []reply) int {
+	return count(g, replies, func(k int, r reply) bool { return r.tokens > 0 && f.answer(r.text) == f.answer(sample[k].expected) })
+}
+
+// count sums over all ranks the items that satisfy a condition. The condition must be
+// false for the empty reply, which stands for that of another rank.
+func count[T any](g *group, items []T, condition func(int, T) bool) int {
+	n := 0
+	for i, item := range items {
+		if condition(i, item) {
+			n++
+		}
+	}
+	return int(g.sum(float64(n)))
+}

@@ -1,0 +1,123 @@
+package task
+
+import (
+	"cmp"
+	"regexp"
+	"strings"
+	"unicode"
+)
+
+// thinkTags are the delimiters of the reasoning with which a reply may begin.
+var thinkTags = []struct{ open, close string }{
+	{"<think>", "</think>"}, {"<thinking>", "</thinking>"}, {"[THINK]", "[/THINK]"},
+}
+
+// skipThinking returns the text after a leading think block, without leading
+// whitespace. If the block is not closed, it returns all of text and true.
+func skipThinking(text string) (rest string, unclosed bool) {
+	text = strings.TrimLeftFunc(text, unicode.IsSpace)
+	for _, tag := range thinkTags {
+		if !strings.HasPrefix(text, tag.open) {
+			continue
+		}
+		if _, rest, closed := strings.Cut(text, tag.close); closed {
+			return skipThinking(rest)
+		}
+		return text, true
+	}
+	return text, false
+}
+
+// startsThinkTag reports whether more text could turn text into an opening tag.
+func startsThinkTag(text string) bool {
+	for _, tag := range thinkTags {
+		if text != "" && strings.HasPrefix(tag.open, text) {
+			return true
+		}
+	}
+	return false
+}
+
+// openThinkTag returns the opening tag at the end of a prompt, where templates such
+// as DeepSeek-R1's put it, or "".
+func openThinkTag(prompt string) string {
+	for _, tag := range thinkTags {
+		if strings.HasSuffix(strings.TrimRightFunc(prompt, unicode.IsSpace), tag.open) {
+			return tag.open
+		}
+	}
+	return ""
+}
+
+// dropUnusedTag removes the prompt's opening tag from the start of a complete text that
+// never closes it, which is then an answer without reasoning.
+func dropUnusedTag(prompt, text string) string {
+	if _, unclosed := skipThinking(text); unclosed {
+		return strings.TrimPrefix(text, openThinkTag(prompt))
+	}
+	return text
+}
+
+// reply is the text generated for one example. Only the owning rank has the text.
+type reply struct {
+	owner        int
+	text         string
+	tokens       int
+	answerTokens int // those after the think block
+	cutOff       cutOff
+}
+
+// cutOff is the limit that ended a reply before its answer was complete.
+type cutOff int
+
+const (
+	notCutOff cutOff = iota
+	atTokenLimit
+	atContextLength
+)
+
+// replyFormat decides where a reply ends and which part of it is the answer.
+type replyFormat struct {
+	pattern   *regexp.Regexp // nil takes all text after the think block
+	firstLine bool           // the answer ends with its first line
+	// maxAnswerTokens ends a reply that is longer than any right answer; 0 does not.
+	maxAnswerTokens int
+	maxTokens       int // with the think block
+}
+
+// extend adds a token's text to r, and reports whether generation ends.
+func (f replyFormat) extend(r *reply, token []byte) (ended bool) {
+	_, wasThinking := skipThinking(r.text)
+	r.text += string(token)
+	r.tokens++
+	r.answerTokens++
+	switch rest, thinking := skipThinking(r.text); {
+	case thinking || wasThinking:
+		r.answerTokens = 0
+	case f.firstLine && strings.Contains(rest, "\n"):
+		return true
+	case f.maxAnswerTokens > 0 && r.answerTokens >= f.maxAnswerTokens && !startsThinkTag(rest):
+		return true
+	}
+	if r.tokens >= f.maxTokens {
+		r.cutOff = atTokenLimit
+	}
+	return r.cutOff != notCutOff
+}
+
+// answer extracts the answer from a reply or from a row's expected text: the last match
+// of the pattern, or its first group that matched. Without a match it is all of the text.
+func (f replyFormat) answer(text string) string {
+	text, thinking := skipThinking(text)
+	switch {
+	case thinking:
+	case f.firstLine:
+		text, _, _ = strings.Cut(text, "\n")
+	case f.pattern != nil:
+		if matches := f.pattern.FindAllStringSubmatch(text, -1); matches != nil {
+			last := matches[len(matches)-1]
+			text = cmp.Or(cmp.Or(last[1:]...), last[0])
+		}
+	}
+	return strings.TrimSpace(text)
+}
