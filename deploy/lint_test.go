@@ -143,6 +143,9 @@ func TestLintResultsWithoutConfig(t *testing.T) {
 
 func FuzzLint(f *testing.F) {
 	f.Add(validJob)
+	for line := range strings.Lines(startableJob) { // each field missing in turn
+		f.Add(strings.Replace(startableJob, line, "", 1))
+	}
 	f.Add("kind: RayJob\nspec: {rayClusterSpec: {workerGroupSpecs: [~, 1, {}]}}")
 	f.Add("kind: RayCluster\n<<: &a {kind: List, spec: {<<: *a}}\nspec: 1")
 	f.Add("kind: RayCluster\n<<: {1: &a {<<: *a}}\n1: 1")

@@ -8,6 +8,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/deploy"
+	"github.com/gofsdp/gofsdp/internal/dataset"
 	"github.com/gofsdp/gofsdp/internal/inputs"
 )
 
@@ -45,6 +46,9 @@ func checkInputs(cfg *config.Config, o deploy.Options) (warnings []string, _ err
 			problem, certain = "is not in the current directory; check that the package has it", false
 		default:
 			problem = "does not exist in the current directory, from which it is uploaded; correct the path"
+			if in.Kind == inputs.Dataset {
+				problem += dataset.Hint(in.Path)
+			}
 		}
 		switch message := fmt.Sprintf("%s: %q %s", in.Key, in.Path, problem); {
 		case problem == "":

@@ -45,6 +45,7 @@ func TestRenderChecksInputs(t *testing.T) {
 		{"data.path=rows.*", deploy.Options{}, ""},
 		{"data.path=hf://datasets/owner/name", deploy.Options{}, ""},
 		{"data.path=rowz.jsonl", deploy.Options{}, "warning: does not exist"},
+		{"data.path=owner/name", deploy.Options{}, "warning: write hf://datasets/owner/name"},
 		{"data.path=rowz.jsonl", deploy.Options{Attended: true}, "error: does not exist"},
 		{"data.chat_template=templates/chat.jinja", deploy.Options{Package: testPackage, Attended: true}, "warning: check that the package has it"},
 		{"data.path=/fsx/rows.jsonl", deploy.Options{}, "warning: pass --volume-claim"},
