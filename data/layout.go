@@ -188,7 +188,7 @@ func (x *decoder) decodeColumns(d *document, promptColumn, completionColumn stri
 func (x *decoder) decodeTemplated(d *document) (err error) {
 	render := func(key string, t *jinja.Template) (text string) {
 		if err == nil {
-			if text, err = t.RenderRow(d.row.JSON()); err != nil {
+			if text, err = t.RenderRow(d.row); err != nil {
 				err = fmt.Errorf("data.template.%s: %w", key, err)
 			}
 		}

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"sync"
 
-	engine "github.com/ardanlabs/jinja"
 	"github.com/tidwall/gjson"
 
 	"github.com/gofsdp/gofsdp/internal/jinja"
@@ -53,22 +52,22 @@ func (t *Template) Render(c Conversation, addGenerationPrompt bool) (string, err
 // index of the next message, or -1 for anything else.
 func (t *Template) render(c Conversation, addGenerationPrompt bool, mark func(message int) string) (text string, err error) {
 	messages := make([]jinja.Value, len(c.Messages))
-	indexOf := make(map[*engine.Dict]int, len(messages))
+	indexOf := make(map[jinja.Value]int, len(messages))
 	for i, m := range c.Messages {
 		if messages[i], err = m.value(); err != nil {
 			return "", err
 		}
-		indexOf[messages[i].AsDict()] = i
+		indexOf[messages[i]] = i
 	}
 	vars := map[string]jinja.Value{
-		"messages": engine.NewList(messages), "documents": engine.None(),
-		"add_generation_prompt": engine.NewBool(addGenerationPrompt),
+		"messages": jinja.NewList(messages), "documents": nil,
+		"add_generation_prompt": addGenerationPrompt,
 	}
 	if vars["tools"], err = jinja.FromJSON(gjson.Parse(c.Tools)); err != nil {
 		return "", err
 	}
 	for name, token := range t.special {
-		vars[name] = engine.NewString(token)
+		vars[name] = token
 	}
 	for _, f := range c.Variables {
 		if vars[f.Name], err = jinja.FromJSON(gjson.Parse(f.JSON)); err != nil {
@@ -79,10 +78,8 @@ func (t *Template) render(c Conversation, addGenerationPrompt bool, mark func(me
 		if mark == nil {
 			return ""
 		}
-		if item.IsDict() {
-			if i, ok := indexOf[item.AsDict()]; ok {
-				return mark(i)
-			}
+		if i, ok := indexOf[item]; ok {
+			return mark(i)
 		}
 		return mark(-1)
 	})
@@ -93,15 +90,15 @@ func (t *Template) render(c Conversation, addGenerationPrompt bool, mark func(me
 }
 
 func (m Message) value() (jinja.Value, error) {
-	v := engine.NewDict()
-	v.AsDict().Set("role", engine.NewString(m.Role))
-	v.AsDict().Set("content", engine.NewString(m.Content))
+	v := &jinja.Dict{}
+	v.Set("role", m.Role)
+	v.Set("content", m.Content)
 	for _, field := range m.Extra {
 		value, err := jinja.FromJSON(gjson.Parse(field.JSON))
 		if err != nil {
 			return v, err
 		}
-		v.AsDict().Set(field.Name, value)
+		v.Set(field.Name, value)
 	}
 	return v, nil
 }

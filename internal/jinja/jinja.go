@@ -1,114 +1,109 @@
-// Package jinja renders chat templates and row templates as Python's Jinja does
-// in transformers. It adds work limits, Python's formatting and loop tracing to
-// github.com/ardanlabs/jinja by rewriting the template's source.
+// Package jinja renders chat templates and row templates as Jinja2 does in
+// transformers, or refuses them. builtins.go lists what is supported.
+//
+// The parser compiles a template to closures. Like text/template, the package
+// unwinds with a panic on an error and recovers in its exported functions.
 package jinja
 
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
-	engine "github.com/ardanlabs/jinja"
 	"github.com/tidwall/gjson"
+
+	"github.com/gofsdp/gofsdp/internal/rows"
 )
-
-// Limits of one template and of one rendering.
-const (
-	maxSource  = 256 << 10
-	maxSteps   = 1_000_000 // loop iterations and elements of ranges
-	macroSteps = 100       // charged per macro call, which also bounds recursion
-	maxBytes   = 128 << 20 // printed or assigned
-)
-
-// ErrLimit is returned when a rendering exceeds the work limits.
-var ErrLimit = fmt.Errorf("the template exceeds the limit of %d steps or %d MiB of text per row; simplify it", maxSteps, maxBytes>>20)
-
-// Value is a template value.
-type Value = engine.Value
 
 // Template is a compiled template. It is safe for concurrent use.
 type Template struct {
-	compiled *engine.Template
-	rewriter
+	root      *block
+	row       bool // compiled by CompileRow
+	multiline bool
+	names     []string
+	isName    map[string]bool
+	wholeRow  bool
+	corrected bool
 }
 
 // Compile compiles a chat template.
-func Compile(source string) (*Template, error) {
-	source = strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(source)
-	return compile(strings.TrimSuffix(source, "\n"), false)
-}
+func Compile(source string) (*Template, error) { return compile(source, false) }
 
 // CompileRow compiles a template over the columns of a row. It keeps a final
-// newline, and printing a missing or null column is an error.
+// newline and may modify lists and dicts. Printing a missing or null column is an error.
 func CompileRow(source string) (*Template, error) { return compile(source, true) }
 
-func compile(source string, strict bool) (t *Template, err error) {
-	defer recoverTo(&err)
+func compile(source string, row bool) (_ *Template, err error) {
 	if len(source) > maxSource {
 		return nil, fmt.Errorf("the template exceeds the limit of %d KiB", maxSource>>10)
 	}
-	// Syntax errors refer to the source as the user wrote it.
-	if _, err := engine.Compile(source); err != nil {
-		return nil, err
+	source = strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(source)
+	if !row {
+		source = strings.TrimSuffix(source, "\n")
 	}
-	t = &Template{rewriter: rewriter{strict: strict}}
-	t.compiled, err = engine.Compile(t.rewrite(source))
-	return t, err
+	t := &Template{row: row, multiline: strings.Contains(source, "\n"), isName: map[string]bool{}}
+	p := &parser{Template: t, lexer: lexer{source: source, line: 1}}
+	defer t.recoverTo(&err, &p.line)
+	p.tokenize()
+	p.parseTemplate()
+	t.corrected = renderedOtherwiseBefore(p.tokens, row)
+	return t, nil
 }
 
-// recoverTo turns a panic into an error: the engine panics on operands of the wrong type.
-func recoverTo(err *error) {
-	if p := recover(); p != nil {
-		*err = fmt.Errorf("invalid operation in the template: %v", p)
+// recoverTo ends the unwinding that fail or refuse started.
+func (t *Template) recoverTo(err *error, line *int) {
+	switch p := recover().(type) {
+	case nil:
+	case failure:
+		if *err = p.error; t.multiline {
+			*err = fmt.Errorf("line %d: %w", *line, p.error)
+		}
+	default:
+		panic(p)
 	}
 }
 
-// Names returns the variables and subscript keys that the template mentions.
+// Names returns the variables that the template reads from its caller, and the
+// columns that it reads as row['name'] or row.name.
 func (t *Template) Names() []string { return t.names }
 
 // UsesWholeRow reports whether a row template may read columns that Names lacks.
-func (t *Template) UsesWholeRow() bool { return slices.Contains(t.names, "row") }
+func (t *Template) UsesWholeRow() bool { return t.wholeRow }
 
-// Corrected reports whether earlier releases may have rendered a chat template
-// differently from Jinja2, so that their token caches must not be reused.
-func (t *Template) Corrected() bool { return false }
+// Corrected reports whether earlier releases may have rendered the template
+// differently, so that their token caches must not be reused.
+func (t *Template) Corrected() bool { return t.corrected }
 
-// IsFatal reports whether a rendering failed because of the template, so that
-// skipping the row is no remedy.
-func IsFatal(err error) bool { return errors.Is(err, ErrLimit) }
-
-// RenderRow renders a JSON object. Each column is a variable, and row['a b']
-// reaches columns whose names are not identifiers.
-func (t *Template) RenderRow(object string) (string, error) {
-	row, err := FromJSON(gjson.Parse(object))
-	if err != nil {
-		return "", err
-	}
-	vars := map[string]Value{"row": row}
-	for _, name := range t.names {
-		if v, ok := row.AsDict().Get(name); ok {
-			vars[name] = v
+// RenderRow renders a row. Each column is a variable, and row['a b'] reaches
+// columns whose names are not identifiers.
+func (t *Template) RenderRow(row rows.Row) (string, error) {
+	columns := &Dict{}
+	vars := map[string]Value{"row": columns}
+	for key, member := range gjson.Parse(row.JSON()).ForEach {
+		if !t.wholeRow && !t.isName[key.Str] {
+			continue
 		}
+		v, err := fromJSON(member, row.Type(key.Str), key.Str, 0)
+		if err != nil {
+			return "", err
+		}
+		columns.Set(key.Str, v)
+		vars[key.Str] = v
 	}
 	text, err := t.Render(vars, nil)
 	if errors.Is(err, errMissing) {
-		err = fmt.Errorf("%w; the row has %.40q", err, row.AsDict().Keys)
+		err = fmt.Errorf("%w; the row has %.40q", err, row.Keys())
 	}
 	return text, err
 }
 
-// Render renders the template and may add entries to vars. If trace is not nil,
-// it is called with the item at the start of each iteration of a top-level loop,
-// and with an undefined value after the loop; its result is written to the output.
-func (t *Template) Render(vars map[string]Value, trace func(item Value) string) (text string, err error) {
-	defer recoverTo(&err)
-	r := &rendering{Template: t, trace: trace}
-	for _, name := range t.hooks {
-		hook := hooks[name]
-		vars[name] = engine.NewCallable(name, func(args []Value, kwargs map[string]Value) (Value, error) {
-			return hook(r, args, kwargs)
-		})
-	}
-	return t.compiled.RenderValues(vars)
+// Render renders the template. A chat template modifies neither vars nor its
+// values. If trace is not nil, it is called with the item at the start of each
+// iteration of a top-level loop, and with nil after the loop; its result is
+// written to the output.
+func (t *Template) Render(vars map[string]Value, trace func(item Value) string) (_ string, err error) {
+	r := &rendering{vars: vars, trace: trace, mutable: t.row}
+	defer t.recoverTo(&err, &r.line)
+	t.root.body(t.root.enter(&env{rendering: r}))
+	return strings.Join(r.out, ""), nil
 }
