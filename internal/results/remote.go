@@ -1,0 +1,130 @@
+package results
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// stallTimeout is how long a response may deliver no data.
+const stallTimeout = time.Minute
+
+// ProbePath is a path for which a server answers at once, with or without a token.
+const ProbePath = "/index"
+
+// Remote is the Source that [Serve] offers.
+type Remote struct {
+	URL   string
+	HTTP  *http.Client
+	Token string
+}
+
+// Close asks the server to exit.
+func (r Remote) Close(ctx context.Context) {
+	_ = r.request(ctx, http.MethodPost, "/stop", 0, io.Discard) // otherwise it exits when idle
+}
+
+func (r Remote) list(ctx context.Context) (files []File, _ error) {
+	var body bytes.Buffer
+	if err := r.request(ctx, http.MethodGet, "/index", 0, &body); err != nil {
+		return nil, err
+	}
+	return files, json.Unmarshal(body.Bytes(), &files)
+}
+
+var errChecksum = errors.New("its SHA-256 differs from the original's")
+
+func (r Remote) download(ctx context.Context, f File, current, staged string, m *meter) error {
+	query := "?" + url.Values{"name": {f.Name}, "size": {strconv.FormatInt(f.Size, 10)}}.Encode()
+	var digest strings.Builder
+	if err := r.request(ctx, http.MethodGet, "/sha256"+query, 0, &digest); err != nil {
+		return err
+	}
+	want := strings.TrimSpace(digest.String())
+	if hasDigest(current, f.Size, want) {
+		m.skip(f.Size)
+		return os.RemoveAll(staged)
+	}
+	file, err := os.OpenFile(staged, os.O_RDWR|os.O_CREATE, 0o666)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	h := sha256.New()
+	have, err := io.Copy(h, file)
+	if err != nil {
+		return err
+	}
+	if m.skip(have); have < f.Size {
+		if err := r.request(ctx, http.MethodGet, "/file"+query, have, io.MultiWriter(file, h, m)); err != nil {
+			return err
+		}
+	}
+	if fmt.Sprintf("%x", h.Sum(nil)) != want {
+		return errors.Join(errChecksum, os.Remove(staged))
+	}
+	return errors.Join(file.Sync(), file.Close())
+}
+
+func hasDigest(path string, size int64, want string) bool {
+	file, err := os.Open(path)
+	if err != nil {
+		return false
+	}
+	defer file.Close()
+	h := sha256.New()
+	n, err := io.Copy(h, file)
+	return err == nil && n == size && fmt.Sprintf("%x", h.Sum(nil)) == want
+}
+
+// request copies a response's body, from offset on, to w.
+func (r Remote) request(ctx context.Context, method, path string, offset int64, w io.Writer) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	stall := time.AfterFunc(stallTimeout, func() { cancel(fmt.Errorf("no data for %v", stallTimeout)) })
+	defer stall.Stop()
+	request, err := http.NewRequestWithContext(ctx, method, r.URL+path, nil)
+	if err != nil {
+		return err
+	}
+	request.Header.Set(tokenHeader, r.Token)
+	want := http.StatusOK
+	if offset > 0 {
+		request.Header.Set("Range", fmt.Sprintf("bytes=%d-", offset))
+		want = http.StatusPartialContent
+	}
+	response, err := r.HTTP.Do(request)
+	if e, ok := errors.AsType[*url.Error](err); ok {
+		return e.Err
+	} else if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+	if response.StatusCode != want {
+		message, _ := io.ReadAll(io.LimitReader(response.Body, 400))
+		return fmt.Errorf("HTTP %d: %s", response.StatusCode, bytes.TrimSpace(message))
+	}
+	_, err = io.CopyBuffer(watchedWriter{w, stall}, response.Body, make([]byte, 256<<10))
+	return err
+}
+
+// watchedWriter restarts a stall timer after each write.
+type watchedWriter struct {
+	io.Writer
+	stall *time.Timer
+}
+
+func (w watchedWriter) Write(p []byte) (int, error) {
+	defer w.stall.Reset(stallTimeout)
+	return w.Writer.Write(p)
+}

@@ -1,0 +1,198 @@
+// Package results copies a run directory out of a cluster. [Serve] offers it over HTTP
+// next to the files, and [Fetch] mirrors it from there or from S3. A fetch streams, is
+// verified, and continues after an interruption. The package knows neither Ray nor Kubernetes.
+package results
+
+import (
+	"context"
+	"crypto/sha256"
+	"crypto/subtle"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/gofsdp/gofsdp/record"
+)
+
+const (
+	tokenHeader = "X-Gofsdp-Token" // Kubernetes' pod proxy removes Authorization
+	// idleTimeout ends a server whose client has gone.
+	idleTimeout = 5 * time.Minute
+	// PortLine is the format of the line in which Serve announces its port.
+	PortLine = "serving results on port %d\n"
+)
+
+// File is a regular file of a run directory.
+type File struct {
+	Name string `json:"name"` // slash-separated, relative to the directory
+	Size int64  `json:"size"`
+}
+
+// IsCheckpoint reports whether the file is part of a checkpoint.
+func (f File) IsCheckpoint() bool { return strings.HasPrefix(f.Name, "checkpoint_") }
+
+// isResult excludes the run's secret, its lock, and files that are still being written.
+func isResult(name string) bool {
+	return fs.ValidPath(name) && !strings.Contains("/"+name, "/.") && name != "control.json" && name != "logs/launcher.lock"
+}
+
+// TokenDigest returns the form of a client's token that Serve takes. It is not a secret.
+func TokenDigest(token string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(token))) }
+
+// FindRun returns the directory of the run with this name below storage or, if there is
+// none, that of the run that a Ray job started. The result need not exist.
+func FindRun(storage, name, jobID string) string {
+	named := filepath.Join(storage, name)
+	if _, err := os.Stat(named); err == nil {
+		return named
+	}
+	entries, _ := os.ReadDir(storage)
+	for _, e := range entries {
+		dir := filepath.Join(storage, e.Name())
+		if run, err := record.At(dir).ReadRun(); err == nil && startedBy(run, jobID) {
+			return dir
+		}
+	}
+	return named
+}
+
+func startedBy(run *record.Run, jobID string) bool {
+	deployment, _ := run.Deployment.Get()
+	ray, ok := deployment.Ray.Get()
+	return ok && ray.JobID == jobID
+}
+
+// Serve offers dir, read-only, to the client that has the token. It listens on a free port
+// of host, prints PortLine to out, and returns when ctx ends or the client is done or idle.
+func Serve(ctx context.Context, host, dir, tokenDigest string, out io.Writer) error {
+	listener, err := net.Listen("tcp", net.JoinHostPort(host, "0"))
+	if err != nil {
+		return err
+	}
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	s := &server{dir: dir, tokenDigest: tokenDigest, idle: time.AfterFunc(idleTimeout, stop)}
+	defer s.idle.Stop()
+	routes := http.NewServeMux()
+	routes.HandleFunc("GET /index", s.handle(s.index))
+	routes.HandleFunc("GET /file", s.handle(s.content))
+	routes.HandleFunc("GET /sha256", s.handle(s.digest))
+	routes.HandleFunc("POST /stop", s.handle(func(http.ResponseWriter, *http.Request) error {
+		stop()
+		return nil
+	}))
+	httpServer := &http.Server{Handler: routes, ReadHeaderTimeout: time.Minute}
+	context.AfterFunc(ctx, func() { httpServer.Close() })
+	fmt.Fprintf(out, PortLine, listener.Addr().(*net.TCPAddr).Port)
+	if err := httpServer.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
+		return err
+	}
+	return nil
+}
+
+type server struct {
+	dir, tokenDigest string
+
+	mu     sync.Mutex
+	active int // requests in progress
+	idle   *time.Timer
+}
+
+func (s *server) handle(serve func(http.ResponseWriter, *http.Request) error) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if subtle.ConstantTimeCompare([]byte(TokenDigest(r.Header.Get(tokenHeader))), []byte(s.tokenDigest)) != 1 {
+			http.Error(w, "wrong token", http.StatusUnauthorized)
+			return
+		}
+		s.track(1)
+		defer s.track(-1)
+		w.Header().Set("Content-Type", "application/octet-stream") // the pod proxy rewrites HTML
+		if err := serve(w, r); err != nil {
+			http.Error(w, err.Error(), http.StatusInternalServerError)
+		}
+	}
+}
+
+func (s *server) track(change int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.active += change; s.active == 0 {
+		s.idle.Reset(idleTimeout)
+	} else {
+		s.idle.Stop()
+	}
+}
+
+// index lists the results. A directory that does not exist has none.
+func (s *server) index(w http.ResponseWriter, _ *http.Request) error {
+	files := []File{}
+	err := fs.WalkDir(os.DirFS(s.dir), ".", func(name string, entry fs.DirEntry, err error) error {
+		if err == nil && entry.Type().IsRegular() && isResult(name) {
+			var info fs.FileInfo
+			if info, err = entry.Info(); err == nil {
+				files = append(files, File{name, info.Size()})
+			}
+		}
+		if errors.Is(err, fs.ErrNotExist) { // a running job removed it
+			return nil
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return json.NewEncoder(w).Encode(files)
+}
+
+// read calls use with the requested file, cut to the size that the client has from the
+// index, because a running job appends to its logs.
+func (s *server) read(r *http.Request, use func(*io.SectionReader) error) error {
+	name := r.FormValue("name")
+	size, err := strconv.ParseInt(r.FormValue("size"), 10, 64)
+	if err != nil || !isResult(name) {
+		return fmt.Errorf("%q is not a result", name)
+	}
+	f, err := os.OpenInRoot(s.dir, name)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	return use(io.NewSectionReader(f, 0, size))
+}
+
+func (s *server) content(w http.ResponseWriter, r *http.Request) error {
+	return s.read(r, func(file *io.SectionReader) error {
+		http.ServeContent(w, r, "", time.Time{}, file)
+		return nil
+	})
+}
+
+// digest sends a space after each block that it hashes, so that a slow disk does not look
+// like a stalled connection.
+func (s *server) digest(w http.ResponseWriter, r *http.Request) error {
+	const block = 64 << 20
+	return s.read(r, func(file *io.SectionReader) error {
+		h := sha256.New()
+		for r.Context().Err() == nil {
+			if _, err := io.CopyN(h, file, block); err == io.EOF {
+				break
+			} else if err != nil {
+				return err
+			}
+			io.WriteString(w, " ")
+			http.NewResponseController(w).Flush()
+		}
+		_, err := fmt.Fprintf(w, "%x", h.Sum(nil))
+		return err
+	})
+}
