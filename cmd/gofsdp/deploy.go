@@ -20,6 +20,7 @@ import (
 )
 
 type deployCommand struct {
+	deployJobCommands
 	Render  deployRenderCommand  `cmd:"" help:"Print a KubeRay RayJob for kubectl apply -f -. The next steps go to standard error."`
 	Lint    deployLintCommand    `cmd:"" help:"Check the RayJobs and RayClusters in a manifest."`
 	Package deployPackageCommand `cmd:"" help:"Build the zip with the binary and data that a RayJob runs."`

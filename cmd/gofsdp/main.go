@@ -25,7 +25,7 @@ type commands struct {
 	Job      jobCommand      `cmd:"" help:"Inspect or stop a submitted Ray job."`
 	Launch   launchCommand   `cmd:"" help:"Train as the entrypoint of a Ray job or RayJob."`
 	Plan     planCommand     `cmd:"" help:"Check whether a run fits in memory, and predict its speed."`
-	Init     initCommand     `cmd:"" help:"Write a commented configuration with all defaults."`
+	Init     initCommand     `cmd:"" help:"Write a configuration: a short one for --model and --data, or one with all defaults."`
 	Config   configCommand   `cmd:"" help:"Inspect the configuration format."`
 	Generate generateCommand `cmd:"" help:"Generate text from a prompt."`
 	Eval     evalCommand     `cmd:"" help:"Measure a model's loss on a dataset, or its accuracy on a task."`
@@ -47,6 +47,8 @@ type commands struct {
 	// What the launcher starts.
 	Agent agentCommand `cmd:"" help:"Join this machine to a run started with train --manual."`
 	Rank  rankCommand  `cmd:"" hidden:"" help:"Run one rank; started by an agent."`
+
+	ServeResults serveResultsCommand `cmd:"" hidden:"" help:"Serve a run directory; started by deploy fetch."`
 }
 
 // app is what sub-commands run with.

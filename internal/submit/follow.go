@@ -3,6 +3,7 @@ package submit
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -20,13 +21,32 @@ const (
 	logBytesPerSecond = 128 << 10
 )
 
+// Errors of Stream.
+var (
+	ErrUnknownJob  = errors.New("the head restarted or the job was deleted")
+	ErrUnreachable = errors.New("lost contact with the Ray head")
+)
+
 // Follow copies the job's log to out until the job ends, and returns an error
 // with the job's exit code. If ctx ends first, the job keeps running.
+func (j Job) Follow(ctx context.Context, out io.Writer) error {
+	state, err := j.Stream(ctx, out, new(string))
+	if err != nil {
+		if ctx.Err() != nil {
+			fmt.Fprintf(out, "detached; Ray job %s is still running\n", j.ID)
+			j.PrintCommands(out)
+		}
+		return j.withAdvice(err)
+	}
+	return j.Result(state)
+}
+
+// Stream copies the job's log to out until the job ends, and returns its final state.
+// printed holds the log so far, so that a later call continues where this one stopped.
 //
 // It polls, because Ray's log WebSocket lags by seconds and closes in the same
 // way whether the job ended or its node was lost.
-func (j Job) Follow(ctx context.Context, out io.Writer) error {
-	var printed string
+func (j Job) Stream(ctx context.Context, out io.Writer, printed *string) (ray.Job, error) {
 	var due time.Time
 	var logErr error
 	state, err := j.wait(ctx, func(state ray.Job) error {
@@ -40,16 +60,12 @@ func (j Job) Follow(ctx context.Context, out io.Writer) error {
 		if !state.Status.Done() {
 			log = log[:strings.LastIndexByte(log, '\n')+1]
 		}
-		_, err := io.WriteString(out, dropRayLines(newText(printed, log), j.ID))
-		printed, due = log, time.Now().Add(time.Duration(len(log))*time.Second/logBytesPerSecond)
+		_, err := io.WriteString(out, dropRayLines(newText(*printed, log), j.ID))
+		*printed, due = log, time.Now().Add(time.Duration(len(log))*time.Second/logBytesPerSecond)
 		return err
 	})
 	if err != nil {
-		if ctx.Err() != nil {
-			fmt.Fprintf(out, "detached; Ray job %s is still running\n", j.ID)
-			j.PrintCommands(out)
-		}
-		return err
+		return state, err
 	}
 	if logErr != nil && state.ExitCode != nil { // otherwise the result explains it
 		fmt.Fprintf(out, "cannot read the end of the log: %v\nRay reports: %s\n", logErr, strings.TrimSpace(state.Message))
@@ -57,7 +73,16 @@ func (j Job) Follow(ctx context.Context, out io.Writer) error {
 	if state.Status == ray.Stopped {
 		fmt.Fprintf(out, "Ray job %s was stopped\n", j.ID)
 	}
-	return j.result(state)
+	return state, nil
+}
+
+// withAdvice adds the next step to ErrUnreachable.
+func (j Job) withAdvice(err error) error {
+	if !errors.Is(err, ErrUnreachable) {
+		return err
+	}
+	return fmt.Errorf("%w\nIf the head died, the run has ended and the workers stop by themselves.\n"+
+		"If only this connection broke, reattach: %s", err, j.command("logs", "--follow"))
 }
 
 // FollowOrStop is like Follow, but stops the job when ctx ends, and then follows it for
@@ -89,11 +114,9 @@ func (j Job) wait(ctx context.Context, observe func(ray.Job) error) (ray.Job, er
 				return state, err
 			}
 		case hasStatus(err, http.StatusNotFound):
-			return state, exit.WithCode(fmt.Errorf("the Ray cluster at %s no longer has job %s: the head restarted or the job was deleted", j.Client.Address, j.ID), exit.Lost)
+			return state, exit.WithCode(fmt.Errorf("the Ray cluster at %s no longer has job %s: %w", j.Client.Address, j.ID, ErrUnknownJob), exit.Lost)
 		case time.Since(contact) >= outageTimeout:
-			return state, exit.WithCode(fmt.Errorf("lost contact with the Ray head at %s: %v\n"+
-				"If the head died, the run has ended and the workers stop by themselves.\n"+
-				"If only this connection broke, reattach: %s", j.Client.Address, err, j.command("logs", "--follow")), exit.Lost)
+			return state, exit.WithCode(fmt.Errorf("%w at %s: %v", ErrUnreachable, j.Client.Address, err), exit.Lost)
 		}
 		select {
 		case <-ctx.Done():
@@ -102,8 +125,8 @@ func (j Job) wait(ctx context.Context, observe func(ray.Job) error) (ray.Job, er
 	}
 }
 
-// result converts the final state of the job to an error with its exit code.
-func (j Job) result(state ray.Job) error {
+// Result converts the final state of the job to an error with its exit code.
+func (j Job) Result(state ray.Job) error {
 	switch code := state.ExitCode; {
 	case state.Status == ray.Succeeded:
 		return nil

@@ -90,5 +90,5 @@ func (j Job) Stop(ctx context.Context, out io.Writer) error {
 	if state, err = j.wait(ctx, func(ray.Job) error { return nil }); err == nil {
 		fmt.Fprintln(out, j.ID, state.Status)
 	}
-	return err
+	return j.withAdvice(err)
 }

@@ -1,0 +1,120 @@
+package main
+
+import (
+	"cmp"
+	"os"
+	"path/filepath"
+
+	"github.com/gofsdp/gofsdp/deploy"
+	"github.com/gofsdp/gofsdp/internal/rayjob"
+	"github.com/gofsdp/gofsdp/internal/results"
+	"github.com/gofsdp/gofsdp/internal/workload"
+)
+
+// deployJobCommands are the subcommands of deploy that call Kubernetes.
+type deployJobCommands struct {
+	Run    deployRunCommand    `cmd:"" help:"Train as a RayJob: create it, follow it, fetch the results and delete the cluster. The same command attaches again."`
+	Status deployStatusCommand `cmd:"" help:"Show a RayJob's state, why it waits, and what costs money."`
+	Fetch  deployFetchCommand  `cmd:"" help:"Copy a RayJob's results to this machine."`
+	Delete deployDeleteCommand `cmd:"" help:"Delete a RayJob and its cluster."`
+	RBAC   deployRBACCommand   `cmd:"" name:"rbac" help:"Print the Kubernetes Role that these commands need."`
+}
+
+type kubeFlags struct {
+	Kubeconfig string `placeholder:"FILE" help:"Kubeconfig file (default: KUBECONFIG, or ~/.kube/config)."`
+	Context    string `placeholder:"NAME" help:"Kubeconfig context (default: the current one)."`
+}
+
+// fetchFlags has the fields of rayjob.FetchOptions.
+type fetchFlags struct {
+	Out         string `short:"o" default:"runs" placeholder:"DIR" help:"Local directory that receives the run directory (default: runs)."`
+	Checkpoints bool   `help:"Also fetch the checkpoints."`
+	Binary      string `placeholder:"FILE" help:"linux/amd64 build of gofsdp to run on the cluster (default: this program)."`
+}
+
+type deployRunCommand struct {
+	configured
+	spread
+	renderFlags
+	kubeFlags
+	fetchFlags
+	Exclude []string `sep:"none" placeholder:"PATTERN" help:"Files below the config's inputs to leave out of the upload. Repeatable."`
+	NoCheck bool     `help:"Do not download the model's config and prepare the data on this machine first."`
+	Retry   bool     `help:"Submit a failed job again on the cluster that was kept, where it resumes."`
+}
+
+// Run exits with the run's exit code.
+func (c *deployRunCommand) Run(a *app) error {
+	c.Name = cmp.Or(c.Name, workload.JobName(c.File))
+	if name, _ := c.inline(); name == quickstartName {
+		c.File = storiesName // the pods have no Go
+	}
+	cfg, binding, err := c.load(a, c.assignments()...)
+	if err != nil {
+		return err
+	}
+	return rayjob.Run(a.ctx, rayjob.Request{
+		Config: cfg, Binding: binding, Render: deploy.Options(c.renderFlags), Kubeconfig: c.Kubeconfig, Context: c.Context,
+		FetchOptions: rayjob.FetchOptions(c.fetchFlags), Exclude: c.Exclude, NoCheck: c.NoCheck, Retry: c.Retry,
+	}, a.out, a.err)
+}
+
+// rayJobFlags name an existing RayJob.
+type rayJobFlags struct {
+	Name      string `arg:"" help:"Name of the RayJob, or the config file that it is named after."`
+	Namespace string `short:"n" placeholder:"NAME" help:"Namespace (default: ray-train)."`
+	kubeFlags
+}
+
+func (f rayJobFlags) target() rayjob.Target {
+	if info, err := os.Stat(f.Name); err == nil && !info.IsDir() || filepath.Ext(f.Name) != "" || f.Name == quickstartName {
+		f.Name = workload.JobName(f.Name)
+	}
+	return rayjob.Target{Name: f.Name, Namespace: f.Namespace, Kubeconfig: f.Kubeconfig, Context: f.Context}
+}
+
+type deployStatusCommand struct{ rayJobFlags }
+
+// Run prints the status.
+func (c *deployStatusCommand) Run(a *app) error { return rayjob.Status(a.ctx, c.target(), a.out) }
+
+type deployFetchCommand struct {
+	rayJobFlags
+	fetchFlags
+}
+
+// Run fetches the results so far.
+func (c *deployFetchCommand) Run(a *app) error {
+	return rayjob.Fetch(a.ctx, c.target(), rayjob.FetchOptions(c.fetchFlags), a.out)
+}
+
+type deployDeleteCommand struct {
+	rayJobFlags
+	Force bool `help:"Delete it even if its results exist only on the head pod."`
+}
+
+// Run deletes the RayJob.
+func (c *deployDeleteCommand) Run(a *app) error {
+	return rayjob.Delete(a.ctx, c.target(), c.Force, a.out)
+}
+
+type deployRBACCommand struct{}
+
+// Run prints the Role.
+func (deployRBACCommand) Run(a *app) error {
+	a.printf("%s", rayjob.Role)
+	return nil
+}
+
+// serveResultsCommand is the Ray job that deploy fetch starts on the head.
+type serveResultsCommand struct {
+	Storage     string `required:"" help:"The run's storage path."`
+	Name        string `required:"" help:"The run's name."`
+	Job         string `help:"The Ray job of the run, for one with another name."`
+	TokenDigest string `required:"" help:"SHA-256 of the client's token."`
+}
+
+// Run serves the run directory until the client is done.
+func (c *serveResultsCommand) Run(a *app) error {
+	return results.Serve(a.ctx, "", results.FindRun(c.Storage, c.Name, c.Job), c.TokenDigest, a.out)
+}

@@ -1,0 +1,34 @@
+# The permissions of gofsdp deploy run, status, fetch and delete. Grant them with:
+#   gofsdp deploy rbac | kubectl -n ray-train apply -f -
+#   kubectl -n ray-train create rolebinding gofsdp --role gofsdp --user USER
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: gofsdp
+rules:
+  - apiGroups: [ray.io]
+    resources: [rayjobs]
+    verbs: [create, get, patch, delete]
+  - apiGroups: [ray.io]
+    resources: [rayclusters]
+    verbs: [get]
+  # The route to the head pod: uploads, the job's log and the results.
+  - apiGroups: [""]
+    resources: [pods/proxy]
+    verbs: [get, create, update]
+  # The route where a firewall or a NetworkPolicy blocks the pod proxy.
+  - apiGroups: [""]
+    resources: [pods/portforward]
+    verbs: [get, create]
+  # Optional: why a pod is not ready.
+  - apiGroups: [""]
+    resources: [pods, events]
+    verbs: [list]
+  # For --network-policy:
+  # - apiGroups: [networking.k8s.io]
+  #   resources: [networkpolicies]
+  #   verbs: [create]
+  # For --token-auth. It covers every Secret of the namespace:
+  # - apiGroups: [""]
+  #   resources: [secrets]
+  #   verbs: [get]
