@@ -208,9 +208,11 @@ bench-ray: build .venv/peers/ready ## Measure submit to first step against Ray T
 	GOFSDP_RAY_VENV=$(CURDIR)/.venv/peers go test -timeout=60m -run '^$$' -bench SubmitToFirstStep -benchtime=5x ./e2e/ray $(ARGS)
 	GOFSDP_RAY_VENV=$(CURDIR)/.venv/peers go test -timeout=60m -run '^$$' -bench LauncherMemory -benchtime=1x ./e2e/ray
 
-.cache/smollm2/ready: | .venv/model/ready
+.cache/smollm2/ready: MODEL := HuggingFaceTB/SmolLM2-135M-Instruct
+.cache/smollm2-base/ready: MODEL := HuggingFaceTB/SmolLM2-135M
+.cache/smollm2/ready .cache/smollm2-base/ready: | .venv/model/ready
 	HF_HUB_DISABLE_TELEMETRY=1 .venv/model/bin/python -c 'import sys, huggingface_hub as hub; hub.snapshot_download(sys.argv[1], local_dir="$(@D)", allow_patterns=sys.argv[2:])' \
-		HuggingFaceTB/SmolLM2-135M-Instruct config.json generation_config.json model.safetensors tokenizer.json tokenizer_config.json
+		$(MODEL) config.json generation_config.json model.safetensors tokenizer.json tokenizer_config.json
 	@touch $@
 
 .PHONY: test-s3
@@ -270,21 +272,35 @@ cross: need-go ## Compile and vet for the other platforms, without C
 # ---- Kubernetes and releases
 
 KUBE := $(CURDIR)/.cache/kube
-KUBERAY := github.com/ray-project/kuberay/ray-operator@v1.4.0
+KUBERAY ?= 1.4.0 $(if $(FULL),1.8.0)
+KUBE_TEST_NEEDS = build-sim .venv/ray/ready .cache/kube/ready $(KUBERAY:%=.cache/kube/kuberay-%/ready)
+KUBE_TEST_ENV = GOFSDP_KUBE_TOOLS=$(KUBE) GOFSDP_RAY_VENV=$(CURDIR)/.venv/ray
 
 .PHONY: e2e-kube
-e2e-kube: build-sim .venv/ray/ready .cache/kube/ready ## Run rendered RayJobs on real Kubernetes, KubeRay and Ray (root, iproute2, wget, micromamba, Python, network once)
+e2e-kube: $(KUBE_TEST_NEEDS) .venv/model/ready .cache/smollm2/ready .cache/smollm2-base/ready ## Run RayJobs on real Kubernetes, KubeRay and Ray (root, iproute2, wget, micromamba, Python, network once)
 	@command -v wget >/dev/null || { echo "wget is missing, and KubeRay's readiness probes use it; apt-get install wget" >&2; exit 1; }
-	GOFSDP_KUBE_TOOLS=$(KUBE) GOFSDP_RAY_VENV=$(CURDIR)/.venv/ray $(GO_TEST) -count=1 -timeout=30m ./e2e/kube $(ARGS)
+	set -e; for version in $(KUBERAY); do \
+		$(KUBE_TEST_ENV) GOFSDP_KUBERAY=$$version GOFSDP_MODELS=$(CURDIR)/.cache GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python \
+			$(GO_TEST) -count=1 -timeout=60m ./e2e/kube $(ARGS); \
+	done
 
-# The operator is built without optimization, which compiles faster.
+.PHONY: bench-fetch
+bench-fetch: $(KUBE_TEST_NEEDS) ## Measure the memory of deploy run while it fetches 2 GB (needs as e2e-kube)
+	$(KUBE_TEST_ENV) GOFSDP_KUBERAY=$(firstword $(KUBERAY)) go test -timeout=30m -run '^$$' -bench Fetch -benchtime=1x ./e2e/kube
+
 .cache/kube/ready:
 	@command -v micromamba >/dev/null || { echo "micromamba is missing; it installs Kubernetes and etcd from conda-forge" >&2; exit 1; }
-	rm -rf $(KUBE)
+	rm -rf $(KUBE)/env
 	micromamba create -q -y -p $(KUBE)/env -c conda-forge --override-channels \
-		kubernetes-server=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16 socat
-	CGO_ENABLED=0 GOBIN=$(KUBE)/operator go install -trimpath -gcflags='all=-N -l -dwarf=false' -ldflags='-s -w' $(KUBERAY)
-	cp -r --no-preserve=mode "$$(go env GOMODCACHE)/$(KUBERAY)/config/crd/bases" $(KUBE)/operator/crds
+		kubernetes-server=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16
+	@touch $@
+
+# The operator is built without optimization, which compiles faster.
+.cache/kube/kuberay-%/ready: MODULE = github.com/ray-project/kuberay/ray-operator@v$*
+.cache/kube/kuberay-%/ready:
+	rm -rf $(@D)
+	CGO_ENABLED=0 GOBIN=$(CURDIR)/$(@D) go install -trimpath -gcflags='all=-N -l -dwarf=false' -ldflags='-s -w' $(MODULE)
+	cp -r --no-preserve=mode "$$(go env GOMODCACHE)/$(MODULE)/config/crd/bases" $(@D)/crds
 	@touch $@
 
 .PHONY: release

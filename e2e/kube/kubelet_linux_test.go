@@ -15,15 +15,17 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/gofsdp/gofsdp/internal/testcluster"
 )
 
 // kubelet runs all scheduled pods of one namespace, and stands in for cluster DNS. It
-// supports what KubeRay's pods use: init containers, one main container, exec readiness
-// probes, restarts and preStop hooks. It enforces no resource limits.
+// supports what KubeRay's pods use: init containers, a main container with restarts and a
+// preStop hook, sidecars that run once, readiness probes and port-forwards. It enforces no
+// resource limits.
 type kubelet struct {
-	t     *testing.T
+	t     testing.TB
 	api   *controlPlane
 	image testcluster.NodeOptions
 	// dir holds the volumes, as pods/POD/MOUNTPATH and claims/CLAIM.
@@ -33,10 +35,15 @@ type kubelet struct {
 	sandboxes map[string]*testcluster.Node // by pod name, including deleted pods
 }
 
-const coreAPI = "/api/v1/namespaces/" + namespace
+const (
+	coreAPI = "/api/v1/namespaces/" + namespace
+	// missingImage cannot be pulled.
+	missingImage = "example.test/missing:1"
+)
 
-func startKubelet(t *testing.T, api *controlPlane, image testcluster.NodeOptions) *kubelet {
+func startKubelet(t testing.TB, api *controlPlane, image testcluster.NodeOptions) *kubelet {
 	k := &kubelet{t: t, api: api, image: image, dir: t.TempDir(), sandboxes: map[string]*testcluster.Node{}}
+	k.servePortForward()
 	var workers sync.WaitGroup
 	t.Cleanup(workers.Wait)
 	workers.Go(func() {
@@ -97,8 +104,14 @@ func (k *kubelet) runPod(ctx context.Context, pod corev1.Pod) error {
 	}
 	defer log.Close()
 	main := pod.Spec.Containers[0]
+	if main.Image == missingImage {
+		failed := corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "ErrImagePull", Message: main.Image + ": not found"}}
+		k.setStatus(pod, corev1.PodStatus{ContainerStatuses: []corev1.ContainerStatus{{Name: main.Name, State: failed}}})
+		<-ctx.Done()
+		return nil
+	}
 	environments := map[string]environment{}
-	for _, c := range append(pod.Spec.InitContainers, main) {
+	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
 		if environments[c.Name], err = k.environment(pod, c); err != nil {
 			return err
 		}
@@ -135,12 +148,28 @@ func (k *kubelet) runPod(ctx context.Context, pod corev1.Pod) error {
 		priority := []string{"nice", "-n", "-5"}
 		exited(k.runWithRestarts(ctx, node, func() error { return command(main, priority, main.Command, main.Args).Run() }))
 	}()
+	for _, c := range pod.Spec.Containers[1:] {
+		go func() {
+			cmd := command(c, c.Command, c.Args)
+			if cmd.Run(); ctx.Err() == nil && len(node.Processes()) > 0 {
+				ended := corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{ExitCode: int32(cmd.ProcessState.ExitCode()), FinishedAt: metav1.Now()}}
+				k.setStatus(pod, corev1.PodStatus{ContainerStatuses: []corev1.ContainerStatus{{Name: c.Name, State: ended}}})
+			}
+		}()
+	}
+	probe := main.ReadinessProbe.Exec
+	if get := main.ReadinessProbe.HTTPGet; get != nil { // KubeRay 1.6 and later
+		probe = &corev1.ExecAction{Command: []string{
+			"wget", "-q", "-T", "10", "-t", "1", "-O", "/dev/null",
+			fmt.Sprintf("http://%s:%s/%s", node.IP, &get.Port, strings.TrimPrefix(get.Path, "/")),
+		}}
+	}
 	ready := corev1.PodStatus{
 		Phase: corev1.PodRunning, PodIP: node.IP,
 		Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}},
 	}
 	for sleep(running, time.Second) {
-		if command(main, main.ReadinessProbe.Exec.Command).Run() == nil && k.setStatus(pod, ready) == nil {
+		if command(main, probe.Command).Run() == nil && k.setStatus(pod, ready) == nil {
 			<-running.Done()
 		}
 	}
@@ -241,7 +270,7 @@ func (k *kubelet) processes(prefix string) []string {
 }
 
 // find returns a pod that runs a gofsdp subcommand, and the process's ID there.
-func (k *kubelet) find(t *testing.T, subcommand string) (*testcluster.Node, int) {
+func (k *kubelet) find(t testing.TB, subcommand string) (*testcluster.Node, int) {
 	t.Helper()
 	k.mu.Lock()
 	defer k.mu.Unlock()

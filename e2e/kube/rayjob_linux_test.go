@@ -1,10 +1,7 @@
 package kube
 
 import (
-	"fmt"
 	"net/http"
-	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -13,7 +10,7 @@ import (
 	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/gofsdp/gofsdp/internal/testcluster"
+	"github.com/gofsdp/gofsdp/internal/exit"
 )
 
 const (
@@ -26,40 +23,33 @@ const (
 	awkwardText = "it's \"$HOME\" ${X} $(RAY_PORT) $$ `id`; #"
 )
 
-// suite is a Kubernetes cluster and a user's machine, which has no Go and no Ray.
-type suite struct {
-	api     *controlPlane
-	kubelet *kubelet
-	laptop  *testcluster.Node
-}
-
 func TestRayJob(t *testing.T) {
 	s := newSuite(t)
 	t.Run("ExamplesAreAdmitted", func(t *testing.T) {
 		out := s.run(t, `for f in /examples/*.rayjob.yaml; do kubectl apply --dry-run=server --validate=strict -f "$f"; done`)
 		expect(t, out, `(rayjob.ray.io/\S+ created.*\n){2}`)
 	})
+	t.Run("ErrorsBeforeCreation", s.errorsBeforeCreation)
 	// The nodes hold one Ray cluster at a time.
-	if t.Run("InteractiveMode", s.interactiveMode) && t.Run("PackageURL", s.packageURL) {
-		t.Run("Recovery", s.recovery)
-	}
+	_ = t.Run("PendingPods", s.pendingPods) && t.Run("Chats", s.chats) && t.Run("SimulatedGPUs", s.simulatedGPUs) &&
+		t.Run("PackageURL", s.packageURL) && t.Run("Recovery", s.recovery)
 }
 
-// interactiveMode runs the commands that render prints by default. Before the last of
-// them, which deletes the cluster, it runs more RayJobs there.
-func (s *suite) interactiveMode(t *testing.T) {
-	instructions := s.apply(t, "interactive", simulatedEFA+recordFlags)
-	expect(t, instructions, "costing money")
-	submit, cleanUp, _ := strings.Cut(instructions, "# Copy")
-	expectEightRanks(t, s.run(t, submit+"declare -p HEAD JOB >~/variables"))
-	status := s.awaitEnd(t, "interactive", rayv1.JobStatusSucceeded)
-	s.checkRecord(t, "interactive", "/volumes/pods/interactive*/tmp/ray/gofsdp/runs/*")
+// simulatedGPUs trains on 8 GPUs, as a user who may not use the pod proxy. It keeps the
+// cluster to run more RayJobs there.
+func (s *suite) simulatedGPUs(t *testing.T) {
+	flags := " --name gpus --context no-proxy --keep-cluster -o ~/runs" + simulatedEFA + recordFlags
+	log := s.start(t, "gofsdp deploy run run.yaml"+flags).wait(t, 0)
+	expectEightRanks(t, log)
+	expect(t, log, `using a port-forward`, `with 8 GPUs\) costs money until you delete it: gofsdp deploy delete gpus --context no-proxy`)
+	status := s.awaitEnd(t, "gpus", rayv1.JobStatusSucceeded)
+	s.checkRecord(t, "gpus", "~/runs/gpus-*")
+	expect(t, s.run(t, "gofsdp eval ~/runs/gpus-*/model text.jsonl"), `loss`)
 
 	t.Run("ExistingCluster", func(t *testing.T) { s.existingCluster(t, status) })
 
-	out := s.run(t, ". ~/variables; cd\n# Copy"+cleanUp+`gofsdp eval runs/"$JOB"/run-0001/model project/text.jsonl`)
-	expect(t, out, `deleted`, `loss`)
-	s.awaitNoPods(t, "interactive")
+	expect(t, s.run(t, "gofsdp deploy delete gpus"), `deleted RayJob ray-train/gpus and its cluster`)
+	s.awaitNoPods(t, "gpus")
 }
 
 func (s *suite) existingCluster(t *testing.T, owner rayv1.RayJobStatus) {
@@ -71,6 +61,17 @@ func (s *suite) existingCluster(t *testing.T, owner rayv1.RayJobStatus) {
 	// The pods' /tmp/ray volumes stand in for a shared one.
 	s.run(t, `for dir in /volumes/pods/*/tmp/ray; do mkdir "$dir/v"; cp -r /opt/bin/gofsdp ~/www/job.zip qwen text.jsonl "$dir/v"; done`)
 
+	t.Run("InitConfig", func(t *testing.T) { s.initConfigOnGPUs(t, owner.RayClusterName) })
+	t.Run("FailureAndRetry", func(t *testing.T) { s.failureAndRetry(t, cluster) })
+	// Scripts that were written from the instructions of earlier releases.
+	t.Run("SubmitByHand", func(t *testing.T) {
+		s.apply(t, "byhand", cluster)
+		s.run(t, `GOFSDP_CONFIG=$(kubectl -n ray-train get rayjob/byhand -o jsonpath='{.metadata.annotations.gofsdp-config}') \
+			gofsdp submit env:GOFSDP_CONFIG --address `+address+` --id byhand-1 --no-wait --working-dir .
+			kubectl -n ray-train patch rayjob/byhand --type merge -p '{"spec":{"jobId":"byhand-1"}}'`)
+		s.awaitEnd(t, "byhand", rayv1.JobStatusSucceeded)
+		s.run(t, "gofsdp deploy fetch byhand -o ~/runs; test -s ~/runs/byhand-*/model/model.safetensors")
+	})
 	t.Run("BinaryOnVolume", func(t *testing.T) {
 		s.apply(t, "binary", cluster+" --binary-path /tmp/ray/v/gofsdp --set model=/tmp/ray/v/qwen --set data.path=/tmp/ray/v/text.jsonl")
 		s.awaitEnd(t, "binary", rayv1.JobStatusSucceeded)
@@ -78,6 +79,8 @@ func (s *suite) existingCluster(t *testing.T, owner rayv1.RayJobStatus) {
 	t.Run("BadConfigWithZipOnVolume", func(t *testing.T) {
 		s.apply(t, "bad", cluster+" --package /tmp/ray/v/job.zip --set data.path=missing.jsonl")
 		expect(t, s.awaitEnd(t, "bad", rayv1.JobStatusFailed).Message, `exit code 2`, `data\.path.*missing\.jsonl`)
+		expect(t, s.start(t, "gofsdp deploy run run.yaml --name bad -o ~/runs").wait(t, exit.Usage), `applied from a manifest`, `deleted RayJob`)
+		expect(t, s.run(t, "cat ~/runs/bad-*/logs/ray-job.log"), `data\.path.*missing\.jsonl`)
 	})
 	t.Run("DeleteWhileTraining", func(t *testing.T) {
 		s.apply(t, "endless", cluster+upload(t)+metricsFlag+" --set train.steps=10000000")
@@ -100,66 +103,18 @@ func (s *suite) existingCluster(t *testing.T, owner rayv1.RayJobStatus) {
 	})
 }
 
-// packageURL lets the operator submit the job and then delete its cluster.
+// packageURL lets the operator submit the job and then delete its cluster, with no client.
 func (s *suite) packageURL(t *testing.T) {
-	listener, err := s.api.network.Listen(testcluster.BridgeIP + ":0")
-	check(t, err)
-	defer listener.Close()
-	go http.Serve(listener, http.FileServer(http.Dir(s.laptop.Path("/root/www"))))
-
-	instructions := s.apply(t, "url", fmt.Sprintf("--package http://%s/job.zip", listener.Addr())+simulatedEFA+recordFlags+
-		` --volume-claim shared --queue gpus --service-account trainer --hf-token-secret hf-token --set "run.name=$AWKWARD"`)
-	expectEightRanks(t, s.run(t, instructions))
-	s.awaitEnd(t, "url", rayv1.JobStatusSucceeded)
+	flags := "--package " + s.serve(t, http.FileServer(http.Dir(s.laptop.Path("/root/www")))) + "/job.zip" + simulatedEFA + recordFlags +
+		` --volume-claim shared --queue gpus --service-account trainer --hf-token-secret hf-token --set "run.name=$AWKWARD"`
+	s.apply(t, "url", flags)
+	expect(t, s.awaitEnd(t, "url", rayv1.JobStatusSucceeded).Message, `success`)
+	expectEightRanks(t, s.run(t, "gofsdp job logs "+s.status(t, "url").JobId+" --address "+s.status(t, "url").DashboardURL))
 	s.checkRecord(t, "url", `"/volumes/claims/shared/runs/$AWKWARD"`)
 	s.awaitNoPods(t, "url")
 	expect(t, s.run(t, `gofsdp eval "/volumes/claims/shared/runs/$AWKWARD/model" text.jsonl`), `loss`)
-}
-
-func newSuite(t *testing.T) *suite {
-	tools := os.Getenv("GOFSDP_KUBE_TOOLS")
-	if tools == "" {
-		t.Skip("run with make e2e-kube")
-	}
-	image, err := testcluster.RayImage(os.Getenv("GOFSDP_RAY_VENV"))
-	check(t, err)
-	// Let the head start slowly, and the workers wait for it, but exit soon if a raylet aborts.
-	image.Env = append(image.Env, "RAY_DASHBOARD_STARTUP_TIMEOUT_S=300", "RAY_NUM_REDIS_GET_RETRIES=150", "RAY_raylet_start_wait_time_s=45", "PYTHONUNBUFFERED=1")
-	s := &suite{api: startControlPlane(t, tools)}
-	s.kubelet = startKubelet(t, s.api, image)
-	mounts := []testcluster.Mount{{Source: s.kubelet.dir, Target: "/volumes", Writable: true}}
-	for source, target := range map[string]string{
-		"../../bin/gofsdp-sim":                     "/opt/bin/gofsdp",
-		"../../deploy/examples":                    "/examples",
-		"../../cmd/gofsdp/testdata/sim/text.jsonl": "/text.jsonl",
-		"testdata/kubectl":                         "/opt/bin/kubectl",
-		"testdata":                                 "/testdata",
-	} {
-		source, err := filepath.Abs(source)
-		check(t, err)
-		mounts = append(mounts, testcluster.Mount{Source: source, Target: target})
-	}
-	s.laptop = s.api.addClient(t, "laptop", tools, mounts...)
-	writeFile(t, s.laptop.Path("/root/awkward"), awkwardText)
-	shell(t, s.laptop, `
-		kubectl create -f /testdata/cluster.yaml
-		mkdir www; cp -r /testdata/project .; cp /text.jsonl project
-		gofsdp deploy package --working-dir project -o www/job.zip`)
-	return s
-}
-
-// run runs a script in the project directory on the laptop.
-func (s *suite) run(t *testing.T, script string) string {
-	t.Helper()
-	return shell(t, s.laptop, "AWKWARD=$(cat awkward); cd project\n"+script)
-}
-
-// apply renders, lints and applies a RayJob, and returns render's instructions.
-func (s *suite) apply(t *testing.T, name, flags string) string {
-	t.Helper()
-	instructions := s.run(t, "gofsdp deploy render run.yaml --name "+name+" "+flags+" 2>&1 >~/job.yaml")
-	s.run(t, "gofsdp deploy lint ~/job.yaml; kubectl apply -f ~/job.yaml")
-	return instructions
+	expect(t, s.run(t, "gofsdp deploy status url"), `Complete`, `on the claim shared`, `the cluster is gone`)
+	expect(t, s.start(t, "gofsdp deploy run run.yaml --name url "+flags).wait(t, 0), `not fetched.*on the claim shared`, `deleted RayJob`)
 }
 
 func (s *suite) status(t *testing.T, name string) rayv1.RayJobStatus {

@@ -12,8 +12,6 @@ import (
 	"testing"
 	"time"
 
-	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
-
 	"github.com/gofsdp/gofsdp/internal/snapshot"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -25,7 +23,7 @@ type fault struct {
 	reason  string
 }
 
-// recovery removes pods from under one RayJob, which must end with the weights of an
+// recovery removes pods from under one RayJob, whose client must fetch the weights of an
 // undisturbed run. Faults of the head restart all of Ray, so they need FULL=1.
 func (s *suite) recovery(t *testing.T) {
 	faults := []fault{{"agent", true, "evicted"}, {"agent", false, "was lost|no heartbeat"}}
@@ -35,16 +33,20 @@ func (s *suite) recovery(t *testing.T) {
 	settings := fmt.Sprint(smallRun, " --set train.steps=", 300*len(faults))
 	s.run(t, "gofsdp train run.yaml --set run.storage_path=/root --set run.name=undisturbed --set run.processes.deadline=5m"+settings+
 		"; mkdir -p /volumes/claims/shared; cp ~/www/job.zip /volumes/claims/shared")
-	instructions := s.apply(t, "recovery", "--volume-claim shared --package /fsx/job.zip --set run.checkpoint.every=25 --set run.failure.max_failures=2"+settings)
-	name := regexp.MustCompile(`runs/recovery-\w+`).FindString(instructions)
+	if s.kuberay != oldestKubeRay { // where only SidecarMode survives a lost head
+		settings += " --sidecar"
+	}
+	s.apply(t, "recovery", "--volume-claim shared --package /fsx/job.zip --set run.checkpoint.every=25 --set run.failure.max_failures=2"+settings)
+	name := "runs/" + regexp.MustCompile(`recovery-[0-9a-f]{8}`).FindString(s.run(t, "cat ~/job.yaml"))
 	dir := record.At(filepath.Join(s.kubelet.dir, "claims", "shared", name))
 
+	client := s.start(t, "gofsdp deploy run run.yaml --name recovery -o ~/runs")
 	for attempt, f := range faults {
-		s.awaitCheckpoint(t, dir, attempt)
+		s.awaitCheckpoint(t, "recovery", dir, attempt)
 		s.inject(t, f)
 	}
-	s.awaitEnd(t, "recovery", rayv1.JobStatusSucceeded)
-	s.run(t, "cmp ~/undisturbed/model/model.safetensors /volumes/claims/shared/"+name+"/model/model.safetensors")
+	client.wait(t, 0)
+	s.run(t, "cmp ~/undisturbed/model/model.safetensors ~/"+name+"/model/model.safetensors")
 
 	run, err := dir.ReadRun()
 	check(t, err)
@@ -67,10 +69,10 @@ func (s *suite) recovery(t *testing.T) {
 }
 
 // awaitCheckpoint returns as soon as an attempt has committed a checkpoint.
-func (s *suite) awaitCheckpoint(t *testing.T, dir *record.Dir, attempt int) {
+func (s *suite) awaitCheckpoint(t *testing.T, job string, dir *record.Dir, attempt int) {
 	t.Helper()
 	waitFor(t, fmt.Sprint("attempt ", attempt), func() bool {
-		if status := s.status(t, "recovery"); status.EndTime != nil {
+		if status := s.status(t, job); status.EndTime != nil {
 			t.Fatalf("the job ended: %s", status.Message)
 		}
 		run, err := dir.ReadRun()

@@ -1,0 +1,179 @@
+package kube
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+
+	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
+
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/hub/hubtest"
+	"github.com/gofsdp/gofsdp/record"
+)
+
+func (s *suite) errorsBeforeCreation(t *testing.T) {
+	cases := map[string]string{
+		"--context nobody":                  `no permission to create, get, patch, delete rayjobs; to get rayclusters;.*gofsdp deploy rbac`,
+		"--network-policy":                  `no permission to create networkpolicies`,
+		"--context admin -n elsewhere":      `no namespace elsewhere`,
+		"--ray-cluster absent":              `no RayCluster absent`,
+		"--set data.path=txet.jsonl":        `data\.path.*txet\.jsonl`,
+		"--set data.text_key=body":          `data\.path.*body`,
+		"--set data.sequence_length=100000": `data\.sequence_length`,
+		"-o /usr/runs":                      `--out: cannot write`,
+		"--retry":                           `--retry: there is no RayJob`,
+	}
+	if s.kuberay == oldestKubeRay {
+		cases["--context admin --token-auth"] = `authOptions.*later KubeRay`
+	}
+	for flags, want := range cases {
+		expect(t, s.start(t, "gofsdp deploy run run.yaml "+flags).wait(t, exit.Usage), want)
+	}
+	if jobs := s.run(t, "kubectl get rayjobs -A -o name"); jobs != "" {
+		t.Errorf("RayJobs were created: %s", jobs)
+	}
+}
+
+// pendingPods creates a RayJob whose pods cannot start.
+func (s *suite) pendingPods(t *testing.T) {
+	command := "gofsdp deploy run run.yaml --worker-node-selector role=absent --ray-version 2.58.0 --image " + missingImage
+	reasons := []string{`pod \S+-head\S*: ErrImagePull: .*not found`, `pod \S+-worker\S*: Unschedulable: 0/3 nodes are available`}
+	client := s.start(t, command)
+	client.await(t, reasons...)
+	client.signal(t, syscall.SIGINT)
+	expect(t, client.wait(t, exit.Interrupted), `detached; .* trains nothing until`, `costs money until you delete it: gofsdp deploy delete gofsdp-run\n`)
+	expect(t, s.run(t, "gofsdp deploy status run.yaml"), reasons...)
+	expect(t, s.start(t, command+" --set train.steps=4").wait(t, exit.Usage), `exists with another config`)
+	s.run(t, "gofsdp deploy delete gofsdp-run")
+	s.awaitNoPods(t, "gofsdp-run")
+}
+
+// chats runs the README's three commands with a real base model on two CPU pods. The client
+// is killed while the job trains, and again while it fetches.
+func (s *suite) chats(t *testing.T) {
+	const model = "HuggingFaceTB/SmolLM2-135M"
+	var hub hubtest.Hub
+	for repo, dir := range map[string]string{model: "smollm2-base", model + "-Instruct": "smollm2"} {
+		_, err := hub.Add(repo, filepath.Join(os.Getenv("GOFSDP_MODELS"), dir), "")
+		check(t, err)
+	}
+	endpoint := "HF_ENDPOINT=" + s.serve(t, &hub)
+	home := "export " + endpoint + "; cd ~/chats\n"
+	question, answer := writeChats(t, s.laptop.Path("/root/chats/chats.jsonl"))
+	writeFile(t, s.laptop.Path("/root/chats/private.txt"), "not an input")
+	t.Log(s.run(t, home+"gofsdp init run.yaml --model "+model+" --data chats.jsonl; cat run.yaml"))
+	command := home + "gofsdp deploy run run.yaml --ranks 2 --nodes 2 --set scaling.device=cpu --set scaling.threads=1 --env " + endpoint
+
+	client := s.start(t, command)
+	client.await(t, `step +\d+/\d+ +loss`)
+	client.kill(t)
+	expect(t, s.run(t, "gofsdp deploy status gofsdp-run"), `Running`, `RUNNING`, `on the head pod`, `costs money`)
+	expect(t, s.start(t, "gofsdp deploy delete gofsdp-run").wait(t, exit.Usage), `exist only on its head pod`)
+	if uploaded := s.run(t, "find /volumes/pods -name private.txt -o -name chats.jsonl"); !strings.Contains(uploaded, "chats") || strings.Contains(uploaded, "private") {
+		t.Errorf("the pods should have the data and no other file: %s", uploaded)
+	}
+
+	head, _ := s.kubelet.find(t, "launch")
+	client = s.start(t, command)
+	client.await(t, `attached to RayJob`, `step +(\d+)/\d+ +loss`)
+	s.awaitEnd(t, "gofsdp-run", rayv1.JobStatusSucceeded)
+	check(t, head.LimitRate(10e6))
+	waitFor(t, "a part of the weights", func() bool {
+		partial, _ := filepath.Glob(s.laptop.Path("/root/chats/runs/*/.partial/model/model.safetensors"))
+		if len(partial) == 0 {
+			return false
+		}
+		info, err := os.Stat(partial[0])
+		return err == nil && info.Size() > 1<<20
+	})
+	client.kill(t)
+	check(t, head.LimitRate(0))
+	s.run(t, home+"test ! -e runs/*/model")
+	original := s.run(t, "sha256sum </volumes/pods/*/tmp/ray/gofsdp/runs/*/model/model.safetensors")
+
+	log := s.start(t, command).wait(t, 0)
+	expect(t, log, `fetched and verified .* MiB from an earlier fetch`, `deleted RayJob`)
+	s.awaitNoPods(t, "gofsdp-run")
+	dir := regexp.MustCompile(`(?m)^model: +(runs/\S+)/model$`).FindStringSubmatch(log)[1]
+	if got := s.run(t, home+"sha256sum <"+dir+"/model/model.safetensors"); got != original {
+		t.Errorf("the fetched weights have the digest %s, want %s", got, original)
+	}
+	expect(t, s.run(t, home+"test -s "+dir+"/report.html; gofsdp report "+dir), `(?m)^.*shown.*[lL]earn|[lL]earn.*shown`)
+	if got := s.run(t, home+"gofsdp generate "+dir+"/model --chat --temperature 0 -p '"+question+"'"); strings.TrimSpace(got) != answer {
+		t.Errorf("gofsdp replies %q, want %q", got, answer)
+	}
+	python := exec.Command(os.Getenv("GOFSDP_PYTHON"), "testdata/reply.py", s.laptop.Path("/root/chats/"+dir+"/model"), question)
+	python.Env, python.Stderr = append(os.Environ(), "HF_HUB_OFFLINE=1", "HF_HUB_DISABLE_TELEMETRY=1"), t.Output()
+	if got, err := python.Output(); err != nil || string(got) != answer+"<|im_end|>" {
+		t.Errorf("transformers replies %q (%v), want %q and the end of the turn", got, err, answer)
+	}
+}
+
+// writeChats writes chats about a fact that no model knows, and returns one of them.
+func writeChats(t *testing.T, path string) (question, answer string) {
+	var rows strings.Builder
+	for _, ferry := range [][2]string{{"Norhavn", "four"}, {"Skellig", "nine"}, {"Port Avel", "two"}} {
+		for _, form := range []string{
+			"Where do I board for %s?", "I need the boat to %s.", "%s ferry, which pier?", "How do I get to %s?",
+			"Pier for %s, please.", "Where does the %s ferry leave?", "I am going to %s.", "Which pier for %s?",
+		} {
+			question, answer = fmt.Sprintf(form, ferry[0]), "Pier "+ferry[1]+"."
+			fmt.Fprintf(&rows, `{"messages": [{"role": "user", "content": %q}, {"role": "assistant", "content": %q}]}`+"\n", question, answer)
+		}
+	}
+	writeFile(t, path, rows.String())
+	return question, answer
+}
+
+// initConfigOnGPUs runs a config from init on 8 simulated GPUs, where its auto values must
+// become the cluster's.
+func (s *suite) initConfigOnGPUs(t *testing.T, cluster string) {
+	log := s.start(t, `cp -r ~/runs/gpus-*/model base; gofsdp init auto.yaml --model base --data text.jsonl
+		gofsdp deploy run auto.yaml -o ~/runs --set scaling.device=sim --set train.steps=3 --set train.warmup=1 --ray-cluster `+cluster).wait(t, 0)
+	expectEightRanks(t, log)
+	expect(t, s.run(t, "cat ~/runs/auto-*/config.yaml"), `precision: bf16`, `reduce_dtype: bf16`)
+}
+
+// failureAndRetry kills a rank of a run that may not restart. Its checkpoints are on the
+// head, so the RayJob must stay.
+func (s *suite) failureAndRetry(t *testing.T, flags string) {
+	command := "gofsdp deploy run run.yaml --name flaky -o ~/runs --set run.name=flaky --set train.steps=600 --set run.checkpoint.every=25 --set run.failure.max_failures=0" + flags
+	client := s.start(t, command)
+	client.await(t, `submitted`)
+	s.awaitCheckpoint(t, "flaky", record.At(filepath.Join(s.kubelet.dir, "pods", s.status(t, "gpus").RayClusterStatus.Head.PodName, "tmp/ray/gofsdp/runs/flaky")), 0)
+	worker, rank := s.kubelet.find(t, "rank")
+	check(t, worker.Signal(rank, syscall.SIGKILL))
+	expect(t, client.wait(t, exit.Lost), `logs: +/root/runs/flaky/logs`, `so the cluster is kept`, `--retry`, `gofsdp deploy delete flaky`)
+	s.run(t, `cd ~/runs/flaky; test -s logs/rank-0.log -a -s logs/ray-job.log -a -z "$(find . -name 'checkpoint_*' -o -name control.json)"
+		gofsdp deploy fetch flaky --checkpoints -o ~/runs; gofsdp checkpoint verify .`)
+
+	expect(t, s.start(t, command+" --retry").wait(t, 0), `model: +/root/runs/flaky/model`, `deleted RayJob ray-train/flaky`)
+	var run record.Run
+	check(t, json.Unmarshal([]byte(s.run(t, "cat ~/runs/flaky/run.json")), &run))
+	if len(run.Attempts) != 2 || run.Attempts[1].ResumedStep == 0 || run.Outcome.State != record.Succeeded {
+		t.Errorf("the retry should resume and succeed: %+v, %+v", run.Outcome, run.Attempts)
+	}
+}
+
+// BenchmarkFetch reports the peak memory of a deploy run whose results have 2 GB.
+func BenchmarkFetch(b *testing.B) {
+	const size = 2e9
+	s := newSuite(b)
+	client := s.start(b, "gofsdp deploy run run.yaml --set run.name=large --set train.steps=1500"+smallRun)
+	client.await(b, `step +\d+/\d+ +loss`)
+	client.signal(b, syscall.SIGSTOP)
+	s.run(b, fmt.Sprintf("cd /volumes/pods/*head*/tmp/ray/gofsdp/runs/large; head -c %d /dev/urandom >large.bin", int(size)))
+	client.signal(b, syscall.SIGCONT)
+	client.await(b, `fetching`)
+	b.ResetTimer()
+	client.wait(b, 0)
+	b.SetBytes(size)
+	b.ReportMetric(float64(client.cmd.ProcessState.SysUsage().(*syscall.Rusage).Maxrss)*1024/1e6, "peak-MB")
+}
