@@ -80,6 +80,7 @@ func (s Settings) applyDescriptions(dir string, w *walker, use dataset.Use, log 
 				}
 			}
 		}
+		files = slices.DeleteFunc(files, func(f file) bool { return f.otherSplit && isBookkeeping(f.path) })
 		if unlisted != nil {
 			selection.Warnings = append(selection.Warnings, fmt.Sprintf("ignoring %s, which the dataset's description does not list; to read such files, name them directly", dataset.List(unlisted)))
 		}
@@ -88,9 +89,10 @@ func (s Settings) applyDescriptions(dir string, w *walker, use dataset.Use, log 
 	return files, whole, nil
 }
 
-// isBookkeeping reports whether the datasets library writes such files for its own use.
+// isBookkeeping reports whether such a file accompanies a dataset without being part of it.
 func isBookkeeping(name string) bool {
-	return dataset.IsMetadata(name) || dataset.IsDescription(name) || matchesAny([]string{"cache-*.arrow"}, path.Base(name))
+	base := path.Base(name)
+	return dataset.IsMetadata(base) || dataset.IsDescription(base) || isCard(base) || matchesAny([]string{"cache-*.arrow"}, base)
 }
 
 func pathSet(dir string, names []string) map[string]bool {

@@ -61,9 +61,7 @@ func (s Settings) selectGroup(files []file, log func(string, ...any)) []file {
 	if len(s.Include) > 0 {
 		return files
 	}
-	files = slices.DeleteFunc(files, func(f file) bool {
-		return dataset.IsMetadata(f.path) || f.otherSplit && isBookkeeping(f.path)
-	})
+	files = slices.DeleteFunc(files, func(f file) bool { return dataset.IsMetadata(f.path) })
 	var cards, chosen, ignored []file
 	for _, patterns := range s.patternGroups() {
 		var group []file

@@ -15,9 +15,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/hfcache"
 )
 
-// IsDatasetURI reports whether path names data on the Hub rather than a local file.
-func IsDatasetURI(path string) bool { return strings.HasPrefix(path, "hf://") }
-
 // locateDataset returns the cache location of OWNER/NAME@REVISION.
 func locateDataset(name string) (hfcache.Repo, error) {
 	repo, err := hfcache.Locate(name)

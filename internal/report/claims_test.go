@@ -58,6 +58,8 @@ func TestClaims(t *testing.T) {
 		{"learning", shown, "subset went from 3.0000 at step 10 to 2.5000 at step 20", func(f *fixture) { f.evals[10], f.evals[20] = "3.0,", "2.5," }},
 		{"learning", shown, "beats", func(f *fixture) { f.evals, f.Model.Weights = nil, "fresh" }},
 		{"learning", notShown, "does not beat", func(f *fixture) { f.Figures.BitsPerByte = record.Known(3.5) }},
+		{"learning", notShown, "included 2 of 100 held-out rows", func(f *fixture) { f.Data.HeldOutDocuments, f.Data.LeakedHeldOutRows = record.Known[int64](100), 2 }},
+		{"learning", shown, "included 1 of 100 held-out rows", func(f *fixture) { f.Data.HeldOutDocuments, f.Data.LeakedHeldOutRows = record.Known[int64](100), 1 }},
 		{"learning", notShown, "2.9900", func(f *fixture) { f.evals[40] = "2.99,1.4" }},
 		{"learning", notShown, "diverged", func(f *fixture) { f.fail(1, (&train.NotFinite{}).Error()) }},
 
@@ -66,6 +68,11 @@ func TestClaims(t *testing.T) {
 		{"recovery", notShown, "no further step", func(f *fixture) { f.steps = 10 }},
 		{"recovery", shown, "did not follow a crash", func(f *fixture) { f.Attempts[0].Outcome = record.OutcomeOf(130, "") }},
 
+		{"task", notShown, "included 2 of 100 task rows", func(f *fixture) { f.Data.TaskRows, f.Data.LeakedTaskRows = 100, 2 }},
+		{"task", shown, "included 1 of 100 task rows", func(f *fixture) { f.Data.TaskRows, f.Data.LeakedTaskRows = 100, 1 }},
+		{"task", notShown, "not significantly above", func(f *fixture) {
+			f.Data.TaskRows, f.Data.LeakedTaskRows, f.Task.MajorityBaseline = 100, 1, f.Task.Score.Interval[0]-0.005
+		}},
 		{"task", notTested, "No task", func(f *fixture) { f.Task = nil }},
 		{"task", notTested, "did not reach", func(f *fixture) { f.Task, f.config = nil, f.config+"  task: {path: [test.csv]}\n" }},
 		{"task", notTested, "random", func(f *fixture) { f.InfrastructureOnly = true }},

@@ -1,0 +1,75 @@
+package data
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+const testCard = "---\nconfigs:\n- config_name: default\n  data_files: [{split: train, path: a.jsonl}, {split: test, path: b.jsonl}]\n---\n"
+
+func TestFolderSelection(t *testing.T) {
+	const state = `{"_data_files": [{"filename": "d.arrow"}]}`
+	for _, c := range []struct {
+		files, path, validation, task string
+		want, warning                 string // validation files follow a bar
+		corrected                     bool
+	}{
+		{files: "d/test.csv d/train.csv", path: "d", want: "d/train.csv", corrected: true},
+		{files: "d/test.csv d/train.csv", path: "d/test.csv", want: "d/test.csv"},
+		{files: "d/test.csv d/train.csv", path: "d d/test.csv", want: "d/test.csv d/train.csv"},
+		{files: "d/test.csv d/train.csv", path: "d/*.csv", want: "d/test.csv d/train.csv", warning: "training on test.csv"},
+		{files: "d/test/a.csv d/train/a.csv", path: "d/*", want: "d/test/a.csv d/train/a.csv", warning: "training on test/a.csv"},
+		{files: "d/test.csv d/train.csv", path: "d/*.csv", validation: "d/test.csv", want: "d/train.csv | d/test.csv"},
+		{files: "d/dev.csv d/test.csv d/train.csv", path: "d", validation: "d", want: "d/train.csv | d/dev.csv", corrected: true},
+		{files: "d/extra.csv d/train.csv d/val.csv", path: "d", validation: "d/val.csv", want: "d/extra.csv d/train.csv | d/val.csv"},
+		{files: "test/a.csv test/b.csv", path: "test", want: "test/a.csv test/b.csv"},
+		{files: "d/a_test.go d/test/x.py d/train.py", path: "d", want: "d/a_test.go d/test/x.py d/train.py"},
+		{files: "d/a.json d/dataset_info.json", path: "d", want: "d/a.json", corrected: false},
+
+		{files: "d/a.csv d/quiz.csv", path: "d", task: "d/quiz.csv", want: "d/a.csv", corrected: true},
+		{files: "d/a.csv d/quiz.csv", path: "d/a.csv d/quiz.csv", task: "./d/../d/q*", want: "d/a.csv", corrected: true},
+		{files: "d/test.csv d/train.csv", path: "d", task: "d", want: "d/train.csv", corrected: true},
+		{files: "d/a.csv", path: "d", task: "d/a.csv", want: "d/a.csv"},
+
+		{files: "d/README.md d/a.jsonl d/b.jsonl d/make.py", path: "d", want: "d/a.jsonl", corrected: true},
+		{files: "d/README.md d/a.jsonl d/b.jsonl d/c.jsonl", path: "d", want: "d/a.jsonl", warning: "ignoring c.jsonl", corrected: true},
+		{files: "d/README.md d/a.jsonl d/b.jsonl", path: "d", validation: "d/b.jsonl", want: "d/a.jsonl | d/b.jsonl"},
+		{files: "d/README.md d/a.jsonl", path: "d", want: "d/a.jsonl"},
+		{files: "d/x/README.md d/x/a.jsonl d/x/b.jsonl d/y.jsonl", path: "d", want: "d/x/a.jsonl d/y.jsonl", corrected: true},
+		{files: "d/cache-1.arrow d/d.arrow d/dataset_info.json d/state.json", path: "d", want: "d/d.arrow"},
+		{files: "d/dataset_dict.json d/test/d.arrow d/test/state.json d/train/d.arrow d/train/state.json", path: "d", validation: "d", want: "d/train/d.arrow | d/test/d.arrow", corrected: true},
+		{files: "d/test/d.arrow d/test/state.json d/train/cache-1.arrow d/train/d.arrow d/train/state.json", path: "d", want: "d/train/d.arrow", corrected: true},
+	} {
+		t.Run(fmt.Sprint(c.files, ":", c.path, ":", c.validation, ":", c.task), func(t *testing.T) {
+			files := map[string]string{}
+			for _, name := range strings.Fields(c.files) {
+				base := name[strings.LastIndex(name, "/")+1:]
+				files[name] = map[string]string{"README.md": testCard, "state.json": state, "dataset_dict.json": `{"splits": ["train", "test"]}`}[base]
+			}
+			t.Chdir(writeFiles(t, files))
+			var l lines
+			s := Settings{Path: strings.Fields(c.path), Validation: strings.Fields(c.validation)}
+			docs, err := newTrainingCorpus(t.Context(), s, indexTask(t.Context(), s, TaskRows{Path: strings.Fields(c.task)}, "", l.log), "", l.log)
+			must(t, err)
+			var got []string
+			for i, f := range docs.files {
+				if f.validation && !docs.files[i-1].validation {
+					got = append(got, "|")
+				}
+				got = append(got, f.path)
+			}
+			if strings.Join(got, " ") != c.want || (docs.corrections.names != nil) != c.corrected {
+				t.Errorf("got %s with the corrections %q, want %s", got, docs.corrections.names, c.want)
+			}
+			if log := l.String(); strings.Contains(log, "warning") != (c.warning != "") || !strings.Contains(log, c.warning) {
+				t.Errorf("logged %q, want the warning %q", log, c.warning)
+			}
+		})
+	}
+}
+
+func TestMissingPathGivesHubForm(t *testing.T) {
+	_, err := listPath(t, Settings{Path: []string{"demo/keys"}})
+	wantError(t, err, "no such file", "write hf://datasets/demo/keys")
+}
