@@ -82,7 +82,7 @@ func (s Settings) applyDescriptions(dir string, w *walker, use dataset.Use, log 
 		}
 		files = slices.DeleteFunc(files, func(f file) bool { return f.otherSplit && isBookkeeping(f.path) })
 		if unlisted != nil {
-			selection.Warnings = append(selection.Warnings, fmt.Sprintf("ignoring %s, which the dataset's description does not list; to read such files, name them directly", dataset.List(unlisted)))
+			selection.Warnings = append(selection.Warnings, fmt.Sprintf("ignoring %s, in no split of the dataset's default configuration; to read such files, name them directly", dataset.List(unlisted)))
 		}
 		logSelection(log, base, *selection)
 	}
@@ -113,11 +113,11 @@ func logSelection(log func(string, ...any), dir string, s dataset.Selection) {
 }
 
 // groupNames returns the sorted directories that dirOf gives files, and the files' relative
-// names in each. Source code is left out: foo_test.go is no test split.
+// names in each, without READMEs and licenses.
 func groupNames(files []file, dirOf func(file) string) (dirs []string, names map[string][]string) {
 	names = map[string][]string{}
 	for _, f := range files {
-		if dir, base := dirOf(f), filepath.Base(f.path); dir != "" && !matchesAny(codePatterns, base) && !isCard(base) {
+		if dir := dirOf(f); dir != "" && !isCard(filepath.Base(f.path)) {
 			if names[dir] == nil {
 				dirs = append(dirs, dir)
 			}
@@ -145,7 +145,7 @@ func (c *corpus) selectSplits(files []file, use dataset.Use) []file {
 		return f.dir
 	})
 	for _, dir := range dirs {
-		selection := dataset.ByName(names[dir], use)
+		selection := dataset.ByName(names[dir], use, isSource)
 		if len(c.settings.Include) > 0 && len(selection.Files) == len(names[dir]) {
 			continue // the user chose these files
 		}
@@ -160,7 +160,7 @@ func (c *corpus) selectSplits(files []file, use dataset.Use) []file {
 		return filepath.Dir(f.glob[:strings.IndexAny(f.glob, "*?[")+1])
 	})
 	for _, dir := range dirs {
-		if others := dataset.ByName(names[dir], use).Others; others != nil {
+		if others := dataset.ByName(names[dir], use, isSource).Others; others != nil {
 			c.log("warning: %s: %s", dir, dataset.GlobWarning(others))
 		}
 	}

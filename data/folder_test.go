@@ -25,7 +25,8 @@ func TestFolderSelection(t *testing.T) {
 		{files: "d/extra.csv d/train.csv d/val.csv", path: "d", validation: "d/val.csv", want: "d/extra.csv d/train.csv | d/val.csv"},
 		{files: "test/a.csv test/b.csv", path: "test", want: "test/a.csv test/b.csv"},
 		{files: "d/a_test.go d/test/x.py d/train.py", path: "d", want: "d/a_test.go d/test/x.py d/train.py"},
-		{files: "d/a.json d/dataset_info.json", path: "d", want: "d/a.json", corrected: false},
+		{files: "d/a.json d/dataset_info.json", path: "d", want: "d/a.json"},
+		{files: "d/licenses_test.csv d/licenses_train.csv", path: "d", want: "d/licenses_train.csv", corrected: true},
 
 		{files: "d/a.csv d/quiz.csv", path: "d", task: "d/quiz.csv", want: "d/a.csv", corrected: true},
 		{files: "d/a.csv d/quiz.csv", path: "d/a.csv d/quiz.csv", task: "./d/../d/q*", want: "d/a.csv", corrected: true},

@@ -11,15 +11,21 @@ import (
 )
 
 var (
-	textPatterns = append(strings.Fields(`*.txt *.text *.md *.rst *.tex *.org`), codePatterns...)
-	codePatterns = strings.Fields(`*.go *.py *.c *.h *.cc *.cpp *.cxx *.hpp *.cu *.cuh *.rs *.java *.kt *.scala *.js *.jsx *.ts *.tsx
-	*.rb *.php *.cs *.swift *.jl *.lua *.pl *.r *.hs *.ml *.sh *.sql *.proto *.html *.css *.yaml *.yml *.toml`)
+	textPatterns   = append([]string{"*.txt", "*.text"}, sourcePatterns...)
+	sourcePatterns = strings.Fields(`*.md *.rst *.tex *.org
+	*.go *.py *.c *.h *.cc *.cpp *.cxx *.hpp *.cu *.cuh *.rs *.java *.kt *.scala *.js *.jsx *.ts *.tsx *.rb *.php *.cs
+	*.swift *.jl *.lua *.pl *.r *.hs *.ml *.sh *.sql *.proto *.html *.css *.yaml *.yml *.toml`)
 )
+
+// isSource reports whether a file is source code or markup.
+func isSource(name string) bool { return matchesAny(sourcePatterns, filepath.Base(name)) }
 
 // cardPatterns match the text files that accompany a dataset.
 var cardPatterns = []string{"readme*", "licen[sc]e*"}
 
-func isCard(name string) bool { return matchesAny(cardPatterns, strings.ToLower(name)) }
+func isCard(name string) bool {
+	return matchesAny(cardPatterns, strings.ToLower(name)) && !dataset.IsTable(name)
+}
 
 func compressed(patterns ...string) (all []string) {
 	for _, p := range patterns {

@@ -41,6 +41,7 @@ func check(t *testing.T, name, got, want string) {
 
 func TestByName(t *testing.T) {
 	const all = ""
+	isSource := func(name string) bool { return strings.HasSuffix(name, ".md") }
 	for _, c := range []struct {
 		names string
 		use   Use
@@ -61,17 +62,20 @@ func TestByName(t *testing.T) {
 		{"a.csv b.csv test.csv", Training, "a.csv b.csv"},
 		{"dev_chats.csv prod_chats.csv", Training, "dev_chats.csv prod_chats.csv; warning: training on dev_chats.csv"},
 		{"test.csv", Training, "test.csv; warning: training on test.csv"},
+		{"test/a.md train/a.md", Training, "train/a.md"},
+		{"a.md b.md c.md test.txt train.txt", Training, "a.md b.md c.md train.txt"},
 		// No mix of splits.
 		{"extra.csv train.csv", Training, all},
 		{"contest.csv latest.csv train.csv values.csv", Training, all},
 		{"a.csv test.csv val.csv", Validation, all},
 		{"a.txt b.txt blood-test.txt c.txt dog-training.txt", Training, all},
-		{"intro.md testing.md", Training, all},
+		{"evaluation.md install.md training.md", Training, all},
+		{"a.md b.md c.md test/d.md train/e.md", Training, all},
 	} {
 		if c.want == all {
 			c.want = c.names
 		}
-		check(t, c.names, outcome(ByName(strings.Fields(c.names), c.use), nil), c.want)
+		check(t, c.names, outcome(ByName(strings.Fields(c.names), c.use, isSource), nil), c.want)
 	}
 }
 

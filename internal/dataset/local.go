@@ -2,7 +2,9 @@ package dataset
 
 import (
 	"fmt"
+	"path"
 	"slices"
+	"strings"
 )
 
 // Described selects from a local folder whose card or save_to_disk files assign files to
@@ -54,12 +56,21 @@ func (f Folder) cardSplits() (all splits, warnings []string, err error) {
 
 // ByName selects from the files of a local folder by their names. Unlike datasets, it
 // reads a folder whole unless that mixes training data with a validation or test split,
-// because most folders were not laid out for that library.
-func ByName(names []string, use Use) Selection {
+// because most folders were not laid out for that library. isSource, which may be nil,
+// recognizes code and markup: foo_test.go and testing.md are no test splits.
+func ByName(names []string, use Use, isSource func(name string) bool) Selection {
 	var kinds [unknownUse + 1][]string
 	var exact, loose []string // held-out files
+	var exactData [unknownUse + 1]bool
 	for _, name := range names {
 		kind, isExact := kindOfFile(name)
+		if isSource != nil && isSource(name) {
+			if kind, isExact = kindOfFile(path.Dir(name) + "/"); !isExact {
+				kind = unknownUse
+			}
+		} else if isExact && !strings.Contains(name, "/") {
+			exactData[kind] = true
+		}
 		kinds[kind] = append(kinds[kind], name)
 		if kind.heldOut() && isExact {
 			exact = append(exact, name)
@@ -68,9 +79,10 @@ func ByName(names []string, use Use) Selection {
 		}
 	}
 	train, unassigned := kinds[Training], kinds[unknownUse]
-	whole := Selection{Files: names}
-	// In a collection of texts, a few titles have such words by chance.
-	chance := !slices.ContainsFunc(names, IsTable) && (train == nil || len(unassigned) > len(names)/2)
+	whole, texts := Selection{Files: names}, !slices.ContainsFunc(names, IsTable)
+	// In a collection of texts, a few names have such words by chance.
+	evident := exactData[Training] && (exactData[Validation] || exactData[Testing])
+	chance := texts && !evident && (train == nil || len(unassigned) > len(names)/2)
 	switch {
 	case exact == nil && loose == nil, chance, train == nil && use != Training:
 		return whole
@@ -93,7 +105,9 @@ func ByName(names []string, use Use) Selection {
 		}
 	}
 	s := all.only(all.defaultFor(use))
-	if unassigned != nil && use == Training {
+	if use == Training && texts {
+		s.Files = slices.Concat(s.Files, unassigned)
+	} else if use == Training && unassigned != nil {
 		s.Warnings = []string{unassignedWarning(unassigned)}
 	}
 	return s

@@ -86,7 +86,7 @@ func (u URI) Select(repo Folder, use Use) (Selection, error) {
 			return Selection{}, fmt.Errorf("the pattern %q matches no file of the repository", u.Path)
 		}
 		selection := Selection{Files: files}
-		if others := ByName(files, use).Others; use == Training && others != nil {
+		if others := ByName(files, use, nil).Others; use == Training && others != nil {
 			selection.Warnings = []string{GlobWarning(others)}
 		}
 		return selection, nil
