@@ -91,9 +91,7 @@ func (r *rank) solve(ctx context.Context, work train.Work, memory autoplan.Memor
 	defer debug.FreeOSMemory() // steps allocate nothing, so the search's garbage would stay resident
 	// A resumed run cannot change its precision, and a restarted one has already warned.
 	if r.spec.Advise && r.spec.Resume == nil && r.start.Attempt == 0 {
-		if warning := problem.SpeedWarning(r.spec.Unset); warning != "" {
-			r.printf("warning: %s\n", warning)
-		}
+		r.slowPlan = problem.SpeedWarning(r.spec.Unset)
 	}
 	if !r.spec.Free.Has(predict.Strategy) && r.choice.GPUs == nil && r.start.World == 1 {
 		return nil, nil

@@ -43,6 +43,7 @@ type rank struct {
 	staging     *fsdp.StateCopy // allocated at the first asynchronous save
 	checkpoints retention
 	saved       bool    // a checkpoint was loaded or begun
+	slowPlan    string  // rank 0's speed warning, held back until all checks have passed
 	peakFLOPS   float64 // of all ranks; 0 if unknown
 }
 
@@ -96,6 +97,9 @@ func runRank(ctx context.Context, s session, job *spec, out io.Writer) (err erro
 	})()
 	if err := r.load(ctx); err != nil {
 		return err
+	}
+	if r.slowPlan != "" {
+		r.printf("warning: %s\n", r.slowPlan)
 	}
 	return errors.Join(r.train(ctx), r.outErr)
 }

@@ -80,7 +80,7 @@ func (c *Config) measure(ctx context.Context, m *baseModel, log func(string, ...
 		return s, exit.User(errors.New("--data: random tokens have nothing to measure; name a dataset, or run gofsdp init without flags"))
 	}
 	r := &reader{model: m, settings: c.cfg.Data, log: log, logged: map[string]bool{}}
-	defer func() { err = errors.Join(err, os.RemoveAll(r.scratch)) }()
+	defer func() { _ = os.RemoveAll(r.scratch) }() // a leftover in the temporary directory is harmless
 	if err := fetch.Data(ctx, &r.settings, nil, log); err != nil {
 		return s, err
 	}
@@ -89,9 +89,12 @@ func (c *Config) measure(ctx context.Context, m *baseModel, log func(string, ...
 	}
 	r.settings.SequenceLength = min(maxExampleLength, m.Config.MaxPositions)
 	d, err := r.open(ctx, r.logUnsized)
-	if err != nil {
-		if err = c.supplyTemplate(ctx, r, err); err == nil {
-			d, err = r.open(ctx, r.logUnsized)
+	if cause := err; cause != nil {
+		if err = c.supplyTemplate(ctx, r, cause); err != nil {
+			return s, err
+		}
+		if d, err = r.open(ctx, r.logUnsized); err != nil && r.scratch != "" && ctx.Err() == nil {
+			err = cause // the user has never seen the stand-in
 		}
 	}
 	if err != nil {

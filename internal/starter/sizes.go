@@ -58,10 +58,10 @@ func surveyOf(lengths []int64, examples bool, maxPositions int) survey {
 	for _, length := range lengths {
 		s.tokens += length
 	}
-	need := s.longest
-	if p99 := int(lengths[n-1-n/100]); need > max(2*p99, packedLength) { // a few outliers would set the memory of every step
-		need = p99
-	}
+	// A few outliers must not set the memory of every step.
+	usual := lengths[n-1-max(n/100, min(n/20, 1))]
+	ordinary, _ := slices.BinarySearch(lengths, max(2*usual, packedLength)+1)
+	need := int(lengths[ordinary-1])
 	if examples {
 		need = min(need, maxExampleLength)
 	} else { // a small corpus must still fill a few steps

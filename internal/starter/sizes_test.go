@@ -36,6 +36,8 @@ func TestSequenceLength(t *testing.T) {
 		"short examples":   {lengths: many(60, 50), want: 64},
 		"the longest fits": {lengths: append(many(1000, 700), 1300), want: 1344},
 		"an outlier":       {lengths: append(many(1000, 700), 30000), want: 704, longer: 1},
+		"one in few":       {lengths: append(many(60, 50), 30000), want: 64, longer: 1},
+		"a long tail":      {lengths: append(many(1000, 700), 1300, 30000), want: 1344, longer: 1},
 		"many short ones":  {lengths: many(100_000, 50), want: 512},
 		"a book":           {lengths: many(1, 1e7), text: true, want: 2048, longer: 1},
 		"a page":           {lengths: many(1, 3000), text: true, want: 64, longer: 1},
