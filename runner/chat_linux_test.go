@@ -16,6 +16,8 @@ import (
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/snapshot"
+	"github.com/gofsdp/gofsdp/internal/store"
+	"github.com/gofsdp/gofsdp/internal/store/s3test"
 	"github.com/gofsdp/gofsdp/safetensors"
 )
 
@@ -102,6 +104,32 @@ func TestClusterExportsChatTemplateAndStopTokens(t *testing.T) {
 			t.Errorf("shared %v: the checkpoint's export differs from the run's:\n%s", shared, diff)
 		}
 	}
+}
+
+func TestS3ChatTemplateAndStopTokens(t *testing.T) {
+	s3test.Start(t)
+	cfg := chatConfig(t)
+	cfg.Scaling.Workers, cfg.Run.StoragePath = 2, store.Join(s3test.Bucket, "chat")
+	cfg.Data.ChatTemplate = store.Join(s3test.Bucket, "instruct")
+	_, err := store.Put(t.Context(), store.Join(cfg.Data.ChatTemplate, "chat_template.jinja"), store.IfAbsent, []byte(turnTemplate))
+	must(t, err)
+	mustTrain(t, cfg)
+
+	run := store.Join(cfg.Run.StoragePath, cfg.Run.Name)
+	files := exportCheckpoint(t, store.Join(run, snapshot.Name(2)))
+	wantStopTokens(t, files, "[256,257]")
+	for name, want := range files {
+		if got, err := store.ReadFile(t.Context(), store.Join(run, "model", name)); err != nil || string(got) != want {
+			t.Errorf("%s differs between the run's export and the checkpoint's (%v)", name, err)
+		}
+	}
+	if files["chat_template.jinja"] != turnTemplate {
+		t.Errorf("the exported template is %q", files["chat_template.jinja"])
+	}
+
+	cfg.Model, cfg.Run.Name, cfg.Scaling.Workers = store.Join(run, snapshot.Name(2)), "again", 1
+	_, err = Train(t.Context(), cfg, Options{})
+	wantError(t, err, exit.Usage, "gofsdp checkpoint export s3://")
 }
 
 func TestClusterRejectsDifferentChatTemplates(t *testing.T) {
