@@ -19,6 +19,7 @@ type corrections struct {
 const (
 	singleEndToken = "text that has its end token gets no second one"
 	exactTemplate  = "the chat template is rendered as Jinja2 renders it"
+	trainedOpening = "the start of a reply that the generation prompt lacks, such as <think>, is trained on"
 )
 
 // correct records a correction that changes the documents. The key is a hash of

@@ -130,6 +130,25 @@ func TestSingleEndToken(t *testing.T) {
 	}
 }
 
+func TestThinkBlockInEveryTurn(t *testing.T) {
+	const turns = "{% for m in messages %}{{ m.role }}:{% if m.role == 'assistant' %}<think>{{ m.reasoning_content or '' }}</think>{% endif %}{{ m.content }}<|im_end|>{% endfor %}"
+	thought := strings.Replace(pingRow, `"Pong."`, `"Pong.", "reasoning_content": "R"`, 1)
+	for _, c := range []struct {
+		prompt, row, want string
+		corrected         bool
+	}{
+		{"assistant:", thought, "assistant:[<think>R</think>Pong.", true},
+		{"assistant:<think>", thought, "assistant:<think>[R</think>Pong.", false},
+		{"assistant:", pingRow, "assistant:<think></think>[Pong.", false},
+	} {
+		tok := baseTokenizer(t, turns+"{% if add_generation_prompt %}"+c.prompt+"{% endif %}")
+		d, _ := openLogged(t, rowSettings(t, "a.jsonl", c.row), Options{Tokenizer: tok})
+		if got := markedText(d); !strings.Contains(got, c.want) || slices.Contains(d.Corrections(), trainedOpening) != c.corrected {
+			t.Errorf("got %q with corrections %q, want %q", got, d.Corrections(), c.want)
+		}
+	}
+}
+
 func TestChatTemplateSetting(t *testing.T) {
 	const usesEOS = "{% for m in messages %}{{ m.role }}:{{ m.content + eos_token }}{% endfor %}"
 	dir := writeFiles(t, map[string]string{

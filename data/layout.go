@@ -34,8 +34,9 @@ type decoder struct {
 	wholeRows bool                           // the caller needs all columns of a row
 	corrections
 
-	cells  chat.Columns            // of the current row, unless it is plain text
-	audits map[string]*columnAudit // of the last pass, by file path
+	cells     chat.Columns            // of the current row, unless it is plain text
+	audits    map[string]*columnAudit // of the last pass, by file path
+	chatsSeen int
 }
 
 // rowTemplates is a compiled Template. Unset parts are nil.

@@ -140,6 +140,14 @@ func (x *decoder) normalize(d *document) error {
 		return err
 	}
 	d.usesVariables = template.UsesVariables(&d.chat)
+	// The cache key depends on this. Rendering is slow, so of plain chats only the first are examined.
+	const plainChats = 16
+	if template.HeaderMayVary() && x.settings.Loss != lossOnAll && !slices.Contains(x.salts, trainedOpening) {
+		special := func(m chat.Message) bool { return len(m.Extra) > 0 || strings.Contains(m.Content, "</think>") }
+		if x.chatsSeen++; (x.chatsSeen <= plainChats || slices.ContainsFunc(d.chat.Messages, special)) && template.TrainsOnHeader(d.chat) {
+			x.correctTokens(trainedOpening)
+		}
+	}
 	return nil
 }
 

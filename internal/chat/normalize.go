@@ -83,7 +83,7 @@ func (t *Template) Normalize(c *Conversation) error {
 		}
 	}
 	d.mergeCalls(c)
-	if c.Tools != "" {
+	if c.Tools != "" && !areNormalTools(c.Tools) {
 		if tools, _ := mapList(c.Tools, d.normalizeTool); tools != c.Tools {
 			c.Tools = tools
 			c.correct(toolsCorrection)

@@ -26,8 +26,12 @@ func (r Rendering) Omitted() (parts []string) {
 		}
 		return context
 	}
+	var reply haystack // the last assistant turn, in which some templates print the results of its calls
 	for i, m := range r.c.Messages {
 		turn := r.Text[r.turns[i].Start:r.turns[i].End]
+		if m.Role == Assistant {
+			reply = haystack{text: turn}
+		}
 		before, after, printed := strings.Cut(turn, m.Content)
 		if printed && len(m.Extra) == 0 {
 			continue
@@ -44,7 +48,7 @@ func (r Rendering) Omitted() (parts []string) {
 			content = content[end:] // at inference time, too, earlier turns lose their reasoning
 		}
 		switch {
-		case printed || in.has(content):
+		case printed || m.Role == Tool && turn == "" && reply.has(content) || in.has(content):
 		case m.Role == Assistant && strings.Contains(content, "</think>"):
 			add("the reasoning (<think>) in assistant messages")
 		default:

@@ -50,7 +50,7 @@ func (r Rendering) Spans() ([]Span, error) {
 		if s.Start == s.End {
 			return nil, fmt.Errorf("the chat template does not print message %d", i+1)
 		}
-		s.Start += commonPrefix(text[s.Start:s.End], frame.header)
+		s.Start += frame.headerLength(text[s.Start:s.End])
 		if strings.HasSuffix(text[s.Start:s.End], frame.separator) {
 			s.End -= len(frame.separator)
 		}
@@ -91,6 +91,39 @@ func (t *Template) Trace(c Conversation) (Rendering, error) {
 type framing struct {
 	header    string // such as "<|im_start|>assistant\n"
 	separator string // whitespace after the end token
+	prompted  int    // bytes of header that the generation prompt supplies; all if that is unknown
+}
+
+// headerLength returns how much of a turn is not trained on. If the header ends
+// with an empty think block and the turn fills that block, the model has to open
+// it, unless the generation prompt does.
+func (f framing) headerLength(turn string) int {
+	if strings.HasPrefix(turn, f.header) {
+		return len(f.header)
+	}
+	return commonPrefix(turn, f.header[:f.prompted])
+}
+
+// HeaderMayVary reports whether the template's header of a reply is longer than its generation prompt.
+func (t *Template) HeaderMayVary() bool {
+	f, err := t.framing()
+	return err == nil && f.prompted < len(f.header)
+}
+
+// TrainsOnHeader reports whether a span starts inside the usual header, which
+// earlier releases masked.
+func (t *Template) TrainsOnHeader(c Conversation) bool {
+	f, _ := t.framing()
+	r, err := t.Trace(c)
+	if err != nil {
+		return false
+	}
+	for i, m := range c.Messages {
+		if turn := r.Text[r.turns[i].Start:r.turns[i].End]; m.Role == Assistant && !m.NoLoss && f.headerLength(turn) != commonPrefix(turn, f.header) {
+			return true
+		}
+	}
+	return false
 }
 
 // probeFraming finds the framing by rendering a known conversation.
@@ -104,7 +137,13 @@ func (t *Template) probeFraming() (framing, error) {
 	if !found {
 		return framing{}, ErrNoSpans
 	}
-	f := framing{header: header}
+	f := framing{header: header, prompted: len(header)}
+	asked := Conversation{Messages: []Message{question}}
+	closed, _ := t.Render(asked, false)
+	open, _ := t.Render(asked, true)
+	if n := commonPrefix(header, open[commonPrefix(open, closed):]); n > 0 {
+		f.prompted = n
+	}
 	if token := strings.TrimRight(end, " \t\n"); token != "" {
 		f.separator = end[len(token):]
 	}

@@ -142,6 +142,31 @@ func (d dialect) normalizeArguments(function gjson.Result) (string, error) {
 	return replaceMember(function, names[i], "arguments", arguments.Raw), nil
 }
 
+// areNormalTools recognizes, without parsing them, most lists that normalizeTool
+// would not change: no JSON in strings, and a function object in each item.
+func areNormalTools(list string) bool {
+	if strings.Contains(list, `"{`) || strings.Contains(list, `\"`) {
+		return false
+	}
+	depth, tools, functions := 0, 0, 0
+	for i := 0; i < len(list); i++ {
+		switch list[i] {
+		case '{', '[':
+			if depth++; depth == 2 {
+				tools++
+			}
+		case '}', ']':
+			depth--
+		case '"':
+			if depth == 2 && strings.HasPrefix(list[i:], `"function":`) && strings.HasPrefix(strings.TrimLeft(list[i+len(`"function":`):], " "), "{") {
+				functions++
+			}
+			i += 1 + strings.IndexByte(list[i+1:], '"')
+		}
+	}
+	return tools == functions
+}
+
 // normalizeTool returns a tool as {"type": "function", "function": {"name": ...,
 // "parameters": {...}}}. Other kinds of tools stay as they are.
 func (d dialect) normalizeTool(tool gjson.Result) (string, error) {
