@@ -133,7 +133,7 @@ func TestBadRowsFailOrAreCounted(t *testing.T) {
 		`{"instruction":`:                   "invalid JSON",
 		`{"instruction":"q"}`:               `no column "output"`,
 		`{"instruction":"q","output":null}`: `column "output" is not a string`,
-		`{"instruction":"no","output":"a"}`: "chat template: unwanted",
+		`{"instruction":"no","output":"a"}`: "chat template: line 1: unwanted",
 
 		`{"instruction":"q","output":"` + strings.Repeat("a", maxWord+1) + `"}`: "a single word exceeds",
 	} {
