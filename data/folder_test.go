@@ -31,6 +31,7 @@ func TestFolderSelection(t *testing.T) {
 		{files: "d/a.csv d/quiz.csv", path: "d", task: "d/quiz.csv", want: "d/a.csv", corrected: true},
 		{files: "d/a.csv d/quiz.csv", path: "d/a.csv d/quiz.csv", task: "./d/../d/q*", want: "d/a.csv", corrected: true},
 		{files: "d/test.csv d/train.csv", path: "d", task: "d", want: "d/train.csv", corrected: true},
+		{files: "d/test.csv d/train.csv", path: "d", task: "d/train.csv", want: "d/train.csv", corrected: true},
 		{files: "d/a.csv", path: "d", task: "d/a.csv", want: "d/a.csv"},
 
 		{files: "d/README.md d/a.jsonl d/b.jsonl d/make.py", path: "d", want: "d/a.jsonl", corrected: true},

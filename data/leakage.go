@@ -310,7 +310,8 @@ func (c *corpus) reportLeaks() {
 	}
 }
 
-// withoutTaskFiles removes the task's files, unless that leaves nothing to train on.
+// withoutTaskFiles removes the task's files, unless that leaves nothing to train on but
+// another held-out split.
 func (c *corpus) withoutTaskFiles(files []file) []file {
 	held := realPaths(c.task.files)
 	var kept []file
@@ -322,7 +323,10 @@ func (c *corpus) withoutTaskFiles(files []file) []file {
 			kept = append(kept, f)
 		}
 	}
-	if names == nil || !slices.ContainsFunc(kept, isCandidate) {
+	isTraining := func(f file) bool {
+		return isCandidate(f) && (f.dir == "" || f.described || !dataset.NamedHeldOut(relative(f.dir, f.path)))
+	}
+	if names == nil || !slices.ContainsFunc(kept, isTraining) {
 		return files
 	}
 	c.log("data: not training on the task's %s", dataset.List(names))

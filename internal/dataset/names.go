@@ -58,6 +58,12 @@ func kindOfFile(name string) (kind Use, exact bool) {
 	return kind, false
 }
 
+// NamedHeldOut reports whether a path suggests a validation or test split.
+func NamedHeldOut(name string) bool {
+	kind, _ := kindOfFile(name)
+	return kind.heldOut()
+}
+
 // tableExtensions are the formats with rows, in the order in which datasets prefers them.
 var tableExtensions = []string{".parquet", ".arrow", ".feather", ".jsonl", ".ndjson", ".json", ".csv", ".tsv"}
 
