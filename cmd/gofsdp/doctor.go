@@ -2,6 +2,7 @@ package main
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -14,6 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/fetch"
+	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/internal/hub"
 	"github.com/gofsdp/gofsdp/internal/store"
 	"github.com/gofsdp/gofsdp/model"
@@ -126,6 +128,9 @@ func needsOf(cfg *config.Config, sources map[string]config.Source, onGPUs bool, 
 	src, err := model.Resolve(cfg.Model)
 	if err != nil {
 		return n, err
+	}
+	if errors.Is(src.WeightsErr, hfcache.ErrCheckpoint) && cfg.Train.Weights != "fresh" {
+		return n, src.WeightsErr
 	}
 	s := cfg.Scaling
 	plan, err := autoplan.SmallestPlan(autoplan.Resolve(*cfg, onGPUs || s.Device == backend.Sim, nil), autoplan.Free(*cfg, sources), src.Config)

@@ -115,6 +115,6 @@ func (p Problem) SpeedWarning(unset predict.Setting) string {
 			best = fewer
 		}
 	}
-	return fmt.Sprintf("another plan is predicted to be %.2f times as fast on the hardware profile %s (%.3g s per step instead of %.3g s): --set %s",
+	return fmt.Sprintf("another plan is predicted to be %.2f times as fast on the hardware profile %s (%.3g s per step instead of %.3g s): --set %s selects it",
 		now/best.step, p.Hardware.Name, best.step, now, strings.Join(best.set, " --set "))
 }

@@ -38,7 +38,7 @@ func TestSpeedWarningNamesKeysThatHelp(t *testing.T) {
 		"fixed keys": {settings: append(tuned[:3:3], "train.batch=1024", "train.recompute=block", "train.micro_batch=1"), want: "train.recompute=none", not: "strategy"},
 	} {
 		before, warning := adviseCluster(t, 22<<30, c.settings...)
-		_, flags, _ := strings.Cut(warning, ": --set ")
+		_, flags, _ := strings.Cut(strings.TrimSuffix(warning, " selects it"), ": --set ")
 		if !strings.Contains(warning, "predicted") || !strings.Contains(flags, c.want) || strings.Contains(flags, c.not) {
 			t.Errorf("%s: got %q, want %s and no %s", name, warning, c.want, c.not)
 			continue
