@@ -59,7 +59,7 @@ func (t Template) compile() (c rowTemplates, errs []error) {
 			return nil
 		}
 		compiled, err := jinja.CompileRow(source)
-		if err == nil && len(compiled.Names()) == 0 {
+		if err == nil && !compiled.ReadsVariable() {
 			err = errors.New("uses no column; write a column as {{ name }}")
 		}
 		if err != nil {

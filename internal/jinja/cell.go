@@ -126,7 +126,8 @@ func (c *cell) operand(op string, other Value, isLeft bool) Value {
 		return c.text
 	case c.typed() != nil:
 		return c.typed()
-	case op == "==", op == "%" && isLeft && strings.Contains(c.text, "%"), op == "*" && !almostNumberPattern.MatchString(c.text):
+	case op == "==", op == "%" && isLeft && strings.Contains(c.text, "%"),
+		op == "*" && (len(c.text) > 32 || !almostNumberPattern.MatchString(c.text)):
 		return c.text
 	}
 	panic(mismatch(c, "a number"))

@@ -11,7 +11,8 @@ import (
 // chat template's source. This file recognizes the templates that it rendered as
 // Jinja2 does, so that they keep their caches and checkpoints. It errs toward
 // reporting a correction, which costs a new cache entry, whereas the opposite
-// error would train on the wrong text.
+// error would train on the wrong text. It does not cover differences that need
+// rare data, such as U+001C at the end of a string that is stripped.
 
 var (
 	// The builtins that were right, with the number of positional arguments that they were right for.
@@ -32,14 +33,14 @@ var (
 )
 
 // renderedOtherwiseBefore reports whether a valid template may have given other text.
-func renderedOtherwiseBefore(tokens []token, isRow bool) bool {
+func renderedOtherwiseBefore(source string, tokens []token, isRow bool) bool {
 	for i, t := range tokens {
 		readsCells := isRow && slices.Contains([]string{"if", "or", "and", "not", "+", "*", "==", "!=", "in"}, t.text)
 		if readsCells || (tokenAt{tokens, i}).wasWrong() {
 			return true
 		}
 	}
-	return readsEarlierIteration(tokens)
+	return strings.Contains(source, "{#+") || strings.Contains(source, "+#}") || readsEarlierIteration(tokens)
 }
 
 type tokenAt struct {
@@ -63,6 +64,20 @@ func (t tokenAt) wasWrong() bool {
 		return isFloat || escapeNotKnown.MatchString(token.text)
 	case token.kind != nameToken && token.value == "+", t.is("**", "/", "null"), before.is("{%") && t.is("filter", "call"):
 		return true
+	case t.is("dict", "joiner") && after.is("("), t.is("depth", "depth0") && t.plus(-2).is("loop"):
+		return true
+	case t.is("namespace") && after.is("("):
+		return !t.plus(2).is(")") && !t.plus(3).is("=")
+	case t.is("for") && before.is("{%") && t.plus(2).is(","):
+		for ; t.token().kind != endToken; t = t.plus(1) {
+			if t.is("if") {
+				return true
+			}
+		}
+	case t.is("(") && before.is("{{"): // a tuple was printed as a list
+		return after.operandEnd().plus(1).is(",")
+	case t.is("-") && before.token().kind == symbolToken && !before.is(")", "]"): // a filter was applied before the sign
+		return after.closing().plus(1).is("|")
 	case t.is("%", "//"):
 		return !before.is("index", "index0", "length") || after.token().kind != literalToken
 	case t.is("*"):
@@ -70,7 +85,9 @@ func (t tokenAt) wasWrong() bool {
 	case t.is("~"):
 		return !before.endsText() || !after.operandEnd().endsText()
 	case t.is("<", "<=", ">", ">=", "==", "!="):
-		return after.operandEnd().plus(1).is("<", "<=", ">", ">=", "==", "!=")
+		isChain := after.operandEnd().plus(1).is("<", "<=", ">", ">=", "==", "!=")
+		ordersText := !t.is("==", "!=") && (isStringLiteral(before.token()) || isStringLiteral(after.token()))
+		return isChain || ordersText || t.is("==") && after.is("true", "True") && !before.is("true", "false", "add_generation_prompt", "enable_thinking")
 	case t.is("sequence", "sameas", "upper", "lower", "number") && (before.is("is") || before.is("not") && t.plus(-2).is("is")):
 		return true
 	case t.is("strftime_now") && after.is("("):
@@ -79,7 +96,7 @@ func (t tokenAt) wasWrong() bool {
 	case before.is("|"):
 		return t.callWasWrong(filtersRightBefore) || t.is("string") && !t.plus(-2).endsText() || t.is("first", "last", "list") && t.plus(-2).endsText()
 	case before.is(".") && after.is("("):
-		return t.callWasWrong(methodsRightBefore)
+		return t.callWasWrong(methodsRightBefore) || t.is("keys", "values", "items") && t.plus(3).is("}}")
 	}
 	return false
 }

@@ -252,7 +252,7 @@ func (p *parser) variable(name string) *expr {
 	if p.is("(") {
 		return x
 	}
-	p.block.variables[slot].read = true
+	p.block.variables[slot].read, p.readsVariable = true, true
 	if name == "row" {
 		p.noteRowUse()
 	}

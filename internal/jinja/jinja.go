@@ -17,13 +17,14 @@ import (
 
 // Template is a compiled template. It is safe for concurrent use.
 type Template struct {
-	root      *block
-	row       bool // compiled by CompileRow
-	multiline bool
-	names     []string
-	isName    map[string]bool
-	wholeRow  bool
-	corrected bool
+	root          *block
+	row           bool // compiled by CompileRow
+	multiline     bool
+	names         []string
+	isName        map[string]bool
+	wholeRow      bool
+	readsVariable bool
+	corrected     bool
 }
 
 // Compile compiles a chat template.
@@ -46,7 +47,7 @@ func compile(source string, row bool) (_ *Template, err error) {
 	defer t.recoverTo(&err, &p.line)
 	p.tokenize()
 	p.parseTemplate()
-	t.corrected = renderedOtherwiseBefore(p.tokens, row)
+	t.corrected = renderedOtherwiseBefore(source, p.tokens, row)
 	return t, nil
 }
 
@@ -66,6 +67,9 @@ func (t *Template) recoverTo(err *error, line *int) {
 // Names returns the variables that the template reads from its caller, and the
 // columns that it reads as row['name'] or row.name.
 func (t *Template) Names() []string { return t.names }
+
+// ReadsVariable reports whether the template reads any variable, including its own.
+func (t *Template) ReadsVariable() bool { return t.readsVariable }
 
 // UsesWholeRow reports whether a row template may read columns that Names lacks.
 func (t *Template) UsesWholeRow() bool { return t.wholeRow }

@@ -94,8 +94,8 @@ func TestCompileErrors(t *testing.T) {
 		"{% include 'a.txt' %}":       "cannot read files",
 		"{% autoescape true %}":       `the tag "autoescape"`,
 
-		"{{ " + strings.Repeat("-", 200) + "1 }}": "nested more than",
-		strings.Repeat(" ", maxSource+1):         "256 KiB",
+		"{{ " + strings.Repeat("-", 300) + "1 }}": "nested more than",
+		strings.Repeat(" ", maxSource+1):          "256 KiB",
 	} {
 		if _, err := CompileRow(source); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%.80q: got %v, want %q", source, err, want)
@@ -260,6 +260,12 @@ func TestCorrected(t *testing.T) {
 		"{{ '%s' % m.content }}":                        true,
 		"{{ 'v' ~ m.score }}":                           true,
 		"{{ 0 < loop.index < 2 }}":                      true,
+		"{{ dict(m) }}":                                 true,
+		"{{ m.keys() }}":                                true,
+		"{{ (1, 2) }}":                                  true,
+		"{{ m.role > 'a' }}":                            true,
+		"{{ m.weight == true }}":                        true,
+		"{% for k, v in m.items() if v %}{% endfor %}":  true,
 		`{{ '\r\n' }}`:                                  true,
 	} {
 		if got := must(Compile("{% for m in messages %}" + body + "{% endfor %}")).Corrected(); got != want {

@@ -8,12 +8,13 @@ import (
 // Limits of one template and of one rendering. Every operation charges the work
 // that it does, and the memory that it allocates, to the rendering.
 const (
-	maxSource    = 256 << 10
-	maxNesting   = 100  // of the source and of values
-	maxCallDepth = 2000 // expressions and blocks in evaluation, including those of macros
-	maxSteps     = 50_000_000
-	maxBytes     = 256 << 20 // allocated in total, whether or not still in use
-	maxRange     = 100_000   // as in Jinja2's sandbox
+	maxSource        = 256 << 10
+	maxSourceNesting = 250
+	maxNesting       = 100  // of values
+	maxCallDepth     = 2000 // expressions and blocks in evaluation, including those of macros
+	maxSteps         = 50_000_000
+	maxBytes         = 256 << 20 // allocated in total, whether or not still in use
+	maxRange         = 100_000   // as in Jinja2's sandbox
 
 	bytesPerStep = 16 // of a string that is searched or compared
 	itemBytes    = 32 // a list's slot and a boxed string or number

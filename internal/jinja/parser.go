@@ -84,8 +84,8 @@ func (p *parser) commaList(closing string, item func()) {
 
 // nest bounds the parser's recursion. Use it as defer p.nest()().
 func (p *parser) nest() func() {
-	if p.nesting++; p.nesting > maxNesting {
-		panic(fail("the template is nested more than %d levels deep", maxNesting))
+	if p.nesting++; p.nesting > maxSourceNesting {
+		panic(fail("the template is nested more than %d levels deep", maxSourceNesting))
 	}
 	return func() { p.nesting-- }
 }

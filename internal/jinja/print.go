@@ -191,6 +191,7 @@ func (p *printer) quote(s string) {
 		if c >= ' ' && c < unicode.MaxASCII && c != quote && c != '\\' {
 			continue
 		}
+		p.step(1)
 		if escape := p.escapeOf(c); escape != "" {
 			p.step(4)
 			p.put(s[start:i])

@@ -27,7 +27,9 @@ class Generation(Extension):
         return nodes.Scope(parser.parse_statements(("name:endgeneration",), drop_needle=True))
 
 
-def tojson(x: Any, ensure_ascii: bool = False, indent: Any = None, separators: Any = None, sort_keys: bool = False) -> str:
+def tojson(
+    x: Any, ensure_ascii: bool = False, indent: Any = None, separators: Any = None, sort_keys: bool = False
+) -> str:
     return json.dumps(x, ensure_ascii=ensure_ascii, indent=indent, separators=separators, sort_keys=sort_keys)
 
 
@@ -42,7 +44,9 @@ def strftime_now(format: str) -> str:
 @cache
 def environment(row: bool) -> SandboxedEnvironment:
     sandbox = SandboxedEnvironment if row else ImmutableSandboxedEnvironment
-    env = sandbox(trim_blocks=True, lstrip_blocks=True, keep_trailing_newline=row, extensions=[Generation, loopcontrols])
+    env = sandbox(
+        trim_blocks=True, lstrip_blocks=True, keep_trailing_newline=row, extensions=[Generation, loopcontrols]
+    )
     env.filters["tojson"] = tojson
     env.globals.update(raise_exception=raise_exception, strftime_now=strftime_now)
     return env
