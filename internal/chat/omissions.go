@@ -60,10 +60,32 @@ func (r Rendering) Omitted() (parts []string) {
 			}
 		}
 	}
-	if r.c.Tools != "" && !outside().hasValue(gjson.Parse(r.c.Tools), true) {
+	if r.c.Tools != "" && !hasLiterals(r.Text, r.c.Tools) && !outside().hasValue(gjson.Parse(r.c.Tools), true) {
 		add(`"tools"`)
 	}
 	return parts
+}
+
+// hasLiterals reports whether the strings of a JSON value occur in text in order
+// and with their quotes, as tojson prints them. It saves parsing the value.
+func hasLiterals(text, value string) bool {
+	for {
+		start := strings.IndexByte(value, '"')
+		if start < 0 {
+			return true
+		}
+		end := start + 1
+		for ; value[end] != '"'; end++ {
+			if value[end] == '\\' {
+				end++
+			}
+		}
+		var found bool
+		if _, text, found = strings.Cut(text, value[start:end+1]); !found {
+			return false
+		}
+		value = value[end+1:]
+	}
 }
 
 // isMeaningful reports whether leaving out a field loses part of the example.
