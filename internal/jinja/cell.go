@@ -1,6 +1,7 @@
 package jinja
 
 import (
+	"fmt"
 	"math/big"
 	"regexp"
 	"strconv"
@@ -88,7 +89,7 @@ func (c *cell) typed() Value {
 }
 
 func (c *cell) ambiguous(use string) failure {
-	return refuse("%s: %s may be text or a number; add | string, | int or | float to the column", use, describe(c))
+	return refuse("%s may be text or a number for %s; add | string, | int or | float to the column", describe(c), use)
 }
 
 // resolveCells replaces the cells among the operands of op by their text or
@@ -111,7 +112,7 @@ func (r *rendering) resolveCells(op string, a, b Value) (Value, Value) {
 		}
 		return x.text, y.text
 	case op == "+", op == "==" && x.text != y.text && r.equal(x.typed(), y.typed(), 0):
-		panic(x.ambiguous(op + " with " + describe(y)))
+		panic(x.ambiguous(fmt.Sprintf("%s with column %.40q", op, y.column)))
 	}
 	return x.typed(), y.typed()
 }

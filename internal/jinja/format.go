@@ -167,7 +167,10 @@ func (r *rendering) field(m []string, v Value) string {
 			panic(c.ambiguous("the format " + m[0]))
 		}
 	}
-	s.fill = cmp.Or(s.fill, map[bool]string{true: "0", false: " "}[s.zero])
+	if s.zero {
+		s.fill = cmp.Or(s.fill, "0")
+	}
+	s.fill = cmp.Or(s.fill, " ")
 	if text, ok := asText(v); ok && !numeric {
 		s.align = cmp.Or(s.align, "<")
 		return r.formatText(s, text)

@@ -66,6 +66,7 @@ var examples = [][2]string{
 	{"{% for v in votes %}{% set n = n + v.n %}{{ n }}{% endfor %}{{ n }}", "543"},
 	{"{% set ns = namespace(done=false) %}{% for v in votes if not ns.done %}{% set ns.done = true %}{{ v.by }}{% endfor %}", "p"},
 	{"{% set out = [] %}{% for k, v in votes[0].items() %}{% set _ = out.append(k) %}{% endfor %}{{ out }}", "['by', 'n']"},
+	{"{% for v in 1, 2: %}{% if v > 1: %}a{% else: %}b{% endif %}{% endfor %}", "ba"},
 	{"{% set j = joiner() %}{% for v in list %}{{ j() }}{{ loop.cycle(1, 2) }}{% endfor %}", "1, 2"},
 	{"{% if nil %}{{ s | wordwrap }}{{ s.swapcase() }}{% include 'f' %}{% endif %}{{ s | urlize if nil else n }}", "3"},
 }

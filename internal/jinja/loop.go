@@ -14,7 +14,7 @@ func (p *parser) forTag() statement {
 	if p.accept("recursive") {
 		iterable = p.reject(unsupported("a recursive loop"))
 	}
-	p.expect("%}")
+	p.openBody()
 	traced, loopSlot := !p.untraced, 0
 	body := p.scope(func() {
 		defer p.setContext(true, true)()

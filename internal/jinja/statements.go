@@ -53,9 +53,15 @@ func (p *parser) statements(ends ...string) statement {
 	}
 }
 
+// openBody parses the end of a tag that has a body. Jinja2 allows Python's colon there.
+func (p *parser) openBody() {
+	p.accept(":")
+	p.expect("%}")
+}
+
 // body parses the end of a tag and the statements through the end tag's name.
 func (p *parser) body(end string) statement {
-	p.expect("%}")
+	p.openBody()
 	body := p.statements(end)
 	p.take()
 	return body
@@ -136,7 +142,7 @@ func (p *parser) ifTag() statement {
 	p.block.branches++
 	var bodies []statement
 	for {
-		p.expect("%}")
+		p.openBody()
 		bodies = append(bodies, p.statements("elif", "else", "endif"))
 		end := p.take().text
 		if end == "else" {

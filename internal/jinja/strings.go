@@ -217,7 +217,8 @@ func (r *rendering) justify(v Value, align string, width, fill Value) string {
 	if utf8.RuneCountInString(s.fill) != 1 {
 		panic(fail("the fill character must be one character"))
 	}
-	if s.width = max(s.width, 0); align == "^" && s.width%2 == 1 && s.width > utf8.RuneCountInString(text) && utf8.RuneCountInString(text)%2 == 0 {
+	s.width = max(s.width, 0)
+	if n := utf8.RuneCountInString(text); align == "^" && s.width > n && s.width%2 == 1 && n%2 == 0 {
 		return s.fill + r.justify(v, align, s.width-1, fill) // the odd character goes left
 	}
 	return r.pad(s, "", text)
