@@ -23,6 +23,9 @@ func (d valueDecoder) next() ([]byte, error) {
 	return nil, errPage
 }
 
+// plainDictionary is the older number of RLE_DICTIONARY, which many files have.
+const plainDictionary format.Encoding = 2
+
 // Widths of values that do not take a fixed number of bytes.
 const (
 	bitWidth      = -1
@@ -55,7 +58,7 @@ func (l *parquetLeaf) newValueDecoder(encoding format.Encoding, data []byte) (va
 		return func() ([]byte, bool) { return nil, width == 0 }, nil
 	case encoding == format.Plain:
 		return plainDecoder(data, width), nil
-	case encoding == format.PlainDictionary || encoding == format.RLEDictionary:
+	case encoding == plainDictionary || encoding == format.RLEDictionary:
 		if l.dictionary == nil || data[0] > 32 {
 			return nil, errPage
 		}
