@@ -384,11 +384,12 @@ $(TOOLS)/built: tools/go.mod tools/go.sum
 	@touch $@
 
 .PHONY: golden
-golden: .venv/model/ready .venv/tokenizer/ready ## Regenerate the reference data with the pinned Python libraries (network, Python, 6 GB)
+golden: .venv/model/ready .venv/tokenizer/ready .venv/rows/ready ## Regenerate the reference data with the pinned Python libraries (network, Python, 6 GB)
 	.venv/model/bin/python tools/golden/model/make.py model/testdata/golden
 	.venv/model/bin/python tools/golden/fsdp2/make.py fsdp/testdata/fsdp2
 	.venv/model/bin/python tools/golden/huggingface/make.py checkpoint/testdata/transformers
 	.venv/tokenizer/bin/python tools/golden/tokenizer/make.py
+	.venv/rows/bin/python tools/golden/rows/make.py internal/rows/testdata
 
 define venv
 	@command -v python3 >/dev/null || { echo "python3 is missing; install it, e.g. apt-get install python3-venv" >&2; exit 1; }

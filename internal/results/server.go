@@ -1,5 +1,5 @@
 // Package results copies a run directory out of a cluster. [Serve] offers it over HTTP
-// next to the files, and [Fetch] mirrors it from there or from S3. A fetch streams, is
+// next to the files, and [Mirror.Fetch] copies it from there or from S3. A fetch streams, is
 // verified, and continues after an interruption. The package knows neither Ray nor Kubernetes.
 package results
 
