@@ -66,7 +66,8 @@ func (s *service) Attend(stream grpc.BidiStreamingServer[pb.AgentMessage, pb.ToA
 		beat := &pb.ToAgent{Kind: &pb.ToAgent_Beat{Beat: &pb.Beat{}}}
 		send(left, a.out, s.timing.every, beat, stream.Send) // a failure shows in Recv
 	})
-	s.deliver(event{from: a})
+	// The gang takes no events until all nodes are placed, which may take minutes.
+	a.pulse.during(func() { s.deliver(event{from: a}) })
 	for {
 		m, err := stream.Recv()
 		if err != nil {

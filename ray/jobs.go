@@ -3,6 +3,7 @@ package ray
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"net/http"
 	"net/url"
 )
@@ -51,31 +52,73 @@ type Job struct {
 
 // Submit starts a job without waiting for it.
 func (c *Client) Submit(ctx context.Context, spec JobSpec) error {
-	body, err := json.Marshal(spec)
+	return c.submit(ctx, spec, nil)
+}
+
+// submit starts a job on a node whose labels match the selector, which may be nil.
+func (c *Client) submit(ctx context.Context, spec JobSpec, selector map[string]string) error {
+	body, err := json.Marshal(struct {
+		JobSpec
+		Selector map[string]string `json:"entrypoint_label_selector,omitempty"`
+	}{spec, selector})
 	if err != nil {
 		return err
 	}
-	return c.call(ctx, http.MethodPost, "/api/jobs/", body, nil)
+	var reply struct {
+		ID string `json:"submission_id"`
+	}
+	if err := c.call(ctx, http.MethodPost, "/api/jobs/", body, &reply); err != nil {
+		return err
+	}
+	if reply.ID == "" || spec.ID != "" && reply.ID != spec.ID {
+		return errors.New("the response does not confirm the job")
+	}
+	return nil
 }
 
 // Job returns the state of the job with the given submission ID.
 func (c *Client) Job(ctx context.Context, id string) (Job, error) {
-	var job Job
+	job, err := c.jobDetails(ctx, id)
+	return job.Job, err
+}
+
+// jobDetails adds the fields that only the placer needs.
+type jobDetails struct {
+	Job
+	NodeID    string `json:"driver_node_id"`
+	ErrorType string `json:"error_type"`
+}
+
+func (c *Client) jobDetails(ctx context.Context, id string) (jobDetails, error) {
+	var job jobDetails
 	err := c.call(ctx, http.MethodGet, jobPath(id), nil, &job)
+	if err == nil && job.Status == "" {
+		err = errors.New("the response has no job status")
+	}
 	return job, err
 }
 
 // Logs returns the job's output so far. Ray keeps only the end of a long log.
 func (c *Client) Logs(ctx context.Context, id string) (string, error) {
-	var reply struct{ Logs string }
-	err := c.call(ctx, http.MethodGet, jobPath(id)+"/logs", nil, &reply)
-	return reply.Logs, err
+	var reply struct{ Logs *string }
+	if err := c.call(ctx, http.MethodGet, jobPath(id)+"/logs", nil, &reply); err != nil {
+		return "", err
+	}
+	if reply.Logs == nil {
+		return "", errors.New("the response has no log")
+	}
+	return *reply.Logs, nil
 }
 
 // Stop asks Ray to send the job SIGTERM and later SIGKILL. A pending job stays
 // pending, and gets the signal as soon as it starts.
 func (c *Client) Stop(ctx context.Context, id string) error {
-	return c.call(ctx, http.MethodPost, jobPath(id)+"/stop", nil, nil)
+	var reply struct{ Stopped *bool } // false if the job had already ended
+	err := c.call(ctx, http.MethodPost, jobPath(id)+"/stop", nil, &reply)
+	if err == nil && reply.Stopped == nil {
+		err = errors.New("the response does not confirm the stop")
+	}
+	return err
 }
 
 func jobPath(id string) string { return "/api/jobs/" + url.PathEscape(id) }
@@ -91,6 +134,9 @@ func (c *Client) EnsurePackage(ctx context.Context, digest string, build func() 
 		var archive []byte
 		if archive, err = build(); err == nil {
 			err = c.call(ctx, http.MethodPut, path, archive, nil)
+		}
+		if err == nil && statusCode(c.call(ctx, http.MethodGet, path, nil, nil)) == http.StatusNotFound {
+			err = errors.New("the upload was accepted, but the cluster does not have it")
 		}
 	}
 	if err != nil {

@@ -14,9 +14,6 @@ import (
 // launcher's heartbeats end.
 const stopTimeout = 5 * time.Second
 
-// nodeCheckPolls is the number of polls of a pending job between checks of its node.
-const nodeCheckPolls = 10
-
 // placement is a launcher.Placement that polls an agent's Ray job. Ray takes up
 // to a minute to notice a lost node, so this mainly explains failures to start.
 type placement struct {
@@ -32,21 +29,21 @@ func (p *placement) Ended() <-chan struct{}       { return p.ended }
 func (p *placement) How() (how string, lost bool) { return p.how, p.lost }
 func (p *placement) Kill()                        { p.kill() }
 
-func watchJob(c *Client, id, nodeID string) *placement {
+func watchJob(c *Client, id string) *placement {
 	ctx, cancel := context.WithCancel(context.Background())
 	p := &placement{kill: cancel, ended: make(chan struct{})}
 	go func() {
 		defer close(p.ended)
 		defer cancel()
-		how, lost := p.poll(ctx, c, id, nodeID)
+		how, lost := p.poll(ctx, c, id)
 		p.how, p.lost = fmt.Sprintf("(Ray job %s) %s", id, how), lost
 	}()
 	return p
 }
 
 // poll returns when the job ends, or stops the job when ctx ends.
-func (p *placement) poll(ctx context.Context, c *Client, id, nodeID string) (how string, lost bool) {
-	for polls := 1; ; polls++ {
+func (p *placement) poll(ctx context.Context, c *Client, id string) (how string, lost bool) {
+	for {
 		select {
 		case <-time.After(pollInterval):
 		case <-ctx.Done():
@@ -66,8 +63,6 @@ func (p *placement) poll(ctx context.Context, c *Client, id, nodeID string) (how
 			return describeEnd(job), job.ExitCode != nil && *job.ExitCode == exit.Stopped
 		case job.Status == Running:
 			p.running.Store(true)
-		case polls%nodeCheckPolls == 0 && c.nodeDied(ctx, nodeID): // Ray would keep the job pending
-			return "lost its node", false
 		}
 	}
 }

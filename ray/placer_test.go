@@ -2,14 +2,9 @@ package ray
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"net/http"
-	"net/http/httptest"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -19,177 +14,207 @@ import (
 	"github.com/gofsdp/gofsdp/launcher"
 )
 
-type resources = map[string]float64
-
-// fakeDashboard answers in process, so that tests can use a fake clock. The tests
-// in e2e/ray run the same code against real Ray.
-type fakeDashboard struct {
-	sync.Mutex
-	clusterState
-	job       string // JSON state of every job; empty is an outage
-	reject    string // submission ID
-	submitted map[string]JobSpec
-	stopped   []string
-}
-
-func (d *fakeDashboard) change(f func()) { d.Lock(); defer d.Unlock(); f() }
-
-func (d *fakeDashboard) RoundTrip(r *http.Request) (*http.Response, error) {
-	d.Lock()
-	defer d.Unlock()
-	w := httptest.NewRecorder()
-	list := func(items any) {
-		text, _ := json.Marshal(items)
-		fmt.Fprintf(w, `{"result":true,"data":{"result":{"result":%s}}}`, text)
+// place runs one attempt, and returns its agents' nodes or its error, and its status lines.
+func place(t *testing.T, p *Placer, d *fakeDashboard, r launcher.Request, timeout time.Duration) (result, status string) {
+	r.Status = func(line string) { status += line + "\n" }
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
+	defer cancel()
+	placements, err := p.PlaceNodes(ctx, r)
+	if err != nil {
+		return err.Error(), status
 	}
-	switch path := r.URL.Path; {
-	case path == "/api/v0/nodes":
-		list(d.nodes)
-	case path == "/api/v0/actors":
-		list(d.actors)
-	case path == "/api/jobs/":
-		var spec JobSpec
-		json.NewDecoder(r.Body).Decode(&spec)
-		if d.submitted[spec.ID] = spec; spec.ID == d.reject {
-			http.Error(w, "Traceback:\n  File x\nRuntimeError: no agent\n.", http.StatusInternalServerError)
-		}
-	case strings.HasSuffix(path, "/stop"):
-		d.stopped = append(d.stopped, path)
-	case d.job == "":
-		return nil, errors.New("connection refused")
-	default:
-		w.WriteString(d.job)
-	}
-	return w.Result(), nil
-}
-
-func worker(ip string, gpus float64) node {
-	return node{ID: ip, IP: ip, State: "ALIVE", Total: resources{cpu: 40, gpu: gpus}}
-}
-
-var head = node{ID: "0", IP: "0", State: "ALIVE", Head: true, Total: resources{cpu: 4}}
-
-func newPlacer(nodes ...node) (*Placer, *fakeDashboard, launcher.Request) {
-	d := &fakeDashboard{clusterState: clusterState{nodes: nodes}, submitted: map[string]JobSpec{}}
-	p := &Placer{Client: &Client{HTTP: &http.Client{Transport: d}}, ID: "run", Entrypoint: "agent"}
-	return p, d, launcher.Request{Nodes: 2, RanksPerNode: 4, Environment: func(i int) []string { return []string{fmt.Sprint("JOIN=t=", i)} }}
-}
-
-func TestNodeSelection(t *testing.T) {
-	a, b, c, dead := worker("a", 4), worker("b", 4), worker("c", 8), worker("d", 4)
-	dead.State = "DEAD"
-	for _, tc := range []struct {
-		device string
-		nodes  []node
-		actors []actor
-		want   string
-	}{
-		{"auto", []node{head, c, b, a}, nil, "4 GPUs a b"},
-		{"cpu", []node{head, b, a}, nil, "4 CPUs a b"},
-		{"auto", []node{head, worker("a", 0)}, nil, "4 CPUs a 0"},
-		{"cuda", []node{head}, nil, "need 2 nodes with 4 GPUs, found 0"},
-		{"auto", []node{head, dead}, nil, "need 2 nodes with 4 GPUs, found 0"},
-		{"sim", []node{a, worker("b", 2)}, nil, "need 2 nodes with 4 GPUs, found 1, plus 1 with too few GPUs"},
-		{"cuda", []node{a, b}, []actor{{"a", resources{"GPU_group_ff": 1}}}, "need 2 nodes with 4 GPUs, found 1, plus 1 in use by other jobs"},
-		{"cuda", []node{a, b, c}, []actor{{"a", resources{gpu: 1}}, {"c", resources{"GPU_group_ff": 4, "GPU_group_0_ff": 4}}}, "4 GPUs b c"},
-	} {
-		p, _, r := newPlacer()
-		p.Device = tc.device
-		state := clusterState{tc.nodes, tc.actors}
-		d := p.demand(r, state)
-		nodes, err := state.choose(d)
-		got := fmt.Sprint(err)
-		if err == nil {
-			got = d.perNode() + " " + nodes[0].IP + " " + nodes[1].IP
-		}
-		if got != tc.want {
-			t.Errorf("%s on %v: got %q, want %q", tc.device, tc.nodes, got, tc.want)
-		}
-	}
-}
-
-func TestPlacerWaitsForLateNode(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		p, d, r := newPlacer(head, worker("a", 4))
-		p.RuntimeEnv = RuntimeEnv{"gcs://x.zip", map[string]string{"NCCL_DEBUG": "INFO"}}
-		var lines []string
-		r.Status = func(line string) { lines = append(lines, line) }
-		time.AfterFunc(time.Minute, func() { d.change(func() { d.nodes = append(d.nodes, worker("b", 4)) }) })
-
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-		defer cancel()
-		const missing = "waiting for nodes: need 2 nodes with 4 GPUs, found 1"
-		if _, err := p.PlaceNodes(ctx, r); !strings.Contains(fmt.Sprint(err), missing) || len(d.submitted) > 0 || !slices.Equal(lines, []string{missing}) {
-			t.Fatalf("with one node: error %v, jobs %v, status %q", err, d.submitted, lines)
-		}
-		placements, err := p.PlaceNodes(t.Context(), r)
-		if err != nil {
-			t.Fatal(err)
-		}
-		want := JobSpec{ID: "run-a1-n1", Entrypoint: "agent", GPUs: 4, Resources: resources{"node:b": 0.001}, RuntimeEnv: RuntimeEnv{
-			"gcs://x.zip", map[string]string{"NCCL_DEBUG": "INFO", "JOIN": "t=1", "GOFSDP_RESERVED_GPUS": "4", "RAY_JOB_STOP_WAIT_TIME_S": "1"},
-		}}
-		if diff := cmp.Diff(want, d.submitted[want.ID]); diff != "" {
-			t.Error(diff)
-		}
+	t.Cleanup(func() {
 		for _, placement := range placements {
 			placement.Kill()
 			<-placement.Ended()
 		}
 	})
-}
-
-func TestRestartWaitsForReplacementNode(t *testing.T) {
-	testReplacement(t, "DEAD", `{"status":"FAILED"}`)
-}
-
-func TestRestartAvoidsEvictedNode(t *testing.T) {
-	testReplacement(t, "ALIVE", `{"status":"FAILED","driver_exit_code":143}`)
-}
-
-// testReplacement ends the first attempt with the given states of node b and of the jobs.
-func testReplacement(t *testing.T, nodeState, job string) {
-	synctest.Test(t, func(t *testing.T) {
-		p, d, r := newPlacer(head, worker("a", 0), worker("b", 0))
-		d.job = `{"status":"RUNNING"}`
-		time.AfterFunc(time.Minute, func() { d.change(func() { d.nodes[2].State, d.job = nodeState, job }) })
-		time.AfterFunc(2*time.Minute, func() { d.change(func() { d.nodes = append(d.nodes, worker("c", 0), worker("d", 0)) }) })
-		for range 2 {
-			placements, err := p.PlaceNodes(t.Context(), r)
-			if err != nil {
-				t.Fatal(err)
-			}
-			for _, placement := range placements {
-				placement.Kill()
-				<-placement.Ended()
-			}
+	d.change(func() {
+		for _, id := range p.previous {
+			job := d.job(id)
+			result += fmt.Sprintf("%s:%dC%dG ", job.NodeID, job.spec.CPUs, job.spec.GPUs)
 		}
-		if got := d.submitted["run-a2-n1"].Resources; got["node:c"]+got["node:d"] == 0 {
-			t.Errorf("node 1 of the second attempt is pinned to %v, want a new node", got)
+	})
+	return strings.TrimSpace(result), status
+}
+
+func wantText(t *testing.T, got string, want ...string) {
+	t.Helper()
+	for _, w := range want {
+		if !strings.Contains(got, w) {
+			t.Errorf("got %q, want it to contain %q", got, w)
+		}
+	}
+}
+
+func TestNodeSelection(t *testing.T) {
+	a, b, c, dead := worker("a", 4), worker("b", 4), worker("c", 8), worker("d", 4)
+	dead.State = "DEAD"
+	for name, tc := range map[string]struct {
+		device string
+		nodes  []node
+		actors []actor
+		tasks  map[string]resources
+		want   string
+	}{
+		"numbered by address":    {"auto", []node{head, b, a}, nil, nil, "a:0C4G b:0C4G"},
+		"one agent per GPU node": {"cuda", []node{c, a, b}, nil, nil, "c:0C4G a:0C4G"},
+		"one agent per CPU node": {"cpu", []node{head, a, b, c}, nil, nil, "a:4C0G b:4C0G"},
+		"head last":              {"auto", []node{head, worker("a", 0)}, nil, nil, "a:4C0G 0:4C0G"},
+		"node busy with a task":  {"cuda", []node{a, b, c}, nil, map[string]resources{"a": {gpu: 1}}, "b:0C4G c:0C4G"},
+		"all busy with tasks":    {"cuda", []node{a, b}, nil, map[string]resources{"a": {gpu: 1}}, "need 2 nodes with 4 GPUs, but Ray has started 1: tasks"},
+		"no workers":             {"cuda", []node{head}, nil, nil, "need 2 nodes with 4 GPUs, found 0;"},
+		"dead GPU worker":        {"auto", []node{head, dead}, nil, nil, "need 2 nodes with 4 GPUs, found 0;"},
+		"auto without workers":   {"auto", []node{head}, nil, nil, "4 GPUs, found 0 (for CPU workers, set scaling.device: cpu)"},
+		"small node":             {"sim", []node{a, worker("b", 2)}, nil, nil, "found 1, plus 1 with too few GPUs"},
+		"actor in a group":       {"cuda", []node{a, b}, []actor{{"a", resources{"GPU_group_ff": 1}, alive}}, map[string]resources{"a": {gpu: 1}}, "found 1, plus 1 in use by other jobs"},
+		"group resources as one": {"cuda", []node{a, c}, []actor{{"c", resources{"GPU_group_ff": 4, "GPU_group_0_ff": 4}, alive}}, nil, "a:0C4G c:0C4G"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				p, d, r := newPlacer(tc.nodes...)
+				p.Device, d.actors, d.tasks = tc.device, tc.actors, tc.tasks
+				got, status := place(t, p, d, r, time.Minute)
+				wantText(t, got, tc.want)
+				if !strings.HasPrefix(got, "timed out") && strings.Contains(status, "waiting") {
+					t.Errorf("free nodes caused the status %q", status)
+				}
+			})
+		})
+	}
+}
+
+func TestWaitingAgentsAreDemand(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, d, r := newPlacer(head)
+		p.RuntimeEnv = RuntimeEnv{"gcs://x.zip", map[string]string{"NCCL_DEBUG": "INFO"}}
+		time.AfterFunc(time.Minute, func() {
+			d.change(func() {
+				for _, job := range d.jobs { // an autoscaler
+					d.nodes = append(d.nodes, worker(job.spec.ID, float64(job.spec.GPUs)))
+				}
+			})
+		})
+		got, status := place(t, p, d, r, time.Hour)
+		wantText(t, got, "run-a1-n0:0C4G run-a1-n1:0C4G")
+		wantText(t, status, "auto asks for GPUs", "waiting for nodes: need 2 nodes with 4 GPUs, found 0", "node 1: reserving 4 GPUs on run-a1-n1")
+		want := JobSpec{ID: "run-a1-n1", Entrypoint: "agent", GPUs: 4, Resources: resources{runResourcePrefix + "run": 1}, RuntimeEnv: RuntimeEnv{
+			"gcs://x.zip", map[string]string{"NCCL_DEBUG": "INFO", "JOIN": "t=1", "GOFSDP_RESERVED_GPUS": "4", "RAY_JOB_STOP_WAIT_TIME_S": "1"},
+		}}
+		if diff := cmp.Diff(want, d.job(want.ID).spec); diff != "" {
+			t.Error(diff)
 		}
 	})
 }
 
-func TestPendingJobEndsWithItsNode(t *testing.T) {
+func TestAutoDeviceWithoutWorkers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p, d, _ := newPlacer(node{ID: "a", State: "DEAD"})
-		d.job = `{"status":"PENDING"}`
-		placement := watchJob(p.Client, "x", "a")
-		time.AfterFunc(time.Minute, placement.Kill)
-		<-placement.Ended()
-		if how, _ := placement.How(); !strings.HasSuffix(how, "lost its node") {
-			t.Error(how)
+		p, d, r := newPlacer(head)
+		r.Nodes = 1
+		got, status := place(t, p, d, r, time.Minute)
+		wantText(t, got+status, "0:4C0G", "uses the head's CPUs; set it to cuda")
+
+		p, d, r = newPlacer(node{ID: "0", State: alive, Head: true})
+		time.AfterFunc(time.Minute, func() { d.change(func() { d.nodes = append(d.nodes, worker("a", 0), worker("b", 0)) }) })
+		got, status = place(t, p, d, r, time.Hour)
+		wantText(t, got+status, "a:4C0G b:4C0G", "now asks for CPUs")
+		d.wantStopped(t, "run-a1-n0", "run-a1-n1")
+	})
+}
+
+func TestTimeoutStopsPartialPlacement(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, d, r := newPlacer(head, worker("a", 4))
+		got, status := place(t, p, d, r, 10*time.Second)
+		const missing = "waiting for nodes: need 2 nodes with 4 GPUs, found 1"
+		if wantText(t, got, "timed out "+missing); status != missing+"\n" {
+			t.Errorf("status %q", status)
 		}
+		d.wantStopped(t, "run-a1-n0", "run-a1-n1")
+	})
+}
+
+func TestExpiredJobIsResubmitted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, d, r := newPlacer(worker("a", 4))
+		time.AfterFunc(40*time.Minute, func() { d.change(func() { d.nodes = append(d.nodes, worker("b", 4)) }) })
+		got, status := place(t, p, d, r, time.Hour)
+		wantText(t, got+status, "a:0C4G b:0C4G", "as Ray job run-a1-n1-3")
+	})
+}
+
+func TestEndedAgentEndsTheWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, d, r := newPlacer(worker("a", 4))
+		time.AfterFunc(time.Minute, func() { d.change(func() { d.jobs[0].Status = Failed }) })
+		if got, _ := place(t, p, d, r, time.Hour); strings.Contains(got, "timed out") {
+			t.Error(got)
+		}
+	})
+}
+
+func TestRunQueuesBehindWaitingRun(t *testing.T) {
+	for launcher, submits := range map[Status]bool{Running: false, Failed: true} {
+		synctest.Test(t, func(t *testing.T) {
+			p, d, r := newPlacer(worker("a", 4))
+			d.actors = []actor{{Resources: resources{runResourcePrefix + "other": 1}, State: "PENDING_CREATION"}}
+			d.jobs = []*fakeJob{{spec: JobSpec{ID: "other"}, jobDetails: jobDetails{Job: Job{Status: launcher}}}}
+			got, _ := place(t, p, d, r, time.Minute)
+			if submits != (len(d.jobs) == 3) || submits == strings.Contains(got, "Ray job other is ahead") {
+				t.Errorf("with a %s launcher: %d jobs, %s", launcher, len(d.jobs), got)
+			}
+		})
+	}
+}
+
+func TestRestart(t *testing.T) {
+	for name, tc := range map[string]struct {
+		nodeState string
+		exitCode  *int
+		replaced  bool
+		want      string
+	}{
+		"lost node":               {"DEAD", nil, true, "a:4C0G c:4C0G"},
+		"evicted node":            {alive, new(143), true, "a:4C0G c:4C0G"},
+		"terminated, not evicted": {alive, new(143), false, "a:4C0G b:4C0G"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				p, d, r := newPlacer(head, worker("a", 0), worker("b", 0))
+				place(t, p, d, r, time.Minute)
+				time.AfterFunc(time.Minute, func() {
+					d.change(func() {
+						d.nodes[2].State, d.job("run-a1-n0").Status = tc.nodeState, Stopped
+						d.job("run-a1-n1").Job = Job{Status: Failed, ExitCode: tc.exitCode}
+					})
+				})
+				if tc.replaced {
+					time.AfterFunc(2*time.Minute, func() { d.change(func() { d.nodes = append(d.nodes, worker("c", 0)) }) })
+				}
+				got, _ := place(t, p, d, r, time.Hour)
+				nodes := strings.Fields(got)
+				slices.Sort(nodes)
+				wantText(t, strings.Join(nodes, " "), tc.want)
+			})
+		})
+	}
+}
+
+func TestRayWithoutLabelSelectors(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, d, r := newPlacer(head, worker("b", 0), worker("a", 0))
+		d.noSelectors = true
+		got, _ := place(t, p, d, r, time.Minute)
+		wantText(t, got, "a:4C0G b:4C0G")
 	})
 }
 
 func TestFailedSubmissionStopsAllAgents(t *testing.T) {
 	p, d, r := newPlacer(worker("a", 4), worker("b", 4))
 	d.reject = "run-a1-n1"
-	_, err := p.PlaceNodes(t.Context(), r)
-	if want := "submitting the agent of node 1 (b) to Ray: HTTP 500: RuntimeError: no agent"; fmt.Sprint(err) != want || len(d.stopped) != 2 {
-		t.Errorf("error %q and stops %q, want %q and two stops", err, d.stopped, want)
-	}
+	got, _ := place(t, p, d, r, time.Minute)
+	wantText(t, got, "submitting the agent of node 1 to Ray: HTTP 500: RuntimeError: no agent")
+	d.wantStopped(t, "run-a1-n0", "run-a1-n1")
 }
 
 func TestPlacementSurvivesOutageAndReportsEnd(t *testing.T) {
@@ -202,9 +227,9 @@ func TestPlacementSurvivesOutageAndReportsEnd(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			p, d, _ := newPlacer()
-			placement := watchJob(p.Client, "x", "a")
+			placement := watchJob(p.Client, "x")
 			for i, job := range []string{`{"status":"PENDING"}`, `{"status":"RUNNING"}`, "", final} {
-				d.change(func() { d.job = job })
+				d.change(func() { d.reply = &job })
 				if time.Sleep(time.Minute); placement.Running() != (i > 0) {
 					t.Errorf("after %s: Running = %v", job, placement.Running())
 				}

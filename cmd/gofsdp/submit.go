@@ -7,6 +7,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/bundle"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/submit"
+	"github.com/gofsdp/gofsdp/internal/workload"
 )
 
 type submitCommand struct {
@@ -52,6 +53,9 @@ func (c *submitCommand) Run(a *app) (err error) {
 	client, err := submit.Connect(c.Address)
 	if err != nil {
 		return err
+	}
+	if warning := workload.SpeedWarning(*r.Config, a.sources, submit.UsesGPUs(a.ctx, client, r.Config)); warning != "" {
+		a.notef("warning: %s", warning)
 	}
 	job, err := submit.Submit(a.ctx, client, r, a.out)
 	if err != nil {

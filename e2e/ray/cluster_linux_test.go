@@ -73,8 +73,9 @@ func readFile(t testing.TB, path string) string {
 	return string(text)
 }
 
-// startCluster starts Ray with token authentication; env is added on all nodes.
-func startCluster(t testing.TB, env ...string) *cluster {
+// newCluster returns a cluster with only the client. Its nodes use token authentication,
+// and have env added.
+func newCluster(t testing.TB, env ...string) *cluster {
 	image, err := testcluster.RayImage(requireEnv(t, "GOFSDP_RAY_VENV"))
 	check(t, err)
 	image.Env = slices.Concat(image.Env, env, []string{
@@ -92,20 +93,34 @@ func startCluster(t testing.TB, env ...string) *cluster {
 		Env:    append([]string{"RAY_ADDRESS=http://head:8265", "HF_TOKEN=" + hubToken}, image.Env...),
 	})
 	check(t, err)
+	return c
+}
+
+// startCluster starts the head and two workers.
+func startCluster(t testing.TB, env ...string) *cluster {
+	c := newCluster(t, env...)
+	c.startHead(t, "--num-cpus=4")
+	for _, worker := range []*process{c.addWorker(t), c.addWorker(t)} {
+		worker.await(t, rayStarted)
+	}
+	c.awaitJobAgent(t)
+	return c
+}
+
+func (c *cluster) startHead(t testing.TB, flags ...string) {
 	var head *process
-	c.head, head = c.startPod(t, "head", "--head", "--num-cpus=4", "--num-gpus=0", "--dashboard-host=0.0.0.0")
+	c.head, head = c.startPod(t, "head", append(flags, "--head", "--num-gpus=0", "--dashboard-host=0.0.0.0")...)
 	c.api = &ray.Client{Address: "http://" + c.head.IP + ":8265", Token: rayToken, HTTP: &http.Client{
 		Transport: &http.Transport{DialContext: c.network.DialContext},
 	}}
 	head.await(t, rayStarted)
-	for _, worker := range []*process{c.addWorker(t), c.addWorker(t)} {
-		worker.await(t, rayStarted)
-	}
-	// The head's job agent starts last.
+}
+
+// awaitJobAgent waits for the part of the head that starts last.
+func (c *cluster) awaitJobAgent(t testing.TB) {
 	eventually(t, waitTimeout, func() error {
 		return c.api.Submit(t.Context(), ray.JobSpec{ID: fmt.Sprint("ready-", time.Now().UnixNano()), Entrypoint: "true"})
 	})
-	return c
 }
 
 const rayStarted = `Ray runtime started`

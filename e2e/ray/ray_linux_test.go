@@ -37,6 +37,9 @@ func TestRay(t *testing.T) {
 
 	t.Run("BenchCluster", s.benchCluster)
 	t.Run("BenchClusterInterrupted", s.benchClusterInterrupted)
+	t.Run("BusyNodeIsAvoided", s.busyNodeIsAvoided)
+	t.Run("WaitingAgentIsDemand", s.waitingAgentIsDemand)
+	t.Run("OneAgentPerNode", s.oneAgentPerNode)
 	t.Run("JobCommands", s.jobCommands)
 	t.Run("StopFromRay", s.stopFromRay)
 	t.Run("KilledRank", s.killedRank)

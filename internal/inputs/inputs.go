@@ -14,6 +14,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/fetch"
 	"github.com/gofsdp/gofsdp/internal/hardware"
 	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/model"
@@ -53,9 +54,7 @@ func List(cfg *config.Config, dir string) []Input {
 			add(Input{key, p, Dataset, s.Includes}, data.RandomTokens, data.GoSource, data.Stories)
 		}
 	}
-	onHub := func(name string) bool { return hfcache.IsHubName(name) && !exists(dir, name) }
-
-	if _, builtin := model.Builtin(cfg.Model); !builtin && !onHub(cfg.Model) {
+	if _, builtin := model.Builtin(cfg.Model); !builtin && (!hfcache.IsHubName(cfg.Model) || exists(dir, cfg.Model)) {
 		add(Input{Key: "model", Path: cfg.Model, Kind: Model})
 	}
 	if !cfg.Data.Random() {
@@ -64,7 +63,7 @@ func List(cfg *config.Config, dir string) []Input {
 		addDataset("train.task.path", cfg.Train.Task.Path, data.Settings{})
 	}
 	add(Input{Key: "data.tokenizer", Path: cfg.Data.Tokenizer, Kind: Metadata}, data.TokenizerModel, data.TokenizerTrain)
-	if t := cfg.Data.ChatTemplate; !onHub(t) || slices.Contains(templateExtensions, path.Ext(t)) {
+	if t := cfg.Data.ChatTemplate; !fetch.IsHubTemplate(t) || exists(dir, t) {
 		add(Input{Key: "data.chat_template", Path: t, Kind: Metadata})
 	}
 	if hardware.IsFile(cfg.Scaling.Hardware) {
@@ -73,9 +72,6 @@ func List(cfg *config.Config, dir string) []Input {
 	add(Input{Key: "run.checkpoint.resume_from", Path: cfg.Run.Checkpoint.ResumeFrom, Kind: Checkpoint})
 	return list
 }
-
-// templateExtensions tell a template such as templates/chat.jinja from a Hub name.
-var templateExtensions = []string{".jinja", ".jinja2", ".j2", ".json", ".txt"}
 
 // Upload returns the paths in dir that the config's relative inputs need, for
 // bundle.Options.Only. The result is never nil.

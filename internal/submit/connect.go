@@ -23,6 +23,7 @@ import (
 const (
 	dashboardPort   = "8265"
 	addressVariable = "RAY_API_SERVER_ADDRESS"
+	portForward     = "kubectl port-forward service/CLUSTER-head-svc " + dashboardPort
 )
 
 // Connect returns a client for the dashboard at address, without contacting it.
@@ -101,11 +102,13 @@ func probe(ctx context.Context, c *ray.Client) error {
 	switch _, err := c.Version(ctx); {
 	case err == nil || ctx.Err() != nil:
 		return ctx.Err()
+	case redirected(err):
+		return exit.User(fmt.Errorf("cannot reach a Ray dashboard at %s: %w", c.Address, err))
 	case !unauthorized(err):
 		if strings.Contains(err.Error(), "malformed HTTP") { // the rest is binary noise
 			err = errors.New("that port does not serve HTTP")
 		}
-		return exit.User(fmt.Errorf("cannot reach a Ray dashboard at %s: %v; check the address (the default port is 8265), or on Kubernetes run: kubectl port-forward service/CLUSTER-head-svc 8265", c.Address, err))
+		return exit.User(fmt.Errorf("cannot reach a Ray dashboard at %s: %v; check the address (the default port is 8265), or on Kubernetes run: %s", c.Address, err, portForward))
 	case c.Token == "":
 		return exit.User(fmt.Errorf("the Ray cluster at %s requires a token; %s", c.Address, tokenFix))
 	default:
@@ -116,6 +119,12 @@ func probe(ctx context.Context, c *ray.Client) error {
 func hasStatus(err error, code int) bool {
 	e, ok := errors.AsType[*ray.APIError](err)
 	return ok && e.StatusCode == code
+}
+
+// redirected reports whether err is a redirect that the client does not follow.
+func redirected(err error) bool {
+	e, ok := errors.AsType[*ray.APIError](err)
+	return ok && e.StatusCode/100 == 3
 }
 
 func unauthorized(err error) bool {

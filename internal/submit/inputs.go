@@ -13,6 +13,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/bundle"
+	"github.com/gofsdp/gofsdp/internal/dataset"
 	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/internal/inputs"
 	"github.com/gofsdp/gofsdp/internal/text"
@@ -28,7 +29,10 @@ func checkInputs(cfg *config.Config, dir string, files *bundle.Bundle) (warnings
 		if filepath.IsAbs(in.Path) {
 			continue
 		}
-		excluded, err := checkInput(in, dir, files)
+		uploaded, excluded, err := checkInput(in, dir, files)
+		if first, second := findAlias(dir, uploaded); in.Kind == inputs.Dataset && first != "" && !strings.ContainsAny(in.Path, "*?[") {
+			err = fmt.Errorf("%s and %s are the same directory, which the upload would hold twice; remove the link, or name only one of them", first, second)
+		}
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", in.Key, err))
 		} else if len(excluded) > 0 {
@@ -41,14 +45,32 @@ func checkInputs(cfg *config.Config, dir string, files *bundle.Bundle) (warnings
 	return warnings, errors.Join(errs...)
 }
 
-// checkInput returns the input's files that --exclude left out, or an error if the job
-// could not read the input.
-func checkInput(in inputs.Input, dir string, files *bundle.Bundle) (excluded []string, _ error) {
+// findAlias returns two directories of the named files that are one through a link. A local
+// run reads such a directory once, but the upload has no links.
+func findAlias(dir string, names []string) (first, second string) {
+	seen := map[string]string{} // by real path
+	for _, name := range names {
+		parent := path.Dir(name)
+		real, err := filepath.EvalSymlinks(filepath.Join(dir, parent))
+		if err == nil {
+			real, err = filepath.Abs(real)
+		}
+		if other, ok := seen[real]; ok && err == nil && other != parent {
+			return other, parent
+		}
+		seen[real] = parent
+	}
+	return "", ""
+}
+
+// checkInput returns the input's files that are uploaded and those that --exclude left out,
+// or an error if the job could not read the input.
+func checkInput(in inputs.Input, dir string, files *bundle.Bundle) (uploaded, excluded []string, _ error) {
 	var roots []string
 	if dir != "" {
 		roots = in.Expand(dir)
 	}
-	uploaded, leftOut := 0, false
+	leftOut := false
 	for i, root := range slices.Concat(roots, in.Companions(dir)) {
 		found := files.Below(root)
 		for _, name := range slices.Sorted(maps.Keys(found)) {
@@ -58,11 +80,11 @@ func checkInput(in inputs.Input, dir string, files *bundle.Bundle) (excluded []s
 			}
 			switch status := found[name]; {
 			case status == bundle.Included && i < len(roots):
-				uploaded++
+				uploaded = append(uploaded, name)
 			case status == bundle.DeadLink:
-				return nil, fmt.Errorf("%s is a link whose target is missing; restore the target or remove the link", name)
+				return nil, nil, fmt.Errorf("%s is a link whose target is missing; restore the target or remove the link", name)
 			case status == bundle.Special && !inside:
-				return nil, fmt.Errorf("%s is not a regular file, so it cannot be uploaded; save its content to a file", name)
+				return nil, nil, fmt.Errorf("%s is not a regular file, so it cannot be uploaded; save its content to a file", name)
 			case status == bundle.Excluded:
 				excluded, leftOut = append(excluded, name), true
 			case status == bundle.Omitted:
@@ -71,12 +93,12 @@ func checkInput(in inputs.Input, dir string, files *bundle.Bundle) (excluded []s
 		}
 	}
 	switch {
-	case uploaded == 0:
-		return nil, explainMissing(in, dir, len(roots) > 0, leftOut)
+	case len(uploaded) == 0:
+		return nil, nil, explainMissing(in, dir, len(roots) > 0, leftOut)
 	case in.Kind == inputs.Model && !files.Contains(path.Join(roots[0], hfcache.ConfigFile)):
-		return nil, fmt.Errorf("the upload has no %s; name a model's directory, and keep its files out of --exclude", path.Join(roots[0], hfcache.ConfigFile))
+		return nil, nil, fmt.Errorf("the upload has no %s; name a model's directory, and keep its files out of --exclude", path.Join(roots[0], hfcache.ConfigFile))
 	}
-	return excluded, nil
+	return uploaded, excluded, nil
 }
 
 // excludesShards reports whether name is a directory in which a dataset would look for files.
@@ -101,7 +123,11 @@ func explainMissing(in inputs.Input, dir string, exists, leftOut bool) error {
 		return err
 	}
 	where, _ := filepath.Abs(dir)
-	return fmt.Errorf("%s does not exist in %s; correct it, or give an absolute path for files that are already on the cluster", in.Path, where)
+	var hint string
+	if in.Kind == inputs.Dataset {
+		hint = dataset.Hint(in.Path)
+	}
+	return fmt.Errorf("%s does not exist in %s; correct it, or give an absolute path for files that are already on the cluster%s", in.Path, where, hint)
 }
 
 func isDir(name string) bool {

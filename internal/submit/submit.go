@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/bundle"
@@ -62,6 +63,17 @@ func Submit(ctx context.Context, c *ray.Client, r Request, out io.Writer) (Job, 
 	return start(ctx, c, spec, files, out)
 }
 
+// UsesGPUs reports whether the run is expected to get GPUs. It leaves errors to Submit.
+func UsesGPUs(ctx context.Context, c *ray.Client, cfg *config.Config) bool {
+	if cfg.Scaling.Device != "auto" {
+		return cfg.Scaling.Device != "cpu"
+	}
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	has, _ := c.HasGPUs(ctx)
+	return has
+}
+
 // Command uploads files and starts gofsdp with args as a Ray job on the head. env holds
 // NAME=value entries.
 func Command(ctx context.Context, c *ray.Client, args []string, files bundle.Options, env []string, out io.Writer) (Job, error) {
@@ -88,6 +100,8 @@ func start(ctx context.Context, c *ray.Client, spec ray.JobSpec, files *bundle.B
 	switch err := c.Submit(context.WithoutCancel(ctx), spec); {
 	case err != nil && strings.Contains(err.Error(), "already exists"):
 		return Job{}, exit.User(fmt.Errorf("--id: %w %s; choose another ID", ErrJobExists, spec.ID))
+	case redirected(err):
+		return Job{}, exit.User(fmt.Errorf("submitting the job to %s: %w", c.Address, err))
 	case err != nil:
 		return Job{}, fmt.Errorf("submitting the job: %w; check whether it started: %s", err, job.command("status"))
 	}

@@ -6,8 +6,10 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
+	"syscall"
 
 	"github.com/gofsdp/gofsdp/internal/bundle"
 	"github.com/gofsdp/gofsdp/internal/exit"
@@ -23,7 +25,7 @@ func Upload(ctx context.Context, c *ray.Client, b *bundle.Bundle, out io.Writer)
 	var archive packageBuffer
 	compress := sync.OnceValues(func() (string, error) { return b.WriteZip(ctx, &archive) })
 	var digest string
-	if mayExceedLimit(b) {
+	if _, size := b.Entries(); size > 2*ray.MaxPackageSize {
 		digest, err = compress() // stops at the limit, whereas hashing would read everything
 	} else {
 		digest, err = b.Digest(ctx)
@@ -45,8 +47,14 @@ func Upload(ctx context.Context, c *ray.Client, b *bundle.Bundle, out io.Writer)
 		return archive, nil
 	})
 	switch {
+	case errors.Is(err, errTooLarge):
+		return "", exit.User(explainTooLarge(b, err))
 	case hasStatus(err, http.StatusRequestEntityTooLarge):
-		return "", exit.User(explainTooLarge(b, fmt.Errorf("the upload exceeds the limit of the dashboard or proxy at %s", c.Address)))
+		return "", exit.User(explainProxyLimit(c, b, len(archive)))
+	case redirected(err):
+		return "", exit.User(fmt.Errorf("uploading to %s: %w", c.Address, err))
+	case len(archive) > 0 && (errors.Is(err, syscall.EPIPE) || errors.Is(err, syscall.ECONNRESET)):
+		return "", fmt.Errorf("uploading to %s: %w; try again. If a proxy limits the size of requests, %s", c.Address, err, proxyLimitFix)
 	case err != nil:
 		return "", fmt.Errorf("uploading to %s: %w", c.Address, err)
 	}
@@ -55,7 +63,7 @@ func Upload(ctx context.Context, c *ray.Client, b *bundle.Bundle, out io.Writer)
 
 // checkSize verifies that the files are readable and that Ray accepts their archive.
 func checkSize(b *bundle.Bundle) (err error) {
-	if mayExceedLimit(b) {
+	if _, size := b.Entries(); size > ray.MaxPackageSize*9/10 { // leaves room for the archive's headers
 		_, err = b.WriteZip(context.Background(), new(packageBuffer))
 	} else {
 		_, err = b.Digest(context.Background())
@@ -64,12 +72,6 @@ func checkSize(b *bundle.Bundle) (err error) {
 		return explainTooLarge(b, err)
 	}
 	return err
-}
-
-// mayExceedLimit leaves room for the archive's headers.
-func mayExceedLimit(b *bundle.Bundle) bool {
-	_, size := b.Entries()
-	return size > ray.MaxPackageSize/2
 }
 
 var errTooLarge = fmt.Errorf("the upload exceeds Ray's limit of %d MiB after compression", ray.MaxPackageSize>>20)
@@ -83,6 +85,19 @@ func (b *packageBuffer) Write(p []byte) (int, error) {
 	}
 	*b = append(*b, p...)
 	return len(p), nil
+}
+
+const proxyLimitFix = "raise its limit to 100 MiB (for ingress-nginx, the annotation nginx.ingress.kubernetes.io/proxy-body-size: 100m), or use a port-forward: " + portForward
+
+// explainProxyLimit explains HTTP 413 for an archive that Ray itself would accept. It
+// suggests leaving files out only if they, not the binary, are most of the upload.
+func explainProxyLimit(c *ray.Client, b *bundle.Bundle, size int) error {
+	err := fmt.Errorf("a proxy at %s rejects the upload of %s as too large; %s", c.Address, text.Bytes(int64(size)), proxyLimitFix)
+	entries, total := b.Entries()
+	if slices.ContainsFunc(entries, func(e bundle.Entry) bool { return e.Name == bundle.BinaryName && e.Size > total/2 }) {
+		return err
+	}
+	return explainTooLarge(b, err)
 }
 
 func explainTooLarge(b *bundle.Bundle, err error) error {

@@ -1,0 +1,97 @@
+package bundle
+
+import (
+	"debug/elf"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+var projectFiles = []string{".env", "a.py", "data/.hidden", "data/b.py", "data/x[1].txt", "logs/a", "runs/1/model", "sub/.env", "sub/logs"}
+
+func project(t *testing.T) Options {
+	t.Chdir(t.TempDir())
+	for _, name := range projectFiles {
+		write(t, "w/"+name, name)
+	}
+	return Options{Binary: write(t, "program", elfHeader(elf.EM_X86_64)), WorkingDir: "w"}
+}
+
+func TestExclude(t *testing.T) {
+	o := project(t)
+	root, err := filepath.Abs("w")
+	check(t, err)
+	for _, c := range []struct{ exclude, leftOut, warning string }{
+		{"a.py", "a.py", ""},
+		{"*.py", "a.py data/b.py", ""},
+		{"/*.py", "a.py", ""},
+		{"./*.py", "a.py", ""},
+		{"data/*.py", "data/b.py", ""},
+		{root + "/data/*.py", "data/b.py", ""},
+		{root + "/a.py", "a.py", ""},
+		{"/logs/**", "logs/a", ""},
+		{"log?/", "logs/a", ""},
+		{"**/.env", ".env sub/.env", ""},
+		{"*.{py,txt}", "a.py data/b.py data/x[1].txt", ""},
+		{"data/x[1].txt", "data/x[1].txt", ""},
+		{".env", ".env", "so sub/.env is uploaded; write '**/.env'"},
+		{"b.py", "", "so data/b.py is uploaded"},
+		{"c.py", "", "--exclude c.py matches nothing"},
+		{"*.go", "", "--exclude *.go matches nothing"},
+		{"../program", "", "matches nothing"},
+		{"", "", "matches nothing"},
+	} {
+		o.Exclude = []string{c.exclude}
+		b, err := New(o)
+		check(t, err)
+		leftOut := strings.Join(slices.DeleteFunc(slices.Clone(projectFiles), b.Contains), " ")
+		warnings := strings.Join(b.Warnings, "\n")
+		if leftOut != c.leftOut || !strings.Contains(warnings, c.warning) || (warnings == "") != (c.warning == "") {
+			t.Errorf("--exclude %s left out %q with the warning %q; want %q and %q", c.exclude, leftOut, warnings, c.leftOut, c.warning)
+		}
+	}
+	for exclude, want := range map[string]string{"!a.py": "negated patterns", "[a": "nor a valid pattern"} {
+		o.Exclude = []string{exclude}
+		if _, err := New(o); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("--exclude %s: %v, want %q", exclude, err, want)
+		}
+	}
+}
+
+func TestOnly(t *testing.T) {
+	o := project(t)
+	o.Omit = []string{"runs"}
+	for _, c := range []struct {
+		only, exclude []string
+		want          string
+	}{
+		{[]string{}, nil, "gofsdp"},
+		{[]string{"data", "sub/.env"}, nil, "data/b.py data/x[1].txt gofsdp sub/.env"},
+		{[]string{"."}, []string{"*.py", "data"}, "gofsdp logs/a sub/logs"},
+		{[]string{"runs/1"}, nil, "gofsdp runs/1/model"},
+		{[]string{"runs/1", "a.py"}, []string{"runs"}, "a.py gofsdp"},
+	} {
+		o.Only, o.Exclude = c.only, c.exclude
+		b, err := New(o)
+		check(t, err)
+		if got := strings.Join(slices.Sorted(maps.Keys(b.files)), " "); got != c.want {
+			t.Errorf("only %q without %q: got %q, want %q", c.only, c.exclude, got, c.want)
+		}
+	}
+}
+
+func TestDeadLinks(t *testing.T) {
+	o := project(t)
+	for link, target := range map[string]string{"data/gone": "../nowhere", "loop": "loop", ".#lock": "user@host", "known": "nowhere"} {
+		check(t, os.Symlink(target, "w/"+link))
+	}
+	o.Exclude = []string{"known"}
+	b, err := New(o)
+	check(t, err)
+	if got, want := b.DeadLinks(), []string{"data/gone", "loop"}; !slices.Equal(got, want) || len(b.Warnings) > 0 {
+		t.Errorf("dead links %q and warnings %q, want %q and none", got, b.Warnings, want)
+	}
+}
