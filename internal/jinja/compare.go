@@ -121,15 +121,15 @@ func (r *rendering) sameAs(a, b Value) bool {
 	if c, ok := a.(*cell); ok && typeName(b) == "bool" {
 		a = c.typed()
 	}
-	switch a.(type) {
+	switch x := a.(type) {
 	case nil, bool, *Dict, *namespace:
 		return a == b
 	case *sequence:
-		if typeName(a) == "list" {
+		if x.kind == list {
 			return a == b
 		}
 	case int:
-		if n := a.(int); n >= -5 && n <= 256 {
+		if x >= -5 && x <= 256 { // the integers that CPython shares
 			return a == b
 		}
 	}
