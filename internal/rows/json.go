@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+
+	"github.com/tidwall/gjson"
 )
 
 func readJSONL(r *bufio.Reader, out *emitter) error {
@@ -21,7 +23,7 @@ func readJSONL(r *bufio.Reader, out *emitter) error {
 		// Concatenated files have a byte order mark in the middle.
 		switch value := bytes.TrimSpace(bytes.TrimPrefix(line, []byte(BOM))); {
 		case len(value) == 0:
-		case json.Valid(value):
+		case validJSON(value):
 			more = out.row(value)
 		case bytes.Contains(value, []byte("}\r{")):
 			return errBareCR
@@ -30,6 +32,15 @@ func readJSONL(r *bufio.Reader, out *emitter) error {
 		}
 	}
 	return nil
+}
+
+// validJSON is json.Valid. gjson is faster, but recurses without encoding/json's limit of
+// 10,000 levels, so it checks only rows that are too short to exceed that.
+func validJSON(value []byte) bool {
+	if len(value) <= 20_000 {
+		return gjson.ValidBytes(value)
+	}
+	return json.Valid(value)
 }
 
 var errBareCR = errors.New("lines end in a bare carriage return; save the file with LF or CRLF line endings")
