@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"regexp"
 	"sync/atomic"
 	"time"
 
@@ -78,6 +79,10 @@ func describeEnd(job Job) string {
 	case *code < 0:
 		return fmt.Sprintf("was killed by signal %d", -*code)
 	default:
-		return fmt.Sprintf("exited with code %d (%s)", *code, lastLine(job.Message))
+		return fmt.Sprintf("exited with code %d (%s)", *code, lastLine(entrypointLine.ReplaceAllString(job.Message, "")))
 	}
 }
+
+// entrypointLine is Ray's own line in a job's log. It can follow the output of a job that
+// fails at once.
+var entrypointLine = regexp.MustCompile(`(?m)^Running entrypoint for job .*`)

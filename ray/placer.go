@@ -144,6 +144,7 @@ func (a *attempt) poll(ctx context.Context) error {
 	d := a.demand(a.request, a.state)
 	if started > 0 { // all agents must get the same kind of device
 		d = a.agents[0].demand
+		d.note = ""
 	}
 	offer := a.state.offer(d, a.ownResource())
 	if len(a.agents) == 0 && len(offer.free) < d.nodes {

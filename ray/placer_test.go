@@ -219,11 +219,11 @@ func TestFailedSubmissionStopsAllAgents(t *testing.T) {
 
 func TestPlacementSurvivesOutageAndReportsEnd(t *testing.T) {
 	for final, want := range map[string]string{
-		`{"status":"SUCCEEDED"}`:                                             "exited with code 0 false",
-		`{"status":"STOPPED"}`:                                               "was stopped through Ray false",
-		`{"status":"FAILED","driver_exit_code":-9}`:                          "was killed by signal 9 false",
-		`{"status":"FAILED","message":"node died"}`:                          "failed in Ray (node died) false",
-		`{"status":"FAILED","driver_exit_code":6,"message":"logs:\nlost\n"}`: "exited with code 6 (lost) true",
+		`{"status":"SUCCEEDED"}`:                    "exited with code 0 false",
+		`{"status":"STOPPED"}`:                      "was stopped through Ray false",
+		`{"status":"FAILED","driver_exit_code":-9}`: "was killed by signal 9 false",
+		`{"status":"FAILED","message":"node died"}`: "failed in Ray (node died) false",
+		`{"status":"FAILED","driver_exit_code":6,"message":"logs:\nlost\nRunning entrypoint for job x: a\n"}`: "exited with code 6 (lost) true",
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			p, d, _ := newPlacer()

@@ -102,7 +102,7 @@ func (s *suite) oneAgentPerNode(t *testing.T) {
 	}
 
 	// A second run that cannot start either leaves the nodes to the first.
-	s.gofsdp(t, "submit", "project/random.yaml", "--nodes=4", "--ranks=4", "--set=run.processes.start_within=5s").
+	s.gofsdp(t, "submit", "project/random.yaml", "--nodes=4", "--ranks=4", "--set=run.name=queued", "--set=run.processes.start_within=5s").
 		expect(t, 3, `Ray job `+jobID(t)+` is ahead in the queue`)
 
 	s.gofsdp(t, "job", "stop", jobID(t)).expect(t, 0)
