@@ -35,7 +35,7 @@ func (r *Run) Start(place Place, dev device.Device) (err error) {
 	if r.Resume != nil {
 		err = r.restore(fsdp.MasterWeights)
 	} else {
-		err = writeShards(r.Engine, r.weights, uint64(r.Work.Train.Seed), r.tick)
+		err = writeShards(r.Engine, r.weights, r.rowCopies, uint64(r.Work.Train.Seed), r.tick)
 	}
 	if err = errors.Join(err, r.closeWeights()); err != nil {
 		return err

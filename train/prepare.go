@@ -139,21 +139,23 @@ func CheckMemory(p *fsdp.Plan, info device.Info, ranks int) error {
 // SetWeights fills an engine from files, or where weights is nil with fresh
 // values from seed, on all cores.
 func SetWeights(e *fsdp.Engine, weights *checkpoint.Weights, seed uint64) error {
-	if err := writeShards(e, weights, seed, func() {}); err != nil {
+	if err := writeShards(e, weights, nil, seed, func() {}); err != nil {
 		return err
 	}
 	return e.Refresh()
 }
 
 // writeShards sets this rank's master weights, without any collective.
-func writeShards(e *fsdp.Engine, weights *checkpoint.Weights, seed uint64, tick func()) error {
+func writeShards(e *fsdp.Engine, weights *checkpoint.Weights, copies rowCopies, seed uint64, tick func()) error {
 	room := make([]float32, pieceLen)
 	for _, p := range e.Plan.Model.Params() {
 		first, n := e.Owned(p.Name)
 		for end := first + n; first < end; first += len(room) {
 			values := room[:min(len(room), end-first)]
 			if weights != nil {
-				weights.Read(p.Name, first, values)
+				if weights.Read(p.Name, first, values); p.Name == e.Plan.Model.HeadName() {
+					copies.apply(head{weights, e.Plan.Model}, first, values)
+				}
 			} else {
 				initialize(&e.Plan.Model, p, seed, first, values)
 			}

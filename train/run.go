@@ -86,7 +86,8 @@ type Run struct {
 	flight   *fsdp.Flight // the engine's
 	trace    *trace       // of Train; nil: none
 
-	weights *checkpoint.Weights // nil: fresh ones
+	weights   *checkpoint.Weights // nil: fresh ones
+	rowCopies rowCopies           // applied to weights as they load
 
 	task       *task.Task // nil: none
 	taskBefore *task.Outcome
@@ -177,6 +178,7 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	if !w.Resuming {
 		log("weights: %s", r.weightsOrigin())
 	}
+	r.checkStopTokens(log)
 	return r, nil
 }
 

@@ -31,6 +31,8 @@ type Settings struct {
 	EvalEvery int    `yaml:"eval_every" default:"0" min:"0" help:"Steps between evaluations on the held-out (validation) data; 0 evaluates only at the end. The final evaluation always uses all held-out data."`
 	EvalPacks int    `yaml:"eval_packs" default:"32" min:"0" help:"Held-out sequences per intermediate evaluation; 0 uses all."`
 
+	InitStopTokens bool `yaml:"init_stop_tokens" default:"false" help:"If replies end with a token that the model was not pretrained on, as in a base model, start its row of the LM head from that of the end-of-text token, so that the model learns to stop."`
+
 	Export   string `yaml:"export" default:"f32" enum:"f32,bf16" help:"Data type of the weights exported at the end of the run."`
 	Baseline string `yaml:"baseline" default:"show" enum:"none,show,beat" help:"Compare the final model with a byte trigram model fitted to the training data: skip it, print its bits per byte, or also fail the run unless the model beats it."`
 

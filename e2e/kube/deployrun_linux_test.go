@@ -106,13 +106,17 @@ func (s *suite) chats(t *testing.T) {
 		t.Errorf("the fetched weights have the digest %s, want %s", got, original)
 	}
 	expect(t, s.run(t, home+"test -s "+dir+"/report.html; gofsdp report "+dir), `(?m)^.*shown.*[lL]earn|[lL]earn.*shown`)
-	if got := s.run(t, home+"gofsdp generate "+dir+"/model --chat --temperature 0 -p '"+question+"'"); strings.TrimSpace(got) != answer {
-		t.Errorf("gofsdp replies %q, want %q", got, answer)
+	// The default sampling shows whether the model is sure of the end of its turn.
+	if got := s.run(t, home+"for seed in {1..6}; do gofsdp generate "+dir+"/model --chat --seed $seed -p '"+question+"'; done"); got != strings.Repeat(answer+"\n", 6) {
+		t.Errorf("gofsdp replies %q, want %q each time", got, answer)
 	}
-	python := exec.Command(os.Getenv("GOFSDP_PYTHON"), "testdata/reply.py", s.laptop.Path("/root/chats/"+dir+"/model"), question)
+	python := exec.Command(os.Getenv("GOFSDP_PYTHON"), "../../tools/golden/chat/reply.py", s.laptop.Path("/root/chats/"+dir+"/model"), question)
 	python.Env, python.Stderr = append(os.Environ(), "HF_HUB_OFFLINE=1", "HF_HUB_DISABLE_TELEMETRY=1"), t.Output()
-	if got, err := python.Output(); err != nil || string(got) != answer+"<|im_end|>" {
-		t.Errorf("transformers replies %q (%v), want %q and the end of the turn", got, err, answer)
+	out, err := python.Output()
+	check(t, err)
+	var got struct{ Generate, Pipeline string }
+	if err := json.Unmarshal(out, &got); err != nil || got.Generate != answer+"<|im_end|>" || got.Pipeline != answer {
+		t.Errorf("transformers replies %s, want %q and the end of the turn", out, answer)
 	}
 }
 

@@ -100,6 +100,9 @@ func (c *Config) chooseTraining(m *baseModel, s survey) {
 	if m.pretrained {
 		purpose = "fine-tuning"
 		c.set("train.baseline", "none", "a pretrained model is compared with step 0, not with a trigram model")
+		if s.examples {
+			c.set("train.init_stop_tokens", true, "helps a base model learn to end its replies")
+		}
 	}
 	c.set("train.lr", learningRate(m.Config.NumParams(), m.pretrained), "for %s a model of this size; cosine decay", purpose)
 	c.set("train.warmup", r.warmup, "steps; avoids large first updates")

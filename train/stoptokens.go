@@ -1,0 +1,80 @@
+package train
+
+import (
+	"slices"
+
+	"github.com/gofsdp/gofsdp/checkpoint"
+	"github.com/gofsdp/gofsdp/model"
+)
+
+// A base model never saw the token that ends a chat turn. Its row of the LM head is then
+// almost equal to those of the other unused tokens, and a fine-tuning learning rate moves it
+// too little to separate it from them: a sampled reply often ends with one of those instead,
+// and goes on. Starting from the row of a stop token that the model knows avoids that.
+
+// head reads rows of the LM head from a model's files.
+type head struct {
+	weights *checkpoint.Weights
+	config  model.Config
+}
+
+func (h head) row(id int32) []float32 {
+	row := make([]float32, h.config.Hidden)
+	h.weights.Read(h.config.HeadName(), int(id)*len(row), row)
+	return row
+}
+
+// untrained reports whether a token's row is within a tenth of its norm of another one.
+// Unused tokens have adjacent ids, so it reads only the rows nearby.
+func (h head) untrained(id int32) bool {
+	const window, tolerance = 64, 0.1
+	row := h.row(id)
+	for other := max(0, id-window); other < min(id+window, int32(h.config.Vocab)); other++ {
+		var distance, norm float32 // squared
+		for i, v := range h.row(other) {
+			distance, norm = distance+(v-row[i])*(v-row[i]), norm+row[i]*row[i]
+		}
+		if other != id && distance <= tolerance*tolerance*norm {
+			return true
+		}
+	}
+	return false
+}
+
+// rowCopies maps rows of the LM head to the rows that they start from.
+type rowCopies map[int32]int32
+
+// apply replaces the copied rows in values, the elements of the head from first on.
+func (c rowCopies) apply(h head, first int, values []float32) {
+	for id, source := range c {
+		start := int(id) * h.config.Hidden
+		if from, to := max(start, first), min(start+h.config.Hidden, first+len(values)); from < to {
+			copy(values[from-first:to-first], h.row(source)[from-start:])
+		}
+	}
+}
+
+// checkStopTokens finds untrained tokens that end the data's replies. It plans their
+// initialization if train.init_stop_tokens is set, and warns otherwise.
+func (r *Run) checkStopTokens(log func(string, ...any)) {
+	if r.weights == nil || r.Work.Resuming || len(r.Data.StopTokens()) == 0 {
+		return
+	}
+	h, tok := head{r.weights, r.Model.Config}, r.Data.Tokenizer
+	untrained := slices.DeleteFunc(slices.Clone(r.Data.StopTokens()), func(id int32) bool { return !h.untrained(id) })
+	for source := range int32(min(tok.VocabSize(), h.config.Vocab)) {
+		if len(untrained) == 0 || !tok.IsStop(source) || h.untrained(source) {
+			continue
+		}
+		r.rowCopies = rowCopies{}
+		for _, id := range untrained {
+			if r.Work.Train.InitStopTokens {
+				r.rowCopies[id] = source
+				log("weights: %s is untrained, so it starts from the LM head's row of %s", tok.TokenBytes(id), tok.TokenBytes(source))
+			} else {
+				log("warning: the model was not pretrained on %s, which ends the replies, so it may not learn to stop reliably; set train.init_stop_tokens to true", tok.TokenBytes(id))
+			}
+		}
+		return
+	}
+}

@@ -1,0 +1,106 @@
+package train
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/checkpoint"
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/safetensors"
+)
+
+// untrainedStopWork fine-tunes, at a learning rate of 0, a model whose replies end with the
+// token that it returns. With twin, that token's row of the head equals its neighbor's.
+func untrainedStopWork(t *testing.T, twin bool) (w Work, stop int32) {
+	w = work(t)
+	w.Data.VocabSize, w.Train.Steps, w.Train.Warmup = 257, 1, 0
+	_, _, errs, base := together(t, w, 1, sharded(fsdp.NoShard), nil, nil)
+	err := errs[0]
+	for name, content := range map[string]string{
+		"tokenizer_config.json": `{"eos_token": "<|endoftext|>", "additional_special_tokens": ["<|end|>"],
+			"chat_template": "{% for m in messages %}{{ m.role[0] }}:{{ m.content }}<|end|>{% endfor %}{% if add_generation_prompt %}a:{% endif %}"}`,
+		"chats.jsonl": `{"messages": [{"role": "user", "content": "Ping?"}, {"role": "assistant", "content": "Pong."}]}`,
+	} {
+		err = errors.Join(err, os.WriteFile(filepath.Join(base, name), []byte(content), 0o666))
+	}
+	w.Model, w.Train.Batch, w.Train.MicroBatch, w.Train.LR, w.Train.MinLR = base, 3, 1, 0, 0
+	w.Data = data.Settings{Path: []string{filepath.Join(base, "chats.jsonl")}, SequenceLength: 32, Tokenizer: data.TokenizerModel, CacheDir: w.Data.CacheDir}
+	r, checkErr := Check(t.Context(), w, Place{}, device.Info{}, nil)
+	if err := errors.Join(err, checkErr); err != nil {
+		t.Fatal(err)
+	}
+	defer r.Close()
+	stop = r.Data.StopTokens()[0]
+	if !twin {
+		return w, stop
+	}
+	files, err := safetensors.OpenDir(base)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer files.Close()
+	tensor, _ := files.Tensor(r.Model.Config.HeadName())
+	size := len(tensor.Data) / r.Model.Config.Vocab
+	row := func(id int32) string { return string(tensor.Data[int(id)*size:][:size]) }
+	content, err := os.ReadFile(filepath.Join(base, "model.safetensors"))
+	patched := strings.Replace(string(content), row(stop), row(stop-5), 1)
+	if err := errors.Join(err, os.WriteFile(filepath.Join(base, "model.safetensors"), []byte(patched), 0o666)); err != nil {
+		t.Fatal(err)
+	}
+	return w, stop
+}
+
+func TestUntrainedStopTokenStartsFromEOS(t *testing.T) {
+	for _, c := range []struct {
+		twin, enabled bool
+		log           string
+	}{{true, true, "<|end|> is untrained"}, {true, false, "set train.init_stop_tokens"}, {false, true, ""}} {
+		w, stop := untrainedStopWork(t, c.twin)
+		w.Train.InitStopTokens = c.enabled
+		var log string
+		r, err := Check(t.Context(), w, Place{}, device.Info{}, func(format string, args ...any) {
+			if line := fmt.Sprintf(format, args...); strings.Contains(line, "<|end|>") {
+				log += line
+			}
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer r.Close()
+		if !strings.Contains(log, c.log) || c.log == "" && log != "" {
+			t.Errorf("%+v: logged %q", c, log)
+		}
+		_, _, errs, tuned := together(t, w, 3, sharded(fsdp.FullShard), nil, nil)
+		exported, err := checkpoint.OpenWeights(tuned, r.Model.Config)
+		if err := errors.Join(append(errs, err)...); err != nil {
+			t.Fatal(err)
+		}
+		defer exported.Close()
+		eos, _ := r.Data.Tokenizer.EndOfText()
+		before, after := head{r.weights, r.Model.Config}, head{exported, r.Model.Config}
+		for id := range int32(r.Model.Config.Vocab) {
+			source := id
+			if id == stop && c.twin && c.enabled {
+				source = eos
+			}
+			if !slices.Equal(after.row(id), before.row(source)) {
+				t.Errorf("%+v: row %d should equal the base's row %d", c, id, source)
+			}
+		}
+
+		// A shard may begin or end inside the row.
+		hidden := r.Model.Config.Hidden
+		values := make([]float32, 3)
+		rowCopies{stop: eos}.apply(before, int(stop+1)*hidden-2, values)
+		if want := append(before.row(eos)[hidden-2:], 0); !slices.Equal(values, want) {
+			t.Errorf("the end of the row is %v, want %v", values, want)
+		}
+	}
+}
