@@ -245,9 +245,9 @@ test-huggingface: need-go need-cc .venv/model/ready ## Test model import and exp
 .venv/chat/ready: PIP_INSTALL := --no-deps
 
 .PHONY: test-chat
-test-chat: need-go .venv/model/ready .venv/chat/ready ## Compare real models' chat templates with transformers (network, Python, 6 GB)
+test-chat: need-go .venv/model/ready .venv/chat/ready ## Compare templates with Jinja2, and real models' with transformers (network, Python, 6 GB)
 	GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python GOFSDP_CHAT_TEMPLATES=$$(echo $(CURDIR)/.venv/chat/lib/*/site-packages/trl/chat_templates) \
-		$(GO_TEST) -count=1 -run 'Transformers' ./internal/chat
+		$(GO_TEST) -count=1 -run 'Transformers|Jinja2|ModelTemplates' ./internal/chat ./internal/jinja
 
 .PHONY: bench-data
 bench-data: build .venv/model/ready ## Measure data preparation, and transformers on chats (network, Python, 6 GB)

@@ -131,7 +131,6 @@ var libraries = map[string]library{
 	"golang.org/x/text":                 {[]string{"data", "internal/rows", "internal/jinja"}, "only the tokenizer, the file readers and templates convert text"},
 	"golang.org/x/sync":                 {[]string{"data", "internal/snapshot", "internal/store", "internal/fetch", "internal/report"}, "it is for worker pools"},
 	"github.com/aws":                    {[]string{"internal/store"}, "S3 is accessed in one place"},
-	"github.com/ardanlabs/jinja":        {[]string{"internal/jinja", "internal/chat"}, "templates are rendered in one place, under work limits"},
 	"github.com/bmatcuk/doublestar/v4":  {[]string{"data", "internal/fetch", "internal/bundle", "internal/dataset", "internal/inputs"}, "only data paths and exclusions are globs"},
 	"github.com/klauspost/compress":     {[]string{"internal/rows"}, "data files are decompressed in one place"},
 	"github.com/apache/arrow-go/v18":    {[]string{"internal/rows"}, "data files are parsed in one place"},
