@@ -23,8 +23,10 @@ const (
 	contentColumn                    // matters unless it is empty or repeats the example
 	mediaColumn                      // images, audio or video
 	labelColumn                      // false marks a wrong answer, as in KTO
-	verdictColumn                    // false or 0 suggests a wrong answer
+	verdictColumn                    // may say that the answer is wrong
 	weightColumn                     // matters unless it is 1
+	maskColumn                       // matters if it excludes the row or a part of it
+	splitColumn                      // names the split that the row belongs to
 	chosenColumn                     // of a preference pair
 	rejectedColumn
 )
@@ -43,19 +45,22 @@ func roleOf(column string) columnRole {
 	has := func(names ...string) bool {
 		return slices.ContainsFunc(words, func(w string) bool { return slices.Contains(names, w) })
 	}
-	media := []string{"image", "img", "audio", "video"}
 	switch name := strings.Join(words, "_"); {
 	case name == "label" || name == "kto_tag":
 		return labelColumn
-	case slices.Contains(media, last) || slices.Contains(media, words[0]) && slices.Contains([]string{"url", "path", "file"}, last):
+	case chat.IsMedia(column):
 		return mediaColumn
+	case slices.Contains([]string{"split", "data_split", "dataset_split", "set", "subset", "partition"}, name):
+		return splitColumn
+	case slices.Contains([]string{"train", "trainable", "is_train", "loss_mask"}, name):
+		return maskColumn
 	case chat.IsMetadata(column) || has("chosen", "rejected") && has("score", "scores", "rating", "model", "reward", "logps"):
 		return metadataColumn
+	case has("rejected", "dispreferred") || has("non") && has("preferred"):
+		return rejectedColumn
 	case has("chosen", "preferred"):
 		return chosenColumn
-	case has("rejected", "dispreferred"):
-		return rejectedColumn
-	case slices.Contains([]string{"correct", "correctnes", "desirable", "accepted", "good", "valid", "reward", "passed"}, last):
+	case chat.Polarity(column) != 0:
 		return verdictColumn
 	case last == "weight":
 		return weightColumn
@@ -99,17 +104,21 @@ func findPreference(columns chat.Columns, d *document) error {
 		if list := final.Array(); final.IsArray() && len(list) > 0 {
 			final = list[len(list)-1]
 		}
-		answer := d.text
-		if n := len(d.chat.Messages); n > 0 && d.chat.Messages[n-1].Role == chat.Assistant {
-			answer = d.chat.Messages[n-1].Content
-		}
 		for _, v := range []gjson.Result{chosen.Value, final.Get("content"), final.Get("value")} {
-			if v.Str != "" && strings.TrimSpace(v.Str) == strings.TrimSpace(answer) {
+			if v.Str != "" && strings.TrimSpace(v.Str) == d.answer() {
 				return nil
 			}
 		}
 	}
 	return preferenceError(chosen.Name, rejected.Name)
+}
+
+// answer returns the completion or the final reply, trimmed.
+func (d *document) answer() string {
+	if n := len(d.chat.Messages); n > 0 && d.chat.Messages[n-1].Role == chat.Assistant {
+		return strings.TrimSpace(d.chat.Messages[n-1].Content)
+	}
+	return strings.TrimSpace(d.text)
 }
 
 // columnAudit finds the parts of one file's rows that are not trained on.
@@ -121,6 +130,7 @@ type columnAudit struct {
 	rows, wrong int
 	label       string         // the column that marked rows as wrong
 	ignored     map[string]int // rows by the description of a part
+	splits      splitCounts
 }
 
 // maxAudited bounds the names that are remembered for one file.
@@ -161,15 +171,21 @@ func (a *columnAudit) check(columns chat.Columns, d *document) error {
 		}
 		number, isFlag := chat.Flag(c.Value)
 		isFalse := c.Value.Type == gjson.False || strings.EqualFold(strings.TrimSpace(c.Value.Str), "false")
+		isPair := role == chosenColumn || role == rejectedColumn
 		var matters bool
 		switch {
-		case role == labelColumn && isFalse && !a.templated:
+		case role == splitColumn:
+			a.splits.add(*c)
+		case role == labelColumn && strings.EqualFold(strings.TrimSpace(c.Value.String()), d.answer()): // a class
+		case role == labelColumn && isFalse && !a.templated && !strings.EqualFold(strings.TrimSuffix(d.answer(), "."), "no"):
 			a.wrong, a.label = a.wrong+1, c.Name
 			return errMarkedWrong
-		case role == labelColumn || role == verdictColumn:
-			if isFalse || isFlag && number <= 0 && !a.templated {
-				a.count(fmt.Sprintf("column %.40q, which seems to mark the answer as wrong", c.Name))
-			}
+		case role == labelColumn && chat.MarksWrong(1, c.Value) && (isFalse || !a.templated),
+			(role == verdictColumn || isFlag && isPair) && chat.MarksWrong(chat.Polarity(c.Name), c.Value):
+			a.count(fmt.Sprintf("column %.40q, which seems to mark the answer as wrong", c.Name))
+		case role == labelColumn, role == verdictColumn && isFlag:
+		case role == maskColumn:
+			matters = slices.ContainsFunc(chat.EmbeddedJSON(c.Value).Array(), func(v gjson.Result) bool { return chat.MarksWrong(1, v) })
 		case role == mediaColumn && (d.contains("<image") || d.contains("<audio") || d.contains("<video")):
 			return fmt.Errorf("column %.40q: %w", c.Name, errMedia)
 		case role == mediaColumn:
@@ -186,7 +202,7 @@ func (a *columnAudit) check(columns chat.Columns, d *document) error {
 			}
 			matters = !isFlag && !d.repeats(c.Value, false, new(int))
 		default:
-			matters = c.Value.Type != gjson.True && c.Value.Type != gjson.False && !d.repeats(c.Value, role == unknownColumn, new(int))
+			matters = c.Value.Type != gjson.True && c.Value.Type != gjson.False && !d.repeats(c.Value, role == unknownColumn || role == verdictColumn, new(int))
 		}
 		if matters {
 			a.count(fmt.Sprintf("column %.40q", c.Name))
@@ -245,6 +261,7 @@ func (d *document) repeats(v gjson.Result, proseOnly bool, examined *int) bool {
 // number of rows that are marked as wrong.
 func (c *corpus) reportColumns() (wrong int) {
 	total, label, ignored, unused := 0, "", map[string]int{}, map[string]bool{}
+	var splits splitCounts
 	for _, f := range c.files {
 		a := c.audits[f.path]
 		if a == nil {
@@ -252,6 +269,9 @@ func (c *corpus) reportColumns() (wrong int) {
 		}
 		if total, wrong = total+a.rows, wrong+a.wrong; a.wrong > 0 {
 			label = a.label
+		}
+		if !f.validation && c.settings.Holdout != holdOutAll {
+			splits.merge(a.splits)
 		}
 		for part, n := range a.ignored {
 			ignored[part] += n
@@ -262,6 +282,7 @@ func (c *corpus) reportColumns() (wrong int) {
 			}
 		}
 	}
+	splits.report(c.log)
 	of := text.Count(total, "row")
 	if wrong > 0 {
 		c.log("warning: left out %d of %s whose column %q is false, which marks a wrong answer; to keep them, rename the column or set data.template", wrong, of, label)

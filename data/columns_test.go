@@ -41,6 +41,14 @@ func TestIgnoredPartsAreNamed(t *testing.T) {
 		{pairRow, `"lore": "In this world, sums are odd."`, `column "lore"`},
 		{pairRow, `"is_correct": false`, `column "is_correct", which seems to mark the answer as wrong`},
 		{pairRow, `"label": 0`, `column "label"`},
+		{pairRow, `"label": "bad"`, `column "label", which seems`},
+		{pairRow, `"correct": "No"`, `column "correct", which seems`},
+		{pairRow, `"is_wrong": true`, `column "is_wrong", which seems`},
+		{pairRow, `"thumbs_up": false`, `column "thumbs_up", which seems`},
+		{pairRow, `"chosen": false`, `column "chosen", which seems`},
+		{pairRow, `"rejected": 1`, `column "rejected", which seems`},
+		{pairRow, `"train": false`, `column "train"`},
+		{pingRow, `"loss_mask": [0, 0]`, `column "loss_mask"`},
 		{pairRow, `"sample_weight": 0.5`, `column "sample_weight"`},
 		{alpacaRow, `"input": "Bonjour", "context": "Formal"`, `column "context"`},
 		{alpacaRow, `"reasoning": "French"`, `column "reasoning"`},
@@ -60,8 +68,9 @@ func TestIgnoredPartsAreNamed(t *testing.T) {
 }
 
 func TestContentBesideTextIsNamed(t *testing.T) {
-	for columns, warns := range map[string]bool{`"response": "No."`: true, `"id": 1, "label": false, "prefix": "Is"`: false} {
-		s := rowSettings(t, "a.jsonl", withColumns(`{"text": "Is it late?"}`, columns))
+	for columns, warns := range map[string]bool{`"response": "No."`: true, `"id": 1, "label": false, "prefix": "Is", "answer": null`: false} {
+		// The first row lacks the columns.
+		s := rowSettings(t, "a.jsonl", `{"text": "It is early."}`+"\n"+withColumns(`{"text": "Is it late?"}`, columns))
 		s.SequenceLength = 4
 		if _, log := openLogged(t, s, Options{Tokenizer: baseTokenizer(t, "")}); strings.Contains(log, "warning") != warns {
 			t.Errorf("%s: %q", columns, log)
@@ -69,9 +78,35 @@ func TestContentBesideTextIsNamed(t *testing.T) {
 	}
 }
 
+func TestSplitColumn(t *testing.T) {
+	for _, row := range []string{pairRow, `{"text": "Is it late?"}`} {
+		for splits, warns := range map[[2]string]bool{{"train", "Test"}: true, {"train", "train"}: false, {"test", "dev"}: false, {"train", "unit tests"}: false} {
+			s := rowSettings(t, "a.jsonl", withColumns(row, `"split": "`+splits[0]+`"`)+withColumns(row, `"split": "`+splits[1]+`"`))
+			_, log := openLogged(t, s, Options{Tokenizer: baseTokenizer(t, "")})
+			if strings.Contains(log, `1 row of a validation or test split (column "split" is "Test")`) != warns || strings.Contains(log, "warning") != warns {
+				t.Errorf("%s, %q: %q", row, splits, log)
+			}
+		}
+	}
+}
+
+func TestLabelThatIsTheAnswerKeepsTheRow(t *testing.T) {
+	for row, warns := range map[string]bool{
+		`"completion": " False", "label": false`: false,
+		`"completion": "0", "label": 0`:          false,
+		`"completion": "bad", "label": "bad"`:    false,
+		`"completion": "No.", "label": false`:    true,
+	} {
+		d, log := openLogged(t, rowSettings(t, "a.jsonl", `{"prompt": "Is it?", `+row+"}"), Options{Tokenizer: baseTokenizer(t, "")})
+		if d.Stats.Documents != 1 || strings.Contains(log, "warning") != warns {
+			t.Errorf("%s: %d rows, log %q", row, d.Stats.Documents, log)
+		}
+	}
+}
+
 func TestMetadataChangesNothing(t *testing.T) {
 	o := Options{Tokenizer: baseTokenizer(t, "{% if add_generation_prompt and think %}?{% endif %}"+turnTemplate)}
-	const metadata = `"id": 7, "source": "a web page of ours", "createdAt": "1 May 2024", "meta": {"text": "seen by a reviewer"}, "quality_score": 0, "shard": "b7", "images": [], "label": true`
+	const metadata = `"id": 7, "source": "a web page of ours", "createdAt": "1 May 2024", "meta": {"text": "seen by a reviewer"}, "quality_score": 0, "shard": "b7", "images": [], "label": true, "is_wrong": false, "rejected": false, "verdict": "ok", "tool_choice": "auto"`
 	for _, c := range [][2]string{
 		{pairRow, metadata},
 		{pingRow, metadata},
@@ -110,13 +145,14 @@ func TestPreferenceRowsAreRefused(t *testing.T) {
 	for _, rows := range []string{
 		`{"prompt": "2+2=", "chosen": "4", "rejected": "5"}`,
 		`{"text": "2+2=", "chosen": "4", "rejected": "5"}`,
+		`{"input": "2+2=", "preferred_output": "4", "non_preferred_output": "5"}`,
 		pingRow + withColumns(pingRow, `"chosen": {"from": "gpt", "value": "4"}, "rejected": {"from": "gpt", "value": "5"}`),
 	} {
 		for _, badRows := range []string{"error", skipBadRows} {
 			s := rowSettings(t, "a.jsonl", rows)
 			s.BadRows = badRows
 			_, err := Open(t.Context(), s, o)
-			if wantError(t, err, `"chosen" and "rejected": preference pairs`); strings.Contains(err.Error(), "bad_rows") {
+			if wantError(t, err, `": preference pairs`); strings.Contains(err.Error(), "bad_rows") {
 				t.Error(err)
 			}
 		}

@@ -34,7 +34,7 @@ type decoder struct {
 	wholeRows bool                           // the caller needs all columns of a row
 	corrections
 
-	cells     chat.Columns            // of the current row, unless it is plain text
+	cells     chat.Columns            // of the current row
 	audits    map[string]*columnAudit // of the last pass, by file path
 	chatsSeen int
 }
@@ -127,7 +127,8 @@ func (x *decoder) detect(row rows.Row) ([]layout, error) {
 }
 
 func (x *decoder) decodeText(d *document) (err error) {
-	d.text, err = d.row.Text(x.settings.TextKey)
+	x.cells = chat.AppendColumns(x.cells[:0], d.row)
+	d.text, err = x.text(d, x.settings.TextKey)
 	return err
 }
 

@@ -6,8 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tidwall/gjson"
-
 	"github.com/gofsdp/gofsdp/internal/chat"
 	"github.com/gofsdp/gofsdp/internal/rows"
 )
@@ -49,7 +47,7 @@ func (x *decoder) selectColumns(columns []string) (use, peek []string) {
 		switch role := roleOf(column); {
 		case x.reads(l, column):
 			use = append(use, column)
-		case x.wholeRows:
+		case x.wholeRows || role == splitColumn:
 			peek = append(peek, column)
 		case l.name == "text" || role == unknownColumn || role == metadataColumn:
 		case l.name != "templated" || role != contentColumn && role != chosenColumn && role != rejectedColumn:
@@ -75,17 +73,16 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 		p.logOnce("warning: %s has both %s and %s columns; using %[2]s (set data.rows to choose)", f.path, best.name, found[1].name)
 	}
 	f.detected = fmt.Sprintf("%s with %s rows", format, best.name)
+	audit := &columnAudit{templated: best.name == "templated", roles: map[string]columnRole{}, ignored: map[string]int{}}
+	p.audits[f.path] = audit
 	if best.name == "text" {
 		if keys := row.Keys(); len(keys) > 1 {
 			f.detected += fmt.Sprintf(" (only column %q of %d is used)", best.columns[0], len(keys))
 		}
-		if len(found) == 1 && p.settings.TextKey == "text" {
-			p.warnOfContentBesideText(f, row)
-		}
-		return best.decode, nil
+		// A Parquet or Arrow column that is not in use is null.
+		projected := strings.HasSuffix(format, "parquet") || strings.HasSuffix(format, "arrow")
+		return p.auditedText(f, audit, len(found) == 1 && p.settings.TextKey == "text", projected), nil
 	}
-	audit := &columnAudit{templated: best.name == "templated", roles: map[string]columnRole{}, ignored: map[string]int{}}
-	p.audits[f.path] = audit
 	var isChat bool // the current row
 	audit.read = func(column string) bool {
 		// The text of the other optional columns is looked for in each example.
@@ -117,16 +114,26 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 	}, nil
 }
 
-// warnOfContentBesideText names a column, such as an answer, which suggests that
-// the rows are not plain text. It sees only a file's first row.
-func (p *pass) warnOfContentBesideText(f *file, row rows.Row) {
-	columns := chat.AppendColumns(nil, row)
-	d := &document{text: columns.Get("text").Str}
-	for _, c := range columns {
-		// A Parquet column that is not in use is null.
-		if c.Name != "text" && roleOf(c.Name) == contentColumn && (c.Value.Type == gjson.Null || !d.repeats(c.Value, false, new(int))) {
-			p.logOnce("warning: %s is read as plain text, without its column %.40q; if that matters, set data.template", f.path, c.Name)
+// auditedText returns a decoder of plain-text rows. With warn, it names a column, such as
+// an answer, which suggests that the rows are not plain text.
+func (p *pass) auditedText(f *file, audit *columnAudit, warn, projected bool) func(*document) error {
+	// These roles stay out of the audit, which would list every other column as unused.
+	roles := columnAudit{roles: map[string]columnRole{}, read: func(string) bool { return false }}
+	return func(d *document) error {
+		err := p.decodeText(d)
+		for _, c := range p.cells {
+			if c.Name == p.settings.TextKey || err != nil {
+				continue
+			}
+			switch role := roles.role(c.Name); {
+			case role == splitColumn:
+				audit.splits.add(c)
+			case role == contentColumn && warn && (projected || !chat.IsEmpty(c.Value) && !d.repeats(c.Value, false, new(int))):
+				p.logOnce("warning: %s is read as plain text, without its column %.40q; if that matters, set data.template", f.path, c.Name)
+				warn = false
+			}
 		}
+		return err
 	}
 }
 

@@ -109,6 +109,9 @@ func TestInvalidConversations(t *testing.T) {
 		`[{"role": "user", "content": null}]`:      "missing or not a string",
 		`[{"role": "user", "content": [{}]}]`:      "not text",
 		`[{"from": "function_call", "value": {}}]`: "template would drop",
+
+		`[{"role": "tool", "content": {"mm": 2}}]`:                      "write it as a JSON string",
+		`[{"role": "tool", "content": [{"value": "2", "unit": "mm"}]}]`: "write it as a JSON string",
 	} {
 		must(0, os.WriteFile(path, []byte(`{"messages": `+messages+`}`), 0o644))
 		for row, err := range rows.Read(path, rows.Options{}) {

@@ -108,6 +108,16 @@ func IsMetadata(name string) bool {
 		return true
 	}
 	last := words[len(words)-1]
-	return slices.Contains(metadataPrefixes, words[0]) ||
+	return name == "tool_choice" || slices.Contains(metadataPrefixes, words[0]) ||
 		slices.Contains(metadataSuffixes, last) || slices.Contains(metadataSuffixes, strings.TrimSuffix(last, "s"))
+}
+
+// IsMedia reports whether a column or a message field of this name holds images, audio or video.
+func IsMedia(name string) bool {
+	words, media := NameWords(name), []string{"image", "img", "audio", "video"}
+	if len(words) == 0 {
+		return false
+	}
+	last := strings.TrimSuffix(words[len(words)-1], "s")
+	return slices.Contains(media, last) || slices.Contains(media, words[0]) && slices.Contains([]string{"url", "path", "file"}, last)
 }

@@ -70,6 +70,8 @@ func (c *Conversation) parseMessage(object gjson.Result) (m Message, err error) 
 		m.Content = content.Str
 	case content.IsArray():
 		err = c.readParts(&m, content)
+	case content.IsObject():
+		err = errors.New("the content is an object, not a string; write it as a JSON string")
 	case content.Exists() || !m.callsTools() && m.field(legacyCallField) == "":
 		err = errors.New("the content is missing or not a string")
 	}
@@ -88,11 +90,16 @@ func (c *Conversation) readLossFlags(m *Message) {
 			} else if value != 0 && value != 1 {
 				c.ignore(otherWeight, f.Name)
 			}
-		} else if f.Name != toolCallsField && f.Name != reasoningField && !IsEmpty(gjson.Parse(f.JSON)) &&
-			slices.ContainsFunc(NameWords(f.Name), func(w string) bool { return slices.Contains(lossWords, w) }) {
+		} else if f.Name != toolCallsField && f.Name != reasoningField && suggestsMask(f) {
 			c.ignore(`message field %.40q (only "weight": 0 and its usual other names mask a message)`, f.Name)
 		}
 	}
+}
+
+func suggestsMask(f Field) bool {
+	value := gjson.Parse(f.JSON)
+	return !IsEmpty(value) && (MarksWrong(Polarity(f.Name), value) ||
+		slices.ContainsFunc(NameWords(f.Name), func(w string) bool { return slices.Contains(lossWords, w) }))
 }
 
 // Flag returns a boolean as 0 or 1, or a number, also from the text of a CSV cell.
@@ -127,6 +134,12 @@ func (c *Conversation) readParts(m *Message, parts gjson.Result) error {
 		case (kind == "reasoning" || kind == "thinking") && firstOf(part, kind, "text", "value").Type == gjson.String:
 			reasoning.WriteString(firstOf(part, kind, "text", "value").Str)
 			c.correct(reasoningCorrection)
+		case text.Type == gjson.String && part.Get("thought").Type == gjson.True: // Gemini's form
+			reasoning.WriteString(text.Str)
+			c.correct(reasoningCorrection)
+		case kind == "" && part.Get("text").Type != gjson.String && len(part.Map()) > 1:
+			// A record, such as a tool's result, of which "value" is only one member.
+			return errors.New(`the content is a list of objects that have no key "text"; write it as a JSON string`)
 		case text.Type == gjson.String && (kind == "" || strings.HasSuffix(kind, "text")):
 			content.WriteString(text.Str)
 		case kind != "" && kind != "text":

@@ -97,10 +97,15 @@ var equivalentRows = map[string][]string{
 		chatRow(`{"role": "assistant", "content": "A", "reasoning": "R"}`),
 		chatRow(`{"role": "assistant", "content": "A", "reasoning_content": "", "thinking": "R"}`),
 		chatRow(`{"role": "assistant", "content": [{"type": "thinking", "thinking": "R"}, {"type": "text", "value": "A"}]}`),
+		chatRow(`{"role": "assistant", "content": [{"text": "R", "thought": true}, {"text": "A"}]}`),
 	},
 	"<user>Q</s><assistant>A</s>": {
 		chatRow(`{"role": "assistant", "content": "A", "tool_calls": [], "loss_weight": 1.0}`, `"chat_template_kwargs": {"brief": false}`),
 		chatRow(`{"role": "assistant", "content": "A</s>\n"}`),
+	},
+	"<user>Q</s><assistant>[now {}]</s>": {
+		chatRow(callMessage(`[{"function": {"name": "now", "arguments": {}}}]`)),
+		chatRow(callMessage(`[{"function": {"name": "now", "arguments": "null"}}]`)),
 	},
 	"[brief]<user>Q</s><assistant>A</s>": {chatRow(plainReply, `"chat_template_kwargs": `+quote(`{"brief": true}`))},
 }
@@ -149,6 +154,7 @@ func TestLossFlags(t *testing.T) {
 		`"weight": 0`: {masked: true}, `"loss_weight": 0.0`: {masked: true}, `"train": false`: {masked: true}, `"masked": true`: {masked: true},
 		`"loss": true`: {}, `"masked": false`: {}, `"id": 0`: {},
 		`"weight": 0.5`: {named: true}, `"loss_weight": 2`: {named: true}, `"skipLoss": true`: {named: true},
+		`"correct": false`: {named: true}, `"isWrong": 1`: {named: true}, `"correct": true`: {},
 	} {
 		c := must(readRow(template, chatRow(`{"role": "assistant", "content": "A", `+field+`}`)))
 		if c.Messages[1].NoLoss != want.masked || (len(c.Ignored) > 0) != want.named {
@@ -169,6 +175,8 @@ func TestOmitted(t *testing.T) {
 		{toolTemplate, chatRow(thought + `, "weight": 0}` + secondAnswer), ""},
 		{toolTemplate, chatRow(`{"role": "assistant", "content": "A", "plan": ["first look"]}`), `"plan" of assistant messages`},
 		{toolTemplate, chatRow(`{"role": "assistant", "content": "A", "id": "m7", "created_at": "May"}, {"role": "tool", "content": "1", "name": "f", "tool_call_id": "c"}`), ""},
+		{toolTemplate, chatRow(`{"role": "user", "content": "And?", "image_url": "cat.png"}, ` + plainReply), `"image_url" of user messages`},
+		{toolTemplate, chatRow(`{"role": "system", "content": "S", "tools": [` + bareSkyTool + `]}, ` + plainReply), `"tools" of system messages`},
 		{dropsRoles, chatRow(plainReply, `"tools": [`+skyTool+`]`), `"tools"`},
 		{dropsRoles, chatRow(plainReply, `"system": "Be brief."`), "the content of system messages"},
 		{dropsRoles, chatRow(`{"role": "tool", "content": "22"}, {"role": "assistant", "content": "It is 22."}`), "the content of tool messages"},

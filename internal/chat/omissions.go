@@ -55,7 +55,8 @@ func (r Rendering) Omitted() (parts []string) {
 			add("the content of %s messages", m.Role)
 		}
 		for _, f := range m.Extra {
-			if m.isMeaningful(f.Name) && !in.hasValue(gjson.Parse(f.JSON), f.Name == toolCallsField) {
+			function := f.Name == toolCallsField || f.Name == "tools" || f.Name == "functions"
+			if m.isMeaningful(f.Name) && !in.hasValue(gjson.Parse(f.JSON), function) {
 				add("%.40q of %s messages", f.Name, m.Role)
 			}
 		}
@@ -99,7 +100,7 @@ func (m Message) isMeaningful(field string) bool {
 	case field == "name":
 		return m.Role != Tool // which repeats the call's
 	}
-	return !flag && !IsMetadata(field)
+	return !flag && (!IsMetadata(field) || IsMedia(field))
 }
 
 func (r Rendering) withoutReplies() string {

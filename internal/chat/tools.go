@@ -127,7 +127,7 @@ func (d dialect) normalizeArguments(function gjson.Result) (string, error) {
 	}
 	if text := strings.TrimSpace(arguments.Str); arguments.Type == gjson.String {
 		switch parsed := EmbeddedJSON(arguments); {
-		case text == "":
+		case text == "" || text == "null" && !d.stringArguments:
 			arguments = gjson.Parse("{}")
 		case d.stringArguments:
 		case parsed.Type == gjson.JSON:

@@ -1,0 +1,41 @@
+package data
+
+import (
+	"cmp"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/chat"
+	"github.com/gofsdp/gofsdp/internal/dataset"
+	"github.com/gofsdp/gofsdp/internal/text"
+)
+
+// splitCounts counts the rows that a column such as "split" assigns to each kind of split.
+type splitCounts struct {
+	training, heldOut int
+	column, value     string // of the first held-out row
+}
+
+func (s *splitCounts) add(c chat.Column) {
+	switch use, ok := dataset.UseOfSplit(c.Value.Str); {
+	case !ok:
+	case use == dataset.Training:
+		s.training++
+	default:
+		if s.heldOut++; s.column == "" {
+			s.column, s.value = strings.Clone(c.Name), strings.Clone(c.Value.Str)
+		}
+	}
+}
+
+func (s *splitCounts) merge(other splitCounts) {
+	s.training, s.heldOut = s.training+other.training, s.heldOut+other.heldOut
+	s.column, s.value = cmp.Or(s.column, other.column), cmp.Or(s.value, other.value)
+}
+
+// report warns only of a mix: whoever names a file of test rows means to read them.
+func (s splitCounts) report(log func(string, ...any)) {
+	if s.training > 0 && s.heldOut > 0 {
+		log("warning: data.path includes %s of a validation or test split (column %.40q is %.40q); to hold such rows out, move them to a file in data.validation",
+			text.Count(s.heldOut, "row"), s.column, s.value)
+	}
+}
