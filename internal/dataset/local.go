@@ -62,8 +62,19 @@ func ByName(names []string, use Use, isSource func(name string) bool) Selection 
 	var kinds [unknownUse + 1][]string
 	var exact, loose []string // held-out files
 	var exactData [unknownUse + 1]bool
+	hasTraining := map[string]bool{} // directories with a file whose own name says so
+	for _, name := range names {
+		if kind, _ := kindOfFile(path.Base(name)); kind == Training {
+			hasTraining[path.Dir(name)] = true
+		}
+	}
 	for _, name := range names {
 		kind, isExact := kindOfFile(name)
+		// A file's name wins over its directory's in train/test.csv, and in
+		// training_data/a_test.csv beside a_train.csv.
+		if own, ownExact := kindOfFile(path.Base(name)); IsTable(name) && kind == Training && own.heldOut() && (ownExact || hasTraining[path.Dir(name)]) {
+			kind, isExact = own, ownExact
+		}
 		if isSource != nil && isSource(name) {
 			if kind, isExact = kindOfFile(path.Dir(name) + "/"); !isExact {
 				kind = unknownUse

@@ -19,7 +19,7 @@ var keywords = [...][]string{
 var shardName = regexp.MustCompile(`^(\w+(?:\.\w+)*)-(\d{5})-of-(\d{5}).*\.`)
 
 func words(name string) []string {
-	return strings.FieldsFunc(strings.ToLower(name), func(r rune) bool { return strings.ContainsRune("-._ 0123456789", r) })
+	return strings.FieldsFunc(strings.ToLower(name), func(r rune) bool { return strings.ContainsRune("-._ =()[]0123456789", r) })
 }
 
 // kindOf returns the kind of split that a name's words suggest. Training wins over the others.
@@ -31,6 +31,38 @@ func kindOf(name string) Use {
 		}
 	}
 	return unknownUse
+}
+
+// otherNames matches names of splits that datasets does not know. They count only for files
+// with rows, because source trees have directories such as tests and testdata.
+var otherNames = regexp.MustCompile(`(?i)(^|[^a-z])(?:(train|training|validation|valid|val|dev|test|eval)(?:set|data|split)|(?:held|hold)[-_ ]?out)([^a-z]|$)`)
+
+// withKeywords replaces such names of splits with keywords.
+func withKeywords(name string) string {
+	switch strings.ToLower(name) {
+	case "tests", "evals":
+		return "test"
+	case "validate":
+		return "validation"
+	}
+	m := otherNames.FindStringSubmatchIndex(name)
+	switch {
+	case m == nil:
+		return name
+	case m[4] < 0:
+		return name[:m[3]] + "validation" + name[m[6]:]
+	}
+	return name[:m[5]] + name[m[6]:]
+}
+
+// UseOfSplit returns what a split of this name is meant for, if the name is only a keyword.
+func UseOfSplit(name string) (use Use, ok bool) {
+	for kind, list := range keywords {
+		if slices.ContainsFunc(list, func(word string) bool { return strings.EqualFold(word, name) }) {
+			return Use(kind), true
+		}
+	}
+	return Validation, strings.EqualFold(name, "holdout") || strings.EqualFold(name, "heldout")
 }
 
 // kindOfFile returns the kind of split that a path suggests. exact is set if a directory or
@@ -47,6 +79,9 @@ func kindOfFile(name string) (kind Use, exact bool) {
 	}
 	kind = unknownUse
 	for _, part := range parts {
+		if IsTable(name) {
+			part = withKeywords(part)
+		}
 		k := kindOf(part)
 		if k != unknownUse && len(words(part)) == 1 {
 			return k, true
