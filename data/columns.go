@@ -131,7 +131,10 @@ type columnAudit struct {
 	label       string         // the column that marked rows as wrong
 	ignored     map[string]int // rows by the description of a part
 	splits      splitCounts
+	classes     string // a label column with numbers above 1, whose 0 is a class like the others
 }
+
+const seemsWrong = "column %.40q, which seems to mark the answer as wrong"
 
 // maxAudited bounds the names that are remembered for one file.
 const maxAudited = 256
@@ -176,13 +179,15 @@ func (a *columnAudit) check(columns chat.Columns, d *document) error {
 		switch {
 		case role == splitColumn:
 			a.splits.add(*c)
+		case role == labelColumn && number > 1:
+			a.classes = c.Name
 		case role == labelColumn && strings.EqualFold(strings.TrimSpace(c.Value.String()), d.answer()): // a class
 		case role == labelColumn && isFalse && !a.templated && !strings.EqualFold(strings.TrimSuffix(d.answer(), "."), "no"):
 			a.wrong, a.label = a.wrong+1, c.Name
 			return errMarkedWrong
 		case role == labelColumn && chat.MarksWrong(1, c.Value) && (isFalse || !a.templated),
 			(role == verdictColumn || isFlag && isPair) && chat.MarksWrong(chat.Polarity(c.Name), c.Value):
-			a.count(fmt.Sprintf("column %.40q, which seems to mark the answer as wrong", c.Name))
+			a.count(fmt.Sprintf(seemsWrong, c.Name))
 		case role == labelColumn, role == verdictColumn && isFlag:
 		case role == maskColumn:
 			matters = slices.ContainsFunc(chat.EmbeddedJSON(c.Value).Array(), func(v gjson.Result) bool { return chat.MarksWrong(1, v) })
@@ -274,7 +279,9 @@ func (c *corpus) reportColumns() (wrong int) {
 			splits.merge(a.splits)
 		}
 		for part, n := range a.ignored {
-			ignored[part] += n
+			if part != fmt.Sprintf(seemsWrong, a.classes) {
+				ignored[part] += n
+			}
 		}
 		for column, role := range a.roles {
 			if role == unknownColumn || role == contentColumn && a.templated {

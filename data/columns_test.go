@@ -122,6 +122,13 @@ func TestMetadataChangesNothing(t *testing.T) {
 	}
 }
 
+func TestClassLabelsGetNoWarning(t *testing.T) {
+	s := rowSettings(t, "a.csv", "prompt,completion,label\nA,World,0\nB,Sports,1\nC,Business,2\n")
+	if _, log := openLogged(t, s, Options{Tokenizer: baseTokenizer(t, "")}); strings.Contains(log, "warning") {
+		t.Error(log)
+	}
+}
+
 func TestWrongAnswersAreLeftOut(t *testing.T) {
 	o := Options{Tokenizer: baseTokenizer(t, "")}
 	jsonl := withColumns(pairRow, `"label": true`) + `{"prompt": "2+2=", "completion": "5", "label": false}`
