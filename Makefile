@@ -240,7 +240,7 @@ test-tokenizer: need-go ## Compare the tokenizer with Qwen's real vocabulary (ne
 .PHONY: test-huggingface
 test-huggingface: need-go need-cc .venv/model/ready ## Test model import and export against transformers (network, Python, 6 GB)
 	GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python \
-		$(GO_TEST) -count=1 -run 'Transformers' ./checkpoint ./model ./train
+		$(GO_TEST) -count=1 -run 'Transformers|HuggingFaceHub' ./checkpoint ./model ./train ./internal/fetch
 
 .venv/chat/ready: PIP_INSTALL := --no-deps
 

@@ -70,6 +70,10 @@ func (s *suite) chats(t *testing.T) {
 	writeFile(t, s.laptop.Path("/root/chats/private.txt"), "not an input")
 	t.Log(s.run(t, home+"gofsdp init run.yaml --model "+model+" --data chats.jsonl; cat run.yaml"))
 	command := home + "gofsdp deploy run run.yaml --ranks 2 --nodes 2 --set scaling.device=cpu --set scaling.threads=1 --env " + endpoint
+	if s.kuberay != oldestKubeRay { // with the Role's optional rules
+		s.run(t, `gofsdp deploy rbac | sed -E 's/^  # (- |  )/  \1/' | kubectl -n ray-train apply -f -`)
+		command += " --token-auth --network-policy"
+	}
 
 	client := s.start(t, command)
 	client.await(t, `step +\d+/\d+ +loss`)
@@ -81,6 +85,9 @@ func (s *suite) chats(t *testing.T) {
 	}
 
 	head, _ := s.kubelet.find(t, "launch")
+	if s.kuberay != oldestKubeRay {
+		expect(t, s.start(t, "kubectl -n ray-train get networkpolicy gofsdp-run; gofsdp job status any --address "+head.IP).wait(t, exit.Usage), `requires a token`)
+	}
 	client = s.start(t, command)
 	client.await(t, `attached to RayJob`, `step +(\d+)/\d+ +loss`)
 	s.awaitEnd(t, "gofsdp-run", rayv1.JobStatusSucceeded)
@@ -164,6 +171,12 @@ func (s *suite) failureAndRetry(t *testing.T, flags string) {
 	if len(run.Attempts) != 2 || run.Attempts[1].ResumedStep == 0 || run.Outcome.State != record.Succeeded {
 		t.Errorf("the retry should resume and succeed: %+v, %+v", run.Outcome, run.Attempts)
 	}
+}
+
+// deadline runs a job on a cluster that KubeRay does not delete, so the client has to stop it.
+func (s *suite) deadline(t *testing.T, flags string) {
+	log := s.start(t, "gofsdp deploy run run.yaml --name late -o ~/runs --active-deadline 25s --set train.steps=10000000 --set run.checkpoint.every=off"+flags).wait(t, exit.Hung)
+	expect(t, log, `ran out of time|DeadlineExceeded`, `deleted RayJob`)
 }
 
 // BenchmarkFetch reports the peak memory of a deploy run whose results have 2 GB.

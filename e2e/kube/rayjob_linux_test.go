@@ -63,6 +63,7 @@ func (s *suite) existingCluster(t *testing.T, owner rayv1.RayJobStatus) {
 
 	t.Run("InitConfig", func(t *testing.T) { s.initConfigOnGPUs(t, owner.RayClusterName) })
 	t.Run("FailureAndRetry", func(t *testing.T) { s.failureAndRetry(t, cluster) })
+	t.Run("Deadline", func(t *testing.T) { s.deadline(t, cluster) })
 	// Scripts that were written from the instructions of earlier releases.
 	t.Run("SubmitByHand", func(t *testing.T) {
 		s.apply(t, "byhand", cluster)
@@ -71,6 +72,11 @@ func (s *suite) existingCluster(t *testing.T, owner rayv1.RayJobStatus) {
 			kubectl -n ray-train patch rayjob/byhand --type merge -p '{"spec":{"jobId":"byhand-1"}}'`)
 		s.awaitEnd(t, "byhand", rayv1.JobStatusSucceeded)
 		s.run(t, "gofsdp deploy fetch byhand -o ~/runs; test -s ~/runs/byhand-*/model/model.safetensors")
+
+		// Results that have vanished are no success.
+		dir := regexp.MustCompile(`results: (\S+/run-\d+) on the head pod`).FindStringSubmatch(s.run(t, "gofsdp deploy status byhand"))[1]
+		s.run(t, "rm -r /volumes/pods/*head*"+dir)
+		expect(t, s.start(t, "gofsdp deploy run run.yaml --name byhand -o ~/runs").wait(t, exit.Lost), `its results are not there`, `is left as it is`)
 	})
 	t.Run("BinaryOnVolume", func(t *testing.T) {
 		s.apply(t, "binary", cluster+" --binary-path /tmp/ray/v/gofsdp --set model=/tmp/ray/v/qwen --set data.path=/tmp/ray/v/text.jsonl")

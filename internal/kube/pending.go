@@ -12,12 +12,12 @@ import (
 )
 
 // PendingPods says why each pod with a label is not ready. It describes the first few only,
-// because the pods of a large cluster wait for the same things.
-func (c *Client) PendingPods(ctx context.Context, label string) (reasons []string, _ error) {
+// because the pods of a large cluster wait for the same things. total counts all such pods.
+func (c *Client) PendingPods(ctx context.Context, label string) (reasons []string, total int, _ error) {
 	const maxDescribed = 4
 	var pods corev1.PodList
 	if err := c.List(ctx, Pods, "labelSelector", label, &pods); err != nil {
-		return nil, err
+		return nil, 0, err
 	}
 	for _, pod := range pods.Items {
 		if podReady(pod) || len(reasons) == maxDescribed {
@@ -29,7 +29,7 @@ func (c *Client) PendingPods(ctx context.Context, label string) (reasons []strin
 		}
 		reasons = append(reasons, fmt.Sprintf("pod %s: %s", pod.Name, reason))
 	}
-	return reasons, nil
+	return reasons, len(pods.Items), nil
 }
 
 func podReady(pod corev1.Pod) bool {

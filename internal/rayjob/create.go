@@ -99,6 +99,7 @@ func (s *session) checkPermissions(ctx context.Context, m *manifest) error {
 	}
 	if len(m.policies) > 0 {
 		need(kube.NetworkPolicies, "create")
+		need(kube.PodPortForward, "create") // the policy may block the pod proxy
 	}
 	if m.usesToken() {
 		need(kube.Secrets, "get")

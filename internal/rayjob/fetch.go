@@ -3,14 +3,12 @@ package rayjob
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -18,17 +16,17 @@ import (
 	"github.com/gofsdp/gofsdp/internal/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/bundle"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/kube"
 	"github.com/gofsdp/gofsdp/internal/results"
 	"github.com/gofsdp/gofsdp/internal/store"
-	"github.com/gofsdp/gofsdp/internal/submit"
 	"github.com/gofsdp/gofsdp/record"
 )
 
 const (
 	// fetchGrace is how long KubeRay is asked to keep a cluster that it would delete.
 	fetchGrace = 30 * time.Minute
-	// serverTimeout is how long the results server may take to start.
-	serverTimeout = 5 * time.Minute
+	// A fetch starts again, with a new server, this often and after this delay.
+	maxFetchAttempts, fetchDelay = 6, 10 * time.Second
 )
 
 // FetchOptions say what to fetch, and where to.
@@ -36,6 +34,17 @@ type FetchOptions struct {
 	Out         string // the run directory is created in it
 	Checkpoints bool
 	Binary      string // a linux/amd64 gofsdp; empty means this program
+}
+
+// flags returns the flags that differ from their defaults and apply to every fetch.
+func (o FetchOptions) flags() (flags []string) {
+	if o.Out != "runs" {
+		flags = append(flags, "--out", o.Out)
+	}
+	if o.Binary != "" {
+		flags = append(flags, "--binary", o.Binary)
+	}
+	return flags
 }
 
 // check rejects options that would fail only after training.
@@ -61,6 +70,10 @@ type fetched struct {
 	files []results.File // of the original, whether fetched or not
 }
 
+func (f fetched) has(name string) bool {
+	return slices.ContainsFunc(f.files, func(file results.File) bool { return file.Name == name })
+}
+
 // resumable reports whether training is unfinished and has a checkpoint.
 func (f fetched) resumable() bool {
 	run, err := record.At(f.dir).ReadRun()
@@ -80,8 +93,9 @@ func Fetch(ctx context.Context, t Target, o FetchOptions, out io.Writer) error {
 		return exit.User(fmt.Errorf("%v has not started training; see: %s", s.job, s.command("status")))
 	}
 	state, _ := s.observe(ctx) // the fetch reports an unreachable head
-	got, err := s.fetch(ctx, o, state.log, state.ended)
-	if l := s.job.location(); errors.Is(err, errNoCluster) && l.durable() {
+	l := s.job.location()
+	got, err := s.fetch(ctx, o, state)
+	if errors.Is(err, errNoCluster) && l.durable() {
 		return exit.User(fmt.Errorf("the cluster of %v is gone, so nothing serves its results; they are in %v", s.job, l))
 	} else if err != nil {
 		return cmp.Or(ctx.Err(), exit.WithCode(err, exit.Lost))
@@ -96,115 +110,97 @@ func Fetch(ctx context.Context, t Target, o FetchOptions, out io.Writer) error {
 	return nil
 }
 
-// fetch mirrors the run directory, and adds the launcher's log. If the job has ended, it
-// then notes on the RayJob that the results are safe.
-func (s *session) fetch(ctx context.Context, o FetchOptions, log string, ended bool) (got fetched, err error) {
-	l := s.job.location()
-	mirror, err := results.OpenMirror(filepath.Join(o.Out, l.name), s.job.origin())
+// fetch mirrors the run directory, and adds the launcher's log. If nothing more can be lost
+// with the cluster, it then notes that on the RayJob.
+func (s *session) fetch(ctx context.Context, o FetchOptions, state observation) (got fetched, err error) {
+	mirror, err := results.OpenMirror(filepath.Join(o.Out, s.job.location().local), s.job.origin())
 	if err != nil {
 		return got, err
 	}
 	defer mirror.Close()
 	got.dir = mirror.Dir
 	// The log comes first: it may be all that explains a failure.
-	if log != "" {
+	if state.log != "" {
 		logs := filepath.Join(got.dir, "logs")
-		if err := cmp.Or(os.MkdirAll(logs, 0o777), atomicfile.Write(filepath.Join(logs, "ray-job.log"), []byte(log), 0o666)); err != nil {
+		if err := cmp.Or(os.MkdirAll(logs, 0o777), atomicfile.Write(filepath.Join(logs, "ray-job.log"), []byte(state.log), 0o666)); err != nil {
 			return got, err
 		}
 	}
-	var source results.Source = results.S3(l.path())
-	if !l.onS3() {
-		server, err := s.startServer(ctx, o.Binary)
-		if err != nil {
+	defer s.postponeShutdown(ctx)()
+	for attempt := 1; ; attempt++ {
+		got.files, err = s.fetchOnce(ctx, mirror, o)
+		if err == nil || attempt == maxFetchAttempts || !isOutage(ctx, err) {
+			break
+		}
+		s.printf("%v; trying again in %v", err, fetchDelay)
+		if err := sleep(ctx, fetchDelay); err != nil {
 			return got, err
 		}
-		defer server.Close(ctx)
-		source = server
 	}
-	if got.files, err = mirror.Fetch(ctx, source, o.Checkpoints, s.out); err != nil || !ended {
+	switch {
+	case err == nil && state.succeeded && !got.has("run.json"):
+		return got, errors.New("the job succeeded, but its results are not there; the head pod may have been replaced, or the job was submitted with another run.name or run.storage_path")
+	case err != nil || !state.ended || got.resumable() && !o.Checkpoints:
 		return got, err
 	}
 	return got, s.patch(ctx, map[string]string{fetchedAnnotation: s.job.rayJobID()}, nil)
 }
 
-// startServer runs gofsdp serve-results on the head, as another Ray job. Unlike Ray's log
-// API, it can continue a download, and unlike kubectl cp, it needs no permission to exec.
-func (s *session) startServer(ctx context.Context, binary string) (server results.Remote, _ error) {
-	var h *head
-	err := s.await(ctx, func() (reasons []string, err error) {
-		if h, err = s.connect(ctx); errors.Is(err, errNoCluster) {
-			err = exit.WithCode(err, exit.Lost)
-		}
+func (s *session) fetchOnce(ctx context.Context, mirror *results.Mirror, o FetchOptions) ([]results.File, error) {
+	if l := s.job.location(); l.onS3() {
+		return mirror.Fetch(ctx, results.S3(l.path()), o.Checkpoints, s.out)
+	}
+	server, err := s.startServer(ctx, o.Binary)
+	if err != nil {
 		return nil, err
-	})
-	if err != nil {
-		return server, err
 	}
-	if err := s.postponeShutdown(ctx); err != nil {
-		return server, err
-	}
-	s.printf("starting the results server on %s", h.pod)
-	l, token := s.job.location(), rand.Text()
-	args := []string{"serve-results", "--storage=" + l.storage, "--name=" + l.name, "--job=" + s.job.rayJobID(), "--token-digest=" + results.TokenDigest(token)}
-	rayJob, err := submit.Command(ctx, h.dashboard, args, bundle.Options{Binary: binary}, nil, io.Discard)
-	if err != nil {
-		return server, fmt.Errorf("starting the results server on %s: %w", h.pod, err)
-	}
-	port, err := serverPort(ctx, rayJob)
-	if err != nil {
-		return server, fmt.Errorf("starting the results server on %s: %w", h.pod, err)
-	}
-	endpoint, err := s.kube.Connect(ctx, h.pod, port, results.ProbePath)
-	return results.Remote{URL: endpoint.URL, HTTP: endpoint.HTTP, Token: token}, err
+	defer server.Close(ctx)
+	return mirror.Fetch(ctx, server, o.Checkpoints, s.out)
 }
 
-func serverPort(ctx context.Context, rayJob submit.Job) (port int, _ error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, serverTimeout, fmt.Errorf("it did not start within %v", serverTimeout))
-	defer cancel()
-	for {
-		state, _ := rayJob.Client.Job(ctx, rayJob.ID) // the next poll repeats a failed request
-		log, _ := rayJob.Client.Logs(ctx, rayJob.ID)
-		for line := range strings.Lines(log) {
-			if _, err := fmt.Sscanf(line, results.PortLine, &port); err == nil && strings.HasSuffix(line, "\n") {
-				return port, nil
-			}
-		}
-		if state.Status.Done() {
-			return 0, errors.New(state.Message)
-		}
-		select {
-		case <-ctx.Done():
-			return 0, context.Cause(ctx)
-		case <-time.After(300 * time.Millisecond):
-		}
+// isOutage reports whether a failed fetch may succeed later.
+func isOutage(ctx context.Context, err error) bool {
+	if store.IsRequestError(err) {
+		return store.IsOutage(err)
 	}
+	return ctx.Err() == nil && !results.IsLocalError(err) && exit.Code(ctx, err) != exit.Lost
 }
 
-// postponeShutdown keeps KubeRay from deleting the cluster during a fetch. The delay is
-// bounded, so a client that dies here cannot leave it running for good.
-func (s *session) postponeShutdown(ctx context.Context) error {
-	ttl := fetchGrace
-	if end := s.job.Status.EndTime; end != nil {
-		ttl += time.Since(end.Time)
+// postponeShutdown keeps KubeRay from deleting the cluster until stop is called. Each delay
+// is bounded, so a client that dies cannot leave the cluster running for good.
+func (s *session) postponeShutdown(ctx context.Context) (stop func()) {
+	ctx, stop = context.WithCancel(ctx)
+	j, ended := s.job, time.Now()
+	if !j.Spec.ShutdownAfterJobFinishes || j.location().onS3() {
+		return stop
 	}
-	if !s.job.Spec.ShutdownAfterJobFinishes || ttl <= seconds(s.job.Spec.TTLSecondsAfterFinished) {
-		return nil
+	if j.Status.EndTime != nil {
+		ended = j.Status.EndTime.Time
 	}
-	return s.patch(ctx, nil, map[string]any{"ttlSecondsAfterFinished": int32(ttl.Seconds())})
+	postpone := func() {
+		ttl := max(int32((time.Since(ended) + fetchGrace).Seconds()), j.Spec.TTLSecondsAfterFinished)
+		patch := map[string]any{"metadata": map[string]any{"uid": j.UID}, "spec": map[string]any{"ttlSecondsAfterFinished": ttl}}
+		_ = s.kube.Patch(ctx, kube.RayJobs, j.Name, patch, nil) // the results are durable either way
+	}
+	if _, err := s.cluster(ctx); !errors.Is(err, errNoCluster) {
+		postpone()
+	}
+	go func() {
+		for sleep(ctx, fetchGrace/6) == nil {
+			postpone()
+		}
+	}()
+	return stop
 }
 
 func (s *session) printResults(got fetched, succeeded bool) {
-	has := func(name string) bool {
-		return slices.ContainsFunc(got.files, func(f results.File) bool { return f.Name == name })
-	}
-	if has("model/config.json") {
+	if got.has("model/config.json") {
 		s.printf("model:  %s", filepath.Join(got.dir, "model"))
 	}
 	if !succeeded {
 		s.printf("logs:   %s", filepath.Join(got.dir, "logs"))
 	}
-	if has("report.html") {
+	if got.has("report.html") {
 		s.printf("report: %s", filepath.Join(got.dir, "report.html"))
 	}
 }

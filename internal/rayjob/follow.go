@@ -31,15 +31,16 @@ type ending struct {
 type follower struct {
 	*session
 	request   Request
-	retry     string // the config of a retry that is still to be submitted
-	forwarded bool   // the port-forward was announced
+	retry     string    // the config of a retry that is still to be submitted
+	forwarded bool      // the port-forward was announced
+	headSeen  time.Time // when the cluster last had a head pod
 	end       ending
 }
 
 // follow waits for the cluster, submits the job if that is up to the client, and copies its
 // log until it ends. The error is of this client, not of the job.
 func (s *session) follow(ctx context.Context, r Request, m *manifest) (ending, error) {
-	f := &follower{session: s, request: r}
+	f := &follower{session: s, request: r, headSeen: time.Now()}
 	if r.Retry {
 		f.retry = m.job.configText()
 	}
@@ -62,14 +63,26 @@ func (s *session) follow(ctx context.Context, r Request, m *manifest) (ending, e
 // neither, the job is over and f.end says how.
 func (f *follower) start(ctx context.Context) (*head, []string, error) {
 	if reasons := f.pending(ctx); len(reasons) > 0 {
+		f.headSeen = time.Now()
 		return nil, reasons, nil
 	}
 	h, reasons, err := f.tryConnect(ctx)
-	if h == nil {
-		if f.job.ended() && (errors.Is(err, errNoCluster) || len(reasons) > 0) {
+	if !errors.Is(err, errNoHead) {
+		f.headSeen = time.Now()
+	}
+	switch {
+	case h != nil:
+	case f.job.settled() && errors.Is(err, errNoCluster):
+		f.end.err = f.job.verdict()
+		return nil, nil, nil
+	case errors.Is(err, errNoHead) && time.Since(f.headSeen) > outageTimeout: // KubeRay 1.5 never does
+		if f.headLost, f.end.err = true, exit.WithCode(err, exit.Lost); f.job.settled() {
 			f.end.err = f.job.verdict()
-			return nil, nil, nil
 		}
+		return nil, nil, nil
+	case errors.Is(err, errNoHead):
+		return nil, []string{err.Error()}, nil
+	default:
 		return nil, reasons, err
 	}
 	if h.proxyError != nil && !f.forwarded {
@@ -86,11 +99,13 @@ func (f *follower) start(ctx context.Context) (*head, []string, error) {
 		err = f.submit(ctx, h, known)
 	case f.retry != "" && (!known || state.Status.Done() && state.Status != ray.Succeeded):
 		err = f.resubmit(ctx, h, known)
+	case known && f.retry != "":
+		f.printf("--retry has no effect: the job has not failed")
 	case known:
-	case f.job.ended():
+	case f.job.settled():
 		f.end.err = f.job.verdict()
 		return nil, nil, nil
-	case f.job.interactive() || f.job.Annotations[retryAnnotation] != "":
+	case f.job.interactive() || f.job.retried():
 		f.end.err = exit.WithCode(fmt.Errorf("the Ray head of %v restarted, which ended the job", f.job), exit.Lost)
 		return nil, nil, nil
 	default:
@@ -164,6 +179,12 @@ func transient(ctx context.Context, request submit.Request, err error) error {
 // or about to be retried by KubeRay.
 func (f *follower) stream(ctx context.Context, h *head) (done bool, _ error) {
 	rayJob := submit.Job{Client: h.dashboard, ID: f.job.rayJobID()}
+	// KubeRay marks the RayJob as failed at its deadline, but stops the job only with the cluster.
+	var deadline time.Time
+	if limit, start := f.job.Spec.ActiveDeadlineSeconds, f.job.Status.StartTime; limit != nil && start != nil && !f.job.retried() {
+		deadline = start.Add(seconds(*limit))
+		defer time.AfterFunc(time.Until(deadline), func() { _ = h.dashboard.Stop(ctx, rayJob.ID) }).Stop()
+	}
 	state, err := rayJob.Stream(ctx, logFilter{f.out, h}, &f.end.log)
 	switch {
 	case errors.Is(err, submit.ErrUnreachable), errors.Is(err, submit.ErrUnknownJob):
@@ -172,8 +193,16 @@ func (f *follower) stream(ctx context.Context, h *head) (done bool, _ error) {
 	case err != nil:
 		return false, err
 	}
-	f.end.err = rayJob.Result(state)
-	if f.end.err == nil || f.job.interactive() || f.job.Annotations[retryAnnotation] != "" {
+	switch result := rayJob.Result(state); {
+	case state.Status == ray.Stopped && !deadline.IsZero() && time.Now().After(deadline):
+		f.end.err = exit.WithCode(fmt.Errorf("--active-deadline: %v ran out of time", f.job), exit.Hung)
+		return true, nil
+	case f.end.err != nil && exit.Code(ctx, f.end.err) == exit.Failure && exit.Code(ctx, result) == exit.Usage:
+		return true, nil // the launcher of KubeRay's retry refused to repeat that failure
+	default:
+		f.end.err = result
+	}
+	if f.end.err == nil || f.job.interactive() || f.job.retried() {
 		return true, nil
 	}
 	failures := f.job.Status.Failed

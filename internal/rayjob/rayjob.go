@@ -33,6 +33,8 @@ const (
 	// retryAnnotation is the Ray job that replaced the RayJob's own, which KubeRay never
 	// does in InteractiveMode.
 	retryAnnotation = "gofsdp-retry-job"
+	// directoryAnnotation is the name of the run directory, where the launcher chose it.
+	directoryAnnotation = "gofsdp-run-directory"
 	// fetchedAnnotation is the Ray job whose final results a client has verified.
 	fetchedAnnotation = "gofsdp-fetched-job"
 )
@@ -52,6 +54,12 @@ func (j *job) ended() bool {
 	status := j.Status.JobDeploymentStatus
 	return rayv1.IsJobDeploymentTerminal(status) || status == "ValidationFailed" // KubeRay 1.5 and later
 }
+
+// retried reports whether the RayJob's status describes an earlier job than the current one.
+func (j *job) retried() bool { return j.Annotations[retryAnnotation] != "" }
+
+// settled reports whether KubeRay has given its verdict on the current job.
+func (j *job) settled() bool { return j.ended() && !j.retried() }
 
 // rayJobID returns the ID of the Ray job that trains, or will. It may be empty until
 // KubeRay has chosen one.
@@ -78,7 +86,8 @@ func (j *job) configText() string {
 // A location is where a job's run directory is.
 type location struct {
 	storage string // run.storage_path in the pods
-	name    string // run.name or, if that is unset, the name that deploy run gives the run
+	local   string // run.name or, if that is unset, the name that deploy run gives the run
+	name    string // of the directory in storage: local, unless the launcher chose another
 	named   bool   // the config has a run.name
 	claim   string // the volume claim that holds storage, if any
 }
@@ -101,9 +110,12 @@ func (l location) String() string {
 func (j *job) location() location {
 	var cfg config.Config
 	config.Bind(&cfg).Load("config", []byte(j.configText()))
-	l := location{storage: deploy.Options{}.StoragePath(cfg.Run.StoragePath), name: cfg.Run.Name, named: cfg.Run.Name != ""}
+	l := location{storage: deploy.Options{}.StoragePath(cfg.Run.StoragePath), local: cfg.Run.Name, named: cfg.Run.Name != ""}
 	if !l.named {
-		l.name = strings.TrimPrefix(j.Name, "gofsdp-") + j.CreationTimestamp.UTC().Format("-20060102-150405")
+		l.local = strings.TrimPrefix(j.Name, "gofsdp-") + j.CreationTimestamp.UTC().Format("-20060102-150405")
+	}
+	if l.name = l.local; !l.named {
+		l.name = cmp.Or(j.Annotations[directoryAnnotation], l.local)
 	}
 	if !j.ownsCluster() {
 		return l
@@ -125,7 +137,7 @@ func (j *job) location() location {
 // origin identifies the run directory among all that a user may fetch.
 func (j *job) origin() string {
 	l := j.location()
-	if l.durable() {
+	if l.name = l.local; l.durable() {
 		return l.String()
 	}
 	return fmt.Sprintf("%v of %v (%s)", l, j, j.UID)

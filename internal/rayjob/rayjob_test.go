@@ -33,7 +33,7 @@ func check(t *testing.T, err error) {
 func request(t *testing.T, o deploy.Options, settings ...string) Request {
 	r := Request{Config: new(config.Config), Render: o, FetchOptions: FetchOptions{Out: t.TempDir()}}
 	r.Render.Name, r.Binding = "gofsdp-bot", config.Bind(r.Config)
-	r.Binding.Load("run.yaml", []byte("model: qwen2.5-0.5b\ndata: {path: [random]}\ntrain: {steps: 3, batch: 8, weights: fresh}"))
+	r.Binding.Load("run.yaml", []byte("model: tiny\ndata: {path: [random], sequence_length: 16}\ntrain: {steps: 3, batch: 8, weights: fresh}"))
 	for _, s := range settings {
 		r.Binding.Set(s)
 	}

@@ -40,9 +40,16 @@ func Run(ctx context.Context, r Request, out, warn io.Writer) error {
 	if err == nil {
 		err = s.awaitName(ctx)
 	}
+	if s != nil {
+		s.fetchFlags = r.flags()
+	}
 	switch {
 	case err == nil && s.job != nil && s.job.Annotations[creatorAnnotation] == "":
 		m, err = s.attachToApplied(m, warn)
+	case err == nil && s.job != nil && renderErr != nil:
+		s.printf("%v exists; to get its results without the config: %s", s.job, s.command("fetch"))
+		s.printCost()
+		err = renderErr
 	case renderErr != nil || err != nil:
 		err = cmp.Or(renderErr, err)
 	case s.job != nil:
@@ -51,6 +58,9 @@ func Run(ctx context.Context, r Request, out, warn io.Writer) error {
 		if err = s.check(ctx, r, m, warn); err == nil {
 			err = s.create(ctx, m)
 		}
+	}
+	if err == nil && r.Retry {
+		err = submission(m.job, r).Check()
 	}
 	if err != nil {
 		return err
@@ -127,7 +137,7 @@ func (s *session) attach(m *manifest, retry bool, warn io.Writer) error {
 	switch {
 	case s.job.configText() != m.job.configText() && !retry:
 		return exit.User(fmt.Errorf("%v exists with another config; to attach to it, use its config and flags. Otherwise pass another --name, or start with: %s", s.job, s.command("status")))
-	case s.job.Annotations[digestAnnotation] != m.job.Annotations[digestAnnotation] && s.job.Annotations[retryAnnotation] == "" && !retry:
+	case s.job.Annotations[digestAnnotation] != m.job.Annotations[digestAnnotation] && !s.job.retried() && !retry:
 		fmt.Fprintf(warn, "warning: %v was created with other flags, and keeps them; to apply these, first run: %s\n", s.job, s.command("delete"))
 	}
 	s.printAttached()
@@ -161,9 +171,12 @@ func (s *session) leave(ctx context.Context, err error) error {
 }
 
 func (s *session) printDetached() {
-	if s.job.awaitsUpload() {
+	switch l := s.job.location(); {
+	case s.job.awaitsUpload():
 		s.printf("\ndetached; %v trains nothing until the same command attaches again and uploads the job", s.job)
-	} else {
+	case l.claim != "" && s.job.Spec.ShutdownAfterJobFinishes:
+		s.printf("\ndetached from %v, which is not stopped; the same command attaches again while its cluster exists, and the results stay in %v", s.job, l)
+	default:
 		s.printf("\ndetached from %v, which is not stopped; the same command attaches again and fetches the results", s.job)
 	}
 	s.printCost()
@@ -171,30 +184,34 @@ func (s *session) printDetached() {
 
 // finish fetches the results of an ended job, and deletes the RayJob if nothing is lost by that.
 func (s *session) finish(ctx context.Context, r Request, end ending) error {
-	l := s.job.location()
-	got, err := s.fetch(ctx, r.FetchOptions, end.log, true)
-	switch {
-	case ctx.Err() != nil || s.job == nil:
+	got, err := s.fetch(ctx, r.FetchOptions, observation{ended: true, succeeded: end.err == nil, log: end.log})
+	if ctx.Err() != nil || s.job == nil {
 		return cmp.Or(ctx.Err(), err)
+	}
+	l := s.job.location()
+	switch {
 	case err == nil:
 		s.printResults(got, end.err == nil)
-	case errors.Is(err, errNoCluster) && !l.durable():
+	case errors.Is(err, errNoCluster) && l.durable():
+		s.printf("the results were not fetched (%v); they are in %v", err, l)
+	case errors.Is(err, errNoCluster):
 		s.printf("the cluster is gone, and no results were fetched")
 		end.err = cmp.Or(end.err, exit.WithCode(err, exit.Lost))
-	case errors.Is(err, errNoCluster) || l.onS3():
-		s.printf("the results were not fetched (%v); they are in %v", err, l)
 	default:
-		return s.leave(ctx, errors.Join(end.err, exit.WithCode(err, exit.Lost)))
+		return s.leave(ctx, errors.Join(end.err, exit.WithCode(fmt.Errorf("fetching %v: %w", l, err), exit.Lost)))
 	}
 	resumable := end.err != nil && got.resumable()
 	switch {
+	case resumable && l.durable() && l.named && exit.Code(ctx, end.err) == exit.Failure:
+		// The launcher refuses to repeat a manifest's failure.
+		s.printf("the checkpoints are in %v; to resume the run, fix the cause and change the config, if only with --set run.note=retry", l)
 	case resumable && l.durable() && l.named:
 		s.printf("the checkpoints are in %v; the same command resumes the run", l)
 	case resumable && l.durable():
 		s.printf("the checkpoints are in %v; to resume the run, add: %s", l, submit.ShellJoin("--set", "run.name="+l.name))
 	case resumable:
 		s.printf("the checkpoints are in %v, so the cluster is kept", l)
-		s.printf("resume there: the same command with --retry\ncopy them:    %s", s.command("fetch", "--checkpoints"))
+		s.printf("resume there: the same command with --retry\ncopy them:    %s\ndiscard them: %s", s.command("fetch", "--checkpoints"), s.command("delete", "--force"))
 	}
 	if resumable && !l.durable() || s.keepsCluster(r) {
 		s.printCost()

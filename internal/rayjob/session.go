@@ -37,6 +37,9 @@ type session struct {
 	kube *kube.Client
 	out  io.Writer
 	job  *job // as last read; nil until it exists
+
+	fetchFlags []string // those that a later fetch needs as well
+	headLost   bool     // the head pod is gone for good
 }
 
 func open(t Target, out io.Writer) (*session, error) {
@@ -75,6 +78,9 @@ func (s *session) command(verb string, flags ...string) string {
 		if flag[1] != "" {
 			words = append(words, flag[:]...)
 		}
+	}
+	if verb == "fetch" {
+		words = append(words, s.fetchFlags...)
 	}
 	return submit.ShellJoin(append(words, flags...)...)
 }
@@ -139,7 +145,10 @@ type cluster struct {
 	Status rayv1.RayClusterStatus
 }
 
-var errNoCluster = errors.New("the cluster is gone")
+var (
+	errNoCluster = errors.New("the cluster is gone")
+	errNoHead    = errors.New("the cluster has lost its head pod, and KubeRay has not replaced it")
+)
 
 func (s *session) cluster(ctx context.Context) (*cluster, error) {
 	c := new(cluster)
@@ -162,6 +171,9 @@ type head struct {
 }
 
 func (s *session) connect(ctx context.Context) (*head, error) {
+	if s.headLost || s.job.Status.DashboardURL == "" { // or it was never ready
+		return nil, errNoCluster
+	}
 	c, err := s.cluster(ctx)
 	if err != nil {
 		return nil, err
@@ -227,6 +239,12 @@ func (s *session) printCost() {
 
 // delete removes the RayJob, and with it the cluster that it owns.
 func (s *session) delete(ctx context.Context) error {
+	// KubeRay stops only the job that it tracks, and a shared cluster would go on running another.
+	if j := s.job; !j.ownsCluster() && (j.retried() || j.awaitsUpload()) {
+		if h, err := s.connect(ctx); err == nil {
+			_ = h.dashboard.Stop(ctx, j.rayJobID()) // fails if there is no such job
+		}
+	}
 	if err := s.kube.Delete(ctx, kube.RayJobs, s.job); err != nil && kube.StatusCode(err) != http.StatusNotFound {
 		return fmt.Errorf("deleting %v: %w", s.job, err)
 	}

@@ -24,7 +24,7 @@ type observation struct {
 // observe asks Ray about the job. If that fails, the result has KubeRay's last knowledge.
 func (s *session) observe(ctx context.Context) (observation, error) {
 	o := observation{status: string(s.job.Status.JobStatus)}
-	if o.ended = s.job.ended() && s.job.Annotations[retryAnnotation] == ""; o.ended {
+	if o.ended = s.job.settled(); o.ended {
 		o.succeeded = s.job.verdict() == nil
 	}
 	h, err := s.connect(ctx)
@@ -97,8 +97,8 @@ func Delete(ctx context.Context, t Target, force bool, out io.Writer) error {
 	}
 	j := s.job
 	if !force && j.ownsCluster() && !j.location().durable() && !j.awaitsUpload() && !s.isFetched() && len(s.pending(ctx)) == 0 {
-		if _, err := s.cluster(ctx); !errors.Is(err, errNoCluster) {
-			return exit.User(fmt.Errorf("%v has results that exist only on its head pod; once the job has ended, fetch them (%s), or pass --force to lose them", j, s.command("fetch")))
+		if _, _, err := s.tryConnect(ctx); !errors.Is(err, errNoCluster) && !errors.Is(err, errNoHead) {
+			return exit.User(fmt.Errorf("%v has results or checkpoints that exist only on its head pod; once the job has ended, fetch them (%s, and --checkpoints if it failed), or pass --force to lose them", j, s.command("fetch")))
 		}
 	}
 	return s.explain(ctx, s.delete(ctx))

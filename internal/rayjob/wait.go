@@ -66,12 +66,18 @@ func (s *session) await(ctx context.Context, step func() (reasons []string, _ er
 				shown, printed = append(shown, reason), time.Now()
 			}
 		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(pollInterval):
+		if err := sleep(ctx, pollInterval); err != nil {
+			return err
 		}
 	}
+}
+
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+	return ctx.Err()
 }
 
 // pending says why the RayJob's cluster cannot take a job yet. It returns nothing if it can,
@@ -82,7 +88,7 @@ func (s *session) pending(ctx context.Context) []string {
 	case rayv1.JobDeploymentStatusNew:
 		if event := s.kube.LastEvent(ctx, j); event != "" {
 			return []string{"KubeRay reports " + event}
-		} else if time.Since(j.CreationTimestamp.Time) > operatorDelay {
+		} else if time.Since(j.CreationTimestamp.Time) > operatorDelay && len(j.Finalizers) == 0 {
 			return []string{"KubeRay has not picked up the RayJob; check that its operator runs and watches the namespace " + j.Namespace}
 		}
 		return []string{"for KubeRay to accept the RayJob"}
@@ -101,7 +107,7 @@ func (s *session) pending(ctx context.Context) []string {
 
 // clusterProblems says which of the cluster's pods are missing or not ready, and why.
 func (s *session) clusterProblems(ctx context.Context) []string {
-	reasons, err := s.kube.PendingPods(ctx, clusterLabel+"="+s.job.Status.RayClusterName)
+	reasons, _, err := s.kube.PendingPods(ctx, clusterLabel+"="+s.job.Status.RayClusterName)
 	if kube.StatusCode(err) == http.StatusForbidden {
 		reasons = []string{"for the cluster's pods; seeing why needs permission to list pods"}
 	}
@@ -132,7 +138,10 @@ func (s *session) tryConnect(ctx context.Context) (h *head, reasons []string, er
 	if h, err = s.connect(ctx); err == nil || errors.Is(err, errNoCluster) {
 		return h, nil, err
 	}
-	if reasons, _ := s.kube.PendingPods(ctx, clusterLabel+"="+s.job.Status.RayClusterName+",ray.io/node-type=head"); len(reasons) > 0 {
+	reasons, pods, listErr := s.kube.PendingPods(ctx, clusterLabel+"="+s.job.Status.RayClusterName+",ray.io/node-type=head")
+	if listErr == nil && pods == 0 {
+		return nil, nil, errNoHead
+	} else if len(reasons) > 0 {
 		return nil, reasons, nil
 	}
 	return nil, nil, err

@@ -91,8 +91,7 @@ func (m *Mirror) Fetch(ctx context.Context, source Source, checkpoints bool, out
 		if failures++; progress.done > furthest {
 			furthest, failures = progress.done, 1
 		}
-		_, local := errors.AsType[*fs.PathError](err)
-		if err == nil || local || errors.Is(err, syscall.ENOSPC) || failures == maxFailures {
+		if err == nil || IsLocalError(err) || failures == maxFailures {
 			return files, err
 		}
 		select {
@@ -102,6 +101,11 @@ func (m *Mirror) Fetch(ctx context.Context, source Source, checkpoints bool, out
 			fmt.Fprintf(out, "%v; trying again\n", err)
 		}
 	}
+}
+
+// IsLocalError reports whether a fetch failed on this machine's disk, so that repeating it is no use.
+func IsLocalError(err error) bool {
+	return errors.As(err, new(*fs.PathError)) || errors.Is(err, syscall.ENOSPC)
 }
 
 func (m *Mirror) fetchOnce(ctx context.Context, source Source, checkpoints bool, progress *meter) ([]File, error) {

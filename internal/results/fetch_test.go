@@ -58,7 +58,7 @@ func serve(t *testing.T, files map[string]string) (string, Remote) {
 	go func() { done <- Serve(t.Context(), "127.0.0.1", dir, TokenDigest("token"), w) }()
 	t.Cleanup(func() { check(t, <-done) })
 	var port int
-	_, err := fmt.Fscanf(r, PortLine, &port)
+	_, err := fmt.Fscanf(r, ReadyLine, new(string), &port)
 	check(t, err)
 	return dir, Remote{URL: fmt.Sprint("http://127.0.0.1:", port), HTTP: new(http.Client), Token: "token"}
 }

@@ -28,8 +28,8 @@ const (
 	tokenHeader = "X-Gofsdp-Token" // Kubernetes' pod proxy removes Authorization
 	// idleTimeout ends a server whose client has gone.
 	idleTimeout = 5 * time.Minute
-	// PortLine is the format of the line in which Serve announces its port.
-	PortLine = "serving results on port %d\n"
+	// ReadyLine is the format of the line in which Serve announces its directory's name and its port.
+	ReadyLine = "serving %q on port %d\n"
 )
 
 // File is a regular file of a run directory.
@@ -73,7 +73,7 @@ func startedBy(run *record.Run, jobID string) bool {
 }
 
 // Serve offers dir, read-only, to the client that has the token. It listens on a free port
-// of host, prints PortLine to out, and returns when ctx ends or the client is done or idle.
+// of host, prints ReadyLine to out, and returns when ctx ends or the client is done or idle.
 func Serve(ctx context.Context, host, dir, tokenDigest string, out io.Writer) error {
 	listener, err := net.Listen("tcp", net.JoinHostPort(host, "0"))
 	if err != nil {
@@ -93,7 +93,7 @@ func Serve(ctx context.Context, host, dir, tokenDigest string, out io.Writer) er
 	}))
 	httpServer := &http.Server{Handler: routes, ReadHeaderTimeout: time.Minute}
 	context.AfterFunc(ctx, func() { httpServer.Close() })
-	fmt.Fprintf(out, PortLine, listener.Addr().(*net.TCPAddr).Port)
+	fmt.Fprintf(out, ReadyLine, filepath.Base(dir), listener.Addr().(*net.TCPAddr).Port)
 	if err := httpServer.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
 		return err
 	}

@@ -66,7 +66,7 @@ var parts = map[string]part{
 	"internal/rayjob":  {[]string{"internal/kube", "internal/results", "internal/submit", "internal/workload"}, "it drives a RayJob from the client, and parses no flags"},
 	"internal/kube":    {nil, "it calls Kubernetes, and knows neither Ray's APIs nor training"},
 	"internal/results": {[]string{"record", "internal/store"}, "it copies run directories, and knows neither Ray nor Kubernetes"},
-	"internal/inputs":  {[]string{"config", "internal/hardware"}, "it lists a configuration's files, and reads none"},
+	"internal/inputs":  {[]string{"config", "internal/fetch", "internal/hardware"}, "it lists a configuration's files, and reads none"},
 	"internal/starter": {[]string{"config", "internal/fetch"}, "it writes a configuration, and trains nothing"},
 	"internal/dataset": {nil, "it assigns files to splits, and reads no rows"},
 
