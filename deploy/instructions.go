@@ -37,6 +37,9 @@ func storageWarnings(w Workload, o Options) (warnings []string) {
 	if isS3(w.StoragePath) && o.ServiceAccount == "" && o.RayCluster == "" {
 		warnings = append(warnings, "the pods need credentials for run.storage_path; pass --service-account with an IAM role that can write there")
 	}
+	if o.ActiveDeadline > 0 && !o.deletesCluster(w) && !o.Attended {
+		warnings = append(warnings, "at --active-deadline KubeRay fails the RayJob but does not stop the training, because the cluster is kept; to free the GPUs then, put the results on --volume-claim or s3://, without --keep-cluster or --ray-cluster")
+	}
 	const cost = "the cluster keeps running, and costing money, until you delete the RayJob"
 	switch {
 	case o.Attended:

@@ -33,16 +33,54 @@ func checkInputs(cfg *config.Config, dir string, files *bundle.Bundle) (warnings
 		if first, second := findAlias(dir, uploaded); in.Kind == inputs.Dataset && first != "" && !strings.ContainsAny(in.Path, "*?[") {
 			err = fmt.Errorf("%s and %s are the same directory, which the upload would hold twice; remove the link, or name only one of them", first, second)
 		}
+		var effect string
+		if in.Kind == inputs.Model && err == nil {
+			effect, err = checkModel(cfg, dir, files)
+		}
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", in.Key, err))
 		} else if len(excluded) > 0 {
-			warnings = append(warnings, fmt.Sprintf("%s: --exclude leaves out %s of %s, such as %s", in.Key, text.Count(len(excluded), "file"), in.Path, excluded[0]))
+			warnings = append(warnings, fmt.Sprintf("%s: --exclude leaves out %s of %s, such as %s%s", in.Key, text.Count(len(excluded), "file"), in.Path, excluded[0], effect))
 		}
 	}
 	if owner, _, _ := strings.Cut(cfg.Model, "/"); hfcache.IsHubName(cfg.Model) && isDir(filepath.Join(dir, owner)) && !isDir(filepath.Join(dir, cfg.Model)) {
 		warnings = append(warnings, fmt.Sprintf("model: the directory %s has no %s, so the job will look for %s on the Hub", owner, path.Base(cfg.Model), cfg.Model))
 	}
 	return warnings, errors.Join(errs...)
+}
+
+// checkModel verifies that the job can load a model directory that is in the upload. effect
+// completes the warning about excluded files, if they are its weights.
+func checkModel(cfg *config.Config, dir string, files *bundle.Bundle) (effect string, _ error) {
+	name := cfg.Model // as written, since ./tiny is not the built-in shape
+	if filepath.Clean(dir) != "." {
+		name = filepath.Join(dir, name)
+	}
+	source, err := model.Resolve(name)
+	switch length, limit := cfg.Data.SequenceLength, source.Config.MaxPositions; {
+	case err != nil:
+		return "", err
+	case length > limit:
+		return "", fmt.Errorf("%s has %d positions (max_position_embeddings), but data.sequence_length is %d; lower it", cfg.Model, limit, length)
+	case cfg.Train.Weights == "fresh" || cfg.Run.Checkpoint.ResumeFrom != "":
+		return "", nil
+	}
+	uploaded := func(file string) bool { return files.Contains(path.Join(filepath.ToSlash(cfg.Model), file)) }
+	shards, _ := hfcache.Shards(source.Dir) // WeightsErr has any error
+	missing := slices.DeleteFunc(shards, uploaded)
+	switch {
+	case source.WeightsErr != nil:
+		return "", source.WeightsErr
+	case uploaded(hfcache.WeightsFile) || uploaded(hfcache.IndexFile) && len(missing) == 0:
+		return "", nil
+	case uploaded(hfcache.IndexFile):
+		return "", fmt.Errorf("the upload has no %s, which %s lists; keep the weights out of --exclude, or set train.weights to fresh", missing[0], hfcache.IndexFile)
+	case cfg.Train.Weights == "load":
+		return "", fmt.Errorf("the upload has no weights in %s, but train.weights is load; upload them, or set it to fresh", cfg.Model)
+	case source.HasWeights:
+		return "; the job will not start from the model's weights", nil
+	}
+	return "", nil
 }
 
 // findAlias returns two directories of the named files that are one through a link. A local

@@ -35,9 +35,21 @@ func enterProject(t *testing.T) {
 	header, _ := binary.Append(nil, binary.LittleEndian, elf.Header64{Ident: [16]byte{0x7f, 'E', 'L', 'F', 2, 1, 1}, Machine: uint16(elf.EM_X86_64), Version: 1})
 	writeFile(t, "program", header)
 	for name := range strings.FieldsSeq(`rows.jsonl .env chat.jinja hw.json parts/a.jsonl parts/more/b.jsonl broken/a.jsonl images/a.png
-		models/m/config.json models/m/model.safetensors models/m/tokenizer.json models/m/tokenizer_config.json
-		models/dead/config.json models/dead/tokenizer.json runs/a/model/config.json saved/manifest.json`) {
+		models/m/model.safetensors models/m/tokenizer.json models/m/tokenizer_config.json
+		models/dead/config.json models/dead/tokenizer.json saved/manifest.json`) {
 		writeFile(t, "w/"+name, nil)
+	}
+	const shape = `{"model_type": "llama", "vocab_size": 64, "hidden_size": 16, "intermediate_size": 16, "num_hidden_layers": 1, "num_attention_heads": 2, "max_position_embeddings": 4096}`
+	for _, name := range []string{"m", "sharded", "incomplete", "pickled", "checkpoint", "bare"} {
+		writeFile(t, "w/models/"+name+"/config.json", []byte(shape))
+	}
+	writeFile(t, "w/runs/a/model/config.json", []byte(shape))
+	writeFile(t, "w/models/other/config.json", []byte(`{"model_type": "bert"}`))
+	for _, name := range []string{"sharded", "incomplete"} {
+		writeFile(t, "w/models/"+name+"/model.safetensors.index.json", []byte(`{"weight_map": {"a": "a.safetensors"}}`))
+	}
+	for _, name := range []string{"sharded/a.safetensors", "pickled/pytorch_model.bin", "checkpoint/rank-00000.safetensors"} {
+		writeFile(t, "w/models/"+name, nil)
 	}
 	for link := range strings.FieldsSeq("broken/b.jsonl parts/notes.lnk parts/.#a.jsonl dead.jsonl models/dead/model.safetensors models/dead/tokenizer_config.json") {
 		if err := os.Symlink("gone", "w/"+link); err != nil {
@@ -96,6 +108,27 @@ func TestCheckRejectsMissingInputs(t *testing.T) {
 	}
 }
 
+func TestCheckRejectsJobThatCannotStart(t *testing.T) {
+	enterProject(t)
+	for words, want := range map[string]string{
+		"model=models/checkpoint":                      "gofsdp checkpoint export",
+		"model=models/pickled":                         "pytorch_model.bin",
+		"model=models/incomplete":                      "lists missing files: a.safetensors",
+		"model=models/sharded --exclude=*.safetensors": "the upload has no a.safetensors",
+		"model=models/bare train.weights=load":         "train.weights is load",
+		"model=models/m data.sequence_length=8192":     "has 4096 positions",
+		"model=models/other":                           "bert",
+		"train.batch=7 scaling.num_workers=2":          "7 sequences cannot be divided among 2 ranks",
+	} {
+		t.Run(words, func(t *testing.T) { wantError(t, request(t, words).Check(), exit.Usage, want) })
+	}
+	for _, words := range []string{"model=models/sharded", "model=./models/bare/", "model=models/checkpoint train.weights=fresh"} {
+		if err := request(t, words).Check(); err != nil {
+			t.Errorf("%s: %v", words, err)
+		}
+	}
+}
+
 func TestCheckRejectsDirectoryThatWouldBeReadTwice(t *testing.T) {
 	enterProject(t)
 	if err := os.Symlink("more", "w/parts/latest"); err != nil {
@@ -117,7 +150,7 @@ func TestCheckAcceptsAndWarns(t *testing.T) {
 		"data.path=random run.checkpoint.resume_from=saved":                                        "",
 		"data.path=broken --exclude=broken/b.jsonl":                                                "data.path: --exclude leaves out 1 file of broken, such as broken/b.jsonl",
 		"data.path=parts --exclude=parts/more":                                                     "such as parts/more",
-		"model=models/m --exclude=*.safetensors":                                                   "such as models/m/model.safetensors",
+		"model=models/m --exclude=*.safetensors":                                                   "such as models/m/model.safetensors; the job will not start from the model's weights",
 		"model=models/n":                                                                           "the job will look for models/n on the Hub",
 		"--exclude=secret":                                                                         "warning: --exclude secret matches nothing",
 	} {

@@ -143,7 +143,7 @@ func (r Request) prepare() (spec ray.JobSpec, files *bundle.Bundle, err error) {
 			fmt.Fprintln(r.Warn, "warning:", warning)
 		}
 	}
-	return spec, files, err
+	return spec, files, errors.Join(err, r.Config.Train.CheckBatch(max(r.Config.Scaling.Workers, 1)))
 }
 
 // entrypoint returns the launcher's command and the files that it names.

@@ -41,6 +41,8 @@ func checkInputs(cfg *config.Config, o deploy.Options) (warnings []string, _ err
 		case isStoredRun(cfg, in):
 			problem, certain = "is not packaged, so the pods would not find it; "+resumeFix(o, in.Path), true
 		case o.BinaryPath != "" || within(in.Path, ".."): // deploy.Render rejects these
+		case o.Package != "" && within(in.Path, "runs"):
+			problem, certain = "is below runs, which gofsdp deploy package leaves out; copy it to another directory", false
 		case len(in.Expand(".")) > 0:
 		case o.Package != "":
 			problem, certain = "is not in the current directory; check that the package has it", false

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/gofsdp/gofsdp/deploy"
 )
@@ -48,6 +49,8 @@ func TestRenderChecksInputs(t *testing.T) {
 		{"data.path=owner/name", deploy.Options{}, "warning: write hf://datasets/owner/name"},
 		{"data.path=rowz.jsonl", deploy.Options{Attended: true}, "error: does not exist"},
 		{"data.chat_template=templates/chat.jinja", deploy.Options{Package: testPackage, Attended: true}, "warning: check that the package has it"},
+		{"data.path=runs/a/run.json", deploy.Options{Package: testPackage}, "warning: deploy package leaves out"},
+		{"data.path=runs/a/run.json", deploy.Options{}, ""},
 		{"data.path=/fsx/rows.jsonl", deploy.Options{}, "warning: pass --volume-claim"},
 		{"data.tokenizer=/fsx/tokenizer.json", deploy.Options{Attended: true}, "error: pass --volume-claim"},
 		{"model=/fsx2/model", volume, "warning: under --mount-path (/fsx)"},
@@ -73,6 +76,32 @@ func TestRenderChecksInputs(t *testing.T) {
 		}
 		if severity, part, _ := strings.Cut(c.want, " "); !strings.HasPrefix(got, severity) || !strings.Contains(got, part) || (got == "") != (c.want == "") {
 			t.Errorf("%s with %+v: got %q, want %q", c.setting, c.options, got, c.want)
+		}
+	}
+}
+
+func TestRenderChecksBatchOfUnknownModel(t *testing.T) {
+	inProject(t, nil)
+	_, err := render("model: owner/uncached\ndata: {path: [random]}", deploy.Options{}, "train.batch=12")
+	if err == nil || !strings.Contains(err.Error(), "12 sequences cannot be divided among 8 ranks") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestRenderWarnsOfDeadlineThatStopsNothing(t *testing.T) {
+	for _, c := range []struct {
+		options deploy.Options
+		want    bool
+	}{
+		{deploy.Options{}, true},
+		{deploy.Options{RayCluster: "c"}, true},
+		{deploy.Options{VolumeClaim: "v", KeepCluster: true}, true},
+		{deploy.Options{VolumeClaim: "v"}, false},
+	} {
+		c.options.ActiveDeadline = time.Hour
+		m, err := render("data: {path: [random]}", c.options)
+		if got := strings.Contains(fmt.Sprint(m.Warnings), "--active-deadline"); err != nil || got != c.want {
+			t.Errorf("%+v: got %q, %v", c.options, m.Warnings, err)
 		}
 	}
 }

@@ -112,6 +112,9 @@ func describe(cfg *config.Config, b *config.Binding) (deploy.Workload, error) {
 	if err := b.Check(); err != nil {
 		return deploy.Workload{}, err
 	}
+	if err := cfg.Train.CheckBatch(cfg.Scaling.Workers); err != nil { // needs no model
+		return deploy.Workload{}, err
+	}
 	resolved := autoplan.Resolve(*cfg, cfg.Scaling.Device != "cpu", nil) // the embedded config keeps auto
 	s := resolved.Scaling
 	w := deploy.Workload{
