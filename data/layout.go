@@ -127,8 +127,7 @@ func (x *decoder) detect(row rows.Row) ([]layout, error) {
 }
 
 func (x *decoder) decodeText(d *document) (err error) {
-	x.cells = chat.AppendColumns(x.cells[:0], d.row)
-	d.text, err = x.text(d, x.settings.TextKey)
+	d.text, err = d.row.Text(x.settings.TextKey)
 	return err
 }
 
@@ -174,10 +173,15 @@ func isMessageList(v gjson.Result) bool {
 
 // text is rows.Row.Text for the current row, which it does not parse again in the usual case.
 func (x *decoder) text(d *document, column string) (string, error) {
-	if v := x.cells.Get(column); v.Type == gjson.String && !strings.Contains(v.Str, "\uFFFD") {
+	if v := x.cells.Get(column); isDecoded(v) {
 		return v.Str, nil
 	}
 	return d.row.Text(column)
+}
+
+// isDecoded reports whether v.Str is what rows.Row.Text would return.
+func isDecoded(v gjson.Result) bool {
+	return v.Type == gjson.String && !strings.Contains(v.Str, "\uFFFD")
 }
 
 func (x *decoder) decodeColumns(d *document, promptColumn, completionColumn string) error {

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tidwall/gjson"
+
 	"github.com/gofsdp/gofsdp/internal/chat"
 	"github.com/gofsdp/gofsdp/internal/rows"
 )
@@ -117,18 +119,39 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 // auditedText returns a decoder of plain-text rows. With warn, it names a column, such as
 // an answer, which suggests that the rows are not plain text.
 func (p *pass) auditedText(f *file, audit *columnAudit, warn, projected bool) func(*document) error {
-	// These roles stay out of the audit, which would list every other column as unused.
-	roles := columnAudit{roles: map[string]columnRole{}, read: func(string) bool { return false }}
-	return func(d *document) error {
-		err := p.decodeText(d)
-		for _, c := range p.cells {
-			if c.Name == p.settings.TextKey || err != nil {
+	// Short rows make this loop hot, so roles are remembered by position, not in a map.
+	type column struct {
+		name string
+		role columnRole
+	}
+	var previous []column
+	return func(d *document) (err error) {
+		var text gjson.Result
+		n := 0
+		p.cells = p.cells[:0] // only those that may be content
+		for key, value := range gjson.Parse(d.row.JSON()).ForEach {
+			if key.Str == p.settings.TextKey {
+				text = value
 				continue
 			}
-			switch role := roles.role(c.Name); {
-			case role == splitColumn:
-				audit.splits.add(c)
-			case role == contentColumn && warn && (projected || !chat.IsEmpty(c.Value) && !d.repeats(c.Value, false, new(int))):
+			if n == len(previous) {
+				previous = append(previous, column{})
+			}
+			c := &previous[n]
+			if n++; c.name != key.Str {
+				*c = column{strings.Clone(key.Str), roleOf(key.Str)}
+			}
+			if c.role == splitColumn {
+				audit.splits.add(chat.Column{Name: c.name, Value: value})
+			} else if c.role == contentColumn && warn && (projected || !chat.IsEmpty(value)) {
+				p.cells = append(p.cells, chat.Column{Name: c.name, Value: value})
+			}
+		}
+		if d.text = text.Str; !isDecoded(text) {
+			err = p.decodeText(d)
+		}
+		for _, c := range p.cells {
+			if err == nil && (projected || !d.repeats(c.Value, false, new(int))) {
 				p.logOnce("warning: %s is read as plain text, without its column %.40q; if that matters, set data.template", f.path, c.Name)
 				warn = false
 			}
