@@ -67,6 +67,16 @@ func (r *reader) logUnsized(format string, args ...any) {
 	}
 }
 
+// loggedUnusedColumns reports whether plain-text rows have columns besides "text".
+func (r *reader) loggedUnusedColumns() bool {
+	for line := range r.logged {
+		if strings.Contains(line, `(only column "text" of`) {
+			return true
+		}
+	}
+	return false
+}
+
 func (r *reader) useScratch() (err error) {
 	r.scratch, err = os.MkdirTemp("", "gofsdp-init-")
 	r.settings.CacheDir = r.scratch
@@ -110,6 +120,10 @@ func (c *Config) measure(ctx context.Context, m *baseModel, log func(string, ...
 		return s, err
 	}
 	s.packs = d.Train.Packs()
+	if r.loggedUnusedColumns() {
+		c.notes = append(c.notes, "the rows are trained as plain text, without their other columns; to learn one of those, such as a label, "+
+			"repeat init with --set 'data.template.prompt={{ text }}' --set 'data.template.completion={{ COLUMN }}'")
+	}
 	c.chats = c.cfg.Data.Template.Chat || d.TemplateDigest != "" && r.settings.Template == data.Template{}
 	if c.cfg.Data.Tokenizer == data.TokenizerTrain {
 		c.set("data.vocab_size", r.settings.VocabSize, "within what the text and the model allow")

@@ -144,6 +144,18 @@ func TestBuiltinShapeTrainsTokenizer(t *testing.T) {
 	}
 }
 
+func TestColumnsBesideTextGetNote(t *testing.T) {
+	enterTempDir(t)
+	writeModel(t, "model", chatML)
+	writeFile(t, "labels.csv", "text,label\n"+repeatRow("Ship %d is late.,%[1]d", 30))
+	writeFile(t, "text.jsonl", repeatRow(`{"text": "Ship %d is late."}`, 30))
+	for name, noted := range map[string]bool{"labels.csv": true, "text.jsonl": false} {
+		if _, next, err := initialize(t, "model", name); err != nil || strings.Contains(next, "trained as plain text") != noted {
+			t.Errorf("%s: got %v, and:\n%s", name, err, next)
+		}
+	}
+}
+
 func TestUnknownColumnsLeaveTemplate(t *testing.T) {
 	enterTempDir(t)
 	writeModel(t, "model", chatML)
