@@ -81,6 +81,9 @@ type Data struct {
 	TruncatedRows int `json:"truncated_rows,omitempty"` // cut at the sequence length
 	DroppedRows   int `json:"dropped_rows,omitempty"`   // too long, or without targets
 
+	IncompleteRows  int `json:"incomplete_rows,omitempty"`   // chats of which the template leaves out a part
+	MarkedWrongRows int `json:"marked_wrong_rows,omitempty"` // left out because their label is false
+
 	LeakedHeldOutRows int `json:"leaked_held_out_rows,omitempty"` // held-out documents that also occur in training
 	TaskRows          int `json:"task_rows,omitempty"`            // in the task's files, before sampling
 	LeakedTaskRows    int `json:"leaked_task_rows,omitempty"`     // those whose prompt occurs in training
