@@ -183,14 +183,13 @@ func (s *suite) deadline(t *testing.T, flags string) {
 func BenchmarkFetch(b *testing.B) {
 	const size = 2e9
 	s := newSuite(b)
+	s.run(b, fmt.Sprintf("head -c %d /dev/urandom >/volumes/large.bin", int(size)))
 	client := s.start(b, "gofsdp deploy run run.yaml --set run.name=large --set train.steps=1500"+smallRun)
 	client.await(b, `step +\d+/\d+ +loss`)
-	client.signal(b, syscall.SIGSTOP)
-	s.run(b, fmt.Sprintf("cd /volumes/pods/*head*/tmp/ray/gofsdp/runs/large; head -c %d /dev/urandom >large.bin", int(size)))
-	client.signal(b, syscall.SIGCONT)
+	s.run(b, "mv /volumes/large.bin /volumes/pods/*head*/tmp/ray/gofsdp/runs/large")
 	client.await(b, `fetching`)
 	b.ResetTimer()
-	client.wait(b, 0)
+	expect(b, client.wait(b, 0), `verified 1.86 GiB`)
 	b.SetBytes(size)
 	b.ReportMetric(float64(client.cmd.ProcessState.SysUsage().(*syscall.Rusage).Maxrss)*1024/1e6, "peak-MB")
 }

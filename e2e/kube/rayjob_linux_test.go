@@ -169,7 +169,7 @@ func expectEightRanks(t *testing.T, log string) {
 	}
 }
 
-func expect(t *testing.T, text string, patterns ...string) {
+func expect(t testing.TB, text string, patterns ...string) {
 	t.Helper()
 	for _, pattern := range patterns {
 		if !regexp.MustCompile(pattern).MatchString(text) {

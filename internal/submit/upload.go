@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"sync"
@@ -22,8 +24,12 @@ func Upload(ctx context.Context, c *ray.Client, b *bundle.Bundle, out io.Writer)
 	if err := probe(ctx, c); err != nil {
 		return "", err
 	}
-	var archive packageBuffer
-	compress := sync.OnceValues(func() (string, error) { return b.WriteZip(ctx, &archive) })
+	var archive []byte
+	compress := sync.OnceValues(func() (digest string, err error) {
+		archive, digest, err = buildArchive(ctx, b)
+		return digest, err
+	})
+	debug.FreeOSMemory() // or the archive would add to an earlier one, and to the garbage of the checks
 	var digest string
 	if _, size := b.Entries(); size > 2*ray.MaxPackageSize {
 		digest, err = compress() // stops at the limit, whereas hashing would read everything
@@ -64,7 +70,7 @@ func Upload(ctx context.Context, c *ray.Client, b *bundle.Bundle, out io.Writer)
 // checkSize verifies that the files are readable and that Ray accepts their archive.
 func checkSize(b *bundle.Bundle) (err error) {
 	if _, size := b.Entries(); size > ray.MaxPackageSize*9/10 { // leaves room for the archive's headers
-		_, err = b.WriteZip(context.Background(), new(packageBuffer))
+		_, err = b.WriteZip(context.Background(), &limitedWriter{Writer: io.Discard})
 	} else {
 		_, err = b.Digest(context.Background())
 	}
@@ -76,15 +82,35 @@ func checkSize(b *bundle.Bundle) (err error) {
 
 var errTooLarge = fmt.Errorf("the upload exceeds Ray's limit of %d MiB after compression", ray.MaxPackageSize>>20)
 
-// packageBuffer is a buffer that rejects more than Ray accepts.
-type packageBuffer []byte
+// buildArchive returns the bundle's zip and its digest. It compresses into a temporary file,
+// because a growing buffer would take several times the archive's size.
+func buildArchive(ctx context.Context, b *bundle.Bundle) (archive []byte, digest string, _ error) {
+	file, err := os.CreateTemp("", "gofsdp-*.zip")
+	if err != nil {
+		return nil, "", fmt.Errorf("%w; set TMPDIR to a writable directory", err)
+	}
+	defer file.Close()
+	os.Remove(file.Name())
+	w := &limitedWriter{Writer: file}
+	if digest, err = b.WriteZip(ctx, w); err != nil {
+		return nil, "", err
+	}
+	archive = make([]byte, w.size)
+	_, err = file.ReadAt(archive, 0)
+	return archive, digest, err
+}
 
-func (b *packageBuffer) Write(p []byte) (int, error) {
-	if len(*b)+len(p) > ray.MaxPackageSize {
+// limitedWriter rejects more than Ray accepts.
+type limitedWriter struct {
+	io.Writer
+	size int
+}
+
+func (w *limitedWriter) Write(p []byte) (int, error) {
+	if w.size += len(p); w.size > ray.MaxPackageSize {
 		return 0, errTooLarge
 	}
-	*b = append(*b, p...)
-	return len(p), nil
+	return w.Writer.Write(p)
 }
 
 const proxyLimitFix = "raise its limit to 100 MiB (for ingress-nginx, the annotation nginx.ingress.kubernetes.io/proxy-body-size: 100m), or use a port-forward: " + portForward
