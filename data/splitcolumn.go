@@ -32,7 +32,7 @@ func (s *splitCounts) merge(other splitCounts) {
 	s.column, s.value = cmp.Or(s.column, other.column), cmp.Or(s.value, other.value)
 }
 
-// report warns only of a mix: whoever names a file of test rows means to read them.
+// report warns only of a mix: a user who names a file of test rows means to read them.
 func (s splitCounts) report(log func(string, ...any)) {
 	if s.training > 0 && s.heldOut > 0 {
 		log("warning: data.path includes %s of a validation or test split (column %.40q is %.40q); to hold such rows out, move them to a file in data.validation",
