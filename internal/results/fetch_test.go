@@ -193,7 +193,7 @@ func TestMirrorAvoidsOtherRuns(t *testing.T) {
 
 func TestS3Fetch(t *testing.T) {
 	s3test.Start(t)
-	const uri = "s3://" + s3test.Bucket + "/runs/a"
+	const uri = s3test.Bucket + "/runs/a"
 	want := map[string]string{"model/weights": randomText(1 << 20), "run.json": "{}"}
 	for name, content := range want {
 		check(t, store.WriteFile(t.Context(), store.Join(uri, name), []byte(content)))
@@ -204,7 +204,7 @@ func TestS3Fetch(t *testing.T) {
 		var out strings.Builder
 		_, err := m.Fetch(t.Context(), S3(uri), false, &out)
 		check(t, err)
-		if expectTree(t, m.Dir, want); strings.Contains(out.String(), "1.00 MiB from an earlier fetch") != reused {
+		if expectTree(t, m.Dir, want); strings.Contains(out.String(), "1 MiB from an earlier fetch") != reused {
 			t.Errorf("output: %s", &out)
 		}
 	}
