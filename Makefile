@@ -240,14 +240,14 @@ test-tokenizer: need-go ## Compare the tokenizer with Qwen's real vocabulary (ne
 .PHONY: test-huggingface
 test-huggingface: need-go need-cc .venv/model/ready ## Test model import and export against transformers (network, Python, 6 GB)
 	GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python \
-		$(GO_TEST) -count=1 -run 'Transformers|HuggingFaceHub' ./checkpoint ./model ./train ./internal/fetch
+		$(GO_TEST) -count=1 -run 'Transformers|HuggingFaceHub' ./checkpoint ./model ./train ./internal/remote/fetch
 
 .venv/chat/ready: PIP_INSTALL := --no-deps
 
 .PHONY: test-chat
 test-chat: need-go .venv/model/ready .venv/chat/ready ## Compare templates with Jinja2, and real models' with transformers (network, Python, 6 GB)
 	GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python GOFSDP_CHAT_TEMPLATES=$$(echo $(CURDIR)/.venv/chat/lib/*/site-packages/trl/chat_templates) \
-		$(GO_TEST) -count=1 -run 'Transformers|Jinja2|ModelTemplates' ./internal/chat ./internal/jinja
+		$(GO_TEST) -count=1 -run 'Transformers|Jinja2|ModelTemplates' ./internal/dataformat/chat ./internal/dataformat/jinja
 
 .PHONY: bench-data
 bench-data: build .venv/model/ready ## Measure data preparation, and transformers on chats (network, Python, 6 GB)
@@ -389,7 +389,7 @@ golden: .venv/model/ready .venv/tokenizer/ready .venv/rows/ready ## Regenerate t
 	.venv/model/bin/python tools/golden/fsdp2/make.py fsdp/testdata/fsdp2
 	.venv/model/bin/python tools/golden/huggingface/make.py checkpoint/testdata/transformers
 	.venv/tokenizer/bin/python tools/golden/tokenizer/make.py
-	.venv/rows/bin/python tools/golden/rows/make.py internal/rows/testdata
+	.venv/rows/bin/python tools/golden/rows/make.py internal/dataformat/rows/testdata
 
 define venv
 	@command -v python3 >/dev/null || { echo "python3 is missing; install it, e.g. apt-get install python3-venv" >&2; exit 1; }

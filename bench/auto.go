@@ -3,8 +3,8 @@ package bench
 import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/hardware"
-	"github.com/gofsdp/gofsdp/internal/predict"
+	"github.com/gofsdp/gofsdp/internal/planner/hardware"
+	"github.com/gofsdp/gofsdp/internal/planner/predict"
 )
 
 // fastestStrategy resolves strategy: auto for ranks on one machine. The other options

@@ -16,7 +16,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/optest"
-	"github.com/gofsdp/gofsdp/internal/testtier"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 // fma32 is a·b+c in fp32 with one rounding, without the instruction: the product is exact in float64,

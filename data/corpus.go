@@ -8,10 +8,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/internal/dataset"
-	"github.com/gofsdp/gofsdp/internal/jinja"
+	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
+	"github.com/gofsdp/gofsdp/internal/dataformat/jinja"
+	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
 	"github.com/gofsdp/gofsdp/internal/progress"
-	"github.com/gofsdp/gofsdp/internal/rows"
 	"github.com/gofsdp/gofsdp/internal/text"
 )
 

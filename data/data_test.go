@@ -14,7 +14,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/gofsdp/gofsdp/internal/dataset"
+	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"unicode"
 
-	"github.com/gofsdp/gofsdp/internal/chat"
-	"github.com/gofsdp/gofsdp/internal/rows"
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
 )
 
 type documentKind uint8

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/internal/chat"
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 )
 
 // Encoder is what this package needs of a tokenizer. It must be safe for

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/internal/dataset"
+	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
 )
 
 // origin tells how a path selected a file. It is zero for a file that is named directly.

@@ -11,9 +11,9 @@ import (
 
 	"github.com/tidwall/gjson"
 
-	"github.com/gofsdp/gofsdp/internal/chat"
-	"github.com/gofsdp/gofsdp/internal/jinja"
-	"github.com/gofsdp/gofsdp/internal/rows"
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/dataformat/jinja"
+	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
 )
 
 // layout is one way to turn a row into a document.

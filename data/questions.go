@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/data/tokenizer"
-	"github.com/gofsdp/gofsdp/internal/chat"
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 )
 
 // Question is an example split before its final answer, for task evaluation.

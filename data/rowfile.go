@@ -8,8 +8,8 @@ import (
 
 	"github.com/tidwall/gjson"
 
-	"github.com/gofsdp/gofsdp/internal/chat"
-	"github.com/gofsdp/gofsdp/internal/rows"
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
 )
 
 // optionalColumns returns the columns that a layout reads if they exist, in any case.

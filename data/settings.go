@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/internal/dataset"
+	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
 )
 
 // Values of Settings with a meaning of their own.

@@ -11,7 +11,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/gofsdp/gofsdp/internal/rows"
+	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
 )
 
 // pieceBytes is the amount of text that is read or tokenized at once.

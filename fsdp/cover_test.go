@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/pairwise"
+	"github.com/gofsdp/gofsdp/internal/testutil/pairwise"
 )
 
 // variant is a way to train: a plan's options, how its ranks stand, and into how

@@ -11,7 +11,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/optest"
-	"github.com/gofsdp/gofsdp/internal/pairwise"
+	"github.com/gofsdp/gofsdp/internal/testutil/pairwise"
 )
 
 // hidden is a ground of devices whose own memory the host cannot see: who follows

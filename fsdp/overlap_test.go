@@ -9,7 +9,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/collective"
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/pairwise"
+	"github.com/gofsdp/gofsdp/internal/testutil/pairwise"
 	"github.com/gofsdp/gofsdp/model"
 )
 

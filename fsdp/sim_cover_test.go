@@ -20,7 +20,7 @@ import (
 	"github.com/gofsdp/gofsdp/cuda/sim"
 	"github.com/gofsdp/gofsdp/cuda/sim/ptx"
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/pairwise"
+	"github.com/gofsdp/gofsdp/internal/testutil/pairwise"
 )
 
 // onSim is a way to train on simulated GPUs.

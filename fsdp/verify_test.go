@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/testtier"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 // shapes are plans of every kind, with small sizes and chunks that do not

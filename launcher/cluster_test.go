@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/internal/exit"
-	"github.com/gofsdp/gofsdp/internal/testtier"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 type placerFunc func(context.Context, Request) ([]Placement, error)

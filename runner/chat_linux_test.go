@@ -15,9 +15,9 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/exit"
-	"github.com/gofsdp/gofsdp/internal/snapshot"
-	"github.com/gofsdp/gofsdp/internal/store"
-	"github.com/gofsdp/gofsdp/internal/store/s3test"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/remote/store/s3test"
+	"github.com/gofsdp/gofsdp/internal/trainstate"
 	"github.com/gofsdp/gofsdp/safetensors"
 )
 
@@ -63,7 +63,7 @@ func smallFiles(t *testing.T, dir string) map[string]string {
 
 func exportCheckpoint(t *testing.T, dir string) map[string]string {
 	out := filepath.Join(t.TempDir(), "model")
-	must(t, snapshot.Export(t.Context(), dir, out, safetensors.F32))
+	must(t, trainstate.Export(t.Context(), dir, out, safetensors.F32))
 	return smallFiles(t, out)
 }
 
@@ -75,13 +75,13 @@ func wantStopTokens(t *testing.T, files map[string]string, want string) {
 }
 
 // editManifest rewrites a checkpoint's manifest with a valid checksum.
-func editManifest(t *testing.T, dir string, edit func(*snapshot.Manifest)) {
-	m, err := snapshot.Load(t.Context(), dir)
+func editManifest(t *testing.T, dir string, edit func(*trainstate.Manifest)) {
+	m, err := trainstate.Load(t.Context(), dir)
 	must(t, err)
 	edit(m)
 	encoded, err := json.Marshal(m)
 	must(t, err)
-	writeFile(t, filepath.Join(dir, snapshot.ManifestFile),
+	writeFile(t, filepath.Join(dir, trainstate.ManifestFile),
 		fmt.Sprintf(`{"crc32c": %d, "manifest": %s}`, crc32.Checksum(encoded, crc32.MakeTable(crc32.Castagnoli)), encoded))
 }
 
@@ -100,7 +100,7 @@ func TestClusterExportsChatTemplateAndStopTokens(t *testing.T) {
 		if files["chat_template.jinja"] != turnTemplate {
 			t.Errorf("shared %v: the exported template is %q", shared, files["chat_template.jinja"])
 		}
-		if diff := cmp.Diff(files, exportCheckpoint(t, filepath.Join(r.Dir, snapshot.Name(2)))); diff != "" {
+		if diff := cmp.Diff(files, exportCheckpoint(t, filepath.Join(r.Dir, trainstate.Name(2)))); diff != "" {
 			t.Errorf("shared %v: the checkpoint's export differs from the run's:\n%s", shared, diff)
 		}
 	}
@@ -116,7 +116,7 @@ func TestS3ChatTemplateAndStopTokens(t *testing.T) {
 	mustTrain(t, cfg)
 
 	run := store.Join(cfg.Run.StoragePath, cfg.Run.Name)
-	files := exportCheckpoint(t, store.Join(run, snapshot.Name(2)))
+	files := exportCheckpoint(t, store.Join(run, trainstate.Name(2)))
 	wantStopTokens(t, files, "[256,257]")
 	for name, want := range files {
 		if got, err := store.ReadFile(t.Context(), store.Join(run, "model", name)); err != nil || string(got) != want {
@@ -127,7 +127,7 @@ func TestS3ChatTemplateAndStopTokens(t *testing.T) {
 		t.Errorf("the exported template is %q", files["chat_template.jinja"])
 	}
 
-	cfg.Model, cfg.Run.Name, cfg.Scaling.Workers = store.Join(run, snapshot.Name(2)), "again", 1
+	cfg.Model, cfg.Run.Name, cfg.Scaling.Workers = store.Join(run, trainstate.Name(2)), "again", 1
 	_, err = Train(t.Context(), cfg, Options{})
 	wantError(t, err, exit.Usage, "gofsdp checkpoint export s3://")
 }
@@ -172,12 +172,12 @@ func TestResumeNamesCorrectedReading(t *testing.T) {
 		rows += fmt.Sprintf(`{"text": "document number %d of this file<|endoftext|>"}`+"\n", i)
 	}
 	writeFile(t, "ended.jsonl", rows)
-	dir := filepath.Join(interruptAt(t, cfg, 1).Dir, snapshot.Name(1))
-	editManifest(t, dir, func(m *snapshot.Manifest) { m.DataFingerprint = "changed" })
+	dir := filepath.Join(interruptAt(t, cfg, 1).Dir, trainstate.Name(1))
+	editManifest(t, dir, func(m *trainstate.Manifest) { m.DataFingerprint = "changed" })
 	_, err := Train(t.Context(), cfg, Options{})
 	wantError(t, err, exit.Usage, "^data.path: the dataset.* has changed")
 
-	editManifest(t, dir, func(m *snapshot.Manifest) { m.Corrections = nil })
+	editManifest(t, dir, func(m *trainstate.Manifest) { m.Corrections = nil })
 	_, err = Train(t.Context(), cfg, Options{})
 	wantError(t, err, exit.Usage, `^data.path: .* without a correction .*end token.*run.checkpoint.allow_changes`)
 	cfg.Run.Checkpoint.AllowChanges = "data.path"
@@ -188,8 +188,8 @@ func TestOldCheckpointExportStopsAtTemplateEnd(t *testing.T) {
 	// Plain text leaves <|end|> out of the stop tokens, as earlier releases did for chats.
 	cfg := chatConfig(t)
 	cfg.Data.Path = []string{"src"}
-	dir := filepath.Join(mustTrain(t, cfg).Dir, snapshot.Name(2))
+	dir := filepath.Join(mustTrain(t, cfg).Dir, trainstate.Name(2))
 	wantStopTokens(t, exportCheckpoint(t, dir), "[256]")
-	editManifest(t, dir, func(m *snapshot.Manifest) { m.HasStopTokens = false })
+	editManifest(t, dir, func(m *trainstate.Manifest) { m.HasStopTokens = false })
 	wantStopTokens(t, exportCheckpoint(t, dir), "[256,257]")
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/exit"
-	"github.com/gofsdp/gofsdp/internal/snapshot"
+	"github.com/gofsdp/gofsdp/internal/trainstate"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -243,7 +243,7 @@ func (c *coordinator) finish(ctx context.Context, err error) (Result, error) {
 		c.mergeTrace()
 	}
 	if c.rec.Resumable && (code == exit.Lost || code == exit.Hung || code == exit.NoResources) {
-		if saved, _ := snapshot.List(context.WithoutCancel(ctx), c.location()); len(saved) > 0 {
+		if saved, _ := trainstate.List(context.WithoutCancel(ctx), c.location()); len(saved) > 0 {
 			fmt.Fprintf(c.options.Stdout, "to resume from %s, repeat the command with run.name set to %q\n", saved[0], filepath.Base(c.dir.Path()))
 		}
 	}

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/internal/dataset"
-	"github.com/gofsdp/gofsdp/internal/fetch"
+	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
+	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 )
 
 // revisionPrefix marks the entries of a checkpoint's settings that are commits of Hub datasets.

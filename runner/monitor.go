@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/gofsdp/gofsdp/internal/metrics"
 	"github.com/gofsdp/gofsdp/internal/provenance"
 	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/runner/internal/metrics"
 )
 
 // recordInterval bounds how stale run.json is if the launcher is killed during training.

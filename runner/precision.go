@@ -3,7 +3,7 @@ package runner
 import (
 	"maps"
 
-	"github.com/gofsdp/gofsdp/internal/autoplan"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 )
 
 // resolveTypes replaces auto in the rank's configuration once the device is known, and

@@ -17,8 +17,8 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/provenance"
-	"github.com/gofsdp/gofsdp/internal/snapshot"
-	"github.com/gofsdp/gofsdp/internal/testtier"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
+	"github.com/gofsdp/gofsdp/internal/trainstate"
 	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -108,10 +108,10 @@ func TestDamagedCheckpointFallsBack(t *testing.T) {
 		content[len(content)/2] ^= 1
 		return os.WriteFile(path, content, 0o666)
 	}
-	for _, name := range []string{snapshot.ShardName(0), snapshot.ManifestFile, "tokenizer.json"} {
+	for _, name := range []string{trainstate.ShardName(0), trainstate.ManifestFile, "tokenizer.json"} {
 		for _, damage := range []func(string) error{flip, os.Remove, func(path string) error { return os.Truncate(path, 9) }} {
 			cfg := testConfig(t, inputs, "run.checkpoint.every=1")
-			must(t, damage(filepath.Join(interruptAt(t, cfg, 2).Dir, snapshot.Name(2), name)))
+			must(t, damage(filepath.Join(interruptAt(t, cfg, 2).Dir, trainstate.Name(2), name)))
 			var out bytes.Buffer
 			got, err := Train(t.Context(), cfg, Options{Stdout: &out, Stderr: &out})
 			must(t, err)
@@ -129,7 +129,7 @@ func TestClusterFallsBackWhenOneRankFindsDamage(t *testing.T) {
 	c := newTestCluster(t, "run.checkpoint.every=1", "scaling.num_workers=2")
 	want, err := c.train(t)
 	must(t, err)
-	shard := filepath.Join(want.Dir, snapshot.Name(2), snapshot.ShardName(1))
+	shard := filepath.Join(want.Dir, trainstate.Name(2), trainstate.ShardName(1))
 	content := []byte(readFile(t, shard))
 	content[len(content)-1] ^= 1
 	writeFile(t, shard, string(content))
@@ -150,10 +150,10 @@ func TestFailedSaveKeepsOlderCheckpoint(t *testing.T) {
 	dir := filepath.Join(cfg.Run.StoragePath, "test")
 	var out bytes.Buffer
 	_, err := Train(t.Context(), cfg, Options{Stderr: &out, Reporter: onStep(func(int) error {
-		return os.WriteFile(filepath.Join(dir, snapshot.StagingName(2, 0)), nil, 0o666) // blocks the directory
+		return os.WriteFile(filepath.Join(dir, trainstate.StagingName(2, 0)), nil, 0o666) // blocks the directory
 	})})
 	must(t, err)
-	if _, err := snapshot.Verify(t.Context(), filepath.Join(dir, snapshot.Name(1))); err != nil || !strings.Contains(out.String(), "step 2 was not saved") {
+	if _, err := trainstate.Verify(t.Context(), filepath.Join(dir, trainstate.Name(1))); err != nil || !strings.Contains(out.String(), "step 2 was not saved") {
 		t.Errorf("%v\n%s", err, &out)
 	}
 }
@@ -190,7 +190,7 @@ func TestClusterRecoversWithoutSharedStorage(t *testing.T) {
 	var kill sync.Once
 	got, err := Train(t.Context(), c.cfg, Options{Placer: c, Reporter: onStep(func(int) error {
 		dir := record.At(filepath.Join(c.cfg.Run.StoragePath, "test"))
-		if saved, _ := snapshot.List(t.Context(), dir.Path()); len(saved) == 0 {
+		if saved, _ := trainstate.List(t.Context(), dir.Path()); len(saved) == 0 {
 			return nil
 		}
 		rec, err := dir.ReadRun()
@@ -246,7 +246,7 @@ func TestFormat1CheckpointResumes(t *testing.T) {
 	config.Bind(&cfg).LoadFile("run.yaml")
 	cfg.Run.StoragePath = t.TempDir()
 	want, _ := mustTrain(t, cfg).Record.Figures.Loss.Get()
-	cfg.Run.Checkpoint.ResumeFrom = snapshot.Name(2)
+	cfg.Run.Checkpoint.ResumeFrom = trainstate.Name(2)
 	r := mustTrain(t, cfg).Record
 	if got, _ := r.Figures.Loss.Get(); math.Abs(got-want) > 1e-5*want || r.Attempts[0].ResumedStep != 2 {
 		t.Errorf("loss %v after %+v, want %v", got, r.Attempts, want)

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/pairwise"
+	"github.com/gofsdp/gofsdp/internal/testutil/pairwise"
 )
 
 type testLayout struct {

@@ -15,12 +15,12 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/autoplan"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/provenance"
 	"github.com/gofsdp/gofsdp/internal/redact"
-	"github.com/gofsdp/gofsdp/internal/snapshot"
-	"github.com/gofsdp/gofsdp/internal/store"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/trainstate"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -144,7 +144,7 @@ func (c *coordinator) findCheckpoint(ctx context.Context) (err error) {
 	s.Resume, s.ResumeDir, s.CheckpointBytes, c.damaged = nil, "", 0, nil
 	var own []string
 	if c.dir != nil {
-		if own, err = snapshot.List(ctx, c.location()); err != nil {
+		if own, err = trainstate.List(ctx, c.location()); err != nil {
 			return err
 		}
 	}
@@ -158,13 +158,13 @@ func (c *coordinator) findCheckpoint(ctx context.Context) (err error) {
 	case len(own) > 0 && from != "":
 		c.warnf("ignoring %s: %s has checkpoints of its own", from, c.location())
 	case from != "":
-		if candidates, err = snapshot.Find(ctx, from); err != nil {
+		if candidates, err = trainstate.Find(ctx, from); err != nil {
 			return fmt.Errorf("run.checkpoint.resume_from: %w", err)
 		}
 	}
-	verify := snapshot.VerifyHeaders
+	verify := trainstate.VerifyHeaders
 	if c.sawDamage || !c.canRepeatAttempt() {
-		verify = snapshot.Verify
+		verify = trainstate.Verify
 	}
 	for i, dir := range candidates {
 		if s.Resume, err = verify(ctx, dir); err == nil {
@@ -172,10 +172,10 @@ func (c *coordinator) findCheckpoint(ctx context.Context) (err error) {
 				c.damaged, s.CheckpointBytes = own[:i], int64(len(own))*s.Resume.Bytes()
 			}
 			s.ResumeDir = dir
-			s.ResumeModel, err = snapshot.Model(ctx, dir)
+			s.ResumeModel, err = trainstate.Model(ctx, dir)
 			return cmp.Or(err, compareSettings(cfg, s.Resume.Settings, dir))
 		}
-		if ctx.Err() != nil || errors.Is(err, snapshot.ErrNewerFormat) || store.IsRequestError(err) { // not damage
+		if ctx.Err() != nil || errors.Is(err, trainstate.ErrNewerFormat) || store.IsRequestError(err) { // not damage
 			return err
 		}
 		if i == len(candidates)-1 {
@@ -229,7 +229,7 @@ func (r *rank) checkResume() error {
 
 // checkResumedData rejects tokens other than those the checkpoint was trained on, and
 // names the most specific cause.
-func (r *rank) checkResumedData(m *snapshot.Manifest, dir string) error {
+func (r *rank) checkResumedData(m *trainstate.Manifest, dir string) error {
 	if m.ChatTemplateDigest != r.chatTemplateDigest() {
 		if changeAllowed(r.cfg, "data.chat_template") {
 			return nil // the fingerprint covers the template, so it differs too
@@ -258,10 +258,10 @@ func (r *rank) resume() (done func()) {
 	r.printf("resuming from step %d with the weights and optimizer state of %s\n", r.spec.Resume.Step, r.spec.ResumeDir)
 	strategy := r.run.Plan.Strategy
 	readAt, done := r.session.openCheckpoint(r.spec, r.start.World > 1 && (strategy == fsdp.NoShard || strategy == fsdp.HybridShard))
-	reader := snapshot.NewReader(r.spec.Resume, readAt)
+	reader := trainstate.NewReader(r.spec.Resume, readAt)
 	r.run.Resume = &train.Resume{Summary: r.spec.summary(), TaskBefore: r.spec.Resume.TaskBefore, Read: func(s fsdp.State, param string, first int, dst []float32) error {
-		err := reader.Read(snapshot.States[s]+param, first, dst)
-		if errors.Is(err, snapshot.ErrChecksum) || errors.Is(err, syscall.EIO) {
+		err := reader.Read(trainstate.States[s]+param, first, dst)
+		if errors.Is(err, trainstate.ErrChecksum) || errors.Is(err, syscall.EIO) {
 			r.session.send(event{Damaged: true}) // fails only if the attempt has already ended
 		}
 		return err

@@ -20,9 +20,9 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/exit"
-	"github.com/gofsdp/gofsdp/internal/snapshot"
-	"github.com/gofsdp/gofsdp/internal/store"
-	"github.com/gofsdp/gofsdp/internal/store/s3test"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/remote/store/s3test"
+	"github.com/gofsdp/gofsdp/internal/trainstate"
 	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -175,25 +175,25 @@ func (f *s3Fixture) testRejectedRun(t *testing.T) {
 }
 
 func (f *s3Fixture) testDamage(t *testing.T) {
-	ctx, shard := t.Context(), snapshot.ShardName(0)
+	ctx, shard := t.Context(), trainstate.ShardName(0)
 	flip := func(b []byte) []byte { b[len(b)/4] ^= 1; return b } // in a shard, this is a weight
 	for i, c := range []struct {
 		file   string
 		change func([]byte) []byte // nil deletes the file
-	}{{shard, flip}, {shard, func(b []byte) []byte { return b[:9] }}, {shard, nil}, {snapshot.ManifestFile, flip}, {snapshot.ManifestFile, nil}} {
+	}{{shard, flip}, {shard, func(b []byte) []byte { return b[:9] }}, {shard, nil}, {trainstate.ManifestFile, flip}, {trainstate.ManifestFile, nil}} {
 		f.setName(fmt.Sprint(i))
-		dir := store.Join(interruptAt(t, f.cfg, 4).Dir, snapshot.Name(4))
+		dir := store.Join(interruptAt(t, f.cfg, 4).Dir, trainstate.Name(4))
 		content, err := store.ReadFile(ctx, store.Join(dir, c.file))
 		must(t, err)
 		if must(t, store.Delete(ctx, store.Join(dir, c.file))); c.change != nil {
 			must(t, store.WriteFile(ctx, store.Join(dir, c.file), c.change(content)))
 		}
-		if snapshot.Export(ctx, dir, f.uri+"/candidate", 0) == nil {
+		if trainstate.Export(ctx, dir, f.uri+"/candidate", 0) == nil {
 			t.Errorf("case %d: a damaged checkpoint was exported", i)
 		}
 		f.wantAbsent(t, "candidate/")
 		wantMatch(t, f.finish(t, Options{}), c.file+".*resuming from step 2 ")
-		_, err = snapshot.Verify(ctx, dir) // saved again
+		_, err = trainstate.Verify(ctx, dir) // saved again
 		must(t, err)
 	}
 }
@@ -225,7 +225,7 @@ func (f *s3Fixture) testOutage(t *testing.T) {
 	var down atomic.Bool
 	var verifying, committing sync.Once
 	f.Intercept(func(w http.ResponseWriter, r *http.Request, s3 http.Handler) {
-		if strings.HasSuffix(r.URL.Path, snapshot.ShardName(0)) {
+		if strings.HasSuffix(r.URL.Path, trainstate.ShardName(0)) {
 			verifying.Do(func() { down.Store(true) })
 		}
 		if isPut(r, "checkpoint_000004/manifest") {
@@ -243,7 +243,7 @@ func (f *s3Fixture) testOutage(t *testing.T) {
 		}
 	})})
 	wantMatch(t, warnings, "needs the last checkpoint.*step 4 was not saved.*until the upload succeeds")
-	_, err := snapshot.Verify(t.Context(), store.Join(f.uri, snapshot.Name(2)))
+	_, err := trainstate.Verify(t.Context(), store.Join(f.uri, trainstate.Name(2)))
 	must(t, err)
 	wantMatch(t, f.listing(t), "checkpoint_000004/manifest")
 }
@@ -295,7 +295,7 @@ func (f *s3Fixture) signalLauncher(t *testing.T, part string, signal syscall.Sig
 				return
 			}
 		}
-		if isPut(r, snapshot.ManifestFile) {
+		if isPut(r, trainstate.ManifestFile) {
 			committed.Store(true)
 		}
 		s3.ServeHTTP(w, r)
@@ -380,12 +380,12 @@ func (f *s3Fixture) testCluster(t *testing.T) {
 	committed, commit := context.WithCancel(t.Context())
 	defer commit()
 	f.Intercept(func(w http.ResponseWriter, r *http.Request, s3 http.Handler) {
-		if isPut(r, "000004/"+snapshot.ShardName(3)) && !killed.Swap(true) {
+		if isPut(r, "000004/"+trainstate.ShardName(3)) && !killed.Swap(true) {
 			<-committed.Done()
 			(*c.lastNode.Load()).Kill()
 			s3test.Outage(w, r, s3)
 		}
-		if s3.ServeHTTP(w, r); isPut(r, snapshot.ManifestFile) {
+		if s3.ServeHTTP(w, r); isPut(r, trainstate.ManifestFile) {
 			commit()
 		}
 	})
@@ -399,7 +399,7 @@ func (f *s3Fixture) testCommitRetry(t *testing.T) {
 		f.setName(lost)
 		var failed atomic.Bool
 		f.Intercept(func(w http.ResponseWriter, r *http.Request, s3 http.Handler) {
-			if isPut(r, snapshot.ManifestFile) && !failed.Swap(true) {
+			if isPut(r, trainstate.ManifestFile) && !failed.Swap(true) {
 				if lost == "response" {
 					s3.ServeHTTP(httptest.NewRecorder(), r)
 				}
@@ -417,7 +417,7 @@ func (f *s3Fixture) testEviction(t *testing.T) {
 	f.cfg.Run.Failure.MaxFailures, f.cfg.Train.Steps, f.cfg.Run.Checkpoint.Every = 1, 1e6, "1h"
 	var restarting atomic.Bool
 	f.Intercept(func(w http.ResponseWriter, r *http.Request, s3 http.Handler) {
-		if isPut(r, snapshot.ManifestFile) && !restarting.Load() {
+		if isPut(r, trainstate.ManifestFile) && !restarting.Load() {
 			s3test.Outage(w, r, s3)
 		}
 		s3.ServeHTTP(w, r)

@@ -8,8 +8,8 @@ import (
 	"math"
 
 	"github.com/gofsdp/gofsdp/internal/progress"
-	"github.com/gofsdp/gofsdp/internal/snapshot"
-	"github.com/gofsdp/gofsdp/internal/store"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/trainstate"
 )
 
 // storageContext is for a rank's requests to S3, which a stop request must not cancel.
@@ -39,12 +39,12 @@ func (r *rank) uploadCheckpointFile(step int, name string, fill func(io.Writer) 
 	if err := store.CheckLease(ctx, r.location(lockFile), r.spec.LeaseID); err != nil {
 		return err
 	}
-	return store.Upload(ctx, r.location(snapshot.Name(step), name), store.IfAbsent, fill)
+	return store.Upload(ctx, r.location(trainstate.Name(step), name), store.IfAbsent, fill)
 }
 
 // commit completes a checkpoint whose files the ranks have uploaded. If it fails, each sync
 // retries it until the next commit or attempt.
-func (s *s3Run) commit(ctx context.Context, m snapshot.Manifest) error {
+func (s *s3Run) commit(ctx context.Context, m trainstate.Manifest) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.uncommitted = &m
@@ -72,23 +72,23 @@ func (s *s3Run) commitPending(ctx context.Context) error {
 	if err := syncRecords(ctx); err != nil {
 		return err
 	}
-	err := snapshot.Commit(ctx, store.Join(s.uri, snapshot.Name(m.Step)), *m)
+	err := trainstate.Commit(ctx, store.Join(s.uri, trainstate.Name(m.Step)), *m)
 	if err == nil || errors.Is(err, store.ErrConflict) { // an earlier try may have reached S3
 		s.uncommitted = nil
 	}
 	if err != nil {
 		return err
 	}
-	failed, _ := snapshot.Incomplete(ctx, s.uri, m.Step) // the next commit tries again
+	failed, _ := trainstate.Incomplete(ctx, s.uri, m.Step) // the next commit tries again
 	for _, dir := range failed {
-		_ = snapshot.Remove(ctx, dir)
+		_ = trainstate.Remove(ctx, dir)
 	}
 	return nil
 }
 
 // clearCheckpoints frees the names of damaged and incomplete checkpoints for the next attempt.
 func (c *coordinator) clearCheckpoints(ctx context.Context) error {
-	incomplete, err := snapshot.Incomplete(ctx, c.s3.uri, math.MaxInt)
+	incomplete, err := trainstate.Incomplete(ctx, c.s3.uri, math.MaxInt)
 	if err != nil {
 		return err
 	}
@@ -96,13 +96,13 @@ func (c *coordinator) clearCheckpoints(ctx context.Context) error {
 		return err
 	}
 	for _, dir := range incomplete {
-		c.warnf("removing the incomplete checkpoint %s, which has no %s", dir, snapshot.ManifestFile)
-		if err := snapshot.Remove(ctx, dir); err != nil {
+		c.warnf("removing the incomplete checkpoint %s, which has no %s", dir, trainstate.ManifestFile)
+		if err := trainstate.Remove(ctx, dir); err != nil {
 			return err
 		}
 	}
 	for _, dir := range c.damaged {
-		if err := store.MoveDir(ctx, dir, dir+".damaged", snapshot.ManifestFile); err != nil {
+		if err := store.MoveDir(ctx, dir, dir+".damaged", trainstate.ManifestFile); err != nil {
 			return err
 		}
 	}

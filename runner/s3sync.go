@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/internal/hfcache"
-	"github.com/gofsdp/gofsdp/internal/snapshot"
-	"github.com/gofsdp/gofsdp/internal/store"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/trainstate"
 )
 
 const (
@@ -38,9 +38,9 @@ type s3Run struct {
 
 	mu            sync.Mutex // held during a sync
 	records       store.Mirror
-	hasRecord     bool               // a sync has written run.json
-	uncommitted   *snapshot.Manifest // the last checkpoint, if its commit failed
-	exportPending bool               // the local model awaits upload
+	hasRecord     bool                 // a sync has written run.json
+	uncommitted   *trainstate.Manifest // the last checkpoint, if its commit failed
+	exportPending bool                 // the local model awaits upload
 	exportStep    int
 	storedStep    int // of the model on S3; 0 if unknown
 }

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/snapshot"
+	"github.com/gofsdp/gofsdp/internal/trainstate"
 	"github.com/gofsdp/gofsdp/train"
 )
 
@@ -31,7 +31,7 @@ type saver struct {
 
 // savedShard reports a rank's part of a checkpoint. Files lists only its own.
 type savedShard struct {
-	snapshot.Manifest
+	trainstate.Manifest
 	Error          string
 	OnlyNewest     bool // the disk has no space for the checkpoints that the settings keep
 	Elapsed, Pause time.Duration
@@ -47,7 +47,7 @@ func (r *rank) newSaver(console *train.Console) *saver {
 		_, used = gpu.Needs(r.run.Plan)
 		limit = gpu.Host
 	}
-	used += snapshot.BytesPerParameter * r.run.Model.Config.NumParams() / int64(r.start.World)
+	used += trainstate.BytesPerParameter * r.run.Model.Config.NumParams() / int64(r.start.World)
 	s.async = used*int64(r.place.HostRanks) <= limit/10*8 // leave room for the rest of the machine
 	return s
 }
@@ -92,7 +92,7 @@ func (s *saver) save(sum train.Summary, async bool) error {
 	defer s.watchdog.enter("")
 	s.writing.Wait()
 	s.saved, s.outErr = true, cmp.Or(s.outErr, s.console.End())
-	s.printf("saving %s\n", s.location(snapshot.Name(sum.Steps)))
+	s.printf("saving %s\n", s.location(trainstate.Name(sum.Steps)))
 	if async && s.staging == nil {
 		s.staging, _ = s.run.Engine.NewStateCopy() // without the memory, training waits for the write
 	}
@@ -112,11 +112,11 @@ func (s *saver) save(sum train.Summary, async bool) error {
 	return err
 }
 
-func (s *saver) ranges() (all []snapshot.Range) {
-	for _, state := range snapshot.States {
+func (s *saver) ranges() (all []trainstate.Range) {
+	for _, state := range trainstate.States {
 		for _, p := range s.run.Plan.Model.Params() {
 			if first, n := s.run.Engine.Exclusive(p.Name); n > 0 {
-				all = append(all, snapshot.Range{Tensor: state + p.Name, First: first, Len: n})
+				all = append(all, trainstate.Range{Tensor: state + p.Name, First: first, Len: n})
 			}
 		}
 	}
@@ -126,12 +126,12 @@ func (s *saver) ranges() (all []snapshot.Range) {
 // stateReader reads the engine's state, or a copy of it.
 type stateReader func(s fsdp.State, param string, first int, dst []float32) error
 
-func (s *saver) source(read stateReader) snapshot.Source {
-	block := make([]float32, snapshot.BlockLen)
+func (s *saver) source(read stateReader) trainstate.Source {
+	block := make([]float32, trainstate.BlockLen)
 	return func(tensor string, first, n int) ([]float32, error) {
 		s.watchdog.tick()
 		state, param, _ := strings.Cut(tensor, "/")
-		return block[:n], read(fsdp.State(slices.Index(snapshot.States[:], state+"/")), param, first, block[:n])
+		return block[:n], read(fsdp.State(slices.Index(trainstate.States[:], state+"/")), param, first, block[:n])
 	}
 }
 
@@ -139,7 +139,7 @@ func (s *saver) source(read stateReader) snapshot.Source {
 // pause is 0 if training waits for the write.
 func (s *saver) write(sum train.Summary, read stateReader, start time.Time, pause time.Duration) {
 	ranges, src := s.ranges(), s.source(read)
-	shard := savedShard{Manifest: snapshot.Manifest{
+	shard := savedShard{Manifest: trainstate.Manifest{
 		Step: sum.Steps, Tokens: sum.Tokens, Seconds: sum.Seconds, Metrics: map[string]float64{"loss": sum.Loss}, DataFingerprint: s.run.Data.Fingerprint,
 	}}
 	shard.TaskBefore, shard.ChatTemplateDigest = s.run.TaskBefore(), s.chatTemplateDigest()
@@ -148,20 +148,20 @@ func (s *saver) write(sum train.Summary, read stateReader, start time.Time, paus
 	if sum.Evaluated == sum.Steps && sum.HeldOut.Targets > 0 {
 		shard.Metrics["eval_loss"] = sum.HeldOut.Loss
 	}
-	store := func(name string, fill func(io.Writer) (snapshot.File, error)) error {
+	store := func(name string, fill func(io.Writer) (trainstate.File, error)) error {
 		return s.storeFile(sum.Steps, name, func(w io.Writer) error {
 			f, err := fill(w)
 			shard.Files = append(shard.Files, f)
 			return err
 		})
 	}
-	name := snapshot.ShardName(s.start.Rank)
-	err := store(name, func(w io.Writer) (snapshot.File, error) { return snapshot.WriteShard(w, name, ranges, src) })
+	name := trainstate.ShardName(s.start.Rank)
+	err := store(name, func(w io.Writer) (trainstate.File, error) { return trainstate.WriteShard(w, name, ranges, src) })
 	if err == nil && s.start.Rank == 0 {
 		var files map[string][]byte
 		files, err = s.run.Companions()
 		for name, content := range files {
-			err = cmp.Or(err, store(name, func(w io.Writer) (snapshot.File, error) { return snapshot.WriteFile(w, name, content) }))
+			err = cmp.Or(err, store(name, func(w io.Writer) (trainstate.File, error) { return trainstate.WriteFile(w, name, content) }))
 		}
 	}
 	shard.Error, shard.Elapsed = oneLine(err), time.Since(start)
@@ -173,7 +173,7 @@ func (s *saver) storeFile(step int, name string, fill func(io.Writer) error) err
 	if s.spec.URI != "" {
 		return s.uploadCheckpointFile(step, name, fill)
 	}
-	return s.session.store(filepath.Join(snapshot.StagingName(step, s.start.Attempt), name), fill)
+	return s.session.store(filepath.Join(trainstate.StagingName(step, s.start.Attempt), name), fill)
 }
 
 // collectShard commits a checkpoint once all ranks have reported their shards.
@@ -193,7 +193,7 @@ func (c *coordinator) collectShard(shard *savedShard) {
 			err = errors.New(s.Error)
 		}
 	}
-	staging := filepath.Join(c.dir.Path(), snapshot.StagingName(m.Step, c.attempt().Number))
+	staging := filepath.Join(c.dir.Path(), trainstate.StagingName(m.Step, c.attempt().Number))
 	if c.metrics == nil {
 		err = errors.New("its metrics are not recorded")
 	} else if err == nil {
@@ -203,7 +203,7 @@ func (c *coordinator) collectShard(shard *savedShard) {
 	if err == nil && c.s3 != nil {
 		err = c.s3.commit(ctx, m)
 	} else if err == nil {
-		err = snapshot.Commit(ctx, staging, m)
+		err = trainstate.Commit(ctx, staging, m)
 	}
 	if err != nil {
 		os.RemoveAll(staging)
@@ -216,7 +216,7 @@ func (c *coordinator) collectShard(shard *savedShard) {
 	if shard.OnlyNewest {
 		keep.NumToKeep, keep.ScoreAttribute = 1, "none"
 	}
-	if err := snapshot.Prune(ctx, c.location(), keep.NumToKeep, keep.ScoreAttribute, keep.ScoreOrder == "max"); err != nil {
+	if err := trainstate.Prune(ctx, c.location(), keep.NumToKeep, keep.ScoreAttribute, keep.ScoreOrder == "max"); err != nil {
 		c.warnf("deleting old checkpoints: %s", oneLine(err))
 	}
 }

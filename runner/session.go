@@ -13,8 +13,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/exit"
-	"github.com/gofsdp/gofsdp/internal/snapshot"
-	"github.com/gofsdp/gofsdp/internal/store"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/trainstate"
 	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
@@ -33,7 +33,7 @@ type session interface {
 	// store durably writes a file in a subdirectory of the run directory.
 	store(name string, fill func(io.Writer) error) error
 	// openCheckpoint reads job.ResumeDir. replicated means that several ranks load the same ranges.
-	openCheckpoint(job *spec, replicated bool) (readAt snapshot.ReadAt, done func())
+	openCheckpoint(job *spec, replicated bool) (readAt trainstate.ReadAt, done func())
 	// openDevice returns the rank's device. Ranks of one machine share its cores.
 	openDevice(backend.Choice, backend.RankOptions) (*backend.Rank, error)
 	// watch starts a watchdog, or returns nil if stalls cannot end this process.
@@ -112,7 +112,7 @@ func (s localSession) store(name string, fill func(io.Writer) error) error {
 	return storeFile(filepath.Join(s.c.dir.Path(), name), fill)
 }
 
-func (s localSession) openCheckpoint(job *spec, replicated bool) (snapshot.ReadAt, func()) {
+func (s localSession) openCheckpoint(job *spec, replicated bool) (trainstate.ReadAt, func()) {
 	return openShards(s.Context(), job.ResumeDir, replicated)
 }
 
@@ -164,11 +164,11 @@ func (s remoteSession) store(name string, fill func(io.Writer) error) error {
 	return cmp.Or(fill(w), w.Close())
 }
 
-func (s remoteSession) openCheckpoint(job *spec, replicated bool) (snapshot.ReadAt, func()) {
+func (s remoteSession) openCheckpoint(job *spec, replicated bool) (trainstate.ReadAt, func()) {
 	if store.IsURI(job.ResumeDir) {
 		return openShards(s.Context(), job.ResumeDir, replicated)
 	}
-	if m, err := snapshot.Load(s.Context(), job.ResumeDir); err == nil && s.Start().Shared && m.Created.Equal(job.Resume.Created) {
+	if m, err := trainstate.Load(s.Context(), job.ResumeDir); err == nil && s.Start().Shared && m.Created.Equal(job.Resume.Created) {
 		return openShards(s.Context(), job.ResumeDir, replicated)
 	}
 	return s.Download()

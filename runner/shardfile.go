@@ -5,8 +5,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/gofsdp/gofsdp/internal/snapshot"
-	"github.com/gofsdp/gofsdp/internal/store"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/trainstate"
 )
 
 // Shards pass through a small window of the page cache. Allocating gigabytes of it can
@@ -42,9 +42,9 @@ type shardReader struct {
 	files     map[string]*os.File
 }
 
-func openShards(ctx context.Context, dir string, keepCache bool) (readAt snapshot.ReadAt, done func()) {
+func openShards(ctx context.Context, dir string, keepCache bool) (readAt trainstate.ReadAt, done func()) {
 	if store.IsURI(dir) {
-		return snapshot.InDir(ctx, dir), func() {}
+		return trainstate.InDir(ctx, dir), func() {}
 	}
 	r := &shardReader{dir, keepCache, map[string]*os.File{}}
 	return r.readAt, r.close

@@ -6,8 +6,8 @@ import (
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/config"
-	"github.com/gofsdp/gofsdp/internal/snapshot"
 	"github.com/gofsdp/gofsdp/internal/text"
+	"github.com/gofsdp/gofsdp/internal/trainstate"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -44,7 +44,7 @@ func (r *rank) checkSpace() (_ retention, err error) {
 	}
 	d := diskBudget{
 		free: free + r.spec.CheckpointBytes, reserved: r.spec.ReservedBytes,
-		checkpoint: snapshot.BytesPerParameter * r.run.Model.Config.NumParams(), exports: need,
+		checkpoint: trainstate.BytesPerParameter * r.run.Model.Config.NumParams(), exports: need,
 	}
 	if !r.spec.Cluster {
 		d.reserved = evictionReserve(r.cfg.Run.StoragePath)

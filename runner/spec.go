@@ -12,9 +12,9 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/backend"
-	"github.com/gofsdp/gofsdp/internal/hardware"
-	"github.com/gofsdp/gofsdp/internal/predict"
-	"github.com/gofsdp/gofsdp/internal/snapshot"
+	"github.com/gofsdp/gofsdp/internal/planner/hardware"
+	"github.com/gofsdp/gofsdp/internal/planner/predict"
+	"github.com/gofsdp/gofsdp/internal/trainstate"
 	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/record"
@@ -32,7 +32,7 @@ type spec struct {
 	Unset    predict.Setting   // the settings that strategy: auto would choose
 	Advise   bool              // rank 0 warns if another plan is much faster
 
-	Resume          *snapshot.Manifest // nil for a start from step 0
+	Resume          *trainstate.Manifest // nil for a start from step 0
 	ResumeDir       string
 	ResumeModel     model.Config
 	CheckpointBytes int64 // that the run's checkpoints already occupy

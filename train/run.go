@@ -13,10 +13,10 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/hfcache"
-	"github.com/gofsdp/gofsdp/internal/task"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/safetensors"
+	"github.com/gofsdp/gofsdp/train/internal/task"
 )
 
 // Work is what a run does, wherever it runs.

@@ -11,7 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/backend"
-	"github.com/gofsdp/gofsdp/internal/benchrun"
+	"github.com/gofsdp/gofsdp/internal/command/benchrun"
 	"github.com/gofsdp/gofsdp/internal/exit"
 )
 

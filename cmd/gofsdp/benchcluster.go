@@ -3,7 +3,7 @@ package main
 import (
 	"os"
 
-	"github.com/gofsdp/gofsdp/internal/benchcluster"
+	"github.com/gofsdp/gofsdp/internal/command/benchcluster"
 )
 
 type benchClusterCommand struct {

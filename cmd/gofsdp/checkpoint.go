@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/exit"
-	"github.com/gofsdp/gofsdp/internal/snapshot"
+	"github.com/gofsdp/gofsdp/internal/trainstate"
 	"github.com/gofsdp/gofsdp/safetensors"
 )
 
@@ -21,8 +21,8 @@ type checkpointPath struct {
 }
 
 // print lists the checkpoints that read accepts, and returns the others' errors.
-func (c checkpointPath) print(a *app, suffix string, read func(context.Context, string) (*snapshot.Manifest, error)) error {
-	dirs, err := snapshot.Find(a.ctx, c.Path)
+func (c checkpointPath) print(a *app, suffix string, read func(context.Context, string) (*trainstate.Manifest, error)) error {
+	dirs, err := trainstate.Find(a.ctx, c.Path)
 	if err != nil {
 		return exit.User(err)
 	}
@@ -39,13 +39,13 @@ func (c checkpointPath) print(a *app, suffix string, read func(context.Context, 
 type checkpointListCommand struct{ checkpointPath }
 
 // Run reads only the manifests.
-func (c *checkpointListCommand) Run(a *app) error { return c.print(a, "", snapshot.Load) }
+func (c *checkpointListCommand) Run(a *app) error { return c.print(a, "", trainstate.Load) }
 
 type checkpointVerifyCommand struct{ checkpointPath }
 
 // Run reads every byte.
 func (c *checkpointVerifyCommand) Run(a *app) error {
-	return c.print(a, "  ok", snapshot.Verify)
+	return c.print(a, "  ok", trainstate.Verify)
 }
 
 type checkpointExportCommand struct {
@@ -60,9 +60,9 @@ func (c *checkpointExportCommand) Run(a *app) error {
 	if err != nil {
 		return err
 	}
-	dirs, err := snapshot.Find(a.ctx, c.Path)
+	dirs, err := trainstate.Find(a.ctx, c.Path)
 	if err == nil {
-		err = snapshot.Export(a.ctx, dirs[0], c.Out, dtype)
+		err = trainstate.Export(a.ctx, dirs[0], c.Out, dtype)
 	}
 	if err == nil {
 		a.printf("exported %s to %s\n", dirs[0], c.Out)

@@ -4,7 +4,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/gofsdp/gofsdp/config"
-	"github.com/gofsdp/gofsdp/internal/complete"
+	"github.com/gofsdp/gofsdp/internal/command/complete"
 )
 
 type completionCommand struct {

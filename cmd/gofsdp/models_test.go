@@ -8,7 +8,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"github.com/gofsdp/gofsdp/internal/hub/hubtest"
+	"github.com/gofsdp/gofsdp/internal/remote/hub/hubtest"
 )
 
 // plainModel is a Llama of 6,832 parameters that continues "Ping?" with

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/gofsdp/gofsdp/internal/snapshot"
-	"github.com/gofsdp/gofsdp/internal/testtier"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
+	"github.com/gofsdp/gofsdp/internal/trainstate"
 )
 
 // TestRandomKillsResumeBitIdentical kills ranks, agents and launchers of one run. It
@@ -49,8 +49,8 @@ func TestRandomKillsResumeBitIdentical(t *testing.T) {
 		syscall.Kill(pids[random.IntN(len(pids))], syscall.SIGKILL)
 		s.end()
 		await(t, "the end of all processes", func() bool { return len(marked(t, mark)) == 0 })
-		if dirs, _ := snapshot.List(t.Context(), filepath.Join(storage, "killed")); len(dirs) > 0 {
-			m, err := snapshot.Verify(t.Context(), dirs[0])
+		if dirs, _ := trainstate.List(t.Context(), filepath.Join(storage, "killed")); len(dirs) > 0 {
+			m, err := trainstate.Verify(t.Context(), dirs[0])
 			if err != nil || m.Step < committed {
 				t.Fatalf("after step %d: %v, %v", committed, m, err)
 			}
@@ -86,7 +86,7 @@ func TestEvictionSignalNeverKills(t *testing.T) {
 		s.until("saving ")
 		s.signal(syscall.SIGUSR1)
 		status := s.end()
-		saved, _ := filepath.Glob(filepath.Join(s.dir, "runs", "mine", "checkpoint_*", snapshot.ManifestFile))
+		saved, _ := filepath.Glob(filepath.Join(s.dir, "runs", "mine", "checkpoint_*", trainstate.ManifestFile))
 		if status.ExitStatus() != 143 || len(saved) != 1 || s.err.Len() > 0 {
 			t.Errorf("%v: status %v, checkpoints %v\n%s%s", first, status, saved, &s.out, &s.err)
 		}

@@ -4,10 +4,10 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/gofsdp/gofsdp/internal/bundle"
+	"github.com/gofsdp/gofsdp/internal/command/bundle"
+	"github.com/gofsdp/gofsdp/internal/command/submit"
+	"github.com/gofsdp/gofsdp/internal/command/workload"
 	"github.com/gofsdp/gofsdp/internal/exit"
-	"github.com/gofsdp/gofsdp/internal/submit"
-	"github.com/gofsdp/gofsdp/internal/workload"
 )
 
 type submitCommand struct {

@@ -12,7 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/cuda/sim/ptx"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/optest"
-	"github.com/gofsdp/gofsdp/internal/testtier"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 func reduceSumOf(m optest.Memory, typ, to device.DType, n, count, in int) *device.ReduceSum {

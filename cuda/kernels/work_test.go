@@ -11,7 +11,7 @@ import (
 	"text/tabwriter"
 
 	"github.com/gofsdp/gofsdp/cuda/sim/ptx"
-	"github.com/gofsdp/gofsdp/internal/testtier"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 var update = goflag.Bool("update", false, "write work.txt")

@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/gofsdp/gofsdp/internal/testcluster"
+	"github.com/gofsdp/gofsdp/internal/testutil/testcluster"
 )
 
 // timeout bounds each wait. It is generous, for loaded machines.

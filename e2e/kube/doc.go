@@ -2,6 +2,6 @@
 //
 // etcd, kube-apiserver, kube-scheduler, kube-controller-manager, the KubeRay operator and
 // Ray are real. A test kubelet replaces the container runtime: it runs each pod's own
-// commands, with its environment and volumes, on a node of internal/testcluster. GPUs
+// commands, with its environment and volumes, on a node of internal/testutil/testcluster. GPUs
 // are simulated, and no image is pulled.
 package kube

@@ -10,7 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/httpstream"
 	"k8s.io/apimachinery/pkg/util/httpstream/spdy"
 
-	"github.com/gofsdp/gofsdp/internal/testcluster"
+	"github.com/gofsdp/gofsdp/internal/testutil/testcluster"
 )
 
 // servePortForward serves the part of the kubelet's API to which the API server passes

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/gofsdp/gofsdp/internal/snapshot"
+	"github.com/gofsdp/gofsdp/internal/trainstate"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -81,7 +81,7 @@ func (s *suite) awaitCheckpoint(t *testing.T, job string, dir *record.Dir, attem
 	run, err := dir.ReadRun()
 	check(t, err)
 	for start := time.Now(); time.Since(start) < timeout; time.Sleep(10 * time.Millisecond) {
-		if saved, _ := snapshot.List(t.Context(), dir.Path()); len(saved) > 0 && filepath.Base(saved[0]) > snapshot.Name(run.Attempts[attempt].ResumedStep) {
+		if saved, _ := trainstate.List(t.Context(), dir.Path()); len(saved) > 0 && filepath.Base(saved[0]) > trainstate.Name(run.Attempts[attempt].ResumedStep) {
 			return
 		}
 	}

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/gofsdp/gofsdp/internal/testcluster"
+	"github.com/gofsdp/gofsdp/internal/testutil/testcluster"
 )
 
 const (

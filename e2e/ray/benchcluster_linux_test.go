@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/gofsdp/gofsdp/internal/testcluster"
+	"github.com/gofsdp/gofsdp/internal/testutil/testcluster"
 )
 
 // startBench benchmarks a tiny workload. When the test ends, none of its processes may be left.

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/internal/testcluster"
+	"github.com/gofsdp/gofsdp/internal/testutil/testcluster"
 	"github.com/gofsdp/gofsdp/ray"
 )
 

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/gofsdp/gofsdp/internal/hub/hubtest"
-	"github.com/gofsdp/gofsdp/internal/testcluster"
+	"github.com/gofsdp/gofsdp/internal/remote/hub/hubtest"
+	"github.com/gofsdp/gofsdp/internal/testutil/testcluster"
 )
 
 // suite is a cluster with a model hub, and a user's project on the client.

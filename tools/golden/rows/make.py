@@ -1,6 +1,6 @@
-"""Write the Parquet, Arrow and CSV fixtures of internal/rows, with the rows that pyarrow reads from them.
+"""Write the Parquet, Arrow and CSV fixtures of internal/dataformat/rows, with the rows that pyarrow reads from them.
 
-Usage: make.py internal/rows/testdata
+Usage: make.py internal/dataformat/rows/testdata
 """
 
 import csv

@@ -1,0 +1,177 @@
+package benchcluster
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/gofsdp/gofsdp/collective"
+	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/backend"
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/planner/hardware"
+)
+
+// probeSize scales the measurements to a kind of device.
+type probeSize struct {
+	edge     int           // of a square GEMM
+	bytes    int64         // of a copy or collective; at least two fp32 matrices
+	duration time.Duration // minimum, long enough for a GPU to reach its power limit
+}
+
+var probeSizes = map[string]probeSize{
+	backend.CUDA: {4096, 128 << 20, time.Second},
+	backend.CPU:  {1024, 64 << 20, 200 * time.Millisecond},
+	backend.Sim:  {128, 1 << 20, 20 * time.Millisecond},
+}
+
+// measureRates opens the rank's device and communicators, and measures a profile.
+func (r *rank) measureRates() (s sample, err error) {
+	start, kind := r.start, r.Scaling.Device
+	gpus, err := backend.Find(kind, backend.Slot{Ranks: start.LocalRanks, Ordinal: start.LocalRank, Node: start.Node, Host: start.Hosts[start.Rank]})
+	if err != nil {
+		return s, err
+	}
+	if why := gpus.Describe(start.LocalRank, start.LocalRanks, true).Lacks; why != "" {
+		return s, exit.User(errors.New(why))
+	}
+	b, err := gpus.For(kind).OpenRank(backend.RankOptions{
+		Scaling: r.Scaling, Start: start, Groups: meshOf(start).Groups(), Ordinal: start.LocalRank, Timeout: collectiveTimeout,
+	})
+	if err != nil {
+		return s, err
+	}
+	defer func() {
+		if err != nil {
+			b.Abort(err)
+			err = gpus.For(kind).Classify(r.client.Context(), err)
+		}
+		err = errors.Join(err, b.Close())
+	}()
+	if err := b.Connect(r.client.Context(), r.client); err != nil {
+		return s, err
+	}
+	info, profile := b.Device.Info(), hardware.ForCPU()
+	switch {
+	case gpus != nil:
+		profile = hardware.ForGPU(info.Name)
+		profile.GPUs = start.LocalRanks
+		if s.Transport, err = r.ncclTransport(); err != nil {
+			return s, err
+		}
+	case start.Nodes == 1 && backend.SharesMemory(r.Scaling.Transport):
+		s.Transport = "shm"
+	default:
+		s.Transport = tcpNetwork
+	}
+	profile.Name, profile.Memory = fmt.Sprintf("%v %s over %s", meshOf(start), info.Name, s.Transport), info.Memory
+	s.Profile = &profile
+	p := &probe{rank: r, probeSize: probeSizes[kind], dev: b.Device, stream: b.Device.NewStream("probe")}
+	p.measureDevice(&profile)
+	comms := meshOf(start).Comms(b.Comms)
+	p.measureLink(comms.Gather[fsdp.Within], 1, &profile.IntraNode, &profile.IntraNodeLatency)
+	p.measureLink(comms.Gather[fsdp.Across], start.LocalRanks, &profile.InterNode, &profile.InterNodeLatency)
+	return s, p.err
+}
+
+// probe times operations on all ranks at once, so that they compete for links, memory
+// and power as in training. After an error it does nothing.
+type probe struct {
+	*rank
+	probeSize
+	dev    device.Device
+	stream device.Stream
+	err    error
+}
+
+// alloc returns a buffer that lasts until the device is closed.
+func (p *probe) alloc(in device.Memory) (b device.Buffer) {
+	if p.err == nil {
+		b, p.err = p.dev.Alloc(p.bytes, in)
+	}
+	return b
+}
+
+// rate never marks a simulated figure as measured.
+func (p *probe) rate(value float64) hardware.Rate {
+	return hardware.Rate{Value: value, Measured: p.Scaling.Device != backend.Sim}
+}
+
+// seconds returns the slowest rank's time for one repetition of ops. It doubles the
+// repetitions until they fill the duration; the earlier batches are the warm-up.
+func (p *probe) seconds(ops ...device.Op) float64 {
+	for n := 1; p.err == nil; n *= 2 {
+		began := time.Now()
+		for range n {
+			for _, op := range ops {
+				p.stream.Launch(op)
+			}
+		}
+		var all []time.Duration
+		if p.err = p.stream.Sync(); p.err == nil {
+			all, p.err = allGather(p.rank, time.Since(began))
+		}
+		if p.err == nil && n > 1 && slices.Max(all) >= p.duration {
+			return slices.Max(all).Seconds() / float64(n)
+		}
+	}
+	return 0
+}
+
+func (p *probe) measureDevice(profile *hardware.Profile) {
+	host, src, dst := p.alloc(device.Pinned), p.alloc(device.Local), p.alloc(device.Local)
+	if p.err != nil {
+		return
+	}
+	// Constant inputs draw less power and let a GPU's clock rise. A pair of bf16 values
+	// is also an fp32 value of the same magnitude.
+	values, random := host.In(device.BF16, 0, p.bytes/2).BF16(), rand.New(rand.NewPCG(1, 2))
+	for i := range values {
+		values[i] = device.ToBF16(random.Float32() - 0.5)
+	}
+	copyRate := func(from, to device.Buffer) float64 {
+		n := p.bytes / 4
+		return float64(p.bytes) / p.seconds(&device.Copy{Src: from.In(device.F32, 0, n), Dst: to.In(device.F32, 0, n), N: int(n)})
+	}
+	if upload := copyRate(host, src); profile.Device == hardware.CUDA {
+		profile.HostBandwidth = p.rate(upload)
+	}
+	profile.MemoryBandwidth = p.rate(2 * copyRate(src, dst)) // read and written
+	gemmRate := func(typ device.DType) hardware.Rate {
+		n := int64(p.edge * p.edge)
+		gemm := &device.MatMul{A: src.In(typ, 0, n), B: src.In(typ, p.bytes/2, n), C: dst.In(typ, 0, n), M: p.edge, N: p.edge, K: p.edge, TransB: true}
+		return p.rate(float64(gemm.Cost().FLOPs) / p.seconds(gemm))
+	}
+	profile.F32, profile.BF16 = gemmRate(device.F32), gemmRate(device.BF16)
+}
+
+// measureLink measures a mesh axis, whose link is shared by the given number of groups.
+// comm is nil if the axis has one rank, and the rates then stay assumed.
+func (p *probe) measureLink(comm collective.Comm, groups int, bandwidth, latency *hardware.Rate) {
+	if comm == nil {
+		return
+	}
+	buffer, size := p.alloc(device.Shared), int64(comm.Size())
+	// The mean of an all-gather and a reduce-scatter with shards of n elements.
+	seconds := func(n int64) float64 {
+		if p.err != nil {
+			return 0
+		}
+		data := buffer.In(device.F32, 0, n*size)
+		shard := data.Slice(int64(comm.Rank())*n, n)
+		var gather, reduce []device.Op
+		if gather, p.err = comm.Bind(&collective.AllGather{Own: shard, Data: data, Name: "probe"}); p.err == nil {
+			reduce, p.err = comm.Bind(&collective.ReduceScatter{Data: data, Out: shard, Name: "probe"})
+		}
+		return p.seconds(slices.Concat(gather, reduce)...) / 2
+	}
+	const smallShard = 32 // elements; also the alignment of large shards
+	n := p.bytes / 4 / size / smallShard * smallShard
+	*bandwidth = p.rate(float64(int64(groups)*(size-1)*n*4) / seconds(n))
+	hops := math.Ceil(math.Log2(float64(size))) // a profile holds the latency of two ranks
+	*latency = p.rate(seconds(smallShard) / hops)
+}

@@ -1,0 +1,46 @@
+package planreport
+
+import (
+	"encoding/json"
+	"io"
+
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/planner/hardware"
+)
+
+// jsonReport is the output of gofsdp plan --json. Memory is that of one GPU or, for CPU
+// training, of one node.
+type jsonReport struct {
+	Model        string        `json:"model"`
+	Parameters   int64         `json:"parameters"`
+	Device       string        `json:"device"`
+	Mesh         string        `json:"mesh"`
+	Strategy     fsdp.Strategy `json:"strategy"`
+	MicroBatch   int           `json:"micro_batch"`
+	MicroBatches int           `json:"micro_batches"`
+	Needed       int64         `json:"memory_needed_bytes"`
+	Available    int64         `json:"memory_available_bytes,omitempty"`
+	Fits         *bool         `json:"fits"` // nil if the memory size is unknown
+
+	Hardware  *hardware.Profile `json:"hardware,omitempty"`
+	Predicted []prediction      `json:"predicted,omitempty"`
+}
+
+// WriteJSON prints the verdict and any predictions as one JSON object.
+func (r *Report) WriteJSON(out io.Writer) error {
+	p, memory := r.plan, r.budgets[0]
+	report := jsonReport{
+		Model: r.name, Parameters: p.Model.NumParams(), Device: r.device.Kind, Mesh: p.Mesh.String(), Strategy: p.Strategy,
+		MicroBatch: p.Seqs, MicroBatches: p.MicroBatches, Needed: memory.need, Available: memory.limit, Predicted: r.predictions,
+	}
+	if memory.limit > 0 {
+		fits := r.Err() == nil
+		report.Fits = &fits
+	}
+	if r.predictions != nil {
+		report.Hardware = &r.problem.Hardware
+	}
+	e := json.NewEncoder(out)
+	e.SetIndent("", "  ")
+	return e.Encode(report)
+}

@@ -1,0 +1,128 @@
+// Package planreport answers whether a run fits in memory, breaks down its memory,
+// compute and communication per rank, and predicts its speed.
+// It needs no GPU, weights or data.
+package planreport
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/backend"
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/hfcache"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/planner/predict"
+	"github.com/gofsdp/gofsdp/internal/remote/fetch"
+	"github.com/gofsdp/gofsdp/internal/remote/hub"
+	"github.com/gofsdp/gofsdp/internal/text"
+	"github.com/gofsdp/gofsdp/model"
+)
+
+// Report describes one rank's plan and the memory that it must fit in.
+type Report struct {
+	cfg     *config.Config
+	name    string // of the model
+	plan    *fsdp.Plan
+	device  backend.Choice
+	budgets []budget // the device's memory first
+	notes   []string
+
+	problem     autoplan.Problem
+	unset       predict.Setting
+	predictions []prediction // nil without a profile or strategy: auto
+}
+
+// budget compares the need for one kind of memory with its size.
+type budget struct {
+	need, limit int64  // limit is 0 if unknown
+	scope       string // what need covers, such as "per GPU"
+	source      string // where limit comes from
+}
+
+func (b budget) exceeded() bool { return b.limit > 0 && b.need > b.limit }
+
+func (b budget) String() string {
+	s := text.Bytes(b.need) + " " + b.scope
+	if b.limit > 0 {
+		s += fmt.Sprintf(", %s available (%s)", text.Bytes(b.limit), b.source)
+	}
+	return s
+}
+
+// New plans the run. memory is the size of one GPU or, for CPU training, of one node;
+// 0 means that of scaling.hardware or this machine. For a remote model, New downloads
+// everything but the weights and reports progress to log.
+func New(ctx context.Context, cfg *config.Config, sources map[string]config.Source, memory int64, log func(string, ...any)) (*Report, error) {
+	name, err := fetch.Model(ctx, cfg.Model, cfg.Data.CacheDir, hub.Options{Log: log})
+	if err != nil {
+		return nil, err
+	}
+	src, err := model.Resolve(name)
+	if err != nil {
+		return nil, exit.User(err)
+	}
+	if errors.Is(src.WeightsErr, hfcache.ErrCheckpoint) && cfg.Train.Weights != "fresh" {
+		return nil, exit.User(src.WeightsErr)
+	}
+	if _, err := fetch.ChatTemplate(ctx, cfg.Data.ChatTemplate, cfg.Data.CacheDir, log); err != nil {
+		return nil, err
+	}
+	r := &Report{cfg: cfg, name: cfg.Model, unset: autoplan.Unset(*cfg, sources)}
+	r.problem = autoplan.Problem{Config: *cfg, Free: autoplan.Free(*cfg, sources), Model: src.Config}
+	if err := r.setTarget(memory); err != nil {
+		return nil, err
+	}
+	r.problem.Config = autoplan.Resolve(*cfg, r.device.GPUs != nil, nil)
+	r.cfg = &r.problem.Config
+	if err := r.choosePlan(); err != nil {
+		return nil, exit.User(err)
+	}
+	return r, exit.User(r.setNeeds())
+}
+
+// SpeedWarning names the keys to set for a much faster plan, or returns "".
+func (r *Report) SpeedWarning() string { return r.problem.SpeedWarning(r.unset) }
+
+func (r *Report) ranksPerNode() int { return r.cfg.Scaling.Workers / r.cfg.Scaling.Nodes }
+
+// hostBudget covers all ranks of one node.
+func (r *Report) hostBudget() *budget { return &r.budgets[len(r.budgets)-1] }
+
+// setNeeds enters the plan's memory in the budgets. It fails if GPUs cannot run the plan.
+func (r *Report) setNeeds() error {
+	perRank := r.plan.Bytes() + r.problem.Memory.HostOverhead
+	if limits := r.device.Limits(r.cfg.Scaling, r.plan.Mesh); limits != nil {
+		if err := limits.Supports(r.plan); err != nil {
+			return err
+		}
+		r.budgets[0].scope = "per GPU"
+		r.budgets[0].need, perRank = limits.Needs(r.plan)
+	}
+	host, ranks := r.hostBudget(), r.ranksPerNode()
+	host.need, host.scope = int64(ranks)*perRank, "of RAM"
+	if r.cfg.Scaling.Nodes > 1 {
+		host.scope += " per node"
+	}
+	if ranks > 1 {
+		host.scope += fmt.Sprintf(" (%d ranks × %s)", ranks, text.Bytes(perRank))
+	}
+	return nil
+}
+
+// Err returns a usage error if the run is known not to fit.
+func (r *Report) Err() error {
+	fix := "lower train.micro_batch, set train.recompute=block, or shard over more GPUs or nodes"
+	if r.problem.Free.Has(predict.MicroBatch) && r.problem.Free.Has(predict.Recompute) {
+		fix = "shard over more GPUs or nodes, lower data.sequence_length or, on GPUs, set scaling.sharding.offload"
+	}
+	for _, b := range r.budgets {
+		if b.exceeded() {
+			return exit.User(fmt.Errorf("the run does not fit: it needs %v; %s", b, fix))
+		}
+		fix = "offload less (scaling.sharding.offload) or use more nodes"
+	}
+	return nil
+}

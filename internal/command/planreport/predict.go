@@ -1,0 +1,128 @@
+package planreport
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/planner/predict"
+	"github.com/gofsdp/gofsdp/internal/text"
+)
+
+// prediction is one row of the comparison of strategies.
+type prediction struct {
+	Strategy fsdp.Strategy     `json:"strategy"`
+	Settings map[string]string `json:"settings"` // chosen, by configuration key
+	Selected bool              `json:"selected"` // the run would use it
+	predict.Prediction
+	TokensPerSecond float64 `json:"tokens_per_second"`
+	Bottleneck      string  `json:"bottleneck"`
+	Memory          int64   `json:"memory_bytes"` // per rank, with overheads; GPU memory on GPUs
+	Fits            *bool   `json:"fits"`         // nil if the memory size is unknown
+}
+
+func (r *Report) auto() bool { return r.problem.Free.Has(predict.Strategy) }
+
+// choosePlan sets the run's plan. With strategy: auto or a named profile, it also
+// compares the strategies.
+func (r *Report) choosePlan() error {
+	search, err := r.problem.Search()
+	if err != nil {
+		return err
+	}
+	all, err := search.PerStrategy()
+	if err != nil {
+		return err
+	}
+	r.plan = predict.Choose(all).Plan
+	switch {
+	case r.auto():
+	case r.cfg.Scaling.Hardware == "":
+		if changes := autoplan.Format(autoplan.Settings(r.plan.Options, r.problem.Free)); changes != "" {
+			r.notes = append(r.notes, "Chosen for the available memory: "+changes)
+		}
+		return nil
+	case r.cfg.Scaling.Workers > 1:
+		search.Free |= predict.Strategy
+		others, err := search.PerStrategy()
+		if err != nil {
+			return err
+		}
+		for _, c := range others {
+			if c.Plan.Strategy != r.plan.Strategy {
+				all = append(all, c)
+			}
+		}
+	}
+	for _, c := range all {
+		r.predictions = append(r.predictions, r.newPrediction(c))
+	}
+	return nil
+}
+
+func (r *Report) newPrediction(c predict.Candidate) prediction {
+	m := r.problem.Memory
+	p := prediction{
+		Strategy: c.Plan.Strategy, Settings: autoplan.Settings(c.Plan.Options, r.problem.Free), Selected: c.Plan == r.plan,
+		Prediction: c.Prediction, Bottleneck: c.Prediction.Bottleneck(), Memory: c.Plan.Bytes() + m.HostOverhead,
+		TokensPerSecond: float64(r.cfg.Train.Batch) * float64(c.Plan.SeqLen) / c.Prediction.Step,
+	}
+	if r.device.GPUs != nil {
+		onGPU, _ := c.Plan.Apart()
+		p.Memory = onGPU + m.GPUOverhead
+	}
+	if r.budgets[0].limit > 0 {
+		p.Fits = &c.Fits
+	}
+	return p
+}
+
+func (r *Report) writePredictions(w io.Writer) {
+	if r.predictions == nil {
+		return
+	}
+	fmt.Fprintf(w, "\nPredicted for the hardware profile %s, not measured:\n", r.problem.Hardware.Name)
+	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(table, "  strategy\ts/step\ttokens/s\tcompute\tbottleneck\tmemory per rank\tchosen settings")
+	for _, p := range r.predictions {
+		mark, memory := " ", text.Bytes(p.Memory)
+		if p.Selected {
+			mark = "*"
+		}
+		if p.Fits != nil && !*p.Fits {
+			memory += " (does not fit)"
+		}
+		fmt.Fprintf(table, "%s %s\t%.3f\t%.0f\t%.0f%%\t%s\t%s\t%s\n", mark, p.Strategy, p.Step, p.TokensPerSecond,
+			100*p.Compute/p.Step, p.Bottleneck, memory, cmp.Or(autoplan.Format(p.Settings), "-"))
+	}
+	table.Flush() // w keeps the first error
+	if free := r.problem.Free; r.auto() {
+		fmt.Fprintf(w, "* strategy: auto chooses %s\n", autoplan.Describe(autoplan.Settings(r.plan.Options, free), free))
+	} else {
+		fmt.Fprintln(w, "* as configured; --strategy auto also tunes the micro-batch, recomputation and schedule")
+	}
+	r.writeRates(w, "Measured", true)
+	r.writeRates(w, "Assumed", false)
+}
+
+func (r *Report) writeRates(w io.Writer, label string, measured bool) {
+	const perLine = 3
+	var rates []string
+	for _, rate := range r.problem.Hardware.Rates() {
+		if rate.Measured != measured {
+			continue
+		}
+		space := " "
+		if len(rates) > 0 && len(rates)%perLine == 0 {
+			space = "\n  "
+		}
+		rates = append(rates, space+rate.Key+" "+rate.String())
+	}
+	if len(rates) > 0 {
+		fmt.Fprintf(w, "%s rates:%s\n", label, strings.Join(rates, ","))
+	}
+}

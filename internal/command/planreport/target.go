@@ -1,0 +1,98 @@
+package planreport
+
+import (
+	"fmt"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/cuda"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/backend"
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/planner/hardware"
+	"github.com/gofsdp/gofsdp/internal/text"
+)
+
+// setTarget determines the device, rates and memory sizes to plan for: those of
+// scaling.hardware, or else this machine's. memory, unless 0, overrides the device's.
+func (r *Report) setTarget(memory int64) error {
+	s := r.cfg.Scaling
+	profile, err := autoplan.Profile(s)
+	switch {
+	case err != nil:
+		return exit.User(err)
+	case profile != nil:
+		err = r.targetProfile(*profile)
+	default:
+		err = r.targetThisMachine()
+	}
+	if err != nil {
+		return err
+	}
+	var o fsdp.Options
+	if err := s.Layout().Over(s.Workers, &o); err != nil {
+		return err
+	}
+	first, m := &r.budgets[0], &r.problem.Memory
+	if memory > 0 {
+		first.limit, first.source = memory, "--memory"
+	}
+	if limits := r.device.Limits(s, o.Mesh); limits != nil {
+		m.GPU, m.GPUOverhead = first.limit, limits.Besides
+		var host budget
+		// This machine's RAM is a limit only if its GPUs are the ones being planned for.
+		if profile == nil && memory == 0 && first.limit > 0 {
+			host = budget{limit: limits.Host, source: backend.ThisHost}
+		}
+		r.budgets = append(r.budgets, host)
+	}
+	m.Host, m.HostOverhead = r.hostBudget().limit/int64(r.ranksPerNode()), r.device.HostOverhead(s)
+	return nil
+}
+
+func (r *Report) targetProfile(p hardware.Profile) error {
+	r.problem.Hardware, r.budgets = p, []budget{{limit: p.Memory, source: p.Name}}
+	r.device = backend.ForProfile(p.Device, p.GPUMajor)
+	if device := r.cfg.Scaling.Device; device != backend.Auto && device != p.Device {
+		r.notes = append(r.notes, fmt.Sprintf("Planned for the profile's device, %s, although scaling.device is %s.", p.Device, device))
+	}
+	switch ranks := r.ranksPerNode(); {
+	case p.GPUs > 0 && ranks > p.GPUs:
+		return exit.User(fmt.Errorf("scaling.hardware: %s has %s per node, but the run has %d ranks per node; raise scaling.nodes (--nodes)", p.Name, text.Count(p.GPUs, "GPU"), ranks))
+	case ranks < p.GPUs:
+		r.notes = append(r.notes, fmt.Sprintf("The run uses %d of the %d GPUs of a node; --ranks and --nodes set its size.", ranks, p.GPUs))
+	}
+	return nil
+}
+
+func (r *Report) targetThisMachine() (err error) {
+	s := r.cfg.Scaling
+	if r.device, err = expectedDevice(s); err != nil {
+		return err
+	}
+	if gpus := r.device.GPUs; gpus != nil {
+		var gpu cuda.Properties
+		if len(gpus.Report.Devices) > 0 {
+			gpu = gpus.Report.Devices[0]
+		}
+		r.problem.Hardware, r.budgets = hardware.ForGPU(gpu.Name), []budget{{limit: gpu.Memory, source: gpu.Name}}
+		return nil
+	}
+	if s.Device == backend.Auto {
+		r.notes = append(r.notes, "Planned for CPUs, as this machine has no usable GPU. For GPUs, add --set scaling.device=cuda.")
+	}
+	r.problem.Hardware, r.budgets = hardware.ForCPU(), []budget{{limit: backend.HostMemory(), source: backend.ThisHost}}
+	return nil
+}
+
+// expectedDevice returns the device to plan for. Requested GPUs need not be present.
+func expectedDevice(s config.Scaling) (backend.Choice, error) {
+	gpus, err := backend.Find(s.Device, backend.Slot{Ranks: s.Workers / s.Nodes, Ordinal: -1})
+	switch {
+	case err != nil || s.Device != backend.Auto:
+		return gpus.For(s.Device), err
+	case s.NCCL.Require == "efa" && s.Nodes > 1, gpus.Problem(0, 1, false) == "":
+		return gpus.For(backend.CUDA), nil
+	}
+	return gpus.For(backend.CPU), nil
+}

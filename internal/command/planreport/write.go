@@ -1,0 +1,118 @@
+package planreport
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/backend"
+	"github.com/gofsdp/gofsdp/internal/text"
+	"github.com/gofsdp/gofsdp/internal/trainstate"
+)
+
+// Write prints the report, verdict first. With ops it also lists every operation.
+func (r *Report) Write(out io.Writer, ops bool) error {
+	w := bufio.NewWriter(out) // Flush returns the first write error
+	r.writeVerdict(w)
+	r.writeRun(w)
+	r.writePredictions(w)
+	r.writeMemory(w)
+	r.writeCompute(w)
+	r.writeTraffic(w)
+	if ops {
+		for _, p := range r.plan.Programs() {
+			fmt.Fprintf(w, "\n%s\n", p.Name)
+			if err := r.plan.Transcript(w, p); err != nil {
+				return err
+			}
+		}
+	}
+	return w.Flush()
+}
+
+func (r *Report) writeVerdict(w io.Writer) {
+	switch first := r.budgets[0]; {
+	case r.Err() != nil:
+		fmt.Fprintf(w, "Does not fit: %v\n", first)
+	case first.limit == 0:
+		fmt.Fprintf(w, "Needs %v; pass --memory to check whether that fits\n", first)
+	default:
+		fmt.Fprintf(w, "Fits: %v\n", first)
+	}
+	for _, b := range r.budgets[1:] {
+		fmt.Fprintf(w, "Host: %v\n", b)
+	}
+	for _, note := range r.notes {
+		fmt.Fprintln(w, note)
+	}
+}
+
+func (r *Report) microBatches() int { return r.cfg.Train.Batch / r.plan.Seqs / r.cfg.Scaling.Workers }
+
+func (r *Report) writeRun(w io.Writer) {
+	p, m, s := r.plan, r.plan.Model, r.cfg.Scaling
+	fmt.Fprintf(w, "\n%s (%s): %d parameters, %s, %s\n", r.name, m.Family, m.NumParams(), text.Count(m.Layers, "layer"), r.cfg.Train.Precision)
+	if s.Workers > 1 {
+		fmt.Fprintf(w, "%d ranks on %s, mesh %v, %s\n", s.Workers, text.Count(s.Nodes, "node"), p.Mesh, p.Strategy)
+	}
+	fmt.Fprintf(w, "batch: %s of %d tokens, as %s of %d per rank; %.4g GFLOP per token\n",
+		text.Count(r.cfg.Train.Batch, "sequence"), p.SeqLen, text.Count(r.microBatches(), "micro-batch"), p.Seqs, m.FLOPsPerToken(p.SeqLen)/1e9)
+}
+
+func (r *Report) writeMemory(w io.Writer) {
+	s := r.cfg.Scaling
+	row := func(bytes int64, use string) { fmt.Fprintf(w, "%15d  %9s  %s\n", bytes, text.Bytes(bytes), use) }
+	fmt.Fprintf(w, "\n%15s  %9s  memory per rank\n", "bytes", "")
+	for _, m := range r.plan.Memory() {
+		use := string(m.Kind)
+		if m.Kind == fsdp.Mailbox {
+			use = "staging buffer"
+		}
+		if m.Host {
+			use += " (host)"
+		}
+		row(m.Bytes, use)
+	}
+	row(r.plan.Bytes(), "total buffers")
+	if r.device.GPUs != nil {
+		for _, o := range r.device.GPUOverhead(r.plan.Mesh) {
+			if !o.Exact {
+				o.Use += " (estimate)"
+			}
+			row(o.Bytes, "overhead: "+o.Use)
+		}
+	}
+	row(r.device.HostOverhead(s), "overhead: process (host, estimate)")
+	if r.cfg.Run.Checkpoint.Every != "off" {
+		row(trainstate.BytesPerParameter*r.plan.Model.NumParams()/int64(s.Workers), "checkpoint staging (host, only if it fits)")
+	}
+	if peers := r.plan.PeerWindows(r.ranksPerNode()); peers > 0 && r.device.GPUs == nil && backend.SharesMemory(s.Transport) {
+		row(peers, "mapped from other ranks (in RSS, but no extra RAM)")
+	}
+}
+
+func (r *Report) writeCompute(w io.Writer) {
+	fmt.Fprintf(w, "\n%15s  %9s  phase\n", "operations", "GFLOP")
+	for _, p := range r.plan.Programs() {
+		if len(r.plan.Whole) > 0 && p == &r.plan.Whole[0] {
+			break // the rest only unshard weights for the export
+		}
+		fmt.Fprintf(w, "%15d  %9.1f  %s\n", len(p.Steps), float64(p.Cost().FLOPs)/1e9, p.Name)
+	}
+}
+
+func (r *Report) writeTraffic(w io.Writer) {
+	mesh, node := r.plan.Mesh, r.ranksPerNode()
+	if mesh.Size() == 1 {
+		return
+	}
+	fmt.Fprintf(w, "\n%15s  %9s  collective and mesh axis, per rank and step\n", "calls", "received")
+	for _, t := range r.plan.Traffic(r.microBatches()) {
+		link := ""
+		if node < mesh.Size() && (t.Axis == fsdp.Across || node < mesh.Along(fsdp.Within)) {
+			link = ", between nodes"
+		}
+		fmt.Fprintf(w, "%15d  %9s  %s %v%s\n", t.Count, text.Bytes(t.Bytes), t.Kind, t.Axis, link)
+	}
+}

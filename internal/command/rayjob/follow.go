@@ -1,0 +1,244 @@
+package rayjob
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"regexp"
+	"strings"
+	"time"
+
+	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/command/bundle"
+	"github.com/gofsdp/gofsdp/internal/command/inputs"
+	"github.com/gofsdp/gofsdp/internal/command/submit"
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/provenance"
+	"github.com/gofsdp/gofsdp/ray"
+)
+
+// ending is how a job ended.
+type ending struct {
+	err error  // nil after a success
+	log string // the launcher's output
+}
+
+// follower takes a RayJob to the end of its Ray job, through outages and KubeRay's retries.
+type follower struct {
+	*session
+	request   Request
+	retry     string    // the config of a retry that is still to be submitted
+	forwarded bool      // the port-forward was announced
+	headSeen  time.Time // when the cluster last had a head pod
+	end       ending
+}
+
+// follow waits for the cluster, submits the job if that is up to the client, and copies its
+// log until it ends. The error is of this client, not of the job.
+func (s *session) follow(ctx context.Context, r Request, m *manifest) (ending, error) {
+	f := &follower{session: s, request: r, headSeen: time.Now()}
+	if r.Retry {
+		f.retry = m.job.configText()
+	}
+	for {
+		var h *head
+		err := s.await(ctx, func() (reasons []string, err error) {
+			h, reasons, err = f.start(ctx)
+			return reasons, err
+		})
+		if err != nil || h == nil {
+			return f.end, err
+		}
+		if done, err := f.stream(ctx, h); done || err != nil {
+			return f.end, err
+		}
+	}
+}
+
+// start returns the head once it has the Ray job, or else the reasons to wait. If it returns
+// neither, the job is over and f.end says how.
+func (f *follower) start(ctx context.Context) (*head, []string, error) {
+	if reasons := f.pending(ctx); len(reasons) > 0 {
+		f.headSeen = time.Now()
+		return nil, reasons, nil
+	}
+	h, reasons, err := f.tryConnect(ctx)
+	if !errors.Is(err, errNoHead) {
+		f.headSeen = time.Now()
+	}
+	switch {
+	case h != nil:
+	case f.job.settled() && errors.Is(err, errNoCluster):
+		f.end.err = f.job.verdict()
+		return nil, nil, nil
+	case errors.Is(err, errNoHead) && time.Since(f.headSeen) > outageTimeout: // KubeRay 1.5 never does
+		if f.headLost, f.end.err = true, exit.WithCode(err, exit.Lost); f.job.settled() {
+			f.end.err = f.job.verdict()
+		}
+		return nil, nil, nil
+	case errors.Is(err, errNoHead):
+		return nil, []string{err.Error()}, nil
+	default:
+		return nil, reasons, err
+	}
+	if h.proxyError != nil && !f.forwarded {
+		f.printf("using a port-forward, because the pod proxy is blocked: %v", h.proxyError)
+		f.forwarded = true
+	}
+	state, err := h.dashboard.Job(ctx, f.job.rayJobID())
+	known := err == nil
+	if e, ok := errors.AsType[*ray.APIError](err); !known && (!ok || e.StatusCode != http.StatusNotFound) {
+		return nil, nil, fmt.Errorf("asking Ray for the job: %w", err)
+	}
+	switch {
+	case f.job.awaitsUpload():
+		err = f.submit(ctx, h, known)
+	case f.retry != "" && (!known || state.Status.Done() && state.Status != ray.Succeeded):
+		err = f.resubmit(ctx, h, known)
+	case known && f.retry != "":
+		f.printf("--retry has no effect: the job has not failed")
+	case known:
+	case f.job.settled():
+		f.end.err = f.job.verdict()
+		return nil, nil, nil
+	case f.job.interactive() || f.job.retried():
+		f.end.err = exit.WithCode(fmt.Errorf("the Ray head of %v restarted, which ended the job", f.job), exit.Lost)
+		return nil, nil, nil
+	default:
+		return nil, []string{"for KubeRay to submit the job"}, nil
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	f.retry = ""
+	return h, nil, nil
+}
+
+// submission returns the upload and the Ray job for a RayJob's config. Only the files that
+// the config names leave this machine.
+func submission(j *job, r Request) submit.Request {
+	text := []byte(j.configText())
+	cfg := new(config.Config)
+	config.Bind(cfg).Load("config", text)
+	request := submit.Request{
+		Config: cfg, File: submit.ConfigFile{Name: "run.yaml", Text: text},
+		Files: bundle.Options{Binary: r.Binary, WorkingDir: ".", Only: inputs.Upload(cfg, "."), Exclude: r.Exclude},
+	}
+	if l := j.location(); !l.named {
+		request.Set = []string{"run.name=" + l.name}
+	}
+	return request
+}
+
+// submit starts the RayJob's job, unless a client that was killed did, and tells KubeRay.
+func (f *follower) submit(ctx context.Context, h *head, started bool) error {
+	request := submission(f.job, f.request)
+	request.ID, request.Env = f.job.rayJobID(), []string{provenance.ManifestVariable + "=" + f.job.Annotations[digestAnnotation]}
+	if !started {
+		if _, err := submit.Submit(ctx, h.dashboard, request, logFilter{f.out, h}); err != nil && !errors.Is(err, submit.ErrJobExists) {
+			return transient(ctx, request, err)
+		}
+	}
+	return f.patch(context.WithoutCancel(ctx), nil, map[string]any{"jobId": request.ID})
+}
+
+// resubmit runs f.retry on the same cluster, where it resumes the run. It passes no manifest
+// digest, since the config may have changed and the launcher refuses to repeat a manifest's failure.
+func (f *follower) resubmit(ctx context.Context, h *head, idTaken bool) error {
+	id := f.job.rayJobID()
+	if idTaken {
+		id = fmt.Sprintf("%s-retry-%d", f.Name, time.Now().Unix())
+	}
+	// The annotation comes first, so that a killed client leaves no job that the RayJob does not name.
+	if err := f.patch(ctx, map[string]string{configAnnotation: f.retry, retryAnnotation: id, fetchedAnnotation: ""}, nil); err != nil {
+		return err
+	}
+	request := submission(f.job, f.request)
+	request.ID = id
+	_, err := submit.Submit(ctx, h.dashboard, request, logFilter{f.out, h})
+	return transient(ctx, request, err)
+}
+
+// transient removes the exit code from an error of Submit, so that await tries again, unless
+// the request itself is at fault.
+func transient(ctx context.Context, request submit.Request, err error) error {
+	if err == nil || ctx.Err() != nil {
+		return err
+	}
+	if err := request.Check(); err != nil {
+		return err
+	}
+	return errors.New(err.Error())
+}
+
+// stream copies the job's log. It reports whether the job is over, as opposed to unreachable
+// or about to be retried by KubeRay.
+func (f *follower) stream(ctx context.Context, h *head) (done bool, _ error) {
+	rayJob := submit.Job{Client: h.dashboard, ID: f.job.rayJobID()}
+	// KubeRay marks the RayJob as failed at its deadline, but stops the job only with the cluster.
+	var deadline time.Time
+	if limit, start := f.job.Spec.ActiveDeadlineSeconds, f.job.Status.StartTime; limit != nil && start != nil && !f.job.retried() {
+		deadline = start.Add(seconds(*limit))
+		defer time.AfterFunc(time.Until(deadline), func() { _ = h.dashboard.Stop(ctx, rayJob.ID) }).Stop()
+	}
+	state, err := rayJob.Stream(ctx, logFilter{f.out, h}, &f.end.log)
+	switch {
+	case errors.Is(err, submit.ErrUnreachable), errors.Is(err, submit.ErrUnknownJob):
+		f.printf("lost contact with the job; reconnecting")
+		return false, nil
+	case err != nil:
+		return false, err
+	}
+	switch result := rayJob.Result(state); {
+	case state.Status == ray.Stopped && !deadline.IsZero() && time.Now().After(deadline):
+		f.end.err = exit.WithCode(fmt.Errorf("--active-deadline: %v ran out of time", f.job), exit.Hung)
+		return true, nil
+	case f.end.err != nil && exit.Code(ctx, f.end.err) == exit.Failure && exit.Code(ctx, result) == exit.Usage:
+		return true, nil // the launcher of KubeRay's retry refused to repeat that failure
+	default:
+		f.end.err = result
+	}
+	if f.end.err == nil || f.job.interactive() || f.job.retried() {
+		return true, nil
+	}
+	failures := f.job.Status.Failed
+	err = f.await(ctx, func() ([]string, error) {
+		if s := f.job.Status; s.JobDeploymentStatus == rayv1.JobDeploymentStatusRunning && s.JobId == rayJob.ID && count(s.Failed) == count(failures) {
+			return []string{"for KubeRay to decide on a retry"}, nil
+		}
+		return nil, nil
+	})
+	return err != nil || f.job.ended(), err
+}
+
+func count(n *int32) int32 {
+	if n == nil {
+		return 0
+	}
+	return *n
+}
+
+var launcherAdvice = regexp.MustCompile(`^(results: |copy:    |to resume from )`)
+
+// logFilter adapts the lines that are written for gofsdp submit: it names the head pod instead
+// of its URL, and drops the launcher's advice on copying the results and resuming.
+type logFilter struct {
+	out  io.Writer
+	head *head
+}
+
+func (r logFilter) Write(p []byte) (int, error) {
+	for line := range strings.Lines(string(p)) {
+		if launcherAdvice.MatchString(line) {
+			continue
+		}
+		if _, err := io.WriteString(r.out, strings.ReplaceAll(line, r.head.dashboard.Address, r.head.pod)); err != nil {
+			return 0, err
+		}
+	}
+	return len(p), nil
+}

@@ -1,0 +1,186 @@
+// Package rayjob implements gofsdp deploy run, status, fetch and delete: it takes a RayJob
+// from its creation to verified results on this machine. All state is in the RayJob and in
+// the run directory, so a command that is killed at any point can be repeated. Errors carry
+// their exit codes.
+package rayjob
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+
+	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
+	"sigs.k8s.io/yaml"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/deploy"
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/text"
+)
+
+const (
+	// Written by deploy render.
+	configAnnotation = "gofsdp-config"
+	digestAnnotation = "gofsdp-manifest-digest"
+	configVariable   = "GOFSDP_CONFIG"
+	// creatorAnnotation tells a RayJob of deploy run from one that was applied.
+	creatorAnnotation = "gofsdp-created-by"
+	// retryAnnotation is the Ray job that replaced the RayJob's own, which KubeRay never
+	// does in InteractiveMode.
+	retryAnnotation = "gofsdp-retry-job"
+	// directoryAnnotation is the name of the run directory, where the launcher chose it.
+	directoryAnnotation = "gofsdp-run-directory"
+	// fetchedAnnotation is the Ray job whose final results a client has verified.
+	fetchedAnnotation = "gofsdp-fetched-job"
+)
+
+// job is a RayJob that deploy render wrote.
+type job struct{ rayv1.RayJob }
+
+func (j *job) String() string { return "RayJob " + j.Namespace + "/" + j.Name }
+
+func (j *job) interactive() bool { return j.Spec.SubmissionMode == rayv1.InteractiveMode }
+
+// ownsCluster reports whether deleting the RayJob deletes its cluster.
+func (j *job) ownsCluster() bool { return j.Spec.RayClusterSpec != nil }
+
+// ended reports whether KubeRay has given its final verdict.
+func (j *job) ended() bool {
+	status := j.Status.JobDeploymentStatus
+	return rayv1.IsJobDeploymentTerminal(status) || status == "ValidationFailed" // KubeRay 1.5 and later
+}
+
+// retried reports whether the RayJob's status describes an earlier job than the current one.
+func (j *job) retried() bool { return j.Annotations[retryAnnotation] != "" }
+
+// settled reports whether KubeRay has given its verdict on the current job.
+func (j *job) settled() bool { return j.ended() && !j.retried() }
+
+// rayJobID returns the ID of the Ray job that trains, or will. It may be empty until
+// KubeRay has chosen one.
+func (j *job) rayJobID() string {
+	id := cmp.Or(j.Annotations[retryAnnotation], j.Spec.JobId)
+	if j.interactive() {
+		return cmp.Or(id, fmt.Sprintf("%s-%.8s", j.Name, j.UID))
+	}
+	return cmp.Or(id, j.Status.JobId)
+}
+
+// awaitsUpload reports whether nothing trains until a client submits the job.
+func (j *job) awaitsUpload() bool { return j.interactive() && j.Spec.JobId == "" && !j.ended() }
+
+// configText returns the embedded run config, or "" if gofsdp did not render the RayJob.
+func (j *job) configText() string {
+	var env struct {
+		Variables map[string]string `json:"env_vars"`
+	}
+	_ = yaml.Unmarshal([]byte(j.Spec.RuntimeEnvYAML), &env) // KubeRay reports a malformed one
+	return cmp.Or(j.Annotations[configAnnotation], env.Variables[configVariable])
+}
+
+// A location is where a job's run directory is.
+type location struct {
+	storage string // run.storage_path in the pods
+	local   string // run.name or, if that is unset, the name that deploy run gives the run
+	name    string // of the directory in storage: local, unless the launcher chose another
+	named   bool   // the config has a run.name
+	claim   string // the volume claim that holds storage, if any
+}
+
+func (l location) onS3() bool    { return store.IsURI(l.storage) }
+func (l location) durable() bool { return l.onS3() || l.claim != "" }
+func (l location) path() string  { return store.Join(l.storage, l.name) }
+
+func (l location) String() string {
+	switch {
+	case l.onS3():
+		return l.path()
+	case l.claim != "":
+		return l.path() + " on the claim " + l.claim
+	}
+	return l.path() + " on the head pod"
+}
+
+// location reads only the two keys that it needs, so that it works for a RayJob of any release.
+func (j *job) location() location {
+	var cfg config.Config
+	config.Bind(&cfg).Load("config", []byte(j.configText()))
+	l := location{storage: deploy.Options{}.StoragePath(cfg.Run.StoragePath), local: cfg.Run.Name, named: cfg.Run.Name != ""}
+	if !l.named {
+		l.local = strings.TrimPrefix(j.Name, "gofsdp-") + j.CreationTimestamp.UTC().Format("-20060102-150405")
+	}
+	if l.name = l.local; !l.named {
+		l.name = cmp.Or(j.Annotations[directoryAnnotation], l.local)
+	}
+	if !j.ownsCluster() {
+		return l
+	}
+	head := j.Spec.RayClusterSpec.HeadGroupSpec.Template.Spec
+	for _, volume := range head.Volumes {
+		for _, container := range head.Containers {
+			for _, mount := range container.VolumeMounts {
+				below, err := filepath.Rel(mount.MountPath, l.storage)
+				if mount.Name == volume.Name && volume.PersistentVolumeClaim != nil && err == nil && filepath.IsLocal(below) {
+					l.claim = volume.PersistentVolumeClaim.ClaimName
+				}
+			}
+		}
+	}
+	return l
+}
+
+// origin identifies the run directory among all that a user may fetch.
+func (j *job) origin() string {
+	l := j.location()
+	if l.name = l.local; l.durable() {
+		return l.String()
+	}
+	return fmt.Sprintf("%v of %v (%s)", l, j, j.UID)
+}
+
+// size describes the pods that cost money.
+func (j *job) size() string {
+	var pods, gpus int64
+	for _, group := range j.Spec.RayClusterSpec.WorkerGroupSpecs {
+		replicas := int64(*cmp.Or(group.Replicas, new(int32)))
+		pods += replicas
+		for _, container := range group.Template.Spec.Containers {
+			perPod := container.Resources.Limits["nvidia.com/gpu"]
+			gpus += replicas * perPod.Value()
+		}
+	}
+	size := "a head and " + text.Count(int(pods), "worker pod")
+	if gpus > 0 {
+		size += " with " + text.Count(int(gpus), "GPU")
+	}
+	return size
+}
+
+// Ray's message is the only place in a RayJob that has the exit code.
+var exitCodeInMessage = regexp.MustCompile(`failed with exit code (\d+)`)
+
+// verdict returns the outcome of an ended RayJob whose Ray job can no longer be asked.
+func (j *job) verdict() error {
+	s := j.Status
+	switch {
+	case s.JobStatus == rayv1.JobStatusSucceeded:
+		return nil
+	case s.JobStatus == rayv1.JobStatusStopped:
+		return exit.WithCode(errors.New(j.String()+" was stopped"), exit.Terminated)
+	}
+	code := exit.Lost
+	switch match := exitCodeInMessage.FindStringSubmatch(s.Message); {
+	case s.Reason == rayv1.DeadlineExceeded:
+		code = exit.Hung
+	case s.Reason == "ValidationFailed":
+		code = exit.Usage
+	case match != nil:
+		code, _ = strconv.Atoi(match[1])
+	}
+	return exit.WithCode(fmt.Errorf("%v failed (%s): %s", j, s.Reason, strings.TrimSpace(s.Message)), code)
+}

@@ -1,0 +1,86 @@
+package starter
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/hfcache"
+	"github.com/gofsdp/gofsdp/internal/remote/fetch"
+	"github.com/gofsdp/gofsdp/internal/remote/hub"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/model"
+	"github.com/gofsdp/gofsdp/train"
+)
+
+// baseModel is a model without its weights.
+type baseModel struct {
+	model.Source
+	tokenizer  *tokenizer.Tokenizer // nil if it has none
+	pretrained bool
+}
+
+func openModel(ctx context.Context, name, cacheDir string, log func(string, ...any)) (*baseModel, error) {
+	remote := store.IsURI(name) || hfcache.IsHubName(name)
+	local, err := fetch.Model(ctx, name, cacheDir, hub.Options{Log: log})
+	if err != nil {
+		return nil, err
+	}
+	src, tok, _, err := train.OpenModel(local, "fresh")
+	m := &baseModel{Source: src, tokenizer: tok, pretrained: remote || src.HasWeights}
+	m.Name = name
+	switch {
+	case err != nil:
+	case src.WeightsErr != nil && !remote:
+		err = src.WeightsErr
+	case m.pretrained && tok == nil:
+		err = fmt.Errorf("model: %s has no %s; add the one that it was trained with", name, hfcache.TokenizerFile)
+	}
+	return m, exit.User(err)
+}
+
+func (m *baseModel) hasChatTemplate() bool {
+	_, err := chat.Load(m.Dir)
+	return !errors.Is(err, chat.ErrNoTemplate)
+}
+
+// instructVersion returns the name of the model's chat-tuned sibling, on the Hub or in
+// the same directory, if it has a template and the same vocabulary. Otherwise it returns "".
+func (m *baseModel) instructVersion(ctx context.Context, cacheDir string) string {
+	if m.tokenizer == nil {
+		return ""
+	}
+	onHub := hfcache.IsHubName(m.Name)
+	name := strings.TrimRight(m.Name, string(filepath.Separator))
+	if onHub {
+		name, _, _ = strings.Cut(name, "@")
+	}
+	stem := strings.TrimSuffix(name, "-Base")
+	for _, sibling := range []string{stem + "-Instruct", stem} {
+		if sibling == name || !onHub && !hfcache.Exists(sibling) {
+			continue
+		}
+		if other, err := openModel(ctx, sibling, cacheDir, nil); err == nil && other.hasChatTemplate() && sameVocabulary(m.tokenizer, other.tokenizer) {
+			return sibling
+		}
+	}
+	return ""
+}
+
+func sameVocabulary(a, b *tokenizer.Tokenizer) bool {
+	if b == nil || a.VocabSize() != b.VocabSize() {
+		return false
+	}
+	for id := range int32(a.VocabSize()) {
+		if !bytes.Equal(a.TokenBytes(id), b.TokenBytes(id)) {
+			return false
+		}
+	}
+	return true
+}

@@ -1,0 +1,108 @@
+package submit
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/ray"
+)
+
+// StorageRoot is where a relative run.storage_path resolves under Ray. It is on
+// the volume that Ray pods mount, outside the working directory that Ray deletes.
+const StorageRoot = "/tmp/ray/gofsdp"
+
+const jobConfigVariable = "RAY_JOB_CONFIG_JSON_ENV_VAR"
+
+// currentJob is what Ray tells an entrypoint about its own job.
+type currentJob struct {
+	RuntimeEnv ray.RuntimeEnv `json:"runtime_env"`
+	Metadata   struct {
+		ID string `json:"job_submission_id"`
+	}
+}
+
+func readCurrentJob() (job currentJob, err error) {
+	if err := json.Unmarshal([]byte(os.Getenv(jobConfigVariable)), &job); err != nil || job.Metadata.ID == "" {
+		return job, exit.User(errors.New("gofsdp launch runs only as the entrypoint of a Ray job; use gofsdp submit to start one, or gofsdp train on this machine"))
+	}
+	return job, nil
+}
+
+// connect finds the dashboard that knows the job. Ray does not tell a job that address.
+func (j currentJob) connect(ctx context.Context, address string) (*ray.Client, error) {
+	candidates := []string{address}
+	if address == "" {
+		// Outside Kubernetes the dashboard listens on loopback only by default.
+		candidates = append(candidates, "127.0.0.1")
+	}
+	var first error
+	for _, candidate := range candidates {
+		c, err := Connect(candidate)
+		if err != nil {
+			return nil, err
+		}
+		c.HTTP = &http.Client{Transport: &http.Transport{}} // a pod's HTTP_PROXY is for outside traffic
+		switch _, err = c.Job(ctx, j.Metadata.ID); {
+		case err == nil || ctx.Err() != nil:
+			return c, ctx.Err()
+		case unauthorized(err):
+			return nil, cmp.Or(probe(ctx, c), err)
+		case first == nil:
+			first = fmt.Errorf("the launcher cannot reach the Ray dashboard at %s: %v; give its address inside the cluster with gofsdp launch --address URL or gofsdp submit --env %s=URL", c.Address, err, addressVariable)
+		}
+	}
+	return nil, exit.User(first)
+}
+
+// entrypoint returns the command that runs program with args on another
+// node: from the job's working directory dir if it came with it, and otherwise
+// from the same path on the image or a volume.
+func (j currentJob) entrypoint(program, dir string, args ...string) string {
+	if rel, err := filepath.Rel(dir, program); err == nil && filepath.IsLocal(rel) && j.RuntimeEnv.WorkingDir != "" {
+		return uploadedCommand(append([]string{"./" + rel}, args...)...)
+	}
+	return "exec " + ShellJoin(append([]string{program}, args...)...)
+}
+
+// printLocation says where the run directory is and how to copy it out of the cluster.
+func printLocation(out io.Writer, dir string, shared bool) {
+	host, _ := os.Hostname()
+	local := "./" + filepath.Base(dir)
+	if store.IsURI(dir) {
+		fmt.Fprintf(out, "results: %s\ncopy:    %s\n", dir, ShellJoin("aws", "s3", "sync", "--exclude", "checkpoint_*", dir, local))
+		return
+	}
+	command := []string{"scp", "-r", host + ":" + dir, local}
+	if os.Getenv("KUBERNETES_SERVICE_HOST") != "" {
+		host = cmp.Or(os.Getenv("RAY_CLOUD_INSTANCE_ID"), host)
+		pod := host
+		if namespace := podNamespace(); namespace != "" {
+			pod = namespace + "/" + pod
+		}
+		command = []string{"kubectl", "cp", "--retries=10", pod + ":" + dir, local}
+	}
+	if shared {
+		fmt.Fprintf(out, "results: %s (visible on all nodes)\n", dir)
+	} else {
+		fmt.Fprintf(out, "results: %s on %s (copy them before you delete the cluster)\n", dir, host)
+	}
+	fmt.Fprintf(out, "copy:    %s\n", ShellJoin(command...))
+}
+
+func podNamespace() string {
+	if namespace := os.Getenv("RAY_CLUSTER_NAMESPACE"); namespace != "" { // KubeRay 1.6 and later
+		return namespace
+	}
+	namespace, _ := os.ReadFile("/var/run/secrets/kubernetes.io/serviceaccount/namespace")
+	return strings.TrimSpace(string(namespace))
+}

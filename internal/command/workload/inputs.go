@@ -1,0 +1,87 @@
+package workload
+
+import (
+	"errors"
+	"fmt"
+	"path"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/deploy"
+	"github.com/gofsdp/gofsdp/internal/command/inputs"
+	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
+)
+
+// relativePaths returns the files that a run expects in its working directory.
+func relativePaths(cfg *config.Config) (paths []string) {
+	for _, in := range inputs.List(cfg, ".") {
+		if !path.IsAbs(in.Path) && !isStoredRun(cfg, in) {
+			paths = append(paths, in.Path)
+		}
+	}
+	return paths
+}
+
+// isStoredRun reports whether a relative input names a run in storage, which no package has.
+func isStoredRun(cfg *config.Config, in inputs.Input) bool {
+	return in.Kind == inputs.Checkpoint && (within(in.Path, "runs") || within(in.Path, cfg.Run.StoragePath) || !isDir(in.Path))
+}
+
+// checkInputs finds the inputs that the pods would not have. Most are only warnings for
+// a printed manifest, since its package may be built elsewhere and its pods patched.
+func checkInputs(cfg *config.Config, o deploy.Options) (warnings []string, _ error) {
+	var errs []error
+	for _, in := range inputs.List(cfg, ".") {
+		problem, certain := "", o.Attended
+		switch {
+		case path.IsAbs(in.Path):
+			if o.RayCluster == "" && o.Image == "" && !onVolume(o, in.Path) {
+				problem = "is not on a volume of the pods; " + volumeFix(o)
+			}
+		case isStoredRun(cfg, in):
+			problem, certain = "is not packaged, so the pods would not find it; "+resumeFix(o, in.Path), true
+		case o.BinaryPath != "" || within(in.Path, ".."): // deploy.Render rejects these
+		case o.Package != "" && within(in.Path, "runs"):
+			problem, certain = "is below runs, which gofsdp deploy package leaves out; copy it to another directory", false
+		case len(in.Expand(".")) > 0:
+		case o.Package != "":
+			problem, certain = "is not in the current directory; check that the package has it", false
+		default:
+			problem = "does not exist in the current directory, from which it is uploaded; correct the path"
+			if in.Kind == inputs.Dataset {
+				problem += dataset.Hint(in.Path)
+			}
+		}
+		switch message := fmt.Sprintf("%s: %q %s", in.Key, in.Path, problem); {
+		case problem == "":
+		case certain:
+			errs = append(errs, errors.New(message))
+		default:
+			warnings = append(warnings, message)
+		}
+	}
+	return warnings, errors.Join(errs...)
+}
+
+func volumeFix(o deploy.Options) string {
+	if o.VolumeClaim != "" {
+		return "use a path under --mount-path (" + o.StoragePath(".") + "), or a relative path for a file on this machine"
+	}
+	return "pass --volume-claim and --mount-path, or use a relative path for a file on this machine"
+}
+
+func resumeFix(o deploy.Options, run string) string {
+	if o.VolumeClaim == "" && o.RayCluster == "" {
+		o.VolumeClaim = "any"
+		return "a new cluster has no earlier runs, so use s3://, or --volume-claim and " + o.StoragePath(run)
+	}
+	return "for an earlier run in the same storage, write " + o.StoragePath(run)
+}
+
+// onVolume reports whether a path in the pods is on the volume claim.
+func onVolume(o deploy.Options, p string) bool {
+	return o.VolumeClaim != "" && within(p, o.StoragePath("."))
+}
+
+// within reports whether p is dir or lies below it.
+func within(p, dir string) bool { return strings.HasPrefix(path.Clean(p)+"/", path.Clean(dir)+"/") }

@@ -1,0 +1,43 @@
+package workload
+
+import (
+	"cmp"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/backend"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/planner/hardware"
+)
+
+// publishedHardware is the profile of the published example's nodes.
+const publishedHardware = "g6.12xlarge"
+
+// SpeedWarning names the keys to set if another plan is predicted to be much faster on
+// a cluster with or without GPUs. It assumes scaling.hardware, or else the published
+// example's nodes. It returns "" if there is no such plan, or the model's shape is unknown.
+func SpeedWarning(cfg config.Config, sources map[string]config.Source, gpu bool) string {
+	shape, known, _ := modelShape(cfg.Model)
+	s, kind, fallback := cfg.Scaling, hardware.CPU, hardware.CPU
+	if gpu {
+		kind, fallback = hardware.CUDA, publishedHardware
+	}
+	profile, err := hardware.Load(cmp.Or(s.Hardware, fallback))
+	if err != nil || profile.Device != kind { // the file may exist only in the pods
+		profile, err = hardware.Load(fallback)
+	}
+	var o fsdp.Options
+	if !known || err != nil || s.Layout().Over(s.Workers, &o) != nil {
+		return ""
+	}
+	p := autoplan.Problem{Config: autoplan.Resolve(cfg, gpu, nil), Model: shape, Hardware: profile}
+	if gpu {
+		p.Memory.GPU = profile.Memory
+		for _, overhead := range backend.ForProfile(profile.Device, profile.GPUMajor).GPUOverhead(o.Mesh) {
+			p.Memory.GPUOverhead += overhead.Bytes
+		}
+	} else {
+		p.Memory.Host = profile.Memory / int64(s.Workers/s.Nodes)
+	}
+	return p.SpeedWarning(autoplan.Unset(cfg, sources))
+}

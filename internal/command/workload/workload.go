@@ -1,0 +1,194 @@
+// Package workload connects run configs to package deploy, which must not know training
+// code. It works offline and probes no hardware, so a config renders the same everywhere.
+package workload
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/deploy"
+	"github.com/gofsdp/gofsdp/internal/backend"
+	"github.com/gofsdp/gofsdp/internal/hfcache"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/trainstate"
+	"github.com/gofsdp/gofsdp/model"
+)
+
+// The published example's cluster.
+const (
+	defaultNodes = 2
+	gpusPerNode  = 4
+)
+
+// defaultMaxFailures lets a job outlive a few evicted workers.
+const defaultMaxFailures = 3
+
+// Render completes a config for a cluster and renders its RayJob. b is bound to cfg.
+func Render(cfg *config.Config, b *config.Binding, o deploy.Options) (deploy.Manifest, error) {
+	if slices.Contains(cfg.Data.Path, data.GoSource) && o.Image == "" && o.RayCluster == "" {
+		return deploy.Manifest{}, fmt.Errorf("data.path: %s needs Go, which the image does not have; use your own files, %s or random", data.GoSource, data.Stories)
+	}
+	if o.VolumeClaim != "" {
+		b.SetBy("--volume-claim", "run.storage_path="+o.StoragePath(cfg.Run.StoragePath))
+	}
+	w, err := forCluster(cfg, b)
+	if err != nil {
+		return deploy.Manifest{}, err
+	}
+	if name := o.RunName(w); name != w.RunName {
+		b.SetBy("deploy default", "run.name="+name)
+		w.RunName = name
+	}
+	// This follows RunName, which hashes the config, so that a job rendered before the
+	// default existed still finds its run.
+	if key := "run.failure.max_failures"; b.Sources()[key] == (config.Source{}) {
+		b.SetBy("deploy default", fmt.Sprintf("%s=%d", key, defaultMaxFailures))
+	}
+	w.Config, w.InputBytes = marshal(b), inputBytes(cfg, o)
+	warnings, inputErr := checkInputs(cfg, o)
+	m, err := deploy.Render(w, o)
+	if err := errors.Join(err, inputErr); err != nil {
+		return deploy.Manifest{}, err
+	}
+	if warning := SpeedWarning(*cfg, b.Sources(), w.GPU); warning != "" {
+		warnings = append(warnings, warning)
+	}
+	m.Warnings = append(warnings, m.Warnings...)
+	return m, nil
+}
+
+// ForManifest describes a config as it would run under a manifest: with Render's default
+// cluster size if the manifest was rendered, and as written otherwise.
+func ForManifest(manifest []byte, cfg *config.Config, b *config.Binding) (deploy.Workload, error) {
+	if embedsConfig.Match(manifest) {
+		return forCluster(cfg, b)
+	}
+	return describe(cfg, b)
+}
+
+var embedsConfig = regexp.MustCompile(`gofsdp-config"?:|env:GOFSDP_CONFIG`)
+
+// forCluster describes a config, after filling in the published example's cluster where
+// it leaves ranks or nodes unset. b is bound to cfg.
+func forCluster(cfg *config.Config, b *config.Binding) (deploy.Workload, error) {
+	sources := b.Sources()
+	unset := func(key string) bool { return sources[key] == config.Source{} }
+	set := func(key string, value int) { b.SetBy("deploy default", fmt.Sprintf("%s=%d", key, value)) }
+	const ranks, nodes = "scaling.num_workers", "scaling.nodes"
+	if unset(ranks) && unset(nodes) {
+		set(ranks, defaultNodes*gpusPerNode)
+	}
+	if unset(nodes) {
+		perNode := gpusPerNode
+		for cfg.Scaling.Workers%perNode != 0 {
+			perNode--
+		}
+		set(nodes, cfg.Scaling.Workers/perNode)
+	}
+	w, err := describe(cfg, b)
+	if err != nil && unset(ranks) && strings.HasPrefix(err.Error(), "train.batch") {
+		err = fmt.Errorf("%w (the default for a RayJob); change the batch or set %s", err, ranks)
+	}
+	return w, err
+}
+
+// Parse describes a config that is embedded in a manifest.
+func Parse(text []byte) (deploy.Workload, error) {
+	var cfg config.Config
+	b := config.Bind(&cfg)
+	b.Load("config", text)
+	return describe(&cfg, b)
+}
+
+func describe(cfg *config.Config, b *config.Binding) (deploy.Workload, error) {
+	if err := b.Check(); err != nil {
+		return deploy.Workload{}, err
+	}
+	if err := cfg.Train.CheckBatch(cfg.Scaling.Workers); err != nil { // needs no model
+		return deploy.Workload{}, err
+	}
+	resolved := autoplan.Resolve(*cfg, cfg.Scaling.Device != "cpu", nil) // the embedded config keeps auto
+	s := resolved.Scaling
+	w := deploy.Workload{
+		Config:        marshal(b),
+		Nodes:         s.Nodes,
+		RanksPerNode:  s.Workers / s.Nodes,
+		Threads:       s.Threads,
+		GPU:           s.Device != "cpu",
+		RequireEFA:    s.NCCL.Require == "efa",
+		StoragePath:   deploy.Options{}.StoragePath(cfg.Run.StoragePath),
+		MetricsListen: cfg.Run.Metrics.Listen,
+		RelativePaths: relativePaths(cfg),
+		RunName:       cfg.Run.Name,
+		Checkpoints:   cfg.Run.Checkpoint.Every != "off",
+	}
+	source, known, err := resolveModel(cfg.Model)
+	if !known {
+		return w, err
+	}
+	if errors.Is(source.WeightsErr, hfcache.ErrCheckpoint) && cfg.Train.Weights != "fresh" {
+		return w, source.WeightsErr
+	}
+	shape := source.Config
+	// A run adapts to its GPUs' memory, whereas CPU pods are sized to the run.
+	free := autoplan.Free(*cfg, b.Sources())
+	if !w.GPU {
+		free = 0
+	}
+	plan, err := autoplan.SmallestPlan(resolved, free, shape)
+	if err != nil {
+		return w, err
+	}
+	w.CheckpointBytes = trainstate.BytesPerParameter * shape.NumParams()
+	w.ResultBytes, w.ExportBytes = resultBytes(cfg, shape.NumParams())
+	w.GPUMemory, w.HostMemory = backend.RankMemory(s, plan, w.GPU)
+	return w, nil
+}
+
+// modelShape returns the architecture of the model that resolveModel finds.
+func modelShape(name string) (shape model.Config, known bool, err error) {
+	source, known, err := resolveModel(name)
+	return source.Config, known, err
+}
+
+// resolveModel finds a model's architecture if that needs no download. It is no error if
+// the model may exist only on the Hub or in the pods.
+func resolveModel(name string) (source model.Source, known bool, err error) {
+	source, err = model.Resolve(name)
+	if err == nil {
+		return source, true, nil
+	}
+	if isDir(name) || !strings.Contains(name, "/") {
+		return source, false, err
+	}
+	// The built-in shapes are named after their Hub models.
+	repository, _, _ := strings.Cut(strings.ToLower(name), "@")
+	source.Config, known = model.Builtin(strings.TrimSuffix(path.Base(repository), "-instruct"))
+	return source, known, nil
+}
+
+func isDir(name string) bool {
+	info, err := os.Stat(name)
+	return err == nil && info.IsDir()
+}
+
+var nameSeparators = regexp.MustCompile(`[^a-z0-9]+`)
+
+// JobName derives a valid RayJob name from the name of a config file.
+func JobName(file string) string {
+	const maxLength = 47
+	stem := strings.TrimSuffix(filepath.Base(file), filepath.Ext(file))
+	name := strings.TrimLeft(nameSeparators.ReplaceAllString(strings.ToLower(stem), "-"), "-")
+	if !strings.HasPrefix(name, "gofsdp") {
+		name = "gofsdp-" + name
+	}
+	return strings.TrimRight(name[:min(len(name), maxLength)], "-")
+}

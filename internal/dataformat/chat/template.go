@@ -1,0 +1,104 @@
+// Package chat reads conversations from rows, renders them with a model's chat
+// template, and locates the assistant's text in the result. It does not tokenize.
+package chat
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"sync"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/gofsdp/gofsdp/internal/dataformat/jinja"
+)
+
+// Template is a model's chat template. It is safe for concurrent use.
+type Template struct {
+	source   string
+	special  map[string]string // bos_token and the like
+	compiled *jinja.Template
+	framing  func() (framing, error)
+	dialect  func() dialect
+	notes    []string
+}
+
+func newTemplate(source string, special map[string]string) (*Template, error) {
+	compiled, err := jinja.Compile(source)
+	t := &Template{source: source, special: special, compiled: compiled}
+	t.framing, t.dialect = sync.OnceValues(t.probeFraming), sync.OnceValue(t.probeDialect)
+	return t, err
+}
+
+// Source returns the template's Jinja source.
+func (t *Template) Source() string { return t.source }
+
+// Notes describes special tokens that differ from what the template was written for.
+func (t *Template) Notes() []string { return t.notes }
+
+// Corrected reports whether earlier releases may have rendered the template differently.
+func (t *Template) Corrected() bool { return t.compiled.Corrected() }
+
+// Digest changes whenever the template may render differently.
+func (t *Template) Digest() [32]byte {
+	return sha256.Sum256(fmt.Appendf(nil, "%q %q", t.source, t.special))
+}
+
+// Render returns the text that transformers' apply_chat_template returns.
+func (t *Template) Render(c Conversation, addGenerationPrompt bool) (string, error) {
+	return t.render(c, addGenerationPrompt, nil)
+}
+
+// render calls mark, if not nil, wherever a top-level loop moves on: with the
+// index of the next message, or -1 for anything else.
+func (t *Template) render(c Conversation, addGenerationPrompt bool, mark func(message int) string) (text string, err error) {
+	messages := make([]jinja.Value, len(c.Messages))
+	indexOf := make(map[jinja.Value]int, len(messages))
+	for i, m := range c.Messages {
+		if messages[i], err = m.value(); err != nil {
+			return "", err
+		}
+		indexOf[messages[i]] = i
+	}
+	vars := map[string]jinja.Value{
+		"messages": jinja.NewList(messages), "documents": nil,
+		"add_generation_prompt": addGenerationPrompt,
+	}
+	if vars["tools"], err = jinja.FromJSON(gjson.Parse(c.Tools)); err != nil {
+		return "", err
+	}
+	for name, token := range t.special {
+		vars[name] = token
+	}
+	for _, f := range c.Variables {
+		if vars[f.Name], err = jinja.FromJSON(gjson.Parse(f.JSON)); err != nil {
+			return "", err
+		}
+	}
+	text, err = t.compiled.Render(vars, func(item jinja.Value) string {
+		if mark == nil {
+			return ""
+		}
+		if i, ok := indexOf[item]; ok {
+			return mark(i)
+		}
+		return mark(-1)
+	})
+	if err != nil {
+		return "", fmt.Errorf("chat template: %w", err)
+	}
+	return text, nil
+}
+
+func (m Message) value() (jinja.Value, error) {
+	v := &jinja.Dict{}
+	v.Set("role", m.Role)
+	v.Set("content", m.Content)
+	for _, field := range m.Extra {
+		value, err := jinja.FromJSON(gjson.Parse(field.JSON))
+		if err != nil {
+			return v, err
+		}
+		v.Set(field.Name, value)
+	}
+	return v, nil
+}

@@ -1,0 +1,120 @@
+package autoplan
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/planner/hardware"
+	"github.com/gofsdp/gofsdp/internal/planner/predict"
+)
+
+const (
+	// minSpeedup is the predicted gain that deserves a warning.
+	minSpeedup = 1.25
+	// minKeyGain is what a key must contribute to be named in it.
+	minKeyGain = 1.02
+	// minCPUSaving is in seconds per step. Below it, CPU steps are dominated by
+	// overheads that the prediction omits.
+	minCPUSaving = 0.01
+)
+
+// change is a way to speed a run up. The zero value leaves every key that the
+// configuration fixes to the search.
+type change struct{ key, value string }
+
+var noOffload = change{"scaling.sharding.offload", string(fsdp.OffloadNone)}
+
+// changes lists those that apply. Lower precision is proposed only on GPUs, like auto.
+func (p Problem) changes(unset predict.Setting) (list []change) {
+	sharding, gpu := p.Config.Scaling.Sharding, p.Hardware.Device == hardware.CUDA
+	add := func(applies bool, c change) {
+		if applies {
+			list = append(list, c)
+		}
+	}
+	add(gpu && p.Config.Train.Precision != "bf16", change{precisionKey, "bf16"})
+	add(gpu && p.Config.Scaling.Workers > 1 && sharding.ReduceDType != "bf16", change{reduceKey, "bf16"})
+	add(sharding.Strategy != fsdp.AutoStrategy, change{keys[0].path, fsdp.AutoStrategy})
+	add(sharding.Offload != noOffload.value, noOffload)
+	add(slices.ContainsFunc(keys, func(k key) bool { return !unset.Has(k.setting) }), change{})
+	return list
+}
+
+// alternative is a configuration after some changes.
+type alternative struct {
+	changes []change
+	step    float64  // predicted seconds; infinite if it is invalid or does not fit
+	set     []string // KEY=VALUE
+}
+
+func (p Problem) try(changes []change, unset predict.Setting) alternative {
+	a := alternative{changes: changes, step: math.Inf(1)}
+	cfg, initial := p.Config, defaults()
+	b := config.Bind(&p.Config)
+	p.Config = cfg
+	var released []key
+	for _, c := range changes {
+		if c != (change{}) {
+			a.set = append(a.set, c.key+"="+c.value)
+			b.Set(c.key + "=" + c.value)
+			continue
+		}
+		for _, k := range keys {
+			if !unset.Has(k.setting) {
+				released, unset = append(released, k), unset|k.setting
+				b.Set(k.path + "=" + k.in(initial))
+			}
+		}
+	}
+	p.Free = searched(p.Config, unset)
+	best, err := p.best()
+	if err != nil || !best.Fits {
+		return a
+	}
+	a.step = best.Prediction.Step
+	for _, k := range released {
+		if value := fmt.Sprint(k.value(&best.Plan.Options)); value != k.in(cfg.Tree()) {
+			a.set = append(a.set, k.path+"="+value)
+		}
+	}
+	return a
+}
+
+// SpeedWarning names the keys to set if another plan that fits is predicted to be at
+// least 1.25 times as fast. Otherwise, or if the run itself does not fit, it returns "".
+// p.Config has been through Resolve, and unset is the result of Unset.
+func (p Problem) SpeedWarning(unset predict.Setting) string {
+	changes := p.changes(unset)
+	if len(changes) == 0 {
+		return ""
+	}
+	now := p.try(nil, unset).step
+	if math.IsInf(now, 1) {
+		return ""
+	}
+	without := func(a alternative, c change) alternative {
+		return p.try(slices.DeleteFunc(slices.Clone(a.changes), func(other change) bool { return other == c }), unset)
+	}
+	worthwhile := func(a alternative) bool {
+		return a.step*minSpeedup <= now && (p.Hardware.Device == hardware.CUDA || now-a.step >= minCPUSaving)
+	}
+	best := p.try(changes, unset)
+	if !worthwhile(best) && slices.Contains(changes, noOffload) { // the run may need its offloading
+		best = without(best, noOffload)
+	}
+	if !worthwhile(best) {
+		return ""
+	}
+	limit := best.step * minKeyGain
+	for _, c := range slices.Backward(best.changes) {
+		if fewer := without(best, c); fewer.step <= limit && worthwhile(fewer) {
+			best = fewer
+		}
+	}
+	return fmt.Sprintf("another plan is predicted to be %.2f times as fast on the hardware profile %s (%.3g s per step instead of %.3g s): --set %s selects it",
+		now/best.step, p.Hardware.Name, best.step, now, strings.Join(best.set, " --set "))
+}

@@ -1,0 +1,138 @@
+// Package autoplan implements strategy: auto. It turns a configuration into a
+// predict.Search, and the result back into configuration values. It probes no hardware:
+// callers supply the profile and the memory.
+package autoplan
+
+import (
+	"fmt"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/planner/hardware"
+	"github.com/gofsdp/gofsdp/internal/planner/predict"
+	"github.com/gofsdp/gofsdp/model"
+	"github.com/gofsdp/gofsdp/record"
+)
+
+// Memory is what one rank has and what it needs beyond its plan, in bytes. A size of 0
+// is unknown, and limits nothing.
+type Memory struct {
+	GPU, GPUOverhead   int64
+	Host, HostOverhead int64
+}
+
+// Problem is a run whose free settings are to be chosen.
+type Problem struct {
+	Config   config.Config
+	Free     predict.Setting
+	Model    model.Config
+	Hardware hardware.Profile
+	Memory   Memory
+}
+
+// Profile loads the profile that scaling.hardware names. It returns nil if there is none.
+func Profile(s config.Scaling) (*hardware.Profile, error) {
+	if s.Hardware == "" {
+		return nil, nil
+	}
+	p, err := hardware.Load(s.Hardware)
+	if err != nil {
+		return nil, fmt.Errorf("scaling.hardware: %w", err)
+	}
+	return &p, nil
+}
+
+func options(cfg config.Config, shape model.Config) (fsdp.Options, error) {
+	return cfg.Train.OptionsOver(cfg.Scaling.Workers, 0, cfg.Scaling.Layout(), shape, cfg.Data.SequenceLength)
+}
+
+// SmallestPlan returns the plan that decides whether a run can fit at all: with
+// strategy: auto, the one that it falls back to when memory is short.
+func SmallestPlan(cfg config.Config, free predict.Setting, shape model.Config) (*fsdp.Plan, error) {
+	o, err := options(cfg, shape)
+	if err != nil {
+		return nil, err
+	}
+	return fsdp.NewPlan(free.Smallest(o))
+}
+
+// Search returns the search over the problem's free settings.
+func (p Problem) Search() (predict.Search, error) {
+	s := p.Config.Scaling
+	base, err := options(p.Config, p.Model)
+	if s.Workers == 1 {
+		p.Free &^= predict.Schedule
+	}
+	if p.Memory.GPU == 0 && p.Memory.Host == 0 { // nothing would stop these from growing
+		p.Free &^= predict.MicroBatch | predict.HeadRows
+	}
+	return predict.Search{Base: base, Free: p.Free, Hardware: p.Hardware, RanksPerNode: s.Workers / s.Nodes, Fill: p.fill}, err
+}
+
+func (p Problem) fill(plan *fsdp.Plan) float64 {
+	share := func(need, size int64) float64 {
+		if size == 0 {
+			return 0
+		}
+		return float64(need) / float64(size)
+	}
+	m := p.Memory
+	if p.Hardware.Device == hardware.CPU {
+		return share(plan.Bytes()+m.HostOverhead, m.Host)
+	}
+	gpu, host := plan.Apart()
+	return max(share(gpu+m.GPUOverhead, m.GPU), share(host+m.HostOverhead, m.Host))
+}
+
+func (p Problem) best() (predict.Candidate, error) {
+	search, err := p.Search()
+	if err != nil {
+		return predict.Candidate{}, err
+	}
+	return search.Best()
+}
+
+// Solve chooses the free settings, or the smallest ones if nothing fits. saved is the
+// choice in the checkpoint being resumed, or nil. It is kept on the same mesh if it
+// still fits, because other settings would change the summation order.
+func (p Problem) Solve(saved *record.Auto) (_ *record.Auto, err error) {
+	c, kept := p.keep(saved)
+	if !kept {
+		if c, err = p.best(); err != nil {
+			return nil, err
+		}
+	}
+	choice := &record.Auto{
+		Mesh: c.Plan.Mesh.String(), Settings: Settings(c.Plan.Options, p.Free), FromCheckpoint: kept,
+		Hardware: p.Hardware.Name, PredictedStepSeconds: c.Prediction.Step,
+	}
+	for _, r := range p.Hardware.Rates() {
+		if !r.Measured {
+			choice.AssumedRates = append(choice.AssumedRates, r.Key)
+		}
+	}
+	return choice, nil
+}
+
+// keep evaluates a saved choice, and reports whether it still applies.
+func (p Problem) keep(saved *record.Auto) (c predict.Candidate, ok bool) {
+	if saved == nil {
+		return c, false
+	}
+	settings := map[string]string{}
+	for _, k := range keys {
+		if !p.Free.Has(k.setting) {
+			continue
+		}
+		if settings[k.path], ok = saved.Settings[k.path]; !ok {
+			return c, false
+		}
+	}
+	var err error
+	if p.Config, err = Apply(p.Config, settings); err != nil {
+		return c, false
+	}
+	p.Free = 0
+	c, err = p.best()
+	return c, err == nil && c.Fits && c.Plan.Mesh.String() == saved.Mesh
+}

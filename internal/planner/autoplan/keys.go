@@ -1,0 +1,160 @@
+package autoplan
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/planner/predict"
+)
+
+// key ties a configuration key to the plan option that it sets.
+type key struct {
+	path    string
+	setting predict.Setting
+	value   func(*fsdp.Options) any
+}
+
+var keys = []key{
+	{"scaling.sharding.strategy", predict.Strategy, func(o *fsdp.Options) any { return o.Strategy }},
+	{"train.micro_batch", predict.MicroBatch, func(o *fsdp.Options) any { return o.Seqs }},
+	{"train.recompute", predict.Recompute, func(o *fsdp.Options) any { return o.Recompute }},
+	{"train.head_rows", predict.HeadRows, func(o *fsdp.Options) any { return o.HeadRows }},
+	{"scaling.sharding.reshard_after_forward", predict.KeepWeights, func(o *fsdp.Options) any { return !o.KeepWeights }},
+	{"scaling.sharding.keep_gathered", predict.KeepStepWeights, func(o *fsdp.Options) any { return o.KeepStepWeights }},
+	{"scaling.sharding.reduce_each_micro_batch", predict.LateReduce, func(o *fsdp.Options) any { return !o.LateReduce }},
+	{"scaling.sharding.prefetch", predict.Prefetch, func(o *fsdp.Options) any { return o.Prefetch }},
+	{"scaling.sharding.overlap", predict.Overlap, overlap},
+}
+
+func overlap(o *fsdp.Options) any {
+	if o.Overlap || o.Mesh.Size() == 1 {
+		return "full"
+	}
+	return "basic"
+}
+
+// openIfAbsent are the settings that have no value, such as 0, that means "choose".
+const openIfAbsent = predict.Recompute | predict.Schedule
+
+func (k key) name() string { return k.path[strings.LastIndex(k.path, ".")+1:] }
+
+// in returns the key's value in the result of config.Config.Tree.
+func (k key) in(tree any) string {
+	for name := range strings.SplitSeq(k.path, ".") {
+		tree = tree.(map[string]any)[name]
+	}
+	return fmt.Sprint(tree)
+}
+
+func defaults() map[string]any {
+	var cfg config.Config
+	config.Bind(&cfg)
+	return cfg.Tree()
+}
+
+// Unset returns the settings that strategy: auto would choose. sources tells a default from
+// the same value set explicitly; it is nil for a configuration built in Go.
+func Unset(cfg config.Config, sources map[string]config.Source) (unset predict.Setting) {
+	values, initial := cfg.Tree(), defaults()
+	for _, k := range keys {
+		explicit := openIfAbsent.Has(k.setting) && sources[k.path] != config.Source{}
+		if k.in(values) == k.in(initial) && !explicit {
+			unset |= k.setting
+		}
+	}
+	return unset | predict.Strategy
+}
+
+// Free returns the settings that cfg leaves to a search. sources is as for Unset.
+func Free(cfg config.Config, sources map[string]config.Source) predict.Setting {
+	return searched(cfg, Unset(cfg, sources))
+}
+
+// searched returns the part of unset that a search may change under cfg's strategy.
+func searched(cfg config.Config, unset predict.Setting) predict.Setting {
+	if cfg.Scaling.Sharding.Strategy != fsdp.AutoStrategy {
+		return unset & (predict.HeadRows | predict.Overlap)
+	}
+	return unset
+}
+
+// Settings returns the selected options as configuration values, by key.
+func Settings(o fsdp.Options, selected predict.Setting) map[string]string {
+	settings := map[string]string{}
+	for _, k := range keys {
+		if selected.Has(k.setting) {
+			settings[k.path] = fmt.Sprint(k.value(&o))
+		}
+	}
+	return settings
+}
+
+// Apply returns cfg with the result of Settings in place.
+func Apply(cfg config.Config, settings map[string]string) (out config.Config, err error) {
+	b := config.Bind(&out)
+	out = cfg
+	for _, k := range keys {
+		if value, ok := settings[k.path]; ok {
+			b.SetBy("strategy: auto", k.path+"="+value)
+		}
+	}
+	return out, b.Check()
+}
+
+// Format lists the settings other than the strategy that differ from their defaults,
+// such as "micro_batch=4 recompute=block".
+func Format(settings map[string]string) string {
+	var words []string
+	initial := defaults()
+	for _, k := range keys[1:] {
+		if value, ok := settings[k.path]; ok && value != k.in(initial) && value != "full" { // the usual overlap
+			words = append(words, k.name()+"="+value)
+		}
+	}
+	return strings.Join(words, " ")
+}
+
+// Describe states a choice, and which settings the configuration kept out of it.
+func Describe(settings map[string]string, free predict.Setting) string {
+	text := settings[keys[0].path]
+	if rest := Format(settings); rest != "" {
+		text += " with " + rest
+	}
+	var fixed []string
+	for _, k := range keys {
+		if !free.Has(k.setting) {
+			fixed = append(fixed, k.name())
+		}
+	}
+	if len(fixed) > 0 {
+		text += " (fixed by the configuration: " + strings.Join(fixed, ", ") + ")"
+	}
+	return text
+}
+
+// CommentOut disables the free keys in the output of config.Binding.Marshal, which lists
+// every key. Loading that file would otherwise fix them at their defaults.
+func CommentOut(yaml []byte, free predict.Setting) []byte {
+	return replaceLines(yaml, free, "$1# $2 is left to strategy: auto")
+}
+
+// Template is config.Binding.Template with the keys commented out that would otherwise
+// restrict strategy: auto.
+func Template() []byte {
+	return replaceLines(config.Bind(new(config.Config)).Template(), openIfAbsent, "$1# $2: $3")
+}
+
+// replaceLines rewrites the lines of the selected keys that are open only if absent. In
+// replacement, $1 is the indentation, $2 the key and $3 the value.
+func replaceLines(yaml []byte, selected predict.Setting, replacement string) []byte {
+	for _, k := range keys {
+		if (selected & openIfAbsent).Has(k.setting) {
+			line := regexp.MustCompile(`(?m)^( +)(` + k.name() + `): (.*)$`)
+			yaml = line.ReplaceAll(yaml, []byte(replacement))
+		}
+	}
+	return yaml
+}

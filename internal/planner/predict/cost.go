@@ -1,0 +1,109 @@
+package predict
+
+import (
+	"math/bits"
+
+	"github.com/gofsdp/gofsdp/collective"
+	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/planner/hardware"
+)
+
+// resource is hardware that concurrent operations share equally.
+type resource int
+
+const (
+	processor resource = iota // the GPU, or a CPU rank's cores
+	intraNode
+	interNode
+	hostToDevice
+	deviceToHost
+	resources
+)
+
+// launchSeconds is the fixed cost of a kernel.
+const launchSeconds = 2e-6
+
+// cost is what an operation takes when it runs alone: a latency, and then seconds of
+// work on each resource, in parallel.
+type cost struct {
+	latency float64
+	work    [resources]float64
+}
+
+// costModel prices the operations of one plan.
+type costModel struct {
+	plan         *fsdp.Plan
+	hw           hardware.Profile
+	ranksPerNode int
+}
+
+func (m *costModel) gpu() bool { return m.hw.Device == hardware.CUDA }
+
+func (m *costModel) of(s *fsdp.Step) (c cost) {
+	switch op := s.Op.(type) {
+	case *collective.AllGather:
+		return m.collective(s.Axis, op.Data, 1)
+	case *collective.ReduceScatter:
+		return m.collective(s.Axis, op.Data, 1)
+	case *collective.AllReduce:
+		return m.collective(s.Axis, op.Data, 2)
+	case *device.Copy:
+		if upload := m.onHost(op.Src); m.gpu() && upload != m.onHost(op.Dst) {
+			link := deviceToHost
+			if upload {
+				link = hostToDevice
+			}
+			c.work[link] = float64(op.Src.Bytes()) / m.hw.HostBandwidth.Value
+			return c
+		}
+	}
+	c.work[processor] = launchSeconds + m.kernelSeconds(s.Op)
+	return c
+}
+
+func (m *costModel) onHost(t device.Tensor) bool { return m.plan.Buffers[t.Buf-1].In == device.Pinned }
+
+// kernelSeconds is a roofline on GPUs. CPU kernels pack their operands and then
+// multiply them, so there the two times add.
+func (m *costModel) kernelSeconds(op device.Op) float64 {
+	work, rate := op.Cost(), m.hw.F32
+	if m.plan.Type == device.BF16 {
+		rate = m.hw.BF16
+	}
+	if gemm, ok := op.(*device.MatMul); ok && gemm.Accumulate {
+		work.Bytes += gemm.C.Bytes() // read as well as written
+	}
+	arithmetic, memory := float64(work.FLOPs)/rate.Value, float64(work.Bytes)/m.hw.MemoryBandwidth.Value
+	if m.gpu() {
+		return max(arithmetic, memory)
+	}
+	return arithmetic + memory
+}
+
+// collective prices a bandwidth-optimal collective that passes over data once, or
+// twice for an all-reduce.
+func (m *costModel) collective(axis fsdp.Axis, data device.Tensor, passes float64) (c cost) {
+	size, row := m.plan.Mesh.Along(axis), m.plan.Mesh.Along(fsdp.Within)
+	local := min(row, m.ranksPerNode) // the group's ranks on each of its nodes
+	if axis == fsdp.Across {
+		local = min(max(m.ranksPerNode/row, 1), size)
+	}
+	nodes := size / local
+	received := func(n int) float64 { return passes * float64(data.Bytes()) * float64(n-1) / float64(n) }
+	intra, inter := received(local), received(nodes)
+	if m.gpu() && local > 1 && nodes > 1 { // one NCCL ring through both links
+		intra, inter = received(size), received(size)
+	}
+	groups := float64(m.ranksPerNode / local) // that use the node's adapter at the same time
+	c.work[intraNode] = intra / m.hw.IntraNode.Value
+	c.work[interNode] = inter * groups / m.hw.InterNode.Value
+	if !m.gpu() { // the cores that compute also move the bytes
+		c.work[processor] = c.work[intraNode] + inter/float64(local)/m.hw.HostBandwidth.Value
+	}
+	c.latency = passes * (rounds(local)*m.hw.IntraNodeLatency.Value + rounds(nodes)*m.hw.InterNodeLatency.Value)
+	return c
+}
+
+// rounds is the depth of a binary tree over n ranks.
+func rounds(n int) float64 { return float64(bits.Len(uint(n - 1))) }

@@ -1,0 +1,193 @@
+// Package predict estimates a training step's duration by replaying its plan against a
+// hardware profile, and searches for the fastest plan that fits in memory. It is
+// deterministic, and knows neither configurations nor devices.
+package predict
+
+import (
+	"math"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/collective"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/planner/hardware"
+)
+
+// Prediction is the duration of one optimizer step, and the time for which each
+// resource is busy during it, in seconds.
+type Prediction struct {
+	Step      float64 `json:"step_seconds"`
+	Compute   float64 `json:"compute_seconds"` // the compute stream's kernels, if nothing else ran
+	IntraNode float64 `json:"intra_node_seconds"`
+	InterNode float64 `json:"inter_node_seconds"`
+	Offload   float64 `json:"offload_seconds"` // the busier direction between GPU and host
+}
+
+// Bottleneck names the busiest resource.
+func (p Prediction) Bottleneck() string {
+	switch max(p.Compute, p.IntraNode, p.InterNode, p.Offload) {
+	case p.Compute:
+		return "compute"
+	case p.IntraNode:
+		return "intra-node link"
+	case p.InterNode:
+		return "inter-node link"
+	}
+	return "offload"
+}
+
+// Replay predicts a steady-state step of plan.MicroBatches micro-batches (at least one).
+// All ranks run the same schedule, so it follows one rank and charges the node's
+// adapter for all ranksPerNode.
+func Replay(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode int) (total Prediction) {
+	m := &costModel{plan, hw, ranksPerNode}
+	for prog, times := range plan.StepCounts(max(plan.MicroBatches, 1)) {
+		p, n := newTimeline(m, prog.Steps).run(), float64(times)
+		total.Step += n * p.Step
+		total.Compute += n * p.Compute
+		total.IntraNode += n * p.IntraNode
+		total.InterNode += n * p.InterNode
+		total.Offload += n * p.Offload
+	}
+	return total
+}
+
+// timeline is a discrete-event simulation of one program.
+type timeline struct {
+	model   *costModel
+	steps   []fsdp.Step
+	done    []bool
+	streams []stream
+	// launchOrder holds the collectives that have not started, on GPUs. With
+	// NCCL_LAUNCH_ORDER_IMPLICIT each starts only after the previous one has started.
+	launchOrder []int
+
+	now, compute float64
+	busy         [resources]float64
+}
+
+type stream struct {
+	queue   []int // unfinished steps
+	running bool  // queue[0] has started
+	left    cost  // of queue[0]
+}
+
+func newTimeline(m *costModel, steps []fsdp.Step) *timeline {
+	t := &timeline{model: m, steps: steps, done: make([]bool, len(steps))}
+	for i, s := range steps {
+		for int(s.Stream) >= len(t.streams) {
+			t.streams = append(t.streams, stream{})
+		}
+		t.streams[s.Stream].queue = append(t.streams[s.Stream].queue, i)
+		if m.gpu() && isCollective(&s) {
+			t.launchOrder = append(t.launchOrder, i)
+		}
+	}
+	return t
+}
+
+func isCollective(s *fsdp.Step) bool {
+	_, ok := s.Op.(collective.Op)
+	return ok
+}
+
+// run simulates to the end. Steps wait only for earlier steps, so the first unfinished
+// one can always run.
+func (t *timeline) run() Prediction {
+	for left := len(t.steps); left > 0; left -= t.advance() {
+		for t.startReady() {
+		}
+	}
+	return Prediction{t.now, t.compute, t.busy[intraNode], t.busy[interNode], max(t.busy[hostToDevice], t.busy[deviceToHost])}
+}
+
+// startReady starts the steps whose dependencies are met. It reports whether that
+// advanced the launch order, which may allow more.
+func (t *timeline) startReady() (again bool) {
+	for i := range t.streams {
+		q := &t.streams[i]
+		if q.running || len(q.queue) == 0 {
+			continue
+		}
+		s := &t.steps[q.queue[0]]
+		if slices.ContainsFunc(s.Waits, func(w int) bool { return !t.done[w] }) {
+			continue
+		}
+		if len(t.launchOrder) > 0 && isCollective(s) {
+			if t.launchOrder[0] != q.queue[0] {
+				continue
+			}
+			t.launchOrder, again = t.launchOrder[1:], true
+		}
+		q.running, q.left = true, t.model.of(s)
+		for r, seconds := range q.left.work {
+			t.busy[r] += seconds
+		}
+		if s.Stream == fsdp.Computing && !isCollective(s) {
+			t.compute += q.left.work[processor]
+		}
+	}
+	return again
+}
+
+// nextEvent returns the time until a running step ends its latency or its work on some
+// resource, and the number of steps that share each resource until then.
+func (t *timeline) nextEvent() (dt float64, users [resources]float64) {
+	dt = math.Inf(1)
+	var least [resources]float64
+	for i := range t.streams {
+		switch q := &t.streams[i]; {
+		case !q.running:
+		case q.left.latency > 0, q.left == cost{}:
+			dt = min(dt, q.left.latency)
+		default:
+			for r, seconds := range q.left.work {
+				if seconds == 0 {
+					continue
+				}
+				if users[r]++; users[r] == 1 || seconds < least[r] {
+					least[r] = seconds
+				}
+			}
+		}
+	}
+	for r, n := range users {
+		if n > 0 {
+			dt = min(dt, least[r]*n)
+		}
+	}
+	return dt, users
+}
+
+// advance moves to the next event and returns the number of steps that finish there.
+func (t *timeline) advance() (finished int) {
+	dt, users := t.nextEvent()
+	t.now += dt
+	for i := range t.streams {
+		q := &t.streams[i]
+		if !q.running {
+			continue
+		}
+		if q.left.latency > 0 {
+			q.left.latency = remaining(q.left.latency, dt)
+		} else {
+			for r, seconds := range q.left.work {
+				if seconds > 0 {
+					q.left.work[r] = remaining(seconds, dt/users[r])
+				}
+			}
+		}
+		if q.left == (cost{}) {
+			t.done[q.queue[0]], q.queue, q.running = true, q.queue[1:], false
+			finished++
+		}
+	}
+	return finished
+}
+
+// remaining subtracts, and treats a rounding residue as zero.
+func remaining(seconds, spent float64) float64 {
+	if spent >= seconds*(1-1e-12) {
+		return 0
+	}
+	return seconds - spent
+}

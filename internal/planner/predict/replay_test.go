@@ -1,0 +1,96 @@
+package predict
+
+import (
+	"math"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/collective"
+	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/planner/hardware"
+)
+
+func TestTimeline(t *testing.T) {
+	// On a 2x2 mesh, each of these operations takes one second alone.
+	data := device.Tensor{Type: device.F32, Len: 1000}
+	rate := func(v float64) hardware.Rate { return hardware.Rate{Value: v} }
+	hw := hardware.Profile{F32: rate(1e9), MemoryBandwidth: rate(4000), IntraNode: rate(2000), InterNode: rate(4000), HostBandwidth: rate(8000)}
+	kernel := func(waits ...int) fsdp.Step { return fsdp.Step{Op: &device.Fill{Dst: data}, Waits: waits} }
+	gather := func(stream fsdp.Stream, axis fsdp.Axis, waits ...int) fsdp.Step {
+		return fsdp.Step{Op: &collective.AllGather{Data: data}, Stream: stream, Axis: axis, Waits: waits}
+	}
+	const gpu, cpu, within, across = hardware.CUDA, hardware.CPU, fsdp.Within, fsdp.Across
+	type steps = []fsdp.Step
+	for _, c := range []struct {
+		name, device string
+		ranksPerNode int
+		steps        steps
+		want         float64
+	}{
+		{"streams overlap", gpu, 2, steps{kernel(), gather(1, within), gather(2, across)}, 1},
+		{"a stream runs in order", gpu, 2, steps{gather(1, within), gather(1, across)}, 2},
+		{"a wait delays", gpu, 2, steps{gather(1, within), kernel(0)}, 2},
+		{"collectives share a link", gpu, 2, steps{gather(1, within), gather(2, within), kernel(0)}, 3},
+		{"a rank alone has the whole adapter", gpu, 1, steps{gather(1, across)}, 0.5},
+		{"one node has one link for both axes", gpu, 4, steps{gather(1, within), gather(2, across)}, 2},
+		{"an all-reduce moves data twice", gpu, 2, steps{{Op: &collective.AllReduce{Data: data}, Axis: across}}, 2},
+		{"NCCL starts in launch order", gpu, 2, steps{kernel(), gather(1, within, 0), gather(2, across), kernel(2)}, 3},
+		{"CPUs have no launch order", cpu, 2, steps{kernel(), gather(1, across, 0), gather(2, across)}, 2.25},
+		{"shared memory takes the cores", cpu, 2, steps{kernel(), gather(1, within)}, 2},
+	} {
+		hw.Device = c.device
+		m := &costModel{&fsdp.Plan{Options: fsdp.Options{Mesh: fsdp.Mesh{Across: 2, Within: 2}}}, hw, c.ranksPerNode}
+		if got := newTimeline(m, c.steps).run().Step; math.Abs(got-c.want) > 1e-4 {
+			t.Errorf("%s: %g s, want %g", c.name, got, c.want)
+		}
+	}
+}
+
+// The expected times come from a separate replay of the basic schedule, to one decimal.
+func TestReplayOfBasicSchedule(t *testing.T) {
+	s := newSearch(t, "qwen2.5-1.5b", "g6.12xlarge", 128, 1)
+	o := s.Base
+	o.Overlap, o.ReduceType = false, device.F32
+	for strategy, want := range map[fsdp.Strategy][3]float64{
+		fsdp.FullShard:       {2.7, 2.9, 22.9},
+		fsdp.HybridShard:     {3.1, 3.2, 15.5},
+		fsdp.HybridFullShard: {2.7, 2.8, 15.0},
+		fsdp.ShardOptimizer:  {2.4, 3.1, 9.0},
+	} {
+		for i, shape := range [][3]int{{1, 1, 128}, {1, 2, 2048}, {8, 2, 2048}} {
+			o.Strategy, o.MicroBatches, o.Seqs, o.SeqLen = strategy, shape[0], shape[1], shape[2]
+			if got := Replay(mustPlan(t, o), s.Hardware, 4).Step; math.Abs(got-want[i]) > 0.1 {
+				t.Errorf("%s, %v: %.2f s, want %.1f", strategy, shape, got, want[i])
+			}
+		}
+	}
+}
+
+func TestReplayChargesOffloadToHostLink(t *testing.T) {
+	s := shallowSearch(t, 128, 1)
+	s.Base.Mesh, s.Base.Offload = fsdp.Mesh{}, fsdp.OffloadOptimizer
+	got := Replay(mustPlan(t, s.Base), s.Hardware, 1)
+	want := 12 * float64(s.Base.Model.NumParams()) / s.Hardware.HostBandwidth.Value
+	if math.Abs(got.Offload/want-1) > 0.01 || got.Step < want || got.Bottleneck() != "offload" {
+		t.Errorf("got %+v, want %.3f s of offload", got, want)
+	}
+}
+
+func TestSketchBoundsPlan(t *testing.T) {
+	s := shallowSearch(t, 1024, 3)
+	for _, s.Base.Strategy = range fsdp.Strategies() {
+		sketch, err := fsdp.Sketch(s.Base)
+		if err != nil {
+			t.Fatal(err)
+		}
+		plan := mustPlan(t, s.Base)
+		memory := float64(sketch.Bytes()) / float64(plan.Bytes())
+		time := Replay(sketch, s.Hardware, 4).Step / Replay(plan, s.Hardware, 4).Step
+		if memory > 1 || memory < 0.95 || time > minGain || time < 0.8 {
+			t.Errorf("%s: the sketch has %.3f of the memory and %.3f of the time", plan.Strategy, memory, time)
+		}
+		if _, err := fsdp.NewEngine(sketch, nil, fsdp.Comms{}); err == nil {
+			t.Error("an engine accepted a sketch")
+		}
+	}
+}

@@ -1,0 +1,134 @@
+package predict
+
+import (
+	"slices"
+
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/planner/hardware"
+)
+
+// Setting is a set of the plan options that a Search may change.
+type Setting uint
+
+// The settings are named after the fields of fsdp.Options. None changes precision.
+const (
+	Strategy Setting = 1 << iota
+	MicroBatch
+	Recompute
+	HeadRows // on GPUs only
+	KeepWeights
+	KeepStepWeights
+	LateReduce
+	Prefetch
+	Overlap // turned off only if nothing fits with it
+
+	Schedule = KeepWeights | KeepStepWeights | LateReduce | Prefetch
+)
+
+// Limits of the search.
+const (
+	maxMicroBatchTokens = 32768
+	maxHeadChunks       = 1024
+	maxPrefetch         = 8
+)
+
+// Has reports whether s includes any of other.
+func (s Setting) Has(other Setting) bool { return s&other != 0 }
+
+// Smallest returns o with the micro-batch, recomputation, prefetch and overlap that
+// need the least memory, as far as they are in s.
+func (s Setting) Smallest(o fsdp.Options) fsdp.Options {
+	if s.Has(MicroBatch) {
+		o.Seqs, o.MicroBatches = 1, o.Seqs*o.MicroBatches
+	}
+	if s.Has(Recompute) {
+		o.Recompute = fsdp.RecomputeBlock
+	}
+	if s.Has(Prefetch) {
+		o.Prefetch = 0
+	}
+	o.Overlap = o.Overlap && !s.Has(Overlap)
+	return o
+}
+
+// strategies lists those that differ on the mesh.
+func (s Search) strategies() []fsdp.Strategy {
+	switch mesh := s.Base.Mesh; {
+	case !s.Free.Has(Strategy):
+		return []fsdp.Strategy{s.Base.Strategy}
+	case mesh.Size() == 1:
+		return []fsdp.Strategy{fsdp.NoShard}
+	case mesh.Along(fsdp.Across) == 1 || mesh.Along(fsdp.Within) == 1:
+		return []fsdp.Strategy{fsdp.NoShard, fsdp.ShardOptimizer, fsdp.ShardGradOp, fsdp.FullShard}
+	}
+	return fsdp.Strategies()
+}
+
+// schedules lists the ways in which Base's strategy can trade memory for traffic,
+// smallest first. It omits those that turn it into another strategy of the search.
+func (s Search) schedules() []fsdp.Options {
+	base := s.Base
+	list := []fsdp.Options{base}
+	if !slices.Contains([]fsdp.Strategy{fsdp.FullShard, fsdp.HybridShard, fsdp.HybridFullShard}, base.Strategy) {
+		return list
+	}
+	if o := base; s.Free.Has(KeepWeights) && !o.KeepStepWeights {
+		o.KeepWeights = true
+		list = append(list, o)
+	}
+	if o := base; s.Free.Has(KeepStepWeights) && o.Strategy != fsdp.FullShard { // that is shard_grad_op
+		o.KeepStepWeights = true
+		list = append(list, o)
+	}
+	accumulates := base.MicroBatches > 1 || s.Free.Has(MicroBatch) && base.Seqs > 1
+	for _, o := range list {
+		// With KeepStepWeights too, that is shard_optimizer.
+		if s.Free.Has(LateReduce) && accumulates && !o.KeepStepWeights {
+			o.LateReduce = true
+			list = append(list, o)
+		}
+	}
+	return list
+}
+
+func (s Search) recomputations() []fsdp.Recompute {
+	if !s.Free.Has(Recompute) {
+		return []fsdp.Recompute{s.Base.Recompute}
+	}
+	return []fsdp.Recompute{fsdp.RecomputeNone, fsdp.RecomputeSelective, fsdp.RecomputeBlock}
+}
+
+// headRows lists the values of o.HeadRows to try, largest first and Base's last. Each
+// chunk reads and rewrites the head's gradient, so small ones are memory-bound on a GPU.
+func (s Search) headRows(o fsdp.Options) (list []int) {
+	o.HeadRows = s.Base.HeadRows
+	if s.Free.Has(HeadRows) && s.Hardware.Device == hardware.CUDA {
+		for _, rows := range []int{2048, 1024} {
+			if rows = min(rows, o.Seqs*o.SeqLen); rows > o.HeadChunkRows() {
+				list = append(list, rows)
+			}
+		}
+	}
+	return append(slices.Compact(list), o.HeadRows)
+}
+
+// stepMicroBatch moves to the next larger (+1) or smaller (-1) divisor of the batch, if any.
+func (s Search) stepMicroBatch(o *fsdp.Options, direction int) bool {
+	batch, tokens := o.Seqs*o.MicroBatches, maxMicroBatchTokens
+	if rows := s.Base.HeadRows; rows > 0 {
+		tokens = min(tokens, min(rows, tokens)*maxHeadChunks)
+	}
+	largest := max(o.Seqs, min(batch, tokens/o.SeqLen))
+	for n := o.Seqs + direction; s.Free.Has(MicroBatch) && n >= 1 && n <= largest; n += direction {
+		if batch%n == 0 {
+			o.Seqs, o.MicroBatches = n, batch/n
+			return true
+		}
+	}
+	return false
+}
+
+func (s Search) deeperPrefetch(o *fsdp.Options) bool {
+	o.Prefetch = max(2*o.Prefetch, 1)
+	return s.Free.Has(Prefetch) && o.Prefetch <= maxPrefetch
+}

@@ -1,0 +1,89 @@
+package fetch
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/gofsdp/gofsdp/internal/hfcache"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/text"
+)
+
+const parallelFiles = 4
+
+// download returns a directory that holds exactly these objects, as BUCKET/KEY. Nothing in
+// the cache changes once it exists, so processes share it without locks:
+//
+//	s3/objects/DIGEST     one version of an object
+//	s3/DIGEST/BUCKET/KEY  hard links to one set of versions
+func download(ctx context.Context, cacheDir string, objects []store.Object, log func(string, ...any)) (root string, _ error) {
+	if cacheDir == "" {
+		user, err := os.UserCacheDir()
+		if err != nil {
+			return "", fmt.Errorf("no directory for downloads: %w; set XDG_CACHE_HOME", err)
+		}
+		cacheDir = filepath.Join(user, "gofsdp")
+	}
+	slices.SortFunc(objects, func(a, b store.Object) int { return strings.Compare(a.URI, b.URI) })
+	objects = slices.CompactFunc(objects, func(a, b store.Object) bool { return a.URI == b.URI })
+	root = filepath.Join(cacheDir, "s3", digest(objects...))
+	blob := func(o store.Object) string { return filepath.Join(cacheDir, "s3", "objects", digest(o)) }
+	var missing int
+	var size int64
+	for _, o := range objects {
+		if !hfcache.Exists(blob(o)) {
+			missing, size = missing+1, size+o.Size
+		}
+	}
+	if missing > 0 && log != nil {
+		log("downloading %s (%s) from S3", text.Count(missing, "file"), text.Bytes(size))
+	}
+	files, ctx := errgroup.WithContext(ctx)
+	files.SetLimit(parallelFiles)
+	for _, o := range objects {
+		files.Go(func() error { return cacheObject(ctx, o, blob(o), localPath(root, o.URI)) })
+	}
+	return root, files.Wait()
+}
+
+func cacheObject(ctx context.Context, o store.Object, blob, link string) (err error) {
+	if !hfcache.Exists(blob) {
+		err = o.Download(ctx, blob)
+	}
+	if err == nil {
+		err = os.MkdirAll(filepath.Dir(link), 0o777)
+	}
+	if err == nil {
+		err = os.Link(blob, link)
+	}
+	switch {
+	case err == nil, errors.Is(err, fs.ErrExist):
+		return nil
+	case errors.Is(err, store.ErrConflict):
+		return fmt.Errorf("%s changed during its download; try again", o.URI)
+	case store.IsRequestError(err), ctx.Err() != nil:
+		return err
+	}
+	return fmt.Errorf("caching %s: %w; set data.cache_dir or XDG_CACHE_HOME to a writable disk with room", o.URI, err)
+}
+
+func digest(objects ...store.Object) string {
+	h := sha256.New()
+	for _, o := range objects {
+		fmt.Fprintf(h, "%q %q %d\n", o.URI, o.ETag, o.Size)
+	}
+	return fmt.Sprintf("%.10x", h.Sum(nil))
+}
+
+func localPath(root, uri string) string {
+	return filepath.Join(root, filepath.Clean(strings.TrimPrefix(uri, "s3:/"))) // rooted, so ".." cannot leave root
+}

@@ -1,0 +1,184 @@
+// Package fetch downloads inputs from the Hub or S3, so that the packages which read them
+// need only local files. It must not know what a run does with them.
+package fetch
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/bmatcuk/doublestar/v4"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/hfcache"
+	"github.com/gofsdp/gofsdp/internal/remote/hub"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
+)
+
+// Model downloads a model if it is remote, and returns its name for model.Resolve.
+// cacheDir is data.cache_dir.
+func Model(ctx context.Context, name, cacheDir string, o hub.Options) (string, error) {
+	if !store.IsURI(name) {
+		return name, hub.Fetch(ctx, name, o)
+	}
+	objects, err := modelObjects(ctx, name, o.Weights)
+	var root string
+	if err == nil {
+		root, err = download(ctx, cacheDir, objects, o.Log)
+	}
+	if err != nil {
+		return "", exit.User(fmt.Errorf("model: %w", err))
+	}
+	return localPath(root, name), nil
+}
+
+func modelObjects(ctx context.Context, uri string, weights bool) ([]store.Object, error) {
+	objects, err := store.List(ctx, uri)
+	has := func(name string) bool {
+		return slices.ContainsFunc(objects, func(o store.Object) bool { return o.Name == name })
+	}
+	switch {
+	case err != nil:
+		return nil, err
+	case !has(hfcache.ConfigFile) && has("model/"+hfcache.ConfigFile):
+		return nil, fmt.Errorf("%s has no %s; did you mean %s?", uri, hfcache.ConfigFile, store.Join(uri, "model"))
+	case (weights || !has(hfcache.ConfigFile)) && !has(hfcache.WeightsFile) && !has(hfcache.IndexFile) &&
+		slices.ContainsFunc(objects, func(o store.Object) bool { return path.Base(o.Name) == hfcache.CheckpointShard }):
+		return nil, hfcache.CheckpointError(uri)
+	case !has(hfcache.ConfigFile):
+		return nil, fmt.Errorf("%s has no %s; name the prefix of a model in Hugging Face's layout", uri, hfcache.ConfigFile)
+	case weights && !has(hfcache.WeightsFile) && !has(hfcache.IndexFile):
+		return nil, fmt.Errorf("%s has neither %s nor %s; upload the weights as safetensors"+hfcache.FreshHint, uri, hfcache.WeightsFile, hfcache.IndexFile)
+	}
+	return slices.DeleteFunc(objects, func(o store.Object) bool {
+		isWeights := o.Name == hfcache.IndexFile || path.Dir(o.Name) == "." && path.Ext(o.Name) == ".safetensors"
+		return !(isMetadata(o.Name) || weights && isWeights)
+	}), nil
+}
+
+func isMetadata(name string) bool {
+	return name == hfcache.ConfigFile || slices.Contains(hfcache.Companions, name)
+}
+
+// Data downloads the s3:// and hf:// paths in s and in task, which is train.task.path or
+// nil, and replaces them with local ones; likewise the chat template. It does not modify
+// the original slices.
+func Data(ctx context.Context, s *data.Settings, task *[]string, log func(string, ...any)) error {
+	return PinnedData(ctx, s, task, nil, log)
+}
+
+// PinnedData is Data with Hub datasets at the commits that PinData returned.
+func PinnedData(ctx context.Context, s *data.Settings, task *[]string, pins Revisions, log func(string, ...any)) error {
+	return fetchData(ctx, s, pathLists(s, task), pins, log)
+}
+
+// EvalData is Data for an s.Path that is only evaluated, and so means a dataset's test split.
+func EvalData(ctx context.Context, s *data.Settings, log func(string, ...any)) error {
+	return fetchData(ctx, s, []pathList{{"data.path", &s.Path, dataset.Testing, *s}}, nil, log)
+}
+
+func fetchData(ctx context.Context, s *data.Settings, lists []pathList, pins Revisions, log func(string, ...any)) (err error) {
+	if s.ChatTemplate, err = ChatTemplate(ctx, s.ChatTemplate, s.CacheDir, log); err != nil {
+		return err
+	}
+	h := newHubReader(pins, log)
+	if err := eachURI(ctx, lists, func(l pathList, u dataset.URI) ([]string, error) { return h.download(ctx, l, u) }); err != nil {
+		return err
+	}
+	var objects []store.Object
+	var uris []*string
+	var errs []error
+	add := func(key string, uri *string, list func(context.Context, string) ([]store.Object, error)) {
+		if store.IsURI(*uri) {
+			found, err := list(ctx, *uri)
+			if objects, uris = append(objects, found...), append(uris, uri); err != nil {
+				errs = append(errs, fmt.Errorf("%s: %w", key, err))
+			}
+		}
+	}
+	for _, l := range lists {
+		*l.paths = slices.Clone(*l.paths)
+		for i := range *l.paths {
+			add(l.key, &(*l.paths)[i], dataSelector(l.settings.Includes).objects)
+		}
+	}
+	add("data.tokenizer", &s.Tokenizer, tokenizerObjects)
+	if len(errs) > 0 || len(uris) == 0 {
+		return exit.User(errors.Join(errs...))
+	}
+	root, err := download(ctx, s.CacheDir, objects, log)
+	for _, uri := range uris {
+		*uri = localPath(root, *uri)
+	}
+	return exit.User(err)
+}
+
+// dataSelector reports whether package data would read a file that it finds in a directory.
+type dataSelector func(baseName string) bool
+
+// objects expands an object, a prefix or a glob.
+func (includes dataSelector) objects(ctx context.Context, uri string) ([]store.Object, error) {
+	if o, err := store.Head(ctx, store.Join(uri)); err == nil {
+		return []store.Object{o}, nil
+	}
+	// If Head failed for another reason than absence, List gives the better error.
+	dir, pattern := uri, "."
+	if i := strings.IndexAny(uri, "*?["); i >= 0 {
+		i = strings.LastIndex(uri[:i], "/") + 1
+		dir, pattern = uri[:i], path.Clean(uri[i:])
+	}
+	objects, err := store.List(ctx, dir)
+	if err != nil {
+		return nil, err
+	}
+	if len(objects) == 0 {
+		if _, err := store.ReadFile(ctx, store.Join(dir)); store.IsRequestError(err) { // listing is allowed, but reading is not
+			return nil, err
+		}
+		return nil, fmt.Errorf("%s does not exist; name an object, a prefix or a pattern", dir)
+	}
+	objects = slices.DeleteFunc(objects, func(o store.Object) bool {
+		inDirectory := doublestar.MatchUnvalidated(path.Join(pattern, "**"), o.Name) && !strings.Contains("/"+o.Name, "/.")
+		return !(doublestar.MatchUnvalidated(pattern, o.Name) || inDirectory && includes(path.Base(o.Name)))
+	})
+	if len(objects) == 0 {
+		return nil, fmt.Errorf("%s matches no data file; name other files or extend data.include", uri)
+	}
+	return objects, nil
+}
+
+// tokenizerObjects returns a tokenizer file and, for a tokenizer.json, the settings beside it.
+func tokenizerObjects(ctx context.Context, uri string) ([]store.Object, error) {
+	tokenizer, err := store.Head(ctx, uri)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("%s does not exist; name a tokenizer.json", uri)
+	}
+	if err != nil || path.Base(uri) != hfcache.TokenizerFile {
+		return []store.Object{tokenizer}, err
+	}
+	objects, err := store.List(ctx, store.Join(uri, ".."))
+	return slices.DeleteFunc(objects, func(o store.Object) bool { return !isMetadata(o.Name) }), err
+}
+
+// Dir returns a local directory with the files of dir that match pattern. A local dir is returned as is.
+func Dir(ctx context.Context, dir, pattern string) (string, error) {
+	if !store.IsURI(dir) {
+		return dir, nil
+	}
+	objects, err := store.List(ctx, dir)
+	if err != nil {
+		return "", err
+	}
+	objects = slices.DeleteFunc(objects, func(o store.Object) bool { return !doublestar.MatchUnvalidated(pattern, o.Name) })
+	if len(objects) == 0 {
+		return "", fmt.Errorf("%s has none of the files %s", dir, pattern)
+	}
+	root, err := download(ctx, "", objects, nil)
+	return localPath(root, dir), err
+}

@@ -1,0 +1,133 @@
+// Package trainstate is the format of training checkpoints: a directory with one
+// safetensors shard per rank and a manifest. Tensors are stored by name and element
+// range, so any world size can load them. It must not know ranks, devices or plans.
+// Directories may be s3:// URIs. docs/checkpoints.md specifies the format.
+package trainstate
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/record"
+)
+
+// Format is the newest checkpoint format, which this package writes.
+const Format = 1
+
+// ManifestFile is written last. A directory without it is not a checkpoint.
+const ManifestFile = "manifest.json"
+
+// BlockLen is the number of float32 elements that one checksum covers.
+const BlockLen = 1 << 20
+
+// BytesPerParameter is the size of a master weight and its two moments.
+const BytesPerParameter = 12
+
+// States are the prefixes of a parameter's tensors, with PyTorch's names for the moments.
+var States = [3]string{"weight/", "exp_avg/", "exp_avg_sq/"}
+
+// Manifest describes a checkpoint.
+type Manifest struct {
+	Format  int       `json:"format"`
+	Created time.Time `json:"created"`
+	Step    int       `json:"step"` // completed optimizer steps
+	Tokens  int64     `json:"tokens"`
+	Seconds float64   `json:"seconds"` // spent in those steps
+	// Metrics has "loss", and "eval_loss" if this step was evaluated.
+	Metrics map[string]float64 `json:"metrics"`
+	// TaskBefore is the task evaluation before step 1, if there was one.
+	TaskBefore json.RawMessage `json:"task_before,omitempty"`
+	// Settings are the config values that determine the result of training.
+	Settings        map[string]string `json:"settings"`
+	DataFingerprint string            `json:"data_fingerprint"`
+	Files           []File            `json:"files"`
+
+	// ChatTemplateDigest identifies the text of data.chat_template, if that was set.
+	ChatTemplateDigest string `json:"chat_template_digest,omitempty"`
+	// Corrections name the ways in which the dataset was read otherwise than by earlier releases.
+	Corrections []string `json:"corrections,omitempty"`
+	// HasStopTokens is set if the generation settings include the tokens that ended the
+	// trained replies. Earlier releases copied those of the base model.
+	HasStopTokens bool `json:"has_stop_tokens,omitempty"`
+
+	// Auto is what strategy: auto chose; a resume on the same mesh keeps it.
+	Auto *record.Auto `json:"auto,omitempty"`
+}
+
+// File is a shard, or a model's config or tokenizer file.
+type File struct {
+	Name   string  `json:"name"`
+	Bytes  int64   `json:"bytes"`
+	CRC    uint32  `json:"crc32c"` // of the bytes before the first range, or of all if there is none
+	Ranges []Range `json:"ranges,omitempty"`
+}
+
+// Range is a contiguous part of a flattened tensor.
+type Range struct {
+	Tensor string   `json:"tensor"`
+	First  int      `json:"first"`
+	Len    int      `json:"len"`
+	Offset int64    `json:"offset"` // in the file
+	CRC    []uint32 `json:"crc32c"` // of each block
+}
+
+// Bytes returns the size of the checkpoint's files.
+func (m *Manifest) Bytes() (n int64) {
+	for _, f := range m.Files {
+		n += f.Bytes
+	}
+	return n
+}
+
+// envelope is the manifest file. The checksum covers the manifest's compact JSON.
+type envelope struct {
+	CRC      uint32          `json:"crc32c"`
+	Manifest json.RawMessage `json:"manifest"`
+}
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+func checksum(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
+
+// ErrNewerFormat marks a checkpoint that is intact but needs a newer gofsdp.
+var ErrNewerFormat = errors.New("use a newer gofsdp")
+
+// Load reads and validates the manifest of the checkpoint in dir.
+func Load(ctx context.Context, dir string) (*Manifest, error) {
+	path := store.Join(dir, ManifestFile)
+	content, err := store.ReadFile(ctx, path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("%s is not a checkpoint: it has no %s", dir, ManifestFile)
+	} else if err != nil {
+		return nil, err
+	}
+	var e envelope
+	var compact bytes.Buffer
+	if json.Unmarshal(content, &e) != nil || json.Compact(&compact, e.Manifest) != nil || checksum(compact.Bytes()) != e.CRC {
+		return nil, fmt.Errorf("%s is corrupt: checksum mismatch", path)
+	}
+	m := &Manifest{}
+	err = json.Unmarshal(e.Manifest, m)
+	if m.Format > Format {
+		return nil, fmt.Errorf("%s has format %d and this program reads up to %d: %w", path, m.Format, Format, ErrNewerFormat)
+	}
+	if err != nil || m.Step < 1 || slices.ContainsFunc(m.Files, File.invalid) {
+		return nil, fmt.Errorf("%s is not a valid checkpoint manifest", path)
+	}
+	return m, nil
+}
+
+func (f File) invalid() bool {
+	return !filepath.IsLocal(f.Name) || slices.ContainsFunc(f.Ranges, func(r Range) bool {
+		return r.First < 0 || r.Len < 1 || len(r.CRC) != (r.Len-1)/BlockLen+1
+	})
+}

@@ -1,0 +1,100 @@
+package trainstate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/checkpoint"
+	"github.com/gofsdp/gofsdp/internal/hfcache"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
+)
+
+// S3 cannot rename a directory. Ranks therefore create their files under the final name,
+// without overwriting any, and a checkpoint exists once it has a manifest.
+
+// scanS3 returns the steps of a run's checkpoint directories with and without a manifest.
+func scanS3(ctx context.Context, run string) (committed, incomplete []int, _ error) {
+	objects, err := store.List(ctx, run)
+	hasManifest := map[int]bool{}
+	for _, o := range objects {
+		dir, file, _ := strings.Cut(o.Name, "/")
+		if step, ok := parseName(dir); ok {
+			hasManifest[step] = hasManifest[step] || file == ManifestFile
+		}
+	}
+	for _, step := range slices.Sorted(maps.Keys(hasManifest)) {
+		if hasManifest[step] {
+			committed = append(committed, step)
+		} else {
+			incomplete = append(incomplete, step)
+		}
+	}
+	return committed, incomplete, err
+}
+
+// Incomplete returns the directories that failed saves before a step left in a run on S3.
+func Incomplete(ctx context.Context, run string, before int) (dirs []string, _ error) {
+	_, steps, err := scanS3(ctx, run)
+	for _, step := range steps {
+		if step < before {
+			dirs = append(dirs, store.Join(run, Name(step)))
+		}
+	}
+	return dirs, err
+}
+
+// exportToS3 streams a model to uri. config.json comes last, so that nothing loads a partial export.
+func exportToS3(ctx context.Context, uri string, x checkpoint.Export) error {
+	if existing, err := store.List(ctx, uri); err != nil {
+		return err
+	} else if len(existing) > 0 {
+		return fmt.Errorf("writing the model: %s exists already; choose another path or remove it", uri)
+	}
+	uploads, abort := context.WithCancel(ctx)
+	defer abort()
+	read := x.Weight
+	x.Weight = func(param string, first int, dst []float32) error {
+		err := read(param, first, dst)
+		if err != nil {
+			abort() // or closing the file would create a truncated object
+		}
+		return err
+	}
+	var config *store.Writer
+	err := checkpoint.StreamHuggingFace(func(name string) (io.WriteCloser, error) {
+		w := store.NewWriter(uploads, store.Join(uri, name), store.IfAbsent)
+		if name == hfcache.ConfigFile {
+			config = w
+			return keepOpen{w}, nil
+		}
+		return w, nil
+	}, x)
+	if err != nil {
+		if !errors.Is(err, store.ErrConflict) { // the files would be another export's
+			_ = store.DeleteDir(context.WithoutCancel(ctx), uri, hfcache.ConfigFile)
+		}
+		return err
+	}
+	return config.Close()
+}
+
+type keepOpen struct{ io.Writer }
+
+func (keepOpen) Close() error { return nil }
+
+// downloadCompanions copies a checkpoint's config and tokenizer files to a local directory.
+func downloadCompanions(ctx context.Context, m *Manifest, uri, dir string) error {
+	for _, f := range m.Files {
+		if len(f.Ranges) == 0 {
+			if err := (store.Object{URI: store.Join(uri, f.Name), Size: f.Bytes}).Download(ctx, store.Join(dir, f.Name)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,58 @@
+package task
+
+import (
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+)
+
+// applyTemplate adds the chat template's stop token, and extends chat prompts with the
+// text that the template puts between the generation prompt and the final answer, such
+// as Qwen3's empty think block. A row with reasoning is rendered without that text, so
+// its prompt stays as it is.
+func (t *Task) applyTemplate(o Options) error {
+	if !slices.ContainsFunc(t.examples, func(x example) bool { return x.Chat }) {
+		return nil
+	}
+	template, err := chat.LoadFrom(o.ChatTemplate, t.tok.Dir())
+	if err != nil {
+		return err
+	}
+	t.stops = slices.Concat(t.stops, template.StopTokens(t.tok))
+	preamble := answerPreamble(template)
+	afterThinking, _ := skipThinking(preamble)
+	hasThinkBlock := afterThinking != strings.TrimLeftFunc(preamble, unicode.IsSpace)
+	for i := range t.examples {
+		x := &t.examples[i]
+		if !x.Chat || strings.HasSuffix(x.Prompt, preamble) {
+			continue
+		}
+		if hasThinkBlock && !t.MultipleChoice() {
+			if o.Think || x.Reply != "" && !strings.HasPrefix(x.Reply, preamble) {
+				continue
+			}
+			x.thinkPromptIDs = x.PromptIDs
+		}
+		x.Prompt += preamble
+		x.PromptIDs = t.tok.Encode(nil, x.Prompt)
+	}
+	return nil
+}
+
+// answerPreamble finds the preamble in a probe chat. It returns "" if the template
+// rejects the probe, or if the preamble is whitespace, which belongs to the
+// answer's first token.
+func answerPreamble(template *chat.Template) string {
+	const marker = "PROBE-ANSWER"
+	probe := []chat.Message{{Role: "user", Content: "question"}, {Role: chat.Assistant, Content: marker}}
+	prompt, promptErr := template.Render(chat.Conversation{Messages: probe[:1]}, true)
+	full, fullErr := template.Render(chat.Conversation{Messages: probe}, false)
+	reply, continues := strings.CutPrefix(full, prompt)
+	preamble, _, found := strings.Cut(reply, marker)
+	if promptErr != nil || fullErr != nil || !continues || !found || strings.TrimSpace(preamble) == "" {
+		return ""
+	}
+	return preamble
+}
