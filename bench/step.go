@@ -3,24 +3,24 @@ package bench
 import (
 	"context"
 	"fmt"
-	"math"
 	"slices"
 	"syscall"
 	"time"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/optstep"
 )
 
 // trainee is an engine that is trained on rows of tokens again and again: each
 // sequence one document, every target valid.
 type trainee struct {
-	engine   *fsdp.Engine
-	rows     rows
-	micros   int     // micro-batches of a step
-	lr, clip float64 // as train.Settings has them
-	batch    fsdp.Batch
-	steps    int     // done
-	loss     float64 // of the last step, nats per target over all ranks
+	engine  *fsdp.Engine
+	rows    rows
+	stepper optstep.Stepper
+	lr      float64
+	batch   fsdp.Batch
+	steps   int     // done
+	loss    float64 // of the last step, nats per target over all ranks
 }
 
 // newTrainee returns one whose steps are a micro-batch of random tokens, the
@@ -35,54 +35,33 @@ func newTraineeOn(e *fsdp.Engine, r rows, micros int, lr, clip float64) *trainee
 	for i := range n {
 		b.Pos[i] = int32(i % e.Plan.SeqLen)
 	}
-	t := &trainee{engine: e, rows: r, micros: micros, lr: lr, clip: clip, batch: b}
-	t.read(0)
+	t := &trainee{engine: e, rows: r, lr: lr, batch: b}
+	t.stepper = optstep.Stepper{Engine: e, MicroBatches: micros, Clip: clip, Batch: t.read}
+	t.read(0, 0)
 	return t
 }
 
-// read fills the batch with this rank's micro-batch m of the step at hand.
-func (t *trainee) read(m int) {
+// read fills the batch with this rank's micro-batch m of a step.
+func (t *trainee) read(step, m int) fsdp.Batch {
 	p := t.engine.Plan
-	first := ((t.steps*t.micros+m)*p.Mesh.Size() + p.Rank) * p.Seqs
+	first := ((step*t.stepper.MicroBatches+m)*p.Mesh.Size() + p.Rank) * p.Seqs
 	for s := range p.Seqs {
 		row, at := t.rows.row(first+s), s*p.SeqLen
 		copy(t.batch.IDs[at:at+p.SeqLen], row)
 		copy(t.batch.Targets[at:at+p.SeqLen], row[1:])
 	}
+	return t.batch
 }
 
-// step runs what the training loop runs for a step and returns the seconds that
-// it took.
+// step runs a training step and returns its duration in seconds.
 func (t *trainee) step() (float64, error) {
 	began := time.Now()
-	e := t.engine
-	scale := 1 / float64(t.micros*e.Plan.Mesh.Size()*len(t.batch.IDs))
-	var sum float64
-	for m := range t.micros {
-		t.read(m)
-		if err := e.MicroBatch(t.batch, float32(scale), m == 0); err != nil {
-			return 0, err
-		}
-		for _, l := range e.Losses() {
-			sum += float64(l)
-		}
-	}
-	all, err := e.Agree(sum, false)
+	all, err := t.stepper.Run(t.steps, t.stepper.MicroBatches*t.engine.Plan.Mesh.Size()*len(t.batch.IDs), t.lr, false)
 	if err != nil {
-		return 0, err
+		return 0, fmt.Errorf("bench: step %d: %w", t.steps+1, err)
 	}
-	t.steps++
-	t.loss = all.Loss * scale
-	norm := math.Sqrt(all.SquaredNorm)
-	if bad := t.loss + norm; math.IsNaN(bad) || math.IsInf(bad, 0) {
-		return 0, fmt.Errorf("bench: step %d: loss %v, gradient norm %v; lower the learning rate", t.steps, t.loss, norm)
-	}
-	factor := 1.0
-	if t.clip > 0 {
-		factor = min(1, t.clip/(norm+1e-6))
-	}
-	err = e.Update(fsdp.Hyper{LR: t.lr, GradScale: factor, Step: t.steps})
-	return time.Since(began).Seconds(), err
+	t.steps, t.loss = t.steps+1, all.Loss
+	return time.Since(began).Seconds(), nil
 }
 
 // decode generates as many tokens as the plan's cache holds, all but the last

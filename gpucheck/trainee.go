@@ -7,6 +7,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/optstep"
 	"github.com/gofsdp/gofsdp/train"
 )
 
@@ -43,8 +44,8 @@ func newTrainee(plan *fsdp.Plan, d device.Device, comms fsdp.Comms) (*trainee, e
 // stepped is what a step says of itself.
 type stepped struct{ loss, norm float64 }
 
-// step runs what the training loop runs for a step of one micro-batch.
-func (t *trainee) step() (s stepped, err error) {
+// step runs a training step of one micro-batch.
+func (t *trainee) step() (stepped, error) {
 	p := t.engine.Plan
 	tokens := make([]int32, p.Mesh.Size()*len(t.batch.IDs))
 	for i := range tokens {
@@ -65,20 +66,8 @@ func (t *trainee) step() (s stepped, err error) {
 			valid++
 		}
 	}
-	scale := 1 / float64(valid*p.Mesh.Size()) // all ranks have as many
-	e := t.engine
-	if err := e.MicroBatch(t.batch, float32(scale), true); err != nil {
-		return s, err
-	}
-	var sum float64
-	for _, l := range e.Losses() {
-		sum += float64(l)
-	}
-	all, err := e.Agree(sum, false)
-	if err != nil {
-		return s, err
-	}
+	s := optstep.Stepper{Engine: t.engine, MicroBatches: 1, Clip: 1, Batch: func(int, int) fsdp.Batch { return t.batch }}
+	all, err := s.Run(t.steps, valid*p.Mesh.Size(), 1e-3, false) // all ranks have as many targets
 	t.steps++
-	s = stepped{all.Loss * scale, math.Sqrt(all.SquaredNorm)}
-	return s, e.Update(fsdp.Hyper{LR: 1e-3, GradScale: min(1, 1/(s.norm+1e-6)), Step: t.steps})
+	return stepped{all.Loss, math.Sqrt(all.SquaredNorm)}, err
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/optstep"
 )
 
 // Evaluation is what a model made of held-out text.
@@ -47,7 +48,7 @@ func Evaluate(ctx context.Context, e *fsdp.Engine, set *data.Dataset, packs int)
 		if err := e.Evaluate(b.Batch); err != nil {
 			return Evaluation{}, err
 		}
-		sum += total(e.Losses())
+		sum += optstep.Total(e.Losses())
 	}
 	sum, err := e.Total(sum)
 	if err != nil {
@@ -89,12 +90,4 @@ func newBatch(seqs, length int) batch {
 func (b batch) pack(i int) data.Pack {
 	from, to := i*b.length, (i+1)*b.length
 	return data.Pack{IDs: b.IDs[from:to], Targets: b.Targets[from:to], Start: b.Start[from:to], Pos: b.Pos[from:to]}
-}
-
-// total adds losses in float64, in order.
-func total(losses []float32) (sum float64) {
-	for _, l := range losses {
-		sum += float64(l)
-	}
-	return sum
 }

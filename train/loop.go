@@ -12,6 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/optstep"
 )
 
 // Reporter is told what happens. An error of it ends the run.
@@ -183,6 +184,7 @@ type loop struct {
 	steps   int
 	sampler *data.Sampler
 	batch   batch
+	stepper optstep.Stepper
 }
 
 func newLoop(j *Job, steps int) (*loop, error) {
@@ -194,7 +196,9 @@ func newLoop(j *Job, steps int) (*loop, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &loop{Job: j, steps: steps, sampler: sampler, batch: newBatch(seqs, j.Train.Length())}, nil
+	l := &loop{Job: j, steps: steps, sampler: sampler, batch: newBatch(seqs, j.Train.Length())}
+	l.stepper = optstep.Stepper{Engine: j.Engine, MicroBatches: j.Settings.Batch / seqs / ranks, Clip: j.Settings.Clip, Batch: l.read, Phase: j.trace.phase}
+	return l, nil
 }
 
 // step runs one optimizer step: of its packs this rank takes every so many
@@ -207,52 +211,25 @@ func (l *loop) step(step int, wish bool) (r StepReport, stop bool, err error) {
 		Step: step + 1, Steps: l.steps, LR: l.Settings.Rate(step, l.steps), Targets: l.sampler.ValidTokens(step),
 		Tokens: int64(l.Settings.Batch * l.Train.Length()),
 	}
-	// A step of nothing but masked targets has no gradient; 1 keeps it zero.
-	scale := 1 / float64(max(r.Targets, 1))
-	var loss float64
-	for m := range l.micros() {
-		l.trace.phase("batch")
-		l.read(step, m)
-		l.trace.phase("micro-batch")
-		if err := l.Engine.MicroBatch(l.batch.Batch, float32(scale), m == 0); err != nil {
-			return r, false, fmt.Errorf("step %d: %w", step+1, err)
-		}
-		loss += total(l.Engine.Losses())
-	}
-	l.trace.phase("agree")
-	all, err := l.Engine.Agree(loss, wish)
-	if err != nil {
+	all, err := l.stepper.Run(step, r.Targets, r.LR, wish)
+	if errors.Is(err, optstep.ErrNotFinite) {
+		return r, false, l.locate(step, float32(optstep.Scale(r.Targets)))
+	} else if err != nil {
 		return r, false, fmt.Errorf("step %d: %w", step+1, err)
 	}
-	r.Loss, r.Norm = all.Loss*scale, math.Sqrt(all.SquaredNorm)
-	if !finite(r.Loss) || !finite(r.Norm) {
-		return r, false, l.locate(step, float32(scale))
-	}
-	factor := 1.0
-	if c := l.Settings.Clip; c > 0 {
-		// As torch.nn.utils.clip_grad_norm_ has it.
-		factor = min(1, c/(r.Norm+1e-6))
-	}
-	l.trace.phase("update")
-	if err := l.Engine.Update(fsdp.Hyper{LR: r.LR, GradScale: factor, Step: step + 1}); err != nil {
-		return r, false, fmt.Errorf("step %d: %w", step+1, err)
-	}
+	r.Loss, r.Norm = all.Loss, math.Sqrt(all.SquaredNorm)
 	r.Seconds = time.Since(began).Seconds()
 	l.trace.end()
 	return r, all.Stop, nil
 }
 
-// micros is the number of this rank's micro-batches in a step.
-func (l *loop) micros() int {
-	return l.Settings.Batch / l.Engine.Plan.Seqs / l.Engine.Plan.Mesh.Size()
-}
-
 // read fills the batch with this rank's micro-batch m of a step. Ranks take
 // turns, so that the first micro-batches of all are the step's first packs.
-func (l *loop) read(step, m int) {
+func (l *loop) read(step, m int) fsdp.Batch {
 	p, refs := l.Engine.Plan, l.sampler.Step(step)
 	at := (m*p.Mesh.Size() + p.Rank) * p.Seqs
 	for i := range p.Seqs {
 		l.Train.Read(refs[at+i].Epoch, refs[at+i].Pack, l.batch.pack(i))
 	}
+	return l.batch.Batch
 }

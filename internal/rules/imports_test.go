@@ -34,7 +34,7 @@ var parts = map[string]part{
 	"fsdp":       {[]string{"model", "collective", "device"}, "the plan is pure and reaches devices through the seams: it knows no CUDA"},
 	"checkpoint": {[]string{"fsdp", "model", "collective", "safetensors", "record"}, "it stores layouts and names, and knows no training"},
 	"data":       {[]string{"record", "internal/dataformat/chat", "internal/dataformat/dataset"}, "packs are a function of data and seed: they know no model and no rank"},
-	"train":      {[]string{"train/internal/task", "fsdp", "checkpoint", "data", "record"}, "the loop reaches hardware through the seams alone"},
+	"train":      {[]string{"internal/optstep", "train/internal/task", "fsdp", "checkpoint", "data", "record"}, "the loop reaches hardware through the seams alone"},
 	"launcher":   {[]string{"record"}, "it starts processes, and knows no tensors"},
 	"ray":        {[]string{"launcher"}, "it is one way to place agents"},
 	"config": {
@@ -42,6 +42,7 @@ var parts = map[string]part{
 		"it composes settings, those of nccl too, and chooses no implementation",
 	},
 
+	"internal/optstep":          {[]string{"fsdp"}, "it runs one optimizer step, and knows no data or schedule"},
 	"internal/backend":          {[]string{"config", "train", "cpu", "cuda", "nccl", "collective", "launcher"}, "it opens devices and communicators, and knows no command line"},
 	"internal/trainstate":       {[]string{"checkpoint", "internal/remote/store", "data"}, "it is a file format, and knows no ranks"},
 	"internal/planner/autoplan": {[]string{"config", "internal/planner/predict"}, "it chooses settings, and probes no hardware"},

@@ -1,0 +1,69 @@
+// Package optstep runs the optimizer step for training, benchmarks and gpu-check.
+package optstep
+
+import (
+	"errors"
+	"math"
+
+	"github.com/gofsdp/gofsdp/fsdp"
+)
+
+// ErrNotFinite reports a NaN or infinite loss or gradient. All ranks get it
+// together, before the update.
+var ErrNotFinite = errors.New("the loss or the gradient is not finite")
+
+// Stepper runs one rank's steps.
+type Stepper struct {
+	Engine       *fsdp.Engine
+	MicroBatches int                              // per rank and step
+	Clip         float64                          // maximum gradient norm; 0 for no limit
+	Batch        func(step, micro int) fsdp.Batch // both count from 0
+	Phase        func(name string)                // optional; called as each phase begins
+}
+
+// Scale is the weight of each target's loss. A step without targets has a zero gradient.
+func Scale(targets int) float64 { return 1 / float64(max(targets, 1)) }
+
+// Run runs a step, counted from 0, that has this many targets on all ranks. It
+// returns the mean loss, the squared gradient norm before clipping, and whether
+// any rank passed stop. All ranks call it together. It does not allocate.
+func (s *Stepper) Run(step, targets int, lr float64, stop bool) (all fsdp.Agreement, err error) {
+	var sum float64
+	for m := range s.MicroBatches {
+		s.phase("batch")
+		b := s.Batch(step, m)
+		s.phase("micro-batch")
+		if err := s.Engine.MicroBatch(b, float32(Scale(targets)), m == 0); err != nil {
+			return all, err
+		}
+		sum += Total(s.Engine.Losses())
+	}
+	s.phase("agree")
+	if all, err = s.Engine.Agree(sum, stop); err != nil {
+		return all, err
+	}
+	all.Loss *= Scale(targets)
+	norm, factor := math.Sqrt(all.SquaredNorm), 1.0
+	if x := all.Loss + norm; math.IsNaN(x) || math.IsInf(x, 0) {
+		return all, ErrNotFinite
+	}
+	if s.Clip > 0 {
+		factor = min(1, s.Clip/(norm+1e-6)) // as in torch.nn.utils.clip_grad_norm_
+	}
+	s.phase("update")
+	return all, s.Engine.Update(fsdp.Hyper{LR: lr, GradScale: factor, Step: step + 1})
+}
+
+func (s *Stepper) phase(name string) {
+	if s.Phase != nil {
+		s.Phase(name)
+	}
+}
+
+// Total adds losses in float64, in order.
+func Total(losses []float32) (sum float64) {
+	for _, l := range losses {
+		sum += float64(l)
+	}
+	return sum
+}
