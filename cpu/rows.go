@@ -81,7 +81,7 @@ func (k *kernels) qkNormRoPEBackward(o *device.QKNormRoPEBackward) (bool, error)
 }
 
 func (k *kernels) attention(o *device.Attention) (bool, error) {
-	if !computed(o.Q) || !single(o.LSE) {
+	if !computed(o.Q) || !single(o.LSE) || !o.End.Absent() {
 		return false, nil
 	}
 	if err := insideStarts("Attention", o.Start, o.SeqLen); err != nil {
@@ -96,7 +96,7 @@ func (k *kernels) attention(o *device.Attention) (bool, error) {
 }
 
 func (k *kernels) attentionBackward(o *device.AttentionBackward) (bool, error) {
-	if !computed(o.Q) || !single(o.LSE) || !single(o.D) {
+	if !computed(o.Q) || !single(o.LSE) || !single(o.D) || !o.End.Absent() {
 		return false, nil
 	}
 	if err := insideStarts("AttentionBackward", o.Start, o.SeqLen); err != nil {

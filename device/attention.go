@@ -1,11 +1,18 @@
 package device
 
-import "math"
+import (
+	"math"
+	"slices"
+)
 
 // Attention is causal self-attention over Seqs sequences of SeqLen rows each.
 // Row i of a sequence attends to its rows Start[i]..i, so that documents that
 // share a sequence do not see each other. Query head h reads key-value head
 // h/(Heads/KVHeads).
+//
+// End, if present, hides key k from the rows at and after End[k]: row i sees k if
+// Start[i] ≤ k ≤ i < End[k]. For a prefix tree in depth-first order, End[k] is the
+// end of k's subtree, and each row sees itself and its ancestors.
 //
 //	p = softmax(Scale·q·kᵀ)    Out = p·v    LSE = log Σ exp(Scale·q·kᵀ)
 //
@@ -16,6 +23,7 @@ type Attention struct {
 	K     Tensor `op:"r"` // [Seqs·SeqLen,KVHeads,HeadSize]
 	V     Tensor `op:"r"` // as K
 	Start Tensor `op:"r"` // [Seqs·SeqLen] I32: 0 ≤ Start[i] ≤ i, i within its sequence
+	End   Tensor `op:"r"` // optional, as Start: i < End[i] ≤ SeqLen
 	Out   Tensor `op:"w"` // as Q
 	LSE   Tensor `op:"w"` // [Seqs·SeqLen,Heads] F32
 
@@ -33,12 +41,13 @@ func (o *Attention) Check() error {
 	c.tensor("K", o.K, false, k, o.Q.Type)
 	c.tensor("V", o.V, false, k, o.Q.Type)
 	c.tensor("Start", o.Start, false, rows, I32)
+	c.tensor("End", o.End, true, rows, I32)
 	c.tensor("Out", o.Out, false, q, o.Q.Type)
 	c.tensor("LSE", o.LSE, false, rows*o.Heads, wide(o.Q.Type)...)
 	return c.err()
 }
 
-// Cost implements Op: two products, half of each by causality.
+// Cost implements Op: two products, half of each by causality. Start and End can only lower it.
 func (o *Attention) Cost() Cost {
 	return Cost{
 		2 * int64(o.Seqs) * int64(o.Heads) * int64(o.HeadSize) * int64(o.SeqLen) * int64(o.SeqLen),
@@ -51,16 +60,36 @@ func (o *Attention) Reference() {
 	q, k, v := load(o.Q), load(o.K), load(o.V)
 	out, lse := make([]float64, len(q)), make([]float64, o.Seqs*o.SeqLen*o.Heads)
 	h := heads{o.Heads, o.KVHeads, o.HeadSize}
-	for t, start := range o.Start.I32() {
-		first := t - t%o.SeqLen // of the sequence
-		mustIndex(o, "Start", t, start, 0, int32(t-first))
+	for t := range o.Seqs * o.SeqLen {
+		keys := visibleKeys(o, o.Start, o.End, o.SeqLen, t)
 		for head := range o.Heads {
-			lse[t*o.Heads+head] = h.attend(h.query(out, t, head), h.query(q, t, head), k, v,
-				first+int(start), t+1, head, float64(o.Scale))
+			lse[t*o.Heads+head] = h.attend(h.query(out, t, head), h.query(q, t, head), k, v, keys, head, float64(o.Scale))
 		}
 	}
 	store(o.Out, out)
 	store(o.LSE, lse)
+}
+
+// visibleKeys returns the rows that row t attends to, in ascending order. t counts through all sequences.
+func visibleKeys(op Op, start, end Tensor, seqLen, t int) []int {
+	i := t % seqLen
+	mustIndex(op, "Start", t, start.I32()[t], 0, int32(i))
+	keys := rowRange(t-i+int(start.I32()[t]), t+1)
+	if end.Absent() {
+		return keys
+	}
+	ends := end.I32()
+	mustIndex(op, "End", t, ends[t], int32(i+1), int32(seqLen))
+	return slices.DeleteFunc(keys, func(k int) bool { return int(ends[k]) <= i })
+}
+
+// rowRange returns from, from+1, ..., to-1.
+func rowRange(from, to int) []int {
+	rows := make([]int, to-from)
+	for j := range rows {
+		rows[j] = from + j
+	}
+	return rows
 }
 
 // heads finds a row's heads.
@@ -75,11 +104,11 @@ func (h heads) key(x []float64, t, head int) []float64 {
 	return x[(t*h.kvHeads+head/(h.heads/h.kvHeads))*h.size:][:h.size]
 }
 
-// attend lets one query head attend to rows from..to-1 and returns its LSE.
-func (h heads) attend(out, q, k, v []float64, from, to, head int, scale float64) float64 {
-	scores, most, sum := make([]float64, to-from), math.Inf(-1), 0.0
+// attend lets one query head attend to the rows in keys and returns its LSE.
+func (h heads) attend(out, q, k, v []float64, keys []int, head int, scale float64) float64 {
+	scores, most, sum := make([]float64, len(keys)), math.Inf(-1), 0.0
 	for j := range scores {
-		scores[j] = scale * dot(q, h.key(k, from+j, head))
+		scores[j] = scale * dot(q, h.key(k, keys[j], head))
 		most = max(most, scores[j])
 	}
 	for j, s := range scores {
@@ -87,7 +116,7 @@ func (h heads) attend(out, q, k, v []float64, from, to, head int, scale float64)
 		sum += scores[j]
 	}
 	for j, p := range scores {
-		for i, x := range h.key(v, from+j, head) {
+		for i, x := range h.key(v, keys[j], head) {
 			out[i] += p / sum * x
 		}
 	}
@@ -123,6 +152,7 @@ type AttentionBackward struct {
 	K     Tensor `op:"r"`
 	V     Tensor `op:"r"`
 	Start Tensor `op:"r"`
+	End   Tensor `op:"r"`
 	Out   Tensor `op:"r"`
 	LSE   Tensor `op:"r"`
 	DOut  Tensor `op:"r"`       // as Q
@@ -147,6 +177,7 @@ func (o *AttentionBackward) Check() error {
 	c.tensor("K", o.K, false, k, typ)
 	c.tensor("V", o.V, false, k, typ)
 	c.tensor("Start", o.Start, false, rows, I32)
+	c.tensor("End", o.End, true, rows, I32)
 	c.tensor("Out", o.Out, false, q, typ)
 	c.tensor("LSE", o.LSE, false, rows*o.Heads, wide(typ)...)
 	c.tensor("DOut", o.DOut, false, q, typ)
@@ -178,14 +209,13 @@ func (o *AttentionBackward) Reference() {
 	dq, dk, dv := make([]float64, len(q)), make([]float64, len(k)), make([]float64, len(v))
 	d := make([]float64, len(lse))
 	h, scale := heads{o.Heads, o.KVHeads, o.HeadSize}, float64(o.Scale)
-	for t, start := range o.Start.I32() {
-		first := t - t%o.SeqLen
-		mustIndex(o, "Start", t, start, 0, int32(t-first))
+	for t := range o.Seqs * o.SeqLen {
+		keys := visibleKeys(o, o.Start, o.End, o.SeqLen, t)
 		for head := range o.Heads {
 			th := t*o.Heads + head
 			qt, dt, dqt := h.query(q, t, head), h.query(dout, t, head), h.query(dq, t, head)
 			d[th] = dot(dt, h.query(out, t, head))
-			for j := first + int(start); j <= t; j++ {
+			for _, j := range keys {
 				kj, dkj, dvj := h.key(k, j, head), h.key(dk, j, head), h.key(dv, j, head)
 				p := math.Exp(scale*dot(qt, kj) - lse[th])
 				ds := p * (dot(dt, h.key(v, j, head)) - d[th])
@@ -265,7 +295,7 @@ func (o *AttentionDecode) Reference() {
 			copy(vcache[(first+place)*row:][:row], v[t*row:])
 			for head := range o.Heads {
 				h.attend(h.query(out, t, head), h.query(q, t, head), kcache, vcache,
-					first, first+place+1, head, float64(o.Scale))
+					rowRange(first, first+place+1), head, float64(o.Scale))
 			}
 		}
 	}

@@ -97,6 +97,9 @@ func attentionLaunch(kernel string, typ device.DType, heads, seqs, seqLen, headS
 }
 
 func attention(o *device.Attention) ([]Launch, error) {
+	if !o.End.Absent() {
+		return nil, errors.New("the GPU kernels do not support End")
+	}
 	typ := o.Q.Type
 	kernel, err := attentionName("attention", o.HeadSize, o.Scale, typ, aligned(o.Q, o.K, o.V, o.Out))
 	if err != nil {
@@ -109,6 +112,9 @@ func attention(o *device.Attention) ([]Launch, error) {
 }
 
 func attentionBackward(o *device.AttentionBackward) ([]Launch, error) {
+	if !o.End.Absent() {
+		return nil, errors.New("the GPU kernels do not support End")
+	}
 	typ := o.Q.Type
 	all := aligned(o.Q, o.K, o.V, o.Out, o.DOut, o.Parts, o.DQ, o.DK, o.DV)
 	if _, err := attentionName("attention_backward", o.HeadSize, o.Scale, typ, all); err != nil {
