@@ -19,8 +19,14 @@ const runResourcePrefix = "node:__internal_implicit_resource_gofsdp:"
 
 func (p *Placer) ownResource() string { return runResourcePrefix + p.ID }
 
-// startTimeoutError is the error type of a job that was pending for too long, by default 900 s.
-const startTimeoutError = "JOB_SUPERVISOR_ACTOR_START_TIMEOUT"
+// Ray's error types for jobs that may not have started.
+const (
+	startTimeoutError   = "JOB_SUPERVISOR_ACTOR_START_TIMEOUT" // pending for too long, by default 900 s
+	supervisorDiedError = "JOB_SUPERVISOR_ACTOR_DIED"
+)
+
+// maxLostStarts limits how often an agent is resubmitted after its supervisor died.
+const maxLostStarts = 3
 
 // agentJob is the current Ray job of one node's agent.
 type agentJob struct {
@@ -31,12 +37,24 @@ type agentJob struct {
 	demand  demand
 	avoided []string // IDs of the nodes that the job excludes because this is a restart
 
-	status  Status
-	nodeID  string // empty until it starts
-	expired bool
+	status     Status
+	nodeID     string // empty until it starts
+	resubmit   bool   // it failed without running, and another job may succeed
+	lostStarts int
 }
 
-// submit submits the agents, and later replaces the waiting jobs that have expired or ask
+// update records the state of the agent's job. Ray schedules jobs on a lost node until it
+// notices the loss, and then fails them.
+func (j *agentJob) update(job jobDetails) {
+	lost := job.ErrorType == supervisorDiedError && job.NodeID == ""
+	if lost && j.status != Failed {
+		j.lostStarts++
+	}
+	j.status, j.nodeID = job.Status, job.NodeID
+	j.resubmit = job.ErrorType == startTimeoutError || lost && j.lostStarts <= maxLostStarts
+}
+
+// submit submits the agents, and later replaces the jobs that Ray could not start or that ask
 // for the wrong nodes.
 func (a *attempt) submit(ctx context.Context, d demand, o offer) error {
 	if len(a.agents) == 0 {
@@ -53,7 +71,7 @@ func (a *attempt) submit(ctx context.Context, d demand, o offer) error {
 	errs := make([]error, len(a.agents))
 	var submits sync.WaitGroup
 	for i := range a.agents {
-		if agent := &a.agents[i]; agent.id == "" || agent.expired || agent.status == Pending && a.outdated(agent, d) {
+		if agent := &a.agents[i]; agent.id == "" || agent.resubmit || agent.status == Pending && a.outdated(agent, d) {
 			submits.Go(func() { errs[i] = a.submitAgent(ctx, i, d, o) })
 		}
 	}
@@ -78,6 +96,7 @@ func (a *attempt) submitAgent(ctx context.Context, i int, d demand, o offer) err
 		}
 	}
 	agent.id, agent.demand, agent.avoided = fmt.Sprintf("%s-a%d-n%d", a.ID, a.attempts, i), d, nil
+	agent.status = Pending
 	if agent.submissions++; agent.submissions > 1 {
 		agent.id += fmt.Sprint("-", agent.submissions)
 	}

@@ -28,6 +28,7 @@ type fakeDashboard struct {
 	reply       *string              // if set, the JSON state of every job; empty is an outage
 	reject      string               // submission ID
 	noSelectors bool
+	lostStarts  int // this many jobs are scheduled on a lost node
 	stopped     []string
 }
 
@@ -84,6 +85,9 @@ func (d *fakeDashboard) schedule() {
 		case job.Status != Pending:
 		case i >= 0 && slices.Contains(d.stopped, job.spec.ID):
 			job.Status = Stopped
+		case i >= 0 && d.lostStarts > 0:
+			d.lostStarts--
+			job.Status, job.ErrorType = Failed, supervisorDiedError
 		case i >= 0:
 			job.Status, job.NodeID = Running, d.nodes[i].ID
 		case time.Since(job.submitted) > 900*time.Second:

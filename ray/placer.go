@@ -185,11 +185,10 @@ func (a *attempt) refresh(ctx context.Context) (started int, ended bool, _ error
 		if err != nil && statusCode(err) != http.StatusNotFound {
 			return 0, false, fmt.Errorf("querying Ray job %s: %w", agent.id, err)
 		}
-		agent.status, agent.nodeID = job.Status, job.NodeID
-		switch agent.expired = job.ErrorType == startTimeoutError; {
+		switch agent.update(job); {
 		case job.Status == Running:
 			started++
-		case job.Status != Pending && !agent.expired:
+		case job.Status != Pending && !agent.resubmit:
 			ended = true
 		}
 	}

@@ -143,6 +143,18 @@ func TestExpiredJobIsResubmitted(t *testing.T) {
 	})
 }
 
+func TestJobOnLostNodeIsResubmitted(t *testing.T) {
+	for lost, running := range map[int]bool{1: true, maxLostStarts: true, maxLostStarts + 1: false} {
+		synctest.Test(t, func(t *testing.T) {
+			p, d, r := newPlacer(worker("a", 4))
+			r.Nodes, d.lostStarts = 1, lost
+			if got, _ := place(t, p, d, r, time.Hour); strings.Contains(got, "a:0C4G") != running || len(d.jobs) != min(lost, maxLostStarts)+1 {
+				t.Errorf("after %d lost starts: placed %q with %d jobs", lost, got, len(d.jobs))
+			}
+		})
+	}
+}
+
 func TestEndedAgentEndsTheWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, d, r := newPlacer(worker("a", 4))
