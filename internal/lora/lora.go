@@ -1,0 +1,59 @@
+// Package lora describes which low-rank adapters a model has. It is the part that the
+// plan and the adapter's files share, and knows neither.
+package lora
+
+// Spec describes the trainable tensors of a model whose own weights are frozen.
+type Spec struct {
+	Modules []Module // in the order of the model's parameters
+
+	// EmbedRows and HeadRows are the tokens whose rows of the embedding and of the LM
+	// head are trained. The trained rows replace the base's. A tied head shares
+	// EmbedRows, and HeadRows is then empty.
+	EmbedRows, HeadRows []int32
+
+	NF4 bool // the base's block projections are quantized
+}
+
+// Module is a projection with an adapter: y = xWᵀ + Scale·xAᵀBᵀ.
+type Module struct {
+	Name    string // such as model.layers.0.self_attn.q_proj
+	In, Out int
+	Rank    int
+	Scale   float64
+}
+
+// A returns the name of the [Rank,In] matrix.
+func (m Module) A() string { return m.Name + ".lora_A.weight" }
+
+// B returns the name of the [Out,Rank] matrix.
+func (m Module) B() string { return m.Name + ".lora_B.weight" }
+
+// The names of the trained token rows, [len(EmbedRows),Hidden] and [len(HeadRows),Hidden].
+const (
+	EmbedRowsName = "model.embed_tokens.token_adapter.trainable_tokens_delta"
+	HeadRowsName  = "lm_head.token_adapter.trainable_tokens_delta"
+)
+
+// Tensor is a trainable matrix. Its name is PEFT's, without the prefix "base_model.model.".
+type Tensor struct {
+	Name       string
+	Rows, Cols int
+}
+
+// Len returns the number of elements.
+func (t Tensor) Len() int { return t.Rows * t.Cols }
+
+// Tensors lists the trainable matrices of a model with the given hidden size.
+func (s *Spec) Tensors(hidden int) []Tensor {
+	var list []Tensor
+	for _, m := range s.Modules {
+		list = append(list, Tensor{m.A(), m.Rank, m.In}, Tensor{m.B(), m.Out, m.Rank})
+	}
+	if n := len(s.EmbedRows); n > 0 {
+		list = append(list, Tensor{EmbedRowsName, n, hidden})
+	}
+	if n := len(s.HeadRows); n > 0 {
+		list = append(list, Tensor{HeadRowsName, n, hidden})
+	}
+	return list
+}
