@@ -31,7 +31,9 @@ func (p *Plan) duty(prog *Program) (d duty) {
 	}
 	inputs := func(ts ...device.Tensor) (list []span) {
 		for _, t := range ts {
-			list = append(list, p.span(t))
+			if !t.Absent() {
+				list = append(list, p.span(t))
+			}
 		}
 		return append(list, p.span(p.in.Cos), p.span(p.in.Sin))
 	}
@@ -62,7 +64,7 @@ func (p *Plan) duty(prog *Program) (d duty) {
 	}
 	switch prog {
 	case &p.Micro[0], &p.Micro[1], &p.LastMicro:
-		d.reads = append(weights(), inputs(p.in.IDs, p.in.Targets, p.in.Start, p.in.Pos, p.in.Scale)...)
+		d.reads = append(weights(), inputs(p.in.IDs, p.in.Targets, p.in.Start, p.in.End, p.in.Pos, p.in.Scale)...)
 		d.writes = []span{p.span(p.loss)}
 		upload(p.letterOf(p.in.IDs))
 		download(p.loss)
@@ -109,7 +111,7 @@ func (p *Plan) duty(prog *Program) (d duty) {
 	case &p.Refresh:
 		d.reads, d.writes = whole(p.master), whole(p.copies)
 	case &p.Evaluation:
-		d.reads = append(weights(), inputs(p.in.IDs, p.in.Targets, p.in.Start, p.in.Pos)...)
+		d.reads = append(weights(), inputs(p.in.IDs, p.in.Targets, p.in.Start, p.in.End, p.in.Pos)...)
 		d.writes = []span{p.span(p.loss)}
 		upload(p.letterOf(p.in.IDs))
 		download(p.loss)

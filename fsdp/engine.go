@@ -56,11 +56,6 @@ type boundOp struct {
 	joined bool         // it is launched with a later one
 }
 
-// Batch is one micro-batch, rows of all its sequences one after the other.
-type Batch struct {
-	IDs, Targets, Start, Pos []int32
-}
-
 // NewEngine allocates the plan's arenas on dev and binds the plan to it. comms
 // are this rank's ends of the groups across and within, nil along an axis of one
 // rank; all ranks make their engines at once, since binding a collective waits
@@ -314,21 +309,6 @@ func (e *Engine) sync() error {
 	}
 	slices.SortStableFunc(errs, func(a, b error) int { return aborted(a) - aborted(b) })
 	return errors.Join(errs...)
-}
-
-// feed puts a batch into the mailbox.
-func (e *Engine) feed(b Batch, scale float32) {
-	in := e.Plan.in
-	for _, x := range []struct {
-		t    device.Tensor
-		host []int32
-	}{{in.IDs, b.IDs}, {in.Targets, b.Targets}, {in.Start, b.Start}, {in.Pos, b.Pos}} {
-		if int64(len(x.host)) != x.t.Len {
-			panic(fmt.Sprintf("fsdp: a batch of %d rows for a plan of %d", len(x.host), x.t.Len))
-		}
-		copy(e.mail(x.t).I32(), x.host)
-	}
-	e.mail(in.Scale).F32()[0] = scale
 }
 
 // MicroBatch runs forward and backward. The gradients become those of this

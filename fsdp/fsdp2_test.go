@@ -97,7 +97,7 @@ func followed(t *testing.T, o Options, ref *golden.FSDP2, weights map[string][]f
 			var loss float64
 			for m := range ref.MicroBatches {
 				at := (m*ref.Ranks + rank) * rows
-				b := Batch{s.IDs[at : at+rows], s.Targets[at : at+rows], start, pos}
+				b := Batch{IDs: s.IDs[at : at+rows], Targets: s.Targets[at : at+rows], Start: start, Pos: pos}
 				if err := e.MicroBatch(b, float32(1/float64(s.Valid)), m == 0); err != nil {
 					return err
 				}

@@ -156,7 +156,7 @@ func TestLossLogitsAndGradientsEqualTransformers(t *testing.T) {
 				t.Run(fmt.Sprintf("%s head rows %d", name, chunk), func(t *testing.T) {
 					c, cfg := parsed(t, name)
 					e := loaded(t, c, Options{Model: cfg, Type: device.F32, Train: true, Eval: true, Seqs: c.Batch, SeqLen: c.Sequence, HeadRows: chunk}, dev)
-					b := Batch{c.IDs, c.Targets, c.Start, positions(c.Start, c.Sequence)}
+					b := Batch{IDs: c.IDs, Targets: c.Targets, Start: c.Start, Pos: positions(c.Start, c.Sequence)}
 					n := float64(valid(c.Targets))
 					if err := e.Evaluate(b); err != nil {
 						t.Fatal(err)
@@ -217,7 +217,7 @@ func TestTwentyStepsEqualPyTorch(t *testing.T) {
 					n := tr.Sequences * tr.Sequence
 					var sum float64
 					for m := range tr.MicroBatches {
-						b := Batch{s.IDs[m*n : (m+1)*n], s.Targets[m*n : (m+1)*n], make([]int32, n), positions(make([]int32, n), tr.Sequence)}
+						b := Batch{IDs: s.IDs[m*n : (m+1)*n], Targets: s.Targets[m*n : (m+1)*n], Start: make([]int32, n), Pos: positions(make([]int32, n), tr.Sequence)}
 						if err := e.MicroBatch(b, float32(1/float64(s.Valid)), m == 0); err != nil {
 							t.Fatal(err)
 						}

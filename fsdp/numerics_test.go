@@ -279,7 +279,7 @@ func TestMaskedSequencesAddNothing(t *testing.T) {
 				e := engine(t, Options{Model: small(tied), Type: typ, Train: true, Eval: true, Seqs: 2, SeqLen: 16, HeadRows: 20}, dev)
 				initialise(t, e, 5)
 				b := packed(rand.New(rand.NewPCG(3, 4)), 2, 16, e.Plan.Model.Vocab)
-				masked := Batch{b.IDs, slices.Repeat([]int32{-1}, 32), b.Start, b.Pos}
+				masked := Batch{IDs: b.IDs, Targets: slices.Repeat([]int32{-1}, 32), Start: b.Start, Pos: b.Pos}
 				grads := func(batches ...Batch) (all []float32) {
 					for _, p := range e.Plan.Model.Params() {
 						for i := range e.grad(p.Name) {
@@ -336,7 +336,7 @@ func TestOneDocumentChangesNoOther(t *testing.T) {
 			for to < 48 && b.Pos[to] > 0 {
 				to++
 			}
-			other := Batch{slices.Clone(b.IDs), b.Targets, b.Start, b.Pos}
+			other := Batch{IDs: slices.Clone(b.IDs), Targets: b.Targets, Start: b.Start, Pos: b.Pos}
 			for i := from; i < to; i++ {
 				other.IDs[i] = (other.IDs[i] + 7) % int32(v)
 			}
@@ -364,7 +364,7 @@ func TestDecodingGivesTheLossesOfTheWholeSequence(t *testing.T) {
 			e := engine(t, Options{Model: cfg, Type: c.typ, Eval: true, Seqs: 2, SeqLen: n, Decoding: Decoding{Seqs: 2, CacheLen: n, Prefill: 6}}, dev)
 			initialise(t, e, 5)
 			r := rand.New(rand.NewPCG(1, 2))
-			b := Batch{make([]int32, 2*n), make([]int32, 2*n), make([]int32, 2*n), make([]int32, 2*n)}
+			b := Batch{IDs: make([]int32, 2*n), Targets: make([]int32, 2*n), Start: make([]int32, 2*n), Pos: make([]int32, 2*n)}
 			for i := range b.IDs {
 				b.IDs[i], b.Targets[i], b.Pos[i] = int32(r.IntN(cfg.Vocab)), int32(r.IntN(cfg.Vocab)), int32(i%n)
 			}

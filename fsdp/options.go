@@ -71,6 +71,9 @@ type Options struct {
 	Seed      uint64 // of stochastic rounding
 	Decoding  Decoding
 
+	// SharePrefixes lets a sequence be a forest of prefix trees; see Batch.End.
+	SharePrefixes bool
+
 	// Mesh and Strategy say among how many ranks what is spread, Rank which of
 	// them this plan is for. All ranks' plans differ only in which parts are
 	// their own.

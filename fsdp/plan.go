@@ -302,13 +302,7 @@ func (p *Plan) inputs() {
 	}
 	positions := 0
 	if p.Train || p.Eval {
-		rows := p.Seqs * p.SeqLen
-		batch := p.exchange("batch", Inputs,
-			field{name: "token ids", typ: device.I32, n: rows}, field{name: "targets", typ: device.I32, n: rows},
-			field{name: "document starts", typ: device.I32, n: rows}, field{name: "positions", typ: device.I32, n: rows},
-			field{name: "loss scale", typ: device.F32, n: 1})
-		p.in = model.Inputs{IDs: batch[0], Targets: batch[1], Start: batch[2], Pos: batch[3], Scale: batch[4]}
-		p.loss = alone("losses", Outputs, device.F32, rows)
+		p.batchBuffers()
 		positions = p.SeqLen
 	}
 	if p.Train {

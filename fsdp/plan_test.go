@@ -29,7 +29,7 @@ func initialise(t testing.TB, e *Engine, seed uint64) {
 // packed returns a batch of random documents.
 func packed(r *rand.Rand, seqs, seqLen, vocab int) Batch {
 	n := seqs * seqLen
-	b := Batch{make([]int32, n), make([]int32, n), make([]int32, n), make([]int32, n)}
+	b := Batch{IDs: make([]int32, n), Targets: make([]int32, n), Start: make([]int32, n), Pos: make([]int32, n)}
 	for i := range n {
 		at := i % seqLen
 		if at > 0 && r.IntN(6) > 0 {
@@ -49,7 +49,7 @@ func packed(r *rand.Rand, seqs, seqLen, vocab int) Batch {
 // part returns sequences [from,to) of a batch.
 func (b Batch) part(seqLen, from, to int) Batch {
 	cut := func(x []int32) []int32 { return x[from*seqLen : to*seqLen] }
-	return Batch{cut(b.IDs), cut(b.Targets), cut(b.Start), cut(b.Pos)}
+	return Batch{IDs: cut(b.IDs), Targets: cut(b.Targets), Start: cut(b.Start), Pos: cut(b.Pos)}
 }
 
 func TestEveryRecomputationGivesTheSameBits(t *testing.T) {

@@ -27,7 +27,7 @@ func (d *Decoder) attention(e Emitter, in Inputs) func(*Acts) {
 	return func(a *Acts) {
 		a.LSE = e.Value("attn.core.lse", device.F32, d.Rows()*d.Heads)
 		e.Emit("attn.core", &device.Attention{
-			Q: a.Q, K: a.K, V: a.V, Start: in.Start, Out: a.Att, LSE: a.LSE,
+			Q: a.Q, K: a.K, V: a.V, Start: in.Start, End: in.End, Out: a.Att, LSE: a.LSE,
 			Seqs: d.Seqs, SeqLen: d.SeqLen, Heads: d.Heads, KVHeads: d.KVHeads, HeadSize: d.HeadSize, Scale: d.scale(),
 		})
 	}
@@ -136,7 +136,7 @@ func (d *Decoder) BlockBackward(e Emitter, layer int, in Inputs, a Acts, dh devi
 		parts = e.Value("attn.core.parts", device.F32, n*2*rows*kv)
 	}
 	e.Emit("attn.core.back", &device.AttentionBackward{
-		Q: a.Q, K: a.K, V: a.V, Start: in.Start, Out: a.Att, LSE: a.LSE, DOut: datt,
+		Q: a.Q, K: a.K, V: a.V, Start: in.Start, End: in.End, Out: a.Att, LSE: a.LSE, DOut: datt,
 		D: e.Value("attn.core.d", device.F32, rows*d.Heads), Parts: parts, DQ: dq, DK: dk, DV: dv,
 		Seqs: d.Seqs, SeqLen: d.SeqLen, Heads: d.Heads, KVHeads: d.KVHeads, HeadSize: d.HeadSize, Scale: d.scale(),
 	})

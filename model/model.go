@@ -31,6 +31,7 @@ type Inputs struct {
 	IDs     device.Tensor // [T] I32
 	Targets device.Tensor // [T] I32, −1 masked
 	Start   device.Tensor // [T] I32: where the row's document begins in its sequence
+	End     device.Tensor // [T] I32 or absent: where the row's subtree ends; see device.Attention
 	Pos     device.Tensor // [T] I32: position within the document
 	Scale   device.Tensor // [1] F32: 1/(valid targets of the step)
 	Cos     device.Tensor // [Positions,HeadSize/2] F32

@@ -1,0 +1,66 @@
+package fsdp
+
+import (
+	"fmt"
+
+	"github.com/gofsdp/gofsdp/device"
+)
+
+// Batch is one micro-batch: the rows of all its sequences, one after the other.
+type Batch struct {
+	IDs, Targets, Start, Pos []int32
+
+	// End is the exclusive end of each row's subtree, indexed like Start: row q attends
+	// to row k if Start[q] ≤ k ≤ q < End[k]. It needs Options.SharePrefixes. Nil
+	// means that no rows are shared.
+	End []int32
+}
+
+// batchBuffers adds the buffers of a micro-batch's inputs and losses.
+func (p *Plan) batchBuffers() {
+	rows := p.Seqs * p.SeqLen
+	var fields []field
+	var places []*device.Tensor
+	add := func(t *device.Tensor, name string, typ device.DType, n int) {
+		fields, places = append(fields, field{name: name, typ: typ, n: n}), append(places, t)
+	}
+	add(&p.in.IDs, "token ids", device.I32, rows)
+	add(&p.in.Targets, "targets", device.I32, rows)
+	add(&p.in.Start, "document starts", device.I32, rows)
+	add(&p.in.Pos, "positions", device.I32, rows)
+	add(&p.in.Scale, "loss scale", device.F32, 1)
+	if p.SharePrefixes {
+		add(&p.in.End, "subtree ends", device.I32, rows)
+	}
+	for i, t := range p.exchange("batch", Inputs, fields...) {
+		*places[i] = t
+	}
+	p.loss = p.exchange("losses", Outputs, field{name: "losses", typ: device.F32, n: rows})[0]
+}
+
+// feed puts a batch into the mailbox.
+func (e *Engine) feed(b Batch, scale float32) {
+	p, in := e.Plan, e.Plan.in
+	put := func(t device.Tensor, host []int32) {
+		if int64(len(host)) != t.Len {
+			panic(fmt.Sprintf("fsdp: a batch of %d rows for a plan of %d", len(host), t.Len))
+		}
+		copy(e.mail(t).I32(), host)
+	}
+	put(in.IDs, b.IDs)
+	put(in.Targets, b.Targets)
+	put(in.Start, b.Start)
+	put(in.Pos, b.Pos)
+	e.mail(in.Scale).F32()[0] = scale
+	switch {
+	case b.End != nil && !p.SharePrefixes:
+		panic("fsdp: a batch with End for a plan without SharePrefixes")
+	case b.End != nil:
+		put(in.End, b.End)
+	case p.SharePrefixes:
+		end := e.mail(in.End).I32()
+		for i := range end {
+			end[i] = int32(p.SeqLen)
+		}
+	}
+}
