@@ -15,14 +15,18 @@ type Pack struct {
 	IDs     []int32 // token ids
 	Targets []int32 // the id that follows in the same document, or Masked
 	Start   []int32 // where in this pack the position's document begins; 0 when it began before
-	Pos     []int32 // position id: index − Start
+	Pos     []int32 // position id: index − Start, or the depth in a prefix tree
+
+	// End is the exclusive end of each position's subtree: position q attends to k if
+	// Start[q] ≤ k ≤ q < End[k]. It may be nil unless the dataset shares prefixes.
+	End []int32
 }
 
-// NewPack returns a pack of length positions.
+// NewPack returns a pack of length positions, without End.
 func NewPack(length int) Pack {
 	all := make([]int32, 4*length)
 	part := func(i int) []int32 { return all[i*length : (i+1)*length : (i+1)*length] }
-	return Pack{part(0), part(1), part(2), part(3)}
+	return Pack{IDs: part(0), Targets: part(1), Start: part(2), Pos: part(3)}
 }
 
 // Pad fills the positions from at on: each holds id, is masked and is a document

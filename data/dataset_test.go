@@ -135,28 +135,28 @@ func TestBoundariesOfDocumentsInPacks(t *testing.T) {
 		"a document that ends on the border of a pack": {
 			[][]int32{{1, 2, 3}, {4, 5, 6}},
 			[]Pack{
-				{[]int32{1, 2, 3, e}, []int32{2, 3, e, m}, []int32{0, 0, 0, 0}, []int32{0, 1, 2, 3}},
-				{[]int32{4, 5, 6, e}, []int32{5, 6, e, m}, []int32{0, 0, 0, 0}, []int32{0, 1, 2, 3}},
+				{[]int32{1, 2, 3, e}, []int32{2, 3, e, m}, []int32{0, 0, 0, 0}, []int32{0, 1, 2, 3}, nil},
+				{[]int32{4, 5, 6, e}, []int32{5, 6, e, m}, []int32{0, 0, 0, 0}, []int32{0, 1, 2, 3}, nil},
 			},
 		},
 		"a document whose end-of-text alone is in the next pack": {
 			[][]int32{{1, 2, 3, 4}, {5, 6}},
 			[]Pack{
-				{[]int32{1, 2, 3, 4}, []int32{2, 3, 4, e}, []int32{0, 0, 0, 0}, []int32{0, 1, 2, 3}},
-				{[]int32{e, 5, 6, e}, []int32{m, 6, e, m}, []int32{0, 1, 1, 1}, []int32{0, 0, 1, 2}},
+				{[]int32{1, 2, 3, 4}, []int32{2, 3, 4, e}, []int32{0, 0, 0, 0}, []int32{0, 1, 2, 3}, nil},
+				{[]int32{e, 5, 6, e}, []int32{m, 6, e, m}, []int32{0, 1, 1, 1}, []int32{0, 0, 1, 2}, nil},
 			},
 		},
 		"a document longer than two packs, positions counted within each": {
 			[][]int32{{1, 2, 3, 4, 5, 6, 7, 8, 9}},
 			[]Pack{
-				{[]int32{1, 2, 3, 4}, []int32{2, 3, 4, 5}, []int32{0, 0, 0, 0}, []int32{0, 1, 2, 3}},
-				{[]int32{5, 6, 7, 8}, []int32{6, 7, 8, 9}, []int32{0, 0, 0, 0}, []int32{0, 1, 2, 3}},
-				{[]int32{9, e, e, e}, []int32{e, m, m, m}, []int32{0, 0, 2, 3}, []int32{0, 1, 0, 0}},
+				{[]int32{1, 2, 3, 4}, []int32{2, 3, 4, 5}, []int32{0, 0, 0, 0}, []int32{0, 1, 2, 3}, nil},
+				{[]int32{5, 6, 7, 8}, []int32{6, 7, 8, 9}, []int32{0, 0, 0, 0}, []int32{0, 1, 2, 3}, nil},
+				{[]int32{9, e, e, e}, []int32{e, m, m, m}, []int32{0, 0, 2, 3}, []int32{0, 1, 0, 0}, nil},
 			},
 		},
 		"documents without a token": {
 			[][]int32{{}, {7}, {}},
-			[]Pack{{[]int32{e, 7, e, e}, []int32{m, e, m, m}, []int32{0, 1, 1, 3}, []int32{0, 0, 1, 0}}},
+			[]Pack{{[]int32{e, 7, e, e}, []int32{m, e, m, m}, []int32{0, 1, 1, 3}, []int32{0, 0, 1, 0}, nil}},
 		},
 	}
 	for name, c := range cases {
@@ -260,7 +260,7 @@ func TestEpochsAndSeedsHaveOrdersOfTheirOwn(t *testing.T) {
 func TestAPaddedPackIsMaskedAndEachPositionIsAlone(t *testing.T) {
 	p := NewPack(3)
 	p.Pad(0, 9)
-	want := Pack{[]int32{9, 9, 9}, []int32{-1, -1, -1}, []int32{0, 1, 2}, []int32{0, 0, 0}}
+	want := Pack{[]int32{9, 9, 9}, []int32{-1, -1, -1}, []int32{0, 1, 2}, []int32{0, 0, 0}, nil}
 	if diff := cmp.Diff(want, p); diff != "" {
 		t.Error(diff)
 	}
