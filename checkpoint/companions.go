@@ -56,11 +56,20 @@ var torchTypes = map[safetensors.DType]string{safetensors.F32: "float32", safete
 // depends on them, so a model.Config has none.
 var specialIDs = []string{"bos_token_id", "eos_token_id", "pad_token_id"}
 
+// sourceOf returns the path from which a file is copied.
+func (x *Export) sourceOf(name string) string {
+	path := filepath.Join(x.From, name)
+	if x.Base != "" && (name == hfcache.ConfigFile || name == generationConfigFile) && !hfcache.Exists(path) {
+		return filepath.Join(x.Base, name)
+	}
+	return path
+}
+
 // copyCompanions copies from x.From what is there, and takes the ids of special
 // tokens over into config.
 func (x *Export) copyCompanions(files companions, config jsonObject) error {
 	for _, name := range hfcache.Companions {
-		from := filepath.Join(x.From, name)
+		from := x.sourceOf(name)
 		// Not Stat: the end of a link that leads nowhere is missed, not absent.
 		if _, err := os.Lstat(from); errors.Is(err, fs.ErrNotExist) {
 			continue
@@ -71,7 +80,7 @@ func (x *Export) copyCompanions(files companions, config jsonObject) error {
 		}
 		files[name] = content
 	}
-	path := filepath.Join(x.From, "config.json")
+	path := x.sourceOf(hfcache.ConfigFile)
 	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		// A directory with only a tokenizer. Without the id the model still loads.

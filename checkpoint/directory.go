@@ -22,12 +22,7 @@ func WriteHuggingFace(dir string, x Export) error {
 	if _, err := os.Lstat(dir); err == nil {
 		return fmt.Errorf("writing the model: %s exists already; choose another directory or remove it", dir)
 	}
-	err := atomicfile.WriteDir(dir, func(tmp string) error {
-		return StreamHuggingFace(func(name string) (io.WriteCloser, error) {
-			f, err := os.Create(filepath.Join(tmp, name))
-			return syncedFile{f}, err
-		}, x)
-	})
+	err := atomicfile.WriteFiles(dir, func(create func(string) (io.WriteCloser, error)) error { return StreamHuggingFace(create, x) })
 	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
 		err = fmt.Errorf("%w; free some space or choose another directory", err)
 	}
@@ -36,8 +31,3 @@ func WriteHuggingFace(dir string, x Export) error {
 	}
 	return nil
 }
-
-// syncedFile is a file that is durable once closed.
-type syncedFile struct{ *os.File }
-
-func (f syncedFile) Close() error { return errors.Join(f.Sync(), f.File.Close()) }

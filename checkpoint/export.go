@@ -8,6 +8,7 @@ import (
 	"os"
 	"slices"
 
+	"github.com/gofsdp/gofsdp/internal/floats"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/safetensors"
 )
@@ -34,6 +35,9 @@ type Export struct {
 	// unless ChatTemplate or StopTokens change them, and its config.json's ids of
 	// special tokens are kept. Empty: none.
 	From string
+	// Base is the model of an adapter in From. It supplies config.json's special
+	// tokens and the generation settings if From has none. Empty: none.
+	Base string
 	// Tokenizer is the content of a tokenizer.json of our own, which excludes
 	// From; what transformers needs beside it is made up. Nil: none.
 	//
@@ -150,7 +154,7 @@ func (x *Export) shards() []shard {
 }
 
 // exportChunk is the number of elements that are converted and written at once.
-const exportChunk = 4 * pieceLen
+const exportChunk = 4 * floats.PieceLen
 
 func (x *Export) writeShard(w io.Writer, s shard) error {
 	entries := make([]safetensors.Entry, len(s.params))
@@ -173,7 +177,7 @@ func (x *Export) writeShard(w io.Writer, s shard) error {
 			if err := x.Weight(p.Name, first, values[:n]); err != nil {
 				return err
 			}
-			inPieces(n, func(begin, end int) { encode(encoded[begin*size:], values[begin:end], x.Type) })
+			floats.InPieces(n, func(begin, end int) { floats.Encode(encoded[begin*size:], values[begin:end], x.Type) })
 			if _, err := w.Write(encoded[:n*size]); err != nil {
 				return err
 			}

@@ -7,9 +7,13 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 
+	"golang.org/x/sys/unix"
+
+	"github.com/gofsdp/gofsdp/internal/floats"
 	"github.com/gofsdp/gofsdp/internal/progress"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/safetensors"
@@ -93,7 +97,7 @@ func (w *Weights) checkParams(dir string) (errs []error) {
 		if !slices.Equal(t.Shape, shapeOf(p)) {
 			errs = append(errs, fmt.Errorf("%s: tensor %s has the shape %v, expected %v", t.File, t.Name, t.Shape, p.Shape))
 		}
-		if !readable(t.DType) {
+		if !floats.Readable(t.DType) {
 			errs = append(errs, fmt.Errorf("%s: tensor %s has the type %s, expected F32, BF16 or F16", t.File, t.Name, t.DType))
 		}
 	}
@@ -120,9 +124,20 @@ func (w *Weights) Read(param string, first int, dst []float32) {
 	if first < 0 || (first+len(dst))*size > len(from.Data) {
 		panic(fmt.Sprintf("checkpoint: parameter %s is shorter than %d elements from %d on", param, len(dst), first))
 	}
-	inPieces(len(dst), func(begin, end int) {
-		decode(dst[begin:end], from.Data[(first+begin)*size:(first+end)*size], from.DType)
+	floats.InPieces(len(dst), func(begin, end int) {
+		floats.Decode(dst[begin:end], from.Data[(first+begin)*size:(first+end)*size], from.DType)
 	})
+	release(from, first*size, (first+len(dst))*size)
+}
+
+// release unmaps the whole pages among a tensor's bytes from begin to end. They stay in the
+// page cache, but no longer count as this process's memory, so reading a model takes none.
+func release(t safetensors.Tensor, begin, end int) {
+	page, offset := os.Getpagesize(), int(t.Offset)
+	begin, end = (offset+begin+page-1)/page*page-offset, (offset+end)/page*page-offset
+	if begin < end {
+		_ = unix.Madvise(t.Data[begin:end], unix.MADV_DONTNEED) // only an optimization
+	}
 }
 
 // Digest returns a hexadecimal hash of the parameters' names, types, shapes and
@@ -132,13 +147,14 @@ func (w *Weights) Digest(ctx context.Context) (string, error) {
 	h := sha256.New()
 	for _, p := range w.params {
 		t := w.tensors[p.Name]
-		sums := make([][sha256.Size]byte, (len(t.Data)+pieceLen-1)/pieceLen)
-		inPieces(len(t.Data), func(begin, end int) {
+		sums := make([][sha256.Size]byte, (len(t.Data)+floats.PieceLen-1)/floats.PieceLen)
+		floats.InPieces(len(t.Data), func(begin, end int) {
 			if ctx.Err() == nil {
-				sums[begin/pieceLen] = sha256.Sum256(t.Data[begin:end])
+				sums[begin/floats.PieceLen] = sha256.Sum256(t.Data[begin:end])
 				progress.Tick(ctx)
 			}
 		})
+		release(t, 0, len(t.Data))
 		if err := ctx.Err(); err != nil {
 			return "", err
 		}

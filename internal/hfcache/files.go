@@ -20,6 +20,13 @@ const (
 	IndexFile     = "model.safetensors.index.json"
 )
 
+// File names in an adapter's directory.
+const (
+	AdapterConfigFile  = "adapter_config.json"
+	AdapterWeightsFile = "adapter_model.safetensors"
+	AdapterBaseFile    = "gofsdp_base.json" // what PEFT's format does not record about the base
+)
+
 // FreshHint ends an error about unavailable weights.
 const FreshHint = " (to train from random weights instead, set train.weights: fresh)"
 

@@ -1,4 +1,5 @@
-package checkpoint
+// Package floats converts between float32 and the floating-point types of safetensors files.
+package floats
 
 import (
 	"encoding/binary"
@@ -13,17 +14,17 @@ import (
 // le is the order of bytes in a file.
 var le = binary.LittleEndian
 
-// pieceLen is the elements that one core converts at a time: 1 MiB of float32.
-const pieceLen = 1 << 18
+// PieceLen is the elements that one core converts at a time: 1 MiB of float32.
+const PieceLen = 1 << 18
 
-// inPieces divides 0 to n into pieces of pieceLen, processes them on all cores
+// InPieces divides 0 to n into pieces of PieceLen, processes them on all cores
 // and waits. One tensor per core would not balance: the embedding dominates.
-func inPieces(n int, do func(begin, end int)) {
-	pieces := (n + pieceLen - 1) / pieceLen
+func InPieces(n int, do func(begin, end int)) {
+	pieces := (n + PieceLen - 1) / PieceLen
 	var next atomic.Int64
 	work := func() {
 		for i := int(next.Add(1)) - 1; i < pieces; i = int(next.Add(1)) - 1 {
-			do(i*pieceLen, min(n, (i+1)*pieceLen))
+			do(i*PieceLen, min(n, (i+1)*PieceLen))
 		}
 	}
 	var wait sync.WaitGroup
@@ -36,15 +37,15 @@ func inPieces(n int, do func(begin, end int)) {
 
 func workers() int { return runtime.GOMAXPROCS(0) }
 
-// readable tells whether decode knows the type.
-func readable(typ safetensors.DType) bool {
+// Readable tells whether Decode knows the type.
+func Readable(typ safetensors.DType) bool {
 	return typ == safetensors.F32 || typ == safetensors.BF16 || typ == safetensors.F16
 }
 
-// decode converts len(dst) little-endian numbers of src; all conversions are
+// Decode converts len(dst) little-endian numbers of src; all conversions are
 // exact. Eight at a time, from whole words, it is about as fast as memory; a
 // plain loop is a third of that.
-func decode(dst []float32, src []byte, typ safetensors.DType) {
+func Decode(dst []float32, src []byte, typ safetensors.DType) {
 	switch typ {
 	case safetensors.F32:
 		for ; len(dst) >= 8 && len(src) >= 32; dst, src = dst[8:], src[32:] {
@@ -106,8 +107,8 @@ func fromHalf(h uint16) float32 {
 	return math.Float32frombits(sign | (exp+112)<<23 | frac<<13)
 }
 
-// encode writes src to dst, little-endian, as F32 or, rounded, as BF16.
-func encode(dst []byte, src []float32, typ safetensors.DType) {
+// Encode writes src to dst, little-endian, as F32 or, rounded, as BF16.
+func Encode(dst []byte, src []float32, typ safetensors.DType) {
 	if typ == safetensors.BF16 {
 		dst = dst[:2*len(src)]
 		for i, v := range src {

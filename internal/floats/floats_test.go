@@ -1,4 +1,4 @@
-package checkpoint
+package floats
 
 import (
 	"encoding/binary"
@@ -73,7 +73,7 @@ func TestDecodingGivesTheBitsOfOneNumberAtATime(t *testing.T) {
 				src = src[skew:]
 				dst := make([]float32, n+1)
 				dst[n] = 42
-				decode(dst[:n], src, typ)
+				Decode(dst[:n], src, typ)
 				for i := range n {
 					if got, want := math.Float32bits(dst[i]), one(src[i*size:], typ); got != want {
 						t.Fatalf("seed %d: %s: number %d of %d is %#x, want %#x", seed, typ, i, n, got, want)
@@ -134,10 +134,10 @@ func TestBrainFloatsAreRoundedToTheNearest(t *testing.T) {
 }
 
 func TestPiecesMakeUpTheWhole(t *testing.T) {
-	for _, n := range []int{0, 1, pieceLen - 1, pieceLen, pieceLen + 1, 5*pieceLen + 7} {
+	for _, n := range []int{0, 1, PieceLen - 1, PieceLen, PieceLen + 1, 5*PieceLen + 7} {
 		var mu sync.Mutex
 		seen := make([]int, n)
-		inPieces(n, func(begin, end int) {
+		InPieces(n, func(begin, end int) {
 			mu.Lock()
 			defer mu.Unlock()
 			if begin >= end {
@@ -165,8 +165,8 @@ func BenchmarkConvert(b *testing.B) {
 		b.Run(fmt.Sprint("from ", typ), func(b *testing.B) {
 			b.SetBytes(n * (4 + typ.Size()))
 			for b.Loop() {
-				inPieces(n, func(begin, end int) {
-					decode(values[begin:end], data[begin*int(typ.Size()):end*int(typ.Size())], typ)
+				InPieces(n, func(begin, end int) {
+					Decode(values[begin:end], data[begin*int(typ.Size()):end*int(typ.Size())], typ)
 				})
 			}
 		})
@@ -175,8 +175,8 @@ func BenchmarkConvert(b *testing.B) {
 		b.Run(fmt.Sprint("to ", typ), func(b *testing.B) {
 			b.SetBytes(n * (4 + typ.Size()))
 			for b.Loop() {
-				inPieces(n, func(begin, end int) {
-					encode(data[begin*int(typ.Size()):end*int(typ.Size())], values[begin:end], typ)
+				InPieces(n, func(begin, end int) {
+					Encode(data[begin*int(typ.Size()):end*int(typ.Size())], values[begin:end], typ)
 				})
 			}
 		})
@@ -185,7 +185,7 @@ func BenchmarkConvert(b *testing.B) {
 		other := make([]float32, n)
 		b.SetBytes(2 * 4 * n)
 		for b.Loop() {
-			inPieces(n, func(begin, end int) { copy(other[begin:end], values[begin:end]) })
+			InPieces(n, func(begin, end int) { copy(other[begin:end], values[begin:end]) })
 		}
 	})
 }

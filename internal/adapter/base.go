@@ -1,0 +1,194 @@
+package adapter
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/checkpoint"
+	"github.com/gofsdp/gofsdp/internal/hfcache"
+	"github.com/gofsdp/gofsdp/model"
+)
+
+// NF4 is the only Base.Quantization.
+const NF4 = "nf4"
+
+// BaseLink, in an adapter's directory, is a link to a local copy of a base on S3.
+const BaseLink = ".base_model"
+
+// Base identifies the model that an adapter was trained on. It is the content of
+// hfcache.AdapterBaseFile; PEFT's adapters have only a name and a revision.
+type Base struct {
+	Name         string  `json:"base_model_name_or_path"`
+	Revision     string  `json:"-"`                        // of a Hub model
+	Digest       string  `json:"weights_digest,omitempty"` // from checkpoint.Weights.Digest
+	Quantization string  `json:"quantization,omitempty"`
+	Seed         *uint64 `json:"random_seed,omitempty"` // set if the weights were randomly initialized
+}
+
+// rayWorkingDir matches the directory in which Ray unpacks a job's upload.
+var rayWorkingDir = regexp.MustCompile(`^.*/working_dir_files/[^/]+/`)
+
+// BaseOf returns the name and revision to record for a model. A directory becomes absolute,
+// so that PEFT finds it from anywhere. One that was uploaded to Ray keeps its place in the
+// upload, which is also its place on the client.
+func BaseOf(src model.Source) Base {
+	if src.Revision != "" {
+		id, _, _ := strings.Cut(src.Name, "@")
+		return Base{Name: id, Revision: src.Revision}
+	}
+	path, err := filepath.Abs(src.Dir)
+	if err != nil || src.Dir == "" || strings.Contains(src.Name, "://") {
+		return Base{Name: src.Name}
+	}
+	return Base{Name: rayWorkingDir.ReplaceAllString(path, "./")}
+}
+
+// cacheSnapshot matches a directory in a Hugging Face cache, and captures owner, name and commit.
+var cacheSnapshot = regexp.MustCompile(`(?:^|/)models--([^/]+?)--([^/]+)/snapshots/([0-9a-f]{40})/?$`)
+
+// LocateBase returns the base as a directory, a Hub name or an s3:// URI. moved is set if
+// that is a directory other than the recorded one.
+func (f *Folder) LocateBase() (name string, moved bool, _ error) {
+	b, config := f.Base, filepath.Join(f.Dir, hfcache.AdapterConfigFile)
+	switch link := filepath.Join(f.Dir, BaseLink); {
+	case b.Seed != nil:
+		return "", false, fmt.Errorf("the adapter %s was trained on randomly initialized weights, which are not stored; use the merged model, or write one with `gofsdp checkpoint export`", f.Dir)
+	case b.Name == "":
+		return "", false, fmt.Errorf("%s: base_model_name_or_path is empty; set it to the base model's directory or Hub name", config)
+	case isModelDir(link):
+		return link, false, nil
+	case isModelDir(b.Name):
+		return asDirectory(b.Name), false, nil
+	case strings.Contains(b.Name, "://"):
+		return b.Name, false, nil
+	}
+	if m := cacheSnapshot.FindStringSubmatch(b.Name); m != nil {
+		return m[1] + "/" + m[2] + "@" + m[3], false, nil
+	}
+	if dir := f.searchBase(); dir != "" {
+		return dir, true, nil
+	}
+	if hfcache.IsHubName(b.Name) {
+		return hfcache.AtRevision(b.Name, b.Revision), false, nil
+	}
+	return "", false, fmt.Errorf("%s: base_model_name_or_path: there is no model in %s; set the field to the base model's directory or Hub name", config, b.Name)
+}
+
+func isModelDir(dir string) bool { return hfcache.Exists(filepath.Join(dir, hfcache.ConfigFile)) }
+
+// asDirectory keeps a directory from being taken for a built-in shape.
+func asDirectory(dir string) string {
+	if _, ok := model.Builtin(dir); ok {
+		return "./" + dir
+	}
+	return dir
+}
+
+// searchBase looks for the recorded path, and then for ever shorter ends of it, in the
+// adapter's parent directories and the working directory. It returns "" if there is none.
+func (f *Folder) searchBase() string {
+	own, _ := filepath.Abs(f.Dir)
+	var roots []string
+	for dir := own; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+		roots = append(roots, dir)
+	}
+	working, _ := filepath.Abs(".")
+	parts := strings.Split(filepath.Clean(f.Base.Name), "/")
+	for i := range parts {
+		end := filepath.Join(parts[i:]...)
+		// The name of a Hub model or of a run's export is too weak a sign by itself.
+		if i > 0 && (hfcache.IsHubName(f.Base.Name) || end == "model" && f.Base.Digest == "") {
+			break
+		}
+		for _, root := range slices.Concat(roots, []string{working}) {
+			if dir := filepath.Join(root, end); isModelDir(dir) && dir != own && !isMergedSibling(dir, own) {
+				return dir
+			}
+		}
+	}
+	return ""
+}
+
+// isMergedSibling reports whether dir is the merged model of the run that wrote an adapter.
+func isMergedSibling(dir, adapterDir string) bool {
+	return filepath.Base(adapterDir) == "adapter" && dir == filepath.Join(filepath.Dir(adapterDir), "model")
+}
+
+// ResolveBase finds the base on this machine, without using the network.
+func (f *Folder) ResolveBase() (model.Source, error) {
+	name, _, err := f.LocateBase()
+	if err != nil {
+		return model.Source{}, err
+	}
+	src, err := model.Resolve(name)
+	if err != nil {
+		return src, fmt.Errorf("the base of the adapter %s: %w", f.Dir, err)
+	}
+	if filepath.Base(name) == BaseLink {
+		src.Name = f.Base.Name
+	}
+	return src, nil
+}
+
+// Resolve is model.Resolve for a name that may denote an adapter. It then returns the
+// adapter's base and the adapter, and otherwise the model and nil.
+func Resolve(name string) (model.Source, *Adapter, error) {
+	dir := Find(name)
+	if dir == "" {
+		src, err := model.Resolve(name)
+		return src, nil, err
+	}
+	f, err := OpenFolder(dir)
+	if err != nil {
+		return model.Source{}, nil, err
+	}
+	src, err := f.ResolveBase()
+	if err != nil {
+		return src, nil, err
+	}
+	if !src.HasWeights && src.WeightsErr == nil {
+		src.WeightsErr = fmt.Errorf("%s, the base of the adapter %s, has no weights; download or copy them", src.Dir, dir)
+	}
+	a, err := f.Open(src.Config)
+	return src, a, err
+}
+
+// CheckDigest rejects a base in dir whose weights differ from those that the adapter records.
+func (f *Folder) CheckDigest(dir, digest string) error {
+	if f.Base.Digest == "" || f.Base.Digest == digest {
+		return nil
+	}
+	return fmt.Errorf("the weights in %s differ from those that the adapter %s was trained on (sha256:%.12s, expected sha256:%.12s); restore them, or set base_model_name_or_path in %s to another path to choose the base yourself",
+		dir, f.Dir, digest, f.Base.Digest, hfcache.AdapterConfigFile)
+}
+
+// OpenBase opens the weights of the base src, and verifies them if the adapter records their digest.
+func (f *Folder) OpenBase(ctx context.Context, src model.Source) (*checkpoint.Weights, error) {
+	if src.WeightsErr != nil {
+		return nil, src.WeightsErr
+	}
+	weights, err := checkpoint.OpenWeights(src.Dir, src.Config)
+	if err != nil || f.Base.Digest == "" {
+		return weights, err
+	}
+	digest, err := weights.Digest(ctx)
+	if err = cmp.Or(err, f.CheckDigest(src.Dir, digest)); err != nil {
+		return nil, errors.Join(err, weights.Close())
+	}
+	return weights, nil
+}
+
+// TokenizerDir returns the directory with the tokenizer that the adapter was trained with:
+// its own if it has one, and otherwise that of the base.
+func (f *Folder) TokenizerDir(base model.Source) string {
+	if hfcache.Exists(filepath.Join(f.Dir, hfcache.TokenizerFile)) {
+		return f.Dir
+	}
+	return base.Dir
+}

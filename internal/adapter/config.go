@@ -1,0 +1,233 @@
+package adapter
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/hfcache"
+)
+
+// peftConfig holds the supported fields of adapter_config.json.
+type peftConfig struct {
+	base, revision       string
+	rank                 int
+	alpha                float64
+	rsLoRA               bool
+	rankPattern          patterns
+	alphaPattern         patterns
+	targets, excluded    selector
+	layers               []int
+	tokens               []int32            // the list form of trainable_token_indices
+	tokensByLayer        map[string][]int32 // its other form
+	peftType, taskType   string
+	bias, initialization json.RawMessage
+}
+
+// ignoredFields do not affect a trained adapter's output.
+var ignoredFields = []string{
+	"lora_dropout", "inference_mode", "peft_version", "auto_mapping", "megatron_core", "qalora_group_size",
+	"ensure_weight_tying", "eva_config", "layers_pattern",
+}
+
+// plainInitializations leave the base's weights unchanged, unlike PiSSA, OLoRA, CorDA and LoftQ.
+var plainInitializations = []string{"true", "false", `"gaussian"`, `"eva"`, `"orthogonal"`}
+
+const mergeFix = "merge the adapter with PEFT's merge_and_unload, and use the merged model"
+
+// parseConfig reports all errors at once, each beginning with path and the field.
+func parseConfig(content []byte, path string) (*peftConfig, error) {
+	if err := hfcache.CheckPlaceholder(content); err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	var fields map[string]json.RawMessage
+	if err := json.Unmarshal(bytes.TrimPrefix(content, []byte("\ufeff")), &fields); err != nil {
+		return nil, fmt.Errorf("%s is not a UTF-8 JSON object: %w; save the adapter again", path, err)
+	}
+	c := &peftConfig{rank: 8, alpha: 8} // PEFT's defaults
+	var errs []error
+	bad := func(field, format string, args ...any) {
+		errs = append(errs, fmt.Errorf("%s: %s: %s", path, field, fmt.Sprintf(format, args...)))
+	}
+	if json.Unmarshal(fields["peft_type"], &c.peftType); c.peftType != "LORA" {
+		bad("peft_type", "%s is not supported, only \"LORA\"; %s", cmp.Or(string(fields["peft_type"]), "a missing type"), mergeFix)
+		return nil, errs[0] // the other fields belong to that type
+	}
+	supported := c.fields()
+	for _, name := range slices.Sorted(maps.Keys(fields)) {
+		value := compact(fields[name])
+		field, ok := supported[name]
+		switch {
+		case value == "null" || slices.Contains(ignoredFields, name):
+		case ok:
+			if err := field.decode(fields[name]); errors.As(err, new(*json.UnmarshalTypeError)) {
+				bad(name, "%.60s is not %s", value, field.want)
+			} else if err != nil {
+				bad(name, "%v", err)
+			}
+		case !slices.Contains([]string{"false", `""`, "[]", "{}"}, value):
+			bad(name, "%.60s is not supported; %s", value, mergeFix)
+		}
+	}
+	if c.taskType != "" && c.taskType != "CAUSAL_LM" {
+		bad("task_type", "%q is not supported; use an adapter of a causal language model", c.taskType)
+	}
+	if c.bias != nil && string(c.bias) != `"none"` {
+		bad("bias", "%s is not supported; %s", compact(c.bias), mergeFix)
+	}
+	if c.initialization != nil && !slices.Contains(plainInitializations, strings.ToLower(string(c.initialization))) {
+		bad("init_lora_weights", "%s is not supported, because it changes the base's weights; %s", compact(c.initialization), mergeFix)
+	}
+	if c.rank < 1 {
+		bad("r", "%d is below the minimum, 1", c.rank)
+	}
+	return c, errors.Join(errs...)
+}
+
+func compact(value json.RawMessage) string {
+	var b bytes.Buffer
+	_ = json.Compact(&b, value) // value has been parsed
+	return b.String()
+}
+
+// field decodes one supported field.
+type field struct {
+	want   string
+	decode func([]byte) error
+}
+
+// into decodes into the first of targets that has the value's type.
+func into(want string, targets ...any) field {
+	return field{want, func(value []byte) (err error) {
+		for _, target := range targets {
+			if err = json.Unmarshal(value, target); err == nil {
+				break
+			}
+		}
+		return err
+	}}
+}
+
+func (c *peftConfig) fields() map[string]field {
+	const names = "a list of module names or a regular expression"
+	return map[string]field{
+		"peft_type":               into("text", &c.peftType),
+		"task_type":               into("text", &c.taskType),
+		"base_model_name_or_path": into("text", &c.base),
+		"revision":                into("text", &c.revision),
+		"r":                       into("an integer", &c.rank),
+		"lora_alpha":              into("a number", &c.alpha),
+		"use_rslora":              into("true or false", &c.rsLoRA),
+		"rank_pattern":            into("an object of numbers", &c.rankPattern),
+		"alpha_pattern":           into("an object of numbers", &c.alphaPattern),
+		"target_modules":          into(names, &c.targets),
+		"exclude_modules":         into(names, &c.excluded),
+		"trainable_token_indices": into("a list of token ids, or an object of such lists", &c.tokens, &c.tokensByLayer),
+		"bias":                    into("", &c.bias),
+		"init_lora_weights":       into("", &c.initialization),
+		"layers_to_transform": {"a layer index or a list of them", func(value []byte) error {
+			if value[0] != '[' {
+				value = slices.Concat([]byte("["), value, []byte("]"))
+			}
+			return json.Unmarshal(value, &c.layers)
+		}},
+	}
+}
+
+// hyperparameters returns a module's rank and scale.
+func (c *peftConfig) hyperparameters(module string) (rank int, scale float64) {
+	r, alpha := c.rankPattern.lookup(module, float64(c.rank)), c.alphaPattern.lookup(module, c.alpha)
+	if c.rsLoRA {
+		return int(r), alpha / math.Sqrt(r)
+	}
+	return int(r), alpha / r
+}
+
+// selects reports whether PEFT adds an adapter to a module of a layer. hasTensors decides
+// where an expression uses syntax that only Python has, such as lookahead.
+func (c *peftConfig) selects(module string, layer int, hasTensors bool) bool {
+	switch {
+	case c.excluded.matches(module):
+		return false
+	case !c.targets.known || c.excluded.opaque:
+		return hasTensors
+	case len(c.layers) > 0 && c.targets.expression == nil && !slices.Contains(c.targets.names, module):
+		return c.targets.matches(module) && slices.Contains(c.layers, layer)
+	}
+	return c.targets.matches(module)
+}
+
+// selector is a list of module names and suffixes, or an expression that matches whole names.
+type selector struct {
+	names      []string
+	expression *regexp.Regexp
+	known      bool // matches is PEFT's answer
+	opaque     bool // the expression cannot be compiled here
+}
+
+func (s *selector) UnmarshalJSON(value []byte) error {
+	var text string
+	if json.Unmarshal(value, &text) != nil {
+		s.known = true
+		return json.Unmarshal(value, &s.names)
+	}
+	if strings.EqualFold(text, AllLinear) {
+		s.names, s.known = Projections, true
+		return nil
+	}
+	s.expression, _ = regexp.Compile("^(?:" + text + ")$")
+	s.known, s.opaque = s.expression != nil, s.expression == nil
+	return nil
+}
+
+func (s selector) matches(module string) bool {
+	if s.expression != nil {
+		return s.expression.MatchString(module)
+	}
+	return slices.ContainsFunc(s.names, func(name string) bool { return hasSuffix(module, name) })
+}
+
+// hasSuffix reports whether suffix is the module's name, or its end after a dot.
+func hasSuffix(module, suffix string) bool { return strings.HasSuffix("."+module, "."+suffix) }
+
+// patterns override a value for some modules. They are in file order, since the first match wins.
+type patterns []pattern
+
+type pattern struct {
+	expression *regexp.Regexp
+	value      float64
+}
+
+func (p *patterns) UnmarshalJSON(value []byte) error {
+	var values map[string]float64
+	if err := json.Unmarshal(value, &values); err != nil {
+		return err
+	}
+	d := json.NewDecoder(bytes.NewReader(value))
+	for token, err := d.Token(); err == nil; token, err = d.Token() {
+		if key, ok := token.(string); ok { // all values are numbers
+			expression, err := regexp.Compile(`^(.*\.)?(` + key + `)$`)
+			if err != nil {
+				return fmt.Errorf("the expression %q is not supported; list the modules by name", key)
+			}
+			*p = append(*p, pattern{expression, values[key]})
+		}
+	}
+	return nil
+}
+
+func (p patterns) lookup(module string, otherwise float64) float64 {
+	for _, x := range p {
+		if x.expression.MatchString(module) {
+			return x.value
+		}
+	}
+	return otherwise
+}

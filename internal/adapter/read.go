@@ -1,0 +1,209 @@
+package adapter
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/floats"
+	"github.com/gofsdp/gofsdp/internal/hfcache"
+	"github.com/gofsdp/gofsdp/internal/lora"
+	"github.com/gofsdp/gofsdp/model"
+	"github.com/gofsdp/gofsdp/safetensors"
+)
+
+// tensorPrefix precedes the name of every tensor in PEFT's file.
+const tensorPrefix = "base_model.model."
+
+// Tensors are the values of an adapter, by the names of lora.Spec.Tensors.
+type Tensors map[string][]float32
+
+// Folder is a directory with an adapter's configuration: an adapter, or a checkpoint of one.
+type Folder struct {
+	Dir  string
+	Base Base
+
+	config *peftConfig
+}
+
+// Find returns the directory of the adapter that a model name denotes, or "" if it denotes
+// none. A directory that also holds a whole model or a checkpoint is not an adapter.
+func Find(name string) (dir string) {
+	if _, builtin := model.Builtin(name); builtin {
+		return ""
+	}
+	if dir = name; hfcache.IsHubName(name) {
+		repo, err := hfcache.Locate(name)
+		if err != nil {
+			return ""
+		}
+		commit, err := repo.Commit()
+		if err != nil {
+			return ""
+		}
+		dir = repo.Snapshot(commit)
+	}
+	has := func(file string) bool { return hfcache.Exists(filepath.Join(dir, file)) }
+	isModel := has(hfcache.ConfigFile) && (has(hfcache.WeightsFile) || has(hfcache.IndexFile))
+	if name == "" || !has(hfcache.AdapterConfigFile) || isModel || has(hfcache.CheckpointShard) {
+		return ""
+	}
+	return dir
+}
+
+// OpenFolder reads the configuration in dir.
+func OpenFolder(dir string) (*Folder, error) {
+	path := filepath.Join(dir, hfcache.AdapterConfigFile)
+	content, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	c, err := parseConfig(content, path)
+	if err != nil {
+		return nil, err
+	}
+	f := &Folder{Dir: dir, config: c}
+	path = filepath.Join(dir, hfcache.AdapterBaseFile)
+	if content, err = os.ReadFile(path); err == nil {
+		err = json.Unmarshal(content, &f.Base)
+	}
+	if err == nil && f.Base.Quantization != "" && f.Base.Quantization != NF4 {
+		err = fmt.Errorf("quantization: %q is not supported", f.Base.Quantization)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("%s: %w; restore or remove the file", path, err)
+	}
+	if f.Base.Name != c.base { // the user has chosen another base
+		f.Base.Digest, f.Base.Seed = "", nil
+	}
+	f.Base.Name, f.Base.Revision = c.base, c.revision
+	return f, nil
+}
+
+// Spec returns the adapters that the configuration alone describes for a model.
+func (f *Folder) Spec(cfg model.Config) (*lora.Spec, error) {
+	return f.spec(cfg, func(string) bool { return true })
+}
+
+func (f *Folder) spec(cfg model.Config, has func(tensor string) bool) (*lora.Spec, error) {
+	spec, errs := f.config.spec(cfg, has)
+	for i, err := range errs {
+		errs[i] = fmt.Errorf("%s: %w", filepath.Join(f.Dir, hfcache.AdapterConfigFile), err)
+	}
+	if len(errs) > 0 {
+		return nil, errors.Join(errs...)
+	}
+	spec.NF4 = f.Base.Quantization == NF4
+	return spec, nil
+}
+
+// Adapter is an adapter whose tensors match its configuration and its base's architecture.
+type Adapter struct {
+	*Folder
+	Spec *lora.Spec
+
+	hidden int
+}
+
+// Open checks the folder's tensors against a base with the given architecture.
+func (f *Folder) Open(cfg model.Config) (*Adapter, error) {
+	file, err := f.openWeights()
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	spec, err := f.spec(cfg, func(name string) bool {
+		_, ok := file.Tensor(tensorPrefix + name)
+		return ok
+	})
+	if err != nil {
+		return nil, err
+	}
+	a := &Adapter{Folder: f, Spec: spec, hidden: cfg.Hidden}
+	if err := a.checkTensors(file, cfg.Tied); err != nil {
+		return nil, err
+	}
+	return a, nil
+}
+
+func (f *Folder) openWeights() (*safetensors.File, error) {
+	path := filepath.Join(f.Dir, hfcache.AdapterWeightsFile)
+	file, err := safetensors.Open(path)
+	switch {
+	case !errors.Is(err, fs.ErrNotExist):
+		return file, err
+	case hfcache.Exists(filepath.Join(f.Dir, "adapter_model.bin")):
+		return nil, fmt.Errorf("%s: only safetensors weights are supported; save the adapter again with PEFT's save_pretrained", filepath.Join(f.Dir, "adapter_model.bin"))
+	}
+	return nil, fmt.Errorf("%s is missing; download or copy it", path)
+}
+
+// maxErrors bounds the report: another model's adapter gives hundreds of errors.
+const maxErrors = 8
+
+// checkTensors rejects unexpected, missing and misshapen tensors. PEFT only warns of the
+// first two, and then computes something close to the base's output.
+func (a *Adapter) checkTensors(file *safetensors.File, tied bool) error {
+	var problems []string
+	expected := a.Spec.Tensors(a.hidden)
+	known := map[string]bool{}
+	for _, t := range expected {
+		known[tensorPrefix+t.Name] = true
+	}
+	for _, name := range file.Names() {
+		if !known[name] && !(tied && isTiedCopy(file, name)) {
+			problems = append(problems, fmt.Sprintf("tensor %s belongs to no adapter that %s describes", name, hfcache.AdapterConfigFile))
+		}
+	}
+	for _, want := range expected {
+		name, shape := tensorPrefix+want.Name, []int64{int64(want.Rows), int64(want.Cols)}
+		switch t, ok := file.Tensor(name); {
+		case !ok:
+			problems = append(problems, fmt.Sprintf("tensor %s is missing", name))
+		case !slices.Equal(t.Shape, shape):
+			problems = append(problems, fmt.Sprintf("tensor %s has the shape %v, expected %v", name, t.Shape, shape))
+		case !floats.Readable(t.DType):
+			problems = append(problems, fmt.Sprintf("tensor %s has the type %s, expected F32, BF16 or F16", name, t.DType))
+		}
+	}
+	if more := len(problems) - maxErrors; more > 0 {
+		problems = append(problems[:maxErrors], fmt.Sprintf("and %d more", more))
+	}
+	if len(problems) == 0 {
+		return nil
+	}
+	return fmt.Errorf("%s does not match its configuration and the base %s; check base_model_name_or_path, or save the adapter again with PEFT:\n%s",
+		filepath.Join(a.Dir, hfcache.AdapterWeightsFile), a.Base.Name, strings.Join(problems, "\n"))
+}
+
+// isTiedCopy reports whether a tensor repeats the embedding's rows for a tied head, as
+// some releases of PEFT save them.
+func isTiedCopy(file *safetensors.File, name string) bool {
+	head, _ := file.Tensor(name)
+	embed, ok := file.Tensor(tensorPrefix + lora.EmbedRowsName)
+	return name == tensorPrefix+lora.HeadRowsName && ok && slices.Equal(head.Data, embed.Data)
+}
+
+// Load reads all of the adapter's tensors.
+func (a *Adapter) Load() (Tensors, error) {
+	file, err := a.openWeights()
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	values := Tensors{}
+	for _, want := range a.Spec.Tensors(a.hidden) {
+		t, ok := file.Tensor(tensorPrefix + want.Name)
+		if !ok || !floats.Readable(t.DType) || int64(len(t.Data)) != int64(want.Len())*t.DType.Size() {
+			return nil, fmt.Errorf("%s changed while it was in use; try again", filepath.Join(a.Dir, hfcache.AdapterWeightsFile))
+		}
+		values[want.Name] = make([]float32, want.Len())
+		floats.Decode(values[want.Name], t.Data, t.DType)
+	}
+	return values, nil
+}

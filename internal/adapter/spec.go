@@ -1,0 +1,122 @@
+package adapter
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/lora"
+	"github.com/gofsdp/gofsdp/model"
+)
+
+// Projections are the modules of a block that can have an adapter.
+var Projections = []string{"q_proj", "k_proj", "v_proj", "o_proj", "gate_proj", "up_proj", "down_proj"}
+
+// AllLinear is PEFT's name for all Projections.
+const AllLinear = "all-linear"
+
+const (
+	embedModule = "model.embed_tokens"
+	headModule  = "lm_head"
+)
+
+// projection is a module of a model that can have an adapter.
+type projection struct {
+	lora.Module // without rank and scale
+	layer       int
+}
+
+func projections(cfg model.Config) (list []projection) {
+	for _, p := range cfg.Params() {
+		if name, ok := strings.CutSuffix(p.Name, ".weight"); ok && slices.Contains(Projections, leaf(name)) {
+			layer, _ := strconv.Atoi(strings.Split(name, ".")[2]) // model.layers.N
+			list = append(list, projection{lora.Module{Name: name, Out: p.Shape[0], In: p.Shape[1]}, layer})
+		}
+	}
+	return list
+}
+
+func leaf(name string) string { return name[strings.LastIndexByte(name, '.')+1:] }
+
+// NewSpec describes new adapters on the given Projections of every block. No targets, like
+// AllLinear, means all of them.
+func NewSpec(cfg model.Config, rank int, alpha float64, targets []string) *lora.Spec {
+	spec := &lora.Spec{}
+	for _, p := range projections(cfg) {
+		if len(targets) == 0 || slices.Contains(targets, AllLinear) || slices.Contains(targets, leaf(p.Name)) {
+			p.Rank, p.Scale = rank, alpha/float64(rank)
+			spec.Modules = append(spec.Modules, p.Module)
+		}
+	}
+	return spec
+}
+
+// NumParams counts the trainable parameters.
+func NumParams(spec *lora.Spec, cfg model.Config) (n int64) {
+	for _, t := range spec.Tensors(cfg.Hidden) {
+		n += int64(t.Len())
+	}
+	return n
+}
+
+// maxRank keeps the sizes of an adapter's tensors from overflowing.
+const maxRank = 1 << 16
+
+// spec returns the adapters that PEFT would add to a model. has reports whether the
+// adapter's file has a tensor. Each error begins with a field.
+func (c *peftConfig) spec(cfg model.Config, has func(tensor string) bool) (*lora.Spec, []error) {
+	var errs []error
+	for _, module := range []string{embedModule, headModule} {
+		if c.targets.matches(module) && !c.excluded.matches(module) {
+			errs = append(errs, fmt.Errorf("target_modules: an adapter on %s is not supported; %s", leaf(module), mergeFix))
+		}
+	}
+	spec := &lora.Spec{}
+	for _, p := range projections(cfg) {
+		if !c.selects(p.Name, p.layer, has(p.A()) || has(p.B())) {
+			continue
+		}
+		if p.Rank, p.Scale = c.hyperparameters(p.Name); p.Rank < 1 || p.Rank > maxRank {
+			return nil, append(errs, fmt.Errorf("r, rank_pattern: the rank of %s is %d, which is not between 1 and %d", p.Name, p.Rank, maxRank))
+		}
+		spec.Modules = append(spec.Modules, p.Module)
+	}
+	if len(spec.Modules) == 0 && len(errs) == 0 {
+		errs = append(errs, fmt.Errorf("target_modules: selects none of the model's projections (%s); check that the adapter belongs to this base", strings.Join(Projections, ", ")))
+	}
+	if err := c.setTokenRows(spec, cfg); err != nil {
+		errs = append(errs, fmt.Errorf("trainable_token_indices: %w", err))
+	}
+	return spec, errs
+}
+
+func (c *peftConfig) setTokenRows(spec *lora.Spec, cfg model.Config) error {
+	spec.EmbedRows = c.tokens
+	for _, layer := range slices.Sorted(maps.Keys(c.tokensByLayer)) {
+		switch ids := c.tokensByLayer[layer]; {
+		case hasSuffix(embedModule, layer):
+			spec.EmbedRows = ids
+		case layer == headModule:
+			spec.HeadRows = ids
+		default:
+			return fmt.Errorf("%q is neither embed_tokens nor lm_head; %s", layer, mergeFix)
+		}
+	}
+	if cfg.Tied && len(spec.HeadRows) > 0 {
+		return errors.New("separate rows of lm_head are not supported, because the model ties it to the embedding; " + mergeFix)
+	}
+	for _, ids := range [][]int32{spec.EmbedRows, spec.HeadRows} {
+		for i, id := range ids {
+			if id < 0 || int(id) >= cfg.Vocab {
+				return fmt.Errorf("token %d is outside the base's vocabulary of %d; save the resized base, and name it in base_model_name_or_path", id, cfg.Vocab)
+			}
+			if slices.Contains(ids[:i], id) {
+				return fmt.Errorf("token %d is listed twice; %s", id, mergeFix)
+			}
+		}
+	}
+	return nil
+}
