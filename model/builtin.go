@@ -2,12 +2,9 @@ package model
 
 import (
 	"cmp"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/text"
-)
-
-import (
-	"strings"
 )
 
 // builtin is a shape that needs no download. The published ones are the figures of the base models'
@@ -48,6 +45,18 @@ var builtins = []builtin{
 		Vocab: 152064, Hidden: 3584, Layers: 28, Heads: 28, KVHeads: 4, HeadSize: 128, MLP: 18944,
 		MaxPositions: 131072, RopeTheta: 1e6,
 	})},
+	{"qwen2.5-14b", qwen2(Config{ // 14,770,033,664
+		Vocab: 152064, Hidden: 5120, Layers: 48, Heads: 40, KVHeads: 8, HeadSize: 128, MLP: 13824,
+		MaxPositions: 131072, RopeTheta: 1e6, NormEps: 1e-5,
+	})},
+	{"qwen2.5-32b", qwen2(Config{ // 32,763,876,352
+		Vocab: 152064, Hidden: 5120, Layers: 64, Heads: 40, KVHeads: 8, HeadSize: 128, MLP: 27648,
+		MaxPositions: 131072, RopeTheta: 1e6, NormEps: 1e-5,
+	})},
+	{"qwen2.5-72b", qwen2(Config{ // 72,706,203,648
+		Vocab: 152064, Hidden: 8192, Layers: 80, Heads: 64, KVHeads: 8, HeadSize: 128, MLP: 29568,
+		MaxPositions: 131072, RopeTheta: 1e6, NormEps: 1e-5,
+	})},
 	{"qwen3-0.6b", Config{ // 596,049,920
 		Family: "qwen3", QKNorm: true, NormEps: 1e-6, InitStd: 0.02,
 		Vocab: 151936, Hidden: 1024, Layers: 28, Heads: 16, KVHeads: 8, HeadSize: 128, MLP: 3072,
@@ -62,7 +71,7 @@ var builtins = []builtin{
 
 // qwen2 adds what all Qwen2 and 2.5 models have in common.
 func qwen2(c Config) Config {
-	c.Family, c.QKVBias, c.NormEps = "qwen2", true, 1e-6
+	c.Family, c.QKVBias, c.NormEps = "qwen2", true, cmp.Or(c.NormEps, 1e-6)
 	c.InitStd = cmp.Or(c.InitStd, 0.02)
 	return c
 }

@@ -29,6 +29,9 @@ func TestBuiltInShapesAreConsistentAndHaveAsManyParametersAsTheyClaim(t *testing
 		"qwen2.5-1.5b": 1_543_714_304,
 		"qwen2.5-3b":   3_085_938_688,
 		"qwen2.5-7b":   7_615_616_512,
+		"qwen2.5-14b":  14_770_033_664,
+		"qwen2.5-32b":  32_763_876_352,
+		"qwen2.5-72b":  72_706_203_648,
 		"qwen3-0.6b":   596_049_920,
 		"smollm2-135m": 134_515_008,
 	}
