@@ -234,7 +234,7 @@ func (a *agent) giveUp(err error) {
 	default:
 	}
 	select {
-	case a.out <- lostMessage(-1, exitHung, "%v", err):
+	case a.out <- lostMessage(-1, exitHung, exit.CauseHeartbeatTimeout, "%v", err):
 	default: // it does not read
 	}
 	a.forsake()
@@ -264,7 +264,8 @@ func (a *agent) start(s *pb.StartRanks) {
 			r, err = startRank(a, s, start, shared)
 		}
 		if err != nil {
-			a.sayLater(lostMessage(start.Rank, int32(exit.Code(context.Background(), err)), "rank %d could not be started: %v", start.Rank, err))
+			code := exit.Code(context.Background(), err)
+			a.sayLater(lostMessage(start.Rank, int32(code), exit.Cause(code, err), "rank %d could not be started: %v", start.Rank, err))
 			return
 		}
 		a.ranks = append(a.ranks, r)
@@ -272,14 +273,14 @@ func (a *agent) start(s *pb.StartRanks) {
 	}
 }
 
-func lostMessage(rank, code int32, format string, args ...any) *pb.AgentMessage {
-	return &pb.AgentMessage{Kind: &pb.AgentMessage_Lost{Lost: &pb.Lost{Rank: rank, Code: code, Reason: fmt.Sprintf(format, args...)}}}
+func lostMessage(rank, code int32, cause, format string, args ...any) *pb.AgentMessage {
+	return &pb.AgentMessage{Kind: &pb.AgentMessage_Lost{Lost: &pb.Lost{Rank: rank, Code: code, Cause: cause, Reason: fmt.Sprintf(format, args...)}}}
 }
 
 func (a *agent) tellAll(m *pb.ToRank) {
 	for _, r := range a.ranks {
 		if !r.gone && !r.tell(m) && !r.killed.Load() {
-			a.sayLater(lostMessage(r.start.Rank, exitHung, "rank %d is not reading its control messages", r.start.Rank))
+			a.sayLater(lostMessage(r.start.Rank, exitHung, exit.CauseHeartbeatTimeout, "rank %d is not reading its control messages", r.start.Rank))
 			r.kill()
 		}
 	}
@@ -313,7 +314,7 @@ func (a *agent) listen() {
 		}
 		// One that is done and does not leave is ended; that is no failure.
 		if r.done.Load() == nil && !a.aborted {
-			a.sayLater(lostMessage(r.start.Rank, exitHung, "rank %d sent no heartbeat for %v: it is suspended or its machine is overloaded", r.start.Rank, silent.Round(time.Millisecond)))
+			a.sayLater(lostMessage(r.start.Rank, exitHung, exit.CauseHeartbeatTimeout, "rank %d sent no heartbeat for %v: it is suspended or its machine is overloaded", r.start.Rank, silent.Round(time.Millisecond)))
 		}
 		r.kill()
 	}

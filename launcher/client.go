@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/gofsdp/gofsdp/internal/exit"
 	pb "github.com/gofsdp/gofsdp/launcher/gofsdpv1"
 )
 
@@ -200,8 +201,11 @@ func (c *Client) Told(how string) error {
 // Done says how the rank ends, by the exit code that its process is about to
 // return and the reason, "" for 0. Nothing can be said after it, and the
 // process is to end soon. It returns when all has been handed over.
-func (c *Client) Done(code int, reason string) error {
-	err := c.say(&pb.RankMessage{Kind: &pb.RankMessage_Done{Done: &pb.Done{Code: int32(code), Reason: reason}}})
+func (c *Client) Done(code int, reason string) error { return c.DoneWithCause(code, "", reason) }
+
+// DoneWithCause is Done with a cause code for the run's Outcome.
+func (c *Client) DoneWithCause(code int, cause, reason string) error {
+	err := c.say(&pb.RankMessage{Kind: &pb.RankMessage_Done{Done: &pb.Done{Code: int32(code), Cause: cause, Reason: reason}}})
 	c.leave()
 	c.loops.Wait()
 	c.cancel(nil)
@@ -253,7 +257,7 @@ func (c *Client) hear() {
 				why := Garbled{err}
 				c.cancel(why) // the first cause stays
 				// At once, as what the rank is at may take longer than the grace.
-				c.say(&pb.RankMessage{Kind: &pb.RankMessage_Done{Done: &pb.Done{Code: int32(why.ExitCode()), Reason: why.Error()}}})
+				c.say(&pb.RankMessage{Kind: &pb.RankMessage_Done{Done: &pb.Done{Code: int32(why.ExitCode()), Cause: exit.CauseProtocol, Reason: why.Error()}}})
 			}
 			c.lost(fmt.Errorf("its agent was lost: %w", err))
 			return

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+
+	"github.com/gofsdp/gofsdp/internal/exit"
 )
 
 // ClusterPlacer starts agents on machines that need not share files or an
@@ -68,7 +70,7 @@ func (g *gang) place(ctx context.Context) (placements []Placement) {
 	for i := range g.nodes {
 		p, err := g.job.Placer.Place(agentEnvironment(file, i, g.job.Settings))
 		if err != nil {
-			g.fail(reason, -1, exitNoResources, "node %d: %v", i, err)
+			g.fail(reason, -1, exitNoResources, exit.CauseNoResources, "node %d: %v", i, err)
 			break
 		}
 		placements = append(placements, p)
@@ -94,9 +96,9 @@ func (g *gang) placeOnCluster(ctx context.Context) []Placement {
 	case ctx.Err() != nil:
 		g.interrupt(interruptionOf(ctx))
 	case errors.As(err, &coded):
-		g.fail(reason, -1, coded.ExitCode(), "%v", err)
+		g.fail(reason, -1, coded.ExitCode(), exit.Cause(coded.ExitCode(), err), "%v", err)
 	default:
-		g.fail(reason, -1, exitNoResources, "%v", err)
+		g.fail(reason, -1, exitNoResources, exit.CauseNoResources, "%v", err)
 	}
 	return nil
 }

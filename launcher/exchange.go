@@ -1,6 +1,9 @@
 package launcher
 
-import pb "github.com/gofsdp/gofsdp/launcher/gofsdpv1"
+import (
+	"github.com/gofsdp/gofsdp/internal/exit"
+	pb "github.com/gofsdp/gofsdp/launcher/gofsdpv1"
+)
 
 // exchange is one that not all ranks have given to.
 type exchange struct {
@@ -17,7 +20,7 @@ func (g *gang) give(rank int, give *pb.Give) {
 		g.exchanges[give.Key] = x
 	}
 	if x.given[rank] {
-		g.fail(reason, rank, exitFailure, "rank %d entered barrier %q twice", rank, give.Key)
+		g.fail(reason, rank, exitFailure, exit.CauseProtocol, "rank %d entered barrier %q twice", rank, give.Key)
 		return
 	}
 	x.values[rank], x.given[rank] = give.Value, true
@@ -42,9 +45,9 @@ func (g *gang) checkExchanges() {
 			switch {
 			case x.given[r] || s.done == nil || s.done.Code != 0 && g.stop == nil:
 			case g.stop != nil: // it left as it was asked to
-				g.fail(suspicion, g.stop.Rank, g.stop.Code, "%s", g.stop.Reason)
+				g.fail(suspicion, g.stop.Rank, g.stop.Code, g.stop.Cause, "%s", g.stop.Reason)
 			default:
-				g.fail(suspicion, r, exitFailure, "rank %d exited while its peers wait at barrier %q", r, key)
+				g.fail(suspicion, r, exitFailure, exit.CauseProtocol, "rank %d exited while its peers wait at barrier %q", r, key)
 			}
 		}
 	}

@@ -432,7 +432,7 @@ func TestABetterReasonReplacesASuspicion(t *testing.T) {
 		{reason, 0, 2, "and the first of those stays"},
 		{consequence, 1, 2, "whatever follows"},
 	} {
-		if g.fail(c.weight, c.rank, exitFailure, "%s", c.what); g.outcome().Rank != c.want {
+		if g.fail(c.weight, c.rank, exitFailure, "", "%s", c.what); g.outcome().Rank != c.want {
 			t.Errorf("%s: the outcome blames rank %d, want %d", c.what, g.outcome().Rank, c.want)
 		}
 	}

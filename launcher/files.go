@@ -31,7 +31,8 @@ type fileService struct {
 
 var errNotProven = status.Error(codes.Unauthenticated, "transfers need the run's secret")
 
-func (s *fileService) Upload(stream grpc.ClientStreamingServer[pb.Chunk, pb.Stored]) error {
+func (s *fileService) Upload(stream grpc.ClientStreamingServer[pb.Chunk, pb.Stored]) (err error) {
+	defer func() { err = withStatus(err) }()
 	if !s.control.proven(stream.Context()) {
 		return errNotProven
 	}
@@ -64,7 +65,8 @@ func (s *fileService) Upload(stream grpc.ClientStreamingServer[pb.Chunk, pb.Stor
 	return stream.SendAndClose(&pb.Stored{})
 }
 
-func (s *fileService) Commit(ctx context.Context, r *pb.Rename) (*pb.Stored, error) {
+func (s *fileService) Commit(ctx context.Context, r *pb.Rename) (_ *pb.Stored, err error) {
+	defer func() { err = withStatus(err) }()
 	if !s.control.proven(ctx) {
 		return nil, errNotProven
 	}
@@ -148,6 +150,19 @@ func (u *upload) Close() error {
 	return transferError(u.ctx, u.name, err)
 }
 
+// diskCauses are the cause codes that a transfer's gRPC status carries to the rank.
+var diskCauses = map[codes.Code]string{codes.ResourceExhausted: exit.CauseDiskFull, codes.DataLoss: exit.CauseIOError}
+
+// withStatus gives an error of the launcher's disk its status from diskCauses.
+func withStatus(err error) error {
+	for code, cause := range diskCauses {
+		if exit.Cause(exit.Failure, err) == cause {
+			return status.Error(code, err.Error())
+		}
+	}
+	return err
+}
+
 func transferError(ctx context.Context, name string, err error) error {
 	if err == nil {
 		return nil
@@ -160,5 +175,5 @@ func transferError(ctx context.Context, name string, err error) error {
 	if s.Code() == codes.Unavailable {
 		return exit.WithCode(err, exit.Lost)
 	}
-	return err
+	return exit.WithCause(err, diskCauses[s.Code()])
 }

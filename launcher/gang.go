@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/gofsdp/gofsdp/internal/exit"
 	pb "github.com/gofsdp/gofsdp/launcher/gofsdpv1"
 )
 
@@ -107,7 +108,7 @@ func (g *gang) run(ctx context.Context, events <-chan event) Outcome {
 		// one, nobody may be judged before all that was said has been read.
 		slept, judge := awake.tick()
 		if slept > 0 && g.cause == nil {
-			g.fail(reason, -1, exitHung, "the launcher was stopped for %v, longer than the heartbeat timeout", slept.Round(time.Millisecond))
+			g.fail(reason, -1, exitHung, exit.CauseHeartbeatTimeout, "the launcher was stopped for %v, longer than the heartbeat timeout", slept.Round(time.Millisecond))
 			break
 		}
 		act()
@@ -130,13 +131,14 @@ func (g *gang) run(ctx context.Context, events <-chan event) Outcome {
 // interruptionOf is how a run ends whose launcher was told to.
 func interruptionOf(ctx context.Context) Outcome {
 	cause := context.Cause(ctx)
-	return Outcome{Code: exitCodeOf(cause), Reason: cause.Error(), Rank: -1}
+	code := exitCodeOf(cause)
+	return Outcome{Code: code, Cause: exit.Cause(code, cause), Reason: cause.Error(), Rank: -1}
 }
 
 // late gives up when the agents have not come in time.
 func (g *gang) late() {
 	if !g.started {
-		g.fail(reason, -1, exitNoResources, "%d of %d nodes registered within %v; check that they can reach the launcher at %s, or raise run.processes.start_within",
+		g.fail(reason, -1, exitNoResources, exit.CauseNoResources, "%d of %d nodes registered within %v; check that they can reach the launcher at %s, or raise run.processes.start_within",
 			g.registered(), len(g.nodes), g.job.StartWithin, g.control.Address)
 	}
 }
@@ -149,7 +151,7 @@ func (g *gang) interrupt(why Outcome) {
 	}
 	g.stop = &why
 	if !g.started {
-		g.fail(reason, why.Rank, why.Code, "%s", why.Reason)
+		g.fail(reason, why.Rank, why.Code, why.Cause, "%s", why.Reason)
 		return
 	}
 	g.tellAll(&pb.ToAgent{Kind: &pb.ToAgent_Stop{Stop: &pb.Stop{}}})
@@ -158,7 +160,7 @@ func (g *gang) interrupt(why Outcome) {
 // told is for an agent or a rank whose process somebody told to end: its machine
 // is taken away, perhaps. All end well, and the run counts as one that lost it.
 func (g *gang) told(rank int, who string, t *pb.Told) {
-	g.interrupt(Outcome{Code: exitLost, Reason: fmt.Sprintf("%s was shut down: %s", who, t.How), Rank: rank})
+	g.interrupt(Outcome{Code: exitLost, Cause: exit.CauseShutDown, Reason: fmt.Sprintf("%s was shut down: %s", who, t.How), Rank: rank})
 }
 
 // over reports whether no agent is left to wait for.
@@ -225,9 +227,9 @@ func (g *gang) take(e event) {
 		n.left = true
 		if !g.finished(i) && !errors.Is(e.ended, io.EOF) {
 			if n.abandoned = g.job.Cluster != nil; n.abandoned {
-				g.fail(reason, -1, exitLost, "the agent of %s was lost: its connection closed; check whether the pod was deleted, evicted or out of memory", g.nodeName(i))
+				g.fail(reason, -1, exitLost, exit.CauseNodeLost, "the agent of %s was lost: its connection closed; check whether the pod was deleted, evicted or out of memory", g.nodeName(i))
 			} else { // its exit status follows at once and is the better reason
-				g.fail(suspicion, -1, exitLost, "the agent of node %d was lost: %v", i, e.ended)
+				g.fail(suspicion, -1, exitLost, exit.CauseNodeLost, "the agent of node %d was lost: %v", i, e.ended)
 			}
 		}
 		if p, ok := n.placement.(*manualPlacement); ok {
@@ -248,9 +250,9 @@ func (g *gang) hear(node int, m *pb.AgentMessage) {
 	case *pb.AgentMessage_Lost:
 		switch r := int(k.Lost.Rank); {
 		case r < 0: // the agent gives up all, the launcher first
-			g.fail(reason, -1, int(k.Lost.Code), "the agent of %s: %s", g.nodeName(node), k.Lost.Reason)
+			g.fail(reason, -1, int(k.Lost.Code), k.Lost.Cause, "the agent of %s: %s", g.nodeName(node), k.Lost.Reason)
 		case g.owns(node, r):
-			g.fail(reason, r, int(k.Lost.Code), "%s", k.Lost.Reason)
+			g.fail(reason, r, int(k.Lost.Code), k.Lost.Cause, "%s", k.Lost.Reason)
 		}
 	case *pb.AgentMessage_Told:
 		g.told(-1, "the agent of "+g.nodeName(node), k.Told)
@@ -289,7 +291,7 @@ func (g *gang) done(rank int, d *pb.Done) {
 	if g.stop != nil && code == exitLost {
 		weight = consequence // its peers have left as they were asked to
 	}
-	g.fail(weight, rank, code, "rank %d: %s", rank, d.Reason)
+	g.fail(weight, rank, code, d.Cause, "rank %d: %s", rank, d.Reason)
 }
 
 // exited handles the end of a rank's process.
@@ -307,13 +309,13 @@ func (g *gang) exited(rank int, e *pb.Exited) {
 		if signal == syscall.SIGKILL && said == "" {
 			said = " (possibly by the out-of-memory killer; check the kernel log)"
 		}
-		g.fail(reason, rank, exitLost, "rank %d was killed by signal %d (%v)%s", rank, e.Signal, signal, said)
+		g.fail(reason, rank, exitLost, exit.CauseKilled, "rank %d was killed by signal %d (%v)%s", rank, e.Signal, signal, said)
 	case code == exitStopped, code == exitLost, code == exitNoResources, code == exitHung:
-		g.fail(weightOf(code), rank, code, "rank %d ended with exit code %d%s", rank, code, said)
+		g.fail(weightOf(code), rank, code, "", "rank %d ended with exit code %d%s", rank, code, said)
 	case g.stop != nil && (code == exitInterrupted || code == exitTerminated):
 	default:
 		// A Go program that panics exits with 2, so only a word makes that the user's mistake.
-		g.fail(reason, rank, exitFailure, "rank %d ended with exit code %d without reporting a cause%s", rank, code, said)
+		g.fail(reason, rank, exitFailure, exit.CauseCrashed, "rank %d ended with exit code %d without reporting a cause%s", rank, code, said)
 	}
 }
 
@@ -333,7 +335,7 @@ func (g *gang) lose(i int) {
 		}
 		// Where its ranks failed, the agent's own end says nothing more.
 		if g.cause == nil || g.cause.weight < reason {
-			g.fail(weight, -1, exitLost, "the agent of %s %s %s", g.nodeName(i), how, what)
+			g.fail(weight, -1, exitLost, exit.CauseNodeLost, "the agent of %s %s %s", g.nodeName(i), how, what)
 		}
 	}
 }
@@ -362,7 +364,7 @@ func (g *gang) listen() {
 			continue
 		}
 		if silent := n.pulse.silence(); silent > g.timing.silence {
-			g.fail(reason, -1, exitHung, "the agent of %s sent no heartbeat for %v: it is suspended, its machine is down, or the network is partitioned", g.nodeName(i), silent.Round(time.Millisecond))
+			g.fail(reason, -1, exitHung, exit.CauseHeartbeatTimeout, "the agent of %s sent no heartbeat for %v: it is suspended, its machine is down, or the network is partitioned", g.nodeName(i), silent.Round(time.Millisecond))
 			n.abandoned = true
 			n.placement.Kill()
 		}
@@ -422,6 +424,6 @@ func (g *gang) tell(i int, n *node, m *pb.ToAgent) {
 	select {
 	case n.agent.out <- m:
 	default:
-		g.fail(suspicion, -1, exitHung, "the agent of node %d is not reading its control messages", i)
+		g.fail(suspicion, -1, exitHung, exit.CauseHeartbeatTimeout, "the agent of node %d is not reading its control messages", i)
 	}
 }

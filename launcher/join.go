@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -111,6 +112,7 @@ const redialInterval = 500 * time.Millisecond
 // connect opens the agent's stream, which lasts until ctx ends. It retries for
 // StartWithin or until interrupted ends: a new pod's network may not be ready.
 func (t ticket) connect(ctx, interrupted context.Context) (*grpc.ClientConn, agentStream, error) {
+	t.wrongKey = new(atomic.Bool)
 	for end, first := time.Now().Add(t.StartWithin), true; ; first = false {
 		attempt, cancel := context.WithCancel(ctx)
 		timer := time.AfterFunc(t.Heartbeat, cancel)
@@ -124,8 +126,7 @@ func (t ticket) connect(ctx, interrupted context.Context) (*grpc.ClientConn, age
 			err = fmt.Errorf("the launcher at %s has not answered for %v: it is stopped or unreachable", t.Address, t.Heartbeat)
 		}
 		cancel()
-		// gRPC keeps only the text of a handshake error.
-		if !time.Now().Before(end) || strings.Contains(err.Error(), errWrongKey.Error()) {
+		if !time.Now().Before(end) || t.wrongKey.Load() {
 			return nil, nil, err
 		}
 		if first {

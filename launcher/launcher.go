@@ -60,6 +60,7 @@ type Outcome struct {
 	Code   int    // exit code for the launcher's process
 	Reason string // why, "" where all is well; names the rank or node
 	Rank   int    // that was the reason, -1 where none was
+	Cause  string // a stable code for the reason, as in record.Outcome
 }
 
 // check returns all that is wrong with a job.

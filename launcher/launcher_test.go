@@ -92,7 +92,7 @@ func TestARankWhoseEnvironmentIsNotKnownEndsTheRunByName(t *testing.T) {
 	job := script{Steps: 1, Act: "unprepared", Rank: 1, Dir: t.TempDir()}.job(t)
 	job.Stdout, job.Stderr = &out, &out
 	outcome, err := Run(context.Background(), job)
-	if want := (Outcome{exitFailure, "rank 1 could not be started: nobody knows its environment", 1}); err != nil || outcome != want {
+	if want := (Outcome{exitFailure, "rank 1 could not be started: nobody knows its environment", 1, "error"}); err != nil || outcome != want {
 		t.Fatalf("the run ended with %+v, %v, want %+v; it said\n%s", outcome, err, want, &out)
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/gofsdp/gofsdp/internal/exit"
 	pb "github.com/gofsdp/gofsdp/launcher/gofsdpv1"
 )
 
@@ -133,7 +134,7 @@ func (r *rank) hear(a *agent) {
 		m := &pb.RankMessage{}
 		if err := r.link.read(m); err != nil {
 			if foreign(err) {
-				a.say(lostMessage(r.start.Rank, exitLost, "rank %d sent a malformed control message: %v", r.start.Rank, err))
+				a.say(lostMessage(r.start.Rank, exitLost, exit.CauseProtocol, "rank %d sent a malformed control message: %v", r.start.Rank, err))
 			}
 			return // its process has ended, or is silent from now on
 		}

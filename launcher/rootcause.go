@@ -1,6 +1,11 @@
 package launcher
 
-import "fmt"
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/gofsdp/gofsdp/internal/exit"
+)
 
 // failure is a reason to end the run.
 type failure struct {
@@ -34,7 +39,7 @@ func (g *gang) outcome() Outcome {
 	case g.stop != nil && !g.succeeded():
 		return *g.stop
 	case g.cause != nil:
-		return Outcome{Code: exitLost, Reason: "no root cause was reported: " + g.cause.Reason, Rank: g.cause.Rank}
+		return Outcome{Code: exitLost, Cause: exit.CausePeerLost, Reason: "no root cause was reported: " + g.cause.Reason, Rank: g.cause.Rank}
 	}
 	return Outcome{Rank: -1}
 }
@@ -57,13 +62,13 @@ func (g *gang) nodeName(i int) string {
 	return fmt.Sprintf("node %d", i)
 }
 
-// fail notes a failure, and keeps the better reason.
-func (g *gang) fail(weight, rank, code int, format string, args ...any) {
+// fail notes a failure, and keeps the better reason. An empty cause is the code's default.
+func (g *gang) fail(weight, rank, code int, cause, format string, args ...any) {
 	if g.cause == nil || weight > g.cause.weight {
 		text := fmt.Sprintf(format, args...)
 		if rank >= 0 && g.job.Cluster != nil {
 			text = g.nodeName(rank/g.job.Ranks) + ": " + text
 		}
-		g.cause = &failure{Outcome{Code: code, Reason: text, Rank: rank}, weight}
+		g.cause = &failure{Outcome{Code: code, Cause: cmp.Or(cause, exit.Cause(code, nil)), Reason: text, Rank: rank}, weight}
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"math/big"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -40,6 +41,10 @@ type control struct {
 	Address     string `json:"address"`
 	Fingerprint string `json:"fingerprint"` // sha256 of the launcher's certificate, in hexadecimal
 	Secret      string `json:"secret"`
+
+	// wrongKey, if not nil, is set when a handshake fails with errWrongKey, of which gRPC
+	// returns only the text.
+	wrongKey *atomic.Bool
 }
 
 // newControl returns a fresh secret, and a fresh key that serves under TLS.
@@ -95,6 +100,9 @@ func (c control) clientTLS() *tls.Config {
 		VerifyConnection: func(state tls.ConnectionState) error {
 			sum := sha256.Sum256(state.PeerCertificates[0].Raw)
 			if !same(hex.EncodeToString(sum[:]), c.Fingerprint) {
+				if c.wrongKey != nil {
+					c.wrongKey.Store(true)
+				}
 				return errWrongKey
 			}
 			return nil

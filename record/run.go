@@ -7,6 +7,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/redact"
 )
 
@@ -127,13 +128,17 @@ const (
 type Outcome struct {
 	State    State      `json:"state"`
 	ExitCode Value[int] `json:"exit_code"`
-	Reason   string     `json:"reason,omitempty"` // the error, one line
+	Reason   string     `json:"reason,omitempty"` // the error, one line; its wording may change
+	// Cause is a stable code for the reason, such as "disk_full"; docs/troubleshooting.md lists
+	// them. It is empty after a success, and in the records of earlier releases.
+	Cause string `json:"cause,omitempty"`
 }
 
 // OutcomeOf returns the outcome of a process that ends with that exit code: 0 is
-// success, 130 (Ctrl-C) and 143 (SIGTERM) are interruptions, others failures.
+// success, 130 (Ctrl-C) and 143 (SIGTERM) are interruptions, others failures. The Cause
+// is the exit code's default.
 func OutcomeOf(code int, reason string) Outcome {
-	o := Outcome{State: Failed, ExitCode: Known(code), Reason: reason}
+	o := Outcome{State: Failed, ExitCode: Known(code), Reason: reason, Cause: exit.Cause(code, nil)}
 	switch code {
 	case 0:
 		o.State = Succeeded

@@ -1,6 +1,10 @@
 package record
 
-import "fmt"
+import (
+	"fmt"
+
+	"github.com/gofsdp/gofsdp/internal/exit"
+)
 
 // Task is the result of a task evaluation. Accuracies are fractions of 1.
 type Task struct {
@@ -46,6 +50,6 @@ func (t *Task) Err() error {
 	if t == nil || t.Score.Accuracy >= t.MinAccuracy {
 		return nil
 	}
-	return fmt.Errorf("task accuracy %.2f%% (%d of %d) is below the required minimum of %.2f%%",
-		100*t.Score.Accuracy, t.Score.Correct, t.Examples, 100*t.MinAccuracy)
+	return exit.WithCause(fmt.Errorf("task accuracy %.2f%% (%d of %d) is below the required minimum of %.2f%%",
+		100*t.Score.Accuracy, t.Score.Correct, t.Examples, 100*t.MinAccuracy), exit.CauseAccuracy)
 }

@@ -7,7 +7,11 @@ import (
 	"math"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/exit"
 )
+
+// CauseCode returns the code that the run's record.Outcome has as its Cause.
+func (*NotFinite) CauseCode() string { return exit.CauseNotFinite }
 
 // locate runs the step's micro-batches again, in search of the first operation
 // whose result is not finite, and returns a NotFinite that says where. All ranks

@@ -11,12 +11,12 @@ import (
 	"github.com/gofsdp/gofsdp/train"
 )
 
-// Classify attaches the exit code from which the launcher finds the root cause. ended
+// Classify attaches the exit and cause codes from which the launcher finds the root cause. ended
 // is the context that is canceled when the run has failed elsewhere.
 func (c Choice) Classify(ended context.Context, err error) error {
 	switch {
 	case errors.Is(err, nccl.ErrRequiredNetwork):
-		return exit.User(err)
+		return exit.User(exit.WithCause(err, exit.CauseRequiredNetwork))
 	case c.GPUs != nil:
 		return classifyGPU(ended, err)
 	}
@@ -40,7 +40,7 @@ func classifyCPU(ended context.Context, err error) error {
 	case c == nil:
 		return err
 	case errors.Is(c, collective.ErrDeadline):
-		return exit.WithCode(err, exit.Hung)
+		return exit.WithCode(exit.WithCause(err, exit.CauseCollectiveTimeout), exit.Hung)
 	}
 	return exit.WithCode(err, exit.Lost)
 }
@@ -84,7 +84,7 @@ func classifyGPU(ended context.Context, err error) error {
 	case ended.Err() != nil && (errors.As(err, &c) || hung || gone || errors.Is(err, context.Canceled)):
 		return context.Cause(ended)
 	case hung:
-		return exit.WithCode(err, exit.Hung)
+		return exit.WithCode(exit.WithCause(err, exit.CauseCollectiveTimeout), exit.Hung)
 	case gone:
 		return exit.WithCode(err, exit.Lost)
 	}

@@ -129,9 +129,9 @@ func commonDevice(asked string, all []Machine) (kind string, notes []string, err
 		}
 		return asked, notes, nil
 	case asked != Auto:
-		return "", nil, exit.User(fmt.Errorf("scaling.device: %s, and %s has no usable GPU: %s", asked, who(lacks), exit.Plain(all[lacks].GPU.Lacks)))
+		return "", nil, exit.New(exit.Usage, exit.CauseNoGPU, fmt.Sprintf("scaling.device: %s, and %s has no usable GPU: %s", asked, who(lacks), exit.Plain(all[lacks].GPU.Lacks)))
 	case has >= 0:
-		return "", nil, exit.User(fmt.Errorf("scaling.device: auto cannot mix GPUs and CPUs, and %s has %s while %s has no usable GPU: %s; or set scaling.device: cpu",
+		return "", nil, exit.New(exit.Usage, exit.CauseNoGPU, fmt.Sprintf("scaling.device: auto cannot mix GPUs and CPUs, and %s has %s while %s has no usable GPU: %s; or set scaling.device: cpu",
 			who(has), all[has].GPU.Name, who(lacks), exit.Plain(all[lacks].GPU.Lacks)))
 	case broken >= 0:
 		notes = append(notes, fmt.Sprintf("computing on the CPU, because %s has no usable GPU: %s (scaling.device: cpu silences this warning)", who(broken), exit.Plain(all[broken].GPU.Lacks)))

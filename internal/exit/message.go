@@ -34,8 +34,9 @@ func Messages[S interface {
 
 // Split returns the errors that errors.Join put together.
 func Split(err error) []error {
-	if coded, ok := err.(codedError); ok {
-		return Split(coded.error)
+	switch err.(type) {
+	case codedError, causedError:
+		return Split(errors.Unwrap(err))
 	}
 	joined, ok := err.(interface{ Unwrap() []error })
 	if !ok || err.Error() != errors.Join(joined.Unwrap()...).Error() {

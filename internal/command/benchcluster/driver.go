@@ -17,7 +17,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/command/submit"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/launcher"
-	"github.com/gofsdp/gofsdp/nccl"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/runner"
 	"github.com/gofsdp/gofsdp/train"
@@ -102,7 +101,7 @@ func (r *results) collect(ctx context.Context, rounds int, run func(context.Cont
 				p.Rounds = append(p.Rounds, s)
 			case code == exit.NoResources: // all parts need the same nodes
 				return err
-			case round == 0 && strings.Contains(err.Error(), nccl.ErrRequiredNetwork.Error()): // ranks send errors as text
+			case round == 0 && exit.Cause(code, err) == exit.CauseRequiredNetwork:
 				p.Skipped = oneLine(err)
 				for j := i + 1; j < len(r.Parts); j++ {
 					if r.Parts[j].Network == efaNetwork {
@@ -210,7 +209,7 @@ func (d *driver) launch(ctx context.Context, t task, placer launcher.ClusterPlac
 	case err != nil:
 		return s, err
 	case outcome.Code != 0:
-		return s, exit.WithCode(errors.New(outcome.Reason), outcome.Code)
+		return s, exit.New(outcome.Code, outcome.Cause, outcome.Reason)
 	}
 	err = json.Unmarshal([]byte(report), &s)
 	return s, err

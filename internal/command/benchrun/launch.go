@@ -95,7 +95,7 @@ func (m *Machine) launch(ctx context.Context, meshes bench.Meshes, task rankTask
 		},
 	})
 	if err == nil && outcome.Code != 0 {
-		err = exit.WithCode(errors.New(outcome.Reason), outcome.Code)
+		err = exit.New(outcome.Code, outcome.Cause, outcome.Reason)
 	}
 	return reported, errors.Join(err, decodeErr)
 }

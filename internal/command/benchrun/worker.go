@@ -85,7 +85,7 @@ func ServeRank(ctx context.Context, measure func(*launcher.Client) error) (int, 
 		return 0, client.Done(0, "")
 	}
 	code := exit.Code(ctx, err)
-	client.Done(code, exit.Plain(err.Error()))
+	client.DoneWithCause(code, exit.Cause(code, err), exit.Plain(err.Error()))
 	return code, nil
 }
 

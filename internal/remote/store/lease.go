@@ -13,12 +13,14 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	awsmiddleware "github.com/aws/aws-sdk-go-v2/aws/middleware"
+
+	"github.com/gofsdp/gofsdp/internal/exit"
 )
 
 // Errors of a lease.
 var (
 	ErrLeaseHeld = errors.New("locked")
-	ErrLeaseLost = errors.New("the lock was taken over or deleted")
+	ErrLeaseLost = exit.WithCause(errors.New("the lock was taken over or deleted"), exit.CauseLockLost)
 )
 
 // renewalsPerTTL is how often the holder renews a lease within its lifetime.

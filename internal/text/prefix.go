@@ -1,0 +1,10 @@
+package text
+
+// Prefixes of output lines that another part of gofsdp selects or drops. Whoever prints such
+// a line uses the constant.
+const (
+	WarningPrefix = "warning: "
+	ResultsPrefix = "results: "       // where the run directory is
+	CopyPrefix    = "copy:    "       // the command that copies it
+	ResumePrefix  = "to resume from " // the newest checkpoint of a failed run
+)
