@@ -26,6 +26,7 @@ type Attempt struct {
 	Auto *Auto `json:"auto,omitempty"`
 
 	CheckpointSeconds CheckpointTimes `json:"checkpoint_seconds,omitzero"`
+	FailedSaves       []FailedSave    `json:"failed_saves,omitempty"` // checkpoints that were not saved
 
 	ResumedFrom string `json:"resumed_from,omitempty"` // the checkpoint that it loaded
 	ResumedStep int    `json:"resumed_step,omitempty"`
