@@ -2,12 +2,12 @@ package fsdp
 
 import "github.com/gofsdp/gofsdp/device"
 
-// duty is what a program has to do with what lasts. It reads at least all of
-// reads; it writes all of writes, any of mayWrite and nothing else. No operation writes
-// to two spans.
-type duty struct{ reads, writes, mayWrite []span }
+// accessRules lists a program's required accesses to memory other than activations. The program
+// must read all of reads and write all of writes; it may also write mayWrite, and nothing else. No
+// single write crosses from one span to another.
+type accessRules struct{ reads, writes, mayWrite []span }
 
-func (p *Plan) duty(prog *Program) (d duty) {
+func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 	whole := func(bufs ...[]device.Buf) (list []span) {
 		for _, units := range bufs {
 			for _, b := range units {
@@ -19,8 +19,8 @@ func (p *Plan) duty(prog *Program) (d duty) {
 		}
 		return list
 	}
-	// Gaps between parameters belong to no program but Norm and Update, which
-	// find zeros there, and to the micro-batch whose gradients do not last.
+	// The padding between parameters is accessed only by Norm and Update, which read zeros there, and
+	// by a micro-batch whose gradient buffers are not persistent.
 	params := func(units []device.Buf, typ device.DType) (list []span) {
 		for i, u := range p.Units {
 			for _, slot := range u.Slots {
@@ -37,8 +37,8 @@ func (p *Plan) duty(prog *Program) (d duty) {
 		}
 		return append(list, p.span(p.in.Cos), p.span(p.in.Sin))
 	}
-	// What this rank holds of the weights that compute: all of their parameters,
-	// or its part of the vector.
+	// This rank's compute weights: every parameter if they are replicated, or else its shard of the
+	// flat vector.
 	weights := func() []span {
 		switch {
 		case p.rows.params.has(sharded) && p.copies[0] != 0:
@@ -127,7 +127,7 @@ func (p *Plan) duty(prog *Program) (d duty) {
 		}
 		upload(p.letterOf(in.IDs))
 		download(p.logits)
-	default: // of Whole
+	default: // one of the p.Whole programs
 		for u := range p.Whole {
 			if prog == &p.Whole[u] {
 				d.reads, d.writes = whole(p.master[u:u+1]), whole(p.whole[u:u+1])
@@ -150,9 +150,10 @@ func (p *Plan) staleWeights() (list []span) {
 	return list
 }
 
-// passed returns the gradients that prog finds, and those that it has to leave to
-// the programs that follow, of a step whose gradients do not last.
-func (p *Plan) passed(prog *Program) (found, left []device.Tensor) {
+// transientGradients returns the gradients that are live when prog starts (found) and those that
+// must still be live when it ends (left). Both are empty if gradient buffers are persistent, that
+// is, if a step has several micro-batches.
+func (p *Plan) transientGradients(prog *Program) (found, left []device.Tensor) {
 	if p.accumulates() {
 		return nil, nil
 	}

@@ -9,9 +9,9 @@ import (
 	"github.com/gofsdp/gofsdp/model"
 )
 
-// differences are what may be another on one rank by mistake. All of them would
-// give other numbers there, or leave ranks waiting for each other.
-var differences = map[string]func(*Options){
+// planMismatches are settings that could differ on one rank by accident. Each would change that
+// rank's results or deadlock the ranks.
+var planMismatches = map[string]func(*Options){
 	"more layers":               func(o *Options) { o.Model.Layers++ },
 	"a smaller vocabulary":      func(o *Options) { o.Model.Vocab-- },
 	"another width":             func(o *Options) { o.Model.Hidden += 4 },
@@ -49,9 +49,9 @@ var differences = map[string]func(*Options){
 	"offload":                         func(o *Options) { o.Offload = OffloadAll },
 }
 
-// plansOf makes engines of the mesh's ranks, the plan of one of them changed, and
-// returns what each of them says.
-func plansOf(o Options, other int, change func(*Options)) []error {
+// newEnginesWithMismatch creates an engine for every rank, applying change to the options of rank
+// other, and returns each rank's error.
+func newEnginesWithMismatch(o Options, other int, change func(*Options)) []error {
 	g := inProcess(o.Mesh)
 	errs := make([]error, o.Mesh.Size())
 	var wait sync.WaitGroup
@@ -61,49 +61,49 @@ func plansOf(o Options, other int, change func(*Options)) []error {
 			if o.Rank = rank; rank == other {
 				change(&o)
 			}
-			errs[rank] = onGround(o, g, func(*Engine) error { return nil })
+			errs[rank] = runRank(o, g, func(*Engine) error { return nil })
 		})
 	}
 	wait.Wait()
 	return errs
 }
 
-func TestAPlanThatDiffersOnOneRankIsRefusedByNameBeforeTheFirstStep(t *testing.T) {
+func TestPlanMismatchOnOneRankIsRejectedAtStartup(t *testing.T) {
 	o := Options{
 		Model: twoBlocks(true), Type: device.BF16, Eval: true, Seqs: 2, SeqLen: 8, Mesh: Mesh{2, 2}, Strategy: ShardGradOp,
 		Decoding: Decoding{Seqs: 1, CacheLen: 8, Prefill: 4},
 	}
 	o.Optimizer.Stochastic = true
 	o = toTrain(o)
-	for name, change := range differences {
+	for name, change := range planMismatches {
 		changed := o
 		change(&changed)
 		if _, err := NewPlan(changed); err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
-		for rank, err := range plansOf(o, 1, change) {
+		for rank, err := range newEnginesWithMismatch(o, 1, change) {
 			if err == nil || !strings.Contains(err.Error(), "the plans of ranks [1] differ") {
 				t.Errorf("%s: rank %d says: %v", name, rank, err)
 			}
 		}
 	}
-	for rank, err := range plansOf(o, 1, func(*Options) {}) {
+	for rank, err := range newEnginesWithMismatch(o, 1, func(*Options) {}) {
 		if err != nil {
 			t.Errorf("nothing differs, and rank %d says: %v", rank, err)
 		}
 	}
 }
 
-// A rank with another mesh is mostly not even in the groups that it needs.
-func TestAnotherMeshOnOneRankIsRefusedBeforeTheFirstStep(t *testing.T) {
+// A rank with a different mesh usually lacks the communicators that its plan needs.
+func TestMeshMismatchOnOneRankIsRejectedAtStartup(t *testing.T) {
 	for mesh, want := range map[Mesh]string{
 		{1, 4}: "rank 1 of mesh 1x4 has a missing or mismatched communicator on axis within",
 		{4, 1}: "rank 1 of mesh 4x1 has a missing or mismatched communicator on axis across",
 		{2, 4}: "rank 1 of mesh 2x4 has a missing or mismatched communicator on axis within",
-		{1, 2}: "their plans differ", // its agreement is one of fewer numbers
+		{1, 2}: "their plans differ", // its scalar all-reduce is shorter than the other ranks'
 	} {
 		o := toTrain(Options{Model: twoBlocks(true), Seqs: 1, SeqLen: 8, Mesh: Mesh{2, 2}, Strategy: FullShard})
-		for rank, err := range plansOf(o, 1, func(o *Options) { o.Mesh = mesh }) {
+		for rank, err := range newEnginesWithMismatch(o, 1, func(o *Options) { o.Mesh = mesh }) {
 			if err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("a mesh of %v on rank 1: rank %d says: %v", mesh, rank, err)
 			}

@@ -11,9 +11,9 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// counted returns a program's collectives by kind and axis, and the bytes of
-// their data.
-func counted(p *Program) (counts map[string]int, bytes map[string]int64) {
+// countCollectives returns the number and the data bytes of a program's collectives, keyed by kind
+// and axis.
+func countCollectives(p *Program) (counts map[string]int, bytes map[string]int64) {
 	counts, bytes = map[string]int{}, map[string]int64{}
 	for _, s := range p.Steps {
 		c, ok := s.Op.(collective.Op)
@@ -31,8 +31,8 @@ func counted(p *Program) (counts map[string]int, bytes map[string]int64) {
 	return counts, bytes
 }
 
-func TestCollectivesAreCountedAsTheDesignSays(t *testing.T) {
-	const L = 5 // blocks
+func TestCollectiveCountsPerStrategy(t *testing.T) {
+	const L = 5 // transformer blocks
 	for _, tied := range []bool{true, false} {
 		reductions := int64(L + 2)
 		if tied {
@@ -42,8 +42,8 @@ func TestCollectivesAreCountedAsTheDesignSays(t *testing.T) {
 			strategy Strategy
 			keep     bool
 			late     bool
-			micro    string // of a micro-batch, on one node of four
-			reduce   string // at the step's end
+			micro    string // collectives per micro-batch, on one node of four ranks
+			reduce   string // collectives at the end of the step
 			update   string
 		}{
 			{NoShard, false, false, "", "all-reduce U", ""},
@@ -59,7 +59,7 @@ func TestCollectivesAreCountedAsTheDesignSays(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			units := int64(len(p.Units)) // L+2, tied L+1
+			units := int64(len(p.Units)) // L+2, or L+1 with a tied embedding
 			kept := units
 			want := func(s string) string {
 				s = strings.ReplaceAll(s, "F+B", fmt.Sprint(L+2+L-1))
@@ -69,7 +69,7 @@ func TestCollectivesAreCountedAsTheDesignSays(t *testing.T) {
 				return s
 			}
 			got := func(prog *Program) string {
-				counts, _ := counted(prog)
+				counts, _ := countCollectives(prog)
 				var list []string
 				for _, k := range []string{"AllGather", "AllReduce", "ReduceScatter"} {
 					if n := counts[k+" across"]; n > 0 {
@@ -98,10 +98,10 @@ func TestCollectivesAreCountedAsTheDesignSays(t *testing.T) {
 	}
 }
 
-// TestEveryAxisMovesTheBytesThatItMust holds each strategy on 2 nodes of 4 to a
-// table written by hand, in whole vectors V of all units, a step of one
-// micro-batch of which embedding and last block count as the design says.
-func TestEveryAxisMovesTheBytesThatItMust(t *testing.T) {
+// Each strategy's traffic on 2 nodes of 4 ranks must match a table derived independently of the
+// planner. Sizes are multiples of the full model, for a step of one micro-batch that keeps weights
+// unsharded after the forward pass.
+func TestCollectiveBytesPerMeshAxis(t *testing.T) {
 	cfg := small(false)
 	for _, s := range Strategies() {
 		p, err := NewPlan(Options{Model: cfg, Type: device.F32, Train: true, Seqs: 1, SeqLen: 8, Mesh: Mesh{2, 4}, Strategy: s, KeepWeights: true})
@@ -114,7 +114,7 @@ func TestEveryAxisMovesTheBytesThatItMust(t *testing.T) {
 		}
 		got := map[string]float64{}
 		for _, prog := range []*Program{&p.Micro[0], &p.Reduce, &p.Update} {
-			_, bytes := counted(prog)
+			_, bytes := countCollectives(prog)
 			for k, n := range bytes {
 				got[k] += float64(n) / float64(v)
 			}
@@ -133,7 +133,7 @@ func TestEveryAxisMovesTheBytesThatItMust(t *testing.T) {
 	}
 }
 
-func TestShardsTakeTheirPartOfMemory(t *testing.T) {
+func TestShardedStateSizePerStrategy(t *testing.T) {
 	cfg := small(true)
 	cfg.Layers = 8
 	bytes := func(s Strategy, k Kind) (n int64) {
@@ -151,7 +151,7 @@ func TestShardsTakeTheirPartOfMemory(t *testing.T) {
 	whole := bytes(NoShard, Parameters)
 	for _, c := range []struct {
 		strategy                           Strategy
-		master, copies, gradients, moments float64 // in whole vectors
+		master, copies, gradients, moments float64 // as multiples of the unsharded model's size
 	}{
 		{NoShard, 1, 0, 1, 2},
 		{ShardOptimizer, 1. / 8, 1, 1, 2. / 8},
@@ -168,7 +168,7 @@ func TestShardsTakeTheirPartOfMemory(t *testing.T) {
 	}
 }
 
-func TestEveryRankTakesTheSameMemory(t *testing.T) {
+func TestMemoryUsageIsEqualOnAllRanks(t *testing.T) {
 	for _, s := range Strategies() {
 		for _, mesh := range []Mesh{{1, 3}, {2, 3}, {4, 2}} {
 			var first *Plan
@@ -188,19 +188,19 @@ func TestEveryRankTakesTheSameMemory(t *testing.T) {
 	}
 }
 
-func TestEachRankHoldsADistinctFinestShard(t *testing.T) {
+func TestFullShardingGivesEachRankADistinctShard(t *testing.T) {
 	for _, m := range []Mesh{{1, 1}, {1, 4}, {3, 1}, {2, 3}, {4, 2}} {
 		for _, s := range Strategies() {
 			for r := range m.Size() {
 				o := Options{Mesh: m, Rank: r, Strategy: s}
-				if held, f := o.held(m.Size(), o.row().end), o.finest(r); f < held.from || f >= held.to {
+				if held, f := o.held(m.Size(), o.row().end), o.finestShardIndex(r); f < held.from || f >= held.to {
 					t.Errorf("mesh %v, %s: rank %d holds %v, without its finest shard %d", m, s, r, held, f)
 				}
 			}
 			seen := map[int]bool{}
 			for r := range m.Size() {
 				o := Options{Mesh: m}
-				seen[o.finest(r)] = true
+				seen[o.finestShardIndex(r)] = true
 			}
 			if len(seen) != m.Size() {
 				t.Errorf("mesh %v: ranks have the finest shards %v", m, seen)
@@ -209,8 +209,8 @@ func TestEachRankHoldsADistinctFinestShard(t *testing.T) {
 	}
 }
 
-func TestEveryRowOfATiedUnevenEmbeddingMoves(t *testing.T) {
-	// 4·W+1 rows, so that no shard's border is a row's.
+func TestUnevenlyShardedTiedEmbeddingUpdatesEveryRow(t *testing.T) {
+	// 17 rows over 4 ranks, so that no shard boundary falls on a row boundary.
 	cfg := twoBlocks(true)
 	cfg.Vocab = 17
 	for _, s := range Strategies() {
@@ -230,7 +230,7 @@ func TestEveryRowOfATiedUnevenEmbeddingMoves(t *testing.T) {
 	}
 }
 
-func TestEvaluationAndDecodingUnderEveryStrategyGiveOneRanksNumbers(t *testing.T) {
+func TestShardedEvaluationAndDecodingMatchSingleRank(t *testing.T) {
 	cfg := twoBlocks(true)
 	b := packed(rand.New(rand.NewPCG(3, 3)), 1, 16, cfg.Vocab)
 	run := func(o Options) (loss float64, logits []float32) {
@@ -266,7 +266,7 @@ func TestEvaluationAndDecodingUnderEveryStrategyGiveOneRanksNumbers(t *testing.T
 	}
 }
 
-func TestWholeWeightsAreTheSameOnEveryRank(t *testing.T) {
+func TestUnshardedWeightsAreEqualOnAllRanks(t *testing.T) {
 	cfg := twoBlocks(false)
 	for _, s := range Strategies() {
 		for _, mesh := range []Mesh{{1, 1}, {1, 3}, {2, 2}} {
@@ -295,7 +295,7 @@ func TestWholeWeightsAreTheSameOnEveryRank(t *testing.T) {
 	}
 }
 
-func TestGroupsOfAMeshAreItsLinesTwice(t *testing.T) {
+func TestMeshHasTwoProcessGroupsPerRowAndColumn(t *testing.T) {
 	for _, c := range []struct {
 		mesh Mesh
 		want string

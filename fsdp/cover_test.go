@@ -9,14 +9,14 @@ import (
 	"github.com/gofsdp/gofsdp/internal/testutil/pairwise"
 )
 
-// variant is a way to train: a plan's options, how its ranks stand, and into how
-// many micro-batches each cuts its part of a step.
+// variant is a training configuration: the plan options, the number of ranks and nodes, and the
+// micro-batches per step.
 type variant struct {
 	Options
-	ranks, nodes, micros int // nodes 0: as many as ranks
+	ranks, nodes, micros int // nodes == 0 means one node per rank
 }
 
-// factors are what ways to train differ in. A new factor is a line here.
+// factors are the dimensions of the pairwise test matrix. Add a line here for a new option.
 var factors = []pairwise.Factor[variant]{
 	pairwise.Of("ranks", func(w *variant, n int) { w.ranks = n }, 1, 2, 3, 4, 6, 8),
 	pairwise.Of("nodes", func(w *variant, n int) { w.nodes = n }, 1, 2, 0),
@@ -33,8 +33,7 @@ var factors = []pairwise.Factor[variant]{
 	pairwise.Of("tied", func(w *variant, x bool) { w.Model = twoBlocks(x) }, false, true),
 }
 
-// possible leaves out ways that are another way again, and those that a
-// configuration cannot ask for.
+// possible excludes variants that duplicate another or that no configuration file can express.
 func possible(w variant) bool {
 	switch {
 	case w.nodes == 2 && (w.ranks < 4 || w.ranks%2 > 0),
@@ -45,8 +44,8 @@ func possible(w variant) bool {
 	return true
 }
 
-// options returns the plan's options, sizes of which nothing is a multiple, and
-// the sequences of a step of all ranks.
+// options returns the plan options, with odd sizes that divide nothing evenly, and the global batch
+// size in sequences.
 func (w variant) options() (o Options, sequences int) {
 	sequences = 24
 	if w.ranks%3 == 0 {
@@ -62,9 +61,9 @@ func (w variant) options() (o Options, sequences int) {
 	return o, sequences
 }
 
-// plainest returns the simplest way that adds up in the same order: of the
-// column "between micro-batches", if there are several.
-func (w variant) plainest() variant {
+// baseline returns the simplest variant with the same gradient summation order. With several
+// micro-batches, that requires the same gradient placement between them.
+func (w variant) baseline() variant {
 	o, _ := w.options()
 	w.Recompute, w.Offload, w.KeepWeights, w.Prefetch, w.LateReduce = RecomputeNone, OffloadNone, false, 0, false
 	for _, w.Strategy = range Strategies() {
@@ -75,12 +74,12 @@ func (w variant) plainest() variant {
 	panic("fsdp: no strategy is spread so between micro-batches")
 }
 
-// outcomes are those of variants that others are compared with.
-type outcomes map[string]outcome
+// outcomeCache holds the training results of reference variants.
+type outcomeCache map[string]outcome
 
-func (all outcomes) of(t *testing.T, w variant, steps, sequences int) outcome {
+func (all outcomeCache) of(t *testing.T, w variant, steps, sequences int) outcome {
 	o, _ := w.options()
-	o.Seqs, o.MicroBatches = sequences/w.ranks/w.micros, 0 // gradients last
+	o.Seqs, o.MicroBatches = sequences/w.ranks/w.micros, 0 // MicroBatches == 0 makes gradient buffers persistent
 	o.Overlap = false
 	key := fmt.Sprintf("%+v %d", o, sequences)
 	if _, ok := all[key]; !ok {
@@ -95,7 +94,7 @@ func (all outcomes) of(t *testing.T, w variant, steps, sequences int) outcome {
 //
 // FULL=1 runs all combinations for fewer steps, which takes an hour or two
 // (-timeout 3h); FULL=2/50 runs the second of fifty shards of them.
-func TestEveryWayToTrainComesToOneRanksNumbers(t *testing.T) {
+func TestShardingConfigurationsMatchSingleRank(t *testing.T) {
 	steps := 20 // the documented tolerances hold for this many steps
 	cases := pairwise.Cover(factors, possible, 0)
 	if len(cases) > 40 {
@@ -112,7 +111,7 @@ func TestEveryWayToTrainComesToOneRanksNumbers(t *testing.T) {
 			}
 		}
 	}
-	known, tried := outcomes{}, map[string]bool{}
+	known, tried := outcomeCache{}, map[string]bool{}
 	for _, c := range cases {
 		o, sequences := c.It.options()
 		p, err := NewPlan(toTrain(o))
@@ -130,7 +129,7 @@ func TestEveryWayToTrainComesToOneRanksNumbers(t *testing.T) {
 		}
 		t.Run(c.Name, func(t *testing.T) {
 			got, history := trainedWithHistory(t, o, steps, sequences)
-			same(t, "the plainest way that adds up in the same order", got, known.of(t, c.It.plainest(), steps, sequences))
+			same(t, "the baseline with the same summation order", got, known.of(t, c.It.baseline(), steps, sequences))
 			one := variant{Options: Options{Model: o.Model, Type: o.Type, Optimizer: o.Optimizer}, ranks: 1, nodes: 1, micros: 1}
 			if o.Type == device.BF16 {
 				single, _ := one.options()

@@ -17,14 +17,13 @@ import (
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
-// late is a way to train whose ranks are held up in a transport.
-type late struct {
+// delayCase is a training configuration and the transport in which its ranks are delayed.
+type delayCase struct {
 	variant
 	transport transport
 }
 
-// transport trains with random delays at every edge of streams and between
-// ranks, which follow from the seed.
+// transport trains with seeded random delays before every stream operation and between ranks.
 type transport struct {
 	name  string
 	even  bool // it needs an even number of ranks
@@ -33,7 +32,7 @@ type transport struct {
 
 func (x transport) String() string { return x.name }
 
-// transports are those of this system.
+// transports lists the transports available on this operating system.
 var transports = []transport{
 	{"in process", false, func(t *testing.T, o Options, steps, sequences int, seed uint64) outcome {
 		return trained(t, o, steps, sequences, delayed(inProcess(o.Mesh), seed, longest))
@@ -43,26 +42,26 @@ var transports = []transport{
 	}},
 }
 
-// longest is how long a stream or a message rests at the most.
+// longest is the maximum delay injected into a stream or a message.
 const longest = 100 * time.Microsecond
 
-func TestDelaysAtEveryEdgeOfEveryTransportChangeNoBit(t *testing.T) {
+func TestRandomDelaysKeepTrainingBitIdenticalOnEveryTransport(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	const steps = 2
-	delays := []pairwise.Factor[late]{
-		pairwise.Of("transport", func(l *late, x transport) { l.transport = x }, transports...),
-		pairwise.Of("ranks", func(l *late, n int) { l.ranks = n }, 3, 4),
-		pairwise.Of("nodes", func(l *late, n int) { l.nodes = n }, 1, 2, 0),
-		pairwise.Of("strategy", func(l *late, s Strategy) { l.Strategy = s }, Strategies()...),
-		pairwise.Of("micro-batches", func(l *late, n int) { l.micros = n }, 1, 2),
-		pairwise.Of("reduced late", func(l *late, x bool) { l.LateReduce = x }, false, true),
-		pairwise.Of("weights kept", func(l *late, x bool) { l.KeepWeights = x }, false, true),
-		pairwise.Of("prefetch", func(l *late, n int) { l.Prefetch = n }, 0, 1, 3),
-		pairwise.Of("offload", func(l *late, x Offload) { l.Offload = x }, OffloadNone, OffloadAll),
-		pairwise.Of("type", func(l *late, x device.DType) { l.Type = x }, device.F32, device.BF16),
+	delays := []pairwise.Factor[delayCase]{
+		pairwise.Of("transport", func(l *delayCase, x transport) { l.transport = x }, transports...),
+		pairwise.Of("ranks", func(l *delayCase, n int) { l.ranks = n }, 3, 4),
+		pairwise.Of("nodes", func(l *delayCase, n int) { l.nodes = n }, 1, 2, 0),
+		pairwise.Of("strategy", func(l *delayCase, s Strategy) { l.Strategy = s }, Strategies()...),
+		pairwise.Of("micro-batches", func(l *delayCase, n int) { l.micros = n }, 1, 2),
+		pairwise.Of("reduced late", func(l *delayCase, x bool) { l.LateReduce = x }, false, true),
+		pairwise.Of("weights kept", func(l *delayCase, x bool) { l.KeepWeights = x }, false, true),
+		pairwise.Of("prefetch", func(l *delayCase, n int) { l.Prefetch = n }, 0, 1, 3),
+		pairwise.Of("offload", func(l *delayCase, x Offload) { l.Offload = x }, OffloadNone, OffloadAll),
+		pairwise.Of("type", func(l *delayCase, x device.DType) { l.Type = x }, device.F32, device.BF16),
 	}
-	for _, c := range pairwise.Cover(delays, func(l late) bool { return possible(l.variant) && (l.ranks%2 == 0 || !l.transport.even) }, 0) {
+	for _, c := range pairwise.Cover(delays, func(l delayCase) bool { return possible(l.variant) && (l.ranks%2 == 0 || !l.transport.even) }, 0) {
 		t.Run(c.Name, func(t *testing.T) {
 			t.Parallel()
 			o, sequences := c.It.options()
@@ -71,15 +70,15 @@ func TestDelaysAtEveryEdgeOfEveryTransportChangeNoBit(t *testing.T) {
 			o.MicroBatches = 0
 			same(t, "without delays, with gradients that last", got, trained(t, o, steps, sequences, nil))
 			if t.Failed() {
-				t.Logf("again: go test ./fsdp -run DelaysAtEveryEdge -args -seed %d", *seed)
+				t.Logf("again: go test ./fsdp -run RandomDelays -args -seed %d", *seed)
 			}
 		})
 	}
 }
 
-// overTCP is the ground of ranks that are connected over TCP, through relays
-// that pass on a few bytes at a time, late.
-func overTCP(t *testing.T, m Mesh, seed uint64) ground {
+// overTCP sets up ranks that are connected over TCP, through proxies that forward data in small,
+// delayed chunks.
+func overTCP(t *testing.T, m Mesh, seed uint64) rankSetup {
 	groups := m.Groups()
 	listeners, addresses := make([][]net.Listener, len(groups)), make([][]string, len(groups))
 	for i, g := range groups {
@@ -127,12 +126,12 @@ func listen(t *testing.T) net.Listener {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = l.Close() }) // its owner may have
+	t.Cleanup(func() { _ = l.Close() }) // the communicator may have closed it already
 	return l
 }
 
-// relay returns an address from which all is passed on to another one and back,
-// in pieces of any size and with rests.
+// relay starts a TCP proxy for the address to and returns the proxy's address. It forwards in both
+// directions, in chunks of random size and with random delays.
 func relay(t *testing.T, to string, seed uint64) (from string) {
 	l := listen(t)
 	var ended sync.WaitGroup
@@ -153,18 +152,18 @@ func relay(t *testing.T, to string, seed uint64) (from string) {
 			}
 			ended.Go(func() {
 				var ways sync.WaitGroup
-				ways.Go(func() { trickle(in, out, rand.New(rand.NewPCG(seed, number))) })
-				ways.Go(func() { trickle(out, in, rand.New(rand.NewPCG(seed, number+1))) })
+				ways.Go(func() { copyWithDelays(in, out, rand.New(rand.NewPCG(seed, number))) })
+				ways.Go(func() { copyWithDelays(out, in, rand.New(rand.NewPCG(seed, number+1))) })
 				ways.Wait()
-				_, _ = in.Close(), out.Close() // whether the ranks still hear it is their affair
+				_, _ = in.Close(), out.Close() // close errors are irrelevant to the test
 			})
 		}
 	})
 	return l.Addr().String()
 }
 
-// trickle passes on what comes from one end until it has no more.
-func trickle(from, to net.Conn, r *rand.Rand) {
+// copyWithDelays forwards data in random chunks, with random delays, until from is closed.
+func copyWithDelays(from, to net.Conn, r *rand.Rand) {
 	defer to.(*net.TCPConn).CloseWrite()
 	for b := make([]byte, 1<<14); ; {
 		n, err := from.Read(b[:1+r.IntN(len(b))])

@@ -6,7 +6,7 @@ import (
 	"github.com/gofsdp/gofsdp/model"
 )
 
-// The cut points of lookUpOnShards and addLookups.
+// The Step.Cut labels of the steps that lookUpOnShards and addLookups emit.
 const (
 	shardLookupCut = "embed.shards"
 	lookupCut      = "embed.rows"
@@ -26,7 +26,8 @@ func (p *Plan) defersEmbedding() bool {
 	return p.exchangesRows(8) && p.Prefetch > 0 && !p.Offload.parameters()
 }
 
-// embeddingInBlocks returns how many of the blocks fit in the embedding's size.
+// embeddingInBlocks returns the embedding's size as a number of transformer blocks, rounded down
+// and capped at the number of layers.
 func (p *Plan) embeddingInBlocks() int { return min(p.Units[0].Len/p.Units[1].Len, p.Model.Layers) }
 
 // embed emits a micro-batch's embedding lookup.
@@ -129,12 +130,12 @@ func (b *builder) gatherRows(cut, name string, t device.Tensor, sp spread) devic
 		e := p.held(n, sp)
 		return all.Slice(int64(e.from), int64(e.len()))
 	}
-	b.along(Across)
+	b.useAxisStream(Across)
 	b.Emit(cut, &device.Copy{Src: t, Dst: held(), N: int(t.Len)})
 	for _, a := range []Axis{Across, Within} {
 		if own := held(); sp[a] == sharded {
 			sp[a] = replicated
-			b.along(a)
+			b.useAxisStream(a)
 			b.step(Step{Op: &collective.AllGather{Own: own, Data: held(), Name: b.name(name)}, Unit: b.unit, Cut: cut, Axis: a})
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/gofsdp/gofsdp/model"
 )
 
-func TestOnlyHeadWaitsForEmbedding(t *testing.T) {
+func TestEmbeddingAllGatherOverlapsTransformerBlocks(t *testing.T) {
 	cfg, _ := model.Builtin("bench-98m")
 	gathersEmbedding := func(s Step) bool {
 		_, ok := s.Op.(*collective.AllGather)
@@ -38,8 +38,8 @@ func TestOnlyHeadWaitsForEmbedding(t *testing.T) {
 	}
 }
 
-// The embedding is larger than both blocks here, so they are all gathered ahead.
-func TestShardLookupIsExact(t *testing.T) {
+// The embedding is larger than both transformer blocks here, so both are prefetched.
+func TestShardedEmbeddingLookupIsBitExact(t *testing.T) {
 	for _, strategy := range []Strategy{ShardGradOp, FullShard, HybridFullShard} {
 		for _, typ := range []device.DType{device.F32, device.BF16} {
 			o := overlapped(Mesh{3, 2}, strategy, 2)
@@ -54,14 +54,14 @@ func TestShardLookupIsExact(t *testing.T) {
 	}
 }
 
-func TestDeferredEmbeddingNeedsLittleMemory(t *testing.T) {
+func TestDeferredEmbeddingAllGatherNeedsLittleMemory(t *testing.T) {
 	cfg, _ := model.Builtin("bench-98m")
 	bf16, noSync := overlapped(Mesh{2, 4}, FullShard, 2), overlapped(Mesh{2, 4}, FullShard, 2)
 	bf16.ReduceType, noSync.LateReduce = device.BF16, true
 	cases := overlapCases()
 	cases["full_shard with bf16 reduction"], cases["full_shard without sync"] = bf16, noSync
 	for name, o := range cases {
-		// One more token is too many for defersEmbedding.
+		// This is the longest sequence for which defersEmbedding is true.
 		o.Model, o.SeqLen, o.HeadRows = cfg, cfg.Vocab/8/o.Mesh.Size(), 0
 		deferred := mustPlan(t, o).Arenas[device.Shared].Bytes
 		o.SeqLen++

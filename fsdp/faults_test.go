@@ -12,9 +12,9 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// TestTheVerifierMissesNoCollectiveThatIsMissing drops every collective, and
-// every operation that feeds or finishes one, in turn.
-func TestTheVerifierMissesNoCollectiveThatIsMissing(t *testing.T) {
+// Removing any collective, or any operation that prepares its input or consumes its output, must
+// fail verification.
+func TestVerifierDetectsMissingCollective(t *testing.T) {
 	faults := 0
 	for _, s := range Strategies() {
 		for _, mesh := range []Mesh{{1, 4}, {2, 2}} {
@@ -51,8 +51,8 @@ func TestTheVerifierMissesNoCollectiveThatIsMissing(t *testing.T) {
 	}
 }
 
-// TestTheVerifierMissesNoWaitThatIsMissing drops every wait in turn.
-func TestTheVerifierMissesNoWaitThatIsMissing(t *testing.T) {
+// Removing any cross-stream wait must fail verification.
+func TestVerifierDetectsMissingStreamWait(t *testing.T) {
 	faults := 0
 	for _, s := range Strategies() {
 		for prefetch, offload := range slices.Concat(offloads, []Offload{OffloadNone, OffloadNone, OffloadNone}) {
@@ -82,16 +82,16 @@ func TestTheVerifierMissesNoWaitThatIsMissing(t *testing.T) {
 	}
 }
 
-func TestGathersComeAsManyUnitsAheadAsAskedFor(t *testing.T) {
+func TestAllGathersFollowPrefetchDepth(t *testing.T) {
 	for _, prefetch := range []int{0, 1, 2} {
 		cfg := small(false)
 		p, err := NewPlan(Options{Model: cfg, Type: device.F32, Train: true, Seqs: 1, SeqLen: 8, Mesh: Mesh{1, 2}, Strategy: FullShard, Prefetch: prefetch})
 		if err != nil {
 			t.Fatal(err)
 		}
-		// The units in the order in which they begin to gather and to compute in
-		// the forward; the backward begins with a unit that needs no gather. What is
-		// uploaded needs no weights.
+		// Collect the units in the order in which their forward all-gathers and computations start. The
+		// backward pass starts with a unit that needs no all-gather. Uploads are skipped, because they
+		// use no weights.
 		var gathers, computes []string
 		for _, s := range p.Micro[0].Steps {
 			name := p.Units[s.Unit].Name
@@ -99,7 +99,7 @@ func TestGathersComeAsManyUnitsAheadAsAskedFor(t *testing.T) {
 				if gathers = append(gathers, name); len(gathers) > len(p.Units) {
 					break
 				}
-				// Launched before the computation of how many units that are yet to come?
+				// Count how many units this all-gather is launched ahead of the computation.
 				if ahead := len(gathers) - 1 - len(computes); ahead != min(prefetch, len(gathers)-1) && len(computes) > 0 {
 					t.Errorf("prefetch %d: the gather of %s comes %d units ahead", prefetch, name, ahead)
 				}
@@ -110,9 +110,9 @@ func TestGathersComeAsManyUnitsAheadAsAskedFor(t *testing.T) {
 	}
 }
 
-// TestRankTranscripts shows where each strategy gathers, reduces and releases:
-// go test ./fsdp -run RankTranscripts -rewrite writes the file anew.
-func TestRankTranscripts(t *testing.T) {
+// The golden file shows where each strategy all-gathers, reduces and frees. Regenerate it with go
+// test ./fsdp -run RankTranscripts -rewrite.
+func TestRankTranscriptsMatchGoldenFile(t *testing.T) {
 	datadriven.RunTest(t, "testdata/ranks.txt", func(t *testing.T, d *datadriven.TestData) string {
 		var across, within int
 		d.ScanArgs(t, "mesh", &across, &within)

@@ -11,26 +11,25 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// Flight is a rank's flight recorder: it remembers the last operations of each
-// stream by their names in the plan, so that after a failure one can see where
-// the rank stood. It is always kept: to remember an operation allocates nothing
-// and takes a fraction of a microsecond. Its methods may be called by any
-// goroutine at any time, also while streams run.
+// Flight is a rank's flight recorder. It keeps the most recent operations of each stream, named as
+// in the plan, to show where the rank was when it failed. It is always on: recording an operation
+// allocates nothing and takes a fraction of a microsecond. Its methods are safe for concurrent use,
+// even while streams run.
 type Flight struct {
-	plan  atomic.Pointer[Plan] // nil before there is an engine
+	plan  atomic.Pointer[Plan] // nil until the engine is created
 	steps atomic.Int64         // optimizer steps done
 	began time.Time
 	rings [rings]ring
 
-	// The collectives launched and bound so far, of gathers and of reductions,
-	// by axis. They are the engine's goroutine's own.
+	// Counts of the collectives launched and bound so far, indexed by groupIndex and mesh axis. Only
+	// the engine's goroutine accesses them.
 	launched, bound [2][2]int64
 }
 
-// The rings beside those of the streams.
+// Indices of the additional ring buffers, which follow the per-stream ones.
 const (
-	bindings = int(streams) + iota // the collectives that ranks bind before the first step
-	replays                        // what Locate runs again
+	bindings = int(streams) + iota // Comm.Bind calls before the first step
+	replays                        // operations that Engine.Locate replays to find a NaN
 	rings
 )
 
@@ -43,55 +42,55 @@ func NewFlight() *Flight {
 	return f
 }
 
-// FlightStream is what is remembered of a stream.
+// FlightStream is the flight recorder's history of one stream.
 type FlightStream struct {
 	Name     string // "compute", "gather", "reduce"; "set-up": collectives being bound; "replay": the search for a NaN
-	Launched int64  // operations so far
-	Queued   int64  // of them, those that have not begun
+	Launched int64  // operations launched so far
+	Queued   int64  // launched operations that have not started
 	Ops      []FlightOp
 }
 
-// FlightOp is an operation of a plan as it was run once. A collective is one
-// operation, though a stream carries it out in several parts.
+// FlightOp is one execution of a plan operation. A collective counts as one operation, even though
+// its stream runs it in several parts.
 type FlightOp struct {
-	Number     int64  // on its stream, counted from 0
-	Program    string // its name
-	Step       int    // of the program, counted from 0
+	Number     int64  // sequence number on its stream, from 0
+	Program    string // the program's name
+	Step       int    // index in the program's steps
 	Unit, Cut  string
 	Operation  string // "MatMul", "all-gather of block 3 weights"
-	Group      string // of a collective: "gather within"; else empty
-	Collective int64  // of a collective: its number in the group, counted from 0 and alike on all ranks
-	Bytes      int64  // that it must at least move
+	Group      string // a collective's process group, such as "gather within"; otherwise empty
+	Collective int64  // a collective's sequence number in its group, from 0; the same on all ranks
+	Bytes      int64  // minimum memory traffic
 	State      string
-	WaitsFor   string // of one that waits: the streams that it comes after
-	Part       int    // that has begun, counted from 1; 0 before
+	WaitsFor   string // in state FlightWaiting, the streams that it depends on
+	Part       int    // the latest part to have started, from 1; 0 if none has
 	Parts      int
 	Queued     time.Time
-	Begun      time.Time // zero where it has not
-	Ended      time.Time // zero where it has not
+	Begun      time.Time // zero if it has not started
+	Ended      time.Time // zero if it has not finished
 }
 
-// The states of an operation.
+// The values of FlightOp.State.
 const (
 	FlightQueued   = "queued"
-	FlightWaiting  = "waiting" // it is the next, and has not begun
+	FlightWaiting  = "waiting" // next on its stream, but not started
 	FlightUnderWay = "under way"
 	FlightDone     = "done"
 	FlightFailed   = "failed"
-	FlightSkipped  = "skipped" // an earlier one failed
+	FlightSkipped  = "skipped" // an earlier operation failed
 )
 
-// How many operations Streams returns of a stream: those that ended last, and
-// those that are next. The rest is counted.
+// Limits on the finished and the pending operations that Streams returns per stream. The others are
+// only counted.
 const (
-	flightEnded = 200
-	flightNext  = 16
+	maxRecentOps  = 200
+	maxPendingOps = 16
 )
 
-// Steps returns the optimizer steps that are done.
+// Steps returns the number of completed optimizer steps.
 func (f *Flight) Steps() int { return int(f.steps.Load()) }
 
-// Failed reports whether any operation has.
+// Failed reports whether any operation has failed.
 func (f *Flight) Failed() bool {
 	for i := range f.rings {
 		if f.rings[i].failed.Load() {
@@ -101,12 +100,12 @@ func (f *Flight) Failed() bool {
 	return false
 }
 
-// Groups returns the ranks of this rank's group along each axis of the mesh that
-// has several.
+// Groups returns the ranks in this rank's process group, for each mesh axis with more than one
+// rank.
 func (f *Flight) Groups() map[string][]int {
 	groups := map[string][]int{}
 	if p := f.plan.Load(); p != nil {
-		for _, l := range p.Mesh.lines() {
+		for _, l := range p.Mesh.axisGroups() {
 			if slices.Contains(l.ranks, p.Rank) {
 				groups[l.axis.String()] = l.ranks
 			}
@@ -115,12 +114,12 @@ func (f *Flight) Groups() map[string][]int {
 	return groups
 }
 
-// Streams returns what is remembered of each stream that has run anything, in the
-// order of launches.
+// Streams returns the history of each stream that has launched anything, with its operations in
+// launch order.
 func (f *Flight) Streams() (all []FlightStream) {
 	p := f.plan.Load()
 	for i := range f.rings {
-		slots, s := f.rings[i].copy()
+		slots, s := f.rings[i].snapshot()
 		if s.Launched == 0 {
 			continue
 		}
@@ -130,19 +129,19 @@ func (f *Flight) Streams() (all []FlightStream) {
 			op.Number = s.Launched - int64(len(slots)-k)
 			s.Ops = append(s.Ops, op)
 		}
-		if over := len(s.Ops) - int(s.Queued); over < len(s.Ops) {
-			if next := &s.Ops[over]; over == 0 || s.Ops[over-1].State != FlightUnderWay {
+		if finished := len(s.Ops) - int(s.Queued); finished < len(s.Ops) {
+			if next := &s.Ops[finished]; finished == 0 || s.Ops[finished-1].State != FlightUnderWay {
 				next.State = FlightWaiting
-				next.WaitsFor = waitsFor(slots[over])
+				next.WaitsFor = waitsFor(slots[finished])
 			}
-			s.Ops = s.Ops[:min(over+flightNext, len(s.Ops))]
+			s.Ops = s.Ops[:min(finished+maxPendingOps, len(s.Ops))]
 		}
 		all = append(all, s)
 	}
 	return all
 }
 
-// ringName is the name of what a ring remembers.
+// ringName returns the display name of ring buffer i.
 func ringName(i int) string {
 	switch {
 	case i < int(streams):
@@ -153,7 +152,7 @@ func ringName(i int) string {
 	return "set-up"
 }
 
-func (f *Flight) describe(p *Plan, s flown) FlightOp {
+func (f *Flight) describe(p *Plan, s ringEntry) FlightOp {
 	step := s.prog.Steps[s.step]
 	op := FlightOp{
 		Program: s.prog.Name, Step: s.step, Unit: p.Units[step.Unit].Name, Cut: step.Cut, Operation: device.Name(step.Op),
@@ -161,7 +160,7 @@ func (f *Flight) describe(p *Plan, s flown) FlightOp {
 	}
 	if c, ok := step.Op.(collective.Op); ok {
 		op.Operation, op.Collective = collectiveName(c), s.number
-		op.Group = [2]string{"gather", "reduce"}[whichGroup(c)] + " " + step.Axis.String()
+		op.Group = [2]string{"gather", "reduce"}[groupIndex(c)] + " " + step.Axis.String()
 	}
 	if s.begun > 0 {
 		op.Begun = f.began.Add(s.begun)
@@ -184,7 +183,7 @@ func (f *Flight) describe(p *Plan, s flown) FlightOp {
 	return op
 }
 
-// collectiveName is a collective's as in the errors of package collective.
+// collectiveName names a collective the way that errors of package collective do.
 func collectiveName(op collective.Op) string {
 	switch op := op.(type) {
 	case *collective.AllGather:
@@ -197,17 +196,17 @@ func collectiveName(op collective.Op) string {
 	return device.Name(op)
 }
 
-// whichGroup is by which of an axis's two groups a collective goes: 0 for what
-// gathers, 1 for what reduces.
-func whichGroup(op collective.Op) int {
+// groupIndex returns which of a mesh axis's two process groups runs op: 0 for all-gathers, 1 for
+// reductions.
+func groupIndex(op collective.Op) int {
 	if _, gather := op.(*collective.AllGather); gather {
 		return 0
 	}
 	return 1
 }
 
-// waitsFor names the other streams that an operation comes after.
-func waitsFor(s flown) string {
+// waitsFor names the other streams that an operation depends on.
+func waitsFor(s ringEntry) string {
 	var names []string
 	for _, w := range s.prog.Steps[s.step].Waits {
 		names = append(names, s.prog.Steps[w].Stream.String())
@@ -215,31 +214,31 @@ func waitsFor(s flown) string {
 	return strings.Join(names, ", ")
 }
 
-// stream makes an engine's stream and follows it.
+// stream creates one of the engine's streams and starts recording its operations.
 func (f *Flight) stream(dev device.Device, s Stream) device.Stream {
 	q := dev.NewStream(s.String())
 	if gpu, ok := q.(monitoredStream); ok {
 		f.rings[s].monitor(gpu, f.plan.Load())
 	} else {
-		f.rings[s].follow(q)
+		f.rings[s].observe(q)
 	}
 	return q
 }
 
-// replay follows a stream of Locate's caller.
+// replay starts recording the stream that was passed to Engine.Locate.
 func (f *Flight) replay(s device.Stream) {
 	if _, gpu := f.rings[Computing].stream.(monitoredStream); gpu {
 		return // the NaN finder's stream does not report a GPU's progress
 	}
 	if r := &f.rings[replays]; r.stream != s {
-		r.follow(s)
+		r.observe(s)
 	}
 }
 
-// bind binds a collective, step i of a program, and remembers it as it does the
-// launched ones: ranks wait for each other here, too.
+// bind calls comm.Bind for the collective at step i of prog. The call is recorded like a launch,
+// because it also blocks until the other ranks arrive.
 func (f *Flight) bind(prog *Program, i int, op collective.Op, comm collective.Comm) ([]device.Op, error) {
-	r, number := &f.rings[bindings], &f.bound[whichGroup(op)][prog.Steps[i].Axis]
+	r, number := &f.rings[bindings], &f.bound[groupIndex(op)][prog.Steps[i].Axis]
 	r.open()
 	r.queue(prog, i, 1, *number)
 	*number++
@@ -249,16 +248,16 @@ func (f *Flight) bind(prog *Program, i int, op collective.Op, comm collective.Co
 	return ops, err
 }
 
-// number returns where the number of a collective is counted; nil for what is
-// none.
+// number returns the counter that assigns s its collective sequence number, or nil if s is not a
+// collective.
 func (f *Flight) number(s Step) *int64 {
 	if c, ok := s.Op.(collective.Op); ok {
-		return &f.launched[whichGroup(c)][s.Axis]
+		return &f.launched[groupIndex(c)][s.Axis]
 	}
 	return nil
 }
 
-// launch remembers that the first of a step's operations is about to be
+// launch records a plan step as queued. It is called just before the step's first operation is
 // launched.
 func (r *ring) launch(prog *Program, o *boundOp) {
 	number := int64(0)
@@ -269,40 +268,40 @@ func (r *ring) launch(prog *Program, o *boundOp) {
 	r.queue(prog, o.step, o.parts, number)
 }
 
-// ring remembers the last operations of a stream, and observes it.
+// ring is a ring buffer of one stream's most recent operations. It implements device.Observer.
 type ring struct {
-	epoch  time.Time     // of all times
-	stream device.Stream // nil where none is followed
-	failed atomic.Bool   // an operation has
+	epoch  time.Time     // entries' times are offsets from this
+	stream device.Stream // nil if no stream is being recorded
+	failed atomic.Bool   // an operation has failed
 
-	mu       sync.Mutex
-	slots    []flown // nil where nothing is remembered
-	launched int64
-	at       int64   // operations that have ended
-	kept     []flown // all that end while a trace is taken; nil otherwise
+	mu        sync.Mutex
+	slots     []ringEntry // nil until recording starts
+	launched  int64
+	completed int64       // number of finished operations
+	traced    []ringEntry // every operation finished during a trace; nil when not tracing
 
-	polled      bool          // times are those of polls, not of the device
-	computeTime time.Duration // in timed operations other than collectives
+	polled      bool          // timestamps come from host polling, not from device events
+	computeTime time.Duration // total time in timed operations other than collectives
 	readings    int           // calls of ComputeTime
 }
 
-// ringLen is more than what can be queued, so that whatever has not ended is
-// there. A step is at least one command in the queue.
+// ringLen exceeds the capacity of a stream's queue, so that no unfinished operation is overwritten.
+// Each plan step takes at least one queue entry.
 const ringLen = 2 * device.QueueLen
 
-// flown is a slot of a ring.
-type flown struct {
+// ringEntry is the record of one operation in a ring.
+type ringEntry struct {
 	prog                 *Program
 	step                 int
-	number               int64 // of a collective
+	number               int64 // a collective's sequence number
 	part, parts          int
-	queued, begun, ended time.Duration // since the epoch; 0: not yet
-	came                 time.Duration // when the first of several parts ended; known only in a trace
+	queued, begun, ended time.Duration // offsets from ring.epoch; 0 if not yet reached
+	firstPartEnded       time.Duration // set only during a trace, for operations of several parts
 	failed               bool
 }
 
-// follow begins to remember what a stream does, where it can be observed.
-func (r *ring) follow(s device.Stream) {
+// observe starts recording s, if s implements device.Observable.
+func (r *ring) observe(s device.Stream) {
 	r.stream = s
 	if o, ok := s.(device.Observable); ok {
 		r.open()
@@ -314,7 +313,7 @@ func (r *ring) open() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.slots == nil {
-		r.slots = make([]flown, ringLen)
+		r.slots = make([]ringEntry, ringLen)
 	}
 }
 
@@ -324,21 +323,21 @@ func (r *ring) queue(prog *Program, step, parts int, number int64) {
 	}
 	now := time.Since(r.epoch)
 	r.mu.Lock()
-	if r.launched-r.at+flightEnded < int64(len(r.slots)) { // a failed GPU reports no more progress
-		*r.slot(r.launched) = flown{prog: prog, step: step, parts: parts, number: number, queued: now}
+	if r.launched-r.completed+maxRecentOps < int64(len(r.slots)) { // a failed GPU reports no more progress
+		*r.slot(r.launched) = ringEntry{prog: prog, step: step, parts: parts, number: number, queued: now}
 		r.launched++
 	}
 	r.mu.Unlock()
 }
 
 // slot returns the entry of the stream's n-th operation.
-func (r *ring) slot(n int64) *flown { return &r.slots[n%int64(len(r.slots))] }
+func (r *ring) slot(n int64) *ringEntry { return &r.slots[n%int64(len(r.slots))] }
 
 // Begin implements device.Observer.
 func (r *ring) Begin() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if s := r.now(); s != nil {
+	if s := r.current(); s != nil {
 		if s.part == 0 {
 			s.begun = time.Since(r.epoch)
 		}
@@ -350,15 +349,15 @@ func (r *ring) Begin() {
 func (r *ring) End(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if s := r.now(); s != nil {
+	if s := r.current(); s != nil {
 		if err != nil {
 			s.failed, s.ended = true, time.Since(r.epoch)
 			r.failed.Store(true)
 		}
-		if r.kept != nil && s.part == 1 && s.parts > 1 {
-			s.came = time.Since(r.epoch)
+		if r.traced != nil && s.part == 1 && s.parts > 1 {
+			s.firstPartEnded = time.Since(r.epoch)
 		}
-		r.pass(s)
+		r.finishIfLastPart(s)
 	}
 }
 
@@ -366,23 +365,24 @@ func (r *ring) End(err error) {
 func (r *ring) Skip() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if s := r.now(); s != nil {
+	if s := r.current(); s != nil {
 		s.part++
-		r.pass(s)
+		r.finishIfLastPart(s)
 	}
 }
 
-// now returns the operation that the stream is at; nil where it runs what no
-// engine has launched.
-func (r *ring) now() *flown {
-	if r.at == r.launched {
+// current returns the oldest unfinished operation, or nil if the stream is running work that the
+// engine did not launch.
+func (r *ring) current() *ringEntry {
+	if r.completed == r.launched {
 		return nil
 	}
-	return r.slot(r.at)
+	return r.slot(r.completed)
 }
 
-// pass goes on behind an operation's last part.
-func (r *ring) pass(s *flown) {
+// finishIfLastPart marks s as finished and advances to the next operation, if all parts of s have
+// run.
+func (r *ring) finishIfLastPart(s *ringEntry) {
 	if s.part == s.parts {
 		if s.ended == 0 {
 			s.ended = time.Since(r.epoch)
@@ -390,23 +390,23 @@ func (r *ring) pass(s *flown) {
 		if _, waits := s.prog.Steps[s.step].Op.(collective.Op); !waits && !r.polled && s.begun > 0 {
 			r.computeTime += s.ended - s.begun
 		}
-		if r.kept != nil {
-			r.kept = append(r.kept, *s)
+		if r.traced != nil {
+			r.traced = append(r.traced, *s)
 		}
-		r.at++
+		r.completed++
 	}
 }
 
-// copy returns the operations that ended last and all after them.
-func (r *ring) copy() (slots []flown, s FlightStream) {
+// snapshot returns the most recently finished operations and all unfinished ones.
+func (r *ring) snapshot() (slots []ringEntry, s FlightStream) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for n := max(r.at-flightEnded, 0); n < r.launched; n++ {
+	for n := max(r.completed-maxRecentOps, 0); n < r.launched; n++ {
 		slots = append(slots, *r.slot(n))
 	}
-	s.Launched, s.Queued = r.launched, r.launched-r.at
-	if r.at < r.launched && r.slot(r.at).begun > 0 {
-		s.Queued-- // it is under way
+	s.Launched, s.Queued = r.launched, r.launched-r.completed
+	if r.completed < r.launched && r.slot(r.completed).begun > 0 {
+		s.Queued-- // the current operation has started
 	}
 	return slots, s
 }

@@ -16,8 +16,8 @@ import (
 
 var flightOptions = Options{Model: small(true), Type: device.F32, Train: true, Seqs: 1, SeqLen: 8, Optimizer: adamw}
 
-// flownStream returns what is remembered of one stream.
-func flownStream(t *testing.T, f *Flight, name string) FlightStream {
+// recordedStream returns the flight recorder's history of the named stream.
+func recordedStream(t *testing.T, f *Flight, name string) FlightStream {
 	t.Helper()
 	all := f.Streams()
 	i := slices.IndexFunc(all, func(s FlightStream) bool { return s.Name == name })
@@ -27,8 +27,9 @@ func flownStream(t *testing.T, f *Flight, name string) FlightStream {
 	return all[i]
 }
 
-// consistent fails the test where a stream's memory cannot be true.
-func consistent(t *testing.T, s FlightStream) {
+// checkStreamHistory fails the test if a stream's recorded numbers, states or times are
+// inconsistent.
+func checkStreamHistory(t *testing.T, s FlightStream) {
 	t.Helper()
 	for i, op := range s.Ops {
 		if i > 0 && op.Number != s.Ops[i-1].Number+1 {
@@ -44,7 +45,7 @@ func consistent(t *testing.T, s FlightStream) {
 	}
 }
 
-func TestTheFlightRecorderRemembersTheLastOperationsByThePlansNames(t *testing.T) {
+func TestFlightRecorderKeepsRecentOperations(t *testing.T) {
 	dev, err := cpu.New(cpu.Options{Threads: 1})
 	if err != nil {
 		t.Fatal(err)
@@ -70,16 +71,16 @@ func TestTheFlightRecorderRemembersTheLastOperationsByThePlansNames(t *testing.T
 		before = s[0].Launched
 	}
 	steps := int64(len(p.Micro[0].Steps))
-	for launched := int64(0); launched < 2*ringLen; launched += steps { // the ring goes round twice
+	for launched := int64(0); launched < 2*ringLen; launched += steps { // wrap around the ring buffer twice
 		if err := e.MicroBatch(b, 1, true); err != nil {
 			t.Fatal(err)
 		}
 		before += steps
 	}
-	s := flownStream(t, f, "compute")
-	consistent(t, s)
-	if len(s.Ops) != flightEnded || s.Launched != before || s.Queued != 0 {
-		t.Fatalf("%d operations of %d launched and %d queued, want the last %d of %d", len(s.Ops), s.Launched, s.Queued, flightEnded, before)
+	s := recordedStream(t, f, "compute")
+	checkStreamHistory(t, s)
+	if len(s.Ops) != maxRecentOps || s.Launched != before || s.Queued != 0 {
+		t.Fatalf("%d operations of %d launched and %d queued, want the last %d of %d", len(s.Ops), s.Launched, s.Queued, maxRecentOps, before)
 	}
 	last := s.Ops[len(s.Ops)-1]
 	want := p.Micro[0].Steps[steps-1]
@@ -98,8 +99,8 @@ func TestTheFlightRecorderRemembersTheLastOperationsByThePlansNames(t *testing.T
 	if err := e.MicroBatch(b, 1, true); err == nil || !f.Failed() {
 		t.Fatalf("%v; failed %v", err, f.Failed())
 	}
-	s = flownStream(t, f, "compute")
-	consistent(t, s)
+	s = recordedStream(t, f, "compute")
+	checkStreamHistory(t, s)
 	first := slices.IndexFunc(s.Ops, func(op FlightOp) bool { return op.State == FlightFailed })
 	if first < 0 || s.Ops[first].Operation != "Embed" || s.Ops[first-1].State != FlightDone {
 		t.Fatalf("the failed look-up is operation %d of %+v", first, s.Ops)
@@ -111,15 +112,15 @@ func TestTheFlightRecorderRemembersTheLastOperationsByThePlansNames(t *testing.T
 	}
 }
 
-// waiting returns once rank waits in a collective of a stream, with what is
-// remembered of that stream then.
-func waiting(t *testing.T, f *Flight, stream string) FlightOp {
+// waitForBlockedCollective polls until the stream has been blocked in a collective for 50 ms, and
+// returns that operation.
+func waitForBlockedCollective(t *testing.T, f *Flight, stream string) FlightOp {
 	t.Helper()
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(time.Millisecond) {
 		for _, s := range f.Streams() {
 			i := slices.IndexFunc(s.Ops, func(op FlightOp) bool { return op.State == FlightUnderWay && op.Group != "" })
 			if s.Name == stream && i >= 0 && time.Since(s.Ops[i].Begun) > 50*time.Millisecond {
-				consistent(t, s)
+				checkStreamHistory(t, s)
 				return s.Ops[i]
 			}
 		}
@@ -128,7 +129,7 @@ func waiting(t *testing.T, f *Flight, stream string) FlightOp {
 	return FlightOp{}
 }
 
-// flightEngine makes an engine of one rank of a mesh.
+// flightEngine creates the engine of one rank, with f as its flight recorder.
 func flightEngine(t *testing.T, f *Flight, o Options, rank int, comms Comms) (*Engine, error) {
 	t.Helper()
 	o.Rank = rank
@@ -144,7 +145,7 @@ func flightEngine(t *testing.T, f *Flight, o Options, rank int, comms Comms) (*E
 	return f.NewEngine(p, dev, comms)
 }
 
-func TestTheFlightRecorderTellsInWhichCollectiveARankWaits(t *testing.T) {
+func TestFlightRecorderReportsBlockedCollective(t *testing.T) {
 	o := flightOptions
 	o.Mesh, o.Strategy = Mesh{Within: 2}, FullShard
 	comms := groups(o.Mesh)
@@ -152,8 +153,8 @@ func TestTheFlightRecorderTellsInWhichCollectiveARankWaits(t *testing.T) {
 	engines, errs := make([]*Engine, 2), make([]error, 2)
 	var both sync.WaitGroup
 	both.Go(func() { engines[0], errs[0] = flightEngine(t, flights[0], o, 0, comms[0]) })
-	// The other one is late already when collectives are bound.
-	if op := waiting(t, flights[0], "set-up"); op.Operation != "all-reduce of agreement" || op.Group != "reduce within" || op.Collective != 0 {
+	// Rank 1 has not started, so rank 0 blocks while binding its first collective.
+	if op := waitForBlockedCollective(t, flights[0], "set-up"); op.Operation != "all-reduce of agreement" || op.Group != "reduce within" || op.Collective != 0 {
 		t.Errorf("it waits in %+v", op)
 	}
 	engines[1], errs[1] = flightEngine(t, flights[1], o, 1, comms[1])
@@ -172,21 +173,21 @@ func TestTheFlightRecorderTellsInWhichCollectiveARankWaits(t *testing.T) {
 
 	failed := make(chan error)
 	go func() { failed <- engines[0].MicroBatch(b, 1, true) }()
-	op := waiting(t, flights[0], "gather")
-	for end := time.Now().Add(time.Minute); op.Part == 0 && time.Now().Before(end); { // it has been slow to come to its wait
-		op = waiting(t, flights[0], "gather")
+	op := waitForBlockedCollective(t, flights[0], "gather")
+	for end := time.Now().Add(time.Minute); op.Part == 0 && time.Now().Before(end); { // retry until the collective's first part has started
+		op = waitForBlockedCollective(t, flights[0], "gather")
 	}
 	if op.Operation != "all-gather of embed+head weights" || op.Group != "gather within" || op.Part != 1 || op.Parts < 2 || op.Bytes == 0 {
 		t.Errorf("it waits in %+v", op)
 	}
 	var s FlightStream
 	next := -1
-	for end := time.Now().Add(time.Minute); (next < 0 || s.Queued < flightNext) && time.Now().Before(end); time.Sleep(time.Millisecond) {
-		s = flownStream(t, flights[0], "compute") // of which not all may have been launched yet
-		consistent(t, s)
+	for end := time.Now().Add(time.Minute); (next < 0 || s.Queued < maxPendingOps) && time.Now().Before(end); time.Sleep(time.Millisecond) {
+		s = recordedStream(t, flights[0], "compute") // its operations may not all be launched yet
+		checkStreamHistory(t, s)
 		next = slices.IndexFunc(s.Ops, func(op FlightOp) bool { return op.State == FlightWaiting })
 	}
-	if next < 0 || s.Ops[next].Operation != "Embed" || s.Ops[next].WaitsFor != "gather" || s.Queued < flightNext || len(s.Ops) != next+flightNext {
+	if next < 0 || s.Ops[next].Operation != "Embed" || s.Ops[next].WaitsFor != "gather" || s.Queued < maxPendingOps || len(s.Ops) != next+maxPendingOps {
 		t.Errorf("the computation waits before operation %d of %d, %d queued: %+v", next, len(s.Ops), s.Queued, s.Ops[max(next, 0)])
 	}
 	if g := flights[0].Groups(); len(g) != 1 || !slices.Equal(g["within"], []int{0, 1}) {
@@ -198,8 +199,8 @@ func TestTheFlightRecorderTellsInWhichCollectiveARankWaits(t *testing.T) {
 	if !errors.As(err, &c) || int64(c.Number) != op.Collective || c.Kind+" of "+c.Name != op.Operation || !flights[0].Failed() || flights[1].Failed() {
 		t.Errorf("%v for %+v", err, op)
 	}
-	s = flownStream(t, flights[0], "gather")
-	consistent(t, s)
+	s = recordedStream(t, flights[0], "gather")
+	checkStreamHistory(t, s)
 	if at := s.Ops[slices.IndexFunc(s.Ops, func(op FlightOp) bool { return op.State == FlightFailed })]; at.Operation != op.Operation || at.Collective != op.Collective || at.Ended.IsZero() {
 		t.Errorf("it failed in %+v", at)
 	}
@@ -208,9 +209,8 @@ func TestTheFlightRecorderTellsInWhichCollectiveARankWaits(t *testing.T) {
 	}
 }
 
-// Whoever writes the recorder does so while the streams run: to be run with
-// -race.
-func TestTheFlightRecorderIsReadWhileStreamsRun(t *testing.T) {
+// Dumps read the flight recorder while streams are running. Run this test with -race.
+func TestFlightRecorderConcurrentReads(t *testing.T) {
 	o := flightOptions
 	o.Mesh, o.Strategy = Mesh{Within: 2}, FullShard
 	comms := groups(o.Mesh)
@@ -227,7 +227,7 @@ func TestTheFlightRecorderIsReadWhileStreamsRun(t *testing.T) {
 				default:
 				}
 				for _, s := range flights[rank].Streams() {
-					consistent(t, s)
+					checkStreamHistory(t, s)
 				}
 				flights[rank].Groups()
 				flights[rank].Steps()

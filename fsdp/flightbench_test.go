@@ -5,9 +5,8 @@ import (
 	"time"
 )
 
-// BenchmarkRememberingAnOperation is what the flight recorder adds to each
-// operation of a step.
-func BenchmarkRememberingAnOperation(b *testing.B) {
+// BenchmarkFlightRecorderOverhead measures the time that recording adds to each operation.
+func BenchmarkFlightRecorderOverhead(b *testing.B) {
 	p, err := NewPlan(flightOptions)
 	if err != nil {
 		b.Fatal(err)

@@ -6,13 +6,13 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// monitoredStream is a stream that runs ahead of its device, as on a GPU, and reports
-// its operations after the fact.
+// monitoredStream is an asynchronous stream, as on a GPU, that reports the start and end of its
+// operations after the fact.
 type monitoredStream interface {
 	device.Stream
 	Monitor(progressObserver)
-	// SetTiming turns exact times on for the whole device: of each launch, or of
-	// each operation.
+	// SetTiming turns device-side timing on or off for the whole device. It times each launch, which
+	// may be a CUDA graph, or each operation if perOperation is set.
 	SetTiming(on, perOperation bool)
 }
 
@@ -23,14 +23,14 @@ type progressObserver = interface {
 	Fail()
 }
 
-// monitor starts recording s. A whole program can be pending on it.
+// monitor starts recording s, with a ring large enough for an entire program to be pending.
 func (r *ring) monitor(s monitoredStream, p *Plan) {
 	size := ringLen
 	for _, prog := range p.Programs() {
-		size = max(size, len(prog.Steps)+flightEnded)
+		size = max(size, len(prog.Steps)+maxRecentOps)
 	}
 	r.mu.Lock()
-	r.stream, r.slots, r.polled = s, make([]flown, size), true
+	r.stream, r.slots, r.polled = s, make([]ringEntry, size), true
 	r.mu.Unlock()
 	s.Monitor(r)
 }
@@ -44,10 +44,10 @@ func (r *ring) setTiming(on, perOperation bool) {
 	}
 }
 
-// A GPU's compute time is sampled in one of every sampleInterval steps, starting after
-// its CUDA graphs have been captured. The interval is prime so that it does not align
-// with evaluations. The first interval is sampled more often, so that a short run's
-// stragglers do not rest on one step.
+// A GPU's compute time is sampled in one of every sampleInterval steps, starting after its CUDA
+// graphs have been captured. The interval is prime so that it does not align with evaluations. The
+// first interval is sampled more often, so that straggler detection in a short run does not depend
+// on one step.
 const sampleAfter, earlyInterval, sampleInterval = 3, 7, 53
 
 // ComputeTime returns the total time that the compute stream has spent in operations
@@ -59,7 +59,7 @@ func (f *Flight) ComputeTime() time.Duration {
 	r.readings++
 	early := r.readings < sampleInterval && r.readings%earlyInterval == sampleAfter
 	total, sample := r.computeTime, early || r.readings%sampleInterval == sampleAfter
-	change := r.kept == nil && sample == r.polled
+	change := r.traced == nil && sample == r.polled
 	r.mu.Unlock()
 	if change {
 		r.setTiming(sample, false)
@@ -71,7 +71,7 @@ func (f *Flight) ComputeTime() time.Duration {
 func (r *ring) BeginAt(t time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if s := r.now(); s != nil {
+	if s := r.current(); s != nil {
 		if s.part++; s.part == 1 {
 			s.begun = t.Sub(r.epoch)
 		}
@@ -82,9 +82,9 @@ func (r *ring) BeginAt(t time.Time) {
 func (r *ring) EndAt(t time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if s := r.now(); s != nil && s.part == s.parts {
+	if s := r.current(); s != nil && s.part == s.parts {
 		s.ended = t.Sub(r.epoch)
-		r.pass(s)
+		r.finishIfLastPart(s)
 	}
 }
 

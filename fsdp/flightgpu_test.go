@@ -21,7 +21,7 @@ func gpuFlightOptions(ranks int) Options {
 func TestGPUTimingIsLimitedToSampledAndTracedSteps(t *testing.T) {
 	o := gpuFlightOptions(1)
 	onGPUs(t, 1, sim.Config{}, cuda.Options{Graphs: true}, func(g *gpus) {
-		world(t, o, g.ground(t, o.Mesh), func(e *Engine) error {
+		world(t, o, g.setup(t, o.Mesh), func(e *Engine) error {
 			const sampled, traced = sampleAfter + 1, sampleAfter + 3
 			var total time.Duration
 			for step := 1; step <= traced+1; step++ {
@@ -45,7 +45,7 @@ func TestGPUTimingIsLimitedToSampledAndTracedSteps(t *testing.T) {
 					t.Errorf("step %d launched %d graphs", step, calls("cuGraphLaunch"))
 				}
 				// One event per launch, and one per Sync.
-				if step > sampled && !timed && (calls("cuEventCreate") > 0 || calls("cuEventRecord") > starts(before, after)+calls("cuEventSynchronize")) {
+				if step > sampled && !timed && (calls("cuEventCreate") > 0 || calls("cuEventRecord") > launchCalls(before, after)+calls("cuEventSynchronize")) {
 					t.Errorf("step %d created %d events and recorded %d", step, calls("cuEventCreate"), calls("cuEventRecord"))
 				}
 			}
@@ -54,8 +54,9 @@ func TestGPUTimingIsLimitedToSampledAndTracedSteps(t *testing.T) {
 	})
 }
 
-// An abort lets the GPU run through everything queued behind the hung collective.
-func TestGPUFlightKeepsHangPositionAfterAbort(t *testing.T) {
+// After an abort the GPU drains everything queued behind the hung collective. The recorder must
+// still show that collective as running.
+func TestGPUFlightRecorderKeepsHungCollectiveAfterAbort(t *testing.T) {
 	o := gpuFlightOptions(2)
 	inCollective := func(f *Flight) bool {
 		return slices.ContainsFunc(f.Streams(), func(s FlightStream) bool {
@@ -82,13 +83,13 @@ func TestGPUFlightKeepsHangPositionAfterAbort(t *testing.T) {
 		return err
 	}
 	onGPUs(t, 2, sim.Config{}, cuda.Options{Graphs: true}, func(g *gpus) {
-		ground := g.ground(t, o.Mesh)
+		ground := g.setup(t, o.Mesh)
 		var ranks sync.WaitGroup
 		for rank := range 2 {
 			ranks.Go(func() {
 				o := o
 				o.Rank = rank
-				if err := onGround(o, ground, run); !errors.Is(err, reason) {
+				if err := runRank(o, ground, run); !errors.Is(err, reason) {
 					t.Errorf("rank %d: %v", rank, err)
 				}
 			})

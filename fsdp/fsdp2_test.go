@@ -13,8 +13,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/golden"
 )
 
-// seen is what one rank learned of each step.
-type seen struct{ losses, norms []float64 }
+// stepMetrics holds the loss and gradient norm that one rank saw at each step.
+type stepMetrics struct{ losses, norms []float64 }
 
 func TestTwentyStepsEqualFSDP2(t *testing.T) {
 	for _, name := range []string{"qwen2-tied", "qwen3"} {
@@ -40,7 +40,7 @@ func TestTwentyStepsEqualFSDP2(t *testing.T) {
 				o.Seqs, o.SeqLen, o.Mesh = ref.Sequences, ref.Sequence, Mesh{1, ref.Ranks}
 				o.Optimizer = Optimizer{Beta1: ref.Beta1, Beta2: ref.Beta2, Eps: ref.Eps, WeightDecay: ref.WeightDecay}
 				start := c.Weights()
-				got, final := followed(t, o, ref, start)
+				got, final := replayFSDP2(t, o, ref, start)
 				for i, s := range ref.Steps {
 					if off(got.losses[i], s.Loss) > 1e-4 {
 						t.Errorf("step %d: the loss is %v, FSDP2's is %v", i, got.losses[i], s.Loss)
@@ -57,7 +57,7 @@ func TestTwentyStepsEqualFSDP2(t *testing.T) {
 					for i := range w {
 						w[i] -= start[f.Name][i]
 					}
-					// Only RoPE gives a key bias a gradient, the rest of which is rounding.
+					// The key bias gets a gradient only through RoPE; the rest of it is rounding noise.
 					if !strings.HasSuffix(f.Name, "k_proj.bias") && off(l2(w), f.Moved) > 1e-3 {
 						t.Errorf("%s moved by %v, FSDP2's by %v", f.Name, l2(w), f.Moved)
 					}
@@ -67,12 +67,12 @@ func TestTwentyStepsEqualFSDP2(t *testing.T) {
 	}
 }
 
-// followed trains on the data of FSDP2's run from weights on. It returns what
-// the ranks agreed on in each step, all with the same bits, and the weights at
-// the end, put together from what the ranks own.
-func followed(t *testing.T, o Options, ref *golden.FSDP2, weights map[string][]float32) (seen, map[string][]float32) {
+// replayFSDP2 trains on the batches of PyTorch FSDP2's reference run, starting from weights. It
+// returns each step's loss and gradient norm, which must be bit-identical on all ranks, and the
+// final weights assembled from the ranks' shards.
+func replayFSDP2(t *testing.T, o Options, ref *golden.FSDP2, weights map[string][]float32) (stepMetrics, map[string][]float32) {
 	t.Helper()
-	all := make([]seen, ref.Ranks)
+	all := make([]stepMetrics, ref.Ranks)
 	final, held := map[string][]float32{}, map[string]int{}
 	for name, w := range weights {
 		final[name] = make([]float32, len(w))
@@ -140,7 +140,7 @@ func followed(t *testing.T, o Options, ref *golden.FSDP2, weights map[string][]f
 		if !o.row().end.has(sharded) {
 			want *= ref.Ranks
 		}
-		// Ranks that share a parameter's end hold no element twice, and leave none out.
+		// The ranks' shards must cover each parameter without overlaps or gaps.
 		if held[name] != want {
 			t.Errorf("the ranks hold %d elements of %s, want %d", held[name], name, want)
 		}
@@ -151,16 +151,16 @@ func followed(t *testing.T, o Options, ref *golden.FSDP2, weights map[string][]f
 	return all[0], final
 }
 
-// fault is what goes wrong on one rank; zeros leave all as it is.
+// fault is a value injected on one rank. Zero fields inject nothing.
 type fault struct {
-	weight float32 // in place of the last weight that the rank owns
-	scale  float32 // in place of the scale of its losses
-	loss   float64 // in addition to its loss
+	weight float32 // replaces the last weight in the rank's shard
+	scale  float32 // replaces the rank's loss scale
+	loss   float64 // is added to the rank's loss
 }
 
-// A rank alone may meet a NaN. All must know alike before any of them updates
-// its weights, or some would stop and the others wait for them.
-func TestANaNOnOneRankIsKnownToAllAlikeBeforeTheUpdate(t *testing.T) {
+// A NaN may occur on only one rank. All ranks must see it before any updates its weights, or some
+// would stop while the others wait for them.
+func TestNaNOnOneRankIsSeenByAllRanksBeforeUpdate(t *testing.T) {
 	nan, inf := float32(math.NaN()), float32(math.Inf(1))
 	for what, f := range map[string]fault{
 		"a weight that is NaN":    {weight: nan},
@@ -174,7 +174,7 @@ func TestANaNOnOneRankIsKnownToAllAlikeBeforeTheUpdate(t *testing.T) {
 			for _, s := range Strategies() {
 				t.Run(fmt.Sprintf("%s, mesh %v, %s", what, mesh, s), func(t *testing.T) {
 					o := Options{Model: twoBlocks(true), Type: device.F32, Train: true, Seqs: 1, SeqLen: 8, Mesh: mesh, Strategy: s, Prefetch: 1, Optimizer: adamw}
-					agreed := agreements(t, o, []fault{{}, f, {}}) // the middle one has it
+					agreed := agreeUnderFaults(t, o, []fault{{}, f, {}}) // only the second of three steps has the fault
 					for rank, a := range agreed {
 						for i := range a {
 							if bits(a[i]) != bits(agreed[0][i]) {
@@ -183,11 +183,11 @@ func TestANaNOnOneRankIsKnownToAllAlikeBeforeTheUpdate(t *testing.T) {
 						}
 					}
 					before, with, after := agreed[0][0], agreed[0][1], agreed[0][2]
-					doubtful := with.SquaredNorm // what must tell that something is wrong
+					affected := with.SquaredNorm // the value that must become non-finite
 					if f.loss != 0 {
-						doubtful = with.Loss
+						affected = with.Loss
 					}
-					if finite(doubtful) {
+					if finite(affected) {
 						t.Errorf("all agreed on %+v, as if all were well", with)
 					}
 					if !finite(before.SquaredNorm) || before.SquaredNorm == 0 || !finite(before.Loss) {
@@ -202,9 +202,9 @@ func TestANaNOnOneRankIsKnownToAllAlikeBeforeTheUpdate(t *testing.T) {
 	}
 }
 
-// agreements runs one step for each fault, which rank 1 has, on the same data
-// and without updates. It returns, by rank, what each step was agreed to be.
-func agreements(t *testing.T, o Options, faults []fault) [][]Agreement {
+// agreeUnderFaults runs one step per fault, injected on rank 1, with the same data and no optimizer
+// updates. It returns the results of Engine.Agree by rank and step.
+func agreeUnderFaults(t *testing.T, o Options, faults []fault) [][]Agreement {
 	t.Helper()
 	agreed := make([][]Agreement, o.Mesh.Size())
 	world(t, o, nil, func(e *Engine) error {
@@ -254,7 +254,7 @@ func agreements(t *testing.T, o Options, faults []fault) [][]Agreement {
 
 func finite(x float64) bool { return x-x == 0 }
 
-// bits tells agreements apart that == takes for the same, or, being NaN, never does.
+// bits returns a's bit patterns, for comparisons that distinguish signed zeros and match NaNs.
 func bits(a Agreement) [3]uint64 {
 	x := [3]uint64{math.Float64bits(a.Loss), math.Float64bits(a.SquaredNorm)}
 	if a.Stop {

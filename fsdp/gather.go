@@ -24,24 +24,24 @@ func (b *builder) enter(unit int) {
 		to := spread{Across: replicated, Within: sharded}
 		e := p.held(p.Units[unit].Len, to)
 		staged := b.Value("staged weights", p.Type, e.len())
-		b.along(Across)
-		b.set(b.part(staged, e.from, from), shard)
-		b.collect(staged, e.from, from, to)
+		b.useAxisStream(Across)
+		b.copyOrCast(b.part(staged, e.from, from), shard)
+		b.allGather(staged, e.from, from, to)
 		from, shard = to, staged
 	}
-	b.along(Within)
-	b.set(b.part(whole, 0, from), shard)
-	b.collect(whole, 0, from, spread{})
+	b.useAxisStream(Within)
+	b.copyOrCast(b.part(whole, 0, from), shard)
+	b.allGather(whole, 0, from, spread{})
 	b.weights[unit] = whole.Buf
 }
 
-// keepsEmbedding reports whether the embedding stays gathered after the look-up. A tied
-// one costs no memory: the peak is at the head, which needs it again.
+// keepsEmbedding reports whether the embedding stays unsharded after the lookup. Keeping a tied
+// embedding costs no memory, because peak usage is at the output head, which needs it again.
 func (p *Plan) keepsEmbedding() bool { return p.KeepWeights || p.Overlap && p.Model.Tied }
 
-// gatheredInUpdate returns the units that the forward pass needs first. Their all-gathers
-// overlap the other units' AdamW. Update waits for them, so several blocks never exceed
-// the embedding's size.
+// gatheredInUpdate returns the range of units that the forward pass needs first. Update all-gathers
+// them while AdamW runs on the other units. Because Update waits for these all-gathers, a range of
+// several blocks is limited to the embedding's size.
 func (p *Plan) gatheredInUpdate() (first, last int) {
 	if !p.defersEmbedding() || p.rows.end == p.rows.params {
 		return 0, 0
@@ -49,8 +49,8 @@ func (p *Plan) gatheredInUpdate() (first, last int) {
 	return 1, max(1, min(p.Prefetch, p.embeddingInBlocks()))
 }
 
-// weightsAfterUpdate returns which of a unit's compute weights Update leaves current.
-// With Overlap the next forward pass gathers the rest.
+// weightsAfterUpdate returns the placement of the compute weights that are up to date in a unit
+// after Update. With Overlap, the next forward pass all-gathers the rest.
 func (p *Plan) weightsAfterUpdate(unit int) spread {
 	if !p.Overlap || p.Offload.parameters() {
 		return p.rows.params
@@ -63,11 +63,11 @@ func (p *Plan) weightsAfterUpdate(unit int) spread {
 	if unit < last || sp[Across] == p.rows.params[Across] {
 		return p.rows.params
 	}
-	sp[Across] = p.rows.params[Across] // the last unit stays in the pipeline
+	sp[Across] = p.rows.params[Across] // its intra-node all-gather is left to the forward pass
 	return sp
 }
 
-// markStale notes that the program starts with the weights as Update leaves them.
+// markStale records which units still need an all-gather of their compute weights after Update.
 func (b *builder) markStale() {
 	b.stale = map[int]bool{}
 	for u := range b.plan.Units {
@@ -79,7 +79,7 @@ func (b *builder) markStale() {
 func (b *builder) gatherStale() {
 	if p := b.plan; b.stale[b.unit] {
 		e := p.held(p.Units[b.unit].Len, p.rows.params)
-		b.collect(p.copied(b.unit, e), e.from, p.weightsAfterUpdate(b.unit), p.rows.params)
+		b.allGather(p.copied(b.unit, e), e.from, p.weightsAfterUpdate(b.unit), p.rows.params)
 		b.stale[b.unit] = false
 	}
 }
@@ -92,26 +92,26 @@ func (p *Plan) gatherDeferred(b *builder) {
 	}
 }
 
-// gatherMaster emits the gathers of a unit's master weights.
+// gatherMaster returns an emitter of the all-gathers that unshard a unit's master weights.
 func (p *Plan) gatherMaster(unit int) func(*builder) {
 	return func(b *builder) {
 		b.unit = unit
 		u := p.Units[unit]
 		own, whole := p.held(u.Len, p.rows.end), b.Value("unsharded weights", device.F32, u.Len)
-		b.set(whole.Slice(int64(own.from), int64(own.len())), p.flat(p.master[unit], device.F32, 0, own.len()))
-		b.collect(whole, 0, p.rows.end, spread{})
+		b.copyOrCast(whole.Slice(int64(own.from), int64(own.len())), p.flat(p.master[unit], device.F32, 0, own.len()))
+		b.allGather(whole, 0, p.rows.end, spread{})
 		p.whole = append(p.whole, whole.Buf)
 	}
 }
 
-// leave releases the unit's gathered weights, unless they are kept.
+// leave releases the current unit's all-gathered weights, unless keep is set.
 func (b *builder) leave(keep bool) {
 	if !keep {
 		delete(b.weights, b.unit)
 	}
 }
 
-// shard returns what this rank holds of a unit's compute weights.
+// shard returns this rank's shard of a unit's compute weights.
 func (p *Plan) shard(unit int) device.Tensor {
 	own := p.held(p.Units[unit].Len, p.rows.params)
 	if p.copies[unit] != 0 {
@@ -120,8 +120,8 @@ func (p *Plan) shard(unit int) device.Tensor {
 	return p.flat(p.master[unit], device.F32, 0, own.len())
 }
 
-// set emits dst = src, rounded where dst is bf16.
-func (b *builder) set(dst, src device.Tensor) {
+// copyOrCast emits dst = src, rounded where dst is bf16.
+func (b *builder) copyOrCast(dst, src device.Tensor) {
 	if dst.Type == src.Type {
 		b.Emit("gather", &device.Copy{Src: src, Dst: dst, N: int(src.Len)})
 		return
@@ -129,23 +129,23 @@ func (b *builder) set(dst, src device.Tensor) {
 	b.Emit("gather", &device.Cast{Src: src, Dst: dst, N: int(src.Len)})
 }
 
-// collect emits the gathers that turn t, which begins at element origin of the
-// unit's vector and is spread as from, into to: across first, so that every
-// gather's parts lie side by side.
-func (b *builder) collect(t device.Tensor, origin int, from, to spread) {
+// allGather emits the all-gathers that change t's placement from one spread to another. t starts at
+// element origin of the unit's flat vector. The inter-node axis goes first, so that the shards of
+// each all-gather are contiguous.
+func (b *builder) allGather(t device.Tensor, origin int, from, to spread) {
 	for _, a := range []Axis{Across, Within} {
 		if from[a] != sharded || to[a] == sharded {
 			continue
 		}
 		own := b.part(t, origin, from)
 		from[a] = replicated
-		b.along(a)
+		b.useAxisStream(a)
 		b.step(Step{Op: &collective.AllGather{Own: own, Data: b.part(t, origin, from), Name: b.name("weights")}, Unit: b.unit, Cut: "gather", Axis: a})
 	}
 }
 
-// part returns of t, which begins at element origin, what a rank holds of a
-// vector that is spread so.
+// part returns this rank's shard of t under placement sp. t starts at element origin of the current
+// unit's flat vector.
 func (b *builder) part(t device.Tensor, origin int, sp spread) device.Tensor {
 	e := b.plan.held(b.plan.Units[b.unit].Len, sp)
 	return t.Slice(int64(e.from-origin), int64(e.len()))
@@ -153,8 +153,8 @@ func (b *builder) part(t device.Tensor, origin int, sp spread) device.Tensor {
 
 func (b *builder) name(what string) string { return b.plan.Units[b.unit].Name + " " + what }
 
-// copies returns where the unit's lasting compute weights are made: in their
-// place, or where that is offloaded on the device.
+// copies returns the tensor in which the current unit's compute weights are rebuilt: their
+// persistent buffer, or a temporary one on the device if they are offloaded.
 func (b *builder) copies() device.Tensor {
 	p, unit := b.plan, b.unit
 	if p.copies[unit] == 0 {
@@ -167,22 +167,24 @@ func (b *builder) copies() device.Tensor {
 	return t
 }
 
-// align rebuilds a unit's compute weights in copies: this rank's part from its master
-// weights if own is set, then the other ranks' parts until they are spread as to.
+// align rebuilds the current unit's compute weights in copies. If own is set, it first casts this
+// rank's shard from the master weights. It then all-gathers the other ranks' shards until the
+// placement is to.
 func (b *builder) align(copies, master device.Tensor, own bool, to spread) {
 	p, u := b.plan, b.plan.Units[b.unit]
 	has, need := p.held(u.Len, p.rows.end), p.held(u.Len, p.rows.params)
 	if own {
-		b.set(copies.Slice(int64(has.from-need.from), int64(has.len())), master)
+		b.copyOrCast(copies.Slice(int64(has.from-need.from), int64(has.len())), master)
 	}
 	if p.Overlap {
 		defer b.on(Gathering)()
 	}
-	b.collect(copies, need.from, p.rows.end, to)
+	b.allGather(copies, need.from, p.rows.end, to)
 	b.stored(p.copied(b.unit, need), copies)
 }
 
-// fetched returns t, or where it is offloaded a copy on the device.
+// fetched returns t if it is in device memory. If t is offloaded, it emits a copy to the device and
+// returns that copy.
 func (b *builder) fetched(t device.Tensor) device.Tensor {
 	if !b.plan.offloaded(t) {
 		return t
@@ -193,7 +195,7 @@ func (b *builder) fetched(t device.Tensor) device.Tensor {
 	return on
 }
 
-// stored emits t = on, where t is offloaded.
+// stored emits the copy of the device tensor on back to t, if t is offloaded.
 func (b *builder) stored(t, on device.Tensor) {
 	if !b.plan.offloaded(t) {
 		return

@@ -7,9 +7,9 @@ import (
 	"slices"
 )
 
-// Hash returns a number that plans share which give the same numbers together:
-// it covers the model, and every operation, with every size and constant, of the
-// plan as rank 0 has it. It is below 2⁵³, so that it fits a float64.
+// Hash returns a fingerprint that is equal on ranks whose plans are compatible. It covers the model
+// and every operation of rank 0's plan, with all sizes and constants. It is below 2⁵³, so that a
+// float64 holds it exactly.
 func (p *Plan) Hash() (uint64, error) {
 	zero := p
 	if p.Rank != 0 {
@@ -21,9 +21,10 @@ func (p *Plan) Hash() (uint64, error) {
 		}
 	}
 	h := fnv.New64a()
-	// No operation shows what the rotary tables and fresh weights are made from.
+	// The settings for the rotary tables and for weight initialization appear in no operation, so hash
+	// the model configuration too.
 	shape, scaling := zero.Model, zero.Model.RopeScaling
-	shape.RopeScaling = nil // a pointer, of which an address would be printed
+	shape.RopeScaling = nil // %+v would print the pointer's address
 	fmt.Fprintf(h, "%+v %+v\n", shape, scaling)
 	for _, prog := range zero.Programs() {
 		fmt.Fprintln(h, prog.Name)
@@ -37,7 +38,7 @@ func (p *Plan) Hash() (uint64, error) {
 	return h.Sum64() >> 11, nil
 }
 
-// compare makes sure, before the first step, that all ranks have the same plan.
+// compare checks, before the first step, that all ranks have the same plan hash.
 func (e *Engine) compare() error {
 	n := e.Plan.Mesh.Size()
 	mine, err := e.Plan.Hash()
@@ -55,11 +56,11 @@ func (e *Engine) compare() error {
 	if len(count) == 1 {
 		return nil
 	}
-	// The plan that most ranks have counts as the right one.
-	usual := slices.MaxFunc(hashes, func(a, b float64) int { return count[a] - count[b] })
+	// Report the ranks that differ from the most common hash.
+	majority := slices.MaxFunc(hashes, func(a, b float64) int { return count[a] - count[b] })
 	var others []int
 	for r, h := range hashes {
-		if h != usual {
+		if h != majority {
 			others = append(others, r)
 		}
 	}

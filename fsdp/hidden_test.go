@@ -14,9 +14,9 @@ import (
 	"github.com/gofsdp/gofsdp/internal/testutil/pairwise"
 )
 
-// hidden is a ground of devices whose own memory the host cannot see: who follows
-// an address there faults.
-func hidden(g ground) ground {
+// withDiscreteMemory wraps each rank's device so that host access to device memory faults, as on a
+// GPU.
+func withDiscreteMemory(g rankSetup) rankSetup {
 	return func(rank int) (device.Device, Comms, func() error, error) {
 		dev, comms, leave, err := g(rank)
 		if err != nil {
@@ -26,8 +26,8 @@ func hidden(g ground) ground {
 	}
 }
 
-// ofHidden are the factors in which the engine's use of memory differs.
-var ofHidden = []pairwise.Factor[variant]{
+// discreteMemoryFactors are the options that affect how the engine uses memory.
+var discreteMemoryFactors = []pairwise.Factor[variant]{
 	pairwise.Of("ranks", func(w *variant, n int) { w.ranks = n }, 1, 2, 4),
 	pairwise.Of("nodes", func(w *variant, n int) { w.nodes = n }, 1, 2),
 	pairwise.Of("strategy", func(w *variant, s Strategy) { w.Strategy = s }, Strategies()...),
@@ -40,8 +40,8 @@ var ofHidden = []pairwise.Factor[variant]{
 	pairwise.Of("tied", func(w *variant, x bool) { w.Model = twoBlocks(x) }, false, true),
 }
 
-func TestMemoryThatTheHostCannotSeeGivesTheSameBits(t *testing.T) {
-	cases := pairwise.Cover(ofHidden, possible, 0)
+func TestTrainingWithDiscreteDeviceMemoryIsBitIdentical(t *testing.T) {
+	cases := pairwise.Cover(discreteMemoryFactors, possible, 0)
 	if len(cases) > 30 {
 		t.Errorf("%d cases are more than a test has time for", len(cases))
 	}
@@ -50,16 +50,16 @@ func TestMemoryThatTheHostCannotSeeGivesTheSameBits(t *testing.T) {
 			o, sequences := c.It.options()
 			o.Prefetch = 1
 			want := trained(t, o, 3, sequences, nil)
-			same(t, "memory that the host sees", trained(t, o, 3, sequences, hidden(inProcess(o.Mesh))), want)
+			same(t, "memory that the host sees", trained(t, o, 3, sequences, withDiscreteMemory(inProcess(o.Mesh))), want)
 		})
 	}
 }
 
-// answers returns what each rank's engine says besides training: losses, logits,
-// and whole weights.
-func answers(t *testing.T, o Options, g ground) [][]float32 {
+// inferenceOutputs returns each rank's evaluation losses, decoding logits and unsharded weights,
+// concatenated.
+func inferenceOutputs(t *testing.T, o Options, g rankSetup) [][]float32 {
 	t.Helper()
-	said := make([][]float32, o.Mesh.Size())
+	output := make([][]float32, o.Mesh.Size())
 	var mu sync.Mutex
 	world(t, o, g, func(e *Engine) error {
 		p := e.Plan
@@ -90,20 +90,20 @@ func answers(t *testing.T, o Options, g ground) [][]float32 {
 		}
 		mu.Lock()
 		defer mu.Unlock()
-		said[p.Rank] = all
+		output[p.Rank] = all
 		return nil
 	})
-	return said
+	return output
 }
 
-func TestMemoryThatTheHostCannotSeeAnswersTheSame(t *testing.T) {
+func TestInferenceWithDiscreteDeviceMemoryIsBitIdentical(t *testing.T) {
 	for i, s := range Strategies() {
 		o := Options{
 			Model: twoBlocks(i%2 == 0), Type: device.F32, Eval: true, Seqs: 2, SeqLen: 7, HeadRows: 5,
 			Mesh: []Mesh{{1, 1}, {1, 2}, {2, 2}}[i%3], Strategy: s, Offload: []Offload{OffloadNone, OffloadAll}[i/3],
 			Decoding: Decoding{Seqs: 2, CacheLen: 9, Prefill: 3},
 		}
-		want, got := answers(t, o, nil), answers(t, o, hidden(inProcess(o.Mesh)))
+		want, got := inferenceOutputs(t, o, nil), inferenceOutputs(t, o, withDiscreteMemory(inProcess(o.Mesh)))
 		for rank := range want {
 			if j := firstDifference(got[rank], want[rank]); j >= 0 || len(want[rank]) == 0 {
 				t.Errorf("%s, mesh %v, rank %d: number %d of %d differs", s, o.Mesh, rank, j, len(want[rank]))
@@ -112,7 +112,7 @@ func TestMemoryThatTheHostCannotSeeAnswersTheSame(t *testing.T) {
 	}
 }
 
-func TestAParameterLargerThanTheStagingMemoryPassesInPieces(t *testing.T) {
+func TestParameterLargerThanStagingBufferIsTransferredInChunks(t *testing.T) {
 	cfg := twoBlocks(true)
 	cfg.Vocab, cfg.Layers = 2*stagingLen/cfg.Hidden+77, 1
 	dev := optest.Hidden(device.NewReference())
@@ -131,7 +131,7 @@ func TestAParameterLargerThanTheStagingMemoryPassesInPieces(t *testing.T) {
 	if err := errors.Join(e.WriteOwned(name, 0, want), e.ReadOwned(name, 0, got)); err != nil || !slices.Equal(got, want) {
 		t.Errorf("what was read is not what was written: %v", err)
 	}
-	// A piece that lies over the end of what is staged at once, and what is beside it.
+	// Overwrite a range that spans several staging chunks, and check that its neighbors are unchanged.
 	const from, to = stagingLen - 3, 2*stagingLen + 5
 	for i := from; i < to; i++ {
 		want[i] = -want[i]
@@ -141,15 +141,15 @@ func TestAParameterLargerThanTheStagingMemoryPassesInPieces(t *testing.T) {
 	}
 }
 
-func TestWeightsThatARankDoesNotHoldAreNotRead(t *testing.T) {
+func TestReadOwnedPanicsOutsideLocalShard(t *testing.T) {
 	world(t, Options{Model: twoBlocks(true), Type: device.F32, Eval: true, Seqs: 1, SeqLen: 8, Mesh: Mesh{1, 2}, Strategy: FullShard}, nil, func(e *Engine) error {
 		const name = "model.layers.0.mlp.down_proj.weight"
 		first, n := e.Owned(name)
 		for what, x := range map[string][2]int{"in front of it": {first - 1, 1}, "behind it": {first + n, 1}, "over its end": {first, n + 1}} {
 			func() {
 				defer func() {
-					if said := fmt.Sprint(recover()); !strings.Contains(said, name) {
-						t.Errorf("reading %s says %q", what, said)
+					if output := fmt.Sprint(recover()); !strings.Contains(output, name) {
+						t.Errorf("reading %s says %q", what, output)
 					}
 				}()
 				_ = e.ReadOwned(name, x[0], make([]float32, x[1]))
@@ -159,14 +159,14 @@ func TestWeightsThatARankDoesNotHoldAreNotRead(t *testing.T) {
 	})
 }
 
-// strange is a device whose pinned memory is not as it should be.
-type strange struct {
+// badPinnedDevice is a device that returns invalid pinned buffers.
+type badPinnedDevice struct {
 	device.Device
 	change func(*device.Buffer)
 }
 
 // Alloc implements device.Device.
-func (s strange) Alloc(size int64, in device.Memory) (device.Buffer, error) {
+func (s badPinnedDevice) Alloc(size int64, in device.Memory) (device.Buffer, error) {
 	b, err := s.Device.Alloc(size, in)
 	if in == device.Pinned {
 		s.change(&b)
@@ -174,15 +174,15 @@ func (s strange) Alloc(size int64, in device.Memory) (device.Buffer, error) {
 	return b, err
 }
 
-// Free implements device.Device, by closing it.
-func (s strange) Free(device.Buffer) error { return nil }
+// Free implements device.Device. It does nothing; closing the device frees the memory.
+func (s badPinnedDevice) Free(device.Buffer) error { return nil }
 
-func TestADeviceWithoutMemoryThatBothSeeIsRefused(t *testing.T) {
+func TestDeviceWithoutMappedPinnedMemoryIsRejected(t *testing.T) {
 	for what, change := range map[string]func(*device.Buffer){
 		"hidden":             func(b *device.Buffer) { b.Host = nil },
 		"at another address": func(b *device.Buffer) { b.Addr += 256 },
 	} {
-		dev := strange{device.NewReference(), change}
+		dev := badPinnedDevice{device.NewReference(), change}
 		p, err := NewPlan(Options{Model: twoBlocks(true), Type: device.F32, Eval: true, Seqs: 1, SeqLen: 8})
 		if err != nil {
 			t.Fatal(err)

@@ -1,10 +1,10 @@
 package fsdp
 
-// Tests look at an engine's memory in place, and change it there, on devices
-// whose memory the host sees.
+// These helpers let tests read and modify an engine's memory directly. They need a device whose
+// memory the host can address.
 
-// own returns what this rank holds of a parameter's master weights, and the index
-// of the first of these elements.
+// own returns this rank's shard of a parameter's master weights, and the index of its first
+// element.
 func (e *Engine) own(param string) (weights []float32, first int) {
 	first, n := e.Owned(param)
 	if n == 0 {
@@ -13,7 +13,7 @@ func (e *Engine) own(param string) (weights []float32, first int) {
 	return e.at(e.owned(MasterWeights, param, first, n)).F32(), first
 }
 
-// param returns a parameter's master weights where one rank holds all of them.
+// param returns a parameter's master weights, which must not be sharded.
 func (e *Engine) param(name string) []float32 {
 	w, _ := e.own(name)
 	if len(w) != e.Plan.slot(name).Len() {
@@ -22,13 +22,13 @@ func (e *Engine) param(name string) []float32 {
 	return w
 }
 
-// grad returns a parameter's gradient where the plan keeps it whole.
+// grad returns a parameter's gradient, which must not be sharded.
 func (e *Engine) grad(name string) []float32 {
 	s := e.Plan.slot(name)
 	return e.at(e.Plan.gradient(s.Unit, extent{s.Off, s.Off + s.Len()})).F32()
 }
 
-// fresh gives this rank's weights their first values.
+// fresh initializes this rank's weights from seed.
 func fresh(e *Engine, seed uint64) error {
 	var w []float32
 	for _, p := range e.Plan.Model.Params() {
@@ -42,16 +42,16 @@ func fresh(e *Engine, seed uint64) error {
 	return e.Refresh()
 }
 
-// ownedBy returns copies of what this rank holds of each parameter.
-func ownedBy(e *Engine) (map[string]part, error) {
-	all := map[string]part{}
+// ownedBy returns a copy of this rank's shard of each parameter.
+func ownedBy(e *Engine) (map[string]paramShard, error) {
+	all := map[string]paramShard{}
 	for _, p := range e.Plan.Model.Params() {
 		first, n := e.Owned(p.Name)
 		w := make([]float32, n)
 		if err := e.ReadOwned(p.Name, first, w); err != nil {
 			return nil, err
 		}
-		all[p.Name] = part{first, w}
+		all[p.Name] = paramShard{first, w}
 	}
 	return all, nil
 }

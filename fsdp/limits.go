@@ -7,15 +7,15 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// limited is a device that cannot run every operation. What it is asked about has
-// no address yet.
+// limited is a device that supports only some operations. It is queried before operands have
+// addresses.
 type limited interface {
-	// Runs says what of an operation the device cannot do, nil where it can.
+	// Runs returns why the device cannot run op, or nil if it can.
 	Runs(op device.Op) error
 }
 
-// Limits asks about each of the plan's operations but the collectives, and returns
-// what was said against the first that cannot be run, with its place in the plan.
+// Limits calls runs for each of the plan's operations except collectives. It returns the first
+// error, annotated with the operation's position in the plan.
 func (p *Plan) Limits(runs func(op device.Op) error) error {
 	for _, prog := range p.Programs() {
 		for _, s := range prog.Steps {

@@ -10,11 +10,12 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// listing is a device whose streams take lists, and that keeps them.
+// listing is a device whose streams implement LaunchAll and record the operation lists passed to
+// it.
 type listing struct {
 	device.Device
 	mu    sync.Mutex
-	lists map[string][][]device.Op // by stream, each once
+	lists map[string][][]device.Op // distinct lists, by stream name
 }
 
 // NewStream implements device.Device.
@@ -44,8 +45,8 @@ func (s listingStream) LaunchAll(ops []device.Op) {
 // Observe implements device.Observable.
 func (s listingStream) Observe(o device.Observer) { s.Stream.(device.Observable).Observe(o) }
 
-// listed is a ground of devices whose streams take lists.
-func listed(g ground, devices []*listing) ground {
+// listed wraps each rank's device in a listing and stores it in devices.
+func listed(g rankSetup, devices []*listing) rankSetup {
 	return func(rank int) (device.Device, Comms, func() error, error) {
 		dev, comms, leave, err := g(rank)
 		devices[rank] = &listing{Device: dev, lists: map[string][][]device.Op{}}
@@ -53,9 +54,8 @@ func listed(g ground, devices []*listing) ground {
 	}
 }
 
-// checkLists requires of a program's lists that they are runs of steps of the
-// computing stream as long as can be, without collectives, in which nothing waits
-// or is waited for.
+// checkLists checks that a program's LaunchAll lists are maximal runs of compute-stream steps that
+// contain no collective and no cross-stream dependency.
 func checkLists(b *program, lists [][]device.Op) error {
 	listOf := map[device.Op]int{}
 	for n, list := range lists {
@@ -69,7 +69,7 @@ func checkLists(b *program, lists [][]device.Op) error {
 			waited[w] = true
 		}
 	}
-	var before *boundOp // of the computing stream
+	var before *boundOp // the previous operation on the compute stream
 	for i := range b.ops {
 		o := &b.ops[i]
 		s, n := b.plan.Steps[o.step], listOf[o.Op]
@@ -81,9 +81,9 @@ func checkLists(b *program, lists [][]device.Op) error {
 			continue
 		}
 		if !collects && before != nil {
-			meet, together := len(s.Waits) > 0 || waited[before.step], n != 0 && n == listOf[before.Op]
-			if meet == together {
-				return fmt.Errorf("step %d and the one before of its stream, %d, are in one list: %v; others wait for them, or they for others: %v", o.step, before.step, together, meet)
+			dependency, together := len(s.Waits) > 0 || waited[before.step], n != 0 && n == listOf[before.Op]
+			if dependency == together {
+				return fmt.Errorf("step %d and the one before of its stream, %d, are in one list: %v; others wait for them, or they for others: %v", o.step, before.step, together, dependency)
 			}
 		}
 		if before = o; collects {
@@ -93,7 +93,7 @@ func checkLists(b *program, lists [][]device.Op) error {
 	return nil
 }
 
-// remembered is what an engine's recorder has of the order of operations.
+// remembered returns the flight recorder's operations in order, one line each.
 func remembered(e *Engine) (lines []string) {
 	for _, s := range e.flight.Streams() {
 		for _, op := range s.Ops {
@@ -103,13 +103,13 @@ func remembered(e *Engine) (lines []string) {
 	return lines
 }
 
-// Lists change neither what is computed nor what the recorder remembers.
-func TestListsAreAsLongAsStreamsDoNotMeet(t *testing.T) {
+// Batching launches with LaunchAll changes neither the results nor the flight recorder's history.
+func TestBatchedLaunchesSplitOnlyAtStreamDependencies(t *testing.T) {
 	const steps, sequences = 3, 8
 	for i, s := range Strategies() {
 		for _, mesh := range []Mesh{{1, 1}, {1, 2}, {2, 2}} {
 			o := Options{Model: twoBlocks(i%2 == 0), Mesh: mesh, Strategy: s, Seqs: 1, SeqLen: 7, Prefetch: i % 3, Offload: offloads[i%len(offloads)]}
-			devices, shares, lines := make([]*listing, mesh.Size()), make([]share, mesh.Size()), make([][]string, mesh.Size())
+			devices, shares, lines := make([]*listing, mesh.Size()), make([]rankResult, mesh.Size()), make([][]string, mesh.Size())
 			world(t, toTrain(o), listed(inProcess(mesh), devices), func(e *Engine) (err error) {
 				p, lists := e.Plan, devices[e.Plan.Rank].lists
 				if shares[p.Rank], err = trainRank(e, steps, sequences); err != nil {
@@ -132,7 +132,7 @@ func TestListsAreAsLongAsStreamsDoNotMeet(t *testing.T) {
 				}
 				return nil
 			})
-			plain := make([]share, mesh.Size())
+			plain := make([]rankResult, mesh.Size())
 			world(t, toTrain(o), nil, func(e *Engine) (err error) {
 				if plain[e.Plan.Rank], err = trainRank(e, steps, sequences); err != nil {
 					return err
@@ -142,12 +142,12 @@ func TestListsAreAsLongAsStreamsDoNotMeet(t *testing.T) {
 				}
 				return nil
 			})
-			same(t, "without lists", together(t, o, shares), together(t, o, plain))
+			same(t, "without lists", mergeResults(t, o, shares), mergeResults(t, o, plain))
 		}
 	}
 }
 
-func TestListsAllocateNothingInAStep(t *testing.T) {
+func TestBatchedLaunchesDoNotAllocate(t *testing.T) {
 	o := toTrain(Options{Model: twoBlocks(true), Mesh: Mesh{1, 2}, Strategy: FullShard, Seqs: 1, SeqLen: 7, Prefetch: 1})
 	dev, _, leave, err := inProcess(Mesh{})(0)
 	if err != nil {

@@ -6,7 +6,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-func TestARankMapsTheWindowsOfItsGroupsOnItsNode(t *testing.T) {
+func TestRankMapsSharedMemoryOfGroupPeersOnItsNode(t *testing.T) {
 	for what, c := range map[string]struct {
 		mesh    Mesh
 		rank    int
@@ -33,7 +33,7 @@ func TestARankMapsTheWindowsOfItsGroupsOnItsNode(t *testing.T) {
 				if shared == 0 {
 					shared = p.Arenas[device.Shared].Bytes
 				}
-				// One rank's memory can stand for another's.
+				// PeerWindows assumes that the shared arena has the same size on all ranks.
 				if got := p.Arenas[device.Shared].Bytes; got != shared {
 					t.Errorf("%s, %s: rank %d lets others read %d bytes, rank 0 %d", what, s, rank, got, shared)
 				}

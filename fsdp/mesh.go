@@ -7,11 +7,11 @@ import (
 	"github.com/gofsdp/gofsdp/collective"
 )
 
-// Axis is a direction of the mesh of ranks.
+// Axis is a dimension of the two-dimensional device mesh.
 type Axis int
 
-// The axes: across nodes, and within one. Rank r of a mesh lies at
-// (r / Within, r mod Within).
+// The mesh axes: across nodes and within a node. Rank r has the coordinates (r / Mesh.Within, r mod
+// Mesh.Within).
 const (
 	Across Axis = iota
 	Within
@@ -22,7 +22,7 @@ func (a Axis) String() string { return [...]string{"across", "within"}[a] }
 // Mesh is the number of ranks along each axis; the zero value is one rank.
 type Mesh struct{ Across, Within int }
 
-// Along returns the ranks along an axis.
+// Along returns the number of ranks along an axis.
 func (m Mesh) Along(a Axis) int {
 	if a == Across {
 		return max(m.Across, 1)
@@ -33,7 +33,7 @@ func (m Mesh) Along(a Axis) int {
 // Size returns the number of ranks.
 func (m Mesh) Size() int { return m.Along(Across) * m.Along(Within) }
 
-// At returns a rank's place along an axis.
+// At returns a rank's coordinate along an axis.
 func (m Mesh) At(rank int, a Axis) int {
 	if a == Across {
 		return rank / m.Along(Within)
@@ -43,29 +43,30 @@ func (m Mesh) At(rank int, a Axis) int {
 
 func (m Mesh) String() string { return fmt.Sprintf("%dx%d", m.Along(Across), m.Along(Within)) }
 
-// Groups lists the groups of ranks that a mesh has, each by its ranks in order of
-// their places along an axis: for each axis of several ranks, and for each line
-// along it, one group that gathers and one that reduces. Ranks agree on the list.
+// Groups lists the mesh's process groups, each as its ranks in coordinate order. Every row or
+// column of more than one rank appears twice: once for all-gathers and once for reductions. The
+// list is the same on all ranks.
 func (m Mesh) Groups() (groups [][]int) {
-	for _, line := range m.lines() {
+	for _, line := range m.axisGroups() {
 		groups = append(groups, line.ranks, line.ranks)
 	}
 	return groups
 }
 
-// line is the ranks along an axis that share a place along the other.
-type line struct {
+// axisGroup is one row or column of the mesh: the ranks that differ only in their coordinate along
+// axis.
+type axisGroup struct {
 	axis  Axis
 	ranks []int
 }
 
-func (m Mesh) lines() (all []line) {
+func (m Mesh) axisGroups() (all []axisGroup) {
 	for _, axis := range []Axis{Across, Within} {
 		if m.Along(axis) == 1 {
 			continue
 		}
 		for other := range m.Size() / m.Along(axis) {
-			l := line{axis: axis}
+			l := axisGroup{axis: axis}
 			for r := range m.Size() {
 				if m.At(r, Across+Within-axis) == other {
 					l.ranks = append(l.ranks, r)
@@ -77,10 +78,10 @@ func (m Mesh) lines() (all []line) {
 	return all
 }
 
-// Comms sorts a rank's ends of the mesh's Groups, in their order and nil where
-// the rank is not in the group.
+// Comms arranges a rank's communicators by purpose and axis. ends has one entry for each of Groups,
+// in that order, and is nil for the groups that the rank is not in.
 func (m Mesh) Comms(ends []collective.Comm) (c Comms) {
-	for i, l := range m.lines() {
+	for i, l := range m.axisGroups() {
 		if gather, reduce := ends[2*i], ends[2*i+1]; gather != nil {
 			c.Gather[l.axis], c.Reduce[l.axis] = gather, reduce
 		}
@@ -88,40 +89,42 @@ func (m Mesh) Comms(ends []collective.Comm) (c Comms) {
 	return c
 }
 
-// Strategy names how weights, gradients and optimizer state are spread.
+// Strategy names how weights, gradients and optimizer state are sharded.
 type Strategy string
 
-// The strategies, by the names of PyTorch and, behind them, of ZeRO.
+// The sharding strategies, named as in PyTorch. The comments give the common equivalents.
 const (
 	NoShard         Strategy = "no_shard"          // DDP, ZeRO-0
 	ShardOptimizer  Strategy = "shard_optimizer"   // ZeRO-1
 	ShardGradOp     Strategy = "shard_grad_op"     // ZeRO-2
 	FullShard       Strategy = "full_shard"        // FSDP, ZeRO-3
-	HybridShard     Strategy = "hybrid_shard"      // HSDP: sharded within, replicated across
-	HybridFullShard Strategy = "hybrid_full_shard" // HFSDP: as HSDP, with the optimizer sharded over all
+	HybridShard     Strategy = "hybrid_shard"      // HSDP: sharded within a node, replicated across nodes
+	HybridFullShard Strategy = "hybrid_full_shard" // HFSDP: like HSDP, with optimizer state sharded over all ranks
 )
 
-// place says what a rank holds of a vector along one axis.
-type place uint8
+// placement describes how a flat vector is distributed along one mesh axis, like a DTensor
+// placement in PyTorch.
+type placement uint8
 
 const (
-	replicated place = iota // all of it
-	sharded                 // its part
-	partial                 // all of it, but only its own contribution to a sum
+	replicated placement = iota // each rank has the full vector
+	sharded                     // each rank has one contiguous shard
+	partial                     // each rank has a full-size term of a sum that is not yet reduced
 )
 
-// spread is what a rank holds of a vector along both axes.
-type spread [2]place
+// spread is a vector's placement along each mesh axis, indexed by Axis.
+type spread [2]placement
 
-// strategy is a row of the table: how the copy that computes is spread, the
-// gradients between micro-batches and at the step's end, and the master weights
-// with their moments. The last two always agree.
+// strategy gives the placements that define a sharding strategy. params is for the compute weights,
+// and between for the gradients between micro-batches. end is for the fully reduced gradients, the
+// master weights and the AdamW moments, which always share a placement.
 type strategy struct{ params, between, end spread }
 
-// strategies is the whole table: there is one mechanism, and no special case.
+// strategies defines every Strategy. The planner works only from these placements and has no
+// per-strategy code.
 var strategies = func() map[Strategy]strategy {
 	const r, s, p = replicated, sharded, partial
-	return map[Strategy]strategy{ // across, within
+	return map[Strategy]strategy{ // each spread is {across nodes, within a node}
 		NoShard:         {spread{r, r}, spread{p, p}, spread{r, r}},
 		ShardOptimizer:  {spread{r, r}, spread{p, p}, spread{s, s}},
 		ShardGradOp:     {spread{r, r}, spread{s, s}, spread{s, s}},
@@ -131,7 +134,7 @@ var strategies = func() map[Strategy]strategy {
 	}
 }()
 
-// Strategies lists the names, from least sharded on.
+// Strategies lists all strategies, starting with the least sharded.
 func Strategies() []Strategy {
 	return []Strategy{NoShard, ShardOptimizer, ShardGradOp, FullShard, HybridShard, HybridFullShard}
 }
@@ -144,8 +147,8 @@ func strategyNames() string {
 	return strings.Join(names, ", ")
 }
 
-// row returns the table's row for a mesh. Along an axis of one rank everything
-// is replicated: there is nothing to share, nor to add.
+// row returns the placements of o's strategy, adjusted for its options and mesh. Along an axis of
+// size one everything is replicated, since there is nothing to shard or reduce.
 func (o *Options) row() strategy {
 	t := strategies[o.Strategy]
 	if o.Strategy == "" {
@@ -165,17 +168,17 @@ func (o *Options) row() strategy {
 	return t
 }
 
-// extent is a range of elements of a unit's vector.
+// extent is a half-open range of elements in a unit's flat vector.
 type extent struct{ from, to int }
 
 func (e extent) len() int { return e.to - e.from }
 
-// has reports whether it is so spread along any axis.
-func (sp spread) has(x place) bool { return sp[Across] == x || sp[Within] == x }
+// has reports whether the placement is x along either axis.
+func (sp spread) has(x placement) bool { return sp[Across] == x || sp[Within] == x }
 
-// held returns what this rank holds of a vector of length elements that is
-// spread so: sharding cuts within first, then across, so that what is gathered
-// across and then within lies in place.
+// held returns this rank's range of a vector of length elements under placement sp. The vector is
+// split within a node first and across nodes second, so that all-gathers in the opposite order work
+// in place.
 func (o *Options) held(length int, sp spread) extent {
 	e := extent{0, length}
 	for _, a := range []Axis{Within, Across} {
@@ -188,8 +191,7 @@ func (o *Options) held(length int, sp spread) extent {
 	return e
 }
 
-// finest returns the place in a vector of the smallest shard of a rank, counted
-// in such shards.
-func (o *Options) finest(rank int) int {
+// finestShardIndex returns the index of a rank's shard in a vector that is sharded along both axes.
+func (o *Options) finestShardIndex(rank int) int {
 	return o.Mesh.At(rank, Within)*o.Mesh.Along(Across) + o.Mesh.At(rank, Across)
 }

@@ -45,8 +45,8 @@ func state(e *Engine) (all []float32) {
 	return all
 }
 
-// onISAs runs a test on the host's kernels at every level that this machine
-// has, with some threads. Devices are closed by whoever makes them.
+// onISAs runs f on a CPU device for every instruction set that this machine supports and every
+// given thread count. It closes the devices itself.
 func onISAs(t *testing.T, threads []int, f func(t *testing.T, isa cpu.ISA, threads int, dev device.Device)) {
 	for isa := cpu.Generic; isa <= cpu.Detect(); isa++ {
 		for _, n := range threads {
@@ -65,8 +65,8 @@ func onISAs(t *testing.T, threads []int, f func(t *testing.T, isa cpu.ISA, threa
 	}
 }
 
-// needKernels skips what holds for the C kernels only: the Go reference, which
-// takes their place without C, adds in float64 and allocates.
+// needKernels skips a test that holds only for the C kernels. Without cgo the Go reference replaces
+// them, which sums in float64 and allocates.
 func needKernels(t *testing.T, dev device.Device) {
 	t.Helper()
 	if dev.Info().ISA == "go" {
@@ -74,7 +74,7 @@ func needKernels(t *testing.T, dev device.Device) {
 	}
 }
 
-func TestGapsBetweenParametersStayZero(t *testing.T) {
+func TestPaddingBetweenParametersStaysZero(t *testing.T) {
 	onDevices(t, func(t *testing.T, dev device.Device) {
 		for _, typ := range []device.DType{device.F32, device.BF16} {
 			for _, tied := range []bool{true, false} {
@@ -112,7 +112,7 @@ func TestGapsBetweenParametersStayZero(t *testing.T) {
 	})
 }
 
-func TestTheFirstStepMovesEachWeightByTheLearningRate(t *testing.T) {
+func TestFirstAdamWStepMovesEachWeightByLearningRate(t *testing.T) {
 	onDevices(t, func(t *testing.T, dev device.Device) {
 		for _, beta2 := range []float64{0.5, 0.95, 0.999, 0.9999} {
 			e := engine(t, Options{Model: small(true), Type: device.F32, Train: true, Seqs: 1, SeqLen: 8, Optimizer: Optimizer{Beta1: 0.9, Beta2: beta2, Eps: 1e-30, WeightDecay: 0.1}}, dev)
@@ -137,7 +137,7 @@ func TestTheFirstStepMovesEachWeightByTheLearningRate(t *testing.T) {
 	})
 }
 
-func TestOnlyMatricesDecay(t *testing.T) {
+func TestWeightDecayAppliesOnlyToMatrices(t *testing.T) {
 	onDevices(t, func(t *testing.T, dev device.Device) {
 		cfg := small(false)
 		cfg.QKNorm = true
@@ -165,7 +165,7 @@ func TestOnlyMatricesDecay(t *testing.T) {
 	})
 }
 
-func TestTheWeightsThatComputeAreTheMastersRounded(t *testing.T) {
+func TestComputeWeightsAreRoundedMasterWeights(t *testing.T) {
 	onDevices(t, func(t *testing.T, dev device.Device) {
 		copies := func(stochastic bool, seed uint64) (rounded []uint16, exact []float32) {
 			o := Options{Model: small(false), Type: device.BF16, Train: true, Seqs: 2, SeqLen: 16, Optimizer: adamw, Seed: seed}
@@ -194,8 +194,8 @@ func TestTheWeightsThatComputeAreTheMastersRounded(t *testing.T) {
 		if slices.Equal(one, two) {
 			t.Error("another seed rounds alike")
 		}
-		// Rounding up and down must balance: the mean error in units of the
-		// distance between neighbours has a standard deviation below 0.5/√n.
+		// Stochastic rounding must be unbiased: the mean error, in bf16 ULPs, has a standard deviation
+		// below 0.5/√n.
 		var sum float64
 		n := 0
 		for i, x := range exact {
@@ -214,7 +214,7 @@ func TestTheWeightsThatComputeAreTheMastersRounded(t *testing.T) {
 	})
 }
 
-func TestThreadsAndInstructionsChangeNoBit(t *testing.T) {
+func TestTrainingIsBitIdenticalAcrossThreadCountsAndISAs(t *testing.T) {
 	want := map[string][]float32{}
 	onISAs(t, []int{1, 2, 3}, func(t *testing.T, isa cpu.ISA, threads int, dev device.Device) {
 		for _, typ := range []device.DType{device.F32, device.BF16} {
@@ -225,7 +225,7 @@ func TestThreadsAndInstructionsChangeNoBit(t *testing.T) {
 			train(t, e, 3, 3)
 			got, key := state(e), typ.String()
 			if typ == device.BF16 {
-				key += isa.String() // the dot product's order is its own
+				key += isa.String() // bf16 dot products sum in an ISA-specific order
 			}
 			if want[key] == nil {
 				want[key] = got
@@ -236,7 +236,7 @@ func TestThreadsAndInstructionsChangeNoBit(t *testing.T) {
 	})
 }
 
-func TestChunksOfTheHeadChangeNoBit(t *testing.T) {
+func TestLossHeadChunkSizeDoesNotChangeResults(t *testing.T) {
 	for _, tied := range []bool{true, false} {
 		results := func(t *testing.T, dev device.Device, rows int) (all []float32) {
 			e := engine(t, Options{Model: small(tied), Type: device.F32, Train: true, Seqs: 2, SeqLen: 16, HeadRows: rows}, dev)
@@ -272,7 +272,7 @@ func TestChunksOfTheHeadChangeNoBit(t *testing.T) {
 	}
 }
 
-func TestMaskedSequencesAddNothing(t *testing.T) {
+func TestMaskedSequencesContributeNoLossOrGradient(t *testing.T) {
 	onDevices(t, func(t *testing.T, dev device.Device) {
 		for _, typ := range []device.DType{device.F32, device.BF16} {
 			for _, tied := range []bool{true, false} {
@@ -283,7 +283,7 @@ func TestMaskedSequencesAddNothing(t *testing.T) {
 				grads := func(batches ...Batch) (all []float32) {
 					for _, p := range e.Plan.Model.Params() {
 						for i := range e.grad(p.Name) {
-							e.grad(p.Name)[i] = float32(math.NaN()) // what was there must not matter
+							e.grad(p.Name)[i] = float32(math.NaN()) // the previous contents must not matter
 						}
 					}
 					for m, b := range batches {
@@ -317,7 +317,7 @@ func TestMaskedSequencesAddNothing(t *testing.T) {
 	})
 }
 
-func TestOneDocumentChangesNoOther(t *testing.T) {
+func TestPackedDocumentsDoNotAffectEachOther(t *testing.T) {
 	onDevices(t, func(t *testing.T, dev device.Device) {
 		cfg := small(true)
 		cfg.QKNorm = true
@@ -351,7 +351,7 @@ func TestOneDocumentChangesNoOther(t *testing.T) {
 	})
 }
 
-func TestDecodingGivesTheLossesOfTheWholeSequence(t *testing.T) {
+func TestIncrementalDecodingMatchesFullSequenceLosses(t *testing.T) {
 	onDevices(t, func(t *testing.T, dev device.Device) {
 		for _, c := range []struct {
 			typ          device.DType
@@ -373,8 +373,7 @@ func TestDecodingGivesTheLossesOfTheWholeSequence(t *testing.T) {
 			}
 			want := slices.Clone(e.Losses())
 			for range 4 {
-				// The two sequences grow by random pieces, each at its own pace,
-				// until both fill their caches.
+				// Extend each of the two sequences by a random number of tokens until both KV caches are full.
 				e.Forget()
 				var at [2]int
 				for at != [2]int{n, n} {
@@ -411,7 +410,7 @@ func crossEntropy(logits []float32, target int32) float64 {
 	return math.Log(sum) - float64(logits[target])
 }
 
-func TestBF16GradientsAreNearThoseOfF32(t *testing.T) {
+func TestBF16GradientsAreCloseToF32(t *testing.T) {
 	onDevices(t, func(t *testing.T, dev device.Device) {
 		for _, tied := range []bool{true, false} {
 			cfg := small(tied)
@@ -431,7 +430,7 @@ func TestBF16GradientsAreNearThoseOfF32(t *testing.T) {
 			}
 			for _, p := range cfg.Params() {
 				if p.Init == model.Zero {
-					continue // a bias of keys has next to no gradient
+					continue // the key bias has almost no gradient
 				}
 				if r := relative(rough.grad(p.Name), exact.grad(p.Name), 1e-3); r > 0.1 {
 					t.Errorf("tied %v: in bf16 the gradient of %s is off by %.2g", tied, p.Name, r)
@@ -441,7 +440,7 @@ func TestBF16GradientsAreNearThoseOfF32(t *testing.T) {
 	})
 }
 
-func TestTheEngineAllocatesNothing(t *testing.T) {
+func TestEngineDoesNotAllocate(t *testing.T) {
 	dev, err := cpu.New(cpu.Options{Threads: 2})
 	if err != nil {
 		t.Fatal(err)
@@ -474,11 +473,11 @@ func TestTheEngineAllocatesNothing(t *testing.T) {
 	}
 }
 
-// The sums of products, biases and embeddings go over rows in their order and
-// go on from what the micro-batches before left, so that cutting a batch changes
-// no bit. Only norms add blocks of rows, and a tied embedding adds the head's
-// rows and then the look-up's, each time.
-func TestMicroBatchesContinueTheSumsOfTheBigBatch(t *testing.T) {
+// GEMM, bias and embedding gradients accumulate rows in order, continuing from the previous
+// micro-batch, so splitting a batch leaves them bit-identical. There are two exceptions: norm
+// gradients sum rows in blocks, and a tied embedding adds the head's rows and then the lookup's in
+// every micro-batch.
+func TestGradientAccumulationMatchesOneLargeBatch(t *testing.T) {
 	onISAs(t, []int{2}, func(t *testing.T, _ cpu.ISA, _ int, dev device.Device) {
 		for _, tied := range []bool{true, false} {
 			for _, seqLen := range []int{16, 13} {

@@ -8,12 +8,12 @@ import (
 
 var offloads = []Offload{OffloadOptimizer, OffloadParameters, OffloadAll}
 
-func TestWhatIsOffloadedLiesInTheHostsMemory(t *testing.T) {
+func TestOffloadedStateIsInPinnedHostMemory(t *testing.T) {
 	for _, c := range []struct {
 		typ      device.DType
 		strategy Strategy
 		offload  Offload
-		pinned   map[Kind]bool // of all state that there is
+		pinned   map[Kind]bool // for each kind of state in the plan, whether it is in pinned memory
 	}{
 		{device.F32, FullShard, OffloadNone, map[Kind]bool{Parameters: false, Moments: false}},
 		{device.F32, FullShard, OffloadOptimizer, map[Kind]bool{Parameters: true, Moments: true, ComputeCopy: false}},
@@ -47,7 +47,7 @@ func TestWhatIsOffloadedLiesInTheHostsMemory(t *testing.T) {
 	}
 }
 
-func TestOffloadLeavesTheDeviceLess(t *testing.T) {
+func TestOffloadReducesDeviceMemory(t *testing.T) {
 	cfg := small(true)
 	cfg.Layers = 12
 	for _, typ := range []device.DType{device.F32, device.BF16} {

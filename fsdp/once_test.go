@@ -9,9 +9,10 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// A step of one micro-batch comes to the same bits in all that lasts, whatever lay
-// where its gradients are written; between parameters they are zero.
-func TestGradientsThatDoNotLastGiveTheBitsOfThoseThatDo(t *testing.T) {
+// With one micro-batch per step, gradients reuse activation memory. Weights and moments must be
+// bit-identical to a run with persistent gradients, whatever that memory held before, and the
+// gradients' padding must be zero.
+func TestTransientGradientBuffersMatchPersistentOnes(t *testing.T) {
 	onDevices(t, func(t *testing.T, dev device.Device) {
 		for _, typ := range []device.DType{device.F32, device.BF16} {
 			for _, tied := range []bool{true, false} {
@@ -73,8 +74,8 @@ func TestGradientsThatDoNotLastGiveTheBitsOfThoseThatDo(t *testing.T) {
 	})
 }
 
-// All gradients of full_shard find room where activations were.
-func TestGradientsThatDoNotLastTakeNoMemoryOfTheirOwn(t *testing.T) {
+// With sharded gradients and one micro-batch, all gradients fit in memory freed by activations.
+func TestTransientGradientsReuseActivationMemory(t *testing.T) {
 	cfg := small(true)
 	cfg.Layers = 12
 	for _, typ := range []device.DType{device.F32, device.BF16} {
@@ -96,7 +97,7 @@ func TestGradientsThatDoNotLastTakeNoMemoryOfTheirOwn(t *testing.T) {
 					}
 				}
 			}
-			// What is left over is what places do not fit by.
+			// Allow 5% for fragmentation.
 			if saved := bytes[0] - bytes[1]; lasting == 0 || float64(saved) < 0.95*float64(lasting) {
 				t.Errorf("%s, %s: gradients of %d bytes that do not last save %d of %d", typ, s, lasting, saved, bytes[0])
 			}
@@ -104,7 +105,7 @@ func TestGradientsThatDoNotLastTakeNoMemoryOfTheirOwn(t *testing.T) {
 	}
 }
 
-func TestAnUpdateWithoutItsGradientsIsRefused(t *testing.T) {
+func TestUpdatePanicsAfterGradientsAreOverwritten(t *testing.T) {
 	dev := device.NewReference()
 	t.Cleanup(func() { dev.Close() })
 	e := engine(t, Options{Model: small(true), Type: device.F32, Train: true, Eval: true, Seqs: 1, SeqLen: 8, MicroBatches: 1}, dev)
@@ -126,9 +127,9 @@ func TestAnUpdateWithoutItsGradientsIsRefused(t *testing.T) {
 	} {
 		func() {
 			defer func() {
-				said, _ := recover().(string)
-				if (said != "") != (c.panic != "") || !strings.Contains(said, c.panic) {
-					t.Errorf("%s: the engine says %q, want %q", what, said, c.panic)
+				message, _ := recover().(string)
+				if (message != "") != (c.panic != "") || !strings.Contains(message, c.panic) {
+					t.Errorf("%s: the engine says %q, want %q", what, message, c.panic)
 				}
 			}()
 			for _, call := range c.calls {

@@ -50,9 +50,9 @@ func overlapCases() map[string]Options {
 	return cases
 }
 
-// Under random stream delays, each case has the bits of the simplest strategy with its
-// summation order, and the gradient of a single rank up to rounding.
-func TestOverlapNumerics(t *testing.T) {
+// Under random stream delays, each case is bit-identical to the simplest strategy with the same
+// summation order, and its gradient matches a single rank's up to rounding.
+func TestCommunicationOverlapPreservesResults(t *testing.T) {
 	for name, o := range overlapCases() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -90,7 +90,7 @@ func TestOverlapNumerics(t *testing.T) {
 
 // firstGradient returns Adam's first moment after one step: a multiple of the gradient.
 func firstGradient(t *testing.T, o Options, sequences int) map[string][]float32 {
-	shares := make([]share, o.Mesh.Size())
+	shares := make([]rankResult, o.Mesh.Size())
 	world(t, o, nil, func(e *Engine) error {
 		s, err := trainRank(e, 1, sequences)
 		for param, x := range s.Owned {
@@ -101,7 +101,7 @@ func firstGradient(t *testing.T, o Options, sequences int) map[string][]float32 
 		shares[e.Plan.Rank] = s
 		return err
 	})
-	return together(t, o, shares).weights
+	return mergeResults(t, o, shares).weights
 }
 
 func TestInferenceAfterUpdateGathersDeferredWeights(t *testing.T) {
@@ -138,7 +138,7 @@ func TestInferenceAfterUpdateGathersDeferredWeights(t *testing.T) {
 	}
 }
 
-func TestVerifierCoversOverlap(t *testing.T) {
+func TestVerifierDetectsMissingStepsInOverlappedPlans(t *testing.T) {
 	for name, o := range overlapCases() {
 		o.Model.Layers = 1
 		p := mustPlan(t, o)
@@ -191,7 +191,7 @@ func TestNoShardSendsEachGradientOncePerNode(t *testing.T) {
 	}
 }
 
-func TestVerifierOrdersEachCommunicator(t *testing.T) {
+func TestVerifierRejectsConcurrentUseOfCommunicator(t *testing.T) {
 	p := mustPlan(t, overlapped(Mesh{2, 1}, ShardOptimizer, 1))
 	err := verifyAfter(p, slices.Index(p.Programs(), &p.Gather), func(q *Plan, prog *Program) {
 		prog.Steps[0].Stream = Reducing
@@ -202,7 +202,7 @@ func TestVerifierOrdersEachCommunicator(t *testing.T) {
 	}
 }
 
-func TestOverlapRejectsShortStep(t *testing.T) {
+func TestOverlapRejectsStepWithTooFewMicroBatches(t *testing.T) {
 	world(t, overlapped(Mesh{1, 2}, NoShard, 2), nil, func(e *Engine) error {
 		if _, err := trainRank(e, 1, 2); err == nil || !strings.Contains(err.Error(), "ran 1 of its 2 planned micro-batches") {
 			return fmt.Errorf("a step with unreduced gradients returned %v", err)
@@ -211,8 +211,9 @@ func TestOverlapRejectsShortStep(t *testing.T) {
 	})
 }
 
-// The schedule of the target cluster, by what it leaves exposed and what it moves.
-func TestOverlapSchedule(t *testing.T) {
+// On 2 nodes of 4 GPUs, the overlapped schedule needs at most 10% more memory, all-gathers each
+// unit once per step, and runs each collective in bf16 on its axis's stream.
+func TestOverlapScheduleStreamsAndMemory(t *testing.T) {
 	cfg, _ := model.Builtin("qwen2.5-1.5b")
 	cfg.Layers = 4
 	for _, s := range Strategies() {

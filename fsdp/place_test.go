@@ -9,9 +9,8 @@ import (
 	"github.com/gofsdp/gofsdp/model"
 )
 
-// alive returns the largest sum of sizes of what does not last and is in use at
-// one step of a plan's programs, one after the other, in each arena, which no
-// placement can beat.
+// alive returns the peak size of simultaneously live temporary buffers, summed over arenas. It is a
+// lower bound for any memory layout.
 func alive(p *Plan) (sum int64) {
 	first, last, steps := map[device.Buf]int{}, map[device.Buf]int{}, 0
 	for _, prog := range p.Programs() {
@@ -35,18 +34,18 @@ func alive(p *Plan) (sum int64) {
 				change[last[b]+1] -= align(buf.Bytes)
 			}
 		}
-		var now, most int64
+		var now, peak int64
 		for _, c := range change {
 			now += c
-			most = max(most, now)
+			peak = max(peak, now)
 		}
-		sum += most
+		sum += peak
 	}
 	return sum
 }
 
-// activations returns what they take in all arenas, with all that shares their
-// memory.
+// activations returns the bytes that all arenas reserve for activations and other temporary
+// buffers.
 func activations(p *Plan) (sum int64) {
 	for _, a := range p.Arenas {
 		sum += a.Bytes - a.Scratch
@@ -54,17 +53,16 @@ func activations(p *Plan) (sum int64) {
 	return sum
 }
 
-// What does not last takes no more than 2 % above what is in use at once, for
-// every shape that is built in, with gradients among it or not, and planning even
-// the largest takes no time that anybody would notice.
-func TestPlacesAreTightAndPlansAreQuick(t *testing.T) {
+// For built-in model shapes, with persistent or transient gradients, the memory for temporary
+// buffers is within 2% of their peak live size, and planning is fast.
+func TestBufferLayoutIsNearOptimalAndPlanningIsFast(t *testing.T) {
 	testtier.Long(t)
 	for _, name := range []string{"qwen2.5-7b", "qwen2.5-0.5b", "qwen3-0.6b", "smollm2-135m", "tiny"} {
 		src, err := model.Resolve(name)
 		if err != nil {
 			t.Fatal(err)
 		}
-		quickest := time.Hour // of many: others want the processors, too
+		quickest := time.Hour // take the minimum, since other processes compete for the CPUs
 		for _, c := range []struct{ seqs, micros, ranks int }{{1, 0, 1}, {4, 0, 1}, {1, 1, 1}, {4, 1, 1}, {4, 1, 2}} {
 			for _, typ := range []device.DType{device.F32, device.BF16} {
 				for _, r := range []Recompute{RecomputeNone, RecomputeSelective, RecomputeBlock} {
@@ -77,8 +75,8 @@ func TestPlacesAreTightAndPlansAreQuick(t *testing.T) {
 						t.Fatal(err)
 					}
 					quickest = min(quickest, time.Since(began))
-					if got, most := activations(p), alive(p); float64(got) > 1.02*float64(most) || got < most {
-						t.Errorf("%s, %+v, %s, recompute %s: what does not last takes %d bytes, %d are in use at once", name, c, typ, r, got, most)
+					if got, peak := activations(p), alive(p); float64(got) > 1.02*float64(peak) || got < peak {
+						t.Errorf("%s, %+v, %s, recompute %s: what does not last takes %d bytes, %d are in use at once", name, c, typ, r, got, peak)
 					}
 				}
 			}

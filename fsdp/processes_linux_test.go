@@ -25,12 +25,11 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// Ranks that share memory are processes of this binary. They read a job from
-// their input, have the files of their node from descriptor 3 on, and write what
-// came of it to their output.
+// Ranks that share memory run as child processes of the test binary. Each reads a job from stdin,
+// inherits its node's shared-memory files from descriptor 3 on, and writes its result to stdout.
 
-// rankVariable tells a process that it is one, filesVariable how many files it
-// has.
+// Environment variables of a child: rankVariable marks the process as a rank, and filesVariable is
+// the number of inherited files.
 const (
 	rankVariable  = "GOFSDP_TEST_RANK"
 	filesVariable = "GOFSDP_TEST_FILES"
@@ -41,52 +40,53 @@ func TestMain(m *testing.M) {
 		goleak.VerifyTestMain(m)
 		return
 	}
-	if err := beRank(); err != nil {
+	if err := runRankProcess(); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
 }
 
-// job is what a rank has to do.
+// job describes the work of one rank process.
 type job struct {
 	Options
-	Sharing          int // ranks of a node
+	Sharing          int // ranks per node
 	Steps, Sequences int
 	Seed             uint64
-	Longest          time.Duration // of its rests; 0: none
-	Steady           bool          // it repeats a step, and looks at what it takes
+	Longest          time.Duration // maximum injected delay; 0 for none
+	Steady           bool          // repeat one step and measure memory use, instead of training
 }
 
 func (j job) world() collective.World {
 	return collective.World{Ranks: j.Mesh.Size(), Sharing: j.Sharing, Groups: j.Mesh.Groups()}
 }
 
-// parent is what a rank has to do with the process that started it.
+// parent is a gob connection between a rank process and the test process that started it.
 type parent struct {
 	in  *gob.Decoder
 	out *gob.Encoder
 }
 
-// beRank does a rank's job.
-func beRank() error {
+// runRankProcess is the main function of a rank process: it reads a job, runs it and writes the
+// result.
+func runRankProcess() error {
 	p := parent{gob.NewDecoder(os.Stdin), gob.NewEncoder(os.Stdout)}
 	var j job
 	if err := p.in.Decode(&j); err != nil {
 		return err
 	}
-	runtime.GOMAXPROCS(8) // as the program has it: a rank that waits keeps one
+	runtime.GOMAXPROCS(8) // as in gofsdp: a rank that waits in a collective occupies a P
 	g := onNode(j, p)
 	if j.Longest > 0 {
 		g = delayed(g, j.Seed, j.Longest)
 	}
-	var s share
+	var s rankResult
 	before, err := resident()
 	if err != nil {
 		return err
 	}
-	err = onGround(j.Options, g, func(e *Engine) (err error) {
+	err = runRank(j.Options, g, func(e *Engine) (err error) {
 		if j.Steady {
-			s.Taken, err = takes(e, j.Steps)
+			s.Taken, err = measureMemory(e, j.Steps)
 			s.Taken.Before = before
 			return err
 		}
@@ -96,8 +96,8 @@ func beRank() error {
 	return errors.Join(err, goleak.Find(), p.out.Encode(s))
 }
 
-// onNode is the ground of a rank that has inherited its node's files.
-func onNode(j job, p parent) ground {
+// onNode sets up a rank from the shared-memory files that it inherited.
+func onNode(j job, p parent) rankSetup {
 	return func(rank int) (dev device.Device, c Comms, leave func() error, err error) {
 		w := j.world()
 		var closers []func() error
@@ -141,14 +141,13 @@ func onNode(j job, p parent) ground {
 	}
 }
 
-// exchange gives the parent a value and gets all ranks'.
+// exchange sends value to the parent process and returns the values of all ranks.
 func (p parent) exchange(_ context.Context, value []byte) (all [][]byte, err error) {
 	return all, errors.Join(p.out.Encode(value), p.in.Decode(&all))
 }
 
-// processes starts a rank of the job's mesh as a process for each, and returns
-// what each wrote.
-func processes(t *testing.T, j job) []share {
+// runRankProcesses starts one process per rank of the job's mesh and returns their results.
+func runRankProcesses(t *testing.T, j job) []rankResult {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -161,8 +160,8 @@ func processes(t *testing.T, j job) []share {
 			}
 		}
 	}()
-	shares, errs := make([]share, n), make([]error, n)
-	said, all, missing := make([][]byte, n), make(chan struct{}), int64(n)
+	shares, errs := make([]rankResult, n), make([]error, n)
+	output, all, missing := make([][]byte, n), make(chan struct{}), int64(n)
 	var wait sync.WaitGroup
 	for rank := range n {
 		node := rank / j.Sharing
@@ -177,15 +176,15 @@ func processes(t *testing.T, j job) []share {
 		c := exec.CommandContext(ctx, os.Args[0])
 		c.Env, c.ExtraFiles = append(os.Environ(), rankVariable+"=1", fmt.Sprintf("%s=%d", filesVariable, len(files[node]))), files[node]
 		wait.Go(func() {
-			errs[rank] = converse(c, func(p parent) error {
+			errs[rank] = runChild(c, func(p parent) error {
 				if err := p.out.Encode(j); err != nil {
 					return err
 				}
 				if j.Sharing < n {
-					if err := p.in.Decode(&said[rank]); err != nil {
+					if err := p.in.Decode(&output[rank]); err != nil {
 						return err
 					}
-					said[rank] = relayed(t, said[rank], j.Seed)
+					output[rank] = withRelays(t, output[rank], j.Seed)
 					if atomic.AddInt64(&missing, -1) == 0 {
 						close(all)
 					}
@@ -194,7 +193,7 @@ func processes(t *testing.T, j job) []share {
 					case <-ctx.Done():
 						return ctx.Err()
 					}
-					if err := p.out.Encode(said); err != nil {
+					if err := p.out.Encode(output); err != nil {
 						return err
 					}
 				}
@@ -217,14 +216,14 @@ func processes(t *testing.T, j job) []share {
 	return shares
 }
 
-// converse runs a rank's process and talks to it.
-func converse(c *exec.Cmd, talk func(parent) error) error {
-	// A parent's death is that of the thread which started the child.
+// runChild starts a rank process, calls talk with a connection to it, and waits for it to exit.
+func runChild(c *exec.Cmd, talk func(parent) error) error {
+	// Pdeathsig fires when the thread that started the child exits, so keep this thread alive.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	c.SysProcAttr = &unix.SysProcAttr{Pdeathsig: unix.SIGKILL}
-	var said bytes.Buffer
-	c.Stderr = &said
+	var output bytes.Buffer
+	c.Stderr = &output
 	in, err := c.StdinPipe()
 	if err != nil {
 		return err
@@ -238,13 +237,14 @@ func converse(c *exec.Cmd, talk func(parent) error) error {
 	}
 	err = talk(parent{gob.NewDecoder(out), gob.NewEncoder(in)})
 	if ended := c.Wait(); ended != nil {
-		return fmt.Errorf("%w\n%s", errors.Join(err, ended), &said)
+		return fmt.Errorf("%w\n%s", errors.Join(err, ended), &output)
 	}
 	return err
 }
 
-// relayed puts a relay in front of each address of a list.
-func relayed(t *testing.T, list []byte, seed uint64) []byte {
+// withRelays replaces each address in a newline-separated list with that of a delaying proxy for
+// it.
+func withRelays(t *testing.T, list []byte, seed uint64) []byte {
 	addresses := strings.Split(string(list), "\n")
 	for i, a := range addresses {
 		if a != "" {
@@ -257,7 +257,7 @@ func relayed(t *testing.T, list []byte, seed uint64) []byte {
 func init() {
 	in := func(name string, nodes int) transport {
 		return transport{name, nodes > 1, func(t *testing.T, o Options, steps, sequences int, seed uint64) outcome {
-			return together(t, o, processes(t, job{
+			return mergeResults(t, o, runRankProcesses(t, job{
 				Options: toTrain(o), Sharing: o.Mesh.Size() / nodes, Steps: steps, Sequences: sequences, Seed: seed, Longest: longest,
 			}))
 		}}

@@ -15,7 +15,7 @@ import (
 
 var seed = flag.Uint64("seed", uint64(time.Now().UnixNano()), "of the random plans")
 
-// anyOptions draws a plan of any shape, sizes of one included.
+// anyOptions returns options with random model and batch shapes, including dimensions of size one.
 func anyOptions(r *rand.Rand) Options {
 	kv, size := 1+r.IntN(3), 2*(1+r.IntN(12))
 	cfg := model.Config{
@@ -31,11 +31,10 @@ func anyOptions(r *rand.Rand) Options {
 	}
 }
 
-// Any plan verifies, and the host's kernels make of it what the reference
-// makes: losses, gradients, and the logits that follow prompts of any lengths.
-// There is no optimizer's step before: its first goes by the sign of a gradient,
-// and rounding decides the sign of one that is all but zero.
-func TestAnyPlanRunsAsOnTheReference(t *testing.T) {
+// Random plans pass verification, and the CPU kernels match the Go reference in losses, gradients
+// and the logits after prompts of any length. No optimizer step is taken: AdamW's first step
+// follows the gradient's sign, which rounding decides when the gradient is almost zero.
+func TestRandomPlansMatchReferenceDevice(t *testing.T) {
 	best, err := cpu.New(cpu.Options{Threads: 2})
 	if err != nil {
 		t.Fatal(err)
@@ -48,7 +47,7 @@ func TestAnyPlanRunsAsOnTheReference(t *testing.T) {
 			o := anyOptions(rand.New(rand.NewPCG(s, 0)))
 			t.Cleanup(func() {
 				if t.Failed() {
-					t.Logf("%+v; run it again: go test ./fsdp -run AnyPlan -args -seed %d", o, s)
+					t.Logf("%+v; run it again: go test ./fsdp -run RandomPlansMatch -args -seed %d", o, s)
 				}
 			})
 			run := func(dev device.Device, typ device.DType) (loss float64, grads, logits []float32) {
@@ -85,8 +84,8 @@ func TestAnyPlanRunsAsOnTheReference(t *testing.T) {
 				base = 2e-2
 				exact, exactGrads, exactLogits = run(reference, device.F32)
 			}
-			// What rounding does to the reference it may do to the kernels: much, where a
-			// norm of a head of two numbers divides by next to nothing.
+			// Scale the tolerance by the reference's own bf16 rounding error. That error is large when
+			// RMSNorm over a head of size two divides by almost zero.
 			near := func(what string, off, rounding float64) {
 				if limit := base + 3*rounding; !(off <= limit) {
 					t.Errorf("%s are off by %.2g, and %.2g is allowed", what, off, limit)

@@ -17,12 +17,11 @@ import (
 	"github.com/gofsdp/gofsdp/model"
 )
 
-// ground gives a rank what it stands on: a device, its ends of the groups, and
-// what takes both back.
-type ground func(rank int) (dev device.Device, comms Comms, leave func() error, err error)
+// rankSetup returns a rank's device, its communicators, and a function that closes both.
+type rankSetup func(rank int) (dev device.Device, comms Comms, leave func() error, err error)
 
-// inProcess is the ground of a mesh's ranks in this process.
-func inProcess(m Mesh) ground {
+// inProcess sets up a mesh's ranks in this process, on CPU devices.
+func inProcess(m Mesh) rankSetup {
 	comms := groups(m)
 	return func(rank int) (device.Device, Comms, func() error, error) {
 		dev, err := cpu.New(cpu.Options{Threads: 1})
@@ -33,9 +32,9 @@ func inProcess(m Mesh) ground {
 	}
 }
 
-// delayed is a ground on which each rank's streams rest before all that they do,
-// for as long as the seed says.
-func delayed(g ground, seed uint64, longest time.Duration) ground {
+// delayed wraps g so that each rank's streams sleep for a seeded random time, up to longest, before
+// every operation.
+func delayed(g rankSetup, seed uint64, longest time.Duration) rankSetup {
 	return func(rank int) (device.Device, Comms, func() error, error) {
 		dev, comms, leave, err := g(rank)
 		if err != nil {
@@ -46,10 +45,9 @@ func delayed(g ground, seed uint64, longest time.Duration) ground {
 	}
 }
 
-// world runs f for every rank of a mesh, side by side on a ground (nil: in this
-// process), each with an engine of its own, and fails the test with the first
-// error by rank.
-func world(t *testing.T, o Options, g ground, f func(e *Engine) error) {
+// world runs f concurrently for every rank of the mesh, each with its own engine, and fails the
+// test with the lowest rank's error. If g is nil, it uses inProcess.
+func world(t *testing.T, o Options, g rankSetup, f func(e *Engine) error) {
 	t.Helper()
 	n := o.Mesh.Size()
 	if g == nil {
@@ -61,7 +59,7 @@ func world(t *testing.T, o Options, g ground, f func(e *Engine) error) {
 		wait.Go(func() {
 			o := o
 			o.Rank = rank
-			errs[rank] = onGround(o, g, f)
+			errs[rank] = runRank(o, g, f)
 		})
 	}
 	wait.Wait()
@@ -72,8 +70,9 @@ func world(t *testing.T, o Options, g ground, f func(e *Engine) error) {
 	}
 }
 
-// onGround runs f for one rank, and tells the others where it fails.
-func onGround(o Options, g ground, f func(e *Engine) error) (err error) {
+// runRank creates one rank's engine and runs f on it. On failure it aborts the rank's
+// communicators, so that its peers do not hang.
+func runRank(o Options, g rankSetup, f func(e *Engine) error) (err error) {
 	dev, comms, leave, err := g(o.Rank)
 	if err != nil {
 		return err
@@ -96,7 +95,7 @@ func onGround(o Options, g ground, f func(e *Engine) error) (err error) {
 	return f(e)
 }
 
-// groups returns every rank's ends of its groups.
+// groups returns in-process communicators for every rank of the mesh.
 func groups(m Mesh) []Comms {
 	ends := make([][]collective.Comm, m.Size())
 	for r := range ends {
@@ -114,7 +113,7 @@ func groups(m Mesh) []Comms {
 	return all
 }
 
-// abort ends all waits of a rank's groups.
+// abort aborts all of a rank's communicators.
 func abort(c Comms, reason error) {
 	for _, axis := range []Axis{Across, Within} {
 		for _, end := range []collective.Comm{c.Gather[axis], c.Reduce[axis]} {
@@ -125,38 +124,38 @@ func abort(c Comms, reason error) {
 	}
 }
 
-// outcome is what a few steps came to.
+// outcome holds a short run's losses and gradient norms by step, and its final weights.
 type outcome struct {
 	losses, norms []float64
 	weights       map[string][]float32
 }
 
-// share is what a rank knows of an outcome.
-type share struct {
+// rankResult is one rank's contribution to an outcome.
+type rankResult struct {
 	Losses, Norms []float64
-	Owned         map[string]part
-	Taken         taken // of a process that was asked for it
+	Owned         map[string]paramShard
+	Taken         memoryUsage // memory use, measured only if job.Steady is set
 }
 
-// part is what a rank holds of a parameter, from one element on.
-type part struct {
+// paramShard is a rank's shard of a parameter, starting at element First.
+type paramShard struct {
 	First  int
 	Values []float32
 }
 
-// trained runs steps of sequences in all on a mesh, in micro-batches of
-// o.Seqs, and returns what all ranks agree that came of it.
-func trained(t *testing.T, o Options, steps, sequences int, g ground) outcome {
+// trained trains on o's mesh with a global batch of sequences, in micro-batches of o.Seqs, and
+// returns the ranks' merged results.
+func trained(t *testing.T, o Options, steps, sequences int, g rankSetup) outcome {
 	t.Helper()
-	shares := make([]share, o.Mesh.Size())
+	shares := make([]rankResult, o.Mesh.Size())
 	world(t, toTrain(o), g, func(e *Engine) (err error) {
 		shares[e.Plan.Rank], err = trainRank(e, steps, sequences)
 		return err
 	})
-	return together(t, o, shares)
+	return mergeResults(t, o, shares)
 }
 
-// toTrain fills in what all that are trained have alike.
+// toTrain fills in the options that all training tests share.
 func toTrain(o Options) Options {
 	stochastic := o.Optimizer.Stochastic
 	o.Type, o.Train, o.Optimizer = max(o.Type, device.F32), true, adamw
@@ -164,13 +163,13 @@ func toTrain(o Options) Options {
 	return o
 }
 
-// trainRank is a rank's part in trained.
-func trainRank(e *Engine, steps, sequences int) (share, error) {
+// trainRank runs one rank's training loop for trained.
+func trainRank(e *Engine, steps, sequences int) (rankResult, error) {
 	return trainRankWithHook(e, steps, sequences, func(int) error { return nil })
 }
 
 // trainRankWithHook calls afterStep after each optimizer update. Steps count from 0.
-func trainRankWithHook(e *Engine, steps, sequences int, afterStep func(step int) error) (s share, err error) {
+func trainRankWithHook(e *Engine, steps, sequences int, afterStep func(step int) error) (s rankResult, err error) {
 	p, n := e.Plan, e.Plan.Mesh.Size()
 	if err := fresh(e, 5); err != nil {
 		return s, err
@@ -204,10 +203,9 @@ func trainRankWithHook(e *Engine, steps, sequences int, afterStep func(step int)
 	return s, err
 }
 
-// together makes one of what ranks know: each element of the weights is held by
-// some rank, and all who hold it have the same bits; losses and norms all know
-// alike.
-func together(t *testing.T, o Options, shares []share) outcome {
+// mergeResults combines the ranks' results. It checks that some rank holds every weight, that
+// replicas are bit-identical, and that all ranks saw the same losses and norms.
+func mergeResults(t *testing.T, o Options, shares []rankResult) outcome {
 	t.Helper()
 	out := outcome{shares[0].Losses, shares[0].Norms, map[string][]float32{}}
 	for _, p := range o.Model.Params() {
@@ -252,7 +250,7 @@ func near(t *testing.T, what string, got, want outcome) {
 	}
 }
 
-// same requires the same bits.
+// same checks that two outcomes are bit-identical.
 func same(t *testing.T, what string, got, want outcome) {
 	t.Helper()
 	for i := range want.losses {

@@ -5,7 +5,8 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// unreduced returns the spread of a gradient as the backward pass computes it.
+// unreduced returns the placement of a gradient before any reduction: partial along every axis with
+// more than one rank.
 func (p *Plan) unreduced() (sp spread) {
 	for _, a := range []Axis{Across, Within} {
 		if p.Mesh.Along(a) > 1 {
@@ -15,7 +16,7 @@ func (p *Plan) unreduced() (sp spread) {
 	return sp
 }
 
-// gradientsAfter returns the spread of the gradients after a micro-batch program.
+// gradientsAfter returns the placement of the gradients after a micro-batch program.
 func (p *Plan) gradientsAfter(prog *Program) spread {
 	if p.Overlap && prog == p.microProgram(p.MicroBatches-1) {
 		return p.rows.end
@@ -49,7 +50,7 @@ func (b *builder) reduceUnit() {
 	defer b.on(Computing)()
 	if p := b.plan; p.rows.between.has(sharded) {
 		whole := p.flat(b.grads[b.unit], device.F32, 0, p.Units[b.unit].Len)
-		b.sum(whole, p.unreduced(), p.rows.between, b.add)
+		b.reduceGradient(whole, p.unreduced(), p.rows.between, b.add)
 	}
 	b.sumAccumulated(b.reduceTo)
 }
@@ -63,19 +64,20 @@ func (p *Plan) reduce(b *builder) {
 
 func (b *builder) sumAccumulated(to spread) {
 	if from := b.plan.rows.between; from != to {
-		b.sum(b.accumulated(from), from, to, false)
+		b.reduceGradient(b.accumulated(from), from, to, false)
 	}
 }
 
-// accumulated returns this rank's part, under sp, of the unit's accumulated gradient.
+// accumulated returns this rank's shard, under placement sp, of the current unit's accumulated
+// gradient.
 func (b *builder) accumulated(sp spread) device.Tensor {
 	return b.plan.gradient(b.unit, b.plan.held(b.plan.Units[b.unit].Len, sp))
 }
 
-// sum reduces the fp32 gradient t from one spread to another, and stores the result in
-// the accumulated gradient or adds it there. Every strategy reduces within a node first,
-// so that all have one summation order. The builder stays on the last collective's stream.
-func (b *builder) sum(t device.Tensor, from, to spread, add bool) {
+// reduceGradient reduces the fp32 gradient t from one placement to another, and stores the result
+// in the accumulated gradient or adds it there. Every strategy reduces within a node first, so that
+// all have the same summation order. The builder stays on the last collective's stream.
+func (b *builder) reduceGradient(t device.Tensor, from, to spread, add bool) {
 	p, out := b.plan, b.accumulated(to)
 	if p.ReduceType == device.BF16 {
 		t = b.cast(t, b.Value("bf16 gradient", device.BF16, int(t.Len)))
@@ -100,13 +102,13 @@ func (b *builder) sum(t device.Tensor, from, to spread, add bool) {
 			case from == to && !add && t.Type == out.Type:
 				shard = out
 			case from != to && p.pipelined() && t.Buf != out.Buf && b.unit > 0:
-				// This frees the large buffer before the second stage. The
-				// embedding's is in use until the end anyway.
+				// A separate buffer lets the unsharded gradient be freed before the inter-node stage. The
+				// embedding's gradient (unit 0) is live until the end anyway.
 				shard = b.Value("staged gradient", t.Type, int(shard.Len))
 			}
 			op, t = &collective.ReduceScatter{Data: t, Out: shard, Name: b.name("gradient")}, shard
 		}
-		b.along(a)
+		b.useAxisStream(a)
 		b.step(Step{Op: op, Unit: b.unit, Cut: "reduce", Axis: a})
 	}
 	switch {
@@ -125,7 +127,7 @@ func (b *builder) sum(t device.Tensor, from, to spread, add bool) {
 func (b *builder) allReduceHierarchically(t device.Tensor) {
 	shard, name := b.part(t, 0, spread{Within: sharded}), b.name("gradient")
 	emit := func(a Axis, op device.Op) {
-		b.along(a)
+		b.useAxisStream(a)
 		b.step(Step{Op: op, Unit: b.unit, Cut: "reduce", Axis: a})
 	}
 	emit(Within, &collective.ReduceScatter{Data: t, Out: shard, Name: name})
@@ -150,6 +152,6 @@ func (p *Plan) agree(b *builder) {
 	b.download(p.agreed)
 }
 
-// agreeLen is the length of that all-reduce: a squared gradient norm and a loss per
+// agreeLen is the length of the step's scalar all-reduce: a squared gradient norm and a loss per
 // rank, then the number of stop requests.
 func agreeLen(ranks int) int { return 2*ranks + 1 }

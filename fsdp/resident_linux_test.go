@@ -12,9 +12,9 @@ import (
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
-// takes repeats a step and looks at what the process takes, at step 5 and at the
-// last.
-func takes(e *Engine, steps int) (x taken, err error) {
+// measureMemory repeats a training step and measures the process's memory after step 5 and after
+// the last step.
+func measureMemory(e *Engine, steps int) (x memoryUsage, err error) {
 	if _, err = steady(e, 0, 5); err != nil {
 		return x, err
 	}
@@ -28,8 +28,7 @@ func takes(e *Engine, steps int) (x taken, err error) {
 	return x, err
 }
 
-// resident returns the process's memory in RAM: its own, and what it has touched
-// of files of memory.
+// resident returns the process's resident anonymous and shared memory (RssAnon + RssShmem).
 func resident() (bytes int64, err error) {
 	debug.FreeOSMemory()
 	f, err := os.Open("/proc/self/status")
@@ -53,15 +52,15 @@ func resident() (bytes int64, err error) {
 	return bytes, nil
 }
 
-// A leak of a few bytes an element and step would be many times these limits.
-func TestAProcessTakesThePlansMemoryAndPeersWindowsAndStaysSo(t *testing.T) {
+// A leak of a few bytes per element and step would exceed these limits many times over.
+func TestResidentMemoryMatchesPlanAndDoesNotGrow(t *testing.T) {
 	testtier.Long(t)
 	big := twoBlocks(true)
 	big.Vocab, big.Hidden = 12_011, 132
 	for what, c := range map[string]struct {
 		Options
 		sharing, steps int
-		runtimes       uint64 // see wantNone; over TCP more goroutines wait in more ways
+		runtimes       uint64 // allocations allowed for the Go runtime (see wantNone); TCP causes more
 	}{
 		"a large plan, in shared memory":              {Options{Model: big, Mesh: Mesh{1, 2}, Strategy: FullShard}, 2, 8, 0},
 		"a large plan, all weights":                   {Options{Model: big, Mesh: Mesh{1, 2}, Strategy: NoShard, Offload: OffloadAll}, 2, 8, 0},
@@ -75,10 +74,9 @@ func TestAProcessTakesThePlansMemoryAndPeersWindowsAndStaysSo(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			for rank, s := range processes(t, job{Options: o, Sharing: c.sharing, Steps: c.steps, Steady: true}) {
+			for rank, s := range runRankProcesses(t, job{Options: o, Sharing: c.sharing, Steps: c.steps, Steady: true}) {
 				x, peers := s.Taken, int64(c.sharing-1)*p.Arenas[device.Shared].Bytes
-				// Behind the plan: what Go, threads and connections take, and pages that
-				// are not full.
+				// Overhead beyond the plan: the Go runtime, threads, connections and partly used pages.
 				const slack = 16 << 20
 				if took := x.AtFive - x.Before; took > p.Bytes()+peers+slack || took < p.Bytes()/2 {
 					t.Errorf("rank %d takes %d bytes, the plan says %d, and %d of its peers' windows", rank, took, p.Bytes(), peers)

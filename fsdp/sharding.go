@@ -8,8 +8,8 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// Sharding is the part of the configuration that says how the work is spread
-// over ranks. Except for ReduceDType, it affects results only through summation order.
+// Sharding is the configuration section that controls how training is sharded over ranks. Except
+// for ReduceDType, it affects results only through summation order.
 type Sharding struct {
 	Mesh                string `yaml:"mesh" default:"" help:"Device mesh as AxB: A groups across nodes, each of B ranks within a node, such as 2x4. Empty uses nodes x ranks per node."`
 	Strategy            string `yaml:"strategy" default:"full_shard" enum:"auto,no_shard,shard_optimizer,shard_grad_op,full_shard,hybrid_shard,hybrid_full_shard" help:"Sharding strategy: no_shard is DDP, shard_optimizer ZeRO-1, shard_grad_op ZeRO-2 and full_shard FSDP (ZeRO-3). hybrid_shard (HSDP) shards within a node and replicates across nodes; hybrid_full_shard also shards optimizer state across nodes. auto picks the fastest that fits, along with train.micro_batch, train.recompute, reshard_after_forward, keep_gathered, reduce_each_micro_batch and prefetch, unless those keys are set."`
@@ -26,7 +26,7 @@ type Sharding struct {
 // one. If it is not replaced, Over treats it as full_shard, which needs the least memory.
 const AutoStrategy = "auto"
 
-// ParseMesh reads a mesh as String writes it.
+// ParseMesh parses the format of Mesh.String, such as "2x4".
 func ParseMesh(text string) (Mesh, error) {
 	across, within, ok := strings.Cut(text, "x")
 	a, err1 := strconv.Atoi(across)
@@ -37,7 +37,7 @@ func ParseMesh(text string) (Mesh, error) {
 	return Mesh{a, w}, nil
 }
 
-// Over fills in what o says about ranks: s over so many of them.
+// Over sets o's mesh and sharding options from s, for a run with the given number of ranks.
 func (s Sharding) Over(ranks int, o *Options) error {
 	o.Mesh = Mesh{Within: ranks}
 	if s.Mesh != "" {

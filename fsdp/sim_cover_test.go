@@ -23,59 +23,59 @@ import (
 	"github.com/gofsdp/gofsdp/internal/testutil/pairwise"
 )
 
-// onSim is a way to train on simulated GPUs.
-type onSim struct {
+// simVariant is a training configuration for simulated GPUs.
+type simVariant struct {
 	variant
 	graphs bool
 }
 
-// ofSim are the factors.
-var ofSim = []pairwise.Factor[onSim]{
-	pairwise.Of("ranks", func(w *onSim, n int) { w.ranks = n }, 1, 2, 4, 8),
-	pairwise.Of("nodes", func(w *onSim, n int) { w.nodes = n }, 1, 2),
-	pairwise.Of("strategy", func(w *onSim, s Strategy) { w.Strategy = s }, Strategies()...),
-	pairwise.Of("micro-batches", func(w *onSim, n int) { w.micros = n }, 1, 2),
-	pairwise.Of("reduced late", func(w *onSim, x bool) { w.LateReduce = x }, false, true),
-	pairwise.Of("weights kept", func(w *onSim, x bool) { w.KeepWeights = x }, false, true),
-	pairwise.Of("prefetch", func(w *onSim, n int) { w.Prefetch = n }, 0, 1),
-	pairwise.Of("offload", func(w *onSim, x Offload) { w.Offload = x }, OffloadNone, OffloadOptimizer, OffloadParameters, OffloadAll),
-	pairwise.Of("recompute", func(w *onSim, r Recompute) { w.Recompute = r }, RecomputeNone, RecomputeSelective, RecomputeBlock),
-	pairwise.Of("type", func(w *onSim, x device.DType) { w.Type = x }, device.F32, device.BF16),
-	pairwise.Of("rounded at random", func(w *onSim, x bool) { w.Optimizer.Stochastic = x }, false, true),
-	pairwise.Of("model", func(w *onSim, m modelOf) { w.Model = forGPUs(m.family, m.tied) }, modelOf{"qwen2", true}, modelOf{"qwen2", false}, modelOf{"qwen3", true}),
-	pairwise.Of("graphs", func(w *onSim, x bool) { w.graphs = x }, false, true),
+// simFactors are the dimensions of the pairwise test matrix for simulated GPUs.
+var simFactors = []pairwise.Factor[simVariant]{
+	pairwise.Of("ranks", func(w *simVariant, n int) { w.ranks = n }, 1, 2, 4, 8),
+	pairwise.Of("nodes", func(w *simVariant, n int) { w.nodes = n }, 1, 2),
+	pairwise.Of("strategy", func(w *simVariant, s Strategy) { w.Strategy = s }, Strategies()...),
+	pairwise.Of("micro-batches", func(w *simVariant, n int) { w.micros = n }, 1, 2),
+	pairwise.Of("reduced late", func(w *simVariant, x bool) { w.LateReduce = x }, false, true),
+	pairwise.Of("weights kept", func(w *simVariant, x bool) { w.KeepWeights = x }, false, true),
+	pairwise.Of("prefetch", func(w *simVariant, n int) { w.Prefetch = n }, 0, 1),
+	pairwise.Of("offload", func(w *simVariant, x Offload) { w.Offload = x }, OffloadNone, OffloadOptimizer, OffloadParameters, OffloadAll),
+	pairwise.Of("recompute", func(w *simVariant, r Recompute) { w.Recompute = r }, RecomputeNone, RecomputeSelective, RecomputeBlock),
+	pairwise.Of("type", func(w *simVariant, x device.DType) { w.Type = x }, device.F32, device.BF16),
+	pairwise.Of("rounded at random", func(w *simVariant, x bool) { w.Optimizer.Stochastic = x }, false, true),
+	pairwise.Of("model", func(w *simVariant, m simModel) { w.Model = forGPUs(m.family, m.tied) }, simModel{"qwen2", true}, simModel{"qwen2", false}, simModel{"qwen3", true}),
+	pairwise.Of("graphs", func(w *simVariant, x bool) { w.graphs = x }, false, true),
 }
 
-// modelOf is a shape of forGPUs.
-type modelOf struct {
+// simModel selects one of the models of forGPUs.
+type simModel struct {
 	family string
 	tied   bool
 }
 
-func (m modelOf) String() string {
+func (m simModel) String() string {
 	if m.tied {
 		return m.family + ", tied"
 	}
 	return m.family
 }
 
-// onGPUsToo leaves out what possible does, and prefetch of one rank alone that has
-// nothing to fetch.
-func onGPUsToo(w onSim) bool {
+// possibleOnGPUs is like possible, and also excludes prefetching on a single rank without offload,
+// which has nothing to fetch.
+func possibleOnGPUs(w simVariant) bool {
 	return possible(w.variant) && (w.ranks > 1 || w.Prefetch == 0 || w.Offload != OffloadNone)
 }
 
-// options is variant's with as few sequences as the ranks can share.
-func (w onSim) options() (o Options, sequences int) {
+// options is like variant.options, with the smallest batch that divides among the ranks.
+func (w simVariant) options() (o Options, sequences int) {
 	o, _ = w.variant.options()
 	sequences = max(4, w.ranks*w.micros)
 	o.Seqs, o.SeqLen = sequences/w.ranks/w.micros, 12
 	return o, sequences
 }
 
-// conduct is how the simulator goes about a case: the order of warps, when copies to
-// shared memory arrive, how long streams rest. A case has another one with each seed.
-func conduct(seed uint64, i int) sim.Config {
+// randomSimConfig chooses the simulator's nondeterminism for case i from seed: the warp order, when
+// asynchronous copies to shared memory complete, and stream delays.
+func randomSimConfig(seed uint64, i int) sim.Config {
 	r := rand.New(rand.NewPCG(seed, uint64(i)))
 	return sim.Config{
 		Seed: r.Uint64(), Order: ptx.Order(r.IntN(3)), Eager: r.IntN(2) > 0,
@@ -83,17 +83,16 @@ func conduct(seed uint64, i int) sim.Config {
 	}
 }
 
-// asNear requires of a run in bf16 what the format leaves. Rounding each result to 8
-// bits takes the cpu's run away from its run in fp32. A GPU rounds a few more of them,
-// as the weights of attention for its matrix units: it may be up to three times as far
-// away, and so up to four times as far from the cpu's. That holds for losses and for
-// norms over all steps, for each matrix, and for all vectors together: of a gradient
-// that is all rounding AdamW makes whole steps, of which a short vector has too few to
-// be counted.
-func asNear(t *testing.T, got, want, exact outcome) {
+// checkBF16Tolerance compares a bf16 GPU run with the bf16 CPU run, in units of the latter's
+// distance from the fp32 CPU run. The GPU rounds more intermediates, such as attention weights for
+// its tensor cores, so it may be three times as far from fp32, and thus four times as far from the
+// CPU's bf16 run. The bound applies to the losses, the norms, each matrix, and all vectors
+// together. Vectors are pooled because AdamW turns a gradient of pure rounding noise into full
+// steps, which do not average out in a short vector.
+func checkBF16Tolerance(t *testing.T, got, want, exact outcome) {
 	t.Helper()
 	worst, which := 0.0, ""
-	most := func(what string, off, from float64) {
+	checkWithin := func(what string, off, from float64) {
 		t.Helper()
 		if off > worst*from {
 			worst, which = off/from, what
@@ -102,14 +101,14 @@ func asNear(t *testing.T, got, want, exact outcome) {
 			t.Errorf("%s: off by %.3g, rounding alone takes the cpu's off by %.3g", what, off, from)
 		}
 	}
-	apart := func(a, b []float64) (sum float64) {
+	distance := func(a, b []float64) (sum float64) {
 		for i := range a {
 			sum += (a[i] - b[i]) * (a[i] - b[i])
 		}
 		return math.Sqrt(sum)
 	}
-	most("losses", apart(got.losses, want.losses), apart(want.losses, exact.losses))
-	most("norms", apart(got.norms, want.norms), apart(want.norms, exact.norms))
+	checkWithin("losses", distance(got.losses, want.losses), distance(want.losses, exact.losses))
+	checkWithin("norms", distance(got.norms, want.norms), distance(want.norms, exact.norms))
 	var vectors [3][]float32
 	for name, w := range want.weights {
 		if strings.Contains(name, "norm.") || strings.HasSuffix(name, ".bias") {
@@ -118,21 +117,20 @@ func asNear(t *testing.T, got, want, exact outcome) {
 			vectors[2] = append(vectors[2], exact.weights[name]...)
 			continue
 		}
-		most(name, relative(got.weights[name], w, 0), relative(w, exact.weights[name], 0))
+		checkWithin(name, relative(got.weights[name], w, 0), relative(w, exact.weights[name], 0))
 	}
-	most("norms' weights and biases", relative(vectors[0], vectors[1], 0), relative(vectors[1], vectors[2], 0))
+	checkWithin("norms' weights and biases", relative(vectors[0], vectors[1], 0), relative(vectors[1], vectors[2], 0))
 	t.Logf("at most %.2f times as far from the cpu's numbers in bf16 as those are from its in fp32, in %s", worst, which)
 }
 
-// inFP32 requires what DESIGN.md promises of runs that add in another order. A
-// parameter that began at zero counts as large as one that did not, since biases come
-// to no more than the length of a few steps; and of a thousand elements the one that
-// is furthest off does not count, for AdamW makes whole steps of a gradient that is
-// all rounding.
-func inFP32(t *testing.T, std float64, got, want outcome) {
+// checkFP32Tolerance checks the documented tolerances for fp32 runs that differ in summation order.
+// Errors are relative to at least the norm of a random initialization, because zero-initialized
+// biases grow by only a few steps. The worst element in each thousand is ignored, because AdamW
+// turns a gradient of pure rounding noise into full steps.
+func checkFP32Tolerance(t *testing.T, std float64, got, want outcome) {
 	t.Helper()
 	worst, which := 0.0, ""
-	most := func(what string, off, limit float64) {
+	checkWithin := func(what string, off, limit float64) {
 		t.Helper()
 		if off > worst*limit {
 			worst, which = off/limit, what
@@ -142,20 +140,20 @@ func inFP32(t *testing.T, std float64, got, want outcome) {
 		}
 	}
 	for i, loss := range want.losses {
-		most(fmt.Sprintf("loss of step %d", i+1), math.Abs(got.losses[i]/loss-1), 1e-5)
-		most(fmt.Sprintf("norm of step %d", i+1), math.Abs(got.norms[i]/want.norms[i]-1), 1e-4)
+		checkWithin(fmt.Sprintf("loss of step %d", i+1), math.Abs(got.losses[i]/loss-1), 1e-5)
+		checkWithin(fmt.Sprintf("norm of step %d", i+1), math.Abs(got.norms[i]/want.norms[i]-1), 1e-4)
 	}
 	for name, w := range want.weights {
-		if !strings.HasSuffix(name, "k_proj.bias") { // see near
-			most(name, relative(but(got.weights[name], w), w, std*math.Sqrt(float64(len(w)))), 1e-4)
+		if !strings.HasSuffix(name, "k_proj.bias") { // the key bias's gradient is mostly rounding noise
+			checkWithin(name, relative(withoutOutliers(got.weights[name], w), w, std*math.Sqrt(float64(len(w)))), 1e-4)
 		}
 	}
 	t.Logf("at most %.2f of what is allowed, in %s", worst, which)
 }
 
-// but returns x with y's elements in place of one in a thousand, and of one at
-// least: those that are furthest from them.
-func but(x, y []float32) []float32 {
+// withoutOutliers returns a copy of x in which the 0.1% of elements furthest from y, and at least
+// one, are replaced by y's.
+func withoutOutliers(x, y []float32) []float32 {
 	at, x := make([]int, len(x)), slices.Clone(x)
 	for i := range at {
 		at[i] = i
@@ -168,35 +166,34 @@ func but(x, y []float32) []float32 {
 	return x
 }
 
-// alike compares a run on GPUs with the same on the cpu.
-func alike(t *testing.T, o Options, steps, sequences int, got outcome) {
+// checkMatchesCPU compares the outcome of a GPU run with the same run on the CPU.
+func checkMatchesCPU(t *testing.T, o Options, steps, sequences int, got outcome) {
 	t.Helper()
 	want := trained(t, o, steps, sequences, nil)
 	if o.Type == device.F32 {
-		inFP32(t, o.Model.InitStd, got, want)
+		checkFP32Tolerance(t, o.Model.InitStd, got, want)
 		return
 	}
 	o.Type, o.Optimizer.Stochastic = device.F32, false
-	asNear(t, got, want, trained(t, o, steps, sequences, nil))
+	checkBF16Tolerance(t, got, want, trained(t, o, steps, sequences, nil))
 }
 
-// Every way to train comes to the cpu's numbers on simulated GPUs, with the
-// collectives and the memory that the plan says. FULL=2/5000 tries every
-// five-thousandth of all ways, from the second on.
-func TestTrainingOnSimulatedGPUsComesToTheCPUsNumbers(t *testing.T) {
+// Every configuration matches the CPU on simulated GPUs, and uses exactly the planned collectives
+// and memory. FULL=2/5000 runs every 5,000th of all combinations, starting with the second.
+func TestTrainingOnSimulatedGPUsMatchesCPU(t *testing.T) {
 	const steps = 3
-	cases := pairwise.Cover(ofSim, onGPUsToo, 0)
+	cases := pairwise.Cover(simFactors, possibleOnGPUs, 0)
 	if len(cases) > 40 {
 		t.Errorf("%d cases are more than a test has time for", len(cases))
 	}
 	if full := os.Getenv("FULL"); full != "" {
-		cases = everyOf(t, pairwise.Product(ofSim, onGPUsToo), full)
+		cases = selectCases(t, pairwise.Product(simFactors, possibleOnGPUs), full)
 	}
 	for i, c := range cases {
 		t.Run(c.Name, func(t *testing.T) {
 			o, sequences := c.It.options()
-			onGPUs(t, c.It.ranks, conduct(*seed, i), cuda.Options{Graphs: c.It.graphs}, func(g *gpus) {
-				alike(t, o, steps, sequences, g.trained(t, o, steps, sequences))
+			onGPUs(t, c.It.ranks, randomSimConfig(*seed, i), cuda.Options{Graphs: c.It.graphs}, func(g *gpus) {
+				checkMatchesCPU(t, o, steps, sequences, g.trained(t, o, steps, sequences))
 			})
 			if t.Failed() {
 				t.Logf("again: go test -tags sim ./fsdp -run TrainingOnSimulatedGPUs -args -seed %d", *seed)
@@ -205,8 +202,9 @@ func TestTrainingOnSimulatedGPUsComesToTheCPUsNumbers(t *testing.T) {
 	}
 }
 
-// everyOf returns all cases, or of k/n every n-th from the k-th on.
-func everyOf[T any](t *testing.T, all []pairwise.Case[T], full string) (some []pairwise.Case[T]) {
+// selectCases returns every n-th case starting with the k-th if full has the form k/n, and
+// otherwise all cases.
+func selectCases[T any](t *testing.T, all []pairwise.Case[T], full string) (some []pairwise.Case[T]) {
 	t.Helper()
 	var at, of int
 	if n, _ := fmt.Sscanf(full, "%d/%d", &at, &of); n < 2 {
@@ -218,9 +216,9 @@ func everyOf[T any](t *testing.T, all []pairwise.Case[T], full string) (some []p
 	return some
 }
 
-// starts is how many calls of the driver and of cuBLAS there were that start work
-// on the GPU.
-func starts(before, after map[string]int) (n int) {
+// launchCalls counts the driver and cuBLAS calls that launched GPU work between two snapshots of
+// the call counters.
+func launchCalls(before, after map[string]int) (n int) {
 	for _, call := range []string{
 		"cuLaunchKernel", "cublasGemmEx", "cublasLtMatmul", "cuGraphLaunch", "cuMemsetD8Async", "cuMemsetD16Async", "cuMemsetD32Async",
 		"cuMemcpyHtoDAsync", "cuMemcpyDtoHAsync", "cuMemcpyDtoDAsync",
@@ -230,9 +228,9 @@ func starts(before, after map[string]int) (n int) {
 	return n
 }
 
-// Twenty steps stay within the tolerance; graphs change no bit of them, and save
-// most calls.
-func TestTwentyStepsOnSimulatedGPUsAndWhatGraphsSave(t *testing.T) {
+// Twenty steps stay within tolerance of the CPU. CUDA graphs leave the results bit-identical and
+// eliminate most launch calls.
+func TestCUDAGraphsKeepResultsAndReduceLaunches(t *testing.T) {
 	const steps, sequences = 20, 4
 	for _, ranks := range []int{1, 2} {
 		for _, typ := range []device.DType{device.F32, device.BF16} {
@@ -242,8 +240,8 @@ func TestTwentyStepsOnSimulatedGPUsAndWhatGraphsSave(t *testing.T) {
 			}
 			train := func(graphs bool) (out outcome, calls int) {
 				onGPUs(t, ranks, sim.Config{Seed: *seed}, cuda.Options{Graphs: graphs}, func(g *gpus) {
-					shares := make([]share, ranks)
-					world(t, toTrain(o), g.ground(t, o.Mesh), func(e *Engine) (err error) {
+					shares := make([]rankResult, ranks)
+					world(t, toTrain(o), g.setup(t, o.Mesh), func(e *Engine) (err error) {
 						p := e.Plan
 						if shares[p.Rank], err = trainRank(e, steps, sequences); err != nil {
 							return err
@@ -251,16 +249,16 @@ func TestTwentyStepsOnSimulatedGPUsAndWhatGraphsSave(t *testing.T) {
 						before := g.machine.Calls(p.Rank)
 						_, err = steady(e, steps, steps+1)
 						if p.Rank == 0 {
-							calls = starts(before, g.machine.Calls(0))
+							calls = launchCalls(before, g.machine.Calls(0))
 						}
 						return err
 					})
-					out = together(t, o, shares)
+					out = mergeResults(t, o, shares)
 				})
 				return out, calls
 			}
 			plain, each := train(false)
-			alike(t, o, steps, sequences, plain)
+			checkMatchesCPU(t, o, steps, sequences, plain)
 			listed, few := train(true)
 			same(t, "without graphs", listed, plain)
 			if t.Logf("%d ranks, %s: a step is %d calls, with graphs %d", ranks, typ, each, few); 5*few > each {
@@ -270,31 +268,32 @@ func TestTwentyStepsOnSimulatedGPUsAndWhatGraphsSave(t *testing.T) {
 	}
 }
 
-// What engines say besides training is what they say on the cpu. Weights are exact.
-func TestSimulatedGPUsAnswerAsTheCPU(t *testing.T) {
+// Evaluation losses and logits match the CPU's within tolerance, and unsharded weights match
+// exactly.
+func TestInferenceOnSimulatedGPUsMatchesCPU(t *testing.T) {
 	for i, s := range Strategies() {
 		o := Options{
 			Model: forGPUs([]string{"qwen2", "qwen3"}[i%2], i < 3), Type: []device.DType{device.F32, device.BF16}[i/2%2], Eval: true, Seqs: 2, SeqLen: 7, HeadRows: 5,
 			Mesh: []Mesh{{1, 1}, {1, 2}, {2, 2}}[i%3], Strategy: s, Offload: []Offload{OffloadNone, OffloadAll}[i/3],
 			Decoding: Decoding{Seqs: 2, CacheLen: 9, Prefill: 3},
 		}
-		want, exact := answers(t, o, nil), o
+		want, exact := inferenceOutputs(t, o, nil), o
 		exact.Type = device.F32
-		bound := answers(t, exact, nil)
+		bound := inferenceOutputs(t, exact, nil)
 		onGPUs(t, o.Mesh.Size(), sim.Config{Seed: *seed, Pause: 100 * time.Microsecond}, cuda.Options{Graphs: true}, func(g *gpus) {
-			for rank, got := range answers(t, o, g.ground(t, o.Mesh)) {
-				said := len(got)
+			for rank, got := range inferenceOutputs(t, o, g.setup(t, o.Mesh)) {
+				result := len(got)
 				for _, u := range layouts(o) {
-					said -= u.Len
+					result -= u.Len
 				}
-				if j := firstDifference(got[said:], want[rank][said:]); j >= 0 || said < 100 {
+				if j := firstDifference(got[result:], want[rank][result:]); j >= 0 || result < 100 {
 					t.Errorf("%s, mesh %v, rank %d: number %d of the weights differs", s, o.Mesh, rank, j)
 				}
 				limit := 1e-5
 				if o.Type == device.BF16 {
-					limit = 4 * relative(want[rank][:said], bound[rank][:said], 0)
+					limit = 4 * relative(want[rank][:result], bound[rank][:result], 0)
 				}
-				if r := relative(got[:said], want[rank][:said], 0); r > limit {
+				if r := relative(got[:result], want[rank][:result], 0); r > limit {
 					t.Errorf("%s, mesh %v, %s, rank %d: losses and logits are off by %.3g, want %.3g at most", s, o.Mesh, o.Type, rank, r, limit)
 				}
 			}
@@ -302,7 +301,7 @@ func TestSimulatedGPUsAnswerAsTheCPU(t *testing.T) {
 	}
 }
 
-// layouts are the units of a plan.
+// layouts returns the units that a plan for o would have.
 func layouts(o Options) (units []Unit) {
 	for i, u := range o.Model.Units() {
 		units = append(units, layout(i, u, o.Mesh.Size()))
@@ -310,24 +309,24 @@ func layouts(o Options) (units []Unit) {
 	return units
 }
 
-// The simulator's streams run at the same time and rest now and then, so a plan in
-// which one of them does not wait for another soon comes to other numbers. With -race
-// the detector reports the planted mistakes too, by the operation, and fails the test.
-func TestAWaitThatIsMissingShowsOnSimulatedGPUs(t *testing.T) {
+// The simulator's streams run concurrently with random delays, so a plan that lacks a cross-stream
+// wait soon gives different results. With -race, the race detector also reports the injected bugs,
+// by operation, and fails the test.
+func TestMissingStreamWaitChangesResultsOnSimulatedGPUs(t *testing.T) {
 	const tries = 20
 	o := toTrain(Options{Model: forGPUs("qwen2", true), Type: device.BF16, Mesh: Mesh{1, 2}, Strategy: FullShard, Seqs: 1, SeqLen: 12, Prefetch: 1})
 	onGPUs(t, 2, sim.Config{Seed: *seed, Pause: 5 * time.Millisecond}, cuda.Options{}, func(g *gpus) {
-		step := func(spoil func(*Program)) []float64 {
-			ground, said, errs := g.ground(t, o.Mesh), make([]float64, 2), make([]error, 2)
+		step := func(mutate func(*Program)) []float64 {
+			ground, result, errs := g.setup(t, o.Mesh), make([]float64, 2), make([]error, 2)
 			var both sync.WaitGroup
 			for rank := range 2 {
-				both.Go(func() { said[rank], errs[rank] = firstStep(o, rank, ground, spoil) })
+				both.Go(func() { result[rank], errs[rank] = firstStep(o, rank, ground, mutate) })
 			}
 			both.Wait()
 			if err := errors.Join(errs...); err != nil {
 				t.Fatal(err)
 			}
-			return said
+			return result
 		}
 		right := step(func(*Program) {})
 		if again := step(func(*Program) {}); !slices.Equal(right, again) {
@@ -361,9 +360,9 @@ func TestAWaitThatIsMissingShowsOnSimulatedGPUs(t *testing.T) {
 	})
 }
 
-// firstStep returns the squared norm of the first step's gradient, of a plan that
-// was spoilt after it was verified.
-func firstStep(o Options, rank int, g ground, spoil func(*Program)) (norm float64, err error) {
+// firstStep returns the first step's squared gradient norm plus its loss, for a plan that mutate
+// modifies after verification.
+func firstStep(o Options, rank int, g rankSetup, mutate func(*Program)) (norm float64, err error) {
 	dev, comms, leave, err := g(rank)
 	if err != nil {
 		return 0, err
@@ -374,7 +373,7 @@ func firstStep(o Options, rank int, g ground, spoil func(*Program)) (norm float6
 	if err != nil {
 		return 0, err
 	}
-	spoil(&p.Micro[0])
+	mutate(&p.Micro[0])
 	e, err := NewEngine(p, dev, comms)
 	if err != nil {
 		return 0, err

@@ -24,8 +24,8 @@ func TestOverlapOnSimulatedGPUs(t *testing.T) {
 			}
 			const steps = 3
 			sequences := 4 * o.MicroBatches
-			onGPUs(t, 4, conduct(1, i), cuda.Options{Graphs: true}, func(g *gpus) {
-				alike(t, o, steps, sequences, g.trained(t, o, steps, sequences))
+			onGPUs(t, 4, randomSimConfig(1, i), cuda.Options{Graphs: true}, func(g *gpus) {
+				checkMatchesCPU(t, o, steps, sequences, g.trained(t, o, steps, sequences))
 			})
 		})
 	}

@@ -20,16 +20,16 @@ import (
 	"github.com/gofsdp/gofsdp/nccl"
 )
 
-// gpus are those of a simulated machine, one a rank.
+// gpus is a simulated machine with one GPU per rank.
 type gpus struct {
 	machine *sim.Machine
 	library *nccl.Library
 	devices []nccl.Device
-	before  []uint64 // bytes of each GPU's memory that were used before there was an engine
+	before  []uint64 // bytes in use on each GPU before its engine was created
 }
 
-// onGPUs calls f with a machine of so many GPUs. When f is done they are closed,
-// and then nothing may be left, have been refused or have gone wrong.
+// onGPUs calls f with a simulated machine of one GPU per rank. It then closes the devices, and
+// fails the test on any leak, rejected API call or fault.
 func onGPUs(t *testing.T, ranks int, c sim.Config, o cuda.Options, f func(*gpus)) {
 	t.Helper()
 	for range ranks {
@@ -74,8 +74,8 @@ func onGPUs(t *testing.T, ranks int, c sim.Config, o cuda.Options, f func(*gpus)
 	f(g)
 }
 
-// ground is the GPUs' for ranks that NCCL connects.
-func (g *gpus) ground(t *testing.T, m Mesh) ground {
+// setup returns a rankSetup that connects the GPUs with NCCL.
+func (g *gpus) setup(t *testing.T, m Mesh) rankSetup {
 	values := make([][]byte, m.Size())
 	var here sync.WaitGroup
 	here.Add(m.Size())
@@ -100,9 +100,9 @@ func (g *gpus) ground(t *testing.T, m Mesh) ground {
 	}
 }
 
-// forGPUs returns the smallest models that a GPU has kernels for, of sizes of
-// which nothing is a multiple: query heads in pairs, with biases, or of twice the
-// size and with norms.
+// forGPUs returns the smallest models that the GPU kernels support, with sizes that are not
+// multiples of any tile. All have two query heads per KV head; qwen2 adds QKV biases, and qwen3 has
+// twice the head size and QK norms.
 func forGPUs(family string, tied bool) model.Config {
 	c := model.Config{
 		Family: family, Vocab: 61, Hidden: 36, Layers: 2, Heads: 2, KVHeads: 1, HeadSize: 64, MLP: 50,
@@ -117,17 +117,17 @@ func forGPUs(family string, tied bool) model.Config {
 	return c
 }
 
-// workspace is what each stream of an L4 gives its cuBLAS.
+// workspace is the size of each stream's cuBLAS workspace on an L4.
 const workspace = 4 << 20
 
-// checkMemory requires that a rank has taken of its GPU what the plan says and what
-// its streams have for cuBLAS, neither less nor, at any time, more.
+// checkMemory checks that a rank's current and peak GPU memory both equal the plan's arenas plus
+// the cuBLAS workspaces.
 func (g *gpus) checkMemory(e *Engine) error {
-	used, most := g.machine.Memory(e.Plan.Rank)
+	used, peak := g.machine.Memory(e.Plan.Rank)
 	want := g.before[e.Plan.Rank]
 	for m, a := range e.Plan.Arenas {
 		if device.Memory(m) != device.Pinned {
-			want += uint64(a.Bytes+511) / 512 * 512 // as it is counted
+			want += uint64(a.Bytes+511) / 512 * 512 // the simulator rounds allocations up to 512 bytes
 		}
 	}
 	for _, q := range e.queues {
@@ -135,14 +135,14 @@ func (g *gpus) checkMemory(e *Engine) error {
 			want += workspace
 		}
 	}
-	if used != want || most != want {
-		return fmt.Errorf("rank %d uses %d bytes of its GPU, and %d at the most; the plan and cuBLAS have %d", e.Plan.Rank, used, most, want)
+	if used != want || peak != want {
+		return fmt.Errorf("rank %d uses %d bytes of its GPU, and %d at the most; the plan and cuBLAS have %d", e.Plan.Rank, used, peak, want)
 	}
 	return nil
 }
 
-// collectives counts those of a step of so many micro-batches, or of another
-// program, as NCCL's calls.
+// collectives returns the number of calls of each NCCL function in a step with the given number of
+// micro-batches.
 func collectives(p *Plan, micros int) map[string]int {
 	calls := map[string]int{}
 	for _, x := range p.Traffic(micros) {
@@ -151,8 +151,8 @@ func collectives(p *Plan, micros int) map[string]int {
 	return calls
 }
 
-// checkCalls requires that between two counts of a rank's calls there were the
-// collectives of so many steps, after weights were brought in line.
+// checkCalls checks that the NCCL calls between two snapshots of a rank's call counters are those
+// of one Refresh and the given number of steps.
 func checkCalls(p *Plan, micros, steps int, before, after map[string]int) error {
 	want := collectives(p, micros)
 	for kind := range want {
@@ -172,12 +172,12 @@ func checkCalls(p *Plan, micros, steps int, before, after map[string]int) error 
 	return errors.Join(errs...)
 }
 
-// trained is the function trained on these GPUs, with what the plan says of memory
-// and collectives.
+// trained is like the function trained, but runs on these GPUs and also checks memory use and NCCL
+// calls against the plan.
 func (g *gpus) trained(t *testing.T, o Options, steps, sequences int) outcome {
 	t.Helper()
-	shares := make([]share, o.Mesh.Size())
-	world(t, toTrain(o), g.ground(t, o.Mesh), func(e *Engine) (err error) {
+	shares := make([]rankResult, o.Mesh.Size())
+	world(t, toTrain(o), g.setup(t, o.Mesh), func(e *Engine) (err error) {
 		p := e.Plan
 		before := g.machine.Calls(p.Rank)
 		if shares[p.Rank], err = trainRank(e, steps, sequences); err != nil {
@@ -185,10 +185,10 @@ func (g *gpus) trained(t *testing.T, o Options, steps, sequences int) outcome {
 		}
 		return errors.Join(checkCalls(p, sequences/p.Seqs/p.Mesh.Size(), steps, before, g.machine.Calls(p.Rank)), g.checkMemory(e))
 	})
-	return together(t, o, shares)
+	return mergeResults(t, o, shares)
 }
 
-func TestAModelOfHeadsWithoutKernelsIsRefusedForGPUsByName(t *testing.T) {
+func TestUnsupportedHeadSizeIsRejectedOnGPUs(t *testing.T) {
 	onGPUs(t, 1, sim.Config{}, cuda.Options{}, func(g *gpus) {
 		cfg := forGPUs("qwen2", true)
 		cfg.HeadSize = 32
@@ -204,7 +204,7 @@ func TestAModelOfHeadsWithoutKernelsIsRefusedForGPUsByName(t *testing.T) {
 			if _, err := NewEngine(p, g.devices[0], Comms{}); err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("%v\nwant %s", err, want)
 			}
-			// The same is known where there is no GPU.
+			// Plan.Limits reports the same error without a GPU.
 			if err := p.Limits(cuda.Runs); err == nil || !strings.HasSuffix(want, err.Error()) && !strings.Contains(want, "fsdp: ") {
 				t.Error(err)
 			}
@@ -219,13 +219,13 @@ func TestAModelOfHeadsWithoutKernelsIsRefusedForGPUsByName(t *testing.T) {
 	})
 }
 
-// A rank waits in a gather to which the other does not come, graphs and all. What
-// frees memory does not wait with it, and once its groups have ended so does all
+// One rank blocks in an all-gather, with CUDA graphs in flight, because its peer never joins.
+// Freeing memory must not block behind it, and aborting the communicators must unblock everything
 // else.
-func TestAGPUWhosePeerDoesNotComeIsEndedWithItsGraphs(t *testing.T) {
+func TestAbortUnblocksGPUWaitingForMissingPeer(t *testing.T) {
 	o := toTrain(Options{Model: forGPUs("qwen2", true), Type: device.BF16, Mesh: Mesh{1, 2}, Strategy: FullShard, Seqs: 1, SeqLen: 12, Prefetch: 1})
 	onGPUs(t, 2, sim.Config{Seed: *seed}, cuda.Options{Graphs: true}, func(g *gpus) {
-		reason, apart := errors.New("rank 1 has gone"), make(chan bool)
+		reason, release := errors.New("rank 1 has gone"), make(chan bool)
 		run := func(e *Engine) error {
 			b := packed(rand.New(rand.NewPCG(3, 3)), 1, o.SeqLen, o.Model.Vocab)
 			extra, err := e.dev.Alloc(1, device.Local)
@@ -236,7 +236,7 @@ func TestAGPUWhosePeerDoesNotComeIsEndedWithItsGraphs(t *testing.T) {
 				return err
 			}
 			if e.Plan.Rank == 1 {
-				<-apart
+				<-release
 				return reason
 			}
 			calls := func(name string) int { return g.machine.Calls(0)[name] }
@@ -249,17 +249,17 @@ func TestAGPUWhosePeerDoesNotComeIsEndedWithItsGraphs(t *testing.T) {
 			if err := e.dev.Free(extra); err != nil || calls("cuGraphExecDestroy") == destroyed {
 				t.Errorf("freeing memory: %v; %d graphs are gone", err, calls("cuGraphExecDestroy")-destroyed)
 			}
-			close(apart)
+			close(release)
 			abort(e.comms, reason)
 			return <-failed
 		}
-		ground, errs := g.ground(t, o.Mesh), make([]error, 2)
+		ground, errs := g.setup(t, o.Mesh), make([]error, 2)
 		var both sync.WaitGroup
 		for rank := range 2 {
 			both.Go(func() {
 				o := o
 				o.Rank = rank
-				errs[rank] = onGround(o, ground, run)
+				errs[rank] = runRank(o, ground, run)
 			})
 		}
 		both.Wait()

@@ -44,7 +44,7 @@ func (p *Plan) orderByDataFlow() {
 						s.Waits = append(s.Waits, w.step)
 					}
 					if w.from <= r.from && r.to <= w.to {
-						break // it has waited for the earlier ones
+						break // that writer already waits for the earlier ones
 					}
 				}
 				if o.Access&device.Write != 0 {

@@ -2,33 +2,31 @@ package fsdp
 
 import "github.com/gofsdp/gofsdp/device"
 
-// Host and device exchange numbers through the mailbox, a buffer of the host's
-// memory that both see at one address: a device's own memory may be hidden from
-// the host. What operations read of a batch, and what they have to say, lies in
-// buffers of the device; a program begins with copies of what the host has put
-// into the mailbox for it, and ends with copies of its results. These are steps
-// like all others.
+// Device memory may not be addressable by the host, so the two exchange data through the mailbox: a
+// pinned staging buffer that is mapped at the same address on both. Operations read inputs from,
+// and write results to, device buffers. A program starts by copying its inputs from the mailbox and
+// ends by copying its results there. These copies are ordinary plan steps.
 
-// field is a part of a buffer that has a name of its own.
+// field is a named tensor within a buffer that packs several.
 type field struct {
 	name string
 	typ  device.DType
 	n    int
-	at   device.Tensor // where it lies
+	at   device.Tensor // its location in the buffer
 }
 
-// letter is a buffer of the device that has a place in the mailbox.
+// letter maps a device buffer to its region of the mailbox, the pinned staging buffer.
 type letter struct {
 	buf device.Buf
-	off int64 // from the mailbox's start
+	off int64 // in bytes from the start of the mailbox
 }
 
-// stagingLen is how many numbers pass at once between host and device besides
-// those of programs: enough that starting a copy costs little beside it.
+// stagingLen is the chunk size, in elements, of host-device transfers outside programs, such as
+// loading weights. It is large enough to amortize the cost of launching a copy.
 const stagingLen = 1 << 20
 
-// exchange adds a buffer of fields side by side, so that one copy moves them all,
-// with a place in the mailbox. It returns where the fields lie.
+// exchange adds a device buffer that packs the fields, so that one copy transfers them all, and
+// reserves its region of the mailbox. It returns one tensor per field.
 func (p *Plan) exchange(name string, kind Kind, fields ...field) []device.Tensor {
 	var bytes int64
 	for i := range fields {
@@ -49,8 +47,8 @@ func (p *Plan) exchange(name string, kind Kind, fields ...field) []device.Tensor
 	return list
 }
 
-// pinned adds what the host sees: the mailbox, once all that has a place in it is
-// known, and before it the staging memory, as much as the largest unit within limits.
+// pinned adds the two pinned host buffers: the transfer staging buffer, sized for the largest unit
+// up to stagingLen, and the mailbox. It must run after all calls of exchange.
 func (p *Plan) pinned() {
 	n := 0
 	for _, u := range p.Units {
@@ -63,7 +61,8 @@ func (p *Plan) pinned() {
 	}
 }
 
-// mail returns the place in the mailbox of what was made by exchange.
+// mail returns the pinned host counterpart, in the mailbox, of a device tensor that exchange
+// created.
 func (p *Plan) mail(t device.Tensor) device.Tensor {
 	for _, l := range p.letters {
 		if l.buf == t.Buf {
@@ -74,8 +73,8 @@ func (p *Plan) mail(t device.Tensor) device.Tensor {
 	panic("fsdp: " + p.Buffers[t.Buf-1].Name + " has no place in the mailbox")
 }
 
-// unmail returns what has its place in the mailbox where t lies.
-func (p *Plan) unmail(t device.Tensor) device.Tensor {
+// deviceTensor is the inverse of mail: it maps a tensor in the mailbox to its device counterpart.
+func (p *Plan) deviceTensor(t device.Tensor) device.Tensor {
 	i := len(p.letters) - 1
 	for p.letters[i].off > t.Off {
 		i--
@@ -84,24 +83,24 @@ func (p *Plan) unmail(t device.Tensor) device.Tensor {
 	return t
 }
 
-// letterOf returns all of the buffer that t lies in, as numbers that nothing is
-// known of: what lies between its fields is copied along.
+// letterOf returns the entire buffer that contains t as untyped 32-bit words, so that one copy
+// transfers all its fields and the padding between them.
 func (p *Plan) letterOf(t device.Tensor) device.Tensor {
 	return device.Tensor{Buf: t.Buf, Type: device.I32, Len: p.Buffers[t.Buf-1].Bytes / device.I32.Size()}
 }
 
-// upload emits the copy of t from the mailbox.
+// upload emits the host-to-device copy of t from the pinned mailbox.
 func (b *builder) upload(t device.Tensor) {
 	b.Emit("upload", &device.Copy{Src: b.plan.mail(t), Dst: t, N: int(t.Len)})
 }
 
-// download emits the copy of t to the mailbox.
+// download emits the device-to-host copy of t to the pinned mailbox.
 func (b *builder) download(t device.Tensor) {
 	b.Emit("download", &device.Copy{Src: t, Dst: b.plan.mail(t), N: int(t.Len)})
 }
 
-// fieldOf names t by the field that it lies in, or else by its buffer.
-func (b Buffer) fieldOf(t device.Tensor) string {
+// fieldName returns the name of the field that contains t, or else the buffer's name.
+func (b Buffer) fieldName(t device.Tensor) string {
 	for _, f := range b.fields {
 		if f.at.Off <= t.Off && t.Off+t.Bytes() <= f.at.Off+f.at.Bytes() {
 			return f.name

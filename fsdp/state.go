@@ -22,7 +22,7 @@ func (e *Engine) Exclusive(param string) (first, n int) {
 	p := e.Plan
 	s := p.slot(param)
 	size := p.Units[s.Unit].Len / p.Mesh.Size()
-	start := p.finest(p.Rank) * size
+	start := p.finestShardIndex(p.Rank) * size
 	from, to := max(s.Off, start), min(s.Off+s.Len(), start+size)
 	if from >= to {
 		return 0, 0
@@ -30,7 +30,7 @@ func (e *Engine) Exclusive(param string) (first, n int) {
 	return from - s.Off, to - from
 }
 
-// ReadState is ReadOwned for any State.
+// ReadState is like ReadOwned, but reads any State.
 func (e *Engine) ReadState(s State, param string, first int, dst []float32) error {
 	if err := e.read(e.owned(s, param, first, len(dst)), dst); err != nil {
 		return fmt.Errorf("fsdp: reading %s: %w", param, err)
@@ -38,7 +38,7 @@ func (e *Engine) ReadState(s State, param string, first int, dst []float32) erro
 	return nil
 }
 
-// WriteState is WriteOwned for any State.
+// WriteState is like WriteOwned, but writes any State.
 func (e *Engine) WriteState(s State, param string, first int, src []float32) error {
 	if err := e.write(e.owned(s, param, first, len(src)), src); err != nil {
 		return fmt.Errorf("fsdp: writing %s: %w", param, err)

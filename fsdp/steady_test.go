@@ -13,33 +13,33 @@ import (
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
-// gauge is a device that notes how far into each buffer operations reach, and
-// has a fence behind each that nothing may touch.
-type gauge struct {
+// boundsDevice records the highest offset that operations use in each buffer, and puts a guard
+// region after each buffer to detect overruns.
+type boundsDevice struct {
 	device.Device
 	mu    sync.Mutex
-	taken []*measured
+	taken []*trackedBuffer
 }
 
-type measured struct {
+type trackedBuffer struct {
 	device.Buffer
-	fence []byte
-	used  int64 // up to the end of the furthest operand
+	guard []byte
+	used  int64 // end offset of the furthest operand
 }
 
 const (
-	fenceLen  = 1 << 16
+	guardLen  = 1 << 16
 	untouched = 0xa5
 )
 
 // Alloc implements device.Device.
-func (g *gauge) Alloc(size int64, in device.Memory) (device.Buffer, error) {
-	b, err := g.Device.Alloc(size+fenceLen, in)
+func (g *boundsDevice) Alloc(size int64, in device.Memory) (device.Buffer, error) {
+	b, err := g.Device.Alloc(size+guardLen, in)
 	if err != nil {
 		return b, err
 	}
-	m := &measured{Buffer: b, fence: b.Host[size:]}
-	fill(m.fence)
+	m := &trackedBuffer{Buffer: b, guard: b.Host[size:]}
+	fill(m.guard)
 	m.Size, m.Host = size, b.Host[:size:size]
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -48,24 +48,24 @@ func (g *gauge) Alloc(size int64, in device.Memory) (device.Buffer, error) {
 }
 
 // NewStream implements device.Device.
-func (g *gauge) NewStream(name string) device.Stream {
-	return gaugedStream{g.Device.NewStream(name), g}
+func (g *boundsDevice) NewStream(name string) device.Stream {
+	return boundsStream{g.Device.NewStream(name), g}
 }
 
-type gaugedStream struct {
+type boundsStream struct {
 	device.Stream
-	gauge *gauge
+	gauge *boundsDevice
 }
 
 // Launch implements device.Stream.
-func (s gaugedStream) Launch(op device.Op) {
+func (s boundsStream) Launch(op device.Op) {
 	s.gauge.note(op)
 	s.Stream.Launch(op)
 }
 
-// note notes an operation's operands; those of a collective may be another
-// rank's.
-func (g *gauge) note(op device.Op) {
+// note records the extent of op's operands. A collective's operands may be in another rank's
+// memory, and are then ignored.
+func (g *boundsDevice) note(op device.Op) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, o := range device.Operands(op) {
@@ -83,8 +83,8 @@ func fill(b []byte) {
 	}
 }
 
-// reach returns how far b has been written to since it was filled.
-func reach(b []byte) int {
+// writtenLen returns the offset just past the last byte of b that has changed since fill.
+func writtenLen(b []byte) int {
 	n := len(b)
 	for n > 0 && b[n-1] == untouched {
 		n--
@@ -92,9 +92,9 @@ func reach(b []byte) int {
 	return n
 }
 
-// What operations reach, and what they write to, is what the plan says, to the
-// last 256 bytes; nothing writes behind it.
-func TestTheHighWaterMarkOfEveryArenaIsThePlans(t *testing.T) {
+// The memory that operations address, and the memory that they write, equal the planned arena sizes
+// to within the 256-byte alignment. Nothing is written past an arena's end.
+func TestArenaHighWaterMarksMatchPlan(t *testing.T) {
 	for _, s := range Strategies() {
 		for _, o := range []Options{
 			{Mesh: Mesh{1, 3}, Type: device.F32},
@@ -107,18 +107,18 @@ func TestTheHighWaterMarkOfEveryArenaIsThePlans(t *testing.T) {
 			o.Model, o.Strategy, o.Seqs, o.SeqLen, o.HeadRows = twoBlocks(o.KeepWeights), s, 2, 7, 5
 			o = toTrain(o)
 			o.Eval, o.Decoding = true, Decoding{Seqs: 2, CacheLen: 9, Prefill: 3}
-			gauges := make([]*gauge, o.Mesh.Size())
+			gauges := make([]*boundsDevice, o.Mesh.Size())
 			inner := inProcess(o.Mesh)
 			world(t, o, func(rank int) (device.Device, Comms, func() error, error) {
 				dev, comms, leave, err := inner(rank)
-				gauges[rank] = &gauge{Device: dev}
+				gauges[rank] = &boundsDevice{Device: dev}
 				return gauges[rank], comms, leave, err
 			}, func(e *Engine) error {
 				p, g := e.Plan, gauges[e.Plan.Rank]
 				for m, a := range p.Arenas {
 					fill(e.arenas[m].Host[min(a.Scratch, e.arenas[m].Size):])
 				}
-				if err := everyProgram(e); err != nil {
+				if err := runAllPrograms(e); err != nil {
 					return err
 				}
 				var all int64
@@ -128,10 +128,10 @@ func TestTheHighWaterMarkOfEveryArenaIsThePlans(t *testing.T) {
 					if b.Size != a.Bytes || align(b.used) != a.Bytes {
 						t.Errorf("%+v: operations reach %d bytes of %d of %v memory, the plan says %d", o, b.used, b.Size, b.Memory, a.Bytes)
 					}
-					if n := int64(reach(b.Host[a.Scratch:])); align(n) != a.Bytes-a.Scratch {
+					if n := int64(writtenLen(b.Host[a.Scratch:])); align(n) != a.Bytes-a.Scratch {
 						t.Errorf("%+v: operations write to %d bytes of the tail of %v memory, the plan says %d", o, n, b.Memory, a.Bytes-a.Scratch)
 					}
-					if n := reach(b.fence); n > 0 {
+					if n := writtenLen(b.guard); n > 0 {
 						t.Errorf("%+v: something is written %d bytes behind the end of %v memory", o, n, b.Memory)
 					}
 				}
@@ -144,8 +144,8 @@ func TestTheHighWaterMarkOfEveryArenaIsThePlans(t *testing.T) {
 	}
 }
 
-// everyProgram runs all of a plan's.
-func everyProgram(e *Engine) error {
+// runAllPrograms runs every program of the engine's plan.
+func runAllPrograms(e *Engine) error {
 	p := e.Plan
 	b := packed(rand.New(rand.NewPCG(1, 1)), p.Seqs, p.SeqLen, p.Model.Vocab)
 	errs := []error{fresh(e, 5), e.MicroBatch(b, 0.1, true)}
@@ -164,8 +164,8 @@ func everyProgram(e *Engine) error {
 	return errors.Join(errs...)
 }
 
-// steady repeats a step of two micro-batches from one step to another and
-// returns, for each fifteen of them, how often this process allocated.
+// steady runs the training steps in [from, to), each of two micro-batches, and returns the
+// process's heap allocation count for every 15 steps.
 func steady(e *Engine, from, to int) (allocated []uint64, err error) {
 	const each = 15
 	p := e.Plan
@@ -194,9 +194,9 @@ func steady(e *Engine, from, to int) (allocated []uint64, err error) {
 	return allocated, nil
 }
 
-// wantNone wants no allocations but some that the runtime makes for itself as
-// goroutines move between processors, up to so many in the best round: whatever a
-// step allocated would be in each of them.
+// wantNone checks that the best 15-step window has at most runtimes allocations, which the Go
+// runtime makes when goroutines migrate between processors. An allocation in the step itself would
+// appear in every window.
 func wantNone(t *testing.T, what string, allocated []uint64, runtimes uint64) {
 	t.Helper()
 	if len(allocated) < 5 || slices.Min(allocated) > runtimes {
@@ -204,7 +204,7 @@ func wantNone(t *testing.T, what string, allocated []uint64, runtimes uint64) {
 	}
 }
 
-func TestRanksAllocateNothingFromStepFiveOn(t *testing.T) {
+func TestTrainingStepsDoNotAllocateAfterWarmup(t *testing.T) {
 	testtier.Long(t)
 	dev, _, leave, err := inProcess(Mesh{})(0)
 	if err != nil {
@@ -227,7 +227,7 @@ func TestRanksAllocateNothingFromStepFiveOn(t *testing.T) {
 				}
 				a, err := steady(e, 5, 200)
 				if e.Plan.Rank == 0 {
-					allocated = a // of all: they are one process
+					allocated = a // this covers all ranks, which share the process
 				}
 				return err
 			})
@@ -236,8 +236,8 @@ func TestRanksAllocateNothingFromStepFiveOn(t *testing.T) {
 	}
 }
 
-// taken is what a rank's process takes from the system.
-type taken struct {
-	Before, AtFive, AtEnd int64    // resident memory, shared files included
-	Allocated             []uint64 // see steady
+// memoryUsage holds the memory measurements of a rank's process.
+type memoryUsage struct {
+	Before, AtFive, AtEnd int64    // resident bytes, including shared memory
+	Allocated             []uint64 // heap allocations per 15 steps
 }

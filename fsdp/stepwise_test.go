@@ -8,12 +8,12 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// trainedWithHistory is trained, and also returns the master weights after each step.
+// trainedWithHistory is like trained, and also returns the master weights after each step.
 func trainedWithHistory(t *testing.T, o Options, steps, sequences int) (final outcome, history []outcome) {
 	t.Helper()
-	shares, byStep := make([]share, o.Mesh.Size()), make([][]share, steps)
+	shares, byStep := make([]rankResult, o.Mesh.Size()), make([][]rankResult, steps)
 	for step := range byStep {
-		byStep[step] = make([]share, o.Mesh.Size())
+		byStep[step] = make([]rankResult, o.Mesh.Size())
 	}
 	world(t, toTrain(o), nil, func(e *Engine) (err error) {
 		shares[e.Plan.Rank], err = trainRankWithHook(e, steps, sequences, func(step int) (err error) {
@@ -23,9 +23,9 @@ func trainedWithHistory(t *testing.T, o Options, steps, sequences int) (final ou
 		return err
 	})
 	for _, s := range byStep {
-		history = append(history, together(t, o, s))
+		history = append(history, mergeResults(t, o, s))
 	}
-	return together(t, o, shares), history
+	return mergeResults(t, o, shares), history
 }
 
 // checkEachStep replays a run on a single rank, starting every step from that run's

@@ -9,7 +9,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// Stream names the queue that a step runs in.
+// Stream identifies the device stream that a step runs on.
 type Stream uint8
 
 // The streams of a rank. All-gathers and offload fetches run on Gathering, reductions
@@ -34,21 +34,23 @@ func (o *Options) pipelined() bool {
 	return o.Overlap && o.Prefetch > 0 && o.Mesh.Along(Across) > 1 && o.Mesh.Along(Within) > 1
 }
 
-// on emits to stream s until the returned function is called.
+// on makes the builder emit to stream s until the returned function is called.
 func (b *builder) on(s Stream) (restore func()) {
 	previous := b.stream
 	b.stream = s
 	return func() { b.stream = previous }
 }
 
-// prefetching is on(Gathering) for steps that are launched ahead of their segment.
+// prefetching is like on(Gathering), and also marks the emitted steps as prefetches, which are
+// launched ahead of their segment.
 func (b *builder) prefetching() (restore func()) {
 	b.stream, b.ahead = Gathering, true
 	return func() { b.stream, b.ahead = Computing, false }
 }
 
-// along switches from a communication stream to its counterpart for axis a.
-func (b *builder) along(a Axis) {
+// useAxisStream switches from the current communication stream to its counterpart for mesh axis a,
+// if the plan is pipelined.
+func (b *builder) useAxisStream(a Axis) {
 	if !b.plan.pipelined() {
 		return
 	}
@@ -112,30 +114,29 @@ func (b *builder) flatten() {
 	}
 }
 
-// order gives each step of prog the steps of other streams that it has to wait
-// for: those that touched the same memory before, where one of the two writes.
-// Waiting for a stream's step is waiting for all before it, so of each stream
-// the last is enough, and none that is known to be done already.
+// order computes each step's cross-stream dependencies, Step.Waits: the earlier steps that access
+// the same memory, where at least one of the two writes. Streams run in order, so a step waits only
+// for the last such step of each stream, and omits waits that earlier ones imply.
 func (p *Plan) order(prog *Program) {
-	t, c := touched{plan: p}, newClocks(len(prog.Steps))
+	t, c := accessTracker{plan: p}, newStreamClocks(len(prog.Steps))
 	for i := range prog.Steps {
 		s := &prog.Steps[i]
 		s.Waits = nil
 		for from, j := range t.conflicts(*s) {
-			if j > 0 && !c.knows(s.Stream, Stream(from), j) {
+			if j > 0 && !c.orderedAfter(s.Stream, Stream(from), j) {
 				s.Waits = append(s.Waits, j-1)
 				c.wait(s.Stream, j-1)
 			}
 		}
 		c.done(i, s.Stream)
-		t.touch(i, *s)
+		t.record(i, *s)
 	}
 }
 
 // verifyWaits checks that the waits order all steps that use the same memory or the
 // same communicator.
 func (p *Plan) verifyWaits(prog *Program) error {
-	t, c := touched{plan: p}, newClocks(len(prog.Steps))
+	t, c := accessTracker{plan: p}, newStreamClocks(len(prog.Steps))
 	type communicator struct {
 		gathers bool
 		axis    Axis
@@ -149,67 +150,72 @@ func (p *Plan) verifyWaits(prog *Program) error {
 			c.wait(s.Stream, w)
 		}
 		for from, j := range t.conflicts(s) {
-			if j > 0 && !c.knows(s.Stream, Stream(from), j) {
+			if j > 0 && !c.orderedAfter(s.Stream, Stream(from), j) {
 				return fmt.Errorf("fsdp: program %s, step %d (%s, %s) does not wait for step %d of stream %v, which uses the same memory", prog.Name, i, p.Units[s.Unit].Name, s.Cut, j-1, Stream(from))
 			}
 		}
 		if _, ok := s.Op.(collective.Op); ok {
 			_, gathers := s.Op.(*collective.AllGather)
 			comm := communicator{gathers, s.Axis}
-			if j, used := lastUse[comm]; used && !c.knows(s.Stream, prog.Steps[j].Stream, j+1) {
+			if j, used := lastUse[comm]; used && !c.orderedAfter(s.Stream, prog.Steps[j].Stream, j+1) {
 				return fmt.Errorf("fsdp: program %s, step %d (%s, %s) does not wait for step %d, which uses the same communicator", prog.Name, i, p.Units[s.Unit].Name, s.Cut, j)
 			}
 			lastUse[comm] = i
 		}
 		c.done(i, s.Stream)
-		t.touch(i, s)
+		t.record(i, s)
 	}
 	return nil
 }
 
-// clock counts, for each stream, the steps known to be done: 1 + the index of
-// the last of them.
-type clock [streams]int
+// vectorClock holds, for each stream, 1 + the index of its last step that is known to have
+// finished.
+type vectorClock [streams]int
 
-// clocks follows what each stream knows.
-type clocks struct {
-	now  [streams]clock
-	then []clock // by step: what its stream knew when it was done
+// streamClocks tracks the happens-before order between streams, with one vector clock per stream.
+type streamClocks struct {
+	now    [streams]vectorClock
+	atStep []vectorClock // the clock of each step's stream when that step finished
 }
 
-func newClocks(steps int) *clocks { return &clocks{then: make([]clock, steps)} }
+func newStreamClocks(steps int) *streamClocks {
+	return &streamClocks{atStep: make([]vectorClock, steps)}
+}
 
-// knows reports whether on holds that step j−1 of from is done.
-func (c *clocks) knows(on, from Stream, j int) bool { return on == from || c.now[on][from] >= j }
+// orderedAfter reports whether stream on is already ordered after step j−1 of stream from.
+func (c *streamClocks) orderedAfter(on, from Stream, j int) bool {
+	return on == from || c.now[on][from] >= j
+}
 
-// wait lets a stream learn all that step j's stream knew when it was done.
-func (c *clocks) wait(on Stream, j int) {
-	for s, n := range c.then[j] {
+// wait records that stream on waits for step j, by merging that step's vector clock into the
+// stream's.
+func (c *streamClocks) wait(on Stream, j int) {
+	for s, n := range c.atStep[j] {
 		c.now[on][s] = max(c.now[on][s], n)
 	}
 }
 
-func (c *clocks) done(i int, on Stream) {
+func (c *streamClocks) done(i int, on Stream) {
 	c.now[on][on] = i + 1
-	c.then[i] = c.now[on]
+	c.atStep[i] = c.now[on]
 }
 
-// touched remembers which step of each stream was the last to read and to write
-// each byte of the arena.
-type touched struct {
+// accessTracker records, for each byte of the arenas, each stream's last step to read it and to
+// write it.
+type accessTracker struct {
 	plan     *Plan
-	operands []device.Operand // reused
-	pieces   []touchedPiece   // in the order of addresses, side by side or apart
+	operands []device.Operand // scratch space, reused between calls
+	pieces   []accessRange    // disjoint and sorted by address; there may be gaps
 }
 
-type touchedPiece struct {
+type accessRange struct {
 	span
-	read, written clock // 1 + index, 0: never
+	read, written vectorClock // per stream, 1 + the last step's index; 0 if none
 }
 
-// conflicts returns for each stream 1 + the index of its last step that step s
-// must come after.
-func (t *touched) conflicts(s Step) (last clock) {
+// conflicts returns, for each stream, 1 + the index of its last step that has a read-write or
+// write-write conflict with s, or 0 if none has.
+func (t *accessTracker) conflicts(s Step) (last vectorClock) {
 	t.operands = device.AppendOperands(t.operands[:0], s.Op)
 	for _, o := range t.operands {
 		r := t.plan.span(*o.T)
@@ -225,24 +231,24 @@ func (t *touched) conflicts(s Step) (last clock) {
 	return last
 }
 
-// touch notes what step i, which is s, reads and writes.
-func (t *touched) touch(i int, s Step) {
+// record adds the reads and writes of s, which is step i of its program.
+func (t *accessTracker) record(i int, s Step) {
 	t.operands = device.AppendOperands(t.operands[:0], s.Op)
 	for _, o := range t.operands {
 		r := t.plan.span(*o.T)
 		if r.from == r.to {
 			continue
 		}
-		t.cut(r.from)
-		t.cut(r.to)
+		t.split(r.from)
+		t.split(r.to)
 		at := t.first(r.from)
 		for next := r.from; next < r.to; at++ {
 			end := r.to
 			if at < len(t.pieces) {
 				end = min(end, t.pieces[at].from)
 			}
-			if end > next { // untouched so far
-				t.pieces = slices.Insert(t.pieces, at, touchedPiece{span: span{next, end}})
+			if end > next { // no step has accessed this range yet
+				t.pieces = slices.Insert(t.pieces, at, accessRange{span: span{next, end}})
 			}
 			piece := &t.pieces[at]
 			if o.Access&device.Read != 0 {
@@ -256,13 +262,13 @@ func (t *touched) touch(i int, s Step) {
 	}
 }
 
-// first returns the index of the first piece that ends behind x.
-func (t *touched) first(x int64) int {
+// first returns the index of the first range that ends after address x.
+func (t *accessTracker) first(x int64) int {
 	return sort.Search(len(t.pieces), func(i int) bool { return t.pieces[i].to > x })
 }
 
-// cut splits the piece that x lies in.
-func (t *touched) cut(x int64) {
+// split divides the range that contains address x at x.
+func (t *accessTracker) split(x int64) {
 	i := t.first(x)
 	if i == len(t.pieces) || t.pieces[i].from >= x {
 		return

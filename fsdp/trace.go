@@ -6,29 +6,29 @@ import (
 	"time"
 )
 
-// keptAtFirst is the room for a stream's operations with which a trace begins.
-// It grows where there are more.
-const keptAtFirst = 4 * ringLen
+// initialTraceCap is the initial capacity, in operations, of each stream's trace. It grows as
+// needed.
+const initialTraceCap = 4 * ringLen
 
-// TracedStream is all that a stream ended while a trace was taken.
+// TracedStream holds the operations that a stream finished during a trace.
 type TracedStream struct {
-	Name string // as of FlightStream
+	Name string // as in FlightStream
 	Ops  []TracedOp
 }
 
-// TracedOp is an operation that was run and has ended.
+// TracedOp is a finished operation in a trace.
 type TracedOp struct {
 	FlightOp
 	FLOPs int64
-	// Came is, of a collective of several parts, when the first of them ended: in
-	// memory that ranks share, that is when the last rank had come. Else it is zero.
+	// Came is when the first part of a multi-part collective finished. Over shared memory, that is
+	// when the last rank arrived. It is zero for other operations.
 	Came time.Time
-	// After are the operations of other streams that this one had to come after,
-	// and that ended while the trace was taken.
+	// After lists the operations on other streams that this one depended on, if they finished during
+	// the trace.
 	After []TracedRef
 }
 
-// TracedRef is an operation by its place in what Traced returns.
+// TracedRef identifies an operation by its indices in the result of Traced.
 type TracedRef struct{ Stream, Op int }
 
 // Trace records every operation, at about 100 bytes each, until Traced is called.
@@ -38,22 +38,21 @@ func (f *Flight) Trace() {
 	for i := range f.rings {
 		r := &f.rings[i]
 		r.mu.Lock()
-		r.kept = make([]flown, 0, keptAtFirst)
+		r.traced = make([]ringEntry, 0, initialTraceCap)
 		r.mu.Unlock()
 	}
 }
 
-// Traced ends a trace and returns, for each stream that ended anything in it, its
-// operations in the order in which they ran. Those that were skipped because an
-// earlier one failed are not among them.
+// Traced ends a trace and returns each stream's finished operations in execution order. It omits
+// idle streams, and operations that were skipped after a failure.
 func (f *Flight) Traced() (all []TracedStream) {
 	f.rings[Computing].setTiming(false, false)
 	p := f.plan.Load()
 	for i := range f.rings {
 		r := &f.rings[i]
 		r.mu.Lock()
-		kept, at := r.kept, r.at
-		r.kept = nil
+		kept, at := r.traced, r.completed
+		r.traced = nil
 		r.mu.Unlock()
 		s := TracedStream{Name: ringName(i)}
 		for k, slot := range kept {
@@ -62,8 +61,8 @@ func (f *Flight) Traced() (all []TracedStream) {
 			}
 			op := TracedOp{FlightOp: f.describe(p, slot), FLOPs: slot.prog.Steps[slot.step].Op.Cost().FLOPs}
 			op.Number = at - int64(len(kept)-k)
-			if slot.came > 0 {
-				op.Came = f.began.Add(slot.came)
+			if slot.firstPartEnded > 0 {
+				op.Came = f.began.Add(slot.firstPartEnded)
 			}
 			s.Ops = append(s.Ops, op)
 		}
@@ -77,9 +76,8 @@ func (f *Flight) Traced() (all []TracedStream) {
 	return all
 }
 
-// findWaits gives operations those that they came after. A program's steps are
-// launched in order, so what a step waits for is the last launch of that step
-// before its own.
+// findWaits fills in TracedOp.After. A program's steps are launched in order, so a dependency on a
+// step refers to that step's most recent launch.
 func (p *Plan) findWaits(all []TracedStream) {
 	type launch struct {
 		TracedRef
@@ -87,7 +85,7 @@ func (p *Plan) findWaits(all []TracedStream) {
 	}
 	var launches []launch
 	for s := range all {
-		if all[s].Name == ringName(replays) { // which waits for nothing
+		if all[s].Name == ringName(replays) { // replayed operations have no dependencies
 			continue
 		}
 		for i := range all[s].Ops {

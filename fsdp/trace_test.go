@@ -8,11 +8,11 @@ import (
 	"testing"
 )
 
-func TestATraceKeepsEveryOperationOfItsTimeWithWhatItCameAfter(t *testing.T) {
+func TestTraceRecordsAllOperationsAndDependencies(t *testing.T) {
 	o := flightOptions
 	o.Mesh, o.Strategy, o.Prefetch = Mesh{Within: 2}, FullShard, 1
 	comms := groups(o.Mesh)
-	const batches = 30 // more than a ring remembers
+	const batches = 30 // enough to overflow the flight recorder's ring buffer
 	errs := make([]error, 2)
 	var both sync.WaitGroup
 	for rank := range 2 {
@@ -40,7 +40,7 @@ func TestATraceKeepsEveryOperationOfItsTimeWithWhatItCameAfter(t *testing.T) {
 			if again := f.Traced(); len(again) != 0 {
 				t.Errorf("after the trace, %d streams are kept", len(again))
 			}
-			isTrace(t, &e.Plan.Micro[0], batches, all)
+			checkTrace(t, &e.Plan.Micro[0], batches, all)
 			errs[rank] = errors.Join(errs[rank], e.Close())
 		})
 	}
@@ -50,8 +50,8 @@ func TestATraceKeepsEveryOperationOfItsTimeWithWhatItCameAfter(t *testing.T) {
 	}
 }
 
-// isTrace wants all to be so many runs of a program.
-func isTrace(t *testing.T, prog *Program, runs int, all []TracedStream) {
+// checkTrace checks that all is the trace of the given number of runs of prog.
+func checkTrace(t *testing.T, prog *Program, runs int, all []TracedStream) {
 	t.Helper()
 	if len(all) != 3 {
 		t.Fatalf("%d streams are traced, want %d", len(all), streams)

@@ -9,16 +9,16 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// Traffic is the collectives of one kind along one axis in an optimizer step.
+// Traffic totals the collectives of one kind along one mesh axis in an optimizer step.
 type Traffic struct {
 	Kind  string // "AllGather", "ReduceScatter", "AllReduce"
 	Axis  Axis
 	Count int
-	Bytes int64 // that a rank reads from others
+	Bytes int64 // received by each rank from its peers
 }
 
-// Traffic returns what a step of so many micro-batches moves, in the order of
-// first use. The one small all-reduce of the agreement is among it.
+// Traffic returns the communication of a step with the given number of micro-batches, in order of
+// first use. It includes the small all-reduce of Engine.Agree.
 func (p *Plan) Traffic(microBatches int) []Traffic {
 	var list []Traffic
 	for prog, times := range p.StepCounts(microBatches) {
@@ -36,15 +36,15 @@ func (p *Plan) Traffic(microBatches int) []Traffic {
 				list = append(list, t)
 			}
 			list[at].Count += times
-			list[at].Bytes += int64(times) * moved(op, p.Mesh.Along(s.Axis))
+			list[at].Bytes += int64(times) * bytesReceived(op, p.Mesh.Along(s.Axis))
 		}
 	}
 	return list
 }
 
-// moved returns the bytes of a collective that a rank reads from the n−1 others:
-// their parts once, and in an all-reduce once to add and once to gather.
-func moved(op collective.Op, n int) int64 {
+// bytesReceived returns the bytes that a rank reads from its n−1 peers in a collective: one shard
+// from each, and twice that in an all-reduce, which reduces and then gathers.
+func bytesReceived(op collective.Op, n int) int64 {
 	for _, o := range device.Operands(op) {
 		if o.Name == "Data" {
 			bytes := o.T.Bytes() / int64(n) * int64(n-1)
@@ -57,9 +57,9 @@ func moved(op collective.Op, n int) int64 {
 	return 0
 }
 
-// Transcript writes a program a line a step: stream, unit, cut point, and what
-// the operation reads and writes; a "+" marks what is both. Steps of other
-// streams that it waits for stand behind.
+// Transcript prints a program, one line per step: stream, unit, cut point, and the operation's
+// inputs and outputs. A "+" marks an operand that is both read and written. The line ends with the
+// steps on other streams that it waits for.
 func (p *Plan) Transcript(w io.Writer, prog *Program) error {
 	for i, s := range prog.Steps {
 		var reads, writes []string
@@ -87,14 +87,15 @@ func (p *Plan) Transcript(w io.Writer, prog *Program) error {
 	return nil
 }
 
-// operand names a tensor by its buffer, and by its parameter where it is one.
+// operand returns a tensor's name in a transcript: its buffer, and its parameter if it is exactly
+// one.
 func (p *Plan) operand(s Step, t device.Tensor) string {
 	if t.Buf == p.mailbox {
-		return "staged " + p.operand(s, p.unmail(t))
+		return "staged " + p.operand(s, p.deviceTensor(t))
 	}
 	b, u := p.Buffers[t.Buf-1], p.Units[s.Unit]
 	if b.fields != nil {
-		return b.fieldOf(t)
+		return b.fieldName(t)
 	}
 	name := strings.TrimPrefix(b.Name, u.Name+" ")
 	from, to := t.Off/t.Type.Size(), t.Off/t.Type.Size()+t.Len

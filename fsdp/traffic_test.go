@@ -8,14 +8,14 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-func TestTrafficOfAStepIsThatOfATableByHand(t *testing.T) {
+func TestStepTrafficMatchesExpectedBytes(t *testing.T) {
 	cfg := small(false) // 5 units: embed, 3 blocks, head
 	p, err := NewPlan(Options{Model: cfg, Type: device.F32, Train: true, Seqs: 1, SeqLen: 8, Mesh: Mesh{2, 4}, Strategy: FullShard})
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Bytes of all units' whole vectors, and of those that are gathered again in
-	// the backward: all blocks but the last.
+	// v is the size of all unsharded units in bytes. again is the size of those that the backward pass
+	// all-gathers again: all blocks but the last.
 	var v, again int64
 	for i, u := range p.Units {
 		v += int64(u.Len) * 4
@@ -46,7 +46,7 @@ func TestTrafficOfAStepIsThatOfATableByHand(t *testing.T) {
 	}
 }
 
-func TestAMeshIsReadAsItIsWritten(t *testing.T) {
+func TestMeshParsing(t *testing.T) {
 	for _, c := range []struct {
 		mesh  string
 		ranks int

@@ -10,9 +10,9 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// TestTranscripts shows a step's operations as they run: go test ./fsdp
-// -run Transcripts -rewrite writes the files anew.
-func TestTranscripts(t *testing.T) {
+// The golden file lists a step's operations in execution order. Regenerate it with go test ./fsdp
+// -run Transcripts -rewrite.
+func TestPlanTranscriptsMatchGoldenFile(t *testing.T) {
 	datadriven.RunTest(t, "testdata/plan.txt", func(t *testing.T, d *datadriven.TestData) string {
 		cfg := small(d.HasArg("tied"))
 		cfg.Layers, cfg.QKNorm = 2, d.HasArg("qknorm")

@@ -6,8 +6,8 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// Owned returns which of a parameter's elements this rank holds the master weights
-// of: n from element first on, maybe none.
+// Owned returns the range of a parameter's master weights that this rank holds: n elements starting
+// at first. The range may be empty.
 func (e *Engine) Owned(param string) (first, n int) {
 	p := e.Plan
 	s := p.slot(param)
@@ -31,31 +31,31 @@ func (e *Engine) owned(state State, param string, first, count int) device.Tenso
 	return p.flat([...][]device.Buf{p.master, p.m, p.v}[state][s.Unit], device.F32, s.Off+first-own.from, count)
 }
 
-// ReadOwned copies master weights of a parameter that this rank holds to dst, from
-// element first on. It blocks until they are there, as the next two do.
+// ReadOwned copies a parameter's master weights, starting at element first, to dst. The range must
+// be within Owned. Like WriteOwned and Whole, it blocks until it is done.
 func (e *Engine) ReadOwned(param string, first int, dst []float32) error {
 	return e.ReadState(MasterWeights, param, first, dst)
 }
 
-// WriteOwned sets master weights of a parameter that this rank holds to src, from
-// element first on. After all that is to be set call Refresh.
+// WriteOwned copies src to a parameter's master weights, starting at element first. The range must
+// be within Owned. Call Refresh after the last write.
 func (e *Engine) WriteOwned(param string, first int, src []float32) error {
 	return e.WriteState(MasterWeights, param, first, src)
 }
 
-// Whole gathers the master weights of a unit, by its index in the plan, for
-// ReadWhole. All ranks call it alike.
+// Whole all-gathers the master weights of Plan.Units[unit] for ReadWhole. All ranks must call it
+// with the same unit.
 func (e *Engine) Whole(unit int) error {
 	e.gathered = unit
 	if len(e.Plan.Whole) == 0 {
-		return nil // every rank has them
+		return nil // the master weights are replicated
 	}
 	return e.run(&e.Plan.Whole[unit])
 }
 
-// ReadWhole copies the vector that Whole has gathered to dst, from element first
-// on; a Slot says where a parameter lies in it. It is good until the engine runs
-// anything else.
+// ReadWhole copies the flat vector that Whole gathered, starting at element first, to dst. A Slot
+// gives each parameter's offset in it. The vector is valid only until the engine runs another
+// program.
 func (e *Engine) ReadWhole(first int, dst []float32) error {
 	p, u := e.Plan, e.gathered
 	buf := p.master[u]
@@ -68,7 +68,7 @@ func (e *Engine) ReadWhole(first int, dst []float32) error {
 	return nil
 }
 
-// read copies t to x through the staging memory.
+// read copies the device tensor t to x through the pinned staging buffer.
 func (e *Engine) read(t device.Tensor, x []float32) error {
 	return e.stage(t, func(staged, on device.Tensor, at int64) error {
 		if err := e.move(on, staged); err != nil {
@@ -79,7 +79,7 @@ func (e *Engine) read(t device.Tensor, x []float32) error {
 	})
 }
 
-// write copies x to t through the staging memory.
+// write copies x to the device tensor t through the pinned staging buffer.
 func (e *Engine) write(t device.Tensor, x []float32) error {
 	return e.stage(t, func(staged, on device.Tensor, at int64) error {
 		copy(staged.F32(), x[at:])
@@ -87,8 +87,8 @@ func (e *Engine) write(t device.Tensor, x []float32) error {
 	})
 }
 
-// stage calls pass for each piece of t that the staging memory holds at once: the
-// piece begins at element at of t, on the device at on.
+// stage splits t into chunks that fit the staging buffer and calls pass for each. staged is the
+// chunk's staging area, on its device memory, and at its first element's index in t.
 func (e *Engine) stage(t device.Tensor, pass func(staged, on device.Tensor, at int64) error) error {
 	staging := e.at(e.Plan.staging)
 	for at := int64(0); at < t.Len; at += staging.Len {

@@ -10,22 +10,20 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// verify executes prog on a shadow of the arena, which remembers of each byte
-// the buffer that was last written there. It finds, by other means than those
-// that made the plan,
-//
-//   - a read of what was not written, or was overwritten since: operations that
-//     are missing or out of order, and two lives at one address;
-//   - a result that nothing reads, or that is overwritten before anything has
-//     read it, as where a sum should have gone on and begins anew;
-//   - an operation whose operands overlap though it cannot work in place;
-//   - what the program leaves undone or does beside: see duty;
-//   - a gradient that is gone before the programs of the step that are to find it.
+// verify checks prog, independently of the planner, by running it on shadow memory that records
+// which buffer was last written at each byte. It detects:
+//   - reads of unwritten or overwritten data, caused by missing or misordered operations or by two
+//     live buffers at one address;
+//   - results that are never read, or are overwritten first, as when an accumulation restarts
+//     instead of continuing;
+//   - overlapping operands in an operation that cannot work in place;
+//   - missing or extra accesses to persistent state (see accessRules);
+//   - gradients that are overwritten before the step's later programs use them.
 func (p *Plan) verify(prog *Program) error {
-	if err := p.verifySums(prog); err != nil {
+	if err := p.verifyReductions(prog); err != nil {
 		return err
 	}
-	d := p.duty(prog)
+	d := p.requiredAccess(prog)
 	s, err := p.shadow(prog)
 	if err != nil {
 		return err
@@ -72,7 +70,7 @@ func (p *Plan) verify(prog *Program) error {
 				if !slices.ContainsFunc(writable, func(s span) bool { return s.from <= r.from && r.to <= s.to }) {
 					return fail(o, "the program may not write to %s there", b.Name)
 				}
-				// Gradients are sums; a reduction over two axes goes over them twice.
+				// Gradients are accumulated, and an all-reduce over two axes writes its data twice.
 				if _, sum := step.Op.(*collective.AllReduce); !sum && b.Kind != Gradients && s.written(r) {
 					return fail(o, "it writes to %s again", b.Name)
 				}
@@ -80,8 +78,8 @@ func (p *Plan) verify(prog *Program) error {
 			if lost := s.unread(r); lost != 0 && (o.Access == device.Write || lost != o.T.Buf) {
 				return fail(o, "it overwrites %s, which nothing has read", p.Buffers[lost-1].Name)
 			}
-			// Scratch leaves nothing that could be read.
-			x := piece{span: r, buf: o.T.Buf, fresh: true, unread: step.Cut != "gather" && !slices.Contains(byProducts, o.Name)}
+			// A scratch operand is left with undefined contents, which must not be read.
+			x := piece{span: r, buf: o.T.Buf, writtenHere: true, unread: step.Cut != "gather" && !slices.Contains(optionalResults, o.Name)}
 			if o.Scratch {
 				x = piece{span: r}
 			}
@@ -96,7 +94,7 @@ func (p *Plan) verify(prog *Program) error {
 		}
 	}
 	var errs []error
-	_, left := p.passed(prog)
+	_, left := p.transientGradients(prog)
 	for _, t := range left {
 		if !s.read(p.span(t), t.Buf) {
 			errs = append(errs, fmt.Errorf("fsdp: program %s does not leave %s to those that follow", prog.Name, p.Buffers[t.Buf-1].Name))
@@ -113,15 +111,15 @@ func (p *Plan) verify(prog *Program) error {
 		}
 	}
 	for _, r := range d.writes {
-		if !s.done(r) {
+		if !s.fullyWritten(r) {
 			errs = append(errs, fmt.Errorf("fsdp: program %s does not write all of %s", prog.Name, p.nameAt(r)))
 		}
 	}
 	return errors.Join(append(errs, p.verifyWaits(prog))...)
 }
 
-// accesses returns op's operands. A loss without a backward leaves its logits as
-// they are; a gather leaves the rank's own part.
+// accesses returns op's operands with more precise access modes: a forward-only loss does not write
+// its logits, and an all-gather does not write the rank's own shard.
 func accesses(op device.Op) []device.Operand {
 	operands := device.Operands(op)
 	if g, ok := op.(*collective.AllGather); ok {
@@ -144,9 +142,8 @@ func accesses(op device.Op) []device.Operand {
 	return operands
 }
 
-// inPlace lists the operands that may be one and the same: what is written, and
-// what may have been there; a reduction's output may be a part of its data. See
-// the operations' comments.
+// inPlace maps an output operand to the inputs that it may alias exactly. A reduce-scatter's output
+// may be a subrange of its data. The operations' comments specify the same rules.
 var inPlace = map[string][]string{
 	"AddRMSNorm.Sum":        {"X", "Residual"},
 	"AddRMSNormBackward.DX": {"DOut", "DSum"},
@@ -161,8 +158,7 @@ var inPlace = map[string][]string{
 	"SwiGLUBackward.DUp":    {"Up"},
 }
 
-// collision returns two operands that overlap though they must not: one that is
-// written, and another.
+// collision returns an output of op and another operand that overlap without inPlace allowing it.
 func (p *Plan) collision(op device.Op, operands []device.Operand) (written, other device.Operand, found bool) {
 	for _, w := range operands {
 		if w.Access&device.Write == 0 {
@@ -182,13 +178,14 @@ func (p *Plan) collision(op device.Op, operands []device.Operand) (written, othe
 	return written, other, false
 }
 
-// span is a range of bytes of the arenas, which count as far apart.
+// span is a half-open byte range in an address space that holds all arenas at widely separated
+// bases.
 type span struct{ from, to int64 }
 
-// in returns a range of bytes of one arena.
+// in converts offsets within arena m to the common address space of all arenas.
 func (s span) in(m device.Memory) span {
-	const apart = 1 << 56
-	return span{s.from + int64(m)*apart, s.to + int64(m)*apart}
+	const arenaStride = 1 << 56
+	return span{s.from + int64(m)*arenaStride, s.to + int64(m)*arenaStride}
 }
 
 func (b Buffer) span() span { return span{b.Off, b.Off + b.Bytes}.in(b.In) }
@@ -198,7 +195,7 @@ func (p *Plan) span(t device.Tensor) span {
 	return span{from, from + t.Bytes()}
 }
 
-// nameAt names what lasts at r.
+// nameAt names the non-activation buffer, or the parameter's gradient, at the start of r.
 func (p *Plan) nameAt(r span) string {
 	for _, b := range p.Buffers {
 		at := b.span()
@@ -217,7 +214,7 @@ func (p *Plan) nameAt(r span) string {
 	return "nothing"
 }
 
-// covers reports whether the spans together hold all of r.
+// covers reports whether the union of spans contains r.
 func covers(spans []span, r span) bool {
 	for at := r.from; at < r.to; {
 		next := at
@@ -234,24 +231,23 @@ func covers(spans []span, r span) bool {
 	return true
 }
 
-// shadow is what a program's memory would hold: pieces side by side in the
-// order of their addresses. Where there is none, nothing is known.
+// shadow is the verifier's model of memory: disjoint byte ranges, sorted by address. Bytes outside
+// them are undefined.
 type shadow struct{ pieces []piece }
 
-// piece is bytes that hold what was written to a buffer; of none, 0, what cannot
-// be read.
+// piece is a byte range that was last written as part of buffer buf. If buf is 0, its contents are
+// undefined.
 type piece struct {
 	span
-	buf    device.Buf
-	fresh  bool // written by this program
-	unread bool // written, and not read since
+	buf         device.Buf
+	writtenHere bool // written by this program
+	unread      bool // written, and not read since
 }
 
-// shadow returns the memory as prog finds it. What lasts is there, but no
-// results, nor inputs before they are copied from the mailbox, and a step's first
-// micro-batch finds no gradients; its others find sums that must be read before
-// they may be overwritten. Of what does not last there is what the programs before
-// have to leave.
+// shadow returns the state of memory when prog starts. Persistent buffers are defined, except for
+// outputs, inputs that are not yet uploaded, and the gradients in a step's first micro-batch. Later
+// micro-batches must read the accumulated gradients before overwriting them. Of the other buffers,
+// only the gradients left by earlier programs are defined.
 func (p *Plan) shadow(prog *Program) (*shadow, error) {
 	s, ends := &shadow{}, [device.Memories]int64{}
 	for i, b := range p.Buffers {
@@ -271,14 +267,14 @@ func (p *Plan) shadow(prog *Program) (*shadow, error) {
 			s.put(piece{span: r})
 		}
 	}
-	found, _ := p.passed(prog)
+	found, _ := p.transientGradients(prog)
 	for _, t := range found {
 		s.put(piece{span: p.span(t), buf: t.Buf})
 	}
 	return s, nil
 }
 
-// at splits pieces so that none crosses an end of r, and returns those within.
+// at splits pieces at both ends of r, and returns the index range of the pieces inside r.
 func (s *shadow) at(r span) (from, to int) {
 	bound := func(x int64) int {
 		i := sort.Search(len(s.pieces), func(i int) bool { return s.pieces[i].to > x })
@@ -294,8 +290,7 @@ func (s *shadow) at(r span) (from, to int) {
 	return from, bound(r.to)
 }
 
-// read reports whether all of r holds what was written to buf, and notes that
-// it was read.
+// read reports whether all of r holds data written to buf, and marks it as read.
 func (s *shadow) read(r span, buf device.Buf) bool {
 	from, to := s.at(r)
 	next := r.from
@@ -312,11 +307,11 @@ func (s *shadow) read(r span, buf device.Buf) bool {
 // written reports whether this program has written to any of r.
 func (s *shadow) written(r span) bool {
 	from, to := s.at(r)
-	return slices.ContainsFunc(s.pieces[from:to], func(p piece) bool { return p.fresh })
+	return slices.ContainsFunc(s.pieces[from:to], func(p piece) bool { return p.writtenHere })
 }
 
-// unread returns the first buffer in r of which something was written and not
-// read since, 0 where there is none.
+// unread returns the first buffer in r with data that was written but not yet read, or 0 if there
+// is none.
 func (s *shadow) unread(r span) device.Buf {
 	from, to := s.at(r)
 	for _, p := range s.pieces[from:to] {
@@ -327,12 +322,12 @@ func (s *shadow) unread(r span) device.Buf {
 	return 0
 }
 
-// done reports whether this program has written all of r.
-func (s *shadow) done(r span) bool {
+// fullyWritten reports whether this program has written all of r.
+func (s *shadow) fullyWritten(r span) bool {
 	from, to := s.at(r)
 	next := r.from
 	for _, p := range s.pieces[from:to] {
-		if !p.fresh || p.from != next {
+		if !p.writtenHere || p.from != next {
 			return false
 		}
 		next = p.to
@@ -340,12 +335,12 @@ func (s *shadow) done(r span) bool {
 	return next == r.to
 }
 
-// byProducts are results that a forward needs not and a backward may: they need
-// not be read. Nor need all of gathered weights: a tied unit's norm is not, where
-// the embedding is looked up, and never what lies between parameters.
-var byProducts = []string{"Sum", "RStd", "QRStd", "KRStd", "LSE"}
+// optionalResults names the forward outputs that only a backward pass may need, so that they can
+// stay unread. All-gathered weights can also stay partly unread: the embedding lookup skips a tied
+// unit's norm, and nothing reads the padding between parameters.
+var optionalResults = []string{"Sum", "RStd", "QRStd", "KRStd", "LSE"}
 
-// put puts a piece in the place of what was there.
+// put replaces the contents of x's range with x.
 func (s *shadow) put(x piece) {
 	from, to := s.at(x.span)
 	s.pieces = slices.Replace(s.pieces, from, to, x)

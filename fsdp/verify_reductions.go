@@ -6,11 +6,10 @@ import (
 	"github.com/gofsdp/gofsdp/collective"
 )
 
-// verifySums follows what is left to add up over ranks. A sum in place leaves no
-// trace in memory, so verify's shadow cannot see one that is missing: here each
-// reduction must find its axis still to be added up, and none may be left at the
-// program's end.
-func (p *Plan) verifySums(prog *Program) error {
+// verifyReductions tracks each unit's gradient placement through prog. Shadow memory cannot detect
+// a missing in-place reduction, so this checks that each reduction finds its axis still unreduced,
+// and that the program ends with the expected placement.
+func (p *Plan) verifyReductions(prog *Program) error {
 	var begin, end spread
 	switch prog {
 	case &p.Micro[0], &p.Micro[1], &p.LastMicro:
@@ -48,7 +47,7 @@ func (p *Plan) verifySums(prog *Program) error {
 	}
 	for u, sp := range left {
 		if prog == &p.Agree && u > 0 {
-			break // it is of no unit, and counts for the first
+			break // Agree belongs to no unit; its steps are labeled with unit 0
 		}
 		if sp != end {
 			return fmt.Errorf("fsdp: program %s does not add up %s along every axis", prog.Name, p.Units[u].Name)

@@ -12,7 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
-// shapes are plans of every kind, with small sizes and chunks that do not
+// shapes returns small plans that cover the main options, with a loss-head chunk size that does not
 // divide the rows.
 func shapes(t testing.TB) map[string]*Plan {
 	t.Helper()
@@ -45,8 +45,7 @@ func shapes(t testing.TB) map[string]*Plan {
 	return m
 }
 
-// verifyAfter returns what is found wrong with program k of a copy of p that
-// change has spoilt.
+// verifyAfter applies change to program k of a copy of p, and returns the verifier's error.
 func verifyAfter(p *Plan, k int, change func(*Plan, *Program)) error {
 	q := *p
 	q.Buffers, q.Whole = slices.Clone(p.Buffers), slices.Clone(p.Whole)
@@ -59,13 +58,13 @@ func verifyAfter(p *Plan, k int, change func(*Plan, *Program)) error {
 	return q.verify(prog)
 }
 
-// describe names a step in a test's message.
+// describe names a plan step for failure messages.
 func describe(p *Plan, prog *Program, i int) string {
 	s := prog.Steps[i]
 	return fmt.Sprintf("program %s, step %d (%s, %s, %s)", prog.Name, i, p.Units[s.Unit].Name, s.Cut, device.Name(s.Op))
 }
 
-func TestADroppedOperationIsFound(t *testing.T) {
+func TestVerifierDetectsDroppedOperation(t *testing.T) {
 	for name, p := range shapes(t) {
 		for k, prog := range p.Programs() {
 			for i, s := range prog.Steps {
@@ -78,25 +77,24 @@ func TestADroppedOperationIsFound(t *testing.T) {
 	}
 }
 
-// inPlaceOf reports whether op reads the operand w that it writes, or what was
-// there before.
+// inPlaceOf reports whether op's output w is also one of its inputs.
 func inPlaceOf(op device.Op, w device.Operand) bool {
 	return w.Access == device.ReadWrite || slices.ContainsFunc(device.Operands(op), func(x device.Operand) bool { return x.Access == device.Read && *x.T == *w.T })
 }
 
-// changesOnly reports whether op only changes what was there before, so that no
-// reader misses it: a further term of a sum, or a rotation in place. That such a
-// one is missing shows in numbers alone; the golden data hold them.
+// changesOnly reports whether op only updates data in place, such as adding a term to a sum or
+// applying RoPE. The verifier cannot detect that such an operation is missing; the golden numerical
+// tests do.
 func changesOnly(op device.Op) bool {
 	if _, ok := op.(*device.EmbedBackward); ok {
-		return false // nothing else reads the gradient that it is given
+		return false // it is the only reader of its input gradient, so dropping it is detected
 	}
 	return !slices.ContainsFunc(device.Operands(op), func(o device.Operand) bool {
 		return o.Access&device.Write != 0 && !o.Scratch && !inPlaceOf(op, o)
 	})
 }
 
-func TestANormOrAnUpdateTwiceIsFound(t *testing.T) {
+func TestVerifierDetectsDuplicateNormOrUpdate(t *testing.T) {
 	for name, p := range shapes(t) {
 		for k, prog := range p.Programs() {
 			for i := range prog.Steps {
@@ -111,7 +109,7 @@ func TestANormOrAnUpdateTwiceIsFound(t *testing.T) {
 	}
 }
 
-func TestAWrongAccumulateFlagIsFound(t *testing.T) {
+func TestVerifierDetectsWrongAccumulateFlag(t *testing.T) {
 	flags := 0
 	for name, p := range shapes(t) {
 		for k, prog := range p.Programs() {
@@ -135,7 +133,7 @@ func TestAWrongAccumulateFlagIsFound(t *testing.T) {
 	}
 }
 
-func TestAnOperandAnywhereElseIsFound(t *testing.T) {
+func TestVerifierDetectsMisplacedOperand(t *testing.T) {
 	testtier.Long(t)
 	fields, letters := 0, 0
 	for name, p := range shapes(t) {
@@ -194,7 +192,7 @@ func TestAnOperandAnywhereElseIsFound(t *testing.T) {
 	}
 }
 
-// readers counts the operands of a program that are t.
+// readers counts the operands in prog that equal t.
 func readers(prog *Program, t device.Tensor) (n int) {
 	for _, s := range prog.Steps {
 		for _, o := range device.Operands(s.Op) {
@@ -206,9 +204,9 @@ func readers(prog *Program, t device.Tensor) (n int) {
 	return n
 }
 
-// lifeOf returns the steps in which a program uses the first bytes of a buffer, or
-// holds it for the programs behind it.
-func lifeOf(p *Plan, prog *Program, b device.Buf, bytes int64) life {
+// liveRange returns the range of steps in which prog uses the first bytes of buffer b, or must
+// preserve them for later programs.
+func liveRange(p *Plan, prog *Program, b device.Buf, bytes int64) life {
 	l := life{buf: b, first: -1}
 	for i, s := range prog.Steps {
 		for _, o := range device.Operands(s.Op) {
@@ -231,7 +229,7 @@ func lifeOf(p *Plan, prog *Program, b device.Buf, bytes int64) life {
 	return l
 }
 
-func TestTwoLivesAtOneAddressAreFound(t *testing.T) {
+func TestVerifierDetectsOverlappingLiveBuffers(t *testing.T) {
 	testtier.Long(t)
 	r := rand.New(rand.NewPCG(7, 8))
 	planted, gradients := 0, 0
@@ -245,12 +243,13 @@ func TestTwoLivesAtOneAddressAreFound(t *testing.T) {
 			}
 			for a, placed := range used {
 				for b, other := range used {
-					// Of gathered weights, what lies first is done with before the rest.
+					// Compare only the bytes that would overlap: the start of a gathered weight buffer is dead
+					// before the rest.
 					n := min(p.Buffers[a-1].Bytes, p.Buffers[b-1].Bytes)
-					x, y := lifeOf(p, prog, a, n), lifeOf(p, prog, b, n)
+					x, y := liveRange(p, prog, a, n), liveRange(p, prog, b, n)
 					together := x.first <= y.last && y.first <= x.last
-					// All pairs would take long; those that meet at one step are the
-					// likeliest mistake.
+					// Testing all pairs is too slow. Always test those whose live ranges overlap in one step, the
+					// likeliest planner bug, and sample the others.
 					gradient := p.Buffers[a-1].Kind == Gradients || p.Buffers[b-1].Kind == Gradients
 					if !placed || !other || a >= b || !together || x.last != y.first && y.last != x.first && !gradient && r.IntN(8) > 0 {
 						continue
@@ -274,9 +273,9 @@ func TestTwoLivesAtOneAddressAreFound(t *testing.T) {
 	}
 }
 
-// What the programs of a step do between the micro-batch and the update must leave
-// its gradients as they are, and others need not.
-func TestAGradientThatIsOverwrittenBeforeItsUpdateIsFound(t *testing.T) {
+// Programs that run between the micro-batch and the update must preserve its gradients. Other
+// programs may overwrite them.
+func TestVerifierDetectsGradientOverwrittenBeforeUpdate(t *testing.T) {
 	planted := 0
 	for _, s := range Strategies() {
 		for rank := range 4 {
@@ -289,10 +288,9 @@ func TestAGradientThatIsOverwrittenBeforeItsUpdateIsFound(t *testing.T) {
 			}
 			for k, prog := range p.Programs() {
 				for u := range p.Units {
-					// The end of this rank's part of the gradient, with nothing there that
-					// anybody would miss.
+					// Overwrite the end of this rank's gradient shard with a write whose result need not be read.
 					e := p.held(p.Units[u].Len, p.rows.end)
-					spoil := func(at int) error {
+					overwriteAt := func(at int) error {
 						return verifyAfter(p, k, func(q *Plan, prog *Program) {
 							r := q.span(q.gradient(u, extent{e.to - 64, e.to}))
 							b := Buffer{Name: "a stranger", Kind: Activations, Bytes: 256, In: q.Buffers[q.grad[u]-1].In}
@@ -311,19 +309,19 @@ func TestAGradientThatIsOverwrittenBeforeItsUpdateIsFound(t *testing.T) {
 					switch prog {
 					case &p.Micro[0], &p.Reduce, &p.Norm, &p.Agree:
 						planted++
-						if err := spoil(n); err == nil || !strings.Contains(err.Error(), "does not leave "+p.Units[u].Name+" gradient") && !strings.Contains(err.Error(), "which nothing has read") {
+						if err := overwriteAt(n); err == nil || !strings.Contains(err.Error(), "does not leave "+p.Units[u].Name+" gradient") && !strings.Contains(err.Error(), "which nothing has read") {
 							t.Errorf("%s, rank %d: the gradient of %s is overwritten at the end of %s, and found is: %v", s, rank, p.Units[u].Name, prog.Name, err)
 						}
 					case &p.Update:
 						planted++
-						if err := spoil(0); err == nil || !strings.Contains(err.Error(), "was overwritten since") {
+						if err := overwriteAt(0); err == nil || !strings.Contains(err.Error(), "was overwritten since") {
 							t.Errorf("%s, rank %d: the gradient of %s is overwritten as the update begins, and found is: %v", s, rank, p.Units[u].Name, err)
 						}
-						if err := spoil(n); err != nil {
+						if err := overwriteAt(n); err != nil {
 							t.Errorf("%s, rank %d: what lies where the gradient of %s was, after its update, is found wrong: %v", s, rank, p.Units[u].Name, err)
 						}
 					case &p.Evaluation:
-						if err := spoil(n); err != nil {
+						if err := overwriteAt(n); err != nil {
 							t.Errorf("%s, rank %d: an evaluation where the gradient of %s was is found wrong: %v", s, rank, p.Units[u].Name, err)
 						}
 					}
@@ -336,7 +334,7 @@ func TestAGradientThatIsOverwrittenBeforeItsUpdateIsFound(t *testing.T) {
 	}
 }
 
-func TestWhatLastsAtOneAddressIsFound(t *testing.T) {
+func TestVerifierDetectsOverlappingPersistentBuffers(t *testing.T) {
 	for name, p := range shapes(t) {
 		for i, b := range p.Buffers {
 			if !b.Lasts {
@@ -354,7 +352,7 @@ func TestWhatLastsAtOneAddressIsFound(t *testing.T) {
 	}
 }
 
-func TestAnOperationBeforeItsInputIsFound(t *testing.T) {
+func TestVerifierDetectsConsumerBeforeProducer(t *testing.T) {
 	for name, p := range shapes(t) {
 		for k, prog := range p.Programs() {
 			for i := range prog.Steps[1:] {
@@ -371,7 +369,7 @@ func TestAnOperationBeforeItsInputIsFound(t *testing.T) {
 	}
 }
 
-// feeds reports whether op reads what from writes, other than in place.
+// feeds reports whether op reads an output of from, other than one that from updates in place.
 func feeds(from, op device.Op) bool {
 	for _, w := range device.Operands(from) {
 		for _, r := range device.Operands(op) {

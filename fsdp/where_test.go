@@ -9,26 +9,26 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// failing is a device whose streams say that they have failed at the operations
-// for which at is true, if it is set.
-type failing struct {
+// failingDevice is a device whose streams report an error at the first operation for which at, if
+// set, returns true.
+type failingDevice struct {
 	device.Device
 	at func(device.Op) bool
 }
 
-func (d *failing) NewStream(name string) device.Stream {
+func (d *failingDevice) NewStream(name string) device.Stream {
 	return &failingStream{Stream: d.Device.NewStream(name), device: d}
 }
 
 type failingStream struct {
 	device.Stream
-	device *failing
+	device *failingDevice
 	failed error
 }
 
 func (s *failingStream) Launch(op device.Op) {
 	if s.device.at != nil && s.device.at(op) && s.failed == nil {
-		s.failed = &refused{op}
+		s.failed = &opError{op}
 	}
 	s.Stream.Launch(op)
 }
@@ -39,14 +39,14 @@ func (s *failingStream) Sync() error {
 	return err
 }
 
-// refused is an operation that a device refuses by its name.
-type refused struct{ op device.Op }
+// opError is a device error that identifies the failed operation.
+type opError struct{ op device.Op }
 
-func (r *refused) Error() string        { return device.Name(r.op) + ": refused" }
-func (r *refused) Operation() device.Op { return r.op }
+func (r *opError) Error() string        { return device.Name(r.op) + ": refused" }
+func (r *opError) Operation() device.Op { return r.op }
 
-func TestAnErrorOfTheDeviceSaysAtWhichUnitAndCutPoint(t *testing.T) {
-	dev := &failing{Device: device.NewReference()}
+func TestDeviceErrorNamesUnitAndOperation(t *testing.T) {
+	dev := &failingDevice{Device: device.NewReference()}
 	t.Cleanup(func() { dev.Close() })
 	e := engine(t, Options{Model: twoBlocks(true), Type: device.F32, Train: true, Seqs: 1, SeqLen: 8, HeadRows: 8, Optimizer: adamw}, dev)
 	seen := 0
@@ -54,13 +54,13 @@ func TestAnErrorOfTheDeviceSaysAtWhichUnitAndCutPoint(t *testing.T) {
 		if _, ok := op.(*device.AttentionBackward); ok {
 			seen++
 		}
-		return seen == 2 // of the first block, whose backward is the second
+		return seen == 2 // block 0, which is second in the backward pass
 	}
 	err := e.MicroBatch(Batch{IDs: make([]int32, 8), Targets: make([]int32, 8), Start: make([]int32, 8), Pos: make([]int32, 8)}, 1, true)
 	step := -1
 	for i, s := range e.Plan.Micro[0].Steps {
 		if _, ok := s.Op.(*device.AttentionBackward); ok {
-			step = i // the last in the program
+			step = i // keep the last one in the program
 		}
 	}
 	s := e.Plan.Micro[0].Steps[step]
@@ -68,7 +68,7 @@ func TestAnErrorOfTheDeviceSaysAtWhichUnitAndCutPoint(t *testing.T) {
 	if err == nil || !strings.HasPrefix(err.Error(), want) {
 		t.Errorf("the error is %q, want one that begins with %q", err, want)
 	}
-	var r *refused
+	var r *opError
 	if !errors.As(err, &r) {
 		t.Error("the device's own error is lost")
 	}
