@@ -27,8 +27,8 @@ KERNELS ?=
 MUTANTS ?= all
 TOOLS := .cache/tools
 
-# The commit of the last release.
-RELEASED := c0d9031
+# The commits of all releases.
+RELEASED := c0d9031 b290857
 
 # The project's own build tags: every word of a build constraint that the toolchain does not define.
 TAGS = $(shell grep -rh --include='*.go' --exclude-dir=witness '^//go:build ' */ | grep -oE '[a-z0-9_]+' | sort -u | \
@@ -242,7 +242,7 @@ test-huggingface: need-go need-cc .venv/model/ready ## Test model import and exp
 	GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python \
 		$(GO_TEST) -count=1 -run 'Transformers|HuggingFaceHub' ./checkpoint ./model ./train ./internal/remote/fetch
 
-.venv/chat/ready: PIP_INSTALL := --no-deps
+.venv/chat/ready .venv/lora/ready: PIP_INSTALL := --no-deps
 
 .PHONY: test-chat
 test-chat: need-go .venv/model/ready .venv/chat/ready ## Compare templates with Jinja2, and real models' with transformers (network, Python, 6 GB)
@@ -277,10 +277,10 @@ KUBE_TEST_NEEDS = build-sim .venv/ray/ready .cache/kube/ready $(KUBERAY:%=.cache
 KUBE_TEST_ENV = GOFSDP_KUBE_TOOLS=$(KUBE) GOFSDP_RAY_VENV=$(CURDIR)/.venv/ray
 
 .PHONY: e2e-kube
-e2e-kube: $(KUBE_TEST_NEEDS) .venv/model/ready .cache/smollm2/ready .cache/smollm2-base/ready ## Run RayJobs on real Kubernetes, KubeRay and Ray (root, iproute2, wget, micromamba, Python, network once)
+e2e-kube: $(KUBE_TEST_NEEDS) .cache/s3/ready .venv/model/ready .cache/smollm2/ready .cache/smollm2-base/ready ## Run RayJobs on real Kubernetes, KubeRay and Ray (root, iproute2, wget, micromamba, Python, network once)
 	@command -v wget >/dev/null || { echo "wget is missing, and KubeRay's readiness probes use it; apt-get install wget" >&2; exit 1; }
 	set -e; for version in $(KUBERAY); do \
-		$(KUBE_TEST_ENV) GOFSDP_KUBERAY=$$version GOFSDP_MODELS=$(CURDIR)/.cache GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python \
+		$(KUBE_TEST_ENV) GOFSDP_KUBERAY=$$version GOFSDP_WEED=$(CURDIR)/.cache/s3/bin/weed GOFSDP_MODELS=$(CURDIR)/.cache GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python \
 			$(GO_TEST) -count=1 -timeout=60m ./e2e/kube $(ARGS); \
 	done
 
@@ -366,8 +366,8 @@ lint-python: .venv/lint/ready ## Run ruff, and mypy outside tests (network once,
 	.venv/lint/bin/ruff check --show-files | sed -E 's|^$(CURDIR)/||; /(^|\/)(test_|tests\/|testdata\/)|_test\.py$$/d' | xargs -r .venv/lint/bin/mypy
 
 .PHONY: api-check
-api-check: need-go need-cc $(TOOLS)/built ## Check with apidiff that the Go API is compatible with the last release
-	tools/apidiff.sh $(RELEASED)
+api-check: need-go need-cc $(TOOLS)/built ## Check with apidiff that the Go API is compatible with every release
+	set -e; for commit in $(RELEASED); do tools/apidiff.sh $$commit; done
 
 .PHONY: fmt
 fmt: need-go $(TOOLS)/built ## Format the Go code
