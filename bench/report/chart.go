@@ -27,9 +27,8 @@ type chart struct {
 
 // key says what a colour or a line means.
 type key struct {
-	text    string
-	line    draw.LineStyle
-	upright bool
+	text string
+	line draw.LineStyle
 }
 
 // The colours are those that people with any colour vision can tell apart.
@@ -82,13 +81,8 @@ func (c *chart) draw(canvas draw.Canvas) {
 	at.Y -= noteRoom
 	style := words(10, ink, text.XLeft, text.YTop)
 	for _, k := range c.keys {
-		room := vg.Length(20)
-		if k.upright {
-			room = 4
-			inner.StrokeLine2(k.line, at.X+2, at.Y-12, at.X+2, at.Y+1)
-		} else {
-			inner.StrokeLine2(k.line, at.X, at.Y-6, at.X+room, at.Y-6)
-		}
+		const room = vg.Length(20)
+		inner.StrokeLine2(k.line, at.X, at.Y-6, at.X+room, at.Y-6)
 		inner.FillText(style, vg.Point{X: at.X + room + 6, Y: at.Y}, k.text)
 		at.X += room + 6 + roomFor(style, k.text) + 22
 	}

@@ -135,7 +135,7 @@ func figureRows(r *scenario.Result, colours map[string]color.Color, measure stri
 			continue
 		}
 		scale, sign := f.unit()
-		x := row{label: label(&f), colour: colours[side(f.Of)], spread: inUnit(f.Spread, scale), firm: f.Firm * scale, aim: f.Aim * scale}
+		x := row{label: label(&f), colour: colours[side(f.Of)], spread: inUnit(f.Spread, scale)}
 		if x.text = f.measured(); f.Spread.Count > 0 {
 			x.text = number(f.Spread.Median*scale) + sign
 		}

@@ -188,19 +188,25 @@ func condense(all []Figure) []Figure {
 // Summary is the table of all figures of a set that are compared with
 // something, those of many cases by their worst.
 func (s *Set) Summary() string {
-	return s.tableOf(func(*scenario.Result, *Figure) bool { return true })
+	return s.tableOf(true, everyFigure)
 }
+
+func everyFigure(*scenario.Result, *Figure) bool { return true }
 
 // Judged is the part of the summary that has targets, and the start-up, which
 // has none.
 func (s *Set) Judged() string {
-	return s.tableOf(func(r *scenario.Result, f *Figure) bool {
+	return s.tableOf(true, func(r *scenario.Result, f *Figure) bool {
 		return f.Firm != 0 || r.Scenario.Work.Kind == scenario.Startup
 	})
 }
 
-func (s *Set) tableOf(shown func(*scenario.Result, *Figure) bool) string {
-	t := newTable("scenario", "metric", ">median (min–max)", ">pairs", ">required", ">target", "verdict")
+func (s *Set) tableOf(thresholds bool, shown func(*scenario.Result, *Figure) bool) string {
+	head := []string{"scenario", "metric", ">median (min–max)", ">pairs"}
+	if thresholds {
+		head = append(head, ">required", ">target", "verdict")
+	}
+	t := newTable(head...)
 	for _, r := range s.Results {
 		for _, f := range condense(figures(r)) {
 			if !shown(r, &f) {
@@ -210,7 +216,7 @@ func (s *Set) tableOf(shown func(*scenario.Result, *Figure) bool) string {
 			if f.alike > 1 {
 				name += fmt.Sprintf(", worst of %d", f.alike)
 			}
-			t.row(f.Scenario, name, f.measured(), fmt.Sprint(f.Spread.Count), f.target(f.Firm), f.target(f.Aim), f.verdict())
+			t.row([]string{f.Scenario, name, f.measured(), fmt.Sprint(f.Spread.Count), f.target(f.Firm), f.target(f.Aim), f.verdict()}[:len(head)]...)
 		}
 	}
 	return t.String()
@@ -220,14 +226,14 @@ func (s *Set) tableOf(shown func(*scenario.Result, *Figure) bool) string {
 // What is said beside figures has a column where there is anything.
 func figureTable(r *scenario.Result) string {
 	all := figures(r)
-	head := []string{"metric", ">median (min–max)", ">pairs", ">required", ">target", "verdict"}
+	head := []string{"metric", ">median (min–max)", ">pairs"}
 	noted := slices.ContainsFunc(all, func(f Figure) bool { return f.Why != "" })
 	if noted {
 		head = append(head, "note")
 	}
 	t := newTable(head...)
 	for _, f := range all {
-		cells := []string{f.Name(), f.measured(), fmt.Sprint(f.Spread.Count), f.target(f.Firm), f.target(f.Aim), f.verdict()}
+		cells := []string{f.Name(), f.measured(), fmt.Sprint(f.Spread.Count)}
 		if noted {
 			cells = append(cells, strings.TrimSpace(f.Why))
 		}

@@ -39,14 +39,13 @@ func (s *Set) Write() ([]string, error) {
 // how says how the tables are read.
 const how = "Values are medians, with min and max in parentheses. Each side (a program under test) runs once per round, and ratios are paired within a\n" +
 	"round to cancel machine noise. Higher speed and lower memory are better. MFU and roofline utilization are relative to the peak FLOP/s and\n" +
-	"bandwidth measured in the same run. Per-side tables use each run's median. The verdict shows whether the median *passed* the required\n" +
-	"threshold or also met the target.\n"
+	"bandwidth measured in the same run. Per-side tables use each run's median.\n"
 
-// page writes the set's page.
+// page writes the set's page. Thresholds stay in the scenario files and the terminal.
 func (s *Set) page(charts []chart) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "# Benchmarks: %s\n\n%s\n\n%s", s.machine(), s.circumstances(), how)
-	fmt.Fprintf(&b, "\n## Summary\n\n%s", s.Summary())
+	fmt.Fprintf(&b, "\n## Summary\n\n%s", s.tableOf(false, everyFigure))
 	for _, c := range charts {
 		fmt.Fprintf(&b, "\n![%s](%s)\n", c.title, c.file())
 	}

@@ -28,11 +28,10 @@ type group struct {
 }
 
 type row struct {
-	label     string
-	colour    color.Color
-	spread    bench.Spread // in the axis' unit
-	firm, aim float64      // 0: none
-	text      string       // behind the mark; of what was not measured, instead of it
+	label  string
+	colour color.Color
+	spread bench.Spread // in the axis' unit
+	text   string       // behind the mark; of what was not measured, instead of it
 }
 
 const (
@@ -47,8 +46,6 @@ var (
 	groupStyle = words(10.5, ink, text.XLeft, text.YCenter)
 	labelStyle = words(10, ink, text.XLeft, text.YCenter)
 	valueStyle = words(9.5, ink, text.XLeft, text.YCenter)
-	firmLine   = draw.LineStyle{Color: color.Black, Width: 1.8}
-	aimLine    = draw.LineStyle{Color: color.Black, Width: 1.2, Dashes: []vg.Length{2, 2}}
 )
 
 // newRowChart returns the chart, as high as its rows and as wide as its words
@@ -57,18 +54,8 @@ func newRowChart(name, title, note string, r rows) chart {
 	c := chart{name: name, title: title, note: note, body: r.draw}
 	labels, values := r.widths()
 	c.width = max(chartWidth, labels+values+chartWidth/3)
-	firm, aim := false, false
 	for _, g := range r.groups {
 		c.width = max(c.width, roomFor(groupStyle, g.title)+2*margin)
-		for _, x := range g.rows {
-			firm, aim = firm || x.firm != 0, aim || x.aim != 0
-		}
-	}
-	if firm {
-		c.keys = append(c.keys, key{"firm", firmLine, true})
-	}
-	if aim {
-		c.keys = append(c.keys, key{"aim", aimLine, true})
 	}
 	c.height = c.head() + r.height() + axisRoom + 2*margin
 	return c
@@ -99,7 +86,7 @@ func (r rows) draw(c draw.Canvas) {
 	high := 0.0
 	for _, g := range r.groups {
 		for _, x := range g.rows {
-			high = max(high, x.spread.High, x.firm, x.aim)
+			high = max(high, x.spread.High)
 		}
 	}
 	p := axes(r.axis)
@@ -175,15 +162,6 @@ func (r rowPlotter) mark(c *draw.Canvas, x row, toX func(float64) vg.Length, at 
 		}
 		end = max(end, toX(s.High))
 	}
-	for _, t := range []struct {
-		value float64
-		line  draw.LineStyle
-	}{{x.firm, firmLine}, {x.aim, aimLine}} {
-		if t.value != 0 {
-			c.StrokeLine2(t.line, toX(t.value), at-rowHeight/2+1, toX(t.value), at+rowHeight/2-1)
-			end = max(end, toX(t.value))
-		}
-	}
 	// On white, since it may stand on a line of the grid.
 	right := end + 6 + roomFor(valueStyle, x.text) + 1
 	c.FillPolygon(color.White, []vg.Point{{X: end + 5, Y: at - half}, {X: right, Y: at - half}, {X: right, Y: at + half}, {X: end + 5, Y: at + half}})
@@ -195,7 +173,7 @@ func leastOf(groups []group, even float64) float64 {
 	low, high := even, even
 	for _, g := range groups {
 		for _, x := range g.rows {
-			for _, v := range []float64{x.spread.Low, x.spread.High, x.firm, x.aim} {
+			for _, v := range []float64{x.spread.Low, x.spread.High} {
 				if v != 0 {
 					low, high = min(low, v), max(high, v)
 				}

@@ -8,11 +8,17 @@ import (
 	"github.com/gofsdp/gofsdp/record"
 )
 
-func TestResultsAreCalledAfterWhatComputes(t *testing.T) {
+func TestMachineName(t *testing.T) {
 	h := record.Host{CPU: record.Known("AMD EPYC"), CPUs: 16}
 	g := &backend.GPUs{Report: cuda.Report{Devices: []cuda.Properties{{Name: "NVIDIA H100 80GB HBM3"}, {Name: "NVIDIA H100 80GB HBM3"}}}}
-	for want, found := range map[string]*backend.GPUs{"amd-epyc-16-cpus": nil, "nvidia-h100-80gb-hbm3-2-gpus": g} {
-		if got := machineName(h, found); got != want {
+	const zen2, zen3 = "cpu family\t: 23\nmodel\t\t: 49\nmodel name\t: AMD EPYC\n", "cpu family\t: 25\nmodel\t\t: 1\n"
+	for want, got := range map[string]string{
+		"amd-epyc-23-49-avx2-16-cpus":  machineName(h, zen2+zen2, "avx2", nil),
+		"amd-epyc-25-1-avx2-16-cpus":   machineName(h, zen3, "avx2", nil),
+		"amd-epyc-avx512-16-cpus":      machineName(h, "", "avx512", nil),
+		"nvidia-h100-80gb-hbm3-2-gpus": machineName(h, zen3, "sm_90", g),
+	} {
+		if got != want {
 			t.Errorf("%s, want %s", got, want)
 		}
 	}

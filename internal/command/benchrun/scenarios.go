@@ -8,15 +8,12 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/gofsdp/gofsdp/bench/scenario"
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/exit"
-	"github.com/gofsdp/gofsdp/record"
 )
 
 // Suite is a list of scenarios and how to run them.
@@ -58,6 +55,10 @@ func (c *Suite) Run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	name, err := machine.name()
+	if err != nil {
+		return err
+	}
 	r := &scenario.Runner{
 		Device: machine.Kind, Open: machine.OpenDevice,
 		Gofsdp: self, Python: filepath.Join(dir, ".venv", "peers", "bin", "python"), Dir: dir,
@@ -74,7 +75,7 @@ func (c *Suite) Run(ctx context.Context) (err error) {
 	for _, e := range entries {
 		out := c.Out
 		if out == "" && e.complete {
-			out = filepath.Join(dir, "bench", "results", machineName(record.ThisHost(), machine.GPUs))
+			out = filepath.Join(dir, "bench", "results", name)
 		}
 		errs = append(errs, c.runScenario(ctx, r, e.Scenario, out))
 		if err := ctx.Err(); err != nil {
@@ -202,18 +203,4 @@ func repositoryOf(file string) (string, error) {
 			return os.Getwd()
 		}
 	}
-}
-
-// machineName names a type of machine, such as amd-epyc-2-cpus or nvidia-l4-8-gpus.
-func machineName(h record.Host, g *backend.GPUs) string {
-	name, known := h.CPU.Get()
-	if !known {
-		name = h.Platform
-	}
-	count, of := h.CPUs, "cpus"
-	if g != nil {
-		name, count, of = g.Report.Devices[0].Name, len(g.Report.Devices), "gpus"
-	}
-	words := strings.FieldsFunc(strings.ToLower(name), func(c rune) bool { return !unicode.IsLetter(c) && !unicode.IsDigit(c) })
-	return strings.Join(append(words, strconv.Itoa(count), of), "-")
 }
