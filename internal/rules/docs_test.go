@@ -70,3 +70,16 @@ func TestReadmeListsEveryDocPage(t *testing.T) {
 		}
 	}
 }
+
+func TestArchitectureListsEveryPackage(t *testing.T) {
+	page, missing := markdownPages(t)["docs/architecture.md"], map[string]bool{}
+	for _, f := range sourceFiles(t) {
+		dir := path.Dir(f.path)
+		if !strings.Contains(page, "`"+dir+"`") && !strings.Contains(page, "`"+strings.TrimPrefix(dir, "internal/")+"`") {
+			missing[dir] = true
+		}
+	}
+	for dir := range missing {
+		t.Errorf("docs/architecture.md does not list the package %s", dir)
+	}
+}
