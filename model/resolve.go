@@ -75,11 +75,14 @@ func missingConfigHint(dir string) string {
 	if export := filepath.Join(dir, "model"); hfcache.Exists(filepath.Join(export, hfcache.ConfigFile)) {
 		return "did you mean " + export + "?" // dir is a run directory
 	}
+	if export := filepath.Join(dir, "adapter"); hfcache.IsAdapter(hfcache.In(export)) {
+		return "did you mean " + export + "?"
+	}
 	if shards, _ := fs.Glob(os.DirFS(dir), "checkpoint_*/"+hfcache.CheckpointShard); len(shards) > 0 {
 		return hfcache.CheckpointError(dir).Error() // a run that exported no model
 	}
-	if hfcache.Exists(filepath.Join(dir, "adapter_config.json")) {
-		return "this is a PEFT adapter: merge it into its base model with merge_and_unload"
+	if hfcache.IsAdapter(hfcache.In(dir)) {
+		return "this is an adapter, and a whole model is needed here: merge it with `gofsdp checkpoint export " + dir + " DIR`"
 	}
 	return "a model's directory has config.json, and its weights as model*.safetensors"
 }

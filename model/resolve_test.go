@@ -240,7 +240,7 @@ func TestUnusedWeightsAreReported(t *testing.T) {
 		"model-00001-of-00002.safetensors": "model.safetensors.index.json, is missing",
 		"consolidated.safetensors":         "rename the file",
 		"model.safetensors.part":           "rename the file",
-		"adapter_model.safetensors":        "merge the adapter",
+		"adapter_model.safetensors":        "adapter_config.json",
 		"hf_model_0001_0.pt":               "only safetensors",
 		"pytorch_model.bin.index.json":     "only safetensors",
 		"model-Q4.GGUF":                    "only safetensors",

@@ -31,8 +31,7 @@ type Folder struct {
 	config *peftConfig
 }
 
-// Find returns the directory of the adapter that a model name denotes, or "" if it denotes
-// none. A directory that also holds a whole model or a checkpoint is not an adapter.
+// Find returns the directory of the adapter that a model name denotes, or "" if it denotes none.
 func Find(name string) (dir string) {
 	if _, builtin := model.Builtin(name); builtin {
 		return ""
@@ -48,9 +47,7 @@ func Find(name string) (dir string) {
 		}
 		dir = repo.Snapshot(commit)
 	}
-	has := func(file string) bool { return hfcache.Exists(filepath.Join(dir, file)) }
-	isModel := has(hfcache.ConfigFile) && (has(hfcache.WeightsFile) || has(hfcache.IndexFile))
-	if name == "" || !has(hfcache.AdapterConfigFile) || isModel || has(hfcache.CheckpointShard) {
+	if name == "" || !hfcache.IsAdapter(hfcache.In(dir)) {
 		return ""
 	}
 	return dir
@@ -84,6 +81,9 @@ func OpenFolder(dir string) (*Folder, error) {
 	f.Base.Name, f.Base.Revision = c.base, c.revision
 	return f, nil
 }
+
+// Alpha returns lora_alpha as it is written.
+func (f *Folder) Alpha() float64 { return f.config.alpha }
 
 // Spec returns the adapters that the configuration alone describes for a model.
 func (f *Folder) Spec(cfg model.Config) (*lora.Spec, error) {

@@ -85,7 +85,7 @@ func ConfigFiles(spec *lora.Spec, base Base, cfg model.Config) map[string][]byte
 	alpha, alphaPattern := overrides(spec, Alpha)
 	fields := map[string]any{
 		"peft_type": "LORA", "task_type": "CAUSAL_LM", "base_model_name_or_path": base.Name,
-		"r": rank, "lora_alpha": alpha, "target_modules": Targets(spec, cfg),
+		"r": rank, "lora_alpha": alpha, "target_modules": targetModules(spec, cfg),
 	}
 	if base.Revision != "" {
 		fields["revision"] = base.Revision
@@ -135,19 +135,22 @@ func overrides(spec *lora.Spec, value func(lora.Module) float64) (common float64
 	return common, others
 }
 
-// Targets returns the names of the adapted Projections or, if the layers differ, those of
-// all adapted modules.
-func Targets(spec *lora.Spec, cfg model.Config) []string {
-	var leaves, modules []string
+// ProjectionsOf returns those of Projections that have an adapter in any layer.
+func ProjectionsOf(spec *lora.Spec) []string {
+	return slices.DeleteFunc(slices.Clone(Projections), func(name string) bool {
+		return !slices.ContainsFunc(spec.Modules, func(m lora.Module) bool { return leaf(m.Name) == name })
+	})
+}
+
+// targetModules names the adapted projections or, if the layers differ, every adapted module.
+func targetModules(spec *lora.Spec, cfg model.Config) (names []string) {
+	if short := ProjectionsOf(spec); len(spec.Modules) == len(short)*cfg.Layers {
+		return short
+	}
 	for _, m := range spec.Modules {
-		if modules = append(modules, m.Name); !slices.Contains(leaves, leaf(m.Name)) {
-			leaves = append(leaves, leaf(m.Name))
-		}
+		names = append(names, m.Name)
 	}
-	if len(modules) == len(leaves)*cfg.Layers {
-		return leaves
-	}
-	return modules
+	return names
 }
 
 func encodeJSON(value any) []byte {

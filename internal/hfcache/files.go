@@ -27,6 +27,20 @@ const (
 	AdapterBaseFile    = "gofsdp_base.json" // what PEFT's format does not record about the base
 )
 
+// AdapterFiles are the files of an adapter, apart from Companions.
+var AdapterFiles = []string{AdapterConfigFile, AdapterBaseFile, AdapterWeightsFile}
+
+// IsAdapter reports whether a directory, whose files has knows, is an adapter. One that
+// also holds a whole model or a checkpoint is not.
+func IsAdapter(has func(file string) bool) bool {
+	return has(AdapterConfigFile) && !has(CheckpointShard) && !(has(ConfigFile) && (has(WeightsFile) || has(IndexFile)))
+}
+
+// In returns a function that reports whether dir has a file.
+func In(dir string) func(file string) bool {
+	return func(file string) bool { return Exists(filepath.Join(dir, file)) }
+}
+
 // FreshHint ends an error about unavailable weights.
 const FreshHint = " (to train from random weights instead, set train.weights: fresh)"
 
@@ -139,7 +153,7 @@ func weightsProblem(name string) string {
 	}
 	switch {
 	case strings.HasPrefix(name, "adapter_model."):
-		return "PEFT adapters are not supported; merge the adapter into its base model with merge_and_unload"
+		return "an adapter is loaded only from a directory with its " + AdapterConfigFile
 	case strings.HasSuffix(name, ".safetensors") && strings.Contains(name, "-of-"):
 		return "the shard's index, " + IndexFile + ", is missing; download or copy it"
 	case strings.Contains(name, ".safetensors"):
