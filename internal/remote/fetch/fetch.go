@@ -21,9 +21,18 @@ import (
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 )
 
-// Model downloads a model if it is remote, and returns its name for model.Resolve.
-// cacheDir is data.cache_dir.
+// Model downloads a model, or an adapter and its base, if they are remote. It returns the
+// name for adapter.Resolve. cacheDir is data.cache_dir.
 func Model(ctx context.Context, name, cacheDir string, o hub.Options) (string, error) {
+	name, err := modelFiles(ctx, name, cacheDir, o)
+	if err != nil {
+		return name, err
+	}
+	return withBase(ctx, name, cacheDir, o)
+}
+
+// modelFiles downloads the files under one name.
+func modelFiles(ctx context.Context, name, cacheDir string, o hub.Options) (string, error) {
 	if !store.IsURI(name) {
 		return name, hub.Fetch(ctx, name, o)
 	}
@@ -46,8 +55,14 @@ func modelObjects(ctx context.Context, uri string, weights bool) ([]store.Object
 	switch {
 	case err != nil:
 		return nil, err
+	case hfcache.IsAdapter(has):
+		return slices.DeleteFunc(objects, func(o store.Object) bool {
+			return !isMetadata(o.Name) && !slices.Contains(hfcache.AdapterFiles, o.Name)
+		}), nil
 	case !has(hfcache.ConfigFile) && has("model/"+hfcache.ConfigFile):
 		return nil, fmt.Errorf("%s has no %s; did you mean %s?", uri, hfcache.ConfigFile, store.Join(uri, "model"))
+	case !has(hfcache.ConfigFile) && has("adapter/"+hfcache.AdapterConfigFile):
+		return nil, fmt.Errorf("%s has no %s; did you mean %s?", uri, hfcache.ConfigFile, store.Join(uri, "adapter"))
 	case (weights || !has(hfcache.ConfigFile)) && !has(hfcache.WeightsFile) && !has(hfcache.IndexFile) &&
 		slices.ContainsFunc(objects, func(o store.Object) bool { return path.Base(o.Name) == hfcache.CheckpointShard }):
 		return nil, hfcache.CheckpointError(uri)

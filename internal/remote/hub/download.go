@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -42,19 +43,32 @@ func (d *downloader) linkPath(f remoteFile) string {
 	return filepath.Join(d.repo.Snapshot(d.commit), f.Path)
 }
 
-// fetchMetadata downloads the config, tokenizer and generation files.
-func (d *downloader) fetchMetadata(ctx context.Context, files map[string]remoteFile) error {
-	config, ok := files[hfcache.ConfigFile]
-	if !ok {
-		return errors.New("the repository has no config.json; use a transformers model, not a GGUF or adapter repository")
+// listed returns a function that reports whether a repository has a file.
+func listed(files map[string]remoteFile) func(string) bool {
+	return func(name string) bool {
+		_, ok := files[name]
+		return ok
 	}
-	wanted := []remoteFile{config}
-	for _, name := range hfcache.Companions {
+}
+
+// fetchMetadata downloads the config, tokenizer and generation files, and all of an adapter.
+func (d *downloader) fetchMetadata(ctx context.Context, files map[string]remoteFile) error {
+	has, what, names := listed(files), "config and tokenizer", []string{hfcache.ConfigFile}
+	switch {
+	case hfcache.IsAdapter(has) && !has(hfcache.AdapterWeightsFile):
+		return errors.New("the adapter has no " + hfcache.AdapterWeightsFile + "; save it again with PEFT's save_pretrained")
+	case hfcache.IsAdapter(has):
+		what, names = "the adapter", hfcache.AdapterFiles
+	case !has(hfcache.ConfigFile):
+		return errors.New("the repository has no config.json; use a transformers model or a PEFT adapter, not a GGUF repository")
+	}
+	var wanted []remoteFile
+	for _, name := range slices.Concat(names, hfcache.Companions) {
 		if f, ok := files[name]; ok {
 			wanted = append(wanted, f)
 		}
 	}
-	if err := d.fetchAll(ctx, "config and tokenizer", wanted); err != nil {
+	if err := d.fetchAll(ctx, what, wanted); err != nil {
 		return err
 	}
 	if _, ok := files[hfcache.TokenizerFile]; !ok {

@@ -97,7 +97,7 @@ func fetch(ctx context.Context, repo hfcache.Repo, o Options) error {
 	if err := d.fetchMetadata(ctx, files); err != nil {
 		return err
 	}
-	if o.Weights {
+	if o.Weights && !hfcache.IsAdapter(listed(files)) {
 		if err := d.fetchWeights(ctx, files); err != nil {
 			return err
 		}
@@ -108,6 +108,9 @@ func fetch(ctx context.Context, repo hfcache.Repo, o Options) error {
 // usable reports whether a snapshot has its config and, if requested, weights.
 func usable(repo hfcache.Repo, commit string, weights bool) bool {
 	dir := repo.Snapshot(commit)
+	if has := hfcache.In(dir); hfcache.IsAdapter(has) {
+		return has(hfcache.AdapterWeightsFile)
+	}
 	if weights {
 		if ok, _ := hfcache.CheckWeights(dir); !ok {
 			return false

@@ -1,0 +1,73 @@
+package fetch
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/internal/adapter"
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/hfcache"
+	"github.com/gofsdp/gofsdp/internal/remote/hub"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
+)
+
+// Base downloads the base of an adapter if it is remote, and returns its name for model.Resolve.
+func Base(ctx context.Context, f *adapter.Folder, cacheDir string, o hub.Options) (string, error) {
+	name, moved, err := f.LocateBase()
+	if err != nil {
+		return "", exit.User(err)
+	}
+	if moved && o.Log != nil {
+		o.Log("the adapter's base %s is not there; using %s", f.Base.Name, name)
+	}
+	o.Revision = "" // that of the adapter
+	if name, err = modelFiles(ctx, name, cacheDir, o); err != nil {
+		return "", fmt.Errorf("the base of the adapter %s: %w", f.Dir, err)
+	}
+	return name, nil
+}
+
+// withBase completes the download of a model that may be an adapter, and returns its name
+// for adapter.Resolve.
+func withBase(ctx context.Context, name, cacheDir string, o hub.Options) (string, error) {
+	dir := adapter.Find(hfcache.AtRevision(name, o.Revision))
+	if dir == "" {
+		return name, nil
+	}
+	f, err := adapter.OpenFolder(dir)
+	if err != nil {
+		return "", exit.User(err)
+	}
+	base, err := Base(ctx, f, cacheDir, o)
+	if err != nil || !store.IsURI(f.Base.Name) {
+		return name, err
+	}
+	return linkAdapter(dir, base)
+}
+
+// linkAdapter returns a directory beside the download of a base, with links to an adapter's
+// files and to that download. The adapter's own directory may be read-only.
+func linkAdapter(dir, base string) (string, error) {
+	dir, dirErr := filepath.Abs(dir)
+	base, baseErr := filepath.Abs(base)
+	links := map[string]string{adapter.BaseLink: base}
+	for _, name := range slices.Concat(hfcache.AdapterFiles, hfcache.Companions) {
+		if path := filepath.Join(dir, name); hfcache.Exists(path) {
+			links[name] = path
+		}
+	}
+	linked := fmt.Sprintf("%s.adapter-%.10x", base, sha256.Sum256(fmt.Append(nil, links)))
+	errs := []error{dirErr, baseErr, os.MkdirAll(linked, 0o777)}
+	for name, target := range links {
+		if err := os.Symlink(target, filepath.Join(linked, name)); !errors.Is(err, fs.ErrExist) {
+			errs = append(errs, err)
+		}
+	}
+	return linked, errors.Join(errs...)
+}
