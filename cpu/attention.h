@@ -142,6 +142,7 @@ typedef struct {
   float *scores, *top;   // [STRIP][SCORES], [STRIP][LANES]
   float *max, *sum;      // [ROWS], [ROWS][LANES]
   int64_t *first, *end;  // [ROWS]: keys that a row sees
+  key_ends *ends;        // of the current block, or NULL
   float *blocks;         // each keys then values
   int64_t slots, *packed; // how many, and which block each slot holds, or −1
 } memory_forward;
@@ -151,7 +152,9 @@ static memory_forward forward_memory(const gk_call *c, int thread, int padded) {
   m.packed = gk_pool_scratch(c->ctx->pool, thread);
   m.first = m.packed + MAX_SLOTS;
   m.end = m.first + ROWS;
-  float *f = (float *)(m.end + ROWS);
+  key_ends *ends = (key_ends *)(m.end + ROWS);
+  m.ends = ((const gk_attention_args *)c->args)->end ? ends : NULL;
+  float *f = (float *)(ends + 1);
   m.q = f, f += ROWS * padded;
   m.out = f, f += ROWS * padded;
   m.scores = f, f += STRIP * SCORES;
@@ -178,11 +181,11 @@ INLINED vf keep_seen(vf x, int64_t first, int64_t end, int64_t key, float fill) 
   return v_keep(x, lo < 0 ? 0 : lo > LANES ? LANES : (int)lo, hi < 0 ? 0 : hi > LANES ? LANES : (int)hi, v_set(fill));
 }
 
-// all_seen says whether each of many rows sees all of some keys from `key` on.
-INLINED int all_seen(const int64_t *first, const int64_t *end, int many, int64_t key, int keys) {
+// all_seen says whether each of many rows sees all of `keys` keys from `key` of the block on.
+INLINED int all_seen(const int64_t *first, const int64_t *end, const key_ends *ends, int many, int64_t base, int key, int keys) {
   int all = 1;
-  for (int i = 0; i < many; i++) all &= first[i] <= key && end[i] >= key + keys;
-  return all;
+  for (int i = 0; i < many; i++) all &= first[i] <= base + key && end[i] >= base + key + keys;
+  return all && none_ended(ends, key, keys, end[many - 1]);
 }
 
 // score computes scores of some rows, from row i of the tile on, and 16·vectors keys, from key `key` of the
@@ -212,7 +215,10 @@ INLINED void score(const memory_forward *m, int i, int key, int64_t base, const 
     vf top = v_load(m->top + row * LANES);
     GK_UNROLL
     for (int j = 0; j < vectors; j++) {
-      if (masked) s[r][j] = keep_seen(s[r][j], m->first[i + r], m->end[i + r], base + key + j * LANES, -INFINITY);
+      if (masked) {
+        s[r][j] = keep_seen(s[r][j], m->first[i + r], m->end[i + r], base + key + j * LANES, -INFINITY);
+        s[r][j] = keep_unended(s[r][j], m->ends, key + j * LANES, m->end[i + r], -INFINITY);
+      }
       v_store(m->scores + row * SCORES + key + j * LANES, s[r][j]);
       top = v_max(top, s[r][j]);
     }
@@ -234,12 +240,12 @@ static __attribute__((noinline)) void score_strip(const memory_forward *m, int i
 #if GK_LEVEL == 2
       if (many > 4) {
         if (to - key < PANEL) SCORE(8, 1, 1);
-        else if (all_seen(m->first + row, m->end + row, 8, base + key, PANEL)) SCORE(8, 2, 0);
+        else if (all_seen(m->first + row, m->end + row, m->ends, 8, base, key, PANEL)) SCORE(8, 2, 0);
         else SCORE(8, 2, 1);
         continue;
       }
 #elif GK_LEVEL == 1
-      if (all_seen(m->first + row, m->end + row, 4, base + key, LANES)) {
+      if (all_seen(m->first + row, m->end + row, m->ends, 4, base, key, LANES)) {
         SCORE(4, 1, 0);
         continue;
       }
@@ -305,8 +311,12 @@ static void attend(const head *h, memory_forward *m, int64_t begin, int64_t end)
   int in_place = h->type == GK_F32 && h->size == padded && h->rows <= ROWS;
   int64_t lo, hi;
   span(h, begin, end, &lo, &hi);
+  unsigned begun = 0; // a bit for each strip whose Out holds a sum
   for (int64_t block = lo / KEYS; block * KEYS < hi; block++) {
     int64_t base = block * KEYS, slot = block % m->slots;
+    const key_range of_tile = visible_keys(h, begin, end, base, (key_range){0, KEYS});
+    if (is_empty(of_tile)) continue;
+    load_ends(h, base, KEYS, m->ends);
     float *keys = m->blocks + slot * 2 * KEYS * padded, *values = keys + KEYS * padded;
     if (m->packed[slot] != block) {
       pack_across(h, h->k, base, keys);
@@ -315,16 +325,16 @@ static void attend(const head *h, memory_forward *m, int64_t begin, int64_t end)
     }
     for (int i = 0; i < many; i += STRIP) {
       int rows = many - i < STRIP ? many - i : STRIP;
-      int64_t first, last;
       if (block == lo / KEYS) {
         fetch_rows(h, o->q, end + i, end + i + STRIP);
         fetch_rows(h, o->out, begin + i, begin + i + rows);
       }
-      span(h, begin + i, begin + i + rows, &first, &last);
-      if (first >= base + KEYS || last <= base) continue;
+      const key_range visible = visible_keys(h, begin + i, begin + i + rows, base, of_tile);
+      if (is_empty(visible)) continue;
       // Scores are made by whole vectors, but weighed only where a row sees the key.
-      int sees = first > base ? (int)(first - base) : 0, from = sees / PANEL * PANEL, began = first < base;
-      int end = last < base + KEYS ? (int)(last - base) : KEYS, to = (end + LANES - 1) / LANES * LANES;
+      int sees = visible.lo, from = sees / PANEL * PANEL, began = begun >> i / STRIP & 1;
+      int end = visible.hi, to = (end + LANES - 1) / LANES * LANES;
+      begun |= 1u << i / STRIP;
       score_strip(m, i, rows, base, from, to, keys, h->size, padded);
       weigh_strip(m, i, rows, from, to, padded, began);
       const float *v = in_place ? at(h->v, GK_F32, (base + sees) * h->stride) : values + sees * padded;
@@ -349,7 +359,7 @@ static void forward_heads(const gk_call *c, int thread, int threads, int type) {
   int64_t heads = o->seqs * o->kv_heads, rows = o->seq_len * (o->heads / o->kv_heads);
   int64_t cut = parts(heads, (rows + ROWS - 1) / ROWS, threads), holds = -1, item;
   memory_forward m = forward_memory(c, thread, (int)((o->head_size + LANES - 1) / LANES * LANES));
-  while ((item = gk_next(c, 0)) < heads * cut) {
+  while ((item = gk_next(c)) < heads * cut) {
     int64_t which = item / cut, seq = which / o->kv_heads, kv_head = which % o->kv_heads;
     head h = new_head(o, type, seq, kv_head);
     if (o->cached != NULL) {

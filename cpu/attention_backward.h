@@ -13,6 +13,7 @@ typedef struct {
   float *p, *s;            // [ROWS][SCORES]
   float *lse, *d;          // [ROWS]; LSE of base 2
   int64_t *first, *end;    // [ROWS]: keys that a row sees
+  key_ends *ends;          // of the current block, or NULL
   float *blocks;           // each: keys across, values across, keys along, DK, DV
   int64_t slots, *packed;
 } memory_backward;
@@ -32,7 +33,9 @@ static memory_backward backward_memory(const gk_call *c, int thread, int padded)
   m.packed = gk_pool_scratch(c->ctx->pool, thread);
   m.first = m.packed + MAX_SLOTS;
   m.end = m.first + ROWS;
-  float *f = (float *)(m.end + ROWS);
+  key_ends *ends = (key_ends *)(m.end + ROWS);
+  m.ends = ((const gk_attention_args *)c->args)->end ? ends : NULL;
+  float *f = (float *)(ends + 1);
   m.q = f, f += ROWS * padded;
   m.dout = f, f += ROWS * padded;
   m.dq = f, f += ROWS * padded;
@@ -122,6 +125,8 @@ INLINED void score_both(const memory_backward *m, int i, int key, int64_t base, 
       if (masked) {
         p[r][k] = keep_seen(p[r][k], m->first[i + r], m->end[i + r], base + key + k * LANES, 0);
         s[r][k] = keep_seen(s[r][k], m->first[i + r], m->end[i + r], base + key + k * LANES, 0);
+        p[r][k] = keep_unended(p[r][k], m->ends, key + k * LANES, m->end[i + r], 0);
+        s[r][k] = keep_unended(s[r][k], m->ends, key + k * LANES, m->end[i + r], 0);
       }
       v_store(m->p + (i + r) * SCORES + key + k * LANES, p[r][k]);
       v_store(m->s + (i + r) * SCORES + key + k * LANES, s[r][k]);
@@ -136,7 +141,7 @@ static __attribute__((noinline)) void score_strip_backward(const memory_backward
   for (int key = from; key < to; key += WIDTH)
     for (int row = i; row < i + STRIP; row += SCORE_ROWS) {
       int64_t panel = key / PANEL * PANEL * (int64_t)size + key % PANEL;
-      if (all_seen(m->first + row, m->end + row, SCORE_ROWS, base + key, WIDTH))
+      if (all_seen(m->first + row, m->end + row, m->ends, SCORE_ROWS, base, key, WIDTH))
         score_both(m, row, key, base, keys + panel, values + panel, size, padded, 0);
       else score_both(m, row, key, base, keys + panel, values + panel, size, padded, 1);
     }
@@ -160,8 +165,9 @@ static __attribute__((noinline)) int backward_unmasked(const head *h, const memo
                                                        int want_dq, int want_dkv) {
   const int padded = h->padded;
   const int64_t part = KEYS * (int64_t)padded, visible = m->end[0] - base;
-  const int keys = visible < KEYS ? (int)visible / PANEL * PANEL : KEYS;
-  if (keys <= 0 || !all_seen(m->first, m->end, ROWS, base, keys)) return 0;
+  int keys = 0;
+  while (keys < KEYS && keys + PANEL <= visible && none_ended(m->ends, keys, PANEL, m->end[ROWS - 1])) keys += PANEL;
+  if (keys == 0 || !all_seen(m->first, m->end, NULL, ROWS, base, 0, keys)) return 0;
   dense_product(m->p, SCORES, m->q, padded, 1, block, PANEL, PANEL * h->size, h->size, ROWS, keys, 0);
   dense_product(m->s, SCORES, m->dout, padded, 1, block + part, PANEL, PANEL * h->size, h->size, ROWS, keys, 0);
   for (int r = 0; r < ROWS; r++) {
@@ -182,32 +188,39 @@ static __attribute__((noinline)) int backward_unmasked(const head *h, const memo
   return keys;
 }
 
+// clear_scores zeroes P and S of `rows` rows, from row i of the tile on, and keys [from, to) of the block.
+INLINED void clear_scores(const memory_backward *m, int i, int rows, int from, int to) {
+  for (int r = i; r < i + rows && from < to; r++) {
+    memset(m->p + r * SCORES + from, 0, (size_t)(to - from) * sizeof *m->p);
+    memset(m->s + r * SCORES + from, 0, (size_t)(to - from) * sizeof *m->s);
+  }
+}
+
 // backward_block accumulates the gradients of the loaded tile, rows [begin, begin+many), and one block of keys.
 static void backward_block(const head *h, memory_backward *m, int64_t begin, int many, int64_t block, int want_dq,
                            int want_dkv) {
   int padded = h->padded;
-  int64_t base = block * KEYS, part = KEYS * (int64_t)padded, first, last;
-  span(h, begin, begin + many, &first, &last);
-  if (first >= base + KEYS || last <= base) return;
+  const int64_t base = block * KEYS, part = KEYS * (int64_t)padded;
+  key_range of_tile = visible_keys(h, begin, begin + many, base, (key_range){0, KEYS});
+  if (is_empty(of_tile)) return;
   float *f = packed_block(h, m, block);
+  load_ends(h, base, KEYS, m->ends);
   // With 16 registers, score_both needs one load per FMA, so AVX2 uses it only where a mask applies.
   const int done = GK_LEVEL == 1 && many == ROWS ? backward_unmasked(h, m, f, base, want_dq, want_dkv) : 0;
-  if (done == KEYS) return;
-  int low = KEYS, high = 0; // keys that any strip sees
+  if (done > 0) of_tile = visible_keys(h, begin, begin + many, base, (key_range){done, of_tile.hi});
+  if (is_empty(of_tile)) return;
+  // DK and DV read P and S of keys [low, high), in the rows at and after each key's position.
+  const int low = of_tile.lo / STRIP * STRIP, high = (of_tile.hi + STRIP - 1) / STRIP * STRIP;
   for (int i = 0; i < many; i += STRIP) {
     int rows = many - i < STRIP ? many - i : STRIP;
-    span(h, begin + i, begin + i + rows, &first, &last);
-    if (last <= base) continue; // none of the products below takes these rows
-    int sees = first <= base ? done : first < base + KEYS ? (int)(first - base) : KEYS;
-    int end = last < base + KEYS ? (int)(last - base) : KEYS;
-    int from = sees / PANEL * PANEL, to = (end + WIDTH - 1) / WIDTH * WIDTH;
-    for (int r = i; r < i + rows; r++) {
-      memset(m->p + r * SCORES + done, 0, (size_t)(from - done) * sizeof *m->p);
-      memset(m->s + r * SCORES + done, 0, (size_t)(from - done) * sizeof *m->s);
+    const key_range visible = visible_keys(h, begin + i, begin + i + rows, base, of_tile);
+    const int sees = visible.lo, end = visible.hi;
+    const int from = sees < end ? sees / PANEL * PANEL : high, to = sees < end ? (end + WIDTH - 1) / WIDTH * WIDTH : high;
+    if (want_dkv) {
+      clear_scores(m, i, rows, low, from);
+      if (m->ends) clear_scores(m, i, rows, to, high);
     }
     if (sees >= end) continue;
-    if (sees < low) low = sees / STRIP * STRIP;
-    if (end > high) high = end;
     score_strip_backward(m, i, base, from, to, f, f + part, h->size, padded);
     if (want_dq)
       product(m->dq + i * padded, padded, m->s + i * SCORES + sees, SCORES, 1, f + 2 * part + sees * padded, padded,
@@ -215,13 +228,12 @@ static void backward_block(const head *h, memory_backward *m, int64_t begin, int
   }
   if (!want_dkv) return;
   for (int j = low; j < high; j += STRIP) {
-    // Rows before the first that sees key j add nothing.
-    int64_t sees = (base + j - h->offset) * h->group - begin;
-    int from = sees <= 0 ? 0 : sees < many ? (int)sees : many;
-    product(f + 3 * part + j * padded, padded, m->s + from * SCORES + j, 1, SCORES, m->q + from * padded, padded, PANEL,
-            many - from, STRIP, padded, 1);
-    product(f + 4 * part + j * padded, padded, m->p + from * SCORES + j, 1, SCORES, m->dout + from * padded, padded,
-            PANEL, many - from, STRIP, padded, 1);
+    const row_range r = viewing_rows(h, m->ends, begin, many, base, j, STRIP);
+    if (r.from == r.to) continue;
+    product(f + 3 * part + j * padded, padded, m->s + r.from * SCORES + j, 1, SCORES, m->q + r.from * padded, padded, PANEL,
+            r.to - r.from, STRIP, padded, 1);
+    product(f + 4 * part + j * padded, padded, m->p + r.from * SCORES + j, 1, SCORES, m->dout + r.from * padded, padded,
+            PANEL, r.to - r.from, STRIP, padded, 1);
   }
 }
 

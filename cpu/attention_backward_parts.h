@@ -14,6 +14,7 @@ static void backward_part(const head *h, memory_backward *m, int64_t seq, int64_
     int64_t from = lo / KEYS, to = (hi + KEYS - 1) / KEYS;
     if (from < first) from = first;
     if (to > end) to = end;
+    while (from < to && is_empty(visible_keys(h, begin, begin + many, from * KEYS, (key_range){0, KEYS}))) from++;
     if (from >= to) continue;
     load_tile(h, m, begin, many);
     for (int64_t b = from; b < to; b++) backward_block(h, m, begin, many, b, want_dq, want_dkv);
@@ -29,24 +30,23 @@ static void share_backward(const gk_call *c, memory_backward *m, int threads, in
   int64_t item, heads = o->seqs * o->kv_heads;
   int64_t rows = o->seq_len * (o->heads / o->kv_heads);
   int64_t tiles = (rows + BACK_ROWS - 1) / BACK_ROWS, blocks = (o->seq_len + KEYS - 1) / KEYS;
-  if (blocks <= m->slots && parts(heads, tiles, threads) == 1) {
-    while ((item = gk_next(c, 0)) < heads) {
-      head h = new_head(o, type, item / o->kv_heads, item % o->kv_heads);
-      backward_part(&h, m, item / o->kv_heads, item % o->kv_heads, 0, tiles, 0, blocks, 1, 1);
+  // A whole head takes five GEMMs, a split one seven, so only the heads that would leave threads idle are split.
+  const int64_t whole = blocks > m->slots ? 0 : parts(heads, tiles, threads) == 1 ? heads : heads / threads * threads;
+  const int64_t split = heads - whole;
+  // DQ goes by runs of tiles, so that packed keys serve several.
+  const int64_t run = (tiles + 4 * threads - 1) / (4 * threads), runs = (tiles + run - 1) / run;
+  // The largest items come first: whole heads, early blocks (which the most rows see), late tiles.
+  while ((item = gk_next(c)) < whole + split * (blocks + runs)) {
+    const int64_t which = item < whole ? item : whole + (item - whole) % split, part = item < whole ? 0 : (item - whole) / split;
+    const int64_t seq = which / o->kv_heads, kv_head = which % o->kv_heads;
+    const head h = new_head(o, type, seq, kv_head);
+    if (item < whole) {
+      backward_part(&h, m, seq, kv_head, 0, tiles, 0, blocks, 1, 1);
+    } else if (part < blocks) {
+      backward_part(&h, m, seq, kv_head, 0, tiles, part, part + 1, 0, 1);
+    } else {
+      const int64_t first = (runs - 1 - (part - blocks)) * run;
+      backward_part(&h, m, seq, kv_head, first, first + run < tiles ? first + run : tiles, 0, blocks, 1, 0);
     }
-    return;
-  }
-  // Runs of tiles, so that packed keys serve several; late tiles, which see the most keys, come first.
-  int64_t run = (tiles + 4 * threads - 1) / (4 * threads), runs = (tiles + run - 1) / run;
-  while ((item = gk_next(c, 0)) < heads * runs) {
-    int64_t which = item % heads, first = (runs - 1 - item / heads) * run;
-    head h = new_head(o, type, which / o->kv_heads, which % o->kv_heads);
-    backward_part(&h, m, which / o->kv_heads, which % o->kv_heads, first, first + run < tiles ? first + run : tiles, 0,
-                  blocks, 1, 0);
-  }
-  while ((item = gk_next(c, 1)) < heads * blocks) { // early blocks are seen by the most rows
-    int64_t which = item % heads, number = item / heads;
-    head h = new_head(o, type, which / o->kv_heads, which % o->kv_heads);
-    backward_part(&h, m, which / o->kv_heads, which % o->kv_heads, 0, tiles, number, number + 1, 0, 1);
   }
 }

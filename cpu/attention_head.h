@@ -16,6 +16,7 @@ typedef struct {
   const void *k, *v;      // key 0 of this head
   int64_t stride;         // elements from one key to the next
   const int32_t *start;   // of this sequence, or NULL
+  const int32_t *end;     // of this sequence, or NULL
 } head;
 
 INLINED int64_t position(const head *h, int64_t row) { return row / h->group; }
@@ -34,6 +35,77 @@ INLINED void span(const head *h, int64_t begin, int64_t end, int64_t *lo, int64_
   *hi = end_key(h, end - 1);
 }
 
+// key_range is keys [lo, hi), counted from the first key of a block.
+typedef struct {
+  int lo, hi;
+} key_range;
+
+INLINED int is_empty(key_range r) { return r.lo >= r.hi; }
+
+// visible_keys narrows r to the keys that rows [begin, end) may see. Hidden keys between visible ones stay.
+INLINED key_range visible_keys(const head *h, int64_t begin, int64_t end, int64_t base, key_range r) {
+  int64_t lo, hi;
+  span(h, begin, end, &lo, &hi);
+  if (lo >= base + r.hi || hi <= base + r.lo) return (key_range){r.lo, r.lo};
+  if (lo > base + r.lo) r.lo = (int)(lo - base);
+  if (hi < base + r.hi) r.hi = (int)(hi - base);
+  if (h->end == NULL) return r;
+  const int64_t first = position(h, begin);
+  while (r.lo < r.hi && h->end[base + r.lo] <= first) r.lo++;
+  while (r.lo < r.hi && h->end[base + r.hi - 1] <= first) r.hi--;
+  return r;
+}
+
+// key_ends is End of the current block of keys, padded to whole vectors. Kernels pass NULL where End is absent.
+enum { MAX_KEYS = 256 };
+typedef struct {
+  int32_t end[MAX_KEYS];
+  int32_t least[MAX_KEYS / LANES]; // of each vector
+} key_ends;
+
+// load_ends reads End of `keys` keys from base on.
+INLINED void load_ends(const head *h, int64_t base, int keys, key_ends *e) {
+  if (e == NULL) return;
+  for (int key = 0; key < keys; key += LANES) {
+    int32_t least = INT32_MAX;
+    for (int j = key; j < key + LANES; j++) {
+      e->end[j] = base + j < h->keys ? h->end[base + j] : INT32_MAX;
+      if (e->end[j] < least) least = e->end[j];
+    }
+    e->least[key / LANES] = least;
+  }
+}
+
+// none_ended says whether End hides none of keys [key, key+keys) of the block from the positions before `end`.
+INLINED int none_ended(const key_ends *e, int key, int keys, int64_t end) {
+  if (e == NULL) return 1;
+  int all = 1;
+  for (int j = key; j < key + keys; j += LANES) all &= e->least[j / LANES] >= end;
+  return all;
+}
+
+// keep_unended keeps the lanes of keys, from `key` of the block on, that End does not hide from position end−1.
+INLINED vf keep_unended(vf x, const key_ends *e, int key, int64_t end, float fill) {
+  return e == NULL ? x : v_keep_at_least(x, e->end + key, (int32_t)end, v_set(fill));
+}
+
+// row_range is rows [from, to) of a tile.
+typedef struct {
+  int from, to;
+} row_range;
+
+// viewing_rows returns the rows of the tile [begin, begin+many) that may see one of `keys` keys from `key` of the block on.
+INLINED row_range viewing_rows(const head *h, const key_ends *e, int64_t begin, int many, int64_t base, int key, int keys) {
+  const int64_t from = (base + key - h->offset) * h->group - begin;
+  row_range r = {from <= 0 ? 0 : from < many ? (int)from : many, many};
+  if (e == NULL) return r;
+  int64_t end = 0;
+  for (int j = key; j < key + keys; j++) end = e->end[j] > end ? e->end[j] : end;
+  const int64_t to = end * h->group - begin;
+  if (to < many) r.to = to > r.from ? (int)to : r.from;
+  return r;
+}
+
 // scale2 is Scale for powers of two.
 INLINED float scale2(const gk_attention_args *o) { return (float)(LOG2_E * o->scale); }
 
@@ -46,6 +118,7 @@ INLINED head new_head(const gk_attention_args *o, int type, int64_t seq, int64_t
   h.k = at(o->k, type, first_row * h.stride + kv_head * o->head_size);
   h.v = at(o->v, type, first_row * h.stride + kv_head * o->head_size);
   h.start = o->start ? o->start + first_row : NULL;
+  h.end = o->end ? o->end + first_row : NULL;
   return h;
 }
 

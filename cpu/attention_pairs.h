@@ -102,7 +102,7 @@ static void pack_along(const head *h, const void *src, int64_t begin, uint32_t *
 // along_size is the pairs that pack_along writes.
 INLINED int64_t along_size(int padded) { return (padded + PANEL - 1) / PANEL * PANEL * (int64_t)(KEYS / 2); }
 
-// seen is which of 32 keys from `key` on a row that sees keys [first, end) sees, a bit each.
+// seen is which of 32 keys from `key` on a row that sees keys [first, end) sees, a bit each, apart from End.
 INLINED uint32_t seen(int64_t first, int64_t end, int64_t key) {
   int64_t lo = first - key, hi = end - key;
   uint32_t below = hi >= PANEL ? 0xffffffff : hi <= 0 ? 0 : (1u << hi) - 1;
@@ -110,11 +110,11 @@ INLINED uint32_t seen(int64_t first, int64_t end, int64_t key) {
   return below & ~before;
 }
 
-// all_seen says whether each of many rows sees all 32 keys from `key` on.
-INLINED int all_seen(const int64_t *first, const int64_t *end, int many, int64_t key) {
+// all_seen says whether each of many rows sees all 32 keys from `key` of the block on.
+INLINED int all_seen(const int64_t *first, const int64_t *end, const key_ends *ends, int many, int64_t base, int key) {
   int all = 1;
-  for (int i = 0; i < many; i++) all &= first[i] <= key && end[i] >= key + PANEL;
-  return all;
+  for (int i = 0; i < many; i++) all &= first[i] <= base + key && end[i] >= base + key + PANEL;
+  return all && none_ended(ends, key, PANEL, end[many - 1]);
 }
 
 // v_weight is v_weights of one vector.

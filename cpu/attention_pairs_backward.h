@@ -20,6 +20,7 @@ typedef struct {
   float *dq;                      // [BACK_ROWS][padded]
   float *lse, *d;                 // [BACK_ROWS]; LSE of base 2
   int64_t *first, *end;           // [BACK_ROWS]: keys that a row sees
+  key_ends *ends;                 // of the current block, or NULL
   uint32_t *blocks;               // each: keys across, values across, keys along, DK, DV
   int64_t slots, slot, *packed;
 } memory_backward;
@@ -31,7 +32,9 @@ static memory_backward backward_memory(const gk_call *c, int thread, int size) {
   m.packed = gk_pool_scratch(c->ctx->pool, thread);
   m.first = m.packed + MAX_SLOTS;
   m.end = m.first + BACK_ROWS;
-  float *f = (float *)(m.end + BACK_ROWS);
+  key_ends *ends = (key_ends *)(m.end + BACK_ROWS);
+  m.ends = ((const gk_attention_args *)c->args)->end ? ends : NULL;
+  float *f = (float *)(ends + 1);
   m.dq = f, f += BACK_ROWS * padded;
   m.lse = f, f += BACK_ROWS;
   m.d = f, f += BACK_ROWS;
@@ -137,8 +140,8 @@ INLINED void score_quad(const memory_backward *m, int i, int key, int64_t base, 
       s[r][j] = v_mul(p[r][j], v_sub(s[r][j], d));
       if (masked) {
         __mmask16 mask = (__mmask16)(sees >> 16 * j);
-        p[r][j] = _mm512_maskz_mov_ps(mask, p[r][j]);
-        s[r][j] = _mm512_maskz_mov_ps(mask, s[r][j]);
+        p[r][j] = keep_unended(_mm512_maskz_mov_ps(mask, p[r][j]), m->ends, key + j * LANES, m->end[i + r], 0);
+        s[r][j] = keep_unended(_mm512_maskz_mov_ps(mask, s[r][j]), m->ends, key + j * LANES, m->end[i + r], 0);
       }
     }
     _mm512_storeu_si512(m->s + (i % STRIP + r) * GRADIENTS + key / 2, (__m512i)_mm512_cvtne2ps_pbh(s[r][1], s[r][0]));
@@ -160,7 +163,7 @@ static __attribute__((noinline)) void score_strip_backward(const memory_backward
   for (int key = from; key < to; key += PANEL)
     for (int quad = i; quad < i + STRIP; quad += QUAD) {
       const uint32_t *keys = b->keys + key * depth, *values = b->values + key * depth;
-      if (all_seen(m->first + quad, m->end + quad, QUAD, base + key)) score_quad(m, quad, key, base, keys, values, depth, scale, 0);
+      if (all_seen(m->first + quad, m->end + quad, m->ends, QUAD, base, key)) score_quad(m, quad, key, base, keys, values, depth, scale, 0);
       else score_quad(m, quad, key, base, keys, values, depth, scale, 1);
     }
 }
@@ -173,37 +176,41 @@ static __attribute__((noinline)) void add_dkv(float *c, const uint32_t *s, const
   add_product(c, padded, s, 1, ACROSS, along, BACK_ROWS / 2 * PANEL, depth, padded);
 }
 
+// clear_scores zeroes P and S of the strip from row i of the tile on, for keys [from, to) of the block.
+INLINED void clear_scores(const memory_backward *m, int i, int from, int to) {
+  for (int r = i / 2; r < (i + STRIP) / 2 && from < to; r++) {
+    memset(m->p_rows + r * ACROSS + from, 0, (size_t)(to - from) * sizeof *m->p_rows);
+    memset(m->s_rows + r * ACROSS + from, 0, (size_t)(to - from) * sizeof *m->s_rows);
+  }
+}
+
 // backward_block accumulates the gradients of the loaded tile, rows [begin, begin+many), and one block of keys.
 static void backward_block(const head *h, memory_backward *m, int64_t begin, int many, int64_t number, int want_dq, int want_dkv) {
   const int64_t depth = pairs_of(h->size), base = number * KEYS;
-  const int whole = (many + STRIP - 1) / STRIP * STRIP;
-  int64_t first, last;
-  span(h, begin, begin + many, &first, &last);
-  if (first >= base + KEYS || last <= base) return;
+  const key_range of_tile = visible_keys(h, begin, begin + many, base, (key_range){0, KEYS});
+  if (is_empty(of_tile)) return;
   block b = packed_block(h, m, number);
-  int low = KEYS, high = 0; // keys that any strip sees
+  load_ends(h, base, KEYS, m->ends);
+  // DK and DV read P and S of keys [low, high), in the rows at and after each key's position.
+  const int low = of_tile.lo / STRIP * STRIP, high = (of_tile.hi + STRIP - 1) / STRIP * STRIP;
   for (int i = 0; i < many; i += STRIP) {
-    span(h, begin + i, begin + (many - i < STRIP ? many : i + STRIP), &first, &last);
-    if (last <= base) continue; // none of the products below takes these rows
-    int sees = first <= base ? 0 : first < base + KEYS ? (int)(first - base) : KEYS;
-    int end = last < base + KEYS ? (int)(last - base) : KEYS;
-    int from = sees / PANEL * PANEL, to = (end + PANEL - 1) / PANEL * PANEL;
-    for (int r = i / 2; r < (i + STRIP) / 2 && want_dkv; r++) {
-      memset(m->p_rows + r * ACROSS, 0, (size_t)from * sizeof *m->p_rows);
-      memset(m->s_rows + r * ACROSS, 0, (size_t)from * sizeof *m->s_rows);
+    const key_range visible = visible_keys(h, begin + i, begin + (many - i < STRIP ? many : i + STRIP), base, of_tile);
+    const int sees = visible.lo, end = visible.hi;
+    const int from = sees < end ? sees / PANEL * PANEL : high, to = sees < end ? (end + PANEL - 1) / PANEL * PANEL : high;
+    if (want_dkv) {
+      clear_scores(m, i, low, from);
+      if (m->ends) clear_scores(m, i, to, high);
     }
     if (sees >= end) continue;
-    if (sees < low) low = sees / STRIP * STRIP;
-    if (end > high) high = end;
     score_strip_backward(m, i, base, from, to, &b, depth, scale2(h->args));
     if (want_dq)
       add_dq(m->dq + i * h->padded, m->s + sees / 2, b.along + sees / 2 * PANEL, pairs_of(end) - sees / 2, h->padded);
   }
   if (!want_dkv) return;
   for (int j = low; j < high; j += STRIP) {
-    // Rows before the first that sees key j add nothing.
-    int64_t sees = (base + j - h->offset) * h->group - begin;
-    int from = sees <= 0 ? 0 : sees < many ? (int)sees / 2 : whole / 2, rows = whole / 2 - from;
+    const row_range r = viewing_rows(h, m->ends, begin, many, base, j, STRIP);
+    if (r.from == r.to) continue;
+    const int from = r.from / 2, rows = (int)pairs_of(r.to) - from;
     add_dkv(b.dk + j * h->padded, m->s_rows + from * ACROSS + j, m->q_along + from * PANEL, rows, h->padded);
     add_dkv(b.dv + j * h->padded, m->p_rows + from * ACROSS + j, m->dout_along + from * PANEL, rows, h->padded);
   }

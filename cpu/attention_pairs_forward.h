@@ -21,6 +21,7 @@ typedef struct {
   uint32_t *weights;     // [STRIP][WEIGHTS]
   float *max, *sum;      // [ROWS], [ROWS][LANES]
   int64_t *first, *end;  // [ROWS]: keys that a row sees
+  key_ends *ends;        // of the current block, or NULL
   uint32_t *blocks;      // each: keys across, values along
   int64_t slots, slot;   // how many blocks, and pairs in each
   int64_t *packed;       // which block each slot holds, or −1
@@ -32,7 +33,9 @@ static memory_forward forward_memory(const gk_call *c, int thread, int size) {
   m.packed = gk_pool_scratch(c->ctx->pool, thread);
   m.first = m.packed + MAX_SLOTS;
   m.end = m.first + ROWS;
-  float *f = (float *)(m.end + ROWS);
+  key_ends *ends = (key_ends *)(m.end + ROWS);
+  m.ends = ((const gk_attention_args *)c->args)->end ? ends : NULL;
+  float *f = (float *)(ends + 1);
   m.out = f, f += ROWS * padded;
   m.scores = f, f += STRIP * SCORES;
   m.top = f, f += STRIP * LANES;
@@ -75,7 +78,10 @@ INLINED void score(const memory_forward *m, int i, int key, int64_t base, const 
     GK_UNROLL
     for (int j = 0; j < vectors; j++) {
       vf x = v_mul(s[r][j], v_set(scale));
-      if (masked) x = _mm512_mask_blend_ps((__mmask16)(sees >> LANES * j), v_set(-INFINITY), x);
+      if (masked) {
+        x = _mm512_mask_blend_ps((__mmask16)(sees >> LANES * j), v_set(-INFINITY), x);
+        x = keep_unended(x, m->ends, key + j * LANES, m->end[i + r], -INFINITY);
+      }
       v_store(m->scores + r * SCORES + key + j * LANES, x);
       top = v_max(top, x);
     }
@@ -90,7 +96,7 @@ static __attribute__((noinline)) void score_strip(const memory_forward *m, int i
   for (int key = from; key < to; key += PANEL) {
     const uint32_t *panel = keys + key * depth;
     if (to - key < PANEL) score(m, i, key, base, panel, depth, scale, 1, 1);
-    else if (all_seen(m->first + i, m->end + i, STRIP, base + key)) score(m, i, key, base, panel, depth, scale, 2, 0);
+    else if (all_seen(m->first + i, m->end + i, m->ends, STRIP, base, key)) score(m, i, key, base, panel, depth, scale, 2, 0);
     else score(m, i, key, base, panel, depth, scale, 2, 1);
   }
 }
@@ -153,6 +159,9 @@ static void attend(const head *h, memory_forward *m, int64_t begin, int64_t end)
   span(h, begin, end, &lo, &hi);
   for (int64_t block = lo / KEYS; block * KEYS < hi; block++) {
     int64_t base = block * KEYS, slot = block % m->slots;
+    const key_range of_tile = visible_keys(h, begin, end, base, (key_range){0, KEYS});
+    if (is_empty(of_tile)) continue;
+    load_ends(h, base, KEYS, m->ends);
     uint32_t *keys = m->blocks + slot * m->slot, *values = keys + KEYS * depth;
     if (m->packed[slot] != block) {
       pack_across(h, h->k, base, keys);
@@ -160,16 +169,16 @@ static void attend(const head *h, memory_forward *m, int64_t begin, int64_t end)
       m->packed[slot] = block;
     }
     for (int i = 0; i < many; i += STRIP) {
-      int64_t strip_end = begin + (many - i < STRIP ? many : i + STRIP), first, last;
+      int64_t strip_end = begin + (many - i < STRIP ? many : i + STRIP);
       if (block == lo / KEYS) {
         fetch_rows(h, o->q, end + i, end + i + STRIP);
         fetch_rows(h, o->out, begin + i, strip_end);
       }
-      span(h, begin + i, strip_end, &first, &last);
-      if (first >= base + KEYS || last <= base) continue;
+      const key_range visible = visible_keys(h, begin + i, strip_end, base, of_tile);
+      if (is_empty(visible)) continue;
       // Scores are made by whole vectors, but weighed only where a row sees the key.
-      int sees = first > base ? (int)(first - base) : 0, from = sees / PANEL * PANEL;
-      int until = last < base + KEYS ? (int)(last - base) : KEYS, to = (until + LANES - 1) / LANES * LANES;
+      int sees = visible.lo, from = sees / PANEL * PANEL;
+      int until = visible.hi, to = (until + LANES - 1) / LANES * LANES;
       score_strip(m, i, base, from, to, keys, depth, scale2(o));
       weigh_strip(m, i, from, to, padded);
       add_values(m->out + i * padded, m->weights + sees / 2, values + sees / 2 * PANEL, pairs_of(until) - sees / 2, padded);
@@ -191,7 +200,7 @@ void gk_attention_pairs(void *call, int thread, int threads) {
   int64_t heads = o->seqs * o->kv_heads, rows = o->seq_len * (o->heads / o->kv_heads);
   int64_t cut = parts(heads, (rows + ROWS - 1) / ROWS, threads), holds = -1, item;
   memory_forward m = forward_memory(c, thread, (int)o->head_size);
-  while ((item = gk_next(c, 0)) < heads * cut) {
+  while ((item = gk_next(c)) < heads * cut) {
     int64_t which = item / cut;
     head h = new_head(o, GK_BF16, which / o->kv_heads, which % o->kv_heads);
     if (which != holds) {

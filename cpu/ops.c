@@ -128,8 +128,8 @@ static gk_task select_task(int isa, int op, int type) {
 
 int gk_run(gk_ctx *ctx, int op, int type, const void *args) {
   if (scratch_of(op, args) > (int64_t)gk_pool_scratch_bytes(ctx->pool)) return 1;
-  atomic_llong taken[2] = {0, 0};
-  gk_call call = {.ctx = ctx, .args = args, .taken = taken};
+  atomic_llong taken = 0;
+  gk_call call = {.ctx = ctx, .args = args, .taken = &taken};
   gk_task task = select_task(ctx->isa, op, type);
   const int alone = size_of_work(op, args) < ALONE;
   const int phases = phases_of(ctx, op, args, alone ? 1 : gk_pool_threads(ctx->pool));

@@ -83,6 +83,7 @@ typedef struct {
 typedef struct {
   const void *q, *k, *v;
   const int32_t *start; // NULL in decode: every row starts at key 0
+  const int32_t *end;   // may be NULL
   void *out;
   float *lse; // NULL in decode
 
@@ -183,12 +184,12 @@ int gk_run_reduce_sum(gk_ctx *ctx, int type, const gk_reduce_sum_args *args, con
 typedef struct {
   gk_ctx *ctx;
   const void *args;
-  atomic_llong *taken; // counts of items taken, zero at the start
+  atomic_llong *taken; // count of items taken, zero at the start
   int phase;           // counts from 0; a phase begins when all threads have finished the one before
 } gk_call;
 
-// gk_next takes the next item of a list that threads share. An operation has two lists.
-static inline int64_t gk_next(const gk_call *c, int list) { return atomic_fetch_add(&c->taken[list], 1); }
+// gk_next takes the next item of a list that threads share.
+static inline int64_t gk_next(const gk_call *c) { return atomic_fetch_add(c->taken, 1); }
 
 // The block of device.NormBlock, and how many of their sums fit the threads' scratch at once.
 enum { GK_NORM_BLOCK = 1024 };

@@ -81,14 +81,15 @@ func (k *kernels) qkNormRoPEBackward(o *device.QKNormRoPEBackward) (bool, error)
 }
 
 func (k *kernels) attention(o *device.Attention) (bool, error) {
-	if !computed(o.Q) || !single(o.LSE) || !o.End.Absent() {
+	if !computed(o.Q) || !single(o.LSE) {
 		return false, nil
 	}
-	if err := insideStarts("Attention", o.Start, o.SeqLen); err != nil {
+	if err := checkMask("Attention", o.Start, o.End, o.SeqLen); err != nil {
 		return false, err
 	}
 	args := C.gk_attention_args{
-		q: o.Q.Pointer(), k: o.K.Pointer(), v: o.V.Pointer(), start: intsAt(o.Start), out: o.Out.Pointer(), lse: floatsAt(o.LSE),
+		q: o.Q.Pointer(), k: o.K.Pointer(), v: o.V.Pointer(), start: intsAt(o.Start), end: intsAt(o.End),
+		out: o.Out.Pointer(), lse: floatsAt(o.LSE),
 		seqs: C.int64_t(o.Seqs), seq_len: C.int64_t(o.SeqLen), heads: C.int64_t(o.Heads),
 		kv_heads: C.int64_t(o.KVHeads), head_size: C.int64_t(o.HeadSize), scale: C.float(o.Scale),
 	}
@@ -96,14 +97,14 @@ func (k *kernels) attention(o *device.Attention) (bool, error) {
 }
 
 func (k *kernels) attentionBackward(o *device.AttentionBackward) (bool, error) {
-	if !computed(o.Q) || !single(o.LSE) || !single(o.D) || !o.End.Absent() {
+	if !computed(o.Q) || !single(o.LSE) || !single(o.D) {
 		return false, nil
 	}
-	if err := insideStarts("AttentionBackward", o.Start, o.SeqLen); err != nil {
+	if err := checkMask("AttentionBackward", o.Start, o.End, o.SeqLen); err != nil {
 		return false, err
 	}
 	args := C.gk_attention_args{
-		q: o.Q.Pointer(), k: o.K.Pointer(), v: o.V.Pointer(), start: intsAt(o.Start), out_in: o.Out.Pointer(),
+		q: o.Q.Pointer(), k: o.K.Pointer(), v: o.V.Pointer(), start: intsAt(o.Start), end: intsAt(o.End), out_in: o.Out.Pointer(),
 		dout: o.DOut.Pointer(), lse: floatsAt(o.LSE), d: floatsAt(o.D), dq: o.DQ.Pointer(), dk: o.DK.Pointer(), dv: o.DV.Pointer(),
 		seqs: C.int64_t(o.Seqs), seq_len: C.int64_t(o.SeqLen), heads: C.int64_t(o.Heads),
 		kv_heads: C.int64_t(o.KVHeads), head_size: C.int64_t(o.HeadSize), scale: C.float(o.Scale),

@@ -116,11 +116,19 @@ func inside(op, operand string, t device.Tensor, low, high int) error {
 	return nil
 }
 
-// insideStarts is inside for attention's Start: none lies behind its row.
-func insideStarts(op string, t device.Tensor, seqLen int) error {
-	for i, x := range t.I32() {
+// checkMask returns an error unless every row of attention sees itself and only rows of its own sequence.
+func checkMask(op string, start, end device.Tensor, seqLen int) error {
+	for i, x := range start.I32() {
 		if row := int32(i % seqLen); x < 0 || x > row {
 			return &device.IndexError{Op: op, Operand: "Start", Index: i, Value: x, Low: 0, High: row}
+		}
+	}
+	if end.Absent() {
+		return nil
+	}
+	for i, x := range end.I32() {
+		if row := int32(i % seqLen); x <= row || int(x) > seqLen {
+			return &device.IndexError{Op: op, Operand: "End", Index: i, Value: x, Low: row + 1, High: int32(seqLen)}
 		}
 	}
 	return nil

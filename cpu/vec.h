@@ -65,6 +65,11 @@ INLINED vf v_keep(vf x, int lo, int hi, vf fill) {
   return _mm512_mask_blend_ps(v_mask(hi) & (__mmask16)~v_mask(lo), fill, x);
 }
 
+// v_keep_at_least keeps the lanes whose limit is at least `least`; the others become fill.
+INLINED vf v_keep_at_least(vf x, const int32_t *limits, int32_t least, vf fill) {
+  return _mm512_mask_blend_ps(_mm512_cmpge_epi32_mask(_mm512_loadu_si512(limits), _mm512_set1_epi32(least)), fill, x);
+}
+
 // v_widen puts each word into the upper half of its lane by one shuffle; to extend and shift takes two
 // instructions.
 INLINED vf v_widen(__m256i x) {
@@ -171,6 +176,12 @@ INLINED vf v_keep(vf x, int lo, int hi, vf fill) {
   return BOTH(_mm256_blendv_ps(fill.a, x.a, _mm256_castsi256_ps(v_between(0, lo, hi))),
               _mm256_blendv_ps(fill.b, x.b, _mm256_castsi256_ps(v_between(8, lo, hi))));
 }
+INLINED __m256 v_below8(const int32_t *limits, int32_t least) {
+  return _mm256_castsi256_ps(_mm256_cmpgt_epi32(_mm256_set1_epi32(least), _mm256_loadu_si256((const __m256i *)limits)));
+}
+INLINED vf v_keep_at_least(vf x, const int32_t *limits, int32_t least, vf fill) {
+  return BOTH(_mm256_blendv_ps(x.a, fill.a, v_below8(limits, least)), _mm256_blendv_ps(x.b, fill.b, v_below8(limits + 8, least)));
+}
 
 INLINED __m256 v_widen8(__m128i x) {
   return _mm256_castsi256_ps(_mm256_slli_epi32(_mm256_cvtepu16_epi32(x), 16));
@@ -261,6 +272,7 @@ INLINED void v_store_part(float *p, int n, vf x) {
   for (int i = 0; i < LANES && i < n; i++) p[i] = x.x[i];
 }
 INLINED vf v_keep(vf x, int lo, int hi, vf fill) { EACH(i >= lo && i < hi ? x.x[i] : fill.x[i]); }
+INLINED vf v_keep_at_least(vf x, const int32_t *limits, int32_t least, vf fill) { EACH(limits[i] >= least ? x.x[i] : fill.x[i]); }
 INLINED vf v_load_bf16(const gk_bf16 *p) { EACH(gk_bf16_to_f32(p[i])); }
 INLINED void v_store_bf16(gk_bf16 *p, vf x) {
   for (int i = 0; i < LANES; i++) p[i] = gk_bf16_from_f32(x.x[i]);

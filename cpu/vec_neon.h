@@ -46,6 +46,9 @@ INLINED uint32x4_t v_between(int first, int lo, int hi) {
   return vandq_u32(vcgeq_s32(lane, vdupq_n_s32(lo)), vcltq_s32(lane, vdupq_n_s32(hi)));
 }
 INLINED vf v_keep(vf x, int lo, int hi, vf fill) { EACH(vbslq_f32(v_between(4 * i, lo, hi), x.q[i], fill.q[i])); }
+INLINED vf v_keep_at_least(vf x, const int32_t *limits, int32_t least, vf fill) {
+  EACH(vbslq_f32(vcgeq_s32(vld1q_s32(limits + 4 * i), vdupq_n_s32(least)), x.q[i], fill.q[i]));
+}
 
 INLINED float32x4_t v_power_of_two(int32x4_t n) {
   return vreinterpretq_f32_u32(vshlq_n_u32(vaddq_u32(vreinterpretq_u32_s32(n), vdupq_n_u32(127)), 23));

@@ -191,6 +191,11 @@ func (m Memory) Starts(seqs, seqLen int) device.Tensor {
 func (g generator) attend() *device.Attention {
 	o := &device.Attention{Seqs: g.between(1, 2), SeqLen: g.oneOf(1, g.between(1, 70), g.between(1, 70), 129)}
 	o.Heads, o.KVHeads, o.HeadSize = g.heads()
+	return g.withOperands(o)
+}
+
+// withOperands gives o, whose sizes are set, its scale and all operands but End.
+func (g generator) withOperands(o *device.Attention) *device.Attention {
 	o.Scale = float32(1 / math.Sqrt(float64(o.HeadSize)))
 	rows := o.Seqs * o.SeqLen
 	q, k := rows*o.Heads*o.HeadSize, rows*o.KVHeads*o.HeadSize
@@ -201,12 +206,14 @@ func (g generator) attend() *device.Attention {
 
 func (g generator) attention() device.Op { return g.attend() }
 
-func (g generator) attentionBackward() device.Op {
-	f := g.attend()
+func (g generator) attentionBackward() device.Op { return g.backwardOf(g.attend()) }
+
+// backwardOf runs f and returns its backward.
+func (g generator) backwardOf(f *device.Attention) device.Op {
 	f.Reference()
 	q, k := int(f.Q.Len), int(f.K.Len)
 	return &device.AttentionBackward{
-		Q: f.Q, K: f.K, V: f.V, Start: f.Start, Out: f.Out, LSE: f.LSE, DOut: g.normal(q),
+		Q: f.Q, K: f.K, V: f.V, Start: f.Start, End: f.End, Out: f.Out, LSE: f.LSE, DOut: g.normal(q),
 		D: g.Blank(g.stat, int(f.LSE.Len)), Parts: g.Parts(f), DQ: g.out(q), DK: g.out(k), DV: g.out(k),
 		Seqs: f.Seqs, SeqLen: f.SeqLen, Heads: f.Heads, KVHeads: f.KVHeads, HeadSize: f.HeadSize, Scale: f.Scale,
 	}
