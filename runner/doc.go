@@ -16,6 +16,10 @@
 //	train     run the steps and evaluations
 //	export    write the model, through the launcher if storage is not shared
 //
+// Files named launcher* run in the launcher's process and rank* in a rank's; spec.go has
+// the messages between them. Each process chooses its storage once, in openStorage or
+// newRankStorage.
+//
 // Barriers have no timeout. A rank that makes no progress fails the run after
 // run.processes.stall_timeout.
 package runner

@@ -3,18 +3,16 @@ package runner
 import (
 	"bytes"
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"path/filepath"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/exit"
-	"github.com/gofsdp/gofsdp/internal/trainstate"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -26,18 +24,17 @@ type coordinator struct {
 	spec       *spec
 	sources    map[string]config.Source
 	configFile []byte
+	warnf      warner
+
+	storage     storage
+	checkpoints *checkpoints
 
 	rec         *record.Run
 	dir         *runDir          // nil until it is created
-	s3          *s3Run           // nil unless run.storage_path is on S3
 	metrics     *train.Recorder  // nil until training starts
 	inputErrors map[int][]string // by rank
 	monitor     monitor
-
-	previous  *record.Run           // the record of a reopened run, until training starts
-	damaged   []string              // checkpoints newer than the one being resumed
-	sawDamage bool                  // a rank found damage, so checkpoints are now verified before loading
-	shards    map[int][]*savedShard // of uncommitted checkpoints, by step
+	previous    *record.Run // the record of a reopened run, until training starts
 
 	mu sync.Mutex // serializes handle: shards are reported in the background
 }
@@ -55,6 +52,7 @@ func newCoordinator(cfg config.Config, o Options) (*coordinator, error) {
 	s := &spec{Cluster: o.Placer != nil}
 	c := &coordinator{options: o, spec: s, rec: record.NewRun()}
 	c.rec.Resumable = true
+	c.warnf = func(format string, args ...any) { fmt.Fprintf(o.Stderr, "warning: "+format+"\n", args...) }
 	b := config.Bind(&s.Config)
 	defaultDeadline := s.Config.Run.Processes.Deadline
 	s.Config = cfg
@@ -94,7 +92,7 @@ func (c *coordinator) inProcess() bool {
 
 // createDir creates the run directory with its first files.
 func (c *coordinator) createDir() (err error) {
-	if c.dir, err = createRunDir(c.localRun(), cmp.Or(c.options.Name, "run")); err != nil {
+	if c.dir, err = createRunDir(c.storage.local(), cmp.Or(c.options.Name, "run")); err != nil {
 		return exit.User(err)
 	}
 	c.publish()
@@ -107,7 +105,7 @@ func (c *coordinator) writeConfig() error {
 		return exit.User(err)
 	}
 	c.rec.ConfigHash = record.Known(hash)
-	defer c.s3.syncSoon()
+	defer c.storage.recordsChanged()
 	return exit.User(c.writeRecord())
 }
 
@@ -133,7 +131,7 @@ func (c *coordinator) handle(rank int, e event) error {
 		c.adoptTypes(e.Resolved)
 	}
 	if e.Exported { // before anything writes run.json
-		c.s3.queueExport(c.rec.ExportedStep)
+		c.storage.exported(c.rec.ExportedStep)
 	}
 	c.track(e)
 	switch {
@@ -146,7 +144,7 @@ func (c *coordinator) handle(rank int, e event) error {
 		}
 		return c.writeRecord()
 	case e.Damaged:
-		c.sawDamage = true
+		c.checkpoints.sawDamage = true
 	case e.Shard != nil:
 		c.collectShard(e.Shard)
 	case e.Exported:
@@ -183,20 +181,42 @@ func (c *coordinator) startMetrics() (err error) {
 	} else {
 		err = cmp.Or(err, c.dir.setExportAside(c.rec.ExportedStep), c.writeConfig())
 	}
-	for _, dir := range c.damaged {
-		err = cmp.Or(err, setAside(dir, dir+".damaged"))
-	}
 	switch tree := c.spec.Config.Tree(); {
 	case err != nil:
-	case c.attempt().Number == 0 && c.spec.Resume == nil:
+	case c.attempt().Number == 0 && c.spec.Resume.Step == 0:
 		c.metrics, err = train.NewRecorder(c.dir.Dir, c.rec.Started, tree)
 	default:
-		c.metrics, err = train.ResumeRecorder(c.dir.Dir, c.rec.Started, tree, c.spec.summary())
+		c.metrics, err = train.ResumeRecorder(c.dir.Dir, c.rec.Started, tree, c.spec.Resume.summary())
 	}
 	if err == nil {
 		c.previous = nil
 	}
 	return exit.User(err)
+}
+
+// collectShard commits a checkpoint once all ranks have reported their shards.
+func (c *coordinator) collectShard(shard *savedShard) {
+	whole, complete := c.checkpoints.add(shard, c.spec.Config.Scaling.Workers)
+	if !complete {
+		return
+	}
+	whole.Settings, whole.Auto = trainingSettings(c.spec.Config), c.rec.Auto
+	for name, commit := range c.rec.DatasetRevisions {
+		whole.Settings[revisionPrefix+name] = commit
+	}
+	start := time.Now().Add(-shard.Elapsed)
+	if err := c.checkpoints.commit(c.dir, c.attempt().Number, whole, c.metrics); err != nil {
+		c.warnf("the checkpoint of step %d was not saved: %s", shard.Step, oneLine(err))
+		return
+	}
+	times := &c.attempt().CheckpointSeconds
+	times.Save, times.Pause = time.Since(start).Seconds(), shard.Pause.Seconds()
+	c.checkpoints.prune(c.location(), shard.OnlyNewest)
+}
+
+// location returns the path or URI of a file in the run directory, as the user sees it.
+func (c *coordinator) location(name ...string) string {
+	return c.storage.locate(filepath.Join(c.dir.Path(), filepath.Join(name...)))
 }
 
 func (c *coordinator) reporters() (all train.Reporters) {
@@ -209,49 +229,22 @@ func (c *coordinator) reporters() (all train.Reporters) {
 	return all
 }
 
-// finish records how the run ended. A run that was interrupted before training, or
-// rejected without involving a cluster, leaves no directory unless NCCL's logs explain why.
-func (c *coordinator) finish(ctx context.Context, err error) (Result, error) {
-	if errors.Is(err, errLauncherBlocked) {
-		return Result{}, err
-	}
-	code, attempted := exit.Code(ctx, err), c.monitor.state.Phase != ""
-	rejected := code == exit.Usage || code == exit.NoResources
-	harmless := rejected || code == exit.Interrupted || code == exit.Terminated
-	if c.dir == nil && attempted && !harmless {
-		_ = c.createDir() // err matters more than a missing record
-	}
-	if c.dir == nil {
-		return Result{}, err
-	}
-	defer c.dir.release()
-	if rejected && c.spec.Cluster && attempted && !mayHaveTrained(c.previous) {
-		harmless = false    // the record is the only evidence of what the nodes had
-		_ = c.writeConfig() // a reopened run still has the earlier one
-	}
-	if c.previous != nil && harmless { // a rejected resume leaves the record as it was
-		c.dir.releaseReserve()
-		return Result{}, errors.Join(err, c.dir.Conclude(c.previous, c.previous.Attempts))
-	}
-	if _, connecting := c.rec.Device.Get(); c.metrics == nil && len(c.rec.Attempts) == 1 && harmless && !(connecting && c.dir.hasEvidence()) {
-		c.dir.discard()
-		return Result{}, err
-	}
-	c.dir.releaseReserve()
-	if c.metrics != nil {
-		err = errors.Join(err, c.metrics.Close())
-		c.mergeTrace()
-	}
-	if c.rec.Resumable && (code == exit.Lost || code == exit.Hung || code == exit.NoResources) {
-		if saved, _ := trainstate.List(context.WithoutCancel(ctx), c.location()); len(saved) > 0 {
-			fmt.Fprintf(c.options.Stdout, "to resume from %s, repeat the command with run.name set to %q\n", saved[0], filepath.Base(c.dir.Path()))
-		}
-	}
-	if flights, _ := c.dir.ReadFlights(); len(flights) > 0 && (!c.inProcess() || c.s3 != nil) {
-		fmt.Fprintf(c.options.Stdout, "last operations of each rank: gofsdp flight %s\n", c.location())
-	}
-	c.rec.End(record.OutcomeOf(exit.Code(ctx, err), strings.Join(messages(err, c.sources), "; ")))
-	defer c.writeReport(ctx) // after Conclude
-	shared, _ := c.rec.SharedStorage.Get()
-	return Result{Dir: c.dir.Path(), SharedStorage: shared, Record: c.rec}, errors.Join(err, c.dir.Conclude(c.rec, c.rec.Attempts))
+// adoptTypes puts the ranks' choice into config.yaml, the checkpoints and later attempts.
+func (c *coordinator) adoptTypes(types map[string]string) {
+	s := c.spec
+	resolved := autoplan.Resolve(s.Config, false, types)
+	s.Config.Train.Precision, s.Config.Scaling.Sharding.ReduceDType = resolved.Train.Precision, resolved.Scaling.Sharding.ReduceDType
+	s.YAML = string(autoplan.WriteTypes([]byte(s.YAML), types))
+	c.configFile = autoplan.WriteTypes(c.configFile, types)
+}
+
+// prepareAuto gives the ranks what only the launcher has: which keys the user left
+// unset, and the hardware profile.
+func (c *coordinator) prepareAuto() (err error) {
+	s := c.spec
+	s.Free, s.Unset = autoplan.Free(s.Config, c.sources), autoplan.Unset(s.Config, c.sources)
+	s.Advise = c.options.Ray == nil // submit and deploy warn on the client
+	c.configFile = autoplan.CommentOut(c.configFile, s.Free)
+	s.Hardware, err = autoplan.Profile(s.Config.Scaling)
+	return err
 }

@@ -13,13 +13,17 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/text"
+	"github.com/gofsdp/gofsdp/internal/trainstate"
 	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/record"
 )
 
 // restartPause keeps a failure that recurs at once from becoming a busy loop.
 const restartPause = time.Second
+
+const maxRetryPause = 15 * time.Second
 
 // run makes attempts until one ends for a reason that a restart cannot fix.
 func (c *coordinator) run(ctx context.Context) error {
@@ -55,9 +59,9 @@ func (c *coordinator) run(ctx context.Context) error {
 // runWithFallback runs an attempt, and another if the ranks find its checkpoint damaged.
 // Verifying ahead would read every checkpoint twice, once through the launcher's link.
 func (c *coordinator) runWithFallback(ctx context.Context) error {
-	verified := c.sawDamage
+	verified := c.checkpoints.sawDamage
 	err := c.runAttempt(ctx)
-	if verified || errors.Is(err, errLauncherBlocked) || !c.sawDamage || ctx.Err() != nil {
+	if verified || errors.Is(err, errLauncherBlocked) || !c.checkpoints.sawDamage || ctx.Err() != nil {
 		return err
 	}
 	c.attempt().End(record.OutcomeOf(exit.Failure, oneLine(err)))
@@ -109,17 +113,17 @@ func (c *coordinator) runAttempt(ctx context.Context) (err error) {
 	}
 	s, number := c.spec.Config.Scaling, len(c.rec.Attempts)
 	c.rec.Attempts = append(c.rec.Attempts, record.NewAttempt(number, s.Nodes, s.Workers/s.Nodes))
-	c.attempt().ResumedStep, c.attempt().ResumedFrom = c.spec.summary().Steps, c.spec.ResumeDir
+	c.attempt().ResumedStep, c.attempt().ResumedFrom = c.spec.Resume.Step, c.spec.Resume.Dir
 	c.track(event{Phase: "place"})
 	defer func() {
 		if !errors.Is(err, errLauncherBlocked) {
 			c.handle(0, event{}) // times the last phase
 		}
 	}()
-	if c.spec.Resume != nil {
+	if c.spec.Resume.Step > 0 {
 		c.attempt().CheckpointSeconds.Verify = time.Since(start).Seconds()
 	}
-	c.inputErrors, c.shards = map[int][]string{}, map[int][]*savedShard{}
+	c.inputErrors = map[int][]string{}
 	if c.dir != nil {
 		if err := c.dir.archive(number - 1); err != nil {
 			return err
@@ -131,8 +135,48 @@ func (c *coordinator) runAttempt(ctx context.Context) (err error) {
 	return c.launch(ctx)
 }
 
-func (c *coordinator) warnf(format string, args ...any) {
-	fmt.Fprintf(c.options.Stderr, "warning: "+format+"\n", args...)
+// chooseCheckpoint sets the checkpoint of the next attempt. A restart waits out an outage of the storage.
+func (c *coordinator) chooseCheckpoint(ctx context.Context) error {
+	choose := func() (err error) {
+		var own []string
+		if c.dir != nil {
+			if err = c.storage.flush(ctx); err == nil {
+				own, err = trainstate.List(ctx, c.location())
+			}
+		}
+		if err == nil && c.previous != nil {
+			err = relocate(c.storage, c.checkReopened(ctx, len(own) > 0))
+		}
+		if err == nil {
+			c.spec.Resume, err = c.checkpoints.choose(ctx, own, !c.canRepeatAttempt())
+		}
+		return err
+	}
+	return c.warnf.retry(ctx, c.spec.Config.Run.Processes.StallTimeout, "the restart needs the last checkpoint", choose, func(err error, timedOut bool) bool {
+		return c.dir != nil && store.IsOutage(err) && !timedOut
+	})
+}
+
+// warner prints a warning of the launcher.
+type warner func(format string, args ...any)
+
+// retry repeats try for as long as again accepts its error. timedOut reports whether the
+// timeout, unless 0, has passed since the first failure, which is printed with note.
+func (warnf warner) retry(ctx context.Context, timeout time.Duration, note string, try func() error, again func(err error, timedOut bool) bool) error {
+	err := try()
+	began := time.Now()
+	for pause := time.Second; err != nil && again(err, timeout > 0 && time.Since(began) > timeout); pause = min(2*pause, maxRetryPause) {
+		if pause == time.Second {
+			warnf("%s; retrying (%s)", oneLine(err), note)
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(pause):
+		}
+		err = try()
+	}
+	return err
 }
 
 // lockedWriter serializes the launcher's output with that of its ranks.

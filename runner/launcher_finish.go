@@ -2,11 +2,65 @@ package runner
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"path/filepath"
+	"strings"
+	"text/tabwriter"
 
+	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/report"
+	"github.com/gofsdp/gofsdp/internal/text"
+	"github.com/gofsdp/gofsdp/internal/trainstate"
 	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train"
 )
+
+// finish records how the run ended. A run that was interrupted before training, or
+// rejected without involving a cluster, leaves no directory unless NCCL's logs explain why.
+func (c *coordinator) finish(ctx context.Context, err error) (Result, error) {
+	if errors.Is(err, errLauncherBlocked) {
+		return Result{}, err
+	}
+	code, attempted := exit.Code(ctx, err), c.monitor.state.Phase != ""
+	rejected := code == exit.Usage || code == exit.NoResources
+	harmless := rejected || code == exit.Interrupted || code == exit.Terminated
+	if c.dir == nil && attempted && !harmless {
+		_ = c.createDir() // err matters more than a missing record
+	}
+	if c.dir == nil {
+		return Result{}, err
+	}
+	defer c.dir.release()
+	if rejected && c.spec.Cluster && attempted && !mayHaveTrained(c.previous) {
+		harmless = false    // the record is the only evidence of what the nodes had
+		_ = c.writeConfig() // a reopened run still has the earlier one
+	}
+	c.dir.releaseReserve()
+	if c.previous != nil && harmless { // a rejected resume leaves the record as it was
+		return Result{}, errors.Join(err, c.dir.Conclude(c.previous, c.previous.Attempts))
+	}
+	if _, connecting := c.rec.Device.Get(); c.metrics == nil && len(c.rec.Attempts) == 1 && harmless && !(connecting && c.dir.hasEvidence()) {
+		c.dir.discard()
+		return Result{}, err
+	}
+	if c.metrics != nil {
+		err = errors.Join(err, c.metrics.Close())
+		c.mergeTrace()
+	}
+	if c.rec.Resumable && (code == exit.Lost || code == exit.Hung || code == exit.NoResources) {
+		if saved, _ := trainstate.List(context.WithoutCancel(ctx), c.location()); len(saved) > 0 {
+			fmt.Fprintf(c.options.Stdout, "to resume from %s, repeat the command with run.name set to %q\n", saved[0], filepath.Base(c.dir.Path()))
+		}
+	}
+	if flights, _ := c.dir.ReadFlights(); len(flights) > 0 && (!c.inProcess() || c.location() != c.dir.Path()) {
+		fmt.Fprintf(c.options.Stdout, "last operations of each rank: gofsdp flight %s\n", c.location())
+	}
+	c.rec.End(record.OutcomeOf(exit.Code(ctx, err), strings.Join(messages(err, c.sources), "; ")))
+	defer c.writeReport(ctx) // after Conclude
+	shared, _ := c.rec.SharedStorage.Get()
+	return Result{Dir: c.dir.Path(), SharedStorage: shared, Record: c.rec}, errors.Join(err, c.dir.Conclude(c.rec, c.rec.Attempts))
+}
 
 // writeReport writes report.html from the concluded run's files, in which secrets are
 // already redacted. It never changes the run's outcome.
@@ -26,4 +80,42 @@ func (c *coordinator) writeReport(ctx context.Context) {
 	} else if r.State == record.Succeeded { // otherwise the cause stays the last line
 		fmt.Fprintf(c.options.Stdout, "report: %s\n", c.location("report.html"))
 	}
+}
+
+// mergeTrace joins the ranks' traces and prints a summary.
+func (c *coordinator) mergeTrace() {
+	w, out := traceWindow(&c.spec.Config), c.options.Stdout
+	if w == (train.Window{}) {
+		return
+	}
+	switch t, err := c.dir.MergeTrace(); {
+	case err != nil:
+		fmt.Fprintf(out, "no trace: %s\n", oneLine(err))
+	case t == nil:
+		fmt.Fprintf(out, "no trace: the run ended before step %d\n", w.First)
+	default:
+		fmt.Fprint(out, traceTable(t, c.location(record.At("").TraceFile())))
+	}
+}
+
+// traceTable shows where the time of a trace's steps went, by rank.
+func traceTable(t *record.Trace, path string) string {
+	var out strings.Builder
+	fmt.Fprintf(&out, "trace of %s", text.Count(t.World, "rank"))
+	if n := len(t.Ranks); n < t.World {
+		fmt.Fprintf(&out, ", of which %d left one", n)
+	}
+	fmt.Fprintf(&out, ": %s (open it at ui.perfetto.dev)\n", path)
+	w := tabwriter.NewWriter(&out, 0, 0, 2, ' ', tabwriter.AlignRight)
+	fmt.Fprintf(w, "rank\tsteps\tseconds/step\tcompute\tall-gather wait\treduce wait\tall-reduce\thost\tlaunch\t\n")
+	for _, r := range t.Ranks {
+		s := r.Mean()
+		fmt.Fprintf(w, "%d\t%d\t%.4g\t", r.Rank, len(r.Steps), s.Seconds)
+		for _, share := range []float64{s.Compute, s.Gather, s.Reduce, s.Agree, s.Host, s.Start} {
+			fmt.Fprintf(w, "%.1f%%\t", 100*share)
+		}
+		fmt.Fprintf(w, "\n")
+	}
+	w.Flush()
+	return out.String()
 }

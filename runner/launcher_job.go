@@ -119,7 +119,7 @@ func (c *coordinator) job() (job launcher.Job, err error) {
 	s, o, dir := c.spec, c.options, c.dir.Path()
 	scaling := s.Config.Scaling
 	job = launcher.Job{
-		Settings: s.Config.Run.Processes, Run: filepath.Base(dir), Attempt: c.attempt().Number, Dir: dir, Serve: s.ResumeDir,
+		Settings: s.Config.Run.Processes, Run: filepath.Base(dir), Attempt: c.attempt().Number, Dir: dir, Serve: s.Resume.Dir,
 		Nodes: scaling.Nodes, Ranks: scaling.Workers / scaling.Nodes, Mesh: meshOf(scaling).String(),
 		Cluster: o.Placer, Stdout: o.Stdout, Stderr: o.Stderr,
 	}

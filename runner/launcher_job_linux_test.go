@@ -33,6 +33,7 @@ func TestExportWaitsForLaggingLauncher(t *testing.T) {
 	l := &laggingLauncher{testCluster: newTestCluster(t, "scaling.num_workers=2")}
 	c, err := newCoordinator(l.cfg, Options{Placer: l, Stdout: l, Stderr: l})
 	must(t, err)
+	must(t, c.openStorage(t.Context(), nil))
 	l.events = &c.mu
 	r, err := c.finish(t.Context(), c.run(t.Context()))
 	must(t, err)

@@ -2,6 +2,7 @@ package runner
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -15,8 +16,12 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/hfcache"
+	"github.com/gofsdp/gofsdp/internal/provenance"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train"
 )
 
 // Names in a run directory.
@@ -25,19 +30,6 @@ const (
 	lockFile = "logs/launcher.lock"
 	modelDir = "model"
 )
-
-// location returns the path or URI of a file in the run directory, as the user sees it.
-func (c *coordinator) location(name ...string) string {
-	if c.s3 != nil {
-		return store.Join(c.s3.uri, name...)
-	}
-	return store.Join(c.dir.Path(), name...)
-}
-
-// location is coordinator.location for a rank.
-func (r *rank) location(name ...string) string {
-	return store.Join(cmp.Or(r.spec.URI, r.spec.Dir, r.start.Dir), name...)
-}
 
 // checkStorage rejects a run directory that is taken or cannot be created.
 func checkStorage(r config.Run) error {
@@ -200,4 +192,75 @@ func setAside(path, to string) error {
 		return nil
 	}
 	return cmp.Or(os.RemoveAll(to), os.Rename(path, to))
+}
+
+// reopen takes over the directory of an unfinished run with the same name, if there is one.
+func (c *coordinator) reopen() error {
+	r := c.storage.local()
+	dir := &runDir{Dir: record.At(filepath.Join(r.StoragePath, r.Name))}
+	rec, err := dir.ReadRun()
+	if r.Name != "" && err == nil && rec.Resumable {
+		if err := dir.acquire(); err != nil {
+			return err
+		}
+		rec, err = dir.ReadRun() // its launcher may have finished since
+	}
+	if r.Name == "" || err != nil || !rec.Resumable {
+		dir.release()
+		return withOutcome(checkStorage(r), rec)
+	}
+	if repeatsFailure(rec) {
+		dir.release()
+		return withOutcome(fmt.Errorf("run directory %s: the same manifest would fail again: change the config and render it again, or remove %s from it to resume anyway",
+			dir.Path(), provenance.ManifestVariable), rec)
+	}
+	c.dir, c.previous = dir, rec
+	fresh := *c.rec
+	*c.rec = *rec
+	c.rec.Attempts = slices.Clone(rec.Attempts)
+	c.rec.End(record.OutcomeOf(exit.Lost, "the launcher was lost")) // closes an attempt left running
+	c.rec.Gofsdp, c.rec.Command, c.rec.Host, c.rec.Ended, c.rec.Outcome = fresh.Gofsdp, fresh.Command, fresh.Host, fresh.Ended, fresh.Outcome
+	return nil
+}
+
+// repeatsFailure reports whether this launcher's RayJob manifest has already failed in training
+// with an error that is not retried. KubeRay resubmits a job whatever its exit code.
+//
+// Failures before step 1 are checked again instead: their cause, such as a missing file or
+// an S3 outage, can go away without a change to the manifest.
+func repeatsFailure(rec *record.Run) bool {
+	deployment, _ := rec.Deployment.Get()
+	digest, rendered := provenance.ManifestDigest().Get()
+	return rendered && deployment.ManifestDigest == record.Known(digest) && rec.Outcome.ExitCode == record.Known(exit.Failure) &&
+		len(rec.Attempts) > 0 && reached(rec.Attempts[len(rec.Attempts)-1], "train")
+}
+
+// withOutcome adds a run's recorded outcome to the error that rejects it. Both may be nil.
+func withOutcome(err error, rec *record.Run) error {
+	if err == nil || rec == nil {
+		return err
+	}
+	ended := map[record.State]string{record.Succeeded: "succeeded", record.Failed: "failed: " + rec.Outcome.Reason, record.Interrupted: "was interrupted"}
+	if how, ok := ended[rec.Outcome.State]; ok {
+		return fmt.Errorf("%w; the previous launch of this run %s", err, how)
+	}
+	return err
+}
+
+// checkReopened rejects a resume that would lose the run's results, before any rank starts.
+func (c *coordinator) checkReopened(ctx context.Context, hasCheckpoint bool) error {
+	if hasCheckpoint {
+		return train.CheckMetrics(c.dir.Dir)
+	}
+	if _, err := store.ReadFile(ctx, c.location(modelDir, hfcache.ConfigFile)); err == nil {
+		return fmt.Errorf("run.name: %s has a model but no checkpoint to resume from; choose another name, and set model to %s to train it further", c.dir.Path(), c.dir.ModelDir())
+	} else if !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if !mayHaveTrained(c.previous) {
+		return nil // the user may be correcting the setting that made it fail
+	}
+	var was config.Config
+	config.Bind(&was).LoadFile(c.dir.ConfigFile())
+	return compareSettings(&c.spec.Config, trainingSettings(was), c.dir.ConfigFile())
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path"
@@ -13,83 +14,85 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/trainstate"
 	"github.com/gofsdp/gofsdp/record"
 )
 
-// openStorage checks run.storage_path and takes over an unfinished run of the same name.
-// stop is called if another launcher later takes the run from this one.
-func (c *coordinator) openStorage(ctx context.Context, stop context.CancelCauseFunc) error {
-	if !store.IsURI(c.spec.Config.Run.StoragePath) {
-		return c.reopen()
-	}
-	uri, lease, err := c.lockS3(ctx, func() { stop(store.ErrLeaseLost) })
+// s3Run is a run on S3. The launcher works in a temporary run directory and mirrors it,
+// including the exported model. Checkpoints bypass that directory.
+type s3Run struct {
+	uri, dir string
+	run      config.Run
+	out      io.Writer
+	warnf    warner
+	lease    *store.Lease
+	isNew    bool // not a resumed run
+	wake     chan struct{}
+	stopSync func()
+
+	mu            sync.Mutex // held during a sync
+	records       store.Mirror
+	hasRecord     bool                 // a sync has written run.json
+	uncommitted   *trainstate.Manifest // the last checkpoint, if its commit failed
+	exportPending bool                 // the local model awaits upload
+	exportStep    int
+	storedStep    int // of the model on S3; 0 if unknown
+}
+
+// openS3 locks the run, downloads its records, and tells the ranks in job where it is.
+func openS3(ctx context.Context, job *spec, o Options, warnf warner, stop context.CancelCauseFunc) (storage, error) {
+	uri, lease, err := lockS3(ctx, job.Config.Run, o, func() { stop(store.ErrLeaseLost) })
 	if store.IsRequestError(err) {
-		return fmt.Errorf("run.storage_path: %w", err)
+		return nil, fmt.Errorf("run.storage_path: %w", err)
 	} else if err != nil {
-		return err
+		return nil, err
 	}
 	temp, err := os.MkdirTemp("", "gofsdp-run-")
 	if err != nil {
 		lease.Release()
-		return fmt.Errorf("a run on S3 needs a local working directory: %w; set TMPDIR", err)
+		return nil, fmt.Errorf("a run on S3 needs a local working directory: %w; set TMPDIR", err)
 	}
-	s := &s3Run{uri: uri, dir: filepath.Join(temp, path.Base(uri)), lease: lease, wake: make(chan struct{}, 1)}
+	s := &s3Run{uri: uri, dir: filepath.Join(temp, path.Base(uri)), run: job.Config.Run, out: o.Stdout, warnf: warnf, lease: lease, wake: make(chan struct{}, 1)}
+	s.run.StoragePath, s.run.Name = filepath.Split(s.dir)
 	s.records = store.Mirror{Dir: s.dir, URI: uri, Lease: lease, Exclude: notRecord, Marker: runFile, Replaced: replacedRecord}
-	c.s3, c.spec.URI, c.spec.LeaseID = s, uri, lease.ID()
-	if c.spec.FreeBytes, err = record.FreeSpace(temp); err == nil {
+	job.URI, job.LeaseID = uri, lease.ID()
+	if job.FreeBytes, err = record.FreeSpace(temp); err == nil {
 		err = s.records.Download(ctx)
-	}
-	if err == nil {
-		err = c.relocate(c.reopen())
 	}
 	if err != nil {
 		lease.Release()
 		os.RemoveAll(temp)
-		return err
+		return nil, err
 	}
-	s.isNew, s.storedStep = c.previous == nil, c.rec.ExportedStep
-	s.syncInBackground(c.warnf)
-	return nil
+	if rec, err := record.At(s.dir).ReadRun(); err == nil {
+		s.storedStep = rec.ExportedStep
+	}
+	s.isNew = !hfcache.Exists(s.dir)
+	s.syncInBackground()
+	return s, nil
 }
 
-// localRun returns the run's settings with the place of its directory on this machine.
-func (c *coordinator) localRun() config.Run {
-	r := c.spec.Config.Run
-	if c.s3 != nil {
-		r.StoragePath, r.Name = filepath.Split(c.s3.dir)
-	}
-	return r
-}
-
-// relocate makes err name the files on S3 instead of their working copies.
-func (c *coordinator) relocate(err error) error {
-	if c.s3 == nil || err == nil || !strings.Contains(err.Error(), c.s3.dir) {
-		return err
-	}
-	var all []error
-	for _, message := range messages(err, nil) {
-		all = append(all, errors.New(strings.ReplaceAll(message, c.s3.dir, c.s3.uri)))
-	}
-	return errors.Join(all...)
-}
+func (s *s3Run) local() config.Run         { return s.run }
+func (s *s3Run) locate(text string) string { return strings.ReplaceAll(text, s.dir, s.uri) }
 
 // lockS3 takes the lease of run.name, or of the next numbered run.
-func (c *coordinator) lockS3(ctx context.Context, onLost func()) (uri string, lease *store.Lease, err error) {
-	r := c.spec.Config.Run
+func lockS3(ctx context.Context, r config.Run, options Options, onLost func()) (uri string, lease *store.Lease, err error) {
 	o := store.LeaseOptions{TTL: 2 * cmp.Or(r.Processes.HeartbeatTimeout, r.Processes.Deadline), OnLost: onLost}
 	if r.Name == "" {
-		return lockNumbered(ctx, r.StoragePath, cmp.Or(c.options.Name, "run"), o)
+		return lockNumbered(ctx, r.StoragePath, cmp.Or(options.Name, "run"), o)
 	}
 	uri = store.Join(r.StoragePath, r.Name)
 	if err := checkAvailable(ctx, uri); err != nil {
 		return "", nil, err
 	}
 	o.OnWait = func(holder string, left time.Duration) {
-		fmt.Fprintf(c.options.Stdout, "%s is locked by %s; waiting up to %v for its lease to expire\n", uri, holder, left.Round(time.Second))
+		fmt.Fprintf(options.Stdout, "%s is locked by %s; waiting up to %v for its lease to expire\n", uri, holder, left.Round(time.Second))
 	}
 	if lease, err = store.Acquire(ctx, store.Join(uri, lockFile), o); errors.Is(err, store.ErrLeaseHeld) {
 		err = fmt.Errorf("run directory %s: %w", uri, errLocked)
@@ -137,4 +140,65 @@ func lockNumbered(ctx context.Context, parent, prefix string, o store.LeaseOptio
 			return uri, lease, err
 		}
 	}
+}
+
+// close uploads what finish has written, releases the lease, and returns the
+// run's final result. The working directory stays if the upload fails.
+func (s *s3Run) close(ctx context.Context, result Result, runErr error) (Result, error) {
+	defer s.lease.Release()
+	if errors.Is(runErr, errLauncherBlocked) {
+		go s.stopSync() // it may be blocked too
+		return result, runErr
+	}
+	s.stopSync()
+	if result.Dir == "" {
+		s.undo(context.WithoutCancel(ctx))
+		os.RemoveAll(filepath.Dir(s.dir))
+		return result, runErr
+	}
+	err := s.finalSync(ctx)
+	result.SharedStorage = err == nil
+	switch {
+	case errors.Is(err, store.ErrLeaseLost):
+		return result, fmt.Errorf("this launcher lost its lock on %s, probably to another launcher, and stopped; its own files are in %s", s.uri, s.dir)
+	case err != nil:
+		return result, errors.Join(fmt.Errorf("the results were not uploaded: %w; they are in %s: copy its contents to %s", err, s.dir, s.uri), runErr)
+	case s.exportStep > 0:
+		fmt.Fprintf(s.out, "the weights are in %s\n", store.Join(s.uri, modelDir))
+	}
+	os.RemoveAll(filepath.Dir(s.dir))
+	result.Dir = s.uri
+	return result, runErr
+}
+
+// undo reverts, on a best-effort basis, the uploads of a run that ended before training.
+func (s *s3Run) undo(ctx context.Context) {
+	if !s.isNew {
+		_ = s.sync(ctx) // finish has restored run.json
+		return
+	}
+	objects, err := store.List(ctx, s.uri)
+	if err != nil || s.lease.Renew(ctx) != nil {
+		return
+	}
+	for _, o := range objects {
+		if !notRecord(o.Name) {
+			_ = store.Delete(ctx, o.URI)
+		}
+	}
+}
+
+// finalSync retries for the stall timeout. While the model exists only on this machine, whose
+// disk may go when the job ends, it waits out an outage of any length unless ctx is canceled.
+func (s *s3Run) finalSync(ctx context.Context) error {
+	uninterrupted := context.WithoutCancel(ctx)
+	timeout := cmp.Or(s.run.Processes.StallTimeout, finalSyncTimeout)
+	return s.warnf.retry(uninterrupted, timeout, "the results are in "+s.dir+" until the upload succeeds",
+		func() error { return s.sync(uninterrupted) },
+		func(err error, timedOut bool) bool {
+			if timedOut {
+				return store.IsOutage(err) && s.exportPending && ctx.Err() == nil
+			}
+			return store.IsRequestError(err) || errors.Is(err, store.ErrConflict)
+		})
 }

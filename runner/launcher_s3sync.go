@@ -1,11 +1,10 @@
 package runner
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
+	"math"
 	"os"
 	"path"
 	"path/filepath"
@@ -19,31 +18,10 @@ import (
 	"github.com/gofsdp/gofsdp/internal/trainstate"
 )
 
-const (
-	syncInterval  = 30 * time.Second
-	maxRetryPause = 15 * time.Second
-)
+const syncInterval = 30 * time.Second
 
 // finalSyncTimeout replaces a stall timeout of 0 in finalSync. Tests shorten it.
 var finalSyncTimeout = time.Minute
-
-// s3Run is a run on S3. The launcher works in a temporary run directory and mirrors it,
-// including the exported model. Checkpoints bypass that directory.
-type s3Run struct {
-	uri, dir string
-	lease    *store.Lease
-	isNew    bool // not a resumed run
-	wake     chan struct{}
-	stopSync func()
-
-	mu            sync.Mutex // held during a sync
-	records       store.Mirror
-	hasRecord     bool                 // a sync has written run.json
-	uncommitted   *trainstate.Manifest // the last checkpoint, if its commit failed
-	exportPending bool                 // the local model awaits upload
-	exportStep    int
-	storedStep    int // of the model on S3; 0 if unknown
-}
 
 // notRecord matches the files that s3Run.records leaves out. control.json holds the secret
 // of the control plane, and attempts.json repeats part of run.json.
@@ -70,7 +48,7 @@ func replacedRecord(missing string, present []string) bool {
 	})
 }
 
-func (s *s3Run) syncInBackground(warnf func(string, ...any)) {
+func (s *s3Run) syncInBackground() {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	s.stopSync = func() {
@@ -87,33 +65,28 @@ func (s *s3Run) syncInBackground(warnf func(string, ...any)) {
 			}
 			err := s.sync(context.WithoutCancel(ctx)) // the end of the run must not restart an upload
 			if store.IsRequestError(err) && !failing {
-				warnf("%s; the run continues and uploads its files later", oneLine(err))
+				s.warnf("%s; the run continues and uploads its files later", oneLine(err))
 			}
 			failing = store.IsRequestError(err)
 		}
 	})
 }
 
-// syncSoon starts a sync in the background. s may be nil.
-func (s *s3Run) syncSoon() {
-	if s != nil {
-		select {
-		case s.wake <- struct{}{}:
-		default:
-		}
+// recordsChanged starts a sync in the background.
+func (s *s3Run) recordsChanged() {
+	select {
+	case s.wake <- struct{}{}:
+	default:
 	}
 }
 
-// queueExport schedules the upload of the local model. The caller records the export in
-// run.json only afterwards, so that S3 never has a finished run without its model. s may be nil.
-func (s *s3Run) queueExport(step int) {
-	if s == nil {
-		return
-	}
+// exported schedules the upload of the local model. The caller records the export in
+// run.json only afterwards, so that S3 never has a finished run without its model.
+func (s *s3Run) exported(step int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.exportPending, s.exportStep = true, step
-	s.syncSoon()
+	s.recordsChanged()
 }
 
 // sync retries a failed commit, then uploads the queued model and the changed records.
@@ -191,12 +164,9 @@ func (s *s3Run) uploadExport(ctx context.Context) error {
 	return nil
 }
 
-// flushAttempt finishes the previous attempt's commit and model upload, which would block the
-// next attempt's events, and frees the model's disk space for the next export. s may be nil.
-func (s *s3Run) flushAttempt(ctx context.Context) error {
-	if s == nil {
-		return nil
-	}
+// flush finishes the previous attempt's commit and model upload, which would block the
+// next attempt's events, and frees the model's disk space for the next export.
+func (s *s3Run) flush(ctx context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.uncommitted != nil || s.exportPending {
@@ -204,104 +174,72 @@ func (s *s3Run) flushAttempt(ctx context.Context) error {
 			return err
 		}
 	}
-	s.uncommitted = nil // if S3 rejected it, clearCheckpoints deletes its shards
+	s.uncommitted = nil // if S3 rejected it, clear deletes its shards
 	return os.RemoveAll(filepath.Join(s.dir, modelDir))
 }
 
-// closeStorage uploads what finish has written, releases the lease, and returns the
-// run's final result. The working directory stays if the upload fails.
-func (c *coordinator) closeStorage(ctx context.Context, result Result, runErr error) (Result, error) {
-	s := c.s3
-	if s == nil {
-		return result, runErr
+// commit completes a checkpoint whose files the ranks have uploaded. If it fails, each sync
+// retries it until the next commit or attempt.
+func (s *s3Run) commit(ctx context.Context, _ string, m trainstate.Manifest) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.uncommitted = &m
+	err := s.createRecord(ctx)
+	if err == nil {
+		err = s.commitPending(ctx)
 	}
-	defer s.lease.Release()
-	if errors.Is(runErr, errLauncherBlocked) {
-		go s.stopSync() // it may be blocked too
-		return result, runErr
-	}
-	s.stopSync()
-	if result.Dir == "" {
-		s.undo(context.WithoutCancel(ctx))
-		os.RemoveAll(filepath.Dir(s.dir))
-		return result, runErr
-	}
-	err := c.finalSync(ctx)
-	result.SharedStorage = err == nil
-	switch {
-	case errors.Is(err, store.ErrLeaseLost):
-		return result, fmt.Errorf("this launcher lost its lock on %s, probably to another launcher, and stopped; its own files are in %s", s.uri, s.dir)
-	case err != nil:
-		return result, errors.Join(fmt.Errorf("the results were not uploaded: %w; they are in %s: copy its contents to %s", err, s.dir, s.uri), runErr)
-	case s.exportStep > 0:
-		fmt.Fprintf(c.options.Stdout, "the weights are in %s\n", c.location(modelDir))
-	}
-	os.RemoveAll(filepath.Dir(s.dir))
-	result.Dir = s.uri
-	return result, runErr
-}
-
-// undo reverts, on a best-effort basis, the uploads of a run that ended before training.
-func (s *s3Run) undo(ctx context.Context) {
-	if !s.isNew {
-		_ = s.sync(ctx) // finish has restored run.json
-		return
-	}
-	objects, err := store.List(ctx, s.uri)
-	if err != nil || s.lease.Renew(ctx) != nil {
-		return
-	}
-	for _, o := range objects {
-		if !notRecord(o.Name) {
-			_ = store.Delete(ctx, o.URI)
-		}
-	}
-}
-
-// finalSync retries for the stall timeout. While the model exists only on this machine, whose
-// disk may go when the job ends, it waits out an outage of any length unless ctx is canceled.
-func (c *coordinator) finalSync(ctx context.Context) error {
-	uninterrupted := context.WithoutCancel(ctx)
-	timeout := cmp.Or(c.spec.Config.Run.Processes.StallTimeout, finalSyncTimeout)
-	return c.retry(uninterrupted, timeout, "the results are in "+c.s3.dir+" until the upload succeeds",
-		func() error { return c.s3.sync(uninterrupted) },
-		func(err error, timedOut bool) bool {
-			if timedOut {
-				return store.IsOutage(err) && c.s3.exportPending && ctx.Err() == nil
-			}
-			return store.IsRequestError(err) || errors.Is(err, store.ErrConflict)
-		})
-}
-
-// retry repeats try for as long as again accepts its error. timedOut reports whether the
-// timeout, unless 0, has passed since the first failure, which is printed with note.
-func (c *coordinator) retry(ctx context.Context, timeout time.Duration, note string, try func() error, again func(err error, timedOut bool) bool) error {
-	err := try()
-	began := time.Now()
-	for pause := time.Second; err != nil && again(err, timeout > 0 && time.Since(began) > timeout); pause = min(2*pause, maxRetryPause) {
-		if pause == time.Second {
-			c.warnf("%s; retrying (%s)", oneLine(err), note)
-		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(pause):
-		}
-		err = try()
+	if store.IsOutage(err) {
+		return fmt.Errorf("%w; its commit will be retried", err)
 	}
 	return err
 }
 
-// hasModel reports whether the run directory has a complete export.
-func (c *coordinator) hasModel(ctx context.Context) (bool, error) {
-	var err error
-	if c.s3 != nil {
-		_, err = store.Head(ctx, c.location(modelDir, hfcache.ConfigFile))
-	} else {
-		_, err = os.Stat(c.dir.ModelDir())
+// commitPending commits s.uncommitted, if any. The records go first: a resumed run must find
+// the metrics of all saved steps. The caller holds s.mu.
+func (s *s3Run) commitPending(ctx context.Context) error {
+	m := s.uncommitted
+	if m == nil {
+		return nil
 	}
-	if errors.Is(err, fs.ErrNotExist) {
-		return false, nil
+	syncRecords := s.records.Sync
+	if s.exportPending { // run.json must not precede its model
+		syncRecords = s.records.SyncExceptMarker
 	}
-	return err == nil, err
+	if err := syncRecords(ctx); err != nil {
+		return err
+	}
+	err := trainstate.Commit(ctx, store.Join(s.uri, trainstate.Name(m.Step)), *m)
+	if err == nil || errors.Is(err, store.ErrConflict) { // an earlier try may have reached S3
+		s.uncommitted = nil
+	}
+	if err != nil {
+		return err
+	}
+	failed, _ := trainstate.Incomplete(ctx, s.uri, m.Step) // the next commit tries again
+	for _, dir := range failed {
+		_ = trainstate.Remove(ctx, dir)
+	}
+	return nil
+}
+
+func (s *s3Run) clear(ctx context.Context, damaged []string) error {
+	incomplete, err := trainstate.Incomplete(ctx, s.uri, math.MaxInt)
+	if err != nil {
+		return err
+	}
+	if err := s.lease.Renew(ctx); err != nil {
+		return err
+	}
+	for _, dir := range incomplete {
+		s.warnf("removing the incomplete checkpoint %s, which has no %s", dir, trainstate.ManifestFile)
+		if err := trainstate.Remove(ctx, dir); err != nil {
+			return err
+		}
+	}
+	for _, dir := range damaged {
+		if err := store.MoveDir(ctx, dir, dir+".damaged", trainstate.ManifestFile); err != nil {
+			return err
+		}
+	}
+	return nil
 }

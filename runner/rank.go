@@ -7,81 +7,67 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"os"
 	"slices"
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/progress"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/record"
-	"github.com/gofsdp/gofsdp/train"
 )
 
-// rank is the state of one rank. Each phase fills in more of it.
+// rank is what a rank has before its first phase. Each phase returns what the next needs:
+// register a registeredRank, and prepare a preparedRank.
 type rank struct {
 	session  session
+	storage  rankStorage
 	start    launcher.Start
 	spec     *spec
 	cfg      *config.Config
 	out      io.Writer // discards on ranks other than 0
 	outErr   error     // the first failed write to out
-	log      *slog.Logger
+	log      io.Writer
 	watchdog *watchdog
 	flight   *flightRecorder
-	stats    statsReporter
 	rec      record.Run // the ranks' part of run.json; rank 0 sends it
-
-	nodeNames   []string
-	choice      backend.Choice
-	backend     *backend.Rank
-	place       train.Place
-	run         *train.Run
-	staging     *fsdp.StateCopy // allocated at the first asynchronous save
-	checkpoints retention
-	saved       bool    // a checkpoint was loaded or begun
-	slowPlan    string  // rank 0's speed warning, held back until all checks have passed
-	peakFLOPS   float64 // of all ranks; 0 if unknown
 }
 
 // runRank is the lifecycle of every rank. Canceling ctx requests a stop, which all
 // ranks act on together at the next barrier or step.
 func runRank(ctx context.Context, s session, job *spec, out io.Writer) (err error) {
-	r := &rank{session: s, start: s.Start(), spec: job, cfg: &job.Config, out: io.Discard}
+	r := &rank{session: s, start: s.Start(), spec: job, cfg: &job.Config, out: io.Discard, log: out}
 	if r.start.Rank == 0 {
 		r.out = out
-	}
-	r.log = slog.New(lineHandler{out: out})
-	if job.Cluster {
-		r.log = r.log.With("node", r.start.Node)
 	}
 	r.watchdog = s.watch(r.cfg.Run.Processes.StallTimeout)
 	defer r.watchdog.stop()
 	ctx = progress.With(ctx, r.watchdog.tick)
-	r.flight = &flightRecorder{Flight: fsdp.NewFlight(), out: out, rank: r.start.Rank, world: r.start.World, quiet: job.Cluster || job.URI != ""}
+	r.storage = newRankStorage(r)
+	r.flight = &flightRecorder{Flight: fsdp.NewFlight(), out: out, rank: r.start.Rank, world: r.start.World, quiet: job.Cluster || r.storage.location() != store.Join(r.start.Dir)}
 	defer exit.OnQuit(func() { r.flight.dump(errors.New("SIGQUIT: quit")) })()
 
-	if err := r.register(); err != nil {
+	registered, err := r.register()
+	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, r.backend.Close()) }()
-	defer func() {
-		if r.staging != nil { // a failed run abandons its write
-			err = errors.Join(err, r.staging.Close())
-		}
-		if r.run != nil {
-			err = errors.Join(err, r.run.Close())
-		}
-	}()
-	if err := r.prepare(ctx); err != nil {
+	defer func() { err = errors.Join(err, registered.backend.Close()) }()
+	prepared, err := registered.prepare(ctx)
+	if err != nil {
 		return err
 	}
-	r.stats.rank = r
-	r.stats.send() // the planned memory explains a rank that is killed while loading
-	defer r.stats.send()
+	return prepared.execute(ctx)
+}
+
+// execute runs the phases in which a failure concerns the peers, and closes the run.
+func (r *preparedRank) execute(ctx context.Context) (err error) {
+	saver := r.newSaver()
+	defer func() { err = errors.Join(err, saver.close(), r.run.Close()) }()
+	stats := &statsReporter{rank: r, saver: saver}
+	stats.send() // the planned memory explains a rank that is killed while loading
+	defer stats.send()
 	defer func() { err = r.failed(err) }()
 	if err := r.connect(); err != nil {
 		return err
@@ -89,24 +75,25 @@ func runRank(ctx context.Context, s session, job *spec, out io.Writer) (err erro
 	r.flight.arm(r.start.Dir)
 	defer r.flight.dumpOnPanic()
 	// A failure elsewhere must not leave this rank blocked in a collective.
-	defer context.AfterFunc(s.Context(), func() {
-		cause := context.Cause(s.Context())
+	defer context.AfterFunc(r.session.Context(), func() {
+		cause := context.Cause(r.session.Context())
 		r.flight.capture(cause)
 		r.backend.Abort(cause)
 		r.flight.write()
 	})()
-	if err := r.load(ctx); err != nil {
+	peakFLOPS, err := r.load(ctx)
+	if err != nil {
 		return err
 	}
 	if r.slowPlan != "" {
 		r.printf("warning: %s\n", r.slowPlan)
 	}
-	return errors.Join(r.train(ctx), r.outErr)
+	return errors.Join(r.train(ctx, peakFLOPS, saver, stats), r.outErr)
 }
 
 // failed releases the peers and saves the flight recorder after a failure, and gives
 // err the exit code from which the launcher finds the root cause.
-func (r *rank) failed(err error) error {
+func (r *registeredRank) failed(err error) error {
 	ended := r.session.Context()
 	if err == nil || errors.Is(err, context.Canceled) && ended.Err() == nil {
 		return err
@@ -122,20 +109,21 @@ func (r *rank) failed(err error) error {
 	return r.choice.Classify(ended, err)
 }
 
-// load allocates the engine and fills in the weights.
-func (r *rank) load(ctx context.Context) error {
+// load allocates the engine and fills in the weights. On rank 0 it returns the peak FLOP/s
+// of all ranks, if that can be measured.
+func (r *preparedRank) load(ctx context.Context) (peakFLOPS float64, _ error) {
 	r.enter("load")
 	defer r.resume()()
 	if err := r.run.Start(r.place, r.backend.Device); err != nil {
 		if r.start.World == 1 {
-			return exit.User(err) // with no peers to blame, the run does not fit
+			return 0, exit.User(err) // with no peers to blame, the run does not fit
 		}
-		return err
+		return 0, err
 	}
 	if r.start.Rank == 0 {
-		r.measurePeak()
+		peakFLOPS = r.measurePeak()
 	}
-	return r.endPhase(ctx, "load")
+	return peakFLOPS, r.endPhase(ctx, "load")
 }
 
 // Exchange implements backend.Exchanger. Time spent waiting is not a stall.
@@ -165,6 +153,20 @@ func allGather[T any](r *rank, key string, value T) ([]T, error) {
 	return all, nil
 }
 
+// broadcast returns to all ranks what resolve, which reads inputs, returns on rank 0.
+func broadcast[T any](r *rank, key string, resolve func() (T, error)) (value T, err error) {
+	if r.start.Rank == 0 {
+		if value, err = resolve(); err != nil {
+			return value, r.inputError(err)
+		}
+	}
+	all, err := allGather(r, key, value)
+	if err != nil {
+		return value, err
+	}
+	return all[0], nil
+}
+
 // enter starts a phase under the watchdog.
 func (r *rank) enter(phase string) {
 	r.watchdog.enter(phase)
@@ -186,18 +188,11 @@ func (r *rank) endPhase(ctx context.Context, phase string) error {
 
 // stopCause is the error of a rank that stops on its own or another rank's request.
 func stopCause(ctx context.Context) error {
-	if cause := context.Cause(ctx); cause != nil {
-		return exit.WithCode(cause, stopCode(cause))
+	cause := cmp.Or[error](context.Cause(ctx), errStopRequested)
+	if coded := (interface{ ExitCode() int })(nil); errors.As(cause, &coded) {
+		return exit.WithCode(cause, coded.ExitCode())
 	}
-	return errStopRequested
-}
-
-func stopCode(cause error) int {
-	var coded interface{ ExitCode() int }
-	if errors.As(cause, &coded) {
-		return coded.ExitCode()
-	}
-	return exit.Interrupted
+	return exit.WithCode(cause, exit.Interrupted)
 }
 
 // send reports an event from rank 0, and does nothing on other ranks.
@@ -219,14 +214,18 @@ func (r *rank) inputError(err error) error {
 	if err == nil || !r.spec.Cluster || errors.Is(err, context.Canceled) {
 		return exit.User(err)
 	}
-	var all []error
-	for _, message := range messages(err, nil) {
-		all = append(all, fmt.Errorf("%s: %s", r.nodeName(), message))
-	}
-	return exit.User(errors.Join(all...))
+	return exit.User(mapMessages(err, func(message string) string { return r.nodeName() + ": " + message }))
 }
 
 func (r *rank) nodeName() string {
 	host, _ := os.Hostname() // only for messages
 	return fmt.Sprintf("node %d (%s, %s)", r.start.Node, host, r.start.Hosts[r.start.Rank])
+}
+
+// logf is the log callback of packages train, data and hub. It prints on every rank.
+func (r *rank) logf(format string, args ...any) {
+	if r.spec.Cluster {
+		format = fmt.Sprintf("node %d: %s", r.start.Node, format)
+	}
+	fmt.Fprintf(r.log, format+"\n", args...)
 }

@@ -16,56 +16,48 @@ import (
 	"github.com/gofsdp/gofsdp/train"
 )
 
-// prepareAuto gives the ranks what only the launcher has: which keys the user left
-// unset, and the hardware profile.
-func (c *coordinator) prepareAuto() (err error) {
-	s := c.spec
-	s.Free, s.Unset = autoplan.Free(s.Config, c.sources), autoplan.Unset(s.Config, c.sources)
-	s.Advise = c.options.Ray == nil // submit and deploy warn on the client
-	c.configFile = autoplan.CommentOut(c.configFile, s.Free)
-	s.Hardware, err = autoplan.Profile(s.Config.Scaling)
-	return err
+// layout is how a rank's part of the run is placed.
+type layout struct {
+	place    train.Place
+	slowPlan string // rank 0's speed warning, held back until all checks have passed
 }
 
-// chooseSettings fills in the free settings of work and r.place. Rank 0 chooses for all
+// chooseSettings fills in the free settings of work and place. Rank 0 chooses for all
 // ranks, within the memory of the smallest.
-func (r *rank) chooseSettings(ctx context.Context, work *train.Work) error {
-	if r.place.Sharding.Overlap == "auto" {
-		r.place.Sharding.Overlap = "full" // unless the search finds memory short
+func (r *registeredRank) chooseSettings(ctx context.Context, work *train.Work, place train.Place) (l layout, err error) {
+	if l.place = place; place.Sharding.Overlap == "auto" {
+		l.place.Sharding.Overlap = "full" // unless the search finds memory short
 	}
-	memory, err := r.smallestMemory()
+	memory, err := r.smallestMemory(place)
 	if err != nil {
-		return err
+		return l, err
 	}
-	var auto *record.Auto
-	if r.start.Rank == 0 {
-		if auto, err = r.solve(ctx, *work, memory); err != nil {
-			return r.inputError(err)
-		}
+	r.rec.Auto, err = broadcast(r.rank, "settings", func() (auto *record.Auto, err error) {
+		auto, l.slowPlan, err = r.solve(ctx, *work, memory)
+		return auto, err
+	})
+	if err != nil || r.rec.Auto == nil {
+		return l, err
 	}
-	all, err := allGather(r, "settings", auto)
-	if err != nil || all[0] == nil {
-		return err
-	}
-	cfg, err := autoplan.Apply(*r.cfg, all[0].Settings)
-	r.rec.Auto, work.Train = all[0], cfg.Train
+	cfg, err := autoplan.Apply(*r.cfg, r.rec.Auto.Settings)
+	work.Train = cfg.Train
 	if cfg.Scaling.Workers > 1 {
-		r.place.Sharding = cfg.Scaling.Layout()
+		l.place.Sharding = cfg.Scaling.Layout()
 	}
-	return err
+	return l, err
 }
 
-func (r *rank) smallestMemory() (autoplan.Memory, error) {
-	size, ranks := r.backend.Device.Info().Memory, int64(r.place.HostRanks)
+func (r *registeredRank) smallestMemory(place train.Place) (autoplan.Memory, error) {
+	size, ranks := r.backend.Device.Info().Memory, int64(place.HostRanks)
 	m := autoplan.Memory{Host: size / ranks, HostOverhead: r.choice.HostOverhead(r.cfg.Scaling)}
-	if limits := r.place.Apart; limits != nil {
+	if limits := place.Apart; limits != nil {
 		m.GPU, m.GPUOverhead, m.Host = size, limits.Besides, limits.Host/ranks
 		// Use beyond this rank's overhead belongs to other processes.
 		if room, ok := r.gpuRoom(); ok {
 			m.GPU = min(size, room.Unused+limits.Besides)
 		}
 	}
-	all, err := allGather(r, "memory", [2]int64{m.GPU, m.Host})
+	all, err := allGather(r.rank, "memory", [2]int64{m.GPU, m.Host})
 	minKnown := func(a, b int64) int64 { return min(cmp.Or(a, b), cmp.Or(b, a)) }
 	for _, peer := range all {
 		m.GPU, m.Host = minKnown(m.GPU, peer[0]), minKnown(m.Host, peer[1])
@@ -74,36 +66,32 @@ func (r *rank) smallestMemory() (autoplan.Memory, error) {
 }
 
 // solve makes and prints the choice. It returns nil if the configuration stays as it is.
-func (r *rank) solve(ctx context.Context, work train.Work, memory autoplan.Memory) (*record.Auto, error) {
+func (r *registeredRank) solve(ctx context.Context, work train.Work, memory autoplan.Memory) (_ *record.Auto, slowPlan string, _ error) {
 	name, err := fetch.Model(ctx, work.Model, work.Data.CacheDir, hub.Options{Revision: work.Revision, Log: r.logf})
 	if err != nil {
-		return nil, err
+		return nil, slowPlan, err
 	}
 	src, err := model.Resolve(hfcache.AtRevision(name, work.Revision))
 	if err != nil {
-		return nil, err
-	}
-	var saved *record.Auto
-	if r.spec.Resume != nil {
-		saved = r.spec.Resume.Auto
+		return nil, slowPlan, err
 	}
 	problem := autoplan.Problem{Config: *r.cfg, Free: r.spec.Free, Model: src.Config, Hardware: r.hardwareProfile(), Memory: memory}
 	defer debug.FreeOSMemory() // steps allocate nothing, so the search's garbage would stay resident
 	// A resumed run cannot change its precision, and a restarted one has already warned.
-	if r.spec.Advise && r.spec.Resume == nil && r.start.Attempt == 0 {
-		r.slowPlan = problem.SpeedWarning(r.spec.Unset)
+	if r.spec.Advise && !work.Resuming && r.start.Attempt == 0 {
+		slowPlan = problem.SpeedWarning(r.spec.Unset)
 	}
 	if !r.spec.Free.Has(predict.Strategy) && r.choice.GPUs == nil && r.start.World == 1 {
-		return nil, nil
+		return nil, slowPlan, nil
 	}
-	auto, err := problem.Solve(saved)
+	auto, err := problem.Solve(r.spec.Resume.Auto)
 	if err != nil {
-		return nil, err
+		return nil, slowPlan, err
 	}
 	changes, choice := autoplan.Format(auto.Settings), autoplan.Describe(auto.Settings, r.spec.Free)
 	switch fixed := !r.spec.Free.Has(predict.Strategy); {
 	case fixed && changes == "":
-		return nil, nil
+		return nil, slowPlan, nil
 	case fixed:
 		r.printf("chosen for the available memory: %s\n", changes)
 	case auto.FromCheckpoint:
@@ -111,12 +99,12 @@ func (r *rank) solve(ctx context.Context, work train.Work, memory autoplan.Memor
 	default:
 		r.printf("strategy: auto chose %s, using the hardware profile %s\n", choice, auto.Hardware)
 	}
-	return auto, nil
+	return auto, slowPlan, nil
 }
 
 // hardwareProfile returns scaling.hardware if it is for this kind of device, so that a
 // cluster's configuration also runs on a laptop.
-func (r *rank) hardwareProfile() hardware.Profile {
+func (r *registeredRank) hardwareProfile() hardware.Profile {
 	detected := hardware.ForCPU()
 	if r.choice.GPUs != nil {
 		detected = hardware.ForGPU(r.backend.Device.Info().Name)

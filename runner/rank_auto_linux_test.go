@@ -52,13 +52,13 @@ func TestAutoChoosesAgainOnFewerNodes(t *testing.T) {
 func TestRunnerResolvesAutoOverlap(t *testing.T) {
 	for overlap, want := range map[string]string{"auto": "full", "basic": "basic"} {
 		cfg := testConfig(t, newInputs(t), "scaling.num_workers=2", "scaling.sharding.overlap="+overlap)
-		r := rank{
-			session: localSession{}, start: launcher.Start{World: 2}, cfg: &cfg, spec: &spec{Free: autoplan.Free(cfg, nil)}, out: t.Output(),
+		r := registeredRank{
+			rank:    &rank{session: localSession{}, start: launcher.Start{World: 2}, cfg: &cfg, spec: &spec{Free: autoplan.Free(cfg, nil)}, out: t.Output()},
 			backend: &backend.Rank{Device: fakeDevice{room: cuda.Room{Total: 24 << 30}}},
-			place:   train.Place{HostRanks: 2, Sharding: cfg.Scaling.Layout()},
 		}
-		must(t, r.chooseSettings(t.Context(), &train.Work{Model: cfg.Model}))
-		if got := r.place.Sharding.Overlap; got != want {
+		l, err := r.chooseSettings(t.Context(), &train.Work{Model: cfg.Model}, train.Place{HostRanks: 2, Sharding: cfg.Scaling.Layout()})
+		must(t, err)
+		if got := l.place.Sharding.Overlap; got != want {
 			t.Errorf("overlap %s resolved to %s, want %s", overlap, got, want)
 		}
 	}
@@ -77,12 +77,11 @@ func TestAutoBudgetIsCappedByFreeGPUMemory(t *testing.T) {
 	const total, overhead = 24 << 30, 1 << 30
 	cfg := testConfig(t, "")
 	for free, want := range map[int64]int64{total - overhead/2: total, total / 2: total/2 + overhead} {
-		r := rank{
-			session: localSession{}, cfg: &cfg,
+		r := registeredRank{
+			rank:    &rank{session: localSession{}, cfg: &cfg},
 			backend: &backend.Rank{Device: fakeDevice{room: cuda.Room{Total: total, Unused: free}}},
-			place:   train.Place{HostRanks: 1, Apart: &train.Apart{Besides: overhead}},
 		}
-		if got, err := r.smallestMemory(); err != nil || got.GPU != want {
+		if got, err := r.smallestMemory(train.Place{HostRanks: 1, Apart: &train.Apart{Besides: overhead}}); err != nil || got.GPU != want {
 			t.Errorf("%d bytes free: budget %d, %v; want %d", free, got.GPU, err, want)
 		}
 	}

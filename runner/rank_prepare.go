@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/backend"
+	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/remote/hub"
@@ -30,70 +32,82 @@ type inputPaths struct {
 	Data, Validation, Task         []string
 }
 
+// preparedRank is a rank whose inputs have passed all checks.
+type preparedRank struct {
+	*registeredRank
+	layout
+	run         *train.Run
+	checkpoints retention
+}
+
 // prepare downloads, tokenizes and validates the inputs. Each node's first rank does
 // the work; the others then open its results.
-func (r *rank) prepare(ctx context.Context) (err error) {
+func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err error) {
 	r.enter("prepare")
+	var run *train.Run
 	defer func() {
 		if err != nil && ctx.Err() != nil { // the error is only that of the interrupted work
 			err = stopCause(ctx)
 		}
+		if err != nil && run != nil {
+			run.Close() // err matters more
+		}
 	}()
-	r.setPlace()
-	work := train.Work{Model: r.cfg.Model, Data: r.cfg.Data, Train: r.cfg.Train, Resuming: r.spec.Resume != nil}
-	if work.Revision, err = r.pinRevision(ctx); err != nil {
-		return err
+	work := train.Work{Model: r.cfg.Model, Data: r.cfg.Data, Train: r.cfg.Train, Resuming: r.spec.Resume.Step > 0}
+	// Rank 0 resolves the Hub commit, so that a push cannot give nodes different files.
+	if work.Revision, err = broadcast(r.rank, "revision", func() (string, error) { return hub.Pin(ctx, r.cfg.Model, r.loadsWeights()) }); err != nil {
+		return nil, err
 	}
 	if err := r.pinDatasets(ctx); err != nil {
-		return err
+		return nil, err
 	}
-	if err := r.chooseSettings(ctx, &work); err != nil {
-		return err
+	layout, err := r.chooseSettings(ctx, &work, r.newPlace())
+	if err != nil {
+		return nil, err
 	}
 	var mine inputs
 	if r.start.LocalRank == 0 {
-		if mine, err = r.prepareNode(ctx, work); err != nil {
-			return r.inputError(err)
+		if run, mine, err = r.prepareNode(ctx, work, layout.place); err != nil {
+			return nil, r.inputError(err)
 		}
 	}
 	if r.start.Rank == 0 {
-		if err := cmp.Or(r.run.CheckTrace(traceWindow(r.cfg)), r.checkResume()); err != nil {
-			return exit.User(err)
+		if err = cmp.Or(run.CheckTrace(traceWindow(r.cfg)), r.checkResume(run)); err == nil {
+			mine.Checkpoints, err = r.storage.checkSpace(run)
 		}
-		if mine.Checkpoints, err = r.checkSpace(); err != nil {
-			return exit.User(err)
+		if err != nil {
+			return nil, exit.User(err)
 		}
 	}
-	all, err := allGather(r, "inputs", mine)
+	all, err := allGather(r.rank, "inputs", mine)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if err := r.compareInputs(all); err != nil {
-		return exit.User(err)
+		return nil, exit.User(err)
 	}
 	if r.start.LocalRank != 0 {
 		node := all[r.start.Rank-r.start.LocalRank]
 		work.DataIndex, work.Model, work.Data.Tokenizer = node.DataIndex, node.Paths.Model, node.Paths.Tokenizer
 		work.Data.ChatTemplate = node.Paths.ChatTemplate
 		work.Data.Path, work.Data.Validation, work.Train.Task.Path = node.Paths.Data, node.Paths.Validation, node.Paths.Task
-		if r.run, err = train.Check(ctx, work, r.place, r.backend.Device.Info(), nil); err != nil {
-			return r.inputError(err)
+		if run, err = train.Check(ctx, work, layout.place, r.backend.Device.Info(), nil); err != nil {
+			return nil, r.inputError(err)
 		}
 	}
-	r.checkpoints = all[0].Checkpoints
 	r.rec.Device = record.Known(r.choice.Kind)
-	r.rec.Mesh = record.Known(r.run.Plan.Mesh.String())
-	r.rec.Strategy = record.Known(string(cmp.Or(r.run.Plan.Strategy, fsdp.NoShard)))
+	r.rec.Mesh = record.Known(run.Plan.Mesh.String())
+	r.rec.Strategy = record.Known(string(cmp.Or(run.Plan.Strategy, fsdp.NoShard)))
 	if err := r.send(event{Record: &r.rec}); err != nil {
-		return err
+		return nil, err
 	}
-	return r.endPhase(ctx, "prepare")
+	return &preparedRank{r, layout, run, all[0].Checkpoints}, r.endPhase(ctx, "prepare")
 }
 
-func (r *rank) setPlace() {
+func (r *registeredRank) newPlace() train.Place {
 	s := r.cfg.Scaling
 	_, hostRanks := backend.HostRanks(r.start)
-	r.place = train.Place{
+	place := train.Place{
 		Ranks: s.Workers, Rank: r.start.Rank, HostRanks: hostRanks, Sharding: s.Layout(),
 		Flight: r.flight.Flight, Apart: r.choice.Limits(s, meshOf(s)), Progress: r.watchdog.tick,
 		Join: func(p *fsdp.Plan) (fsdp.Comms, error) { return p.Mesh.Comms(r.backend.Comms), nil },
@@ -103,84 +117,70 @@ func (r *rank) setPlace() {
 		},
 	}
 	if s.Workers == 1 {
-		r.place.Sharding = fsdp.Sharding{Offload: s.Sharding.Offload} // the rest needs peers
+		place.Sharding = fsdp.Sharding{Offload: s.Sharding.Offload} // the rest needs peers
 	}
-	if r.place.Apart != nil {
-		r.place.Apart.Ranks = hostRanks
+	if place.Apart != nil {
+		place.Apart.Ranks = hostRanks
 	}
+	return place
 }
 
 func (r *rank) loadsWeights() bool { return r.cfg.Train.Weights != "fresh" }
 
-// pinRevision returns the Hub commit that rank 0 resolved, so that a push to the
-// repository cannot give nodes different files.
-func (r *rank) pinRevision(ctx context.Context) (revision string, err error) {
-	if r.start.Rank == 0 {
-		if revision, err = hub.Pin(ctx, r.cfg.Model, r.loadsWeights()); err != nil {
-			return "", r.inputError(err)
-		}
-	}
-	all, err := allGather(r, "revision", revision)
-	if err != nil {
-		return "", err
-	}
-	return all[0], nil
-}
-
-func (r *rank) prepareNode(ctx context.Context, work train.Work) (in inputs, err error) {
-	if err := r.checkS3Access(ctx); err != nil {
-		return in, err
+func (r *registeredRank) prepareNode(ctx context.Context, work train.Work, place train.Place) (run *train.Run, in inputs, err error) {
+	if err := r.storage.checkAccess(ctx); err != nil {
+		return run, in, fmt.Errorf("run.storage_path: %w", err)
 	}
 	if err := fetch.PinnedData(ctx, &work.Data, &work.Train.Task.Path, r.rec.DatasetRevisions, r.logf); err != nil {
-		return in, err
+		return run, in, err
 	}
 	if work.Model, err = fetch.Model(ctx, work.Model, work.Data.CacheDir, hub.Options{Revision: work.Revision, Weights: r.loadsWeights(), Log: r.logf}); err != nil {
-		return in, err
+		return run, in, err
 	}
 	logf := r.logf
 	if r.start.Rank != 0 {
 		logf = nil // every node would print the same lines
 	}
-	if r.run, err = train.Check(ctx, work, r.place, r.backend.Device.Info(), logf); err != nil {
-		return in, err
+	if run, err = train.Check(ctx, work, place, r.backend.Device.Info(), logf); err != nil {
+		return run, in, err
 	}
-	in = inputs{Data: r.run.Data.Fingerprint, Task: r.run.TaskDigest(), ChatTemplate: r.chatTemplateDigest(), DataIndex: r.run.Data.Index()}
+	in = inputs{Data: run.Data.Fingerprint, Task: run.TaskDigest(), ChatTemplate: chatTemplateDigest(run), DataIndex: run.Data.Index()}
 	in.Paths = inputPaths{work.Model, work.Data.Tokenizer, work.Data.ChatTemplate, work.Data.Path, work.Data.Validation, work.Train.Task.Path}
-	if in.Config, in.Weights, err = r.run.ModelDigests(ctx); err != nil {
-		return in, err
+	if in.Config, in.Weights, err = run.ModelDigests(ctx); err != nil {
+		return run, in, err
 	}
-	return in, r.recordInputs(in)
+	return run, in, r.recordInputs(run, in)
 }
 
 // chatTemplateDigest identifies the text of data.chat_template, and is empty if that is unset.
-func (r *rank) chatTemplateDigest() string {
-	if source := r.run.Data.ChatTemplate(); source != "" {
+func chatTemplateDigest(run *train.Run) string {
+	if source := run.Data.ChatTemplate(); source != "" {
 		return record.Hash([]byte(source))
 	}
 	return ""
 }
 
 // recordInputs reports rank 0's model and data at once, in case another node fails.
-func (r *rank) recordInputs(in inputs) error {
+func (r *rank) recordInputs(run *train.Run, in inputs) error {
 	digest := func(value, absent string) record.Value[string] {
 		if value == "" {
 			return record.Unknown[string](absent)
 		}
 		return record.Known("sha256:" + strings.TrimPrefix(value, "sha256:"))
 	}
-	r.run.Model.Name = r.cfg.Model // not its download
-	r.run.Describe(&r.rec)
+	run.Model.Name = r.cfg.Model // not its download
+	run.Describe(&r.rec)
 	r.rec.Resumable, r.rec.InfrastructureOnly = true, r.cfg.Data.Random()
 	r.rec.Model.ConfigDigest = record.Known(in.Config)
 	r.rec.Model.WeightsDigest = digest(in.Weights, "the weights are randomly initialized")
-	r.rec.Data.TokenizerDigest = digest(r.run.Data.TokenizerDigest, "the tokens are random")
-	r.rec.Data.TemplateDigest = digest(r.run.Data.TemplateDigest, "the data uses no template")
+	r.rec.Data.TokenizerDigest = digest(run.Data.TokenizerDigest, "the tokens are random")
+	r.rec.Data.TemplateDigest = digest(run.Data.TemplateDigest, "the data uses no template")
 	return r.send(event{Record: &r.rec})
 }
 
 // compareInputs rejects nodes that read different files under the same names, which
 // would otherwise train without any symptom.
-func (r *rank) compareInputs(all []inputs) error {
+func (r *registeredRank) compareInputs(all []inputs) error {
 	for node, name := range r.nodeNames {
 		first, in := all[0], all[node*r.start.LocalRanks]
 		for _, d := range []struct{ what, got, want string }{
@@ -197,4 +197,21 @@ func (r *rank) compareInputs(all []inputs) error {
 		}
 	}
 	return nil
+}
+
+// pinDatasets records the commits of the Hub datasets. Rank 0 resolves them for all nodes,
+// and a resumed run keeps those of its checkpoint.
+func (r *rank) pinDatasets(ctx context.Context) (err error) {
+	d, task := r.cfg.Data, r.cfg.Train.Task.Path
+	if !slices.ContainsFunc(slices.Concat(d.Path, d.Validation, task), dataset.IsURI) {
+		return nil
+	}
+	saved := fetch.Revisions{}
+	for key, commit := range r.spec.Resume.Settings {
+		if name, ok := strings.CutPrefix(key, revisionPrefix); ok {
+			saved[name] = commit
+		}
+	}
+	r.rec.DatasetRevisions, err = broadcast(r, "dataset revisions", func() (fetch.Revisions, error) { return fetch.PinData(ctx, d, task, saved, r.logf) })
+	return err
 }

@@ -3,12 +3,14 @@ package runner
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"os"
 	"slices"
 
 	"github.com/gofsdp/gofsdp/doctor"
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/provenance"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -22,8 +24,16 @@ type registration struct {
 	Warnings string // about NCCL's environment
 }
 
+// registeredRank is a rank with an open device.
+type registeredRank struct {
+	*rank
+	nodeNames []string
+	choice    backend.Choice
+	backend   *backend.Rank
+}
+
 // register negotiates the device with the other ranks and opens it.
-func (r *rank) register() error {
+func (r *rank) register() (*registeredRank, error) {
 	r.enter("register")
 	start, scaling, p := r.start, r.cfg.Scaling, r.cfg.Run.Processes
 	slot := backend.Slot{Ranks: start.LocalRanks, Ordinal: start.LocalRank, Node: start.Node, Host: start.Hosts[start.Rank]}
@@ -32,36 +42,37 @@ func (r *rank) register() error {
 	}
 	gpus, err := backend.Find(scaling.Device, slot)
 	if err != nil {
-		return r.inputError(err)
+		return nil, r.inputError(err)
 	}
 	mine, err := r.describeNode(gpus, slot)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if err := gpus.CheckReserved(); err != nil { // after describeNode, so that the record shows the cause
-		return r.inputError(err)
+		return nil, r.inputError(err)
 	}
 	all, err := allGather(r, "register", mine)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	n, err := r.negotiate(all)
+	n, nodeNames, err := r.negotiate(all)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	r.choice, scaling.ISA = gpus.For(n.Device), n.ISA
-	if err := r.resolveTypes(); err != nil {
-		return err
+	choice := gpus.For(n.Device)
+	scaling.ISA = n.ISA
+	if err := r.resolveTypes(choice.GPUs != nil); err != nil {
+		return nil, err
 	}
-	r.backend, err = r.session.openDevice(r.choice, backend.RankOptions{
+	opened, err := r.session.openDevice(choice, backend.RankOptions{
 		Scaling: scaling, Start: start, Groups: meshOf(scaling).Groups(), Ordinal: slot.Ordinal, Timeout: cmp.Or(p.CollectiveTimeout, p.Deadline),
 	})
-	return err
+	return &registeredRank{r, nodeNames, choice, opened}, err
 }
 
 // describeNode probes the host. Each node's first rank also reports it to the launcher.
 func (r *rank) describeNode(gpus *backend.GPUs, slot backend.Slot) (reg registration, err error) {
-	reg = registration{Node: r.nodeName(), Shared: r.start.Shared, Warnings: os.Getenv(warningsVariable)}
+	reg = registration{Node: r.nodeName(), Shared: r.storage.shared(), Warnings: os.Getenv(warningsVariable)}
 	if reg.Machine, err = backend.ThisMachine(); err != nil {
 		return reg, err
 	}
@@ -82,7 +93,7 @@ func (r *rank) describeNode(gpus *backend.GPUs, slot backend.Slot) (reg registra
 }
 
 // negotiate compares the nodes, picks the device and prints each warning once.
-func (r *rank) negotiate(all []registration) (n backend.Negotiated, err error) {
+func (r *rank) negotiate(all []registration) (n backend.Negotiated, nodeNames []string, err error) {
 	var machines []backend.Machine
 	var warnings []string
 	shared := true
@@ -92,17 +103,16 @@ func (r *rank) negotiate(all []registration) (n backend.Negotiated, err error) {
 			continue
 		}
 		if reg.Binary != all[0].Binary {
-			return n, exit.User(fmt.Errorf("the gofsdp binary differs between %s and %s; run the same build on all nodes", reg.Node, all[0].Node))
+			return n, nodeNames, exit.User(fmt.Errorf("the gofsdp binary differs between %s and %s; run the same build on all nodes", reg.Node, all[0].Node))
 		}
-		r.nodeNames, shared = append(r.nodeNames, reg.Node), shared && reg.Shared
+		nodeNames, shared = append(nodeNames, reg.Node), shared && reg.Shared
 		if reg.Warnings != "" && !slices.Contains(warnings, reg.Warnings) {
 			warnings = append(warnings, reg.Warnings)
 		}
 	}
-	shared = shared || r.spec.URI != ""
 	r.rec.SharedStorage = record.Known(shared)
 	if n, err = backend.Negotiate(r.cfg.Scaling, machines); err != nil {
-		return n, err
+		return n, nodeNames, err
 	}
 	switch {
 	case n.Device != backend.CPU:
@@ -116,5 +126,20 @@ func (r *rank) negotiate(all []registration) (n backend.Negotiated, err error) {
 	for _, note := range n.Notes {
 		r.printf("%s\n", note)
 	}
-	return n, nil
+	return n, nodeNames, nil
+}
+
+// resolveTypes replaces auto in the rank's configuration once the device is known, and
+// reports the result to the launcher.
+func (r *rank) resolveTypes(gpu bool) error {
+	kept := maps.Clone(r.spec.Resume.Settings)
+	maps.DeleteFunc(kept, func(key, _ string) bool { return changeAllowed(r.cfg, key) })
+	cfg := autoplan.Resolve(*r.cfg, gpu, kept)
+	types := autoplan.Types(cfg)
+	changed := !maps.Equal(types, autoplan.Types(*r.cfg))
+	r.cfg = &cfg
+	if !changed {
+		return nil
+	}
+	return r.send(event{Resolved: types})
 }

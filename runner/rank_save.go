@@ -2,12 +2,8 @@ package runner
 
 import (
 	"cmp"
-	"context"
-	"errors"
 	"io"
 	"math"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -20,28 +16,18 @@ import (
 
 // saver writes a rank's shard of each checkpoint. The launcher commits them.
 type saver struct {
-	*rank
+	*preparedRank
 	console   *train.Console
-	async     bool // the host has memory for the staging copy
+	staging   *fsdp.StateCopy // allocated at the first asynchronous save
+	async     bool            // the host has memory for the staging copy
 	writing   sync.WaitGroup
-	lastStep  int
+	lastStep  int // of the last checkpoint that was loaded or begun
 	lastTime  time.Time
 	nextCheck int // the step at which to look at the clock again
 }
 
-// savedShard reports a rank's part of a checkpoint. Files lists only its own.
-type savedShard struct {
-	trainstate.Manifest
-	Error          string
-	OnlyNewest     bool // the disk has no space for the checkpoints that the settings keep
-	Elapsed, Pause time.Duration
-}
-
-func (r *rank) newSaver(console *train.Console) *saver {
-	s := &saver{rank: r, console: console, lastTime: time.Now()}
-	if r.spec.Resume != nil {
-		s.lastStep, s.saved = r.spec.Resume.Step, true
-	}
+func (r *preparedRank) newSaver() *saver {
+	s := &saver{preparedRank: r, lastStep: r.spec.Resume.Step}
 	used, limit := r.run.Plan.Bytes()+r.choice.HostOverhead(r.cfg.Scaling), r.backend.Device.Info().Memory
 	if gpu := r.place.Apart; gpu != nil {
 		_, used = gpu.Needs(r.run.Plan)
@@ -50,6 +36,25 @@ func (r *rank) newSaver(console *train.Console) *saver {
 	used += trainstate.BytesPerParameter * r.run.Model.Config.NumParams() / int64(r.start.World)
 	s.async = used*int64(r.place.HostRanks) <= limit/10*8 // leave room for the rest of the machine
 	return s
+}
+
+func (s *saver) enabled() bool {
+	return s.checkpoints != keepNone && s.cfg.Run.Checkpoint.Every != "off"
+}
+
+// attach makes the run call afterStep, and starts the clock.
+func (s *saver) attach(console *train.Console) {
+	if s.console, s.lastTime = console, time.Now(); s.enabled() {
+		s.run.AfterStep = s.afterStep
+	}
+}
+
+// close frees the staging copy. A failed run abandons its write.
+func (s *saver) close() error {
+	if s.staging == nil {
+		return nil
+	}
+	return s.staging.Close()
 }
 
 // afterStep saves a checkpoint if one is due. It is collective.
@@ -91,8 +96,8 @@ func (s *saver) save(sum train.Summary, async bool) error {
 	s.watchdog.enter("checkpoint")
 	defer s.watchdog.enter("")
 	s.writing.Wait()
-	s.saved, s.outErr = true, cmp.Or(s.outErr, s.console.End())
-	s.printf("saving %s\n", s.location(trainstate.Name(sum.Steps)))
+	s.outErr = cmp.Or(s.outErr, s.console.End())
+	s.printf("saving %s\n", s.storage.location(trainstate.Name(sum.Steps)))
 	if async && s.staging == nil {
 		s.staging, _ = s.run.Engine.NewStateCopy() // without the memory, training waits for the write
 	}
@@ -142,81 +147,29 @@ func (s *saver) write(sum train.Summary, read stateReader, start time.Time, paus
 	shard := savedShard{Manifest: trainstate.Manifest{
 		Step: sum.Steps, Tokens: sum.Tokens, Seconds: sum.Seconds, Metrics: map[string]float64{"loss": sum.Loss}, DataFingerprint: s.run.Data.Fingerprint,
 	}}
-	shard.TaskBefore, shard.ChatTemplateDigest = s.run.TaskBefore(), s.chatTemplateDigest()
+	shard.TaskBefore, shard.ChatTemplateDigest = s.run.TaskBefore(), chatTemplateDigest(s.run)
 	shard.OnlyNewest = s.checkpoints == keepNewest
 	shard.Corrections, shard.HasStopTokens = s.run.Data.Corrections(), true
 	if sum.Evaluated == sum.Steps && sum.HeldOut.Targets > 0 {
 		shard.Metrics["eval_loss"] = sum.HeldOut.Loss
 	}
-	store := func(name string, fill func(io.Writer) (trainstate.File, error)) error {
-		return s.storeFile(sum.Steps, name, func(w io.Writer) error {
+	writeFile := func(name string, fill func(io.Writer) (trainstate.File, error)) error {
+		return s.storage.writeCheckpointFile(sum.Steps, name, func(w io.Writer) error {
 			f, err := fill(w)
 			shard.Files = append(shard.Files, f)
 			return err
 		})
 	}
 	name := trainstate.ShardName(s.start.Rank)
-	err := store(name, func(w io.Writer) (trainstate.File, error) { return trainstate.WriteShard(w, name, ranges, src) })
+	err := writeFile(name, func(w io.Writer) (trainstate.File, error) { return trainstate.WriteShard(w, name, ranges, src) })
 	if err == nil && s.start.Rank == 0 {
 		var files map[string][]byte
 		files, err = s.run.Companions()
 		for name, content := range files {
-			err = cmp.Or(err, store(name, func(w io.Writer) (trainstate.File, error) { return trainstate.WriteFile(w, name, content) }))
+			err = cmp.Or(err, writeFile(name, func(w io.Writer) (trainstate.File, error) { return trainstate.WriteFile(w, name, content) }))
 		}
 	}
 	shard.Error, shard.Elapsed = oneLine(err), time.Since(start)
 	shard.Pause = cmp.Or(pause, shard.Elapsed)
 	s.session.send(event{Shard: &shard}) // fails only if the run has already ended
-}
-
-func (s *saver) storeFile(step int, name string, fill func(io.Writer) error) error {
-	if s.spec.URI != "" {
-		return s.uploadCheckpointFile(step, name, fill)
-	}
-	return s.session.store(filepath.Join(trainstate.StagingName(step, s.start.Attempt), name), fill)
-}
-
-// collectShard commits a checkpoint once all ranks have reported their shards.
-func (c *coordinator) collectShard(shard *savedShard) {
-	all := append(c.shards[shard.Step], shard)
-	if c.shards[shard.Step] = all; len(all) < c.spec.Config.Scaling.Workers {
-		return
-	}
-	delete(c.shards, shard.Step)
-	m, start := shard.Manifest, time.Now().Add(-shard.Elapsed)
-	m.Files, m.Settings = nil, trainingSettings(c.spec.Config)
-	saveRevisions(m.Settings, c.rec.DatasetRevisions)
-	m.Auto = c.rec.Auto
-	var err error
-	for _, s := range all {
-		if m.Files = append(m.Files, s.Files...); s.Error != "" {
-			err = errors.New(s.Error)
-		}
-	}
-	staging := filepath.Join(c.dir.Path(), trainstate.StagingName(m.Step, c.attempt().Number))
-	if c.metrics == nil {
-		err = errors.New("its metrics are not recorded")
-	} else if err == nil {
-		err = c.metrics.Sync() // a resumed run must find the metrics of all saved steps
-	}
-	ctx := context.Background() // a stop request must not cancel its own checkpoint
-	if err == nil && c.s3 != nil {
-		err = c.s3.commit(ctx, m)
-	} else if err == nil {
-		err = trainstate.Commit(ctx, staging, m)
-	}
-	if err != nil {
-		os.RemoveAll(staging)
-		c.warnf("the checkpoint of step %d was not saved: %s", m.Step, oneLine(err))
-		return
-	}
-	times := &c.attempt().CheckpointSeconds
-	times.Save, times.Pause = time.Since(start).Seconds(), shard.Pause.Seconds()
-	keep := c.spec.Config.Run.Checkpoint
-	if shard.OnlyNewest {
-		keep.NumToKeep, keep.ScoreAttribute = 1, "none"
-	}
-	if err := trainstate.Prune(ctx, c.location(), keep.NumToKeep, keep.ScoreAttribute, keep.ScoreOrder == "max"); err != nil {
-		c.warnf("deleting old checkpoints: %s", oneLine(err))
-	}
 }

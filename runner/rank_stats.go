@@ -15,7 +15,8 @@ const statsInterval = 5 * time.Second
 
 // statsReporter measures a rank's step time and memory. It uses no collective.
 type statsReporter struct {
-	rank          *rank
+	rank          *preparedRank
+	saver         *saver
 	step, compute stepMean
 	computeBefore time.Duration // the flight recorder's total when the step began
 	gpuPeak       int64
@@ -77,7 +78,7 @@ func (s *statsReporter) sampleGPU() {
 }
 
 // gpuRoom returns the driver's view of the GPU's memory, if there is one.
-func (r *rank) gpuRoom() (cuda.Room, bool) {
+func (r *registeredRank) gpuRoom() (cuda.Room, bool) {
 	gpu, ok := r.backend.Device.(interface{ Room() (cuda.Room, error) })
 	if !ok {
 		return cuda.Room{}, false
@@ -97,7 +98,7 @@ func (s *statsReporter) send() {
 	} else if s := r.cfg.Scaling; backend.SharesMemory(s.Transport) {
 		stats.HostMemory.Planned += r.run.Plan.PeerWindows(s.Workers / s.Nodes) // RSS counts them
 	}
-	if r.staging != nil {
+	if s.saver.staging != nil {
 		stats.HostMemory.Planned += trainstate.BytesPerParameter * r.run.Model.Config.NumParams() / int64(r.start.World)
 	}
 	if s.gpuPeak > 0 {

@@ -15,7 +15,7 @@ import (
 )
 
 // train runs the steps, the export and the final evaluations.
-func (r *rank) train(ctx context.Context) (err error) {
+func (r *preparedRank) train(ctx context.Context, peakFLOPS float64, saver *saver, stats *statsReporter) (err error) {
 	r.watchdog.enter("") // the collective timeout covers steps, which may be long
 	r.reportPhase("train")
 	if err := r.send(event{Record: &r.rec, Started: true}); err != nil {
@@ -23,7 +23,7 @@ func (r *rank) train(ctx context.Context) (err error) {
 	}
 	r.start = r.session.Start() // a local session has a directory only now
 	r.flight.arm(r.start.Dir)
-	r.printf("%s: %s; results in %s\n", r.run.Model.Name, r.run.Outline(), r.location())
+	r.printf("%s: %s; results in %s\n", r.run.Model.Name, r.run.Outline(), r.storage.location())
 	if err := r.run.EvaluateTaskBefore(ctx, r.printLine); errors.Is(err, context.Canceled) {
 		return stopCause(ctx)
 	} else if err != nil {
@@ -32,36 +32,33 @@ func (r *rank) train(ctx context.Context) (err error) {
 	r.traceSteps()
 
 	flops := r.run.Model.Config.FLOPsPerToken(r.cfg.Data.SequenceLength)
-	console := &train.Console{Out: r.out, Terminal: r.spec.Terminal, FLOPsPerToken: flops, PeakFLOPS: r.peakFLOPS}
+	console := &train.Console{Out: r.out, Terminal: r.spec.Terminal, FLOPsPerToken: flops, PeakFLOPS: peakFLOPS}
 	if r.start.Nodes > 1 || r.choice.GPUs != nil {
 		console.Transport, _ = r.rec.Figures.Transport.Get()
 	}
-	r.stats.lap() // loading and the initial evaluation are not part of a step
-	reporters := train.Reporters{&r.stats}
+	stats.lap() // loading and the initial evaluation are not part of a step
+	reporters := train.Reporters{stats}
 	if r.start.Rank == 0 {
 		reporters = append(reporters, eventReporter{r.session}, console)
 	}
 	before := r.readEFACounters()
-	saver := r.newSaver(console)
-	if r.checkpoints != keepNone {
-		r.run.AfterStep = saver.afterStep
-	}
+	saver.attach(console)
 	sum, err := r.run.Train(ctx, reporters)
 	err = errors.Join(err, console.End())
 	r.flight.dumpIfRelevant(err, sum.Finite()) // before later operations overwrite it
 	defer func() {
 		r.flight.dumpIfRelevant(err, true)
-		sum.Figures(&r.rec, flops, r.peakFLOPS)
+		sum.Figures(&r.rec, flops, peakFLOPS)
 		r.rec.Figures.PeakMemory = peakMemory()
 		err = errors.Join(err, r.send(event{Record: &r.rec}))
 	}()
-	if r.checkpoints != keepNone && r.inLockstep(err) {
+	if saver.enabled() && r.inLockstep(err) {
 		err = errors.Join(err, saver.finish(sum, sum.Interrupted && err == nil))
 	}
 	if err == nil {
 		err = r.reportThroughput(sum, r.readEFACounters().since(before))
 	}
-	if err := r.export(sum, err); err != nil {
+	if err := r.export(sum, saver.lastStep > 0, err); err != nil {
 		return err
 	}
 	if sum.Interrupted {
@@ -78,14 +75,6 @@ func (r *rank) train(ctx context.Context) (err error) {
 
 func (r *rank) printLine(format string, args ...any) { r.printf(format+"\n", args...) }
 
-// evaluateTask measures and records the final task accuracy, if the run has a task.
-func (r *rank) evaluateTask(ctx context.Context) (err error) {
-	if r.rec.Task, err = r.run.EvaluateTask(ctx, r.printLine); r.rec.Task == nil {
-		return err
-	}
-	return r.place.Meet() // a missed threshold must not abort a peer's last collective
-}
-
 // inLockstep reports whether all ranks can still run collectives after training ended
 // with err.
 func (r *rank) inLockstep(err error) bool {
@@ -94,24 +83,23 @@ func (r *rank) inLockstep(err error) bool {
 
 // export writes the model if training, which ended with err, left usable weights and
 // all ranks can still take part. It returns err with its own error.
-func (r *rank) export(sum train.Summary, err error) error {
+func (r *preparedRank) export(sum train.Summary, hasCheckpoint bool, err error) error {
 	if err == nil && !sum.Interrupted { // otherwise the attempt ended in training
 		r.reportPhase("export")
 	}
 	r.watchdog.enter("export")
 	defer r.watchdog.enter("")
 	where := "there are no weights to keep"
-	if r.saved {
+	if hasCheckpoint {
 		where = "the model was not exported"
 	}
 	if sum.Steps > 0 && sum.Finite() && r.inLockstep(err) {
-		where = "the weights are in " + r.location(modelDir)
-		if r.spec.URI != "" { // the launcher reports the result
-			where = "uploading the weights"
-		}
 		exportErr := r.place.Meet() // waiting for a peer's last save is not a stall
 		if exportErr == nil {
-			exportErr = r.session.export(r.run)
+			_, exportErr = r.session.Exchange(r.session.Context(), exportBarrier, nil)
+		}
+		if exportErr == nil {
+			where, exportErr = r.storage.export(r.run)
 		}
 		if exportErr == nil { // reported at once, so that a later failure cannot restart a finished run
 			r.rec.ExportedStep, r.rec.Resumable = sum.Steps, err != nil || sum.Interrupted
@@ -138,7 +126,7 @@ func (r *rank) export(sum train.Summary, err error) error {
 
 // assess generates the samples and evaluates the task, which are collective, and
 // compares with the baseline.
-func (r *rank) assess(ctx context.Context, sum train.Summary) error {
+func (r *preparedRank) assess(ctx context.Context, sum train.Summary) error {
 	r.reportPhase("evaluate")
 	for _, prompt := range r.cfg.Train.Sample.Prompts {
 		r.printf("\n--- %q continued:\n%s", prompt, prompt)
@@ -153,7 +141,11 @@ func (r *rank) assess(ctx context.Context, sum train.Summary) error {
 			return err
 		}
 	}
-	if err := r.evaluateTask(ctx); err != nil {
+	var err error
+	if r.rec.Task, err = r.run.EvaluateTask(ctx, r.printLine); r.rec.Task != nil {
+		err = r.place.Meet() // a missed threshold must not abort a peer's last collective
+	}
+	if err != nil {
 		return err
 	}
 	if r.rec.InfrastructureOnly {
@@ -182,13 +174,13 @@ const (
 )
 
 // measurePeak estimates the FLOP/s of all ranks from this rank's device.
-func (r *rank) measurePeak() {
+func (r *preparedRank) measurePeak() (peakFLOPS float64) {
 	dev, ok := r.backend.Device.(interface {
 		PeakFLOPS(device.DType, time.Duration) float64
 	})
 	if !ok {
 		r.rec.Figures.PeakFLOPS = record.Unknown[float64]("the device cannot measure its peak")
-		return
+		return 0
 	}
 	devices, duration := float64(r.start.World), gpuPeakTime
 	if threads := r.backend.Device.Info().Threads; threads > 0 {
@@ -196,9 +188,10 @@ func (r *rank) measurePeak() {
 		perHost := max(float64(runtime.NumCPU())/float64(threads), 1)
 		devices, duration = devices*min(1, perHost/float64(r.place.HostRanks)), cpuPeakTime
 	}
-	if r.peakFLOPS = dev.PeakFLOPS(r.cfg.Train.Type(), duration) * devices; r.peakFLOPS > 0 {
-		r.rec.Figures.PeakFLOPS = record.Known(r.peakFLOPS)
+	if peakFLOPS = dev.PeakFLOPS(r.cfg.Train.Type(), duration) * devices; peakFLOPS > 0 {
+		r.rec.Figures.PeakFLOPS = record.Known(peakFLOPS)
 	}
+	return peakFLOPS
 }
 
 // peakMemory returns this process's maximum resident set size.
@@ -211,4 +204,14 @@ func peakMemory() record.Value[int64] {
 		return record.Known(usage.Maxrss)
 	}
 	return record.Known(usage.Maxrss << 10)
+}
+
+// traceSteps enables the rank's trace, if requested. Failing to write it is not fatal.
+func (r *preparedRank) traceSteps() {
+	r.run.TraceSteps(traceWindow(r.cfg), func(t *record.Trace) {
+		t.Ranks[0].Origin = t.Ranks[0].Origin.Add(r.start.ClockOffset)
+		if err := record.At(r.start.Dir).WriteTracePart(t); err != nil {
+			r.logf("no trace of rank %d: %s", r.start.Rank, oneLine(err))
+		}
+	})
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // connect creates the communicators and records which transport they use.
-func (r *rank) connect() error {
+func (r *registeredRank) connect() error {
 	if r.start.World == 1 {
 		return nil
 	}
@@ -27,7 +27,7 @@ func (r *rank) connect() error {
 			return err
 		}
 	}
-	all, err := allGather(r, "connect", mine)
+	all, err := allGather(r.rank, "connect", mine)
 	if err != nil {
 		return err
 	}
@@ -54,7 +54,7 @@ type efaCounters struct {
 }
 
 // readEFACounters reads the counters once per machine, and never for the simulator.
-func (r *rank) readEFACounters() (c efaCounters) {
+func (r *registeredRank) readEFACounters() (c efaCounters) {
 	if index, _ := backend.HostRanks(r.start); index == 0 && r.choice.Kind == backend.CUDA {
 		c.Sent, c.Received, c.Present = nccl.ReadEFACounters()
 	}

@@ -2,6 +2,7 @@ package runner
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -71,7 +72,7 @@ func Train(ctx context.Context, cfg config.Config, o Options) (result Result, er
 			err = fmt.Errorf("panic: %v", p)
 		}
 		result, err = c.finish(ctx, err)
-		result, err = c.closeStorage(ctx, result, err)
+		result, err = c.storage.close(ctx, result, err)
 	}()
 	c.describeLaunch()
 	stopMetrics, err := c.serveMetrics()
@@ -128,3 +129,12 @@ func messages(err error, sources map[string]config.Source) []string {
 }
 
 func oneLine(err error) string { return strings.Join(messages(err, nil), "; ") }
+
+// mapMessages returns an error with f applied to each of err's lines.
+func mapMessages(err error, f func(string) string) error {
+	var all []error
+	for _, message := range messages(err, nil) {
+		all = append(all, errors.New(f(message)))
+	}
+	return errors.Join(all...)
+}

@@ -3,11 +3,13 @@ package runner
 import (
 	"encoding/json"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/fsdp"
@@ -18,6 +20,7 @@ import (
 	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train"
 )
 
 // spec is what the launcher sends to every agent and rank.
@@ -32,10 +35,7 @@ type spec struct {
 	Unset    predict.Setting   // the settings that strategy: auto would choose
 	Advise   bool              // rank 0 warns if another plan is much faster
 
-	Resume          *trainstate.Manifest // nil for a start from step 0
-	ResumeDir       string
-	ResumeModel     model.Config
-	CheckpointBytes int64 // that the run's checkpoints already occupy
+	Resume resumePoint
 
 	// URI is the run directory if it is on S3, and LeaseID identifies the launcher's lock on it.
 	URI, LeaseID  string
@@ -46,6 +46,18 @@ type spec struct {
 	Dir      string   // the run directory, as the launcher sees it
 	Launcher string   // its host name
 	Defaults []string // NAME=value, for variables that a node does not set
+}
+
+// resumePoint is the checkpoint that an attempt loads. The zero value is a start from step 0.
+type resumePoint struct {
+	trainstate.Manifest
+	Dir      string
+	Model    model.Config
+	OwnBytes int64 // that this run's checkpoints occupy; 0 if Dir belongs to another run
+}
+
+func (p *resumePoint) summary() train.Summary {
+	return train.Summary{Steps: p.Step, Tokens: p.Tokens, Seconds: p.Seconds, Loss: p.Metrics["loss"]}
 }
 
 func decodeSpec(start launcher.Start) (*spec, error) {
@@ -110,3 +122,51 @@ func rankEnvironment(start launcher.Start, _ []string) ([]string, error) {
 	vars, warnings := s.Config.Scaling.NCCL.On(start.Nodes).RankEnvironment(logs, start.Rank, append(os.Environ(), env...))
 	return append(append(env, vars...), warningsVariable+"="+strings.Join(warnings, "\n")), dir.MakeEvidence()
 }
+
+// event is a report from a rank to the launcher. Only Phase, Stats, Node, Shard, Damaged and
+// Errors come from ranks other than 0.
+type event struct {
+	Phase    string            `json:",omitempty"` // that the rank enters
+	Stats    *record.RankStats `json:",omitempty"`
+	Node     *record.Node      `json:",omitempty"`
+	Record   *record.Run       `json:",omitempty"` // the ranks' part of run.json
+	Resolved map[string]string `json:",omitempty"` // the values that replace auto, by key
+	Started  bool              `json:",omitempty"` // all checks have passed and step 1 is next
+	Step     *train.StepReport `json:",omitempty"`
+	Eval     *evaluation       `json:",omitempty"`
+	Exported bool              `json:",omitempty"` // the model is in the run directory
+	Shard    *savedShard       `json:",omitempty"`
+	Damaged  bool              `json:",omitempty"` // the rank could not load its part of the checkpoint
+	Errors   []string          `json:",omitempty"` // the rank's input errors
+}
+
+// evaluation carries floats as bits, because JSON has no NaN.
+type evaluation struct {
+	Step              int
+	Targets           int64
+	Loss, BitsPerByte uint64
+}
+
+func (e evaluation) decode() train.Evaluation {
+	return train.Evaluation{Targets: e.Targets, Loss: math.Float64frombits(e.Loss), BitsPerByte: math.Float64frombits(e.BitsPerByte)}
+}
+
+// savedShard reports a rank's part of a checkpoint. Files lists only its own.
+type savedShard struct {
+	trainstate.Manifest
+	Error          string
+	OnlyNewest     bool // the disk has no space for the checkpoints that the settings keep
+	Elapsed, Pause time.Duration
+}
+
+func traceWindow(cfg *config.Config) train.Window {
+	w, _ := train.ParseWindow(cfg.Run.Trace) // config.Run.Check has run this
+	return w
+}
+
+func changeAllowed(cfg *config.Config, key string) bool {
+	return slices.Contains(strings.Fields(strings.ReplaceAll(cfg.Run.Checkpoint.AllowChanges, ",", " ")), key)
+}
+
+// revisionPrefix marks the entries of a checkpoint's settings that are commits of Hub datasets.
+const revisionPrefix = "hf://datasets/"

@@ -1,0 +1,75 @@
+package runner
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/trainstate"
+)
+
+// storage is the launcher's side of run.storage_path. The launcher always works in a local
+// run directory; the storage makes that durable. The ranks' side is rankStorage.
+type storage interface {
+	// local returns the run's settings with the place of its directory on this machine.
+	local() config.Run
+	// locate replaces that directory in text with the run's location.
+	locate(text string) string
+	recordsChanged()
+	// exported announces the model of a step, before run.json records it.
+	exported(step int)
+	// flush finishes the previous attempt's writes.
+	flush(context.Context) error
+	// clear frees the names of damaged and incomplete checkpoints for the next attempt.
+	clear(ctx context.Context, damaged []string) error
+	// commit completes a checkpoint whose files the ranks have written.
+	commit(ctx context.Context, staging string, m trainstate.Manifest) error
+	// close stores what finish has written, and returns the run's final result.
+	close(context.Context, Result, error) (Result, error)
+}
+
+// openStorage chooses the storage and takes over an unfinished run of the same name.
+// stop is called if another launcher later takes the run from this one.
+func (c *coordinator) openStorage(ctx context.Context, stop context.CancelCauseFunc) (err error) {
+	c.storage = dirStorage{c.spec.Config.Run}
+	if store.IsURI(c.spec.Config.Run.StoragePath) {
+		if c.storage, err = openS3(ctx, c.spec, c.options, c.warnf, stop); err != nil {
+			return err
+		}
+	}
+	c.checkpoints = &checkpoints{storage: c.storage, cfg: &c.spec.Config, warnf: c.warnf}
+	if err = relocate(c.storage, c.reopen()); err != nil {
+		_, err = c.storage.close(ctx, Result{}, err)
+	}
+	return err
+}
+
+// relocate makes err name the run's files where the user finds them.
+func relocate(s storage, err error) error {
+	if err == nil || s.locate(err.Error()) == err.Error() {
+		return err
+	}
+	return mapMessages(err, s.locate)
+}
+
+// dirStorage keeps the run in a directory, whether or not the nodes share it.
+type dirStorage struct{ run config.Run }
+
+func (s dirStorage) local() config.Run                                          { return s.run }
+func (dirStorage) locate(text string) string                                    { return text }
+func (dirStorage) recordsChanged()                                              {}
+func (dirStorage) exported(int)                                                 {}
+func (dirStorage) flush(context.Context) error                                  { return nil }
+func (dirStorage) close(_ context.Context, r Result, err error) (Result, error) { return r, err }
+
+func (dirStorage) clear(_ context.Context, damaged []string) (err error) {
+	for _, dir := range damaged {
+		err = cmp.Or(err, setAside(dir, dir+".damaged"))
+	}
+	return err
+}
+
+func (dirStorage) commit(ctx context.Context, staging string, m trainstate.Manifest) error {
+	return trainstate.Commit(ctx, staging, m)
+}

@@ -1,0 +1,268 @@
+package runner
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/atomicfile"
+	"github.com/gofsdp/gofsdp/internal/progress"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/text"
+	"github.com/gofsdp/gofsdp/internal/trainstate"
+	"github.com/gofsdp/gofsdp/launcher"
+	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train"
+)
+
+// rankStorage is a rank's side of run.storage_path. The launcher's side is storage.
+type rankStorage interface {
+	// location returns the path or URI of a file in the run directory, as the user sees it.
+	location(name ...string) string
+	// shared reports whether this node writes to that location itself.
+	shared() bool
+	// checkAccess finds a node that cannot write before training, not at its first checkpoint.
+	checkAccess(context.Context) error
+	// checkSpace checks that the export fits, and decides which checkpoints are also kept.
+	checkSpace(*train.Run) (retention, error)
+	// writeCheckpointFile durably writes one file of an uncommitted checkpoint.
+	writeCheckpointFile(step int, name string, fill func(io.Writer) error) error
+	// export writes the model and returns a phrase that says where it is. It is collective.
+	export(*train.Run) (where string, _ error)
+}
+
+func newRankStorage(r *rank) (s rankStorage) {
+	s = sharedDir{r}
+	if remote, ok := r.session.(remoteSession); ok && !r.start.Shared {
+		s = launcherDisk{sharedDir{r}, remote.Client}
+	}
+	if r.spec.URI != "" {
+		return s3Bucket{r, s}
+	}
+	return s
+}
+
+// sharedDir is a run directory that this node mounts.
+type sharedDir struct{ *rank }
+
+func (sharedDir) shared() bool                      { return true }
+func (sharedDir) checkAccess(context.Context) error { return nil }
+
+func (s sharedDir) location(name ...string) string {
+	return store.Join(cmp.Or(s.spec.Dir, s.start.Dir), name...)
+}
+
+func (s sharedDir) writeCheckpointFile(step int, name string, fill func(io.Writer) error) error {
+	return storeFile(filepath.Join(s.start.Dir, trainstate.StagingName(step, s.start.Attempt), name), fill)
+}
+
+func (s sharedDir) export(run *train.Run) (string, error) {
+	return "the weights are in " + s.location(modelDir), run.Export(filepath.Join(s.start.Dir, modelDir))
+}
+
+// launcherDisk is a run directory that only the launcher has. Files are streamed to it.
+type launcherDisk struct {
+	sharedDir
+	client *launcher.Client
+}
+
+func (launcherDisk) shared() bool { return false }
+
+func (s launcherDisk) writeCheckpointFile(step int, name string, fill func(io.Writer) error) error {
+	w, err := s.client.Upload(filepath.Join(trainstate.StagingName(step, s.start.Attempt), name))
+	if err != nil {
+		return err
+	}
+	return cmp.Or(fill(w), w.Close())
+}
+
+func (s launcherDisk) export(run *train.Run) (string, error) {
+	const staging = ".model.partial-upload" // record.Dir.Conclude removes such leftovers
+	err := run.ExportTo(func(name string) (io.WriteCloser, error) { return s.client.Upload(filepath.Join(staging, name)) })
+	if err == nil && s.start.Rank == 0 {
+		err = s.client.Commit(staging, modelDir)
+	}
+	return "the weights are in " + s.location(modelDir), err
+}
+
+// s3Bucket is a run on S3. Checkpoints go there directly, and the model through the launcher.
+type s3Bucket struct {
+	*rank
+	workDir rankStorage // the launcher's
+}
+
+func (s3Bucket) shared() bool                     { return true }
+func (s s3Bucket) location(name ...string) string { return store.Join(s.spec.URI, name...) }
+
+func (s s3Bucket) checkAccess(ctx context.Context) error {
+	if !s.spec.Cluster || s.cfg.Run.Checkpoint.Every == "off" {
+		return nil
+	}
+	probe := s.location(fmt.Sprint(lockFile, ".probe-", s.start.Node))
+	if err := store.WriteFile(ctx, probe, nil); err != nil {
+		return err
+	}
+	return store.Delete(ctx, probe)
+}
+
+// writeCheckpointFile never overwrites, so a rank that outlives its attempt cannot damage a checkpoint.
+func (s s3Bucket) writeCheckpointFile(step int, name string, fill func(io.Writer) error) error {
+	ctx := progress.With(s.session.Context(), s.watchdog.tick) // a stop request must not cancel it
+	if err := store.CheckLease(ctx, s.location(lockFile), s.spec.LeaseID); err != nil {
+		return err
+	}
+	return store.Upload(ctx, s.location(trainstate.Name(step), name), store.IfAbsent, fill)
+}
+
+func (s s3Bucket) export(run *train.Run) (string, error) {
+	_, err := s.workDir.export(run)
+	return "uploading the weights", err // the launcher reports the result
+}
+
+// Shards pass through a small window of the page cache. Allocating gigabytes of it can
+// take longer than the I/O, and counts against a pod's memory.
+const (
+	cacheBlock  = 8 << 20
+	cacheWindow = 8 * cacheBlock
+)
+
+// shardWriter keeps the disk busy from the first block on. The caller still syncs the file.
+type shardWriter struct {
+	file             *os.File
+	written, started int64
+}
+
+func (w *shardWriter) Write(p []byte) (int, error) {
+	n, err := w.file.Write(p)
+	for w.written += int64(n); err == nil && w.started+cacheBlock <= w.written; w.started += cacheBlock {
+		err = writeBack(w.file, w.started, cacheBlock, false)
+		if old := w.started - cacheWindow; err == nil && old >= 0 {
+			err = writeBack(w.file, old, cacheBlock, true)
+			dropCache(w.file, old, cacheBlock)
+		}
+	}
+	return n, err
+}
+
+// shardReader reads a checkpoint in a directory. Its files stay open, which preserves the
+// kernel's readahead.
+type shardReader struct {
+	dir       string
+	keepCache bool // other ranks read the same ranges
+	files     map[string]*os.File
+}
+
+func openShards(dir string, keepCache bool) (readAt trainstate.ReadAt, done func()) {
+	r := &shardReader{dir, keepCache, map[string]*os.File{}}
+	return r.readAt, r.close
+}
+
+func (r *shardReader) readAt(name string, offset int64, dst []byte) (err error) {
+	if r.files[name] == nil {
+		if r.files[name], err = os.Open(filepath.Join(r.dir, name)); err != nil {
+			return err
+		}
+	}
+	n, err := r.files[name].ReadAt(dst, offset)
+	if start := offset / cacheBlock * cacheBlock; !r.keepCache && offset+int64(n) >= start+cacheBlock {
+		dropCache(r.files[name], start, cacheBlock)
+	}
+	return err
+}
+
+func (r *shardReader) close() {
+	for _, f := range r.files {
+		f.Close()
+	}
+}
+
+func storeFile(path string, fill func(io.Writer) error) error {
+	if err := os.MkdirAll(filepath.Dir(path), 0o777); err != nil {
+		return err
+	}
+	return atomicfile.WriteFunc(path, 0o666, func(f *os.File) error { return fill(&shardWriter{file: f}) })
+}
+
+// retention is which checkpoints a run keeps.
+type retention int
+
+const (
+	keepNone       retention = iota // it saves none
+	keepNewest                      // the disk has no space for more
+	keepConfigured                  // as run.checkpoint says
+)
+
+func (s s3Bucket) checkSpace(run *train.Run) (retention, error) {
+	if need, free := run.DiskBytes(), s.spec.FreeBytes; need > free {
+		return keepNone, fmt.Errorf("run.storage_path: the exported model needs %s in the launcher's temporary directory until it is uploaded, but %s is free; set TMPDIR to a larger disk", text.Bytes(need), text.Bytes(free))
+	}
+	return keepConfigured, nil
+}
+
+func (s sharedDir) checkSpace(run *train.Run) (_ retention, err error) {
+	need, free, reserved := run.DiskBytes(), s.spec.FreeBytes, s.spec.ReservedBytes
+	if !s.spec.Cluster {
+		reserved = evictionReserve(s.cfg.Run.StoragePath)
+		free, err = record.FreeSpace(s.cfg.Run.StoragePath)
+		if err := cmp.Or(err, record.CheckSpace(s.cfg.Run.StoragePath, need)); err != nil {
+			return keepNone, err
+		}
+	} else if need > free {
+		return keepNone, fmt.Errorf("run.storage_path: the exported model needs %s, but %s on %s has %s free; free some space or choose another path",
+			text.Bytes(need), s.cfg.Run.StoragePath, s.spec.Launcher, text.Bytes(free))
+	}
+	d := diskBudget{
+		free: free + s.spec.Resume.OwnBytes, reserved: reserved,
+		checkpoint: trainstate.BytesPerParameter * run.Model.Config.NumParams(), exports: need,
+	}
+	if s.spec.Resume.OwnBytes == 0 {
+		d.exports += need // an interrupted run's export stays until the final one
+	}
+	keep, problem := d.fit(s.cfg.Run)
+	switch {
+	case problem == "" || s.cfg.Run.Checkpoint.Every == "off":
+	case s.cfg.Run.Checkpoint.Every != "auto":
+		return keepNone, errors.New("run.checkpoint.every: " + problem)
+	case keep == keepNewest:
+		s.printf("warning: keeping only the newest checkpoint: %s\n", problem)
+	default:
+		s.printf("warning: checkpoints are off: %s\n", problem)
+	}
+	return keep, nil
+}
+
+// diskBudget has the sizes, in bytes, that decide which checkpoints fit.
+type diskBudget struct {
+	free       int64 // including the run's existing checkpoints
+	reserved   int64 // see evictionReserve
+	checkpoint int64
+	exports    int64
+}
+
+// fit returns the retention that fits and, if that is not the configured one, the reason.
+// Only every: auto leaves the reserve free, because an explicit interval would fail instead.
+func (d diskBudget) fit(run config.Run) (_ retention, problem string) {
+	c := run.Checkpoint
+	count := max(c.NumToKeep, 1) + 1 // the oldest is deleted only after the next is durable
+	if c.ScoreAttribute != "none" {
+		count++
+	}
+	need, free, note := int64(count)*d.checkpoint+d.exports, d.free, ""
+	if c.Every == "auto" && d.reserved > 0 {
+		free, note = max(free-d.reserved, 0), " (less the 10% below which Kubernetes evicts pods)"
+	}
+	if need <= free {
+		return keepConfigured, ""
+	}
+	problem = fmt.Sprintf("%d checkpoints of %s and the model need %s, but %s has %s free%s; free some space or lower run.checkpoint.num_to_keep",
+		count, text.Bytes(d.checkpoint), text.Bytes(need), run.StoragePath, text.Bytes(free), note)
+	if 2*d.checkpoint+d.exports <= free {
+		return keepNewest, problem
+	}
+	return keepNone, problem
+}
