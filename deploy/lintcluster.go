@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/gofsdp/gofsdp/internal/redact"
 	"github.com/gofsdp/gofsdp/internal/text"
 )
 
@@ -140,7 +141,7 @@ func (o *object) checkVolumes(g group) {
 func (o *object) checkSecrets(g group) {
 	for at, c := range containersOf(g.path+".template.spec", g.pod) {
 		for i, v := range c.Env {
-			if isCredential(v.Name, v.Value) && !strings.HasPrefix(v.Value, "$(") {
+			if redact.IsCredential(v.Name, v.Value) && !strings.HasPrefix(v.Value, "$(") {
 				o.fail("secret", index(at+".env", i), v.Name+" holds a credential in plain text", secretFix)
 			}
 		}

@@ -11,6 +11,8 @@ import (
 	"go.yaml.in/yaml/v3"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/gofsdp/gofsdp/internal/redact"
 )
 
 // sidecarMode was added in KubeRay 1.5.
@@ -56,12 +58,12 @@ func (o *object) checkJob(w *Workload) {
 	o.checkResults(w)
 	o.checkRetries(w)
 	for name, value := range o.runtimeEnv.EnvVars {
-		if isCredential(name, value) {
+		if redact.IsCredential(name, value) {
 			o.fail("secret", "spec.runtimeEnvYAML", name+" holds a credential that every dashboard user can read", secretFix)
 		}
 		o.checkEFAVariable("spec.runtimeEnvYAML", name, value, w != nil && w.RequireEFA)
 	}
-	if credentialValue.MatchString(o.runtimeEnv.WorkingDir) {
+	if redact.HasCredential(o.runtimeEnv.WorkingDir) {
 		o.warn("secret", "spec.runtimeEnvYAML", "working_dir contains credentials or a signature", "use an s3:// URL and a service account")
 	}
 }

@@ -34,7 +34,7 @@ var (
 func (o *object) checkName(at, what, name string, kind nameKind) bool {
 	valid := len(kind.check(name)) == 0
 	if !valid {
-		o.fail("names", at, fmt.Sprintf("Kubernetes rejects the %s %q", what, redact("", name)), kind.fix)
+		o.fail("names", at, fmt.Sprintf("Kubernetes rejects the %s %q", what, hideCredential("", name)), kind.fix)
 	}
 	return valid
 }

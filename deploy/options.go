@@ -16,6 +16,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/gofsdp/gofsdp/internal/redact"
 )
 
 const (
@@ -189,7 +191,7 @@ func (w Workload) validate(p *problems) {
 		if line = strings.TrimSpace(line); !strings.HasPrefix(line, "- ") {
 			key, _, _ = strings.Cut(line, ":")
 		}
-		if credentialValue.MatchString(line) {
+		if redact.HasCredential(line) {
 			p.add("config", "the value of %q contains a credential, which must not be written into a manifest; remove it", key)
 		}
 	}
@@ -273,7 +275,7 @@ func (o Options) packageURL() string {
 func (o Options) checkPackage() error {
 	u, err := url.Parse(o.packageURL())
 	switch {
-	case credentialValue.MatchString(o.Package) || err == nil && u.User != nil:
+	case redact.HasCredential(o.Package) || err == nil && u.User != nil:
 		return errors.New("the URL contains credentials or a signature, which must not be written into a manifest; use s3:// with --service-account, or omit --package to upload from this machine")
 	case err != nil || strings.ContainsAny(o.Package, " \"'`$\\<>|;()"):
 		return fmt.Errorf("%q is not a valid URL; percent-encode spaces, quotes and shell characters", o.Package)
@@ -342,8 +344,8 @@ func (o Options) validatePods(p *problems) {
 	for _, entry := range o.Env {
 		switch name, value, ok := strings.Cut(entry, "="); {
 		case !ok || len(validation.IsEnvVarName(name)) > 0 || !utf8.ValidString(value):
-			p.add("--env", "%q is not a valid assignment; write NAME=VALUE", redact("", name))
-		case isCredential(name, value):
+			p.add("--env", "%q is not a valid assignment; write NAME=VALUE", hideCredential("", name))
+		case redact.IsCredential(name, value):
 			p.add("--env", "%s looks like a credential, which must not be written into a manifest; use --hf-token-secret or --service-account", name)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/gofsdp/gofsdp/internal/provenance"
+	"github.com/gofsdp/gofsdp/internal/redact"
 )
 
 // publishedExample holds the settings of AWS's Ray Train example (the directory
@@ -77,7 +78,7 @@ func (o *object) summarize() map[string]string {
 	if o.job != nil && o.job.SubmissionMode != rayv1.InteractiveMode {
 		for name, value := range o.runtimeEnv.EnvVars {
 			if name != configVariable && name != provenance.ManifestVariable {
-				settings["job env "+name] = redact(name, value)
+				settings["job env "+name] = hideCredential(name, value)
 			}
 		}
 	}
@@ -96,7 +97,7 @@ func (g group) summarize() map[string]string {
 	}
 	for name, value := range g.params {
 		if name != "dashboard-host" || value != "0.0.0.0" { // KubeRay's default
-			settings[name] = redact(name, value)
+			settings[name] = hideCredential(name, value)
 		}
 	}
 	for name, limit := range g.container.Resources.Limits {
@@ -108,7 +109,7 @@ func (g group) summarize() map[string]string {
 		}
 	}
 	for _, v := range g.container.Env {
-		settings["env "+v.Name] = redact(v.Name, v.Value)
+		settings["env "+v.Name] = hideCredential(v.Name, v.Value)
 		if v.ValueFrom != nil {
 			settings["env "+v.Name] = "valueFrom"
 		}
@@ -131,4 +132,11 @@ func describeVolume(v corev1.VolumeSource) string {
 		return "emptyDir in memory"
 	}
 	return "emptyDir"
+}
+
+func hideCredential(name, value string) string {
+	if redact.IsCredential(name, value) {
+		return "(redacted)"
+	}
+	return value
 }

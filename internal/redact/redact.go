@@ -1,5 +1,5 @@
-// Package redact removes credentials from text before it is stored: the user
-// information and query of URLs, well-known token formats, and the values of this
+// Package redact recognizes credentials and removes them from text before it is stored: the
+// user information and query of URLs, well-known token formats, and the values of this
 // process's credential variables.
 package redact
 
@@ -21,21 +21,41 @@ const Mark = "REDACTED"
 const minSecretLen = 8
 
 var (
-	secretName = regexp.MustCompile(`(?i)(^|_)(token|secret|password|passwd|passphrase|credentials?|auth|headers|(api)?key)(_id)?$`)
-	// These name an object or a record, and their values often occur in paths.
-	lookupKey  = regexp.MustCompile(`(?i)(^|_)(s3|object|cache|data|dataset|model|run|partition|sort|primary)_key$`)
+	secretName = regexp.MustCompile(`(?i)(^|[_-])(token|secret|password|passwd|passphrase|(api|access|secret|private)[_-]?key)(_id)?$`)
+	// These may also hold an option, and lookup keys name an object or a record.
+	vagueName = regexp.MustCompile(`(?i)(^|[_-])(credentials?|auth|headers|key)(_id)?$`)
+	lookupKey = regexp.MustCompile(`(?i)(^|[_-])(s3|object|cache|data|dataset|model|run|partition|sort|primary|public)[_-]key$`)
+	// A switch or a file's path. A base64 key may start with a slash too.
+	harmless   = regexp.MustCompile(`(?i)^(|[01]|true|false|yes|no|on|off|(/[\w.@-]+|~|\.\.?)/[\w./@-]+|[\w./-]+\.(json|ya?ml|pem|key|txt))$`)
+	base64Key  = regexp.MustCompile(`^([a-z0-9/]*[A-Z]){5}[A-Za-z0-9/]*$`)
+	option     = regexp.MustCompile(`^([a-z_]+|.{0,7})$`)
+	signedURL  = regexp.MustCompile(`://[^/\s@]*:[^/\s@]+@|(?i:://\S*[?&][\w-]*(signature|sig|token|credential|key)=)`)
 	userInfo   = regexp.MustCompile(`(\w://?)[^/\s"]+@`) // cleaning a path leaves one slash
 	query      = regexp.MustCompile(`(\w:/[^\s"?]+\?)[^\s"'\\]*=([^\s"'\\]*[^\s"'\\,:;)\]])?`)
 	token      = regexp.MustCompile(`\bhf_[A-Za-z0-9]{30,}|\bA[KS]IA[A-Z0-9]{16}\b`)
 	jsonString = regexp.MustCompile(`"([^"\\]|\\.)*":?`)
 )
 
+// IsCredential reports whether a variable looks like a secret, by its name or its value.
+func IsCredential(name, value string) bool {
+	isOption := !secretName.MatchString(name) && option.MatchString(value) // such as TEXT_KEY=prompt; records still omit it
+	return namesSecret(name, value) && !isOption || HasCredential(value)
+}
+
+// HasCredential reports whether s has a well-known token, or a URL with a password or signature.
+func HasCredential(s string) bool { return token.MatchString(s) || signedURL.MatchString(s) }
+
+func namesSecret(name, value string) bool {
+	named := secretName.MatchString(name) || vagueName.MatchString(name) && !lookupKey.MatchString(name)
+	return named && (!harmless.MatchString(value) || base64Key.MatchString(value))
+}
+
 // Text returns s without credentials.
 func Text(s string) string { return replace(s, environmentSecrets()) }
 
 // Variable returns the value of an environment variable without credentials.
 func Variable(name, value string) string {
-	if secretName.MatchString(name) {
+	if namesSecret(name, value) {
 		return Mark
 	}
 	return Text(value)
@@ -68,7 +88,7 @@ func replace(s string, secrets []string) string {
 func environmentSecrets() (secrets []string) {
 	for _, v := range os.Environ() {
 		name, value, _ := strings.Cut(v, "=")
-		if value = strings.TrimSpace(value); len(value) >= minSecretLen && secretName.MatchString(name) && !lookupKey.MatchString(name) {
+		if value = strings.TrimSpace(value); len(value) >= minSecretLen && namesSecret(name, value) {
 			secrets = append(secrets, value)
 		}
 	}

@@ -35,3 +35,26 @@ func TestJSONKeepsKeysAndNumbers(t *testing.T) {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
+
+func TestIsCredential(t *testing.T) {
+	if IsCredential("TEXT_KEY", "instruction") || IsCredential("AUTH", "v2") {
+		t.Error("an option was taken for a credential")
+	}
+	secrets := []string{
+		"SSH_PRIVATE_KEY=x", "DB_PASSWD=x", "WANDB_APIKEY=x", "GPG_PASSPHRASE=x", "AWS_ACCESS_KEY_ID=x", "x-api-key=x",
+		"PASSWORD=/hunter2", "AWS_SECRET_ACCESS_KEY=/aBcDeFgH0/iJkLmNoP", "OPENAI_KEY=0123456789", "OTLP_HEADERS=auth=0123456789",
+		"ANY=hf_" + strings.Repeat("x", 34), "HTTPS_PROXY=http://me:pass@proxy", "URL=https://host/a?X-Amz-Signature=1",
+	}
+	others := []string{
+		"HF_HUB_DISABLE_IMPLICIT_TOKEN=1", "USE_TOKEN=False", "HF_TOKEN=", "HF_TOKEN_PATH=/run/secrets/token",
+		"GOOGLE_APPLICATION_CREDENTIALS=/var/secrets/account", "GOOGLE_APPLICATION_CREDENTIALS=account.json", "SSH_PRIVATE_KEY=~/.ssh/id",
+		"S3_KEY=data/train", "TOKENIZERS_PARALLELISM=maybe", "HTTPS_PROXY=http://proxy:3128",
+	}
+	for i, assignment := range append(secrets, others...) {
+		name, value, _ := strings.Cut(assignment, "=")
+		want := i < len(secrets)
+		if got, redacted := IsCredential(name, value), Variable(name, value) != value; got != want || redacted != want {
+			t.Errorf("%s: credential %v, redacted %v; want %v", assignment, got, redacted, want)
+		}
+	}
+}

@@ -15,6 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/command/bundle"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/redact"
 	"github.com/gofsdp/gofsdp/ray"
 )
 
@@ -112,7 +113,6 @@ func start(ctx context.Context, c *ray.Client, spec ray.JobSpec, files *bundle.B
 var (
 	validID      = regexp.MustCompile(`^\w[\w.-]{0,127}$`) // Ray uses it in URLs and file names
 	variableName = regexp.MustCompile(`^[A-Za-z_]\w*$`)
-	credential   = regexp.MustCompile(`(?i)(^|_)(TOKEN|SECRET|PASSWORD|API_KEY|ACCESS_KEY(_ID)?|SECRET_KEY)$`)
 )
 
 // prepare validates the request and returns the job without its working directory.
@@ -170,7 +170,7 @@ func jobEnvironment(assignments []string) (map[string]string, error) {
 		switch {
 		case !ok || !variableName.MatchString(name):
 			return nil, fmt.Errorf("--env: expected NAME=VALUE, got %q", name)
-		case credential.MatchString(name):
+		case redact.IsCredential(name, value):
 			return nil, fmt.Errorf("--env %s: Ray shows a job's environment to every dashboard user; set credentials in the worker pods' environment instead", name)
 		}
 		env[name] = value

@@ -100,6 +100,8 @@ func TestSubmitRejectsBadRequestOffline(t *testing.T) {
 		"expected NAME=VALUE":                  func(r *Request) { r.Env = []string{"NCCL_DEBUG"} },
 		"--env AWS_ACCESS_KEY_ID: Ray":         func(r *Request) { r.Env = []string{"AWS_ACCESS_KEY_ID=x"} },
 		"--env AWS_SECRET_ACCESS_KEY: Ray":     func(r *Request) { r.Env = []string{"AWS_SECRET_ACCESS_KEY=x"} },
+		"--env DB_PASSWD: Ray shows":           func(r *Request) { r.Env = []string{"DB_PASSWD=x"} },
+		"--env PROXY: Ray shows":               func(r *Request) { r.Env = []string{"PROXY=http://me:pass@proxy"} },
 		"--env HF_TOKEN: Ray shows":            func(r *Request) { r.Env = []string{"HF_TOKEN=x"} },
 		"data.path: *.go is not in the upload": func(r *Request) { r.Config.Data.Path = []string{"*.go"} },
 		"model: ../kube is not in the upload":  func(r *Request) { r.Config.Model, r.Files.WorkingDir = "../kube", "." },
