@@ -4,9 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 
-	"golang.org/x/sys/unix"
+	"github.com/gofsdp/gofsdp/internal/diskspace"
+	"github.com/gofsdp/gofsdp/internal/exit"
 )
 
 // Vacant returns an error where Create would refuse path because of what is
@@ -30,26 +30,16 @@ func CheckSpace(path string, bytes int64) error {
 		return err
 	}
 	if free < bytes {
-		return fmt.Errorf("run directory %s: the run will write at least %d bytes and the disk has %d free: free some space or change run.storage_path", path, bytes, free)
+		return exit.WithCause(fmt.Errorf("run directory %s: the run will write at least %d bytes and the disk has %d free: free some space or change run.storage_path", path, bytes, free), exit.CauseDiskFull)
 	}
 	return nil
 }
 
 // FreeSpace returns the bytes available on the disk of path, which need not exist.
 func FreeSpace(path string) (int64, error) {
-	at, err := filepath.Abs(path)
+	free, err := diskspace.Free(path)
 	if err != nil {
-		return 0, fmt.Errorf("run directory %s: %w", path, err)
+		return 0, fmt.Errorf("run directory %s: free space: %w", path, err)
 	}
-	var fs unix.Statfs_t
-	for {
-		if err = unix.Statfs(at, &fs); !errors.Is(err, unix.ENOENT) || at == filepath.Dir(at) {
-			break
-		}
-		at = filepath.Dir(at)
-	}
-	if err != nil {
-		return 0, fmt.Errorf("run directory %s: free space of %s: %w", path, at, err)
-	}
-	return int64(fs.Bavail) * int64(fs.Bsize), nil
+	return free, nil
 }

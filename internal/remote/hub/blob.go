@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"syscall"
 
+	"github.com/gofsdp/gofsdp/internal/diskspace"
 	"github.com/gofsdp/gofsdp/internal/progress"
 	"github.com/gofsdp/gofsdp/internal/text"
 )
@@ -99,17 +100,10 @@ func fileSize(path string) int64 {
 	return info.Size()
 }
 
-// checkSpace creates dir and fails if its disk reports fewer than need free bytes.
+// checkSpace fails if the disk of dir reports fewer than need free bytes.
 func checkSpace(dir string, need int64) error {
-	if err := os.MkdirAll(dir, 0o777); err != nil {
-		return err
-	}
-	var disk syscall.Statfs_t
-	if syscall.Statfs(dir, &disk) != nil || disk.Blocks == 0 {
-		return nil
-	}
-	if free := disk.Bavail * uint64(disk.Bsize); free < uint64(need) {
-		return fmt.Errorf("%w: the download needs %s and %s has %s free", syscall.ENOSPC, text.Bytes(need), dir, text.Bytes(int64(free)))
+	if free, err := diskspace.Free(dir); err == nil && free < need {
+		return fmt.Errorf("%w: the download needs %s and %s has %s free", syscall.ENOSPC, text.Bytes(need), dir, text.Bytes(free))
 	}
 	return nil
 }
