@@ -32,7 +32,7 @@ func (c *coordinator) run(ctx context.Context) error {
 	for failures := 1; ; failures++ {
 		err := c.runWithFallback(ctx)
 		for failures > 1 && exit.Code(ctx, err) == exit.NoResources && c.shrink() {
-			c.attempt().End(record.OutcomeOf(exit.NoResources, oneLine(err)))
+			c.attempt().End(outcomeOf(exit.NoResources, err, nil))
 			c.warnf("%s; trying %s", oneLine(err), text.Count(c.spec.Config.Scaling.Nodes, "node"))
 			err = c.runWithFallback(ctx)
 		}
@@ -43,10 +43,11 @@ func (c *coordinator) run(ctx context.Context) error {
 		if cause = err; errors.Is(err, errLauncherBlocked) {
 			return err
 		}
-		if code != exit.Hung && code != exit.Lost || ctx.Err() != nil || limit >= 0 && failures > limit || !c.rec.Resumable {
+		transient := code == exit.Hung || code == exit.Lost || failures > 1 && exit.Cause(code, err) == exit.CauseHubUnavailable
+		if !transient || ctx.Err() != nil || limit >= 0 && failures > limit || !c.rec.Resumable {
 			return err
 		}
-		c.attempt().End(record.OutcomeOf(code, oneLine(err)))
+		c.attempt().End(outcomeOf(code, err, nil))
 		c.warnf("%s; restarting (failure %d, run.failure.max_failures: %d)", oneLine(err), failures, limit)
 		select {
 		case <-ctx.Done():
@@ -64,7 +65,7 @@ func (c *coordinator) runWithFallback(ctx context.Context) error {
 	if verified || errors.Is(err, errLauncherBlocked) || !c.checkpoints.sawDamage || ctx.Err() != nil {
 		return err
 	}
-	c.attempt().End(record.OutcomeOf(exit.Failure, oneLine(err)))
+	c.attempt().End(outcomeOf(exit.Failure, exit.WithCause(err, exit.CauseCheckpointDamaged), nil))
 	return c.runAttempt(ctx)
 }
 

@@ -12,6 +12,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/redact"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
@@ -65,7 +66,7 @@ func (k *checkpoints) firstIntact(ctx context.Context, dirs []string, verifyData
 		case ctx.Err() != nil || errors.Is(err, trainstate.ErrNewerFormat) || store.IsRequestError(err): // not damage
 			return resumePoint{}, err
 		case i == len(dirs)-1:
-			return resumePoint{}, fmt.Errorf("no intact checkpoint: %w; restore the file or start a new run", err)
+			return resumePoint{}, exit.WithCause(fmt.Errorf("no intact checkpoint: %w; restore the file or start a new run", err), exit.CauseCheckpointDamaged)
 		default:
 			k.warnf("%s; using the previous checkpoint", oneLine(err))
 		}

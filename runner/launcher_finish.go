@@ -50,13 +50,13 @@ func (c *coordinator) finish(ctx context.Context, err error) (Result, error) {
 	}
 	if c.rec.Resumable && (code == exit.Lost || code == exit.Hung || code == exit.NoResources) {
 		if saved, _ := trainstate.List(context.WithoutCancel(ctx), c.location()); len(saved) > 0 {
-			fmt.Fprintf(c.options.Stdout, "to resume from %s, repeat the command with run.name set to %q\n", saved[0], filepath.Base(c.dir.Path()))
+			fmt.Fprintf(c.options.Stdout, text.ResumePrefix+"%s, repeat the command with run.name set to %q\n", saved[0], filepath.Base(c.dir.Path()))
 		}
 	}
 	if flights, _ := c.dir.ReadFlights(); len(flights) > 0 && (!c.inProcess() || c.location() != c.dir.Path()) {
 		fmt.Fprintf(c.options.Stdout, "last operations of each rank: gofsdp flight %s\n", c.location())
 	}
-	c.rec.End(record.OutcomeOf(exit.Code(ctx, err), strings.Join(messages(err, c.sources), "; ")))
+	c.rec.End(outcomeOf(exit.Code(ctx, err), err, c.sources))
 	defer c.writeReport(ctx) // after Conclude
 	shared, _ := c.rec.SharedStorage.Get()
 	return Result{Dir: c.dir.Path(), SharedStorage: shared, Record: c.rec}, errors.Join(err, c.dir.Conclude(c.rec, c.rec.Attempts))

@@ -73,7 +73,7 @@ func (c *coordinator) launch(ctx context.Context) error {
 	if recordErr != nil || outcome.Code == 0 {
 		return recordErr
 	}
-	if cause := context.Cause(ctx); cause != nil && outcome.Reason == cause.Error() {
+	if cause := context.Cause(ctx); cause != nil && outcome.Rank < 0 && outcome.Code == exit.Code(ctx, stopCause(ctx)) && outcome.Cause == exit.Cause(outcome.Code, cause) {
 		return exit.WithCode(cause, outcome.Code)
 	}
 	// An input error is not a property of the rank that happened to find it first.
@@ -81,7 +81,7 @@ func (c *coordinator) launch(ctx context.Context) error {
 	for _, message := range c.inputErrors[outcome.Rank] {
 		errs = append(errs, errors.New(message))
 	}
-	return exit.WithCode(cmp.Or(errors.Join(errs...), errors.New(outcome.Reason)), outcome.Code)
+	return exit.WithCode(exit.WithCause(cmp.Or(errors.Join(errs...), errors.New(outcome.Reason)), outcome.Cause), outcome.Code)
 }
 
 // errLauncherBlocked means that a goroutine still owns the coordinator's state.
@@ -110,7 +110,7 @@ func runJob(ctx context.Context, job launcher.Job, flush func()) (launcher.Outco
 				timeout = time.After(job.StallTimeout)
 			}
 		case <-timeout:
-			return failure, exit.WithCode(fmt.Errorf("%s; %w", failure.Reason, errLauncherBlocked), exit.Hung)
+			return failure, exit.WithCode(exit.WithCause(fmt.Errorf("%s; %w", failure.Reason, errLauncherBlocked), exit.CauseStallTimeout), exit.Hung)
 		}
 	}
 }

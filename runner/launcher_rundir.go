@@ -218,7 +218,7 @@ func (c *coordinator) reopen() error {
 	fresh := *c.rec
 	*c.rec = *rec
 	c.rec.Attempts = slices.Clone(rec.Attempts)
-	c.rec.End(record.OutcomeOf(exit.Lost, "the launcher was lost")) // closes an attempt left running
+	c.rec.End(outcomeOf(exit.Lost, exit.New(exit.Lost, exit.CauseLauncherLost, "the launcher was lost"), nil)) // closes an attempt left running
 	c.rec.Gofsdp, c.rec.Command, c.rec.Host, c.rec.Ended, c.rec.Outcome = fresh.Gofsdp, fresh.Command, fresh.Host, fresh.Ended, fresh.Outcome
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/trainstate"
 )
@@ -50,7 +51,7 @@ func relocate(s storage, err error) error {
 	if err == nil || s.locate(err.Error()) == err.Error() {
 		return err
 	}
-	return mapMessages(err, s.locate)
+	return exit.Reword(err, s.locate)
 }
 
 // dirStorage keeps the run in a directory, whether or not the nodes share it.

@@ -214,7 +214,7 @@ func (r *rank) inputError(err error) error {
 	if err == nil || !r.spec.Cluster || errors.Is(err, context.Canceled) {
 		return exit.User(err)
 	}
-	return exit.User(mapMessages(err, func(message string) string { return r.nodeName() + ": " + message }))
+	return exit.User(exit.Reword(err, func(message string) string { return r.nodeName() + ": " + message }))
 }
 
 func (r *rank) nodeName() string {

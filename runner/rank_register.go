@@ -103,7 +103,7 @@ func (r *rank) negotiate(all []registration) (n backend.Negotiated, nodeNames []
 			continue
 		}
 		if reg.Binary != all[0].Binary {
-			return n, nodeNames, exit.User(fmt.Errorf("the gofsdp binary differs between %s and %s; run the same build on all nodes", reg.Node, all[0].Node))
+			return n, nodeNames, exit.User(exit.WithCause(fmt.Errorf("the gofsdp binary differs between %s and %s; run the same build on all nodes", reg.Node, all[0].Node), exit.CauseBinaryMismatch))
 		}
 		nodeNames, shared = append(nodeNames, reg.Node), shared && reg.Shared
 		if reg.Warnings != "" && !slices.Contains(warnings, reg.Warnings) {

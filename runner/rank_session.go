@@ -86,7 +86,7 @@ func (remoteSession) openDevice(c backend.Choice, o backend.RankOptions) (*backe
 
 // watch exits the process on a stall: the rank may be blocked in a system call.
 func (s remoteSession) watch(timeout time.Duration) *watchdog {
-	return startWatchdog(timeout, func(err error) { os.Exit(s.done(exit.Hung, err)) })
+	return startWatchdog(timeout, func(err error) { os.Exit(s.done(exit.Hung, exit.WithCause(err, exit.CauseStallTimeout))) })
 }
 
 // done reports the rank's result and returns its exit code.
@@ -94,7 +94,7 @@ func (s remoteSession) done(code int, err error) int {
 	if code == exit.Usage {
 		s.send(event{Errors: messages(err, nil)})
 	}
-	s.Done(code, oneLine(err)) // if this fails, the launcher reports the missing result
+	s.DoneWithCause(code, exit.Cause(code, err), oneLine(err)) // if this fails, the launcher reports the missing result
 	return code
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/atomicfile"
+	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/progress"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/text"
@@ -199,7 +200,7 @@ const (
 
 func (s s3Bucket) checkSpace(run *train.Run) (retention, error) {
 	if need, free := run.DiskBytes(), s.spec.FreeBytes; need > free {
-		return keepNone, fmt.Errorf("run.storage_path: the exported model needs %s in the launcher's temporary directory until it is uploaded, but %s is free; set TMPDIR to a larger disk", text.Bytes(need), text.Bytes(free))
+		return keepNone, exit.WithCause(fmt.Errorf("run.storage_path: the exported model needs %s in the launcher's temporary directory until it is uploaded, but %s is free; set TMPDIR to a larger disk", text.Bytes(need), text.Bytes(free)), exit.CauseDiskFull)
 	}
 	return keepConfigured, nil
 }
@@ -213,8 +214,8 @@ func (s sharedDir) checkSpace(run *train.Run) (_ retention, err error) {
 			return keepNone, err
 		}
 	} else if need > free {
-		return keepNone, fmt.Errorf("run.storage_path: the exported model needs %s, but %s on %s has %s free; free some space or choose another path",
-			text.Bytes(need), s.cfg.Run.StoragePath, s.spec.Launcher, text.Bytes(free))
+		return keepNone, exit.WithCause(fmt.Errorf("run.storage_path: the exported model needs %s, but %s on %s has %s free; free some space or choose another path",
+			text.Bytes(need), s.cfg.Run.StoragePath, s.spec.Launcher, text.Bytes(free)), exit.CauseDiskFull)
 	}
 	d := diskBudget{
 		free: free + s.spec.Resume.OwnBytes, reserved: reserved,
@@ -227,7 +228,7 @@ func (s sharedDir) checkSpace(run *train.Run) (_ retention, err error) {
 	switch {
 	case problem == "" || s.cfg.Run.Checkpoint.Every == "off":
 	case s.cfg.Run.Checkpoint.Every != "auto":
-		return keepNone, errors.New("run.checkpoint.every: " + problem)
+		return keepNone, exit.WithCause(errors.New("run.checkpoint.every: "+problem), exit.CauseDiskFull)
 	case keep == keepNewest:
 		s.printf("warning: keeping only the newest checkpoint: %s\n", problem)
 	default:

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -162,7 +163,7 @@ func (r *preparedRank) assess(ctx context.Context, sum train.Summary) error {
 	r.rec.Figures.BaselineBitsPerByte = record.Known(base)
 	r.printf("held-out: %.3f bits per byte; byte trigram baseline: %.3f\n", sum.HeldOut.BitsPerByte, base)
 	if r.cfg.Train.Baseline == "beat" && !(sum.HeldOut.BitsPerByte < base) {
-		return fmt.Errorf("the model needs %.3f bits per byte of held-out text, no better than the %.3f of the byte trigram baseline (train.baseline: beat)", sum.HeldOut.BitsPerByte, base)
+		return exit.WithCause(fmt.Errorf("the model needs %.3f bits per byte of held-out text, no better than the %.3f of the byte trigram baseline (train.baseline: beat)", sum.HeldOut.BitsPerByte, base), exit.CauseBaseline)
 	}
 	return nil
 }

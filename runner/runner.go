@@ -2,7 +2,6 @@ package runner
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -69,7 +68,7 @@ func Train(ctx context.Context, cfg config.Config, o Options) (result Result, er
 	defer func() {
 		if p := recover(); p != nil {
 			defer panic(p)
-			err = fmt.Errorf("panic: %v", p)
+			err = exit.WithCause(fmt.Errorf("panic: %v", p), exit.CauseCrashed)
 		}
 		result, err = c.finish(ctx, err)
 		result, err = c.storage.close(ctx, result, err)
@@ -130,11 +129,9 @@ func messages(err error, sources map[string]config.Source) []string {
 
 func oneLine(err error) string { return strings.Join(messages(err, nil), "; ") }
 
-// mapMessages returns an error with f applied to each of err's lines.
-func mapMessages(err error, f func(string) string) error {
-	var all []error
-	for _, message := range messages(err, nil) {
-		all = append(all, errors.New(f(message)))
-	}
-	return errors.Join(all...)
+// outcomeOf is the record of an attempt or run that ends with code because of err.
+func outcomeOf(code int, err error, sources map[string]config.Source) record.Outcome {
+	o := record.OutcomeOf(code, strings.Join(messages(err, sources), "; "))
+	o.Cause = exit.Cause(code, err)
+	return o
 }

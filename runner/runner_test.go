@@ -113,7 +113,8 @@ func TestPanicIsRecordedAsOutcome(t *testing.T) {
 		}
 		rec, err := record.LoadRun(filepath.Join(cfg.Run.StoragePath, "test", "run.json"))
 		must(t, err)
-		if want := record.OutcomeOf(exit.Failure, "panic: out of range"); rec.Outcome != want {
+		want := record.OutcomeOf(exit.Failure, "panic: out of range")
+		if want.Cause = exit.CauseCrashed; rec.Outcome != want {
 			t.Errorf("outcome %+v, want %+v", rec.Outcome, want)
 		}
 	}()

@@ -12,8 +12,10 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/optstep"
 )
+
 
 // Reporter is told what happens. An error of it ends the run.
 type Reporter interface {
@@ -175,7 +177,7 @@ func (j *Job) evaluate(ctx context.Context, step, packs int, sum *Summary) error
 	if err := j.Report.Evaluated(step, ev); err != nil || sum.Finite() {
 		return err
 	}
-	return fmt.Errorf("step %d: the held-out loss is not finite: training diverged; lower train.lr or raise train.warmup", step)
+	return exit.WithCause(fmt.Errorf("step %d: the held-out loss is not finite: training diverged; lower train.lr or raise train.warmup", step), exit.CauseNotFinite)
 }
 
 // loop is what lasts from step to step.
