@@ -1,5 +1,6 @@
-// Functions of cuBLAS and cuBLASLt that gofsdp calls, as a table of pointers, like the driver's in table.h. Types and
-// signatures as the reference of CUDA 12 and 13 has them. libcublas needs libcublasLt, so all are found through it.
+// The cuBLAS and cuBLASLt functions that gofsdp calls, as a function table like the driver's in
+// table.h. Types and signatures follow the CUDA 12 and 13 references. libcublas links libcublasLt,
+// so all symbols resolve through its handle.
 #ifndef GOFSDP_CUDA_BLAS_H
 #define GOFSDP_CUDA_BLAS_H
 
@@ -10,7 +11,8 @@
 typedef int cublasStatus_t; // 0: CUBLAS_STATUS_SUCCESS
 typedef void *cublasHandle_t;
 
-// Those of cublasLt.h. A cublasHandle_t serves as a cublasLtHandle_t, says the reference, "with a simple cast".
+// Types from cublasLt.h. According to the reference, a cublasHandle_t serves as a cublasLtHandle_t
+// "with a simple cast".
 typedef cublasHandle_t cublasLtHandle_t;
 typedef void *cublasLtMatmulDesc_t;
 typedef void *cublasLtMatrixLayout_t;
@@ -70,33 +72,34 @@ typedef struct {
 
 #define BLAS_FIELD(name, symbol, parameters, arguments) cublasStatus_t(*name) parameters;
 
-// gofsdp_blas is what products are called through; every entry is there.
+// gofsdp_blas is the cuBLAS function table. No entry is NULL.
 typedef struct {
   BLAS(BLAS_FIELD)
 } gofsdp_blas;
 
 #undef BLAS_FIELD
 
-// A product, ready to be made any number of times: C = op(A)·op(B) + beta·C, all by columns. A bias, an element for
-// each row, is added to every column: lt.h makes such products.
+// Reusable arguments of a column-major GEMM: C = op(A)·op(B) + beta·C. The optional bias has one
+// element per row and is added to every column; lt.h implements that case.
 typedef struct {
   int transa, transb, m, n, k, lda, ldb, ldc, type, ctype, compute;
   CUdeviceptr a, b, c, bias;
   float beta;
-} gofsdp_product;
+} gofsdp_gemm_args;
 
-static inline cublasStatus_t gofsdp_multiply(const gofsdp_blas *blas, cublasHandle_t handle, const gofsdp_product *p) {
+static inline cublasStatus_t gofsdp_gemm(const gofsdp_blas *blas, cublasHandle_t handle, const gofsdp_gemm_args *p) {
   const float one = 1;
   return blas->cublasGemmEx(handle, p->transa, p->transb, p->m, p->n, p->k, &one, (const void *)(size_t)p->a, p->type,
                             p->lda, (const void *)(size_t)p->b, p->type, p->ldb, &p->beta, (void *)(size_t)p->c,
                             p->ctype, p->ldc, p->compute, -1 /* the default algorithm */);
 }
 
-// Makes a handle for a stream, with a workspace of its own: two streams may not share one, and a stream's
-// sums have one order only while the workspace is given. (SetStream takes the workspace away, so it is first.)
+// Creates a stream's cuBLAS handle with its own workspace. Streams must not share a workspace, and
+// results are deterministic only with an explicit one. cublasSetStream resets the workspace, so it
+// must come first.
 static inline cublasStatus_t gofsdp_blas_open(const gofsdp_blas *blas, cublasHandle_t *handle, CUstream stream,
                                               CUdeviceptr workspace, size_t bytes) {
-  enum { DISALLOW_REDUCED_PRECISION_REDUCTION = 16 }; // cublasMath_t: parts of a sum are added in fp32
+  enum { DISALLOW_REDUCED_PRECISION_REDUCTION = 16 }; // cublasMath_t: split-K partial sums are added in fp32
   cublasStatus_t s = blas->cublasCreate(handle);
   if (s == 0) s = blas->cublasSetStream(*handle, stream);
   if (s == 0) s = blas->cublasSetWorkspace(*handle, (void *)(size_t)workspace, bytes);

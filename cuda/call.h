@@ -1,4 +1,5 @@
-// One function for each of the driver's, which calls it through a table: Go cannot call C's pointers.
+// A C wrapper for each entry of the driver's function table, because Go cannot call C function
+// pointers.
 #ifndef GOFSDP_CUDA_CALL_H
 #define GOFSDP_CUDA_CALL_H
 
@@ -11,20 +12,20 @@ DRIVER(CALL)
 #undef CALL
 #undef ALSO
 
-// A kernel's start, ready to be made any number of times. The driver copies the arguments at each.
+// Reusable arguments of a kernel launch. The driver copies the kernel's parameters at each launch.
 typedef struct {
   CUfunction function;
   unsigned grid[3], block[3], shared;
   void *arguments; // the packed struct that is the kernel's one parameter
 } gofsdp_launch;
 
-static inline CUresult gofsdp_start(const gofsdp_driver *driver, const gofsdp_launch *l, CUstream stream) {
+static inline CUresult gofsdp_launch_kernel(const gofsdp_driver *driver, const gofsdp_launch *l, CUstream stream) {
   void *parameters[] = {l->arguments};
   return driver->cuLaunchKernel(l->function, l->grid[0], l->grid[1], l->grid[2], l->block[0], l->block[1], l->block[2],
                                 l->shared, stream, parameters, NULL);
 }
 
-// Loads PTX. What the driver's compiler complains of stands in log, ended by a zero.
+// Loads a PTX module. The JIT compiler's errors are written to log as a NUL-terminated string.
 static inline CUresult gofsdp_compile(const gofsdp_driver *driver, CUmodule *module, const char *text, char *log,
                                       size_t size) {
   enum { ERROR_LOG_BUFFER = 5, ERROR_LOG_BUFFER_SIZE_BYTES = 6 }; // CUjit_option
@@ -36,8 +37,8 @@ static inline CUresult gofsdp_compile(const gofsdp_driver *driver, CUmodule *mod
   return r;
 }
 
-// The two calls that any thread may need: in the context for their time alone. The thread keeps what
-// it had, since it may be that of another device.
+// Calls an event function from any thread, with context current only for the call. The thread's
+// previous context is restored, because it may belong to another device.
 static inline CUresult gofsdp_within(const gofsdp_driver *driver, CUcontext context, CUresult (*call)(CUevent),
                                      CUevent event) {
   CUcontext before;

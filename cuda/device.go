@@ -18,67 +18,69 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// queueLen is how many commands a device queues before Launch blocks.
+// queueLen is the number of commands that a device can queue before Launch blocks.
 const queueLen = 1024
 
-// gpu is a device.Device. One goroutine on a thread of its own, in which the GPU's primary context is
-// current, makes all calls, in the order in which they were asked for; a Sync waits, and an event is
-// asked, on the thread of the caller.
+// gpu implements device.Device. A goroutine locked to its own OS thread, the device thread, keeps
+// the GPU's primary context current and makes all driver calls in submission order. Only Sync's
+// wait and event queries run on the caller's thread.
 type gpu struct {
 	driver  *Driver
 	options Options
 	info    device.Info
-	name    string // in messages
+	name    string // for error messages, such as "device 0"
 	context C.CUcontext
 	queue   chan command
-	ended   chan struct{} // closed when the thread has ended
+	ended   chan struct{} // closed when the device thread has exited
 
-	gate   sync.Mutex     // of closed
-	closed bool           // nobody may come any more
-	users  sync.WaitGroup // who needs the thread or the context for now
-	alive  sync.RWMutex   // held to read by who asks an event, for as long as that takes
-	gone   bool           // under alive: there is no context any more
+	closeMu   sync.Mutex     // guards closed
+	closed    bool           // Close has started; acquire fails from then on
+	users     sync.WaitGroup // callers that are using the device thread or the context
+	contextMu sync.RWMutex   // read-locked while another thread uses the context
+	destroyed bool           // the context has been released; guarded by contextMu
 
-	compiled []Compiled // by New
+	compiled []Compiled // kernel attributes, set by New
 	monitor  monitor
 
-	peaks     sync.Mutex // held while the peak is measured
-	measuring *stream    // by which, once it has been; under peaks
+	peakMu     sync.Mutex // serializes PeakFLOPS measurements
+	peakStream *stream    // created by the first measurement; guarded by peakMu
 
-	// Of the thread alone, from here on.
-	filling   C.CUstream // zeroes new memory
-	room      Room       // as it was when the device was opened
-	priority  struct{ least, greatest C.int }
-	modules   []C.CUmodule
-	functions map[string]C.CUfunction
-	shapes    map[C.gofsdp_product]bool       // of products that have been started
-	ways      map[C.gofsdp_product]*algorithm // by shape, of products with a bias; nil where cuBLASLt has none
-	works     map[device.Op]*work
-	graphs    map[listed]*graph
-	buffers   map[device.Addr]device.Buffer
-	ones      device.Buffer // what biases are spread with; of no size where there is no cuBLAS
-	workspace C.size_t      // of each stream's cuBLAS
-	streams   []*stream
-	events    []*event
+	// Only the device thread accesses the remaining fields.
+	setupStream    C.CUstream // zeroes new allocations
+	memInfo        Room       // memory use measured when the device was opened
+	priority       struct{ least, greatest C.int }
+	modules        []C.CUmodule
+	functions      map[string]C.CUfunction
+	gemmShapes     map[C.gofsdp_gemm_args]bool         // GEMM shapes that have been launched before
+	biasAlgorithms map[C.gofsdp_gemm_args]*ltAlgorithm // by GEMM shape; nil if cuBLASLt has no algorithm
+	lowered        map[device.Op]*loweredOp
+	graphs         map[graphKey]*graph
+	buffers        map[device.Addr]device.Buffer
+	ones           device.Buffer // vectors of ones that broadcast a bias; empty without cuBLAS
+	workspace      C.size_t      // size of each stream's cuBLAS workspace
+	streams        []*stream
+	events         []*event
 }
 
-// command is what the thread is to do, for a stream: launch op, or ops; record event, for the turn-th time;
-// wait for event; or else say how the stream has fared. A command with a call is for no stream.
+// command is a request to the device thread. If call is set, the thread runs it. Otherwise the
+// command applies to stream: launch op or ops, record or wait for event, or, with none of those
+// set, reply to a Sync.
 type command struct {
-	stream *stream
-	op     device.Op
-	ops    []device.Op
-	event  *event
-	turn   uint64 // 0: wait
-	call   func()
+	stream     *stream
+	op         device.Op
+	ops        []device.Op
+	event      *event
+	generation uint64 // counts the event's Record calls; 0 means wait for it
+	call       func()
 }
 
-// New returns a GPU as a Device. The driver compiles all kernels for it first, which takes seconds
-// where they are not in its cache (~/.nv/ComputeCache) from an earlier run. Local and Shared memory are
-// the GPU's, which the host does not see; Pinned is the host's, which both see at one address.
-//
-// A Launch, Record or Wait blocks only while 1,024 of them are queued, of all streams together. A
-// failed stream skips operations but still records. An operation that implements Native starts itself.
+// New opens a GPU as a Device. The driver first JIT-compiles all kernels, which takes seconds
+// unless an earlier run left them in its cache (~/.nv/ComputeCache). Local and Shared memory are
+// device memory, which the host cannot access. Pinned memory is host memory that is mapped at the
+// same address on the GPU.
+// Launch, Record and Wait block only when 1,024 commands are queued over all streams. A failed
+// stream skips operations but still records events. An operation that implements Native launches
+// itself.
 func New(d *Driver, o Options) (device.Device, error) {
 	p, err := d.Properties(o.Ordinal)
 	if err == nil {
@@ -94,12 +96,12 @@ func New(d *Driver, o Options) (device.Device, error) {
 		driver: d, options: o, name: fmt.Sprintf("device %d", o.Ordinal),
 		info:  p.Info(),
 		queue: make(chan command, queueLen), ended: make(chan struct{}),
-		functions: map[string]C.CUfunction{}, shapes: map[C.gofsdp_product]bool{}, ways: map[C.gofsdp_product]*algorithm{}, works: map[device.Op]*work{}, graphs: map[listed]*graph{},
+		functions: map[string]C.CUfunction{}, gemmShapes: map[C.gofsdp_gemm_args]bool{}, biasAlgorithms: map[C.gofsdp_gemm_args]*ltAlgorithm{}, lowered: map[device.Op]*loweredOp{}, graphs: map[graphKey]*graph{},
 		buffers: map[device.Addr]device.Buffer{},
 	}
 	go g.serve()
 	if err := g.Do(func() error { return g.open(p) }); err != nil {
-		_ = g.Close() // the first error is the one that tells
+		_ = g.Close() // report the open error, not a cleanup error
 		return nil, err
 	}
 	return g, nil
@@ -107,11 +109,11 @@ func New(d *Driver, o Options) (device.Device, error) {
 
 func (g *gpu) Info() device.Info { return g.info }
 
-// Runs says what of an operation the device cannot do, nil where it can: before the operands have memory.
+// Runs returns why the device cannot run op, or nil if it can. The operands need not be allocated.
 func (g *gpu) Runs(op device.Op) error { return Runs(op) }
 
-// serve is the thread. It ends with the goroutine, since it stays locked, and so the context is current
-// nowhere afterwards.
+// serve is the device thread's main loop. It never unlocks its OS thread, so the thread exits with
+// the goroutine and no thread is left with the context current.
 func (g *gpu) serve() {
 	runtime.LockOSThread()
 	defer close(g.ended)
@@ -122,62 +124,64 @@ func (g *gpu) serve() {
 		case c.op != nil || len(c.ops) > 0:
 			c.stream.launch(c)
 		case c.event == nil:
-			c.stream.answer()
-		case c.turn > 0:
-			c.stream.record(c.event, c.turn)
+			c.stream.replyToSync()
+		case c.generation > 0:
+			c.stream.record(c.event, c.generation)
 		default:
 			c.stream.wait(c.event)
 		}
 	}
 }
 
-// Do runs f on the thread of the device, with the GPU's context current, behind what is queued: for
-// libraries that take the device from the thread, such as NCCL. F must not use the device or its streams.
+// Do runs f on the device thread, after all queued commands and with the GPU's context current. It
+// is for libraries, such as NCCL, that use the calling thread's current device. f must not use the
+// device or its streams.
 func (g *gpu) Do(f func() error) error {
-	if !g.enter() {
+	if !g.acquire() {
 		return fmt.Errorf("cuda: %s is closed", g.name)
 	}
 	defer g.users.Done()
-	answer := make(chan error, 1)
-	g.queue <- command{call: func() { answer <- f() }}
-	return <-answer
+	result := make(chan error, 1)
+	g.queue <- command{call: func() { result <- f() }}
+	return <-result
 }
 
-// enter lets in who needs the thread or the context, and is to call users.Done; false once the device is closing.
-func (g *gpu) enter() bool {
-	g.gate.Lock()
-	defer g.gate.Unlock()
+// acquire registers a user of the device thread or the context, which must call users.Done when it
+// has finished. It returns false once Close has started.
+func (g *gpu) acquire() bool {
+	g.closeMu.Lock()
+	defer g.closeMu.Unlock()
 	if !g.closed {
 		g.users.Add(1)
 	}
 	return !g.closed
 }
 
-// failed makes an error of a result, nil of success.
-func (g *gpu) failed(r C.CUresult, call string) error {
+// check converts a driver result to an error, or to nil on success.
+func (g *gpu) check(r C.CUresult, call string) error {
 	if r == 0 {
 		return nil
 	}
 	return g.driver.failure(r, call, g.name)
 }
 
-// open prepares the thread and the context.
+// open runs on the device thread. It makes the primary context current and loads the kernels.
 func (g *gpu) open(p Properties) error {
 	table := g.driver.table
-	if err := g.failed(C.call_cuDevicePrimaryCtxRetain(table, &g.context, C.CUdevice(p.Ordinal)), "cuDevicePrimaryCtxRetain"); err != nil {
+	if err := g.check(C.call_cuDevicePrimaryCtxRetain(table, &g.context, C.CUdevice(p.Ordinal)), "cuDevicePrimaryCtxRetain"); err != nil {
 		return err
 	}
-	if err := g.failed(C.call_cuCtxSetCurrent(table, g.context), "cuCtxSetCurrent"); err != nil {
+	if err := g.check(C.call_cuCtxSetCurrent(table, g.context), "cuCtxSetCurrent"); err != nil {
 		return err
 	}
-	before, total, err := g.unused()
+	freeBefore, total, err := g.memGetInfo()
 	if err != nil {
 		return err
 	}
-	if err := g.failed(C.call_cuCtxGetStreamPriorityRange(table, &g.priority.least, &g.priority.greatest), "cuCtxGetStreamPriorityRange"); err != nil {
+	if err := g.check(C.call_cuCtxGetStreamPriorityRange(table, &g.priority.least, &g.priority.greatest), "cuCtxGetStreamPriorityRange"); err != nil {
 		return err
 	}
-	if err := g.failed(C.call_cuStreamCreateWithPriority(table, &g.filling, nonBlocking, g.priority.least), "cuStreamCreateWithPriority"); err != nil {
+	if err := g.check(C.call_cuStreamCreateWithPriority(table, &g.setupStream, nonBlocking, g.priority.least), "cuStreamCreateWithPriority"); err != nil {
 		return err
 	}
 	if g.driver.blas != nil {
@@ -189,8 +193,8 @@ func (g *gpu) open(p Properties) error {
 	if err := g.loadKernels(p); err != nil {
 		return err
 	}
-	after, _, err := g.unused()
-	g.room = Room{Context: total - before, Kernels: before - after}
+	after, _, err := g.memGetInfo()
+	g.memInfo = Room{Context: total - freeBefore, Kernels: freeBefore - after}
 	return err
 }
 
@@ -213,7 +217,7 @@ func (g *gpu) Alloc(size int64, in device.Memory) (b device.Buffer, err error) {
 	return b, err
 }
 
-// alloc returns memory of the GPU's.
+// alloc allocates zeroed device memory.
 func (g *gpu) alloc(size int64, in device.Memory) (device.Buffer, error) {
 	table := g.driver.table
 	var at C.CUdeviceptr
@@ -226,9 +230,9 @@ func (g *gpu) alloc(size int64, in device.Memory) (device.Buffer, error) {
 		}
 		return device.Buffer{}, e
 	}
-	err := g.failed(C.call_cuMemsetD8Async(table, at, 0, C.size_t(size), g.filling), "cuMemsetD8Async")
+	err := g.check(C.call_cuMemsetD8Async(table, at, 0, C.size_t(size), g.setupStream), "cuMemsetD8Async")
 	if err == nil {
-		err = g.failed(C.call_cuStreamSynchronize(table, g.filling), "cuStreamSynchronize")
+		err = g.check(C.call_cuStreamSynchronize(table, g.setupStream), "cuStreamSynchronize")
 	}
 	if err == nil && at%256 != 0 {
 		err = fmt.Errorf("cuda: %s: the driver returned address %#x, which is not 256-byte aligned", g.name, uint64(at))
@@ -240,7 +244,7 @@ func (g *gpu) alloc(size int64, in device.Memory) (device.Buffer, error) {
 	return device.Buffer{Memory: in, Addr: device.Addr(at), Size: size}, nil
 }
 
-// allocHost returns memory of the host's that the GPU reads and writes.
+// allocHost allocates zeroed pinned host memory that the GPU can read and write.
 func (g *gpu) allocHost(size int64) (device.Buffer, error) {
 	const portable, mapped = 1, 2 // CU_MEMHOSTALLOC_PORTABLE, _DEVICEMAP
 	table := g.driver.table
@@ -251,7 +255,7 @@ func (g *gpu) allocHost(size int64) (device.Buffer, error) {
 		return device.Buffer{}, e
 	}
 	var at C.CUdeviceptr
-	err := g.failed(C.call_cuMemHostGetDevicePointer(table, &at, host, 0), "cuMemHostGetDevicePointer")
+	err := g.check(C.call_cuMemHostGetDevicePointer(table, &at, host, 0), "cuMemHostGetDevicePointer")
 	if err == nil && uintptr(at) != uintptr(host) {
 		err = fmt.Errorf("cuda: %s maps host memory at a different address (%#x for %p), which is not supported", g.name, uint64(at), host)
 	}
@@ -267,24 +271,24 @@ func (g *gpu) allocHost(size int64) (device.Buffer, error) {
 // Free implements device.Device.
 func (g *gpu) Free(b device.Buffer) error {
 	return g.Do(func() error {
-		mine, ok := g.buffers[b.Addr]
+		buffer, ok := g.buffers[b.Addr]
 		if !ok {
 			return fmt.Errorf("cuda: %s has no buffer at address %#x to free", g.name, b.Addr)
 		}
 		delete(g.buffers, b.Addr)
-		// Operations were checked against the buffers that there were.
-		return errors.Join(g.forget(), g.release(mine))
+		// Lowered operations were validated against the old set of buffers, so drop them.
+		return errors.Join(g.clearLowered(), g.release(buffer))
 	})
 }
 
 func (g *gpu) release(b device.Buffer) error {
 	if b.Host != nil {
-		return g.failed(C.call_cuMemFreeHost(g.driver.table, unsafe.Pointer(unsafe.SliceData(b.Host))), "cuMemFreeHost")
+		return g.check(C.call_cuMemFreeHost(g.driver.table, unsafe.Pointer(unsafe.SliceData(b.Host))), "cuMemFreeHost")
 	}
-	return g.failed(C.call_cuMemFree(g.driver.table, C.CUdeviceptr(b.Addr)), "cuMemFree")
+	return g.check(C.call_cuMemFree(g.driver.table, C.CUdeviceptr(b.Addr)), "cuMemFree")
 }
 
-// buffer returns the buffer that holds all of t.
+// buffer returns the allocation that contains all of t.
 func (g *gpu) buffer(t device.Tensor) (device.Buffer, bool) {
 	for addr, b := range g.buffers {
 		if t.Addr >= addr && int64(t.Addr-addr)+t.Bytes() <= b.Size {
@@ -294,19 +298,20 @@ func (g *gpu) buffer(t device.Tensor) (device.Buffer, bool) {
 	return device.Buffer{}, false
 }
 
-// NewStream implements device.Device. A stream has a cuBLAS of its own, and takes that one's workspace. Both wait
-// for the GPU, so streams are made before the first collective. Where there can be none, each Sync says why.
+// NewStream implements device.Device. Each stream gets its own cuBLAS handle and workspace.
+// Creating those synchronizes with the GPU, so create streams before the first collective. If
+// creation fails, every Sync returns the error.
 func (g *gpu) NewStream(name string) device.Stream {
-	s := &stream{gpu: g, name: name, answers: make(chan answer, 1)}
+	s := &stream{gpu: g, name: name, syncReplies: make(chan syncReply, 1)}
 	s.err = g.Do(func() error {
 		priority := g.priority.least
 		if slices.ContainsFunc(g.options.Urgent, func(prefix string) bool { return strings.HasPrefix(name, prefix) }) {
 			priority = g.priority.greatest
 		}
 		g.streams = append(g.streams, s)
-		err := g.failed(C.call_cuStreamCreateWithPriority(g.driver.table, &s.handle, nonBlocking, priority), "cuStreamCreateWithPriority")
+		err := g.check(C.call_cuStreamCreateWithPriority(g.driver.table, &s.handle, nonBlocking, priority), "cuStreamCreateWithPriority")
 		if err == nil {
-			err = g.failed(C.call_cuEventCreate(g.driver.table, &s.finished, blockingSync|disableTiming), "cuEventCreate")
+			err = g.check(C.call_cuEventCreate(g.driver.table, &s.finished, blockingSync|disableTiming), "cuEventCreate")
 		}
 		if err == nil && g.driver.blas != nil {
 			err = s.blas.open(s)
@@ -314,39 +319,40 @@ func (g *gpu) NewStream(name string) device.Stream {
 		return err
 	})
 	if s.err != nil {
-		s.broken = fmt.Errorf("stream %s: %w", name, s.err)
-		s.err = s.broken
+		s.createErr = fmt.Errorf("stream %s: %w", name, s.err)
+		s.err = s.createErr
 	}
 	return s
 }
 
-// NewEvent implements device.Device. Where there can be none, streams that record it fail.
+// NewEvent implements device.Device. If creation fails, any stream that records the event fails.
 func (g *gpu) NewEvent() device.Event {
 	e := &event{gpu: g}
-	e.broken = g.Do(func() error {
+	e.createErr = g.Do(func() error {
 		g.events = append(g.events, e)
-		return g.failed(C.call_cuEventCreate(g.driver.table, &e.handle, disableTiming), "cuEventCreate")
+		return g.check(C.call_cuEventCreate(g.driver.table, &e.handle, disableTiming), "cuEventCreate")
 	})
 	return e
 }
 
-// Close implements device.Device: it waits for what is queued and for who waits, and lets nobody else come. Its
-// error is the first. Events can be asked meanwhile: what ends a hung collective, and so a wait for it, does.
+// Close implements device.Device. It rejects new callers, waits for pending Sync and Do calls and
+// for queued work, and returns the first error. Events can still be queried meanwhile, because
+// NCCL's watchdog polls them in order to abort a hung collective that Close may be waiting for.
 func (g *gpu) Close() (err error) {
-	g.gate.Lock()
-	before := g.closed
+	g.closeMu.Lock()
+	alreadyClosed := g.closed
 	g.closed = true
-	g.gate.Unlock()
-	if before {
+	g.closeMu.Unlock()
+	if alreadyClosed {
 		return nil
 	}
 	g.users.Wait()
 	g.queue <- command{call: func() {
 		err = g.drain()
-		g.alive.Lock()
-		defer g.alive.Unlock()
-		g.gone = true
-		if shut := g.shut(); err == nil {
+		g.contextMu.Lock()
+		defer g.contextMu.Unlock()
+		g.destroyed = true
+		if shut := g.destroy(); err == nil {
 			err = shut
 		}
 	}}
@@ -355,26 +361,26 @@ func (g *gpu) Close() (err error) {
 	return err
 }
 
-// drain waits for all that the GPU has to do.
+// drain waits for all work on the GPU to finish.
 func (g *gpu) drain() error {
 	if g.context == nil {
 		return nil
 	}
-	return g.failed(C.call_cuCtxSynchronize(g.driver.table), "cuCtxSynchronize")
+	return g.check(C.call_cuCtxSynchronize(g.driver.table), "cuCtxSynchronize")
 }
 
-// shut gives everything back that there is, also of a device that was not opened to the end.
-func (g *gpu) shut() (first error) {
+// destroy releases all driver resources, even if the device was only partly opened.
+func (g *gpu) destroy() (first error) {
 	if g.context == nil {
 		return nil
 	}
 	table := g.driver.table
 	keep := func(r C.CUresult, call string) {
-		if err := g.failed(r, call); first == nil {
+		if err := g.check(r, call); first == nil {
 			first = err
 		}
 	}
-	if err := g.forget(); first == nil {
+	if err := g.clearLowered(); first == nil {
 		first = err
 	}
 	for _, s := range g.streams {
@@ -393,8 +399,8 @@ func (g *gpu) shut() (first error) {
 			keep(C.call_cuEventDestroy(table, e.handle), "cuEventDestroy")
 		}
 	}
-	if g.filling != nil {
-		keep(C.call_cuStreamDestroy(table, g.filling), "cuStreamDestroy")
+	if g.setupStream != nil {
+		keep(C.call_cuStreamDestroy(table, g.setupStream), "cuStreamDestroy")
 	}
 	for _, m := range g.modules {
 		keep(C.call_cuModuleUnload(table, m), "cuModuleUnload")

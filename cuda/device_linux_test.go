@@ -16,9 +16,9 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// testDevice returns a device of the test's driver, which is closed at the end and must have given
-// everything back then.
-func testDevice(t testing.TB, o Options) (device.Device, *control) {
+// testDevice opens a device on the fake driver. At cleanup it closes the device and checks that no
+// driver object has leaked.
+func testDevice(t testing.TB, o Options) (device.Device, *driverControl) {
 	t.Helper()
 	s, c := testDriver(t)
 	d, err := Open(s)
@@ -35,7 +35,7 @@ func testDevice(t testing.TB, o Options) (device.Device, *control) {
 			t.Error(err)
 		}
 		if c.Live != 0 {
-			t.Errorf("%d things were not given back", c.Live)
+			t.Errorf("%d driver objects leaked", c.Live)
 		}
 	})
 	c.calls()
@@ -51,13 +51,13 @@ func alloc(t testing.TB, d device.Device, size int64, in device.Memory) device.B
 	return b
 }
 
-// swiGLU returns an operation of one kernel, its operands in a buffer of their own.
+// swiGLU returns a single-kernel operation whose operands are in a new buffer.
 func swiGLU(t testing.TB, d device.Device, n int64) *device.SwiGLU {
 	b := alloc(t, d, 3*4*n, device.Local)
 	return &device.SwiGLU{Gate: b.In(device.F32, 0, n), Up: b.In(device.F32, 4*n, n), Out: b.In(device.F32, 8*n, n), N: int(n)}
 }
 
-// native is an operation that starts itself.
+// native is a Native operation that calls a function when it is launched.
 type native struct{ start func() error }
 
 func (o *native) Check() error                 { return nil }
@@ -65,21 +65,21 @@ func (o *native) Cost() device.Cost            { return device.Cost{} }
 func (o *native) Reference()                   {}
 func (o *native) Start(_ unsafe.Pointer) error { return o.start() }
 
-func TestADeviceSaysWhatItIs(t *testing.T) {
+func TestDeviceInfo(t *testing.T) {
 	d, _ := testDevice(t, Options{})
 	if want := (device.Info{Name: "Test GPU 0", Kind: "cuda", ISA: "sm_89", Memory: 24 << 30, BF16Native: true}); d.Info() != want {
 		t.Errorf("%+v", d.Info())
 	}
 }
 
-func TestMemoryIsZeroedAlignedAndFreedOnce(t *testing.T) {
+func TestAllocReturnsZeroedAlignedMemoryAndRejectsDoubleFree(t *testing.T) {
 	d, c := testDevice(t, Options{})
 	for _, in := range []device.Memory{device.Local, device.Shared, device.Pinned} {
 		b := alloc(t, d, 1001, in)
 		if b.Memory != in || b.Size != 1001 || b.Addr%256 != 0 || (b.Host != nil) != (in == device.Pinned) {
 			t.Fatalf("%+v", b)
 		}
-		// The test's device has the host's memory.
+		// The fake driver's device memory is host memory, so the test can read it.
 		for i, x := range unsafe.Slice((*byte)(b.In(device.F32, 0, 1).Pointer()), b.Size) {
 			if x != 0 {
 				t.Fatalf("byte %d of %v memory is %d", i, in, x)
@@ -106,7 +106,7 @@ func TestMemoryIsZeroedAlignedAndFreedOnce(t *testing.T) {
 	}
 }
 
-func TestOperationsBecomeCallsInTheOrderInWhichTheyAreLaunched(t *testing.T) {
+func TestDriverCallsFollowLaunchOrder(t *testing.T) {
 	d, c := testDevice(t, Options{Urgent: []string{"gather"}})
 	a, b, e := d.NewStream("compute"), d.NewStream("gather"), d.NewEvent()
 	op := swiGLU(t, d, 100)
@@ -116,7 +116,7 @@ func TestOperationsBecomeCallsInTheOrderInWhichTheyAreLaunched(t *testing.T) {
 		t.Errorf("priorities %q", streams)
 	}
 	host.In(device.F32, 0, 100).F32()[99] = 7
-	b.Wait(e) // never recorded: nothing
+	b.Wait(e) // a no-op, because e was never recorded
 	b.Launch(&device.Copy{Src: host.In(device.F32, 0, 100), Dst: local.In(device.F32, 0, 100), N: 100})
 	b.Record(e)
 	a.Wait(e)
@@ -161,7 +161,7 @@ cuCtxSetCurrent none
 	}
 }
 
-func TestTheStepLoopAllocatesNothing(t *testing.T) {
+func TestLaunchAndSyncDoNotAllocate(t *testing.T) {
 	d, c := testDevice(t, Options{})
 	c.Silent = 1
 	s, e := d.NewStream("a"), d.NewEvent()
@@ -189,7 +189,7 @@ func TestTheStepLoopAllocatesNothing(t *testing.T) {
 	}
 }
 
-func TestAnOperationThatHasChangedIsLoweredAnew(t *testing.T) {
+func TestChangedOperationIsLoweredAgain(t *testing.T) {
 	d, c := testDevice(t, Options{})
 	s := d.NewStream("a")
 	b := alloc(t, d, 4000, device.Local)
@@ -203,7 +203,7 @@ func TestAnOperationThatHasChangedIsLoweredAnew(t *testing.T) {
 		}
 		return c.calls()
 	}
-	works := d.(*gpu).works
+	works := d.(*gpu).lowered
 	run(func() {})
 	first := works[op]
 	if run(func() {}); works[op] != first {
@@ -218,7 +218,7 @@ func TestAnOperationThatHasChangedIsLoweredAnew(t *testing.T) {
 	}
 }
 
-func TestAFailedStreamSkipsUntilSyncButStillRecords(t *testing.T) {
+func TestFailedStreamSkipsOperationsButRecordsEvents(t *testing.T) {
 	d, c := testDevice(t, Options{})
 	a, b, e := d.NewStream("a"), d.NewStream("b"), d.NewEvent()
 	op := swiGLU(t, d, 100)
@@ -248,7 +248,7 @@ func TestAFailedStreamSkipsUntilSyncButStillRecords(t *testing.T) {
 	}
 }
 
-func TestWhatTheGPUFindsLaterIsToldBySync(t *testing.T) {
+func TestSyncReportsAsynchronousGPUError(t *testing.T) {
 	for _, c := range []struct {
 		ops  int
 		want string
@@ -273,7 +273,7 @@ func TestWhatTheGPUFindsLaterIsToldBySync(t *testing.T) {
 	}
 }
 
-func TestAnOperationIsNotBlamedForAnEarlierOne(t *testing.T) {
+func TestStickyErrorIsNotAttributedToCurrentOperation(t *testing.T) {
 	d, c := testDevice(t, Options{})
 	s := d.NewStream("a")
 	op := swiGLU(t, d, 100)
@@ -286,7 +286,7 @@ func TestAnOperationIsNotBlamedForAnEarlierOne(t *testing.T) {
 	}
 }
 
-func TestSynchronousFindsTheOperation(t *testing.T) {
+func TestSynchronousModeIdentifiesFaultingOperation(t *testing.T) {
 	d, c := testDevice(t, Options{Synchronous: true})
 	s := d.NewStream("a")
 	op := swiGLU(t, d, 100)
@@ -304,7 +304,7 @@ func TestSynchronousFindsTheOperation(t *testing.T) {
 	}
 }
 
-func TestWhatNoKernelCanDoIsTheStreamsError(t *testing.T) {
+func TestSyncReportsInvalidOrUnsupportedOperation(t *testing.T) {
 	d, _ := testDevice(t, Options{})
 	s := d.NewStream("a")
 	good := swiGLU(t, d, 100)
@@ -335,13 +335,13 @@ func TestWhatNoKernelCanDoIsTheStreamsError(t *testing.T) {
 	}
 }
 
-func TestNobodyWaitsButWhoSyncs(t *testing.T) {
+func TestSyncDoesNotBlockOtherStreams(t *testing.T) {
 	d, c := testDevice(t, Options{})
 	a, b, e := d.NewStream("a"), d.NewStream("b"), d.NewEvent()
 	if !e.Done() {
 		t.Fatal("a new event is not done")
 	}
-	c.Held = 1 // no event fires
+	c.Held = 1 // keep all events pending
 	a.Record(e)
 	synced := make(chan error)
 	go func() { synced <- a.Sync() }()
@@ -362,7 +362,7 @@ func TestNobodyWaitsButWhoSyncs(t *testing.T) {
 	}
 }
 
-func TestAnEventIsNotDoneBeforeItsRecordHasReachedTheDriver(t *testing.T) {
+func TestEventIsNotDoneWhileRecordIsQueued(t *testing.T) {
 	d, _ := testDevice(t, Options{})
 	s, e := d.NewStream("a"), d.NewEvent()
 	gate := make(chan bool)
@@ -377,12 +377,12 @@ func TestAnEventIsNotDoneBeforeItsRecordHasReachedTheDriver(t *testing.T) {
 	}
 }
 
-func TestAnEventIsDoneWhenItsRecordIsLost(t *testing.T) {
+func TestEventIsDoneAfterFailedRecord(t *testing.T) {
 	d, c := testDevice(t, Options{})
 	a, b, e := d.NewStream("a"), d.NewStream("b"), d.NewEvent()
 	c.fail("cuEventRecord", 700, 0)
 	a.Record(e)
-	d.NewEvent() // the thread has come so far
+	d.NewEvent() // blocks until the device thread has run the queued commands
 	c.fail("", 0, 0)
 	c.calls()
 	b.Wait(e)
@@ -395,7 +395,7 @@ func TestAnEventIsDoneWhenItsRecordIsLost(t *testing.T) {
 	}
 }
 
-func TestAnEventOfAnotherDeviceIsAMistake(t *testing.T) {
+func TestWaitPanicsOnEventOfAnotherDevice(t *testing.T) {
 	d, _ := testDevice(t, Options{})
 	other, _ := testDevice(t, Options{})
 	defer func() {
@@ -406,7 +406,7 @@ func TestAnEventOfAnotherDeviceIsAMistake(t *testing.T) {
 	d.NewStream("a").Wait(other.NewEvent())
 }
 
-func TestAStreamThatCannotBeMadeSaysWhyAtEverySync(t *testing.T) {
+func TestStreamCreationErrorIsReturnedByEverySync(t *testing.T) {
 	d, c := testDevice(t, Options{})
 	c.fail("cuStreamCreateWithPriority", 2, 0)
 	s, e := d.NewStream("a"), d.NewEvent()
@@ -420,7 +420,7 @@ func TestAStreamThatCannotBeMadeSaysWhyAtEverySync(t *testing.T) {
 	}
 }
 
-func TestAfterCloseEverythingIsAnErrorOrDone(t *testing.T) {
+func TestClosedDeviceRejectsCallsAndCompletesEvents(t *testing.T) {
 	d, c := testDevice(t, Options{})
 	s, e := d.NewStream("a"), d.NewEvent()
 	alloc(t, d, 10, device.Local)
@@ -429,7 +429,7 @@ func TestAfterCloseEverythingIsAnErrorOrDone(t *testing.T) {
 	c.Held = 1
 	s.Launch(&native{func() error { ran = true; return nil }})
 	s.Record(e)
-	d.NewEvent() // the thread has come so far
+	d.NewEvent() // blocks until the device thread has run the queued commands
 	c.calls()
 	if err := errors.Join(d.Close(), d.Close()); err != nil || !ran || c.Live != 0 {
 		t.Fatal(err, ran, c.Live)
@@ -448,8 +448,9 @@ func TestAfterCloseEverythingIsAnErrorOrDone(t *testing.T) {
 	}
 }
 
-// TestWhateverFailsAtTheStartIsNamedAndTheRestGivenBack lets each call that New makes fail in turn.
-func TestWhateverFailsAtTheStartIsNamedAndTheRestGivenBack(t *testing.T) {
+// Each driver call that New makes fails in turn. The error must name the call, and nothing may
+// leak.
+func TestNewReportsFailedDriverCallWithoutLeaks(t *testing.T) {
 	s, c := testDriver(t)
 	d, err := Open(s)
 	if err != nil {
@@ -478,7 +479,7 @@ func TestWhateverFailsAtTheStartIsNamedAndTheRestGivenBack(t *testing.T) {
 			t.Errorf("%s fails: %v", call, err)
 		}
 		if c.Live != 0 {
-			t.Errorf("%s fails: %d things were not given back", call, c.Live)
+			t.Errorf("%s fails: %d driver objects leaked", call, c.Live)
 		}
 		if call == "cuModuleLoadDataEx" && !strings.Contains(err.Error(), "kernel module adamw: cuModuleLoadDataEx: CUDA_ERROR_ILLEGAL_ADDRESS (700): an illegal memory access was encountered: ptxas fatal : line 7 of ") {
 			t.Error(err)
@@ -496,7 +497,7 @@ func TestWhateverFailsAtTheStartIsNamedAndTheRestGivenBack(t *testing.T) {
 	}
 }
 
-func TestWhatTheCompilerMadeOfEachKernelIsAskedAtTheStart(t *testing.T) {
+func TestKernelAttributesQueriedOnce(t *testing.T) {
 	d, c := testDevice(t, Options{})
 	if d := device.NewReference(); CompiledKernels(d) != nil || d.Close() != nil {
 		t.Error("the reference device has kernels")
@@ -506,7 +507,7 @@ func TestWhatTheCompilerMadeOfEachKernelIsAskedAtTheStart(t *testing.T) {
 	if len(compiled) != len(all) {
 		t.Fatalf("%d kernels, want %d", len(compiled), len(all))
 	}
-	for i, k := range all { // as the test's driver says
+	for i, k := range all { // the fake driver returns fixed attribute values
 		if got, want := compiled[i], (Compiled{Kernel: k, Registers: 104, Spilled: 103, Shared: 101 + k.Shared}); got != want {
 			t.Errorf("%+v, want %+v", got, want)
 		}
@@ -519,7 +520,7 @@ func TestWhatTheCompilerMadeOfEachKernelIsAskedAtTheStart(t *testing.T) {
 	}
 }
 
-func TestWhatTheGPUTakesIsMeasuredByEventsAroundIt(t *testing.T) {
+func TestStreamTimeUsesCUDAEvents(t *testing.T) {
 	d, c := testDevice(t, Options{})
 	s := d.NewStream("a")
 	op := swiGLU(t, d, 100)
@@ -527,7 +528,7 @@ func TestWhatTheGPUTakesIsMeasuredByEventsAroundIt(t *testing.T) {
 	took, err := s.(interface {
 		Time(f func()) (time.Duration, error)
 	}).Time(func() { s.Launch(op) })
-	if err != nil || took != time.Millisecond { // as the test's driver says
+	if err != nil || took != time.Millisecond { // the fake driver always reports 1 ms
 		t.Fatal(took, err)
 	}
 	log := regexp.MustCompile(` .*\n`).ReplaceAllString(c.calls(), " ")
@@ -543,7 +544,8 @@ func TestWhatTheGPUTakesIsMeasuredByEventsAroundIt(t *testing.T) {
 	}
 }
 
-// BenchmarkLaunch is what a launch costs the host, to the driver and back, without the driver's own work.
+// BenchmarkLaunch measures the host overhead of a kernel launch, using a fake driver that does no
+// work.
 func BenchmarkLaunch(b *testing.B) {
 	d, c := testDevice(b, Options{})
 	c.Silent = 1
@@ -556,12 +558,12 @@ func BenchmarkLaunch(b *testing.B) {
 	}
 }
 
-func TestWithinTheContextIsCurrentForThatTimeAlone(t *testing.T) {
+func TestWithinSetsAndRestoresCUDAContext(t *testing.T) {
 	d, c := testDevice(t, Options{})
 	g := d.(*gpu)
 	mine := errors.New("mine")
 	gate := make(chan struct{})
-	go func() { _ = g.Do(func() error { <-gate; return nil }) }() // the device's thread is needed for nothing
+	go func() { _ = g.Do(func() error { <-gate; return nil }) }() // block the device thread: Within must not need it
 	c.calls()
 	var inside string
 	if err := g.Within(func() error { inside = c.calls(); return mine }); !errors.Is(err, mine) {

@@ -18,8 +18,9 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// control is what testdata/driver/driver.c shares with the test; it says what each is for.
-type control struct {
+// driverControl is the memory that a test shares with the fake driver. testdata/driver/driver.c
+// documents its fields.
+type driverControl struct {
 	Version, Init, Devices, Major int32
 	FailCode, FailSkip            int32
 	Fail                          [64]byte
@@ -27,23 +28,24 @@ type control struct {
 	Log                           [1 << 20]byte
 }
 
-// fail makes a call return a code, after skip calls that do not.
-func (c *control) fail(call string, code, skip int32) {
+// fail makes the named driver function return code, after skip successful calls.
+func (c *driverControl) fail(call string, code, skip int32) {
 	clear(c.Fail[:])
 	copy(c.Fail[:], call)
 	c.FailCode, c.FailSkip = code, skip
 }
 
-// calls returns what was called since the last time, but the questions for versions and texts.
-func (c *control) calls() string {
+// calls returns and clears the log of driver calls. Version and error-string queries are not
+// logged.
+func (c *driverControl) calls() string {
 	text := string(c.Log[:c.Used])
 	c.Used = 0
 	return text
 }
 
-// library compiles a library of testdata, once for the same arguments, and copies it to a file of the
-// test's own, so that it is loaded anew.
-func library(t testing.TB, to, source string, arguments ...string) {
+// buildLibrary compiles a C source in testdata to a shared library, once per set of arguments. It
+// copies the result to the path to, so that each test loads a fresh instance.
+func buildLibrary(t testing.TB, to, source string, arguments ...string) {
 	t.Helper()
 	key := fmt.Sprint(source, arguments)
 	once, _ := compiled.LoadOrStore(key, sync.OnceValues(func() ([]byte, error) {
@@ -77,21 +79,22 @@ func library(t testing.TB, to, source string, arguments ...string) {
 
 var compiled sync.Map // source and arguments → func() ([]byte, error)
 
-// testDriver returns sources where the test's driver and cuBLAS are, and what the driver does.
-func testDriver(t testing.TB, arguments ...string) (Sources, *control) {
+// testDriver returns Sources that point to a fake driver and cuBLAS, and the fake driver's control
+// block.
+func testDriver(t testing.TB, arguments ...string) (Sources, *driverControl) {
 	t.Helper()
 	dir := t.TempDir()
 	path := filepath.Join(dir, "libcuda.so.535.161.08")
-	library(t, path, "driver/driver.c", arguments...)
+	buildLibrary(t, path, "driver/driver.c", arguments...)
 	blas := filepath.Join(dir, "libcublas.so.13")
-	library(t, blas, "libraries/cublas.c")
-	library(t, filepath.Join(dir, "libcublasLt.so.13"), "libraries/version.c", "-DPROPERTY=cublasLtGetProperty", "-DMAJOR=13")
+	buildLibrary(t, blas, "libraries/cublas.c")
+	buildLibrary(t, filepath.Join(dir, "libcublasLt.so.13"), "libraries/version.c", "-DPROPERTY=cublasLtGetProperty", "-DMAJOR=13")
 	f, err := os.Create(path + ".control")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	size := int(unsafe.Sizeof(control{}))
+	size := int(unsafe.Sizeof(driverControl{}))
 	if err := f.Truncate(int64(size)); err != nil {
 		t.Fatal(err)
 	}
@@ -100,7 +103,7 @@ func testDriver(t testing.TB, arguments ...string) (Sources, *control) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = unix.Munmap(bytes) })
-	c := (*control)(unsafe.Pointer(&bytes[0]))
+	c := (*driverControl)(unsafe.Pointer(&bytes[0]))
 	c.Version, c.Devices, c.Major = 12040, 1, 8
 	return Sources{Root: t.TempDir(), Env: func(name string) string {
 		return map[string]string{OverrideDriver: path, OverrideBLAS: blas}[name]

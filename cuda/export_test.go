@@ -8,7 +8,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// Peak is PeakFLOPS by matrices of a size.
+// Peak exposes the measurement behind PeakFLOPS, for n × n matrices.
 func Peak(d device.Device, typ device.DType, n int, took time.Duration) (float64, error) {
 	return d.(*gpu).peak(typ, n, took)
 }

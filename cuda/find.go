@@ -8,18 +8,19 @@ import (
 	"strings"
 )
 
-// Variables that name a library's file. What one names is taken, or refused; nothing else is looked for.
+// Environment variables that give the path of a library. If one is set, only that file is tried.
 const (
 	OverrideDriver = "GOFSDP_LIBCUDA"
-	OverrideBLAS   = "GOFSDP_LIBCUBLAS" // its libcublasLt lies beside it
+	OverrideBLAS   = "GOFSDP_LIBCUBLAS" // libcublasLt is expected in the same directory
 	OverrideNCCL   = "GOFSDP_LIBNCCL"
 )
 
-// Sources says where libraries are looked for. The zero value is this machine.
+// Sources configures the search for NVIDIA's libraries. The zero value searches this machine.
 type Sources struct {
-	// Root is what absolute paths begin with: for an image that lies unpacked in a folder.
+	// Root is prepended to the standard absolute paths, to search a container image that is unpacked
+	// in a directory.
 	Root string
-	// Env is the environment, os.Getenv where nil.
+	// Env looks up environment variables. If it is nil, os.Getenv is used.
 	Env func(string) string
 }
 
@@ -30,40 +31,42 @@ func (s Sources) env(name string) string {
 	return os.Getenv(name)
 }
 
-// wanted is a library as it is looked for.
-type wanted struct {
-	name     string   // that messages use
-	sonames  []string // the preferred one first
-	override string
-	wheels   []string // folders of NVIDIA's wheels, below site-packages
-	beside   string   // a folder to look in before all others, or empty
-	partner  string   // what it works with at its own version: folders without it come last
-	// systemFirst asks the system's loader before known folders.
+// librarySpec describes how to search for a shared library.
+type librarySpec struct {
+	name         string   // for error messages
+	sonames      []string // in order of preference
+	override     string
+	wheels       []string // directories of NVIDIA's pip packages, relative to site-packages
+	preferredDir string   // searched before all other directories, if set
+	companion    string   // a library needed at the same version; directories that lack it come last
+	// systemFirst tries the dynamic loader's search path before the known directories.
 	systemFirst bool
 }
 
-// The driver comes from the machine and not from the image: the container runtime puts it among the
-// system's folders, and an image's entry point may put a newer one (cuda-compat) before it on
-// LD_LIBRARY_PATH, so the system is asked first. All else comes from the image, whose LD_LIBRARY_PATH
-// leaves out folders or names older copies, so known folders go first.
-var driver = wanted{
+// The driver comes from the host, not the container image. The container runtime mounts it in a
+// system directory, and the image's entry point may put a newer one (cuda-compat) first on
+// LD_LIBRARY_PATH, so the dynamic loader is tried first. The other libraries come from the image,
+// whose LD_LIBRARY_PATH may omit directories or list older copies, so known directories are tried
+// first.
+var driver = librarySpec{
 	name: "libcuda", sonames: []string{"libcuda.so.1"}, override: OverrideDriver, systemFirst: true,
 }
 
-var nccl = wanted{
+var nccl = librarySpec{
 	name: "libnccl", sonames: []string{"libnccl.so.2"}, override: OverrideNCCL, wheels: []string{"nvidia/nccl/lib"},
 }
 
-// blas is cuBLAS for a driver's version: that of CUDA 13 asks for a driver of CUDA 13, so on older ones
-// that of 12 goes first. What it stands on, libcublasLt, is one more library, which is opened before it.
-func blas(name string, driverVersion int) wanted {
+// blas returns the search spec of libcublas or libcublasLt for a driver version. cuBLAS 13 needs a
+// CUDA 13 driver, so older drivers prefer cuBLAS 12. libcublas depends on libcublasLt, which is
+// opened first.
+func blas(name string, driverVersion int) librarySpec {
 	majors := []string{"13", "12"}
 	if driverVersion > 0 && driverVersion < 13000 {
 		slices.Reverse(majors)
 	}
-	w := wanted{name: name, wheels: []string{"nvidia/cu13/lib", "nvidia/cublas/lib"}}
+	w := librarySpec{name: name, wheels: []string{"nvidia/cu13/lib", "nvidia/cublas/lib"}}
 	if name == "libcublasLt" {
-		w.partner = "libcublas"
+		w.companion = "libcublas"
 	}
 	for _, m := range majors {
 		w.sonames = append(w.sonames, name+".so."+m)
@@ -71,21 +74,22 @@ func blas(name string, driverVersion int) wanted {
 	return w
 }
 
-// candidate is a name to open, and whether the system's loader is to find it.
+// candidate is an argument for dlopen: a file path or, if system is set, a soname for the dynamic
+// loader to resolve.
 type candidate struct {
 	name   string
 	system bool
 }
 
-// candidates returns where w may be, best first: files that exist and names for the system's loader.
-// Of two versions the preferred one goes first, wherever it is.
-func (s Sources) candidates(w wanted) (list []candidate, err error) {
+// candidates returns the existing files and the sonames to try for w, best first. Every location of
+// the preferred version comes before any of the other version.
+func (s Sources) candidates(w librarySpec) (list []candidate, err error) {
 	if w.override != "" {
 		if file := s.env(w.override); file != "" {
 			if _, err = os.Stat(file); err != nil {
 				return nil, fmt.Errorf("%s: %w; set it to the library's path, or unset it", w.override, err)
 			}
-			// The loader would look for a name without a folder in the system's alone.
+			// Make the path absolute: dlopen would look up a bare file name on the library search path.
 			if file, err = filepath.Abs(file); err != nil {
 				return nil, fmt.Errorf("%s: %w", w.override, err)
 			}
@@ -93,18 +97,18 @@ func (s Sources) candidates(w wanted) (list []candidate, err error) {
 		}
 	}
 	for _, soname := range w.sonames {
-		var files, alone []candidate
+		var files, withoutCompanion []candidate
 		for _, folder := range s.folders(w) {
 			c := candidate{name: filepath.Join(folder, soname)}
 			switch {
-			case !exists(c.name) || slices.Contains(files, c) || slices.Contains(alone, c):
-			case w.partner != "" && !exists(filepath.Join(folder, w.partner+strings.TrimPrefix(soname, w.name))):
-				alone = append(alone, c)
+			case !exists(c.name) || slices.Contains(files, c) || slices.Contains(withoutCompanion, c):
+			case w.companion != "" && !exists(filepath.Join(folder, w.companion+strings.TrimPrefix(soname, w.name))):
+				withoutCompanion = append(withoutCompanion, c)
 			default:
 				files = append(files, c)
 			}
 		}
-		files = append(files, alone...)
+		files = append(files, withoutCompanion...)
 		system := candidate{name: soname, system: true}
 		if w.systemFirst {
 			list = append(append(list, system), files...)
@@ -120,10 +124,10 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// folders returns the existing folders that may hold w.
-func (s Sources) folders(w wanted) (list []string) {
-	if w.beside != "" {
-		list = append(list, w.beside)
+// folders returns the existing directories that may contain w.
+func (s Sources) folders(w librarySpec) (list []string) {
+	if w.preferredDir != "" {
+		list = append(list, w.preferredDir)
 	}
 	for _, site := range s.sitePackages() {
 		for _, wheel := range w.wheels {
@@ -134,15 +138,15 @@ func (s Sources) folders(w wanted) (list []string) {
 		"/usr/local/nvidia/lib64", "/usr/local/cuda/lib64", "/usr/local/cuda-1[0-9]*/lib64",
 		"/usr/lib64", "/usr/lib/*-linux-gnu", "/usr/local/lib", "/usr/lib/wsl/lib",
 	} {
-		found, _ := filepath.Glob(s.Root + pattern) // the patterns are good
-		slices.Reverse(found)                       // newer ones first
+		found, _ := filepath.Glob(s.Root + pattern) // Glob fails only on a malformed pattern
+		slices.Reverse(found)                       // newest version first
 		list = append(list, found...)
 	}
 	return slices.DeleteFunc(list, func(folder string) bool { return !exists(folder) })
 }
 
-// sitePackages returns the folders of Python packages: those of the environment that is active, of the
-// AWS deep learning containers (/opt/venv), of the python3 on the path, and of the system.
+// sitePackages returns the Python package directories of the active environment, of the AWS deep
+// learning containers (/opt/venv), of the python3 on PATH, and of the system.
 func (s Sources) sitePackages() (list []string) {
 	for _, p := range filepath.SplitList(s.env("PYTHONPATH")) {
 		if p != "" {
@@ -176,8 +180,9 @@ func (s Sources) sitePackages() (list []string) {
 	return list
 }
 
-// missing says that none of the candidates is there, and what to do.
-func (w wanted) missing(s Sources, failures []string) error {
+// notFoundError returns the error for a library that no candidate provided, with installation
+// advice.
+func (w librarySpec) notFoundError(s Sources, failures []string) error {
 	text := fmt.Sprintf("%s was not found on the system library path", w.sonames[0])
 	if folders := s.folders(w); len(folders) > 0 {
 		text += fmt.Sprintf(" or in %s", strings.Join(folders, ", "))
@@ -195,8 +200,9 @@ func (w wanted) missing(s Sources, failures []string) error {
 	return fmt.Errorf("%w: %s; %s", ErrNoLibrary, text, remedy)
 }
 
-// wheel is what brings the preferred version, as Python's index names it. NCCL's for CUDA 12 does with any driver.
-func (w wanted) wheel() string {
+// wheel returns the pip package that provides the preferred version of w. NCCL's CUDA 12 build
+// works with every supported driver.
+func (w librarySpec) wheel() string {
 	switch {
 	case w.name == nccl.name:
 		return "nvidia-nccl-cu12"

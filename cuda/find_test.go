@@ -9,8 +9,9 @@ import (
 	"testing"
 )
 
-// image returns Sources of a folder that holds empty files of such names, and an environment.
-func image(t *testing.T, env map[string]string, files ...string) Sources {
+// fakeImage returns Sources for a temporary root directory with the given empty files and
+// environment variables.
+func fakeImage(t *testing.T, env map[string]string, files ...string) Sources {
 	t.Helper()
 	root := t.TempDir()
 	for _, f := range files {
@@ -27,10 +28,10 @@ func image(t *testing.T, env map[string]string, files ...string) Sources {
 	}}
 }
 
-func TestLibrariesAreLookedForWhereImagesAndWheelsKeepThem(t *testing.T) {
+func TestLibrarySearchOrder(t *testing.T) {
 	const site = "/opt/venv/lib/python3.13/site-packages/"
 	for name, c := range map[string]struct {
-		wanted wanted
+		wanted librarySpec
 		env    map[string]string
 		files  []string
 		want   []string
@@ -96,7 +97,7 @@ func TestLibrariesAreLookedForWhereImagesAndWheelsKeepThem(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := image(t, c.env, c.files...)
+			s := fakeImage(t, c.env, c.files...)
 			list, err := s.candidates(c.wanted)
 			if err != nil {
 				t.Fatal(err)
@@ -115,17 +116,17 @@ func TestLibrariesAreLookedForWhereImagesAndWheelsKeepThem(t *testing.T) {
 	}
 }
 
-func TestAnOverrideThatIsNotThereIsRefusedByName(t *testing.T) {
-	s := image(t, map[string]string{OverrideDriver: "ROOT/nowhere"}, "/usr/lib64/libcuda.so.1")
+func TestMissingLibraryOverridePathIsRejected(t *testing.T) {
+	s := fakeImage(t, map[string]string{OverrideDriver: "ROOT/nowhere"}, "/usr/lib64/libcuda.so.1")
 	if _, err := s.candidates(driver); err == nil || !strings.HasPrefix(err.Error(), "GOFSDP_LIBCUDA: stat "+s.Root+"/nowhere: no such file") {
 		t.Fatal(err)
 	}
 }
 
-func TestVersionsAreReadAsTheirLibrariesTellThem(t *testing.T) {
+func TestVersionFormatting(t *testing.T) {
 	for got, want := range map[string]string{
-		versionText(12020): "12.2", versionText(13000): "13.0", ncclText(22907): "2.29.7", ncclText(23000): "2.30.0",
-		releaseOf("/usr/lib64/libcuda.so.535.161.08"): "535.161.08", releaseOf("/x/libcuda.so.1"): "", releaseOf("/x/other.so"): "",
+		versionText(12020): "12.2", versionText(13000): "13.0", ncclVersionText(22907): "2.29.7", ncclVersionText(23000): "2.30.0",
+		driverRelease("/usr/lib64/libcuda.so.535.161.08"): "535.161.08", driverRelease("/x/libcuda.so.1"): "", driverRelease("/x/other.so"): "",
 	} {
 		if got != want {
 			t.Errorf("%q, want %q", got, want)
@@ -133,11 +134,11 @@ func TestVersionsAreReadAsTheirLibrariesTellThem(t *testing.T) {
 	}
 }
 
-func TestALibraryThatIsMissingIsToldByItsWheel(t *testing.T) {
+func TestMissingLibraryErrorSuggestsPipPackage(t *testing.T) {
 	s := Sources{Root: t.TempDir(), Env: func(string) string { return "" }}
 	for name, c := range map[string]struct {
-		wanted wanted
-		want   string // of Python's index
+		wanted librarySpec
+		want   string // the pip package that the error should suggest
 	}{
 		"NCCL":                                   {nccl, "nvidia-nccl-cu12"},
 		"cuBLAS for a driver of CUDA 12":         {blas("libcublas", 12040), "nvidia-cublas-cu12"},
@@ -145,11 +146,11 @@ func TestALibraryThatIsMissingIsToldByItsWheel(t *testing.T) {
 		"cuBLASLt for a driver of CUDA 12":       {blas("libcublasLt", 12040), "nvidia-cublas-cu12"},
 		"cuBLAS where no driver says what it is": {blas("libcublas", 0), "nvidia-cublas"},
 	} {
-		if err := c.wanted.missing(s, nil); !strings.Contains(err.Error(), "(pip install "+c.want+")") {
+		if err := c.wanted.notFoundError(s, nil); !strings.Contains(err.Error(), "(pip install "+c.want+")") {
 			t.Errorf("%s: %v, want %s", name, err, c.want)
 		}
 	}
-	if err := driver.missing(s, nil); strings.Contains(err.Error(), "pip") {
+	if err := driver.notFoundError(s, nil); strings.Contains(err.Error(), "pip") {
 		t.Errorf("the driver is no wheel: %v", err)
 	}
 }

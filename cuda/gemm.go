@@ -17,38 +17,39 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// multiplier is a stream's cuBLAS.
-type multiplier struct {
+// blasHandle is a stream's cuBLAS handle and workspace.
+type blasHandle struct {
 	handle    C.cublasHandle_t
 	workspace C.CUdeviceptr
 }
 
-// onesRows is how many ones there are of each type, and so how many rows are given their bias at once.
+// onesRows is the length of the vector of ones, and thus the most rows to which one GEMM broadcasts
+// a bias.
 const onesRows = 8192
 
-// product is a matrix product of cuBLAS's.
-type product struct {
-	call    *C.gofsdp_product
-	started bool // or one of its shape
+// gemm is a prepared cublasGemmEx call.
+type gemm struct {
+	call     *C.gofsdp_gemm_args
+	launched bool // this GEMM, or another of the same shape, has run before
 }
 
-// Numbers of cudaDataType and cublasComputeType_t.
+// Values of cudaDataType and cublasComputeType_t.
 const (
 	typeF32         = 0
 	typeBF16        = 14
 	computeF32      = 68
-	computePedantic = 69 // fp32 without the tensor cores' TF32, whatever the environment asks
+	computePedantic = 69 // true fp32, without TF32, regardless of environment variables
 )
 
-// products returns what a MatMul is to cuBLAS. By columns, as cuBLAS counts, a row-major matrix is its
-// transpose, so C = A·B is made as Cᵀ = Bᵀ·Aᵀ and nothing is turned round.
-//
-// A bias is cuBLASLt's to add, where it has an algorithm. Where it has none, or C is of another type, the bias is
-// first spread over the rows of C, as the product of a column of ones with it, which is exact: the sum is rounded once
-// in either way, but this one writes C, and reads it, once more. By bytes that is 1 % of a step of Qwen2.5-1.5B on an
-// L4, 0.3 % on an H200.
-func (g *gpu) products(o *device.MatMul, s *stream) ([]part, error) {
-	fail := func(format string, args ...any) ([]part, error) {
+// lowerMatMul converts a MatMul to cuBLAS calls. cuBLAS is column-major and so sees a row-major
+// matrix as its transpose: C = A·B is computed as Cᵀ = Bᵀ·Aᵀ, with no data movement.
+// A bias is fused as a cuBLASLt epilogue if an algorithm exists. If none does, or C's type differs
+// from the inputs', the bias is first broadcast over the rows of C by an exact GEMM with a vector
+// of ones. Both paths round the sum once, but the fallback writes and reads C one more time.
+// Estimated from memory traffic, that costs 1% of a Qwen2.5-1.5B step on an L4, and 0.3% on an
+// H200.
+func (g *gpu) lowerMatMul(o *device.MatMul, s *stream) ([]driverCall, error) {
+	fail := func(format string, args ...any) ([]driverCall, error) {
 		return nil, fmt.Errorf("cuda: MatMul: "+format, args...)
 	}
 	if g.driver.blas == nil {
@@ -60,7 +61,7 @@ func (g *gpu) products(o *device.MatMul, s *stream) ([]part, error) {
 	if max(o.M, o.N, o.K) > math.MaxInt32 {
 		return fail("sizes %d × %d × %d exceed the 32-bit limit of cuBLAS", o.M, o.N, o.K)
 	}
-	p := C.gofsdp_product{
+	p := C.gofsdp_gemm_args{
 		m: C.int(o.N), n: C.int(o.M), k: C.int(o.K), ldc: C.int(o.N), lda: C.int(o.N), ldb: C.int(o.K),
 		a: C.CUdeviceptr(o.B.Addr), b: C.CUdeviceptr(o.A.Addr), c: C.CUdeviceptr(o.C.Addr),
 		_type: typeF32, ctype: typeF32, compute: computePedantic,
@@ -81,94 +82,94 @@ func (g *gpu) products(o *device.MatMul, s *stream) ([]part, error) {
 		p.beta = 1
 	}
 	if o.Bias.Absent() {
-		return []part{newProduct(p)}, nil
+		return []driverCall{newGEMM(p)}, nil
 	}
-	if o.C.Type == o.A.Type { // as cuBLASLt's bias is
+	if o.C.Type == o.A.Type { // cuBLASLt requires the bias to have C's type
 		fused := p
 		fused.bias = C.CUdeviceptr(o.Bias.Addr)
-		switch b, err := newBiased(fused, s); {
-		case err != nil && late(err.Code):
-			return nil, err // o is not to blame
+		switch b, err := newBiasGEMM(fused, s); {
+		case err != nil && isStickyError(err.Code):
+			return nil, err // earlier asynchronous work caused this, not o
 		case err != nil:
 			err.Op = o
 			return nil, err
 		case b != nil:
-			return []part{b}, nil
+			return []driverCall{b}, nil
 		}
 	}
-	var parts []part
+	var parts []driverCall
 	for row := 0; row < o.M; row += onesRows {
-		spread := p
-		spread.transa, spread.transb, spread.n, spread.k, spread.lda, spread.ldb = 0, 0, C.int(min(onesRows, o.M-row)), 1, p.m, 1
-		spread.a, spread.b = C.CUdeviceptr(o.Bias.Addr), C.CUdeviceptr(g.onesOf(o.A.Type).Addr)
-		spread.c += C.CUdeviceptr(int64(row) * int64(o.N) * o.C.Type.Size())
-		parts = append(parts, newProduct(spread))
+		broadcast := p
+		broadcast.transa, broadcast.transb, broadcast.n, broadcast.k, broadcast.lda, broadcast.ldb = 0, 0, C.int(min(onesRows, o.M-row)), 1, p.m, 1
+		broadcast.a, broadcast.b = C.CUdeviceptr(o.Bias.Addr), C.CUdeviceptr(g.onesOf(o.A.Type).Addr)
+		broadcast.c += C.CUdeviceptr(int64(row) * int64(o.N) * o.C.Type.Size())
+		parts = append(parts, newGEMM(broadcast))
 	}
 	p.beta = 1
-	return append(parts, newProduct(p)), nil
+	return append(parts, newGEMM(p)), nil
 }
 
-func newProduct(p C.gofsdp_product) *product {
-	own := (*C.gofsdp_product)(C.malloc(C.sizeof_gofsdp_product))
-	*own = p
-	return &product{call: own}
+func newGEMM(p C.gofsdp_gemm_args) *gemm {
+	call := (*C.gofsdp_gemm_args)(C.malloc(C.sizeof_gofsdp_gemm_args))
+	*call = p
+	return &gemm{call: call}
 }
 
-// shape is what cuBLAS chooses its kernels by: all but where the operands are, of which it sees the alignment.
-func (p *product) shape() C.gofsdp_product {
+// shape returns the parameters by which cuBLAS selects a kernel: the call with each operand address
+// replaced by its alignment.
+func (p *gemm) shape() C.gofsdp_gemm_args {
 	s := *p.call
 	for _, at := range []*C.CUdeviceptr{&s.a, &s.b, &s.c, &s.bias} {
-		if *at != 0 { // there is a bias
+		if *at != 0 { // an absent bias stays 0
 			*at = C.CUdeviceptr(C.gofsdp_alignment(*at))
 		}
 	}
 	return s
 }
 
-// strange says whether no product of its shape has been started on the device.
-func (p *product) strange(g *gpu) bool {
-	p.started = p.started || g.shapes[p.shape()]
-	return !p.started
+// isNewShape reports whether no GEMM of this shape has been launched on the device yet.
+func (p *gemm) isNewShape(g *gpu) bool {
+	p.launched = p.launched || g.gemmShapes[p.shape()]
+	return !p.launched
 }
 
-// settle waits for all that the GPU has to do before a product is started whose shape is new. The driver loads
-// cuBLAS's kernels as they are first used, which waits for the GPU and meanwhile holds the context's lock; NCCL's
-// threads may need the lock to end a collective that the GPU is at (torchcomms, issue 2334; openxla/xla, issue
-// 38932). After this none is under way.
-//
-// Here is where waiting ends, on every rank: the device's thread starts what the engine asks for in the order of
-// the plan, which is that of all ranks, so each has started the same collectives before this product, and none of
-// these needs what any rank starts later. The plan's shapes are the same too: all ranks wait at the same product,
-// in the first step of a program, and in no later one. Not while capturing: see graph.capture.
-func (g *gpu) settle(p *product) *Error {
-	if err := g.idle(); err != nil {
+// syncForNewShape waits for the GPU to go idle before the first GEMM of a shape. The driver loads
+// cuBLAS kernels lazily, and loading waits for the GPU while holding the context lock. NCCL's
+// threads may need that lock to finish a running collective, which would deadlock (torchcomms,
+// issue 2334; openxla/xla, issue 38932). After this call no collective is running.
+// This wait cannot deadlock. Every rank launches work in the same plan order, so all have launched
+// the same collectives before this GEMM, and none of those depends on later work. Ranks also have
+// the same shapes, so all wait at the same GEMM, and only in a program's first run. It must not be
+// called during graph capture; see graph.hasNewShape.
+func (g *gpu) syncForNewShape(p *gemm) *Error {
+	if err := g.synchronize(); err != nil {
 		return err
 	}
-	g.shapes[p.shape()], p.started = true, true
+	g.gemmShapes[p.shape()], p.launched = true, true
 	return nil
 }
 
-func (g *gpu) idle() *Error {
+func (g *gpu) synchronize() *Error {
 	if r := C.call_cuCtxSynchronize(g.driver.table); r != 0 {
 		return g.driver.failure(r, "cuCtxSynchronize", g.name)
 	}
 	return nil
 }
 
-// makeOnes fills the memory that biases are spread with.
+// makeOnes allocates and fills the vectors of ones that broadcast a bias.
 func (g *gpu) makeOnes() (err error) {
 	if g.ones, err = g.alloc(onesRows*(device.F32.Size()+device.BF16.Size()), device.Local); err != nil {
 		return err
 	}
 	table, f32, bf16 := g.driver.table, C.CUdeviceptr(g.onesOf(device.F32).Addr), C.CUdeviceptr(g.onesOf(device.BF16).Addr)
 	return errors.Join(
-		g.failed(C.call_cuMemsetD32Async(table, f32, C.uint(math.Float32bits(1)), onesRows, g.filling), "cuMemsetD32Async"),
-		g.failed(C.call_cuMemsetD16Async(table, bf16, C.ushort(device.ToBF16(1)), onesRows, g.filling), "cuMemsetD16Async"),
-		g.failed(C.call_cuStreamSynchronize(table, g.filling), "cuStreamSynchronize"),
+		g.check(C.call_cuMemsetD32Async(table, f32, C.uint(math.Float32bits(1)), onesRows, g.setupStream), "cuMemsetD32Async"),
+		g.check(C.call_cuMemsetD16Async(table, bf16, C.ushort(device.ToBF16(1)), onesRows, g.setupStream), "cuMemsetD16Async"),
+		g.check(C.call_cuStreamSynchronize(table, g.setupStream), "cuStreamSynchronize"),
 	)
 }
 
-// onesOf returns the ones of a type: those of fp32 come first, those of bf16 behind.
+// onesOf returns the vector of ones for a type. The fp32 vector is stored first, then the bf16 one.
 func (g *gpu) onesOf(typ device.DType) device.Tensor {
 	if typ == device.BF16 {
 		return g.ones.In(typ, onesRows*device.F32.Size(), onesRows)
@@ -176,35 +177,35 @@ func (g *gpu) onesOf(typ device.DType) device.Tensor {
 	return g.ones.In(typ, 0, onesRows)
 }
 
-func (p *product) start(s *stream) *Error {
-	if err := p.ready(s); err != nil {
+func (p *gemm) start(s *stream) *Error {
+	if err := p.syncIfNewShape(s); err != nil {
 		return err
 	}
-	if r := C.gofsdp_multiply(s.gpu.driver.blas, s.blas.handle, p.call); r != 0 {
+	if r := C.gofsdp_gemm(s.gpu.driver.blas, s.blas.handle, p.call); r != 0 {
 		return p.failure(r, "cublasGemmEx", "stream "+s.name)
 	}
 	return nil
 }
 
-// ready waits where the product's shape is new.
-func (p *product) ready(s *stream) *Error {
-	if p.strange(s.gpu) {
-		return s.gpu.settle(p)
+// syncIfNewShape waits for the GPU to go idle if this GEMM's shape has not been launched before.
+func (p *gemm) syncIfNewShape(s *stream) *Error {
+	if p.isNewShape(s.gpu) {
+		return s.gpu.syncForNewShape(p)
 	}
 	return nil
 }
 
-// failure makes an error of a status.
-func (p *product) failure(r C.cublasStatus_t, call, where string) *Error {
+// failure converts a cuBLAS status to an error that includes the GEMM's dimensions and types.
+func (p *gemm) failure(r C.cublasStatus_t, call, where string) *Error {
 	e, c := blasFailure(r, call, where), p.call
 	e.Detail = fmt.Sprintf("m %d, n %d, k %d, transposed %d %d, types %d %d", c.m, c.n, c.k, c.transa, c.transb, c._type, c.ctype)
 	return e
 }
 
-func (p *product) free() { C.free(unsafe.Pointer(p.call)) }
+func (p *gemm) free() { C.free(unsafe.Pointer(p.call)) }
 
-// open makes it, before the first step.
-func (m *multiplier) open(s *stream) error {
+// open creates the stream's cuBLAS handle and workspace. It runs before the first training step.
+func (m *blasHandle) open(s *stream) error {
 	g := s.gpu
 	if r := C.call_cuMemAlloc(g.driver.table, &m.workspace, g.workspace); r != 0 {
 		e := g.driver.failure(r, "cuMemAlloc", g.name)
@@ -219,30 +220,30 @@ func (m *multiplier) open(s *stream) error {
 	return nil
 }
 
-// close gives back what there is.
-func (m *multiplier) close(g *gpu) (err error) {
+// close releases the handle and the workspace, if they were created.
+func (m *blasHandle) close(g *gpu) (err error) {
 	if m.handle != nil {
 		if r := C.gofsdp_blas_close(g.driver.blas, m.handle); r != 0 {
 			err = blasFailure(r, "cublasDestroy", g.name)
 		}
 	}
 	if m.workspace != 0 {
-		err = errors.Join(err, g.failed(C.call_cuMemFree(g.driver.table, m.workspace), "cuMemFree"))
+		err = errors.Join(err, g.check(C.call_cuMemFree(g.driver.table, m.workspace), "cuMemFree"))
 	}
-	*m = multiplier{}
+	*m = blasHandle{}
 	return err
 }
 
 func blasFailure(r C.cublasStatus_t, call, where string) *Error {
 	e := &Error{Call: call, Code: int(r), Name: "unknown status", Text: "the cuBLAS call failed", Where: where}
-	if s, ok := statuses[int(r)]; ok {
+	if s, ok := blasStatuses[int(r)]; ok {
 		e.Name, e.Text = s[0], s[1]
 	}
 	return e
 }
 
-// statuses are those of cublasStatus_t.
-var statuses = map[int][2]string{
+// blasStatuses maps a cublasStatus_t to its name and an explanation.
+var blasStatuses = map[int][2]string{
 	1:  {"CUBLAS_STATUS_NOT_INITIALIZED", "cuBLAS found no usable driver; cuBLAS 13 needs a CUDA 13 driver (R580)"},
 	3:  {"CUBLAS_STATUS_ALLOC_FAILED", "cuBLAS ran out of GPU memory"},
 	7:  {"CUBLAS_STATUS_INVALID_VALUE", "invalid size or address"},

@@ -9,85 +9,86 @@ import "C"
 
 import "unsafe"
 
-// biased is a product with a bias, which cuBLASLt adds to the sum before it is rounded.
-type biased struct {
-	*product
+// biasGEMM is a cuBLASLt GEMM whose epilogue adds a bias to the accumulator before rounding.
+type biasGEMM struct {
+	*gemm
 	blas *C.gofsdp_blas
-	lt   *C.gofsdp_biased
+	lt   *C.gofsdp_lt_plan
 }
 
-// algorithm is cuBLASLt's way to make a product.
-type algorithm C.cublasLtMatmulAlgo_t
+// ltAlgorithm is a GEMM algorithm chosen by cuBLASLt's heuristic.
+type ltAlgorithm C.cublasLtMatmulAlgo_t
 
-// newBiased describes a product with a bias to cuBLASLt, and returns nil where that has no algorithm for it.
-func newBiased(p C.gofsdp_product, s *stream) (*biased, *Error) {
-	b := &biased{newProduct(p), s.gpu.driver.blas, (*C.gofsdp_biased)(C.calloc(1, C.sizeof_gofsdp_biased))}
-	way, err := b.describe(s)
-	if way == nil {
+// newBiasGEMM prepares a cuBLASLt GEMM with a bias epilogue. It returns nil if cuBLASLt has no
+// algorithm for it.
+func newBiasGEMM(p C.gofsdp_gemm_args, s *stream) (*biasGEMM, *Error) {
+	b := &biasGEMM{newGEMM(p), s.gpu.driver.blas, (*C.gofsdp_lt_plan)(C.calloc(1, C.sizeof_gofsdp_lt_plan))}
+	algo, err := b.selectAlgorithm(s)
+	if algo == nil {
 		b.free()
 		return nil, err
 	}
-	b.lt.algorithm = C.cublasLtMatmulAlgo_t(*way)
+	b.lt.algorithm = C.cublasLtMatmulAlgo_t(*algo)
 	return b, nil
 }
 
-// describe makes the description and returns the algorithm for the product's shape, nil where there is none. It is
-// asked for once, with any stream's handle: the answer is a function of library, GPU and shape, so all layers, streams
-// and ranks make such a product in one way. Since kernels may be loaded for the answer, the GPU is waited for: see
-// settle.
-func (b *biased) describe(s *stream) (*algorithm, *Error) {
+// selectAlgorithm creates the cuBLASLt descriptors and returns the algorithm for the GEMM's shape,
+// or nil if there is none. The heuristic runs once per shape, on any stream's handle. Its result
+// depends only on the library, GPU and shape, so all layers, streams and ranks use the same
+// algorithm. The heuristic may load kernels, so this first waits for the GPU; see syncForNewShape.
+func (b *biasGEMM) selectAlgorithm(s *stream) (*ltAlgorithm, *Error) {
 	g, shape := s.gpu, b.shape()
 	var call *C.char
-	if r := C.gofsdp_describe(b.blas, b.call, b.lt, &call); r != 0 {
+	if r := C.gofsdp_create_descriptors(b.blas, b.call, b.lt, &call); r != 0 {
 		return nil, b.failure(r, C.GoString(call), g.name)
 	}
-	way, asked := g.ways[shape]
-	if asked {
-		return way, nil
+	algo, cached := g.biasAlgorithms[shape]
+	if cached {
+		return algo, nil
 	}
-	if err := g.idle(); err != nil {
+	if err := g.synchronize(); err != nil {
 		return nil, err
 	}
 	var found C.int
-	if r := C.gofsdp_choose(b.blas, s.blas.handle, b.call, b.lt, g.workspace, &found, &call); r != 0 {
+	if r := C.gofsdp_select_algorithm(b.blas, s.blas.handle, b.call, b.lt, g.workspace, &found, &call); r != 0 {
 		return nil, b.failure(r, C.GoString(call), g.name)
 	}
 	if found > 0 {
-		own := algorithm(b.lt.algorithm)
-		way = &own
+		chosen := ltAlgorithm(b.lt.algorithm)
+		algo = &chosen
 	}
-	g.ways[shape] = way
-	return way, nil
+	g.biasAlgorithms[shape] = algo
+	return algo, nil
 }
 
-func (b *biased) start(s *stream) *Error {
-	if err := b.ready(s); err != nil {
+func (b *biasGEMM) start(s *stream) *Error {
+	if err := b.syncIfNewShape(s); err != nil {
 		return err
 	}
-	if r := C.gofsdp_multiply_biased(b.blas, s.blas.handle, b.call, b.lt, s.blas.workspace, s.gpu.workspace, s.handle); r != 0 {
+	if r := C.gofsdp_lt_matmul(b.blas, s.blas.handle, b.call, b.lt, s.blas.workspace, s.gpu.workspace, s.handle); r != 0 {
 		return b.failure(r, "cublasLtMatmul", "stream "+s.name)
 	}
 	return nil
 }
 
-func (b *biased) free() {
-	C.gofsdp_forget(b.blas, b.lt)
+func (b *biasGEMM) free() {
+	C.gofsdp_destroy_descriptors(b.blas, b.lt)
 	C.free(unsafe.Pointer(b.lt))
-	b.product.free()
+	b.gemm.free()
 }
 
-// Epilogues returns how many shapes of products with a bias have been made so far: those to which cuBLASLt adds it, and
-// those for which it has no algorithm.
-func (g *gpu) Epilogues() (fused, apart int, err error) {
+// Epilogues counts the shapes of GEMMs with a bias seen so far: those for which cuBLASLt fuses the
+// bias, and those for which it has no algorithm.
+func (g *gpu) Epilogues() (fused, unfused int, err error) {
 	err = g.Do(func() error {
-		for _, way := range g.ways {
-			if way != nil {
+		for _, algo := range g.biasAlgorithms {
+			if algo != nil {
 				fused++
 			} else {
-				apart++
+				unfused++
 			}
 		}
 		return nil
 	})
-	return fused, apart, err
+	return fused, unfused, err
 }

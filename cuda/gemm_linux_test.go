@@ -14,7 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/optest"
 )
 
-func TestProductsAreAskedOfCuBLASAsItCounts(t *testing.T) {
+func TestMatMulMapsToColumnMajorCuBLAS(t *testing.T) {
 	rng := optest.Rand(t)
 	d, c := testDevice(t, Options{})
 	s := d.NewStream("compute")
@@ -34,17 +34,17 @@ func TestProductsAreAskedOfCuBLASAsItCounts(t *testing.T) {
 					bounds := memory.Bounds(want)
 					want.Reference()
 					got := memory.Clone(x.Op)
-					there := device.Clone(got)
-					for _, o := range device.Operands(there) { // the test's device has the host's memory
+					onDevice := device.Clone(got)
+					for _, o := range device.Operands(onDevice) { // the fake driver's device memory is host memory
 						host := *o.T
 						o.T.Addr = alloc(t, d, host.Bytes(), device.Local).Addr
 						copy(optest.Bytes(*o.T), optest.Bytes(host))
 					}
-					s.Launch(there)
+					s.Launch(onDevice)
 					if err := s.Sync(); err != nil {
 						t.Fatal(err)
 					}
-					copy(optest.Bytes(got.(*device.MatMul).C), optest.Bytes(there.(*device.MatMul).C))
+					copy(optest.Bytes(got.(*device.MatMul).C), optest.Bytes(onDevice.(*device.MatMul).C))
 					if err := optest.Compare(got, want, bounds); err != nil {
 						t.Error(err)
 					}
@@ -58,12 +58,12 @@ func TestProductsAreAskedOfCuBLASAsItCounts(t *testing.T) {
 	}
 }
 
-func TestABiasIsAddedToEveryRow(t *testing.T) {
+func TestGEMMBiasIsAddedToEveryRow(t *testing.T) {
 	d, _ := testDevice(t, Options{})
 	s := d.NewStream("compute")
 	for _, c := range []struct {
 		operands, result device.DType
-		off              int64 // of the result
+		off              int64 // bytes by which the output is misaligned
 		fused            bool
 	}{
 		{device.F32, device.F32, 0, true},
@@ -87,19 +87,19 @@ func TestABiasIsAddedToEveryRow(t *testing.T) {
 				t.Fatalf("%v: element %d is %v", c, i, got)
 			}
 		}
-		parts := d.(*gpu).works[op].parts
-		if _, fused := parts[0].(*biased); fused != c.fused || fused != (len(parts) == 1) {
+		parts := d.(*gpu).lowered[op].calls
+		if _, fused := parts[0].(*biasGEMM); fused != c.fused || fused != (len(parts) == 1) {
 			t.Errorf("%v: made by %d calls, the first a %T", c, len(parts), parts[0])
 		}
 	}
-	if fused, apart, err := d.(*gpu).Epilogues(); fused != 2 || apart != 2 || err != nil {
-		t.Error(fused, apart, err)
+	if fused, unfused, err := d.(*gpu).Epilogues(); fused != 2 || unfused != 2 || err != nil {
+		t.Error(fused, unfused, err)
 	}
 }
 
-// TestWhatCuBLASLtRefusesIsTheOperationsError lets each of its functions fail, again and again: nothing is left of any
-// that has failed, or the test's cuBLAS, which has few objects, would say so.
-func TestWhatCuBLASLtRefusesIsTheOperationsError(t *testing.T) {
+// Each cuBLASLt function fails repeatedly. The fake cuBLAS has a small pool of objects, so any
+// descriptor leaked on an error path changes the error.
+func TestCuBLASLtErrorsAreReportedWithoutLeaks(t *testing.T) {
 	for call, where := range map[string]string{
 		"cublasLtMatmulDescCreate": "device 0", "cublasLtMatmulDescSetAttribute": "device 0", "cublasLtMatrixLayoutCreate": "device 0",
 		"cublasLtMatmulPreferenceCreate": "device 0", "cublasLtMatmulPreferenceSetAttribute": "device 0",
@@ -107,7 +107,7 @@ func TestWhatCuBLASLtRefusesIsTheOperationsError(t *testing.T) {
 	} {
 		t.Run(call, func(t *testing.T) {
 			s, _ := testDriver(t)
-			library(t, s.env(OverrideBLAS), "libraries/cublas.c", "-DFAIL=\""+call+"\"")
+			buildLibrary(t, s.env(OverrideBLAS), "libraries/cublas.c", "-DFAIL=\""+call+"\"")
 			driver, err := Open(s)
 			if err != nil {
 				t.Fatal(err)
@@ -126,19 +126,19 @@ func TestWhatCuBLASLtRefusesIsTheOperationsError(t *testing.T) {
 					!strings.Contains(err.Error(), where+": MatMul: "+call+": CUBLAS_STATUS_ALLOC_FAILED (3): ") || !strings.HasSuffix(err.Error(), "m 3, n 30, k 1, transposed 0 0, types 14 14") {
 					t.Fatal(err)
 				}
-				if _, made := d.(*gpu).works[op]; made != (call == "cublasLtMatmul") {
+				if _, made := d.(*gpu).lowered[op]; made != (call == "cublasLtMatmul") {
 					t.Fatal("what is left of it:", made)
 				} else if made {
-					break // it stays, to be started again
+					break // the lowered operation stays cached for the next launch
 				}
 			}
 		})
 	}
 }
 
-// TestDescriptionsEndWithTheirOperations makes more of them than the test's cuBLAS has at once, with an algorithm and
-// without.
-func TestDescriptionsEndWithTheirOperations(t *testing.T) {
+// The test lowers more GEMMs than the fake cuBLAS has descriptors, both with and without a cuBLASLt
+// algorithm, so a leak makes it fail.
+func TestCuBLASLtDescriptorsAreFreedWithOperations(t *testing.T) {
 	d, _ := testDevice(t, Options{})
 	s := d.NewStream("compute")
 	for i := range 60 {
@@ -153,7 +153,7 @@ func TestDescriptionsEndWithTheirOperations(t *testing.T) {
 	}
 }
 
-func TestAProductThatCuBLASRefusesIsTheStreamsError(t *testing.T) {
+func TestSyncReportsUnsupportedGEMMAndWorkspaceFailure(t *testing.T) {
 	d, c := testDevice(t, Options{})
 	s := d.NewStream("compute")
 	b := alloc(t, d, 8*300, device.Local)
@@ -174,7 +174,7 @@ func TestAProductThatCuBLASRefusesIsTheStreamsError(t *testing.T) {
 	}
 }
 
-func TestFromHopperOnTheWorkspaceIsLarger(t *testing.T) {
+func TestCuBLASWorkspaceIsLargerOnHopper(t *testing.T) {
 	for major, want := range map[int]int{8: 4 << 20, 9: 32 << 20, 10: 32 << 20} {
 		if got := int(Workspace(major)); got != want {
 			t.Errorf("%d.x: %d bytes", major, got)
@@ -182,8 +182,8 @@ func TestFromHopperOnTheWorkspaceIsLarger(t *testing.T) {
 	}
 }
 
-// TestProductsTakeNoMemory finds all of it taken by the time that streams are there.
-func TestProductsTakeNoMemory(t *testing.T) {
+// All memory for GEMMs is allocated when the stream is created.
+func TestGEMMDoesNotAllocateDeviceMemory(t *testing.T) {
 	d, c := testDevice(t, Options{})
 	s := d.NewStream("compute")
 	b := alloc(t, d, 1<<14, device.Local)
@@ -194,12 +194,12 @@ func TestProductsTakeNoMemory(t *testing.T) {
 	}
 }
 
-// TestTheGPUIsWaitedForBeforeAShapeOfProductThatIsNew counts the waits: one a shape, whatever the operands are.
-func TestTheGPUIsWaitedForBeforeAShapeOfProductThatIsNew(t *testing.T) {
+// The device synchronizes once per new GEMM shape, regardless of operand addresses and stream.
+func TestDeviceSynchronizesBeforeNewGEMMShape(t *testing.T) {
 	d, c := testDevice(t, Options{})
 	s, other := d.NewStream("compute"), d.NewStream("other")
 	b := alloc(t, d, 1<<14, device.Local)
-	product := func(m, off int64, bias bool) *device.MatMul {
+	matmul := func(m, off int64, bias bool) *device.MatMul {
 		o := &device.MatMul{A: b.In(device.BF16, off, m), B: b.In(device.BF16, 1024, 3), C: b.In(device.BF16, 4096, 3*m), M: int(m), N: 3, K: 1}
 		if bias {
 			o.Bias = b.In(device.BF16, 2048, 3)
@@ -212,15 +212,15 @@ func TestTheGPUIsWaitedForBeforeAShapeOfProductThatIsNew(t *testing.T) {
 		op    *device.MatMul
 		waits int
 	}{
-		{"the first", s, product(10, 0, false), 1},
-		{"the same shape", s, product(10, 16, false), 0},
-		{"another stream", other, product(10, 32, false), 0},
-		{"another alignment", s, product(10, 2, false), 1},
-		{"other rows", s, product(11, 0, false), 1},
-		{"a bias, for which an algorithm is asked", s, product(10, 0, true), 2},
-		{"the same again", other, product(10, 32, true), 0},
-		{"a bias for which there is none: it is a product too, and what adds to it", s, product(13, 2, true), 3},
-		{"the same again", s, product(13, 2, true), 0},
+		{"the first", s, matmul(10, 0, false), 1},
+		{"the same shape", s, matmul(10, 16, false), 0},
+		{"another stream", other, matmul(10, 32, false), 0},
+		{"another alignment", s, matmul(10, 2, false), 1},
+		{"other rows", s, matmul(11, 0, false), 1},
+		{"a bias, for which an algorithm is asked", s, matmul(10, 0, true), 2},
+		{"the same again", other, matmul(10, 32, true), 0},
+		{"a bias for which there is none: it is a product too, and what adds to it", s, matmul(13, 2, true), 3},
+		{"the same again", s, matmul(13, 2, true), 0},
 	} {
 		c.calls()
 		step.s.Launch(step.op)
@@ -232,14 +232,14 @@ func TestTheGPUIsWaitedForBeforeAShapeOfProductThatIsNew(t *testing.T) {
 		}
 	}
 	c.fail("cuCtxSynchronize", 700, 0)
-	s.Launch(product(12, 0, false))
+	s.Launch(matmul(12, 0, false))
 	if err := s.Sync(); err == nil || !strings.Contains(err.Error(), "cuCtxSynchronize: CUDA_ERROR_ILLEGAL_ADDRESS (700)") {
 		t.Error(err)
 	}
 	c.fail("", 0, 0)
 }
 
-func TestADriverWithoutCuBLASIsNoDevice(t *testing.T) {
+func TestNewFailsWithoutCuBLAS(t *testing.T) {
 	s, _ := testDriver(t)
 	none := filepath.Join(t.TempDir(), "libcublas.so.12")
 	if err := os.WriteFile(none, nil, 0o644); err != nil {
@@ -258,10 +258,10 @@ func TestADriverWithoutCuBLASIsNoDevice(t *testing.T) {
 	}
 }
 
-func TestACuBLASThatLacksWhatIsCalledIsNamed(t *testing.T) {
+func TestMissingCuBLASSymbolsAreReported(t *testing.T) {
 	s, _ := testDriver(t)
 	old := filepath.Join(t.TempDir(), "libcublas.so.12")
-	library(t, old, "libraries/version.c", "-DPROPERTY=cublasGetProperty", "-DMAJOR=12")
+	buildLibrary(t, old, "libraries/version.c", "-DPROPERTY=cublasGetProperty", "-DMAJOR=12")
 	d, err := Open(Sources{Root: s.Root, Env: func(name string) string {
 		return map[string]string{OverrideDriver: s.env(OverrideDriver), OverrideBLAS: old}[name]
 	}})
@@ -274,9 +274,9 @@ func TestACuBLASThatLacksWhatIsCalledIsNamed(t *testing.T) {
 	}
 }
 
-// TestTheRealCuBLASAnswersWithoutADevice takes the one that GOFSDP_LIBCUBLAS names, or that of the peers that
-// the bench compares with, where it is installed.
-func TestTheRealCuBLASAnswersWithoutADevice(t *testing.T) {
+// This test uses the cuBLAS that GOFSDP_LIBCUBLAS names, or else the one installed for the PyTorch
+// benchmarks.
+func TestRealCuBLASReportsNotInitializedWithoutGPU(t *testing.T) {
 	const venv = "../.venv/peers"
 	if found, _ := filepath.Glob(venv + "/lib/python3*/site-packages/nvidia/cu13/lib/libcublas.so.13"); len(found) == 0 && os.Getenv(OverrideBLAS) == "" {
 		t.Skip("there is none; make bench-peers or make e2e-image installs it")
@@ -301,11 +301,12 @@ func TestTheRealCuBLASAnswersWithoutADevice(t *testing.T) {
 	if err := queue.Sync(); !errors.As(err, &e) || e.Call != "cublasCreate" || e.Name != "CUBLAS_STATUS_NOT_INITIALIZED" {
 		t.Error(err)
 	}
-	// What describes a product needs no device: cuBLASLt takes all of it, up to the question that needs a handle.
+	// Descriptors need no GPU, so cuBLASLt accepts every call up to the heuristic, which needs a
+	// handle.
 	bias := &device.MatMul{A: b.In(device.F32, 0, 100), B: b.In(device.F32, 400, 100), Bias: b.In(device.F32, 0, 10), C: b.In(device.F32, 800, 100), M: 10, N: 10, K: 10}
 	g := dev.(*gpu)
 	err = g.Do(func() error {
-		_, err := g.products(bias, queue.(*stream))
+		_, err := g.lowerMatMul(bias, queue.(*stream))
 		return err
 	})
 	if !errors.As(err, &e) || e.Call != "cublasLtMatmulAlgoGetHeuristic" || e.Name != "CUBLAS_STATUS_NOT_INITIALIZED" {

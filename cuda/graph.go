@@ -12,57 +12,58 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// graph is a list of operations that the driver starts with one call.
+// graph is a list of operations captured as a CUDA graph, which one driver call launches.
 type graph struct {
-	works []*work       // of its operations as they were captured; nil of a Native
-	exec  C.CUgraphExec // nil until then
+	lowered []*loweredOp  // each operation as it was captured; nil for a Native
+	exec    C.CUgraphExec // nil until the list is captured
 }
 
-// listed is a list of operations by where it is: a slice that stays.
-type listed struct {
+// graphKey identifies an operation list by its stream and by its slice's address and length.
+type graphKey struct {
 	stream *stream
 	first  *device.Op
 	n      int
 }
 
-// LaunchAll queues a list of operations. With Options.Graphs the list becomes a CUDA graph when it is
-// launched for the second time, and is one call of the driver from then on; an operation that has changed
-// makes it anew. The slice is what a list is known by: it stays what it is as long as the device. What a
-// Native starts must not change, and one that is Watched is refused.
+// LaunchAll queues a list of operations. With Options.Graphs, the list is captured as a CUDA graph
+// on its second launch and takes one driver call from then on. It is captured again if an operation
+// changes. A list is identified by its slice, which must stay valid for the life of the device. A
+// Native operation must launch the same work every time, and a Watched one is rejected.
 func (s *stream) LaunchAll(ops []device.Op) {
 	if len(ops) > 0 {
 		s.gpu.queue <- command{stream: s, ops: ops}
 	}
 }
 
-// performAll starts a list, unless an earlier operation failed.
-func (s *stream) performAll(ops []device.Op) {
+// launchList launches a list of operations, as a CUDA graph if possible. It does nothing if the
+// stream has failed.
+func (s *stream) launchList(ops []device.Op) {
 	if s.err != nil {
 		return
 	}
 	g := s.gpu
-	key := listed{s, &ops[0], len(ops)}
+	key := graphKey{s, &ops[0], len(ops)}
 	l := g.graphs[key]
 	if !g.options.Graphs || g.options.Synchronous || l == nil {
-		if s.err = s.unwatched(ops); s.err != nil {
+		if s.err = s.checkCapturable(ops); s.err != nil {
 			return
 		}
-		// A list that is launched only once is not worth a graph.
+		// Launch the operations one by one: a list that runs only once is not worth capturing.
 		for _, op := range ops {
-			s.perform(op)
+			s.launchOp(op)
 		}
 		if s.err == nil && g.options.Graphs {
 			g.graphs[key] = &graph{}
 		}
 		return
 	}
-	if !l.still(g, ops) {
-		if s.err = l.renew(s, ops); s.err != nil {
+	if !l.upToDate(g, ops) {
+		if s.err = l.relower(s, ops); s.err != nil {
 			return
 		}
-		if l.strange(g) {
+		if l.hasNewShape(g) {
 			for _, op := range ops {
-				s.perform(op)
+				s.launchOp(op)
 			}
 			return
 		}
@@ -75,13 +76,14 @@ func (s *stream) performAll(ops []device.Op) {
 	}
 	s.started, s.last = s.started+len(ops), ops[len(ops)-1]
 	if r := C.call_cuGraphLaunch(g.driver.table, l.exec, s.handle); r != 0 {
-		s.err = s.failed(r, "cuGraphLaunch", s.since())
+		s.err = s.driverError(r, "cuGraphLaunch", s.describePending())
 	}
 }
 
-// unwatched refuses a list that would hide an operation in a graph from what watches over it. NCCL also keeps a
-// communicator for as long as there are graphs with its collectives, so it could not be left before them.
-func (s *stream) unwatched(ops []device.Op) error {
+// checkCapturable rejects a list that contains a Watched operation, because graph replays would
+// bypass its watchdog. NCCL also keeps a communicator alive while any graph contains its
+// collectives, so the communicator could not be destroyed before the graphs.
+func (s *stream) checkCapturable(ops []device.Op) error {
 	if !s.gpu.options.Graphs {
 		return nil
 	}
@@ -93,61 +95,63 @@ func (s *stream) unwatched(ops []device.Op) error {
 	return nil
 }
 
-// still says whether the list is what it was when it was captured.
-func (l *graph) still(g *gpu, ops []device.Op) bool {
+// upToDate reports whether the graph has been captured and no operation has changed since.
+func (l *graph) upToDate(g *gpu, ops []device.Op) bool {
 	if l.exec == nil {
 		return false
 	}
 	for i, op := range ops {
-		if w := g.works[op]; w != l.works[i] || w != nil && !w.still(op) {
+		if w := g.lowered[op]; w != l.lowered[i] || w != nil && !w.matches(op) {
 			return false
 		}
 	}
 	return true
 }
 
-// renew lets go of the graph and turns the operations into calls, for nothing may be allocated while they are
-// captured: twice, since a new one may let go of those before it (mostWorks).
-func (l *graph) renew(s *stream, ops []device.Op) error {
+// relower destroys the old graph and lowers all operations, because nothing may be allocated during
+// capture. It makes two passes, because lowering one operation can fill the cache (maxLoweredOps)
+// and evict the earlier ones.
+func (l *graph) relower(s *stream, ops []device.Op) error {
 	g := s.gpu
 	if err := l.destroy(g); err != nil {
 		return err
 	}
-	l.works = make([]*work, len(ops))
+	l.lowered = make([]*loweredOp, len(ops))
 	for range 2 {
 		for i, op := range ops {
-			if _, own := op.(Native); own {
+			if _, isNative := op.(Native); isNative {
 				continue
 			}
-			w, err := g.work(op, s)
+			w, err := g.lowerCached(op, s)
 			if err != nil {
 				return fmt.Errorf("stream %s: %w", s.name, err)
 			}
-			l.works[i] = w
+			l.lowered[i] = w
 		}
 	}
-	g.graphs[listed{s, &ops[0], len(ops)}] = l // where it has been let go of as well
+	g.graphs[graphKey{s, &ops[0], len(ops)}] = l // a cache flush may have removed this entry too
 	return nil
 }
 
-// strange says whether a product of the list is of a new shape: it is started on its own once, since what that
-// waits for, and loads, may not be captured.
-func (l *graph) strange(g *gpu) bool {
-	return slices.ContainsFunc(l.works, func(w *work) bool {
-		return w != nil && slices.ContainsFunc(w.parts, func(p part) bool {
-			product, ok := p.(interface{ strange(g *gpu) bool })
-			return ok && product.strange(g)
+// hasNewShape reports whether the list contains a GEMM whose shape has not run yet. Such a list
+// must run once without capture, because synchronization and lazy kernel loading cannot be
+// captured.
+func (l *graph) hasNewShape(g *gpu) bool {
+	return slices.ContainsFunc(l.lowered, func(w *loweredOp) bool {
+		return w != nil && slices.ContainsFunc(w.calls, func(p driverCall) bool {
+			gemmCall, ok := p.(interface{ isNewShape(g *gpu) bool })
+			return ok && gemmCall.isNewShape(g)
 		})
 	})
 }
 
-// capture makes the graph.
+// capture records ops into a CUDA graph and instantiates it.
 func (l *graph) capture(s *stream, ops []device.Op) error {
 	g := s.gpu
-	const threadLocal = 1 // CUstreamCaptureMode: other threads may wait meanwhile
+	const threadLocal = 1 // CU_STREAM_CAPTURE_MODE_THREAD_LOCAL: other threads may synchronize meanwhile
 	table, where := g.driver.table, fmt.Sprintf("%d operations, %s to %s", len(ops), device.Name(ops[0]), device.Name(ops[len(ops)-1]))
 	if r := C.call_cuStreamBeginCapture(table, s.handle, threadLocal); r != 0 {
-		return s.failed(r, "cuStreamBeginCapture", where)
+		return s.driverError(r, "cuStreamBeginCapture", where)
 	}
 	var err error
 	for _, op := range ops {
@@ -155,32 +159,32 @@ func (l *graph) capture(s *stream, ops []device.Op) error {
 			break
 		}
 	}
-	var made C.CUgraph
-	if r := C.call_cuStreamEndCapture(table, s.handle, &made); r != 0 && err == nil {
-		err = s.failed(r, "cuStreamEndCapture", where)
+	var captured C.CUgraph
+	if r := C.call_cuStreamEndCapture(table, s.handle, &captured); r != 0 && err == nil {
+		err = s.driverError(r, "cuStreamEndCapture", where)
 	}
-	if made == nil {
+	if captured == nil {
 		return err
 	}
 	if err == nil {
-		if r := C.call_cuGraphInstantiate(table, &l.exec, made, 0); r != 0 {
-			err = s.failed(r, "cuGraphInstantiate", where)
+		if r := C.call_cuGraphInstantiate(table, &l.exec, captured, 0); r != 0 {
+			err = s.driverError(r, "cuGraphInstantiate", where)
 		}
 	}
-	if r := C.call_cuGraphDestroy(table, made); r != 0 && err == nil {
-		err = s.failed(r, "cuGraphDestroy", where)
+	if r := C.call_cuGraphDestroy(table, captured); r != 0 && err == nil {
+		err = s.driverError(r, "cuGraphDestroy", where)
 	}
 	return err
 }
 
-// destroy lets go of the graph. One that is under way runs to its end, and is freed then (CUDA driver API
-// reference, cuGraphExecDestroy): nobody waits here, where what the GPU does may come after a collective that
-// hangs.
+// destroy releases the CUDA graph. If it is running, the driver frees it on completion (see
+// cuGraphExecDestroy in the driver API reference). This must not wait for the GPU, whose work may
+// be queued behind a hung collective.
 func (l *graph) destroy(g *gpu) error {
 	if l.exec == nil {
 		return nil
 	}
-	err := g.failed(C.call_cuGraphExecDestroy(g.driver.table, l.exec), "cuGraphExecDestroy")
+	err := g.check(C.call_cuGraphExecDestroy(g.driver.table, l.exec), "cuGraphExecDestroy")
 	l.exec = nil
 	return err
 }

@@ -10,14 +10,14 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// lister is what a stream of this package is besides.
+// lister is a stream with this package's LaunchAll method.
 type lister interface {
 	device.Stream
 	LaunchAll(ops []device.Op)
 }
 
-// names returns the names of the calls in a log, but those that Sync makes.
-func names(log string) string {
+// callNames returns the function names in a driver call log, omitting the calls that Sync makes.
+func callNames(log string) string {
 	var all []string
 	for line := range strings.Lines(log) {
 		name, _, _ := strings.Cut(line, " ")
@@ -28,7 +28,7 @@ func names(log string) string {
 	return strings.Join(all, " ")
 }
 
-func TestAListIsOneCallFromItsThirdLaunchOn(t *testing.T) {
+func TestLaunchAllCapturesAndReplaysCUDAGraph(t *testing.T) {
 	d, c := testDevice(t, Options{Graphs: true})
 	s := d.NewStream("compute").(lister)
 	op := swiGLU(t, d, 100)
@@ -37,7 +37,7 @@ func TestAListIsOneCallFromItsThirdLaunchOn(t *testing.T) {
 	own := &native{func() error { return nil }}
 	ops := []device.Op{op, product, own, &device.Fill{Dst: op.Up, N: 100}}
 	const (
-		first   = "LaunchKernel CtxSynchronize MemsetD32Async" // the product's shape is new
+		first   = "LaunchKernel CtxSynchronize MemsetD32Async" // a new GEMM shape synchronizes first
 		plain   = "LaunchKernel MemsetD32Async"
 		capture = "StreamBeginCapture_v2 " + plain + " StreamEndCapture GraphInstantiateWithFlags GraphDestroy GraphLaunch"
 		destroy = "GraphExecDestroy "
@@ -71,7 +71,7 @@ func TestAListIsOneCallFromItsThirdLaunchOn(t *testing.T) {
 		if err := s.Sync(); err != nil {
 			t.Fatalf("%s: %v", step.name, err)
 		}
-		if got := names(c.calls()); got != step.want {
+		if got := callNames(c.calls()); got != step.want {
 			t.Errorf("%s: %s\nwant %s", step.name, got, step.want)
 		}
 	}
@@ -86,7 +86,7 @@ func TestAListIsOneCallFromItsThirdLaunchOn(t *testing.T) {
 	}
 }
 
-func TestWithoutGraphsAListIsItsOperations(t *testing.T) {
+func TestLaunchAllWithoutGraphsLaunchesEachOperation(t *testing.T) {
 	d, c := testDevice(t, Options{})
 	s := d.NewStream("compute").(lister)
 	op := swiGLU(t, d, 100)
@@ -97,13 +97,13 @@ func TestWithoutGraphsAListIsItsOperations(t *testing.T) {
 		if err := s.Sync(); err != nil {
 			t.Fatal(err)
 		}
-		if got := names(c.calls()); got != "LaunchKernel LaunchKernel" {
+		if got := callNames(c.calls()); got != "LaunchKernel LaunchKernel" {
 			t.Error(got)
 		}
 	}
 }
 
-func TestAListIsCapturedOnceWhereOneOfItLetsGoOfAllWorks(t *testing.T) {
+func TestGraphCaptureSurvivesLoweringCacheFlush(t *testing.T) {
 	d, c := testDevice(t, Options{Graphs: true})
 	s := d.NewStream("compute").(lister)
 	op := swiGLU(t, d, 100)
@@ -115,12 +115,12 @@ func TestAListIsCapturedOnceWhereOneOfItLetsGoOfAllWorks(t *testing.T) {
 		if err := s.Sync(); err != nil {
 			t.Fatal(err)
 		}
-		return names(c.calls())
+		return callNames(c.calls())
 	}
 	run()
 	run()
 	c.Silent = 1
-	for range mostWorks - len(ops) {
+	for range maxLoweredOps - len(ops) {
 		s.Launch(fill())
 	}
 	if err := s.Sync(); err != nil {
@@ -136,8 +136,9 @@ func TestAListIsCapturedOnceWhereOneOfItLetsGoOfAllWorks(t *testing.T) {
 	}
 }
 
-// TestAGraphThatCannotBeMadeIsAnErrorAndLeavesNothing lets each call of a capture fail in turn.
-func TestAGraphThatCannotBeMadeIsAnErrorAndLeavesNothing(t *testing.T) {
+// Each driver call of a graph capture fails in turn. The error must be reported, and the next
+// launch must succeed.
+func TestGraphCaptureFailureIsReportedAndRecoverable(t *testing.T) {
 	for call, where := range map[string]string{
 		"cuStreamBeginCapture_v2": "1 operations, SwiGLU to SwiGLU", "cuStreamEndCapture": "1 operations, SwiGLU to SwiGLU",
 		"cuGraphInstantiateWithFlags": "1 operations, SwiGLU to SwiGLU",
@@ -164,13 +165,13 @@ func TestAGraphThatCannotBeMadeIsAnErrorAndLeavesNothing(t *testing.T) {
 	}
 }
 
-// watched is a native that may fail later.
+// watched is a Watched operation that never fails.
 type watched struct{ native }
 
 func (o *watched) Watch() Failure { return o }
 func (o *watched) Err() error     { return nil }
 
-func TestWhatIsWatchedIsRefusedInAListThatBecomesAGraph(t *testing.T) {
+func TestGraphCaptureRejectsWatchedOperation(t *testing.T) {
 	ran := 0
 	ops := []device.Op{&watched{native{func() error { ran++; return nil }}}}
 	for _, graphs := range []bool{false, true} {

@@ -7,7 +7,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// Info returns what New's device says of itself, without one being made.
+// Info returns the device.Info that New's device would report, without opening the GPU.
 func (p Properties) Info() device.Info {
 	return device.Info{Name: p.Name, Kind: "cuda", ISA: fmt.Sprintf("sm_%d%d", p.Major, p.Minor), Memory: p.Memory, BF16Native: true}
 }
@@ -15,9 +15,9 @@ func (p Properties) Info() device.Info {
 // Capability is the compute capability, such as "8.9".
 func (p Properties) Capability() string { return fmt.Sprintf("%d.%d", p.Major, p.Minor) }
 
-// Workspace is what cuBLAS may use beside the operands of a stream's products, in bytes, on a GPU of a compute
-// capability from major on; each stream has one. The table of cublasSetWorkspace advises 32 MiB from Hopper on,
-// 4 MiB before.
+// Workspace returns the size in bytes of each stream's cuBLAS workspace, for a GPU with the given
+// major compute capability. The cublasSetWorkspace documentation recommends 32 MiB for Hopper and
+// later, and 4 MiB before.
 func Workspace(major int) int64 {
 	if major >= 9 {
 		return 32 << 20
@@ -25,21 +25,22 @@ func Workspace(major int) int64 {
 	return 4 << 20
 }
 
-// Runs says what of an operation no GPU can do here, such as heads of a size that there are no kernels for, and
-// nil where there is nothing. It asks no GPU, and the operands need no address: a plan is checked before it is
-// run, and on a machine without GPUs.
+// Runs returns why no GPU can run op, such as an attention head size without a kernel, or nil if op
+// is supported. It needs neither a GPU nor operand addresses, so plans can be checked in advance
+// and on machines without GPUs.
 func Runs(op device.Op) error {
-	if _, product := op.(*device.MatMul); product {
-		return nil // it is cuBLAS's
+	if _, isGEMM := op.(*device.MatMul); isGEMM {
+		return nil // cuBLAS handles all GEMMs
 	}
 	_, err := kernels.Lower(op)
 	return err
 }
 
-// Room is a GPU's memory as the driver counts it, in bytes: of all processes.
+// Room is a GPU's memory usage in bytes, as the driver reports it for all processes together.
 type Room struct {
-	Total, Unused int64 // now
-	// Context is what was in use when the device's context had been made, what others have included, and
-	// Kernels what loading all modules took, before anything else had memory.
+	Total, Unused int64 // at the time of the query
+	// Context is the memory in use right after the context was created, including that of other
+	// processes. Kernels is the memory taken by loading all kernel modules, before any buffer was
+	// allocated.
 	Context, Kernels int64
 }

@@ -1,24 +1,28 @@
-// Opening shared libraries at run time: nothing of NVIDIA's is linked.
+// Run-time loading of shared libraries. No NVIDIA library is linked at build time.
 #ifndef GOFSDP_CUDA_LOAD_H
 #define GOFSDP_CUDA_LOAD_H
 
 #include "blas.h"
 #include "table.h"
 
-// Opens a library by path, or by its soname. NULL: *why says why, to be freed.
+// Opens a library by path or soname. On failure it returns NULL and sets *why to a message that the
+// caller must free.
 void *gofsdp_open(const char *name, char **why);
 
-// Closes a library of which nothing is used.
+// Closes a library. None of its symbols may still be in use.
 void gofsdp_close(void *library);
 
-// The path that a library was opened from, the library's own: NULL where it is not known.
+// Returns the path that a library was loaded from, or NULL if it is unknown. The loader owns the
+// string.
 const char *gofsdp_path(void *library);
 
-// Fill a table. They return how many of its symbols the library lacks, and name up to most of them.
-int gofsdp_fill(void *library, gofsdp_driver *table, const char **missing, int most);
-int gofsdp_fill_blas(void *library, gofsdp_blas *table, const char **missing, int most);
+// These fill a function table with dlsym. They return the number of missing symbols, and store the
+// first max_missing names in missing.
+int gofsdp_fill(void *library, gofsdp_driver *table, const char **missing, int max_missing);
+int gofsdp_fill_blas(void *library, gofsdp_blas *table, const char **missing, int max_missing);
 
-// Versions, -1 where the library does not say. NCCL's as 22907 for 2.29.7; a part (0, 1, 2) of cuBLAS's.
+// These return a library's version, or -1 if it reports none. NCCL encodes 2.29.7 as 22907. For
+// cuBLAS, part selects the major (0), minor (1) or patch (2) number.
 int gofsdp_nccl_version(void *library);
 int gofsdp_cublas_version(void *library, const char *symbol, int part);
 

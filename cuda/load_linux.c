@@ -24,31 +24,31 @@ const char *gofsdp_path(void *library) {
 
 typedef struct {
   const char *symbol;
-  size_t at; // in the table
+  size_t at; // offset in the function table
 } entry;
 
-static int fill(void *library, void *table, const entry *entries, size_t n, const char **missing, int most) {
-  int lacks = 0;
+static int fill(void *library, void *table, const entry *entries, size_t n, const char **missing, int max_missing) {
+  int num_missing = 0;
   for (size_t i = 0; i < n; i++) {
     void *address = dlsym(library, entries[i].symbol);
-    if (address == NULL && lacks++ < most) missing[lacks - 1] = entries[i].symbol;
-    memcpy((char *)table + entries[i].at, &address, sizeof address); // POSIX: as wide as a function's
+    if (address == NULL && num_missing++ < max_missing) missing[num_missing - 1] = entries[i].symbol;
+    memcpy((char *)table + entries[i].at, &address, sizeof address); // POSIX makes data and function pointers the same size
   }
-  return lacks;
+  return num_missing;
 }
 
-int gofsdp_fill(void *library, gofsdp_driver *table, const char **missing, int most) {
+int gofsdp_fill(void *library, gofsdp_driver *table, const char **missing, int max_missing) {
 #define ENTRY(name, symbol, parameters, arguments) {symbol, offsetof(gofsdp_driver, name)},
   static const entry entries[] = {DRIVER(ENTRY)};
 #undef ENTRY
-  return fill(library, table, entries, sizeof entries / sizeof *entries, missing, most);
+  return fill(library, table, entries, sizeof entries / sizeof *entries, missing, max_missing);
 }
 
-int gofsdp_fill_blas(void *library, gofsdp_blas *table, const char **missing, int most) {
+int gofsdp_fill_blas(void *library, gofsdp_blas *table, const char **missing, int max_missing) {
 #define ENTRY(name, symbol, parameters, arguments) {symbol, offsetof(gofsdp_blas, name)},
   static const entry entries[] = {BLAS(ENTRY)};
 #undef ENTRY
-  return fill(library, table, entries, sizeof entries / sizeof *entries, missing, most);
+  return fill(library, table, entries, sizeof entries / sizeof *entries, missing, max_missing);
 }
 
 int gofsdp_nccl_version(void *library) {

@@ -19,112 +19,114 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// Native is an operation that starts itself, such as a collective of NCCL's.
+// Native is an operation that launches itself, such as an NCCL collective.
 type Native interface {
 	device.Op
-	// Start queues the operation on a CUDA stream and returns. It is called on the thread of the device,
-	// with its context current, and allocates nothing where the step loop may not. Its error names the
-	// operation.
+	// Start enqueues the operation on a CUDA stream without waiting for it. It is called on the device
+	// thread, with the GPU's context current, and must not allocate during a training step. Its error
+	// must name the operation.
 	Start(stream unsafe.Pointer) error
 }
 
-// mostWorks bounds what is remembered of operations: more than the programs of the largest plan have.
-// Then all is forgotten, and made again as it is needed.
-const mostWorks = 1 << 16
+// maxLoweredOps bounds the cache of lowered operations, and exceeds the size of the largest plan. A
+// full cache is cleared and then refilled on demand.
+const maxLoweredOps = 1 << 16
 
-// work is an operation as calls of the driver, ready to be made any number of times, and what the
-// operation was when they were made.
-type work struct {
-	parts []part
-	was   []byte // the operation's struct
-	lists []list
+// loweredOp is an operation converted to reusable driver and cuBLAS calls, with a snapshot of the
+// operation that detects later changes.
+type loweredOp struct {
+	calls    []driverCall
+	snapshot []byte // the bytes of the operation's struct
+	lists    []tensorList
 }
 
-// list is what a list of tensors of the operation's held, and where in the struct it is.
-type list struct {
-	offset uintptr
-	held   []device.Tensor
+// tensorList is a snapshot of one []device.Tensor field of an operation, with the field's offset in
+// the struct.
+type tensorList struct {
+	offset  uintptr
+	tensors []device.Tensor
 }
 
-// part is one call: of the driver, or of cuBLAS.
-type part interface {
-	// start makes the call. Its error is without the operation.
+// driverCall is one prepared call of the CUDA driver or of cuBLAS.
+type driverCall interface {
+	// start enqueues the call on s. It leaves Error.Op for the caller to set.
 	start(s *stream) *Error
 	free()
 }
 
-// work returns what op is to the driver, on s or any other stream, whose cuBLAS is asked in either case. It allocates only
-// where op is new or has changed.
-func (g *gpu) work(op device.Op, s *stream) (*work, error) {
-	if w := g.works[op]; w != nil {
-		if w.still(op) {
+// lowerCached returns the driver calls for op, from the cache unless op is new or has changed; only
+// then does it allocate. The result is valid on any stream: s only provides the cuBLAS handle for
+// choosing an algorithm.
+func (g *gpu) lowerCached(op device.Op, s *stream) (*loweredOp, error) {
+	if w := g.lowered[op]; w != nil {
+		if w.matches(op) {
 			return w, nil
 		}
 		w.free()
-		delete(g.works, op)
+		delete(g.lowered, op)
 	}
-	if len(g.works) >= mostWorks {
-		if err := g.forget(); err != nil {
+	if len(g.lowered) >= maxLoweredOps {
+		if err := g.clearLowered(); err != nil {
 			return nil, err
 		}
 	}
-	parts, err := g.lower(op, s)
+	calls, err := g.lower(op, s)
 	if err != nil {
 		return nil, err
 	}
-	w := &work{parts: parts}
+	w := &loweredOp{calls: calls}
 	v := reflect.ValueOf(op).Elem()
-	w.was = bytes.Clone(bytesOf(op, v.Type().Size()))
+	w.snapshot = bytes.Clone(bytesOf(op, v.Type().Size()))
 	for i := range v.NumField() {
 		if ts, ok := v.Field(i).Interface().([]device.Tensor); ok {
-			w.lists = append(w.lists, list{v.Type().Field(i).Offset, slices.Clone(ts)})
+			w.lists = append(w.lists, tensorList{v.Type().Field(i).Offset, slices.Clone(ts)})
 		}
 	}
-	g.works[op] = w
+	g.lowered[op] = w
 	return w, nil
 }
 
-// bytesOf returns the struct that op points to.
+// bytesOf returns the memory of the struct that op points to, without copying it.
 func bytesOf(op device.Op, size uintptr) []byte {
 	return unsafe.Slice((*byte)(reflect.ValueOf(op).UnsafePointer()), size)
 }
 
-// still says whether op is what it was.
-func (w *work) still(op device.Op) bool {
-	now := bytesOf(op, uintptr(len(w.was)))
-	if !bytes.Equal(now, w.was) {
+// matches reports whether op is unchanged since it was lowered.
+func (w *loweredOp) matches(op device.Op) bool {
+	now := bytesOf(op, uintptr(len(w.snapshot)))
+	if !bytes.Equal(now, w.snapshot) {
 		return false
 	}
 	for _, l := range w.lists {
-		if !slices.Equal(*(*[]device.Tensor)(unsafe.Pointer(&now[l.offset])), l.held) {
+		if !slices.Equal(*(*[]device.Tensor)(unsafe.Pointer(&now[l.offset])), l.tensors) {
 			return false
 		}
 	}
 	return true
 }
 
-func (w *work) free() {
-	for _, p := range w.parts {
+func (w *loweredOp) free() {
+	for _, p := range w.calls {
 		p.free()
 	}
 }
 
-// forget lets go of all works, and of the graphs that they are in.
-func (g *gpu) forget() (err error) {
+// clearLowered frees all lowered operations and the CUDA graphs that contain them.
+func (g *gpu) clearLowered() (err error) {
 	for key, l := range g.graphs {
 		err = errors.Join(err, l.destroy(g))
 		delete(g.graphs, key)
 	}
-	for _, w := range g.works {
+	for _, w := range g.lowered {
 		w.free()
 	}
-	clear(g.works)
+	clear(g.lowered)
 	return err
 }
 
-// lower turns an operation into calls. Matrix products are cuBLAS's, copies and fills the driver's own,
-// everything else is kernels.
-func (g *gpu) lower(op device.Op, s *stream) ([]part, error) {
+// lower converts an operation to driver calls: GEMMs use cuBLAS, copies and fills use cuMemcpy and
+// cuMemset, and everything else launches kernels.
+func (g *gpu) lower(op device.Op, s *stream) ([]driverCall, error) {
 	if err := op.Check(); err != nil {
 		return nil, fmt.Errorf("cuda: %w", err)
 	}
@@ -135,40 +137,40 @@ func (g *gpu) lower(op device.Op, s *stream) ([]part, error) {
 	}
 	switch o := op.(type) {
 	case *device.MatMul:
-		return g.products(o, s)
+		return g.lowerMatMul(o, s)
 	case *device.Copy:
-		if p := g.copying(o); p != nil {
-			return []part{p}, nil
+		if p := g.lowerCopy(o); p != nil {
+			return []driverCall{p}, nil
 		}
 	case *device.Fill:
-		if p := g.filled(o); p != nil {
-			return []part{p}, nil
+		if p := g.lowerFill(o); p != nil {
+			return []driverCall{p}, nil
 		}
 	}
 	launches, err := kernels.Lower(op)
 	if err != nil {
 		return nil, err
 	}
-	parts := make([]part, len(launches))
+	calls := make([]driverCall, len(launches))
 	for _, l := range launches {
 		if g.functions[l.Kernel] == nil {
 			return nil, fmt.Errorf("cuda: %s: no module has the kernel %s", device.Name(op), l.Kernel)
 		}
 	}
 	for i, l := range launches {
-		parts[i] = newKernel(g.functions[l.Kernel], l)
+		calls[i] = newKernelLaunch(g.functions[l.Kernel], l)
 	}
-	return parts, nil
+	return calls, nil
 }
 
-// kernel starts a kernel.
-type kernel struct {
+// kernelLaunch is a prepared cuLaunchKernel call.
+type kernelLaunch struct {
 	name   string
 	launch *C.gofsdp_launch
 }
 
-func newKernel(function C.CUfunction, l kernels.Launch) *kernel {
-	k := &kernel{name: l.Kernel, launch: (*C.gofsdp_launch)(C.calloc(1, C.sizeof_gofsdp_launch))}
+func newKernelLaunch(function C.CUfunction, l kernels.Launch) *kernelLaunch {
+	k := &kernelLaunch{name: l.Kernel, launch: (*C.gofsdp_launch)(C.calloc(1, C.sizeof_gofsdp_launch))}
 	k.launch.function = function
 	for i := range 3 {
 		k.launch.grid[i], k.launch.block[i] = C.uint(l.Grid[i]), C.uint(l.Block[i])
@@ -178,90 +180,90 @@ func newKernel(function C.CUfunction, l kernels.Launch) *kernel {
 	return k
 }
 
-func (k *kernel) start(s *stream) *Error {
-	if r := C.gofsdp_start(s.gpu.driver.table, k.launch, s.handle); r != 0 {
+func (k *kernelLaunch) start(s *stream) *Error {
+	if r := C.gofsdp_launch_kernel(s.gpu.driver.table, k.launch, s.handle); r != 0 {
 		l := k.launch
-		return s.failed(r, "cuLaunchKernel", fmt.Sprintf("kernel %s, grid %v, block %v, %d bytes of shared memory", k.name, l.grid, l.block, l.shared))
+		return s.driverError(r, "cuLaunchKernel", fmt.Sprintf("kernel %s, grid %v, block %v, %d bytes of shared memory", k.name, l.grid, l.block, l.shared))
 	}
 	return nil
 }
 
-func (k *kernel) free() {
+func (k *kernelLaunch) free() {
 	C.free(k.launch.arguments)
 	C.free(unsafe.Pointer(k.launch))
 }
 
-// copied copies bytes within the GPU's memory, from the host's or to it.
-type copied struct{ src, dst device.Tensor }
+// copyDtoD is a device-to-device copy. The host copies below embed it.
+type copyDtoD struct{ src, dst device.Tensor }
 
 type (
-	fetched struct{ copied } // from the host's
-	stored  struct{ copied } // to the host's
+	copyHtoD struct{ copyDtoD } // host to device
+	copyDtoH struct{ copyDtoD } // device to host
 )
 
-// copying returns a copy that the driver can do, nil for one from host memory to host memory.
-func (g *gpu) copying(o *device.Copy) part {
+// lowerCopy returns the cuMemcpy call for o, or nil for a host-to-host copy, which needs a kernel.
+func (g *gpu) lowerCopy(o *device.Copy) driverCall {
 	src, _ := g.buffer(o.Src)
 	dst, _ := g.buffer(o.Dst)
-	c := copied{o.Src, o.Dst}
+	c := copyDtoD{o.Src, o.Dst}
 	switch {
 	case src.Host != nil && dst.Host != nil:
 		return nil
 	case src.Host != nil:
-		return &fetched{c}
+		return &copyHtoD{c}
 	case dst.Host != nil:
-		return &stored{c}
+		return &copyDtoH{c}
 	}
 	return &c
 }
 
-func (c *copied) start(s *stream) *Error {
+func (c *copyDtoD) start(s *stream) *Error {
 	r := C.call_cuMemcpyDtoDAsync(s.gpu.driver.table, C.CUdeviceptr(c.dst.Addr), C.CUdeviceptr(c.src.Addr), C.size_t(c.src.Bytes()), s.handle)
-	return c.told(s, r, "cuMemcpyDtoDAsync")
+	return c.check(s, r, "cuMemcpyDtoDAsync")
 }
 
-func (c *fetched) start(s *stream) *Error {
+func (c *copyHtoD) start(s *stream) *Error {
 	r := C.call_cuMemcpyHtoDAsync(s.gpu.driver.table, C.CUdeviceptr(c.dst.Addr), c.src.Pointer(), C.size_t(c.src.Bytes()), s.handle)
-	return c.told(s, r, "cuMemcpyHtoDAsync")
+	return c.check(s, r, "cuMemcpyHtoDAsync")
 }
 
-func (c *stored) start(s *stream) *Error {
+func (c *copyDtoH) start(s *stream) *Error {
 	r := C.call_cuMemcpyDtoHAsync(s.gpu.driver.table, c.dst.Pointer(), C.CUdeviceptr(c.src.Addr), C.size_t(c.src.Bytes()), s.handle)
-	return c.told(s, r, "cuMemcpyDtoHAsync")
+	return c.check(s, r, "cuMemcpyDtoHAsync")
 }
 
-func (c *copied) told(s *stream, r C.CUresult, call string) *Error {
+func (c *copyDtoD) check(s *stream, r C.CUresult, call string) *Error {
 	if r == 0 {
 		return nil
 	}
-	return s.failed(r, call, fmt.Sprintf("%d bytes from %#x to %#x", c.src.Bytes(), c.src.Addr, c.dst.Addr))
+	return s.driverError(r, call, fmt.Sprintf("%d bytes from %#x to %#x", c.src.Bytes(), c.src.Addr, c.dst.Addr))
 }
 
-func (c *copied) free() {}
+func (c *copyDtoD) free() {}
 
-// fill sets elements of 2 or 4 bytes of the GPU's memory.
-type fill struct {
+// memset sets device memory to a 2-byte or 4-byte pattern.
+type memset struct {
 	dst  device.Tensor
 	bits uint32
 }
 
-// filled returns a fill that the driver can do, nil for others.
-func (g *gpu) filled(o *device.Fill) part {
+// lowerFill returns the cuMemset call for o, or nil if its type or host destination needs a kernel.
+func (g *gpu) lowerFill(o *device.Fill) driverCall {
 	if b, _ := g.buffer(o.Dst); b.Host != nil {
 		return nil
 	}
 	switch o.Dst.Type {
 	case device.F32:
-		return &fill{o.Dst, math.Float32bits(o.Value)}
+		return &memset{o.Dst, math.Float32bits(o.Value)}
 	case device.BF16:
-		return &fill{o.Dst, uint32(device.ToBF16(o.Value))}
+		return &memset{o.Dst, uint32(device.ToBF16(o.Value))}
 	case device.I32:
-		return &fill{o.Dst, uint32(int32(o.Value))}
+		return &memset{o.Dst, uint32(int32(o.Value))}
 	}
 	return nil
 }
 
-func (f *fill) start(s *stream) *Error {
+func (f *memset) start(s *stream) *Error {
 	table, at, n := s.gpu.driver.table, C.CUdeviceptr(f.dst.Addr), C.size_t(f.dst.Len)
 	call, r := "cuMemsetD32Async", C.CUresult(0)
 	if f.dst.Type.Size() == 2 {
@@ -270,9 +272,9 @@ func (f *fill) start(s *stream) *Error {
 		r = C.call_cuMemsetD32Async(table, at, C.uint(f.bits), n, s.handle)
 	}
 	if r != 0 {
-		return s.failed(r, call, fmt.Sprintf("%d elements at %#x", f.dst.Len, f.dst.Addr))
+		return s.driverError(r, call, fmt.Sprintf("%d elements at %#x", f.dst.Len, f.dst.Addr))
 	}
 	return nil
 }
 
-func (f *fill) free() {}
+func (f *memset) free() {}

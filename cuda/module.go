@@ -15,8 +15,8 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// loadKernels lets the driver compile all modules, and finds the kernels. Doing all at once, before
-// anything else has memory, makes what modules take the same from run to run.
+// loadKernels JIT-compiles all PTX modules and looks up their kernels. Loading them all before any
+// buffer is allocated makes their memory use the same in every run.
 func (g *gpu) loadKernels(p Properties) error {
 	modules := map[string]C.CUmodule{}
 	for _, name := range kernels.Modules() {
@@ -36,7 +36,7 @@ func (g *gpu) loadKernels(p Properties) error {
 	return nil
 }
 
-// compile loads a module. Its error has what the driver's compiler complained of.
+// compile loads a PTX module. Its error includes the JIT compiler's log.
 func (g *gpu) compile(name, text string) (m C.CUmodule, err error) {
 	const size = 16 << 10
 	ptx, log := C.CString(text), (*C.char)(C.malloc(size))
@@ -51,15 +51,15 @@ func (g *gpu) compile(name, text string) (m C.CUmodule, err error) {
 	return m, nil
 }
 
-// function finds a kernel, lets it have the shared memory that its launches ask for, and asks what the compiler
-// made of it. Drivers may put off loading a function until it is first used, which then waits for the GPU and
-// holds the context's lock: a collective that other threads must keep going would never end. To ask for an
-// attribute loads it now.
+// function looks up a kernel, opts in to the dynamic shared memory that it needs, and records its
+// compiled attributes. Querying an attribute also forces the kernel to load now. Lazy loading at
+// the first launch would wait for the GPU while holding the context lock, and so deadlock with a
+// collective whose progress threads need that lock.
 func (g *gpu) function(m C.CUmodule, k kernels.Kernel, p Properties) (f C.CUfunction, err error) {
 	const (
 		staticShared, localBytes, registers, maxDynamicShared = 1, 3, 4, 8 // CUfunction_attribute
 
-		withoutConsent = 48 << 10 // what any kernel may have
+		defaultSharedLimit = 48 << 10 // more shared memory per block needs an opt-in
 	)
 	name := C.CString(k.Name)
 	defer C.free(unsafe.Pointer(name))
@@ -69,24 +69,25 @@ func (g *gpu) function(m C.CUmodule, k kernels.Kernel, p Properties) (f C.CUfunc
 	if int64(k.Shared) > p.Shared {
 		return nil, fmt.Errorf("cuda: %s (%s) has %d bytes of shared memory per block, but kernel %s needs %d", g.name, p.Name, p.Shared, k.Name, k.Shared)
 	}
-	if k.Shared > withoutConsent {
+	if k.Shared > defaultSharedLimit {
 		if r := C.call_cuFuncSetAttribute(g.driver.table, f, maxDynamicShared, C.int(k.Shared)); r != 0 {
 			return nil, g.driver.failure(r, "cuFuncSetAttribute", fmt.Sprintf("%s: kernel %s, %d bytes of shared memory", g.name, k.Name, k.Shared))
 		}
 	}
-	var made [registers + 1]C.int
+	var attributes [registers + 1]C.int
 	for _, which := range []C.int{staticShared, localBytes, registers} {
-		if r := C.call_cuFuncGetAttribute(g.driver.table, &made[which], which, f); r != 0 {
+		if r := C.call_cuFuncGetAttribute(g.driver.table, &attributes[which], which, f); r != 0 {
 			return nil, g.driver.failure(r, "cuFuncGetAttribute", fmt.Sprintf("%s: kernel %s, attribute %d", g.name, k.Name, which))
 		}
 	}
 	g.compiled = append(g.compiled, Compiled{
-		Kernel: k, Registers: int(made[registers]), Spilled: int(made[localBytes]), Shared: int(made[staticShared]) + k.Shared,
+		Kernel: k, Registers: int(attributes[registers]), Spilled: int(attributes[localBytes]), Shared: int(attributes[staticShared]) + k.Shared,
 	})
 	return f, nil
 }
 
-// CompiledKernels returns what the driver's compiler made of each kernel for a device of New; nil for another.
+// CompiledKernels returns each kernel's JIT-compiled resource usage, or nil if d was not created by
+// New.
 func CompiledKernels(d device.Device) []Compiled {
 	if g, ok := d.(*gpu); ok {
 		return g.compiled

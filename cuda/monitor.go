@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-// pollInterval is how far an observer can lag behind the GPU.
+// pollInterval is the time between polls of the CUDA events, and thus how far an observer can lag
+// behind the GPU.
 const pollInterval = 20 * time.Millisecond
 
 // progressObserver receives the start and end of a stream's operations, in launch order and after the fact. It is an
@@ -22,15 +23,16 @@ type progressObserver = interface {
 	Fail() // Sync has returned an error
 }
 
-// monitor follows a device's streams through CUDA events. It stops at the first failure: aborting a collective
-// releases everything queued behind it, which would erase the position of a hang.
+// monitor tracks the progress of a device's streams through CUDA events. It stops at the first
+// failure, because aborting a collective releases everything queued behind it, which would hide
+// where the hang was.
 type monitor struct {
 	mu       sync.Mutex
 	streams  []*stream
-	failures []Failure // of all Watched operations
+	failures []Failure // the error sources of all Watched operations
 	stopped  bool
 
-	// These change only on the device's thread, while all streams are idle.
+	// These fields change only on the device thread, while all streams are idle.
 	timed        bool
 	perOperation bool
 	origin       C.CUevent // GPU times are relative to this event
@@ -40,11 +42,11 @@ type monitor struct {
 // progress is the monitor's state for one stream.
 type progress struct {
 	observer progressObserver // nil if the stream is not monitored
-	markers  []marker         // since the last Sync; guarded by monitor.mu, as is reported
+	markers  []marker         // added since the last Sync; monitor.mu guards this and reported
 	reported int
 
-	// Used by the device's thread only.
-	waited       bool // for another stream, since the last launch
+	// Only the device thread uses these fields.
+	waited       bool // the stream has waited for another since its last launch
 	plain, timed eventPool
 }
 
@@ -61,8 +63,9 @@ type eventPool struct {
 	used   int
 }
 
-// Monitor reports the stream's progress to o. The stream must be idle. It costs one event per launch, and one more
-// after a Wait. The operations of a LaunchAll are reported together, and times are those of the polls.
+// Monitor reports the stream's progress to o. The stream must be idle. It costs one event per
+// launch, and one more after a Wait. The operations of a LaunchAll are reported together.
+// Timestamps are the polling times unless SetTiming is on.
 func (s *stream) Monitor(o progressObserver) {
 	m := &s.gpu.monitor
 	m.mu.Lock()
@@ -77,7 +80,7 @@ func (s *stream) Monitor(o progressObserver) {
 // are launched one operation at a time, not as CUDA graphs. The streams must be idle. The next Sync returns any error.
 func (s *stream) SetTiming(on, perOperation bool) {
 	g := s.gpu
-	_ = g.Do(func() error { // fails only on a closed device, as Sync then does
+	_ = g.Do(func() error { // Do fails only on a closed device, which Sync reports too
 		if on && s.err == nil {
 			s.err = g.calibrate()
 		}
@@ -86,7 +89,8 @@ func (s *stream) SetTiming(on, perOperation bool) {
 	})
 }
 
-// calibrate relates the GPU's clock to the host's. GPU times come out early by at most one round trip.
+// calibrate measures the offset between the GPU's clock and the host's. Converted GPU times are
+// early by at most one host-GPU round trip.
 func (g *gpu) calibrate() (err error) {
 	const attempts, goodRoundTrip = 10, 100 * time.Microsecond
 	m, table := &g.monitor, g.driver.table
@@ -97,8 +101,8 @@ func (g *gpu) calibrate() (err error) {
 	}
 	for range attempts {
 		m.originAt = time.Now()
-		if err = g.failed(C.call_cuEventRecord(table, m.origin, g.filling), "cuEventRecord"); err == nil {
-			err = g.failed(C.call_cuEventSynchronize(table, m.origin), "cuEventSynchronize")
+		if err = g.check(C.call_cuEventRecord(table, m.origin, g.setupStream), "cuEventRecord"); err == nil {
+			err = g.check(C.call_cuEventSynchronize(table, m.origin), "cuEventSynchronize")
 		}
 		if err != nil || time.Since(m.originAt) < goodRoundTrip {
 			break
@@ -107,20 +111,20 @@ func (g *gpu) calibrate() (err error) {
 	return err
 }
 
-// createEvent returns an event that lasts as long as the device.
+// createEvent creates a CUDA event that is destroyed with the device.
 func (g *gpu) createEvent(flags C.uint) (C.CUevent, error) {
 	e := &event{gpu: g}
 	g.events = append(g.events, e)
-	err := g.failed(C.call_cuEventCreate(g.driver.table, &e.handle, flags), "cuEventCreate")
+	err := g.check(C.call_cuEventCreate(g.driver.table, &e.handle, flags), "cuEventCreate")
 	return e.handle, err
 }
 
-// launch runs a Launch or LaunchAll command between two markers.
+// launch runs a Launch or LaunchAll command between a start and an end progress marker.
 func (s *stream) launch(c command) {
 	switch {
 	case c.op != nil:
 		s.addMarker(0)
-		s.perform(c.op)
+		s.launchOp(c.op)
 		s.addMarker(1)
 	case s.gpu.monitor.perOperation:
 		for _, op := range c.ops {
@@ -128,7 +132,7 @@ func (s *stream) launch(c command) {
 		}
 	default:
 		s.addMarker(0)
-		s.performAll(c.ops)
+		s.launchList(c.ops)
 		s.addMarker(len(c.ops))
 	}
 }
@@ -162,7 +166,7 @@ func (s *stream) recordPooled(pool *eventPool, flags C.uint) (C.CUevent, error) 
 	e := pool.events[pool.used]
 	pool.used++
 	if r := C.call_cuEventRecord(s.gpu.driver.table, e, s.handle); r != 0 {
-		return nil, s.failed(r, "cuEventRecord", s.since())
+		return nil, s.driverError(r, "cuEventRecord", s.describePending())
 	}
 	return e, nil
 }
@@ -177,7 +181,7 @@ func (m *monitor) watch(f Failure) {
 func (g *gpu) pollStreams() {
 	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
-	for g.enter() {
+	for g.acquire() {
 		g.monitor.mu.Lock()
 		for _, s := range g.monitor.streams {
 			s.report(s.reached())
@@ -220,7 +224,7 @@ func (s *stream) flushProgress(err error) {
 	p.markers, p.reported = p.markers[:0], 0
 }
 
-// report passes the markers before end to the observer. monitor.mu must be held.
+// report passes the unreported markers below index end to the observer. monitor.mu must be held.
 func (s *stream) report(end int) {
 	m, p := &s.gpu.monitor, &s.progress
 	if end == p.reported || m.stopped || slices.ContainsFunc(m.failures, func(f Failure) bool { return f.Err() != nil }) {
@@ -245,12 +249,13 @@ func (s *stream) report(end int) {
 	p.reported = end
 }
 
-// timeOf returns when the GPU passed a timed marker. Despite clock drift, that is between its issue and now.
+// timeOf returns the host time at which the GPU passed a timed marker. To limit clock drift, it is
+// clamped between the time the marker was issued and now.
 func (g *gpu) timeOf(k marker, now time.Time) time.Time {
 	m := &g.monitor
 	var ms C.float
 	if g.Within(func() error {
-		return g.failed(C.call_cuEventElapsedTime(g.driver.table, &ms, m.origin, k.event), "cuEventElapsedTime")
+		return g.check(C.call_cuEventElapsedTime(g.driver.table, &ms, m.origin, k.event), "cuEventElapsedTime")
 	}) != nil {
 		return now // the context is broken, which Sync reports
 	}

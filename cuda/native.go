@@ -15,20 +15,23 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// Watched is a Native whose work may fail after it was started, as a collective does whose peer dies.
+// Watched is a Native operation that can fail asynchronously after its launch, as a collective does
+// when a peer dies.
 type Watched interface {
 	Native
-	// Watch returns what tells of that: the same value for all operations that fail together.
+	// Watch returns the source of the operation's asynchronous error. Operations that fail together
+	// must return the same value.
 	Watch() Failure
 }
 
-// Failure tells why work has failed, nil where it has not. Once it has told an error it stays with it. A stream's
-// Sync asks those of all operations that were ever started on it, when the work has ended.
+// Failure is a source of asynchronous errors. Err returns nil until the work fails, and the same
+// error from then on. After waiting for the GPU, a stream's Sync checks the Failure of every
+// operation ever launched on that stream.
 type Failure interface{ Err() error }
 
-// watching remembers what is to be asked about an operation. The list only grows, so that a Sync may read it
-// while the stream goes on.
-func (s *stream) watching(op Native) {
+// watch registers op's Failure, if it has one, for Sync to check. The list is append-only, so Sync
+// can read a snapshot while the stream continues.
+func (s *stream) watch(op Native) {
 	if w, ok := op.(Watched); ok {
 		if f := w.Watch(); !slices.Contains(s.watched, f) {
 			s.watched = append(s.watched, f)
@@ -37,8 +40,8 @@ func (s *stream) watching(op Native) {
 	}
 }
 
-// failure asks what was watched.
-func (s *stream) failure(watched []Failure) error {
+// asyncError returns the first error reported by the given failure sources.
+func (s *stream) asyncError(watched []Failure) error {
 	for _, f := range watched {
 		if err := f.Err(); err != nil {
 			return fmt.Errorf("stream %s: %w", s.name, err)
@@ -47,51 +50,53 @@ func (s *stream) failure(watched []Failure) error {
 	return nil
 }
 
-// Mark records an event of the device in a CUDA stream at once: for a Native's Start, which runs on the thread of
-// the device and has the stream in hand. Stream.Record would queue it behind what is queued by then.
+// Mark records event e on a CUDA stream immediately. It is for a Native's Start method, which runs
+// on the device thread and has the raw stream handle. Stream.Record would instead queue the record
+// behind all pending commands.
 func (g *gpu) Mark(e device.Event, stream unsafe.Pointer) error {
-	mine, ok := e.(*event)
+	ev, ok := e.(*event)
 	switch {
-	case !ok || mine.gpu != g:
+	case !ok || ev.gpu != g:
 		panic(fmt.Sprintf("cuda: %s cannot record an event of another device", g.name))
-	case mine.broken != nil:
-		return mine.broken
+	case ev.createErr != nil:
+		return ev.createErr
 	}
-	turn := mine.recorded.Add(1)
-	err := g.failed(C.call_cuEventRecord(g.driver.table, mine.handle, C.CUstream(stream)), "cuEventRecord")
-	mine.lost.Store(err != nil)
-	mine.issued.Store(turn)
+	generation := ev.recorded.Add(1)
+	err := g.check(C.call_cuEventRecord(g.driver.table, ev.handle, C.CUstream(stream)), "cuEventRecord")
+	ev.recordFailed.Store(err != nil)
+	ev.issued.Store(generation)
 	return err
 }
 
-// Within runs f on a thread of its own, with the GPU's context current for that time: for what must wait for
-// nothing that is queued, as Do would, and would make a context on another GPU where none is current. Once the
-// device is closed there is none to be had.
+// Within runs f on the caller's OS thread, with the GPU's context current for the duration. Unlike
+// Do, it does not wait for queued commands. It is for calls that must not block behind those, and
+// that would create a context on another GPU if none were current. After the device is closed, f
+// runs without its context.
 func (g *gpu) Within(f func() error) error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	leave, err := g.visit()
-	return errors.Join(err, f(), leave())
+	restore, err := g.makeCurrent()
+	return errors.Join(err, f(), restore())
 }
 
-// visit makes the context current on this thread, until leave is called.
-func (g *gpu) visit() (leave func() error, err error) {
-	g.alive.RLock() // not for longer: what is done there may last
-	defer g.alive.RUnlock()
+// makeCurrent makes the GPU's context current on this thread until restore is called.
+func (g *gpu) makeCurrent() (restore func() error, err error) {
+	g.contextMu.RLock() // held only in this function, because the caller's work may take long
+	defer g.contextMu.RUnlock()
 	table := g.driver.table
-	var before C.CUcontext
-	if !g.gone {
-		err = g.failed(C.call_cuCtxGetCurrent(table, &before), "cuCtxGetCurrent")
+	var previous C.CUcontext
+	if !g.destroyed {
+		err = g.check(C.call_cuCtxGetCurrent(table, &previous), "cuCtxGetCurrent")
 		if err == nil {
-			err = g.failed(C.call_cuCtxSetCurrent(table, g.context), "cuCtxSetCurrent")
+			err = g.check(C.call_cuCtxSetCurrent(table, g.context), "cuCtxSetCurrent")
 		}
 	}
-	if g.gone || err != nil {
+	if g.destroyed || err != nil {
 		return func() error { return nil }, err
 	}
-	return func() error { return g.failed(C.call_cuCtxSetCurrent(table, before), "cuCtxSetCurrent") }, nil
+	return func() error { return g.check(C.call_cuCtxSetCurrent(table, previous), "cuCtxSetCurrent") }, nil
 }
 
-// OpenNCCL finds NCCL, as Find does, and opens it. The handle is dlopen's; it is not to be closed. Where there is
-// none the error is ErrNoLibrary.
+// OpenNCCL locates NCCL, as Find does, and returns its dlopen handle, which must not be closed. If
+// NCCL is not installed, the error wraps ErrNoLibrary.
 func (s Sources) OpenNCCL() (handle unsafe.Pointer, found Library, err error) { return s.load(nccl) }

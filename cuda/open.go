@@ -17,18 +17,18 @@ import (
 	"unsafe"
 )
 
-// Driver is the driver's functions. It stays to the end of the process.
+// Driver is a loaded CUDA driver and its function table. It is never unloaded.
 type Driver struct {
 	table   *C.gofsdp_driver
 	version int
 	library Library
-	blas    *C.gofsdp_blas // nil where there is none
-	noBLAS  error          // why Open found none
+	blas    *C.gofsdp_blas // nil if cuBLAS is unavailable
+	noBLAS  error          // why Open could not load cuBLAS
 }
 
-// Open finds the driver and cuBLAS, and initialises the driver. The error is ErrNoLibrary, ErrNoDevice,
-// or says what is wrong with the driver that is there, and the remedy. Of a cuBLAS that is not there New
-// tells.
+// Open loads the CUDA driver and cuBLAS, and initializes the driver. Its error wraps ErrNoLibrary
+// or ErrNoDevice, or else explains why the installed driver is unusable and how to fix it. A
+// missing cuBLAS is reported later, by New.
 func Open(s Sources) (*Driver, error) {
 	d, _, err := s.open()
 	if err != nil {
@@ -43,44 +43,46 @@ func Open(s Sources) (*Driver, error) {
 	return d, nil
 }
 
-// fillBLAS returns the table of a cuBLAS that is open. The error names what it lacks, and the remedy.
+// fillBLAS builds the function table of a loaded cuBLAS. Its error lists the missing symbols and
+// the fix.
 func fillBLAS(handle unsafe.Pointer, lib Library) (*C.gofsdp_blas, error) {
 	table := (*C.gofsdp_blas)(C.calloc(1, C.sizeof_gofsdp_blas))
 	var missing [4]*C.char
-	if lacks := int(C.gofsdp_fill_blas(handle, table, &missing[0], C.int(len(missing)))); lacks > 0 {
+	if numMissing := int(C.gofsdp_fill_blas(handle, table, &missing[0], C.int(len(missing)))); numMissing > 0 {
 		C.free(unsafe.Pointer(table))
-		return nil, fmt.Errorf("cuda: %s (%s, version %s) has no %s; cuBLAS 12 or 13 is needed: install it (pip install nvidia-cublas-cu12), or set %s to its path", lib.Name, lib.Path, lib.Version, named(missing[:], lacks), OverrideBLAS)
+		return nil, fmt.Errorf("cuda: %s (%s, version %s) has no %s; cuBLAS 12 or 13 is needed: install it (pip install nvidia-cublas-cu12), or set %s to its path", lib.Name, lib.Path, lib.Version, formatMissingSymbols(missing[:], numMissing), OverrideBLAS)
 	}
 	return table, nil
 }
 
-// named lists symbols that a library lacks, of which the first are known by name.
-func named(first []*C.char, lacks int) string {
+// formatMissingSymbols lists the names in first, followed by a count of the other missing symbols.
+func formatMissingSymbols(first []*C.char, numMissing int) string {
 	var names []string
-	for _, name := range first[:min(lacks, len(first))] {
+	for _, name := range first[:min(numMissing, len(first))] {
 		names = append(names, C.GoString(name))
 	}
-	if more := lacks - len(names); more > 0 {
+	if more := numMissing - len(names); more > 0 {
 		names = append(names, fmt.Sprintf("%d more", more))
 	}
 	return strings.Join(names, ", ")
 }
 
-// open also returns what was found of the library where it cannot be used.
+// open loads and initializes the driver. It returns the Library description even if the driver is
+// unusable.
 func (s Sources) open() (*Driver, Library, error) {
 	handle, lib, err := s.load(driver)
 	if err != nil {
 		return nil, lib, err
 	}
-	lib.Release = releaseOf(lib.Path)
+	lib.Release = driverRelease(lib.Path)
 	d := &Driver{table: (*C.gofsdp_driver)(C.calloc(1, C.sizeof_gofsdp_driver)), library: lib}
 	var missing [4]*C.char
-	lacks := int(C.gofsdp_fill(handle, d.table, &missing[0], C.int(len(missing))))
+	numMissing := int(C.gofsdp_fill(handle, d.table, &missing[0], C.int(len(missing))))
 	if d.table.cuDriverGetVersion != nil {
-		d.askVersion()
+		d.queryVersion()
 	}
-	if lacks > 0 {
-		err := fmt.Errorf("cuda: %s has no %s; %s", d.described(), named(missing[:], lacks), tooOld)
+	if numMissing > 0 {
+		err := fmt.Errorf("cuda: %s has no %s; %s", d.description(), formatMissingSymbols(missing[:], numMissing), driverUpgradeHint)
 		C.free(unsafe.Pointer(d.table))
 		C.gofsdp_close(handle)
 		return nil, d.library, err
@@ -91,7 +93,7 @@ func (s Sources) open() (*Driver, Library, error) {
 	return d, d.library, nil
 }
 
-func (d *Driver) askVersion() {
+func (d *Driver) queryVersion() {
 	var v C.int
 	if C.call_cuDriverGetVersion(d.table, &v) == 0 {
 		d.version = int(v)
@@ -99,8 +101,8 @@ func (d *Driver) askVersion() {
 	}
 }
 
-// described names the driver in messages.
-func (d *Driver) described() string {
+// description returns the driver's name, path and CUDA version for error messages.
+func (d *Driver) description() string {
 	s := d.library.Name
 	if d.library.Path != "" {
 		s += " (" + d.library.Path + ")"
@@ -111,26 +113,26 @@ func (d *Driver) described() string {
 	return s
 }
 
-// start initialises the driver. A driver may be asked for its version before.
+// start checks the driver's version, which can be queried before cuInit, and then initializes it.
 func (d *Driver) start() error {
-	d.askVersion()
-	if d.version < oldest {
-		return fmt.Errorf("cuda: %s is too old; %s", d.described(), tooOld)
+	d.queryVersion()
+	if d.version < minDriverVersion {
+		return fmt.Errorf("cuda: %s is too old; %s", d.description(), driverUpgradeHint)
 	}
 	switch r := C.call_cuInit(d.table, 0); {
 	case r == noDevice:
-		return fmt.Errorf("%w: %s found no GPU; give the container GPUs (docker run --gpus all, nvidia.com/gpu in Kubernetes) and check CUDA_VISIBLE_DEVICES", ErrNoDevice, d.described())
+		return fmt.Errorf("%w: %s found no GPU; give the container GPUs (docker run --gpus all, nvidia.com/gpu in Kubernetes) and check CUDA_VISIBLE_DEVICES", ErrNoDevice, d.description())
 	case r != 0:
 		return d.failure(r, "cuInit", "the driver")
 	}
 	n, err := d.Count()
 	if err == nil && n == 0 {
-		err = fmt.Errorf("%w: %s reports 0 GPUs; check CUDA_VISIBLE_DEVICES", ErrNoDevice, d.described())
+		err = fmt.Errorf("%w: %s reports 0 GPUs; check CUDA_VISIBLE_DEVICES", ErrNoDevice, d.description())
 	}
 	return err
 }
 
-// Version is the CUDA that the driver offers, such as 12.2.
+// Version returns the CUDA version that the driver supports, such as "12.2".
 func (d *Driver) Version() string { return versionText(d.version) }
 
 // Count is the number of GPUs.
@@ -142,13 +144,13 @@ func (d *Driver) Count() (int, error) {
 	return int(n), nil
 }
 
-// Attributes of CUdevice_attribute.
+// Values of CUdevice_attribute.
 const (
-	multiprocessors   = 16
-	unifiedAddressing = 41
-	capabilityMajor   = 75
-	capabilityMinor   = 76
-	sharedOfBlock     = 97 // with the kernel's consent (cuFuncSetAttribute)
+	multiprocessors        = 16
+	unifiedAddressing      = 41
+	capabilityMajor        = 75
+	capabilityMinor        = 76
+	maxSharedPerBlockOptIn = 97 // the limit after opting in with cuFuncSetAttribute
 )
 
 // Properties describes a GPU.
@@ -162,35 +164,35 @@ func (d *Driver) Properties(ordinal int) (Properties, error) {
 		bytes C.size_t
 		err   error
 	)
-	ask := func(call string, r C.CUresult) {
+	check := func(call string, r C.CUresult) {
 		if r != 0 && err == nil {
 			err = d.failure(r, call, fmt.Sprintf("device %d", ordinal))
 		}
 	}
-	if ask("cuDeviceGet", C.call_cuDeviceGet(d.table, &dev, C.int(ordinal))); err != nil {
+	if check("cuDeviceGet", C.call_cuDeviceGet(d.table, &dev, C.int(ordinal))); err != nil {
 		if n, _ := d.Count(); ordinal >= n {
 			err = fmt.Errorf("there are %d devices, numbered from 0: %w", n, err)
 		}
 		return p, err
 	}
-	ask("cuDeviceGetName", C.call_cuDeviceGetName(d.table, &name[0], C.int(len(name)-1), dev))
-	ask("cuDeviceGetPCIBusId", C.call_cuDeviceGetPCIBusId(d.table, &pci[0], C.int(len(pci)-1), dev))
-	ask("cuDeviceGetUuid", C.call_cuDeviceGetUuid(d.table, &id, dev))
-	ask("cuDeviceTotalMem", C.call_cuDeviceTotalMem(d.table, &bytes, dev))
+	check("cuDeviceGetName", C.call_cuDeviceGetName(d.table, &name[0], C.int(len(name)-1), dev))
+	check("cuDeviceGetPCIBusId", C.call_cuDeviceGetPCIBusId(d.table, &pci[0], C.int(len(pci)-1), dev))
+	check("cuDeviceGetUuid", C.call_cuDeviceGetUuid(d.table, &id, dev))
+	check("cuDeviceTotalMem", C.call_cuDeviceTotalMem(d.table, &bytes, dev))
 	attribute := func(which C.int) (v C.int) {
-		ask("cuDeviceGetAttribute", C.call_cuDeviceGetAttribute(d.table, &v, which, dev))
+		check("cuDeviceGetAttribute", C.call_cuDeviceGetAttribute(d.table, &v, which, dev))
 		return v
 	}
 	p.Name, p.PCI, p.Memory = C.GoString(&name[0]), C.GoString(&pci[0]), int64(bytes)
 	u := C.GoBytes(unsafe.Pointer(&id), C.int(unsafe.Sizeof(id)))
 	p.UUID = fmt.Sprintf("GPU-%x-%x-%x-%x-%x", u[:4], u[4:6], u[6:8], u[8:10], u[10:])
 	p.Major, p.Minor = int(attribute(capabilityMajor)), int(attribute(capabilityMinor))
-	p.SMs, p.Shared = int(attribute(multiprocessors)), int64(attribute(sharedOfBlock))
+	p.SMs, p.Shared = int(attribute(multiprocessors)), int64(attribute(maxSharedPerBlockOptIn))
 	p.Unified = attribute(unifiedAddressing) != 0
 	return p, err
 }
 
-// failure makes an error of a result, with CUDA's own words for it.
+// failure converts a driver result to an error with the driver's name and description for it.
 func (d *Driver) failure(r C.CUresult, call, where string) *Error {
 	e := &Error{Call: call, Code: int(r), Where: where, Name: "unknown error", Text: "no description from the driver"}
 	var text *C.char
@@ -203,8 +205,9 @@ func (d *Driver) failure(r C.CUresult, call, where string) *Error {
 	return e
 }
 
-// load opens a library. Where it cannot, the Library says why as well.
-func (s Sources) load(w wanted) (unsafe.Pointer, Library, error) {
+// load opens the first usable candidate for w with dlopen. On failure, Library.Problem also holds
+// the error.
+func (s Sources) load(w librarySpec) (unsafe.Pointer, Library, error) {
 	lib := Library{Name: w.sonames[0]}
 	fail := func(err error) (unsafe.Pointer, Library, error) {
 		lib.Problem = err.Error()
@@ -214,7 +217,7 @@ func (s Sources) load(w wanted) (unsafe.Pointer, Library, error) {
 	if err != nil {
 		return fail(fmt.Errorf("cuda: %w", err))
 	}
-	var failures []string // of files; a name that the system does not find is no failure
+	var failures []string // dlopen errors, except for sonames that were simply not found
 	for _, c := range list {
 		name := C.CString(c.name)
 		var why *C.char
@@ -237,10 +240,11 @@ func (s Sources) load(w wanted) (unsafe.Pointer, Library, error) {
 	if w.override != "" && s.env(w.override) != "" {
 		return fail(fmt.Errorf("%w: %s: %s; set it to the library's path, or unset it", ErrNoLibrary, w.override, strings.Join(failures, "; ")))
 	}
-	return fail(w.missing(s, failures))
+	return fail(w.notFoundError(s, failures))
 }
 
-// Find looks for everything and says what there is. It does not fail: what is wrong stands in the Report.
+// Find reports the installed NVIDIA libraries and GPUs. It never fails: problems are recorded in
+// the Report.
 func (s Sources) Find() Report {
 	var r Report
 	var err error
@@ -249,7 +253,7 @@ func (s Sources) Find() Report {
 	version := 0
 	if d != nil {
 		version = d.version
-		r.Devices, err = d.survey()
+		r.Devices, err = d.listDevices()
 	}
 	switch {
 	case err == nil:
@@ -274,14 +278,14 @@ func (s Sources) Find() Report {
 	}
 	if handle, r.NCCL, err = s.load(nccl); err == nil {
 		if v := C.gofsdp_nccl_version(handle); v >= 0 {
-			r.NCCL.Version = ncclText(int(v))
+			r.NCCL.Version = ncclVersionText(int(v))
 		}
 	}
 	return r
 }
 
-// survey describes all GPUs. It is an error where none can be used.
-func (d *Driver) survey() (list []Properties, err error) {
+// listDevices describes all GPUs. It returns an error if none of them is usable.
+func (d *Driver) listDevices() (list []Properties, err error) {
 	n, err := d.Count()
 	if err != nil {
 		return nil, err
@@ -304,20 +308,21 @@ func (d *Driver) survey() (list []Properties, err error) {
 	return list, err
 }
 
-// openBLAS opens cuBLAS for a driver's version, before it what it stands on, from the same folder.
+// openBLAS opens libcublasLt and then the libcublas in the same directory, in versions that suit
+// the driver.
 func (s Sources) openBLAS(driverVersion int) (handle unsafe.Pointer, ltFound, found Library, err error) {
-	w, below := blas("libcublas", driverVersion), blas("libcublasLt", driverVersion)
+	w, ltSpec := blas("libcublas", driverVersion), blas("libcublasLt", driverVersion)
 	w.override = OverrideBLAS
 	if file := s.env(OverrideBLAS); file != "" {
-		below.beside = filepath.Dir(file)
+		ltSpec.preferredDir = filepath.Dir(file)
 		if _, major, ok := strings.Cut(filepath.Base(file), ".so."); ok {
-			below.sonames = []string{"libcublasLt.so." + strings.Split(major, ".")[0]}
+			ltSpec.sonames = []string{"libcublasLt.so." + strings.Split(major, ".")[0]}
 		}
 	}
 	var lt unsafe.Pointer
-	if lt, ltFound, err = s.load(below); err == nil {
+	if lt, ltFound, err = s.load(ltSpec); err == nil {
 		ltFound.Version = blasVersion(lt, "cublasLtGetProperty")
-		w.beside = filepath.Dir(ltFound.Path)
+		w.preferredDir = filepath.Dir(ltFound.Path)
 		w.sonames = []string{"libcublas.so" + filepath.Ext(ltFound.Name)}
 	}
 	if handle, found, err = s.load(w); err == nil {
@@ -326,7 +331,7 @@ func (s Sources) openBLAS(driverVersion int) (handle unsafe.Pointer, ltFound, fo
 	return handle, ltFound, found, err
 }
 
-// blasVersion is empty where the library does not tell.
+// blasVersion returns a cuBLAS library's version, or "" if it does not report one.
 func blasVersion(handle unsafe.Pointer, symbol string) string {
 	name := C.CString(symbol)
 	defer C.free(unsafe.Pointer(name))

@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-func TestAMachineWithoutADriverIsToldWhatToInstall(t *testing.T) {
+func TestMissingDriverErrorSuggestsInstallation(t *testing.T) {
 	if _, err := os.Stat("/proc/driver/nvidia"); err == nil {
 		t.Skip("this machine has a driver")
 	}
@@ -25,54 +25,54 @@ func TestAMachineWithoutADriverIsToldWhatToInstall(t *testing.T) {
 	}
 }
 
-func TestAFileThatIsNoLibraryIsNamed(t *testing.T) {
-	s := image(t, map[string]string{OverrideDriver: "ROOT/libcuda.so.1"}, "/libcuda.so.1")
-	says := ": GOFSDP_LIBCUDA: " + s.Root + "/libcuda.so.1: file too short; set it to the library's path, or unset it"
-	if _, err := Open(s); !errors.Is(err, ErrNoLibrary) || !strings.HasSuffix(err.Error(), says) {
+func TestInvalidLibraryFileIsNamedInError(t *testing.T) {
+	s := fakeImage(t, map[string]string{OverrideDriver: "ROOT/libcuda.so.1"}, "/libcuda.so.1")
+	want := ": GOFSDP_LIBCUDA: " + s.Root + "/libcuda.so.1: file too short; set it to the library's path, or unset it"
+	if _, err := Open(s); !errors.Is(err, ErrNoLibrary) || !strings.HasSuffix(err.Error(), want) {
 		t.Fatal(err)
 	}
-	// A name without a folder is that of a file here, and not of the system's.
+	// A bare file name refers to the working directory, not to the library search path.
 	t.Chdir(s.Root)
 	s.Env = func(name string) string { return map[string]string{OverrideDriver: "libcuda.so.1"}[name] }
-	if _, err := Open(s); !errors.Is(err, ErrNoLibrary) || !strings.HasSuffix(err.Error(), says) {
+	if _, err := Open(s); !errors.Is(err, ErrNoLibrary) || !strings.HasSuffix(err.Error(), want) {
 		t.Fatal(err)
 	}
 }
 
-func TestADriverAnswersByWhatItIs(t *testing.T) {
+func TestFindReportsDriverState(t *testing.T) {
 	for name, c := range map[string]struct {
-		set   func(*control)
+		set   func(*driverControl)
 		flags []string
 		state State
-		want  []string // of the error
+		want  []string // substrings of Report.Problem
 	}{
 		"found": {state: Ready},
 		"no device": {
-			set: func(c *control) { c.Init = 100 }, state: NoDevice,
+			set: func(c *driverControl) { c.Init = 100 }, state: NoDevice,
 			want: []string{"no device: libcuda.so.535.161.08 (", "for CUDA 12.4, found no GPU", "--gpus all"},
 		},
 		"a driver that counts none": {
-			set: func(c *control) { c.Devices = 0 }, state: NoDevice,
+			set: func(c *driverControl) { c.Devices = 0 }, state: NoDevice,
 			want: []string{"no device: ", "reports 0 GPUs; check CUDA_VISIBLE_DEVICES"},
 		},
 		"the toolkit's stub": {
-			set: func(c *control) { c.Init = 34 }, state: Unusable,
+			set: func(c *driverControl) { c.Init = 34 }, state: Unusable,
 			want: []string{"the driver: cuInit: unknown error (34)", "link-time stub"},
 		},
 		"another release than the kernel's": {
-			set: func(c *control) { c.Init = 803 }, state: Unusable,
+			set: func(c *driverControl) { c.Init = 803 }, state: Unusable,
 			want: []string{"(803)", "different versions"},
 		},
 		"too old": {
-			set: func(c *control) { c.Version = 11080 }, state: Unusable,
+			set: func(c *driverControl) { c.Version = 11080 }, state: Unusable,
 			want: []string{"for CUDA 11.8, is too old; a driver for CUDA 12.2 (R535) or newer is needed", "cuda-compat"},
 		},
 		"functions missing": {
-			set: func(c *control) { c.Version = 11020 }, flags: []string{"-DWITHOUT_GRAPHS"}, state: Unusable,
+			set: func(c *driverControl) { c.Version = 11020 }, flags: []string{"-DWITHOUT_GRAPHS"}, state: Unusable,
 			want: []string{"for CUDA 11.2, has no cuStreamBeginCapture_v2, cuStreamEndCapture, cuGraphInstantiateWithFlags, cuGraphLaunch, 2 more; "},
 		},
 		"a GPU without bf16": {
-			set: func(c *control) { c.Major = 7 }, state: Unusable,
+			set: func(c *driverControl) { c.Major = 7 }, state: Unusable,
 			want: []string{"device 0 (Test GPU 0) has compute capability 7.9 and no bf16"},
 		},
 	} {
@@ -97,7 +97,7 @@ func TestADriverAnswersByWhatItIs(t *testing.T) {
 	}
 }
 
-func TestDevicesAreDescribed(t *testing.T) {
+func TestFindReportsDeviceProperties(t *testing.T) {
 	s, c := testDriver(t)
 	c.Devices = 2
 	r := s.Find()
@@ -122,14 +122,14 @@ func TestDevicesAreDescribed(t *testing.T) {
 	}
 }
 
-func TestLinksToALibraryAreFollowed(t *testing.T) {
+func TestLibrarySymlinksAreResolved(t *testing.T) {
 	s, _ := testDriver(t)
 	file := s.env(OverrideDriver)
 	link := filepath.Join(t.TempDir(), "libcuda.so.1")
 	if err := os.Symlink(file, link); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Link(file+".control", link+".control"); err != nil { // the test's driver looks beside its name
+	if err := os.Link(file+".control", link+".control"); err != nil { // the fake driver finds its control file by its own path
 		t.Fatal(err)
 	}
 	r := Sources{Root: s.Root, Env: func(name string) string { return map[string]string{OverrideDriver: link}[name] }}.Find()
@@ -138,7 +138,7 @@ func TestLinksToALibraryAreFollowed(t *testing.T) {
 	}
 }
 
-func TestCuBLASAndNCCLAreFoundInWheels(t *testing.T) {
+func TestCuBLASAndNCCLAreFoundInPipPackages(t *testing.T) {
 	const site = "/opt/venv/lib/python3.13/site-packages/nvidia/"
 	nothing := Sources{Root: t.TempDir(), Env: func(string) string { return "" }}
 	if r := nothing.Find(); r.NCCL.Path == "" && (!strings.Contains(r.NCCL.Problem, "no library: libnccl.so.2 was not found") || !strings.Contains(r.NCCL.Problem, OverrideNCCL)) {
@@ -147,7 +147,7 @@ func TestCuBLASAndNCCLAreFoundInWheels(t *testing.T) {
 	for name, c := range map[string]struct {
 		files    map[string][]string
 		env      map[string]string
-		lt, blas string // path below site and version
+		lt, blas string // path relative to site, and version
 	}{
 		"of CUDA 13": {
 			files: map[string][]string{
@@ -192,23 +192,23 @@ func TestCuBLASAndNCCLAreFoundInWheels(t *testing.T) {
 				return ""
 			}}
 			for file, flags := range c.files {
-				library(t, root+site+file, "libraries/version.c", flags...)
+				buildLibrary(t, root+site+file, "libraries/version.c", flags...)
 			}
-			library(t, root+site+"nccl/lib/libnccl.so.2", "libraries/version.c", "-DNCCL=22907")
+			buildLibrary(t, root+site+"nccl/lib/libnccl.so.2", "libraries/version.c", "-DNCCL=22907")
 			r := s.Find()
-			told := func(l Library) string { return strings.TrimPrefix(l.Path, root+site) + " " + l.Version }
-			if told(r.BLASLt) != c.lt || told(r.BLAS) != c.blas || told(r.NCCL) != "nccl/lib/libnccl.so.2 2.29.7" {
+			describe := func(l Library) string { return strings.TrimPrefix(l.Path, root+site) + " " + l.Version }
+			if describe(r.BLASLt) != c.lt || describe(r.BLAS) != c.blas || describe(r.NCCL) != "nccl/lib/libnccl.so.2 2.29.7" {
 				t.Errorf("%+v\n%+v\n%+v", r.BLASLt, r.BLAS, r.NCCL)
 			}
-			if lacks := name == "of CUDA 12, lacking what is called"; lacks != strings.Contains(r.BLAS.Problem, "has no cublasCreate_v2, ") || !lacks && r.BLAS.Problem != "" {
+			if incomplete := name == "of CUDA 12, lacking what is called"; incomplete != strings.Contains(r.BLAS.Problem, "has no cublasCreate_v2, ") || !incomplete && r.BLAS.Problem != "" {
 				t.Errorf("%+v", r.BLAS)
 			}
 		})
 	}
 }
 
-// TestTheWheelsOfNVIDIAAreOpened finds NVIDIA's real libraries through VIRTUAL_ENV.
-func TestTheWheelsOfNVIDIAAreOpened(t *testing.T) {
+// This test finds NVIDIA's real libraries through VIRTUAL_ENV.
+func TestRealNVIDIALibrariesLoadFromPipPackages(t *testing.T) {
 	const venv = "../.venv/image"
 	if found, _ := filepath.Glob(venv + "/lib/python3*/site-packages/nvidia/nccl/lib/libnccl.so.2"); len(found) == 0 {
 		t.Skip("NVIDIA's wheels are not installed; run make e2e-image")

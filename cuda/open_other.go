@@ -9,22 +9,22 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// Driver is the driver's functions; this build cannot call them.
+// Driver is a placeholder: CUDA needs cgo on Linux.
 type Driver struct{}
 
-// Open says that this build has no CUDA.
+// Open returns an error, because this build has no CUDA support.
 func Open(Sources) (*Driver, error) {
 	return nil, fmt.Errorf("%w: CUDA needs a build with cgo for Linux (this binary is for %s); build on Linux with CGO_ENABLED=1 and a C compiler", ErrNoLibrary, runtime.GOOS)
 }
 
-// Find says that this build has no CUDA.
+// Find reports that this build has no CUDA support.
 func (s Sources) Find() Report {
 	_, err := Open(s)
 	return Report{State: NoLibrary, Problem: err.Error()}
 }
 
-// New cannot be reached: there is no Driver.
+// New always fails, because this build cannot open a Driver.
 func New(*Driver, Options) (device.Device, error) { return nil, ErrNoLibrary }
 
-// CompiledKernels has none to tell of.
+// CompiledKernels returns nil, because this build has no CUDA support.
 func CompiledKernels(device.Device) []Compiled { return nil }

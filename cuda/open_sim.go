@@ -7,10 +7,10 @@ import "C"
 
 import "unsafe"
 
-// OpenTable is Open for tables that somebody else has filled, all of them, and keeps to the end of the
-// process: a gofsdp_driver, and a gofsdp_blas or nil, without which there are no products. Handles that
-// their functions give must look like addresses that are not Go's: none below 4096, which Go's memory
-// management takes for mistakes.
+// OpenTable is like Open, but uses function tables from the caller, such as the simulator's. table
+// is a gofsdp_driver, and blas is a gofsdp_blas, or nil to run without GEMMs. Every entry must be
+// set, and the tables must stay valid until the process exits. Handles that their functions return
+// must look like non-Go addresses: the Go runtime rejects pointer values below 4096.
 func OpenTable(table, blas unsafe.Pointer) (*Driver, error) {
 	d := &Driver{table: (*C.gofsdp_driver)(table), blas: (*C.gofsdp_blas)(blas), library: Library{Name: "the simulated driver"}}
 	return d, d.start()

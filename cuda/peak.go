@@ -11,14 +11,15 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// The sizes of the square product whose rate is taken for the GPU's peak: the largest that there is memory for.
-const largestPeak, smallestPeak = 8192, 1024
+// The range of sizes of the square GEMM that measures peak throughput. The largest that fits in
+// memory is used.
+const maxPeakSize, minPeakSize = 8192, 1024
 
-// PeakFLOPS measures, in FLOP/s, what the GPU's products of the type (F32 or BF16) reach: a large one, again
-// and again for about d, of numbers that are drawn, since those that are all alike take less power and let
-// clocks rise. It needs up to 768 MiB of the GPU's memory for the time. 0 where it fails.
+// PeakFLOPS measures the GPU's GEMM throughput in FLOP/s for F32 or BF16, by repeating a large GEMM
+// for about d. The inputs are random, because constant data draws less power and lets the clocks
+// rise. It temporarily needs up to 768 MiB of GPU memory, and returns 0 on failure.
 func (g *gpu) PeakFLOPS(typ device.DType, d time.Duration) float64 {
-	for n := largestPeak; n >= smallestPeak; n /= 2 {
+	for n := maxPeakSize; n >= minPeakSize; n /= 2 {
 		rate, err := g.peak(typ, n, d)
 		if e := (*Error)(nil); err == nil || !errors.As(err, &e) || e.Code != outOfMemory {
 			return rate
@@ -27,11 +28,11 @@ func (g *gpu) PeakFLOPS(typ device.DType, d time.Duration) float64 {
 	return 0
 }
 
-// peak measures a product of n × n matrices.
+// peak measures the FLOP/s of a GEMM of n × n matrices.
 func (g *gpu) peak(typ device.DType, n int, d time.Duration) (rate float64, err error) {
-	var made []device.Buffer
+	var buffers []device.Buffer
 	defer func() {
-		for _, b := range made {
+		for _, b := range buffers {
 			err = errors.Join(err, g.Free(b))
 		}
 	}()
@@ -40,32 +41,32 @@ func (g *gpu) peak(typ device.DType, n int, d time.Duration) (rate float64, err 
 		if err != nil {
 			return device.Tensor{}, err
 		}
-		made = append(made, b)
+		buffers = append(buffers, b)
 		return b.In(typ, 0, elements), nil
 	}
-	whole, strip := int64(n)*int64(n), int64(n)*int64(min(n, 64))
-	drawn, err := tensor(strip, device.Pinned)
+	size, strip := int64(n)*int64(n), int64(n)*int64(min(n, 64))
+	random, err := tensor(strip, device.Pinned)
 	if err != nil {
 		return 0, err
 	}
-	if err := draw(drawn); err != nil {
+	if err := fillRandom(random); err != nil {
 		return 0, err
 	}
 	var m [3]device.Tensor
 	for i := range m {
-		if m[i], err = tensor(whole, device.Local); err != nil {
+		if m[i], err = tensor(size, device.Local); err != nil {
 			return 0, err
 		}
 	}
-	g.peaks.Lock()
-	defer g.peaks.Unlock()
-	if g.measuring == nil {
-		g.measuring = g.NewStream("measuring").(*stream) // which stays as long as the device
+	g.peakMu.Lock()
+	defer g.peakMu.Unlock()
+	if g.peakStream == nil {
+		g.peakStream = g.NewStream("measuring").(*stream) // streams are destroyed only with the device, so reuse this one
 	}
-	s := g.measuring
+	s := g.peakStream
 	for _, factor := range m[:2] {
-		for at := int64(0); at < whole; at += strip {
-			s.Launch(&device.Copy{Src: drawn, Dst: factor.Slice(at, strip), N: int(strip)})
+		for at := int64(0); at < size; at += strip {
+			s.Launch(&device.Copy{Src: random, Dst: factor.Slice(at, strip), N: int(strip)})
 		}
 	}
 	product := &device.MatMul{A: m[0], B: m[1], C: m[2], M: n, N: n, K: n}
@@ -76,7 +77,7 @@ func (g *gpu) peak(typ device.DType, n int, d time.Duration) (rate float64, err 
 			}
 		})
 	}
-	if _, err := repeat(1); err != nil { // cuBLAS loads its kernel
+	if _, err := repeat(1); err != nil { // warm up, so that cuBLAS loads its kernel
 		return 0, err
 	}
 	once, err := repeat(1)
@@ -94,11 +95,11 @@ func (g *gpu) peak(typ device.DType, n int, d time.Duration) (rate float64, err 
 	if took <= 0 {
 		return 0, fmt.Errorf("cuda: %s: the timer measured zero for %d GEMMs", g.name, times)
 	}
-	return 2 * float64(n) * float64(whole) * float64(times) / took.Seconds(), nil
+	return 2 * float64(n) * float64(size) * float64(times) / took.Seconds(), nil
 }
 
-// draw fills a tensor with numbers about zero.
-func draw(t device.Tensor) error {
+// fillRandom fills a host tensor with standard normal values.
+func fillRandom(t device.Tensor) error {
 	r := rand.New(rand.NewPCG(1, 2))
 	switch t.Type {
 	case device.F32:

@@ -10,28 +10,28 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// The two answers of a machine that is none for this package; another error is a machine that should be
-// one and is not.
+// These errors mean that the machine has no NVIDIA driver or no GPU, which is normal for a CPU
+// machine. Any other error means that a GPU installation is broken.
 var (
 	ErrNoLibrary = errors.New("no library")
 	ErrNoDevice  = errors.New("no device")
 )
 
-// State is what was found of the driver.
+// State summarizes whether the CUDA driver and its GPUs are usable.
 type State string
 
-// The states.
+// The values of State.
 const (
-	NoLibrary State = "no library" // there is no driver
-	NoDevice  State = "no device"  // there is a driver, and it sees no GPU
-	Unusable  State = "unusable"   // there is a driver, and neither it nor any GPU can be used; Report.Problem says why
-	Ready     State = "found"      // there is at least one GPU that can be used
+	NoLibrary State = "no library" // no driver is installed
+	NoDevice  State = "no device"  // the driver finds no GPU
+	Unusable  State = "unusable"   // the driver, or every GPU, is unusable; Report.Problem gives the reason
+	Ready     State = "found"      // at least one GPU is usable
 )
 
-// Report is what was found on a machine: for people and for records.
+// Report describes a machine's NVIDIA libraries and GPUs, for display and for run records.
 type Report struct {
 	State   State        `json:"state"`
-	Problem string       `json:"problem,omitempty"` // why the driver is not ready, and the remedy
+	Problem string       `json:"problem,omitempty"` // why State is not Ready, and how to fix it
 	Driver  Library      `json:"driver"`
 	BLASLt  Library      `json:"cublas_lt"`
 	BLAS    Library      `json:"cublas"`
@@ -39,31 +39,31 @@ type Report struct {
 	Devices []Properties `json:"devices,omitempty"`
 }
 
-// Library is what was found of a library.
+// Library describes the result of searching for one shared library.
 type Library struct {
-	Name    string `json:"name"`              // as it was asked for: "libnccl.so.2"
-	Path    string `json:"path,omitempty"`    // the file, links followed; empty where none was opened
-	Version string `json:"version,omitempty"` // its own: "2.29.7"; of the driver the CUDA that it offers
-	Release string `json:"release,omitempty"` // of the driver: "535.161.08", where the file's name says it
-	Problem string `json:"problem,omitempty"` // why it was not opened or cannot be used, and the remedy
+	Name    string `json:"name"`              // the name that was looked up, such as "libnccl.so.2"
+	Path    string `json:"path,omitempty"`    // with symlinks resolved; empty if the library was not opened
+	Version string `json:"version,omitempty"` // such as "2.29.7"; for the driver, its CUDA version
+	Release string `json:"release,omitempty"` // the driver's release, such as "535.161.08", if its file name has one
+	Problem string `json:"problem,omitempty"` // why it could not be opened or used, and how to fix it
 }
 
-// Properties are those of a GPU.
+// Properties describes a GPU.
 type Properties struct {
 	Ordinal int    `json:"ordinal"`
 	Name    string `json:"name"`
 	UUID    string `json:"uuid"`
 	PCI     string `json:"pci"`
-	Major   int    `json:"major"` // of its compute capability
+	Major   int    `json:"major"` // the compute capability is Major.Minor
 	Minor   int    `json:"minor"`
 	SMs     int    `json:"sms"`
 	Memory  int64  `json:"memory"` // bytes
-	Shared  int64  `json:"shared"` // bytes of shared memory that a block may ask for
+	Shared  int64  `json:"shared"` // maximum shared memory per thread block, in bytes
 	Unified bool   `json:"unified"`
-	Problem string `json:"problem,omitempty"` // why it cannot be used, if so
+	Problem string `json:"problem,omitempty"` // why the GPU is unusable; empty if it is usable
 }
 
-// check says why the GPU cannot be used, if so.
+// check returns an error if the GPU lacks a required feature.
 func (p Properties) check() error {
 	switch {
 	case p.Major < 8:
@@ -74,44 +74,46 @@ func (p Properties) check() error {
 	return nil
 }
 
-// Compiled is what a driver's compiler made of a kernel. Kernel.Fits says whether that is what is wanted.
+// Compiled is a kernel's resource usage after JIT compilation. Kernel.Fits checks it against the
+// kernel's budget.
 type Compiled struct {
 	Kernel    kernels.Kernel
-	Registers int // of a thread
-	Spilled   int // bytes of memory that a thread uses for what registers do not hold
-	Shared    int // bytes of shared memory of a block, at most
+	Registers int // per thread
+	Spilled   int // bytes of local memory per thread, used for register spills
+	Shared    int // maximum bytes of shared memory per block
 }
 
-// Options say which GPU a device is and how it computes.
+// Options selects a GPU and configures how work is launched on it.
 type Options struct {
-	// Ordinal is the GPU, as the driver counts those that it shows (CUDA_VISIBLE_DEVICES).
+	// Ordinal is the GPU's index among the visible devices (see CUDA_VISIBLE_DEVICES).
 	Ordinal int
 	// Urgent gives high priority to the streams whose names start with one of its entries.
 	Urgent []string
-	// Graphs makes CUDA graphs of lists of operations (LaunchAll).
+	// Graphs captures the operation lists passed to LaunchAll as CUDA graphs.
 	Graphs bool
-	// Synchronous waits for each operation before the next is started, so that a fault in memory is
-	// found at the operation that did it. It is slow.
+	// Synchronous waits for each operation before launching the next, so that a memory fault is
+	// attributed to the operation that caused it. It is slow.
 	Synchronous bool
 }
 
-// Error is a call that the driver refused, or what it tells of earlier work.
+// Error is a failed driver or cuBLAS call. The cause may be earlier asynchronous work.
 type Error struct {
 	Call   string    // "cuLaunchKernel"
-	Code   int       // of CUresult
+	Code   int       // the CUresult or cublasStatus_t
 	Name   string    // "CUDA_ERROR_INVALID_VALUE"
-	Text   string    // CUDA's own: "invalid argument"
-	Where  string    // the device or stream, and what the call was for
-	Op     device.Op // the operation that it was for; nil where there is none
-	Detail string    // what else is known: the log of the compiler, what was asked for
+	Text   string    // the driver's description, such as "invalid argument"
+	Where  string    // the device or stream, and the purpose of the call
+	Op     device.Op // the operation being launched; nil if none or unknown
+	Detail string    // extra context, such as the JIT log or an allocation's size
 }
 
-// Operation returns the operation that failed, nil where it is not known: whoever made it knows its unit.
+// Operation returns the failed operation, or nil if it is unknown. The engine uses it to name the
+// position in its plan.
 func (e *Error) Operation() device.Op { return e.Op }
 
-// Lost says whether the device is lost with the error: nothing more can be done on it, by nobody's mistake that
-// could be named.
-func (e *Error) Lost() bool { return late(e.Code) }
+// Lost reports whether this is a sticky CUDA error, which leaves the device unusable until the
+// process restarts.
+func (e *Error) Lost() bool { return isStickyError(e.Code) }
 
 func (e *Error) Error() string {
 	var s strings.Builder
@@ -123,9 +125,9 @@ func (e *Error) Error() string {
 	if e.Detail != "" {
 		fmt.Fprintf(&s, ": %s", e.Detail)
 	}
-	if late(e.Code) && e.Op != nil {
+	if isStickyError(e.Code) && e.Op != nil {
 		s.WriteString("; the device is unusable until the process restarts")
-	} else if late(e.Code) {
+	} else if isStickyError(e.Code) {
 		s.WriteString("; earlier asynchronous work caused this, and the device is unusable until the process restarts")
 	} else if hint := hints[e.Code]; hint != "" {
 		fmt.Fprintf(&s, "; %s", hint)
@@ -133,7 +135,7 @@ func (e *Error) Error() string {
 	return s.String()
 }
 
-// Results of the driver that are treated by name; their numbers are those of CUresult.
+// The CUresult values that are handled specially.
 const (
 	outOfMemory    = 2
 	notInitialized = 3
@@ -142,7 +144,7 @@ const (
 	notReady       = 600
 )
 
-// hints say what to do about an error.
+// hints maps a CUresult to advice on fixing it.
 var hints = map[int]string{
 	outOfMemory: "another process may hold the memory; nvidia-smi shows which",
 	34:          "this libcuda is the toolkit's link-time stub, not a driver; remove its directory from LD_LIBRARY_PATH",
@@ -150,37 +152,38 @@ var hints = map[int]string{
 	101:         "check CUDA_VISIBLE_DEVICES",
 	218:         "the driver rejected the PTX",
 	221:         "the PTX JIT compiler, libnvidia-ptxjitcompiler.so.1, was not found; put the directory of the loaded libcuda first on LD_LIBRARY_PATH",
-	222:         tooOld,
+	222:         driverUpgradeHint,
 	802:         "check that NVIDIA Fabric Manager is running",
 	803:         "libcuda and the kernel driver have different versions; in a container, remove /usr/local/cuda/compat from LD_LIBRARY_PATH or update the host's driver",
 	804:         "cuda-compat does not support this GPU; remove /usr/local/cuda/compat from LD_LIBRARY_PATH and update the host's driver",
 	999:         "the NVIDIA kernel modules or device files may be missing; run nvidia-smi",
 }
 
-// late says whether a result tells of work that was started before, after which the context is lost.
-func late(code int) bool {
+// isStickyError reports whether a CUresult comes from earlier asynchronous work and leaves the
+// context unusable.
+func isStickyError(code int) bool {
 	switch code {
-	// ECC, NVLink, a contained fault, addresses, time-out, a context that is gone, assert, instructions, a leak of
-	// tensor memory.
+	// In order: uncorrectable ECC and NVLink errors, a contained fault, an illegal address, a launch
+	// timeout, a destroyed context, a device assert, other kernel faults, and a tensor memory leak.
 	case 214, 220, 226, 700, 702, 709, 710, 714, 715, 716, 717, 718, 719, 721:
 		return true
 	}
 	return false
 }
 
-// oldest is the CUDA that a driver must offer: that of the kernels' PTX, 8.2.
-const oldest = 12020
+// minDriverVersion is CUDA 12.2, the oldest driver that accepts the kernels' PTX ISA 8.2.
+const minDriverVersion = 12020
 
-const tooOld = "a driver for CUDA 12.2 (R535) or newer is needed: update the host's driver or, on a data center GPU, put the cuda-compat directory (such as /usr/local/cuda/compat) first on LD_LIBRARY_PATH"
+const driverUpgradeHint = "a driver for CUDA 12.2 (R535) or newer is needed: update the host's driver or, on a data center GPU, put the cuda-compat directory (such as /usr/local/cuda/compat) first on LD_LIBRARY_PATH"
 
-// versionText reads a version as the driver tells it: 12020 is "12.2".
+// versionText formats a CUDA version number: 12020 is "12.2".
 func versionText(v int) string { return fmt.Sprintf("%d.%d", v/1000, v%1000/10) }
 
-// ncclText reads a version as NCCL tells it: 22907 is "2.29.7".
-func ncclText(v int) string { return fmt.Sprintf("%d.%d.%d", v/10000, v/100%100, v%100) }
+// ncclVersionText formats an NCCL version number: 22907 is "2.29.7".
+func ncclVersionText(v int) string { return fmt.Sprintf("%d.%d.%d", v/10000, v/100%100, v%100) }
 
-// releaseOf reads the driver's release off its file: libcuda.so.535.161.08.
-func releaseOf(path string) string {
+// driverRelease extracts the driver's release from a file name such as libcuda.so.535.161.08.
+func driverRelease(path string) string {
 	release, ok := strings.CutPrefix(filepath.Base(path), "libcuda.so.")
 	if !ok || release == "1" {
 		return ""

@@ -12,7 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-func TestThePeakIsMeasuredOfAProductAndGivesItsMemoryBack(t *testing.T) {
+func TestPeakGEMMMeasurementSucceedsWithoutLeaks(t *testing.T) {
 	d := simulated(t, 1, sim.Config{}, cuda.Options{})[0]
 	for _, typ := range []device.DType{device.F32, device.BF16, device.BF16} {
 		if rate, err := cuda.Peak(d, typ, 128, 5*time.Millisecond); err != nil || rate <= 0 {
@@ -24,8 +24,8 @@ func TestThePeakIsMeasuredOfAProductAndGivesItsMemoryBack(t *testing.T) {
 	}
 }
 
-// Its memory does not hold three of the smallest matrices.
-func TestAGPUWithoutRoomHasNoPeakThatIsKnown(t *testing.T) {
+// The GPU's 8 MiB cannot hold the three matrices of the smallest benchmark GEMM.
+func TestPeakFLOPSIsZeroWhenOutOfMemory(t *testing.T) {
 	l4 := sim.L4()
 	l4.Memory = 8 << 20
 	m, err := sim.Start(sim.Config{Devices: []sim.Device{l4}})

@@ -18,15 +18,15 @@ import (
 	"github.com/gofsdp/gofsdp/internal/optest"
 )
 
-// simulated returns the GPUs of a simulated machine. At the end they are closed, and nothing may be left
-// or have gone wrong.
+// simulated returns the GPUs of a simulated machine. At cleanup it closes them, and fails the test
+// on any leak, fault or rejected API call.
 func simulated(t *testing.T, gpus int, c sim.Config, o cuda.Options) []device.Device {
 	t.Helper()
 	_, devices := simulatedMachine(t, gpus, c, o)
 	return devices
 }
 
-// simulatedMachine also returns the machine.
+// simulatedMachine is like simulated, and also returns the machine.
 func simulatedMachine(t *testing.T, gpus int, c sim.Config, o cuda.Options) (m *sim.Machine, devices []device.Device) {
 	t.Helper()
 	for range gpus {
@@ -66,11 +66,12 @@ func simulatedMachine(t *testing.T, gpus int, c sim.Config, o cuda.Options) (m *
 	return m, devices
 }
 
-// moved gives an operation memory on the device and returns it, with what brings its operands there and
-// back. Operands that were one stay one. Some are aligned to their elements alone.
-func moved(t *testing.T, d device.Device, rng *rand.Rand, op device.Op) (there device.Op, to, from func(device.Stream)) {
+// moveToDevice returns a copy of op whose operands are in device memory, and functions that upload
+// and download them. Aliased operands stay aliased. Some operands are randomly aligned only to
+// their element size.
+func moveToDevice(t *testing.T, d device.Device, rng *rand.Rand, op device.Op) (onDevice device.Op, to, from func(device.Stream)) {
 	t.Helper()
-	there = device.Clone(op)
+	onDevice = device.Clone(op)
 	type pair struct {
 		host   device.Tensor
 		staged device.Buffer
@@ -89,13 +90,13 @@ func moved(t *testing.T, d device.Device, rng *rand.Rand, op device.Op) (there d
 		})
 		return b
 	}
-	for _, o := range device.Operands(there) {
+	for _, o := range device.Operands(onDevice) {
 		host := *o.T
 		p, ok := pairs[host.Addr]
 		if !ok {
 			off := host.Type.Size() * int64(rng.IntN(2))
 			if strings.HasPrefix(device.Name(op), "Attention") {
-				off = 0 // its kernels take aligned operands alone
+				off = 0 // the attention kernels require aligned operands
 			}
 			size := max(1, host.Bytes())
 			p = pair{host, alloc(size, device.Pinned), alloc(size+off, device.Local).In(host.Type, off, host.Len)}
@@ -121,10 +122,11 @@ func moved(t *testing.T, d device.Device, rng *rand.Rand, op device.Op) (there d
 			copy(optest.Bytes(p.host), p.staged.Host)
 		}
 	}
-	return there, to, from
+	return onDevice, to, from
 }
 
-// lacksKernel reports the only test cases that the GPU may reject: attention with a head size other than 64 or 128.
+// lacksKernel reports whether op is attention with a head size other than 64 or 128, the only test
+// case that the GPU may reject.
 func lacksKernel(op device.Op) bool {
 	var size int
 	switch o := op.(type) {
@@ -140,13 +142,13 @@ func lacksKernel(op device.Op) bool {
 	return size != 64 && size != 128
 }
 
-func TestEveryOperationIsItsReferenceOnTheSimulatedGPU(t *testing.T) {
+func TestOperationsMatchReferenceOnSimulatedGPU(t *testing.T) {
 	rng := optest.Rand(t)
 	d := simulated(t, 1, sim.Config{Seed: rng.Uint64(), Pause: 100 * time.Microsecond}, cuda.Options{})[0]
 	s := d.NewStream("compute")
-	ran, refused := map[string]int{}, map[string]int{}
+	ran, rejected := map[string]int{}, map[string]int{}
 	types := []device.DType{device.F32, device.BF16}
-	for i := range 20 { // until each has had a shape that there are kernels for
+	for i := range 20 { // repeat, so that each operation gets a shape that its kernels support
 		typ := types[i%2]
 		for _, c := range optest.Cases(t, rng, typ) {
 			if i > 1 && ran[device.Name(c.Op)] > 0 {
@@ -158,15 +160,15 @@ func TestEveryOperationIsItsReferenceOnTheSimulatedGPU(t *testing.T) {
 				bounds := memory.Bounds(want)
 				want.Reference()
 				got := memory.Clone(c.Op)
-				there, to, from := moved(t, d, rng, got)
+				onDevice, to, from := moveToDevice(t, d, rng, got)
 				to(s)
-				s.Launch(there)
+				s.Launch(onDevice)
 				err := s.Sync()
 				if name := device.Name(c.Op); lacksKernel(c.Op) {
 					if err == nil || !strings.HasPrefix(err.Error(), "stream compute: cuda: "+name+": ") {
 						t.Fatalf("got %v, want an error that names %s", err, name)
 					}
-					refused[name]++
+					rejected[name]++
 					return
 				}
 				if err != nil {
@@ -183,9 +185,9 @@ func TestEveryOperationIsItsReferenceOnTheSimulatedGPU(t *testing.T) {
 	for _, op := range device.Ops() {
 		switch name := device.Name(op); {
 		case ran[name] == 0:
-			t.Errorf("no %s ran, and %d were refused", name, refused[name])
-		case refused[name] > 0:
-			t.Logf("%d of %d %s were refused by name", refused[name], refused[name]+ran[name], name)
+			t.Errorf("no %s ran, and %d were refused", name, rejected[name])
+		case rejected[name] > 0:
+			t.Logf("%d of %d %s were refused by name", rejected[name], rejected[name]+ran[name], name)
 		}
 	}
 }
@@ -203,7 +205,8 @@ func TestStreamsAreOrderedByEventsOnSimulatedGPUs(t *testing.T) {
 	all.Wait()
 }
 
-// relay hands a number from stream to stream, and checks each time that the newest comes back.
+// relay repeatedly writes a value on one stream and copies it on another, ordered only by events,
+// and checks that the latest value arrives.
 func relay(d device.Device) error {
 	a, b, e := d.NewStream("a"), d.NewStream("b"), d.NewEvent()
 	const n = 1000
@@ -234,7 +237,7 @@ func relay(d device.Device) error {
 	return nil
 }
 
-func TestAFaultOnTheSimulatedGPUIsToldAndLeavesNothingHanging(t *testing.T) {
+func TestGPUFaultIsReportedWithoutHanging(t *testing.T) {
 	m, err := sim.Start(sim.Config{Devices: []sim.Device{sim.L4()}})
 	if err != nil {
 		t.Fatal(err)
@@ -260,13 +263,13 @@ func TestAFaultOnTheSimulatedGPUIsToldAndLeavesNothingHanging(t *testing.T) {
 	s.Launch(&device.SwiGLU{Gate: x(0), Up: x(1), Out: x(2), N: n})
 	s.Record(e)
 	other.Wait(e)
-	if err := d.Free(b); err != nil { // a mistake: the stream uses it
+	if err := d.Free(b); err != nil { // a deliberate use-after-free: queued work uses b
 		t.Fatal(err)
 	}
 	release()
 	err = s.Sync()
-	var told *cuda.Error
-	if !errors.As(err, &told) || told.Code != 700 || !strings.HasPrefix(err.Error(), "stream compute: cu") ||
+	var cudaErr *cuda.Error
+	if !errors.As(err, &cudaErr) || cudaErr.Code != 700 || !strings.HasPrefix(err.Error(), "stream compute: cu") ||
 		!strings.Contains(err.Error(), "this stream had started 2 operations, Fill to SwiGLU; ") {
 		t.Error(err)
 	}
@@ -286,7 +289,7 @@ func TestAFaultOnTheSimulatedGPUIsToldAndLeavesNothingHanging(t *testing.T) {
 	}
 }
 
-func TestAGraphDoesWhatItsOperationsDoOnTheSimulatedGPU(t *testing.T) {
+func TestGraphReplayMatchesOperationsOnSimulatedGPU(t *testing.T) {
 	d := simulated(t, 1, sim.Config{Pause: 100 * time.Microsecond}, cuda.Options{Graphs: true})[0]
 	const n = 1000
 	b, err := d.Alloc(12*n, device.Local)
@@ -300,7 +303,7 @@ func TestAGraphDoesWhatItsOperationsDoOnTheSimulatedGPU(t *testing.T) {
 	x := func(i int64) device.Tensor { return b.In(device.F32, 4*n*i, n) }
 	back := host.In(device.F32, 0, n)
 	s := d.NewStream("compute")
-	// Each run adds 1 to what was there.
+	// Each run of the list increments the result by 1.
 	s.Launch(&device.Fill{Dst: x(1), N: n, Value: 1})
 	ops := []device.Op{
 		&device.ReduceSum{Srcs: []device.Tensor{x(0), x(1)}, Dst: x(2), N: n},
@@ -318,9 +321,9 @@ func TestAGraphDoesWhatItsOperationsDoOnTheSimulatedGPU(t *testing.T) {
 	}
 }
 
-// TestAGraphIsLetGoOfWhileTheGPUIsBusy frees a buffer, with which all graphs go, while one of them cannot begin, as
-// behind a collective that hangs. What is under way still ends.
-func TestAGraphIsLetGoOfWhileTheGPUIsBusy(t *testing.T) {
+// Free destroys all CUDA graphs. It must not block while a launched graph is stalled, as it would
+// be behind a hung collective, and that graph must still complete.
+func TestFreeDoesNotWaitForRunningGraph(t *testing.T) {
 	machine, devices := simulatedMachine(t, 1, sim.Config{}, cuda.Options{Graphs: true})
 	d := devices[0]
 	const n = 1000
@@ -364,7 +367,7 @@ func TestAGraphIsLetGoOfWhileTheGPUIsBusy(t *testing.T) {
 	}
 }
 
-// launchAll launches a list of operations, as one where the stream takes lists.
+// launchAll launches ops with LaunchAll if the stream supports it, and otherwise one by one.
 func launchAll(s device.Stream, ops []device.Op) {
 	if l, ok := s.(interface{ LaunchAll([]device.Op) }); ok {
 		l.LaunchAll(ops)
@@ -375,9 +378,9 @@ func launchAll(s device.Stream, ops []device.Op) {
 	}
 }
 
-// products returns matrix products of every form that a linear layer has. One has more rows than are given
-// their bias at once.
-func products(memory optest.Memory, rng *rand.Rand, operands, result device.DType) map[string]*device.MatMul {
+// linearLayerGEMMs returns every form of GEMM that a linear layer uses. One has more rows than a
+// single bias broadcast covers.
+func linearLayerGEMMs(memory optest.Memory, rng *rand.Rand, operands, result device.DType) map[string]*device.MatMul {
 	size := func() int { return 1 + rng.IntN(150) }
 	out, in := size(), size()
 	forms := map[string]*device.MatMul{
@@ -405,9 +408,9 @@ func products(memory optest.Memory, rng *rand.Rand, operands, result device.DTyp
 	return forms
 }
 
-// TestProductsAreTheirReferenceOnTheSimulatedGPU runs them one by one, then as a list, which is a graph
-// when it runs for the second and third time. The bits are the same each time.
-func TestProductsAreTheirReferenceOnTheSimulatedGPU(t *testing.T) {
+// The GEMMs run one by one, then as a list, and then twice as a CUDA graph. All runs must be
+// bit-identical.
+func TestGEMMsMatchReferenceOnSimulatedGPU(t *testing.T) {
 	rng := optest.Rand(t)
 	d := simulated(t, 1, sim.Config{Seed: rng.Uint64(), Pause: 100 * time.Microsecond}, cuda.Options{Graphs: true})[0]
 	s := d.NewStream("compute")
@@ -417,13 +420,13 @@ func TestProductsAreTheirReferenceOnTheSimulatedGPU(t *testing.T) {
 			var list []device.Op
 			var compare []func(turn string)
 			var uploads, downloads []func(device.Stream)
-			for name, op := range products(memory, rng, types[0], types[1]) {
+			for name, op := range linearLayerGEMMs(memory, rng, types[0], types[1]) {
 				want, got := memory.Clone(op), memory.Clone(op)
 				bounds := memory.Bounds(want)
 				want.Reference()
-				there, to, from := moved(t, d, rng, got)
+				onDevice, to, from := moveToDevice(t, d, rng, got)
 				var first []byte
-				list, uploads, downloads = append(list, there), append(uploads, to), append(downloads, from)
+				list, uploads, downloads = append(list, onDevice), append(uploads, to), append(downloads, from)
 				compare = append(compare, func(turn string) {
 					if err := optest.Compare(got, want, bounds); err != nil {
 						t.Errorf("%s, %s: %v", name, turn, err)
@@ -434,7 +437,7 @@ func TestProductsAreTheirReferenceOnTheSimulatedGPU(t *testing.T) {
 					} else if !bytes.Equal(first, bits) {
 						t.Errorf("%s, %s: other bits than the first time", name, turn)
 					}
-					// What accumulates begins again from the same.
+					// Restore C, so that accumulating GEMMs start from the same values.
 					copy(bits, optest.Bytes(op.C))
 				})
 			}

@@ -14,46 +14,46 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// Flags of CUstream_flags and CUevent_flags.
+// Values of CUstream_flags and CUevent_flags.
 const (
 	nonBlocking   = 1
-	blockingSync  = 1 // who waits sleeps, and leaves the core to others
+	blockingSync  = 1 // a waiting thread sleeps instead of spinning
 	disableTiming = 2
 )
 
-// stream is a CUDA stream. Its methods queue commands for the device's thread, which runs the lower-case
-// ones.
+// stream is a CUDA stream. Its exported methods queue commands for the device thread, which runs
+// the unexported ones.
 type stream struct {
-	gpu      *gpu
-	name     string
-	handle   C.CUstream
-	finished C.CUevent // recorded at each Sync
-	blas     multiplier
-	broken   error // why it could not be made
-	answers  chan answer
-	progress progress
+	gpu         *gpu
+	name        string
+	handle      C.CUstream
+	finished    C.CUevent // recorded at each Sync
+	blas        blasHandle
+	createErr   error // set if the stream could not be created
+	syncReplies chan syncReply
+	progress    progress
 
-	// The thread's own.
-	err     error     // the first since the last Sync
-	watched []Failure // of the Natives that were ever started
-	begun
+	// Only the device thread accesses the remaining fields.
+	err     error     // the first error since the last Sync
+	watched []Failure // error sources of all Watched operations launched so far
+	pendingOps
 }
 
-// answer is how a stream has fared since its last Sync.
-type answer struct {
-	err     error // of the calls; what the GPU says comes later
+// syncReply is the device thread's report on a stream since its last Sync.
+type syncReply struct {
+	err     error // from launch calls; asynchronous GPU errors are checked afterwards
 	watched []Failure
-	begun
+	pendingOps
 }
 
-// begun is what a stream has started since its last Sync.
-type begun struct {
+// pendingOps summarizes the operations that a stream has launched since its last Sync.
+type pendingOps struct {
 	started     int
 	first, last device.Op
 }
 
-// since says where to look for what the GPU found later.
-func (b begun) since() string {
+// describePending names the operations that may have caused an asynchronous GPU error.
+func (b pendingOps) describePending() string {
 	switch b.started {
 	case 0:
 		return "this stream has no pending operation"
@@ -66,49 +66,51 @@ func (b begun) since() string {
 func (s *stream) Launch(op device.Op) { s.gpu.queue <- command{stream: s, op: op} }
 
 func (s *stream) Record(e device.Event) {
-	mine := s.own(e)
-	s.gpu.queue <- command{stream: s, event: mine, turn: mine.recorded.Add(1)}
+	ev := s.checkEvent(e)
+	s.gpu.queue <- command{stream: s, event: ev, generation: ev.recorded.Add(1)}
 }
 
 func (s *stream) Wait(e device.Event) {
-	if mine := s.own(e); mine.recorded.Load() > 0 {
-		s.gpu.queue <- command{stream: s, event: mine}
+	if ev := s.checkEvent(e); ev.recorded.Load() > 0 {
+		s.gpu.queue <- command{stream: s, event: ev}
 	}
 }
 
-// own refuses an event of another device, for which order means nothing here.
-func (s *stream) own(e device.Event) *event {
-	mine, ok := e.(*event)
-	if !ok || mine.gpu != s.gpu {
+// checkEvent returns e's concrete type. It panics if e belongs to another device, because commands
+// are ordered only within a device.
+func (s *stream) checkEvent(e device.Event) *event {
+	ev, ok := e.(*event)
+	if !ok || ev.gpu != s.gpu {
 		panic(fmt.Sprintf("cuda: stream %s of %s cannot use an event of another device", s.name, s.gpu.name))
 	}
-	return mine
+	return ev
 }
 
-// Sync implements device.Stream. It waits on the caller's thread, so other streams go on.
+// Sync implements device.Stream. It blocks the caller's thread, not the device thread, so other
+// streams keep launching.
 func (s *stream) Sync() (err error) {
 	g := s.gpu
-	if !g.enter() {
+	if !g.acquire() {
 		return fmt.Errorf("stream %s: its device is closed", s.name)
 	}
 	defer g.users.Done()
 	g.queue <- command{stream: s}
-	a := <-s.answers
+	a := <-s.syncReplies
 	defer func() { s.flushProgress(err) }()
-	if s.broken != nil {
-		return s.broken
+	if s.createErr != nil {
+		return s.createErr
 	}
 	if r := C.gofsdp_await(g.driver.table, g.context, s.finished); r != 0 && a.err == nil {
-		return s.failed(r, "cuEventSynchronize", a.since())
+		return s.driverError(r, "cuEventSynchronize", a.describePending())
 	}
 	if a.err != nil {
 		return a.err
 	}
-	return s.failure(a.watched)
+	return s.asyncError(a.watched)
 }
 
-// perform starts an operation, unless an earlier one failed.
-func (s *stream) perform(op device.Op) {
+// launchOp launches an operation, unless the stream has already failed.
+func (s *stream) launchOp(op device.Op) {
 	if s.err != nil {
 		return
 	}
@@ -119,7 +121,8 @@ func (s *stream) perform(op device.Op) {
 	s.err = s.start(op)
 }
 
-// start turns a panic, which is a mistake of the program, into an error with the place.
+// start makes the driver calls for op. It converts a panic into an error that names the stream and
+// the operation, with a stack trace.
 func (s *stream) start(op device.Op) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -127,20 +130,20 @@ func (s *stream) start(op device.Op) (err error) {
 		}
 	}()
 	table := s.gpu.driver.table
-	if own, ok := op.(Native); ok {
-		s.watching(own)
-		if err := own.Start(unsafe.Pointer(s.handle)); err != nil {
+	if nativeOp, ok := op.(Native); ok {
+		s.watch(nativeOp)
+		if err := nativeOp.Start(unsafe.Pointer(s.handle)); err != nil {
 			return fmt.Errorf("stream %s: %w", s.name, err)
 		}
 	} else {
-		w, err := s.gpu.work(op, s)
+		w, err := s.gpu.lowerCached(op, s)
 		if err != nil {
 			return fmt.Errorf("stream %s: %w", s.name, err)
 		}
-		for _, p := range w.parts {
+		for _, p := range w.calls {
 			if e := p.start(s); e != nil {
-				if late(e.Code) {
-					e.Detail = s.since() // op itself is not to blame
+				if isStickyError(e.Code) {
+					e.Detail = s.describePending() // earlier asynchronous work caused this, not op
 				} else {
 					e.Op = op
 				}
@@ -150,7 +153,7 @@ func (s *stream) start(op device.Op) (err error) {
 	}
 	if s.gpu.options.Synchronous {
 		if r := C.call_cuStreamSynchronize(table, s.handle); r != 0 {
-			e := s.failed(r, "cuStreamSynchronize", device.Format(op))
+			e := s.driverError(r, "cuStreamSynchronize", device.Format(op))
 			e.Op = op
 			return e
 		}
@@ -158,73 +161,76 @@ func (s *stream) start(op device.Op) (err error) {
 	return nil
 }
 
-// failed makes an error of a result of the driver's.
-func (s *stream) failed(r C.CUresult, call, detail string) *Error {
+// driverError converts a driver result to an error that names this stream.
+func (s *stream) driverError(r C.CUresult, call, detail string) *Error {
 	e := s.gpu.driver.failure(r, call, "stream "+s.name)
 	e.Detail = detail
 	return e
 }
 
-// answer is the thread's part of a Sync.
-func (s *stream) answer() {
-	if s.broken == nil {
+// replyToSync is the device thread's half of Sync. It records the event that the caller waits for,
+// sends the stream's status and resets it.
+func (s *stream) replyToSync() {
+	if s.createErr == nil {
 		if r := C.call_cuEventRecord(s.gpu.driver.table, s.finished, s.handle); r != 0 && s.err == nil {
-			s.err = s.failed(r, "cuEventRecord", s.since())
+			s.err = s.driverError(r, "cuEventRecord", s.describePending())
 		}
 	}
-	s.answers <- answer{s.err, s.watched, s.begun}
-	s.err, s.begun = s.broken, begun{}
+	s.syncReplies <- syncReply{s.err, s.watched, s.pendingOps}
+	s.err, s.pendingOps = s.createErr, pendingOps{}
 	s.progress.plain.used, s.progress.timed.used = 0, 0
 }
 
-// record makes e fire, whether the stream has failed or not.
-func (s *stream) record(e *event, turn uint64) {
-	err := e.broken
-	if err == nil && s.broken == nil {
+// record records e, even if the stream has failed, so that other streams do not wait forever.
+func (s *stream) record(e *event, generation uint64) {
+	err := e.createErr
+	if err == nil && s.createErr == nil {
 		if r := C.call_cuEventRecord(s.gpu.driver.table, e.handle, s.handle); r != 0 {
-			err = s.failed(r, "cuEventRecord", s.since())
+			err = s.driverError(r, "cuEventRecord", s.describePending())
 		}
 	}
-	e.lost.Store(err != nil || s.broken != nil)
-	e.issued.Store(turn)
+	e.recordFailed.Store(err != nil || s.createErr != nil)
+	e.issued.Store(generation)
 	if s.err == nil {
 		s.err = err
 	}
 }
 
-// wait holds the stream back until e's last record has fired. A record that was lost is no reason to.
+// wait makes the stream wait for e's most recent record. It does nothing if recording the event
+// failed.
 func (s *stream) wait(e *event) {
-	if s.broken != nil || e.lost.Load() {
+	if s.createErr != nil || e.recordFailed.Load() {
 		return
 	}
 	s.progress.waited = true
 	if r := C.call_cuStreamWaitEvent(s.gpu.driver.table, s.handle, e.handle, 0); r != 0 && s.err == nil {
-		s.err = s.failed(r, "cuStreamWaitEvent", s.since())
+		s.err = s.driverError(r, "cuStreamWaitEvent", s.describePending())
 	}
 }
 
-// event is a CUDA event. It counts its Records, since a stream's may not have reached the driver yet.
+// event is a CUDA event. It counts Record calls, because a queued one may not have reached the
+// driver yet.
 type event struct {
 	gpu              *gpu
 	handle           C.CUevent
-	broken           error // why it could not be made
+	createErr        error // set if the event could not be created
 	recorded, issued atomic.Uint64
-	lost             atomic.Bool // the driver did not take the last Record
+	recordFailed     atomic.Bool // the most recent cuEventRecord failed
 }
 
-// Done implements device.Event. What the driver has lost, by a fault on the device, counts as done. While
-// the device gives everything back it says no, afterwards yes.
+// Done implements device.Event. An event whose record failed, or whose device has faulted, counts
+// as done. Done returns false while Close is releasing the device, and true afterwards.
 func (e *event) Done() bool {
-	if !e.gpu.alive.TryRLock() {
+	if !e.gpu.contextMu.TryRLock() {
 		return false
 	}
-	defer e.gpu.alive.RUnlock()
-	turn := e.recorded.Load()
+	defer e.gpu.contextMu.RUnlock()
+	generation := e.recorded.Load()
 	switch {
-	case turn == 0 || e.gpu.gone:
+	case generation == 0 || e.gpu.destroyed:
 		return true
-	case e.issued.Load() < turn:
+	case e.issued.Load() < generation:
 		return false
 	}
-	return e.lost.Load() || C.gofsdp_query(e.gpu.driver.table, e.gpu.context, e.handle) != notReady
+	return e.recordFailed.Load() || C.gofsdp_query(e.gpu.driver.table, e.gpu.context, e.handle) != notReady
 }

@@ -1,9 +1,8 @@
-// The driver's functions that gofsdp calls, as a table of pointers: filled from libcuda.so.1 by load.c,
-// or by whoever stands in for it. Nothing of NVIDIA's is linked or included: types and signatures are
-// written down here as the driver API's reference of CUDA 12.2 has them.
-//
-// DRIVER lists each function once: name as it is called here, symbol, parameters, arguments. The symbols
-// with _v2 and _v3 are those that cuda.h's macros choose.
+// The CUDA driver functions that gofsdp calls, as a function table. load_linux.c fills it from
+// libcuda.so.1, and the simulator fills its own. No NVIDIA library or header is needed: the types
+// and signatures here follow the CUDA 12.2 driver API reference.
+// DRIVER lists each function once, as its name in the table, symbol, parameters and arguments. The
+// _v2 and _v3 symbols are the ones that cuda.h's macros select.
 #ifndef GOFSDP_CUDA_TABLE_H
 #define GOFSDP_CUDA_TABLE_H
 
@@ -12,7 +11,7 @@
 typedef int CUresult;  // 0: CUDA_SUCCESS
 typedef int CUdevice;  // an ordinal
 typedef void *CUcontext, *CUstream, *CUevent, *CUmodule, *CUfunction, *CUgraph, *CUgraphExec;
-typedef unsigned long long CUdeviceptr; // never a pointer of the host's
+typedef unsigned long long CUdeviceptr; // a device address, never a host pointer
 typedef void (*CUhostFn)(void *);
 typedef struct {
   unsigned char bytes[16];
@@ -93,7 +92,7 @@ typedef struct {
 
 #define DRIVER_FIELD(name, symbol, parameters, arguments) CUresult(*name) parameters;
 
-// gofsdp_driver is what a Driver calls through; every entry is there.
+// gofsdp_driver is the driver's function table. No entry is NULL.
 typedef struct {
   DRIVER(DRIVER_FIELD)
 } gofsdp_driver;

@@ -1,4 +1,4 @@
-// What Go calls of NCCL's through a table, since Go cannot call C's pointers.
+// C wrappers for the entries of NCCL's function table, because Go cannot call C function pointers.
 #ifndef GOFSDP_NCCL_CALL_H
 #define GOFSDP_NCCL_CALL_H
 
@@ -27,7 +27,7 @@ static inline const char *call_ncclGetLastError(const gofsdp_nccl *t, ncclComm_t
   return t->ncclGetLastError(comm);
 }
 
-// How a communicator is: its asynchronous error, or why even that cannot be told.
+// Returns a communicator's asynchronous error, or the error from querying it.
 static inline ncclResult_t gofsdp_state(const gofsdp_nccl *t, ncclComm_t comm) {
   ncclResult_t state = 0, r = t->ncclCommGetAsyncError(comm, &state);
   return r != 0 ? r : state;
@@ -35,8 +35,8 @@ static inline ncclResult_t gofsdp_state(const gofsdp_nccl *t, ncclComm_t comm) {
 
 enum { IN_PROGRESS = 7 };
 
-// Waits up to a millisecond or so for a communicator that has a call under way.
-static inline ncclResult_t gofsdp_settle(const gofsdp_nccl *t, ncclComm_t comm) {
+// Polls a non-blocking communicator for about a millisecond while it reports ncclInProgress.
+static inline ncclResult_t gofsdp_poll(const gofsdp_nccl *t, ncclComm_t comm) {
   const struct timespec pause = {0, 5000};
   ncclResult_t r = gofsdp_state(t, comm);
   for (int i = 0; r == IN_PROGRESS && i < 20; i++) {
@@ -46,7 +46,8 @@ static inline ncclResult_t gofsdp_settle(const gofsdp_nccl *t, ncclComm_t comm) 
   return r;
 }
 
-// Begins to join a communicator without waiting for the others. The texts may go when it returns.
+// Starts a non-blocking ncclCommInitRankConfig, which does not wait for the other ranks. The name
+// strings may be freed once it returns.
 static inline ncclResult_t gofsdp_join(const gofsdp_nccl *t, ncclComm_t *comm, int ranks, const ncclUniqueId *id,
                                        int rank, const char *net, const char *name) {
   ncclConfig_t config = {
@@ -58,7 +59,8 @@ static inline ncclResult_t gofsdp_join(const gofsdp_nccl *t, ncclComm_t *comm, i
   return t->ncclCommInitRankConfig(comm, ranks, *id, rank, &config);
 }
 
-// One call of a collective. Addresses are numbers, which Go's garbage collector leaves alone.
+// The arguments of one NCCL collective call. Addresses are integers, so that Go's garbage collector
+// ignores them.
 typedef struct {
   int kind, type, root;
   uint64_t send, recv;
@@ -67,7 +69,7 @@ typedef struct {
 
 enum { ALL_GATHER, REDUCE_SCATTER, ALL_REDUCE, REDUCE, BROADCAST };
 
-static inline ncclResult_t gofsdp_one(const gofsdp_nccl *t, ncclComm_t comm, const gofsdp_collective *c, void *stream) {
+static inline ncclResult_t gofsdp_call(const gofsdp_nccl *t, ncclComm_t comm, const gofsdp_collective *c, void *stream) {
   enum { SUM = 0 }; // ncclRedOp_t
   const void *send = (const void *)(uintptr_t)c->send;
   void *recv = (void *)(uintptr_t)c->recv;
@@ -85,13 +87,14 @@ static inline ncclResult_t gofsdp_one(const gofsdp_nccl *t, ncclComm_t comm, con
   }
 }
 
-// Starts the calls of a collective; several are a group, which NCCL starts as one.
+// Enqueues the calls of a collective. Several calls are wrapped in an NCCL group, which launches
+// them together.
 static inline ncclResult_t gofsdp_launch(const gofsdp_nccl *t, ncclComm_t comm, const gofsdp_collective *calls, int n,
                                          void *stream) {
-  if (n == 1) return gofsdp_one(t, comm, calls, stream);
+  if (n == 1) return gofsdp_call(t, comm, calls, stream);
   ncclResult_t r = t->ncclGroupStart();
   if (r != 0) return r;
-  for (int i = 0; i < n && (r == 0 || r == IN_PROGRESS); i++) r = gofsdp_one(t, comm, &calls[i], stream);
+  for (int i = 0; i < n && (r == 0 || r == IN_PROGRESS); i++) r = gofsdp_call(t, comm, &calls[i], stream);
   ncclResult_t end = t->ncclGroupEnd();
   return r == 0 || r == IN_PROGRESS ? end : r;
 }

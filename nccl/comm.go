@@ -17,83 +17,87 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// slotBytes is the room for the text by which a rank says what it binds.
-const slotBytes = 256
+// signatureBytes is the size of the description of a collective that ranks exchange in Bind, to
+// check that they all bind the same one.
+const signatureBytes = 256
 
-// flightLen is how many collectives that have not ended are watched, the oldest ones.
-const flightLen = 64
+// maxInFlight is the number of unfinished collectives that the watchdog tracks. Beyond that it
+// tracks only the oldest.
+const maxInFlight = 64
 
-// Comm is a rank's end of a group that NCCL connects. It implements collective.Comm.
+// Comm is one rank's NCCL communicator for a process group. It implements collective.Comm.
 type Comm struct {
-	library  *Library
-	device   Device
-	name     string
-	where    string // in messages
-	ranks    []int  // by place
-	place    int
-	deadline time.Duration
-	joining  time.Duration // the most that NCCL is given to connect ranks
+	library     *Library
+	device      Device
+	name        string
+	where       string // prefix of error messages
+	ranks       []int  // global ranks, indexed by rank within the group
+	groupRank   int
+	timeout     time.Duration
+	joinTimeout time.Duration // the time that NCCL may take to connect the ranks
 
-	slots, host, cell device.Buffer
-	texts             [2]*C.char // the network's name and this one's, which NCCL may keep
+	signatures, hostSignatures, barrierBuffer device.Buffer
+	cStrings                                  [2]*C.char // the network and communicator names; NCCL may keep the pointers
 
-	binding  sync.Mutex // held while ranks agree on what they bind
-	stream   device.Stream
-	agreeing []device.Op
+	bindMu       sync.Mutex // held while Bind exchanges signatures
+	stream       device.Stream
+	signatureOps []device.Op
 
-	calls sync.Mutex // held in calls of NCCL's
+	callMu sync.Mutex // held during calls into NCCL
 
-	mu               sync.Mutex // of all that follows
+	mu               sync.Mutex // guards the remaining fields
 	handle           C.ncclComm_t
-	err              error // why it is broken
-	held             bool  // NCCL does not let go of it
-	flight           [flightLen]started
-	first, under     int // the oldest one's place in flight, and how many there are
-	issued, finished int // collectives
+	err              error // the first failure; nil while the communicator is healthy
+	abortTimedOut    bool  // ncclCommAbort has not returned
+	inFlight         [maxInFlight]pendingCollective
+	head, pending    int // the oldest entry of the inFlight ring, and the number of entries
+	issued, finished int // counts of collectives
 
-	end         func(error) // ends the other groups
-	wake        chan struct{}
-	done, ended chan struct{} // the watchdog is to end, and has ended
+	abortAll                   func(error) // aborts the rank's other communicators
+	wake                       chan struct{}
+	stopWatchdog, watchdogDone chan struct{} // closed to stop the watchdog, and when it has stopped
 }
 
-// started is a collective that has not ended.
-type started struct {
+// pendingCollective is a collective that has been started and has not finished.
+type pendingCollective struct {
 	op         *operation
 	number     int
 	begin, end device.Event
-	launched   bool      // NCCL has taken it, and end is recorded
-	since      time.Time // when its turn in the stream had come, or NCCL has taken it since, as the watchdog saw it
+	launched   bool      // NCCL has enqueued it, and the end event is recorded
+	since      time.Time // when the watchdog first saw it at the head of its stream; reset on launch
 }
 
 // Rank implements collective.Comm.
-func (c *Comm) Rank() int { return c.place }
+func (c *Comm) Rank() int { return c.groupRank }
 
 // Size implements collective.Comm.
 func (c *Comm) Size() int { return len(c.ranks) }
 
-// Abort implements collective.Comm, for this rank alone: NCCL does not tell the others.
+// Abort implements collective.Comm. It affects only this rank, because NCCL does not notify the
+// peers.
 func (c *Comm) Abort(reason error) { _ = c.fail(nil, 0, reason) }
 
-// Err returns why the communicator is broken, nil where it is not. It implements cuda.Failure.
+// Err returns the communicator's first failure, or nil if it is healthy. It implements
+// cuda.Failure.
 func (c *Comm) Err() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.err
 }
 
-// fail breaks the communicator, unless it is broken. It returns the error that broke it. An operation that is
-// not named is the oldest that is under way, if one is.
+// fail marks the communicator as failed and returns its first failure. If o is nil, the error is
+// attributed to the oldest unfinished collective, if there is one.
 func (c *Comm) fail(o *operation, waited time.Duration, err error) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.err != nil {
 		return c.err
 	}
-	if o == nil && c.under > 0 {
-		o = c.flight[c.first].op
+	if o == nil && c.pending > 0 {
+		o = c.inFlight[c.head].op
 	}
 	if o != nil {
-		c.err = &collective.Error{Rank: c.ranks[c.place], Kind: o.kind, Name: o.name, Number: c.finished, Waited: waited, Err: err}
+		c.err = &collective.Error{Rank: c.ranks[c.groupRank], Kind: o.kind, Name: o.name, Number: c.finished, Waited: waited, Err: err}
 	} else {
 		c.err = fmt.Errorf("%s: %w", c.where, err)
 	}
@@ -106,89 +110,92 @@ func (c *Comm) fail(o *operation, waited time.Duration, err error) error {
 
 // Bind implements collective.Comm. An all-gather checks that every rank binds the same collective.
 func (c *Comm) Bind(op collective.Op) ([]device.Op, error) {
-	o, err := c.bound(op)
+	o, err := c.newOperation(op)
 	if err != nil {
 		return nil, err
 	}
-	c.binding.Lock()
-	defer c.binding.Unlock()
-	slot := func(r int) []byte { return c.host.Host[r*slotBytes : (r+1)*slotBytes] }
-	clear(slot(c.place))
-	copy(slot(c.place), o.about)
-	for _, step := range c.agreeing {
+	c.bindMu.Lock()
+	defer c.bindMu.Unlock()
+	slot := func(r int) []byte { return c.hostSignatures.Host[r*signatureBytes : (r+1)*signatureBytes] }
+	clear(slot(c.groupRank))
+	copy(slot(c.groupRank), o.signature)
+	for _, step := range c.signatureOps {
 		c.stream.Launch(step)
 	}
 	if err := c.stream.Sync(); err != nil {
-		return nil, fmt.Errorf("%s: bind %s: %w", c.where, o.about, err)
+		return nil, fmt.Errorf("%s: bind %s: %w", c.where, o.signature, err)
 	}
-	for place, r := range c.ranks {
-		if theirs := C.GoString((*C.char)(unsafe.Pointer(&slot(place)[0]))); theirs != o.about {
-			return nil, c.fail(o, 0, fmt.Errorf("collective mismatch: rank %d bound %s, but this rank bound %s; their plans differ", r, theirs, o.about))
+	for groupRank, r := range c.ranks {
+		if theirs := C.GoString((*C.char)(unsafe.Pointer(&slot(groupRank)[0]))); theirs != o.signature {
+			return nil, c.fail(o, 0, fmt.Errorf("collective mismatch: rank %d bound %s, but this rank bound %s; their plans differ", r, theirs, o.signature))
 		}
 	}
 	return []device.Op{o}, nil
 }
 
-// agreement returns the operations that give every rank the texts of all.
-func (c *Comm) agreement() []device.Op {
-	const words = slotBytes / 4
+// gatherSignatures returns the operations that all-gather every rank's collective signature into
+// host memory.
+func (c *Comm) gatherSignatures() []device.Op {
+	const words = signatureBytes / 4
 	n := int64(len(c.ranks)) * words
-	host, there := c.host.In(device.I32, 0, n), c.slots.In(device.I32, 0, n)
-	at := int64(c.place) * words
-	own := there.Slice(at, words)
-	gather := &operation{comm: c, kind: "all-gather", name: "collective signatures", silent: true}
-	gather.calls = []C.gofsdp_collective{call(C.ALL_GATHER, own, there, words, 0)}
+	host, onDevice := c.hostSignatures.In(device.I32, 0, n), c.signatures.In(device.I32, 0, n)
+	at := int64(c.groupRank) * words
+	own := onDevice.Slice(at, words)
+	gather := &operation{comm: c, kind: "all-gather", name: "collective signatures", internal: true}
+	gather.calls = []C.gofsdp_collective{newCall(C.ALL_GATHER, own, onDevice, words, 0)}
 	return []device.Op{
 		&device.Copy{Src: host.Slice(at, words), Dst: own, N: words},
 		gather,
-		&device.Copy{Src: there, Dst: host, N: int(n)},
+		&device.Copy{Src: onDevice, Dst: host, N: int(n)},
 	}
 }
 
-// Close leaves the group, once nothing is under way: all ranks must, or the deadline passes. It is to be called
-// before the device's. A communicator that is broken is left at once. Where NCCL does not let go of it, the error
-// is errHeld, and its memory stays: the process has to end.
+// Close destroys the communicator after its collectives have finished. All ranks must call it, or
+// it times out, and it must precede the device's Close. A failed communicator is aborted
+// immediately. If that abort hangs, Close returns errAbortTimeout, the memory is leaked, and the
+// process must exit.
 func (c *Comm) Close() error {
-	if c.end != nil {
-		close(c.done)
-		<-c.ended
+	if c.abortAll != nil {
+		close(c.stopWatchdog)
+		<-c.watchdogDone
 	}
 	var err error
 	if c.Err() == nil {
-		err = c.finish()
+		err = c.finalize()
 	}
-	return errors.Join(err, c.depart())
+	return errors.Join(err, c.abortAndRelease())
 }
 
-// depart aborts what there is still, and gives the memory back.
-func (c *Comm) depart() error {
-	c.abandon()
+// abortAndRelease aborts the communicator, if it still exists, and frees its buffers.
+func (c *Comm) abortAndRelease() error {
+	c.abortHandle()
 	c.mu.Lock()
-	held := c.held
+	stuck := c.abortTimedOut
 	c.mu.Unlock()
-	if held {
-		return fmt.Errorf("%s: %w", c.where, errHeld)
+	if stuck {
+		return fmt.Errorf("%s: %w", c.where, errAbortTimeout)
 	}
 	return c.release()
 }
 
-// errHeld is a communicator that stays.
-var errHeld = errors.New("ncclCommAbort timed out, possibly because a peer did not abort; this process must exit")
+// errAbortTimeout reports a communicator that could not be destroyed because ncclCommAbort hung.
+var errAbortTimeout = errors.New("ncclCommAbort timed out, possibly because a peer did not abort; this process must exit")
 
-// finish lets NCCL complete what is under way, and gives the communicator back.
-func (c *Comm) finish() error {
+// finalize waits for outstanding collectives with ncclCommFinalize, and then destroys the
+// communicator.
+func (c *Comm) finalize() error {
 	table := c.library.table
 	step := func(call string, r C.ncclResult_t) error {
-		for began := time.Now(); r == inProgress; r = C.gofsdp_settle(table, c.handle) {
+		for began := time.Now(); r == inProgress; r = C.gofsdp_poll(table, c.handle) {
 			if err := c.Err(); err != nil {
 				return err
 			}
-			if time.Since(began) > c.deadline {
-				return fmt.Errorf("%s: %s timed out after %v: %w", c.where, call, c.deadline, collective.ErrDeadline)
+			if time.Since(began) > c.timeout {
+				return fmt.Errorf("%s: %s timed out after %v: %w", c.where, call, c.timeout, collective.ErrDeadline)
 			}
 		}
 		if r != success {
-			return c.refused(r, call, "")
+			return c.ncclError(r, call, "")
 		}
 		return nil
 	}
@@ -198,17 +205,18 @@ func (c *Comm) finish() error {
 		err = step("ncclCommFinalize", r)
 	}
 	if err == nil {
-		// It waits, also where other calls do not (blocking = 0), but after Finalize for nobody else.
-		err = c.device.Do(func() error { r = C.call_ncclCommDestroy(table, c.take()); return nil })
+		// ncclCommDestroy blocks even on a non-blocking communicator, but after ncclCommFinalize it does
+		// not wait for peers.
+		err = c.device.Do(func() error { r = C.call_ncclCommDestroy(table, c.takeHandle()); return nil })
 	}
-	if err == nil && r != success { // nothing may be asked of it any more
+	if err == nil && r != success { // the handle is invalid now, so do not query it
 		err = c.library.failure(r, "ncclCommDestroy", c.where, nil)
 	}
 	return err
 }
 
-// take returns the handle, and leaves none.
-func (c *Comm) take() C.ncclComm_t {
+// takeHandle returns the NCCL handle and clears it, so that only one caller destroys it.
+func (c *Comm) takeHandle() C.ncclComm_t {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	handle := c.handle
@@ -216,25 +224,25 @@ func (c *Comm) take() C.ncclComm_t {
 	return handle
 }
 
-// patience is how long a call of NCCL's on another thread is waited for before a communicator is aborted.
-const patience = time.Second
+// callGracePeriod is how long an abort waits for an NCCL call on another thread to return.
+const callGracePeriod = time.Second
 
-// abandon aborts the communicator, where there is one still: its kernels end, and what they have written is
-// nothing to rely on. It goes by no other thread: that of the device may be held up by the GPU, whose queue is
-// full of what waits for a collective. A call there gets patience; one that does not wait for others (blocking
-// = 0) may be aborted from here all the same.
-//
-// ncclCommAbort itself waits, whatever the communicator's blocking says (ncclAsyncLaunch in NCCL's group.cc):
-// its kernels are told at once, but its memory it frees when nothing on the GPU runs, and its threads when they
-// are done with their peers, which may be never (NCCL's issue 863). So it is left to itself after the deadline.
-func (c *Comm) abandon() {
-	locked := c.calls.TryLock()
-	for began := time.Now(); !locked && time.Since(began) < patience; locked = c.calls.TryLock() {
+// abortHandle calls ncclCommAbort, if the handle still exists. The communicator's kernels exit and
+// their output is undefined. It bypasses the device thread, which may be blocked on a GPU queue
+// full of work behind a hung collective. An NCCL call on that thread gets callGracePeriod to
+// return; the communicator is non-blocking, so aborting it during a call is allowed.
+// ncclCommAbort blocks even on a non-blocking communicator (ncclAsyncLaunch in NCCL's group.cc). It
+// signals the kernels at once, but frees memory only when the GPU is idle, and joins its threads
+// only when they have finished with their peers, which may never happen (NCCL issue 863). So this
+// stops waiting for it after the timeout.
+func (c *Comm) abortHandle() {
+	locked := c.callMu.TryLock()
+	for began := time.Now(); !locked && time.Since(began) < callGracePeriod; locked = c.callMu.TryLock() {
 		time.Sleep(time.Millisecond)
 	}
-	handle := c.take()
+	handle := c.takeHandle()
 	if locked {
-		c.calls.Unlock() // without a handle there are no more calls
+		c.callMu.Unlock() // with the handle cleared, no further calls are made
 	}
 	if handle == nil {
 		return
@@ -242,15 +250,15 @@ func (c *Comm) abandon() {
 	aborted := make(chan struct{})
 	go func() {
 		defer close(aborted)
-		// Its result changes nothing: the handle is gone. On a thread without the context it would make one on GPU
-		// 0, of half a GB, where another rank may have no room for it.
+		// The result is ignored, because the handle is gone either way. Without a current context, NCCL
+		// would create one of about 500 MB on GPU 0, where another rank may need the memory.
 		_ = c.device.Within(func() error { C.call_ncclCommAbort(c.library.table, handle); return nil })
 	}()
 	select {
 	case <-aborted:
-	case <-time.After(c.deadline):
+	case <-time.After(c.timeout):
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.held = true
+		c.abortTimedOut = true
 	}
 }

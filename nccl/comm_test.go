@@ -14,13 +14,13 @@ import (
 	"github.com/gofsdp/gofsdp/nccl"
 )
 
-func TestEveryCollectiveGivesWhatItShould(t *testing.T) {
+func TestCollectiveResultsForAllTypesAndSizes(t *testing.T) {
 	for _, n := range []int{1, 2, 4} {
 		for _, typ := range []device.DType{device.F32, device.BF16, device.F64, device.I32} {
 			for _, length := range []int64{0, 1, 3, 8, 13, 1 << 12} {
 				t.Run(fmt.Sprintf("%d ranks, %d of %s", n, length, typ), func(t *testing.T) {
-					r := connect(t, n, [][]int{everyone(n)}, patient)
-					for _, err := range parallel(n, func(rank int) error { return everyCollective(r, rank, n, typ, length) }) {
+					r := connect(t, n, [][]int{allRanks(n)}, longTimeout)
+					for _, err := range parallel(n, func(rank int) error { return checkAllCollectives(r, rank, n, typ, length) }) {
 						if err != nil {
 							t.Error(err)
 						}
@@ -31,8 +31,9 @@ func TestEveryCollectiveGivesWhatItShould(t *testing.T) {
 	}
 }
 
-// everyCollective is one rank's part: each collective twice, over the same operations.
-func everyCollective(r *run, rank, n int, typ device.DType, length int64) error {
+// checkAllCollectives binds each kind of collective on one rank, launches it twice and checks the
+// results.
+func checkAllCollectives(r *run, rank, n int, typ device.DType, length int64) error {
 	c := r.groups[rank].Comms[0]
 	if c.Rank() != rank || c.Size() != n {
 		return fmt.Errorf("rank %d of %d is %d of %d", rank, n, c.Rank(), c.Size())
@@ -40,24 +41,24 @@ func everyCollective(r *run, rank, n int, typ device.DType, length int64) error 
 	s := r.gpus[rank].NewStream("compute")
 	x, y := r.alloc(rank, typ, length), r.alloc(rank, typ, length)
 	from, to := collective.Part(length, rank, n)
-	part := func(h held) device.Tensor { return h.there.Slice(from, to-from) }
+	part := func(h stagedTensor) device.Tensor { return h.onDevice.Slice(from, to-from) }
 	mine := func(rank int) func(i int) float64 {
 		return func(i int) float64 { return float64((rank + 1) * (i%5 + 1)) }
 	}
 	sum := func(i int) float64 { return float64(n * (n + 1) / 2 * (i%5 + 1)) }
 	cases := []struct {
 		op   collective.Op
-		in   held
-		out  held
+		in   stagedTensor
+		out  stagedTensor
 		from int64
 		to   int64
 		want func(i int) float64
 	}{
-		{&collective.AllReduce{Data: x.there, Name: "x"}, x, x, 0, length, sum},
-		{&collective.Broadcast{Data: x.there, Root: n - 1, Name: "x"}, x, x, 0, length, mine(n - 1)},
-		{&collective.ReduceScatter{Data: x.there, Out: part(x), Name: "x"}, x, x, from, to, sum},
-		{&collective.ReduceScatter{Data: x.there, Out: part(y), Name: "x"}, x, y, from, to, sum},
-		{&collective.AllGather{Data: x.there, Own: part(x), Name: "x"}, x, x, 0, length, func(i int) float64 {
+		{&collective.AllReduce{Data: x.onDevice, Name: "x"}, x, x, 0, length, sum},
+		{&collective.Broadcast{Data: x.onDevice, Root: n - 1, Name: "x"}, x, x, 0, length, mine(n - 1)},
+		{&collective.ReduceScatter{Data: x.onDevice, Out: part(x), Name: "x"}, x, x, from, to, sum},
+		{&collective.ReduceScatter{Data: x.onDevice, Out: part(y), Name: "x"}, x, y, from, to, sum},
+		{&collective.AllGather{Data: x.onDevice, Own: part(x), Name: "x"}, x, x, 0, length, func(i int) float64 {
 			for r := range n {
 				if f, t := collective.Part(length, r, n); int64(i) >= f && int64(i) < t {
 					return mine(r)(i)
@@ -91,9 +92,9 @@ func everyCollective(r *run, rank, n int, typ device.DType, length int64) error 
 	return nil
 }
 
-func TestTwoCommunicatorsRunAtOnceOnTwoStreams(t *testing.T) {
-	const n, length, turns = 4, 1 << 10, 30
-	r := connect(t, n, [][]int{everyone(n), everyone(n), {0, 1}, {2, 3}}, patient)
+func TestTwoCommunicatorsRunConcurrentlyOnTwoStreams(t *testing.T) {
+	const n, length, iterations = 4, 1 << 10, 30
+	r := connect(t, n, [][]int{allRanks(n), allRanks(n), {0, 1}, {2, 3}}, longTimeout)
 	errs := parallel(n, func(rank int) error {
 		g := r.groups[rank].Comms
 		if (g[2] == nil) != (rank > 1) || (g[3] == nil) != (rank < 2) {
@@ -103,11 +104,11 @@ func TestTwoCommunicatorsRunAtOnceOnTwoStreams(t *testing.T) {
 		gather, reduce := d.NewStream("gather"), d.NewStream("reduce")
 		a, b := r.alloc(rank, device.F32, length), r.alloc(rank, device.F32, length)
 		from, to := collective.Part(length, rank, n)
-		up, err := g[0].Bind(&collective.AllGather{Data: a.there, Own: a.there.Slice(from, to-from), Name: "weights"})
+		up, err := g[0].Bind(&collective.AllGather{Data: a.onDevice, Own: a.onDevice.Slice(from, to-from), Name: "weights"})
 		if err != nil {
 			return err
 		}
-		down, err := g[1].Bind(&collective.AllReduce{Data: b.there, Name: "gradient"})
+		down, err := g[1].Bind(&collective.AllReduce{Data: b.onDevice, Name: "gradient"})
 		if err != nil {
 			return err
 		}
@@ -116,7 +117,7 @@ func TestTwoCommunicatorsRunAtOnceOnTwoStreams(t *testing.T) {
 		}
 		a.set(gather, func(int) float64 { return float64(rank) })
 		b.set(reduce, func(int) float64 { return 1 })
-		for range turns { // b becomes n times as much at each turn, until it is what fp32 cannot hold
+		for range iterations { // each all-reduce multiplies b by n
 			gather.Launch(up[0])
 			reduce.Launch(down[0])
 		}
@@ -132,7 +133,7 @@ func TestTwoCommunicatorsRunAtOnceOnTwoStreams(t *testing.T) {
 		if got, err = b.get(reduce); err != nil {
 			return err
 		}
-		if want := float64(uint64(1) << (2 * turns)); got[0] != want || got[length-1] != want {
+		if want := float64(uint64(1) << (2 * iterations)); got[0] != want || got[length-1] != want {
 			return fmt.Errorf("rank %d: the sum is %g, want %g", rank, got[0], want)
 		}
 		return nil
@@ -144,21 +145,21 @@ func TestTwoCommunicatorsRunAtOnceOnTwoStreams(t *testing.T) {
 	}
 }
 
-func TestWhatRanksBindMustBeTheSame(t *testing.T) {
-	r := connect(t, 2, [][]int{{0, 1}, {0, 1}}, patient)
+func TestBindRejectsMismatchedCollectives(t *testing.T) {
+	r := connect(t, 2, [][]int{{0, 1}, {0, 1}}, longTimeout)
 	errs := parallel(2, func(rank int) error {
 		x := r.alloc(rank, device.F32, 8)
-		_, err := r.groups[rank].Comms[0].Bind(&collective.AllReduce{Data: x.there.Slice(0, 4+int64(rank)), Name: "grad"})
+		_, err := r.groups[rank].Comms[0].Bind(&collective.AllReduce{Data: x.onDevice.Slice(0, 4+int64(rank)), Name: "grad"})
 		return err
 	})
 	for rank, err := range errs {
-		var told *collective.Error
+		var collErr *collective.Error
 		want := fmt.Sprintf("rank %d bound all-reduce of grad (%d of f32), but this rank bound all-reduce of grad (%d of f32); their plans differ", 1-rank, 5-rank, 4+rank)
-		if !errors.As(err, &told) || told.Rank != rank || told.Kind != "all-reduce" || told.Name != "grad" || !strings.Contains(err.Error(), want) {
+		if !errors.As(err, &collErr) || collErr.Rank != rank || collErr.Kind != "all-reduce" || collErr.Name != "grad" || !strings.Contains(err.Error(), want) {
 			t.Errorf("rank %d: %v", rank, err)
 		}
 	}
-	// The other group ends with it.
+	// The failure also aborts the rank's other communicator.
 	for rank := range 2 {
 		eventually(t, func() bool {
 			_, err := r.groups[rank].Comms[1].Bind(&collective.Barrier{Name: "b"})
@@ -167,19 +168,19 @@ func TestWhatRanksBindMustBeTheSame(t *testing.T) {
 	}
 }
 
-// eventually waits until something is so.
-func eventually(t *testing.T, so func() bool) {
+// eventually polls until condition is true, and fails the test on timeout.
+func eventually(t *testing.T, condition func() bool) {
 	t.Helper()
-	for until := time.Now().Add(patient); !so(); time.Sleep(time.Millisecond) {
+	for until := time.Now().Add(longTimeout); !condition(); time.Sleep(time.Millisecond) {
 		if time.Now().After(until) {
-			t.Fatal("it never became so")
+			t.Fatal("timed out waiting for the condition")
 		}
 	}
 }
 
-func TestWhatCannotBeBoundIsRefusedByName(t *testing.T) {
-	r := connect(t, 2, [][]int{{0, 1}}, patient)
-	x := r.alloc(0, device.F32, 8).there
+func TestBindRejectsInvalidCollective(t *testing.T) {
+	r := connect(t, 2, [][]int{{0, 1}}, longTimeout)
+	x := r.alloc(0, device.F32, 8).onDevice
 	c := r.groups[0].Comms[0]
 	for want, op := range map[string]collective.Op{
 		"all-reduce of x has no data":                                             &collective.AllReduce{Name: "x"},
@@ -195,15 +196,15 @@ func TestWhatCannotBeBoundIsRefusedByName(t *testing.T) {
 	}
 }
 
-func TestAPeerThatDoesNotComeEndsAtTheDeadline(t *testing.T) {
-	const deadline = 3 * time.Second // longer than a busy machine keeps anybody waiting
-	r := connect(t, 2, [][]int{{0, 1}, {0, 1}}, deadline)
+func TestCollectiveTimesOutWhenPeerIsAbsent(t *testing.T) {
+	const timeout = 3 * time.Second // longer than any scheduling delay on a busy machine
+	r := connect(t, 2, [][]int{{0, 1}, {0, 1}}, timeout)
 	streams := [2]device.Stream{r.gpus[0].NewStream("reduce"), r.gpus[1].NewStream("reduce")}
 	ops := make([][]device.Op, 2)
 	for _, err := range parallel(2, func(rank int) (err error) {
 		x := r.alloc(rank, device.F32, 8)
 		c := r.groups[rank].Comms[0]
-		if ops[rank], err = c.Bind(&collective.AllReduce{Data: x.there, Name: "gradient of block 3"}); err != nil {
+		if ops[rank], err = c.Bind(&collective.AllReduce{Data: x.onDevice, Name: "gradient of block 3"}); err != nil {
 			return err
 		}
 		for range 2 {
@@ -217,38 +218,38 @@ func TestAPeerThatDoesNotComeEndsAtTheDeadline(t *testing.T) {
 	}
 	streams[0].Launch(ops[0][0])
 	err := streams[0].Sync()
-	var told *collective.Error
-	if !errors.As(err, &told) {
+	var collErr *collective.Error
+	if !errors.As(err, &collErr) {
 		t.Fatal(err)
 	}
-	if told.Rank != 0 || told.Kind != "all-reduce" || told.Name != "gradient of block 3" || told.Number != 2 ||
-		told.Missing != nil || told.Waited < deadline || !errors.Is(err, collective.ErrDeadline) ||
+	if collErr.Rank != 0 || collErr.Kind != "all-reduce" || collErr.Name != "gradient of block 3" || collErr.Number != 2 ||
+		collErr.Missing != nil || collErr.Waited < timeout || !errors.Is(err, collective.ErrDeadline) ||
 		!strings.Contains(err.Error(), "stream reduce: rank 0: all-reduce of gradient of block 3, number 2: timed out after ") ||
 		!strings.Contains(err.Error(), "waiting for ranks [0 1]") {
-		t.Errorf("%+v: %v", told, err)
+		t.Errorf("%+v: %v", collErr, err)
 	}
 	streams[0].Launch(ops[0][0])
 	if again := streams[0].Sync(); !errors.Is(again, collective.ErrDeadline) {
 		t.Errorf("afterwards: %v", again)
 	}
-	// The other group of the rank ends, too.
+	// The timeout also aborts the rank's other communicator.
 	if _, err := r.groups[0].Comms[1].Bind(&collective.Barrier{Name: "b"}); !errors.Is(err, collective.ErrDeadline) {
 		t.Errorf("the other group: %v", err)
 	}
 }
 
-func TestConnectingRanksMayTakeLongerThanACollective(t *testing.T) {
-	const deadline = 3 * time.Second // longer than a busy machine keeps anybody waiting
+func TestLazyConnectionUsesJoinTimeout(t *testing.T) {
+	const timeout = 3 * time.Second // longer than any scheduling delay on a busy machine
 	l, s := library(t)
 	for name, c := range map[string]struct {
 		join time.Duration
 		want error
-	}{"within the time to join": {patient, nil}, "and no longer": {3 * deadline / 2, collective.ErrDeadline}} {
+	}{"within the time to join": {longTimeout, nil}, "and no longer": {3 * timeout / 2, collective.ErrDeadline}} {
 		t.Run(name, func(t *testing.T) {
 			ex, groups, ops := exchange(2, nil), make([]*nccl.Groups, 2), make([]device.Op, 2)
 			if err := errors.Join(parallel(2, func(rank int) (err error) {
 				groups[rank], err = l.Connect(t.Context(), [][]int{{0, 1}}, rank, nccl.ConnectSettings{
-					Run: "run test", Deadline: deadline, JoinWithin: c.join, Device: s.gpus[rank], Exchange: ex(rank),
+					Run: "run test", Deadline: timeout, JoinWithin: c.join, Device: s.gpus[rank], Exchange: ex(rank),
 				})
 				if err != nil {
 					return err
@@ -264,7 +265,7 @@ func TestConnectingRanksMayTakeLongerThanACollective(t *testing.T) {
 			release := s.m.HoldCalls()
 			defer release()
 			if c.want == nil {
-				time.AfterFunc(4*deadline/3, release)
+				time.AfterFunc(4*timeout/3, release)
 			}
 			for rank, err := range parallel(2, func(rank int) error {
 				stream := s.gpus[rank].NewStream("reduce")
@@ -279,9 +280,9 @@ func TestConnectingRanksMayTakeLongerThanACollective(t *testing.T) {
 	}
 }
 
-func TestWorkBeforeACollectiveIsNoWaiting(t *testing.T) {
-	const deadline = 3 * time.Second // longer than a busy machine keeps anybody waiting
-	r := connect(t, 2, [][]int{{0, 1}}, deadline)
+func TestTimeoutExcludesWorkQueuedBeforeCollective(t *testing.T) {
+	const timeout = 3 * time.Second // longer than any scheduling delay on a busy machine
+	r := connect(t, 2, [][]int{{0, 1}}, timeout)
 	for _, err := range parallel(2, func(rank int) error {
 		_, err := r.groups[rank].Comms[0].Bind(&collective.Barrier{Name: "first"})
 		return err
@@ -290,17 +291,18 @@ func TestWorkBeforeACollectiveIsNoWaiting(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// Nothing begins, on either rank, for longer than the deadline.
+	// Stall both GPUs for longer than the timeout, before the collective reaches the head of its
+	// stream.
 	release := r.m.Hold()
 	done := make(chan []error)
 	go func() {
 		done <- parallel(2, func(rank int) error {
 			x, s := r.alloc(rank, device.F32, 8), r.gpus[rank].NewStream("busy")
-			s.Launch(&device.Fill{Dst: x.there, N: 8, Value: 1})
+			s.Launch(&device.Fill{Dst: x.onDevice, N: 8, Value: 1})
 			return errors.Join(launch(r.groups[rank].Comms[0], s, &collective.Barrier{Name: "late"}), s.Sync())
 		})
 	}()
-	time.Sleep(3 * deadline / 2)
+	time.Sleep(3 * timeout / 2)
 	release()
 	for _, err := range <-done {
 		if err != nil {
@@ -309,16 +311,16 @@ func TestWorkBeforeACollectiveIsNoWaiting(t *testing.T) {
 	}
 }
 
-func TestAnAbortGivesItsReasonToWhoWaits(t *testing.T) {
-	r := connect(t, 2, [][]int{{0, 1}, {0, 1}}, patient)
+func TestAbortReasonIsReturnedToPendingCollectives(t *testing.T) {
+	r := connect(t, 2, [][]int{{0, 1}, {0, 1}}, longTimeout)
 	reason := errors.New("another rank has failed")
 	s := r.gpus[0].NewStream("reduce")
 	ready := make(chan struct{})
 	errs := make(chan error, 1)
-	x := [2]held{r.alloc(0, device.F32, 8), r.alloc(1, device.F32, 8)}
+	x := [2]stagedTensor{r.alloc(0, device.F32, 8), r.alloc(1, device.F32, 8)}
 	bound := make([][]device.Op, 2)
 	for _, err := range parallel(2, func(rank int) (err error) {
-		bound[rank], err = r.groups[rank].Comms[0].Bind(&collective.AllReduce{Data: x[rank].there, Name: "x"})
+		bound[rank], err = r.groups[rank].Comms[0].Bind(&collective.AllReduce{Data: x[rank].onDevice, Name: "x"})
 		return err
 	}) {
 		if err != nil {
@@ -327,7 +329,7 @@ func TestAnAbortGivesItsReasonToWhoWaits(t *testing.T) {
 	}
 	go func() {
 		s.Launch(bound[0][0])
-		if err := r.gpus[0].Do(func() error { return nil }); err != nil { // behind it: it has been started
+		if err := r.gpus[0].Do(func() error { return nil }); err != nil { // Do is queued after the launch, so the collective has started
 			t.Error(err)
 		}
 		close(ready)
@@ -344,17 +346,17 @@ func TestAnAbortGivesItsReasonToWhoWaits(t *testing.T) {
 			t.Errorf("group %d: %v", i, err)
 		}
 	}
-	// A stream that has nothing to do with it goes on.
+	// A stream that runs no collectives is unaffected.
 	if got, err := x[0].get(r.gpus[0].NewStream("other")); err != nil || len(got) != 8 {
 		t.Errorf("%v, %v", got, err)
 	}
 }
 
-func TestAPeerThatDiesIsTold(t *testing.T) {
-	r := connect(t, 2, [][]int{{0, 1}}, patient)
+func TestPeerDisconnectReturnsRemoteError(t *testing.T) {
+	r := connect(t, 2, [][]int{{0, 1}}, longTimeout)
 	bound := make([][]device.Op, 2)
 	for _, err := range parallel(2, func(rank int) (err error) {
-		bound[rank], err = r.groups[rank].Comms[0].Bind(&collective.AllReduce{Data: r.alloc(rank, device.F32, 8).there, Name: "x"})
+		bound[rank], err = r.groups[rank].Comms[0].Bind(&collective.AllReduce{Data: r.alloc(rank, device.F32, 8).onDevice, Name: "x"})
 		return err
 	}) {
 		if err != nil {
@@ -365,25 +367,25 @@ func TestAPeerThatDiesIsTold(t *testing.T) {
 	s.Launch(bound[0][0])
 	r.m.Disconnect(1)
 	err := s.Sync()
-	var told *collective.Error
-	if !errors.As(err, &told) || told.Kind != "all-reduce" || told.Name != "x" || told.Number != 0 ||
+	var collErr *collective.Error
+	if !errors.As(err, &collErr) || collErr.Kind != "all-reduce" || collErr.Name != "x" || collErr.Number != 0 ||
 		!strings.Contains(err.Error(), "ncclRemoteError (6): remote process exited or there was a network error") ||
 		!strings.Contains(err.Error(), "see that rank's log") {
 		t.Errorf("%v", err)
 	}
 }
 
-func TestMoreCollectivesThanAreWatchedAreCounted(t *testing.T) {
-	const turns = 200
-	r := connect(t, 2, [][]int{{0, 1}}, patient)
+func TestSequenceNumbersSurviveInFlightQueueOverflow(t *testing.T) {
+	const iterations = 200
+	r := connect(t, 2, [][]int{{0, 1}}, longTimeout)
 	reason := errors.New("enough")
 	errs := parallel(2, func(rank int) error {
 		s := r.gpus[rank].NewStream("reduce")
-		ops, err := r.groups[rank].Comms[0].Bind(&collective.AllReduce{Data: r.alloc(rank, device.I32, 1).there, Name: "x"})
+		ops, err := r.groups[rank].Comms[0].Bind(&collective.AllReduce{Data: r.alloc(rank, device.I32, 1).onDevice, Name: "x"})
 		if err != nil {
 			return err
 		}
-		for range turns {
+		for range iterations {
 			s.Launch(ops[0])
 		}
 		return s.Sync()
@@ -391,7 +393,7 @@ func TestMoreCollectivesThanAreWatchedAreCounted(t *testing.T) {
 	if err := errors.Join(errs...); err != nil {
 		t.Fatal(err)
 	}
-	// One more, to which the other rank does not come.
+	// Launch one more collective, which the other rank never joins.
 	s := r.gpus[0].NewStream("last")
 	x := r.alloc(0, device.I32, 1)
 	if err := errors.Join(parallel(2, func(rank int) error {
@@ -402,18 +404,18 @@ func TestMoreCollectivesThanAreWatchedAreCounted(t *testing.T) {
 	}
 	bound := make([][]device.Op, 2)
 	if err := errors.Join(parallel(2, func(rank int) (err error) {
-		bound[rank], err = r.groups[rank].Comms[0].Bind(&collective.Broadcast{Data: x.there, Name: "alone"})
+		bound[rank], err = r.groups[rank].Comms[0].Bind(&collective.Broadcast{Data: x.onDevice, Name: "alone"})
 		return err
 	})...); err != nil {
 		t.Fatal(err)
 	}
 	s.Launch(bound[0][0])
-	if err := r.gpus[0].Do(func() error { return nil }); err != nil { // behind it: it has been started
+	if err := r.gpus[0].Do(func() error { return nil }); err != nil { // Do is queued after the launch, so the collective has started
 		t.Fatal(err)
 	}
 	r.groups[0].Abort(reason)
-	var told *collective.Error
-	if err := s.Sync(); !errors.Is(err, reason) || !errors.As(err, &told) || told.Name != "alone" || told.Number != turns+1 {
+	var collErr *collective.Error
+	if err := s.Sync(); !errors.Is(err, reason) || !errors.As(err, &collErr) || collErr.Name != "alone" || collErr.Number != iterations+1 {
 		t.Errorf("%v", err)
 	}
 }

@@ -20,11 +20,12 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// Connect joins this rank's groups, each of them ranks in increasing order, by a communicator of its own. All
-// ranks call it at once, with the same groups. It returns when this rank has joined all of its own, and fails
-// after JoinWithin, or as soon as ctx ends. The groups are to be closed before the device.
+// Connect creates one communicator for each of the groups that contains rank. Each group lists its
+// ranks in increasing order. All ranks must call Connect concurrently, with the same groups. It
+// returns when this rank has joined all its groups, and fails after JoinWithin or when ctx is
+// canceled. Close the result before the device.
 func (l *Library) Connect(ctx context.Context, groups [][]int, rank int, set ConnectSettings) (_ *Groups, err error) {
-	own := word{Version: l.Version(), File: l.found.Path, IDs: map[int][]byte{}}
+	own := handshake{Version: l.Version(), File: l.found.Path, IDs: map[int][]byte{}}
 	for i, ranks := range groups {
 		if ranks[0] == rank {
 			id, err := l.UniqueID()
@@ -38,99 +39,101 @@ func (l *Library) Connect(ctx context.Context, groups [][]int, rank int, set Con
 	if err != nil {
 		return nil, fmt.Errorf("nccl: rank %d: %w", rank, err)
 	}
-	said, err := set.Exchange(ctx, value)
+	payloads, err := set.Exchange(ctx, value)
 	if err != nil {
 		return nil, err
 	}
-	words, err := heard(said)
+	handshakes, err := parseHandshakes(payloads)
 	if err != nil {
 		return nil, err
 	}
 	g := &Groups{Comms: make([]collective.Comm, len(groups))}
 	var joined []*Comm
 	for i, ranks := range groups {
-		place := slices.Index(ranks, rank)
-		if place < 0 {
+		groupRank := slices.Index(ranks, rank)
+		if groupRank < 0 {
 			continue
 		}
-		id, err := idOf(words, i, ranks)
+		id, err := groupID(handshakes, i, ranks)
 		if err == nil {
 			var c *Comm
-			if c, err = l.join(ctx, id, fmt.Sprintf("%s, group %d", set.Run, i), ranks, place, set); err == nil {
-				joined, g.own, g.Comms[i] = append(joined, c), append(g.own, c), c
+			if c, err = l.join(ctx, id, fmt.Sprintf("%s, group %d", set.Run, i), ranks, groupRank, set); err == nil {
+				joined, g.closers, g.Comms[i] = append(joined, c), append(g.closers, c), c
 				continue
 			}
 		}
-		g.Abort(err) // the others cannot be left in order: this rank joins no more
+		g.Abort(err) // abort the groups joined so far: an orderly close would wait for peers
 		return nil, errors.Join(err, g.Close())
 	}
 	for _, c := range joined {
-		c.watch(g.Abort)
+		c.startWatchdog(g.Abort)
 	}
 	return g, nil
 }
 
-// join makes one communicator, with what it needs of the device.
-func (l *Library) join(ctx context.Context, id UniqueID, name string, ranks []int, place int, set ConnectSettings) (_ *Comm, err error) {
+// join creates one communicator and its device resources.
+func (l *Library) join(ctx context.Context, id UniqueID, name string, ranks []int, groupRank int, set ConnectSettings) (_ *Comm, err error) {
 	c := &Comm{
-		library: l, device: set.Device, name: name, where: fmt.Sprintf("rank %d: communicator %q", ranks[place], name),
-		ranks: ranks, place: place, deadline: set.Deadline, joining: cmp.Or(set.JoinWithin, set.Deadline), wake: make(chan struct{}, 1),
-		done: make(chan struct{}), ended: make(chan struct{}),
+		library: l, device: set.Device, name: name, where: fmt.Sprintf("rank %d: communicator %q", ranks[groupRank], name),
+		ranks: ranks, groupRank: groupRank, timeout: set.Deadline, joinTimeout: cmp.Or(set.JoinWithin, set.Deadline), wake: make(chan struct{}, 1),
+		stopWatchdog: make(chan struct{}), watchdogDone: make(chan struct{}),
 	}
 	if err := c.prepare(); err != nil {
 		return nil, errors.Join(err, c.release())
 	}
-	if err = c.init(ctx, id, set.network(), c.joining); err == nil {
+	if err = c.init(ctx, id, set.network(), c.joinTimeout); err == nil {
 		return c, nil
 	}
-	return nil, errors.Join(err, c.depart())
+	return nil, errors.Join(err, c.abortAndRelease())
 }
 
-// prepare allocates: a slot of text for every rank, and an element for barriers; events for the watchdog; a
-// stream for what ranks agree on.
+// prepare allocates the communicator's device resources: a signature slot for each rank, one
+// element for barriers, the watchdog's events, and the stream on which Bind exchanges signatures.
 func (c *Comm) prepare() (err error) {
 	n := int64(len(c.ranks))
-	if c.slots, err = c.device.Alloc(n*slotBytes, device.Local); err != nil {
+	if c.signatures, err = c.device.Alloc(n*signatureBytes, device.Local); err != nil {
 		return fmt.Errorf("%s: %w", c.where, err)
 	}
-	if c.host, err = c.device.Alloc(n*slotBytes, device.Pinned); err != nil {
+	if c.hostSignatures, err = c.device.Alloc(n*signatureBytes, device.Pinned); err != nil {
 		return fmt.Errorf("%s: %w", c.where, err)
 	}
-	if c.cell, err = c.device.Alloc(4, device.Local); err != nil {
+	if c.barrierBuffer, err = c.device.Alloc(4, device.Local); err != nil {
 		return fmt.Errorf("%s: %w", c.where, err)
 	}
-	for i := range c.flight {
-		c.flight[i].begin, c.flight[i].end = c.device.NewEvent(), c.device.NewEvent()
+	for i := range c.inFlight {
+		c.inFlight[i].begin, c.inFlight[i].end = c.device.NewEvent(), c.device.NewEvent()
 	}
-	c.stream, c.agreeing = c.device.NewStream("agreement of "+c.name), c.agreement()
+	c.stream, c.signatureOps = c.device.NewStream("agreement of "+c.name), c.gatherSignatures()
 	return nil
 }
 
-// release gives the memory back. NCCL must not be using it any more; streams and events go with the device.
+// release frees the communicator's buffers, which NCCL must no longer be using. Streams and events
+// are destroyed with the device.
 func (c *Comm) release() error {
 	var errs []error
-	for _, b := range []*device.Buffer{&c.slots, &c.host, &c.cell} {
+	for _, b := range []*device.Buffer{&c.signatures, &c.hostSignatures, &c.barrierBuffer} {
 		if b.Size > 0 {
 			errs = append(errs, c.device.Free(*b))
 			*b = device.Buffer{}
 		}
 	}
-	for i, text := range c.texts {
+	for i, text := range c.cStrings {
 		C.free(unsafe.Pointer(text))
-		c.texts[i] = nil
+		c.cStrings[i] = nil
 	}
 	return errors.Join(errs...)
 }
 
-// init joins, on the device's thread, whose GPU NCCL takes, and waits elsewhere until all ranks have.
-func (c *Comm) init(ctx context.Context, id UniqueID, network string, within time.Duration) error {
-	if c.texts[1] = C.CString(c.name); network != "" {
-		c.texts[0] = C.CString(network)
+// init calls ncclCommInitRankConfig on the device thread, because NCCL uses the calling thread's
+// current GPU. It then polls on the caller's thread until all ranks have joined.
+func (c *Comm) init(ctx context.Context, id UniqueID, network string, timeout time.Duration) error {
+	if c.cStrings[1] = C.CString(c.name); network != "" {
+		c.cStrings[0] = C.CString(network)
 	}
 	began := time.Now()
 	err := c.device.Do(func() error {
 		var handle C.ncclComm_t
-		r := C.gofsdp_join(c.library.table, &handle, C.int(len(c.ranks)), (*C.ncclUniqueId)(unsafe.Pointer(&id)), C.int(c.place), c.texts[0], c.texts[1])
+		r := C.gofsdp_join(c.library.table, &handle, C.int(len(c.ranks)), (*C.ncclUniqueId)(unsafe.Pointer(&id)), C.int(c.groupRank), c.cStrings[0], c.cStrings[1])
 		c.handle = handle
 		if r != success && r != inProgress {
 			return c.initError(r, network)
@@ -138,7 +141,7 @@ func (c *Comm) init(ctx context.Context, id UniqueID, network string, within tim
 		return nil
 	})
 	for err == nil {
-		r := C.gofsdp_settle(c.library.table, c.handle)
+		r := C.gofsdp_poll(c.library.table, c.handle)
 		switch waited := time.Since(began); {
 		case r == success:
 			return nil
@@ -146,7 +149,7 @@ func (c *Comm) init(ctx context.Context, id UniqueID, network string, within tim
 			err = c.initError(r, network)
 		case ctx.Err() != nil:
 			err = fmt.Errorf("%s: canceled while waiting for ranks %v to join: %w", c.where, c.ranks, context.Cause(ctx))
-		case waited > within:
+		case waited > timeout:
 			err = fmt.Errorf("%s: timed out after %v waiting for ranks %v to join: %w; see the NCCL log (NCCL_DEBUG_FILE), and check that NCCL_SOCKET_IFNAME selects an interface that all nodes can reach", c.where, waited.Round(time.Millisecond), c.ranks, collective.ErrDeadline)
 		}
 	}
@@ -155,19 +158,19 @@ func (c *Comm) init(ctx context.Context, id UniqueID, network string, within tim
 
 // initError describes a failed ncclCommInitRankConfig. network is the required network, if any.
 func (c *Comm) initError(r C.ncclResult_t, network string) error {
-	err := c.refused(r, "ncclCommInitRankConfig", "")
+	err := c.ncclError(r, "ncclCommInitRankConfig", "")
 	if network != "" && err.networkUnavailable() {
-		return fmt.Errorf("%w: NCCL found no EFA device or no aws-ofi-nccl plugin for rank %d; %s (%w)", ErrRequiredNetwork, c.ranks[c.place], efaRemedy, err)
+		return fmt.Errorf("%w: NCCL found no EFA device or no aws-ofi-nccl plugin for rank %d; %s (%w)", ErrRequiredNetwork, c.ranks[c.groupRank], efaRemedy, err)
 	}
 	return err
 }
 
-// refused makes an error of a result.
-func (c *Comm) refused(r C.ncclResult_t, call, about string) *Error {
+// ncclError converts an NCCL result to an error that names this communicator.
+func (c *Comm) ncclError(r C.ncclResult_t, call, detail string) *Error {
 	e := c.library.failure(r, call, c.where, c.handle)
-	if e.Detail != "" && about != "" {
+	if e.Detail != "" && detail != "" {
 		e.Detail += "; "
 	}
-	e.Detail += about
+	e.Detail += detail
 	return e
 }

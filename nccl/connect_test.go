@@ -13,13 +13,14 @@ import (
 	"github.com/gofsdp/gofsdp/nccl"
 )
 
-// attempt is two ranks that try to connect, each with its own settings.
-func attempt(t *testing.T, ctx context.Context, change func(rank int, set *nccl.ConnectSettings), alter func(rank int, value []byte) []byte) []error {
+// connectErrors makes two ranks attempt to connect and returns their errors. change modifies a
+// rank's settings and alter its handshake.
+func connectErrors(t *testing.T, ctx context.Context, change func(rank int, set *nccl.ConnectSettings), alter func(rank int, value []byte) []byte) []error {
 	t.Helper()
 	l, s := library(t)
 	ex := exchange(2, alter)
 	return parallel(2, func(rank int) error {
-		set := nccl.ConnectSettings{Run: "run test, attempt 1", Deadline: patient, Device: s.gpus[rank], Exchange: ex(rank)}
+		set := nccl.ConnectSettings{Run: "run test, attempt 1", Deadline: longTimeout, Device: s.gpus[rank], Exchange: ex(rank)}
 		if change != nil {
 			change(rank, &set)
 		}
@@ -31,10 +32,10 @@ func attempt(t *testing.T, ctx context.Context, change func(rank int, set *nccl.
 	})
 }
 
-func TestRanksWithDifferentVersionsAreToldByName(t *testing.T) {
-	for _, err := range attempt(t, t.Context(), nil, func(rank int, value []byte) []byte {
+func TestConnectReportsNCCLVersionMismatch(t *testing.T) {
+	for _, err := range connectErrors(t, t.Context(), nil, func(rank int, value []byte) []byte {
 		if rank == 1 {
-			return altered(altered(value, "version", "2.27.5"), "file", "/usr/lib/libnccl.so.2")
+			return withField(withField(value, "version", "2.27.5"), "file", "/usr/lib/libnccl.so.2")
 		}
 		return value
 	}) {
@@ -45,14 +46,14 @@ func TestRanksWithDifferentVersionsAreToldByName(t *testing.T) {
 	}
 }
 
-func TestAnotherRunIsRefused(t *testing.T) {
-	errs := attempt(t, t.Context(), nil, func(_ int, value []byte) []byte { return altered(value, "ids", nil) })
+func TestConnectRejectsInvalidHandshake(t *testing.T) {
+	errs := connectErrors(t, t.Context(), nil, func(_ int, value []byte) []byte { return withField(value, "ids", nil) })
 	for _, err := range errs {
 		if err == nil || !strings.Contains(err.Error(), "rank 0 sent no unique ID for group 0 (ranks [0 1])") {
 			t.Errorf("%v", err)
 		}
 	}
-	errs = attempt(t, t.Context(), nil, func(int, []byte) []byte { return []byte("hello") })
+	errs = connectErrors(t, t.Context(), nil, func(int, []byte) []byte { return []byte("hello") })
 	for _, err := range errs {
 		if err == nil || !strings.Contains(err.Error(), "malformed handshake from rank 0") {
 			t.Errorf("%v", err)
@@ -60,16 +61,16 @@ func TestAnotherRunIsRefused(t *testing.T) {
 	}
 }
 
-func TestAPeerThatNeverJoinsEndsAtTheDeadline(t *testing.T) {
+func TestConnectTimesOutWhenPeerNeverJoins(t *testing.T) {
 	l, s := library(t)
 	ex := exchange(2, nil)
 	failed := parallel(2, func(rank int) error {
-		if rank == 1 { // says what it has, and does not join
+		if rank == 1 { // rank 1 sends its handshake but never joins
 			_, err := ex(1)(t.Context(), []byte(`{"version":"2.29.7"}`))
 			return err
 		}
 		_, err := l.Connect(t.Context(), [][]int{{0, 1}}, 0, nccl.ConnectSettings{
-			Run: "run test", Deadline: patient, JoinWithin: 100 * time.Millisecond, Device: s.gpus[0], Exchange: ex(0),
+			Run: "run test", Deadline: longTimeout, JoinWithin: 100 * time.Millisecond, Device: s.gpus[0], Exchange: ex(0),
 		})
 		return err
 	})
@@ -79,12 +80,12 @@ func TestAPeerThatNeverJoinsEndsAtTheDeadline(t *testing.T) {
 	}
 }
 
-func TestWhoGivesUpJoiningIsDoneAtOnce(t *testing.T) {
+func TestConnectReturnsOnContextCancellation(t *testing.T) {
 	l, s := library(t)
 	stop := errors.New("the run is over")
 	ctx, cancel := context.WithCancelCause(t.Context())
 	_, err := l.Connect(ctx, [][]int{{0, 1}}, 0, nccl.ConnectSettings{
-		Run: "run test", Deadline: patient, Device: s.gpus[0],
+		Run: "run test", Deadline: longTimeout, Device: s.gpus[0],
 		Exchange: func(_ context.Context, value []byte) ([][]byte, error) {
 			cancel(stop)
 			return [][]byte{value, value}, nil
@@ -93,9 +94,9 @@ func TestWhoGivesUpJoiningIsDoneAtOnce(t *testing.T) {
 	if !errors.Is(err, stop) {
 		t.Errorf("%v", err)
 	}
-	// Of what the exchange says, nothing is lost.
+	// An error from Exchange is returned to the caller.
 	_, err = l.Connect(t.Context(), [][]int{{0, 1}}, 0, nccl.ConnectSettings{
-		Run: "run test", Deadline: patient, Device: s.gpus[0],
+		Run: "run test", Deadline: longTimeout, Device: s.gpus[0],
 		Exchange: func(context.Context, []byte) ([][]byte, error) { return nil, stop },
 	})
 	if !errors.Is(err, stop) {
@@ -104,9 +105,9 @@ func TestWhoGivesUpJoiningIsDoneAtOnce(t *testing.T) {
 }
 
 func TestConnectFailsWithoutRequiredNetwork(t *testing.T) {
-	for _, err := range attempt(t, t.Context(), func(_ int, set *nccl.ConnectSettings) { set.Require = "efa" }, nil) {
-		var told *nccl.Error
-		if !errors.As(err, &told) || told.Call != "ncclCommInitRankConfig" || told.Name != "ncclInvalidUsage" ||
+	for _, err := range connectErrors(t, t.Context(), func(_ int, set *nccl.ConnectSettings) { set.Require = "efa" }, nil) {
+		var ncclErr *nccl.Error
+		if !errors.As(err, &ncclErr) || ncclErr.Call != "ncclCommInitRankConfig" || ncclErr.Name != "ncclInvalidUsage" ||
 			!strings.Contains(err.Error(), `Failed to initialize any NET plugin: "Libfabric" was requested`) ||
 			!errors.Is(err, nccl.ErrRequiredNetwork) {
 			t.Errorf("%v", err)
@@ -114,16 +115,16 @@ func TestConnectFailsWithoutRequiredNetwork(t *testing.T) {
 	}
 }
 
-func TestTwoRanksOnOneGPUAreToldWhy(t *testing.T) {
+func TestConnectErrorExplainsTwoRanksOnOneGPU(t *testing.T) {
 	_, s := library(t)
-	for _, err := range attempt(t, t.Context(), func(_ int, set *nccl.ConnectSettings) { set.Device = s.gpus[0] }, nil) {
+	for _, err := range connectErrors(t, t.Context(), func(_ int, set *nccl.ConnectSettings) { set.Device = s.gpus[0] }, nil) {
 		if err == nil || !strings.Contains(err.Error(), "two ranks on one GPU") {
 			t.Errorf("%v", err)
 		}
 	}
 }
 
-func TestAVersionThatIsNotSupportedIsRefused(t *testing.T) {
+func TestUnsupportedNCCLVersionIsRejected(t *testing.T) {
 	_, s := library(t)
 	defer s.m.SetNCCLVersion(0)
 	for v, text := range map[int]string{22605: "NCCL 2.26.5", 30000: "NCCL 3.0.0"} {
@@ -138,7 +139,7 @@ func TestAVersionThatIsNotSupportedIsRefused(t *testing.T) {
 	}
 }
 
-func TestAnErrorSaysWhatIsKnown(t *testing.T) {
+func TestErrorMessageFormat(t *testing.T) {
 	for want, e := range map[string]*nccl.Error{
 		"rank 3: ncclAllGather: ncclSystemError (2): unhandled system error: no space left; a system call failed inside NCCL; check free space in /dev/shm": {
 			Call: "ncclAllGather", Code: 2, Name: "ncclSystemError", Text: "unhandled system error", Where: "rank 3", Detail: "no space left",

@@ -5,14 +5,14 @@ import (
 	"strings"
 )
 
-// Error is a call that NCCL refused, or what it tells of earlier work.
+// Error is a failed NCCL call, or an asynchronous error from earlier work.
 type Error struct {
-	Call   string // "ncclAllGather"; "ncclCommGetAsyncError" where it tells of earlier work
-	Code   int    // of ncclResult_t
+	Call   string // such as "ncclAllGather"; "ncclCommGetAsyncError" for an asynchronous error
+	Code   int    // the ncclResult_t
 	Name   string // "ncclRemoteError"
-	Text   string // NCCL's own: "remote process exited or there was a network error"
+	Text   string // NCCL's description, such as "remote process exited or there was a network error"
 	Where  string // the communicator
-	Detail string // the last that NCCL had to say, and what the call was for
+	Detail string // the message from ncclGetLastError, and the purpose of the call
 }
 
 func (e *Error) Error() string {
@@ -32,7 +32,8 @@ func (e *Error) networkUnavailable() bool {
 	return e.Code == invalidUsage && strings.Contains(e.Detail, "Failed to initialize any NET plugin")
 }
 
-// Lost says whether a peer, a link or the device was lost, and not by a call that was wrong.
+// Lost reports whether the cause is a failed peer, link or device, as opposed to incorrect use of
+// NCCL.
 func (e *Error) Lost() bool {
 	switch e.Code {
 	case unhandledCUDA, systemError, remoteError, timedOut:
@@ -41,8 +42,7 @@ func (e *Error) Lost() bool {
 	return false
 }
 
-// Results of NCCL's that are treated by name; the numbers are those of ncclResult_t before 2.30, where 8 became
-// a result too.
+// Values of ncclResult_t. NCCL 2.30 added timedOut.
 const (
 	success         = 0
 	unhandledCUDA   = 1
@@ -61,7 +61,7 @@ var resultNames = map[int]string{
 	inProgress: "ncclInProgress", timedOut: "ncclTimeout",
 }
 
-// hints say what to do about an error.
+// hints maps an ncclResult_t to advice on fixing it.
 var hints = map[int]string{
 	unhandledCUDA: "a CUDA call failed inside NCCL; see the NCCL log (NCCL_DEBUG_FILE)",
 	systemError:   "a system call failed inside NCCL; check free space in /dev/shm, the locked-memory limit (ulimit -l), the network and the NCCL log (NCCL_DEBUG_FILE)",
@@ -69,12 +69,12 @@ var hints = map[int]string{
 	remoteError:   "a peer exited or lost its connection; see that rank's log",
 }
 
-// versionText says a version as people do: 22907 is "2.29.7".
+// versionText formats an NCCL version number: 22907 is "2.29.7".
 func versionText(v int) string { return fmt.Sprintf("%d.%d.%d", v/10000, v/100%100, v%100) }
 
-// oldest is the version whose configuration of a communicator table.h has, and newest the first that may have
-// another one.
+// The supported NCCL versions. table.h has the ncclConfig_t layout of minVersion, and versionLimit
+// is the first version that may change it incompatibly.
 const (
-	oldest = 22700
-	newest = 30000
+	minVersion   = 22700
+	versionLimit = 30000
 )

@@ -15,38 +15,41 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// Device is a GPU as this package needs it: cuda.New makes them.
+// Device is the GPU interface that this package needs. The devices from cuda.New implement it.
 type Device interface {
 	device.Device
-	// Do runs f on the device's thread, where its context is current.
+	// Do runs f on the device thread, with the GPU's context current.
 	Do(f func() error) error
-	// Within runs f on another thread, where its context is current, whatever the device's thread does.
+	// Within runs f on the caller's thread, with the GPU's context current, even if the device thread
+	// is blocked.
 	Within(f func() error) error
-	// Mark records an event in a CUDA stream at once, on that thread.
+	// Mark records an event on a CUDA stream immediately. It must be called on the device thread.
 	Mark(e device.Event, stream unsafe.Pointer) error
 }
 
-// ConnectSettings say how a rank joins its groups.
+// ConnectSettings configures how a rank joins its process groups.
 type ConnectSettings struct {
 	Settings
-	Run      string        // the run and its attempt, which communicators are called by in NCCL's log
-	Deadline time.Duration // of a collective, and of leaving
-	// JoinWithin is the time to join a group, in which NCCL loads its kernels and finds its networks; and the time
-	// for NCCL to take a collective, since it connects ranks when the first one needs it. 0 is the deadline's.
+	Run      string        // the run and attempt; it names the communicators in NCCL's log
+	Deadline time.Duration // the timeout of each collective, and of Close
+	// JoinWithin is the timeout for joining a group, during which NCCL loads its kernels and discovers
+	// networks. It also limits how long NCCL may take to enqueue a collective, since the first one may
+	// have to connect the ranks. If it is 0, Deadline is used.
 	JoinWithin time.Duration
 	Device     Device
-	// Exchange gives a value of this rank and returns all ranks' values, by rank.
+	// Exchange is an out-of-band all-gather: it sends this rank's value and returns all ranks' values,
+	// indexed by rank.
 	Exchange func(ctx context.Context, value []byte) ([][]byte, error)
 }
 
-// Groups are a rank's ends of the groups of its world. Where a collective of one fails all end, so that no other
-// stream waits for what cannot come.
+// Groups holds a rank's communicators, one per process group. If a collective fails on one, all are
+// aborted, so that no other stream waits forever.
 type Groups struct {
-	Comms []collective.Comm // by group; nil where the rank is not in it
-	own   []io.Closer       // those that are not nil, in order
+	Comms   []collective.Comm // indexed by group; nil if the rank is not a member
+	closers []io.Closer       // the non-nil Comms, in order
 }
 
-// Abort makes every wait of this rank in its groups fail with reason.
+// Abort makes all of this rank's pending and future collectives fail with reason.
 func (g *Groups) Abort(reason error) {
 	for _, c := range g.Comms {
 		if c != nil {
@@ -55,56 +58,57 @@ func (g *Groups) Abort(reason error) {
 	}
 }
 
-// Close leaves the groups, in the same order on all ranks, and waits for the others until the deadline. Nothing
-// that was bound may be running, and the device must not be closed yet.
+// Close destroys the communicators, in the same order on all ranks, and waits for the peers up to
+// the timeout. No bound collective may be running, and the device must still be open.
 func (g *Groups) Close() error {
 	var errs []error
-	for _, c := range g.own {
+	for _, c := range g.closers {
 		errs = append(errs, c.Close())
 	}
-	g.own = nil
+	g.closers = nil
 	return errors.Join(errs...)
 }
 
-// word is what a rank says to all others before they join.
-type word struct {
+// handshake carries a rank's NCCL version and unique IDs. Ranks exchange handshakes before they
+// create communicators.
+type handshake struct {
 	Version string         `json:"version"`
-	File    string         `json:"file"`          // of the library
-	IDs     map[int][]byte `json:"ids,omitempty"` // by group, of those whose first rank this is
+	File    string         `json:"file"`          // path of the NCCL library
+	IDs     map[int][]byte `json:"ids,omitempty"` // by group index, for the groups whose first rank this is
 }
 
-// heard reads what the ranks have said. All must have loaded one version of NCCL: with several it would end with
-// an error that names none, or hang.
-func heard(said [][]byte) ([]word, error) {
-	words := make([]word, len(said))
+// parseHandshakes decodes all ranks' handshakes and checks that they loaded the same NCCL version.
+// With mixed versions, NCCL would hang or fail without naming the cause.
+func parseHandshakes(payloads [][]byte) ([]handshake, error) {
+	handshakes := make([]handshake, len(payloads))
 	var versions []string
-	by := map[string][]int{}
-	for r, text := range said {
-		if err := json.Unmarshal(text, &words[r]); err != nil {
+	ranksByVersion := map[string][]int{}
+	for r, text := range payloads {
+		if err := json.Unmarshal(text, &handshakes[r]); err != nil {
 			return nil, fmt.Errorf("nccl: malformed handshake from rank %d, which may belong to another run: %w", r, err)
 		}
-		v := words[r].Version
-		if by[v] == nil {
+		v := handshakes[r].Version
+		if ranksByVersion[v] == nil {
 			versions = append(versions, v)
 		}
-		by[v] = append(by[v], r)
+		ranksByVersion[v] = append(ranksByVersion[v], r)
 	}
 	if len(versions) < 2 {
-		return words, nil
+		return handshakes, nil
 	}
 	slices.Sort(versions)
 	var list []string
 	for _, v := range versions {
-		first := by[v][0]
-		list = append(list, fmt.Sprintf("%s on ranks %v (%s)", v, by[v], words[first].File))
+		first := ranksByVersion[v][0]
+		list = append(list, fmt.Sprintf("%s on ranks %v (%s)", v, ranksByVersion[v], handshakes[first].File))
 	}
 	return nil, fmt.Errorf("nccl: ranks have loaded different versions of NCCL: %s; install the same version on all nodes, or set GOFSDP_LIBNCCL to its path", strings.Join(list, ", "))
 }
 
-// idOf returns a group's unique id, as its first rank has said it.
-func idOf(words []word, group int, ranks []int) (id [128]byte, err error) {
-	if first := ranks[0]; first < len(words) && len(words[first].IDs[group]) == len(id) {
-		return [128]byte(words[first].IDs[group]), nil
+// groupID returns a group's NCCL unique ID, from the handshake of the group's first rank.
+func groupID(handshakes []handshake, group int, ranks []int) (id [128]byte, err error) {
+	if first := ranks[0]; first < len(handshakes) && len(handshakes[first].IDs[group]) == len(id) {
+		return [128]byte(handshakes[first].IDs[group]), nil
 	}
 	return id, fmt.Errorf("nccl: rank %d sent no unique ID for group %d (ranks %v); it may belong to another run", ranks[0], group, ranks)
 }

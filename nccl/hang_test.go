@@ -14,8 +14,8 @@ import (
 	"github.com/gofsdp/gofsdp/nccl"
 )
 
-// alone is a GPU that a test may close: the machine's first, once more.
-func alone(t *testing.T) nccl.Device {
+// privateDevice opens the shared machine's first GPU again, as a device that the test may close.
+func privateDevice(t *testing.T) nccl.Device {
 	t.Helper()
 	_, s := library(t)
 	driver, err := cuda.OpenTable(s.m.Table(), nil)
@@ -29,11 +29,12 @@ func alone(t *testing.T) nccl.Device {
 	return d.(nccl.Device)
 }
 
-// hung is a rank on a device of its own that waits in a collective to which the other one does not come.
-func hung(t *testing.T, deadline time.Duration) (d nccl.Device, s device.Stream, mine *nccl.Groups) {
+// startHungCollective sets up a rank on a private device, blocked in a collective that its peer
+// never joins.
+func startHungCollective(t *testing.T, deadline time.Duration) (d nccl.Device, s device.Stream, mine *nccl.Groups) {
 	t.Helper()
 	l, shared := library(t)
-	d = alone(t)
+	d = privateDevice(t)
 	devices := []nccl.Device{d, shared.gpus[1]}
 	groups := make([]*nccl.Groups, 2)
 	ex := exchange(2, nil)
@@ -53,38 +54,38 @@ func hung(t *testing.T, deadline time.Duration) (d nccl.Device, s device.Stream,
 	})...); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = groups[1].Close() }) // whose peer has gone
+	t.Cleanup(func() { _ = groups[1].Close() }) // may fail, because its peer has aborted
 	s = d.NewStream("reduce")
 	s.Launch(op)
-	if err := d.Do(func() error { return nil }); err != nil { // behind it: it has been started
+	if err := d.Do(func() error { return nil }); err != nil { // Do is queued after the launch, so the collective has started
 		t.Fatal(err)
 	}
 	return d, s, groups[0]
 }
 
-func TestAHungCollectiveEndsAlsoWhileItsDeviceIsClosed(t *testing.T) {
+func TestHungCollectiveTimesOutDuringDeviceClose(t *testing.T) {
 	for name, waits := range map[string]bool{"and somebody waits for it": true, "and nobody waits for it": false} {
 		t.Run(name, func(t *testing.T) {
-			d, s, mine := hung(t, 3*time.Second)
+			d, s, mine := startHungCollective(t, 3*time.Second)
 			synced, closed := make(chan error, 1), make(chan error, 1)
 			if waits {
 				go func() { synced <- s.Sync() }()
 				time.Sleep(100 * time.Millisecond)
 			}
 			go func() { closed <- d.Close() }()
-			eventually(t, func() bool { // nobody else comes any more, and at once
+			eventually(t, func() bool { // Close rejects new calls while it is still waiting
 				err := d.Do(func() error { return nil })
 				return err != nil && strings.Contains(err.Error(), "is closed")
 			})
 			if waits {
 				if err := <-synced; !errors.Is(err, collective.ErrDeadline) {
-					t.Errorf("who waits is told %v", err)
+					t.Errorf("Sync returned %v", err)
 				}
 			}
 			if err := <-closed; err != nil {
 				t.Error(err)
 			}
-			// The groups are to be closed before: their memory has gone with the device.
+			// Closing the groups after the device is an error, because their buffers are gone.
 			if err := mine.Close(); err == nil || !strings.Contains(err.Error(), "is closed") {
 				t.Errorf("%v", err)
 			}
@@ -92,13 +93,13 @@ func TestAHungCollectiveEndsAlsoWhileItsDeviceIsClosed(t *testing.T) {
 	}
 }
 
-func TestAnAbortNeedsNothingOfTheDevicesThread(t *testing.T) {
-	d, s, mine := hung(t, patient)
+func TestAbortWorksWhileDeviceThreadIsBlocked(t *testing.T) {
+	d, s, mine := startHungCollective(t, longTimeout)
 	b, err := d.Alloc(4, device.Local)
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The thread is held up, as by a GPU whose queue is full, and more is queued than there is room for.
+	// Block the device thread, as a full GPU queue would, and overfill the command queue.
 	busy, release := make(chan struct{}), make(chan struct{})
 	held, queued := make(chan error, 1), make(chan struct{})
 	go func() { held <- d.Do(func() error { close(busy); <-release; return nil }) }()
@@ -128,20 +129,20 @@ func TestAnAbortNeedsNothingOfTheDevicesThread(t *testing.T) {
 	}
 }
 
-func TestAnAbortThatDoesNotEndEndsTheWaitAllTheSame(t *testing.T) {
-	d, s, mine := hung(t, 3*time.Second)
+func TestHungCommAbortStillUnblocksSync(t *testing.T) {
+	d, s, mine := startHungCollective(t, 3*time.Second)
 	_, shared := library(t)
 	release := shared.m.HoldAborts()
 	defer release()
 	reason := errors.New("another rank has failed")
 	mine.Abort(reason)
 	if err := s.Sync(); !errors.Is(err, reason) {
-		t.Errorf("who waits is told %v", err)
+		t.Errorf("Sync returned %v", err)
 	}
 	if err := mine.Close(); err == nil || !strings.Contains(err.Error(), "rank 0: communicator \"run hang, group 0\": ncclCommAbort timed out") || !strings.Contains(err.Error(), "this process must exit") {
 		t.Errorf("%v", err)
 	}
-	if err := d.Close(); err != nil { // which has the communicator's memory
+	if err := d.Close(); err != nil { // this frees the communicator's leaked buffers
 		t.Error(err)
 	}
 }

@@ -16,15 +16,15 @@ import (
 	"github.com/gofsdp/gofsdp/cuda"
 )
 
-// Library is NCCL's functions. It stays to the end of the process.
+// Library is a loaded NCCL and its function table. It is never unloaded.
 type Library struct {
 	table   *C.gofsdp_nccl
 	version int
 	found   cuda.Library
 }
 
-// Open finds NCCL and opens it. That needs no GPU. The error is cuda.ErrNoLibrary, or says what is wrong with
-// the library that is there, and the remedy.
+// Open finds and loads NCCL, which needs no GPU. Its error wraps cuda.ErrNoLibrary, or else
+// explains why the installed library is unusable and how to fix it.
 func Open(s cuda.Sources) (*Library, error) {
 	handle, found, err := s.OpenNCCL()
 	if err != nil {
@@ -32,15 +32,15 @@ func Open(s cuda.Sources) (*Library, error) {
 	}
 	l := &Library{table: (*C.gofsdp_nccl)(C.calloc(1, C.sizeof_gofsdp_nccl)), found: found}
 	var missing [4]*C.char
-	if lacks := int(C.gofsdp_nccl_fill(handle, l.table, &missing[0], C.int(len(missing)))); lacks > 0 {
+	if numMissing := int(C.gofsdp_nccl_fill(handle, l.table, &missing[0], C.int(len(missing)))); numMissing > 0 {
 		var names []string
-		for _, name := range missing[:min(lacks, len(missing))] {
+		for _, name := range missing[:min(numMissing, len(missing))] {
 			names = append(names, C.GoString(name))
 		}
 		C.free(unsafe.Pointer(l.table))
-		return nil, fmt.Errorf("nccl: %s (%s) is missing %d functions, including %s; %s", found.Name, found.Path, lacks, strings.Join(names, ", "), wantedVersion)
+		return nil, fmt.Errorf("nccl: %s (%s) is missing %d functions, including %s; %s", found.Name, found.Path, numMissing, strings.Join(names, ", "), wantedVersion)
 	}
-	if err := l.start(); err != nil {
+	if err := l.checkVersion(); err != nil {
 		return nil, err
 	}
 	return l, nil
@@ -48,31 +48,32 @@ func Open(s cuda.Sources) (*Library, error) {
 
 const wantedVersion = "NCCL 2.27 or newer is needed: install it (pip install nvidia-nccl-cu12), or set " + cuda.OverrideNCCL + " to its path"
 
-// start asks for the version.
-func (l *Library) start() error {
+// checkVersion queries NCCL's version and rejects an unsupported one.
+func (l *Library) checkVersion() error {
 	var v C.int
 	if r := C.call_ncclGetVersion(l.table, &v); r != success {
 		return l.failure(r, "ncclGetVersion", "NCCL", nil)
 	}
 	l.version = int(v)
 	l.found.Version = versionText(l.version)
-	if l.version < oldest || l.version >= newest {
+	if l.version < minVersion || l.version >= versionLimit {
 		return fmt.Errorf("nccl: %s (%s) is NCCL %s, which is not supported; %s", l.found.Name, l.found.Path, l.Version(), wantedVersion)
 	}
 	return nil
 }
 
-// Version is NCCL's own, such as 2.29.7.
+// Version returns NCCL's version, such as "2.29.7".
 func (l *Library) Version() string { return versionText(l.version) }
 
-// Found says which file was opened.
+// Found describes the library file that was loaded.
 func (l *Library) Found() cuda.Library { return l.found }
 
-// UniqueID is what the ranks of a communicator find each other by. Its maker listens for them.
+// UniqueID is an ncclUniqueId: the rendezvous address of a communicator's ranks. The process that
+// created it listens for them.
 type UniqueID [128]byte
 
-// UniqueID makes one. It needs no GPU, but a network interface. The process must live until all ranks have
-// joined.
+// UniqueID calls ncclGetUniqueId, which needs a network interface but no GPU. This process must
+// stay alive until all ranks have joined.
 func (l *Library) UniqueID() (id UniqueID, err error) {
 	if r := C.call_ncclGetUniqueId(l.table, (*C.ncclUniqueId)(unsafe.Pointer(&id))); r != success {
 		return id, l.failure(r, "ncclGetUniqueId", "NCCL", nil)
@@ -80,7 +81,7 @@ func (l *Library) UniqueID() (id UniqueID, err error) {
 	return id, nil
 }
 
-// failure makes an error of a result, with NCCL's own words for it.
+// failure converts an NCCL result to an error with NCCL's description and last error message.
 func (l *Library) failure(r C.ncclResult_t, call, where string, comm C.ncclComm_t) *Error {
 	e := &Error{Call: call, Code: int(r), Where: where, Name: "unknown result"}
 	if name, ok := resultNames[int(r)]; ok {

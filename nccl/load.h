@@ -1,10 +1,11 @@
-// Finding NCCL's functions in a library that has been opened.
+// Resolves NCCL's functions in a library that was opened with dlopen.
 #ifndef GOFSDP_NCCL_LOAD_H
 #define GOFSDP_NCCL_LOAD_H
 
 #include "table.h"
 
-// Fills a table. It returns how many of its symbols the library lacks, and names up to most of them.
-int gofsdp_nccl_fill(void *library, gofsdp_nccl *table, const char **missing, int most);
+// Fills the function table with dlsym. It returns the number of missing symbols, and stores the
+// first max_missing names in missing.
+int gofsdp_nccl_fill(void *library, gofsdp_nccl *table, const char **missing, int max_missing);
 
 #endif

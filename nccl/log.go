@@ -18,9 +18,9 @@ type Transport struct {
 	Rank      int      `json:"rank"`
 	Log       string   `json:"log,omitempty"`       // file name; empty if the rank wrote no log
 	Simulated bool     `json:"simulated,omitempty"` // the simulator wrote the log
-	Networks  []string `json:"networks,omitempty"`  // that NCCL selected: "Libfabric", "Socket", "IB"
+	Networks  []string `json:"networks,omitempty"`  // the networks that NCCL selected: "Libfabric", "Socket", "IB"
 	Plugin    string   `json:"plugin,omitempty"`    // "aws-ofi-nccl 1.20.0"
-	Providers []string `json:"providers,omitempty"` // of libfabric, as selected by the plugin: "efa", "tcp"
+	Providers []string `json:"providers,omitempty"` // the libfabric providers that the plugin selected: "efa", "tcp"
 	// Connections counts channel connections by path: "NET/Libfabric", "NET/Socket", "SHM", "P2P".
 	Connections map[string]int `json:"connections,omitempty"`
 	GPUDirect   bool           `json:"gpudirect,omitempty"` // a network connection uses GPUDirect RDMA

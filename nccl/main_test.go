@@ -7,19 +7,20 @@ import (
 	"testing"
 )
 
-// atEnd is what other files have to say once all tests have passed: the exit code.
-var atEnd = func() int { return 0 }
+// afterAllTests runs once all tests have passed and returns the exit code. The simulator tests
+// replace it with a leak check.
+var afterAllTests = func() int { return 0 }
 
 func TestMain(m *testing.M) {
-	switch os.Getenv(child) {
-	case askID:
-		os.Exit(askForID())
-	case joinBlind:
+	switch os.Getenv(childModeVariable) {
+	case modeUniqueID:
+		os.Exit(childUniqueID())
+	case modeJoinWithoutGPU:
 		os.Exit(joinWithoutGPU())
 	}
 	code := m.Run()
 	if code == 0 {
-		code = atEnd()
+		code = afterAllTests()
 	}
 	os.Exit(code)
 }

@@ -11,11 +11,11 @@ import (
 	"github.com/gofsdp/gofsdp/cuda"
 )
 
-// OpenTable is Open for a gofsdp_nccl that somebody else has filled, all of it, and keeps to the end of the
-// process.
+// OpenTable is like Open, but uses a gofsdp_nccl function table from the caller, such as the
+// simulator's. Every entry must be set, and the table must stay valid until the process exits.
 func OpenTable(table unsafe.Pointer) (*Library, error) {
 	l := &Library{table: (*C.gofsdp_nccl)(table), found: cuda.Library{Name: "simulated NCCL", Path: "simulated"}}
-	if err := l.start(); err != nil {
+	if err := l.checkVersion(); err != nil {
 		return nil, err
 	}
 	return l, nil

@@ -16,115 +16,116 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// operation is a collective that a Comm has bound: a cuda.Native that may fail later.
+// operation is a collective bound to a Comm. It is a cuda.Native that can fail asynchronously.
 type operation struct {
 	comm       *Comm
 	op         collective.Op
 	kind, name string
-	about      string // what ranks must have alike
+	signature  string // its kind, name, size and type, which must match on all ranks
 	calls      []C.gofsdp_collective
-	silent     bool // not counted: no caller has bound it
+	internal   bool // Bind's own all-gather, which gets no sequence number
 }
 
 var _ cuda.Watched = (*operation)(nil)
 
-// Numbers of ncclDataType_t.
+// types maps a tensor type to its ncclDataType_t.
 var types = map[device.DType]C.int{device.I32: 2, device.F32: 7, device.F64: 8, device.BF16: 9}
 
-// callNames are the names of kinds of calls.
+// callNames maps a call's kind to its NCCL function, for error messages.
 var callNames = map[C.int]string{
 	C.ALL_GATHER: "ncclAllGather", C.REDUCE_SCATTER: "ncclReduceScatter", C.ALL_REDUCE: "ncclAllReduce",
 	C.REDUCE: "ncclReduce", C.BROADCAST: "ncclBroadcast",
 }
 
-// call is one call of NCCL's, of count elements from send to recv.
-func call(kind C.int, send, recv device.Tensor, count int64, root int) C.gofsdp_collective {
+// newCall describes one NCCL call on count elements, from send to recv.
+func newCall(kind C.int, send, recv device.Tensor, count int64, root int) C.gofsdp_collective {
 	return C.gofsdp_collective{
 		kind: kind, _type: types[recv.Type], root: C.int(root),
 		send: C.uint64_t(send.Addr), recv: C.uint64_t(recv.Addr), count: C.size_t(count),
 	}
 }
 
-// bound returns what op is on this rank. NCCL's gathers and scatters have equal parts; where the last ranks have
-// less than the others, as collective.Part cuts, they are one broadcast or reduction a part, as one group.
-func (c *Comm) bound(op collective.Op) (*operation, error) {
+// newOperation validates op and translates it to this rank's NCCL calls. NCCL's all-gather and
+// reduce-scatter need equal shards. If collective.Part gives the last ranks smaller ones, it uses
+// one broadcast or reduce per shard instead, in a single NCCL group call.
+func (c *Comm) newOperation(op collective.Op) (*operation, error) {
 	if err := op.Check(); err != nil {
 		return nil, err
 	}
 	o := &operation{comm: c, op: op}
 	size := len(c.ranks)
-	var whole, part device.Tensor
+	var full, shard device.Tensor
 	root := -1
 	switch op := op.(type) {
 	case *collective.AllGather:
-		o.kind, o.name, whole, part = "all-gather", op.Name, op.Data, op.Own
+		o.kind, o.name, full, shard = "all-gather", op.Name, op.Data, op.Own
 	case *collective.ReduceScatter:
-		o.kind, o.name, whole, part = "reduce-scatter", op.Name, op.Data, op.Out
+		o.kind, o.name, full, shard = "reduce-scatter", op.Name, op.Data, op.Out
 	case *collective.AllReduce:
-		o.kind, o.name, whole = "all-reduce", op.Name, op.Data
+		o.kind, o.name, full = "all-reduce", op.Name, op.Data
 	case *collective.Broadcast:
-		o.kind, o.name, whole, root = "broadcast", op.Name, op.Data, op.Root
+		o.kind, o.name, full, root = "broadcast", op.Name, op.Data, op.Root
 	case *collective.Barrier:
-		o.kind, o.name, whole = "barrier", op.Name, c.cell.In(device.F32, 0, 1)
+		o.kind, o.name, full = "barrier", op.Name, c.barrierBuffer.In(device.F32, 0, 1)
 	}
-	refuse := func(format string, args ...any) (*operation, error) {
+	reject := func(format string, args ...any) (*operation, error) {
 		return nil, fmt.Errorf("nccl: %s of %s %s", o.kind, o.name, fmt.Sprintf(format, args...))
 	}
-	if whole.Absent() {
-		return refuse("has no data")
+	if full.Absent() {
+		return reject("has no data")
 	}
-	if types[whole.Type] == 0 {
-		return refuse("has unsupported type %s", whole.Type)
+	if types[full.Type] == 0 {
+		return reject("has unsupported type %s", full.Type)
 	}
-	o.about = fmt.Sprintf("%s of %s (%d of %s)", o.kind, o.name, whole.Len, whole.Type)
+	o.signature = fmt.Sprintf("%s of %s (%d of %s)", o.kind, o.name, full.Len, full.Type)
 	if o.kind == "broadcast" {
 		if root < 0 || root >= size {
-			return refuse("has root %d in a group of %d", root, size)
+			return reject("has root %d in a group of %d", root, size)
 		}
-		o.about += fmt.Sprintf(" from group rank %d", root)
+		o.signature += fmt.Sprintf(" from group rank %d", root)
 	}
-	if len(o.about) >= slotBytes {
+	if len(o.signature) >= signatureBytes {
 		h := fnv.New64a()
-		_, _ = h.Write([]byte(o.about)) // never fails
-		o.about = fmt.Sprintf("%s... %x", o.about[:slotBytes-32], h.Sum64())
+		_, _ = h.Write([]byte(o.signature)) // never fails
+		o.signature = fmt.Sprintf("%s... %x", o.signature[:signatureBytes-32], h.Sum64())
 	}
-	from, to := collective.Part(whole.Len, c.place, size)
-	if !part.Absent() && part.Len != to-from {
-		return refuse("has %d elements for group rank %d of %d, want %d", part.Len, c.place, size, to-from)
+	from, to := collective.Part(full.Len, c.groupRank, size)
+	if !shard.Absent() && shard.Len != to-from {
+		return reject("has %d elements for group rank %d of %d, want %d", shard.Len, c.groupRank, size, to-from)
 	}
-	o.calls = c.callsOf(o.kind, whole, part, root)
+	o.calls = c.ncclCalls(o.kind, full, shard, root)
 	return o, nil
 }
 
-// callsOf returns the calls that make a collective; none where there is nothing to move.
-func (c *Comm) callsOf(kind string, whole, part device.Tensor, root int) (calls []C.gofsdp_collective) {
+// ncclCalls returns the NCCL calls that implement a collective, or none for an empty tensor.
+func (c *Comm) ncclCalls(kind string, full, shard device.Tensor, root int) (calls []C.gofsdp_collective) {
 	size := int64(len(c.ranks))
 	switch {
-	case whole.Len == 0:
+	case full.Len == 0:
 		return nil
 	case kind == "all-reduce" || kind == "barrier":
-		return []C.gofsdp_collective{call(C.ALL_REDUCE, whole, whole, whole.Len, 0)}
+		return []C.gofsdp_collective{newCall(C.ALL_REDUCE, full, full, full.Len, 0)}
 	case kind == "broadcast":
-		return []C.gofsdp_collective{call(C.BROADCAST, whole, whole, whole.Len, root)}
-	case whole.Len%size == 0 && kind == "all-gather":
-		return []C.gofsdp_collective{call(C.ALL_GATHER, part, whole, part.Len, 0)}
-	case whole.Len%size == 0:
-		return []C.gofsdp_collective{call(C.REDUCE_SCATTER, whole, part, part.Len, 0)}
+		return []C.gofsdp_collective{newCall(C.BROADCAST, full, full, full.Len, root)}
+	case full.Len%size == 0 && kind == "all-gather":
+		return []C.gofsdp_collective{newCall(C.ALL_GATHER, shard, full, shard.Len, 0)}
+	case full.Len%size == 0:
+		return []C.gofsdp_collective{newCall(C.REDUCE_SCATTER, full, shard, shard.Len, 0)}
 	}
 	for r := range c.ranks {
-		from, to := collective.Part(whole.Len, r, len(c.ranks))
+		from, to := collective.Part(full.Len, r, len(c.ranks))
 		if from == to {
 			break
 		}
-		theirs := whole.Slice(from, to-from)
-		own := theirs
-		if r == c.place {
-			own = part
+		peerShard := full.Slice(from, to-from)
+		own := peerShard
+		if r == c.groupRank {
+			own = shard
 		}
 		if kind == "all-gather" {
-			calls = append(calls, call(C.BROADCAST, own, theirs, theirs.Len, r))
+			calls = append(calls, newCall(C.BROADCAST, own, peerShard, peerShard.Len, r))
 		} else {
-			calls = append(calls, call(C.REDUCE, theirs, own, theirs.Len, r))
+			calls = append(calls, newCall(C.REDUCE, peerShard, own, peerShard.Len, r))
 		}
 	}
 	return calls
@@ -141,7 +142,8 @@ func (o *operation) Cost() device.Cost {
 	return o.op.Cost()
 }
 
-// Reference implements device.Op; a collective has none on one rank's memory.
+// Reference implements device.Op. It panics, because a collective cannot be computed from one
+// rank's memory.
 func (o *operation) Reference() {
 	panic("nccl: " + o.kind + " of " + o.name + " must run on a GPU stream")
 }
@@ -149,17 +151,18 @@ func (o *operation) Reference() {
 // Watch implements cuda.Watched.
 func (o *operation) Watch() cuda.Failure { return o.comm }
 
-// Start implements cuda.Native. It waits until NCCL has taken the collective, not for it: what is queued after
-// it on the stream must come after it. Where connections are made first, that lasts until the others come.
+// Start implements cuda.Native. It blocks until NCCL has enqueued the collective, so that later
+// work on the stream is ordered after it, but does not wait for it to finish. If NCCL has to
+// connect the ranks first, it blocks until the peers arrive.
 func (o *operation) Start(stream unsafe.Pointer) error {
 	c := o.comm
-	s, err := c.enter(o, stream)
+	s, err := c.track(o, stream)
 	if err != nil {
 		return err
 	}
 	if len(o.calls) > 0 {
 		if r := c.launch(o.calls, stream); r != success {
-			return c.fail(o, 0, c.refused(r, callNames[o.calls[0].kind], fmt.Sprintf("group of %d calls, the first with %d elements", len(o.calls), o.calls[0].count)))
+			return c.fail(o, 0, c.ncclError(r, callNames[o.calls[0].kind], fmt.Sprintf("group of %d calls, the first with %d elements", len(o.calls), o.calls[0].count)))
 		}
 	}
 	if s == nil {
@@ -170,23 +173,24 @@ func (o *operation) Start(stream unsafe.Pointer) error {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	s.launched, s.since = true, time.Time{} // from here on the deadline counts
+	s.launched, s.since = true, time.Time{} // the collective's timeout starts now
 	return c.err
 }
 
-// launch makes the calls, and waits until NCCL has taken them, or the communicator is broken.
+// launch makes the NCCL calls, and waits until NCCL has enqueued them or the communicator has
+// failed.
 func (c *Comm) launch(calls []C.gofsdp_collective, stream unsafe.Pointer) C.ncclResult_t {
-	c.calls.Lock()
-	defer c.calls.Unlock()
+	c.callMu.Lock()
+	defer c.callMu.Unlock()
 	c.mu.Lock()
 	handle, broken := c.handle, c.err != nil
 	c.mu.Unlock()
 	if broken {
-		return success // Start tells why
+		return success // Start returns the communicator's error
 	}
 	r := C.gofsdp_launch(c.library.table, handle, &calls[0], C.int(len(calls)), stream)
 	for r == inProgress && c.Err() == nil {
-		r = C.gofsdp_settle(c.library.table, handle)
+		r = C.gofsdp_poll(c.library.table, handle)
 	}
 	if c.Err() != nil {
 		return success
@@ -194,10 +198,11 @@ func (c *Comm) launch(calls []C.gofsdp_collective, stream unsafe.Pointer) C.nccl
 	return r
 }
 
-// enter notes that a collective is about to start, for the watchdog: nil where there are too many. An event may
-// have to wait for a place in the GPU's queue, so it is recorded while the watchdog may look.
-func (c *Comm) enter(o *operation, stream unsafe.Pointer) (*started, error) {
-	s, number, err := c.next(o)
+// track registers a starting collective with the watchdog. It returns nil if maxInFlight are
+// already tracked. Recording the begin event can block on a full GPU queue, so it is done without
+// holding c.mu, which the watchdog needs.
+func (c *Comm) track(o *operation, stream unsafe.Pointer) (*pendingCollective, error) {
+	s, number, err := c.reserveSlot(o)
 	if s == nil || err != nil {
 		return nil, err
 	}
@@ -207,22 +212,24 @@ func (c *Comm) enter(o *operation, stream unsafe.Pointer) (*started, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s.op, s.number, s.launched, s.since = o, number, false, time.Time{}
-	c.under++
+	c.pending++
 	return s, c.err
 }
 
-// next returns the place for a collective's start, and its number.
-func (c *Comm) next(o *operation) (s *started, number int, err error) {
+// reserveSlot returns the next free inFlight entry, or nil if there is none, and the collective's
+// sequence number.
+func (c *Comm) reserveSlot(o *operation) (s *pendingCollective, number int, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.leave()
+	c.retireCompleted()
 	number = c.issued
-	if !o.silent {
+	if !o.internal {
 		c.issued++
 	}
-	if c.under < flightLen {
-		// Only this thread adds, and the watchdog takes away at the other end: the place stays the same.
-		s = &c.flight[(c.first+c.under)%flightLen]
+	if c.pending < maxInFlight {
+		// Only this thread appends, and the watchdog removes from the head, so the entry stays free after
+		// c.mu is released.
+		s = &c.inFlight[(c.head+c.pending)%maxInFlight]
 	}
 	return s, number, c.err
 }

@@ -25,30 +25,31 @@ import (
 	"github.com/gofsdp/gofsdp/nccl"
 )
 
-// Ranks of another process are this test binary once more, which runs TestRanksOfAProcess: each has a machine of
-// its own, with as many devices as there are ranks, and a rank's device is that of its number. What it exchanges
-// with the others goes to descriptor 3, and comes by its standard input.
+// Ranks in other processes run this test binary's TestChildProcessRanks. Each process simulates its
+// own machine with one GPU per rank of the world, and rank k uses GPU k. A child writes its
+// handshakes to descriptor 3 and reads those of all ranks from stdin.
 
-// ofProcess is the variable that says which ranks a process has, and what they do.
-const ofProcess = "GOFSDP_TEST_NCCL_RANKS"
+// processSpecVariable is the environment variable that passes a processSpec, as JSON, to a child.
+const processSpecVariable = "GOFSDP_TEST_NCCL_RANKS"
 
-// part is what a process does.
-type part struct {
+// processSpec describes the ranks of a test process and their behavior.
+type processSpec struct {
 	World   int
 	Mine    []int
-	Version int // of NCCL; 0: as everybody's
+	Version int // the NCCL version to simulate; 0 for the default
 	Node    sim.NCCL
-	Env     []string // added to the environment of the process
-	Idle    bool     // it connects and runs no collective
-	Hangs   bool     // it binds a collective and does not come to it
+	Env     []string // added to the process's environment
+	Idle    bool     // connect, but run no collective
+	Hangs   bool     // bind a collective, but never launch it
 }
 
-// TestRanksOfAProcess is one rank alone where no other test says more.
-func TestRanksOfAProcess(t *testing.T) {
-	p := part{World: 1, Mine: []int{0}}
-	text := os.Getenv(ofProcess)
+// TestChildProcessRanks is the entry point of child processes. Run directly, it tests a single
+// rank.
+func TestChildProcessRanks(t *testing.T) {
+	p := processSpec{World: 1, Mine: []int{0}}
+	text := os.Getenv(processSpecVariable)
 	if text == "" {
-		for _, err := range connect(t, 1, [][]int{{0}}, patient).everything(p) {
+		for _, err := range connect(t, 1, [][]int{{0}}, longTimeout).checkAllTypes(p) {
 			if err != nil {
 				t.Error(err)
 			}
@@ -61,24 +62,24 @@ func TestRanksOfAProcess(t *testing.T) {
 	in, out := gob.NewDecoder(os.Stdin), gob.NewEncoder(os.NewFile(3, "to the others"))
 	own := exchange(len(p.Mine), nil)
 	all := make(chan [][]byte, 1)
-	r, leave := p.join(t, func(rank int) func(context.Context, []byte) ([][]byte, error) {
+	r, closeGroups := p.join(t, func(rank int) func(context.Context, []byte) ([][]byte, error) {
 		place := slices.Index(p.Mine, rank)
 		return func(ctx context.Context, value []byte) ([][]byte, error) {
 			mine, err := own(place)(ctx, value)
 			if err == nil && place == 0 {
-				var said [][]byte
-				err = errors.Join(out.Encode(mine), in.Decode(&said))
-				all <- said
+				var values [][]byte
+				err = errors.Join(out.Encode(mine), in.Decode(&values))
+				all <- values
 			}
-			said := <-all
-			all <- said
-			return said, err
+			values := <-all
+			all <- values
+			return values, err
 		}
 	})
 	if r == nil {
 		return
 	}
-	defer leave()
+	defer closeGroups()
 	if p.Idle {
 		return
 	}
@@ -88,18 +89,19 @@ func TestRanksOfAProcess(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		_, _ = io.Copy(io.Discard, os.Stdin) // until it is killed
+		_, _ = io.Copy(io.Discard, os.Stdin) // block until the parent kills this process
 		return
 	}
-	for _, err := range r.everything(p) {
+	for _, err := range r.checkAllTypes(p) {
 		if err != nil {
 			t.Error(err)
 		}
 	}
 }
 
-// join makes the process's devices and joins its ranks. Of a version that others do not have, it demands to be told.
-func (p part) join(t *testing.T, ex func(rank int) func(context.Context, []byte) ([][]byte, error)) (r *run, leave func()) {
+// join creates the process's devices and connects its ranks. If p.Version is set and every rank
+// reports a version mismatch, it returns nil.
+func (p processSpec) join(t *testing.T, ex func(rank int) func(context.Context, []byte) ([][]byte, error)) (r *run, closeGroups func()) {
 	t.Helper()
 	c := sim.Config{NCCL: p.Node}
 	c.NCCL.Version = p.Version
@@ -119,7 +121,7 @@ func (p part) join(t *testing.T, ex func(rank int) func(context.Context, []byte)
 	if err != nil {
 		t.Fatal(err)
 	}
-	r = &run{TB: t, server: &server{m: m, gpus: make([]nccl.Device, p.World)}, groups: make([]*nccl.Groups, p.World)}
+	r = &run{TB: t, simMachine: &simMachine{m: m, gpus: make([]nccl.Device, p.World)}, groups: make([]*nccl.Groups, p.World)}
 	for _, k := range p.Mine {
 		d, err := cuda.New(driver, cuda.Options{Ordinal: k})
 		if err != nil {
@@ -132,21 +134,21 @@ func (p part) join(t *testing.T, ex func(rank int) func(context.Context, []byte)
 			}
 		})
 	}
-	told := 0
+	mismatches := 0
 	for i, err := range parallel(len(p.Mine), func(i int) (err error) {
 		k := p.Mine[i]
-		r.groups[k], err = l.Connect(t.Context(), [][]int{everyone(p.World)}, k, nccl.ConnectSettings{
-			Run: "run test, attempt 1", Deadline: patient, Device: r.gpus[k], Exchange: ex(k),
+		r.groups[k], err = l.Connect(t.Context(), [][]int{allRanks(p.World)}, k, nccl.ConnectSettings{
+			Run: "run test, attempt 1", Deadline: longTimeout, Device: r.gpus[k], Exchange: ex(k),
 		})
 		return err
 	}) {
 		if p.Version != 0 && err != nil && strings.Contains(err.Error(), "different versions of NCCL") {
-			told++
+			mismatches++
 		} else if err != nil {
 			t.Fatalf("rank %d: %v", p.Mine[i], err)
 		}
 	}
-	if told == len(p.Mine) {
+	if mismatches == len(p.Mine) {
 		return nil, nil
 	}
 	return r, func() {
@@ -158,12 +160,12 @@ func (p part) join(t *testing.T, ex func(rank int) func(context.Context, []byte)
 	}
 }
 
-// everything does every collective of all types on the process's ranks.
-func (r *run) everything(p part) []error {
+// checkAllTypes runs every collective, with every type and several lengths, on the process's ranks.
+func (r *run) checkAllTypes(p processSpec) []error {
 	return parallel(len(p.Mine), func(i int) error {
 		for _, typ := range []device.DType{device.F32, device.BF16, device.F64, device.I32} {
 			for _, length := range []int64{0, 1, 13, 1 << 12} {
-				if err := everyCollective(r, p.Mine[i], p.World, typ, length); err != nil {
+				if err := checkAllCollectives(r, p.Mine[i], p.World, typ, length); err != nil {
 					return fmt.Errorf("%d of %s: %w", length, typ, err)
 				}
 			}
@@ -172,9 +174,9 @@ func (r *run) everything(p part) []error {
 	})
 }
 
-// spawn starts another process's part. Its ranks exchange through ex, as this process's own. The process has to
-// end well by the end of the test, unless it is killed.
-func spawn(t *testing.T, p part, ex func(rank int) func(context.Context, []byte) ([][]byte, error)) *exec.Cmd {
+// spawn starts a child process that runs p, and relays its ranks' handshakes through ex. The child
+// must exit successfully by the end of the test, unless it is killed.
+func spawn(t *testing.T, p processSpec, ex func(rank int) func(context.Context, []byte) ([][]byte, error)) *exec.Cmd {
 	t.Helper()
 	text, err := json.Marshal(p)
 	if err != nil {
@@ -185,8 +187,8 @@ func spawn(t *testing.T, p part, ex func(rank int) func(context.Context, []byte)
 		t.Fatal(err)
 	}
 	var output bytes.Buffer
-	c := exec.Command(os.Args[0], "-test.run=^TestRanksOfAProcess$")
-	c.Env = slices.Concat(os.Environ(), p.Env, []string{ofProcess + "=" + string(text)})
+	c := exec.Command(os.Args[0], "-test.run=^TestChildProcessRanks$")
+	c.Env = slices.Concat(os.Environ(), p.Env, []string{processSpecVariable + "=" + string(text)})
 	c.ExtraFiles, c.Stdout, c.Stderr = []*os.File{to}, &output, &output
 	in, err := c.StdinPipe()
 	if err == nil {
@@ -195,18 +197,18 @@ func spawn(t *testing.T, p part, ex func(rank int) func(context.Context, []byte)
 	if err != nil {
 		t.Fatal(err)
 	}
-	_ = to.Close() // the process has it
+	_ = to.Close() // the child has its own copy
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
 		var mine [][]byte
 		if gob.NewDecoder(from).Decode(&mine) != nil {
-			return // its output says why
+			return // the child failed; its output is reported at cleanup
 		}
 		all := parallel(len(p.Mine), func(i int) error {
-			said, err := ex(p.Mine[i])(context.Background(), mine[i])
+			values, err := ex(p.Mine[i])(context.Background(), mine[i])
 			if err == nil && i == 0 {
-				err = gob.NewEncoder(in).Encode(said)
+				err = gob.NewEncoder(in).Encode(values)
 			}
 			return err
 		})
@@ -218,7 +220,7 @@ func spawn(t *testing.T, p part, ex func(rank int) func(context.Context, []byte)
 		err := c.Wait()
 		var exit *exec.ExitError
 		if errors.As(err, &exit) && exit.Sys().(syscall.WaitStatus).Signaled() {
-			err = nil // it was killed
+			err = nil // the test killed it
 		}
 		if err != nil {
 			t.Errorf("%v\n%s", err, &output)
@@ -229,8 +231,9 @@ func spawn(t *testing.T, p part, ex func(rank int) func(context.Context, []byte)
 	return c
 }
 
-// among joins this process's ranks of a world; the others are processes.
-func among(t *testing.T, deadline time.Duration, mine []int, others ...part) (*run, []*exec.Cmd) {
+// connectAcrossProcesses connects the ranks in mine, in this process, with the others in child
+// processes.
+func connectAcrossProcesses(t *testing.T, deadline time.Duration, mine []int, others ...processSpec) (*run, []*exec.Cmd) {
 	t.Helper()
 	l, s := library(t)
 	n := len(mine)
@@ -243,9 +246,9 @@ func among(t *testing.T, deadline time.Duration, mine []int, others ...part) (*r
 		o.World = n
 		all = append(all, spawn(t, o, ex))
 	}
-	r := &run{TB: t, server: s, groups: make([]*nccl.Groups, n)}
+	r := &run{TB: t, simMachine: s, groups: make([]*nccl.Groups, n)}
 	if err := errors.Join(parallel(len(mine), func(i int) (err error) {
-		r.groups[mine[i]], err = l.Connect(t.Context(), [][]int{everyone(n)}, mine[i], nccl.ConnectSettings{
+		r.groups[mine[i]], err = l.Connect(t.Context(), [][]int{allRanks(n)}, mine[i], nccl.ConnectSettings{
 			Run: "run test, attempt 1", Deadline: deadline, Device: s.gpus[mine[i]], Exchange: ex(mine[i]),
 		})
 		return err
@@ -255,10 +258,10 @@ func among(t *testing.T, deadline time.Duration, mine []int, others ...part) (*r
 	return r, all
 }
 
-func TestEveryCollectiveIsDoneBetweenProcesses(t *testing.T) {
-	mine := part{World: 4, Mine: []int{0, 3}}
-	r, _ := among(t, patient, mine.Mine, part{Mine: []int{1}}, part{Mine: []int{2}})
-	for _, err := range r.everything(mine) {
+func TestCollectivesAcrossProcesses(t *testing.T) {
+	mine := processSpec{World: 4, Mine: []int{0, 3}}
+	r, _ := connectAcrossProcesses(t, longTimeout, mine.Mine, processSpec{Mine: []int{1}}, processSpec{Mine: []int{2}})
+	for _, err := range r.checkAllTypes(mine) {
 		if err != nil {
 			t.Error(err)
 		}
@@ -270,17 +273,17 @@ func TestEveryCollectiveIsDoneBetweenProcesses(t *testing.T) {
 	}
 }
 
-func TestAPeersProcessThatIsKilledOrStoppedIsToldByName(t *testing.T) {
+func TestKilledOrStoppedPeerProcessFailsCollective(t *testing.T) {
 	for name, c := range map[string]struct {
 		signal   syscall.Signal
 		deadline time.Duration
 		want     string
 	}{
-		"killed":  {syscall.SIGKILL, patient, "ncclRemoteError (6): remote process exited or there was a network error"},
+		"killed":  {syscall.SIGKILL, longTimeout, "ncclRemoteError (6): remote process exited or there was a network error"},
 		"stopped": {syscall.SIGSTOP, 10 * time.Second, "waiting for ranks [0 1]"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r, others := among(t, c.deadline, []int{0}, part{Mine: []int{1}, Hangs: true})
+			r, others := connectAcrossProcesses(t, c.deadline, []int{0}, processSpec{Mine: []int{1}, Hangs: true})
 			s := r.gpus[0].NewStream("reduce")
 			ops, err := r.groups[0].Comms[0].Bind(&collective.Barrier{Name: "what the others wait in"})
 			if err != nil {
@@ -291,14 +294,14 @@ func TestAPeersProcessThatIsKilledOrStoppedIsToldByName(t *testing.T) {
 				t.Fatal(err)
 			}
 			err = s.Sync()
-			var told *collective.Error
-			if !errors.As(err, &told) || told.Kind != "barrier" || told.Name != "what the others wait in" || told.Number != 0 || !strings.Contains(err.Error(), c.want) {
+			var collErr *collective.Error
+			if !errors.As(err, &collErr) || collErr.Kind != "barrier" || collErr.Name != "what the others wait in" || collErr.Number != 0 || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("%v", err)
 			}
 			if err := r.groups[0].Close(); err != nil {
 				t.Error(err)
 			}
-			_ = others[0].Process.Kill() // where it is only stopped
+			_ = others[0].Process.Kill() // needed if it was only stopped
 		})
 	}
 }
@@ -324,7 +327,7 @@ func TestTransportBetweenSimulatedNodes(t *testing.T) {
 			for rank := range 2 {
 				variables, _ := settings.RankEnvironment(dir, rank, c.inherited)
 				c.node.Host = fmt.Sprintf("127.0.0.%d", 2+rank)
-				spawn(t, part{World: 2, Mine: []int{rank}, Idle: true, Node: c.node, Env: slices.Concat(c.inherited, variables)}, ex)
+				spawn(t, processSpec{World: 2, Mine: []int{rank}, Idle: true, Node: c.node, Env: slices.Concat(c.inherited, variables)}, ex)
 			}
 		})
 		if got, err := settings.Verify(readTransports(t, dir, 2), 2); got != c.want || !errors.Is(err, c.err) {
@@ -333,12 +336,12 @@ func TestTransportBetweenSimulatedNodes(t *testing.T) {
 	}
 }
 
-func TestProcessesWithDifferentVersionsOfNCCLAreToldByName(t *testing.T) {
+func TestNCCLVersionMismatchAcrossProcessesIsReported(t *testing.T) {
 	l, s := library(t)
 	ex := exchange(2, nil)
-	spawn(t, part{World: 2, Mine: []int{1}, Version: 22703}, ex)
+	spawn(t, processSpec{World: 2, Mine: []int{1}, Version: 22703}, ex)
 	_, err := l.Connect(t.Context(), [][]int{{0, 1}}, 0, nccl.ConnectSettings{
-		Run: "run test, attempt 1", Deadline: patient, Device: s.gpus[0], Exchange: ex(0),
+		Run: "run test, attempt 1", Deadline: longTimeout, Device: s.gpus[0], Exchange: ex(0),
 	})
 	if err == nil || !strings.Contains(err.Error(), "2.27.3 on ranks [1] (simulated), 2.29.7 on ranks [0] (simulated)") {
 		t.Errorf("%v", err)

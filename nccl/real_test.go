@@ -21,17 +21,17 @@ import (
 	"github.com/gofsdp/gofsdp/nccl"
 )
 
-// child is the environment variable that makes the test binary a process which asks NCCL for a unique id, or
-// joins a communicator without a GPU.
+// childModeVariable makes the test binary run as a child process that either creates an NCCL unique
+// ID or joins a communicator without a GPU.
 const (
-	child     = "GOFSDP_TEST_NCCL_CHILD"
-	askID     = "ask"
-	joinBlind = "join"
+	childModeVariable  = "GOFSDP_TEST_NCCL_CHILD"
+	modeUniqueID       = "ask"
+	modeJoinWithoutGPU = "join"
 )
 
-// installed returns NCCL as it is installed here: where the finder finds it, or in the environment that the bench's
-// peers are installed in.
-func installed(t *testing.T) *nccl.Library {
+// installedNCCL opens NVIDIA's NCCL from the default search path or from the PyTorch benchmarks'
+// virtual environment. It skips the test if there is none.
+func installedNCCL(t *testing.T) *nccl.Library {
 	t.Helper()
 	peers, err := filepath.Abs("../.venv/peers")
 	if err != nil {
@@ -55,8 +55,8 @@ func installed(t *testing.T) *nccl.Library {
 	return nil
 }
 
-// askForID is what the child does.
-func askForID() int {
+// childUniqueID is the main function of a child process that creates a unique ID.
+func childUniqueID() int {
 	l, err := nccl.Open(cuda.Sources{})
 	if err == nil {
 		_, err = l.UniqueID()
@@ -68,14 +68,16 @@ func askForID() int {
 	return 0
 }
 
-// withoutGPU is a device of the host's that NCCL takes for a GPU, and finds none.
+// withoutGPU presents a CPU device to this package as a GPU, so that the real NCCL is called and
+// finds none.
 type withoutGPU struct{ device.Device }
 
 func (withoutGPU) Do(f func() error) error                 { return f() }
 func (withoutGPU) Within(f func() error) error             { return f() }
 func (withoutGPU) Mark(device.Event, unsafe.Pointer) error { return errors.New("no GPU") }
 
-// joinWithoutGPU is what the other child does.
+// joinWithoutGPU is the main function of a child process that prints Connect's error on a machine
+// without a GPU.
 func joinWithoutGPU() int {
 	host, err := cpu.New(cpu.Options{Threads: 1})
 	if err != nil {
@@ -93,10 +95,10 @@ func joinWithoutGPU() int {
 	return 0
 }
 
-func TestTheRealNCCLWithoutAGPUSaysSo(t *testing.T) {
-	l := installed(t)
+func TestRealNCCLReportsCUDAErrorWithoutGPU(t *testing.T) {
+	l := installedNCCL(t)
 	c := exec.Command(os.Args[0])
-	c.Env = append(os.Environ(), child+"="+joinBlind, cuda.OverrideNCCL+"="+l.Found().Path, "CUDA_VISIBLE_DEVICES=")
+	c.Env = append(os.Environ(), childModeVariable+"="+modeJoinWithoutGPU, cuda.OverrideNCCL+"="+l.Found().Path, "CUDA_VISIBLE_DEVICES=")
 	out, err := c.CombinedOutput()
 	want := `rank 0: communicator "run test, group 0": ncclCommInitRankConfig: ncclUnhandledCudaError (1): unhandled cuda error`
 	if err != nil || !strings.Contains(string(out), want) {
@@ -104,10 +106,10 @@ func TestTheRealNCCLWithoutAGPUSaysSo(t *testing.T) {
 	}
 }
 
-// TestTheRealHeaderIsWhatTheTableSays reads the header that NVIDIA ships with the library. It compares what
-// table.h has written down: later versions may only add to it.
-func TestTheRealHeaderIsWhatTheTableSays(t *testing.T) {
-	l := installed(t)
+// The declarations in table.h must match the nccl.h that NVIDIA ships with the library. Later
+// versions may only add to them.
+func TestRealNCCLHeaderMatchesFunctionTable(t *testing.T) {
+	l := installedNCCL(t)
 	file := filepath.Join(filepath.Dir(l.Found().Path), "../include/nccl.h")
 	text, err := os.ReadFile(file)
 	if errors.Is(err, os.ErrNotExist) {
@@ -156,8 +158,8 @@ func TestTheRealHeaderIsWhatTheTableSays(t *testing.T) {
 	}
 }
 
-func TestTheRealNCCLHasEveryFunctionOfTheTable(t *testing.T) {
-	l := installed(t) // Open refuses one that lacks any
+func TestRealNCCLExportsRequiredFunctions(t *testing.T) {
+	l := installedNCCL(t) // Open fails if any function is missing
 	found := l.Found()
 	if found.Name == "" || !strings.Contains(found.Path, "libnccl.so.2") || found.Version != l.Version() || !strings.HasPrefix(l.Version(), "2.") {
 		t.Errorf("%+v, version %s", found, l.Version())
@@ -176,12 +178,12 @@ func TestTheRealNCCLHasEveryFunctionOfTheTable(t *testing.T) {
 	}
 }
 
-func TestTheRealNCCLWritesALogForEachRank(t *testing.T) {
-	l := installed(t)
+func TestRealNCCLWritesOneLogPerRank(t *testing.T) {
+	l := installedNCCL(t)
 	dir := t.TempDir()
 	for rank := range 2 {
 		c := exec.Command(os.Args[0])
-		c.Env = append(os.Environ(), child+"="+askID, cuda.OverrideNCCL+"="+l.Found().Path)
+		c.Env = append(os.Environ(), childModeVariable+"="+modeUniqueID, cuda.OverrideNCCL+"="+l.Found().Path)
 		c.Env = append(c.Env, nccl.Settings{Require: "any"}.Environment(dir, rank)...)
 		if out, err := c.CombinedOutput(); err != nil {
 			t.Fatalf("%v\n%s", err, out)
@@ -197,7 +199,7 @@ func TestTheRealNCCLWritesALogForEachRank(t *testing.T) {
 	}
 }
 
-func TestAFileThatIsNoNCCLIsRefused(t *testing.T) {
+func TestOpenRejectsLibraryThatIsNotNCCL(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "libnccl.so.2")
 	s := cuda.Sources{Env: func(name string) string {
 		if name == cuda.OverrideNCCL {
@@ -214,7 +216,7 @@ func TestAFileThatIsNoNCCLIsRefused(t *testing.T) {
 	if _, err := nccl.Open(s); !errors.Is(err, cuda.ErrNoLibrary) || !strings.Contains(err.Error(), file) {
 		t.Errorf("no library: %v", err)
 	}
-	// Any other library will do for one without NCCL's functions.
+	// Any other shared library serves as one that lacks NCCL's functions.
 	matches, _ := filepath.Glob("/lib/*-linux-gnu/libm.so.6")
 	if len(matches) == 0 {
 		t.Skip("this system has no libm to take for NCCL")

@@ -18,18 +18,20 @@ import (
 	"github.com/gofsdp/gofsdp/nccl"
 )
 
-// patient is a deadline that no healthy test meets.
-const patient = 5 * time.Minute
+// longTimeout is a timeout that no passing test reaches.
+const longTimeout = 5 * time.Minute
 
-// server is the simulated machine that all tests have together: making a GPU compiles all kernels.
-type server struct {
+// simMachine is the simulated machine that all tests share, because opening a GPU compiles every
+// kernel.
+type simMachine struct {
 	m    *sim.Machine
 	gpus []nccl.Device
 }
 
-// machine starts it once. At the end of all tests nothing may be left, and nothing have gone wrong.
-var machine = sync.OnceValues(func() (s *server, err error) {
-	s = &server{}
+// machine starts the shared machine on first use. After the last test it checks for leaks and
+// faults.
+var machine = sync.OnceValues(func() (s *simMachine, err error) {
+	s = &simMachine{}
 	s.m, err = sim.Start(sim.Config{Devices: []sim.Device{sim.L4(), sim.L4(), sim.L4(), sim.L4()}, Seed: 1, Pause: 50 * time.Microsecond})
 	if err != nil {
 		return nil, err
@@ -45,19 +47,19 @@ var machine = sync.OnceValues(func() (s *server, err error) {
 		}
 		s.gpus = append(s.gpus, d.(nccl.Device))
 	}
-	atEnd = func() (code int) {
-		wrong := func(what any) { fmt.Println("FAIL:", what); code = 1 }
+	afterAllTests = func() (code int) {
+		fail := func(what any) { fmt.Println("FAIL:", what); code = 1 }
 		for _, d := range s.gpus {
 			if err := d.Close(); err != nil {
-				wrong(err)
+				fail(err)
 			}
 		}
 		s.m.Wait()
 		for _, f := range s.m.Faults() {
-			wrong(f)
+			fail(f)
 		}
 		for _, leak := range s.m.Leaks() {
-			wrong(leak)
+			fail(leak)
 		}
 		s.m.Close()
 		return code
@@ -65,11 +67,12 @@ var machine = sync.OnceValues(func() (s *server, err error) {
 	return s, nil
 })
 
-// exchange gives n ranks an Exchange, which changes what rank i says by alter.
+// exchange returns an in-process ConnectSettings.Exchange for each of n ranks. If alter is set, it
+// rewrites each rank's value.
 func exchange(n int, alter func(rank int, value []byte) []byte) func(rank int) func(context.Context, []byte) ([][]byte, error) {
 	values := make([][]byte, n)
 	var mu sync.Mutex
-	came := 0
+	arrived := 0
 	all := make(chan struct{})
 	return func(rank int) func(context.Context, []byte) ([][]byte, error) {
 		return func(ctx context.Context, value []byte) ([][]byte, error) {
@@ -78,7 +81,7 @@ func exchange(n int, alter func(rank int, value []byte) []byte) func(rank int) f
 			}
 			mu.Lock()
 			values[rank] = value
-			if came++; came == n {
+			if arrived++; arrived == n {
 				close(all)
 			}
 			mu.Unlock()
@@ -92,15 +95,15 @@ func exchange(n int, alter func(rank int, value []byte) []byte) func(rank int) f
 	}
 }
 
-// run is ranks that have joined their groups.
+// run is a set of connected ranks on the shared machine.
 type run struct {
 	testing.TB
-	*server
+	*simMachine
 	groups []*nccl.Groups // by rank
 }
 
-// library opens the machine's NCCL.
-func library(t testing.TB) (*nccl.Library, *server) {
+// library opens the shared machine's simulated NCCL.
+func library(t testing.TB) (*nccl.Library, *simMachine) {
 	t.Helper()
 	s, err := machine()
 	if err != nil {
@@ -113,15 +116,15 @@ func library(t testing.TB) (*nccl.Library, *server) {
 	return l, s
 }
 
-// connect joins n ranks' groups. They are closed at the end of the test.
-func connect(t testing.TB, n int, groups [][]int, deadline time.Duration) *run {
+// connect connects n ranks in the given groups, which are closed at the end of the test.
+func connect(t testing.TB, n int, groups [][]int, timeout time.Duration) *run {
 	t.Helper()
 	l, s := library(t)
-	r := &run{TB: t, server: s, groups: make([]*nccl.Groups, n)}
+	r := &run{TB: t, simMachine: s, groups: make([]*nccl.Groups, n)}
 	ex := exchange(n, nil)
 	errs := parallel(n, func(rank int) (err error) {
 		r.groups[rank], err = l.Connect(t.Context(), groups, rank, nccl.ConnectSettings{
-			Run: "run test, attempt 1", Deadline: deadline, Device: s.gpus[rank], Exchange: ex(rank),
+			Run: "run test, attempt 1", Deadline: timeout, Device: s.gpus[rank], Exchange: ex(rank),
 		})
 		return err
 	})
@@ -136,7 +139,7 @@ func connect(t testing.TB, n int, groups [][]int, deadline time.Duration) *run {
 	return r
 }
 
-// parallel calls f for n ranks at once.
+// parallel calls f concurrently for n ranks and returns their errors.
 func parallel(n int, f func(rank int) error) []error {
 	errs := make([]error, n)
 	var all sync.WaitGroup
@@ -147,25 +150,25 @@ func parallel(n int, f func(rank int) error) []error {
 	return errs
 }
 
-// everyone is a group of n ranks.
-func everyone(n int) (ranks []int) {
+// allRanks returns the ranks 0 to n-1.
+func allRanks(n int) (ranks []int) {
 	for r := range n {
 		ranks = append(ranks, r)
 	}
 	return ranks
 }
 
-// held is a rank's tensor on its device, with the same on the host.
-type held struct {
-	there device.Tensor
-	host  device.Tensor
+// stagedTensor is a device tensor and its copy in pinned host memory.
+type stagedTensor struct {
+	onDevice device.Tensor
+	host     device.Tensor
 }
 
-// alloc gives a rank a tensor on its device.
-func (r *run) alloc(rank int, typ device.DType, n int64) held {
+// alloc allocates a stagedTensor on a rank's GPU.
+func (r *run) alloc(rank int, typ device.DType, n int64) stagedTensor {
 	r.Helper()
 	d := r.gpus[rank]
-	var h held
+	var h stagedTensor
 	for _, in := range []device.Memory{device.Local, device.Pinned} {
 		b, err := d.Alloc(max(1, n*typ.Size()), in)
 		if err != nil {
@@ -176,8 +179,8 @@ func (r *run) alloc(rank int, typ device.DType, n int64) held {
 				r.Error(err)
 			}
 		})
-		if h.there.Absent() {
-			h.there = b.In(typ, 0, n)
+		if h.onDevice.Absent() {
+			h.onDevice = b.In(typ, 0, n)
 		} else {
 			h.host = b.In(typ, 0, n)
 		}
@@ -185,20 +188,20 @@ func (r *run) alloc(rank int, typ device.DType, n int64) held {
 	return h
 }
 
-// set puts numbers into the tensor, in the order of the stream.
-func (h held) set(s device.Stream, f func(i int) float64) {
+// set fills the host copy with f's values and launches its upload on s.
+func (h stagedTensor) set(s device.Stream, f func(i int) float64) {
 	for i := range int(h.host.Len) {
 		put(h.host, i, f(i))
 	}
 	if h.host.Len > 0 {
-		s.Launch(&device.Copy{Src: h.host, Dst: h.there, N: int(h.host.Len)})
+		s.Launch(&device.Copy{Src: h.host, Dst: h.onDevice, N: int(h.host.Len)})
 	}
 }
 
-// get returns the tensor's numbers, when the stream has come so far.
-func (h held) get(s device.Stream) ([]float64, error) {
+// get downloads the tensor on s, waits for the stream and returns the values.
+func (h stagedTensor) get(s device.Stream) ([]float64, error) {
 	if h.host.Len > 0 {
-		s.Launch(&device.Copy{Src: h.there, Dst: h.host, N: int(h.host.Len)})
+		s.Launch(&device.Copy{Src: h.onDevice, Dst: h.host, N: int(h.host.Len)})
 	}
 	if err := s.Sync(); err != nil {
 		return nil, err
@@ -219,7 +222,7 @@ func (h held) get(s device.Stream) ([]float64, error) {
 	return list, nil
 }
 
-// put writes a number.
+// put sets element i of t to x, converted to t's type.
 func put(t device.Tensor, i int, x float64) {
 	switch t.Type {
 	case device.F32:
@@ -245,8 +248,8 @@ func launch(c collective.Comm, s device.Stream, op collective.Op) error {
 	return nil
 }
 
-// altered changes one word of what a rank says.
-func altered(value []byte, key string, to any) []byte {
+// withField returns a JSON handshake with one field replaced.
+func withField(value []byte, key string, to any) []byte {
 	var m map[string]any
 	if err := json.Unmarshal(value, &m); err != nil {
 		panic(err)

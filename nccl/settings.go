@@ -32,7 +32,7 @@ const (
 // isLibfabric reports whether an NCCL network name denotes aws-ofi-nccl, which also accepts two aliases.
 func isLibfabric(name string) bool { return equalsAny(name, libfabric, "AWS Libfabric", "OFI") }
 
-// equalsAny ignores case, as NCCL does.
+// equalsAny reports whether value is one of names, ignoring case as NCCL does.
 func equalsAny(value string, names ...string) bool {
 	return slices.ContainsFunc(names, func(name string) bool { return strings.EqualFold(value, name) })
 }

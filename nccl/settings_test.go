@@ -61,7 +61,7 @@ func TestRankEnvironmentOverridesOnlyConflicts(t *testing.T) {
 	}
 }
 
-func TestSingleNodeRequiresNoNetwork(t *testing.T) {
+func TestSingleNodeIgnoresEFARequirement(t *testing.T) {
 	efa := nccl.Settings{Require: "efa"}
 	if got := efa.On(2); got != efa {
 		t.Errorf("on two nodes it is %+v", got)

@@ -1,8 +1,8 @@
-// NCCL's functions that gofsdp calls, as a table of pointers, like the driver's in cuda/table.h. Nothing of
-// NVIDIA's is linked or included: types, numbers and signatures are written down here as NCCL's API
-// reference of 2.27 to 2.30 has them.
-//
-// NCCL lists each function once: what it returns, its name and symbol, parameters, arguments.
+// The NCCL functions that gofsdp calls, as a function table like the driver's in cuda/table.h. No
+// NVIDIA library or header is needed: the types, constants and signatures here follow the API
+// reference of NCCL 2.27 to 2.30.
+// NCCL lists each function once, as its return type, name (which is also its symbol), parameters
+// and arguments.
 #ifndef GOFSDP_NCCL_TABLE_H
 #define GOFSDP_NCCL_TABLE_H
 
@@ -15,8 +15,8 @@ typedef struct {
   char bytes[128];
 } ncclUniqueId;
 
-// The configuration of a communicator as 2.27 has it: later versions read as much as its size says and fill
-// in the rest. An int that is INT_MIN and a pointer that is NULL are not set.
+// The communicator configuration in its NCCL 2.27 layout. Later versions read only size bytes and
+// use defaults for the rest. INT_MIN and NULL mean that a field is unset.
 typedef struct {
   size_t size; // 72
   unsigned magic, version;
@@ -33,7 +33,7 @@ typedef struct {
 _Static_assert(sizeof(ncclConfig_t) == 72, "the size of 2.27");
 _Static_assert(offsetof(ncclConfig_t, netName) == 32 && offsetof(ncclConfig_t, trafficClass) == 44 &&
                    offsetof(ncclConfig_t, commName) == 48 && offsetof(ncclConfig_t, nvlsCTAs) == 68,
-               "the places of 2.27");
+               "the field offsets of 2.27");
 
 #define NCCL(F)                                                                                                        \
   F(ncclResult_t, ncclGetVersion, (int *version), (version))                                                           \
@@ -66,7 +66,7 @@ _Static_assert(offsetof(ncclConfig_t, netName) == 32 && offsetof(ncclConfig_t, t
 
 #define NCCL_FIELD(result, name, parameters, arguments) result(*name) parameters;
 
-// gofsdp_nccl is what communicators call through; every entry is there.
+// gofsdp_nccl is NCCL's function table. No entry is NULL.
 typedef struct {
   NCCL(NCCL_FIELD)
 } gofsdp_nccl;

@@ -58,13 +58,13 @@ func TestReadTransport(t *testing.T) {
 	}
 }
 
-func TestVerify(t *testing.T) {
+func TestVerifyTransportFromLogs(t *testing.T) {
 	oldPlugin := info + "NET/OFI Selected Provider is efa (found 4 nics)\n" + strings.ReplaceAll(useLibfabric+viaLibfabric, "Libfabric", "AWS Libfabric")
 	for name, c := range map[string]struct {
 		nodes     int
 		logs      []string // by rank; "" for no file
 		transport string
-		problem   string // with require: efa
+		problem   string // the expected error under require: efa
 	}{
 		"EFA":                        {2, []string{efaLog, efaLog}, "efa", ""},
 		"old plugin":                 {2, []string{oldPlugin, oldPlugin}, "efa", ""},

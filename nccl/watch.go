@@ -12,81 +12,82 @@ import (
 	"github.com/gofsdp/gofsdp/collective"
 )
 
-// watch starts the watchdog. Where the communicator breaks, end ends what else depends on it.
-func (c *Comm) watch(end func(error)) {
-	c.end = end
+// startWatchdog starts the goroutine that monitors the communicator. On failure it calls abortAll
+// to abort the rank's other communicators too.
+func (c *Comm) startWatchdog(abortAll func(error)) {
+	c.abortAll = abortAll
 	go func() {
-		defer close(c.ended)
-		tick := time.NewTicker(min(max(c.deadline/20, time.Millisecond), 100*time.Millisecond))
+		defer close(c.watchdogDone)
+		tick := time.NewTicker(min(max(c.timeout/20, time.Millisecond), 100*time.Millisecond))
 		defer tick.Stop()
 		for {
 			select {
-			case <-c.done:
+			case <-c.stopWatchdog:
 				return
 			case <-c.wake:
 			case <-tick.C:
 			}
-			if err := c.look(); err != nil {
-				c.end(err) // all at once: while one of a GPU's is left, the kernels of another may be waited for
-				c.abandon()
+			if err := c.checkHealth(); err != nil {
+				c.abortAll(err) // abort all of them first: ncclCommAbort may wait for another communicator's kernels
+				c.abortHandle()
 				return
 			}
 		}
 	}()
 }
 
-// look returns why the communicator is broken: by an error that NCCL has of earlier work, or because a
-// collective, whose turn in its stream has come, has waited for too long.
-func (c *Comm) look() error {
+// checkHealth returns the communicator's failure, if any: an earlier error, an asynchronous NCCL
+// error, or a timeout of the collective at the head of its stream.
+func (c *Comm) checkHealth() error {
 	if err := c.Err(); err != nil {
-		return err // before anything is asked of the driver, which may be held up
+		return err // return before calling the driver, which may block
 	}
-	if waited, most := c.waited(); waited > most {
+	if waited, timeout := c.oldestWait(); waited > timeout {
 		return c.fail(nil, waited, fmt.Errorf("timed out after %v waiting for ranks %v (NCCL does not report which is missing): %w", waited.Round(time.Millisecond), c.ranks, collective.ErrDeadline))
 	}
-	if !c.calls.TryLock() {
-		return nil // a call is under way, which finds errors itself
+	if !c.callMu.TryLock() {
+		return nil // an NCCL call is in progress, and reports errors itself
 	}
-	defer c.calls.Unlock()
+	defer c.callMu.Unlock()
 	if r := C.gofsdp_state(c.library.table, c.handle); r != success && r != inProgress {
-		return c.fail(nil, 0, c.refused(r, "ncclCommGetAsyncError", ""))
+		return c.fail(nil, 0, c.ncclError(r, "ncclCommGetAsyncError", ""))
 	}
 	return nil
 }
 
-// waited returns how long the oldest unfinished collective has been at the head of its stream, and its timeout.
+// oldestWait returns how long the oldest unfinished collective has been at the head of its stream, and its timeout.
 // The longer startup timeout applies to Bind, which ranks reach at different times, and to a collective that NCCL
 // has not enqueued yet, because with NCCL_RUNTIME_CONNECT=1 it connects the ranks first.
-func (c *Comm) waited() (waited, most time.Duration) {
+func (c *Comm) oldestWait() (waited, timeout time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.leave()
-	if c.under == 0 {
-		return 0, c.deadline
+	c.retireCompleted()
+	if c.pending == 0 {
+		return 0, c.timeout
 	}
-	s := &c.flight[c.first]
+	s := &c.inFlight[c.head]
 	switch {
 	case !s.begin.Done():
-		return 0, c.deadline
+		return 0, c.timeout
 	case s.since.IsZero():
 		s.since = time.Now()
 	}
-	if most = c.deadline; !s.launched || s.op.silent {
-		most = max(c.joining, c.deadline)
+	if timeout = c.timeout; !s.launched || s.op.internal {
+		timeout = max(c.joinTimeout, c.timeout)
 	}
-	return time.Since(s.since), most
+	return time.Since(s.since), timeout
 }
 
-// leave takes out what has ended; mu is held.
-func (c *Comm) leave() {
-	for c.under > 0 {
-		s := &c.flight[c.first]
+// retireCompleted removes finished collectives from the in-flight queue. c.mu must be held.
+func (c *Comm) retireCompleted() {
+	for c.pending > 0 {
+		s := &c.inFlight[c.head]
 		if !s.launched || !s.end.Done() {
 			return
 		}
-		if c.finished = s.number; !s.op.silent {
+		if c.finished = s.number; !s.op.internal {
 			c.finished++
 		}
-		c.first, c.under = (c.first+1)%flightLen, c.under-1
+		c.head, c.pending = (c.head+1)%maxInFlight, c.pending-1
 	}
 }

@@ -1,5 +1,5 @@
-// A driver for tests: its calls do at once what they are asked, on the host, and are written down. The
-// test sees and sets what is in a file beside the library (control), which both have mapped.
+// A fake CUDA driver for tests. Calls run synchronously on the host and are logged. The test reads
+// and sets the driver's state through a control file next to the library, which both map.
 #define _GNU_SOURCE
 #include "table.h"
 
@@ -16,12 +16,12 @@
 
 typedef struct {
   int32_t version, init, devices, major;
-  int32_t fail_code, fail_skip; // the call named fail returns the code, after so many that do not
+  int32_t fail_code, fail_skip; // the function named in fail returns fail_code, after fail_skip successful calls
   char fail[64];
-  int32_t held;   // events do not fire
-  int32_t silent; // nothing is written down
-  int32_t live;   // contexts, streams, events, modules and memory that are not given back
-  int32_t used;   // bytes of log
+  int32_t held;   // keep all events pending
+  int32_t silent; // disable the call log
+  int32_t live;   // unreleased contexts, streams, events, modules and allocations
+  int32_t used;   // bytes of the log in use
   char log[1 << 20];
 } control_t;
 
@@ -42,7 +42,7 @@ static control_t *control(void) {
   return mapped = at;
 }
 
-// note writes a call down and says what it must return.
+// note logs a call and returns the result that the call must return.
 static CUresult note(const char *name, const char *format, ...) {
   static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
   control_t *c = control();
@@ -64,7 +64,7 @@ static CUresult note(const char *name, const char *format, ...) {
 }
 
 static _Thread_local CUcontext current;
-static char context[1]; // its address is the one context
+static char context[1]; // its address is the handle of the only context
 
 #define INVALID_VALUE 1
 #define INVALID_CONTEXT 201
@@ -213,7 +213,7 @@ CUresult cuMemFreeHost(void *host) {
   return gone(host);
 }
 
-// A stream has its name in the log: s1, s2 by the order in which streams were made.
+// The log names streams s1, s2 and so on, in order of creation.
 typedef struct {
   int number;
 } stream_t;
@@ -314,7 +314,7 @@ CUresult cuModuleUnload(CUmodule module) {
 CUresult cuModuleGetFunction(CUfunction *function, CUmodule module, const char *name) {
   INSIDE("%s", name);
   if (module == NULL) return INVALID_HANDLE;
-  *function = strdup(name); // a function is its name; it stays, as a driver's does with its module
+  *function = strdup(name); // the handle is the kernel's name; it is never freed, as a real one lives with its module
   return 0;
 }
 CUresult cuFuncGetAttribute(int *value, int attribute, CUfunction function) {

@@ -1,7 +1,7 @@
-// A cuBLAS for tests: products are made at once, plainly, on the host's memory, which the test's driver
-// gives out for the device's. A handle without stream or workspace, or a wrong leading dimension, is refused.
-// cuBLASLt's part has an algorithm for matrices at multiples of 16 bytes.
-// With -DFAIL="NAME" the function of that name runs out of memory.
+// A fake cuBLAS for tests. It computes GEMMs synchronously in host memory, which the fake driver
+// hands out as device memory. It rejects a handle without a stream or workspace, and a wrong
+// leading dimension. Its cuBLASLt has an algorithm only for 16-byte-aligned matrices. With
+// -DFAIL="NAME", the named function reports that it is out of memory.
 #include <stdint.h>
 #include <stdlib.h>
 #include <string.h>
@@ -25,7 +25,7 @@ int cublasDestroy_v2(handle_t *handle) {
 }
 int cublasSetStream_v2(handle_t *handle, void *stream) {
   handle->stream = stream;
-  handle->workspace = NULL; // as the real one does
+  handle->workspace = NULL; // the real cublasSetStream also resets the workspace
   return 0;
 }
 int cublasSetWorkspace_v2(handle_t *handle, void *workspace, size_t bytes) {
@@ -55,7 +55,7 @@ static void set(void *at, int type, size_t i, float x) {
   ((uint16_t *)at)[i] = (uint16_t)((bits + 0x7fff + (bits >> 16 & 1)) >> 16);
 }
 
-// multiply makes a product, with a bias where there is one.
+// multiply computes a GEMM and adds the bias, if there is one.
 static int multiply(handle_t *handle, int transa, int transb, int m, int n, int k, float alpha, const void *a,
                     int type, int lda, const void *b, int ldb, float beta, void *c, int ctype, int ldc, int compute,
                     const void *bias) {
@@ -104,9 +104,9 @@ typedef struct {
   int state;
 } result_t;
 
-static int live; // objects
+static int live; // number of descriptors not yet destroyed
 
-// make returns an object, of which there are never more than those of a few products.
+// make allocates a descriptor. It fails beyond those of a few GEMMs, so that tests notice leaks.
 static int make(void *to, size_t size) {
   if (live == 64) return 3;
   live++;
@@ -178,7 +178,7 @@ int cublasLtMatmulAlgoGetHeuristic(handle_t *handle, operation_t *o, layout_t *a
   if (handle == NULL) return 1;
   if (wanted < 1 || c != d || o->epilogue != 4 || p->schemes != 2 || p->workspace < 4 << 20) return 7;
   for (int i = 0; i < 4; i++)
-    if (p->alignments[i] % 16 != 0 || (uintptr_t)o->bias % 16 != 0) return 15; // and *found is as it was
+    if (p->alignments[i] % 16 != 0 || (uintptr_t)o->bias % 16 != 0) return 15; // CUBLAS_STATUS_NOT_SUPPORTED, without setting *found
   *results = (result_t){.algorithm = {(size_t)a->rows << 32 | b->columns}};
   *found = 1;
   return 0;

@@ -1,5 +1,6 @@
-// Libraries of which only the version is asked: compiled with -DNCCL=22907, or with -DPROPERTY=name and
-// -DMAJOR=13. With -DCOMPLETE all that gofsdp calls of NCCL or cuBLAS is there, too, and fails.
+// Stub libraries that only report a version. Compile with -DNCCL=22907, or with -DPROPERTY=name and
+// -DMAJOR=13. With -DCOMPLETE they also export every NCCL or cuBLAS function that gofsdp calls, and
+// those fail.
 #ifdef NCCL
 int ncclGetVersion(int *version) {
   *version = NCCL;
