@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -280,6 +281,17 @@ func TestRealCuBLASReportsNotInitializedWithoutGPU(t *testing.T) {
 	const venv = "../.venv/peers"
 	if found, _ := filepath.Glob(venv + "/lib/python3*/site-packages/nvidia/cu13/lib/libcublas.so.13"); len(found) == 0 && os.Getenv(OverrideBLAS) == "" {
 		t.Skip("there is none; make bench-peers or make e2e-image installs it")
+	}
+	// A library stays loaded for the life of the process, and dlopen would return it for the sonames
+	// that later tests expect not to find. So load the real one in a child process.
+	const childVariable = "GOFSDP_TEST_CUBLAS_CHILD"
+	if os.Getenv(childVariable) == "" {
+		child := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$")
+		child.Env = append(os.Environ(), childVariable+"=1")
+		if out, err := child.CombinedOutput(); err != nil {
+			t.Fatalf("%v\n%s", err, out)
+		}
+		return
 	}
 	s, c := testDriver(t)
 	c.Version = 13000
