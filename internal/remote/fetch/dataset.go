@@ -2,7 +2,6 @@ package fetch
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"path"
@@ -134,7 +133,7 @@ func (h hubReader) selectFiles(ctx context.Context, l pathList, u dataset.URI) (
 			err = dataset.MissingShard(s.Files)
 		}
 		if err != nil {
-			err = errors.New(err.Error() + " (among the cached files); " + repo.Unlisted.Error())
+			err = fmt.Errorf("%v (among the cached files); %w", err, repo.Unlisted)
 		}
 	}
 	return repo, s, err

@@ -1,54 +1,91 @@
 package hub
 
 import (
+	"cmp"
 	"context"
+	"crypto/rand"
 	"crypto/sha1"
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
 	"hash"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"syscall"
+	"time"
 
 	"github.com/gofsdp/gofsdp/internal/diskspace"
 	"github.com/gofsdp/gofsdp/internal/progress"
 	"github.com/gofsdp/gofsdp/internal/text"
 )
 
-const partialSuffix = ".incomplete"
+const (
+	partialSuffix = ".incomplete"
+	// abandonedAfter is how long a partial file must be unchanged before it is removed.
+	abandonedAfter = 10 * time.Minute
+)
 
-// partialBlob is a file being downloaded, with the running hash of its content.
+// partialBlob is a file being downloaded, with the running hash of its content. It has one
+// writer only: on a shared file system, locks may not exclude other nodes.
 type partialBlob struct {
-	path   string // the final name
 	remote remoteFile
 	file   *os.File
 	hash   hash.Hash
 	size   int64
 }
 
-// openPartial opens the partial file of a blob and hashes what it already holds.
+// openPartial creates a partial file for the blob at path. It starts as a copy of the longest
+// other one, whose writer may be dead or still at work.
 func openPartial(ctx context.Context, path string, f remoteFile) (*partialBlob, error) {
-	file, err := openOrCreate(path + partialSuffix)
+	others := partials(path)
+	file, err := openOrCreate(path + ".gofsdp-" + rand.Text() + partialSuffix)
 	if err != nil {
 		return nil, err
 	}
-	b := &partialBlob{path: path, remote: f, file: file, hash: newHash(f)}
-	if b.size, err = io.Copy(b.hash, withTicks(ctx, file)); err != nil {
-		file.Close()
-		return nil, err
+	b := &partialBlob{remote: f, file: file, hash: newHash(f.digest(), f.Size)}
+	if len(others) > 0 {
+		longest := slices.MaxFunc(others, func(a, b fs.FileInfo) int { return cmp.Compare(a.Size(), b.Size()) })
+		if source, err := os.Open(filepath.Join(filepath.Dir(path), longest.Name())); err == nil {
+			defer source.Close()
+			_, _ = io.Copy(b, withTicks(ctx, source)) // the rest is downloaded
+		}
+	}
+	if ctx.Err() == nil {
+		removePartials(path, slices.DeleteFunc(others, func(p fs.FileInfo) bool { return time.Since(p.ModTime()) < abandonedAfter }))
 	}
 	return b, nil
 }
 
-// newHash returns SHA-256 for LFS files and Git's blob hash for the others.
-func newHash(f remoteFile) hash.Hash {
-	if f.LFS.OID != "" {
+// partials returns the partial files of the blob at path, including an earlier release's.
+func partials(path string) (found []fs.FileInfo) {
+	entries, _ := os.ReadDir(filepath.Dir(path)) // a missing directory has none
+	for _, e := range entries {
+		if rest, ok := strings.CutPrefix(e.Name(), filepath.Base(path)); ok && (rest == partialSuffix || strings.HasPrefix(rest, ".gofsdp-")) {
+			if info, err := e.Info(); err == nil {
+				found = append(found, info)
+			}
+		}
+	}
+	return found
+}
+
+func removePartials(path string, files []fs.FileInfo) {
+	for _, f := range files {
+		os.Remove(filepath.Join(filepath.Dir(path), f.Name())) // a leftover only wastes space
+	}
+}
+
+// newHash returns the hash that makes digest: SHA-256 for LFS files, else Git's blob hash.
+func newHash(digest string, size int64) hash.Hash {
+	if len(digest) == 2*sha256.Size {
 		return sha256.New()
 	}
 	h := sha1.New()
-	fmt.Fprintf(h, "blob %d\x00", f.Size)
+	fmt.Fprintf(h, "blob %d\x00", size)
 	return h
 }
 
@@ -62,16 +99,12 @@ func (b *partialBlob) Write(p []byte) (int, error) {
 func (b *partialBlob) digest() string { return hex.EncodeToString(b.hash.Sum(nil)) }
 
 func (b *partialBlob) reset() error {
-	b.hash, b.size = newHash(b.remote), 0
+	b.hash, b.size = newHash(b.remote.digest(), b.remote.Size), 0
 	return b.file.Truncate(0)
 }
 
-func (b *partialBlob) commit() error {
-	if err := b.file.Sync(); err != nil {
-		return err
-	}
-	return os.Rename(b.file.Name(), b.path)
-}
+// touch shows other processes that the writer is alive.
+func (b *partialBlob) touch() { os.Chtimes(b.file.Name(), time.Time{}, time.Now()) }
 
 // withTicks reports each read to the stall watchdog, and stops when ctx ends.
 func withTicks(ctx context.Context, r io.Reader) io.Reader {
@@ -89,15 +122,6 @@ func openOrCreate(path string) (*os.File, error) {
 		return nil, err
 	}
 	return os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o666)
-}
-
-// fileSize returns 0 for a missing file.
-func fileSize(path string) int64 {
-	info, err := os.Stat(path)
-	if err != nil {
-		return 0
-	}
-	return info.Size()
 }
 
 // checkSpace fails if the disk of dir reports fewer than need free bytes.

@@ -17,6 +17,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/internal/progress"
 )
@@ -24,18 +25,16 @@ import (
 const (
 	defaultEndpoint    = "https://huggingface.co"
 	defaultIdleTimeout = 20 * time.Second
-	maxAttempts        = 4 // consecutive attempts without progress
 	maxRedirects       = 10
 	maxAPIResponse     = 16 << 20
 )
 
 var (
-	retryDelay = 500 * time.Millisecond // doubles with each attempt
 	commitHash = regexp.MustCompile(`^[0-9a-f]{40}$`)
 	nextPage   = regexp.MustCompile(`<[^>?]*(\?[^>]*)>\s*;\s*rel="?next"?`)
 
 	errOffline = errors.New("HF_HUB_OFFLINE forbids downloads")
-	errNetwork = errors.New("the Hub is unreachable") // marks errors worth a retry
+	errNetwork = exit.WithCause(errors.New("the Hub is unreachable"), exit.CauseHubUnavailable) // marks errors worth a retry
 )
 
 // unavailable reports whether err means that the Hub gave no answer.
@@ -50,10 +49,12 @@ type client struct {
 	endpoint, repo, token string
 	kind                  string // "model" or "dataset"
 	idleTimeout           time.Duration
+	log                   func(string, ...any)
+	hasFallback           bool // the caller can use the cache, so a rate limit is not worth a wait
 }
 
-func newDatasetClient(repo string) *client {
-	c := newClient(repo)
+func newDatasetClient(repo string, log func(string, ...any)) *client {
+	c := newClient(repo, log)
 	c.kind = "dataset"
 	return c
 }
@@ -68,10 +69,10 @@ func (c *client) repoPath() string {
 
 func (c *client) apiPath(path string) string { return "/api/" + c.kind + "s/" + c.repo + "/" + path }
 
-func newClient(repo string) *client {
+func newClient(repo string, log func(string, ...any)) *client {
 	c := &client{
 		endpoint: strings.TrimRight(cmp.Or(os.Getenv("HF_ENDPOINT"), defaultEndpoint), "/"),
-		repo:     repo, kind: "model", token: accessToken(), idleTimeout: defaultIdleTimeout,
+		repo:     repo, kind: "model", token: accessToken(), idleTimeout: defaultIdleTimeout, log: orDiscard(log),
 	}
 	if seconds, err := strconv.ParseFloat(os.Getenv("HF_HUB_DOWNLOAD_TIMEOUT"), 64); err == nil && seconds > 0 {
 		c.idleTimeout = time.Duration(seconds * float64(time.Second))
@@ -173,7 +174,7 @@ func (c *client) listTree(ctx context.Context, commit string, recursive bool) (m
 }
 
 func (c *client) api(ctx context.Context, path string, result any) (header http.Header, err error) {
-	err = retry(ctx, func() (bool, error) {
+	err = c.retry(ctx, func() (bool, error) {
 		return false, c.get(ctx, path, 0, func(body io.Reader, resp *http.Response) error {
 			text, err := io.ReadAll(io.LimitReader(body, maxAPIResponse))
 			if err != nil {
@@ -187,32 +188,6 @@ func (c *client) api(ctx context.Context, path string, result any) (header http.
 		})
 	})
 	return header, err
-}
-
-// retry repeats attempt after network errors, with exponential backoff. An
-// attempt that made progress resets the count.
-func retry(ctx context.Context, attempt func() (progressed bool, err error)) error {
-	for failures := 1; ; failures++ {
-		progressed, err := attempt()
-		if progressed {
-			failures = 1
-		}
-		if !errors.Is(err, errNetwork) || failures == maxAttempts {
-			return err
-		}
-		if err := sleep(ctx, retryDelay<<(failures-1)); err != nil {
-			return err
-		}
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(d):
-		return nil
-	}
 }
 
 // get requests path from offset on and passes the body to read. It starts at
@@ -249,7 +224,7 @@ func (c *client) get(ctx context.Context, path string, offset int64, read func(b
 	defer resp.Body.Close()
 	switch code := resp.StatusCode; {
 	case code == http.StatusTooManyRequests, code >= http.StatusInternalServerError:
-		return networkError(errors.New("HTTP " + resp.Status))
+		return delayError{networkError(errors.New("HTTP " + resp.Status)), requestedDelay(resp)}
 	case code != http.StatusOK && code != http.StatusPartialContent:
 		return c.statusError(resp)
 	}

@@ -30,11 +30,13 @@ func PinDataset(ctx context.Context, name string, log func(string, ...any)) (com
 	if err != nil || commitHash.MatchString(repo.Revision) {
 		return repo.Revision, err
 	}
-	commit, err = newDatasetClient(repo.ID).commit(ctx, repo.Revision)
+	c := newDatasetClient(repo.ID, log)
+	cached, cacheErr := repo.Commit()
+	c.hasFallback = cacheErr == nil
+	commit, err = c.commit(ctx, repo.Revision)
 	if err == nil {
 		_ = writeFile(repo.Ref(), commit) // a complete cache may be read-only
 	} else if unavailable(err) {
-		cached, cacheErr := repo.Commit()
 		if cacheErr != nil {
 			return "", datasetNotCached(repo, repo.Revision, "it is not", err)
 		}
@@ -71,7 +73,7 @@ func OpenDataset(ctx context.Context, name, commit string, log func(string, ...a
 	if commit != filepath.Base(commit) || !filepath.IsLocal(commit) {
 		return nil, fmt.Errorf("%.60q is not a commit", commit)
 	}
-	d := &Dataset{downloader: downloader{client: newDatasetClient(repo.ID), repo: repo, commit: commit, log: orDiscard(log)}}
+	d := &Dataset{downloader: downloader{client: newDatasetClient(repo.ID, log), repo: repo, commit: commit, log: orDiscard(log)}}
 	if d.files = d.readListing(); d.files == nil {
 		if d.files, err = d.client.listTree(ctx, commit, true); err == nil {
 			d.writeListing()
@@ -114,7 +116,7 @@ func (d *Dataset) Fetch(ctx context.Context, what string, names []string) (paths
 	var missing []remoteFile
 	for _, name := range names {
 		f := d.files[name]
-		if paths = append(paths, d.linkPath(f)); !hfcache.Exists(d.linkPath(f)) {
+		if paths = append(paths, d.linkPath(f)); !d.intact(ctx, d.linkPath(f)) {
 			missing = append(missing, f)
 		}
 	}

@@ -33,6 +33,8 @@ type downloader struct {
 	repo   hfcache.Repo
 	commit string
 	log    func(string, ...any)
+
+	damaged []string // stamp paths of the blobs that failed verification
 }
 
 func (d *downloader) blobPath(f remoteFile) string {
@@ -106,8 +108,8 @@ func (d *downloader) fetchWeights(ctx context.Context, files map[string]remoteFi
 func (d *downloader) fetchAll(ctx context.Context, what string, files []remoteFile) error {
 	var need int64
 	for _, f := range files {
-		if !hfcache.Exists(d.linkPath(f)) && !hfcache.Exists(d.blobPath(f)) {
-			need += max(f.Size-fileSize(d.blobPath(f)+partialSuffix), 0)
+		if !d.intact(ctx, d.linkPath(f)) && !d.intact(ctx, d.blobPath(f)) {
+			need += f.Size
 		}
 	}
 	if need > 0 {
@@ -127,7 +129,7 @@ func (d *downloader) fetchAll(ctx context.Context, what string, files []remoteFi
 // fetchFile downloads a blob, unless another process has, and links it into the snapshot.
 func (d *downloader) fetchFile(ctx context.Context, f remoteFile) error {
 	link, blob := d.linkPath(f), d.blobPath(f)
-	if hfcache.Exists(link) {
+	if d.intact(ctx, link) {
 		return nil
 	}
 	if !blobName.MatchString(f.digest()) {
@@ -139,56 +141,61 @@ func (d *downloader) fetchFile(ctx context.Context, f remoteFile) error {
 		return err
 	}
 	defer lock.Close()
-	if !hfcache.Exists(link) && !hfcache.Exists(blob) {
-		if err := d.download(ctx, f); err != nil {
+	if d.intact(ctx, link) {
+		return nil
+	}
+	if !d.intact(ctx, blob) {
+		// Another node that finishes first removes this writer's partial file.
+		if err := d.download(ctx, f); err != nil && !d.intact(ctx, blob) && !d.intact(ctx, link) {
 			return fmt.Errorf("downloading %s: %w", f.Path, err)
 		}
-	}
-	if hfcache.Exists(link) {
-		return nil
+		removePartials(blob, partials(blob))
 	}
 	if err := os.MkdirAll(filepath.Dir(link), 0o777); err != nil {
 		return err
 	}
 	up := strings.Repeat("../", 2+strings.Count(f.Path, "/"))
-	if err := os.Symlink(filepath.Join(up, "blobs", f.digest()), link); err != nil {
-		return os.Rename(blob, link) // a file system without links, as huggingface_hub handles it
+	if os.Symlink(filepath.Join(up, "blobs", f.digest()), link) == nil || d.intact(ctx, link) {
+		return nil
 	}
-	return nil
+	if err := ctx.Err(); err != nil { // intact gave no answer
+		return err
+	}
+	return os.Rename(blob, link) // a file system without links, as huggingface_hub handles it
 }
 
-// lock takes the flock that huggingface_hub takes for a blob. Closing the file
-// releases it. The holder's download counts as progress for a waiting process.
+// lock takes the flock that huggingface_hub takes for a blob. It only avoids duplicate
+// downloads, so a file system without locks is no error. Closing the file releases it. The
+// holder's download counts as progress for a waiting process.
 func (d *downloader) lock(ctx context.Context, f remoteFile) (*os.File, error) {
 	cache, repo := filepath.Split(d.repo.Dir)
 	file, err := openOrCreate(filepath.Join(cache, ".locks", repo, f.digest()+".lock"))
 	if err != nil {
 		return nil, err
 	}
-	var seen int64
-	for waited := time.Duration(0); ; waited += lockPollInterval {
-		err := syscall.Flock(int(file.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
-		if err == nil {
-			return file, nil
-		}
-		if errors.Is(err, syscall.EWOULDBLOCK) {
-			err = sleep(ctx, lockPollInterval)
-		}
-		if err != nil {
+	var seen time.Time
+	for waited := time.Duration(0); errors.Is(flock(int(file.Fd()), syscall.LOCK_EX|syscall.LOCK_NB), syscall.EWOULDBLOCK); waited += lockPollInterval {
+		if err := sleep(ctx, lockPollInterval); err != nil {
 			file.Close()
-			return nil, fmt.Errorf("locking %s: %w; set HF_HOME to a file system that supports flock", file.Name(), err)
+			return nil, err
 		}
 		if waited == time.Second {
 			d.log("waiting for another process to download %s", f.Path)
 		}
-		if size := fileSize(d.blobPath(f) + partialSuffix); size != seen {
-			seen = size
-			progress.Tick(ctx)
+		for _, p := range partials(d.blobPath(f)) {
+			if p.ModTime().After(seen) {
+				seen = p.ModTime()
+				progress.Tick(ctx)
+			}
 		}
 	}
+	return file, nil
 }
 
-// download completes and verifies a blob. The caller holds its lock.
+// flock is a variable for tests.
+var flock = syscall.Flock
+
+// download completes and verifies a blob.
 func (d *downloader) download(ctx context.Context, f remoteFile) error {
 	blob, err := openPartial(ctx, d.blobPath(f), f)
 	if err != nil {
@@ -205,7 +212,7 @@ func (d *downloader) download(ctx context.Context, f remoteFile) error {
 		}
 		got := blob.digest()
 		if got == f.digest() {
-			return blob.commit()
+			return d.publish(ctx, f, blob)
 		}
 		if err := blob.reset(); err != nil {
 			return err
@@ -217,6 +224,20 @@ func (d *downloader) download(ctx context.Context, f remoteFile) error {
 	}
 }
 
+// publish gives a complete partial file the blob's name. It keeps a blob that another node has
+// published: on NFS, replacing a file breaks its readers.
+func (d *downloader) publish(ctx context.Context, f remoteFile, blob *partialBlob) error {
+	if err := blob.file.Sync(); err != nil || d.intact(ctx, d.blobPath(f)) {
+		return err
+	}
+	info, err := blob.file.Stat()
+	if err != nil {
+		return err
+	}
+	d.stamp(f.digest(), info)
+	return os.Rename(blob.file.Name(), d.blobPath(f))
+}
+
 // transfer appends the missing bytes to blob, resuming after network errors.
 func (d *downloader) transfer(ctx context.Context, f remoteFile, blob *partialBlob) error {
 	if blob.size >= f.Size {
@@ -224,7 +245,8 @@ func (d *downloader) transfer(ctx context.Context, f remoteFile, blob *partialBl
 	}
 	path := d.client.repoPath() + "/resolve/" + d.commit + "/" + strings.ReplaceAll(url.PathEscape(f.Path), "%2F", "/")
 	furthest := blob.size
-	return retry(ctx, func() (bool, error) {
+	waiting := progress.With(ctx, func() { progress.Tick(ctx); blob.touch() })
+	return d.client.retry(waiting, func() (bool, error) {
 		err := d.client.get(ctx, path, blob.size, func(body io.Reader, resp *http.Response) error {
 			if resp.StatusCode != http.StatusPartialContent {
 				if err := blob.reset(); err != nil {

@@ -35,17 +35,19 @@ func Pin(ctx context.Context, name string, weights bool) (revision string, err e
 	}
 	repo, err := hfcache.Locate(name)
 	if err == nil {
-		revision, err = pin(ctx, repo, weights)
+		revision, err = pin(ctx, repo, weights, nil)
 	}
 	return revision, userError(ctx, name, err)
 }
 
-func pin(ctx context.Context, repo hfcache.Repo, weights bool) (string, error) {
+func pin(ctx context.Context, repo hfcache.Repo, weights bool, log func(string, ...any)) (string, error) {
 	cached, cacheErr := repo.Commit()
 	if cacheErr == nil && complete(repo, cached, weights) {
 		return cached, nil
 	}
-	commit, err := newClient(repo.ID).commit(ctx, repo.Revision)
+	c := newClient(repo.ID, log)
+	c.hasFallback = cacheErr == nil || commitHash.MatchString(repo.Revision)
+	commit, err := c.commit(ctx, repo.Revision)
 	switch {
 	case !unavailable(err):
 		return commit, err
@@ -59,7 +61,8 @@ func pin(ctx context.Context, repo hfcache.Repo, weights bool) (string, error) {
 
 // Fetch makes sure that the cache holds the model. It does nothing for
 // directories and built-in shapes, and uses no network if the snapshot is
-// complete. Interrupted downloads resume, and every file's hash is verified.
+// complete. Interrupted downloads resume, and every file's hash is verified, also
+// that of a file which another program has downloaded.
 func Fetch(ctx context.Context, name string, o Options) error {
 	if !hfcache.IsHubName(name) {
 		return nil
@@ -67,7 +70,7 @@ func Fetch(ctx context.Context, name string, o Options) error {
 	o.Log = orDiscard(o.Log)
 	repo, err := hfcache.Locate(name)
 	if err == nil && o.Revision == "" {
-		o.Revision, err = pin(ctx, repo, o.Weights)
+		o.Revision, err = pin(ctx, repo, o.Weights, o.Log)
 	}
 	if err == nil {
 		err = fetch(ctx, repo, o)
@@ -76,16 +79,19 @@ func Fetch(ctx context.Context, name string, o Options) error {
 }
 
 func fetch(ctx context.Context, repo hfcache.Repo, o Options) error {
-	if complete(repo, o.Revision, o.Weights) {
+	d := downloader{client: newClient(repo.ID, o.Log), repo: repo, commit: o.Revision, log: o.Log}
+	damaged := d.firstDamaged(ctx, o.Weights)
+	if damaged == "" && complete(repo, o.Revision, o.Weights) {
 		_ = updateRef(repo, o) // a complete cache may be read-only
 		return nil
 	}
-	d := downloader{client: newClient(repo.ID), repo: repo, commit: o.Revision, log: o.Log}
 	files, err := d.client.list(ctx, o.Revision)
 	switch {
 	case err == nil:
 	case !unavailable(err):
 		return err
+	case damaged != "":
+		return fmt.Errorf("%s is damaged, and %w; %s", damaged, err, fillHint(repo.DownloadCommand(o.Revision)+" --force-download"))
 	case usable(repo, o.Revision, o.Weights):
 		return nil // only the tokenizer is absent, and the run may bring its own
 	case usable(repo, o.Revision, false):

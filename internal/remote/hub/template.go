@@ -29,7 +29,8 @@ func fetchTemplate(ctx context.Context, repo hfcache.Repo, log func(string, ...a
 	if cacheErr == nil && (!slices.ContainsFunc(TemplateFiles, unknown) || complete(repo, cached, false)) {
 		return repo.Snapshot(cached), nil
 	}
-	d := downloader{client: newClient(repo.ID), repo: repo, commit: cached, log: log}
+	d := downloader{client: newClient(repo.ID, log), repo: repo, commit: cached, log: log}
+	d.client.hasFallback = cacheErr == nil && slices.ContainsFunc(TemplateFiles, has)
 	var err error
 	if cacheErr != nil {
 		d.commit, err = d.client.commit(ctx, repo.Revision)
@@ -39,13 +40,14 @@ func fetchTemplate(ctx context.Context, repo hfcache.Repo, log func(string, ...a
 		files, err = d.client.list(ctx, d.commit)
 	}
 	switch {
-	case unavailable(err) && cacheErr == nil && slices.ContainsFunc(TemplateFiles, has):
+	case unavailable(err) && d.client.hasFallback:
 		return repo.Snapshot(cached), nil
 	case unavailable(err):
 		return "", notCached(repo, repo.Revision, err)
 	case err != nil:
 		return "", err
 	}
+	d.client.hasFallback = false
 	var wanted []remoteFile
 	for _, name := range TemplateFiles {
 		if f, ok := files[name]; ok {
