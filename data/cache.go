@@ -99,11 +99,11 @@ func (c cache) open(ctx context.Context, b *builder, log func(string, ...any)) (
 // create writes the file at path atomically.
 func (c cache) create(path string, write func(*os.File) error) error {
 	var writeErr error
-	err := atomicfile.WriteFunc(path, 0o644, func(f *os.File) error {
+	err := atomicfile.WriteShared(path, 0o644, func(f *os.File) error {
 		writeErr = write(f)
 		return writeErr
 	})
-	if full := cacheFull(err); full != err || err == writeErr {
+	if full := cacheFull(err); err == nil || full != err || err == writeErr {
 		return full
 	}
 	return fmt.Errorf("data.cache_dir: %w; set data.cache_dir to a directory that can be written", err)
@@ -117,9 +117,8 @@ func cacheFull(err error) error {
 	return err
 }
 
-// lock waits until this process alone may make the file at path, and removes
-// what a killed maker of it left. Where the file system knows no locks nobody
-// waits: all make the same file and the last rename wins.
+// lock waits until this process alone may make the file at path. Where locks are
+// unsupported or node-local, several make the same file and the first to finish wins.
 func (c cache) lock(ctx context.Context, path string) (unlock func(), err error) {
 	name := path + ".lock"
 	for said := false; ; {
@@ -130,7 +129,6 @@ func (c cache) lock(ctx context.Context, path string) (unlock func(), err error)
 		err = unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
 		switch {
 		case err == nil && sameFile(f, name):
-			atomicfile.RemoveStale(path)
 			return func() { os.Remove(name); f.Close() }, nil
 		case err == nil, errors.Is(err, unix.EINTR):
 			// The last holder removed the file that is now locked: once more.

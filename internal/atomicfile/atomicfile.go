@@ -44,6 +44,36 @@ func WriteFunc(path string, perm fs.FileMode, fill func(*os.File) error) error {
 	return rename(f.Name(), path)
 }
 
+// WriteShared is WriteFunc for a cache file that several nodes may write at once, with the same
+// content and without working locks. The first to finish wins: on NFS, replacing a file breaks
+// its readers. The winner removes the other writers' temporaries, living or dead.
+func WriteShared(path string, perm fs.FileMode, fill func(*os.File) error) error {
+	before, _ := os.Stat(path) // a damaged file, or nil
+	published := func() bool {
+		now, err := os.Stat(path)
+		return err == nil && !os.SameFile(before, now)
+	}
+	err := WriteFunc(path, perm, func(f *os.File) error {
+		err := fill(f)
+		if err == nil {
+			err = f.Sync()
+		}
+		if err == nil && published() {
+			return fs.ErrExist
+		}
+		return err
+	})
+	switch {
+	case err == nil, errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
+		removeTemporaries(path)
+	case errors.Is(err, fs.ErrExist), errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ESTALE):
+		if published() {
+			return nil
+		}
+	}
+	return err
+}
+
 // WriteDir calls fill with a new directory and then renames that directory to
 // path, which must not exist. fill must sync the files that it writes. If fill
 // fails or panics, nothing is left behind.
@@ -73,9 +103,8 @@ func CreateTemp(path string, perm fs.FileMode) (*os.File, error) {
 	}
 }
 
-// RemoveStale removes, on a best-effort basis, the temporaries that killed
-// writers of path left behind. The caller must exclude concurrent writers.
-func RemoveStale(path string) {
+// removeTemporaries removes path's temporaries, on a best-effort basis.
+func removeTemporaries(path string) {
 	dir := filepath.Dir(path)
 	entries, _ := os.ReadDir(dir)
 	for _, e := range entries {

@@ -56,9 +56,9 @@ func TestWriteDirDoesNotReplaceExistingDirectory(t *testing.T) {
 	}
 }
 
-func TestRemoveStale(t *testing.T) {
+func TestWriteSharedRemovesLeftovers(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "file[1]")
-	if err := Write(path, []byte("kept"), 0o600); err != nil {
+	if err := Write(path, []byte("damaged"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	f, err := CreateTemp(path, 0o600)
@@ -66,6 +66,26 @@ func TestRemoveStale(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.Close()
-	RemoveStale(path)
-	checkOnlyFile(t, path, "kept")
+	if err := WriteShared(path, 0o600, writing("new")); err != nil {
+		t.Fatal(err)
+	}
+	checkOnlyFile(t, path, "new")
+}
+
+func writing(content string) func(*os.File) error {
+	return func(f *os.File) error {
+		_, err := f.WriteString(content)
+		return err
+	}
+}
+
+func TestWriteSharedKeepsTheFirstToFinish(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "file")
+	err := WriteShared(path, 0o600, func(f *os.File) error {
+		return errors.Join(WriteShared(path, 0o600, writing("first")), writing("second")(f))
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	checkOnlyFile(t, path, "first")
 }

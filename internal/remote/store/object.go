@@ -137,7 +137,7 @@ func (o Object) Download(ctx context.Context, path string) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o777); err != nil {
 		return err
 	}
-	return atomicfile.WriteFunc(path, 0o666, func(f *os.File) error {
+	return atomicfile.WriteShared(path, 0o666, func(f *os.File) error {
 		parts, ctx := errgroup.WithContext(ctx)
 		parts.SetLimit(parallelParts)
 		for offset := int64(0); offset < o.Size; offset += partSize {
