@@ -1,11 +1,11 @@
 package runner
 
 import (
-	"errors"
 	"os"
-	"path/filepath"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/gofsdp/gofsdp/internal/diskspace"
 )
 
 // evictionReserve returns the free bytes that the disk of path must keep if this process
@@ -15,10 +15,7 @@ func evictionReserve(path string) int64 {
 	if os.Getenv("KUBERNETES_SERVICE_HOST") == "" {
 		return 0
 	}
-	var fs unix.Statfs_t
-	for errors.Is(unix.Statfs(path, &fs), unix.ENOENT) && path != filepath.Dir(path) {
-		path = filepath.Dir(path)
-	}
+	fs, _ := diskspace.Stat(path) // an unknown file system has no reserve
 	switch int64(fs.Type) {
 	case unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.OVERLAYFS_SUPER_MAGIC:
 		return int64(fs.Blocks) * int64(fs.Bsize) / 10
