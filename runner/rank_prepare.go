@@ -55,7 +55,7 @@ func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err erro
 	}()
 	work := train.Work{Model: r.cfg.Model, Data: r.cfg.Data, Train: r.cfg.Train, Resuming: r.spec.Resume.Step > 0}
 	// Rank 0 resolves the Hub commit, so that a push cannot give nodes different files.
-	if work.Revision, err = broadcast(r.rank, "revision", func() (string, error) { return hub.Pin(ctx, r.cfg.Model, r.loadsWeights()) }); err != nil {
+	if work.Revision, err = broadcast(r.rank, "revision", func() (string, error) { return hub.Pin(ctx, r.cfg.Model, r.loadsWeights(), r.logf) }); err != nil {
 		return nil, err
 	}
 	if err := r.pinDatasets(ctx); err != nil {

@@ -28,14 +28,14 @@ type Options struct {
 // Pin resolves a Hub name to the commit that all nodes of a run use, and returns
 // "" for directories and built-in shapes. It uses no network if the cached
 // snapshot is complete. If the Hub is unavailable it settles for an incomplete
-// one, because other nodes may have the missing files.
-func Pin(ctx context.Context, name string, weights bool) (revision string, err error) {
+// one, because other nodes may have the missing files. log may be nil.
+func Pin(ctx context.Context, name string, weights bool, log func(string, ...any)) (revision string, err error) {
 	if !hfcache.IsHubName(name) {
 		return "", nil
 	}
 	repo, err := hfcache.Locate(name)
 	if err == nil {
-		revision, err = pin(ctx, repo, weights, nil)
+		revision, err = pin(ctx, repo, weights, log)
 	}
 	return revision, userError(ctx, name, err)
 }

@@ -131,7 +131,7 @@ func TestCompleteCacheAndLocalModelsUseNoNetwork(t *testing.T) {
 	t.Chdir(t.TempDir())
 	f.must(os.MkdirAll("runs/model", 0o777))
 	for name, want := range map[string]string{demo: f.commit, demo + "@" + f.commit[:8]: f.commit, "tiny": "", "runs/model": ""} {
-		if got, err := Pin(t.Context(), name, true); got != want || err != nil {
+		if got, err := Pin(t.Context(), name, true, nil); got != want || err != nil {
 			t.Errorf("Pin(%s) = %q, %v; want %q", name, got, err, want)
 		}
 		f.must(Fetch(t.Context(), name, Options{Weights: true}))
@@ -143,7 +143,7 @@ func TestCompleteCacheAndLocalModelsUseNoNetwork(t *testing.T) {
 
 func TestPinnedRevisionSurvivesPush(t *testing.T) {
 	f := newFixture(t)
-	pinned, err := Pin(t.Context(), demo, true)
+	pinned, err := Pin(t.Context(), demo, true, nil)
 	f.must(err)
 	files := demoFiles()
 	files["model.safetensors"] = "newer"
@@ -269,7 +269,7 @@ func TestOffline(t *testing.T) {
 	t.Setenv("HF_HUB_OFFLINE", "1")
 	f.wantError(f.fetch(), "weights are not in", "hf download demo/small", "train.weights: fresh")
 	f.wantError(Fetch(t.Context(), "demo/other", Options{}), "unset HF_HUB_OFFLINE")
-	if got, err := Pin(t.Context(), demo, true); got != f.commit || err != nil {
+	if got, err := Pin(t.Context(), demo, true, nil); got != f.commit || err != nil {
 		t.Errorf("Pin = %q, %v; want the cached commit", got, err)
 	}
 	if n := f.requests.Load(); n != 0 {
