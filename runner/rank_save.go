@@ -154,11 +154,13 @@ func (s *saver) write(sum train.Summary, read stateReader, start time.Time, paus
 		shard.Metrics["eval_loss"] = sum.HeldOut.Loss
 	}
 	writeFile := func(name string, fill func(io.Writer) (trainstate.File, error)) error {
-		return s.storage.writeCheckpointFile(sum.Steps, name, func(w io.Writer) error {
-			f, err := fill(w)
-			shard.Files = append(shard.Files, f)
+		var f trainstate.File
+		err := s.storage.writeCheckpointFile(sum.Steps, name, func(w io.Writer) (err error) { // again if an upload restarts
+			f, err = fill(w)
 			return err
 		})
+		shard.Files = append(shard.Files, f)
+		return err
 	}
 	name := trainstate.ShardName(s.start.Rank)
 	err := writeFile(name, func(w io.Writer) (trainstate.File, error) { return trainstate.WriteShard(w, name, ranges, src) })

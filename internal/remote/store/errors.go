@@ -21,8 +21,9 @@ var ErrConflict = errors.New("another process has written it")
 
 // RequestError is a request that S3 rejected or did not answer, after retries.
 type RequestError struct {
-	message string
-	outage  bool
+	message   string
+	outage    bool
+	contended bool // S3 asks to repeat a conditional write that overlapped another operation
 }
 
 func (e *RequestError) Error() string { return e.message }
@@ -34,6 +35,11 @@ func IsRequestError(err error) bool { return errors.As(err, new(*RequestError)) 
 func IsOutage(err error) bool {
 	e, ok := errors.AsType[*RequestError](err)
 	return ok && e.outage
+}
+
+func isContended(err error) bool {
+	e, ok := errors.AsType[*RequestError](err)
+	return ok && e.contended
 }
 
 // explain rewords the SDK's error. action is the IAM action that the request needs.
@@ -54,7 +60,7 @@ func explain(ctx context.Context, uri, action string, err error) error {
 	}
 	outage := code == "" || code == "RequestTimeout" || status == http.StatusTooManyRequests || status >= 500
 	fail := func(format string, args ...any) error {
-		return &RequestError{uri + ": " + fmt.Sprintf(format, args...), outage}
+		return &RequestError{message: uri + ": " + fmt.Sprintf(format, args...), outage: outage}
 	}
 	if e, ok := errors.AsType[credentialsError](err); ok {
 		outage = !e.rejected()
@@ -65,7 +71,9 @@ func explain(ctx context.Context, uri, action string, err error) error {
 		return fail("the bucket does not exist; create it or correct its name")
 	case code == "NoSuchKey", code == "NotFound":
 		return notExist(uri)
-	case status == http.StatusPreconditionFailed, code == "ConditionalRequestConflict":
+	case code == "ConditionalRequestConflict":
+		return &RequestError{message: uri + ": S3 was busy with another operation on it (" + code + "); try again", outage: true, contended: true}
+	case status == http.StatusPreconditionFailed:
 		return fmt.Errorf("%s: %w", uri, ErrConflict)
 	case status == http.StatusMovedPermanently, code == "AuthorizationHeaderMalformed", code == "IllegalLocationConstraintException":
 		return fail("the bucket is in another region; set AWS_REGION to %s", cmp.Or(region, "the bucket's region"))

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -130,7 +131,7 @@ func (m *Mirror) upload(ctx context.Context, name, etag string) error {
 		return nil
 	}
 	err = Upload(ctx, Join(m.URI, name), IfMatch(etag), func(w io.Writer) error {
-		_, err := io.Copy(w, f)
+		_, err := io.Copy(w, io.NewSectionReader(f, 0, math.MaxInt64))
 		return err
 	})
 	if err == nil {
@@ -152,7 +153,8 @@ func ReplaceDir(ctx context.Context, dir, uri, marker string, vacate func() erro
 			w.abort()
 		}
 	}()
-	for _, name := range append(names, marker) {
+	names = append(names, marker)
+	for _, name := range names {
 		w := NewWriter(ctx, Join(uri, name), IfAbsent)
 		staged = append(staged, w)
 		if err := w.stage(filepath.Join(dir, name)); err != nil {
@@ -162,8 +164,13 @@ func ReplaceDir(ctx context.Context, dir, uri, marker string, vacate func() erro
 	if err := vacate(); err != nil {
 		return err
 	}
-	for ; len(staged) > 0; staged = staged[1:] {
-		if err := staged[0].commit(); err != nil {
+	for ; len(staged) > 0; staged, names = staged[1:], names[1:] {
+		err := staged[0].commit()
+		if isContended(err) {
+			staged[0].abort()
+			err = Upload(ctx, staged[0].uri, IfAbsent, copyFile(filepath.Join(dir, names[0])))
+		}
+		if err != nil {
 			return err
 		}
 	}

@@ -7,9 +7,7 @@
 package store
 
 import (
-	"cmp"
 	"context"
-	"io"
 	"io/fs"
 	"os"
 	"path"
@@ -81,14 +79,4 @@ func WriteFile(ctx context.Context, name string, data []byte) error {
 	}
 	_, err := Put(ctx, name, Always, data)
 	return err
-}
-
-// Upload streams what fill writes into an object, which appears only if fill succeeds.
-func Upload(ctx context.Context, uri string, cond Condition, fill func(io.Writer) error) error {
-	w := NewWriter(ctx, uri, cond)
-	if err := fill(w); err != nil {
-		w.abort()
-		return cmp.Or(w.err, err)
-	}
-	return w.Close()
 }

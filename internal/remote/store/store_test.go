@@ -52,7 +52,7 @@ func TestJoin(t *testing.T) {
 func TestS3Store(t *testing.T) {
 	server := s3test.Start(t)
 	for name, test := range map[string]func(*testing.T, *s3test.Server, string){
-		"FS": testFS, "Multipart": testMultipart, "LostResponse": testLostResponse, "Errors": testErrors,
+		"FS": testFS, "Multipart": testMultipart, "LostResponse": testLostResponse, "Errors": testErrors, "Contention": testContention,
 		"EKSCredentials": testEKSCredentials, "LeaseExclusion": testLeaseExclusion, "LeaseExpiry": testLeaseExpiry,
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"mime"
@@ -24,6 +25,8 @@ import (
 const (
 	partSize      = 16 << 20
 	parallelParts = 4
+	// contentionBackoff doubles with each repetition of a write that got a 409.
+	contentionBackoff = 25 * time.Millisecond
 	// cleanupTimeout bounds the requests that follow a failure or a cancellation.
 	cleanupTimeout = 10 * time.Second
 	// writeIDKey is object metadata that identifies the write which created the object.
@@ -49,10 +52,48 @@ func IfMatch(etag string) Condition {
 
 // Put writes an object and returns its ETag.
 func Put(ctx context.Context, uri string, cond Condition, data []byte) (etag string, err error) {
-	w := NewWriter(ctx, uri, cond)
-	w.Write(data) // Close returns its error
-	err = w.Close()
-	return w.etag, err
+	return upload(ctx, uri, cond, func(w io.Writer) error {
+		_, err := w.Write(data)
+		return err
+	})
+}
+
+// Upload streams what fill writes into an object, which appears only if fill succeeds. If S3
+// asks to restart a multipart upload, fill is called again and must write the same bytes.
+func Upload(ctx context.Context, uri string, cond Condition, fill func(io.Writer) error) error {
+	_, err := upload(ctx, uri, cond, fill)
+	return err
+}
+
+func upload(ctx context.Context, uri string, cond Condition, fill func(io.Writer) error) (etag string, _ error) {
+	for attempt := 1; ; attempt++ {
+		w := NewWriter(ctx, uri, cond)
+		if err := fill(w); err != nil {
+			w.abort()
+			return "", cmp.Or(w.err, err)
+		}
+		if err := w.Close(); w.uploadID == nil || !w.awaitRetry(attempt, err) {
+			return w.etag, err
+		}
+	}
+}
+
+// awaitRetry reports whether a write that ended with err is to be repeated, after a backoff.
+func (w *Writer) awaitRetry(attempt int, err error) bool {
+	return isContended(err) && attempt < maxAttempts && sleep(w.ctx, contentionBackoff<<attempt) == nil
+}
+
+// copyFile returns a fill function that writes a local file.
+func copyFile(name string) func(io.Writer) error {
+	return func(w io.Writer) error {
+		f, err := os.Open(name)
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		_, err = io.Copy(w, f)
+		return err
+	}
 }
 
 // Writer uploads an object of unknown size, in parallel parts if it is large.
@@ -147,12 +188,7 @@ func (w *Writer) flush() {
 
 // stage transfers a local file without creating the object. The caller commits or aborts.
 func (w *Writer) stage(name string) error {
-	f, err := os.Open(name)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	_, w.err = io.Copy(w, f)
+	w.err = copyFile(name)(w)
 	w.flush()
 	return w.err
 }
@@ -176,15 +212,24 @@ func (w *Writer) commit() error {
 	if err != nil {
 		return err
 	}
-	etag, err := w.putOrComplete(client, at)
-	if err = w.explain(err); errors.Is(err, fs.ErrNotExist) && w.cond.match != nil {
+	var etag *string
+	for attempt := 1; ; attempt++ {
+		etag, err = w.putOrComplete(client, at)
+		// After a 409, a multipart upload has to start again from its first part.
+		if err = w.explain(err); w.uploadID != nil || !w.awaitRetry(attempt, err) {
+			break
+		}
+	}
+	if errors.Is(err, fs.ErrNotExist) && w.cond.match != nil {
 		return &fs.PathError{Op: "write", Path: w.uri, Err: ErrConflict}
 	}
-	if errors.Is(err, ErrConflict) || err != nil && w.uploadID != nil {
+	if errors.Is(err, ErrConflict) || isContended(err) || err != nil && w.uploadID != nil {
 		// If a response was lost, the retry fails because the first request succeeded.
 		out, headErr := client.HeadObject(w.ctx, &s3.HeadObjectInput{Bucket: at.bucket, Key: at.key})
 		if headErr == nil && out.Metadata[writeIDKey] == w.metadata[writeIDKey] {
 			etag, err = out.ETag, nil
+		} else if headErr == nil && isContended(err) && w.cond.noneMatch != nil {
+			err = fmt.Errorf("%s: %w", w.uri, ErrConflict)
 		}
 	}
 	w.etag = aws.ToString(etag)
