@@ -6,147 +6,147 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// A sum over several nodes keeps the order of ranks: the first node adds its
-// ranks' data in their order, the next adds its own to that, and so on; the last
-// node's sum goes to the rank whose part it is. So the bits are those of one sum
-// over all ranks, and between two nodes a part goes once, and once more to where it
-// belongs, however many ranks the nodes have. Each rank works on the parts of its
-// column, a chunk after the other; all nodes do so at once, each on another chunk.
+// The multi-node reduce-scatter is a pipelined chain that preserves rank order. The first node sums
+// its ranks' data in order, each following node adds its own ranks' data, and the last node sends
+// the result to the rank that owns the shard. The result is thus bit-identical to one sum over all
+// ranks. A shard crosses each link of the chain once, plus once to reach its owner, regardless of
+// the ranks per node. Each rank handles the shards of its inter-node group chunk by chunk, and the
+// nodes work concurrently on different chunks.
 
-// unit is a chunk of the part of a column's rank.
-type unit struct {
-	node     int   // of the rank whose part it is
-	at, from int64 // its first element in the whole tensor, and in the part
+// chainChunk is one chunk of the shard of a rank in this rank's inter-node group.
+type chainChunk struct {
+	node     int   // the node of the rank that owns the shard
+	at, from int64 // offsets of its first element in the full tensor and in the shard
 	size     int64
 }
 
-// chain is the memory of a sum under way. Each kind has two, so that the next
-// chunk comes and the one before leaves while one is added.
-type chain struct {
-	*levelBinding
-	acc      device.DType // that sums are added in
-	in, out  [2]device.Tensor
-	narrow   [2]device.Tensor // a sum in the type of the data, where that is another
-	wide     []device.Tensor  // of each rank of the node: its data in the type of sums
-	data     device.Tensor
-	to       device.Tensor // this rank's part of the sum
-	units    []unit
-	got, off []*latch // by unit: it has come from the node before; its sum has left
-	own      *latch   // the sums of this rank's part have come
+// chainReducer holds the buffers of a chained reduction. They are double-buffered, so that one
+// chunk is received and another sent while a third is summed.
+type chainReducer struct {
+	*hierarchicalBinding
+	accType        device.DType // the accumulation type
+	in, out        [2]device.Tensor
+	narrow         [2]device.Tensor // the sum rounded to the data's type, if that is not accType
+	wide           []device.Tensor  // each local rank's data, cast to accType
+	data           device.Tensor
+	result         device.Tensor // this rank's shard of the sum
+	chunks         []chainChunk
+	received, sent []*latch // by chunk: arrived from the previous node; sent onwards
+	resultReceived *latch   // all chunks of this rank's shard have arrived from the last node
 }
 
-// sum puts this rank's part of the sum of all ranks' data into out. The step that
-// it returns has to come next: after it all is there and has been sent.
-func (b *levelBinding) sum(data, out device.Tensor) (done *exchange, err error) {
-	c := &chain{levelBinding: b, acc: data.Type, data: data, to: out}
-	if c.acc == device.BF16 {
-		c.acc = device.F32 // sums are rounded once
+// reduceScatter emits the steps that leave this rank's shard of the sum of all ranks' data in out.
+// The caller must emit the returned step next: it waits for the remaining receives and sends.
+func (b *hierarchicalBinding) reduceScatter(data, out device.Tensor) (done *transferStep, err error) {
+	c := &chainReducer{hierarchicalBinding: b, accType: data.Type, data: data, result: out}
+	if c.accType == device.BF16 {
+		c.accType = device.F32 // accumulate in fp32 and round once
 	}
-	if err := c.cut(); err != nil {
+	if err := c.planChunks(); err != nil {
 		return nil, err
 	}
-	node, last := b.far.Rank(), b.far.Size()-1
-	c.got, c.off, c.own = make([]*latch, len(c.units)), make([]*latch, len(c.units)), newLatch(last+1)
-	base := b.wire.parts
-	s, owed := b.wire.step(), false
-	for j, u := range c.units {
+	node, last := b.inter.Rank(), b.inter.Size()-1
+	c.received, c.sent, c.resultReceived = make([]*latch, len(c.chunks)), make([]*latch, len(c.chunks)), newLatch(last+1)
+	base := b.tcp.nextPart
+	s, awaitsResult := b.tcp.step(), false
+	for j, u := range c.chunks {
 		if node > 0 {
 			if j == 0 {
-				c.expect(s, base, 0)
+				c.receivePartial(s, base, 0)
 			}
-			if j+1 < len(c.units) {
-				c.expect(s, base, j+1)
+			if j+1 < len(c.chunks) {
+				c.receivePartial(s, base, j+1)
 			}
-			s.do.wait = append(s.do.wait, c.got[j])
+			s.do.wait = append(s.do.wait, c.received[j])
 		}
-		if j >= 2 && c.off[j-2] != nil {
-			s.do.wait = append(s.do.wait, c.off[j-2])
+		if j >= 2 && c.sent[j-2] != nil {
+			s.do.wait = append(s.do.wait, c.sent[j-2])
 		}
 		b.add(s)
-		summed := c.add(j)
-		s = b.wire.step()
-		b.wire.parts = base + uint32(j)
+		summed := c.accumulate(j)
+		s = b.tcp.step()
+		b.tcp.nextPart = base + uint32(j)
 		to := node + 1
 		if node == last {
 			to = u.node
 		}
 		if to != node {
-			c.off[j] = newLatch(last + 1)
-			s.do.arm = append(s.do.arm, c.off[j])
-			b.wire.move(s, to, true, summed, c.off[j])
+			c.sent[j] = newLatch(last + 1)
+			s.do.arm = append(s.do.arm, c.sent[j])
+			b.tcp.addTransfer(s, to, true, summed, c.sent[j])
 		}
 		if u.node == node && node < last {
-			if !owed {
-				s.do.arm, owed = append(s.do.arm, c.own), true
+			if !awaitsResult {
+				s.do.arm, awaitsResult = append(s.do.arm, c.resultReceived), true
 			}
-			b.wire.move(s, last, false, c.to.Slice(u.from, u.size), c.own)
+			b.tcp.addTransfer(s, last, false, c.result.Slice(u.from, u.size), c.resultReceived)
 		}
 	}
-	b.wire.parts = base + uint32(len(c.units))
-	for _, l := range c.off[max(len(c.units)-2, 0):] {
+	b.tcp.nextPart = base + uint32(len(c.chunks))
+	for _, l := range c.sent[max(len(c.chunks)-2, 0):] {
 		if l != nil {
 			s.do.wait = append(s.do.wait, l)
 		}
 	}
-	if owed {
-		s.do.wait = append(s.do.wait, c.own)
+	if awaitsResult {
+		s.do.wait = append(s.do.wait, c.resultReceived)
 	}
 	return s, nil
 }
 
-// cut makes the units, and the memory to work on one.
-func (c *chain) cut() error {
-	nodes, ranks := c.far.Size(), c.Size()
-	longest, _ := Part(c.data.Len, 1, ranks) // the first part's end
-	size := c.acc.Size()
-	chunk := (min(stageSize/4/size, max(longest, 1)) + 63) / 64 * 64
+// planChunks splits the shards into chunks and allocates the staging buffers.
+func (c *chainReducer) planChunks() error {
+	nodes, ranks := c.inter.Size(), c.Size()
+	longest, _ := Part(c.data.Len, 1, ranks) // shard 1 starts where shard 0, the longest, ends
+	size := c.accType.Size()
+	chunk := (min(stagingBytes/4/size, max(longest, 1)) + 63) / 64 * 64
 	for at := int64(0); at < longest; at += chunk {
 		for node := range nodes {
-			from, to := Part(c.data.Len, c.place(node, c.near.rank), ranks)
+			from, to := Part(c.data.Len, c.groupRank(node, c.intra.rank), ranks)
 			if n := min(chunk, to-from-at); n > 0 {
-				c.units = append(c.units, unit{node, from + at, at, n})
+				c.chunks = append(c.chunks, chainChunk{node, from + at, at, n})
 			}
 		}
 	}
 	tensors := []*device.Tensor{&c.in[0], &c.in[1], &c.out[0], &c.out[1]}
-	if c.acc != c.data.Type {
+	if c.accType != c.data.Type {
 		tensors = append(tensors, &c.narrow[0], &c.narrow[1])
-		c.wide = make([]device.Tensor, c.near.size)
+		c.wide = make([]device.Tensor, c.intra.size)
 		for r := range c.wide {
 			tensors = append(tensors, &c.wide[r])
 		}
 	}
-	stage, err := c.far.stage(int64(len(tensors)) * chunk * size)
+	stage, err := c.inter.stagingBuffer(int64(len(tensors)) * chunk * size)
 	if err != nil {
-		return fmt.Errorf("collective: allocating a staging buffer for %s: %w", c.wire.about, err)
+		return fmt.Errorf("collective: allocating a staging buffer for %s: %w", c.tcp.signature, err)
 	}
 	for i, t := range tensors {
-		*t = stage.In(c.acc, int64(i)*chunk*size, chunk)
+		*t = stage.In(c.accType, int64(i)*chunk*size, chunk)
 	}
 	for i := range c.narrow {
-		c.narrow[i].Type = c.data.Type // of which it then has room for more
+		c.narrow[i].Type = c.data.Type // the buffer was sized for the wider accType, so it is large enough
 	}
 	return nil
 }
 
-// expect adds to a step that a unit's sum comes from the node before.
-func (c *chain) expect(s *exchange, base uint32, j int) {
-	c.got[j] = newLatch(c.far.Size())
-	s.do.arm = append(s.do.arm, c.got[j])
-	c.wire.parts = base + uint32(j)
-	c.wire.move(s, c.far.Rank()-1, false, c.in[j%2].Slice(0, c.units[j].size), c.got[j])
+// receivePartial adds to step s the receive of chunk j's partial sum from the previous node.
+func (c *chainReducer) receivePartial(s *transferStep, base uint32, j int) {
+	c.received[j] = newLatch(c.inter.Size())
+	s.do.arm = append(s.do.arm, c.received[j])
+	c.tcp.nextPart = base + uint32(j)
+	c.tcp.addTransfer(s, c.inter.Rank()-1, false, c.in[j%2].Slice(0, c.chunks[j].size), c.received[j])
 }
 
-// add emits the addition of this node's data of a unit to what has come, and
-// returns what is to be sent on.
-func (c *chain) add(j int) (summed device.Tensor) {
-	node, last := c.far.Rank(), c.far.Size()-1
-	u, n := c.units[j], int(c.units[j].size)
+// accumulate emits the addition of this node's data for chunk j to the received partial sum, and
+// returns the tensor to send onwards.
+func (c *chainReducer) accumulate(j int) (summed device.Tensor) {
+	node, last := c.inter.Rank(), c.inter.Size()-1
+	u, n := c.chunks[j], int(c.chunks[j].size)
 	emit := func(op device.Op) { c.steps = append(c.steps, op) }
 	summed = c.out[j%2].Slice(0, u.size)
-	here := node == last && u.node == last // it ends in this rank's part
-	if here && c.acc == c.data.Type {
-		summed = c.to.Slice(u.from, u.size)
+	endsLocally := node == last && u.node == last // the final sum belongs to this rank, so it is not sent
+	if endsLocally && c.accType == c.data.Type {
+		summed = c.result.Slice(u.from, u.size)
 	}
 	var srcs []device.Tensor
 	if node > 0 {
@@ -154,7 +154,7 @@ func (c *chain) add(j int) (summed device.Tensor) {
 	}
 	for r, p := range c.peers {
 		src := p.data.Slice(u.at, u.size)
-		if node > 0 && src.Type != c.acc { // sources are of one type
+		if node > 0 && src.Type != c.accType { // ReduceSum needs all sources to have one type
 			wide := c.wide[r].Slice(0, u.size)
 			emit(&device.Cast{Src: src, Dst: wide, N: n})
 			src = wide
@@ -162,12 +162,12 @@ func (c *chain) add(j int) (summed device.Tensor) {
 		srcs = append(srcs, src)
 	}
 	emit(&device.ReduceSum{Srcs: srcs, Dst: summed, N: n})
-	if node < last || c.acc == c.data.Type {
+	if node < last || c.accType == c.data.Type {
 		return summed
 	}
 	rounded := c.narrow[j%2].Slice(0, u.size)
-	if here {
-		rounded = c.to.Slice(u.from, u.size)
+	if endsLocally {
+		rounded = c.result.Slice(u.from, u.size)
 	}
 	emit(&device.Cast{Src: summed, Dst: rounded, N: n})
 	return rounded

@@ -8,46 +8,46 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// Op is one collective: a pointer to one of this package's structs. Like the
-// operations of package device it is a value with tagged operands, so that a
-// plan holds both alike; but it runs only through a Comm. With n ranks, part r
-// of a tensor is its r-th of n equal ranges, or as Part cuts it.
+// Op is a collective operation: a pointer to one of this package's structs. Like the operations of
+// package device, it is a value with tagged operands, so that a plan can hold both, but it runs
+// only through a Comm. With n ranks, shard r of a tensor is the range that Part returns: the r-th
+// of n equal ranges, if n divides the length.
 type Op interface {
 	device.Op
-	// collective closes the set.
+	// collective is unexported, so that only this package can implement Op.
 	collective() (kind, name string)
 }
 
-// AllGather gives every rank all parts of Data: part r comes from rank r.
+// AllGather fills Data on every rank with all ranks' shards: shard r comes from rank r.
 type AllGather struct {
-	Own  device.Tensor `op:"r"` // this rank's part of Data, in its place
+	Own  device.Tensor `op:"r"` // this rank's shard, which must be its subrange of Data
 	Data device.Tensor `op:"w"`
-	Name string        // for messages: what it is of
+	Name string        // describes the tensor in error messages
 }
 
-// ReduceScatter gives this rank in Out the sum over ranks, in their order, of
-// its part of Data. What Data holds afterwards is not defined. This package's
-// transports sum bf16 in fp32 and round once, here and in AllReduce.
+// ReduceScatter sums Data over all ranks, in rank order, and stores this rank's shard of the sum in
+// Out. Data is undefined afterwards. This package's transports sum bf16 in fp32 and round once,
+// here and in AllReduce.
 type ReduceScatter struct {
 	Data device.Tensor `op:"r"`
-	Out  device.Tensor `op:"w"` // the size of the part; may be the part itself
+	Out  device.Tensor `op:"w"` // has the length of this rank's shard, and may alias it in Data
 	Name string
 }
 
-// AllReduce gives every rank in Data the sum over ranks, in their order.
+// AllReduce replaces Data on every rank with its sum over all ranks, added in rank order.
 type AllReduce struct {
 	Data device.Tensor `op:"rw"`
 	Name string
 }
 
-// Broadcast gives every rank in Data what rank Root has.
+// Broadcast copies Data from rank Root to all other ranks.
 type Broadcast struct {
 	Data device.Tensor `op:"rw"`
 	Root int
 	Name string
 }
 
-// Barrier is done when all ranks have come to it.
+// Barrier completes when all ranks have reached it.
 type Barrier struct{ Name string }
 
 func (o *AllGather) collective() (string, string)     { return "all-gather", o.Name }
@@ -81,15 +81,16 @@ func (o *Broadcast) Check() error { return nil }
 // Check implements device.Op.
 func (o *Barrier) Check() error { return nil }
 
-// Cost implements device.Op: the bytes that this rank reads from others.
+// Cost implements device.Op. It counts the bytes that this rank receives from its peers.
 func (o *AllGather) Cost() device.Cost { return device.Cost{Bytes: o.Data.Bytes() - o.Own.Bytes()} }
 
-// Cost implements device.Op: the bytes that this rank reads from others.
+// Cost implements device.Op. It counts the bytes that this rank receives from its peers.
 func (o *ReduceScatter) Cost() device.Cost {
 	return device.Cost{FLOPs: o.Data.Len, Bytes: o.Data.Bytes() - o.Out.Bytes()}
 }
 
-// Cost implements device.Op: both halves, as if ranks were many.
+// Cost implements device.Op. It counts a reduce-scatter and an all-gather, in the limit of many
+// ranks.
 func (o *AllReduce) Cost() device.Cost {
 	return device.Cost{FLOPs: o.Data.Len, Bytes: 2 * o.Data.Bytes()}
 }
@@ -102,44 +103,43 @@ func (o *Barrier) Cost() device.Cost { return device.Cost{} }
 
 const unbound = "collective: launched an operation that is not bound to a Comm"
 
-// Reference implements device.Op; a collective has none on one rank's memory.
+// Reference implements device.Op. It panics, because a collective runs only through Comm.Bind.
 func (o *AllGather) Reference() { panic(unbound) }
 
-// Reference implements device.Op; a collective has none on one rank's memory.
+// Reference implements device.Op. It panics, because a collective runs only through Comm.Bind.
 func (o *ReduceScatter) Reference() { panic(unbound) }
 
-// Reference implements device.Op; a collective has none on one rank's memory.
+// Reference implements device.Op. It panics, because a collective runs only through Comm.Bind.
 func (o *AllReduce) Reference() { panic(unbound) }
 
-// Reference implements device.Op; a collective has none on one rank's memory.
+// Reference implements device.Op. It panics, because a collective runs only through Comm.Bind.
 func (o *Broadcast) Reference() { panic(unbound) }
 
-// Reference implements device.Op; a collective has none on one rank's memory.
+// Reference implements device.Op. It panics, because a collective runs only through Comm.Bind.
 func (o *Barrier) Reference() { panic(unbound) }
 
-// Comm is one rank's end of a group of ranks: those along one axis of the mesh.
+// Comm is one rank's communicator for a process group, such as the ranks along one mesh axis.
 type Comm interface {
-	// Rank and Size are the rank's place in the group, and the group's size.
+	// Rank returns this rank's index within the group, and Size the number of ranks in it.
 	Rank() int
 	Size() int
-	// Bind prepares op, whose tensors have addresses, and returns the device
-	// operations that carry it out on this rank when they are launched, in
-	// order, on one stream, as often as wanted. It blocks until all ranks have
-	// bound the same op, and fails where they did not. An operation that waits
-	// for a peer in vain fails its stream with an *Error.
+	// Bind prepares op, whose tensors must have addresses, and returns the device operations that
+	// implement it on this rank. Launch them in order on one stream, any number of times. Bind blocks
+	// until all ranks have called it, and fails if they bound different collectives. If a peer fails
+	// or times out, the operation fails its stream with an *Error.
 	Bind(op Op) ([]device.Op, error)
-	// Abort makes every wait of every rank of the group fail with reason.
+	// Abort makes all pending and future collectives of the group fail with reason, on every rank.
 	Abort(reason error)
 }
 
-// Error is a collective that failed. Ranks go by the numbers that their group
-// was given for them, else by their places in it.
+// Error describes a failed collective. Ranks are global ranks if the group's settings list them,
+// and otherwise indices within the group.
 type Error struct {
 	Rank       int
-	Kind, Name string // which collective, of what
-	Number     int    // collectives that the rank had finished on this Comm
+	Kind, Name string // such as "all-gather", and the tensor's name
+	Number     int    // the number of collectives that the rank had finished on this Comm
 	Waited     time.Duration
-	Missing    []int // ranks that are gone or did not come in time
+	Missing    []int // the ranks that exited or did not arrive in time
 	Err        error
 }
 
@@ -153,69 +153,70 @@ func (e *Error) Error() string {
 
 func (e *Error) Unwrap() error { return e.Err }
 
-// tell hands the error on, so that what else depends on it ends, too: as another
-// rank has told it where that was the reason.
-func (e *Error) tell(end func(error)) {
-	var t *told
+// propagate passes the error to onError, if set, so that dependent groups are aborted too. If the
+// cause is a peer's abort, it passes that on unchanged.
+func (e *Error) propagate(onError func(error)) {
+	var t *peerAbort
 	switch {
-	case end == nil:
+	case onError == nil:
 	case errors.As(e.Err, &t):
-		end(t)
+		onError(t)
 	default:
-		end(e)
+		onError(e)
 	}
 }
 
-// told is why a group ends, as a rank has told it.
-type told struct {
-	rank     int // by its name
-	deadline bool
+// peerAbort is the abort reason reported by a rank.
+type peerAbort struct {
+	rank     int // the global rank that reported it
+	timedOut bool
 	text     string
 }
 
-func (e *told) Error() string { return fmt.Sprintf("rank %d reports: %s", e.rank, e.text) }
+func (e *peerAbort) Error() string { return fmt.Sprintf("rank %d reports: %s", e.rank, e.text) }
 
-// Unwrap returns ErrDeadline where that was the reason.
-func (e *told) Unwrap() error {
-	if e.deadline {
+// Unwrap returns ErrDeadline if the abort was caused by a timeout.
+func (e *peerAbort) Unwrap() error {
+	if e.timedOut {
 		return ErrDeadline
 	}
 	return nil
 }
 
-// say puts a reason into the words of a rank. What another has said stays that
-// one's.
-func say(rank int, reason error) *told {
-	if t, ok := reason.(*told); ok {
+// newPeerAbort attributes reason to rank. A reason that came from another rank keeps its original
+// attribution.
+func newPeerAbort(rank int, reason error) *peerAbort {
+	if t, ok := reason.(*peerAbort); ok {
 		return t
 	}
-	return &told{rank, errors.Is(reason, ErrDeadline), reason.Error()}
+	return &peerAbort{rank, errors.Is(reason, ErrDeadline), reason.Error()}
 }
 
-// names are what a group's ranks are called, by place; nil: by their places.
-type names []int
+// globalRanks maps indices within a group to the global ranks used in error messages. If it is nil,
+// the indices are used.
+type globalRanks []int
 
-func (n names) of(place int) int {
+func (n globalRanks) of(groupRank int) int {
 	if n == nil {
-		return place
+		return groupRank
 	}
-	return n[place]
+	return n[groupRank]
 }
 
-func (n names) all(places []int) []int {
-	if n == nil || places == nil {
-		return places
+func (n globalRanks) all(groupRanks []int) []int {
+	if n == nil || groupRanks == nil {
+		return groupRanks
 	}
-	list := make([]int, len(places))
-	for i, p := range places {
+	list := make([]int, len(groupRanks))
+	for i, p := range groupRanks {
 		list[i] = n[p]
 	}
 	return list
 }
 
-// Part returns the range [from,to) of rank r of n in a tensor of length
-// elements: equal parts but for the last ranks, which may have fewer or none.
+// Part returns the range [from, to) of rank r's shard in a tensor of length elements that is split
+// over n ranks. The shards are equal, except that the last ones may be shorter or empty.
 func Part(length int64, r, n int) (from, to int64) {
-	each := (length + int64(n) - 1) / int64(n)
-	return min(int64(r)*each, length), min(int64(r+1)*each, length)
+	shardLen := (length + int64(n) - 1) / int64(n)
+	return min(int64(r)*shardLen, length), min(int64(r+1)*shardLen, length)
 }

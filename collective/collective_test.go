@@ -18,11 +18,11 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// rankMain is what this binary does when it is started as a rank with a role; nil
-// where ranks cannot be processes that share memory.
+// rankMain is the main function of a child process that runs as a rank with the given role. It is
+// nil on systems without the shared-memory transport.
 var rankMain func(role string) int
 
-// roleVariable names the role of a process in its environment.
+// roleVariable is the environment variable that selects a child process's role.
 const roleVariable = "GOFSDP_TEST_ROLE"
 
 func TestMain(m *testing.M) {
@@ -32,9 +32,9 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// ranks runs f for each rank of a group of n, side by side, each with a device
-// and a stream of its own, and returns their errors by rank.
-func ranks(t *testing.T, n int, deadline time.Duration, f func(r int, c Comm, dev device.Device, s device.Stream) error) []error {
+// runInProcess runs f concurrently for each rank of an in-process group of n, each with its own
+// device and stream, and returns their errors by rank.
+func runInProcess(t *testing.T, n int, deadline time.Duration, f func(r int, c Comm, dev device.Device, s device.Stream) error) []error {
 	t.Helper()
 	comms, errs := NewGroup(n, deadline), make([]error, n)
 	var wait sync.WaitGroup
@@ -49,9 +49,9 @@ func ranks(t *testing.T, n int, deadline time.Duration, f func(r int, c Comm, de
 	return errs
 }
 
-// patient calls try with a deadline, and again with longer ones where it passed although nothing hung: a busy
-// machine keeps everybody waiting now and then.
-func patient(t *testing.T, deadline time.Duration, try func(deadline time.Duration) error) {
+// retryOnTimeout calls try with a timeout, and retries with longer ones while it fails with
+// ErrDeadline. A busy machine can cause a timeout without any hang.
+func retryOnTimeout(t *testing.T, deadline time.Duration, try func(deadline time.Duration) error) {
 	t.Helper()
 	for longest := 20 * time.Second; ; deadline *= 5 {
 		err := try(deadline)
@@ -65,10 +65,10 @@ func patient(t *testing.T, deadline time.Duration, try func(deadline time.Durati
 	}
 }
 
-// reporter is the part of testing.T that a rank in another process has too.
+// reporter is the subset of testing.T that a rank in a child process also provides.
 type reporter interface{ Error(args ...any) }
 
-// tensor returns n elements of F32 on dev, filled with a rank's own numbers.
+// tensor allocates n F32 elements on dev, filled with random values specific to rank r.
 func tensor(t reporter, dev device.Device, r, n int) device.Tensor {
 	b, err := dev.Alloc(int64(max(n, 1))*4, device.Shared)
 	if err != nil {
@@ -76,11 +76,11 @@ func tensor(t reporter, dev device.Device, r, n int) device.Tensor {
 		return device.Tensor{}
 	}
 	x := b.In(device.F32, 0, int64(n))
-	copy(x.F32(), numbers(r, n))
+	copy(x.F32(), rankValues(r, n))
 	return x
 }
 
-func numbers(r, n int) []float32 {
+func rankValues(r, n int) []float32 {
 	rng, x := rand.New(rand.NewPCG(uint64(r), 5)), make([]float32, n)
 	for i := range x {
 		x[i] = rng.Float32()*4 - 2
@@ -95,12 +95,12 @@ func launch(s device.Stream, ops []device.Op) error {
 	return s.Sync()
 }
 
-func TestEveryCollectiveOfEverySizeDoesWhatItSays(t *testing.T) {
+func TestInProcessCollectiveResults(t *testing.T) {
 	for _, n := range []int{1, 2, 3, 4, 8} {
 		for _, size := range []int{0, 1, 2, 3, 7, 16, 1000} {
 			t.Run(fmt.Sprintf("%d ranks %d elements", n, size), func(t *testing.T) {
-				for _, err := range ranks(t, n, 20*time.Second, func(r int, c Comm, dev device.Device, s device.Stream) error {
-					return everyCollective(t, r, n, size, c, dev, s)
+				for _, err := range runInProcess(t, n, 20*time.Second, func(r int, c Comm, dev device.Device, s device.Stream) error {
+					return checkAllCollectives(t, r, n, size, c, dev, s)
 				}) {
 					if err != nil {
 						t.Error(err)
@@ -111,23 +111,23 @@ func TestEveryCollectiveOfEverySizeDoesWhatItSays(t *testing.T) {
 	}
 }
 
-// everyCollective is what rank r of n does to try every collective on tensors of
-// size elements. It returns what is wrong with what they give, bit for bit.
-func everyCollective(t reporter, r, n, size int, c Comm, dev device.Device, s device.Stream) error {
-	// In the order of ranks, in float32: not any other sum.
-	sum := numbers(0, size)
+// checkAllCollectives runs every collective on rank r of n, with tensors of size elements, and
+// checks the results bit for bit.
+func checkAllCollectives(t reporter, r, n, size int, c Comm, dev device.Device, s device.Stream) error {
+	// The expected sum is in rank order and in float32; any other order or precision must fail.
+	sum := rankValues(0, size)
 	for r := 1; r < n; r++ {
-		for i, x := range numbers(r, size) {
+		for i, x := range rankValues(r, size) {
 			sum[i] += x
 		}
 	}
 	gathered := make([]float32, size)
 	for r := range n {
 		from, to := Part(int64(size), r, n)
-		copy(gathered[from:to], numbers(r, size)[from:to])
+		copy(gathered[from:to], rankValues(r, size)[from:to])
 	}
 	from, to := Part(int64(size), r, n)
-	for again := range 2 { // bound anew: the second must not see the first's memory
+	for again := range 2 { // bind twice: the second binding must not use the first one's memory
 		all, out := tensor(t, dev, r, size), tensor(t, dev, r, int(to-from))
 		half, one, own, whole := tensor(t, dev, r, size), tensor(t, dev, r, size), tensor(t, dev, r, size), tensor(t, dev, r, size)
 		for _, x := range []struct {
@@ -139,8 +139,8 @@ func everyCollective(t reporter, r, n, size int, c Comm, dev device.Device, s de
 			{&ReduceScatter{Data: half, Out: out, Name: "b"}, out, sum[from:to]},
 			{&ReduceScatter{Data: own, Out: own.Slice(from, to-from), Name: "c"}, own.Slice(from, to-from), sum[from:to]},
 			{&AllReduce{Data: whole, Name: "d"}, whole, sum},
-			{&Broadcast{Data: one, Root: n - 1, Name: "e"}, one, numbers(n-1, size)},
-			{&Barrier{Name: "f"}, one, numbers(n-1, size)},
+			{&Broadcast{Data: one, Root: n - 1, Name: "e"}, one, rankValues(n-1, size)},
+			{&Barrier{Name: "f"}, one, rankValues(n-1, size)},
 		} {
 			ops, err := c.Bind(x.op)
 			if err != nil {
@@ -163,8 +163,8 @@ func everyCollective(t reporter, r, n, size int, c Comm, dev device.Device, s de
 	return nil
 }
 
-func TestABoundCollectiveRunsAsOftenAsWanted(t *testing.T) {
-	for _, err := range ranks(t, 3, 20*time.Second, func(r int, c Comm, dev device.Device, s device.Stream) error {
+func TestInProcessBoundCollectiveIsReusable(t *testing.T) {
+	for _, err := range runInProcess(t, 3, 20*time.Second, func(r int, c Comm, dev device.Device, s device.Stream) error {
 		x := tensor(t, dev, r, 10)
 		ops, err := c.Bind(&AllReduce{Data: x, Name: "x"})
 		if err != nil {
@@ -191,8 +191,8 @@ func TestABoundCollectiveRunsAsOftenAsWanted(t *testing.T) {
 	}
 }
 
-func TestRanksOfOneProcessWaitWithoutAllocating(t *testing.T) {
-	for _, err := range ranks(t, 3, 20*time.Second, func(r int, c Comm, dev device.Device, s device.Stream) error {
+func TestInProcessCollectiveDoesNotAllocate(t *testing.T) {
+	for _, err := range runInProcess(t, 3, 20*time.Second, func(r int, c Comm, dev device.Device, s device.Stream) error {
 		ops, err := c.Bind(&Broadcast{Data: tensor(t, dev, r, 10), Name: "x"})
 		if err != nil {
 			return err
@@ -206,7 +206,7 @@ func TestRanksOfOneProcessWaitWithoutAllocating(t *testing.T) {
 				return err
 			}
 		}
-		// The runtime may have a few of its own.
+		// Allow a few allocations by the Go runtime.
 		if n := allocated() - before; n > 50 {
 			return fmt.Errorf("rank %d saw %d allocations in 900 broadcasts", r, n)
 		}
@@ -225,15 +225,15 @@ func allocated() uint64 {
 	return m.Mallocs
 }
 
-func TestAPeerThatDoesNotComeIsNamed(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) { // in which nothing but waiting takes time
-		errs := ranks(t, 3, 300*time.Millisecond, func(r int, c Comm, dev device.Device, s device.Stream) error {
+func TestInProcessTimeoutNamesMissingRank(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) { // with a fake clock, time advances only while all ranks are blocked
+		errs := runInProcess(t, 3, 300*time.Millisecond, func(r int, c Comm, dev device.Device, s device.Stream) error {
 			ops, err := c.Bind(&AllReduce{Data: tensor(t, dev, r, 10), Name: "block 3 gradient"})
 			if err != nil {
 				return err
 			}
 			if err := launch(s, ops); err != nil || r == 1 {
-				return err // rank 1 goes away after one
+				return err // rank 1 exits after the first all-reduce
 			}
 			return launch(s, ops)
 		})
@@ -256,8 +256,8 @@ func TestAPeerThatDoesNotComeIsNamed(t *testing.T) {
 	})
 }
 
-func TestRanksThatBindDifferentCollectivesAreTold(t *testing.T) {
-	errs := ranks(t, 2, 5*time.Second, func(r int, c Comm, dev device.Device, s device.Stream) error {
+func TestInProcessBindRejectsMismatchedCollectives(t *testing.T) {
+	errs := runInProcess(t, 2, 5*time.Second, func(r int, c Comm, dev device.Device, s device.Stream) error {
 		_, err := c.Bind(&AllReduce{Data: tensor(t, dev, r, 10+r), Name: "x"})
 		return err
 	})
@@ -268,9 +268,9 @@ func TestRanksThatBindDifferentCollectivesAreTold(t *testing.T) {
 	}
 }
 
-func TestAbortEndsEveryWaitAtOnce(t *testing.T) {
+func TestInProcessAbortUnblocksAllRanks(t *testing.T) {
 	reason, began := errors.New("rank 0 has had enough"), time.Now()
-	errs := ranks(t, 3, 30*time.Second, func(r int, c Comm, dev device.Device, s device.Stream) error {
+	errs := runInProcess(t, 3, 30*time.Second, func(r int, c Comm, dev device.Device, s device.Stream) error {
 		ops, err := c.Bind(&Barrier{Name: "x"})
 		if err != nil {
 			return err
@@ -292,7 +292,7 @@ func TestAbortEndsEveryWaitAtOnce(t *testing.T) {
 	}
 }
 
-func TestPartsCoverATensorOnce(t *testing.T) {
+func TestShardRangesPartitionTensor(t *testing.T) {
 	for length := range int64(20) {
 		for n := 1; n < 10; n++ {
 			var at int64

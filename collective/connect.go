@@ -12,34 +12,33 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// ConnectSettings say how a rank finds the ranks of other nodes and proves to be
-// one of their run.
+// ConnectSettings configures how a rank finds the ranks on other nodes and authenticates to them.
 type ConnectSettings struct {
-	Run         string // the run and its attempt, alike on all ranks
-	Host        string // address by which others reach this rank
-	Secret      []byte // see TCPSettings, as for the rest
+	Run         string // identifies the run and attempt; the same on all ranks
+	Host        string // the address at which peers can reach this rank
+	Secret      []byte // this and the next three fields are as in TCPSettings
 	Deadline    time.Duration
 	Connections int
 	Device      device.Device
-	// Exchange gives a value of this rank and returns all ranks' values, by rank.
+	// Exchange is an out-of-band all-gather: it sends this rank's value and returns all ranks' values,
+	// indexed by rank.
 	Exchange func(ctx context.Context, value []byte) ([][]byte, error)
 }
 
-// Groups are a rank's ends of the groups of its world. Where a collective of one
-// fails all end, so that no other stream waits for what cannot come.
+// Groups holds a rank's communicators, one per process group. If a collective fails on one, all are
+// aborted, so that no other stream waits forever.
 type Groups struct {
-	Comms []Comm // by group; nil where the rank is not in it
-	far   []*TCP
+	Comms    []Comm // indexed by group; nil if the rank is not a member
+	tcpComms []*TCP
 
 	relay     sync.WaitGroup
 	stopRelay func() // nil on a single node
 }
 
-// Connect joins the groups of a world: within the node over shared memory, beyond
-// it over TCP, and by both where a group has several ranks on each of several
-// nodes. All ranks call it at once. It returns when this rank is connected with
-// all that it has to do with. The groups are to be closed before the device, and
-// that before the node.
+// Connect joins this rank's process groups. It uses shared memory within a node, TCP between nodes,
+// and both for a group with several ranks on each of several nodes. All ranks must call it
+// concurrently. It returns when this rank is connected to all its peers. Close the groups first,
+// then the device, then the node.
 func Connect(ctx context.Context, w World, rank int, node *Node, set ConnectSettings) (g *Groups, err error) {
 	g = &Groups{Comms: make([]Comm, len(w.Groups))}
 	for i, c := range node.Comms {
@@ -47,12 +46,12 @@ func Connect(ctx context.Context, w World, rank int, node *Node, set ConnectSett
 			g.Comms[i], c.onError = c, g.Abort
 		}
 	}
-	if !w.spans() {
+	if !w.spansNodes() {
 		return g, nil
 	}
-	waiting := make([]net.Listener, len(w.Groups)) // nil once a group has its own
+	pendingListeners := make([]net.Listener, len(w.Groups)) // an entry is cleared when NewTCP takes ownership of it
 	defer func() {
-		for _, l := range waiting {
+		for _, l := range pendingListeners {
 			if l != nil {
 				err = errors.Join(err, l.Close())
 			}
@@ -64,51 +63,51 @@ func Connect(ctx context.Context, w World, rank int, node *Node, set ConnectSett
 	}()
 	own := make([]string, len(w.Groups))
 	for i, group := range w.Groups {
-		if w.far(group, rank) == nil {
+		if w.interNodeGroup(group, rank) == nil {
 			continue
 		}
-		if waiting[i], err = net.Listen("tcp", net.JoinHostPort(set.Host, "0")); err != nil {
+		if pendingListeners[i], err = net.Listen("tcp", net.JoinHostPort(set.Host, "0")); err != nil {
 			return g, fmt.Errorf("collective: rank %d is not reachable by its peers: %w", rank, err)
 		}
-		own[i] = waiting[i].Addr().String()
+		own[i] = pendingListeners[i].Addr().String()
 	}
-	said, err := set.Exchange(ctx, []byte(strings.Join(own, "\n")))
+	published, err := set.Exchange(ctx, []byte(strings.Join(own, "\n")))
 	if err != nil {
 		return g, err
 	}
 	for i, group := range w.Groups {
-		ranks := w.far(group, rank)
+		ranks := w.interNodeGroup(group, rank)
 		if ranks == nil {
 			continue
 		}
-		// The name has what must be alike for the ranks to be of one group.
-		far := TCPSettings{
+		// The group name includes everything that must match for ranks to be in the same group.
+		tcpSettings := TCPSettings{
 			Group: fmt.Sprintf("%s, number %d of ranks %v", set.Run, i, ranks), Ranks: ranks,
 			Secret: set.Secret, Deadline: set.Deadline, Connections: set.Connections, Device: set.Device,
 		}
-		for place, r := range ranks {
-			address, err := addressOf(said, r, i, len(w.Groups))
+		for groupRank, r := range ranks {
+			address, err := addressOf(published, r, i, len(w.Groups))
 			if err != nil {
 				return g, err
 			}
-			if far.Addresses = append(far.Addresses, address); r == rank {
-				far.Rank = place
+			if tcpSettings.Addresses = append(tcpSettings.Addresses, address); r == rank {
+				tcpSettings.Rank = groupRank
 			}
 		}
-		near := node.Comms[i]
-		if near != nil {
-			far.Deadline = farDeadline(far.Deadline)
+		shared := node.Comms[i]
+		if shared != nil {
+			tcpSettings.Deadline = interNodeTimeout(tcpSettings.Deadline)
 		}
-		listener := waiting[i]
-		waiting[i] = nil
-		c, err := NewTCP(ctx, listener, far)
+		listener := pendingListeners[i]
+		pendingListeners[i] = nil
+		c, err := NewTCP(ctx, listener, tcpSettings)
 		if err != nil {
 			return g, err
 		}
 		c.onError = g.Abort
-		g.far = append(g.far, c)
-		if g.Comms[i] = c; near != nil {
-			g.Comms[i] = &levels{near: &near.member, far: c}
+		g.tcpComms = append(g.tcpComms, c)
+		if g.Comms[i] = c; shared != nil {
+			g.Comms[i] = &hierarchical{intra: &shared.directComm, inter: c}
 		}
 	}
 	done := make(chan struct{})
@@ -117,17 +116,19 @@ func Connect(ctx context.Context, w World, rank int, node *Node, set ConnectSett
 	return g, nil
 }
 
-// addressOf returns where a rank's listener for a group is, by what the ranks have said.
-func addressOf(said [][]byte, rank, group, groups int) (string, error) {
-	if rank < len(said) {
-		if list := strings.Split(string(said[rank]), "\n"); len(list) == groups && list[group] != "" {
+// addressOf returns the address of a rank's listener for a group, from the address lists that all
+// ranks published.
+func addressOf(published [][]byte, rank, group, groups int) (string, error) {
+	if rank < len(published) {
+		if list := strings.Split(string(published[rank]), "\n"); len(list) == groups && list[group] != "" {
 			return list[group], nil
 		}
 	}
 	return "", fmt.Errorf("collective: rank %d published no address for group %d: its configuration differs", rank, group)
 }
 
-// Abort makes every wait of every rank in this rank's groups fail with reason.
+// Abort makes the pending and future collectives of this rank's groups fail with reason, on all
+// their ranks.
 func (g *Groups) Abort(reason error) {
 	for _, c := range g.Comms {
 		if c != nil {
@@ -136,14 +137,14 @@ func (g *Groups) Abort(reason error) {
 	}
 }
 
-// Close leaves the groups beyond the node. Nothing that was bound may be running.
+// Close closes the TCP communicators. No bound collective may be running.
 func (g *Groups) Close() error {
 	if g.stopRelay != nil {
 		g.stopRelay()
 		g.relay.Wait()
 	}
 	var errs []error
-	for _, c := range g.far {
+	for _, c := range g.tcpComms {
 		errs = append(errs, c.Close())
 	}
 	return errors.Join(errs...)

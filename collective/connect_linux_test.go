@@ -15,7 +15,7 @@ func TestBF16ReductionsRoundOnceOnEveryTransport(t *testing.T) {
 	const world, size = 4, 1_500_003 // uneven shards of more than one chunk
 	sums := make([]float32, size)
 	for rank := range world {
-		for i, x := range numbers(rank, size) {
+		for i, x := range rankValues(rank, size) {
 			sums[i] += device.FromBF16(device.ToBF16(x))
 		}
 	}
@@ -30,9 +30,9 @@ func TestBF16ReductionsRoundOnceOnEveryTransport(t *testing.T) {
 	for name, ranksPerNode := range map[string]int{"tcp": 1, "hierarchical": 2, "shared": 4} {
 		t.Run(name, func(t *testing.T) {
 			w := World{Ranks: world, Sharing: ranksPerNode, Groups: [][]int{{0, 1, 2, 3}}}
-			mustAll(t, connected(t, w, nil, func(rank int, g *Groups, dev device.Device) error {
+			checkNoErrors(t, runWorld(t, w, nil, func(rank int, g *Groups, dev device.Device) error {
 				from, to := Part(size, rank, world)
-				x, y := typed(t, dev, device.BF16, rank, size), typed(t, dev, device.BF16, rank, size)
+				x, y := typedTensor(t, dev, device.BF16, rank, size), typedTensor(t, dev, device.BF16, rank, size)
 				shard := y.Slice(from, to-from)
 				allReduce, err1 := g.Comms[0].Bind(&AllReduce{Data: x, Name: "x"})
 				reduceScatter, err2 := g.Comms[0].Bind(&ReduceScatter{Data: y, Out: shard, Name: "y"})
@@ -59,14 +59,14 @@ func (c throttledConn) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// Rank 0 sends less than one read batch to rank 2, over three timeouts. Rank 3
-// waits for rank 2 in shared memory, and rank 1 for rank 3 over TCP.
+// Rank 0 sends rank 2 less than one read batch, so slowly that it takes three timeouts. Rank 3
+// waits for rank 2 in shared memory, and rank 1 for rank 3 over TCP. None may time out.
 func TestSlowTransferExtendsEveryRanksTimeout(t *testing.T) {
 	w := World{Ranks: 4, Sharing: 2, Groups: [][]int{{0, 2}, {2, 3}, {1, 3}}}
-	patient(t, 400*time.Millisecond, func(timeout time.Duration) error {
+	retryOnTimeout(t, 400*time.Millisecond, func(timeout time.Duration) error {
 		finished := make(chan struct{})
 		setTimeout := func(_ int, s *ConnectSettings) { s.Deadline = timeout }
-		return errors.Join(connected(t, w, setTimeout, func(rank int, g *Groups, dev device.Device) error {
+		return errors.Join(runWorld(t, w, setTimeout, func(rank int, g *Groups, dev device.Device) error {
 			if rank == 1 {
 				defer close(finished)
 			}
@@ -81,7 +81,7 @@ func TestSlowTransferExtendsEveryRanksTimeout(t *testing.T) {
 				}
 			}
 			if rank == 0 {
-				link := g.far[0].peers[1].links[0]
+				link := g.tcpComms[0].peers[1].links[0]
 				link.conn = throttledConn{link.conn, timeout / 20}
 			}
 			stream := dev.NewStream("comm")

@@ -14,68 +14,67 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// A control file is a page for the group and a page for each rank. Ranks trust
-// it to tell when others have come, and nothing else: what it says of lengths
-// and places is checked.
+// A control file is the shared memory through which a group's ranks synchronize: one page for the
+// group, then one per rank. Ranks trust it only to signal arrival at barriers. All lengths and
+// offsets read from it are validated.
 
 const (
 	controlMagic = 0x31_6c_74_63_70_64_73_66 // "fsdpctl1"
 	controlPage  = 4096
 )
 
-// controlHead is the group's page.
-type controlHead struct {
+// controlHeader is the control file's first page, which the whole group shares.
+type controlHeader struct {
 	magic uint64
-	size  uint64 // ranks
+	size  uint64 // number of ranks
 	_     [48]byte
 
-	// wake changes when the last rank comes to a meeting, and on an abort.
-	// Sleepers wait for it to change.
+	// wake is the futex word. It is incremented when the last rank reaches a barrier, and on an abort.
 	wake     atomic.Uint32
-	sleepers atomic.Uint32 // too many where one was killed asleep, which costs a call
+	sleepers atomic.Uint32 // a rank killed while asleep inflates this, which only costs a system call
 	_        [56]byte
 
-	state    atomic.Uint32 // of the end: running, ending, over
-	rank     uint32        // whose words the reason is, by its name
-	deadline uint32        // 1: because a deadline passed
+	state    atomic.Uint32 // stateRunning, stateAborting or stateAborted
+	rank     uint32        // the global rank that reported the abort reason
+	timedOut uint32        // 1 if the abort was caused by a timeout
 	length   uint32
-	text     [controlPage - 144]byte // the reason
+	text     [controlPage - 144]byte // the abort reason
 }
 
-// controlRank is a rank's page. Only the rank writes to it.
+// controlRank is one rank's page of the control file. Only that rank writes to it.
 type controlRank struct {
-	arrived  atomic.Uint64 // meetings that it has come to
+	arrived  atomic.Uint64 // number of barriers that it has reached
 	claimed  atomic.Uint32
 	progress atomic.Uint64 // the progress counter that it last announced
 	_        [40]byte
 
-	off    int64 // of the data that it offers, in its window; -1: none
+	off    int64 // offset of its published tensor in its window; -1 if none
 	length uint32
-	text   [controlPage - 76]byte // the signature
+	text   [controlPage - 76]byte // the signature of the collective being bound
 }
 
-// The states of a group's end.
+// The values of controlHeader.state.
 const (
-	running = iota
-	ending  // the reason is being written
-	over
+	stateRunning  = iota
+	stateAborting // the abort reason is being written
+	stateAborted
 )
 
-// Both must be a page.
+// Compile-time check that both structs are exactly one page.
 var (
-	_ [controlPage]byte = [unsafe.Sizeof(controlHead{})]byte{}
+	_ [controlPage]byte = [unsafe.Sizeof(controlHeader{})]byte{}
 	_ [controlPage]byte = [unsafe.Sizeof(controlRank{})]byte{}
 )
 
-// control is a control file as this process maps it.
+// control is this process's memory mapping of a control file.
 type control struct {
-	head  *controlHead
+	head  *controlHeader
 	ranks []controlRank
 	bytes []byte
 }
 
-// NewControl makes the control file of one attempt of a group of size ranks. It
-// has no path; it goes to the ranks as an inherited descriptor.
+// NewControl creates the control file of a group of size ranks, for one attempt of a run. The file
+// has no path; ranks inherit its descriptor.
 func NewControl(size int) (*os.File, error) {
 	if size < 1 || size > maxShared {
 		return nil, fmt.Errorf("collective: a group of %d ranks, want 1 to %d", size, maxShared)
@@ -95,9 +94,9 @@ func NewControl(size int) (*os.File, error) {
 	return f, c.close()
 }
 
-// openControl maps a file of NewControl.
+// openControl validates and maps a file created by NewControl.
 func openControl(f *os.File, size int) (*control, error) {
-	if _, err := device.NewView(f); err != nil { // it cannot shrink
+	if _, err := device.NewView(f); err != nil { // NewView checks that the file is sealed against shrinking
 		return nil, fmt.Errorf("collective: control file: %w", err)
 	}
 	st, err := f.Stat()
@@ -124,7 +123,7 @@ func mapControl(f *os.File, size int) (*control, error) {
 	}
 	p := unsafe.Pointer(unsafe.SliceData(b))
 	return &control{
-		head:  (*controlHead)(p),
+		head:  (*controlHeader)(p),
 		ranks: unsafe.Slice((*controlRank)(unsafe.Add(p, controlPage)), size),
 		bytes: b,
 	}, nil
@@ -132,22 +131,23 @@ func mapControl(f *os.File, size int) (*control, error) {
 
 func (c *control) close() error { return unix.Munmap(c.bytes) }
 
-// FUTEX_WAIT and FUTEX_WAKE of futex(2), for words that processes share.
+// FUTEX_WAIT and FUTEX_WAKE from futex(2), without the private flag, because processes share the
+// word.
 const (
 	futexWait = 0
 	futexWake = 1
 )
 
-// sleep returns when wake is no longer what was seen, when somebody woke this
-// rank, after a signal, or when the time is over.
-func (c *control) sleep(seen uint32, most time.Duration) {
-	ts := unix.NsecToTimespec(int64(most))
+// sleep blocks on the futex until wake differs from seen, another rank wakes it, a signal arrives,
+// or the timeout expires.
+func (c *control) sleep(seen uint32, timeout time.Duration) {
+	ts := unix.NsecToTimespec(int64(timeout))
 	c.head.sleepers.Add(1)
 	_, _, _ = unix.Syscall6(unix.SYS_FUTEX, uintptr(unsafe.Pointer(&c.head.wake)), futexWait, uintptr(seen), uintptr(unsafe.Pointer(&ts)), 0, 0)
 	c.head.sleepers.Add(^uint32(0))
 }
 
-// wakeAll ends the sleep of all ranks.
+// wakeAll wakes all ranks that are sleeping on the futex.
 func (c *control) wakeAll() {
 	c.head.wake.Add(1)
 	if c.head.sleepers.Load() != 0 {
@@ -155,34 +155,35 @@ func (c *control) wakeAll() {
 	}
 }
 
-func (h *controlHead) hasEnded() bool { return h.state.Load() != running }
+func (h *controlHeader) aborted() bool { return h.state.Load() != stateRunning }
 
-// end writes why a rank ends the group, unless one has done so before.
-func (h *controlHead) end(rank int, reason error) (first bool) {
-	if !h.state.CompareAndSwap(running, ending) {
+// recordAbort stores a rank's abort reason, unless the group is already aborted. It reports whether
+// this abort was the first.
+func (h *controlHeader) recordAbort(rank int, reason error) (first bool) {
+	if !h.state.CompareAndSwap(stateRunning, stateAborting) {
 		return false
 	}
-	words := say(rank, reason)
-	h.rank, h.deadline = uint32(words.rank), 0
-	if words.deadline {
-		h.deadline = 1
+	report := newPeerAbort(rank, reason)
+	h.rank, h.timedOut = uint32(report.rank), 0
+	if report.timedOut {
+		h.timedOut = 1
 	}
-	h.length = uint32(copy(h.text[:], words.text))
-	h.state.Store(over)
+	h.length = uint32(copy(h.text[:], report.text))
+	h.state.Store(stateAborted)
 	return true
 }
 
-// reason returns why another rank ended the group.
-func (h *controlHead) reason() error {
+// reason returns the abort reason that a rank stored in the control file.
+func (h *controlHeader) reason() error {
 	for range 100 {
-		if h.state.Load() != ending {
+		if h.state.Load() != stateAborting {
 			break
 		}
 		time.Sleep(time.Millisecond)
 	}
 	length := h.length
-	if h.state.Load() != over || uint64(length) > uint64(len(h.text)) {
+	if h.state.Load() != stateAborted || uint64(length) > uint64(len(h.text)) {
 		return errors.New("a rank aborted without a reason")
 	}
-	return &told{int(h.rank), h.deadline == 1, strings.ToValidUTF8(string(h.text[:length]), "")}
+	return &peerAbort{int(h.rank), h.timedOut == 1, strings.ToValidUTF8(string(h.text[:length]), "")}
 }

@@ -17,20 +17,21 @@ import (
 
 var garbageSeed = flag.Uint64("garbage-seed", 0, "replay a case of garbage in a control file")
 
-// pair is a rank of this process in a group of two, whose other rank the test plays.
-type pair struct {
+// fakePeerGroup is rank 0 of a two-rank shared-memory group. The test plays rank 1 by writing to
+// the control file.
+type fakePeerGroup struct {
 	comm *Shared
 	file *os.File // the control file
-	ctl  *control // as the other rank has it
+	ctl  *control // the fake peer's mapping of the control file
 	x    device.Tensor
 }
 
-func newPair(t *testing.T, deadline time.Duration) *pair {
+func newFakePeerGroup(t *testing.T, timeout time.Duration) *fakePeerGroup {
 	t.Helper()
-	var ends []func() error
+	var closers []func() error
 	t.Cleanup(func() {
-		for i := range ends {
-			if err := ends[len(ends)-1-i](); err != nil {
+		for i := range closers {
+			if err := closers[len(closers)-1-i](); err != nil {
 				t.Error(err)
 			}
 		}
@@ -41,46 +42,46 @@ func newPair(t *testing.T, deadline time.Duration) *pair {
 			t.Fatal(err)
 		}
 	}
-	p := &pair{}
+	p := &fakePeerGroup{}
 	var err error
 	p.file, err = NewControl(2)
 	must(err)
-	ends = append(ends, p.file.Close)
+	closers = append(closers, p.file.Close)
 	own, err := device.NewWindowFile("own")
 	must(err)
-	ends = append(ends, own.Close)
+	closers = append(closers, own.Close)
 	theirs, err := device.NewWindowFile("theirs")
 	must(err)
-	ends = append(ends, theirs.Close)
+	closers = append(closers, theirs.Close)
 	must(theirs.Truncate(4 << 20))
 	w, err := device.NewWindow(own)
 	must(err)
 	v, err := device.NewView(theirs)
 	must(err)
-	ends = append(ends, v.Close)
+	closers = append(closers, v.Close)
 	dev := device.NewHostIn(w, device.Info{}, nil)
-	ends = append(ends, dev.Close)
-	p.comm, err = NewShared(SharedSettings{Rank: 0, Control: p.file, Window: w, Peers: []*device.View{nil, v}, Deadline: deadline})
+	closers = append(closers, dev.Close)
+	p.comm, err = NewShared(SharedSettings{Rank: 0, Control: p.file, Window: w, Peers: []*device.View{nil, v}, Deadline: timeout})
 	must(err)
-	ends = append(ends, p.comm.Close)
+	closers = append(closers, p.comm.Close)
 	p.ctl, err = openControl(p.file, 2)
 	must(err)
-	ends = append(ends, p.ctl.close)
+	closers = append(closers, p.ctl.close)
 	p.x = tensor(t, dev, 0, 100)
 	return p
 }
 
-// bind is rank 0's attempt at a collective, and what it may not do is crash.
-func (p *pair) bind() error {
+// bind binds an all-reduce on rank 0. It may fail, but must not crash.
+func (p *fakePeerGroup) bind() error {
 	_, err := p.comm.Bind(&AllReduce{Data: p.x, Name: "x"})
 	return err
 }
 
-func TestWhatAControlFileSaysIsChecked(t *testing.T) {
-	good, _ := checked(&AllReduce{Data: device.Tensor{Type: device.F32, Len: 100}, Name: "x"}, 0, 2)
+func TestCorruptControlFileFieldsAreRejected(t *testing.T) {
+	good, _ := validate(&AllReduce{Data: device.Tensor{Type: device.F32, Len: 100}, Name: "x"}, 0, 2)
 	for name, x := range map[string]struct {
-		spoil func(c *control)
-		want  string
+		corrupt func(c *control)
+		want    string
 	}{
 		"a description longer than its place": {func(c *control) { c.ranks[1].length = 1 << 31 }, "a description of 2147483648 bytes"},
 		"data at an odd place":                {func(c *control) { c.ranks[1].off = 3 }, "f32 at misaligned offset 3"},
@@ -89,24 +90,24 @@ func TestWhatAControlFileSaysIsChecked(t *testing.T) {
 		"data that ends behind the window":    {func(c *control) { c.ranks[1].off = 4<<20 - 396 }, "has no contiguous 400 bytes at offset 4193908"},
 		"a rank that is meetings ahead":       {func(c *control) { c.ranks[1].arrived.Store(9) }, "rank 1 is recorded at barrier 9, but the current one is 1"},
 		"another collective":                  {func(c *control) { copy(c.ranks[1].text[:], "ALL") }, "plans differ"},
-		"an end without a reason":             {func(c *control) { c.head.length = 1 << 31; c.head.state.Store(over) }, "without a reason"},
-		"an end that was never written":       {func(c *control) { c.head.state.Store(ending) }, "without a reason"},
+		"an end without a reason":             {func(c *control) { c.head.length = 1 << 31; c.head.state.Store(stateAborted) }, "without a reason"},
+		"an end that was never written":       {func(c *control) { c.head.state.Store(stateAborting) }, "without a reason"},
 		"an unknown end":                      {func(c *control) { c.head.state.Store(77) }, "without a reason"},
-		"a reason that is no text":            {func(c *control) { c.head.length = 3; copy(c.head.text[:], "\xffab"); c.head.state.Store(over) }, "reports: ab"},
+		"a reason that is no text":            {func(c *control) { c.head.length = 3; copy(c.head.text[:], "\xffab"); c.head.state.Store(stateAborted) }, "reports: ab"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			p := newPair(t, time.Minute)
+			p := newFakePeerGroup(t, time.Minute)
 			m := &p.ctl.ranks[1]
 			m.length = uint32(copy(m.text[:], good))
-			m.arrived.Store(2) // and to the meeting after the offers
-			x.spoil(p.ctl)
+			m.arrived.Store(2) // rank 1 has reached both barriers of Bind
+			x.corrupt(p.ctl)
 			if err := p.bind(); err == nil || !strings.Contains(err.Error(), x.want) {
 				t.Errorf("%v, want: %s", err, x.want)
 			}
 		})
 	}
 	t.Run("a file that is as it should be", func(t *testing.T) {
-		p := newPair(t, time.Minute)
+		p := newFakePeerGroup(t, time.Minute)
 		m := &p.ctl.ranks[1]
 		m.length = uint32(copy(m.text[:], good))
 		m.arrived.Store(2)
@@ -116,18 +117,18 @@ func TestWhatAControlFileSaysIsChecked(t *testing.T) {
 	})
 }
 
-func TestGarbageInAControlFileIsAnErrorAndNoCrash(t *testing.T) {
+func TestGarbageInControlFileFailsWithoutCrash(t *testing.T) {
 	for i := range uint64(100) {
 		seed := *garbageSeed
 		if seed == 0 {
 			seed = i + 1
 		}
 		rng := rand.New(rand.NewPCG(seed, 4))
-		p := newPair(t, 5*time.Millisecond)
+		p := newFakePeerGroup(t, 5*time.Millisecond)
 		for range 1 + rng.IntN(8) {
 			from := rng.IntN(len(p.ctl.bytes))
 			if rng.IntN(2) == 0 {
-				from = rng.IntN(3)*controlPage + rng.IntN(160) // where fields are
+				from = rng.IntN(3)*controlPage + rng.IntN(160) // aim at the start of a page, where the fields are
 			}
 			for j := from; j < min(from+1+rng.IntN(64), len(p.ctl.bytes)); j++ {
 				p.ctl.bytes[j] = byte(rng.Uint32())
@@ -139,8 +140,8 @@ func TestGarbageInAControlFileIsAnErrorAndNoCrash(t *testing.T) {
 	}
 }
 
-func TestARankJoinsOnlyWhatIsItsOwn(t *testing.T) {
-	p := newPair(t, time.Second)
+func TestNewSharedRejectsDuplicateRankAndInvalidControlFile(t *testing.T) {
+	p := newFakePeerGroup(t, time.Second)
 	set := p.comm.own.SharedSettings
 	if _, err := NewShared(set); err == nil || !strings.Contains(err.Error(), "rank 0 has already joined") {
 		t.Errorf("the same rank twice: %v", err)
@@ -182,8 +183,8 @@ func TestARankJoinsOnlyWhatIsItsOwn(t *testing.T) {
 	}
 }
 
-func TestTheFirstReasonOfAnAbortIsKept(t *testing.T) {
-	p := newPair(t, time.Minute)
+func TestSharedMemoryAbortKeepsFirstReason(t *testing.T) {
+	p := newFakePeerGroup(t, time.Minute)
 	first := errors.New("the disk is full")
 	p.comm.Abort(first)
 	p.comm.Abort(errors.New("late"))
@@ -193,7 +194,7 @@ func TestTheFirstReasonOfAnAbortIsKept(t *testing.T) {
 	if err := p.ctl.head.reason(); err.Error() != "rank 0 reports: the disk is full" {
 		t.Errorf("the other rank: %v", err)
 	}
-	long := newPair(t, time.Minute)
+	long := newFakePeerGroup(t, time.Minute)
 	long.comm.Abort(fmt.Errorf("%s: %w", bytes.Repeat([]byte("é"), controlPage), ErrDeadline))
 	if err := long.ctl.head.reason(); !errors.Is(err, ErrDeadline) || len(err.Error()) > controlPage {
 		t.Errorf("a reason of many bytes: %v", err)

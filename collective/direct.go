@@ -2,24 +2,25 @@ package collective
 
 import "github.com/gofsdp/gofsdp/device"
 
-// meet is the operation that waits for all ranks of a group. The first of a
-// collective says that what a rank gives is there, the last that nobody reads
-// it any more.
-type meet struct {
-	member *member
+// barrierStep is a device operation that waits for all ranks of a group. A collective's first
+// barrier guarantees that every rank's input is ready, and its last that no peer is still reading
+// it.
+type barrierStep struct {
+	member *directComm
 	op     Op
 	last   bool
 }
 
 // Check implements device.Op.
-func (o *meet) Check() error { return nil }
+func (o *barrierStep) Check() error { return nil }
 
 // Cost implements device.Op.
-func (o *meet) Cost() device.Cost { return device.Cost{} }
+func (o *barrierStep) Cost() device.Cost { return device.Cost{} }
 
-// Reference implements device.Op. It blocks, and panics with an *Error.
-func (o *meet) Reference() {
-	missing, err := o.member.meet()
+// Reference implements device.Op. It blocks until all ranks arrive, and panics with an *Error on
+// failure.
+func (o *barrierStep) Reference() {
+	missing, err := o.member.barrier()
 	if err != nil {
 		panic(o.member.fail(o.op, missing, err))
 	}
@@ -28,45 +29,47 @@ func (o *meet) Reference() {
 	}
 }
 
-// steps returns what carries op out, where peers are what the ranks offer.
-func (m *member) steps(op Op, peers []offer) []device.Op {
+// steps returns the device operations that implement op by reading the peers' published tensors
+// directly.
+func (m *directComm) steps(op Op, peers []publication) []device.Op {
 	if _, ok := op.(*Barrier); ok {
-		return []device.Op{&meet{m, op, true}}
+		return []device.Op{&barrierStep{m, op, true}}
 	}
-	steps := []device.Op{&meet{m, op, false}}
-	from, to := Part(data(op).Len, m.rank, m.Size())
+	steps := []device.Op{&barrierStep{m, op, false}}
+	from, to := Part(dataOf(op).Len, m.rank, m.Size())
 	switch op := op.(type) {
 	case *AllGather:
-		steps = append(steps, gather(op.Data, peers, m.rank)...)
+		steps = append(steps, gatherShards(op.Data, peers, m.rank)...)
 	case *ReduceScatter:
-		steps = append(steps, sum(op.Out, peers, from, to)...)
+		steps = append(steps, reduceRange(op.Out, peers, from, to)...)
 	case *AllReduce:
-		steps = append(steps, sum(op.Data.Slice(from, to-from), peers, from, to)...)
-		steps = append(steps, &meet{m, op, false})
-		steps = append(steps, gather(op.Data, peers, m.rank)...)
+		steps = append(steps, reduceRange(op.Data.Slice(from, to-from), peers, from, to)...)
+		steps = append(steps, &barrierStep{m, op, false})
+		steps = append(steps, gatherShards(op.Data, peers, m.rank)...)
 	case *Broadcast:
 		if n := op.Data.Len; m.rank != op.Root && n > 0 {
 			steps = append(steps, &device.Copy{Src: peers[op.Root].data, Dst: op.Data, N: int(n)})
 		}
 	}
-	return append(steps, &meet{m, op, true})
+	return append(steps, &barrierStep{m, op, true})
 }
 
-// gather copies the others' parts, the next rank's first so that not all read
-// one rank at once.
-func gather(whole device.Tensor, peers []offer, rank int) (steps []device.Op) {
+// gatherShards returns the copies of the other ranks' shards. Each rank starts with its successor,
+// so that they do not all read from one rank at once.
+func gatherShards(full device.Tensor, peers []publication, rank int) (steps []device.Op) {
 	n := len(peers)
 	for i := 1; i < n; i++ {
 		r := (rank + i) % n
-		if from, to := Part(whole.Len, r, n); to > from {
-			steps = append(steps, &device.Copy{Src: peers[r].data.Slice(from, to-from), Dst: whole.Slice(from, to-from), N: int(to - from)})
+		if from, to := Part(full.Len, r, n); to > from {
+			steps = append(steps, &device.Copy{Src: peers[r].data.Slice(from, to-from), Dst: full.Slice(from, to-from), N: int(to - from)})
 		}
 	}
 	return steps
 }
 
-// sum adds a range of all ranks' data, in the order of ranks, into out.
-func sum(out device.Tensor, peers []offer, from, to int64) []device.Op {
+// reduceRange returns the operation that sums the range [from, to) of all ranks' data into out, in
+// rank order.
+func reduceRange(out device.Tensor, peers []publication, from, to int64) []device.Op {
 	if to == from {
 		return nil
 	}

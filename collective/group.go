@@ -7,54 +7,54 @@ import (
 	"time"
 )
 
-// NewGroup returns the Comms of size ranks of this process, by rank. Each
-// reaches the others' memory directly. No wait lasts longer than deadline.
+// NewGroup returns the communicators, indexed by rank, of a group of size ranks within this
+// process. They read each other's memory directly. deadline is the timeout of every wait.
 func NewGroup(size int, deadline time.Duration) []Comm {
-	g := &group{deadline: deadline, arrived: make([]uint64, size), offers: make([][]offer, size), wake: make([]chan struct{}, size)}
+	g := &inProcessGroup{timeout: deadline, arrived: make([]uint64, size), published: make([][]publication, size), wake: make([]chan struct{}, size)}
 	comms := make([]Comm, size)
 	for r := range comms {
 		g.wake[r] = make(chan struct{}, 1)
-		l := &local{g, r, time.NewTimer(deadline)}
+		l := &inProcessLink{g, r, time.NewTimer(deadline)}
 		l.timer.Stop()
-		comms[r] = &member{link: l, rank: r, size: size, deadline: deadline}
+		comms[r] = &directComm{link: l, rank: r, size: size, timeout: deadline}
 	}
 	return comms
 }
 
-// group is what ranks of one process share.
-type group struct {
-	deadline time.Duration
+// inProcessGroup is the state shared by the ranks of an in-process group.
+type inProcessGroup struct {
+	timeout time.Duration
 
-	mu      sync.Mutex
-	arrived []uint64        // meetings that each rank has come to
-	wake    []chan struct{} // by rank: something of this has changed
-	err     error           // of abort, or of the first deadline that passed
-	offers  [][]offer       // by rank
+	mu        sync.Mutex
+	arrived   []uint64        // by rank, the number of barriers reached
+	wake      []chan struct{} // by rank; signals that the group's state has changed
+	err       error           // the first abort reason or timeout
+	published [][]publication // by rank, one entry per Bind call
 }
 
-// local is a rank's link.
-type local struct {
-	*group
+// inProcessLink implements link for one rank of an inProcessGroup.
+type inProcessLink struct {
+	*inProcessGroup
 	rank  int
 	timer *time.Timer
 }
 
-func (g *group) abort(reason error) {
+func (g *inProcessGroup) abort(reason error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.end(reason)
+	g.setError(reason)
 }
 
-func (g *group) end(reason error) {
+func (g *inProcessGroup) setError(reason error) {
 	if g.err == nil {
 		g.err = reason
 		g.wakeAll()
 	}
 }
 
-// wakeAll makes all ranks look again. One that does not wait now looks once more
-// than it must, later.
-func (g *group) wakeAll() {
+// wakeAll makes all ranks recheck the group's state. A rank that is not waiting gets one spurious
+// wakeup later.
+func (g *inProcessGroup) wakeAll() {
 	for _, c := range g.wake {
 		select {
 		case c <- struct{}{}:
@@ -63,60 +63,60 @@ func (g *group) wakeAll() {
 	}
 }
 
-func (s *local) meet() (missing []int, err error) {
-	g := s.group
+func (s *inProcessLink) barrier() (missing []int, err error) {
+	g := s.inProcessGroup
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.err != nil {
 		return nil, g.err
 	}
 	g.arrived[s.rank]++
-	turn := g.arrived[s.rank]
-	if slices.Min(g.arrived) == turn {
-		// The last one. No rank can be a meeting ahead: it would have had to
-		// pass this one.
+	generation := g.arrived[s.rank]
+	if slices.Min(g.arrived) == generation {
+		// This rank arrived last. No rank can be a barrier ahead, because it would have had to pass this
+		// one.
 		g.wakeAll()
 		return nil, nil
 	}
-	s.timer.Reset(g.deadline)
+	s.timer.Reset(g.timeout)
 	defer s.timer.Stop()
-	for late := false; ; {
+	for timedOut := false; ; {
 		g.mu.Unlock()
 		select {
 		case <-g.wake[s.rank]:
 		case <-s.timer.C:
-			late = true
+			timedOut = true
 		}
 		g.mu.Lock()
 		switch {
-		case slices.Min(g.arrived) >= turn:
+		case slices.Min(g.arrived) >= generation:
 			return nil, nil
 		case g.err != nil:
 			return nil, g.err
-		case late:
+		case timedOut:
 			for r, n := range g.arrived {
-				if n < turn {
+				if n < generation {
 					missing = append(missing, r)
 				}
 			}
-			g.end(fmt.Errorf("rank %d stopped waiting for ranks %v: %w", s.rank, missing, ErrDeadline))
+			g.setError(fmt.Errorf("rank %d stopped waiting for ranks %v: %w", s.rank, missing, ErrDeadline))
 			return missing, ErrDeadline
 		}
 	}
 }
 
-func (s *local) exchange(o offer) (all []offer, missing []int, err error) {
-	g := s.group
+func (s *inProcessLink) exchange(o publication) (all []publication, missing []int, err error) {
+	g := s.inProcessGroup
 	g.mu.Lock()
-	number := len(g.offers[s.rank])
-	g.offers[s.rank] = append(g.offers[s.rank], o)
+	number := len(g.published[s.rank])
+	g.published[s.rank] = append(g.published[s.rank], o)
 	g.mu.Unlock()
-	if missing, err := s.meet(); err != nil {
+	if missing, err := s.barrier(); err != nil {
 		return nil, missing, err
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for _, offers := range g.offers {
+	for _, offers := range g.published {
 		all = append(all, offers[number])
 	}
 	return all, nil, nil

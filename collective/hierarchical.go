@@ -6,46 +6,47 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// levels is a rank's end of a group that has several ranks on each of several
-// nodes, as many on all of them. Where one level fails the other has to end, too:
-// whoever makes it sees to that (onError). Ranks of a node read each other's memory; beyond
-// it a rank talks over TCP with those that have its place on the other nodes, its
-// column. So what a node gets from another crosses the link once, and not once for
-// each of its ranks.
-type levels struct {
-	near *member // the ranks of this node
-	far  *TCP    // this rank's column, one rank of each node
+// hierarchical is a two-level communicator, for a group with the same number of ranks on each of
+// several nodes. Ranks within a node read each other's memory. Across nodes, a rank talks over TCP
+// to the ranks with the same local index, its inter-node group. Data thus crosses the network once
+// per node, not once per rank. If one level fails the other must be aborted too; the creator
+// arranges that through onError.
+type hierarchical struct {
+	intra *directComm // the ranks on this node
+	inter *TCP        // one rank on each node, all with this rank's local index
 }
 
-// farDeadline is the deadline of a column. It is longer than that of a node: who
-// waits for a rank that waits for another hears from it first whom it lacks.
-func farDeadline(d time.Duration) time.Duration { return d * 5 / 4 }
+// interNodeTimeout returns the timeout of the inter-node level. It is longer than the intra-node
+// timeout d, so that a missing rank is reported by its own node before remote ranks time out on the
+// ranks waiting for it.
+func interNodeTimeout(d time.Duration) time.Duration { return d * 5 / 4 }
 
 // Rank implements Comm.
-func (c *levels) Rank() int { return c.place(c.far.Rank(), c.near.rank) }
+func (c *hierarchical) Rank() int { return c.groupRank(c.inter.Rank(), c.intra.rank) }
 
 // Size implements Comm.
-func (c *levels) Size() int { return c.far.Size() * c.near.size }
+func (c *hierarchical) Size() int { return c.inter.Size() * c.intra.size }
 
-// place returns the group's place of the rank at a place on a node.
-func (c *levels) place(node, near int) int { return node*c.near.size + near }
+// groupRank returns the index within the group of the rank with the given node and local index.
+func (c *hierarchical) groupRank(node, localRank int) int { return node*c.intra.size + localRank }
 
 // Abort implements Comm.
-func (c *levels) Abort(reason error) {
-	c.near.Abort(reason)
-	c.far.Abort(reason)
+func (c *hierarchical) Abort(reason error) {
+	c.intra.Abort(reason)
+	c.inter.Abort(reason)
 }
 
 // Bind implements Comm.
-func (c *levels) Bind(op Op) ([]device.Op, error) {
-	about, err := checked(op, c.Rank(), c.Size())
+func (c *hierarchical) Bind(op Op) ([]device.Op, error) {
+	signature, err := validate(op, c.Rank(), c.Size())
 	if err != nil {
 		return nil, err
 	}
-	b := &levelBinding{levels: c, op: op, wire: c.far.binding(op, about)}
-	// What the ranks of each node and those of each column have alike, all have.
-	if b.peers, err = c.near.agree(op, about); err == nil {
-		err = c.far.agree(op, about)
+	b := &hierarchicalBinding{hierarchical: c, op: op, tcp: c.inter.newBinding(op, signature)}
+	// If the signatures match within each node and within each inter-node group, they match on all
+	// ranks.
+	if b.peers, err = c.intra.matchSignatures(op, signature); err == nil {
+		err = c.inter.matchSignatures(op, signature)
 	}
 	if err == nil {
 		err = b.bind()
@@ -56,110 +57,110 @@ func (c *levels) Bind(op Op) ([]device.Op, error) {
 	return b.steps, nil
 }
 
-// levelBinding is what Bind makes of one collective.
-type levelBinding struct {
-	*levels
+// hierarchicalBinding builds the device operations of one two-level collective.
+type hierarchicalBinding struct {
+	*hierarchical
 	op    Op
-	peers []offer  // of the ranks of this node
-	wire  *binding // to the ranks of the column
+	peers []publication // the tensors published by this node's ranks
+	tcp   *tcpBinding   // builds the transfers within the inter-node group
 	steps []device.Op
 }
 
-// bind makes the steps. Each collective begins with a meeting of the node, so
-// that a rank which does not come is missed there first.
-func (b *levelBinding) bind() error {
-	b.meet(false)
+// bind emits the collective's steps. Each collective starts with an intra-node barrier, so that a
+// missing rank is first detected on its own node.
+func (b *hierarchicalBinding) bind() error {
+	b.addBarrier(false)
 	switch op := b.op.(type) {
 	case *AllGather:
-		b.gather(op.Data, op.Own)
+		b.allGather(op.Data, op.Own)
 	case *ReduceScatter:
-		done, err := b.sum(op.Data, op.Out)
+		done, err := b.reduceScatter(op.Data, op.Out)
 		if err != nil {
 			return err
 		}
-		b.add(b.wire.last(done))
+		b.add(b.tcp.last(done))
 	case *AllReduce:
 		from, to := Part(op.Data.Len, b.Rank(), b.Size())
 		own := op.Data.Slice(from, to-from)
-		done, err := b.sum(op.Data, own)
+		done, err := b.reduceScatter(op.Data, own)
 		if err != nil {
 			return err
 		}
 		b.add(done)
-		b.meet(false) // what is gathered comes to where others have read what they sum
-		b.gather(op.Data, own)
+		b.addBarrier(false) // the all-gather overwrites data that local peers read for their sums
+		b.allGather(op.Data, own)
 	case *Broadcast:
 		b.broadcast(op)
 	default:
-		s, got := b.wire.step(), newLatch(b.far.Size())
-		for _, r := range b.wire.others() {
-			b.wire.receive(s, r, device.Tensor{}, got)
-			b.wire.send(s, r, device.Tensor{})
+		s, received := b.tcp.step(), newLatch(b.inter.Size())
+		for _, r := range b.tcp.others() {
+			b.tcp.receive(s, r, device.Tensor{}, received)
+			b.tcp.send(s, r, device.Tensor{})
 		}
-		b.add(b.wire.last(s))
+		b.add(b.tcp.last(s))
 	}
-	b.meet(true)
+	b.addBarrier(true)
 	return nil
 }
 
-func (b *levelBinding) add(op device.Op) { b.steps = append(b.steps, op) }
+func (b *hierarchicalBinding) add(op device.Op) { b.steps = append(b.steps, op) }
 
-func (b *levelBinding) meet(last bool) { b.add(&meet{b.near, b.op, last}) }
+func (b *hierarchicalBinding) addBarrier(last bool) { b.add(&barrierStep{b.intra, b.op, last}) }
 
-// gather gets the parts of this rank's column over TCP and all others from the
-// memory of the node, where each rank has got those of its own column.
-func (b *levelBinding) gather(whole, own device.Tensor) {
-	node, size := b.far.Rank(), b.far.Size()
-	start, end, got := b.wire.step(), b.wire.step(), newLatch(size)
-	start.do.arm = append(start.do.arm, got)
-	for _, r := range b.wire.others() {
-		b.wire.move(start, r, false, b.part(whole, r, b.near.rank), got)
-		b.wire.send(start, r, own)
+// allGather receives the shards of this rank's inter-node group over TCP, and copies all other
+// shards from the local ranks that own or have received them.
+func (b *hierarchicalBinding) allGather(full, own device.Tensor) {
+	node, size := b.inter.Rank(), b.inter.Size()
+	start, end, received := b.tcp.step(), b.tcp.step(), newLatch(size)
+	start.do.arm = append(start.do.arm, received)
+	for _, r := range b.tcp.others() {
+		b.tcp.addTransfer(start, r, false, b.shard(full, r, b.intra.rank), received)
+		b.tcp.send(start, r, own)
 	}
-	b.wire.parts++
-	end.do.wait = append(end.do.wait, got)
+	b.tcp.nextPart++
+	end.do.wait = append(end.do.wait, received)
 	b.add(start)
-	b.copy(whole, node) // while the others come
-	b.add(b.wire.last(end))
-	b.meet(false)
+	b.copyLocalShards(full, node) // overlaps with the TCP transfers
+	b.add(b.tcp.last(end))
+	b.addBarrier(false)
 	for i := 1; i < size; i++ {
-		b.copy(whole, (node+i)%size)
+		b.copyLocalShards(full, (node+i)%size)
 	}
 }
 
-// copy takes the parts of a node's ranks, but this rank's column, from the memory
-// of the ranks here.
-func (b *levelBinding) copy(whole device.Tensor, node int) {
-	for i := 1; i < b.near.size; i++ {
-		r := (b.near.rank + i) % b.near.size
-		if dst := b.part(whole, node, r); dst.Len > 0 {
-			b.steps = append(b.steps, &device.Copy{Src: b.part(b.peers[r].data, node, r), Dst: dst, N: int(dst.Len)})
+// copyLocalShards copies the shards that originate on the given node from the other local ranks'
+// memory. It skips the one that this rank owns or receives itself.
+func (b *hierarchicalBinding) copyLocalShards(full device.Tensor, node int) {
+	for i := 1; i < b.intra.size; i++ {
+		r := (b.intra.rank + i) % b.intra.size
+		if dst := b.shard(full, node, r); dst.Len > 0 {
+			b.steps = append(b.steps, &device.Copy{Src: b.shard(b.peers[r].data, node, r), Dst: dst, N: int(dst.Len)})
 		}
 	}
 }
 
-func (b *levelBinding) part(whole device.Tensor, node, near int) device.Tensor {
-	from, to := Part(whole.Len, b.place(node, near), b.Size())
-	return whole.Slice(from, to-from)
+func (b *hierarchicalBinding) shard(full device.Tensor, node, localRank int) device.Tensor {
+	from, to := Part(full.Len, b.groupRank(node, localRank), b.Size())
+	return full.Slice(from, to-from)
 }
 
-// broadcast sends what the root has to the ranks of its column, from which the
-// others of their nodes take it.
-func (b *levelBinding) broadcast(op *Broadcast) {
-	node, near := op.Root/b.near.size, op.Root%b.near.size
-	s := b.wire.step()
-	if b.near.rank == near {
-		for _, r := range b.wire.others() {
+// broadcast sends the root's data over TCP to its inter-node group. The other ranks on each node
+// then copy it from shared memory.
+func (b *hierarchicalBinding) broadcast(op *Broadcast) {
+	node, localRank := op.Root/b.intra.size, op.Root%b.intra.size
+	s := b.tcp.step()
+	if b.intra.rank == localRank {
+		for _, r := range b.tcp.others() {
 			if op.Root == b.Rank() {
-				b.wire.send(s, r, op.Data)
+				b.tcp.send(s, r, op.Data)
 			} else if r == node {
-				b.wire.receive(s, r, op.Data, nil)
+				b.tcp.receive(s, r, op.Data, nil)
 			}
 		}
 	}
-	b.add(b.wire.last(s))
-	b.meet(false)
-	if n := op.Data.Len; b.near.rank != near && n > 0 {
-		b.steps = append(b.steps, &device.Copy{Src: b.peers[near].data, Dst: op.Data, N: int(n)})
+	b.add(b.tcp.last(s))
+	b.addBarrier(false)
+	if n := op.Data.Len; b.intra.rank != localRank && n > 0 {
+		b.steps = append(b.steps, &device.Copy{Src: b.peers[localRank].data, Dst: op.Data, N: int(n)})
 	}
 }

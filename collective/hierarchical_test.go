@@ -15,56 +15,56 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// levelRank is one rank of a test's group on several nodes.
-type levelRank struct {
-	*levels
+// hierarchicalRank is one rank of a test's multi-node group.
+type hierarchicalRank struct {
+	*hierarchical
 	dev    device.Device
 	stream device.Stream
 }
 
-// levelRanks runs f for each rank of a group of so many nodes of several ranks,
-// side by side, and returns their errors by rank. All are of this process; ranks
-// of one node reach each other's memory, others talk over TCP.
-func levelRanks(t testing.TB, nodes, each int, deadline time.Duration, f func(r levelRank) error) []error {
+// runHierarchical runs f concurrently for each rank of a multi-node group and returns their errors
+// by rank. All ranks are in this process: those of one node read each other's memory, and nodes are
+// connected over TCP.
+func runHierarchical(t testing.TB, nodes, perNode int, deadline time.Duration, f func(r hierarchicalRank) error) []error {
 	t.Helper()
-	return levelRanksOn(t, nodes, each, deadline, func(_ int, d device.Device) device.Device { return d }, f)
+	return runHierarchicalOn(t, nodes, perNode, deadline, func(_ int, d device.Device) device.Device { return d }, f)
 }
 
-// levelRanksOn is levelRanks with each rank's device changed by wrap.
-func levelRanksOn(t testing.TB, nodes, each int, deadline time.Duration, wrap func(rank int, d device.Device) device.Device, f func(r levelRank) error) []error {
+// runHierarchicalOn is like runHierarchical, with each rank's device replaced by wrap's result.
+func runHierarchicalOn(t testing.TB, nodes, perNode int, deadline time.Duration, wrap func(rank int, d device.Device) device.Device, f func(r hierarchicalRank) error) []error {
 	t.Helper()
-	errs := make([]error, nodes*each)
-	near := make([][]Comm, nodes)
-	for i := range near {
-		near[i] = NewGroup(each, deadline)
+	errs := make([]error, nodes*perNode)
+	intra := make([][]Comm, nodes)
+	for i := range intra {
+		intra[i] = NewGroup(perNode, deadline)
 	}
 	var wait sync.WaitGroup
-	for column := range each {
+	for column := range perNode {
 		ls, addresses := listeners(t, nodes)
 		var ranks []int
 		for node := range nodes {
-			ranks = append(ranks, node*each+column)
+			ranks = append(ranks, node*perNode+column)
 		}
 		for node, rank := range ranks {
 			wait.Go(func() {
 				dev := wrap(rank, device.NewHost(device.Info{Name: "plain", Kind: "cpu"}, func(string) (device.Executor, error) { return plainExecutor{}, nil }))
 				defer dev.Close()
-				far, err := NewTCP(context.Background(), ls[node], TCPSettings{
+				inter, err := NewTCP(context.Background(), ls[node], TCPSettings{
 					Group: fmt.Sprint(column), Rank: node, Ranks: ranks, Addresses: addresses, Secret: tcpSecret,
-					Deadline: farDeadline(deadline), Connections: 2, Device: dev,
+					Deadline: interNodeTimeout(deadline), Connections: 2, Device: dev,
 				})
 				if err != nil {
 					errs[rank] = err
 					return
 				}
-				m := near[node][column].(*member)
+				m := intra[node][column].(*directComm)
 				m.names = nil
-				for r := range each {
-					m.names = append(m.names, node*each+r)
+				for r := range perNode {
+					m.names = append(m.names, node*perNode+r)
 				}
-				c := &levels{near: m, far: far}
-				m.onError, far.onError = c.Abort, c.Abort
-				errs[rank] = errors.Join(f(levelRank{c, dev, dev.NewStream("comm")}), far.Close())
+				c := &hierarchical{intra: m, inter: inter}
+				m.onError, inter.onError = c.Abort, c.Abort
+				errs[rank] = errors.Join(f(hierarchicalRank{c, dev, dev.NewStream("comm")}), inter.Close())
 			})
 		}
 	}
@@ -72,9 +72,9 @@ func levelRanksOn(t testing.TB, nodes, each int, deadline time.Duration, wrap fu
 	return errs
 }
 
-// inProcess returns what every collective gives on each rank of a group of this
-// process.
-func inProcess(t *testing.T, n, size int) [][]float32 {
+// inProcessResults returns each rank's results of every collective in an in-process group, as a
+// reference.
+func inProcessResults(t *testing.T, n, size int) [][]float32 {
 	t.Helper()
 	comms, want, errs := NewGroup(n, 20*time.Second), make([][]float32, n), make([]error, n)
 	var wait sync.WaitGroup
@@ -82,48 +82,48 @@ func inProcess(t *testing.T, n, size int) [][]float32 {
 		wait.Go(func() {
 			dev := device.NewHost(device.Info{}, func(string) (device.Executor, error) { return plainExecutor{}, nil })
 			defer dev.Close()
-			want[r], errs[r] = everyOverTCP(func(n int) device.Tensor { return tensor(t, dev, r, n) }, comms[r], dev.NewStream("comm"), size)
+			want[r], errs[r] = runAllCollectives(func(n int) device.Tensor { return tensor(t, dev, r, n) }, comms[r], dev.NewStream("comm"), size)
 		})
 	}
 	wait.Wait()
-	mustAll(t, errs)
+	checkNoErrors(t, errs)
 	return want
 }
 
-func TestOnSeveralNodesEveryCollectiveGivesTheBitsOfTheGroupInProcess(t *testing.T) {
+func TestHierarchicalCollectivesMatchInProcessBitwise(t *testing.T) {
 	for _, mesh := range [][2]int{{2, 2}, {3, 2}, {2, 3}, {4, 2}} {
 		for _, size := range []int{0, 1, 2, 3, 5, 7, 16, 1000, 1_600_001} {
 			if size > 1000 && (testing.Short() || mesh[0]+mesh[1] > 5) {
 				continue
 			}
-			nodes, each := mesh[0], mesh[1]
-			want := inProcess(t, nodes*each, size)
-			mustAll(t, levelRanks(t, nodes, each, 20*time.Second, func(r levelRank) error {
-				if r.Size() != nodes*each {
+			nodes, perNode := mesh[0], mesh[1]
+			want := inProcessResults(t, nodes*perNode, size)
+			checkNoErrors(t, runHierarchical(t, nodes, perNode, 20*time.Second, func(r hierarchicalRank) error {
+				if r.Size() != nodes*perNode {
 					return fmt.Errorf("a group of %d", r.Size())
 				}
-				got, err := everyOverTCP(func(n int) device.Tensor { return tensor(t, r.dev, r.Rank(), n) }, r, r.stream, size)
+				got, err := runAllCollectives(func(n int) device.Tensor { return tensor(t, r.dev, r.Rank(), n) }, r, r.stream, size)
 				if err == nil && !slices.Equal(got, want[r.Rank()]) {
 					err = errors.New("other bits")
 				}
 				return err
 			}))
 			if t.Failed() {
-				t.Fatalf("%d elements, %d nodes of %d ranks", size, nodes, each)
+				t.Fatalf("%d elements, %d nodes of %d ranks", size, nodes, perNode)
 			}
 		}
 	}
 }
 
-// typed returns n elements of a type with a rank's own numbers.
-func typed(t testing.TB, dev device.Device, typ device.DType, r, n int) device.Tensor {
+// typedTensor allocates n F64 or BF16 elements, filled with random values specific to rank r.
+func typedTensor(t testing.TB, dev device.Device, typ device.DType, r, n int) device.Tensor {
 	b, err := dev.Alloc(max(int64(n), 1)*typ.Size(), device.Shared)
 	if err != nil {
 		t.Error(err)
 		return device.Tensor{}
 	}
 	x := b.In(typ, 0, int64(n))
-	for i, v := range numbers(r, n) {
+	for i, v := range rankValues(r, n) {
 		if typ == device.F64 {
 			x.F64()[i] = float64(v) / 3
 		} else {
@@ -133,12 +133,12 @@ func typed(t testing.TB, dev device.Device, typ device.DType, r, n int) device.T
 	return x
 }
 
-func TestOnSeveralNodesSumsOfEveryTypeAreThoseOfTheGroupInProcess(t *testing.T) {
-	const nodes, each, size = 3, 2, 1003
-	// sums returns the bytes of an all-reduce and of a reduce-scatter.
+func TestHierarchicalBF16AndF64ReductionsMatchInProcess(t *testing.T) {
+	const nodes, perNode, size = 3, 2, 1003
+	// sums returns the raw results of an all-reduce and a reduce-scatter.
 	sums := func(c Comm, dev device.Device, s device.Stream, typ device.DType) (all []byte, err error) {
 		from, to := Part(size, c.Rank(), c.Size())
-		x, y := typed(t, dev, typ, c.Rank(), size), typed(t, dev, typ, c.Rank(), size)
+		x, y := typedTensor(t, dev, typ, c.Rank(), size), typedTensor(t, dev, typ, c.Rank(), size)
 		for _, op := range []Op{&AllReduce{Data: x, Name: "x"}, &ReduceScatter{Data: y, Out: y.Slice(from, to-from), Name: "y"}} {
 			ops, err := c.Bind(op)
 			if err == nil {
@@ -151,12 +151,12 @@ func TestOnSeveralNodesSumsOfEveryTypeAreThoseOfTheGroupInProcess(t *testing.T) 
 		return slices.Concat(hostBytes(x), hostBytes(y.Slice(from, to-from))), nil
 	}
 	for _, typ := range []device.DType{device.BF16, device.F64} {
-		want := make([][]byte, nodes*each)
-		mustAll(t, ranks(t, nodes*each, 20*time.Second, func(r int, c Comm, dev device.Device, s device.Stream) (err error) {
+		want := make([][]byte, nodes*perNode)
+		checkNoErrors(t, runInProcess(t, nodes*perNode, 20*time.Second, func(r int, c Comm, dev device.Device, s device.Stream) (err error) {
 			want[r], err = sums(c, dev, s, typ)
 			return err
 		}))
-		mustAll(t, levelRanks(t, nodes, each, 20*time.Second, func(r levelRank) error {
+		checkNoErrors(t, runHierarchical(t, nodes, perNode, 20*time.Second, func(r hierarchicalRank) error {
 			got, err := sums(r, r.dev, r.stream, typ)
 			if err == nil && !slices.Equal(got, want[r.Rank()]) {
 				err = fmt.Errorf("other bits of %s", typ)
@@ -166,16 +166,16 @@ func TestOnSeveralNodesSumsOfEveryTypeAreThoseOfTheGroupInProcess(t *testing.T) 
 	}
 }
 
-func TestOnSeveralNodesDelaysAndShortReadsChangeNothing(t *testing.T) {
-	seed := seedOf(t, "TestOnSeveralNodesDelays")
-	const nodes, each, size = 3, 2, 100_003
-	want := inProcess(t, nodes*each, size)
+func TestHierarchicalToleratesDelaysAndShortReads(t *testing.T) {
+	seed := seedOf(t, t.Name())
+	const nodes, perNode, size = 3, 2, 100_003
+	want := inProcessResults(t, nodes*perNode, size)
 	delayed := func(rank int, d device.Device) device.Device {
 		return device.NewDelayer(d, seed+uint64(rank), time.Millisecond)
 	}
-	mustAll(t, levelRanksOn(t, nodes, each, 20*time.Second, delayed, func(r levelRank) error {
-		jitter(r.far, seed)
-		got, err := everyOverTCP(func(n int) device.Tensor { return tensor(t, r.dev, r.Rank(), n) }, r, r.stream, size)
+	checkNoErrors(t, runHierarchicalOn(t, nodes, perNode, 20*time.Second, delayed, func(r hierarchicalRank) error {
+		jitter(r.inter, seed)
+		got, err := runAllCollectives(func(n int) device.Tensor { return tensor(t, r.dev, r.Rank(), n) }, r, r.stream, size)
 		if err == nil && !slices.Equal(got, want[r.Rank()]) {
 			err = errors.New("other bits")
 		}
@@ -183,8 +183,8 @@ func TestOnSeveralNodesDelaysAndShortReadsChangeNothing(t *testing.T) {
 	}))
 }
 
-func TestOnSeveralNodesABoundCollectiveRunsOften(t *testing.T) {
-	mustAll(t, levelRanks(t, 2, 2, 20*time.Second, func(r levelRank) error {
+func TestHierarchicalBoundCollectiveIsReusable(t *testing.T) {
+	checkNoErrors(t, runHierarchical(t, 2, 2, 20*time.Second, func(r hierarchicalRank) error {
 		x := tensor(t, r.dev, r.Rank(), 10)
 		ops, err := r.Bind(&AllReduce{Data: x, Name: "x"})
 		if err != nil {
@@ -207,7 +207,7 @@ func TestOnSeveralNodesABoundCollectiveRunsOften(t *testing.T) {
 	}))
 }
 
-func TestOnSeveralNodesALaunchAllocatesNothing(t *testing.T) {
+func TestHierarchicalLaunchDoesNotAllocate(t *testing.T) {
 	var allocated [allocationRounds]uint64
 	kernels := func(_ int, d device.Device) device.Device {
 		dev, err := cpu.New(cpu.Options{Threads: 1})
@@ -221,26 +221,26 @@ func TestOnSeveralNodesALaunchAllocatesNothing(t *testing.T) {
 	if err := dev.Close(); err != nil || dev.Info().ISA == "go" {
 		t.Skip("references allocate ", err)
 	}
-	mustAll(t, levelRanksOn(t, 2, 2, 20*time.Second, kernels, func(r levelRank) error {
+	checkNoErrors(t, runHierarchicalOn(t, 2, 2, 20*time.Second, kernels, func(r hierarchicalRank) error {
 		return countAllocations(t, r.dev, r.stream, r, &allocated)
 	}))
-	// As over TCP alone, the runtime has some of its own in some rounds.
+	// As with flat TCP, the Go runtime allocates in some rounds, so check the best one.
 	if slices.Min(allocated[:]) > 0 {
 		t.Errorf("%v allocations in rounds of %d launches of five collectives on four ranks", allocated, allocationLaunches)
 	}
 }
 
-func TestOnSeveralNodesARankThatDoesNotComeIsNamedByThoseWhoMeetIt(t *testing.T) {
-	const stuck = 3 // of nodes [0 1] and [2 3]
-	patient(t, 500*time.Millisecond, func(deadline time.Duration) error {
-		errs := levelRanks(t, 2, 2, deadline, func(r levelRank) error {
+func TestHierarchicalTimeoutNamesMissingRank(t *testing.T) {
+	const stuck = 3 // the nodes have ranks [0 1] and [2 3]
+	retryOnTimeout(t, 500*time.Millisecond, func(deadline time.Duration) error {
+		errs := runHierarchical(t, 2, 2, deadline, func(r hierarchicalRank) error {
 			ops, err := r.Bind(&AllReduce{Data: tensor(t, r.dev, r.Rank(), 10), Name: "block 3 gradient"})
 			if err != nil {
 				return err
 			}
 			err = launch(r.stream, ops)
 			if r.Rank() == stuck {
-				<-r.far.failed
+				<-r.inter.failed
 				return err
 			}
 			return errors.Join(err, launch(r.stream, ops))
@@ -256,14 +256,14 @@ func TestOnSeveralNodesARankThatDoesNotComeIsNamedByThoseWhoMeetIt(t *testing.T)
 	})
 }
 
-func TestOnSeveralNodesAnAbortReachesAll(t *testing.T) {
+func TestHierarchicalAbortReachesAllRanks(t *testing.T) {
 	began := time.Now()
-	heard := make(chan int, 5)
-	for r, err := range levelRanks(t, 3, 2, 30*time.Second, func(r levelRank) error {
+	done := make(chan int, 5)
+	for r, err := range runHierarchical(t, 3, 2, 30*time.Second, func(r hierarchicalRank) error {
 		if r.Rank() == 4 {
-			defer hearAll(heard) // until it leaves
+			defer waitForPeers(done) // stay connected until all peers have seen the abort
 		} else {
-			defer func() { heard <- r.Rank() }()
+			defer func() { done <- r.Rank() }()
 		}
 		ops, err := r.Bind(&Barrier{Name: "x"})
 		if err != nil {
@@ -284,8 +284,8 @@ func TestOnSeveralNodesAnAbortReachesAll(t *testing.T) {
 	}
 }
 
-func TestOnSeveralNodesRanksThatBindDifferentCollectivesAreTold(t *testing.T) {
-	for r, err := range levelRanks(t, 2, 2, 5*time.Second, func(r levelRank) error {
+func TestHierarchicalBindRejectsMismatchedCollectives(t *testing.T) {
+	for r, err := range runHierarchical(t, 2, 2, 5*time.Second, func(r hierarchicalRank) error {
 		x := tensor(t, r.dev, r.Rank(), 20)
 		_, err := r.Bind(&AllReduce{Data: x.Slice(0, int64(10+r.Rank()/3)), Name: "x"})
 		return err
@@ -296,13 +296,13 @@ func TestOnSeveralNodesRanksThatBindDifferentCollectivesAreTold(t *testing.T) {
 	}
 }
 
-// jitter makes all data connections of a rank move at random.
+// jitter adds random delays and short reads and writes to all of a rank's data connections.
 func jitter(c *TCP, seed uint64) {
 	for _, p := range c.peers {
 		if p == nil {
 			continue
 		}
-		for _, l := range p.links { // nothing has been posted to them
+		for _, l := range p.links { // safe to replace, because no transfer has started
 			l.conn = &jitteryConn{Conn: l.conn, rng: rand.New(rand.NewPCG(seed, uint64(10*c.Rank()+p.rank)))}
 		}
 	}

@@ -10,12 +10,11 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// NodeFiles makes what the ranks that share memory with one of them, whichever
-// it is, have together: a window for each of these ranks, then a control file for
-// each group of which several are there. Each of them inherits all of the files
-// in this order, and OpenNode takes them. Files serve one attempt: ranks that are
-// started again get new ones. The caller closes them once the ranks have been
-// started. Where no ranks share memory there are none.
+// NodeFiles creates the shared-memory files of the node that rank is on: one window per local rank,
+// then one control file for each group with several ranks on the node. Every local rank inherits
+// all the files, in this order, and passes them to OpenNode. The files serve one attempt, so
+// restarted ranks need new ones. The caller closes them after starting the ranks. If ranks share no
+// memory, there are no files.
 func (w World) NodeFiles(rank int) (files []*os.File, err error) {
 	defer func() {
 		if err != nil {
@@ -34,11 +33,11 @@ func (w World) NodeFiles(rank int) (files []*os.File, err error) {
 		files = append(files, f)
 	}
 	for _, g := range w.Groups {
-		near := w.near(g, rank)
-		if near == nil {
+		localRanks := w.localMembers(g, rank)
+		if localRanks == nil {
 			continue
 		}
-		f, err := NewControl(len(near))
+		f, err := NewControl(len(localRanks))
 		if err != nil {
 			return files, err
 		}
@@ -47,20 +46,20 @@ func (w World) NodeFiles(rank int) (files []*os.File, err error) {
 	return files, nil
 }
 
-// Node is a rank's part in what the ranks of its node share.
+// Node is a rank's handle on the shared memory of its node.
 type Node struct {
-	Window *device.Window // for the rank's device; nil where no rank shares memory
-	// Comms are this rank's ends of the groups, by group, as far as they are on
-	// this node; nil where that is not this rank with others.
+	Window *device.Window // backs the rank's device memory; nil if ranks share no memory
+	// Comms holds this rank's communicator for the node-local part of each group. An entry is nil
+	// unless that part contains this rank and at least one other.
 	Comms []*Shared
 
 	views []*device.View
 	files []*os.File
 }
 
-// OpenNode joins what a rank shares with others of its node. files are those of
-// NodeFiles for the same world and node; the Node closes them, or OpenNode
-// where it fails. No wait lasts longer than deadline.
+// OpenNode opens the shared memory of a rank's node. files must come from NodeFiles for the same
+// world and node. The Node takes ownership of them, and they are closed if OpenNode fails. deadline
+// is the timeout of every wait.
 func (w World) OpenNode(rank int, files []*os.File, deadline time.Duration) (n *Node, err error) {
 	n = &Node{files: files, Comms: make([]*Shared, len(w.Groups))}
 	defer func() {
@@ -77,7 +76,7 @@ func (w World) OpenNode(rank int, files []*os.File, deadline time.Duration) (n *
 		windows = w.Sharing
 	}
 	for _, g := range w.Groups {
-		if w.near(g, rank) != nil {
+		if w.localMembers(g, rank) != nil {
 			controls++
 		}
 	}
@@ -97,18 +96,18 @@ func (w World) OpenNode(rank int, files []*os.File, deadline time.Duration) (n *
 	}
 	files = files[windows:]
 	for i, g := range w.Groups {
-		near := w.near(g, rank)
-		if near == nil {
+		localRanks := w.localMembers(g, rank)
+		if localRanks == nil {
 			continue
 		}
 		control := files[0]
 		files = files[1:]
-		place := slices.Index(near, rank%w.Sharing)
-		if place < 0 {
+		groupRank := slices.Index(localRanks, rank%w.Sharing)
+		if groupRank < 0 {
 			continue
 		}
-		set := SharedSettings{Rank: place, Control: control, Window: n.Window, Deadline: deadline}
-		for _, at := range near {
+		set := SharedSettings{Rank: groupRank, Control: control, Window: n.Window, Deadline: deadline}
+		for _, at := range localRanks {
 			set.Peers = append(set.Peers, n.views[at])
 			set.Ranks = append(set.Ranks, rank/w.Sharing*w.Sharing+at)
 		}
@@ -119,7 +118,7 @@ func (w World) OpenNode(rank int, files []*os.File, deadline time.Duration) (n *
 	return n, nil
 }
 
-// Close leaves the groups and closes the files, once the rank's device is closed.
+// Close closes the node's communicators and files. Close the rank's device first.
 func (n *Node) Close() error {
 	var errs []error
 	for _, c := range n.Comms {

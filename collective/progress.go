@@ -24,7 +24,8 @@ type progressPeers interface {
 	announceProgress(counter uint64)
 }
 
-// relayProgress runs until done is closed.
+// relayProgress periodically forwards the highest progress counter to all of this rank's groups,
+// until done is closed.
 func (g *Groups) relayProgress(done <-chan struct{}, node *Node, timeout time.Duration) {
 	var groups []progressPeers
 	for _, c := range node.Comms {
@@ -32,7 +33,7 @@ func (g *Groups) relayProgress(done <-chan struct{}, node *Node, timeout time.Du
 			groups = append(groups, c.link.(progressPeers))
 		}
 	}
-	for _, c := range g.far {
+	for _, c := range g.tcpComms {
 		groups = append(groups, c)
 	}
 	ticker := time.NewTicker(progressInterval(timeout))
@@ -47,7 +48,7 @@ func (g *Groups) relayProgress(done <-chan struct{}, node *Node, timeout time.Du
 		for _, group := range groups {
 			counter = max(counter, group.peerProgress())
 		}
-		for _, c := range g.far {
+		for _, c := range g.tcpComms {
 			if c.receiving() {
 				counter++
 			}
@@ -60,7 +61,7 @@ func (g *Groups) relayProgress(done <-chan struct{}, node *Node, timeout time.Du
 	}
 }
 
-// receiving reports whether an unfinished frame has advanced since the last call.
+// receiving reports whether a partly received frame has made progress since the last call.
 func (t *TCP) receiving() (advanced bool) {
 	for _, p := range t.peers {
 		if p == nil {
@@ -85,8 +86,8 @@ func (t *TCP) peerProgress() (counter uint64) {
 func (t *TCP) announceProgress(counter uint64) {
 	for _, p := range t.peers {
 		if p != nil {
-			p.moved()
-			// listen reports a broken connection.
+			p.noteProgress()
+			// Ignore the error: readControl reports a broken connection.
 			_ = p.sendControl(msgProgress, binary.LittleEndian.AppendUint64(nil, counter), t.controlTimeout())
 		}
 	}

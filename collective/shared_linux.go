@@ -9,20 +9,17 @@ import (
 	"time"
 )
 
-// Shared is a rank's end of a group of processes of one host that read each
-// other's memory. It is a Comm.
+// Shared is a Comm for processes on one host that read each other's memory.
 type Shared struct {
-	member
+	directComm
 	own *sharedLink
 }
 
-// NewShared joins a group. It waits for nobody; the first Bind does. It fails
-// where the control file is none or another process is this rank already: a
+// NewShared joins a shared-memory group without waiting for the other ranks; the first Bind waits.
+// It fails if the control file is invalid or another process has already joined as this rank: a
 // control file serves one attempt of one group.
-//
-// A rank that waits sleeps in the kernel, and for up to milliseconds Go does not
-// notice that it may run something else there: a process should have a few more
-// of Go's processors (GOMAXPROCS) than it has streams.
+// A waiting rank blocks in a futex system call, and the Go scheduler can take milliseconds to reuse
+// its processor. Set GOMAXPROCS a little higher than the number of streams.
 func NewShared(s SharedSettings) (*Shared, error) {
 	if err := s.check(); err != nil {
 		return nil, err
@@ -34,12 +31,12 @@ func NewShared(s SharedSettings) (*Shared, error) {
 	if !c.ranks[s.Rank].claimed.CompareAndSwap(0, 1) {
 		return nil, errors.Join(fmt.Errorf("collective: control file %s: rank %d has already joined", s.Control.Name(), s.Rank), c.close())
 	}
-	l := &sharedLink{SharedSettings: s, control: c, crowded: len(s.Peers) > runtime.NumCPU(), patience: spinMost}
-	return &Shared{member{link: l, rank: s.Rank, size: len(s.Peers), names: s.Ranks, deadline: s.Deadline}, l}, nil
+	l := &sharedLink{SharedSettings: s, control: c, oversubscribed: len(s.Peers) > runtime.NumCPU(), spinFor: maxSpin}
+	return &Shared{directComm{link: l, rank: s.Rank, size: len(s.Peers), names: s.Ranks, timeout: s.Deadline}, l}, nil
 }
 
-// Close lets go of the control file, after Abort where others may still wait for
-// this rank. Nothing that was bound may be launched or running.
+// Close unmaps the control file. Call Abort first if peers may still be waiting for this rank. No
+// bound collective may be queued or running.
 func (s *Shared) Close() error {
 	s.own.closing.Lock()
 	defer s.own.closing.Unlock()
@@ -50,42 +47,42 @@ func (s *Shared) Close() error {
 	return s.own.control.close()
 }
 
-// A wait for peers first looks again and again, since they mostly come at once
-// and sleeping costs tens of microseconds, then sleeps.
-const spinMost = 20 * time.Microsecond
+// maxSpin is the longest that a barrier spins before it sleeps. Peers usually arrive almost at
+// once, and sleeping costs tens of microseconds.
+const maxSpin = 20 * time.Microsecond
 
-// sharedLink is a rank's link over shared memory.
+// sharedLink implements link for one rank, over a control file in shared memory.
 type sharedLink struct {
 	SharedSettings
 	*control
-	turn     uint64        // meetings that this rank has come to
-	crowded  bool          // there are more ranks than cores: who spins is in the way
-	patience time.Duration // how long the next wait spins
+	generation     uint64        // number of barriers that this rank has reached
+	oversubscribed bool          // there are more ranks than cores, so spinning would delay peers
+	spinFor        time.Duration // how long the next barrier spins before sleeping
 
 	lastProgress atomic.Pointer[time.Time] // when the progress counter last rose
 
-	closing sync.Mutex // held by abort and Close
-	closed  bool
-	mine    error // the reason of this rank's abort, if it was the first
+	closing  sync.Mutex // held by abort and Close
+	closed   bool
+	ownAbort error // this rank's abort reason, if its abort was the first
 }
 
-func (l *sharedLink) name(place int) int { return names(l.Ranks).of(place) }
+func (l *sharedLink) globalRank(groupRank int) int { return globalRanks(l.Ranks).of(groupRank) }
 
-func (l *sharedLink) meet() (missing []int, err error) {
-	if err := l.ended(); err != nil {
+func (l *sharedLink) barrier() (missing []int, err error) {
+	if err := l.abortReason(); err != nil {
 		return nil, err
 	}
-	l.turn++
-	l.ranks[l.Rank].arrived.Store(l.turn)
-	// Read before the others are counted: whoever comes last changes it after.
+	l.generation++
+	l.ranks[l.Rank].arrived.Store(l.generation)
+	// Read the futex word before checking arrivals, so that the last rank's wakeup cannot be missed.
 	seen := l.head.wake.Load()
-	if all, err := l.all(); err != nil || all {
+	if all, err := l.allArrived(); err != nil || all {
 		l.wakeAll()
 		return nil, err
 	}
 	began := time.Now()
-	if !l.crowded {
-		for time.Since(began) < l.patience && l.head.wake.Load() == seen {
+	if !l.oversubscribed {
+		for time.Since(began) < l.spinFor && l.head.wake.Load() == seen {
 			for range 50 {
 				if l.head.wake.Load() != seen {
 					break
@@ -95,20 +92,20 @@ func (l *sharedLink) meet() (missing []int, err error) {
 	}
 	for {
 		now := l.head.wake.Load()
-		all, err := l.all()
+		all, err := l.allArrived()
 		if err != nil {
 			return nil, err
 		}
 		waited := time.Since(began)
 		if all {
-			// A wait that spinning can end is worth it, one that it cannot is not.
-			l.patience /= 2
-			if waited < spinMost {
-				l.patience = spinMost
+			// Adapt the spin time: reset it if spinning could have ended this wait, and halve it otherwise.
+			l.spinFor /= 2
+			if waited < maxSpin {
+				l.spinFor = maxSpin
 			}
 			return nil, nil
 		}
-		if err := l.ended(); err != nil {
+		if err := l.abortReason(); err != nil {
 			return nil, err
 		}
 		if last := l.lastProgress.Load(); last != nil {
@@ -120,11 +117,11 @@ func (l *sharedLink) meet() (missing []int, err error) {
 		l.sleep(now, l.Deadline-waited)
 	}
 	for r := range l.ranks {
-		if l.ranks[r].arrived.Load() < l.turn {
+		if l.ranks[r].arrived.Load() < l.generation {
 			missing = append(missing, r)
 		}
 	}
-	l.abort(fmt.Errorf("rank %d stopped waiting for ranks %v: %w", l.name(l.Rank), names(l.Ranks).all(missing), ErrDeadline))
+	l.abort(fmt.Errorf("rank %d stopped waiting for ranks %v: %w", l.globalRank(l.Rank), globalRanks(l.Ranks).all(missing), ErrDeadline))
 	return missing, ErrDeadline
 }
 
@@ -140,49 +137,49 @@ func (l *sharedLink) announceProgress(counter uint64) {
 	l.lastProgress.Store(new(time.Now()))
 }
 
-// all says whether all ranks have come to this meeting. A rank cannot be more
-// than a meeting away from this one; a control file that says so is foreign.
-func (l *sharedLink) all() (bool, error) {
+// allArrived reports whether all ranks have reached the current barrier. No rank can be more than
+// one barrier ahead or behind, so a larger gap means that the control file is corrupted.
+func (l *sharedLink) allArrived() (bool, error) {
 	all := true
 	for r := range l.ranks {
 		n := l.ranks[r].arrived.Load()
-		if n+1 < l.turn || n > l.turn+1 {
-			err := fmt.Errorf("the control file is corrupted: rank %d is recorded at barrier %d, but the current one is %d", l.name(r), n, l.turn)
+		if n+1 < l.generation || n > l.generation+1 {
+			err := fmt.Errorf("the control file is corrupted: rank %d is recorded at barrier %d, but the current one is %d", l.globalRank(r), n, l.generation)
 			l.abort(err)
 			return false, err
 		}
-		all = all && n >= l.turn
+		all = all && n >= l.generation
 	}
 	return all, nil
 }
 
-func (l *sharedLink) exchange(o offer) (offers []offer, missing []int, err error) {
-	// What fails here fails for all ranks: they would wait for this one.
+func (l *sharedLink) exchange(o publication) (published []publication, missing []int, err error) {
+	// On any error, abort the group, because the other ranks would wait for this one.
 	defer func() {
 		if err != nil {
 			l.abort(err)
 		}
 	}()
-	if err := l.post(o); err != nil {
+	if err := l.publish(o); err != nil {
 		return nil, nil, err
 	}
-	if missing, err := l.meet(); err != nil {
+	if missing, err := l.barrier(); err != nil {
 		return nil, missing, err
 	}
 	for r := range l.ranks {
-		got, err := l.collect(r, o)
+		got, err := l.readPublication(r, o)
 		if err != nil {
-			return nil, nil, fmt.Errorf("buffer published by rank %d: %w", l.name(r), err)
+			return nil, nil, fmt.Errorf("buffer published by rank %d: %w", l.globalRank(r), err)
 		}
-		offers = append(offers, got)
+		published = append(published, got)
 	}
-	// Nobody writes a new offer over one that is still being read.
-	missing, err = l.meet()
-	return offers, missing, err
+	// A second barrier keeps ranks from overwriting a publication that a peer is still reading.
+	missing, err = l.barrier()
+	return published, missing, err
 }
 
-// post writes what this rank offers into its part of the control file.
-func (l *sharedLink) post(o offer) error {
+// publish writes this rank's signature and tensor offset to its page of the control file.
+func (l *sharedLink) publish(o publication) error {
 	off := int64(-1)
 	if o.data.Len > 0 {
 		var ok bool
@@ -199,18 +196,18 @@ func (l *sharedLink) post(o offer) error {
 	return nil
 }
 
-// collect reads what rank r offers; its data is like this rank's own where the
-// signatures say so, else absent.
-func (l *sharedLink) collect(r int, own offer) (offer, error) {
+// readPublication reads rank r's publication. If its signature matches this rank's, the tensor has
+// the same type and length, at an address in r's window. Otherwise the tensor is absent.
+func (l *sharedLink) readPublication(r int, own publication) (publication, error) {
 	if r == l.Rank {
 		return own, nil
 	}
 	m := &l.ranks[r]
 	off, length := m.off, m.length
 	if uint64(length) > uint64(len(m.text)) {
-		return offer{}, fmt.Errorf("the control file is corrupted: a description of %d bytes", length)
+		return publication{}, fmt.Errorf("the control file is corrupted: a description of %d bytes", length)
 	}
-	o := offer{signature: string(m.text[:length])}
+	o := publication{signature: string(m.text[:length])}
 	if o.signature != own.signature || own.data.Len == 0 {
 		return o, nil
 	}
@@ -226,21 +223,21 @@ func (l *sharedLink) collect(r int, own offer) (offer, error) {
 func (l *sharedLink) abort(reason error) {
 	l.closing.Lock()
 	defer l.closing.Unlock()
-	if !l.closed && l.head.end(l.name(l.Rank), reason) {
-		l.mine = reason
+	if !l.closed && l.head.recordAbort(l.globalRank(l.Rank), reason) {
+		l.ownAbort = reason
 		l.wakeAll()
 	}
 }
 
-// ended returns the reason of an abort.
-func (l *sharedLink) ended() error {
-	if !l.head.hasEnded() {
+// abortReason returns why the group was aborted, or nil if it was not.
+func (l *sharedLink) abortReason() error {
+	if !l.head.aborted() {
 		return nil
 	}
 	l.closing.Lock()
 	defer l.closing.Unlock()
-	if l.mine != nil {
-		return l.mine
+	if l.ownAbort != nil {
+		return l.ownAbort
 	}
 	return l.head.reason()
 }

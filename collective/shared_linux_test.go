@@ -24,15 +24,15 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// Ranks are processes of this binary. From descriptor 3 on they have the files of
-// their node: of one group of all, and of the rows and columns of a mesh.
+// These tests run ranks as child processes of the test binary. Each inherits its node's files from
+// descriptor 3 on, for one group of all ranks and for the rows and columns of a mesh.
 
-// process is a rank as its role sees it.
+// process is the state of a rank inside its child process.
 type process struct {
 	rank, size int
 	deadline   time.Duration
 	node       *Node
-	comm       *Shared // of the group of all
+	comm       *Shared // the communicator of the group of all ranks
 	dev        device.Device
 	stream     device.Stream
 }
@@ -43,8 +43,8 @@ func (p *process) Error(args ...any) {
 	os.Exit(1)
 }
 
-// ready tells the test that this rank has come to where it wants to be, and waits
-// to be killed or told to go on.
+// ready tells the test that this rank has reached a chosen point, and blocks until the test kills
+// it or lets it continue.
 func (p *process) ready() {
 	fmt.Println("ready")
 	_, _ = bufio.NewReader(os.Stdin).ReadString('\n')
@@ -54,7 +54,7 @@ var roles = map[string]func(p *process) error{}
 
 func init() {
 	rankMain = func(role string) int {
-		if err := beRank(role); err != nil {
+		if err := runRole(role); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			return 1
 		}
@@ -62,8 +62,8 @@ func init() {
 	}
 }
 
-// number reads a number of the environment.
-func number(key string) int {
+// envInt reads an integer from the environment.
+func envInt(key string) int {
 	n, err := strconv.Atoi(os.Getenv(key))
 	if err != nil {
 		panic(fmt.Sprintf("%s=%q", key, os.Getenv(key)))
@@ -71,14 +71,15 @@ func number(key string) int {
 	return n
 }
 
-// beRank plays a role and checks that nothing of it is left.
-func beRank(role string) (err error) {
-	p := &process{rank: number("GOFSDP_TEST_RANK"), size: number("GOFSDP_TEST_SIZE"), deadline: time.Duration(number("GOFSDP_TEST_MS")) * time.Millisecond}
+// runRole runs the named role in a child process, and then checks for leaked descriptors, mappings
+// and goroutines.
+func runRole(role string) (err error) {
+	p := &process{rank: envInt("GOFSDP_TEST_RANK"), size: envInt("GOFSDP_TEST_SIZE"), deadline: time.Duration(envInt("GOFSDP_TEST_MS")) * time.Millisecond}
 	before, _, err := resources()
 	if err != nil {
 		return err
 	}
-	before -= p.inherited() // which it closes
+	before -= p.inherited() // the rank must close the files that it inherited
 	if err := p.open(); err != nil {
 		return err
 	}
@@ -92,14 +93,14 @@ func beRank(role string) (err error) {
 	return errors.Join(err, goleak.Find())
 }
 
-// resources counts what a rank must not leave: open files and mappings of files of memory.
+// resources counts the process's open files and memfd mappings, to detect leaks.
 func resources() (files, mappings int, err error) {
 	fds, err := os.ReadDir("/proc/self/fd")
 	if err != nil {
 		return 0, 0, err
 	}
 	for _, fd := range fds {
-		// The runtime makes some of its own that are no files, at its leisure.
+		// Skip anonymous inodes, such as epoll's, which the Go runtime creates lazily.
 		if to, err := os.Readlink("/proc/self/fd/" + fd.Name()); err == nil && !strings.HasPrefix(to, "anon_inode:") {
 			files++
 		}
@@ -111,7 +112,7 @@ func resources() (files, mappings int, err error) {
 	return files, bytes.Count(maps, []byte("/memfd:")), nil
 }
 
-// lostVariable names the rank that the test kills or stops.
+// lostVariable is the environment variable that holds the rank that the test kills or stops.
 const lostVariable = "GOFSDP_TEST_LOST"
 
 func (p *process) open() (err error) {
@@ -130,10 +131,10 @@ func (p *process) open() (err error) {
 	return nil
 }
 
-// worldOf returns a world of n ranks of one node.
+// worldOf returns a world of n ranks on one node.
 func worldOf(n int) World { return World{Ranks: n, Sharing: n, Groups: groupsOf(n)} }
 
-// groups returns the rank's ends.
+// groups returns the rank's communicators.
 func (p *process) groups() (ends []Comm) {
 	for _, c := range p.node.Comms {
 		if c != nil {
@@ -143,13 +144,12 @@ func (p *process) groups() (ends []Comm) {
 	return ends
 }
 
-// inherited counts the files of the node.
+// inherited returns the number of files that the rank inherits.
 func (p *process) inherited() int {
 	return p.size + len(groupsOf(p.size))
 }
 
-// groupsOf returns the group of all of n ranks, then the rows and the columns of
-// a mesh of two columns.
+// groupsOf returns the group of all n ranks, followed by the rows and columns of a two-column mesh.
 func groupsOf(n int) (groups [][]int) {
 	groups = make([][]int, 1+(n+1)/2+2)
 	for r := range n {
@@ -161,7 +161,7 @@ func groupsOf(n int) (groups [][]int) {
 	return slices.DeleteFunc(groups, func(g []int) bool { return len(g) < 2 })
 }
 
-// child is a rank as the test sees it.
+// child is the test's handle on a rank's process.
 type child struct {
 	*exec.Cmd
 	in     io.WriteCloser
@@ -169,8 +169,8 @@ type child struct {
 	errors bytes.Buffer
 }
 
-// start starts n ranks. They are killed at the end of the test.
-func start(t testing.TB, role string, n int, deadline time.Duration, env ...string) []*child {
+// startRanks starts n rank processes with the given role. They are killed at the end of the test.
+func startRanks(t testing.TB, role string, n int, deadline time.Duration, env ...string) []*child {
 	t.Helper()
 	files, err := worldOf(n).NodeFiles(0)
 	if err != nil {
@@ -212,17 +212,17 @@ func start(t testing.TB, role string, n int, deadline time.Duration, env ...stri
 	return children
 }
 
-// isReady waits until the rank says so.
-func (c *child) isReady() error {
+// waitReady blocks until the rank prints that it is ready.
+func (c *child) waitReady() error {
 	if _, err := c.out.ReadString('\n'); err != nil {
-		_ = c.Wait() // for what it says
+		_ = c.Wait() // wait for its stderr to be complete
 		return fmt.Errorf("a rank ended early: %w\n%s", err, c.errors.String())
 	}
 	return nil
 }
 
-// ended waits for ranks and returns what those say that failed.
-func ended(children ...*child) error {
+// waitAll waits for the ranks to exit, and returns the error output of those that failed.
+func waitAll(children ...*child) error {
 	errs := make([]error, len(children))
 	var wait sync.WaitGroup
 	for i, c := range children {
@@ -236,10 +236,10 @@ func ended(children ...*child) error {
 	return errors.Join(errs...)
 }
 
-// end waits for ranks and reports those that failed.
-func end(t testing.TB, children ...*child) {
+// mustSucceed waits for the ranks to exit, and fails the test if any of them failed.
+func mustSucceed(t testing.TB, children ...*child) {
 	t.Helper()
-	if err := ended(children...); err != nil {
+	if err := waitAll(children...); err != nil {
 		t.Error(err)
 	}
 }
@@ -247,7 +247,7 @@ func end(t testing.TB, children ...*child) {
 func init() {
 	roles["every"] = func(p *process) error {
 		for _, size := range []int{0, 1, 3, 7, 1000, 1<<20 + 13} {
-			if err := everyCollective(p, p.rank, p.size, size, p.comm, p.dev, p.stream); err != nil {
+			if err := checkAllCollectives(p, p.rank, p.size, size, p.comm, p.dev, p.stream); err != nil {
 				return err
 			}
 		}
@@ -257,7 +257,7 @@ func init() {
 		p.dev = device.NewDelayer(p.dev, uint64(p.rank), 3*time.Millisecond)
 		p.stream = p.dev.NewStream("delayed")
 		for _, size := range []int{2, 1000} {
-			if err := everyCollective(p, p.rank, p.size, size, p.comm, p.dev, p.stream); err != nil {
+			if err := checkAllCollectives(p, p.rank, p.size, size, p.comm, p.dev, p.stream); err != nil {
 				return err
 			}
 		}
@@ -268,7 +268,7 @@ func init() {
 		for i := range x.F32() {
 			x.F32()[i] = float32(1 + p.rank)
 		}
-		for i, c := range p.node.Comms[1:] { // along the rows, then along the columns
+		for i, c := range p.node.Comms[1:] { // all-reduce along the rows, then along the columns
 			if c == nil {
 				continue
 			}
@@ -303,7 +303,7 @@ func init() {
 				break
 			}
 		}
-		if lost := number(lostVariable); !errors.Is(err, ErrDeadline) || !strings.Contains(err.Error(), fmt.Sprintf("for ranks [%d]", lost)) {
+		if lost := envInt(lostVariable); !errors.Is(err, ErrDeadline) || !strings.Contains(err.Error(), fmt.Sprintf("for ranks [%d]", lost)) {
 			return fmt.Errorf("rank %d does not know that rank %d is missing: %w", p.rank, lost, err)
 		}
 		return nil
@@ -332,8 +332,7 @@ func init() {
 				}
 			}
 		}
-		// The runtime may have a few of its own; a build without kernels computes
-		// by references, which allocate.
+		// Allow a few allocations by the Go runtime. Without cgo, the reference operations allocate too.
 		if n := allocated() - mallocs; n > 50 && p.dev.Info().ISA != "go" {
 			return fmt.Errorf("rank %d: %d allocations in 900 all-reduces, want none", p.rank, n)
 		}
@@ -356,7 +355,7 @@ func init() {
 		if !errors.As(err, &e) || !errors.Is(err, ErrDeadline) || e.Number != 1 || e.Rank != p.rank {
 			return fmt.Errorf("rank %d: %w", p.rank, err)
 		}
-		// Whoever sees the deadline pass names the rank, and the others what it said.
+		// The first rank to time out lists the missing rank, and the others report its abort reason.
 		if p.rank != 1 && !slices.Equal(e.Missing, []int{1}) && !strings.Contains(err.Error(), "stopped waiting for ranks [1]") {
 			return fmt.Errorf("rank %d does not know who is missing: %w", p.rank, err)
 		}
@@ -401,22 +400,22 @@ func init() {
 	}
 }
 
-func TestProcessesDoEveryCollectiveOfEverySize(t *testing.T) {
-	for n := 2; n <= 4; n++ { // four ranks are more than the cores of small machines
-		t.Run(fmt.Sprintf("%d ranks", n), func(t *testing.T) { end(t, start(t, "every", n, time.Minute)...) })
+func TestSharedMemoryCollectiveResults(t *testing.T) {
+	for n := 2; n <= 4; n++ { // four ranks oversubscribe the cores of a small machine
+		t.Run(fmt.Sprintf("%d ranks", n), func(t *testing.T) { mustSucceed(t, startRanks(t, "every", n, time.Minute)...) })
 	}
 }
 
-func TestProcessesMeetInTheGroupsOfAMesh(t *testing.T) {
-	end(t, start(t, "mesh", 4, time.Minute)...)
+func TestSharedMemoryAllReduceOverMeshRowsAndColumns(t *testing.T) {
+	mustSucceed(t, startRanks(t, "mesh", 4, time.Minute)...)
 }
 
-func TestFilesThatAreNotTheNodesAreRefused(t *testing.T) {
+func TestOpenNodeRejectsMismatchedFiles(t *testing.T) {
 	w := World{Ranks: 2, Sharing: 2, Groups: [][]int{{0, 1}}}
 	for name, x := range map[string]struct {
 		rank  int
 		world World
-		files int // that are left out
+		files int // the number of files to omit
 		want  string
 	}{
 		"a rank that the run does not have": {2, w, 0, "rank 2 of 2"},
@@ -447,21 +446,21 @@ func TestFilesThatAreNotTheNodesAreRefused(t *testing.T) {
 	}
 }
 
-func TestProcessesThatAreSlowNowAndThenWaitForEachOther(t *testing.T) {
-	end(t, start(t, "delayed", 3, time.Minute)...)
+func TestSharedMemoryCollectivesTolerateRandomDelays(t *testing.T) {
+	mustSucceed(t, startRanks(t, "delayed", 3, time.Minute)...)
 }
 
-func TestProcessesRunABoundCollectiveWithoutAllocating(t *testing.T) {
+func TestSharedMemoryCollectiveDoesNotAllocate(t *testing.T) {
 	for _, n := range []int{2, 4} {
-		t.Run(fmt.Sprintf("%d ranks", n), func(t *testing.T) { end(t, start(t, "often", n, time.Minute)...) })
+		t.Run(fmt.Sprintf("%d ranks", n), func(t *testing.T) { mustSucceed(t, startRanks(t, "often", n, time.Minute)...) })
 	}
 }
 
-func TestAProcessThatIsKilledIsNamed(t *testing.T) {
+func TestSharedMemoryTimeoutNamesKilledRank(t *testing.T) {
 	t.Parallel()
-	patient(t, 2*time.Second, func(deadline time.Duration) error {
-		c := start(t, "lost", 3, deadline)
-		if err := c[1].isReady(); err != nil {
+	retryOnTimeout(t, 2*time.Second, func(deadline time.Duration) error {
+		c := startRanks(t, "lost", 3, deadline)
+		if err := c[1].waitReady(); err != nil {
 			return err
 		}
 		if err := c[1].Process.Kill(); err != nil {
@@ -470,30 +469,30 @@ func TestAProcessThatIsKilledIsNamed(t *testing.T) {
 		if err := c[1].Wait(); err == nil {
 			t.Error("it was not killed")
 		}
-		return ended(c[0], c[2])
+		return waitAll(c[0], c[2])
 	})
 }
 
-func TestAProcessThatIsStoppedIsNamedAndEndsWhenItGoesOn(t *testing.T) {
+func TestSharedMemoryStoppedRankIsNamedAndFailsOnResume(t *testing.T) {
 	t.Parallel()
-	patient(t, 2*time.Second, func(deadline time.Duration) error {
-		c := start(t, "lost", 3, deadline)
-		if err := c[1].isReady(); err != nil {
+	retryOnTimeout(t, 2*time.Second, func(deadline time.Duration) error {
+		c := startRanks(t, "lost", 3, deadline)
+		if err := c[1].waitReady(); err != nil {
 			return err
 		}
 		if err := c[1].Process.Signal(unix.SIGSTOP); err != nil {
 			t.Fatal(err)
 		}
-		err := ended(c[0], c[2])
+		err := waitAll(c[0], c[2])
 		fmt.Fprintln(c[1].in)
 		if err := c[1].Process.Signal(unix.SIGCONT); err != nil {
 			t.Fatal(err)
 		}
-		return errors.Join(err, ended(c[1]))
+		return errors.Join(err, waitAll(c[1]))
 	})
 }
 
-func TestAProcessLostAtAnyMomentIsNamedWithinTheDeadline(t *testing.T) {
+func TestSharedMemoryTimeoutNamesRankKilledAtRandomTime(t *testing.T) {
 	cases := 8
 	if os.Getenv("FULL") == "1" {
 		cases = 100
@@ -508,15 +507,15 @@ func TestAProcessLostAtAnyMomentIsNamedWithinTheDeadline(t *testing.T) {
 		lost, signal, after := rng.IntN(n), []unix.Signal{unix.SIGKILL, unix.SIGSTOP}[rng.IntN(2)], time.Duration(rng.IntN(20_000))*time.Microsecond
 		t.Run(fmt.Sprintf("case %d", i), func(t *testing.T) {
 			t.Parallel()
-			t.Logf("%v for rank %d of %d after %v; again: go test ./collective -run AnyMoment -loss-seed %d", signal, lost, n, after, seed)
-			patient(t, 2*time.Second, func(deadline time.Duration) error {
-				c := start(t, "until", n, deadline, fmt.Sprintf("%s=%d", lostVariable, lost))
-				if err := c[lost].isReady(); err != nil {
+			t.Logf("%v for rank %d of %d after %v; again: go test ./collective -run KilledAtRandomTime -loss-seed %d", signal, lost, n, after, seed)
+			retryOnTimeout(t, 2*time.Second, func(deadline time.Duration) error {
+				c := startRanks(t, "until", n, deadline, fmt.Sprintf("%s=%d", lostVariable, lost))
+				if err := c[lost].waitReady(); err != nil {
 					return err
 				}
 				time.Sleep(after)
 				signalled := c[lost].Process.Signal(signal)
-				if err := ended(slices.Delete(c, lost, lost+1)...); err != nil {
+				if err := waitAll(slices.Delete(c, lost, lost+1)...); err != nil {
 					return err
 				}
 				return signalled
@@ -527,18 +526,18 @@ func TestAProcessLostAtAnyMomentIsNamedWithinTheDeadline(t *testing.T) {
 
 var lossSeed = flag.Uint64("loss-seed", 0, "replay a case of a lost process")
 
-func TestAnAbortReachesEveryProcessWithItsReason(t *testing.T) {
+func TestSharedMemoryAbortReasonReachesAllRanks(t *testing.T) {
 	began := time.Now()
-	end(t, start(t, "abort", 3, time.Minute)...)
+	mustSucceed(t, startRanks(t, "abort", 3, time.Minute)...)
 	if time.Since(began) > 30*time.Second {
 		t.Error("it took long")
 	}
 }
 
-func TestProcessesThatBindDifferentCollectivesAreTold(t *testing.T) {
-	end(t, start(t, "differ", 2, time.Minute)...)
+func TestSharedMemoryBindRejectsMismatchedCollectives(t *testing.T) {
+	mustSucceed(t, startRanks(t, "differ", 2, time.Minute)...)
 }
 
-func TestMemoryThatPeersCannotReachIsRefusedByAll(t *testing.T) {
-	end(t, start(t, "outside", 3, time.Minute)...)
+func TestBindRejectsTensorOutsideSharedMemory(t *testing.T) {
+	mustSucceed(t, startRanks(t, "outside", 3, time.Minute)...)
 }

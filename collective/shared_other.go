@@ -9,13 +9,13 @@ import (
 
 var errNotLinux = errors.New("collective: the shared-memory transport requires Linux; use TCP")
 
-// Shared is a rank's end of a group over shared memory, of which there are none.
-type Shared struct{ member }
+// Shared is a placeholder: the shared-memory transport needs Linux.
+type Shared struct{ directComm }
 
-// NewControl fails: groups over shared memory are there on Linux only.
+// NewControl fails, because the shared-memory transport needs Linux.
 func NewControl(int) (*os.File, error) { return nil, errNotLinux }
 
-// NewShared fails: groups over shared memory are there on Linux only.
+// NewShared fails, because the shared-memory transport needs Linux.
 func NewShared(s SharedSettings) (*Shared, error) { return nil, errors.Join(s.check(), errNotLinux) }
 
 // Close does nothing.

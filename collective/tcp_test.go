@@ -20,14 +20,14 @@ import (
 
 var tcpSecret = []byte("a secret of the tests")
 
-// tcpRank is one rank of a test's group.
+// tcpRank is one rank of a test's TCP group.
 type tcpRank struct {
 	*TCP
 	dev    device.Device
 	stream device.Stream
 }
 
-// listeners returns n listeners of this machine and their addresses.
+// listeners returns n loopback listeners and their addresses.
 func listeners(t testing.TB, n int) (ls []net.Listener, addresses []string) {
 	t.Helper()
 	for range n {
@@ -41,8 +41,8 @@ func listeners(t testing.TB, n int) (ls []net.Listener, addresses []string) {
 	return ls, addresses
 }
 
-// plainExecutor runs references, but for sums, which it does in float32 without
-// allocating.
+// plainExecutor runs each operation's Go reference, except for F32 sums, which it computes in
+// float32 without allocating.
 type plainExecutor struct{}
 
 func (plainExecutor) Close() error { return nil }
@@ -57,7 +57,7 @@ func (plainExecutor) Run(op device.Op) error {
 	for r, s := range sum.Srcs {
 		srcs[r] = s.F32()
 	}
-	for i := range dst { // one of the sources may be the sum
+	for i := range dst { // sum element by element, because a source may alias dst
 		x := srcs[0][i]
 		for r := 1; r < len(sum.Srcs); r++ {
 			x += srcs[r][i]
@@ -67,9 +67,9 @@ func (plainExecutor) Run(op device.Op) error {
 	return nil
 }
 
-// tcpRanks runs f for each rank of a group over TCP, side by side, and returns
-// their errors by rank. Each closes its end when f returns.
-func tcpRanks(t testing.TB, n, connections int, deadline time.Duration, f func(r tcpRank) error) []error {
+// runTCP runs f concurrently for each rank of a TCP group and returns their errors by rank. Each
+// rank closes its communicator when f returns.
+func runTCP(t testing.TB, n, connections int, deadline time.Duration, f func(r tcpRank) error) []error {
 	t.Helper()
 	ls, addresses := listeners(t, n)
 	errs := make([]error, n)
@@ -92,7 +92,7 @@ func tcpRanks(t testing.TB, n, connections int, deadline time.Duration, f func(r
 	return errs
 }
 
-func mustAll(t testing.TB, errs []error) {
+func checkNoErrors(t testing.TB, errs []error) {
 	t.Helper()
 	for r, err := range errs {
 		if err != nil {
@@ -101,8 +101,8 @@ func mustAll(t testing.TB, errs []error) {
 	}
 }
 
-// blank returns n zeros of F32 on dev.
-func blank(t testing.TB, dev device.Device, n int64) device.Tensor {
+// zeros allocates n zeroed F32 elements on dev.
+func zeros(t testing.TB, dev device.Device, n int64) device.Tensor {
 	b, err := dev.Alloc(4*n, device.Local)
 	if err != nil {
 		t.Error(err)
@@ -111,9 +111,9 @@ func blank(t testing.TB, dev device.Device, n int64) device.Tensor {
 	return b.In(device.F32, 0, n)
 }
 
-// everyOverTCP launches each collective over size elements and returns all
-// that this rank then holds.
-func everyOverTCP(alloc func(n int) device.Tensor, c Comm, s device.Stream, size int) (results []float32, err error) {
+// runAllCollectives runs each collective on size elements and returns this rank's results,
+// concatenated.
+func runAllCollectives(alloc func(n int) device.Tensor, c Comm, s device.Stream, size int) (results []float32, err error) {
 	from, to := Part(int64(size), c.Rank(), c.Size())
 	all, out, half, own, one := alloc(size), alloc(int(to-from)), alloc(size), alloc(size), alloc(size)
 	for _, x := range []struct {
@@ -131,7 +131,7 @@ func everyOverTCP(alloc func(n int) device.Tensor, c Comm, s device.Stream, size
 		if err != nil {
 			return nil, err
 		}
-		for range 2 { // the second time with what the first has made
+		for range 2 { // the second run takes the first one's output as input
 			if err := launch(s, ops); err != nil {
 				return nil, err
 			}
@@ -141,8 +141,8 @@ func everyOverTCP(alloc func(n int) device.Tensor, c Comm, s device.Stream, size
 	return results, nil
 }
 
-func TestOverTCPEveryCollectiveGivesTheBitsOfTheGroupInProcess(t *testing.T) {
-	// The last size is of several chunks and goes over several connections.
+func TestTCPCollectivesMatchInProcessBitwise(t *testing.T) {
+	// The last size spans several chunks and is striped over several connections.
 	for _, size := range []int{0, 1, 2, 3, 7, 16, 1000, 1_500_001} {
 		for n := 1; n <= 4; n++ {
 			for connections := 1; connections <= 2; connections++ {
@@ -150,12 +150,12 @@ func TestOverTCPEveryCollectiveGivesTheBitsOfTheGroupInProcess(t *testing.T) {
 					continue
 				}
 				want := make([][]float32, n)
-				mustAll(t, ranks(t, n, 20*time.Second, func(r int, c Comm, dev device.Device, s device.Stream) (err error) {
-					want[r], err = everyOverTCP(func(n int) device.Tensor { return tensor(t, dev, r, n) }, c, s, size)
+				checkNoErrors(t, runInProcess(t, n, 20*time.Second, func(r int, c Comm, dev device.Device, s device.Stream) (err error) {
+					want[r], err = runAllCollectives(func(n int) device.Tensor { return tensor(t, dev, r, n) }, c, s, size)
 					return err
 				}))
-				mustAll(t, tcpRanks(t, n, connections, 20*time.Second, func(r tcpRank) error {
-					got, err := everyOverTCP(func(n int) device.Tensor { return tensor(t, r.dev, r.Rank(), n) }, r, r.stream, size)
+				checkNoErrors(t, runTCP(t, n, connections, 20*time.Second, func(r tcpRank) error {
+					got, err := runAllCollectives(func(n int) device.Tensor { return tensor(t, r.dev, r.Rank(), n) }, r, r.stream, size)
 					if err == nil && !slices.Equal(got, want[r.Rank()]) {
 						err = errors.New("other bits")
 					}
@@ -169,8 +169,8 @@ func TestOverTCPEveryCollectiveGivesTheBitsOfTheGroupInProcess(t *testing.T) {
 	}
 }
 
-func TestOverTCPABoundCollectiveRunsTwoHundredTimes(t *testing.T) {
-	mustAll(t, tcpRanks(t, 3, 2, 20*time.Second, func(r tcpRank) error {
+func TestTCPBoundCollectiveIsReusable(t *testing.T) {
+	checkNoErrors(t, runTCP(t, 3, 2, 20*time.Second, func(r tcpRank) error {
 		x := tensor(t, r.dev, r.Rank(), 10)
 		ops, err := r.Bind(&AllReduce{Data: x, Name: "x"})
 		if err != nil {
@@ -195,11 +195,11 @@ func TestOverTCPABoundCollectiveRunsTwoHundredTimes(t *testing.T) {
 
 const (
 	allocationRounds   = 20
-	allocationLaunches = 5 // in a round
+	allocationLaunches = 5 // launches per round
 )
 
-// countAllocations launches each collective on one rank of several, and counts in
-// the first one's rounds what the process allocates.
+// countAllocations repeatedly launches each collective on one rank. Rank 0 records the process's
+// heap allocations in each round.
 func countAllocations(t *testing.T, dev device.Device, stream device.Stream, comm Comm, allocated *[allocationRounds]uint64) error {
 	var all []device.Op
 	x := tensor(t, dev, comm.Rank(), 600_001)
@@ -231,28 +231,28 @@ func countAllocations(t *testing.T, dev device.Device, stream device.Stream, com
 	return nil
 }
 
-func TestOverTCPALaunchAllocatesNothing(t *testing.T) {
+func TestTCPLaunchDoesNotAllocate(t *testing.T) {
 	var allocated [allocationRounds]uint64
-	mustAll(t, tcpRanks(t, 3, 2, 20*time.Second, func(r tcpRank) error {
+	checkNoErrors(t, runTCP(t, 3, 2, 20*time.Second, func(r tcpRank) error {
 		return countAllocations(t, r.dev, r.stream, r, &allocated)
 	}))
-	// All ranks are counted. The runtime fills pools of its own (for who waits in
-	// a select) as goroutines move between processors, so not every round is bare.
+	// The count covers all ranks. The Go runtime refills its per-processor pools for select waiters as
+	// goroutines migrate, so some rounds allocate; check the best one.
 	if slices.Min(allocated[:]) > 0 {
 		t.Errorf("%v allocations in rounds of %d launches of five collectives on three ranks", allocated, allocationLaunches)
 	}
 }
 
-func TestOverTCPAPeerThatDoesNotComeIsNamed(t *testing.T) {
-	patient(t, 300*time.Millisecond, func(deadline time.Duration) error {
-		errs := tcpRanks(t, 3, 1, deadline, func(r tcpRank) error {
+func TestTCPTimeoutNamesMissingRank(t *testing.T) {
+	retryOnTimeout(t, 300*time.Millisecond, func(deadline time.Duration) error {
+		errs := runTCP(t, 3, 1, deadline, func(r tcpRank) error {
 			ops, err := r.Bind(&AllReduce{Data: tensor(t, r.dev, r.Rank(), 10), Name: "block 3 gradient"})
 			if err != nil {
 				return err
 			}
 			err = launch(r.stream, ops)
 			if r.Rank() == 1 {
-				<-r.failed // stuck: connected, but it does not come
+				<-r.failed // simulate a hang: stay connected, but skip the collective
 				return err
 			}
 			return errors.Join(err, launch(r.stream, ops))
@@ -270,11 +270,11 @@ func TestOverTCPAPeerThatDoesNotComeIsNamed(t *testing.T) {
 	})
 }
 
-func TestOverTCPAPeerThatStopsReadingIsNamed(t *testing.T) {
-	patient(t, 300*time.Millisecond, func(deadline time.Duration) error {
-		errs := tcpRanks(t, 2, 1, deadline, func(r tcpRank) error {
-			// More than the sockets' buffers take.
-			ops, err := r.Bind(&Broadcast{Data: blank(t, r.dev, 16<<20), Name: "x"})
+func TestTCPTimeoutNamesPeerThatStopsReading(t *testing.T) {
+	retryOnTimeout(t, 300*time.Millisecond, func(deadline time.Duration) error {
+		errs := runTCP(t, 2, 1, deadline, func(r tcpRank) error {
+			// Send more than the socket buffers can hold.
+			ops, err := r.Bind(&Broadcast{Data: zeros(t, r.dev, 16<<20), Name: "x"})
 			if err != nil {
 				return err
 			}
@@ -292,11 +292,11 @@ func TestOverTCPAPeerThatStopsReadingIsNamed(t *testing.T) {
 	})
 }
 
-func TestOverTCPAPeerThatIsSlowButMovesIsWaitedFor(t *testing.T) {
-	patient(t, 400*time.Millisecond, func(deadline time.Duration) error {
+func TestTCPSlowButProgressingPeerDoesNotTimeOut(t *testing.T) {
+	retryOnTimeout(t, 400*time.Millisecond, func(deadline time.Duration) error {
 		began := time.Now()
-		errs := tcpRanks(t, 2, 1, deadline, func(r tcpRank) error {
-			ops, err := r.Bind(&Broadcast{Data: blank(t, r.dev, 8<<20), Name: "x"})
+		errs := runTCP(t, 2, 1, deadline, func(r tcpRank) error {
+			ops, err := r.Bind(&Broadcast{Data: zeros(t, r.dev, 8<<20), Name: "x"})
 			if err != nil {
 				return err
 			}
@@ -313,7 +313,7 @@ func TestOverTCPAPeerThatIsSlowButMovesIsWaitedFor(t *testing.T) {
 	})
 }
 
-// slowConn reads little at a time and rests.
+// slowConn sleeps before each read, and reads at most 512 KiB at a time.
 type slowConn struct {
 	net.Conn
 	pause time.Duration
@@ -324,7 +324,7 @@ func (c *slowConn) Read(b []byte) (int, error) {
 	return io.ReadFull(c.Conn, b[:min(len(b), 512<<10)])
 }
 
-func TestOverTCPRanksThatBindDifferentCollectivesAreTold(t *testing.T) {
+func TestTCPBindRejectsMismatchedCollectives(t *testing.T) {
 	for name, bind := range map[string]func(r tcpRank, x device.Tensor) Op{
 		"(10 of f32)|(11 of f32)": func(r tcpRank, x device.Tensor) Op {
 			return &AllReduce{Data: x.Slice(0, int64(10+r.Rank())), Name: "x"}
@@ -339,7 +339,7 @@ func TestOverTCPRanksThatBindDifferentCollectivesAreTold(t *testing.T) {
 			return &Broadcast{Data: x, Name: "x"}
 		},
 	} {
-		for r, err := range tcpRanks(t, 2, 1, 5*time.Second, func(r tcpRank) error {
+		for r, err := range runTCP(t, 2, 1, 5*time.Second, func(r tcpRank) error {
 			_, err := r.Bind(bind(r, tensor(t, r.dev, r.Rank(), 20)))
 			return err
 		}) {
@@ -352,14 +352,14 @@ func TestOverTCPRanksThatBindDifferentCollectivesAreTold(t *testing.T) {
 	}
 }
 
-func TestOverTCPAbortEndsEveryWaitWithItsReason(t *testing.T) {
+func TestTCPAbortReasonReachesAllRanks(t *testing.T) {
 	reason, began := errors.New("loss is not finite"), time.Now()
-	heard := make(chan int, 2)
-	errs := tcpRanks(t, 3, 1, 30*time.Second, func(r tcpRank) error {
+	done := make(chan int, 2)
+	errs := runTCP(t, 3, 1, 30*time.Second, func(r tcpRank) error {
 		if r.Rank() == 0 {
-			defer hearAll(heard) // a connection that is closed with unread bytes takes back what was told
+			defer waitForPeers(done) // closing with unread data sends a reset, which could discard the abort message
 		} else {
-			defer func() { heard <- r.Rank() }()
+			defer func() { done <- r.Rank() }()
 		}
 		ops, err := r.Bind(&Barrier{Name: "x"})
 		if err != nil {
@@ -390,31 +390,31 @@ func TestOverTCPAbortEndsEveryWaitWithItsReason(t *testing.T) {
 	}
 }
 
-// hearAll waits for as many as there is room for.
-func hearAll(heard chan int) {
-	for range cap(heard) {
+// waitForPeers waits until cap(done) ranks have signaled on done.
+func waitForPeers(done chan int) {
+	for range cap(done) {
 		select {
-		case <-heard:
-		case <-time.After(time.Minute): // it did not even come to be a rank
+		case <-done:
+		case <-time.After(time.Minute): // that rank failed before its test function ran
 		}
 	}
 }
 
-func TestOverTCPARankThatLeavesIsNamedAndItsLastWordsAreHeard(t *testing.T) {
-	errs := tcpRanks(t, 2, 1, 10*time.Second, func(r tcpRank) error {
+func TestTCPDeliversSentDataThenReportsClosedPeer(t *testing.T) {
+	errs := runTCP(t, 2, 1, 10*time.Second, func(r tcpRank) error {
 		x := tensor(t, r.dev, r.Rank(), 1<<20)
 		ops, err := r.Bind(&Broadcast{Data: x, Name: "x"})
 		if err != nil {
 			return err
 		}
 		if r.Rank() == 0 {
-			return launch(r.stream, ops) // and closes at once
+			return launch(r.stream, ops) // rank 0 closes its communicator right after sending
 		}
 		time.Sleep(100 * time.Millisecond)
 		if err := launch(r.stream, ops); err != nil {
 			t.Errorf("what rank 0 sent before it left: %v", err)
 		}
-		if !slices.Equal(x.F32(), numbers(0, 1<<20)) {
+		if !slices.Equal(x.F32(), rankValues(0, 1<<20)) {
 			t.Error("it is not what rank 0 had")
 		}
 		return launch(r.stream, ops)
@@ -425,23 +425,23 @@ func TestOverTCPARankThatLeavesIsNamedAndItsLastWordsAreHeard(t *testing.T) {
 	}
 }
 
-func TestOverTCPForeignBytesAmongDataAreAnErrorThatNamesThePeer(t *testing.T) {
-	word := func(b string) func(tcpRank, []device.Op) {
+func TestTCPProtocolErrorNamesPeer(t *testing.T) {
+	writeControl := func(b string) func(tcpRank, []device.Op) {
 		return func(r tcpRank, _ []device.Op) { _, _ = r.peers[1].control.Write([]byte(b)) }
 	}
 	for want, corrupt := range map[string]func(r tcpRank, ops []device.Op){
 		"malformed data frame: 474554": func(r tcpRank, _ []device.Op) {
 			_, _ = r.peers[1].links[0].conn.Write([]byte(strings.Repeat("GET / HTTP/1.1\r\n", 10)))
 		},
-		"malformed control message: ff":             word("\xff\xff\xff\xff\xffGET /"),
-		"malformed control message: 02ffffff":       word("\x02\xff\xff\xff\x7f"), // an abort of 2 GB
-		"the peer set up a collective out of order": word(strings.Repeat("\x01\x00\x00\x00\x00", 10)),
+		"malformed control message: ff":             writeControl("\xff\xff\xff\xff\xffGET /"),
+		"malformed control message: 02ffffff":       writeControl("\x02\xff\xff\xff\x7f"), // an abort message that claims a 2 GB payload
+		"the peer set up a collective out of order": writeControl(strings.Repeat("\x01\x00\x00\x00\x00", 10)),
 		"expected 4000 bytes of part 0 of number 0 (broadcast, bound as number 0)": func(r tcpRank, ops []device.Op) {
-			ops[0].(*exchange).do.post[0].frame.length = 1 << 60
-			_ = launch(r.stream, ops) // may hear the other's complaint
+			ops[0].(*transferStep).do.post[0].frame.length = 1 << 60
+			_ = launch(r.stream, ops) // may fail with the peer's abort
 		},
 	} {
-		errs := tcpRanks(t, 2, 1, 5*time.Second, func(r tcpRank) error {
+		errs := runTCP(t, 2, 1, 5*time.Second, func(r tcpRank) error {
 			ops, err := r.Bind(&Broadcast{Data: tensor(t, r.dev, 0, 1000), Name: "x"})
 			if err != nil {
 				return err
@@ -449,7 +449,7 @@ func TestOverTCPForeignBytesAmongDataAreAnErrorThatNamesThePeer(t *testing.T) {
 			if r.Rank() == 0 {
 				corrupt(r, ops)
 				select {
-				case <-r.failed: // by the other's complaint
+				case <-r.failed: // the peer has detected the corruption and aborted
 					return nil
 				case <-time.After(20 * time.Second):
 					return errors.New("nobody complains")
@@ -464,8 +464,8 @@ func TestOverTCPForeignBytesAmongDataAreAnErrorThatNamesThePeer(t *testing.T) {
 	}
 }
 
-func TestOverTCPAPartOfAWrongSizeIsRefusedByBind(t *testing.T) {
-	mustAll(t, tcpRanks(t, 1, 1, time.Second, func(r tcpRank) error {
+func TestTCPBindRejectsInvalidCollective(t *testing.T) {
+	checkNoErrors(t, runTCP(t, 1, 1, time.Second, func(r tcpRank) error {
 		x := tensor(t, r.dev, 0, 10)
 		for want, op := range map[string]Op{
 			"has 9 elements for group rank 0 of 1, want 10": &AllGather{Own: x.Slice(0, 9), Data: x, Name: "x"},
@@ -481,7 +481,7 @@ func TestOverTCPAPartOfAWrongSizeIsRefusedByBind(t *testing.T) {
 	}))
 }
 
-// seedOf returns a seed of its own for each run of a test, or SEED to replay one.
+// seedOf returns a new random seed, or $SEED to replay a run. It logs the seed if the test fails.
 func seedOf(t *testing.T, test string) uint64 {
 	seed := uint64(time.Now().UnixNano())
 	if s := os.Getenv("SEED"); s != "" {
@@ -497,7 +497,7 @@ func seedOf(t *testing.T, test string) uint64 {
 	return seed
 }
 
-// jitteryConn moves a few bytes at a time, at random, and now and then rests.
+// jitteryConn reads and writes random amounts at a time, with occasional random delays.
 type jitteryConn struct {
 	net.Conn
 	mu  sync.Mutex
@@ -526,17 +526,17 @@ func (c *jitteryConn) Write(b []byte) (done int, err error) {
 	return done, err
 }
 
-func TestOverTCPDelaysAndShortReadsChangeNothing(t *testing.T) {
-	seed := seedOf(t, "TestOverTCPDelays")
+func TestTCPToleratesDelaysAndShortReads(t *testing.T) {
+	seed := seedOf(t, t.Name())
 	const n, size = 3, 200_003
 	want := make([][]float32, n)
-	mustAll(t, ranks(t, n, 20*time.Second, func(r int, c Comm, dev device.Device, s device.Stream) (err error) {
-		want[r], err = everyOverTCP(func(n int) device.Tensor { return tensor(t, dev, r, n) }, c, s, size)
+	checkNoErrors(t, runInProcess(t, n, 20*time.Second, func(r int, c Comm, dev device.Device, s device.Stream) (err error) {
+		want[r], err = runAllCollectives(func(n int) device.Tensor { return tensor(t, dev, r, n) }, c, s, size)
 		return err
 	}))
-	mustAll(t, tcpRanks(t, n, 2, 20*time.Second, func(r tcpRank) error {
+	checkNoErrors(t, runTCP(t, n, 2, 20*time.Second, func(r tcpRank) error {
 		jitter(r.TCP, seed)
-		got, err := everyOverTCP(func(n int) device.Tensor { return tensor(t, r.dev, r.Rank(), n) }, r, r.stream, size)
+		got, err := runAllCollectives(func(n int) device.Tensor { return tensor(t, r.dev, r.Rank(), n) }, r, r.stream, size)
 		if err == nil && !slices.Equal(got, want[r.Rank()]) {
 			err = errors.New("other bits")
 		}
@@ -544,29 +544,29 @@ func TestOverTCPDelaysAndShortReadsChangeNothing(t *testing.T) {
 	}))
 }
 
-func TestOverTCPAReasonIsReadAsItWasTold(t *testing.T) {
+func TestTCPAbortMessageRoundTrip(t *testing.T) {
 	deadline := fmt.Errorf("in vain: %w", ErrDeadline)
 	for _, missing := range [][]int{nil, {1}, {0, 2}} {
 		for _, reason := range []error{errors.New("no"), errors.New(""), deadline} {
-			got, err := parseAbort(abortText(1, missing, reason), 2)
+			got, err := parseAbort(encodeAbort(1, missing, reason), 2)
 			if !slices.Equal(got, missing) || err.Error() != "rank 1 reports: "+reason.Error() || errors.Is(err, ErrDeadline) != errors.Is(reason, ErrDeadline) {
 				t.Errorf("%v, %v became %v, %v", missing, reason, got, err)
 			}
-			// Passed on, it is still rank 1's.
-			if _, again := parseAbort(abortText(2, missing, err), 0); again.Error() != err.Error() || errors.Is(again, ErrDeadline) != errors.Is(err, ErrDeadline) {
+			// A forwarded reason is still attributed to rank 1.
+			if _, again := parseAbort(encodeAbort(2, missing, err), 0); again.Error() != err.Error() || errors.Is(again, ErrDeadline) != errors.Is(err, ErrDeadline) {
 				t.Errorf("%v became %v", err, again)
 			}
 		}
 	}
 }
 
-func FuzzAReasonOfAnyBytesIsRead(f *testing.F) {
+func FuzzParseAbort(f *testing.F) {
 	f.Add([]byte{})
-	f.Add(abortText(1, []int{0, 2}, ErrDeadline))
+	f.Add(encodeAbort(1, []int{0, 2}, ErrDeadline))
 	f.Add([]byte("\x01\xff\xff\xff\xff\xff\xff\xff\xff\x01\x00\x00\x00\x02"))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		missing, err := parseAbort(b, 1)
-		if err == nil || err.Error() == "" || len(missing) > mostMissing {
+		if err == nil || err.Error() == "" || len(missing) > maxMissing {
 			t.Errorf("%v, %v", missing, err)
 		}
 	})

@@ -25,7 +25,7 @@ type readBatcher struct {
 
 func newReadBatcher(conn net.Conn, maxDelay time.Duration) *readBatcher {
 	tcp, ok := conn.(*net.TCPConn)
-	// Linux grows the receive buffer to hold a batch.
+	// Batch only on Linux, where SO_RCVLOWAT also grows the receive buffer to hold a batch.
 	if !ok || runtime.GOOS != "linux" {
 		return nil
 	}
@@ -41,12 +41,12 @@ func newReadBatcher(conn net.Conn, maxDelay time.Duration) *readBatcher {
 	return b
 }
 
-// setLowWatermark ignores errors: reads also work without the option.
+// setLowWatermark sets SO_RCVLOWAT. It ignores errors, because reads also work without the option.
 func setLowWatermark(fd uintptr, bytes int) {
 	_ = syscall.SetsockoptInt(int(fd), syscall.SOL_SOCKET, syscall.SO_RCVLOWAT, bytes)
 }
 
-// read is conn.Read for a buffer that the peer is known to fill.
+// read is like conn.Read, for a buffer that the peer is known to fill completely.
 func (b *readBatcher) read(conn net.Conn, buffer []byte) (int, error) {
 	if b == nil || len(buffer) < minReadBatch {
 		return conn.Read(buffer)

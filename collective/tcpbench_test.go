@@ -16,13 +16,13 @@ func BenchmarkTCP(b *testing.B) {
 		for _, connections := range []int{1, 2} {
 			for _, kind := range []string{"all-gather", "reduce-scatter", "all-reduce"} {
 				b.Run(fmt.Sprintf("%s, %d connections/%dMB", kind, connections, mb), func(b *testing.B) {
-					mustAll(b, tcpRanks(b, 2, connections, 20*time.Second, func(r tcpRank) error {
+					checkNoErrors(b, runTCP(b, 2, connections, 20*time.Second, func(r tcpRank) error {
 						// Each rank sends size bytes and receives as many.
 						n := int64(size) / 2
 						if kind == "all-reduce" {
 							n /= 2
 						}
-						x := blank(b, r.dev, n)
+						x := zeros(b, r.dev, n)
 						from, to := Part(n, r.Rank(), 2)
 						ops, err := r.Bind(map[string]Op{
 							"all-gather":     &AllGather{Own: x.Slice(from, to-from), Data: x, Name: "x"},
@@ -49,8 +49,8 @@ func BenchmarkTCP(b *testing.B) {
 	}
 }
 
-// rawLoopback sends size bytes each way at once over one connection of this
-// machine, as two ranks do.
+// rawLoopback is the baseline: it sends size bytes in both directions at once over one loopback
+// connection.
 func rawLoopback(b *testing.B, size int) {
 	ls, addresses := listeners(b, 1)
 	one, err := net.Dial("tcp", addresses[0])

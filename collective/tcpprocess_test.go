@@ -22,8 +22,8 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// setUp runs NewTCP alone, on this machine, and returns its error.
-func setUp(l net.Listener, change func(*TCPSettings), set TCPSettings) error {
+// connectAndClose runs NewTCP for one rank, closes the communicator and returns the error.
+func connectAndClose(l net.Listener, change func(*TCPSettings), set TCPSettings) error {
 	dev := device.NewReference()
 	defer dev.Close()
 	set.Group, set.Secret, set.Connections, set.Device = "x", tcpSecret, 1, dev
@@ -37,17 +37,19 @@ func setUp(l net.Listener, change func(*TCPSettings), set TCPSettings) error {
 	return err
 }
 
-// short is a deadline for set-ups that end by it or at once.
-const short = 500 * time.Millisecond
+// shortTimeout is for setups that are expected to time out or to fail immediately.
+const shortTimeout = 500 * time.Millisecond
 
-func TestOverTCPAMissingRankIsNamedByTheSetUp(t *testing.T) {
-	patient(t, short, func(deadline time.Duration) error {
+func TestTCPSetupTimeoutNamesMissingRank(t *testing.T) {
+	retryOnTimeout(t, shortTimeout, func(deadline time.Duration) error {
 		ls, addresses := listeners(t, 3)
-		addresses[1] = "127.0.0.1:1" // where nobody is, nor comes to be; rank 0 is waited for by rank 2
+		addresses[1] = "127.0.0.1:1" // nothing listens here, so rank 1 never connects
 		errs := make([]error, 3)
 		var wait sync.WaitGroup
 		for _, r := range []int{0, 2} {
-			wait.Go(func() { errs[r] = setUp(ls[r], nil, TCPSettings{Rank: r, Addresses: addresses, Deadline: deadline}) })
+			wait.Go(func() {
+				errs[r] = connectAndClose(ls[r], nil, TCPSettings{Rank: r, Addresses: addresses, Deadline: deadline})
+			})
 		}
 		wait.Wait()
 		for _, r := range []int{0, 2} {
@@ -63,7 +65,7 @@ func TestOverTCPAMissingRankIsNamedByTheSetUp(t *testing.T) {
 	})
 }
 
-func TestOverTCPACancelledSetUpEnds(t *testing.T) {
+func TestTCPSetupStopsOnContextCancellation(t *testing.T) {
 	ls, addresses := listeners(t, 2)
 	dev := device.NewReference()
 	defer dev.Close()
@@ -77,7 +79,7 @@ func TestOverTCPACancelledSetUpEnds(t *testing.T) {
 	}
 }
 
-func TestOverTCPAnyMistakeInTheSettingsIsToldAtOnce(t *testing.T) {
+func TestTCPSettingsReportAllValidationErrors(t *testing.T) {
 	ls, _ := listeners(t, 1)
 	_, err := NewTCP(context.Background(), ls[0], TCPSettings{Secret: []byte("short")})
 	for _, want := range []string{"has no name", "rank 0 of 0 addresses", "the secret has 5 bytes, want at least 16", "the timeout is 0s", "0 connections, want 1 to 64", "no device"} {
@@ -87,30 +89,32 @@ func TestOverTCPAnyMistakeInTheSettingsIsToldAtOnce(t *testing.T) {
 	}
 }
 
-func TestOverTCPAPeerThatDiffersIsRefusedOnBothSides(t *testing.T) {
+func TestTCPHandshakeRejectsMismatchedSettings(t *testing.T) {
 	for _, c := range []struct {
-		name          string
-		change        func(*TCPSettings)
-		accepts, says string
+		name                   string
+		change                 func(*TCPSettings)
+		listenerErr, dialerErr string
 	}{
 		{"another secret", func(s *TCPSettings) { s.Secret = []byte("a secret of another run") }, "did not authenticate", "the peer has a different secret or group"},
 		{"another group", func(s *TCPSettings) { s.Group = "y" }, "did not authenticate", "the peer has a different secret or group"},
 		{"another size", func(s *TCPSettings) { s.Addresses = append(s.Addresses, "127.0.0.1:1") }, "the peer's group has 3 ranks, this one 2", "group size mismatch"},
 		{"more connections", func(s *TCPSettings) { s.Connections = 2 }, "the peer wants 2 connections, this rank 1", "connection count mismatch"},
 	} {
-		patient(t, short, func(deadline time.Duration) error {
+		retryOnTimeout(t, shortTimeout, func(deadline time.Duration) error {
 			ls, addresses := listeners(t, 2)
 			errs := make([]error, 2)
 			var wait sync.WaitGroup
-			wait.Go(func() { errs[0] = setUp(ls[0], nil, TCPSettings{Rank: 0, Addresses: addresses, Deadline: deadline}) })
 			wait.Go(func() {
-				errs[1] = setUp(ls[1], c.change, TCPSettings{Rank: 1, Addresses: slices.Clone(addresses), Deadline: deadline})
+				errs[0] = connectAndClose(ls[0], nil, TCPSettings{Rank: 0, Addresses: addresses, Deadline: deadline})
+			})
+			wait.Go(func() {
+				errs[1] = connectAndClose(ls[1], c.change, TCPSettings{Rank: 1, Addresses: slices.Clone(addresses), Deadline: deadline})
 			})
 			wait.Wait()
-			if errs[0] == nil || !strings.Contains(errs[0].Error(), c.accepts) || !strings.Contains(errs[0].Error(), "rejected 127.0.0.1:") {
+			if errs[0] == nil || !strings.Contains(errs[0].Error(), c.listenerErr) || !strings.Contains(errs[0].Error(), "rejected 127.0.0.1:") {
 				return fmt.Errorf("%s: rank 0: %w", c.name, errs[0])
 			}
-			if errs[1] == nil || !strings.Contains(errs[1].Error(), c.says) {
+			if errs[1] == nil || !strings.Contains(errs[1].Error(), c.dialerErr) {
 				return fmt.Errorf("%s: rank 1: %w", c.name, errs[1])
 			}
 			return nil
@@ -118,13 +122,15 @@ func TestOverTCPAPeerThatDiffersIsRefusedOnBothSides(t *testing.T) {
 	}
 }
 
-func TestOverTCPTwoThatComeAsOneRankAreNotBothLetIn(t *testing.T) {
-	patient(t, short, func(deadline time.Duration) error {
+func TestTCPHandshakeRejectsDuplicateRank(t *testing.T) {
+	retryOnTimeout(t, shortTimeout, func(deadline time.Duration) error {
 		ls, addresses := listeners(t, 3)
 		errs := make([]error, 3)
 		var wait sync.WaitGroup
-		for i, r := range []int{0, 1, 1} { // of three: rank 2 never comes, so that all meet
-			wait.Go(func() { errs[i] = setUp(ls[i], nil, TCPSettings{Rank: r, Addresses: addresses, Deadline: deadline}) })
+		for i, r := range []int{0, 1, 1} { // rank 2 never starts, so rank 0 keeps listening until both duplicates connect
+			wait.Go(func() {
+				errs[i] = connectAndClose(ls[i], nil, TCPSettings{Rank: r, Addresses: addresses, Deadline: deadline})
+			})
 		}
 		wait.Wait()
 		all := errors.Join(errs...)
@@ -135,18 +141,18 @@ func TestOverTCPTwoThatComeAsOneRankAreNotBothLetIn(t *testing.T) {
 	})
 }
 
-func TestOverTCPStrangersDoNotHinderTheSetUp(t *testing.T) {
+func TestTCPSetupIgnoresUnauthenticatedConnections(t *testing.T) {
 	ls, addresses := listeners(t, 2)
-	// They come before the ranks do: one is silent, others talk nonsense, one
-	// sends the right greeting and then what is no proof.
-	greeting := []byte(hello + "\x01\x00\x00\x00\x00\x00\x00\x00\x02\x00\x00\x00\x01\x00\x00\x00\x00\x00\x00\x00" + strings.Repeat("n", nonceSize))
-	for _, words := range []string{"", "GET / HTTP/1.1\r\n\r\n", strings.Repeat("\xff", 4096), string(greeting) + strings.Repeat("p", 32), string(greeting[:20])} {
+	// These clients connect before the ranks: one is silent, some send garbage, and one sends a valid
+	// hello and an invalid proof.
+	greeting := []byte(helloMagic + "\x01\x00\x00\x00\x00\x00\x00\x00\x02\x00\x00\x00\x01\x00\x00\x00\x00\x00\x00\x00" + strings.Repeat("n", nonceSize))
+	for _, payload := range []string{"", "GET / HTTP/1.1\r\n\r\n", strings.Repeat("\xff", 4096), string(greeting) + strings.Repeat("p", 32), string(greeting[:20])} {
 		c, err := net.Dial("tcp", addresses[0])
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer c.Close()
-		if _, err := io.WriteString(c, words); err != nil {
+		if _, err := io.WriteString(c, payload); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -155,18 +161,18 @@ func TestOverTCPStrangersDoNotHinderTheSetUp(t *testing.T) {
 	var wait sync.WaitGroup
 	for r := range 2 {
 		wait.Go(func() {
-			errs[r] = setUp(ls[r], nil, TCPSettings{Rank: r, Addresses: addresses, Deadline: 20 * time.Second})
+			errs[r] = connectAndClose(ls[r], nil, TCPSettings{Rank: r, Addresses: addresses, Deadline: 20 * time.Second})
 		})
 	}
 	wait.Wait()
-	mustAll(t, errs)
-	if time.Since(began) >= handshakeTime {
+	checkNoErrors(t, errs)
+	if time.Since(began) >= minHandshakeTimeout {
 		t.Error("the silent one was waited for")
 	}
 }
 
-func TestOverTCPWhoRefusesStrangersSaysWhoTheyWere(t *testing.T) {
-	patient(t, short, func(deadline time.Duration) error {
+func TestTCPSetupErrorListsRejectedConnections(t *testing.T) {
+	retryOnTimeout(t, shortTimeout, func(deadline time.Duration) error {
 		ls, addresses := listeners(t, 2)
 		c, err := net.Dial("tcp", addresses[0])
 		if err != nil {
@@ -176,7 +182,7 @@ func TestOverTCPWhoRefusesStrangersSaysWhoTheyWere(t *testing.T) {
 		if _, err := io.WriteString(c, strings.Repeat("GET / HTTP/1.1\r\n", 10)); err != nil {
 			t.Fatal(err)
 		}
-		err = setUp(ls[0], nil, TCPSettings{Rank: 0, Addresses: addresses, Deadline: deadline})
+		err = connectAndClose(ls[0], nil, TCPSettings{Rank: 0, Addresses: addresses, Deadline: deadline})
 		if err == nil || !strings.Contains(err.Error(), fmt.Sprintf("rejected %s: the peer is not a gofsdp rank", c.LocalAddr())) {
 			return fmt.Errorf("it reports: %w", err)
 		}
@@ -184,7 +190,7 @@ func TestOverTCPWhoRefusesStrangersSaysWhoTheyWere(t *testing.T) {
 	})
 }
 
-func TestOverTCPSomethingElseAtAPeersAddressIsNamed(t *testing.T) {
+func TestTCPSetupReportsWrongServiceAtPeerAddress(t *testing.T) {
 	ls, addresses := listeners(t, 2)
 	go func() {
 		if c, err := ls[0].Accept(); err == nil {
@@ -194,55 +200,55 @@ func TestOverTCPSomethingElseAtAPeersAddressIsNamed(t *testing.T) {
 		}
 	}()
 	var e *Error
-	err := setUp(ls[1], nil, TCPSettings{Rank: 1, Addresses: addresses, Deadline: 3 * time.Second})
+	err := connectAndClose(ls[1], nil, TCPSettings{Rank: 1, Addresses: addresses, Deadline: 3 * time.Second})
 	if !errors.As(err, &e) || !slices.Equal(e.Missing, []int{0}) || !strings.Contains(e.Error(), "rank 0 at "+addresses[0]) {
 		t.Error(err)
 	}
 }
 
-func TestOverTCPSomethingThatSaysNothingAtAPeersAddressIsNamed(t *testing.T) {
-	ls, addresses := listeners(t, 2) // of which the first accepts, and nobody reads
+func TestTCPSetupTimesOutOnSilentListener(t *testing.T) {
+	ls, addresses := listeners(t, 2) // the kernel accepts connections on the first listener, but nothing reads them
 	var e *Error
-	err := setUp(ls[1], nil, TCPSettings{Rank: 1, Addresses: addresses, Deadline: short})
+	err := connectAndClose(ls[1], nil, TCPSettings{Rank: 1, Addresses: addresses, Deadline: shortTimeout})
 	if !errors.As(err, &e) || !errors.Is(e, ErrDeadline) || !slices.Equal(e.Missing, []int{0}) || !strings.Contains(e.Error(), "rank 0 at "+addresses[0]+": invalid handshake reply") {
 		t.Error(err)
 	}
 }
 
-func TestOverTCPWhoComesMayBeSlowAsLongAsTheDeadlineAllows(t *testing.T) {
+func TestTCPHandshakeTimeout(t *testing.T) {
 	for _, x := range []struct {
-		deadline, rest time.Duration
-		in             bool
+		deadline, delay time.Duration
+		in              bool
 	}{
 		{10 * time.Second, 4 * time.Second, true},
 		{10 * time.Second, 6 * time.Second, false},
 		{time.Minute, 20 * time.Second, true},
 		{time.Minute, 40 * time.Second, false},
 	} {
-		synctest.Test(t, func(t *testing.T) { // in which a rest takes no time
-			join := func(rank int) *mesh {
+		synctest.Test(t, func(t *testing.T) { // the fake clock makes the delay instant
+			join := func(rank int) *meshSetup {
 				set := TCPSettings{Group: "x", Rank: rank, Addresses: make([]string, 2), Secret: tcpSecret, Connections: 1, Deadline: x.deadline}
-				return &mesh{TCP: &TCP{set: set}, conns: map[seat]net.Conn{}, change: make(chan struct{}, 1)}
+				return &meshSetup{TCP: &TCP{settings: set}, conns: map[connKey]net.Conn{}, change: make(chan struct{}, 1)}
 			}
 			here, there := net.Pipe()
 			admitted := make(chan error)
 			go func() {
-				err := join(0).admit(t.Context(), here)
+				err := join(0).serverHandshake(t.Context(), here)
 				if err != nil {
 					_ = here.Close()
 				}
 				admitted <- err
 			}()
-			time.Sleep(x.rest)
-			let := join(1).introduce(t.Context(), there, seat{0, 0})
-			if err := <-admitted; (err == nil) != x.in || (let == nil) != x.in {
-				t.Errorf("after %v of %v: %v, and %v", x.rest, x.deadline, err, let)
+			time.Sleep(x.delay)
+			clientErr := join(1).clientHandshake(t.Context(), there, connKey{0, 0})
+			if err := <-admitted; (err == nil) != x.in || (clientErr == nil) != x.in {
+				t.Errorf("after %v of %v: %v, and %v", x.delay, x.deadline, err, clientErr)
 			}
 		})
 	}
 }
 
-func TestOverTCPNoDescriptorIsLeft(t *testing.T) {
+func TestTCPDoesNotLeakFileDescriptors(t *testing.T) {
 	open := func() int {
 		list, err := os.ReadDir("/dev/fd")
 		if err != nil {
@@ -251,25 +257,25 @@ func TestOverTCPNoDescriptorIsLeft(t *testing.T) {
 		return len(list)
 	}
 	before := open()
-	mustAll(t, tcpRanks(t, 3, 2, 20*time.Second, func(r tcpRank) error { return nil }))
-	_ = tcpRanks(t, 3, 2, 20*time.Second, func(r tcpRank) error { r.Abort(io.EOF); return nil })
-	t.Run("refused", TestOverTCPAPeerThatDiffersIsRefusedOnBothSides)
-	t.Run("missing", TestOverTCPAMissingRankIsNamedByTheSetUp)
+	checkNoErrors(t, runTCP(t, 3, 2, 20*time.Second, func(r tcpRank) error { return nil }))
+	_ = runTCP(t, 3, 2, 20*time.Second, func(r tcpRank) error { r.Abort(io.EOF); return nil })
+	t.Run("refused", TestTCPHandshakeRejectsMismatchedSettings)
+	t.Run("missing", TestTCPSetupTimeoutNamesMissingRank)
 	if after := open(); after > before {
 		t.Errorf("%d descriptors where there were %d", after, before)
 	}
 }
 
-const rankVariable = "GOFSDP_TEST_TCP_RANK" // set in the process of a rank
+const rankVariable = "GOFSDP_TEST_TCP_RANK" // set in a child process to its rank
 
-// TestChildOverTCP is the process of rank 1 of a test's group of two. It all-reduces until
-// its input ends, or as long as there is a peer.
+// TestChildOverTCP is the entry point of the child process that runs rank 1 of two. It repeats an
+// all-reduce until its peer disconnects.
 func TestChildOverTCP(t *testing.T) {
 	rank, err := strconv.Atoi(os.Getenv(rankVariable))
 	if err != nil {
 		t.Skip("it is the other process of tests that start it")
 	}
-	time.AfterFunc(time.Minute, func() { os.Exit(99) }) // whatever the test does
+	time.AfterFunc(time.Minute, func() { os.Exit(99) }) // never outlive a hung or crashed parent test
 	ls, addresses := listeners(t, 1)
 	fmt.Printf("address %s\n", addresses[0])
 	in := bufio.NewScanner(os.Stdin)
@@ -285,14 +291,14 @@ func TestChildOverTCP(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	if err := allReduceOften(t, c, dev, func() {}); err != nil {
+	if err := allReduceLoop(t, c, dev, func() {}); err != nil {
 		t.Log(err)
 	}
 }
 
-// allReduceOften calls summed once the sums are what they have to be, and goes on
-// until a rank is gone, at most two thousand times.
-func allReduceOften(t *testing.T, c *TCP, dev device.Device, summed func()) error {
+// allReduceLoop runs a few all-reduces, checks the sums and calls summed. It then repeats the
+// all-reduce until it fails, up to 2,000 times.
+func allReduceLoop(t *testing.T, c *TCP, dev device.Device, summed func()) error {
 	const size = 1_000_003
 	x, s := tensor(t, dev, c.Rank(), size), dev.NewStream("comm")
 	ops, err := c.Bind(&AllReduce{Data: x, Name: "x"})
@@ -300,13 +306,13 @@ func allReduceOften(t *testing.T, c *TCP, dev device.Device, summed func()) erro
 		return err
 	}
 	for range 3 {
-		copy(x.F32(), numbers(c.Rank(), size))
+		copy(x.F32(), rankValues(c.Rank(), size))
 		if err := launch(s, ops); err != nil {
 			return err
 		}
 	}
-	want := numbers(1, size)
-	for i, a := range numbers(0, size) {
+	want := rankValues(1, size)
+	for i, a := range rankValues(0, size) {
 		want[i] += a
 	}
 	if !slices.Equal(x.F32(), want) {
@@ -321,7 +327,7 @@ func allReduceOften(t *testing.T, c *TCP, dev device.Device, summed func()) erro
 	return nil
 }
 
-// withChild makes this process rank 0 and another one rank 1.
+// withChild calls f as rank 0 of a TCP group whose rank 1 is a child process.
 func withChild(t *testing.T, deadline time.Duration, f func(c *TCP, dev device.Device, child *os.Process) error) (err error) {
 	t.Helper()
 	ls, addresses := listeners(t, 1)
@@ -357,9 +363,9 @@ func withChild(t *testing.T, deadline time.Duration, f func(c *TCP, dev device.D
 	return f(c, dev, cmd.Process)
 }
 
-func TestOverTCPTwoProcessesSumAndAKilledOneIsNamed(t *testing.T) {
+func TestTCPErrorNamesKilledPeerProcess(t *testing.T) {
 	if err := withChild(t, 20*time.Second, func(c *TCP, dev device.Device, child *os.Process) error {
-		err := allReduceOften(t, c, dev, func() {
+		err := allReduceLoop(t, c, dev, func() {
 			time.AfterFunc(100*time.Millisecond, func() { _ = child.Kill() })
 		})
 		var e *Error
@@ -372,10 +378,10 @@ func TestOverTCPTwoProcessesSumAndAKilledOneIsNamed(t *testing.T) {
 	}
 }
 
-func TestOverTCPAStoppedProcessIsNamed(t *testing.T) {
-	patient(t, 2*time.Second, func(deadline time.Duration) error {
+func TestTCPTimeoutNamesStoppedPeerProcess(t *testing.T) {
+	retryOnTimeout(t, 2*time.Second, func(deadline time.Duration) error {
 		return withChild(t, deadline, func(c *TCP, dev device.Device, child *os.Process) error {
-			err := allReduceOften(t, c, dev, func() {
+			err := allReduceLoop(t, c, dev, func() {
 				time.AfterFunc(100*time.Millisecond, func() { _ = child.Signal(unix.SIGSTOP) })
 			})
 			var e *Error

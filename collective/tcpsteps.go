@@ -10,28 +10,28 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// exchange is the operation that moves parts between this rank and its peers:
-// it starts some transfers and waits for some, its own or earlier ones.
-type exchange struct {
-	Of string // the collective, for transcripts
-	do moves
+// transferStep is a device operation that starts some TCP transfers and then waits for some, which
+// it or an earlier step started.
+type transferStep struct {
+	Of string // the collective's signature, for transcripts
+	do transferPlan
 }
 
-// moves are an exchange's transfers. All is made by Bind and used at each launch.
-type moves struct {
+// transferPlan lists a transferStep's work. Bind builds it once, and every launch reuses it.
+type transferPlan struct {
 	comm  *TCP
 	op    Op
-	arm   []*latch // that this step's transfers are the first of
+	arm   []*latch // latches to reset, because this step starts their first transfers
 	post  []transfer
 	wait  []*latch
-	final bool // the collective is done
+	final bool // this is the collective's last step
 }
 
 // Check implements device.Op.
-func (o *exchange) Check() error { return nil }
+func (o *transferStep) Check() error { return nil }
 
-// Cost implements device.Op: what is received.
-func (o *exchange) Cost() (c device.Cost) {
+// Cost implements device.Op. It counts the bytes received.
+func (o *transferStep) Cost() (c device.Cost) {
 	for i := range o.do.post {
 		if x := &o.do.post[i]; !x.send {
 			c.Bytes += int64(len(x.memory))
@@ -40,15 +40,16 @@ func (o *exchange) Cost() (c device.Cost) {
 	return c
 }
 
-// Reference implements device.Op. It blocks, and panics with an *Error.
-func (o *exchange) Reference() {
+// Reference implements device.Op. It blocks until the awaited transfers finish, and panics with an
+// *Error on failure.
+func (o *transferStep) Reference() {
 	m, began := &o.do, time.Now()
 	for _, l := range m.arm {
-		l.set()
+		l.reset()
 	}
 	for i := range m.post {
 		x := m.post[i]
-		x.frame.number = m.comm.number.Load()
+		x.frame.number = m.comm.finished.Load()
 		queue := x.link.receives
 		if x.send {
 			queue = x.link.sends
@@ -60,51 +61,51 @@ func (o *exchange) Reference() {
 	}
 	for _, l := range m.wait {
 		if !m.comm.wait(l, began) {
-			panic(m.comm.errorOf(m.op, began))
+			panic(m.comm.failureOf(m.op, began))
 		}
 	}
 	if m.final {
-		m.comm.number.Add(1)
+		m.comm.finished.Add(1)
 	}
 }
 
-// latch opens when a number of transfers is done.
+// latch is a reusable countdown latch that opens when a fixed set of transfers has finished.
 type latch struct {
-	ofPeer []int32 // transfers with each peer
-	left   []atomic.Int32
-	all    atomic.Int32
-	open   chan struct{}
+	perPeer   []int32 // the number of transfers with each peer
+	remaining []atomic.Int32
+	total     atomic.Int32
+	open      chan struct{}
 }
 
 func newLatch(size int) *latch {
-	return &latch{ofPeer: make([]int32, size), left: make([]atomic.Int32, size), open: make(chan struct{}, 1)}
+	return &latch{perPeer: make([]int32, size), remaining: make([]atomic.Int32, size), open: make(chan struct{}, 1)}
 }
 
-// set closes the latch again.
-func (l *latch) set() {
+// reset rearms the latch for the next launch.
+func (l *latch) reset() {
 	var all int32
-	for r, n := range l.ofPeer {
-		l.left[r].Store(n)
+	for r, n := range l.perPeer {
+		l.remaining[r].Store(n)
 		all += n
 	}
-	l.all.Store(all)
+	l.total.Store(all)
 	if all == 0 {
 		l.open <- struct{}{}
 	}
 }
 
 func (l *latch) finish(peer int) {
-	l.left[peer].Add(-1)
-	if l.all.Add(-1) == 0 {
+	l.remaining[peer].Add(-1)
+	if l.total.Add(-1) == 0 {
 		l.open <- struct{}{}
 	}
 }
 
-// wait returns whether the latch opened. It fails the group where a peer that
-// owes something has been silent for the deadline.
+// wait blocks on l and reports whether it opened. It fails the group if a peer with an unfinished
+// transfer makes no progress for the timeout.
 func (t *TCP) wait(l *latch, began time.Time) bool {
-	for patience := t.set.Deadline; ; {
-		t.timer.Reset(patience)
+	for timeout := t.settings.Deadline; ; {
+		t.timer.Reset(timeout)
 		select {
 		case <-l.open:
 			t.timer.Stop()
@@ -114,50 +115,50 @@ func (t *TCP) wait(l *latch, began time.Time) bool {
 			return false
 		case now := <-t.timer.C:
 			var missing []int
-			patience = t.set.Deadline
+			timeout = t.settings.Deadline
 			for r, p := range t.peers {
-				if p == nil || l.left[r].Load() == 0 {
+				if p == nil || l.remaining[r].Load() == 0 {
 					continue
 				}
-				last := max(began.UnixNano(), p.last.Load())
-				if left := t.set.Deadline - time.Duration(now.UnixNano()-last); left <= 0 {
+				last := max(began.UnixNano(), p.lastProgress.Load())
+				if left := t.settings.Deadline - time.Duration(now.UnixNano()-last); left <= 0 {
 					missing = append(missing, p.name)
 				} else {
-					patience = min(patience, left)
+					timeout = min(timeout, left)
 				}
 			}
 			if missing != nil {
-				t.fail(missing, fmt.Errorf("rank %d stopped waiting for peers: %w", t.name(t.set.Rank), ErrDeadline))
+				t.fail(missing, fmt.Errorf("rank %d stopped waiting for peers: %w", t.globalRank(t.settings.Rank), ErrDeadline))
 				return false
 			}
 		}
 	}
 }
 
-// stageSize is about how much memory sums are staged in; small pieces make up
-// for it, and let the next one come while one is summed.
-const stageSize = 4 << 20
+// stagingBytes is the approximate size of a reduction's staging buffer. Larger tensors are reduced
+// in chunks, so that receiving one chunk overlaps with summing the previous one.
+const stagingBytes = 4 << 20
 
-// steps returns what carries the collective out.
-func (b *binding) steps() (steps []device.Op, err error) {
+// steps returns the device operations that implement the collective.
+func (b *tcpBinding) steps() (steps []device.Op, err error) {
 	n, rank := b.comm.Size(), b.comm.Rank()
 	switch op := b.op.(type) {
 	case *AllGather:
-		return []device.Op{b.last(b.gather(op.Data, op.Own))}, nil
+		return []device.Op{b.last(b.allGather(op.Data, op.Own))}, nil
 	case *ReduceScatter:
-		if steps, err = b.sum(op.Data, op.Out); err != nil {
+		if steps, err = b.reduceScatter(op.Data, op.Out); err != nil {
 			return nil, err
 		}
 		return append(steps, b.last(b.step())), nil
 	case *AllReduce:
 		from, to := Part(op.Data.Len, rank, n)
 		own := op.Data.Slice(from, to-from)
-		if steps, err = b.sum(op.Data, own); err != nil {
+		if steps, err = b.reduceScatter(op.Data, own); err != nil {
 			return nil, err
 		}
-		// What is gathered comes to where the parts that are sent lie.
+		// Wait for all sends first: the all-gather overwrites the shards that they read.
 		steps = append(steps, b.flush(b.step()))
-		return append(steps, b.last(b.gather(op.Data, own))), nil
+		return append(steps, b.last(b.allGather(op.Data, own))), nil
 	case *Broadcast:
 		s := b.step()
 		for _, r := range b.others() {
@@ -170,55 +171,55 @@ func (b *binding) steps() (steps []device.Op, err error) {
 		return []device.Op{b.last(s)}, nil
 	default:
 		s := b.step()
-		got := newLatch(n)
+		received := newLatch(n)
 		for _, r := range b.others() {
-			b.receive(s, r, device.Tensor{}, got)
+			b.receive(s, r, device.Tensor{}, received)
 			b.send(s, r, device.Tensor{})
 		}
 		return []device.Op{b.last(s)}, nil
 	}
 }
 
-func (b *binding) step() *exchange {
-	return &exchange{b.about, moves{comm: b.comm, op: b.op}}
+func (b *tcpBinding) step() *transferStep {
+	return &transferStep{b.signature, transferPlan{comm: b.comm, op: b.op}}
 }
 
-// others lists the peers, the next rank first so that not all use one at once.
-func (b *binding) others() (ranks []int) {
+// others lists the peers, starting with the next rank, so that the ranks do not all target one peer
+// at once.
+func (b *tcpBinding) others() (ranks []int) {
 	for i := 1; i < b.comm.Size(); i++ {
 		ranks = append(ranks, (b.comm.Rank()+i)%b.comm.Size())
 	}
 	return ranks
 }
 
-// gather sends own to all and receives their parts of whole.
-func (b *binding) gather(whole, own device.Tensor) *exchange {
-	s, got := b.step(), newLatch(b.comm.Size())
+// allGather returns a step that sends own to all peers and receives their shards of full.
+func (b *tcpBinding) allGather(full, own device.Tensor) *transferStep {
+	s, received := b.step(), newLatch(b.comm.Size())
 	for _, r := range b.others() {
-		from, to := Part(whole.Len, r, b.comm.Size())
-		b.receive(s, r, whole.Slice(from, to-from), got)
+		from, to := Part(full.Len, r, b.comm.Size())
+		b.receive(s, r, full.Slice(from, to-from), received)
 		b.send(s, r, own)
 	}
-	b.parts++
+	b.nextPart++
 	return s
 }
 
-// sum exchanges and adds this rank's part of all ranks' data into out, a chunk
-// after the other. While one is added the next comes, into the other half of the
-// staging memory.
-func (b *binding) sum(data, out device.Tensor) (steps []device.Op, err error) {
+// reduceScatter returns the steps that sum this rank's shard of all ranks' data into out, chunk by
+// chunk. Staging is double-buffered: the next chunk arrives while one is summed.
+func (b *tcpBinding) reduceScatter(data, out device.Tensor) (steps []device.Op, err error) {
 	n, rank := b.comm.Size(), b.comm.Rank()
-	longest, _ := Part(data.Len, 1, n) // the first part's end
+	longest, _ := Part(data.Len, 1, n) // shard 1 starts where shard 0, the longest, ends
 	width := data.Type.Size()
-	chunk := min(max(stageSize/2/int64(max(n-1, 1)), 64<<10)/width, max(longest, 1))
+	chunk := min(max(stagingBytes/2/int64(max(n-1, 1)), 64<<10)/width, max(longest, 1))
 	chunk = (chunk + 63) / 64 * 64
-	stage, err := b.comm.stage(2 * int64(n-1) * chunk * width)
+	stage, err := b.comm.stagingBuffer(2 * int64(n-1) * chunk * width)
 	if err != nil {
-		return nil, fmt.Errorf("collective: allocating a staging buffer for %s: %w", b.about, err)
+		return nil, fmt.Errorf("collective: allocating a staging buffer for %s: %w", b.signature, err)
 	}
 	chunks := max((longest+chunk-1)/chunk, 1)
-	// cut is a chunk of a rank's part of the data.
-	cut := func(r int, k int64) device.Tensor {
+	// chunkOf returns chunk k of rank r's shard.
+	chunkOf := func(r int, k int64) device.Tensor {
 		from, to := Part(data.Len, r, n)
 		first := min(from+k*chunk, to)
 		return data.Slice(first, min(first+chunk, to)-first)
@@ -227,17 +228,17 @@ func (b *binding) sum(data, out device.Tensor) (steps []device.Op, err error) {
 		if r > rank {
 			r--
 		}
-		return stage.In(data.Type, ((k%2)*int64(n-1)+int64(r))*chunk*width, cut(rank, k).Len)
+		return stage.In(data.Type, ((k%2)*int64(n-1)+int64(r))*chunk*width, chunkOf(rank, k).Len)
 	}
-	base := b.parts
-	got := make([]*latch, chunks)
-	post := func(s *exchange, k int64) {
-		b.parts = base + uint32(k)
-		got[k] = newLatch(n)
-		s.do.arm = append(s.do.arm, got[k])
+	base := b.nextPart
+	received := make([]*latch, chunks)
+	post := func(s *transferStep, k int64) {
+		b.nextPart = base + uint32(k)
+		received[k] = newLatch(n)
+		s.do.arm = append(s.do.arm, received[k])
 		for _, r := range b.others() {
-			b.move(s, r, false, staged(r, k), got[k])
-			b.send(s, r, cut(r, k))
+			b.addTransfer(s, r, false, staged(r, k), received[k])
+			b.send(s, r, chunkOf(r, k))
 		}
 	}
 	for k := range chunks {
@@ -248,9 +249,9 @@ func (b *binding) sum(data, out device.Tensor) (steps []device.Op, err error) {
 		if k+1 < chunks {
 			post(s, k+1)
 		}
-		s.do.wait = []*latch{got[k]}
+		s.do.wait = []*latch{received[k]}
 		steps = append(steps, s)
-		mine := cut(rank, k)
+		mine := chunkOf(rank, k)
 		if mine.Len == 0 {
 			continue
 		}
@@ -262,37 +263,38 @@ func (b *binding) sum(data, out device.Tensor) (steps []device.Op, err error) {
 		}
 		steps = append(steps, &device.ReduceSum{Srcs: srcs, Dst: out.Slice(k*chunk, mine.Len), N: int(mine.Len)})
 	}
-	b.parts = base + uint32(chunks)
+	b.nextPart = base + uint32(chunks)
 	return steps, nil
 }
 
-// receive adds a transfer from a peer that the step itself waits for.
-func (b *binding) receive(s *exchange, peer int, to device.Tensor, got *latch) {
-	if got == nil {
-		got = newLatch(b.comm.Size())
+// receive adds a receive from peer to step s, and makes s wait for it.
+func (b *tcpBinding) receive(s *transferStep, peer int, to device.Tensor, received *latch) {
+	if received == nil {
+		received = newLatch(b.comm.Size())
 	}
-	if !slices.Contains(s.do.wait, got) {
-		s.do.arm, s.do.wait = append(s.do.arm, got), append(s.do.wait, got)
+	if !slices.Contains(s.do.wait, received) {
+		s.do.arm, s.do.wait = append(s.do.arm, received), append(s.do.wait, received)
 	}
-	b.move(s, peer, false, to, got)
+	b.addTransfer(s, peer, false, to, received)
 }
 
-// send adds a transfer to a peer, for which a later flush waits.
-func (b *binding) send(s *exchange, peer int, from device.Tensor) {
+// send adds a send to peer to step s. A later flush waits for it.
+func (b *tcpBinding) send(s *transferStep, peer int, from device.Tensor) {
 	b.arm(s)
-	b.move(s, peer, true, from, b.sends)
+	b.addTransfer(s, peer, true, from, b.sends)
 }
 
-// arm makes s the first step of those whose sends are waited for together.
-func (b *binding) arm(s *exchange) {
+// arm creates the latch for the sends up to the next flush, if there is none yet, and makes s reset
+// it.
+func (b *tcpBinding) arm(s *transferStep) {
 	if b.sends == nil {
 		b.sends = newLatch(b.comm.Size())
 		s.do.arm = append(s.do.arm, b.sends)
 	}
 }
 
-// flush makes a step wait for all sends.
-func (b *binding) flush(s *exchange) *exchange {
+// flush makes s wait for all outstanding sends.
+func (b *tcpBinding) flush(s *transferStep) *transferStep {
 	if b.sends != nil {
 		s.do.wait = append(s.do.wait, b.sends)
 	}
@@ -300,37 +302,38 @@ func (b *binding) flush(s *exchange) *exchange {
 	return s
 }
 
-// last makes a step the one after which the collective is done: nobody reads
-// this rank's memory any more.
-func (b *binding) last(s *exchange) device.Op {
+// last marks s as the collective's final step. It waits for all sends, so that this rank's tensor
+// can be reused afterwards.
+func (b *tcpBinding) last(s *transferStep) device.Op {
 	b.flush(s).do.final = true
 	return s
 }
 
-// sideBySide is the size of parts that go over several connections: it only pays for parts that are not small.
-const sideBySide = 256 << 10
+// minStripedBytes is the smallest transfer that is striped over several connections. Smaller ones
+// do not benefit.
+const minStripedBytes = 256 << 10
 
-// move adds a transfer to a step, cut into one for each connection.
-func (b *binding) move(s *exchange, peer int, send bool, t device.Tensor, l *latch) {
+// addTransfer adds a send or receive to step s. A large one is split into one frame per connection.
+func (b *tcpBinding) addTransfer(s *transferStep, peer int, send bool, t device.Tensor, l *latch) {
 	memory := hostBytes(t)
 	links := b.comm.peers[peer].links
-	if len(memory) < sideBySide {
+	if len(memory) < minStripedBytes {
 		links = links[:1]
 	}
 	each := (len(memory) + len(links) - 1) / len(links)
 	for i, link := range links {
-		f := frame{kind: b.kind, index: link.index, group: b.comm.group, bound: b.id, part: b.parts, from: uint32(b.comm.Rank()), to: uint32(peer)}
+		f := frameHeader{kind: b.kind, index: link.index, group: b.comm.group, bindID: b.id, part: b.nextPart, from: uint32(b.comm.Rank()), to: uint32(peer)}
 		if !send {
 			f.from, f.to = f.to, f.from
 		}
 		m := memory[min(i*each, len(memory)):min((i+1)*each, len(memory))]
 		f.length = uint64(len(m))
 		s.do.post = append(s.do.post, transfer{link: link, send: send, frame: f, memory: m, latch: l})
-		l.ofPeer[peer]++
+		l.perPeer[peer]++
 	}
 }
 
-// hostBytes returns a tensor's bytes in place.
+// hostBytes returns a host tensor's memory as bytes, without copying.
 func hostBytes(t device.Tensor) []byte {
 	if t.Bytes() == 0 {
 		return nil
@@ -338,22 +341,22 @@ func hostBytes(t device.Tensor) []byte {
 	return unsafe.Slice((*byte)(t.Pointer()), t.Bytes())
 }
 
-// stage returns memory of at least size bytes that the collectives share: only
-// one of them is under way at a time.
-func (t *TCP) stage(size int64) (device.Buffer, error) {
-	if n := len(t.stages); n > 0 && t.stages[n-1].Size >= size {
-		return t.stages[n-1], nil
+// stagingBuffer returns a buffer of at least size bytes. All collectives of this Comm share it,
+// because only one runs at a time.
+func (t *TCP) stagingBuffer(size int64) (device.Buffer, error) {
+	if n := len(t.stagingBuffers); n > 0 && t.stagingBuffers[n-1].Size >= size {
+		return t.stagingBuffers[n-1], nil
 	}
 	if size == 0 {
 		return device.Buffer{}, nil
 	}
-	b, err := t.set.Device.Alloc(size, device.Local)
+	b, err := t.settings.Device.Alloc(size, device.Local)
 	if err != nil {
 		return b, err
 	}
-	t.stages = append(t.stages, b)
+	t.stagingBuffers = append(t.stagingBuffers, b)
 	if b.Host == nil {
-		return b, fmt.Errorf("the memory of device %s is not host-accessible", t.set.Device.Info().Name)
+		return b, fmt.Errorf("the memory of device %s is not host-accessible", t.settings.Device.Info().Name)
 	}
 	return b, nil
 }

@@ -13,88 +13,88 @@ import (
 	"time"
 )
 
-// tcpPeer is another rank and the connections to it.
+// tcpPeer is another rank of the group and this rank's connections to it.
 type tcpPeer struct {
-	rank     int // its place
-	name     int // what messages call it
-	address  string
-	links    []*tcpLink
-	last     atomic.Int64  // time of the last progress, in Unix nanoseconds
-	progress atomic.Uint64 // the progress counter that it last announced
-	bound    chan []byte   // what it says that it has bound
-	left     chan struct{}
+	rank         int // its index within the group
+	name         int // its global rank, for error messages
+	address      string
+	links        []*tcpLink
+	lastProgress atomic.Int64  // time of the last progress, in Unix nanoseconds
+	progress     atomic.Uint64 // the progress counter that it last announced
+	signatures   chan []byte   // the signatures of the collectives that it has bound
+	left         chan struct{}
 
-	mu      sync.Mutex // of writing to control
+	mu      sync.Mutex // serializes writes to control
 	control net.Conn
 }
 
-// tcpLink is one data connection. What is to be sent and received on it has one
-// order, which is the same at both ends.
+// tcpLink is one data connection to a peer. Both ends send and receive its frames in the same
+// order.
 type tcpLink struct {
 	peer            *tcpPeer
 	conn            net.Conn
 	batcher         *readBatcher
-	advanced        atomic.Bool // see TCP.receiving
+	advanced        atomic.Bool // a partial frame has made progress; see TCP.receiving
 	index           byte
 	sends, receives chan transfer
 	vector          [2][]byte
-	buffers         net.Buffers // of vector, used up by each write
-	head            [2][frameHead]byte
-	got             [frameHead]byte
+	buffers         net.Buffers // a view of vector, which each write consumes
+	head            [2][frameHeaderSize]byte
+	receivedHeader  [frameHeaderSize]byte
 }
 
-// transfer is a frame to send or to receive.
+// transfer is one frame to send or receive, with its payload memory.
 type transfer struct {
 	link   *tcpLink
 	send   bool
-	frame  frame // all but Number
+	frame  frameHeader // complete except for number, which is set at launch
 	memory []byte
 	latch  *latch
 }
 
-// frame is what precedes the data of a frame. Both ends know it, so whoever
-// receives compares and never believes a length.
-type frame struct {
+// frameHeader precedes the payload of each data frame. The receiver knows which header to expect
+// and only compares it, so it never trusts a length from the network.
+type frameHeader struct {
 	kind     byte
-	index    byte // of the connection
+	index    byte // the data connection's index
 	group    uint64
-	number   uint64 // of the collective, as the rank counts
-	bound    uint32 // of the operation, as bound
-	part     uint32 // of the collective's exchange
+	number   uint64 // the collective's sequence number on this Comm
+	bindID   uint32 // the index of the Bind call that created the collective
+	part     uint32 // the chunk or phase within the collective
 	from, to uint32
 	length   uint64
 }
 
 const (
-	frameMagic = 0x6644_5346 // "FSDf"
-	frameHead  = 48
-	// piece is how much goes to a connection at once: enough to be cheap, little
-	// enough to show that a slow peer still moves.
-	piece = 1 << 20
+	frameMagic      = 0x6644_5346 // "FSDf"
+	frameHeaderSize = 48
+	// maxWriteBytes limits one write to a connection. It is large enough to amortize the system call,
+	// and small enough to observe a slow peer's progress.
+	maxWriteBytes = 1 << 20
 )
 
-func (f *frame) put(b *[frameHead]byte) {
+func (f *frameHeader) encode(b *[frameHeaderSize]byte) {
 	le := binary.LittleEndian
 	le.PutUint32(b[0:], frameMagic)
 	le.PutUint32(b[4:], uint32(f.kind)|uint32(f.index)<<8)
 	le.PutUint64(b[8:], f.group)
 	le.PutUint64(b[16:], f.number)
-	le.PutUint32(b[24:], f.bound)
+	le.PutUint32(b[24:], f.bindID)
 	le.PutUint32(b[28:], f.part)
 	le.PutUint32(b[32:], f.from)
 	le.PutUint32(b[36:], f.to)
 	le.PutUint64(b[40:], f.length)
 }
 
-// explain says how what came differs from what was due.
-func (f *frame) explain(got *[frameHead]byte) error {
+// mismatch returns an error that describes how the received header differs from the expected one.
+func (f *frameHeader) mismatch(got *[frameHeaderSize]byte) error {
 	le := binary.LittleEndian
 	if le.Uint32(got[:]) != frameMagic || le.Uint64(got[8:]) != f.group || le.Uint32(got[32:]) != f.from || le.Uint32(got[36:]) != f.to {
 		return fmt.Errorf("malformed data frame: %x", got[:16])
 	}
 	return fmt.Errorf("received %d bytes of part %d of collective number %d (%s, bound as number %d), expected %d bytes of part %d of number %d (%s, bound as number %d)",
 		le.Uint64(got[40:]), le.Uint32(got[28:]), le.Uint64(got[16:]), kindName(got[4]), le.Uint32(got[24:]),
-		f.length, f.part, f.number, kindName(f.kind), f.bound)
+		f.length, f.part, f.number, kindName(f.kind), f.bindID)
 }
 
 var kinds = []string{"all-gather", "reduce-scatter", "all-reduce", "broadcast", "barrier"}
@@ -106,24 +106,24 @@ func kindName(b byte) string {
 	return fmt.Sprintf("kind %d", b)
 }
 
-// foreign marks what a peer sent and should not have.
-type foreign struct{ error }
+// protocolError marks invalid data from a peer, as opposed to a broken connection.
+type protocolError struct{ error }
 
-func newPeer(t *TCP, rank int, conns map[seat]net.Conn) *tcpPeer {
-	p := &tcpPeer{rank: rank, name: t.name(rank), address: t.set.Addresses[rank], control: conns[seat{rank, 0}], bound: make(chan []byte, 4), left: make(chan struct{})}
-	for i := range t.set.Connections {
-		conn := conns[seat{rank, i + 1}]
-		// A handful of transfers is under way at most: those of two parts ahead.
+func newPeer(t *TCP, rank int, conns map[connKey]net.Conn) *tcpPeer {
+	p := &tcpPeer{rank: rank, name: t.globalRank(rank), address: t.settings.Addresses[rank], control: conns[connKey{rank, 0}], signatures: make(chan []byte, 4), left: make(chan struct{})}
+	for i := range t.settings.Connections {
+		conn := conns[connKey{rank, i + 1}]
+		// Only a few transfers are queued at once, because a reduction runs at most two chunks ahead.
 		p.links = append(p.links, &tcpLink{
-			peer: p, conn: conn, batcher: newReadBatcher(conn, progressInterval(t.set.Deadline)), index: byte(i),
+			peer: p, conn: conn, batcher: newReadBatcher(conn, progressInterval(t.settings.Deadline)), index: byte(i),
 			sends: make(chan transfer, 8), receives: make(chan transfer, 8),
 		})
 	}
 	return p
 }
 
-// work does the transfers of one direction of a link, in order.
-func (t *TCP) work(l *tcpLink, queue chan transfer, do func(*transfer) error) {
+// runTransfers performs a connection's queued sends, or its queued receives, in order.
+func (t *TCP) runTransfers(l *tcpLink, queue chan transfer, do func(*transfer) error) {
 	var x transfer
 	for {
 		select {
@@ -134,11 +134,11 @@ func (t *TCP) work(l *tcpLink, queue chan transfer, do func(*transfer) error) {
 		switch err := do(&x); {
 		case err == nil:
 			x.latch.finish(l.peer.rank)
-		case errors.As(err, new(foreign)):
+		case errors.As(err, new(protocolError)):
 			t.fail([]int{l.peer.name}, fmt.Errorf("%v: %w", l.peer, err))
 			return
 		default:
-			t.lost(l.peer, err)
+			t.connectionLost(l.peer, err)
 			return
 		}
 	}
@@ -146,17 +146,17 @@ func (t *TCP) work(l *tcpLink, queue chan transfer, do func(*transfer) error) {
 
 // send writes a frame.
 func (l *tcpLink) send(x *transfer) error {
-	x.frame.put(&l.head[0])
-	n := min(len(x.memory), piece)
+	x.frame.encode(&l.head[0])
+	n := min(len(x.memory), maxWriteBytes)
 	l.vector = [2][]byte{l.head[0][:], x.memory[:n]}
 	l.buffers = l.vector[:]
 	for {
 		if _, err := l.buffers.WriteTo(l.conn); err != nil {
 			return err
 		}
-		l.peer.moved()
+		l.peer.noteProgress()
 		x.memory = x.memory[n:]
-		if n = min(len(x.memory), piece); n == 0 {
+		if n = min(len(x.memory), maxWriteBytes); n == 0 {
 			return nil
 		}
 		l.vector[0] = x.memory[:n]
@@ -164,22 +164,22 @@ func (l *tcpLink) send(x *transfer) error {
 	}
 }
 
-// receive reads the frame that is due into its memory.
+// receive reads the next expected frame into the transfer's memory.
 func (l *tcpLink) receive(x *transfer) error {
-	if _, err := io.ReadFull(l.conn, l.got[:]); err != nil {
+	if _, err := io.ReadFull(l.conn, l.receivedHeader[:]); err != nil {
 		return err
 	}
-	if x.frame.put(&l.head[1]); !bytes.Equal(l.got[:], l.head[1][:]) {
-		return foreign{x.frame.explain(&l.got)}
+	if x.frame.encode(&l.head[1]); !bytes.Equal(l.receivedHeader[:], l.head[1][:]) {
+		return protocolError{x.frame.mismatch(&l.receivedHeader)}
 	}
-	l.peer.moved()
+	l.peer.noteProgress()
 	for len(x.memory) > 0 {
 		l.advanced.Store(true)
 		n, err := l.batcher.read(l.conn, x.memory)
 		if err != nil {
 			return err
 		}
-		l.peer.moved()
+		l.peer.noteProgress()
 		x.memory = x.memory[n:]
 	}
 	l.advanced.Store(false)
@@ -188,17 +188,17 @@ func (l *tcpLink) receive(x *transfer) error {
 
 func (p *tcpPeer) String() string { return fmt.Sprintf("rank %d at %s", p.name, p.address) }
 
-func (p *tcpPeer) moved() { p.last.Store(time.Now().UnixNano()) }
+func (p *tcpPeer) noteProgress() { p.lastProgress.Store(time.Now().UnixNano()) }
 
 // A control message is a type byte, a 32-bit length and a payload.
 const (
-	msgBind     byte = iota + 1 // the signature of what the rank binds
-	msgAbort                    // why the group ends
-	msgLeave                    // the rank closes its end
+	msgBind     byte = iota + 1 // the signature of a collective that the rank is binding
+	msgAbort                    // the reason for aborting the group
+	msgLeave                    // the rank is closing its communicator
 	msgProgress                 // the progress counter
 
-	msgHead  = 5
-	msgLimit = 64 << 10
+	msgHeaderSize = 5
+	msgLimit      = 64 << 10
 )
 
 // sendControl sends a control message to the peer.
@@ -207,15 +207,14 @@ func (p *tcpPeer) sendControl(kind byte, text []byte, timeout time.Duration) err
 	b := binary.LittleEndian.AppendUint32([]byte{kind}, uint32(len(text)))
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	_ = p.control.SetWriteDeadline(time.Now().Add(timeout)) // the write says what is wrong
+	_ = p.control.SetWriteDeadline(time.Now().Add(timeout)) // Write reports any problem with the connection
 	_, err := p.control.Write(append(b, text...))
 	return err
 }
 
-// leave ends the data connections' waits and says on control that nothing more
-// comes. Control stays open: closed with unread bytes, it would take back what
-// was told.
-func (p *tcpPeer) leave() {
+// shutdown interrupts I/O on the data connections and half-closes the control connection. Fully
+// closing it with unread data would send a TCP reset, which could discard the abort message.
+func (p *tcpPeer) shutdown() {
 	for _, l := range p.links {
 		_ = l.conn.SetDeadline(time.Unix(1, 0))
 	}
@@ -231,12 +230,12 @@ func (p *tcpPeer) close() {
 	_ = p.control.Close()
 }
 
-// listen handles a peer's control messages until it leaves or fails.
-func (t *TCP) listen(p *tcpPeer) {
-	strange := func(format string, args ...any) {
+// readControl handles a peer's control messages until it leaves or fails.
+func (t *TCP) readControl(p *tcpPeer) {
+	failProtocol := func(format string, args ...any) {
 		t.fail([]int{p.name}, fmt.Errorf("%v: "+format, append([]any{p}, args...)...))
 	}
-	var head [msgHead]byte
+	var head [msgHeaderSize]byte
 	for {
 		if _, err := io.ReadFull(p.control, head[:]); err != nil {
 			t.fail([]int{p.name}, fmt.Errorf("%v is gone: its connection ended: %w", p, err))
@@ -244,20 +243,20 @@ func (t *TCP) listen(p *tcpPeer) {
 		}
 		n := binary.LittleEndian.Uint32(head[1:])
 		if n > msgLimit || head[0] < msgBind || head[0] > msgProgress || head[0] == msgProgress && n != 8 {
-			strange("malformed control message: %x", head)
+			failProtocol("malformed control message: %x", head)
 			return
 		}
 		text := make([]byte, n)
 		if _, err := io.ReadFull(p.control, text); err != nil {
-			t.lost(p, err)
+			t.connectionLost(p, err)
 			return
 		}
 		switch head[0] {
 		case msgBind:
 			select {
-			case p.bound <- text:
+			case p.signatures <- text:
 			default:
-				strange("the peer set up a collective out of order")
+				failProtocol("the peer set up a collective out of order")
 				return
 			}
 		case msgProgress:
@@ -273,26 +272,25 @@ func (t *TCP) listen(p *tcpPeer) {
 	}
 }
 
-// abortText is why the group ends, as it goes over the wire: whether it was the
-// deadline, whose words they are, how many ranks are missing, which, and the
-// words. Ranks go by their names.
-func abortText(rank int, missing []int, reason error) []byte {
-	e := say(rank, reason)
+// encodeAbort returns the payload of an abort message: a timeout flag, the reporting rank, the
+// number of missing ranks, those ranks, and the reason's text. All ranks are global ranks.
+func encodeAbort(rank int, missing []int, reason error) []byte {
+	e := newPeerAbort(rank, reason)
 	b := []byte{0}
-	if e.deadline {
+	if e.timedOut {
 		b[0] = 1
 	}
-	missing = missing[:min(len(missing), mostMissing)]
+	missing = missing[:min(len(missing), maxMissing)]
 	for _, n := range append([]int{e.rank, len(missing)}, missing...) {
 		b = binary.LittleEndian.AppendUint32(b, uint32(n))
 	}
 	return append(b, e.text...)
 }
 
-// mostMissing is how many missing ranks a word names.
-const mostMissing = 1000
+// maxMissing limits the ranks listed in an abort message.
+const maxMissing = 1000
 
-// parseAbort reads an abortText that a peer sent.
+// parseAbort decodes a peer's abort message, in the format of encodeAbort.
 func parseAbort(b []byte, peer int) (missing []int, reason error) {
 	next := func() int {
 		n := binary.LittleEndian.Uint32(b)
@@ -302,10 +300,10 @@ func parseAbort(b []byte, peer int) (missing []int, reason error) {
 	if len(b) < 9 {
 		return []int{peer}, fmt.Errorf("rank %d aborted the group without a reason", peer)
 	}
-	e := &told{deadline: b[0] == 1}
+	e := &peerAbort{timedOut: b[0] == 1}
 	b = b[1:]
 	e.rank = next()
-	for left := min(next(), mostMissing); left > 0 && len(b) >= 4; left-- {
+	for left := min(next(), maxMissing); left > 0 && len(b) >= 4; left-- {
 		if r := next(); !slices.Contains(missing, r) {
 			missing = append(missing, r)
 		}

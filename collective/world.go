@@ -6,17 +6,16 @@ import (
 	"slices"
 )
 
-// World says which groups the ranks of a run form, and which ranks share memory.
-// It is the same value on all ranks.
+// World describes a run's process groups and which ranks share memory. It is the same on all ranks.
 type World struct {
 	Ranks int
-	// Sharing ranks in a row, those of one node, read each other's memory; with
-	// 1 each has its own alone, and all groups go over TCP.
+	// Sharing is the number of consecutive ranks that form a node and read each other's memory. If it
+	// is 1, all groups use TCP.
 	Sharing int
-	Groups  [][]int // each by its ranks, two or more in increasing order
+	Groups  [][]int // each lists two or more ranks in increasing order
 }
 
-// Check returns all that is wrong with a world.
+// Check returns all errors in the world's configuration.
 func (w World) Check() error {
 	if w.Ranks < 1 || w.Sharing < 1 || w.Ranks%w.Sharing != 0 {
 		return fmt.Errorf("collective: cannot divide %d ranks into nodes of %d", w.Ranks, w.Sharing)
@@ -31,10 +30,10 @@ func (w World) Check() error {
 			errs = append(errs, fmt.Errorf("collective: group %d of ranks %v: want several of the %d ranks in increasing order", i, g, w.Ranks))
 			continue
 		}
-		of := w.nodes(g)
-		for _, ranks := range of {
-			if len(ranks) != len(of[0]) {
-				errs = append(errs, fmt.Errorf("collective: group %d of ranks %v is spread unevenly over nodes of %d ranks: %v", i, g, w.Sharing, of))
+		byNode := w.splitByNode(g)
+		for _, ranks := range byNode {
+			if len(ranks) != len(byNode[0]) {
+				errs = append(errs, fmt.Errorf("collective: group %d of ranks %v is spread unevenly over nodes of %d ranks: %v", i, g, w.Sharing, byNode))
 				break
 			}
 		}
@@ -42,50 +41,50 @@ func (w World) Check() error {
 	return errors.Join(errs...)
 }
 
-// nodes cuts a group by the nodes that its ranks are on.
-func (w World) nodes(group []int) (of [][]int) {
+// splitByNode splits a group's ranks by the node that they are on.
+func (w World) splitByNode(group []int) (byNode [][]int) {
 	for i, r := range group {
 		if i == 0 || r/w.Sharing != group[i-1]/w.Sharing {
-			of = append(of, nil)
+			byNode = append(byNode, nil)
 		}
-		of[len(of)-1] = append(of[len(of)-1], r)
+		byNode[len(byNode)-1] = append(byNode[len(byNode)-1], r)
 	}
-	return of
+	return byNode
 }
 
-// near returns those of a group on the node of rank, by their places on it; none
-// where there are fewer than two.
-func (w World) near(group []int, rank int) (places []int) {
+// localMembers returns the node-local indices of the group's members on rank's node, or nil if
+// there are fewer than two.
+func (w World) localMembers(group []int, rank int) (localRanks []int) {
 	for _, r := range group {
 		if r/w.Sharing == rank/w.Sharing {
-			places = append(places, r%w.Sharing)
+			localRanks = append(localRanks, r%w.Sharing)
 		}
 	}
-	if len(places) < 2 {
+	if len(localRanks) < 2 {
 		return nil
 	}
-	return places
+	return localRanks
 }
 
-// far returns, for a rank of a group that spans several nodes, one rank of each:
-// those with its place among the group's on their node; none for other ranks and
-// groups.
-func (w World) far(group []int, rank int) (ranks []int) {
-	of := w.nodes(group)
-	if len(of) == 1 {
+// interNodeGroup returns the ranks that rank talks to over TCP within group, including itself: on
+// each node, the member at the same position. It returns nil if the group is on one node or rank is
+// not a member.
+func (w World) interNodeGroup(group []int, rank int) (ranks []int) {
+	byNode := w.splitByNode(group)
+	if len(byNode) == 1 {
 		return nil
 	}
-	for _, mine := range of {
-		if place := slices.Index(mine, rank); place >= 0 {
-			for _, theirs := range of {
-				ranks = append(ranks, theirs[place])
+	for _, mine := range byNode {
+		if index := slices.Index(mine, rank); index >= 0 {
+			for _, theirs := range byNode {
+				ranks = append(ranks, theirs[index])
 			}
 		}
 	}
 	return ranks
 }
 
-// spans reports whether any group needs more than shared memory.
-func (w World) spans() bool {
-	return slices.ContainsFunc(w.Groups, func(g []int) bool { return len(w.nodes(g)) > 1 })
+// spansNodes reports whether any group spans several nodes, and thus needs TCP.
+func (w World) spansNodes() bool {
+	return slices.ContainsFunc(w.Groups, func(g []int) bool { return len(w.splitByNode(g)) > 1 })
 }

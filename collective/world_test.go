@@ -16,7 +16,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-func TestAWorldIsCutByNodes(t *testing.T) {
+func TestWorldSplitsGroupsByNode(t *testing.T) {
 	w := World{Ranks: 8, Sharing: 4, Groups: [][]int{{0, 4}, {1, 3, 5, 7}, {2, 3}}}
 	if err := w.Check(); err != nil {
 		t.Fatal(err)
@@ -29,11 +29,11 @@ func TestAWorldIsCutByNodes(t *testing.T) {
 		{0, 1, nil, nil},
 		{1, 1, []int{1, 3}, []int{1, 5}},
 		{1, 7, []int{1, 3}, []int{3, 7}},
-		{1, 4, []int{1, 3}, nil}, // it is not in the group
+		{1, 4, []int{1, 3}, nil}, // rank 4 is not a member of this group
 		{2, 2, []int{2, 3}, nil},
 		{2, 6, nil, nil},
 	} {
-		if near, far := w.near(w.Groups[x.group], x.rank), w.far(w.Groups[x.group], x.rank); !slices.Equal(near, x.near) || !slices.Equal(far, x.far) {
+		if near, far := w.localMembers(w.Groups[x.group], x.rank), w.interNodeGroup(w.Groups[x.group], x.rank); !slices.Equal(near, x.near) || !slices.Equal(far, x.far) {
 			t.Errorf("group %d, rank %d: on the node %v, over TCP %v; want %v and %v", x.group, x.rank, near, far, x.near, x.far)
 		}
 	}
@@ -52,15 +52,15 @@ func TestAWorldIsCutByNodes(t *testing.T) {
 	}
 }
 
-// together is an exchange of values among ranks of this process.
-type together struct {
+// memoryExchange implements ConnectSettings.Exchange for ranks within this process.
+type memoryExchange struct {
 	mu     sync.Mutex
 	values [][]byte
 	given  int
 	all    chan struct{}
 }
 
-func (e *together) exchange(rank int, value []byte) [][]byte {
+func (e *memoryExchange) exchange(rank int, value []byte) [][]byte {
 	e.mu.Lock()
 	e.values[rank] = value
 	if e.given++; e.given == len(e.values) {
@@ -71,11 +71,12 @@ func (e *together) exchange(rank int, value []byte) [][]byte {
 	return e.values
 }
 
-// connected runs f for each rank of a world, concurrently in this process.
-func connected(t *testing.T, w World, change func(rank int, set *ConnectSettings), f func(rank int, g *Groups, dev device.Device) error) []error {
+// runWorld connects all ranks of w within this process, runs f concurrently for each, and returns
+// their errors.
+func runWorld(t *testing.T, w World, change func(rank int, set *ConnectSettings), f func(rank int, g *Groups, dev device.Device) error) []error {
 	t.Helper()
 	errs := make([]error, w.Ranks)
-	e := &together{values: make([][]byte, w.Ranks), all: make(chan struct{})}
+	e := &memoryExchange{values: make([][]byte, w.Ranks), all: make(chan struct{})}
 	var wait sync.WaitGroup
 	var nodeFiles []*os.File
 	for rank := range w.Ranks {
@@ -125,18 +126,18 @@ func connected(t *testing.T, w World, change func(rank int, set *ConnectSettings
 	return errs
 }
 
-func TestAWorldOverTCPMeetsInTheGroupsOfAMesh(t *testing.T) {
+func TestTCPAllReduceOverMeshRowsAndColumns(t *testing.T) {
 	files, err := World{Ranks: 4, Sharing: 1}.NodeFiles(0)
 	if err != nil || files != nil {
 		t.Errorf("%d files for ranks that share nothing, %v", len(files), err)
 	}
 	w := World{Ranks: 4, Sharing: 1, Groups: [][]int{{0, 2}, {1, 3}, {0, 1}, {2, 3}}}
-	mustAll(t, connected(t, w, nil, func(rank int, g *Groups, dev device.Device) error {
+	checkNoErrors(t, runWorld(t, w, nil, func(rank int, g *Groups, dev device.Device) error {
 		x := tensor(t, dev, rank, 1000)
 		for i := range x.F32() {
 			x.F32()[i] = float32(1 + rank)
 		}
-		for i, c := range g.Comms { // along the columns, then along the rows
+		for i, c := range g.Comms { // all-reduce along the columns, then along the rows
 			if (c == nil) == slices.Contains(w.Groups[i], rank) {
 				return fmt.Errorf("group %d has %v", i, c)
 			}
@@ -160,11 +161,11 @@ func TestAWorldOverTCPMeetsInTheGroupsOfAMesh(t *testing.T) {
 	}))
 }
 
-func TestRanksOfAWorldGoByTheRunsNumbers(t *testing.T) {
+func TestErrorsUseGlobalRankNumbers(t *testing.T) {
 	w := World{Ranks: 4, Sharing: 1, Groups: [][]int{{1, 3}, {0, 2}}}
-	errs := connected(t, w, nil, func(rank int, g *Groups, dev device.Device) error {
+	errs := runWorld(t, w, nil, func(rank int, g *Groups, dev device.Device) error {
 		if rank == 3 {
-			return nil // it leaves
+			return nil // rank 3 disconnects without binding
 		}
 		if rank != 1 {
 			return nil
@@ -178,7 +179,7 @@ func TestRanksOfAWorldGoByTheRunsNumbers(t *testing.T) {
 	}
 }
 
-func TestARankOfAnotherRunIsNotConnected(t *testing.T) {
+func TestConnectRejectsRankOfAnotherRun(t *testing.T) {
 	w := World{Ranks: 2, Sharing: 1, Groups: [][]int{{0, 1}}}
 	for want, change := range map[string]func(*ConnectSettings){
 		"the peer has a different secret or group":  func(s *ConnectSettings) { s.Run = "other" },
@@ -188,8 +189,8 @@ func TestARankOfAnotherRunIsNotConnected(t *testing.T) {
 			s.Exchange = func(ctx context.Context, _ []byte) ([][]byte, error) { return give(ctx, []byte("\n\n")) }
 		},
 	} {
-		patient(t, 500*time.Millisecond, func(deadline time.Duration) error {
-			err := errors.Join(connected(t, w, func(rank int, s *ConnectSettings) {
+		retryOnTimeout(t, 500*time.Millisecond, func(deadline time.Duration) error {
+			err := errors.Join(runWorld(t, w, func(rank int, s *ConnectSettings) {
 				s.Deadline = deadline
 				if rank == 1 {
 					change(s)
