@@ -1,12 +1,7 @@
 package checkpoint
 
 import (
-	"errors"
-	"fmt"
 	"io"
-	"os"
-	"path/filepath"
-	"syscall"
 
 	"github.com/gofsdp/gofsdp/internal/atomicfile"
 )
@@ -18,16 +13,5 @@ import (
 // sibling directory, which is then renamed. A killed process can leave that one
 // behind; it is safe to delete.
 func WriteHuggingFace(dir string, x Export) error {
-	dir = filepath.Clean(dir)
-	if _, err := os.Lstat(dir); err == nil {
-		return fmt.Errorf("writing the model: %s exists already; choose another directory or remove it", dir)
-	}
-	err := atomicfile.WriteFiles(dir, func(create func(string) (io.WriteCloser, error)) error { return StreamHuggingFace(create, x) })
-	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
-		err = fmt.Errorf("%w; free some space or choose another directory", err)
-	}
-	if err != nil {
-		return fmt.Errorf("writing the model to %s: %w", dir, err)
-	}
-	return nil
+	return atomicfile.WriteNewDir("the model", dir, func(create func(string) (io.WriteCloser, error)) error { return StreamHuggingFace(create, x) })
 }

@@ -9,15 +9,12 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
-	"strings"
 	"syscall"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/exit"
-	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/internal/provenance"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/record"
@@ -28,7 +25,6 @@ import (
 const (
 	runFile  = "run.json"
 	lockFile = "logs/launcher.lock"
-	modelDir = "model"
 )
 
 // checkStorage rejects a run directory that is taken or cannot be created.
@@ -163,27 +159,21 @@ func (d *runDir) reserve() error {
 	return record.WriteFileAtomic(d.reserveFile(), make([]byte, reserveBytes), 0o600)
 }
 
-// earlierExport, followed by its step, names the export of an earlier attempt.
-const earlierExport = "model.step_"
-
-func (d *runDir) setExportAside(step int) error {
-	return setAside(d.ModelDir(), filepath.Join(d.Path(), fmt.Sprint(earlierExport, step)))
+func (d *runDir) setExportAside(step int) (err error) {
+	for _, x := range exportDirs {
+		err = cmp.Or(err, setAside(filepath.Join(d.Path(), x.name), filepath.Join(d.Path(), x.earlier(step))))
+	}
+	return err
 }
 
 // removeExportsUpTo removes the earlier exports that one of this step supersedes.
 func (d *runDir) removeExportsUpTo(step int) {
-	names, _ := fs.Glob(os.DirFS(d.Path()), earlierExport+"*")
-	for _, name := range names {
-		if supersededExport(name, step) {
-			os.RemoveAll(filepath.Join(d.Path(), name))
+	entries, _ := os.ReadDir(d.Path())
+	for _, e := range entries {
+		if supersededExport(e.Name(), step) {
+			os.RemoveAll(filepath.Join(d.Path(), e.Name()))
 		}
 	}
-}
-
-func supersededExport(name string, step int) bool {
-	digits, ok := strings.CutPrefix(name, earlierExport)
-	n, err := strconv.Atoi(digits)
-	return ok && err == nil && n > 0 && n <= step
 }
 
 // setAside renames path, if it exists, replacing the target.
@@ -252,10 +242,12 @@ func (c *coordinator) checkReopened(ctx context.Context, hasCheckpoint bool) err
 	if hasCheckpoint {
 		return train.CheckMetrics(c.dir.Dir)
 	}
-	if _, err := store.ReadFile(ctx, c.location(modelDir, hfcache.ConfigFile)); err == nil {
-		return fmt.Errorf("run.name: %s has a model but no checkpoint to resume from; choose another name, and set model to %s to train it further", c.dir.Path(), c.dir.ModelDir())
-	} else if !errors.Is(err, fs.ErrNotExist) {
-		return err
+	for _, x := range exportDirs {
+		if _, err := store.ReadFile(ctx, c.location(x.name, x.marker)); err == nil {
+			return fmt.Errorf("run.name: %s has a model but no checkpoint to resume from; choose another name, and set model to %s to train it further", c.dir.Path(), filepath.Join(c.dir.Path(), x.name))
+		} else if !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
 	}
 	if !mayHaveTrained(c.previous) {
 		return nil // the user may be correcting the setting that made it fail

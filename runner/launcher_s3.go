@@ -43,7 +43,9 @@ type s3Run struct {
 	uncommitted   *trainstate.Manifest // the last checkpoint, if its commit failed
 	exportPending bool                 // the local model awaits upload
 	exportStep    int
-	storedStep    int // of the model on S3; 0 if unknown
+	storedStep    int         // of the model on S3; 0 if unknown
+	vacated       []exportDir // no longer hold storedStep's export
+	uploaded      []exportDir // by the last upload
 }
 
 // openS3 locks the run, downloads its records, and tells the ranks in job where it is.
@@ -165,7 +167,7 @@ func (s *s3Run) close(ctx context.Context, result Result, runErr error) (Result,
 	case err != nil:
 		return result, errors.Join(fmt.Errorf("the results were not uploaded: %w; they are in %s: copy its contents to %s", err, s.dir, s.uri), runErr)
 	case s.exportStep > 0:
-		fmt.Fprintf(s.out, "the weights are in %s\n", store.Join(s.uri, modelDir))
+		fmt.Fprintln(s.out, describeExports(s.uploaded, func(name ...string) string { return store.Join(s.uri, name...) }))
 	}
 	os.RemoveAll(filepath.Dir(s.dir))
 	result.Dir = s.uri

@@ -13,7 +13,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/trainstate"
 )
@@ -27,7 +26,7 @@ var finalSyncTimeout = time.Minute
 // of the control plane, and attempts.json repeats part of run.json.
 func notRecord(name string) bool {
 	top, _, _ := strings.Cut(name, "/")
-	return top == "control.json" || top == "attempts.json" || top == modelDir || strings.HasPrefix(top, earlierExport) ||
+	return top == "control.json" || top == "attempts.json" || isExportDir(top) || earlierExportStep(top) > 0 ||
 		strings.HasPrefix(top, "checkpoint_") || strings.HasPrefix(name, lockFile) || strings.Contains("/"+name, "/.")
 }
 
@@ -124,10 +123,10 @@ func (s *s3Run) createRecord(ctx context.Context) error {
 	return err
 }
 
-// vacateModel empties model/ on S3. As in a directory, the export of a later step is
-// kept as model.step_N until one supersedes it.
-func (s *s3Run) vacateModel(ctx context.Context) error {
-	uri := store.Join(s.uri, modelDir)
+// vacate empties an export's directory on S3. As in a directory, the export of a later step
+// is kept as NAME.step_N until one supersedes it.
+func (s *s3Run) vacate(ctx context.Context, x exportDir) error {
+	uri := store.Join(s.uri, x.name)
 	earlier, err := store.List(ctx, uri) // before the renewal, so it cannot be a successor's
 	if err != nil {
 		return err
@@ -135,26 +134,37 @@ func (s *s3Run) vacateModel(ctx context.Context) error {
 	if err := s.lease.Renew(ctx); err != nil {
 		return err
 	}
-	if s.storedStep > s.exportStep {
-		err = store.MoveDir(ctx, uri, store.Join(s.uri, fmt.Sprint(earlierExport, s.storedStep)), hfcache.ConfigFile)
-	} else if len(earlier) > 0 {
-		err = store.DeleteDir(ctx, uri, hfcache.ConfigFile)
+	switch {
+	case len(earlier) == 0:
+	case s.storedStep > s.exportStep && !slices.Contains(s.vacated, x):
+		err = store.MoveDir(ctx, uri, store.Join(s.uri, x.earlier(s.storedStep)), x.marker)
+	default:
+		err = store.DeleteDir(ctx, uri, x.marker)
 	}
 	if err == nil {
-		s.storedStep = 0
+		s.vacated = append(s.vacated, x)
 	}
 	return err
 }
 
-// uploadExport replaces the model on S3.
-func (s *s3Run) uploadExport(ctx context.Context) error {
+// uploadExport replaces the adapter and the model on S3.
+func (s *s3Run) uploadExport(ctx context.Context) (err error) {
 	if err := s.lease.Renew(ctx); err != nil { // saves a stale launcher the transfer
 		return err
 	}
-	vacate := func() error { return s.vacateModel(ctx) }
-	if err := store.ReplaceDir(ctx, filepath.Join(s.dir, modelDir), store.Join(s.uri, modelDir), hfcache.ConfigFile, vacate); err != nil {
-		return err
+	local := exportsIn(s.dir)
+	for _, x := range exportDirs {
+		vacate := func() error { return s.vacate(ctx, x) }
+		if x == modelDir && slices.Equal(local, []exportDir{adapterDir}) {
+			err = vacate() // an earlier merge would not match the adapter
+		} else if x == modelDir || slices.Contains(local, x) {
+			err = store.ReplaceDir(ctx, filepath.Join(s.dir, x.name), store.Join(s.uri, x.name), x.marker, vacate)
+		}
+		if err != nil {
+			return err
+		}
 	}
+	s.vacated, s.uploaded = nil, local
 	objects, _ := store.List(ctx, s.uri) // a superseded export only wastes space
 	for _, o := range objects {
 		if supersededExport(path.Dir(o.Name), s.exportStep) {
@@ -175,7 +185,7 @@ func (s *s3Run) flush(ctx context.Context) error {
 		}
 	}
 	s.uncommitted = nil // if S3 rejected it, clear deletes its shards
-	return os.RemoveAll(filepath.Join(s.dir, modelDir))
+	return errors.Join(os.RemoveAll(filepath.Join(s.dir, adapterDir.name)), os.RemoveAll(filepath.Join(s.dir, modelDir.name)))
 }
 
 // commit completes a checkpoint whose files the ranks have uploaded. If it fails, each sync

@@ -33,9 +33,14 @@ type rankStorage interface {
 	checkSpace(*train.Run) (retention, error)
 	// writeCheckpointFile durably writes one file of an uncommitted checkpoint.
 	writeCheckpointFile(step int, name string, fill func(io.Writer) error) error
-	// export writes the model and returns a phrase that says where it is. It is collective.
-	export(*train.Run) (where string, _ error)
+	// export atomically writes one export. All ranks call it, and stream is collective.
+	export(dir exportDir, stream exportStream) error
+	// describe returns a phrase that says where the written exports are.
+	describe([]exportDir) string
 }
+
+// exportStream writes files, on rank 0 only, as train.Run.ExportTo does.
+type exportStream func(create func(name string) (io.WriteCloser, error)) error
 
 func newRankStorage(r *rank) (s rankStorage) {
 	s = sharedDir{r}
@@ -62,9 +67,15 @@ func (s sharedDir) writeCheckpointFile(step int, name string, fill func(io.Write
 	return storeFile(filepath.Join(s.start.Dir, trainstate.StagingName(step, s.start.Attempt), name), fill)
 }
 
-func (s sharedDir) export(run *train.Run) (string, error) {
-	return "the weights are in " + s.location(modelDir), run.Export(filepath.Join(s.start.Dir, modelDir))
+func (s sharedDir) export(dir exportDir, stream exportStream) error {
+	if s.start.Rank != 0 {
+		return stream(nil)
+	}
+	path := filepath.Join(s.start.Dir, dir.name)
+	return atomicfile.WriteNewDir("the "+dir.name, path, stream)
 }
+
+func (s sharedDir) describe(dirs []exportDir) string { return describeExports(dirs, s.location) }
 
 // launcherDisk is a run directory that only the launcher has. Files are streamed to it.
 type launcherDisk struct {
@@ -82,13 +93,13 @@ func (s launcherDisk) writeCheckpointFile(step int, name string, fill func(io.Wr
 	return cmp.Or(fill(w), w.Close())
 }
 
-func (s launcherDisk) export(run *train.Run) (string, error) {
-	const staging = ".model.partial-upload" // record.Dir.Conclude removes such leftovers
-	err := run.ExportTo(func(name string) (io.WriteCloser, error) { return s.client.Upload(filepath.Join(staging, name)) })
+func (s launcherDisk) export(dir exportDir, stream exportStream) error {
+	staging := "." + dir.name + ".partial-upload" // record.Dir.Conclude removes such leftovers
+	err := stream(func(name string) (io.WriteCloser, error) { return s.client.Upload(filepath.Join(staging, name)) })
 	if err == nil && s.start.Rank == 0 {
-		err = s.client.Commit(staging, modelDir)
+		err = s.client.Commit(staging, dir.name)
 	}
-	return "the weights are in " + s.location(modelDir), err
+	return err
 }
 
 // s3Bucket is a run on S3. Checkpoints go there directly, and the model through the launcher.
@@ -120,10 +131,12 @@ func (s s3Bucket) writeCheckpointFile(step int, name string, fill func(io.Writer
 	return store.Upload(ctx, s.location(trainstate.Name(step), name), store.IfAbsent, fill)
 }
 
-func (s s3Bucket) export(run *train.Run) (string, error) {
-	_, err := s.workDir.export(run)
-	return "uploading the weights", err // the launcher reports the result
+func (s s3Bucket) export(dir exportDir, stream exportStream) error {
+	return s.workDir.export(dir, stream)
 }
+
+// describe leaves the result to the launcher.
+func (s3Bucket) describe([]exportDir) string { return "uploading the weights" }
 
 // Shards pass through a small window of the page cache. Allocating gigabytes of it can
 // take longer than the I/O, and counts against a pod's memory.

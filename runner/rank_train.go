@@ -100,7 +100,7 @@ func (r *preparedRank) export(sum train.Summary, hasCheckpoint bool, err error) 
 			_, exportErr = r.session.Exchange(r.session.Context(), exportBarrier, nil)
 		}
 		if exportErr == nil {
-			where, exportErr = r.storage.export(r.run)
+			where, exportErr = r.storage.describe([]exportDir{modelDir}), r.storage.export(modelDir, r.run.ExportTo)
 		}
 		if exportErr == nil { // reported at once, so that a later failure cannot restart a finished run
 			r.rec.ExportedStep, r.rec.Resumable = sum.Steps, err != nil || sum.Interrupted

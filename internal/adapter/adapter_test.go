@@ -61,7 +61,7 @@ func randomTensors(spec *lora.Spec) Tensors {
 func writeAdapter(t *testing.T, dir string, spec *lora.Spec, base Base) string {
 	t.Helper()
 	must(t, os.MkdirAll(filepath.Dir(dir), 0o777))
-	must(t, atomicfile.WriteFiles(dir, Export{Spec: spec, Base: base, Tensors: randomTensors(spec), Model: checkpoint.Export{Config: shape}}.Stream))
+	must(t, atomicfile.WriteNewDir("the adapter", dir, Export{Spec: spec, Base: base, Tensors: randomTensors(spec), Model: checkpoint.Export{Config: shape}}.Stream))
 	return dir
 }
 
