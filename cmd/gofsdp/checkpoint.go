@@ -5,6 +5,7 @@ import (
 	"errors"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/command/export"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/trainstate"
 	"github.com/gofsdp/gofsdp/safetensors"
@@ -13,7 +14,7 @@ import (
 type checkpointCommand struct {
 	Ls     checkpointListCommand   `cmd:"" help:"List a run's checkpoints, newest first."`
 	Verify checkpointVerifyCommand `cmd:"" help:"Verify the checksums of a checkpoint, or of all checkpoints of a run."`
-	Export checkpointExportCommand `cmd:"" help:"Write a checkpoint, or a run's newest, as a Hugging Face directory."`
+	Export checkpointExportCommand `cmd:"" help:"Write a checkpoint, or a run's newest, as a Hugging Face directory. An adapter is merged into its base."`
 }
 
 type checkpointPath struct {
@@ -49,9 +50,10 @@ func (c *checkpointVerifyCommand) Run(a *app) error {
 }
 
 type checkpointExportCommand struct {
-	checkpointPath
+	Path      string `arg:"" help:"Checkpoint, run or adapter directory, local or s3://."`
 	Out       string `arg:"" help:"Directory to create, local or s3://."`
 	Precision string `default:"f32" enum:"f32,bf16" help:"Type of the exported weights: f32 or bf16."`
+	Adapter   bool   `help:"Write a LoRA checkpoint's adapter, in f32, instead of the merged model."`
 }
 
 // Run exports without loading the model into memory.
@@ -60,12 +62,9 @@ func (c *checkpointExportCommand) Run(a *app) error {
 	if err != nil {
 		return err
 	}
-	dirs, err := trainstate.Find(a.ctx, c.Path)
+	source, err := export.Write(a.ctx, c.Path, c.Out, export.Options{Type: dtype, AdapterOnly: c.Adapter, Log: a.notef})
 	if err == nil {
-		err = trainstate.Export(a.ctx, dirs[0], c.Out, dtype)
-	}
-	if err == nil {
-		a.printf("exported %s to %s\n", dirs[0], c.Out)
+		a.printf("exported %s to %s\n", source, c.Out)
 	}
 	return exit.User(err)
 }

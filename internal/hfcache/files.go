@@ -1,6 +1,7 @@
 package hfcache
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -164,4 +165,18 @@ func weightsProblem(name string) string {
 		return "only safetensors weights are supported; convert the model with transformers' save_pretrained"
 	}
 	return ""
+}
+
+// WeightBytes returns the size of a model's weights without reading them: in float32 if the
+// config.json in dir says so, and otherwise in 16 bits. dir may be empty.
+func WeightBytes(dir string, params int64) int64 {
+	var stored struct {
+		DType    string `json:"dtype"`
+		OldDType string `json:"torch_dtype"`
+	}
+	text, _ := os.ReadFile(filepath.Join(dir, ConfigFile))
+	if dir != "" && json.Unmarshal(text, &stored) == nil && cmp.Or(stored.DType, stored.OldDType) == "float32" {
+		return 4 * params
+	}
+	return 2 * params
 }

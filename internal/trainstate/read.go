@@ -217,6 +217,11 @@ func Export(ctx context.Context, dir, out string, dtype safetensors.DType) error
 	if !m.HasStopTokens {
 		x.StopTokens = templateStopTokens(x.From)
 	}
+	return WriteModel(ctx, out, x)
+}
+
+// WriteModel writes a Hugging Face directory to out, which may be an s3:// URI.
+func WriteModel(ctx context.Context, out string, x checkpoint.Export) error {
 	if store.IsURI(out) {
 		return exportToS3(ctx, out, x)
 	}

@@ -194,7 +194,10 @@ func (s *session) postponeShutdown(ctx context.Context) (stop func()) {
 }
 
 func (s *session) printResults(got fetched, succeeded bool) {
-	if got.has("model/config.json") {
+	if got.has("adapter/adapter_config.json") {
+		s.printf("adapter: %s", filepath.Join(got.dir, "adapter"))
+	}
+	if _, err := os.Stat(filepath.Join(got.dir, "model", "config.json")); err == nil && got.has("model/config.json") {
 		s.printf("model:  %s", filepath.Join(got.dir, "model"))
 	}
 	if !succeeded {

@@ -117,7 +117,14 @@ func (m *Mirror) fetchOnce(ctx context.Context, source Source, checkpoints bool,
 	if len(files) == 0 {
 		return all, nil
 	}
-	if err := m.checkSpace(files); err != nil {
+	err = m.checkSpace(files)
+	if err != nil && slices.ContainsFunc(files, func(f File) bool { return path.Dir(f.Name) == "adapter" }) {
+		files = slices.DeleteFunc(files, func(f File) bool { return path.Dir(f.Name) == "model" })
+		if err = m.checkSpace(files); err == nil {
+			fmt.Fprintf(progress.out, "warning: %s has no space for the merged model, so only the adapter is fetched; gofsdp checkpoint export merges it later\n", m.Dir)
+		}
+	}
+	if err != nil {
 		return nil, err
 	}
 	progress.start(files, m.Dir)

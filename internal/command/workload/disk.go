@@ -2,7 +2,6 @@ package workload
 
 import (
 	"cmp"
-	"encoding/json"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -83,17 +82,7 @@ func weightBytes(cfg *config.Config) int64 {
 	if !known || cfg.Train.Weights == "fresh" {
 		return 0
 	}
-	var stored struct {
-		DType    string `json:"dtype"`
-		OldDType string `json:"torch_dtype"`
-	}
-	if source.Dir != "" {
-		text, _ := os.ReadFile(filepath.Join(source.Dir, hfcache.ConfigFile)) // resolveModel has parsed it
-		if json.Unmarshal(text, &stored) == nil && cmp.Or(stored.DType, stored.OldDType) == "float32" {
-			return 4 * source.Config.NumParams()
-		}
-	}
-	return 2 * source.Config.NumParams()
+	return hfcache.WeightBytes(source.Dir, source.Config.NumParams())
 }
 
 var compressedFile = regexp.MustCompile(`\.(gz|zstd?|parquet)$`)

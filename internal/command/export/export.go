@@ -1,0 +1,181 @@
+// Package export implements gofsdp checkpoint export. It writes a checkpoint, a run or an
+// adapter as a Hugging Face model, and holds no more than the adapter in memory.
+package export
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/checkpoint"
+	"github.com/gofsdp/gofsdp/internal/adapter"
+	"github.com/gofsdp/gofsdp/internal/atomicfile"
+	"github.com/gofsdp/gofsdp/internal/hfcache"
+	"github.com/gofsdp/gofsdp/internal/remote/fetch"
+	"github.com/gofsdp/gofsdp/internal/remote/hub"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/trainstate"
+	"github.com/gofsdp/gofsdp/model"
+	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/safetensors"
+)
+
+// Options say what Write writes.
+type Options struct {
+	Type        safetensors.DType // of a model's weights
+	AdapterOnly bool              // the adapter instead of the merged model
+	Log         func(string, ...any)
+}
+
+// Write exports the newest weights at path to the new directory out, and returns the
+// checkpoint or adapter that it read. Both may be s3:// URIs.
+func Write(ctx context.Context, path, out string, o Options) (source string, _ error) {
+	source, m, err := newest(ctx, path)
+	if err != nil {
+		return "", err
+	}
+	isAdapter := m == nil || slices.ContainsFunc(m.Files, func(f trainstate.File) bool { return f.Name == hfcache.AdapterConfigFile })
+	switch {
+	case o.AdapterOnly && !isAdapter:
+		return "", fmt.Errorf("--adapter: %s is not from a LoRA run; leave out the flag", source)
+	case o.AdapterOnly && m == nil:
+		return "", fmt.Errorf("--adapter: %s already is an adapter; copy it, or name a checkpoint", source)
+	case !isAdapter:
+		return source, trainstate.Export(ctx, source, out, o.Type)
+	}
+	files, read := "*", readAdapter
+	if m != nil {
+		files = "*.{json,jinja,txt,model}"
+		read = func(ctx context.Context, f *adapter.Folder, _ Options) (adapter.Export, error) {
+			return readCheckpoint(ctx, f, source, m)
+		}
+	}
+	dir, err := fetch.Dir(ctx, source, files)
+	if err != nil {
+		return "", err
+	}
+	folder, err := adapter.OpenFolder(dir)
+	if err != nil {
+		return "", err
+	}
+	x, err := read(ctx, folder, o)
+	switch {
+	case err != nil:
+		return "", err
+	case o.AdapterOnly:
+		return source, writeAdapter(out, x)
+	}
+	return source, writeMerged(ctx, out, folder, x, o)
+}
+
+// newest returns the checkpoint or adapter that path denotes, and a checkpoint's manifest.
+// Of a run, that is its exported adapter unless a checkpoint is later.
+func newest(ctx context.Context, path string) (dir string, _ *trainstate.Manifest, _ error) {
+	if hasAdapter(ctx, path) {
+		return path, nil, nil
+	}
+	var m *trainstate.Manifest
+	dirs, err := trainstate.Find(ctx, path)
+	if err == nil {
+		dir = dirs[0]
+		m, err = trainstate.VerifyHeaders(ctx, dir)
+	}
+	if exported := store.Join(path, "adapter"); hasAdapter(ctx, exported) && (err != nil || exportedStep(ctx, path) >= m.Step) {
+		return exported, nil, nil
+	}
+	return dir, m, err
+}
+
+func hasAdapter(ctx context.Context, dir string) bool {
+	if !store.IsURI(dir) {
+		return hfcache.IsAdapter(hfcache.In(dir))
+	}
+	_, err := store.Head(ctx, store.Join(dir, hfcache.AdapterWeightsFile))
+	return err == nil
+}
+
+// exportedStep returns 0 if the run's record cannot be read.
+func exportedStep(ctx context.Context, run string) int {
+	var rec record.Run
+	if content, err := store.ReadFile(ctx, store.Join(run, "run.json")); err != nil || json.Unmarshal(content, &rec) != nil {
+		return 0
+	}
+	return rec.ExportedStep
+}
+
+func readAdapter(ctx context.Context, f *adapter.Folder, o Options) (x adapter.Export, err error) {
+	src, err := resolveBase(ctx, f, hub.Options{Log: o.Log})
+	if err != nil {
+		return x, err
+	}
+	a, err := f.Open(src.Config)
+	if err != nil {
+		return x, err
+	}
+	x = adapter.Export{Spec: a.Spec, Model: checkpoint.Export{Config: src.Config, From: f.TokenizerDir(src), Base: src.Dir}}
+	x.Tensors, err = a.Load()
+	return x, err
+}
+
+func readCheckpoint(ctx context.Context, f *adapter.Folder, dir string, m *trainstate.Manifest) (x adapter.Export, err error) {
+	x = adapter.Export{Base: f.Base, Tensors: adapter.Tensors{}, Model: checkpoint.Export{From: f.Dir}}
+	if x.Model.Config, err = trainstate.Model(ctx, dir); err != nil {
+		return x, err
+	}
+	if x.Spec, err = f.Spec(x.Model.Config); err != nil {
+		return x, err
+	}
+	r := trainstate.NewReader(m, trainstate.InDir(ctx, dir))
+	for _, t := range x.Spec.Tensors(x.Model.Config.Hidden) {
+		x.Tensors[t.Name] = make([]float32, t.Len())
+		if err := r.Read(trainstate.States[0]+t.Name, 0, x.Tensors[t.Name]); err != nil {
+			return x, fmt.Errorf("%s: %w", dir, err)
+		}
+	}
+	return x, nil
+}
+
+func resolveBase(ctx context.Context, f *adapter.Folder, o hub.Options) (src model.Source, err error) {
+	name := f.Base.Name
+	if f.Base.Seed == nil {
+		if name, err = fetch.Base(ctx, f, "", o); err != nil {
+			return src, err
+		}
+	}
+	return model.Resolve(name)
+}
+
+func writeAdapter(out string, x adapter.Export) error {
+	if store.IsURI(out) {
+		return errors.New("--adapter: writes only to a local directory; upload it afterwards")
+	}
+	return atomicfile.WriteNewDir("the adapter", out, x.Stream)
+}
+
+func writeMerged(ctx context.Context, out string, f *adapter.Folder, x adapter.Export, o Options) error {
+	var base adapter.ReadFunc
+	if seed := f.Base.Seed; seed != nil {
+		base = adapter.RandomWeights(x.Model.Config, *seed)
+	} else {
+		src, err := resolveBase(ctx, f, hub.Options{Weights: true, Log: o.Log})
+		if err != nil {
+			return err
+		}
+		src.Config = x.Model.Config // the weights must have the trained architecture
+		weights, err := f.OpenBase(ctx, src)
+		if err != nil {
+			return err
+		}
+		defer weights.Close()
+		base = weights.Read
+	}
+	merged := adapter.Merge(base, x.Model.Config, x.Spec, x.Tensors)
+	x.Model.Type = o.Type
+	x.Model.Weight = func(param string, first int, dst []float32) error {
+		merged(param, first, dst)
+		return ctx.Err()
+	}
+	return trainstate.WriteModel(ctx, out, x.Model)
+}
