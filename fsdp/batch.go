@@ -29,6 +29,8 @@ func (p *Plan) batchBuffers() {
 	add(&p.in.Start, "document starts", device.I32, rows)
 	add(&p.in.Pos, "positions", device.I32, rows)
 	add(&p.in.Scale, "loss scale", device.F32, 1)
+	add(&p.in.Order, "row order", device.I32, rows)
+	add(&p.in.Slot, "row slots", device.I32, rows)
 	if p.SharePrefixes {
 		add(&p.in.End, "subtree ends", device.I32, rows)
 	}
@@ -51,6 +53,11 @@ func (e *Engine) feed(b Batch, scale float32) {
 	put(in.Targets, b.Targets)
 	put(in.Start, b.Start)
 	put(in.Pos, b.Pos)
+	order, targets := e.mail(in.Order).I32(), e.mail(in.Targets).I32()
+	e.bucket = p.orderRows(order, e.mail(in.Slot).I32(), b.Targets)
+	for i, row := range order {
+		targets[i] = b.Targets[row]
+	}
 	e.mail(in.Scale).F32()[0] = scale
 	switch {
 	case b.End != nil && !p.SharePrefixes:
@@ -63,4 +70,19 @@ func (e *Engine) feed(b Batch, scale float32) {
 			end[i] = int32(p.SeqLen)
 		}
 	}
+}
+
+// runBatch runs a program on the batch that feed has prepared, and returns its losses to
+// the batch's order.
+func (e *Engine) runBatch(prog *Program) error {
+	if err := e.run(prog); err != nil {
+		return err
+	}
+	p := e.Plan
+	clear(e.losses)
+	losses := e.mail(p.loss).F32()
+	for i, row := range e.mail(p.in.Order).I32()[:p.bucketSize(e.bucket)] {
+		e.losses[row] = losses[i]
+	}
+	return nil
 }

@@ -28,6 +28,9 @@ type Engine struct {
 	stale    bool // the all-gathers that Update deferred have not run
 	gathered int  // the unit that Whole was called for
 
+	bucket int       // of the current batch's trained rows
+	losses []float32 // of the last batch, in its order
+
 	logits []float32 // [Decoding.Seqs,Vocab]: of each sequence's newest token
 	cached []int     // rows in each sequence's caches
 }
@@ -52,8 +55,18 @@ type boundOp struct {
 	record device.Event // nil where nobody waits for it
 	parts  int          // of the first of a step's operations: how many they are
 	number *int64       // of the first of a collective's: where it is counted
-	list   []device.Op  // of the last of several that are launched at once: all of them
-	joined bool         // it is launched with a later one
+
+	buckets []device.Op   // of a step on trained rows: replaces Op; nil entries are skipped
+	batched bool          // it is launched as part of a list
+	lists   [][]device.Op // set on a list's last operation: the list, or one per bucket
+}
+
+// in returns the operation to run in a bucket, or nil.
+func (o *boundOp) in(bucket int) device.Op {
+	if o.buckets != nil {
+		return o.buckets[bucket]
+	}
+	return o.Op
 }
 
 // NewEngine allocates the plan's arenas on dev and binds the plan to it. comms
@@ -84,7 +97,7 @@ func (f *Flight) NewEngine(p *Plan, dev device.Device, comms Comms) (e *Engine, 
 		}
 	}
 	f.plan.Store(p)
-	made := &Engine{Plan: p, dev: dev, comms: comms, bound: map[*Program]*program{}, flight: f}
+	made := &Engine{Plan: p, dev: dev, comms: comms, bound: map[*Program]*program{}, flight: f, losses: make([]float32, p.loss.Len)}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, made.free())
@@ -159,6 +172,9 @@ func (e *Engine) bind(prog *Program) error {
 		}
 		for k, op := range ops {
 			o := boundOp{Op: op, step: i, queue: e.queues[s.Stream]}
+			if s.rows.len() > 0 {
+				o.buckets = e.Plan.byBucket(op, s.rows)
+			}
 			if k == 0 {
 				o.parts, o.number = len(ops), e.flight.number(s)
 				for _, w := range s.Waits {
@@ -171,7 +187,7 @@ func (e *Engine) bind(prog *Program) error {
 			b.ops = append(b.ops, o)
 		}
 	}
-	b.list(e.queues[Computing])
+	b.batchLaunches(e.queues[Computing])
 	e.bound[prog] = b
 	return nil
 }
@@ -244,10 +260,10 @@ func (e *Engine) run(p *Program) error {
 		for _, w := range o.waits {
 			o.queue.Wait(w)
 		}
-		if o.parts > 0 {
-			e.flight.rings[b.plan.Steps[o.step].Stream].launch(b.plan, o)
+		if o.parts > 0 && o.in(e.bucket) != nil {
+			e.flight.rings[b.plan.Steps[o.step].Stream].launch(b.plan, o, e.bucket)
 		}
-		o.launch()
+		o.launch(e.bucket)
 		if o.record != nil {
 			o.queue.Record(o.record)
 		}
@@ -316,7 +332,7 @@ func (e *Engine) sync() error {
 // whole step). Losses holds each row's loss afterwards, unscaled.
 func (e *Engine) MicroBatch(b Batch, scale float32, first bool) error {
 	e.feed(b, scale)
-	return e.run(e.micro(first))
+	return e.runBatch(e.micro(first))
 }
 
 func (e *Engine) micro(first bool) *Program {
@@ -337,12 +353,12 @@ func (e *Engine) micro(first bool) *Program {
 // Evaluate runs the forward alone; Losses holds each row's loss afterwards.
 func (e *Engine) Evaluate(b Batch) error {
 	e.feed(b, 0)
-	return e.run(&e.Plan.Evaluation)
+	return e.runBatch(&e.Plan.Evaluation)
 }
 
 // Losses returns the loss of each row of the last batch in nats, 0 where the
 // target is masked. It is overwritten by the next batch.
-func (e *Engine) Losses() []float32 { return e.mail(e.Plan.loss).F32() }
+func (e *Engine) Losses() []float32 { return e.losses }
 
 // Agreement is what all ranks know alike of a step before they use it.
 type Agreement struct {
@@ -436,10 +452,13 @@ func (e *Engine) Locate(b Batch, scale float32, first bool, stream device.Stream
 	e.flight.replay(stream)
 	for i := range e.bound[prog].ops {
 		o := &e.bound[prog].ops[i]
-		if o.parts > 0 {
-			e.flight.rings[replays].launch(prog, o)
+		if o.in(e.bucket) == nil {
+			continue
 		}
-		stream.Launch(o.Op)
+		if o.parts > 0 {
+			e.flight.rings[replays].launch(prog, o, e.bucket)
+		}
+		stream.Launch(o.in(e.bucket))
 	}
 	if err := stream.Sync(); err != nil {
 		return fmt.Errorf("%s: %w", prog.Name, err)
@@ -452,7 +471,7 @@ func (e *Engine) Locate(b Batch, scale float32, first bool, stream device.Stream
 func (e *Engine) Describe(op device.Op, operand string) string {
 	for _, b := range e.bound {
 		for _, o := range b.ops {
-			if o.Op != op {
+			if o.Op != op && (op == nil || !slices.Contains(o.buckets, op)) {
 				continue
 			}
 			s := b.plan.Steps[o.step]

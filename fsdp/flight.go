@@ -240,7 +240,7 @@ func (f *Flight) replay(s device.Stream) {
 func (f *Flight) bind(prog *Program, i int, op collective.Op, comm collective.Comm) ([]device.Op, error) {
 	r, number := &f.rings[bindings], &f.bound[groupIndex(op)][prog.Steps[i].Axis]
 	r.open()
-	r.queue(prog, i, 1, *number)
+	r.queue(ringEntry{prog: prog, step: i, op: op, parts: 1, number: *number})
 	*number++
 	r.Begin()
 	ops, err := comm.Bind(op)
@@ -259,13 +259,17 @@ func (f *Flight) number(s Step) *int64 {
 
 // launch records a plan step as queued. It is called just before the step's first operation is
 // launched.
-func (r *ring) launch(prog *Program, o *boundOp) {
+func (r *ring) launch(prog *Program, o *boundOp, bucket int) {
 	number := int64(0)
 	if o.number != nil {
 		number = *o.number
 		*o.number++
 	}
-	r.queue(prog, o.step, o.parts, number)
+	op := prog.Steps[o.step].Op
+	if o.buckets != nil {
+		op = o.buckets[bucket]
+	}
+	r.queue(ringEntry{prog: prog, step: o.step, op: op, parts: o.parts, number: number})
 }
 
 // ring is a ring buffer of one stream's most recent operations. It implements device.Observer.
@@ -293,7 +297,8 @@ const ringLen = 2 * device.QueueLen
 type ringEntry struct {
 	prog                 *Program
 	step                 int
-	number               int64 // a collective's sequence number
+	op                   device.Op // the step's operation, on the rows that it ran on
+	number               int64     // a collective's sequence number
 	part, parts          int
 	queued, begun, ended time.Duration // offsets from ring.epoch; 0 if not yet reached
 	firstPartEnded       time.Duration // set only during a trace, for operations of several parts
@@ -317,14 +322,14 @@ func (r *ring) open() {
 	}
 }
 
-func (r *ring) queue(prog *Program, step, parts int, number int64) {
+func (r *ring) queue(entry ringEntry) {
 	if r.slots == nil {
 		return
 	}
-	now := time.Since(r.epoch)
+	entry.queued = time.Since(r.epoch)
 	r.mu.Lock()
 	if r.launched-r.completed+maxRecentOps < int64(len(r.slots)) { // a failed GPU reports no more progress
-		*r.slot(r.launched) = ringEntry{prog: prog, step: step, parts: parts, number: number, queued: now}
+		*r.slot(r.launched) = entry
 		r.launched++
 	}
 	r.mu.Unlock()

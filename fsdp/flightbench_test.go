@@ -16,7 +16,7 @@ func BenchmarkFlightRecorderOverhead(b *testing.B) {
 	o := &boundOp{parts: 1, step: 3}
 	b.ReportAllocs()
 	for b.Loop() {
-		r.launch(&p.Micro[0], o)
+		r.launch(&p.Micro[0], o, 0)
 		r.Begin()
 		r.End(nil)
 	}

@@ -118,9 +118,13 @@ func l2(x []float32) (n float64) {
 	return math.Sqrt(n)
 }
 
-// evaluated returns the logits of the last Evaluate, whose head must have run in
-// one piece.
-func evaluated(e *Engine) []float32 {
+// evaluated returns the logits of all rows of b. The head must run in one chunk.
+func evaluated(tb testing.TB, e *Engine, b Batch) []float32 {
+	tb.Helper()
+	b.Targets = make([]int32, len(b.IDs))
+	if err := e.Evaluate(b); err != nil {
+		tb.Fatal(err)
+	}
 	var t device.Tensor
 	for _, s := range e.Plan.Evaluation.Steps {
 		if h, ok := s.Op.(*device.HeadLoss); ok {
@@ -165,7 +169,7 @@ func TestLossLogitsAndGradientsEqualTransformers(t *testing.T) {
 						t.Errorf("the evaluated loss is %v, transformers' is %v", loss, c.Loss)
 					}
 					if chunk == 0 {
-						logits := evaluated(e)
+						logits := evaluated(t, e, b)
 						if r := relative(logits, c.Logits, 0); r > 1e-5 {
 							t.Errorf("logits are off by %.2g of their norm", r)
 						}

@@ -5,33 +5,25 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// lister is a stream that starts a list of operations at once. It may know a list
-// by its slice, which stays what it is as long as the engine: a GPU makes a graph
-// of one that comes again, and starts it by one call.
-type lister interface {
+// batchLauncher is a stream that launches a list of operations with one call. A GPU
+// identifies the list by its slice and replays it as a CUDA graph, so the slice must
+// not change while the engine exists.
+type batchLauncher interface {
 	device.Stream
 	LaunchAll(ops []device.Op)
 }
 
-// list joins the operations of the computing stream q that it can start at once,
-// where it takes lists: a unit's forward, for example. A list ends where its
-// stream waits for another one or another one for it, so that both wait for what
-// they would wait for without lists. Collectives stay alone: each of their starts
-// is counted and watched.
-func (b *program) list(q device.Stream) {
-	if _, ok := q.(lister); !ok {
+// batchLaunches groups consecutive operations of the compute stream q into lists, if q
+// supports them. A list ends at every cross-stream dependency, so batching adds no waiting.
+// Collectives stay out of lists, because each launch is counted and monitored. Steps on
+// trained rows form separate lists, one per bucket, so that the large lists exist only once.
+func (b *program) batchLaunches(q device.Stream) {
+	if _, ok := q.(batchLauncher); !ok {
 		return
 	}
 	var run []*boundOp
-	end := func() {
-		if len(run) > 1 {
-			list := make([]device.Op, len(run))
-			for i, o := range run {
-				list[i], o.joined = o.Op, true
-			}
-			last := run[len(run)-1]
-			last.list, last.joined = list, false
-		}
+	flush := func() {
+		makeLists(run)
 		run = nil
 	}
 	for i := range b.ops {
@@ -39,28 +31,45 @@ func (b *program) list(q device.Stream) {
 		if o.queue != q {
 			continue
 		}
-		_, collects := b.plan.Steps[o.step].Op.(collective.Op)
-		if collects || len(o.waits) > 0 {
-			end()
+		_, isCollective := b.plan.Steps[o.step].Op.(collective.Op)
+		if isCollective || len(o.waits) > 0 || len(run) > 0 && len(run[0].buckets) != len(o.buckets) {
+			flush()
 		}
-		if collects {
+		if isCollective {
 			continue
 		}
 		if run = append(run, o); o.record != nil {
-			end()
+			flush()
 		}
 	}
-	end()
+	flush()
 }
 
-// launch launches an operation: alone, as the last of a list with all of it, or as
-// another one of a list not yet.
-func (o *boundOp) launch() {
+// makeLists makes the last of several operations launch all of them.
+func makeLists(run []*boundOp) {
+	if len(run) < 2 {
+		return
+	}
+	last := run[len(run)-1]
+	last.lists = make([][]device.Op, max(len(last.buckets), 1))
+	for _, o := range run {
+		o.batched = true
+		for bucket, list := range last.lists {
+			if op := o.in(bucket); op != nil {
+				last.lists[bucket] = append(list, op)
+			}
+		}
+	}
+}
+
+// launch launches the operation, or the list that it ends.
+func (o *boundOp) launch(bucket int) {
 	switch {
-	case o.joined:
-	case o.list != nil:
-		o.queue.(lister).LaunchAll(o.list)
-	default:
-		o.queue.Launch(o.Op)
+	case o.lists != nil:
+		if ops := o.lists[min(bucket, len(o.lists)-1)]; len(ops) > 0 {
+			o.queue.(batchLauncher).LaunchAll(ops)
+		}
+	case !o.batched && o.in(bucket) != nil:
+		o.queue.Launch(o.in(bucket))
 	}
 }

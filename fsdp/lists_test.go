@@ -29,7 +29,7 @@ type listingStream struct {
 	dev  *listing
 }
 
-// LaunchAll implements lister.
+// LaunchAll implements batchLauncher.
 func (s listingStream) LaunchAll(ops []device.Op) {
 	s.dev.mu.Lock()
 	known := s.dev.lists[s.name]
@@ -55,7 +55,7 @@ func listed(g rankSetup, devices []*listing) rankSetup {
 }
 
 // checkLists checks that a program's LaunchAll lists are maximal runs of compute-stream steps that
-// contain no collective and no cross-stream dependency.
+// contain no collective and no cross-stream dependency, and are all on trained rows or all not.
 func checkLists(b *program, lists [][]device.Op) error {
 	listOf := map[device.Op]int{}
 	for n, list := range lists {
@@ -81,7 +81,7 @@ func checkLists(b *program, lists [][]device.Op) error {
 			continue
 		}
 		if !collects && before != nil {
-			dependency, together := len(s.Waits) > 0 || waited[before.step], n != 0 && n == listOf[before.Op]
+			dependency, together := len(s.Waits) > 0 || waited[before.step] || len(o.buckets) != len(before.buckets), n != 0 && n == listOf[before.Op]
 			if dependency == together {
 				return fmt.Errorf("step %d and the one before of its stream, %d, are in one list: %v; others wait for them, or they for others: %v", o.step, before.step, together, dependency)
 			}

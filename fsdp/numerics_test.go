@@ -324,12 +324,7 @@ func TestPackedDocumentsDoNotAffectEachOther(t *testing.T) {
 		e := engine(t, Options{Model: cfg, Type: device.F32, Eval: true, Seqs: 2, SeqLen: 24}, dev)
 		initialise(t, e, 5)
 		b := packed(rand.New(rand.NewPCG(11, 12)), 2, 24, cfg.Vocab)
-		logits := func(b Batch) []float32 {
-			if err := e.Evaluate(b); err != nil {
-				t.Fatal(err)
-			}
-			return slices.Clone(evaluated(e))
-		}
+		logits := func(b Batch) []float32 { return slices.Clone(evaluated(t, e, b)) }
 		before, v := logits(b), cfg.Vocab
 		for from := 0; from < 48; {
 			to := from + 1

@@ -57,6 +57,8 @@ type Step struct {
 	// earlier steps of other streams that it has to come after.
 	Stream Stream
 	Waits  []int
+
+	rows extent // the gathered rows that it works on; empty if it does not depend on the targets
 }
 
 // Program is a list of operations that run in order.

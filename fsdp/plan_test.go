@@ -49,7 +49,11 @@ func packed(r *rand.Rand, seqs, seqLen, vocab int) Batch {
 // part returns sequences [from,to) of a batch.
 func (b Batch) part(seqLen, from, to int) Batch {
 	cut := func(x []int32) []int32 { return x[from*seqLen : to*seqLen] }
-	return Batch{IDs: cut(b.IDs), Targets: cut(b.Targets), Start: cut(b.Start), Pos: cut(b.Pos)}
+	part := Batch{IDs: cut(b.IDs), Targets: cut(b.Targets), Start: cut(b.Start), Pos: cut(b.Pos)}
+	if b.End != nil {
+		part.End = cut(b.End)
+	}
+	return part
 }
 
 func TestEveryRecomputationGivesTheSameBits(t *testing.T) {
@@ -286,8 +290,8 @@ func ExamplePlan() {
 		fmt.Println(prog.Name, len(prog.Steps), "operations,", prog.Cost().FLOPs/1e3, "kFLOP")
 	}
 	// Output:
-	// micro-batch (first) 145 operations, 7737 kFLOP
-	// micro-batch 145 operations, 7737 kFLOP
+	// micro-batch (first) 151 operations, 7737 kFLOP
+	// micro-batch 151 operations, 7737 kFLOP
 	// norm 5 operations, 67 kFLOP
 	// update 9 operations, 405 kFLOP
 }

@@ -18,6 +18,7 @@ type builder struct {
 
 	reduceTo spread // how this micro-batch leaves the gradients
 	stream   Stream // of the steps being emitted
+	rows     extent // of the steps being emitted; see OnRows
 
 	forwardLead int // prefetch depth beyond Prefetch, for the forward pass and the head
 
@@ -71,7 +72,7 @@ func (b *builder) step(s Step) {
 	if err := s.Op.Check(); err != nil {
 		panic(fmt.Sprintf("fsdp: %s, %s: %v", b.plan.Units[s.Unit].Name, s.Cut, err))
 	}
-	s.Stream = b.stream
+	s.Stream, s.rows = b.stream, b.rows
 	if n := len(b.segments); n > 0 {
 		b.segments[n-1].add(s, b.ahead)
 	} else {

@@ -59,7 +59,7 @@ func (f *Flight) Traced() (all []TracedStream) {
 			if slot.begun == 0 {
 				continue
 			}
-			op := TracedOp{FlightOp: f.describe(p, slot), FLOPs: slot.prog.Steps[slot.step].Op.Cost().FLOPs}
+			op := TracedOp{FlightOp: f.describe(p, slot), FLOPs: slot.op.Cost().FLOPs}
 			op.Number = at - int64(len(kept)-k)
 			if slot.firstPartEnded > 0 {
 				op.Came = f.began.Add(slot.firstPartEnded)

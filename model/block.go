@@ -13,6 +13,9 @@ type Acts struct {
 	Q, K, V, Att, LSE        device.Tensor
 	HMid, RStd2, N2          device.Tensor // after attention, its norm
 	Gate, Up, S              device.Tensor // the MLP's inside
+
+	gathered bool          // attOut and all that follows it are in the order of Inputs.Order
+	attOut   device.Tensor // Att as the output projection reads it
 }
 
 // Block emits the forward of a block and returns its output, and what its
@@ -42,8 +45,14 @@ func (d *Decoder) block(e Emitter, layer int, in Inputs, s Stream, core func(*Ac
 	d.qkv(e, b, in, rows, &a)
 	a.Att = e.Value("attn.core.out", d.Type, rows*d.Heads*d.HeadSize)
 	core(&a)
-	o := d.linear(e, "attn.out", b+"self_attn.o_proj", false, a.Att, rows, d.Heads*d.HeadSize, d.Hidden)
-	a.N2, a.RStd2, a.HMid = d.norm(e, "mlp.norm", b+"post_attention_layernorm.weight", Stream{Residual: a.HIn, Delta: o}, rows)
+	a.gathered, a.attOut = layer == d.Layers-1 && !in.Order.Absent(), a.Att
+	defer onRows(e, a.gathered, 0, rows)()
+	residual := a.HIn
+	if a.gathered {
+		a.attOut, residual = d.gatherRows(e, "attn.trained", in, a.Att), d.gatherRows(e, "x.trained", in, a.HIn)
+	}
+	o := d.linear(e, "attn.out", b+"self_attn.o_proj", false, a.attOut, rows, d.Heads*d.HeadSize, d.Hidden)
+	a.N2, a.RStd2, a.HMid = d.norm(e, "mlp.norm", b+"post_attention_layernorm.weight", Stream{Residual: residual, Delta: o}, rows)
 	a.Gate = d.linear(e, "mlp.up", b+"mlp.gate_proj", false, a.N2, rows, d.Hidden, d.MLP)
 	a.Up = d.linear(e, "mlp.up", b+"mlp.up_proj", false, a.N2, rows, d.Hidden, d.MLP)
 	d.swiglu(e, rows, &a)
@@ -52,6 +61,7 @@ func (d *Decoder) block(e Emitter, layer int, in Inputs, s Stream, core func(*Ac
 
 // down emits a block's last product, whose output its backward does not read.
 func (d *Decoder) down(e Emitter, layer int, a Acts) Stream {
+	defer onRows(e, a.gathered, 0, d.Rows())()
 	y := d.linear(e, "mlp.down", blockName(layer)+"mlp.down_proj", false, a.S, d.Rows(), d.MLP, d.Hidden)
 	return Stream{Residual: a.HMid, Delta: y}
 }
@@ -102,6 +112,7 @@ func (d *Decoder) RecomputeCheap(e Emitter, layer int, in Inputs, a Acts) Acts {
 	if d.QKNorm {
 		d.rotate(e, b, in, rows, &a)
 	}
+	defer onRows(e, a.gathered, 0, rows)()
 	a.N2, a.RStd2, _ = d.norm(e, "mlp.norm", b+"post_attention_layernorm.weight", Stream{Delta: a.HMid}, rows)
 	d.swiglu(e, rows, &a)
 	return a
@@ -114,11 +125,12 @@ func (d *Decoder) RecomputeBlock(e Emitter, layer int, in Inputs, a Acts) Acts {
 }
 
 // BlockBackward emits the backward of a block. dh is the gradient of its
-// output and is overwritten by what is returned, the gradient of its input.
+// output and is overwritten. It returns the gradient of the block's input.
 func (d *Decoder) BlockBackward(e Emitter, layer int, in Inputs, a Acts, dh device.Tensor) device.Tensor {
 	b, rows := blockName(layer), d.Rows()
 	q, kv := d.Heads*d.HeadSize, d.KVHeads*d.HeadSize
 
+	end := onRows(e, a.gathered, 0, rows)
 	ds := e.Value("mlp.ds", d.Type, rows*d.MLP)
 	d.linearBackward(e, "mlp.down", b+"mlp.down_proj", false, a.S, dh, ds, d.MLP, d.Hidden, false)
 	dup := e.Value("mlp.dup", d.Type, rows*d.MLP)
@@ -129,7 +141,11 @@ func (d *Decoder) BlockBackward(e Emitter, layer int, in Inputs, a Acts, dh devi
 	dh = d.normBackward(e, "mlp.norm", b+"post_attention_layernorm.weight", dn, dh, a.HMid, a.RStd2)
 
 	datt := e.Value("attn.datt", d.Type, rows*q)
-	d.linearBackward(e, "attn.out", b+"self_attn.o_proj", false, a.Att, dh, datt, q, d.Hidden, false)
+	d.linearBackward(e, "attn.out", b+"self_attn.o_proj", false, a.attOut, dh, datt, q, d.Hidden, false)
+	if a.gathered {
+		datt, dh = d.scatterRows(e, "attn.datt.all", in, datt), d.scatterRows(e, "dx.all", in, dh)
+	}
+	end()
 	dq, dk, dv := e.Value("attn.dq", d.Type, rows*q), e.Value("attn.dk", d.Type, rows*kv), e.Value("attn.dv", d.Type, rows*kv)
 	var parts device.Tensor
 	if n := device.AttentionParts(d.Type, d.Seqs, d.SeqLen, d.Heads, d.KVHeads); n > 1 {

@@ -36,6 +36,10 @@ type Inputs struct {
 	Scale   device.Tensor // [1] F32: 1/(valid targets of the step)
 	Cos     device.Tensor // [Positions,HeadSize/2] F32
 	Sin     device.Tensor // [Positions,HeadSize/2] F32
+
+	// Order, if present, is a permutation of the rows, [T] I32, and Slot is its inverse.
+	// The last block's output, Targets and the losses are then in that order.
+	Order, Slot device.Tensor
 }
 
 // Decoder emits the operations of a Config at one batch shape and one compute
@@ -142,6 +146,8 @@ func (d *Decoder) linearBackward(e Emitter, cut, param string, bias bool, x, dy,
 // once, so that a chunk's logits are all that ever exists of them. It returns
 // the gradient of the last block's output, absent without backward.
 func (d *Decoder) HeadLoss(e Emitter, in Inputs, s Stream, loss device.Tensor, backward bool) device.Tensor {
+	gathered := !in.Order.Absent()
+	defer onRows(e, gathered, 0, d.Rows())()
 	x, rstd, sum := d.norm(e, "head.norm", NormName, s, d.Rows())
 	var dx device.Tensor
 	if backward {
@@ -149,25 +155,32 @@ func (d *Decoder) HeadLoss(e Emitter, in Inputs, s Stream, loss device.Tensor, b
 	}
 	for r := 0; r < d.Rows(); r += d.HeadRows {
 		rows := min(d.HeadRows, d.Rows()-r)
-		chunk := func(t device.Tensor, width int) device.Tensor {
-			return t.Slice(int64(r*width), int64(rows*width))
-		}
-		xc, lc := chunk(x, d.Hidden), e.Value("head.logits", d.Type, rows*d.Vocab)
-		e.Emit("head.logits", &device.MatMul{A: xc, B: e.Weight(d.HeadName()), C: lc, M: rows, N: d.Vocab, K: d.Hidden, TransB: true})
-		op := &device.HeadLoss{Logits: lc, Targets: chunk(in.Targets, 1), Loss: chunk(loss, 1), Rows: rows, Vocab: d.Vocab, Backward: backward}
-		if backward {
-			op.Scale = in.Scale
-		}
-		e.Emit("head.loss", op)
-		if !backward {
-			continue
-		}
-		e.Emit("head.back", &device.MatMul{A: lc, B: e.Weight(d.HeadName()), C: chunk(dx, d.Hidden), M: rows, N: d.Hidden, K: d.Vocab})
-		grad, accumulate := e.Grad(d.HeadName())
-		e.Emit("head.back", &device.MatMul{A: lc, B: xc, C: grad, M: d.Vocab, N: d.Hidden, K: rows, TransA: true, Accumulate: accumulate})
+		end := onRows(e, gathered, r, rows)
+		d.headChunk(e, in, x, loss, dx, r, rows)
+		end()
 	}
 	if !backward {
 		return device.Tensor{}
 	}
 	return d.normBackward(e, "head.norm", NormName, dx, device.Tensor{}, sum, rstd)
+}
+
+// headChunk emits the logits and losses of x's rows [first,first+rows), and their
+// backward pass if dx is present.
+func (d *Decoder) headChunk(e Emitter, in Inputs, x, loss, dx device.Tensor, first, rows int) {
+	chunk := func(t device.Tensor, width int) device.Tensor {
+		return t.Slice(int64(first*width), int64(rows*width))
+	}
+	x, logits := chunk(x, d.Hidden), e.Value("head.logits", d.Type, rows*d.Vocab)
+	e.Emit("head.logits", &device.MatMul{A: x, B: e.Weight(d.HeadName()), C: logits, M: rows, N: d.Vocab, K: d.Hidden, TransB: true})
+	op := &device.HeadLoss{Logits: logits, Targets: chunk(in.Targets, 1), Loss: chunk(loss, 1), Rows: rows, Vocab: d.Vocab}
+	if dx.Absent() {
+		e.Emit("head.loss", op)
+		return
+	}
+	op.Backward, op.Scale = true, in.Scale
+	e.Emit("head.loss", op)
+	e.Emit("head.back", &device.MatMul{A: logits, B: e.Weight(d.HeadName()), C: chunk(dx, d.Hidden), M: rows, N: d.Hidden, K: d.Vocab})
+	grad, accumulate := e.Grad(d.HeadName())
+	e.Emit("head.back", &device.MatMul{A: logits, B: x, C: grad, M: d.Vocab, N: d.Hidden, K: rows, TransA: true, Accumulate: accumulate})
 }

@@ -107,14 +107,19 @@ func Load(name string) (*Case, error) {
 	if err != nil {
 		return nil, fmt.Errorf("golden case %q: %w", name, err)
 	}
-	c.Logits = tensors["logits"]
-	c.Grads = map[string][]float32{}
+	c.Logits, c.Grads = tensors["logits"], gradients(tensors)
+	return &c, nil
+}
+
+// gradients selects the gradients of a tensor file, by parameter name.
+func gradients(tensors map[string][]float32) map[string][]float32 {
+	grads := map[string][]float32{}
 	for key, values := range tensors {
 		if parameter, ok := strings.CutPrefix(key, "grad/"); ok {
-			c.Grads[parameter] = values
+			grads[parameter] = values
 		}
 	}
-	return &c, nil
+	return grads
 }
 
 // Names lists all cases in order.
