@@ -195,8 +195,8 @@ witness-binary: need-go need-cc .cache/witness/libcuda.a ## Build that cross-che
 e2e-image: build .venv/image/ready ## Test loading the real cuBLAS and NCCL from the AWS image's layout (630 MB once, Python; root or user namespaces)
 	@set -e; site=$$(echo $(CURDIR)/.venv/image/lib/python*/site-packages); \
 	GOFSDP_IMAGE_WHEELS="$$site" GOFSDP_IMAGE_PROGRAM=$(CURDIR)/bin/gofsdp $(GO_TEST) -count=1 -run 'Container' ./cmd/gofsdp; \
-	GOFSDP_LIBNCCL="$$site/nvidia/nccl/lib/libnccl.so.2" $(GO_TEST) -count=1 -run 'TheReal' ./nccl; \
-	GOFSDP_LIBCUBLAS="$$site/nvidia/cu13/lib/libcublas.so.13" $(GO_TEST) -count=1 -run 'TheRealCuBLAS|TheWheelsOfNVIDIA' ./cuda
+	GOFSDP_LIBNCCL="$$site/nvidia/nccl/lib/libnccl.so.2" $(GO_TEST) -count=1 -run '^TestRealNCCL' ./nccl; \
+	GOFSDP_LIBCUBLAS="$$site/nvidia/cu13/lib/libcublas.so.13" $(GO_TEST) -count=1 -run '^TestReal(CuBLAS|NVIDIA)' ./cuda
 
 .PHONY: e2e-ray
 e2e-ray: build build-sim .venv/ray/ready .venv/model/ready .cache/smollm2/ready ## Train and inject failures on a real three-node Ray cluster (root, iproute2, Python, network once)
