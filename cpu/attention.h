@@ -352,6 +352,16 @@ static void attend(const head *h, memory_forward *m, int64_t begin, int64_t end)
   }
 }
 
+// cache_row is the first row of a sequence's cache.
+INLINED int64_t cache_row(const gk_attention_args *o, int64_t seq) { return (o->slot ? o->slot[seq] : seq) * o->cache_len; }
+
+// continues says whether a sequence's new rows follow those of the one before it in one cache. Such a run
+// is computed as one sequence, which packs the keys once. Runs are cut, so that threads can share a long one.
+INLINED int continues(const gk_attention_args *o, int64_t seq) {
+  return o->slot && seq % 32 != 0 && seq < o->seqs && o->slot[seq] == o->slot[seq - 1] &&
+         o->cached[seq] == o->cached[seq - 1] + o->seq_len;
+}
+
 // forward_heads lets threads take heads, or every n-th tile of a head, until none is left. Which
 // thread computes a tile changes nothing in it.
 static void forward_heads(const gk_call *c, int thread, int threads, int type) {
@@ -363,13 +373,16 @@ static void forward_heads(const gk_call *c, int thread, int threads, int type) {
     int64_t which = item / cut, seq = which / o->kv_heads, kv_head = which % o->kv_heads;
     head h = new_head(o, type, seq, kv_head);
     if (o->cached != NULL) {
+      if (continues(o, seq)) continue;
+      int64_t run = 1;
+      while (continues(o, seq + run)) run++;
       h.start = NULL;
       h.offset = o->cached[seq];
       h.stride = o->kv_heads * o->head_size;
-      h.k = at(o->k_cache, type, (seq * o->cache_len * o->kv_heads + kv_head) * o->head_size);
-      h.v = at(o->v_cache, type, (seq * o->cache_len * o->kv_heads + kv_head) * o->head_size);
+      h.k = at(o->k_cache, type, (cache_row(o, seq) * o->kv_heads + kv_head) * o->head_size);
+      h.v = at(o->v_cache, type, (cache_row(o, seq) * o->kv_heads + kv_head) * o->head_size);
       int64_t room = o->cache_len - h.offset;
-      int64_t fit = room < 0 ? 0 : room < o->seq_len ? room : o->seq_len;
+      int64_t fit = room < 0 ? 0 : room < run * o->seq_len ? room : run * o->seq_len;
       h.keys = h.offset + fit;
       h.rows = fit * h.group;
     }
@@ -400,7 +413,7 @@ static void attention_decode(const gk_call *c, int thread, int threads, int type
       memset(at_w(o->out, type, r * wide), 0, (size_t)wide * element);
       continue;
     }
-    int64_t to = (seq * o->cache_len + at_row) * width;
+    int64_t to = (cache_row(o, seq) + at_row) * width;
     memcpy(at_w(o->k_cache, type, to), at(o->k, type, r * width), (size_t)width * element);
     memcpy(at_w(o->v_cache, type, to), at(o->v, type, r * width), (size_t)width * element);
   }

@@ -91,7 +91,7 @@ typedef struct {
   float *d;
   void *dq, *dk, *dv;
 
-  const int32_t *cached; // decode
+  const int32_t *cached, *slot; // decode; without slot, sequence s uses cache s
   void *k_cache, *v_cache;
 
   int64_t seqs, seq_len, cache_len, heads, kv_heads, head_size;

@@ -240,16 +240,23 @@ func (o *AttentionBackward) Reference() {
 // and their Out is zero. Who prefills with fewer real rows than SeqLen ignores
 // the surplus outputs and counts only the real rows as cached: what the others
 // left in the cache is overwritten before any row attends to it.
+//
+// With Slot there are Slots caches, and sequence s uses cache Slot[s]. Several
+// sequences may write different rows of one cache, and all rows are written before
+// any is read. With a SeqLen of 1 this is a ragged batch: each row names its cache
+// and its position.
 type AttentionDecode struct {
 	Q      Tensor `op:"r"`  // [Seqs·SeqLen,Heads,HeadSize]
 	K      Tensor `op:"r"`  // [Seqs·SeqLen,KVHeads,HeadSize]
 	V      Tensor `op:"r"`  // as K
 	Cached Tensor `op:"r"`  // [Seqs] I32
-	KCache Tensor `op:"rw"` // [Seqs,CacheLen,KVHeads,HeadSize]
+	Slot   Tensor `op:"r"`  // [Seqs] I32, optional
+	KCache Tensor `op:"rw"` // [Seqs or Slots,CacheLen,KVHeads,HeadSize]
 	VCache Tensor `op:"rw"` // as KCache
 	Out    Tensor `op:"w"`  // as Q
 
 	Seqs, SeqLen, CacheLen, Heads, KVHeads, HeadSize int
+	Slots                                            int // with Slot only
 	Scale                                            float32
 }
 
@@ -259,11 +266,17 @@ func (o *AttentionDecode) Check() error {
 	rows := o.Seqs * o.SeqLen
 	checkHeads(c, rows, o.Heads, o.KVHeads, o.HeadSize)
 	c.positive("CacheLen", o.CacheLen)
-	q, k, cache := rows*o.Heads*o.HeadSize, rows*o.KVHeads*o.HeadSize, o.Seqs*o.CacheLen*o.KVHeads*o.HeadSize
+	caches := o.Seqs
+	if !o.Slot.Absent() {
+		c.positive("Slots", o.Slots)
+		caches = o.Slots
+	}
+	q, k, cache := rows*o.Heads*o.HeadSize, rows*o.KVHeads*o.HeadSize, caches*o.CacheLen*o.KVHeads*o.HeadSize
 	c.tensor("Q", o.Q, false, q, F32, BF16, F64)
 	c.tensor("K", o.K, false, k, o.Q.Type)
 	c.tensor("V", o.V, false, k, o.Q.Type)
 	c.tensor("Cached", o.Cached, false, o.Seqs, I32)
+	c.tensor("Slot", o.Slot, true, o.Seqs, I32)
 	c.tensor("KCache", o.KCache, false, cache, o.Q.Type)
 	c.tensor("VCache", o.VCache, false, cache, o.Q.Type)
 	c.tensor("Out", o.Out, false, q, o.Q.Type)
@@ -283,22 +296,30 @@ func (o *AttentionDecode) Reference() {
 	q, k, v, kcache, vcache := load(o.Q), load(o.K), load(o.V), load(o.KCache), load(o.VCache)
 	out := make([]float64, len(q))
 	h, row := heads{o.Heads, o.KVHeads, o.HeadSize}, o.KVHeads*o.HeadSize
-	for s, cached := range o.Cached.I32() {
-		mustIndex(o, "Cached", s, cached, 0, math.MaxInt32)
-		first := s * o.CacheLen // of the sequence's cache
-		for i := range o.SeqLen {
-			t, place := s*o.SeqLen+i, int(cached)+i
-			if place >= o.CacheLen {
-				break
+	// each visits the new rows that fit: row t belongs at place in the cache that starts at first.
+	each := func(visit func(t, first, place int)) {
+		for s, cached := range o.Cached.I32() {
+			mustIndex(o, "Cached", s, cached, 0, math.MaxInt32)
+			slot := int32(s)
+			if !o.Slot.Absent() {
+				slot = o.Slot.I32()[s]
+				mustIndex(o, "Slot", s, slot, 0, int32(o.Slots-1))
 			}
-			copy(kcache[(first+place)*row:][:row], k[t*row:])
-			copy(vcache[(first+place)*row:][:row], v[t*row:])
-			for head := range o.Heads {
-				h.attend(h.query(out, t, head), h.query(q, t, head), kcache, vcache,
-					rowRange(first, first+place+1), head, float64(o.Scale))
+			for i := range min(o.SeqLen, o.CacheLen-int(cached)) {
+				visit(s*o.SeqLen+i, int(slot)*o.CacheLen, int(cached)+i)
 			}
 		}
 	}
+	each(func(t, first, place int) {
+		copy(kcache[(first+place)*row:][:row], k[t*row:])
+		copy(vcache[(first+place)*row:][:row], v[t*row:])
+	})
+	each(func(t, first, place int) {
+		for head := range o.Heads {
+			h.attend(h.query(out, t, head), h.query(q, t, head), kcache, vcache,
+				rowRange(first, first+place+1), head, float64(o.Scale))
+		}
+	})
 	store(o.KCache, kcache)
 	store(o.VCache, vcache)
 	store(o.Out, out)

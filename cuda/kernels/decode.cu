@@ -5,9 +5,11 @@
 struct AttentionDecodeArgs {
   const void *q, *k, *v;
   const int *cached;
+  const int *slot; // the cache of each sequence; if null, sequence s has cache s
   void *k_cache, *v_cache, *out;
   int rows; // new ones, of all sequences
   int seq_len, cache_len, heads, kv_heads;
+  int slots;
   int across; // how many times 16 bytes a row of keys is
   float scale;
 };
@@ -18,14 +20,19 @@ __device__ __forceinline__ i64 cached(const AttentionDecodeArgs &a, i64 s) {
   return in_range(a.cached[s], 0x7fffffff);
 }
 
+// cache_row is the first row of a sequence's cache.
+__device__ __forceinline__ i64 cache_row(const AttentionDecodeArgs &a, int s) {
+  return i64(a.slot ? in_range(a.slot[s], a.slots) : s) * a.cache_len;
+}
+
 // append copies the new rows' keys and values to the caches, a warp each, 16 bytes a lane; what has no room stays
 // out. It moves two rows of kv_heads·D numbers for each new row, twice, and computes nothing.
 __device__ __forceinline__ void append(const AttentionDecodeArgs &a) {
   const int t = (blockIdx.x * THREADS + threadIdx.x) / 32, s = t / a.seq_len;
   if (t >= a.rows) return;
-  const i64 place = cached(a, s) + t % a.seq_len;
+  const i64 place = cached(a, s) + t % a.seq_len, first = cache_row(a, s);
   if (place >= a.cache_len) return;
-  const i64 from = i64(t) * a.across, to = (i64(s) * a.cache_len + place) * a.across;
+  const i64 from = i64(t) * a.across, to = (first + place) * a.across;
 #pragma unroll 1
   for (int i = threadIdx.x % 32; i < a.across; i += 32) {
     reinterpret_cast<Words *>(a.k_cache)[to + i] = reinterpret_cast<const Words *>(a.k)[from + i];
@@ -57,7 +64,7 @@ template <typename T, int D> __device__ __forceinline__ void decode(const Attent
     return;
   }
   load(q, static_cast<const T *>(a.q), here + lane);
-  const i64 stride = i64(a.kv_heads) * TEAM, first = i64(s) * a.cache_len * stride + kv_head * TEAM + lane;
+  const i64 stride = i64(a.kv_heads) * TEAM, first = cache_row(a, s) * stride + kv_head * TEAM + lane;
   float most = nothing(), sum = 0;
   // All teams go on equally long, as a team's lanes add up with those of the warp's other teams.
   for (i64 j = team; j - team < rows; j += 2 * TEAMS) {

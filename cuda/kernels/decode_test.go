@@ -46,6 +46,42 @@ func TestDecodingIsRightInShortAndLongCaches(t *testing.T) {
 	}
 }
 
+// raggedDecode returns one row for each of slots, at the positions cached, over three caches of 20 rows.
+func raggedDecode(memory *optest.Memory, typ device.DType, size int, slots, cached []int) *device.AttentionDecode {
+	const caches, cacheLen, heads, kvHeads = 3, 20, 2, 1
+	rows := len(slots)
+	f, _ := attentionShape{typ, rows, 1, heads, kvHeads, size, one}.operations(memory)
+	return &device.AttentionDecode{
+		Q: f.Q, K: f.K, V: f.V, Out: f.Out,
+		Cached: memory.Ints(rows, func(i int) int { return cached[i] }), Slot: memory.Ints(rows, func(i int) int { return slots[i] }),
+		KCache: memory.Normal(typ, caches*cacheLen*kvHeads*size, 0, 1), VCache: memory.Normal(typ, caches*cacheLen*kvHeads*size, 0, 1),
+		Seqs: rows, SeqLen: 1, Slots: caches, CacheLen: cacheLen, Heads: heads, KVHeads: kvHeads, HeadSize: size, Scale: f.Scale,
+	}
+}
+
+func TestDecodeRaggedBatch(t *testing.T) {
+	rng := optest.Rand(t)
+	for _, typ := range []device.DType{device.F32, device.BF16} {
+		for _, size := range []int{64, 128} {
+			memory := optest.NewMemory(t, rng)
+			// A run, a row that attends to a later row of the batch, and padding.
+			op := raggedDecode(memory, typ, size, []int{2, 2, 2, 1, 0, 1, 0}, []int{3, 4, 5, 19, 0, 18, 20})
+			if err := verify(memory, rng, op, schedules...); err != nil {
+				t.Errorf("%v, heads of %d: %v", typ, size, err)
+			}
+		}
+	}
+}
+
+func TestDecodeTrapsOnSlotOutOfRange(t *testing.T) {
+	memory := optest.NewMemory(t, optest.Rand(t))
+	for _, slot := range []int{-1, 3} {
+		if err := stops(raggedDecode(memory, device.F32, 64, []int{0, slot}, []int{1, 1})); err != nil {
+			t.Errorf("slot %d: %v", slot, err)
+		}
+	}
+}
+
 func TestDecodingAfterAPrefillIsAttentionOverTheWhole(t *testing.T) {
 	const seqLen, heads, kvHeads, size = 75, 6, 2, 64
 	rng := optest.Rand(t)
