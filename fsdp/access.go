@@ -115,19 +115,20 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 		d.writes = []span{p.span(p.loss)}
 		upload(p.letterOf(p.in.IDs))
 		download(p.loss)
-	case &p.Prefill, &p.Decode:
-		in := p.decode[0]
-		if prog == &p.Decode {
-			in = p.decode[1]
+	default: // a decoding pass, or one of Whole
+		for i := range p.gen.passes {
+			if prog != p.passProgram(i) {
+				continue
+			}
+			in, logits := p.gen.passes[i].in, p.gen.passes[i].logits
+			d.reads = append(weights(), inputs(in.IDs, in.Pos, in.Cached, in.Slot, in.Last)...)
+			d.writes = []span{p.span(logits)}
+			for _, c := range p.gen.caches {
+				d.writes = append(d.writes, p.span(c.K), p.span(c.V))
+			}
+			upload(p.letterOf(in.IDs))
+			download(logits)
 		}
-		d.reads = append(weights(), inputs(in.IDs, in.Pos, in.Cached, in.Last)...)
-		d.writes = []span{p.span(p.logits)}
-		for _, c := range p.caches {
-			d.writes = append(d.writes, p.span(c.K), p.span(c.V))
-		}
-		upload(p.letterOf(in.IDs))
-		download(p.logits)
-	default: // one of the p.Whole programs
 		for u := range p.Whole {
 			if prog == &p.Whole[u] {
 				d.reads, d.writes = whole(p.master[u:u+1]), whole(p.whole[u:u+1])

@@ -31,8 +31,7 @@ type Engine struct {
 	bucket int       // of the current batch's trained rows
 	losses []float32 // of the last batch, in its order
 
-	logits []float32 // [Decoding.Seqs,Vocab]: of each sequence's newest token
-	cached []int     // rows in each sequence's caches
+	gen generationState
 }
 
 // Comms are a rank's ends of its groups along the mesh's axes, nil along an axis
@@ -138,9 +137,7 @@ func (f *Flight) NewEngine(p *Plan, dev device.Device, comms Comms) (e *Engine, 
 	if err := errors.Join(e.write(p.in.Cos, cos), e.write(p.in.Sin, sin)); err != nil {
 		return nil, fmt.Errorf("fsdp: writing rotary tables: %w", err)
 	}
-	if n := p.Decoding.Seqs; n > 0 {
-		e.logits, e.cached = make([]float32, n*p.Model.Vocab), make([]int, n)
-	}
+	e.gen = newGenerationState(p)
 	return e, nil
 }
 
@@ -249,7 +246,7 @@ func (e *Engine) run(p *Program) error {
 		e.stale = true
 	case &plan.Micro[0], &plan.Gather, &plan.Refresh:
 		e.stale = false
-	case &plan.Evaluation, &plan.Prefill, &plan.Decode:
+	case &plan.Evaluation:
 		if err := e.GatherWeights(); err != nil {
 			return err
 		}

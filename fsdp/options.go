@@ -50,13 +50,6 @@ type Optimizer struct {
 	Stochastic  bool    `yaml:"stochastic_rounding" default:"false" help:"Round the bf16 copy of the weights stochastically instead of to nearest (bf16 only)."`
 }
 
-// Decoding is the shape of generation; the zero value plans none.
-type Decoding struct {
-	Seqs     int // sequences generated at once
-	CacheLen int // longest prompt and continuation together, in tokens
-	Prefill  int // prompt tokens processed at once
-}
-
 // Options say what a Plan is to contain.
 type Options struct {
 	Model     model.Config

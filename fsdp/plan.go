@@ -1,7 +1,6 @@
 package fsdp
 
 import (
-	"fmt"
 	"iter"
 	"slices"
 
@@ -95,7 +94,8 @@ type Plan struct {
 	// Whole gathers a unit's master weights, by unit; empty where every rank
 	// holds all of them.
 	Whole []Program
-	// Prefill and Decode generate; see model.Decoder.Decode.
+	// Prefill and Decode generate from Decoding.Prefill rows and from one row for
+	// each sequence; see model.Decoder.Decode.
 	Prefill, Decode Program
 
 	sketch bool // made by Sketch
@@ -106,13 +106,11 @@ type Plan struct {
 	grad   []device.Buf // by unit, spread as rows.between
 	m, v   []device.Buf
 	in     model.Inputs
-	loss   device.Tensor         // [T] F32
-	norms  device.Tensor         // [units] F64
-	agreed device.Tensor         // F64; see Engine.agree
-	hyper  device.Tensor         // [HyperLen] F32
-	decode [2]model.DecodeInputs // prefill, decode
-	logits device.Tensor         // [Decoding.Seqs,Vocab] F32
-	caches []model.Cache
+	loss   device.Tensor // [T] F32
+	norms  device.Tensor // [units] F64
+	agreed device.Tensor // F64; see Engine.agree
+	hyper  device.Tensor // [HyperLen] F32
+	gen    generation
 	whole  []device.Buf // by unit: where Whole gathers to
 
 	letters []letter // by their places in the mailbox
@@ -179,10 +177,7 @@ func emitPlan(o Options, sketch bool) (*Plan, error) {
 	if o.Eval && !(sketch && o.Train) { // it needs less memory than training
 		p.Evaluation = p.program("evaluation", p.evaluation)
 	}
-	if o.Decoding.Seqs > 0 {
-		p.Prefill = p.program("prefill", p.decoding(0, o.Decoding.Prefill))
-		p.Decode = p.program("decode", p.decoding(1, 1))
-	}
+	p.decodePrograms()
 	return p, nil
 }
 
@@ -190,10 +185,13 @@ func emitPlan(o Options, sketch bool) (*Plan, error) {
 // the order in which it runs them.
 func (p *Plan) Programs() []*Program {
 	var list []*Program
-	for _, prog := range []*Program{&p.Micro[0], &p.Micro[1], &p.LastMicro, &p.Reduce, &p.Norm, &p.Agree, &p.Update, &p.Gather, &p.Refresh, &p.Evaluation, &p.Prefill, &p.Decode} {
+	for _, prog := range []*Program{&p.Micro[0], &p.Micro[1], &p.LastMicro, &p.Reduce, &p.Norm, &p.Agree, &p.Update, &p.Gather, &p.Refresh, &p.Evaluation} {
 		if len(prog.Steps) > 0 {
 			list = append(list, prog)
 		}
+	}
+	for i := range slices.Backward(p.gen.passes) {
+		list = append(list, p.passProgram(i))
 	}
 	for u := range p.Whole {
 		list = append(list, &p.Whole[u])
@@ -316,24 +314,8 @@ func (p *Plan) inputs() {
 	}
 	if d := p.Decoding; d.Seqs > 0 {
 		positions = max(positions, d.CacheLen)
-		for i, n := range []int{d.Prefill, 1} {
-			in := p.exchange("new tokens", Inputs,
-				field{name: "new token ids", typ: device.I32, n: d.Seqs * n}, field{name: "new positions", typ: device.I32, n: d.Seqs * n},
-				field{name: "cached rows", typ: device.I32, n: d.Seqs}, field{name: "last rows", typ: device.I32, n: d.Seqs})
-			p.decode[i] = model.DecodeInputs{IDs: in[0], Pos: in[1], Cached: in[2], Last: in[3]}
-		}
-		p.logits = alone("logits", Outputs, device.F32, d.Seqs*c.Vocab)
-		n := d.Seqs * d.CacheLen * c.KVHeads * c.HeadSize
-		for l := range c.Layers {
-			p.caches = append(p.caches, model.Cache{
-				K: p.keep(fmt.Sprintf("block %d key cache", l), Caches, p.Type, n),
-				V: p.keep(fmt.Sprintf("block %d value cache", l), Caches, p.Type, n),
-			})
-		}
+		p.decodeBuffers()
 	}
 	p.in.Cos = p.keep("cosines", Tables, device.F32, positions*c.HeadSize/2)
 	p.in.Sin = p.keep("sines", Tables, device.F32, positions*c.HeadSize/2)
-	for i := range p.decode {
-		p.decode[i].Cos, p.decode[i].Sin = p.in.Cos, p.in.Sin
-	}
 }

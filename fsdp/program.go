@@ -161,18 +161,6 @@ func (p *Plan) evaluation(b *builder) {
 	b.download(p.loss)
 }
 
-func (p *Plan) decoding(which, seqLen int) func(*builder) {
-	return func(b *builder) {
-		d := p.decoder(p.Decoding.Seqs, seqLen)
-		b.upload(p.letterOf(p.decode[which].IDs))
-		d.Decode(b, p.decode[which], p.caches, p.Decoding.CacheLen, p.logits, func(u int) {
-			b.leave(false)
-			b.enter(u)
-		})
-		b.download(p.logits)
-	}
-}
-
 // norm emits the squared norm of this rank's finest shard of each unit's gradient. A
 // rank holds that shard under every strategy, so the global norm has the same bits
 // under all of them. Padding is zero.

@@ -49,6 +49,7 @@ func shapes(t testing.TB) map[string]*Plan {
 func verifyAfter(p *Plan, k int, change func(*Plan, *Program)) error {
 	q := *p
 	q.Buffers, q.Whole = slices.Clone(p.Buffers), slices.Clone(p.Whole)
+	q.gen.passes = slices.Clone(p.gen.passes)
 	prog := q.Programs()[k]
 	prog.Steps = slices.Clone(prog.Steps)
 	for i := range prog.Steps {

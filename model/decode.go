@@ -10,16 +10,20 @@ type DecodeInputs struct {
 	IDs    device.Tensor // [Seqs·SeqLen] I32: the new tokens
 	Pos    device.Tensor // [Seqs·SeqLen] I32: their positions
 	Cached device.Tensor // [Seqs] I32: rows that the caches hold
-	Last   device.Tensor // [Seqs] I32: the rows whose logits are wanted
+	Slot   device.Tensor // [Seqs] I32, optional: the cache of each sequence; see device.AttentionDecode
+	Last   device.Tensor // I32: the rows whose logits are wanted
 	Cos    device.Tensor
 	Sin    device.Tensor
 }
 
 // Decode emits one decoding step: SeqLen new rows for each of Seqs sequences
-// through all blocks, and into logits (F32, [Seqs,Vocab]) those of the rows
+// through all blocks, and into logits (F32, [len(Last),Vocab]) those of the rows
 // Last. unit is called as each unit begins.
 func (d *Decoder) Decode(e Emitter, in DecodeInputs, caches []Cache, cacheLen int, logits device.Tensor, unit func(index int)) {
-	rows := d.Rows()
+	rows, wanted, slots := d.Rows(), int(in.Last.Len), 0
+	if !in.Slot.Absent() {
+		slots = int(caches[0].K.Len) / (cacheLen * d.KVHeads * d.HeadSize)
+	}
 	rope := Inputs{IDs: in.IDs, Pos: in.Pos, Cos: in.Cos, Sin: in.Sin}
 	unit(0)
 	s := d.Embed(e, rope)
@@ -27,7 +31,7 @@ func (d *Decoder) Decode(e Emitter, in DecodeInputs, caches []Cache, cacheLen in
 		unit(1 + l)
 		a := d.block(e, l, rope, s, func(a *Acts) {
 			e.Emit("attn.core", &device.AttentionDecode{
-				Q: a.Q, K: a.K, V: a.V, Cached: in.Cached, KCache: caches[l].K, VCache: caches[l].V, Out: a.Att,
+				Q: a.Q, K: a.K, V: a.V, Cached: in.Cached, Slot: in.Slot, Slots: slots, KCache: caches[l].K, VCache: caches[l].V, Out: a.Att,
 				Seqs: d.Seqs, SeqLen: d.SeqLen, CacheLen: cacheLen, Heads: d.Heads, KVHeads: d.KVHeads, HeadSize: d.HeadSize, Scale: d.scale(),
 			})
 		})
@@ -35,7 +39,7 @@ func (d *Decoder) Decode(e Emitter, in DecodeInputs, caches []Cache, cacheLen in
 	}
 	unit(d.HeadUnit())
 	x, _, _ := d.norm(e, "head.norm", NormName, s, rows)
-	last := e.Value("head.last", d.Type, d.Seqs*d.Hidden)
-	e.Emit("head.last", &device.Embed{Table: x, IDs: in.Last, Out: last, Rows: d.Seqs, Dim: d.Hidden, Vocab: rows})
-	e.Emit("head.logits", &device.MatMul{A: last, B: e.Weight(d.HeadName()), C: logits, M: d.Seqs, N: d.Vocab, K: d.Hidden, TransB: true})
+	last := e.Value("head.last", d.Type, wanted*d.Hidden)
+	e.Emit("head.last", &device.Embed{Table: x, IDs: in.Last, Out: last, Rows: wanted, Dim: d.Hidden, Vocab: rows})
+	e.Emit("head.logits", &device.MatMul{A: last, B: e.Weight(d.HeadName()), C: logits, M: wanted, N: d.Vocab, K: d.Hidden, TransB: true})
 }

@@ -8,7 +8,9 @@ import (
 
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/progress"
+	"github.com/gofsdp/gofsdp/train/internal/task"
 )
 
 // Generate continues prompt by up to s.Tokens tokens, or until a stop token, and
@@ -25,31 +27,36 @@ func Generate(ctx context.Context, e *fsdp.Engine, tok *tokenizer.Tokenizer, pro
 
 // generate also ends at stops, in addition to the tokenizer's stop tokens.
 func generate(ctx context.Context, e *fsdp.Engine, tok *tokenizer.Tokenizer, prompt, stops []int32, s Sample, seed uint64, emit func([]byte)) error {
-	e.Forget()
+	if s.Tokens <= 0 {
+		return nil
+	}
 	c := chooser{temperature: s.Temperature, topP: s.TopP, seed: seed}
-	next := make([][]int32, e.Plan.Decoding.Seqs) // all but the first stay idle
-	next[0] = prompt
-	for range min(s.Tokens, e.Plan.Decoding.CacheLen-len(prompt)+1) {
-		if stop, err := wished(ctx, e); err != nil || stop {
-			return stopped(ctx, err)
-		}
-		logits, err := e.Extend(next)
-		if err != nil {
-			return err
-		}
+	var failure error
+	left := s.Tokens
+	next := func(_ int, logits []float32) (int32, bool) {
 		progress.Tick(ctx)
-		logits = logits[:e.Plan.Model.Vocab]
-		if !finite(float64(slices.Max(logits))) {
-			return fmt.Errorf("the model gives %v as a logit: its weights are not finite, or overflow", slices.Max(logits))
+		id, isFinite := task.Argmax(logits)
+		if !isFinite {
+			failure = exit.WithCause(fmt.Errorf("the model gives %v as a logit: its weights are not finite, or overflow", logits[id]), exit.CauseNotFinite)
+			return 0, false
 		}
-		id := c.choose(logits)
-		if tok.IsStop(id) || slices.Contains(stops, id) {
-			return nil
+		if id = c.choose(logits); tok.IsStop(id) || slices.Contains(stops, id) {
+			return 0, false
 		}
 		emit(tok.TokenBytes(id))
-		next[0] = []int32{id}
+		left--
+		return id, left > 0
 	}
-	return nil
+	proceed := func() bool {
+		if stop, err := wished(ctx, e); failure == nil && (err != nil || stop) {
+			failure = stopped(ctx, err)
+		}
+		return failure == nil
+	}
+	if err := e.Generate([][]int32{prompt}, next, proceed); err != nil {
+		return err
+	}
+	return failure
 }
 
 // promptTokens encodes and checks a prompt. Without a BOS token, an empty prompt

@@ -115,6 +115,7 @@ func (in Inference) Task(ctx context.Context, s TaskSettings, rows data.Settings
 		}
 		if t.MultipleChoice() {
 			planEvaluation(o, min(max(t.Length(), defaultEvalLength), o.Model.MaxPositions))
+			o.SharePrefixes = true
 		} else {
 			o.Decoding = s.decoding(min(t.Length(), o.Model.MaxPositions))
 		}

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/train/internal/task"
 )
 
 // chooser draws tokens from logits. Draw i of a seed is always the same.
@@ -21,10 +22,11 @@ type chooser struct {
 // equals; otherwise softmax(logits/temperature) is cut to the likeliest tokens
 // that together reach topP (Holtzman et al., arXiv 1904.09751).
 func (c *chooser) choose(logits []float32) int32 {
-	best := slices.Max(logits)
+	likeliest, _ := task.Argmax(logits)
 	if c.temperature == 0 {
-		return int32(slices.Index(logits, best))
+		return likeliest
 	}
+	best := logits[likeliest]
 	if len(c.probs) != len(logits) {
 		c.ids, c.probs = make([]int32, 0, len(logits)), make([]float64, len(logits))
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train/internal/task"
 )
@@ -52,8 +53,8 @@ func (s TaskSettings) pattern() (*regexp.Regexp, error) {
 
 func (s TaskSettings) enabled() bool { return len(s.Path) > 0 }
 
-// decoding returns the shape of batched generation. A prefill chunk is padded to
-// its full size, so it shrinks with the sequences.
+// decoding returns the shape of batched generation. The largest pass sets the
+// activations' memory, so it shrinks with the sequences.
 func (s TaskSettings) decoding(length int) fsdp.Decoding {
 	return fsdp.Decoding{Seqs: max(s.Batch, 1), CacheLen: length, Prefill: min(max(length/16, 8), prefill, length)}
 }
@@ -95,7 +96,7 @@ func (r *Run) loadTask(ctx context.Context, log func(string, ...any)) (err error
 		err = r.task.CheckLength(r.Plan.SeqLen, "data.sequence_length")
 	}
 	if err != nil {
-		return cmp.Or(ctx.Err(), fmt.Errorf("train.task.path: %s", strings.TrimPrefix(err.Error(), "data.path: ")))
+		return cmp.Or(ctx.Err(), exit.Reword(err, func(m string) string { return "train.task.path: " + strings.TrimPrefix(m, "data.path: ") }))
 	}
 	log("task: %v", r.task)
 	return nil

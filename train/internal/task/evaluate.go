@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/progress"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -17,7 +18,7 @@ const (
 	logInterval  = 15 * time.Second
 )
 
-var errNotFinite = errors.New("the model's output is not finite: its weights contain NaN or overflow")
+var errNotFinite = exit.WithCause(errors.New("the model's output is not finite: its weights contain NaN or overflow"), exit.CauseNotFinite)
 
 // Outcome is which examples one model answered correctly.
 type Outcome struct {

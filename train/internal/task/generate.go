@@ -6,30 +6,54 @@ import (
 	"slices"
 )
 
-// generate replies to examples by greedy decoding, in rounds of one batch per rank. The
-// replies of other ranks are empty. Examples are sorted by prompt length to minimize padding.
-func (t *Task) generate(ctx context.Context, g *group, examples []example, f replyFormat) []reply {
-	promptLen := func(i int) int { return len(examples[i].PromptIDs) }
-	order := make([]int, len(examples))
-	for i := range order {
-		order[i] = i
-	}
-	slices.SortStableFunc(order, func(a, b int) int { return promptLen(a) - promptLen(b) })
+// Ranks take turns at runs of sorted prompts. Long runs keep common prefixes on one
+// rank, and many runs balance the work.
+const (
+	runsPerRank = 8
+	maxRun      = 64
+)
 
-	replies := make([]reply, len(order))
-	ranks, seqs, done := g.Plan.Mesh.Size(), g.Plan.Decoding.Seqs, 0
-	for round := range slices.Chunk(order, ranks*seqs) {
-		var own []*reply
-		prompts := make([][]int32, seqs)
-		for k, i := range round {
-			if replies[i].owner = k % ranks; replies[i].owner == g.Plan.Rank {
-				prompts[len(own)], replies[i].text = examples[i].PromptIDs, openThinkTag(examples[i].Prompt)
-				own = append(own, &replies[i])
-			}
+// generate replies to examples by greedy decoding. The replies of other ranks are empty. A
+// rank that has finished keeps running forward passes, because the others gather its shard
+// of the weights.
+func (t *Task) generate(ctx context.Context, g *group, examples []example, f replyFormat) []reply {
+	replies := make([]reply, len(examples))
+	var own []*reply
+	var prompts [][]int32
+	ranks := g.Plan.Mesh.Size()
+	run := min(max(len(examples)/(runsPerRank*ranks), 1), maxRun)
+	for k, i := range byPrompt(examples) {
+		if replies[i].owner = k / run % ranks; replies[i].owner == g.Plan.Rank {
+			replies[i].text = openThinkTag(examples[i].Prompt)
+			own, prompts = append(own, &replies[i]), append(prompts, examples[i].PromptIDs)
 		}
-		t.decode(g, f, prompts, own, promptLen(round[len(round)-1]), func() bool { return g.proceed(ctx, done, len(order)) })
-		done += len(round)
 	}
+
+	generated, done, notFinite := make([]int, len(own)), 0, false
+	next := func(k int, logits []float32) (int32, bool) {
+		id, finite := Argmax(logits)
+		generated[k]++
+		switch {
+		case !finite:
+			notFinite = true
+		case t.tok.IsStop(id) || slices.Contains(t.stops, id):
+		case f.extend(own[k], t.tok.TokenBytes(id)):
+		case len(prompts[k])+generated[k] > g.Plan.Decoding.CacheLen:
+			own[k].cutOff = atContextLength
+		default:
+			return id, true
+		}
+		done++
+		return 0, false
+	}
+	proceed := func() bool {
+		if g.any(notFinite) {
+			g.fail(errNotFinite)
+		}
+		return g.proceed(ctx, done, max(len(own), 1))
+	}
+	g.fail(g.Generate(prompts, next, proceed))
+
 	for i, r := range replies {
 		if r.cutOff == notCutOff {
 			replies[i].text = dropUnusedTag(examples[i].Prompt, r.text)
@@ -38,48 +62,30 @@ func (t *Task) generate(ctx context.Context, g *group, examples []example, f rep
 	return replies
 }
 
-// decode continues a batch of prompts, of which empty ones are idle, into replies. width
-// is the longest prompt on any rank. A rank that has finished keeps running forward
-// passes, because the others gather its shard of the weights.
-func (t *Task) decode(g *group, f replyFormat, prompts [][]int32, replies []*reply, width int, proceed func() bool) {
-	next, vocab := slices.Clone(prompts), g.Plan.Model.Vocab
-	g.Forget()
-	for step := 1; proceed(); step++ {
-		logits, err := g.ExtendPadded(next, width)
-		if err != nil {
-			g.fail(err)
-			break
-		}
-		active, notFinite := false, false
-		for s := range next {
-			if len(next[s]) == 0 {
-				continue
-			}
-			next[s] = nil
-			row := logits[s*vocab : (s+1)*vocab]
-			best := slices.Max(row)
-			if !finite(float64(best)) {
-				notFinite = true
-				continue
-			}
-			id := int32(slices.Index(row, best))
-			switch r := replies[s]; {
-			case t.tok.IsStop(id) || slices.Contains(t.stops, id):
-			case f.extend(r, t.tok.TokenBytes(id)):
-			case len(prompts[s])+step > g.Plan.Decoding.CacheLen:
-				r.cutOff = atContextLength
-			default:
-				next[s], active = []int32{id}, true
-			}
-		}
-		if g.any(notFinite) {
-			g.fail(errNotFinite)
-		}
-		if !g.any(active) {
-			break
-		}
-		width = 1
+// byPrompt returns the indices of the examples in the lexicographic order of their
+// prompts, in which a prompt shares its longest prefix with a neighbor.
+func byPrompt(examples []example) []int {
+	order := make([]int, len(examples))
+	for i := range order {
+		order[i] = i
 	}
+	slices.SortStableFunc(order, func(a, b int) int { return slices.Compare(examples[a].PromptIDs, examples[b].PromptIDs) })
+	return order
+}
+
+// Argmax returns the first of the greatest logits. It is not finite if that logit is
+// infinite, or any is NaN.
+func Argmax(logits []float32) (id int32, isFinite bool) {
+	best := float32(math.Inf(-1))
+	for i, l := range logits {
+		if l <= best {
+			continue
+		}
+		if id, best = int32(i), l; math.IsNaN(float64(l)) {
+			break
+		}
+	}
+	return id, finite(float64(best))
 }
 
 func finite(x float64) bool { return !math.IsNaN(x) && !math.IsInf(x, 0) }

@@ -10,34 +10,53 @@ import (
 
 // candidate is a prompt with one of its choices, placed in a packed sequence.
 type candidate struct {
-	example        int
+	example, index int // of the choice in the example
 	prompt, choice []int32
-	offset         int
+	shared         int // leading tokens whose rows are those of the candidate before it
+	offset         int // of its own rows
 }
 
-// length is the number of positions; the last token is only a target.
-func (c candidate) length() int { return len(c.prompt) + len(c.choice) - 1 }
+// length is the number of its own rows; the last token is only a target.
+func (c candidate) length() int { return len(c.prompt) + len(c.choice) - 1 - c.shared }
 
-// write stores the candidate as a document whose only targets are the choice.
-func (c candidate) write(p data.Pack) {
-	copy(p.IDs[c.offset:], slices.Concat(c.prompt, c.choice)[:c.length()])
-	copy(p.Targets[c.offset+len(c.prompt)-1:], c.choice)
-	for i := range c.length() {
-		p.Start[c.offset+i], p.Pos[c.offset+i] = int32(c.offset), int32(i)
+// write stores a sequence as prefix trees whose only targets are the choices. p.End may be
+// nil if nothing is shared.
+func write(p data.Pack, sequence []candidate) {
+	var path []int // the rows of the newest candidate
+	for _, c := range sequence {
+		path = path[:c.shared]
+		for i, id := range slices.Concat(c.prompt, c.choice)[c.shared:][:c.length()] {
+			row := c.offset + i
+			path = append(path, row)
+			p.IDs[row], p.Start[row], p.Pos[row] = id, int32(path[0]), int32(len(path)-1)
+		}
+		copy(p.Targets[path[len(c.prompt)-1]:], c.choice)
+		if p.End != nil {
+			for _, row := range path {
+				p.End[row] = int32(c.offset + c.length())
+			}
+		}
 	}
 }
 
-// pack places all candidates, in order, in sequences of seqLen positions.
-func (t *Task) pack(seqLen int) (sequences [][]candidate) {
+// pack places all candidates in sequences of seqLen rows. With share, a candidate reuses
+// the rows of a common prefix, up to the prompt's last token, which has a target.
+func (t *Task) pack(seqLen int, share bool) (sequences [][]candidate) {
 	used := seqLen
-	for i, x := range t.examples {
-		for _, choice := range x.choices {
-			c := candidate{example: i, prompt: x.PromptIDs, choice: choice.ids, offset: used}
+	var previous []int32
+	for _, i := range byPrompt(t.examples) {
+		x := t.examples[i]
+		shareable := x.PromptIDs[:len(x.PromptIDs)-1]
+		for k, choice := range x.choices {
+			c := candidate{example: i, index: k, prompt: x.PromptIDs, choice: choice.ids, offset: used}
+			for share && c.shared < min(len(previous), len(shareable)) && previous[c.shared] == shareable[c.shared] {
+				c.shared++
+			}
 			if used+c.length() > seqLen {
-				sequences, c.offset = append(sequences, nil), 0
+				sequences, c.offset, c.shared = append(sequences, nil), 0, 0
 			}
 			last := len(sequences) - 1
-			sequences[last], used = append(sequences[last], c), c.offset+c.length()
+			sequences[last], used, previous = append(sequences[last], c), c.offset+c.length(), shareable
 		}
 	}
 	return sequences
@@ -59,8 +78,14 @@ func (t *Task) choose(ctx context.Context, g *group) []reply {
 // choiceLosses returns the negative log-likelihood of each example's choices.
 func (t *Task) choiceLosses(ctx context.Context, g *group) [][]float64 {
 	seqs, seqLen := g.Plan.Seqs, g.Plan.SeqLen
-	sequences, batch, done := t.pack(seqLen), data.NewPack(seqs*seqLen), 0
+	sequences, batch, done := t.pack(seqLen, g.Plan.SharePrefixes), data.NewPack(seqs*seqLen), 0
+	if g.Plan.SharePrefixes {
+		batch.End = make([]int32, seqs*seqLen)
+	}
 	losses := make([][]float64, len(t.examples))
+	for i, x := range t.examples {
+		losses[i] = make([]float64, len(x.choices))
+	}
 	for round := range slices.Chunk(sequences, g.Plan.Mesh.Size()*seqs) {
 		if !g.proceed(ctx, done, len(sequences)) {
 			break
@@ -68,11 +93,12 @@ func (t *Task) choiceLosses(ctx context.Context, g *group) [][]float64 {
 		for s := range seqs {
 			part := func(all []int32) []int32 { return all[s*seqLen : (s+1)*seqLen] }
 			p := data.Pack{IDs: part(batch.IDs), Targets: part(batch.Targets), Start: part(batch.Start), Pos: part(batch.Pos)}
+			if batch.End != nil {
+				p.End = part(batch.End)
+			}
 			p.Pad(0, 0)
 			if k := g.Plan.Rank*seqs + s; k < len(round) {
-				for _, c := range round[k] {
-					c.write(p)
-				}
+				write(p, round[k])
 			}
 		}
 		g.fail(g.Evaluate(fsdp.Batch(batch)))
@@ -85,7 +111,7 @@ func (t *Task) choiceLosses(ctx context.Context, g *group) [][]float64 {
 				if loss = g.broadcast(k/seqs, loss); !finite(loss) {
 					g.fail(errNotFinite)
 				}
-				losses[c.example] = append(losses[c.example], loss)
+				losses[c.example][c.index] = loss
 			}
 		}
 		done += len(round)

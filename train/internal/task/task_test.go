@@ -64,12 +64,34 @@ func TestLimitSamplesTheWholeFile(t *testing.T) {
 	}
 }
 
-func TestOnlyTheChoiceIsScored(t *testing.T) {
-	p := data.NewPack(5)
-	p.Pad(0, 0)
-	candidate{prompt: []int32{1, 2}, choice: []int32{3, 4}, offset: 1}.write(p)
-	if got, want := fmt.Sprint(p), "{[0 1 2 3 0] [-1 -1 3 4 -1] [0 1 1 1 4] [0 0 1 2 0]}"; got != want {
-		t.Errorf("ids, targets, starts and positions = %s, want %s", got, want)
+func TestChoicesArePackedWithOnlyTheChoiceAsTargets(t *testing.T) {
+	task := &Task{examples: []example{
+		{Question: data.Question{PromptIDs: []int32{1, 5, 6}}, choices: []choice{{ids: []int32{7}}}},
+		{Question: data.Question{PromptIDs: []int32{1, 2, 3}}, choices: []choice{{ids: []int32{4, 5}}, {ids: []int32{6}}}},
+	}}
+	for share, want := range map[bool]string{
+		false: "[1 2 3 4 1 2 3 0] [-1 -1 4 5 -1 -1 6 -1] [0 0 0 0 4 4 4 7] [0 1 2 3 0 1 2 0] [4 4 4 4 7 7 7]",
+		true:  "[1 2 3 4 3 5 6 0] [-1 -1 4 5 6 -1 7 -1] [0 0 0 0 0 0 0 7] [0 1 2 3 2 1 2 0] [7 5 4 4 5 7 7]",
+	} {
+		p := data.NewPack(8)
+		p.End = make([]int32, 8)
+		p.Pad(0, 0)
+		write(p, task.pack(8, share)[0])
+		if got := fmt.Sprint(p.IDs, p.Targets, p.Start, p.Pos, p.End[:7]); got != want {
+			t.Errorf("share %v: ids, targets, starts, positions and ends = %s, want %s", share, got, want)
+		}
+	}
+}
+
+func TestArgmax(t *testing.T) {
+	nan, inf := float32(math.NaN()), float32(math.Inf(1))
+	if id, finite := Argmax([]float32{-inf, -2, 3, 3, 1}); id != 2 || !finite {
+		t.Errorf("Argmax = %d, %v; want 2, true", id, finite)
+	}
+	for _, logits := range [][]float32{{nan, 1}, {1, nan, 2}, {1, inf}, {-inf, -inf}} {
+		if _, finite := Argmax(logits); finite {
+			t.Errorf("Argmax(%v) is finite", logits)
+		}
 	}
 }
 

@@ -1,0 +1,187 @@
+package fsdp
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+)
+
+const (
+	// minSharedWait is the fewest tokens for which a prompt sits out a pass, to copy
+	// their keys and values from another prompt instead of computing them.
+	minSharedWait = 4
+	// maxPadding is the rows of padding that cost about as much as one more pass on a CPU.
+	maxPadding = 32
+)
+
+// Generate continues prompts by continuous batching: up to Decoding.Seqs run at once, and
+// the next one starts as soon as one ends. A prompt does not compute the prefix that it
+// shares with the one before it, so sort them. The logits do not depend on the batching,
+// except for a GPU's rounding.
+//
+// next receives the logits that follow a prompt and its tokens so far, and must not keep
+// them. It returns the token to append, or false to end that sequence; a full cache also
+// ends it. proceed is called before each pass and at the end; false ends all sequences.
+//
+// Generate is collective. Ranks may pass different prompts, or none, but proceed must
+// return the same on all. It discards the sequences of Extend.
+func (e *Engine) Generate(prompts [][]int32, next func(prompt int, logits []float32) (token int32, more bool), proceed func() bool) error {
+	d, vocab := e.Plan.Decoding, e.Plan.Model.Vocab
+	if d.Seqs == 0 {
+		return errors.New("fsdp: the plan has no Decoding")
+	}
+	for i, p := range prompts {
+		if len(p) == 0 || len(p) > d.CacheLen {
+			return fmt.Errorf("fsdp: prompt %d has %d tokens, want 1 to %d, which the KV cache holds", i, len(p), d.CacheLen)
+		}
+	}
+	e.Forget()
+	b := newBatcher(e, prompts)
+	for proceed() {
+		b.admit()
+		i, err := e.maxOverRanks(b.choosePass())
+		if err != nil || i < 0 {
+			return err
+		}
+		chunks := b.fill(e.Plan.gen.passes[i].rows)
+		logits, err := e.forward(i, chunks)
+		if err != nil {
+			return err
+		}
+		for k, c := range chunks {
+			s := &b.slots[c.slot]
+			if s.cached += len(c.tokens); s.cached < len(s.tokens) {
+				continue
+			}
+			if id, more := next(s.prompt, logits[k*vocab:][:vocab]); more && s.cached < d.CacheLen {
+				s.tokens = append(s.tokens, id)
+			} else {
+				b.release(s)
+			}
+		}
+	}
+	return nil
+}
+
+func (e *Engine) maxOverRanks(x int) (int, error) {
+	n := e.Plan.Mesh.Size()
+	if _, err := e.Total(float64(x)); err != nil || n == 1 {
+		return x, err
+	}
+	return int(slices.Max(e.mail(e.Plan.agreed).F64()[n : 2*n])), nil
+}
+
+// sequence is the content of a cache slot. It stays there after it ends, so that the
+// slot's next prompt can keep their common prefix.
+type sequence struct {
+	slot, prompt int
+	tokens       []int32 // the prompt, then what was generated
+	cached       int     // tokens whose keys and values are in the slot
+	// While source is set, the sequence waits for it to compute their first shared tokens.
+	source *sequence
+	shared int
+}
+
+// batcher assigns prompts to cache slots, and tokens to passes.
+type batcher struct {
+	engine       *Engine
+	prompts      [][]int32
+	started      int // prompts that have had a slot
+	slots        []sequence
+	active, free []*sequence // active in the order of their prompts
+	newest       *sequence
+}
+
+func newBatcher(e *Engine, prompts [][]int32) *batcher {
+	b := &batcher{engine: e, prompts: prompts, slots: make([]sequence, e.Plan.Decoding.Seqs)}
+	for i := range b.slots {
+		b.slots[i].slot = i
+		b.free = append(b.free, &b.slots[i])
+	}
+	return b
+}
+
+// admit copies the prefixes that have become ready, and starts prompts in the free slots.
+// The copies come first, because their source may have ended and lose its slot here.
+func (b *batcher) admit() {
+	for _, s := range b.active {
+		b.inherit(s)
+	}
+	for ; len(b.free) > 0 && b.started < len(b.prompts); b.started++ {
+		s, prompt := b.free[0], b.prompts[b.started]
+		reusable := prompt[:len(prompt)-1] // the last token is computed for its logits
+		s.cached = commonPrefix(s.tokens[:s.cached], reusable)
+		if b.newest != nil && b.newest != s {
+			s.source, s.shared = b.newest, commonPrefix(b.newest.tokens, reusable)
+		}
+		s.prompt, s.tokens = b.started, append(s.tokens[:0], prompt...)
+		b.inherit(s)
+		b.free, b.active, b.newest = b.free[1:], append(b.active, s), s
+	}
+}
+
+// inherit copies as much of the shared prefix as the source has, and stops waiting if little is left.
+func (b *batcher) inherit(s *sequence) {
+	if s.source == nil {
+		return
+	}
+	if ready := min(s.source.cached, s.shared); ready > s.cached {
+		b.engine.copyCache(s.slot, s.source.slot, s.cached, ready)
+		s.cached = ready
+	}
+	if s.shared-s.cached < minSharedWait {
+		s.source = nil
+	}
+}
+
+func (b *batcher) release(s *sequence) {
+	i := slices.Index(b.active, s)
+	b.active, b.free = slices.Delete(b.active, i, i+1), append(b.free, s)
+}
+
+// choosePass returns the index of the pass that suits this rank, or -1 if it has finished.
+// It prefers a full pass to a padded one, unless the padding saves a pass at the end.
+func (b *batcher) choosePass() int {
+	ready, tokens := 0, 0
+	for _, s := range b.active {
+		if s.source == nil {
+			ready, tokens = ready+1, tokens+len(s.tokens)-s.cached
+		}
+	}
+	if ready == 0 {
+		return -1
+	}
+	gen, allowed := &b.engine.Plan.gen, 0
+	if b.started == len(b.prompts) {
+		allowed = maxPadding
+	}
+	i := gen.passFor(tokens)
+	if gen.passes[i].rows-tokens > allowed {
+		i = max(i-1, gen.passFor(ready))
+	}
+	return i
+}
+
+// fill gives one row to each sequence that is ready, and the other rows to the oldest prompts.
+func (b *batcher) fill(rows int) []chunk {
+	chunks := b.engine.gen.chunks[:0]
+	for _, s := range b.active {
+		if s.source == nil {
+			chunks = append(chunks, chunk{s.slot, s.cached, s.tokens[s.cached:]})
+		}
+	}
+	spare := rows - len(chunks)
+	for i, c := range chunks {
+		more := min(len(c.tokens)-1, spare)
+		chunks[i].tokens, spare = c.tokens[:1+more], spare-more
+	}
+	return chunks
+}
+
+func commonPrefix(a, b []int32) int {
+	n := 0
+	for n < min(len(a), len(b)) && a[n] == b[n] {
+		n++
+	}
+	return n
+}
