@@ -18,6 +18,7 @@ type Shared struct {
 // NewShared joins a shared-memory group without waiting for the other ranks; the first Bind waits.
 // It fails if the control file is invalid or another process has already joined as this rank: a
 // control file serves one attempt of one group.
+//
 // A waiting rank blocks in a futex system call, and the Go scheduler can take milliseconds to reuse
 // its processor. Set GOMAXPROCS a little higher than the number of streams.
 func NewShared(s SharedSettings) (*Shared, error) {

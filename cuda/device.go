@@ -78,6 +78,7 @@ type command struct {
 // unless an earlier run left them in its cache (~/.nv/ComputeCache). Local and Shared memory are
 // device memory, which the host cannot access. Pinned memory is host memory that is mapped at the
 // same address on the GPU.
+//
 // Launch, Record and Wait block only when 1,024 commands are queued over all streams. A failed
 // stream skips operations but still records events. An operation that implements Native launches
 // itself.

@@ -43,6 +43,7 @@ const (
 
 // lowerMatMul converts a MatMul to cuBLAS calls. cuBLAS is column-major and so sees a row-major
 // matrix as its transpose: C = A·B is computed as Cᵀ = Bᵀ·Aᵀ, with no data movement.
+//
 // A bias is fused as a cuBLASLt epilogue if an algorithm exists. If none does, or C's type differs
 // from the inputs', the bias is first broadcast over the rows of C by an exact GEMM with a vector
 // of ones. Both paths round the sum once, but the fallback writes and reads C one more time.
@@ -137,6 +138,7 @@ func (p *gemm) isNewShape(g *gpu) bool {
 // cuBLAS kernels lazily, and loading waits for the GPU while holding the context lock. NCCL's
 // threads may need that lock to finish a running collective, which would deadlock (torchcomms,
 // issue 2334; openxla/xla, issue 38932). After this call no collective is running.
+//
 // This wait cannot deadlock. Every rank launches work in the same plan order, so all have launched
 // the same collectives before this GEMM, and none of those depends on later work. Ranks also have
 // the same shapes, so all wait at the same GEMM, and only in a program's first run. It must not be

@@ -45,6 +45,7 @@ static inline uint32_t gofsdp_alignment(CUdeviceptr at) {
 
 // Runs cuBLASLt's heuristic for a GEMM whose descriptors exist. *found is 0 if there is no
 // algorithm.
+//
 // Split-K is allowed only with a separate fp32 reduction, which has a fixed order and rounds once,
 // at the end. The other reduction schemes round partial sums to C's type.
 static inline cublasStatus_t gofsdp_select_algorithm(const gofsdp_blas *blas, cublasHandle_t handle,

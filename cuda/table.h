@@ -1,6 +1,7 @@
 // The CUDA driver functions that gofsdp calls, as a function table. load_linux.c fills it from
 // libcuda.so.1, and the simulator fills its own. No NVIDIA library or header is needed: the types
 // and signatures here follow the CUDA 12.2 driver API reference.
+//
 // DRIVER lists each function once, as its name in the table, symbol, parameters and arguments. The
 // _v2 and _v3 symbols are the ones that cuda.h's macros select.
 #ifndef GOFSDP_CUDA_TABLE_H

@@ -231,6 +231,7 @@ const callGracePeriod = time.Second
 // their output is undefined. It bypasses the device thread, which may be blocked on a GPU queue
 // full of work behind a hung collective. An NCCL call on that thread gets callGracePeriod to
 // return; the communicator is non-blocking, so aborting it during a call is allowed.
+//
 // ncclCommAbort blocks even on a non-blocking communicator (ncclAsyncLaunch in NCCL's group.cc). It
 // signals the kernels at once, but frees memory only when the GPU is idle, and joins its threads
 // only when they have finished with their peers, which may never happen (NCCL issue 863). So this

@@ -1,6 +1,7 @@
 // The NCCL functions that gofsdp calls, as a function table like the driver's in cuda/table.h. No
 // NVIDIA library or header is needed: the types, constants and signatures here follow the API
 // reference of NCCL 2.27 to 2.30.
+//
 // NCCL lists each function once, as its return type, name (which is also its symbol), parameters
 // and arguments.
 #ifndef GOFSDP_NCCL_TABLE_H

@@ -16,72 +16,72 @@ import (
 	"github.com/gofsdp/gofsdp/record"
 )
 
-// Override is the variable that names the library's file.
+// Override is the environment variable that gives the library's path.
 const Override = "GOFSDP_LIBNVML"
 
-// ErrNoLibrary is a machine without the library.
+// ErrNoLibrary means that NVML is not installed.
 var ErrNoLibrary = errors.New("no library")
 
-// Sources says where the library is looked for. The zero value is this machine.
+// Sources configures the search for the library. The zero value searches this machine.
 type Sources struct {
-	// Root is what absolute paths begin with, where the system's own loader finds none: for an image that lies
-	// unpacked in a folder.
+	// Root is prepended to the standard library directories, to search a container image that is unpacked in a
+	// directory.
 	Root string
-	// Env is the environment, os.Getenv where nil.
+	// Env looks up environment variables. If it is nil, os.Getenv is used.
 	Env func(string) string
 }
 
-// Report is what was found at one moment: for people and for records.
+// Report is a snapshot of all GPUs' status, for display and for run records.
 type Report struct {
-	Library string               `json:"library,omitempty"` // that was opened
-	Problem string               `json:"problem,omitempty"` // why there is nothing else
-	Release record.Value[string] `json:"release"`           // the driver's: "535.161.08"
+	Library string               `json:"library,omitempty"` // path of the loaded library
+	Problem string               `json:"problem,omitempty"` // why devices could not be queried
+	Release record.Value[string] `json:"release"`           // the driver's release, such as "535.161.08"
 	Devices []Device             `json:"devices,omitempty"`
 }
 
-// Device is a GPU at one moment.
+// Device is a snapshot of one GPU's status.
 type Device struct {
 	UUID        string                  `json:"uuid"`
-	PCI         string                  `json:"pci"` // as the driver API has it: "0000:38:00.0"
+	PCI         string                  `json:"pci"` // in the driver API's format, such as "0000:38:00.0"
 	Name        record.Value[string]    `json:"name"`
 	Memory      record.Value[Memory]    `json:"memory"`
 	SMClock     record.Value[Clock]     `json:"sm_clock"`
 	MemoryClock record.Value[Clock]     `json:"memory_clock"`
 	Power       record.Value[Power]     `json:"power"`
-	Temperature record.Value[int]       `json:"temperature"` // of the GPU, degrees Celsius
-	Slowed      record.Value[[]string]  `json:"slowed"`      // what keeps its clocks down: see Harmless
+	Temperature record.Value[int]       `json:"temperature"` // the GPU's temperature in degrees Celsius
+	Slowed      record.Value[[]string]  `json:"slowed"`      // the active clock throttle reasons; see Harmless
 	ECC         record.Value[ECC]       `json:"ecc"`
-	MIG         record.Value[bool]      `json:"mig"` // it is divided into instances
+	MIG         record.Value[bool]      `json:"mig"` // Multi-Instance GPU mode is enabled
 	Link        record.Value[Link]      `json:"pcie"`
-	Processes   record.Value[[]Process] `json:"processes"` // that compute on it, by the numbers of the library's own namespace
+	Processes   record.Value[[]Process] `json:"processes"` // compute processes, with PIDs as NVML sees them
 }
 
-// Memory is the GPU's, in bytes.
+// Memory is a GPU's memory size and usage in bytes.
 type Memory struct {
 	Total int64 `json:"total"`
 	Used  int64 `json:"used"` // by all processes and the driver
 }
 
-// Clock is in MHz.
+// Clock is a current and a maximum frequency in MHz.
 type Clock struct {
 	Now int `json:"now"`
 	Max int `json:"max"`
 }
 
-// Power is in watts.
+// Power is a GPU's power draw and limit in watts.
 type Power struct {
 	Now   float64 `json:"now"`
-	Limit float64 `json:"limit"` // that is enforced
+	Limit float64 `json:"limit"` // the enforced power limit
 }
 
-// ECC counts errors of memory since the driver was loaded.
+// ECC counts memory errors since the driver was loaded.
 type ECC struct {
 	On          bool   `json:"on"`
 	Corrected   uint64 `json:"corrected"`
 	Uncorrected uint64 `json:"uncorrected"`
 }
 
-// Link is that of PCIe. Of a GPU that does nothing it may be slower than under load.
+// Link describes the PCIe link. An idle GPU's link may be slower than it is under load.
 type Link struct {
 	Generation    int `json:"generation"`
 	Width         int `json:"width"`
@@ -89,14 +89,14 @@ type Link struct {
 	MaxWidth      int `json:"max_width"`
 }
 
-// Process is one that computes on the GPU.
+// Process is a compute process on the GPU.
 type Process struct {
 	PID    int   `json:"pid"`
-	Memory int64 `json:"memory"` // bytes; -1: not known
+	Memory int64 `json:"memory"` // bytes; -1 if unknown
 }
 
-// reasons are the bits of NVML's "clocks event reasons", and whether one means that the GPU is slower than it
-// should be: nvml.h, nvmlClocksEventReason*.
+// reasons lists the clock throttle reasons (nvmlClocksEventReason* in nvml.h), and whether each is expected
+// on a healthy GPU.
 var reasons = []struct {
 	bit      uint64
 	name     string
@@ -104,7 +104,7 @@ var reasons = []struct {
 }{
 	{0x1, "idle", true},
 	{0x2, "application clocks", false},
-	{0x4, "power limit", true}, // as it is under any heavy load of an L4
+	{0x4, "power limit", true}, // normal for an L4 under heavy load
 	{0x8, "hardware slowdown", false},
 	{0x10, "sync boost", false},
 	{0x20, "software's thermal slowdown", false},
@@ -113,7 +113,7 @@ var reasons = []struct {
 	{0x100, "display clocks", false},
 }
 
-// Harmless says of what keeps a GPU's clocks down that it is as it should be.
+// Harmless reports whether a throttle reason is expected on a healthy GPU.
 func Harmless(reason string) bool {
 	for _, r := range reasons {
 		if r.name == reason {
@@ -123,7 +123,7 @@ func Harmless(reason string) bool {
 	return false
 }
 
-// Find returns the device of a UUID, false where there is none.
+// Find returns the device with the given UUID, and whether there is one.
 func (r Report) Find(uuid string) (Device, bool) {
 	for _, d := range r.Devices {
 		if d.UUID == uuid {

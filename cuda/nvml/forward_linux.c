@@ -1,10 +1,10 @@
 //go:build cgo && linux
 
-// NVML's functions as the program has them: each calls the library's, once there is one. go-nvml leaves them
-// undefined, and a program with undefined functions starts only where they are looked for when they are called:
-// not where LD_BIND_NOW is set, or where a compiler links with -z now, as distributions have it.
+// Definitions of the NVML functions that forward to the library once it is loaded. go-nvml leaves these
+// symbols undefined, so the program would start only with lazy binding: not with LD_BIND_NOW, nor when
+// linked with -z now, which many distributions default to.
 //
-// They are hidden, so that no library of the process takes them for NVML's.
+// The symbols are hidden, so that no other library in the process resolves to them.
 #include "forward.h"
 
 #include "functions.h"
@@ -14,8 +14,8 @@
 
 enum { FUNCTION_NOT_FOUND = 13 }; // nvmlReturn_t
 
-// All of them take numbers and pointers, six at most of those that are called here, which go in registers: one
-// that takes fewer does not look at the others.
+// The functions called here take at most six integer or pointer arguments, all passed in registers, so one
+// signature serves for all: a function with fewer ignores the rest.
 typedef long (*function)(long, long, long, long, long, long);
 
 #define NUMBER(name) number_##name,
@@ -34,7 +34,7 @@ FUNCTIONS(FORWARD)
 const char *gofsdp_nvml_open(const char *file) {
   void *library = dlopen(file, RTLD_NOW | RTLD_LOCAL);
   if (library == NULL) return dlerror();
-  // Without these go-nvml has nothing to begin with.
+  // go-nvml cannot initialize without these two.
   if (dlsym(library, "nvmlErrorString") == NULL || dlsym(library, "nvmlInit_v2") == NULL) {
     dlclose(library);
     return "it is no NVML: it has no nvmlInit_v2";

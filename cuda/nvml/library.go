@@ -23,14 +23,15 @@ import (
 
 const soname = "libnvidia-ml.so.1"
 
-// Library is NVML, opened and initialised. There is one in a process: the one that was opened last is called.
+// Library is a loaded and initialized NVML. A process has only one: all calls go to the library that was
+// opened last.
 type Library struct {
 	calls nvml.Interface
 	path  string
 }
 
-// Open finds the library and initialises it. The error is ErrNoLibrary, or says why what is there cannot be
-// used.
+// Open finds, loads and initializes NVML. Its error wraps ErrNoLibrary, or else explains why the installed
+// library is unusable.
 func Open(s Sources) (*Library, error) {
 	files, err := s.files()
 	if err != nil {
@@ -50,14 +51,14 @@ func Open(s Sources) (*Library, error) {
 	}
 	l := &Library{nvml.New(nvml.WithLibraryPath(file)), file}
 	if r := l.calls.Init(); r != nvml.SUCCESS {
-		return nil, fmt.Errorf("nvml: %s: nvmlInit: %s (%d)", file, words(r), int(r))
+		return nil, fmt.Errorf("nvml: %s: nvmlInit: %s (%d)", file, errorText(r), int(r))
 	}
 	return l, nil
 }
 
-// bind lets NVML's functions be those of a file.
+// bind loads file and forwards the NVML functions to it.
 func bind(file string) error {
-	runtime.LockOSThread() // dlerror is the thread's
+	runtime.LockOSThread() // dlerror's state is per thread
 	defer runtime.UnlockOSThread()
 	name := C.CString(file)
 	defer C.free(unsafe.Pointer(name))
@@ -67,8 +68,8 @@ func bind(file string) error {
 	return nil
 }
 
-// files are what to open, best first: paths, and the soname for the system's loader to find. The driver's folder may
-// be mounted where the system does not look, as /usr/local/nvidia is.
+// files returns the paths to try and the soname for the dynamic loader, best first. The driver may be
+// mounted outside the loader's search path, as in /usr/local/nvidia.
 func (s Sources) files() (list []string, err error) {
 	env := s.Env
 	if env == nil {
@@ -81,7 +82,7 @@ func (s Sources) files() (list []string, err error) {
 		return []string{file}, nil
 	}
 	for _, pattern := range []string{"/usr/lib64/", "/usr/lib/*-linux-gnu/", "/usr/local/nvidia/lib64/", "/usr/lib/wsl/lib/"} {
-		found, _ := filepath.Glob(s.Root + pattern + soname) // the patterns are good
+		found, _ := filepath.Glob(s.Root + pattern + soname) // Glob fails only on a malformed pattern
 		list = append(list, found...)
 	}
 	if s.Root == "" {
@@ -90,41 +91,41 @@ func (s Sources) files() (list []string, err error) {
 	return append(list, soname), nil
 }
 
-// Close ends the use of the library.
+// Close shuts NVML down.
 func (l *Library) Close() error {
 	if r := l.calls.Shutdown(); r != nvml.SUCCESS {
-		return fmt.Errorf("nvml: nvmlShutdown: %s", words(r))
+		return fmt.Errorf("nvml: nvmlShutdown: %s", errorText(r))
 	}
 	return nil
 }
 
-// words are NVML's for a result.
-func words(r nvml.Return) string { return strings.ToLower(r.Error()) }
+// errorText returns NVML's description of a result, in lower case.
+func errorText(r nvml.Return) string { return strings.ToLower(r.Error()) }
 
-// ask makes a call, if the library has the function: one that it lacks must not be called.
-func ask[T any](l *Library, function string, call func() (T, nvml.Return)) (T, error) {
+// query runs call, or returns an error without calling it if the library lacks the named function.
+func query[T any](l *Library, function string, call func() (T, nvml.Return)) (T, error) {
 	var none T
 	if l.calls.Extensions().LookupSymbol(function) != nil {
 		return none, fmt.Errorf("this driver has no %s", function)
 	}
 	v, r := call()
 	if r != nvml.SUCCESS {
-		return none, fmt.Errorf("%s: %s", function, words(r))
+		return none, fmt.Errorf("%s: %s", function, errorText(r))
 	}
 	return v, nil
 }
 
-// Report asks for everything.
+// Report queries the status of all GPUs.
 func (l *Library) Report() Report {
 	r := Report{Library: l.path}
-	r.Release = record.ValueOf(ask(l, "nvmlSystemGetDriverVersion", l.calls.SystemGetDriverVersion))
-	n, err := ask(l, "nvmlDeviceGetCount_v2", l.calls.DeviceGetCount)
+	r.Release = record.ValueOf(query(l, "nvmlSystemGetDriverVersion", l.calls.SystemGetDriverVersion))
+	n, err := query(l, "nvmlDeviceGetCount_v2", l.calls.DeviceGetCount)
 	if err != nil {
 		r.Problem = "nvml: " + err.Error()
 		return r
 	}
 	for i := range n {
-		d, err := ask(l, "nvmlDeviceGetHandleByIndex_v2", func() (nvml.Device, nvml.Return) { return l.calls.DeviceGetHandleByIndex(i) })
+		d, err := query(l, "nvmlDeviceGetHandleByIndex_v2", func() (nvml.Device, nvml.Return) { return l.calls.DeviceGetHandleByIndex(i) })
 		if err != nil {
 			r.Problem = fmt.Sprintf("nvml: device %d: %v", i, err)
 			continue
@@ -136,7 +137,7 @@ func (l *Library) Report() Report {
 
 // Used returns the bytes of a GPU's memory that are in use, by all processes and the driver.
 func (l *Library) Used(uuid string) (int64, error) {
-	d, err := ask(l, "nvmlDeviceGetHandleByUUID", func() (nvml.Device, nvml.Return) { return l.calls.DeviceGetHandleByUUID(uuid) })
+	d, err := query(l, "nvmlDeviceGetHandleByUUID", func() (nvml.Device, nvml.Return) { return l.calls.DeviceGetHandleByUUID(uuid) })
 	if err != nil {
 		return 0, fmt.Errorf("nvml: device %s: %w", uuid, err)
 	}
@@ -147,14 +148,14 @@ func (l *Library) Used(uuid string) (int64, error) {
 	return m.Used, nil
 }
 
-// memory takes what the driver itself has reserved for used, as older drivers' only answer does.
+// memory counts memory that the driver reserves as used, which is all that older drivers report.
 func (l *Library) memory(d nvml.Device) (Memory, error) {
-	m, err := ask(l, "nvmlDeviceGetMemoryInfo", d.GetMemoryInfo)
+	m, err := query(l, "nvmlDeviceGetMemoryInfo", d.GetMemoryInfo)
 	return Memory{Total: int64(m.Total), Used: int64(m.Used)}, err
 }
 
-// both makes a value of two answers, which is known where both are.
-func both[A, B, T any](a A, errA error, b B, errB error, make func(A, B) T) record.Value[T] {
+// combine builds a value from two query results. It is unknown if either query failed.
+func combine[A, B, T any](a A, errA error, b B, errB error, make func(A, B) T) record.Value[T] {
 	if err := errors.Join(errA, errB); err != nil {
 		return record.Unknown[T](strings.ReplaceAll(err.Error(), "\n", "; "))
 	}
@@ -162,29 +163,29 @@ func both[A, B, T any](a A, errA error, b B, errB error, make func(A, B) T) reco
 }
 
 func (l *Library) device(d nvml.Device) (out Device) {
-	out.UUID, _ = ask(l, "nvmlDeviceGetUUID", d.GetUUID)
-	if p, err := ask(l, "nvmlDeviceGetPciInfo_v3", d.GetPciInfo); err == nil {
+	out.UUID, _ = query(l, "nvmlDeviceGetUUID", d.GetUUID)
+	if p, err := query(l, "nvmlDeviceGetPciInfo_v3", d.GetPciInfo); err == nil {
 		out.PCI = fmt.Sprintf("%04x:%02x:%02x.0", p.Domain, p.Bus, p.Device)
 	}
-	out.Name = record.ValueOf(ask(l, "nvmlDeviceGetName", d.GetName))
+	out.Name = record.ValueOf(query(l, "nvmlDeviceGetName", d.GetName))
 	out.Memory = record.ValueOf(l.memory(d))
 	out.SMClock, out.MemoryClock = l.clock(d, nvml.CLOCK_SM), l.clock(d, nvml.CLOCK_MEM)
 
-	now, errNow := ask(l, "nvmlDeviceGetPowerUsage", d.GetPowerUsage)
-	limit, errLimit := ask(l, "nvmlDeviceGetEnforcedPowerLimit", d.GetEnforcedPowerLimit)
-	out.Power = both(now, errNow, limit, errLimit, func(a, b uint32) Power { return Power{Now: float64(a) / 1000, Limit: float64(b) / 1000} })
+	now, errNow := query(l, "nvmlDeviceGetPowerUsage", d.GetPowerUsage)
+	limit, errLimit := query(l, "nvmlDeviceGetEnforcedPowerLimit", d.GetEnforcedPowerLimit)
+	out.Power = combine(now, errNow, limit, errLimit, func(a, b uint32) Power { return Power{Now: float64(a) / 1000, Limit: float64(b) / 1000} })
 
-	celsius, err := ask(l, "nvmlDeviceGetTemperature", func() (uint32, nvml.Return) { return d.GetTemperature(nvml.TEMPERATURE_GPU) })
+	celsius, err := query(l, "nvmlDeviceGetTemperature", func() (uint32, nvml.Return) { return d.GetTemperature(nvml.TEMPERATURE_GPU) })
 	out.Temperature = record.ValueOf(int(celsius), err)
 
-	bits, err := ask(l, "nvmlDeviceGetCurrentClocksThrottleReasons", d.GetCurrentClocksThrottleReasons)
-	out.Slowed = record.ValueOf(slowed(bits), err)
+	bits, err := query(l, "nvmlDeviceGetCurrentClocksThrottleReasons", d.GetCurrentClocksThrottleReasons)
+	out.Slowed = record.ValueOf(throttleReasons(bits), err)
 
 	out.ECC = record.ValueOf(l.ecc(d))
-	mode, err := ask(l, "nvmlDeviceGetMigMode", func() (int, nvml.Return) { now, _, r := d.GetMigMode(); return now, r })
+	mode, err := query(l, "nvmlDeviceGetMigMode", func() (int, nvml.Return) { now, _, r := d.GetMigMode(); return now, r })
 	out.MIG = record.ValueOf(mode == nvml.DEVICE_MIG_ENABLE, err)
-	if err != nil && strings.HasSuffix(err.Error(), words(nvml.ERROR_NOT_SUPPORTED)) {
-		out.MIG = record.Known(false) // a GPU that cannot be divided
+	if err != nil && strings.HasSuffix(err.Error(), errorText(nvml.ERROR_NOT_SUPPORTED)) {
+		out.MIG = record.Known(false) // this GPU does not support MIG
 	}
 	out.Link = record.ValueOf(l.link(d))
 	out.Processes = record.ValueOf(l.processes(d))
@@ -192,13 +193,13 @@ func (l *Library) device(d nvml.Device) (out Device) {
 }
 
 func (l *Library) clock(d nvml.Device, of nvml.ClockType) record.Value[Clock] {
-	now, errNow := ask(l, "nvmlDeviceGetClockInfo", func() (uint32, nvml.Return) { return d.GetClockInfo(of) })
-	most, errMost := ask(l, "nvmlDeviceGetMaxClockInfo", func() (uint32, nvml.Return) { return d.GetMaxClockInfo(of) })
-	return both(now, errNow, most, errMost, func(a, b uint32) Clock { return Clock{Now: int(a), Max: int(b)} })
+	now, errNow := query(l, "nvmlDeviceGetClockInfo", func() (uint32, nvml.Return) { return d.GetClockInfo(of) })
+	maximum, errMax := query(l, "nvmlDeviceGetMaxClockInfo", func() (uint32, nvml.Return) { return d.GetMaxClockInfo(of) })
+	return combine(now, errNow, maximum, errMax, func(a, b uint32) Clock { return Clock{Now: int(a), Max: int(b)} })
 }
 
-// slowed names the bits. Bits that nobody has named yet are told by their number.
-func slowed(bits uint64) []string {
+// throttleReasons names the set bits. Unknown bits are reported in hexadecimal.
+func throttleReasons(bits uint64) []string {
 	list := []string{}
 	for _, r := range reasons {
 		if bits&r.bit != 0 {
@@ -213,13 +214,13 @@ func slowed(bits uint64) []string {
 }
 
 func (l *Library) ecc(d nvml.Device) (e ECC, err error) {
-	mode, err := ask(l, "nvmlDeviceGetEccMode", func() (nvml.EnableState, nvml.Return) { now, _, r := d.GetEccMode(); return now, r })
+	mode, err := query(l, "nvmlDeviceGetEccMode", func() (nvml.EnableState, nvml.Return) { now, _, r := d.GetEccMode(); return now, r })
 	if err != nil || mode != nvml.FEATURE_ENABLED {
 		return e, err
 	}
 	e.On = true
 	count := func(kind nvml.MemoryErrorType) (uint64, error) {
-		return ask(l, "nvmlDeviceGetTotalEccErrors", func() (uint64, nvml.Return) { return d.GetTotalEccErrors(kind, nvml.VOLATILE_ECC) })
+		return query(l, "nvmlDeviceGetTotalEccErrors", func() (uint64, nvml.Return) { return d.GetTotalEccErrors(kind, nvml.VOLATILE_ECC) })
 	}
 	if e.Corrected, err = count(nvml.MEMORY_ERROR_TYPE_CORRECTED); err != nil {
 		return e, err
@@ -239,7 +240,7 @@ func (l *Library) link(d nvml.Device) (k Link, err error) {
 		{&k.MaxGeneration, "nvmlDeviceGetMaxPcieLinkGeneration", d.GetMaxPcieLinkGeneration},
 		{&k.MaxWidth, "nvmlDeviceGetMaxPcieLinkWidth", d.GetMaxPcieLinkWidth},
 	} {
-		if *c.to, err = ask(l, c.function, c.call); err != nil {
+		if *c.to, err = query(l, c.function, c.call); err != nil {
 			return k, err
 		}
 	}
@@ -247,8 +248,8 @@ func (l *Library) link(d nvml.Device) (k Link, err error) {
 }
 
 func (l *Library) processes(d nvml.Device) ([]Process, error) {
-	// The binding takes the newest of three functions that the library has; the third came with R510.
-	list, err := ask(l, "nvmlDeviceGetComputeRunningProcesses_v3", d.GetComputeRunningProcesses)
+	// go-nvml calls the newest of this function's three versions that the library has. R510 added v3.
+	list, err := query(l, "nvmlDeviceGetComputeRunningProcesses_v3", d.GetComputeRunningProcesses)
 	if err != nil {
 		return nil, err
 	}

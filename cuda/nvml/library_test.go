@@ -19,36 +19,36 @@ import (
 	"github.com/gofsdp/gofsdp/record"
 )
 
-// child makes the test binary a process that prints what the library of Override tells: whose functions are
-// called is decided once in a process.
+// childVariable makes the test binary print the report of the library that Override names. A child process
+// is needed because a process binds to one library.
 const (
-	child        = "GOFSDP_TEST_NVML_CHILD"
-	rootVariable = "GOFSDP_TEST_NVML_ROOT"
+	childVariable = "GOFSDP_TEST_NVML_CHILD"
+	rootVariable  = "GOFSDP_TEST_NVML_ROOT"
 )
 
 func TestMain(m *testing.M) {
-	if os.Getenv(child) == "" {
+	if os.Getenv(childVariable) == "" {
 		os.Exit(m.Run())
 	}
-	if err := tell(); err != nil {
+	if err := printReport(); err != nil {
 		fmt.Fprint(os.Stderr, err)
 		os.Exit(1)
 	}
 }
 
-// told is what a child prints.
-type told struct {
+// childOutput is the JSON that a child process prints.
+type childOutput struct {
 	Report Report
-	Used   int64  // of the second GPU
-	None   string // the error for a GPU that is not there
+	Used   int64  // bytes in use on the second GPU
+	None   string // the error for an unknown UUID
 }
 
-func tell() error {
+func printReport() error {
 	l, err := Open(Sources{Root: os.Getenv(rootVariable)})
 	if err != nil {
 		return err
 	}
-	out := told{Report: l.Report()}
+	out := childOutput{Report: l.Report()}
 	if out.Used, err = l.Used("GPU-55555555-6666-7777-8888-999999999999"); err != nil {
 		return err
 	}
@@ -58,8 +58,8 @@ func tell() error {
 	return errors.Join(json.NewEncoder(os.Stdout).Encode(out), l.Close())
 }
 
-// library compiles that of testdata.
-func library(t *testing.T, flags ...string) string {
+// buildFakeNVML compiles the fake library in testdata and returns its path.
+func buildFakeNVML(t *testing.T, flags ...string) string {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("it compiles C")
@@ -76,11 +76,11 @@ func library(t *testing.T, flags ...string) string {
 	return file
 }
 
-// asked starts a child. Its error is what it says on stderr.
-func asked(t *testing.T, file string, environment ...string) (out told, err error) {
+// runChild runs a child process on the given library. If the child fails, the error is its stderr.
+func runChild(t *testing.T, file string, environment ...string) (out childOutput, err error) {
 	t.Helper()
 	c := exec.Command(os.Args[0])
-	c.Env = append(append(os.Environ(), child+"=1", Override+"="+file), environment...)
+	c.Env = append(append(os.Environ(), childVariable+"=1", Override+"="+file), environment...)
 	text, err := c.Output()
 	var exit *exec.ExitError
 	if errors.As(err, &exit) && exit.ExitCode() == 1 {
@@ -95,9 +95,9 @@ func asked(t *testing.T, file string, environment ...string) (out told, err erro
 	return out, nil
 }
 
-func TestEverythingIsToldOfEachGPU(t *testing.T) {
-	file := library(t)
-	got, err := asked(t, file)
+func TestReportCoversAllFieldsOfEachGPU(t *testing.T) {
+	file := buildFakeNVML(t)
+	got, err := runChild(t, file)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -114,7 +114,7 @@ func TestEverythingIsToldOfEachGPU(t *testing.T) {
 	second.Slowed = record.Known([]string{"idle", "hardware's thermal slowdown", "reasons 0x1000"})
 	second.ECC = record.Known(ECC{On: true, Corrected: 7, Uncorrected: 2})
 	second.Processes = record.Known([]Process{{4242, 300 << 20}})
-	want := told{
+	want := childOutput{
 		Report: Report{Library: file, Release: record.Known("580.95.05"), Devices: []Device{first, second}},
 		Used:   600 << 20,
 		None:   "nvml: device GPU-none: nvmlDeviceGetHandleByUUID: not found",
@@ -139,9 +139,9 @@ func text(t *testing.T, v any) []byte {
 	return b
 }
 
-// What a library lacks must not be called: the process would end, as nothing else gives the function.
-func TestWhatAnOlderDriverLacksIsNotKnown(t *testing.T) {
-	got, err := asked(t, library(t, "-DOLD"))
+// A function that the library lacks must not be called; its value is reported as unknown.
+func TestValuesMissingFromOlderDriverAreUnknown(t *testing.T) {
+	got, err := runChild(t, buildFakeNVML(t, "-DOLD"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -162,8 +162,8 @@ func TestWhatAnOlderDriverLacksIsNotKnown(t *testing.T) {
 	}
 }
 
-func TestALibraryThatCannotBeUsedSaysWhy(t *testing.T) {
-	if _, err := asked(t, library(t, "-DFAILS")); err == nil || !strings.HasSuffix(err.Error(), "/libnvidia-ml.so.1: nvmlInit: driver not loaded (9)") {
+func TestUnusableLibraryErrorGivesCause(t *testing.T) {
+	if _, err := runChild(t, buildFakeNVML(t, "-DFAILS")); err == nil || !strings.HasSuffix(err.Error(), "/libnvidia-ml.so.1: nvmlInit: driver not loaded (9)") {
 		t.Error(err)
 	}
 	none := filepath.Join(t.TempDir(), soname)
@@ -179,7 +179,7 @@ func TestALibraryThatCannotBeUsedSaysWhy(t *testing.T) {
 	}
 }
 
-func TestAMachineWithoutTheLibraryIsANormalAnswer(t *testing.T) {
+func TestMissingLibraryIsReportedAsUnavailable(t *testing.T) {
 	l, err := Open(Sources{Root: t.TempDir(), Env: func(string) string { return "" }})
 	if err == nil {
 		t.Skip("this machine has the library: " + l.Report().Release.String())
@@ -189,7 +189,7 @@ func TestAMachineWithoutTheLibraryIsANormalAnswer(t *testing.T) {
 	}
 }
 
-func TestTheLibraryOfAnUnpackedImageIsTaken(t *testing.T) {
+func TestLibrarySearchPrefersUnpackedImageRoot(t *testing.T) {
 	root := t.TempDir()
 	if err := os.MkdirAll(root+"/usr/lib64", 0o755); err != nil {
 		t.Fatal(err)
@@ -207,8 +207,8 @@ func TestTheLibraryOfAnUnpackedImageIsTaken(t *testing.T) {
 	}
 }
 
-// Some machines mount the driver's folder where the system's loader does not look.
-func TestTheLibraryIsFoundWhereTheSystemDoesNotLook(t *testing.T) {
+// Some machines mount the driver in a directory that the dynamic loader does not search.
+func TestLibraryIsFoundOutsideLoaderSearchPath(t *testing.T) {
 	root := t.TempDir()
 	for _, folder := range []string{"/usr/lib64", "/usr/local/nvidia/lib64"} {
 		if err := os.MkdirAll(root+folder, 0o755); err != nil {
@@ -219,16 +219,16 @@ func TestTheLibraryIsFoundWhereTheSystemDoesNotLook(t *testing.T) {
 		t.Fatal(err)
 	}
 	file := root + "/usr/local/nvidia/lib64/" + soname
-	if err := os.Rename(library(t), file); err != nil {
+	if err := os.Rename(buildFakeNVML(t), file); err != nil {
 		t.Fatal(err)
 	}
-	out, err := asked(t, "", rootVariable+"="+root)
+	out, err := runChild(t, "", rootVariable+"="+root)
 	if err != nil || out.Report.Library != file {
 		t.Errorf("%q is opened, want %q (%v)", out.Report.Library, file, err)
 	}
 }
 
-func TestReasonsAreHarmlessOrNot(t *testing.T) {
+func TestHarmlessThrottleReasons(t *testing.T) {
 	for reason, want := range map[string]bool{"idle": true, "power limit": true, "hardware slowdown": false, "reasons 0x1000": false} {
 		if Harmless(reason) != want {
 			t.Errorf("%s: %v", reason, !want)

@@ -4,10 +4,10 @@ package nvml
 
 import "fmt"
 
-// Library is NVML.
+// Library is a placeholder: NVML needs cgo on Linux.
 type Library struct{}
 
-// Open says that there is none.
+// Open returns ErrNoLibrary, because this build has no NVML support.
 func Open(Sources) (*Library, error) {
 	return nil, fmt.Errorf("nvml: %w: NVML needs a build with cgo for Linux", ErrNoLibrary)
 }
@@ -15,8 +15,8 @@ func Open(Sources) (*Library, error) {
 // Close does nothing.
 func (*Library) Close() error { return nil }
 
-// Report has nothing.
+// Report returns an empty report.
 func (*Library) Report() Report { return Report{} }
 
-// Used knows nothing.
+// Used returns ErrNoLibrary.
 func (*Library) Used(string) (int64, error) { return 0, ErrNoLibrary }

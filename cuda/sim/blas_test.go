@@ -21,7 +21,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/optest"
 )
 
-// blasRig is a rig with a handle of cuBLAS's that is ready for products.
+// blasRig is a rig with a cuBLAS handle that is ready to run GEMMs.
 type blasRig struct {
 	*rig
 	calls.BLAS
@@ -31,18 +31,18 @@ type blasRig struct {
 
 const workspaceSize = 64 << 10
 
-// multiplying starts a machine with a handle in the rig's stream.
-func multiplying(t testing.TB, c sim.Config) *blasRig {
+// newBLASRig starts a machine and creates a cuBLAS handle on the rig's stream.
+func newBLASRig(t testing.TB, c sim.Config) *blasRig {
 	t.Helper()
 	r := &blasRig{rig: ready(t, c)}
 	r.BLAS = calls.UseBLAS(r.m.BLAS())
 	r.workspace = r.alloc(workspaceSize)
-	r.handle = r.prepared(r.stream, r.workspace)
+	r.handle = r.newHandle(r.stream, r.workspace)
 	return r
 }
 
-// prepared returns a handle with stream, workspace and mode.
-func (r *blasRig) prepared(stream uintptr, workspace uint64) (h uintptr) {
+// newHandle returns a cuBLAS handle with its stream, workspace and math mode set.
+func (r *blasRig) newHandle(stream uintptr, workspace uint64) (h uintptr) {
 	r.Helper()
 	r.ok(r.Create(&h))
 	r.ok(r.SetStream(h, stream))
@@ -51,8 +51,8 @@ func (r *blasRig) prepared(stream uintptr, workspace uint64) (h uintptr) {
 	return h
 }
 
-// declines demands a status, and a reason that says something.
-func (r *blasRig) declines(status int, want sim.Status, part string) {
+// wantStatus checks a call's status, and that the latest rejection's reason contains part.
+func (r *blasRig) wantStatus(status int, want sim.Status, part string) {
 	r.Helper()
 	all := r.m.Refused()
 	if got := sim.Status(status); got != want || len(all) == 0 || !strings.Contains(all[len(all)-1], part) {
@@ -60,10 +60,10 @@ func (r *blasRig) declines(status int, want sim.Status, part string) {
 	}
 }
 
-// scalar is a number in memory that Go does not move.
+// scalar returns a pointer to x on the heap, where Go does not move it.
 func scalar(x float32) unsafe.Pointer { return unsafe.Pointer(&x) }
 
-// gemm returns the product of matrices without gaps.
+// gemm returns the arguments of an fp32 GEMM of densely packed matrices.
 func gemm(m, n, k int, a, b, c uint64) calls.Gemm {
 	return calls.Gemm{
 		M: m, N: n, K: k, A: a, B: b, C: c, LdA: m, LdB: k, LdC: m,
@@ -71,7 +71,7 @@ func gemm(m, n, k int, a, b, c uint64) calls.Gemm {
 	}
 }
 
-// floats are fp32 numbers as bytes.
+// floats encodes fp32 values as bytes.
 func floats(xs ...float32) []byte {
 	b, err := binary.Append(nil, binary.LittleEndian, xs)
 	if err != nil {
@@ -80,13 +80,13 @@ func floats(xs ...float32) []byte {
 	return b
 }
 
-// Numbers of cudaDataType.
+// Values of cudaDataType.
 const (
 	cudaF32  = 0
 	cudaBF16 = 14
 )
 
-// operand is a matrix of a test, by columns, with gaps.
+// operand is a column-major test matrix, possibly with padding between columns.
 type operand struct {
 	typ            int
 	rows, cols, ld int
@@ -106,7 +106,7 @@ func random(rng *rand.Rand, typ, rows, cols int) *operand {
 	return o
 }
 
-// at returns an element, or that of the transpose.
+// at returns element (i, j) of the matrix, or of its transpose.
 func (o *operand) at(i, j, transposed int) float64 {
 	if transposed != 0 {
 		i, j = j, i
@@ -118,11 +118,11 @@ func (o *operand) at(i, j, transposed int) float64 {
 	}
 }
 
-// TestAProductIsWhatItsDefinitionSays compares with C = alpha·op(A)·op(B) + beta·C in float64, element by
-// element. An element may be off by as many roundings of fp32 as it has terms, and one of its own format.
-func TestAProductIsWhatItsDefinitionSays(t *testing.T) {
+// Each element is compared with C = alpha·op(A)·op(B) + beta·C in float64. It may differ by one fp32
+// rounding per term, plus one rounding in its own format.
+func TestGEMMMatchesFloat64Reference(t *testing.T) {
 	rng := optest.Rand(t)
-	r := multiplying(t, sim.Config{Seed: rng.Uint64(), Pause: time.Millisecond})
+	r := newBLASRig(t, sim.Config{Seed: rng.Uint64(), Pause: time.Millisecond})
 	for _, types := range [][2]int{{cudaF32, cudaF32}, {cudaBF16, cudaBF16}, {cudaBF16, cudaF32}} {
 		for trans := range 9 {
 			for _, scale := range [][2]float32{{1, 0}, {1, 1}, {-0.5, 3}, {0, 2}} {
@@ -137,7 +137,7 @@ func TestAProductIsWhatItsDefinitionSays(t *testing.T) {
 				}
 				g.TypeA, g.TypeB, g.TypeC, g.LdA, g.LdB, g.LdC = types[0], types[0], types[1], max(1, a.ld), max(1, b.ld), c.ld
 				g.Alpha, g.Beta = scalar(scale[0]), scalar(scale[1])
-				// What is not to be read is not there, or is no number.
+				// Operands that must not be read are null or filled with NaN.
 				for o, to := range map[*operand]*uint64{a: &g.A, b: &g.B, c: &g.C} {
 					switch {
 					case o == c && scale[1] == 0:
@@ -184,9 +184,9 @@ func TestAProductIsWhatItsDefinitionSays(t *testing.T) {
 	r.noFaults()
 }
 
-// TestAProductWithNothingToDoIsDone: "quick return" of BLAS.
-func TestAProductWithNothingToDoIsDone(t *testing.T) {
-	r := multiplying(t, sim.Config{})
+// Empty GEMMs take BLAS's "quick return".
+func TestEmptyGEMMSucceeds(t *testing.T) {
+	r := newBLASRig(t, sim.Config{})
 	for _, sizes := range [][3]int{{0, 2, 2}, {2, 0, 2}, {2, 2, 0}} {
 		g := gemm(sizes[0], sizes[1], sizes[2], 0, 0, 0)
 		g.LdA, g.LdB, g.LdC, g.Beta = 2, 2, 2, scalar(1)
@@ -195,9 +195,9 @@ func TestAProductWithNothingToDoIsDone(t *testing.T) {
 	r.noFaults()
 }
 
-// TestAProductChecksItsArguments: cuBLAS library reference, "cublasGemmEx", parameters and statuses.
-func TestAProductChecksItsArguments(t *testing.T) {
-	r := multiplying(t, sim.Config{})
+// The expected statuses are those of the cublasGemmEx reference.
+func TestGEMMValidatesArguments(t *testing.T) {
+	r := newBLASRig(t, sim.Config{})
 	a := r.alloc(4096)
 	good := gemm(2, 3, 4, a, a+256, a+512)
 	r.ok(r.MemsetD8Async(a, 0, 4096, r.stream))
@@ -236,27 +236,26 @@ func TestAProductChecksItsArguments(t *testing.T) {
 			was := r.rig.TB
 			r.rig.TB = t
 			defer func() { r.rig.TB = was }()
-			r.declines(r.GemmEx(r.handle, g), c.want, c.why)
+			r.wantStatus(r.GemmEx(r.handle, g), c.want, c.why)
 		})
 	}
 	device := good
 	device.Alpha = *(*unsafe.Pointer)(unsafe.Pointer(&a))
-	r.declines(r.GemmEx(r.handle, device), sim.BLASInvalidValue, "no address of the host's")
+	r.wantStatus(r.GemmEx(r.handle, device), sim.BLASInvalidValue, "no address of the host's")
 	for _, algorithm := range []int{0, 23, 99, 115} {
 		g := good
 		g.Algorithm = algorithm
 		r.ok(r.GemmEx(r.handle, g))
 	}
 	r.ok(r.SetMathMode(r.handle, 3))
-	r.declines(r.GemmEx(r.handle, good), sim.BLASNotSupported, "shorter format (compute type 68, mode 3)")
+	r.wantStatus(r.GemmEx(r.handle, good), sim.BLASNotSupported, "shorter format (compute type 68, mode 3)")
 	good.Compute = 69
 	r.ok(r.GemmEx(r.handle, good))
 	r.noFaults()
 }
 
-// TestWhatAProductDoesWrongIsFoundWhenItRuns: a kernel's illegal address is the context's from then on, and
-// what comes after it cannot be started.
-func TestWhatAProductDoesWrongIsFoundWhenItRuns(t *testing.T) {
+// A GEMM's memory error becomes the context's sticky error, so later calls fail.
+func TestGEMMMemoryErrorsFaultAsynchronously(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(r *blasRig, g *calls.Gemm)
 		want   sim.Result
@@ -267,9 +266,9 @@ func TestWhatAProductDoesWrongIsFoundWhenItRuns(t *testing.T) {
 		"C is too short":               {func(_ *blasRig, g *calls.Gemm) { g.LdC = math.MaxInt32 }, sim.IllegalAddress, "C, 2 × 3 elements of f32"},
 		"A is nowhere":                 {func(_ *blasRig, g *calls.Gemm) { g.A = 0 }, sim.IllegalAddress, "nothing has been allocated at 0x0"},
 		"C has been freed":             {func(r *blasRig, g *calls.Gemm) { g.C = r.alloc(64); r.ok(r.MemFree(g.C)) }, sim.IllegalAddress, "has been freed"},
-		"C is another device's":        {func(r *blasRig, g *calls.Gemm) { g.C = r.others() }, sim.IllegalAddress, "which device 0 has no access to"},
+		"C is another device's":        {func(r *blasRig, g *calls.Gemm) { g.C = r.allocOnOtherDevice() }, sim.IllegalAddress, "which device 0 has no access to"},
 		"B is between two elements":    {func(_ *blasRig, g *calls.Gemm) { g.B += 2 }, sim.MisalignedAddress, "no multiple of the 4 bytes"},
-		"a column of A is not written": {func(r *blasRig, g *calls.Gemm) { g.A = r.partly() }, sim.LaunchFailed, "A[1,2], at byte 20 of"},
+		"a column of A is not written": {func(r *blasRig, g *calls.Gemm) { g.A = r.partlyInitialized() }, sim.LaunchFailed, "A[1,2], at byte 20 of"},
 		"C is not written, and read":   {func(r *blasRig, g *calls.Gemm) { g.C, g.Beta = r.alloc(64), scalar(1) }, sim.LaunchFailed, "C[0,0], at byte 0 of"},
 		"C is in B":                    {func(_ *blasRig, g *calls.Gemm) { g.C = g.B + 44 }, sim.LaunchFailed, "share bytes"},
 		"C is over A":                  {func(_ *blasRig, g *calls.Gemm) { g.C = g.A - 20 }, sim.LaunchFailed, "share bytes"},
@@ -278,7 +277,7 @@ func TestWhatAProductDoesWrongIsFoundWhenItRuns(t *testing.T) {
 		"the workspace has been freed": {func(r *blasRig, _ *calls.Gemm) { r.ok(r.MemFree(r.workspace)) }, sim.IllegalAddress, "the workspace in allocation"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := multiplying(t, sim.Config{Devices: []sim.Device{small(), small()}})
+			r := newBLASRig(t, sim.Config{Devices: []sim.Device{small(), small()}})
 			a := r.alloc(1000)
 			r.ok(r.MemsetD8Async(a, 0, 1000, r.stream))
 			r.ok(r.MemsetD8Async(r.workspace, 0, workspaceSize, r.stream))
@@ -291,16 +290,16 @@ func TestWhatAProductDoesWrongIsFoundWhenItRuns(t *testing.T) {
 			if f := r.fault(c.want, c.why); f.Call != "cublasGemmEx" {
 				t.Errorf("the fault is of %s", f.Call)
 			}
-			r.declines(r.GemmEx(r.handle, g), sim.BLASExecutionFailed, "since device 0")
+			r.wantStatus(r.GemmEx(r.handle, g), sim.BLASExecutionFailed, "since device 0")
 			var h uintptr
-			r.declines(r.Create(&h), sim.BLASNotInitialized, "since device 0")
+			r.wantStatus(r.Create(&h), sim.BLASNotInitialized, "since device 0")
 			r.ok(r.Destroy(r.handle))
 		})
 	}
 }
 
-// others returns memory of the second device.
-func (r *blasRig) others() uint64 {
+// allocOnOtherDevice returns memory on the second device.
+func (r *blasRig) allocOnOtherDevice() uint64 {
 	var first uintptr
 	r.ok(r.CtxGetCurrent(&first))
 	r.enter(1)
@@ -309,18 +308,18 @@ func (r *blasRig) others() uint64 {
 	return a
 }
 
-// partly returns 8 numbers, of which all but the sixth have been written.
-func (r *blasRig) partly() uint64 {
+// partlyInitialized returns 8 fp32 elements, of which only the sixth is uninitialized.
+func (r *blasRig) partlyInitialized() uint64 {
 	a := r.alloc(32)
 	r.ok(r.MemsetD8Async(a, 0, 20, r.stream))
 	r.ok(r.MemsetD8Async(a+24, 0, 8, r.stream))
 	return a
 }
 
-// TestColumnsOfOneMatrixMayLieBetweenThoseOfAnother multiplies parts of one buffer, as of fused weights.
-func TestColumnsOfOneMatrixMayLieBetweenThoseOfAnother(t *testing.T) {
-	r := multiplying(t, sim.Config{})
-	// Three columns of 2 + 2 + 2: A above, C below, and between them what nobody has written.
+// The operands are parts of one buffer, as with fused weights.
+func TestGEMMAllowsInterleavedColumns(t *testing.T) {
+	r := newBLASRig(t, sim.Config{})
+	// Three columns of 6 rows: A has the first two, C the last two, and the middle two stay uninitialized.
 	x := r.alloc(72)
 	for j := range uint64(3) {
 		r.ok(r.MemcpyHtoDAsync(x+24*j, unsafe.Pointer(&floats(1, 2)[0]), 8, r.stream))
@@ -333,13 +332,13 @@ func TestColumnsOfOneMatrixMayLieBetweenThoseOfAnother(t *testing.T) {
 		r.expect(x+24*uint64(j)+16, want)
 	}
 	r.noFaults()
-	r.download(x+8, 1) // still not written
+	r.download(x+8, 1) // the padding is still uninitialized
 	r.fault(sim.Success, "nobody has written it")
 }
 
-func TestAProductHasItsPlaceInTheStream(t *testing.T) {
-	r := multiplying(t, sim.Config{Seed: 3, Pause: 3 * time.Millisecond})
-	p, host := r.pinned(8) // one address space
+func TestGEMMRunsInStreamOrder(t *testing.T) {
+	r := newBLASRig(t, sim.Config{Seed: 3, Pause: 3 * time.Millisecond})
+	p, host := r.pinned(8) // the GEMM reads this through unified addressing
 	var at uint64
 	r.ok(r.MemHostGetDevicePointer(&at, p, 0))
 	copy(host, floats(3, 4))
@@ -349,7 +348,7 @@ func TestAProductHasItsPlaceInTheStream(t *testing.T) {
 	r.ok(r.MemsetD32Async(a, math.Float32bits(2), 1, r.stream))
 	g := gemm(1, 2, 1, a, at, c)
 	r.ok(r.GemmEx(r.handle, g))
-	*(*float32)(g.Alpha), *(*float32)(g.Beta) = 9, 9 // they have been read
+	*(*float32)(g.Alpha), *(*float32)(g.Beta) = 9, 9 // the scalars were copied at launch
 	r.ok(r.EventRecord(e, r.stream))
 	r.ok(r.StreamWaitEvent(other, e, 0))
 	r.ok(r.MemsetD32Async(a, 0, 1, other))
@@ -362,8 +361,8 @@ func TestAProductHasItsPlaceInTheStream(t *testing.T) {
 	r.noFaults()
 }
 
-func TestAGraphMakesItsProductsEachTime(t *testing.T) {
-	r := multiplying(t, sim.Config{Seed: 3, Pause: time.Millisecond})
+func TestGraphReplaysCapturedGEMM(t *testing.T) {
+	r := newBLASRig(t, sim.Config{Seed: 3, Pause: time.Millisecond})
 	a, b, c := r.upload(floats(1, 2)), r.upload(floats(10)), r.upload(floats(0, 0))
 	g := gemm(2, 1, 1, a, b, c)
 	g.Beta = scalar(1)
@@ -372,7 +371,7 @@ func TestAGraphMakesItsProductsEachTime(t *testing.T) {
 		r.ok(r.MemcpyDtoDAsync(a, c, 4, r.stream))
 	})
 	r.expect(c, floats(0, 0))
-	r.ok(r.Destroy(r.handle)) // the graph has what it needs
+	r.ok(r.Destroy(r.handle)) // the graph does not depend on the handle
 	for _, want := range [][]byte{floats(10, 20), floats(110, 40), floats(1210, 60)} {
 		r.ok(r.GraphLaunch(x, r.stream))
 		r.expect(c, want)
@@ -383,9 +382,9 @@ func TestAGraphMakesItsProductsEachTime(t *testing.T) {
 	r.fault(sim.IllegalAddress, "the workspace in allocation")
 }
 
-// TestTwoGraphsOfOneHandleMayNotRunAtOnce launches small products beside a large one until two have met.
-func TestTwoGraphsOfOneHandleMayNotRunAtOnce(t *testing.T) {
-	r := multiplying(t, sim.Config{})
+// Launch small GEMMs next to a large one until two of them overlap in time.
+func TestConcurrentGEMMsOnOneHandleFault(t *testing.T) {
+	r := newBLASRig(t, sim.Config{})
 	const n = 400
 	x := r.alloc(3 * 4 * n * n)
 	r.ok(r.MemsetD8Async(x, 0, 3*4*n*n, r.stream))
@@ -409,49 +408,49 @@ func TestTwoGraphsOfOneHandleMayNotRunAtOnce(t *testing.T) {
 	r.fault(sim.LaunchFailed, "another product of the same handle is under way")
 }
 
-// TestHandlesCannotBeMadeOrDestroyedWhileCapturing: the status is that of pytorch/pytorch, issue 99397.
-func TestHandlesCannotBeMadeOrDestroyedWhileCapturing(t *testing.T) {
-	r := multiplying(t, sim.Config{})
+// The expected status is the one reported in pytorch/pytorch, issue 99397.
+func TestCuBLASCreateAndDestroyFailDuringCapture(t *testing.T) {
+	r := newBLASRig(t, sim.Config{})
 	var graph, h uintptr
 	r.ok(r.StreamBeginCapture(r.stream, 1))
-	r.declines(r.Create(&h), sim.BLASNotInitialized, "cublasCreate may be unsafe while stream")
-	r.declines(r.GemmEx(r.handle, gemm(1, 1, 1, 0, 0, 0)), sim.BLASExecutionFailed, "was invalidated before")
+	r.wantStatus(r.Create(&h), sim.BLASNotInitialized, "cublasCreate may be unsafe while stream")
+	r.wantStatus(r.GemmEx(r.handle, gemm(1, 1, 1, 0, 0, 0)), sim.BLASExecutionFailed, "was invalidated before")
 	r.want(r.StreamEndCapture(r.stream, &graph), sim.StreamCaptureInvalidated)
 	r.ok(r.StreamBeginCapture(r.stream, 2))
-	r.declines(r.Destroy(r.handle), sim.BLASInternalError, "waits for the device")
+	r.wantStatus(r.Destroy(r.handle), sim.BLASInternalError, "waits for the device")
 	r.want(r.StreamEndCapture(r.stream, &graph), sim.StreamCaptureInvalidated)
 	r.ok(r.Destroy(r.handle))
 }
 
-func TestAHandleIsOfItsContext(t *testing.T) {
-	r := multiplying(t, sim.Config{Devices: []sim.Device{small(), small()}})
+func TestCuBLASHandleRequiresItsContext(t *testing.T) {
+	r := newBLASRig(t, sim.Config{Devices: []sim.Device{small(), small()}})
 	a := r.upload(floats(1, 2, 3))
 	g := gemm(1, 1, 1, a, a+4, a+8)
 	var first, h uintptr
 	r.ok(r.CtxGetCurrent(&first))
 	r.ok(r.CtxSetCurrent(0))
-	r.declines(r.Create(&h), sim.BLASNotInitialized, "no current context")
-	r.declines(r.GemmEx(r.handle, g), sim.BLASExecutionFailed, "is not current on thread")
+	r.wantStatus(r.Create(&h), sim.BLASNotInitialized, "no current context")
+	r.wantStatus(r.GemmEx(r.handle, g), sim.BLASExecutionFailed, "is not current on thread")
 	r.enter(1)
-	r.declines(r.GemmEx(r.handle, g), sim.BLASExecutionFailed, "is of device 0, whose context is not current")
+	r.wantStatus(r.GemmEx(r.handle, g), sim.BLASExecutionFailed, "is of device 0, whose context is not current")
 	other := r.newStream()
 	r.ok(r.CtxSetCurrent(first))
 	r.ok(r.SetStream(r.handle, other))
-	r.declines(r.GemmEx(r.handle, g), sim.BLASExecutionFailed, "of device 0 in stream")
+	r.wantStatus(r.GemmEx(r.handle, g), sim.BLASExecutionFailed, "of device 0 in stream")
 	r.ok(r.SetStream(r.handle, 0))
-	r.declines(r.GemmEx(r.handle, g), sim.BLASExecutionFailed, "the legacy default stream")
+	r.wantStatus(r.GemmEx(r.handle, g), sim.BLASExecutionFailed, "the legacy default stream")
 	gone := r.newStream()
 	r.ok(r.SetStream(r.handle, gone))
 	r.ok(r.StreamDestroy(gone))
-	r.declines(r.GemmEx(r.handle, g), sim.BLASExecutionFailed, "has been destroyed")
+	r.wantStatus(r.GemmEx(r.handle, g), sim.BLASExecutionFailed, "has been destroyed")
 	r.ok(r.DevicePrimaryCtxRelease(0))
-	r.declines(r.GemmEx(r.handle, g), sim.BLASNotInitialized, "has been destroyed")
+	r.wantStatus(r.GemmEx(r.handle, g), sim.BLASNotInitialized, "has been destroyed")
 	r.noFaults()
 }
 
-// TestHandlesAreChecked calls every function with what is no handle, and after the machine's end.
-func TestHandlesAreChecked(t *testing.T) {
-	r := multiplying(t, sim.Config{})
+// Every function is called with invalid handles, and again after the machine is closed.
+func TestCuBLASRejectsInvalidHandles(t *testing.T) {
+	r := newBLASRig(t, sim.Config{})
 	all := map[string]func(h uintptr) int{
 		"cublasDestroy":      r.Destroy,
 		"cublasSetStream":    func(h uintptr) int { return r.SetStream(h, r.stream) },
@@ -463,11 +462,11 @@ func TestHandlesAreChecked(t *testing.T) {
 			return r.LtMatmulAlgoGetHeuristic(h, calls.Described{}, 0, 1, nil, nil)
 		},
 	}
-	names := slices.DeleteFunc(slices.Sorted(maps.Keys(calls.BLASCounts())), describing)
+	names := slices.DeleteFunc(slices.Sorted(maps.Keys(calls.BLASCounts())), isDescriptorFunction)
 	if want := slices.Sorted(maps.Keys(all)); !slices.Equal(names, slices.Insert(want, 0, "cublasCreate")) {
 		t.Fatalf("the table has\n%q, tried are\n%q", names, want)
 	}
-	r.declines(r.Create(nil), sim.BLASInvalidValue, "a null pointer")
+	r.wantStatus(r.Create(nil), sim.BLASInvalidValue, "a null pointer")
 	gone := uintptr(0)
 	r.ok(r.Create(&gone))
 	r.ok(r.Destroy(gone))
@@ -490,9 +489,9 @@ func TestHandlesAreChecked(t *testing.T) {
 	}
 }
 
-func TestAWorkspaceIsAlignedDeviceMemoryOfOneHandle(t *testing.T) {
-	r := multiplying(t, sim.Config{Devices: []sim.Device{small(), small()}})
-	other := r.others()
+func TestCuBLASWorkspaceValidation(t *testing.T) {
+	r := newBLASRig(t, sim.Config{Devices: []sim.Device{small(), small()}})
+	other := r.allocOnOtherDevice()
 	p, _ := r.pinned(1 << 20)
 	own := r.alloc(1 << 20)
 	for _, c := range []struct {
@@ -506,26 +505,26 @@ func TestAWorkspaceIsAlignedDeviceMemoryOfOneHandle(t *testing.T) {
 		{other - other%256, 64, "device 0 has no access to"},
 		{uint64(uintptr(p)), 4096, "pinned memory"},
 	} {
-		r.declines(r.SetWorkspace(r.handle, c.at, c.n), sim.BLASInvalidValue, c.why)
+		r.wantStatus(r.SetWorkspace(r.handle, c.at, c.n), sim.BLASInvalidValue, c.why)
 	}
 	a := r.upload(floats(1, 2, 3))
 	g := gemm(1, 1, 1, a, a+4, a+8)
-	r.ok(r.GemmEx(r.handle, g)) // with what it had
-	second := r.prepared(r.newStream(), own)
-	r.declines(r.SetWorkspace(second, r.workspace+256, 4096), sim.BLASInvalidValue, "are in the workspace of cuBLAS handle")
-	r.ok(r.SetWorkspace(second, own+4096, 4096)) // part of what it has
-	r.declines(r.GemmEx(second, g), sim.BLASAllocFailed, "a workspace of 4096 bytes")
+	r.ok(r.GemmEx(r.handle, g)) // the previous workspace is still in use
+	second := r.newHandle(r.newStream(), own)
+	r.wantStatus(r.SetWorkspace(second, r.workspace+256, 4096), sim.BLASInvalidValue, "are in the workspace of cuBLAS handle")
+	r.ok(r.SetWorkspace(second, own+4096, 4096)) // a handle's new workspace may overlap its own old one
+	r.wantStatus(r.GemmEx(second, g), sim.BLASAllocFailed, "a workspace of 4096 bytes")
 	r.ok(r.SetWorkspace(second, own, 0))
-	r.declines(r.GemmEx(second, g), sim.BLASAllocFailed, "a workspace of 0 bytes")
+	r.wantStatus(r.GemmEx(second, g), sim.BLASAllocFailed, "a workspace of 0 bytes")
 	r.ok(r.Destroy(r.handle))
 	r.ok(r.SetWorkspace(second, r.workspace, workspaceSize))
 	r.ok(r.GemmEx(second, g))
 	r.noFaults()
 }
 
-// TestWhatLeavesSumsOpenIsReported: no status tells of it, and the numbers would differ now and then.
-func TestWhatLeavesSumsOpenIsReported(t *testing.T) {
-	r := multiplying(t, sim.Config{})
+// No cuBLAS status reports these settings, but results would vary between runs.
+func TestNonReproducibleCuBLASSettingsAreReported(t *testing.T) {
+	r := newBLASRig(t, sim.Config{})
 	a := r.upload(floats(1, 2, 3))
 	g := gemm(1, 1, 1, a, a+4, a+8)
 	r.ok(r.SetStream(r.handle, r.stream))
@@ -533,7 +532,7 @@ func TestWhatLeavesSumsOpenIsReported(t *testing.T) {
 	r.fault(sim.Success, "has no workspace of its own")
 	r.ok(r.SetWorkspace(r.handle, r.workspace, workspaceSize))
 	for _, wrong := range []int{-1, 4, 15, 32, 48, 20} {
-		r.declines(r.SetMathMode(r.handle, wrong), sim.BLASInvalidValue, "of cublasMath_t")
+		r.wantStatus(r.SetMathMode(r.handle, wrong), sim.BLASInvalidValue, "of cublasMath_t")
 	}
 	for i, mode := range []int{16, 17, 18, 19, 2, 0, 1, 3} {
 		before := len(r.m.Faults())
@@ -552,14 +551,14 @@ func TestWhatLeavesSumsOpenIsReported(t *testing.T) {
 	r.ok(r.StreamSynchronize(r.stream))
 }
 
-func TestAHandleTakesMemoryAndIsMissedWhereItIsLeft(t *testing.T) {
+func TestCuBLASHandleUsesMemoryAndIsReportedAsLeak(t *testing.T) {
 	d := small()
 	d.BLAS = 40 << 20
-	r := multiplying(t, sim.Config{Devices: []sim.Device{d}})
+	r := newBLASRig(t, sim.Config{Devices: []sim.Device{d}})
 	var free, before, total uint64
 	var h uintptr
 	r.ok(r.MemGetInfo(&before, &total))
-	r.declines(r.Create(&h), sim.BLASAllocFailed, "a handle takes 41943040 bytes of the device")
+	r.wantStatus(r.Create(&h), sim.BLASAllocFailed, "a handle takes 41943040 bytes of the device")
 	if !slices.ContainsFunc(r.m.Leaks(), func(s string) bool { return strings.Contains(s, "cuBLAS handle") }) {
 		t.Errorf("leaks: %q", r.m.Leaks())
 	}
@@ -570,9 +569,9 @@ func TestAHandleTakesMemoryAndIsMissedWhereItIsLeft(t *testing.T) {
 	}
 }
 
-// TestDestroyingAHandleWaitsForItsProducts: "will implicitly call cudaDeviceSynchronize".
-func TestDestroyingAHandleWaitsForItsProducts(t *testing.T) {
-	r := multiplying(t, sim.Config{})
+// According to the reference, cublasDestroy "will implicitly call cudaDeviceSynchronize".
+func TestCuBLASDestroyWaitsForPendingGEMMs(t *testing.T) {
+	r := newBLASRig(t, sim.Config{})
 	a := r.upload(floats(1, 2, 3))
 	r.ok(r.StreamSynchronize(r.stream))
 	release := r.hold()

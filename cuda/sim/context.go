@@ -12,19 +12,19 @@ import (
 	"github.com/gofsdp/gofsdp/cuda/sim/ptx"
 )
 
-// context is the primary context of a device. Its handle stays the same; what it
-// holds goes when the last who retained it releases it.
+// context is a device's primary context. Its handle never changes, but its resources are destroyed when the
+// last reference is released.
 type context struct {
 	m        *Machine
 	device   *device
 	handle   uintptr
 	retained int
-	last     map[*stream]<-chan struct{} // the newest operation of each stream, also of those destroyed
-	fault    atomic.Pointer[Fault]       // the first of its errors; every later call returns it
+	last     map[*stream]<-chan struct{} // each stream's latest operation, including destroyed streams
+	fault    atomic.Pointer[Fault]       // the first fault; it is sticky, so every later call returns it
 }
 
-// inDriver runs a call that needs no context. Calls hold the machine's mutex
-// except where they wait.
+// inDriver runs a driver call that needs no context. Calls hold the machine's mutex, except while they
+// block.
 func inDriver(call string, f func(m *Machine) error) Result {
 	m := running.Load()
 	if m == nil {
@@ -41,7 +41,7 @@ func inDriver(call string, f func(m *Machine) error) Result {
 	return result
 }
 
-// inDevice runs a call that needs cuInit, and no context.
+// inDevice runs a driver call that needs cuInit but no context.
 func inDevice(call string, f func(m *Machine) error) Result {
 	return inDriver(call, func(m *Machine) error {
 		if !m.ready {
@@ -51,9 +51,9 @@ func inDevice(call string, f func(m *Machine) error) Result {
 	})
 }
 
-// inContext runs a call in the calling thread's context. An error of work that
-// was started before comes first, as "may also return error codes from previous,
-// asynchronous launches" says throughout the driver API reference.
+// inContext runs a driver call in the calling thread's current context. A sticky error from earlier work
+// takes precedence, since the driver API reference says that calls "may also return error codes from
+// previous, asynchronous launches".
 func inContext(call string, f func(c *context) error) Result {
 	return inDevice(call, func(m *Machine) error {
 		c := m.current[syscall.Gettid()]
@@ -63,39 +63,41 @@ func inContext(call string, f func(c *context) error) Result {
 		case c.retained == 0:
 			return refuse(ContextIsDestroyed, "the current context of thread %d has been released", syscall.Gettid())
 		}
-		if err := c.broken(); err != nil {
+		if err := c.stickyError(); err != nil {
 			return err
 		}
 		return f(c)
 	})
 }
 
-// broken returns the error that the context has had, if any.
-func (c *context) broken() error {
+// stickyError returns the context's first fault as an error, or nil.
+func (c *context) stickyError() error {
 	if f := c.fault.Load(); f != nil {
 		return refuse(f.Result, "since %v", f)
 	}
 	return nil
 }
 
-// wait blocks until something is done, and lets other threads call meanwhile.
+// wait blocks until done is closed. It releases the machine's mutex meanwhile, so that other threads can
+// make calls.
 func (c *context) wait(done <-chan struct{}) {
 	c.m.mu.Unlock()
 	defer c.m.mu.Lock()
 	<-done
 }
 
-// drain waits for all work of the context, destroyed streams included, and
-// returns what was wrong with it.
+// drain waits for all work in the context, including that of destroyed streams, and returns its sticky
+// error.
 func (c *context) drain() error {
 	for _, done := range maps.Clone(c.last) {
 		c.wait(done)
 	}
-	return c.broken()
+	return c.stickyError()
 }
 
-// failed takes the error of an operation. The first one breaks the context.
-func (c *context) failed(stream, call string, err error) {
+// recordFault records an asynchronous operation's error. The first one with an error code becomes the
+// context's sticky error.
+func (c *context) recordFault(stream, call string, err error) {
 	f := &Fault{Device: c.device.number, Stream: stream, Call: call, Result: faultOf(err), Err: err}
 	if f.Result != Success {
 		c.fault.CompareAndSwap(nil, f)
@@ -103,17 +105,18 @@ func (c *context) failed(stream, call string, err error) {
 	c.m.report(f)
 }
 
-// unnoticed is a mistake that a device would not notice: it is reported, and the work goes on.
-type unnoticed struct{ what string }
+// silentError is a bug that a real GPU would not detect. It is reported as a Fault, but execution
+// continues.
+type silentError struct{ what string }
 
-func (u *unnoticed) Error() string { return u.what }
+func (u *silentError) Error() string { return u.what }
 
-// faultOf is the result that an operation's error gives: for what a kernel did,
-// CUDA driver API reference, enum cudaError_enum. What a device would not notice
-// in a kernel ends it here, as an unspecified failure.
+// faultOf maps an operation's error to a CUresult, following enum cudaError_enum in the driver API
+// reference. A kernel bug that a real GPU would not detect stops the kernel here, as
+// CUDA_ERROR_LAUNCH_FAILED.
 func faultOf(err error) Result {
 	var kernel *ptx.Fault
-	var kept *unnoticed
+	var kept *silentError
 	switch {
 	case errors.As(err, &kept):
 		return Success
@@ -127,7 +130,7 @@ func faultOf(err error) Result {
 	return LaunchFailed
 }
 
-// device returns the device of an ordinal.
+// device returns the device with ordinal n.
 func (m *Machine) device(n int) (*device, error) {
 	if n < 0 || n >= len(m.devices) {
 		return nil, refuse(InvalidDevice, "device %d of %d", n, len(m.devices))
@@ -135,7 +138,7 @@ func (m *Machine) device(n int) (*device, error) {
 	return m.devices[n], nil
 }
 
-// retain is cuDevicePrimaryCtxRetain.
+// retain implements cuDevicePrimaryCtxRetain.
 func (d *device) retain() *context {
 	c := d.ctx
 	if c.retained++; c.retained == 1 {
@@ -146,11 +149,11 @@ func (d *device) retain() *context {
 	return c
 }
 
-// release is cuDevicePrimaryCtxRelease: the last one destroys what the context holds.
+// release implements cuDevicePrimaryCtxRelease. The last release destroys the context's resources.
 func (d *device) release() error {
 	c, m := d.ctx, d.ctx.m
 	if c.retained == 1 {
-		_ = c.drain() // a broken context can be released, too; others may retain it meanwhile
+		_ = c.drain() // a faulted context can be released too; other threads may retain it during the wait
 	}
 	if c.retained == 0 {
 		return refuse(InvalidContext, "device %d: its context is not retained", d.number)
@@ -159,7 +162,7 @@ func (d *device) release() error {
 		return nil
 	}
 	if c.fault.Load() == nil {
-		for _, name := range m.left(c) {
+		for _, name := range m.liveResources(c) {
 			m.lost = append(m.lost, fmt.Sprintf("%s, lost with its context", name))
 		}
 	}
@@ -190,7 +193,7 @@ func (d *device) release() error {
 	return nil
 }
 
-// drop deletes the objects that are to go.
+// drop deletes the objects for which gone returns true.
 func drop[T any](objects map[uintptr]*T, gone func(*T) bool) {
 	maps.DeleteFunc(objects, func(_ uintptr, o *T) bool { return gone(o) })
 }

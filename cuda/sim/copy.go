@@ -9,30 +9,30 @@ import (
 	"unsafe"
 )
 
-// alloc is cuMemAlloc.
+// alloc implements cuMemAlloc.
 func (c *context) alloc(n uint64) (*allocation, error) {
-	if err := c.m.safe("cuMemAlloc"); err != nil {
+	if err := c.m.checkCaptureMode("cuMemAlloc"); err != nil {
 		return nil, err
 	}
 	d := c.device
 	if n == 0 {
 		return nil, refuse(InvalidValue, "an allocation of 0 bytes")
 	}
-	if free := d.Memory - d.used; n > free || d.counted(n) > free {
+	if free := d.Memory - d.used; n > free || d.roundedSize(n) > free {
 		return nil, refuse(OutOfMemory, "%d bytes of the %d that are free, of %d", n, free, d.Memory)
 	}
-	d.take(d.counted(n))
+	d.take(d.roundedSize(n))
 	return d.space.alloc(c, n), nil
 }
 
-// counted is what an allocation takes of a device's memory.
-func (d *device) counted(n uint64) uint64 {
+// roundedSize returns the device memory that an allocation of n bytes uses.
+func (d *device) roundedSize(n uint64) uint64 {
 	return (n + granularity - 1) / granularity * granularity
 }
 
-// free is cuMemFree.
+// free implements cuMemFree.
 func (c *context) free(addr uint64) error {
-	if err := c.m.safe("cuMemFree"); err != nil {
+	if err := c.m.checkCaptureMode("cuMemFree"); err != nil {
 		return err
 	}
 	a, err := c.m.at(addr)
@@ -43,21 +43,21 @@ func (c *context) free(addr uint64) error {
 		return refuse(InvalidValue, "%#x is no address that cuMemAlloc returned, but in %v", addr, a)
 	}
 	d := a.ctx.device
-	d.used -= d.counted(uint64(len(a.Bytes)))
+	d.used -= d.roundedSize(uint64(len(a.Bytes)))
 	a.free()
 	return nil
 }
 
-// Flags of pinned memory, CU_MEMHOSTALLOC_*.
+// The CU_MEMHOSTALLOC_* flags of pinned memory.
 const (
 	hostPortable      = 1
 	hostDeviceMap     = 2
 	hostWriteCombined = 4
 )
 
-// pin is cuMemHostAlloc.
+// pin implements cuMemHostAlloc.
 func (c *context) pin(n uint64, flags uint32) (*allocation, error) {
-	if err := c.m.safe("cuMemHostAlloc"); err != nil {
+	if err := c.m.checkCaptureMode("cuMemHostAlloc"); err != nil {
 		return nil, err
 	}
 	switch limit := c.m.config.HostMemory; {
@@ -73,7 +73,7 @@ func (c *context) pin(n uint64, flags uint32) (*allocation, error) {
 	return a, err
 }
 
-// pinnedAt returns the pinned memory that holds an address of the host's, nil for none.
+// pinnedAt returns the pinned allocation that contains a host address, or nil.
 func (m *Machine) pinnedAt(host uintptr) *allocation {
 	if a := m.host.before(uint64(host)); a != nil && uint64(host)-a.Base < uint64(len(a.Bytes)) {
 		return a
@@ -81,9 +81,9 @@ func (m *Machine) pinnedAt(host uintptr) *allocation {
 	return nil
 }
 
-// unpin is cuMemFreeHost. It waits for the device, as drivers do.
+// unpin implements cuMemFreeHost. Like the real driver, it waits for the device.
 func (c *context) unpin(host uintptr) error {
-	if err := c.m.safe("cuMemFreeHost"); err != nil {
+	if err := c.m.checkCaptureMode("cuMemFreeHost"); err != nil {
 		return err
 	}
 	a := c.m.pinnedAt(host)
@@ -101,8 +101,8 @@ func (c *context) unpin(host uintptr) error {
 	return nil
 }
 
-// hostSide returns the pinned bytes that a copy uses, or false where they are
-// pageable; those are the caller's for the time of the call.
+// hostSide returns the host side of a copy if it is pinned. It returns false for pageable memory, which may
+// be accessed only during the call.
 func (m *Machine) hostSide(host uintptr, n uint64) (span, bool, error) {
 	if host == 0 || uint64(host) >= deviceBase || uint64(host)+n >= deviceBase {
 		return span{}, false, refuse(InvalidValue, "%d bytes at %#x are none of the host's", n, host)
@@ -117,8 +117,8 @@ func (m *Machine) hostSide(host uintptr, n uint64) (span, bool, error) {
 	return s, true, nil
 }
 
-// toDevice is cuMemcpyHtoDAsync. Pageable memory has been read when the call
-// returns: CUDA driver API reference, "API synchronization behavior".
+// toDevice implements cuMemcpyHtoDAsync. Pageable memory is read before the call returns; see "API
+// synchronization behavior" in the driver API reference.
 func (c *context) toDevice(to uint64, host unsafe.Pointer, n uint64, s *stream) error {
 	if n == 0 {
 		return nil
@@ -132,7 +132,7 @@ func (c *context) toDevice(to uint64, host unsafe.Pointer, n uint64, s *stream) 
 		return err
 	}
 	if pinned {
-		return s.submit("cuMemcpyHtoDAsync", func() error { return move(dst, src) })
+		return s.submit("cuMemcpyHtoDAsync", func() error { return copySpan(dst, src) })
 	}
 	if s.capture != nil {
 		return s.capture.violated("a copy from pageable memory")
@@ -144,13 +144,13 @@ func (c *context) toDevice(to uint64, host unsafe.Pointer, n uint64, s *stream) 
 			return err
 		}
 		copy(b, staged)
-		dst.mark()
+		dst.markWritten()
 		return nil
 	})
 }
 
-// toHost is cuMemcpyDtoHAsync. A copy to pageable memory has ended when the call
-// returns (source as of toDevice).
+// toHost implements cuMemcpyDtoHAsync. A copy to pageable memory finishes before the call returns; see "API
+// synchronization behavior" in the driver API reference.
 func (c *context) toHost(host unsafe.Pointer, from, n uint64, s *stream) error {
 	if n == 0 {
 		return nil
@@ -164,7 +164,7 @@ func (c *context) toHost(host unsafe.Pointer, from, n uint64, s *stream) error {
 		return err
 	}
 	if pinned {
-		return s.submit("cuMemcpyDtoHAsync", func() error { return firstError(move(dst, src), src.complete()) })
+		return s.submit("cuMemcpyDtoHAsync", func() error { return firstError(copySpan(dst, src), src.checkInitialized()) })
 	}
 	if s.capture != nil {
 		return s.capture.violated("a copy to pageable memory")
@@ -175,13 +175,13 @@ func (c *context) toHost(host unsafe.Pointer, from, n uint64, s *stream) error {
 			return err
 		}
 		copy(unsafe.Slice((*byte)(host), n), b)
-		return src.complete()
+		return src.checkInitialized()
 	})
 	c.wait(s.tail)
-	return s.ctx.broken()
+	return s.ctx.stickyError()
 }
 
-// onDevice is cuMemcpyDtoDAsync.
+// onDevice implements cuMemcpyDtoDAsync.
 func (c *context) onDevice(to, from, n uint64, s *stream) error {
 	if n == 0 {
 		return nil
@@ -195,18 +195,18 @@ func (c *context) onDevice(to, from, n uint64, s *stream) error {
 		return refuse(InvalidValue, "from: %v", err)
 	}
 	return s.submit("cuMemcpyDtoDAsync", func() error {
-		if err := move(dst, src); err != nil {
+		if err := copySpan(dst, src); err != nil {
 			return err
 		}
 		if dst.allocation == src.allocation && dst.off < src.off+n && src.off < dst.off+n {
-			return &unnoticed{fmt.Sprintf("%d bytes at %#x are copied to %#x, which they overlap", n, from, to)}
+			return &silentError{fmt.Sprintf("%d bytes at %#x are copied to %#x, which they overlap", n, from, to)}
 		}
 		return nil
 	})
 }
 
-// move copies bytes, and whether they have been written.
-func move(dst, src span) error {
+// copySpan copies bytes, together with the bits that record whether each is initialized.
+func copySpan(dst, src span) error {
 	to, err := dst.bytes()
 	if err != nil {
 		return err
@@ -216,14 +216,14 @@ func move(dst, src span) error {
 		return err
 	}
 	copy(to, from)
-	dst.inherit(src)
+	dst.copyWrittenBits(src)
 	return nil
 }
 
-// complete reports bytes for the host that nobody has written.
-func (s span) complete() error {
+// checkInitialized reports uninitialized bytes in a copy to the host.
+func (s span) checkInitialized() error {
 	if at := s.unwritten(); at >= 0 {
-		return &unnoticed{fmt.Sprintf("byte %d of %v goes to the host, and nobody has written it", at, s.allocation)}
+		return &silentError{fmt.Sprintf("byte %d of %v goes to the host, and nobody has written it", at, s.allocation)}
 	}
 	return nil
 }
@@ -235,7 +235,7 @@ func firstError(a, b error) error {
 	return b
 }
 
-// fill is cuMemsetD8Async, D16 and D32: count values of width bytes.
+// fill implements cuMemsetD8Async, D16 and D32, for count values of width bytes.
 func (c *context) fill(to uint64, value uint32, width, count uint64, s *stream) error {
 	switch {
 	case count == 0:
@@ -258,7 +258,7 @@ func (c *context) fill(to uint64, value uint32, width, count uint64, s *stream) 
 		for done := copy(b, pattern); done < len(b); done *= 2 {
 			copy(b[done:], b[:done])
 		}
-		dst.mark()
+		dst.markWritten()
 		return nil
 	})
 }

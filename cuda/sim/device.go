@@ -12,16 +12,15 @@ import (
 // Device describes one simulated GPU.
 type Device struct {
 	Name   string
-	Memory uint64 // bytes in all
-	Taken  uint64 // bytes that a context takes of them
-	BLAS   uint64 // bytes that a handle of cuBLAS takes of them
+	Memory uint64 // total bytes
+	Taken  uint64 // bytes that a context reserves
+	BLAS   uint64 // bytes that each cuBLAS handle reserves
 
-	// Attributes by number: CUDA driver API reference, enum CUdevice_attribute.
-	// Those that are missing are refused.
+	// Attributes maps a CUdevice_attribute to its value. Querying a missing one fails.
 	Attributes map[int]int
 }
 
-// Numbers of the attributes that the simulator itself looks at.
+// The CUdevice_attribute values that the simulator itself reads.
 const (
 	attributeThreadsPerBlock = 1
 	attributeBlockX          = 2 // Y and Z follow
@@ -35,8 +34,8 @@ const (
 	attributeSharedOptIn     = 97
 )
 
-// common are the attributes that L4 and H200 share: CUDA C++ programming guide,
-// table "Technical specifications per compute capability".
+// common holds the attributes that L4 and H200 share. Source: "Technical specifications per compute
+// capability" in the CUDA C++ programming guide.
 var common = map[int]int{
 	attributeThreadsPerBlock: 1024,
 	attributeBlockX:          1024,
@@ -49,65 +48,64 @@ var common = map[int]int{
 	attributePCIDomain:       0,
 	attributePCIDevice:       0,
 	9:                        64 << 10,  // constant memory
-	10:                       32,        // lanes of a warp
-	11:                       1<<31 - 1, // pitch of a copy
-	12:                       64 << 10,  // registers a block
-	14:                       512,       // alignment of textures
+	10:                       32,        // warp size
+	11:                       1<<31 - 1, // maximum memcpy pitch
+	12:                       64 << 10,  // registers per block
+	14:                       512,       // texture alignment
 	15:                       1,         // copies overlap with kernels
-	17:                       0,         // no time limit of kernels
+	17:                       0,         // no kernel timeout
 	18:                       0,         // not integrated
 	19:                       1,         // host memory can be mapped
-	20:                       0,         // any number of contexts
-	31:                       1,         // kernels run at the same time
+	20:                       0,         // default compute mode
+	31:                       1,         // concurrent kernels
 	32:                       1,         // ECC
 	35:                       0,         // no TCC driver
-	41:                       1,         // one address space
-	78:                       1,         // priorities of streams
+	41:                       1,         // unified addressing
+	78:                       1,         // stream priorities
 	79:                       1,         // caches global memory in L1
 	80:                       1,         // caches local memory in L1
-	82:                       64 << 10,  // registers a multiprocessor
+	82:                       64 << 10,  // registers per SM
 	83:                       1,         // managed memory
-	84:                       0,         // no board of several
+	84:                       0,         // not a multi-GPU board
 	86:                       0,         // no atomics on host memory
 	88:                       0,         // no access to pageable memory
-	89:                       1,         // managed memory at the same time as the host
+	89:                       1,         // concurrent managed access
 	90:                       1,         // preemption
-	91:                       1,         // registered host memory by its own pointer
+	91:                       1,         // registered memory is usable by its host pointer
 	95:                       1,         // cooperative launch
 	99:                       1,         // host memory can be registered
-	111:                      1 << 10,   // shared memory a block that the system takes
+	111:                      1 << 10,   // reserved shared memory per block
 	115:                      1,         // memory pools
 }
 
-// with returns the common attributes and more.
+// with returns the common attributes merged with more.
 func with(more map[int]int) map[int]int {
 	all := maps.Clone(common)
 	maps.Copy(all, more)
 	return all
 }
 
-// L4 returns NVIDIA's L4: compute capability 8.9. Sources: its data sheet, and
-// the programming guide's table of compute capabilities; memory as
-// g6.12xlarge's label gives it.
+// L4 describes NVIDIA's L4, of compute capability 8.9. Sources: its data sheet, the programming guide's
+// compute capability table, and the memory size listed for g6.12xlarge.
 func L4() Device {
 	return Device{Name: "NVIDIA L4", Memory: 22888 << 20, Attributes: with(map[int]int{
 		attributeMajor:       8,
 		attributeMinor:       9,
 		attributeSharedOptIn: 99 << 10,
-		13:                   2040000,   // kHz of the multiprocessors
+		13:                   2040000,   // SM clock in kHz
 		16:                   58,        // multiprocessors
-		36:                   6251000,   // kHz of the memory
-		37:                   192,       // bits of its bus
+		36:                   6251000,   // memory clock in kHz
+		37:                   192,       // memory bus width in bits
 		38:                   48 << 20,  // bytes of L2
-		39:                   1536,      // threads a multiprocessor
+		39:                   1536,      // threads per SM
 		40:                   2,         // copy engines
-		81:                   100 << 10, // shared memory a multiprocessor
-		106:                  24,        // blocks a multiprocessor
+		81:                   100 << 10, // shared memory per SM
+		106:                  24,        // blocks per SM
 	})}
 }
 
-// H200 returns NVIDIA's H200: compute capability 9.0. Sources as of L4; memory
-// as nvidia-smi shows it, multiprocessors and L2 as PyTorch reports them.
+// H200 describes NVIDIA's H200, of compute capability 9.0. Sources: as for L4, with the memory size from
+// nvidia-smi, and the SM count and L2 size from PyTorch.
 func H200() Device {
 	return Device{Name: "NVIDIA H200", Memory: 143771 << 20, Attributes: with(map[int]int{
 		attributeMajor:       9,
@@ -130,18 +128,18 @@ func (d *Device) capability() int {
 	return 10*d.Attributes[attributeMajor] + d.Attributes[attributeMinor]
 }
 
-// bus returns the place on the PCI bus of the device that is n-th of a machine.
+// bus returns the PCI address of a machine's n-th device.
 func (d *Device) bus(n int) string {
 	return fmt.Sprintf("%04x:%02x:%02x.0", d.Attributes[attributePCIDomain], d.attribute(attributePCIBus, n), d.Attributes[attributePCIDevice])
 }
 
-// busID is that place as NCCL has it: the digits of bus as one number.
+// busID returns the PCI address in NCCL's format: its hexadecimal digits as one number.
 func (d *device) busID() uint64 {
-	n, _ := strconv.ParseUint(strings.NewReplacer(":", "", ".", "").Replace(d.bus(d.number)), 16, 64) // digits are all there is
+	n, _ := strconv.ParseUint(strings.NewReplacer(":", "", ".", "").Replace(d.bus(d.number)), 16, 64) // the string is always valid hexadecimal
 	return n
 }
 
-// attribute returns one attribute of the n-th device; each stands on a bus of its own unless it says where.
+// attribute returns an attribute of the n-th device. By default each device is on its own PCI bus.
 func (d *Device) attribute(which, n int) int {
 	v, ok := d.Attributes[which]
 	if !ok && which == attributePCIBus {
@@ -150,13 +148,13 @@ func (d *Device) attribute(which, n int) int {
 	return v
 }
 
-// has tells whether an attribute is known.
+// has reports whether an attribute is defined.
 func (d *Device) has(which int) bool {
 	_, ok := d.Attributes[which]
 	return ok || which == attributePCIBus
 }
 
-// uuid returns the n-th device's own 16 bytes.
+// uuid returns the n-th device's UUID.
 func (d *Device) uuid(n int) (id [16]byte) {
 	copy(id[:], fmt.Sprintf("sim %s", d.Name))
 	id[15] = byte(n)

@@ -11,7 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/cuda/sim"
 )
 
-func TestOneMachineRunsAtATime(t *testing.T) {
+func TestOnlyOneMachineRunsAtATime(t *testing.T) {
 	r := start(t, sim.Config{})
 	if _, err := sim.Start(sim.Config{}); err == nil || !strings.Contains(err.Error(), "running already") {
 		t.Fatalf("a second machine: %v", err)
@@ -26,7 +26,7 @@ func TestOneMachineRunsAtATime(t *testing.T) {
 	}
 }
 
-func TestNothingWorksBeforeInit(t *testing.T) {
+func TestDriverCallsFailBeforeCuInit(t *testing.T) {
 	r := start(t, sim.Config{Devices: []sim.Device{sim.L4()}})
 	var n int32
 	var h uintptr
@@ -55,7 +55,7 @@ func TestNothingWorksBeforeInit(t *testing.T) {
 	r.want(r.DeviceGetCount(nil), sim.InvalidValue)
 }
 
-func TestAMachineWithoutADeviceSaysSo(t *testing.T) {
+func TestCuInitFailsWithoutDevices(t *testing.T) {
 	r := start(t, sim.Config{})
 	var n, version int32
 	r.want(r.Init(0), sim.NoDevice)
@@ -67,7 +67,7 @@ func TestAMachineWithoutADeviceSaysSo(t *testing.T) {
 	}
 }
 
-func TestADriverCanBeOfAnyVersionAndFailToStart(t *testing.T) {
+func TestDriverVersionAndInitErrorAreConfigurable(t *testing.T) {
 	r := start(t, sim.Config{Devices: []sim.Device{sim.H200()}, Driver: 11040, Init: sim.SystemDriverMismatch})
 	var version, n int32
 	r.want(r.Init(0), sim.SystemDriverMismatch)
@@ -78,7 +78,7 @@ func TestADriverCanBeOfAnyVersionAndFailToStart(t *testing.T) {
 	}
 }
 
-func TestDevicesDescribeThemselves(t *testing.T) {
+func TestDevicePropertyQueries(t *testing.T) {
 	r := start(t, sim.Config{Devices: []sim.Device{sim.L4(), sim.H200()}})
 	r.ok(r.Init(0))
 	var device int32
@@ -123,15 +123,15 @@ func TestDevicesDescribeThemselves(t *testing.T) {
 	r.want(r.DeviceTotalMem(&bytes, 2), sim.InvalidDevice)
 
 	for which, want := range map[int][2]int32{
-		1:  {1024, 1024},           // threads a block
-		10: {32, 32},               // warp
+		1:  {1024, 1024},           // threads per block
+		10: {32, 32},               // warp size
 		16: {58, 132},              // multiprocessors
 		33: {0x31, 0x33},           // PCI bus
 		75: {8, 9},                 // major
 		76: {9, 0},                 // minor
-		97: {101376, 232448},       // shared memory a block, by choice
-		5:  {1<<31 - 1, 1<<31 - 1}, // blocks of a grid
-		81: {100 << 10, 228 << 10}, // shared memory a multiprocessor
+		97: {101376, 232448},       // opt-in shared memory per block
+		5:  {1<<31 - 1, 1<<31 - 1}, // maximum grid width
+		81: {100 << 10, 228 << 10}, // shared memory per SM
 		38: {48 << 20, 60 << 20},   // L2
 	} {
 		for n := range want {
@@ -147,7 +147,7 @@ func TestDevicesDescribeThemselves(t *testing.T) {
 	r.want(r.DeviceGetAttribute(nil, 1, 0), sim.InvalidValue)
 }
 
-func TestErrorsHaveNamesAndTexts(t *testing.T) {
+func TestErrorNameAndStringLookup(t *testing.T) {
 	r := start(t, sim.Config{})
 	var name, text string
 	for _, e := range []sim.Result{sim.Success, sim.OutOfMemory, sim.IllegalAddress, sim.StreamCaptureWrongThread} {
@@ -165,7 +165,7 @@ func TestErrorsHaveNamesAndTexts(t *testing.T) {
 	}
 }
 
-func TestAContextIsCurrentToAThread(t *testing.T) {
+func TestCurrentContextIsPerThread(t *testing.T) {
 	r := start(t, sim.Config{Devices: []sim.Device{small(), small()}})
 	r.ok(r.Init(0))
 	var first, second, got uintptr
@@ -192,7 +192,7 @@ func TestAContextIsCurrentToAThread(t *testing.T) {
 
 	elsewhere := make(chan [2]int)
 	go func() {
-		// The thread ends with the goroutine, and nobody gets it with a context.
+		// The locked thread exits with the goroutine, so no other goroutine inherits its context.
 		runtime.LockOSThread()
 		var address uint64
 		before := r.MemAlloc(&address, 16)
@@ -210,7 +210,7 @@ func TestAContextIsCurrentToAThread(t *testing.T) {
 	r.ok(r.CtxSynchronize())
 }
 
-func TestAContextGoesWithItsLastRelease(t *testing.T) {
+func TestPrimaryContextIsDestroyedOnLastRelease(t *testing.T) {
 	r := start(t, sim.Config{Devices: []sim.Device{small()}})
 	r.ok(r.Init(0))
 	r.want(r.DevicePrimaryCtxRelease(0), sim.InvalidContext)
@@ -233,7 +233,7 @@ func TestAContextGoesWithItsLastRelease(t *testing.T) {
 	}
 }
 
-func TestARenewedContextKnowsNothingOfTheOneBefore(t *testing.T) {
+func TestHandlesAreInvalidAfterContextIsRecreated(t *testing.T) {
 	r := ready(t, sim.Config{})
 	var free, total uint64
 	var graph, exec, module uintptr
@@ -244,7 +244,7 @@ func TestARenewedContextKnowsNothingOfTheOneBefore(t *testing.T) {
 	r.ok(r.GraphInstantiate(&exec, graph, 0))
 	r.ok(r.ModuleLoadDataEx(&module, kernels, nil, 0))
 
-	// What is queued ends first: nothing uses memory that is gone.
+	// Releasing the context waits for queued work, so that none uses freed memory.
 	time.AfterFunc(20*time.Millisecond, r.hold())
 	r.ok(r.MemsetD8Async(address, 0, 1<<20, r.stream))
 	r.ok(r.DevicePrimaryCtxRelease(0))
@@ -270,7 +270,7 @@ func TestARenewedContextKnowsNothingOfTheOneBefore(t *testing.T) {
 	}
 }
 
-func TestWhatIsNotGivenBackIsNamed(t *testing.T) {
+func TestLeaksListsUnreleasedResources(t *testing.T) {
 	for _, released := range []bool{false, true} {
 		r := ready(t, sim.Config{})
 		event := r.newEvent()
@@ -296,7 +296,7 @@ func TestWhatIsNotGivenBackIsNamed(t *testing.T) {
 				t.Errorf("%s is not among the leaks (released: %v): %q", part, released, leaks)
 			}
 		}
-		want := 8 // the context itself, too
+		want := 8 // includes the context itself
 		if released {
 			want = 7
 		}
@@ -307,7 +307,7 @@ func TestWhatIsNotGivenBackIsNamed(t *testing.T) {
 	}
 }
 
-func TestPrioritiesHaveARange(t *testing.T) {
+func TestStreamPriorityRange(t *testing.T) {
 	r := ready(t, sim.Config{})
 	var least, greatest int32
 	r.ok(r.CtxGetStreamPriorityRange(&least, &greatest))

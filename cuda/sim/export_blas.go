@@ -11,8 +11,8 @@ import "C"
 
 import "unsafe"
 
-// BLAS returns cuBLAS's table of functions, a *gofsdp_blas in C. It is the same for every machine, as the
-// driver's is.
+// BLAS returns the simulated cuBLAS function table, a *gofsdp_blas in C. Like the driver's table, it is
+// shared by all machines.
 func (m *Machine) BLAS() unsafe.Pointer { return unsafe.Pointer(&C.sim_blas_table) }
 
 //export sim_cublasCreate
@@ -67,7 +67,7 @@ func sim_cublasGemmEx(handle C.uintptr_t, transA, transB, m, n, k C.int, alpha u
 			compute: int(compute), algorithm: int(algorithm), mode: h.mode,
 		}
 		p, err := g.check()
-		if err != nil || p.nothing() {
+		if err != nil || p.isNoOp() {
 			return err
 		}
 		return h.multiply(p)

@@ -16,22 +16,23 @@ import (
 	"unsafe"
 )
 
-// The functions of the table, by topic: they check what a null pointer would
-// break, find what handles stand for, and call what the other files define.
+// The export_*.go files hold the function table's entry points. They check for null pointers, resolve
+// handles, and call the implementations in the other files.
 
-// Table returns the driver's table of functions, a *gofsdp_driver in C. It is
-// the same for every machine: its functions act on the one that runs.
+// Table returns the simulated driver's function table, a *gofsdp_driver in C. All machines share it: its
+// functions act on the machine that is running.
 func (m *Machine) Table() unsafe.Pointer { return unsafe.Pointer(&C.sim_table) }
 
-// null refuses a pointer that nothing can be written to.
-func null(p unsafe.Pointer) error {
+// checkNotNull returns CUDA_ERROR_INVALID_VALUE for a null pointer.
+func checkNotNull(p unsafe.Pointer) error {
 	if p == nil {
 		return refuse(InvalidValue, "a null pointer")
 	}
 	return nil
 }
 
-// put writes the result of a call, unless it failed or there is no place for it.
+// put stores a call's output value. It returns err if that is set, and an error if the output pointer is
+// null.
 func put[T any](to *T, value T, err error) error {
 	if err != nil {
 		return err
@@ -66,7 +67,7 @@ func sim_cuDriverGetVersion(version *C.int) C.CUresult {
 	}))
 }
 
-// cTexts are C copies of what texts holds, which stay for ever.
+// cTexts holds C copies of the error names and descriptions. They are never freed.
 var cTexts = sync.OnceValue(func() map[Result][2]*C.char {
 	all := map[Result][2]*C.char{}
 	for r, t := range texts {
@@ -75,7 +76,7 @@ var cTexts = sync.OnceValue(func() map[Result][2]*C.char {
 	return all
 })
 
-// text is cuGetErrorName and cuGetErrorString, which need no cuInit.
+// text implements cuGetErrorName and cuGetErrorString, which work without cuInit.
 func text(call string, r C.CUresult, which int, to **C.char) C.CUresult {
 	return C.CUresult(inDriver(call, func(*Machine) error {
 		t, ok := cTexts()[Result(r)]
@@ -112,7 +113,7 @@ func sim_cuDeviceGet(to *C.CUdevice, ordinal C.int) C.CUresult {
 	}))
 }
 
-// putText writes a text with its final zero into len bytes; whole says that it may not be cut.
+// putText writes s as a NUL-terminated string into length bytes. If whole is set, truncation is an error.
 func putText(to *C.char, length C.int, s string, whole bool) error {
 	if to == nil || length <= 0 || whole && int(length) <= len(s) {
 		return refuse(InvalidValue, "%d bytes for %q and a zero", int(length), s)
@@ -187,7 +188,7 @@ func sim_cuDevicePrimaryCtxRetain(context *C.uintptr_t, n C.CUdevice) C.CUresult
 		if err != nil {
 			return err
 		}
-		if err := null(unsafe.Pointer(context)); err != nil {
+		if err := checkNotNull(unsafe.Pointer(context)); err != nil {
 			return err
 		}
 		if d.Taken > d.Memory {
@@ -243,7 +244,7 @@ func sim_cuCtxSynchronize() C.CUresult {
 		if i >= 0 {
 			return c.m.captures[i].violated("the context is waited for")
 		}
-		if err := c.m.safe("cuCtxSynchronize"); err != nil {
+		if err := c.m.checkCaptureMode("cuCtxSynchronize"); err != nil {
 			return err
 		}
 		return c.drain()

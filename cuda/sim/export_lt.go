@@ -13,7 +13,7 @@ import "unsafe"
 //export sim_cublasLtMatmulDescCreate
 func sim_cublasLtMatmulDescCreate(to *C.uintptr_t, compute, scale C.int) C.cublasStatus_t {
 	return C.cublasStatus_t(inBLAS("cublasLtMatmulDescCreate", func(m *Machine) error {
-		return describes(m, m.lt.operations, kindOperation, (*uintptr)(unsafe.Pointer(to)), func(name string) *operation {
+		return createDescriptor(m, m.lt.operations, kindOperation, (*uintptr)(unsafe.Pointer(to)), func(name string) *operation {
 			return &operation{name: name, compute: int(compute), scale: int(scale), epilogue: epilogueDefault}
 		})
 	}))
@@ -22,25 +22,25 @@ func sim_cublasLtMatmulDescCreate(to *C.uintptr_t, compute, scale C.int) C.cubla
 //export sim_cublasLtMatmulDescDestroy
 func sim_cublasLtMatmulDescDestroy(op C.uintptr_t) C.cublasStatus_t {
 	return C.cublasStatus_t(inBLAS("cublasLtMatmulDescDestroy", func(m *Machine) error {
-		return drops(m.lt.operations, kindOperation, uintptr(op))
+		return destroyDescriptor(m.lt.operations, kindOperation, uintptr(op))
 	}))
 }
 
 //export sim_cublasLtMatmulDescSetAttribute
 func sim_cublasLtMatmulDescSetAttribute(op C.uintptr_t, attribute C.int, value unsafe.Pointer, bytes C.size_t) C.cublasStatus_t {
 	return C.cublasStatus_t(inBLAS("cublasLtMatmulDescSetAttribute", func(m *Machine) error {
-		o, err := described(m.lt.operations, kindOperation, uintptr(op))
+		o, err := findDescriptor(m.lt.operations, kindOperation, uintptr(op))
 		if err != nil {
 			return err
 		}
-		return sets(o.attributes(), int(attribute), value, uint64(bytes))
+		return setAttribute(o.attributes(), int(attribute), value, uint64(bytes))
 	}))
 }
 
 //export sim_cublasLtMatrixLayoutCreate
 func sim_cublasLtMatrixLayoutCreate(to *C.uintptr_t, typ C.int, rows, columns C.uint64_t, ld C.int64_t) C.cublasStatus_t {
 	return C.cublasStatus_t(inBLAS("cublasLtMatrixLayoutCreate", func(m *Machine) error {
-		return describes(m, m.lt.layouts, kindLayout, (*uintptr)(unsafe.Pointer(to)), func(name string) *layout {
+		return createDescriptor(m, m.lt.layouts, kindLayout, (*uintptr)(unsafe.Pointer(to)), func(name string) *layout {
 			return &layout{name, int(typ), uint64(rows), uint64(columns), int64(ld)}
 		})
 	}))
@@ -49,14 +49,14 @@ func sim_cublasLtMatrixLayoutCreate(to *C.uintptr_t, typ C.int, rows, columns C.
 //export sim_cublasLtMatrixLayoutDestroy
 func sim_cublasLtMatrixLayoutDestroy(l C.uintptr_t) C.cublasStatus_t {
 	return C.cublasStatus_t(inBLAS("cublasLtMatrixLayoutDestroy", func(m *Machine) error {
-		return drops(m.lt.layouts, kindLayout, uintptr(l))
+		return destroyDescriptor(m.lt.layouts, kindLayout, uintptr(l))
 	}))
 }
 
 //export sim_cublasLtMatmulPreferenceCreate
 func sim_cublasLtMatmulPreferenceCreate(to *C.uintptr_t) C.cublasStatus_t {
 	return C.cublasStatus_t(inBLAS("cublasLtMatmulPreferenceCreate", func(m *Machine) error {
-		return describes(m, m.lt.preferences, kindPreference, (*uintptr)(unsafe.Pointer(to)), func(name string) *preference {
+		return createDescriptor(m, m.lt.preferences, kindPreference, (*uintptr)(unsafe.Pointer(to)), func(name string) *preference {
 			const aligned = defaultAlignment
 			return &preference{name: name, schemes: defaultSchemes, alignments: [4]uint32{aligned, aligned, aligned, aligned}}
 		})
@@ -66,24 +66,24 @@ func sim_cublasLtMatmulPreferenceCreate(to *C.uintptr_t) C.cublasStatus_t {
 //export sim_cublasLtMatmulPreferenceDestroy
 func sim_cublasLtMatmulPreferenceDestroy(p C.uintptr_t) C.cublasStatus_t {
 	return C.cublasStatus_t(inBLAS("cublasLtMatmulPreferenceDestroy", func(m *Machine) error {
-		return drops(m.lt.preferences, kindPreference, uintptr(p))
+		return destroyDescriptor(m.lt.preferences, kindPreference, uintptr(p))
 	}))
 }
 
 //export sim_cublasLtMatmulPreferenceSetAttribute
 func sim_cublasLtMatmulPreferenceSetAttribute(p C.uintptr_t, attribute C.int, value unsafe.Pointer, bytes C.size_t) C.cublasStatus_t {
 	return C.cublasStatus_t(inBLAS("cublasLtMatmulPreferenceSetAttribute", func(m *Machine) error {
-		o, err := described(m.lt.preferences, kindPreference, uintptr(p))
+		o, err := findDescriptor(m.lt.preferences, kindPreference, uintptr(p))
 		if err != nil {
 			return err
 		}
-		return sets(o.attributes(), int(attribute), value, uint64(bytes))
+		return setAttribute(o.attributes(), int(attribute), value, uint64(bytes))
 	}))
 }
 
 //export sim_cublasLtMatmulAlgoGetHeuristic
 func sim_cublasLtMatmulAlgoGetHeuristic(handle, op, a, b, c, d, by C.uintptr_t, wanted C.int, results *C.cublasLtMatmulHeuristicResult_t, found *C.int) C.cublasStatus_t {
-	none := false // which is an answer, and no refusal
+	none := false // finding no algorithm is a normal result, not a rejected call
 	s := withBLAS("cublasLtMatmulAlgoGetHeuristic", uintptr(handle), func(h *blas) error {
 		m := h.ctx.m
 		if wanted < 1 || results == nil || found == nil {
@@ -93,7 +93,7 @@ func sim_cublasLtMatmulAlgoGetHeuristic(handle, op, a, b, c, d, by C.uintptr_t, 
 		if err != nil {
 			return err
 		}
-		preference, err := described(m.lt.preferences, kindPreference, uintptr(by))
+		preference, err := findDescriptor(m.lt.preferences, kindPreference, uintptr(by))
 		if err != nil {
 			return err
 		}
@@ -125,7 +125,7 @@ func sim_cublasLtMatmul(handle, op C.uintptr_t, alpha unsafe.Pointer, a, layoutA
 		if c != d {
 			return decline(BLASNotSupported, "C is at %#x and the result at %#x: the simulator's results lie where C does", c, d)
 		}
-		x, err := p.product((*float32)(alpha), (*float32)(beta), uint64(a), uint64(b), uint64(d))
+		x, err := p.gemm((*float32)(alpha), (*float32)(beta), uint64(a), uint64(b), uint64(d))
 		if err != nil {
 			return err
 		}
@@ -133,7 +133,7 @@ func sim_cublasLtMatmul(handle, op C.uintptr_t, alpha unsafe.Pointer, a, layoutA
 		if algorithm != nil {
 			words = unsafe.Slice((*uint64)(unsafe.Pointer(algorithm)), 8)
 		}
-		w, err := p.wayOf(words)
+		w, err := p.decodeAlgorithm(words)
 		if err != nil {
 			return err
 		}

@@ -14,7 +14,7 @@ import "unsafe"
 func sim_cuMemGetInfo(unused, total *C.size_t) C.CUresult {
 	return C.CUresult(inContext("cuMemGetInfo", func(c *context) error {
 		if unused == nil || total == nil {
-			return null(nil)
+			return checkNotNull(nil)
 		}
 		*unused, *total = C.size_t(c.device.Memory-c.device.used), C.size_t(c.device.Memory)
 		return nil
@@ -24,7 +24,7 @@ func sim_cuMemGetInfo(unused, total *C.size_t) C.CUresult {
 //export sim_cuMemAlloc
 func sim_cuMemAlloc(address *C.CUdeviceptr, bytes C.size_t) C.CUresult {
 	return C.CUresult(inContext("cuMemAlloc", func(c *context) error {
-		if err := null(unsafe.Pointer(address)); err != nil {
+		if err := checkNotNull(unsafe.Pointer(address)); err != nil {
 			return err
 		}
 		a, err := c.alloc(uint64(bytes))
@@ -44,7 +44,7 @@ func sim_cuMemFree(address C.CUdeviceptr) C.CUresult {
 //export sim_cuMemHostAlloc
 func sim_cuMemHostAlloc(host *unsafe.Pointer, bytes C.size_t, flags C.uint) C.CUresult {
 	return C.CUresult(inContext("cuMemHostAlloc", func(c *context) error {
-		if err := null(unsafe.Pointer(host)); err != nil {
+		if err := checkNotNull(unsafe.Pointer(host)); err != nil {
 			return err
 		}
 		a, err := c.pin(uint64(bytes), uint32(flags))
@@ -65,7 +65,7 @@ func sim_cuMemHostGetDevicePointer(address *C.CUdeviceptr, host unsafe.Pointer, 
 		case c.m.pinnedAt(uintptr(host)) == nil:
 			return refuse(InvalidValue, "%#x is not in pinned memory", uintptr(host))
 		}
-		// One address space: CUDA driver API reference, "Unified addressing".
+		// With unified addressing, the device pointer equals the host pointer.
 		return put(address, C.CUdeviceptr(uintptr(host)), nil)
 	}))
 }
@@ -75,7 +75,7 @@ func sim_cuMemFreeHost(host unsafe.Pointer) C.CUresult {
 	return C.CUresult(inContext("cuMemFreeHost", func(c *context) error { return c.unpin(uintptr(host)) }))
 }
 
-// inStream runs a call that has a stream.
+// inStream runs a driver call that takes a stream handle.
 func inStream(call string, handle C.uintptr_t, f func(c *context, s *stream) error) C.CUresult {
 	return C.CUresult(inContext(call, func(c *context) error {
 		s, err := c.stream(uintptr(handle))

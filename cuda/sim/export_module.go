@@ -13,16 +13,17 @@ import (
 	"unsafe"
 )
 
-// Options of cuModuleLoadDataEx that give a place for messages: enum CUjit_option.
+// The CUjit_option values with which cuModuleLoadDataEx receives log buffers.
 const (
 	jitInfoLog      = 3
 	jitInfoLogSize  = 4
 	jitErrorLog     = 5
 	jitErrorLogSize = 6
-	jitOptions      = 34 // how many there are in CUDA 12
+	jitOptions      = 34 // the number of options in CUDA 12
 )
 
-// jitLog writes a text where an option said, and its length where the size was.
+// jitLog writes text to the log buffer given in the JIT options, and replaces the buffer's size option with
+// the length written.
 func jitLog(options []C.int, values []unsafe.Pointer, buffer, size C.int, text string) {
 	var at *byte
 	var room *unsafe.Pointer
@@ -51,7 +52,7 @@ func jitLog(options []C.int, values []unsafe.Pointer, buffer, size C.int, text s
 func sim_cuModuleLoadDataEx(to *C.uintptr_t, image unsafe.Pointer, count C.uint, options *C.int, values *unsafe.Pointer) C.CUresult {
 	return C.CUresult(inContext("cuModuleLoadDataEx", func(c *context) error {
 		if to == nil || image == nil || count > 0 && (options == nil || values == nil) {
-			return null(nil)
+			return checkNotNull(nil)
 		}
 		names, places := unsafe.Slice(options, count), unsafe.Slice(values, count)
 		for _, o := range names {
@@ -93,7 +94,7 @@ func sim_cuModuleGetFunction(to *C.uintptr_t, handle C.uintptr_t, name *C.char) 
 			return err
 		}
 		if to == nil || name == nil {
-			return null(nil)
+			return checkNotNull(nil)
 		}
 		f, err := o.function(C.GoString(name))
 		if err != nil {
@@ -104,7 +105,7 @@ func sim_cuModuleGetFunction(to *C.uintptr_t, handle C.uintptr_t, name *C.char) 
 	}))
 }
 
-// withFunction runs a call that has a function.
+// withFunction runs a driver call that takes a function handle.
 func withFunction(call string, handle C.uintptr_t, f func(c *context, f *function) error) C.CUresult {
 	return C.CUresult(inContext(call, func(c *context) error {
 		found, err := find(c.m.functions, kindFunction, uintptr(handle))
@@ -146,7 +147,7 @@ func sim_cuLaunchKernel(handle C.uintptr_t, gridX, gridY, gridZ, blockX, blockY,
 		case parameters == nil && len(f.kernel.Params) > 0:
 			return refuse(InvalidValue, "%s has %d parameters, and none are given", f.kernel.Name, len(f.kernel.Params))
 		}
-		// "The parameters are copied before the call returns": their places are the caller's.
+		// Copy the kernel parameters now: the caller may reuse their memory once the call returns.
 		args := make([]byte, f.kernel.ArgsSize)
 		for i, from := range unsafe.Slice(parameters, len(f.kernel.Params)) {
 			p := f.kernel.Params[i]

@@ -16,12 +16,12 @@ import (
 	"unsafe"
 )
 
-// NCCLTable returns NCCL's table of functions, a *gofsdp_nccl in C. It is the
-// same for every machine: its functions act on the one that runs.
+// NCCLTable returns the simulated NCCL function table, a *gofsdp_nccl in C. All machines share it: its
+// functions act on the machine that is running.
 func (m *Machine) NCCLTable() unsafe.Pointer { return unsafe.Pointer(&C.sim_nccl) }
 
-// give is put, with NCCL's result for a null pointer.
-func give[T any](to *T, value T) error {
+// putNCCL stores a call's output value, or returns ncclInvalidArgument for a null pointer.
+func putNCCL[T any](to *T, value T) error {
 	if to == nil {
 		return deny(NCCLInvalidArgument, "a null pointer for the result")
 	}
@@ -32,7 +32,7 @@ func give[T any](to *T, value T) error {
 //export sim_ncclGetVersion
 func sim_ncclGetVersion(version *C.int) C.ncclResult_t {
 	return C.ncclResult_t(inNCCL("ncclGetVersion", func(m *Machine) error {
-		return give(version, C.int(m.ncclVersion()))
+		return putNCCL(version, C.int(m.ncclVersion()))
 	}))
 }
 
@@ -40,13 +40,13 @@ func sim_ncclGetVersion(version *C.int) C.ncclResult_t {
 func sim_ncclGetUniqueId(id *C.ncclUniqueId) C.ncclResult_t {
 	return C.ncclResult_t(inNCCL("ncclGetUniqueId", func(m *Machine) error {
 		if id == nil {
-			return give((*int)(nil), 0)
+			return putNCCL((*int)(nil), 0)
 		}
 		made, err := m.newID()
 		if err != nil {
 			return err
 		}
-		return give((*[128]byte)(unsafe.Pointer(id)), made)
+		return putNCCL((*[128]byte)(unsafe.Pointer(id)), made)
 	}))
 }
 
@@ -54,7 +54,7 @@ func sim_ncclGetUniqueId(id *C.ncclUniqueId) C.ncclResult_t {
 func sim_ncclCommInitRankConfig(to *C.uintptr_t, ranks C.int, id C.ncclUniqueId, rank C.int, config *C.ncclConfig_t) C.ncclResult_t {
 	return C.ncclResult_t(inNCCL("ncclCommInitRankConfig", func(m *Machine) error {
 		if to == nil {
-			return give((*int)(nil), 0)
+			return putNCCL((*int)(nil), 0)
 		}
 		g := commConfig{size: 72, magic: 0xcafebeef, version: 22700, blocking: 1}
 		if config != nil {
@@ -62,7 +62,7 @@ func sim_ncclCommInitRankConfig(to *C.uintptr_t, ranks C.int, id C.ncclUniqueId,
 				size: uint64(config.size), magic: uint32(config.magic), version: uint32(config.version),
 				blocking: int32(config.blocking), net: C.GoString(config.netName), name: C.GoString(config.commName),
 			}
-			if g.blocking == -1<<31 { // not set
+			if g.blocking == -1<<31 { // NCCL_CONFIG_UNDEF_INT
 				g.blocking = 1
 			}
 		}
@@ -74,7 +74,7 @@ func sim_ncclCommInitRankConfig(to *C.uintptr_t, ranks C.int, id C.ncclUniqueId,
 	}))
 }
 
-// inComm runs a call that has a communicator.
+// inComm runs an NCCL call that takes a communicator handle.
 func inComm(call string, handle C.uintptr_t, f func(c *comm) error) C.ncclResult_t {
 	return C.ncclResult_t(inNCCL(call, func(m *Machine) error {
 		c, err := m.comm(uintptr(handle))
@@ -87,30 +87,30 @@ func inComm(call string, handle C.uintptr_t, f func(c *comm) error) C.ncclResult
 
 //export sim_ncclCommFinalize
 func sim_ncclCommFinalize(handle C.uintptr_t) C.ncclResult_t {
-	return inComm("ncclCommFinalize", handle, func(c *comm) error { c.near("ncclCommFinalize"); return c.finalize() })
+	return inComm("ncclCommFinalize", handle, func(c *comm) error { c.checkCurrentDevice("ncclCommFinalize"); return c.finalize() })
 }
 
 //export sim_ncclCommDestroy
 func sim_ncclCommDestroy(handle C.uintptr_t) C.ncclResult_t {
-	return inComm("ncclCommDestroy", handle, func(c *comm) error { c.near("ncclCommDestroy"); return c.destroy() })
+	return inComm("ncclCommDestroy", handle, func(c *comm) error { c.checkCurrentDevice("ncclCommDestroy"); return c.destroy() })
 }
 
 //export sim_ncclCommAbort
 func sim_ncclCommAbort(handle C.uintptr_t) C.ncclResult_t {
-	return inComm("ncclCommAbort", handle, func(c *comm) error { return c.aborted() })
+	return inComm("ncclCommAbort", handle, func(c *comm) error { return c.blockingAbort() })
 }
 
 //export sim_ncclCommGetAsyncError
 func sim_ncclCommGetAsyncError(handle C.uintptr_t, to *C.ncclResult_t) C.ncclResult_t {
 	return inComm("ncclCommGetAsyncError", handle, func(c *comm) error {
 		if to == nil {
-			return give((*int)(nil), 0)
+			return putNCCL((*int)(nil), 0)
 		}
-		return give(to, C.ncclResult_t(c.asyncError()))
+		return putNCCL(to, C.ncclResult_t(c.asyncError()))
 	})
 }
 
-// ncclCTexts are C copies of what results are called, which stay for ever.
+// ncclCTexts holds C copies of the result descriptions. They are never freed.
 var ncclCTexts = sync.OnceValue(func() map[NCCLResult]*C.char {
 	all := map[NCCLResult]*C.char{-1: C.CString("unknown result code")}
 	for r, t := range ncclTexts {
@@ -127,7 +127,7 @@ func sim_ncclGetErrorString(r C.ncclResult_t) *C.char {
 	return ncclCTexts()[-1]
 }
 
-// sim_ncclGetLastError tells the last of all communicators, as NCCL does.
+// sim_ncclGetLastError returns the most recent error of any communicator, as NCCL does.
 //
 //export sim_ncclGetLastError
 func sim_ncclGetLastError(C.uintptr_t) *C.char {
@@ -139,7 +139,7 @@ func sim_ncclGetLastError(C.uintptr_t) *C.char {
 	return &C.sim_nccl_last[0]
 }
 
-// inCollective runs a collective.
+// inCollective runs an NCCL collective call.
 func inCollective(handle, stream C.uintptr_t, a collectiveCall) C.ncclResult_t {
 	return C.ncclResult_t(inNCCL(a.Call, func(m *Machine) error { return m.collective(uintptr(handle), uintptr(stream), a) }))
 }
@@ -169,7 +169,7 @@ func sim_ncclBroadcast(send, recv C.uintptr_t, count C.size_t, typ, root C.int, 
 	return inCollective(comm, stream, collectiveCall{task{"ncclBroadcast", uint64(count), int(typ), rootOf(root)}, 0, uint64(send), uint64(recv), 1, 1})
 }
 
-// rootOf keeps a wrong root from being none.
+// rootOf maps a negative root to an out-of-range one, because -1 means "no root" internally.
 func rootOf(root C.int) int {
 	if root < 0 {
 		return 1 << 30

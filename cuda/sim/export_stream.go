@@ -13,7 +13,7 @@ import "unsafe"
 //export sim_cuStreamCreateWithPriority
 func sim_cuStreamCreateWithPriority(to *C.uintptr_t, flags C.uint, priority C.int) C.CUresult {
 	return C.CUresult(inContext("cuStreamCreateWithPriority", func(c *context) error {
-		if err := null(unsafe.Pointer(to)); err != nil {
+		if err := checkNotNull(unsafe.Pointer(to)); err != nil {
 			return err
 		}
 		s, err := c.newStream(int(flags), int(priority))
@@ -59,7 +59,7 @@ func sim_cuStreamBeginCapture(handle C.uintptr_t, mode C.int) C.CUresult {
 //export sim_cuStreamEndCapture
 func sim_cuStreamEndCapture(handle C.uintptr_t, to *C.uintptr_t) C.CUresult {
 	return inStream("cuStreamEndCapture", handle, func(_ *context, s *stream) error {
-		if err := null(unsafe.Pointer(to)); err != nil {
+		if err := checkNotNull(unsafe.Pointer(to)); err != nil {
 			return err
 		}
 		*to = 0 // "If capture was invalidated, a NULL graph will be returned."
@@ -79,7 +79,7 @@ func sim_cuGraphInstantiate(to *C.uintptr_t, handle C.uintptr_t, flags C.ulonglo
 		if err != nil {
 			return err
 		}
-		if err := null(unsafe.Pointer(to)); err != nil {
+		if err := checkNotNull(unsafe.Pointer(to)); err != nil {
 			return err
 		}
 		x, err := g.instantiate(uint64(flags))
@@ -123,7 +123,7 @@ func sim_cuGraphDestroy(handle C.uintptr_t) C.CUresult {
 //export sim_cuEventCreate
 func sim_cuEventCreate(to *C.uintptr_t, flags C.uint) C.CUresult {
 	return C.CUresult(inContext("cuEventCreate", func(c *context) error {
-		if err := null(unsafe.Pointer(to)); err != nil {
+		if err := checkNotNull(unsafe.Pointer(to)); err != nil {
 			return err
 		}
 		e, err := c.newEvent(int(flags))
@@ -135,7 +135,7 @@ func sim_cuEventCreate(to *C.uintptr_t, flags C.uint) C.CUresult {
 	}))
 }
 
-// withEvent runs a call that has an event.
+// withEvent runs a driver call that takes an event handle.
 func withEvent(call string, handle C.uintptr_t, f func(c *context, e *event) error) C.CUresult {
 	return C.CUresult(inContext(call, func(c *context) error {
 		e, err := find(c.m.events, kindEvent, uintptr(handle))

@@ -11,31 +11,31 @@ import (
 	host "github.com/gofsdp/gofsdp/device"
 )
 
-// product is C = alpha·op(A)·op(B) + beta·C, by columns as cuBLAS counts. A bias is added to each column.
-type product struct {
+// gemmOp is a column-major GEMM: C = alpha·op(A)·op(B) + beta·C. An optional bias is added to each column.
+type gemmOp struct {
 	transA, transB bool
 	m, n, k        int
 	alpha, beta    float32
 	a, b, c        matrix
-	bias           *matrix // of one column; nil where there is none
+	bias           *matrix // a single column; nil if there is no bias
 	compute        int
 }
 
-// Numbers of cudaDataType and cublasComputeType_t.
+// Values of cudaDataType and cublasComputeType_t.
 const (
 	typeF32         = 0
 	typeBF16        = 14
 	compute32F      = 68
 	computePedantic = 69 // CUBLAS_COMPUTE_32F_PEDANTIC
-	computeFast16F  = 74 // and fast 16BF up to fast TF32
+	computeFast16F  = 74 // first of the reduced-precision compute types, which end with TF32
 	computeFastTF32 = 77
 )
 
-// gemmArguments are those of cublasGemmEx as they were given.
+// gemmArguments holds the unvalidated arguments of cublasGemmEx.
 type gemmArguments struct {
 	transA, transB      int
 	m, n, k             int
-	alpha, beta         *float32 // in the host's memory, which is the default pointer mode
+	alpha, beta         *float32 // host pointers, as in the default pointer mode
 	a, b, c             uint64
 	typeA, typeB, typeC int
 	ldA, ldB, ldC       int
@@ -43,8 +43,9 @@ type gemmArguments struct {
 	mode                int
 }
 
-// check returns the product, or the status that cublasGemmEx's list of error values has.
-func (g *gemmArguments) check() (*product, error) {
+// check validates the arguments and returns the GEMM, or the status that the cublasGemmEx reference
+// specifies.
+func (g *gemmArguments) check() (*gemmOp, error) {
 	for _, t := range []int{g.transA, g.transB} {
 		if t < 0 || t > 2 { // N, T and C, which is T for real numbers
 			return nil, decline(BLASInvalidValue, "operation %d of a matrix", t)
@@ -53,7 +54,7 @@ func (g *gemmArguments) check() (*product, error) {
 	if g.m < 0 || g.n < 0 || g.k < 0 {
 		return nil, decline(BLASInvalidValue, "sizes %d × %d × %d", g.m, g.n, g.k)
 	}
-	p := &product{
+	p := &gemmOp{
 		transA: g.transA != 0, transB: g.transB != 0, m: g.m, n: g.n, k: g.k, compute: g.compute,
 		a: matrix{"A", g.a, host.F32, g.m, g.k, g.ldA},
 		b: matrix{"B", g.b, host.F32, g.k, g.n, g.ldB},
@@ -79,9 +80,9 @@ func (g *gemmArguments) check() (*product, error) {
 	return p, g.supported(p)
 }
 
-// supported sets the types of the operands. Those of the table "supported combinations" of cublasGemmEx
-// that gofsdp never asks for are refused by name, those of TF32 on purpose.
-func (g *gemmArguments) supported(p *product) error {
+// supported sets the operand types. It explicitly rejects the documented type combinations that gofsdp
+// never uses, and deliberately rejects TF32.
+func (g *gemmArguments) supported(p *gemmOp) error {
 	types := [3]int{g.typeA, g.typeB, g.typeC}
 	switch {
 	case types == [3]int{typeF32, typeF32, typeF32}:
@@ -92,7 +93,7 @@ func (g *gemmArguments) supported(p *product) error {
 	default:
 		return decline(BLASNotSupported, "matrices of types %v: the simulator has fp32 (0) and bf16 (14), the result as the factors or fp32", types)
 	}
-	switch tf32 := g.mode&^mathInFullSums == mathTF32; {
+	switch tf32 := g.mode&^mathNoReducedPrecision == mathTF32; {
 	case g.compute >= computeFast16F && g.compute <= computeFastTF32, tf32 && g.compute == compute32F && p.a.typ == host.F32:
 		return decline(BLASNotSupported, "fp32 by a shorter format (compute type %d, mode %d): the simulator has none", g.compute, g.mode)
 	case g.compute != compute32F && g.compute != computePedantic:
@@ -103,39 +104,40 @@ func (g *gemmArguments) supported(p *product) error {
 	return nil
 }
 
-// nothing tells whether the product leaves C as it is.
-func (p *product) nothing() bool {
-	return p.m == 0 || p.n == 0 || !p.multiplies() && p.beta == 1
+// isNoOp reports whether the GEMM leaves C unchanged.
+func (p *gemmOp) isNoOp() bool {
+	return p.m == 0 || p.n == 0 || !p.readsInputs() && p.beta == 1
 }
 
-// multiplies tells whether A and B are read.
-func (p *product) multiplies() bool { return p.k > 0 && p.alpha != 0 }
+// readsInputs reports whether the GEMM reads A and B.
+func (p *gemmOp) readsInputs() bool { return p.k > 0 && p.alpha != 0 }
 
-// cores computes the products of a handle: in fp32, since bf16 is exact in it and cuBLAS adds in it.
-type cores struct {
-	mu      sync.Mutex // held by the product that is under way
+// gemmRunner computes a handle's GEMMs on the CPU. It uses fp32, which represents bf16 exactly and is
+// cuBLAS's accumulation type.
+type gemmRunner struct {
+	mu      sync.Mutex // held while a GEMM runs
 	stream  host.Stream
 	a, b, c []float32
 	bias    []float32
 }
 
-// multiply makes a product in the memory that a context's kernels reach.
-func (k *cores) multiply(v memory, p *product, workspace *span) error {
+// multiply validates a GEMM's operands against a context's memory and computes it.
+func (k *gemmRunner) multiply(v memory, p *gemmOp, workspace *span) error {
 	if workspace != nil && workspace.freed.Load() {
 		return refuse(IllegalAddress, "the workspace in %v was freed while a product that uses it was queued", workspace.allocation)
 	}
-	out, err := v.reach(&p.c)
+	out, err := v.resolve(&p.c)
 	if err != nil {
 		return err
 	}
 	reads := []*matrix{}
-	if p.multiplies() {
+	if p.readsInputs() {
 		reads = append(reads, &p.a, &p.b)
 	}
 	if p.bias != nil {
 		reads = append(reads, p.bias)
 	}
-	if err := apart(&p.c, reads, workspace); err != nil {
+	if err := checkNoOverlap(&p.c, reads, workspace); err != nil {
 		return err
 	}
 	if p.beta != 0 {
@@ -143,8 +145,8 @@ func (k *cores) multiply(v memory, p *product, workspace *span) error {
 	}
 	ins := map[*matrix]span{}
 	for _, x := range reads {
-		if ins[x], err = v.reach(x); err == nil {
-			err = x.complete(ins[x])
+		if ins[x], err = v.resolve(x); err == nil {
+			err = x.checkInitialized(ins[x])
 		}
 		if err != nil {
 			return err
@@ -155,9 +157,9 @@ func (k *cores) multiply(v memory, p *product, workspace *span) error {
 	}
 	defer k.mu.Unlock()
 	k.c = sized(k.c, p.m*p.n)
-	if p.multiplies() {
+	if p.readsInputs() {
 		k.a, k.b = p.a.load(k.a, ins[&p.a]), p.b.load(k.b, ins[&p.b])
-		if err := k.raw(p); err != nil {
+		if err := k.multiplyDense(p); err != nil {
 			return err
 		}
 	} else {
@@ -172,11 +174,11 @@ func (k *cores) multiply(v memory, p *product, workspace *span) error {
 	return nil
 }
 
-// raw makes C = op(A)·op(B) of matrices without gaps. Row by row a matrix by columns is its transpose,
-// so it is Cᵀ = op(B)ᵀ·op(A)ᵀ.
-func (k *cores) raw(p *product) error {
+// multiplyDense computes C = op(A)·op(B) for densely packed matrices. Package cpu is row-major and so sees
+// each matrix transposed, which makes this Cᵀ = op(B)ᵀ·op(A)ᵀ.
+func (k *gemmRunner) multiplyDense(p *gemmOp) error {
 	transB := p.transB
-	if p.transA && transB { // which package cpu does not take
+	if p.transA && transB { // package cpu cannot transpose both operands
 		k.b, transB = transposed(k.b, p.b.cols, p.b.rows), false
 	}
 	k.stream.Launch(&host.MatMul{
@@ -188,8 +190,8 @@ func (k *cores) raw(p *product) error {
 	return err
 }
 
-// finish writes alpha·product + beta·C and the bias, rounded once.
-func (p *product) finish(product, bias []float32, out span) {
+// finish writes alpha·product + beta·C + bias to C, rounding once.
+func (p *gemmOp) finish(product, bias []float32, out span) {
 	for j := range p.n {
 		column, from := p.c.column(out, j), product[j*p.m:][:p.m]
 		if p.c.typ == host.BF16 {
@@ -209,6 +211,6 @@ func (p *product) finish(product, bias []float32, out span) {
 				to[i] = x + bias[i]
 			}
 		}
-		column.mark()
+		column.markWritten()
 	}
 }

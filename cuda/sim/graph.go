@@ -10,27 +10,27 @@ import (
 	"time"
 )
 
-// capture is one capture sequence: CUDA C++ programming guide, "Creating a graph
-// using stream capture". It began in one stream; others join by waiting for its
-// events, and must be joined to the first again before it ends.
+// capture is a stream capture in progress; see "Creating a graph using stream capture" in the CUDA C++
+// programming guide. It begins on one stream. Other streams join by waiting for its events, and must be
+// joined back to the first before it ends.
 type capture struct {
 	m       *Machine
 	origin  *stream
 	mode    int
 	thread  int
 	streams []*stream
-	graph   *graph // nil once it has ended
+	graph   *graph // nil once the capture has ended
 	invalid bool
 }
 
-// Modes of a capture: enum CUstreamCaptureMode.
+// Values of CUstreamCaptureMode.
 const (
 	captureGlobal = iota
 	captureThreadLocal
 	captureRelaxed
 )
 
-// graph is what a capture made: nodes with all that they need.
+// graph is a captured CUDA graph. Its nodes hold copies of all their arguments.
 type graph struct {
 	ctx    *context
 	handle uintptr
@@ -38,7 +38,7 @@ type graph struct {
 	nodes  []node
 }
 
-// node is one operation of a graph, with the earlier ones that it follows.
+// node is one operation of a graph, with the indices of the nodes that it depends on.
 type node struct {
 	ctx   *context
 	call  string
@@ -46,7 +46,7 @@ type node struct {
 	after []int
 }
 
-// begin is cuStreamBeginCapture.
+// begin implements cuStreamBeginCapture.
 func (s *stream) begin(mode int) error {
 	if mode < captureGlobal || mode > captureRelaxed {
 		return refuse(InvalidValue, "mode %d of a capture", mode)
@@ -66,7 +66,8 @@ func (c *capture) enter(s *stream, front []int) {
 	c.streams = append(c.streams, s)
 }
 
-// end is cuStreamEndCapture. Whatever it finds wrong beside stream and thread, the capture has ended.
+// end implements cuStreamEndCapture. The capture ends even on an error, unless the call is on the wrong
+// stream or thread.
 func (s *stream) end() (*graph, error) {
 	c := s.capture
 	switch {
@@ -101,7 +102,7 @@ func (s *stream) end() (*graph, error) {
 	return g, nil
 }
 
-// close ends the capture in all of its streams.
+// close takes all participating streams out of capture mode.
 func (c *capture) close() {
 	for _, s := range c.streams {
 		s.capture, s.front = nil, nil
@@ -110,7 +111,7 @@ func (c *capture) close() {
 	c.m.captures = slices.DeleteFunc(c.m.captures, func(o *capture) bool { return o == c })
 }
 
-// add makes a node of an operation in a stream of the capture.
+// add records an operation on a capturing stream as a graph node.
 func (c *capture) add(s *stream, call string, do func() error) error {
 	if err := c.usable(); err != nil {
 		return err
@@ -120,13 +121,13 @@ func (c *capture) add(s *stream, call string, do func() error) error {
 	return nil
 }
 
-// join lets a stream wait for an event that was recorded in the capture.
+// join makes a stream wait for an event that was recorded during the capture.
 func (c *capture) join(s *stream, e *event) error {
 	switch {
 	case c.graph == nil:
 		return refuse(StreamCaptureIsolation, "%s was recorded in a capture that has ended", e.name)
 	case s.capture != nil && s.capture != c:
-		return c.breaks(s.capture.breaks(refuse(StreamCaptureMerge, "%s waits for %s of another capture", s.name, e.name)))
+		return c.invalidate(s.capture.invalidate(refuse(StreamCaptureMerge, "%s waits for %s of another capture", s.name, e.name)))
 	case c.invalid:
 		return c.usable()
 	case s.capture == nil:
@@ -141,7 +142,7 @@ func (c *capture) join(s *stream, e *event) error {
 	return nil
 }
 
-// usable refuses everything after something has invalidated the capture.
+// usable returns an error if the capture has been invalidated.
 func (c *capture) usable() error {
 	if c.invalid {
 		return refuse(StreamCaptureInvalidated, "the capture of %s was invalidated before; end it", c.origin.name)
@@ -149,8 +150,8 @@ func (c *capture) usable() error {
 	return nil
 }
 
-// breaks invalidates the capture and returns why.
-func (c *capture) breaks(err error) error {
+// invalidate marks the capture as invalid and returns err, or an earlier invalidation's error.
+func (c *capture) invalidate(err error) error {
 	if earlier := c.usable(); earlier != nil {
 		return earlier
 	}
@@ -158,15 +159,15 @@ func (c *capture) breaks(err error) error {
 	return err
 }
 
-// violated invalidates the capture for something that cannot be captured.
+// violated invalidates the capture because of an operation that cannot be captured.
 func (c *capture) violated(format string, args ...any) error {
-	return c.breaks(refuse(StreamCaptureUnsupported, "%s while %s captures", fmt.Sprintf(format, args...), c.origin.name))
+	return c.invalidate(refuse(StreamCaptureUnsupported, "%s while %s captures", fmt.Sprintf(format, args...), c.origin.name))
 }
 
-// safe refuses a potentially unsafe call, and invalidates the captures that
-// forbid it: the calling thread's own unless relaxed, and those of other threads
-// that are global. Source: cuThreadExchangeStreamCaptureMode.
-func (m *Machine) safe(call string) error {
+// checkCaptureMode rejects a potentially unsafe call during capture, and invalidates the captures that
+// forbid it: the calling thread's unless they are relaxed, and other threads' global ones. See
+// cuThreadExchangeStreamCaptureMode.
+func (m *Machine) checkCaptureMode(call string) error {
 	var err error
 	thread := syscall.Gettid()
 	for _, c := range m.captures {
@@ -178,22 +179,22 @@ func (m *Machine) safe(call string) error {
 	return err
 }
 
-// executable is a graph that can be launched. Nodes never change, so it has the graph's.
+// executable is an instantiated graph. It shares the graph's nodes, which never change.
 type executable struct {
 	ctx    *context
 	handle uintptr
 	name   string
 	nodes  []node
-	last   <-chan struct{} // its newest launch; one runs at a time
+	last   <-chan struct{} // closed when its latest launch ends; launches run one at a time
 }
 
-// Flags of an instantiation: enum CUgraphInstantiate_flags.
+// Values of CUgraphInstantiate_flags.
 const (
 	instantiateAutoFree     = 1
 	instantiateNodePriority = 8
 )
 
-// instantiate is cuGraphInstantiateWithFlags.
+// instantiate implements cuGraphInstantiateWithFlags.
 func (g *graph) instantiate(flags uint64) (*executable, error) {
 	if flags&^(instantiateAutoFree|instantiateNodePriority) != 0 {
 		return nil, refuse(InvalidValue, "flags %#x of an instantiation", flags)
@@ -205,7 +206,8 @@ func (g *graph) instantiate(flags uint64) (*executable, error) {
 	return x, nil
 }
 
-// launch is cuGraphLaunch: behind the stream's work, and behind the launch before.
+// launch implements cuGraphLaunch. The graph runs after the stream's earlier work and after its own
+// previous launch.
 func (x *executable) launch(s *stream) error {
 	if x.ctx != s.ctx {
 		return refuse(InvalidHandle, "%s of device %d is launched in %s of device %d", x.name, x.ctx.device.number, s.name, s.ctx.device.number)
@@ -218,7 +220,7 @@ func (x *executable) launch(s *stream) error {
 	return nil
 }
 
-// plan returns what runs the nodes: each a goroutine that waits for those it follows.
+// plan returns a function that runs the graph, with one goroutine per node that waits for its dependencies.
 func (x *executable) plan(s *stream) func() error {
 	pauses := make([]time.Duration, len(x.nodes))
 	for i := range pauses {
@@ -244,7 +246,7 @@ func (x *executable) plan(s *stream) func() error {
 					if faultOf(err) != Success {
 						failed.Store(true)
 					}
-					n.ctx.failed(fmt.Sprintf("%s, node %d of %s", s.name, i, x.name), n.call, err)
+					n.ctx.recordFault(fmt.Sprintf("%s, node %d of %s", s.name, i, x.name), n.call, err)
 				}
 			}()
 		}

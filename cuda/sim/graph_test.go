@@ -12,7 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/cuda/sim"
 )
 
-// captured returns an executable of what record does, and gives the graph back.
+// captured captures what record launches and returns the instantiated graph. It destroys the source graph.
 func (r *rig) captured(record func()) (executable uintptr) {
 	r.Helper()
 	var graph uintptr
@@ -24,7 +24,7 @@ func (r *rig) captured(record func()) (executable uintptr) {
 	return executable
 }
 
-func TestACaptureRunsNothingAndAGraphRunsItEachTime(t *testing.T) {
+func TestCapturedWorkRunsOnlyOnGraphLaunch(t *testing.T) {
 	r := ready(t, sim.Config{Seed: 1, Pause: time.Millisecond})
 	a, b := r.upload([]byte{1, 1, 1, 1}), r.alloc(4)
 	r.ok(r.MemsetD8Async(b, 0, 4, r.stream))
@@ -38,15 +38,15 @@ func TestACaptureRunsNothingAndAGraphRunsItEachTime(t *testing.T) {
 	r.ok(r.GraphLaunch(x, r.stream))
 	r.expect(b, []byte{9, 9, 1, 1})
 	r.ok(r.GraphLaunch(x, r.stream))
-	r.ok(r.GraphExecDestroy(x)) // what was launched still runs
+	r.ok(r.GraphExecDestroy(x)) // a graph that was already launched still runs
 	r.ok(r.CtxSynchronize())
 	r.want(r.GraphLaunch(x, r.stream), sim.InvalidHandle)
 	r.noFaults()
 }
 
-// TestForksAndJoinsAreKept captures two chains over two streams, of which the
-// second needs the first half of the first, and the end needs both.
-func TestForksAndJoinsAreKept(t *testing.T) {
+// Two streams are captured. The second forks from the middle of the first, and the last node depends on
+// both.
+func TestCapturePreservesForkAndJoinDependencies(t *testing.T) {
 	r := ready(t, sim.Config{Seed: 11, Pause: 3 * time.Millisecond})
 	other := r.newStream()
 	fork, join := r.newEvent(), r.newEvent()
@@ -68,14 +68,14 @@ func TestForksAndJoinsAreKept(t *testing.T) {
 		r.ok(r.GraphLaunch(x, r.stream))
 		r.expect(a, []byte{2, 3, 1, 2})
 	}
-	// Both streams are out of the capture.
+	// Both streams have left capture mode.
 	r.ok(r.StreamQuery(other))
 	r.ok(r.StreamQuery(r.stream))
 	r.noFaults()
 }
 
-// TestLaunchesOfOneExecutableFollowEachOther would see the other launch's value in b if they did not.
-func TestLaunchesOfOneExecutableFollowEachOther(t *testing.T) {
+// If two launches overlapped, b would receive the other launch's value.
+func TestLaunchesOfOneGraphAreSerialized(t *testing.T) {
 	r := ready(t, sim.Config{Seed: 2, Pause: 2 * time.Millisecond})
 	other := r.newStream()
 	a, b := r.alloc(1), r.alloc(16)
@@ -95,7 +95,7 @@ func TestLaunchesOfOneExecutableFollowEachOther(t *testing.T) {
 	r.noFaults()
 }
 
-func TestAGraphLaunchedWhileCapturingIsPartOfTheGraph(t *testing.T) {
+func TestGraphLaunchDuringCaptureIsCaptured(t *testing.T) {
 	r := ready(t, sim.Config{})
 	a := r.alloc(2)
 	inner := r.captured(func() { r.ok(r.MemsetD8Async(a, 5, 1, r.stream)) })
@@ -108,7 +108,7 @@ func TestAGraphLaunchedWhileCapturingIsPartOfTheGraph(t *testing.T) {
 	r.noFaults()
 }
 
-func TestPinnedMemoryIsReadWhenAGraphRuns(t *testing.T) {
+func TestGraphReadsPinnedMemoryAtLaunchTime(t *testing.T) {
 	r := ready(t, sim.Config{})
 	p, b := r.pinned(4)
 	a := r.alloc(4)
@@ -120,7 +120,7 @@ func TestPinnedMemoryIsReadWhenAGraphRuns(t *testing.T) {
 	}
 }
 
-func TestAGraphThatUsesFreedMemoryBreaksTheContext(t *testing.T) {
+func TestGraphUsingFreedMemoryFaults(t *testing.T) {
 	r := ready(t, sim.Config{})
 	a := r.alloc(4)
 	x := r.captured(func() { r.ok(r.MemsetD8Async(a, 0, 4, r.stream)) })
@@ -133,7 +133,7 @@ func TestAGraphThatUsesFreedMemoryBreaksTheContext(t *testing.T) {
 	r.want(r.GraphLaunch(x, r.stream), sim.IllegalAddress)
 }
 
-func TestGraphsCheckTheirArguments(t *testing.T) {
+func TestGraphCallsValidateArguments(t *testing.T) {
 	r := ready(t, sim.Config{Devices: []sim.Device{small(), small()}})
 	var graph, x uintptr
 	r.want(r.StreamBeginCapture(r.stream, 3), sim.InvalidValue)
@@ -146,7 +146,7 @@ func TestGraphsCheckTheirArguments(t *testing.T) {
 	r.want(r.GraphInstantiate(&x, graph, 4), sim.InvalidValue)
 	r.want(r.GraphInstantiate(nil, graph, 0), sim.InvalidValue)
 	r.ok(r.GraphInstantiate(&x, graph, 9))
-	r.ok(r.GraphLaunch(x, r.stream)) // of no nodes
+	r.ok(r.GraphLaunch(x, r.stream)) // an empty graph
 	r.ok(r.StreamSynchronize(r.stream))
 	r.enter(1)
 	r.want(r.GraphLaunch(x, r.newStream()), sim.InvalidHandle)
@@ -156,9 +156,9 @@ func TestGraphsCheckTheirArguments(t *testing.T) {
 	r.want(r.GraphExecDestroy(x), sim.InvalidHandle)
 }
 
-// TestWhatCannotBeCapturedInvalidatesTheCapture: CUDA C++ programming guide,
-// "Prohibited and unhandled operations" and "Invalidation" of stream capture.
-func TestWhatCannotBeCapturedInvalidatesTheCapture(t *testing.T) {
+// The cases follow "Prohibited and unhandled operations" and "Invalidation" in the stream capture section
+// of the CUDA C++ programming guide.
+func TestProhibitedCallsInvalidateCapture(t *testing.T) {
 	for name, c := range map[string]struct {
 		mode int
 		do   func(r *rig, a uint64, e uintptr) int
@@ -213,14 +213,14 @@ func TestWhatCannotBeCapturedInvalidatesTheCapture(t *testing.T) {
 			if graph != 0 {
 				t.Errorf("the graph is %#x", graph)
 			}
-			// The stream is itself again.
+			// The stream works normally again.
 			r.ok(r.MemsetD8Async(a, 1, 4, r.stream))
 			r.ok(r.StreamSynchronize(r.stream))
 		})
 	}
 }
 
-func TestARelaxedCaptureLetsUnsafeCallsPass(t *testing.T) {
+func TestRelaxedCaptureModeAllowsUnsafeCalls(t *testing.T) {
 	r := ready(t, sim.Config{})
 	other := r.newStream()
 	var graph uintptr
@@ -231,8 +231,8 @@ func TestARelaxedCaptureLetsUnsafeCallsPass(t *testing.T) {
 	r.ok(r.StreamEndCapture(r.stream, &graph))
 }
 
-// TestACaptureForbidsByItsModeWhatOtherThreadsMayDo also ends captures on the wrong thread.
-func TestACaptureForbidsByItsModeWhatOtherThreadsMayDo(t *testing.T) {
+// The test also tries to end each capture on the wrong thread.
+func TestCaptureModeRestrictsOtherThreads(t *testing.T) {
 	for mode, want := range []struct{ alloc, end, own sim.Result }{
 		{sim.StreamCaptureUnsupported, sim.StreamCaptureWrongThread, sim.StreamCaptureInvalidated},
 		{sim.Success, sim.StreamCaptureWrongThread, sim.Success},
@@ -244,7 +244,7 @@ func TestACaptureForbidsByItsModeWhatOtherThreadsMayDo(t *testing.T) {
 		r.ok(r.StreamBeginCapture(r.stream, mode))
 		results := make(chan [2]int)
 		go func() {
-			runtime.LockOSThread() // and the thread ends with the goroutine
+			runtime.LockOSThread() // never unlocked, so the thread exits with the goroutine
 			var address uint64
 			var graph uintptr
 			r.CtxSetCurrent(context)
@@ -258,7 +258,7 @@ func TestACaptureForbidsByItsModeWhatOtherThreadsMayDo(t *testing.T) {
 	}
 }
 
-func TestCapturesAreSeparateAndMustBeJoined(t *testing.T) {
+func TestCaptureRejectsUnjoinedForksAndMerges(t *testing.T) {
 	r := ready(t, sim.Config{})
 	second, third := r.newStream(), r.newStream()
 	e, f := r.newEvent(), r.newEvent()
@@ -285,7 +285,7 @@ func TestCapturesAreSeparateAndMustBeJoined(t *testing.T) {
 	var ms float32
 	r.want(r.EventElapsedTime(&ms, e, e), sim.CapturedEvent)
 
-	// An event that is recorded outside again is an ordinary one.
+	// An event that is recorded again outside a capture works normally.
 	r.ok(r.EventRecord(e, third))
 	r.ok(r.EventSynchronize(e))
 	r.ok(r.StreamWaitEvent(second, e, 0))
@@ -301,7 +301,7 @@ func TestCapturesAreSeparateAndMustBeJoined(t *testing.T) {
 	r.want(r.StreamEndCapture(third, &graph), sim.StreamCaptureInvalidated)
 	r.want(r.StreamEndCapture(r.stream, &graph), sim.StreamCaptureInvalidated)
 
-	// An external node.
+	// External event nodes are not supported.
 	r.ok(r.EventRecord(e, r.stream))
 	r.ok(r.StreamBeginCapture(r.stream, 0))
 	r.want(r.StreamWaitEvent(r.stream, e, 1), sim.NotSupported)

@@ -11,9 +11,9 @@ import (
 	host "github.com/gofsdp/gofsdp/device"
 )
 
-// The objects that describe a product to cuBLASLt: cublasLtMatmulDesc_t, cublasLtMatrixLayout_t and
-// cublasLtMatmulPreference_t. They are the host's, of no context. As in libcublasLt 13.1, an attribute is checked for
-// its size when it is set, and for its value when a product is asked for.
+// The cuBLASLt descriptors: cublasLtMatmulDesc_t, cublasLtMatrixLayout_t and cublasLtMatmulPreference_t.
+// They are host objects and belong to no context. As in libcublasLt 13.1, an attribute's size is checked
+// when it is set, and its value when a GEMM uses it.
 type (
 	operation struct {
 		name           string
@@ -36,25 +36,25 @@ type (
 	}
 )
 
-// ltState is what there is of them.
+// ltState holds the live cuBLASLt descriptors, by handle.
 type ltState struct {
 	operations  map[uintptr]*operation
 	layouts     map[uintptr]*layout
 	preferences map[uintptr]*preference
 }
 
-// Numbers of cublasLtMatmulDescAttributes_t, cublasLtMatmulPreferenceAttributes_t (the alignments of B, C and D follow
-// that of A), cublasLtEpilogue_t and cublasLtReductionScheme_t: cublasLt.h.
+// Values from cublasLt.h: cublasLtMatmulDescAttributes_t, cublasLtMatmulPreferenceAttributes_t (the
+// alignments of B, C and D follow A's), cublasLtEpilogue_t and cublasLtReductionScheme_t.
 const (
 	ltTransA, ltTransB, ltEpilogue, ltBias            = 3, 4, 7, 8
 	ltWorkspace, ltSchemes, ltAlignmentA              = 1, 3, 5
 	epilogueDefault, epilogueBias                     = 1, 4
 	schemeInPlace, schemeCompute, schemeOutput        = 1, 2, 4
 	defaultSchemes, defaultAlignment                  = 7, 256
-	operandAlignment, workspaceAlignment       uint64 = 16, 256 // of the simulator's algorithms
+	operandAlignment, workspaceAlignment       uint64 = 16, 256 // required by the simulator's algorithms
 )
 
-// names lists the objects that are left.
+// names lists the descriptors that have not been destroyed.
 func (l *ltState) names() (all []string) {
 	for _, o := range l.operations {
 		all = append(all, o.name)
@@ -69,8 +69,8 @@ func (l *ltState) names() (all []string) {
 	return all
 }
 
-// describes makes an object of cuBLASLt's, and its handle in *to.
-func describes[T any](m *Machine, objects map[uintptr]*T, kind int, to *uintptr, make func(name string) *T) error {
+// createDescriptor creates a cuBLASLt descriptor and stores its handle in *to.
+func createDescriptor[T any](m *Machine, objects map[uintptr]*T, kind int, to *uintptr, make func(name string) *T) error {
 	if to == nil {
 		return decline(BLASInvalidValue, "a null pointer for the %s", kindNames[kind])
 	}
@@ -79,24 +79,24 @@ func describes[T any](m *Machine, objects map[uintptr]*T, kind int, to *uintptr,
 	return nil
 }
 
-// drops destroys one; there may be none.
-func drops[T any](objects map[uintptr]*T, kind int, handle uintptr) error {
+// destroyDescriptor destroys a cuBLASLt descriptor. A null handle is allowed.
+func destroyDescriptor[T any](objects map[uintptr]*T, kind int, handle uintptr) error {
 	if handle == 0 {
 		return nil
 	}
-	_, err := described(objects, kind, handle)
+	_, err := findDescriptor(objects, kind, handle)
 	delete(objects, handle)
 	return err
 }
 
-// described finds one. The library would read whatever is there.
-func described[T any](objects map[uintptr]*T, kind int, handle uintptr) (*T, error) {
+// findDescriptor resolves a descriptor's handle. The real library would dereference an invalid one.
+func findDescriptor[T any](objects map[uintptr]*T, kind int, handle uintptr) (*T, error) {
 	o, err := find(objects, kind, handle)
 	return o, declineFor(BLASInvalidValue, err)
 }
 
-// sets copies an attribute's value, which is n bytes at from, to what is of that number.
-func sets(of map[int][]byte, attribute int, from unsafe.Pointer, n uint64) error {
+// setAttribute copies an attribute's value, n bytes at from, to its field in the map.
+func setAttribute(of map[int][]byte, attribute int, from unsafe.Pointer, n uint64) error {
 	to, ok := of[attribute]
 	switch {
 	case !ok:
@@ -110,42 +110,42 @@ func sets(of map[int][]byte, attribute int, from unsafe.Pointer, n uint64) error
 	return nil
 }
 
-// raw is a number's memory.
-func raw[T any](x *T) []byte { return unsafe.Slice((*byte)(unsafe.Pointer(x)), unsafe.Sizeof(*x)) }
+// bytesOf returns the memory of *x.
+func bytesOf[T any](x *T) []byte { return unsafe.Slice((*byte)(unsafe.Pointer(x)), unsafe.Sizeof(*x)) }
 
 func (o *operation) attributes() map[int][]byte {
-	return map[int][]byte{ltTransA: raw(&o.transA), ltTransB: raw(&o.transB), ltEpilogue: raw(&o.epilogue), ltBias: raw(&o.bias)}
+	return map[int][]byte{ltTransA: bytesOf(&o.transA), ltTransB: bytesOf(&o.transB), ltEpilogue: bytesOf(&o.epilogue), ltBias: bytesOf(&o.bias)}
 }
 
 func (p *preference) attributes() map[int][]byte {
-	all := map[int][]byte{ltWorkspace: raw(&p.workspace), ltSchemes: raw(&p.schemes)}
+	all := map[int][]byte{ltWorkspace: bytesOf(&p.workspace), ltSchemes: bytesOf(&p.schemes)}
 	for i := range p.alignments {
-		all[ltAlignmentA+i] = raw(&p.alignments[i])
+		all[ltAlignmentA+i] = bytesOf(&p.alignments[i])
 	}
 	return all
 }
 
-// problem is a product's operation and the layouts of A, B, C and D.
+// problem is a cuBLASLt GEMM's operation descriptor and the layouts of A, B, C and D.
 type problem struct {
 	*operation
 	layouts [4]*layout
 }
 
-// problem finds them.
+// problem resolves the handles of a GEMM's descriptors.
 func (m *Machine) problem(op uintptr, layouts [4]uintptr) (p problem, err error) {
-	if p.operation, err = described(m.lt.operations, kindOperation, op); err != nil {
+	if p.operation, err = findDescriptor(m.lt.operations, kindOperation, op); err != nil {
 		return p, err
 	}
 	for i, l := range layouts {
-		if p.layouts[i], err = described(m.lt.layouts, kindLayout, l); err != nil {
+		if p.layouts[i], err = findDescriptor(m.lt.layouts, kindLayout, l); err != nil {
 			return p, err
 		}
 	}
 	return p, nil
 }
 
-// product checks what is described, for matrices at four addresses, and returns it.
-func (p *problem) product(alpha, beta *float32, a, b, d uint64) (*product, error) {
+// gemm validates the descriptors and returns the GEMM for matrices at the given addresses.
+func (p *problem) gemm(alpha, beta *float32, a, b, d uint64) (*gemmOp, error) {
 	la, lb, lc, ld := p.layouts[0], p.layouts[1], p.layouts[2], p.layouts[3]
 	if c := (layout{ld.name, lc.typ, lc.rows, lc.cols, lc.ld}); c != *ld {
 		return nil, decline(BLASNotSupported, "C is described as %+v, and the result as %+v: the simulator's results lie where C does", *lc, *ld)
@@ -182,17 +182,18 @@ func (p *problem) product(alpha, beta *float32, a, b, d uint64) (*product, error
 	return x, nil
 }
 
-// way is an algorithm of the simulator's, in the first words of a cublasLtMatmulAlgo_t: how parts of a sum are added,
-// the workspace that takes, what product it was chosen for, and how A, B, C and D are aligned then.
-type way struct {
-	scheme, workspace, of uint64
-	alignments            [4]uint32
+// ltAlgorithm is the simulator's content of a cublasLtMatmulAlgo_t: the split-K reduction scheme, its
+// workspace size, a hash of the problem that it was chosen for, and the assumed alignments of A, B, C and
+// D.
+type ltAlgorithm struct {
+	scheme, workspace, problemHash uint64
+	alignments                     [4]uint32
 }
 
-const wayMark = 0x51a1_9047_0000_0000
+const algorithmMagic = 0x51a1_9047_0000_0000
 
-// of tells products apart that have algorithms of their own.
-func (p *problem) of() uint64 {
+// hash identifies the problem, so that an algorithm chosen for another one can be rejected.
+func (p *problem) hash() uint64 {
 	o, h := *p.operation, fnv.New64a()
 	o.name, o.bias = "", 0
 	fmt.Fprint(h, o)
@@ -202,21 +203,21 @@ func (p *problem) of() uint64 {
 	return h.Sum64()
 }
 
-// choose is cublasLtMatmulAlgoGetHeuristic for one algorithm: the way that a device is quickest with, of those that are
-// allowed. There is none for A, B, a result and a bias that are not at multiples of 16 bytes.
-func (p *problem) choose(by *preference) (way, bool, error) {
+// choose implements cublasLtMatmulAlgoGetHeuristic for one result: the fastest reduction scheme that the
+// preferences allow. It finds none unless A, B, the output and the bias are 16-byte aligned.
+func (p *problem) choose(by *preference) (ltAlgorithm, bool, error) {
 	one := float32(1)
-	x, err := p.product(&one, new(float32), 0, 0, 0)
+	x, err := p.gemm(&one, new(float32), 0, 0, 0)
 	if err != nil {
-		return way{}, false, err
+		return ltAlgorithm{}, false, err
 	}
 	for _, n := range []uint64{uint64(by.alignments[0]), uint64(by.alignments[1]), uint64(by.alignments[3]), p.bias} {
 		if n%operandAlignment != 0 {
-			return way{}, false, nil
+			return ltAlgorithm{}, false, nil
 		}
 	}
 	elements := uint64(x.m * x.n)
-	best := way{of: p.of(), alignments: by.alignments} // a sum in one sequence
+	best := ltAlgorithm{problemHash: p.hash(), alignments: by.alignments} // the default: no split-K
 	for _, w := range []struct{ scheme, workspace uint64 }{
 		{schemeOutput, 2 * elements * uint64(x.c.typ.Size())},
 		{schemeInPlace, 4096},
@@ -230,29 +231,29 @@ func (p *problem) choose(by *preference) (way, bool, error) {
 	return best, true, nil
 }
 
-func (w way) write(to []uint64) {
-	to[0], to[1], to[2] = wayMark|w.scheme, w.workspace, w.of
+func (w ltAlgorithm) write(to []uint64) {
+	to[0], to[1], to[2] = algorithmMagic|w.scheme, w.workspace, w.problemHash
 	copy(unsafe.Slice((*uint32)(unsafe.Pointer(&to[3])), 4), w.alignments[:])
 }
 
-// wayOf reads an algorithm for a product.
-func (p *problem) wayOf(from []uint64) (way, error) {
+// decodeAlgorithm reads a cublasLtMatmulAlgo_t and checks that it was chosen for this problem.
+func (p *problem) decodeAlgorithm(from []uint64) (ltAlgorithm, error) {
 	if from == nil {
-		return way{}, decline(BLASNotSupported, "no algorithm: the simulator makes no choice of its own")
+		return ltAlgorithm{}, decline(BLASNotSupported, "no algorithm: the simulator makes no choice of its own")
 	}
-	w := way{scheme: from[0] &^ wayMark, workspace: from[1], of: from[2]}
+	w := ltAlgorithm{scheme: from[0] &^ algorithmMagic, workspace: from[1], problemHash: from[2]}
 	copy(w.alignments[:], unsafe.Slice((*uint32)(unsafe.Pointer(&from[3])), 4))
 	switch {
-	case from[0]&^7 != wayMark:
+	case from[0]&^7 != algorithmMagic:
 		return w, decline(BLASInvalidValue, "an algorithm that cublasLtMatmulAlgoGetHeuristic has not returned")
-	case w.of != p.of():
+	case w.problemHash != p.hash():
 		return w, decline(BLASInvalidValue, "an algorithm that was chosen for another product")
 	}
 	return w, nil
 }
 
-// matmul is cublasLtMatmul of a product that has been checked, with n bytes of workspace.
-func (h *blas) matmul(p *product, w way, workspace, n uint64, stream uintptr) error {
+// matmul implements cublasLtMatmul for a validated GEMM, with n bytes of workspace.
+func (h *blas) matmul(p *gemmOp, w ltAlgorithm, workspace, n uint64, stream uintptr) error {
 	for i, x := range []*matrix{&p.a, &p.b, &p.c, &p.c} {
 		if n := uint64(w.alignments[i]); n != 0 && x.addr%n != 0 {
 			return decline(BLASInvalidValue, "%s at %#x, which is no multiple of the %d bytes that were preferred", x.name, x.addr, n)
@@ -264,13 +265,13 @@ func (h *blas) matmul(p *product, w way, workspace, n uint64, stream uintptr) er
 	if n < w.workspace {
 		return decline(BLASInvalidValue, "a workspace of %d bytes for an algorithm that takes %d", n, w.workspace)
 	}
-	own, err := h.room(workspace, n)
+	own, err := h.checkWorkspace(workspace, n)
 	if err != nil {
 		return err
 	}
-	var loose error
+	var warning error
 	if p.c.typ == host.BF16 && w.scheme&(schemeInPlace|schemeOutput) != 0 {
-		loose = &unnoticed{fmt.Sprintf("reduction scheme %d, by which parts of a sum are rounded to bf16", w.scheme)}
+		warning = &silentError{fmt.Sprintf("reduction scheme %d, by which parts of a sum are rounded to bf16", w.scheme)}
 	}
-	return h.submit("cublasLtMatmul", stream, p, own, loose)
+	return h.submit("cublasLtMatmul", stream, p, own, warning)
 }

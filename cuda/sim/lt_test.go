@@ -17,18 +17,18 @@ import (
 	"github.com/gofsdp/gofsdp/internal/optest"
 )
 
-// Attributes of cublasLt.h: of an operation, and of a preference.
+// Operation and preference attributes from cublasLt.h.
 const (
 	opTransA, opTransB, opEpilogue, opBias       = 3, 4, 7, 8
 	preferWorkspace, preferSchemes, preferAlignA = 1, 3, 5
 )
 
-// describing tells the functions that make, change and destroy descriptions.
-func describing(name string) bool {
+// isDescriptorFunction reports whether a cuBLASLt function creates, changes or destroys a descriptor.
+func isDescriptorFunction(name string) bool {
 	return regexp.MustCompile(`^cublasLt.*(Desc|Layout|Preference)`).MatchString(name)
 }
 
-// fused is a product with a bias, as cuBLASLt is called for it.
+// fused holds the cuBLASLt arguments of a GEMM with a bias epilogue.
 type fused struct {
 	calls.LtGemm
 	of         calls.Described
@@ -36,7 +36,7 @@ type fused struct {
 	result     *calls.Heuristic
 }
 
-// operation, layout and likings make descriptions.
+// operation, layout and newPreference create cuBLASLt descriptors.
 func (r *blasRig) operation(compute, scale int) (h uintptr) {
 	r.Helper()
 	r.ok(r.LtMatmulDescCreate(&h, compute, scale))
@@ -49,19 +49,20 @@ func (r *blasRig) layout(typ int, rows, cols uint64, ld int64) (h uintptr) {
 	return h
 }
 
-func (r *blasRig) likings() (h uintptr) {
+func (r *blasRig) newPreference() (h uintptr) {
 	r.Helper()
 	r.ok(r.LtMatmulPreferenceCreate(&h))
 	return h
 }
 
-// biased describes a product with a bias, of the matrices of g, and asks for its algorithm as package cuda does.
+// biased creates the descriptors for g with a bias epilogue, and queries its algorithm as package cuda
+// does.
 func (r *blasRig) biased(g calls.Gemm, bias uint64) *fused {
 	r.Helper()
 	x := &fused{LtGemm: calls.LtGemm{
 		Alpha: g.Alpha, Beta: g.Beta, A: g.A, B: g.B, C: g.C, D: g.C, Workspace: r.workspace, Bytes: workspaceSize, Stream: r.stream,
 	}}
-	x.of.Operation, x.preference = r.operation(g.Compute, cudaF32), r.likings()
+	x.of.Operation, x.preference = r.operation(g.Compute, cudaF32), r.newPreference()
 	set(r, x.of.Operation, opTransA, int32(g.TransA))
 	set(r, x.of.Operation, opTransB, int32(g.TransB))
 	set(r, x.of.Operation, opEpilogue, uint32(4))
@@ -77,12 +78,12 @@ func (r *blasRig) biased(g calls.Gemm, bias uint64) *fused {
 	x.of.D = x.of.C
 	prefer(r, x.preference, preferWorkspace, uint64(workspaceSize))
 	prefer(r, x.preference, preferSchemes, uint32(2))
-	r.ok(r.ask(x))
+	r.ok(r.queryHeuristic(x))
 	return x
 }
 
-// ask asks for the algorithm.
-func (r *blasRig) ask(x *fused) int {
+// queryHeuristic calls cublasLtMatmulAlgoGetHeuristic for x and returns its status.
+func (r *blasRig) queryHeuristic(x *fused) int {
 	r.Helper()
 	found := int32(-1)
 	x.result = new(calls.Heuristic)
@@ -96,8 +97,8 @@ func (r *blasRig) ask(x *fused) int {
 
 func (r *blasRig) fuse(x *fused) int { return r.LtMatmul(r.handle, x.of, x.LtGemm) }
 
-// forget destroys the descriptions; those that are none may be destroyed.
-func (r *blasRig) forget(x *fused) {
+// destroyDescriptors destroys x's descriptors, and checks that destroying a null one succeeds.
+func (r *blasRig) destroyDescriptors(x *fused) {
 	r.Helper()
 	r.ok(r.LtMatmulDescDestroy(x.of.Operation))
 	r.ok(r.LtMatmulDescDestroy(0))
@@ -118,11 +119,11 @@ func prefer[T any](r *blasRig, preference uintptr, attribute int, x T) {
 	r.ok(r.LtMatmulPreferenceSetAttribute(preference, attribute, unsafe.Pointer(&x), uint64(unsafe.Sizeof(x))))
 }
 
-// TestABiasOfAnEpilogueIsOneThatWasThereBefore compares with cublasGemmEx bit by bit, which has been compared with the
-// definition: each column of C holds the bias there, and is added to. Either rounds once.
-func TestABiasOfAnEpilogueIsOneThatWasThereBefore(t *testing.T) {
+// The reference is cublasGemmEx, itself tested against float64, accumulating into a C whose columns hold
+// the bias. Both round once, so the results must be bit-identical.
+func TestBiasEpilogueMatchesAccumulatingGEMM(t *testing.T) {
 	rng := optest.Rand(t)
-	r := multiplying(t, sim.Config{Seed: rng.Uint64(), Pause: time.Millisecond})
+	r := newBLASRig(t, sim.Config{Seed: rng.Uint64(), Pause: time.Millisecond})
 	for _, types := range [][2]int{{cudaF32, cudaF32}, {cudaBF16, cudaBF16}, {cudaBF16, cudaF32}} {
 		for trans := range 9 {
 			g := gemm(1+rng.IntN(40), 1+rng.IntN(40), 1+rng.IntN(40), 0, 0, 0)
@@ -135,7 +136,7 @@ func TestABiasOfAnEpilogueIsOneThatWasThereBefore(t *testing.T) {
 				b = random(rng, types[0], g.N, g.K)
 			}
 			size := len(c.bytes) / (c.ld * c.cols)
-			bias, nothing := bytes.Clone(c.bytes[:g.M*size]), bytes.Repeat([]byte{0xff}, g.M*size)
+			bias, nans := bytes.Clone(c.bytes[:g.M*size]), bytes.Repeat([]byte{0xff}, g.M*size)
 			each := func(column []byte) uint64 {
 				for j := range c.cols {
 					copy(c.bytes[j*c.ld*size:], column)
@@ -148,14 +149,14 @@ func TestABiasOfAnEpilogueIsOneThatWasThereBefore(t *testing.T) {
 			want := r.download(g.C, len(c.bytes))
 
 			own := g
-			own.C, own.Beta = each(nothing), scalar(0) // what is not to be read is no number
+			own.C, own.Beta = each(nans), scalar(0) // C is filled with NaN, because it must not be read
 			at := r.upload(bias)
 			x := r.biased(own, at)
 			r.ok(r.fuse(x))
 			if got := r.download(own.C, len(want)); !bytes.Equal(got, want) {
 				t.Errorf("%+v: %x, want %x", g, got, want)
 			}
-			r.forget(x)
+			r.destroyDescriptors(x)
 			for _, at := range []uint64{g.A, g.B, g.C, own.C, at} {
 				r.ok(r.MemFree(at))
 			}
@@ -167,11 +168,11 @@ func TestABiasOfAnEpilogueIsOneThatWasThereBefore(t *testing.T) {
 	}
 }
 
-// TestDescriptionsAreChecked calls every function that has to do with them with what is none, with values of another
-// size, and after the machine's end. Values themselves are looked at when a product is asked for. Seen of libcublasLt
-// 13.1.1.
-func TestDescriptionsAreChecked(t *testing.T) {
-	r := multiplying(t, sim.Config{})
+// Every descriptor function is called with invalid handles, with attribute values of the wrong size, and
+// after the machine is closed. Values are checked only when a GEMM uses them. This matches the observed
+// behavior of libcublasLt 13.1.1.
+func TestCuBLASLtDescriptorValidation(t *testing.T) {
+	r := newBLASRig(t, sim.Config{})
 	x := r.biased(gemm(1, 1, 1, 0, 0, 0), 16)
 	if leaks := r.m.Leaks(); !slices.ContainsFunc(leaks, func(s string) bool { return strings.HasPrefix(s, "preference ") }) ||
 		!slices.ContainsFunc(leaks, func(s string) bool { return strings.HasPrefix(s, "layout of a matrix ") }) ||
@@ -180,9 +181,9 @@ func TestDescriptionsAreChecked(t *testing.T) {
 	}
 	four := uint32(4)
 	at := unsafe.Pointer(&four)
-	r.declines(r.LtMatmulDescCreate(nil, 68, 0), sim.BLASInvalidValue, "a null pointer for the description of a product")
-	r.declines(r.LtMatrixLayoutCreate(nil, 0, 1, 1, 1), sim.BLASInvalidValue, "a null pointer for the layout of a matrix")
-	r.declines(r.LtMatmulPreferenceCreate(nil), sim.BLASInvalidValue, "a null pointer for the preference")
+	r.wantStatus(r.LtMatmulDescCreate(nil, 68, 0), sim.BLASInvalidValue, "a null pointer for the description of a product")
+	r.wantStatus(r.LtMatrixLayoutCreate(nil, 0, 1, 1, 1), sim.BLASInvalidValue, "a null pointer for the layout of a matrix")
+	r.wantStatus(r.LtMatmulPreferenceCreate(nil), sim.BLASInvalidValue, "a null pointer for the preference")
 	for _, c := range []struct {
 		attribute int
 		value     unsafe.Pointer
@@ -194,11 +195,11 @@ func TestDescriptionsAreChecked(t *testing.T) {
 		{opBias, at, 4, "4 bytes for attribute 8, which has 8"},
 		{999, at, 4, "attribute 999"},
 	} {
-		r.declines(r.LtMatmulDescSetAttribute(x.of.Operation, c.attribute, c.value, c.bytes), sim.BLASInvalidValue, c.why)
+		r.wantStatus(r.LtMatmulDescSetAttribute(x.of.Operation, c.attribute, c.value, c.bytes), sim.BLASInvalidValue, c.why)
 	}
-	r.declines(r.LtMatmulPreferenceSetAttribute(x.preference, preferWorkspace, at, 4), sim.BLASInvalidValue, "4 bytes for attribute 1, which has 8")
-	r.declines(r.LtMatmulPreferenceSetAttribute(x.preference, preferSchemes, nil, 4), sim.BLASInvalidValue, "a null pointer for attribute 3")
-	r.declines(r.LtMatmulPreferenceSetAttribute(x.preference, 4, at, 4), sim.BLASInvalidValue, "attribute 4")
+	r.wantStatus(r.LtMatmulPreferenceSetAttribute(x.preference, preferWorkspace, at, 4), sim.BLASInvalidValue, "4 bytes for attribute 1, which has 8")
+	r.wantStatus(r.LtMatmulPreferenceSetAttribute(x.preference, preferSchemes, nil, 4), sim.BLASInvalidValue, "a null pointer for attribute 3")
+	r.wantStatus(r.LtMatmulPreferenceSetAttribute(x.preference, 4, at, 4), sim.BLASInvalidValue, "attribute 4")
 
 	set := func(o uintptr) int { return r.LtMatmulDescSetAttribute(o, opEpilogue, at, 4) }
 	prefer := func(p uintptr) int { return r.LtMatmulPreferenceSetAttribute(p, preferSchemes, at, 4) }
@@ -235,16 +236,16 @@ func TestDescriptionsAreChecked(t *testing.T) {
 			t.Errorf("%s of null: %v", name, got)
 		}
 	}
-	r.forget(x)
-	r.declines(set(x.of.Operation), sim.BLASInvalidValue, "has been destroyed")
-	r.declines(r.LtMatmulDescDestroy(x.of.Operation), sim.BLASInvalidValue, "has been destroyed")
+	r.destroyDescriptors(x)
+	r.wantStatus(set(x.of.Operation), sim.BLASInvalidValue, "has been destroyed")
+	r.wantStatus(r.LtMatmulDescDestroy(x.of.Operation), sim.BLASInvalidValue, "has been destroyed")
 
 	var h uintptr
 	all["cublasLtMatmulDescCreate"] = func(uintptr) int { return r.LtMatmulDescCreate(&h, 68, 0) }
 	all["cublasLtMatrixLayoutCreate"] = func(uintptr) int { return r.LtMatrixLayoutCreate(&h, 0, 1, 1, 1) }
 	all["cublasLtMatmulPreferenceCreate"] = func(uintptr) int { return r.LtMatmulPreferenceCreate(&h) }
 	for name := range calls.BLASCounts() {
-		if describing(name) && all[name] == nil {
+		if isDescriptorFunction(name) && all[name] == nil {
 			t.Errorf("%s is not tried", name)
 		}
 	}
@@ -256,9 +257,10 @@ func TestDescriptionsAreChecked(t *testing.T) {
 	}
 }
 
-// TestAnAlgorithmIsOneThatIsPreferred: the quickest way that is allowed, by the workspace that it takes.
-func TestAnAlgorithmIsOneThatIsPreferred(t *testing.T) {
-	r := multiplying(t, sim.Config{})
+// The heuristic picks the fastest allowed reduction scheme, which the test identifies by its workspace
+// size.
+func TestCuBLASLtHeuristicRespectsPreferences(t *testing.T) {
+	r := newBLASRig(t, sim.Config{})
 	g := gemm(30, 20, 4, 0, 0, 0)
 	g.TypeA, g.TypeB, g.TypeC = cudaBF16, cudaBF16, cudaBF16
 	x := r.biased(g, 16)
@@ -271,36 +273,36 @@ func TestAnAlgorithmIsOneThatIsPreferred(t *testing.T) {
 	} {
 		prefer(r, x.preference, preferSchemes, c.schemes)
 		prefer(r, x.preference, preferWorkspace, c.most)
-		r.ok(r.ask(x))
+		r.ok(r.queryHeuristic(x))
 		if x.result.Workspace != c.workspace || x.result.State != 0 {
 			t.Errorf("schemes %d with %d bytes: %d bytes are taken, want %d; state %d", c.schemes, c.most, x.result.Workspace, c.workspace, x.result.State)
 		}
 	}
 	before := len(r.m.Refused())
-	for _, i := range []int{0, 1, 3} { // C itself is only read where it is added to
+	for _, i := range []int{0, 1, 3} { // skip C, which is read only when accumulating
 		for alignment, want := range map[uint32]sim.Status{8: sim.BLASNotSupported, 16: sim.BLASSuccess, 256: sim.BLASSuccess} {
 			prefer(r, x.preference, preferAlignA+i, alignment)
-			if got := sim.Status(r.ask(x)); got != want {
+			if got := sim.Status(r.queryHeuristic(x)); got != want {
 				t.Errorf("matrix %d at a multiple of %d: %v, want %v", i, alignment, got, want)
 			}
 			prefer(r, x.preference, preferAlignA+i, uint32(256))
 		}
 	}
 	set(r, x.of.Operation, opBias, uint64(24))
-	if got := sim.Status(r.ask(x)); got != sim.BLASNotSupported {
+	if got := sim.Status(r.queryHeuristic(x)); got != sim.BLASNotSupported {
 		t.Errorf("a bias at a multiple of 8: %v", got)
 	}
 	if all := r.m.Refused(); len(all) != before {
 		t.Errorf("an answer is no refusal: %q", all[before:])
 	}
 	var found int32
-	r.declines(r.LtMatmulAlgoGetHeuristic(r.handle, x.of, x.preference, 0, x.result, &found), sim.BLASInvalidValue, "0 algorithms")
-	r.declines(r.LtMatmulAlgoGetHeuristic(r.handle, x.of, x.preference, 1, nil, &found), sim.BLASInvalidValue, "1 algorithms")
-	r.declines(r.LtMatmulAlgoGetHeuristic(r.handle, x.of, x.preference, 1, x.result, nil), sim.BLASInvalidValue, "their number to")
+	r.wantStatus(r.LtMatmulAlgoGetHeuristic(r.handle, x.of, x.preference, 0, x.result, &found), sim.BLASInvalidValue, "0 algorithms")
+	r.wantStatus(r.LtMatmulAlgoGetHeuristic(r.handle, x.of, x.preference, 1, nil, &found), sim.BLASInvalidValue, "1 algorithms")
+	r.wantStatus(r.LtMatmulAlgoGetHeuristic(r.handle, x.of, x.preference, 1, x.result, nil), sim.BLASInvalidValue, "their number to")
 }
 
-// TestAFusedProductChecksItsArguments: cublasLt.h, cublasLtMatmul, and the reference.
-func TestAFusedProductChecksItsArguments(t *testing.T) {
+// The expected statuses follow cublasLt.h and the cublasLtMatmul reference.
+func TestCuBLASLtMatmulValidatesArguments(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(r *blasRig, x *fused)
 		want   sim.Status
@@ -340,21 +342,21 @@ func TestAFusedProductChecksItsArguments(t *testing.T) {
 		"a layout that is none":        {func(_ *blasRig, x *fused) { x.of.B = 0 }, sim.BLASInvalidValue, "is null"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := multiplying(t, sim.Config{})
+			r := newBLASRig(t, sim.Config{})
 			a := r.alloc(4096)
 			r.ok(r.MemsetD8Async(a, 0, 4096, r.stream))
 			g := gemm(2, 5, 4, a, a+256, a+512)
 			x := r.biased(g, a+768)
 			r.ok(r.fuse(x))
 			c.change(r, x)
-			r.declines(r.fuse(x), c.want, c.why)
+			r.wantStatus(r.fuse(x), c.want, c.why)
 			r.noFaults()
 		})
 	}
 }
 
-// TestWhatAFusedProductDoesWrongIsFoundWhenItRuns: a bias is read as the matrices are.
-func TestWhatAFusedProductDoesWrongIsFoundWhenItRuns(t *testing.T) {
+// Accesses to the bias are checked like those to the matrices.
+func TestCuBLASLtMemoryErrorsFaultAsynchronously(t *testing.T) {
 	for name, c := range map[string]struct {
 		bias func(r *blasRig, x *fused) uint64
 		want sim.Result
@@ -364,15 +366,15 @@ func TestWhatAFusedProductDoesWrongIsFoundWhenItRuns(t *testing.T) {
 		"it is nowhere":       {func(*blasRig, *fused) uint64 { return 1 << 20 }, sim.IllegalAddress, "the bias, 8 × 1 elements of f32 at 0x100000"},
 		"it is too short":     {func(r *blasRig, _ *fused) uint64 { return r.alloc(28) }, sim.IllegalAddress, "the bias, 8 × 1"},
 		"it has been freed":   {func(r *blasRig, _ *fused) uint64 { b := r.alloc(32); r.ok(r.MemFree(b)); return b }, sim.IllegalAddress, "has been freed"},
-		"it is not written":   {func(r *blasRig, _ *fused) uint64 { return r.partly() }, sim.LaunchFailed, "the bias[5,0], at byte 20 of"},
+		"it is not written":   {func(r *blasRig, _ *fused) uint64 { return r.partlyInitialized() }, sim.LaunchFailed, "the bias[5,0], at byte 20 of"},
 		"it is in the result": {func(_ *blasRig, x *fused) uint64 { return x.C + 16 }, sim.LaunchFailed, "share bytes"},
 		"it is in the workspace": {
 			func(_ *blasRig, x *fused) uint64 { return x.Workspace + 32 }, sim.LaunchFailed, "is in the workspace of 65536 bytes",
 		},
-		"it is another device's": {func(r *blasRig, _ *fused) uint64 { return r.others() }, sim.IllegalAddress, "which device 0 has no access to"},
+		"it is another device's": {func(r *blasRig, _ *fused) uint64 { return r.allocOnOtherDevice() }, sim.IllegalAddress, "which device 0 has no access to"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := multiplying(t, sim.Config{Devices: []sim.Device{small(), small()}})
+			r := newBLASRig(t, sim.Config{Devices: []sim.Device{small(), small()}})
 			a := r.alloc(2000)
 			r.ok(r.MemsetD8Async(a, 0, 2000, r.stream))
 			r.ok(r.MemsetD8Async(r.workspace, 0, workspaceSize, r.stream))
@@ -384,14 +386,14 @@ func TestWhatAFusedProductDoesWrongIsFoundWhenItRuns(t *testing.T) {
 			if f := r.fault(c.want, c.why); f.Call != "cublasLtMatmul" {
 				t.Errorf("the fault is of %s", f.Call)
 			}
-			r.declines(r.fuse(x), sim.BLASExecutionFailed, "since device 0")
+			r.wantStatus(r.fuse(x), sim.BLASExecutionFailed, "since device 0")
 		})
 	}
 }
 
-// TestASumWhosePartsAreRoundedIsReported: no status tells of it, and it would be less exact than one of cublasGemmEx.
-func TestASumWhosePartsAreRoundedIsReported(t *testing.T) {
-	r := multiplying(t, sim.Config{})
+// No status reports such a reduction scheme, but it would be less accurate than cublasGemmEx.
+func TestBF16SplitKReductionIsReported(t *testing.T) {
+	r := newBLASRig(t, sim.Config{})
 	a := r.alloc(2000)
 	r.ok(r.MemsetD8Async(a, 0, 2000, r.stream))
 	for _, typ := range []int{cudaF32, cudaBF16} {
@@ -401,7 +403,7 @@ func TestASumWhosePartsAreRoundedIsReported(t *testing.T) {
 		for schemes, reported := range map[uint32]bool{0: false, 1: true, 2: false, 4: true, 7: true} {
 			before := len(r.m.Faults())
 			prefer(r, x.preference, preferSchemes, schemes)
-			r.ok(r.ask(x))
+			r.ok(r.queryHeuristic(x))
 			r.ok(r.fuse(x))
 			r.m.Wait()
 			if found, want := len(r.m.Faults()) > before, reported && typ == cudaBF16; found != want {
@@ -412,15 +414,15 @@ func TestASumWhosePartsAreRoundedIsReported(t *testing.T) {
 	r.fault(sim.Success, "parts of a sum are rounded to bf16")
 }
 
-func TestAGraphMakesItsFusedProductsEachTime(t *testing.T) {
-	r := multiplying(t, sim.Config{Seed: 3, Pause: time.Millisecond})
+func TestGraphReplaysCapturedCuBLASLtMatmul(t *testing.T) {
+	r := newBLASRig(t, sim.Config{Seed: 3, Pause: time.Millisecond})
 	a, b, c, bias := r.upload(floats(1, 2)), r.upload(floats(10)), r.upload(floats(0, 0)), r.upload(floats(5, 7))
 	p := r.biased(gemm(2, 1, 1, a, b, c), bias)
 	x := r.captured(func() {
 		r.ok(r.fuse(p))
 		r.ok(r.MemcpyDtoDAsync(b, c, 4, r.stream))
 	})
-	r.forget(p) // the graph has what it needs
+	r.destroyDescriptors(p) // the graph does not depend on the descriptors
 	r.expect(c, floats(0, 0))
 	for _, want := range [][]byte{floats(15, 27), floats(20, 37), floats(25, 47)} {
 		r.ok(r.GraphLaunch(x, r.stream))

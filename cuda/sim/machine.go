@@ -17,18 +17,18 @@ import (
 	host "github.com/gofsdp/gofsdp/device"
 )
 
-// Config says which machine is simulated.
+// Config describes the machine to simulate.
 type Config struct {
 	Devices []Device
-	Driver  int    // what cuDriverGetVersion says, 1000*major + 10*minor; 0: 12020
-	Init    Result // what cuInit returns, where it is to fail although there are devices
+	Driver  int    // the cuDriverGetVersion result, 1000*major + 10*minor; 0 means 12020
+	Init    Result // an error for cuInit to return, even if there are devices
 
-	HostMemory uint64 // bytes that can be pinned; 0: any number
+	HostMemory uint64 // the limit on pinned memory in bytes; 0 means no limit
 
-	Seed  uint64        // of the pauses, and of Order
-	Pause time.Duration // the longest pause before an operation; 0: none
+	Seed  uint64        // seeds the random delays and the warp order
+	Pause time.Duration // the maximum random delay before an operation; 0 for none
 
-	// How kernels run: see ptx.Launch. Limit is against loops that never end.
+	// These control kernel execution; see ptx.Launch. Limit stops infinite loops.
 	Order   ptx.Order
 	Eager   bool
 	Workers int
@@ -37,37 +37,37 @@ type Config struct {
 	NCCL NCCL
 }
 
-// Fault is what work did wrong after its call had returned.
+// Fault is an error in asynchronous work, found after the call that launched it had returned.
 type Fault struct {
 	Device int
-	Stream string // which stream it was in
-	Call   string // the call that started it
-	Result Result // what calls of the context return from then on; Success where a device would not notice
-	Err    error  // the whole report, a *ptx.Fault where a kernel was at fault
+	Stream string // the stream that ran the work
+	Call   string // the API call that launched it
+	Result Result // the context's sticky error; Success if a real GPU would not detect it
+	Err    error  // the details; a *ptx.Fault for an error in a kernel
 }
 
-// Error names device, stream and call.
+// Error names the device, the stream and the call.
 func (f *Fault) Error() string {
 	return fmt.Sprintf("device %d, %s, %s: %v: %v", f.Device, f.Stream, f.Call, f.Result, f.Err)
 }
 
-// Unwrap returns the report.
+// Unwrap returns Err.
 func (f *Fault) Unwrap() error { return f.Err }
 
-// Machine is one simulated machine: what a process sees of the driver. There is
-// one at a time, as there is one driver; its table is good while it lives.
+// Machine is a simulated machine, as one process sees it through the driver. Like the driver, only one
+// exists at a time. The function tables act on it until it is closed.
 type Machine struct {
 	config  Config
 	devices []*device
 	host    space
 
-	mu      sync.Mutex // of everything below, and of what contexts, streams, events and graphs hold
+	mu      sync.Mutex // guards the fields below, and all contexts, streams, events and graphs
 	ready   bool       // cuInit has succeeded
 	current map[int]*context
 	handles uintptr
 	random  *rand.Rand
 	pinned  uint64
-	cores   host.Device // what computes products; nil before cuBLAS's first handle
+	cores   host.Device // the CPU device that computes GEMMs; nil until the first cuBLAS handle
 
 	contexts  map[uintptr]*context
 	streams   map[uintptr]*stream
@@ -79,62 +79,62 @@ type Machine struct {
 	blas      map[uintptr]*blas
 	lt        ltState
 	captures  []*capture
-	lost      []string // what went down with its context
+	lost      []string // resources that leaked when their context was released
 	nccl      ncclState
 
-	working sync.WaitGroup // operations that have not ended
-	held    sync.RWMutex   // locked while none may begin
+	working sync.WaitGroup // counts unfinished operations
+	held    sync.RWMutex   // write-locked by Hold, which keeps operations from starting
 
 	reports sync.Mutex
 	faults  []*Fault
 	refused []string
 }
 
-// device is a Device with its memory.
+// device is a Device and its runtime state.
 type device struct {
 	Device
 	number int
 	space  space
 	used   uint64
-	most   uint64 // that was ever used
+	peak   uint64 // the maximum of used
 	calls  map[string]int
 	ctx    *context
 }
 
-// take counts memory as used.
+// take marks n more bytes of device memory as used.
 func (d *device) take(n uint64) {
 	d.used += n
-	d.most = max(d.most, d.used)
+	d.peak = max(d.peak, d.used)
 }
 
-// Memory returns how many bytes of a device are used, and the most that ever were.
-func (m *Machine) Memory(device int) (used, most uint64) {
+// Memory returns a device's current and peak memory use in bytes.
+func (m *Machine) Memory(device int) (used, peak uint64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	d := m.devices[device]
-	return d.used, d.most
+	return d.used, d.peak
 }
 
-// Calls returns how often each function was called so far in the context of a device, refused calls
-// included: of the driver, of cuBLAS and of NCCL.
+// Calls returns how often each driver, cuBLAS and NCCL function has been called in a device's context,
+// including rejected calls.
 func (m *Machine) Calls(device int) map[string]int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return maps.Clone(m.devices[device].calls)
 }
 
-// count notes a call for the device whose context is current.
+// count records a call for the device whose context is current.
 func (m *Machine) count(call string) {
 	if c := m.current[syscall.Gettid()]; c != nil {
 		c.device.calls[call]++
 	}
 }
 
-// running is the machine that the table's functions act on.
+// running is the machine that the function tables act on.
 var running atomic.Pointer[Machine]
 
-// Start makes a machine and lets the table's functions act on it. It refuses
-// while another one has not been closed.
+// Start creates a machine and directs the function tables to it. It fails if another machine is still
+// running.
 func Start(c Config) (*Machine, error) {
 	if c.Driver == 0 {
 		c.Driver = 12020
@@ -166,7 +166,7 @@ func Start(c Config) (*Machine, error) {
 	return m, nil
 }
 
-// Close waits for the work that is under way and ends the machine.
+// Close waits for running work and shuts the machine down.
 func (m *Machine) Close() {
 	m.endComms()
 	m.working.Wait()
@@ -175,7 +175,7 @@ func (m *Machine) Close() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.cores != nil {
-		_ = m.cores.Close() // threads alone: the memory is this machine's
+		_ = m.cores.Close() // only stops threads; the machine owns the memory
 	}
 	for _, d := range m.devices {
 		d.space.unmap()
@@ -183,42 +183,40 @@ func (m *Machine) Close() {
 	m.host.unmap()
 }
 
-// Wait blocks until no work is under way, so that Faults is complete.
+// Wait blocks until all queued work has finished, so that Faults is complete.
 func (m *Machine) Wait() { m.working.Wait() }
 
-// Hold keeps work that has not begun from beginning, until release is called:
-// for tests of what is true while work is queued. Close waits for that.
+// Hold keeps queued work from starting until release is called, so that tests can observe pending work.
+// Close blocks until then.
 func (m *Machine) Hold() (release func()) {
 	m.held.Lock()
 	return sync.OnceFunc(m.held.Unlock)
 }
 
-// begin waits while work is held. What has begun is not.
+// begin blocks while Hold is in effect. Work that has already started is not held.
 func (m *Machine) begin() {
 	m.held.RLock()
 	defer m.held.RUnlock()
 }
 
-// Faults returns what work has done wrong so far, in the order it was found.
+// Faults returns the errors found in asynchronous work so far, in order.
 func (m *Machine) Faults() []*Fault {
 	m.reports.Lock()
 	defer m.reports.Unlock()
 	return slices.Clone(m.faults)
 }
 
-// Refused returns one line for each call that got an error, with the reason;
-// not for those that said "not ready". The first thousand are kept.
+// Refused returns one line, with the reason, for each of the first 1,000 calls that returned an error. "Not
+// ready" results are not included.
 func (m *Machine) Refused() []string {
 	m.reports.Lock()
 	defer m.reports.Unlock()
 	return slices.Clone(m.refused)
 }
 
-// Leaks names what has been made and not given back: allocations, pinned memory,
-// streams, events, modules, graphs, handles of cuBLAS, descriptions of cuBLASLt and contexts, also what a
-// context took down
-// with it. Objects of a context that a fault has broken are left out, since
-// nothing can give them back.
+// Leaks lists the resources that were created and not destroyed: allocations, pinned memory, streams,
+// events, modules, graphs, cuBLAS handles, cuBLASLt descriptors and contexts. It includes those that were
+// destroyed only by releasing their context, and omits those of a faulted context, which cannot be freed.
 func (m *Machine) Leaks() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -226,14 +224,14 @@ func (m *Machine) Leaks() []string {
 	for _, d := range m.devices {
 		if d.ctx.retained > 0 && d.ctx.fault.Load() == nil {
 			leaks = append(leaks, fmt.Sprintf("device %d: its context has been retained %d times more than released", d.number, d.ctx.retained))
-			leaks = append(leaks, m.left(d.ctx)...)
+			leaks = append(leaks, m.liveResources(d.ctx)...)
 		}
 	}
 	return leaks
 }
 
-// left names what a context holds.
-func (m *Machine) left(c *context) []string {
+// liveResources names the resources that a context still holds.
+func (m *Machine) liveResources(c *context) []string {
 	var names []string
 	add := func(mine bool, name string) {
 		if mine {
@@ -290,16 +288,16 @@ var kindNames = [...]string{
 
 const handleBase = 0x5100_0000_0000
 
-// handle returns a new handle, which is none of the host's addresses and never comes again.
+// handle returns a new handle, which is never reused and is not a valid host address.
 func (m *Machine) handle(kind int) uintptr {
 	m.handles++
 	return handleBase | uintptr(kind)<<36 | m.handles<<4
 }
 
-// number is the running number that a handle carries.
+// number returns the sequence number that is encoded in a handle.
 func number(handle uintptr) int { return int(handle & (1<<36 - 1) >> 4) }
 
-// find returns what a handle stands for.
+// find resolves a handle, or explains why it is invalid.
 func find[T any](objects map[uintptr]*T, kind int, handle uintptr) (*T, error) {
 	if o, ok := objects[handle]; ok {
 		return o, nil
@@ -317,7 +315,7 @@ func find[T any](objects map[uintptr]*T, kind int, handle uintptr) (*T, error) {
 	return nil, refuse(InvalidHandle, "handle %#x of a %s %s", handle, kindNames[kind], what)
 }
 
-// pause draws how long an operation waits before it starts.
+// pause returns a random delay to apply before an operation.
 func (m *Machine) pause() time.Duration {
 	if m.config.Pause == 0 || m.random.IntN(4) != 0 {
 		return 0
@@ -325,14 +323,14 @@ func (m *Machine) pause() time.Duration {
 	return time.Duration(m.random.Int64N(int64(m.config.Pause)))
 }
 
-// report keeps a fault.
+// report records a fault.
 func (m *Machine) report(f *Fault) {
 	m.reports.Lock()
 	defer m.reports.Unlock()
 	m.faults = append(m.faults, f)
 }
 
-// refuse keeps why a call got an error.
+// refuse records why a call returned an error.
 func (m *Machine) refuse(call string, err error) {
 	m.reports.Lock()
 	defer m.reports.Unlock()

@@ -9,7 +9,7 @@ import (
 	host "github.com/gofsdp/gofsdp/device"
 )
 
-// matrix is an operand of a product: columns of rows elements each, which begin ld elements apart.
+// matrix is a column-major GEMM operand with leading dimension ld.
 type matrix struct {
 	name           string
 	addr           uint64
@@ -25,12 +25,12 @@ func (x *matrix) offset(j int) uint64 {
 // height is the size of a column, in bytes.
 func (x *matrix) height() uint64 { return uint64(x.rows) * uint64(x.typ.Size()) }
 
-// end is the address behind the last column.
+// end returns the address just past the last column.
 func (x *matrix) end() uint64 { return x.addr + x.offset(x.cols-1) + x.height() }
 
-// reach returns the memory from a matrix's first element to its last, which kernels find as all memory:
-// out of bounds or freed is an illegal address.
-func (v memory) reach(x *matrix) (span, error) {
+// resolve returns the memory from a matrix's first element to its last. As in a kernel, memory that is out
+// of bounds or freed is an illegal address.
+func (v memory) resolve(x *matrix) (span, error) {
 	if size := uint64(x.typ.Size()); x.addr%size != 0 {
 		return span{}, refuse(MisalignedAddress, "%s at %#x, which is no multiple of the %d bytes of an element", x.name, x.addr, size)
 	}
@@ -41,7 +41,7 @@ func (v memory) reach(x *matrix) (span, error) {
 	return s, nil
 }
 
-// span returns n bytes of one allocation that a context's kernels reach.
+// span returns n bytes within one allocation that the context's kernels can access.
 func (v memory) span(addr, n uint64) (span, error) {
 	if _, err := v.Find(addr); err != nil {
 		return span{}, err
@@ -49,13 +49,13 @@ func (v memory) span(addr, n uint64) (span, error) {
 	return v.m.span(addr, n)
 }
 
-// column returns the bytes of column j of a matrix that is in s.
+// column returns column j of the matrix, whose memory is s.
 func (x *matrix) column(s span, j int) span {
 	return span{s.allocation, s.off + x.offset(j), x.height()}
 }
 
-// complete refuses a matrix with elements that nobody has written. What is between columns is no matter.
-func (x *matrix) complete(s span) error {
+// checkInitialized rejects a matrix with uninitialized elements. Padding between columns is ignored.
+func (x *matrix) checkInitialized(s span) error {
 	if x.ld == x.rows && s.unwritten() < 0 {
 		return nil
 	}
@@ -68,10 +68,11 @@ func (x *matrix) complete(s span) error {
 	return nil
 }
 
-// apart refuses a result that shares bytes with what the product reads meanwhile.
-func apart(c *matrix, reads []*matrix, workspace *span) error {
+// checkNoOverlap rejects an output that overlaps the GEMM's inputs, and operands that overlap the
+// workspace.
+func checkNoOverlap(c *matrix, reads []*matrix, workspace *span) error {
 	for _, x := range reads {
-		if c.meets(x) {
+		if c.overlaps(x) {
 			return fmt.Errorf("the result C at %#x and %s at %#x share bytes", c.addr, x.name, x.addr)
 		}
 	}
@@ -80,15 +81,15 @@ func apart(c *matrix, reads []*matrix, workspace *span) error {
 	}
 	w := &matrix{"the workspace", workspace.Base + workspace.off, host.F32, int(workspace.n / 4), 1, int(workspace.n / 4)}
 	for _, x := range append(reads, c) {
-		if w.meets(x) {
+		if w.overlaps(x) {
 			return fmt.Errorf("%s at %#x is in the workspace of %d bytes at %#x", x.name, x.addr, workspace.n, w.addr)
 		}
 	}
 	return nil
 }
 
-// meets tells whether two matrices have bytes in common; the columns of one may lie between the other's.
-func (x *matrix) meets(y *matrix) bool {
+// overlaps reports whether two matrices share any bytes. Interleaved columns do not count as overlap.
+func (x *matrix) overlaps(y *matrix) bool {
 	if x.end() <= y.addr || y.end() <= x.addr {
 		return false
 	}
@@ -106,7 +107,7 @@ func (x *matrix) meets(y *matrix) bool {
 	return false
 }
 
-// load returns the elements in fp32, column after column, in to if there is room.
+// load returns the elements as densely packed column-major fp32, reusing to if it is large enough.
 func (x *matrix) load(to []float32, s span) []float32 {
 	to = sized(to, x.rows*x.cols)
 	for j := range x.cols {
@@ -122,14 +123,14 @@ func (x *matrix) load(to []float32, s span) []float32 {
 	return to
 }
 
-// elements returns the elements of a column in place. Addresses have been seen to be aligned, and the
-// bytes that stand for device memory are as far from a multiple as its addresses.
+// elements returns a column's elements without copying. Addresses were already checked for alignment, and
+// the backing host memory has the same alignment.
 func elements[E uint16 | float32](s span) []E {
 	var e E
 	return unsafe.Slice((*E)(unsafe.Pointer(&s.Bytes[s.off])), s.n/uint64(unsafe.Sizeof(e)))
 }
 
-// sized returns n floats, those of old if they are enough.
+// sized returns a slice of n floats, reusing old if it is large enough.
 func sized(old []float32, n int) []float32 {
 	if n <= cap(old) {
 		return old[:n]
@@ -137,7 +138,7 @@ func sized(old []float32, n int) []float32 {
 	return make([]float32, n)
 }
 
-// transposed returns the matrix of cols columns of rows elements, row after row.
+// transposed converts a column-major rows × cols matrix to row-major order.
 func transposed(x []float32, cols, rows int) []float32 {
 	y := make([]float32, len(x))
 	for j := range cols {
@@ -148,7 +149,7 @@ func transposed(x []float32, cols, rows int) []float32 {
 	return y
 }
 
-// tensor is floats of the host's, which stay where they are while somebody holds them.
+// tensor wraps a slice as a host tensor. The caller must keep the slice alive while the tensor is in use.
 func tensor(x []float32) host.Tensor {
 	return host.Tensor{Type: host.F32, Len: int64(len(x)), Addr: host.Addr(uintptr(unsafe.Pointer(&x[0])))}
 }

@@ -13,31 +13,31 @@ import (
 	"github.com/gofsdp/gofsdp/cuda/sim/ptx"
 )
 
-// Device addresses begin where no host address can be, on x86-64 and on arm64,
-// so that one taken for the other is found at once.
+// Device addresses start above every possible host address on x86-64 and arm64, so that confusing the two
+// is detected at once.
 const (
 	deviceBase = uint64(1) << 52
-	deviceBits = 44 // of addresses that each device has
+	deviceBits = 44 // address bits per device
 
-	alignment   = 256      // of allocations, and no more than that by luck
-	guard       = 64 << 10 // bytes at least between two allocations
-	granularity = 512      // in which memory is counted as used
-	poisoned    = 4 << 20  // bytes of an allocation that are poisoned at most; more would cost the host's memory
-	poison      = 0xff     // makes NaN in fp32 and bf16
-	mapped      = 1 << 20  // bytes from which memory is mapped, and touched only where it is used
+	alignment      = 256      // allocations have exactly this alignment, never more
+	guard          = 64 << 10 // minimum gap between two allocations
+	granularity    = 512      // allocation sizes are rounded up to this when counting usage
+	maxPoisonBytes = 4 << 20  // only this much of an allocation is poisoned, to save host memory
+	poison         = 0xff     // a NaN in both fp32 and bf16
+	mmapThreshold  = 1 << 20  // larger allocations use mmap, so that untouched pages cost nothing
 )
 
-// allocation is device memory, or pinned memory of the host.
+// allocation is a block of device memory or of pinned host memory.
 type allocation struct {
 	ptx.Region
 	number int
 	host   bool
 	ctx    *context
 	freed  atomic.Bool
-	maps   [][]byte // what has to be unmapped
+	maps   [][]byte // the mmap regions that back it
 }
 
-// String names it for reports.
+// String names the allocation in error reports.
 func (a *allocation) String() string {
 	if a.host {
 		return fmt.Sprintf("pinned memory %d of %d bytes at %#x", a.number, len(a.Bytes), a.Base)
@@ -45,15 +45,15 @@ func (a *allocation) String() string {
 	return fmt.Sprintf("allocation %d of %d bytes at %#x", a.number, len(a.Bytes), a.Base)
 }
 
-// space holds allocations in the order of their addresses. Kernels look
-// addresses up while others are made, so readers see a list that only grows.
+// space is an address space: allocations sorted by address. Kernels look up addresses while allocations are
+// being added, so the list is replaced atomically and existing entries never move.
 type space struct {
 	list  atomic.Pointer[[]*allocation]
-	next  uint64 // from where the next one may be
+	next  uint64 // the end of the last allocation
 	count int
 }
 
-// all returns every allocation, freed device memory too.
+// all returns every allocation, including freed device memory.
 func (s *space) all() []*allocation {
 	if l := s.list.Load(); l != nil {
 		return *l
@@ -61,7 +61,7 @@ func (s *space) all() []*allocation {
 	return nil
 }
 
-// before returns the last allocation that begins at addr or before it, nil for none.
+// before returns the last allocation that starts at or below addr, or nil.
 func (s *space) before(addr uint64) *allocation {
 	l := s.all()
 	i := sort.Search(len(l), func(i int) bool { return l[i].Base > addr })
@@ -71,15 +71,15 @@ func (s *space) before(addr uint64) *allocation {
 	return l[i-1]
 }
 
-// alloc makes an allocation of n bytes of device memory, poisoned and with no byte written.
+// alloc allocates n bytes of device memory, poisoned and marked as uninitialized.
 func (s *space) alloc(c *context, n uint64) *allocation {
 	s.count++
 	a := &allocation{number: s.count, ctx: c}
-	// 256 past a multiple of 512: what relies on a better alignment than is promised is found.
+	// Use an odd multiple of 256, to catch code that assumes more than the guaranteed alignment.
 	a.Base = (s.next+guard+2*alignment-1)/(2*alignment)*(2*alignment) + alignment
 	s.next = a.Base + n
 	a.Bytes = a.backing(int(n))
-	first := a.Bytes[:min(n, poisoned)]
+	first := a.Bytes[:min(n, maxPoisonBytes)]
 	for i := range first {
 		first[i] = poison
 	}
@@ -91,9 +91,9 @@ func (s *space) alloc(c *context, n uint64) *allocation {
 	return a
 }
 
-// backing returns n bytes of zeros, at a multiple of 8.
+// backing returns n zeroed bytes of host memory, aligned to 8 bytes.
 func (a *allocation) backing(n int) []byte {
-	if n >= mapped {
+	if n >= mmapThreshold {
 		b, err := syscall.Mmap(-1, 0, n, syscall.PROT_READ|syscall.PROT_WRITE, syscall.MAP_PRIVATE|syscall.MAP_ANON|syscall.MAP_NORESERVE)
 		if err != nil {
 			panic(fmt.Sprintf("sim: %d bytes for %v: %v", n, a, err))
@@ -105,16 +105,16 @@ func (a *allocation) backing(n int) []byte {
 	return unsafe.Slice((*byte)(unsafe.Pointer(&words[0])), n)
 }
 
-// free marks device memory as freed. Work that still uses it harms nobody else:
-// the host's pages stay mapped until the machine is closed, though empty.
+// free marks device memory as freed. Its host pages are emptied but stay mapped until the machine closes,
+// so a use-after-free cannot corrupt anything else.
 func (a *allocation) free() {
 	a.freed.Store(true)
 	for _, b := range a.maps {
-		_ = syscall.Madvise(b, syscall.MADV_DONTNEED) // the pages are a matter of economy
+		_ = syscall.Madvise(b, syscall.MADV_DONTNEED) // best effort: this only saves memory
 	}
 }
 
-// pin makes n bytes of pinned memory, with a page after it that nobody may touch.
+// pin allocates n bytes of pinned memory, followed by a guard page.
 func (s *space) pin(c *context, n uint64) (*allocation, error) {
 	page := uint64(syscall.Getpagesize())
 	size := (n + page - 1) / page * page
@@ -136,7 +136,7 @@ func (s *space) pin(c *context, n uint64) (*allocation, error) {
 	return a, nil
 }
 
-// unpin gives pinned memory back; nothing may be using it.
+// unpin frees pinned memory, which must not be in use.
 func (s *space) unpin(a *allocation) {
 	a.freed.Store(true)
 	left := slices.DeleteFunc(slices.Clone(s.all()), func(o *allocation) bool { return o == a })
@@ -144,7 +144,7 @@ func (s *space) unpin(a *allocation) {
 	a.unmap()
 }
 
-// unmap gives the host its pages back.
+// unmap releases the allocation's host pages.
 func (a *allocation) unmap() {
 	for _, b := range a.maps {
 		_ = syscall.Munmap(b)
@@ -159,8 +159,8 @@ func (s *space) unmap() {
 	s.list.Store(nil)
 }
 
-// at returns the live allocation that holds the byte at a device address or,
-// since there is one address space, of pinned memory.
+// at returns the live allocation that contains addr. With unified addressing, that may be device or pinned
+// memory.
 func (m *Machine) at(addr uint64) (*allocation, error) {
 	s := &m.host
 	if addr >= deviceBase {
@@ -190,7 +190,7 @@ type span struct {
 	off, n uint64
 }
 
-// span returns n bytes from a device address, all of one live allocation.
+// span returns the n bytes at a device address, which must be inside one live allocation.
 func (m *Machine) span(addr, n uint64) (span, error) {
 	a, err := m.at(addr)
 	if err != nil {
@@ -203,7 +203,7 @@ func (m *Machine) span(addr, n uint64) (span, error) {
 	return span{a, off, n}, nil
 }
 
-// bytes returns the bytes, or what is wrong with them by now.
+// bytes returns the span's memory, or an error if it has been freed since the span was created.
 func (s span) bytes() ([]byte, error) {
 	if s.freed.Load() {
 		return nil, refuse(IllegalAddress, "%v was freed while work that uses it was queued", s.allocation)
@@ -211,9 +211,8 @@ func (s span) bytes() ([]byte, error) {
 	return s.Bytes[s.off : s.off+s.n], nil
 }
 
-// mark notes that the bytes have been written. Others may mark their
-// neighbours at the same time.
-func (s span) mark() {
+// markWritten marks the bytes as initialized. Adjacent bytes may be marked concurrently.
+func (s span) markWritten() {
 	if s.Written == nil {
 		return
 	}
@@ -228,7 +227,7 @@ func (s span) mark() {
 	}
 }
 
-// unwritten returns the offset of the first byte that nobody has written, -1 for none.
+// unwritten returns the offset of the first uninitialized byte, or -1 if there is none.
 func (s span) unwritten() int64 {
 	if s.Written == nil {
 		return -1
@@ -245,18 +244,18 @@ func (s span) unwritten() int64 {
 	return -1
 }
 
-// written tells whether the byte at an offset of the allocation has been written.
+// written reports whether the byte at offset i of the allocation is initialized.
 func (s span) written(i uint64) bool {
 	return s.Written == nil || atomic.LoadUint64(&s.Written[i/64])>>(i%64)&1 == 1
 }
 
-// inherit gives the bytes the bits of those that were copied to them.
-func (s span) inherit(from span) {
+// copyWrittenBits copies the initialized state of each byte from the source of a copy.
+func (s span) copyWrittenBits(from span) {
 	if s.Written == nil {
 		return
 	}
 	if from.unwritten() < 0 {
-		s.mark()
+		s.markWritten()
 		return
 	}
 	for i := uint64(0); i < s.n; i++ {
@@ -269,7 +268,7 @@ func (s span) inherit(from span) {
 	}
 }
 
-// memory is what the kernels of a context reach: its device's memory, and what is pinned.
+// memory is the memory that a context's kernels can access: that of its device, and pinned memory.
 type memory struct{ *context }
 
 // Find implements ptx.Memory.

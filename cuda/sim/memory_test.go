@@ -15,7 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/cuda/sim"
 )
 
-func TestMemoryRunsOut(t *testing.T) {
+func TestDeviceOutOfMemory(t *testing.T) {
 	d := small()
 	d.Taken = 4 << 20
 	r := ready(t, sim.Config{Devices: []sim.Device{d, d}})
@@ -48,7 +48,7 @@ func TestMemoryRunsOut(t *testing.T) {
 	r.want(r.MemGetInfo(&free, nil), sim.InvalidValue)
 }
 
-func TestMemoryAndCallsOfEachDeviceAreCounted(t *testing.T) {
+func TestMemoryAndCallsAreCountedPerDevice(t *testing.T) {
 	d := small()
 	d.Taken = 4 << 20
 	r := ready(t, sim.Config{Devices: []sim.Device{d, d}})
@@ -74,7 +74,7 @@ func TestMemoryAndCallsOfEachDeviceAreCounted(t *testing.T) {
 	}
 }
 
-func TestAllocationsStandApart(t *testing.T) {
+func TestAllocationsAreAlignedSeparatedAndNeverReused(t *testing.T) {
 	r := ready(t, sim.Config{})
 	var all []uint64
 	for n := range uint64(20) {
@@ -95,9 +95,8 @@ func TestAllocationsStandApart(t *testing.T) {
 	}
 }
 
-// TestLargeMemoryCostsNothingUntilItIsUsed allocates more than the machine of
-// the test is asked to have.
-func TestLargeMemoryCostsNothingUntilItIsUsed(t *testing.T) {
+// The test allocates more memory than the host is expected to have.
+func TestLargeAllocationsAreBackedLazily(t *testing.T) {
 	r := ready(t, sim.Config{Devices: []sim.Device{sim.H200()}})
 	const size = 16 << 30
 	var all []uint64
@@ -113,7 +112,7 @@ func TestLargeMemoryCostsNothingUntilItIsUsed(t *testing.T) {
 	r.noFaults()
 }
 
-func TestOnlyAnAllocationIsFreed(t *testing.T) {
+func TestMemFreeRejectsInvalidAddresses(t *testing.T) {
 	r := ready(t, sim.Config{})
 	a := r.alloc(1000)
 	host, _ := r.pinned(1000)
@@ -136,7 +135,7 @@ func TestOnlyAnAllocationIsFreed(t *testing.T) {
 	r.why("has been freed")
 }
 
-func TestPinnedMemoryIsTheHostsAndTheDevices(t *testing.T) {
+func TestPinnedMemoryIsAccessibleToHostAndDevice(t *testing.T) {
 	r := ready(t, sim.Config{HostMemory: 1 << 20})
 	var p unsafe.Pointer
 	r.want(r.MemHostAlloc(&p, 0, 0), sim.InvalidValue)
@@ -172,7 +171,7 @@ func TestPinnedMemoryIsTheHostsAndTheDevices(t *testing.T) {
 	r.noFaults()
 }
 
-func TestPinnedMemoryIsFreedAfterTheWorkThatUsesIt(t *testing.T) {
+func TestMemFreeHostWaitsForPendingWork(t *testing.T) {
 	r := ready(t, sim.Config{})
 	p, b := r.pinned(64)
 	copy(b, bytes.Repeat([]byte{5}, 64))
@@ -184,7 +183,7 @@ func TestPinnedMemoryIsFreedAfterTheWorkThatUsesIt(t *testing.T) {
 	r.noFaults()
 }
 
-func TestCopiesCheckTheRangesOfBothSides(t *testing.T) {
+func TestCopiesAndMemsetsValidateRanges(t *testing.T) {
 	r := ready(t, sim.Config{})
 	a, b := r.alloc(100), r.alloc(100)
 	gone := r.alloc(100)
@@ -219,7 +218,7 @@ func TestCopiesCheckTheRangesOfBothSides(t *testing.T) {
 			t.Errorf("%s: %v", name, sim.Result(result))
 		}
 	}
-	// No bytes are none too many, wherever they are.
+	// Empty copies and memsets succeed at any address.
 	r.ok(r.MemcpyHtoDAsync(0, nil, 0, r.stream))
 	r.ok(r.MemcpyDtoHAsync(nil, 0, 0, r.stream))
 	r.ok(r.MemcpyDtoDAsync(0, 0, 0, r.stream))
@@ -227,8 +226,8 @@ func TestCopiesCheckTheRangesOfBothSides(t *testing.T) {
 	r.noFaults()
 }
 
-// TestADeviceAddressIsNoneOfTheHosts passes one as a pointer, as a mistake would.
-func TestADeviceAddressIsNoneOfTheHosts(t *testing.T) {
+// The test passes a device address as a host pointer, as a buggy caller would.
+func TestDeviceAddressIsRejectedAsHostPointer(t *testing.T) {
 	r := ready(t, sim.Config{})
 	a := r.alloc(100)
 	asPointer := *(*unsafe.Pointer)(unsafe.Pointer(&a))
@@ -237,7 +236,7 @@ func TestADeviceAddressIsNoneOfTheHosts(t *testing.T) {
 	r.want(r.MemcpyDtoHAsync(asPointer, a, 8, r.stream), sim.InvalidValue)
 }
 
-func TestFillsRepeatAValue(t *testing.T) {
+func TestMemsetWritesRepeatedPattern(t *testing.T) {
 	r := ready(t, sim.Config{})
 	a := r.alloc(24)
 	r.ok(r.MemsetD8Async(a, 0x11, 24, r.stream))
@@ -250,7 +249,7 @@ func TestFillsRepeatAValue(t *testing.T) {
 	r.noFaults()
 }
 
-func TestACopyFromPageableMemoryHasReadItWhenItReturns(t *testing.T) {
+func TestCopyFromPageableMemoryReadsBeforeReturning(t *testing.T) {
 	r := ready(t, sim.Config{})
 	a := r.alloc(8)
 	own := []byte("previous")
@@ -261,7 +260,7 @@ func TestACopyFromPageableMemoryHasReadItWhenItReturns(t *testing.T) {
 	r.expect(a, []byte("previous"))
 }
 
-func TestACopyToPageableMemoryHasEndedWhenItReturns(t *testing.T) {
+func TestCopyToPageableMemoryIsSynchronous(t *testing.T) {
 	r := ready(t, sim.Config{})
 	a := r.upload([]byte("contents"))
 	r.ok(r.StreamSynchronize(r.stream))
@@ -274,7 +273,7 @@ func TestACopyToPageableMemoryHasEndedWhenItReturns(t *testing.T) {
 	r.ok(r.StreamQuery(r.stream))
 }
 
-func TestACopyOfPinnedMemoryHappensInTheStream(t *testing.T) {
+func TestPinnedMemoryCopyIsAsynchronous(t *testing.T) {
 	r := ready(t, sim.Config{})
 	p, b := r.pinned(8)
 	a := r.alloc(8)
@@ -299,7 +298,7 @@ func TestACopyOfPinnedMemoryHappensInTheStream(t *testing.T) {
 	}
 }
 
-func TestNewMemoryIsPoisonedAndWhatNobodyWroteIsReported(t *testing.T) {
+func TestUninitializedMemoryIsPoisonedAndReported(t *testing.T) {
 	r := ready(t, sim.Config{})
 	a, b := r.alloc(300), r.alloc(300)
 	if got := r.download(a, 300); !bytes.Equal(got, bytes.Repeat([]byte{0xff}, 300)) {
@@ -314,7 +313,7 @@ func TestNewMemoryIsPoisonedAndWhatNobodyWroteIsReported(t *testing.T) {
 	r.download(a+100, 200)
 	r.fault(sim.Success, "byte 130 of allocation 1")
 
-	// A copy carries along what has been written.
+	// A copy propagates which bytes are initialized.
 	r.ok(r.MemsetD8Async(b, 2, 300, r.stream))
 	r.ok(r.MemcpyDtoDAsync(b+3, a+120, 64, r.stream))
 	r.download(b, 13)
@@ -326,7 +325,7 @@ func TestNewMemoryIsPoisonedAndWhatNobodyWroteIsReported(t *testing.T) {
 	r.ok(r.StreamSynchronize(r.stream))
 }
 
-func TestCopiesThatOverlapAreReported(t *testing.T) {
+func TestOverlappingCopyIsReported(t *testing.T) {
 	r := ready(t, sim.Config{})
 	a := r.upload([]byte("0123456789"))
 	r.ok(r.MemcpyDtoDAsync(a, a+5, 5, r.stream))
@@ -335,7 +334,7 @@ func TestCopiesThatOverlapAreReported(t *testing.T) {
 	r.fault(sim.Success, "overlap")
 }
 
-func TestMemoryThatIsFreedTooEarlyBreaksTheContext(t *testing.T) {
+func TestUseAfterFreeCausesStickyError(t *testing.T) {
 	r := ready(t, sim.Config{})
 	a, other := r.alloc(8), r.upload([]byte("contents"))
 	p, b := r.pinned(8)
@@ -353,7 +352,8 @@ func TestMemoryThatIsFreedTooEarlyBreaksTheContext(t *testing.T) {
 	if f.Call != "cuMemsetD8Async" || f.Device != 0 || f.Stream == "" {
 		t.Errorf("fault: %+v", f)
 	}
-	// Every later call says so, and nothing is a leak that nobody can give back.
+	// Every later call returns the sticky error. Resources that can no longer be freed are not counted as
+	// leaks.
 	var h uintptr
 	var u uint64
 	for name, result := range map[string]int{
@@ -372,13 +372,13 @@ func TestMemoryThatIsFreedTooEarlyBreaksTheContext(t *testing.T) {
 	if leaks := r.m.Leaks(); len(leaks) > 0 {
 		t.Errorf("leaks: %q", leaks)
 	}
-	// A new context is whole.
+	// A new context works again.
 	r.ok(r.DevicePrimaryCtxRelease(0))
 	r.enter(0)
 	r.ok(r.CtxSynchronize())
 }
 
-func TestMemoryOfAnotherDeviceIsCopiedThroughItsAddress(t *testing.T) {
+func TestCopyBetweenDevices(t *testing.T) {
 	r := ready(t, sim.Config{Devices: []sim.Device{small(), small()}})
 	a := r.upload([]byte("contents"))
 	r.ok(r.StreamSynchronize(r.stream))
@@ -391,9 +391,9 @@ func TestMemoryOfAnotherDeviceIsCopiedThroughItsAddress(t *testing.T) {
 	r.noFaults()
 }
 
-// TestRandomCopiesEqualAModel compares memory with slices of Go's after random
-// copies and fills, by one stream a thread.
-func TestRandomCopiesEqualAModel(t *testing.T) {
+// Each thread runs random copies and memsets on its own stream, and compares device memory with a model in
+// Go slices.
+func TestRandomCopiesAndMemsetsMatchModel(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
 	r := ready(t, sim.Config{Seed: seed, Pause: 100 * time.Microsecond})
@@ -417,7 +417,7 @@ func TestRandomCopiesEqualAModel(t *testing.T) {
 	r.noFaults()
 }
 
-// random does random copies and fills, and says where memory differs from what it should be.
+// random performs random copies and memsets, and returns an error where memory differs from the model.
 func (r *rig) random(rnd *rand.Rand) error {
 	const size = 1000
 	var stream uintptr

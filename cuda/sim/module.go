@@ -12,7 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/cuda/sim/ptx"
 )
 
-// module is a loaded PTX text.
+// module is a loaded PTX module.
 type module struct {
 	ctx       *context
 	handle    uintptr
@@ -22,16 +22,16 @@ type module struct {
 	unloaded  atomic.Bool
 }
 
-// function is a kernel of a module, with the limit that was set.
+// function is a module's kernel and its settable attributes.
 type function struct {
 	module  *module
 	handle  uintptr
 	kernel  *ptx.Kernel
-	dynamic int // bytes of dynamic shared memory that a launch may ask for
+	dynamic int // the maximum dynamic shared memory per launch, in bytes
 }
 
-// toolkits are the driver versions that brought each PTX version: PTX ISA,
-// "Release notes", as 1000*major + 10*minor of CUDA.
+// toolkits maps a PTX ISA version to the first CUDA version that supports it, as 1000*major + 10*minor.
+// Source: the PTX ISA release notes.
 var toolkits = map[string]int{
 	"7.0": 11000, "7.1": 11010, "7.2": 11020, "7.3": 11030, "7.4": 11040, "7.5": 11050, "7.6": 11060, "7.7": 11070, "7.8": 11080,
 	"8.0": 12000, "8.1": 12010, "8.2": 12020, "8.3": 12030, "8.4": 12040, "8.5": 12050, "8.6": 12070, "8.7": 12080, "8.8": 12090, "9.0": 13000,
@@ -42,10 +42,10 @@ var (
 	targetLine  = regexp.MustCompile(`(?m)^\s*\.target\s+sm_(\d+)(a?)`)
 )
 
-// load is cuModuleLoadDataEx of a PTX text.
+// load implements cuModuleLoadDataEx for PTX source.
 func (c *context) load(image string) (*module, error) {
 	m := c.m
-	if err := m.safe("cuModuleLoadDataEx"); err != nil {
+	if err := m.checkCaptureMode("cuModuleLoadDataEx"); err != nil {
 		return nil, err
 	}
 	if !strings.Contains(image, ".version") {
@@ -79,10 +79,10 @@ func (c *context) load(image string) (*module, error) {
 	return o, nil
 }
 
-// unload is cuModuleUnload.
+// unload implements cuModuleUnload.
 func (o *module) unload() error {
 	m := o.ctx.m
-	if err := m.safe("cuModuleUnload"); err != nil {
+	if err := m.checkCaptureMode("cuModuleUnload"); err != nil {
 		return err
 	}
 	o.unloaded.Store(true)
@@ -91,7 +91,7 @@ func (o *module) unload() error {
 	return nil
 }
 
-// function is cuModuleGetFunction: one handle a kernel.
+// function implements cuModuleGetFunction. It returns the same handle for each lookup of a kernel.
 func (o *module) function(name string) (*function, error) {
 	if f, ok := o.functions[name]; ok {
 		return f, nil
@@ -108,7 +108,7 @@ func (o *module) function(name string) (*function, error) {
 	return f, nil
 }
 
-// Attributes of functions: enum CUfunction_attribute.
+// Values of CUfunction_attribute.
 const (
 	functionThreads   = 0
 	functionShared    = 1
@@ -121,7 +121,7 @@ const (
 	functionCount     = 16
 )
 
-// attribute is cuFuncGetAttribute.
+// attribute implements cuFuncGetAttribute.
 func (f *function) attribute(which int) (int, error) {
 	switch d := f.module.ctx.device; which {
 	case functionThreads:
@@ -146,37 +146,37 @@ func (f *function) attribute(which int) (int, error) {
 	return 0, refuse(NotSupported, "attribute %d of a function is known to a compiler alone", which)
 }
 
-// registers is as many as a compiler may give to each thread, by the launch bounds: there is none here that
-// would say how many it takes. Of 65,536 in a multiprocessor a thread has 255 at most, in units of 8.
+// registers returns the most registers per thread that the launch bounds allow, since there is no compiler
+// here to report the real count. An SM has 65,536, allocated in units of 8, with at most 255 per thread.
 func (f *function) registers() int {
 	return min(255, 65536/(f.threads()*max(1, int(f.kernel.MinBlocks)))&^7)
 }
 
-// setAttribute is cuFuncSetAttribute.
+// setAttribute implements cuFuncSetAttribute.
 func (f *function) setAttribute(which, value int) error {
-	switch most := f.module.ctx.device.Attributes[attributeSharedOptIn] - f.kernel.Shared; {
+	switch limit := f.module.ctx.device.Attributes[attributeSharedOptIn] - f.kernel.Shared; {
 	case which == functionCarveout && value >= -1 && value <= 100:
 		return nil
 	case which != functionDynamic:
 		return refuse(InvalidValue, "attribute %d of a function set to %d", which, value)
-	case value < 0 || value > most:
-		return refuse(InvalidValue, "%s: %d bytes of dynamic shared memory a block, and %d is the most beside %d static ones", f.kernel.Name, value, most, f.kernel.Shared)
+	case value < 0 || value > limit:
+		return refuse(InvalidValue, "%s: %d bytes of dynamic shared memory a block, and %d is the most beside %d static ones", f.kernel.Name, value, limit, f.kernel.Shared)
 	}
 	f.dynamic = value
 	return nil
 }
 
-// threads is the most of a block.
+// threads returns the maximum number of threads per block.
 func (f *function) threads() int {
-	most := f.module.ctx.device.Attributes[attributeThreadsPerBlock]
+	limit := f.module.ctx.device.Attributes[attributeThreadsPerBlock]
 	if k := int(f.kernel.MaxThreads); k != 0 {
-		return min(most, k)
+		return min(limit, k)
 	}
-	return most
+	return limit
 }
 
-// launch is cuLaunchKernel with the parameters copied. Limits: CUDA C++
-// programming guide, "Technical specifications per compute capability".
+// launch implements cuLaunchKernel, given a copy of the parameters. The limits are those of "Technical
+// specifications per compute capability" in the CUDA C++ programming guide.
 func (f *function) launch(grid, block [3]uint32, shared uint32, s *stream, args []byte) error {
 	c, attributes := f.module.ctx, f.module.ctx.device.Attributes
 	if s.ctx != c {
@@ -184,11 +184,11 @@ func (f *function) launch(grid, block [3]uint32, shared uint32, s *stream, args 
 	}
 	threads := uint64(1)
 	for i := range grid {
-		if most := uint32(attributes[attributeGridX+i]); grid[i] == 0 || grid[i] > most {
-			return refuse(InvalidValue, "%s: a grid of %v blocks; %d is the most in direction %d, and 1 the least", f.kernel.Name, grid, most, i)
+		if limit := uint32(attributes[attributeGridX+i]); grid[i] == 0 || grid[i] > limit {
+			return refuse(InvalidValue, "%s: a grid of %v blocks; %d is the most in direction %d, and 1 the least", f.kernel.Name, grid, limit, i)
 		}
-		if most := uint32(attributes[attributeBlockX+i]); block[i] == 0 || block[i] > most {
-			return refuse(InvalidValue, "%s: a block of %v threads; %d is the most in direction %d, and 1 the least", f.kernel.Name, block, most, i)
+		if limit := uint32(attributes[attributeBlockX+i]); block[i] == 0 || block[i] > limit {
+			return refuse(InvalidValue, "%s: a block of %v threads; %d is the most in direction %d, and 1 the least", f.kernel.Name, block, limit, i)
 		}
 		threads *= uint64(block[i])
 	}

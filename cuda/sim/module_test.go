@@ -14,9 +14,9 @@ import (
 	"github.com/gofsdp/gofsdp/cuda/sim/ptx"
 )
 
-// kernels is what the tests load. fill(out, n, value) writes a word a thread;
-// move(to, from) copies one word; wide(out, offset) passes a word through dynamic
-// shared memory, beside 1 KB of static; spin() never ends.
+// kernels is the PTX that the tests load. fill(out, n, value) writes one word per thread, and move(to,
+// from) copies one word. wide(out, offset) passes a word through dynamic shared memory and 1 KB of static
+// shared memory. spin() loops forever.
 const kernels = `
 .version 8.2
 .target sm_80
@@ -96,11 +96,11 @@ LOOP:
 }
 `
 
-// word and address are parameters as bytes.
+// word and address encode kernel parameters.
 func word(v uint32) []byte    { return binary.LittleEndian.AppendUint32(nil, v) }
 func address(v uint64) []byte { return binary.LittleEndian.AppendUint64(nil, v) }
 
-// load returns functions of the test's kernels.
+// load loads the test module and returns the named kernels.
 func (r *rig) load(names ...string) []uintptr {
 	r.Helper()
 	var module uintptr
@@ -112,12 +112,12 @@ func (r *rig) load(names ...string) []uintptr {
 	return all
 }
 
-// run launches a kernel of one dimension.
+// run launches a one-dimensional kernel.
 func (r *rig) run(function uintptr, blocks, threads, shared uint32, parameters ...[]byte) int {
 	return r.LaunchKernel(function, [3]uint32{blocks, 1, 1}, [3]uint32{threads, 1, 1}, shared, r.stream, false, parameters...)
 }
 
-func TestAKernelRunsInItsStream(t *testing.T) {
+func TestKernelRunsInStreamOrder(t *testing.T) {
 	for _, order := range []ptx.Order{ptx.Forward, ptx.Reverse, ptx.Random} {
 		r := ready(t, sim.Config{Order: order, Seed: 4, Pause: time.Millisecond, Workers: 2})
 		fill := r.load("fill")[0]
@@ -129,7 +129,7 @@ func TestAKernelRunsInItsStream(t *testing.T) {
 	}
 }
 
-func TestAGraphOfKernelsKeepsTheirParameters(t *testing.T) {
+func TestGraphPreservesKernelParameters(t *testing.T) {
 	r := ready(t, sim.Config{Seed: 4, Pause: time.Millisecond})
 	f := r.load("fill", "move")
 	a, b := r.alloc(4), r.alloc(4)
@@ -145,7 +145,7 @@ func TestAGraphOfKernelsKeepsTheirParameters(t *testing.T) {
 	r.noFaults()
 }
 
-func TestLaunchesCheckTheirArguments(t *testing.T) {
+func TestLaunchKernelValidatesArguments(t *testing.T) {
 	r := ready(t, sim.Config{})
 	f := r.load("fill", "spin", "wide")
 	a := address(r.alloc(64))
@@ -176,7 +176,7 @@ func TestLaunchesCheckTheirArguments(t *testing.T) {
 	r.noFaults()
 }
 
-func TestMoreSharedMemoryMustBeAskedFor(t *testing.T) {
+func TestLargeDynamicSharedMemoryRequiresOptIn(t *testing.T) {
 	for _, c := range []struct {
 		device sim.Device
 		most   int
@@ -202,14 +202,14 @@ func TestMoreSharedMemoryMustBeAskedFor(t *testing.T) {
 		r.expect(out, word(dynamic-4))
 		r.want(r.run(wide, 1, 1, dynamic+1, address(out), word(0)), sim.InvalidValue)
 		r.noFaults()
-		// Past what was asked for is past the end.
+		// An access beyond the launch's dynamic shared memory is out of bounds.
 		r.ok(r.run(wide, 1, 1, 64, address(out), word(64)))
 		r.fault(sim.IllegalAddress, "kernel wide")
 		r.m.Close()
 	}
 }
 
-func TestFunctionsHaveAttributes(t *testing.T) {
+func TestFunctionAttributes(t *testing.T) {
 	r := ready(t, sim.Config{})
 	f := r.load("fill", "wide")
 	for _, c := range []struct {
@@ -217,15 +217,15 @@ func TestFunctionsHaveAttributes(t *testing.T) {
 		which int
 		want  int32
 	}{
-		{f[0], 0, 256},  // threads a block, by launch bounds
-		{f[1], 0, 1024}, // and by the device
+		{f[0], 0, 256},  // threads per block, limited by launch bounds
+		{f[1], 0, 1024}, // threads per block, limited by the device
 		{f[0], 1, 0},
 		{f[1], 1, 1024}, // static shared memory
 		{f[0], 3, 0},    // local memory
 		{f[0], 4, 255},  // registers, as many as launch bounds allow
 		{f[1], 4, 64},   //
-		{f[0], 5, 82},   // PTX
-		{f[0], 6, 89},   // device
+		{f[0], 5, 82},   // PTX version
+		{f[0], 6, 89},   // binary version
 		{f[0], 8, 48 << 10},
 	} {
 		var value int32
@@ -235,7 +235,7 @@ func TestFunctionsHaveAttributes(t *testing.T) {
 		}
 	}
 	var value int32
-	r.want(r.FuncGetAttribute(&value, 2, f[0]), sim.NotSupported) // constants
+	r.want(r.FuncGetAttribute(&value, 2, f[0]), sim.NotSupported) // constant memory size
 	r.want(r.FuncGetAttribute(&value, 99, f[0]), sim.InvalidValue)
 	r.want(r.FuncGetAttribute(nil, 0, f[0]), sim.InvalidValue)
 	r.ok(r.FuncSetAttribute(f[0], 9, 100))
@@ -243,7 +243,7 @@ func TestFunctionsHaveAttributes(t *testing.T) {
 	r.want(r.FuncSetAttribute(f[0], 1, 10), sim.InvalidValue)
 }
 
-func TestModulesAreRefusedWithTheReason(t *testing.T) {
+func TestModuleLoadErrorsAreWrittenToJITLog(t *testing.T) {
 	old := small()
 	old.Attributes = map[int]int{75: 7, 76: 5, 8: 48 << 10}
 	for name, c := range map[string]struct {
@@ -288,7 +288,7 @@ func TestModulesAreRefusedWithTheReason(t *testing.T) {
 	r.want(r.ModuleLoadOption(&module, -1), sim.InvalidValue)
 }
 
-func TestAModuleHasItsKernels(t *testing.T) {
+func TestModuleGetFunctionAndUnload(t *testing.T) {
 	r := ready(t, sim.Config{})
 	var module, f, again uintptr
 	r.ok(r.ModuleLoadDataEx(&module, kernels, nil, 0))
@@ -305,7 +305,7 @@ func TestAModuleHasItsKernels(t *testing.T) {
 	r.want(r.run(again, 1, 1, 0, address(0), word(0), word(0)), sim.InvalidHandle)
 }
 
-func TestAModuleUnloadedTooEarlyBreaksTheContext(t *testing.T) {
+func TestUnloadingModuleWithQueuedKernelFaults(t *testing.T) {
 	r := ready(t, sim.Config{})
 	var module, fill uintptr
 	r.ok(r.ModuleLoadDataEx(&module, kernels, nil, 0))
@@ -319,8 +319,8 @@ func TestAModuleUnloadedTooEarlyBreaksTheContext(t *testing.T) {
 	r.want(r.CtxSynchronize(), sim.LaunchFailed)
 }
 
-// TestWhatAKernelDoesWrongBreaksItsContext shows each result that stays, and its report.
-func TestWhatAKernelDoesWrongBreaksItsContext(t *testing.T) {
+// Each case checks the sticky error code and the fault report.
+func TestKernelFaultsCauseStickyErrors(t *testing.T) {
 	for name, c := range map[string]struct {
 		do   func(r *rig, f map[string]uintptr, a uint64) int
 		want sim.Result

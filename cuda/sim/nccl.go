@@ -12,47 +12,44 @@ import (
 	"syscall"
 )
 
-// NCCL configures the simulated NCCL. Ranks can be goroutines of one process, or
-// separate processes on any hosts that reach each other. All data goes through the
-// process that created the unique ID (the hub), which must therefore outlive the
-// communicator. A collective runs once every rank's stream has reached it. Sums
-// follow a ring and are rounded at every hop, so all-reduce and reduce-scatter can
-// give different bits, as in NCCL. Connections are logged to NCCL_DEBUG_FILE.
+// NCCL configures the simulated NCCL. Ranks can be goroutines of one process, or separate processes on any
+// hosts that reach each other. All data goes through the process that created the unique ID (the hub),
+// which must therefore outlive the communicator. A collective runs once every rank's stream has reached it.
+// Sums follow a ring and are rounded at every hop, so all-reduce and reduce-scatter can give different
+// bits, as in NCCL. Connections are logged to NCCL_DEBUG_FILE.
 //
-// Where it is stricter than NCCL, on purpose: a thread must have the context of
-// the communicator's device, also to end one, where NCCL would make a context on
-// another device, which is reported; addresses are checked, as with NCCL_CHECK_POINTERS;
-// a communicator is used on one thread at a time; ranges that overlap where NCCL
-// does not say that they may are reported, and so are ranks that do not do the
-// same, which all are told as an error of usage later.
+// The simulator is deliberately stricter than NCCL:
+//   - The communicator's context must be current on the calling thread, even to destroy it, where NCCL
+//     would create a context on another device.
+//   - Buffer addresses are checked, as with NCCL_CHECK_POINTERS.
+//   - A communicator must be used by one thread at a time.
+//   - Send and receive buffers that overlap, other than in NCCL's in-place layouts, are reported.
+//   - Ranks that call different collectives are reported, and all get an asynchronous ncclInvalidUsage.
 //
-// What is refused by name, as ncclInvalidUsage: reductions other than sums, and
-// types other than int32, float32, float64 and bfloat16, and communicators that
-// are made within a group.
+// These are unsupported and return ncclInvalidUsage: reductions other than sums, types other than int32,
+// float32, float64 and bfloat16, and creating a communicator inside a group call.
 //
-// As in NCCL two ranks are on one GPU where host and place on the PCI bus are the
-// same, and NCCL_HOSTID stands for the host where it is set: so processes on one
-// computer can be several nodes.
+// As in NCCL, two ranks are on the same GPU if their host and PCI address are equal. NCCL_HOSTID overrides
+// the host, so processes on one computer can act as several nodes.
 //
-// Where NCCL's documentation is silent, or leaves it open, it was decided: a peer
-// that is aborted or leaves in order leaves the others waiting; one that dies is
-// ncclRemoteError, at once. NCCL promises neither: of a death it tells where the
-// connection goes over a network, and in one host nothing at all (its authors in
-// NCCL's issue 279), so a caller needs a deadline of its own as well. A collective
-// after ncclCommFinalize is ncclInvalidUsage, a second Finalize ncclInvalidArgument.
+// Where NCCL's documentation is silent, the simulator behaves as follows. A peer that aborts or closes
+// cleanly leaves the others waiting, and one that dies causes an immediate ncclRemoteError. NCCL guarantees
+// neither: it reports a dead peer over a network but not within a host (NCCL issue 279), so callers also
+// need their own timeout. A collective after ncclCommFinalize returns ncclInvalidUsage, and a second
+// ncclCommFinalize returns ncclInvalidArgument.
 type NCCL struct {
-	Version int      // what ncclGetVersion says; 0: 22907
-	Polls   int      // how often a call that does not block is said to be under way; 0: twice
+	Version int      // the ncclGetVersion result; 0 means 22907
+	Polls   int      // how many polls of a non-blocking call return ncclInProgress; 0 means 2
 	Nets    []string // available networks, preferred first; nil: Socket. Libfabric without EFA runs over TCP.
 	EFA     bool     // the node has a simulated EFA device and the aws-ofi-nccl plugin
 	Host    string   // address at which other nodes reach this process; "": loopback
 	HostID  string   // identifies the node, like NCCL_HOSTID; "": the host name and Host
 }
 
-// NCCLResult is an ncclResult_t of 2.29; NCCL API reference, "Types".
+// NCCLResult is an ncclResult_t of NCCL 2.29; see "Types" in the NCCL API reference.
 type NCCLResult int32
 
-// The results of NCCL.
+// The values of ncclResult_t.
 const (
 	NCCLSuccess            NCCLResult = 0
 	NCCLUnhandledCudaError NCCLResult = 1
@@ -64,7 +61,7 @@ const (
 	NCCLInProgress         NCCLResult = 7
 )
 
-// ncclTexts are what ncclGetErrorString says.
+// ncclTexts holds the results of ncclGetErrorString.
 var ncclTexts = map[NCCLResult]string{
 	NCCLSuccess:            "no error",
 	NCCLUnhandledCudaError: "unhandled cuda error",
@@ -78,7 +75,7 @@ var ncclTexts = map[NCCLResult]string{
 
 func (r NCCLResult) String() string { return fmt.Sprintf("ncclResult %d (%s)", int32(r), ncclTexts[r]) }
 
-// ncclRefusal is an error that a call returns as a number, with the reason.
+// ncclRefusal is a rejected NCCL call: its result code and the reason.
 type ncclRefusal struct {
 	result NCCLResult
 	why    string
@@ -90,28 +87,28 @@ func deny(r NCCLResult, format string, args ...any) error {
 	return &ncclRefusal{r, fmt.Sprintf(format, args...)}
 }
 
-// ncclState is what a machine has of NCCL; under the machine's mutex.
+// ncclState is a machine's NCCL state, guarded by the machine's mutex.
 type ncclState struct {
-	version int // 0: as configured
+	version int // set by SetNCCLVersion; 0 uses the configured version
 	last    string
-	hub     *hub // nil until the first unique id
+	hub     *hub // nil until the first unique ID is created
 	comms   map[uintptr]*comm
-	batches map[int]*batch // by thread
+	batches map[int]*batch // open group calls, by thread ID
 
-	listening sync.WaitGroup // for the hubs of comms
-	aborts    sync.RWMutex   // locked while none may return
-	held      bool           // calls that do not block stay under way
+	listening sync.WaitGroup // counts the goroutines that read from hubs
+	aborts    sync.RWMutex   // write-locked by HoldAborts, which blocks ncclCommAbort
+	held      bool           // set by HoldCalls: non-blocking calls stay in progress
 }
 
-// SetNCCLVersion changes what ncclGetVersion says from now on.
+// SetNCCLVersion changes the version that ncclGetVersion reports.
 func (m *Machine) SetNCCLVersion(v int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.nccl.version = v
 }
 
-// Disconnect is the end of the process of a rank, as its peers on this machine see it: theirs is a remote error
-// in all communicators that it is in.
+// Disconnect simulates the death of a rank's process: its peers on this machine get ncclRemoteError in
+// every communicator that includes it.
 func (m *Machine) Disconnect(rank int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -122,15 +119,15 @@ func (m *Machine) Disconnect(rank int) {
 	}
 }
 
-// HoldAborts keeps ncclCommAbort from returning until release is called, as NCCL does where what it waits for does
-// not come. What the communicator has in streams ends all the same.
+// HoldAborts keeps ncclCommAbort from returning until release is called, as when NCCL waits for an
+// unresponsive peer. The communicator's queued collectives still exit.
 func (m *Machine) HoldAborts() (release func()) {
 	m.nccl.aborts.Lock()
 	return sync.OnceFunc(m.nccl.aborts.Unlock)
 }
 
-// HoldCalls keeps what calls that do not block have asked for from being carried out until release is called, as
-// NCCL does where it connects ranks first, and some of them have not come.
+// HoldCalls keeps non-blocking calls in progress until release is called, as when NCCL connects lazily and
+// some ranks have not arrived.
 func (m *Machine) HoldCalls() (release func()) {
 	set := func(held bool) {
 		m.mu.Lock()
@@ -141,7 +138,7 @@ func (m *Machine) HoldCalls() (release func()) {
 	return func() { set(false) }
 }
 
-// endComms ends all communicators, so that nothing waits for a peer any more.
+// endComms stops all communicators, so that nothing is left waiting for a peer.
 func (m *Machine) endComms() {
 	m.mu.Lock()
 	all := slices.Collect(maps.Values(m.nccl.comms))
@@ -153,7 +150,7 @@ func (m *Machine) endComms() {
 	ends.Wait()
 }
 
-// closeHub ends what others of this machine's unique ids need, and waits for all that speaks with hubs.
+// closeHub closes this machine's hub, if it has one, and waits for the goroutines that read from hubs.
 func (m *Machine) closeHub() {
 	m.mu.Lock()
 	h := m.nccl.hub
@@ -164,10 +161,10 @@ func (m *Machine) closeHub() {
 	m.nccl.listening.Wait()
 }
 
-// kindComm is the kind of communicators' handles.
+// kindComm is the handle kind of communicators.
 const kindComm = 12
 
-// batch are the collectives between ncclGroupStart and ncclGroupEnd.
+// batch holds the collectives between ncclGroupStart and ncclGroupEnd.
 type batch struct {
 	depth int
 	calls []func() error
@@ -175,7 +172,7 @@ type batch struct {
 	err   error
 }
 
-// inNCCL runs a call.
+// inNCCL runs an NCCL call under the machine's lock and converts its error to a result code.
 func inNCCL(call string, f func(m *Machine) error) NCCLResult {
 	m := running.Load()
 	if m == nil {
@@ -197,12 +194,12 @@ func inNCCL(call string, f func(m *Machine) error) NCCLResult {
 	if errors.As(err, &r) {
 		return r.result
 	}
-	return NCCLUnhandledCudaError // a refusal of the driver's
+	return NCCLUnhandledCudaError // the error came from the simulated driver
 }
 
 var errInProgress = errors.New("in progress")
 
-// newID is ncclGetUniqueId.
+// newID implements ncclGetUniqueId.
 func (m *Machine) newID() ([128]byte, error) {
 	if m.nccl.hub == nil {
 		h, err := openHub(m.config.NCCL.Host, m.refuse)
@@ -214,10 +211,10 @@ func (m *Machine) newID() ([128]byte, error) {
 	return m.nccl.hub.newID(), nil
 }
 
-// ncclVersion is ncclGetVersion.
+// ncclVersion implements ncclGetVersion.
 func (m *Machine) ncclVersion() int { return cmp.Or(m.nccl.version, m.config.NCCL.Version, 22907) }
 
-// commConfig is what matters of an ncclConfig_t.
+// commConfig holds the fields of ncclConfig_t that the simulator uses.
 type commConfig struct {
 	size     uint64
 	magic    uint32
@@ -227,7 +224,7 @@ type commConfig struct {
 	name     string
 }
 
-// check is parseCommConfig.
+// check validates the configuration, like NCCL's parseCommConfig.
 func (g commConfig) check() error {
 	switch {
 	case g.magic != 0xcafebeef:
@@ -240,7 +237,7 @@ func (g commConfig) check() error {
 	return nil
 }
 
-// join is ncclCommInitRankConfig.
+// join implements ncclCommInitRankConfig.
 func (m *Machine) join(ranks int, id [128]byte, rank int, config commConfig) (*comm, error) {
 	if ranks < 1 || rank < 0 || rank >= ranks {
 		return nil, deny(NCCLInvalidArgument, "rank %d of %d", rank, ranks)
@@ -261,7 +258,7 @@ func (m *Machine) join(ranks int, id [128]byte, rank int, config commConfig) (*c
 	}
 	c := &comm{
 		m: m, ctx: ctx, rank: rank, ranks: ranks, handle: m.handle(kindComm), blocking: config.blocking == 1, tail: closed,
-		stopped: make(chan struct{}), known: make(chan struct{}), answered: make(chan struct{}), turn: make(chan struct{}, 1),
+		stopped: make(chan struct{}), settled: make(chan struct{}), answered: make(chan struct{}), turn: make(chan struct{}, 1),
 	}
 	c.name = fmt.Sprintf("communicator %d, %q, rank %d of %d", number(c.handle), config.name, rank, ranks)
 	if m.nccl.comms == nil {
@@ -276,7 +273,7 @@ func (m *Machine) join(ranks int, id [128]byte, rank int, config commConfig) (*c
 	err = c.enter(hub, who)
 	if err == nil && c.blocking {
 		select {
-		case <-c.known:
+		case <-c.settled:
 		case <-c.stopped:
 		}
 	}
@@ -297,7 +294,7 @@ func (m *Machine) join(ranks int, id [128]byte, rank int, config commConfig) (*c
 	return c, nil
 }
 
-// polls is how often a call that does not block is said to be under way.
+// polls returns how many polls of a non-blocking call return ncclInProgress.
 func (m *Machine) polls() int {
 	if m.config.NCCL.Polls == 0 {
 		return 2
@@ -305,7 +302,7 @@ func (m *Machine) polls() int {
 	return m.config.NCCL.Polls
 }
 
-// comm returns the communicator of a handle.
+// comm resolves a communicator's handle.
 func (m *Machine) comm(handle uintptr) (*comm, error) {
 	if c := m.nccl.comms[handle]; c != nil {
 		return c, nil
@@ -316,7 +313,7 @@ func (m *Machine) comm(handle uintptr) (*comm, error) {
 	return nil, deny(NCCLInvalidArgument, "Error: corrupted comm object detected: %#x is none, or has been destroyed or aborted", handle)
 }
 
-// asyncError is ncclCommGetAsyncError: also what moves a call on that does not block.
+// asyncError implements ncclCommGetAsyncError. Polling it also advances a pending non-blocking call.
 func (c *comm) asyncError() NCCLResult {
 	if r := c.state(); r != NCCLSuccess {
 		if r != NCCLInProgress {
@@ -345,7 +342,7 @@ func (c *comm) asyncError() NCCLResult {
 	return NCCLSuccess
 }
 
-// ready is ncclCommEnsureReady: the last call must be through.
+// ready checks that the previous call has completed, like NCCL's ncclCommEnsureReady.
 func (c *comm) ready() error {
 	switch r := c.state(); {
 	case r != NCCLSuccess && r != NCCLInProgress:
@@ -356,7 +353,8 @@ func (c *comm) ready() error {
 	return nil
 }
 
-// proceed carries something out: now, or when a call that does not block has been asked about often enough.
+// proceed runs do at once on a blocking communicator, and otherwise after enough polls of
+// ncclCommGetAsyncError.
 func (c *comm) proceed(do func() error) error {
 	if c.blocking {
 		return do()
@@ -365,14 +363,14 @@ func (c *comm) proceed(do func() error) error {
 	return errInProgress
 }
 
-// near reports a call on a thread whose device is not the communicator's.
-func (c *comm) near(call string) {
+// checkCurrentDevice reports a Fault if the communicator's context is not current on the calling thread.
+func (c *comm) checkCurrentDevice(call string) {
 	if c.m.current[syscall.Gettid()] != c.ctx {
 		c.m.report(&Fault{Device: c.ctx.device.number, Stream: c.name, Call: call, Err: errors.New("on a thread whose device is not its own: NCCL would make a context on device 0")})
 	}
 }
 
-// finalize is ncclCommFinalize: it waits for what is in the streams.
+// finalize implements ncclCommFinalize, which waits for the queued collectives.
 func (c *comm) finalize() error {
 	if err := c.ready(); err != nil {
 		return err
@@ -393,7 +391,7 @@ func (c *comm) finalize() error {
 	})
 }
 
-// destroy is ncclCommDestroy.
+// destroy implements ncclCommDestroy.
 func (c *comm) destroy() error {
 	if err := c.ready(); err != nil {
 		return err
@@ -404,7 +402,7 @@ func (c *comm) destroy() error {
 	return c.abort()
 }
 
-// abort ends it, which is what ncclCommAbort does.
+// abort removes the communicator and unblocks its collectives.
 func (c *comm) abort() error {
 	delete(c.m.nccl.comms, c.handle)
 	c.m.mu.Unlock()
@@ -413,9 +411,10 @@ func (c *comm) abort() error {
 	return nil
 }
 
-// aborted is ncclCommAbort as its caller has it: it may last.
-func (c *comm) aborted() error {
-	c.near("ncclCommAbort")
+// blockingAbort implements ncclCommAbort. It aborts at once, but does not return while HoldAborts is in
+// effect.
+func (c *comm) blockingAbort() error {
+	c.checkCurrentDevice("ncclCommAbort")
 	err := c.abort()
 	c.m.mu.Unlock()
 	defer c.m.mu.Lock()
@@ -424,7 +423,7 @@ func (c *comm) aborted() error {
 	return err
 }
 
-// groupStart is ncclGroupStart.
+// groupStart implements ncclGroupStart.
 func (m *Machine) groupStart() error {
 	if m.nccl.batches == nil {
 		m.nccl.batches = map[int]*batch{}
@@ -438,7 +437,8 @@ func (m *Machine) groupStart() error {
 	return nil
 }
 
-// groupEnd is ncclGroupEnd: the outermost starts what is in the group, or nothing where a call was refused.
+// groupEnd implements ncclGroupEnd. The outermost call launches the group's collectives, or none if any was
+// rejected.
 func (m *Machine) groupEnd() error {
 	b := m.nccl.batches[syscall.Gettid()]
 	if b == nil {

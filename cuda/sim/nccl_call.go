@@ -8,15 +8,15 @@ import (
 	"syscall"
 )
 
-// collectiveCall is what one call of a collective asks for.
+// collectiveCall holds the arguments of one NCCL collective call.
 type collectiveCall struct {
 	task
 	op           int
 	send, recv   uint64
-	sends, recvs uint64 // how many counts are sent and received: 1, or perRank
+	sends, recvs uint64 // the buffers' sizes in multiples of Count: 1 or perRank
 }
 
-// collective is ncclAllGather and its sisters.
+// collective implements ncclAllGather and the other collective calls.
 func (m *Machine) collective(handle uintptr, stream uintptr, a collectiveCall) error {
 	c, err := m.comm(handle)
 	if err == nil {
@@ -32,7 +32,7 @@ func (m *Machine) collective(handle uintptr, stream uintptr, a collectiveCall) e
 	if a.Count == 0 {
 		return nil
 	}
-	s, err := c.share(a)
+	s, err := c.resolveBuffers(a)
 	if err != nil {
 		if b != nil && b.err == nil {
 			b.err = err
@@ -48,7 +48,7 @@ func (m *Machine) collective(handle uintptr, stream uintptr, a collectiveCall) e
 	return c.proceed(start)
 }
 
-// check refuses what NCCL would, before it looks at the buffers.
+// check performs NCCL's argument checks that do not involve the buffers.
 func (c *comm) check(stream uintptr, a *collectiveCall) error {
 	if err := c.ready(); err != nil {
 		return err
@@ -74,10 +74,10 @@ func (c *comm) check(stream uintptr, a *collectiveCall) error {
 	return nil
 }
 
-// share finds the buffers.
-func (c *comm) share(a collectiveCall) (*share, error) {
+// resolveBuffers validates the call's send and receive buffers and returns their memory.
+func (c *comm) resolveBuffers(a collectiveCall) (*collectiveBuffers, error) {
 	size, ranks := sizeOf(a.Type), uint64(c.ranks)
-	if a.Count > mostElements {
+	if a.Count > maxElements {
 		return nil, deny(NCCLInvalidArgument, "%s: %d elements", a.Call, a.Count)
 	}
 	bytesOf := func(counts uint64) uint64 {
@@ -86,7 +86,7 @@ func (c *comm) share(a collectiveCall) (*share, error) {
 		}
 		return counts * a.Count * size
 	}
-	s := &share{task: a.task}
+	s := &collectiveBuffers{task: a.task}
 	var err error
 	reads := a.Call != "ncclBroadcast" || c.rank == a.Root
 	writes := a.Call != "ncclReduce" || c.rank == a.Root
@@ -116,7 +116,7 @@ func (c *comm) share(a collectiveCall) (*share, error) {
 	return s, nil
 }
 
-// perRank stands for one count a rank.
+// perRank marks a buffer that holds Count elements for each rank.
 const perRank = math.MaxUint64
 
 func (c *comm) span(what string, a collectiveCall, addr, n uint64) (span, error) {
@@ -132,13 +132,13 @@ func (c *comm) span(what string, a collectiveCall, addr, n uint64) (span, error)
 	return s, nil
 }
 
-// submit queues the collective, behind what the communicator has in other streams. In a graph the stream's own
-// order is all there is.
-func (c *comm) submit(s *stream, call string, mine *share) error {
+// submit enqueues the collective after the communicator's earlier ones on any stream. In a captured graph,
+// only stream order applies.
+func (c *comm) submit(s *stream, call string, mine *collectiveBuffers) error {
 	if s.capture != nil {
-		return s.submit(call, func() error { return c.meet(mine) })
+		return s.submit(call, func() error { return c.runCollective(mine) })
 	}
-	s.enqueue(call, func() error { return c.meet(mine) }, c.tail)
+	s.enqueue(call, func() error { return c.runCollective(mine) }, c.tail)
 	c.tail = s.tail
 	return nil
 }

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// comm is one rank's end of a communicator.
+// comm is one rank's simulated NCCL communicator.
 type comm struct {
 	m        *Machine
 	ctx      *context
@@ -21,60 +21,60 @@ type comm struct {
 	name     string
 	blocking bool
 
-	// Under the machine's mutex.
-	polls     int             // answers "in progress" that are to come
-	then      func() error    // what is done after them
+	// These are guarded by the machine's mutex.
+	polls     int             // remaining polls that return ncclInProgress
+	then      func() error    // the pending non-blocking call, which runs after those polls
 	finalized bool            // ncclCommFinalize has been called
-	tail      <-chan struct{} // closed when its newest collective has ended
+	tail      <-chan struct{} // closed when its latest collective has finished
 
-	stopped  chan struct{} // closed when it has been aborted or destroyed
-	stop     sync.Once
-	answered chan struct{} // closed when the hub has answered hello
-	turn     chan struct{} // the hub says that a collective begins
-	known    chan struct{} // closed when it is ready, or has failed
-	meeting  sync.Mutex    // held in a collective
+	stopped      chan struct{} // closed when it has been aborted or destroyed
+	stop         sync.Once
+	answered     chan struct{} // closed when the hub has replied to the hello
+	turn         chan struct{} // signaled when the hub starts a collective
+	settled      chan struct{} // closed when initialization has succeeded or failed
+	collectiveMu sync.Mutex    // held while a collective runs
 
-	mu      sync.Mutex // of what follows
-	answer  news       // the hub's, to hello
-	line    *line      // nil before it has one
-	joined  bool       // all ranks have
-	connect func()     // logs the connections once; by default NCCL connects at the first collective
-	over    bool       // a rank has left
-	async   NCCLResult
-	why     string // async is not Success
+	mu       sync.Mutex // guards the remaining fields
+	answer   commStatus // the hub's reply to the hello
+	line     *hubConn   // the connection to the hub; nil until connected
+	joined   bool       // all ranks have joined
+	connect  func()     // logs the connections once; by default NCCL connects at the first collective
+	peerLeft bool       // a rank has left cleanly
+	async    NCCLResult
+	why      string // the reason, if async is an error
 }
 
-// enter joins: it returns when the hub has taken the rank in, or refused it.
+// enter connects to the hub, and returns when the hub has admitted or rejected the rank.
 func (c *comm) enter(own *hub, who hello) error {
-	conn, err := own.reach(who.ID)
+	conn, err := own.dial(who.ID)
 	if err != nil {
 		return err
 	}
-	l := newLine(conn)
+	l := newHubConn(conn)
 	c.mu.Lock()
 	c.line = l
 	c.mu.Unlock()
 	if isDone(c.stopped) {
 		l.close()
 	}
-	c.m.nccl.listening.Go(func() { c.ended(l.listen(c.hear)) })
-	if err = l.say(sayHello, who); err == nil {
+	c.m.nccl.listening.Go(func() { c.connectionEnded(l.listen(c.handleFrame)) })
+	if err = l.sendControl(frameHello, who); err == nil {
 		select {
 		case <-c.answered:
 			return c.admitted()
 		case <-l.ended:
 			err = errEnded
-		case <-time.After(greeting):
+		case <-time.After(handshakeTimeout):
 			err = errors.New("no answer")
 		}
 	}
-	if isDone(c.answered) { // and then the end, where it is a refusal
+	if isDone(c.answered) { // the hub closes the connection after a rejection
 		return c.admitted()
 	}
 	return deny(NCCLRemoteError, "%s: who made the unique id does not answer: %v", c.name, err)
 }
 
-// admitted returns why the hub has refused it, nil where it has not.
+// admitted returns the hub's reason for rejecting the rank, or nil.
 func (c *comm) admitted() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -84,15 +84,15 @@ func (c *comm) admitted() error {
 	return nil
 }
 
-// hear is what a hub says.
-func (c *comm) hear(kind byte, words []byte) error {
+// handleFrame handles a control frame from the hub.
+func (c *comm) handleFrame(kind byte, payload []byte) error {
 	switch kind {
-	case sayWelcome:
-		n, err := understood[news](words)
+	case frameWelcome:
+		n, err := decodeJSON[commStatus](payload)
 		if err != nil {
 			return err
 		}
-		c.tell(n)
+		c.applyStatus(n)
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if !isDone(c.answered) {
@@ -100,8 +100,8 @@ func (c *comm) hear(kind byte, words []byte) error {
 			close(c.answered)
 			return nil
 		}
-	case sayReady:
-		ring, err := understood[neighbors](words)
+	case frameReady:
+		ring, err := decodeJSON[neighbors](payload)
 		if err != nil {
 			return err
 		}
@@ -112,49 +112,50 @@ func (c *comm) hear(kind byte, words []byte) error {
 			if os.Getenv("NCCL_RUNTIME_CONNECT") == "0" {
 				c.connect()
 			}
-			c.know()
+			c.markSettled()
 			return nil
 		}
-	case sayGo:
+	case frameStart:
 		select {
 		case c.turn <- struct{}{}:
 			return nil
 		default:
 		}
-	case sayNews:
-		n, err := understood[news](words)
+	case frameStatus:
+		n, err := decodeJSON[commStatus](payload)
 		if err == nil {
-			c.tell(n)
+			c.applyStatus(n)
 		}
 		return err
-	case sayOver:
+	case framePeerLeft:
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.over = true
+		c.peerLeft = true
 		return nil
 	}
 	return fmt.Errorf("a frame of kind %d, which is out of place", kind)
 }
 
-// tell takes news to heart.
-func (c *comm) tell(n news) {
+// applyStatus applies a status from the hub to the communicator.
+func (c *comm) applyStatus(n commStatus) {
 	if n.Fault {
 		c.m.report(&Fault{Device: c.ctx.device.number, Stream: c.name, Call: "what ranks do together", Err: errors.New(n.Why)})
 	}
 	c.fault(n.Result, n.Why)
 }
 
-// ended is the end of the connection. What comes after a rank has left is no news: nothing more can be done.
-func (c *comm) ended(err error) {
+// connectionEnded fails the communicator when its connection to the hub ends, unless it was stopped or a
+// rank had already left cleanly.
+func (c *comm) connectionEnded(err error) {
 	c.mu.Lock()
-	over := c.over
+	over := c.peerLeft
 	c.mu.Unlock()
 	if !over && !isDone(c.stopped) {
 		c.fault(NCCLRemoteError, fmt.Sprintf("the connection to who made the unique id has ended: %v", err))
 	}
 }
 
-// state is how it is.
+// state returns the communicator's asynchronous result.
 func (c *comm) state() NCCLResult {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -164,31 +165,32 @@ func (c *comm) state() NCCLResult {
 	return c.async
 }
 
-// reason is why it has failed.
+// reason returns why the communicator failed.
 func (c *comm) reason() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.why
 }
 
-// fault gives it an error, which stays.
+// fault sets the communicator's asynchronous error, unless it already has one.
 func (c *comm) fault(r NCCLResult, why string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.async == NCCLSuccess && r != NCCLSuccess {
 		c.async, c.why = r, why
-		c.know()
+		c.markSettled()
 	}
 }
 
-// know ends the wait of who waits for all to join; mu is held.
-func (c *comm) know() {
-	if !isDone(c.known) {
-		close(c.known)
+// markSettled unblocks a blocking initialization. c.mu must be held.
+func (c *comm) markSettled() {
+	if !isDone(c.settled) {
+		close(c.settled)
 	}
 }
 
-// end makes everything that waits for others stop waiting. The machine's mutex is not held.
+// end stops the communicator and unblocks everything that waits for peers. The machine's mutex must not be
+// held.
 func (c *comm) end() {
 	c.stop.Do(func() {
 		close(c.stopped)
@@ -201,27 +203,27 @@ func (c *comm) end() {
 	})
 }
 
-// share is what a rank brings to a collective.
-type share struct {
+// collectiveBuffers is a collective and this rank's buffers for it.
+type collectiveBuffers struct {
 	task
-	send, recv span // of no allocation where this rank sends or receives nothing
+	send, recv span // the allocation is nil if this rank sends or receives nothing
 }
 
-// meet is a rank's part of a collective, in its stream. Where the others do not come, or fail, it lasts until the
-// communicator is ended.
-func (c *comm) meet(s *share) error {
-	c.meeting.Lock()
-	defer c.meeting.Unlock()
+// runCollective executes this rank's part of a collective, in stream order. If peers are absent or fail, it
+// blocks until the communicator is stopped.
+func (c *comm) runCollective(s *collectiveBuffers) error {
+	c.collectiveMu.Lock()
+	defer c.collectiveMu.Unlock()
 	var unwritten error
 	for _, part := range []*span{&s.send, &s.recv} {
 		if part.allocation == nil {
 			continue
 		}
 		if _, err := part.bytes(); err != nil {
-			return err // who does not come for that leaves the others waiting
+			return err // this rank never joins, so its peers keep waiting
 		}
 		if at := part.unwritten(); at >= 0 && part == &s.send {
-			unwritten = &unnoticed{fmt.Sprintf("byte %d of %v goes to other ranks, and nobody has written it", at, part.allocation)}
+			unwritten = &silentError{fmt.Sprintf("byte %d of %v goes to other ranks, and nobody has written it", at, part.allocation)}
 		}
 	}
 	var gone *refusal
@@ -229,21 +231,21 @@ func (c *comm) meet(s *share) error {
 	case errors.As(err, &gone):
 		return err
 	case err != nil:
-		<-c.stopped // what an aborted collective leaves is nothing to rely on
+		<-c.stopped // block until the abort; the output is then undefined
 		return nil
 	}
 	if s.recv.allocation != nil {
-		s.recv.mark()
+		s.recv.markWritten()
 	}
 	return unwritten
 }
 
-// exchange sends what the rank has to send, and receives what it is to receive.
-func (c *comm) exchange(s *share) error {
+// exchange sends this rank's input to the hub and receives its output.
+func (c *comm) exchange(s *collectiveBuffers) error {
 	if isDone(c.stopped) {
 		return net.ErrClosed
 	}
-	if err := c.line.say(sayTask, s.task); err != nil {
+	if err := c.line.sendControl(frameTask, s.task); err != nil {
 		return err
 	}
 	select {

@@ -15,9 +15,9 @@ import (
 	"time"
 )
 
-// hub is what the process that made unique ids does for their ranks, which are in this process or in others:
-// they come by a pipe, or by its TCP socket. It brings them together, and makes what each of them receives
-// from what all send. It has no memory of a device's: each rank reads and writes its own.
+// hub is the rendezvous server in the process that created the unique IDs. Ranks in the same process
+// connect through a pipe, and others over TCP. It matches their collectives, and computes each rank's
+// output from all ranks' inputs. It never accesses device memory: each rank reads and writes its own.
 type hub struct {
 	refuse  func(call string, err error)
 	socket  net.Listener
@@ -25,7 +25,7 @@ type hub struct {
 
 	mu     sync.Mutex
 	groups map[[128]byte]*commGroup
-	lines  map[*line]bool // open ones
+	lines  map[*hubConn]bool // the open connections
 	closed bool
 }
 
@@ -41,7 +41,7 @@ func openHub(host string, refuse func(call string, err error)) (*hub, error) {
 	if err != nil {
 		return nil, deny(NCCLSystemError, "no socket: %v", err)
 	}
-	h := &hub{refuse: refuse, socket: socket, groups: map[[128]byte]*commGroup{}, lines: map[*line]bool{}}
+	h := &hub{refuse: refuse, socket: socket, groups: map[[128]byte]*commGroup{}, lines: map[*hubConn]bool{}}
 	h.working.Go(func() {
 		for {
 			conn, err := socket.Accept()
@@ -49,7 +49,7 @@ func openHub(host string, refuse func(call string, err error)) (*hub, error) {
 			case errors.Is(err, net.ErrClosed):
 				return
 			case err != nil:
-				time.Sleep(10 * time.Millisecond) // no more files, perhaps
+				time.Sleep(10 * time.Millisecond) // probably out of file descriptors; retry
 			default:
 				h.working.Go(func() { h.serve(conn) })
 			}
@@ -58,25 +58,25 @@ func openHub(host string, refuse func(call string, err error)) (*hub, error) {
 	return h, nil
 }
 
-// newID is ncclGetUniqueId.
+// newID implements ncclGetUniqueId.
 func (h *hub) newID() (id [128]byte) {
 	copy(id[:], idPrefix+h.socket.Addr().String())
 	_, _ = rand.Read(id[idRandomOffset:]) // never fails
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.groups[id] = &commGroup{seats: map[int]*seat{}}
+	h.groups[id] = &commGroup{members: map[int]*hubRank{}}
 	return id
 }
 
-// has tells whether it made an id.
+// has reports whether this hub created the unique ID.
 func (h *hub) has(id [128]byte) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.groups[id] != nil
 }
 
-// reach connects to the hub of an id: this process's own, where it has made it, or that of another one.
-func (h *hub) reach(id [128]byte) (net.Conn, error) {
+// dial connects to the hub that created id, which may be this one or another process's.
+func (h *hub) dial(id [128]byte) (net.Conn, error) {
 	if h != nil && h.has(id) {
 		mine, its := net.Pipe()
 		h.working.Go(func() { h.serve(its) })
@@ -86,63 +86,63 @@ func (h *hub) reach(id [128]byte) (net.Conn, error) {
 	if !ok {
 		return nil, deny(NCCLSystemError, "nobody listens where this unique id says")
 	}
-	conn, err := net.DialTimeout("tcp", address, greeting)
+	conn, err := net.DialTimeout("tcp", address, handshakeTimeout)
 	if err != nil {
 		return nil, deny(NCCLRemoteError, "nobody listens where this unique id says: %v", err)
 	}
 	return conn, nil
 }
 
-// greeting is how long who connects may take to say who it is, and the hub to answer.
-const greeting = 30 * time.Second
+// handshakeTimeout limits how long a rank may take to send its hello, and the hub to reply.
+const handshakeTimeout = 30 * time.Second
 
-// seat is a rank, as its hub has it.
-type seat struct {
+// hubRank is the hub's record of one rank.
+type hubRank struct {
 	hello
-	line  *line
-	far   bool // it is in another process
-	group *commGroup
-	task  *task // what it has come to do
-	left  bool
+	line   *hubConn
+	remote bool // the rank is in another process
+	group  *commGroup
+	task   *task // the collective that it is waiting in, if any
+	left   bool
 }
 
-// errLeft is the orderly end of a rank.
+// errLeft means that a rank disconnected cleanly.
 var errLeft = errors.New("it has left")
 
-// serve speaks with a rank until its end.
+// serve handles one rank's connection until it ends.
 func (h *hub) serve(conn net.Conn) {
 	_, far := conn.(*net.TCPConn)
-	s := &seat{line: newLine(conn), far: far}
+	s := &hubRank{line: newHubConn(conn), remote: far}
 	defer s.line.close()
 	if !h.enter(s.line) {
 		return
 	}
 	defer h.leave(s.line)
-	_ = conn.SetReadDeadline(time.Now().Add(greeting))
-	err := s.line.listen(func(kind byte, words []byte) error {
+	_ = conn.SetReadDeadline(time.Now().Add(handshakeTimeout))
+	err := s.line.listen(func(kind byte, payload []byte) error {
 		switch {
-		case s.group == nil && kind == sayHello:
+		case s.group == nil && kind == frameHello:
 			_ = conn.SetReadDeadline(time.Time{})
-			return h.admit(s, words)
-		case s.group != nil && kind == sayTask:
-			return s.group.come(h, s, words)
-		case s.group != nil && kind == sayLeave:
+			return h.admit(s, payload)
+		case s.group != nil && kind == frameTask:
+			return s.group.arrive(h, s, payload)
+		case s.group != nil && kind == frameLeave:
 			return errLeft
 		}
 		return fmt.Errorf("a frame of kind %d, which is out of place", kind)
 	})
 	if isDone(s.line.cut) {
-		err = errLeft // by this hub's end
+		err = errLeft // the hub itself closed the connection
 	}
 	if s.group != nil {
-		s.group.gone(s, err)
+		s.group.rankLeft(s, err)
 	}
 	if !errors.Is(err, errLeft) && !errors.Is(err, io.EOF) {
 		h.refuse("bootstrap root", err)
 	}
 }
 
-func (h *hub) enter(l *line) bool {
+func (h *hub) enter(l *hubConn) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if !h.closed {
@@ -151,50 +151,51 @@ func (h *hub) enter(l *line) bool {
 	return !h.closed
 }
 
-func (h *hub) leave(l *line) {
+func (h *hub) leave(l *hubConn) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	delete(h.lines, l)
 }
 
-// close ends all that the hub does. Ranks that are still there are told that it is over.
+// close shuts down the hub, after notifying the ranks that are still connected.
 func (h *hub) close() {
 	h.mu.Lock()
 	h.closed = true
-	var seats []*seat
+	var members []*hubRank
 	for _, g := range h.groups {
-		seats = append(seats, g.present(nil)...)
+		members = append(members, g.present(nil)...)
 	}
 	h.mu.Unlock()
 	_ = h.socket.Close()
-	told := make(chan struct{})
-	go func() { defer close(told); tell(seats, sayOver, nil) }()
+	sent := make(chan struct{})
+	go func() { defer close(sent); broadcast(members, framePeerLeft, nil) }()
 	select {
-	case <-told:
-	case <-time.After(patience):
+	case <-sent:
+	case <-time.After(closeTimeout):
 	}
 	h.mu.Lock()
 	for l := range h.lines {
 		l.close()
 	}
 	h.mu.Unlock()
-	<-told
+	<-sent
 	h.working.Wait()
 }
 
-// commGroup is the ranks of a unique id.
+// commGroup is the set of ranks that use one unique ID.
 type commGroup struct {
-	mu     sync.Mutex
-	ranks  int           // 0: nobody has come yet
-	seats  map[int]*seat // by rank, those that have joined
-	broken bool          // its root has given up: nobody will ever be ready
-	number int           // of the next collective
+	mu      sync.Mutex
+	ranks   int              // the communicator's size; 0 until the first rank joins
+	members map[int]*hubRank // the ranks that have joined, by rank
+	broken  bool             // ranks disagreed on the size, so initialization never completes
+	number  int              // the next collective's sequence number
 }
 
-// admit takes a rank in, or refuses it. When the last has come all are told that they are ready, or why not.
-func (h *hub) admit(s *seat, words []byte) error {
+// admit accepts or rejects a rank. When the last rank joins, all are sent either their ring neighbors or
+// the reason for failure.
+func (h *hub) admit(s *hubRank, payload []byte) error {
 	var err error
-	if s.hello, err = understood[hello](words); err != nil {
+	if s.hello, err = decodeJSON[hello](payload); err != nil {
 		return err
 	}
 	h.mu.Lock()
@@ -204,15 +205,15 @@ func (h *hub) admit(s *seat, words []byte) error {
 		return fmt.Errorf("rank %d of %d of a communicator that is none", s.Rank, s.Ranks)
 	}
 	answer, complete := g.admit(s)
-	if err := s.line.say(sayWelcome, answer); err != nil {
+	if err := s.line.sendControl(frameWelcome, answer); err != nil {
 		return err
 	}
 	switch {
 	case answer.Result != NCCLSuccess:
 		return errLeft
 	case complete:
-		if why := g.unusable(); why != "" {
-			tell(g.present(nil), sayNews, news{Result: NCCLInvalidUsage, Why: why})
+		if why := g.validate(); why != "" {
+			broadcast(g.present(nil), frameStatus, commStatus{Result: NCCLInvalidUsage, Why: why})
 		} else {
 			announceReady(g.present(nil))
 		}
@@ -221,16 +222,16 @@ func (h *hub) admit(s *seat, words []byte) error {
 }
 
 // announceReady sends every rank its ring neighbors.
-func announceReady(ring []*seat) {
+func announceReady(ring []*hubRank) {
 	var all sync.WaitGroup
 	for i, s := range ring {
 		prev, next := ring[(i+len(ring)-1)%len(ring)], ring[(i+1)%len(ring)]
-		all.Go(func() { _ = s.line.say(sayReady, neighbors{prev.hello, s.hello, next.hello}) }) // the rank's reader reports errors
+		all.Go(func() { _ = s.line.sendControl(frameReady, neighbors{prev.hello, s.hello, next.hello}) }) // the rank's reader reports errors
 	}
 	all.Wait()
 }
 
-func (g *commGroup) admit(s *seat) (answer news, complete bool) {
+func (g *commGroup) admit(s *hubRank) (answer commStatus, complete bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.ranks == 0 {
@@ -240,16 +241,17 @@ func (g *commGroup) admit(s *seat) (answer news, complete bool) {
 	case g.ranks != s.Ranks:
 		g.broken = true
 		s.group = g
-		return news{Fault: true, Why: fmt.Sprintf("bootstrap root: mismatch in rank count from procs %d : %d; all ranks wait for ever", g.ranks, s.Ranks)}, false
-	case g.seats[s.Rank] != nil:
-		return news{Result: NCCLInternalError, Why: fmt.Sprintf("bootstrap root: rank %d of %d ranks has already checked in", s.Rank, s.Ranks)}, false
+		return commStatus{Fault: true, Why: fmt.Sprintf("bootstrap root: mismatch in rank count from procs %d : %d; all ranks wait for ever", g.ranks, s.Ranks)}, false
+	case g.members[s.Rank] != nil:
+		return commStatus{Result: NCCLInternalError, Why: fmt.Sprintf("bootstrap root: rank %d of %d ranks has already checked in", s.Rank, s.Ranks)}, false
 	}
-	g.seats[s.Rank], s.group = s, g
-	return answer, len(g.seats) == g.ranks && !g.broken
+	g.members[s.Rank], s.group = s, g
+	return answer, len(g.members) == g.ranks && !g.broken
 }
 
-// unusable says why ranks that have all joined cannot be a communicator, as initTransportsRank does.
-func (g *commGroup) unusable() string {
+// validate returns why the joined ranks cannot form a communicator, or "". It mirrors NCCL's
+// initTransportsRank.
+func (g *commGroup) validate() string {
 	all := g.present(nil)
 	for i, a := range all {
 		for _, b := range all[:i] {
@@ -266,43 +268,44 @@ func (g *commGroup) unusable() string {
 	return ""
 }
 
-// present returns the ranks that are there, but one, in order.
-func (g *commGroup) present(but *seat) (list []*seat) {
+// present returns the connected ranks in order, omitting except.
+func (g *commGroup) present(except *hubRank) (list []*hubRank) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for rank := range g.ranks {
-		if s := g.seats[rank]; s != nil && s != but && !s.left {
+		if s := g.members[rank]; s != nil && s != except && !s.left {
 			list = append(list, s)
 		}
 	}
 	return list
 }
 
-// tell says something to ranks, and is not held up by one that does not listen: the others are told all the same.
-func tell(seats []*seat, kind byte, v any) {
+// broadcast sends a frame to the ranks concurrently, so that an unresponsive one does not delay the others.
+func broadcast(members []*hubRank, kind byte, v any) {
 	var all sync.WaitGroup
-	for _, s := range seats {
-		all.Go(func() { _ = s.line.say(kind, v) }) // an error is the end of that rank, which its own listener finds
+	for _, s := range members {
+		all.Go(func() { _ = s.line.sendControl(kind, v) }) // a failed connection is detected by that rank's reader
 	}
 	all.Wait()
 }
 
-// gone takes back what a rank has brought, and tells the others of its end: what has not left has died.
-func (g *commGroup) gone(s *seat, why error) {
+// rankLeft drops a disconnected rank's pending collective and notifies the others. A rank that did not
+// leave cleanly counts as dead.
+func (g *commGroup) rankLeft(s *hubRank, why error) {
 	g.mu.Lock()
 	s.left, s.task = true, nil
 	g.mu.Unlock()
 	if errors.Is(why, errLeft) {
-		tell(g.present(s), sayOver, nil)
+		broadcast(g.present(s), framePeerLeft, nil)
 		return
 	}
-	tell(g.present(s), sayNews, news{Result: NCCLRemoteError, Why: fmt.Sprintf("the connection of rank %d has ended: %v", s.Rank, why)})
+	broadcast(g.present(s), frameStatus, commStatus{Result: NCCLRemoteError, Why: fmt.Sprintf("the connection of rank %d has ended: %v", s.Rank, why)})
 }
 
-// come notes what a rank has come to do. The last one's arrival begins it, unless ranks differ: then all are
-// told, and nothing ends.
-func (g *commGroup) come(h *hub, s *seat, words []byte) error {
-	t, err := understood[task](words)
+// arrive records that a rank has reached a collective. The last arrival starts it. If the ranks'
+// collectives differ, all get an error and none completes.
+func (g *commGroup) arrive(h *hub, s *hubRank, payload []byte) error {
+	t, err := decodeJSON[task](payload)
 	if err == nil {
 		err = t.check(s.Ranks)
 	}
@@ -315,76 +318,77 @@ func (g *commGroup) come(h *hub, s *seat, words []byte) error {
 		return errors.New("a task before the last one is done")
 	}
 	s.task = &t
-	var seats []*seat
+	var members []*hubRank
 	for rank := range g.ranks {
-		if other := g.seats[rank]; other != nil && other.task != nil {
-			seats = append(seats, other)
+		if other := g.members[rank]; other != nil && other.task != nil {
+			members = append(members, other)
 		}
 	}
-	if len(seats) < g.ranks {
+	if len(members) < g.ranks {
 		return nil
 	}
-	for _, other := range seats {
-		if *other.task != *seats[0].task {
-			why := fmt.Sprintf("message truncated: collective %d is %s on rank 0 and %s on rank %d", g.number, seats[0].task, other.task, other.Rank)
-			h.working.Go(func() { tell(seats, sayNews, news{Result: NCCLInvalidUsage, Why: why, Fault: true}) })
+	for _, other := range members {
+		if *other.task != *members[0].task {
+			why := fmt.Sprintf("message truncated: collective %d is %s on rank 0 and %s on rank %d", g.number, members[0].task, other.task, other.Rank)
+			h.working.Go(func() { broadcast(members, frameStatus, commStatus{Result: NCCLInvalidUsage, Why: why, Fault: true}) })
 			return nil
 		}
 	}
-	for _, other := range seats {
+	for _, other := range members {
 		other.task = nil
 	}
 	g.number++
-	h.working.Go(func() { carry(t, seats) })
+	h.working.Go(func() { runTransfer(t, members) })
 	return nil
 }
 
-// carry makes what ranks receive of what they send, a piece at a time: no rank gets a piece before all have sent
-// theirs, so that it may be in place. A rank that ends meanwhile leaves the others waiting, for ever: what they
-// send is dropped.
-func carry(t task, seats []*seat) {
-	if !carried(t, seats) {
-		for _, s := range seats {
+// runTransfer moves a collective's data chunk by chunk. No rank receives a chunk before all have sent
+// theirs, so collectives can run in place. If a rank disconnects midway, the others wait forever and their
+// data is discarded.
+func runTransfer(t task, members []*hubRank) {
+	if !transfer(t, members) {
+		for _, s := range members {
 			s.line.drop()
 		}
 	}
 }
 
-func carried(t task, seats []*seat) bool {
-	for _, s := range seats {
-		if s.line.say(sayGo, nil) != nil {
+func transfer(t task, members []*hubRank) bool {
+	for _, s := range members {
+		if s.line.sendControl(frameStart, nil) != nil {
 			return false
 		}
 	}
-	// What is in this process comes last: where it has its own, so have those whom it could leave by ending.
-	outward := slices.Clone(seats)
-	slices.SortStableFunc(outward, func(a, b *seat) int {
+	// Send to local ranks last, so that this process cannot finish and exit before remote ranks have their
+	// data.
+	outward := slices.Clone(members)
+	slices.SortStableFunc(outward, func(a, b *hubRank) int {
 		switch {
-		case a.far == b.far:
+		case a.remote == b.remote:
 			return 0
-		case a.far:
+		case a.remote:
 			return -1
 		}
 		return 1
 	})
-	buffer, sum := make([]byte, min(mostData, t.Count*sizeOf(t.Type))), []byte(nil)
-	for step := range t.steps(len(seats)) {
+	buffer, sum := make([]byte, min(maxDataBytes, t.Count*sizeOf(t.Type))), []byte(nil)
+	for step := range t.steps(len(members)) {
 		piece := buffer[:step.n]
 		sum = sum[:0]
-		for hop := range seats {
+		for hop := range members {
 			// A ring reduction ends at its receiver; an all-reduce (to is -1) ends at the last rank.
-			s := seats[(step.to+1+hop)%len(seats)]
+			s := members[(step.to+1+hop)%len(members)]
 			if !step.sends(s.Rank) {
 				continue
 			}
 			if s.line.receive(piece) != nil {
 				return false
 			}
-			if t.adds() {
+			if t.isReduction() {
 				sum = add(t.Type, sum, piece, hop == 0)
 			}
 		}
-		if t.adds() {
+		if t.isReduction() {
 			piece = sum
 		}
 		for _, s := range outward {

@@ -13,66 +13,67 @@ import (
 	"time"
 )
 
-// What a rank and its hub say to each other is frames: eight bytes, which are the kind, three zeros and the
-// length of what follows, and that many bytes. Those of data are raw; the others are JSON, or nothing.
+// A rank and its hub exchange frames. The 8-byte header holds the kind, three zero bytes and the payload's
+// length. Data frames carry raw bytes, and the others JSON or nothing.
 const (
-	// By a rank.
-	sayHello = 1 + iota // hello: who it is; the first that it says
-	sayTask             // task: what it has come to do
-	sayLeave            // it does no more
+	// Sent by a rank.
+	frameHello = 1 + iota // hello: identifies the rank; always the first frame
+	frameTask             // task: the collective that the rank has reached
+	frameLeave            // the rank is disconnecting cleanly
 
-	// By the hub.
-	sayWelcome // news: the answer to hello
-	sayReady   // neighbors: all ranks have joined
-	sayGo      // all ranks have come to do the task; data follow, as task.steps has them
-	sayNews    // news: what has happened to the communicator
-	sayOver    // a rank has left, so there will be no more to do
+	// Sent by the hub.
+	frameWelcome  // commStatus: the reply to the hello
+	frameReady    // neighbors: all ranks have joined
+	frameStart    // all ranks have reached the collective; data follows, as in task.steps
+	frameStatus   // commStatus: an asynchronous error
+	framePeerLeft // a rank has left, so no further collective can complete
 
-	// By both.
-	sayData
+	// Sent by both.
+	frameData
 )
 
 const (
-	headerBytes = 8
-	mostWords   = 8 << 10 // bytes of JSON
-	mostData    = 1 << 20 // bytes of a frame of data; a multiple of every element's size
+	headerBytes     = 8
+	maxControlBytes = 8 << 10 // maximum JSON payload
+	maxDataBytes    = 1 << 20 // maximum data payload; a multiple of every element size
 )
 
-// hello is how a rank introduces itself.
+// hello is a rank's first message to the hub.
 type hello struct {
 	ID      [128]byte
-	Version int // of NCCL
+	Version int // the rank's NCCL version
 	Ranks   int
 	Rank    int
-	Host    string // machines differ in it: NCCL's hostHash
-	Bus     uint64 // where the device is on its PCI bus: NCCL's busId
+	Host    string // identifies the node, like NCCL's hostHash
+	Bus     uint64 // the GPU's PCI address, like NCCL's busId
 	Device  int    // ordinal
 	Network string // selected for traffic between nodes
 }
 
-// news is what a hub tells a rank.
-type news struct {
-	Result NCCLResult // Success: it changes nothing
+// commStatus is a status message from the hub to a rank.
+type commStatus struct {
+	Result NCCLResult // Success leaves the communicator's state unchanged
 	Why    string
-	Fault  bool // the ranks' program is wrong, which is reported
+	Fault  bool // the ranks misused NCCL, which is reported as a Fault
 }
 
-// line is one end of the connection between a rank and its hub. Whoever wants may write, and one goroutine
-// reads: what is data it puts where somebody else wants it, so that both can say something at any time.
-type line struct {
+// hubConn is one end of the connection between a rank and its hub. Any goroutine may write. One goroutine
+// reads, and delivers data frames directly into the receiver's buffer, so both ends can send control frames
+// at any time.
+type hubConn struct {
 	conn    net.Conn
 	writing sync.Mutex
-	wanted  chan []byte   // where the next frame of data is to go
-	got     chan error    // that it is there
-	ended   chan struct{} // closed when nothing is read any more
-	cut     chan struct{} // closed by this end's close
+	wanted  chan []byte   // the buffer for the next data frame
+	got     chan error    // the result of reading into that buffer
+	ended   chan struct{} // closed when the reader has exited
+	cut     chan struct{} // closed when this end is closed
 	once    sync.Once
-	dropped chan struct{} // closed when nobody wants data any more
+	dropped chan struct{} // closed when incoming data is to be discarded
 	drop    func()
 }
 
-func newLine(conn net.Conn) *line {
-	l := &line{
+func newHubConn(conn net.Conn) *hubConn {
+	l := &hubConn{
 		conn: conn, wanted: make(chan []byte), got: make(chan error, 1),
 		ended: make(chan struct{}), cut: make(chan struct{}), dropped: make(chan struct{}),
 	}
@@ -80,25 +81,25 @@ func newLine(conn net.Conn) *line {
 	return l
 }
 
-// say writes a frame without words, or with those that v is in JSON.
-func (l *line) say(kind byte, v any) error {
-	var words []byte
+// sendControl writes a control frame whose payload is v as JSON, or empty if v is nil.
+func (l *hubConn) sendControl(kind byte, v any) error {
+	var payload []byte
 	if v != nil {
-		words, _ = json.Marshal(v) // of hello, task and news, which can all be written
+		payload, _ = json.Marshal(v) // cannot fail for the message types
 	}
 	l.writing.Lock()
 	defer l.writing.Unlock()
-	return l.write(kind, words)
+	return l.write(kind, payload)
 }
 
-// send writes a frame of data.
-func (l *line) send(data []byte) error {
+// send writes a data frame.
+func (l *hubConn) send(data []byte) error {
 	l.writing.Lock()
 	defer l.writing.Unlock()
-	return l.write(sayData, data)
+	return l.write(frameData, data)
 }
 
-func (l *line) write(kind byte, b []byte) error {
+func (l *hubConn) write(kind byte, b []byte) error {
 	header := [headerBytes]byte{kind}
 	binary.LittleEndian.PutUint32(header[4:], uint32(len(b)))
 	parts := net.Buffers{header[:]}
@@ -109,8 +110,8 @@ func (l *line) write(kind byte, b []byte) error {
 	return err
 }
 
-// receive reads a frame of data that fills b. When it returns nobody writes to b any more.
-func (l *line) receive(b []byte) error {
+// receive reads one data frame, which must fill b exactly. b is not written after it returns.
+func (l *hubConn) receive(b []byte) error {
 	select {
 	case l.wanted <- b:
 		return <-l.got
@@ -121,9 +122,9 @@ func (l *line) receive(b []byte) error {
 
 var errEnded = errors.New("the connection has ended")
 
-// listen reads until the connection ends, and returns why. Frames other than data go to hear, which must not
-// wait for what the other end has yet to say.
-func (l *line) listen(hear func(kind byte, words []byte) error) error {
+// listen reads frames until the connection ends, and returns the cause. Control frames go to handle, which
+// must not block on later frames.
+func (l *hubConn) listen(handle func(kind byte, payload []byte) error) error {
 	defer close(l.ended)
 	var header [headerBytes]byte
 	for {
@@ -131,20 +132,20 @@ func (l *line) listen(hear func(kind byte, words []byte) error) error {
 			return err
 		}
 		kind, n := header[0], binary.LittleEndian.Uint32(header[4:])
-		most := uint32(mostWords)
-		if kind == sayData {
-			most = mostData
+		limit := uint32(maxControlBytes)
+		if kind == frameData {
+			limit = maxDataBytes
 		}
-		if kind == 0 || kind > sayData || header[1]|header[2]|header[3] != 0 || n > most {
+		if kind == 0 || kind > frameData || header[1]|header[2]|header[3] != 0 || n > limit {
 			return fmt.Errorf("%x begins no frame", header)
 		}
 		var err error
-		if kind == sayData {
-			err = l.hand(int(n))
+		if kind == frameData {
+			err = l.deliverData(int(n))
 		} else {
-			words := make([]byte, n)
-			if _, err = io.ReadFull(l.conn, words); err == nil {
-				err = hear(kind, words)
+			payload := make([]byte, n)
+			if _, err = io.ReadFull(l.conn, payload); err == nil {
+				err = handle(kind, payload)
 			}
 		}
 		if err != nil {
@@ -153,8 +154,8 @@ func (l *line) listen(hear func(kind byte, words []byte) error) error {
 	}
 }
 
-// hand reads a frame of data to where it is wanted, or to nowhere once it is wanted no more.
-func (l *line) hand(n int) error {
+// deliverData reads a data frame into the waiting receiver's buffer, or discards it after drop.
+func (l *hubConn) deliverData(n int) error {
 	select {
 	case b := <-l.wanted:
 		err := fmt.Errorf("%d bytes, where %d are due", n, len(b))
@@ -171,30 +172,30 @@ func (l *line) hand(n int) error {
 	}
 }
 
-// patience is how long an orderly end may take.
-const patience = 5 * time.Second
+// closeTimeout limits how long a clean disconnect may take.
+const closeTimeout = 5 * time.Second
 
-// leave says that this rank does no more, and waits until the hub has told the others, but not for long. A frame
-// that is under way comes first. Where the hub does not listen, the others see a connection that ends.
-func (l *line) leave() {
-	_ = l.conn.SetWriteDeadline(time.Now().Add(patience))
+// leave disconnects cleanly: after any frame in progress it sends frameLeave, and waits up to closeTimeout
+// for the hub to notify the other ranks. If the hub does not respond, they see a broken connection.
+func (l *hubConn) leave() {
+	_ = l.conn.SetWriteDeadline(time.Now().Add(closeTimeout))
 	l.writing.Lock()
-	if l.write(sayLeave, nil) == nil {
+	if l.write(frameLeave, nil) == nil {
 		select {
 		case <-l.ended:
-		case <-time.After(patience):
+		case <-time.After(closeTimeout):
 		}
 	}
 	l.writing.Unlock()
 	l.close()
 }
 
-func (l *line) close() {
+func (l *hubConn) close() {
 	l.once.Do(func() {
 		close(l.cut)
-		_ = l.conn.Close() // what is lost, the other end finds
+		_ = l.conn.Close() // the other end detects any lost data
 	})
 }
 
-// understood reads words of JSON.
-func understood[T any](words []byte) (v T, err error) { return v, json.Unmarshal(words, &v) }
+// decodeJSON decodes a control frame's payload.
+func decodeJSON[T any](payload []byte) (v T, err error) { return v, json.Unmarshal(payload, &v) }

@@ -16,8 +16,9 @@ import (
 	"go.uber.org/goleak"
 )
 
-// hubAlone is a hub that no machine has. It is closed at the end of the test, and leaves nothing.
-func hubAlone(t testing.TB) (h *hub, refused func() string) {
+// standaloneHub starts a hub without a machine. It is closed at the end of the test and must leak no
+// goroutines.
+func standaloneHub(t testing.TB) (h *hub, refused func() string) {
 	t.Helper()
 	noLeaks := goleak.IgnoreCurrent()
 	t.Cleanup(func() { goleak.VerifyNone(t, noLeaks) })
@@ -42,55 +43,55 @@ func hubAlone(t testing.TB) (h *hub, refused func() string) {
 	}
 }
 
-// framed is a frame with these bytes.
-func framed(kind byte, b []byte) []byte {
+// rawFrame returns a frame with the given payload.
+func rawFrame(kind byte, b []byte) []byte {
 	header := [headerBytes]byte{kind}
 	binary.LittleEndian.PutUint32(header[4:], uint32(len(b)))
 	return append(header[:], b...)
 }
 
-// inJSON is a frame with these words.
-func inJSON(kind byte, v any) []byte {
-	words, err := json.Marshal(v)
+// jsonFrame returns a frame whose payload is v as JSON.
+func jsonFrame(kind byte, v any) []byte {
+	payload, err := json.Marshal(v)
 	if err != nil {
 		panic(err)
 	}
-	return framed(kind, words)
+	return rawFrame(kind, payload)
 }
 
-func TestAHubRefusesWhatIsNoRank(t *testing.T) {
-	h, refused := hubAlone(t)
+func TestHubRejectsMalformedFrames(t *testing.T) {
+	h, refused := standaloneHub(t)
 	id := h.newID()
 	hi := hello{ID: id, Version: 22907, Ranks: 1}
 	other := hi
 	other.ID[127]++
 	beyond := hi
 	beyond.Rank = 1
-	long := framed(sayHello, nil)
-	binary.LittleEndian.PutUint32(long[4:], mostWords+1)
-	joined := inJSON(sayHello, hi)
+	long := rawFrame(frameHello, nil)
+	binary.LittleEndian.PutUint32(long[4:], maxControlBytes+1)
+	joined := jsonFrame(frameHello, hi)
 	sum := task{Call: "ncclAllReduce", Count: 4, Type: ncclFloat32, Root: -1}
-	change := func(f func(*task)) []byte { t := sum; f(&t); return inJSON(sayTask, t) }
+	change := func(f func(*task)) []byte { t := sum; f(&t); return jsonFrame(frameTask, t) }
 	for why, b := range map[string][]byte{
 		"begins no frame":                     []byte("GET / HTTP/1.1\r\n\r\n"),
 		"0122000000000000 begins no frame":    {1, 0x22, 0, 0, 0, 0, 0, 0},
 		"01000000":                            long,
 		"unexpected EOF":                      joined[:20],
-		"invalid character 'h'":               framed(sayHello, []byte("hello")),
-		"a frame of kind 2, which":            inJSON(sayTask, sum),
-		"rank 0 of 1 of a communicator that":  inJSON(sayHello, other),
-		"rank 1 of 1 of a communicator that":  inJSON(sayHello, beyond),
+		"invalid character 'h'":               rawFrame(frameHello, []byte("hello")),
+		"a frame of kind 2, which":            jsonFrame(frameTask, sum),
+		"rank 0 of 1 of a communicator that":  jsonFrame(frameHello, other),
+		"rank 1 of 1 of a communicator that":  jsonFrame(frameHello, beyond),
 		"a frame of kind 1, which":            slices.Concat(joined, joined),
-		"a frame of kind 6, which":            slices.Concat(joined, framed(sayGo, nil)),
+		"a frame of kind 6, which":            slices.Concat(joined, rawFrame(frameStart, nil)),
 		"no collective of 1 ranks: ncclSend":  slices.Concat(joined, change(func(t *task) { t.Call = "ncclSend" })),
 		"no collective of 1 ranks: ncclAllRe": slices.Concat(joined, change(func(t *task) { t.Type = 6 })),
 		"ncclBroadcast of 4 of type 7, root 1": slices.Concat(joined, change(func(t *task) {
 			t.Call, t.Root = "ncclBroadcast", 1
 		})),
-		"8 bytes, where 16 are due": slices.Concat(joined, inJSON(sayTask, sum), framed(sayData, make([]byte, 8))),
+		"8 bytes, where 16 are due": slices.Concat(joined, jsonFrame(frameTask, sum), rawFrame(frameData, make([]byte, 8))),
 	} {
 		h.mu.Lock()
-		h.groups[id] = &commGroup{seats: map[int]*seat{}} // as if nobody had come before
+		h.groups[id] = &commGroup{members: map[int]*hubRank{}} // reset the group, so that the rank can join again
 		h.mu.Unlock()
 		conn, err := net.Dial("tcp", h.socket.Addr().String())
 		if err != nil {
@@ -107,22 +108,22 @@ func TestAHubRefusesWhatIsNoRank(t *testing.T) {
 	}
 }
 
-func TestASumThroughAHubIsOfAllThatWasSent(t *testing.T) {
-	h, _ := hubAlone(t)
+func TestHubSumsDataOfAllRanks(t *testing.T) {
+	h, _ := standaloneHub(t)
 	id := h.newID()
-	var lines []*line
+	var lines []*hubConn
 	for rank := range 2 {
-		conn, err := h.reach(id)
+		conn, err := h.dial(id)
 		if err != nil {
 			t.Fatal(err)
 		}
-		l := newLine(conn)
-		go func() { _ = l.listen(func(byte, []byte) error { return nil }) }() // to the end of the line
+		l := newHubConn(conn)
+		go func() { _ = l.listen(func(byte, []byte) error { return nil }) }() // runs until the connection closes
 		t.Cleanup(l.close)
-		if err := l.say(sayHello, hello{ID: id, Ranks: 2, Rank: rank, Bus: uint64(rank)}); err != nil {
+		if err := l.sendControl(frameHello, hello{ID: id, Ranks: 2, Rank: rank, Bus: uint64(rank)}); err != nil {
 			t.Fatal(err)
 		}
-		if err := l.say(sayTask, task{Call: "ncclReduce", Count: 1, Type: ncclInt32, Root: 1}); err != nil {
+		if err := l.sendControl(frameTask, task{Call: "ncclReduce", Count: 1, Type: ncclInt32, Root: 1}); err != nil {
 			t.Fatal(err)
 		}
 		lines = append(lines, l)
@@ -138,15 +139,15 @@ func TestASumThroughAHubIsOfAllThatWasSent(t *testing.T) {
 	}
 }
 
-// FuzzWhatComesToAHub gives a hub what a rank could say, which takes what it understands and refuses the rest: it
-// neither panics nor waits for ever, and another communicator of it works afterwards.
-func FuzzWhatComesToAHub(f *testing.F) {
-	sum := inJSON(sayTask, task{Call: "ncclAllReduce", Count: 2, Type: ncclBFloat16, Root: -1})
-	f.Add(true, slices.Concat(sum, framed(sayData, []byte{0, 0x3f, 0, 0x40}), framed(sayLeave, nil)))
+// The hub gets arbitrary bytes from a rank. It must neither panic nor hang, and a new communicator must
+// work afterwards.
+func FuzzHubProtocol(f *testing.F) {
+	sum := jsonFrame(frameTask, task{Call: "ncclAllReduce", Count: 2, Type: ncclBFloat16, Root: -1})
+	f.Add(true, slices.Concat(sum, rawFrame(frameData, []byte{0, 0x3f, 0, 0x40}), rawFrame(frameLeave, nil)))
 	f.Add(true, slices.Concat(sum, sum))
-	f.Add(true, inJSON(sayTask, task{Call: "ncclAllGather", Count: 1 << 40, Type: ncclFloat64, Root: -1}))
-	f.Add(true, framed(sayData, []byte("nobody asked")))
-	f.Add(false, inJSON(sayHello, hello{Ranks: 1}))
+	f.Add(true, jsonFrame(frameTask, task{Call: "ncclAllGather", Count: 1 << 40, Type: ncclFloat64, Root: -1}))
+	f.Add(true, rawFrame(frameData, []byte("nobody asked")))
+	f.Add(false, jsonFrame(frameHello, hello{Ranks: 1}))
 	f.Add(false, []byte("GET / HTTP/1.1\r\n\r\n"))
 	f.Fuzz(func(t *testing.T, joins bool, b []byte) {
 		h, err := openHub("", func(string, error) {})
@@ -155,24 +156,24 @@ func FuzzWhatComesToAHub(f *testing.F) {
 		}
 		defer h.close()
 		for _, x := range []struct {
-			said     []byte
-			patience time.Duration // a hub takes no data before it wants them
-		}{{b, 20 * time.Millisecond}, {slices.Concat(sum, framed(sayData, []byte{1, 2, 3, 4})), time.Minute}} {
+			input    []byte
+			patience time.Duration // the write timeout; the hub does not read data that it is not expecting
+		}{{b, 20 * time.Millisecond}, {slices.Concat(sum, rawFrame(frameData, []byte{1, 2, 3, 4})), time.Minute}} {
 			id := h.newID()
-			conn, err := h.reach(id)
+			conn, err := h.dial(id)
 			if err != nil {
 				t.Fatal(err)
 			}
 			answers := make(chan struct{})
 			go func() {
 				defer close(answers)
-				_, _ = io.Copy(io.Discard, conn) // to the end of it
+				_, _ = io.Copy(io.Discard, conn) // drain replies until the connection closes
 			}()
 			_ = conn.SetWriteDeadline(time.Now().Add(x.patience))
 			if joins {
-				_, _ = conn.Write(inJSON(sayHello, hello{ID: id, Ranks: 1}))
+				_, _ = conn.Write(jsonFrame(frameHello, hello{ID: id, Ranks: 1}))
 			}
-			_, err = conn.Write(x.said) // an error where the hub has had enough
+			_, err = conn.Write(x.input) // fails if the hub has rejected the connection
 			if x.patience == time.Minute && joins && err != nil {
 				t.Error(err)
 			}

@@ -12,10 +12,10 @@ import (
 	"github.com/gofsdp/gofsdp/cuda/sim"
 )
 
-// performer is a process, this one or another.
+// performer executes orders, in this process or in a child.
 type performer interface{ perform(o order) reply }
 
-func TestRanksOfSeveralProcessesGetTheSameBitsAsThoseOfOne(t *testing.T) {
+func TestNCCLResultsAreBitIdenticalAcrossProcesses(t *testing.T) {
 	for _, placement := range [][][]int{
 		{{0}, {1}},
 		{{0}, {1}, {2}, {3}},
@@ -27,7 +27,7 @@ func TestRanksOfSeveralProcessesGetTheSameBitsAsThoseOfOne(t *testing.T) {
 				n += len(mine)
 			}
 			r := ranks(t, n, sim.Config{})
-			want := r.workout(n, everyoneOf(n))
+			want := r.runAllCollectives(n, allRanks(n))
 			var all []*process
 			for range placement {
 				all = append(all, launch(t, sim.NCCL{}))
@@ -35,22 +35,22 @@ func TestRanksOfSeveralProcessesGetTheSameBitsAsThoseOfOne(t *testing.T) {
 			id := all[len(all)-1].perform(order{Do: "id"}).ID
 			for i, p := range all {
 				for _, k := range placement[i] {
-					r.says(int(p.perform(order{Do: "join", ID: id, Ranks: n, Rank: k, Device: k}).Result), sim.NCCLInProgress)
+					r.wantNCCL(int(p.perform(order{Do: "join", ID: id, Ranks: n, Rank: k, Device: k}).Result), sim.NCCLInProgress)
 				}
 			}
 			for i, p := range all {
 				for _, k := range placement[i] {
-					r.says(int(p.perform(order{Do: "until", Rank: k}).Result), sim.NCCLSuccess)
+					r.wantNCCL(int(p.perform(order{Do: "until", Rank: k}).Result), sim.NCCLSuccess)
 				}
-				p.tells(order{Do: "workout", Ranks: n, Mine: placement[i]})
+				p.send(order{Do: "workout", Ranks: n, Mine: placement[i]})
 			}
 			got := map[int][]byte{}
 			for i, p := range all {
-				maps.Copy(got, p.replies().Digests)
-				p.tells(order{Do: "finish", Mine: placement[i]})
+				maps.Copy(got, p.receive().Digests)
+				p.send(order{Do: "finish", Mine: placement[i]})
 			}
 			for _, p := range all {
-				p.replies()
+				p.receive()
 			}
 			for k := range n {
 				if len(want[k]) == 0 || !bytes.Equal(got[k], want[k]) {
@@ -61,16 +61,16 @@ func TestRanksOfSeveralProcessesGetTheSameBitsAsThoseOfOne(t *testing.T) {
 	}
 }
 
-// everyoneOf is all of n ranks.
-func everyoneOf(n int) (list []int) {
+// allRanks returns the ranks 0 to n-1.
+func allRanks(n int) (list []int) {
 	for k := range n {
 		list = append(list, k)
 	}
 	return list
 }
 
-// together joins ranks, each of a process, by the id of the first, and returns when all are ready.
-func together(t *testing.T, all ...performer) {
+// joinAll joins one rank per process with the first process's unique ID, and waits until all are ready.
+func joinAll(t *testing.T, all ...performer) {
 	t.Helper()
 	id := all[0].perform(order{Do: "id"}).ID
 	for k, p := range all {
@@ -79,57 +79,57 @@ func together(t *testing.T, all ...performer) {
 		}
 	}
 	for k, p := range all {
-		is(t, p, k, sim.NCCLSuccess)
+		wantState(t, p, k, sim.NCCLSuccess)
 	}
 }
 
-// is demands how a communicator becomes.
-func is(t *testing.T, p performer, rank int, want sim.NCCLResult) {
+// wantState polls a rank's communicator until it reaches the wanted state, and otherwise fails the test.
+func wantState(t *testing.T, p performer, rank int, want sim.NCCLResult) {
 	t.Helper()
 	if a := p.perform(order{Do: "until", Rank: rank, Want: want}); a.Result != want {
 		t.Fatalf("rank %d: %v, want %v", rank, a.Result, want)
 	}
 }
 
-// starts lets a rank start an all-reduce.
-func starts(t *testing.T, p performer, rank int, count uint64) {
+// startAllReduce launches an all-reduce on a rank.
+func startAllReduce(t *testing.T, p performer, rank int, count uint64) {
 	t.Helper()
 	if a := p.perform(order{Do: "reduce", Rank: rank, Count: count}); a.Result != sim.NCCLInProgress {
 		t.Fatalf("rank %d: %v, %s", rank, a.Result, a.Text)
 	}
-	is(t, p, rank, sim.NCCLSuccess)
+	wantState(t, p, rank, sim.NCCLSuccess)
 }
 
-// waits demands that a rank's stream has work.
-func waits(t *testing.T, p performer, rank int) {
+// wantStreamBusy checks that a rank's stream still has pending work.
+func wantStreamBusy(t *testing.T, p performer, rank int) {
 	t.Helper()
 	if a := p.perform(order{Do: "query", Rank: rank}); a.Text != sim.NotReady.String() {
 		t.Errorf("rank %d: the stream says %s", rank, a.Text)
 	}
 }
 
-// here is this process, with devices as the others have them.
-func here(t *testing.T) *apart { return devices(t, maximum, sim.Config{}) }
+// localRanks starts this process's machine, with the same devices as the children.
+func localRanks(t *testing.T) *ncclRig { return devices(t, devicesPerMachine, sim.Config{}) }
 
-func TestTheOthersAreToldOfAProcessThatIsKilled(t *testing.T) {
+func TestNCCLKilledProcessCausesRemoteError(t *testing.T) {
 	for name, order := range map[string]func(mine, other, killed performer) []performer{
 		"of a rank":                 func(mine, other, killed performer) []performer { return []performer{mine, other, killed} },
 		"whose unique id they have": func(mine, other, killed performer) []performer { return []performer{killed, other, mine} },
 	} {
 		t.Run(name, func(t *testing.T) {
-			r, other, killed := here(t), launch(t, sim.NCCL{}), launch(t, sim.NCCL{})
+			r, other, killed := localRanks(t), launch(t, sim.NCCL{}), launch(t, sim.NCCL{})
 			all := order(r, other, killed)
-			together(t, all...)
+			joinAll(t, all...)
 			for k, p := range all {
 				if p != performer(killed) {
-					starts(t, p, k, 100)
+					startAllReduce(t, p, k, 100)
 				}
 			}
 			killed.kill()
 			for k, p := range all {
 				if p != performer(killed) {
-					is(t, p, k, sim.NCCLRemoteError)
-					waits(t, p, k)
+					wantState(t, p, k, sim.NCCLRemoteError)
+					wantStreamBusy(t, p, k)
 					p.perform(orderOf("abort", k))
 				}
 			}
@@ -139,27 +139,27 @@ func TestTheOthersAreToldOfAProcessThatIsKilled(t *testing.T) {
 
 func orderOf(do string, rank int) order { return order{Do: do, Rank: rank, Device: rank} }
 
-func TestAProcessThatLeavesInOrderLeavesTheOthersWaiting(t *testing.T) {
+func TestNCCLCleanExitLeavesPeersWaiting(t *testing.T) {
 	for name, whose := range map[string]int{"of a rank": 2, "whose unique id they have": 0} {
 		t.Run(name, func(t *testing.T) {
-			r, other, leaves := here(t), launch(t, sim.NCCL{}), launch(t, sim.NCCL{})
+			r, other, leaves := localRanks(t), launch(t, sim.NCCL{}), launch(t, sim.NCCL{})
 			all := []performer{r, other, leaves}
 			all[whose], all[2] = all[2], all[whose]
-			together(t, all...)
+			joinAll(t, all...)
 			for k, p := range all {
-				starts(t, p, k, 100)
+				startAllReduce(t, p, k, 100)
 			}
 			for k, p := range all {
 				if p != performer(leaves) {
-					starts(t, p, k, 200)
+					startAllReduce(t, p, k, 200)
 				}
 			}
 			leaves.perform(orderOf("abort", whose))
 			leaves.end()
 			for k, p := range all {
 				if p != performer(leaves) {
-					is(t, p, k, sim.NCCLSuccess)
-					waits(t, p, k)
+					wantState(t, p, k, sim.NCCLSuccess)
+					wantStreamBusy(t, p, k)
 					p.perform(orderOf("abort", k))
 				}
 			}
@@ -167,14 +167,14 @@ func TestAProcessThatLeavesInOrderLeavesTheOthersWaiting(t *testing.T) {
 	}
 }
 
-func TestProcessesWithDifferentVersionsOfNCCLAreTold(t *testing.T) {
-	r, other := here(t), launch(t, sim.NCCL{Version: 22800})
+func TestNCCLVersionMismatchFailsInit(t *testing.T) {
+	r, other := localRanks(t), launch(t, sim.NCCL{Version: 22800})
 	id := r.perform(order{Do: "id"}).ID
 	for k, p := range []performer{r, other} {
-		r.says(int(p.perform(order{Do: "join", ID: id, Ranks: 2, Rank: k, Device: k}).Result), sim.NCCLInProgress)
+		r.wantNCCL(int(p.perform(order{Do: "join", ID: id, Ranks: 2, Rank: k, Device: k}).Result), sim.NCCLInProgress)
 	}
 	for k, p := range []performer{r, other} {
-		is(t, p, k, sim.NCCLInvalidUsage)
+		wantState(t, p, k, sim.NCCLInvalidUsage)
 		if a := p.perform(order{Do: "reduce", Rank: k, Count: 1}); a.Result != sim.NCCLInvalidUsage || !strings.Contains(a.Text, "Mismatched NCCL version detected: rank 0 version 22907 rank 1 version 22800") {
 			t.Errorf("rank %d: %v, %s", k, a.Result, a.Text)
 		}
@@ -182,39 +182,39 @@ func TestProcessesWithDifferentVersionsOfNCCLAreTold(t *testing.T) {
 	}
 }
 
-func TestAGPUIsOneInAllProcessesOfAHost(t *testing.T) {
+func TestNCCLDetectsDuplicateGPUAcrossProcesses(t *testing.T) {
 	for _, c := range []struct {
 		host string
 		want sim.NCCLResult
 	}{{"", sim.NCCLInvalidUsage}, {"another", sim.NCCLSuccess}} {
-		r, other := here(t), launch(t, sim.NCCL{}, "NCCL_HOSTID="+c.host)
+		r, other := localRanks(t), launch(t, sim.NCCL{}, "NCCL_HOSTID="+c.host)
 		id := r.perform(order{Do: "id"}).ID
 		for k, p := range []performer{r, other} {
-			r.says(int(p.perform(order{Do: "join", ID: id, Ranks: 2, Rank: k, Device: 3}).Result), sim.NCCLInProgress)
+			r.wantNCCL(int(p.perform(order{Do: "join", ID: id, Ranks: 2, Rank: k, Device: 3}).Result), sim.NCCLInProgress)
 		}
 		for k, p := range []performer{r, other} {
-			is(t, p, k, c.want)
+			wantState(t, p, k, c.want)
 			p.perform(orderOf("abort", k))
 		}
-		r.m.Close() // another one comes
+		r.m.Close() // the next case starts a new machine
 	}
 }
 
-func TestProcessesThatDoNotJoinTheSameAreRefused(t *testing.T) {
-	r, other, third := here(t), launch(t, sim.NCCL{}), launch(t, sim.NCCL{})
-	// A rank can be taken once.
+func TestNCCLRejectsInconsistentJoinsAcrossProcesses(t *testing.T) {
+	r, other, third := localRanks(t), launch(t, sim.NCCL{}), launch(t, sim.NCCL{})
+	// Each rank can join only once.
 	id := r.perform(order{Do: "id"}).ID
-	r.says(int(r.perform(order{Do: "join", ID: id, Ranks: 2}).Result), sim.NCCLInProgress)
+	r.wantNCCL(int(r.perform(order{Do: "join", ID: id, Ranks: 2}).Result), sim.NCCLInProgress)
 	if a := other.perform(order{Do: "join", ID: id, Ranks: 2, Device: 1}); a.Result != sim.NCCLInternalError || !strings.Contains(a.Text, "rank 0 of 2 ranks has already checked in") {
 		t.Errorf("%v, %s", a.Result, a.Text)
 	}
-	// With another number of ranks all wait.
-	r.says(int(other.perform(order{Do: "join", ID: id, Ranks: 3, Rank: 1, Device: 1}).Result), sim.NCCLInProgress)
+	// If the ranks disagree on the communicator's size, all keep waiting.
+	r.wantNCCL(int(other.perform(order{Do: "join", ID: id, Ranks: 3, Rank: 1, Device: 1}).Result), sim.NCCLInProgress)
 	if a := other.perform(order{Do: "faults"}); !strings.Contains(a.Text, "mismatch in rank count from procs 2 : 3") {
 		t.Errorf("faults: %s", a.Text)
 	}
 	other.perform(orderOf("abort", 1))
-	// Nobody listens any more.
+	// The process that created the unique ID has exited.
 	id = third.perform(order{Do: "id"}).ID
 	third.end()
 	if a := other.perform(order{Do: "join", ID: id, Ranks: 2, Device: 1}); a.Result != sim.NCCLRemoteError || !strings.Contains(a.Text, "nobody listens where this unique id says") {
@@ -222,19 +222,19 @@ func TestProcessesThatDoNotJoinTheSameAreRefused(t *testing.T) {
 	}
 }
 
-func TestRanksOfProcessesThatDoNotDoTheSameAreTold(t *testing.T) {
-	r, other := here(t), launch(t, sim.NCCL{})
-	together(t, r, other)
+func TestNCCLCollectiveMismatchAcrossProcessesIsReported(t *testing.T) {
+	r, other := localRanks(t), launch(t, sim.NCCL{})
+	joinAll(t, r, other)
 	for k, p := range []performer{r, other} {
 		if a := p.perform(order{Do: "reduce", Rank: k, Count: uint64(1 + k)}); a.Result != sim.NCCLInProgress {
 			t.Fatalf("rank %d: %v, %s", k, a.Result, a.Text)
 		}
 	}
-	is(t, r, 0, sim.NCCLSuccess) // asking moves the call on
-	is(t, other, 1, sim.NCCLInvalidUsage)
-	is(t, r, 0, sim.NCCLInvalidUsage)
+	wantState(t, r, 0, sim.NCCLSuccess) // polling advances the non-blocking call
+	wantState(t, other, 1, sim.NCCLInvalidUsage)
+	wantState(t, r, 0, sim.NCCLInvalidUsage)
 	for k, p := range []performer{r, other} {
-		waits(t, p, k) // nothing ends by itself
+		wantStreamBusy(t, p, k) // the collective stays pending until an abort
 		if a := p.perform(order{Do: "faults"}); !strings.Contains(a.Text, "message truncated: collective 0 is ncclAllReduce of 1 of type 7, root -1 on rank 0 and ncclAllReduce of 2") {
 			t.Errorf("rank %d: faults: %s", k, a.Text)
 		}

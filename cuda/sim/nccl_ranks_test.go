@@ -22,16 +22,16 @@ import (
 	"github.com/gofsdp/gofsdp/cuda/sim"
 )
 
-// Ranks of another process are this test binary once more, which runs TestARemoteControl and does as it is told:
-// orders come from its standard input, replies go to descriptor 3.
+// Ranks in other processes run this test binary's TestChildProcess, which reads orders from stdin and
+// writes replies to descriptor 3.
 
-// controlled is the variable that says what machine such a process has.
-const controlled = "GOFSDP_TEST_SIM_CONTROLLED"
+// childConfigVariable is the environment variable that holds a child's simulator configuration.
+const childConfigVariable = "GOFSDP_TEST_SIM_CONTROLLED"
 
-// maximum is how many devices each machine has.
-const maximum = 4
+// devicesPerMachine is the number of devices in each test process.
+const devicesPerMachine = 4
 
-// order is what a process is to do.
+// order is a command for a test process.
 type order struct {
 	Do          string
 	ID          [128]byte
@@ -42,7 +42,7 @@ type order struct {
 	Mine        []int
 }
 
-// reply is what came of it.
+// reply is the result of an order.
 type reply struct {
 	Result  sim.NCCLResult
 	ID      [128]byte
@@ -50,23 +50,23 @@ type reply struct {
 	Digests map[int][]byte
 }
 
-// perform does as it is told. What a test demands is demanded here as well.
-func (r *apart) perform(o order) (a reply) {
+// perform executes an order in this process, with the same assertions as a test.
+func (r *ncclRig) perform(o order) (a reply) {
 	r.Helper()
 	switch o.Do {
 	case "id":
-		r.does(r.GetUniqueId(&a.ID))
+		r.ncclOK(r.GetUniqueId(&a.ID))
 	case "join":
 		r.ok(r.CtxSetCurrent(r.contexts[o.Device]))
-		a.Result = sim.NCCLResult(r.CommInitRankConfig(&r.comms[o.Rank], o.Ranks, o.ID, o.Rank, plain()))
+		a.Result = sim.NCCLResult(r.CommInitRankConfig(&r.comms[o.Rank], o.Ranks, o.ID, o.Rank, nonBlockingConfig()))
 		a.Text = r.GetLastError(0)
-	case "until": // it is so
+	case "until": // poll until the communicator reaches the state o.Want
 		state := int32(-1)
 		for tries := 0; sim.NCCLResult(state) != o.Want && tries < 20000; tries++ {
 			if tries > 10 {
 				time.Sleep(time.Millisecond)
 			}
-			r.does(r.CommGetAsyncError(r.comms[o.Rank], &state))
+			r.ncclOK(r.CommGetAsyncError(r.comms[o.Rank], &state))
 		}
 		a.Result = sim.NCCLResult(state)
 	case "reduce":
@@ -78,16 +78,16 @@ func (r *apart) perform(o order) (a reply) {
 		a.Text = sim.Result(r.StreamQuery(r.streams[o.Rank])).String()
 	case "abort":
 		r.ok(r.CtxSetCurrent(r.contexts[o.Device]))
-		r.does(r.CommAbort(r.comms[o.Rank]))
+		r.ncclOK(r.CommAbort(r.comms[o.Rank]))
 	case "finish":
 		for _, k := range o.Mine {
 			r.on(k)
-			r.says(r.CommFinalize(r.comms[k]), sim.NCCLInProgress)
+			r.wantNCCL(r.CommFinalize(r.comms[k]), sim.NCCLInProgress)
 		}
 		for _, k := range o.Mine {
 			r.on(k)
 			r.settled(k, sim.NCCLSuccess)
-			r.does(r.CommDestroy(r.comms[k]))
+			r.ncclOK(r.CommDestroy(r.comms[k]))
 		}
 		r.noFaults()
 	case "faults":
@@ -95,29 +95,29 @@ func (r *apart) perform(o order) (a reply) {
 			a.Text += f.Error() + "\n"
 		}
 	case "workout":
-		a.Digests = r.workout(o.Ranks, o.Mine)
+		a.Digests = r.runAllCollectives(o.Ranks, o.Mine)
 	default:
 		r.Fatalf("what is %q?", o.Do)
 	}
 	return a
 }
 
-// TestARemoteControl is the process that another test controls. Without one it is a rank alone.
-func TestARemoteControl(t *testing.T) {
+// TestChildProcess is the entry point of child processes. Run directly, it tests a single rank.
+func TestChildProcess(t *testing.T) {
 	var config sim.NCCL
 	orders, replies := io.Reader(nil), io.Writer(nil)
-	if text := os.Getenv(controlled); text != "" {
+	if text := os.Getenv(childConfigVariable); text != "" {
 		if err := json.Unmarshal([]byte(text), &config); err != nil {
 			t.Fatal(err)
 		}
 		orders, replies = os.Stdin, os.NewFile(3, "replies")
 	}
 	noLeaks := goleak.IgnoreCurrent()
-	t.Cleanup(func() { goleak.VerifyNone(t, noLeaks) }) // once the machine is closed
-	r := devices(t, maximum, sim.Config{NCCL: config})
+	t.Cleanup(func() { goleak.VerifyNone(t, noLeaks) }) // runs after the machine is closed
+	r := devices(t, devicesPerMachine, sim.Config{NCCL: config})
 	if orders == nil {
 		id := r.perform(order{Do: "id"}).ID
-		r.says(int(r.perform(order{Do: "join", Ranks: 1, ID: id}).Result), sim.NCCLInProgress)
+		r.wantNCCL(int(r.perform(order{Do: "join", Ranks: 1, ID: id}).Result), sim.NCCLInProgress)
 		r.settled(0, sim.NCCLSuccess)
 		r.perform(order{Do: "workout", Ranks: 1, Mine: []int{0}})
 		r.perform(order{Do: "finish", Mine: []int{0}})
@@ -137,7 +137,7 @@ func TestARemoteControl(t *testing.T) {
 	}
 }
 
-// process is ranks of another process.
+// process is a child process that hosts ranks.
 type process struct {
 	testing.TB
 	command *exec.Cmd
@@ -148,7 +148,8 @@ type process struct {
 	ended   bool
 }
 
-// launch starts a process with a machine of its own. It has to end well by the end of the test, unless it is killed.
+// launch starts a child process with its own machine. It must exit successfully by the end of the test,
+// unless it is killed.
 func launch(t testing.TB, config sim.NCCL, env ...string) *process {
 	t.Helper()
 	text, err := json.Marshal(config)
@@ -159,8 +160,8 @@ func launch(t testing.TB, config sim.NCCL, env ...string) *process {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &process{TB: t, command: exec.Command(os.Args[0], "-test.run=^TestARemoteControl$"), out: gob.NewDecoder(from), output: &bytes.Buffer{}}
-	p.command.Env = append(append(os.Environ(), env...), controlled+"="+string(text))
+	p := &process{TB: t, command: exec.Command(os.Args[0], "-test.run=^TestChildProcess$"), out: gob.NewDecoder(from), output: &bytes.Buffer{}}
+	p.command.Env = append(append(os.Environ(), env...), childConfigVariable+"="+string(text))
 	p.command.ExtraFiles, p.command.Stdout, p.command.Stderr = []*os.File{to}, p.output, p.output
 	orders, err := p.command.StdinPipe()
 	if err == nil {
@@ -170,7 +171,7 @@ func launch(t testing.TB, config sim.NCCL, env ...string) *process {
 		t.Fatal(err)
 	}
 	p.orders, p.in = orders, gob.NewEncoder(orders)
-	_ = to.Close() // the process has it
+	_ = to.Close() // the child has its own copy
 	t.Cleanup(func() {
 		p.end()
 		_ = from.Close()
@@ -178,16 +179,16 @@ func launch(t testing.TB, config sim.NCCL, env ...string) *process {
 	return p
 }
 
-// tells gives an order.
-func (p *process) tells(o order) { // without its reply
+// send sends an order to the child.
+func (p *process) send(o order) { // does not wait for the reply
 	p.Helper()
 	if err := p.in.Encode(o); err != nil {
 		p.Fatalf("%+v: %v\n%s", o, err, p.output)
 	}
 }
 
-// replies waits for what came of an order.
-func (p *process) replies() (a reply) {
+// receive waits for the reply to an order.
+func (p *process) receive() (a reply) {
 	p.Helper()
 	if err := p.out.Decode(&a); err != nil {
 		_ = p.command.Wait()
@@ -199,11 +200,11 @@ func (p *process) replies() (a reply) {
 
 func (p *process) perform(o order) reply {
 	p.Helper()
-	p.tells(o)
-	return p.replies()
+	p.send(o)
+	return p.receive()
 }
 
-// end lets the process end.
+// end closes the child's stdin and waits for it to exit.
 func (p *process) end() {
 	p.Helper()
 	if p.ended {
@@ -216,19 +217,19 @@ func (p *process) end() {
 	}
 }
 
-// kill ends the process by force.
+// kill kills the child.
 func (p *process) kill() {
 	p.Helper()
 	p.ended = true
 	if err := p.command.Process.Kill(); err != nil {
 		p.Fatal(err)
 	}
-	_ = p.command.Wait() // that it was killed
+	_ = p.command.Wait() // the error only reports the kill
 }
 
-// workout does every collective, of all types and several lengths, in place and not, on this machine's ranks of a
-// communicator that has been joined. It returns a digest of all that each rank received.
-func (r *apart) workout(n int, mine []int) map[int][]byte {
+// runAllCollectives runs every collective on this machine's ranks of a joined communicator, with all types
+// and several lengths, both in place and out of place. It returns a hash of each rank's results.
+func (r *ncclRig) runAllCollectives(n int, mine []int) map[int][]byte {
 	r.Helper()
 	digests := map[int]hash.Hash{}
 	for _, k := range mine {
@@ -238,10 +239,10 @@ func (r *apart) workout(n int, mine []int) map[int][]byte {
 		size := len(encode(typ, 0))
 		lengths := []int{1, 7, 1000}
 		if typ == f32 || typ == bf16 {
-			lengths = append(lengths, 1<<20/size/n+3) // more than goes into a frame
+			lengths = append(lengths, 1<<20/size/n+3) // larger than one data frame
 		}
 		for _, each := range lengths {
-			var send, recv [maximum]uint64
+			var send, recv [devicesPerMachine]uint64
 			for _, k := range mine {
 				r.on(k)
 				random := rand.New(rand.NewPCG(uint64(k), uint64(typ*each)))
@@ -260,16 +261,16 @@ func (r *apart) workout(n int, mine []int) map[int][]byte {
 				func(k int) int { return r.AllGather(own(send[k], k), recv[k], count, typ, r.comms[k], r.streams[k]) },
 				func(k int) int { return r.Reduce(send[k], recv[k], whole, typ, 0, n-1, r.comms[k], r.streams[k]) },
 				func(k int) int { return r.Broadcast(send[k], recv[k], whole, typ, n-1, r.comms[k], r.streams[k]) },
-				func(k int) int { // in place, from here on
+				func(k int) int { // the remaining calls are in place
 					return r.ReduceScatter(send[k], own(send[k], k), count, typ, 0, r.comms[k], r.streams[k])
 				},
 				func(k int) int { return r.AllGather(own(send[k], k), send[k], count, typ, r.comms[k], r.streams[k]) },
 				func(k int) int { return r.AllReduce(send[k], send[k], whole, typ, 0, r.comms[k], r.streams[k]) },
 				func(k int) int { return r.Reduce(send[k], send[k], whole, typ, 0, 0, r.comms[k], r.streams[k]) },
-				func(k int) int { // and two as a group
-					r.does(r.GroupStart())
-					r.does(r.Broadcast(send[k], send[k], whole, typ, n-1, r.comms[k], r.streams[k]))
-					r.does(r.Broadcast(recv[k], recv[k], count, typ, 0, r.comms[k], r.streams[k]))
+				func(k int) int { // two collectives in one group call
+					r.ncclOK(r.GroupStart())
+					r.ncclOK(r.Broadcast(send[k], send[k], whole, typ, n-1, r.comms[k], r.streams[k]))
+					r.ncclOK(r.Broadcast(recv[k], recv[k], count, typ, 0, r.comms[k], r.streams[k]))
 					return r.GroupEnd()
 				},
 			} {
@@ -281,7 +282,7 @@ func (r *apart) workout(n int, mine []int) map[int][]byte {
 					r.on(k)
 					for _, at := range []uint64{send[k], recv[k]} {
 						_, _ = fmt.Fprintf(digests[k], "%d of type %d, call %d: ", each, typ, number)
-						_, _ = digests[k].Write(r.download(at, n*each*size)) // a hash's never fails
+						_, _ = digests[k].Write(r.download(at, n*each*size)) // writing to a hash never fails
 					}
 				}
 			}

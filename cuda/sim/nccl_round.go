@@ -10,40 +10,40 @@ import (
 	host "github.com/gofsdp/gofsdp/device"
 )
 
-// task is a collective, as all ranks must have it alike.
+// task describes a collective. It must be equal on all ranks.
 type task struct {
 	Call  string
 	Count uint64
 	Type  int
-	Root  int // -1: none
+	Root  int // -1 if the collective has no root
 }
 
 func (t task) String() string {
 	return fmt.Sprintf("%s of %d of type %d, root %d", t.Call, t.Count, t.Type, t.Root)
 }
 
-// mostElements is how many a collective may have of what one rank sends to another.
-const mostElements = 1 << 48
+// maxElements limits a collective's element count.
+const maxElements = 1 << 48
 
-// check refuses what no rank can have come to do.
+// check rejects a task that is not a valid collective.
 func (t task) check(ranks int) error {
-	known := t.adds() || t.Call == "ncclAllGather" || t.Call == "ncclBroadcast"
+	known := t.isReduction() || t.Call == "ncclAllGather" || t.Call == "ncclBroadcast"
 	rooted := t.Call == "ncclReduce" || t.Call == "ncclBroadcast"
-	if !known || sizeOf(t.Type) == 0 || t.Count > mostElements || rooted && t.Root < 0 || t.Root >= ranks {
+	if !known || sizeOf(t.Type) == 0 || t.Count > maxElements || rooted && t.Root < 0 || t.Root >= ranks {
 		return fmt.Errorf("no collective of %d ranks: %v", ranks, t)
 	}
 	return nil
 }
 
-// adds tells whether what ranks send is summed.
-func (t task) adds() bool {
+// isReduction reports whether the collective sums the ranks' data.
+func (t task) isReduction() bool {
 	return t.Call == "ncclAllReduce" || t.Call == "ncclReduce" || t.Call == "ncclReduceScatter"
 }
 
-// step is a part of a collective: n bytes, which a rank or all send from a place in what they have to send, and
-// a rank or all receive at a place in what they are to receive.
+// step is one transfer within a collective: n bytes from offset sendAt of the senders' buffers, to offset
+// recvAt of the receivers'.
 type step struct {
-	from, to       int // ranks, or everyone
+	from, to       int // a rank, or the constant everyone
 	sendAt, recvAt uint64
 	n              uint64
 }
@@ -53,7 +53,7 @@ const everyone = -1
 func (s step) sends(rank int) bool    { return s.from == everyone || s.from == rank }
 func (s step) receives(rank int) bool { return s.to == everyone || s.to == rank }
 
-// steps returns the parts of a collective in their order, which ranks and hub have alike.
+// steps returns a collective's transfers in order. The ranks and the hub compute the same sequence.
 func (t task) steps(ranks int) iter.Seq[step] {
 	size := t.Count * sizeOf(t.Type)
 	whole := []step{{from: everyone, to: everyone}}
@@ -76,7 +76,7 @@ func (t task) steps(ranks int) iter.Seq[step] {
 	return func(yield func(step) bool) {
 		for _, s := range whole {
 			for done := uint64(0); done < size; done += s.n {
-				s.n = min(mostData, size-done)
+				s.n = min(maxDataBytes, size-done)
 				if !yield(step{s.from, s.to, s.sendAt + done, s.recvAt + done, s.n}) {
 					return
 				}
@@ -85,7 +85,7 @@ func (t task) steps(ranks int) iter.Seq[step] {
 	}
 }
 
-// Numbers of ncclDataType_t that the simulator takes.
+// The ncclDataType_t values that the simulator supports.
 const (
 	ncclInt32    = 2
 	ncclFloat32  = 7
@@ -93,7 +93,7 @@ const (
 	ncclBFloat16 = 9
 )
 
-// sizeOf is the size of an element, 0 of a type that is not taken.
+// sizeOf returns a type's element size, or 0 if it is unsupported.
 func sizeOf(typ int) uint64 {
 	switch typ {
 	case ncclInt32, ncclFloat32:
@@ -119,8 +119,8 @@ func add(typ int, sum, b []byte, first bool) []byte {
 	case ncclFloat64:
 		addTo[float64](sum, b)
 	case ncclBFloat16:
-		to := seen[uint16](sum)
-		for i, x := range seen[uint16](b) {
+		to := viewAs[uint16](sum)
+		for i, x := range viewAs[uint16](b) {
 			to[i] = host.ToBF16(host.FromBF16(to[i]) + host.FromBF16(x))
 		}
 	}
@@ -128,14 +128,14 @@ func add(typ int, sum, b []byte, first bool) []byte {
 }
 
 func addTo[T int32 | float32 | float64](sum, b []byte) {
-	to := seen[T](sum)
-	for i, x := range seen[T](b) {
+	to := viewAs[T](sum)
+	for i, x := range viewAs[T](b) {
 		to[i] += x
 	}
 }
 
-// seen is bytes as what they are, on a host whose bytes have the order of the device's.
-func seen[T any](b []byte) []T {
+// viewAs reinterprets bytes as elements. It assumes that the host has the GPU's byte order.
+func viewAs[T any](b []byte) []T {
 	var element T
 	return unsafe.Slice((*T)(unsafe.Pointer(unsafe.SliceData(b))), len(b)/int(unsafe.Sizeof(element)))
 }

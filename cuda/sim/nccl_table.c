@@ -1,6 +1,6 @@
 //go:build sim && cgo && linux
 
-// The table of the simulator's NCCL, as table.c is the driver's.
+// The simulated NCCL's function table. table.c has the driver's.
 #include "../../nccl/table.h"
 
 #define DECLARE(result, name, parameters, arguments) result sim_##name parameters;

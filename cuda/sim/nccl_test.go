@@ -16,25 +16,25 @@ import (
 	"github.com/gofsdp/gofsdp/cuda/sim/calls"
 )
 
-// apart is a rank that each device of a machine is, all called on one thread.
-type apart struct {
+// ncclRig is a rig with one NCCL rank per device, all driven from one thread.
+type ncclRig struct {
 	*rig
 	calls.NCCL
 	contexts, streams, comms []uintptr
 }
 
-// plain is the configuration of a communicator that waits for nothing.
-func plain() *calls.Config {
+// nonBlockingConfig returns the configuration of a non-blocking communicator.
+func nonBlockingConfig() *calls.Config {
 	return &calls.Config{Size: 72, Magic: 0xcafebeef, Version: 22700, Name: "test"}
 }
 
 // devices starts a machine of n small devices, each with a stream.
-func devices(t testing.TB, n int, c sim.Config) *apart {
+func devices(t testing.TB, n int, c sim.Config) *ncclRig {
 	t.Helper()
 	for range n {
 		c.Devices = append(c.Devices, small())
 	}
-	r := &apart{rig: start(t, c), comms: make([]uintptr, n)}
+	r := &ncclRig{rig: start(t, c), comms: make([]uintptr, n)}
 	r.NCCL = calls.UseNCCL(r.m.NCCLTable())
 	r.ok(r.Init(0))
 	for i := range n {
@@ -46,15 +46,15 @@ func devices(t testing.TB, n int, c sim.Config) *apart {
 	return r
 }
 
-// ranks is devices that have joined a communicator.
-func ranks(t testing.TB, n int, c sim.Config) *apart {
+// ranks is like devices, and also joins the devices in one communicator.
+func ranks(t testing.TB, n int, c sim.Config) *ncclRig {
 	t.Helper()
 	r := devices(t, n, c)
 	var id [128]byte
-	r.does(r.GetUniqueId(&id))
+	r.ncclOK(r.GetUniqueId(&id))
 	for i := range n {
 		r.on(i)
-		r.says(r.CommInitRankConfig(&r.comms[i], n, id, i, plain()), sim.NCCLInProgress)
+		r.wantNCCL(r.CommInitRankConfig(&r.comms[i], n, id, i, nonBlockingConfig()), sim.NCCLInProgress)
 	}
 	for i := range n {
 		r.settled(i, sim.NCCLSuccess)
@@ -63,50 +63,50 @@ func ranks(t testing.TB, n int, c sim.Config) *apart {
 }
 
 // on makes a rank's context current.
-func (r *apart) on(rank int) {
+func (r *ncclRig) on(rank int) {
 	r.Helper()
 	r.ok(r.CtxSetCurrent(r.contexts[rank]))
 	r.stream = r.streams[rank]
 }
 
-// does demands success of NCCL.
-func (r *apart) does(result int) {
+// ncclOK checks that an NCCL call succeeded.
+func (r *ncclRig) ncclOK(result int) {
 	r.Helper()
-	r.says(result, sim.NCCLSuccess)
+	r.wantNCCL(result, sim.NCCLSuccess)
 }
 
-// says demands a result of NCCL.
-func (r *apart) says(result int, want sim.NCCLResult) {
+// wantNCCL checks an NCCL call's result.
+func (r *ncclRig) wantNCCL(result int, want sim.NCCLResult) {
 	r.Helper()
 	if got := sim.NCCLResult(result); got != want {
 		r.Fatalf("%v, want %v; the last refusal: %s", got, want, r.GetLastError(0))
 	}
 }
 
-// settled asks a communicator until it has no call under way, and demands how it is then.
-func (r *apart) settled(rank int, want sim.NCCLResult) {
+// settled polls a communicator until no call is in progress, and checks its state.
+func (r *ncclRig) settled(rank int, want sim.NCCLResult) {
 	r.Helper()
 	state := int32(sim.NCCLInProgress)
 	for tries := 0; sim.NCCLResult(state) == sim.NCCLInProgress && tries < 10000; tries++ {
 		if tries > 10 {
 			time.Sleep(time.Millisecond)
 		}
-		r.does(r.CommGetAsyncError(r.comms[rank], &state))
+		r.ncclOK(r.CommGetAsyncError(r.comms[rank], &state))
 	}
-	r.says(int(state), want)
+	r.wantNCCL(int(state), want)
 }
 
-// started demands that a collective is under way, and then has been taken.
-func (r *apart) started(rank, result int) {
+// started checks that a collective call returned ncclInProgress, and polls until it is enqueued.
+func (r *ncclRig) started(rank, result int) {
 	r.Helper()
-	r.says(result, sim.NCCLInProgress)
+	r.wantNCCL(result, sim.NCCLInProgress)
 	r.settled(rank, sim.NCCLSuccess)
 }
 
-// Types, by their numbers.
+// Values of ncclDataType_t.
 const i32, f32, f64, bf16 = 2, 7, 8, 9
 
-// encode writes numbers as a type has them.
+// encode converts numbers to an NCCL type's bytes.
 func encode(typ int, numbers ...float64) (b []byte) {
 	le := binary.LittleEndian
 	for _, x := range numbers {
@@ -124,7 +124,7 @@ func encode(typ int, numbers ...float64) (b []byte) {
 	return b
 }
 
-func TestNCCLsCollectivesDoWhatTheyAreFor(t *testing.T) {
+func TestNCCLCollectiveResults(t *testing.T) {
 	for _, n := range []int{1, 2, 4} {
 		for _, typ := range []int{i32, f32, f64, bf16} {
 			t.Run(fmt.Sprintf("%d ranks, type %d", n, typ), func(t *testing.T) {
@@ -208,7 +208,7 @@ func TestNCCLsCollectivesDoWhatTheyAreFor(t *testing.T) {
 				expect(whole, mine[n-1])
 				for k := range n {
 					r.on(k)
-					r.does(r.AllReduce(1, 1, 0, typ, 0, r.comms[k], r.streams[k])) // nothing, from nowhere
+					r.ncclOK(r.AllReduce(1, 1, 0, typ, 0, r.comms[k], r.streams[k])) // an empty collective ignores its addresses
 				}
 				r.noFaults()
 			})
@@ -269,7 +269,7 @@ func TestNCCLAllReduceRounding(t *testing.T) {
 	}
 }
 
-func TestWrongArgumentsOfNCCLAreRefused(t *testing.T) {
+func TestNCCLValidatesArguments(t *testing.T) {
 	r := ranks(t, 2, sim.Config{})
 	if last := r.GetLastError(r.comms[0]); last != "" {
 		t.Errorf("before any error, the last one is %q", last)
@@ -318,9 +318,9 @@ func TestWrongArgumentsOfNCCLAreRefused(t *testing.T) {
 		}
 	}
 	r.on(1)
-	r.says(r.AllReduce(a, a, 1, f32, 0, c, s), sim.NCCLUnhandledCudaError)
+	r.wantNCCL(r.AllReduce(a, a, 1, f32, 0, c, s), sim.NCCLUnhandledCudaError)
 	r.ok(r.CtxSetCurrent(0))
-	r.says(r.AllReduce(a, a, 1, f32, 0, c, s), sim.NCCLUnhandledCudaError)
+	r.wantNCCL(r.AllReduce(a, a, 1, f32, 0, c, s), sim.NCCLUnhandledCudaError)
 	if last := r.GetLastError(c); !strings.Contains(last, "thread whose device is not its own") {
 		t.Errorf("the last error: %q", last)
 	}
@@ -330,63 +330,63 @@ func TestWrongArgumentsOfNCCLAreRefused(t *testing.T) {
 		}
 	}
 	var v int32
-	if r.does(r.GetVersion(&v)); v != 22907 {
+	if r.ncclOK(r.GetVersion(&v)); v != 22907 {
 		t.Errorf("version %d", v)
 	}
 }
 
-func TestACommunicatorIsRefusedByWhatIsWrongWithIt(t *testing.T) {
+func TestNCCLCommInitValidatesArguments(t *testing.T) {
 	r := devices(t, 2, sim.Config{})
 	var id, never [128]byte
-	r.does(r.GetUniqueId(&id))
+	r.ncclOK(r.GetUniqueId(&id))
 	init := func(n int, id [128]byte, rank int, change func(*calls.Config)) int {
-		c := plain()
+		c := nonBlockingConfig()
 		if change != nil {
 			change(c)
 		}
 		return r.CommInitRankConfig(&r.comms[0], n, id, rank, c)
 	}
-	r.says(r.CommInitRankConfig(nil, 2, id, 0, plain()), sim.NCCLInvalidArgument)
-	r.says(init(0, id, 0, nil), sim.NCCLInvalidArgument)
-	r.says(init(2, id, 2, nil), sim.NCCLInvalidArgument)
-	r.says(init(2, id, -1, nil), sim.NCCLInvalidArgument)
-	r.says(init(2, never, 0, nil), sim.NCCLSystemError)
-	r.says(init(2, id, 0, func(c *calls.Config) { c.Magic = 1 }), sim.NCCLInvalidArgument)
-	r.says(init(2, id, 0, func(c *calls.Config) { c.Size = 88 }), sim.NCCLInvalidArgument)
-	r.says(init(2, id, 0, func(c *calls.Config) { c.Blocking = 2 }), sim.NCCLInvalidArgument)
-	r.says(init(2, id, 0, func(c *calls.Config) { c.Net = "Libfabric" }), sim.NCCLInvalidUsage)
+	r.wantNCCL(r.CommInitRankConfig(nil, 2, id, 0, nonBlockingConfig()), sim.NCCLInvalidArgument)
+	r.wantNCCL(init(0, id, 0, nil), sim.NCCLInvalidArgument)
+	r.wantNCCL(init(2, id, 2, nil), sim.NCCLInvalidArgument)
+	r.wantNCCL(init(2, id, -1, nil), sim.NCCLInvalidArgument)
+	r.wantNCCL(init(2, never, 0, nil), sim.NCCLSystemError)
+	r.wantNCCL(init(2, id, 0, func(c *calls.Config) { c.Magic = 1 }), sim.NCCLInvalidArgument)
+	r.wantNCCL(init(2, id, 0, func(c *calls.Config) { c.Size = 88 }), sim.NCCLInvalidArgument)
+	r.wantNCCL(init(2, id, 0, func(c *calls.Config) { c.Blocking = 2 }), sim.NCCLInvalidArgument)
+	r.wantNCCL(init(2, id, 0, func(c *calls.Config) { c.Net = "Libfabric" }), sim.NCCLInvalidUsage)
 	r.why("Failed to initialize any NET plugin")
-	r.does(r.GroupStart())
-	r.says(init(2, id, 0, nil), sim.NCCLInvalidUsage)
-	r.does(r.GroupEnd())
+	r.ncclOK(r.GroupStart())
+	r.wantNCCL(init(2, id, 0, nil), sim.NCCLInvalidUsage)
+	r.ncclOK(r.GroupEnd())
 	r.ok(r.CtxSetCurrent(0))
-	r.says(init(2, id, 0, nil), sim.NCCLUnhandledCudaError)
+	r.wantNCCL(init(2, id, 0, nil), sim.NCCLUnhandledCudaError)
 	r.on(0)
-	r.says(init(2, id, 0, nil), sim.NCCLInProgress)
+	r.wantNCCL(init(2, id, 0, nil), sim.NCCLInProgress)
 	first := r.comms[0]
-	r.says(init(2, id, 0, nil), sim.NCCLInternalError)
+	r.wantNCCL(init(2, id, 0, nil), sim.NCCLInternalError)
 	r.why("already checked in")
-	// The second rank is on the same device: both are told.
-	r.says(init(2, id, 1, nil), sim.NCCLInProgress)
+	// The second rank is on the same device, so both ranks fail.
+	r.wantNCCL(init(2, id, 1, nil), sim.NCCLInProgress)
 	r.settled(0, sim.NCCLInvalidUsage)
-	r.says(r.AllReduce(0, 0, 1, f32, 0, r.comms[0], r.stream), sim.NCCLInvalidUsage)
+	r.wantNCCL(r.AllReduce(0, 0, 1, f32, 0, r.comms[0], r.stream), sim.NCCLInvalidUsage)
 	r.why("Duplicate GPU detected: rank 0 and rank 1 both on CUDA device 31000")
-	r.does(r.CommAbort(first))
-	r.does(r.CommAbort(r.comms[0]))
-	// Ranks that do not agree on their number wait for ever.
-	r.does(r.GetUniqueId(&id))
-	r.says(init(2, id, 0, nil), sim.NCCLInProgress)
-	r.says(init(3, id, 1, nil), sim.NCCLInProgress)
+	r.ncclOK(r.CommAbort(first))
+	r.ncclOK(r.CommAbort(r.comms[0]))
+	// Ranks that disagree on the communicator's size wait forever.
+	r.ncclOK(r.GetUniqueId(&id))
+	r.wantNCCL(init(2, id, 0, nil), sim.NCCLInProgress)
+	r.wantNCCL(init(3, id, 1, nil), sim.NCCLInProgress)
 	r.m.Wait()
 	if all := r.m.Faults(); len(all) != 1 || !strings.Contains(all[0].Error(), "mismatch in rank count from procs 2 : 3") {
 		t.Errorf("%v", all)
 	}
 }
 
-func TestACommunicatorMayWaitForItsRanks(t *testing.T) {
+func TestNCCLBlockingCommunicator(t *testing.T) {
 	r := devices(t, 2, sim.Config{NCCL: sim.NCCL{Version: 23007, Nets: []string{"Libfabric", "Socket"}}})
 	var id [128]byte
-	r.does(r.GetUniqueId(&id))
+	r.ncclOK(r.GetUniqueId(&id))
 	var all sync.WaitGroup
 	result := make([]int, 2)
 	for i := range 2 {
@@ -397,79 +397,79 @@ func TestACommunicatorMayWaitForItsRanks(t *testing.T) {
 				result[i] = r.CtxSetCurrent(r.contexts[0]) | r.CommInitRankConfig(&r.comms[0], 2, id, 0, nil)
 				return
 			}
-			c := plain()
+			c := nonBlockingConfig()
 			c.Blocking, c.Net = 1, "Libfabric"
 			result[i] = r.CtxSetCurrent(r.contexts[1]) | r.CommInitRankConfig(&r.comms[1], 2, id, 1, c)
 		})
 	}
 	all.Wait()
-	r.does(result[0])
-	r.does(result[1])
+	r.ncclOK(result[0])
+	r.ncclOK(result[1])
 	var at [2]uint64
 	for k := range 2 {
 		r.on(k)
 		at[k] = r.upload(encode(i32, float64(k+1)))
-		r.does(r.AllReduce(at[k], at[k], 1, i32, 0, r.comms[k], r.streams[k]))
+		r.ncclOK(r.AllReduce(at[k], at[k], 1, i32, 0, r.comms[k], r.streams[k]))
 	}
 	for k := range 2 {
 		r.on(k)
-		r.does(r.CommFinalize(r.comms[k])) // waits
+		r.ncclOK(r.CommFinalize(r.comms[k])) // blocks until the all-reduce finishes
 		r.expect(at[k], encode(i32, 3))
-		r.says(r.CommFinalize(r.comms[k]), sim.NCCLInvalidArgument)
-		r.says(r.AllReduce(at[k], at[k], 1, i32, 0, r.comms[k], r.streams[k]), sim.NCCLInvalidUsage)
-		r.does(r.CommDestroy(r.comms[k]))
-		r.says(r.CommDestroy(r.comms[k]), sim.NCCLInvalidArgument)
+		r.wantNCCL(r.CommFinalize(r.comms[k]), sim.NCCLInvalidArgument)
+		r.wantNCCL(r.AllReduce(at[k], at[k], 1, i32, 0, r.comms[k], r.streams[k]), sim.NCCLInvalidUsage)
+		r.ncclOK(r.CommDestroy(r.comms[k]))
+		r.wantNCCL(r.CommDestroy(r.comms[k]), sim.NCCLInvalidArgument)
 	}
 	var v int32
-	if r.does(r.GetVersion(&v)); v != 23007 {
+	if r.ncclOK(r.GetVersion(&v)); v != 23007 {
 		t.Errorf("version %d", v)
 	}
 	r.m.SetNCCLVersion(22800)
-	if r.does(r.GetVersion(&v)); v != 22800 {
+	if r.ncclOK(r.GetVersion(&v)); v != 22800 {
 		t.Errorf("version %d", v)
 	}
 	r.noFaults()
 }
 
-func TestACommunicatorIsUsedWhenItsLastCallIsThrough(t *testing.T) {
+func TestNCCLRejectsCallsWhilePreviousCallIsInProgress(t *testing.T) {
 	r := devices(t, 2, sim.Config{NCCL: sim.NCCL{Polls: 1}})
 	var id [128]byte
 	var state int32
-	r.does(r.GetUniqueId(&id))
+	r.ncclOK(r.GetUniqueId(&id))
 	r.on(0)
-	r.says(r.CommInitRankConfig(&r.comms[0], 2, id, 0, plain()), sim.NCCLInProgress)
+	r.wantNCCL(r.CommInitRankConfig(&r.comms[0], 2, id, 0, nonBlockingConfig()), sim.NCCLInProgress)
 	a := r.upload(encode(f32, 1))
-	for range 5 { // the other has not come
-		r.does(r.CommGetAsyncError(r.comms[0], &state))
-		r.says(int(state), sim.NCCLInProgress)
+	for range 5 { // the other rank has not joined yet
+		r.ncclOK(r.CommGetAsyncError(r.comms[0], &state))
+		r.wantNCCL(int(state), sim.NCCLInProgress)
 	}
-	r.says(r.AllReduce(a, a, 1, f32, 0, r.comms[0], r.streams[0]), sim.NCCLInvalidArgument)
+	r.wantNCCL(r.AllReduce(a, a, 1, f32, 0, r.comms[0], r.streams[0]), sim.NCCLInvalidArgument)
 	r.why("before the previous operation returned ncclSuccess")
-	r.says(r.CommFinalize(r.comms[0]), sim.NCCLInvalidArgument)
-	r.says(r.CommDestroy(r.comms[0]), sim.NCCLInvalidArgument)
+	r.wantNCCL(r.CommFinalize(r.comms[0]), sim.NCCLInvalidArgument)
+	r.wantNCCL(r.CommDestroy(r.comms[0]), sim.NCCLInvalidArgument)
 	r.on(1)
-	r.says(r.CommInitRankConfig(&r.comms[1], 2, id, 1, plain()), sim.NCCLInProgress)
+	r.wantNCCL(r.CommInitRankConfig(&r.comms[1], 2, id, 1, nonBlockingConfig()), sim.NCCLInProgress)
 	r.settled(0, sim.NCCLSuccess)
 	r.settled(1, sim.NCCLSuccess)
-	// A collective is in the stream when NCCL has taken it, and not before.
+	// The collective is not in the stream until the non-blocking call has completed.
 	r.on(0)
-	r.says(r.AllReduce(a, a, 1, f32, 0, r.comms[0], r.streams[0]), sim.NCCLInProgress)
+	r.wantNCCL(r.AllReduce(a, a, 1, f32, 0, r.comms[0], r.streams[0]), sim.NCCLInProgress)
 	r.ok(r.StreamSynchronize(r.streams[0]))
 	r.settled(0, sim.NCCLSuccess)
 	r.want(r.StreamQuery(r.streams[0]), sim.NotReady)
-	r.says(r.CommFinalize(r.comms[0]), sim.NCCLInProgress)
+	r.wantNCCL(r.CommFinalize(r.comms[0]), sim.NCCLInProgress)
 	for range 5 {
-		r.does(r.CommGetAsyncError(r.comms[0], &state))
-		r.says(int(state), sim.NCCLInProgress)
+		r.ncclOK(r.CommGetAsyncError(r.comms[0], &state))
+		r.wantNCCL(int(state), sim.NCCLInProgress)
 	}
 	r.on(1)
 	b := r.upload(encode(f32, 2))
 	r.started(1, r.AllReduce(b, b, 1, f32, 0, r.comms[1], r.streams[1]))
 	r.on(0)
 	r.settled(0, sim.NCCLSuccess)
-	r.does(r.CommDestroy(r.comms[0]))
+	r.ncclOK(r.CommDestroy(r.comms[0]))
 	r.on(1)
-	r.does(r.CommDestroy(r.comms[1])) // without Finalize: it waits itself
+	r.ncclOK(r.CommDestroy(r.comms[1])) // without ncclCommFinalize, ncclCommDestroy waits for the collectives
 	r.noFaults()
 	for k := range 2 {
 		r.on(k)

@@ -12,7 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/cuda/sim/calls"
 )
 
-// entry is a function of the table: how far a program must have come to call it, and a call.
+// entry is a call of one driver function, and the initialization that it needs.
 type entry struct {
 	needs int
 	call  func(r *rig) int
@@ -24,7 +24,7 @@ const (
 	needsContext
 )
 
-// entries calls every function of the table, with arguments that are looked at only if the order is right.
+// entries has a call of every driver function. The arguments matter only if its initialization checks pass.
 var entries = map[string]entry{
 	"cuInit":                      {needsNothing, func(r *rig) int { return r.Init(0) }},
 	"cuDriverGetVersion":          {needsNothing, func(r *rig) int { return r.DriverGetVersion(new(int32)) }},
@@ -82,14 +82,15 @@ var entries = map[string]entry{
 	}},
 }
 
-// TestCallsInTheWrongOrderAreRefused calls every function before what it needs.
-func TestCallsInTheWrongOrderAreRefused(t *testing.T) {
+// Every function is called before cuInit, without a context, after a fault, and after shutdown.
+func TestDriverCallsRequireInitAndValidContext(t *testing.T) {
 	names := slices.Sorted(maps.Keys(entries))
 	if want := slices.Sorted(maps.Keys(calls.Counts())); !slices.Equal(names, want) {
 		t.Fatalf("the table has\n%q, tried are\n%q", want, names)
 	}
 	r := start(t, sim.Config{Devices: []sim.Device{small(), small()}})
-	// all calls what needs at least so much, and demands a result; what needs less must succeed.
+	// all calls every function. Those that need at least the given level must return want, and the others must
+	// succeed.
 	all := func(when string, least int, want sim.Result) {
 		t.Helper()
 		for _, name := range names {

@@ -2,5 +2,5 @@
 
 package sim_test
 
-// raceDetector tells that Go's race detector watches.
+// raceDetector reports whether the race detector is enabled.
 const raceDetector = false

@@ -2,5 +2,6 @@
 
 package sim_test
 
-// raceDetector tells that Go's race detector watches, which takes a missing wait for the mistake it is.
+// raceDetector reports whether the race detector is enabled. It would report a test's deliberately missing
+// wait.
 const raceDetector = true

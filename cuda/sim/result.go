@@ -7,8 +7,8 @@ import (
 	"fmt"
 )
 
-// Result is a CUresult. Numbers and names: CUDA driver API reference, "Data
-// types used by CUDA driver", enum cudaError_enum.
+// Result is a CUresult. Its values and names are those of enum cudaError_enum in the CUDA driver API
+// reference.
 type Result int32
 
 // The results that the simulator returns.
@@ -46,7 +46,7 @@ const (
 	StreamCaptureWrongThread Result = 908
 )
 
-// texts holds name and description of each result.
+// texts holds each result's name and description.
 var texts = map[Result][2]string{
 	Success:                  {"CUDA_SUCCESS", "no error"},
 	InvalidValue:             {"CUDA_ERROR_INVALID_VALUE", "invalid argument"},
@@ -81,7 +81,7 @@ var texts = map[Result][2]string{
 	StreamCaptureWrongThread: {"CUDA_ERROR_STREAM_CAPTURE_WRONG_THREAD", "attempt to terminate a thread-local capture sequence from another thread"},
 }
 
-// String is the name that cuGetErrorName gives.
+// String returns the name that cuGetErrorName gives.
 func (r Result) String() string {
 	if t, ok := texts[r]; ok {
 		return t[0]
@@ -89,7 +89,7 @@ func (r Result) String() string {
 	return fmt.Sprintf("CUresult %d", int32(r))
 }
 
-// refusal is an error that a call returns as a number, with the reason that a driver keeps to itself.
+// refusal is a rejected driver call: its result code, and the reason, which a real driver does not reveal.
 type refusal struct {
 	result Result
 	why    string
@@ -97,12 +97,12 @@ type refusal struct {
 
 func (r *refusal) Error() string { return r.result.String() + ": " + r.why }
 
-// refuse returns a refusal.
+// refuse returns the error for a rejected driver call.
 func refuse(r Result, format string, args ...any) error {
 	return &refusal{r, fmt.Sprintf(format, args...)}
 }
 
-// resultOf is the number that stands for an error of a call.
+// resultOf converts a call's error to its CUresult.
 func resultOf(err error) Result {
 	var r *refusal
 	switch {

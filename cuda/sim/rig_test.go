@@ -19,8 +19,8 @@ import (
 	"github.com/gofsdp/gofsdp/cuda/sim/calls"
 )
 
-// TestMain fails when a function of a table has not been seen to succeed and
-// to refuse, wherever all tests ran.
+// When all tests run, TestMain also fails unless every function in the tables has both succeeded and failed
+// at least once.
 func TestMain(m *testing.M) {
 	code := m.Run()
 	all := true
@@ -39,7 +39,7 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// untested names the functions that were never seen to succeed or never to refuse.
+// untested lists the functions that never succeeded or never failed.
 func untested(counts map[string]calls.Count) []string {
 	var missing []string
 	for name, c := range counts {
@@ -54,7 +54,7 @@ func untested(counts map[string]calls.Count) []string {
 	return missing
 }
 
-func TestAFunctionWithoutATestIsNamed(t *testing.T) {
+func TestCoverageCheckListsUntestedFunctions(t *testing.T) {
 	if n, m := len(calls.Counts()), len(calls.BLASCounts()); n < 50 || m < 6 {
 		t.Fatalf("%d functions of the driver and %d of cuBLAS are counted", n, m)
 	}
@@ -64,7 +64,7 @@ func TestAFunctionWithoutATestIsNamed(t *testing.T) {
 	}
 }
 
-// rig is a machine that a test calls on one thread.
+// rig is a simulated machine that a test calls from one locked OS thread.
 type rig struct {
 	testing.TB
 	calls.Driver
@@ -72,7 +72,7 @@ type rig struct {
 	stream uintptr
 }
 
-// start starts a machine for the time of the test.
+// start starts a machine that is closed at the end of the test.
 func start(t testing.TB, c sim.Config) *rig {
 	t.Helper()
 	runtime.LockOSThread()
@@ -87,15 +87,15 @@ func start(t testing.TB, c sim.Config) *rig {
 	return &rig{TB: t, Driver: calls.Use(m.Table()), m: m}
 }
 
-// small is an L4 with little memory, so that mistakes cost little.
+// small returns an L4 with little memory, so that a buggy test cannot use much host memory.
 func small() sim.Device {
 	d := sim.L4()
 	d.Memory = 64 << 20
 	return d
 }
 
-// ready starts a machine of some small devices with a current context on the
-// first of them, and a stream.
+// ready starts a machine, by default with one small device, makes the first device's context current and
+// creates a stream.
 func ready(t testing.TB, c sim.Config) *rig {
 	t.Helper()
 	if c.Devices == nil {
@@ -116,13 +116,13 @@ func (r *rig) enter(device int32) {
 	r.ok(r.CtxSetCurrent(context))
 }
 
-// ok demands success.
+// ok checks that a driver call succeeded.
 func (r *rig) ok(result int) {
 	r.Helper()
 	r.want(result, sim.Success)
 }
 
-// want demands a result.
+// want checks a driver call's result.
 func (r *rig) want(result int, want sim.Result) {
 	r.Helper()
 	if got := sim.Result(result); got != want {
@@ -134,7 +134,7 @@ func (r *rig) want(result int, want sim.Result) {
 	}
 }
 
-// why demands that the last refusal says something.
+// why checks that the latest rejection's reason contains part.
 func (r *rig) why(part string) {
 	r.Helper()
 	if all := r.m.Refused(); len(all) == 0 || !strings.Contains(all[len(all)-1], part) {
@@ -160,7 +160,7 @@ func (r *rig) alloc(bytes uint64) (address uint64) {
 	return address
 }
 
-// pinned returns pinned memory, as bytes too.
+// pinned allocates pinned memory and returns it as both a pointer and a slice.
 func (r *rig) pinned(n uint64) (unsafe.Pointer, []byte) {
 	r.Helper()
 	var p unsafe.Pointer
@@ -184,7 +184,7 @@ func (r *rig) download(address uint64, n int) []byte {
 	return b
 }
 
-// expect demands what is in device memory.
+// expect checks the contents of device memory.
 func (r *rig) expect(address uint64, want []byte) {
 	r.Helper()
 	if got := r.download(address, len(want)); !bytes.Equal(got, want) {
@@ -192,14 +192,14 @@ func (r *rig) expect(address uint64, want []byte) {
 	}
 }
 
-// hold keeps work from beginning until release is called, or the test ends.
+// hold keeps queued work from starting until release is called or the test ends.
 func (r *rig) hold() (release func()) {
 	release = r.m.Hold()
 	r.Cleanup(release)
 	return release
 }
 
-// busy gives a stream work that takes a while, by the pauses of slow.
+// busy queues many small operations on a stream, which take a while under the slow configuration.
 func (r *rig) busy(stream uintptr) {
 	r.Helper()
 	at := r.alloc(4)
@@ -208,10 +208,10 @@ func (r *rig) busy(stream uintptr) {
 	}
 }
 
-// slow is a machine on which what busy does takes 200 ms or so.
+// slow is a configuration in which busy's work takes about 200 ms.
 var slow = sim.Config{Seed: 7, Pause: 40 * time.Millisecond}
 
-// noFaults demands that no work has done anything wrong.
+// noFaults waits for all work and checks that none faulted.
 func (r *rig) noFaults() {
 	r.Helper()
 	r.m.Wait()
@@ -220,7 +220,7 @@ func (r *rig) noFaults() {
 	}
 }
 
-// fault demands that the newest fault has a result and says something.
+// fault checks that the latest fault has the given result and that its message contains part.
 func (r *rig) fault(result sim.Result, part string) *sim.Fault {
 	r.Helper()
 	r.m.Wait()

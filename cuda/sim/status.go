@@ -7,7 +7,7 @@ import (
 	"fmt"
 )
 
-// Status is a cublasStatus_t. Numbers and names: cuBLAS library reference, "cublasStatus_t".
+// Status is a cublasStatus_t, with the values and names of the cuBLAS reference.
 type Status int32
 
 // The statuses that the simulator returns.
@@ -31,7 +31,7 @@ var statusNames = map[Status]string{
 	BLASNotSupported:    "CUBLAS_STATUS_NOT_SUPPORTED",
 }
 
-// String is the status's name in cuBLAS's header.
+// String returns the status's name in the cuBLAS header.
 func (s Status) String() string {
 	if name, ok := statusNames[s]; ok {
 		return name
@@ -39,7 +39,7 @@ func (s Status) String() string {
 	return fmt.Sprintf("cublasStatus_t %d", int32(s))
 }
 
-// declined is an error that a call of cuBLAS returns as a status, with the reason.
+// declined is a rejected cuBLAS call: its status and the reason.
 type declined struct {
 	status Status
 	why    string
@@ -47,12 +47,12 @@ type declined struct {
 
 func (d *declined) Error() string { return d.status.String() + ": " + d.why }
 
-// decline returns an error of cuBLAS's.
+// decline returns the error for a rejected cuBLAS call.
 func decline(s Status, format string, args ...any) error {
 	return &declined{s, fmt.Sprintf(format, args...)}
 }
 
-// declineFor gives an error of the driver's, if there is one, the status that cuBLAS has for it.
+// declineFor wraps a driver error in a cuBLAS status. It returns nil if err is nil.
 func declineFor(s Status, err error) error {
 	if err == nil {
 		return nil
@@ -60,7 +60,7 @@ func declineFor(s Status, err error) error {
 	return &declined{s, err.Error()}
 }
 
-// statusOf is the status that stands for an error of a call.
+// statusOf converts a call's error to its cuBLAS status.
 func statusOf(err error) Status {
 	var d *declined
 	switch {

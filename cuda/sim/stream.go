@@ -9,34 +9,34 @@ import (
 	"time"
 )
 
-// stream is a queue of operations. Each operation is a goroutine that waits for
-// the one before; capture turns them into nodes of a graph instead.
+// stream is a simulated CUDA stream. Each operation is a goroutine that waits for its predecessor. During
+// capture, operations become graph nodes instead.
 type stream struct {
 	ctx      *context
 	handle   uintptr
 	name     string
 	priority int
-	tail     <-chan struct{} // closed when the newest operation has ended
+	tail     <-chan struct{} // closed when the latest operation has finished
 
 	capture *capture
-	front   []int // while capturing: the nodes that the next one follows
+	front   []int // during capture, the nodes that the next one depends on
 }
 
-// closed is what is done already.
+// closed is an already closed channel, for work that has nothing to wait for.
 var closed = func() <-chan struct{} {
 	c := make(chan struct{})
 	close(c)
 	return c
 }()
 
-// Priorities of streams, lowest and highest, as cuCtxGetStreamPriorityRange gives
-// them on devices of compute capability 8.0 and above.
+// The range of stream priorities, as cuCtxGetStreamPriorityRange reports it for compute capability 8.0 and
+// later.
 const (
 	priorityLeast    = 0
 	priorityGreatest = -5
 )
 
-// newStream is cuStreamCreateWithPriority.
+// newStream implements cuStreamCreateWithPriority.
 func (c *context) newStream(flags, priority int) (*stream, error) {
 	if flags&^1 != 0 {
 		return nil, refuse(InvalidValue, "flags %#x of a stream: CU_STREAM_DEFAULT is 0, CU_STREAM_NON_BLOCKING 1", flags)
@@ -51,7 +51,7 @@ func (c *context) newStream(flags, priority int) (*stream, error) {
 	return s, nil
 }
 
-// stream returns the stream of a handle.
+// stream resolves a stream's handle. The default streams are rejected.
 func (c *context) stream(handle uintptr) (*stream, error) {
 	switch handle {
 	case 0, 1:
@@ -62,7 +62,7 @@ func (c *context) stream(handle uintptr) (*stream, error) {
 	return find(c.m.streams, kindStream, handle)
 }
 
-// destroyStream is cuStreamDestroy: what is queued still runs.
+// destroyStream implements cuStreamDestroy. Queued work still runs.
 func (c *context) destroyStream(s *stream) error {
 	if s.capture != nil {
 		return s.capture.violated("%s is destroyed", s.name)
@@ -71,8 +71,8 @@ func (c *context) destroyStream(s *stream) error {
 	return nil
 }
 
-// submit adds an operation: to the queue or, while capturing, to the graph. What
-// it does is called once the operations before it have ended.
+// submit adds an operation to the stream or, during capture, to the graph. do runs after the preceding
+// operations have finished.
 func (s *stream) submit(call string, do func() error) error {
 	if s.capture != nil {
 		return s.capture.add(s, call, do)
@@ -81,7 +81,7 @@ func (s *stream) submit(call string, do func() error) error {
 	return nil
 }
 
-// enqueue starts an operation that follows what is in the stream, and others.
+// enqueue schedules do to run after the stream's earlier work, and after the given channels are closed.
 func (s *stream) enqueue(call string, do func() error, after ...<-chan struct{}) {
 	m, before, done := s.ctx.m, s.tail, make(chan struct{})
 	pause := m.pause()
@@ -96,15 +96,15 @@ func (s *stream) enqueue(call string, do func() error, after ...<-chan struct{})
 		time.Sleep(pause)
 		m.begin()
 		if s.ctx.fault.Load() != nil {
-			return // a broken context does nothing any more
+			return // a faulted context runs no more work
 		}
 		if err := do(); err != nil {
-			s.ctx.failed(s.name, call, err)
+			s.ctx.recordFault(s.name, call, err)
 		}
 	})
 }
 
-// isDone tells whether something has ended.
+// isDone reports whether c is closed.
 func isDone(c <-chan struct{}) bool {
 	select {
 	case <-c:
@@ -114,57 +114,57 @@ func isDone(c <-chan struct{}) bool {
 	}
 }
 
-// query is cuStreamQuery.
+// query implements cuStreamQuery.
 func (s *stream) query() error {
 	if s.capture != nil {
 		return s.capture.violated("%s is queried", s.name)
 	}
-	if err := s.ctx.m.safe("cuStreamQuery"); err != nil {
+	if err := s.ctx.m.checkCaptureMode("cuStreamQuery"); err != nil {
 		return err
 	}
 	if !isDone(s.tail) {
 		return refuse(NotReady, "%s has work to do", s.name)
 	}
-	return s.ctx.broken()
+	return s.ctx.stickyError()
 }
 
-// synchronize is cuStreamSynchronize.
+// synchronize implements cuStreamSynchronize.
 func (s *stream) synchronize() error {
 	if s.capture != nil {
 		return s.capture.violated("%s is waited for", s.name)
 	}
-	if err := s.ctx.m.safe("cuStreamSynchronize"); err != nil {
+	if err := s.ctx.m.checkCaptureMode("cuStreamSynchronize"); err != nil {
 		return err
 	}
 	s.ctx.wait(s.tail)
-	return s.ctx.broken()
+	return s.ctx.stickyError()
 }
 
-// event marks a place in a stream.
+// event is a simulated CUDA event.
 type event struct {
 	ctx    *context
 	handle uintptr
 	name   string
 	timed  bool
-	last   *mark    // where it was recorded last, nil before that
-	in     *capture // or the capture that it was recorded in last, and after which nodes
+	last   *mark    // its latest record; nil if there is none
+	in     *capture // or, if that record was captured, the capture; front holds its dependencies
 	front  []int
 }
 
-// mark is one record of an event.
+// mark is one cuEventRecord of an event.
 type mark struct {
 	done <-chan struct{}
-	at   time.Time // once done
+	at   time.Time // valid once done is closed
 }
 
-// Flags of events: enum CUevent_flags.
+// Values of CUevent_flags.
 const (
 	eventBlockingSync  = 1
 	eventDisableTiming = 2
 	eventInterprocess  = 4
 )
 
-// newEvent is cuEventCreate.
+// newEvent implements cuEventCreate.
 func (c *context) newEvent(flags int) (*event, error) {
 	switch {
 	case flags&^(eventBlockingSync|eventDisableTiming|eventInterprocess) != 0:
@@ -180,7 +180,7 @@ func (c *context) newEvent(flags int) (*event, error) {
 	return e, nil
 }
 
-// record is cuEventRecord.
+// record implements cuEventRecord.
 func (e *event) record(s *stream) error {
 	if e.ctx != s.ctx {
 		return refuse(InvalidHandle, "%s of device %d is recorded in %s of device %d", e.name, e.ctx.device.number, s.name, s.ctx.device.number)
@@ -199,8 +199,8 @@ func (e *event) record(s *stream) error {
 	return nil
 }
 
-// wait is cuStreamWaitEvent: the stream waits for what the event holds now. One
-// that was never recorded holds nothing.
+// wait implements cuStreamWaitEvent. The stream waits for the event's most recent record, and does not wait
+// if there is none.
 func (e *event) wait(s *stream, flags int) error {
 	switch {
 	case flags == 1 && s.capture != nil:
@@ -211,7 +211,7 @@ func (e *event) wait(s *stream, flags int) error {
 		return e.in.join(s, e)
 	case s.capture != nil && e.last != nil:
 		err := refuse(StreamCaptureIsolation, "%s, which captures, waits for %s, which was recorded outside", s.name, e.name)
-		return s.capture.breaks(err)
+		return s.capture.invalidate(err)
 	case s.capture != nil:
 		return s.capture.usable()
 	case e.last != nil:
@@ -220,41 +220,42 @@ func (e *event) wait(s *stream, flags int) error {
 	return nil
 }
 
-// recorded refuses what cannot be done with an event of a capture, or beside one.
-func (e *event) recorded(call string) error {
+// checkHostAccess rejects a query or synchronization of a captured event, or one that an ongoing capture
+// forbids.
+func (e *event) checkHostAccess(call string) error {
 	if e.in != nil {
 		err := refuse(CapturedEvent, "%s was recorded in a stream that captured", e.name)
 		if e.in.graph != nil {
-			return e.in.breaks(err)
+			return e.in.invalidate(err)
 		}
 		return err
 	}
-	return e.ctx.m.safe(call)
+	return e.ctx.m.checkCaptureMode(call)
 }
 
-// query is cuEventQuery.
+// query implements cuEventQuery.
 func (e *event) query() error {
-	if err := e.recorded("cuEventQuery"); err != nil {
+	if err := e.checkHostAccess("cuEventQuery"); err != nil {
 		return err
 	}
 	if e.last != nil && !isDone(e.last.done) {
 		return refuse(NotReady, "%s has not been reached", e.name)
 	}
-	return e.ctx.broken()
+	return e.ctx.stickyError()
 }
 
-// synchronize is cuEventSynchronize, called in a context.
+// synchronize implements cuEventSynchronize, called with context c current.
 func (e *event) synchronize(c *context) error {
-	if err := e.recorded("cuEventSynchronize"); err != nil {
+	if err := e.checkHostAccess("cuEventSynchronize"); err != nil {
 		return err
 	}
 	if e.last != nil {
 		c.wait(e.last.done)
 	}
-	return e.ctx.broken()
+	return e.ctx.stickyError()
 }
 
-// elapsed is cuEventElapsedTime, in milliseconds.
+// elapsed implements cuEventElapsedTime, in milliseconds.
 func elapsed(from, to *event) (float32, error) {
 	for _, e := range []*event{from, to} {
 		switch {

@@ -11,7 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/cuda/sim"
 )
 
-func TestAStreamKeepsItsOrder(t *testing.T) {
+func TestStreamRunsOperationsInOrder(t *testing.T) {
 	r := ready(t, sim.Config{Seed: 3, Pause: 2 * time.Millisecond})
 	a, b := r.alloc(64), r.alloc(64)
 	for n := range byte(50) {
@@ -22,7 +22,7 @@ func TestAStreamKeepsItsOrder(t *testing.T) {
 	r.noFaults()
 }
 
-// TestEventsOrderStreams lets two streams take turns on one buffer.
+// Two streams take turns writing one buffer.
 func TestEventsOrderStreams(t *testing.T) {
 	r := ready(t, sim.Config{Seed: 5, Pause: 2 * time.Millisecond})
 	other := r.newStream()
@@ -48,13 +48,13 @@ func TestEventsOrderStreams(t *testing.T) {
 	r.noFaults()
 }
 
-// TestStreamsRunAtTheSameTime shows that one stream gets ahead of another that is busy.
-func TestStreamsRunAtTheSameTime(t *testing.T) {
+// One stream must be able to overtake another that is busy.
+func TestStreamsRunConcurrently(t *testing.T) {
 	r := ready(t, slow)
 	other := r.newStream()
 	a := r.alloc(1)
 	ahead := false
-	for range 20 { // a machine that is busy itself may be late to look
+	for range 20 { // retry, because a loaded host may check too late
 		r.busy(r.stream)
 		r.ok(r.MemsetD8Async(a, 1, 1, other))
 		r.ok(r.StreamSynchronize(other))
@@ -68,9 +68,9 @@ func TestStreamsRunAtTheSameTime(t *testing.T) {
 	t.Error("the other stream was never ahead")
 }
 
-// TestAMissingWaitIsSeen reads in one stream what another has yet to write.
-func TestAMissingWaitIsSeen(t *testing.T) {
-	// faults tells how many there are after one such read.
+// One stream reads a buffer that another has not written yet.
+func TestMissingStreamWaitIsDetected(t *testing.T) {
+	// faults returns the number of faults after one such read.
 	faults := func(waits bool) int {
 		r := ready(t, slow)
 		defer r.m.Close()
@@ -93,7 +93,7 @@ func TestAMissingWaitIsSeen(t *testing.T) {
 	if raceDetector {
 		t.Skip("the race detector would report the stream that does not wait")
 	}
-	for range 20 { // a machine that is busy itself may be late to read
+	for range 20 { // retry, because a loaded host may delay the read
 		if faults(false) > 0 {
 			return
 		}
@@ -101,8 +101,8 @@ func TestAMissingWaitIsSeen(t *testing.T) {
 	t.Error("a stream that does not wait was never seen")
 }
 
-// TestAWaitIsForWhatTheEventHeldThen would wait for ever if it were for a later record.
-func TestAWaitIsForWhatTheEventHeldThen(t *testing.T) {
+// If a wait applied to a later record of the event, this test would deadlock.
+func TestStreamWaitEventUsesRecordAtCallTime(t *testing.T) {
 	r := ready(t, sim.Config{})
 	other := r.newStream()
 	e, f := r.newEvent(), r.newEvent()
@@ -118,10 +118,10 @@ func TestAWaitIsForWhatTheEventHeldThen(t *testing.T) {
 	r.want(r.StreamWaitEvent(other, e, 2), sim.InvalidValue)
 }
 
-func TestAnEventIsReachedOnceTheWorkBeforeItHasEnded(t *testing.T) {
+func TestEventCompletesAfterPrecedingWork(t *testing.T) {
 	r := ready(t, slow)
 	from, to := r.newEvent(), r.newEvent()
-	r.ok(r.EventQuery(from)) // never recorded: nothing is left to do
+	r.ok(r.EventQuery(from)) // an event that was never recorded counts as complete
 	r.ok(r.EventSynchronize(from))
 	var ms float32
 	r.want(r.EventElapsedTime(&ms, from, to), sim.InvalidHandle)
@@ -151,7 +151,7 @@ func TestAnEventIsReachedOnceTheWorkBeforeItHasEnded(t *testing.T) {
 	r.want(r.EventCreate(nil, 0), sim.InvalidValue)
 }
 
-func TestADestroyedStreamStillDoesItsWork(t *testing.T) {
+func TestDestroyedStreamFinishesQueuedWork(t *testing.T) {
 	r := ready(t, slow)
 	other := r.newStream()
 	p, b := r.pinned(4)
@@ -172,7 +172,7 @@ func TestADestroyedStreamStillDoesItsWork(t *testing.T) {
 	}
 }
 
-func TestDefaultStreamsAreRefusedByName(t *testing.T) {
+func TestDefaultStreamsAreRejected(t *testing.T) {
 	r := ready(t, sim.Config{})
 	a, e := r.alloc(8), r.newEvent()
 	for _, s := range []uintptr{0, 1, 2} {
@@ -191,9 +191,8 @@ func TestDefaultStreamsAreRefusedByName(t *testing.T) {
 	}
 }
 
-// TestWrongHandlesAreRefused passes each call that takes a handle null, one that
-// never was, and one of another kind.
-func TestWrongHandlesAreRefused(t *testing.T) {
+// Each call that takes a handle gets a null one, an unknown one, and one of another kind.
+func TestInvalidHandlesAreRejected(t *testing.T) {
 	r := ready(t, sim.Config{})
 	a, e := r.alloc(8), r.newEvent()
 	p, _ := r.pinned(8)
@@ -259,8 +258,8 @@ func TestWrongHandlesAreRefused(t *testing.T) {
 	r.why("is that of a stream")
 }
 
-// TestDevicesAreKeptApart: CUDA C++ programming guide, "Multi-device system", on streams and events.
-func TestDevicesAreKeptApart(t *testing.T) {
+// The rules are those of "Multi-device system" in the CUDA C++ programming guide.
+func TestStreamAndEventRulesAcrossDevices(t *testing.T) {
 	r := ready(t, sim.Config{Devices: []sim.Device{small(), small()}, Seed: 7, Pause: 10 * time.Millisecond})
 	first, e := r.stream, r.newEvent()
 	mark := r.newEvent()

@@ -1,7 +1,7 @@
 //go:build sim && cgo && linux
 
-// The tables of the simulator's own functions. What _cgo_export.h declares has
-// Go's types, so the functions are declared here once more, with NVIDIA's.
+// The simulator's driver and cuBLAS function tables. _cgo_export.h declares the functions with Go's types,
+// so they are redeclared here with NVIDIA's.
 #include "../blas.h"
 #include "../table.h"
 

@@ -13,8 +13,8 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// Device is a GPU by the binding. It is for the goroutine that made it alone, to whose thread the GPU's
-// primary context belongs from then on: the one that package cuda computes in as well.
+// Device is a GPU accessed through gorgonia.org/cu. Only the goroutine that created it may use it, because
+// the GPU's primary context, which package cuda also uses, is current on that goroutine's thread.
 type Device struct {
 	ordinal   cu.Device
 	context   cu.CUContext
@@ -25,8 +25,8 @@ type Device struct {
 	Started map[string]int
 }
 
-// withoutConsent is the dynamic shared memory that any kernel may have.
-const withoutConsent = 48 << 10
+// defaultSharedLimit is the dynamic shared memory that a kernel may use without opting in.
+const defaultSharedLimit = 48 << 10
 
 // New makes the GPU's primary context current on this thread and loads our kernels into it.
 func New(ordinal int) (*Device, error) {
@@ -54,8 +54,8 @@ func New(ordinal int) (*Device, error) {
 		if d.functions[k.Name], err = modules[k.Module].Function(k.Name); err != nil {
 			return nil, fmt.Errorf("witness: kernel %s: %w", k.Name, err)
 		}
-		if k.Shared > withoutConsent {
-			if err := consent(d.functions[k.Name], k.Shared); err != nil {
+		if k.Shared > defaultSharedLimit {
+			if err := optInSharedMemory(d.functions[k.Name], k.Shared); err != nil {
 				return nil, err
 			}
 		}
@@ -63,7 +63,7 @@ func New(ordinal int) (*Device, error) {
 	return d, nil
 }
 
-// Close gives back what New took.
+// Close unloads the modules and releases the context.
 func (d *Device) Close() error {
 	for _, m := range d.modules {
 		if err := m.Unload(); err != nil {
@@ -76,9 +76,9 @@ func (d *Device) Close() error {
 	return d.ordinal.ReleasePrimaryCtx()
 }
 
-// Launch starts a kernel. The binding copies eight bytes for each argument into memory of C's, one after the
-// other, and gives the driver the addresses of all. Our kernels have one argument, a struct of a multiple of
-// eight bytes, so it is handed over as its words: the driver reads all of them from the address of the first.
+// Launch launches a kernel. The binding copies eight bytes per argument into consecutive C memory and
+// passes their addresses to the driver. Our kernels take one struct whose size is a multiple of eight, so
+// it is passed as its 8-byte words: the driver reads the entire struct from the first word's address.
 func (d *Device) Launch(l kernels.Launch, s cu.Stream) error {
 	words := make([]uint64, len(l.Args)/8)
 	if len(words)*8 != len(l.Args) || len(words) == 0 {
@@ -99,8 +99,8 @@ func (d *Device) Launch(l kernels.Launch, s cu.Stream) error {
 	return nil
 }
 
-// Run computes an operation whose operands are the host's: they are copied to memory of the device, and back
-// when it has been computed.
+// Run executes an operation whose operands are in host memory. It uploads them, launches the kernels and
+// downloads the results.
 func (d *Device) Run(op device.Op, s cu.Stream) (err error) {
 	if err := op.Check(); err != nil {
 		return err

@@ -9,7 +9,8 @@
 
 static const gofsdp_driver *simulated;
 
-// As the driver API's reference has them beside those of the table.
+// The binding calls these two functions, which the simulator's table lacks. They follow the driver API
+// reference.
 static CUresult load_data(CUmodule *module, const void *image) {
   return simulated->cuModuleLoadDataEx(module, image, 0, NULL, NULL);
 }
@@ -18,7 +19,7 @@ static CUresult create_stream(CUstream *stream, unsigned flags) {
   return simulated->cuStreamCreateWithPriority(stream, flags, 0);
 }
 
-// Empties all slots: of another driver none may stay.
+// Resets all slots, so that none still points to a previous driver.
 static void clear(void) {
   static void **empty;
   size_t bytes = cu_count * sizeof *cu_slots;

@@ -18,11 +18,11 @@ import (
 	"gorgonia.org/cu"
 )
 
-// The compiler refuses this where a Function is more than a handle.
+// Compile-time check that cu.Function holds nothing but the driver's handle.
 var _ = [1]struct{}{}[unsafe.Sizeof(cu.Function{})-unsafe.Sizeof(C.CUfunction(nil))]
 
-// Simulate lets the binding call a table of functions, a *gofsdp_driver in C, which stays to the end of the
-// process, and initialises the driver.
+// Simulate directs the binding to a function table, a *gofsdp_driver in C, and initializes the driver. The
+// table must stay valid until the process exits.
 func Simulate(table unsafe.Pointer) error {
 	if name := C.witness_simulate((*C.gofsdp_driver)(table)); name != nil {
 		return fmt.Errorf("witness: cuda.h declares no %s, which our table has", C.GoString(name))
@@ -30,7 +30,7 @@ func Simulate(table unsafe.Pointer) error {
 	return initialise()
 }
 
-// Open lets the binding call a driver, of which path is the file, and initialises it.
+// Open directs the binding to the driver library at path, and initializes the driver.
 func Open(path string) error {
 	name := C.CString(path)
 	defer C.free(unsafe.Pointer(name))
@@ -51,9 +51,9 @@ func initialise() error {
 	return nil
 }
 
-// consent lets a kernel have so many bytes of dynamic shared memory: the one call that our kernels need and the
-// binding has not. The binding's Function is the driver's, and nothing else.
-func consent(f cu.Function, shared int) error {
+// optInSharedMemory raises a kernel's dynamic shared memory limit. It is the only call that our kernels
+// need and the binding lacks. It relies on cu.Function being just the driver's handle.
+func optInSharedMemory(f cu.Function, shared int) error {
 	const maxDynamicShared = 8 // CUfunction_attribute
 	if r := C.cuFuncSetAttribute(*(*C.CUfunction)(unsafe.Pointer(&f)), maxDynamicShared, C.int(shared)); r != 0 {
 		return fmt.Errorf("witness: %d bytes of shared memory: cuFuncSetAttribute says %d", shared, int(r))
@@ -61,7 +61,7 @@ func consent(f cu.Function, shared int) error {
 	return nil
 }
 
-// Missed names the function that was called last while its slot was empty; empty where none was.
+// Missed returns the name of the last function that was called through an empty slot, or "".
 func Missed() string {
 	if C.cu_missed < 0 {
 		return ""

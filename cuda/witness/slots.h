@@ -1,4 +1,4 @@
-// The slots of libcuda.a (libcuda.sh), and what fills them.
+// The function pointer slots of the stub libcuda.a (see libcuda.sh), and the functions that fill them.
 #ifndef GOFSDP_WITNESS_SLOTS_H
 #define GOFSDP_WITNESS_SLOTS_H
 
@@ -6,13 +6,13 @@
 
 extern void *cu_slots[];
 extern const char *const cu_names[];
-extern const int cu_count, cu_missed; // of functions; of the last one that was called while its slot was empty
+extern const int cu_count, cu_missed; // the number of slots; the last empty slot that was called
 
-// Fills slots from a table, and with what the binding calls and a table has not. Of the table's functions
-// that have no slot it returns the first one's name, NULL where there is none.
+// Fills the slots from the simulator's table, and adds the functions that the binding needs and the table
+// lacks. It returns the name of the first table function without a slot, or NULL.
 const char *witness_simulate(const gofsdp_driver *table);
 
-// Fills slots from a library that dlopen has opened. It returns how many.
+// Fills the slots from a library that was opened with dlopen, and returns how many were filled.
 int witness_open(void *library);
 
 #endif

@@ -27,22 +27,22 @@ import (
 	"github.com/gofsdp/gofsdp/internal/optest"
 )
 
-// gpu says what the tests stand before: they are the same for both.
+// gpu selects a real GPU instead of the simulator. The tests are the same for both.
 var gpu = flag.Bool("gpu", false, "take this machine's driver and its first GPU instead of the simulated ones")
 
-// stand is a GPU as both layers see it: ours, and the binding.
-type stand struct {
+// fixture is one GPU, opened both by package cuda (ours) and by the independent binding (theirs).
+type fixture struct {
 	driver  *cuda.Driver
 	ours    device.Device
 	theirs  *witness.Device
-	machine *sim.Machine // nil: the GPU is real
+	machine *sim.Machine // nil for a real GPU
 
-	mistakes int // of calls that the test makes on purpose
+	wantRejected int // the number of calls that the test expects to be rejected
 }
 
-// newStand gives the test a GPU. It belongs to the test's thread, and at the end nothing may be left of it
-// or have gone wrong.
-func newStand(t *testing.T, c sim.Config) *stand {
+// newFixture opens a GPU on the test's locked thread. At cleanup it checks for leaks, faults and rejected
+// calls.
+func newFixture(t *testing.T, c sim.Config) *fixture {
 	t.Helper()
 	runtime.LockOSThread()
 	t.Cleanup(runtime.UnlockOSThread)
@@ -51,7 +51,7 @@ func newStand(t *testing.T, c sim.Config) *stand {
 			t.Logf("the binding has called %s, of which there is none here", name)
 		}
 	})
-	s := &stand{}
+	s := &fixture{}
 	var err error
 	if *gpu {
 		s.driver, err = cuda.Open(cuda.Sources{})
@@ -90,7 +90,7 @@ func newStand(t *testing.T, c sim.Config) *stand {
 	return s
 }
 
-func (s *stand) end(t *testing.T) {
+func (s *fixture) end(t *testing.T) {
 	s.machine.Wait()
 	for _, f := range s.machine.Faults() {
 		t.Error(f)
@@ -98,13 +98,13 @@ func (s *stand) end(t *testing.T) {
 	for _, what := range s.machine.Leaks() {
 		t.Error(what)
 	}
-	if refused := s.machine.Refused(); len(refused) != s.mistakes {
-		t.Errorf("%d calls were refused, want %d: %q", len(refused), s.mistakes, refused)
+	if refused := s.machine.Refused(); len(refused) != s.wantRejected {
+		t.Errorf("%d calls were refused, want %d: %q", len(refused), s.wantRejected, refused)
 	}
 	s.machine.Close()
 }
 
-// stream returns one of the binding's.
+// stream creates a stream through the binding.
 func stream(t *testing.T) cu.Stream {
 	t.Helper()
 	s, err := cu.MakeStreamWithPriority(0, cu.NonBlocking)
@@ -119,8 +119,8 @@ func stream(t *testing.T) cu.Stream {
 	return s
 }
 
-func TestTheBindingSeesTheSameDevice(t *testing.T) {
-	s := newStand(t, sim.Config{})
+func TestBindingReportsSameDeviceProperties(t *testing.T) {
+	s := newFixture(t, sim.Config{})
 	ours, err := s.driver.Properties(0)
 	if err != nil {
 		t.Fatal(err)
@@ -151,9 +151,9 @@ func TestTheBindingSeesTheSameDevice(t *testing.T) {
 	t.Logf("%s, driver of CUDA %d", got, cu.Version())
 }
 
-// What one of them allocates, both see: the GPU's primary context is one.
-func TestMemoryIsOneForBoth(t *testing.T) {
-	s := newStand(t, sim.Config{})
+// Both bindings use the GPU's primary context, so each can access the other's allocations.
+func TestAllocationsAreSharedWithBinding(t *testing.T) {
+	s := newFixture(t, sim.Config{})
 	const n = 1 << 20
 	theirs := stream(t)
 	compute := s.ours.NewStream("compute")
@@ -176,7 +176,7 @@ func TestMemoryIsOneForBoth(t *testing.T) {
 		}
 	}
 
-	// The other way: the binding writes, and we read.
+	// Now the binding writes, and package cuda reads.
 	other := memory.Normal(device.F32, n, 0, 1)
 	pinned, err := s.ours.Alloc(4*n, device.Pinned)
 	if err != nil {
@@ -197,9 +197,9 @@ func TestMemoryIsOneForBoth(t *testing.T) {
 	}
 }
 
-func TestAllocationsTakeWhatTheySay(t *testing.T) {
-	s := newStand(t, sim.Config{})
-	s.mistakes = 2
+func TestAllocationChangesFreeMemoryByItsSize(t *testing.T) {
+	s := newFixture(t, sim.Config{})
+	s.wantRejected = 2
 	const n = 256 << 20
 	before, total, err := cu.MemInfo()
 	if err != nil {
@@ -230,8 +230,8 @@ func TestAllocationsTakeWhatTheySay(t *testing.T) {
 	}
 }
 
-func TestFillsAndCopiesWithinTheDeviceAreWhatTheySay(t *testing.T) {
-	newStand(t, sim.Config{Pause: time.Millisecond})
+func TestMemsetAndDeviceCopyResults(t *testing.T) {
+	newFixture(t, sim.Config{Pause: time.Millisecond})
 	s := stream(t)
 	const n = 1000
 	a, err := cu.MemAlloc(4 * n)
@@ -258,9 +258,10 @@ func TestFillsAndCopiesWithinTheDeviceAreWhatTheySay(t *testing.T) {
 	}
 }
 
-// TestEventsOrderStreams hands a number from stream to stream; each time the newest comes back.
+// One stream writes a value and another copies it, ordered only by events. The latest value must arrive
+// each time.
 func TestEventsOrderStreams(t *testing.T) {
-	at := newStand(t, sim.Config{Seed: 1, Pause: time.Millisecond})
+	at := newFixture(t, sim.Config{Seed: 1, Pause: time.Millisecond})
 	a, b := stream(t), stream(t)
 	var events []cu.Event
 	for range 3 {
@@ -302,7 +303,7 @@ func TestEventsOrderStreams(t *testing.T) {
 	if ms, err := begin.Elapsed(there); err != nil || ms <= 0 {
 		t.Errorf("%v ms (%v)", ms, err)
 	}
-	if at.machine != nil { // of a real GPU nobody knows what it has not done yet
+	if at.machine != nil { // only the simulator can hold work in the queue
 		release := at.machine.Hold()
 		err := errors.Join(cu.MemsetD32Async(first, 1, n, a), there.Record(a))
 		if e, q := there.Query(), a.Query(); !errors.Is(e, cu.NotReady) || !errors.Is(q, cu.NotReady) {
@@ -323,31 +324,30 @@ func TestEventsOrderStreams(t *testing.T) {
 	}
 }
 
-// TestKernelsGiveTheSameBytesThroughTheBinding runs each operation through both layers, until the binding has
-// started every kernel.
-func TestKernelsGiveTheSameBytesThroughTheBinding(t *testing.T) {
+// Each operation runs through both bindings, until the independent one has launched every kernel.
+func TestKernelResultsAreBitIdenticalThroughBinding(t *testing.T) {
 	rng := optest.Rand(t)
-	s := newStand(t, sim.Config{Seed: rng.Uint64(), Pause: 100 * time.Microsecond})
+	s := newFixture(t, sim.Config{Seed: rng.Uint64(), Pause: 100 * time.Microsecond})
 	compute, theirs := s.ours.NewStream("compute"), stream(t)
 	memory := optest.NewMemory(t, rng)
-	// Not every random case needs every kernel of its operation.
-	for round := 0; round < 10 && len(s.unwitnessed()) > 0; round++ {
+	// Repeat, because a random case may not use every kernel of its operation.
+	for round := 0; round < 10 && len(s.unlaunchedKernels()) > 0; round++ {
 		for _, typ := range []device.DType{device.F32, device.BF16} {
 			for _, c := range append(optest.Cases(t, rng, typ), attentions(memory, typ)...) {
-				if kind := device.Name(c.Op); kind != "MatMul" { // it is cuBLAS's
+				if kind := device.Name(c.Op); kind != "MatMul" { // MatMul runs in cuBLAS, not in our kernels
 					s.compare(t, fmt.Sprintf("%v/%s", typ, c.Name), memory, c.Op, compute, theirs)
 				}
 			}
 		}
 	}
-	for _, name := range s.unwitnessed() {
+	for _, name := range s.unlaunchedKernels() {
 		t.Errorf("the binding has not started %s", name)
 	}
 	t.Logf("%d kernels give the same bytes", len(s.theirs.Started))
 }
 
-// unwitnessed names the kernels that the binding has not started.
-func (s *stand) unwitnessed() (names []string) {
+// unlaunchedKernels lists the kernels that the independent binding has not launched yet.
+func (s *fixture) unlaunchedKernels() (names []string) {
 	for _, k := range kernels.All() {
 		if s.theirs.Started[k.Name] == 0 {
 			names = append(names, k.Name)
@@ -356,13 +356,13 @@ func (s *stand) unwitnessed() (names []string) {
 	return names
 }
 
-// compare runs an operation through both layers.
-func (s *stand) compare(t *testing.T, name string, memory optest.Memory, op device.Op, compute device.Stream, theirs cu.Stream) {
+// compare runs an operation through both bindings and checks that all operands are bit-identical.
+func (s *fixture) compare(t *testing.T, name string, memory optest.Memory, op device.Op, compute device.Stream, theirs cu.Stream) {
 	t.Helper()
 	ours, witnessed := memory.Clone(op), memory.Clone(op)
 	err := s.theirs.Run(witnessed, theirs)
 	if kind := device.Name(op); strings.HasPrefix(kind, "Attention") && err != nil && strings.HasPrefix(err.Error(), "cuda: "+kind+": ") {
-		return // random heads have sizes that there is no kernel for
+		return // the random head size has no kernel
 	}
 	if err == nil {
 		err = run(s.ours, compute, ours)
@@ -382,8 +382,8 @@ func (s *stand) compare(t *testing.T, name string, memory optest.Memory, op devi
 	}
 }
 
-// attentions are those of the head sizes that there are kernels for, with whole and divided tiles, a document's
-// boundary and query heads that share one.
+// attentions returns attention cases for the supported head sizes, with full and partial tiles, document
+// boundaries and grouped-query heads.
 func attentions(m optest.Memory, typ device.DType) (list []optest.Case) {
 	const seqs, seqLen, heads, kvHeads, cached = 2, 70, 4, 2, 50
 	for _, size := range []int{64, 128} {
@@ -415,7 +415,7 @@ func attentions(m optest.Memory, typ device.DType) (list []optest.Case) {
 	return list
 }
 
-// run computes an operation of the host's memory on our device.
+// run executes an operation on host operands through package cuda.
 func run(d device.Device, s device.Stream, op device.Op) (err error) {
 	type pair struct{ staged, there device.Buffer }
 	pairs := map[device.Addr]pair{}
@@ -456,9 +456,9 @@ func run(d device.Device, s device.Stream, op device.Op) (err error) {
 	return nil
 }
 
-// A test of the test: another argument is another result.
-func TestAWrongArgumentShows(t *testing.T) {
-	s := newStand(t, sim.Config{})
+// This checks the comparison itself: swapped arguments must change the result.
+func TestComparisonDetectsSwappedArguments(t *testing.T) {
+	s := newFixture(t, sim.Config{})
 	compute, theirs := s.ours.NewStream("compute"), stream(t)
 	memory := optest.NewMemory(t, optest.Rand(t))
 	op := &device.SwiGLU{Gate: memory.Normal(device.F32, 100, 0, 1), Up: memory.Normal(device.F32, 100, 0, 1), Out: memory.Blank(device.F32, 100), N: 100}
@@ -472,8 +472,8 @@ func TestAWrongArgumentShows(t *testing.T) {
 	}
 }
 
-// TestWhatAKernelDoesWrongTheBindingIsTold is for the simulator alone: a real GPU's context is lost by it.
-func TestWhatAKernelDoesWrongTheBindingIsTold(t *testing.T) {
+// This test runs only on the simulator, because the fault would destroy a real GPU's context.
+func TestBindingReportsKernelIllegalAddress(t *testing.T) {
 	if *gpu {
 		t.Skip("the context would be lost to the tests that follow")
 	}
@@ -502,7 +502,7 @@ func TestWhatAKernelDoesWrongTheBindingIsTold(t *testing.T) {
 	x := func(i int64) device.Tensor {
 		return device.Tensor{Addr: device.Addr(p) + device.Addr(4*i), Len: 1000, Type: device.F32}
 	}
-	launches, err := kernels.Lower(&device.SwiGLU{Gate: x(0), Up: x(0), Out: x(8), N: 1000}) // past the end
+	launches, err := kernels.Lower(&device.SwiGLU{Gate: x(0), Up: x(0), Out: x(8), N: 1000}) // the output overruns the allocation
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -516,12 +516,12 @@ func TestWhatAKernelDoesWrongTheBindingIsTold(t *testing.T) {
 	if len(m.Faults()) != 1 {
 		t.Errorf("%v", m.Faults())
 	}
-	_ = d.Close() // its context is lost
+	_ = d.Close() // fails, because the context has faulted
 }
 
-// TestADriversFileIsCalled opens a driver as that of a GPU is opened: the one of package cuda's tests. What it
-// has not is named.
-func TestADriversFileIsCalled(t *testing.T) {
+// The fake driver of package cuda's tests is loaded the way a real one is. Missed must name a function that
+// it lacks.
+func TestOpenLoadsDriverLibrary(t *testing.T) {
 	if *gpu {
 		t.Skip("the tests stand before a real one")
 	}
@@ -534,7 +534,8 @@ func TestADriversFileIsCalled(t *testing.T) {
 	if text, err := exec.Command(cc[0], args...).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, text)
 	}
-	// What the driver is told stands in a file beside it: its version, what cuInit says, devices, compute capability.
+	// The fake driver reads its version, cuInit result, device count and compute capability from a control
+	// file.
 	control := make([]byte, 2<<20)
 	for i, n := range []uint32{12040, 0, 3, 8} {
 		binary.NativeEndian.PutUint32(control[4*i:], n)

@@ -1,5 +1,5 @@
-// An NVML for tests: a machine with two GPUs of which the second gives little, as in a container with few
-// rights. Signatures are those of nvml.h; what is not here, an older driver has not.
+// A fake NVML for tests, with two GPUs. The second denies some queries, as in an unprivileged container.
+// Signatures follow nvml.h, and functions that are left out simulate an older driver.
 #include <stdio.h>
 #include <string.h>
 
