@@ -259,7 +259,7 @@ func (d *Data) report(o omissions, log func(string, ...any)) {
 			log("warning: %s %d of %s: %s", verb, n, text.Count(d.Stats.Documents, "example"), reason)
 		}
 	}
-	long := fmt.Sprintf("longer than data.sequence_length (%d)", d.Train.length)
+	long := fmt.Sprintf(text.TooLong+" (%d)", d.Train.length)
 	warn("truncated", o.truncated, long)
 	warn("dropped", o.tooLong, long)
 	warn("dropped", o.noTargets, "no assistant message or completion")

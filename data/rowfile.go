@@ -10,6 +10,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
+	"github.com/gofsdp/gofsdp/internal/text"
 )
 
 // optionalColumns returns the columns that a layout reads if they exist, in any case.
@@ -79,7 +80,7 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 	p.audits[f.path] = audit
 	if best.name == "text" {
 		if keys := row.Keys(); len(keys) > 1 {
-			f.detected += fmt.Sprintf(" (only column %q of %d is used)", best.columns[0], len(keys))
+			f.detected += fmt.Sprintf(" ("+text.OnlyColumn+"%q of %d is used)", best.columns[0], len(keys))
 		}
 		// A Parquet or Arrow column that is not in use is null.
 		projected := strings.HasSuffix(format, "parquet") || strings.HasSuffix(format, "arrow")

@@ -114,7 +114,7 @@ func (c *corpus) split(ctx context.Context, of digestOf) error {
 		if err := c.scan(ctx, of); err != nil {
 			return err
 		}
-		c.log("data: holding out the last %s of %s", text.Bytes(c.stats.HeldOutBytes), largest.name)
+		c.log("data: "+text.HoldingOut+" the last %s of %s", text.Bytes(c.stats.HeldOutBytes), largest.name)
 		return nil
 	}
 	c.threshold = math.Nextafter(c.lowest, 1)
@@ -122,7 +122,7 @@ func (c *corpus) split(ctx context.Context, of digestOf) error {
 		return err
 	}
 	if bothSplits() {
-		c.log("data: holding out %d of %d rows", c.heldDocs, c.stats.Documents)
+		c.log("data: "+text.HoldingOut+" %d of %d rows", c.heldDocs, c.stats.Documents)
 		return nil
 	}
 	c.log("warning: there is only one distinct row, so nothing is held out")

@@ -6,12 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/gofsdp/gofsdp/internal/thirdparty"
 )
 
 // LintOptions supply the run that a manifest is checked against. Without one, ranks and
@@ -93,16 +93,10 @@ func parseObjects(manifest []byte) (objects []*object, syntax []Finding) {
 	}
 }
 
-var yamlErrorLine = regexp.MustCompile(`line (\d+): (.*)`)
-
 func syntaxFinding(err error, line int) Finding {
-	reason := strings.TrimPrefix(err.Error(), "yaml: ")
-	if m := yamlErrorLine.FindStringSubmatch(reason); m != nil {
-		line, _ = strconv.Atoi(m[1])
-		reason = m[2]
-	}
+	at, reason := thirdparty.YAMLError(err)
 	return Finding{
-		Line: line, Severity: SeverityError, Rule: "yaml", Reason: "invalid YAML: " + reason,
+		Line: cmp.Or(at, line), Severity: SeverityError, Rule: "yaml", Reason: "invalid YAML: " + reason,
 		Fix: "correct the syntax at or below this line; indent with spaces, save as UTF-8, and expand templates first",
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/thirdparty"
 	pb "github.com/gofsdp/gofsdp/launcher/gofsdpv1"
 )
 
@@ -211,6 +212,6 @@ type stderrTail struct {
 func (t *stderrTail) add(text []byte) {
 	if !t.fatal && len(bytes.TrimSpace(text)) > 0 {
 		t.line = bytes.ToValidUTF8(text[:min(len(text), 1000)], []byte("?"))
-		t.fatal = bytes.HasPrefix(text, []byte("panic: ")) || bytes.HasPrefix(text, []byte("fatal error: "))
+		t.fatal = thirdparty.GoPanic(text)
 	}
 }

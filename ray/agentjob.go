@@ -11,6 +11,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/gofsdp/gofsdp/internal/thirdparty"
 )
 
 // runResourcePrefix starts the name of a resource that limits a run to one agent per node.
@@ -118,7 +120,7 @@ func (a *attempt) submitAgent(ctx context.Context, i int, d demand, o offer) err
 	// A job whose submission is cut short may appear after it was asked to stop.
 	ctx = context.WithoutCancel(ctx)
 	err := a.Client.submit(ctx, spec, selector)
-	if statusCode(err) == http.StatusBadRequest && strings.Contains(err.Error(), "entrypoint_label_selector") {
+	if statusCode(err) == http.StatusBadRequest && thirdparty.RayLacksLabelSelector(err) {
 		// An older Ray cannot exclude nodes, so pin the job if there is a choice to make.
 		if first && len(o.free) >= d.nodes {
 			spec.Resources["node:"+o.free[i].IP] = 0.001

@@ -4,11 +4,11 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"regexp"
 	"sync/atomic"
 	"time"
 
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/thirdparty"
 )
 
 // stopTimeout bounds a stop request. An agent that misses it exits when the
@@ -79,10 +79,6 @@ func describeEnd(job Job) string {
 	case *code < 0:
 		return fmt.Sprintf("was killed by signal %d", -*code)
 	default:
-		return fmt.Sprintf("exited with code %d (%s)", *code, lastLine(entrypointLine.ReplaceAllString(job.Message, "")))
+		return fmt.Sprintf("exited with code %d (%s)", *code, lastLine(thirdparty.WithoutRayLines(job.Message)))
 	}
 }
-
-// entrypointLine is Ray's own line in a job's log. It can follow the output of a job that
-// fails at once.
-var entrypointLine = regexp.MustCompile(`(?m)^Running entrypoint for job .*`)

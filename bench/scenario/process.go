@@ -12,6 +12,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/gofsdp/gofsdp/internal/thirdparty"
 )
 
 // grace is how long a command that is to stop may take to do so by itself.
@@ -70,25 +72,13 @@ func (p *process) run(ctx context.Context) (ended, error) {
 	switch {
 	case within.Err() != nil:
 		e.failure.Reason = TimedOut
-	case memoryKills() > kills, saysMemory(e.failure.Text):
+	case memoryKills() > kills, thirdparty.OutOfMemory(e.failure.Text):
 		e.failure.Reason = OutOfMemory
 	}
 	if e.failure.Text == "" {
 		e.failure.Text = err.Error()
 	}
 	return e, swept
-}
-
-// saysMemory reports whether a text says that there was too little memory, as C,
-// Go, Python and PyTorch do.
-func saysMemory(text string) bool {
-	text = strings.ToLower(text)
-	for _, words := range []string{"memoryerror", "out of memory", "can't allocate memory", "cannot allocate memory"} {
-		if strings.Contains(text, words) {
-			return true
-		}
-	}
-	return false
 }
 
 // shared lets both streams of a process write to one place.

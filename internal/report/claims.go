@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/text"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -145,7 +146,7 @@ func (r *run) transportClaim() Claim {
 	sent, counted := r.Figures.EFABytesSent.Get()
 	received := orZero(r.Figures.EFABytesReceived)
 	switch {
-	case strings.Contains(r.Outcome.Reason, networkNotMet):
+	case r.cause() == exit.CauseRequiredNetwork:
 		return notShown.because("EFA was required, but NCCL did not use it.").next(fixEFA)
 	case r.simulated():
 		return notTested.because("NCCL was simulated, so its logs are no evidence of a real network.").next(testEFA)
@@ -217,7 +218,7 @@ func (r *run) learningClaim() Claim {
 	switch {
 	case r.InfrastructureOnly:
 		return notTested.because("The tokens were random, so the loss says nothing about learning.").next("Set data.path to real data.")
-	case r.Outcome.State == record.Failed && strings.Contains(r.Outcome.Reason, notFinite):
+	case r.cause() == exit.CauseNotFinite:
 		return notShown.because("Training diverged.").next("Lower train.lr or raise train.warmup.")
 	case r.damaged(metricsFile):
 		return unreadable(metricsFile)
@@ -296,6 +297,9 @@ func (r *run) recoveryClaim() Claim {
 			c = notShown.because("Attempt %d had no usable checkpoint, so the earlier steps were lost.", a.Number).next("Lower run.checkpoint.every.")
 		}
 		trained = trained || reached > 0
+	}
+	if failed := r.failedSaves(); failed != "" {
+		return notShown.because("%s %s", c.Evidence, failed).next("Check the space and permissions of run.storage_path, and read logs/launcher.log.")
 	}
 	return c
 }

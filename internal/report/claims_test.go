@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/nccl"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
@@ -39,7 +40,8 @@ func TestClaims(t *testing.T) {
 		{"transport", notShown, "efa+tcp", func(f *fixture) { f.Figures.Transport = record.Known("efa+tcp") }},
 		{"transport", notShown, "0 B sent", func(f *fixture) { f.Figures.EFABytesSent = record.Known[int64](0) }},
 		{"transport", notShown, "does not name", func(f *fixture) { f.Figures.Transport = record.Known("unknown") }},
-		{"transport", notShown, "EFA was required", func(f *fixture) { f.fail(2, nccl.ErrRequiredNetwork.Error()) }},
+		{"transport", notShown, "EFA was required", func(f *fixture) { f.fail(2, "scaling.nccl.require is not met") }},
+		{"transport", notShown, "EFA was required", func(f *fixture) { f.fail(2, "reworded"); f.Outcome.Cause = exit.CauseRequiredNetwork }},
 		{"transport", shown, "never use EFA", func(f *fixture) { f.Device, f.Figures.Transport = record.Known("cpu"), record.Known("tcp") }},
 
 		{"efficiency", notTested, "simulator", simulate},
@@ -61,7 +63,11 @@ func TestClaims(t *testing.T) {
 		{"learning", notShown, "included 2 of 100 held-out rows", func(f *fixture) { f.Data.HeldOutDocuments, f.Data.LeakedHeldOutRows = record.Known[int64](100), 2 }},
 		{"learning", shown, "included 1 of 100 held-out rows", func(f *fixture) { f.Data.HeldOutDocuments, f.Data.LeakedHeldOutRows = record.Known[int64](100), 1 }},
 		{"learning", notShown, "2.9900", func(f *fixture) { f.evals[40] = "2.99,1.4" }},
-		{"learning", notShown, "diverged", func(f *fixture) { f.fail(1, (&train.NotFinite{}).Error()) }},
+		{"learning", notShown, "diverged", func(f *fixture) { f.fail(1, "step 3: the gradient is not finite") }},
+		{"learning", notShown, "diverged", func(f *fixture) { f.fail(1, "reworded"); f.Outcome.Cause = exit.CauseNotFinite }},
+		{"recovery", notShown, "2 checkpoints could not be saved (after step 15, 20): denied", func(f *fixture) {
+			f.attempt.FailedSaves = []record.FailedSave{{Step: 15, Reason: "full"}, {Step: 20, Reason: "denied"}}
+		}},
 
 		{"recovery", notTested, "never resumed", func(f *fixture) { f.Attempts, f.attempt.ResumedStep = f.Attempts[1:], 0 }},
 		{"recovery", notShown, "no usable checkpoint", func(f *fixture) { f.attempt.ResumedStep = 0 }},
@@ -109,6 +115,24 @@ func TestFailureClass(t *testing.T) {
 	} {
 		if got := reportWith(t, func(f *fixture) { f.fail(tc.code, tc.reason) }).FailureClass; got != tc.want {
 			t.Errorf("exit code %d, %s: got %q, want %q", tc.code, tc.reason, got, tc.want)
+		}
+	}
+}
+
+func TestFailureClassFollowsCauseNotWording(t *testing.T) {
+	const misleading = "not finite.csv: no space left"
+	for _, c := range []struct {
+		code         int
+		cause, class string
+	}{
+		{exit.Usage, exit.CauseInvalidInput, "input"},
+		{exit.Usage, exit.CauseHubUnavailable, "infrastructure"},
+		{exit.Failure, exit.CauseError, "infrastructure"},
+		{exit.Failure, exit.CauseAccuracy, "modelling"},
+	} {
+		got := reportWith(t, func(f *fixture) { f.fail(c.code, misleading); f.Outcome.Cause = c.cause }).Failure
+		if got.Class != c.class || got.Cause != c.cause {
+			t.Errorf("%s: %+v, want class %s", c.cause, got, c.class)
 		}
 	}
 }

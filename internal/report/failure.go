@@ -1,44 +1,74 @@
 package report
 
 import (
-	"regexp"
+	"fmt"
+	"strconv"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/text"
 	"github.com/gofsdp/gofsdp/record"
 )
 
 // Failure is why a run failed.
 type Failure struct {
 	Class    string `json:"class"` // "infrastructure", "input" or "modelling"
+	Cause    string `json:"cause"`
 	ExitCode int    `json:"exit_code"`
 	Phase    string `json:"phase,omitempty"`
 	Reason   string `json:"reason"`
 	Next     string `json:"next"`
 }
 
-// Exit codes 1 and 2 each cover two classes, which only the recorded message separates.
-const (
-	notFinite     = "not finite"
-	networkNotMet = "scaling.nccl.require is not met"
-)
-
-var (
-	modellingError      = regexp.MustCompile(notFinite + `|train\.baseline: beat|task accuracy .* is below`)
-	infrastructureError = regexp.MustCompile(networkNotMet + `|no space left|disk quota|input/output error|no usable GPU|binary differs`)
-)
-
 func (r *run) failure() *Failure {
 	if r.Outcome.State != record.Failed {
 		return nil
 	}
-	f := &Failure{ExitCode: orZero(r.Outcome.ExitCode), Phase: lastPhase(r.lastAttempt()), Reason: r.Outcome.Reason}
+	f := &Failure{Cause: r.cause(), ExitCode: orZero(r.Outcome.ExitCode), Phase: lastPhase(r.lastAttempt()), Reason: r.Outcome.Reason}
 	switch {
-	case f.ExitCode == exit.Failure && modellingError.MatchString(f.Reason):
+	case isModelling(f.Cause):
 		f.Class, f.Next = "modelling", "Change the hyperparameters or the data; a retry would fail again."
-	case f.ExitCode == exit.Usage && !infrastructureError.MatchString(f.Reason):
+	case f.Cause == exit.CauseInvalidInput:
 		f.Class, f.Next = "input", "Correct the configuration, model or data that the error names."
+	case f.Cause == exit.CauseHubUnavailable:
+		f.Class, f.Next = "infrastructure", "Check the nodes' access to the Hub, or try again later."
 	default:
 		f.Class, f.Next = "infrastructure", "Read logs/, and run gofsdp doctor on the affected node."
 	}
 	return f
+}
+
+func isModelling(cause string) bool {
+	return cause == exit.CauseNotFinite || cause == exit.CauseBaseline || cause == exit.CauseAccuracy
+}
+
+// cause returns the cause code of a failed run, else "".
+func (r *run) cause() string {
+	switch {
+	case r.Outcome.State != record.Failed:
+		return ""
+	case r.Outcome.Cause != "":
+		return r.Outcome.Cause
+	}
+	return legacyCause(r.Outcome)
+}
+
+// failedSaves describes the checkpoints that were not saved, or returns "".
+func (r *run) failedSaves() string {
+	const maxListed = 10
+	var steps []string
+	var reason string
+	for _, a := range r.Attempts {
+		for _, save := range a.FailedSaves {
+			steps, reason = append(steps, strconv.Itoa(save.Step)), save.Reason
+		}
+	}
+	if steps == nil {
+		return ""
+	}
+	count := text.Count(len(steps), "checkpoint")
+	if len(steps) > maxListed {
+		steps = append(steps[:maxListed-1], "...", steps[len(steps)-1])
+	}
+	return fmt.Sprintf("%s could not be saved (after step %s): %s", count, strings.Join(steps, ", "), reason)
 }

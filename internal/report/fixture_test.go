@@ -69,8 +69,10 @@ func newFixture() *fixture {
 	return f
 }
 
+// fail records a failure as the releases without cause codes did.
 func (f *fixture) fail(code int, reason string) {
 	f.Outcome = record.OutcomeOf(code, reason)
+	f.Outcome.Cause = ""
 	f.attempt.Outcome = f.Outcome
 }
 

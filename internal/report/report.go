@@ -58,6 +58,9 @@ func newReport(r *run) *Report {
 	if r.state() == record.Running {
 		report.Caveats = append(report.Caveats, "The run is still in progress, or its launcher was killed.")
 	}
+	if failed := r.failedSaves(); failed != "" {
+		report.Caveats = append(report.Caveats, failed)
+	}
 	if r.simulated() {
 		report.Caveats = append(report.Caveats, "The GPUs were simulated: speed, memory and transport are not those of real hardware.")
 	}

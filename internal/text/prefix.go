@@ -8,3 +8,10 @@ const (
 	CopyPrefix    = "copy:    "       // the command that copies it
 	ResumePrefix  = "to resume from " // the newest checkpoint of a failed run
 )
+
+// Phrases in the log lines of package data, by which gofsdp init selects them.
+const (
+	HoldingOut = "holding out"
+	TooLong    = "longer than data.sequence_length"
+	OnlyColumn = "only column "
+)

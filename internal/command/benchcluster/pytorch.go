@@ -9,12 +9,12 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/bench/scenario"
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/thirdparty"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -116,18 +116,10 @@ func (r *rank) runPython(t scenario.Task, env []string) error {
 	if !started {
 		return exit.User(fmt.Errorf("%w; %s", err, fix))
 	}
-	cause := pythonError(string(output))
-	if failure.ExitCode() == exit.Usage || strings.HasPrefix(cause, "ModuleNotFoundError") {
+	cause, missingModule := thirdparty.PythonError(string(output))
+	if failure.ExitCode() == exit.Usage || missingModule {
 		return exit.User(fmt.Errorf("%s: %s; %s", r.Python, cause, fix))
 	}
 	os.Stderr.Write(output)
 	return fmt.Errorf("%s: %v: %s", r.Python, err, cause)
-}
-
-var exceptionLine = regexp.MustCompile(`\w+Error: .*`)
-
-// pythonError returns the last exception in a script's output, or else its last line.
-func pythonError(output string) string {
-	lines := append(strings.Split(strings.TrimSpace(output), "\n"), exceptionLine.FindAllString(output, -1)...)
-	return lines[len(lines)-1]
 }

@@ -9,6 +9,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/gofsdp/gofsdp/internal/thirdparty"
 )
 
 // PendingPods says why each pod with a label is not ready. It describes the first few only,
@@ -48,8 +50,7 @@ func podProblem(pod corev1.Pod) string {
 	}
 	for _, c := range pod.Status.Conditions {
 		if c.Type == corev1.PodScheduled && c.Status == corev1.ConditionFalse {
-			message, _, _ := strings.Cut(c.Message, ". ") // the rest is about preemption
-			return describe(c.Reason, message)
+			return describe(c.Reason, thirdparty.SchedulingProblem(c.Message))
 		}
 	}
 	for _, c := range slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses) {

@@ -14,6 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/remote/hub"
+	"github.com/gofsdp/gofsdp/internal/text"
 	"github.com/gofsdp/gofsdp/train"
 )
 
@@ -47,7 +48,7 @@ func checkData(ctx context.Context, cfg *config.Config, out io.Writer) error {
 		return cmp.Or(ctx.Err(), fmt.Errorf("%w; %s", err, skipChecksFix))
 	}
 	run, err := train.Check(ctx, w, train.Place{}, device.Info{}, func(format string, args ...any) {
-		if line := fmt.Sprintf(format, args...); strings.HasPrefix(line, "warning: ") {
+		if line := fmt.Sprintf(format, args...); strings.HasPrefix(line, text.WarningPrefix) {
 			fmt.Fprintln(out, line)
 		}
 	})

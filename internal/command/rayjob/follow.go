@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"regexp"
 	"strings"
 	"time"
 
@@ -18,6 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/command/submit"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/provenance"
+	"github.com/gofsdp/gofsdp/internal/text"
 	"github.com/gofsdp/gofsdp/ray"
 )
 
@@ -222,8 +222,6 @@ func count(n *int32) int32 {
 	return *n
 }
 
-var launcherAdvice = regexp.MustCompile(`^(results: |copy:    |to resume from )`)
-
 // logFilter adapts the lines that are written for gofsdp submit: it names the head pod instead
 // of its URL, and drops the launcher's advice on copying the results and resuming.
 type logFilter struct {
@@ -233,7 +231,7 @@ type logFilter struct {
 
 func (r logFilter) Write(p []byte) (int, error) {
 	for line := range strings.Lines(string(p)) {
-		if launcherAdvice.MatchString(line) {
+		if strings.HasPrefix(line, text.ResultsPrefix) || strings.HasPrefix(line, text.CopyPrefix) || strings.HasPrefix(line, text.ResumePrefix) {
 			continue
 		}
 		if _, err := io.WriteString(r.out, strings.ReplaceAll(line, r.head.dashboard.Address, r.head.pod)); err != nil {

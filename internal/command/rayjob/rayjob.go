@@ -9,8 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"regexp"
-	"strconv"
 	"strings"
 
 	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
@@ -21,6 +19,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/text"
+	"github.com/gofsdp/gofsdp/internal/thirdparty"
 )
 
 const (
@@ -161,9 +160,6 @@ func (j *job) size() string {
 	return size
 }
 
-// Ray's message is the only place in a RayJob that has the exit code.
-var exitCodeInMessage = regexp.MustCompile(`failed with exit code (\d+)`)
-
 // verdict returns the outcome of an ended RayJob whose Ray job can no longer be asked.
 func (j *job) verdict() error {
 	s := j.Status
@@ -174,13 +170,13 @@ func (j *job) verdict() error {
 		return exit.WithCode(errors.New(j.String()+" was stopped"), exit.Terminated)
 	}
 	code := exit.Lost
-	switch match := exitCodeInMessage.FindStringSubmatch(s.Message); {
+	switch reported, ok := thirdparty.RayExitCode(s.Message); {
 	case s.Reason == rayv1.DeadlineExceeded:
 		code = exit.Hung
 	case s.Reason == "ValidationFailed":
 		code = exit.Usage
-	case match != nil:
-		code, _ = strconv.Atoi(match[1])
+	case ok:
+		code = reported
 	}
 	return exit.WithCode(fmt.Errorf("%v failed (%s): %s", j, s.Reason, strings.TrimSpace(s.Message)), code)
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
 	"github.com/gofsdp/gofsdp/internal/exit"
@@ -42,7 +43,7 @@ type reader struct {
 
 func (r *reader) open(ctx context.Context, log func(string, ...any)) (*data.Data, error) {
 	d, err := data.Open(ctx, r.settings, data.Options{Tokenizer: r.model.tokenizer, Vocab: r.model.Config.Vocab, Log: log})
-	if err != nil && strings.HasPrefix(err.Error(), "data.vocab_size:") && r.settings.VocabSize > minVocab {
+	if _, tooShort := errors.AsType[*tokenizer.TooLittleError](err); tooShort && r.settings.VocabSize > minVocab {
 		r.settings.VocabSize = max(r.settings.VocabSize/2, minVocab) // the text is too short to train a larger tokenizer
 		return r.open(ctx, log)
 	}
@@ -62,7 +63,7 @@ func (r *reader) logOnce(format string, args ...any) {
 
 // logUnsized also drops the lines that depend on settings that are not chosen yet.
 func (r *reader) logUnsized(format string, args ...any) {
-	if line := fmt.Sprintf(format, args...); !strings.Contains(line, "data.sequence_length") && !strings.Contains(line, "holding out") {
+	if line := fmt.Sprintf(format, args...); !strings.Contains(line, text.TooLong) && !strings.Contains(line, text.HoldingOut) {
 		r.logOnce("%s", line)
 	}
 }
@@ -70,7 +71,7 @@ func (r *reader) logUnsized(format string, args ...any) {
 // loggedUnusedColumns reports whether plain-text rows have columns besides "text".
 func (r *reader) loggedUnusedColumns() bool {
 	for line := range r.logged {
-		if strings.Contains(line, `(only column "text" of`) {
+		if strings.Contains(line, text.OnlyColumn+`"text"`) {
 			return true
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/thirdparty"
 	"github.com/gofsdp/gofsdp/ray"
 )
 
@@ -105,7 +106,7 @@ func probe(ctx context.Context, c *ray.Client) error {
 	case redirected(err):
 		return exit.User(fmt.Errorf("cannot reach a Ray dashboard at %s: %w", c.Address, err))
 	case !unauthorized(err):
-		if strings.Contains(err.Error(), "malformed HTTP") { // the rest is binary noise
+		if thirdparty.NotHTTP(err) { // the rest is binary noise
 			err = errors.New("that port does not serve HTTP")
 		}
 		return exit.User(fmt.Errorf("cannot reach a Ray dashboard at %s: %v; check the address (the default port is 8265), or on Kubernetes run: %s", c.Address, err, portForward))

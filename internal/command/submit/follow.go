@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/thirdparty"
 	"github.com/gofsdp/gofsdp/ray"
 )
 
@@ -60,7 +61,7 @@ func (j Job) Stream(ctx context.Context, out io.Writer, printed *string) (ray.Jo
 		if !state.Status.Done() {
 			log = log[:strings.LastIndexByte(log, '\n')+1]
 		}
-		_, err := io.WriteString(out, dropRayLines(newText(*printed, log), j.ID))
+		_, err := io.WriteString(out, thirdparty.WithoutRayLines(newText(*printed, log)))
 		*printed, due = log, time.Now().Add(time.Duration(len(log))*time.Second/logBytesPerSecond)
 		return err
 	})
@@ -157,15 +158,4 @@ func newText(printed, log string) string {
 		return log[i+len(anchor):]
 	}
 	return log
-}
-
-// dropRayLines removes the two lines that Ray adds to every job's log.
-func dropRayLines(log, id string) string {
-	var kept strings.Builder
-	for line := range strings.Lines(log) {
-		if !strings.HasPrefix(line, "Running entrypoint for job "+id) && !strings.Contains(line, " -- Runtime env is setting up.") {
-			kept.WriteString(line)
-		}
-	}
-	return kept.String()
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/text"
 	"github.com/gofsdp/gofsdp/ray"
 )
 
@@ -79,7 +80,7 @@ func printLocation(out io.Writer, dir string, shared bool) {
 	host, _ := os.Hostname()
 	local := "./" + filepath.Base(dir)
 	if store.IsURI(dir) {
-		fmt.Fprintf(out, "results: %s\ncopy:    %s\n", dir, ShellJoin("aws", "s3", "sync", "--exclude", "checkpoint_*", dir, local))
+		fmt.Fprintf(out, text.ResultsPrefix+"%s\n"+text.CopyPrefix+"%s\n", dir, ShellJoin("aws", "s3", "sync", "--exclude", "checkpoint_*", dir, local))
 		return
 	}
 	command := []string{"scp", "-r", host + ":" + dir, local}
@@ -92,11 +93,11 @@ func printLocation(out io.Writer, dir string, shared bool) {
 		command = []string{"kubectl", "cp", "--retries=10", pod + ":" + dir, local}
 	}
 	if shared {
-		fmt.Fprintf(out, "results: %s (visible on all nodes)\n", dir)
+		fmt.Fprintf(out, text.ResultsPrefix+"%s (visible on all nodes)\n", dir)
 	} else {
-		fmt.Fprintf(out, "results: %s on %s (copy them before you delete the cluster)\n", dir, host)
+		fmt.Fprintf(out, text.ResultsPrefix+"%s on %s (copy them before you delete the cluster)\n", dir, host)
 	}
-	fmt.Fprintf(out, "copy:    %s\n", ShellJoin(command...))
+	fmt.Fprintf(out, text.CopyPrefix+"%s\n", ShellJoin(command...))
 }
 
 func podNamespace() string {

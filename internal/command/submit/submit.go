@@ -16,6 +16,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/command/bundle"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/redact"
+	"github.com/gofsdp/gofsdp/internal/thirdparty"
 	"github.com/gofsdp/gofsdp/ray"
 )
 
@@ -99,7 +100,7 @@ func start(ctx context.Context, c *ray.Client, spec ray.JobSpec, files *bundle.B
 	job := Job{c, spec.ID}
 	// An interruption here could leave a job running that the user knows nothing of.
 	switch err := c.Submit(context.WithoutCancel(ctx), spec); {
-	case err != nil && strings.Contains(err.Error(), "already exists"):
+	case thirdparty.RayJobExists(err):
 		return Job{}, exit.User(fmt.Errorf("--id: %w %s; choose another ID", ErrJobExists, spec.ID))
 	case redirected(err):
 		return Job{}, exit.User(fmt.Errorf("submitting the job to %s: %w", c.Address, err))

@@ -94,7 +94,7 @@ func forCluster(cfg *config.Config, b *config.Binding) (deploy.Workload, error) 
 		set(nodes, cfg.Scaling.Workers/perNode)
 	}
 	w, err := describe(cfg, b)
-	if err != nil && unset(ranks) && strings.HasPrefix(err.Error(), "train.batch") {
+	if err != nil && unset(ranks) && b.Check() == nil && cfg.Train.Batch%cfg.Scaling.Workers != 0 {
 		err = fmt.Errorf("%w (the default for a RayJob); change the batch or set %s", err, ranks)
 	}
 	return w, err

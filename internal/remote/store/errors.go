@@ -14,6 +14,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws/retry"
 	"github.com/aws/smithy-go"
 	smithyhttp "github.com/aws/smithy-go/transport/http"
+
+	"github.com/gofsdp/gofsdp/internal/thirdparty"
 )
 
 // ErrConflict means that an object did not meet a request's Condition.
@@ -80,7 +82,7 @@ func explain(ctx context.Context, uri, action string, err error) error {
 	case code == "InvalidAccessKeyId", code == "SignatureDoesNotMatch", code == "ExpiredToken", code == "InvalidToken":
 		return fail("S3 rejected the credentials (%s); renew or correct them", code)
 	case code == "AccessDenied", code == "Forbidden":
-		if strings.Contains(detail, "not authorized") { // AWS names the role and the action, which may be a KMS one
+		if thirdparty.AWSNamesDeniedAction(detail) { // it may be a KMS one
 			return fail("access denied: %s", detail)
 		}
 		return fail("access denied; the IAM role or user needs %s", action)
