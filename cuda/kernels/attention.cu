@@ -1,10 +1,12 @@
 // Causal attention of packed documents, in bf16; attention.cuh says what it rests on.
 #include "attention.cuh"
 
-// Arguments of the forward, here and in attention_f32.cu. In a sequence, row r attends to start[r]..r.
+// Arguments of the forward, here and in attention_f32.cu. In a sequence, row r attends to the keys k in start[r]..r
+// with r < end[k].
 struct AttentionArgs {
   const bf16 *q, *k, *v;
   const int *start;
+  const int *end; // or null
   bf16 *out;
   float *lse;
   i64 rows; // of all sequences
@@ -38,6 +40,8 @@ template <int D> __device__ __forceinline__ void forward(const AttentionArgs &a)
   const bf16 *k = a.k + first * kv_stride + head / (a.heads / a.kv_heads) * D;
   const bf16 *v = a.v + first * kv_stride + head / (a.heads / a.kv_heads) * D;
   const Rows<M> rows(a.start + first, block, a.seq_len);
+  const Ends ends{a.end, int(first), a.seq_len};
+  ends.greatest<ROWS>(block); // checks the range
 
   auto fetch = [&](int stage, int tile) {
     i64 at = i64(tile) * TILE * kv_stride;
@@ -46,7 +50,7 @@ template <int D> __device__ __forceinline__ void forward(const AttentionArgs &a)
     copy_tile<D, TILE>(to + tile_bytes<D>, v + at, kv_stride, a.seq_len - tile * TILE);
     commit();
   };
-  int tile = rows.from / TILE, stage = 0;
+  int tile = ends.next_tile(rows.from / TILE, block), stage = 0;
   const int last = (min(block + ROWS, a.seq_len) - 1) / TILE;
   copy_tile<D, ROWS>(stages + 2 * tile_bytes<D>, a.q + (first + block) * q_stride + head * D, q_stride,
                      a.seq_len - block);
@@ -65,12 +69,13 @@ template <int D> __device__ __forceinline__ void forward(const AttentionArgs &a)
 #pragma unroll
   for (int i = 0; i < 2 * M; i++) most[i] = nothing();
   const float scale = a.scale * LOG2E;
-  for (; tile <= last; tile++, stage ^= 1) {
+  for (; tile <= last; stage ^= 1) {
+    const int key = tile * TILE;
+    tile = ends.next_tile(tile + 1, block);
     wait_but<0>();
     __syncthreads();
-    if (tile < last) fetch(stage ^ 1, tile + 1);
-    const int key = tile * TILE;
-    if (!rows.sees(key, TILE)) continue;
+    if (tile <= last) fetch(stage ^ 1, tile);
+    if (!rows.sees(key, TILE) || !ends.any_visible<TILE>(key, rows.first)) continue;
     const u32 tiles = stages + stage * 2 * tile_bytes<D>;
     const u32 keys = tiles + lane_columns<D>(), values = tiles + tile_bytes<D> + lane_rows<D>();
 
@@ -88,6 +93,7 @@ template <int D> __device__ __forceinline__ void forward(const AttentionArgs &a)
         }
       }
     }
+    ends.mask(p, key, rows.first);
     if (!rows.sees_all(key, TILE)) {
 #pragma unroll
       for (int i = 0; i < 2 * M; i++) {

@@ -14,7 +14,7 @@
 //   - A product of 16×8 keeps its result such that lane l holds rows l/4 and l/4+8, columns 2·(l%4) and on.
 //     Two such results side by side are, rounded to bf16, the left operand of the next product: scores and
 //     their gradients never go through memory. Which operand stands left is chosen for that.
-//   - Tiles that causality or the documents rule out for the whole block are not read; within a block,
+//   - Tiles that causality, the documents or End rule out for the whole block are not read; within a block,
 //     warps pass over the tiles that are ruled out for all their own rows.
 //   - No atomics: each result is summed by one warp, or by a few whose sums are then added in order.
 //   - What a row does not see enters products with a factor of 0. So a NaN or an infinity among values or gradients
@@ -200,4 +200,68 @@ template <int M> struct Rows {
   __device__ __forceinline__ bool sees_all(int key, int n) const { return key + n <= first + 1 && key >= most; }
   // hides says whether row i does not attend to key.
   __device__ __forceinline__ bool hides(int i, int key) const { return key < start[i] || key > row[i]; }
+};
+
+// Ends is device.Attention's End of one sequence. Where it is absent, each method is one uniform branch. All
+// lanes of a warp call the methods together.
+struct Ends {
+  const int *all; // of all sequences, or null
+  int first, seq_len;
+
+  // of returns End of a key. Keys beyond the sequence, which causality hides, read as the last.
+  __device__ __forceinline__ int of(int key) const { return all[first + min(key, seq_len - 1)]; }
+
+  // greatest returns the greatest End of N keys, and stops the kernel if one is out of range.
+  template <int N> __device__ __forceinline__ int greatest(int key) const {
+    if (all == nullptr) return seq_len;
+    int end = 0;
+#pragma unroll
+    for (int i = 0; i < N; i += 32) {
+      const int next_row = min(key + i + int(threadIdx.x % 32) + 1, seq_len), own = all[first + next_row - 1];
+      in_range(int(u32(own) - u32(next_row)), seq_len - next_row + 1);
+      end = max(end, own);
+    }
+    return -warp_min(-end);
+  }
+
+  // any_visible says whether End leaves one of N keys visible to `row`, and so possibly to later rows.
+  template <int N> __device__ __forceinline__ bool any_visible(int key, int row) const {
+    if (all == nullptr) return true;
+    bool visible = false;
+#pragma unroll
+    for (int i = 0; i < N; i += 32) visible |= of(key + i + threadIdx.x % 32) > row;
+    return __any_sync(0xffffffffu, visible);
+  }
+
+  // next_tile returns the first tile from `tile` on that has a key visible to `row`. The loads of four tiles are in
+  // flight at once. The row's own tile ends the search, since a row sees itself.
+  __device__ __forceinline__ int next_tile(int tile, int row) const {
+    if (all == nullptr) return tile;
+#pragma unroll 1
+    for (; tile * TILE < row; tile += 4) {
+      u32 visible = 0;
+#pragma unroll
+      for (int i = 0; i < 4; i++) visible |= u32(any_visible<TILE>((tile + i) * TILE, row)) << i;
+      if (visible != 0) return tile + __ffs(visible) - 1;
+    }
+    return tile;
+  }
+
+  // mask sets the scores that End hides to −∞. They are those of 16·M rows from `row` on and of 8·N keys.
+  template <int M, int N> __device__ __forceinline__ void mask(float (&p)[M][N][4], int key, int row) const {
+    if (all == nullptr) return;
+    const int lane = threadIdx.x % 32;
+    bool ended = false;
+#pragma unroll
+    for (int i = 0; i < 8 * N; i += 32) ended |= of(key + i + lane) < row + 16 * M;
+    if (!__any_sync(0xffffffffu, ended)) return;
+#pragma unroll
+    for (int j = 0; j < 2 * N; j++) {
+      const int rows_left = of(key + j / 2 * 8 + lane % 4 * 2 + j % 2) - (row + lane / 4);
+#pragma unroll
+      for (int i = 0; i < 2 * M; i++) {
+        if (rows_left <= 8 * i) p[i / 2][j / 2][i % 2 * 2 + j % 2] = nothing();
+      }
+    }
+  }
 };

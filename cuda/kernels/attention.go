@@ -56,17 +56,17 @@ func tileBytes(headSize int) int { return attentionTile * headSize * 2 }
 func backwardKVShared(headSize int) int { return 6*tileBytes(headSize) + 2*2*4*attentionTile }
 
 type attentionArgs struct {
-	q, k, v, start, out, lse uint64
-	rows                     int64
-	seqLen, heads, kvHeads   int32
-	scale                    float32
+	q, k, v, start, end, out, lse uint64
+	rows                          int64
+	seqLen, heads, kvHeads        int32
+	scale                         float32
 }
 
 type attentionBackwardArgs struct {
-	q, k, v, start, out, lse, dout, d, sums, dq, dk, dv uint64
-	rows                                                int64
-	seqLen, heads, kvHeads, parts, per                  int32
-	scale                                               float32
+	q, k, v, start, end, out, lse, dout, d, sums, dq, dk, dv uint64
+	rows                                                     int64
+	seqLen, heads, kvHeads, parts, per                       int32
+	scale                                                    float32
 }
 
 // attentionName returns the entry point of a kernel of attention. It refuses
@@ -97,24 +97,23 @@ func attentionLaunch(kernel string, typ device.DType, heads, seqs, seqLen, headS
 }
 
 func attention(o *device.Attention) ([]Launch, error) {
-	if !o.End.Absent() {
-		return nil, errors.New("the GPU kernels do not support End")
-	}
 	typ := o.Q.Type
 	kernel, err := attentionName("attention", o.HeadSize, o.Scale, typ, aligned(o.Q, o.K, o.V, o.Out))
 	if err != nil {
 		return nil, err
 	}
+	if !o.End.Absent() { // which the kernels index with 32 bits
+		if err := countHeads(o.Seqs*o.SeqLen, o.Heads, o.KVHeads); err != nil {
+			return nil, err
+		}
+	}
 	return []Launch{attentionLaunch(kernel, typ, o.Heads, o.Seqs, o.SeqLen, o.HeadSize, attentionRows, 4*tileBytes(o.HeadSize), pack(attentionArgs{
-		at(o.Q), at(o.K), at(o.V), at(o.Start), at(o.Out), at(o.LSE),
+		at(o.Q), at(o.K), at(o.V), at(o.Start), at(o.End), at(o.Out), at(o.LSE),
 		int64(o.Seqs) * int64(o.SeqLen), int32(o.SeqLen), int32(o.Heads), int32(o.KVHeads), o.Scale,
 	}))}, nil
 }
 
 func attentionBackward(o *device.AttentionBackward) ([]Launch, error) {
-	if !o.End.Absent() {
-		return nil, errors.New("the GPU kernels do not support End")
-	}
 	typ := o.Q.Type
 	all := aligned(o.Q, o.K, o.V, o.Out, o.DOut, o.Parts, o.DQ, o.DK, o.DV)
 	if _, err := attentionName("attention_backward", o.HeadSize, o.Scale, typ, all); err != nil {
@@ -125,7 +124,7 @@ func attentionBackward(o *device.AttentionBackward) ([]Launch, error) {
 	}
 	rows, parts := o.Seqs*o.SeqLen, device.AttentionParts(typ, o.Seqs, o.SeqLen, o.Heads, o.KVHeads)
 	args := pack(attentionBackwardArgs{
-		at(o.Q), at(o.K), at(o.V), at(o.Start), at(o.Out), at(o.LSE), at(o.DOut), at(o.D), at(o.Parts), at(o.DQ), at(o.DK), at(o.DV),
+		at(o.Q), at(o.K), at(o.V), at(o.Start), at(o.End), at(o.Out), at(o.LSE), at(o.DOut), at(o.D), at(o.Parts), at(o.DQ), at(o.DK), at(o.DV),
 		int64(rows), int32(o.SeqLen), int32(o.Heads), int32(o.KVHeads), int32(parts), int32(cover(o.Heads/o.KVHeads, parts)), o.Scale,
 	})
 	name := func(part string) string {

@@ -5,6 +5,7 @@
 struct AttentionBackwardArgs {
   const bf16 *q, *k, *v;
   const int *start;
+  const int *end; // or null
   const bf16 *out;
   const float *lse;
   const bf16 *dout;
@@ -86,7 +87,9 @@ template <int D> __device__ __forceinline__ void backward_kv(const AttentionBack
   // The walk: query heads in order, in each the tiles of queries that see a key. Tiles are looked at 32 at a
   // time, which gives a bit each, and the loads of four of them are under way at once. It begins behind the last tile
   // of the head before the first.
-  const int last_tile = (a.seq_len - 1) / TILE;
+  const Ends ends{a.end, first, a.seq_len};
+  const int limit = ends.greatest<TILE>(block); // of the queries that may see a key
+  const int last_tile = (limit - 1) / TILE;
   int head = first_head - 1, base = last_tile, tile = last_tile + 1;
   u32 bits = 0;
   auto next = [&]() { // moves head and tile on; false at the end
@@ -101,8 +104,8 @@ template <int D> __device__ __forceinline__ void backward_kv(const AttentionBack
 #pragma unroll
         for (int i = 0; i < 4; i++) {
           const int r = (base + b + i) * TILE + lane;
-          const bool one = r < a.seq_len && a.start[first + r] < block + TILE;
-          const bool other = r + 32 < a.seq_len && a.start[first + r + 32] < block + TILE;
+          const bool one = r < limit && a.start[first + r] < block + TILE;
+          const bool other = r + 32 < limit && a.start[first + r + 32] < block + TILE;
           bits |= u32(__any_sync(0xffffffffu, one || other) != 0) << (b + i);
         }
       }
@@ -122,7 +125,7 @@ template <int D> __device__ __forceinline__ void backward_kv(const AttentionBack
     __syncthreads();
     const bool more = next();
     if (more) fetch(stage ^ 1, head, tile);
-    if (query < a.seq_len && query + 31 >= block + row) {
+    if (query < limit && query + 31 >= block + row) {
       const u32 tiles = stages + stage * 2 * tile_bytes<D>;
       const u32 queries = tiles + lane_columns<D>(), query_rows = tiles + lane_rows<D>();
       const u32 own = here(keys + lane_rows<D>() + row * (2 * D));
@@ -152,6 +155,16 @@ template <int D> __device__ __forceinline__ void backward_kv(const AttentionBack
         for (int i = 0; i < 2 * M; i++) { // its keys
           const int key = block + row + lane / 4 + 8 * i;
           if (from <= key && key <= q) seen |= 1u << (8 * i + j);
+        }
+      }
+      if (a.end != nullptr) {
+#pragma unroll
+        for (int i = 0; i < 2 * M; i++) {
+          const int rows_left = ends.of(block + row + lane / 4 + 8 * i) - (query + lane % 4 * 2);
+#pragma unroll
+          for (int j = 0; j < 8; j++) {
+            if (rows_left <= j / 2 * 8 + j % 2) seen &= ~(1u << (8 * i + j));
+          }
         }
       }
 #pragma unroll
@@ -307,6 +320,7 @@ template <int D> __device__ __forceinline__ void backward_q(const AttentionBackw
   copy_tile<D, ROWS>(stages + 2 * tile_bytes<D>, a.dout + at, q_stride, a.seq_len - block);
   commit();
   const Rows<M> rows(a.start + first, block, a.seq_len);
+  const Ends ends{a.end, int(first), a.seq_len};
   float lse[2 * M], d[2 * M];
 #pragma unroll
   for (int i = 0; i < 2 * M; i++) {
@@ -337,18 +351,20 @@ template <int D> __device__ __forceinline__ void backward_q(const AttentionBackw
   float dq[M][D / 8][4] = {};
   const float scale = a.scale * LOG2E;
   const int last = (min(block + ROWS, a.seq_len) - 1) / TILE;
-  int tile = rows.from / TILE, stage = 0;
+  int tile = ends.next_tile(rows.from / TILE, block), stage = 0;
   fetch(0, tile);
-  for (; tile <= last; tile++, stage ^= 1) {
+  for (; tile <= last; stage ^= 1) {
+    const int first_key = tile * TILE;
+    tile = ends.next_tile(tile + 1, block);
     wait_but<0>();
     __syncthreads();
-    if (tile < last) fetch(stage ^ 1, tile + 1);
+    if (tile <= last) fetch(stage ^ 1, tile);
     const u32 tiles = stages + stage * 2 * tile_bytes<D>;
     const u32 keys = tiles + lane_columns<D>(), values = keys + tile_bytes<D>, key_rows = tiles + lane_rows<D>();
 #pragma unroll 1
     for (int half = 0; half < TILE; half += 32) {
-      const int key = tile * TILE + half;
-      if (!rows.sees(key, 32)) continue;
+      const int key = first_key + half;
+      if (!rows.sees(key, 32) || !ends.any_visible<32>(key, rows.first)) continue;
       float p[M][4][4] = {}, ds[M][4][4] = {};
 #pragma unroll
       for (int i = 0; i < D / 16; i++) {
@@ -369,6 +385,7 @@ template <int D> __device__ __forceinline__ void backward_q(const AttentionBackw
           }
         }
       }
+      ends.mask(p, key, rows.first);
       const bool all = rows.sees_all(key, 32);
 #pragma unroll
       for (int i = 0; i < 2 * M; i++) {

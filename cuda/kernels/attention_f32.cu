@@ -10,6 +10,7 @@
 struct AttentionArgs {
   const float *q, *k, *v;
   const int *start;
+  const int *end; // or null
   float *out;
   float *lse;
   i64 rows; // of all sequences
@@ -20,6 +21,7 @@ struct AttentionArgs {
 struct AttentionBackwardArgs {
   const float *q, *k, *v;
   const int *start;
+  const int *end; // or null
   const float *out;
   const float *lse;
   const float *dout;
@@ -75,15 +77,23 @@ struct Place {
   }
 };
 
+// end_of returns End of the row of p, or seq_len without End. It stops the kernel if End is out of range.
+__device__ __forceinline__ int end_of(const int *end, const Place &p, int seq_len) {
+  const int next_row = int(p.row - p.first) + 1;
+  return end == nullptr ? seq_len : next_row + in_range(int(u32(end[p.row]) - u32(next_row)), seq_len - next_row + 1);
+}
+
 template <int D> __device__ __forceinline__ void forward(const AttentionArgs &a) {
   const Place p(a.rows, a.seq_len, a.heads);
   if (!p.there) return;
   const int kv_head = p.head / (a.heads / a.kv_heads), at = int(p.row - p.first);
   const i64 here = p.row * a.heads + p.head;
   const Row<D> q(a.q + here * D);
+  end_of(a.end, p, a.seq_len); // checks the range
   Row<D> out;
   float most = nothing(), sum = 0;
   for (int j = in_range(a.start[p.row], at + 1); j <= at; j++) {
+    if (a.end != nullptr && a.end[p.first + j] <= at) continue;
     const i64 other = ((p.first + j) * a.kv_heads + kv_head) * D;
     const float score = a.scale * dot(q, Row<D>(a.k + other));
     if (score == nothing()) continue; // an overflow, of which e^(−∞ − −∞) would be no number
@@ -119,6 +129,7 @@ template <int D> __device__ __forceinline__ void backward_q(const AttentionBackw
   const float lse = a.lse[here], d = a.d[here];
   Row<D> dq;
   for (int j = in_range(a.start[p.row], at + 1); j <= at; j++) {
+    if (a.end != nullptr && a.end[p.first + j] <= at) continue;
     const i64 other = ((p.first + j) * a.kv_heads + kv_head) * D;
     const Row<D> k(a.k + other), v(a.v + other);
     dq.add(expf(a.scale * dot(q, k) - lse) * (dot(dout, v) - d), k);
@@ -133,9 +144,10 @@ template <int D> __device__ __forceinline__ void backward_kv(const AttentionBack
   const int group = a.heads / a.kv_heads, at = int(p.row - p.first);
   const i64 here = (p.row * a.kv_heads + p.head) * D;
   const Row<D> k(a.k + here), v(a.v + here);
+  const int end = end_of(a.end, p, a.seq_len);
   Row<D> dk, dv;
   for (int head = p.head * group; head < (p.head + 1) * group; head++) {
-    for (int i = at; i < a.seq_len; i++) {
+    for (int i = at; i < end; i++) {
       if (a.start[p.first + i] > at) continue;
       const i64 other = (p.first + i) * a.heads + head;
       const Row<D> q(a.q + other * D), dout(a.dout + other * D);

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	goflag "flag"
 	"fmt"
+	"io"
 	"os"
 	"slices"
 	"strings"
@@ -57,8 +58,9 @@ func TestKernelsDoTheWorkThatTheirTableSays(t *testing.T) {
 			t.Errorf("no test runs %s", k.Name)
 			continue
 		}
-		fmt.Fprintf(w, "%d\t%d\t%d\t%d\t%d\t  %s\n", s.Instructions, s.LaneInstructions, s.Mma, s.Read, s.Written, k.Name)
+		writeWork(w, s, k.Name)
 	}
+	writeSharedPrefixWork(t, w)
 	w.Flush()
 	if *update {
 		if err := os.WriteFile("work.txt", table.Bytes(), 0o666); err != nil {
@@ -79,4 +81,8 @@ func TestKernelsDoTheWorkThatTheirTableSays(t *testing.T) {
 	if t.Failed() {
 		t.Log("if that is meant: go test ./cuda/kernels -run Work -update, and say in the commit why it costs more or less")
 	}
+}
+
+func writeWork(w io.Writer, s *ptx.Stats, name string) {
+	fmt.Fprintf(w, "%d\t%d\t%d\t%d\t%d\t  %s\n", s.Instructions, s.LaneInstructions, s.Mma, s.Read, s.Written, name)
 }
