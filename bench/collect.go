@@ -117,6 +117,8 @@ func others(step *collection) *collection {
 		&device.Cast{Src: of.Param, Dst: as(of.V, device.BF16, of.N), N: of.N},
 		&device.Copy{Src: of.Param, Dst: of.V, N: of.N},
 		&device.Fill{Dst: of.V, N: of.N},
+		&device.Scale{X: of.V, N: of.N, Factor: 1},
+		&device.DequantizeNF4{Codes: as(of.Param, device.I32, (of.N+7)/8), Absmax: as(of.M, device.F32, (of.N+63)/64), Dst: of.V, N: of.N},
 	} {
 		if !seen[device.Name(op)] {
 			c.add(op, 0)

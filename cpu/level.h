@@ -4,6 +4,7 @@
 #include "norm.h"
 #include "rope.h"
 #include "pointwise.h"
+#include "lora.h"
 #include "reduce.h"
 #include "adamw.h"
 #include "attention.h"
@@ -34,6 +35,8 @@ TASKS(adamw)
 TASKS(cast)
 TASKS(copy)
 TASKS(fill)
+TASKS(scale)
+TASKS(dequantize_nf4)
 
 #define BOTH_TYPES(op) {op##_f32, op##_bf16}
 const gk_task GK_TASKS[GK_OPS][2] = {
@@ -57,4 +60,6 @@ const gk_task GK_TASKS[GK_OPS][2] = {
     [GK_OP_CAST] = BOTH_TYPES(cast),
     [GK_OP_COPY] = BOTH_TYPES(copy),
     [GK_OP_FILL] = BOTH_TYPES(fill),
+    [GK_OP_SCALE] = BOTH_TYPES(scale),
+    [GK_OP_DEQUANTIZE_NF4] = BOTH_TYPES(dequantize_nf4),
 };

@@ -63,6 +63,8 @@ static int64_t size_of_work(int op, const void *args) {
     case GK_OP_CAST:
     case GK_OP_COPY:
     case GK_OP_FILL: return ((const gk_move_args *)args)->n / 4;
+    case GK_OP_SCALE: return ((const gk_scale_args *)args)->n / 4;
+    case GK_OP_DEQUANTIZE_NF4: return ((const gk_dequantize_nf4_args *)args)->n / 4;
   }
   return INT64_MAX;
 }

@@ -29,6 +29,8 @@ enum gk_op {
   GK_OP_CAST,
   GK_OP_COPY,
   GK_OP_FILL,
+  GK_OP_SCALE,
+  GK_OP_DEQUANTIZE_NF4,
   GK_OPS
 };
 
@@ -171,6 +173,19 @@ typedef struct {
   int64_t size; // GK_OP_COPY, GK_OP_FILL: bytes of an element
   uint64_t bits; // GK_OP_FILL: the element
 } gk_move_args;
+
+typedef struct {
+  void *x;
+  int64_t n;
+  float factor;
+} gk_scale_args;
+
+typedef struct {
+  const int32_t *codes;
+  const float *absmax;
+  void *dst;
+  int64_t n;
+} gk_dequantize_nf4_args;
 
 // gk_run runs one operation on tensors of the given type. args points to the operation's struct.
 // Sizes and indices must be right already. It returns 0, or 1 where the scratch of the pool cannot

@@ -137,5 +137,7 @@ func benchOperations(m optest.Memory, rng *rand.Rand, typ device.DType) []device
 		&device.Cast{Src: single(n), Dst: normal(n), N: n},
 		&device.Copy{Src: normal(n), Dst: normal(n), N: n},
 		&device.Fill{Dst: normal(n), N: n, Value: 1},
+		&device.Scale{X: normal(n), N: n, Factor: 1},
+		m.NF4(typ, benchDim*benchHidden),
 	}
 }

@@ -68,6 +68,10 @@ func (k *kernels) Run(op device.Op) error {
 		ran = k.copy(o)
 	case *device.Fill:
 		ran = k.fill(o)
+	case *device.Scale:
+		ran = k.scale(o)
+	case *device.DequantizeNF4:
+		ran = k.dequantizeNF4(o)
 	}
 	if !ran && err == nil {
 		op.Reference()

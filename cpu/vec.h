@@ -118,6 +118,11 @@ INLINED vf v_scale_16ths(vf x, vf t, vf n) { return v_scale(x, t, n); }
 INLINED vf v_look_up(const float *table, vf t) {
   return _mm512_permutexvar_ps(_mm512_castps_si512(t), _mm512_loadu_ps(table));
 }
+// v_nibbles spreads the 16 nibbles of two words over the lanes' last four bits, each byte's high nibble first.
+INLINED vf v_nibbles(int32_t first, int32_t second) {
+  const __m512i words = _mm512_mask_set1_epi32(_mm512_set1_epi32(first), 0xff00, second);
+  return _mm512_castsi512_ps(_mm512_srlv_epi32(words, _mm512_set_epi32(24, 28, 16, 20, 8, 12, 0, 4, 24, 28, 16, 20, 8, 12, 0, 4)));
+}
 // v_raise adds the last bits of t, times 2^shift, to the bits of x.
 INLINED vf v_raise(vf x, vf t, int shift) {
   return _mm512_castsi512_ps(_mm512_add_epi32(_mm512_castps_si512(x), _mm512_slli_epi32(_mm512_castps_si512(t), shift)));
@@ -227,6 +232,10 @@ INLINED __m256 v_look_up8(const float *table, __m256 t) {
   return _mm256_blendv_ps(low, high, _mm256_castsi256_ps(_mm256_slli_epi32(i, 28)));
 }
 INLINED vf v_look_up(const float *table, vf t) { return BOTH(v_look_up8(table, t.a), v_look_up8(table, t.b)); }
+INLINED __m256 v_nibbles8(int32_t word) {
+  return _mm256_castsi256_ps(_mm256_srlv_epi32(_mm256_set1_epi32(word), _mm256_setr_epi32(4, 0, 12, 8, 20, 16, 28, 24)));
+}
+INLINED vf v_nibbles(int32_t first, int32_t second) { return BOTH(v_nibbles8(first), v_nibbles8(second)); }
 INLINED __m256 v_raise8(__m256 x, __m256 t, int shift) {
   return _mm256_castsi256_ps(_mm256_add_epi32(_mm256_castps_si256(x), _mm256_slli_epi32(_mm256_castps_si256(t), shift)));
 }
@@ -307,6 +316,14 @@ INLINED vf v_scale_16ths(vf x, vf t, vf n) {
   return v_scale_by(x, t, 4);
 }
 INLINED vf v_look_up(const float *table, vf t) { EACH(table[v_word(t.x[i]) & 15]); }
+INLINED vf v_nibbles(int32_t first, int32_t second) {
+  vf r;
+  for (int i = 0; i < LANES; i++) {
+    uint32_t bits = (uint32_t)(i < 8 ? first : second) >> 4 * (i % 8 ^ 1) & 15;
+    memcpy(&r.x[i], &bits, sizeof bits);
+  }
+  return r;
+}
 INLINED vf v_raise(vf x, vf t, int shift) {
   vf r;
   for (int i = 0; i < LANES; i++) {

@@ -70,6 +70,10 @@ INLINED float32x4_t v_look_up4(const float *table, float32x4_t t) {
   return vreinterpretq_f32_u8(vqtbl4q_u8(vld1q_u8_x4((const uint8_t *)table), vreinterpretq_u8_u32(bytes)));
 }
 INLINED vf v_look_up(const float *table, vf t) { EACH(v_look_up4(table, t.q[i])); }
+INLINED vf v_nibbles(int32_t first, int32_t second) {
+  const int32x4_t low = {-4, 0, -12, -8}, high = {-20, -16, -28, -24}; // negative: to the right
+  EACH(vreinterpretq_f32_u32(vshlq_u32(vdupq_n_u32((uint32_t)(i < 2 ? first : second)), i % 2 ? high : low)));
+}
 
 INLINED float32x4_t v_raise4(float32x4_t x, float32x4_t t, int shift) {
   return vreinterpretq_f32_u32(vaddq_u32(vreinterpretq_u32_f32(x), vshlq_u32(vreinterpretq_u32_f32(t), vdupq_n_s32(shift))));

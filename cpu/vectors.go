@@ -95,3 +95,13 @@ func (k *kernels) fill(o *device.Fill) bool {
 	args := C.gk_move_args{dst: o.Dst.Pointer(), n: C.int64_t(o.N), size: C.int64_t(o.Dst.Type.Size()), bits: C.uint64_t(bits)}
 	return k.run(C.GK_OP_FILL, device.F32, unsafe.Pointer(&args))
 }
+
+func (k *kernels) scale(o *device.Scale) bool {
+	args := C.gk_scale_args{x: o.X.Pointer(), n: C.int64_t(o.N), factor: C.float(o.Factor)}
+	return computed(o.X) && k.run(C.GK_OP_SCALE, o.X.Type, unsafe.Pointer(&args))
+}
+
+func (k *kernels) dequantizeNF4(o *device.DequantizeNF4) bool {
+	args := C.gk_dequantize_nf4_args{codes: intsAt(o.Codes), absmax: floatsAt(o.Absmax), dst: o.Dst.Pointer(), n: C.int64_t(o.N)}
+	return computed(o.Dst) && k.run(C.GK_OP_DEQUANTIZE_NF4, o.Dst.Type, unsafe.Pointer(&args))
+}

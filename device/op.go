@@ -256,5 +256,6 @@ func Ops() []Op {
 		&ReduceSum{}, &SumSquares{}, &CheckFinite{},
 		&AdamW{},
 		&Cast{}, &Copy{}, &Fill{},
+		&Scale{}, &DequantizeNF4{},
 	}
 }

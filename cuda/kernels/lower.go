@@ -66,6 +66,10 @@ func lower(op device.Op) ([]Launch, error) {
 		return checkFinite(o)
 	case *device.AdamW:
 		return adamW(o)
+	case *device.Scale:
+		return scale(o)
+	case *device.DequantizeNF4:
+		return dequantizeNF4(o)
 	case *device.MatMul:
 		return nil, errors.New("it has no kernel here: GEMMs use cuBLAS")
 	}

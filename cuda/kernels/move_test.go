@@ -32,6 +32,8 @@ func TestElementwiseOperationsEndAtAnyElement(t *testing.T) {
 				&device.Cast{Src: normal(), Dst: memory.Blank(typ, n), N: n},
 				&device.Copy{Src: normal(), Dst: memory.Blank(typ, n), N: n},
 				&device.Fill{Dst: memory.Blank(typ, n), N: n, Value: 0.1},
+				&device.Scale{X: normal(), N: n, Factor: 0.3},
+				memory.NF4(typ, n),
 			} {
 				if err := verify(memory, rng, op, schedules[0]); err != nil {
 					t.Errorf("%s: %v", device.Format(op), err)

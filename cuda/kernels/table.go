@@ -52,6 +52,7 @@ func All() []Kernel {
 		decodeKernels,
 		embedBackwardKernels,
 		headLossKernels,
+		loraKernels,
 		moveKernels,
 		normKernels,
 		ropeKernels,

@@ -29,6 +29,7 @@ func Cases(t testing.TB, rng *rand.Rand, typ device.DType) []Case {
 		g.matMul, g.biasBackward, g.addRMSNorm, g.addRMSNormBackward, g.qkNormRoPE, g.qkNormRoPEBackward,
 		g.attention, g.attentionBackward, g.attentionDecode, g.embed, g.embedBackward, g.swiGLU,
 		g.swiGLUBackward, g.headLoss, g.reduceSum, g.sumSquares, g.checkFinite, g.adamW, g.cast, g.copy, g.fill,
+		g.treeAttention, g.treeAttentionBackward, g.scale, g.dequantizeNF4,
 	} {
 		for i := range 4 {
 			op := build()

@@ -119,3 +119,19 @@ func (g generator) fill() device.Op {
 	typ := []device.DType{g.typ, g.typ, device.I32}[g.rng.IntN(3)]
 	return &device.Fill{Dst: g.Blank(typ, n), N: n, Value: float32(g.between(-3, 3))}
 }
+
+func (g generator) scale() device.Op {
+	n := g.count()
+	return &device.Scale{X: g.normal(n), N: n, Factor: float32(4 * g.rng.NormFloat64())}
+}
+
+func (g generator) dequantizeNF4() device.Op { return g.NF4(g.typ, g.count()) }
+
+// NF4 returns the dequantization of n random codes to typ.
+func (m Memory) NF4(typ device.DType, n int) *device.DequantizeNF4 {
+	return &device.DequantizeNF4{
+		Codes:  m.Ints((n+7)/8, func(int) int { return int(int32(m.rng.Uint32())) }),
+		Absmax: m.Floats(device.F32, (n+63)/64, func(int) float64 { return m.rng.Float64() }),
+		Dst:    m.Blank(typ, n), N: n,
+	}
+}

@@ -1,0 +1,31 @@
+// The elementwise operations of LoRA and QLoRA.
+
+INLINED void scale(const gk_call *c, int thread, int threads, int type) {
+  const gk_scale_args args = *(const gk_scale_args *)c->args; // a copy: no store can change it
+  int64_t begin, end;
+  gk_split(args.n, GRANULE, thread, threads, &begin, &end);
+  for (int64_t i = begin; i < end; i += LANES) v_st(args.x, type, i, end, v_mul(v_ld(args.x, type, i, end), v_set(args.factor)));
+}
+
+enum { NF4_BLOCK = 64 };
+static const float NF4_VALUES[LANES] = {-1.0f,        -0.6961928f,   -0.52507305f, -0.3949175f, -0.28444138f, -0.18477343f,
+                                        -0.091050036f, 0.0f,         0.0795803f,   0.1609302f,  0.2461123f,   0.33791524f,
+                                        0.44070983f,  0.562617f,     0.72295684f,  1.0f};
+
+INLINED void dequantize_nf4(const gk_call *c, int thread, int threads, int type) {
+  const gk_dequantize_nf4_args args = *(const gk_dequantize_nf4_args *)c->args;
+  int64_t i, end;
+  gk_split(args.n, GRANULE, thread, threads, &i, &end);
+  for (; i + NF4_BLOCK <= end; i += NF4_BLOCK) {
+    const vf absmax = v_set(args.absmax[i / NF4_BLOCK]);
+    const int32_t *codes = args.codes + i / 8;
+    EACH_OF(NF4_BLOCK / LANES) {
+      const vf x = v_mul(v_look_up(NF4_VALUES, v_nibbles(codes[2 * k], codes[2 * k + 1])), absmax);
+      v_st(at_w(args.dst, type, i), type, k * LANES, NF4_BLOCK, x);
+    }
+  }
+  for (; i < end; i += LANES) { // a short last block
+    const vf codes = v_nibbles(args.codes[i / 8], end - i > 8 ? args.codes[i / 8 + 1] : 0);
+    v_st(args.dst, type, i, end, v_mul(v_look_up(NF4_VALUES, codes), v_set(args.absmax[i / NF4_BLOCK])));
+  }
+}

@@ -1,0 +1,70 @@
+// The elementwise operations of LoRA and QLoRA. Both are bound by memory.
+#include "common.cuh"
+
+struct ScaleArgs {
+  void *x;
+  i64 n;
+  float factor;
+  u32 vector; // x is aligned to 16 bytes
+};
+
+struct DequantizeNF4Args {
+  const u32 *codes;
+  const float *absmax;
+  void *dst;
+  i64 n;
+  u32 vector; // dst is aligned to 16 bytes
+};
+
+// Reads and writes each element once.
+template <typename T> struct Scale {
+  const ScaleArgs &a;
+
+  template <int N> __device__ __forceinline__ void at(i64 i) const {
+    float x[N];
+    load(x, static_cast<const T *>(a.x), i);
+#pragma unroll
+    for (int k = 0; k < N; k++) x[k] *= a.factor;
+    store(static_cast<T *>(a.x), i, x);
+  }
+};
+
+// Reads 4.5 bits and writes one element a weight. A pack has at most 8 weights, so it lies in one word and one block.
+template <typename T> struct DequantizeNF4 {
+  const DequantizeNF4Args &a;
+  const float *values;
+
+  template <int N> __device__ __forceinline__ void at(i64 i) const {
+    const u64 first = u64(i) * N;
+    const u32 word = a.codes[first / 8];
+    const float absmax = a.absmax[first / 64];
+    float x[N];
+#pragma unroll
+    for (int k = 0; k < N; k++) x[k] = values[word >> 4 * ((u32(first) + k) % 8 ^ 1) & 15] * absmax;
+    store(static_cast<T *>(a.dst), i, x);
+  }
+};
+
+// The 16 values lie in 16 banks of shared memory, so that look-ups never conflict.
+template <typename T> __device__ __forceinline__ void dequantize_nf4(const DequantizeNF4Args &a) {
+  constexpr float VALUES[16] = {-1.0f,      -0.6961928f, -0.52507305f, -0.3949175f, -0.28444138f, -0.18477343f, -0.091050036f, 0.0f,
+                                0.0795803f, 0.1609302f,  0.2461123f,   0.33791524f, 0.44070983f,  0.562617f,    0.72295684f,   1.0f};
+  __shared__ float values[16];
+  if (threadIdx.x == 0) {
+#pragma unroll
+    for (int k = 0; k < 16; k++) values[k] = VALUES[k];
+  }
+  __syncthreads();
+  each<full<T>>(a.n, a.vector, DequantizeNF4<T>{a, values});
+}
+
+#define KERNELS(T, type)                                                                                    \
+  extern "C" __global__ void __launch_bounds__(256, 6) scale_##type(const ScaleArgs a) {                    \
+    each<full<T>>(a.n, a.vector, Scale<T>{a});                                                              \
+  }                                                                                                         \
+  extern "C" __global__ void __launch_bounds__(256, 6) dequantize_nf4_##type(const DequantizeNF4Args a) {   \
+    dequantize_nf4<T>(a);                                                                                   \
+  }
+
+KERNELS(float, f32)
+KERNELS(bf16, bf16)
