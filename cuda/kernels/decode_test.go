@@ -47,7 +47,7 @@ func TestDecodingIsRightInShortAndLongCaches(t *testing.T) {
 }
 
 // raggedDecode returns one row for each of slots, at the positions cached, over three caches of 20 rows.
-func raggedDecode(memory *optest.Memory, typ device.DType, size int, slots, cached []int) *device.AttentionDecode {
+func raggedDecode(memory optest.Memory, typ device.DType, size int, slots, cached []int) *device.AttentionDecode {
 	const caches, cacheLen, heads, kvHeads = 3, 20, 2, 1
 	rows := len(slots)
 	f, _ := attentionShape{typ, rows, 1, heads, kvHeads, size, one}.operations(memory)
