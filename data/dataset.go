@@ -34,6 +34,9 @@ func NewPack(length int) Pack {
 func (p Pack) Pad(at int, id int32) {
 	for i := at; i < len(p.IDs); i++ {
 		p.IDs[i], p.Targets[i], p.Start[i], p.Pos[i] = id, Masked, int32(i), 0
+		if p.End != nil {
+			p.End[i] = int32(i + 1)
+		}
 	}
 }
 
@@ -60,7 +63,9 @@ type Dataset struct {
 	seed    uint64
 	shuffle bool
 	tokens  int64
+	saved   int64 // of tokens, by prefix trees
 	packs   int
+	bounds  []int32 // pack k has bounds[k+1]-bounds[k] examples; nil for plain text
 
 	mu     sync.Mutex
 	recent []*epoch // most recently used first
@@ -192,8 +197,14 @@ func (d *Dataset) Read(epoch, pack int, dst Pack) {
 		panic(fmt.Sprintf("data: a pack of %d, %d, %d, %d positions was given to a data set of %d",
 			len(dst.IDs), len(dst.Targets), len(dst.Start), len(dst.Pos), d.length))
 	}
+	if len(dst.End) != d.length && (dst.End != nil || d.SharesPrefixes()) {
+		panic(fmt.Sprintf("data: Pack.End has %d positions, but the data set needs %d", len(dst.End), d.length))
+	}
 	e := d.epoch(epoch)
-	dst.Pad(d.packer.read(e, e.pack(pack), dst), d.EndOfText())
+	filled := d.packer.read(e, e.pack(pack), dst)
+	if dst.Pad(filled, d.EndOfText()); dst.End != nil {
+		dst.setEnds(filled)
+	}
 }
 
 // epoch returns the order of an epoch, computing it unless it is cached.
@@ -224,10 +235,7 @@ func (d *Dataset) shuffledDocs(epoch int) []int32 {
 }
 
 func (d *Dataset) shuffledPacks(epoch int) []int32 {
-	packs, r := make([]int32, d.packs), random{key(d.seed, usePacks, uint64(epoch))}
-	for i := range packs {
-		packs[i] = int32(i)
-	}
+	packs, r := identity(d.packs), random{key(d.seed, usePacks, uint64(epoch))}
 	r.shuffle(packs)
 	return packs
 }

@@ -9,6 +9,8 @@
 //
 // Plain text is concatenated and cut at the sequence length. Examples, meaning
 // chats and prompt/completion pairs, are packed whole and carry a loss mask.
+// With Settings.SharePrefixes they are grouped by long prefixes (prefixgroups.go),
+// planned once (treeplan.go) and read as prefix trees (trees.go).
 //
 // Packs depend only on the documents, the tokenizer and the settings, so runs
 // are reproducible. The package knows nothing of devices, models or ranks.

@@ -1,7 +1,5 @@
 package data
 
-import "slices"
-
 // examplePacker packs chats and prompt/completion pairs whole.
 //
 // The lengths in each pack are planned once, so every epoch has the same number
@@ -9,8 +7,7 @@ import "slices"
 type examplePacker struct {
 	*Dataset
 	counts []int   // examples by length
-	slots  []int32 // lengths, pack after pack
-	bounds []int32 // pack k has slots[bounds[k]:bounds[k+1]]
+	slots  []int32 // lengths, pack after pack; pack k has slots[bounds[k]:bounds[k+1]]
 }
 
 // omissions counts the examples that are not used in full.
@@ -23,9 +20,8 @@ type omissions struct {
 
 // newExampleSet is newDataset for a token file of examples. It takes over docs
 // and adds what it leaves out to omitted.
-func newExampleSet(file *tokenFile, docs []int32, s Settings, shuffle bool, omitted *omissions) *Dataset {
+func newExampleSet(file *tokenFile, docs []int32, s Settings, encoder documentEncoder, shuffle bool, omitted *omissions) *Dataset {
 	d := &Dataset{file: file, docs: docs[:0], length: s.SequenceLength, seed: uint64(s.Seed), shuffle: shuffle}
-	p := &examplePacker{Dataset: d}
 	longest := 0
 	for doc, e := range file.entries(docs) {
 		switch long := e.tokens > int64(d.length); {
@@ -39,37 +35,59 @@ func newExampleSet(file *tokenFile, docs []int32, s Settings, shuffle bool, omit
 			if long {
 				omitted.truncated++
 			}
-			d.docs, d.tokens, longest = append(d.docs, doc), d.tokens+int64(p.size(doc)), max(longest, p.size(doc))
+			d.docs, d.tokens, longest = append(d.docs, doc), d.tokens+int64(d.size(doc)), max(longest, d.size(doc))
 		}
 	}
-	p.counts = make([]int, longest+1)
-	lengths := p.shuffledDocs(planEpoch)
+	if s.SharePrefixes {
+		d.packAsTrees(encoder.Special)
+	} else {
+		d.packSeparately(longest)
+	}
+	d.packs = len(d.bounds) - 1
+	return d
+}
+
+// packSeparately gives d an examplePacker.
+func (d *Dataset) packSeparately(longest int) {
+	p := &examplePacker{Dataset: d, counts: make([]int, longest+1)}
+	lengths := d.shuffledDocs(planEpoch)
 	for i, doc := range lengths {
-		lengths[i] = int32(p.size(doc))
+		lengths[i] = int32(d.size(doc))
 		p.counts[lengths[i]]++
 	}
-	p.slots, p.bounds = planPacks(lengths, p.counts, d.length)
-	d.packer, d.packs = p, len(p.bounds)-1
-	return d
+	p.slots, d.bounds = planPacks(lengths, p.counts, d.length)
+	d.packer = p
 }
 
 // planEpoch seeds the plan independently of the real epochs.
 const planEpoch = -1
 
 // size is an example's length after truncation.
-func (p *examplePacker) size(doc int32) int { return int(min(p.file.length(doc), int64(p.length))) }
+func (d *Dataset) size(doc int32) int { return int(min(d.file.length(doc), int64(d.length))) }
+
+// targets counts an example's targets after truncation.
+func (d *Dataset) targets(doc int32) (n int) {
+	from, to := d.window(doc)
+	for i := from + 1; i < to; i++ {
+		if d.file.token(doc, i)&noLoss == 0 {
+			n++
+		}
+	}
+	return n
+}
+
+// Examples is the number of chats or prompt/completion pairs in a pack, 0 for plain text.
+func (d *Dataset) Examples(epoch, pack int) int {
+	if d.bounds == nil {
+		return 0
+	}
+	k := d.epoch(epoch).pack(pack)
+	return int(d.bounds[k+1] - d.bounds[k])
+}
 
 func (p *examplePacker) order(number int) *epoch {
-	// Counting sort: next[n] is where the examples of length n start in byLength.
-	next := make([]int, len(p.counts))
-	for n := 1; n < len(next); n++ {
-		next[n] = next[n-1] + p.counts[n-1]
-	}
-	docs, byLength, end := p.shuffledDocs(number), make([]int32, len(p.docs)), slices.Clone(next)
-	for _, doc := range docs {
-		byLength[end[p.size(doc)]] = doc
-		end[p.size(doc)]++
-	}
+	docs, next := p.shuffledDocs(number), offsets(p.counts)
+	byLength := countingSort(docs, func(doc int32) int32 { return int32(p.size(doc)) })
 	for i, n := range p.slots {
 		docs[i] = byLength[next[n]]
 		next[n]++
@@ -80,12 +98,7 @@ func (p *examplePacker) order(number int) *epoch {
 
 func (p *examplePacker) valid(e *epoch, pack int) (n int) {
 	for _, doc := range e.docs[p.bounds[pack]:p.bounds[pack+1]] {
-		from, to := p.window(doc)
-		for i := from + 1; i < to; i++ {
-			if p.file.token(doc, i)&noLoss == 0 {
-				n++
-			}
-		}
+		n += p.targets(doc)
 	}
 	return n
 }
@@ -98,10 +111,15 @@ func (p *examplePacker) read(e *epoch, pack int, dst Pack) (filled int) {
 		dst.setDocument(filled, n)
 		filled += n
 	}
-	for i := range filled {
-		if dst.IDs[i] &^= noLoss; dst.Targets[i]&noLoss != 0 {
-			dst.Targets[i] = Masked
+	dst.applyMask(filled)
+	return filled
+}
+
+// applyMask turns the noLoss flags of the first n positions into masked targets.
+func (p Pack) applyMask(n int) {
+	for i := range n {
+		if p.IDs[i] &^= noLoss; p.Targets[i]&noLoss != 0 {
+			p.Targets[i] = Masked
 		}
 	}
-	return filled
 }

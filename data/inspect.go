@@ -42,9 +42,14 @@ func (d *Dataset) describe() string {
 	if d.packs == 0 {
 		return "none"
 	}
-	padding := max(0, 1-float64(d.tokens)/float64(d.packs*d.length))
-	return fmt.Sprintf("%s, %d tokens in %s of %d, %.1f%% padding",
+	padding := max(0, 1-float64(d.tokens-d.saved)/float64(d.packs*d.length))
+	line := fmt.Sprintf("%s, %d tokens in %s of %d, %.1f%% padding",
 		text.Count(len(d.docs), d.noun()), d.tokens, text.Count(d.packs, "sequence"), d.length, 100*padding)
+	if d.SharesPrefixes() {
+		line += fmt.Sprintf("\n  shared prefixes save %.1f%%: %d tokens are computed, with %.1f examples per sequence",
+			100*float64(d.saved)/float64(d.tokens), d.tokens-d.saved, float64(len(d.docs))/float64(d.packs))
+	}
+	return line
 }
 
 // writeMask prints a document as runs of tokens that are treated the same.

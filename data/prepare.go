@@ -27,7 +27,7 @@ type Data struct {
 	// be larger.
 	MaxID int32
 	// Fingerprint names all that packs are a function of: texts, tokenizer,
-	// split, seed and sequence length. Two runs with the same one see the same
+	// split, seed, sequence length and sharing. Two runs with the same one see the same
 	// packs.
 	Fingerprint string
 	Stats       Stats
@@ -213,7 +213,7 @@ func (c cache) prepare(ctx context.Context, docs *corpus, e documentEncoder, fin
 }
 
 // divide creates the two datasets and the fingerprint.
-func (d *Data) divide(s Settings, e Encoder, heldOut bitset) (omitted omissions, err error) {
+func (d *Data) divide(s Settings, e documentEncoder, heldOut bitset) (omitted omissions, err error) {
 	count := 0
 	for _, b := range heldOut {
 		count += bits.OnesCount8(b)
@@ -235,7 +235,10 @@ func (d *Data) divide(s Settings, e Encoder, heldOut bitset) (omitted omissions,
 	}
 	if d.file.examples {
 		fmt.Fprint(h, s.LongRows == dropLongRows)
-		d.Train, d.HeldOut = newExampleSet(d.file, train, s, true, &omitted), newExampleSet(d.file, held, s, false, &omitted)
+		if s.SharePrefixes {
+			fmt.Fprint(h, " prefix trees 1") // a change to the grouping or the plan needs a new number
+		}
+		d.Train, d.HeldOut = newExampleSet(d.file, train, s, e, true, &omitted), newExampleSet(d.file, held, s, e, false, &omitted)
 	} else {
 		if d.Train, err = newDataset(d.file, train, s.SequenceLength, uint64(s.Seed), true); err != nil {
 			return omitted, err

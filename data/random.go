@@ -20,6 +20,7 @@ const (
 	useDocuments use = 2 // the order of documents in an epoch
 	usePacks     use = 3 // the order of packs in an epoch
 	useTokens    use = 4 // the ids of random data
+	useTreePlan  use = 5 // the order in which prefix trees are planned
 )
 
 // mix is the output function of SplitMix64: a bijection of 64 bits.

@@ -57,6 +57,7 @@ type Settings struct {
 	Holdout        float64  `yaml:"holdout" default:"0.02" help:"Fraction of the documents held out for validation, below 1; 0 trains without validation."`
 	Seed           int64    `yaml:"seed" default:"0" help:"Seed for the held-out split and for shuffling."`
 	SequenceLength int      `yaml:"sequence_length" default:"512" min:"2" help:"Tokens per packed sequence."`
+	SharePrefixes  bool     `yaml:"share_prefixes" default:"false" help:"Compute a prefix that chats or prompt/completion pairs have in common, such as a system prompt, once per sequence. Each example keeps its loss and gradient, but a step holds more examples and an epoch has fewer steps."`
 	Tokenizer      string   `yaml:"tokenizer" default:"model" help:"model uses the model's tokenizer; train trains one on the training split; anything else is the path of a tokenizer.json."`
 	VocabSize      int      `yaml:"vocab_size" default:"4096" min:"257" help:"Vocabulary size for tokenizer: train, including the end-of-text token."`
 	CacheDir       string   `yaml:"cache_dir" help:"Directory for tokenized data and trained tokenizers; empty uses gofsdp in the user's cache directory."`

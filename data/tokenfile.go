@@ -257,6 +257,12 @@ func (t *tokenFile) token(doc int32, at int64) int32 {
 	return int32(binary.LittleEndian.Uint32(t.ids[4*at:]))
 }
 
+// raw returns the stored bytes of the tokens [from, to) of a document.
+func (t *tokenFile) raw(doc, from, to int32) []byte {
+	start, width := t.starts[doc], int64(t.width)
+	return t.ids[(start+int64(from))*width : (start+int64(to))*width]
+}
+
 // length is the number of tokens of document doc, end-of-text included.
 func (t *tokenFile) length(doc int32) int64 { return t.starts[doc+1] - t.starts[doc] }
 

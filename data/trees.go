@@ -1,0 +1,101 @@
+package data
+
+import "slices"
+
+// treePacker packs examples as prefix trees, for Settings.SharePrefixes.
+//
+// A position has one target, so an example shares only the positions before its first
+// target. Those after its last target affect no loss, and are left out.
+type treePacker struct {
+	*Dataset
+	plan treePlan
+}
+
+// packAsTrees gives d a treePacker.
+func (d *Dataset) packAsTrees(special func(id int32) bool) {
+	g := findGroups(d, special)
+	plan := planTrees(d, g)
+	var ungrouped int64
+	for _, rows := range g.rows {
+		ungrouped += int64(rows)
+	}
+	// Small groups can cost more in padding than they save.
+	if packs := len(plan.bounds) - 1; len(g.groups) > 1 && int64(packs-1)*int64(d.length) >= ungrouped {
+		clear(g.group)
+		g.groups = g.groups[:1]
+		if flat := planTrees(d, g); len(flat.bounds) < len(plan.bounds) {
+			plan = flat
+		}
+	}
+	d.packer, d.bounds, d.saved = &treePacker{d, plan}, plan.bounds, d.tokens-plan.filled
+}
+
+// SharesPrefixes reports whether the packs are prefix trees, which need Pack.End.
+func (d *Dataset) SharesPrefixes() bool {
+	_, trees := d.packer.(*treePacker)
+	return trees
+}
+
+// SavedTokens is the number of Tokens that take no position in an epoch's packs,
+// because they are shared or follow their example's last target.
+func (d *Dataset) SavedTokens() int64 { return d.saved }
+
+// neededRows returns the tokens of an example that its loss depends on as inputs. The
+// token at to is its last target.
+func (d *Dataset) neededRows(doc int32) (from, to int64) {
+	from, to = d.window(doc)
+	for to--; d.file.token(doc, to)&noLoss != 0; {
+		to--
+	}
+	return from, to
+}
+
+func (p *treePacker) order(number int) *epoch {
+	docs, r := slices.Clone(p.plan.members), random{key(p.seed, useDocuments, uint64(number))}
+	for c, end := range p.plan.classes[1:] {
+		r.shuffle(docs[p.plan.classes[c]:end])
+	}
+	return &epoch{number: number, docs: docs, packs: p.shuffledPacks(number)}
+}
+
+func (p *treePacker) slots(pack int) []int32 { return p.plan.slots[p.bounds[pack]:p.bounds[pack+1]] }
+
+func (p *treePacker) valid(e *epoch, pack int) (n int) {
+	for _, m := range p.slots(pack) {
+		n += p.targets(e.docs[m])
+	}
+	return n
+}
+
+func (p *treePacker) read(e *epoch, pack int, dst Pack) (filled int) {
+	var root int32
+	for _, m := range p.slots(pack) {
+		doc, shared := e.docs[m], p.plan.shared[m]
+		if shared == 0 {
+			root = int32(filled)
+		}
+		from, to := p.neededRows(doc)
+		from += int64(shared)
+		n := int(to - from)
+		p.file.copy(dst.IDs[filled:filled+n], doc, from)
+		p.file.copy(dst.Targets[filled:filled+n], doc, from+1)
+		for i := range n {
+			dst.Start[filled+i], dst.Pos[filled+i] = root, shared+int32(i)
+		}
+		filled += n
+	}
+	dst.applyMask(filled)
+	return filled
+}
+
+// setEnds derives End from Pos for the first n positions: a subtree ends at the next
+// position that is no deeper than its root.
+func (p Pack) setEnds(n int) {
+	for k := n - 1; k >= 0; k-- {
+		end := int32(k + 1)
+		for int(end) < n && p.Pos[end] > p.Pos[k] {
+			end = p.End[end]
+		}
+		p.End[k] = end
+	}
+}
