@@ -77,6 +77,8 @@ type Data struct {
 	HeldOutTokens    Value[int64]  `json:"held_out_tokens"`
 	TokenizerDigest  Value[string] `json:"tokenizer_digest"`
 	TemplateDigest   Value[string] `json:"template_digest"` // of the chat template and data.template
+	// SavedTokens are those of Tokens that data.share_prefixes does not compute.
+	SavedTokens Value[int64] `json:"saved_tokens,omitzero"`
 
 	SkippedRows   int `json:"skipped_rows,omitempty"`   // malformed
 	TruncatedRows int `json:"truncated_rows,omitempty"` // cut at the sequence length
@@ -103,6 +105,10 @@ type Figures struct {
 	BitsPerByte         Value[float64] `json:"bits_per_byte"`          // of the held-out text
 	BaselineBitsPerByte Value[float64] `json:"baseline_bits_per_byte"` // of the byte model, on the same text
 	PeakMemory          Value[int64]   `json:"peak_memory_bytes"`      // of the process
+
+	// Examples counts the chats or pairs seen in training. Plain text has neither field.
+	Examples          Value[int64]   `json:"examples,omitzero"`
+	ExamplesPerSecond Value[float64] `json:"examples_per_second,omitzero"`
 
 	// Transport is what carried the collectives of several ranks: "efa", "tcp", "shm" and
 	// so on, followed by " (simulated)" on the simulator. On GPUs it comes from NCCL's logs.

@@ -145,7 +145,8 @@ func (s *saver) source(read stateReader) trainstate.Source {
 func (s *saver) write(sum train.Summary, read stateReader, start time.Time, pause time.Duration) {
 	ranges, src := s.ranges(), s.source(read)
 	shard := savedShard{Manifest: trainstate.Manifest{
-		Step: sum.Steps, Tokens: sum.Tokens, Seconds: sum.Seconds, Metrics: map[string]float64{"loss": sum.Loss}, DataFingerprint: s.run.Data.Fingerprint,
+		Step: sum.Steps, Tokens: sum.Tokens, Examples: sum.Examples, FLOPs: sum.FLOPs, Seconds: sum.Seconds,
+		Metrics: map[string]float64{"loss": sum.Loss}, DataFingerprint: s.run.Data.Fingerprint,
 	}}
 	shard.TaskBefore, shard.ChatTemplateDigest = s.run.TaskBefore(), chatTemplateDigest(s.run)
 	shard.OnlyNewest = s.checkpoints == keepNewest

@@ -57,7 +57,7 @@ type resumePoint struct {
 }
 
 func (p *resumePoint) summary() train.Summary {
-	return train.Summary{Steps: p.Step, Tokens: p.Tokens, Seconds: p.Seconds, Loss: p.Metrics["loss"]}
+	return train.Summary{Steps: p.Step, Tokens: p.Tokens, Examples: p.Examples, FLOPs: p.FLOPs, Seconds: p.Seconds, Loss: p.Metrics["loss"]}
 }
 
 func decodeSpec(start launcher.Start) (*spec, error) {

@@ -26,7 +26,10 @@ func Evaluate(ctx context.Context, e *fsdp.Engine, set *data.Dataset, packs int)
 	if all {
 		packs = set.Packs()
 	}
-	b := newBatch(e.Plan.Seqs, set.Length())
+	b, err := newBatchOf(set, e.Plan)
+	if err != nil {
+		return Evaluation{}, err
+	}
 	var sum float64
 	var targets int64
 	for pack := range packs {
@@ -50,7 +53,7 @@ func Evaluate(ctx context.Context, e *fsdp.Engine, set *data.Dataset, packs int)
 		}
 		sum += optstep.Total(e.Losses())
 	}
-	sum, err := e.Total(sum)
+	sum, err = e.Total(sum)
 	if err != nil {
 		return Evaluation{}, err
 	}
@@ -74,20 +77,3 @@ func wished(ctx context.Context, e *fsdp.Engine) (bool, error) {
 
 // stopped is the error of what ended because of an error, or else of a wish.
 func stopped(ctx context.Context, err error) error { return cmp.Or(err, ctx.Err(), context.Canceled) }
-
-// batch is a micro-batch with its sequences as packs.
-type batch struct {
-	fsdp.Batch
-	length int
-}
-
-func newBatch(seqs, length int) batch {
-	n := seqs * length
-	return batch{fsdp.Batch{IDs: make([]int32, n), Targets: make([]int32, n), Start: make([]int32, n), Pos: make([]int32, n)}, length}
-}
-
-// pack returns sequence i in place.
-func (b batch) pack(i int) data.Pack {
-	from, to := i*b.length, (i+1)*b.length
-	return data.Pack{IDs: b.IDs[from:to], Targets: b.Targets[from:to], Start: b.Start[from:to], Pos: b.Pos[from:to]}
-}

@@ -29,9 +29,11 @@ type StepReport struct {
 	Loss        float64 // nats per valid target, before the update
 	Norm        float64 // of the gradient, before clipping
 	LR          float64
-	Tokens      int64 // positions of this step, masked ones included
+	Tokens      int64 // positions computed in this step, masked ones included; a shared prefix counts once per sequence
 	Targets     int   // valid targets of this step
 	Seconds     float64
+	Examples    int     // chats or pairs of this step; 0 for plain text
+	FLOPs       float64 // model FLOPs of this step
 }
 
 // Summary is how a run went.
@@ -43,6 +45,8 @@ type Summary struct {
 	HeldOut     Evaluation // the last one
 	Evaluated   int        // steps done when HeldOut was measured
 	Interrupted bool       // ctx ended it; HeldOut is an earlier one or none
+	Examples    int64      // chats or pairs; 0 for plain text
+	FLOPs       float64    // model FLOPs of the training steps
 }
 
 // Finite says whether the last losses are numbers, and so the weights.
@@ -91,14 +95,6 @@ func (e *NotFinite) Error() string {
 
 func (e *NotFinite) Unwrap() error { return e.Where }
 
-// StepsOver returns the number of steps of a run with these settings over set.
-func (s Settings) StepsOver(set *data.Dataset) int {
-	if s.Steps > 0 {
-		return s.Steps
-	}
-	return max(s.Epochs*set.Packs()/s.Batch, 1)
-}
-
 // Run trains. When ctx ends, the step at hand is finished and Run returns with
 // Interrupted. It returns a NotFinite error before the optimizer would have
 // used a gradient that is not finite.
@@ -113,6 +109,7 @@ func (j *Job) Run(ctx context.Context) (Summary, error) {
 	run := cmp.Or(j.run, &Run{})
 	if run.Resume != nil {
 		sum = run.Resume.Summary
+		sum.backfill(j.Train, j.Engine.Plan)
 	}
 	if j.Settings.EvalFirst && sum.Steps == 0 {
 		if err := j.evaluate(ctx, 0, 0, &sum); err != nil || sum.Interrupted {
@@ -129,9 +126,7 @@ func (j *Job) Run(ctx context.Context) (Summary, error) {
 			return sum, err
 		}
 		sum.Interrupted = stop && step+1 < steps
-		sum.Steps, sum.Loss = step+1, r.Loss
-		sum.Tokens += r.Tokens
-		sum.Seconds += r.Seconds
+		sum.add(r)
 		if err := j.Report.Step(r); err != nil {
 			return sum, err
 		}
@@ -183,22 +178,20 @@ func (j *Job) evaluate(ctx context.Context, step, packs int, sum *Summary) error
 // loop is what lasts from step to step.
 type loop struct {
 	*Job
+	*stepReader
 	steps   int
-	sampler *data.Sampler
-	batch   batch
 	stepper optstep.Stepper
+
+	tokenFLOPs, targetFLOPs float64 // the coefficients of Plan.ModelFLOPs, which allocates
 }
 
 func newLoop(j *Job, steps int) (*loop, error) {
-	seqs, ranks := j.Engine.Plan.Seqs, j.Engine.Plan.Mesh.Size()
-	if j.Settings.Batch%(seqs*ranks) != 0 {
-		return nil, fmt.Errorf("train.batch: %d sequences cannot be split into micro-batches of %d for %s", j.Settings.Batch, seqs, Number(ranks, "rank"))
-	}
-	sampler, err := data.NewSampler(j.Train, j.Settings.Batch)
+	reader, err := newStepReader(j.Train, j.Settings, j.Engine.Plan)
 	if err != nil {
 		return nil, err
 	}
-	l := &loop{Job: j, steps: steps, sampler: sampler, batch: newBatch(seqs, j.Train.Length())}
+	seqs, ranks := j.Engine.Plan.Seqs, j.Engine.Plan.Mesh.Size()
+	l := &loop{Job: j, stepReader: reader, steps: steps, tokenFLOPs: j.Engine.Plan.ModelFLOPs(1, 0), targetFLOPs: j.Engine.Plan.ModelFLOPs(0, 1)}
 	l.stepper = optstep.Stepper{Engine: j.Engine, MicroBatches: j.Settings.Batch / seqs / ranks, Clip: j.Settings.Clip, Batch: l.read, Phase: j.trace.phase}
 	return l, nil
 }
@@ -209,10 +202,9 @@ func newLoop(j *Job, steps int) (*loop, error) {
 func (l *loop) step(step int, wish bool) (r StepReport, stop bool, err error) {
 	began := time.Now()
 	l.trace.begin(step + 1)
-	r = StepReport{
-		Step: step + 1, Steps: l.steps, LR: l.Settings.Rate(step, l.steps), Targets: l.sampler.ValidTokens(step),
-		Tokens: int64(l.Settings.Batch * l.Train.Length()),
-	}
+	r = StepReport{Step: step + 1, Steps: l.steps, LR: l.Settings.Rate(step, l.steps), Tokens: int64(l.Settings.Batch * l.Train.Length())}
+	r.Targets, r.Examples = l.count(step)
+	r.FLOPs = l.tokenFLOPs*float64(r.Tokens) + l.targetFLOPs*float64(r.Targets)
 	all, err := l.stepper.Run(step, r.Targets, r.LR, wish)
 	if errors.Is(err, optstep.ErrNotFinite) {
 		return r, false, l.locate(step, float32(optstep.Scale(r.Targets)))
@@ -223,15 +215,4 @@ func (l *loop) step(step int, wish bool) (r StepReport, stop bool, err error) {
 	r.Seconds = time.Since(began).Seconds()
 	l.trace.end()
 	return r, all.Stop, nil
-}
-
-// read fills the batch with this rank's micro-batch m of a step. Ranks take
-// turns, so that the first micro-batches of all are the step's first packs.
-func (l *loop) read(step, m int) fsdp.Batch {
-	p, refs := l.Engine.Plan, l.sampler.Step(step)
-	at := (m*p.Mesh.Size() + p.Rank) * p.Seqs
-	for i := range p.Seqs {
-		l.Train.Read(refs[at+i].Epoch, refs[at+i].Pack, l.batch.pack(i))
-	}
-	return l.batch.Batch
 }

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/gofsdp/gofsdp/checkpoint"
+	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/model"
@@ -46,15 +47,21 @@ func (s Settings) NewPlan(cfg model.Config, seqLen int) (*fsdp.Plan, error) {
 // A micro-batch beyond what any device holds is refused before it is planned,
 // which would take minutes.
 func (s Settings) NewPlanOver(ranks, rank int, sharding fsdp.Sharding, cfg model.Config, seqLen int) (*fsdp.Plan, error) {
+	return Work{Train: s, Data: data.Settings{SequenceLength: seqLen}}.newPlan(ranks, rank, sharding, cfg)
+}
+
+// newPlan is NewPlanOver for the sequences that w.Data describes.
+func (w Work) newPlan(ranks, rank int, sharding fsdp.Sharding, cfg model.Config) (*fsdp.Plan, error) {
 	// The full overlap restricts how an engine may be driven, so it must be asked for
 	// by name. Package runner resolves auto, which depends on the available memory.
 	if sharding.Overlap == "auto" {
 		sharding.Overlap = "basic"
 	}
-	o, err := s.OptionsOver(ranks, rank, sharding, cfg, seqLen)
+	o, err := w.Train.OptionsOver(ranks, rank, sharding, cfg, w.Data.SequenceLength)
 	if err != nil {
 		return nil, err
 	}
+	o.SharePrefixes = w.Data.SharePrefixes
 	return fsdp.NewPlan(o)
 }
 

@@ -1,6 +1,7 @@
 package train
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"math"
@@ -13,8 +14,8 @@ import (
 type Console struct {
 	Out      io.Writer
 	Terminal bool
-	// FLOPsPerToken over PeakFLOPS, both per second, is the share of the
-	// machine's peak; 0 leaves it out.
+	// PeakFLOPS is the denominator of MFU; 0 leaves MFU out. FLOPsPerToken gives
+	// the work of steps that report no FLOPs.
 	FLOPsPerToken, PeakFLOPS float64
 	// Transport, if set, is printed beside the throughput.
 	Transport string
@@ -26,12 +27,12 @@ type Console struct {
 	open           bool // the terminal's line waits to be overwritten
 }
 
-// rate is tokens per second over about the last thirty seconds.
-type rate struct{ tokens, seconds float64 }
+// rate holds the work of about the last thirty seconds.
+type rate struct{ tokens, examples, flops, seconds float64 }
 
-func (r *rate) add(tokens, seconds float64) {
-	keep := math.Exp(-seconds / 30)
-	r.tokens, r.seconds = r.tokens*keep+tokens, r.seconds*keep+seconds
+func (r *rate) add(s StepReport) {
+	keep := math.Exp(-s.Seconds / 30)
+	*r = rate{r.tokens*keep + float64(s.Tokens), r.examples*keep + float64(s.Examples), r.flops*keep + s.FLOPs, r.seconds*keep + s.Seconds}
 }
 
 // Step implements Reporter.
@@ -42,7 +43,8 @@ func (c *Console) Step(r StepReport) error {
 	}
 	c.steps++
 	c.seconds += r.Seconds
-	c.recent.add(float64(r.Tokens), r.Seconds)
+	r.FLOPs = cmp.Or(r.FLOPs, float64(r.Tokens)*c.FLOPsPerToken)
+	c.recent.add(r)
 	every := 10 * time.Second
 	if c.Terminal {
 		every = 200 * time.Millisecond
@@ -57,8 +59,13 @@ func (c *Console) Step(r StepReport) error {
 	if c.Transport != "" {
 		line += " over " + c.Transport
 	}
+	if examples := c.recent.examples / c.recent.seconds; examples >= 10 {
+		line += fmt.Sprintf("  %s examples/s", count(examples))
+	} else if examples > 0 {
+		line += fmt.Sprintf("  %.2g examples/s", examples)
+	}
 	if c.PeakFLOPS > 0 {
-		line += fmt.Sprintf("  %.0f%% of peak", 100*perSecond*c.FLOPsPerToken/c.PeakFLOPS)
+		line += fmt.Sprintf("  %.0f%% of peak", 100*c.recent.flops/c.recent.seconds/c.PeakFLOPS)
 	}
 	if last {
 		line += "  took " + short(c.seconds)

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math"
 
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/data"
@@ -140,7 +139,7 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 			r = nil
 		}
 	}()
-	if r.Plan, err = w.Train.NewPlanOver(max(place.Ranks, 1), place.Rank, place.Sharding, src.Config, w.Data.SequenceLength); err != nil {
+	if r.Plan, err = w.newPlan(max(place.Ranks, 1), place.Rank, place.Sharding, src.Config); err != nil {
 		return r, err
 	}
 	if err := place.fit(r.Plan, info); err != nil {
@@ -179,6 +178,7 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 		log("weights: %s", r.weightsOrigin())
 	}
 	r.checkStopTokens(log)
+	r.reportSteps(log)
 	return r, nil
 }
 
@@ -360,24 +360,8 @@ func (r *Run) Describe(rec *record.Run) {
 		IncompleteRows: d.Stats.Incomplete, MarkedWrongRows: d.Stats.MarkedWrong,
 		LeakedHeldOutRows: d.Stats.LeakedHeldOut, TaskRows: d.Stats.TaskRows, LeakedTaskRows: d.Stats.LeakedTask,
 	}
+	if d.Train.SharesPrefixes() {
+		rec.Data.SavedTokens = record.Known(d.Train.SavedTokens())
+	}
 	rec.Seeds = map[string]uint64{"data": uint64(r.Work.Data.Seed), "train": uint64(r.Work.Train.Seed)}
-}
-
-// Figures fills in what came out; held-out figures only where they are those of
-// the last weights and of all held-out text. flops is the work of a token, peak what the
-// device can do in a second, 0 where that is not known.
-func (s Summary) Figures(rec *record.Run, flops, peak float64) {
-	f := &rec.Figures
-	f.Steps, f.Tokens, f.Seconds = record.Known(int64(s.Steps)), record.Known(s.Tokens), record.Known(s.Seconds)
-	if s.Steps > 0 {
-		rate := float64(s.Tokens) / s.Seconds
-		f.Loss, f.TokensPerSecond = record.Known(s.Loss), record.Known(rate)
-		if peak > 0 {
-			f.ShareOfPeak = record.Known(rate * flops / peak)
-		}
-	}
-	whole := !math.IsNaN(s.HeldOut.BitsPerByte) || !finite(s.HeldOut.Loss)
-	if s.HeldOut.Targets > 0 && s.Evaluated == s.Steps && whole {
-		f.HeldOutLoss, f.BitsPerByte = record.Known(s.HeldOut.Loss), record.Known(s.HeldOut.BitsPerByte)
-	}
 }

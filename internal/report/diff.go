@@ -138,7 +138,7 @@ func (d *Diff) checkWorkloads(a, b *run) (incomparable []string) {
 	warn := func(message string, results ...string) {
 		d.Warnings, incomparable = append(d.Warnings, message), append(incomparable, results...)
 	}
-	warnSpeed := func(reason string) { warn("Speed is not comparable: "+reason+".", "tokens/s", "MFU") }
+	warnSpeed := func(reason string) { warn("Speed is not comparable: "+reason+".", "tokens/s", "MFU", "examples/s") }
 	workload := []string{"family", "parameters", "data.sequence_length", "train.batch", "train.precision"}
 	switch changed := named(d.Inputs, append(workload, "architecture digest")...); {
 	case changed != nil:

@@ -83,6 +83,12 @@ func (r *run) results() []Result {
 	}
 	median("tokens/s", "tokens/s", r.steadyThroughput(), 1)
 	median("MFU", "fraction", r.steadyThroughput(), r.mfuScale())
+	if rate := orZero(r.Figures.TokensPerSecond); rate > 0 {
+		median("examples/s", "examples/s", r.steadyThroughput(), orZero(r.Figures.ExamplesPerSecond)/rate)
+	}
+	if saved, ok := r.Data.SavedTokens.Get(); ok && orZero(r.Data.Tokens) > 0 {
+		all = append(all, Result{"shared-prefix saving", float64(saved) / float64(orZero(r.Data.Tokens)), "fraction", nil, "of the training tokens"})
+	}
 
 	var host, gpu int64
 	for _, s := range r.trainingAttempt().RankStats {

@@ -42,6 +42,9 @@ type Manifest struct {
 	Step    int       `json:"step"` // completed optimizer steps
 	Tokens  int64     `json:"tokens"`
 	Seconds float64   `json:"seconds"` // spent in those steps
+	// Examples and FLOPs are absent from the checkpoints of earlier releases.
+	Examples int64   `json:"examples,omitempty"`
+	FLOPs    float64 `json:"flops,omitempty"`
 	// Metrics has "loss", and "eval_loss" if this step was evaluated.
 	Metrics map[string]float64 `json:"metrics"`
 	// TaskBefore is the task evaluation before step 1, if there was one.

@@ -43,7 +43,9 @@ func Profile(s config.Scaling) (*hardware.Profile, error) {
 }
 
 func options(cfg config.Config, shape model.Config) (fsdp.Options, error) {
-	return cfg.Train.OptionsOver(cfg.Scaling.Workers, 0, cfg.Scaling.Layout(), shape, cfg.Data.SequenceLength)
+	o, err := cfg.Train.OptionsOver(cfg.Scaling.Workers, 0, cfg.Scaling.Layout(), shape, cfg.Data.SequenceLength)
+	o.SharePrefixes = cfg.Data.SharePrefixes
+	return o, err
 }
 
 // SmallestPlan returns the plan that decides whether a run can fit at all: with

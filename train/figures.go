@@ -1,0 +1,52 @@
+package train
+
+import (
+	"cmp"
+	"math"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/record"
+)
+
+// add counts a completed step.
+func (s *Summary) add(r StepReport) {
+	s.Steps, s.Loss = r.Step, r.Loss
+	s.Tokens += r.Tokens
+	s.Examples += int64(r.Examples)
+	s.FLOPs += r.FLOPs
+	s.Seconds += r.Seconds
+}
+
+// backfill estimates the counts that a checkpoint of an earlier release lacks. Such a
+// release ran the head on every token.
+func (s *Summary) backfill(set *data.Dataset, p *fsdp.Plan) {
+	if s.FLOPs > 0 {
+		return
+	}
+	s.FLOPs = p.ModelFLOPs(float64(s.Tokens), float64(s.Tokens))
+	if set.HasExamples() {
+		s.Examples = s.Tokens / int64(set.Length()) * int64(set.Documents()) / int64(set.Packs())
+	}
+}
+
+// Figures records the results; held-out figures only if they are those of the last
+// weights on all held-out data. flops is the work per token, for a summary without
+// FLOPs. peak is the devices' FLOPS, or 0 if unknown.
+func (s Summary) Figures(rec *record.Run, flops, peak float64) {
+	f := &rec.Figures
+	f.Steps, f.Tokens, f.Seconds = record.Known(int64(s.Steps)), record.Known(s.Tokens), record.Known(s.Seconds)
+	if s.Steps > 0 {
+		f.Loss, f.TokensPerSecond = record.Known(s.Loss), record.Known(float64(s.Tokens)/s.Seconds)
+		if peak > 0 {
+			f.ShareOfPeak = record.Known(cmp.Or(s.FLOPs, float64(s.Tokens)*flops) / s.Seconds / peak)
+		}
+	}
+	if s.Examples > 0 {
+		f.Examples, f.ExamplesPerSecond = record.Known(s.Examples), record.Known(float64(s.Examples)/s.Seconds)
+	}
+	whole := !math.IsNaN(s.HeldOut.BitsPerByte) || !finite(s.HeldOut.Loss)
+	if s.HeldOut.Targets > 0 && s.Evaluated == s.Steps && whole {
+		f.HeldOutLoss, f.BitsPerByte = record.Known(s.HeldOut.Loss), record.Known(s.HeldOut.BitsPerByte)
+	}
+}

@@ -1,0 +1,154 @@
+package train
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/record"
+)
+
+const sharingChats = 23
+
+// sharingWork is chatWork on seeded random chats with several system prompts. They are also its held-out set.
+func sharingWork(t *testing.T) Work {
+	r := rand.New(rand.NewPCG(1, 2))
+	var chats strings.Builder
+	for range sharingChats {
+		system := []string{"the red fox", "the lazy dogs", "jumps"}[r.IntN(3)]
+		fmt.Fprintf(&chats, `{"messages":[{"role":"system","content":%q}`, system)
+		for range 1 + r.IntN(3)/2 {
+			fmt.Fprintf(&chats, `,{"role":"user","content":"%d"},{"role":"assistant","content":"the%s"}`, r.IntN(12), strings.Repeat(" fox", r.IntN(3)))
+		}
+		chats.WriteString("]}\n")
+	}
+	w := chatWork(t)
+	w.Data.Validation = []string{w.Data.Path[0] + ".held-out.jsonl"}
+	for _, path := range []string{w.Data.Path[0], w.Data.Validation[0]} {
+		if err := os.WriteFile(path, []byte(chats.String()), 0o666); err != nil {
+			t.Fatal(err)
+		}
+	}
+	w.Train.Steps, w.Train.Epochs = 0, 1
+	return w
+}
+
+func TestSharedPrefixesKeepLossAndGradients(t *testing.T) {
+	w := sharingWork(t)
+	w.Train.MicroBatch, w.Train.Batch = 1, 1
+	separate := open(t, w)
+	w.Train.Batch = separate.Data.Train.Packs()
+	loss, gradient := chatGradient(t, w, 1, 1)
+
+	w.Data.SharePrefixes, w.Train.Batch = true, 12 // more than an epoch, so some ranks have only padding
+	shared := open(t, w)
+	if got := shared.Data.Train.Packs(); got >= min(separate.Data.Train.Packs()-2, w.Train.Batch) {
+		t.Fatalf("%d sequences with sharing, %d without", got, separate.Data.Train.Packs())
+	}
+	want, err := Evaluate(t.Context(), separate.Engine, separate.Data.HeldOut, 0)
+	got, err2 := Evaluate(t.Context(), shared.Engine, shared.Data.HeldOut, 0)
+	if err := errors.Join(err, err2); err != nil || got.Targets != want.Targets || !(math.Abs(got.BitsPerByte/want.BitsPerByte-1) < 1e-6) {
+		t.Errorf("the held-out result is %+v, want %+v: %v", got, want, err)
+	}
+	if _, err := Evaluate(t.Context(), separate.Engine, shared.Data.HeldOut, 0); err == nil {
+		t.Error("an engine without SharePrefixes accepted prefix trees")
+	}
+	checkChatGradients(t, w, loss, gradient)
+}
+
+func TestSharedPrefixesResumeAndCountEveryExample(t *testing.T) {
+	w := sharingWork(t)
+	w.Data.SharePrefixes, w.Train.Optimizer, w.Train.LR, w.Train.MicroBatch = true, optimizer, 1e-2, 1
+	w.Train.Batch, w.Train.Epochs = 1, 2
+	w.Train.Batch = open(t, w).Data.Train.Packs() - 1 // step 2 crosses epochs, and step 3 is padded
+
+	whole, saved, saw := open(t, w), Resume{}, &seen{}
+	state := map[string][]float32{}
+	whole.AfterStep = func(sum Summary) error {
+		if sum.Steps == 1 {
+			saved.Summary = sum
+			for _, s := range []fsdp.State{fsdp.MasterWeights, fsdp.FirstMoment, fsdp.SecondMoment} {
+				for _, p := range shape.Params() {
+					state[fmt.Sprint(s, p.Name)] = slices.Clone(whole.Engine.HostState(s, p.Name))
+				}
+			}
+		}
+		return nil
+	}
+	saved.Read = func(s fsdp.State, param string, first int, dst []float32) error {
+		copy(dst, state[fmt.Sprint(s, param)][first:])
+		return nil
+	}
+	want, err := whole.Train(t.Context(), saw)
+	if err != nil || want.Steps != 3 || want.Examples != 2*sharingChats {
+		t.Fatalf("two epochs of %d chats gave %+v: %v", sharingChats, want, err)
+	}
+
+	dev := device.NewReference()
+	defer dev.Close()
+	resumed, err := Check(t.Context(), w, Place{}, dev.Info(), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resumed.Close()
+	resumed.Resume = &saved
+	if err := resumed.Start(Place{}, dev); err != nil {
+		t.Fatal(err)
+	}
+	got, err := resumed.Train(t.Context(), &seen{})
+	if got.Seconds = want.Seconds; err != nil || got != want || !slices.Equal(weights(t, resumed.Engine), weights(t, whole.Engine)) {
+		t.Errorf("the resumed run differs: got %+v, want %+v: %v", got, want, err)
+	}
+
+	var rec record.Run
+	want.Seconds = 2
+	whole.Describe(&rec)
+	want.Figures(&rec, 0, want.FLOPs)
+	if f := rec.Figures; f.ExamplesPerSecond != record.Known[float64](sharingChats) || f.ShareOfPeak != record.Known(0.5) ||
+		rec.Data.SavedTokens != record.Known(whole.Data.Train.SavedTokens()) {
+		t.Errorf("recorded %+v and %+v", f, rec.Data)
+	}
+	if all := float64(want.Tokens) * shape.FLOPsPerToken(w.Data.SequenceLength); want.FLOPs >= all {
+		t.Errorf("%g FLOPs include the head on masked tokens (%g)", want.FLOPs, all)
+	}
+}
+
+func TestShortFineTuneWarning(t *testing.T) {
+	w := sharingWork(t)
+	w.Train.Batch, w.Train.MicroBatch = 2, 1
+	enough := (2*minFineTuneSteps-1)/open(t, w).Data.Train.Packs() + 1
+	for _, c := range []struct {
+		steps, epochs int
+		weights       string
+		warns         bool
+	}{{0, enough - 1, "auto", true}, {0, enough, "auto", false}, {3, 1, "auto", false}, {0, 1, "fresh", false}} {
+		w.Train.Steps, w.Train.Epochs, w.Train.Weights = c.steps, c.epochs, c.weights
+		var log strings.Builder
+		r, err := Check(t.Context(), w, Place{}, device.Info{}, func(format string, args ...any) { fmt.Fprintf(&log, format+"\n", args...) })
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := strings.Contains(log.String(), fmt.Sprintf("lower train.batch, or set train.epochs to %d ", enough)); got != c.warns {
+			t.Errorf("%+v logs:\n%s", c, &log)
+		}
+		r.Close()
+	}
+}
+
+func TestConsoleShowsExamplesAndComputedWork(t *testing.T) {
+	var out strings.Builder
+	c := Console{Out: &out, FLOPsPerToken: 10, PeakFLOPS: 1000}
+	if err := c.Step(StepReport{Step: 1, Steps: 2, Tokens: 200, Examples: 7, FLOPs: 1500, Seconds: 2}); err != nil {
+		t.Fatal(err)
+	}
+	if want := "100 tokens/s  3.5 examples/s  75% of peak"; !strings.Contains(out.String(), want) {
+		t.Errorf("got %q, want %q", &out, want)
+	}
+}
