@@ -98,7 +98,7 @@ func (c *Config) measure(ctx context.Context, m *baseModel, log func(string, ...
 	if c.cfg.Data.ChatTemplate != "" {
 		c.explain("data.chat_template", "formats the chats, and is exported with the model")
 	}
-	r.settings.SequenceLength = min(maxExampleLength, m.Config.MaxPositions)
+	r.settings.SequenceLength, r.settings.SharePrefixes = min(maxExampleLength, m.Config.MaxPositions), true
 	d, err := r.open(ctx, r.logUnsized)
 	if cause := err; cause != nil {
 		if err = c.supplyTemplate(ctx, r, cause); err != nil {
@@ -115,12 +115,14 @@ func (c *Config) measure(ctx context.Context, m *baseModel, log func(string, ...
 	if err := d.Close(); err != nil {
 		return s, err
 	}
-	r.settings.SequenceLength, r.settings.Holdout = s.length, s.holdout()
 	s.estimated = r.scratch != ""
-	if d, err = r.open(ctx, r.logOnce); err != nil {
+	if d, err = r.pack(ctx, &s); err != nil {
 		return s, err
 	}
-	s.packs = d.Train.Packs()
+	if s.examples {
+		saving := 100 * float64(d.Train.SavedTokens()) / float64(d.Train.Tokens())
+		c.set("data.share_prefixes", true, "computes a common prefix once per sequence; saves %s%.0f%% of the tokens", s.about(), saving)
+	}
 	if r.loggedUnusedColumns() {
 		c.notes = append(c.notes, "the rows are trained as plain text, without their other columns; to learn one of those, such as a label, "+
 			"repeat init with --set 'data.template.prompt={{ text }}' --set 'data.template.completion={{ COLUMN }}'")
@@ -133,6 +135,29 @@ func (c *Config) measure(ctx context.Context, m *baseModel, log func(string, ...
 	c.set("data.sequence_length", s.length, "%s", s.lengthReason())
 	c.set("data.holdout", r.settings.Holdout, "keeps %s for evaluation", s.count(d.HeldOut.Documents()))
 	return s, d.Close()
+}
+
+// pack opens the data with the survey's sizes and counts its sequences. It shortens
+// them if they hold more examples than estimated, as with many different prefixes.
+func (r *reader) pack(ctx context.Context, s *survey) (*data.Data, error) {
+	for ; ; s.length -= lengthUnit {
+		r.settings.SequenceLength, r.settings.Holdout = s.length, s.holdout()
+		var lines []string
+		d, err := r.open(ctx, func(format string, args ...any) { lines = append(lines, fmt.Sprintf(format, args...)) })
+		if err != nil {
+			return nil, err
+		}
+		s.packs, s.trained = d.Train.Packs(), d.Train.Documents()
+		if !s.examples || s.length <= s.minLength || s.stepExamples(minBatch) <= maxStepExamples {
+			for _, line := range lines {
+				r.logOnce("%s", line)
+			}
+			return d, nil
+		}
+		if err := d.Close(); err != nil {
+			return nil, err
+		}
+	}
 }
 
 // supplyTemplate makes the data readable if cause is a missing row template or chat

@@ -25,8 +25,12 @@ const (
 	// A step grows beyond minBatch short sequences only while the run keeps this many.
 	targetSteps = 300
 	// A small dataset is repeated for this many steps. Plain text overfits sooner,
-	// because the loss covers all of it.
-	minExampleSteps, minTextSteps = 30, 10
+	// because the loss covers all of it; fewer than 20 steps get a warning.
+	minExampleSteps, minTextSteps = 30, 20
+	// The range of examples per step, as far as minBatch allows.
+	minStepExamples, maxStepExamples = 16, 64
+	// Sequences grow beyond half of maxStepExamples only while the run keeps this many steps.
+	packedSteps = 100
 
 	maxWarmup, maxEvalEvery = 100, 500
 )
@@ -37,24 +41,39 @@ type survey struct {
 	estimated bool // measured with a stand-in for a template
 	documents int
 	tokens    int64
-	median    int
-	longest   int
+	lengths   []int64 // of the documents, ascending
+	// The mean example shares prefix tokens with others and adds own, in a long sequence.
+	prefix, own float64
 
-	length int // of a sequence
-	longer int // documents that exceed it
-	packs  int // training sequences per epoch
+	minLength int // the shortest sequence that holds all but the outliers
+	length    int // of a sequence
+	packs     int // training sequences per epoch
+	trained   int // documents in those
 }
 
 func newSurvey(d *data.Data, maxPositions int) survey {
 	lengths := slices.AppendSeq(slices.Collect(d.Train.Lengths()), d.HeldOut.Lengths())
-	return surveyOf(lengths, d.Train.HasExamples(), maxPositions)
+	s := surveyOf(lengths, d.Train.HasExamples(), maxPositions)
+	if s.examples {
+		n, saved := float64(d.Train.Documents()), float64(d.Train.SavedTokens())
+		s.prefix, s.own = saved/n, (float64(d.Train.Tokens())-saved)/n
+		s.growForExamples(maxPositions)
+	}
+	return s
 }
 
-// surveyOf chooses the sequence length for at least one document. It sorts lengths.
+// longer counts the documents that exceed a sequence.
+func (s survey) longer() int {
+	fitting, _ := slices.BinarySearch(s.lengths, int64(s.length)+1)
+	return s.documents - fitting
+}
+
+// surveyOf chooses the sequence length for at least one document; for examples, the
+// shortest possible. It sorts lengths.
 func surveyOf(lengths []int64, examples bool, maxPositions int) survey {
 	slices.Sort(lengths)
 	n := len(lengths)
-	s := survey{examples: examples, documents: n, median: int(lengths[n/2]), longest: int(lengths[n-1])}
+	s := survey{examples: examples, documents: n, lengths: lengths}
 	for _, length := range lengths {
 		s.tokens += length
 	}
@@ -68,13 +87,42 @@ func surveyOf(lengths []int64, examples bool, maxPositions int) survey {
 		need = int(min(int64(need), maxTextLength, s.tokens/(minBatch*minTextSteps)))
 	}
 	s.length = max((need+lengthUnit-1)/lengthUnit, 1) * lengthUnit
-	for 2*s.length <= packedLength && 2*s.length*minBatch <= s.stepTokens() {
+	for !examples && 2*s.length <= packedLength && 2*s.length*minBatch <= s.stepTokens() {
 		s.length *= 2
 	}
 	s.length = min(s.length, maxPositions)
-	fitting, _ := slices.BinarySearch(lengths, int64(s.length)+1)
-	s.longer = n - fitting
+	s.minLength = s.length
 	return s
+}
+
+// growForExamples lengthens the sequences, which lowers the cost of a shared prefix and
+// of padding, while minBatch of them hold few enough examples.
+func (s *survey) growForExamples(maxPositions int) {
+	perStep := min(max(s.documents*s.epochs()/packedSteps, maxStepExamples/2), maxStepExamples, s.documents/2)
+	limit := min(s.prefix+s.own*float64(perStep)/minBatch, s.prefix+packedLength, float64(min(maxPositions, maxExampleLength)))
+	s.length = max(s.length, int(limit)/lengthUnit*lengthUnit)
+}
+
+// stepExamples is the mean number of examples in a batch of sequences, once they are packed.
+func (s survey) stepExamples(batch int) float64 {
+	return float64(batch) * float64(s.trained) / float64(s.packs)
+}
+
+// singleSequence returns the length of a sequence that holds the examples of a whole
+// batch, and the factor by which that divides the tokens of a step.
+func (s survey) singleSequence(batch int) (length int, gain float64) {
+	tokens := float64(s.length) + s.own*s.stepExamples(batch-1)
+	length = int(math.Round(tokens/lengthUnit)) * lengthUnit
+	return length, float64(batch*s.length) / float64(max(length, s.length))
+}
+
+// wantsLargerBatch reports whether to double a batch.
+func (s survey) wantsLargerBatch(batch int) bool {
+	leavesSteps := 2*batch*s.length <= s.stepTokens()
+	if !s.examples {
+		return leavesSteps
+	}
+	return s.stepExamples(batch) < minStepExamples && 2*batch <= s.packs || leavesSteps && s.stepExamples(2*batch) <= maxStepExamples
 }
 
 // epochs is the usual number of passes: fewer over more data.
@@ -115,7 +163,7 @@ type schedule struct {
 
 func (s survey) schedule() schedule {
 	r := schedule{batch: minBatch, epochs: s.epochs()}
-	for 2*r.batch*s.length <= s.stepTokens() {
+	for s.wantsLargerBatch(r.batch) {
 		r.batch *= 2
 	}
 	minSteps := minTextSteps
@@ -125,7 +173,9 @@ func (s survey) schedule() schedule {
 	if needed := (minSteps*r.batch + s.packs - 1) / s.packs; needed > r.epochs {
 		r.epochs, r.repeated = needed, true
 	}
-	r.steps = r.epochs * s.packs / r.batch
+	if r.steps = r.epochs * s.packs / r.batch; s.examples && r.epochs*s.packs%r.batch > 0 {
+		r.steps++ // with shared prefixes, the last step is padded
+	}
 	r.warmup = min((r.steps+19)/20, maxWarmup)
 	r.evalEvery = min(r.steps/5, maxEvalEvery)
 	return r
@@ -158,12 +208,12 @@ func (s survey) about() string {
 }
 
 func (s survey) lengthReason() string {
-	sizes := fmt.Sprintf("median %s%d, longest %[1]s%[3]d tokens", s.about(), s.median, s.longest)
+	sizes := fmt.Sprintf("median %s%d, longest %[1]s%[3]d tokens", s.about(), s.lengths[s.documents/2], s.lengths[s.documents-1])
 	switch {
 	case !s.examples:
 		return "text is packed and split to this length (" + sizes + ")"
-	case s.longer > 0:
-		return fmt.Sprintf("holds %d of %s whole (%s)", s.documents-s.longer, s.count(s.documents), sizes)
+	case s.longer() > 0:
+		return fmt.Sprintf("holds %d of %s whole (%s)", s.documents-s.longer(), s.count(s.documents), sizes)
 	}
 	return "holds every example (" + sizes + ")"
 }

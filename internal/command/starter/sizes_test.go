@@ -17,11 +17,14 @@ func TestSizesAreValidForAnyDataset(t *testing.T) {
 		}
 		positions := []int{48, 2048, 131072}[random.IntN(3)]
 		s := surveyOf(lengths, random.IntN(2) == 0, positions)
-		s.packs = max(int(s.tokens)/s.length, 1)
+		if s.own = float64(s.tokens) / float64(s.documents); s.examples {
+			s.growForExamples(positions)
+		}
+		s.packs, s.trained = max(int(s.tokens)/s.length, 1), s.documents
 		r := s.schedule()
 		if s.length < 2 || s.length > min(positions, maxExampleLength) || r.batch%8 != 0 || r.steps < minTextSteps ||
 			r.warmup < 1 || r.warmup > r.steps/4 || r.evalEvery < 1 || r.evalEvery >= r.steps {
-			t.Errorf("%+v with %d positions gives %+v", s, positions, r)
+			t.Errorf("%d documents of %d tokens with %d positions give length %d and %+v", s.documents, s.tokens, positions, s.length, r)
 		}
 	}
 }
@@ -38,19 +41,19 @@ func TestSequenceLength(t *testing.T) {
 		"an outlier":       {lengths: append(many(1000, 700), 30000), want: 704, longer: 1},
 		"one in few":       {lengths: append(many(60, 50), 30000), want: 64, longer: 1},
 		"a long tail":      {lengths: append(many(1000, 700), 1300, 30000), want: 1344, longer: 1},
-		"many short ones":  {lengths: many(100_000, 50), want: 512},
+		"many short texts": {lengths: many(100_000, 50), text: true, want: 512},
 		"a book":           {lengths: many(1, 1e7), text: true, want: 2048, longer: 1},
 		"a page":           {lengths: many(1, 3000), text: true, want: 64, longer: 1},
 	} {
-		if s := surveyOf(c.lengths, !c.text, 32768); s.length != c.want || s.longer != c.longer {
-			t.Errorf("%s: got length %d with %d longer, want %d with %d", name, s.length, s.longer, c.want, c.longer)
+		if s := surveyOf(c.lengths, !c.text, 32768); s.length != c.want || s.longer() != c.longer {
+			t.Errorf("%s: got length %d with %d longer, want %d with %d", name, s.length, s.longer(), c.want, c.longer)
 		}
 	}
 }
 
 func TestLargeDatasetGetsOneEpochOfLargeSteps(t *testing.T) {
-	s := survey{examples: true, documents: 1e6, tokens: 5e8, length: 1024, packs: 490_000}
-	if got, want := s.schedule(), (schedule{batch: 32, epochs: 1, steps: 15312, warmup: 100, evalEvery: 500}); got != want {
+	s := survey{examples: true, documents: 1e6, trained: 980_000, tokens: 5e8, length: 1024, packs: 490_000}
+	if got, want := s.schedule(), (schedule{batch: 32, epochs: 1, steps: 15313, warmup: 100, evalEvery: 500}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }

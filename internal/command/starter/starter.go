@@ -88,7 +88,7 @@ func (c *Config) describeModel(m *baseModel) {
 
 func (c *Config) chooseTraining(m *baseModel, s survey) {
 	r := s.schedule()
-	c.set("train.batch", r.batch, "sequences per step, over all ranks; suits 1, 2, 4 or 8")
+	c.chooseBatch(m, s, r.batch)
 	if s.estimated { // a number of epochs could turn out shorter than the warmup
 		c.set("train.steps", r.steps, "about %s, estimated", text.Count(r.epochs, "epoch"))
 	} else if r.repeated {
@@ -109,6 +109,19 @@ func (c *Config) chooseTraining(m *baseModel, s survey) {
 	c.set("train.eval_first", true, "held-out loss before training, so that the report can show learning")
 	c.set("train.eval_every", r.evalEvery, "steps; a rising held-out loss means overfitting")
 	c.summary = fmt.Sprintf("%s, %s of %d × %d tokens", s.count(s.documents), text.Count(r.steps, "step"), r.batch, s.length)
+}
+
+func (c *Config) chooseBatch(m *baseModel, s survey, batch int) {
+	if !s.examples {
+		c.set("train.batch", batch, "sequences per step, over all ranks; suits 1, 2, 4 or 8")
+		return
+	}
+	c.set("train.batch", batch, "sequences per step, with about %.0f examples; suits 1, 2, 4 or 8 ranks", s.stepExamples(batch))
+	length, gain := s.singleSequence(batch)
+	if gain >= 2 && s.prefix > packedLength/4 && length <= min(m.Config.MaxPositions, maxExampleLength) && !s.estimated {
+		c.notes = append(c.notes, fmt.Sprintf("each of a step's %d sequences repeats a long prefix; on a single rank, "+
+			"train.batch: 1 with data.sequence_length: %d computes %.1f times fewer tokens for about the same steps", batch, length, gain))
+	}
 }
 
 // choosePortable sets the values that adapt to the hardware.

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/remote/hub/hubtest"
@@ -131,6 +132,38 @@ func TestConfigRuns(t *testing.T) {
 		if cfg.Run.Name != "" || strings.Contains(next, "--chat") != chats || !strings.Contains(next, `gofsdp deploy run 'it'\''s.yaml'`) {
 			t.Errorf("%q: run.name is %q, and the next steps are:\n%s", name, cfg.Run.Name, next)
 		}
+	}
+}
+
+func TestSizesFollowSharing(t *testing.T) {
+	enterTempDir(t)
+	writeModel(t, "model", chatML)
+	_, tok, _, err := train.OpenModel("model", "fresh")
+	must(t, err)
+	withSystem := func(prompt string) string {
+		return strings.Replace(chatRow, "[", `[{"role": "system", "content": "`+prompt+`"}, `, 1)
+	}
+	var questions strings.Builder // five about each passage
+	for i := range 2000 {
+		fmt.Fprintf(&questions, `{"prompt": "%s %d?", "completion": "yes"}`+"\n", strings.Repeat(fmt.Sprintf("%03d ", i/5), 25), i)
+	}
+	for name, rows := range map[string]string{
+		"short.jsonl":    repeatRow(withSystem("Name the pier."), 2000),
+		"long.jsonl":     repeatRow(withSystem(strings.Repeat("pier ", 60)), 800),
+		"few.jsonl":      repeatRow(chatRow, 60),
+		"passages.jsonl": questions.String(),
+	} {
+		writeFile(t, name, rows)
+		cfg, next, err := initialize(t, "model", name)
+		must(t, err)
+		d, err := data.Open(t.Context(), cfg.Data, data.Options{Tokenizer: tok})
+		must(t, err)
+		perStep, steps := cfg.Train.Batch*d.Train.Documents()/d.Train.Packs(), cfg.Train.StepsOver(d.Train)
+		if !cfg.Data.SharePrefixes || perStep < minStepExamples || perStep > maxStepExamples || steps < minExampleSteps ||
+			!strings.Contains(next, fmt.Sprintf(" %d steps of ", steps)) || strings.Contains(next, "on a single rank") != (name == "long.jsonl") {
+			t.Errorf("%s: %d steps of %d examples, sharing is %v:\n%s", name, steps, perStep, cfg.Data.SharePrefixes, next)
+		}
+		must(t, d.Close())
 	}
 }
 
