@@ -9,22 +9,21 @@ import "C"
 
 import "unsafe"
 
-// BLAS calls the table that UseBLAS named last. Its methods are the table's
-// functions without their "cublas", as those of Driver are; results are
-// cublasStatus_ts.
+// BLAS calls the cuBLAS function table last passed to UseBLAS. Its methods are the table's functions
+// without the "cublas" prefix, and return a cublasStatus_t.
 type BLAS struct{}
 
-// UseBLAS returns what calls a table, a *gofsdp_blas in C.
+// UseBLAS selects table, a C *gofsdp_blas, and returns a BLAS that calls it.
 func UseBLAS(table unsafe.Pointer) BLAS {
 	C.calls_blas_table = (*C.gofsdp_blas)(table)
 	return BLAS{}
 }
 
-// BLASCounts returns the counts of every function of cuBLAS's table, as Counts does.
-func BLASCounts() map[string]Count { return counted(C.calls_blas_counts, C.calls_blas_functions) }
+// BLASCounts is like Counts for the cuBLAS table.
+func BLASCounts() map[string]Count { return countsByName(C.calls_blas_counts, C.calls_blas_functions) }
 
 func (BLAS) Create(h *uintptr) int {
-	return int(C.call_cublasCreate((*C.cublasHandle_t)(place(h))))
+	return int(C.call_cublasCreate((*C.cublasHandle_t)(outHandle(h))))
 }
 
 func (BLAS) Destroy(h uintptr) int { return int(C.call_cublasDestroy(C.cublasHandle_t(handle(h)))) }
@@ -41,7 +40,7 @@ func (BLAS) SetMathMode(h uintptr, mode int) int {
 	return int(C.call_cublasSetMathMode(C.cublasHandle_t(handle(h)), C.int(mode)))
 }
 
-// Gemm is what GemmEx is called with.
+// Gemm holds the arguments of GemmEx.
 type Gemm struct {
 	TransA, TransB      int
 	M, N, K             int

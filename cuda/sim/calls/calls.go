@@ -9,24 +9,24 @@ import "C"
 
 import "unsafe"
 
-// Driver calls the table that Use named last. Its methods are the table's
-// functions without their "cu": handles and device addresses are numbers,
-// results CUresults. Pointers may be nil, as in C.
+// Driver calls the driver function table last passed to Use. Its methods are the table's functions without
+// the "cu" prefix. Handles and device addresses are integers, results are CUresult values, and pointers may
+// be nil, as in C.
 type Driver struct{}
 
-// Use returns what calls a table, a *gofsdp_driver in C.
+// Use selects table, a C *gofsdp_driver, and returns a Driver that calls it.
 func Use(table unsafe.Pointer) Driver {
 	C.calls_table = (*C.gofsdp_driver)(table)
 	return Driver{}
 }
 
-// Count is how often a function has been called, by what it answered.
+// Count is the number of successful and of failed calls of a function.
 type Count struct{ Succeeded, Refused int }
 
-// Counts returns the counts of every function of the driver's table since the program began.
-func Counts() map[string]Count { return counted(C.calls_counts, C.calls_functions) }
+// Counts returns the call counts of every function of the driver's table since the program started.
+func Counts() map[string]Count { return countsByName(C.calls_counts, C.calls_functions) }
 
-func counted(counts *C.calls_count, functions C.int) map[string]Count {
+func countsByName(counts *C.calls_count, functions C.int) map[string]Count {
 	all := map[string]Count{}
 	for _, c := range unsafe.Slice(counts, functions) {
 		all[C.GoString(c.name)] = Count{int(c.succeeded), int(c.refused)}
@@ -34,11 +34,11 @@ func counted(counts *C.calls_count, functions C.int) map[string]Count {
 	return all
 }
 
-// handle turns a handle's number into what C takes.
+// handle converts an integer handle to a C pointer.
 func handle(h uintptr) unsafe.Pointer { return *(*unsafe.Pointer)(unsafe.Pointer(&h)) }
 
-// place is where C writes a handle.
-func place(h *uintptr) *unsafe.Pointer { return (*unsafe.Pointer)(unsafe.Pointer(h)) }
+// outHandle converts a pointer to an integer handle to a C output parameter.
+func outHandle(h *uintptr) *unsafe.Pointer { return (*unsafe.Pointer)(unsafe.Pointer(h)) }
 
 func (Driver) Init(flags uint32) int { return int(C.call_cuInit(C.uint(flags))) }
 
@@ -46,8 +46,8 @@ func (Driver) DriverGetVersion(version *int32) int {
 	return int(C.call_cuDriverGetVersion((*C.int)(version)))
 }
 
-// text gives a call a place for a C string, and copies it.
-func text(to *string, call func(**C.char) C.CUresult) int {
+// outString passes call a C string output parameter and copies the result to *to.
+func outString(to *string, call func(**C.char) C.CUresult) int {
 	if to == nil {
 		return int(call(nil))
 	}
@@ -58,11 +58,11 @@ func text(to *string, call func(**C.char) C.CUresult) int {
 }
 
 func (Driver) GetErrorName(e int, to *string) int {
-	return text(to, func(s **C.char) C.CUresult { return C.call_cuGetErrorName(C.CUresult(e), s) })
+	return outString(to, func(s **C.char) C.CUresult { return C.call_cuGetErrorName(C.CUresult(e), s) })
 }
 
 func (Driver) GetErrorString(e int, to *string) int {
-	return text(to, func(s **C.char) C.CUresult { return C.call_cuGetErrorString(C.CUresult(e), s) })
+	return outString(to, func(s **C.char) C.CUresult { return C.call_cuGetErrorString(C.CUresult(e), s) })
 }
 
 func (Driver) DeviceGetCount(count *int32) int { return int(C.call_cuDeviceGetCount((*C.int)(count))) }
@@ -92,7 +92,7 @@ func (Driver) DeviceTotalMem(bytes *uint64, device int32) int {
 }
 
 func (Driver) DevicePrimaryCtxRetain(context *uintptr, device int32) int {
-	return int(C.call_cuDevicePrimaryCtxRetain((*C.CUcontext)(place(context)), C.CUdevice(device)))
+	return int(C.call_cuDevicePrimaryCtxRetain((*C.CUcontext)(outHandle(context)), C.CUdevice(device)))
 }
 
 func (Driver) DevicePrimaryCtxRelease(device int32) int {
@@ -104,7 +104,7 @@ func (Driver) CtxSetCurrent(context uintptr) int {
 }
 
 func (Driver) CtxGetCurrent(context *uintptr) int {
-	return int(C.call_cuCtxGetCurrent((*C.CUcontext)(place(context))))
+	return int(C.call_cuCtxGetCurrent((*C.CUcontext)(outHandle(context))))
 }
 
 func (Driver) CtxSynchronize() int { return int(C.call_cuCtxSynchronize()) }

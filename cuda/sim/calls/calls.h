@@ -4,20 +4,20 @@
 #include <stdint.h>
 #include "../../table.h"
 
-// call_NAME calls the function NAME of calls_table, and counts.
+// call_NAME calls the function NAME of calls_table and counts the result.
 #define DECLARE(name, symbol, parameters, arguments) CUresult call_##name parameters;
 DRIVER(DECLARE)
 #undef DECLARE
 
 extern const gofsdp_driver *calls_table;
 
-// How often a function has succeeded, and how often it has not.
+// The number of successful and of failed calls of a function.
 typedef struct {
   const char *name;
   long succeeded, refused;
 } calls_count;
 
-extern calls_count *const calls_counts; // one a function
+extern calls_count *const calls_counts; // one per function
 extern const int calls_functions;
 
 #endif

@@ -10,7 +10,7 @@ import "C"
 import "unsafe"
 
 func (BLAS) LtMatmulDescCreate(operation *uintptr, compute, scale int) int {
-	return int(C.call_cublasLtMatmulDescCreate((*C.cublasLtMatmulDesc_t)(place(operation)), C.int(compute), C.int(scale)))
+	return int(C.call_cublasLtMatmulDescCreate((*C.cublasLtMatmulDesc_t)(outHandle(operation)), C.int(compute), C.int(scale)))
 }
 
 func (BLAS) LtMatmulDescDestroy(operation uintptr) int {
@@ -22,7 +22,7 @@ func (BLAS) LtMatmulDescSetAttribute(operation uintptr, attribute int, value uns
 }
 
 func (BLAS) LtMatrixLayoutCreate(layout *uintptr, typ int, rows, columns uint64, ld int64) int {
-	return int(C.call_cublasLtMatrixLayoutCreate((*C.cublasLtMatrixLayout_t)(place(layout)), C.int(typ), C.uint64_t(rows), C.uint64_t(columns), C.int64_t(ld)))
+	return int(C.call_cublasLtMatrixLayoutCreate((*C.cublasLtMatrixLayout_t)(outHandle(layout)), C.int(typ), C.uint64_t(rows), C.uint64_t(columns), C.int64_t(ld)))
 }
 
 func (BLAS) LtMatrixLayoutDestroy(layout uintptr) int {
@@ -30,7 +30,7 @@ func (BLAS) LtMatrixLayoutDestroy(layout uintptr) int {
 }
 
 func (BLAS) LtMatmulPreferenceCreate(preference *uintptr) int {
-	return int(C.call_cublasLtMatmulPreferenceCreate((*C.cublasLtMatmulPreference_t)(place(preference))))
+	return int(C.call_cublasLtMatmulPreferenceCreate((*C.cublasLtMatmulPreference_t)(outHandle(preference))))
 }
 
 func (BLAS) LtMatmulPreferenceDestroy(preference uintptr) int {
@@ -41,7 +41,7 @@ func (BLAS) LtMatmulPreferenceSetAttribute(preference uintptr, attribute int, va
 	return int(C.call_cublasLtMatmulPreferenceSetAttribute(C.cublasLtMatmulPreference_t(handle(preference)), C.int(attribute), value, C.size_t(bytes)))
 }
 
-// Described is what a product is described with: handles of an operation and of the layouts of A, B, C and D.
+// Described holds the descriptors of a matmul: the operation and the layouts of A, B, C and D.
 type Described struct{ Operation, A, B, C, D uintptr }
 
 // Heuristic is a cublasLtMatmulHeuristicResult_t.
@@ -53,14 +53,14 @@ type Heuristic struct {
 	_         [4]int32
 }
 
-// LtMatmulAlgoGetHeuristic asks for as many algorithms as wanted says; results has room for all of them, or is nil.
+// LtMatmulAlgoGetHeuristic requests wanted algorithms. results must have room for that many, or be nil.
 func (BLAS) LtMatmulAlgoGetHeuristic(h uintptr, d Described, preference uintptr, wanted int, results *Heuristic, found *int32) int {
 	return int(C.call_cublasLtMatmulAlgoGetHeuristic(C.cublasLtHandle_t(handle(h)), C.cublasLtMatmulDesc_t(handle(d.Operation)),
 		C.cublasLtMatrixLayout_t(handle(d.A)), C.cublasLtMatrixLayout_t(handle(d.B)), C.cublasLtMatrixLayout_t(handle(d.C)), C.cublasLtMatrixLayout_t(handle(d.D)),
 		C.cublasLtMatmulPreference_t(handle(preference)), C.int(wanted), (*C.cublasLtMatmulHeuristicResult_t)(unsafe.Pointer(results)), (*C.int)(found)))
 }
 
-// LtGemm is what LtMatmul is called with beside the description.
+// LtGemm holds the arguments of LtMatmul other than the descriptors.
 type LtGemm struct {
 	Alpha, Beta      unsafe.Pointer
 	A, B, C, D       uint64

@@ -19,7 +19,7 @@ static ncclResult_t note(int index, ncclResult_t result) {
   return result;
 }
 
-// Texts are never refused: "unknown" counts as that.
+// Functions that return strings cannot fail, so an empty or "unknown" string counts as a failure.
 static const char *note_text(int index, const char *text) {
   note(index, 0);
   note(index, text[0] == 'u' || text[0] == 0);

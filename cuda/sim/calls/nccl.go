@@ -10,18 +10,18 @@ import "C"
 
 import "unsafe"
 
-// NCCL calls the table that UseNCCL named last. Its methods are the table's
-// functions without their "nccl": communicators, streams and addresses are
-// numbers, results ncclResult_t.
+// NCCL calls the NCCL function table last passed to UseNCCL. Its methods are the table's functions without
+// the "nccl" prefix. Communicators, streams and addresses are integers, and results are ncclResult_t
+// values.
 type NCCL struct{}
 
-// UseNCCL returns what calls a table, a *gofsdp_nccl in C.
+// UseNCCL selects table, a C *gofsdp_nccl, and returns an NCCL that calls it.
 func UseNCCL(table unsafe.Pointer) NCCL {
 	C.calls_nccl_table = (*C.gofsdp_nccl)(table)
 	return NCCL{}
 }
 
-// NCCLCounts returns the counts of every function of the table since the program began.
+// NCCLCounts is like Counts for the NCCL table.
 func NCCLCounts() map[string]Count {
 	all := map[string]Count{}
 	for _, c := range unsafe.Slice(C.calls_nccl_counts, C.calls_nccl_functions) {
@@ -30,12 +30,12 @@ func NCCLCounts() map[string]Count {
 	return all
 }
 
-// Config is what a communicator is made with. The rest is not set.
+// Config holds the fields of ncclConfig_t that tests set. The others are zero.
 type Config struct {
 	Size           uint64
 	Magic, Version uint32
 	Blocking       int32
-	Net, Name      string // empty: not set
+	Net, Name      string // empty means NULL
 }
 
 func (NCCL) GetVersion(version *int32) int { return int(C.call_ncclGetVersion((*C.int)(version))) }
@@ -68,7 +68,7 @@ func (NCCL) CommInitRankConfig(comm *uintptr, ranks int, id [128]byte, rank int,
 			defer C.free(unsafe.Pointer(config.commName))
 		}
 	}
-	return int(C.call_ncclCommInitRankConfig((*C.ncclComm_t)(place(comm)), C.int(ranks), *(*C.ncclUniqueId)(unsafe.Pointer(&id)), C.int(rank), config))
+	return int(C.call_ncclCommInitRankConfig((*C.ncclComm_t)(outHandle(comm)), C.int(ranks), *(*C.ncclUniqueId)(unsafe.Pointer(&id)), C.int(rank), config))
 }
 
 func (NCCL) CommFinalize(comm uintptr) int {
@@ -87,7 +87,7 @@ func (NCCL) CommGetAsyncError(comm uintptr, to *int32) int {
 	return int(C.call_ncclCommGetAsyncError(C.ncclComm_t(handle(comm)), (*C.ncclResult_t)(to)))
 }
 
-// address turns a device's address into what C takes.
+// address converts a device address to a C pointer.
 func address(a uint64) unsafe.Pointer { return handle(uintptr(a)) }
 
 func (NCCL) AllGather(send, recv, count uint64, typ int, comm, stream uintptr) int {

@@ -3,20 +3,20 @@
 
 #include "../../../nccl/table.h"
 
-// call_NAME calls the function NAME of calls_nccl_table, and counts.
+// call_NAME calls the function NAME of calls_nccl_table and counts the result.
 #define DECLARE(result, name, parameters, arguments) result call_##name parameters;
 NCCL(DECLARE)
 #undef DECLARE
 
 extern const gofsdp_nccl *calls_nccl_table;
 
-// How often a function has answered 0 or, as of a pointer, something; and how often it has not.
+// The number of successful and of failed calls of a function.
 typedef struct {
   const char *name;
   long succeeded, refused;
 } calls_nccl_count;
 
-extern calls_nccl_count *const calls_nccl_counts; // one a function
+extern calls_nccl_count *const calls_nccl_counts; // one per function
 extern const int calls_nccl_functions;
 
 #endif

@@ -12,7 +12,7 @@ import "C"
 import "unsafe"
 
 func (Driver) StreamCreateWithPriority(stream *uintptr, flags uint32, priority int) int {
-	return int(C.call_cuStreamCreateWithPriority((*C.CUstream)(place(stream)), C.uint(flags), C.int(priority)))
+	return int(C.call_cuStreamCreateWithPriority((*C.CUstream)(outHandle(stream)), C.uint(flags), C.int(priority)))
 }
 
 func (Driver) StreamDestroy(stream uintptr) int {
@@ -36,11 +36,11 @@ func (Driver) StreamBeginCapture(stream uintptr, mode int) int {
 }
 
 func (Driver) StreamEndCapture(stream uintptr, graph *uintptr) int {
-	return int(C.call_cuStreamEndCapture(C.CUstream(handle(stream)), (*C.CUgraph)(place(graph))))
+	return int(C.call_cuStreamEndCapture(C.CUstream(handle(stream)), (*C.CUgraph)(outHandle(graph))))
 }
 
 func (Driver) GraphInstantiate(executable *uintptr, graph uintptr, flags uint64) int {
-	return int(C.call_cuGraphInstantiate((*C.CUgraphExec)(place(executable)), C.CUgraph(handle(graph)), C.ulonglong(flags)))
+	return int(C.call_cuGraphInstantiate((*C.CUgraphExec)(outHandle(executable)), C.CUgraph(handle(graph)), C.ulonglong(flags)))
 }
 
 func (Driver) GraphLaunch(executable, stream uintptr) int {
@@ -56,7 +56,7 @@ func (Driver) GraphDestroy(graph uintptr) int {
 }
 
 func (Driver) EventCreate(event *uintptr, flags uint32) int {
-	return int(C.call_cuEventCreate((*C.CUevent)(place(event)), C.uint(flags)))
+	return int(C.call_cuEventCreate((*C.CUevent)(outHandle(event)), C.uint(flags)))
 }
 
 func (Driver) EventRecord(event, stream uintptr) int {
@@ -79,13 +79,13 @@ func (Driver) EventDestroy(event uintptr) int {
 	return int(C.call_cuEventDestroy(C.CUevent(handle(event))))
 }
 
-// ModuleLoadDataEx loads a PTX text. What the driver has to say about errors
-// goes to log, where that is not nil, cut to room bytes.
+// ModuleLoadDataEx loads PTX. If log is not nil, it receives the driver's error log, truncated to room
+// bytes.
 func (Driver) ModuleLoadDataEx(module *uintptr, image string, log *string, room int) int {
 	text := C.CString(image)
 	defer C.free(unsafe.Pointer(text))
 	if log == nil {
-		return int(C.call_cuModuleLoadDataEx((*C.CUmodule)(place(module)), unsafe.Pointer(text), 0, nil, nil))
+		return int(C.call_cuModuleLoadDataEx((*C.CUmodule)(outHandle(module)), unsafe.Pointer(text), 0, nil, nil))
 	}
 	// 5 and 6: CU_JIT_ERROR_LOG_BUFFER and its size.
 	buffer := C.calloc(1, C.size_t(room+1))
@@ -96,16 +96,16 @@ func (Driver) ModuleLoadDataEx(module *uintptr, image string, log *string, room 
 	defer C.free(unsafe.Pointer(values))
 	options[0], options[1] = 5, 6
 	values[0], values[1] = uintptr(buffer), uintptr(room)
-	r := C.call_cuModuleLoadDataEx((*C.CUmodule)(place(module)), unsafe.Pointer(text), 2, &options[0], (*unsafe.Pointer)(unsafe.Pointer(&values[0])))
+	r := C.call_cuModuleLoadDataEx((*C.CUmodule)(outHandle(module)), unsafe.Pointer(text), 2, &options[0], (*unsafe.Pointer)(unsafe.Pointer(&values[0])))
 	*log = C.GoStringN((*C.char)(buffer), C.int(min(int(values[1]), room)))
 	return int(r)
 }
 
-// ModuleLoadOption loads nothing, with one option of this number.
+// ModuleLoadOption loads an empty image with the given JIT option.
 func (Driver) ModuleLoadOption(module *uintptr, option int32) int {
 	image := [1]byte{}
 	o, value := C.int(option), unsafe.Pointer(nil)
-	return int(C.call_cuModuleLoadDataEx((*C.CUmodule)(place(module)), unsafe.Pointer(&image), 1, &o, &value))
+	return int(C.call_cuModuleLoadDataEx((*C.CUmodule)(outHandle(module)), unsafe.Pointer(&image), 1, &o, &value))
 }
 
 func (Driver) ModuleUnload(module uintptr) int {
@@ -115,7 +115,7 @@ func (Driver) ModuleUnload(module uintptr) int {
 func (Driver) ModuleGetFunction(function *uintptr, module uintptr, name string) int {
 	n := C.CString(name)
 	defer C.free(unsafe.Pointer(n))
-	return int(C.call_cuModuleGetFunction((*C.CUfunction)(place(function)), C.CUmodule(handle(module)), n))
+	return int(C.call_cuModuleGetFunction((*C.CUfunction)(outHandle(function)), C.CUmodule(handle(module)), n))
 }
 
 func (Driver) FuncGetAttribute(value *int32, which int, function uintptr) int {
@@ -126,9 +126,9 @@ func (Driver) FuncSetAttribute(function uintptr, which, value int) int {
 	return int(C.call_cuFuncSetAttribute(C.CUfunction(handle(function)), C.int(which), C.int(value)))
 }
 
-// LaunchKernel starts a kernel with its parameters, each as bytes; nil stands
-// for a null pointer. The places they are passed in are overwritten before it
-// returns. Extra says to pass a pointer for that as well.
+// LaunchKernel launches a kernel. Each parameter is given as bytes, and nil stands for a null pointer. The
+// parameter buffers are overwritten before it returns, to catch a driver that keeps them. If extra is set,
+// the extra argument of cuLaunchKernel is not null.
 func (Driver) LaunchKernel(function uintptr, grid, block [3]uint32, shared uint32, stream uintptr, extra bool, parameters ...[]byte) int {
 	var places *unsafe.Pointer
 	var more *unsafe.Pointer

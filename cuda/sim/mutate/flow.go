@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// flow is what the registers of a kernel may hold, whichever way it goes: each has what any instruction writes to
-// it. Rules here leave out changes that no input can show.
+// flow is a flow-insensitive def-use map of a kernel: a register may hold anything that any instruction
+// writes to it. Its methods recognize equivalent mutants, which no input can distinguish from the original.
 type flow struct {
 	writes, reads map[string][]instruction
 }
@@ -46,10 +46,10 @@ func (in instruction) read() []string {
 	return slices.Compact(all)
 }
 
-// same says whether the change of an instruction cannot be seen.
-func (f *flow) same(in instruction, c change) bool {
+// equivalent reports whether mutation c of an instruction cannot affect the result.
+func (f *flow) equivalent(in instruction, c change) bool {
 	switch c.kind {
-	case RoundingChanged: // of what bf16 has
+	case RoundingChanged: // the input is already exact in bf16
 		exact := true
 		for _, a := range in.args[1:] {
 			exact = exact && f.every(a, map[string]bool{}, isBF16)
@@ -57,14 +57,15 @@ func (f *flow) same(in instruction, c change) bool {
 		return exact
 	case ImmediateChanged:
 		to, _ := parse(c.after)
-		return f.signOfSquare(in, to) || f.nothingCopied(in, to) || f.zeroOrNot(in, to) || behindTheEnd(in, to)
+		return f.signOfSquare(in, to) || f.nothingCopied(in, to) || f.zeroOrNot(in, to) || insertPastEnd(in, to)
 	case ShiftChanged:
 		return f.roundsNegative(in)
 	}
 	return false
 }
 
-// every says whether is holds of all that a may be, where is either decides or names what a has its value from.
+// every reports whether the predicate is holds for every definition of a. The predicate either decides, or
+// returns source operands to check in turn.
 func (f *flow) every(a string, seen map[string]bool, is func(in instruction) (from []string, ok bool)) bool {
 	if seen[a] {
 		return true
@@ -91,7 +92,8 @@ func (f *flow) every(a string, seen map[string]bool, is func(in instruction) (fr
 	return true
 }
 
-// isBF16 says whether an instruction writes an fp32 number whose lower 16 bits are zero, if those that it names do.
+// isBF16 reports whether an instruction writes an fp32 value whose low 16 bits are zero, provided that the
+// operands in from are such values.
 func isBF16(in instruction) (from []string, ok bool) {
 	switch {
 	case in.is("shl.b32") && in.args[2] == "16", in.is("and.b32") && in.args[2] == "-65536":
@@ -109,7 +111,7 @@ func isBF16(in instruction) (from []string, ok bool) {
 	return nil, false
 }
 
-// signOfSquare: the sign of a number that is only multiplied with itself.
+// signOfSquare matches a mutation of the sign of a value that is only squared.
 func (f *flow) signOfSquare(in, to instruction) bool {
 	return in.is("and.b32") && in.args[2] == "-65536" && to.args[2] == "2147418112" && f.onlySquared(in.args[0])
 }
@@ -126,8 +128,8 @@ func (f *flow) onlySquared(r string) bool {
 	return len(f.writes[r]) == 1
 }
 
-// nothingCopied: where copies have zeros instead of a source, its address; and one byte of it in place of none, which is
-// the lower half of a bf16 number and as good as zero.
+// nothingCopied matches mutations of a zero-filling cp.async: a change of its unused source address, or a
+// source size of 1 instead of 0. That byte is the low half of a bf16 value, which is then effectively zero.
 func (f *flow) nothingCopied(in, to instruction) bool {
 	if !in.is("selp.b32") {
 		return false
@@ -137,7 +139,8 @@ func (f *flow) nothingCopied(in, to instruction) bool {
 			return f.onlyCopies(in.args[0], func(c instruction) bool { return len(c.args) > 3 && c.args[3] == in.args[0] })
 		}
 	}
-	// What the predicate does not choose is changed: copies that read from there have a size that it chooses likewise.
+	// A selp operand changed. That has no effect if every copy from this address has size zero under the same
+	// predicate.
 	changed := 1
 	if in.args[1] == to.args[1] {
 		changed = 2
@@ -152,7 +155,8 @@ func (f *flow) nothingCopied(in, to instruction) bool {
 	})
 }
 
-// onlyCopies says whether all that follows from a register are sources of copies of which is holds.
+// onlyCopies reports whether register r flows only into the sources of cp.async instructions that satisfy
+// is.
 func (f *flow) onlyCopies(r string, is func(instruction) bool) bool {
 	if len(f.writes[r]) != 1 || len(f.reads[r]) == 0 {
 		return false
@@ -168,7 +172,7 @@ func (f *flow) onlyCopies(r string, is func(instruction) bool) bool {
 	return true
 }
 
-// zeroOrNot: a number that is only asked whether it is zero.
+// zeroOrNot matches a mutation of a nonzero value that is only compared with zero.
 func (f *flow) zeroOrNot(in, to instruction) bool {
 	if !in.is("selp.b32", "selp.u32", "selp.s32") || len(f.writes[in.args[0]]) != 1 {
 		return false
@@ -188,8 +192,9 @@ func (f *flow) zeroOrNot(in, to instruction) bool {
 	return true
 }
 
-// behindTheEnd: how many bits are put into a register, where they reach its end.
-func behindTheEnd(in, to instruction) bool {
+// insertPastEnd matches a mutation of the length of a bfi field that already reaches the top of the
+// register.
+func insertPastEnd(in, to instruction) bool {
 	if !in.is("bfi.b32") || in.args[4] == to.args[4] {
 		return false
 	}
@@ -198,13 +203,13 @@ func behindTheEnd(in, to instruction) bool {
 	return ok && fine && at+n >= 32
 }
 
-// roundsNegative: what a division by a power of two adds to a negative number, to round towards zero. Indices and
-// counts are not negative.
+// roundsNegative matches the bias that signed division by a power of two adds to a negative dividend.
+// Indices and counts are never negative.
 func (f *flow) roundsNegative(in instruction) bool {
 	if !in.is("shr.u32", "shr.u64") {
 		return false
 	}
-	index := in.args[1] // by two, whose rounding is the sign itself
+	index := in.args[1] // for division by two, the bias is the sign bit itself
 	if !(in.is("shr.u32") && in.args[2] == "31" || in.is("shr.u64") && in.args[2] == "63") {
 		signs := f.writes[index]
 		if len(signs) != 1 || !(signs[0].is("shr.s32") && signs[0].args[2] == "31" || signs[0].is("shr.s64") && signs[0].args[2] == "63") {

@@ -6,10 +6,10 @@ import (
 	"testing"
 )
 
-func TestWhatNoInputCanShowIsNoMutant(t *testing.T) {
+func TestEquivalentMutantsAreExcluded(t *testing.T) {
 	for name, c := range map[string]struct {
 		code    string
-		changed string // a part of the instruction that may or may not have mutants
+		changed string // prefix of the instruction whose mutants are counted
 		kind    Kind
 		want    int
 	}{
@@ -24,7 +24,7 @@ func TestWhatNoInputCanShowIsNoMutant(t *testing.T) {
 		"a product has":               {"and.b32 %r1, %r2, -65536; mov.b32 %f1, %r1; fma.rn.f32 %f3, %f1, %f2, %f2;", "and", ImmediateChanged, 1},
 		"and so has a sum":            {"and.b32 %r1, %r2, -65536; mov.b32 %f1, %r1; fma.rn.f32 %f3, %f1, %f1, %f1;", "and", ImmediateChanged, 1},
 		"a byte of nothing": {
-			"selp.b32 %r1, 16, 0, %p1; cp.async.cg.shared.global [%r2], [%rd1], 16, %r1;", "selp", ImmediateChanged, 1, // a byte more than there are
+			"selp.b32 %r1, 16, 0, %p1; cp.async.cg.shared.global [%r2], [%rd1], 16, %r1;", "selp", ImmediateChanged, 1, // only the mutant of 16 remains
 		},
 		"the address of nothing": {
 			"setp.lt.s32 %p1, %r3, %r4; selp.b32 %r5, %r3, 0, %p1; mul.wide.s32 %rd2, %r5, 4; add.s64 %rd1, %rd3, %rd2; " +
@@ -42,7 +42,7 @@ func TestWhatNoInputCanShowIsNoMutant(t *testing.T) {
 			"setp.lt.s32 %p1, %r3, %r4; selp.b32 %r5, %r3, 0, %p1; " +
 				"selp.b32 %r1, 16, 0, %p1; cp.async.cg.shared.global [%r5], [%rd1], 16, %r1;", "selp.b32 %r5", ImmediateChanged, 1,
 		},
-		"bits behind the end": {"bfi.b32 %r1, %r2, %r3, 3, 29;", "bfi", ImmediateChanged, 1}, // where they begin
+		"bits behind the end": {"bfi.b32 %r1, %r2, %r3, 3, 29;", "bfi", ImmediateChanged, 1}, // only the mutant of the position remains
 		"bits within":         {"bfi.b32 %r1, %r2, %r3, 3, 28;", "bfi", ImmediateChanged, 2},
 		"a negative index is rounded towards zero": {
 			"shr.s32 %r1, %r2, 31; shr.u32 %r3, %r1, 26; add.s32 %r4, %r2, %r3;", "shr.u32", ShiftChanged, 0,
@@ -50,7 +50,7 @@ func TestWhatNoInputCanShowIsNoMutant(t *testing.T) {
 		"an index is halved": {"shr.u32 %r3, %r2, 31; add.s32 %r4, %r2, %r3; shr.s32 %r5, %r4, 1;", "shr.u32", ShiftChanged, 0},
 		"a sign is read":     {"shr.u32 %r3, %r2, 31; add.s32 %r4, %r1, %r3;", "shr.u32", ShiftChanged, 1},
 		"any number but zero": {
-			"selp.u32 %r1, 1, 0, %p1; setp.ne.u32 %p2, %r1, 0; setp.eq.s32 %p3, %r1, 0;", "selp", ImmediateChanged, 1, // that of zero
+			"selp.u32 %r1, 1, 0, %p1; setp.ne.u32 %p2, %r1, 0; setp.eq.s32 %p3, %r1, 0;", "selp", ImmediateChanged, 1, // only the mutant of 0 remains
 		},
 		"one":                {"selp.u32 %r1, 1, 0, %p1; setp.ne.u32 %p2, %r1, 1;", "selp", ImmediateChanged, 2},
 		"a number to add":    {"selp.u32 %r1, 1, 0, %p1; setp.ne.u32 %p2, %r1, 0; add.u32 %r2, %r2, %r1;", "selp", ImmediateChanged, 2},

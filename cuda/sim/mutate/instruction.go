@@ -5,7 +5,7 @@ import "strings"
 // instruction is one line of PTX.
 type instruction struct {
 	guard string // "%p1", "!%p1", or ""
-	op    string // with all that follows its dots
+	op    string // the opcode with its modifiers
 	args  []string
 }
 
@@ -60,7 +60,7 @@ func (in instruction) String() string {
 	return s + ";"
 }
 
-// is says whether the opcode begins with one of some, whole parts of it.
+// is reports whether the opcode equals one of ops or extends it with modifiers.
 func (in instruction) is(ops ...string) bool {
 	for _, op := range ops {
 		if in.op == op || strings.HasPrefix(in.op, op+".") {
@@ -70,7 +70,7 @@ func (in instruction) is(ops ...string) bool {
 	return false
 }
 
-// with returns the instruction with another operand i.
+// with returns a copy of the instruction with operand i replaced.
 func (in instruction) with(i int, arg string) instruction {
 	in.args = append([]string(nil), in.args...)
 	in.args[i] = arg
@@ -88,7 +88,7 @@ func (in instruction) swapped(i, j int) (instruction, bool) {
 // typ is the last part of the opcode.
 func (in instruction) typ() string { return in.op[strings.LastIndexByte(in.op, '.')+1:] }
 
-// access returns how many bytes a load, store or copy moves at an address.
+// access returns the size in bytes of the access of a load, store or copy.
 func (in instruction) access() int {
 	if in.is("ldmatrix") {
 		return 16

@@ -10,19 +10,19 @@ import (
 	"strings"
 )
 
-// Kind is what a mutant has done to an instruction.
+// Kind is the mutation operator that produced a mutant.
 type Kind string
 
-// Mutant is a kernel with one mistake.
+// Mutant is a kernel with one mutated instruction.
 type Mutant struct {
 	Module  string // the name given to Read
 	Kernel  string
 	Kind    Kind
-	Ordinal int     // among those of its kernel and kind, from 0
-	Line    int     // of the PTX, from 1
-	Source  []Place // of the instruction, of the call that is inlined there, and so on; none where the PTX names none
+	Ordinal int     // 0-based index among the mutants of the same kernel and kind
+	Line    int     // 1-based line in the PTX
+	Source  []Place // the CUDA line and its inlined callers; empty without line information
 	Before  string  // the instruction
-	After   string  // what stands in its place; "": nothing
+	After   string  // its replacement, or "" if it is deleted
 }
 
 // String names the mutant: attention.ptx:2396 attention_h64_bf16 "bar.warp.sync -1;" dropped.
@@ -47,7 +47,7 @@ type Place struct {
 	Line int
 }
 
-// Module is the text of PTX, cut into kernels.
+// Module is the text of a PTX module, split into kernels.
 type Module struct {
 	name    string
 	lines   []string
@@ -55,7 +55,7 @@ type Module struct {
 	files   map[int]string
 }
 
-// span is where a kernel stands: lines from its .entry up to its closing brace.
+// span is the line range of a kernel, from its .entry to its closing brace.
 type span struct {
 	name       string
 	first, end int
@@ -67,7 +67,7 @@ var (
 	locLine   = regexp.MustCompile(`^\s*\.loc\s+(\d+ \d+ \d+)(?:, function_name \S+, inlined_at (\d+ \d+ \d+))?`)
 )
 
-// Read cuts the text of a module.
+// Read splits the text of a module into kernels.
 func Read(name, text string) *Module {
 	m := &Module{name: name, lines: strings.Split(text, "\n"), files: map[int]string{}}
 	for i, l := range m.lines {
@@ -91,7 +91,7 @@ func (m *Module) Mutants() []Mutant {
 	for _, k := range m.kernels {
 		ordinals := map[Kind]int{}
 		var source []Place
-		callers := map[string]string{} // of places, the latest
+		callers := map[string]string{} // the latest inlined_at location of each location
 		var code []instruction
 		for _, line := range m.lines[k.first:k.end] {
 			if in, ok := parse(line); ok {
@@ -102,7 +102,7 @@ func (m *Module) Mutants() []Mutant {
 		for i := k.first; i < k.end; i++ {
 			if l := locLine.FindStringSubmatch(m.lines[i]); l != nil {
 				callers[l[1]] = l[2]
-				if !strings.Contains(l[1], " 0 ") { // code that no line asked for
+				if !strings.Contains(l[1], " 0 ") { // line 0 marks compiler-generated code
 					source = m.places(l[1], callers)
 				}
 			}
@@ -111,7 +111,7 @@ func (m *Module) Mutants() []Mutant {
 				continue
 			}
 			for _, c := range changes(in) {
-				if flow.same(in, c) {
+				if flow.equivalent(in, c) {
 					continue
 				}
 				all = append(all, Mutant{
@@ -125,10 +125,10 @@ func (m *Module) Mutants() []Mutant {
 	return all
 }
 
-// places returns a place "file line column", and that of who calls it, and so on.
+// places returns the location at ("file line column") followed by its inlined callers.
 func (m *Module) places(at string, callers map[string]string) []Place {
 	var all []Place
-	for at != "" && len(all) < 20 { // no call is as deep; what calls itself has no end
+	for at != "" && len(all) < 20 { // the limit guards against cycles
 		var n, line, column int
 		if _, err := fmt.Sscan(at, &n, &line, &column); err != nil {
 			break
@@ -139,8 +139,8 @@ func (m *Module) places(at string, callers map[string]string) []Place {
 	return all
 }
 
-// With returns the module's text with a mutant in its kernel's place and without the other kernels; every line
-// stays where it is.
+// With returns the module's text with mutant x applied and the other kernels blanked out. Line numbers are
+// preserved.
 func (m *Module) With(x Mutant) string {
 	var b strings.Builder
 	next := 0
@@ -170,9 +170,9 @@ func (m *Module) line(b *strings.Builder, i int, x Mutant) {
 	b.WriteByte('\n')
 }
 
-// Choose returns n of the mutants, in the order given: of each kind and each module as many as can be, of each
-// kernel likewise, and of what a kernel has of a kind the one in the middle. So a kernel that changes changes
-// what is chosen of it, and hardly anything else.
+// Choose returns n mutants, in their original order, spread evenly over kinds, modules and kernels. Of a
+// kernel's mutants of one kind it takes the middle one. Editing a kernel thus changes little but that
+// kernel's selection.
 func Choose(all []Mutant, n int) []Mutant {
 	type group struct {
 		kernel string

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestAnInstructionHasTheMistakesOfItsKind(t *testing.T) {
+func TestMutationsOfEachInstruction(t *testing.T) {
 	for line, want := range map[string][]string{
 		"	bar.sync 	0;":                    {"barrier dropped: "},
 		"	bar.red.or.pred 	%p1, 0, %p2;":   {"barrier dropped: mov.pred %p1, %p2;"},
@@ -111,7 +111,7 @@ const text = `.version 8.2
 	.file	2 "common.cuh"
 `
 
-func TestAMutantNamesItsPlaces(t *testing.T) {
+func TestMutantStringIncludesSourceLocations(t *testing.T) {
 	var got []string
 	for _, m := range Read("m.ptx", text).Mutants() {
 		got = append(got, m.String())
@@ -128,7 +128,7 @@ func TestAMutantNamesItsPlaces(t *testing.T) {
 	}
 }
 
-func TestAMutantStandsAloneInItsPlace(t *testing.T) {
+func TestWithAppliesMutantAndBlanksOtherKernels(t *testing.T) {
 	m := Read("m.ptx", text)
 	all := m.Mutants()
 	got, want := strings.Split(m.With(all[3]), "\n"), strings.Split(text, "\n")
@@ -145,7 +145,7 @@ func TestAMutantStandsAloneInItsPlace(t *testing.T) {
 	}
 }
 
-func TestWhatIsChosenIsSpreadOverKindsModulesAndKernels(t *testing.T) {
+func TestChooseSpreadsOverKindsModulesAndKernels(t *testing.T) {
 	var all []Mutant
 	for _, module := range []string{"a", "b", "c"} {
 		for _, kernel := range []string{"f32", "bf16"} {
@@ -173,7 +173,7 @@ func TestWhatIsChosenIsSpreadOverKindsModulesAndKernels(t *testing.T) {
 	if len(chosen) != 9 || len(count) != 6 || !slices.IsSortedFunc(chosen, func(a, b Mutant) int { return a.Line - b.Line }) {
 		t.Errorf("%v", chosen)
 	}
-	// A kernel that has more of a kind changes what is chosen of it alone.
+	// Adding mutants to one kernel changes only that kernel's selection.
 	more := append(slices.Clone(all), Mutant{Module: "a", Kernel: "af32", Kind: StoreDropped, Ordinal: 5, Line: len(all)}, Mutant{Module: "a", Kernel: "af32", Kind: StoreDropped, Ordinal: 6, Line: len(all) + 1})
 	for _, m := range Choose(more, 9) {
 		if !slices.ContainsFunc(chosen, func(c Mutant) bool { return c.String() == m.String() }) && (m.Kernel != "af32" || m.Kind != StoreDropped) {

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// The kinds of mistakes.
+// The mutation operators.
 const (
 	BarrierDropped     Kind = "barrier dropped"
 	WarpBarrierDropped Kind = "warp barrier dropped"
@@ -29,13 +29,13 @@ const (
 	ShuffleChanged     Kind = "shuffle changed"
 )
 
-// change is one mistake in an instruction.
+// change is one mutation of an instruction.
 type change struct {
 	kind  Kind
 	after string
 }
 
-// changes returns all mistakes that are made in an instruction.
+// changes returns all mutations of an instruction.
 func changes(in instruction) []change {
 	var cs []change
 	add := func(kind Kind, to instruction) { cs = append(cs, change{kind, to.String()}) }
@@ -45,7 +45,7 @@ func changes(in instruction) []change {
 	case in.is("bar.sync", "barrier.sync"):
 		drop(BarrierDropped)
 	case in.is("bar.red") && strings.HasSuffix(in.op, ".pred"):
-		// Without the barrier a thread knows its own predicate only.
+		// Without the barrier, a thread sees only its own predicate.
 		alone := instruction{in.guard, "mov.pred", []string{in.args[0], in.args[len(in.args)-1]}}
 		if p, ok := strings.CutPrefix(alone.args[1], "!"); ok {
 			alone.op, alone.args[1] = "not.pred", p
@@ -54,7 +54,7 @@ func changes(in instruction) []change {
 	case in.is("bar.warp.sync"):
 		drop(WarpBarrierDropped)
 	case in.is("cp.async.wait_group"):
-		// To wait for more groups than must be there is slower and never wrong: counts are made larger only.
+		// A smaller count only waits longer and is never wrong, so counts are only increased.
 		drop(WaitDropped)
 		if n, ok := immediate(in.args[0]); ok {
 			add(WaitChanged, in.with(0, fmt.Sprint(n+1)))
@@ -70,7 +70,7 @@ func changes(in instruction) []change {
 	case in.is("ldmatrix"):
 		shiftAddress(in, 1, add)
 		swapElements(in, 0, 0, 1, add)
-	case in.is("mma"): // the sums that go in are often all zero: those that come out are exchanged
+	case in.is("mma"): // the input accumulators are often all zero, so swap the outputs instead
 		for arg := range 3 {
 			swapElements(in, arg, 0, 1, add)
 		}
@@ -91,17 +91,17 @@ func changes(in instruction) []change {
 			add(ShuffleChanged, in.with(2, fmt.Sprint(to)))
 			break
 		}
-		// Where lane 0 alone needs the result, down is as good as bfly, and bfly as idx.
+		// If only lane 0 needs the result, down, bfly and idx are equivalent.
 		to := in
 		to.op = strings.NewReplacer(".bfly.", ".up.", ".up.", ".down.", ".down.", ".up.", ".idx.", ".up.").Replace(in.op)
 		add(ShuffleChanged, to)
 	case in.is("shl", "shr"):
 		n, ok := immediate(in.args[2])
 		switch {
-		case ok && (in.is("shr.s32") && n == 31 || in.is("shr.s64") && n == 63): // a shift by more is one by so many
+		case ok && (in.is("shr.s32") && n == 31 || in.is("shr.s64") && n == 63): // a larger shift gives the same result
 		case ok:
 			add(ShiftChanged, in.with(2, fmt.Sprint(n+1)))
-		case strings.HasSuffix(in.op, "64"): // by a register of another width
+		case strings.HasSuffix(in.op, "64"): // the operands differ in width and cannot be swapped
 		default:
 			swap(in, 1, 2, add)
 		}
@@ -128,8 +128,8 @@ func guards(in instruction, add func(Kind, instruction)) {
 	add(PredicateNegated, negated)
 }
 
-// arithmetic changes what computes lane by lane. Terms of a sum and factors of a product may be exchanged, and
-// so may what and, or, xor, min and max combine.
+// arithmetic mutates elementwise instructions. It does not swap the operands of commutative ones: add, mul,
+// and, or, xor, min and max.
 func arithmetic(in instruction, add func(Kind, instruction)) {
 	switch {
 	case in.is("setp"):
@@ -139,12 +139,12 @@ func arithmetic(in instruction, add func(Kind, instruction)) {
 	case in.is("sub", "div", "rem"):
 		swap(in, 1, 2, add)
 	case in.is("fma", "mad"):
-		swap(in, 2, 3, add) // a factor with what is added
+		swap(in, 2, 3, add) // swap a factor with the addend
 	case in.is("cvt.rn.bf16x2.f32"):
 		swap(in, 1, 2, add)
 	}
-	// Division and square root may be approximate within the bounds of what computes with them; what is rounded
-	// to bf16 must be rounded to nearest even.
+	// Approximate division and square root are within the kernels' tolerances, so they are not mutated.
+	// Conversion to bf16 must round to nearest even.
 	if in.is("cvt.rn.bf16x2.f32", "cvt.rn.bf16.f32") {
 		to := in
 		to.op = strings.Replace(in.op, ".rn.", ".rz.", 1)
@@ -160,7 +160,7 @@ func arithmetic(in instruction, add func(Kind, instruction)) {
 	immediates(in, add)
 }
 
-// compare changes comparisons. What equals may be exchanged.
+// compare mutates comparisons. It does not swap the operands of eq and ne.
 func compare(in instruction, add func(Kind, instruction)) {
 	parts := strings.Split(in.op, ".")
 	next := map[string]string{
@@ -178,7 +178,7 @@ func compare(in instruction, add func(Kind, instruction)) {
 	}
 }
 
-// immediates changes constants: of a sum by an element, of what else by the least that there is.
+// immediates mutates constants: an addend by one element, others by the smallest change that has an effect.
 func immediates(in instruction, add func(Kind, instruction)) {
 	for i := 1; i < len(in.args); i++ {
 		a := in.args[i]
@@ -201,7 +201,7 @@ func immediates(in instruction, add func(Kind, instruction)) {
 		n, ok := immediate(a)
 		switch {
 		case !ok:
-		case in.is("and.b64") && n == -1<<32: // whether a division fits 32 bits, which is quicker and the same
+		case in.is("and.b64") && n == -1<<32: // the compiler's fast-path test for 32-bit division; equivalent
 		case in.is("add", "sub") || in.is("mad") && i == 3:
 			step := int64(1)
 			for n != 0 && step < 16 && n%(2*step) == 0 {
@@ -210,9 +210,9 @@ func immediates(in instruction, add func(Kind, instruction)) {
 			add(IndexShifted, in.with(i, fmt.Sprint(n+step)))
 		case in.is("and", "or") && n&(n-1) != 0:
 			add(ImmediateChanged, in.with(i, fmt.Sprint(otherMask(n, in.typ() == "b64"))))
-		case in.is("mul") && n > 1 && n&(n-1) == 0: // elements of half the size; what is not a power of two would be misaligned
+		case in.is("mul") && n > 1 && n&(n-1) == 0: // halve the element size; other changes would only misalign
 			add(ImmediateChanged, in.with(i, fmt.Sprint(n/2)))
-		case in.is("mov") && n > 0 && n&(n-1) == 0: // a sum over distances of 17, 8, 4 ... has the same terms as over 16, 8, 4 ...
+		case in.is("mov") && n > 0 && n&(n-1) == 0: // double it: a reduction over offsets 17, 8, 4 ... equals one over 16, 8, 4 ...
 			add(ImmediateChanged, in.with(i, fmt.Sprint(2*n)))
 		default:
 			add(ImmediateChanged, in.with(i, fmt.Sprint(n+1)))
@@ -231,8 +231,8 @@ func otherFloat(bits uint64) uint64 {
 	return bits ^ 0x00080000
 }
 
-// otherMask drops the highest bit of a mask; of one that rounds an index down, which has all bits that an index
-// may have, the lowest.
+// otherMask clears the highest bit of a mask. For an alignment mask, whose high bits cover any index, it
+// clears the lowest bit instead.
 func otherMask(n int64, wide bool) int64 {
 	low := n & -n
 	if n < 0 && n > -1<<16 || n >= 1<<24 && low < 1<<16 && (n+low)&n == 0 {
@@ -251,7 +251,7 @@ func immediate(a string) (int64, bool) {
 	return n, err == nil
 }
 
-// shiftAddress moves an address by as much as is accessed there, so that it stays aligned.
+// shiftAddress advances an address by the access size, so that it stays aligned.
 func shiftAddress(in instruction, i int, add func(Kind, instruction)) {
 	inner := strings.TrimSuffix(strings.TrimPrefix(in.args[i], "["), "]")
 	base, off, _ := strings.Cut(inner, "+")

@@ -5,17 +5,16 @@ import (
 	"slices"
 )
 
-// interval is the stretch of instructions over which a register holds a value
-// that is still to be read.
+// interval is the live range of a register, in instruction indices.
 type interval struct {
 	reg        *register
 	from, upto int
 	refs       []*int32
 }
 
-// assign gives registers slots. PTX uses each register once; few hold a value at
-// any one place, and the fewer slots, the more of them stay in the processor's
-// cache. Liveness is by basic block, slots by a scan over the intervals.
+// assign allocates slots to registers. PTX is in SSA form, so few of its many registers are live at once,
+// and a smaller register file stays in the CPU cache. It uses liveness analysis by basic block and
+// linear-scan allocation.
 func (d *decoder) assign() {
 	ids := map[*register]int{}
 	var all []interval
@@ -46,8 +45,8 @@ func (d *decoder) assign() {
 	for i := range all {
 		iv := &all[i]
 		active = slices.DeleteFunc(active, func(a *interval) bool {
-			// A register read last where another is written first does not share
-			// its slot: an instruction may write before it has read all.
+			// A source and a destination of one instruction do not share a slot, because an instruction may write
+			// before it has read all its sources.
 			if a.upto >= iv.from {
 				return false
 			}
@@ -69,15 +68,15 @@ func (d *decoder) assign() {
 	}
 }
 
-// basicBlock is a stretch of instructions without jumps in or out.
+// basicBlock is a sequence of instructions without branches in or out.
 type basicBlock struct {
-	from, to int // instructions
+	from, to int // instruction indices
 	next     []int
-	use, def []uint64 // registers that are read before they are written, and that are written for all lanes
-	in, out  []uint64 // registers that are live where it begins and ends
+	use, def []uint64 // registers read before they are written, and written by all lanes
+	in, out  []uint64 // registers live on entry and on exit
 }
 
-// extend stretches intervals over the blocks at whose ends registers are live.
+// extend extends the live ranges over the basic blocks in which the registers are live on entry or on exit.
 func (d *decoder) extend(all []interval, ids map[*register]int) {
 	n := len(d.code)
 	starts := map[int]bool{0: true, n: true}
@@ -91,7 +90,7 @@ func (d *decoder) extend(all []interval, ids map[*register]int) {
 				starts[int(t)] = true
 			}
 		}
-		if in.control == jump || in.control == leave {
+		if in.control == jump || in.control == exit {
 			starts[at+1] = true
 		}
 	}
@@ -118,7 +117,7 @@ func (d *decoder) extend(all []interval, ids map[*register]int) {
 					if !d.code[at].guarded {
 						b.def[id/64] |= 1 << (id % 64)
 					} else if b.def[id/64]>>(id%64)&1 == 0 {
-						b.use[id/64] |= 1 << (id % 64) // lanes that do not write keep what was there
+						b.use[id/64] |= 1 << (id % 64) // inactive lanes keep the old value
 					}
 				}
 			}
@@ -134,7 +133,7 @@ func (d *decoder) extend(all []interval, ids map[*register]int) {
 				b.next = append(b.next, j)
 			}
 		}
-		if !(last.control == jump || last.control == leave) || last.guarded {
+		if !(last.control == jump || last.control == exit) || last.guarded {
 			b.next = append(b.next, i+1)
 		}
 	}

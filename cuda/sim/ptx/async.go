@@ -2,21 +2,21 @@ package ptx
 
 import "unsafe"
 
-// asyncCopy is what one lane's cp.async will write.
+// asyncCopy is a pending cp.async write of one lane.
 type asyncCopy struct {
-	lane  uint8
-	size  uint8
-	at    uint32 // offset in shared memory
-	group int32  // of those that its lane has committed
-	there bool   // the bytes are, as the launch is eager: only races are looked for
-	data  [16]byte
+	lane    uint8
+	size    uint8
+	at      uint32 // offset in shared memory
+	group   int32  // index of the lane's commit group
+	written bool   // already written by an eager launch; kept only for race detection
+	data    [16]byte
 }
 
-// asyncQueue holds the copies of a warp that nobody has waited for.
+// asyncQueue holds the cp.async copies of a warp that have not been waited for.
 type asyncQueue struct {
-	copies []asyncCopy
-	groups [32]int32    // how many each lane has committed
-	short  [32][16]byte // what lanes copy that copy fewer bytes than they write
+	copies  []asyncCopy
+	groups  [32]int32    // number of groups that each lane has committed
+	partial [32][16]byte // per lane, the zero-padded source of a partial copy
 }
 
 func (q *asyncQueue) reset() {
@@ -24,19 +24,19 @@ func (q *asyncQueue) reset() {
 	q.groups = [32]int32{}
 }
 
-// copyAsync reads global memory, and writes shared memory now or when it is
-// waited for. Until then the bytes that it will write count as never written:
-// whoever reads them has not waited.
+// copyAsync executes cp.async. It reads global memory, and writes shared memory either at once or when the
+// copy is waited for. Until then the destination counts as uninitialized, so reading it without a wait is a
+// fault.
 func copyAsync(w *warp, in *inst, m uint32) {
 	size := uint64(in.size)
 	length := &w.r32[in.c]
-	w.compute(&w.aside64, in.form, in.a, in.off)
+	w.addresses(&w.scratch64, in.form, in.a, in.off)
 	if !w.resolve(shared, m, size, copies) {
 		return
 	}
 	to := w.address
-	base := uintptr(unsafe.Pointer(unsafe.SliceData(w.block.memoryOf)))
-	w.compute(&w.aside64, in.form2, in.b, in.off2)
+	base := uintptr(unsafe.Pointer(unsafe.SliceData(w.block.sharedMem)))
+	w.addresses(&w.scratch64, in.form2, in.b, in.off2)
 	var whole, part uint32
 	for i := range 32 {
 		if m>>i&1 == 0 {
@@ -67,7 +67,7 @@ func copyAsync(w *warp, in *inst, m uint32) {
 		case whole>>i&1 != 0:
 			copy(data[:size], unsafe.Slice(w.address[i], size))
 		case part>>i&1 != 0:
-			data = w.async.short[i]
+			data = w.async.partial[i]
 		}
 		at := uint32(uintptr(unsafe.Pointer(to[i])) - base)
 		eager := w.block.launch.Eager
@@ -82,9 +82,10 @@ func copyAsync(w *warp, in *inst, m uint32) {
 	}
 }
 
-// readParts reads for the lanes that copy fewer bytes than they write, byte by byte; the rest stays zero.
+// readParts reads the sources of the lanes whose source size is smaller than the copy size, byte by byte.
+// The remaining bytes are zero.
 func (w *warp) readParts(part uint32, size uint64, length *slot32) bool {
-	from := w.aside64
+	from := w.scratch64
 	for i := range 32 {
 		if part>>i&1 == 0 {
 			continue
@@ -93,13 +94,13 @@ func (w *warp) readParts(part uint32, size uint64, length *slot32) bool {
 			w.fail(Misaligned, i, "lane %d copies %d bytes from %#x", i, size, from[i])
 			return false
 		}
-		w.async.short[i] = [16]byte{}
+		w.async.partial[i] = [16]byte{}
 		for j := range length[i] {
-			w.aside64[i] = from[i] + uint64(j)
+			w.scratch64[i] = from[i] + uint64(j)
 			if !w.resolve(global, 1<<i, 1, reads) {
 				return false
 			}
-			w.async.short[i][j] = *w.address[i]
+			w.async.partial[i][j] = *w.address[i]
 		}
 	}
 	return true
@@ -111,16 +112,16 @@ func commitGroup(w *warp, _ *inst, m uint32) {
 	}
 }
 
-// waitGroup lets the copies arrive of all but the latest in.off groups that each lane committed.
+// waitGroup completes the copies of all but the last in.off groups that each lane committed.
 func waitGroup(w *warp, in *inst, m uint32) {
-	w.arriveAsync(m, func(c *asyncCopy) bool { return c.group < w.async.groups[c.lane]-int32(in.off) })
+	w.completeAsync(m, func(c *asyncCopy) bool { return c.group < w.async.groups[c.lane]-int32(in.off) })
 }
 
 func waitAll(w *warp, _ *inst, m uint32) {
-	w.arriveAsync(m, func(*asyncCopy) bool { return true })
+	w.completeAsync(m, func(*asyncCopy) bool { return true })
 }
 
-func (w *warp) arriveAsync(m uint32, arrives func(c *asyncCopy) bool) {
+func (w *warp) completeAsync(m uint32, arrives func(c *asyncCopy) bool) {
 	kept := w.async.copies[:0]
 	for i := range w.async.copies {
 		c := &w.async.copies[i]
@@ -129,12 +130,12 @@ func (w *warp) arriveAsync(m uint32, arrives func(c *asyncCopy) bool) {
 			continue
 		}
 		if w.block.races != nil {
-			w.block.races.landed(w, c)
+			w.block.races.copyCompleted(w, c)
 		}
-		if c.there {
+		if c.written {
 			continue
 		}
-		copy(w.block.memoryOf[c.at:], c.data[:c.size])
+		copy(w.block.sharedMem[c.at:], c.data[:c.size])
 		w.block.written[c.at/64] |= (1<<c.size - 1) << (c.at % 64)
 	}
 	w.async.copies = kept

@@ -7,9 +7,9 @@ import (
 	"unsafe"
 )
 
-// device is held while atomic operations change device memory: blocks that run
-// at the same time, also of other kernels, may change the same place.
-var device sync.Mutex
+// atomicMu serializes atomic operations on device memory, because concurrent blocks, also of other kernels,
+// may update the same address.
+var atomicMu sync.Mutex
 
 // decodeAtomic decodes atom, and red, which does not return the old value.
 func decodeAtomic(d *decoder, in *inst) error {
@@ -34,12 +34,12 @@ func decodeAtomic(d *decoder, in *inst) error {
 	args := s.args
 	if s.op == "atom" {
 		if len(args) == 0 {
-			return d.count(3)
+			return d.wantOperands(3)
 		}
 		if err := d.dest(&in.d, args[0], n); err != nil {
 			return err
 		}
-		in.kind = 1 // the old value is wanted
+		in.kind = 1 // return the old value
 		args = args[1:]
 	}
 	want := 2
@@ -47,7 +47,7 @@ func decodeAtomic(d *decoder, in *inst) error {
 		want = 3
 	}
 	if len(args) != want {
-		return d.count(want + len(s.args) - len(args))
+		return d.wantOperands(want + len(s.args) - len(args))
 	}
 	f := atomicOp(op, n, kind)
 	if f == nil {
@@ -71,15 +71,15 @@ func decodeAtomic(d *decoder, in *inst) error {
 	return nil
 }
 
-// atomics changes memory lane by lane, in the order of the launch.
+// atomics applies an atomic operation lane by lane, in the launch's Order.
 func (w *warp) atomics(in *inst, m uint32, n int, f func(old, b, c uint64) uint64) {
-	w.compute(&w.aside64, in.form, in.a, in.off)
-	if !w.resolve(in.space, m, uint64(n/8), changes) {
+	w.addresses(&w.scratch64, in.form, in.a, in.off)
+	if !w.resolve(in.space, m, uint64(n/8), updates) {
 		return
 	}
 	if in.space != shared {
-		device.Lock()
-		defer device.Unlock()
+		atomicMu.Lock()
+		defer atomicMu.Unlock()
 	}
 	for j := range 32 {
 		i := j
@@ -106,7 +106,7 @@ func (w *warp) atomics(in *inst, m uint32, n int, f func(old, b, c uint64) uint6
 	}
 }
 
-// atomicOp returns what an atomic operation makes of the old value.
+// atomicOp returns the function that computes the new value from the old one.
 func atomicOp(op string, n int, kind byte) func(old, b, c uint64) uint64 {
 	signed := func(v uint64) int64 { return int64(v<<(64-n)) >> (64 - n) }
 	switch op {

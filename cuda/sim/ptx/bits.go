@@ -18,7 +18,7 @@ func decodeLogic(d *decoder, in *inst) error {
 	if d.s.op == "not" || d.s.op == "cnot" {
 		args = 2
 	}
-	if err := d.count(args); err != nil {
+	if err := d.wantOperands(args); err != nil {
 		return err
 	}
 	if kind == 'p' {
@@ -104,12 +104,12 @@ func (d *decoder) decodePredicateLogic(in *inst) error {
 	return nil
 }
 
-// decodeLop3 decodes any function of three bits: the table holds its value for each of the eight.
+// decodeLop3 decodes lop3, a bitwise function of three inputs given as a truth table.
 func decodeLop3(d *decoder, in *inst) error {
 	if len(d.s.mods) != 1 || d.s.mods[0] != "b32" {
 		return d.unknown()
 	}
-	if err := d.count(5); err != nil {
+	if err := d.wantOperands(5); err != nil {
 		return err
 	}
 	if d.s.args[4].kind != operandImmediate || d.s.args[4].bits > 255 {
@@ -137,7 +137,7 @@ func decodePermute(d *decoder, in *inst) error {
 	if len(d.s.mods) != 1 || d.s.mods[0] != "b32" {
 		return d.unknown()
 	}
-	if err := d.count(4); err != nil {
+	if err := d.wantOperands(4); err != nil {
 		return err
 	}
 	in.run = run32
@@ -148,7 +148,7 @@ func decodePermute(d *decoder, in *inst) error {
 			for j := range 4 {
 				sel := c[i] >> (4 * j)
 				x := uint32(both>>(8*(sel&7))) & 0xff
-				if sel&8 != 0 { // its sign, eight times
+				if sel&8 != 0 { // replicate the sign bit
 					x = uint32(int32(int8(x))>>7) & 0xff
 				}
 				v |= x << (8 * j)
@@ -165,7 +165,7 @@ func decodeExtract(d *decoder, in *inst) error {
 	if len(d.s.mods) != 1 || n < 32 || kind != 'u' && kind != 's' {
 		return d.unknown()
 	}
-	if err := d.count(4); err != nil {
+	if err := d.wantOperands(4); err != nil {
 		return err
 	}
 	if err := d.dest(&in.d, d.s.args[0], n); err != nil {
@@ -213,13 +213,13 @@ func decodeExtract(d *decoder, in *inst) error {
 	return nil
 }
 
-// decodeInsert decodes bfi: d bits of a, put into b from position c on.
+// decodeInsert decodes bfi, which inserts d bits of a into b at position c.
 func decodeInsert(d *decoder, in *inst) error {
 	n, kind := typeBits(d.typ())
 	if len(d.s.mods) != 1 || n < 32 || kind != 'b' {
 		return d.unknown()
 	}
-	if err := d.count(5); err != nil {
+	if err := d.wantOperands(5); err != nil {
 		return err
 	}
 	if err := d.dest(&in.d, d.s.args[0], n); err != nil {
@@ -258,11 +258,11 @@ func decodeInsert(d *decoder, in *inst) error {
 func decodeCount(d *decoder, in *inst) error {
 	n, kind := typeBits(d.typ())
 	find := d.s.op == "bfind"
-	shift := find && d.has("shiftamt") // how far to shift it to the top, and not where it is
+	shift := find && d.has("shiftamt") // return the left shift that normalizes the bit, not its position
 	if n < 32 || len(d.s.mods) != 1+int(bit(shift)) || find != (kind == 'u' || kind == 's') {
 		return d.unknown()
 	}
-	if err := d.count(2); err != nil {
+	if err := d.wantOperands(2); err != nil {
 		return err
 	}
 	if d.s.op == "brev" {
@@ -285,7 +285,7 @@ func decodeCount(d *decoder, in *inst) error {
 		f = func(x uint64) uint32 { return uint32(bits.OnesCount64(x)) }
 	case "clz":
 		f = func(x uint64) uint32 { return uint32(bits.LeadingZeros64(x) - 64 + n) }
-	case "bfind": // the highest bit that is not the sign; none: all ones
+	case "bfind": // position of the highest non-sign bit, or all ones if there is none
 		f = func(x uint64) uint32 {
 			if kind == 's' {
 				if n == 32 && int32(x) < 0 {

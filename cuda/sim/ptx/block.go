@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// specialRegister is one of those that a thread may read and not write.
+// specialRegister identifies a read-only register such as %tid.x.
 type specialRegister uint8
 
 const (
@@ -45,8 +45,8 @@ type special struct {
 	slot  int32
 }
 
-// block is a thread block that runs, and what its threads share. One goroutine
-// runs all of its warps in turn.
+// block is a running thread block and the state that its threads share. One goroutine runs all of its warps
+// in turn.
 type block struct {
 	kernel    *Kernel
 	shape     [3]uint32
@@ -54,41 +54,41 @@ type block struct {
 	memory    Memory
 	at        [3]uint32
 	warps     []*warp
-	memoryOf  []byte   // shared memory
-	written   []uint64 // a bit for each byte of it
-	meetings  [16]meeting
+	sharedMem []byte   // shared memory
+	written   []uint64 // one bit per byte of shared memory
+	barriers  [16]barrierState
 	limit     int64
 	order     []int
 	random    *rand.Rand
-	addresses uint64 // the first address past shared memory
-	races     *races // nil where they are not looked for
+	sharedEnd uint64        // the first address past shared memory
+	races     *raceDetector // nil unless race detection is on
 }
 
-// meeting is a barrier with those who wait at it.
-type meeting struct {
+// barrierState is the state of one of a block's barriers.
+type barrierState struct {
 	arrived  uint32 // threads
 	expected uint32
 	waiting  []*warp
-	epochs   [32]uint32 // of races: the times that were brought here
-	// what a bar.red combines
+	epochs   [32]uint32 // for race detection: the merged vector clocks of the arrived warps
+	// accumulators of bar.red
 	count    uint32
 	all, any bool
 }
 
-// block returns a block for a launch; it runs many blocks after each other. One
-// of an earlier launch of the same shape is taken where there is one.
+// block returns the state with which one worker runs blocks of a launch, one after another. It reuses that
+// of an earlier launch of the same shape if it can.
 func (k *Kernel) block(l *Launch, m Memory) *block {
 	size := k.Shared
 	if l.Shared > 0 {
 		size = k.dynamic + l.Shared
 	}
 	b, ok := k.idle.Get().(*block)
-	if !ok || b.shape != l.Block || b.addresses != uint64(sharedStart+size) {
+	if !ok || b.shape != l.Block || b.sharedEnd != uint64(sharedStart+size) {
 		b = k.newBlock(l, size)
 	}
 	b.launch, b.memory, b.limit, b.random, b.races = l, m, l.Limit, nil, nil
 	if l.Races {
-		b.races = newRaces(b)
+		b.races = newRaceDetector(b)
 	}
 	if b.limit == 0 {
 		b.limit = 1<<63 - 1
@@ -105,8 +105,8 @@ func (k *Kernel) block(l *Launch, m Memory) *block {
 	return b
 }
 
-// keep keeps a block for a later launch, which has other memory.
-func (k *Kernel) keep(b *block) {
+// release returns a block to the pool and drops its references to the launch's memory.
+func (k *Kernel) release(b *block) {
 	b.launch, b.memory, b.races = nil, nil, nil
 	for _, w := range b.warps {
 		w.recent = [len(w.recent)]*Region{}
@@ -115,12 +115,12 @@ func (k *Kernel) keep(b *block) {
 	k.idle.Put(b)
 }
 
-// newBlock makes a block of the launch's shape, with so many bytes of shared memory.
+// newBlock allocates a block of the launch's shape with size bytes of shared memory.
 func (k *Kernel) newBlock(l *Launch, size int) *block {
 	b := &block{kernel: k, shape: l.Block}
-	b.memoryOf = make([]byte, size+16) // a wide access in bounds of the slice, checked against addresses
+	b.sharedMem = make([]byte, size+16) // padded so that a wide access stays within the slice
 	b.written = NewWritten(size + 64)
-	b.addresses = uint64(sharedStart + size)
+	b.sharedEnd = uint64(sharedStart + size)
 	threads := int(l.Block[0] * l.Block[1] * l.Block[2])
 	for i := 0; i*32 < threads; i++ {
 		w := &warp{block: b, index: i, exists: allLanes}
@@ -132,7 +132,7 @@ func (k *Kernel) newBlock(l *Launch, size int) *block {
 		w.r64 = make([]slot64, k.regs[wide]+1)
 		copy(w.r64, k.r64)
 		w.p = make([]uint32, k.regs[predicate]+1)
-		for _, p := range k.truths {
+		for _, p := range k.truePreds {
 			w.p[p] = allLanes
 		}
 		w.local = make([]byte, 32*k.Local)
@@ -190,8 +190,8 @@ func (b *block) run(index uint64) *Fault {
 	if b.races != nil {
 		b.races.begin()
 	}
-	for i := range b.meetings {
-		b.meetings[i] = meeting{}
+	for i := range b.barriers {
+		b.barriers[i] = barrierState{}
 	}
 	for _, w := range b.warps {
 		w.start()
@@ -214,7 +214,7 @@ func (b *block) run(index uint64) *Fault {
 		ran := false
 		for _, i := range b.order {
 			w := b.warps[i]
-			if w.ended() || w.meeting != noMeeting {
+			if w.ended() || w.barrierID != noBarrier {
 				continue
 			}
 			ran = true
@@ -234,10 +234,10 @@ func (b *block) run(index uint64) *Fault {
 	return b.stuck()
 }
 
-// arrive counts a warp at a barrier, and lets all that wait go on when those
-// expected are there. Zero threads stands for all of the block.
+// arrive registers a warp at a barrier, and releases the waiting warps once all expected threads have
+// arrived. A thread count of zero means the whole block.
 func (b *block) arrive(w *warp, id, threads uint32, wait bool) {
-	if id >= uint32(len(b.meetings)) {
+	if id >= uint32(len(b.barriers)) {
 		w.fail(Undefined, 0, "barrier %d of 16", id)
 		return
 	}
@@ -249,7 +249,7 @@ func (b *block) arrive(w *warp, id, threads uint32, wait bool) {
 		w.fail(Undefined, 0, "a barrier of %d threads, in a block of %d warps", threads, len(b.warps))
 		return
 	}
-	m := &b.meetings[id]
+	m := &b.barriers[id]
 	if m.arrived > 0 && m.expected != threads {
 		w.fail(Undefined, 0, "barrier %d waits for %d threads, and for %d here", id, m.expected, threads)
 		return
@@ -260,23 +260,23 @@ func (b *block) arrive(w *warp, id, threads uint32, wait bool) {
 		b.races.arrive(w.index, m)
 	}
 	if wait {
-		w.meeting = int(id)
+		w.barrierID = int(id)
 		m.waiting = append(m.waiting, w)
 	}
 	if m.arrived < m.expected {
 		return
 	}
 	for _, o := range m.waiting {
-		o.meeting = noMeeting
+		o.barrierID = noBarrier
 		o.finishReduction(m)
 		if b.races != nil {
 			b.races.leave(o, m)
 		}
 	}
-	*m = meeting{waiting: m.waiting[:0]}
+	*m = barrierState{waiting: m.waiting[:0]}
 }
 
-// stuck returns the fault if warps wait for a barrier that nobody comes to.
+// stuck returns a fault if warps wait at a barrier that can no longer complete.
 func (b *block) stuck() *Fault {
 	var lines []string
 	var first *warp
@@ -292,7 +292,7 @@ func (b *block) stuck() *Fault {
 		if len(lines) < 8 {
 			pc := w.groups[0].pc - 1
 			lines = append(lines, fmt.Sprintf("warp %d lanes %08x wait at line %d, %s, for barrier %d (%d of %d threads are there)",
-				w.index, w.groups[0].lanes, b.kernel.places[pc].line, b.kernel.places[pc].text, w.meeting, b.meetings[w.meeting].arrived, b.meetings[w.meeting].expected))
+				w.index, w.groups[0].lanes, b.kernel.positions[pc].line, b.kernel.positions[pc].text, w.barrierID, b.barriers[w.barrierID].arrived, b.barriers[w.barrierID].expected))
 		}
 	}
 	if first == nil {

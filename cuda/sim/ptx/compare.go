@@ -5,7 +5,8 @@ import (
 	"slices"
 )
 
-// decodeSetp decodes setp: p|q = a ? b, combined with a third predicate.
+// decodeSetp decodes setp, which compares a and b into predicates p|q and optionally combines the result
+// with a third predicate.
 func decodeSetp(d *decoder, in *inst) error {
 	s := d.s
 	mods := slices.DeleteFunc(slices.Clone(s.mods), func(m string) bool { return m == "ftz" })
@@ -25,7 +26,7 @@ func decodeSetp(d *decoder, in *inst) error {
 		}
 		in.kind = int32(i)
 	}
-	if err := d.count(args); err != nil {
+	if err := d.wantOperands(args); err != nil {
 		return err
 	}
 	to := []operand{s.args[0]}
@@ -89,7 +90,7 @@ func bit(b bool) uint32 {
 	return 0
 }
 
-// test makes a loop of a comparison of values that f makes of the bits.
+// eq32 and the following functions return the mask of the lanes in which a comparison holds.
 func eq32(a, b *slot32) (t uint32) {
 	for i := range a {
 		t |= bit(a[i] == b[i]) << i
@@ -139,14 +140,15 @@ func numF32(a, b *slot32) (t uint32) {
 	return t
 }
 
-// compare32 returns the lanes where a comparison holds; nil if there is none of that name.
+// compare32 returns the function that computes the lane mask of a 32-bit comparison, or nil if op is
+// unknown.
 func compare32(op string, n int, kind byte) func(a, b *slot32) uint32 {
 	if kind == 'f' {
 		return compareFloat(op, ltF32, leF32, eqF32, numF32)
 	}
 	less := ltU32
 	switch op {
-	case "lo", "ls", "hi", "hs": // unsigned by name
+	case "lo", "ls", "hi", "hs": // always unsigned
 		if kind == 's' {
 			return nil
 		}
@@ -170,7 +172,7 @@ func compare32(op string, n int, kind byte) func(a, b *slot32) uint32 {
 	return compareInteger(op, less, eq32)
 }
 
-// compareInteger makes all comparisons of two.
+// compareInteger derives an integer comparison from less and equal.
 func compareInteger[V any](op string, less, equal func(a, b *V) uint32) func(a, b *V) uint32 {
 	switch op {
 	case "eq":
@@ -189,8 +191,8 @@ func compareInteger[V any](op string, less, equal func(a, b *V) uint32) func(a, 
 	return nil
 }
 
-// compareFloat makes all comparisons of four. A comparison with what is no number is
-// false, and true in the form that ends in u.
+// compareFloat derives a float comparison from four primitives. A comparison with NaN is false, except in
+// the unordered forms, which end in u.
 func compareFloat[V any](op string, less, lessEqual, equal, numbers func(a, b *V) uint32) func(a, b *V) uint32 {
 	switch op {
 	case "eq":

@@ -8,15 +8,15 @@ import (
 )
 
 var controlDecoders = map[string]func(d *decoder, in *inst) error{
-	"bra": decodeBranch, "brx": decodeIndexed, ".branchtargets": func(*decoder, *inst) error { return nil }, "ret": decodeLeave, "exit": decodeLeave, "trap": decodeTrap,
-	"bar": decodeBarrier, "barrier": decodeBarrier, "nanosleep": decodeNothing,
+	"bra": decodeBranch, "brx": decodeIndexed, ".branchtargets": func(*decoder, *inst) error { return nil }, "ret": decodeExit, "exit": decodeExit, "trap": decodeTrap,
+	"bar": decodeBarrier, "barrier": decodeBarrier, "nanosleep": decodeNop,
 }
 
 func decodeBranch(d *decoder, in *inst) error {
-	if err := d.only("uni"); err != nil {
+	if err := d.allowMods("uni"); err != nil {
 		return err
 	}
-	if err := d.count(1); err != nil {
+	if err := d.wantOperands(1); err != nil {
 		return err
 	}
 	to := d.s.args[0]
@@ -30,10 +30,10 @@ func decodeBranch(d *decoder, in *inst) error {
 
 // decodeIndexed decodes brx.idx, a branch to one of a list of labels.
 func decodeIndexed(d *decoder, in *inst) error {
-	if err := d.only("idx", "uni"); err != nil {
+	if err := d.allowMods("idx", "uni"); err != nil {
 		return err
 	}
-	if err := d.count(2); err != nil {
+	if err := d.wantOperands(2); err != nil {
 		return err
 	}
 	list := d.s.args[1]
@@ -52,26 +52,26 @@ func decodeIndexed(d *decoder, in *inst) error {
 	return d.source(&in.a, d.s.args[0], 32)
 }
 
-func decodeLeave(d *decoder, in *inst) error {
-	if err := d.only("uni"); err != nil {
+func decodeExit(d *decoder, in *inst) error {
+	if err := d.allowMods("uni"); err != nil {
 		return err
 	}
-	in.control = leave
-	return d.count(0)
+	in.control = exit
+	return d.wantOperands(0)
 }
 
 func decodeTrap(d *decoder, in *inst) error {
 	in.run = func(w *warp, _ *inst, m uint32) {
 		w.fail(Undefined, bits.TrailingZeros32(m), "lanes %08x stop the kernel", m)
 	}
-	return d.count(0)
+	return d.wantOperands(0)
 }
 
-func decodeNothing(d *decoder, in *inst) error {
-	return d.only("u32")
+func decodeNop(d *decoder, in *inst) error {
+	return d.allowMods("u32")
 }
 
-// What a bar.red combines.
+// The reductions of bar.red.
 const (
 	reduceNothing int32 = iota
 	reduceCount
@@ -87,13 +87,13 @@ func decodeBarrier(d *decoder, in *inst) error {
 	args := s.args
 	switch form {
 	case "warp.sync":
-		if err := d.count(1); err != nil {
+		if err := d.wantOperands(1); err != nil {
 			return err
 		}
-		in.control = members
+		in.control = maskWide
 		in.run = func(w *warp, _ *inst, m uint32) {
 			if w.block.races != nil {
-				w.block.races.together(w.index, m)
+				w.block.races.syncLanes(w.index, m)
 			}
 		}
 		return d.source(&in.e, args[0], 32)
@@ -101,7 +101,7 @@ func decodeBarrier(d *decoder, in *inst) error {
 		in.kind = reduceNothing
 	case "red.popc.u32", "red.and.pred", "red.or.pred":
 		if len(args) < 3 {
-			return d.count(3)
+			return d.wantOperands(3)
 		}
 		in.kind = map[string]int32{"popc": reduceCount, "and": reduceAnd, "or": reduceOr}[mods[1]]
 		width := 1
@@ -149,8 +149,8 @@ func arriveAtBarrier(w *warp, in *inst, m uint32) {
 			return
 		}
 	}
-	if in.kind != reduceNothing && id[lane] < uint32(len(w.block.meetings)) {
-		t := &w.block.meetings[id[lane]]
+	if in.kind != reduceNothing && id[lane] < uint32(len(w.block.barriers)) {
+		t := &w.block.barriers[id[lane]]
 		if t.arrived == 0 {
 			t.all = true
 		}
@@ -166,8 +166,8 @@ func arriveAtBarrier(w *warp, in *inst, m uint32) {
 	w.block.arrive(w, id[lane], count[lane], in.size != 0)
 }
 
-// finishReduction gives a warp what the barrier has combined.
-func (w *warp) finishReduction(t *meeting) {
+// finishReduction writes the result of a bar.red to the warp's destination register.
+func (w *warp) finishReduction(t *barrierState) {
 	in := w.reducing
 	if in == nil {
 		return

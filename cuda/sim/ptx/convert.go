@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// decodeConvert decodes cvt. What has no loop of its own goes through a value of
-// 64 bits: its source is widened, and its result cut.
+// decodeConvert decodes cvt. Conversions without a fast path extend the source to 64 bits and truncate the
+// result.
 func decodeConvert(d *decoder, in *inst) error {
 	mods := d.s.mods
 	if len(mods) < 2 {
@@ -30,10 +30,11 @@ func decodeConvert(d *decoder, in *inst) error {
 	if n < 8 || n2 < 8 || kind == 'b' || kind2 == 'b' || n == 16 && kind == 'f' || n2 == 16 && kind2 == 'f' {
 		return d.unknown()
 	}
-	if err := d.count(2); err != nil {
+	if err := d.wantOperands(2); err != nil {
 		return err
 	}
-	// A register may be wider than the type: the rest is ignored, or extended into.
+	// A register may be wider than the type: the extra bits of a source are ignored, and those of a
+	// destination are extended.
 	dest, source := d.s.args[0], d.s.args[1]
 	wide, wide2 := n, n2
 	if dest.kind == operandRegister && kind != 'f' {
@@ -78,7 +79,7 @@ func decodeConvert(d *decoder, in *inst) error {
 	return nil
 }
 
-// convertFast gives loops of their own to the conversions that addresses are made with.
+// convertFast installs specialized loops for the conversions used in address arithmetic.
 func (d *decoder) convertFast(in *inst, n, n2 int, kind, kind2 byte, wide, wide2 int) bool {
 	if kind == 'f' || kind2 == 'f' || d.has("sat") || n < 32 || n2 < 32 || wide != n || wide2 != n2 {
 		return false
@@ -163,7 +164,7 @@ func conversion(n, n2 int, kind, kind2 byte, how []string) func(v uint64) uint64
 			v = extend(v)
 			if n == 64 {
 				if rounding != "rn" && rounding != "" {
-					return math.Float64bits(wholeDown(v, kind2 == 's', rounding))
+					return math.Float64bits(intToFloatDirected(v, kind2 == 's', rounding))
 				}
 				if kind2 == 's' {
 					return math.Float64bits(float64(int64(v)))
@@ -173,7 +174,7 @@ func conversion(n, n2 int, kind, kind2 byte, how []string) func(v uint64) uint64
 			var f float32
 			switch {
 			case rounding != "rn" && rounding != "":
-				f = round32(oddWhole(v, kind2 == 's'), rounding)
+				f = round32(intToOddFloat(v, kind2 == 's'), rounding)
 			case kind2 == 's':
 				f = float32(int64(v))
 			default:
@@ -198,7 +199,7 @@ func conversion(n, n2 int, kind, kind2 byte, how []string) func(v uint64) uint64
 		if sat {
 			return saturate(v, n, kind == 's', kind2 == 's')
 		}
-		if kind == 's' { // into a wider register the sign goes on
+		if kind == 's' { // sign-extend, in case the register is wider
 			return uint64(int64(v<<(64-n)) >> (64 - n))
 		}
 		return v << (64 - n) >> (64 - n)
@@ -216,8 +217,8 @@ func finish32(f float32, ftz bool) uint32 {
 	return u
 }
 
-// oddWhole returns an integer as a double that is rounded to odd.
-func oddWhole(v uint64, signed bool) float64 {
+// intToOddFloat converts an integer to a float64, rounding to odd.
+func intToOddFloat(v uint64, signed bool) float64 {
 	hi, lo := float64(v>>32)*(1<<32), float64(v&0xffffffff)
 	if signed {
 		hi = float64(int64(v)>>32) * (1 << 32)
@@ -225,8 +226,8 @@ func oddWhole(v uint64, signed bool) float64 {
 	return toOdd(hi, lo)
 }
 
-// wholeDown converts an integer to a double in a direction.
-func wholeDown(v uint64, signed bool, rounding string) float64 {
+// intToFloatDirected converts an integer to a float64 with a directed rounding mode.
+func intToFloatDirected(v uint64, signed bool, rounding string) float64 {
 	hi, lo := float64(v>>32)*(1<<32), float64(v&0xffffffff)
 	if signed {
 		hi = float64(int64(v)>>32) * (1 << 32)
@@ -242,8 +243,8 @@ func wholeDown(v uint64, signed bool, rounding string) float64 {
 	return s
 }
 
-// toInteger converts a whole float and clamps it to the type. What is no number
-// becomes zero, in 64 bits the top bit, as devices give.
+// toInteger converts an integral float and clamps it to the type's range. As on a GPU, NaN becomes 0, or
+// 1<<63 for 64-bit types.
 func toInteger(f float64, n int, signed bool) uint64 {
 	if f != f {
 		if n == 64 {
@@ -307,7 +308,7 @@ func (d *decoder) convertHalf(in *inst, to, from string, how []string) error {
 	in.run = run32
 	switch {
 	case to == "bf16x2" && from == "f32" && (cut || slices.Contains(how, "rn")):
-		if err := d.count(3); err != nil {
+		if err := d.wantOperands(3); err != nil {
 			return err
 		}
 		in.f32 = func(d, a, b, _ *slot32) {
@@ -317,7 +318,7 @@ func (d *decoder) convertHalf(in *inst, to, from string, how []string) error {
 		}
 		return d.uniform(in, 32)
 	case to == "bf16" && from == "f32" && (cut || slices.Contains(how, "rn")):
-		if err := d.count(2); err != nil {
+		if err := d.wantOperands(2); err != nil {
 			return err
 		}
 		in.f32 = func(d, a, _, _ *slot32) {
@@ -330,5 +331,5 @@ func (d *decoder) convertHalf(in *inst, to, from string, how []string) error {
 		}
 		return d.source(&in.a, d.s.args[1], 32)
 	}
-	return d.unknown() // sm_80 has no others
+	return d.unknown() // sm_80 has no other bf16 conversions
 }

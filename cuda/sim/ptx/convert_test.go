@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestConversionsBetweenIntegersExtendCutOrClamp(t *testing.T) {
+func TestIntegerConversionsExtendTruncateOrSaturate(t *testing.T) {
 	rng := random(t)
 	extend := func(v uint64, n int, signed bool) *big.Int {
 		if signed {
@@ -94,19 +94,19 @@ func TestConversionsFromFloatsRoundAndClamp(t *testing.T) {
 		}
 		return 0
 	}}, same)
-	for range 8 { // some of what is no number must be among them
+	for range 8 { // repeated so that the inputs include NaNs
 		check(t, rng, instruction{"cvt.rn.f32.f64", "rd", func(a, _, _ uint64) uint64 { return of32(float32(f64(a))) }}, same)
 		check(t, rng, instruction{"cvt.f64.f32", "dr", func(a, _, _ uint64) uint64 { return of64(f32(a)) }}, same)
 	}
 }
 
-// directedBy rounds x to a float32 with math/big.
+// directedBy rounds x to a float32 in the given mode, using math/big.
 func directedBy(x *big.Float, mode big.RoundingMode) float32 {
 	f, _ := new(big.Float).SetMode(mode).SetPrec(24).Set(x).Float32()
 	return f
 }
 
-func TestConversionsToFloatsRoundInFourDirections(t *testing.T) {
+func TestConversionsToFloatInAllRoundingModes(t *testing.T) {
 	rng := random(t)
 	for name, mode := range map[string]big.RoundingMode{"rn": big.ToNearestEven, "rz": big.ToZero, "rm": big.ToNegativeInf, "rp": big.ToPositiveInf} {
 		integer := func(v *big.Int) uint64 { return of32(directedBy(new(big.Float).SetPrec(100).SetInt(v), mode)) }
@@ -126,7 +126,7 @@ func TestConversionsToFloatsRoundInFourDirections(t *testing.T) {
 			continue
 		}
 		normal := func(f float32) bool { a := math.Abs(float64(f)); return a > 0x1p-126 && a < math.MaxFloat32 }
-		for range 4 { // subnormal results have fewer bits, which this oracle does not know
+		for range 4 { // the reference does not model subnormal results, so they are skipped
 			check(t, rng, instruction{"fma." + name + ".f32", "rrrr", func(a, b, c uint64) uint64 {
 				x, y, z := f32(a), f32(b), f32(c)
 				if r := x*y + z; r != r || math.IsInf(r, 0) {
@@ -143,7 +143,7 @@ func TestConversionsToFloatsRoundInFourDirections(t *testing.T) {
 	}
 }
 
-// nearestBF16 is the bf16 next to a float, of two equally near the even one, found by trying the neighbours.
+// nearestBF16 rounds f to bf16, ties to even, by comparing the two candidates.
 func nearestBF16(f float64) uint64 {
 	if f != f {
 		return 0x7fff
@@ -154,7 +154,7 @@ func nearestBF16(f float64) uint64 {
 	for _, v := range []uint64{low, (low + 1) & 0xffff} {
 		at := f32(v << 16)
 		if v&0x7fff == 0x7f80 {
-			at = math.Copysign(0x1p128, f) // infinity is where the next number would be
+			at = math.Copysign(0x1p128, f) // infinity stands in for the next value above the maximum
 		}
 		if d := math.Abs(at - f); d < distance || d == distance && v&1 == 0 {
 			best, distance = v, d
@@ -171,7 +171,7 @@ func TestBF16RoundsToTheNearestEven(t *testing.T) {
 	for range 8 {
 		check(t, rng, instruction{"cvt.rn.bf16.f32", "hr", func(a, _, _ uint64) uint64 { return nearestBF16(f32(a)) }}, same)
 		check(t, rng, instruction{"cvt.rn.bf16x2.f32", "rrr", func(a, b, _ uint64) uint64 { return nearestBF16(f32(a))<<16 | nearestBF16(f32(b)) }}, same)
-		zero := func(a uint64) uint64 { // the nearest, or the one before it
+		zero := func(a uint64) uint64 { // rounds toward zero
 			if x := f32(a); x != x || math.Abs(f32(nearestBF16(x)<<16)) <= math.Abs(x) {
 				return nearestBF16(x)
 			}
@@ -186,7 +186,7 @@ func TestBF16RoundsToTheNearestEven(t *testing.T) {
 			}
 			big3 := func(v float64) *big.Float { return new(big.Float).SetPrec(2000).SetFloat64(v) }
 			sum := new(big.Float).SetPrec(2000).Add(new(big.Float).SetPrec(2000).Mul(big3(x), big3(y)), big3(z))
-			// Rounded to odd in 40 bits: then the nearest bf16 is that of the sum.
+			// Round to odd at 40 bits to avoid double rounding.
 			odd := new(big.Float).SetMode(big.ToZero).SetPrec(40).Set(sum)
 			f, _ := odd.Float64()
 			if odd.Acc() != big.Exact && odd.Cmp(sum) != 0 {
@@ -202,7 +202,7 @@ func TestBF16RoundsToTheNearestEven(t *testing.T) {
 	}
 }
 
-func TestMovesTakeWholesApart(t *testing.T) {
+func TestMovPacksAndUnpacksVectors(t *testing.T) {
 	r := perThread(t, `
 mov.b32 {%h1, %h2}, 305419896;
 mov.b32 %r3, {%h2, %h1};
@@ -219,7 +219,7 @@ add.s32 %r9, %r9, %r6;`, Launch{})
 	}
 }
 
-func TestGenericAddressesLeadToTheirSpace(t *testing.T) {
+func TestGenericAddressesResolveToTheirStateSpace(t *testing.T) {
 	k := kernel(t, ".shared .align 8 .b8 s[64];\n.const .align 4 .u32 c = 5;\n.global .align 4 .u32 g[2] = {6, -1};", `
 .local .align 8 .b8 depot[16];
 mov.u64 %rd3, s;

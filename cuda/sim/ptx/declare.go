@@ -13,10 +13,10 @@ type variable struct {
 	size, align int // bytes
 }
 
-// The largest objects that are accepted; above them a text is a mistake.
+// Size limits of a module. PTX that exceeds them is rejected.
 const (
 	maxStatic    = 1 << 20
-	maxRegisters = 1 << 20 // of all kernels of a module
+	maxRegisters = 1 << 20 // total over all kernels of a module
 )
 
 // declaration reads what follows a state space, which is the current token:
@@ -50,7 +50,7 @@ func (p *parser) declaration() (v variable, err error) {
 	if err = p.advance(); err != nil {
 		return v, err
 	}
-	for p.is(".ptr") || p.is(".global") || p.is(".shared") || p.is(".align") { // what a parameter points to
+	for p.is(".ptr") || p.is(".global") || p.is(".shared") || p.is(".align") { // pointer attributes of a parameter
 		align := p.is(".align")
 		if err = p.advance(); err != nil {
 			return v, err
@@ -88,8 +88,8 @@ func (p *parser) declaration() (v variable, err error) {
 	return v, nil
 }
 
-// variable reads a variable of global, constant, shared or local memory, and
-// gives it an address. Those of a kernel are in b.
+// variable parses a variable in global, constant, shared or local memory and assigns it an address. b is
+// the enclosing kernel, or nil at module scope.
 func (p *parser) variable(b *body, extern bool) error {
 	spaceName := p.tok.text
 	v, err := p.declaration()
@@ -132,7 +132,7 @@ func (p *parser) variable(b *body, extern bool) error {
 		}
 		r := &Region{Bytes: make([]byte, v.size), Name: v.name}
 		if p.is("=") {
-			if err := p.initial(v, r.Bytes); err != nil {
+			if err := p.initializer(v, r.Bytes); err != nil {
 				return err
 			}
 		}
@@ -145,8 +145,8 @@ func (p *parser) variable(b *body, extern bool) error {
 	return p.expect(";")
 }
 
-// initial reads the values of a variable.
-func (p *parser) initial(v variable, into []byte) error {
+// initializer parses the initial values of a variable.
+func (p *parser) initializer(v variable, into []byte) error {
 	if err := p.advance(); err != nil {
 		return err
 	}

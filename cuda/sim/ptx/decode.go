@@ -7,12 +7,12 @@ import (
 	"strings"
 )
 
-// reference is a place in a decoded instruction that names a register: its index
-// is filled in when registers have been given slots.
+// reference is a register operand of a decoded instruction. Its field is set once registers have been
+// assigned slots.
 type reference struct {
 	field *int32
 	reg   *register
-	def   bool // it is written; else read
+	def   bool // written rather than read
 }
 
 // decoder turns the statements of one kernel into instructions.
@@ -20,7 +20,7 @@ type decoder struct {
 	kernel     *Kernel
 	statements []statement
 	code       []inst
-	refs       [][]reference // of each instruction
+	refs       [][]reference // per instruction
 
 	constants [3]map[uint64]*register // pinned, by class and bits
 	specials  map[string]*register
@@ -44,17 +44,17 @@ func decodeKernel(b *body, files map[int]string) error {
 		d.constants[i] = map[uint64]*register{}
 	}
 	k := b.kernel
-	k.places = make([]place, n)
+	k.positions = make([]position, n)
 	k.files = files
 	for i := range b.statements {
 		d.s, d.at = &b.statements[i], i
-		k.places[i] = d.s.place
+		k.positions[i] = d.s.position
 		in := &d.code[i]
 		if err := d.decode(in); err != nil {
 			return fmt.Errorf("line %d: %s: %w", d.s.line, d.s.text, err)
 		}
 	}
-	d.code[n] = inst{control: leave} // what runs off the end returns
+	d.code[n] = inst{control: exit} // implicit return at the end of the kernel
 	k.code = d.code
 	d.assign()
 	return nil
@@ -79,7 +79,7 @@ func (d *decoder) decode(in *inst) error {
 	return nil
 }
 
-// decoders decode the instructions, by what stands before the first dot.
+// decoders maps an opcode, without its modifiers, to its decoder.
 var decoders map[string]func(d *decoder, in *inst) error
 
 func init() {
@@ -91,7 +91,7 @@ func init() {
 	}
 }
 
-// unknown is the error about a form of an instruction that is not known.
+// unknown returns the error for an unsupported form of the current instruction.
 func (d *decoder) unknown() error {
 	return fmt.Errorf("unknown form %s.%s", d.s.op, strings.Join(d.s.mods, "."))
 }
@@ -104,8 +104,8 @@ func (d *decoder) typ() string {
 	return d.s.mods[len(d.s.mods)-1]
 }
 
-// only refuses modifiers that are not among those allowed.
-func (d *decoder) only(allowed ...string) error {
+// allowMods returns an error if the instruction has a modifier that is not allowed.
+func (d *decoder) allowMods(allowed ...string) error {
 	for _, m := range d.s.mods {
 		if !slices.Contains(allowed, m) {
 			return d.unknown()
@@ -116,15 +116,15 @@ func (d *decoder) only(allowed ...string) error {
 
 func (d *decoder) has(mod string) bool { return slices.Contains(d.s.mods, mod) }
 
-// count refuses another number of operands.
-func (d *decoder) count(n int) error {
+// wantOperands returns an error unless the instruction has n operands.
+func (d *decoder) wantOperands(n int) error {
 	if len(d.s.args) != n {
 		return fmt.Errorf("%d operands, and not %d", n, len(d.s.args))
 	}
 	return nil
 }
 
-// refer notes that a field names a register.
+// refer records that field refers to register r.
 func (d *decoder) refer(field *int32, r *register, def bool) {
 	d.refs[d.at] = append(d.refs[d.at], reference{field, r, def})
 }
@@ -140,7 +140,7 @@ func (d *decoder) constant(c class, bits uint64) *register {
 	switch c {
 	case predicate:
 		if bits != 0 {
-			d.kernel.truths = append(d.kernel.truths, r.slot)
+			d.kernel.truePreds = append(d.kernel.truePreds, r.slot)
 		}
 	case narrow:
 		var v slot32
@@ -163,8 +163,8 @@ func (d *decoder) pin(r *register) {
 	d.pinned[r.class] = append(d.pinned[r.class], r)
 }
 
-// special returns the pinned register that stands for a special one. A block
-// fills it in before it runs.
+// special returns the pinned register that holds a special register such as %tid.x. A block fills it in
+// before it runs.
 func (d *decoder) special(name string) (*register, error) {
 	if r := d.specials[name]; r != nil {
 		return r, nil
@@ -195,8 +195,8 @@ func (d *decoder) special(name string) (*register, error) {
 	return r, nil
 }
 
-// source makes a field name the register that holds an operand. Bits is the
-// width of the instruction's type, from which the class follows.
+// source binds field to the register that holds a source operand. bits is the width of the instruction's
+// type, which determines the register class.
 func (d *decoder) source(field *int32, o operand, bits int) error {
 	c := classOf(bits)
 	switch o.kind {
@@ -244,7 +244,7 @@ func (d *decoder) source(field *int32, o operand, bits int) error {
 	return nil
 }
 
-// dest makes a field name the register that an instruction writes.
+// dest binds field to the destination register.
 func (d *decoder) dest(field *int32, o operand, bits int) error {
 	switch o.kind {
 	case operandRegister:
@@ -260,7 +260,7 @@ func (d *decoder) dest(field *int32, o operand, bits int) error {
 	return nil
 }
 
-// sources and dest of instructions d, a, b, c of one width, as many as there are operands.
+// uniform binds the destination and sources of an instruction whose operands all have the same width.
 func (d *decoder) uniform(in *inst, bits int) error {
 	if err := d.dest(&in.d, d.s.args[0], bits); err != nil {
 		return err

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// What the lanes of a warp tell each other.
+// warpDecoders decode the instructions that exchange data between the lanes of a warp.
 var warpDecoders = map[string]func(d *decoder, in *inst) error{
 	"shfl": decodeShuffle, "vote": decodeVote, "activemask": decodeActiveMask, "match": decodeMatch, "redux": decodeRedux,
 	"mma": decodeMma, "movmatrix": decodeMovmatrix,
@@ -22,7 +22,7 @@ func decodeShuffle(d *decoder, in *inst) error {
 	if mode < 0 {
 		return d.unknown()
 	}
-	if err := d.count(5); err != nil {
+	if err := d.wantOperands(5); err != nil {
 		return err
 	}
 	in.kind = int32(mode)
@@ -42,13 +42,13 @@ func decodeShuffle(d *decoder, in *inst) error {
 			return err
 		}
 	}
-	in.control, in.run = members, shuffle
+	in.control, in.run = maskWide, shuffle
 	return nil
 }
 
 func shuffle(w *warp, in *inst, m uint32) {
 	a, b, c := &w.r32[in.a], &w.r32[in.b], &w.r32[in.c]
-	r := &w.aside32
+	r := &w.scratch32
 	var inside uint32
 	for i := range uint32(32) {
 		if m>>i&1 == 0 {
@@ -96,7 +96,7 @@ func decodeVote(d *decoder, in *inst) error {
 	if len(s.mods) != 3 || s.mods[0] != "sync" {
 		return d.unknown()
 	}
-	if err := d.count(3); err != nil {
+	if err := d.wantOperands(3); err != nil {
 		return err
 	}
 	width := 1
@@ -133,7 +133,7 @@ func decodeVote(d *decoder, in *inst) error {
 	if err := d.source(&in.a, p, 1); err != nil {
 		return err
 	}
-	in.control = members
+	in.control = maskWide
 	return d.source(&in.e, s.args[2], 32)
 }
 
@@ -145,10 +145,10 @@ func vote(f func(votes, m uint32) bool) func(w *warp, in *inst, m uint32) {
 }
 
 func decodeActiveMask(d *decoder, in *inst) error {
-	if err := d.only("b32"); err != nil {
+	if err := d.allowMods("b32"); err != nil {
 		return err
 	}
-	if err := d.count(1); err != nil {
+	if err := d.wantOperands(1); err != nil {
 		return err
 	}
 	in.run = func(w *warp, in *inst, m uint32) {
@@ -171,7 +171,7 @@ func decodeMatch(d *decoder, in *inst) error {
 	if n < 32 || kind != 'b' {
 		return d.unknown()
 	}
-	if err := d.count(3); err != nil {
+	if err := d.wantOperands(3); err != nil {
 		return err
 	}
 	to := s.args[0]
@@ -207,15 +207,15 @@ func decodeMatch(d *decoder, in *inst) error {
 			if all && same != m {
 				same = 0
 			}
-			w.aside32[i] = same
+			w.scratch32[i] = same
 		}
 		if len(in.vec) > 0 {
 			p := &w.p[in.vec[0]]
-			*p = *p&^m | m&-bit(w.aside32[bits.TrailingZeros32(m)] == m)
+			*p = *p&^m | m&-bit(w.scratch32[bits.TrailingZeros32(m)] == m)
 		}
-		merge32(&w.r32[in.d], &w.aside32, m)
+		merge32(&w.r32[in.d], &w.scratch32, m)
 	}
-	in.control = members
+	in.control = maskWide
 	return d.source(&in.e, s.args[2], 32)
 }
 
@@ -246,7 +246,7 @@ func decodeRedux(d *decoder, in *inst) error {
 	default:
 		return d.unknown()
 	}
-	if err := d.count(3); err != nil {
+	if err := d.wantOperands(3); err != nil {
 		return err
 	}
 	if err := d.dest(&in.d, s.args[0], 32); err != nil {
@@ -269,6 +269,6 @@ func decodeRedux(d *decoder, in *inst) error {
 			}
 		}
 	}
-	in.control = members
+	in.control = maskWide
 	return d.source(&in.e, s.args[2], 32)
 }

@@ -5,15 +5,15 @@ import (
 	"testing"
 )
 
-func TestEveryPlantedFaultIsFoundWhereItIs(t *testing.T) {
+func TestInjectedFaultsAreReportedWithInstructionAndLane(t *testing.T) {
 	const sharedArray = ".shared .align 16 .b8 s[256];\n.shared .align 16 .b8 big[4096];\n"
 	odd := "and.b32 %r2, %r1, 1;\nsetp.eq.u32 %p1, %r2, 1;\n" // odd lanes
 	for name, c := range map[string]struct {
 		body  string
 		kind  Kind
-		text  string // of the instruction
+		text  string // the faulting instruction
 		lane  int
-		what  string // part of the report
+		what  string // substring of the report
 		shape Launch
 	}{
 		"a load behind the end of an allocation": {
@@ -233,7 +233,7 @@ func TestEveryPlantedFaultIsFoundWhereItIs(t *testing.T) {
 	}
 }
 
-func TestAFaultNamesTheSourceLineAndTheBlock(t *testing.T) {
+func TestFaultReportsSourceLineAndBlock(t *testing.T) {
 	k := kernel(t, "", `
 .loc 1 42 3
 mov.u32 %r2, %ctaid.y;
@@ -261,7 +261,7 @@ $L__info_string0:
 	}
 }
 
-func TestCopiesThatNobodyWaitedForPassWhenEager(t *testing.T) {
+func TestEagerModeAllowsCpAsyncWithoutWait(t *testing.T) {
 	k := kernel(t, ".shared .align 16 .b8 s[256];", "mov.u32 %r3, s;\ncp.async.cg.shared.global [%r3], [%rd1], 16;\nld.shared.u32 %r4, [%r3];\nst.global.u32 [%rd2], %r4;")
 	out, err := launch(k, Launch{Eager: true}, words(7, 8, 9, 10), 4)
 	if err != nil || word(out, 0) != 7 {
@@ -269,8 +269,8 @@ func TestCopiesThatNobodyWaitedForPassWhenEager(t *testing.T) {
 	}
 }
 
-func TestAMissingBarrierShowsInSomeOrder(t *testing.T) {
-	// Each thread reads what its neighbour of the next warp has written.
+func TestMissingBarrierFaultsInEveryWarpOrder(t *testing.T) {
+	// Each thread reads the word written by the same lane of the other warp.
 	const body = `
 shl.b32 %r2, %r1, 2;
 mov.u32 %r3, s;

@@ -6,9 +6,9 @@ import (
 	"slices"
 )
 
-// Floating point as PTX has it: subnormals are kept unless .ftz says otherwise,
-// a result that is no number has one form, and approximations are computed in
-// double precision and rounded once, so they are better than a device's.
+// The canonical NaNs. Floating point follows PTX: subnormals are kept unless .ftz is given, and NaN results
+// are canonical. Approximate instructions are computed in double precision and rounded once, so they are
+// more accurate than on a GPU.
 
 const (
 	nan32 = 0x7fffffff
@@ -21,7 +21,7 @@ var floatDecoders = map[string]func(d *decoder, in *inst) error{
 	"copysign": decodeFloat,
 }
 
-// floatBits returns an immediate as a float of a width.
+// floatBits returns the bits of a float immediate, converted to the given width.
 func floatBits(o operand, bits int) (uint64, error) {
 	switch {
 	case bits == 64 && o.wide:
@@ -49,10 +49,10 @@ func decodeFloat(d *decoder, in *inst) error {
 	if n == 0 || t != "f32" && t != "f64" && t != "bf16x2" && t != "bf16" {
 		return d.unknown()
 	}
-	if err := d.only("rn", "rz", "rm", "rp", "ftz", "sat", "approx", "full", "NaN", t); err != nil {
+	if err := d.allowMods("rn", "rz", "rm", "rp", "ftz", "sat", "approx", "full", "NaN", t); err != nil {
 		return err
 	}
-	if err := d.count(n); err != nil {
+	if err := d.wantOperands(n); err != nil {
 		return err
 	}
 	rounding := "rn"
@@ -113,7 +113,7 @@ func decodeFloat(d *decoder, in *inst) error {
 	return d.uniform(in, 32)
 }
 
-// flushed makes subnormal operands and results zeros of their sign.
+// flushed wraps f to flush subnormal operands and results to signed zero.
 func flushed(f func(d, a, b, c *slot32), operands int) func(d, a, b, c *slot32) {
 	flush := func(d, a *slot32) {
 		for i, v := range a {
@@ -140,7 +140,7 @@ func flushed(f func(d, a, b, c *slot32), operands int) func(d, a, b, c *slot32) 
 	}
 }
 
-// float32Loop returns the loop of an operation; nil if there is none.
+// float32Loop returns the function that applies op to all lanes, or nil if op is unknown.
 func float32Loop(op, rounding string, nan bool) func(d, a, b, c *slot32) {
 	if rounding != "rn" {
 		return directed(op, rounding)
@@ -186,8 +186,7 @@ func float32Loop(op, rounding string, nan bool) func(d, a, b, c *slot32) {
 				z := float64(math.Float32frombits(c[i]))
 				s := p + z
 				u := math.Float64bits(s)
-				// Rounded twice, a sum may be wrong where the first rounding
-				// leaves a tie, and where the result has fewer bits.
+				// Double rounding can be wrong if the first rounding produces a tie or the result is subnormal.
 				if u&0x1fffffff == 0x10000000 || u>>52&0x7ff < 1023-125 {
 					s = toOdd(p, z)
 				}
@@ -260,10 +259,10 @@ func binary32(f func(x, y float32) float32) func(d, a, b, c *slot32) {
 	}
 }
 
-// extremum32 is max or min: of a number and no number it is the number, unless nan says otherwise.
-// Negative zero is less than zero.
+// extremum32 implements max and min. If one operand is NaN, the result is the other operand, unless nan
+// (.NaN) is set. -0 is less than +0.
 func extremum32(largest, nan bool) func(d, a, b, c *slot32) {
-	rest := func(u, v uint32) uint32 { // of equals, and of what is no number
+	rest := func(u, v uint32) uint32 { // for equal or NaN operands
 		x, y := math.Float32frombits(u), math.Float32frombits(v)
 		switch {
 		case x == y && largest: // zeros may differ in sign
@@ -309,7 +308,7 @@ func extremum32(largest, nan bool) func(d, a, b, c *slot32) {
 	}
 }
 
-// float64Op returns an operation on doubles; nil if there is none.
+// float64Op returns the float64 implementation of op, or nil if op is unknown.
 func float64Op(op string) func(x, y, z float64) float64 {
 	switch op {
 	case "add":
@@ -358,7 +357,7 @@ func float64Op(op string) func(x, y, z float64) float64 {
 	return nil
 }
 
-// unary are the approximations.
+// unary holds the approximate transcendental instructions.
 var unary = map[string]func(x, _, _ float64) float64{
 	"lg2":  func(x, _, _ float64) float64 { return math.Log2(x) },
 	"sin":  func(x, _, _ float64) float64 { return math.Sin(x) },

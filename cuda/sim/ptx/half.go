@@ -21,7 +21,7 @@ func (d *decoder) decodeHalf(in *inst, op, t string) error {
 	switch op {
 	case "fma":
 		f = func(x, y, z float32) float32 {
-			// The product is exact in float32's range and bits; to round the sum once, it is rounded to odd.
+			// The product is exact. Rounding the sum to odd avoids double rounding.
 			return oddTo32(toOdd(float64(x)*float64(y), float64(z)))
 		}
 	case "min", "max":
@@ -48,7 +48,7 @@ func (d *decoder) decodeHalf(in *inst, op, t string) error {
 			}
 		}
 	default:
-		return d.unknown() // sm_80 has no others
+		return d.unknown() // sm_80 has no other bf16 arithmetic
 	}
 	if f != nil {
 		in.run = run32
@@ -68,7 +68,7 @@ func (d *decoder) decodeHalf(in *inst, op, t string) error {
 	return d.uniform(in, 32)
 }
 
-// oddTo32 rounds a float64 to odd in float32, so that rounding to bf16 is right.
+// oddTo32 converts a float64 to float32, rounding to odd, so that a later rounding to bf16 is correct.
 func oddTo32(s float64) float32 {
 	v := float32(s)
 	if v != v || math.IsInf(s, 0) || float64(v) == s {

@@ -1,7 +1,6 @@
 package ptx
 
-// A slot holds a register's values in the 32 lanes of a warp. Narrow types have
-// zeros above their bits.
+// A slot holds the values of a register in the 32 lanes of a warp. Narrower types are zero-extended.
 type (
 	slot32 = [32]uint32
 	slot64 = [32]uint64
@@ -9,16 +8,16 @@ type (
 
 const allLanes = ^uint32(0)
 
-// control says what an instruction does besides computing.
+// control classifies an instruction by its effect on control flow.
 type control uint8
 
 const (
-	compute  control = iota // run it where the mask is set, go on
+	compute  control = iota // runs in the active lanes and falls through
 	jump                    // bra
-	leave                   // ret, exit
-	together                // all lanes of the warp execute it as one: mma, ldmatrix
-	members                 // the lanes of a mask execute it as one: shfl, vote
-	barrier                 // the threads of a block meet: bar
+	exit                    // ret, exit
+	warpWide                // needs all lanes of the warp converged: mma, ldmatrix
+	maskWide                // needs the lanes of its member mask converged: shfl, vote
+	barrier                 // synchronizes the threads of a block: bar
 )
 
 // inst is a decoded instruction. Its operands are indices into the register
@@ -27,31 +26,31 @@ type inst struct {
 	control control
 	guarded bool
 	guard   int32
-	flip    uint32 // xor-ed to the guard: all ones where it is negated
-	target  int32  // of a jump; -1: one of vec, by register a
+	flip    uint32 // XORed with the guard: all ones if it is negated
+	target  int32  // branch target; -1 means vec indexed by register a
 
-	run     func(w *warp, in *inst, m uint32) // executes it for the lanes of m
+	run     func(w *warp, in *inst, m uint32) // executes the instruction in the lanes of m
 	d       int32                             // destination
 	a, b, c int32                             // sources
-	e       int32                             // a fourth source; the members of what they execute as one
-	vec     []int32                           // registers of a vector, predicates that a test sets, targets of a jump
-	vec2    []int32                           // sources of a matrix product
+	e       int32                             // fourth source, or the member mask
+	vec     []int32                           // vector registers, destination predicates or branch targets
+	vec2    []int32                           // sources of an mma
 
-	// Of instructions on memory.
-	space  space
-	wide   bool   // the registers have 64 bits
-	signed bool   // loads extend the sign
-	cut    uint32 // the bits that a sign extends into
-	size   int32  // bytes of an element
-	form   int32  // of the address
-	form2  int32  // of a second address
-	off    uint64 // added to the address, or a constant of the instruction
-	off2   uint64 // added to the second address
+	// Fields of memory instructions.
+	space     space
+	wide      bool   // the registers have 64 bits
+	signed    bool   // loads sign-extend
+	widthMask uint32 // mask of the destination register's bits
+	size      int32  // bytes of an element
+	form      int32  // address form, such as address32
+	form2     int32  // form of the second address
+	off       uint64 // added to the address, or a constant of the instruction
+	off2      uint64 // added to the second address
 
-	kind int32  // which of the variants that run knows
-	not  uint32 // xor-ed to a predicate among the sources: all ones where it is negated
+	kind int32  // variant of the instruction, interpreted by run
+	not  uint32 // XORed with a source predicate: all ones if it is negated
 
-	// What run32 and the others apply to the operands: one of these is set.
+	// The lane function that run32 and similar functions call. Only one is set.
 	f32     func(d, a, b, c *slot32)
 	f64     func(d, a, b, c *slot64)
 	to64    func(d *slot64, a, b *slot32, c *slot64)
@@ -61,8 +60,8 @@ type inst struct {
 	test64  func(a, b *slot64) uint32
 }
 
-// The shapes of instructions that compute lane by lane. Each computes all lanes;
-// where only some are active, it does so aside, and only theirs are stored.
+// The run functions below execute elementwise instructions. They always compute all lanes. If some are
+// inactive, they compute into a scratch slot and merge the active lanes into the destination.
 
 func merge32(d, s *slot32, m uint32) {
 	for i := range d {
@@ -86,8 +85,8 @@ func run32(w *warp, in *inst, m uint32) {
 		in.f32(d, &w.r32[in.a], &w.r32[in.b], &w.r32[in.c])
 		return
 	}
-	in.f32(&w.aside32, &w.r32[in.a], &w.r32[in.b], &w.r32[in.c])
-	merge32(d, &w.aside32, m)
+	in.f32(&w.scratch32, &w.r32[in.a], &w.r32[in.b], &w.r32[in.c])
+	merge32(d, &w.scratch32, m)
 }
 
 func run64(w *warp, in *inst, m uint32) {
@@ -96,8 +95,8 @@ func run64(w *warp, in *inst, m uint32) {
 		in.f64(d, &w.r64[in.a], &w.r64[in.b], &w.r64[in.c])
 		return
 	}
-	in.f64(&w.aside64, &w.r64[in.a], &w.r64[in.b], &w.r64[in.c])
-	merge64(d, &w.aside64, m)
+	in.f64(&w.scratch64, &w.r64[in.a], &w.r64[in.b], &w.r64[in.c])
+	merge64(d, &w.scratch64, m)
 }
 
 func runTo64(w *warp, in *inst, m uint32) {
@@ -106,8 +105,8 @@ func runTo64(w *warp, in *inst, m uint32) {
 		in.to64(d, &w.r32[in.a], &w.r32[in.b], &w.r64[in.c])
 		return
 	}
-	in.to64(&w.aside64, &w.r32[in.a], &w.r32[in.b], &w.r64[in.c])
-	merge64(d, &w.aside64, m)
+	in.to64(&w.scratch64, &w.r32[in.a], &w.r32[in.b], &w.r64[in.c])
+	merge64(d, &w.scratch64, m)
 }
 
 func runTo32(w *warp, in *inst, m uint32) {
@@ -116,8 +115,8 @@ func runTo32(w *warp, in *inst, m uint32) {
 		in.to32(d, &w.r64[in.a], &w.r32[in.b])
 		return
 	}
-	in.to32(&w.aside32, &w.r64[in.a], &w.r32[in.b])
-	merge32(d, &w.aside32, m)
+	in.to32(&w.scratch32, &w.r64[in.a], &w.r32[in.b])
+	merge32(d, &w.scratch32, m)
 }
 
 func runShift64(w *warp, in *inst, m uint32) {
@@ -126,12 +125,12 @@ func runShift64(w *warp, in *inst, m uint32) {
 		in.shift64(d, &w.r64[in.a], &w.r32[in.b])
 		return
 	}
-	in.shift64(&w.aside64, &w.r64[in.a], &w.r32[in.b])
-	merge64(d, &w.aside64, m)
+	in.shift64(&w.scratch64, &w.r64[in.a], &w.r32[in.b])
+	merge64(d, &w.scratch64, m)
 }
 
-// runTest32 is setp. Kind is the combination with another predicate, e; the
-// predicate vec[0] is the first destination, vec[1] the second, of the opposite.
+// runTest32 executes setp. in.kind says how to combine the result with predicate in.e. vec[0] receives the
+// result and vec[1] its complement.
 func runTest32(w *warp, in *inst, m uint32) {
 	w.setPredicates(in, in.test32(&w.r32[in.a], &w.r32[in.b]), m)
 }
@@ -140,7 +139,7 @@ func runTest64(w *warp, in *inst, m uint32) {
 	w.setPredicates(in, in.test64(&w.r64[in.a], &w.r64[in.b]), m)
 }
 
-// The combinations of setp.
+// The Boolean operators with which setp combines its result.
 const (
 	plain int32 = iota
 	and

@@ -10,14 +10,15 @@ import (
 	"testing"
 )
 
-// edges are bits that are special to integers or floats.
+// edges holds integer and float bit patterns that are edge cases.
 var edges = []uint64{
 	0, 1, 2, 31, 32, 33, 63, 64, 255, 0x7fff, 0x8000, 0xffff, 0x10000, 0x7fffffff, 0x80000000, 0x80000001, 0xffffffff, 1 << 32, 1 << 63, 1<<63 - 1, math.MaxUint64,
 	0x00800000, 0x007fffff, 0x80000000, 0x3f800000, 0xbf800000, 0x7f7fffff, 0x7f800000, 0xff800000, 0x7fc00000, 0x7f800001, 0x4b000000, 0x4b000001, 0x33800000, 0x33800001,
 	0x3ff0000000000000, 0x7ff0000000000000, 0xfff0000000000000, 0x7ff8000000000000, 0x0010000000000000, 0x000fffffffffffff, 0x7fefffffffffffff,
 }
 
-// values draws operands of a width: edges, and bits of which floats come out near to each other.
+// values returns a random operand of the given width: an edge case, random bits, or a float of moderate
+// magnitude.
 func values(rng *rand.Rand, width int) uint64 {
 	var v uint64
 	switch rng.IntN(4) {
@@ -68,7 +69,8 @@ func program(text, shape string) string {
 	return b.String()
 }
 
-// check runs an instruction on random operands, in whole warps and in one that lacks lanes.
+// check runs an instruction on random operands, in full warps and in a partial one, and compares it with
+// the reference.
 func check(t *testing.T, rng *rand.Rand, i instruction, equal func(got, want uint64) bool) {
 	t.Helper()
 	const threads = 64 * 6
@@ -101,14 +103,14 @@ func check(t *testing.T, rng *rand.Rand, i instruction, equal func(got, want uin
 
 func same(got, want uint64) bool { return got == want }
 
-func TestIntegerInstructionsComputeWhatTheManualSays(t *testing.T) {
+func TestIntegerInstructionsMatchReference(t *testing.T) {
 	rng := random(t)
 	for _, i := range integers {
 		check(t, rng, i, same)
 	}
 }
 
-func TestFloatInstructionsRoundOnce(t *testing.T) {
+func TestFloatInstructionsAreCorrectlyRounded(t *testing.T) {
 	rng := random(t)
 	for _, i := range floats {
 		for range 4 {
@@ -117,7 +119,7 @@ func TestFloatInstructionsRoundOnce(t *testing.T) {
 	}
 }
 
-func TestAnyFunctionOfThreeBits(t *testing.T) {
+func TestLop3AllTruthTables(t *testing.T) {
 	rng := random(t)
 	for table := range uint64(256) {
 		i := instruction{"", "rrrr", func(a, b, c uint64) uint64 {
@@ -146,7 +148,7 @@ func TestAnyFunctionOfThreeBits(t *testing.T) {
 	}
 }
 
-func TestComparisonsKnowWhatIsNoNumber(t *testing.T) {
+func TestSetpComparisonsIncludingNaN(t *testing.T) {
 	rng := random(t)
 	ordered := map[string]func(x, y float64) bool{
 		"eq": func(x, y float64) bool { return x == y }, "ne": func(x, y float64) bool { return x < y || x > y },
@@ -198,7 +200,7 @@ func TestComparisonsKnowWhatIsNoNumber(t *testing.T) {
 	}
 }
 
-func TestAGuardedComparisonLeavesOtherLanesAlone(t *testing.T) {
+func TestPredicatedSetpLeavesInactiveLanesUnchanged(t *testing.T) {
 	r := perThread(t, `
 setp.eq.u32 %p2, %r1, %r1;
 setp.eq.u32 %p3, %r1, %r1;
@@ -221,7 +223,7 @@ or.b32 %r9, %r9, %r2;`, Launch{})
 	}
 }
 
-func TestApproximationsAreNearTheTruth(t *testing.T) {
+func TestApproxInstructionAccuracy(t *testing.T) {
 	rng := random(t)
 	near := func(got, want uint64) bool {
 		g, w := f32(got), f32(want)
@@ -254,7 +256,7 @@ func TestApproximationsAreNearTheTruth(t *testing.T) {
 	}
 }
 
-func TestTwoToThePowerIsRightOverItsWholeRange(t *testing.T) {
+func TestExp2AccuracyOverFullRange(t *testing.T) {
 	for x := float32(-152); x < 130; x += 0.00391 {
 		got, want := float64(math.Float32frombits(exp2(math.Float32bits(x)))), math.Exp2(float64(x))
 		if math.Abs(got-want) > 0x1.01p-24*want+0x1.01p-150 && !(math.IsInf(got, 1) && x >= 128) {
@@ -263,20 +265,20 @@ func TestTwoToThePowerIsRightOverItsWholeRange(t *testing.T) {
 	}
 }
 
-func TestTwoRoundingsAreOneInAnFMA(t *testing.T) {
+func TestFMAAvoidsDoubleRounding(t *testing.T) {
 	rng := random(t)
 	loop := float32Loop("fma", "rn", false)
 	bits := func(m, e int) uint32 { return math.Float32bits(float32(math.Ldexp(float64(m), e))) }
 	for range 2000 {
 		var d, a, b, c slot32
 		for i := range a {
-			// The product is half of c's last place but for some 2⁻⁴⁰ of that, which a float64 of the sum loses:
-			// a tie, where there is none.
+			// The product is within about 2⁻⁴⁰ of half an ulp of c. A float64 sum loses the difference and produces
+			// a false tie.
 			x, e := 1+rng.IntN(16), rng.IntN(60)-30
 			switch i % 3 {
 			case 0:
 				a[i], b[i], c[i] = bits(1<<23+x, e), bits(1<<23-x, -46), bits(1<<23+rng.IntN(1<<23), e+1)
-			case 1: // results without a leading one
+			case 1: // subnormal results
 				a[i], b[i], c[i] = bits(1<<23+x, -98), bits(1<<23-x, -98), bits(1<<8+rng.IntN(1<<12), -149)
 			default:
 				a[i], b[i], c[i] = bits(1<<23+rng.IntN(1<<23), e), bits(1<<23+rng.IntN(4), -23), bits(1<<23+rng.IntN(4), e-rng.IntN(60)+20)

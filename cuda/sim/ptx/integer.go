@@ -12,7 +12,7 @@ var integerDecoders = map[string]func(d *decoder, in *inst) error{
 	"sad": decodeArithmetic, "mul24": decodeMul24, "mad24": decodeMul24,
 }
 
-// decodeArithmetic decodes what integers and floats have in common.
+// decodeArithmetic decodes the arithmetic instructions that exist for both integers and floats.
 func decodeArithmetic(d *decoder, in *inst) error {
 	t := d.typ()
 	n, kind := typeBits(t)
@@ -27,7 +27,7 @@ func decodeArithmetic(d *decoder, in *inst) error {
 	if args == 0 {
 		args = 3
 	}
-	if err := d.count(args); err != nil {
+	if err := d.wantOperands(args); err != nil {
 		return err
 	}
 	signed := kind == 's'
@@ -71,7 +71,7 @@ func decodeArithmetic(d *decoder, in *inst) error {
 	return nil
 }
 
-// in16 makes an operation on 32 bits one on 16: its operands are extended, its result is cut.
+// in16 adapts a 32-bit operation to 16 bits by extending its operands and truncating its result.
 func in16(f func(d, a, b, c *slot32), signed bool) func(d, a, b, c *slot32) {
 	return func(d, a, b, c *slot32) {
 		if signed {
@@ -91,7 +91,7 @@ func in16(f func(d, a, b, c *slot32), signed bool) func(d, a, b, c *slot32) {
 	}
 }
 
-// decodeWide decodes products of twice the width.
+// decodeWide decodes mul.wide and mad.wide.
 func (d *decoder) decodeWide(in *inst, n int, signed bool) error {
 	if n == 64 {
 		return d.unknown()
@@ -158,7 +158,7 @@ func (d *decoder) decodeWide(in *inst, n int, signed bool) error {
 	return nil
 }
 
-// arithmetic32 returns the loop of an operation on 32 bits.
+// arithmetic32 returns the function that applies a 32-bit operation to all lanes.
 func arithmetic32(op, form string, signed bool) func(d, a, b, c *slot32) {
 	switch op {
 	case "add":
@@ -220,7 +220,7 @@ func arithmetic32(op, form string, signed bool) func(d, a, b, c *slot32) {
 		return signed32(op)
 	}
 	switch op {
-	case "div": // what PTX leaves undefined by zero is all ones, as devices give
+	case "div": // division by zero is undefined in PTX; GPUs return all ones
 		return each32(func(x, y uint32) uint32 {
 			if y == 0 {
 				return allLanes
@@ -308,7 +308,7 @@ func each32(f func(x, y uint32) uint32) func(d, a, b, c *slot32) {
 	}
 }
 
-// decodeMul24 decodes products of 24-bit numbers, of which only the low form is known.
+// decodeMul24 decodes mul24 and mad24. Only the .lo form is supported.
 func decodeMul24(d *decoder, in *inst) error {
 	n, kind := typeBits(d.typ())
 	if n != 32 || len(d.s.mods) != 2 || d.s.mods[0] != "lo" {
@@ -318,7 +318,7 @@ func decodeMul24(d *decoder, in *inst) error {
 	if d.s.op == "mad24" {
 		args = 4
 	}
-	if err := d.count(args); err != nil {
+	if err := d.wantOperands(args); err != nil {
 		return err
 	}
 	in.run = run32

@@ -10,7 +10,7 @@ func each64(f func(x, y uint64) uint64) func(d, a, b, c *slot64) {
 	}
 }
 
-// arithmetic64 returns the loop of an operation on 64 bits.
+// arithmetic64 returns the function that applies a 64-bit operation to all lanes.
 func arithmetic64(op, form string, signed bool) func(d, a, b, c *slot64) {
 	switch op {
 	case "add":

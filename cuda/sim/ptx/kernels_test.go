@@ -32,7 +32,7 @@ var compiled = sync.OnceValues(func() (map[string]*ptx.Kernel, error) {
 	return all, nil
 })
 
-// regions returns the memory of an operation's operands, of which those that it only writes count as never written.
+// regions returns the memory of an operation's operands. Write-only operands start out uninitialized.
 func regions(op device.Op) ptx.Regions {
 	var rs ptx.Regions
 	for _, o := range device.Operands(op) {
@@ -72,7 +72,7 @@ func run(op device.Op, how ptx.Launch) error {
 	return nil
 }
 
-// attention returns a forward of attention on fresh memory.
+// attention returns an attention forward operation on fresh memory.
 func attention(t testing.TB, seqLen, heads, size int) *device.Attention {
 	m := optest.NewMemory(t, rand.New(rand.NewPCG(1, 1)))
 	n := seqLen * heads * size
@@ -83,7 +83,7 @@ func attention(t testing.TB, seqLen, heads, size int) *device.Attention {
 	}
 }
 
-// cpuSeconds returns the processor time that this process has had: other work on the machine does not count.
+// cpuSeconds returns the CPU time of this process, which is unaffected by other load.
 func cpuSeconds() float64 {
 	var r unix.Rusage
 	if err := unix.Getrusage(unix.RUSAGE_SELF, &r); err != nil {
@@ -92,7 +92,7 @@ func cpuSeconds() float64 {
 	return float64(r.Utime.Nano()+r.Stime.Nano()) / 1e9
 }
 
-// BenchmarkAttentionForward prints the lane-instructions that one core executes in a second of its time.
+// BenchmarkAttentionForward reports the lane-instructions simulated per CPU second.
 func BenchmarkAttentionForward(b *testing.B) {
 	for _, size := range []int{64, 128} {
 		b.Run(fmt.Sprintf("head=%d", size), func(b *testing.B) {

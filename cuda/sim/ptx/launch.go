@@ -8,21 +8,21 @@ import (
 // Region is one live allocation of device memory.
 type Region struct {
 	Base  uint64 // device address of Bytes[0], a multiple of 256
-	Bytes []byte // what is stored; kernels write into it
+	Bytes []byte // the contents, which kernels modify in place
 
-	// Written holds one bit a byte, the byte i's in word i/64: whether
-	// something has been written to it. Reading a byte whose bit is not set is a
-	// fault. Kernels set bits as they store. Nil: all of it counts as written.
+	// Written has one bit per byte, that of byte i in word i/64, which is set once the byte has been written.
+	// Reading a byte whose bit is clear is a fault. Kernels set bits as they store. If nil, all bytes count as
+	// written.
 	Written []uint64
 
-	Name string // what it is, for reports
+	Name string // used in fault reports
 }
 
-// NewWritten returns the bits of n bytes of which none has been written.
+// NewWritten returns a Written bitmap for n uninitialized bytes.
 func NewWritten(n int) []uint64 { return make([]uint64, (n+63)/64) }
 
-// MarkWritten notes that n bytes from offset off have been written, by a copy
-// or a fill from outside a kernel. It must not run beside a kernel that uses the region.
+// MarkWritten marks n bytes at offset off as written, for a memcpy or memset outside a kernel. It must not
+// run concurrently with a kernel that uses the region.
 func (r *Region) MarkWritten(off, n int) {
 	if r.Written == nil {
 		return
@@ -40,9 +40,8 @@ func (r *Region) MarkWritten(off, n int) {
 
 // Memory is the device memory that kernels load from and store to.
 type Memory interface {
-	// Find returns the live allocation that holds the byte at addr. The error
-	// says what is there instead: nothing, or an allocation that has been freed.
-	// It is called by several goroutines at once.
+	// Find returns the live allocation that contains addr. Otherwise the error says whether the address is
+	// unallocated or freed. It is called concurrently.
 	Find(addr uint64) (*Region, error)
 }
 
@@ -60,52 +59,52 @@ func (rs Regions) Find(addr uint64) (*Region, error) {
 	return nil, fmt.Errorf("no allocation holds address %#x", addr)
 }
 
-// Order is the order in which blocks, and the warps of a block, take turns.
-// A kernel that is right gives the same bytes in each.
+// Order is the order in which blocks, and the warps of a block, are scheduled. A correct kernel gives
+// bit-identical results in every order.
 type Order uint8
 
 const (
-	Forward Order = iota // from the first
-	Reverse              // from the last
-	Random               // by Seed; warps are also interrupted between instructions
+	Forward Order = iota // ascending index
+	Reverse              // descending index
+	Random               // shuffled by Seed; warps are also preempted between instructions
 )
 
-// String names the order as a flag would.
+// String returns the order's name as a flag value.
 func (o Order) String() string { return [...]string{"forward", "reverse", "random"}[o] }
 
-// Launch is one start of a kernel.
+// Launch configures one launch of a kernel.
 type Launch struct {
 	Grid, Block [3]uint32
-	Shared      int    // bytes of dynamic shared memory a block
+	Shared      int    // bytes of dynamic shared memory per block
 	Args        []byte // the parameters, laid out as Kernel.Params says
 
 	Order Order
-	Seed  uint64 // of Random
+	Seed  uint64 // for Order Random
 
-	// Eager lets cp.async write at once. Otherwise its bytes arrive when the
-	// lane that issued it waits for them, and until then count as never written.
+	// Eager makes cp.async write immediately. Otherwise the bytes arrive when the issuing lane waits for them,
+	// and count as uninitialized until then.
 	Eager bool
 
-	// Races finds accesses of two threads to the same bytes, one of them at least a
-	// store, that no barrier puts in order: faults of kind Race, whatever order the
-	// accesses had here. That takes a few times as long, and Workers is then 1.
+	// Races enables data race detection: two threads access the same bytes, at least one of them writes, and
+	// no barrier orders the accesses. A race is a fault of kind Race, whichever order the accesses ran in.
+	// Detection is several times slower and forces Workers to 1.
 	Races bool
 
-	Workers int   // goroutines that run blocks; 0: as many as Go runs at once
-	Limit   int64 // the most instructions a warp may execute, against loops that never end; 0: no limit
+	Workers int   // goroutines that run blocks; 0 means GOMAXPROCS
+	Limit   int64 // maximum instructions per warp, to stop infinite loops; 0 means no limit
 
-	Stats *Stats // what is executed is added to it, if it is there
+	Stats *Stats // if not nil, accumulates execution counts
 
-	// Covered, if it is there, has an element for each line of the PTX: of line n that a warp
-	// executes, n-1 is set. Workers is then 1.
+	// Covered, if not nil, records coverage: element n-1 is set when a warp executes PTX line n. It forces
+	// Workers to 1.
 	Covered []bool
 }
 
 // Stats counts what launches executed.
 type Stats struct {
-	Instructions     int64 // by warps
-	LaneInstructions int64 // by lanes: each instruction times the lanes that executed it
-	Mma              int64 // matrix products, by warps
+	Instructions     int64 // counted per warp
+	LaneInstructions int64 // counted per lane
+	Mma              int64 // mma instructions, counted per warp
 	Read, Written    int64 // bytes of global memory, by all lanes; atomic operations count as writes
 }
 
@@ -113,18 +112,18 @@ type Stats struct {
 type Fault struct {
 	Kernel  string
 	Module  string    // name given to Parse
-	Line    int       // of the PTX
+	Line    int       // line in the PTX
 	Text    string    // the instruction
-	Source  string    // file:line of the CUDA source, where the PTX tells it
-	Block   [3]uint32 // of the grid
+	Source  string    // file:line of the CUDA source, if the PTX has line information
+	Block   [3]uint32 // block index in the grid
 	Warp    int
 	Lane    int    // the first lane concerned
-	Address uint64 // of a memory fault
+	Address uint64 // set for memory faults
 	Kind    Kind
 	What    string // one sentence, lanes and addresses included
 }
 
-// Error names all of it in one line.
+// Error formats the fault as one line.
 func (f *Fault) Error() string {
 	src := ""
 	if f.Source != "" {
@@ -134,18 +133,18 @@ func (f *Fault) Error() string {
 		f.Kernel, f.Module, f.Line, src, f.Block[0], f.Block[1], f.Block[2], f.Warp, f.Lane, f.Text, f.Kind, f.What)
 }
 
-// Kind classes faults.
+// Kind classifies faults.
 type Kind uint8
 
 const (
-	OutOfBounds  Kind = iota + 1 // of an allocation, of shared memory, or where there is none (freed memory, too)
+	OutOfBounds  Kind = iota + 1 // outside an allocation or shared memory, including freed memory
 	Misaligned                   // address not a multiple of the access' size
-	NeverWritten                 // reads what nobody has written, or what a cp.async has yet to write
+	NeverWritten                 // read of uninitialized memory, or of the target of a pending cp.async
 	ReadOnly                     // writes to constants or parameters
 	Divergent                    // barrier, shuffle, vote or matrix instruction that not all of its lanes reach
 	Deadlock                     // warps wait for each other
 	Endless                      // Launch.Limit is reached
-	Race                         // two accesses without an order, where Launch.Races looks for them
+	Race                         // unsynchronized accesses; detected only with Launch.Races
 	Undefined                    // anything else that PTX leaves undefined
 )
 

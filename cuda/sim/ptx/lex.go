@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// tokenKind classes tokens.
+// tokenKind classifies tokens.
 type tokenKind uint8
 
 const (
@@ -15,12 +15,12 @@ const (
 	tokenWord              // names, opcodes with their dots, registers: %r1, $L__BB0_2, ld.param.u64
 	tokenDot               // directives, with the dot: .reg
 	tokenInteger           // value in bits
-	tokenFloat             // value in bits, of wide (64) or not (32) bits
+	tokenFloat             // value in bits, as a float64 if wide and otherwise a float32
 	tokenString            // between double quotes
-	tokenMark              // one character
+	tokenMark              // one punctuation character
 )
 
-// token is one word of the text.
+// token is a lexical token of PTX.
 type token struct {
 	kind  tokenKind
 	text  string
@@ -28,10 +28,10 @@ type token struct {
 	start int // offset in the text
 	end   int
 	bits  uint64
-	wide  bool // of tokenFloat: the bits of a float64
+	wide  bool // for tokenFloat: bits holds a float64
 }
 
-// lexer cuts the text of a module into tokens.
+// lexer splits the text of a module into tokens.
 type lexer struct {
 	text string
 	pos  int
@@ -42,7 +42,7 @@ func isWord(c byte) bool {
 	return c == '_' || c == '$' || c == '%' || c == '.' || c >= '0' && c <= '9' || c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c == ':'
 }
 
-// skip passes white space and comments.
+// skip skips white space and comments.
 func (l *lexer) skip() error {
 	for l.pos < len(l.text) {
 		rest := l.text[l.pos:]
@@ -103,7 +103,7 @@ func (l *lexer) next() (token, error) {
 			t.kind = tokenDot
 		}
 		for end < len(l.text) && isWord(l.text[end]) {
-			if l.text[end] == ':' { // a pair belongs to a word, as in L1::no_allocate; one ends a label
+			if l.text[end] == ':' { // "::" is part of a word (L1::no_allocate); ":" ends a label
 				if end+1 == len(l.text) || l.text[end+1] != ':' {
 					break
 				}

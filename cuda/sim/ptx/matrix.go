@@ -8,18 +8,18 @@ import (
 	"unsafe"
 )
 
-// fragments are the operands of a matrix product, as the lanes hold them: those
-// of the PTX manual, "Matrix Fragments for mma.m16n8k16". Lane 4g+t holds, of c,
-// columns 2t (registers 0 and 2) and 2t+1 (1 and 3) of rows g (0 and 1) and g+8;
-// of a, columns 2t and 2t+1 of rows g (0) and g+8 (1), and the same eight columns
-// on (2 and 3).
+// fragments holds the operands of an mma in the per-lane layout of the PTX manual, "Matrix Fragments for
+// mma.m16n8k16". Of c, lane 4g+t holds columns 2t (registers 0 and 2) and 2t+1 (1 and 3) of rows g (0 and
+// 1) and g+8. Of a, it holds columns 2t and 2t+1 of rows g (register 0) and g+8 (1), and the same eight
+// columns further right (2 and 3).
 type fragments struct {
 	a, c, d [4]*slot32
-	// b is gathered: of each row the four even columns, and then the odd ones, as a row of c is held.
+	// b is gathered from the lanes. Each row has its four even columns and then its odd ones, to match the
+	// layout of c.
 	b [16][8]float32
 }
 
-// decodeMma decodes mma.sync of bf16 with sums in float32, 16×8×16 and 16×8×8.
+// decodeMma decodes mma.sync with bf16 inputs and float32 accumulators, in the shapes m16n8k16 and m16n8k8.
 func decodeMma(d *decoder, in *inst) error {
 	s := d.s
 	form := strings.Join(s.mods, ".")
@@ -31,7 +31,7 @@ func decodeMma(d *decoder, in *inst) error {
 	default:
 		return d.unknown()
 	}
-	if err := d.count(4); err != nil {
+	if err := d.wantOperands(4); err != nil {
 		return err
 	}
 	sizes := []int{4, k / 4, k / 8, 4}
@@ -58,12 +58,12 @@ func decodeMma(d *decoder, in *inst) error {
 		}
 	}
 	in.size = int32(k)
-	in.control, in.run = together, multiply
+	in.control, in.run = warpWide, multiply
 	return nil
 }
 
-// multiply computes a matrix product. Products are exact in float32; they are
-// added to c in the order of k. A device may add in another order and with other rounding.
+// multiply executes an mma. Products are exact in float32 and are added to c in order of k. A GPU may add
+// in a different order and round differently.
 func multiply(w *warp, in *inst, m uint32) {
 	if m != allLanes {
 		w.fail(Divergent, 0, "a matrix product needs 32 lanes, and the warp has %08x", m)
@@ -91,11 +91,11 @@ func multiply(w *warp, in *inst, m uint32) {
 	product(x, k)
 }
 
-// productGo computes d = a·b + c with k products an element, in the order of k.
-// Lanes 4g to 4g+3 are read before they are written, so d may be a or c.
+// productGo computes d = a·b + c with inner dimension k, summing in order of k. Lanes 4g to 4g+3 are read
+// before they are written, so d may alias a or c.
 func productGo(x *fragments, k int) {
 	for g := 0; g < 32; g += 4 {
-		var sums [4][4]float32 // of c's registers, in four lanes
+		var sums [4][4]float32 // indexed by register of c and by lane
 		for j := range sums {
 			for i := range 4 {
 				sums[j][i] = math.Float32frombits(x.c[j][g+i])
@@ -118,7 +118,7 @@ func productGo(x *fragments, k int) {
 	}
 }
 
-// canonical returns the bits of a float; what is no number has one form.
+// canonical returns the bits of f, with NaN canonicalized.
 func canonical(f float32) uint32 {
 	if f != f {
 		return nan32
@@ -135,7 +135,7 @@ func decodeLdmatrix(d *decoder, in *inst) error {
 	if n == 0 {
 		return d.unknown()
 	}
-	if err := d.count(2); err != nil {
+	if err := d.wantOperands(2); err != nil {
 		return err
 	}
 	list := s.args[0].list
@@ -151,20 +151,20 @@ func decodeLdmatrix(d *decoder, in *inst) error {
 			return err
 		}
 	}
-	in.control, in.run = together, loadMatrix
+	in.control, in.run = warpWide, loadMatrix
 	if d.has("trans") {
 		in.run = loadTransposed
 	}
 	return d.decodeAddress(&in.form, &in.a, &in.off, s.args[1])
 }
 
-// rows finds the rows of the matrices: lane 8j+i has the address of row i of matrix j.
+// rows resolves the row addresses of an ldmatrix: lane 8j+i has the address of row i of matrix j.
 func (w *warp) rows(in *inst, m uint32) bool {
 	if m != allLanes {
 		w.fail(Divergent, 0, "a matrix load needs 32 lanes, and the warp has %08x", m)
 		return false
 	}
-	w.compute(&w.aside64, in.form, in.a, in.off)
+	w.addresses(&w.scratch64, in.form, in.a, in.off)
 	return w.resolve(shared, allLanes>>(32-8*len(in.vec)), 16, reads)
 }
 
@@ -194,15 +194,15 @@ func loadTransposed(w *warp, in *inst, m uint32) {
 	}
 }
 
-// decodeMovmatrix decodes the transposition of an 8×8 matrix that lanes hold.
+// decodeMovmatrix decodes movmatrix, which transposes an 8×8 matrix held in registers.
 func decodeMovmatrix(d *decoder, in *inst) error {
 	if strings.Join(d.s.mods, ".") != "sync.aligned.m8n8.trans.b16" {
 		return d.unknown()
 	}
-	if err := d.count(2); err != nil {
+	if err := d.wantOperands(2); err != nil {
 		return err
 	}
-	in.control = together
+	in.control = warpWide
 	in.run = func(w *warp, in *inst, m uint32) {
 		if m != allLanes {
 			w.fail(Divergent, 0, "a matrix needs 32 lanes, and the warp has %08x", m)

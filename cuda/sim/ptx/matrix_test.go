@@ -17,8 +17,8 @@ import (
 //go:embed testdata/gemm.ptx
 var gemmText string
 
-// halves draws n numbers in bf16.
-func halves(rng *rand.Rand, n int) ([]byte, []float32) {
+// randomBF16 returns n random bf16 values, as bytes and as floats.
+func randomBF16(rng *rand.Rand, n int) ([]byte, []float32) {
 	b, f := make([]byte, 2*n), make([]float32, n)
 	for i := range f {
 		v := toBF16(float32(rng.NormFloat64()))
@@ -28,7 +28,7 @@ func halves(rng *rand.Rand, n int) ([]byte, []float32) {
 	return b, f
 }
 
-// gemm multiplies with the kernel of testdata.
+// gemm runs the GEMM kernel in text, which is gemmText or a mutation of it.
 func gemm(text string, a, b []byte, m, n, k int, l Launch) ([]byte, error) {
 	module, err := Parse("gemm.ptx", text)
 	if err != nil {
@@ -44,12 +44,12 @@ func gemm(text string, a, b []byte, m, n, k int, l Launch) ([]byte, error) {
 	return out.Bytes, err
 }
 
-func TestAPipelinedProductIsRightInEveryOrder(t *testing.T) {
+func TestPipelinedGEMMIsCorrectInEverySchedule(t *testing.T) {
 	rng := random(t)
 	for _, shape := range [][3]int{{64, 64, 32}, {128, 64, 96}, {64, 192, 160}} {
 		m, n, k := shape[0], shape[1], shape[2]
-		a, af := halves(rng, m*k)
-		b, bf := halves(rng, k*n)
+		a, af := randomBF16(rng, m*k)
+		b, bf := randomBF16(rng, k*n)
 		var first []byte
 		for _, l := range []Launch{{}, {Order: Reverse}, {Order: Random, Seed: rng.Uint64()}, {Eager: true}, {Eager: true, Order: Reverse, Workers: 3}} {
 			c, err := gemm(gemmText, a, b, m, n, k, l)
@@ -80,10 +80,10 @@ func TestAPipelinedProductIsRightInEveryOrder(t *testing.T) {
 	}
 }
 
-func TestMistakesInAPipelineAreFound(t *testing.T) {
+func TestInjectedGEMMPipelineBugsAreDetected(t *testing.T) {
 	rng := random(t)
-	a, _ := halves(rng, 64*160)
-	b, _ := halves(rng, 160*64)
+	a, _ := randomBF16(rng, 64*160)
+	b, _ := randomBF16(rng, 160*64)
 	right, err := gemm(gemmText, a, b, 64, 64, 160, Launch{})
 	if err != nil {
 		t.Fatal(err)
@@ -113,7 +113,7 @@ func TestMistakesInAPipelineAreFound(t *testing.T) {
 	}
 }
 
-// swapOperands exchanges the first two registers of A in every product.
+// swapOperands swaps the first two registers of A in every mma.
 func swapOperands(text string) string {
 	var lines []string
 	for line := range strings.Lines(text) {
@@ -129,7 +129,7 @@ func swapOperands(text string) string {
 	return strings.Join(lines, "")
 }
 
-func TestASumOverShufflesIsThatOfItsTree(t *testing.T) {
+func TestShuffleReductionMatchesTreeSum(t *testing.T) {
 	rng := random(t)
 	m, err := Parse("gemm.ptx", gemmText)
 	if err != nil {
@@ -171,14 +171,15 @@ func TestASumOverShufflesIsThatOfItsTree(t *testing.T) {
 	}
 }
 
-func TestSmallProductsAndTheirFragments(t *testing.T) {
+func TestMMAFragmentLayout(t *testing.T) {
 	rng := random(t)
 	for i, k := range []int{8, 16, 16} {
-		a, af := halves(rng, 16*k) // row by row
-		b, bf := halves(rng, 8*k)  // column by column, so that pairs are side by side in both
+		a, af := randomBF16(rng, 16*k) // row-major
+		b, bf := randomBF16(rng, 8*k)  // column-major, so that pairs along k are adjacent in both
 		var body strings.Builder
 		body.WriteString("shr.u32 %r2, %r1, 2;\nand.b32 %r3, %r1, 3;\nmov.f32 %f5, 0f3F800000;\n")
-		// Lane 4g+t loads its fragments by the manual's tables: of a, rows g and g+8, columns 2t and 8+2t; of b, the same of columns.
+		// Lane 4g+t loads its fragments as the PTX manual specifies: rows g and g+8 and columns 2t and 8+2t of a,
+		// and the transposed positions of b.
 		load := func(register, row, column, base int) string {
 			fmt.Fprintf(&body, "mad.lo.u32 %%r4, %%r2, %d, %d;\nmad.lo.u32 %%r4, %%r3, 4, %%r4;\ncvt.u64.u32 %%rd3, %%r4;\nadd.s64 %%rd3, %%rd3, %%rd1;\nld.global.b32 %%r%d, [%%rd3+%d];\n",
 				2*k, 2*(row*k+column), register, base)
@@ -192,7 +193,7 @@ func TestSmallProductsAndTheirFragments(t *testing.T) {
 			bs = append(bs, load(20+j, 0, 8*j, len(a)))
 		}
 		result := []string{"%f1", "%f2", "%f3", "%f4"}
-		if i == 2 { // the result may take the place of an operand
+		if i == 2 { // the result may alias an operand
 			result = as
 		}
 		fmt.Fprintf(&body, "mma.sync.aligned.m16n8k%d.row.col.f32.bf16.bf16.f32 {%s}, {%s}, {%s}, {%%f5,%%f5,%%f5,%%f5};\n",
@@ -217,7 +218,7 @@ func TestSmallProductsAndTheirFragments(t *testing.T) {
 	}
 }
 
-func TestTheFastProductIsTheSlowOneToTheBit(t *testing.T) {
+func TestAssemblyMMAIsBitIdenticalToGo(t *testing.T) {
 	rng := random(t)
 	for range 200 {
 		var a, c, got, want [4]slot32
@@ -255,7 +256,7 @@ func TestTheFastProductIsTheSlowOneToTheBit(t *testing.T) {
 	}
 }
 
-func TestAsynchronousCopiesFillWithZeros(t *testing.T) {
+func TestCpAsyncZeroFillsPartialCopies(t *testing.T) {
 	in := make([]byte, 64)
 	for i := range in {
 		in[i] = byte(i + 1)
@@ -269,7 +270,7 @@ mov.u32 %%r3, s;
 cp.async.cg.shared.global.L2::128B [%%r3], [%%rd1+%d], 16, %d;
 cp.async.wait_all;
 ld.shared.v2.u64 {%%rd3, %%rd4}, [%%r3];
-st.global.v2.u64 [%%rd2], {%%rd3, %%rd4};`, 16+1000*16*bit(length == 0), length)) // of no bytes, the source may be anywhere
+st.global.v2.u64 [%%rd2], {%%rd3, %%rd4};`, 16+1000*16*bit(length == 0), length)) // a zero-length source may be invalid
 			out, err := launch(k, Launch{Eager: eager}, in, 16)
 			if err != nil {
 				t.Fatal(err)

@@ -13,8 +13,8 @@ var memoryDecoders = map[string]func(d *decoder, in *inst) error{
 
 var spaces = map[string]space{"global": global, "shared": shared, "local": local, "param": param, "const": constant}
 
-// hint says whether a modifier of a load or store changes no value: caching,
-// order towards other threads, which blocks that share nothing but atomics do not see.
+// hint reports whether a load or store modifier can be ignored. These are cache hints and memory-ordering
+// qualifiers, which blocks that share only atomics cannot observe.
 func hint(m string) bool {
 	return slices.Contains([]string{
 		"ca", "cg", "cs", "lu", "cv", "wb", "wt", "nc", "volatile", "weak", "relaxed", "acquire", "release", "acq_rel",
@@ -45,7 +45,7 @@ func decodeAccess(d *decoder, in *inst) error {
 	if vector*n > 128 {
 		return d.unknown()
 	}
-	if err := d.count(2); err != nil {
+	if err := d.wantOperands(2); err != nil {
 		return err
 	}
 	write := s.op == "st"
@@ -66,7 +66,7 @@ func decodeAccess(d *decoder, in *inst) error {
 	in.size = int32(n / 8)
 	in.vec = make([]int32, len(elements))
 	in.signed = kind == 's'
-	width := n // of the registers, which may be wider than memory
+	width := n // register width, which may exceed the width in memory
 	for _, e := range elements {
 		if e.kind == operandRegister && kind != 'f' {
 			width = max(width, e.reg.bits)
@@ -84,7 +84,7 @@ func decodeAccess(d *decoder, in *inst) error {
 		}
 	}
 	in.wide = width == 64
-	in.cut = ^uint32(0) >> max(0, 32-width)
+	in.widthMask = ^uint32(0) >> max(0, 32-width)
 	in.run = load
 	if write {
 		in.run = store
@@ -100,12 +100,12 @@ func decodePrefetch(d *decoder, in *inst) error {
 	return d.decodeAddress(&form, &in.a, &in.off, d.s.args[0])
 }
 
-// decodeFence accepts fences: here memory is seen in one order.
+// decodeFence decodes fences as no-ops, because simulated memory is sequentially consistent.
 func decodeFence(d *decoder, _ *inst) error {
-	if err := d.only("cta", "gl", "gpu", "sys", "sc", "acq_rel"); err != nil {
+	if err := d.allowMods("cta", "gl", "gpu", "sys", "sc", "acq_rel"); err != nil {
 		return err
 	}
-	return d.count(0)
+	return d.wantOperands(0)
 }
 
 // decodeCopy decodes the forms of cp.async.
@@ -115,12 +115,12 @@ func decodeCopy(d *decoder, in *inst) error {
 	switch form {
 	case "async.commit_group":
 		in.run = commitGroup
-		return d.count(0)
+		return d.wantOperands(0)
 	case "async.wait_all":
 		in.run = waitAll
-		return d.count(0)
+		return d.wantOperands(0)
 	case "async.wait_group":
-		if err := d.count(1); err != nil {
+		if err := d.wantOperands(1); err != nil {
 			return err
 		}
 		if s.args[0].kind != operandImmediate || s.args[0].bits > 1<<20 {
@@ -138,7 +138,7 @@ func decodeCopy(d *decoder, in *inst) error {
 		}
 	}
 	if len(s.args) != 3 && len(s.args) != 4 {
-		return d.count(3)
+		return d.wantOperands(3)
 	}
 	size := s.args[2]
 	if size.kind != operandImmediate || size.bits != 4 && size.bits != 8 && size.bits != 16 || s.mods[1] == "cg" && size.bits != 16 {

@@ -7,14 +7,14 @@ import (
 	"unsafe"
 )
 
-// The forms of an address: a constant, or that with a register added to it.
+// The address forms: a constant, or a constant plus a 32- or 64-bit register.
 const (
 	addressConstant int32 = iota
 	address32
 	address64
 )
 
-// decodeAddress makes an instruction compute the addresses of an operand.
+// decodeAddress decodes an address operand into its form, base register and offset.
 func (d *decoder) decodeAddress(form, field *int32, off *uint64, o operand) error {
 	if o.kind != operandAddress {
 		return errNoAddress
@@ -34,8 +34,8 @@ func (d *decoder) decodeAddress(form, field *int32, off *uint64, o operand) erro
 	return nil
 }
 
-// compute fills in the addresses that an instruction accesses.
-func (w *warp) compute(a *[32]uint64, form, field int32, off uint64) {
+// addresses computes the address that each lane accesses.
+func (w *warp) addresses(a *[32]uint64, form, field int32, off uint64) {
 	switch form {
 	case address64:
 		r := &w.r64[field]
@@ -54,10 +54,10 @@ func (w *warp) compute(a *[32]uint64, form, field int32, off uint64) {
 	}
 }
 
-// resolve finds the bytes of w.aside64's addresses for the lanes of m, checks the
-// access, and sets w.address. It reports whether there was no fault.
-func (w *warp) resolve(s space, m uint32, size uint64, how touch) bool {
-	a := &w.aside64
+// resolve checks an access to the addresses in w.scratch64 for the lanes of m, and sets w.address to the
+// host pointers. It returns false after a fault.
+func (w *warp) resolve(s space, m uint32, size uint64, how accessKind) bool {
+	a := &w.scratch64
 	var odd uint64
 	if m == allLanes {
 		for _, v := range a {
@@ -111,23 +111,23 @@ func (w *warp) resolve(s space, m uint32, size uint64, how touch) bool {
 		(of[param] == 0 || w.resolveParam(of[param], size, how))
 }
 
-func (w *warp) resolveShared(m uint32, size uint64, how touch) bool {
+func (w *warp) resolveShared(m uint32, size uint64, how accessKind) bool {
 	b := w.block
-	last := b.addresses - sharedStart - size // may wrap below zero, to a size that the next check catches
-	if b.addresses-sharedStart < size {
-		w.fail(OutOfBounds, bits.TrailingZeros32(m), "the block has %d bytes of shared memory", b.addresses-sharedStart)
+	last := b.sharedEnd - sharedStart - size // may underflow; the next check catches that case
+	if b.sharedEnd-sharedStart < size {
+		w.fail(OutOfBounds, bits.TrailingZeros32(m), "the block has %d bytes of shared memory", b.sharedEnd-sharedStart)
 		return false
 	}
-	base := unsafe.Pointer(unsafe.SliceData(b.memoryOf))
+	base := unsafe.Pointer(unsafe.SliceData(b.sharedMem))
 	ones := uint64(1)<<size - 1
-	for i := range w.aside64 {
+	for i := range w.scratch64 {
 		if m>>i&1 == 0 {
 			continue
 		}
-		o := w.aside64[i] - sharedStart
+		o := w.scratch64[i] - sharedStart
 		if o > last {
-			w.fail(OutOfBounds, i, "lane %d accesses %d bytes of shared memory at offset %d of %d", i, size, int64(o), b.addresses-sharedStart)
-			w.fault.Address = w.aside64[i]
+			w.fail(OutOfBounds, i, "lane %d accesses %d bytes of shared memory at offset %d of %d", i, size, int64(o), b.sharedEnd-sharedStart)
+			w.fault.Address = w.scratch64[i]
 			return false
 		}
 		mask := ones << (o % 64)
@@ -136,7 +136,7 @@ func (w *warp) resolveShared(m uint32, size uint64, how touch) bool {
 			*word |= mask
 		} else if *word&mask != mask {
 			w.fail(NeverWritten, i, "lane %d reads %d bytes of shared memory at offset %d that %s", i, size, o, b.whyUnwritten(o, size))
-			w.fault.Address = w.aside64[i]
+			w.fault.Address = w.scratch64[i]
 			return false
 		}
 		w.address[i] = (*byte)(unsafe.Add(base, o))
@@ -156,7 +156,7 @@ func (b *block) whyUnwritten(o, size uint64) string {
 	return "nothing has written"
 }
 
-func (w *warp) resolveGlobal(m uint32, size uint64, how touch) bool {
+func (w *warp) resolveGlobal(m uint32, size uint64, how accessKind) bool {
 	if n := int64(size) * int64(bits.OnesCount32(m)); how == reads {
 		w.read += n
 	} else {
@@ -164,11 +164,11 @@ func (w *warp) resolveGlobal(m uint32, size uint64, how touch) bool {
 	}
 	ones := uint64(1)<<size - 1
 	r := w.recent[0]
-	for i := range w.aside64 {
+	for i := range w.scratch64 {
 		if m>>i&1 == 0 {
 			continue
 		}
-		v := w.aside64[i]
+		v := w.scratch64[i]
 		if r == nil || v-r.Base > uint64(len(r.Bytes))-size || uint64(len(r.Bytes)) < size {
 			if r = w.region(i, v, size, how != reads); r == nil {
 				return false
@@ -192,7 +192,7 @@ func (w *warp) resolveGlobal(m uint32, size uint64, how touch) bool {
 	return w.block.races == nil || w.block.races.globalAccess(w, m, size, how)
 }
 
-// region returns the region that holds an access, nil after a fault.
+// region returns the region that contains an access, or nil after a fault.
 func (w *warp) region(lane int, v, size uint64, write bool) *Region {
 	for i, r := range w.recent {
 		if r != nil && v-r.Base < uint64(len(r.Bytes)) && uint64(len(r.Bytes))-(v-r.Base) >= size {
@@ -226,7 +226,7 @@ func (w *warp) region(lane int, v, size uint64, write bool) *Region {
 		return nil
 	}
 	if v&windowMask == dataWindow {
-		return r // not kept among the recent ones: a write to a constant must be seen
+		return r // not cached in w.recent, so that a write to a constant is still detected
 	}
 	copy(w.recent[1:], w.recent[:])
 	w.recent[0] = r
@@ -235,11 +235,11 @@ func (w *warp) region(lane int, v, size uint64, write bool) *Region {
 
 func (w *warp) resolveLocal(m uint32, size uint64) bool {
 	n := uint64(w.block.kernel.Local)
-	for i := range w.aside64 {
+	for i := range w.scratch64 {
 		if m>>i&1 == 0 {
 			continue
 		}
-		o := w.aside64[i]
+		o := w.scratch64[i]
 		if o >= n || n-o < size {
 			w.fail(OutOfBounds, i, "lane %d accesses %d bytes of local memory at offset %d of %d", i, size, o, n)
 			w.fault.Address = o
@@ -250,14 +250,14 @@ func (w *warp) resolveLocal(m uint32, size uint64) bool {
 	return true
 }
 
-func (w *warp) resolveParam(m uint32, size uint64, how touch) bool {
+func (w *warp) resolveParam(m uint32, size uint64, how accessKind) bool {
 	args := w.block.launch.Args
 	n := uint64(w.block.kernel.ArgsSize)
-	for i := range w.aside64 {
+	for i := range w.scratch64 {
 		if m>>i&1 == 0 {
 			continue
 		}
-		o := w.aside64[i]
+		o := w.scratch64[i]
 		if how != reads {
 			w.fail(ReadOnly, i, "lane %d writes to a parameter", i)
 			return false
@@ -274,7 +274,7 @@ func (w *warp) resolveParam(m uint32, size uint64, how touch) bool {
 
 // load reads elements into the registers in.vec.
 func load(w *warp, in *inst, m uint32) {
-	w.compute(&w.aside64, in.form, in.a, in.off)
+	w.addresses(&w.scratch64, in.form, in.a, in.off)
 	if !w.resolve(in.space, m, uint64(int(in.size)*len(in.vec)), reads) {
 		return
 	}
@@ -332,7 +332,7 @@ func (w *warp) loadElement(in *inst, r int32, off uintptr, m uint32) {
 				p := unsafe.Add(unsafe.Pointer(w.address[i]), off)
 				d[i] = uint32(*(*uint16)(p))
 				if in.signed {
-					d[i] = uint32(int32(*(*int16)(p))) & in.cut
+					d[i] = uint32(int32(*(*int16)(p))) & in.widthMask
 				}
 			}
 		}
@@ -342,7 +342,7 @@ func (w *warp) loadElement(in *inst, r int32, off uintptr, m uint32) {
 				p := unsafe.Add(unsafe.Pointer(w.address[i]), off)
 				d[i] = uint32(*(*uint8)(p))
 				if in.signed {
-					d[i] = uint32(int32(*(*int8)(p))) & in.cut
+					d[i] = uint32(int32(*(*int8)(p))) & in.widthMask
 				}
 			}
 		}
@@ -351,7 +351,7 @@ func (w *warp) loadElement(in *inst, r int32, off uintptr, m uint32) {
 
 // store writes the registers in.vec.
 func store(w *warp, in *inst, m uint32) {
-	w.compute(&w.aside64, in.form, in.a, in.off)
+	w.addresses(&w.scratch64, in.form, in.a, in.off)
 	if !w.resolve(in.space, m, uint64(int(in.size)*len(in.vec)), writes) {
 		return
 	}

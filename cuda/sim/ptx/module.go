@@ -17,30 +17,30 @@ type Param struct {
 	Size, Align, Offset int // bytes; the offset counts within Launch.Args
 }
 
-// Kernel is one entry point, ready to run. It may run several times at once.
+// Kernel is one entry point, ready to run. It is safe for concurrent launches.
 type Kernel struct {
 	Name       string
 	Params     []Param
 	ArgsSize   int    // bytes of Launch.Args
-	Shared     int    // bytes of static shared memory a block
-	Local      int    // bytes of local memory a thread
-	MaxThreads uint32 // of a block, as __launch_bounds__ says; 0: not said
-	MinBlocks  uint32 // of a multiprocessor at a time, as it says too; 0: not said
+	Shared     int    // bytes of static shared memory per block
+	Local      int    // bytes of local memory per thread
+	MaxThreads uint32 // threads per block, from __launch_bounds__; 0 if unspecified
+	MinBlocks  uint32 // blocks per SM, from __launch_bounds__; 0 if unspecified
 
-	module   *Module
-	places   []place   // where each instruction was written, for reports
-	idle     sync.Pool // blocks that have run
-	files    map[int]string
-	code     []inst
-	specials []special
-	truths   []int32  // pinned predicates that are true
-	r32      []slot32 // initial contents of the pinned 32-bit registers
-	r64      []slot64
-	regs     [3]int // slots of each class that a warp needs
-	dynamic  int    // where dynamic shared memory begins
+	module    *Module
+	positions []position // source position of each instruction, for fault reports
+	idle      sync.Pool  // reusable block states
+	files     map[int]string
+	code      []inst
+	specials  []special
+	truePreds []int32  // pinned predicates that are true
+	r32       []slot32 // initial contents of the pinned 32-bit registers
+	r64       []slot64
+	regs      [3]int // slots of each class that a warp needs
+	dynamic   int    // offset of dynamic shared memory
 }
 
-// The address windows. Addresses of device memory lie below them.
+// Windows of the generic address space. Device memory addresses lie below them.
 const (
 	windowBits   = 56
 	sharedWindow = uint64(1) << windowBits
@@ -49,36 +49,35 @@ const (
 	dataWindow   = uint64(4) << windowBits
 	windowMask   = ^(uint64(1)<<windowBits - 1)
 
-	// sharedStart is the first address of a block's shared memory within its
-	// window. On devices of compute capability 9 the first KB is the system's; so
-	// an address of zero is a mistake here too.
+	// sharedStart is the address of a block's shared memory within its window. Compute capability 9 reserves
+	// the first KB, so address zero is invalid here too.
 	sharedStart = 1024
 )
 
-// location is a place in the CUDA source.
+// location is a position in the CUDA source.
 type location struct {
 	file, line int
 }
 
-// place is where an instruction was written.
-type place struct {
+// position is the PTX line, CUDA location and text of an instruction.
+type position struct {
 	line int
 	loc  location
 	text string
 }
 
-// statement is an instruction as written.
+// statement is a parsed instruction that has not been decoded yet.
 type statement struct {
-	place
+	position
 	guard *register
 	not   bool // the guard is negated
 	op    string
-	mods  []string // what follows the opcode's first dot, split at the dots
+	mods  []string // the opcode's dot-separated modifiers
 	args  []operand
 	scope *scope
 }
 
-// operandKind classes operands.
+// operandKind classifies operands.
 type operandKind uint8
 
 const (
@@ -93,24 +92,24 @@ const (
 	operandSpecial // %tid.x
 )
 
-// operand is one operand of an instruction as written.
+// operand is a parsed operand of a statement.
 type operand struct {
 	kind operandKind
 	name string    // as written
-	reg  *register // of a register, or of an address' base
-	sym  *symbol   // of a symbol, or of an address' base
-	bits uint64    // of an immediate
-	wide bool      // of a float immediate
-	off  int64     // of an address
+	reg  *register // the register, or the base register of an address
+	sym  *symbol   // the symbol, or the base symbol of an address
+	bits uint64    // value of an immediate
+	wide bool      // the float immediate is a float64
+	off  int64     // offset of an address
 	not  bool      // !p
-	list []operand // of vectors and pairs
+	list []operand // elements of a vector or pair
 }
 
-// class says where a register is kept.
+// class selects the register file that holds a register.
 type class uint8
 
 const (
-	predicate class = iota // one bit a lane
+	predicate class = iota // one bit per lane
 	narrow                 // up to 32 bits
 	wide                   // 64 bits
 )
@@ -148,7 +147,7 @@ type scope struct {
 	parent  *scope
 	regs    map[string]*register
 	symbols map[string]*symbol
-	labels  map[string]int // to the index of the next instruction
+	labels  map[string]int // index of the instruction after each label
 }
 
 func newScope(parent *scope) *scope {

@@ -15,13 +15,13 @@ var moveDecoders = map[string]func(d *decoder, in *inst) error{
 func copy32(d, a, _, _ *slot32) { *d = *a }
 func copy64(d, a, _, _ *slot64) { *d = *a }
 
-// decodeMove decodes mov, of one value or of parts into a whole and back.
+// decodeMove decodes mov, including the forms that pack and unpack vectors.
 func decodeMove(d *decoder, in *inst) error {
 	n, _ := typeBits(d.typ())
 	if n == 0 || n == 8 || len(d.s.mods) != 1 {
 		return d.unknown()
 	}
-	if err := d.count(2); err != nil {
+	if err := d.wantOperands(2); err != nil {
 		return err
 	}
 	to, from := d.s.args[0], d.s.args[1]
@@ -54,7 +54,7 @@ func decodeMove(d *decoder, in *inst) error {
 	return d.uniform(in, n)
 }
 
-// decodePack decodes mov.b32 d, {a, b}: the first is lowest.
+// decodePack decodes mov.b32 d, {a, b}. The first element is least significant.
 func (d *decoder) decodePack(in *inst, n int, to, from operand) error {
 	part := n / len(from.list)
 	if part < 16 || part*len(from.list) != n {
@@ -130,7 +130,7 @@ func decodeSelect(d *decoder, in *inst) error {
 	if n < 16 || kind == 'p' || len(d.s.mods) != 1 {
 		return d.unknown()
 	}
-	if err := d.count(4); err != nil {
+	if err := d.wantOperands(4); err != nil {
 		return err
 	}
 	if err := d.source(&in.e, d.s.args[3], 1); err != nil {
@@ -184,7 +184,7 @@ func decodeSelectSign(d *decoder, in *inst) error {
 	if n < 32 {
 		return d.unknown()
 	}
-	if err := d.count(4); err != nil {
+	if err := d.wantOperands(4); err != nil {
 		return err
 	}
 	if err := d.source(&in.e, d.s.args[3], 32); err != nil {
@@ -220,7 +220,7 @@ func decodeSelectSign(d *decoder, in *inst) error {
 	return d.uniform(in, n)
 }
 
-// decodeCvta decodes the change between generic addresses and those of a space.
+// decodeCvta decodes cvta, which converts between generic and state-space addresses.
 func decodeCvta(d *decoder, in *inst) error {
 	mods := d.s.mods
 	to := len(mods) > 0 && mods[0] == "to"
@@ -230,7 +230,7 @@ func decodeCvta(d *decoder, in *inst) error {
 	if len(mods) != 2 || mods[1] != "u64" {
 		return d.unknown()
 	}
-	if err := d.count(2); err != nil {
+	if err := d.wantOperands(2); err != nil {
 		return err
 	}
 	window := map[string]uint64{"global": 0, "const": 0, "shared": sharedWindow, "local": localWindow, "param": paramWindow}
@@ -265,7 +265,7 @@ func decodeIsSpace(d *decoder, in *inst) error {
 	default:
 		return d.unknown()
 	}
-	if err := d.count(2); err != nil {
+	if err := d.wantOperands(2); err != nil {
 		return err
 	}
 	if err := d.source(&in.a, d.s.args[1], 64); err != nil {
@@ -285,7 +285,7 @@ func decodeIsSpace(d *decoder, in *inst) error {
 	return d.dest(&in.vec[0], d.s.args[0], 1)
 }
 
-// decodeTestp decodes tests of what kind of float a number is.
+// decodeTestp decodes testp, which classifies a float.
 func decodeTestp(d *decoder, in *inst) error {
 	if len(d.s.mods) != 2 || d.s.mods[1] != "f32" {
 		return d.unknown()
@@ -301,7 +301,7 @@ func decodeTestp(d *decoder, in *inst) error {
 	if f == nil {
 		return d.unknown()
 	}
-	if err := d.count(2); err != nil {
+	if err := d.wantOperands(2); err != nil {
 		return err
 	}
 	if err := d.source(&in.a, d.s.args[1], 32); err != nil {
@@ -344,7 +344,7 @@ func decodeSet(d *decoder, in *inst) error {
 	if test == nil {
 		return d.unknown()
 	}
-	if err := d.count(3); err != nil {
+	if err := d.wantOperands(3); err != nil {
 		return err
 	}
 	in.run = run32

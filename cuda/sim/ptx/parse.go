@@ -15,7 +15,7 @@ type parser struct {
 	files  map[int]string
 	loc    location
 
-	sharedSize int        // of the module's own static shared variables
+	sharedSize int        // bytes of static shared memory at module scope
 	dynamic    []variable // .extern .shared
 	kernels    []*body
 	dataNext   uint64
@@ -23,16 +23,15 @@ type parser struct {
 	registerCount int
 }
 
-// body is a kernel that has been read and is yet to be decoded.
+// body is a kernel that has been parsed but not decoded.
 type body struct {
 	kernel     *Kernel
 	statements []statement
 	scope      *scope
 }
 
-// Parse reads the text of a module and makes its kernels ready to run. The name
-// stands for the text in errors and faults. What it does not know is refused by
-// name and line: instructions, types, directives.
+// Parse parses a PTX module and makes its kernels ready to run. The name identifies the module in errors
+// and faults. Unsupported instructions, types and directives are reported with their name and line.
 func Parse(name, text string) (*Module, error) {
 	p := &parser{
 		lex:      lexer{text: text, line: 1},
@@ -59,7 +58,7 @@ func (p *parser) parse() error {
 	if p.module.Version == "" {
 		return fmt.Errorf("line 1: a module begins with .version")
 	}
-	for _, b := range p.kernels { // after the text, as files may be named at its end
+	for _, b := range p.kernels { // decoded last, because .file directives may come at the end
 		if err := decodeKernel(b, p.files); err != nil {
 			return err
 		}
@@ -80,7 +79,7 @@ func (p *parser) is(text string) bool {
 	return p.tok.text == text && p.tok.kind != tokenString
 }
 
-// accept passes the token if it is that text.
+// accept consumes the current token if it equals text.
 func (p *parser) accept(text string) (bool, error) {
 	if !p.is(text) {
 		return false, nil
@@ -168,7 +167,7 @@ func (p *parser) topLevel() error {
 	return p.errorf("%s is not supported at the top", p.tok.text)
 }
 
-// fileDirective reads .file 1 "name", with time and size that may follow.
+// fileDirective parses .file 1 "name", with an optional timestamp and size.
 func (p *parser) fileDirective() error {
 	if err := p.advance(); err != nil {
 		return err
@@ -195,7 +194,7 @@ func (p *parser) fileDirective() error {
 	return nil
 }
 
-// locDirective reads .loc file line column, and passes what tells of inlining.
+// locDirective parses .loc file line column, and skips its inlining attributes.
 func (p *parser) locDirective() error {
 	if err := p.advance(); err != nil {
 		return err
@@ -207,7 +206,7 @@ func (p *parser) locDirective() error {
 			return err
 		}
 	}
-	if n[1] > 0 { // line 0: code that no line asked for
+	if n[1] > 0 { // line 0 marks compiler-generated code
 		p.loc = location{n[0], n[1]}
 	}
 	for p.is(",") || p.is("function_name") || p.is("inlined_at") {
@@ -240,7 +239,7 @@ func (p *parser) locDirective() error {
 	return nil
 }
 
-// section passes a section of debugging information.
+// section skips a section of debugging information.
 func (p *parser) section() error {
 	for !p.is("{") {
 		if p.tok.kind == tokenEnd {
@@ -327,8 +326,8 @@ func (p *parser) entry() error {
 	}
 	k.dynamic = roundUp(k.Shared, align)
 	for _, v := range p.dynamic {
-		// The statements of this kernel refer to a copy of the symbol, as the
-		// address depends on what else the kernel keeps in shared memory.
+		// Each kernel has its own copy of the symbol, because the address depends on the kernel's static shared
+		// memory.
 		b.scope.symbols[v.name].addr = uint64(sharedStart + k.dynamic)
 	}
 	p.module.Kernels[name] = k

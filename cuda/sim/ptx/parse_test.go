@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestWhatIsNotKnownIsRefusedByNameAndLine(t *testing.T) {
+func TestParseErrorsNameTheProblemAndLine(t *testing.T) {
 	for name, c := range map[string]struct{ before, body, want string }{
 		"an unknown instruction":         {"", "frobnicate.s32 %r1, %r2;", "line 18: unknown instruction frobnicate.s32"},
 		"a line after a long comment":    {"", "/* one\ntwo\n*/ // three\nfoo;", "line 21: unknown instruction foo"},
@@ -55,7 +55,7 @@ func TestWhatIsNotKnownIsRefusedByNameAndLine(t *testing.T) {
 	}
 }
 
-func TestAModuleTellsItsKernelsAndTheirParameters(t *testing.T) {
+func TestParseReportsKernelsAndParameters(t *testing.T) {
 	m, err := Parse("m.ptx", `.version 8.2
 .target sm_80, debug
 .address_size 64
@@ -97,7 +97,7 @@ lines */
 	}
 }
 
-func TestDynamicSharedMemoryFollowsTheStatic(t *testing.T) {
+func TestDynamicSharedMemoryFollowsStatic(t *testing.T) {
 	k := kernel(t, ".extern .shared .align 16 .b8 dyn[];\n.shared .align 4 .b8 s[20];", `
 mov.u32 %r2, dyn;
 mov.u32 %r3, s;
@@ -115,7 +115,7 @@ st.shared.u32 [dyn+32], %r4;`)
 	}
 }
 
-func TestNamesOfABlockHideThoseAroundIt(t *testing.T) {
+func TestInnerScopeShadowsOuterNames(t *testing.T) {
 	r := perThread(t, `
 mov.u32 %r3, 1;
 { .reg .b32 %r3; .reg .pred p; mov.u32 %r3, 5; setp.eq.u32 p, %r3, 5; @p bra L; trap; L: mov.u32 %r4, %r3; }
@@ -128,7 +128,7 @@ mad.lo.u32 %r9, %r4, 10, %r3;`, Launch{})
 	}
 }
 
-// BenchmarkParse is of a text of about 1,600 lines.
+// BenchmarkParse parses a module of about 1,600 lines.
 func BenchmarkParse(b *testing.B) {
 	b.SetBytes(int64(len(gemmText)))
 	for b.Loop() {
@@ -147,7 +147,7 @@ func FuzzParse(f *testing.F) {
 		if err != nil {
 			return
 		}
-		for _, k := range m.Kernels { // what was accepted may be wrong, and must not bring down the interpreter
+		for _, k := range m.Kernels { // a kernel that parses may fault, but must not panic the interpreter
 			l := Launch{Grid: [3]uint32{2, 1, 1}, Block: [3]uint32{40, 1, 1}, Args: make([]byte, k.ArgsSize), Shared: 64, Limit: 200}
 			_ = k.Run(l, Regions{{Base: 1 << 20, Bytes: make([]byte, 4096), Name: "x"}})
 		}

@@ -1,7 +1,7 @@
 package ptx
 
-// product is productGo, four elements at a time, with the same roundings: half
-// of the time that attention takes was spent in it.
+// product is an SSE version of productGo with identical rounding. productGo took half of the time of a
+// simulated attention kernel.
 //
 //go:noescape
 func product(x *fragments, k int)

@@ -2,7 +2,7 @@
 
 // func product(x *fragments, k int)
 //
-// SSE, which every amd64 has. Rows g and g+8 of c at a time: X0 and X1 are the
+// Uses only SSE, which every amd64 has. Rows g and g+8 of c at a time: X0 and X1 are the
 // even and the odd columns of the one, X2 and X3 of the other. Registers of the
 // lanes are read in place: the pointers of a are at 0(DI), of c at 32(DI), of d at
 // 64(DI); b is at 96(DI).
@@ -83,7 +83,7 @@ pair:                               // two columns of a, two rows of b
 	SUBQ $8, R11
 	JNZ  eight
 
-	// What is no number gets its one form.
+	// Canonicalize NaNs.
 	MOVQ   64(DI), R9
 	MOVAPS X0, X4
 	CMPPS  X0, X4, $3

@@ -6,85 +6,85 @@ import (
 	"math/bits"
 )
 
-// touch says how an instruction accesses memory.
-type touch uint8
+// accessKind says how an instruction accesses memory.
+type accessKind uint8
 
 const (
-	reads   touch = iota
-	writes        // stores
-	changes       // atomic operations, which may meet each other
-	copies        // cp.async, which writes at any time until its lane has waited for it
-	touches
+	reads   accessKind = iota
+	writes             // stores
+	updates            // atomic operations, which do not conflict with each other
+	copies             // cp.async, which may write at any time until its lane waits for it
+	numAccessKinds
 )
 
-// String completes "which lane 3 has".
-func (t touch) String() string {
+// String returns the verb phrase that follows "which lane 3 has" in a race report.
+func (t accessKind) String() string {
 	return [...]string{"read", "written", "changed", "begun to write asynchronously"}[t]
 }
 
-// meets says, for each touch, which others of the same bytes it must have an order with.
-var meets = [touches][touches]bool{
-	reads:   {writes: true, changes: true, copies: true},
-	writes:  {reads: true, writes: true, changes: true, copies: true},
-	changes: {reads: true, writes: true, copies: true},
-	copies:  {reads: true, writes: true, changes: true, copies: true},
+// conflicts says which pairs of access kinds race if they touch the same bytes without synchronization.
+var conflicts = [numAccessKinds][numAccessKinds]bool{
+	reads:   {writes: true, updates: true, copies: true},
+	writes:  {reads: true, writes: true, updates: true, copies: true},
+	updates: {reads: true, writes: true, copies: true},
+	copies:  {reads: true, writes: true, updates: true, copies: true},
 }
 
-// races finds accesses of two threads to the same bytes, not both of them reads, that no barrier puts in order,
-// whatever order they had in this run. What is before what is the manual's "causality order", as far as
-// barriers make it: a barrier of a block orders all that its threads have done and will do, bar.warp.sync
-// orders what the lanes of its mask do. Shuffles, votes and matrix instructions order registers and no memory.
-// Blocks of a launch have no order. Each word of four bytes has a list of those accesses that a later one may
-// need an order with, as in Flanagan and Freund, "FastTrack" (PLDI 2009).
-type races struct {
+// raceDetector finds conflicting accesses of two threads to the same bytes that no barrier orders,
+// whichever order they ran in. Happens-before is the part of the PTX manual's "causality order" that
+// barriers establish: a block barrier orders the accesses of all its threads, and bar.warp.sync those of
+// the lanes in its mask. Shuffles, votes and matrix instructions do not order memory. The blocks of a
+// launch are unordered. Each four-byte word has a list of the accesses that a later one may conflict with,
+// as in Flanagan and Freund, "FastTrack" (PLDI 2009).
+type raceDetector struct {
 	kernel  *Kernel
-	block   uint32 // which of those that have run, from 1
+	block   uint32 // sequence number of the running block, from 1
 	clocks  []clocks
-	records []record // of the block; 0 ends a list
-	free    int32    // a list of records that are no longer needed
+	records []record // accesses of the running block; index 0 ends a list
+	free    int32    // head of the free list of records
 	shared  []cell
 	global  map[*Region][]cell
 }
 
-// clocks are the times that a warp knows of, its own among them. What a warp did in an epoch that another knows
-// of is done, for that one. Within a warp, ticks are the same between lanes.
+// clocks holds the vector clocks of a warp. An access happens before another warp's if that warp's clock
+// has reached the access's epoch. Ticks do the same between the lanes of one warp.
 type clocks struct {
-	epochs [32]uint32     // of warps: an own one ends at a barrier of the block
-	ticks  [32][32]uint32 // of lanes, as each lane knows them: an own one ends at a barrier of the warp
+	epochs [32]uint32     // per warp; a warp's own entry advances at a block barrier
+	ticks  [32][32]uint32 // per lane and lane; a lane's own entry advances at a warp barrier
 }
 
-// never is when a copy ends that nobody has waited for.
+// never is the timestamp of a cp.async that has not been waited for.
 const never = math.MaxUint32
 
-// record is an access of lanes of one warp.
+// record is an access to one word by lanes of one warp.
 type record struct {
 	next        int32
 	pc          int32
 	lanes       uint32
 	epoch, tick uint32
 	warp        uint8
-	bytes       uint8 // of the word, a bit each
-	how         touch
+	bytes       uint8 // mask of the accessed bytes of the word
+	how         accessKind
 }
 
-// cell is what is known of a word.
+// cell is the shadow state of one word of memory.
 type cell struct {
-	block        uint32 // whose records and now are
+	block        uint32 // the block that list and now refer to
 	list         int32
-	now          [touches]uint8 // bytes that this block has accessed
-	before       [touches]uint8 // bytes that others have, which have ended
-	pc, beforePC [touches]int32 // the last to do so
+	now          [numAccessKinds]uint8 // bytes that this block has accessed
+	before       [numAccessKinds]uint8 // bytes that earlier blocks have accessed
+	pc, beforePC [numAccessKinds]int32 // the last instruction that did so
 }
 
-func newRaces(b *block) *races {
-	return &races{
+func newRaceDetector(b *block) *raceDetector {
+	return &raceDetector{
 		kernel: b.kernel, clocks: make([]clocks, len(b.warps)), records: make([]record, 1),
-		shared: make([]cell, (len(b.memoryOf)+3)/4), global: map[*Region][]cell{},
+		shared: make([]cell, (len(b.sharedMem)+3)/4), global: map[*Region][]cell{},
 	}
 }
 
-// begin begins another block.
-func (r *races) begin() {
+// begin resets the detector for the next block.
+func (r *raceDetector) begin() {
 	r.block++
 	r.records, r.free = r.records[:1], 0
 	for i := range r.clocks {
@@ -97,8 +97,9 @@ func (r *races) begin() {
 	}
 }
 
-// arrive gives a barrier the times that a warp knows. What the warp does from now on is not before those that leave.
-func (r *races) arrive(w int, m *meeting) {
+// arrive merges a warp's vector clock into a barrier and starts the warp's next epoch, so its later
+// accesses are not ordered by this barrier.
+func (r *raceDetector) arrive(w int, m *barrierState) {
 	c := &r.clocks[w]
 	for i, e := range c.epochs {
 		m.epochs[i] = max(m.epochs[i], e)
@@ -106,17 +107,17 @@ func (r *races) arrive(w int, m *meeting) {
 	c.epochs[w]++
 }
 
-// leave gives a warp that has waited at a barrier the times that were brought there.
-func (r *races) leave(w *warp, m *meeting) {
+// leave merges a barrier's vector clock into that of a warp that waited there.
+func (r *raceDetector) leave(w *warp, m *barrierState) {
 	c := &r.clocks[w.index]
 	for i, e := range m.epochs {
 		c.epochs[i] = max(c.epochs[i], e)
 	}
-	r.together(w.index, w.exists)
+	r.syncLanes(w.index, w.exists)
 }
 
-// together is a barrier of lanes of a warp.
-func (r *races) together(w int, lanes uint32) {
+// syncLanes records a barrier among the given lanes of a warp.
+func (r *raceDetector) syncLanes(w int, lanes uint32) {
 	c := &r.clocks[w]
 	var all [32]uint32
 	for m := lanes; m != 0; m &= m - 1 {
@@ -131,8 +132,8 @@ func (r *races) together(w int, lanes uint32) {
 	}
 }
 
-// isBefore says whether an access is before all that a lane does now.
-func (r *races) isBefore(a *record, w int, lane int) bool {
+// isBefore reports whether access a happens before the current instruction of a lane.
+func (r *raceDetector) isBefore(a *record, w int, lane int) bool {
 	if int(a.warp) != w {
 		return r.clocks[w].epochs[a.warp] >= a.epoch
 	}
@@ -148,11 +149,11 @@ func (r *races) isBefore(a *record, w int, lane int) bool {
 	return true
 }
 
-// sharedAccess notes what the lanes of m access in shared memory, and reports whether all of it has an order.
-func (r *races) sharedAccess(w *warp, m uint32, size uint64, how touch) bool {
+// sharedAccess records the shared memory accesses of the lanes of m. It returns false if it finds a race.
+func (r *raceDetector) sharedAccess(w *warp, m uint32, size uint64, how accessKind) bool {
 	for ; m != 0; m &= m - 1 {
 		lane := bits.TrailingZeros32(m)
-		off := w.aside64[lane] - sharedStart
+		off := w.scratch64[lane] - sharedStart
 		if !r.access(w, lane, r.shared, false, off, size, how, "shared memory") {
 			return false
 		}
@@ -160,11 +161,11 @@ func (r *races) sharedAccess(w *warp, m uint32, size uint64, how touch) bool {
 	return true
 }
 
-// globalAccess is sharedAccess' sister.
-func (r *races) globalAccess(w *warp, m uint32, size uint64, how touch) bool {
+// globalAccess is like sharedAccess for global memory.
+func (r *raceDetector) globalAccess(w *warp, m uint32, size uint64, how accessKind) bool {
 	for ; m != 0; m &= m - 1 {
 		lane := bits.TrailingZeros32(m)
-		v := w.aside64[lane]
+		v := w.scratch64[lane]
 		region := w.region(lane, v, size, how != reads)
 		if region == nil {
 			return false
@@ -181,23 +182,23 @@ func (r *races) globalAccess(w *warp, m uint32, size uint64, how touch) bool {
 	return true
 }
 
-// access notes one lane's access.
-func (r *races) access(w *warp, lane int, cells []cell, shows bool, off, size uint64, how touch, place string) bool {
+// access records one lane's access. It returns false if it finds a race.
+func (r *raceDetector) access(w *warp, lane int, cells []cell, acrossBlocks bool, off, size uint64, how accessKind, place string) bool {
 	for end := off + size; off < end; {
 		n := min(4-off%4, end-off)
 		b := uint8(1<<n-1) << (off % 4)
 		c := &cells[off/4]
 		if c.block != r.block {
 			for t := range c.now {
-				if shows && c.now[t] != 0 {
+				if acrossBlocks && c.now[t] != 0 {
 					c.before[t] |= c.now[t]
 					c.beforePC[t] = c.pc[t]
 				}
 			}
-			c.block, c.list, c.now = r.block, 0, [touches]uint8{}
+			c.block, c.list, c.now = r.block, 0, [numAccessKinds]uint8{}
 		}
-		for t := range touches {
-			if c.before[t]&b != 0 && meets[how][t] {
+		for t := range numAccessKinds {
+			if c.before[t]&b != 0 && conflicts[how][t] {
 				r.report(w, lane, how, off, n, place, fmt.Sprintf("another block has %v", t), c.beforePC[t], "blocks have no order")
 				return false
 			}
@@ -222,7 +223,7 @@ func (r *races) access(w *warp, lane int, cells []cell, shows bool, off, size ui
 	return true
 }
 
-func (r *races) report(w *warp, lane int, how touch, off, n uint64, place, who string, pc int32, why string) {
+func (r *raceDetector) report(w *warp, lane int, how accessKind, off, n uint64, place, who string, pc int32, why string) {
 	at := r.kernel.fault(pc, Race, "")
 	source := at.Source
 	if source != "" {
@@ -233,8 +234,8 @@ func (r *races) report(w *warp, lane int, how touch, off, n uint64, place, who s
 		lane, doing, n, place, off, who, at.Line, source, at.Text, why)
 }
 
-// word adds an access to the list of a word, and returns one of it that has no order with it.
-func (r *races) word(c *cell, w *warp, lane int, b uint8, how touch) *record {
+// word adds an access to a word's list. It returns a conflicting unordered access, if there is one.
+func (r *raceDetector) word(c *cell, w *warp, lane int, b uint8, how accessKind) *record {
 	t := &r.clocks[w.index]
 	now := record{
 		pc: w.pc, lanes: 1 << lane, epoch: t.epochs[w.index], tick: t.ticks[lane][lane], warp: uint8(w.index), bytes: b, how: how,
@@ -252,12 +253,12 @@ func (r *races) word(c *cell, w *warp, lane int, b uint8, how touch) *record {
 		}
 		before := r.isBefore(a, w.index, lane)
 		switch {
-		case !before && meets[how][a.how]:
+		case !before && conflicts[how][a.how]:
 			return a
 		case a.warp == now.warp && a.how == how && a.epoch == now.epoch && a.tick == now.tick && a.bytes == b:
 			same = a
 		case before && a.bytes&^b == 0 && (how == writes || how == copies || how == a.how):
-			// Whatever needs an order with a needs one with this access, too.
+			// Any access that races with a also races with this one, so a can be dropped.
 			*link = a.next
 			a.next, r.free = r.free, at
 			continue
@@ -281,8 +282,9 @@ func (r *races) word(c *cell, w *warp, lane int, b uint8, how touch) *record {
 	return nil
 }
 
-// landed turns a lane's asynchronous copy, which it has now waited for, into what it has written now.
-func (r *races) landed(w *warp, copied *asyncCopy) {
+// copyCompleted turns the record of a cp.async that its lane has waited for into an ordinary write at the
+// current time.
+func (r *raceDetector) copyCompleted(w *warp, copied *asyncCopy) {
 	t := &r.clocks[w.index]
 	for word := copied.at / 4; word < (copied.at+uint32(copied.size))/4; word++ {
 		for at := r.shared[word].list; at != 0; at = r.records[at].next {

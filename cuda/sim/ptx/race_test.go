@@ -5,16 +5,16 @@ import (
 	"testing"
 )
 
-// raceCases are bodies of kernels over shared memory s of 4096 bytes. %r2 is the thread's own word of it, %r4
-// that of its neighbour in the warp, %r6 that of the same lane in the next warp of two. Each also says with
-// what in the place of ORDER it is right.
+// raceCases are kernel bodies that use 4096 bytes of shared memory s. %r2 is the address of the thread's
+// own word, %r4 that of the neighboring lane, and %r6 that of the same lane in the other warp. Each case
+// lists replacements for ORDER that race (wrong) and that do not (right).
 var raceCases = map[string]struct {
 	body  string
-	wrong []string // in place of ORDER
+	wrong []string // replacements for ORDER
 	right []string
 	shape Launch
-	text  string // of the instruction that is reported, where wrong
-	what  string // part of the report
+	text  string // the instruction that a race is reported at
+	what  string // substring of the report
 }{
 	"a lane reads what its neighbour has written": {
 		body:  "st.shared.u32 [%r2], %r1;\nORDER\nld.shared.u32 %r9, [%r4];",
@@ -33,7 +33,7 @@ var raceCases = map[string]struct {
 		wrong: []string{""}, right: []string{"bar.warp.sync -1;"},
 		text: "ld.shared.u32 %r9, [%r4]", what: "which lane 31 has written",
 	},
-	"lanes hand on what others have written": { // 0 to 1, and 1 to 2: so 0's is there for 2
+	"lanes hand on what others have written": { // happens-before is transitive: lane 0 to 1 to 2
 		body: "setp.eq.u32 %p1, %r1, 0;\n@%p1 st.shared.u32 [s], 5;\nsetp.gt.u32 %p2, %r1, 1;\nsetp.gt.u32 %p3, %r1, 2;\n" +
 			"@%p2 bra A;\nbar.warp.sync 3;\nA:\n@%p1 bra END;\n@%p3 bra END;\nORDER\nsetp.eq.u32 %p4, %r1, 2;\n@%p4 ld.shared.u32 %r9, [s];\nEND:",
 		wrong: []string{""}, right: []string{"bar.warp.sync 6;"},
@@ -126,7 +126,7 @@ mov.u32 %r8, 0;
 mov.u32 %r9, 0;
 `
 
-func TestAccessesWithoutAnOrderAreFoundInAnyOrder(t *testing.T) {
+func TestRacesAreDetectedInEverySchedule(t *testing.T) {
 	for name, c := range raceCases {
 		try := func(order string, wrong bool) {
 			k := kernel(t, ".shared .align 16 .b8 s[4096];", raceAddresses+strings.ReplaceAll(c.body, "ORDER", order))
@@ -157,10 +157,10 @@ func TestAccessesWithoutAnOrderAreFoundInAnyOrder(t *testing.T) {
 	}
 }
 
-func TestAPipelineHasNoRaceUntilAnInstructionIsMissing(t *testing.T) {
+func TestGEMMPipelineRacesOnlyWhenSyncIsRemoved(t *testing.T) {
 	rng := random(t)
-	a, _ := halves(rng, 64*160)
-	b, _ := halves(rng, 160*64)
+	a, _ := randomBF16(rng, 64*160)
+	b, _ := randomBF16(rng, 160*64)
 	for _, eager := range []bool{false, true} {
 		if _, err := gemm(gemmText, a, b, 64, 64, 160, Launch{Races: true, Eager: eager}); err != nil {
 			t.Errorf("eager %v: %v", eager, err)
@@ -175,7 +175,7 @@ func TestAPipelineHasNoRaceUntilAnInstructionIsMissing(t *testing.T) {
 	}
 }
 
-func TestARaceNamesBothPlacesOfTheSource(t *testing.T) {
+func TestRaceReportsBothSourceLines(t *testing.T) {
 	k := kernel(t, "", `
 .shared .align 4 .b8 s[256];
 .loc 1 7 1

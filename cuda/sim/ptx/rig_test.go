@@ -12,10 +12,10 @@ import (
 	"time"
 )
 
-// seedVariable is the one that other random tests of this module use.
+// seedVariable is the environment variable that sets the seed, as in the module's other random tests.
 const seedVariable = "GOFSDP_SEED"
 
-// random returns random numbers; a failing test prints the command that repeats them.
+// random returns a random number generator. A failing test logs the command that reproduces its seed.
 func random(t *testing.T) *rand.Rand {
 	t.Helper()
 	seed := uint64(time.Now().UnixNano())
@@ -33,14 +33,14 @@ func random(t *testing.T) *rand.Rand {
 	return rand.New(rand.NewPCG(seed, 0))
 }
 
-// Where the regions of tests are.
+// Base addresses of the input and output regions.
 const (
 	inBase  = 1 << 20
 	outBase = 1 << 24
 )
 
-// module wraps the body of a kernel k(in, out) with registers of all classes.
-// The body begins on line 19 where before is one line.
+// module wraps body in a kernel k(in, out) that declares registers of all classes. If before is one line,
+// the body begins on line 19.
 func module(before, body string) string {
 	return `.version 8.2
 .target sm_80
@@ -65,7 +65,7 @@ ret;
 `
 }
 
-// kernel compiles a body.
+// kernel parses body as a kernel.
 func kernel(t testing.TB, before, body string) *Kernel {
 	t.Helper()
 	m, err := Parse("test.ptx", module(before, body))
@@ -75,7 +75,7 @@ func kernel(t testing.TB, before, body string) *Kernel {
 	return m.Kernels["k"]
 }
 
-// launch runs k on in, and returns what it wrote to out, of n bytes.
+// launch runs k on the input in and returns its n bytes of output.
 func launch(k *Kernel, l Launch, in []byte, n int) ([]byte, error) {
 	if l.Grid == ([3]uint32{}) {
 		l.Grid = [3]uint32{1, 1, 1}
@@ -93,7 +93,7 @@ func launch(k *Kernel, l Launch, in []byte, n int) ([]byte, error) {
 	return out.Bytes, err
 }
 
-// heap is a Memory that knows what was freed.
+// heap is a Memory with one freed allocation.
 type heap struct {
 	Regions
 	freed *Region
@@ -106,7 +106,7 @@ func (h heap) Find(addr uint64) (*Region, error) {
 	return h.Regions.Find(addr)
 }
 
-// words lays 32-bit numbers out as memory.
+// words encodes 32-bit values in little-endian order.
 func words(v ...uint32) []byte {
 	var b []byte
 	for _, x := range v {
@@ -115,7 +115,7 @@ func words(v ...uint32) []byte {
 	return b
 }
 
-// word reads 32-bit number i.
+// word returns the ith 32-bit value of b.
 func word(b []byte, i int) uint32 { return binary.LittleEndian.Uint32(b[4*i:]) }
 
 // mustFail returns the fault of a launch.
@@ -128,7 +128,7 @@ func mustFail(t *testing.T, err error) *Fault {
 	return f
 }
 
-// perThread runs a body in a warp that leaves a 32-bit result in %r9, and returns the 32 results.
+// perThread runs a kernel body that leaves a 32-bit result in %r9, and returns each thread's result.
 func perThread(t *testing.T, body string, l Launch) []uint32 {
 	t.Helper()
 	k := kernel(t, "", body+`

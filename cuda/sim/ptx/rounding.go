@@ -2,11 +2,11 @@ package ptx
 
 import "math"
 
-// Rounding once what a double cannot hold, and in the directions that a processor
-// would have to be told.
+// This file implements correctly rounded results that a float64 cannot hold exactly, and the directed
+// rounding modes that Go does not expose.
 
-// toOdd returns p + z, where what does not fit sets the last bit. Rounding that
-// once more is as rounding the exact sum once (Boldo and Melquiond, 2008).
+// toOdd returns p + z rounded to odd: an inexact result has its last bit set. Rounding it again gives the
+// same result as rounding the exact sum once (Boldo and Melquiond, 2008).
 func toOdd(p, z float64) float64 {
 	s := p + z
 	if math.IsInf(s, 0) || s != s {
@@ -28,7 +28,7 @@ func toOdd(p, z float64) float64 {
 	return math.Float64frombits(u)
 }
 
-// directed returns the loops that round toward zero, down or up.
+// directed returns the lane function of op for rounding toward zero, down or up.
 func directed(op, rounding string) func(d, a, b, c *slot32) {
 	return func(d, a, b, c *slot32) {
 		for i := range d {
@@ -53,7 +53,7 @@ func directed(op, rounding string) func(d, a, b, c *slot32) {
 	}
 }
 
-// round32 rounds in a direction.
+// round32 rounds s to float32 with the given PTX rounding mode.
 func round32(s float64, rounding string) float32 {
 	v := float32(s)
 	if math.IsInf(s, 0) {

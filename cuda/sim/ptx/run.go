@@ -8,12 +8,12 @@ import (
 	"sync/atomic"
 )
 
-// MaxShared is the most shared memory, static and dynamic, that a block may have: 227 KB, as on
-// devices of compute capability 9. That a kernel also fits smaller ones is for its own tests.
+// MaxShared is the maximum static plus dynamic shared memory of a block: 227 KB, as on compute capability
+// 9. A kernel's own tests must check that it fits smaller GPUs.
 const MaxShared = 227 << 10
 
-// Run executes the kernel on the memory and returns when all blocks have ended.
-// A *Fault is what a block did wrong; other blocks may have run by then.
+// Run executes the kernel on m and returns when all blocks have ended. It returns a *Fault if a block
+// faults; other blocks may have run by then.
 func (k *Kernel) Run(l Launch, m Memory) error {
 	if err := k.check(&l); err != nil {
 		return fmt.Errorf("kernel %s: %w", k.Name, err)
@@ -38,7 +38,7 @@ func (k *Kernel) Run(l Launch, m Memory) error {
 	}
 	workers = int(min(uint64(workers), blocks))
 	if l.Races || l.Covered != nil {
-		workers = 1 // what blocks that have ended did is known to the next
+		workers = 1 // each block must see what the earlier blocks recorded
 	}
 	var next atomic.Uint64
 	var failed atomic.Bool
@@ -46,7 +46,7 @@ func (k *Kernel) Run(l Launch, m Memory) error {
 	stats := make([]Stats, workers)
 	work := func(i int) {
 		b := k.block(&l, m)
-		defer k.keep(b)
+		defer k.release(b)
 		for !failed.Load() {
 			at := next.Add(1) - 1
 			if at >= blocks {
@@ -88,7 +88,7 @@ func (s *Stats) add(o Stats) {
 	s.Written += o.Written
 }
 
-// check refuses a launch that a driver would refuse.
+// check rejects a launch that the driver would reject.
 func (k *Kernel) check(l *Launch) error {
 	for i := range l.Grid {
 		if l.Grid[i] == 0 || l.Block[i] == 0 {

@@ -1,13 +1,12 @@
 package ptx
 
-// decodeShift decodes shl and shr. Shifts by the width or more give what bits
-// shifted out leave: zeros, or the sign.
+// decodeShift decodes shl and shr. Shifting by the width or more gives all zeros or all sign bits.
 func decodeShift(d *decoder, in *inst) error {
 	n, kind := typeBits(d.typ())
 	if len(d.s.mods) != 1 || n < 16 || kind == 'f' {
 		return d.unknown()
 	}
-	if err := d.count(3); err != nil {
+	if err := d.wantOperands(3); err != nil {
 		return err
 	}
 	if err := d.dest(&in.d, d.s.args[0], n); err != nil {
@@ -75,12 +74,12 @@ func decodeShift(d *decoder, in *inst) error {
 	return nil
 }
 
-// decodeFunnel decodes shf, a shift of the pair b:a.
+// decodeFunnel decodes shf, a funnel shift of the 64-bit value b:a.
 func decodeFunnel(d *decoder, in *inst) error {
 	if len(d.s.mods) != 3 || d.s.mods[2] != "b32" {
 		return d.unknown()
 	}
-	if err := d.count(4); err != nil {
+	if err := d.wantOperands(4); err != nil {
 		return err
 	}
 	var most uint32

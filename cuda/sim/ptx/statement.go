@@ -69,7 +69,7 @@ func (p *parser) statement(b *body) error {
 		}
 		return p.errorf("%s is not supported in a kernel", p.tok.text)
 	}
-	s := statement{place: place{line: p.tok.line, loc: p.loc}, scope: p.scope}
+	s := statement{position: position{line: p.tok.line, loc: p.loc}, scope: p.scope}
 	start := p.tok.start
 	if p.is("@") {
 		if err := p.advance(); err != nil {
@@ -128,10 +128,10 @@ func (p *parser) statement(b *body) error {
 	return p.advance()
 }
 
-// branchTargets reads the labels that a brx.idx may go to, and keeps them with
-// the instructions: the label before them is their name.
+// branchTargets parses the target list of a brx.idx and stores it as a statement, which the preceding label
+// names.
 func (p *parser) branchTargets(b *body) error {
-	s := statement{place: place{p.tok.line, p.loc, ".branchtargets"}, op: ".branchtargets", scope: p.scope}
+	s := statement{position: position{p.tok.line, p.loc, ".branchtargets"}, op: ".branchtargets", scope: p.scope}
 	for !p.is(";") {
 		if err := p.advance(); err != nil { // the directive, or a comma
 			return err
@@ -149,7 +149,7 @@ func (p *parser) branchTargets(b *body) error {
 	return p.advance()
 }
 
-// operand reads one operand, with a second one after | where there is one.
+// operand parses one operand, or a pair p|q.
 func (p *parser) operand() (operand, error) {
 	o, err := p.single(true)
 	if err != nil || !p.is("|") {
@@ -209,7 +209,7 @@ func (p *parser) single(compound bool) (operand, error) {
 	return operand{}, p.errorf("%q where an operand should be", p.tok.text)
 }
 
-// named returns what a name stands for. A name that is not declared may be a label.
+// named resolves a name to an operand. An undeclared name may be a label.
 func (p *parser) named(name string) operand {
 	o := operand{kind: operandSymbol, name: name}
 	switch {

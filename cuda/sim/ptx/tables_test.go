@@ -7,9 +7,8 @@ import (
 	"math/bits"
 )
 
-// instruction is one form of an instruction, with what it computes of its
-// operands' bits. Shape has a letter an operand, the result first: p for
-// predicates, h for 16, r for 32 and d for 64 bits.
+// instruction is one form of an instruction and its reference implementation. shape has one letter per
+// operand, the result first: p for predicates, h for 16, r for 32 and d for 64 bits.
 type instruction struct {
 	text, shape string
 	want        func(a, b, c uint64) uint64
@@ -22,7 +21,7 @@ func f32(x uint64) float64 {
 }
 func f64(x uint64) float64 { return math.Float64frombits(x) }
 
-// of32 returns the bits of a result, of which every NaN is one.
+// of32 returns the bits of f, with NaN canonicalized.
 func of32(f float32) uint64 {
 	if f != f {
 		return nan32
@@ -45,7 +44,7 @@ func exact(x, y, z float64) float32 {
 	f := func(v float64) *big.Float { return new(big.Float).SetPrec(3000).SetFloat64(v) }
 	sum := new(big.Float).SetPrec(3000).Add(new(big.Float).SetPrec(3000).Mul(f(x), f(y)), f(z))
 	if sum.Sign() == 0 {
-		return float32(x*y + z) // which has the sign of zero
+		return float32(x*y + z) // preserves the sign of zero
 	}
 	r, _ := sum.Float32()
 	return r
@@ -203,7 +202,7 @@ var integers = []instruction{
 	{"sad.s32", "rrrr", func(a, b, c uint64) uint64 { return c + uint64(max(s32(a), s32(b))-min(s32(a), s32(b))) }},
 }
 
-// extractBits is bfe as the manual writes it, bit by bit.
+// extractBits implements bfe bit by bit, following the PTX manual.
 func extractBits(a, b, c uint64, n int, signed bool) uint64 {
 	pos, length := int(b&255), int(c&255)
 	var sign uint64

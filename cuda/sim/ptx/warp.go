@@ -11,28 +11,27 @@ import (
 type group struct {
 	pc     int32
 	lanes  uint32
-	parked bool // waits for lanes that execute its instruction with it
+	parked bool // waiting for other lanes to reach its instruction
 }
 
 // warp is 32 lanes of a block.
 //
-// Lanes that part at a branch become groups. The group at the least instruction
-// runs, until it reaches one where another waits; there they are one again. So
-// code that the compiler lays out with the join after both sides joins as early
-// as it can. A group that comes to an instruction which more lanes must execute
-// together parks there, and the others run on until they come, too.
+// Lanes that diverge at a branch form groups. The group with the lowest program counter runs until it
+// reaches another group, and the two reconverge. Code whose join point follows both sides of a branch
+// therefore reconverges as early as possible. A group that reaches an instruction that needs more lanes
+// parks there until the others arrive.
 type warp struct {
 	r32             []slot32
 	r64             []slot64
 	p               []uint32
-	aside32         slot32
-	aside64         slot64
+	scratch32       slot32
+	scratch64       slot64
 	block           *block
 	index           int
 	exists          uint32 // lanes that are threads of the block
 	done            uint32 // lanes that have returned
 	groups          []group
-	meeting         int // the barrier that the whole warp waits at; -1: none
+	barrierID       int // the barrier that the warp waits at, or noBarrier
 	pc              int32
 	steps           int64
 	laneSteps, mmas int64
@@ -46,13 +45,13 @@ type warp struct {
 	recent          [4]*Region // most recently used first
 }
 
-const noMeeting = -1
+const noBarrier = -1
 
 // start makes the warp ready for a block.
 func (w *warp) start() {
 	w.groups = append(w.groups[:0], group{lanes: w.exists})
 	w.done = 0
-	w.meeting = noMeeting
+	w.barrierID = noBarrier
 	w.fault, w.reducing = nil, nil
 	w.steps, w.laneSteps, w.mmas, w.read, w.written = 0, 0, 0, 0, 0
 	w.async.reset()
@@ -60,8 +59,8 @@ func (w *warp) start() {
 
 func (w *warp) ended() bool { return w.done == w.exists }
 
-// run executes the warp until it ends, waits at a barrier, fails, or has
-// executed about as many instructions as given.
+// run executes the warp until it ends, waits at a barrier, faults, or has executed about slice
+// instructions.
 func (w *warp) run(slice int64) {
 	end := int64(math.MaxInt64)
 	if slice > 0 {
@@ -73,8 +72,8 @@ func (w *warp) run(slice int64) {
 		if g < 0 {
 			return
 		}
-		w.lanes(g, min(end, limit))
-		if w.fault != nil || w.meeting != noMeeting || w.ended() {
+		w.runGroup(g, min(end, limit))
+		if w.fault != nil || w.barrierID != noBarrier || w.ended() {
 			return
 		}
 		if w.steps >= limit {
@@ -88,7 +87,7 @@ func (w *warp) run(slice int64) {
 	}
 }
 
-// pick returns the group that runs next, -1 if none can: then it is a fault.
+// pick returns the group to run next. If all groups are parked, it records a fault and returns -1.
 func (w *warp) pick() int {
 	best := -1
 	for i := range w.groups {
@@ -104,7 +103,7 @@ func (w *warp) pick() int {
 	w.pc = g.pc
 	what := fmt.Sprintf("lanes %08x wait for the others of the warp", g.lanes)
 	for _, o := range w.groups[1:] {
-		s := &w.block.kernel.places[o.pc]
+		s := &w.block.kernel.positions[o.pc]
 		what += fmt.Sprintf("; lanes %08x are at line %d: %s", o.lanes, s.line, s.text)
 	}
 	if w.done != 0 {
@@ -114,11 +113,11 @@ func (w *warp) pick() int {
 	return -1
 }
 
-// lanes runs group g until it parts, joins, parks or ends.
-func (w *warp) lanes(g int, end int64) {
+// runGroup runs group g until it diverges, reconverges, parks or exits.
+func (w *warp) runGroup(g int, end int64) {
 	code := w.block.kernel.code
 	pc, m := w.groups[g].pc, w.groups[g].lanes
-	join := int32(math.MaxInt32) // where another group is
+	join := int32(math.MaxInt32) // the nearest later program counter of another group
 	for i := range w.groups {
 		if o := &w.groups[i]; i != g {
 			if o.pc == pc {
@@ -138,7 +137,7 @@ func (w *warp) lanes(g int, end int64) {
 	for {
 		in := &code[pc]
 		if covered != nil {
-			covered[w.block.kernel.places[pc].line-1] = true
+			covered[w.block.kernel.positions[pc].line-1] = true
 		}
 		active := m
 		if in.guarded {
@@ -163,7 +162,7 @@ func (w *warp) lanes(g int, end int64) {
 			case active == m && in.target >= 0:
 				pc = in.target
 			default:
-				w.part(g, pc, in, active)
+				w.diverge(g, pc, in, active)
 				return
 			}
 			if len(w.groups) == 1 && w.steps < end {
@@ -171,7 +170,7 @@ func (w *warp) lanes(g int, end int64) {
 			}
 			w.groups[g].pc = pc
 			return
-		case leave:
+		case exit:
 			w.done |= active
 			if rest := m &^ active; rest != 0 {
 				w.groups[g] = group{pc: pc + 1, lanes: rest}
@@ -206,8 +205,8 @@ func (w *warp) lanes(g int, end int64) {
 	}
 }
 
-// part splits a group at a branch. Active lanes jump.
-func (w *warp) part(g int, pc int32, in *inst, active uint32) {
+// diverge splits a group at a branch that the active lanes take.
+func (w *warp) diverge(g int, pc int32, in *inst, active uint32) {
 	m := w.groups[g].lanes
 	w.groups = slices.Delete(w.groups, g, g+1)
 	if rest := m &^ active; rest != 0 {
@@ -236,12 +235,12 @@ func (w *warp) part(g int, pc int32, in *inst, active uint32) {
 	}
 }
 
-// converge executes an instruction that lanes execute together, if those that
-// must are all here, and reports whether the group goes on with the next one.
+// converge executes a warp-synchronous instruction if all required lanes have arrived. It reports whether
+// the group continues with the next instruction.
 func (w *warp) converge(g int, in *inst) bool {
 	m := w.groups[g].lanes
 	switch in.control {
-	case together:
+	case warpWide:
 		if m != w.exists {
 			w.groups[g].parked = true
 			return false
@@ -256,9 +255,9 @@ func (w *warp) converge(g int, in *inst) bool {
 		}
 		in.run(w, in, m)
 		w.groups[g].pc++
-		return w.fault == nil && w.meeting == noMeeting
+		return w.fault == nil && w.barrierID == noBarrier
 	}
-	// Lanes may name different members: each set is on its own.
+	// Lanes may pass different member masks. Each mask executes separately.
 	mask := &w.r32[in.e]
 	var went uint32
 	for left := m; left != 0; {
@@ -294,7 +293,7 @@ func (w *warp) converge(g int, in *inst) bool {
 	return false
 }
 
-// fail notes a fault of the instruction at w.pc. The first one counts.
+// fail records a fault of the instruction at w.pc. Only the first fault is kept.
 func (w *warp) fail(kind Kind, lane int, format string, args ...any) {
 	if w.fault != nil {
 		return
@@ -306,8 +305,8 @@ func (w *warp) fail(kind Kind, lane int, format string, args ...any) {
 // fault describes a fault at an instruction.
 func (k *Kernel) fault(pc int32, kind Kind, what string) *Fault {
 	f := &Fault{Kernel: k.Name, Module: k.module.Name, Kind: kind, What: what}
-	if int(pc) < len(k.places) {
-		s := &k.places[pc]
+	if int(pc) < len(k.positions) {
+		s := &k.positions[pc]
 		f.Line, f.Text = s.line, s.text
 		if name := k.files[s.loc.file]; name != "" {
 			f.Source = fmt.Sprintf("%s:%d", name, s.loc.line)

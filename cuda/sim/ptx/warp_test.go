@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-func TestLanesThatPartMeetAgain(t *testing.T) {
-	// Each lane goes round its own number of times; all are together afterwards.
+func TestDivergentLanesReconverge(t *testing.T) {
+	// Each lane loops a different number of times, and all reconverge afterwards.
 	r := perThread(t, `
 mov.u32 %r2, 0;
 mov.u32 %r3, 0;
@@ -39,7 +39,7 @@ add.u32 %r9, %r3, %r6;`, Launch{})
 	}
 }
 
-func TestCodeOutOfLineIsRunByItsLanesAlone(t *testing.T) {
+func TestOutOfLineBranchRunsOnlyItsLanes(t *testing.T) {
 	r := perThread(t, `
 setp.lt.u32 %p1, %r1, 4;
 mov.u32 %r9, 1;
@@ -59,8 +59,9 @@ END:`, Launch{})
 	}
 }
 
-func TestAValueThatSomeLanesReplaceLivesOn(t *testing.T) {
-	// %r8 is not read between here and the next turn, in which not all lanes write it: %r20 must not take its slot.
+func TestPredicatedWriteKeepsRegisterLive(t *testing.T) {
+	// Only some lanes overwrite %r8 in each iteration, so it stays live around the loop and %r20 must not
+	// reuse its slot.
 	r := perThread(t, `
 mov.u32 %r2, 0;
 mov.u32 %r3, 0;
@@ -83,7 +84,7 @@ mov.u32 %r9, %r3;`, Launch{})
 	}
 }
 
-func TestABranchByIndexPartsLanes(t *testing.T) {
+func TestIndexedBranchDiverges(t *testing.T) {
 	r := perThread(t, `
 mov.u32 %r9, 0;
 and.b32 %r2, %r1, 3;
@@ -102,7 +103,7 @@ C: add.u32 %r9, %r9, 1;`, Launch{})
 	}
 }
 
-func TestHalvesOfAWarpShuffleOnTheirOwn(t *testing.T) {
+func TestHalfWarpsShuffleIndependently(t *testing.T) {
 	r := perThread(t, `
 setp.lt.u32 %p1, %r1, 16;
 @%p1 bra LOW;
@@ -121,7 +122,7 @@ bar.warp.sync -1;`, Launch{})
 			t.Errorf("lane %d: %d, want %d", i, v, want)
 		}
 	}
-	// The same instruction with a mask a half is two shuffles.
+	// One instruction with a different mask per half warp acts as two shuffles.
 	r = perThread(t, "setp.lt.u32 %p1, %r1, 16;\nselp.b32 %r3, 65535, -65536, %p1;\nmov.u32 %r4, 7;\nshfl.sync.bfly.b32 %r9, %r1, 15, 31, %r3;", Launch{})
 	for i, v := range r {
 		if want := uint32(i ^ 15); v != want {
@@ -130,7 +131,7 @@ bar.warp.sync -1;`, Launch{})
 	}
 }
 
-func TestEachModeOfAShuffle(t *testing.T) {
+func TestShuffleModes(t *testing.T) {
 	for _, c := range []struct {
 		mode    string
 		by      int
@@ -161,9 +162,9 @@ func TestEachModeOfAShuffle(t *testing.T) {
 	}
 }
 
-func TestVotesMatchesAndReductionsOverAWarp(t *testing.T) {
+func TestWarpVoteMatchAndRedux(t *testing.T) {
 	odd := "and.b32 %r2, %r1, 1;\nsetp.eq.u32 %p1, %r2, 1;\n"
-	low := "setp.lt.u32 %p4, %r1, 8;\n@!%p4 bra END;\n" // lanes 0 to 7 alone
+	low := "setp.lt.u32 %p4, %r1, 8;\n@!%p4 bra END;\n" // only lanes 0 to 7 continue
 	for name, c := range map[string]struct {
 		body string
 		want func(i int) uint32
@@ -186,7 +187,7 @@ func TestVotesMatchesAndReductionsOverAWarp(t *testing.T) {
 		"active lanes":     {"mov.u32 %r9, 0;\n" + low + "activemask.b32 %r9;\nEND:", func(i int) uint32 { return 255 * bit(i < 8) }},
 		"movmatrix":        {"movmatrix.sync.aligned.m8n8.trans.b16 %r9, %r1;", nil},
 	} {
-		if name == "movmatrix" { // lane 4r+c/2 holds row r; value in the low half is the lane, in the high one zero
+		if name == "movmatrix" { // lane 4r+c/2 holds row r: its lane index in the low half, zero in the high
 			at := func(row, col int) uint32 { return uint32(4*row+col/2) * bit(col%2 == 0) }
 			c.want = func(i int) uint32 { return at(i%4*2, i/4) | at(i%4*2+1, i/4)<<16 }
 		}
@@ -198,7 +199,7 @@ func TestVotesMatchesAndReductionsOverAWarp(t *testing.T) {
 	}
 }
 
-func TestSpecialRegistersTellWhoAThreadIs(t *testing.T) {
+func TestSpecialRegisterValues(t *testing.T) {
 	const body = `
 mov.u32 %r2, %tid.y;
 mov.u32 %r3, %tid.z;
@@ -235,8 +236,8 @@ st.global.v4.u32 [%rd9], {%r7, %r8, %r10, %r13};`
 	}
 }
 
-func TestBarriersHaveNumbersCountsAndReductions(t *testing.T) {
-	// Warps 0 and 1 meet at barrier 1, while warps 2 and 3 go on to barrier 2.
+func TestNamedBarriersWithCountsAndReductions(t *testing.T) {
+	// Warps 0 and 1 synchronize at barrier 1, and warps 2 and 3 at barrier 2.
 	const body = `
 shl.b32 %r2, %r1, 2;
 mov.u32 %r3, s;
@@ -271,7 +272,7 @@ mad.lo.u32 %r9, %r7, 10000, %r9;`
 	}
 }
 
-func TestAProducerArrivesAndGoesOn(t *testing.T) {
+func TestBarArriveDoesNotBlockProducer(t *testing.T) {
 	const body = `
 setp.lt.u32 %p1, %r1, 32;
 mov.u32 %r3, s;
@@ -292,7 +293,7 @@ END:`
 	}
 }
 
-func TestAtomicsOfAllBlocksAddUp(t *testing.T) {
+func TestAtomicsAcrossConcurrentBlocks(t *testing.T) {
 	const body = `
 atom.global.add.u32 %r2, [%rd1], 1;
 red.global.max.s32 [%rd1+4], %r1;
@@ -328,7 +329,7 @@ setp.eq.u32 %p1, %r7, 128;
 	}
 }
 
-func TestFencesAndHintsChangeNothing(t *testing.T) {
+func TestFencesAndHintsAreNoOps(t *testing.T) {
 	for i, v := range perThread(t, `
 mov.u32 %r9, %r1;
 membar.gl;
@@ -344,8 +345,8 @@ barrier.cta.sync 0;`, Launch{}) {
 	}
 }
 
-func TestOrdersOfBlocksAndWarpsAreThoseAskedFor(t *testing.T) {
-	// The last warp of the last block to come is who stays.
+func TestLaunchOrderControlsScheduling(t *testing.T) {
+	// The word ends up holding the index of the warp that ran last.
 	k := kernel(t, "", "mov.u32 %r2, %ctaid.x;\nmov.u32 %r3, %warpid;\nmad.lo.u32 %r2, %r2, 4, %r3;\natom.global.exch.b32 %r4, [%rd1], %r2;")
 	last := func(order Order, seed uint64) uint32 {
 		in := make([]byte, 4)
@@ -408,7 +409,7 @@ st.global.u8 [%rd2+56], %r4;`)
 	}
 }
 
-func TestLaunchesThatADriverWouldRefuse(t *testing.T) {
+func TestInvalidLaunchConfigurationsAreRejected(t *testing.T) {
 	m, err := Parse("test.ptx", strings.Replace(module("", ""), "{\n", ".maxntid 64, 1, 1\n{\n", 1))
 	if err != nil {
 		t.Fatal(err)
@@ -439,7 +440,7 @@ func TestLaunchesThatADriverWouldRefuse(t *testing.T) {
 	}
 }
 
-func TestWrittenBitsAreThoseOfTheBytes(t *testing.T) {
+func TestMarkWrittenSetsExactByteRange(t *testing.T) {
 	for _, c := range [][2]int{{0, 200}, {3, 5}, {60, 70}, {64, 64}, {128, 72}, {10, 0}} {
 		r := Region{Bytes: make([]byte, 200), Written: NewWritten(200)}
 		r.MarkWritten(c[0], c[1])
@@ -458,7 +459,7 @@ func TestWrittenBitsAreThoseOfTheBytes(t *testing.T) {
 	}
 }
 
-func TestBytesOfGlobalMemoryAreCountedByLane(t *testing.T) {
+func TestStatsCountGlobalMemoryBytesPerLane(t *testing.T) {
 	k := kernel(t, ".shared .align 16 .b8 s[64];", `mov.u32 %r3, s;
 setp.lt.u32 %p1, %r1, 5;
 ld.global.v4.u32 {%r4, %r5, %r6, %r7}, [%rd1];
@@ -480,7 +481,7 @@ ld.shared.u32 %r9, [%r3+48];`)
 	}
 }
 
-func TestLinesThatAreExecutedAreCovered(t *testing.T) {
+func TestCoverageMarksExecutedLines(t *testing.T) {
 	k := kernel(t, "", `setp.eq.u32 %p1, %r1, 40;
 @%p1 bra SKIP;
 mov.u32 %r2, 1;
@@ -497,7 +498,7 @@ END:
 	var lines []int
 	for i, c := range covered {
 		if c {
-			lines = append(lines, i+1-17) // of the body, from 1
+			lines = append(lines, i+1-17) // 1-based line in the body
 		}
 	}
 	// The body follows three instructions, and ret follows it.
