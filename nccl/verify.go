@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/exit"
 )
 
 // ErrRequiredNetwork is wrapped by the errors of Connect and Verify when the network that Settings.Require names is
 // unavailable or not in use.
-var ErrRequiredNetwork = errors.New("scaling.nccl.require is not met")
+var ErrRequiredNetwork = exit.WithCause(errors.New("scaling.nccl.require is not met"), exit.CauseRequiredNetwork)
 
 const efaRemedy = "run gofsdp doctor on that node, or set scaling.nccl.require to any to allow TCP"
 

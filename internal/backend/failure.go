@@ -16,7 +16,7 @@ import (
 func (c Choice) Classify(ended context.Context, err error) error {
 	switch {
 	case errors.Is(err, nccl.ErrRequiredNetwork):
-		return exit.User(exit.WithCause(err, exit.CauseRequiredNetwork))
+		return exit.User(err)
 	case c.GPUs != nil:
 		return classifyGPU(ended, err)
 	}
