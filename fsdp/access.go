@@ -22,7 +22,7 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 	// The padding between parameters is accessed only by Norm and Update, which read zeros there, and
 	// by a micro-batch whose gradient buffers are not persistent.
 	params := func(units []device.Buf, typ device.DType) (list []span) {
-		for i, u := range p.Units {
+		for i, u := range p.trainedUnits() {
 			for _, slot := range u.Slots {
 				list = append(list, p.span(p.flat(units[i], typ, slot.Off, slot.Len())))
 			}
@@ -39,8 +39,14 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 	}
 	// This rank's compute weights: every parameter if they are replicated, or else its shard of the
 	// flat vector.
+	frozen, tables := p.frozenSpans()
+	d.mayWrite = tables
 	weights := func() []span {
 		switch {
+		case p.Adapter != nil && p.copies[len(p.frozen)] != 0:
+			return append(frozen, params(p.copies, p.Type)...)
+		case p.Adapter != nil:
+			return append(frozen, params(p.master, p.Type)...)
 		case p.rows.params.has(sharded) && p.copies[0] != 0:
 			return whole(p.copies)
 		case p.rows.params.has(sharded):
@@ -51,7 +57,7 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 		return params(p.master, p.Type)
 	}
 	gradients := func(sp spread) (list []span) {
-		for i, u := range p.Units {
+		for i, u := range p.trainedUnits() {
 			list = append(list, p.span(p.gradient(i, p.held(u.Len, sp))))
 		}
 		return list
@@ -72,7 +78,7 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 			d.writes = append(d.writes, p.staleWeights()...)
 		}
 		if p.gradientsAfter(prog) != p.rows.between {
-			d.mayWrite = whole(p.grad)
+			d.mayWrite = append(d.mayWrite, whole(p.grad)...)
 		}
 		if p.rows.between.has(sharded) {
 			d.writes = append(d.writes, whole(p.grad)...)
@@ -82,7 +88,7 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 		if p.accumulates() {
 			break
 		}
-		for i, u := range p.Units {
+		for i, u := range p.trainedUnits() {
 			for _, g := range u.gaps() {
 				d.writes = append(d.writes, p.span(p.gradient(i, g)))
 			}
@@ -90,7 +96,7 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 	case &p.Reduce:
 		d.reads, d.writes, d.mayWrite = whole(p.grad), gradients(p.rows.end), whole(p.grad)
 	case &p.Norm:
-		for i := range p.Units {
+		for i := range p.trainedUnits() {
 			d.reads = append(d.reads, p.span(p.finestGradient(i)))
 		}
 		d.writes = append(d.writes, p.span(p.norms))
@@ -155,10 +161,10 @@ func (p *Plan) staleWeights() (list []span) {
 // must still be live when it ends (left). Both are empty if gradient buffers are persistent, that
 // is, if a step has several micro-batches.
 func (p *Plan) transientGradients(prog *Program) (found, left []device.Tensor) {
-	if p.accumulates() {
+	if p.accumulates() || !p.Train {
 		return nil, nil
 	}
-	for i, u := range p.Units[:len(p.grad)] {
+	for i, u := range p.trainedUnits() {
 		between, end := p.gradient(i, p.held(u.Len, p.rows.between)), p.gradient(i, p.held(u.Len, p.rows.end))
 		switch prog {
 		case &p.Micro[0]:

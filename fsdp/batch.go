@@ -34,6 +34,10 @@ func (p *Plan) batchBuffers() {
 	if p.SharePrefixes {
 		add(&p.in.End, "subtree ends", device.I32, rows)
 	}
+	if p.Train && p.Adapter != nil && len(p.Adapter.EmbedRows) > 0 {
+		add(&p.adapters.Lookups, "rows of trained tokens", device.I32, rows)
+		add(&p.adapters.Slots, "slots of trained tokens", device.I32, rows)
+	}
 	for i, t := range p.exchange("batch", Inputs, fields...) {
 		*places[i] = t
 	}
@@ -58,6 +62,7 @@ func (e *Engine) feed(b Batch, scale float32) {
 	for i, row := range order {
 		targets[i] = b.Targets[row]
 	}
+	e.feedTokenRows(b.IDs)
 	e.mail(in.Scale).F32()[0] = scale
 	switch {
 	case b.End != nil && !p.SharePrefixes:

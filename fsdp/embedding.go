@@ -16,7 +16,7 @@ const (
 // token, given that the table must be ratio times as large as all ranks' rows. The lookup
 // is a micro-batch's first and last operation, so no computation hides its communication.
 func (p *Plan) exchangesRows(ratio int) bool {
-	return p.Overlap && p.Model.Tied && ratio*p.Mesh.Size()*p.Seqs*p.SeqLen <= p.Model.Vocab
+	return p.Overlap && p.Model.Tied && p.Adapter == nil && ratio*p.Mesh.Size()*p.Seqs*p.SeqLen <= p.Model.Vocab
 }
 
 // defersEmbedding reports whether a micro-batch gathers the embedding only for the head.

@@ -138,6 +138,9 @@ func (f *Flight) NewEngine(p *Plan, dev device.Device, comms Comms) (e *Engine, 
 		return nil, fmt.Errorf("fsdp: writing rotary tables: %w", err)
 	}
 	e.gen = newGenerationState(p)
+	if err := e.writeColumns(); err != nil {
+		return nil, fmt.Errorf("fsdp: writing the indices of trained tokens: %w", err)
+	}
 	return e, nil
 }
 

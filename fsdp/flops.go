@@ -1,10 +1,28 @@
 package fsdp
 
+import "strings"
+
 // ModelFLOPs returns the training work, as MFU counts it, of tokens computed rows of which
 // targets have a target. The LM head and the last block's output projection and MLP run
-// only on the latter. See model.Config.FLOPsPerToken for the conventions.
+// only on the latter. See model.Config.FLOPsPerToken for the conventions. A frozen weight
+// counts 4 FLOPs rather than 6, and 2 where the backward pass does not reach it.
 func (o *Options) ModelFLOPs(tokens, targets float64) float64 {
 	c := o.Model
-	trainedOnly := 6 * float64(c.Hidden) * float64(c.Vocab+c.Heads*c.HeadSize+3*c.MLP)
-	return tokens*c.FLOPsPerToken(o.SeqLen) - (tokens-targets)*trainedOnly
+	hidden, q, kv := float64(c.Hidden), float64(c.Heads*c.HeadSize), float64(c.KVHeads*c.HeadSize)
+	head, tail := hidden*float64(c.Vocab), hidden*(q+3*float64(c.MLP))
+	all, trainedOnly := c.FLOPsPerToken(o.SeqLen), 6*(head+tail)
+	if o.Adapter != nil {
+		attention := 6 * q * float64(o.SeqLen) // of one block
+		all -= (all - float64(c.Layers)*attention) / 3
+		all -= float64(o.firstTrainedBlock()) * (2*(tail+hidden*(q+2*kv)) + attention*2/3)
+		trainedOnly = 4 * (head + tail)
+		for _, m := range o.Adapter.Modules {
+			flops := 6 * float64(m.Rank) * float64(m.In+m.Out)
+			all += flops
+			if m.Layer() == c.Layers-1 && (strings.Contains(m.Name, ".mlp.") || strings.HasSuffix(m.Name, ".o_proj")) {
+				trainedOnly += flops
+			}
+		}
+	}
+	return tokens*all - (tokens-targets)*trainedOnly
 }

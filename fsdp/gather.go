@@ -11,28 +11,37 @@ import (
 func (b *builder) enter(unit int) {
 	p := b.plan
 	b.begin(unit)
-	defer b.prefetching()()
-	b.gatherStale()
-	if p.lasting(unit) != 0 || b.weights[unit] != 0 {
+	if p.isFrozen(unit) {
+		b.enterFrozen()
 		return
 	}
-	from, shard := p.rows.params, p.shard(unit)
-	whole := b.Value("gathered weights", p.Type, p.Units[unit].Len)
+	defer b.prefetching()()
+	b.gatherStale()
+	if p.lasting(unit) == 0 && b.weights[unit] == 0 {
+		b.weights[unit] = b.unshard(p.shard(unit), p.Type, p.Units[unit].Len, p.rows.params).Buf
+	}
+}
+
+// unshard emits the all-gathers that assemble a vector of the given type and length from
+// the ranks' shards, which are placed as from.
+func (b *builder) unshard(shard device.Tensor, typ device.DType, length int, from spread) device.Tensor {
+	p := b.plan
+	whole := b.Value("gathered weights", typ, length)
 	if p.pipelined() && from[Across] == sharded {
 		// The first stage runs a segment earlier. With a buffer of its own it does
 		// not extend the life of the much larger unsharded one.
 		to := spread{Across: replicated, Within: sharded}
-		e := p.held(p.Units[unit].Len, to)
-		staged := b.Value("staged weights", p.Type, e.len())
+		e := p.held(length, to)
+		staged := b.Value("staged weights", typ, e.len())
 		b.useAxisStream(Across)
-		b.copyOrCast(b.part(staged, e.from, from), shard)
-		b.allGather(staged, e.from, from, to)
+		b.copyOrCast(p.part(staged, length, e.from, from), shard)
+		b.allGather(staged, length, e.from, from, to)
 		from, shard = to, staged
 	}
 	b.useAxisStream(Within)
-	b.copyOrCast(b.part(whole, 0, from), shard)
-	b.allGather(whole, 0, from, spread{})
-	b.weights[unit] = whole.Buf
+	b.copyOrCast(p.part(whole, length, 0, from), shard)
+	b.allGather(whole, length, 0, from, spread{})
+	return whole
 }
 
 // keepsEmbedding reports whether the embedding stays unsharded after the lookup. Keeping a tied
@@ -52,7 +61,7 @@ func (p *Plan) gatheredInUpdate() (first, last int) {
 // weightsAfterUpdate returns the placement of the compute weights that are up to date in a unit
 // after Update. With Overlap, the next forward pass all-gathers the rest.
 func (p *Plan) weightsAfterUpdate(unit int) spread {
-	if !p.Overlap || p.Offload.parameters() {
+	if !p.Overlap || p.Offload.parameters() || p.Adapter != nil {
 		return p.rows.params
 	}
 	sp := p.rows.end
@@ -79,7 +88,7 @@ func (b *builder) markStale() {
 func (b *builder) gatherStale() {
 	if p := b.plan; b.stale[b.unit] {
 		e := p.held(p.Units[b.unit].Len, p.rows.params)
-		b.allGather(p.copied(b.unit, e), e.from, p.weightsAfterUpdate(b.unit), p.rows.params)
+		b.allGather(p.copied(b.unit, e), p.Units[b.unit].Len, e.from, p.weightsAfterUpdate(b.unit), p.rows.params)
 		b.stale[b.unit] = false
 	}
 }
@@ -99,8 +108,8 @@ func (p *Plan) gatherMaster(unit int) func(*builder) {
 		u := p.Units[unit]
 		own, whole := p.held(u.Len, p.rows.end), b.Value("unsharded weights", device.F32, u.Len)
 		b.copyOrCast(whole.Slice(int64(own.from), int64(own.len())), p.flat(p.master[unit], device.F32, 0, own.len()))
-		b.allGather(whole, 0, p.rows.end, spread{})
-		p.whole = append(p.whole, whole.Buf)
+		b.allGather(whole, u.Len, 0, p.rows.end, spread{})
+		p.whole[unit] = whole.Buf
 	}
 }
 
@@ -108,6 +117,9 @@ func (p *Plan) gatherMaster(unit int) func(*builder) {
 func (b *builder) leave(keep bool) {
 	if !keep {
 		delete(b.weights, b.unit)
+		if !b.plan.frozenInPlace() {
+			delete(b.frozen, b.unit)
+		}
 	}
 }
 
@@ -130,24 +142,29 @@ func (b *builder) copyOrCast(dst, src device.Tensor) {
 }
 
 // allGather emits the all-gathers that change t's placement from one spread to another. t starts at
-// element origin of the unit's flat vector. The inter-node axis goes first, so that the shards of
-// each all-gather are contiguous.
-func (b *builder) allGather(t device.Tensor, origin int, from, to spread) {
+// element origin of a vector of the given length. The inter-node axis goes first, so that the shards
+// of each all-gather are contiguous.
+func (b *builder) allGather(t device.Tensor, length, origin int, from, to spread) {
 	for _, a := range []Axis{Across, Within} {
 		if from[a] != sharded || to[a] == sharded {
 			continue
 		}
-		own := b.part(t, origin, from)
+		own := b.plan.part(t, length, origin, from)
 		from[a] = replicated
 		b.useAxisStream(a)
-		b.step(Step{Op: &collective.AllGather{Own: own, Data: b.part(t, origin, from), Name: b.name("weights")}, Unit: b.unit, Cut: "gather", Axis: a})
+		b.step(Step{Op: &collective.AllGather{Own: own, Data: b.plan.part(t, length, origin, from), Name: b.name("weights")}, Unit: b.unit, Cut: "gather", Axis: a})
 	}
 }
 
 // part returns this rank's shard of t under placement sp. t starts at element origin of the current
 // unit's flat vector.
 func (b *builder) part(t device.Tensor, origin int, sp spread) device.Tensor {
-	e := b.plan.held(b.plan.Units[b.unit].Len, sp)
+	return b.plan.part(t, b.plan.Units[b.unit].Len, origin, sp)
+}
+
+// part is builder.part for a vector of any length.
+func (p *Plan) part(t device.Tensor, length, origin int, sp spread) device.Tensor {
+	e := p.held(length, sp)
 	return t.Slice(int64(e.from-origin), int64(e.len()))
 }
 
@@ -179,7 +196,7 @@ func (b *builder) align(copies, master device.Tensor, own bool, to spread) {
 	if p.Overlap {
 		defer b.on(Gathering)()
 	}
-	b.allGather(copies, need.from, p.rows.end, to)
+	b.allGather(copies, u.Len, need.from, p.rows.end, to)
 	b.stored(p.copied(b.unit, need), copies)
 }
 

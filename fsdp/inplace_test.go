@@ -1,5 +1,7 @@
 package fsdp
 
+import "github.com/gofsdp/gofsdp/model"
+
 // These helpers let tests read and modify an engine's memory directly. They need a device whose
 // memory the host can address.
 
@@ -31,7 +33,14 @@ func (e *Engine) grad(name string) []float32 {
 // fresh initializes this rank's weights from seed.
 func fresh(e *Engine, seed uint64) error {
 	var w []float32
-	for _, p := range e.Plan.Model.Params() {
+	params := e.Plan.Model.Params()
+	if e.Plan.Adapter != nil {
+		for _, p := range e.Plan.Trainable() {
+			p.Init = model.Normal // with a zero B, A would have no gradient
+			params = append(params, p)
+		}
+	}
+	for _, p := range params {
 		first, n := e.Owned(p.Name)
 		w = append(w[:0], make([]float32, n)...)
 		e.Plan.Model.InitParam(w, p, seed, first)
@@ -45,7 +54,7 @@ func fresh(e *Engine, seed uint64) error {
 // ownedBy returns a copy of this rank's shard of each parameter.
 func ownedBy(e *Engine) (map[string]paramShard, error) {
 	all := map[string]paramShard{}
-	for _, p := range e.Plan.Model.Params() {
+	for _, p := range e.Plan.Trainable() {
 		first, n := e.Owned(p.Name)
 		w := make([]float32, n)
 		if err := e.ReadOwned(p.Name, first, w); err != nil {

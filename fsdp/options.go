@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -66,6 +67,9 @@ type Options struct {
 
 	// SharePrefixes lets a sequence be a forest of prefix trees; see Batch.End.
 	SharePrefixes bool
+	// Adapter, if set, freezes the model and adds LoRA adapters. Strategy then says only
+	// whether the frozen weights are replicated or sharded. It must not be changed.
+	Adapter *lora.Spec
 
 	// Mesh and Strategy say among how many ranks what is spread, Rank which of
 	// them this plan is for. All ranks' plans differ only in which parts are
@@ -156,7 +160,7 @@ func (o *Options) check() error {
 			bad("generating up to %d tokens goes beyond the model's %d positions (max_position_embeddings)", d.CacheLen, o.Model.MaxPositions)
 		}
 	}
-	return errors.Join(errs...)
+	return errors.Join(append(errs, o.checkAdapter())...)
 }
 
 // accumulates reports whether a step may have several micro-batches, so that

@@ -94,7 +94,7 @@ func (p *Plan) lives() (lists [device.Memories][]life) {
 		at += len(prog.Steps)
 	}
 	for i, b := range p.Buffers {
-		if b.Lasts {
+		if b.Lasts || b.Bytes == 0 { // prune empties the buffers of the steps that it removes
 			continue
 		}
 		if of[i].buf == 0 {

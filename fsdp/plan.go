@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -16,6 +17,7 @@ type Kind string
 // they hold.
 const (
 	Parameters  Kind = "parameters (master, f32)"
+	Frozen      Kind = "parameters (frozen)"
 	ComputeCopy Kind = "parameters (compute)"
 	Gradients   Kind = "gradients"
 	Moments     Kind = "optimizer moments"
@@ -57,7 +59,8 @@ type Step struct {
 	Stream Stream
 	Waits  []int
 
-	rows extent // the gathered rows that it works on; empty if it does not depend on the targets
+	rows   extent   // the gathered rows that it works on; empty if it does not depend on the targets
+	unused []string // results that nothing reads; see prune
 }
 
 // Program is a list of operations that run in order.
@@ -92,7 +95,7 @@ type Plan struct {
 	Refresh    Program // the weights that compute brought in line with the master weights
 	Evaluation Program // forward and losses
 	// Whole gathers a unit's master weights, by unit; empty where every rank
-	// holds all of them.
+	// holds all of them. The programs of frozen units have no steps.
 	Whole []Program
 	// Prefill and Decode generate from Decoding.Prefill rows and from one row for
 	// each sequence; see model.Decoder.Decode.
@@ -112,6 +115,11 @@ type Plan struct {
 	hyper  device.Tensor // [HyperLen] F32
 	gen    generation
 	whole  []device.Buf // by unit: where Whole gathers to
+
+	// With an adapter, the model's units are frozen, and are 0 in the slices above.
+	frozen   []frozenUnit
+	base     spread // of their weights
+	adapters *lora.Operands
 
 	letters []letter // by their places in the mailbox
 	mailed  int64    // bytes of the mailbox that they take
@@ -140,12 +148,11 @@ func emitPlan(o Options, sketch bool) (*Plan, error) {
 		return nil, err
 	}
 	p := &Plan{Options: o, sketch: sketch, slots: map[string]Slot{}, rows: o.row()}
-	for i, mu := range o.Model.Units() {
-		u := layout(i, mu, o.Mesh.Size())
-		p.Units = append(p.Units, u)
-		for _, s := range u.Slots {
-			p.slots[s.Name] = s
-		}
+	for _, u := range o.Model.Units() {
+		p.addUnit(u)
+	}
+	if o.Adapter != nil {
+		p.addAdapter()
 	}
 	p.state()
 	p.inputs()
@@ -169,9 +176,10 @@ func emitPlan(o Options, sketch bool) (*Plan, error) {
 		p.Agree = p.program("agree", p.agree)
 	}
 	p.Refresh = p.program("refresh", p.refresh)
-	for u := range p.Units {
-		if p.rows.end.has(sharded) {
-			p.Whole = append(p.Whole, p.program("unshard "+p.Units[u].Name, p.gatherMaster(u)))
+	if p.rows.end.has(sharded) {
+		p.Whole, p.whole = make([]Program, len(p.Units)), make([]device.Buf, len(p.Units))
+		for i, u := range p.trainedUnits() {
+			p.Whole[i] = p.program("unshard "+u.Name, p.gatherMaster(i))
 		}
 	}
 	if o.Eval && !(sketch && o.Train) { // it needs less memory than training
@@ -179,6 +187,14 @@ func emitPlan(o Options, sketch bool) (*Plan, error) {
 	}
 	p.decodePrograms()
 	return p, nil
+}
+
+func (p *Plan) addUnit(mu model.Unit) {
+	u := layout(len(p.Units), mu, p.Mesh.Size())
+	p.Units = append(p.Units, u)
+	for _, s := range u.Slots {
+		p.slots[s.Name] = s
+	}
 }
 
 // Programs returns those that the plan contains, those of a step first and in
@@ -194,7 +210,9 @@ func (p *Plan) Programs() []*Program {
 		list = append(list, p.passProgram(i))
 	}
 	for u := range p.Whole {
-		list = append(list, &p.Whole[u])
+		if !p.isFrozen(u) {
+			list = append(list, &p.Whole[u])
+		}
 	}
 	return list
 }
@@ -259,21 +277,24 @@ func (p *Plan) state() {
 	computes := p.rows.params != p.rows.end || p.Type != device.F32 && (!p.rows.params.has(sharded) || p.Optimizer.Stochastic)
 	// Where only one of two is offloaded, or what is gathered is smaller than the
 	// master weights, they are two buffers.
-	if out := p.Offload; out.optimizer() != out.parameters() || p.Type != device.F32 && out.parameters() {
+	out := p.trainedOffload()
+	if out.optimizer() != out.parameters() || p.Type != device.F32 && out.parameters() {
 		computes = true
 	}
-	for _, u := range p.Units {
+	p.master, p.copies = make([]device.Buf, len(p.frozen)), make([]device.Buf, len(p.frozen))
+	for _, u := range p.trainedUnits() {
 		p.master = append(p.master, p.offload(p.Offload.optimizer(), p.keep(u.Name+" weights", Parameters, device.F32, p.held(u.Len, p.rows.end).len())))
 		var c device.Buf
 		if computes {
-			c = p.offload(p.Offload.parameters(), p.keep(u.Name+" compute weights", ComputeCopy, p.Type, p.held(u.Len, p.rows.params).len()))
+			c = p.offload(out.parameters(), p.keep(u.Name+" compute weights", ComputeCopy, p.Type, p.held(u.Len, p.rows.params).len()))
 		}
 		p.copies = append(p.copies, c)
 	}
 	if !p.Train {
 		return
 	}
-	for _, u := range p.Units {
+	p.grad, p.m, p.v = make([]device.Buf, len(p.frozen)), make([]device.Buf, len(p.frozen)), make([]device.Buf, len(p.frozen))
+	for _, u := range p.trainedUnits() {
 		n := p.held(u.Len, p.rows.end).len()
 		grad := p.keep(u.Name+" gradient", Gradients, device.F32, p.held(u.Len, p.rows.between).len()).Buf
 		p.Buffers[grad-1].Lasts = p.accumulates()
@@ -306,7 +327,7 @@ func (p *Plan) inputs() {
 		positions = p.SeqLen
 	}
 	if p.Train {
-		p.norms = alone("squared norms", Outputs, device.F64, len(p.Units))
+		p.norms = alone("squared norms", Outputs, device.F64, len(p.Units)-len(p.frozen))
 		p.hyper = alone("learning rate and clip factor", Inputs, device.F32, device.HyperLen)
 	}
 	if n := p.Mesh.Size(); n > 1 {

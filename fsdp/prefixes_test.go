@@ -114,7 +114,7 @@ func load(e *Engine, weights map[string][]float32) error {
 
 // readGradients copies this rank's part of the reduced gradients into grads.
 func readGradients(e *Engine, grads map[string][]float32) error {
-	for _, param := range e.Plan.Model.Params() {
+	for _, param := range e.Plan.Trainable() {
 		if grads[param.Name] == nil {
 			grads[param.Name] = make([]float32, param.Len())
 		}
@@ -202,10 +202,10 @@ func randomExamples(r *rand.Rand, rows, vocab int) (examples []golden.Example) {
 	return examples
 }
 
-// initialWeights returns random values of all of the model's parameters.
+// initialWeights returns random values of all parameters, frozen or not.
 func initialWeights(o Options) map[string][]float32 {
 	weights := map[string][]float32{}
-	for _, p := range o.Model.Params() {
+	for _, p := range slices.Concat(o.Model.Params(), o.Trainable()) {
 		weights[p.Name] = golden.Weight(p.Name, p.Shape...)
 	}
 	return weights

@@ -22,25 +22,32 @@ type builder struct {
 
 	forwardLead int // prefetch depth beyond Prefetch, for the forward pass and the head
 
-	stale    map[int]bool       // units whose all-gather after the update is still due
-	weights  map[int]device.Buf // by unit: gathered weights
-	segments []segment          // of a program that goes from unit to unit
-	ahead    bool               // what is emitted may run ahead of the segments before
-	grads    map[int]device.Buf // by unit: whole gradients that this micro-batch has begun
+	stale    map[int]bool            // units whose all-gather after the update is still due
+	weights  map[int]device.Buf      // by unit: gathered weights
+	frozen   map[int][]device.Tensor // by unit: a frozen unit's unsharded vectors
+	segments []segment               // of a program that goes from unit to unit
+	ahead    bool                    // what is emitted may run ahead of the segments before
+	grads    map[int]device.Buf      // by unit: whole gradients that this micro-batch has begun
 }
 
 // program collects what emit emits.
 func (p *Plan) program(name string, emit func(*builder)) Program {
 	prog := Program{Name: name}
-	b := &builder{plan: p, prog: &prog, written: map[string]bool{}, weights: map[int]device.Buf{}, grads: map[int]device.Buf{}}
+	b := &builder{plan: p, prog: &prog, written: map[string]bool{}, weights: map[int]device.Buf{}, grads: map[int]device.Buf{}, frozen: map[int][]device.Tensor{}}
 	emit(b)
 	b.flatten()
+	if p.Adapter != nil && len(b.grads) > 0 {
+		p.prune(&prog)
+	}
 	return prog
 }
 
 // Weight implements model.Emitter.
 func (b *builder) Weight(param string) device.Tensor {
 	s := b.plan.slot(param)
+	if b.plan.isFrozen(s.Unit) {
+		return b.frozenWeight(s)
+	}
 	buf := b.plan.lasting(s.Unit)
 	if buf == 0 {
 		if buf = b.weights[s.Unit]; buf == 0 {
@@ -53,9 +60,12 @@ func (b *builder) Weight(param string) device.Tensor {
 // Grad implements model.Emitter.
 func (b *builder) Grad(param string) (device.Tensor, bool) {
 	s, p := b.plan.slot(param), b.plan
+	if p.isFrozen(s.Unit) { // the norm kernels always compute their weight's gradient
+		return b.Value("discarded gradient", device.F32, s.Len()), false
+	}
 	add := b.written[param] || b.add && !p.rows.between.has(sharded)
 	b.written[param] = true
-	return p.flat(b.gradient(), device.F32, s.Off, s.Len()), add
+	return p.flat(b.gradient(s.Unit), device.F32, s.Off, s.Len()), add
 }
 
 // Value implements model.Emitter.
@@ -121,7 +131,7 @@ func (p *Plan) micro(prog *Program) func(*builder) {
 		if !p.Model.Tied || split {
 			b.reduceUnit()
 		}
-		for l := len(acts) - 1; l >= 0; l-- {
+		for l, first := len(acts)-1, p.firstTrainedBlock(); l >= first; l-- {
 			b.enter(1 + l)
 			a := acts[l]
 			switch p.Recompute {
@@ -134,7 +144,7 @@ func (p *Plan) micro(prog *Program) func(*builder) {
 			b.leave(false)
 			b.reduceUnit()
 		}
-		b.begin(0) // the gradient of the look-up needs no weights
+		b.begin(len(p.frozen)) // the embedding's or the adapter's unit; the lookup's gradient needs no weights
 		if split {
 			b.addLookups(dh)
 		} else {
@@ -165,12 +175,12 @@ func (p *Plan) evaluation(b *builder) {
 // rank holds that shard under every strategy, so the global norm has the same bits
 // under all of them. Padding is zero.
 func (p *Plan) norm(b *builder) {
-	for i := range p.Units {
+	for i := range p.trainedUnits() {
 		b.unit = i
 		shard := p.finestGradient(i)
 		n := int(shard.Len)
 		b.Emit("norm", &device.SumSquares{
-			X: shard, Parts: b.Value("norm.parts", device.F64, device.NormBlocks(n)), Out: p.norms.Slice(int64(i), 1), N: n,
+			X: shard, Parts: b.Value("norm.parts", device.F64, device.NormBlocks(n)), Out: p.norms.Slice(int64(i-len(p.frozen)), 1), N: n,
 		})
 	}
 	b.download(p.norms)
@@ -187,11 +197,11 @@ func (p *Plan) update(b *builder) {
 	o := p.Optimizer
 	b.upload(p.hyper)
 	first, _ := p.gatheredInUpdate()
-	for k := range p.Units {
+	for k := range p.trainedUnits() {
 		i := (first + k) % len(p.Units)
 		u := p.Units[i]
 		b.unit = i
-		if p.Offload.optimizer() || p.Offload.parameters() {
+		if out := p.trainedOffload(); out.optimizer() || out.parameters() {
 			b.begin(i)
 		}
 		own := p.held(u.Len, p.rows.end)

@@ -208,7 +208,7 @@ func trainRankWithHook(e *Engine, steps, sequences int, afterStep func(step int)
 func mergeResults(t *testing.T, o Options, shares []rankResult) outcome {
 	t.Helper()
 	out := outcome{shares[0].Losses, shares[0].Norms, map[string][]float32{}}
-	for _, p := range o.Model.Params() {
+	for _, p := range o.Trainable() {
 		w, held := make([]float32, p.Len()), make([]bool, p.Len())
 		for rank, s := range shares {
 			for i, x := range s.Owned[p.Name].Values {

@@ -24,14 +24,14 @@ func (p *Plan) gradientsAfter(prog *Program) spread {
 	return p.rows.between
 }
 
-// gradient returns the buffer of the unit's unsharded gradient in this micro-batch. The
+// gradient returns the buffer of a unit's unsharded gradient in this micro-batch. The
 // padding of a temporary buffer is zeroed first, because reductions and the norm read it.
-func (b *builder) gradient() device.Buf {
-	if buf := b.grads[b.unit]; buf != 0 {
+func (b *builder) gradient(unit int) device.Buf {
+	if buf := b.grads[unit]; buf != 0 {
 		return buf
 	}
-	p, u := b.plan, b.plan.Units[b.unit]
-	buf := p.grad[b.unit]
+	p, u := b.plan, b.plan.Units[unit]
+	buf := p.grad[unit]
 	if p.rows.between.has(sharded) {
 		buf = b.Value("unsharded gradient", device.F32, u.Len).Buf
 	}
@@ -40,13 +40,16 @@ func (b *builder) gradient() device.Buf {
 			b.Emit("reduce", &device.Fill{Dst: p.flat(buf, device.F32, g.from, g.len()), N: g.len()})
 		}
 	}
-	b.grads[b.unit] = buf
+	b.grads[unit] = buf
 	return buf
 }
 
 // reduceUnit ends a unit's backward pass. It reduces a temporary gradient into the
 // accumulated shard, and then reduces the accumulated gradient as far as reduceTo.
 func (b *builder) reduceUnit() {
+	if b.plan.isFrozen(b.unit) {
+		return
+	}
 	defer b.on(Computing)()
 	if p := b.plan; p.rows.between.has(sharded) {
 		whole := p.flat(b.grads[b.unit], device.F32, 0, p.Units[b.unit].Len)
@@ -57,7 +60,7 @@ func (b *builder) reduceUnit() {
 
 // reduce emits the reductions that remain after the last micro-batch.
 func (p *Plan) reduce(b *builder) {
-	for b.unit = range p.Units {
+	for b.unit = range p.trainedUnits() {
 		b.sumAccumulated(p.rows.end)
 	}
 }

@@ -17,14 +17,15 @@ const (
 )
 
 // Exclusive returns a range of a parameter within Owned. Under every strategy the
-// ranks' ranges partition the parameter, so that each element is saved once.
+// ranks' ranges partition the parameter, so that each element is saved once. The range of
+// a frozen parameter is empty.
 func (e *Engine) Exclusive(param string) (first, n int) {
 	p := e.Plan
 	s := p.slot(param)
 	size := p.Units[s.Unit].Len / p.Mesh.Size()
 	start := p.finestShardIndex(p.Rank) * size
 	from, to := max(s.Off, start), min(s.Off+s.Len(), start+size)
-	if from >= to {
+	if from >= to || p.isFrozen(s.Unit) {
 		return 0, 0
 	}
 	return from - s.Off, to - from
@@ -39,8 +40,14 @@ func (e *Engine) ReadState(s State, param string, first int, dst []float32) erro
 }
 
 // WriteState is like WriteOwned, but writes any State.
-func (e *Engine) WriteState(s State, param string, first int, src []float32) error {
-	if err := e.write(e.owned(s, param, first, len(src)), src); err != nil {
+func (e *Engine) WriteState(s State, param string, first int, src []float32) (err error) {
+	if slot := e.Plan.slot(param); s == MasterWeights && e.Plan.isFrozen(slot.Unit) {
+		e.mustOwn(param, first, len(src))
+		err = e.writeFrozen(slot, first, src)
+	} else {
+		err = e.write(e.owned(s, param, first, len(src)), src)
+	}
+	if err != nil {
 		return fmt.Errorf("fsdp: writing %s: %w", param, err)
 	}
 	return nil

@@ -22,7 +22,7 @@ type StateCopy struct {
 // NewStateCopy allocates a copy, which must be closed before the device. Call it between steps.
 func (e *Engine) NewStateCopy() (_ *StateCopy, err error) {
 	c := &StateCopy{engine: e, ranges: map[string]*[SecondMoment + 1]device.Tensor{}}
-	params, total := e.Plan.Model.Params(), int64(0)
+	params, total := e.Plan.Trainable(), int64(0)
 	for _, p := range params {
 		_, n := e.Exclusive(p.Name)
 		total += int64(n) * int64(SecondMoment+1)

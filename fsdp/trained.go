@@ -86,9 +86,13 @@ func truncate(op device.Op, n, rows int) device.Op {
 		}
 		return o
 	case *device.Embed:
-		if o.Sharded { // a scatter, which writes all rows
+		switch {
+		case o.Sharded: // a scatter, which writes all rows
 			cut(new(int), &o.Table)
-		} else {
+		case o.Vocab != o.Rows: // a selection of columns
+			cut(&o.Vocab, &o.Table)
+			fallthrough
+		default:
 			cut(&o.Rows, &o.IDs, &o.Out)
 		}
 		return o
@@ -107,7 +111,10 @@ func truncate(op device.Op, n, rows int) device.Op {
 	case *device.HeadLoss:
 		cut(&o.Rows, &o.Logits, &o.Targets, &o.Loss)
 		return o
-	case *device.Fill: // of a gradient's padding
+	case *device.Scale:
+		cut(&o.N, &o.X)
+		return o
+	case *device.Fill, *device.DequantizeNF4: // of a gradient's padding; of weights
 		return op
 	}
 	panic("fsdp: cannot truncate the rows of " + device.Name(op))

@@ -110,3 +110,10 @@ func TestModelFLOPsCountOnlyTrainedRows(t *testing.T) {
 		t.Errorf("plain text counts %v FLOPs, want %v", got, want)
 	}
 }
+
+func TestTrainedRowBucketsMatchAllRowsWithAdapters(t *testing.T) {
+	for i, r := range recomputations {
+		c := small(i == 1)
+		checkBuckets(t, Options{Model: c, Seqs: 2, SeqLen: 19, HeadRows: 7 * i, Recompute: r, Adapter: everyFeature(c, i == 2)})
+	}
+}

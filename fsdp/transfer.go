@@ -7,11 +7,18 @@ import (
 )
 
 // Owned returns the range of a parameter's master weights that this rank holds: n elements starting
-// at first. The range may be empty.
-func (e *Engine) Owned(param string) (first, n int) {
-	p := e.Plan
-	s := p.slot(param)
-	own := p.held(p.Units[s.Unit].Len, p.rows.end)
+// at first. The range may be empty. Of a frozen parameter it is the range of the compute weights.
+func (e *Engine) Owned(param string) (first, n int) { return e.Plan.ownedRange(e.Plan.slot(param)) }
+
+func (p *Plan) ownedRange(s Slot) (first, n int) {
+	sp := p.rows.end
+	if p.isFrozen(s.Unit) {
+		if p.frozen[s.Unit].quantized() && !s.Decay {
+			return 0, s.Len()
+		}
+		sp = p.base
+	}
+	own := p.held(p.Units[s.Unit].Len, sp)
 	from, to := max(s.Off, own.from), min(s.Off+s.Len(), own.to)
 	if from >= to {
 		return 0, 0
@@ -23,12 +30,19 @@ func (e *Engine) Owned(param string) (first, n int) {
 // panics if they are outside Owned.
 func (e *Engine) owned(state State, param string, first, count int) device.Tensor {
 	p := e.Plan
-	if at, n := e.Owned(param); first < at || first+count > at+n {
-		panic(fmt.Sprintf("fsdp: rank %d holds the elements %d to %d of %s, and is asked for %d to %d", p.Rank, at, at+n, param, first, first+count))
-	}
+	e.mustOwn(param, first, count)
 	s := p.slot(param)
+	if p.isFrozen(s.Unit) {
+		panic("fsdp: " + param + " is frozen and has no master weights or moments")
+	}
 	own := p.held(p.Units[s.Unit].Len, p.rows.end)
 	return p.flat([...][]device.Buf{p.master, p.m, p.v}[state][s.Unit], device.F32, s.Off+first-own.from, count)
+}
+
+func (e *Engine) mustOwn(param string, first, count int) {
+	if at, n := e.Owned(param); first < at || first+count > at+n {
+		panic(fmt.Sprintf("fsdp: rank %d holds the elements %d to %d of %s, and is asked for %d to %d", e.Plan.Rank, at, at+n, param, first, first+count))
+	}
 }
 
 // ReadOwned copies a parameter's master weights, starting at element first, to dst. The range must
@@ -38,7 +52,8 @@ func (e *Engine) ReadOwned(param string, first int, dst []float32) error {
 }
 
 // WriteOwned copies src to a parameter's master weights, starting at element first. The range must
-// be within Owned. Call Refresh after the last write.
+// be within Owned. Call Refresh after the last write. A frozen parameter is rounded or quantized
+// as it is written, and cannot be read back. With NF4, first must be a multiple of 64.
 func (e *Engine) WriteOwned(param string, first int, src []float32) error {
 	return e.WriteState(MasterWeights, param, first, src)
 }
@@ -46,6 +61,9 @@ func (e *Engine) WriteOwned(param string, first int, src []float32) error {
 // Whole all-gathers the master weights of Plan.Units[unit] for ReadWhole. All ranks must call it
 // with the same unit.
 func (e *Engine) Whole(unit int) error {
+	if e.Plan.isFrozen(unit) {
+		return fmt.Errorf("fsdp: %s is frozen and has no master weights", e.Plan.Units[unit].Name)
+	}
 	e.gathered = unit
 	if len(e.Plan.Whole) == 0 {
 		return nil // the master weights are replicated
@@ -81,8 +99,13 @@ func (e *Engine) read(t device.Tensor, x []float32) error {
 
 // write copies x to the device tensor t through the pinned staging buffer.
 func (e *Engine) write(t device.Tensor, x []float32) error {
+	return e.upload(t, func(staged device.Tensor, at int64) { copy(staged.F32(), x[at:]) })
+}
+
+// upload writes t in chunks. fill sets the chunk that begins at element at.
+func (e *Engine) upload(t device.Tensor, fill func(staged device.Tensor, at int64)) error {
 	return e.stage(t, func(staged, on device.Tensor, at int64) error {
-		copy(staged.F32(), x[at:])
+		fill(staged, at)
 		return e.move(staged, on)
 	})
 }
@@ -91,6 +114,7 @@ func (e *Engine) write(t device.Tensor, x []float32) error {
 // chunk's staging area, on its device memory, and at its first element's index in t.
 func (e *Engine) stage(t device.Tensor, pass func(staged, on device.Tensor, at int64) error) error {
 	staging := e.at(e.Plan.staging)
+	staging.Type, staging.Len = t.Type, staging.Bytes()/t.Type.Size()
 	for at := int64(0); at < t.Len; at += staging.Len {
 		n := min(staging.Len, t.Len-at)
 		if err := pass(staging.Slice(0, n), e.at(t.Slice(at, n)), at); err != nil {

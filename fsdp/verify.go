@@ -78,8 +78,9 @@ func (p *Plan) verify(prog *Program) error {
 			if lost := s.unread(r); lost != 0 && (o.Access == device.Write || lost != o.T.Buf) {
 				return fail(o, "it overwrites %s, which nothing has read", p.Buffers[lost-1].Name)
 			}
+			optional := step.Cut == "gather" || slices.Contains(optionalResults, o.Name) || slices.Contains(step.unused, o.Name)
 			// A scratch operand is left with undefined contents, which must not be read.
-			x := piece{span: r, buf: o.T.Buf, writtenHere: true, unread: step.Cut != "gather" && !slices.Contains(optionalResults, o.Name)}
+			x := piece{span: r, buf: o.T.Buf, writtenHere: true, unread: !optional}
 			if o.Scratch {
 				x = piece{span: r}
 			}

@@ -49,7 +49,7 @@ func (p *Plan) verifyReductions(prog *Program) error {
 		if prog == &p.Agree && u > 0 {
 			break // Agree belongs to no unit; its steps are labeled with unit 0
 		}
-		if sp != end {
+		if sp != end && (prog == &p.Agree || !p.isFrozen(u)) {
 			return fmt.Errorf("fsdp: program %s does not add up %s along every axis", prog.Name, p.Units[u].Name)
 		}
 	}

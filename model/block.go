@@ -16,6 +16,8 @@ type Acts struct {
 
 	gathered bool          // attOut and all that follows it are in the order of Inputs.Order
 	attOut   device.Tensor // Att as the output projection reads it
+
+	low struct{ q, k, v, o, gate, up, down device.Tensor } // the results of lowRank
 }
 
 // Block emits the forward of a block and returns its output, and what its
@@ -40,9 +42,12 @@ func (d *Decoder) attention(e Emitter, in Inputs) func(*Acts) {
 // that core emits.
 func (d *Decoder) block(e Emitter, layer int, in Inputs, s Stream, core func(*Acts)) Acts {
 	var a Acts
-	b, rows := blockName(layer), d.Rows()
+	b, rows, p := blockName(layer), d.Rows(), d.projections(layer)
 	a.N1, a.RStd1, a.HIn = d.norm(e, "attn.norm", b+"input_layernorm.weight", s, rows)
-	d.qkv(e, b, in, rows, &a)
+	a.QRaw, a.low.q = d.linear(e, p.q, a.N1)
+	a.KRaw, a.low.k = d.linear(e, p.k, a.N1)
+	a.V, a.low.v = d.linear(e, p.v, a.N1)
+	d.rotate(e, b, in, rows, &a)
 	a.Att = e.Value("attn.core.out", d.Type, rows*d.Heads*d.HeadSize)
 	core(&a)
 	a.gathered, a.attOut = layer == d.Layers-1 && !in.Order.Absent(), a.Att
@@ -51,32 +56,25 @@ func (d *Decoder) block(e Emitter, layer int, in Inputs, s Stream, core func(*Ac
 	if a.gathered {
 		a.attOut, residual = d.gatherRows(e, "attn.trained", in, a.Att), d.gatherRows(e, "x.trained", in, a.HIn)
 	}
-	o := d.linear(e, "attn.out", b+"self_attn.o_proj", false, a.attOut, rows, d.Heads*d.HeadSize, d.Hidden)
+	var o device.Tensor
+	o, a.low.o = d.linear(e, p.o, a.attOut)
 	a.N2, a.RStd2, a.HMid = d.norm(e, "mlp.norm", b+"post_attention_layernorm.weight", Stream{Residual: residual, Delta: o}, rows)
-	a.Gate = d.linear(e, "mlp.up", b+"mlp.gate_proj", false, a.N2, rows, d.Hidden, d.MLP)
-	a.Up = d.linear(e, "mlp.up", b+"mlp.up_proj", false, a.N2, rows, d.Hidden, d.MLP)
+	a.Gate, a.low.gate = d.linear(e, p.gate, a.N2)
+	a.Up, a.low.up = d.linear(e, p.up, a.N2)
 	d.swiglu(e, rows, &a)
+	a.low.down = d.lowRank(e, p.down, a.S)
 	return a
 }
 
 // down emits a block's last product, whose output its backward does not read.
 func (d *Decoder) down(e Emitter, layer int, a Acts) Stream {
 	defer onRows(e, a.gathered, 0, d.Rows())()
-	y := d.linear(e, "mlp.down", blockName(layer)+"mlp.down_proj", false, a.S, d.Rows(), d.MLP, d.Hidden)
+	y := d.product(e, d.projections(layer).down, a.S, a.low.down)
 	return Stream{Residual: a.HMid, Delta: y}
 }
 
 // scale is what attention multiplies its scores by.
 func (d *Decoder) scale() float32 { return float32(1 / math.Sqrt(float64(d.HeadSize))) }
-
-// qkv emits the projections of N1 and the rotation of q and k.
-func (d *Decoder) qkv(e Emitter, b string, in Inputs, rows int, a *Acts) {
-	q, kv := d.Heads*d.HeadSize, d.KVHeads*d.HeadSize
-	a.QRaw = d.linear(e, "attn.qkv", b+"self_attn.q_proj", d.QKVBias, a.N1, rows, d.Hidden, q)
-	a.KRaw = d.linear(e, "attn.qkv", b+"self_attn.k_proj", d.QKVBias, a.N1, rows, d.Hidden, kv)
-	a.V = d.linear(e, "attn.qkv", b+"self_attn.v_proj", d.QKVBias, a.N1, rows, d.Hidden, kv)
-	d.rotate(e, b, in, rows, a)
-}
 
 // rotate emits q/k norm and RoPE: in place where there is no norm, since then
 // the backward does not read what was there before.
@@ -127,21 +125,21 @@ func (d *Decoder) RecomputeBlock(e Emitter, layer int, in Inputs, a Acts) Acts {
 // BlockBackward emits the backward of a block. dh is the gradient of its
 // output and is overwritten. It returns the gradient of the block's input.
 func (d *Decoder) BlockBackward(e Emitter, layer int, in Inputs, a Acts, dh device.Tensor) device.Tensor {
-	b, rows := blockName(layer), d.Rows()
+	b, rows, p := blockName(layer), d.Rows(), d.projections(layer)
 	q, kv := d.Heads*d.HeadSize, d.KVHeads*d.HeadSize
 
 	end := onRows(e, a.gathered, 0, rows)
 	ds := e.Value("mlp.ds", d.Type, rows*d.MLP)
-	d.linearBackward(e, "mlp.down", b+"mlp.down_proj", false, a.S, dh, ds, d.MLP, d.Hidden, false)
+	d.linearBackward(e, p.down, a.S, a.low.down, dh, ds, false)
 	dup := e.Value("mlp.dup", d.Type, rows*d.MLP)
 	e.Emit("mlp.act.back", &device.SwiGLUBackward{Gate: a.Gate, Up: a.Up, DOut: ds, DGate: ds, DUp: dup, N: rows * d.MLP})
 	dn := e.Value("mlp.dn", d.Type, rows*d.Hidden)
-	d.linearBackward(e, "mlp.up", b+"mlp.gate_proj", false, a.N2, ds, dn, d.Hidden, d.MLP, false)
-	d.linearBackward(e, "mlp.up", b+"mlp.up_proj", false, a.N2, dup, dn, d.Hidden, d.MLP, true)
+	d.linearBackward(e, p.gate, a.N2, a.low.gate, ds, dn, false)
+	d.linearBackward(e, p.up, a.N2, a.low.up, dup, dn, true)
 	dh = d.normBackward(e, "mlp.norm", b+"post_attention_layernorm.weight", dn, dh, a.HMid, a.RStd2)
 
 	datt := e.Value("attn.datt", d.Type, rows*q)
-	d.linearBackward(e, "attn.out", b+"self_attn.o_proj", false, a.attOut, dh, datt, q, d.Hidden, false)
+	d.linearBackward(e, p.o, a.attOut, a.low.o, dh, datt, false)
 	if a.gathered {
 		datt, dh = d.scatterRows(e, "attn.datt.all", in, datt), d.scatterRows(e, "dx.all", in, dh)
 	}
@@ -158,9 +156,9 @@ func (d *Decoder) BlockBackward(e Emitter, layer int, in Inputs, a Acts, dh devi
 	})
 	d.rotateBackward(e, b, in, a, dq, dk)
 	dn = e.Value("attn.dn", d.Type, rows*d.Hidden)
-	d.linearBackward(e, "attn.qkv", b+"self_attn.q_proj", d.QKVBias, a.N1, dq, dn, d.Hidden, q, false)
-	d.linearBackward(e, "attn.qkv", b+"self_attn.k_proj", d.QKVBias, a.N1, dk, dn, d.Hidden, kv, true)
-	d.linearBackward(e, "attn.qkv", b+"self_attn.v_proj", d.QKVBias, a.N1, dv, dn, d.Hidden, kv, true)
+	d.linearBackward(e, p.q, a.N1, a.low.q, dq, dn, false)
+	d.linearBackward(e, p.k, a.N1, a.low.k, dk, dn, true)
+	d.linearBackward(e, p.v, a.N1, a.low.v, dv, dn, true)
 	return d.normBackward(e, "attn.norm", b+"input_layernorm.weight", dn, dh, a.HIn, a.RStd1)
 }
 

@@ -8,6 +8,7 @@ package model
 
 import (
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/lora"
 )
 
 // Emitter is where a unit's operations go and where its tensors come from. The
@@ -73,13 +74,22 @@ func (d *Decoder) Embed(e Emitter, in Inputs) Stream {
 // EmbedBackward emits the gradient of the look-up; dx is the gradient of the
 // first block's input.
 func (d *Decoder) EmbedBackward(e Emitter, in Inputs, dx device.Tensor) {
-	grad, accumulate := e.Grad(EmbedName)
+	param, ids, rows := EmbedName, in.IDs, d.Rows()
+	if a := adapters(e); a != nil {
+		if a.Lookups.Absent() {
+			return
+		}
+		selected := e.Value("embed.dx.trained", d.Type, rows*d.Hidden)
+		e.Emit("embed.back", &device.Embed{Table: dx, IDs: a.Lookups, Out: selected, Rows: rows, Dim: d.Hidden, Vocab: rows + 1, Sharded: true})
+		param, ids, dx = lora.EmbedRowsName, a.Slots, selected
+	}
+	grad, accumulate := e.Grad(param)
 	if !accumulate {
 		e.Emit("embed.back", &device.Fill{Dst: grad, N: int(grad.Len)})
 	}
 	e.Emit("embed.back", &device.EmbedBackward{
-		DOut: dx, IDs: in.IDs, DTable: grad,
-		Rows: d.Rows(), Dim: d.Hidden, Vocab: d.Vocab,
+		DOut: dx, IDs: ids, DTable: grad,
+		Rows: rows, Dim: d.Hidden, Vocab: int(grad.Len) / d.Hidden,
 	})
 }
 
@@ -115,30 +125,6 @@ func (d *Decoder) normBackward(e Emitter, cut, weight string, dout, dsum, sum, r
 		DX: dx, DWeight: grad, Rows: d.Rows(), Dim: d.Hidden, Accumulate: accumulate,
 	})
 	return dx
-}
-
-// linear emits Y[rows,out] = X[rows,in]·Wᵀ (+ bias).
-func (d *Decoder) linear(e Emitter, cut, param string, bias bool, x device.Tensor, rows, in, out int) device.Tensor {
-	y := e.Value(cut+"."+leaf(param), d.Type, rows*out)
-	op := &device.MatMul{A: x, B: e.Weight(param + ".weight"), C: y, M: rows, N: out, K: in, TransB: true}
-	if bias {
-		op.Bias = e.Weight(param + ".bias")
-	}
-	e.Emit(cut, op)
-	return y
-}
-
-// linearBackward emits the weight's and the bias's gradient, and dX into dx,
-// adding where addDX.
-func (d *Decoder) linearBackward(e Emitter, cut, param string, bias bool, x, dy, dx device.Tensor, in, out int, addDX bool) {
-	rows := d.Rows()
-	e.Emit(cut+".back", &device.MatMul{A: dy, B: e.Weight(param + ".weight"), C: dx, M: rows, N: in, K: out, Accumulate: addDX})
-	grad, accumulate := e.Grad(param + ".weight")
-	e.Emit(cut+".back", &device.MatMul{A: dy, B: x, C: grad, M: out, N: in, K: rows, TransA: true, Accumulate: accumulate})
-	if bias {
-		grad, accumulate := e.Grad(param + ".bias")
-		e.Emit(cut+".back", &device.BiasBackward{DOut: dy, DBias: grad, M: rows, N: out, Accumulate: accumulate})
-	}
 }
 
 // HeadLoss emits the final norm, then for each chunk of rows the logits and
@@ -181,6 +167,13 @@ func (d *Decoder) headChunk(e Emitter, in Inputs, x, loss, dx device.Tensor, fir
 	op.Backward, op.Scale = true, in.Scale
 	e.Emit("head.loss", op)
 	e.Emit("head.back", &device.MatMul{A: logits, B: e.Weight(d.HeadName()), C: chunk(dx, d.Hidden), M: rows, N: d.Hidden, K: d.Vocab})
-	grad, accumulate := e.Grad(d.HeadName())
-	e.Emit("head.back", &device.MatMul{A: logits, B: x, C: grad, M: d.Vocab, N: d.Hidden, K: rows, TransA: true, Accumulate: accumulate})
+	switch a := adapters(e); {
+	case a == nil:
+		weightGradient(e, "head.back", d.HeadName(), logits, x, rows)
+	case a.Head != "":
+		n := int(a.Columns.Len) / d.HeadRows * rows
+		columns := e.Value("head.dlogits.trained", d.Type, n)
+		e.Emit("head.back", &device.Embed{Table: logits, IDs: a.Columns.Slice(0, int64(n)), Out: columns, Rows: n, Dim: 1, Vocab: rows * d.Vocab})
+		weightGradient(e, "head.back", a.Head, columns, x, rows)
+	}
 }

@@ -2,6 +2,11 @@
 // plan and the adapter's files share, and knows neither.
 package lora
 
+import (
+	"strconv"
+	"strings"
+)
+
 // Spec describes the trainable tensors of a model whose own weights are frozen.
 type Spec struct {
 	Modules []Module // in the order of the model's parameters
@@ -20,6 +25,13 @@ type Module struct {
 	In, Out int
 	Rank    int
 	Scale   float64
+}
+
+// Layer returns the index of the module's block.
+func (m Module) Layer() int {
+	index, _, _ := strings.Cut(strings.TrimPrefix(m.Name, "model.layers."), ".")
+	layer, _ := strconv.Atoi(index) // plans check the name against the model
+	return layer
 }
 
 // A returns the name of the [Rank,In] matrix.

@@ -58,6 +58,11 @@ func (s Search) strategies() []fsdp.Strategy {
 		return []fsdp.Strategy{s.Base.Strategy}
 	case mesh.Size() == 1:
 		return []fsdp.Strategy{fsdp.NoShard}
+	case s.Base.Adapter != nil: // only the placement of the frozen weights differs
+		if mesh.Along(fsdp.Across) == 1 || mesh.Along(fsdp.Within) == 1 {
+			return []fsdp.Strategy{fsdp.ShardOptimizer, fsdp.FullShard}
+		}
+		return []fsdp.Strategy{fsdp.ShardOptimizer, fsdp.FullShard, fsdp.HybridFullShard}
 	case mesh.Along(fsdp.Across) == 1 || mesh.Along(fsdp.Within) == 1:
 		return []fsdp.Strategy{fsdp.NoShard, fsdp.ShardOptimizer, fsdp.ShardGradOp, fsdp.FullShard}
 	}
@@ -75,6 +80,9 @@ func (s Search) schedules() []fsdp.Options {
 	if o := base; s.Free.Has(KeepWeights) && !o.KeepStepWeights {
 		o.KeepWeights = true
 		list = append(list, o)
+	}
+	if base.Adapter != nil { // its weights stay gathered, and its gradient is reduced once per step
+		return list
 	}
 	if o := base; s.Free.Has(KeepStepWeights) && o.Strategy != fsdp.FullShard { // that is shard_grad_op
 		o.KeepStepWeights = true

@@ -1,0 +1,187 @@
+package fsdp
+
+import (
+	"errors"
+	"fmt"
+	"iter"
+	"math"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/lora"
+	"github.com/gofsdp/gofsdp/model"
+)
+
+// With Options.Adapter the model's units are frozen (see frozen.go), and one more unit
+// holds all trainable tensors. Plan.rows then describes that unit: it is small, so every
+// rank keeps its compute weights and reduces its gradient once per step.
+
+// Trainable returns the parameters that have gradients and optimizer state: the adapter's
+// tensors, or without an adapter all of the model's.
+func (o *Options) Trainable() []model.Param {
+	if o.Adapter == nil {
+		return o.Model.Params()
+	}
+	var params []model.Param
+	for _, t := range o.Adapter.Tensors(o.Model.Hidden) {
+		params = append(params, model.Param{Name: t.Name, Shape: []int{t.Rows, t.Cols}, Decay: true, Init: model.Zero})
+	}
+	return params
+}
+
+// checkAdapter reports what of the adapter does not fit the model.
+func (o *Options) checkAdapter() error {
+	a := o.Adapter
+	if a == nil {
+		return nil
+	}
+	var errs []error
+	bad := func(format string, args ...any) {
+		errs = append(errs, fmt.Errorf("fsdp: the adapter "+format, args...))
+	}
+	if len(a.Modules)+len(a.EmbedRows)+len(a.HeadRows) == 0 {
+		bad("has no tensors")
+	}
+	shapes := map[string][]int{}
+	for _, u := range o.Model.Units()[1 : 1+o.Model.Layers] {
+		for _, p := range u.Params {
+			shapes[p.Name] = p.Shape
+		}
+	}
+	for _, m := range a.Modules {
+		if !slices.Equal(shapes[m.Name+".weight"], []int{m.Out, m.In}) {
+			bad("repeats %s, or the model has no such %d x %d projection", m.Name, m.Out, m.In)
+		}
+		delete(shapes, m.Name+".weight")
+		if m.Rank < 1 {
+			bad("of %s has rank %d", m.Name, m.Rank)
+		}
+	}
+	for _, tokens := range [][]int32{a.EmbedRows, a.HeadRows} {
+		sorted := slices.Sorted(slices.Values(tokens))
+		for i, id := range sorted {
+			if id < 0 || int(id) >= o.Model.Vocab || i > 0 && id == sorted[i-1] {
+				bad("repeats token %d, or it is outside the vocabulary of %d", id, o.Model.Vocab)
+			}
+		}
+	}
+	if o.Model.Tied && len(a.HeadRows) > 0 {
+		bad("has separate LM head rows, but the model's head is tied to its embedding")
+	}
+	if _, tokens := o.tokenRows(o.Model.HeadName()); o.Train && len(tokens) > 0 && int64(o.headRows())*int64(o.Model.Vocab) > math.MaxInt32 {
+		bad("trains token rows, which needs head_rows of at most %d", math.MaxInt32/o.Model.Vocab)
+	}
+	return errors.Join(errs...)
+}
+
+// addAdapter freezes the model's units and appends the adapter's.
+func (p *Plan) addAdapter() {
+	adapter := p.Options
+	adapter.Strategy = ShardOptimizer
+	p.base, p.rows = p.rows.params, adapter.row()
+	for _, u := range p.Units {
+		p.frozen = append(p.frozen, p.freeze(u))
+	}
+	p.addUnit(model.Unit{Name: "adapter", Params: p.Trainable()})
+	p.adapters = &lora.Operands{Modules: map[string]lora.Module{}}
+	for _, m := range p.Adapter.Modules {
+		p.adapters.Modules[m.Name] = m
+	}
+	if name, tokens := p.tokenRows(p.Model.HeadName()); p.Train && len(tokens) > 0 {
+		p.adapters.Head = name
+		p.adapters.Columns = p.keep("trained logit indices", Tables, device.I32, p.headRows()*len(tokens))
+	}
+}
+
+// Adapters implements the model's optional interface for LoRA.
+func (b *builder) Adapters() *lora.Operands { return b.plan.adapters }
+
+// trainedUnits yields the units that are not frozen, with their indices.
+func (p *Plan) trainedUnits() iter.Seq2[int, Unit] {
+	return func(yield func(int, Unit) bool) {
+		for i := len(p.frozen); i < len(p.Units) && yield(i, p.Units[i]); i++ {
+		}
+	}
+}
+
+// trainedOffload returns what is offloaded of those units.
+func (p *Plan) trainedOffload() Offload {
+	switch {
+	case p.Adapter == nil:
+		return p.Offload
+	case p.Offload.optimizer():
+		return OffloadOptimizer
+	}
+	return OffloadNone
+}
+
+// firstTrainedBlock returns the block at which the backward pass ends.
+func (o *Options) firstTrainedBlock() int {
+	if o.Adapter == nil || len(o.Adapter.EmbedRows) > 0 {
+		return 0
+	}
+	first := o.Model.Layers
+	for _, m := range o.Adapter.Modules {
+		first = min(first, m.Layer())
+	}
+	return first
+}
+
+// tokenRows returns the tensor that replaces rows of a parameter, and their tokens, if any.
+func (o *Options) tokenRows(table string) (name string, tokens []int32) {
+	switch {
+	case o.Adapter == nil:
+	case table == model.EmbedName:
+		return lora.EmbedRowsName, o.Adapter.EmbedRows
+	case table == o.Model.HeadName():
+		return lora.HeadRowsName, o.Adapter.HeadRows
+	}
+	return "", nil
+}
+
+// replaceTokenRows copies the trained token rows over the current unit's embedding or
+// head, one copy per run of consecutive tokens.
+func (b *builder) replaceTokenRows() {
+	table, width := b.plan.Units[b.unit].Slots[0].Name, int64(b.plan.Model.Hidden)
+	name, tokens := b.plan.tokenRows(table)
+	for first, end := 0, 1; first < len(tokens); end++ {
+		if end < len(tokens) && tokens[end] == tokens[end-1]+1 {
+			continue
+		}
+		n := int64(end-first) * width
+		b.Emit("token rows", &device.Copy{
+			Src: b.Weight(name).Slice(int64(first)*width, n), Dst: b.Weight(table).Slice(int64(tokens[first])*width, n), N: int(n),
+		})
+		first = end
+	}
+}
+
+// writeColumns fills lora.Operands.Columns.
+func (e *Engine) writeColumns() error {
+	p := e.Plan
+	if p.adapters == nil || p.adapters.Head == "" {
+		return nil
+	}
+	_, tokens := p.tokenRows(p.Model.HeadName())
+	return e.upload(p.adapters.Columns, func(staged device.Tensor, at int64) {
+		for i := range staged.I32() {
+			k := int(at) + i
+			staged.I32()[i] = int32(k/len(tokens)*p.Model.Vocab) + tokens[k%len(tokens)]
+		}
+	})
+}
+
+// feedTokenRows fills lora.Operands.Lookups and Slots for a batch.
+func (e *Engine) feedTokenRows(ids []int32) {
+	a := e.Plan.adapters
+	if a == nil || a.Lookups.Absent() {
+		return
+	}
+	lookups, slots := e.mail(a.Lookups).I32(), e.mail(a.Slots).I32()
+	for row, id := range ids {
+		lookups[row], slots[row] = int32(len(ids)), 0
+		if j := slices.Index(e.Plan.Adapter.EmbedRows, id); j >= 0 {
+			lookups[row], slots[row] = int32(row), int32(j)
+		}
+	}
+}

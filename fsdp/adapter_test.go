@@ -1,0 +1,279 @@
+package fsdp
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/lora"
+	"github.com/gofsdp/gofsdp/internal/nf4"
+	"github.com/gofsdp/gofsdp/model"
+)
+
+// adapt returns adapters on the projections for which rank is positive.
+func adapt(c model.Config, rank func(module string) int) *lora.Spec {
+	s := &lora.Spec{}
+	for _, p := range c.Params() {
+		if name, ok := strings.CutSuffix(p.Name, "_proj.weight"); ok {
+			if r := rank(name + "_proj"); r > 0 {
+				s.Modules = append(s.Modules, lora.Module{Name: name + "_proj", Out: p.Shape[0], In: p.Shape[1], Rank: r, Scale: 2 / float64(r)})
+			}
+		}
+	}
+	return s
+}
+
+// everyFeature adapts all projections with mixed ranks, and trains token rows.
+func everyFeature(c model.Config, quantized bool) *lora.Spec {
+	s := adapt(c, func(module string) int { return 1 + len(module)%5 })
+	s.EmbedRows, s.NF4 = []int32{7, 8, 60, 0}, quantized
+	if !c.Tied {
+		s.HeadRows = []int32{9, 3, 4}
+	}
+	return s
+}
+
+// randomAdapter returns a nonempty adapter on a random subset of modules and token rows.
+func randomAdapter(r *rand.Rand, c model.Config) *lora.Spec {
+	for {
+		sparsity := []int{1, 2, 6, 20}[r.IntN(4)]
+		s := adapt(c, func(string) int { return (1 + r.IntN(9)) * (1 - min(r.IntN(sparsity), 1)) })
+		tokens := func() (ids []int32) {
+			for _, id := range r.Perm(c.Vocab)[:r.IntN(2)*r.IntN(20)] {
+				ids = append(ids, int32(id))
+			}
+			return ids
+		}
+		if s.EmbedRows, s.NF4 = tokens(), r.IntN(3) == 0; !c.Tied {
+			s.HeadRows = tokens()
+		}
+		if len(s.Tensors(c.Hidden)) > 0 {
+			return s
+		}
+	}
+}
+
+// merged returns the weights of the plain model that computes what o's adapted one does.
+func merged(o Options, weights map[string][]float32) map[string][]float32 {
+	plain, hidden := map[string][]float32{}, o.Model.Hidden
+	for _, p := range o.Model.Params() {
+		w := slices.Clone(weights[p.Name])
+		if o.Adapter.NF4 && strings.HasSuffix(p.Name, "_proj.weight") {
+			nf4.Round(w)
+		}
+		name, tokens := o.tokenRows(p.Name)
+		for j, id := range tokens {
+			copy(w[int(id)*hidden:], weights[name][j*hidden:][:hidden])
+		}
+		plain[p.Name] = w
+	}
+	for _, m := range o.Adapter.Modules {
+		w, a, b := plain[m.Name+".weight"], weights[m.A()], weights[m.B()]
+		for i := range w {
+			for k := range m.Rank {
+				w[i] += float32(m.Scale) * b[i/m.In*m.Rank+k] * a[k*m.In+i%m.In]
+			}
+		}
+	}
+	return plain
+}
+
+// adapterGradients applies the chain rule to the gradients of the merged weights.
+func adapterGradients(o Options, weights, plain map[string][]float32) map[string][]float32 {
+	grads, hidden := map[string][]float32{}, o.Model.Hidden
+	for table, dw := range plain {
+		name, tokens := o.tokenRows(table)
+		for _, id := range tokens {
+			grads[name] = append(grads[name], dw[int(id)*hidden:][:hidden]...)
+		}
+	}
+	for _, m := range o.Adapter.Modules {
+		a, b := weights[m.A()], weights[m.B()]
+		da, db := make([]float32, len(a)), make([]float32, len(b))
+		for i, dw := range plain[m.Name+".weight"] {
+			for k := range m.Rank {
+				ia, ib := k*m.In+i%m.In, i/m.In*m.Rank+k
+				da[ia] += float32(m.Scale) * dw * b[ib]
+				db[ib] += float32(m.Scale) * dw * a[ia]
+			}
+		}
+		grads[m.A()], grads[m.B()] = da, db
+	}
+	return grads
+}
+
+// checkAdapterStep compares a step on prefix trees with full fine-tuning of the merged model
+// on one CPU rank.
+func checkAdapterStep(t *testing.T, r *rand.Rand, o Options, setup rankSetup, microBatches int) {
+	t.Helper()
+	o.SharePrefixes = true
+	var f forest
+	for range o.Mesh.Size() * o.Seqs * microBatches {
+		f.add(randomExamples(r, o.SeqLen, o.Model.Vocab), o.SeqLen, true)
+	}
+	weights := initialWeights(o)
+	want := runStep(t, Options{Model: o.Model, Seqs: 1, SeqLen: o.SeqLen, SharePrefixes: true}, nil, merged(o, weights), f.Batch)
+	runStep(t, o, setup, weights, f.Batch).check(t, want.losses, adapterGradients(o, weights, want.grads))
+}
+
+func TestRandomAdaptersMatchMergedModel(t *testing.T) {
+	for seed := range 36 {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			r := rand.New(rand.NewPCG(uint64(seed), 2))
+			coin := func() bool { return r.IntN(2) == 0 }
+			o := Options{
+				Model: small(coin()), Seqs: 1 + r.IntN(2), SeqLen: 24 + r.IntN(10), HeadRows: 7 * r.IntN(3),
+				Mesh: []Mesh{{1, 1}, {1, 3}, {2, 1}, {2, 2}}[r.IntN(4)], Strategy: Strategies()[seed%6], Recompute: recomputations[seed/6%3],
+				Prefetch: r.IntN(3), Overlap: coin(), KeepWeights: coin(), LateReduce: coin(), Offload: slices.Concat(offloads, []Offload{"", ""})[r.IntN(5)],
+			}
+			o.Model.QKNorm, o.Model.QKVBias, o.Model.MLP = coin(), coin(), 49+r.IntN(3)
+			o.Adapter = randomAdapter(r, o.Model)
+			checkAdapterStep(t, r, o, nil, 1+r.IntN(3))
+		})
+	}
+}
+
+// Pruning leaves a valid plan for any single adapted module.
+func TestSingleModuleAdaptersVerify(t *testing.T) {
+	c := twoBlocks(false)
+	c.QKNorm = true
+	for i, m := range everyFeature(c, false).Modules {
+		for _, r := range recomputations {
+			mustPlan(t, toTrain(Options{
+				Model: c, Seqs: 1, SeqLen: 8, Mesh: Mesh{2, 2}, Strategy: FullShard, Prefetch: 1, Recompute: r,
+				Adapter: &lora.Spec{Modules: []lora.Module{m}, NF4: i%2 == 0},
+			}))
+		}
+	}
+}
+
+func TestAdapterTrainingMatchesSingleRankWithEveryStrategy(t *testing.T) {
+	const steps, sequences = 3, 8
+	for _, tied := range []bool{true, false} {
+		c := twoBlocks(tied)
+		one := Options{Model: c, Seqs: 1, SeqLen: 16, Adapter: everyFeature(c, tied)}
+		want := trained(t, one, steps, sequences, nil)
+		var first outcome
+		for i, s := range Strategies() {
+			o := one
+			o.Mesh, o.Strategy, o.Prefetch, o.MicroBatches, o.Overlap = Mesh{2, 2}, s, 1, 2, i%2 == 0
+			o.Recompute, o.Offload = recomputations[i%3], []Offload{"", OffloadAll, OffloadParameters}[i/2]
+			got := trained(t, o, steps, sequences, withDiscreteMemory(inProcess(o.Mesh)))
+			if i == 0 {
+				first = got
+				near(t, string(s), got, want)
+			}
+			same(t, string(s), got, first)
+		}
+	}
+}
+
+func TestAdapterBF16MatchesF32AndIsIndependentOfSharding(t *testing.T) {
+	for _, quantized := range []bool{false, true} {
+		c := twoBlocks(quantized)
+		o := Options{Model: c, Seqs: 1, SeqLen: 32, Mesh: Mesh{1, 2}, Adapter: everyFeature(c, quantized)}
+		b, weights := packed(rand.New(rand.NewPCG(1, 1)), 2, o.SeqLen, c.Vocab), initialWeights(o)
+		exact := runStep(t, o, nil, weights, b)
+		o.Type = device.BF16
+		replicated := runStep(t, o, nil, weights, b)
+		o.Strategy, o.Recompute = FullShard, RecomputeBlock
+		sharded := runStep(t, o, nil, weights, b)
+		for name, want := range exact.grads {
+			if r := relative(replicated.grads[name], want, 0); r > 0.1 || !slices.Equal(sharded.grads[name], replicated.grads[name]) {
+				t.Errorf("NF4 %v: the gradient of %s is %.2g off fp32's, or depends on the strategy", quantized, name, r)
+			}
+		}
+	}
+}
+
+func TestAdapterDecodingMatchesMergedModel(t *testing.T) {
+	logits := func(o Options, weights map[string][]float32) (all []float32) {
+		world(t, o, nil, func(e *Engine) error {
+			if err := load(e, weights); err != nil {
+				return err
+			}
+			for _, tokens := range [][]int32{{7, 1, 60, 9, 2}, {8}} {
+				x, err := e.Extend([][]int32{tokens})
+				if err != nil {
+					return err
+				}
+				if e.Plan.Rank == 0 {
+					all = append(all, x...)
+				}
+			}
+			return nil
+		})
+		return all
+	}
+	for i, s := range []Strategy{NoShard, NoShard, FullShard, FullShard} {
+		plain := Options{Model: twoBlocks(i%2 == 0), Type: device.F32, Decoding: Decoding{Seqs: 1, CacheLen: 8, Prefill: 4}}
+		o := plain
+		o.Mesh, o.Strategy, o.Adapter = Mesh{1, 2}, s, everyFeature(o.Model, i%3 == 0)
+		weights := initialWeights(o)
+		if r := relative(logits(o, weights), logits(plain, merged(o, weights)), 0); r > 1e-5 {
+			t.Errorf("case %d: the logits are off by %.2g", i, r)
+		}
+	}
+}
+
+func TestFrozenWeightsHaveNoTrainingState(t *testing.T) {
+	for _, s := range Strategies() {
+		c := small(false)
+		p := mustPlan(t, toTrain(Options{Model: c, Type: device.BF16, Seqs: 1, SeqLen: 8, Mesh: Mesh{2, 2}, Strategy: s, Adapter: everyFeature(c, false)}))
+		adapter, bytes := int64(p.Units[len(p.Units)-1].Len), map[Kind]int64{}
+		for _, row := range p.Memory() {
+			bytes[row.Kind] = row.Bytes
+		}
+		for kind, want := range map[Kind]int64{Parameters: adapter, Moments: 2 * adapter, Gradients: 4 * adapter, ComputeCopy: 2 * adapter} {
+			if bytes[kind] != want {
+				t.Errorf("%s: %s take %d bytes, want the adapter's %d", s, kind, bytes[kind], want)
+			}
+		}
+		for _, b := range p.Buffers {
+			if b.Kind == Activations && strings.Contains(b.Name, "gradient") && b.Bytes > 4*int64(c.Hidden) {
+				t.Errorf("%s: %s takes %d bytes", s, b.Name, b.Bytes)
+			}
+		}
+	}
+}
+
+func TestAdapterMemoryAndFLOPsOnSmolLM2(t *testing.T) {
+	c := model.Config{
+		Family: "llama", Vocab: 49152, Hidden: 576, Layers: 30, Heads: 9, KVHeads: 3, HeadSize: 64, MLP: 1536,
+		MaxPositions: 8192, NormEps: 1e-5, RopeTheta: 1e5, Tied: true,
+	}
+	o := toTrain(Options{Model: c, Seqs: 1, SeqLen: 512, MicroBatches: 2})
+	full := mustPlan(t, o)
+	for _, layers := range []string{"", "layers.2"} {
+		o.Adapter = adapt(c, func(module string) int { return 16 * min(strings.Count(module, layers), 1) })
+		p := mustPlan(t, o)
+		ratio := float64(p.Bytes()) / float64(full.Bytes())
+		if t.Logf("LoRA plans %.3f of the memory of full fine-tuning", ratio); ratio > 0.5 {
+			t.Error("want at most 0.5")
+		}
+		if got, want := p.ModelFLOPs(512, 512), float64(p.Micro[0].Cost().FLOPs); off(got, want) > 0.03 {
+			t.Errorf("ModelFLOPs counts %.3g FLOPs, the operations have %.3g", got, want)
+		}
+	}
+}
+
+func TestInvalidAdapterIsRejected(t *testing.T) {
+	for want, change := range map[string]func(*lora.Spec){
+		"has no tensors": func(s *lora.Spec) { *s = lora.Spec{} },
+		"repeats model.layers.0.self_attn.q_proj": func(s *lora.Spec) { s.Modules = append(s.Modules, s.Modules[0]) },
+		"no such 36 x 5 projection":               func(s *lora.Spec) { s.Modules[0].In = 5 },
+		"has rank 0":                              func(s *lora.Spec) { s.Modules[1].Rank = 0 },
+		"repeats token 7":                         func(s *lora.Spec) { s.EmbedRows[1] = 7 },
+		"outside the vocabulary of 61":            func(s *lora.Spec) { s.EmbedRows[1] = 61 },
+		"head is tied":                            func(s *lora.Spec) { s.HeadRows = []int32{1} },
+	} {
+		o := toTrain(Options{Model: small(true), Seqs: 1, SeqLen: 8, Adapter: everyFeature(small(true), false)})
+		change(o.Adapter)
+		if _, err := NewPlan(o); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want an error with %q", err, want)
+		}
+	}
+}

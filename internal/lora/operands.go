@@ -1,0 +1,18 @@
+package lora
+
+import "github.com/gofsdp/gofsdp/device"
+
+// Operands is what a plan gives the model to emit the adapters' operations.
+type Operands struct {
+	Modules map[string]Module // by name
+
+	// Lookups and Slots, both [rows] I32, route the embedding's gradient to EmbedRows. A
+	// row of the batch whose token is EmbedRows[j] has its own index and j. Any other row
+	// has the number of rows, which reads as zero, and 0. Absent without EmbedRows.
+	Lookups, Slots device.Tensor
+
+	// Head names the trained rows that the LM head uses, if any. Columns, [head chunk rows,
+	// trained rows] I32, holds the indices of their logits in a flattened chunk.
+	Head    string
+	Columns device.Tensor
+}
