@@ -298,6 +298,11 @@ void gk_matmul(gk_ctx *ctx, const gk_matmul_args *x) {
     else gk_pool_share(ctx->pool, multiply_vector, &p);
     return;
   }
+  if (gk_matmul_skinny(ctx, x, p.tile)) return;
+#ifdef __x86_64__
+  // The AVX2 tile is half as wide and gives the same bits, so it serves rank 16 under AVX-512.
+  if (p.tile != &gk_tile_avx2 && gk_matmul_skinny(ctx, x, &gk_tile_avx2)) return;
+#endif
   divide(&p, gk_pool_threads(ctx->pool));
   if (p.row_parts * p.col_parts == 1) multiply(&p, 0, 1);
   else gk_pool_share(ctx->pool, multiply, &p);

@@ -13,9 +13,9 @@ enum gk_unit {
 
 // One call of a register tile. Strides are in bytes.
 typedef struct gk_tile {
-  const char *a;   // strided: first unit of the first row; packed: the panel
-  ptrdiff_t a_row; // strided only
-  const char *b;   // the panel
+  const char *a;   // packed: the panel; else the first unit of the first row
+  ptrdiff_t a_row; // unless packed
+  const char *b;   // the panel; streamed: or B in place
   int64_t units;   // steps along k
   const char *init; // what the chains start from; init_row 0 repeats one row
   ptrdiff_t init_row;
@@ -24,16 +24,26 @@ typedef struct gk_tile {
   const char *next; // fetched into the cache meanwhile: the next tile's output
   ptrdiff_t next_row;
   int init_bf16, out_bf16;
+  // Streamed only: the strides along k, and an address that is prefetched at each k.
+  ptrdiff_t a_step, b_step, ahead_step;
+  const char *ahead;
 } gk_tile;
+
+enum gk_tile_layout { GK_TILE_STRIDED, GK_TILE_PACKED, GK_TILE_STREAMED };
 
 typedef void (*gk_tile_func)(const gk_tile *);
 
 typedef struct gk_tile_table {
   int rows, cols;
-  gk_tile_func strided[9], packed[9]; // by number of rows
+  gk_tile_func strided[9], packed[9], streamed[9]; // by layout and number of rows
 } gk_tile_table;
 
 extern const gk_tile_table gk_tile_avx2, gk_tile_avx512, gk_tile_avx512bf16, gk_tile_neon;
+
+// gk_matmul_skinny computes an fp32 product with one short dimension by the tiles of a table. For any other
+// product it does nothing and returns 0.
+struct gk_matmul_args;
+int gk_matmul_skinny(gk_ctx *ctx, const struct gk_matmul_args *args, const gk_tile_table *tile);
 
 // gk_pack packs `count` vectors of k units each (rows of op(A), columns of op(B)) into panels
 // [count/width][units][width], the last one padded with zero vectors.

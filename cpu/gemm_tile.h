@@ -13,14 +13,18 @@
 //
 // A is read a unit at a time and broadcast, either in place (row stride a_row) or from packed
 // panels [k][ROWS]; B comes from packed panels [k][VECS·LANES], which stream from the second-level
-// cache while the tile's rows of A stay in the first.
+// cache while the tile's rows of A stay in the first. Streamed tiles, for skinny products, take both
+// operands with any strides and prefetch the large one.
 
 #ifndef UNROLL_K
 #define UNROLL_K
 #endif
 
-GK_INLINE TILE_TARGET void TILE_(run)(const gk_tile *t, int rows, int packed) {
-  const ptrdiff_t a_row = packed ? 4 : t->a_row, a_step = packed ? 4 * ROWS : 4;
+GK_INLINE TILE_TARGET void TILE_(run)(const gk_tile *t, int rows, int layout) {
+  const int packed = layout == GK_TILE_PACKED, streamed = layout == GK_TILE_STREAMED;
+  const ptrdiff_t a_row = packed ? 4 : t->a_row, a_step = streamed ? t->a_step : packed ? 4 * ROWS : 4;
+  const ptrdiff_t b_step = streamed ? t->b_step : VECS * LANES * 4, ahead_step = t->ahead_step;
+  const char *ahead = t->ahead;
   const char *a = t->a;
   const char *b = t->b;
   VEC c[ROWS][VECS];
@@ -40,7 +44,11 @@ GK_INLINE TILE_TARGET void TILE_(run)(const gk_tile *t, int rows, int packed) {
       GK_UNROLL for (int j = 0; j < VECS; j++) c[i][j] = MULADD(c[i][j], av, bv[j]);
     }
     a += a_step;
-    b += VECS * LANES * 4;
+    b += b_step;
+    if (streamed) {
+      __builtin_prefetch(ahead, 0, 2);
+      ahead += ahead_step;
+    }
   }
   GK_UNROLL for (int i = 0; i < rows; i++) {
     char *to = t->out + i * t->out_row;
@@ -51,9 +59,10 @@ GK_INLINE TILE_TARGET void TILE_(run)(const gk_tile *t, int rows, int packed) {
   }
 }
 
-#define TILE_ROWS(R)                                                                         \
-  TILE_TARGET static void TILE_(strided_##R)(const gk_tile *t) { TILE_(run)(t, R, 0); } \
-  TILE_TARGET static void TILE_(packed_##R)(const gk_tile *t) { TILE_(run)(t, R, 1); }
+#define TILE_ROWS(R)                                                                                  \
+  TILE_TARGET static void TILE_(strided_##R)(const gk_tile *t) { TILE_(run)(t, R, GK_TILE_STRIDED); } \
+  TILE_TARGET static void TILE_(packed_##R)(const gk_tile *t) { TILE_(run)(t, R, GK_TILE_PACKED); }   \
+  TILE_TARGET static void TILE_(streamed_##R)(const gk_tile *t) { TILE_(run)(t, R, GK_TILE_STREAMED); }
 TILE_ROWS(1)
 TILE_ROWS(2)
 TILE_ROWS(3)
@@ -66,23 +75,22 @@ TILE_ROWS(8)
 #endif
 #undef TILE_ROWS
 
+#define UP_TO_6(x) 0, TILE_(x##_1), TILE_(x##_2), TILE_(x##_3), TILE_(x##_4), TILE_(x##_5), TILE_(x##_6)
+#if ROWS == 8
+#define BY_ROWS(x) {UP_TO_6(x), TILE_(x##_7), TILE_(x##_8)}
+#else
+#define BY_ROWS(x) {UP_TO_6(x)}
+#endif
 const gk_tile_table TILE_TABLE = {
     .rows = ROWS,
     .cols = VECS * LANES,
-    .strided = {0, TILE_(strided_1), TILE_(strided_2), TILE_(strided_3), TILE_(strided_4),
-                TILE_(strided_5), TILE_(strided_6),
-#if ROWS == 8
-                TILE_(strided_7), TILE_(strided_8)
-#endif
-    },
-    .packed = {0, TILE_(packed_1), TILE_(packed_2), TILE_(packed_3), TILE_(packed_4),
-               TILE_(packed_5), TILE_(packed_6),
-#if ROWS == 8
-               TILE_(packed_7), TILE_(packed_8)
-#endif
-    },
+    .strided = BY_ROWS(strided),
+    .packed = BY_ROWS(packed),
+    .streamed = BY_ROWS(streamed),
 };
 
+#undef UP_TO_6
+#undef BY_ROWS
 #undef TILE_TABLE
 #undef TILE_
 #undef TILE_TARGET

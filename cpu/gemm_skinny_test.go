@@ -1,0 +1,75 @@
+//go:build cgo && (amd64 || arm64)
+
+package cpu
+
+import (
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/device"
+)
+
+type loraGEMM struct {
+	name           string
+	m, n, k        int
+	transA, transB bool
+}
+
+// loraGEMMs returns the six products of an adapter on a square layer.
+func loraGEMMs(rows, dim, rank int) []loraGEMM {
+	return []loraGEMM{
+		{"u", rows, rank, dim, false, true},
+		{"y", rows, dim, rank, false, true},
+		{"dB", dim, rank, rows, true, false},
+		{"du", rows, rank, dim, false, false},
+		{"dA", rank, dim, rows, true, false},
+		{"dx", rows, dim, rank, false, false},
+	}
+}
+
+// Operands end at a guard page, so reading them in place cannot go past them.
+func TestSkinnyGEMMsKeepTheSummationOrder(t *testing.T) {
+	r, pools := seed(t), pools(t)
+	for _, s := range []struct{ rows, dim, rank int }{{131, 128, 16}, {32, 48, 32}, {70, 64, 3}, {65, 41, 16}} {
+		for _, g := range loraGEMMs(s.rows, s.dim, s.rank) {
+			for _, start := range []string{"zero", "accumulate"} {
+				p := newProduct(r, g.m, g.n, g.k, g.transA, g.transB, device.F32, device.F32, start)
+				want := make([]float32, g.m*g.n)
+				for e := range want {
+					want[e] = p.at(e/g.n, e%g.n)
+				}
+				for name, pool := range pools {
+					for e, got := range p.run(t, pool) {
+						if math.Float32bits(got) != math.Float32bits(want[e]) {
+							t.Fatalf("%v from %s, %s: C[%d,%d] = %x, want %x", g, start, name, e/g.n, e%g.n, got, want[e])
+						}
+					}
+				}
+				unmap()
+			}
+		}
+	}
+}
+
+// BenchmarkLoRAGEMM runs the products of a rank-16 adapter at SmolLM2-135M's widths.
+func BenchmarkLoRAGEMM(b *testing.B) {
+	r := rand.New(rand.NewPCG(1, 2))
+	for _, threads := range []int{1, 2} {
+		for _, dim := range []int{576, 1536} {
+			for _, g := range loraGEMMs(512, dim, 16) {
+				b.Run(fmt.Sprintf("%dt/%d/%s", threads, dim, g.name), func(b *testing.B) {
+					k := pool(b, threads, Detect())
+					p := newProduct(r, g.m, g.n, g.k, g.transA, g.transB, device.F32, device.F32, "accumulate")
+					p.C = tensor(p.c, device.F32)
+					defer unmap()
+					for b.Loop() {
+						k.matMul(&p.MatMul)
+					}
+					b.ReportMetric(float64(p.Cost().FLOPs)*float64(b.N)/b.Elapsed().Seconds()/1e9, "GFLOP/s")
+				})
+			}
+		}
+	}
+}
