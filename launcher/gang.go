@@ -150,6 +150,9 @@ func (g *gang) interrupt(why Outcome) {
 		return
 	}
 	g.stop = &why
+	if g.cause != nil && g.cause.Cause == exit.CauseShutDown { // others got the same signal first
+		g.cause.Outcome = why
+	}
 	if !g.started {
 		g.fail(reason, why.Rank, why.Code, why.Cause, "%s", why.Reason)
 		return
