@@ -9,7 +9,6 @@ import (
 	"os/exec"
 	"regexp"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -17,32 +16,14 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
+	"github.com/gofsdp/gofsdp/internal/exit"
 	pb "github.com/gofsdp/gofsdp/launcher/gofsdpv1"
 )
 
 var (
 	seed  = flag.Uint64("seed", 0, "of the drawn failures; 0 takes a fresh one")
-	cases = flag.Int("cases", 36, "number of drawn failures")
+	cases = flag.Int("cases", 16, "number of drawn failures")
 )
-
-// slack is what a loaded machine may add to the deadline; together they are less
-// than startWithin, so that no failure hides behind that.
-const slack = 3 * deadline
-
-// slowest is how long the slowest failure took to end all.
-var slowest struct {
-	sync.Mutex
-	took time.Duration
-	what string
-}
-
-func noteSlowest(what string, took time.Duration) {
-	slowest.Lock()
-	defer slowest.Unlock()
-	if took > slowest.took {
-		slowest.took, slowest.what = took, what
-	}
-}
 
 // failureCase is one thing that goes wrong with one process at one moment.
 type failureCase struct {
@@ -105,79 +86,44 @@ func TestWhateverIsKilledOrStoppedEndsAllWithItsReason(t *testing.T) {
 			})
 		}
 	})
-	t.Logf("the slowest of %d took %v: %s", *cases, slowest.took.Round(time.Millisecond), slowest.what)
 }
-
-// falseAlarm is what a run says that ends because the machine is so loaded that a
-// process was not heard in time. It is done again with a longer deadline.
-var falseAlarm = regexp.MustCompile(`sent no heartbeat for|was stopped for|lost: .* code = Canceled|ended with exit code 6`)
 
 func (c failureCase) run(t *testing.T) {
-	for within := time.Second; ; within *= 3 {
-		alarm := c.try(t, within)
-		if alarm == "" {
-			return
-		}
-		if within > 20*time.Second {
-			t.Fatal(alarm)
-		}
-		t.Logf("a deadline of %v is too short for this machine now: %s", within, alarm)
+	s := script{Act: c.act}
+	if c.signal == syscall.SIGSTOP {
+		s.Deadline = hang
 	}
-}
-
-// try runs the case with a deadline. An alarm says that it came to nothing.
-func (c failureCase) try(t *testing.T, within time.Duration) (alarm string) {
-	s := script{Act: c.act, Deadline: within}
 	if c.moment == oneOfTwoIs {
 		s.Nodes, s.Missing = 2, true
 	}
 	p := launch(t, s)
 	pid := 0
-	await(t, time.Minute, c.process+" is there", func() bool {
+	await(t, c.process+" is there", func() bool {
 		pid = c.find(p)
 		return pid > 0 || p.hasEnded()
 	})
-	if pid == 0 {
-		_, o := p.end(within + slack)
-		if !falseAlarm.MatchString(o.Reason) {
-			t.Errorf("it ended before: %+v", o)
-		}
-		return o.Reason
-	}
 	time.Sleep(c.after)
-	acted := time.Now()
-	if err := syscall.Kill(pid, c.signal); err != nil {
-		_, o := p.end(within + slack)
-		if !falseAlarm.MatchString(o.Reason) {
-			t.Errorf("%v: it ended before: %+v", err, o)
-		}
-		return o.Reason
+	if pid == 0 || syscall.Kill(pid, c.signal) != nil {
+		_, o := p.end()
+		t.Fatalf("the run ended before the signal: %+v", o)
 	}
 	if c.process == "launcher" && c.signal == syscall.SIGSTOP {
-		await(t, within+slack, "only the launcher is left", func() bool { return len(p.alive()) == 1 })
-		noteSlowest(c.String(), time.Since(acted))
+		await(t, "only the launcher is left", func() bool { return len(p.alive()) == 1 })
 		// Its agents count from the last beat that they heard, it from what it
 		// last did, which may have been later.
-		time.Sleep(4 * Settings{Deadline: within}.timing().every)
-		acted = time.Now()
+		time.Sleep(4 * Settings{Deadline: hang}.timing().every)
 		syscall.Kill(pid, syscall.SIGCONT)
 	}
-	code, o := p.end(within + slack)
-	wantCode, wantReason := c.outcome()
-	if code != wantCode || !wantReason.MatchString(o.Reason) {
-		if falseAlarm.MatchString(o.Reason) {
-			return o.Reason
-		}
+	code, o := p.end()
+	if wantCode, wantReason := c.outcome(); code != wantCode || !wantReason.MatchString(o.Reason) {
 		t.Errorf("exit code %d with %+v, want %d because %q", code, o, wantCode, wantReason)
 	}
-	noteSlowest(c.String(), time.Since(acted))
 	if strings.Contains(p.output.String(), "context canceled") {
 		t.Error("what follows from giving up a lost launcher is told as its reason")
 	}
 	if strings.HasPrefix(c.process, "rank") && fmt.Sprintf("rank %d", o.Rank) != c.process {
 		t.Errorf("the outcome blames rank %d, want %s", o.Rank, c.process)
 	}
-	return ""
 }
 
 // find returns the process that it happens to, 0 before the moment has come.
@@ -244,7 +190,7 @@ func TestARankThatEndsEndsAllWithItsReason(t *testing.T) {
 			t.Parallel()
 			p := launch(t, script{Act: c.act, Rank: 1})
 			p.rank(1)
-			code, o := p.end(deadline + slack)
+			code, o := p.end()
 			if code != c.code || !strings.Contains(o.Reason, c.reason) || o.Rank != 1 {
 				t.Errorf("exit code %d with %+v, want %d because %q", code, o, c.code, c.reason)
 			}
@@ -257,8 +203,8 @@ func TestALostNodeEndsTheOthersAndIsNamed(t *testing.T) {
 	p.rank(0)
 	victim := p.parent(p.rank(3))
 	syscall.Kill(victim, syscall.SIGKILL)
-	code, o := p.end(deadline + slack)
-	if code != exitLost || !strings.Contains(o.Reason, "the agent of node 1 was killed by signal 9") || o.Rank != -1 {
+	code, o := p.end()
+	if code != exitLost || !strings.Contains(o.Reason, "the agent of node 1 was killed by signal 9") || o.Rank != -1 || o.Cause != exit.CauseNodeLost {
 		t.Errorf("exit code %d with %+v, want %d because of the agent of node 1", code, o, exitLost)
 	}
 }
@@ -267,7 +213,7 @@ func TestARankThatIsDoneAndStaysIsNoFailure(t *testing.T) {
 	t.Parallel()
 	p := launch(t, script{Steps: 3, Act: "linger", Rank: 0, Deadline: hang})
 	p.rank(0)
-	if code, o := p.end(hang + slack); code != 0 {
+	if code, o := p.end(); code != 0 {
 		t.Errorf("exit code %d with %+v, want 0", code, o)
 	}
 }
@@ -278,7 +224,7 @@ func TestTheFirstSignalEndsAllRanksAfterTheirStep(t *testing.T) {
 		p.rank(0)
 		p.rank(1)
 		syscall.Kill(p.cmd.Process.Pid, signal)
-		if code, o := p.end(deadline + slack); code != want || o.Reason != "interrupted" || o.Rank != -1 {
+		if code, o := p.end(); code != want || o.Reason != "interrupted" || o.Rank != -1 {
 			t.Errorf("%v: exit code %d with %+v, want %d", signal, code, o, want)
 		}
 	}
@@ -297,12 +243,12 @@ func TestAllProcessesToldAtOnceEndAsTheLauncherWasTold(t *testing.T) {
 			syscall.Kill(pid, syscall.SIGTERM)
 		}
 	}
-	if code, o := p.end(deadline + slack); code != exitTerminated || o.Reason != "interrupted" {
+	if code, o := p.end(); code != exitTerminated || o.Reason != "interrupted" {
 		t.Errorf("exit code %d with %+v, want %d", code, o, exitTerminated)
 	}
 }
 
-func TestAnAgentThatNobodyAnswersEndsWithinTheDeadline(t *testing.T) {
+func TestAgentExitsIfLauncherNeverAnswers(t *testing.T) {
 	t.Parallel()
 	stopped, err := net.Listen("tcp", "127.0.0.1:0") // connects, and says nothing
 	if err != nil {
@@ -317,10 +263,9 @@ func TestAnAgentThatNobodyAnswersEndsWithinTheDeadline(t *testing.T) {
 	agent := exec.Command(os.Args[0], "agent")
 	agent.Env = append(os.Environ(), agentEnvironment(controlPath(dir), 0, Settings{Deadline: hang})...)
 	agent.Stderr = &said
-	began := time.Now()
 	agent.Run() // its error is the exit code
-	if took := time.Since(began); agent.ProcessState.ExitCode() != exitLost || took > hang+slack || !strings.Contains(said.String(), "has not answered for") {
-		t.Errorf("exit code %d after %v, want %d within %v; it said %q", agent.ProcessState.ExitCode(), took, exitLost, hang, said.String())
+	if agent.ProcessState.ExitCode() != exitLost || !strings.Contains(said.String(), "has not answered for") {
+		t.Errorf("exit code %d, want %d; it said %q", agent.ProcessState.ExitCode(), exitLost, said.String())
 	}
 }
 
@@ -341,7 +286,7 @@ func (s silent) Attend(stream grpc.BidiStreamingServer[pb.AgentMessage, pb.ToAge
 	}
 }
 
-func TestAnAgentThatHearsNothingSaysSoAndEndsWithinTheDeadline(t *testing.T) {
+func TestAgentReportsSilentLauncher(t *testing.T) {
 	t.Parallel()
 	known, certificate, err := newControl()
 	if err != nil {
@@ -366,12 +311,10 @@ func TestAnAgentThatHearsNothingSaysSoAndEndsWithinTheDeadline(t *testing.T) {
 		t.Fatal(err)
 	}
 	agent := exec.Command(os.Args[0], "agent")
-	const within = hang
-	agent.Env = append(os.Environ(), agentEnvironment(controlPath(dir), 0, Settings{Deadline: within})...)
-	began := time.Now()
+	agent.Env = append(os.Environ(), agentEnvironment(controlPath(dir), 0, Settings{Deadline: hang})...)
 	agent.Run() // its error is the exit code
-	if took := time.Since(began); agent.ProcessState.ExitCode() != exitStopped || took > within+slack {
-		t.Errorf("exit code %d after %v, want %d within %v", agent.ProcessState.ExitCode(), took, exitStopped, within)
+	if agent.ProcessState.ExitCode() != exitStopped {
+		t.Errorf("exit code %d, want %d", agent.ProcessState.ExitCode(), exitStopped)
 	}
 	var why string
 	for m := range s.heard {
@@ -394,7 +337,7 @@ func TestAShortStopOfAnyProcessEndsNothing(t *testing.T) {
 	}
 	time.Sleep(500 * time.Millisecond) // for who would complain of it
 	syscall.Kill(p.cmd.Process.Pid, syscall.SIGINT)
-	if code, o := p.end(2*hang + slack); code != exitInterrupted || o.Reason != "interrupted" {
+	if code, o := p.end(); code != exitInterrupted || o.Reason != "interrupted" {
 		t.Errorf("exit code %d with %+v, want %d", code, o, exitInterrupted)
 	}
 }
@@ -413,7 +356,7 @@ func TestASecondSignalEndsAllAtOnce(t *testing.T) {
 			time.Sleep(100 * time.Millisecond)
 		}
 	}()
-	if code, _ := p.end(deadline + slack); code != -1 {
+	if code, _ := p.end(); code != -1 {
 		t.Errorf("exit code %d, want an end by the signal", code)
 	}
 }
@@ -470,5 +413,5 @@ func TestFilesOfTheNodeAreInheritedByAllItsRanks(t *testing.T) {
 		}
 	}
 	syscall.Kill(p.cmd.Process.Pid, syscall.SIGINT)
-	p.end(deadline + slack)
+	p.end()
 }

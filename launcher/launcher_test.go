@@ -200,7 +200,7 @@ func TestStrangersAreRefusedAndDisturbNobody(t *testing.T) {
 		t.Errorf("an agent that begins by a beat brings %v", err)
 	}
 	p.cmd.Process.Signal(os.Interrupt)
-	if code, o := p.end(deadline + slack); code != exitInterrupted {
+	if code, o := p.end(); code != exitInterrupted {
 		t.Errorf("the run ended with %d: %+v", code, o)
 	}
 }

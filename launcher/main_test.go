@@ -32,6 +32,10 @@ const (
 	deadline    = 20 * time.Second * slowness
 	startWithin = 5 * deadline
 	hang        = 5 * time.Second * slowness
+
+	// waitLimit only ends a test that hangs; timeout_test.go asserts the timing. It is less than
+	// startWithin, so that no failure hides behind that timeout.
+	waitLimit = 4 * deadline
 )
 
 // TestMain makes this binary a launcher, an agent or a rank, by its argument.
@@ -327,11 +331,11 @@ func (p *process) alive() map[int]string {
 }
 
 // await polls until what is wanted holds.
-func await(t testing.TB, within time.Duration, what string, holds func() bool) {
+func await(t testing.TB, what string, holds func() bool) {
 	t.Helper()
-	for end := time.Now().Add(within); !holds(); time.Sleep(5 * time.Millisecond) {
+	for end := time.Now().Add(waitLimit); !holds(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("%s: not within %v", what, within)
+			t.Fatalf("%s: not within %v", what, waitLimit)
 		}
 	}
 }
@@ -339,7 +343,7 @@ func await(t testing.TB, within time.Duration, what string, holds func() bool) {
 // rank returns the process of a rank, once it is there.
 func (p *process) rank(n int) (pid int) {
 	p.t.Helper()
-	await(p.t, time.Minute, fmt.Sprintf("rank %d runs", n), func() bool {
+	await(p.t, fmt.Sprintf("rank %d runs", n), func() bool {
 		pid = p.findRank(n)
 		return pid > 0
 	})
@@ -390,14 +394,14 @@ func (p *process) parent(pid int) int {
 
 // end waits for the launcher, and returns its exit code (-1 for a signal) and
 // what it made of the run. Nothing of the run may be left then.
-func (p *process) end(within time.Duration) (int, Outcome) {
+func (p *process) end() (int, Outcome) {
 	p.t.Helper()
 	select {
 	case <-p.ended:
-	case <-time.After(within):
-		p.t.Fatalf("the launcher has not ended within %v; there are %v", within, p.alive())
+	case <-time.After(waitLimit):
+		p.t.Fatalf("the launcher has not ended within %v; there are %v", waitLimit, p.alive())
 	}
-	await(p.t, within, "nothing is left", func() bool { return len(p.alive()) == 0 })
+	await(p.t, "nothing is left", func() bool { return len(p.alive()) == 0 })
 	var o Outcome
 	if text, err := os.ReadFile(filepath.Join(p.dir, "outcome")); err == nil {
 		if err := json.Unmarshal(text, &o); err != nil {
