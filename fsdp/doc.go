@@ -7,5 +7,7 @@
 // binds a Plan to device memory once, so the training loop allocates nothing. A
 // [Flight] records an engine's most recent operations for diagnosing failures.
 //
+// With [Options].Adapter, the model is frozen and only LoRA adapters are trained.
+//
 // The package reaches hardware only through device.Device and collective.Comm.
 package fsdp
