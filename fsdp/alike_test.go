@@ -46,6 +46,8 @@ var planMismatches = map[string]func(*Options){
 	"hybrid":                          func(o *Options) { o.Strategy = HybridShard },
 	"hybrid, with a sharded state":    func(o *Options) { o.Strategy = HybridFullShard },
 	"gradients that are reduced late": func(o *Options) { o.LateReduce = true },
+	"shared prefixes":                 func(o *Options) { o.SharePrefixes = true },
+	"an adapter":                      func(o *Options) { o.Adapter = everyFeature(o.Model, false) },
 	"offload":                         func(o *Options) { o.Offload = OffloadAll },
 }
 

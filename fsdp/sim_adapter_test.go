@@ -32,13 +32,27 @@ func TestAdapterGradientsOnEightSimulatedGPUsMatchOneCPU(t *testing.T) {
 // The steps also use exactly the planned collectives and memory.
 func TestAdapterTrainingOnEightSimulatedGPUsMatchesCPU(t *testing.T) {
 	const steps, sequences = 3, 8
-	for i, typ := range map[int]device.DType{1: device.F32, 3: device.BF16} {
-		t.Run(typ.String(), func(t *testing.T) {
-			o := adapterOnEightGPUs(i)
-			o.Type, o.ReduceType = typ, typ
-			onGPUs(t, 8, randomSimConfig(1, i), cuda.Options{Graphs: true}, func(g *gpus) {
-				checkMatchesCPU(t, o, steps, sequences, g.trained(t, o, steps, sequences))
-			})
-		})
-	}
+	o := adapterOnEightGPUs(3)
+	o.Type = device.F32
+	onGPUs(t, 8, randomSimConfig(1, 0), cuda.Options{Graphs: true}, func(g *gpus) {
+		checkMatchesCPU(t, o, steps, sequences, g.trained(t, o, steps, sequences))
+	})
+}
+
+// This compares gradients rather than weights: Adam turns the rounding error of a gradient
+// near zero into a full step, which dominates a tensor as small as an adapter's.
+func TestAdapterBF16GradientsOnSimulatedGPUsAreAsAccurateAsOnCPU(t *testing.T) {
+	o := adapterOnEightGPUs(3)
+	b, weights := packed(rand.New(rand.NewPCG(1, 1)), 8, o.SeqLen, o.Model.Vocab), initialWeights(o)
+	exact := runStep(t, o, nil, weights, b)
+	o.Type, o.ReduceType = device.BF16, device.BF16
+	onCPU := runStep(t, o, nil, weights, b)
+	onGPUs(t, 8, randomSimConfig(1, 0), cuda.Options{Graphs: true}, func(g *gpus) {
+		got := runStep(t, o, g.setup(t, o.Mesh), weights, b)
+		for name, want := range exact.grads {
+			if gpu, cpu := relative(got.grads[name], want, 0), relative(onCPU.grads[name], want, 0); gpu > 3*cpu || gpu > 0.1 {
+				t.Errorf("the gradient of %s is %.2g off fp32's, and %.2g on the CPU", name, gpu, cpu)
+			}
+		}
+	})
 }

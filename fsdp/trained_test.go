@@ -1,10 +1,12 @@
 package fsdp
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/cpu"
 	"github.com/gofsdp/gofsdp/device"
 )
 
@@ -36,6 +38,13 @@ func checkBuckets(t *testing.T, o Options) {
 		if err := load(e, initialWeights(o)); err != nil {
 			return err
 		}
+		for _, bound := range e.bound[&e.Plan.Micro[0]].ops {
+			for _, op := range bound.buckets {
+				if op != nil && op.Check() != nil {
+					return op.Check()
+				}
+			}
+		}
 		rows := o.Seqs * o.SeqLen
 		for _, targets := range []int{rows, 0, 1, 8, 9, 20, 32, 33} {
 			got, want := map[string][]float32{}, map[string][]float32{}
@@ -57,7 +66,7 @@ func checkBuckets(t *testing.T, o Options) {
 			}
 			for row, loss := range losses {
 				if loss != e.Losses()[row] || (loss > 0) != (b.Targets[row] >= 0) {
-					t.Fatalf("%d targets: row %d has target %d and loss %v, want %v", targets, row, b.Targets[row], loss, e.Losses()[row])
+					return fmt.Errorf("%d targets: row %d has target %d and loss %v, want %v", targets, row, b.Targets[row], loss, e.Losses()[row])
 				}
 			}
 			checkGradients(t, got, want)
@@ -74,6 +83,22 @@ func TestTrainedRowBucketsMatchAllRows(t *testing.T) {
 			checkBuckets(t, o)
 		}
 	}
+}
+
+func TestChangingBucketsDoesNotAllocate(t *testing.T) {
+	o := toTrain(Options{Model: twoBlocks(true), Seqs: 1, SeqLen: 32, Eval: true, SharePrefixes: true, Adapter: everyFeature(twoBlocks(true), true)})
+	onISAs(t, []int{1}, func(t *testing.T, _ cpu.ISA, _ int, dev device.Device) {
+		e, batches, i := engine(t, o, dev), []Batch{withTargets(o, 0), withTargets(o, 32), withTargets(o, 11)}, 0
+		initialise(t, e, 5)
+		allocs := testing.AllocsPerRun(12, func() {
+			if i++; e.MicroBatch(batches[i%3], 1, true) != nil || e.Evaluate(batches[i%2]) != nil {
+				t.Fatal("a batch failed")
+			}
+		})
+		if allocs > 0 {
+			t.Errorf("%v allocations per micro-batch and evaluation", allocs)
+		}
+	})
 }
 
 func TestNearlyFullBatchKeepsRowOrder(t *testing.T) {

@@ -20,23 +20,33 @@ var values = [16]float32{
 // zero is the code of 0.
 const zero = 7
 
+// midpoints[c] separates code c from the next one.
 var midpoints = func() (m [16]float32) {
 	for i := range 15 {
 		m[i] = (values[i] + values[i+1]) / 2
 	}
+	m[15] = math.MaxFloat32
 	return m
 }()
 
-// nearest returns the code nearest to x. Ties round down.
-func nearest(x float32) (code byte) {
-	for step := byte(8); step > 0; step /= 2 {
-		var above byte
-		if x > midpoints[(code+step-1)%16] {
-			above = step
+// binsPerUnit divides [-1,1] so finely that three adjacent bins hold at most one midpoint.
+const binsPerUnit = 64
+
+// lowestCode is, for each bin, the code at the start of the bin before it.
+var lowestCode = func() (codes [256]byte) {
+	for bin := range codes {
+		for midpoints[codes[bin]] < float32(bin-1)/binsPerUnit-1 {
+			codes[bin]++
 		}
-		code += above
 	}
-	return code
+	return codes
+}()
+
+// nearest returns the code nearest to x in [-1,1]. Ties round down. It has no branches,
+// which random weights would mispredict.
+func nearest(x float32) byte {
+	code := lowestCode[byte(int32((x+1)*binsPerUnit))]
+	return code + byte(math.Float32bits(midpoints[code%16]-x)>>31)
 }
 
 // Blocks returns the number of blocks of n weights.
@@ -53,12 +63,13 @@ func Quantize(codes []byte, absmax, x []float32) {
 		}
 		absmax[b] = math.Float32frombits(bits)
 		inverse := 1 / max(absmax[b], 1e-38) // finite, so that a zero block gets the code of 0
+		// The conversions prevent a fused multiply-add, which would move ties.
 		for i := 0; i < len(block); i += 2 {
 			low := byte(zero)
 			if i+1 < len(block) {
-				low = nearest(block[i+1] * inverse)
+				low = nearest(float32(block[i+1] * inverse))
 			}
-			codes[(b*BlockLen+i)/2] = nearest(block[i]*inverse)<<4 | low
+			codes[(b*BlockLen+i)/2] = nearest(float32(block[i]*inverse))<<4 | low
 		}
 	}
 }

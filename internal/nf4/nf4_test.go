@@ -45,3 +45,24 @@ func TestRoundKeepsNaN(t *testing.T) {
 		t.Errorf("a NaN became %v", x[1])
 	}
 }
+
+func TestNearestSwitchesJustAboveEachMidpoint(t *testing.T) {
+	for code, m := range midpoints[:15] {
+		if at, above := nearest(m), nearest(math.Nextafter32(m, 1)); int(at) != code || int(above) != code+1 {
+			t.Errorf("midpoint %d gets code %d, and the next number %d", code, at, above)
+		}
+	}
+}
+
+func BenchmarkQuantize(b *testing.B) {
+	r := rand.New(rand.NewPCG(1, 2))
+	x := make([]float32, 1<<20)
+	for i := range x {
+		x[i] = float32(r.NormFloat64())
+	}
+	codes, absmax := make([]byte, len(x)/2), make([]float32, Blocks(len(x)))
+	b.SetBytes(4 * int64(len(x)))
+	for b.Loop() {
+		Quantize(codes, absmax, x)
+	}
+}
