@@ -8,7 +8,7 @@ import (
 
 // Checkpoint controls saving and resuming. The retention keys have Ray Train's names.
 type Checkpoint struct {
-	Every          string `yaml:"every" default:"auto" accepts:"integer" help:"Checkpoint interval: a number of steps, a duration such as 10m, or off. auto means 30m, and turns off with a warning if the disk is too small. Unless it is off, Ctrl-C and SIGTERM also save one."`
+	Every          string `yaml:"every" default:"auto" accepts:"integer" help:"Checkpoint interval: a number of steps, a duration such as 10m, or off. auto means 30m, and turns off with a warning if the disk is too small. Unless it is off, the last step, Ctrl-C and SIGTERM also save one."`
 	NumToKeep      int    `yaml:"num_to_keep" default:"2" min:"0" help:"Number of checkpoints to keep; 0 keeps all."`
 	ScoreAttribute string `yaml:"checkpoint_score_attribute" default:"none" enum:"none,loss,eval_loss" help:"Keep the best checkpoints by this metric, plus the newest; none keeps the most recent."`
 	ScoreOrder     string `yaml:"checkpoint_score_order" default:"min" enum:"min,max" help:"Whether the lowest or the highest score is best."`

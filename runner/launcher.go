@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"errors"
-	"fmt"
 	"path/filepath"
 	"sync"
 	"time"
@@ -13,6 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/trainstate"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -24,6 +24,7 @@ type coordinator struct {
 	spec       *spec
 	sources    map[string]config.Source
 	configFile []byte
+	log        launcherLog
 	warnf      warner
 
 	storage     storage
@@ -52,7 +53,7 @@ func newCoordinator(cfg config.Config, o Options) (*coordinator, error) {
 	s := &spec{Cluster: o.Placer != nil}
 	c := &coordinator{options: o, spec: s, rec: record.NewRun()}
 	c.rec.Resumable = true
-	c.warnf = func(format string, args ...any) { fmt.Fprintf(o.Stderr, "warning: "+format+"\n", args...) }
+	c.log.out, c.warnf = o.Stderr, c.log.warnf
 	b := config.Bind(&s.Config)
 	defaultDeadline := s.Config.Run.Processes.Deadline
 	s.Config = cfg
@@ -154,6 +155,7 @@ func (c *coordinator) handle(rank int, e event) error {
 		return c.startMetrics()
 	case e.Step != nil:
 		return c.reporters().Step(*e.Step)
+	case e.Eval != nil && c.spec.Resume.Final && c.spec.Resume.OwnBytes > 0 && e.Eval.Step == c.spec.Resume.Step: // already recorded
 	case e.Eval != nil:
 		return c.reporters().Evaluated(e.Eval.Step, e.Eval.decode())
 	}
@@ -190,6 +192,7 @@ func (c *coordinator) startMetrics() (err error) {
 	}
 	if err == nil {
 		c.previous = nil
+		c.log.open(c.dir)
 	}
 	return exit.User(err)
 }
@@ -200,17 +203,23 @@ func (c *coordinator) collectShard(shard *savedShard) {
 	if !complete {
 		return
 	}
-	whole.Settings, whole.Auto = trainingSettings(c.spec.Config), c.rec.Auto
+	whole.Settings, whole.Auto, whole.Origin = trainingSettings(c.spec.Config), c.rec.Auto, trainstate.OriginOf(c.rec)
 	for name, commit := range c.rec.DatasetRevisions {
 		whole.Settings[revisionPrefix+name] = commit
 	}
 	start := time.Now().Add(-shard.Elapsed)
 	if err := c.checkpoints.commit(c.dir, c.attempt().Number, whole, c.metrics); err != nil {
 		c.warnf("the checkpoint of step %d was not saved: %s", shard.Step, oneLine(err))
+		a, failure := c.attempt(), record.FailedSave{Step: shard.Step, Reason: oneLine(err)}
+		c.checkpoints.failed = append(c.checkpoints.failed, failure)
+		if a.FailedSaves = append(a.FailedSaves, failure); len(a.FailedSaves) == 1 {
+			_ = c.writeRecord() // later ones follow within recordInterval
+		}
 		return
 	}
-	times := &c.attempt().CheckpointSeconds
-	times.Save, times.Pause = time.Since(start).Seconds(), shard.Pause.Seconds()
+	if times := &c.attempt().CheckpointSeconds; !shard.Final || times.Save == 0 { // periodic saves say more about the pause
+		times.Save, times.Pause = time.Since(start).Seconds(), shard.Pause.Seconds()
+	}
 	c.checkpoints.prune(c.location(), shard.OnlyNewest)
 }
 

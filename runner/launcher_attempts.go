@@ -149,7 +149,7 @@ func (c *coordinator) chooseCheckpoint(ctx context.Context) error {
 			err = relocate(c.storage, c.checkReopened(ctx, len(own) > 0))
 		}
 		if err == nil {
-			c.spec.Resume, err = c.checkpoints.choose(ctx, own, !c.canRepeatAttempt())
+			c.spec.Resume, err = c.checkpoints.choose(ctx, own, c.previous == nil || sameManifest(c.previous))
 		}
 		return err
 	}

@@ -3,66 +3,112 @@ package runner
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/exit"
-	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
-	"github.com/gofsdp/gofsdp/internal/redact"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/text"
 	"github.com/gofsdp/gofsdp/internal/trainstate"
+	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
 )
 
 // checkpoints selects the checkpoint that an attempt loads, and commits those that it saves.
 type checkpoints struct {
-	storage storage
-	cfg     *config.Config
-	warnf   warner
+	storage    storage
+	cfg        *config.Config
+	warnf      warner
+	verifyData bool // before loading, because the attempt cannot be repeated
 
 	sawDamage bool                  // a rank found damage, so checkpoints are now verified before loading
 	shards    map[int][]*savedShard // of the attempt's uncommitted checkpoints, by step
+	failed    []record.FailedSave   // of all of this launcher's attempts
 }
 
-// choose begins an attempt. It returns the newest intact checkpoint of own, which is
-// sorted newest first, or else of run.checkpoint.resume_from, and sets damaged ones of own aside.
-func (k *checkpoints) choose(ctx context.Context, own []string, verifyData bool) (p resumePoint, err error) {
+// choose begins an attempt. It returns the newest intact checkpoint of own, which is sorted
+// newest first, or else of run.checkpoint.resume_from, and sets damaged ones of own aside.
+// restart means that the attempt repeats one with the same settings.
+func (k *checkpoints) choose(ctx context.Context, own []string, restart bool) (p resumePoint, err error) {
 	k.shards = map[int][]*savedShard{}
 	candidates, from := own, k.cfg.Run.Checkpoint.ResumeFrom
-	switch {
-	case len(own) > 0 && from != "":
-		k.warnf("ignoring %s: %s has checkpoints of its own", from, store.Join(own[0], ".."))
-	case from != "":
+	if len(own) == 0 && from != "" {
 		if candidates, err = trainstate.Find(ctx, from); err != nil {
 			return p, fmt.Errorf("run.checkpoint.resume_from: %w", err)
 		}
 	}
-	if p, err = k.firstIntact(ctx, candidates, verifyData || k.sawDamage); err != nil {
+	if p, err = k.firstIntact(ctx, candidates); err != nil {
 		return p, err
 	}
 	var damaged []string
 	if len(own) > 0 {
+		if err := k.checkOwn(&p, restart); err != nil {
+			return resumePoint{}, err
+		}
 		damaged, p.OwnBytes = own[:slices.Index(own, p.Dir)], int64(len(own))*p.Bytes()
 	}
 	return p, k.storage.clear(ctx, damaged)
 }
 
-func (k *checkpoints) firstIntact(ctx context.Context, dirs []string, verifyData bool) (resumePoint, error) {
+// checkOwn compares the run's own checkpoint with what the user asked for. A run cannot go
+// back in place: its later checkpoints, metrics and export would be lost.
+func (k *checkpoints) checkOwn(p *resumePoint, restart bool) error {
+	settings, run := k.cfg.Run.Checkpoint, parentOf(p.Dir)
+	switch from := settings.ResumeFrom; {
+	case from == "" || sameDir(from, run) || sameDir(from, p.Dir):
+	case !sameDir(parentOf(from), run):
+		k.warnf("ignoring %s: %s has checkpoints of its own", from, run)
+	case !restart:
+		return fmt.Errorf("run.checkpoint.resume_from: %s would continue from %s, not from %s; choose a new run.name to go back to that checkpoint, or leave out --resume to continue", run, trainstate.Name(p.Step), from)
+	}
+	if _, scored := p.Metrics[settings.ScoreAttribute]; !scored && settings.ScoreAttribute != "none" && !restart {
+		k.warnf("run.checkpoint.checkpoint_score_attribute: %s has no %s, so it ranks last and may be deleted", p.Dir, settings.ScoreAttribute)
+	}
+	return nil
+}
+
+// parentOf returns the directory that contains dir, or its target if dir is a symbolic link.
+func parentOf(dir string) string {
+	if target, err := filepath.EvalSymlinks(dir); err == nil && filepath.Base(target) != filepath.Base(dir) {
+		dir = target
+	}
+	return store.Join(dir, "..")
+}
+
+func sameDir(a, b string) bool {
+	first, _ := os.Stat(a) // nil for a URI
+	second, _ := os.Stat(b)
+	return store.Join(a) == store.Join(b) || os.SameFile(first, second)
+}
+
+// recordedOrigin reads the origin of an earlier release's checkpoint from the run.json
+// beside it. It returns nil if there is none.
+func recordedOrigin(ctx context.Context, dir string) *trainstate.Origin {
+	var rec record.Run
+	if content, err := store.ReadFile(ctx, store.Join(parentOf(dir), runFile)); err != nil || json.Unmarshal(content, &rec) != nil {
+		return nil
+	}
+	return trainstate.OriginOf(&rec)
+}
+
+func (k *checkpoints) firstIntact(ctx context.Context, dirs []string) (resumePoint, error) {
 	verify := trainstate.VerifyHeaders
-	if verifyData {
+	if k.verifyData || k.sawDamage {
 		verify = trainstate.Verify
 	}
 	for i, dir := range dirs {
 		switch m, err := verify(ctx, dir); {
 		case err == nil:
+			if m.Origin == nil {
+				m.Origin = recordedOrigin(ctx, dir)
+			}
 			architecture, err := trainstate.Model(ctx, dir)
-			return resumePoint{Manifest: *m, Dir: dir, Model: architecture}, cmp.Or(err, compareSettings(k.cfg, m.Settings, dir))
+			return resumePoint{Manifest: *m, Dir: dir, Model: architecture}, cmp.Or(err, compareSettings(k.cfg, m.Settings, dir, inputKeys...))
 		case ctx.Err() != nil || errors.Is(err, trainstate.ErrNewerFormat) || store.IsRequestError(err): // not damage
 			return resumePoint{}, err
 		case i == len(dirs)-1:
@@ -113,38 +159,23 @@ func (k *checkpoints) prune(run string, onlyNewest bool) {
 	}
 }
 
-// trainingKey matches the keys that decide what a run learns, as opposed to where it
-// runs and what it reports.
-var trainingKey = regexp.MustCompile(`^(model|scaling\.sharding\.reduce_dtype|data\..*|train\.(steps|epochs|batch|precision|lr|min_lr|schedule|warmup|decay_steps|clip|seed|optimizer\..*))$`)
-
-func trainingSettings(cfg config.Config) map[string]string {
-	settings := map[string]string{}
-	var walk func(prefix string, tree map[string]any)
-	walk = func(prefix string, tree map[string]any) {
-		for name, v := range tree {
-			if section, ok := v.(map[string]any); ok {
-				walk(prefix+name+".", section)
-			} else if key := prefix + name; trainingKey.MatchString(key) && key != "data.cache_dir" {
-				settings[key] = redact.Text(fmt.Sprint(v))
-			}
-		}
+// reportFailures repeats, at the end of a run, which checkpoints it lacks.
+func (k *checkpoints) reportFailures(ctx context.Context, run string) {
+	if len(k.failed) == 0 {
+		return
 	}
-	walk("", cfg.Tree())
-	return settings
-}
-
-// compareSettings rejects each key that differs from the saved settings of origin. A key
-// that an earlier release did not save had its default.
-func compareSettings(cfg *config.Config, saved map[string]string, origin string) error {
-	var errs []error
-	var defaults config.Config
-	config.Bind(&defaults)
-	before, now := trainingSettings(defaults), trainingSettings(*cfg)
-	maps.Copy(before, saved)
-	for _, key := range slices.Sorted(maps.Keys(now)) {
-		if was := before[key]; redact.Text(was) != now[key] && !autoplan.KeepsSaved(key, now[key]) && !changeAllowed(cfg, key) {
-			errs = append(errs, fmt.Errorf("%s: %q differs from %q in %s; restore it, list it in run.checkpoint.allow_changes, or start a new run", key, now[key], was, origin))
-		}
+	saved, err := trainstate.List(ctx, run)
+	lost := slices.DeleteFunc(k.failed, func(f record.FailedSave) bool { // a retry may have saved it
+		return slices.Contains(saved, store.Join(run, trainstate.Name(f.Step)))
+	})
+	if len(lost) == 0 {
+		return
 	}
-	return errors.Join(errs...)
+	last, remains := lost[len(lost)-1], ""
+	if len(saved) > 0 {
+		remains = "; the newest checkpoint is " + saved[0]
+	} else if err == nil {
+		remains = "; the run has no checkpoint"
+	}
+	k.warnf("%s could not be saved, the last at step %d: %s%s", text.Count(len(lost), "checkpoint"), last.Step, last.Reason, remains)
 }

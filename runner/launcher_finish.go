@@ -44,6 +44,7 @@ func (c *coordinator) finish(ctx context.Context, err error) (Result, error) {
 		c.dir.discard()
 		return Result{}, err
 	}
+	c.log.open(c.dir)
 	if c.metrics != nil {
 		err = errors.Join(err, c.metrics.Close())
 		c.mergeTrace()
@@ -56,6 +57,7 @@ func (c *coordinator) finish(ctx context.Context, err error) (Result, error) {
 	if flights, _ := c.dir.ReadFlights(); len(flights) > 0 && (!c.inProcess() || c.location() != c.dir.Path()) {
 		fmt.Fprintf(c.options.Stdout, "last operations of each rank: gofsdp flight %s\n", c.location())
 	}
+	c.checkpoints.reportFailures(context.WithoutCancel(ctx), c.location())
 	c.rec.End(outcomeOf(exit.Code(ctx, err), err, c.sources))
 	defer c.writeReport(ctx) // after Conclude
 	shared, _ := c.rec.SharedStorage.Get()

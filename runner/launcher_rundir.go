@@ -219,10 +219,15 @@ func (c *coordinator) reopen() error {
 // Failures before step 1 are checked again instead: their cause, such as a missing file or
 // an S3 outage, can go away without a change to the manifest.
 func repeatsFailure(rec *record.Run) bool {
+	return sameManifest(rec) && rec.Outcome.ExitCode == record.Known(exit.Failure) &&
+		len(rec.Attempts) > 0 && reached(rec.Attempts[len(rec.Attempts)-1], "train")
+}
+
+// sameManifest reports whether this launcher is a resubmission of the RayJob that wrote rec.
+func sameManifest(rec *record.Run) bool {
 	deployment, _ := rec.Deployment.Get()
 	digest, rendered := provenance.ManifestDigest().Get()
-	return rendered && deployment.ManifestDigest == record.Known(digest) && rec.Outcome.ExitCode == record.Known(exit.Failure) &&
-		len(rec.Attempts) > 0 && reached(rec.Attempts[len(rec.Attempts)-1], "train")
+	return rendered && deployment.ManifestDigest == record.Known(digest)
 }
 
 // withOutcome adds a run's recorded outcome to the error that rejects it. Both may be nil.
@@ -230,7 +235,11 @@ func withOutcome(err error, rec *record.Run) error {
 	if err == nil || rec == nil {
 		return err
 	}
-	ended := map[record.State]string{record.Succeeded: "succeeded", record.Failed: "failed: " + rec.Outcome.Reason, record.Interrupted: "was interrupted"}
+	ended := map[record.State]string{
+		record.Succeeded:   "succeeded (to train it for longer, pass it to --resume under another run.name)",
+		record.Failed:      "failed: " + rec.Outcome.Reason,
+		record.Interrupted: "was interrupted",
+	}
 	if how, ok := ended[rec.Outcome.State]; ok {
 		return fmt.Errorf("%w; the previous launch of this run %s", err, how)
 	}

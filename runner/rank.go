@@ -32,6 +32,7 @@ type rank struct {
 	log      io.Writer
 	watchdog *watchdog
 	flight   *flightRecorder
+	tempDir  string     // removed at the end, if set
 	rec      record.Run // the ranks' part of run.json; rank 0 sends it
 }
 
@@ -48,6 +49,8 @@ func runRank(ctx context.Context, s session, job *spec, out io.Writer) (err erro
 	r.storage = newRankStorage(r)
 	r.flight = &flightRecorder{Flight: fsdp.NewFlight(), out: out, rank: r.start.Rank, world: r.start.World, quiet: job.Cluster || r.storage.location() != store.Join(r.start.Dir)}
 	defer exit.OnQuit(func() { r.flight.dump(errors.New("SIGQUIT: quit")) })()
+
+	defer func() { os.RemoveAll(r.tempDir) }()
 
 	registered, err := r.register()
 	if err != nil {

@@ -5,13 +5,9 @@ import (
 	"context"
 	"runtime/debug"
 
-	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
-	"github.com/gofsdp/gofsdp/internal/remote/fetch"
-	"github.com/gofsdp/gofsdp/internal/remote/hub"
-	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -67,15 +63,11 @@ func (r *registeredRank) smallestMemory(place train.Place) (autoplan.Memory, err
 
 // solve makes and prints the choice. It returns nil if the configuration stays as it is.
 func (r *registeredRank) solve(ctx context.Context, work train.Work, memory autoplan.Memory) (_ *record.Auto, slowPlan string, _ error) {
-	name, err := fetch.Model(ctx, work.Model, work.Data.CacheDir, hub.Options{Revision: work.Revision, Log: r.logf})
+	architecture, err := r.architecture(ctx, work)
 	if err != nil {
 		return nil, slowPlan, err
 	}
-	src, err := model.Resolve(hfcache.AtRevision(name, work.Revision))
-	if err != nil {
-		return nil, slowPlan, err
-	}
-	problem := autoplan.Problem{Config: *r.cfg, Free: r.spec.Free, Model: src.Config, Hardware: r.hardwareProfile(), Memory: memory}
+	problem := autoplan.Problem{Config: *r.cfg, Free: r.spec.Free, Model: architecture, Hardware: r.hardwareProfile(), Memory: memory}
 	defer debug.FreeOSMemory() // steps allocate nothing, so the search's garbage would stay resident
 	// A resumed run cannot change its precision, and a restarted one has already warned.
 	if r.spec.Advise && !work.Resuming && r.start.Attempt == 0 {

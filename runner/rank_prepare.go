@@ -12,7 +12,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
-	"github.com/gofsdp/gofsdp/internal/remote/hub"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -54,8 +53,8 @@ func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err erro
 		}
 	}()
 	work := train.Work{Model: r.cfg.Model, Data: r.cfg.Data, Train: r.cfg.Train, Resuming: r.spec.Resume.Step > 0}
-	// Rank 0 resolves the Hub commit, so that a push cannot give nodes different files.
-	if work.Revision, err = broadcast(r.rank, "revision", func() (string, error) { return hub.Pin(ctx, r.cfg.Model, r.loadsWeights(), r.logf) }); err != nil {
+	use := r.modelUse()
+	if err := r.pinModel(ctx, &work, use); err != nil {
 		return nil, err
 	}
 	if err := r.pinDatasets(ctx); err != nil {
@@ -65,14 +64,19 @@ func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err erro
 	if err != nil {
 		return nil, err
 	}
+	if r.spec.Resume.Origin != nil {
+		if work.Train.Weights = "fresh"; use.weights {
+			work.Train.Weights = "auto"
+		}
+	}
 	var mine inputs
 	if r.start.LocalRank == 0 {
-		if run, mine, err = r.prepareNode(ctx, work, layout.place); err != nil {
+		if run, mine, err = r.prepareNode(ctx, work, layout.place, use); err != nil {
 			return nil, r.inputError(err)
 		}
 	}
 	if r.start.Rank == 0 {
-		if err = cmp.Or(run.CheckTrace(traceWindow(r.cfg)), r.checkResume(run)); err == nil {
+		if err = cmp.Or(run.CheckTrace(traceWindow(r.cfg)), r.checkResume(ctx, run, use)); err == nil {
 			mine.Checkpoints, err = r.storage.checkSpace(run)
 		}
 		if err != nil {
@@ -125,16 +129,14 @@ func (r *registeredRank) newPlace() train.Place {
 	return place
 }
 
-func (r *rank) loadsWeights() bool { return r.cfg.Train.Weights != "fresh" }
-
-func (r *registeredRank) prepareNode(ctx context.Context, work train.Work, place train.Place) (run *train.Run, in inputs, err error) {
+func (r *registeredRank) prepareNode(ctx context.Context, work train.Work, place train.Place, use modelUse) (run *train.Run, in inputs, err error) {
 	if err := r.storage.checkAccess(ctx); err != nil {
 		return run, in, fmt.Errorf("run.storage_path: %w", err)
 	}
 	if err := fetch.PinnedData(ctx, &work.Data, &work.Train.Task.Path, r.rec.DatasetRevisions, r.logf); err != nil {
 		return run, in, err
 	}
-	if work.Model, err = fetch.Model(ctx, work.Model, work.Data.CacheDir, hub.Options{Revision: work.Revision, Weights: r.loadsWeights(), Log: r.logf}); err != nil {
+	if work.Model, err = r.fetchModel(ctx, work, use); err != nil {
 		return run, in, err
 	}
 	logf := r.logf
@@ -149,7 +151,7 @@ func (r *registeredRank) prepareNode(ctx context.Context, work train.Work, place
 	if in.Config, in.Weights, err = run.ModelDigests(ctx); err != nil {
 		return run, in, err
 	}
-	return run, in, r.recordInputs(run, in)
+	return run, in, r.recordInputs(run, in, use)
 }
 
 // chatTemplateDigest identifies the text of data.chat_template, and is empty if that is unset.
@@ -161,7 +163,7 @@ func chatTemplateDigest(run *train.Run) string {
 }
 
 // recordInputs reports rank 0's model and data at once, in case another node fails.
-func (r *rank) recordInputs(run *train.Run, in inputs) error {
+func (r *rank) recordInputs(run *train.Run, in inputs, use modelUse) error {
 	digest := func(value, absent string) record.Value[string] {
 		if value == "" {
 			return record.Unknown[string](absent)
@@ -175,6 +177,7 @@ func (r *rank) recordInputs(run *train.Run, in inputs) error {
 	r.rec.Model.WeightsDigest = digest(in.Weights, "the weights are randomly initialized")
 	r.rec.Data.TokenizerDigest = digest(run.Data.TokenizerDigest, "the tokens are random")
 	r.rec.Data.TemplateDigest = digest(run.Data.TemplateDigest, "the data uses no template")
+	r.keepOrigin(use)
 	return r.send(event{Record: &r.rec})
 }
 

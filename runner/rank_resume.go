@@ -1,6 +1,8 @@
 package runner
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"reflect"
@@ -8,44 +10,123 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/trainstate"
+	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
 )
 
-// checkResume compares the checkpoint with the model and data that the node has read.
-func (r *rank) checkResume(run *train.Run) error {
-	m, dir := &r.spec.Resume.Manifest, r.spec.Resume.Dir
-	switch steps := r.cfg.Train.StepsOver(run.Data.Train); {
-	case m.Step == 0:
+// checkResume compares the checkpoint with the model and data that rank 0 has read.
+func (r *rank) checkResume(ctx context.Context, run *train.Run, use modelUse) error {
+	from := &r.spec.Resume
+	if from.Step == 0 {
 		return nil
-	case !reflect.DeepEqual(r.spec.Resume.Model, run.Model.Config):
-		return fmt.Errorf("model: its architecture differs from the config.json in %s; use the model that the checkpoint was trained from", dir)
-	case m.Step > steps:
-		return fmt.Errorf("train.steps: the run has %d steps, but %s is at step %d; raise it", steps, dir, m.Step)
 	}
-	return r.checkResumedData(run, m, dir)
+	if err := r.checkResumedModel(run, use); err != nil {
+		return err
+	}
+	switch t, steps := r.cfg.Train, r.cfg.Train.StepsOver(run.Data.Train); {
+	case from.Step > steps && t.Steps > 0:
+		return fmt.Errorf("train.steps: the run has %d steps, but %s is at step %d; raise it", steps, from.Dir, from.Step)
+	case from.Step > steps:
+		return fmt.Errorf("train.epochs: with this data, train.batch and data.sequence_length the run has %d steps, but %s is at step %d; raise train.epochs, and list it in run.checkpoint.allow_changes", steps, from.Dir, from.Step)
+	}
+	return r.checkResumedData(ctx, run)
 }
 
-// checkResumedData rejects tokens other than those the checkpoint was trained on, and
-// names the most specific cause.
-func (r *rank) checkResumedData(run *train.Run, m *trainstate.Manifest, dir string) error {
-	if m.ChatTemplateDigest != chatTemplateDigest(run) {
-		if changeAllowed(r.cfg, "data.chat_template") {
+// checkResumedModel rejects a model other than the one that the checkpoint was trained from.
+func (r *rank) checkResumedModel(run *train.Run, use modelUse) error {
+	from := &r.spec.Resume
+	switch {
+	case !reflect.DeepEqual(from.Model, run.Model.Config):
+		return fmt.Errorf("model: its architecture differs from the config.json in %s; use the model that the checkpoint was trained from", from.Dir)
+	case from.Origin == nil && use.renamed: // nothing identifies the weights but their name
+		return compareSettings(r.cfg, from.Settings, from.Dir, inputKeys[1:]...)
+	case from.Origin != nil && !sameDigest(from.Origin.Model.WeightsDigest, r.rec.Model.WeightsDigest):
+		return fmt.Errorf("model: %s has other weights than %s had when %s was trained from it; restore them, list model in run.checkpoint.allow_changes to continue with the checkpoint's weights, or start a new run",
+			r.cfg.Model, from.Settings["model"], from.Dir)
+	}
+	return nil
+}
+
+// sameDigest treats all absent digests as equal, whatever the reason for their absence.
+func sameDigest(a, b record.Value[string]) bool {
+	first, _ := a.Get()
+	second, _ := b.Get()
+	return first == second
+}
+
+// checkResumedData rejects tokens other than those the checkpoint was trained on, unless
+// the keys in run.checkpoint.allow_changes explain the difference. It names the key to list.
+func (r *rank) checkResumedData(ctx context.Context, run *train.Run) error {
+	from := &r.spec.Resume
+	allowed := func(key string) bool { return changeAllowed(r.cfg, key) }
+	reject := func(key, what string) error {
+		return fmt.Errorf("%s: %s has changed since %s; restore it, or list %[1]s in run.checkpoint.allow_changes", key, what, from.Dir)
+	}
+	if from.ChatTemplateDigest != chatTemplateDigest(run) {
+		if allowed("data.chat_template") {
 			return nil // the fingerprint covers the template, so it differs too
 		}
-		return fmt.Errorf("data.chat_template: the template has changed since %s; restore it, or list data.chat_template in run.checkpoint.allow_changes", dir)
+		return reject("data.chat_template", "the template")
 	}
-	if m.DataFingerprint == run.Data.Fingerprint || changeAllowed(r.cfg, "data.path") {
+	changes := changesSince(r.cfg, from.Settings)
+	changed := func(key string) bool {
+		return slices.ContainsFunc(changes, func(c change) bool { return c.key == key })
+	}
+	if from.DataFingerprint == run.Data.Fingerprint || allowed("data.path") || allowed("data.validation") ||
+		changed("data.include") && allowed("data.include") || sameFiles(ctx, run, changes, from.DataFingerprint) {
 		return nil
 	}
-	corrections := slices.DeleteFunc(slices.Clone(run.Data.Corrections()), func(c string) bool { return slices.Contains(m.Corrections, c) })
+	corrections := slices.DeleteFunc(run.Data.Corrections(), func(c string) bool { return slices.Contains(from.Corrections, c) })
+	// A tokenizer is the model's, a file's, or trained on the data.
+	tokenizerKey, origin := "data.tokenizer", cmp.Or(from.Origin, &trainstate.Origin{})
+	if r.cfg.Data.Tokenizer == data.TokenizerModel && !changed(tokenizerKey) {
+		tokenizerKey = "model"
+	}
+	if !sameDigest(origin.TokenizerDigest, r.rec.Data.TokenizerDigest) || !sameDigest(origin.TemplateDigest, r.rec.Data.TemplateDigest) {
+		if allowed(tokenizerKey) || allowed("data.tokenizer") {
+			return nil
+		}
+		if from.Origin != nil && (r.cfg.Data.Tokenizer != data.TokenizerTrain || changed(tokenizerKey)) && !slices.ContainsFunc(changes, change.ofReading) && len(corrections) == 0 {
+			return reject(tokenizerKey, "the tokenizer or its chat template")
+		}
+	}
 	if len(corrections) > 0 {
 		return fmt.Errorf("data.path: %s was trained without a correction that now applies to this dataset (%s); list data.path in run.checkpoint.allow_changes to continue on the corrected data, or start a new run",
-			dir, strings.Join(corrections, "; "))
+			from.Dir, strings.Join(corrections, "; "))
 	}
-	return fmt.Errorf("data.path: the dataset, its tokenizer or the model's chat template has changed since %s; restore it, or list data.path in run.checkpoint.allow_changes", dir)
+	for _, key := range []string{"data.include", "data.validation"} {
+		if changed(key) && !changed("data.path") {
+			return reject(key, "the dataset")
+		}
+	}
+	return reject("data.path", "the dataset, its tokenizer or the model's chat template")
+}
+
+// sameFiles reports whether the run's files give the saved fingerprint when they are read
+// with the saved settings. Allowing one setting to change thus still checks the contents.
+func sameFiles(ctx context.Context, run *train.Run, changes []change, fingerprint string) bool {
+	if !slices.ContainsFunc(changes, change.ofReading) {
+		return false
+	}
+	var was config.Config
+	b := config.Bind(&was)
+	was.Data = run.Work.Data
+	for _, c := range changes {
+		if c.ofReading() {
+			b.Set(c.key + "=" + c.was)
+		}
+	}
+	d, err := data.Open(ctx, was.Data, data.Options{Tokenizer: run.Data.Tokenizer, Vocab: run.Model.Config.Vocab})
+	if err != nil {
+		return false
+	}
+	defer d.Close()
+	return d.Fingerprint == fingerprint
 }
 
 // resume makes the run load the checkpoint, if any, instead of the model's weights.

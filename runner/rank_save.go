@@ -2,6 +2,8 @@ package runner
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"io"
 	"math"
 	"slices"
@@ -43,10 +45,27 @@ func (s *saver) enabled() bool {
 }
 
 // attach makes the run call afterStep, and starts the clock.
-func (s *saver) attach(console *train.Console) {
-	if s.console, s.lastTime = console, time.Now(); s.enabled() {
-		s.run.AfterStep = s.afterStep
+func (s *saver) attach(ctx context.Context, console *train.Console, report train.Reporter) {
+	if s.console, s.lastTime = console, time.Now(); !s.enabled() {
+		return
 	}
+	s.run.AfterStep = func(sum train.Summary) error { return s.afterStep(ctx, sum, report) }
+	if s.cfg.Run.Checkpoint.ScoreAttribute == "eval_loss" && !s.scored() {
+		s.printf("warning: run.checkpoint.checkpoint_score_attribute: there is no held-out data for eval_loss, so the newest checkpoints are kept; set data.holdout or data.validation\n")
+	}
+}
+
+// scored reports whether checkpoints are ranked by their held-out loss.
+func (s *saver) scored() bool {
+	return s.cfg.Run.Checkpoint.ScoreAttribute == "eval_loss" && s.run.Data.HeldOut.Packs() > 0
+}
+
+// score evaluates the step of sum as a periodic evaluation would, so that all checkpoints
+// are ranked on the same sequences. It is collective.
+func (s *saver) score(ctx context.Context, sum *train.Summary) (err error) {
+	sum.HeldOut, err = train.Evaluate(ctx, s.run.Engine, s.run.Data.HeldOut, s.cfg.Train.EvalPacks)
+	sum.Evaluated = sum.Steps
+	return err
 }
 
 // close frees the staging copy. A failed run abandons its write.
@@ -58,7 +77,7 @@ func (s *saver) close() error {
 }
 
 // afterStep saves a checkpoint if one is due. It is collective.
-func (s *saver) afterStep(sum train.Summary) error {
+func (s *saver) afterStep(ctx context.Context, sum train.Summary, report train.Reporter) error {
 	steps, period := s.cfg.Run.Checkpoint.Interval()
 	if steps > 0 && sum.Steps%steps != 0 || sum.Steps < s.nextCheck {
 		return nil
@@ -76,18 +95,39 @@ func (s *saver) afterStep(sum train.Summary) error {
 			return nil
 		}
 	}
+	if s.scored() && sum.Evaluated != sum.Steps {
+		err := s.score(ctx, &sum)
+		if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
+			return nil // the stop saves a checkpoint
+		} else if err == nil {
+			err = report.Evaluated(sum.Steps, sum.HeldOut)
+		}
+		if err != nil {
+			return err
+		}
+	}
 	return s.save(sum, s.async)
 }
 
-// finish waits for the last write, and saves the state of an interrupted run.
-func (s *saver) finish(sum train.Summary, interrupted bool) error {
-	if interrupted && sum.Steps > s.lastStep {
-		return s.save(sum, false)
+// finish saves the last step of a run that finished or was stopped, so that it can be
+// continued. After a failure it only waits for the last write.
+func (s *saver) finish(ctx context.Context, sum train.Summary, failed bool) error {
+	finished := !sum.Interrupted
+	unsaved := sum.Steps > s.lastStep || finished && sum.Steps == s.spec.Resume.Step && s.spec.Resume.OwnBytes == 0
+	infrastructureCheck := finished && s.cfg.Data.Random() && s.cfg.Run.Checkpoint.Every == "auto"
+	if failed || !unsaved || infrastructureCheck {
+		s.watchdog.enter("checkpoint")
+		defer s.watchdog.enter("")
+		s.writing.Wait()
+		return nil
 	}
-	s.watchdog.enter("checkpoint")
-	defer s.watchdog.enter("")
-	s.writing.Wait()
-	return nil
+	// The final evaluation covers all sequences, and a stop has no time for that many.
+	if s.scored() && s.cfg.Train.EvalPacks > 0 {
+		if err := s.score(context.WithoutCancel(ctx), &sum); err != nil {
+			return err
+		}
+	}
+	return s.save(sum, false)
 }
 
 // save writes the rank's state. If async, training pauses only for a copy.
@@ -149,9 +189,9 @@ func (s *saver) write(sum train.Summary, read stateReader, start time.Time, paus
 		Metrics: map[string]float64{"loss": sum.Loss}, DataFingerprint: s.run.Data.Fingerprint,
 	}}
 	shard.TaskBefore, shard.ChatTemplateDigest = s.run.TaskBefore(), chatTemplateDigest(s.run)
-	shard.OnlyNewest = s.checkpoints == keepNewest
+	shard.OnlyNewest, shard.Final = s.checkpoints == keepNewest, !sum.Interrupted && sum.Steps == s.run.Work.Train.StepsOver(s.run.Data.Train)
 	shard.Corrections, shard.HasStopTokens = s.run.Data.Corrections(), true
-	if sum.Evaluated == sum.Steps && sum.HeldOut.Targets > 0 {
+	if sum.Evaluated == sum.Steps && sum.HeldOut.Targets > 0 && sum.Finite() {
 		shard.Metrics["eval_loss"] = sum.HeldOut.Loss
 	}
 	writeFile := func(name string, fill func(io.Writer) (trainstate.File, error)) error {

@@ -43,7 +43,7 @@ func (r *preparedRank) train(ctx context.Context, peakFLOPS float64, saver *save
 		reporters = append(reporters, eventReporter{r.session}, console)
 	}
 	before := r.readEFACounters()
-	saver.attach(console)
+	saver.attach(ctx, console, reporters)
 	sum, err := r.run.Train(ctx, reporters)
 	err = errors.Join(err, console.End())
 	r.flight.dumpIfRelevant(err, sum.Finite()) // before later operations overwrite it
@@ -54,7 +54,7 @@ func (r *preparedRank) train(ctx context.Context, peakFLOPS float64, saver *save
 		err = errors.Join(err, r.send(event{Record: &r.rec}))
 	}()
 	if saver.enabled() && r.inLockstep(err) {
-		err = errors.Join(err, saver.finish(sum, sum.Interrupted && err == nil))
+		err = errors.Join(err, saver.finish(ctx, sum, err != nil))
 	}
 	if err == nil {
 		err = r.reportThroughput(sum, r.readEFACounters().since(before))

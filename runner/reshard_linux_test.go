@@ -64,7 +64,7 @@ func TestReshardingCover(t *testing.T) {
 	for _, c := range reshardingCover() {
 		t.Run(c.Name, func(t *testing.T) {
 			t.Parallel()
-			r := run(t, c.It[1], run(t, c.It[0], "").Dir)
+			r := run(t, c.It[1], filepath.Join(run(t, c.It[0], "").Dir, "checkpoint_000001"))
 			got := exportedFloats(t, r)
 			if step := r.Record.Attempts[0].ResumedStep; step != 1 || len(got) != len(want) {
 				t.Fatalf("resumed from step %d and exported %d of %d weights", step, len(got), len(want))

@@ -15,6 +15,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
@@ -58,7 +59,7 @@ func writeFile(t *testing.T, path, content string) {
 
 func readFile(t *testing.T, path ...string) string {
 	t.Helper()
-	content, err := os.ReadFile(filepath.Join(path...))
+	content, err := store.ReadFile(t.Context(), store.Join(path[0], path[1:]...))
 	must(t, err)
 	return string(content)
 }

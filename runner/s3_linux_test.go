@@ -3,7 +3,6 @@ package runner
 import (
 	"bytes"
 	"context"
-	"fmt"
 	"io/fs"
 	"net/http"
 	"net/http/httptest"
@@ -27,7 +26,8 @@ import (
 	"github.com/gofsdp/gofsdp/record"
 )
 
-// s3Fixture is a six-step run on S3 that saves at steps 2 and 4.
+// s3Fixture is a six-step run on S3 that saves at every second step. Its tests inject the faults
+// that only S3 has; TestS3Storage has the rest.
 type s3Fixture struct {
 	*s3test.Server
 	inputs string
@@ -41,10 +41,10 @@ func TestS3Run(t *testing.T) {
 	cfg := testConfig(t, inputs, "train.steps=6", "run.checkpoint.every=2")
 	want := mustTrain(t, cfg)
 	for name, test := range map[string]func(*s3Fixture, *testing.T){
-		"Resume": (*s3Fixture).testResume, "RejectedRun": (*s3Fixture).testRejectedRun, "Damage": (*s3Fixture).testDamage,
-		"EarlierExport": (*s3Fixture).testEarlierExport, "Outage": (*s3Fixture).testOutage, "FailedUpload": (*s3Fixture).testFailedUpload,
-		"KilledLauncher": (*s3Fixture).testKilledLauncher, "SecondLauncher": (*s3Fixture).testSecondLauncher,
-		"StaleLauncher": (*s3Fixture).testStaleLauncher, "Cluster": (*s3Fixture).testCluster,
+		"ReadOnly": (*s3Fixture).testReadOnly, "RejectedRun": (*s3Fixture).testRejectedRun,
+		"Outage": (*s3Fixture).testOutage, "FailedUpload": (*s3Fixture).testFailedUpload,
+		"KilledLauncher": (*s3Fixture).testKilledLauncher,
+		"StaleLauncher":  (*s3Fixture).testStaleLauncher, "Cluster": (*s3Fixture).testCluster,
 		"CommitRetry": (*s3Fixture).testCommitRetry, "Eviction": (*s3Fixture).testEviction, "TempCleaner": (*s3Fixture).testTempCleaner,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -139,77 +139,22 @@ func isPut(r *http.Request, part string) bool {
 	return r.Method == http.MethodPut && strings.Contains(r.URL.Path, part)
 }
 
-func (f *s3Fixture) testResume(t *testing.T) {
-	interruptAt(t, f.cfg, 3)
-	changed := f.cfg
-	changed.Train.LR = 0.5
-	before := f.listing(t)
-	_, err := Train(t.Context(), changed, Options{})
-	wantError(t, err, exit.Usage, "^train.lr: .* in s3://")
-	if f.listing(t) != before {
-		t.Error("a rejected resume changed the run")
-	}
-	wantMatch(t, f.finish(t, Options{}), "resuming from step 3 .*the weights are in "+f.uri+"/model\n")
-	f.wantAbsent(t, "checkpoint_000002|launcher.lock")
-	if left, _ := filepath.Glob(filepath.Join(os.TempDir(), "gofsdp-*")); len(left) > 0 {
-		t.Errorf("working directories remain: %v", left)
-	}
-	t.Setenv("AWS_ACCESS_KEY_ID", s3test.ReadOnlyKey) // the rest must not write
-	_, err = Train(t.Context(), f.cfg, Options{})
-	wantError(t, err, exit.Usage, "s3://.* not empty.*this run succeeded")
-	f.cfg.Run.StoragePath, f.cfg.Run.Checkpoint.ResumeFrom = t.TempDir(), f.uri
-	if got := mustTrain(t, f.cfg); got.Record.Attempts[0].ResumedStep != 4 || weightsOf(t, got) != weightsOf(t, f.want) {
-		t.Error("a local run that resumed from S3 differs")
-	}
-}
-
 func (f *s3Fixture) testRejectedRun(t *testing.T) {
 	f.cfg.Scaling.Workers, f.cfg.Data.Path = 2, []string{s3test.Bucket + "/absent"}
 	_, err := Train(t.Context(), f.cfg, Options{})
 	wantError(t, err, exit.Usage, "^data.path: s3://test/absent does not exist")
 	f.wantAbsent(t, ".+")
-	must(t, store.WriteFile(t.Context(), f.uri+"/notes.txt", nil))
-	_, err = Train(t.Context(), f.cfg, Options{})
-	wantError(t, err, exit.Usage, "not empty")
-	wantMatch(t, f.listing(t), "^notes.txt")
 }
 
-func (f *s3Fixture) testDamage(t *testing.T) {
-	ctx, shard := t.Context(), trainstate.ShardName(0)
-	flip := func(b []byte) []byte { b[len(b)/4] ^= 1; return b } // in a shard, this is a weight
-	for i, c := range []struct {
-		file   string
-		change func([]byte) []byte // nil deletes the file
-	}{{shard, flip}, {shard, func(b []byte) []byte { return b[:9] }}, {shard, nil}, {trainstate.ManifestFile, flip}, {trainstate.ManifestFile, nil}} {
-		f.setName(fmt.Sprint(i))
-		dir := store.Join(interruptAt(t, f.cfg, 4).Dir, trainstate.Name(4))
-		content, err := store.ReadFile(ctx, store.Join(dir, c.file))
-		must(t, err)
-		if must(t, store.Delete(ctx, store.Join(dir, c.file))); c.change != nil {
-			must(t, store.WriteFile(ctx, store.Join(dir, c.file), c.change(content)))
-		}
-		if trainstate.Export(ctx, dir, f.uri+"/candidate", 0) == nil {
-			t.Errorf("case %d: a damaged checkpoint was exported", i)
-		}
-		f.wantAbsent(t, "candidate/")
-		wantMatch(t, f.finish(t, Options{}), c.file+".*resuming from step 2 ")
-		_, err = trainstate.Verify(ctx, dir) // saved again
-		must(t, err)
-	}
-}
-
-func (f *s3Fixture) testEarlierExport(t *testing.T) {
-	interruptAt(t, f.cfg, 1)
-	f.cfg.Run.Checkpoint.Every = "off"
-	interruptAt(t, f.cfg, 4)
-	interruptAt(t, f.cfg, 2)
-	wantMatch(t, f.listing(t), "model.step_4/model.safetensors")
+// testReadOnly rejects and resumes a finished run without writing to it.
+func (f *s3Fixture) testReadOnly(t *testing.T) {
 	f.finish(t, Options{})
-	f.wantAbsent(t, "model.step_")
-	f.setName("no-checkpoint")
-	interruptAt(t, f.cfg, 2)
+	f.wantAbsent(t, "launcher.lock")
+	t.Setenv("AWS_ACCESS_KEY_ID", s3test.ReadOnlyKey)
 	_, err := Train(t.Context(), f.cfg, Options{})
-	wantError(t, err, exit.Usage, f.uri+" has a model but no checkpoint")
+	wantError(t, err, exit.Usage, "s3://.* not empty.*this run succeeded")
+	f.cfg.Run.StoragePath, f.cfg.Run.Checkpoint.ResumeFrom = t.TempDir(), f.uri
+	mustTrain(t, f.cfg)
 }
 
 // onWarning is a writer that passes each write to a function.
@@ -245,7 +190,7 @@ func (f *s3Fixture) testOutage(t *testing.T) {
 	wantMatch(t, warnings, "needs the last checkpoint.*step 4 was not saved.*until the upload succeeds")
 	_, err := trainstate.Verify(t.Context(), store.Join(f.uri, trainstate.Name(2)))
 	must(t, err)
-	wantMatch(t, f.listing(t), "checkpoint_000004/manifest")
+	wantMatch(t, readFile(t, f.uri, "logs/launcher.log"), "step 4 was not saved")
 }
 
 func (f *s3Fixture) testFailedUpload(t *testing.T) {
@@ -270,7 +215,7 @@ func (f *s3Fixture) testFailedUpload(t *testing.T) {
 		t.Errorf("the failed upload changed the earlier model from\n%s\nto\n%s", earlier, now)
 	}
 	f.Intercept(nil)
-	wantMatch(t, f.finish(t, Options{}), "resuming from step 4 ")
+	wantMatch(t, f.finish(t, Options{}), "resuming from step 6 ")
 }
 
 // signalLauncher starts a launcher process with its own disk, and signals it when it writes
@@ -317,7 +262,7 @@ func (f *s3Fixture) signalLauncher(t *testing.T, part string, signal syscall.Sig
 }
 
 func (f *s3Fixture) testKilledLauncher(t *testing.T) {
-	for part, step := range map[string]string{"000004/rank": "2", "000004/manifest": "2", "model/config.json": "4"} {
+	for part, step := range map[string]string{"000004/rank": "2", "000004/manifest": "2", "model/config.json": "6"} {
 		f.setName(filepath.Base(part))
 		f.signalLauncher(t, part, syscall.SIGKILL)()
 		wantMatch(t, f.finish(t, Options{}), "resuming from step "+step)
@@ -335,17 +280,6 @@ func (f *s3Fixture) testStaleLauncher(t *testing.T) {
 			t.Errorf("a launcher paused at %s changed\n%s\nto\n%s", part, before, after)
 		}
 	}
-}
-
-func (f *s3Fixture) testSecondLauncher(t *testing.T) {
-	f.cfg.Run.Processes.HeartbeatTimeout = 6 * time.Second
-	f.finish(t, Options{Reporter: onStep(func(step int) error {
-		if step == 1 {
-			_, err := Train(t.Context(), f.cfg, Options{})
-			wantError(t, err, exit.Usage, "another launcher is running it")
-		}
-		return nil
-	})})
 }
 
 // s3Cluster has nodes that do not see the launcher's working directory.

@@ -163,10 +163,3 @@ func traceWindow(cfg *config.Config) train.Window {
 	w, _ := train.ParseWindow(cfg.Run.Trace) // config.Run.Check has run this
 	return w
 }
-
-func changeAllowed(cfg *config.Config, key string) bool {
-	return slices.Contains(strings.Fields(strings.ReplaceAll(cfg.Run.Checkpoint.AllowChanges, ",", " ")), key)
-}
-
-// revisionPrefix marks the entries of a checkpoint's settings that are commits of Hub datasets.
-const revisionPrefix = "hf://datasets/"

@@ -62,8 +62,28 @@ type Manifest struct {
 	// trained replies. Earlier releases copied those of the base model.
 	HasStopTokens bool `json:"has_stop_tokens,omitempty"`
 
+	// Final is set if the run had finished training, including its last evaluation.
+	Final bool `json:"final,omitempty"`
+	// Origin identifies the model that the run started from. Earlier releases did not save it.
+	Origin *Origin `json:"origin,omitempty"`
+
 	// Auto is what strategy: auto chose; a resume on the same mesh keeps it.
 	Auto *record.Auto `json:"auto,omitempty"`
+}
+
+// Origin is the part of run.json that lets a resume recognize its inputs under other names.
+type Origin struct {
+	Model           record.Model         `json:"model"`
+	TokenizerDigest record.Value[string] `json:"tokenizer_digest"`
+	TemplateDigest  record.Value[string] `json:"template_digest"`
+}
+
+// OriginOf returns the origin of a run, or nil if the run has not read its inputs.
+func OriginOf(r *record.Run) *Origin {
+	if _, ok := r.Model.ConfigDigest.Get(); !ok {
+		return nil
+	}
+	return &Origin{r.Model, r.Data.TokenizerDigest, r.Data.TemplateDigest}
 }
 
 // File is a shard, or a model's config or tokenizer file.

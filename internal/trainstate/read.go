@@ -191,6 +191,26 @@ func Model(ctx context.Context, dir string) (model.Config, error) {
 	return model.ParseConfig(content, path)
 }
 
+// CopyCompanions copies a checkpoint's config and tokenizer files to a local directory.
+func CopyCompanions(m *Manifest, readAt ReadAt, dir string) error {
+	const chunk = 4 * BlockLen // the largest read that a ReadAt must serve
+	for _, f := range m.Files {
+		if len(f.Ranges) > 0 {
+			continue
+		}
+		content := make([]byte, f.Bytes)
+		for at := 0; at < len(content); at += chunk {
+			if err := readAt(f.Name, int64(at), content[at:min(at+chunk, len(content))]); err != nil {
+				return fmt.Errorf("reading %s: %w", f.Name, err)
+			}
+		}
+		if err := os.WriteFile(filepath.Join(dir, f.Name), content, 0o666); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // Export streams the weights of the checkpoint in dir into a Hugging Face directory.
 func Export(ctx context.Context, dir, out string, dtype safetensors.DType) error {
 	m, err := VerifyHeaders(ctx, dir)
@@ -210,7 +230,7 @@ func Export(ctx context.Context, dir, out string, dtype safetensors.DType) error
 			return err
 		}
 		defer os.RemoveAll(x.From)
-		if err := downloadCompanions(ctx, m, dir, x.From); err != nil {
+		if err := CopyCompanions(m, InDir(ctx, dir), x.From); err != nil {
 			return err
 		}
 	}

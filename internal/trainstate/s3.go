@@ -87,14 +87,3 @@ type keepOpen struct{ io.Writer }
 
 func (keepOpen) Close() error { return nil }
 
-// downloadCompanions copies a checkpoint's config and tokenizer files to a local directory.
-func downloadCompanions(ctx context.Context, m *Manifest, uri, dir string) error {
-	for _, f := range m.Files {
-		if len(f.Ranges) == 0 {
-			if err := (store.Object{URI: store.Join(uri, f.Name), Size: f.Bytes}).Download(ctx, store.Join(dir, f.Name)); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}

@@ -1,0 +1,108 @@
+package runner
+
+import (
+	"context"
+	"io/fs"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/hfcache"
+	"github.com/gofsdp/gofsdp/internal/remote/fetch"
+	"github.com/gofsdp/gofsdp/internal/remote/hub"
+	"github.com/gofsdp/gofsdp/internal/trainstate"
+	"github.com/gofsdp/gofsdp/model"
+	"github.com/gofsdp/gofsdp/train"
+)
+
+// modelUse is what an attempt needs of its model's files. A resumed one takes the weights
+// from the checkpoint, so it reads the model's only to recognize them under a new name.
+type modelUse struct {
+	weights bool // it reads the weights
+	renamed bool // model is not the name in the checkpoint
+	known   bool // model is the checkpoint's origin, whose commit and digest are recorded
+}
+
+func (r *rank) modelUse() modelUse {
+	from, loads := &r.spec.Resume, r.cfg.Train.Weights != "fresh"
+	renamed := from.Step > 0 && slices.ContainsFunc(changesSince(r.cfg, from.Settings), func(c change) bool { return c.key == "model" })
+	if from.Origin == nil {
+		return modelUse{weights: loads, renamed: renamed}
+	}
+	origin := from.Origin.Model
+	if repo, _, _ := strings.Cut(from.Settings["model"], "@"); !renamed || r.cfg.Model == repo+"@"+origin.Revision {
+		return modelUse{weights: r.resumeNeedsWeights(), known: true}
+	}
+	_, hadWeights := origin.WeightsDigest.Get()
+	return modelUse{weights: r.resumeNeedsWeights() || !changeAllowed(r.cfg, "model") && (loads || hadWeights), renamed: true}
+}
+
+// resumeNeedsWeights reports whether the checkpoint lacks weights that the model has.
+func (r *rank) resumeNeedsWeights() bool { return false }
+
+// pinModel sets the Hub commit for all nodes, so that a push to the repository gives neither
+// nodes nor attempts different files.
+func (r *rank) pinModel(ctx context.Context, work *train.Work, use modelUse) (err error) {
+	if use.known {
+		work.Revision = r.spec.Resume.Origin.Model.Revision
+		work.Model = hfcache.AtRevision(work.Model, work.Revision) // leaves the cache's branches alone
+		return nil
+	}
+	work.Revision, err = broadcast(r, "revision", func() (string, error) { return hub.Pin(ctx, work.Model, use.weights, r.logf) })
+	return err
+}
+
+// fetchModel returns the local name of the model. If a resumed run's model is gone or
+// unreachable, the checkpoint's copies of its config and tokenizer replace it.
+func (r *rank) fetchModel(ctx context.Context, work train.Work, use modelUse) (name string, err error) {
+	replaceable := use.known && !use.weights
+	if replaceable && work.Revision == "" && hfcache.IsHubName(work.Model) {
+		err = fs.ErrNotExist // it was a directory
+	} else {
+		name, err = fetch.Model(ctx, work.Model, work.Data.CacheDir, hub.Options{Revision: work.Revision, Weights: use.weights, Log: r.logf})
+	}
+	if !replaceable || ctx.Err() != nil {
+		return name, err
+	}
+	if err == nil {
+		if _, err = model.Resolve(name); err == nil {
+			return name, nil
+		}
+	}
+	r.logf("warning: using the config and tokenizer of %s, because %s cannot be read: %s", r.spec.Resume.Dir, r.cfg.Model, oneLine(err))
+	return r.copyCompanions()
+}
+
+// copyCompanions copies the checkpoint's files other than shards to r.tempDir, and returns that.
+func (r *rank) copyCompanions() (_ string, err error) {
+	if r.tempDir, err = os.MkdirTemp("", "gofsdp-model-"); err != nil {
+		return "", err
+	}
+	readAt, done := r.openCheckpoint(true)
+	defer done()
+	return r.tempDir, trainstate.CopyCompanions(&r.spec.Resume.Manifest, readAt, r.tempDir)
+}
+
+// keepOrigin makes the record of a resumed run name the weights that training started from.
+func (r *rank) keepOrigin(use modelUse) {
+	origin, m := r.spec.Resume.Origin, &r.rec.Model
+	if origin != nil && !use.weights {
+		m.Weights, m.WeightsDir, m.WeightsDigest = origin.Model.Weights, origin.Model.WeightsDir, origin.Model.WeightsDigest
+	}
+	if use.known {
+		m.Revision = origin.Model.Revision
+	}
+}
+
+// architecture returns the shape to plan for. A resumed run has that of its checkpoint.
+func (r *rank) architecture(ctx context.Context, work train.Work) (model.Config, error) {
+	if work.Resuming {
+		return r.spec.Resume.Model, nil
+	}
+	name, err := fetch.Model(ctx, work.Model, work.Data.CacheDir, hub.Options{Revision: work.Revision, Log: r.logf})
+	if err != nil {
+		return model.Config{}, err
+	}
+	src, err := model.Resolve(hfcache.AtRevision(name, work.Revision))
+	return src.Config, err
+}

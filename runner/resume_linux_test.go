@@ -1,0 +1,227 @@
+package runner
+
+import (
+	"bytes"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/provenance"
+	"github.com/gofsdp/gofsdp/internal/remote/hub/hubtest"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
+	"github.com/gofsdp/gofsdp/internal/trainstate"
+)
+
+// firstRun trains in a new working directory, from a model with weights and a tokenizer.
+// The function that it returns resumes the run under another name, with further settings.
+func firstRun(t *testing.T, settings ...string) (first Result, resume func(...string) (Result, error)) {
+	dir := newInputs(t)
+	t.Chdir(dir)
+	base := addChatInputs(t, dir)
+	must(t, os.Rename(filepath.Join(mustTrain(t, testConfig(t, "", base...)).Dir, "model"), "base"))
+	writeFile(t, "held.jsonl", strings.ReplaceAll(readFile(t, "chats.jsonl"), "q", "v"))
+	settings = slices.Concat(base, []string{"model=./base"}, settings)
+	first = mustTrain(t, testConfig(t, "", settings...))
+	return first, func(more ...string) (Result, error) {
+		return Train(t.Context(), testConfig(t, "", slices.Concat(settings, []string{"run.checkpoint.resume_from=" + first.Dir}, more)...), Options{})
+	}
+}
+
+// asEarlierRelease removes from a run's last checkpoint what earlier releases did not save.
+func asEarlierRelease(t *testing.T, r Result) {
+	editManifest(t, filepath.Join(r.Dir, trainstate.Name(3)), func(m *trainstate.Manifest) { m.Origin = nil })
+}
+
+func TestResumeComparesInputsByContent(t *testing.T) {
+	testtier.Long(t)
+	first, resume := firstRun(t, "data.validation=held.jsonl", "data.tokenizer=base/tokenizer.json")
+	must(t, os.CopyFS("moved", os.DirFS("base")))
+	must(t, os.CopyFS("other", os.DirFS(filepath.Join(first.Dir, "model"))))
+	for _, name := range []string{"chats.jsonl", "held.jsonl", "chat.jinja"} {
+		writeFile(t, "moved/"+name, readFile(t, name))
+		writeFile(t, "other/"+name, strings.Replace(readFile(t, name), `a"`, `b"`, 1)+"\n\n")
+	}
+	writeFile(t, "tok/tokenizer.json", readFile(t, "base", "tokenizer.json"))
+	writeFile(t, "tok/tokenizer_config.json", `{"eos_token": "<|endoftext|>", "additional_special_tokens": ["<|other|>", "<|end|>"]}`)
+	for range 2 {
+		for key, c := range map[string]struct{ same, other string }{
+			"model":              {"moved", "other"},
+			"data.path":          {"moved/chats.jsonl", "other/chats.jsonl"},
+			"data.validation":    {"moved/held.jsonl", "other/held.jsonl"},
+			"data.chat_template": {"moved/chat.jinja", "other/chat.jinja"},
+			"data.tokenizer":     {"moved/tokenizer.json", "tok/tokenizer.json"},
+		} {
+			got, err := resume(key + "=" + c.same)
+			if err != nil || got.Record.Figures.HeldOutLoss != first.Record.Figures.HeldOutLoss {
+				t.Errorf("%s: the same files under another name: %v", key, err)
+			}
+			_, err = resume(key + "=" + c.other)
+			wantError(t, err, exit.Usage, "^"+key+": .* list "+key+" in run.checkpoint.allow_changes")
+			got, err = resume(key+"="+c.other, "run.checkpoint.allow_changes="+key)
+			if err != nil || got.Record.Model.WeightsDigest != first.Record.Model.WeightsDigest {
+				t.Errorf("%s: an allowed change: %v", key, err)
+			}
+		}
+		asEarlierRelease(t, first)
+	}
+	must(t, os.Remove(filepath.Join(first.Dir, runFile))) // now only the name identifies the weights
+	_, err := resume("model=base/", "data.path=./chats.jsonl")
+	must(t, err)
+	_, err = resume("model=moved")
+	wantError(t, err, exit.Usage, `^model: "moved" differs`)
+}
+
+// TestResumeComparesInputsByContent has the keys that name files.
+func TestEveryTrainingKeyCanBeAllowedToChange(t *testing.T) {
+	testtier.Long(t)
+	var rows string
+	for i := range 24 {
+		rows += fmt.Sprintf(`{"text": "text %d of the file", "title": "title number %[1]d", "prompt": "p%[1]d", "completion": "c"}`+"\n", i)
+	}
+	file := filepath.Join(t.TempDir(), "rows.jsonl")
+	text, pairs := []string{"data.rows=text"}, []string{"data.template.prompt={{ prompt }}", "data.template.completion={{ completion }}"}
+	for _, c := range []struct{ base, changes []string }{
+		{text, []string{
+			"data.sequence_length=8", "data.holdout=0.5", "data.seed=1", "data.max_bytes=400", "data.text_key=title", "data.format=text",
+			"data.rows=prompt_completion", "data.bad_rows=skip", "data.long_rows=drop", "data.template.text={{ title }}",
+			"train.steps=5", "train.epochs=2", "train.batch=2", "train.precision=bf16", "train.lr=1e-3", "train.min_lr=1e-5", "train.schedule=wsd",
+			"train.warmup=1", "train.decay_steps=1", "train.clip=2", "train.seed=1", "train.optimizer.beta1=0.8", "train.optimizer.beta2=0.9",
+			"train.optimizer.eps=1e-6", "train.optimizer.weight_decay=0",
+		}},
+		{append(text, "data.tokenizer=train", "data.vocab_size=262"), []string{"data.vocab_size=260"}},
+		{append(text, "train.precision=bf16"), []string{"train.optimizer.stochastic_rounding=true"}},
+		{pairs, []string{"data.loss=all", "data.template.prompt=? {{ prompt }}", "data.template.completion={{ completion }}!", "data.template.chat=true"}},
+	} {
+		writeFile(t, file, rows)
+		first, resume := firstRun(t, append(c.base, "data.path="+file)...)
+		for _, change := range c.changes {
+			key, _, _ := strings.Cut(change, "=")
+			settings := []string{change, "run.checkpoint.resume_from=" + filepath.Join(first.Dir, trainstate.Name(2))}
+			if key == "data.template.text" || key == "data.format" {
+				settings = append(settings, "data.rows=auto")
+				key += ",data.rows"
+			}
+			settings = append(settings, "run.checkpoint.allow_changes="+key)
+			writeFile(t, file, rows)
+			if _, err := resume(settings...); err != nil {
+				t.Errorf("%s: %v", change, err)
+			}
+			writeFile(t, file, strings.NewReplacer("text 0", "text 00", `"p0"`, `"p00"`).Replace(rows))
+			_, err := resume(settings...)
+			wantError(t, err, exit.Usage, "^data.path: the dataset")
+		}
+	}
+}
+
+func TestResumeKeepsHubRevision(t *testing.T) {
+	var server hubtest.Hub
+	var down atomic.Bool
+	endpoint := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if down.Load() {
+			http.NotFound(w, r)
+		} else {
+			server.ServeHTTP(w, r)
+		}
+	}))
+	defer endpoint.Close()
+	t.Setenv("HF_ENDPOINT", endpoint.URL)
+	t.Setenv("HF_HUB_OFFLINE", "")
+	emptyCache := func() { t.Setenv("HF_HUB_CACHE", t.TempDir()) }
+	emptyCache()
+	local, _ := firstRun(t)
+	commit, err := server.Add("org/base", "base", "")
+	must(t, err)
+	cfg := testConfig(t, "", append(addChatInputs(t, "."), "model=org/base")...)
+	first := mustTrain(t, cfg)
+
+	pushed := filepath.Join(local.Dir, "model")
+	writeFile(t, filepath.Join(pushed, "config.json"), strings.Replace(testModel, "{", `{"rope_theta": 7,`, 1))
+	_, err = server.Add("org/base", pushed, "")
+	must(t, err)
+	cfg.Run.Checkpoint.ResumeFrom = filepath.Join(first.Dir, trainstate.Name(2))
+	for _, c := range []struct {
+		model string
+		down  bool
+	}{{"org/base", false}, {"org/base@" + commit, false}, {"org/base", true}} {
+		emptyCache()
+		down.Store(c.down)
+		cfg.Model, cfg.Run.StoragePath = c.model, t.TempDir()
+		got := mustTrain(t, cfg)
+		if m := got.Record.Model; m.Revision != commit || m.WeightsDigest != first.Record.Model.WeightsDigest || m.Weights != "loaded" {
+			t.Errorf("%+v: the record has the model %+v", c, m)
+		}
+		if weightsOf(t, got) != weightsOf(t, first) || !maps.Equal(smallFiles(t, filepath.Join(got.Dir, "model")), smallFiles(t, filepath.Join(first.Dir, "model"))) {
+			t.Errorf("%+v: the export differs", c)
+		}
+	}
+	if n := server.Downloads("model.safetensors"); n != 1 {
+		t.Errorf("the weights were downloaded %d times", n)
+	}
+}
+
+func TestResumeWithoutTheModelDirectory(t *testing.T) {
+	first, resume := firstRun(t)
+	must(t, os.RemoveAll("base"))
+	got, err := resume("run.checkpoint.resume_from="+filepath.Join(first.Dir, trainstate.Name(2)), "scaling.num_workers=2")
+	must(t, err)
+	if got.Record.Model != first.Record.Model {
+		t.Errorf("the record has the model %+v, want %+v", got.Record.Model, first.Record.Model)
+	}
+}
+
+func TestRestartPrefersOwnNewerCheckpoint(t *testing.T) {
+	cfg := testConfig(t, newInputs(t), "train.steps=4", "run.checkpoint.num_to_keep=1")
+	cfg.Run.Checkpoint.ResumeFrom = filepath.Join(interruptAt(t, cfg, 1).Dir, trainstate.Name(1))
+	t.Setenv(provenance.ManifestVariable, "sha256:1") // KubeRay resubmits the same manifest
+	interruptAt(t, cfg, 2)
+	if a := mustTrain(t, cfg).Record.Attempts; a[2].ResumedStep != 2 {
+		t.Errorf("attempts: %+v", a)
+	}
+}
+
+func TestSavedStepsAreScoredOnTheSameSequences(t *testing.T) {
+	inputs := newInputs(t)
+	scores := func(cfg config.Config) (all []float64) {
+		for _, step := range []int{1, 2, 3} {
+			m, err := trainstate.Load(t.Context(), filepath.Join(cfg.Run.StoragePath, "test", trainstate.Name(step)))
+			must(t, err)
+			all = append(all, m.Metrics["eval_loss"])
+		}
+		return all
+	}
+	settings := []string{"train.schedule=constant", "train.eval_packs=2", "run.checkpoint.num_to_keep=0"}
+	want := testConfig(t, inputs, append(settings, "train.steps=4", "train.eval_every=1", "run.checkpoint.every=1")...)
+	mustTrain(t, want)
+	got := testConfig(t, inputs, append(settings, "run.checkpoint.every=1ns", "run.checkpoint.checkpoint_score_attribute=eval_loss")...)
+	interruptAt(t, got, 1) // a stop, a timed save, and the last step
+	mustTrain(t, got)
+	if !slices.Equal(scores(got), scores(want)) {
+		t.Errorf("scores %v, want %v", scores(got), scores(want))
+	}
+}
+
+func TestScoreWithoutHeldOutDataWarnsBeforeTraining(t *testing.T) {
+	var out bytes.Buffer
+	cfg := testConfig(t, newInputs(t), "data.holdout=0", "run.checkpoint.checkpoint_score_attribute=eval_loss")
+	_, err := Train(t.Context(), cfg, Options{Stdout: &out})
+	must(t, err)
+	wantMatch(t, out.String(), "warning: run.checkpoint.checkpoint_score_attribute: .*step 1/3")
+}
+
+func TestRunsThatDoNotSaveTheLastStep(t *testing.T) {
+	inputs := newInputs(t)
+	for _, setting := range []string{"run.checkpoint.every=off", "data.path=random"} {
+		if saved, err := trainstate.List(t.Context(), mustTrain(t, testConfig(t, inputs, setting)).Dir); len(saved) > 0 || err != nil {
+			t.Errorf("%s: saved %v, %v", setting, saved, err)
+		}
+	}
+}

@@ -1,0 +1,91 @@
+package runner
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/redact"
+)
+
+// trainingKey matches the keys that decide what a run learns, as opposed to where it
+// runs and what it reports.
+var trainingKey = regexp.MustCompile(`^(model|scaling\.sharding\.reduce_dtype|data\..*|train\.(steps|epochs|batch|precision|lr|min_lr|schedule|warmup|decay_steps|clip|seed|optimizer\..*))$`)
+
+// inputKeys are the training keys that name files. A checkpoint identifies the contents of
+// those, so the ranks compare the contents and the names may change.
+var inputKeys = []string{"model", "data.path", "data.validation", "data.include", "data.tokenizer", "data.chat_template"}
+
+func trainingSettings(cfg config.Config) map[string]string {
+	settings := map[string]string{}
+	var walk func(prefix string, tree map[string]any)
+	walk = func(prefix string, tree map[string]any) {
+		for name, v := range tree {
+			if section, ok := v.(map[string]any); ok {
+				walk(prefix+name+".", section)
+			} else if key := prefix + name; trainingKey.MatchString(key) && key != "data.cache_dir" {
+				settings[key] = redact.Text(fmt.Sprint(v))
+			}
+		}
+	}
+	walk("", cfg.Tree())
+	return settings
+}
+
+func changeAllowed(cfg *config.Config, key string) bool {
+	return slices.Contains(strings.Fields(strings.ReplaceAll(cfg.Run.Checkpoint.AllowChanges, ",", " ")), key)
+}
+
+// revisionPrefix marks the entries of a checkpoint's settings that are commits of Hub datasets.
+const revisionPrefix = "hf://datasets/"
+
+// change is a training key whose value differs from the saved one.
+type change struct{ key, was, now string }
+
+// ofReading reports whether the key says how the data is read, rather than which files.
+func (c change) ofReading() bool {
+	return strings.HasPrefix(c.key, "data.") && !slices.Contains(inputKeys, c.key)
+}
+
+// changesSince compares cfg with saved settings, in the order of the keys. A key that an
+// earlier release did not save had its default.
+func changesSince(cfg *config.Config, saved map[string]string) (all []change) {
+	var defaults config.Config
+	config.Bind(&defaults)
+	before, now := trainingSettings(defaults), trainingSettings(*cfg)
+	maps.Copy(before, saved)
+	for _, key := range slices.Sorted(maps.Keys(now)) {
+		c := change{key, redact.Text(before[key]), now[key]}
+		if c.was != c.now && !autoplan.KeepsSaved(key, c.now) && !(slices.Contains(inputKeys, key) && slices.Equal(cleanPaths(c.was), cleanPaths(c.now))) {
+			all = append(all, c)
+		}
+	}
+	return all
+}
+
+// cleanPaths normalizes the spelling of a saved path or list of paths.
+func cleanPaths(value string) []string {
+	paths := strings.Fields(strings.Trim(value, "[]"))
+	for i, p := range paths {
+		paths[i] = path.Clean(p)
+	}
+	return paths
+}
+
+// compareSettings rejects each key that differs from the saved settings of origin, except
+// those that are allowed to or that skip lists.
+func compareSettings(cfg *config.Config, saved map[string]string, origin string, skip ...string) error {
+	var errs []error
+	for _, c := range changesSince(cfg, saved) {
+		if !changeAllowed(cfg, c.key) && !slices.Contains(skip, c.key) {
+			errs = append(errs, fmt.Errorf("%s: %q differs from %q in %s; restore it, list it in run.checkpoint.allow_changes, or start a new run", c.key, c.now, c.was, origin))
+		}
+	}
+	return errors.Join(errs...)
+}
