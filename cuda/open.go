@@ -15,6 +15,8 @@ import (
 	"path/filepath"
 	"strings"
 	"unsafe"
+
+	"github.com/gofsdp/gofsdp/internal/thirdparty"
 )
 
 // Driver is a loaded CUDA driver and its function table. It is never unloaded.
@@ -224,7 +226,7 @@ func (s Sources) load(w librarySpec) (unsafe.Pointer, Library, error) {
 		handle := C.gofsdp_open(name, &why)
 		C.free(unsafe.Pointer(name))
 		if handle == nil {
-			if text := C.GoString(why); !c.system || !strings.HasPrefix(text, c.name+": cannot open shared object file") {
+			if text := C.GoString(why); !c.system || !thirdparty.LibraryNotFound(text, c.name) {
 				failures = append(failures, text)
 			}
 			C.free(unsafe.Pointer(why))

@@ -102,6 +102,10 @@ func (l *Library) Close() error {
 // errorText returns NVML's description of a result, in lower case.
 func errorText(r nvml.Return) string { return strings.ToLower(r.Error()) }
 
+type resultError nvml.Return
+
+func (e resultError) Error() string { return errorText(nvml.Return(e)) }
+
 // query runs call, or returns an error without calling it if the library lacks the named function.
 func query[T any](l *Library, function string, call func() (T, nvml.Return)) (T, error) {
 	var none T
@@ -110,7 +114,7 @@ func query[T any](l *Library, function string, call func() (T, nvml.Return)) (T,
 	}
 	v, r := call()
 	if r != nvml.SUCCESS {
-		return none, fmt.Errorf("%s: %s", function, errorText(r))
+		return none, fmt.Errorf("%s: %w", function, resultError(r))
 	}
 	return v, nil
 }
@@ -184,7 +188,7 @@ func (l *Library) device(d nvml.Device) (out Device) {
 	out.ECC = record.ValueOf(l.ecc(d))
 	mode, err := query(l, "nvmlDeviceGetMigMode", func() (int, nvml.Return) { now, _, r := d.GetMigMode(); return now, r })
 	out.MIG = record.ValueOf(mode == nvml.DEVICE_MIG_ENABLE, err)
-	if err != nil && strings.HasSuffix(err.Error(), errorText(nvml.ERROR_NOT_SUPPORTED)) {
+	if errors.Is(err, resultError(nvml.ERROR_NOT_SUPPORTED)) {
 		out.MIG = record.Known(false) // this GPU does not support MIG
 	}
 	out.Link = record.ValueOf(l.link(d))
