@@ -2,6 +2,7 @@ package deploy
 
 import (
 	"crypto/sha256"
+	_ "embed"
 	"fmt"
 	"math"
 	"strconv"
@@ -16,20 +17,11 @@ import (
 
 // preStopScript runs before a pod stops, because Ray kills its jobs without a signal. It
 // searches /proc, since the binary's path is unknown and the image may lack pgrep. SIGTERM
-// would kill a launcher that is already stopping because its RayJob was deleted.
-const preStopScript = `# Let gofsdp save a checkpoint, and Ray record its exit, before Ray stops.
-cd /proc
-for pid in [0-9]*; do
-  mapfile -d '' args <$pid/cmdline || continue
-  [[ ${args[1]} =~ ^(agent|launch)$ ]] && grep -qs RAY_JOB_CONFIG $pid/environ &&
-    kill -USR1 $pid && saving+=" $pid/environ"
-done
-if [[ $saving ]]; then
-  while grep -qs RAY_JOB_CONFIG $saving; do sleep 1; done
-  sleep 4
-fi
-ray stop
-`
+// would kill a launcher that is already stopping because its RayJob was deleted. The script's
+// optional argument replaces /proc, for tests.
+//
+//go:embed prestop.sh
+var preStopScript string
 
 const (
 	defaultBackoffLimit = 2

@@ -6,7 +6,7 @@ metadata:
   name: gofsdp-finetune
   namespace: ray-train
   annotations:
-    gofsdp-manifest-digest: sha256:4fabbec9f56091764de53822a234692c3d5b92a8d8b3b039d7876de1962c404d
+    gofsdp-manifest-digest: sha256:c6ea2d19831e4a35ecd94d738fafa847023e141200df3c40110676421e3ed6df
 spec:
   submissionMode: HTTPMode
   entrypoint: ./gofsdp launch env:GOFSDP_CONFIG
@@ -47,7 +47,7 @@ spec:
           storage_path: /fsx/runs
           failure:
             max_failures: 3
-      GOFSDP_MANIFEST_DIGEST: sha256:4fabbec9f56091764de53822a234692c3d5b92a8d8b3b039d7876de1962c404d
+      GOFSDP_MANIFEST_DIGEST: sha256:c6ea2d19831e4a35ecd94d738fafa847023e141200df3c40110676421e3ed6df
       RAY_JOB_STOP_WAIT_TIME_S: "600"
   backoffLimit: 2
   shutdownAfterJobFinishes: true
@@ -87,14 +87,18 @@ spec:
                       - -c
                       - |
                         # Let gofsdp save a checkpoint, and Ray record its exit, before Ray stops.
-                        cd /proc
+                        cd "${1:-/proc}" || exit
+                        in_ray_job() { grep -qsz ^RAY_JOB_CONFIG_JSON_ENV_VAR= "$@"; }
+                        # Go records the main package in the binary, whatever the file is called.
+                        is_gofsdp() { LC_ALL=C grep -qsa $'path\tgithub.com/gofsdp/gofsdp/cmd/gofsdp$' "$1"; }
+                        saving=()
                         for pid in [0-9]*; do
-                          mapfile -d '' args <$pid/cmdline || continue
-                          [[ ${args[1]} =~ ^(agent|launch)$ ]] && grep -qs RAY_JOB_CONFIG $pid/environ &&
-                            kill -USR1 $pid && saving+=" $pid/environ"
+                          mapfile -d '' args <"$pid/cmdline" || continue
+                          [[ ${args[1]} =~ ^(agent|launch)$ ]] && in_ray_job "$pid/environ" && is_gofsdp "$pid/exe" &&
+                            kill -USR1 "$pid" && saving+=("$pid/environ")
                         done
-                        if [[ $saving ]]; then
-                          while grep -qs RAY_JOB_CONFIG $saving; do sleep 1; done
+                        if [[ ${saving[0]} ]]; then
+                          while in_ray_job "${saving[@]}"; do sleep 1; done
                           sleep 4
                         fi
                         ray stop
@@ -168,14 +172,18 @@ spec:
                         - -c
                         - |
                           # Let gofsdp save a checkpoint, and Ray record its exit, before Ray stops.
-                          cd /proc
+                          cd "${1:-/proc}" || exit
+                          in_ray_job() { grep -qsz ^RAY_JOB_CONFIG_JSON_ENV_VAR= "$@"; }
+                          # Go records the main package in the binary, whatever the file is called.
+                          is_gofsdp() { LC_ALL=C grep -qsa $'path\tgithub.com/gofsdp/gofsdp/cmd/gofsdp$' "$1"; }
+                          saving=()
                           for pid in [0-9]*; do
-                            mapfile -d '' args <$pid/cmdline || continue
-                            [[ ${args[1]} =~ ^(agent|launch)$ ]] && grep -qs RAY_JOB_CONFIG $pid/environ &&
-                              kill -USR1 $pid && saving+=" $pid/environ"
+                            mapfile -d '' args <"$pid/cmdline" || continue
+                            [[ ${args[1]} =~ ^(agent|launch)$ ]] && in_ray_job "$pid/environ" && is_gofsdp "$pid/exe" &&
+                              kill -USR1 "$pid" && saving+=("$pid/environ")
                           done
-                          if [[ $saving ]]; then
-                            while grep -qs RAY_JOB_CONFIG $saving; do sleep 1; done
+                          if [[ ${saving[0]} ]]; then
+                            while in_ray_job "${saving[@]}"; do sleep 1; done
                             sleep 4
                           fi
                           ray stop

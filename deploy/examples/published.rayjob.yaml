@@ -31,7 +31,7 @@ metadata:
       run:
         failure:
           max_failures: 3
-    gofsdp-manifest-digest: sha256:8ad1a3d7cbd39620cdfee8ab337328c0d69d8282bfad95ca897bfab7b8cfd8dc
+    gofsdp-manifest-digest: sha256:30d6983b372415778ca150775f9d4cf58fbdebcc527f9ed3f5da4b70591416f1
 spec:
   submissionMode: InteractiveMode
   rayClusterSpec:
@@ -67,14 +67,18 @@ spec:
                       - -c
                       - |
                         # Let gofsdp save a checkpoint, and Ray record its exit, before Ray stops.
-                        cd /proc
+                        cd "${1:-/proc}" || exit
+                        in_ray_job() { grep -qsz ^RAY_JOB_CONFIG_JSON_ENV_VAR= "$@"; }
+                        # Go records the main package in the binary, whatever the file is called.
+                        is_gofsdp() { LC_ALL=C grep -qsa $'path\tgithub.com/gofsdp/gofsdp/cmd/gofsdp$' "$1"; }
+                        saving=()
                         for pid in [0-9]*; do
-                          mapfile -d '' args <$pid/cmdline || continue
-                          [[ ${args[1]} =~ ^(agent|launch)$ ]] && grep -qs RAY_JOB_CONFIG $pid/environ &&
-                            kill -USR1 $pid && saving+=" $pid/environ"
+                          mapfile -d '' args <"$pid/cmdline" || continue
+                          [[ ${args[1]} =~ ^(agent|launch)$ ]] && in_ray_job "$pid/environ" && is_gofsdp "$pid/exe" &&
+                            kill -USR1 "$pid" && saving+=("$pid/environ")
                         done
-                        if [[ $saving ]]; then
-                          while grep -qs RAY_JOB_CONFIG $saving; do sleep 1; done
+                        if [[ ${saving[0]} ]]; then
+                          while in_ray_job "${saving[@]}"; do sleep 1; done
                           sleep 4
                         fi
                         ray stop
@@ -141,14 +145,18 @@ spec:
                         - -c
                         - |
                           # Let gofsdp save a checkpoint, and Ray record its exit, before Ray stops.
-                          cd /proc
+                          cd "${1:-/proc}" || exit
+                          in_ray_job() { grep -qsz ^RAY_JOB_CONFIG_JSON_ENV_VAR= "$@"; }
+                          # Go records the main package in the binary, whatever the file is called.
+                          is_gofsdp() { LC_ALL=C grep -qsa $'path\tgithub.com/gofsdp/gofsdp/cmd/gofsdp$' "$1"; }
+                          saving=()
                           for pid in [0-9]*; do
-                            mapfile -d '' args <$pid/cmdline || continue
-                            [[ ${args[1]} =~ ^(agent|launch)$ ]] && grep -qs RAY_JOB_CONFIG $pid/environ &&
-                              kill -USR1 $pid && saving+=" $pid/environ"
+                            mapfile -d '' args <"$pid/cmdline" || continue
+                            [[ ${args[1]} =~ ^(agent|launch)$ ]] && in_ray_job "$pid/environ" && is_gofsdp "$pid/exe" &&
+                              kill -USR1 "$pid" && saving+=("$pid/environ")
                           done
-                          if [[ $saving ]]; then
-                            while grep -qs RAY_JOB_CONFIG $saving; do sleep 1; done
+                          if [[ ${saving[0]} ]]; then
+                            while in_ray_job "${saving[@]}"; do sleep 1; done
                             sleep 4
                           fi
                           ray stop
