@@ -49,19 +49,12 @@ func runInProcess(t *testing.T, n int, deadline time.Duration, f func(r int, c C
 	return errs
 }
 
-// retryOnTimeout calls try with a timeout, and retries with longer ones while it fails with
-// ErrDeadline. A busy machine can cause a timeout without any hang.
-func retryOnTimeout(t *testing.T, deadline time.Duration, try func(deadline time.Duration) error) {
+// withTimeout runs a test that waits for its timeout, which is longer than the scheduling delays
+// of a busy machine. It does not retry: an unexpected timeout may be a deadlock.
+func withTimeout(t *testing.T, test func(timeout time.Duration) error) {
 	t.Helper()
-	for longest := 20 * time.Second; ; deadline *= 5 {
-		err := try(deadline)
-		switch {
-		case err == nil:
-			return
-		case deadline > longest || !strings.Contains(err.Error(), ErrDeadline.Error()):
-			t.Fatal(err)
-		}
-		t.Logf("a deadline of %v is too short for this machine now: %v", deadline, err)
+	if err := test(2 * time.Second); err != nil {
+		t.Fatal(err)
 	}
 }
 

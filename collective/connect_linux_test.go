@@ -62,8 +62,9 @@ func (c throttledConn) Write(b []byte) (int, error) {
 // Rank 0 sends rank 2 less than one read batch, so slowly that it takes three timeouts. Rank 3
 // waits for rank 2 in shared memory, and rank 1 for rank 3 over TCP. None may time out.
 func TestSlowTransferExtendsEveryRanksTimeout(t *testing.T) {
+	t.Parallel()
 	w := World{Ranks: 4, Sharing: 2, Groups: [][]int{{0, 2}, {2, 3}, {1, 3}}}
-	retryOnTimeout(t, 400*time.Millisecond, func(timeout time.Duration) error {
+	withTimeout(t, func(timeout time.Duration) error {
 		finished := make(chan struct{})
 		setTimeout := func(_ int, s *ConnectSettings) { s.Deadline = timeout }
 		return errors.Join(runWorld(t, w, setTimeout, func(rank int, g *Groups, dev device.Device) error {

@@ -231,8 +231,9 @@ func TestHierarchicalLaunchDoesNotAllocate(t *testing.T) {
 }
 
 func TestHierarchicalTimeoutNamesMissingRank(t *testing.T) {
+	t.Parallel()
 	const stuck = 3 // the nodes have ranks [0 1] and [2 3]
-	retryOnTimeout(t, 500*time.Millisecond, func(deadline time.Duration) error {
+	withTimeout(t, func(deadline time.Duration) error {
 		errs := runHierarchical(t, 2, 2, deadline, func(r hierarchicalRank) error {
 			ops, err := r.Bind(&AllReduce{Data: tensor(t, r.dev, r.Rank(), 10), Name: "block 3 gradient"})
 			if err != nil {

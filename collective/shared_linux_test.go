@@ -458,7 +458,7 @@ func TestSharedMemoryCollectiveDoesNotAllocate(t *testing.T) {
 
 func TestSharedMemoryTimeoutNamesKilledRank(t *testing.T) {
 	t.Parallel()
-	retryOnTimeout(t, 2*time.Second, func(deadline time.Duration) error {
+	withTimeout(t, func(deadline time.Duration) error {
 		c := startRanks(t, "lost", 3, deadline)
 		if err := c[1].waitReady(); err != nil {
 			return err
@@ -475,7 +475,7 @@ func TestSharedMemoryTimeoutNamesKilledRank(t *testing.T) {
 
 func TestSharedMemoryStoppedRankIsNamedAndFailsOnResume(t *testing.T) {
 	t.Parallel()
-	retryOnTimeout(t, 2*time.Second, func(deadline time.Duration) error {
+	withTimeout(t, func(deadline time.Duration) error {
 		c := startRanks(t, "lost", 3, deadline)
 		if err := c[1].waitReady(); err != nil {
 			return err
@@ -508,7 +508,7 @@ func TestSharedMemoryTimeoutNamesRankKilledAtRandomTime(t *testing.T) {
 		t.Run(fmt.Sprintf("case %d", i), func(t *testing.T) {
 			t.Parallel()
 			t.Logf("%v for rank %d of %d after %v; again: go test ./collective -run KilledAtRandomTime -loss-seed %d", signal, lost, n, after, seed)
-			retryOnTimeout(t, 2*time.Second, func(deadline time.Duration) error {
+			withTimeout(t, func(deadline time.Duration) error {
 				c := startRanks(t, "until", n, deadline, fmt.Sprintf("%s=%d", lostVariable, lost))
 				if err := c[lost].waitReady(); err != nil {
 					return err

@@ -244,7 +244,8 @@ func TestTCPLaunchDoesNotAllocate(t *testing.T) {
 }
 
 func TestTCPTimeoutNamesMissingRank(t *testing.T) {
-	retryOnTimeout(t, 300*time.Millisecond, func(deadline time.Duration) error {
+	t.Parallel()
+	withTimeout(t, func(deadline time.Duration) error {
 		errs := runTCP(t, 3, 1, deadline, func(r tcpRank) error {
 			ops, err := r.Bind(&AllReduce{Data: tensor(t, r.dev, r.Rank(), 10), Name: "block 3 gradient"})
 			if err != nil {
@@ -271,7 +272,8 @@ func TestTCPTimeoutNamesMissingRank(t *testing.T) {
 }
 
 func TestTCPTimeoutNamesPeerThatStopsReading(t *testing.T) {
-	retryOnTimeout(t, 300*time.Millisecond, func(deadline time.Duration) error {
+	t.Parallel()
+	withTimeout(t, func(deadline time.Duration) error {
 		errs := runTCP(t, 2, 1, deadline, func(r tcpRank) error {
 			// Send more than the socket buffers can hold.
 			ops, err := r.Bind(&Broadcast{Data: zeros(t, r.dev, 16<<20), Name: "x"})
@@ -293,7 +295,8 @@ func TestTCPTimeoutNamesPeerThatStopsReading(t *testing.T) {
 }
 
 func TestTCPSlowButProgressingPeerDoesNotTimeOut(t *testing.T) {
-	retryOnTimeout(t, 400*time.Millisecond, func(deadline time.Duration) error {
+	t.Parallel()
+	withTimeout(t, func(deadline time.Duration) error {
 		began := time.Now()
 		errs := runTCP(t, 2, 1, deadline, func(r tcpRank) error {
 			ops, err := r.Bind(&Broadcast{Data: zeros(t, r.dev, 8<<20), Name: "x"})

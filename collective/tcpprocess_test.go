@@ -41,7 +41,8 @@ func connectAndClose(l net.Listener, change func(*TCPSettings), set TCPSettings)
 const shortTimeout = 500 * time.Millisecond
 
 func TestTCPSetupTimeoutNamesMissingRank(t *testing.T) {
-	retryOnTimeout(t, shortTimeout, func(deadline time.Duration) error {
+	t.Parallel()
+	withTimeout(t, func(deadline time.Duration) error {
 		ls, addresses := listeners(t, 3)
 		addresses[1] = "127.0.0.1:1" // nothing listens here, so rank 1 never connects
 		errs := make([]error, 3)
@@ -90,6 +91,7 @@ func TestTCPSettingsReportAllValidationErrors(t *testing.T) {
 }
 
 func TestTCPHandshakeRejectsMismatchedSettings(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		name                   string
 		change                 func(*TCPSettings)
@@ -100,7 +102,7 @@ func TestTCPHandshakeRejectsMismatchedSettings(t *testing.T) {
 		{"another size", func(s *TCPSettings) { s.Addresses = append(s.Addresses, "127.0.0.1:1") }, "the peer's group has 3 ranks, this one 2", "group size mismatch"},
 		{"more connections", func(s *TCPSettings) { s.Connections = 2 }, "the peer wants 2 connections, this rank 1", "connection count mismatch"},
 	} {
-		retryOnTimeout(t, shortTimeout, func(deadline time.Duration) error {
+		withTimeout(t, func(deadline time.Duration) error {
 			ls, addresses := listeners(t, 2)
 			errs := make([]error, 2)
 			var wait sync.WaitGroup
@@ -123,7 +125,8 @@ func TestTCPHandshakeRejectsMismatchedSettings(t *testing.T) {
 }
 
 func TestTCPHandshakeRejectsDuplicateRank(t *testing.T) {
-	retryOnTimeout(t, shortTimeout, func(deadline time.Duration) error {
+	t.Parallel()
+	withTimeout(t, func(deadline time.Duration) error {
 		ls, addresses := listeners(t, 3)
 		errs := make([]error, 3)
 		var wait sync.WaitGroup
@@ -172,7 +175,8 @@ func TestTCPSetupIgnoresUnauthenticatedConnections(t *testing.T) {
 }
 
 func TestTCPSetupErrorListsRejectedConnections(t *testing.T) {
-	retryOnTimeout(t, shortTimeout, func(deadline time.Duration) error {
+	t.Parallel()
+	withTimeout(t, func(deadline time.Duration) error {
 		ls, addresses := listeners(t, 2)
 		c, err := net.Dial("tcp", addresses[0])
 		if err != nil {
@@ -379,7 +383,8 @@ func TestTCPErrorNamesKilledPeerProcess(t *testing.T) {
 }
 
 func TestTCPTimeoutNamesStoppedPeerProcess(t *testing.T) {
-	retryOnTimeout(t, 2*time.Second, func(deadline time.Duration) error {
+	t.Parallel()
+	withTimeout(t, func(deadline time.Duration) error {
 		return withChild(t, deadline, func(c *TCP, dev device.Device, child *os.Process) error {
 			err := allReduceLoop(t, c, dev, func() {
 				time.AfterFunc(100*time.Millisecond, func() { _ = child.Signal(unix.SIGSTOP) })

@@ -180,6 +180,7 @@ func TestErrorsUseGlobalRankNumbers(t *testing.T) {
 }
 
 func TestConnectRejectsRankOfAnotherRun(t *testing.T) {
+	t.Parallel()
 	w := World{Ranks: 2, Sharing: 1, Groups: [][]int{{0, 1}}}
 	for want, change := range map[string]func(*ConnectSettings){
 		"the peer has a different secret or group":  func(s *ConnectSettings) { s.Run = "other" },
@@ -189,7 +190,7 @@ func TestConnectRejectsRankOfAnotherRun(t *testing.T) {
 			s.Exchange = func(ctx context.Context, _ []byte) ([][]byte, error) { return give(ctx, []byte("\n\n")) }
 		},
 	} {
-		retryOnTimeout(t, 500*time.Millisecond, func(deadline time.Duration) error {
+		withTimeout(t, func(deadline time.Duration) error {
 			err := errors.Join(runWorld(t, w, func(rank int, s *ConnectSettings) {
 				s.Deadline = deadline
 				if rank == 1 {

@@ -401,36 +401,43 @@ func TestAPartThatHangsIsEnded(t *testing.T) {
 		want  gpucheck.State
 		says  string
 	}{
-		{false, gpucheck.Failed, "timed out after %v; last output: waiting"},
+		{false, gpucheck.Failed, "timed out after %v; last output: "},
 		{true, gpucheck.NotRun, "%v was reached; run gofsdp gpu-check --parts graphs"},
 	} {
-		// A busy machine may take longer than a limit to start the part, which then has said nothing.
-		for limit := time.Second / 4; ; limit *= 4 {
-			parts, err := gpucheck.Choose(gpucheck.Parts(small("")), []string{"graphs"})
-			if err != nil {
-				t.Fatal(err)
-			}
-			r := &gpucheck.Runner{
-				Command: []string{"/bin/sh", "-c", "echo waiting; sleep 1000"},
-				Log:     io.Discard, Say: func(string, ...any) {},
-			}
-			if parts[0].Within = limit; c.whole {
-				parts[0].Within, r.Within = time.Hour, limit
-			}
-			result, err := r.Run(t.Context(), small(""), parts)
-			if err != nil {
-				t.Fatal(err)
-			}
-			p := result.Parts[0]
-			if p.State == c.want && strings.Contains(p.Reason, fmt.Sprintf(c.says, limit)) {
-				break
-			}
-			if p.State != c.want || strings.Contains(p.Reason, "waiting") || limit > 10*time.Second {
-				t.Errorf("%s: %s", p.State, p.Reason)
-				break
-			}
-			t.Logf("a limit of %v is too short for this machine now: %s", limit, p.Reason)
+		const limit = time.Second / 4
+		parts, err := gpucheck.Choose(gpucheck.Parts(small("")), []string{"graphs"})
+		if err != nil {
+			t.Fatal(err)
 		}
+		r := &gpucheck.Runner{
+			Command: []string{"/bin/sh", "-c", "sleep 1000"},
+			Log:     io.Discard, Say: func(string, ...any) {},
+		}
+		if parts[0].Within = limit; c.whole {
+			parts[0].Within, r.Within = time.Hour, limit
+		}
+		result, err := r.Run(t.Context(), small(""), parts)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if p := result.Parts[0]; p.State != c.want || !strings.Contains(p.Reason, fmt.Sprintf(c.says, limit)) {
+			t.Errorf("%s: %s", p.State, p.Reason)
+		}
+	}
+}
+
+func TestPartWithoutResultQuotesLastOutput(t *testing.T) {
+	parts, err := gpucheck.Choose(gpucheck.Parts(small("")), []string{"graphs"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := &gpucheck.Runner{Command: []string{"/bin/sh", "-c", "echo waiting"}, Log: io.Discard, Say: func(string, ...any) {}}
+	result, err := r.Run(t.Context(), small(""), parts)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if p := result.Parts[0]; p.State != gpucheck.Failed || !strings.HasSuffix(p.Reason, "last output: waiting") {
+		t.Errorf("%s: %s", p.State, p.Reason)
 	}
 }
 

@@ -9,7 +9,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -26,16 +25,8 @@ var (
 	failureCases = flag.Int("failure-cases", 0, "number of drawn failures; 0: 22, or 120 where FULL=1")
 )
 
-// All of these runs end within their deadline of what happens to them, the
-// shortest that there is; failureSlack is what a loaded machine may add.
-const (
-	failureDeadline = time.Second
-	failureSlack    = time.Minute
-)
-
-// falseAlarm is what a run says that ends because the machine is so loaded that a
-// process was not heard in time. It is done again with a longer deadline.
-var falseAlarm = regexp.MustCompile(`sent no heartbeat for|has not answered for|was stopped for|waited .* for ranks .*: collective timeout|ended with exit code 6 before|lost: rpc error: code = Canceled`)
+// waitLimit only ends a test that hangs. Package launcher asserts the timing, on a fake clock.
+const waitLimit = 3 * time.Minute
 
 // failure is one thing that goes wrong with one process of a run of the whole
 // program at one moment.
@@ -130,70 +121,41 @@ func TestWhateverHappensToOneProcessEndsTheRunWithItsReason(t *testing.T) {
 	t.Logf("replay by: go test ./cmd/gofsdp -run %s -args -failure-seed=%d -failure-cases=%d", t.Name(), first, cases)
 	random := rand.New(rand.NewPCG(first, 0))
 	common := newCommon(t)
-	var mutex sync.Mutex
-	var slowest time.Duration
-	what := "none"
 	t.Run("drawn", func(t *testing.T) {
 		for i := range cases {
 			f := drawFailure(i, random)
 			again := full || i%4 == 3
 			t.Run(fmt.Sprintf("%03d %s", i, f), func(t *testing.T) {
 				t.Parallel()
-				took := f.run(t, common, again)
-				mutex.Lock()
-				defer mutex.Unlock()
-				if took > slowest {
-					slowest, what = took, f.String()
-				}
+				f.run(t, common, again)
 			})
 		}
 	})
-	t.Logf("the slowest of %d took %v: %s", cases, slowest.Round(time.Millisecond), what)
 }
 
-// run makes it happen, and returns how long all took to end.
-func (f failure) run(t *testing.T, common string, again bool) time.Duration {
-	for deadline := failureDeadline; ; deadline *= 3 {
-		took, alarm := f.try(t, common, deadline, again)
-		if alarm == "" {
-			return took
-		}
-		if deadline > 20*failureDeadline {
-			t.Fatal(alarm)
-		}
-		t.Logf("a deadline of %v is too short for this machine now: %s", deadline, alarm)
+// run injects the failure and checks how the run ends.
+func (f failure) run(t *testing.T, common string, again bool) {
+	deadline := unwaited
+	if f.kind == "SIGSTOP" {
+		deadline = waited
 	}
-}
-
-// try runs it with a deadline. An alarm says that it came to nothing.
-func (f failure) try(t *testing.T, common string, deadline time.Duration, again bool) (took time.Duration, alarm string) {
 	w := beginWhole(t, common, f, deadline)
 	if !w.until(f) {
-		if said := w.lastWord(); falseAlarm.MatchString(said) {
-			return 0, said
-		}
 		t.Fatalf("%s never came", f.moment)
 	}
 	time.Sleep(f.after)
-	began := time.Now()
 	failed := f.happen(w)
 	if f.process == "launcher" && f.kind == "SIGSTOP" {
 		// It may have ended before it was stopped.
 		w.await("nothing but the launcher is left", func() bool {
 			return !slices.ContainsFunc(marked(t, w.mark), func(pid int) bool { return pid != w.run.Process.Pid })
 		})
-		took = time.Since(began)
 		syscall.Kill(w.run.Process.Pid, syscall.SIGCONT)
-		began = time.Now()
 	}
 	w.await("the launcher has ended", w.hasEnded)
 	w.await("nothing is left", func() bool { return len(marked(t, w.mark)) == 0 })
-	took = max(took, time.Since(began))
 	code, said := w.run.ProcessState.ExitCode(), w.lastWord()
 	if !slices.ContainsFunc(f.outcomes(), func(o outcome) bool { return o.code == code && o.why.MatchString(said) }) {
-		if falseAlarm.MatchString(said) {
-			return 0, said
-		}
 		t.Errorf("exit code %d and %q, want one of %v", code, said, f.outcomes())
 	}
 	if failed != nil && !f.late() {
@@ -203,7 +165,6 @@ func (f failure) try(t *testing.T, common string, deadline time.Duration, again 
 	if again {
 		w.again()
 	}
-	return took, ""
 }
 
 // happen does to the process what is to happen to it, unless that is over.
@@ -295,6 +256,21 @@ func (f failure) outcomes() (all []outcome) {
 	return all
 }
 
+// causes are the cause codes that the run's record may have.
+func (f failure) causes() []string {
+	switch {
+	case f.kind == "SIGSTOP":
+		return []string{exit.CauseHeartbeatTimeout, exit.CauseCollectiveTimeout}
+	case f.process == "launcher":
+		return []string{exit.CauseInterrupted}
+	case strings.HasPrefix(f.process, "agent"):
+		return []string{exit.CauseNodeLost, exit.CauseShutDown}
+	case f.kind == garbage:
+		return []string{exit.CauseProtocol, exit.CausePeerLost}
+	}
+	return []string{exit.CauseKilled, exit.CauseShutDown}
+}
+
 // checkRecord compares what the run's record says with how the launcher ended.
 func (f failure) checkRecord(t *testing.T, w *whole, code int, said string) {
 	run, err := record.LoadRun(filepath.Join(w.runDir(), "run.json"))
@@ -314,6 +290,9 @@ func (f failure) checkRecord(t *testing.T, w *whole, code int, said string) {
 	want := record.OutcomeOf(code, "")
 	if got, known := run.Outcome.ExitCode.Get(); !known || got != code || run.Outcome.State != want.State {
 		t.Errorf("recorded as %+v, want %s with %d", run.Outcome, want.State, code)
+	}
+	if code != 0 && !slices.Contains(f.causes(), run.Outcome.Cause) {
+		t.Errorf("recorded as %+v, want one of the causes %v", run.Outcome, f.causes())
 	}
 	if said != "" && run.Outcome.Reason != said {
 		t.Errorf("recorded because of %q, the launcher said %q", run.Outcome.Reason, said)

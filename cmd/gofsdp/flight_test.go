@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -17,50 +18,57 @@ import (
 
 func TestAKilledRankLeavesTheOthersWithTheCollectiveTheyWaitIn(t *testing.T) {
 	t.Parallel()
-	for long := time.Second; ; long *= 4 {
-		s, dir, f := awaitedAndKilled(t, long)
-		if !strings.HasPrefix(f.At(), "waiting in ") && long < 10*time.Second {
-			t.Logf("a busy machine: the other rank did not come to wait within %v, it was %s", long, f.At())
-			continue
-		}
-		if !strings.HasPrefix(f.At(), "waiting in ") || f.World != 2 || !strings.Contains(f.Reason, "was killed by signal 9") {
-			t.Errorf("rank %d of %d was %s; reason: %s", f.Rank, f.World, f.At(), f.Reason)
-		}
-		told := fmt.Sprintf("%s; flight recorder: %s\n", f.At(), filepath.Join("runs", "mine", "logs", fmt.Sprintf("flight-rank-%03d.json", f.Rank)))
-		log, err := os.ReadFile(filepath.Join(dir.LogsDir(), fmt.Sprintf("rank-%d.log", f.Rank)))
-		if err != nil || !bytes.Contains(log, []byte(told)) || !strings.Contains(s.out.String(), told) {
-			t.Errorf("%v; neither the log nor the output may be without %q:\n%s\n%s", err, told, log, &s.out)
-		}
-		if hint := "last operations of each rank: gofsdp flight " + filepath.Join("runs", "mine") + "\n"; !strings.Contains(s.out.String(), hint) {
-			t.Errorf("it does not say %q:\n%s", hint, &s.out)
-		}
-		report, err := exec.Command("gofsdp", "flight", filepath.Join(s.dir, "runs", "mine")).CombinedOutput()
-		missing := fmt.Sprintf("these ranks had not arrived:\n  rank %d: no flight recorder", 1-f.Rank)
-		if err != nil || !strings.Contains(string(report), missing) {
-			t.Errorf("%v; the report does not say %q:\n%s", err, missing, report)
-		}
-		return
+	s, dir, f := awaitedAndKilled(t)
+	if !strings.HasPrefix(f.At(), "waiting in ") || f.World != 2 || !strings.Contains(f.Reason, "was killed by signal 9") {
+		t.Errorf("rank %d of %d was %s; reason: %s", f.Rank, f.World, f.At(), f.Reason)
+	}
+	told := fmt.Sprintf("%s; flight recorder: %s\n", f.At(), filepath.Join("runs", "mine", "logs", fmt.Sprintf("flight-rank-%03d.json", f.Rank)))
+	log, err := os.ReadFile(filepath.Join(dir.LogsDir(), fmt.Sprintf("rank-%d.log", f.Rank)))
+	if err != nil || !bytes.Contains(log, []byte(told)) || !strings.Contains(s.out.String(), told) {
+		t.Errorf("%v; neither the log nor the output may be without %q:\n%s\n%s", err, told, log, &s.out)
+	}
+	if hint := "last operations of each rank: gofsdp flight " + filepath.Join("runs", "mine") + "\n"; !strings.Contains(s.out.String(), hint) {
+		t.Errorf("it does not say %q:\n%s", hint, &s.out)
+	}
+	report, err := exec.Command("gofsdp", "flight", filepath.Join(s.dir, "runs", "mine")).CombinedOutput()
+	missing := fmt.Sprintf("these ranks had not arrived:\n  rank %d: no flight recorder", 1-f.Rank)
+	if err != nil || !strings.Contains(string(report), missing) {
+		t.Errorf("%v; the report does not say %q:\n%s", err, missing, report)
 	}
 }
 
-// awaitedAndKilled stops one of two ranks that train, and kills it when the other has had long to come to wait
+// isBlocked reports whether all threads of a process sleep. On a busy machine, a thread that
+// only lacks a core is runnable.
+func isBlocked(pid int) bool {
+	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", pid))
+	return !slices.ContainsFunc(threads, func(path string) bool {
+		stat, _ := os.ReadFile(path)
+		return !bytes.Contains(stat, []byte(") S "))
+	})
+}
+
+// awaitedAndKilled stops one of two ranks that train, and kills it once the other waits
 // for it. It returns what that one left.
-func awaitedAndKilled(t *testing.T, long time.Duration) (*session, *record.Dir, *record.Flight) {
+func awaitedAndKilled(t *testing.T) (*session, *record.Dir, *record.Flight) {
 	t.Helper()
 	mark := markOf(t)
 	s := begin(t, []string{mark}, "train", "run.yaml", "--ranks", "2", "--set", "run.processes.deadline=1m")
 	s.until("step ")
-	victim := 0
+	victim, survivor := 0, 0
 	for _, pid := range marked(t, mark) {
 		if line, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid)); bytes.Contains(line, []byte("\x00rank\x00")) {
-			victim = pid
+			victim, survivor = pid, victim
 		}
 	}
-	if victim == 0 {
+	if survivor == 0 {
 		t.Fatal("there are no ranks")
 	}
 	syscall.Kill(victim, syscall.SIGSTOP)
-	time.Sleep(long)
+	for blocked := 0; blocked < 5; time.Sleep(20 * time.Millisecond) { // threads are not sampled at one instant
+		if blocked++; !isBlocked(survivor) {
+			blocked = 0
+		}
+	}
 	syscall.Kill(victim, syscall.SIGKILL)
 	if status := s.end(); status.ExitStatus() != exit.Lost {
 		t.Fatalf("exit code %d, want %d\n%s%s", status.ExitStatus(), exit.Lost, &s.out, &s.err)

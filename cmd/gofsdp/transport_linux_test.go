@@ -46,7 +46,7 @@ var overTCP = map[string][]string{
 // How long the deadline is of runs that end by it, and of those that end at once: a busy machine keeps a process
 // waiting for a second now and then.
 const (
-	waited   = 6 * time.Second
+	waited   = 10 * time.Second
 	unwaited = 30 * time.Second
 )
 
@@ -91,15 +91,8 @@ func TestOverTCPWhateverIsLostEndsAllWithItsReason(t *testing.T) {
 		x, way := allLosses[i%len(allLosses)], ways[random.IntN(len(ways))]
 		which, after := random.IntN(4), time.Duration(random.IntN(700))*time.Millisecond
 		t.Run(fmt.Sprintf("%d: %s gets signal %d after %v, %s", i, x.process, x.signal, after, way), func(t *testing.T) {
-			for deadline := x.deadline; ; deadline *= 3 {
-				err := x.happens(t, overTCP[way], deadline, after, which)
-				if err == nil {
-					return
-				}
-				if deadline > time.Minute || !falseAlarm.MatchString(err.Error()) {
-					t.Fatal(err)
-				}
-				t.Logf("a deadline of %v is too short for this machine now: %v", deadline, err)
+			if err := x.happens(t, overTCP[way], x.deadline, after, which); err != nil {
+				t.Fatal(err)
 			}
 		})
 	}

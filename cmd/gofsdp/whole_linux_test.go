@@ -40,7 +40,6 @@ type whole struct {
 	ended chan struct{}
 
 	spreadOut
-	deadline time.Duration
 }
 
 // newCommon makes the text, the shapes and the cache that runs share.
@@ -78,7 +77,7 @@ func beginWhole(t *testing.T, common string, f failure, deadline time.Duration) 
 	case ending:
 		steps = 1
 	}
-	w := &whole{t: t, dir: t.TempDir(), spreadOut: f.spreadOut, deadline: deadline, ended: make(chan struct{})}
+	w := &whole{t: t, dir: t.TempDir(), spreadOut: f.spreadOut, ended: make(chan struct{})}
 	w.mark = "GOFSDP_TEST_MARK=" + w.dir
 	config := fmt.Sprintf(`
 model: %[1]s/%[2]s
@@ -148,13 +147,12 @@ func (w *whole) hasEnded() bool {
 	}
 }
 
-// await polls until something holds, which is to be within the deadline.
+// await polls until something holds.
 func (w *whole) await(what string, holds func() bool) {
 	w.t.Helper()
-	within := w.deadline + failureSlack
-	for end := time.Now().Add(within); !holds(); time.Sleep(3 * time.Millisecond) {
+	for end := time.Now().Add(waitLimit); !holds(); time.Sleep(3 * time.Millisecond) {
 		if time.Now().After(end) {
-			w.t.Fatalf("%s: not within %v; there are %v", what, within, marked(w.t, w.mark))
+			w.t.Fatalf("%s: not within %v; there are %v", what, waitLimit, marked(w.t, w.mark))
 		}
 	}
 }
@@ -283,7 +281,7 @@ func visitors(t *testing.T, control string) error {
 		return err
 	}
 	defer conn.Close()
-	ctx, cancel := context.WithTimeout(context.Background(), failureDeadline+failureSlack)
+	ctx, cancel := context.WithTimeout(context.Background(), waitLimit)
 	defer cancel()
 	stream, err := pb.NewControlClient(conn).Attend(metadata.AppendToOutgoingContext(ctx, "gofsdp-secret", "guessed"))
 	if err == nil {
