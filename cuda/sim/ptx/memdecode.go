@@ -57,11 +57,11 @@ func decodeAccess(d *decoder, in *inst) error {
 		return fmt.Errorf("%s memory cannot be written", s.mods[0])
 	}
 	elements := []operand{value}
-	if vector > 1 {
-		if value.kind != operandVector || len(value.list) != vector {
-			return fmt.Errorf("%s is no vector of %d", value.name, vector)
-		}
+	if value.kind == operandVector { // Triton also puts a scalar in braces
 		elements = value.list
+	}
+	if len(elements) != vector {
+		return fmt.Errorf("the value's element count is %d, but the instruction's is %d", len(elements), vector)
 	}
 	in.size = int32(n / 8)
 	in.vec = make([]int32, len(elements))

@@ -26,6 +26,8 @@ func TestParseErrorsNameTheProblemAndLine(t *testing.T) {
 		"an unknown special register":    {"", "mov.u32 %r1, %smid;", "%smid is not declared"},
 		"a store to parameters":          {"", "st.param.u32 [in], %r1;", "param memory cannot be written"},
 		"a copy of an odd size":          {".shared .b8 s[32];", "cp.async.cg.shared.global [s], [%rd1], 8;", "cg 16"},
+		"a vector in a scalar load":      {"", "ld.global.u32 {%r1,%r2}, [%rd1];", "value's element count is 2, but the instruction's is 1"},
+		"a scalar in a vector store":     {"", "st.global.v2.u32 [%rd1], %r1;", "value's element count is 1, but the instruction's is 2"},
 		"a vector that is too wide":      {"", "ld.global.v4.u64 {%rd1,%rd2,%rd3,%rd4}, [%rd1];", "unknown form ld.global.v4.u64"},
 		"a comparison that is not one":   {"", "setp.lt.b32 %p1, %r1, %r2;", "unknown form setp.lt.b32"},
 		"an address without brackets":    {"", "ld.global.u32 %r1, %rd1;", "an address in brackets is wanted"},
