@@ -29,7 +29,7 @@ func (o *Options) Trainable() []model.Param {
 	return params
 }
 
-// checkAdapter reports what of the adapter does not fit the model.
+// checkAdapter validates the adapter's modules and token rows against the model.
 func (o *Options) checkAdapter() error {
 	a := o.Adapter
 	if a == nil {
@@ -93,7 +93,7 @@ func (p *Plan) addAdapter() {
 	}
 }
 
-// Adapters implements the model's optional interface for LoRA.
+// Adapters implements model.adapterEmitter.
 func (b *builder) Adapters() *lora.Operands { return b.plan.adapters }
 
 // trainedUnits yields the units that are not frozen, with their indices.
@@ -104,7 +104,8 @@ func (p *Plan) trainedUnits() iter.Seq2[int, Unit] {
 	}
 }
 
-// trainedOffload returns what is offloaded of those units.
+// trainedOffload returns the offload setting for the trainable units. An adapter's compute weights
+// are small and stay on the device.
 func (p *Plan) trainedOffload() Offload {
 	switch {
 	case p.Adapter == nil:
@@ -115,7 +116,7 @@ func (p *Plan) trainedOffload() Offload {
 	return OffloadNone
 }
 
-// firstTrainedBlock returns the block at which the backward pass ends.
+// firstTrainedBlock returns the lowest block that the backward pass must reach.
 func (o *Options) firstTrainedBlock() int {
 	if o.Adapter == nil || len(o.Adapter.EmbedRows) > 0 {
 		return 0
@@ -127,7 +128,8 @@ func (o *Options) firstTrainedBlock() int {
 	return first
 }
 
-// tokenRows returns the tensor that replaces rows of a parameter, and their tokens, if any.
+// tokenRows returns the name and token ids of the trained rows that replace rows of table, which
+// is the embedding or the LM head. For any other parameter it returns no tokens.
 func (o *Options) tokenRows(table string) (name string, tokens []int32) {
 	switch {
 	case o.Adapter == nil:
@@ -156,7 +158,7 @@ func (b *builder) replaceTokenRows() {
 	}
 }
 
-// writeColumns fills lora.Operands.Columns.
+// writeColumns uploads the indices of the trained tokens' logits (lora.Operands.Columns).
 func (e *Engine) writeColumns() error {
 	p := e.Plan
 	if p.adapters == nil || p.adapters.Head == "" {
@@ -171,7 +173,7 @@ func (e *Engine) writeColumns() error {
 	})
 }
 
-// feedTokenRows fills lora.Operands.Lookups and Slots for a batch.
+// feedTokenRows records which rows of a batch hold a trained token (lora.Operands.Lookups and Slots).
 func (e *Engine) feedTokenRows(ids []int32) {
 	a := e.Plan.adapters
 	if a == nil || a.Lookups.Absent() {

@@ -119,7 +119,7 @@ func checkAdapterStep(t *testing.T, r *rand.Rand, o Options, setup rankSetup, mi
 	runStep(t, o, setup, weights, f.Batch).check(t, want.losses, adapterGradients(o, weights, want.grads))
 }
 
-func TestRandomAdaptersMatchMergedModel(t *testing.T) {
+func TestRandomLoRAGradientsMatchMergedModel(t *testing.T) {
 	for seed := range 36 {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			r := rand.New(rand.NewPCG(uint64(seed), 2))
@@ -137,7 +137,7 @@ func TestRandomAdaptersMatchMergedModel(t *testing.T) {
 }
 
 // Pruning leaves a valid plan for any single adapted module.
-func TestSingleModuleAdaptersVerify(t *testing.T) {
+func TestPlanWithOneAdaptedModulePassesVerifier(t *testing.T) {
 	c := twoBlocks(false)
 	c.QKNorm = true
 	for i, m := range everyFeature(c, false).Modules {

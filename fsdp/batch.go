@@ -44,7 +44,7 @@ func (p *Plan) batchBuffers() {
 	p.loss = p.exchange("losses", Outputs, field{name: "losses", typ: device.F32, n: rows})[0]
 }
 
-// feed puts a batch into the mailbox.
+// feed writes a batch to the pinned staging buffer and selects its row-count bucket.
 func (e *Engine) feed(b Batch, scale float32) {
 	p, in := e.Plan, e.Plan.in
 	put := func(t device.Tensor, host []int32) {
@@ -77,8 +77,8 @@ func (e *Engine) feed(b Batch, scale float32) {
 	}
 }
 
-// runBatch runs a program on the batch that feed has prepared, and returns its losses to
-// the batch's order.
+// runBatch runs a program on the batch that feed has staged, and stores the per-row losses in the
+// batch's original row order.
 func (e *Engine) runBatch(prog *Program) error {
 	if err := e.run(prog); err != nil {
 		return err

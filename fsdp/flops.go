@@ -2,10 +2,10 @@ package fsdp
 
 import "strings"
 
-// ModelFLOPs returns the training work, as MFU counts it, of tokens computed rows of which
-// targets have a target. The LM head and the last block's output projection and MLP run
-// only on the latter. See model.Config.FLOPsPerToken for the conventions. A frozen weight
-// counts 4 FLOPs rather than 6, and 2 where the backward pass does not reach it.
+// ModelFLOPs returns the training FLOPs, as MFU counts them, for a number of computed tokens and the
+// number of those that have a target. The LM head and the last block's output projection and MLP
+// count only for tokens with a target. A frozen weight counts 4 FLOPs per token rather than 6, or 2
+// if the backward pass stops above it. See also model.Config.FLOPsPerToken.
 func (o *Options) ModelFLOPs(tokens, targets float64) float64 {
 	c := o.Model
 	hidden, q, kv := float64(c.Hidden), float64(c.Heads*c.HeadSize), float64(c.KVHeads*c.HeadSize)

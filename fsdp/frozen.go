@@ -42,10 +42,12 @@ func (p *Plan) freeze(u Unit) (f frozenUnit) {
 	return f
 }
 
-// frozenInPlace reports whether operations read the frozen weights where they are stored.
+// frozenInPlace reports whether the frozen weights are replicated in device memory, and so need no
+// all-gather or copy.
 func (p *Plan) frozenInPlace() bool { return !p.base.has(sharded) && !p.Offload.parameters() }
 
-// enterFrozen makes the current unit's weights available, unless they are already.
+// enterFrozen all-gathers the current frozen unit's weights, if they are sharded or offloaded and
+// not already gathered, and applies the trained token rows.
 func (b *builder) enterFrozen() {
 	p := b.plan
 	if b.frozen[b.unit] != nil {
@@ -99,7 +101,7 @@ func (p *Plan) locate(s Slot, shards []device.Tensor, origin, first, n int) []de
 	}
 }
 
-// locateOwned is locate in this rank's shards.
+// locateOwned is like locate, but returns ranges of this rank's persistent shards.
 func (p *Plan) locateOwned(s Slot, first, n int) []device.Tensor {
 	return p.locate(s, p.frozen[s.Unit].shards, p.held(p.Units[s.Unit].Len, p.base).from, first, n)
 }
@@ -129,8 +131,8 @@ func (e *Engine) writeFrozen(s Slot, first int, src []float32) error {
 	return e.write(dst[0], src)
 }
 
-// frozenSpans returns the memory of this rank's frozen weights, which a forward pass must
-// read, and that of the tables in which it replaces token rows.
+// frozenSpans returns, for the verifier, the frozen weights that a forward pass must read, and the
+// embedding and LM head tables that it may overwrite with trained token rows.
 func (p *Plan) frozenSpans() (weights, tables []span) {
 	for _, u := range p.Units[:len(p.frozen)] {
 		for _, s := range u.Slots {

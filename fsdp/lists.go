@@ -16,7 +16,7 @@ type batchLauncher interface {
 // batchLaunches groups consecutive operations of the compute stream q into lists, if q
 // supports them. A list ends at every cross-stream dependency, so batching adds no waiting.
 // Collectives stay out of lists, because each launch is counted and monitored. Steps on
-// trained rows form separate lists, one per bucket, so that the large lists exist only once.
+// trained rows form separate lists, one per row-count bucket, so that the large lists exist only once.
 func (b *program) batchLaunches(q device.Stream) {
 	if _, ok := q.(batchLauncher); !ok {
 		return

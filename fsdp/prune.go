@@ -6,9 +6,9 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// prune removes the steps of a micro-batch that write only activations which nothing reads.
-// With frozen weights, which those are depends on the adapted modules: the gradient of the
-// first adapter's input, for example, or a recomputed input of a projection without one.
+// prune is dead-code elimination for a micro-batch with frozen weights: it removes steps whose
+// outputs are activations that no later step reads. Examples are the gradient of the first
+// adapter's input, and the recomputed input of a projection that has no adapter.
 func (p *Plan) prune(prog *Program) {
 	read, used := make([]bool, len(p.Buffers)+1), make([]bool, len(p.Buffers)+1)
 	var operands []device.Operand

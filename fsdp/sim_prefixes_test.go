@@ -20,8 +20,8 @@ func TestSharedPrefixesMatchTransformersOnSimulatedGPUs(t *testing.T) {
 	}
 }
 
-// Buckets alternate, and each is captured in a graph of its own and then replayed.
-func TestTrainedRowBucketsReplayCUDAGraphs(t *testing.T) {
+// Each row-count bucket is captured in its own CUDA graph once, and replayed from then on.
+func TestVaryingTargetCountReusesCUDAGraphs(t *testing.T) {
 	onGPUs(t, 1, randomSimConfig(1, 0), cuda.Options{Graphs: true}, func(g *gpus) {
 		o := toTrain(Options{Model: forGPUs("qwen2", true), Seqs: 1, SeqLen: 24, HeadRows: 12})
 		o.Model.Layers = 1

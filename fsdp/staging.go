@@ -83,8 +83,8 @@ func (p *Plan) deviceTensor(t device.Tensor) device.Tensor {
 	return t
 }
 
-// letterOf returns the entire buffer that contains t as untyped 32-bit words, so that one copy
-// transfers all its fields and the padding between them.
+// letterOf returns the whole staged buffer of which t is one field, such as the batch buffer for the
+// token ids. It is typed as I32, so that a single Copy uploads all of the buffer's fields.
 func (p *Plan) letterOf(t device.Tensor) device.Tensor {
 	return device.Tensor{Buf: t.Buf, Type: device.I32, Len: p.Buffers[t.Buf-1].Bytes / device.I32.Size()}
 }

@@ -4,35 +4,38 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// The end of the model runs only on rows that have a target (see model.Inputs.Order). A
-// plan describes, and reserves memory for, the case in which all rows have one. The engine
-// binds those steps again for each bucket, a multiple of bucketRows, and a micro-batch runs
-// the smallest bucket that holds its targets. No collective is among them.
+// The LM head and the last block's output projection and MLP need only the trained rows, those
+// whose target is not masked. The plan moves these rows to the front (model.Inputs.Order) and
+// reserves memory for the full micro-batch. Operations have static shapes, so the engine binds one
+// version of each for every row-count bucket (16, 32, ..., 512 rows, for example), and runs the
+// smallest bucket that covers the trained rows. Collectives never depend on the bucket, so ranks
+// may choose different ones.
 
-// maxBuckets bounds the bound operations and CUDA graphs. Rounding up to a bucket
-// wastes 1/(2·maxBuckets) of the full head's work on average.
+// maxBuckets is the maximum number of row-count buckets. More buckets mean less padding, but more
+// CUDA graphs. With 32, padding averages 1/64 of a micro-batch's rows.
 const maxBuckets = 32
 
-// bucketRows returns the difference between consecutive buckets.
+// bucketRows returns the spacing of the row-count buckets, in rows.
 func (o *Options) bucketRows() int { return roundUp((o.Seqs*o.SeqLen+maxBuckets-1)/maxBuckets, 8) }
 
-// bucket returns the index of the smallest bucket for a number of targets. No bucket is
-// empty, because a step's first micro-batch must overwrite the gradients.
+// bucket returns the index of the smallest row-count bucket that covers this many trained rows. No
+// bucket has zero rows, because a step's first micro-batch must overwrite the gradients.
 func (o *Options) bucket(targets int) int { return max(targets-1, 0) / o.bucketRows() }
 
-// bucketSize returns the rows that a bucket computes.
+// bucketSize returns the number of rows in a row-count bucket.
 func (o *Options) bucketSize(bucket int) int { return min((bucket+1)*o.bucketRows(), o.Seqs*o.SeqLen) }
 
-// OnRows implements the model's optional interface for steps on trained rows.
+// OnRows implements model.rowEmitter. Until end is called, emitted steps are marked as working on
+// rows [first,first+n) of the reordered micro-batch.
 func (b *builder) OnRows(first, n int) (end func()) {
 	previous := b.rows
 	b.rows = extent{first, first + n}
 	return func() { b.rows = previous }
 }
 
-// orderRows fills order with the rows that have a target, followed by the others, and
-// slot with the inverse permutation. It returns the bucket. If that computes all rows,
-// they keep their order, and so do the sums over them.
+// orderRows fills order with a permutation that puts the trained rows first, fills slot with its
+// inverse, and returns the row-count bucket. For the largest bucket the permutation is the
+// identity, which preserves the summation order of the gradients.
 func (o *Options) orderRows(order, slot, targets []int32) (bucket int) {
 	trained := 0
 	for _, t := range targets {
@@ -54,8 +57,8 @@ func (o *Options) orderRows(order, slot, targets []int32) (bucket int) {
 	return bucket
 }
 
-// byBucket returns the version of op, which works on the given gathered rows, for each
-// bucket. It is nil where the bucket ends before those rows.
+// byBucket returns a version of op for each row-count bucket. op works on the given range of the
+// reordered rows. An entry is nil if its bucket ends before that range begins.
 func (o *Options) byBucket(op device.Op, rows extent) []device.Op {
 	ops := make([]device.Op, o.bucket(o.Seqs*o.SeqLen)+1)
 	for bucket := range ops {
@@ -69,7 +72,7 @@ func (o *Options) byBucket(op device.Op, rows extent) []device.Op {
 	return ops
 }
 
-// truncate returns op restricted to the first n of its rows.
+// truncate returns a copy of op that processes only the first n of its rows.
 func truncate(op device.Op, n, rows int) device.Op {
 	cut := func(size *int, operands ...*device.Tensor) {
 		*size = *size / rows * n
@@ -114,7 +117,7 @@ func truncate(op device.Op, n, rows int) device.Op {
 	case *device.Scale:
 		cut(&o.N, &o.X)
 		return o
-	case *device.Fill, *device.DequantizeNF4: // of a gradient's padding; of weights
+	case *device.Fill, *device.DequantizeNF4: // independent of the row count
 		return op
 	}
 	panic("fsdp: cannot truncate the rows of " + device.Name(op))

@@ -31,7 +31,8 @@ func poisonScratch(e *Engine) {
 	}
 }
 
-// checkBuckets compares every bucket with the computation of all rows.
+// checkBuckets checks that each row-count bucket gives the same losses and gradients as computing
+// all rows.
 func checkBuckets(t *testing.T, o Options) {
 	t.Helper()
 	world(t, toTrain(o), listed(inProcess(o.Mesh), make([]*listing, 1)), func(e *Engine) error {
@@ -75,7 +76,7 @@ func checkBuckets(t *testing.T, o Options) {
 	})
 }
 
-func TestTrainedRowBucketsMatchAllRows(t *testing.T) {
+func TestSkippingMaskedRowsPreservesLossAndGradients(t *testing.T) {
 	for i, r := range recomputations {
 		for _, typ := range []device.DType{device.F32, device.BF16} {
 			o := Options{Model: small(i == 0), Type: typ, Seqs: 2, SeqLen: 19, HeadRows: 7 * i, Recompute: r}
@@ -85,7 +86,7 @@ func TestTrainedRowBucketsMatchAllRows(t *testing.T) {
 	}
 }
 
-func TestChangingBucketsDoesNotAllocate(t *testing.T) {
+func TestVaryingTargetCountDoesNotAllocate(t *testing.T) {
 	o := toTrain(Options{Model: twoBlocks(true), Seqs: 1, SeqLen: 32, Eval: true, SharePrefixes: true, Adapter: everyFeature(twoBlocks(true), true)})
 	onISAs(t, []int{1}, func(t *testing.T, _ cpu.ISA, _ int, dev device.Device) {
 		e, batches, i := engine(t, o, dev), []Batch{withTargets(o, 0), withTargets(o, 32), withTargets(o, 11)}, 0
@@ -101,7 +102,7 @@ func TestChangingBucketsDoesNotAllocate(t *testing.T) {
 	})
 }
 
-func TestNearlyFullBatchKeepsRowOrder(t *testing.T) {
+func TestBatchWithFewMaskedRowsIsNotReordered(t *testing.T) {
 	o := Options{Model: small(true), Seqs: 1, SeqLen: 512}
 	order, slot := make([]int32, 512), make([]int32, 512)
 	if bucket := o.orderRows(order, slot, withTargets(o, 500).Targets); o.bucketSize(bucket) != 512 || !slices.IsSorted(order) {
@@ -136,7 +137,7 @@ func TestModelFLOPsCountOnlyTrainedRows(t *testing.T) {
 	}
 }
 
-func TestTrainedRowBucketsMatchAllRowsWithAdapters(t *testing.T) {
+func TestSkippingMaskedRowsPreservesLoRALossAndGradients(t *testing.T) {
 	for i, r := range recomputations {
 		c := small(i == 1)
 		checkBuckets(t, Options{Model: c, Seqs: 2, SeqLen: 19, HeadRows: 7 * i, Recompute: r, Adapter: everyFeature(c, i == 2)})

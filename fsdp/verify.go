@@ -86,7 +86,8 @@ func (p *Plan) verify(prog *Program) error {
 			}
 			s.put(x)
 			if step.Cut == lookupCut && o.Name == "DTable" {
-				// Only this rank's shard of the table is a result.
+				// addLookups scatters into the unsharded embedding gradient, but keeps only this rank's shard.
+				// Mark the rest as read, so that it is not reported as an unused result.
 				e := p.held(p.Units[0].Len, p.gradientsAfter(prog))
 				shard := p.span(p.flat(o.T.Buf, device.F32, e.from, e.len()))
 				s.read(span{r.from, shard.from}, o.T.Buf)

@@ -69,7 +69,7 @@ func (d *Decoder) block(e Emitter, layer int, in Inputs, s Stream, core func(*Ac
 // down emits a block's last product, whose output its backward does not read.
 func (d *Decoder) down(e Emitter, layer int, a Acts) Stream {
 	defer onRows(e, a.gathered, 0, d.Rows())()
-	y := d.product(e, d.projections(layer).down, a.S, a.low.down)
+	y := d.project(e, d.projections(layer).down, a.S, a.low.down)
 	return Stream{Residual: a.HMid, Delta: y}
 }
 

@@ -5,14 +5,14 @@ import (
 	"github.com/gofsdp/gofsdp/internal/lora"
 )
 
-// adapterEmitter is an Emitter whose model may be frozen and have LoRA adapters (Hu et
-// al., arXiv 2106.09685). It drops the operations whose results no adapter's gradient
-// needs, and its Grad of a frozen parameter is scratch memory.
+// adapterEmitter is an Emitter that supports LoRA (Hu et al., arXiv 2106.09685) on a frozen model.
+// It removes operations that contribute to no adapter's gradient, and its Grad returns scratch
+// memory for a frozen parameter.
 type adapterEmitter interface {
 	Adapters() *lora.Operands
 }
 
-// adapters returns nil in full fine-tuning.
+// adapters returns e's LoRA adapters, or nil in full fine-tuning.
 func adapters(e Emitter) *lora.Operands {
 	if a, ok := e.(adapterEmitter); ok {
 		return a.Adapters()
@@ -54,7 +54,7 @@ func (d *Decoder) projections(layer int) projections {
 // linear emits y = x·Wᵀ + bias + u·Bᵀ, and returns y and the u of lowRank.
 func (d *Decoder) linear(e Emitter, p projection, x device.Tensor) (y, u device.Tensor) {
 	u = d.lowRank(e, p, x)
-	return d.product(e, p, x, u), u
+	return d.project(e, p, x, u), u
 }
 
 // lowRank emits u = scale·x·Aᵀ, [rows,rank]. It is absent without an adapter.
@@ -75,8 +75,8 @@ func scale(e Emitter, cut string, x device.Tensor, factor float64) {
 	}
 }
 
-// product emits the rest of linear.
-func (d *Decoder) product(e Emitter, p projection, x, u device.Tensor) device.Tensor {
+// project emits y = x·Wᵀ + bias + u·Bᵀ, where u is the result of lowRank.
+func (d *Decoder) project(e Emitter, p projection, x, u device.Tensor) device.Tensor {
 	rows := d.Rows()
 	y := e.Value(p.cut+"."+leaf(p.module), d.Type, rows*p.out)
 	op := &device.MatMul{A: x, B: e.Weight(p.module + ".weight"), C: y, M: rows, N: p.out, K: p.in, TransB: true}

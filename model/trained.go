@@ -2,18 +2,18 @@ package model
 
 import "github.com/gofsdp/gofsdp/device"
 
-// Only rows with a target affect the loss once the last attention has run. With
-// Inputs.Order, they are gathered to the front there, and the operations that follow are
-// marked so that an engine can run them on a leading part of their rows.
+// After the last attention layer, rows are independent, so only rows with a target affect the
+// loss. If Inputs.Order is present, the decoder moves those rows to the front at that point. It
+// marks the operations that follow, so that the engine can skip their remaining rows.
 
-// rowEmitter is an Emitter that accepts such marks.
+// rowEmitter is an Emitter that can run operations on fewer rows than they were emitted for.
 type rowEmitter interface {
 	// OnRows declares that the operations emitted until end is called work on the
-	// gathered rows [first,first+n).
+	// rows [first,first+n) of the reordered micro-batch.
 	OnRows(first, n int) (end func())
 }
 
-// onRows calls e's OnRows if the rows are gathered.
+// onRows calls e.OnRows if the rows have been reordered and e supports it.
 func onRows(e Emitter, gathered bool, first, n int) (end func()) {
 	if r, ok := e.(rowEmitter); ok && gathered {
 		return r.OnRows(first, n)
