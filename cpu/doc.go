@@ -10,7 +10,7 @@
 // AVX-512 bf16 dot product where available, which changes the low bits.
 //
 // Kernels trust the sizes that an operation's Check has validated. Indices (token
-// ids, targets, positions, document starts) are checked at each launch, and an
+// ids, targets, positions, attention masks) are checked at each launch, and an
 // invalid one fails the stream with a device.IndexError. NaNs always propagate.
 //
 // Without cgo, or on architectures other than amd64 and arm64, the same API runs the

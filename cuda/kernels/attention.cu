@@ -41,7 +41,7 @@ template <int D> __device__ __forceinline__ void forward(const AttentionArgs &a)
   const bf16 *v = a.v + first * kv_stride + head / (a.heads / a.kv_heads) * D;
   const Rows<M> rows(a.start + first, block, a.seq_len);
   const Ends ends{a.end, int(first), a.seq_len};
-  ends.greatest<ROWS>(block); // checks the range
+  ends.checked_max<ROWS>(block);
 
   auto fetch = [&](int stage, int tile) {
     i64 at = i64(tile) * TILE * kv_stride;
@@ -50,7 +50,7 @@ template <int D> __device__ __forceinline__ void forward(const AttentionArgs &a)
     copy_tile<D, TILE>(to + tile_bytes<D>, v + at, kv_stride, a.seq_len - tile * TILE);
     commit();
   };
-  int tile = ends.next_tile(rows.from / TILE, block), stage = 0;
+  int tile = rows.from / TILE, stage = 0;
   const int last = (min(block + ROWS, a.seq_len) - 1) / TILE;
   copy_tile<D, ROWS>(stages + 2 * tile_bytes<D>, a.q + (first + block) * q_stride + head * D, q_stride,
                      a.seq_len - block);

@@ -211,8 +211,8 @@ struct Ends {
   // of returns End of a key. Keys beyond the sequence, which causality hides, read as the last.
   __device__ __forceinline__ int of(int key) const { return all[first + min(key, seq_len - 1)]; }
 
-  // greatest returns the greatest End of N keys, and stops the kernel if one is out of range.
-  template <int N> __device__ __forceinline__ int greatest(int key) const {
+  // checked_max stops the kernel if End of one of N keys is out of range, and returns the greatest of the lane's share.
+  template <int N> __device__ __forceinline__ int checked_max(int key) const {
     if (all == nullptr) return seq_len;
     int end = 0;
 #pragma unroll
@@ -221,7 +221,7 @@ struct Ends {
       in_range(int(u32(own) - u32(next_row)), seq_len - next_row + 1);
       end = max(end, own);
     }
-    return -warp_min(-end);
+    return end;
   }
 
   // any_visible says whether End leaves one of N keys visible to `row`, and so possibly to later rows.
@@ -233,16 +233,18 @@ struct Ends {
     return __any_sync(0xffffffffu, visible);
   }
 
-  // next_tile returns the first tile from `tile` on that has a key visible to `row`. The loads of four tiles are in
-  // flight at once. The row's own tile ends the search, since a row sees itself.
+  // next_tile returns the first tile from `tile` on that has a key visible to `row`. Four tiles are read at once, by
+  // eight lanes each. The row's own tile ends the search, since a row sees itself.
   __device__ __forceinline__ int next_tile(int tile, int row) const {
     if (all == nullptr) return tile;
+    const int lane = threadIdx.x % 32;
 #pragma unroll 1
     for (; tile * TILE < row; tile += 4) {
-      u32 visible = 0;
+      int end = 0;
 #pragma unroll
-      for (int i = 0; i < 4; i++) visible |= u32(any_visible<TILE>((tile + i) * TILE, row)) << i;
-      if (visible != 0) return tile + __ffs(visible) - 1;
+      for (int i = 0; i < TILE; i += 8) end = max(end, of((tile + lane / 8) * TILE + lane % 8 + i));
+      const u32 visible = __ballot_sync(0xffffffffu, end > row);
+      if (visible != 0) return tile + u32(__ffs(visible) - 1) / 8;
     }
     return tile;
   }

@@ -88,7 +88,7 @@ template <int D> __device__ __forceinline__ void backward_kv(const AttentionBack
   // time, which gives a bit each, and the loads of four of them are under way at once. It begins behind the last tile
   // of the head before the first.
   const Ends ends{a.end, first, a.seq_len};
-  const int limit = ends.greatest<TILE>(block); // of the queries that may see a key
+  const int limit = -warp_min(-ends.checked_max<TILE>(block)); // of the queries that may see a key
   const int last_tile = (limit - 1) / TILE;
   int head = first_head - 1, base = last_tile, tile = last_tile + 1;
   u32 bits = 0;
@@ -351,7 +351,7 @@ template <int D> __device__ __forceinline__ void backward_q(const AttentionBackw
   float dq[M][D / 8][4] = {};
   const float scale = a.scale * LOG2E;
   const int last = (min(block + ROWS, a.seq_len) - 1) / TILE;
-  int tile = ends.next_tile(rows.from / TILE, block), stage = 0;
+  int tile = rows.from / TILE, stage = 0;
   fetch(0, tile);
   for (; tile <= last; stage ^= 1) {
     const int first_key = tile * TILE;

@@ -35,9 +35,11 @@ func TestTreeAttention(t *testing.T) {
 		{"random trees", 2, 150, 2, nil},
 		{"hidden tiles after a prefix", 1, 330, 1, optest.SharedPrefix(330, 70, 27)},
 		{"ends at every place of a tile", 1, 200, 1, func(i int) int { return i + 1 + anywhere(199-i) }},
-		// The search for the next tile finds one at each of its four places, and once none.
+		// The search for the next tile finds a key by each of a lane's loads. For the last row it finds a tile
+		// at each of its four places, and once none.
 		{"one key in each visible tile", 1, 14*64 + 1, 1, loneKeys(map[int]int{
-			64 + 5: 897, 4*64 + 40: 897, 8*64 + 63: 897, 9 * 64: 897, 3*64 + 33: 513, 7: 257, 2*64 + 31: 384,
+			64: 641, 2*64 + 8: 897, 3*64 + 16: 768, 4*64 + 24: 769, 5*64 + 32: 897, 6*64 + 40: 641, 7*64 + 48: 768,
+			8*64 + 56: 641, 9*64 + 63: 897,
 		})},
 		// Each End is at the first or the last row of a warp or block, or one after it.
 		{"ends at the edges of warps", 1, 260, 1, loneKeys(map[int]int{3: 129, 40: 161, 70: 192, 100: 257, 130: 225, 170: 256})},
