@@ -26,6 +26,7 @@ const (
 	CauseDiskFull          = "disk_full"
 	CauseIOError           = "io_error"
 	CauseHubUnavailable    = "hub_unavailable"
+	CauseS3Unavailable     = "s3_unavailable"
 	CauseCheckpointDamaged = "checkpoint_damaged"
 	CauseLockLost          = "lock_lost"
 

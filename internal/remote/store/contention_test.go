@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/remote/store/s3test"
 )
@@ -65,7 +66,7 @@ func testContention(t *testing.T, server *s3test.Server, uri string) {
 	defer server.Intercept(nil)
 	_, err = store.Put(ctx, uri+"/put/marker", store.IfAbsent, nil)
 	wantIs(t, err, store.ErrConflict) // the other writer has won
-	if _, err = store.Put(ctx, uri+"/busy", store.IfAbsent, nil); !store.IsOutage(err) || errors.Is(err, store.ErrConflict) {
+	if _, err = store.Put(ctx, uri+"/busy", store.IfAbsent, nil); exit.Cause(exit.Failure, err) != exit.CauseS3Unavailable || errors.Is(err, store.ErrConflict) {
 		t.Errorf("error %v, want one that is worth a later retry", err)
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/aws/smithy-go"
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 
+	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/thirdparty"
 )
 
@@ -29,6 +30,14 @@ type RequestError struct {
 }
 
 func (e *RequestError) Error() string { return e.message }
+
+// CauseCode tells an outage from a rejected request, which has the exit code's default.
+func (e *RequestError) CauseCode() string {
+	if e.outage {
+		return exit.CauseS3Unavailable
+	}
+	return ""
+}
 
 // IsRequestError reports whether err includes a RequestError.
 func IsRequestError(err error) bool { return errors.As(err, new(*RequestError)) }
