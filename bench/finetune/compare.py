@@ -1,83 +1,117 @@
-"""Fine-tunes on the same BANKING77 rows with gofsdp and with PyTorch, and compares accuracy and training time."""
+"""Compares fine-tuning on BANKING77 in gofsdp and in PyTorch. docs/fine-tuning.md describes the method."""
 
 import argparse
-import csv
 import json
-import random
+import os
+import re
 import subprocess
 import sys
 import tempfile
+import time
+from importlib import metadata
 from pathlib import Path
-from typing import Any
 
-import torch
-from peer import Peer, Row
+import accuracy
+import speed
+from banking77 import Record
+from harness import ROOT, Harness
 
-ROOT = Path(__file__).resolve().parents[2]
-MAX_ACCURACY_GAP = 0.03
-MIN_SPEEDUP = 1.3
-
-
-def sample_rows(source: Path, count: int, destination: Path) -> list[Row]:
-    """Writes a seeded random sample of a CSV file, whose rows are sorted by intent."""
-    with source.open(newline="", encoding="utf-8") as file:
-        rows = list(csv.DictReader(file))
-    rows = random.Random(0).sample(rows, min(count, len(rows)))
-    with destination.open("w", newline="", encoding="utf-8") as file:
-        writer = csv.DictWriter(file, list(rows[0]))
-        writer.writeheader()
-        writer.writerows(rows)
-    return rows
+DEFAULT_ROWS = ["chats", "long-chats", "pairs", "task"]
+MEANINGS = {
+    "text": "the baseline's speed",
+    "lora-memory": "the peak memory of full fine-tuning",
+    "nf4": "the step time of LoRA",
+}
 
 
-def run_gofsdp(work: Path, overrides: list[str]) -> tuple[dict[str, Any], dict[str, Any]]:
-    """Trains for one epoch and returns the run record and the resolved `train` settings."""
-    settings = [
-        f"data.path={work / 'train.csv'}",
-        f"train.task.path={work / 'test.csv'}",
-        "train.task.before=false",
-        "train.steps=0",
-        "scaling.device=cpu",
-        f"run.storage_path={work}",
-        "run.name=run",
-        *overrides,
-    ]
-    command = [str(ROOT / "bin/gofsdp"), "train", str(ROOT / "examples/banking77.yaml")]
-    if code := subprocess.call(command + [f"--set={setting}" for setting in settings]):
-        sys.exit(code)
-    result, _ = json.JSONDecoder().raw_decode((work / "run/result.json").read_text())
-    return json.loads((work / "run/run.json").read_text()), result["config"]["train"]
+def parse_arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
+    add = parser.add_argument
+    add("data", type=Path, help="directory with train.csv and test.csv")
+    add("--rows", nargs="+", choices=speed.ROWS, default=DEFAULT_ROWS, help="speed and memory comparisons to run")
+    add("--accuracy", nargs="+", choices=accuracy.VARIANTS, help="train these for one epoch, instead of --rows")
+    add("--gofsdp", type=Path, default=ROOT / "bin/gofsdp", help="the binary to measure")
+    add("--baseline", type=Path, help="another gofsdp binary, for the row text")
+    add("--set", action="append", default=[], metavar="KEY=VALUE", help="passed to gofsdp train")
+    add("--out", type=Path, default=ROOT / "bench/finetune/results", help="directory of the JSON result")
+    add("--train-rows", type=int, default=2688, help="rows of a fixed shuffle of the training set")
+    add = parser.add_argument_group("speed").add_argument
+    add("--rounds", type=int, default=2, help="alternations of the two sides")
+    add("--steps", type=int, default=0, help="timed steps per round; 0 is each row's default")
+    add("--micro-batches", type=int, default=2, help="of a PyTorch step to time; 0 times all")
+    add("--compile", choices=["auto", "on", "off"], default="auto", help="torch.compile; auto tries both")
+    add("--task-model", type=Path, default=ROOT / ".cache/banking77-model", help="for the row task; trained if absent")
+    add("--task-blocks", type=int, default=3, help="test rows of the row task, in units of the largest batch size")
+    add("--batch-sizes", type=int, nargs="+", default=[32, 64, 128], help="to try in the row task")
+    add = parser.add_argument_group("accuracy").add_argument
+    add("--seeds", type=int, nargs="+", default=[0], help="of the data order and the adapters")
+    add("--test-rows", type=int, default=3080, help="score the first rows of a fixed shuffle of the test set")
+    args = parser.parse_args()
+    if not args.accuracy and "text" in args.rows and not args.baseline:
+        parser.error("the row text needs --baseline")
+    return args
+
+
+def restart_with_tuned_libraries() -> None:
+    """Restarts this process with the allocator and MKL settings of bench/peers. gofsdp does not inherit them."""
+    sys.path.append(str(ROOT / "bench/peers"))
+    import tuned
+
+    marker = "GOFSDP_UNTUNED_ENVIRONMENT"
+    if marker not in os.environ:
+        os.environ[marker] = json.dumps({name: os.getenv(name, "") for name in ("LD_PRELOAD", "GLIBC_TUNABLES")})
+        tuned.tune(keep=True)
+        os.execv(sys.executable, [sys.executable, *sys.argv])
+    os.environ.update(json.loads(os.environ.pop(marker)))
+    os.environ.setdefault("TORCHINDUCTOR_CACHE_DIR", str(ROOT / ".cache/peers/inductor"))
+    os.environ.setdefault("TORCHINDUCTOR_COMPILE_THREADS", "1")  # idle workers would compete with the timed steps
+
+
+def describe(name: str, row: Record) -> str:
+    if "accuracy" in row:
+        return f"{name}: {row['accuracy']:.1%} of {row['test_rows']} after {row['steps']} steps in {row['seconds']:.0f} s"
+    if name in MEANINGS:
+        return f"{name}: {row['ratio']:.2f} x {MEANINGS[name]}"
+    rates = row["examples_per_second"]
+    return f"{name}: {row['ratio']:.2f} x PyTorch ({rates['gofsdp']:.3g} against {rates['pytorch']:.3g} examples/s)"
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("data", type=Path, help="directory with train.csv and test.csv")
-    parser.add_argument("--train-rows", type=int, default=2688)
-    parser.add_argument("--test-rows", type=int, default=3080)
-    parser.add_argument("--packed", action="store_true", help="give PyTorch padding-free batches")
-    parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="passed to gofsdp train")
-    args = parser.parse_args()
-
+    args = parse_arguments()
+    restart_with_tuned_libraries()
+    started = time.gmtime()
+    path = args.out / time.strftime(f"{'accuracy' if args.accuracy else 'speed'}-%Y%m%d-%H%M%S.json", started)
+    git = ["git", "describe", "--always", "--dirty", "--exclude=*"]
+    commit = subprocess.run(git, cwd=ROOT, capture_output=True, text=True, check=False).stdout.strip() or "unknown"
+    rows: dict[str, Record] = {}
     with tempfile.TemporaryDirectory() as directory:
-        work = Path(directory)
-        train = sample_rows(args.data / "train.csv", args.train_rows, work / "train.csv")
-        test = sample_rows(args.data / "test.csv", args.test_rows, work / "test.csv")
-        run, settings = run_gofsdp(work, args.set)
-    steps, seconds, accuracy = run["figures"]["steps"], run["figures"]["seconds"], run["task"]["score"]["accuracy"]
+        harness = Harness(args, Path(directory))
 
-    torch.set_num_threads(run["threads"])
-    peer = Peer(run["model"]["weights_dir"])
-    peer_seconds = peer.train(train, steps, settings, args.packed)
-    peer_accuracy = peer.accuracy(test)
+        def report(name: str, row: Record) -> None:
+            """Saves after every row, so that an interrupted run keeps what it has measured."""
+            rows[name] = row
+            print(describe(name, row), flush=True)
+            libraries = [library for library in ("torch", "transformers", "peft") if library in sys.modules]
+            result = {
+                "command": ["compare.py", *(re.sub(r"(^|=)/.*/", r"\1", word.rstrip("/")) for word in sys.argv[1:])],
+                "started": time.strftime("%Y-%m-%dT%H:%M:%SZ", started),
+                "commit": commit,
+                **harness.environment,
+                "versions": {"python": sys.version.split()[0], **{name: metadata.version(name) for name in libraries}},
+                "rows": rows,
+            }
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_text(json.dumps(result, indent=1) + "\n")
 
-    gap, speedup = peer_accuracy - accuracy, peer_seconds / seconds
-    layout = "packed" if args.packed else "padded"
-    print(f"\n{len(train)} training rows in {steps} steps, {len(test)} test rows, {run['threads']} threads")
-    print(f"gofsdp   accuracy {accuracy:6.1%}  training {seconds:6.1f} s  ({run['isa']})")
-    print(f"PyTorch  accuracy {peer_accuracy:6.1%}  training {peer_seconds:6.1f} s  ({torch.__version__}, {layout})")
-    print(f"difference {100 * (accuracy - peer_accuracy):+.1f} points, speedup {speedup:.2f}")
-    if gap > MAX_ACCURACY_GAP or speedup < MIN_SPEEDUP:
-        sys.exit(f"FAIL: required are at most {100 * MAX_ACCURACY_GAP:.0f} points less and a speedup of {MIN_SPEEDUP}")
+        if args.accuracy:
+            for seed in args.seeds:
+                for variant in args.accuracy:
+                    report(f"{variant}, seed {seed}", accuracy.measure(harness, variant, seed))
+        else:
+            comparisons = speed.Speed(harness)
+            for name in args.rows:
+                report(name, speed.ROWS[name](comparisons))
+    print(f"wrote {path}")
 
 
 if __name__ == "__main__":

@@ -1,93 +1,226 @@
-"""The job of examples/banking77.yaml in PyTorch: one process on all cores, fp32, SDPA, fused AdamW."""
+"""Fine-tuning and batched generation in PyTorch, set up for speed on a CPU in fp32.
 
+Training packs rows, runs the head only on trained tokens, and uses SDPA, fused AdamW and, where it is faster,
+torch.compile. compare.py sets up the allocator and MKL before the process starts.
+"""
+
+import itertools
+import math
 import time
-from typing import Any
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any, Literal
 
 import torch
 import transformers
+from banking77 import Record
 
-Row = dict[str, str]
-Example = tuple[list[int], list[int]]  # token ids and labels
-
-IGNORE = -100
-EVAL_BATCH = 32
+MICRO_BATCH_TOKENS = 2048
 ANSWER_SLACK = 4  # tokens generated beyond the longest answer, as in gofsdp
+# Attention over a row of this length costs about as much as SmolLM2's GEMMs. SDPA skips no masked block.
+ATTENTION_PARITY = 2000
 
 
-def prompt(row: Row) -> str:
-    return row["text"] + "\nIntent:"
+@dataclass(frozen=True)
+class Example:
+    prompt: list[int]
+    answer: list[int]  # with the end token
+
+    def __len__(self) -> int:
+        """Returns the number of positions; the last token is only a target."""
+        return len(self.prompt) + len(self.answer) - 1
 
 
-def completion(row: Row) -> str:
-    return " " + row["category"].replace("_", " ")
+@dataclass(frozen=True)
+class MicroBatch:
+    ids: torch.Tensor
+    positions: torch.Tensor  # transformers derives the document mask from these
+    trained: torch.Tensor  # indices into the flattened rows
+    targets: torch.Tensor
+    tokens: int  # without padding
 
 
-def padded_batch(examples: list[Example]) -> dict[str, torch.Tensor]:
-    """Pads on the right, which needs no attention mask in a causal model."""
-    width = max(len(ids) for ids, _ in examples)
-    return {
-        "input_ids": torch.tensor([ids + [0] * (width - len(ids)) for ids, _ in examples]),
-        "labels": torch.tensor([labels + [IGNORE] * (width - len(labels)) for _, labels in examples]),
-    }
+def balance(examples: Sequence[Example], count: int) -> list[list[Example]]:
+    """Divides examples among count rows of nearly equal length."""
+    rows: list[list[Example]] = [[] for _ in range(count)]
+    for example in sorted(examples, key=len, reverse=True):
+        min(rows, key=length).append(example)
+    while shorten_longest(rows):
+        pass
+    return rows
 
 
-def packed_batch(examples: list[Example]) -> dict[str, torch.Tensor]:
-    """Concatenates the examples; transformers finds their boundaries in the position ids."""
-    return {
-        "input_ids": torch.tensor([[token for ids, _ in examples for token in ids]]),
-        "labels": torch.tensor([[label for _, labels in examples for label in labels]]),
-        "position_ids": torch.tensor([[i for ids, _ in examples for i in range(len(ids))]]),
-    }
+def shorten_longest(rows: list[list[Example]]) -> bool:
+    """Swaps an example of the longest row for a shorter one, if the other row stays below that length."""
+    longest = max(rows, key=length)
+    for row in rows:
+        room = length(longest) - length(row)
+        for (i, x), (j, y) in itertools.product(enumerate(longest), enumerate(row)):
+            if 0 < len(x) - len(y) < room:
+                longest[i], row[j] = y, x
+                return True
+    return False
+
+
+def length(examples: Sequence[Example]) -> int:
+    return sum(map(len, examples))
+
+
+def pack(examples: Sequence[Example]) -> MicroBatch:
+    """Packs examples into the number of rows that costs least in padding and masked attention."""
+
+    def cost(rows: list[list[Example]]) -> float:
+        width = max(map(length, rows))
+        return len(rows) * width * (1 + width / ATTENTION_PARITY)
+
+    rows = min((balance(examples, count) for count in range(1, len(examples) + 1)), key=cost)
+    width = max(map(length, rows))
+    ids: list[int] = []
+    positions: list[int] = []
+    trained: list[int] = []
+    targets: list[int] = []
+    for row in rows:
+        for example in row:
+            trained += range(len(ids) + len(example.prompt) - 1, len(ids) + len(example))
+            targets += example.answer
+            ids += example.prompt + example.answer[:-1]
+            positions += range(len(example))
+        padding = width - length(row)  # continues the last example, where no trained token sees it
+        ids += [0] * padding
+        positions += range(len(row[-1]), len(row[-1]) + padding)
+    return MicroBatch(
+        torch.tensor(ids).view(-1, width),
+        torch.tensor(positions).view(-1, width),
+        torch.tensor(trained),
+        torch.tensor(targets),
+        length(examples),
+    )
+
+
+def micro_batches(examples: Sequence[Example]) -> list[MicroBatch]:
+    """Splits a step into equally many examples of similar length."""
+    examples = sorted(examples, key=len)
+    n, count = len(examples), min(math.ceil(length(examples) / MICRO_BATCH_TOKENS), len(examples))
+    return [pack(examples[i * n // count : (i + 1) * n // count]) for i in range(count)]
+
+
+def compiled_graphs() -> int:
+    return int(torch._dynamo.utils.counters["stats"]["unique_graphs"])
 
 
 class Peer:
-    def __init__(self, model_dir: str) -> None:
+    def __init__(self, model_dir: str, threads: int, lora: tuple[int, int] | None = None, seed: int = 0) -> None:
+        """lora is the rank and alpha of adapters on all projections, or None for full fine-tuning."""
+        torch.set_num_threads(threads)
+        torch.manual_seed(seed)
         self.tokenizer: Any = transformers.AutoTokenizer.from_pretrained(model_dir, padding_side="left")
         self.model: Any = transformers.AutoModelForCausalLM.from_pretrained(model_dir, dtype=torch.float32)
+        if lora:
+            import peft
 
-    def encode(self, row: Row) -> Example:
-        question = self.tokenizer.encode(prompt(row))
-        answer = [*self.tokenizer.encode(completion(row), add_special_tokens=False), self.tokenizer.eos_token_id]
-        return question + answer, [IGNORE] * len(question) + answer
+            config = peft.LoraConfig(r=lora[0], lora_alpha=lora[1], target_modules="all-linear")
+            peft.get_peft_model(self.model, config)  # changes the model in place
+        self.parameters = [p for p in self.model.parameters() if p.requires_grad]
+        self.optimizer = torch.optim.AdamW(self.parameters, fused=True)
+        self.compiled = False
 
-    def train(self, rows: list[Row], steps: int, settings: dict[str, Any], packed: bool) -> float:
-        """Makes one pass over the rows with gofsdp's `train` settings, and returns the seconds it took."""
-        examples = [self.encode(row) for row in rows]
-        collate = packed_batch if packed else padded_batch
-        batches = [collate(examples[step::steps]) for step in range(steps)]
-        adam, warmup = settings["optimizer"], settings["warmup"]
-        optimizer = torch.optim.AdamW(
-            self.model.parameters(),
-            betas=(adam["beta1"], adam["beta2"]),
-            eps=adam["eps"],
-            weight_decay=adam["weight_decay"],
-            fused=True,
+    def configure(self, settings: Record) -> None:
+        """Takes the optimizer from gofsdp's `train` settings."""
+        adam, self.settings = settings["optimizer"], settings
+        self.optimizer.param_groups[0].update(
+            lr=settings["lr"], betas=(adam["beta1"], adam["beta2"]), eps=adam["eps"], weight_decay=adam["weight_decay"]
         )
+
+    def encode(self, record: Record) -> Example:
+        if "messages" in record:
+            text = self.tokenizer.apply_chat_template(
+                record["messages"][:-1], add_generation_prompt=True, tokenize=False
+            )
+            prompt, answer = self.tokenizer.encode(text, add_special_tokens=False), record["messages"][-1]["content"]
+        else:
+            prompt, answer = self.tokenizer.encode(record["prompt"]), record["completion"]
+        return Example(prompt, [*self.tokenizer.encode(answer, add_special_tokens=False), self.tokenizer.eos_token_id])
+
+    def loss(self, batch: MicroBatch) -> torch.Tensor:
+        """Returns the sum over the trained tokens."""
+        hidden = self.model.model(input_ids=batch.ids, position_ids=batch.positions, use_cache=False).last_hidden_state
+        logits = self.model.lm_head(hidden.flatten(0, 1)[batch.trained])
+        return torch.nn.functional.cross_entropy(logits, batch.targets, reduction="sum")
+
+    def check_packing(self, examples: Sequence[Example]) -> None:
+        """Fails unless packed rows give transformers' own loss on the separate examples."""
+        with torch.no_grad():
+            packed, separate = self.loss(pack(examples)).item(), 0.0
+            for x in examples:
+                ids, labels = torch.tensor([x.prompt + x.answer]), torch.tensor([[-100] * len(x.prompt) + x.answer])
+                separate += self.model(input_ids=ids, labels=labels).loss.item() * len(x.answer)
+        if not math.isclose(packed, separate, rel_tol=1e-4):
+            raise RuntimeError(f"packed rows have a loss of {packed}, and the separate examples of {separate}")
+
+    def step(self, batches: Sequence[MicroBatch], limit: int = 0) -> float:
+        """Runs one optimizer step and returns its seconds.
+
+        With a limit, it runs only that many evenly spaced micro-batches, and scales their time by tokens.
+        """
+        count = min(limit or len(batches), len(batches))
+        timed = [batches[(2 * i + 1) * len(batches) // (2 * count)] for i in range(count)]
+        targets = sum(len(batch.targets) for batch in timed)
+        stance: Literal["default", "force_eager"] = "default" if self.compiled else "force_eager"
         self.model.train()
         start = time.perf_counter()
-        for step, batch in enumerate(batches):
-            scale = (step + 1) / warmup if step < warmup else (steps - step) / (steps - warmup)
-            optimizer.param_groups[0]["lr"] = settings["lr"] * scale
-            loss = self.model(**batch, use_cache=False).loss
-            loss.backward()
-            torch.nn.utils.clip_grad_norm_(self.model.parameters(), settings["clip"])
-            optimizer.step()
-            optimizer.zero_grad()
-            if step % 10 == 0:
-                print(f"PyTorch step {step + 1}/{steps} loss {loss.item():.4f}", flush=True)
-        return time.perf_counter() - start
+        with torch.compiler.set_stance(stance):
+            for batch in timed:
+                (self.loss(batch) / targets).backward()
+        middle = time.perf_counter()
+        torch.nn.utils.clip_grad_norm_(self.parameters, self.settings["clip"] or math.inf)
+        self.optimizer.step()
+        self.optimizer.zero_grad()
+        scale = sum(batch.tokens for batch in batches) / sum(batch.tokens for batch in timed)
+        return (middle - start) * scale + time.perf_counter() - middle
 
-    def accuracy(self, rows: list[Row]) -> float:
-        """Returns the share of rows whose first generated line equals the answer."""
+    def warm_step(self, batches: Sequence[MicroBatch], limit: int = 0) -> float:
+        """Is step, repeated if it included a compilation."""
+        while True:
+            graphs, seconds = compiled_graphs(), self.step(batches, limit)
+            if compiled_graphs() == graphs:
+                return seconds
+
+    def choose_compile(self, mode: str, batch: MicroBatch) -> dict[str, float]:
+        """Compiles the blocks if mode is "on", or "auto" and that is faster. Returns the trial's seconds."""
+        self.step([batch])  # the allocator and the optimizer take their memory
+        if mode == "off":
+            return {}
+        trial = {"eager": self.step([batch])} if mode == "auto" else {}
+        for block in self.model.model.layers:
+            block.compile(dynamic=True)
+        self.compiled = True
+        trial["compiled"] = self.warm_step([batch])
+        self.compiled = trial["compiled"] < trial.get("eager", math.inf)
+        return trial
+
+    def train(self, examples: Sequence[Example], steps: int) -> float:
+        """Makes one pass over the examples with a linear schedule, and returns its seconds."""
+        warmup, seconds = self.settings["warmup"], 0.0
+        for step in range(steps):
+            scale = (step + 1) / warmup if step < warmup else (steps - step) / (steps - warmup)
+            self.optimizer.param_groups[0]["lr"] = self.settings["lr"] * scale
+            seconds += self.step(micro_batches(examples[step::steps]))
+            if step % 10 == 0:
+                print(f"PyTorch step {step + 1}/{steps}", flush=True)
+        return seconds
+
+    def evaluate(self, examples: Sequence[Example], batch_size: int) -> tuple[int, float]:
+        """Returns how many first lines of greedy replies equal the answer, and the seconds."""
         self.model.eval()
-        rows = sorted(rows, key=lambda row: len(self.tokenizer.encode(prompt(row))))
-        max_tokens = max(len(self.tokenizer.encode(completion(row))) for row in rows) + ANSWER_SLACK
-        correct = 0
-        for start in range(0, len(rows), EVAL_BATCH):
-            batch = rows[start : start + EVAL_BATCH]
-            inputs = self.tokenizer([prompt(row) for row in batch], padding=True, return_tensors="pt")
-            output = self.model.generate(**inputs, do_sample=False, max_new_tokens=max_tokens)
-            texts = self.tokenizer.batch_decode(output[:, inputs.input_ids.shape[1] :], skip_special_tokens=True)
-            for row, text in zip(batch, texts, strict=True):
-                correct += text.lstrip().split("\n")[0].strip() == completion(row).strip()
-        return correct / len(rows)
+        examples = sorted(examples, key=lambda x: len(x.prompt))
+        max_tokens = max(len(x.answer) - 1 for x in examples) + ANSWER_SLACK
+        correct, start = 0, time.perf_counter()
+        for first in range(0, len(examples), batch_size):
+            batch = examples[first : first + batch_size]
+            inputs = self.tokenizer.pad({"input_ids": [x.prompt for x in batch]}, return_tensors="pt")
+            with torch.inference_mode():
+                output = self.model.generate(**inputs, do_sample=False, max_new_tokens=max_tokens)
+            replies = self.tokenizer.batch_decode(output[:, inputs.input_ids.shape[1] :], skip_special_tokens=True)
+            for x, reply in zip(batch, replies, strict=True):
+                correct += reply.lstrip().split("\n")[0].strip() == self.tokenizer.decode(x.answer[:-1]).strip()
+        return correct, time.perf_counter() - start

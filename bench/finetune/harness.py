@@ -1,0 +1,119 @@
+"""Runs gofsdp on BANKING77 for the rows of compare.py."""
+
+import argparse
+import csv
+import json
+import re
+import shutil
+import subprocess
+import sys
+import time
+from dataclasses import dataclass
+from pathlib import Path
+
+import banking77
+from banking77 import Record
+
+ROOT = Path(__file__).resolve().parents[2]
+CONFIG = ROOT / "examples/banking77.yaml"
+LORA_RANK, LORA_ALPHA = 16, 32
+
+# A job is its form of the data and its changes to CONFIG.
+Job = dict[str, object]
+
+PAIRS: Job = {"form": "pairs"}
+UNSHARED: Job = {"form": "chats", "data.sequence_length": 512, "train.batch": 2, "scaling.num_workers": 1}
+CHATS: Job = UNSHARED | {"data.share_prefixes": True}
+LONG_CHATS: Job = CHATS | {"form": "long-chats", "data.sequence_length": 2048, "train.batch": 1}
+TEXT: Job = UNSHARED | {"form": "text", "train.batch": 1}
+LORA: Job = {"train.lora.rank": LORA_RANK, "train.lora.alpha": LORA_ALPHA, "train.lr": 1e-3}
+
+
+@dataclass(frozen=True)
+class Run:
+    record: Record  # run.json
+    settings: Record  # the resolved `train` section
+    step_seconds: list[float]
+
+
+class Harness:
+    def __init__(self, args: argparse.Namespace, work: Path) -> None:
+        self.args, self.work = args, work
+        self.train_rows = banking77.read(args.data / "train.csv")
+        self.test_rows = banking77.read(args.data / "test.csv")
+        self.environment: Record = {}  # the build and the hardware, from the first run
+
+    def records(self, form: object, test: bool = False) -> list[Record]:
+        rows = self.test_rows if test else self.train_rows[: self.args.train_rows]
+        records: list[Record] = banking77.convert(rows, str(form), self.train_rows)
+        return records
+
+    def flags(self, job: Job) -> list[str]:
+        path = banking77.write(self.work / f"{job['form']}.jsonl", self.records(job["form"]))
+        settings: Job = {
+            "data.path": path,
+            "data.template.prompt": "",
+            "data.template.completion": "",
+            "data.cache_dir": self.work / "cache",
+            "train.task.path": "[]",
+            "train.task.before": False,
+            "scaling.device": "cpu",
+            "run.checkpoint.every": "off",
+            "run.storage_path": self.work,
+            "run.name": "run",
+        }
+        settings |= {key: value for key, value in job.items() if key != "form"}
+        text = [f"{key}={str(value).lower() if isinstance(value, bool) else value}" for key, value in settings.items()]
+        return [str(CONFIG), *(f"--set={setting}" for setting in text + self.args.set)]
+
+    def sequences(self, job: Job) -> int:
+        """Returns the number of sequences in an epoch."""
+        output = call([self.args.gofsdp, "data", "inspect", *self.flags(job)])
+        match = re.search(r"^training: .*? (\d+) sequences? of", output, re.MULTILINE)
+        if not match:
+            sys.exit(f"gofsdp data inspect printed no number of sequences:\n{output}")
+        return int(match[1])
+
+    def train(self, job: Job, binary: Path | None = None) -> Run:
+        """Leaves the run's directory in work/run until the next call."""
+        directory = self.work / "run"
+        shutil.rmtree(directory, ignore_errors=True)
+        call([binary or self.args.gofsdp, "train", *self.flags(job)])
+        record = json.loads((directory / "run.json").read_text())
+        result, _ = json.JSONDecoder().raw_decode((directory / "result.json").read_text())
+        with (directory / "progress.csv").open(newline="") as file:
+            steps = [row for row in csv.DictReader(file) if row["tokens_per_second"]]
+        totals = [0.0, *(float(row["tokens"]) for row in steps)]
+        seconds = [(totals[i + 1] - totals[i]) / float(row["tokens_per_second"]) for i, row in enumerate(steps)]
+        if binary is None and not self.environment:
+            host = {key: record["host"][key] for key in ("platform", "os", "cpu", "cpus", "memory_bytes")}
+            self.environment = {"gofsdp": record["gofsdp"], "hardware": host | {"isa": record["isa"]}}
+        return Run(record, result["config"]["train"], seconds)
+
+    def time_steps(self, job: Job, steps: int, binary: Path | None = None) -> Run:
+        """Trains for some steps after a first one, which touches the memory and is left out."""
+        run = self.train(job | {"train.steps": 1 + steps, "train.warmup": 0, "train.export": "bf16"}, binary)
+        return Run(run.record, run.settings, run.step_seconds[1:])
+
+    def evaluate(self, model: Path, records: list[Record], batch: int, threads: int) -> tuple[int, float]:
+        """Returns the number of right answers, and the seconds from the loaded model to the result."""
+        path = banking77.write(self.work / "task.jsonl", records)
+        flags = ["--task", "--json", "--device=cpu", f"--batch={batch}", f"--threads={threads}"]
+        command = [self.args.gofsdp, "eval", model, path, *flags]
+        with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
+            assert process.stdout and process.stderr
+            lines = [(time.perf_counter(), line) for line in process.stderr]
+            output = process.stdout.read()
+        if process.returncode:
+            sys.exit("".join(line for _, line in lines))
+        start = next(at for at, line in lines if "task: " in line)
+        end = next(at for at, line in lines if "task accuracy" in line)
+        return json.loads(output)["score"]["correct"], end - start
+
+
+def call(command: list[Path | str]) -> str:
+    """Returns a command's output, or exits with it if the command fails."""
+    result = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False)
+    if result.returncode:
+        sys.exit(result.stdout)
+    return result.stdout

@@ -1,0 +1,144 @@
+"""The speed and memory rows of compare.py. Each alternates its two sides, and returns their ratio with all samples."""
+
+import shutil
+from collections.abc import Callable
+from pathlib import Path
+from statistics import mean
+
+from banking77 import Record
+from harness import CHATS, LONG_CHATS, LORA, LORA_ALPHA, LORA_RANK, PAIRS, TEXT, UNSHARED, Harness, Job, Run
+from peer import Example, Peer, micro_batches
+
+TASK_MODEL_STEPS = 24  # enough for replies of an intent's length
+
+
+class Speed:
+    def __init__(self, harness: Harness) -> None:
+        self.harness, self.args = harness, harness.args
+        self.peers: dict[bool, tuple[Peer, dict[str, float]]] = {}  # by whether it trains adapters
+
+    def peer(self, run: Run, lora: bool) -> tuple[Peer, dict[str, float]]:
+        """Returns a warm peer, and the trial that decided whether it is compiled."""
+        if lora not in self.peers:
+            adapters = (LORA_RANK, LORA_ALPHA) if lora else None
+            peer = Peer(run.record["model"]["weights_dir"], run.record["threads"], adapters)
+            peer.configure(run.settings)
+            examples = [peer.encode(record) for record in self.harness.records("chats")[:16]]
+            # Two examples in a row need the document mask.
+            peer.check_packing([*(Example(x.prompt[-8:], x.answer) for x in examples[:2]), examples[2]])
+            self.peers[lora] = peer, peer.choose_compile(self.args.compile, micro_batches(examples)[0])
+        return self.peers[lora]
+
+    def against_pytorch(self, job: Job, steps: int, peer_steps: int = 1) -> Record:
+        """Compares examples per second at gofsdp's mean number of examples per step."""
+        records, sequences = self.harness.records(job["form"]), self.harness.sequences(job)
+        ours: list[float] = []
+        theirs: list[float] = []
+        for number in range(self.args.rounds):
+            run = self.harness.time_steps(job | {"data.seed": number}, self.args.steps or steps)
+            ours += run.step_seconds
+            peer, trial = self.peer(run, "train.lora.rank" in job)
+            per_step = len(records) * run.settings["batch"] / sequences
+            # Evenly spaced examples in order of length give a step the data's mean length.
+            examples, count = sorted(map(peer.encode, records), key=len), round(per_step)
+            batches = micro_batches([examples[(2 * i + 1) * len(examples) // (2 * count)] for i in range(count)])
+            if number == 0:
+                peer.step(batches, limit=1)  # the allocator grows to this size
+            theirs += [peer.warm_step(batches, self.args.micro_batches) for _ in range(self.args.steps or peer_steps)]
+        rates = {"gofsdp": per_step / mean(ours), "pytorch": count / mean(theirs)}
+        return {
+            "ratio": rates["gofsdp"] / rates["pytorch"],
+            "examples_per_second": rates,
+            "examples_per_step": {"gofsdp": per_step, "pytorch": count},
+            "step_seconds": {"gofsdp": ours, "pytorch": theirs},
+            "job": job,
+            "threads": run.record["threads"],
+            "pytorch": {
+                "compiled": peer.compiled,
+                "trial_seconds": trial,
+                "micro_batches": [list(batch.ids.shape) for batch in batches],
+                "timed_micro_batches": min(self.args.micro_batches or len(batches), len(batches)),
+            },
+        }
+
+    def step_time(self, sides: dict[str, tuple[Job, Path | None]], steps: int) -> Record:
+        """Returns the mean step time of the first of two gofsdp runs over that of the second."""
+        samples: dict[str, list[float]] = {name: [] for name in sides}
+        builds = {}
+        for _ in range(self.args.rounds):
+            for name, (job, binary) in sides.items():
+                run = self.harness.time_steps(job, self.args.steps or steps, binary)
+                samples[name] += run.step_seconds
+                builds[name] = {"job": job, "build": run.record["gofsdp"], "threads": run.record["threads"]}
+        first, second = map(mean, samples.values())
+        return {"ratio": first / second, "step_seconds": samples, "sides": builds}
+
+    def text(self) -> Record:
+        return self.step_time({"baseline": (TEXT, self.args.baseline), "gofsdp": (TEXT, None)}, 3)
+
+    def nf4(self) -> Record:
+        job = CHATS | LORA | {"train.batch": 1}
+        return self.step_time({base: (job | {"train.lora.base": base}, None) for base in ("nf4", "full")}, 2)
+
+    def memory(self) -> Record:
+        job = UNSHARED | {"train.micro_batch": 1, "scaling.sharding.strategy": "no_shard"}
+        jobs = {"lora": job | LORA, "full": job}
+        peaks = {name: self.harness.time_steps(jobs[name], 0).record["figures"]["peak_memory_bytes"] for name in jobs}
+        return {"ratio": peaks["lora"] / peaks["full"], "peak_memory_bytes": peaks, "jobs": jobs}
+
+    def task_model(self) -> Path:
+        """Returns a model that is tuned on the chats, because an untuned one runs on to the token limit."""
+        model: Path = self.args.task_model
+        if not model.exists():
+            job = CHATS | {"train.batch": 1, "train.steps": self.args.steps or TASK_MODEL_STEPS, "train.warmup": 1}
+            self.harness.train(job)
+            model.parent.mkdir(parents=True, exist_ok=True)
+            shutil.move(self.harness.work / "run/model", model)
+        return model
+
+    def task(self) -> Record:
+        """Compares examples per second of task evaluation, with each side at its best batch size."""
+        model, sizes = self.task_model(), self.args.batch_sizes
+        threads = self.harness.time_steps(PAIRS, 0).record["threads"]
+        peer = Peer(str(model), threads)
+        # Evenly spaced blocks of the sorted test set pad transformers' batches as little as the whole set does.
+        records = sorted(self.harness.records("chats", test=True), key=lambda record: len(peer.encode(record).prompt))
+        size, count = max(sizes), self.args.task_blocks
+        blocks = [records[(2 * i + 1) * (len(records) - size) // (2 * count) :][:size] for i in range(count)]
+        sample = [record for block in blocks for record in block]
+        sides: dict[str, Callable[[list[Record], int], tuple[int, float]]] = {
+            "gofsdp": lambda rows, batch: self.harness.evaluate(model, rows, batch, threads),
+            "pytorch": lambda rows, batch: peer.evaluate([peer.encode(row) for row in rows], batch),
+        }
+        sides["pytorch"](sample[:2], 2)  # touches the weights
+        trials = {name: {n: run(blocks[count // 2], n)[1] for n in sizes} for name, run in sides.items()}
+        best = {name: min(seconds, key=seconds.__getitem__) for name, seconds in trials.items()}
+        seconds: dict[str, list[float]] = {name: [] for name in sides}
+        correct = {}
+        for _ in range(self.args.rounds):
+            for name, run in sides.items():
+                correct[name], elapsed = run(sample, best[name])
+                seconds[name].append(elapsed)
+        return {
+            "ratio": mean(seconds["pytorch"]) / mean(seconds["gofsdp"]),
+            "examples_per_second": {name: len(sample) / mean(seconds[name]) for name in sides},
+            "examples": len(sample),
+            "correct": correct,
+            "seconds": seconds,
+            "batch": best,
+            "trial_seconds": trials,
+            "threads": threads,
+        }
+
+
+ROWS: dict[str, Callable[[Speed], Record]] = {
+    "chats": lambda speed: speed.against_pytorch(CHATS, 2),
+    "long-chats": lambda speed: speed.against_pytorch(LONG_CHATS, 1),
+    "pairs": lambda speed: speed.against_pytorch(PAIRS, 3, peer_steps=2),
+    "task": Speed.task,
+    "text": Speed.text,
+    "lora": lambda speed: speed.against_pytorch(CHATS | LORA, 2),
+    "lora-unshared": lambda speed: speed.against_pytorch(UNSHARED | LORA, 2),
+    "lora-memory": Speed.memory,
+    "nf4": Speed.nf4,
+}
