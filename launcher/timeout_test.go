@@ -171,9 +171,9 @@ func TestAgentKillsRank(t *testing.T) {
 				}
 				var running sync.WaitGroup
 				running.Go(func() { a.launcher.during(func() { a.run(t.Context(), received, nil) }) })
-				time.Sleep(want - 1)
+				time.Sleep(want - time.Nanosecond)
 				early := r.killed.Load()
-				time.Sleep(1)
+				time.Sleep(time.Nanosecond)
 				if synctest.Wait(); early || !r.killed.Load() {
 					t.Errorf("killed early: %v; killed after %v: %v", early, want, r.killed.Load())
 				}
