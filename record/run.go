@@ -59,6 +59,9 @@ type Model struct {
 	Source     Value[string] `json:"source"`     // the directory, shape or name it came from
 	Parameters Value[int64]  `json:"parameters"` // a tied matrix counted once
 
+	// AdapterParameters is what a LoRA run trains; it is absent if all parameters are trained.
+	AdapterParameters int64 `json:"adapter_parameters,omitempty"`
+
 	// Weights is "loaded" or "fresh" (random); it is absent from older records.
 	Weights    string `json:"weights,omitempty"`
 	WeightsDir string `json:"weights_dir,omitempty"` // where loaded weights were read

@@ -63,11 +63,12 @@ func (r *registeredRank) smallestMemory(place train.Place) (autoplan.Memory, err
 
 // solve makes and prints the choice. It returns nil if the configuration stays as it is.
 func (r *registeredRank) solve(ctx context.Context, work train.Work, memory autoplan.Memory) (_ *record.Auto, slowPlan string, _ error) {
-	architecture, err := r.architecture(ctx, work)
+	cfg := *r.cfg
+	architecture, err := r.architecture(ctx, work, &cfg.Train)
 	if err != nil {
 		return nil, slowPlan, err
 	}
-	problem := autoplan.Problem{Config: *r.cfg, Free: r.spec.Free, Model: architecture, Hardware: r.hardwareProfile(), Memory: memory}
+	problem := autoplan.Problem{Config: cfg, Free: r.spec.Free, Model: architecture, Hardware: r.hardwareProfile(), Memory: memory}
 	defer debug.FreeOSMemory() // steps allocate nothing, so the search's garbage would stay resident
 	// A resumed run cannot change its precision, and a restarted one has already warned.
 	if r.spec.Advise && !work.Resuming && r.start.Attempt == 0 {

@@ -37,8 +37,12 @@ func (r *rank) modelUse() modelUse {
 	return modelUse{weights: r.resumeNeedsWeights() || !changeAllowed(r.cfg, "model") && (loads || hadWeights), renamed: true}
 }
 
-// resumeNeedsWeights reports whether the checkpoint lacks weights that the model has.
-func (r *rank) resumeNeedsWeights() bool { return false }
+// resumeNeedsWeights reports whether the checkpoint lacks weights that the model has: it
+// is a LoRA run's, whose base was not randomly initialized.
+func (r *rank) resumeNeedsWeights() bool {
+	from := &r.spec.Resume
+	return from.Adapter != nil && from.Origin != nil && from.Origin.Model.Weights == "loaded"
+}
 
 // pinModel sets the Hub commit for all nodes, so that a push to the repository gives neither
 // nodes nor attempts different files.
@@ -94,15 +98,16 @@ func (r *rank) keepOrigin(use modelUse) {
 	}
 }
 
-// architecture returns the shape to plan for. A resumed run has that of its checkpoint.
-func (r *rank) architecture(ctx context.Context, work train.Work) (model.Config, error) {
-	if work.Resuming {
+// architecture returns the shape to plan for, and sets s to plan a model that is an adapter.
+// A resumed run without adapters needs only its checkpoint.
+func (r *rank) architecture(ctx context.Context, work train.Work, s *train.Settings) (model.Config, error) {
+	if work.Resuming && !r.resumeNeedsWeights() {
 		return r.spec.Resume.Model, nil
 	}
 	name, err := fetch.Model(ctx, work.Model, work.Data.CacheDir, hub.Options{Revision: work.Revision, Log: r.logf})
 	if err != nil {
 		return model.Config{}, err
 	}
-	src, err := model.Resolve(hfcache.AtRevision(name, work.Revision))
+	src, err := s.ResolveModel(hfcache.AtRevision(name, work.Revision))
 	return src.Config, err
 }

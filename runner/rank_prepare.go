@@ -53,6 +53,9 @@ func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err erro
 		}
 	}()
 	work := train.Work{Model: r.cfg.Model, Data: r.cfg.Data, Train: r.cfg.Train, Resuming: r.spec.Resume.Step > 0}
+	if a := r.spec.Resume.Adapter; a != nil {
+		work.TokenRows = a.TokenRows
+	}
 	use := r.modelUse()
 	if err := r.pinModel(ctx, &work, use); err != nil {
 		return nil, err

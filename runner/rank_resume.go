@@ -43,6 +43,10 @@ func (r *rank) checkResumedModel(run *train.Run, use modelUse) error {
 	switch {
 	case !reflect.DeepEqual(from.Model, run.Model.Config):
 		return fmt.Errorf("model: its architecture differs from the config.json in %s; use the model that the checkpoint was trained from", from.Dir)
+	case !reflect.DeepEqual(from.Adapter, adapterState(run)):
+		return fmt.Errorf("train.lora: the trained tensors differ from those in %s; restore its rank and targets, or start a new run from its export", from.Dir)
+	case from.Adapter != nil && from.Origin != nil && !sameDigest(from.Origin.Model.WeightsDigest, r.rec.Model.WeightsDigest):
+		return fmt.Errorf("model: %s has other weights than the base on which the adapter in %s was trained; restore them, or start a new run", r.cfg.Model, from.Dir)
 	case from.Origin == nil && use.renamed: // nothing identifies the weights but their name
 		return compareSettings(r.cfg, from.Settings, from.Dir, inputKeys[1:]...)
 	case from.Origin != nil && !sameDigest(from.Origin.Model.WeightsDigest, r.rec.Model.WeightsDigest):
@@ -50,6 +54,16 @@ func (r *rank) checkResumedModel(run *train.Run, use modelUse) error {
 			r.cfg.Model, from.Settings["model"], from.Dir)
 	}
 	return nil
+}
+
+// adapterState returns nil for a run that trains all weights.
+func adapterState(run *train.Run) *trainstate.Adapter {
+	spec := run.Plan.Adapter
+	if spec == nil {
+		return nil
+	}
+	layout := fmt.Appendln(nil, spec.Tensors(run.Model.Config.Hidden), spec.EmbedRows, spec.HeadRows)
+	return &trainstate.Adapter{Layout: record.Hash(layout), TokenRows: run.TrainedTokens()}
 }
 
 // sameDigest treats all absent digests as equal, whatever the reason for their absence.

@@ -35,7 +35,7 @@ func (r *preparedRank) newSaver() *saver {
 		_, used = gpu.Needs(r.run.Plan)
 		limit = gpu.Host
 	}
-	used += trainstate.BytesPerParameter * r.run.Model.Config.NumParams() / int64(r.start.World)
+	used += trainstate.BytesPerParameter * r.run.TrainableParams() / int64(r.start.World)
 	s.async = used*int64(r.place.HostRanks) <= limit/10*8 // leave room for the rest of the machine
 	return s
 }
@@ -159,7 +159,7 @@ func (s *saver) save(sum train.Summary, async bool) error {
 
 func (s *saver) ranges() (all []trainstate.Range) {
 	for _, state := range trainstate.States {
-		for _, p := range s.run.Plan.Model.Params() {
+		for _, p := range s.run.Plan.Trainable() {
 			if first, n := s.run.Engine.Exclusive(p.Name); n > 0 {
 				all = append(all, trainstate.Range{Tensor: state + p.Name, First: first, Len: n})
 			}
@@ -190,6 +190,7 @@ func (s *saver) write(sum train.Summary, read stateReader, start time.Time, paus
 	}}
 	shard.TaskBefore, shard.ChatTemplateDigest = s.run.TaskBefore(), chatTemplateDigest(s.run)
 	shard.OnlyNewest, shard.Final = s.checkpoints == keepNewest, !sum.Interrupted && sum.Steps == s.run.Work.Train.StepsOver(s.run.Data.Train)
+	shard.Adapter = adapterState(s.run)
 	shard.Corrections, shard.HasStopTokens = s.run.Data.Corrections(), true
 	if sum.Evaluated == sum.Steps && sum.HeldOut.Targets > 0 && sum.Finite() {
 		shard.Metrics["eval_loss"] = sum.HeldOut.Loss

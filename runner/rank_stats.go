@@ -99,7 +99,7 @@ func (s *statsReporter) send() {
 		stats.HostMemory.Planned += r.run.Plan.PeerWindows(s.Workers / s.Nodes) // RSS counts them
 	}
 	if s.saver.staging != nil {
-		stats.HostMemory.Planned += trainstate.BytesPerParameter * r.run.Model.Config.NumParams() / int64(r.start.World)
+		stats.HostMemory.Planned += trainstate.BytesPerParameter * r.run.TrainableParams() / int64(r.start.World)
 	}
 	if s.gpuPeak > 0 {
 		stats.GPUMemory.Measured = record.Known(s.gpuPeak)

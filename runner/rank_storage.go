@@ -212,6 +212,7 @@ const (
 )
 
 func (s s3Bucket) checkSpace(run *train.Run) (retention, error) {
+	s.skipMergeUnlessFree(run, s.spec.FreeBytes-s.spec.ReservedBytes)
 	if need, free := run.DiskBytes(), s.spec.FreeBytes; need > free {
 		return keepNone, exit.WithCause(fmt.Errorf("run.storage_path: the exported model needs %s in the launcher's temporary directory until it is uploaded, but %s is free; set TMPDIR to a larger disk", text.Bytes(need), text.Bytes(free)), exit.CauseDiskFull)
 	}
@@ -219,23 +220,30 @@ func (s s3Bucket) checkSpace(run *train.Run) (retention, error) {
 }
 
 func (s sharedDir) checkSpace(run *train.Run) (_ retention, err error) {
-	need, free, reserved := run.DiskBytes(), s.spec.FreeBytes, s.spec.ReservedBytes
+	free, reserved := s.spec.FreeBytes, s.spec.ReservedBytes
 	if !s.spec.Cluster {
 		reserved = evictionReserve(s.cfg.Run.StoragePath)
-		free, err = record.FreeSpace(s.cfg.Run.StoragePath)
-		if err := cmp.Or(err, record.CheckSpace(s.cfg.Run.StoragePath, need)); err != nil {
+		if free, err = record.FreeSpace(s.cfg.Run.StoragePath); err != nil {
+			return keepNone, err
+		}
+	}
+	checkpoint := trainstate.BytesPerParameter * run.TrainableParams()
+	d := diskBudget{free: free + s.spec.Resume.OwnBytes, reserved: reserved, checkpoint: checkpoint}
+	s.skipMergeUnlessFree(run, d.free-reserved-int64(checkpointSlots(s.cfg.Run))*checkpoint)
+	need := run.DiskBytes()
+	if !s.spec.Cluster {
+		if err := record.CheckSpace(s.cfg.Run.StoragePath, need); err != nil {
 			return keepNone, err
 		}
 	} else if need > free {
 		return keepNone, exit.WithCause(fmt.Errorf("run.storage_path: the exported model needs %s, but %s on %s has %s free; free some space or choose another path",
 			text.Bytes(need), s.cfg.Run.StoragePath, s.spec.Launcher, text.Bytes(free)), exit.CauseDiskFull)
 	}
-	d := diskBudget{
-		free: free + s.spec.Resume.OwnBytes, reserved: reserved,
-		checkpoint: trainstate.BytesPerParameter * run.Model.Config.NumParams(), exports: need,
-	}
-	if s.spec.Resume.OwnBytes == 0 {
-		d.exports += need // an interrupted run's export stays until the final one
+	if d.exports = need; s.spec.Resume.OwnBytes == 0 { // an interrupted run's export stays until the final one
+		if run.Plan.Adapter != nil {
+			need = 4 * run.TrainableParams() // it is not merged
+		}
+		d.exports += need
 	}
 	keep, problem := d.fit(s.cfg.Run)
 	switch {
@@ -250,6 +258,28 @@ func (s sharedDir) checkSpace(run *train.Run) (_ retention, err error) {
 	return keep, nil
 }
 
+// skipMergeUnlessFree keeps a LoRA run from exporting a merged model for which free is too little.
+func (r *rank) skipMergeUnlessFree(run *train.Run, free int64) {
+	if lora, need := &run.Work.Train.LoRA, run.DiskBytes(); run.Plan.Adapter != nil && lora.Merge && need > free {
+		lora.Merge = false
+		r.printf("warning: only the adapter will be exported: with the merged model, the results need %s, and %s is free for them; merge later with gofsdp checkpoint export\n",
+			text.Bytes(need), text.Bytes(max(free, 0)))
+	}
+}
+
+// checkpointSlots returns the number of checkpoints that may exist at once.
+func checkpointSlots(run config.Run) int {
+	c := run.Checkpoint
+	if c.Every == "off" {
+		return 0
+	}
+	count := max(c.NumToKeep, 1) + 1 // the oldest is deleted only after the next is durable
+	if c.ScoreAttribute != "none" {
+		count++
+	}
+	return count
+}
+
 // diskBudget has the sizes, in bytes, that decide which checkpoints fit.
 type diskBudget struct {
 	free       int64 // including the run's existing checkpoints
@@ -262,10 +292,7 @@ type diskBudget struct {
 // Only every: auto leaves the reserve free, because an explicit interval would fail instead.
 func (d diskBudget) fit(run config.Run) (_ retention, problem string) {
 	c := run.Checkpoint
-	count := max(c.NumToKeep, 1) + 1 // the oldest is deleted only after the next is durable
-	if c.ScoreAttribute != "none" {
-		count++
-	}
+	count := checkpointSlots(run)
 	need, free, note := int64(count)*d.checkpoint+d.exports, d.free, ""
 	if c.Every == "auto" && d.reserved > 0 {
 		free, note = max(free-d.reserved, 0), " (less the 10% below which Kubernetes evicts pods)"

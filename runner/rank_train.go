@@ -32,7 +32,7 @@ func (r *preparedRank) train(ctx context.Context, peakFLOPS float64, saver *save
 	}
 	r.traceSteps()
 
-	flops := r.run.Model.Config.FLOPsPerToken(r.cfg.Data.SequenceLength)
+	flops := r.run.Plan.ModelFLOPs(1, 1)
 	console := &train.Console{Out: r.out, Terminal: r.spec.Terminal, FLOPsPerToken: flops, PeakFLOPS: peakFLOPS}
 	if r.start.Nodes > 1 || r.choice.GPUs != nil {
 		console.Transport, _ = r.rec.Figures.Transport.Get()
@@ -100,7 +100,7 @@ func (r *preparedRank) export(sum train.Summary, hasCheckpoint bool, err error) 
 			_, exportErr = r.session.Exchange(r.session.Context(), exportBarrier, nil)
 		}
 		if exportErr == nil {
-			where, exportErr = r.storage.describe([]exportDir{modelDir}), r.storage.export(modelDir, r.run.ExportTo)
+			where, exportErr = r.writeExports(err == nil && !sum.Interrupted)
 		}
 		if exportErr == nil { // reported at once, so that a later failure cannot restart a finished run
 			r.rec.ExportedStep, r.rec.Resumable = sum.Steps, err != nil || sum.Interrupted
@@ -123,6 +123,23 @@ func (r *preparedRank) export(sum train.Summary, hasCheckpoint bool, err error) 
 		r.printf("%s\n", where)
 	}
 	return err
+}
+
+// writeExports writes the model or, for a LoRA run, the adapter first. It returns a phrase that
+// says where they are. An unfinished run is not merged, because that may take longer than
+// it has left to stop.
+func (r *preparedRank) writeExports(finished bool) (where string, _ error) {
+	dirs := []exportDir{modelDir}
+	if r.run.Plan.Adapter != nil {
+		if err := r.storage.export(adapterDir, r.run.ExportAdapterTo); err != nil {
+			return "", err
+		}
+		merge, err := allGather(r.rank, "merge", finished && r.run.Work.Train.LoRA.Merge) // rank 0 has checked the disk
+		if dirs = exportDirs; err != nil || !merge[0] {
+			return r.storage.describe([]exportDir{adapterDir}), err
+		}
+	}
+	return r.storage.describe(dirs), r.storage.export(modelDir, r.run.ExportTo)
 }
 
 // assess generates the samples and evaluates the task, which are collective, and

@@ -7,9 +7,9 @@ import (
 	"encoding/json"
 	"errors"
 
-	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/adapter"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -32,12 +32,7 @@ func (r *Run) Start(place Place, dev device.Device) (err error) {
 	if r.Engine, err = r.flight.NewEngine(r.Plan, dev, comms); err != nil {
 		return err
 	}
-	if r.Resume != nil {
-		err = r.restore(fsdp.MasterWeights)
-	} else {
-		err = writeShards(r.Engine, r.weights, r.rowCopies, uint64(r.Work.Train.Seed), r.tick)
-	}
-	if err = errors.Join(err, r.closeWeights()); err != nil {
+	if err = errors.Join(r.setWeights(), r.closeWeights()); err != nil {
 		return err
 	}
 	if err := r.barrier(); err != nil {
@@ -49,6 +44,36 @@ func (r *Run) Start(place Place, dev device.Device) (err error) {
 	return r.restoreOptimizer()
 }
 
+// setWeights sets this rank's part of all weights. A checkpoint has only the trainable ones.
+func (r *Run) setWeights() error {
+	e, cfg, read := r.Engine, r.Model.Config, r.initialWeights()
+	if r.Plan.Adapter != nil {
+		if err := writeShards(e, cfg.Params(), read, r.tick); err != nil {
+			return err
+		}
+	}
+	if r.Resume != nil {
+		return r.restore(fsdp.MasterWeights)
+	}
+	if r.Plan.Adapter != nil {
+		tensors, err := r.initialAdapter()
+		if err != nil {
+			return err
+		}
+		return writeAdapter(e, tensors)
+	}
+	return writeShards(e, cfg.Params(), func(param string, first int, dst []float32) {
+		if read(param, first, dst); param == cfg.HeadName() {
+			r.rowCopies.apply(head{r.weights, cfg}, first, dst)
+		}
+	}, r.tick)
+}
+
+// initialWeights reads the model's files, which must be open, or makes fresh weights.
+func (r *Run) initialWeights() adapter.ReadFunc {
+	return weightsOrRandom(r.weights, r.Model.Config, uint64(r.Work.Train.Seed))
+}
+
 func (r *Run) tick() {
 	if r.progress != nil {
 		r.progress()
@@ -56,19 +81,18 @@ func (r *Run) tick() {
 }
 
 // ModelDigests identifies the architecture and the weights that Start will load;
-// weights is empty for a fresh model. It reads all weights, and must precede Start.
+// weights is empty for a fresh model. It reads all weights, and must precede Start. Of an
+// adapter, weights is the base's digest, which it verifies, and architecture covers the adapter.
 func (r *Run) ModelDigests(ctx context.Context) (architecture, weights string, err error) {
 	encoded, err := json.Marshal(r.Model.Config)
 	if err != nil || r.weights == nil {
 		return record.Hash(encoded), "", err
 	}
-	// A separate mapping keeps the other ranks' weights out of this one's memory during Start.
-	files, err := checkpoint.OpenWeights(r.Model.Dir, r.Model.Config)
-	if err != nil {
-		return "", "", err
+	if r.baseDigest, err = r.weights.Digest(ctx); err != nil || r.initial == nil {
+		return record.Hash(encoded), r.baseDigest, err
 	}
-	weights, err = files.Digest(ctx)
-	return record.Hash(encoded), weights, errors.Join(err, files.Close())
+	digest, err := r.initial.Digest()
+	return record.Hash(append(encoded, digest...)), r.baseDigest, cmp.Or(err, r.initial.CheckDigest(r.Model.Dir, r.baseDigest))
 }
 
 // TaskDigest identifies the rows of train.task, and is empty without a task.

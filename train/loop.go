@@ -16,7 +16,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/optstep"
 )
 
-
 // Reporter is told what happens. An error of it ends the run.
 type Reporter interface {
 	Step(StepReport) error

@@ -9,45 +9,67 @@ import (
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/adapter"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/safetensors"
 )
 
 // OpenModel resolves a model and opens its tokenizer and weights; each is nil if
 // the model has none. mode is auto, load or fresh, as in Settings.Weights. Unless
 // it is fresh, unusable weights are an error. The caller closes the weights.
+//
+// An adapter opens only as fresh, and gives its base's architecture and its own tokenizer.
 func OpenModel(name, mode string) (model.Source, *tokenizer.Tokenizer, *checkpoint.Weights, error) {
-	src, err := model.Resolve(name)
-	switch {
-	case err != nil:
-		return src, nil, nil, err
-	case mode != "fresh" && errors.Is(src.WeightsErr, hfcache.ErrCheckpoint):
-		return src, nil, nil, fmt.Errorf("model: %w", src.WeightsErr)
-	case mode != "fresh" && src.WeightsErr != nil:
-		return src, nil, nil, fmt.Errorf("%w"+hfcache.FreshHint, src.WeightsErr)
-	case mode == "load" && !src.HasWeights:
-		return src, nil, nil, fmt.Errorf("train.weights: load, but the model %s has no weights: choose a model with weights, or set it to fresh", name)
+	src, a, err := adapter.Resolve(name)
+	if a != nil && mode != "fresh" {
+		src, err = model.Resolve(name) // explains how to merge it
 	}
-	tok, weights, err := openFiles(src, src.HasWeights && mode != "fresh")
+	if err != nil {
+		return src, nil, nil, err
+	}
+	tok, weights, err := openFiles(src, a, mode)
 	return src, tok, weights, err
 }
 
-func openFiles(src model.Source, withWeights bool) (tok *tokenizer.Tokenizer, weights *checkpoint.Weights, err error) {
-	var tokErr error
-	if path := filepath.Join(src.Dir, hfcache.TokenizerFile); src.Dir != "" {
-		if _, err := os.Lstat(path); err == nil {
-			tok, tokErr = tokenizer.Load(path)
-		}
+// openFiles opens the tokenizer and weights of src, which is the base of a if that is not nil.
+func openFiles(src model.Source, a *adapter.Adapter, mode string) (tok *tokenizer.Tokenizer, weights *checkpoint.Weights, err error) {
+	switch {
+	case mode == "fresh":
+	case errors.Is(src.WeightsErr, hfcache.ErrCheckpoint), a != nil && src.WeightsErr != nil:
+		return nil, nil, fmt.Errorf("model: %w", src.WeightsErr)
+	case src.WeightsErr != nil:
+		return nil, nil, fmt.Errorf("%w"+hfcache.FreshHint, src.WeightsErr)
+	case mode == "load" && !src.HasWeights:
+		return nil, nil, fmt.Errorf("train.weights: load, but the model %s has no weights: choose a model with weights, or set it to fresh", src.Name)
 	}
-	if withWeights {
+	tok, tokErr := openTokenizer(src, a)
+	if src.HasWeights && mode != "fresh" {
 		weights, err = checkpoint.OpenWeights(src.Dir, src.Config)
 	}
 	if tokErr != nil && weights != nil {
 		return nil, nil, errors.Join(tokErr, weights.Close())
 	}
 	return tok, weights, errors.Join(tokErr, err)
+}
+
+// openTokenizer returns nil if the model has none.
+func openTokenizer(src model.Source, a *adapter.Adapter) (*tokenizer.Tokenizer, error) {
+	dir := tokenizerDir(src, a)
+	path := filepath.Join(dir, hfcache.TokenizerFile)
+	if _, err := os.Lstat(path); err != nil || dir == "" {
+		return nil, nil
+	}
+	return tokenizer.Load(path)
+}
+
+func tokenizerDir(src model.Source, a *adapter.Adapter) string {
+	if a == nil {
+		return src.Dir
+	}
+	return a.TokenizerDir(src)
 }
 
 // checkVocabulary returns an error if a text's largest token has no embedding.
@@ -64,6 +86,8 @@ func (r *Run) loadsWeights() bool { return r.Model.HasWeights && r.Work.Train.We
 // weightsOrigin tells the user where the initial weights come from.
 func (r *Run) weightsOrigin() string {
 	switch src := r.Model; {
+	case r.initial != nil:
+		return fmt.Sprintf("the adapter %s, on its base %s", r.initial.Dir, r.baseModel.Name)
 	case r.loadsWeights() && src.Revision != "":
 		return fmt.Sprintf("loaded from %s, revision %s", src.Name, src.Revision)
 	case r.loadsWeights():
@@ -81,9 +105,25 @@ func (r *Run) describeModel(m *record.Model) {
 	src := r.Model
 	m.Family, m.Source, m.Parameters = record.Known(src.Config.Family), record.Known(src.Name), record.Known(src.Config.NumParams())
 	m.Weights, m.Revision = "fresh", src.Revision
+	if r.Plan.Adapter != nil {
+		m.AdapterParameters = r.TrainableParams()
+	}
 	if r.loadsWeights() {
 		m.Weights, m.WeightsDir = "loaded", src.Dir
 	}
+}
+
+// TrainableParams counts the parameters that the run trains, and that its checkpoints hold.
+func (r *Run) TrainableParams() int64 { return adapter.TrainableParams(r.Plan.Adapter, r.Model.Config) }
+
+// newExport returns an export of the run, without its weights.
+func (r *Run) newExport() (checkpoint.Export, error) {
+	x := checkpoint.Export{Config: r.Model.Config}
+	if r.Work.Train.Export == "bf16" {
+		x.Type = safetensors.BF16
+	}
+	err := r.exportTokenizer(&x)
+	return x, err
 }
 
 // exportTokenizer selects the export's tokenizer files. Those of a model directory
@@ -99,7 +139,7 @@ func (r *Run) exportTokenizer(x *checkpoint.Export) (err error) {
 		x.StopTokens = append(x.StopTokens, r.Data.StopTokens()...)
 	}
 	if r.Work.Data.Tokenizer == data.TokenizerModel || tok == nil {
-		x.From = r.Model.Dir
+		x.From, x.Base = tokenizerDir(r.Model, r.initial), r.Model.Dir
 		return nil
 	}
 	if id, ok := tok.EndOfText(); ok {

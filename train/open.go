@@ -2,12 +2,15 @@ package train
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 
+	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/adapter"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -27,14 +30,14 @@ func OpenForUse(name, precision string, place Place, dev device.Device, shape fu
 }
 
 func (in Inference) open(shape func(*fsdp.Options, *tokenizer.Tokenizer) error) (m *Ready, err error) {
-	src, err := model.Resolve(in.Model)
+	src, a, err := adapter.Resolve(in.Model)
 	if err = cmp.Or(err, src.WeightsErr); err != nil {
 		return nil, err
 	}
 	if !src.HasWeights {
 		return nil, fmt.Errorf("the model %s has no weights: name a directory that has model.safetensors", in.Model)
 	}
-	tok, weights, err := openFiles(src, true)
+	tok, weights, err := openFiles(src, a, "load")
 	if err != nil {
 		return nil, err
 	}
@@ -43,6 +46,9 @@ func (in Inference) open(shape func(*fsdp.Options, *tokenizer.Tokenizer) error) 
 		return nil, fmt.Errorf("%s has no tokenizer.json", src.Dir)
 	}
 	o := fsdp.Options{Model: src.Config, Type: Settings{Precision: in.Precision}.Type()}
+	if a != nil {
+		o.Adapter = a.Spec
+	}
 	if err := shape(&o, tok); err != nil {
 		return nil, err
 	}
@@ -57,10 +63,25 @@ func (in Inference) open(shape func(*fsdp.Options, *tokenizer.Tokenizer) error) 
 	if err != nil {
 		return nil, err
 	}
-	if err := SetWeights(e, weights, 0); err != nil {
+	if err := loadSaved(e, src, weights, a); err != nil {
 		return nil, errors.Join(err, e.Close())
 	}
 	return &Ready{e, tok}, nil
+}
+
+// loadSaved fills an engine with a model's weights and, unless it is nil, the adapter a.
+// The adapter stays separate, because rounding a merge to bf16 loses much of it.
+func loadSaved(e *fsdp.Engine, src model.Source, weights *checkpoint.Weights, a *adapter.Adapter) error {
+	if a != nil {
+		tensors, err := a.Load()
+		if err = cmp.Or(err, a.VerifyBase(context.Background(), src.Dir, weights)); err == nil {
+			err = writeAdapter(e, tensors)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return SetWeights(e, weights, 0)
 }
 
 // Close frees the engine's memory. The device stays open.

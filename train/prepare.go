@@ -2,13 +2,12 @@ package train
 
 import (
 	"fmt"
-	"runtime"
-	"sync"
 
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/adapter"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -25,7 +24,7 @@ func (s Settings) Type() device.DType {
 func (s Settings) PlanOptions(cfg model.Config, seqLen int) fsdp.Options {
 	o := fsdp.Options{
 		Model: cfg, Type: s.Type(), Train: true, Eval: true, Seqs: s.Micro(seqLen), SeqLen: seqLen, HeadRows: s.HeadRows,
-		Recompute: fsdp.Recompute(s.Recompute), Optimizer: s.Optimizer, Seed: uint64(s.Seed),
+		Recompute: fsdp.Recompute(s.Recompute), Optimizer: s.Optimizer, Seed: uint64(s.Seed), Adapter: s.LoRA.spec(cfg),
 	}
 	if s.Task.enabled() {
 		o.Decoding = s.Task.decoding(min(seqLen, cfg.MaxPositions))
@@ -146,26 +145,27 @@ func CheckMemory(p *fsdp.Plan, info device.Info, ranks int) error {
 // SetWeights fills an engine from files, or where weights is nil with fresh
 // values from seed, on all cores.
 func SetWeights(e *fsdp.Engine, weights *checkpoint.Weights, seed uint64) error {
-	if err := writeShards(e, weights, nil, seed, func() {}); err != nil {
+	if err := writeShards(e, e.Plan.Model.Params(), weightsOrRandom(weights, e.Plan.Model, seed), func() {}); err != nil {
 		return err
 	}
 	return e.Refresh()
 }
 
-// writeShards sets this rank's master weights, without any collective.
-func writeShards(e *fsdp.Engine, weights *checkpoint.Weights, copies rowCopies, seed uint64, tick func()) error {
-	room := make([]float32, pieceLen)
-	for _, p := range e.Plan.Model.Params() {
+func weightsOrRandom(weights *checkpoint.Weights, cfg model.Config, seed uint64) adapter.ReadFunc {
+	if weights == nil {
+		return adapter.RandomWeights(cfg, seed)
+	}
+	return weights.Read
+}
+
+// writeShards sets this rank's part of the parameters piece by piece, without any collective.
+func writeShards(e *fsdp.Engine, params []model.Param, read adapter.ReadFunc, tick func()) error {
+	buffer := make([]float32, pieceLen)
+	for _, p := range params {
 		first, n := e.Owned(p.Name)
-		for end := first + n; first < end; first += len(room) {
-			values := room[:min(len(room), end-first)]
-			if weights != nil {
-				if weights.Read(p.Name, first, values); p.Name == e.Plan.Model.HeadName() {
-					copies.apply(head{weights, e.Plan.Model}, first, values)
-				}
-			} else {
-				initialize(&e.Plan.Model, p, seed, first, values)
-			}
+		for end := first + n; first < end; first += len(buffer) {
+			values := buffer[:min(len(buffer), end-first)]
+			read(p.Name, first, values)
 			tick()
 			if err := e.WriteOwned(p.Name, first, values); err != nil {
 				return err
@@ -177,14 +177,3 @@ func writeShards(e *fsdp.Engine, weights *checkpoint.Weights, copies rowCopies, 
 
 // pieceLen is the elements of a parameter that pass to or from an engine at once.
 const pieceLen = 1 << 20
-
-// initialize sets dst to a parameter's fresh values from element first on.
-func initialize(m *model.Config, p model.Param, seed uint64, first int, dst []float32) {
-	var wait sync.WaitGroup
-	cores := runtime.GOMAXPROCS(0)
-	each := (len(dst) + cores - 1) / cores
-	for at := 0; at < len(dst); at += each {
-		wait.Go(func() { m.InitParam(dst[at:min(at+each, len(dst))], p, seed, first+at) })
-	}
-	wait.Wait()
-}

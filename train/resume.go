@@ -1,8 +1,11 @@
 package train
 
 import (
+	"maps"
+
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/adapter"
 )
 
 // Resume is the state from which a run continues.
@@ -17,7 +20,7 @@ type Resume struct {
 func (r *Run) restore(states ...fsdp.State) error {
 	buffer := make([]float32, pieceLen)
 	for _, s := range states {
-		for _, p := range r.Plan.Model.Params() {
+		for _, p := range r.Plan.Trainable() {
 			if err := r.restoreTensor(s, p.Name, buffer); err != nil {
 				return err
 			}
@@ -79,11 +82,16 @@ func (r *Run) replayRounding() error {
 	return r.Engine.Update(fsdp.Hyper{Step: r.Resume.Summary.Steps})
 }
 
-// Companions returns the files that an export writes beside the weights, by name.
+// Companions returns the files that a checkpoint has beside its tensors, by name: those of an
+// export, and the configuration of a LoRA run's adapter.
 func (r *Run) Companions() (map[string][]byte, error) {
 	x := checkpoint.Export{Config: r.Model.Config}
 	if err := r.exportTokenizer(&x); err != nil {
 		return nil, err
 	}
-	return x.Companions()
+	files, err := x.Companions()
+	if spec := r.Plan.Adapter; spec != nil && err == nil {
+		maps.Copy(files, adapter.ConfigFiles(spec, r.base(), r.Model.Config))
+	}
+	return files, err
 }

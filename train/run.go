@@ -14,7 +14,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/record"
-	"github.com/gofsdp/gofsdp/safetensors"
 	"github.com/gofsdp/gofsdp/train/internal/task"
 )
 
@@ -30,6 +29,8 @@ type Work struct {
 	DataIndex []byte
 	// Resuming announces Run.Resume, so that the model's own weights are not reported as loaded.
 	Resuming bool
+	// TokenRows is the Run.TrainedTokens of the LoRA run that is resumed.
+	TokenRows []int32
 }
 
 // Place is which of a run's ranks this process is. The zero value is the only
@@ -87,6 +88,7 @@ type Run struct {
 
 	weights   *checkpoint.Weights // nil: fresh ones
 	rowCopies rowCopies           // applied to weights as they load
+	adapterRun
 
 	task       *task.Task // nil: none
 	taskBefore *task.Outcome
@@ -123,16 +125,23 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	if log == nil {
 		log = func(string, ...any) {}
 	}
-	src, tok, weights, err := OpenModel(hfcache.AtRevision(w.Model, w.Revision), w.Train.Weights)
+	base, initial, err := w.Train.resolveModel(hfcache.AtRevision(w.Model, w.Revision))
 	if err != nil {
 		return nil, err
 	}
-	src.Name = w.Model
+	tok, weights, err := openFiles(base, initial, w.Train.Weights)
+	if err != nil {
+		return nil, err
+	}
+	src := base
+	if src.Name = w.Model; initial != nil {
+		src.Revision = w.Revision
+	}
 	random := w.Data.Random()
 	if random {
 		w.Data.Tokenizer = data.TokenizerModel // only samples and the export use it
 	}
-	r = &Run{Work: w, Model: src, info: info, weights: weights}
+	r = &Run{Work: w, Model: src, info: info, weights: weights, adapterRun: adapterRun{initial: initial, baseModel: base}}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, r.Close())
@@ -179,7 +188,7 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	}
 	r.checkStopTokens(log)
 	r.reportSteps(log)
-	return r, nil
+	return r, r.planAdapter(place, log)
 }
 
 // checkPrompts finds the samples' prompts that could not be continued.
@@ -234,17 +243,23 @@ func (r *Run) Generate(ctx context.Context, prompt string, emit func([]byte)) er
 	return generate(ctx, r.Engine, tok, ids, r.Data.StopTokens(), r.Work.Train.Sample, uint64(r.Work.Train.Seed), emit)
 }
 
-// DiskBytes is what the run's directory will need at the least: the weights.
+// DiskBytes is what the run's directory will need at the least: the exports.
 func (r *Run) DiskBytes() int64 {
-	size := int64(4)
+	size, total := int64(4), int64(1<<20)
 	if r.Work.Train.Export == "bf16" {
 		size = 2
 	}
-	return size*r.Model.Config.NumParams() + 1<<20
+	if r.Plan.Adapter != nil {
+		total += 4 * r.TrainableParams()
+	}
+	if r.Plan.Adapter == nil || r.Work.Train.LoRA.Merge {
+		total += size * r.Model.Config.NumParams()
+	}
+	return total
 }
 
-// Export writes the model as a Hugging Face directory. It is collective: rank 0
-// writes, and every rank returns once all is written.
+// Export writes the model, with any adapter merged, as a Hugging Face directory. It is
+// collective: rank 0 writes, and every rank returns once all is written.
 func (r *Run) Export(dir string) error {
 	return r.export(func(x checkpoint.Export) error { return checkpoint.WriteHuggingFace(dir, x) })
 }
@@ -256,6 +271,9 @@ func (r *Run) ExportTo(create func(name string) (io.WriteCloser, error)) error {
 }
 
 func (r *Run) export(write func(checkpoint.Export) error) error {
+	if r.Plan.Adapter != nil {
+		return r.exportMerged(write)
+	}
 	if r.Plan.Rank != 0 {
 		for u := range r.Plan.Units {
 			if err := r.whole(u); err != nil {
@@ -264,13 +282,11 @@ func (r *Run) export(write func(checkpoint.Export) error) error {
 		}
 		return r.barrier()
 	}
-	x := checkpoint.Export{Config: r.Model.Config, Weight: r.wholeWeights()}
-	if r.Work.Train.Export == "bf16" {
-		x.Type = safetensors.BF16
-	}
-	if err := r.exportTokenizer(&x); err != nil {
+	x, err := r.newExport()
+	if err != nil {
 		return err
 	}
+	x.Weight = r.wholeWeights()
 	if err := write(x); err != nil {
 		return err
 	}
@@ -324,8 +340,12 @@ func (r *Run) Outline() string {
 	if p.Mesh.Size() > 1 {
 		of = " per rank"
 	}
-	return fmt.Sprintf("%s parameters in %s, %s of %d × %d tokens, %s of memory%s, %s",
-		count(float64(p.Model.NumParams())), s.Precision, Number(steps, "step"), s.Batch, p.SeqLen, Bytes(p.Bytes()), of, r.place())
+	adapters := ""
+	if p.Adapter != nil {
+		adapters = fmt.Sprintf(" (%s in adapters%s)", count(float64(r.TrainableParams())), map[bool]string{true: ", on an NF4 base"}[p.Adapter.NF4])
+	}
+	return fmt.Sprintf("%s parameters%s in %s, %s of %d × %d tokens, %s of memory%s, %s",
+		count(float64(p.Model.NumParams())), adapters, s.Precision, Number(steps, "step"), s.Batch, p.SeqLen, Bytes(p.Bytes()), of, r.place())
 }
 
 func (r *Run) place() string {

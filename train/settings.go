@@ -25,6 +25,8 @@ type Settings struct {
 
 	Optimizer fsdp.Optimizer `yaml:"optimizer" help:"AdamW hyperparameters."`
 
+	LoRA LoRA `yaml:"lora" help:"Train low-rank adapters instead of all weights (LoRA, QLoRA)."`
+
 	Weights   string `yaml:"weights" default:"auto" enum:"auto,load,fresh" help:"Initial weights: the model's pretrained weights, or fresh (random, from the seed). auto uses pretrained weights if the model has them."`
 	Seed      int64  `yaml:"seed" default:"0" help:"Seed for weight initialization, stochastic rounding and text sampling."`
 	EvalFirst bool   `yaml:"eval_first" default:"false" help:"Also evaluate on all held-out data before step 1, so that the report can compare the final loss with the initial one."`
@@ -51,7 +53,7 @@ type Sample struct {
 // Check returns what is wrong with values that are right by themselves. Each
 // error begins with its key.
 func (s Settings) Check() []error {
-	var errs []error
+	errs := s.LoRA.check()
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 	if s.MicroBatch > 0 && s.Batch%s.MicroBatch != 0 {
 		bad("train.micro_batch: %d does not divide train.batch (%d)", s.MicroBatch, s.Batch)

@@ -1,9 +1,12 @@
 package train
 
 import (
+	"maps"
 	"slices"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/checkpoint"
+	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -61,7 +64,7 @@ func (r *Run) checkStopTokens(log func(string, ...any)) {
 		return
 	}
 	h, tok := head{r.weights, r.Model.Config}, r.Data.Tokenizer
-	untrained := slices.DeleteFunc(slices.Clone(r.Data.StopTokens()), func(id int32) bool { return !h.untrained(id) })
+	untrained := slices.DeleteFunc(slices.Clone(r.Data.StopTokens()), func(id int32) bool { return !h.untrained(id) || r.hasTrainedRow(id) })
 	for source := range int32(min(tok.VocabSize(), h.config.Vocab)) {
 		if len(untrained) == 0 || !tok.IsStop(source) || h.untrained(source) {
 			continue
@@ -71,10 +74,51 @@ func (r *Run) checkStopTokens(log func(string, ...any)) {
 			if r.Work.Train.InitStopTokens {
 				r.rowCopies[id] = source
 				log("weights: %s is untrained, so it starts from the LM head's row of %s", tok.TokenBytes(id), tok.TokenBytes(source))
-			} else {
+			} else if r.Plan.Adapter == nil { // a LoRA run trains the row
 				log("warning: the model was not pretrained on %s, which ends the replies, so it may not learn to stop reliably; set train.init_stop_tokens to true", tok.TokenBytes(id))
 			}
 		}
 		return
 	}
+}
+
+// hasTrainedRow reports whether the adapter that the run continues has a token's row of the LM head.
+func (r *Run) hasTrainedRow(id int32) bool {
+	if r.initial == nil {
+		return false
+	}
+	return slices.Contains(r.initial.Spec.HeadRows, id) || r.Model.Config.Tied && slices.Contains(r.initial.Spec.EmbedRows, id)
+}
+
+// tokenScanPacks bounds the search for the special tokens of the training data.
+const tokenScanPacks = 1024
+
+// untrainedSpecialTokens returns, in order, the tokens whose rows a LoRA run must train:
+// none if the base knows the tokens that end the replies, and otherwise the data's untrained
+// special tokens. Adapters alone cannot raise one of several equal rows above the others.
+func (r *Run) untrainedSpecialTokens(log func(string, ...any)) []int32 {
+	h, tok := head{r.weights, r.Model.Config}, r.Data.Tokenizer
+	if r.weights == nil || !slices.ContainsFunc(r.Data.StopTokens(), h.untrained) {
+		return nil
+	}
+	used := map[int32]bool{}
+	for _, id := range r.Data.StopTokens() {
+		used[id] = true
+	}
+	pack := data.NewPack(r.Data.Train.Length())
+	for i := range min(r.Data.Train.Packs(), tokenScanPacks) {
+		r.Data.Train.Read(0, i, pack)
+		for _, id := range pack.IDs {
+			used[id] = true
+		}
+	}
+	var ids []int32
+	var names []string
+	for _, id := range slices.Sorted(maps.Keys(used)) {
+		if (tok.Special(id) || slices.Contains(r.Data.StopTokens(), id)) && h.untrained(id) {
+			ids, names = append(ids, id), append(names, string(tok.TokenBytes(id)))
+		}
+	}
+	log("weights: the base was not pretrained on %s, so their rows are trained too", strings.Join(names, ", "))
+	return ids
 }

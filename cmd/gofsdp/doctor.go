@@ -18,7 +18,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/remote/hub"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
-	"github.com/gofsdp/gofsdp/model"
 )
 
 type doctorCommand struct {
@@ -125,7 +124,8 @@ func (c *doctorCommand) needs(cfg *config.Config, sources map[string]config.Sour
 // needsOf returns what a configuration asks of this machine for the ranks that
 // are started here, on its CPU or a GPU each of those that were found.
 func needsOf(cfg *config.Config, sources map[string]config.Source, onGPUs bool, found cuda.Report) (n doctor.Needs, err error) {
-	src, err := model.Resolve(cfg.Model)
+	cfg = new(*cfg)
+	src, err := cfg.Train.ResolveModel(cfg.Model)
 	if err != nil {
 		return n, err
 	}

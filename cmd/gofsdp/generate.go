@@ -18,7 +18,7 @@ import (
 
 // modelFlags are the flags that eval and generate share.
 type modelFlags struct {
-	Model     string `arg:"" help:"Directory with weights, such as runs/quickstart-0001/model, or a Hub name or s3:// URI, which is downloaded if necessary."`
+	Model     string `arg:"" help:"Directory with weights or an adapter, such as runs/quickstart-0001/model, or a Hub name or s3:// URI, which is downloaded if necessary."`
 	Precision string `default:"f32" enum:"f32,bf16" help:"Compute precision: f32 or bf16."`
 	Threads   int    `default:"0" help:"CPU threads; 0 uses all cores."`
 	Device    string `default:"auto" enum:"auto,cpu,cuda,sim" help:"Device: auto, cpu, cuda or sim (see scaling.device)."`

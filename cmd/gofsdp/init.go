@@ -20,6 +20,7 @@ type initCommand struct {
 	Model        string   `placeholder:"MODEL" help:"Model to fine-tune: a Hub name or a directory. With --data, init measures both and writes a short configuration for them."`
 	Data         []string `sep:"none" placeholder:"PATH" help:"Training file, directory, glob or URI; may be repeated."`
 	ChatTemplate string   `placeholder:"SOURCE" help:"Jinja file, or a model whose chat template to use (default: the model's own, or else that of its instruct version)."`
+	LoRA         bool     `name:"lora" help:"Train LoRA adapters instead of all weights, which needs far less memory."`
 	dataFlags
 }
 
@@ -30,7 +31,7 @@ func (c *initCommand) Run(a *app) error {
 			return exit.User(err)
 		}
 	}
-	if c.Model != "" || c.Data != nil || c.ChatTemplate != "" || c.Set != nil || c.Format != data.FormatAuto {
+	if c.Model != "" || c.Data != nil || c.ChatTemplate != "" || c.LoRA || c.Set != nil || c.Format != data.FormatAuto {
 		return c.writeStarter(a)
 	}
 	if err := c.write(a, autoplan.Template()); err != nil || c.File == "-" {
@@ -55,6 +56,11 @@ func (c *initCommand) writeStarter(a *app) error {
 	cfg, err := starter.New(a.ctx, c.Model, reading, a.notef)
 	if err != nil {
 		return err
+	}
+	if c.LoRA {
+		if err := cfg.UseLoRA(); err != nil {
+			return err
+		}
 	}
 	if err := c.write(a, cfg.YAML()); err != nil {
 		return err

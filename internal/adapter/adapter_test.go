@@ -2,7 +2,6 @@ package adapter
 
 import (
 	"encoding/json"
-	"io"
 	"maps"
 	"math"
 	"math/rand/v2"
@@ -150,6 +149,7 @@ func TestConfigFields(t *testing.T) {
 		`{"new_field": 0}`:                          "new_field",
 		`{"init_lora_weights": "pissa"}`:            "init_lora_weights",
 		`{"r": "2"}`:                                `r: "2" is not an integer`,
+		`{"alpha_pattern": {"q_proj": null}}`:       `alpha_pattern: "q_proj" is null`,
 		`{"r": 0}`:                                  "r: 0 is below",
 		`{"rank_pattern": {"(?<=x)q_proj": 2}}`:     "rank_pattern: the expression",
 		`{"rank_pattern": {"q_proj": 1e30}}`:        "rank_pattern",
@@ -241,7 +241,7 @@ func TestLocateBase(t *testing.T) {
 	}
 }
 
-func TestOpenBaseVerifiesTheDigest(t *testing.T) {
+func TestVerifyBase(t *testing.T) {
 	root := t.TempDir()
 	base, other := writeBase(t, filepath.Join(root, "base"), 1), writeBase(t, filepath.Join(root, "other"), 2)
 	weights, err := checkpoint.OpenWeights(base, shape)
@@ -253,11 +253,10 @@ func TestOpenBaseVerifiesTheDigest(t *testing.T) {
 	open := func() error {
 		src, a, err := Resolve(dir)
 		must(t, err)
-		var w io.Closer
-		if w, err = a.OpenBase(t.Context(), src); err != nil {
-			return err
-		}
-		return w.Close()
+		w, err := checkpoint.OpenWeights(src.Dir, shape)
+		must(t, err)
+		defer w.Close()
+		return a.VerifyBase(t.Context(), src.Dir, w)
 	}
 	must(t, open())
 	must(t, os.Rename(filepath.Join(other, hfcache.WeightsFile), filepath.Join(base, hfcache.WeightsFile)))

@@ -3,7 +3,6 @@ package adapter
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"path/filepath"
 	"regexp"
@@ -168,20 +167,13 @@ func (f *Folder) CheckDigest(dir, digest string) error {
 		dir, f.Dir, digest, f.Base.Digest, hfcache.AdapterConfigFile)
 }
 
-// OpenBase opens the weights of the base src, and verifies them if the adapter records their digest.
-func (f *Folder) OpenBase(ctx context.Context, src model.Source) (*checkpoint.Weights, error) {
-	if src.WeightsErr != nil {
-		return nil, src.WeightsErr
-	}
-	weights, err := checkpoint.OpenWeights(src.Dir, src.Config)
-	if err != nil || f.Base.Digest == "" {
-		return weights, err
+// VerifyBase is CheckDigest for open weights. It reads them only if the adapter records a digest.
+func (f *Folder) VerifyBase(ctx context.Context, dir string, weights *checkpoint.Weights) error {
+	if f.Base.Digest == "" {
+		return nil
 	}
 	digest, err := weights.Digest(ctx)
-	if err = cmp.Or(err, f.CheckDigest(src.Dir, digest)); err != nil {
-		return nil, errors.Join(err, weights.Close())
-	}
-	return weights, nil
+	return cmp.Or(err, f.CheckDigest(dir, digest))
 }
 
 // TokenizerDir returns the directory with the tokenizer that the adapter was trained with:

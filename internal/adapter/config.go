@@ -206,18 +206,21 @@ type pattern struct {
 }
 
 func (p *patterns) UnmarshalJSON(value []byte) error {
-	var values map[string]float64
+	var values map[string]*float64
 	if err := json.Unmarshal(value, &values); err != nil {
 		return err
 	}
 	d := json.NewDecoder(bytes.NewReader(value))
 	for token, err := d.Token(); err == nil; token, err = d.Token() {
 		if key, ok := token.(string); ok { // all values are numbers
+			if values[key] == nil {
+				return fmt.Errorf("%q is null; give it a number, or remove it", key)
+			}
 			expression, err := regexp.Compile(`^(.*\.)?(` + key + `)$`)
 			if err != nil {
 				return fmt.Errorf("the expression %q is not supported; list the modules by name", key)
 			}
-			*p = append(*p, pattern{expression, values[key]})
+			*p = append(*p, pattern{expression, *values[key]})
 		}
 	}
 	return nil

@@ -1,9 +1,11 @@
 package adapter
 
 import (
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -81,6 +83,9 @@ func OpenFolder(dir string) (*Folder, error) {
 	f.Base.Name, f.Base.Revision = c.base, c.revision
 	return f, nil
 }
+
+// Rank returns r, which patterns may override.
+func (f *Folder) Rank() int { return f.config.rank }
 
 // Alpha returns lora_alpha as it is written.
 func (f *Folder) Alpha() float64 { return f.config.alpha }
@@ -187,6 +192,19 @@ func isTiedCopy(file *safetensors.File, name string) bool {
 	head, _ := file.Tensor(name)
 	embed, ok := file.Tensor(tensorPrefix + lora.EmbedRowsName)
 	return name == tensorPrefix+lora.HeadRowsName && ok && slices.Equal(head.Data, embed.Data)
+}
+
+// Digest identifies the adapter's modules and tensors.
+func (a *Adapter) Digest() (string, error) {
+	file, err := os.Open(filepath.Join(a.Dir, hfcache.AdapterWeightsFile))
+	if err != nil {
+		return "", err
+	}
+	defer file.Close()
+	h := sha256.New()
+	fmt.Fprintln(h, *a.Spec)
+	_, err = io.Copy(h, file)
+	return fmt.Sprintf("%x", h.Sum(nil)), err
 }
 
 // Load reads all of the adapter's tensors.

@@ -54,8 +54,11 @@ func NewSpec(cfg model.Config, rank int, alpha float64, targets []string) *lora.
 	return spec
 }
 
-// NumParams counts the trainable parameters.
-func NumParams(spec *lora.Spec, cfg model.Config) (n int64) {
+// TrainableParams counts the parameters of spec or, if that is nil, of the whole model.
+func TrainableParams(spec *lora.Spec, cfg model.Config) (n int64) {
+	if spec == nil {
+		return cfg.NumParams()
+	}
 	for _, t := range spec.Tensors(cfg.Hidden) {
 		n += int64(t.Len())
 	}

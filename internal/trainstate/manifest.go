@@ -67,8 +67,17 @@ type Manifest struct {
 	// Origin identifies the model that the run started from. Earlier releases did not save it.
 	Origin *Origin `json:"origin,omitempty"`
 
+	// Adapter is set in a LoRA run, whose checkpoints hold only the adapter's tensors.
+	Adapter *Adapter `json:"adapter,omitempty"`
+
 	// Auto is what strategy: auto chose; a resume on the same mesh keeps it.
 	Auto *record.Auto `json:"auto,omitempty"`
+}
+
+// Adapter identifies the tensors of a LoRA run. Origin identifies its base.
+type Adapter struct {
+	Layout    string  `json:"layout"`               // a digest of the tensors' names and shapes
+	TokenRows []int32 `json:"token_rows,omitempty"` // tokens that the run found untrained
 }
 
 // Origin is the part of run.json that lets a resume recognize its inputs under other names.

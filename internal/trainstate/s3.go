@@ -86,4 +86,3 @@ func exportToS3(ctx context.Context, uri string, x checkpoint.Export) error {
 type keepOpen struct{ io.Writer }
 
 func (keepOpen) Close() error { return nil }
-

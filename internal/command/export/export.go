@@ -3,6 +3,7 @@
 package export
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -160,15 +161,17 @@ func writeMerged(ctx context.Context, out string, f *adapter.Folder, x adapter.E
 		base = adapter.RandomWeights(x.Model.Config, *seed)
 	} else {
 		src, err := resolveBase(ctx, f, hub.Options{Weights: true, Log: o.Log})
-		if err != nil {
+		if err = cmp.Or(err, src.WeightsErr); err != nil {
 			return err
 		}
-		src.Config = x.Model.Config // the weights must have the trained architecture
-		weights, err := f.OpenBase(ctx, src)
+		weights, err := checkpoint.OpenWeights(src.Dir, x.Model.Config)
 		if err != nil {
 			return err
 		}
 		defer weights.Close()
+		if err := f.VerifyBase(ctx, src.Dir, weights); err != nil {
+			return err
+		}
 		base = weights.Read
 	}
 	merged := adapter.Merge(base, x.Model.Config, x.Spec, x.Tensors)

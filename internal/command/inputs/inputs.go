@@ -14,6 +14,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/adapter"
 	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
@@ -56,6 +57,7 @@ func List(cfg *config.Config, dir string) []Input {
 	}
 	if _, builtin := model.Builtin(cfg.Model); !builtin && (!hfcache.IsHubName(cfg.Model) || exists(dir, cfg.Model)) {
 		add(Input{Key: "model", Path: cfg.Model, Kind: Model})
+		add(Input{Key: "model", Path: localBase(cfg.Model, dir), Kind: Model})
 	}
 	if !cfg.Data.Random() {
 		addDataset("data.path", cfg.Data.Path, cfg.Data)
@@ -71,6 +73,34 @@ func List(cfg *config.Config, dir string) []Input {
 	}
 	add(Input{Key: "run.checkpoint.resume_from", Path: cfg.Run.Checkpoint.ResumeFrom, Kind: Checkpoint})
 	return list
+}
+
+// BaseOf returns the base of an adapter, or "" if name is no adapter or its base is unknown.
+func BaseOf(name string) (base string) {
+	if dir := adapter.Find(name); dir != "" {
+		if f, err := adapter.OpenFolder(dir); err == nil {
+			base, _, _ = f.LocateBase()
+		}
+	}
+	return base
+}
+
+// localBase returns the directory of an adapter's base, relative to dir if it is below that,
+// or "" if there is none.
+func localBase(name, dir string) string {
+	if !filepath.IsAbs(name) {
+		name = filepath.Join(dir, name)
+	}
+	base := BaseOf(name)
+	if base == "" || !hfcache.Exists(base) {
+		return ""
+	}
+	root, _ := filepath.Abs(dir)
+	base, _ = filepath.Abs(base)
+	if relative, err := filepath.Rel(root, base); err == nil && filepath.IsLocal(relative) {
+		return relative
+	}
+	return base
 }
 
 // Upload returns the paths in dir that the config's relative inputs need, for
@@ -125,7 +155,7 @@ func (in Input) Reads(name string) bool {
 		return in.includes(path.Base(name))
 	case in.Kind == Model:
 		isWeights := name == hfcache.IndexFile || path.Dir(name) == "." && path.Ext(name) == ".safetensors"
-		return isWeights || slices.Contains(metadataFiles, name)
+		return isWeights || slices.Contains(metadataFiles, name) || slices.Contains(hfcache.AdapterFiles, name)
 	}
 	return in.Kind == Checkpoint
 }

@@ -22,6 +22,10 @@ type jsonReport struct {
 	Available    int64         `json:"memory_available_bytes,omitempty"`
 	Fits         *bool         `json:"fits"` // nil if the memory size is unknown
 
+	Trainable    int64         `json:"trainable_parameters"`
+	Download     int64         `json:"download_bytes,omitempty"` // of the weights, on each node
+	Alternatives []alternative `json:"alternatives,omitempty"`   // if the run does not fit
+
 	Hardware  *hardware.Profile `json:"hardware,omitempty"`
 	Predicted []prediction      `json:"predicted,omitempty"`
 }
@@ -32,6 +36,7 @@ func (r *Report) WriteJSON(out io.Writer) error {
 	report := jsonReport{
 		Model: r.name, Parameters: p.Model.NumParams(), Device: r.device.Kind, Mesh: p.Mesh.String(), Strategy: p.Strategy,
 		MicroBatch: p.Seqs, MicroBatches: p.MicroBatches, Needed: memory.need, Available: memory.limit, Predicted: r.predictions,
+		Trainable: r.trainable(), Download: r.download, Alternatives: r.alternatives,
 	}
 	if memory.limit > 0 {
 		fits := r.Err() == nil

@@ -18,7 +18,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/remote/hub"
 	"github.com/gofsdp/gofsdp/internal/text"
-	"github.com/gofsdp/gofsdp/model"
 )
 
 // Report describes one rank's plan and the memory that it must fit in.
@@ -29,6 +28,9 @@ type Report struct {
 	device  backend.Choice
 	budgets []budget // the device's memory first
 	notes   []string
+
+	download     int64         // bytes of weights that each node downloads
+	alternatives []alternative // if the run does not fit
 
 	problem     autoplan.Problem
 	unset       predict.Setting
@@ -60,7 +62,8 @@ func New(ctx context.Context, cfg *config.Config, sources map[string]config.Sour
 	if err != nil {
 		return nil, err
 	}
-	src, err := model.Resolve(name)
+	planned := *cfg
+	src, err := planned.Train.ResolveModel(name)
 	if err != nil {
 		return nil, exit.User(err)
 	}
@@ -71,16 +74,22 @@ func New(ctx context.Context, cfg *config.Config, sources map[string]config.Sour
 		return nil, err
 	}
 	r := &Report{cfg: cfg, name: cfg.Model, unset: autoplan.Unset(*cfg, sources)}
-	r.problem = autoplan.Problem{Config: *cfg, Free: autoplan.Free(*cfg, sources), Model: src.Config}
+	r.problem = autoplan.Problem{Config: planned, Free: autoplan.Free(*cfg, sources), Model: src.Config}
 	if err := r.setTarget(memory); err != nil {
 		return nil, err
 	}
-	r.problem.Config = autoplan.Resolve(*cfg, r.device.GPUs != nil, nil)
+	r.problem.Config = autoplan.Resolve(planned, r.device.GPUs != nil, nil)
 	r.cfg = &r.problem.Config
 	if err := r.choosePlan(); err != nil {
 		return nil, exit.User(err)
 	}
-	return r, exit.User(r.setNeeds())
+	if err := r.setNeeds(); err != nil {
+		return r, exit.User(err)
+	}
+	if r.noteDownload(src); r.exceeded() != nil {
+		r.findAlternatives()
+	}
+	return r, nil
 }
 
 // SpeedWarning names the keys to set for a much faster plan, or returns "".
@@ -114,13 +123,21 @@ func (r *Report) setNeeds() error {
 
 // Err returns a usage error if the run is known not to fit.
 func (r *Report) Err() error {
+	err := r.exceeded()
+	if n := len(r.alternatives); err != nil && n > 0 && r.alternatives[n-1].Fits {
+		err = fmt.Errorf("%w; %v", err, r.alternatives[n-1])
+	}
+	return exit.User(err)
+}
+
+func (r *Report) exceeded() error {
 	fix := "lower train.micro_batch, set train.recompute=block, or shard over more GPUs or nodes"
 	if r.problem.Free.Has(predict.MicroBatch) && r.problem.Free.Has(predict.Recompute) {
 		fix = "shard over more GPUs or nodes, lower data.sequence_length or, on GPUs, set scaling.sharding.offload"
 	}
 	for _, b := range r.budgets {
 		if b.exceeded() {
-			return exit.User(fmt.Errorf("the run does not fit: it needs %v; %s", b, fix))
+			return fmt.Errorf("the run does not fit: it needs %v; %s", b, fix)
 		}
 		fix = "offload less (scaling.sharding.offload) or use more nodes"
 	}

@@ -43,6 +43,9 @@ func (r *Report) writeVerdict(w io.Writer) {
 	for _, b := range r.budgets[1:] {
 		fmt.Fprintf(w, "Host: %v\n", b)
 	}
+	for _, a := range r.alternatives {
+		fmt.Fprintln(w, a)
+	}
 	for _, note := range r.notes {
 		fmt.Fprintln(w, note)
 	}
@@ -53,11 +56,15 @@ func (r *Report) microBatches() int { return r.cfg.Train.Batch / r.plan.Seqs / r
 func (r *Report) writeRun(w io.Writer) {
 	p, m, s := r.plan, r.plan.Model, r.cfg.Scaling
 	fmt.Fprintf(w, "\n%s (%s): %d parameters, %s, %s\n", r.name, m.Family, m.NumParams(), text.Count(m.Layers, "layer"), r.cfg.Train.Precision)
+	if p.Adapter != nil {
+		base := map[bool]string{false: r.cfg.Train.Precision, true: "NF4"}[p.Adapter.NF4]
+		fmt.Fprintf(w, "LoRA: %d trainable parameters at rank %d, on a frozen base in %s\n", r.trainable(), r.cfg.Train.LoRA.Rank, base)
+	}
 	if s.Workers > 1 {
 		fmt.Fprintf(w, "%d ranks on %s, mesh %v, %s\n", s.Workers, text.Count(s.Nodes, "node"), p.Mesh, p.Strategy)
 	}
 	fmt.Fprintf(w, "batch: %s of %d tokens, as %s of %d per rank; %.4g GFLOP per token\n",
-		text.Count(r.cfg.Train.Batch, "sequence"), p.SeqLen, text.Count(r.microBatches(), "micro-batch"), p.Seqs, m.FLOPsPerToken(p.SeqLen)/1e9)
+		text.Count(r.cfg.Train.Batch, "sequence"), p.SeqLen, text.Count(r.microBatches(), "micro-batch"), p.Seqs, p.ModelFLOPs(1, 1)/1e9)
 }
 
 func (r *Report) writeMemory(w io.Writer) {
@@ -85,7 +92,7 @@ func (r *Report) writeMemory(w io.Writer) {
 	}
 	row(r.device.HostOverhead(s), "overhead: process (host, estimate)")
 	if r.cfg.Run.Checkpoint.Every != "off" {
-		row(trainstate.BytesPerParameter*r.plan.Model.NumParams()/int64(s.Workers), "checkpoint staging (host, only if it fits)")
+		row(trainstate.BytesPerParameter*r.trainable()/int64(s.Workers), "checkpoint staging (host, only if it fits)")
 	}
 	if peers := r.plan.PeerWindows(r.ranksPerNode()); peers > 0 && r.device.GPUs == nil && backend.SharesMemory(s.Transport) {
 		row(peers, "mapped from other ranks (in RSS, but no extra RAM)")

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/adapter"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/hfcache"
@@ -24,6 +25,7 @@ type baseModel struct {
 	model.Source
 	tokenizer  *tokenizer.Tokenizer // nil if it has none
 	pretrained bool
+	isAdapter  bool // Source is its base
 }
 
 func openModel(ctx context.Context, name, cacheDir string, log func(string, ...any)) (*baseModel, error) {
@@ -34,10 +36,11 @@ func openModel(ctx context.Context, name, cacheDir string, log func(string, ...a
 	}
 	src, tok, _, err := train.OpenModel(local, "fresh")
 	m := &baseModel{Source: src, tokenizer: tok, pretrained: remote || src.HasWeights}
-	m.Name = name
+	m.Name, m.isAdapter = name, adapter.Find(local) != ""
+	m.pretrained = m.pretrained || m.isAdapter
 	switch {
 	case err != nil:
-	case src.WeightsErr != nil && !remote:
+	case src.WeightsErr != nil && !remote && !m.isAdapter:
 		err = src.WeightsErr
 	case m.pretrained && tok == nil:
 		err = fmt.Errorf("model: %s has no %s; add the one that it was trained with", name, hfcache.TokenizerFile)
@@ -46,7 +49,11 @@ func openModel(ctx context.Context, name, cacheDir string, log func(string, ...a
 }
 
 func (m *baseModel) hasChatTemplate() bool {
-	_, err := chat.Load(m.Dir)
+	dir := m.Dir
+	if m.tokenizer != nil {
+		dir = m.tokenizer.Dir()
+	}
+	_, err := chat.Load(dir)
 	return !errors.Is(err, chat.ErrNoTemplate)
 }
 

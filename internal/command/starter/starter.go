@@ -31,6 +31,7 @@ type Config struct {
 	notes   []string
 	todo    []string // what the user must fill in before training
 	chats   bool
+	model   *baseModel
 }
 
 // New chooses the settings for training a model on the data that reading selects. log
@@ -55,6 +56,9 @@ func New(ctx context.Context, modelName string, reading data.Settings, log func(
 	}
 	c.chooseTraining(m, s)
 	c.choosePortable()
+	if c.model = m; m.isAdapter {
+		c.chooseAdapterTraining()
+	}
 	c.notePaths()
 	return c, nil
 }
@@ -170,8 +174,8 @@ func (c *Config) WriteNextSteps(w io.Writer, file string) error {
   gofsdp data inspect %[1]s  # show the tokens that are trained
   gofsdp train %[1]s         # on this machine
   gofsdp deploy run %[1]s    # or as a RayJob on Kubernetes
-  gofsdp generate runs/NAME/model%[2]s -p 'Hello'
-`, shellWord(file), chat)
+  gofsdp generate runs/NAME/%[3]s%[2]s -p 'Hello'
+`, shellWord(file), chat, c.result())
 	}
 	_, err := io.WriteString(w, b.String())
 	return err

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/adapter"
 	"github.com/gofsdp/gofsdp/internal/command/bundle"
 	"github.com/gofsdp/gofsdp/internal/command/inputs"
 	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
@@ -34,7 +35,7 @@ func checkInputs(cfg *config.Config, dir string, files *bundle.Bundle) (warnings
 			err = fmt.Errorf("%s and %s are the same directory, which the upload would hold twice; remove the link, or name only one of them", first, second)
 		}
 		var effect string
-		if in.Kind == inputs.Model && err == nil {
+		if in.Kind == inputs.Model && in.Path == cfg.Model && err == nil {
 			effect, err = checkModel(cfg, dir, files)
 		}
 		if err != nil {
@@ -55,6 +56,9 @@ func checkModel(cfg *config.Config, dir string, files *bundle.Bundle) (effect st
 	name := cfg.Model // as written, since ./tiny is not the built-in shape
 	if filepath.Clean(dir) != "." {
 		name = filepath.Join(dir, name)
+	}
+	if adapter.Find(name) != "" {
+		return "", checkAdapter(cfg, name, files)
 	}
 	source, err := model.Resolve(name)
 	switch length, limit := cfg.Data.SequenceLength, source.Config.MaxPositions; {
@@ -81,6 +85,22 @@ func checkModel(cfg *config.Config, dir string, files *bundle.Bundle) (effect st
 		return "; the job will not start from the model's weights", nil
 	}
 	return "", nil
+}
+
+// checkAdapter verifies an adapter in the upload, as far as its base is on this machine.
+func checkAdapter(cfg *config.Config, name string, files *bundle.Bundle) error {
+	if !files.Contains(path.Join(filepath.ToSlash(cfg.Model), hfcache.AdapterWeightsFile)) {
+		return fmt.Errorf("the upload has no %s in %s; keep the adapter's files out of --exclude", hfcache.AdapterWeightsFile, cfg.Model)
+	}
+	f, err := adapter.OpenFolder(name)
+	if err != nil {
+		return err
+	}
+	if _, err := f.ResolveBase(); err != nil {
+		return nil // the nodes may download or have it
+	}
+	_, err = new(cfg.Train).ResolveModel(name)
+	return err
 }
 
 // findAlias returns two directories of the named files that are one through a link. A local
@@ -133,7 +153,7 @@ func checkInput(in inputs.Input, dir string, files *bundle.Bundle) (uploaded, ex
 	switch {
 	case len(uploaded) == 0:
 		return nil, nil, explainMissing(in, dir, len(roots) > 0, leftOut)
-	case in.Kind == inputs.Model && !files.Contains(path.Join(roots[0], hfcache.ConfigFile)):
+	case in.Kind == inputs.Model && !files.Contains(path.Join(roots[0], hfcache.ConfigFile)) && !files.Contains(path.Join(roots[0], hfcache.AdapterConfigFile)):
 		return nil, nil, fmt.Errorf("the upload has no %s; name a model's directory, and keep its files out of --exclude", path.Join(roots[0], hfcache.ConfigFile))
 	}
 	return uploaded, excluded, nil

@@ -25,15 +25,27 @@ const (
 )
 
 // resultBytes returns the peak size of the run directory, as the runner's disk check
-// counts it, and the size of an export.
-func resultBytes(cfg *config.Config, params int64) (peak, export int64) {
-	export = 4 * params
+// counts it, and the size of the exports. trainable is less than params in a LoRA run.
+func resultBytes(cfg *config.Config, trainable, params int64) (peak, export int64) {
+	model := 4 * params
 	if cfg.Train.Export == "bf16" {
-		export = 2 * params
+		model = 2 * params
 	}
+	if cfg.Train.LoRA.Rank == 0 {
+		return peakBytes(cfg, params, model), model
+	}
+	// The merge is optional, so it must not keep the head from being scheduled.
+	peak, export = peakBytes(cfg, trainable, 4*trainable), 4*trainable
+	if cfg.Train.LoRA.Merge && peak+model <= exampleResults {
+		return peak + model, export + model
+	}
+	return peak, export
+}
+
+func peakBytes(cfg *config.Config, params, export int64) int64 {
 	c := cfg.Run.Checkpoint
 	if c.Every == "off" {
-		return export, export
+		return export
 	}
 	// A checkpoint or an interrupted run's export is deleted only after the next is written.
 	keeping := func(n int) int64 { return int64(n+1)*trainstate.BytesPerParameter*params + 2*export }
@@ -45,7 +57,7 @@ func resultBytes(cfg *config.Config, params int64) (peak, export int64) {
 	if c.Every == "auto" && keeping(kept) > exampleResults {
 		kept = 1
 	}
-	return keeping(kept), export
+	return keeping(kept)
 }
 
 // inputBytes estimates the downloads and token caches on each worker's own disk.
@@ -57,7 +69,7 @@ func inputBytes(cfg *config.Config, o deploy.Options) (total int64) {
 	}
 	hubIsLocal := !onVolume(o, cmp.Or(env["HF_HUB_CACHE"], env["HF_HOME"], env["XDG_CACHE_HOME"]))
 	cacheIsLocal := !onVolume(o, cmp.Or(cfg.Data.CacheDir, env["XDG_CACHE_HOME"]))
-	if hfcache.IsHubName(cfg.Model) && hubIsLocal || store.IsURI(cfg.Model) && cacheIsLocal {
+	if name := cmp.Or(inputs.BaseOf(cfg.Model), cfg.Model); hfcache.IsHubName(name) && hubIsLocal || store.IsURI(name) && cacheIsLocal {
 		total += weightBytes(cfg)
 	}
 	for _, in := range inputs.List(cfg, ".") {
@@ -78,7 +90,7 @@ func inputBytes(cfg *config.Config, o deploy.Options) (total int64) {
 
 // weightBytes returns the size of the model's download, or 0 if it is unknown.
 func weightBytes(cfg *config.Config) int64 {
-	source, known, _ := resolveModel(cfg.Model)
+	source, known, _ := resolveModel(new(*cfg))
 	if !known || cfg.Train.Weights == "fresh" {
 		return 0
 	}

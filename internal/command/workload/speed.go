@@ -17,7 +17,7 @@ const publishedHardware = "g6.12xlarge"
 // a cluster with or without GPUs. It assumes scaling.hardware, or else the published
 // example's nodes. It returns "" if there is no such plan, or the model's shape is unknown.
 func SpeedWarning(cfg config.Config, sources map[string]config.Source, gpu bool) string {
-	shape, known, _ := modelShape(cfg.Model)
+	source, known, _ := resolveModel(&cfg)
 	s, kind, fallback := cfg.Scaling, hardware.CPU, hardware.CPU
 	if gpu {
 		kind, fallback = hardware.CUDA, publishedHardware
@@ -30,7 +30,7 @@ func SpeedWarning(cfg config.Config, sources map[string]config.Source, gpu bool)
 	if !known || err != nil || s.Layout().Over(s.Workers, &o) != nil {
 		return ""
 	}
-	p := autoplan.Problem{Config: autoplan.Resolve(cfg, gpu, nil), Model: shape, Hardware: profile}
+	p := autoplan.Problem{Config: autoplan.Resolve(cfg, gpu, nil), Model: source.Config, Hardware: profile}
 	if gpu {
 		p.Memory.GPU = profile.Memory
 		for _, overhead := range backend.ForProfile(profile.Device, profile.GPUMajor).GPUOverhead(o.Mesh) {

@@ -3,6 +3,7 @@
 package workload
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -15,6 +16,7 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/deploy"
+	"github.com/gofsdp/gofsdp/internal/adapter"
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
@@ -130,7 +132,7 @@ func describe(cfg *config.Config, b *config.Binding) (deploy.Workload, error) {
 		RunName:       cfg.Run.Name,
 		Checkpoints:   cfg.Run.Checkpoint.Every != "off",
 	}
-	source, known, err := resolveModel(cfg.Model)
+	source, known, err := resolveModel(&resolved)
 	if !known {
 		return w, err
 	}
@@ -147,32 +149,49 @@ func describe(cfg *config.Config, b *config.Binding) (deploy.Workload, error) {
 	if err != nil {
 		return w, err
 	}
-	w.CheckpointBytes = trainstate.BytesPerParameter * shape.NumParams()
-	w.ResultBytes, w.ExportBytes = resultBytes(cfg, shape.NumParams())
+	trainable := adapter.TrainableParams(plan.Adapter, shape)
+	w.CheckpointBytes = trainstate.BytesPerParameter * trainable
+	w.ResultBytes, w.ExportBytes = resultBytes(&resolved, trainable, shape.NumParams())
 	w.GPUMemory, w.HostMemory = backend.RankMemory(s, plan, w.GPU)
 	return w, nil
 }
 
-// modelShape returns the architecture of the model that resolveModel finds.
-func modelShape(name string) (shape model.Config, known bool, err error) {
-	source, known, err := resolveModel(name)
-	return source.Config, known, err
-}
-
 // resolveModel finds a model's architecture if that needs no download. It is no error if
-// the model may exist only on the Hub or in the pods.
-func resolveModel(name string) (source model.Source, known bool, err error) {
-	source, err = model.Resolve(name)
+// the model may exist only on the Hub or in the pods. If it is an adapter, cfg is changed
+// to plan it, and source is its base.
+func resolveModel(cfg *config.Config) (source model.Source, known bool, err error) {
+	name := cfg.Model
+	if base, rank, ok := remoteBase(name); ok {
+		name, cfg.Train.LoRA.Rank = base, cmp.Or(cfg.Train.LoRA.Rank, rank)
+	}
+	source, err = cfg.Train.ResolveModel(name)
 	if err == nil {
 		return source, true, nil
 	}
-	if isDir(name) || !strings.Contains(name, "/") {
+	if isDir(name) || source.Config.Layers > 0 || !strings.Contains(name, "/") {
 		return source, false, err
 	}
 	// The built-in shapes are named after their Hub models.
 	repository, _, _ := strings.Cut(strings.ToLower(name), "@")
 	source.Config, known = model.Builtin(strings.TrimSuffix(path.Base(repository), "-instruct"))
 	return source, known, nil
+}
+
+// remoteBase returns the base and the rank of an adapter whose base is not on this machine.
+func remoteBase(name string) (base string, rank int, ok bool) {
+	dir := adapter.Find(name)
+	if dir == "" {
+		return "", 0, false
+	}
+	f, err := adapter.OpenFolder(dir)
+	if err == nil {
+		base, _, err = f.LocateBase()
+	}
+	if err != nil || isDir(base) {
+		return "", 0, false
+	}
+	_, err = model.Resolve(base)
+	return base, f.Rank(), err != nil
 }
 
 func isDir(name string) bool {

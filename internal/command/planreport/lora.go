@@ -1,0 +1,95 @@
+package planreport
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/adapter"
+	"github.com/gofsdp/gofsdp/internal/hfcache"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/planner/predict"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/text"
+	"github.com/gofsdp/gofsdp/model"
+)
+
+// suggestedRank is the rank of the adapters that a report suggests.
+const suggestedRank = 16
+
+// alternative is a kind of training that needs less memory than the configured one.
+type alternative struct {
+	Name   string   `json:"name"`     // LoRA or QLoRA
+	Set    []string `json:"settings"` // arguments of --set
+	Needed int64    `json:"memory_needed_bytes"`
+	Fits   bool     `json:"fits"`
+
+	memory string // the need, with its scope
+}
+
+func (a alternative) String() string {
+	if !a.Fits {
+		return fmt.Sprintf("%s would not fit either: at least %s", a.Name, a.memory)
+	}
+	return fmt.Sprintf("%s would fit, in %s: --set %s", a.Name, a.memory, strings.Join(a.Set, " --set "))
+}
+
+// findAlternatives tries LoRA and then QLoRA for a run that does not fit, until one does.
+func (r *Report) findAlternatives() {
+	other, set := *r, []string(nil)
+	lora := &other.problem.Config.Train.LoRA
+	if lora.Rank == 0 {
+		lora.Rank, set = suggestedRank, []string{fmt.Sprint("train.lora.rank=", suggestedRank)}
+		if r.tryAlternative(other, "LoRA", set) {
+			return
+		}
+	}
+	if lora.Base != adapter.NF4 {
+		lora.Base = adapter.NF4
+		r.tryAlternative(other, "QLoRA", append(set, "train.lora.base=nf4"))
+	}
+}
+
+// tryAlternative plans other as it is configured and, if that is too large, with all that
+// strategy: auto could change. It reports whether either fits.
+func (r *Report) tryAlternative(other Report, name string, set []string) bool {
+	a := alternative{Name: name, Set: set}
+	other.cfg, other.budgets = &other.problem.Config, append([]budget(nil), r.budgets...)
+	plan := func() bool {
+		var err error
+		if other.plan, err = autoplan.SmallestPlan(*other.cfg, other.problem.Free, other.problem.Model); err != nil || other.setNeeds() != nil {
+			return false
+		}
+		memory := other.budgets[0]
+		a.Needed, a.Fits, a.memory = memory.need, other.exceeded() == nil, text.Bytes(memory.need)+" "+memory.scope
+		return true
+	}
+	if !plan() {
+		return false
+	}
+	if !a.Fits && !r.auto() && r.unset.Has(predict.MicroBatch|predict.Recompute) {
+		other.cfg.Scaling.Sharding.Strategy, other.problem.Free = "auto", r.unset|predict.Strategy
+		a.Set = append(set[:len(set):len(set)], "scaling.sharding.strategy=auto")
+		plan()
+	}
+	r.alternatives = append(r.alternatives, a)
+	return a.Fits
+}
+
+func (r *Report) trainable() int64 { return adapter.TrainableParams(r.plan.Adapter, r.plan.Model) }
+
+// noteDownload states the disk space that the weights take on each node.
+func (r *Report) noteDownload(src model.Source) {
+	r.download = hfcache.WeightBytes(src.Dir, src.Config.NumParams())
+	size := text.Bytes(r.download)
+	if r.download >= 1e9 { // as the Hub and volumes state it
+		size += fmt.Sprintf(" (%.3g GB)", float64(r.download)/1e9)
+	}
+	switch {
+	case r.cfg.Train.Weights != "fresh" && (src.Revision != "" || store.IsURI(r.name) || store.IsURI(src.Name)):
+		r.notes = append(r.notes, fmt.Sprintf("Disk: each node downloads %s of weights.", size))
+		return
+	case src.Dir == "" && r.cfg.Train.LoRA.Rank > 0:
+		r.notes = append(r.notes, fmt.Sprintf("Disk: for a pretrained model of this shape, each node downloads %s of weights.", size))
+	}
+	r.download = 0
+}

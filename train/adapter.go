@@ -1,0 +1,164 @@
+package train
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/checkpoint"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/adapter"
+	"github.com/gofsdp/gofsdp/internal/lora"
+	"github.com/gofsdp/gofsdp/model"
+)
+
+// adapterRun is the state of a LoRA run beyond its plan.
+type adapterRun struct {
+	initial    *adapter.Adapter // the adapter that training continues; nil for a new one
+	baseModel  model.Source     // the base of initial
+	baseDigest string           // set by ModelDigests
+	tokenRows  []int32
+}
+
+// planAdapter replans a checked LoRA run if the settings alone do not describe its adapter:
+// it continues one, or it trains token rows.
+func (r *Run) planAdapter(place Place, log func(string, ...any)) (err error) {
+	if r.Plan.Adapter == nil {
+		return nil
+	}
+	spec := *r.Plan.Adapter
+	if r.initial != nil {
+		spec.Modules, spec.EmbedRows, spec.HeadRows = r.initial.Spec.Modules, r.initial.Spec.EmbedRows, r.initial.Spec.HeadRows
+	}
+	if r.tokenRows = r.Work.TokenRows; !r.Work.Resuming {
+		r.tokenRows = r.untrainedSpecialTokens(log)
+	}
+	if r.initial == nil && len(r.tokenRows) == 0 {
+		return nil
+	}
+	if spec.EmbedRows = union(spec.EmbedRows, r.tokenRows); !r.Model.Config.Tied {
+		spec.HeadRows = union(spec.HeadRows, r.tokenRows)
+	}
+	o := r.Plan.Options
+	o.Adapter = &spec
+	if r.Plan, err = fsdp.NewPlan(o); err != nil {
+		return err
+	}
+	return place.fit(r.Plan, r.info)
+}
+
+// union returns a followed by the rest of b.
+func union(a, b []int32) []int32 {
+	return slices.Concat(a, slices.DeleteFunc(slices.Clone(b), func(id int32) bool { return slices.Contains(a, id) }))
+}
+
+// TrainedTokens returns the tokens whose rows a LoRA run trains because the base never
+// learned them. Resuming the run needs them as Work.TokenRows.
+func (r *Run) TrainedTokens() []int32 { return r.tokenRows }
+
+// initialAdapter returns the values with which training starts: those of the adapter that
+// it continues, or else ones that leave the base's output unchanged.
+func (r *Run) initialAdapter() (tensors adapter.Tensors, err error) {
+	spec, cfg := r.Plan.Adapter, r.Model.Config
+	if r.initial == nil {
+		tensors = adapter.Initialize(spec, uint64(r.Work.Train.Seed))
+	} else if tensors, err = r.initial.Load(); err != nil {
+		return nil, err
+	}
+	read := r.initialWeights()
+	appendRows := func(name, table string, ids []int32) {
+		for _, id := range ids[len(tensors[name])/cfg.Hidden:] {
+			row := make([]float32, cfg.Hidden)
+			if source, ok := r.rowCopies[id]; ok && table == cfg.HeadName() {
+				id = source
+			}
+			read(table, int(id)*cfg.Hidden, row)
+			tensors[name] = append(tensors[name], row...)
+		}
+	}
+	appendRows(lora.EmbedRowsName, model.EmbedName, spec.EmbedRows)
+	appendRows(lora.HeadRowsName, cfg.HeadName(), spec.HeadRows)
+	return tensors, nil
+}
+
+// writeAdapter sets this rank's part of the adapter, without any collective.
+func writeAdapter(e *fsdp.Engine, tensors adapter.Tensors) error {
+	read := func(param string, first int, dst []float32) { copy(dst, tensors[param][first:]) }
+	return writeShards(e, e.Plan.Trainable(), read, func() {})
+}
+
+// gatherAdapter returns the adapter on rank 0, and nil on the others. It is collective.
+func (r *Run) gatherAdapter() (adapter.Tensors, error) {
+	unit := len(r.Plan.Units) - 1
+	if err := r.whole(unit); err != nil || r.Plan.Rank != 0 {
+		return nil, err
+	}
+	tensors := adapter.Tensors{}
+	for _, slot := range r.Plan.Units[unit].Slots {
+		tensors[slot.Name] = make([]float32, slot.Len())
+		r.tick()
+		if err := r.Engine.ReadWhole(slot.Off, tensors[slot.Name]); err != nil {
+			return nil, err
+		}
+	}
+	return tensors, nil
+}
+
+// base identifies the frozen model.
+func (r *Run) base() adapter.Base {
+	src := r.Model
+	if r.initial != nil {
+		src = r.baseModel
+	}
+	b := adapter.BaseOf(src)
+	if b.Digest = r.baseDigest; !r.loadsWeights() {
+		b.Seed = new(uint64(r.Work.Train.Seed))
+	}
+	return b
+}
+
+// ExportAdapterTo writes the adapter of a LoRA run in PEFT's format, with the tokenizer
+// files. It is collective, like ExportTo.
+func (r *Run) ExportAdapterTo(create func(name string) (io.WriteCloser, error)) error {
+	if r.Plan.Adapter == nil {
+		return errors.New("the run trains no adapter; set train.lora.rank")
+	}
+	return r.exportAdapted(func(x checkpoint.Export, tensors adapter.Tensors) error {
+		return adapter.Export{Spec: r.Plan.Adapter, Base: r.base(), Tensors: tensors, Model: x}.Stream(create)
+	})
+}
+
+// exportMerged streams the base's files through the adapter, so no rank holds the merged model.
+func (r *Run) exportMerged(write func(checkpoint.Export) error) error {
+	return r.exportAdapted(func(x checkpoint.Export, tensors adapter.Tensors) (err error) {
+		if r.loadsWeights() {
+			if r.weights, err = checkpoint.OpenWeights(r.Model.Dir, r.Model.Config); err != nil {
+				return fmt.Errorf("merging the adapter: %w", err)
+			}
+			defer func() { err = errors.Join(err, r.closeWeights()) }()
+		}
+		merged := adapter.Merge(r.initialWeights(), r.Model.Config, r.Plan.Adapter, tensors)
+		x.Weight = func(param string, first int, dst []float32) error {
+			r.tick()
+			merged(param, first, dst)
+			return nil
+		}
+		return write(x)
+	})
+}
+
+// exportAdapted calls write on rank 0, and returns on all ranks once it has.
+func (r *Run) exportAdapted(write func(checkpoint.Export, adapter.Tensors) error) error {
+	tensors, err := r.gatherAdapter()
+	if err == nil && r.Plan.Rank == 0 {
+		var x checkpoint.Export
+		if x, err = r.newExport(); err == nil {
+			err = write(x, tensors)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return r.barrier()
+}

@@ -1,0 +1,108 @@
+package train
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/adapter"
+	"github.com/gofsdp/gofsdp/internal/lora"
+	"github.com/gofsdp/gofsdp/model"
+)
+
+// LoRA selects the training of low-rank adapters on a frozen model.
+type LoRA struct {
+	Rank    int      `yaml:"rank" default:"0" min:"0" max:"4096" help:"Rank of the adapters, such as 16. 0 trains all weights, unless the model is an adapter, which is then trained further."`
+	Alpha   float64  `yaml:"alpha" default:"0" min:"0" help:"The adapters' output is scaled by alpha / rank. 0 uses twice the rank."`
+	Targets []string `yaml:"targets" default:"[]" help:"Projections that get adapters: any of q_proj, k_proj, v_proj, o_proj, gate_proj, up_proj and down_proj. An empty list, like all-linear, means all."`
+	Base    string   `yaml:"base" default:"auto" enum:"auto,full,nf4" help:"How the frozen weights are held: full is train.precision, and nf4 quantizes the projections to 4 bits (QLoRA). auto is full, or for a model that is an adapter, what it was trained with."`
+	Merge   bool     `yaml:"merge" default:"true" help:"Besides adapter/, export the merged model/ if the disk has space for it."`
+}
+
+func (l LoRA) check() (errs []error) {
+	for _, target := range l.Targets {
+		if target != adapter.AllLinear && !slices.Contains(adapter.Projections, target) {
+			errs = append(errs, fmt.Errorf("train.lora.targets: %q cannot have an adapter; choose among %s, or %s", target, strings.Join(adapter.Projections, ", "), adapter.AllLinear))
+		}
+	}
+	return errs
+}
+
+// spec describes new adapters for a model. It is nil for full fine-tuning.
+func (l LoRA) spec(cfg model.Config) *lora.Spec {
+	if l.Rank == 0 {
+		return nil
+	}
+	spec := adapter.NewSpec(cfg, l.Rank, cmp.Or(l.Alpha, 2*float64(l.Rank)), l.Targets)
+	spec.NF4 = l.Base == adapter.NF4
+	return spec
+}
+
+// ResolveModel is model.Resolve for the model of a run, which may be an adapter. It then
+// returns the adapter's base, and sets s.LoRA to plan an adapter that is at least as large.
+func (s *Settings) ResolveModel(name string) (model.Source, error) {
+	src, _, err := s.resolveModel(name)
+	return src, err
+}
+
+func (s *Settings) resolveModel(name string) (model.Source, *adapter.Adapter, error) {
+	src, a, err := adapter.Resolve(name)
+	switch {
+	case err != nil:
+	case a == nil:
+		err = s.LoRA.checkUnused()
+	case s.Weights == "fresh":
+		err = fmt.Errorf("train.weights: fresh would discard the adapter %s and its base; set it to auto, or name the base as the model", name)
+	default:
+		err = s.LoRA.adopt(a, src.Config)
+	}
+	return src, a, err
+}
+
+// checkUnused rejects adapter settings in a run that trains all weights.
+func (l LoRA) checkUnused() error {
+	var key string
+	switch {
+	case l.Rank > 0:
+		return nil
+	case l.Base == adapter.NF4:
+		key = "base"
+	case l.Alpha != 0:
+		key = "alpha"
+	case len(l.Targets) > 0:
+		key = "targets"
+	default:
+		return nil
+	}
+	return fmt.Errorf("train.lora.%s: has no effect, because train.lora.rank is 0; set a rank such as 16, or remove the key", key)
+}
+
+// adopt takes the settings of an adapter that is trained further. Those that are set must agree with it.
+func (l *LoRA) adopt(a *adapter.Adapter, cfg model.Config) error {
+	var errs []error
+	conflict := func(key string, set, has any) {
+		errs = append(errs, fmt.Errorf("train.lora.%s: %v differs from %v in the adapter %s, which training continues; remove the key, or name a merged model to start a new adapter", key, set, has, a.Dir))
+	}
+	var ranks []int
+	var alphas []float64
+	for _, m := range a.Spec.Modules {
+		ranks, alphas = append(ranks, m.Rank), append(alphas, adapter.Alpha(m))
+	}
+	targets := adapter.ProjectionsOf(a.Spec)
+	if l.Rank != 0 && !slices.Contains(ranks, l.Rank) {
+		conflict("rank", l.Rank, ranks[0])
+	}
+	if l.Alpha != 0 && l.Alpha != a.Alpha() && !slices.Contains(alphas, l.Alpha) {
+		conflict("alpha", l.Alpha, a.Alpha())
+	}
+	if len(l.Targets) > 0 && !slices.Equal(adapter.ProjectionsOf(adapter.NewSpec(cfg, 1, 1, l.Targets)), targets) {
+		conflict("targets", l.Targets, targets)
+	}
+	if l.Base != "full" && a.Spec.NF4 {
+		l.Base = adapter.NF4
+	}
+	l.Rank, l.Targets = slices.Max(ranks), targets
+	return errors.Join(errs...)
+}
