@@ -41,6 +41,7 @@ func TestTreeAttention(t *testing.T) {
 			64: 641, 2*64 + 8: 897, 3*64 + 16: 768, 4*64 + 24: 769, 5*64 + 32: 897, 6*64 + 40: 641, 7*64 + 48: 768,
 			8*64 + 56: 641, 9*64 + 63: 897,
 		})},
+		{"more hidden tiles than are read at once", 1, 6*64 + 1, 1, loneKeys(nil)},
 		// Each End is at the first or the last row of a warp or block, or one after it.
 		{"ends at the edges of warps", 1, 260, 1, loneKeys(map[int]int{3: 129, 40: 161, 70: 192, 100: 257, 130: 225, 170: 256})},
 		{"prefixes that end one row early", 1, 260, 1, func(i int) int {
