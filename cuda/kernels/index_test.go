@@ -58,6 +58,16 @@ func TestAnIndexOutsideOfItsRangeStopsTheKernel(t *testing.T) {
 			}
 		}
 	}
+	for _, typ := range []device.DType{device.F32, device.BF16} {
+		for _, size := range []int{64, 128} {
+			for _, slot := range []int{-1, 3} {
+				op := raggedDecode(optest.NewMemory(t, rng), typ, size, []int{0, slot}, []int{1, 1})
+				if err := stops(op); err != nil {
+					t.Errorf("%s with slot %d: %v", device.Format(op), slot, err)
+				}
+			}
+		}
+	}
 	if len(tried) != 8 {
 		t.Errorf("only tried %v", tried)
 	}
