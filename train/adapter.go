@@ -30,6 +30,9 @@ func (r *Run) planAdapter(place Place, log func(string, ...any)) (err error) {
 	spec := *r.Plan.Adapter
 	if r.initial != nil {
 		spec.Modules, spec.EmbedRows, spec.HeadRows = r.initial.Spec.Modules, r.initial.Spec.EmbedRows, r.initial.Spec.HeadRows
+		if p := r.initial.Dropout(); p > 0 {
+			log("warning: training continues without the adapter's lora_dropout of %g, which is not implemented", p)
+		}
 	}
 	if r.tokenRows = r.Work.TokenRows; !r.Work.Resuming {
 		r.tokenRows = r.untrainedSpecialTokens(log)

@@ -104,3 +104,25 @@ func TestUntrainedStopTokenStartsFromEOS(t *testing.T) {
 		}
 	}
 }
+
+func TestLoRATrainsUntrainedStopToken(t *testing.T) {
+	for _, twin := range []bool{true, false} {
+		w, stop := untrainedStopWork(t, twin)
+		w.Train.LoRA, w.Train.LR, w.Train.Steps = LoRA{Rank: 2}, 0.01, 3
+		r := open(t, w)
+		if got := r.TrainedTokens(); slices.Equal(got, []int32{stop}) != twin || !twin && got != nil {
+			t.Fatalf("twin %v: the trained tokens are %v; the stop token is %d", twin, got, stop)
+		}
+		_, _, errs, merged := together(t, w, 3, sharded(fsdp.FullShard), nil, nil)
+		before, beforeErr := checkpoint.OpenWeights(w.Model, shape)
+		after, afterErr := checkpoint.OpenWeights(merged, shape)
+		noError(t, errors.Join(append(errs, beforeErr, afterErr)...))
+		defer before.Close()
+		defer after.Close()
+		for id := range int32(shape.Vocab) {
+			if changed := !slices.Equal(head{before, shape}.row(id), head{after, shape}.row(id)); changed != (twin && id == stop) {
+				t.Errorf("twin %v: row %d changed: %v", twin, id, changed)
+			}
+		}
+	}
+}

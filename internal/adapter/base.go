@@ -184,3 +184,10 @@ func (f *Folder) TokenizerDir(base model.Source) string {
 	}
 	return base.Dir
 }
+
+// UnusedCompanions returns the tokenizer and generation files that the adapter has in vain,
+// because it has no tokenizer.json.
+func (f *Folder) UnusedCompanions() []string {
+	has := hfcache.In(f.Dir)
+	return slices.DeleteFunc(slices.Clone(hfcache.Companions), func(name string) bool { return !has(name) || has(hfcache.TokenizerFile) })
+}

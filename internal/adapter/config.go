@@ -19,7 +19,7 @@ import (
 type peftConfig struct {
 	base, revision       string
 	rank                 int
-	alpha                float64
+	alpha, dropout       float64
 	rsLoRA               bool
 	rankPattern          patterns
 	alphaPattern         patterns
@@ -33,7 +33,7 @@ type peftConfig struct {
 
 // ignoredFields do not affect a trained adapter's output.
 var ignoredFields = []string{
-	"lora_dropout", "inference_mode", "peft_version", "auto_mapping", "megatron_core", "qalora_group_size",
+	"inference_mode", "peft_version", "auto_mapping", "megatron_core", "qalora_group_size",
 	"ensure_weight_tying", "eva_config", "layers_pattern",
 }
 
@@ -124,6 +124,7 @@ func (c *peftConfig) fields() map[string]field {
 		"revision":                into("text", &c.revision),
 		"r":                       into("an integer", &c.rank),
 		"lora_alpha":              into("a number", &c.alpha),
+		"lora_dropout":            into("a number", &c.dropout),
 		"use_rslora":              into("true or false", &c.rsLoRA),
 		"rank_pattern":            into("an object of numbers", &c.rankPattern),
 		"alpha_pattern":           into("an object of numbers", &c.alphaPattern),

@@ -90,6 +90,9 @@ func (f *Folder) Rank() int { return f.config.rank }
 // Alpha returns lora_alpha as it is written.
 func (f *Folder) Alpha() float64 { return f.config.alpha }
 
+// Dropout returns lora_dropout, which applies only in training.
+func (f *Folder) Dropout() float64 { return f.config.dropout }
+
 // Spec returns the adapters that the configuration alone describes for a model.
 func (f *Folder) Spec(cfg model.Config) (*lora.Spec, error) {
 	return f.spec(cfg, func(string) bool { return true })

@@ -154,7 +154,7 @@ func weightsProblem(name string) string {
 	}
 	switch {
 	case strings.HasPrefix(name, "adapter_model."):
-		return "an adapter is loaded only from a directory with its " + AdapterConfigFile
+		return "an adapter is loaded only from a directory with its " + AdapterConfigFile + "; restore that file, or merge the adapter into its base with merge_and_unload"
 	case strings.HasSuffix(name, ".safetensors") && strings.Contains(name, "-of-"):
 		return "the shard's index, " + IndexFile + ", is missing; download or copy it"
 	case strings.Contains(name, ".safetensors"):

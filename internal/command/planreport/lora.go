@@ -60,7 +60,7 @@ func (r *Report) tryAlternative(other Report, name string, set []string) bool {
 			return false
 		}
 		memory := other.budgets[0]
-		a.Needed, a.Fits, a.memory = memory.need, other.exceeded() == nil, text.Bytes(memory.need)+" "+memory.scope
+		a.Needed, a.Fits, a.memory = memory.need, other.Err() == nil, text.Bytes(memory.need)+" "+memory.scope
 		return true
 	}
 	if !plan() {

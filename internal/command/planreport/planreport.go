@@ -86,7 +86,7 @@ func New(ctx context.Context, cfg *config.Config, sources map[string]config.Sour
 	if err := r.setNeeds(); err != nil {
 		return r, exit.User(err)
 	}
-	if r.noteDownload(src); r.exceeded() != nil {
+	if r.noteDownload(src); r.Err() != nil {
 		r.findAlternatives()
 	}
 	return r, nil
@@ -123,21 +123,13 @@ func (r *Report) setNeeds() error {
 
 // Err returns a usage error if the run is known not to fit.
 func (r *Report) Err() error {
-	err := r.exceeded()
-	if n := len(r.alternatives); err != nil && n > 0 && r.alternatives[n-1].Fits {
-		err = fmt.Errorf("%w; %v", err, r.alternatives[n-1])
-	}
-	return exit.User(err)
-}
-
-func (r *Report) exceeded() error {
 	fix := "lower train.micro_batch, set train.recompute=block, or shard over more GPUs or nodes"
 	if r.problem.Free.Has(predict.MicroBatch) && r.problem.Free.Has(predict.Recompute) {
 		fix = "shard over more GPUs or nodes, lower data.sequence_length or, on GPUs, set scaling.sharding.offload"
 	}
 	for _, b := range r.budgets {
 		if b.exceeded() {
-			return fmt.Errorf("the run does not fit: it needs %v; %s", b, fix)
+			return exit.User(fmt.Errorf("the run does not fit: it needs %v; %s", b, fix))
 		}
 		fix = "offload less (scaling.sharding.offload) or use more nodes"
 	}

@@ -110,6 +110,7 @@ func TestRenderSizesDisks(t *testing.T) {
 	commit := strings.Repeat("a", 40)
 	inProject(t, map[string]string{
 		"rows.jsonl":                          "{}",
+		"adapter/adapter_config.json":         `{"peft_type": "LORA", "r": 16, "base_model_name_or_path": "Qwen/Qwen2.5-7B"}`,
 		"large.jsonl":                         "",
 		"hub/models--owner--cached/refs/main": commit,
 		"hub/models--owner--cached/snapshots/" + commit + "/config.json": `{"model_type": "llama", "torch_dtype": "float32", "vocab_size": 262144, "hidden_size": 2048,
@@ -134,6 +135,9 @@ func TestRenderSizesDisks(t *testing.T) {
 		{"data.path=s3://bucket/rows.jsonl", deploy.Options{}, "65Gi", "8Gi"},
 		{"data.path=/fsx/rows.jsonl data.cache_dir=/fsx/cache", deploy.Options{VolumeClaim: "v", Env: []string{"HF_HOME=/fsx/hf"}}, "1Gi", "1Gi"},
 		{"model=owner/cached", deploy.Options{}, "25Gi", "4Gi"}, // 0.566e9 parameters, stored in f32
+		{"model=Qwen/Qwen2.5-7B train.lora.rank=16 train.export=bf16", deploy.Options{}, "17Gi", "16Gi"},
+		{"model=Qwen/Qwen2.5-72B train.lora.rank=16 train.lora.base=nf4", deploy.Options{}, "10Gi", "137Gi"}, // without the merged model
+		{"model=adapter train.export=bf16", deploy.Options{}, "17Gi", "16Gi"},
 	} {
 		m, err := render("model: Qwen/Qwen2.5-1.5B\ndata: {path: [rows.jsonl]}", c.options, strings.Fields(c.settings)...)
 		var got []string

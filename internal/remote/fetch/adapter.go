@@ -1,6 +1,7 @@
 package fetch
 
 import (
+	"strings"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -25,6 +26,9 @@ func Base(ctx context.Context, f *adapter.Folder, cacheDir string, o hub.Options
 	}
 	if moved && o.Log != nil {
 		o.Log("the adapter's base %s is not there; using %s", f.Base.Name, name)
+	}
+	if unused := f.UnusedCompanions(); len(unused) > 0 && o.Log != nil {
+		o.Log("warning: the adapter %s has no %s, so the base's tokenizer and chat template are used instead of its %s", f.Dir, hfcache.TokenizerFile, strings.Join(unused, ", "))
 	}
 	o.Revision = "" // that of the adapter
 	if name, err = modelFiles(ctx, name, cacheDir, o); err != nil {
