@@ -67,9 +67,12 @@ func trainWithTask(t *testing.T, w Work, ranks, batch int) []*record.Task {
 
 func TestTaskResultIsIndependentOfRanksAndBatch(t *testing.T) {
 	testtier.Long(t)
-	for metric, columns := range map[string]string{"exact_match": "", "multiple_choice": `, "choices": ["x", "deep blue", "red"]`} {
-		t.Run(metric, func(t *testing.T) {
+	const choices = `, "choices": ["x", "deep blue", "red"]`
+	for name, columns := range map[string]string{"exact_match": "", "multiple_choice": choices, "multiple_choice shared": choices} {
+		t.Run(name, func(t *testing.T) {
+			metric, shared := strings.CutSuffix(name, " shared")
 			w := taskWork(t, columns)
+			w.Data.SharePrefixes = shared
 			want := trainWithTask(t, w, 1, 1)[0]
 			if want.Metric != metric || want.Before.Correct != 0 || want.Score.Correct != 6 || want.Change.Improved != 6 ||
 				want.MajorityBaseline != 4.0/7 || want.Score.Wrong[0].Got != "red" {
