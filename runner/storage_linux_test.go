@@ -143,13 +143,15 @@ func (f *storageFixture) finish(t *testing.T, steps int) string {
 	return out
 }
 
-// files returns the contents of the run's files, except those of a launcher that may only have started.
+// files returns the contents of the run's files, except attempts.json, which a rejected launch may add.
 func (f *storageFixture) files(t *testing.T) map[string]string {
 	all, dir := map[string]string{}, f.path()
 	files, err := store.FS(t.Context(), dir)
 	must(t, err)
 	must(t, fs.WalkDir(files, ".", func(name string, e fs.DirEntry, err error) error {
-		if err == nil && !e.IsDir() && name != "attempts.json" {
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil // SeaweedFS lists a directory that has become empty
+		} else if err == nil && !e.IsDir() && name != "attempts.json" {
 			all[name] = readFile(t, dir, name)
 		}
 		return err
@@ -287,6 +289,9 @@ func (f *storageFixture) testFailedSave(t *testing.T) {
 	files := f.files(t)
 	wantMatch(t, out, warnings)
 	wantMatch(t, files["logs/launcher.log"], warnings)
+	if !strings.Contains(files["report.html"], "1 checkpoint could not be saved") {
+		t.Error("report.html does not mention the failed save")
+	}
 	wantMatch(t, files[runFile], `"failed_saves": \[\s*{\s*"step": 4,\s*"reason": "\w`)
 	if got := f.saved(t); !slices.Equal(got, []int{2}) {
 		t.Errorf("the run has checkpoints of steps %v", got)
