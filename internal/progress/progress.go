@@ -2,7 +2,10 @@
 // It must not know what the work is or who is watching.
 package progress
 
-import "context"
+import (
+	"context"
+	"time"
+)
 
 type key struct{}
 
@@ -17,4 +20,13 @@ func Tick(ctx context.Context) {
 	if tick, ok := ctx.Value(key{}).(func()); ok {
 		tick()
 	}
+}
+
+// Sleep waits for d or until ctx ends, and returns ctx.Err(). It does not tick.
+func Sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+	return ctx.Err()
 }

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 	"strings"
 
 	"github.com/goccy/go-yaml"
@@ -170,12 +171,7 @@ func (r *run) addProblem(file string, err error) {
 }
 
 func (r *run) damaged(file string) bool {
-	for _, p := range r.problems {
-		if p.File == file {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(r.problems, func(p Problem) bool { return p.File == file })
 }
 
 // orZero returns the zero value if v is unknown.

@@ -18,6 +18,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/command/kube"
 	"github.com/gofsdp/gofsdp/internal/command/results"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/progress"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -133,7 +134,7 @@ func (s *session) fetch(ctx context.Context, o FetchOptions, state observation) 
 			break
 		}
 		s.printf("%v; trying again in %v", err, fetchDelay)
-		if err := sleep(ctx, fetchDelay); err != nil {
+		if err := progress.Sleep(ctx, fetchDelay); err != nil {
 			return got, err
 		}
 	}
@@ -186,7 +187,7 @@ func (s *session) postponeShutdown(ctx context.Context) (stop func()) {
 		postpone()
 	}
 	go func() {
-		for sleep(ctx, fetchGrace/6) == nil {
+		for progress.Sleep(ctx, fetchGrace/6) == nil {
 			postpone()
 		}
 	}()

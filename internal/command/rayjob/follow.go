@@ -91,7 +91,7 @@ func (f *follower) start(ctx context.Context) (*head, []string, error) {
 	}
 	state, err := h.dashboard.Job(ctx, f.job.rayJobID())
 	known := err == nil
-	if e, ok := errors.AsType[*ray.APIError](err); !known && (!ok || e.StatusCode != http.StatusNotFound) {
+	if !known && submit.StatusCode(err) != http.StatusNotFound {
 		return nil, nil, fmt.Errorf("asking Ray for the job: %w", err)
 	}
 	switch {
@@ -213,13 +213,6 @@ func (f *follower) stream(ctx context.Context, h *head) (done bool, _ error) {
 		return nil, nil
 	})
 	return err != nil || f.job.ended(), err
-}
-
-func count(n *int32) int32 {
-	if n == nil {
-		return 0
-	}
-	return *n
 }
 
 // logFilter adapts the lines that are written for gofsdp submit: it names the head pod instead

@@ -142,11 +142,14 @@ func (j *job) origin() string {
 	return fmt.Sprintf("%v of %v (%s)", l, j, j.UID)
 }
 
+// count reads an optional number of the API.
+func count(n *int32) int32 { return *cmp.Or(n, new(int32)) }
+
 // size describes the pods that cost money.
 func (j *job) size() string {
 	var pods, gpus int64
 	for _, group := range j.Spec.RayClusterSpec.WorkerGroupSpecs {
-		replicas := int64(*cmp.Or(group.Replicas, new(int32)))
+		replicas := int64(count(group.Replicas))
 		pods += replicas
 		for _, container := range group.Template.Spec.Containers {
 			perPod := container.Resources.Limits["nvidia.com/gpu"]

@@ -13,6 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/command/results"
 	"github.com/gofsdp/gofsdp/internal/command/submit"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/progress"
 )
 
 // serverTimeout is how long the results server may take to start.
@@ -54,7 +55,7 @@ func (s *session) startServer(ctx context.Context, binary string) (server result
 func awaitServer(ctx context.Context, rayJob submit.Job) (name string, port int, _ error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, serverTimeout, fmt.Errorf("it did not start within %v", serverTimeout))
 	defer cancel()
-	for sleep(ctx, 300*time.Millisecond) == nil {
+	for progress.Sleep(ctx, 300*time.Millisecond) == nil {
 		state, _ := rayJob.Client.Job(ctx, rayJob.ID) // the next poll repeats a failed request
 		log, _ := rayJob.Client.Logs(ctx, rayJob.ID)
 		for line := range strings.Lines(log) {

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/gofsdp/gofsdp/internal/command/submit"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/ray"
 )
@@ -32,7 +33,7 @@ func (s *session) observe(ctx context.Context) (observation, error) {
 		return o, err
 	}
 	state, err := h.dashboard.Job(ctx, s.job.rayJobID())
-	if e, ok := errors.AsType[*ray.APIError](err); ok && e.StatusCode == http.StatusNotFound && o.status != "" {
+	if submit.StatusCode(err) == http.StatusNotFound && o.status != "" {
 		o.status, o.ended = "unknown to Ray, whose head has restarted", o.ended || s.job.interactive()
 		return o, nil
 	} else if err != nil {

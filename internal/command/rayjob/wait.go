@@ -13,6 +13,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/command/kube"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/progress"
 )
 
 const (
@@ -66,18 +67,10 @@ func (s *session) await(ctx context.Context, step func() (reasons []string, _ er
 				shown, printed = append(shown, reason), time.Now()
 			}
 		}
-		if err := sleep(ctx, pollInterval); err != nil {
+		if err := progress.Sleep(ctx, pollInterval); err != nil {
 			return err
 		}
 	}
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-	return ctx.Err()
 }
 
 // pending says why the RayJob's cluster cannot take a job yet. It returns nothing if it can,

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/internal/atomicfile"
+	"github.com/gofsdp/gofsdp/internal/progress"
 	"github.com/gofsdp/gofsdp/internal/text"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -86,20 +87,18 @@ func (m *Mirror) Close() { m.lock.Close() }
 func (m *Mirror) Fetch(ctx context.Context, source Source, checkpoints bool, out io.Writer) ([]File, error) {
 	var furthest int64
 	for failures := 0; ; {
-		progress := &meter{out: out}
-		files, err := m.fetchOnce(ctx, source, checkpoints, progress)
-		if failures++; progress.done > furthest {
-			furthest, failures = progress.done, 1
+		transfer := &meter{out: out}
+		files, err := m.fetchOnce(ctx, source, checkpoints, transfer)
+		if failures++; transfer.done > furthest {
+			furthest, failures = transfer.done, 1
 		}
 		if err == nil || IsLocalError(err) || failures == maxFailures {
 			return files, err
 		}
-		select {
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		case <-time.After(retryDelay):
-			fmt.Fprintf(out, "%v; trying again\n", err)
+		if err := progress.Sleep(ctx, retryDelay); err != nil {
+			return nil, err
 		}
+		fmt.Fprintf(out, "%v; trying again\n", err)
 	}
 }
 
@@ -108,7 +107,7 @@ func IsLocalError(err error) bool {
 	return errors.As(err, new(*fs.PathError)) || errors.Is(err, syscall.ENOSPC)
 }
 
-func (m *Mirror) fetchOnce(ctx context.Context, source Source, checkpoints bool, progress *meter) ([]File, error) {
+func (m *Mirror) fetchOnce(ctx context.Context, source Source, checkpoints bool, transfer *meter) ([]File, error) {
 	all, err := source.list(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("listing the results: %w", err)
@@ -121,25 +120,25 @@ func (m *Mirror) fetchOnce(ctx context.Context, source Source, checkpoints bool,
 	if err != nil && slices.ContainsFunc(files, func(f File) bool { return path.Dir(f.Name) == "adapter" }) {
 		files = slices.DeleteFunc(files, func(f File) bool { return path.Dir(f.Name) == "model" })
 		if err = m.checkSpace(files); err == nil {
-			fmt.Fprintf(progress.out, "warning: %s has no space for the merged model, so only the adapter is fetched; gofsdp checkpoint export merges it later\n", m.Dir)
+			fmt.Fprintf(transfer.out, "warning: %s has no space for the merged model, so only the adapter is fetched; gofsdp checkpoint export merges it later\n", m.Dir)
 		}
 	}
 	if err != nil {
 		return nil, err
 	}
-	progress.start(files, m.Dir)
+	transfer.start(files, m.Dir)
 	for _, f := range files {
 		if err := os.MkdirAll(filepath.Dir(m.staged(f.Name)), 0o777); err != nil {
 			return nil, err
 		}
-		if err := source.download(ctx, f, filepath.Join(m.Dir, f.Name), m.staged(f.Name), progress); err != nil {
+		if err := source.download(ctx, f, filepath.Join(m.Dir, f.Name), m.staged(f.Name), transfer); err != nil {
 			return nil, fmt.Errorf("fetching %s: %w", f.Name, err)
 		}
 	}
 	if err := m.commit(files); err != nil {
 		return nil, err
 	}
-	progress.finish()
+	transfer.finish()
 	return all, nil
 }
 

@@ -117,17 +117,17 @@ func probe(ctx context.Context, c *ray.Client) error {
 	}
 }
 
-func hasStatus(err error, code int) bool {
-	e, ok := errors.AsType[*ray.APIError](err)
-	return ok && e.StatusCode == code
+// StatusCode returns the HTTP status in an error of Ray's API, or 0 if there was no response.
+func StatusCode(err error) int {
+	if e, ok := errors.AsType[*ray.APIError](err); ok {
+		return e.StatusCode
+	}
+	return 0
 }
 
 // redirected reports whether err is a redirect that the client does not follow.
-func redirected(err error) bool {
-	e, ok := errors.AsType[*ray.APIError](err)
-	return ok && e.StatusCode/100 == 3
-}
+func redirected(err error) bool { return StatusCode(err)/100 == 3 }
 
 func unauthorized(err error) bool {
-	return hasStatus(err, http.StatusUnauthorized) || hasStatus(err, http.StatusForbidden)
+	return StatusCode(err) == http.StatusUnauthorized || StatusCode(err) == http.StatusForbidden
 }

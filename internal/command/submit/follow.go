@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/progress"
 	"github.com/gofsdp/gofsdp/internal/thirdparty"
 	"github.com/gofsdp/gofsdp/ray"
 )
@@ -114,15 +115,12 @@ func (j Job) wait(ctx context.Context, observe func(ray.Job) error) (ray.Job, er
 			if err := observe(state); err != nil || state.Status.Done() {
 				return state, err
 			}
-		case hasStatus(err, http.StatusNotFound):
+		case StatusCode(err) == http.StatusNotFound:
 			return state, exit.WithCode(fmt.Errorf("the Ray cluster at %s no longer has job %s: %w", j.Client.Address, j.ID, ErrUnknownJob), exit.Lost)
 		case time.Since(contact) >= outageTimeout:
 			return state, exit.WithCode(fmt.Errorf("%w at %s: %v", ErrUnreachable, j.Client.Address, err), exit.Lost)
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(min(max(time.Since(start)/50, minPoll), maxPoll)):
-		}
+		_ = progress.Sleep(ctx, min(max(time.Since(start)/50, minPoll), maxPoll)) // the next poll sees a cancellation
 	}
 }
 

@@ -33,7 +33,7 @@ func (j Job) lookUp(ctx context.Context) (ray.Job, error) {
 		return ray.Job{}, err
 	}
 	state, err := j.Client.Job(ctx, j.ID)
-	if j.ID == "" || hasStatus(err, http.StatusNotFound) {
+	if j.ID == "" || StatusCode(err) == http.StatusNotFound {
 		return state, exit.User(fmt.Errorf("the Ray cluster at %s has no job %q; use the ID that gofsdp submit printed", j.Client.Address, j.ID))
 	}
 	return state, err

@@ -55,7 +55,7 @@ func Upload(ctx context.Context, c *ray.Client, b *bundle.Bundle, out io.Writer)
 	switch {
 	case errors.Is(err, errTooLarge):
 		return "", exit.User(explainTooLarge(b, err))
-	case hasStatus(err, http.StatusRequestEntityTooLarge):
+	case StatusCode(err) == http.StatusRequestEntityTooLarge:
 		return "", exit.User(explainProxyLimit(c, b, len(archive)))
 	case redirected(err):
 		return "", exit.User(fmt.Errorf("uploading to %s: %w", c.Address, err))

@@ -53,12 +53,6 @@ type client struct {
 	hasFallback           bool // the caller can use the cache, so a rate limit is not worth a wait
 }
 
-func newDatasetClient(repo string, log func(string, ...any)) *client {
-	c := newClient(repo, log)
-	c.kind = "dataset"
-	return c
-}
-
 // repoPath is the URL path of the repository's page.
 func (c *client) repoPath() string {
 	if c.kind == "model" {
@@ -69,10 +63,13 @@ func (c *client) repoPath() string {
 
 func (c *client) apiPath(path string) string { return "/api/" + c.kind + "s/" + c.repo + "/" + path }
 
-func newClient(repo string, log func(string, ...any)) *client {
+func newClient(kind, repo string, log func(string, ...any)) *client {
+	if log == nil {
+		log = func(string, ...any) {}
+	}
 	c := &client{
 		endpoint: strings.TrimRight(cmp.Or(os.Getenv("HF_ENDPOINT"), defaultEndpoint), "/"),
-		repo:     repo, kind: "model", token: accessToken(), idleTimeout: defaultIdleTimeout, log: orDiscard(log),
+		repo:     repo, kind: kind, token: accessToken(), idleTimeout: defaultIdleTimeout, log: log,
 	}
 	if seconds, err := strconv.ParseFloat(os.Getenv("HF_HUB_DOWNLOAD_TIMEOUT"), 64); err == nil && seconds > 0 {
 		c.idleTimeout = time.Duration(seconds * float64(time.Second))
@@ -138,13 +135,8 @@ type remoteFile struct {
 // digest is the hash of the file's content, and its name among the blobs.
 func (f remoteFile) digest() string { return cmp.Or(f.LFS.OID, f.OID) }
 
-// list returns the top-level files of a commit by name.
-func (c *client) list(ctx context.Context, commit string) (map[string]remoteFile, error) {
-	return c.listTree(ctx, commit, false)
-}
-
-// listTree returns the files of a commit by path, from all pages of the listing.
-func (c *client) listTree(ctx context.Context, commit string, recursive bool) (map[string]remoteFile, error) {
+// list returns the files of a commit by path, from all pages of the listing.
+func (c *client) list(ctx context.Context, commit string, recursive bool) (map[string]remoteFile, error) {
 	path, query := c.apiPath("tree/"+url.PathEscape(commit)), ""
 	if recursive {
 		query = "?recursive=true"

@@ -30,7 +30,7 @@ func PinDataset(ctx context.Context, name string, log func(string, ...any)) (com
 	if err != nil || commitHash.MatchString(repo.Revision) {
 		return repo.Revision, err
 	}
-	c := newDatasetClient(repo.ID, log)
+	c := newClient("dataset", repo.ID, log)
 	cached, cacheErr := repo.Commit()
 	c.hasFallback = cacheErr == nil
 	commit, err = c.commit(ctx, repo.Revision)
@@ -41,7 +41,7 @@ func PinDataset(ctx context.Context, name string, log func(string, ...any)) (com
 			return "", datasetNotCached(repo, repo.Revision, "it is not", err)
 		}
 		if !offline() {
-			orDiscard(log)("warning: %v; using the cached revision %.8s of %s", err, cached, repo.ID)
+			c.log("warning: %v; using the cached revision %.8s of %s", err, cached, repo.ID)
 		}
 		return cached, nil
 	}
@@ -73,9 +73,9 @@ func OpenDataset(ctx context.Context, name, commit string, log func(string, ...a
 	if commit != filepath.Base(commit) || !filepath.IsLocal(commit) {
 		return nil, fmt.Errorf("%.60q is not a commit", commit)
 	}
-	d := &Dataset{downloader: downloader{client: newDatasetClient(repo.ID, log), repo: repo, commit: commit, log: orDiscard(log)}}
+	d := &Dataset{downloader: downloader{client: newClient("dataset", repo.ID, log), repo: repo, commit: commit}}
 	if d.files = d.readListing(); d.files == nil {
-		if d.files, err = d.client.listTree(ctx, commit, true); err == nil {
+		if d.files, err = d.client.list(ctx, commit, true); err == nil {
 			d.writeListing()
 		} else if !unavailable(err) {
 			return nil, withFix(ctx, err)

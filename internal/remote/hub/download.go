@@ -32,7 +32,6 @@ type downloader struct {
 	client *client
 	repo   hfcache.Repo
 	commit string
-	log    func(string, ...any)
 
 	damaged []string // stamp paths of the blobs that failed verification
 }
@@ -73,7 +72,7 @@ func (d *downloader) fetchMetadata(ctx context.Context, files map[string]remoteF
 	if err := d.fetchAll(ctx, what, wanted); err != nil {
 		return err
 	}
-	if _, ok := files[hfcache.TokenizerFile]; !ok {
+	if !has(hfcache.TokenizerFile) {
 		return writeFile(absentMarker(d.repo, d.commit, hfcache.TokenizerFile), "")
 	}
 	return nil
@@ -116,7 +115,7 @@ func (d *downloader) fetchAll(ctx context.Context, what string, files []remoteFi
 		if err := checkSpace(d.repo.Dir, need); err != nil {
 			return err
 		}
-		d.log("downloading %s of %s@%.8s (%s) to %s", what, d.repo.ID, d.commit, text.Bytes(need), filepath.Dir(d.repo.Dir))
+		d.client.log("downloading %s of %s@%.8s (%s) to %s", what, d.repo.ID, d.commit, text.Bytes(need), filepath.Dir(d.repo.Dir))
 	}
 	for _, f := range files {
 		if err := d.fetchFile(ctx, f); err != nil {
@@ -175,12 +174,12 @@ func (d *downloader) lock(ctx context.Context, f remoteFile) (*os.File, error) {
 	}
 	var seen time.Time
 	for waited := time.Duration(0); errors.Is(flock(int(file.Fd()), syscall.LOCK_EX|syscall.LOCK_NB), syscall.EWOULDBLOCK); waited += lockPollInterval {
-		if err := sleep(ctx, lockPollInterval); err != nil {
+		if err := progress.Sleep(ctx, lockPollInterval); err != nil {
 			file.Close()
 			return nil, err
 		}
 		if waited == time.Second {
-			d.log("waiting for another process to download %s", f.Path)
+			d.client.log("waiting for another process to download %s", f.Path)
 		}
 		for _, p := range partials(d.blobPath(f)) {
 			if p.ModTime().After(seen) {
@@ -204,7 +203,7 @@ func (d *downloader) download(ctx context.Context, f remoteFile) error {
 	defer blob.file.Close()
 	resumed := blob.size > 0
 	if resumed {
-		d.log("resuming %s at %s of %s", f.Path, text.Bytes(blob.size), text.Bytes(f.Size))
+		d.client.log("resuming %s at %s of %s", f.Path, text.Bytes(blob.size), text.Bytes(f.Size))
 	}
 	for {
 		if err := d.transfer(ctx, f, blob); err != nil {
@@ -273,7 +272,7 @@ func (d *downloader) logProgress(body io.Reader, f remoteFile, done int64) io.Re
 		done += int64(n)
 		if elapsed := time.Since(lastTime); elapsed >= logInterval {
 			rate := int64(float64(done-lastDone) / elapsed.Seconds())
-			d.log("%s: %s of %s (%d%%), %s/s", f.Path, text.Bytes(done), text.Bytes(f.Size), 100*done/f.Size, text.Bytes(rate))
+			d.client.log("%s: %s of %s (%d%%), %s/s", f.Path, text.Bytes(done), text.Bytes(f.Size), 100*done/f.Size, text.Bytes(rate))
 			lastTime, lastDone = time.Now(), done
 		}
 		return n, err

@@ -45,7 +45,7 @@ func pin(ctx context.Context, repo hfcache.Repo, weights bool, log func(string, 
 	if cacheErr == nil && complete(repo, cached, weights) {
 		return cached, nil
 	}
-	c := newClient(repo.ID, log)
+	c := newClient("model", repo.ID, log)
 	c.hasFallback = cacheErr == nil || commitHash.MatchString(repo.Revision)
 	commit, err := c.commit(ctx, repo.Revision)
 	switch {
@@ -67,7 +67,6 @@ func Fetch(ctx context.Context, name string, o Options) error {
 	if !hfcache.IsHubName(name) {
 		return nil
 	}
-	o.Log = orDiscard(o.Log)
 	repo, err := hfcache.Locate(name)
 	if err == nil && o.Revision == "" {
 		o.Revision, err = pin(ctx, repo, o.Weights, o.Log)
@@ -79,13 +78,13 @@ func Fetch(ctx context.Context, name string, o Options) error {
 }
 
 func fetch(ctx context.Context, repo hfcache.Repo, o Options) error {
-	d := downloader{client: newClient(repo.ID, o.Log), repo: repo, commit: o.Revision, log: o.Log}
+	d := downloader{client: newClient("model", repo.ID, o.Log), repo: repo, commit: o.Revision}
 	damaged := d.firstDamaged(ctx, o.Weights)
 	if damaged == "" && complete(repo, o.Revision, o.Weights) {
 		_ = updateRef(repo, o) // a complete cache may be read-only
 		return nil
 	}
-	files, err := d.client.list(ctx, o.Revision)
+	files, err := d.client.list(ctx, o.Revision, false)
 	switch {
 	case err == nil:
 	case !unavailable(err):
@@ -135,13 +134,6 @@ func complete(repo hfcache.Repo, commit string, weights bool) bool {
 // absentMarker is where huggingface_hub records that a commit lacks a file.
 func absentMarker(repo hfcache.Repo, commit, name string) string {
 	return filepath.Join(repo.Dir, ".no_exist", commit, name)
-}
-
-func orDiscard(log func(string, ...any)) func(string, ...any) {
-	if log == nil {
-		return func(string, ...any) {}
-	}
-	return log
 }
 
 // updateRef points the requested branch or tag at the fetched commit. A ref to

@@ -76,18 +76,9 @@ func (c *client) retry(ctx context.Context, attempt func() (progressed bool, err
 		}
 		for ; pause > 0; pause -= tickInterval {
 			progress.Tick(ctx) // a bounded wait is not a stall
-			if err := sleep(ctx, min(pause, tickInterval)); err != nil {
+			if err := progress.Sleep(ctx, min(pause, tickInterval)); err != nil {
 				return err
 			}
 		}
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(d):
-		return nil
 	}
 }

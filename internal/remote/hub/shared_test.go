@@ -59,7 +59,7 @@ func TestSharedCacheWithNodeLocalLocks(t *testing.T) {
 			done := []chan error{make(chan error, 1), make(chan error, 1)}
 			for node, repo := range repos {
 				go func() {
-					done[node] <- fetch(t.Context(), repo, Options{Revision: f.commit, Weights: true, Log: orDiscard(nil)})
+					done[node] <- fetch(t.Context(), repo, Options{Revision: f.commit, Weights: true})
 				}()
 				f.awaitPartial(pauseAt[node])
 			}

@@ -17,7 +17,7 @@ var TemplateFiles = []string{"special_tokens_map.json", "chat_template.json", "t
 func FetchTemplate(ctx context.Context, name string, log func(string, ...any)) (dir string, err error) {
 	repo, err := hfcache.Locate(name)
 	if err == nil {
-		dir, err = fetchTemplate(ctx, repo, orDiscard(log))
+		dir, err = fetchTemplate(ctx, repo, log)
 	}
 	return dir, userError(ctx, name, err)
 }
@@ -29,7 +29,7 @@ func fetchTemplate(ctx context.Context, repo hfcache.Repo, log func(string, ...a
 	if cacheErr == nil && (!slices.ContainsFunc(TemplateFiles, unknown) || complete(repo, cached, false)) {
 		return repo.Snapshot(cached), nil
 	}
-	d := downloader{client: newClient(repo.ID, log), repo: repo, commit: cached, log: log}
+	d := downloader{client: newClient("model", repo.ID, log), repo: repo, commit: cached}
 	d.client.hasFallback = cacheErr == nil && slices.ContainsFunc(TemplateFiles, has)
 	var err error
 	if cacheErr != nil {
@@ -37,7 +37,7 @@ func fetchTemplate(ctx context.Context, repo hfcache.Repo, log func(string, ...a
 	}
 	var files map[string]remoteFile
 	if err == nil {
-		files, err = d.client.list(ctx, d.commit)
+		files, err = d.client.list(ctx, d.commit, false)
 	}
 	switch {
 	case unavailable(err) && d.client.hasFallback:

@@ -63,7 +63,7 @@ func (d *downloader) intact(ctx context.Context, path string) bool {
 	case got == digest:
 		d.stamp(digest, info)
 	case !d.edited(path):
-		d.log("warning: %s is damaged: its content does not match its hash", path)
+		d.client.log("warning: %s is damaged: its content does not match its hash", path)
 		d.damaged = append(d.damaged, stamps[0])
 		return false
 	}

@@ -40,14 +40,6 @@ func (p prefixFS) Open(name string) (fs.File, error) {
 	return f, nil
 }
 
-func (p prefixFS) Stat(name string) (fs.FileInfo, error) {
-	f, err := p.Open(name)
-	if err != nil {
-		return nil, err
-	}
-	return f.Stat()
-}
-
 func (p prefixFS) ReadFile(name string) ([]byte, error) {
 	if err := checkName(name); err != nil {
 		return nil, err

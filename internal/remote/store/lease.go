@@ -15,6 +15,7 @@ import (
 	awsmiddleware "github.com/aws/aws-sdk-go-v2/aws/middleware"
 
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/progress"
 )
 
 // Errors of a lease.
@@ -93,7 +94,7 @@ func Acquire(ctx context.Context, uri string, o LeaseOptions) (*Lease, error) {
 	}
 	ctx, l.stop = context.WithCancel(context.WithoutCancel(ctx))
 	l.renewer.Go(func() {
-		for sleep(ctx, o.TTL/renewalsPerTTL) == nil {
+		for progress.Sleep(ctx, o.TTL/renewalsPerTTL) == nil {
 			request, cancel := context.WithTimeout(ctx, o.TTL/2) // one hung request must not cost the lease
 			_ = l.Renew(request)
 			cancel()
@@ -111,7 +112,7 @@ func awaitExpiry(ctx context.Context, uri string, onWait func(string, time.Durat
 	}
 	onWait(first.Holder, left)
 	for expiry := time.Now().Add(left); time.Now().Before(expiry); {
-		if err := sleep(ctx, min(first.TTL/renewalsPerTTL, time.Second)); err != nil {
+		if err := progress.Sleep(ctx, min(first.TTL/renewalsPerTTL, time.Second)); err != nil {
 			return "", err
 		}
 		switch now, err := readLease(ctx, uri); {
@@ -122,14 +123,6 @@ func awaitExpiry(ctx context.Context, uri string, onWait func(string, time.Durat
 		}
 	}
 	return first.etag, nil
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-	return ctx.Err()
 }
 
 func (l *Lease) write(ctx context.Context) error {

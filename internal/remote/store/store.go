@@ -30,7 +30,7 @@ func Join(base string, elem ...string) string {
 	return filepath.Join(base, filepath.Join(elem...))
 }
 
-// FS returns the files below dir. It implements fs.ReadDirFS, fs.ReadFileFS and fs.StatFS.
+// FS returns the files below dir. It implements fs.ReadDirFS and fs.ReadFileFS.
 func FS(ctx context.Context, dir string) (fs.FS, error) {
 	if !IsURI(dir) {
 		return os.DirFS(dir), nil

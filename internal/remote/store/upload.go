@@ -80,7 +80,7 @@ func upload(ctx context.Context, uri string, cond Condition, fill func(io.Writer
 
 // awaitRetry reports whether a write that ended with err is to be repeated, after a backoff.
 func (w *Writer) awaitRetry(attempt int, err error) bool {
-	return isContended(err) && attempt < maxAttempts && sleep(w.ctx, contentionBackoff<<attempt) == nil
+	return isContended(err) && attempt < maxAttempts && progress.Sleep(w.ctx, contentionBackoff<<attempt) == nil
 }
 
 // copyFile returns a fill function that writes a local file.
