@@ -41,7 +41,7 @@ func RunAgent(ctx context.Context, command []string, node Node) int {
 		fmt.Fprintf(os.Stderr, "gofsdp: agent: %v\n", err)
 	}
 	if errors.Is(context.Cause(ctx), exit.ErrEvicted) {
-		return exitTerminated // tells the placer not to use this node again
+		return exit.Terminated // tells the placer not to use this node again
 	}
 	return code
 }
@@ -58,15 +58,13 @@ func runAgent(told context.Context, command []string, of Node) (code int, err er
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	gone := make(chan struct{})
 	a := &agent{
 		command: command, node: of, timing: t.timing(), control: t.control, launcher: newPulse(),
-		gone: gone, forsake: sync.OnceFunc(func() { close(gone) }),
-		out: make(chan *pb.AgentMessage, 256), ended: make(chan *rank),
+		gone: make(chan struct{}), out: make(chan *pb.AgentMessage, 256), ended: make(chan *rank),
 	}
 	connection, stream, err := t.connect(ctx, told)
 	if err != nil {
-		return exitLost, err
+		return exit.Lost, err
 	}
 	defer connection.Close()
 	a.launcher.beat()
@@ -127,7 +125,7 @@ func runAgent(told context.Context, command []string, of Node) (code int, err er
 		return exit.Usage, err
 	}
 	if err != nil || a.aborted {
-		return exitStopped, err
+		return exit.Stopped, err
 	}
 	return 0, nil
 }
@@ -138,8 +136,7 @@ type agent struct {
 	node     Node
 	timing   timing
 	launcher *pulse
-	gone     <-chan struct{} // closed when the launcher is lost
-	forsake  func()          // closes gone
+	gone     chan struct{} // closed when the launcher is lost
 	out      chan *pb.AgentMessage
 	ended    chan *rank // a rank, when its process and all that it said are through
 
@@ -234,10 +231,10 @@ func (a *agent) giveUp(err error) {
 	default:
 	}
 	select {
-	case a.out <- lostMessage(-1, exitHung, exit.CauseHeartbeatTimeout, "%v", err):
+	case a.out <- lostMessage(-1, exit.Hung, exit.CauseHeartbeatTimeout, "%v", err):
 	default: // it does not read
 	}
-	a.forsake()
+	close(a.gone)
 }
 
 func lostLauncher(cause error) error {
@@ -257,7 +254,7 @@ func (a *agent) start(s *pb.StartRanks) {
 	if err == nil && a.node.Files != nil {
 		shared, err = a.node.Files(startOf(s.Ranks[0]))
 	}
-	defer closeAll(shared)
+	defer closeAll(shared) // the ranks have inherited them
 	for _, start := range s.Ranks {
 		var r *rank
 		if err == nil {
@@ -280,7 +277,7 @@ func lostMessage(rank, code int32, cause, format string, args ...any) *pb.AgentM
 func (a *agent) tellAll(m *pb.ToRank) {
 	for _, r := range a.ranks {
 		if !r.gone && !r.tell(m) && !r.killed.Load() {
-			a.sayLater(lostMessage(r.start.Rank, exitHung, exit.CauseHeartbeatTimeout, "rank %d is not reading its control messages", r.start.Rank))
+			a.sayLater(lostMessage(r.start.Rank, exit.Hung, exit.CauseHeartbeatTimeout, "rank %d is not reading its control messages", r.start.Rank))
 			r.kill()
 		}
 	}
@@ -314,13 +311,12 @@ func (a *agent) listen() {
 		}
 		// One that is done and does not leave is ended; that is no failure.
 		if r.done.Load() == nil && !a.aborted {
-			a.sayLater(lostMessage(r.start.Rank, exitHung, exit.CauseHeartbeatTimeout, "rank %d sent no heartbeat for %v: it is suspended or its machine is overloaded", r.start.Rank, silent.Round(time.Millisecond)))
+			a.sayLater(lostMessage(r.start.Rank, exit.Hung, exit.CauseHeartbeatTimeout, "rank %d sent no heartbeat for %v: it is suspended or its machine is overloaded", r.start.Rank, silent.Round(time.Millisecond)))
 		}
 		r.kill()
 	}
 }
 
-// closeAll leaves the files to the ranks that have inherited them.
 func closeAll(files []*os.File) {
 	for _, f := range files {
 		f.Close()

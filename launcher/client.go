@@ -54,7 +54,7 @@ type Stopped struct{ Reason string }
 func (s Stopped) Error() string { return "stopped after a failure elsewhere: " + s.Reason }
 
 // ExitCode is that of a rank which is not the reason.
-func (Stopped) ExitCode() int { return exitStopped }
+func (Stopped) ExitCode() int { return exit.Stopped }
 
 // Garbled is the error of whatever was ended because the agent sent a malformed message:
 // unlike one that is gone it can be told.
@@ -65,7 +65,7 @@ func (g Garbled) Error() string {
 }
 
 // ExitCode is that of a rank that has lost a peer.
-func (Garbled) ExitCode() int { return exitLost }
+func (Garbled) ExitCode() int { return exit.Lost }
 
 // Client is a rank's connection to its agent. All methods may be called at once.
 type Client struct {
@@ -306,6 +306,6 @@ func (c *Client) lost(err error) {
 	case <-c.left: // it is about to end anyhow
 	case <-time.After(c.timing.grace):
 		fmt.Fprintf(os.Stderr, "gofsdp: rank %d ends because %v\n", c.start.Rank, err)
-		os.Exit(exitStopped)
+		os.Exit(exit.Stopped)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gofsdp/gofsdp/internal/exit"
 	pb "github.com/gofsdp/gofsdp/launcher/gofsdpv1"
 )
 
@@ -92,7 +93,7 @@ func TestAnExchangeEndsByAllValuesOrByTheRunsEnd(t *testing.T) {
 	}
 	_, err = c.Exchange(context.Background(), "b", nil)
 	var stopped Stopped
-	if !errors.As(err, &stopped) || stopped.Reason != "rank 0: not finite" || stopped.ExitCode() != exitStopped {
+	if !errors.As(err, &stopped) || stopped.Reason != "rank 0: not finite" || stopped.ExitCode() != exit.Stopped {
 		t.Errorf("a run that fails elsewhere brings %v", err)
 	}
 	if context.Cause(c.Context()) != error(stopped) {
@@ -105,7 +106,7 @@ func TestAnAgentThatSpeaksGarbageIsALostPeerAndIsTold(t *testing.T) {
 	agent.Conn.Write(bytes.Repeat([]byte{0xff}, 64))
 	<-c.Context().Done()
 	var garbled Garbled
-	if cause := context.Cause(c.Context()); !errors.As(cause, &garbled) || garbled.ExitCode() != exitLost {
+	if cause := context.Cause(c.Context()); !errors.As(cause, &garbled) || garbled.ExitCode() != exit.Lost {
 		t.Fatalf("the context ended by %v", cause)
 	}
 	m := &pb.RankMessage{}
@@ -114,7 +115,7 @@ func TestAnAgentThatSpeaksGarbageIsALostPeerAndIsTold(t *testing.T) {
 			t.Fatalf("the agent was not told: %v", err)
 		}
 	}
-	if d := m.GetDone(); d.Code != exitLost || !strings.HasPrefix(d.Reason, "its agent sent a malformed control message: ") {
+	if d := m.GetDone(); d.Code != exit.Lost || !strings.HasPrefix(d.Reason, "its agent sent a malformed control message: ") {
 		t.Errorf("the agent was told %v", d)
 	}
 }

@@ -70,7 +70,7 @@ func (g *gang) place(ctx context.Context) (placements []Placement) {
 	for i := range g.nodes {
 		p, err := g.job.Placer.Place(agentEnvironment(file, i, g.job.Settings))
 		if err != nil {
-			g.fail(reason, -1, exitNoResources, exit.CauseNoResources, "node %d: %v", i, err)
+			g.fail(reason, -1, exit.NoResources, exit.CauseNoResources, "node %d: %v", i, err)
 			break
 		}
 		placements = append(placements, p)
@@ -98,7 +98,7 @@ func (g *gang) placeOnCluster(ctx context.Context) []Placement {
 	case errors.As(err, &coded):
 		g.fail(reason, -1, coded.ExitCode(), exit.Cause(coded.ExitCode(), err), "%v", err)
 	default:
-		g.fail(reason, -1, exitNoResources, exit.CauseNoResources, "%v", err)
+		g.fail(reason, -1, exit.NoResources, exit.CauseNoResources, "%v", err)
 	}
 	return nil
 }

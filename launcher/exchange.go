@@ -20,7 +20,7 @@ func (g *gang) give(rank int, give *pb.Give) {
 		g.exchanges[give.Key] = x
 	}
 	if x.given[rank] {
-		g.fail(reason, rank, exitFailure, exit.CauseProtocol, "rank %d entered barrier %q twice", rank, give.Key)
+		g.fail(reason, rank, exit.Failure, exit.CauseProtocol, "rank %d entered barrier %q twice", rank, give.Key)
 		return
 	}
 	x.values[rank], x.given[rank] = give.Value, true
@@ -47,7 +47,7 @@ func (g *gang) checkExchanges() {
 			case g.stop != nil: // it left as it was asked to
 				g.fail(suspicion, g.stop.Rank, g.stop.Code, g.stop.Cause, "%s", g.stop.Reason)
 			default:
-				g.fail(suspicion, r, exitFailure, exit.CauseProtocol, "rank %d exited while its peers wait at barrier %q", r, key)
+				g.fail(suspicion, r, exit.Failure, exit.CauseProtocol, "rank %d exited while its peers wait at barrier %q", r, key)
 			}
 		}
 	}

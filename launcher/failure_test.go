@@ -152,20 +152,20 @@ func (c failureCase) outcome() (code int, why *regexp.Regexp) {
 	case c.process == "launcher" && c.signal == syscall.SIGKILL:
 		return -1, regexp.MustCompile("^$")
 	case c.process == "launcher" && c.signal == syscall.SIGSTOP:
-		return exitHung, regexp.MustCompile("^the launcher was stopped for ")
+		return exit.Hung, regexp.MustCompile("^the launcher was stopped for ")
 	case c.process == "launcher" && c.signal == syscall.SIGINT:
-		return exitInterrupted, regexp.MustCompile("^interrupted$")
+		return exit.Interrupted, regexp.MustCompile("^interrupted$")
 	case c.process == "launcher":
-		return exitTerminated, regexp.MustCompile("^interrupted$")
+		return exit.Terminated, regexp.MustCompile("^interrupted$")
 	case c.signal == syscall.SIGSTOP:
-		return exitHung, regexp.MustCompile("^" + who + " sent no heartbeat for ")
+		return exit.Hung, regexp.MustCompile("^" + who + " sent no heartbeat for ")
 	case c.signal == syscall.SIGKILL:
-		return exitLost, regexp.MustCompile(killed)
+		return exit.Lost, regexp.MustCompile(killed)
 	case c.moment == ranksRun:
-		return exitLost, regexp.MustCompile("^" + who + " was shut down: interrupted$")
+		return exit.Lost, regexp.MustCompile("^" + who + " was shut down: interrupted$")
 	}
 	// A process that has just begun does not hear signals yet.
-	return exitLost, regexp.MustCompile("^" + who + " was shut down: interrupted$|" + killed)
+	return exit.Lost, regexp.MustCompile("^" + who + " was shut down: interrupted$|" + killed)
 }
 
 func TestARankThatEndsEndsAllWithItsReason(t *testing.T) {
@@ -204,8 +204,8 @@ func TestALostNodeEndsTheOthersAndIsNamed(t *testing.T) {
 	victim := p.parent(p.rank(3))
 	syscall.Kill(victim, syscall.SIGKILL)
 	code, o := p.end()
-	if code != exitLost || !strings.Contains(o.Reason, "the agent of node 1 was killed by signal 9") || o.Rank != -1 || o.Cause != exit.CauseNodeLost {
-		t.Errorf("exit code %d with %+v, want %d because of the agent of node 1", code, o, exitLost)
+	if code != exit.Lost || !strings.Contains(o.Reason, "the agent of node 1 was killed by signal 9") || o.Rank != -1 || o.Cause != exit.CauseNodeLost {
+		t.Errorf("exit code %d with %+v, want %d because of the agent of node 1", code, o, exit.Lost)
 	}
 }
 
@@ -219,7 +219,7 @@ func TestARankThatIsDoneAndStaysIsNoFailure(t *testing.T) {
 }
 
 func TestTheFirstSignalEndsAllRanksAfterTheirStep(t *testing.T) {
-	for signal, want := range map[syscall.Signal]int{syscall.SIGINT: exitInterrupted, syscall.SIGTERM: exitTerminated} {
+	for signal, want := range map[syscall.Signal]int{syscall.SIGINT: exit.Interrupted, syscall.SIGTERM: exit.Terminated} {
 		p := launch(t, script{})
 		p.rank(0)
 		p.rank(1)
@@ -243,8 +243,8 @@ func TestAllProcessesToldAtOnceEndAsTheLauncherWasTold(t *testing.T) {
 			syscall.Kill(pid, syscall.SIGTERM)
 		}
 	}
-	if code, o := p.end(); code != exitTerminated || o.Reason != "interrupted" {
-		t.Errorf("exit code %d with %+v, want %d", code, o, exitTerminated)
+	if code, o := p.end(); code != exit.Terminated || o.Reason != "interrupted" {
+		t.Errorf("exit code %d with %+v, want %d", code, o, exit.Terminated)
 	}
 }
 
@@ -264,8 +264,8 @@ func TestAgentExitsIfLauncherNeverAnswers(t *testing.T) {
 	agent.Env = append(os.Environ(), agentEnvironment(controlPath(dir), 0, Settings{Deadline: hang})...)
 	agent.Stderr = &said
 	agent.Run() // its error is the exit code
-	if agent.ProcessState.ExitCode() != exitLost || !strings.Contains(said.String(), "has not answered for") {
-		t.Errorf("exit code %d, want %d; it said %q", agent.ProcessState.ExitCode(), exitLost, said.String())
+	if agent.ProcessState.ExitCode() != exit.Lost || !strings.Contains(said.String(), "has not answered for") {
+		t.Errorf("exit code %d, want %d; it said %q", agent.ProcessState.ExitCode(), exit.Lost, said.String())
 	}
 }
 
@@ -313,12 +313,12 @@ func TestAgentReportsSilentLauncher(t *testing.T) {
 	agent := exec.Command(os.Args[0], "agent")
 	agent.Env = append(os.Environ(), agentEnvironment(controlPath(dir), 0, Settings{Deadline: hang})...)
 	agent.Run() // its error is the exit code
-	if agent.ProcessState.ExitCode() != exitStopped {
-		t.Errorf("exit code %d, want %d", agent.ProcessState.ExitCode(), exitStopped)
+	if agent.ProcessState.ExitCode() != exit.Stopped {
+		t.Errorf("exit code %d, want %d", agent.ProcessState.ExitCode(), exit.Stopped)
 	}
 	var why string
 	for m := range s.heard {
-		if l := m.GetLost(); l != nil && l.Rank == -1 && l.Code == exitHung {
+		if l := m.GetLost(); l != nil && l.Rank == -1 && l.Code == exit.Hung {
 			why = l.Reason
 		}
 	}
@@ -337,8 +337,8 @@ func TestAShortStopOfAnyProcessEndsNothing(t *testing.T) {
 	}
 	time.Sleep(500 * time.Millisecond) // for who would complain of it
 	syscall.Kill(p.cmd.Process.Pid, syscall.SIGINT)
-	if code, o := p.end(); code != exitInterrupted || o.Reason != "interrupted" {
-		t.Errorf("exit code %d with %+v, want %d", code, o, exitInterrupted)
+	if code, o := p.end(); code != exit.Interrupted || o.Reason != "interrupted" {
+		t.Errorf("exit code %d with %+v, want %d", code, o, exit.Interrupted)
 	}
 }
 
@@ -375,7 +375,7 @@ func TestABetterReasonReplacesASuspicion(t *testing.T) {
 		{reason, 0, 2, "and the first of those stays"},
 		{consequence, 1, 2, "whatever follows"},
 	} {
-		if g.fail(c.weight, c.rank, exitFailure, "", "%s", c.what); g.outcome().Rank != c.want {
+		if g.fail(c.weight, c.rank, exit.Failure, "", "%s", c.what); g.outcome().Rank != c.want {
 			t.Errorf("%s: the outcome blames rank %d, want %d", c.what, g.outcome().Rank, c.want)
 		}
 	}
@@ -386,15 +386,15 @@ func TestPeerLossDuringShutdownIsNotRootCause(t *testing.T) {
 		code, want int
 		what       string
 	}{
-		{exitLost, exitTerminated, "a peer that has left"},
-		{exitStopped, exitTerminated, "whatever else another has ended"},
-		{exitHung, exitHung, "but not one that never comes"},
-		{exitFailure, exitFailure, "and not a failure of its own"},
+		{exit.Lost, exit.Terminated, "a peer that has left"},
+		{exit.Stopped, exit.Terminated, "whatever else another has ended"},
+		{exit.Hung, exit.Hung, "but not one that never comes"},
+		{exit.Failure, exit.Failure, "and not a failure of its own"},
 	} {
 		g := newGang(&Job{Settings: Settings{Deadline: deadline}, Nodes: 1, Ranks: 2}, control{}, nil)
 		g.started = true
-		g.interrupt(Outcome{Code: exitTerminated, Reason: "interrupted", Rank: -1})
-		g.done(0, &pb.Done{Code: exitInterrupted})
+		g.interrupt(Outcome{Code: exit.Terminated, Reason: "interrupted", Rank: -1})
+		g.done(0, &pb.Done{Code: exit.Interrupted})
 		g.done(1, &pb.Done{Code: int32(c.code), Reason: c.what})
 		if o := g.outcome(); o.Code != c.want {
 			t.Errorf("%s: the run ends as %+v, want %d", c.what, o, c.want)

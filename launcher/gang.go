@@ -108,7 +108,7 @@ func (g *gang) run(ctx context.Context, events <-chan event) Outcome {
 		// one, nobody may be judged before all that was said has been read.
 		slept, judge := awake.tick()
 		if slept > 0 && g.cause == nil {
-			g.fail(reason, -1, exitHung, exit.CauseHeartbeatTimeout, "the launcher was stopped for %v, longer than the heartbeat timeout", slept.Round(time.Millisecond))
+			g.fail(reason, -1, exit.Hung, exit.CauseHeartbeatTimeout, "the launcher was stopped for %v, longer than the heartbeat timeout", slept.Round(time.Millisecond))
 			break
 		}
 		act()
@@ -131,14 +131,18 @@ func (g *gang) run(ctx context.Context, events <-chan event) Outcome {
 // interruptionOf is how a run ends whose launcher was told to.
 func interruptionOf(ctx context.Context) Outcome {
 	cause := context.Cause(ctx)
-	code := exitCodeOf(cause)
+	code := exit.Interrupted
+	var coded interface{ ExitCode() int }
+	if errors.As(cause, &coded) {
+		code = coded.ExitCode()
+	}
 	return Outcome{Code: code, Cause: exit.Cause(code, cause), Reason: cause.Error(), Rank: -1}
 }
 
 // late gives up when the agents have not come in time.
 func (g *gang) late() {
 	if !g.started {
-		g.fail(reason, -1, exitNoResources, exit.CauseNoResources, "%d of %d nodes registered within %v; check that they can reach the launcher at %s, or raise run.processes.start_within",
+		g.fail(reason, -1, exit.NoResources, exit.CauseNoResources, "%d of %d nodes registered within %v; check that they can reach the launcher at %s, or raise run.processes.start_within",
 			g.registered(), len(g.nodes), g.job.StartWithin, g.control.Address)
 	}
 }
@@ -146,7 +150,7 @@ func (g *gang) late() {
 // interrupt asks all ranks to end after the step at hand. What the launcher
 // itself was told counts more than what others were.
 func (g *gang) interrupt(why Outcome) {
-	if g.stop != nil && why.Code == exitLost {
+	if g.stop != nil && why.Code == exit.Lost {
 		return
 	}
 	g.stop = &why
@@ -163,7 +167,7 @@ func (g *gang) interrupt(why Outcome) {
 // told is for an agent or a rank whose process somebody told to end: its machine
 // is taken away, perhaps. All end well, and the run counts as one that lost it.
 func (g *gang) told(rank int, who string, t *pb.Told) {
-	g.interrupt(Outcome{Code: exitLost, Cause: exit.CauseShutDown, Reason: fmt.Sprintf("%s was shut down: %s", who, t.How), Rank: rank})
+	g.interrupt(Outcome{Code: exit.Lost, Cause: exit.CauseShutDown, Reason: fmt.Sprintf("%s was shut down: %s", who, t.How), Rank: rank})
 }
 
 // over reports whether no agent is left to wait for.
@@ -191,16 +195,12 @@ const teardownTimeout = 10 * time.Second
 
 // end kills the remaining agents and waits for them.
 func (g *gang) end() {
-	for _, n := range g.nodes {
-		if n != nil {
-			n.placement.Kill()
-		}
+	placed := slices.DeleteFunc(slices.Clone(g.nodes), func(n *node) bool { return n == nil })
+	for _, n := range placed {
+		n.placement.Kill()
 	}
 	timeout := time.After(teardownTimeout)
-	for _, n := range g.nodes {
-		if n == nil {
-			continue
-		}
+	for _, n := range placed {
 		select {
 		case <-n.placement.Ended():
 		case <-timeout:
@@ -230,9 +230,9 @@ func (g *gang) take(e event) {
 		n.left = true
 		if !g.finished(i) && !errors.Is(e.ended, io.EOF) {
 			if n.abandoned = g.job.Cluster != nil; n.abandoned {
-				g.fail(reason, -1, exitLost, exit.CauseNodeLost, "the agent of %s was lost: its connection closed; check whether the pod was deleted, evicted or out of memory", g.nodeName(i))
+				g.fail(reason, -1, exit.Lost, exit.CauseNodeLost, "the agent of %s was lost: its connection closed; check whether the pod was deleted, evicted or out of memory", g.nodeName(i))
 			} else { // its exit status follows at once and is the better reason
-				g.fail(suspicion, -1, exitLost, exit.CauseNodeLost, "the agent of node %d was lost: %v", i, e.ended)
+				g.fail(suspicion, -1, exit.Lost, exit.CauseNodeLost, "the agent of node %d was lost: %v", i, e.ended)
 			}
 		}
 		if p, ok := n.placement.(*manualPlacement); ok {
@@ -285,13 +285,13 @@ func (g *gang) owns(node, rank int) bool { return rank >= 0 && rank/g.job.Ranks 
 func (g *gang) done(rank int, d *pb.Done) {
 	g.ranks[rank].done = d
 	code := int(d.Code)
-	asked := g.stop != nil && (code == exitStopped || code == exitInterrupted || code == exitTerminated)
+	asked := g.stop != nil && (code == exit.Stopped || code == exit.Interrupted || code == exit.Terminated)
 	if code == 0 || asked {
 		g.checkExchanges()
 		return
 	}
 	weight := weightOf(code)
-	if g.stop != nil && code == exitLost {
+	if g.stop != nil && code == exit.Lost {
 		weight = consequence // its peers have left as they were asked to
 	}
 	g.fail(weight, rank, code, d.Cause, "rank %d: %s", rank, d.Reason)
@@ -312,13 +312,13 @@ func (g *gang) exited(rank int, e *pb.Exited) {
 		if signal == syscall.SIGKILL && said == "" {
 			said = " (possibly by the out-of-memory killer; check the kernel log)"
 		}
-		g.fail(reason, rank, exitLost, exit.CauseKilled, "rank %d was killed by signal %d (%v)%s", rank, e.Signal, signal, said)
-	case code == exitStopped, code == exitLost, code == exitNoResources, code == exitHung:
+		g.fail(reason, rank, exit.Lost, exit.CauseKilled, "rank %d was killed by signal %d (%v)%s", rank, e.Signal, signal, said)
+	case code == exit.Stopped, code == exit.Lost, code == exit.NoResources, code == exit.Hung:
 		g.fail(weightOf(code), rank, code, "", "rank %d ended with exit code %d%s", rank, code, said)
-	case g.stop != nil && (code == exitInterrupted || code == exitTerminated):
+	case g.stop != nil && (code == exit.Interrupted || code == exit.Terminated):
 	default:
 		// A Go program that panics exits with 2, so only a word makes that the user's mistake.
-		g.fail(reason, rank, exitFailure, exit.CauseCrashed, "rank %d ended with exit code %d without reporting a cause%s", rank, code, said)
+		g.fail(reason, rank, exit.Failure, exit.CauseCrashed, "rank %d ended with exit code %d without reporting a cause%s", rank, code, said)
 	}
 }
 
@@ -338,19 +338,14 @@ func (g *gang) lose(i int) {
 		}
 		// Where its ranks failed, the agent's own end says nothing more.
 		if g.cause == nil || g.cause.weight < reason {
-			g.fail(weight, -1, exitLost, exit.CauseNodeLost, "the agent of %s %s %s", g.nodeName(i), how, what)
+			g.fail(weight, -1, exit.Lost, exit.CauseNodeLost, "the agent of %s %s %s", g.nodeName(i), how, what)
 		}
 	}
 }
 
 // finished says whether all ranks of a node have ended.
 func (g *gang) finished(node int) bool {
-	for r := node * g.job.Ranks; r < (node+1)*g.job.Ranks; r++ {
-		if !g.ranks[r].exited {
-			return false
-		}
-	}
-	return true
+	return !slices.ContainsFunc(g.ranks[node*g.job.Ranks:][:g.job.Ranks], func(r rankState) bool { return !r.exited })
 }
 
 // listen checks the agents' heartbeats. A local agent is checked from the start of
@@ -367,7 +362,7 @@ func (g *gang) listen() {
 			continue
 		}
 		if silent := n.pulse.silence(); silent > g.timing.silence {
-			g.fail(reason, -1, exitHung, exit.CauseHeartbeatTimeout, "the agent of %s sent no heartbeat for %v: it is suspended, its machine is down, or the network is partitioned", g.nodeName(i), silent.Round(time.Millisecond))
+			g.fail(reason, -1, exit.Hung, exit.CauseHeartbeatTimeout, "the agent of %s sent no heartbeat for %v: it is suspended, its machine is down, or the network is partitioned", g.nodeName(i), silent.Round(time.Millisecond))
 			n.abandoned = true
 			n.placement.Kill()
 		}
@@ -427,6 +422,6 @@ func (g *gang) tell(i int, n *node, m *pb.ToAgent) {
 	select {
 	case n.agent.out <- m:
 	default:
-		g.fail(suspicion, -1, exitHung, exit.CauseHeartbeatTimeout, "the agent of node %d is not reading its control messages", i)
+		g.fail(suspicion, -1, exit.Hung, exit.CauseHeartbeatTimeout, "the agent of node %d is not reading its control messages", i)
 	}
 }

@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/progress"
 	pb "github.com/gofsdp/gofsdp/launcher/gofsdpv1"
 )
 
@@ -132,10 +133,8 @@ func (t ticket) connect(ctx, interrupted context.Context) (*grpc.ClientConn, age
 		if first {
 			fmt.Fprintf(os.Stderr, "%v; retrying for %v\n", err, t.StartWithin)
 		}
-		select {
-		case <-interrupted.Done():
+		if progress.Sleep(interrupted, redialInterval) != nil {
 			return nil, nil, context.Cause(interrupted)
-		case <-time.After(redialInterval):
 		}
 	}
 }

@@ -8,23 +8,13 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
 	pb "github.com/gofsdp/gofsdp/launcher/gofsdpv1"
-)
-
-// The exit codes of a run and of its ranks.
-const (
-	exitFailure     = 1   // it would fail again
-	exitNoResources = 3   // agents never came
-	exitHung        = 4   // somebody did not answer
-	exitLost        = 5   // a device, link or peer was lost
-	exitStopped     = 6   // because of another; never the reason
-	exitInterrupted = 130 // Ctrl-C
-	exitTerminated  = 143 // SIGTERM
 )
 
 // Job is one attempt at a run.
@@ -100,14 +90,13 @@ func Run(ctx context.Context, job Job) (Outcome, error) {
 	if err != nil {
 		return Outcome{}, err
 	}
+	defer listener.Close()
 	known, certificate, err := newControl()
 	if err != nil {
-		listener.Close()
 		return Outcome{}, fmt.Errorf("generating the run's TLS key: %w", err)
 	}
 	known.Address = address
 	if err := known.write(job.Dir); err != nil {
-		listener.Close()
 		return Outcome{}, fmt.Errorf("writing the control file: %w", err)
 	}
 	defer os.Remove(controlPath(job.Dir))
@@ -128,15 +117,12 @@ func Run(ctx context.Context, job Job) (Outcome, error) {
 	)
 	pb.RegisterControlServer(server, service)
 	pb.RegisterFilesServer(server, &fileService{control: known, dir: job.Dir, served: job.Serve})
-	served := make(chan struct{})
-	go func() {
-		defer close(served)
-		server.Serve(listener) // ends by Stop
-	}()
+	var serving sync.WaitGroup
+	serving.Go(func() { server.Serve(listener) }) // ends by Stop
 	defer func() {
 		close(service.done)
 		server.Stop()
-		<-served
+		serving.Wait()
 	}()
 	g := newGang(&job, known, service.tokens)
 	g.status = func(line string) { printer.lines <- printedLine{rank: -1, text: []byte(line)} }
@@ -145,13 +131,4 @@ func Run(ctx context.Context, job Job) (Outcome, error) {
 		job.OnEnd(outcome)
 	}
 	return outcome, nil
-}
-
-// exitCodeOf returns the exit code of a run whose context ended by a cause.
-func exitCodeOf(cause error) int {
-	var coded interface{ ExitCode() int }
-	if errors.As(cause, &coded) {
-		return coded.ExitCode()
-	}
-	return exitInterrupted
 }

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/gofsdp/gofsdp/internal/exit"
 	pb "github.com/gofsdp/gofsdp/launcher/gofsdpv1"
 )
 
@@ -92,7 +93,7 @@ func TestARankWhoseEnvironmentIsNotKnownEndsTheRunByName(t *testing.T) {
 	job := script{Steps: 1, Act: "unprepared", Rank: 1, Dir: t.TempDir()}.job(t)
 	job.Stdout, job.Stderr = &out, &out
 	outcome, err := Run(context.Background(), job)
-	if want := (Outcome{exitFailure, "rank 1 could not be started: nobody knows its environment", 1, "error"}); err != nil || outcome != want {
+	if want := (Outcome{exit.Failure, "rank 1 could not be started: nobody knows its environment", 1, "error"}); err != nil || outcome != want {
 		t.Fatalf("the run ended with %+v, %v, want %+v; it said\n%s", outcome, err, want, &out)
 	}
 }
@@ -145,7 +146,7 @@ func TestAnAgentThatCannotBePlacedIsAnOutcome(t *testing.T) {
 	job.Placer = Local{Command: []string{filepath.Join(job.Dir, "missing")}}
 	job.Stdout, job.Stderr = os.Stdout, os.Stderr
 	outcome, err := Run(context.Background(), job)
-	if err != nil || outcome.Code != exitNoResources || !strings.Contains(outcome.Reason, "missing") {
+	if err != nil || outcome.Code != exit.NoResources || !strings.Contains(outcome.Reason, "missing") {
 		t.Errorf("the run ended with %+v, %v", outcome, err)
 	}
 }
@@ -156,7 +157,7 @@ func TestAgentsThatNeverRegisterAreGivenUp(t *testing.T) {
 	job.Stdout, job.Stderr = os.Stdout, os.Stderr
 	job.StartWithin = 100 * time.Millisecond
 	outcome, err := Run(context.Background(), job)
-	if err != nil || outcome.Code != exitNoResources || !strings.Contains(outcome.Reason, "0 of 1 nodes") {
+	if err != nil || outcome.Code != exit.NoResources || !strings.Contains(outcome.Reason, "0 of 1 nodes") {
 		t.Errorf("the run ended with %+v, %v", outcome, err)
 	}
 }
@@ -200,7 +201,7 @@ func TestStrangersAreRefusedAndDisturbNobody(t *testing.T) {
 		t.Errorf("an agent that begins by a beat brings %v", err)
 	}
 	p.cmd.Process.Signal(os.Interrupt)
-	if code, o := p.end(); code != exitInterrupted {
+	if code, o := p.end(); code != exit.Interrupted {
 		t.Errorf("the run ended with %d: %+v", code, o)
 	}
 }

@@ -18,6 +18,8 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"github.com/gofsdp/gofsdp/internal/exit"
 )
 
 // markVariable marks all processes of one test, so that none is overlooked.
@@ -149,9 +151,9 @@ func told() context.Context {
 	go func() {
 		got := <-signals
 		signal.Stop(signals)
-		code := exitInterrupted
+		code := exit.Interrupted
 		if got == syscall.SIGTERM {
-			code = exitTerminated
+			code = exit.Terminated
 		}
 		cancel(interrupted{code})
 	}()
@@ -209,7 +211,7 @@ func rankSteps(c *Client, s script, me int) (code int, reason string) {
 		select {
 		case <-c.Stopping():
 			if s.Act != "deaf" {
-				return exitInterrupted, ""
+				return exit.Interrupted, ""
 			}
 		default:
 		}
@@ -255,7 +257,7 @@ func rankSteps(c *Client, s script, me int) (code int, reason string) {
 			stop = stop || bytes.HasSuffix(v, []byte("stop"))
 		}
 		if stop && s.Act != "deaf" {
-			return exitInterrupted, ""
+			return exit.Interrupted, ""
 		}
 		c.Report("step", strconv.Itoa(step))
 		time.Sleep(2 * time.Millisecond)

@@ -5,6 +5,8 @@ import (
 	"io"
 	"os"
 	"os/exec"
+
+	"github.com/gofsdp/gofsdp/internal/exit"
 )
 
 // Placer starts agents. It is where machines come from: this one, a cluster's.
@@ -61,7 +63,7 @@ func (p localPlacement) How() (how string, lost bool) {
 	if p.signal != 0 {
 		return fmt.Sprintf("was killed by signal %d (%v)", p.signal, p.signal), false
 	}
-	return fmt.Sprintf("ended with exit code %d", p.code), p.code == exitStopped
+	return fmt.Sprintf("ended with exit code %d", p.code), p.code == exit.Stopped
 }
 
 // Kill is enough for the group: its leader's end takes the others along.

@@ -14,9 +14,8 @@ import (
 // as they are, the others' with a prefix. It has its own goroutine, so a blocked
 // terminal does not delay heartbeats.
 type printer struct {
-	out, err io.Writer
-	lines    chan printedLine
-	done     sync.WaitGroup
+	lines chan printedLine
+	done  sync.WaitGroup
 }
 
 type printedLine struct {
@@ -26,15 +25,15 @@ type printedLine struct {
 }
 
 func newPrinter(out, err io.Writer, logs string) *printer {
-	p := &printer{out: out, err: err, lines: make(chan printedLine, 256)}
+	p := &printer{lines: make(chan printedLine, 256)}
 	p.done.Go(func() {
 		for l := range p.lines {
 			if l.rank >= 0 {
 				appendLog(logs, l.rank, append(l.text, '\n'))
 			}
-			to := p.out
+			to := out
 			if l.error {
-				to = p.err
+				to = err
 			}
 			prefix := ""
 			if l.rank > 0 {

@@ -5,6 +5,8 @@ import (
 	"os/exec"
 	"runtime"
 	"syscall"
+
+	"github.com/gofsdp/gofsdp/internal/exit"
 )
 
 // child is a process that was started here, and dies with this one.
@@ -46,16 +48,14 @@ func startChild(command *exec.Cmd, leader bool) (*child, error) {
 
 func (c *child) wait() {
 	err := c.command.Wait()
-	var exit *exec.ExitError
-	switch {
-	case errors.As(err, &exit):
-		if status := exit.Sys().(syscall.WaitStatus); status.Signaled() {
+	if e, ok := errors.AsType[*exec.ExitError](err); ok {
+		if status := e.Sys().(syscall.WaitStatus); status.Signaled() {
 			c.signal = status.Signal()
 		} else {
 			c.code = status.ExitStatus()
 		}
-	case err != nil: // nobody knows how it ended
-		c.code = exitFailure
+	} else if err != nil { // nobody knows how it ended
+		c.code = exit.Failure
 	}
 }
 

@@ -80,9 +80,7 @@ func startRank(a *agent, all *pb.StartRanks, start *pb.Start, shared []*os.File)
 	}
 	if err != nil {
 		ours.Close()
-		for _, f := range outputs {
-			f.Close()
-		}
+		closeAll(outputs)
 		return nil, err
 	}
 	r.out <- &pb.ToRank{Kind: &pb.ToRank_Start{Start: start}}
@@ -103,9 +101,7 @@ func startRank(a *agent, all *pb.StartRanks, start *pb.Start, shared []*os.File)
 			f.SetReadDeadline(soon)
 		}
 		r.readers.Wait()
-		for _, f := range outputs {
-			f.Close()
-		}
+		closeAll(outputs)
 		a.say(&pb.AgentMessage{Kind: &pb.AgentMessage_Exited{Exited: r.exit()}})
 		a.ended <- r
 	}()
@@ -135,7 +131,7 @@ func (r *rank) hear(a *agent) {
 		m := &pb.RankMessage{}
 		if err := r.link.read(m); err != nil {
 			if foreign(err) {
-				a.say(lostMessage(r.start.Rank, exitLost, exit.CauseProtocol, "rank %d sent a malformed control message: %v", r.start.Rank, err))
+				a.say(lostMessage(r.start.Rank, exit.Lost, exit.CauseProtocol, "rank %d sent a malformed control message: %v", r.start.Rank, err))
 			}
 			return // its process has ended, or is silent from now on
 		}
@@ -191,7 +187,7 @@ func (r *rank) kill() {
 func (r *rank) exit() *pb.Exited {
 	e := &pb.Exited{Rank: r.start.Rank, Code: int32(r.child.code), Signal: int32(r.child.signal), Last: string(r.stderr.line)}
 	if r.killed.Load() {
-		e.Code, e.Signal = exitStopped, 0
+		e.Code, e.Signal = exit.Stopped, 0
 	}
 	return e
 }

@@ -3,6 +3,7 @@ package launcher
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/exit"
 )
@@ -23,9 +24,9 @@ const (
 // weightOf says how much a rank's exit code explains.
 func weightOf(code int) int {
 	switch code {
-	case exitStopped:
+	case exit.Stopped:
 		return consequence
-	case exitLost, exitHung:
+	case exit.Lost, exit.Hung:
 		return suspicion
 	}
 	return reason
@@ -39,19 +40,14 @@ func (g *gang) outcome() Outcome {
 	case g.stop != nil && !g.succeeded():
 		return *g.stop
 	case g.cause != nil:
-		return Outcome{Code: exitLost, Cause: exit.CausePeerLost, Reason: "no root cause was reported: " + g.cause.Reason, Rank: g.cause.Rank}
+		return Outcome{Code: exit.Lost, Cause: exit.CausePeerLost, Reason: "no root cause was reported: " + g.cause.Reason, Rank: g.cause.Rank}
 	}
 	return Outcome{Rank: -1}
 }
 
 // succeeded says whether all ranks have ended well: then it is too late to stop.
 func (g *gang) succeeded() bool {
-	for _, r := range g.ranks {
-		if r.done == nil || r.done.Code != 0 {
-			return false
-		}
-	}
-	return true
+	return !slices.ContainsFunc(g.ranks, func(r rankState) bool { return r.done == nil || r.done.Code != 0 })
 }
 
 // nodeName names a node in messages; on a cluster, with its host.

@@ -91,7 +91,7 @@ func TestStartWithinTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := startFakeRun(t.Context())
 		time.Sleep(defaults.StartWithin)
-		r.want(t, 2500*time.Millisecond, exitNoResources, exit.CauseNoResources) // the agent's time to exit
+		r.want(t, 2500*time.Millisecond, exit.NoResources, exit.CauseNoResources) // the agent's time to exit
 	})
 }
 
@@ -100,7 +100,7 @@ func TestLauncherHeartbeatTimeout(t *testing.T) {
 		r := startFakeRun(t.Context())
 		r.register()
 		beatSlowly(r.agent.pulse)
-		r.want(t, detection, exitHung, exit.CauseHeartbeatTimeout)
+		r.want(t, detection, exit.Hung, exit.CauseHeartbeatTimeout)
 	})
 }
 
@@ -109,8 +109,8 @@ func TestAgentIsKilledAfterGrace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := startFakeRun(t.Context())
 		r.register()
-		r.sendFromRank(1, &pb.RankMessage{Kind: &pb.RankMessage_Done{Done: &pb.Done{Code: exitFailure, Cause: exit.CauseDiskFull}}})
-		r.want(t, defaults.Deadline-detection, exitFailure, exit.CauseDiskFull)
+		r.sendFromRank(1, &pb.RankMessage{Kind: &pb.RankMessage_Done{Done: &pb.Done{Code: exit.Failure, Cause: exit.CauseDiskFull}}})
+		r.want(t, defaults.Deadline-detection, exit.Failure, exit.CauseDiskFull)
 	})
 }
 
@@ -122,21 +122,21 @@ func TestLauncherSignalReplacesEarlierShutdown(t *testing.T) {
 		r.register()
 		r.send(&pb.AgentMessage{Kind: &pb.AgentMessage_Told{Told: &pb.Told{How: "SIGTERM"}}})
 		r.sendFromRank(0, &pb.RankMessage{Kind: &pb.RankMessage_Give{Give: &pb.Give{Key: "step"}}})
-		r.sendFromRank(1, &pb.RankMessage{Kind: &pb.RankMessage_Done{Done: &pb.Done{Code: exitInterrupted}}})
+		r.sendFromRank(1, &pb.RankMessage{Kind: &pb.RankMessage_Done{Done: &pb.Done{Code: exit.Interrupted}}})
 		cancel(exit.Signal(syscall.SIGTERM))
 		synctest.Wait()
 		for rank := range int32(2) {
-			r.send(&pb.AgentMessage{Kind: &pb.AgentMessage_Exited{Exited: &pb.Exited{Rank: rank, Code: exitStopped}}})
+			r.send(&pb.AgentMessage{Kind: &pb.AgentMessage_Exited{Exited: &pb.Exited{Rank: rank, Code: exit.Stopped}}})
 		}
 		r.placement.Kill()
-		r.want(t, 0, exitTerminated, exit.CauseInterrupted)
+		r.want(t, 0, exit.Terminated, exit.CauseInterrupted)
 	})
 }
 
 func newFakeAgent() *agent {
 	gone := make(chan struct{})
 	return &agent{
-		timing: defaults.timing(), launcher: newPulse(), gone: gone, forsake: sync.OnceFunc(func() { close(gone) }),
+		timing: defaults.timing(), launcher: newPulse(), gone: gone,
 		out: make(chan *pb.AgentMessage, 8), ended: make(chan *rank),
 	}
 }
