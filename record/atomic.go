@@ -17,10 +17,49 @@ import (
 // os.WriteFile, but an existing file's own is not kept. An error leaves the old
 // file and nothing else.
 func WriteFileAtomic(path string, data []byte, perm fs.FileMode) error {
-	if err := atomicfile.Write(path, data, perm); err != nil {
-		return fmt.Errorf("writing %s: %w", path, explain(err))
+	return writeError(path, atomicfile.Write(path, data, perm))
+}
+
+// appendFile is a file that grows by whole entries, so that a reader never sees part of one.
+type appendFile struct {
+	file *os.File
+	size int64 // of the whole entries
+}
+
+// createNew creates a file that must not exist, and removes it again if begin fails.
+func createNew[T any](path string, begin func(*os.File) (*T, error)) (*T, error) {
+	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o666)
+	if err != nil {
+		return nil, writeError(path, err)
 	}
+	writer, err := begin(file)
+	if err != nil {
+		return nil, errors.Join(err, file.Close(), os.Remove(path))
+	}
+	return writer, nil
+}
+
+// write adds an entry. After a failure, nothing of it stays.
+func (f *appendFile) write(entry []byte) error {
+	if _, err := f.file.WriteAt(entry, f.size); err != nil {
+		f.file.Truncate(f.size) // best effort: the write's error matters more
+		return writeError(f.file.Name(), err)
+	}
+	f.size += int64(len(entry))
 	return nil
+}
+
+// Close makes the file durable and closes it.
+func (f *appendFile) Close() error {
+	return writeError(f.file.Name(), errors.Join(f.file.Sync(), f.file.Close()))
+}
+
+// writeError adds the file's path and the remedy to err, which may be nil.
+func writeError(path string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("writing %s: %w", path, explain(err))
 }
 
 // explain adds the remedy to what a user can do something about.

@@ -90,16 +90,6 @@ func (d *Dir) WriteAttempts(list []Attempt) error {
 	return writeJSON(d.AttemptsFile(), attempts{AttemptsFormat, list})
 }
 
-// loadAttempts reads an attempts.json. A newer format than AttemptsFormat is
-// refused.
-func loadAttempts(path string) ([]Attempt, error) {
-	var a attempts
-	if err := readJSON(path, AttemptsFormat, &a); err != nil {
-		return nil, err
-	}
-	return a.Attempts, nil
-}
-
 // Conclude writes run.json with these attempts in it and removes attempts.json,
 // and what processes that were killed have left half-written. It is for whoever is
 // left when all processes that wrote to the directory have ended. An error leaves

@@ -159,3 +159,11 @@ func TestAttemptsOfFormatOneStayReadable(t *testing.T) {
 		t.Errorf("the second node is %+v", list[0].Nodes[1])
 	}
 }
+
+func loadAttempts(path string) ([]Attempt, error) {
+	a, err := readJSON[attempts](path, AttemptsFormat)
+	if err != nil {
+		return nil, err
+	}
+	return a.Attempts, nil
+}

@@ -39,6 +39,9 @@ type Dir struct{ path string }
 // A place that cannot be written, or whose disk is full, gives one error before
 // anything else is done there.
 func Create(path string) (*Dir, error) {
+	if err := Vacant(path); err != nil {
+		return nil, err
+	}
 	d := &Dir{path: path}
 	if err := d.create(); err != nil {
 		return nil, fmt.Errorf("run directory %s: %w", path, explain(err))
@@ -47,15 +50,7 @@ func Create(path string) (*Dir, error) {
 }
 
 func (d *Dir) create() (err error) {
-	entries, err := os.ReadDir(d.path)
-	switch {
-	case err == nil && len(entries) > 0:
-		return errTaken
-	case errors.Is(err, os.ErrNotExist):
-		if err := os.MkdirAll(d.path, 0o777); err != nil {
-			return err
-		}
-	case err != nil:
+	if err := os.MkdirAll(d.path, 0o777); err != nil {
 		return err
 	}
 	// Making logs is also the lock: of two processes that found the directory

@@ -2,7 +2,6 @@ package record
 
 import (
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"hash/crc32"
 	"math"
@@ -23,10 +22,7 @@ import (
 //
 //	Event { double wall_time = 1; int64 step = 2; string file_version = 3; Summary summary = 5; }
 //	Summary { repeated Value value = 1; }  Value { string tag = 1; float simple_value = 2; }
-type Events struct {
-	file *os.File
-	size int64 // of the whole records
-}
+type Events struct{ appendFile }
 
 // CreateEvents creates the run's file of TensorBoard events.
 func (d *Dir) CreateEvents() (*Events, error) {
@@ -36,20 +32,12 @@ func (d *Dir) CreateEvents() (*Events, error) {
 	}
 	now := time.Now()
 	path := filepath.Join(d.path, fmt.Sprintf("events.out.tfevents.%d.%s.%d", now.Unix(), host, os.Getpid()))
-	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o666)
-	if err != nil {
-		return nil, fmt.Errorf("writing %s: %w", path, explain(err))
-	}
-	e, err := newEvents(file, now)
-	if err != nil {
-		return nil, errors.Join(err, file.Close(), os.Remove(path))
-	}
-	return e, nil
+	return createNew(path, func(file *os.File) (*Events, error) { return newEvents(file, now) })
 }
 
 // newEvents begins the file with the version that TensorBoard looks for.
 func newEvents(file *os.File, now time.Time) (*Events, error) {
-	e := &Events{file: file}
+	e := &Events{appendFile{file: file}}
 	event := appendTime(nil, now)
 	event = protowire.AppendTag(event, 3, protowire.BytesType)
 	event = protowire.AppendString(event, "brain.Event:2")
@@ -85,13 +73,7 @@ func (e *Events) record(data []byte) error {
 	out := binary.LittleEndian.AppendUint64(nil, uint64(len(data)))
 	out = binary.LittleEndian.AppendUint32(out, maskedSum(out))
 	out = append(out, data...)
-	out = binary.LittleEndian.AppendUint32(out, maskedSum(data))
-	if _, err := e.file.WriteAt(out, e.size); err != nil {
-		e.file.Truncate(e.size) // as far as it goes: the error is the write's
-		return fmt.Errorf("writing %s: %w", e.file.Name(), explain(err))
-	}
-	e.size += int64(len(out))
-	return nil
+	return e.write(binary.LittleEndian.AppendUint32(out, maskedSum(data)))
 }
 
 // maskedSum is TensorFlow's masked crc32c: rotated and offset, as a checksum of
@@ -102,11 +84,3 @@ func maskedSum(data []byte) uint32 {
 }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
-
-// Close makes the file durable and closes it.
-func (e *Events) Close() error {
-	if err := errors.Join(e.file.Sync(), e.file.Close()); err != nil {
-		return fmt.Errorf("writing %s: %w", e.file.Name(), explain(err))
-	}
-	return nil
-}

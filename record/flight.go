@@ -89,8 +89,8 @@ func (d *Dir) ReadFlights() ([]*Flight, error) {
 	}
 	var all []*Flight
 	for _, file := range files {
-		f := &Flight{}
-		if err := readJSON(file, FlightFormat, f); err != nil {
+		f, err := readJSON[Flight](file, FlightFormat)
+		if err != nil {
 			return nil, err
 		}
 		all = append(all, f)

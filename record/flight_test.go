@@ -225,8 +225,8 @@ func TestFlightRecordersAreFilesOfTheirRanks(t *testing.T) {
 
 // As with the other golden files of format 1, what it says must stay readable.
 func TestAFlightRecorderOfFormat1StaysReadable(t *testing.T) {
-	var f Flight
-	if err := readJSON("testdata/flight.v1.json", FlightFormat, &f); err != nil {
+	f, err := readJSON[Flight]("testdata/flight.v1.json", FlightFormat)
+	if err != nil {
 		t.Fatal(err)
 	}
 	keeps(t, "testdata/flight.v1.json", f)

@@ -28,27 +28,25 @@ func readWith[T any](path string, parse func(text string) (T, bool)) (value T, e
 	return value, nil
 }
 
-// osName returns PRETTY_NAME of os-release(5).
-func osName(text string) (string, bool) {
+// lookupField returns the value of the first line that has the form "key separator value".
+func lookupField(text, key, separator string) (string, bool) {
 	for line := range strings.Lines(text) {
-		if name, ok := strings.CutPrefix(strings.TrimSpace(line), "PRETTY_NAME="); ok {
-			return strings.Trim(name, `"'`), true
-		}
-	}
-	return "", false
-}
-
-// cpuModel returns the first "model name" of /proc/cpuinfo. ARM kernels have
-// none.
-func cpuModel(text string) (string, bool) {
-	for line := range strings.Lines(text) {
-		key, value, _ := strings.Cut(line, ":")
-		if strings.TrimSpace(key) == "model name" {
+		if name, value, ok := strings.Cut(line, separator); ok && strings.TrimSpace(name) == key {
 			return strings.TrimSpace(value), true
 		}
 	}
 	return "", false
 }
+
+// osName returns PRETTY_NAME of os-release(5).
+func osName(text string) (string, bool) {
+	name, ok := lookupField(text, "PRETTY_NAME", "=")
+	return strings.Trim(name, `"'`), ok
+}
+
+// cpuModel returns the first "model name" of /proc/cpuinfo. ARM kernels have
+// none.
+func cpuModel(text string) (string, bool) { return lookupField(text, "model name", ":") }
 
 // cpuCores counts the distinct pairs of socket and core in /proc/cpuinfo.
 func cpuCores(text string) (int, bool) {
@@ -69,12 +67,8 @@ func cpuCores(text string) (int, bool) {
 
 // memoryTotal returns MemTotal of /proc/meminfo in bytes.
 func memoryTotal(text string) (int64, bool) {
-	for line := range strings.Lines(text) {
-		fields := strings.Fields(line)
-		if len(fields) == 3 && fields[0] == "MemTotal:" && fields[2] == "kB" {
-			kib, err := strconv.ParseInt(fields[1], 10, 64)
-			return kib << 10, err == nil
-		}
-	}
-	return 0, false
+	value, _ := lookupField(text, "MemTotal", ":")
+	digits, hasUnit := strings.CutSuffix(value, " kB")
+	kib, err := strconv.ParseInt(digits, 10, 64)
+	return kib << 10, hasUnit && err == nil
 }

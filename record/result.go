@@ -97,15 +97,7 @@ func (r *Result) UnmarshalJSON(text []byte) error {
 }
 
 // ReadResult reads result.json. A newer format than ResultFormat is refused.
-func (d *Dir) ReadResult() (*Result, error) { return readResult(d.ResultFile()) }
-
-func readResult(path string) (*Result, error) {
-	var r Result
-	if err := readJSON(path, ResultFormat, &r); err != nil {
-		return nil, err
-	}
-	return &r, nil
-}
+func (d *Dir) ReadResult() (*Result, error) { return readJSON[Result](d.ResultFile(), ResultFormat) }
 
 // Results writes result.json, which holds the last report alone.
 type Results struct {

@@ -25,7 +25,7 @@ func (d *Dir) RewindProgress(step int, keep func(Metrics) error, columns ...stri
 			file.Close()
 		}
 	}()
-	p := &Progress{file: file, columns: slices.Clone(columns)}
+	p := &Progress{appendFile{file: file}, slices.Clone(columns)}
 	for lines := bufio.NewReader(file); ; {
 		line, err := lines.ReadString('\n')
 		if errors.Is(err, io.EOF) { // a killed writer may leave part of a line

@@ -151,7 +151,7 @@ func OutcomeOf(code int, reason string) Outcome {
 	switch code {
 	case 0:
 		o.State = Succeeded
-	case 130, 143:
+	case exit.Interrupted, exit.Terminated:
 		o.State = Interrupted
 	}
 	return o
@@ -195,9 +195,9 @@ func (d *Dir) ReadRun() (*Run, error) {
 	if err != nil {
 		return nil, err
 	}
-	switch list, err := loadAttempts(d.AttemptsFile()); {
+	switch live, err := readJSON[attempts](d.AttemptsFile(), AttemptsFormat); {
 	case err == nil:
-		r.Attempts = list
+		r.Attempts = live.Attempts
 	case !errors.Is(err, os.ErrNotExist):
 		return nil, err
 	}
@@ -206,13 +206,7 @@ func (d *Dir) ReadRun() (*Run, error) {
 
 // LoadRun reads a record from a file. Its attempts are those of a run that has
 // ended.
-func LoadRun(path string) (*Run, error) {
-	var r Run
-	if err := readJSON(path, RunFormat, &r); err != nil {
-		return nil, err
-	}
-	return &r, nil
-}
+func LoadRun(path string) (*Run, error) { return readJSON[Run](path, RunFormat) }
 
 // writeJSON writes v, indented and without credentials, as one atomic file.
 func writeJSON(path string, v any) error {
@@ -223,17 +217,18 @@ func writeJSON(path string, v any) error {
 	return WriteFileAtomic(path, append(redact.JSON(text), '\n'), 0o666)
 }
 
-// readJSON reads a file of a numbered format into v, where the number is at most
+// readJSON reads a file of a numbered format, where the number is at most
 // newest. Keys that are not known are of a later program with the same format,
 // and are passed over.
-func readJSON(path string, newest int, v any) error {
+func readJSON[T any](path string, newest int) (*T, error) {
 	text, err := os.ReadFile(path)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	var head struct {
 		Format int `json:"format"`
 	}
+	v := new(T)
 	err = json.Unmarshal(text, &head)
 	switch {
 	case err != nil:
@@ -245,7 +240,7 @@ func readJSON(path string, newest int, v any) error {
 		err = json.Unmarshal(text, v)
 	}
 	if err != nil {
-		return fmt.Errorf("reading %s: %w", path, err)
+		return nil, fmt.Errorf("reading %s: %w", path, err)
 	}
-	return nil
+	return v, nil
 }

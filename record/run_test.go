@@ -138,7 +138,7 @@ func TestRecordsOfFormatOneStayReadable(t *testing.T) {
 		t.Fatal(err)
 	}
 	keeps(t, "testdata/run.v1.json", run)
-	result, err := readResult("testdata/result.v1.json")
+	result, err := readJSON[Result]("testdata/result.v1.json", ResultFormat)
 	if err != nil {
 		t.Fatal(err)
 	}

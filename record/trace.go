@@ -1,6 +1,7 @@
 package record
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -125,8 +126,8 @@ func (d *Dir) MergeTrace() (*Trace, error) {
 	}
 	var parts []*Trace
 	for _, file := range files {
-		part := &Trace{}
-		if err := readJSON(file, TraceFormat, part); err != nil {
+		part, err := readJSON[Trace](file, TraceFormat)
+		if err != nil {
 			return nil, err
 		}
 		if len(part.Ranks) != 1 {
@@ -154,12 +155,7 @@ func (d *Dir) MergeTrace() (*Trace, error) {
 
 func mergeTraces(parts []*Trace) *Trace {
 	all := &Trace{World: parts[0].World}
-	origin := parts[0].Ranks[0].Origin
-	for _, p := range parts {
-		if p.Ranks[0].Origin.Before(origin) {
-			origin = p.Ranks[0].Origin
-		}
-	}
+	origin := slices.MinFunc(parts, func(a, b *Trace) int { return a.Ranks[0].Origin.Compare(b.Ranks[0].Origin) }).Ranks[0].Origin
 	for _, p := range parts {
 		later := Micros(p.Ranks[0].Origin.Sub(origin))
 		for _, e := range p.Events {
@@ -176,8 +172,8 @@ func mergeTraces(parts []*Trace) *Trace {
 
 // ReadTrace reads the run's trace. A newer format than TraceFormat is refused.
 func (d *Dir) ReadTrace() (*Trace, error) {
-	t := &Trace{}
-	return t, readJSON(d.TraceFile(), TraceFormat, t)
+	t, err := readJSON[Trace](d.TraceFile(), TraceFormat)
+	return cmp.Or(t, &Trace{}), err
 }
 
 // writeTrace writes an event a line.

@@ -63,8 +63,8 @@ func (v Value[T]) MarshalJSON() ([]byte, error) {
 	if !v.known {
 		return json.Marshal(unknown{v.Reason()})
 	}
-	if f, ok := any(v.value).(float64); ok && !finite(f) {
-		return json.Marshal(unknown{notFinite(f)})
+	if f, ok := any(v.value).(float64); ok && (math.IsNaN(f) || math.IsInf(f, 0)) {
+		return json.Marshal(unknown{fmt.Sprintf("not finite: %v", f)})
 	}
 	return json.Marshal(v.value)
 }
@@ -85,7 +85,3 @@ func (v *Value[T]) UnmarshalJSON(text []byte) error {
 	v.known = true
 	return nil
 }
-
-func finite(f float64) bool { return !math.IsNaN(f) && !math.IsInf(f, 0) }
-
-func notFinite(f float64) string { return fmt.Sprintf("not finite: %v", f) }
