@@ -32,7 +32,7 @@ func TestRayJob(t *testing.T) {
 	t.Run("ErrorsBeforeCreation", s.errorsBeforeCreation)
 	// The nodes hold one Ray cluster at a time.
 	_ = t.Run("PendingPods", s.pendingPods) && t.Run("Chats", s.chats) && t.Run("SimulatedGPUs", s.simulatedGPUs) &&
-		t.Run("PackageURL", s.packageURL) && t.Run("Recovery", s.recovery)
+		t.Run("PackageURL", s.packageURL) && t.Run("Recovery", s.recovery) && t.Run("LostHeadWithS3", s.lostHeadWithS3)
 }
 
 // simulatedGPUs trains on 8 GPUs, as a user who may not use the pod proxy. It keeps the
