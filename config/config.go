@@ -49,6 +49,7 @@ type Run struct {
 	StoragePath string `yaml:"storage_path" default:"runs" help:"Parent of the run directory: a directory or s3://BUCKET/PREFIX."`
 	Note        string `yaml:"note" default:"" help:"Free text for run.json and reports, such as the purpose of the run."`
 	Trace       string `yaml:"trace" default:"" accepts:"integer" help:"Steps to record in trace.json, for Perfetto: FIRST-LAST, or a count starting at step 3; empty records none."`
+	MLflow      bool   `yaml:"mlflow" default:"false" help:"Log the settings, metrics and report to the MLflow server that MLFLOW_TRACKING_URI names."`
 
 	Checkpoint Checkpoint        `yaml:"checkpoint" help:"Saving and resuming."`
 	Failure    Failure           `yaml:"failure" help:"Automatic recovery."`

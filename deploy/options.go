@@ -68,6 +68,7 @@ type Options struct {
 	RayVersion     string
 	ServiceAccount string
 	HFTokenSecret  string   // Secret with the key HF_TOKEN
+	MLflowSecret   string   // Secret whose keys become the head's environment
 	Env            []string // NAME=VALUE, for all pods
 
 	TokenAuth     bool     // Ray requires a token (KubeRay 1.5.1, Ray 2.52 and later)
@@ -229,6 +230,9 @@ func (o Options) validateNames(p *problems) {
 	if o.HFTokenSecret != "" && len(validation.IsDNS1123Subdomain(o.HFTokenSecret)) > 0 {
 		p.add("--hf-token-secret", "expected the name of a Secret, not a token; create one with: kubectl create secret generic hf-token --from-literal=HF_TOKEN=...")
 	}
+	if o.MLflowSecret != "" && len(validation.IsDNS1123Subdomain(o.MLflowSecret)) > 0 {
+		p.add("--mlflow-secret", "expected the name of a Secret; create one with: kubectl create secret generic mlflow --from-literal=MLFLOW_TRACKING_TOKEN=...")
+	}
 }
 
 // plainPath matches absolute paths that need no quoting in a shell or a URL.
@@ -295,7 +299,7 @@ func (o Options) validateExistingCluster(p *problems) {
 	var flags []string
 	for flag, set := range map[string]bool{
 		"--image": o.Image != "", "--ray-version": o.RayVersion != "", "--service-account": o.ServiceAccount != "",
-		"--hf-token-secret": o.HFTokenSecret != "", "--env": len(o.Env) > 0, "--volume-claim": o.VolumeClaim != "",
+		"--hf-token-secret": o.HFTokenSecret != "", "--mlflow-secret": o.MLflowSecret != "", "--env": len(o.Env) > 0, "--volume-claim": o.VolumeClaim != "",
 		"--mount-path": o.MountPath != "", "--keep-cluster": o.KeepCluster, "--queue": o.Queue != "",
 		"--worker-cpu": o.WorkerCPU != "", "--worker-memory": o.WorkerMemory != "", "--efa": o.EFA != nil,
 		"--head-node-selector": o.HeadNodeSelector != "", "--worker-node-selector": o.WorkerNodeSelector != "",

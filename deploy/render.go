@@ -165,6 +165,9 @@ func headGroup(w Workload, o Options) rayv1.HeadGroupSpec {
 		Resources: corev1.ResourceRequirements{Limits: cpuAndMemory("4", "16Gi"), Requests: cpuAndMemory("2", "8Gi")},
 	})
 	requestDisk(&pod, o.headDisk(w))
+	if o.MLflowSecret != "" {
+		pod.Containers[0].EnvFrom = []corev1.EnvFromSource{{SecretRef: &corev1.SecretEnvSource{LocalObjectReference: corev1.LocalObjectReference{Name: o.MLflowSecret}}}}
+	}
 	return rayv1.HeadGroupSpec{
 		RayStartParams: map[string]string{"dashboard-host": "0.0.0.0", "num-cpus": "0", "num-gpus": "0"},
 		Template:       newTemplate(o, pod),

@@ -12,6 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/remote/mlflow"
 	"github.com/gofsdp/gofsdp/internal/trainstate"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
@@ -35,7 +36,8 @@ type coordinator struct {
 	metrics     *train.Recorder  // nil until training starts
 	inputErrors map[int][]string // by rank
 	monitor     monitor
-	previous    *record.Run // the record of a reopened run, until training starts
+	tracker     *mlflow.Tracker // nil unless run.mlflow is on
+	previous    *record.Run     // the record of a reopened run, until training starts
 
 	mu sync.Mutex // serializes handle: shards are reported in the background
 }
@@ -193,6 +195,7 @@ func (c *coordinator) startMetrics() (err error) {
 	if err == nil {
 		c.previous = nil
 		c.log.open(c.dir)
+		c.tracker.Follow(c.dir.Path())
 	}
 	return exit.User(err)
 }

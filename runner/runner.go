@@ -70,8 +70,10 @@ func Train(ctx context.Context, cfg config.Config, o Options) (result Result, er
 			defer panic(p)
 			err = exit.WithCause(fmt.Errorf("panic: %v", p), exit.CauseCrashed)
 		}
+		c.tracker.Stop()
 		result, err = c.finish(ctx, err)
 		result, err = c.storage.close(ctx, result, err)
+		c.finishMLflow(ctx, result, err)
 	}()
 	c.describeLaunch()
 	stopMetrics, err := c.serveMetrics()
@@ -79,6 +81,9 @@ func Train(ctx context.Context, cfg config.Config, o Options) (result Result, er
 		return result, exit.User(err)
 	}
 	defer stopMetrics()
+	if err := c.connectMLflow(ctx); err != nil {
+		return result, exit.User(err)
+	}
 	return result, c.run(ctx)
 }
 

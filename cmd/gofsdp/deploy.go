@@ -52,6 +52,7 @@ type renderFlags struct {
 	RayVersion     string   `placeholder:"VERSION" help:"Ray version in the image (default: from its tag, or 2.58.0)."`
 	ServiceAccount string   `placeholder:"NAME" help:"Service account of the pods."`
 	HFTokenSecret  string   `name:"hf-token-secret" placeholder:"NAME" help:"Secret with the key HF_TOKEN, for gated models."`
+	MLflowSecret   string   `name:"mlflow-secret" placeholder:"NAME" help:"Secret whose MLFLOW_ keys become the head's environment, for run.mlflow."`
 	Env            []string `sep:"none" placeholder:"NAME=VALUE" help:"Environment variable for all pods. Repeatable. Credentials are rejected."`
 
 	TokenAuth     bool     `help:"Require a token for Ray's dashboard and API. Needs KubeRay 1.5.1 and Ray 2.52."`

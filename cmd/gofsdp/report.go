@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/remote/mlflow"
 	"github.com/gofsdp/gofsdp/internal/report"
 )
 
@@ -15,7 +16,8 @@ type reportFormat struct {
 type reportCommand struct {
 	Location string `arg:"" name:"run" help:"Run directory or s3:// URI."`
 	reportFormat
-	Out string `placeholder:"FILE" help:"Write the page here instead of RUN/report.html."`
+	Out    string `placeholder:"FILE" help:"Write the page here instead of RUN/report.html."`
+	MLflow bool   `name:"mlflow" help:"Also upload the run to the MLflow server that MLFLOW_TRACKING_URI names."`
 }
 
 // Run prints the summary even if the page cannot be written.
@@ -27,6 +29,15 @@ func (c *reportCommand) Run(a *app) error {
 	page, pageErr := r.WritePage(a.ctx, c.Out)
 	if err := report.Print(a.out, r, c.Format); err != nil {
 		return err
+	}
+	if c.MLflow {
+		link, err := mlflow.Upload(a.ctx, c.Location)
+		if err != nil {
+			return exit.User(fmt.Errorf("--mlflow: %w", err))
+		}
+		if c.Format == "text" {
+			defer a.printf("mlflow: %s\n", report.EscapeControls(link))
+		}
 	}
 	if pageErr != nil {
 		return exit.User(fmt.Errorf("%w; choose another location with --out", pageErr))

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"path"
+	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/config"
@@ -30,7 +31,7 @@ func isStoredRun(cfg *config.Config, in inputs.Input) bool {
 // checkInputs finds the inputs that the pods would not have. Most are only warnings for
 // a printed manifest, since its package may be built elsewhere and its pods patched.
 func checkInputs(cfg *config.Config, o deploy.Options) (warnings []string, _ error) {
-	var errs []error
+	errs := []error{checkMLflow(cfg, o)}
 	for _, in := range inputs.List(cfg, ".") {
 		problem, certain := "", o.Attended
 		switch {
@@ -85,3 +86,15 @@ func onVolume(o deploy.Options, p string) bool {
 
 // within reports whether p is dir or lies below it.
 func within(p, dir string) bool { return strings.HasPrefix(path.Clean(p)+"/", path.Clean(dir)+"/") }
+
+// checkMLflow rejects tracking that cannot work in the stock image's head pod.
+func checkMLflow(cfg *config.Config, o deploy.Options) error {
+	hasURI := slices.ContainsFunc(o.Env, func(v string) bool { return strings.HasPrefix(v, "MLFLOW_TRACKING_URI=") })
+	switch {
+	case !cfg.Run.MLflow && o.MLflowSecret != "":
+		return errors.New("--mlflow-secret: tracking is off; set run.mlflow to true")
+	case cfg.Run.MLflow && !hasURI && o.MLflowSecret+o.RayCluster+o.Image == "":
+		return errors.New("run.mlflow: the head pod would not know the server; add --env MLFLOW_TRACKING_URI=URL, or --mlflow-secret")
+	}
+	return nil
+}

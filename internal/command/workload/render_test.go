@@ -166,3 +166,25 @@ func TestRenderDefaultsMaxFailures(t *testing.T) {
 		}
 	}
 }
+
+func TestRenderMLflow(t *testing.T) {
+	inProject(t, nil)
+	t.Setenv("MLFLOW_TRACKING_TOKEN", "client-token")
+	const config, uri = "{model: tiny, data: {path: [random]}}", "MLFLOW_TRACKING_URI=https://mlflow.example.com"
+	m, err := render(config, deploy.Options{MLflowSecret: "tracking", Env: []string{uri}}, "run.mlflow=true")
+	if text := string(m.YAML); err != nil || strings.Count(text, "name: tracking\n") != 1 || strings.Contains(text, "client-token") {
+		t.Errorf("want the Secret on the head alone, got %v:\n%s", err, text)
+	}
+	for want, c := range map[string]struct {
+		tracked bool
+		options deploy.Options
+	}{
+		"add --env MLFLOW_TRACKING_URI": {true, deploy.Options{}},
+		"tracking is off":               {false, deploy.Options{MLflowSecret: "tracking"}},
+		"MLFLOW_TRACKING_PASSWORD":      {true, deploy.Options{Env: []string{uri, "MLFLOW_TRACKING_PASSWORD=hunter22"}}},
+	} {
+		if _, err := render(config, c.options, fmt.Sprint("run.mlflow=", c.tracked)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}

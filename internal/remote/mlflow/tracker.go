@@ -3,6 +3,8 @@ package mlflow
 import (
 	"context"
 	"time"
+
+	"github.com/gofsdp/gofsdp/internal/progress"
 )
 
 const (
@@ -63,7 +65,7 @@ func (t *Tracker) Follow(dir string) {
 			if err := retry(ctx, func() error { return t.sync(ctx, dir) }); err != nil && ctx.Err() == nil {
 				t.warnOnce(err)
 			}
-			sleep(ctx, syncInterval)
+			_ = progress.Sleep(ctx, syncInterval)
 		}
 	}()
 }
@@ -96,18 +98,8 @@ func (t *Tracker) Finish(ctx context.Context, location string) (page string, err
 func retry(ctx context.Context, call func() error) error {
 	for attempt := 1; ; attempt++ {
 		err := call()
-		if attempt == attempts || !transient(err) || !sleep(ctx, time.Duration(attempt)*retryPause) {
+		if attempt == attempts || !transient(err) || progress.Sleep(ctx, time.Duration(attempt)*retryPause) != nil {
 			return err
 		}
-	}
-}
-
-// sleep reports whether the pause passed before ctx ended.
-func sleep(ctx context.Context, pause time.Duration) bool {
-	select {
-	case <-time.After(pause):
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }
