@@ -103,8 +103,8 @@ finetune-short: build ## Fine-tune SmolLM2 on 36 bundled rows and require 75% te
 		--set train.task.batch=6 --set train.task.min_accuracy=0.75 --set train.export=bf16 $(ARGS)
 
 .PHONY: finetune-compare
-finetune-compare: build .venv/model/ready $(DATA)/train.csv $(DATA)/test.csv ## Compare accuracy and training time with PyTorch on the same BANKING77 rows (network, Python)
-	.venv/model/bin/python bench/finetune/compare.py $(DATA) $(ARGS)
+finetune-compare: build .venv/model/ready .venv/lora/ready $(DATA)/train.csv $(DATA)/test.csv ## Compare accuracy and training time with PyTorch on the same BANKING77 rows (network, Python)
+	PYTHONPATH=$(PEFT) .venv/model/bin/python bench/finetune/compare.py $(DATA) $(ARGS)
 
 .cache/banking77/%.csv:
 	curl -fsSL --retry 3 --create-dirs -o $@.part $(BANKING77_URL)/$(@F)
@@ -123,6 +123,10 @@ kernels-check: need-go .venv/kernels/ready ## Check that the PTX is current, and
 	.venv/kernels/bin/python tools/kernels/compile.py --check cuda/kernels
 	GOFSDP_PTXAS="$$(echo $(CURDIR)/.venv/kernels/lib/python*/site-packages/nvidia/cuda_nvcc/bin/ptxas)" \
 		$(GO_TEST) -count=1 -run 'Ptxas' ./cuda/kernels
+
+.PHONY: triton
+triton: .venv/triton/ready ## Compile the Triton kernels that test the PTX interpreter; ARGS=--check verifies the PTX (network once, Python)
+	.venv/triton/bin/python tools/triton/compile.py $(ARGS)
 
 .PHONY: mutate
 mutate: need-go ## Run mutation tests on the kernels' PTX (25 minutes on two cores)
@@ -226,6 +230,14 @@ test-s3: need-go need-cc .cache/s3/ready ## Test s3:// storage against SeaweedFS
 	micromamba create -q -y -p $(CURDIR)/$(@D) -c conda-forge --override-channels seaweedfs=4.18
 	@touch $@
 
+.PHONY: test-mlflow
+test-mlflow: need-go need-cc .venv/mlflow/ready ## Test run.mlflow against a real MLflow server on loopback (network once, Python)
+	GOFSDP_MLFLOW_VENV=$(CURDIR)/.venv/mlflow $(GO_TEST) -count=1 -run '^TestMLflowServer' ./runner
+
+.PHONY: bench-mlflow
+bench-mlflow: need-go need-cc .venv/mlflow/ready ## Measure the quickstart's step time with and without run.mlflow (network once, Python)
+	GOFSDP_MLFLOW_VENV=$(CURDIR)/.venv/mlflow go test -timeout=30m -run '^$$' -bench MLflowOverhead -benchtime=5x ./runner $(ARGS)
+
 CHROMIUM ?= $(firstword $(foreach c,chromium chromium-browser google-chrome,$(shell command -v $(c))))
 
 .PHONY: test-browser
@@ -248,6 +260,12 @@ test-huggingface: need-go need-cc .venv/model/ready ## Test model import and exp
 test-chat: need-go .venv/model/ready .venv/chat/ready ## Compare templates with Jinja2, and real models' with transformers (network, Python, 6 GB)
 	GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python GOFSDP_CHAT_TEMPLATES=$$(echo $(CURDIR)/.venv/chat/lib/*/site-packages/trl/chat_templates) \
 		$(GO_TEST) -count=1 -run 'Transformers|Jinja2|ModelTemplates' ./internal/dataformat/chat ./internal/dataformat/jinja
+
+PEFT = $$(echo $(CURDIR)/.venv/lora/lib/*/site-packages)
+
+.PHONY: test-peft
+test-peft: need-go need-cc .venv/model/ready .venv/lora/ready .cache/smollm2/ready .cache/smollm2-base/ready ## Compare LoRA and NF4 with PEFT and bitsandbytes (network, Python, 6 GB)
+	GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python GOFSDP_PEFT=$(PEFT) GOFSDP_MODELS=$(CURDIR)/.cache $(GO_TEST) -count=1 -run PEFT ./train
 
 .PHONY: bench-data
 bench-data: build .venv/model/ready ## Measure data preparation, and transformers on chats (network, Python, 6 GB)
@@ -387,6 +405,7 @@ $(TOOLS)/built: tools/go.mod tools/go.sum
 golden: .venv/model/ready .venv/tokenizer/ready .venv/rows/ready ## Regenerate the reference data with the pinned Python libraries (network, Python, 6 GB)
 	.venv/model/bin/python tools/golden/model/make.py model/testdata/golden
 	.venv/model/bin/python tools/golden/fsdp2/make.py fsdp/testdata/fsdp2
+	.venv/model/bin/python tools/golden/model/prefixes.py fsdp/testdata/prefixes
 	.venv/model/bin/python tools/golden/huggingface/make.py checkpoint/testdata/transformers
 	.venv/tokenizer/bin/python tools/golden/tokenizer/make.py
 	.venv/rows/bin/python tools/golden/rows/make.py internal/dataformat/rows/testdata
@@ -402,12 +421,18 @@ endef
 	$(venv)
 
 # Byte-compiling all of torch takes minutes; Python compiles the modules that it imports.
-.venv/model/ready: PIP_INSTALL := --no-compile
+.venv/model/ready .venv/mlflow/ready: PIP_INSTALL := --no-compile
 
 .venv/lint/ready: tools/lint/requirements.txt
 	$(venv)
 
 .venv/peers/ready: bench/peers/requirements.txt
+	$(venv)
+
+.venv/triton/ready: tools/triton/requirements.txt
+	$(venv)
+
+.venv/mlflow/ready: tools/mlflow/requirements.txt
 	$(venv)
 
 .venv/ray/ready: tools/ray/requirements.txt

@@ -171,7 +171,7 @@ type watched struct{ native }
 func (o *watched) Watch() Failure { return o }
 func (o *watched) Err() error     { return nil }
 
-func TestGraphCaptureRejectsWatchedOperation(t *testing.T) {
+func TestGraphCaptureRejectsOperationWithAsyncFailure(t *testing.T) {
 	ran := 0
 	ops := []device.Op{&watched{native{func() error { ran++; return nil }}}}
 	for _, graphs := range []bool{false, true} {

@@ -23,7 +23,7 @@ var parts = map[string]part{
 	"record":      {nil, "it knows neither tensors nor clusters, so that anything can be recorded"},
 	"deploy":      {[]string{"internal/provenance"}, "Kubernetes stays here, and here stays out of the rest: cmd hands it what the plan needs"},
 
-	"model":      {[]string{"device"}, "a model is data and operations: it knows no ranks and no hardware"},
+	"model":      {[]string{"device", "internal/lora"}, "a model is data and operations: it knows no ranks and no hardware"},
 	"cpu":        {[]string{"device"}, "kernels know operations, and neither models nor ranks"},
 	"cuda":       {[]string{"device"}, "kernels know operations, and neither models nor ranks"},
 	"collective": {[]string{"device"}, "it moves bytes between ranks, and has no kernels"},
@@ -31,10 +31,10 @@ var parts = map[string]part{
 	"cuda/nvml":  {[]string{"record"}, "it tells facts of GPUs, and nothing that computes depends on them"},
 	"cuda/sim":   {[]string{"cuda", "nccl", "collective", "cpu"}, "it stands in for what is below cuda and nccl"},
 
-	"fsdp":       {[]string{"model", "collective", "device"}, "the plan is pure and reaches devices through the seams: it knows no CUDA"},
-	"checkpoint": {[]string{"fsdp", "model", "collective", "safetensors", "record"}, "it stores layouts and names, and knows no training"},
+	"fsdp":       {[]string{"model", "collective", "device", "internal/nf4"}, "the plan is pure and reaches devices through the seams: it knows no CUDA"},
+	"checkpoint": {[]string{"fsdp", "model", "collective", "safetensors", "record", "internal/floats"}, "it stores layouts and names, and knows no training"},
 	"data":       {[]string{"record", "internal/dataformat/chat", "internal/dataformat/dataset"}, "packs are a function of data and seed: they know no model and no rank"},
-	"train":      {[]string{"internal/optstep", "train/internal/task", "fsdp", "checkpoint", "data", "record"}, "the loop reaches hardware through the seams alone"},
+	"train":      {[]string{"internal/adapter", "internal/optstep", "train/internal/task", "fsdp", "checkpoint", "data", "record"}, "the loop reaches hardware through the seams alone"},
 	"launcher":   {[]string{"record"}, "it starts processes, and knows no tensors"},
 	"ray":        {[]string{"launcher"}, "it is one way to place agents"},
 	"config": {
@@ -48,14 +48,14 @@ var parts = map[string]part{
 	"internal/planner/autoplan": {[]string{"config", "internal/planner/predict"}, "it chooses settings, and probes no hardware"},
 	"internal/planner/hardware": {nil, "it is a file format and a table, and measures nothing"},
 	"internal/planner/predict":  {[]string{"fsdp", "internal/planner/hardware"}, "it prices plans, and knows neither configurations nor devices"},
-	"runner":                    {[]string{"internal/planner/autoplan", "internal/backend", "internal/remote/fetch", "internal/trainstate", "runner/internal/metrics", "internal/provenance", "doctor", "internal/report"}, "it runs a configuration, and knows no flags, Ray or Kubernetes"},
+	"runner":                    {[]string{"internal/planner/autoplan", "internal/backend", "internal/remote/fetch", "internal/trainstate", "runner/internal/metrics", "internal/provenance", "doctor", "internal/report", "internal/remote/mlflow"}, "it runs a configuration, and knows no flags, Ray or Kubernetes"},
 
 	"bench":          {[]string{"internal/planner/predict", "config", "train", "cpu", "cuda", "nccl", "collective", "ray"}, "it measures everything but the command line"},
 	"bench/scenario": {[]string{"bench"}, "it compares programs, which it starts as commands, ours too"},
 	"bench/report":   {[]string{"bench/scenario"}, "it draws what was measured, and measures nothing"},
 	"doctor":         {[]string{"cuda", "cuda/nvml", "record"}, "it says what a machine has, whatever is to run there"},
 	"gpucheck":       {[]string{"bench/scenario", "cuda/nvml"}, "it takes GPUs from who calls it, so that tests run it on the simulator; the kernels' cases are a test binary's"},
-	"cmd/gofsdp":     {[]string{"runner", "internal/command/submit", "internal/command/benchcluster", "internal/command/benchrun", "internal/command/planreport", "internal/command/complete", "internal/command/workload", "internal/remote/hub", "gpucheck", "bench/report", "bench/scenario", "config", "deploy", "doctor", "launcher", "train", "cpu", "cuda", "nccl", "ray", "internal/command/rayjob", "internal/command/starter"}, "the simulator is for tests"},
+	"cmd/gofsdp":     {[]string{"runner", "internal/command/export", "internal/command/submit", "internal/command/benchcluster", "internal/command/benchrun", "internal/command/planreport", "internal/command/complete", "internal/command/workload", "internal/remote/hub", "gpucheck", "bench/report", "bench/scenario", "config", "deploy", "doctor", "launcher", "train", "cpu", "cuda", "nccl", "ray", "internal/command/rayjob", "internal/command/starter"}, "the simulator is for tests"},
 
 	"internal/command/submit":       {[]string{"runner", "ray", "internal/command/bundle", "internal/command/inputs"}, "it connects a run to Ray, and parses no flags"},
 	"internal/command/workload":     {[]string{"internal/planner/autoplan", "deploy", "internal/trainstate", "internal/backend", "internal/command/bundle", "internal/command/inputs"}, "it describes a configuration to deploy, offline"},
@@ -72,7 +72,7 @@ var parts = map[string]part{
 	"internal/dataformat/dataset": {nil, "it assigns files to splits, and reads no rows"},
 
 	"internal/remote/store":        {nil, "it moves files to and from S3, and does not know their contents"},
-	"internal/remote/fetch":        {[]string{"internal/remote/store", "internal/remote/hub", "data"}, "it downloads inputs, and reads none"},
+	"internal/remote/fetch":        {[]string{"internal/remote/store", "internal/remote/hub", "data", "internal/adapter"}, "it downloads inputs, and reads none"},
 	"internal/remote/store/s3test": {[]string{"internal/remote/store"}, "it runs an S3 server for tests"},
 
 	"runner/internal/metrics": {[]string{"train"}, "it serves a run's state, and controls nothing"},
@@ -93,6 +93,15 @@ var parts = map[string]part{
 	"internal/command/benchrun":   {[]string{"bench/scenario", "internal/backend"}, "it starts benchmarks, and parses no flags"},
 	"internal/command/planreport": {[]string{"internal/planner/autoplan", "internal/trainstate", "internal/backend", "internal/remote/fetch"}, "it describes a run, and starts none"},
 
+	"internal/lora":           {[]string{"device"}, "it describes adapters, and knows neither plans nor files"},
+	"internal/nf4":            {nil, "it is a number format"},
+	"internal/floats":         {[]string{"safetensors"}, "it converts numbers, and knows no models"},
+	"internal/adapter":        {[]string{"checkpoint"}, "it is a file format, and knows no training"},
+	"internal/command/export": {[]string{"internal/adapter", "internal/trainstate", "internal/remote/fetch"}, "it converts stored weights, and opens no device"},
+	"internal/remote/mlflow":  {[]string{"record", "internal/remote/store"}, "it reads run directories, and knows no training"},
+	"internal/diskspace":      {nil, "any part may measure free space"},
+	"internal/thirdparty":     {nil, "any part may interpret another program's message"},
+
 	"internal/rules":             {nil, "it reads the code as text"},
 	"internal/golden":            {nil, "it reads golden files, for the tests of any part"},
 	"internal/optest":            {[]string{"device"}, "it tests any implementation of the compute seam against the reference"},
@@ -107,7 +116,7 @@ var parts = map[string]part{
 }
 
 // utilityParts depend on the standard library only, and every part may import them.
-var utilityParts = []string{"internal/redact", "internal/hfcache", "internal/exit", "internal/progress", "internal/atomicfile", "internal/text"}
+var utilityParts = []string{"internal/diskspace", "internal/thirdparty", "internal/redact", "internal/hfcache", "internal/exit", "internal/progress", "internal/atomicfile", "internal/text"}
 
 // testOnlyParts are imported by tests alone; the simulator also by what internal/backend has under its build tag.
 var testOnlyParts = []string{"internal/remote/store/s3test", "internal/testutil/testcluster", "internal/golden", "internal/optest", "internal/testutil/pairwise", "internal/rules", "internal/testutil/testtier", "cuda/sim"}
@@ -122,7 +131,7 @@ type library struct {
 var libraries = map[string]library{
 	"github.com/prometheus":             {[]string{"runner/internal/metrics"}, "metrics are served in one place"},
 	"github.com/alecthomas/kong":        {[]string{"cmd/gofsdp", "internal/command/complete"}, "the command line is parsed in one place"},
-	"github.com/goccy/go-yaml":          {[]string{"config", "bench/scenario", "internal/report"}, "YAML is read strictly: configurations, and lists of what is compared"},
+	"github.com/goccy/go-yaml":          {[]string{"config", "bench/scenario", "internal/report", "internal/remote/mlflow"}, "YAML is read strictly: configurations, and lists of what is compared"},
 	"github.com/ray-project/kuberay":    {[]string{"deploy", "internal/command/rayjob"}, "only the deploy commands know Kubernetes"},
 	"k8s.io":                            {[]string{"deploy", "internal/command/kube", "internal/command/rayjob"}, "only the deploy commands know Kubernetes"},
 	"go.yaml.in/yaml/v3":                {[]string{"deploy", "internal/dataformat/dataset"}, "manifests and dataset cards are read by the parser family of kubectl and PyYAML, with line numbers"},
@@ -131,7 +140,7 @@ var libraries = map[string]library{
 	"golang.org/x/term":                 {[]string{"cmd/gofsdp"}, "only the command line knows terminals"},
 	"golang.org/x/text":                 {[]string{"data", "internal/dataformat/rows", "internal/dataformat/jinja"}, "only the tokenizer, the file readers and templates convert text"},
 	"golang.org/x/sync":                 {[]string{"data", "internal/trainstate", "internal/remote/store", "internal/remote/fetch", "internal/report"}, "it is for worker pools"},
-	"github.com/aws":                    {[]string{"internal/remote/store"}, "S3 is accessed in one place"},
+	"github.com/aws":                    {[]string{"internal/remote/store", "internal/remote/mlflow"}, "S3 is accessed in one place, and SageMaker's MLflow in another"},
 	"github.com/bmatcuk/doublestar/v4":  {[]string{"data", "internal/remote/fetch", "internal/command/bundle", "internal/dataformat/dataset", "internal/command/inputs"}, "only data paths and exclusions are globs"},
 	"github.com/klauspost/compress":     {[]string{"internal/dataformat/rows"}, "data files are decompressed in one place"},
 	"github.com/apache/arrow-go/v18":    {[]string{"internal/dataformat/rows"}, "data files are parsed in one place"},
