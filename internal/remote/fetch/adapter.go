@@ -1,7 +1,6 @@
 package fetch
 
 import (
-	"strings"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -10,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/adapter"
 	"github.com/gofsdp/gofsdp/internal/exit"
