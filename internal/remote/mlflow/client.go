@@ -132,7 +132,7 @@ func (c *client) do(ctx context.Context, method, path string, body []byte, reply
 		if json.Unmarshal(text, e) != nil && !bytes.Contains(text, []byte("<")) {
 			e.Message = string(text) // such as MLflow's rejection of a host name, but not a proxy's page
 		}
-		if to, err := response.Location(); err == nil {
+		if to, err := response.Location(); err == nil && e.status < http.StatusBadRequest {
 			e.Message = "redirected to " + to.Scheme + "://" + to.Host + to.Path
 		}
 		return e
