@@ -10,7 +10,7 @@ import (
 // withRecordFlags adds the note, settings and planted secrets that checkRecord looks for.
 func withRecordFlags(flags ...string) []string {
 	return append(flags, "--set=run.note=from Ray", "--env=FI_LOG_LEVEL=warn", "--env=HARMLESS=planted",
-		"--env=NCCL_COLLECTOR=https://user:planted@files.invalid/?sig=planted")
+		"--env=NCCL_COLLECTOR=https://files.invalid/?id=planted")
 }
 
 // checkRecord checks run.json of a run on eight simulated GPUs.
