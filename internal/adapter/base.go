@@ -185,7 +185,7 @@ func (f *Folder) TokenizerDir(base model.Source) string {
 	return base.Dir
 }
 
-// UnusedCompanions returns the tokenizer and generation files that the adapter has in vain,
+// UnusedCompanions returns the tokenizer and generation files in the adapter that are ignored
 // because it has no tokenizer.json.
 func (f *Folder) UnusedCompanions() []string {
 	has := hfcache.In(f.Dir)

@@ -1,7 +1,7 @@
 package text
 
-// Prefixes of output lines that another part of gofsdp selects or drops. Whoever prints such
-// a line uses the constant.
+// Prefixes of output lines that another part of gofsdp selects or drops. Code that prints such
+// a line must use the constant.
 const (
 	WarningPrefix = "warning: "
 	ResultsPrefix = "results: "       // where the run directory is

@@ -58,7 +58,7 @@ func (d *downloader) intact(ctx context.Context, path string) bool {
 		return false
 	}
 	switch got, err := hashFile(ctx, path, newHash(digest, info.Size())); {
-	case err != nil: // whoever reads the file reports the error
+	case err != nil: // loading the file reports the error later
 		return ctx.Err() == nil && !errors.Is(err, fs.ErrNotExist)
 	case got == digest:
 		d.stamp(digest, info)
