@@ -32,6 +32,7 @@ enum {
   MAX_UNITS = 1024,      // longest block of k
   GROUP = 64,            // columns of B packed at a time: at most 256 KiB, half of a small L2
   MAX_ROWS = 1024,       // of a packed block of A, or of partial sums; rounded up to whole tiles
+  MAX_LOOKAHEAD = 24,    // lines prefetched at once; more would wait for the core's miss buffers
   VECTOR_COLUMNS = 2048, // of a product with one row: their sums stay in the first-level cache
   // Multiply-adds that are not worth a second thread, which costs 1 to 3 µs. A product with one row
   // waits for memory, so it is slower for its size.
@@ -103,7 +104,35 @@ typedef struct block {
   const char *packed_a; // or NULL
   char *partial;        // fp32 sums of the block's first element and on, or NULL
   int64_t partial_row;  // bytes
+  int64_t next_cols;    // of the group that follows in this block of k
 } block;
+
+// lookahead walks over the part of B that the next group packs. With few rows of A, packing is a large
+// part of a product, and B, a weight matrix, comes from main memory: the tiles' FMAs hide that wait.
+typedef struct lookahead {
+  const char *row;
+  int64_t rows, row_bytes, stride, offset;
+  int64_t lines; // to prefetch before each tile
+} lookahead;
+
+static lookahead plan_lookahead(const plan *p, const block *b, const char *src) {
+  const gk_matmul_args *x = p->args;
+  lookahead l = {.stride = (x->trans_b ? x->k : x->n) * p->size_ab};
+  if (b->next_cols == 0) return l;
+  l.row = src + b->cols * (x->trans_b ? l.stride : p->size_ab);
+  l.rows = x->trans_b ? b->next_cols : b->len;
+  l.row_bytes = (x->trans_b ? b->len : b->next_cols) * p->size_ab;
+  const int64_t tiles = round_up(b->rows, p->tile->rows) / p->tile->rows * (GROUP / p->tile->cols);
+  l.lines = least(MAX_LOOKAHEAD, l.rows * round_up(l.row_bytes, 64) / 64 / tiles + 1);
+  return l;
+}
+
+static void prefetch_lines(lookahead *l) {
+  for (int64_t i = 0; i < l->lines && l->rows > 0; i++) {
+    __builtin_prefetch(l->row + l->offset, 0, 2);
+    if ((l->offset += 64) >= l->row_bytes) l->offset = 0, l->row += l->stride, l->rows--;
+  }
+}
 
 // multiply_group packs B's columns of the block and computes the block's tiles.
 static void multiply_group(const plan *p, const block *b, char *packed_b) {
@@ -119,6 +148,7 @@ static void multiply_group(const plan *p, const block *b, char *packed_b) {
     for (int64_t j = 0; j < b->cols; j++)
       start[j] = read_float((const char *)x->bias + (b->col + j) * p->size_ab, x->dtype_a == GK_BF16);
 
+  lookahead ahead = plan_lookahead(p, b, src);
   gk_tile t = {.units = units};
   t.a_row = x->k * p->size_ab;
   t.out_bf16 = x->dtype_c == GK_BF16 && last;
@@ -146,6 +176,7 @@ static void multiply_group(const plan *p, const block *b, char *packed_b) {
       int64_t beyond = j + width < b->cols ? width : p->tile->rows * x->n - j;
       t.next = c + beyond * p->size_c;
       t.next_row = x->n * p->size_c;
+      prefetch_lines(&ahead);
       if (b->cols - j >= width) func(&t);
       else narrow_tile(p, t, func, rows, b->cols - j);
     }
@@ -183,6 +214,7 @@ static void multiply(void *arg, int thread, int threads) {
         }
         for (b.col = j; b.col < j_end; b.col += GROUP) {
           b.cols = least(GROUP, j_end - b.col);
+          b.next_cols = least(GROUP, j_end - b.col - b.cols);
           if (sums) {
             b.partial = partial + (b.col - j) * 4;
             b.partial_row = (j_end - j) * 4;
