@@ -3,6 +3,7 @@ package bench
 import (
 	"github.com/gofsdp/gofsdp/cuda"
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/rss"
 )
 
 // resident follows the greatest memory of this process, from each begin to the end
@@ -31,7 +32,7 @@ func residentOn(dev device.Device) (*resident, error) {
 	return r, nil
 }
 
-func (r *resident) begin() { r.known = r.gpu != nil || forgetPeak() == nil }
+func (r *resident) begin() { r.known = r.gpu != nil || rss.Reset() == nil }
 
 func (r *resident) end() error {
 	if !r.known {
@@ -47,7 +48,7 @@ func (r *resident) end() error {
 // NCCL take for a step is in it, too.
 func (r *resident) taken() (int64, error) {
 	if r.gpu == nil {
-		return peakMemory()
+		return rss.Peak()
 	}
 	now, err := r.gpu.Room()
 	return r.unused - now.Unused, err

@@ -7,10 +7,9 @@ import (
 	"runtime"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/rss"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -214,14 +213,11 @@ func (r *preparedRank) measurePeak() (peakFLOPS float64) {
 
 // peakMemory returns this process's maximum resident set size.
 func peakMemory() record.Value[int64] {
-	var usage unix.Rusage
-	if err := unix.Getrusage(unix.RUSAGE_SELF, &usage); err != nil {
+	peak, err := rss.Peak()
+	if err != nil {
 		return record.Unknown[int64](err.Error())
 	}
-	if runtime.GOOS == "darwin" { // which counts bytes; Linux counts KiB
-		return record.Known(usage.Maxrss)
-	}
-	return record.Known(usage.Maxrss << 10)
+	return record.Known(peak)
 }
 
 // traceSteps enables the rank's trace, if requested. Failing to write it is not fatal.

@@ -99,12 +99,13 @@ var parts = map[string]part{
 	"internal/adapter":        {[]string{"checkpoint"}, "it is a file format, and knows no training"},
 	"internal/command/export": {[]string{"internal/adapter", "internal/trainstate", "internal/remote/fetch"}, "it converts stored weights, and opens no device"},
 	"internal/remote/mlflow":  {[]string{"record", "internal/remote/store"}, "it reads run directories, and knows no training"},
+	"internal/rss":            {nil, "any part may measure its memory"},
 	"internal/diskspace":      {nil, "any part may measure free space"},
 	"internal/thirdparty":     {nil, "any part may interpret another program's message"},
 
 	"internal/rules":             {nil, "it reads the code as text"},
 	"internal/golden":            {nil, "it reads golden files, for the tests of any part"},
-	"internal/optest":            {[]string{"device"}, "it tests any implementation of the compute seam against the reference"},
+	"internal/optest":            {[]string{"device", "internal/testutil/testtier"}, "it tests any implementation of the compute seam against the reference"},
 	"internal/testutil/pairwise": {nil, "it chooses cases for the tests of any part"},
 
 	"internal/atomicfile":        {nil, "every part may import it"},
@@ -112,11 +113,11 @@ var parts = map[string]part{
 	"internal/text":              {nil, "every part may import it"},
 	"internal/exit":              {nil, "any part may attach an exit code to an error"},
 	"internal/progress":          {nil, "any part may report progress"},
-	"internal/testutil/testtier": {nil, "it marks long tests in any part"},
+	"internal/testutil/testtier": {nil, "it marks long tests and seeds random ones in any part"},
 }
 
 // utilityParts depend on the standard library only, and every part may import them.
-var utilityParts = []string{"internal/diskspace", "internal/thirdparty", "internal/redact", "internal/hfcache", "internal/exit", "internal/progress", "internal/atomicfile", "internal/text"}
+var utilityParts = []string{"internal/diskspace", "internal/rss", "internal/thirdparty", "internal/redact", "internal/hfcache", "internal/exit", "internal/progress", "internal/atomicfile", "internal/text"}
 
 // testOnlyParts are imported by tests alone; the simulator also by what internal/backend has under its build tag.
 var testOnlyParts = []string{"internal/remote/store/s3test", "internal/testutil/testcluster", "internal/golden", "internal/optest", "internal/testutil/pairwise", "internal/rules", "internal/testutil/testtier", "cuda/sim"}
@@ -261,7 +262,7 @@ func forbidden(f sourceFile, path string) string {
 			return ""
 		case f.sim && f.part() == "internal/backend" && target == "cuda/sim":
 			return "" // a program for tests, which no user gets
-		case slices.Contains(testOnlyParts, target):
+		case slices.Contains(testOnlyParts, target) && !slices.Contains(testOnlyParts, f.part()):
 			return target + " is for tests alone"
 		case !reach(f.part())[target]:
 			below := slices.Sorted(maps.Keys(reach(f.part())))
