@@ -8,6 +8,7 @@ data:
     prompt: "{{ text }}\nIntent:"
     completion: " {{ category | replace('_', ' ') }}"
   sequence_length: 176 # about 8 rows
+  share_prefixes: true
   holdout: 0
 train:
   steps: 168

@@ -21,7 +21,7 @@ LORA_RANK, LORA_ALPHA = 16, 32
 # A job is its form of the data and its changes to CONFIG.
 Job = dict[str, object]
 
-PAIRS: Job = {"form": "pairs"}
+PAIRS: Job = {"form": "pairs", "data.share_prefixes": True}
 UNSHARED: Job = {"form": "chats", "data.sequence_length": 512, "train.batch": 2, "scaling.num_workers": 1}
 CHATS: Job = UNSHARED | {"data.share_prefixes": True}
 LONG_CHATS: Job = CHATS | {"form": "long-chats", "data.sequence_length": 2048, "train.batch": 1}
@@ -39,6 +39,9 @@ class Run:
 class Harness:
     def __init__(self, args: argparse.Namespace, work: Path) -> None:
         self.args, self.work = args, work
+        # Jobs turn sharing on themselves, and older binaries do not know its key.
+        self.config = work / "config.yaml"
+        self.config.write_text(re.sub(r" *share_prefixes:.*\n", "", CONFIG.read_text()))
         self.train_rows = banking77.read(args.data / "train.csv")
         self.test_rows = banking77.read(args.data / "test.csv")
         self.environment: Record = {}  # the build and the hardware, from the first run
@@ -64,7 +67,7 @@ class Harness:
         }
         settings |= {key: value for key, value in job.items() if key != "form"}
         text = [f"{key}={str(value).lower() if isinstance(value, bool) else value}" for key, value in settings.items()]
-        return [str(CONFIG), *(f"--set={setting}" for setting in text + self.args.set)]
+        return [str(self.config), *(f"--set={setting}" for setting in text + self.args.set)]
 
     def sequences(self, job: Job) -> int:
         """Returns the number of sequences in an epoch."""
