@@ -8,6 +8,7 @@ The output holds texts and ids, for the Go test TestIdsWithARealVocabulary.
 import json
 import pathlib
 import random
+import subprocess
 import sys
 
 import tokenizers
@@ -20,7 +21,10 @@ def main():
     tokenizer, output = sys.argv[1:]
     t = tokenizers.Tokenizer.from_file(tokenizer)
     texts = strings()
-    files = sorted(p for end in ("go", "c", "h", "py", "md", "txt") for p in REPOSITORY.rglob("*." + end))
+    # Tracked files only: .venv and .cache hold other projects' files, in any encoding.
+    patterns = ["*." + end for end in ("go", "c", "h", "py", "md", "txt")]
+    tracked = subprocess.check_output(["git", "ls-files", "-z", *patterns], cwd=REPOSITORY, text=True)
+    files = [REPOSITORY / name for name in tracked.split("\0") if name]
     whole = [p.read_text(errors="strict") for p in files]
     random.Random(1).shuffle(whole)
     size = 0
