@@ -40,7 +40,7 @@ func adapterTensors(t *testing.T, r Result) adapter.Tensors {
 
 func TestLoRAResumesBitIdentically(t *testing.T) {
 	_, lora := loraConfigs(t)
-	for _, settings := range [][]string{{}, {"train.lora.base=nf4", "train.precision=bf16", "scaling.num_workers=2"}} {
+	for _, settings := range [][]string{{}, {"train.lora.base=nf4", "train.precision=bf16"}} {
 		want, cfg := mustTrain(t, lora(settings...)), lora(settings...)
 		interruptAt(t, cfg, 2)
 		run := filepath.Join(cfg.Run.StoragePath, "test")
@@ -64,6 +64,17 @@ func TestLoRAResumesBitIdentically(t *testing.T) {
 		if left, _ := filepath.Glob(filepath.Join(run, "*.step_*")); len(left) > 0 {
 			t.Errorf("%v: earlier exports remain: %v", settings, left)
 		}
+	}
+}
+
+func TestShardedQLoRAResumesBitIdentically(t *testing.T) {
+	testtier.Long(t)
+	_, lora := loraConfigs(t)
+	settings := []string{"train.lora.base=nf4", "train.precision=bf16", "scaling.num_workers=2", "run.checkpoint.every=2"}
+	want := mustTrain(t, lora(settings...))
+	got := mustTrain(t, lora(append(settings, "run.checkpoint.resume_from="+filepath.Join(want.Dir, trainstate.Name(2)))...))
+	if got.Record.Attempts[0].ResumedStep != 2 || adapterOf(t, got) != adapterOf(t, want) || weightsOf(t, got) != weightsOf(t, want) {
+		t.Errorf("the resumed run differs from the uninterrupted one: %+v", got.Record.Attempts)
 	}
 }
 

@@ -44,6 +44,9 @@ func mustTrain(t *testing.T, cfg config.Config) Result {
 // interruptAt stops a single-rank run after a step.
 func interruptAt(t *testing.T, cfg config.Config, at int) Result {
 	t.Helper()
+	if cfg.Scaling.Workers > 1 {
+		t.Fatal("interruptAt needs one rank: ranks in other processes could finish before they see the interruption")
+	}
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	r, err := Train(ctx, cfg, Options{Reporter: onStep(func(step int) error {
