@@ -13,6 +13,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/cpu"
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 // hierarchicalRank is one rank of a test's multi-node group.
@@ -167,7 +168,7 @@ func TestHierarchicalBF16AndF64ReductionsMatchInProcess(t *testing.T) {
 }
 
 func TestHierarchicalToleratesDelaysAndShortReads(t *testing.T) {
-	seed := seedOf(t, t.Name())
+	seed := testtier.Seed(t)
 	const nodes, perNode, size = 3, 2, 100_003
 	want := inProcessResults(t, nodes*perNode, size)
 	delayed := func(rank int, d device.Device) device.Device {

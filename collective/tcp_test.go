@@ -7,7 +7,6 @@ import (
 	"io"
 	"math/rand/v2"
 	"net"
-	"os"
 	"runtime"
 	"slices"
 	"strings"
@@ -16,6 +15,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 var tcpSecret = []byte("a secret of the tests")
@@ -484,22 +484,6 @@ func TestTCPBindRejectsInvalidCollective(t *testing.T) {
 	}))
 }
 
-// seedOf returns a new random seed, or $SEED to replay a run. It logs the seed if the test fails.
-func seedOf(t *testing.T, test string) uint64 {
-	seed := uint64(time.Now().UnixNano())
-	if s := os.Getenv("SEED"); s != "" {
-		if _, err := fmt.Sscan(s, &seed); err != nil {
-			t.Fatal(err)
-		}
-	}
-	t.Cleanup(func() {
-		if t.Failed() {
-			t.Logf("again: SEED=%d go test -run %s ./collective", seed, test)
-		}
-	})
-	return seed
-}
-
 // jitteryConn reads and writes random amounts at a time, with occasional random delays.
 type jitteryConn struct {
 	net.Conn
@@ -530,7 +514,7 @@ func (c *jitteryConn) Write(b []byte) (done int, err error) {
 }
 
 func TestTCPToleratesDelaysAndShortReads(t *testing.T) {
-	seed := seedOf(t, t.Name())
+	seed := testtier.Seed(t)
 	const n, size = 3, 200_003
 	want := make([][]float32, n)
 	checkNoErrors(t, runInProcess(t, n, 20*time.Second, func(r int, c Comm, dev device.Device, s device.Stream) (err error) {

@@ -6,10 +6,8 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
-	"os"
 	"runtime"
 	"slices"
-	"strconv"
 	"syscall"
 	"testing"
 	"unsafe"
@@ -185,18 +183,9 @@ func pools(t testing.TB) map[string]*kernels {
 	return all
 }
 
-// seed is GOFSDP_SEED or a new one; a failure prints how to replay it.
+// seed returns random numbers of the test's seed.
 func seed(t testing.TB) *rand.Rand {
-	s := rand.Uint64()
-	if v := os.Getenv("GOFSDP_SEED"); v != "" {
-		s, _ = strconv.ParseUint(v, 10, 64)
-	}
-	t.Cleanup(func() {
-		if t.Failed() {
-			t.Logf("replay: GOFSDP_SEED=%d go test ./cpu -run '^%s$'", s, t.Name())
-		}
-	})
-	return rand.New(rand.NewPCG(s, 1))
+	return rand.New(rand.NewPCG(testtier.Seed(t), 1))
 }
 
 var types = []struct{ ab, c device.DType }{

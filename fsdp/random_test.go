@@ -6,14 +6,13 @@ import (
 	"math"
 	"math/rand/v2"
 	"testing"
-	"time"
 
 	"github.com/gofsdp/gofsdp/cpu"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/model"
 )
 
-var seed = flag.Uint64("seed", uint64(time.Now().UnixNano()), "of the random plans")
+var seed = flag.Uint64("seed", 1, "of the random plans")
 
 // anyOptions returns options with random model and batch shapes, including dimensions of size one.
 func anyOptions(r *rand.Rand) Options {

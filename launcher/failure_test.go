@@ -17,13 +17,11 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	pb "github.com/gofsdp/gofsdp/launcher/gofsdpv1"
 )
 
-var (
-	seed  = flag.Uint64("seed", 0, "of the drawn failures; 0 takes a fresh one")
-	cases = flag.Int("cases", 16, "number of drawn failures")
-)
+var cases = flag.Int("cases", 16, "number of drawn failures")
 
 // failureCase is one thing that goes wrong with one process at one moment.
 type failureCase struct {
@@ -71,12 +69,7 @@ func drawnCase(i int, random *rand.Rand) failureCase {
 // TestWhateverIsKilledOrStoppedEndsAllWithItsReason draws cases over process,
 // signal and moment.
 func TestWhateverIsKilledOrStoppedEndsAllWithItsReason(t *testing.T) {
-	first := *seed
-	if first == 0 {
-		first = rand.Uint64()
-	}
-	t.Logf("replay by: go test ./launcher -run %s -args -seed=%d -cases=%d", t.Name(), first, *cases)
-	random := rand.New(rand.NewPCG(first, 0))
+	random := rand.New(rand.NewPCG(testtier.Seed(t), 0))
 	t.Run("drawn", func(t *testing.T) {
 		for i := range *cases {
 			c := drawnCase(i, random)

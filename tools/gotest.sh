@@ -6,6 +6,9 @@
 # JSON events are saved there for tools/test-audit.sh.
 set -euo pipefail
 
+# Property tests follow testtier.Seed.
+[ -n "${FULL:-}" ] || export RAPID_SEED=${RAPID_SEED:-${GOFSDP_SEED:-1}}
+
 if [ -n "${TEST_RESULTS:-}" ]; then
 	mkdir -p "$TEST_RESULTS"
 	log=$(mktemp "$TEST_RESULTS/events.XXXXXX")

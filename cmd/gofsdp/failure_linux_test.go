@@ -20,10 +20,7 @@ import (
 	"github.com/gofsdp/gofsdp/record"
 )
 
-var (
-	failureSeed  = flag.Uint64("failure-seed", 0, "of the drawn failures; 0 takes a fresh one")
-	failureCases = flag.Int("failure-cases", 0, "number of drawn failures; 0: 22, or 120 where FULL=1")
-)
+var failureCases = flag.Int("failure-cases", 0, "number of drawn failures; 0: 22, or 120 where FULL=1")
 
 // waitLimit only ends a test that hangs. Package launcher asserts the timing, on a fake clock.
 const waitLimit = 3 * time.Minute
@@ -114,12 +111,7 @@ func TestWhateverHappensToOneProcessEndsTheRunWithItsReason(t *testing.T) {
 	case cases == 0:
 		cases = 22
 	}
-	first := *failureSeed
-	if first == 0 {
-		first = rand.Uint64()
-	}
-	t.Logf("replay by: go test ./cmd/gofsdp -run %s -args -failure-seed=%d -failure-cases=%d", t.Name(), first, cases)
-	random := rand.New(rand.NewPCG(first, 0))
+	random := rand.New(rand.NewPCG(testtier.Seed(t), 0))
 	common := newCommon(t)
 	t.Run("drawn", func(t *testing.T) {
 		for i := range cases {

@@ -75,16 +75,10 @@ var allLosses = []loss{
 func TestOverTCPWhateverIsLostEndsAllWithItsReason(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
-	seed, n := uint64(time.Now().UnixNano()), *losses
-	if text := os.Getenv("SEED"); text != "" {
-		if _, err := fmt.Sscan(text, &seed); err != nil {
-			t.Fatal(err)
-		}
-	}
+	seed, n := testtier.Seed(t), *losses
 	if os.Getenv("FULL") == "1" {
 		n = 100
 	}
-	t.Logf("again: SEED=%d go test ./cmd/gofsdp -run %s -args -losses %d", seed, t.Name(), n)
 	random := rand.New(rand.NewPCG(seed, 0))
 	ways := slices.Sorted(maps.Keys(overTCP))
 	for i := range n {

@@ -22,6 +22,7 @@ import (
 	"github.com/gofsdp/gofsdp/cuda/sim/ptx"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 // The tests of this package, tried: each mutant of the committed PTX is run on the operations that they verify,
@@ -161,7 +162,7 @@ func verified(t *testing.T, pass int, tests []func(*testing.T)) []*trial {
 	}
 	defer func() { recorder = nil }()
 	for i, test := range tests {
-		t.Setenv(optest.SeedVariable, strconv.Itoa(len(verifying)*pass+i))
+		t.Setenv(testtier.SeedVariable, strconv.Itoa(len(verifying)*pass+i))
 		t.Run("recorded", test)
 	}
 	return all

@@ -13,6 +13,7 @@ import (
 	"unsafe"
 
 	"github.com/gofsdp/gofsdp/cuda/sim"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 func TestDeviceOutOfMemory(t *testing.T) {
@@ -394,8 +395,7 @@ func TestCopyBetweenDevices(t *testing.T) {
 // Each thread runs random copies and memsets on its own stream, and compares device memory with a model in
 // Go slices.
 func TestRandomCopiesAndMemsetsMatchModel(t *testing.T) {
-	seed := uint64(time.Now().UnixNano())
-	t.Logf("seed %d", seed)
+	seed := testtier.Seed(t)
 	r := ready(t, sim.Config{Seed: seed, Pause: 100 * time.Microsecond})
 	var context uintptr
 	r.ok(r.CtxGetCurrent(&context))

@@ -10,37 +10,19 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
-	"os"
-	"strconv"
 	"testing"
-	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
-// SeedVariable names the environment variable that sets Rand's seed.
-const SeedVariable = "GOFSDP_SEED"
-
-// Rand returns random numbers of a new seed, or of that of SeedVariable. A test
-// that fails logs the command that runs it again with the same numbers.
+// Rand returns random numbers of the test's seed.
 func Rand(t testing.TB) *rand.Rand {
 	t.Helper()
-	seed := uint64(time.Now().UnixNano())
-	if s := os.Getenv(SeedVariable); s != "" {
-		var err error
-		if seed, err = strconv.ParseUint(s, 10, 64); err != nil {
-			t.Fatalf("%s: %v", SeedVariable, err)
-		}
-	}
-	t.Cleanup(func() {
-		if t.Failed() {
-			t.Logf("again: %s=%d go test -count=1 -run '^%s$' .", SeedVariable, seed, t.Name())
-		}
-	})
-	return rand.New(rand.NewPCG(seed, 0))
+	return rand.New(rand.NewPCG(testtier.Seed(t), 0))
 }
 
 // Memory makes tensors outside of the Go heap, aligned as a device's buffers

@@ -53,7 +53,11 @@ func TestCompareFindsOneElementThatIsWrong(t *testing.T) {
 					if math.IsNaN(x) || math.IsInf(x, 0) {
 						x = 0
 					}
-					Set(*o.T, i, x+0.1*math.Abs(x)+0.1) // by more than bf16 rounds
+					wrong := 0.1*math.Abs(x) + 0.1 // more than bf16 rounds
+					if bound, ok := bounds[o.Name]; ok {
+						wrong += bound[i]
+					}
+					Set(*o.T, i, x+wrong)
 				}
 				err := Compare(again, c.Op, bounds)
 				if err == nil || !strings.Contains(err.Error(), o.Name) {

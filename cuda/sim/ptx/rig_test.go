@@ -5,31 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
-	"strconv"
-	"strings"
 	"testing"
-	"time"
-)
 
-// seedVariable is the environment variable that sets the seed, as in the module's other random tests.
-const seedVariable = "GOFSDP_SEED"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
+)
 
 // random returns a random number generator. A failing test logs the command that reproduces its seed.
 func random(t *testing.T) *rand.Rand {
 	t.Helper()
-	seed := uint64(time.Now().UnixNano())
-	if s := os.Getenv(seedVariable); s != "" {
-		var err error
-		if seed, err = strconv.ParseUint(s, 10, 64); err != nil {
-			t.Fatalf("%s: %v", seedVariable, err)
-		}
-	}
-	t.Cleanup(func() {
-		if t.Failed() {
-			t.Logf("again: %s=%d go test -count=1 -run '^%s$' .", seedVariable, seed, strings.Split(t.Name(), "/")[0])
-		}
-	})
+	seed := testtier.Seed(t)
 	return rand.New(rand.NewPCG(seed, 0))
 }
 

@@ -1,5 +1,6 @@
 // Package testtier marks tests that are too slow for `make test`, which runs `go test -short`.
-// `make test-long`, CI and a plain `go test` run them. Only tests import this package.
+// `make test-long`, CI and a plain `go test` run them. It also seeds random tests.
+// Only tests import this package.
 package testtier
 
 import "testing"
