@@ -122,17 +122,13 @@ func checkAvailable(ctx context.Context, uri string) error {
 
 // lockNumbered is record.NextNumbered for S3.
 func lockNumbered(ctx context.Context, parent, prefix string, o store.LeaseOptions) (string, *store.Lease, error) {
-	files, err := store.FS(ctx, parent)
-	if err != nil {
-		return "", nil, err
-	}
-	entries, err := fs.ReadDir(files, ".")
+	entries, err := store.ReadDir(ctx, parent)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return "", nil, err
 	}
 	next := 1
 	for _, e := range entries {
-		digits, ok := strings.CutPrefix(e.Name(), prefix+"-")
+		digits, ok := strings.CutPrefix(e.Name, prefix+"-")
 		if n, err := strconv.Atoi(digits); ok && err == nil {
 			next = max(next, n+1)
 		}

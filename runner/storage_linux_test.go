@@ -146,16 +146,21 @@ func (f *storageFixture) finish(t *testing.T, steps int) string {
 // files returns the contents of the run's files, except attempts.json, which a rejected launch may add.
 func (f *storageFixture) files(t *testing.T) map[string]string {
 	all, dir := map[string]string{}, f.path()
-	files, err := store.FS(t.Context(), dir)
-	must(t, err)
-	must(t, fs.WalkDir(files, ".", func(name string, e fs.DirEntry, err error) error {
-		if errors.Is(err, fs.ErrNotExist) {
-			return nil // SeaweedFS lists a directory that has become empty
-		} else if err == nil && !e.IsDir() && name != "attempts.json" {
-			all[name] = readFile(t, dir, name)
+	var walk func(parent string)
+	walk = func(parent string) {
+		entries, err := store.ReadDir(t.Context(), store.Join(dir, parent))
+		if !errors.Is(err, fs.ErrNotExist) { // SeaweedFS lists a directory that has become empty
+			must(t, err)
 		}
-		return err
-	}))
+		for _, e := range entries {
+			if name := path.Join(parent, e.Name); e.IsDir {
+				walk(name)
+			} else if name != "attempts.json" {
+				all[name] = readFile(t, dir, name)
+			}
+		}
+	}
+	walk(".")
 	return all
 }
 

@@ -106,7 +106,7 @@ func reportWith(t testing.TB, changes ...func(*fixture)) *Report {
 }
 
 func reportOf(t testing.TB, files fstest.MapFS) *Report {
-	r, err := readRun(files, "run")
+	r, err := readRun(files.ReadFile, "run")
 	must(t, err)
 	return newReport(r)
 }

@@ -43,13 +43,13 @@ func (e Entry) outcome() string {
 	return string(e.State)
 }
 
-func openDir(ctx context.Context, location string) (fs.FS, error) {
+func openDir(ctx context.Context, location string) (store.ReadFunc, error) {
 	if !store.IsURI(location) {
 		if info, err := os.Stat(location); errors.Is(err, fs.ErrNotExist) || err == nil && !info.IsDir() {
 			return nil, fmt.Errorf("%s: no such directory; runs are stored under run.storage_path", location)
 		}
 	}
-	return store.FS(ctx, location)
+	return store.Files(ctx, location)
 }
 
 // Listing is a list of runs, oldest first.
@@ -58,15 +58,15 @@ type Listing []Entry
 // List finds the runs directly under a directory or S3 URI, which may itself be a run.
 // It reads only their records.
 func List(ctx context.Context, location string) (Listing, error) {
-	fsys, err := openDir(ctx, location)
+	read, err := openDir(ctx, location)
 	if err != nil {
 		return nil, err
 	}
-	children, err := fs.ReadDir(fsys, ".")
+	children, err := store.ReadDir(ctx, location)
 	if err != nil {
 		return nil, fmt.Errorf("listing %s: %w", location, err)
 	}
-	if e := readEntry(fsys, baseName(location)); e.Name != "" {
+	if e := readEntry(read, baseName(location)); e.Name != "" {
 		return Listing{e}, nil
 	}
 	list := make(Listing, len(children))
@@ -74,8 +74,8 @@ func List(ctx context.Context, location string) (Listing, error) {
 	readers.SetLimit(16) // hides S3's latency
 	for i, child := range children {
 		readers.Go(func() error {
-			if sub, err := fs.Sub(fsys, child.Name()); err == nil && !child.Type().IsRegular() {
-				list[i] = readEntry(sub, child.Name())
+			if sub, err := store.Files(ctx, store.Join(location, child.Name)); err == nil && child.IsDir {
+				list[i] = readEntry(sub, child.Name)
 			}
 			return ctx.Err()
 		})
@@ -86,11 +86,11 @@ func List(ctx context.Context, location string) (Listing, error) {
 	return list, err
 }
 
-// readEntry returns the zero Entry if fsys is not a run directory.
-func readEntry(fsys fs.FS, name string) Entry {
+// readEntry returns the zero Entry if the directory is not a run's.
+func readEntry(read store.ReadFunc, name string) Entry {
 	r := &run{name: name}
-	if errors.Is(r.readRecord(fsys), fs.ErrNotExist) {
-		if _, err := fs.Stat(fsys, metricsFile); err != nil {
+	if errors.Is(r.readRecord(read), fs.ErrNotExist) {
+		if _, err := read(metricsFile); err != nil {
 			return Entry{}
 		}
 	}

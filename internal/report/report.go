@@ -29,11 +29,11 @@ type Report struct {
 // Open reads the run in a directory or at an S3 URI. Damaged files become the report's
 // Problems.
 func Open(ctx context.Context, location string) (*Report, error) {
-	fsys, err := openDir(ctx, location)
+	read, err := openDir(ctx, location)
 	if err != nil {
 		return nil, err
 	}
-	r, err := readRun(fsys, baseName(location))
+	r, err := readRun(read, baseName(location))
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", location, err)
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/goccy/go-yaml"
 
+	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -42,10 +43,10 @@ type Problem struct {
 var errNotRun = errors.New("not a run directory: it has no run.json or progress.csv; list runs with gofsdp runs")
 
 // readRun fails only if neither the record nor the metrics can be opened.
-func readRun(fsys fs.FS, name string) (*run, error) {
+func readRun(read store.ReadFunc, name string) (*run, error) {
 	r := &run{name: name}
-	recordErr := r.readRecord(fsys)
-	csv, err := fs.ReadFile(fsys, metricsFile)
+	recordErr := r.readRecord(read)
+	csv, err := read(metricsFile)
 	switch {
 	case err == nil:
 		r.addProblem(metricsFile, r.metrics.parse(string(csv), r.recordedSteps()))
@@ -60,7 +61,7 @@ func readRun(fsys fs.FS, name string) (*run, error) {
 	if a := r.lastAttempt(); r.state() == record.Running && lastPhase(a) == "train" {
 		r.Attempts[len(r.Attempts)-1].LastStep = max(a.LastStep, r.loss.last().step)
 	}
-	text, err := fs.ReadFile(fsys, configFile)
+	text, err := read(configFile)
 	if err == nil {
 		r.config, err = parseConfig(text)
 	}
@@ -72,8 +73,8 @@ func readRun(fsys fs.FS, name string) (*run, error) {
 }
 
 // readRecord returns an error only if run.json cannot be opened.
-func (r *run) readRecord(fsys fs.FS) error {
-	text, openErr := fs.ReadFile(fsys, recordFile)
+func (r *run) readRecord(read store.ReadFunc) error {
+	text, openErr := read(recordFile)
 	if r.addProblem(recordFile, openErr); openErr != nil {
 		return openErr
 	}
@@ -84,7 +85,7 @@ func (r *run) readRecord(fsys fs.FS) error {
 	// Until a run ends, this file has the newer attempts.
 	const attemptsFile = "attempts.json"
 	var live struct{ Attempts []record.Attempt }
-	text, err := fs.ReadFile(fsys, attemptsFile)
+	text, err := read(attemptsFile)
 	if err == nil {
 		err = json.Unmarshal(text, &live)
 	}

@@ -156,17 +156,13 @@ func verifyFile(ctx context.Context, dir string, f File) error {
 // verifyHead checks a file's size and its bytes outside any range.
 func verifyHead(ctx context.Context, dir string, f File) error {
 	path := store.Join(dir, f.Name)
-	file, err := store.Open(ctx, path)
+	file, size, err := store.Open(ctx, path)
 	if err != nil {
 		return err
 	}
 	defer file.Close()
-	info, err := file.Stat()
-	if err != nil {
-		return err
-	}
-	if info.Size() != f.Bytes {
-		return fmt.Errorf("%s has %d bytes, but the manifest lists %d", path, info.Size(), f.Bytes)
+	if size != f.Bytes {
+		return fmt.Errorf("%s has %d bytes, but the manifest lists %d", path, size, f.Bytes)
 	}
 	head, h := f.Bytes, crc32.New(castagnoli)
 	if len(f.Ranges) > 0 {

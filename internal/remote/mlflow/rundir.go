@@ -146,7 +146,7 @@ type cursor struct {
 // and moves past those that were sent. It starts over if a restart has rewound the file:
 // timestamps come from the file, so the server drops the points that it has.
 func (c *cursor) advance(ctx context.Context, location string, started time.Time, send func([]metric) error) error {
-	file, err := store.Open(ctx, store.Join(location, "progress.csv"))
+	file, _, err := store.Open(ctx, store.Join(location, "progress.csv"))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	} else if err != nil {

@@ -26,7 +26,7 @@ type Object struct {
 	Size     int64
 	ETag     string
 	Modified time.Time
-	isDir    bool
+	IsDir    bool // set only by ReadDir
 }
 
 // List returns all objects below the directory uri, sorted by name. It omits keys that are
@@ -54,7 +54,7 @@ func list(ctx context.Context, uri string, delimiter *string) (all []Object, _ e
 			add(aws.ToString(o.Key), Object{Size: aws.ToInt64(o.Size), ETag: aws.ToString(o.ETag), Modified: aws.ToTime(o.LastModified)})
 		}
 		for _, p := range page.CommonPrefixes {
-			add(strings.TrimSuffix(aws.ToString(p.Prefix), "/"), Object{isDir: true})
+			add(strings.TrimSuffix(aws.ToString(p.Prefix), "/"), Object{IsDir: true})
 		}
 		in.ContinuationToken, more = page.NextContinuationToken, aws.ToBool(page.IsTruncated)
 		progress.Tick(ctx)
@@ -132,6 +132,31 @@ func (o Object) readAt(ctx context.Context, offset int64, dst []byte) error {
 	return err
 }
 
+// reader reads one version of an object sequentially.
+type reader struct {
+	ctx      context.Context
+	object   Object
+	offset   int64 // of the next request
+	buffered []byte
+}
+
+func (r *reader) Read(dst []byte) (int, error) {
+	if len(r.buffered) == 0 {
+		// Requests grow from 1 MiB, since some callers read only a header.
+		part := make([]byte, min(r.offset+1<<20, partSize, r.object.Size-r.offset))
+		if len(part) == 0 {
+			return 0, io.EOF
+		}
+		if err := r.object.readAt(r.ctx, r.offset, part); err != nil {
+			return 0, err
+		}
+		r.buffered, r.offset = part, r.offset+int64(len(part))
+	}
+	n := copy(dst, r.buffered)
+	r.buffered = r.buffered[n:]
+	return n, nil
+}
+
 // Download copies o to a local file, atomically, with parallel range requests.
 func (o Object) Download(ctx context.Context, path string) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o777); err != nil {
@@ -188,7 +213,7 @@ func MoveDir(ctx context.Context, from, to, marker string) error {
 	}
 	for _, o := range markerLast(objects, marker) {
 		err := Upload(ctx, Join(to, o.Name), Always, func(w io.Writer) error {
-			_, err := io.Copy(w, &file{ctx: ctx, object: o})
+			_, err := io.Copy(w, &reader{ctx: ctx, object: o})
 			return err
 		})
 		if err != nil {

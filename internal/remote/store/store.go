@@ -7,7 +7,10 @@
 package store
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"io"
 	"io/fs"
 	"os"
 	"path"
@@ -30,23 +33,49 @@ func Join(base string, elem ...string) string {
 	return filepath.Join(base, filepath.Join(elem...))
 }
 
-// FS returns the files below dir. It implements fs.ReadDirFS and fs.ReadFileFS.
-func FS(ctx context.Context, dir string) (fs.FS, error) {
+// ReadFunc returns the content of a directory's file.
+type ReadFunc func(name string) ([]byte, error)
+
+// Files returns a reader of the files in dir. It sends no request, and fails only for an invalid URI or client.
+func Files(ctx context.Context, dir string) (ReadFunc, error) {
 	if !IsURI(dir) {
-		return os.DirFS(dir), nil
+		return os.DirFS(dir).(fs.ReadFileFS).ReadFile, nil
 	}
-	if _, _, err := connect(ctx, dir); err != nil {
-		return nil, err
+	_, _, err := connect(ctx, dir)
+	return func(name string) ([]byte, error) { return ReadFile(ctx, Join(dir, name)) }, err
+}
+
+// ReadDir returns the Name and IsDir of a directory's entries, sorted. A link counts as a directory.
+func ReadDir(ctx context.Context, dir string) (entries []Object, err error) {
+	if IsURI(dir) {
+		if entries, err = list(ctx, Join(dir), new("/")); err == nil && len(entries) == 0 {
+			err = notExist(Join(dir))
+		}
+		return entries, err
 	}
-	return prefixFS{ctx, dir}, nil
+	files, err := os.ReadDir(dir)
+	for _, f := range files {
+		entries = append(entries, Object{Name: f.Name(), IsDir: !f.Type().IsRegular()})
+	}
+	return entries, err
 }
 
 // Open opens a file for sequential reading.
-func Open(ctx context.Context, name string) (fs.File, error) {
-	if !IsURI(name) {
-		return os.Open(name)
+func Open(ctx context.Context, name string) (_ io.ReadCloser, size int64, _ error) {
+	if IsURI(name) {
+		o, err := Head(ctx, Join(name))
+		if errors.Is(err, fs.ErrNotExist) { // a listing tells whether the bucket is missing
+			_, listErr := ReadDir(ctx, name)
+			err = cmp.Or(listErr, err)
+		}
+		return io.NopCloser(&reader{ctx: ctx, object: o}), o.Size, err
 	}
-	return prefixFS{ctx, name}.Open(".")
+	info, err := os.Stat(name)
+	if err != nil {
+		return nil, 0, err
+	}
+	f, err := os.Open(name)
+	return f, info.Size(), err
 }
 
 // ReadFile returns the content of a file.

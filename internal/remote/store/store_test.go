@@ -15,7 +15,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/fstest"
+	"testing/iotest"
 	"time"
 
 	"github.com/gofsdp/gofsdp/internal/remote/store"
@@ -52,7 +52,7 @@ func TestJoin(t *testing.T) {
 func TestS3Store(t *testing.T) {
 	server := s3test.Start(t)
 	for name, test := range map[string]func(*testing.T, *s3test.Server, string){
-		"FS": testFS, "Multipart": testMultipart, "LostResponse": testLostResponse, "Errors": testErrors, "Contention": testContention,
+		"Files": testFiles, "Multipart": testMultipart, "LostResponse": testLostResponse, "Errors": testErrors, "Contention": testContention,
 		"EKSCredentials": testEKSCredentials, "LeaseExclusion": testLeaseExclusion, "LeaseExpiry": testLeaseExpiry,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -62,21 +62,35 @@ func TestS3Store(t *testing.T) {
 	}
 }
 
-func testFS(t *testing.T, _ *s3test.Server, uri string) {
-	names := []string{"a.txt", "b c+é%20.txt"} // flat: SeaweedFS reads \ as /, which TestFS rejects
+func testFiles(t *testing.T, _ *s3test.Server, uri string) {
+	ctx, names := t.Context(), []string{"a.txt", "b c+é%20.txt", "sub/c.txt"}
 	for i, name := range names {
-		must(t, store.WriteFile(t.Context(), store.Join(uri, "old", name), bytes.Repeat([]byte("abc"), i)))
+		must(t, store.WriteFile(ctx, store.Join(uri, "old", name), bytes.Repeat([]byte("abc"), i)))
 	}
-	must(t, store.MoveDir(t.Context(), uri+"/old", uri+"/new", "a.txt"))
-	files, err := store.FS(t.Context(), uri+"/new/")
+	must(t, store.MoveDir(ctx, uri+"/old", uri+"/new", "a.txt"))
+	read, err := store.Files(ctx, uri+"/new/")
 	must(t, err)
-	must(t, fstest.TestFS(files, names...))
-	files, err = store.FS(t.Context(), s3test.Bucket)
-	must(t, err)
-	if found, err := fs.Glob(files, "F*/*/a.*"); err != nil || fmt.Sprint(found) != "[FS/new/a.txt]" {
-		t.Errorf("Glob found %v, %v", found, err)
+	for i, name := range names {
+		want := bytes.Repeat([]byte("abc"), i)
+		file, size, err := store.Open(ctx, store.Join(uri, "new", name))
+		must(t, err)
+		must(t, iotest.TestReader(file, want))
+		if got, err := read(name); err != nil || !bytes.Equal(got, want) || size != int64(len(want)) {
+			t.Errorf("%s has %q and size %d (%v), want %q", name, got, size, err, want)
+		}
 	}
-	_, err = store.Open(t.Context(), uri+"/old/a.txt")
+	entries, err := store.ReadDir(ctx, uri+"/new/")
+	must(t, err)
+	var listing string
+	for _, e := range entries {
+		listing += fmt.Sprintln(e.Name, e.IsDir)
+	}
+	if want := "a.txt false\nb c+é%20.txt false\nsub true\n"; listing != want {
+		t.Errorf("ReadDir lists %q, want %q", listing, want)
+	}
+	_, err = store.ReadDir(ctx, uri+"/none")
+	wantIs(t, err, fs.ErrNotExist)
+	_, _, err = store.Open(ctx, uri+"/old/a.txt")
 	wantIs(t, err, fs.ErrNotExist)
 }
 
@@ -134,7 +148,7 @@ func testErrors(t *testing.T, server *s3test.Server, uri string) {
 		}
 	}
 	write := func() error { return store.WriteFile(t.Context(), uri, nil) }
-	_, err := store.Open(t.Context(), "s3://missing/file")
+	_, _, err := store.Open(t.Context(), "s3://missing/file")
 	want(err, "the bucket does not exist")
 	_, err = store.List(t.Context(), "s3://key:"+s3test.SecretKey+"@test/runs")
 	want(err, "invalid bucket name")
