@@ -3,7 +3,6 @@ package runner
 import (
 	"context"
 	"io/fs"
-	"os"
 	"slices"
 	"strings"
 
@@ -74,17 +73,10 @@ func (r *rank) fetchModel(ctx context.Context, work train.Work, use modelUse) (n
 		}
 	}
 	r.logf("warning: using the config and tokenizer of %s, because %s cannot be read: %s", r.spec.Resume.Dir, r.cfg.Model, oneLine(err))
-	return r.copyCompanions()
-}
-
-// copyCompanions copies the checkpoint's files other than shards to r.tempDir, and returns that.
-func (r *rank) copyCompanions() (_ string, err error) {
-	if r.tempDir, err = os.MkdirTemp("", "gofsdp-model-"); err != nil {
-		return "", err
-	}
 	readAt, done := r.openCheckpoint(true)
 	defer done()
-	return r.tempDir, trainstate.CopyCompanions(&r.spec.Resume.Manifest, readAt, r.tempDir)
+	r.tempDir, err = trainstate.CopyCompanions(&r.spec.Resume.Manifest, readAt)
+	return r.tempDir, err
 }
 
 // keepOrigin makes the record of a resumed run name the weights that training started from.

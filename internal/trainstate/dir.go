@@ -27,31 +27,39 @@ func Name(step int) string { return fmt.Sprintf("%s%06d", prefix, step) }
 // It includes the attempt, so a rank that outlives its attempt cannot damage the next.
 func StagingName(step, attempt int) string { return fmt.Sprintf(".%s.partial-%d", Name(step), attempt) }
 
-func parseName(name string) (step int, ok bool) {
-	step, _ = strconv.Atoi(strings.TrimPrefix(name, prefix))
-	return step, name == Name(step)
+// List returns the checkpoint directories of a run, newest first.
+func List(ctx context.Context, run string) ([]string, error) {
+	dirs, err := scan(ctx, run, func(_ int, committed bool) bool { return committed })
+	slices.Reverse(dirs)
+	return dirs, err
 }
 
-func listSteps(ctx context.Context, run string) (steps []int, err error) {
+// Incomplete returns the directories that failed saves before a step left in a run on S3.
+func Incomplete(ctx context.Context, run string, before int) ([]string, error) {
+	return scan(ctx, run, func(step int, committed bool) bool { return !committed && step < before })
+}
+
+// scan returns the checkpoint directories that match, oldest first.
+//
+// A local one gets its name when it is committed. S3 cannot rename a directory, so ranks create
+// their files under the final name, without overwriting any, and the manifest commits them.
+func scan(ctx context.Context, run string, match func(step int, committed bool) bool) (dirs []string, _ error) {
+	list := store.ReadDir
 	if store.IsURI(run) {
-		steps, _, err = scanS3(ctx, run)
-		return steps, err
+		list = store.List
 	}
-	entries, err := os.ReadDir(run)
+	entries, err := list(ctx, run)
+	committed := map[int]bool{}
 	for _, e := range entries {
-		if step, ok := parseName(e.Name()); ok {
-			steps = append(steps, step)
+		dir, file, _ := strings.Cut(e.Name, "/")
+		if step, _ := strconv.Atoi(strings.TrimPrefix(dir, prefix)); dir == Name(step) {
+			committed[step] = committed[step] || file == ManifestFile || !store.IsURI(run)
 		}
 	}
-	return steps, err
-}
-
-// List returns the checkpoint directories of a run, newest first.
-func List(ctx context.Context, run string) (dirs []string, _ error) {
-	steps, err := listSteps(ctx, run)
-	slices.Sort(steps)
-	for _, step := range slices.Backward(steps) {
-		dirs = append(dirs, store.Join(run, Name(step)))
+	for _, step := range slices.Sorted(maps.Keys(committed)) {
+		if match(step, committed[step]) {
+			dirs = append(dirs, store.Join(run, Name(step)))
+		}
 	}
 	return dirs, err
 }

@@ -187,24 +187,24 @@ func Model(ctx context.Context, dir string) (model.Config, error) {
 	return model.ParseConfig(content, path)
 }
 
-// CopyCompanions copies a checkpoint's config and tokenizer files to a local directory.
-func CopyCompanions(m *Manifest, readAt ReadAt, dir string) error {
+// CopyCompanions copies a checkpoint's config and tokenizer files to a temporary directory,
+// which the caller removes, also after an error.
+func CopyCompanions(m *Manifest, readAt ReadAt) (dir string, err error) {
 	const chunk = 4 * BlockLen // the largest read that a ReadAt must serve
+	dir, err = os.MkdirTemp("", "gofsdp-model-")
 	for _, f := range m.Files {
-		if len(f.Ranges) > 0 {
+		if err != nil || len(f.Ranges) > 0 {
 			continue
 		}
 		content := make([]byte, f.Bytes)
 		for at := 0; at < len(content); at += chunk {
 			if err := readAt(f.Name, int64(at), content[at:min(at+chunk, len(content))]); err != nil {
-				return fmt.Errorf("reading %s: %w", f.Name, err)
+				return dir, fmt.Errorf("reading %s: %w", f.Name, err)
 			}
 		}
-		if err := os.WriteFile(filepath.Join(dir, f.Name), content, 0o666); err != nil {
-			return err
-		}
+		err = os.WriteFile(filepath.Join(dir, f.Name), content, 0o666)
 	}
-	return nil
+	return dir, err
 }
 
 // Export streams the weights of the checkpoint in dir into a Hugging Face directory.
@@ -222,11 +222,9 @@ func Export(ctx context.Context, dir, out string, dtype safetensors.DType) error
 		return cmp.Or(ctx.Err(), r.Read(States[0]+param, first, dst))
 	}}
 	if store.IsURI(dir) {
-		if x.From, err = os.MkdirTemp("", "gofsdp-export-"); err != nil {
-			return err
-		}
+		x.From, err = CopyCompanions(m, InDir(ctx, dir))
 		defer os.RemoveAll(x.From)
-		if err := CopyCompanions(m, InDir(ctx, dir), x.From); err != nil {
+		if err != nil {
 			return err
 		}
 	}

@@ -5,48 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
-	"slices"
-	"strings"
 
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 )
-
-// S3 cannot rename a directory. Ranks therefore create their files under the final name,
-// without overwriting any, and a checkpoint exists once it has a manifest.
-
-// scanS3 returns the steps of a run's checkpoint directories with and without a manifest.
-func scanS3(ctx context.Context, run string) (committed, incomplete []int, _ error) {
-	objects, err := store.List(ctx, run)
-	hasManifest := map[int]bool{}
-	for _, o := range objects {
-		dir, file, _ := strings.Cut(o.Name, "/")
-		if step, ok := parseName(dir); ok {
-			hasManifest[step] = hasManifest[step] || file == ManifestFile
-		}
-	}
-	for _, step := range slices.Sorted(maps.Keys(hasManifest)) {
-		if hasManifest[step] {
-			committed = append(committed, step)
-		} else {
-			incomplete = append(incomplete, step)
-		}
-	}
-	return committed, incomplete, err
-}
-
-// Incomplete returns the directories that failed saves before a step left in a run on S3.
-func Incomplete(ctx context.Context, run string, before int) (dirs []string, _ error) {
-	_, steps, err := scanS3(ctx, run)
-	for _, step := range steps {
-		if step < before {
-			dirs = append(dirs, store.Join(run, Name(step)))
-		}
-	}
-	return dirs, err
-}
 
 // exportToS3 streams a model to uri. config.json comes last, so that nothing loads a partial export.
 func exportToS3(ctx context.Context, uri string, x checkpoint.Export) error {
