@@ -227,14 +227,10 @@ func (a *agent) run(told context.Context, received <-chan *pb.ToAgent, lost <-ch
 func (a *agent) giveUp(err error) {
 	select {
 	case <-a.gone:
-		return
 	default:
+		trySend(a.out, lostMessage(-1, exit.Hung, exit.CauseHeartbeatTimeout, "%v", err))
+		close(a.gone)
 	}
-	select {
-	case a.out <- lostMessage(-1, exit.Hung, exit.CauseHeartbeatTimeout, "%v", err):
-	default: // it does not read
-	}
-	close(a.gone)
 }
 
 func lostLauncher(cause error) error {
@@ -276,7 +272,7 @@ func lostMessage(rank, code int32, cause, format string, args ...any) *pb.AgentM
 
 func (a *agent) tellAll(m *pb.ToRank) {
 	for _, r := range a.ranks {
-		if !r.gone && !r.tell(m) && !r.killed.Load() {
+		if !r.gone && !trySend(r.out, m) && !r.killed.Load() {
 			a.sayLater(lostMessage(r.start.Rank, exit.Hung, exit.CauseHeartbeatTimeout, "rank %d is not reading its control messages", r.start.Rank))
 			r.kill()
 		}

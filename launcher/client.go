@@ -82,9 +82,7 @@ type Client struct {
 	left     chan struct{} // closed by Done
 	leave    func()
 	loops    sync.WaitGroup
-
-	mutex   sync.Mutex
-	waiting map[string]chan [][]byte
+	waiting  sync.Map // the chan [][]byte of each exchange in progress, by key
 }
 
 // Join connects a rank's process to the agent that started it, and blocks until
@@ -110,7 +108,7 @@ func Join() (*Client, error) {
 	}
 	c := &Client{
 		start: startOf(first.GetStart()), link: l, out: make(chan *pb.RankMessage, 64), agent: newPulse(),
-		stopping: make(chan struct{}), left: make(chan struct{}), waiting: map[string]chan [][]byte{},
+		stopping: make(chan struct{}), left: make(chan struct{}),
 	}
 	for _, fd := range c.start.Files {
 		if fd > 0 {
@@ -161,13 +159,7 @@ func (c *Client) Exchange(ctx context.Context, key string, value []byte) ([][]by
 		return nil, fmt.Errorf("exchange of %q: the value has %d bytes and the limit is %d; use a collective", key, len(value), MaxValue)
 	}
 	answer := make(chan [][]byte, 1)
-	c.mutex.Lock()
-	_, taken := c.waiting[key]
-	if !taken {
-		c.waiting[key] = answer
-	}
-	c.mutex.Unlock()
-	if taken {
+	if _, taken := c.waiting.LoadOrStore(key, answer); taken {
 		return nil, fmt.Errorf("exchange of %q: already in progress on this rank", key)
 	}
 	if err := c.say(&pb.RankMessage{Kind: &pb.RankMessage_Give{Give: &pb.Give{Key: key, Value: value}}}); err != nil {
@@ -269,12 +261,8 @@ func (c *Client) hear() {
 		case *pb.ToRank_Abort:
 			c.cancel(Stopped{k.Abort.Reason})
 		case *pb.ToRank_Gathered:
-			c.mutex.Lock()
-			answer := c.waiting[k.Gathered.Key]
-			delete(c.waiting, k.Gathered.Key)
-			c.mutex.Unlock()
-			if answer != nil {
-				answer <- k.Gathered.Values
+			if answer, ok := c.waiting.LoadAndDelete(k.Gathered.Key); ok {
+				answer.(chan [][]byte) <- k.Gathered.Values
 			}
 		}
 	}

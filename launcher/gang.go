@@ -419,9 +419,7 @@ func (g *gang) tellAll(m *pb.ToAgent) {
 
 // tell queues a message. An agent that leaves so many unread is as good as gone.
 func (g *gang) tell(i int, n *node, m *pb.ToAgent) {
-	select {
-	case n.agent.out <- m:
-	default:
+	if !trySend(n.agent.out, m) {
 		g.fail(suspicion, -1, exit.Hung, exit.CauseHeartbeatTimeout, "the agent of node %d is not reading its control messages", i)
 	}
 }

@@ -57,6 +57,16 @@ func (w *wakefulness) tick() (slept time.Duration, judge bool) {
 	return 0, gap < 3*w.every
 }
 
+// trySend queues a message without blocking, and reports whether there was room for it.
+func trySend[M any](queue chan<- M, m M) bool {
+	select {
+	case queue <- m:
+		return true
+	default:
+		return false
+	}
+}
+
 // send writes what comes from queue until it is closed, a write fails or done is
 // closed, and a beat each time that nothing was written for every.
 func send[M any](done <-chan struct{}, queue <-chan M, every time.Duration, beat M, write func(M) error) error {

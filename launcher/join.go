@@ -10,7 +10,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -29,18 +28,13 @@ const JoinVariable = "GOFSDP_JOIN"
 
 // An agent started by a Placer can read the run directory, and gets these instead.
 const (
-	controlVariable   = "GOFSDP_CONTROL" // path of the control file
-	nodeVariable      = "GOFSDP_NODE"
-	deadlineVariable  = "GOFSDP_DEADLINE"
-	heartbeatVariable = "GOFSDP_HEARTBEAT_TIMEOUT"
-	graceVariable     = "GOFSDP_KILL_GRACE"
+	controlVariable = "GOFSDP_CONTROL" // path of the control file
+	ticketVariable  = "GOFSDP_TICKET"  // the rest of its ticket
 )
 
 func agentEnvironment(file string, node int, s Settings) []string {
-	return []string{
-		controlVariable + "=" + file, nodeVariable + "=" + strconv.Itoa(node), deadlineVariable + "=" + s.Deadline.String(),
-		heartbeatVariable + "=" + s.HeartbeatTimeout.String(), graceVariable + "=" + s.KillGrace.String(),
-	}
+	s.StartWithin, s.Interface = 0, "" // these are for a cluster's network
+	return []string{controlVariable + "=" + file, ticketVariable + "=" + newTicket(control{Format: controlFormat}, node, s).encode()}
 }
 
 // ticket is what an agent needs to register. A join token is an encoded ticket
@@ -70,8 +64,7 @@ func (t ticket) encode() string {
 	return base64.RawURLEncoding.EncodeToString(text)
 }
 
-func decodeTicket(token string) (ticket, error) {
-	t := ticket{remote: true}
+func decodeTicket(token string) (t ticket, _ error) {
 	text, err := base64.RawURLEncoding.DecodeString(strings.TrimSpace(token))
 	if err != nil || json.Unmarshal(text, &t) != nil || t.Format != controlFormat {
 		return t, exit.User(errors.New("malformed join token; copy the whole token that gofsdp train --manual prints, and use the same gofsdp version"))
@@ -81,28 +74,16 @@ func decodeTicket(token string) (ticket, error) {
 
 // readTicket reads the agent's ticket from its environment.
 func readTicket() (ticket, error) {
-	if token := os.Getenv(JoinVariable); token != "" {
-		os.Unsetenv(JoinVariable) // ranks must not inherit it
-		return decodeTicket(token)
-	}
-	if os.Getenv(controlVariable) == "" {
+	token, file := os.Getenv(JoinVariable), os.Getenv(controlVariable)
+	os.Unsetenv(JoinVariable) // ranks must not inherit it
+	if token == "" && file == "" {
 		return ticket{}, errors.New("no run to join; pass --join with a token from gofsdp train --manual")
 	}
-	c, err := readControl(os.Getenv(controlVariable))
-	if err != nil {
-		return ticket{}, err
+	t, err := decodeTicket(cmp.Or(token, os.Getenv(ticketVariable)))
+	if t.remote = token != ""; err == nil && !t.remote {
+		t.control, err = readControl(file)
 	}
-	node, err := strconv.Atoi(os.Getenv(nodeVariable))
-	if err != nil {
-		return ticket{}, fmt.Errorf("%s: %w", nodeVariable, err)
-	}
-	var s Settings
-	for name, d := range map[string]*time.Duration{deadlineVariable: &s.Deadline, heartbeatVariable: &s.HeartbeatTimeout, graceVariable: &s.KillGrace} {
-		if *d, err = time.ParseDuration(cmp.Or(os.Getenv(name), "0s")); err != nil {
-			return ticket{}, fmt.Errorf("%s: %w", name, err)
-		}
-	}
-	return newTicket(c, node, s), nil
+	return t, err
 }
 
 type agentStream = grpc.BidiStreamingClient[pb.AgentMessage, pb.ToAgent]

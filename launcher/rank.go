@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -45,7 +46,7 @@ type rank struct {
 }
 
 // startRank starts a rank's process and the goroutines that follow it.
-func startRank(a *agent, all *pb.StartRanks, start *pb.Start, shared []*os.File) (*rank, error) {
+func startRank(a *agent, all *pb.StartRanks, start *pb.Start, shared []*os.File) (_ *rank, err error) {
 	if len(a.command) == 0 {
 		return nil, errors.New("the agent has no rank command")
 	}
@@ -54,33 +55,36 @@ func startRank(a *agent, all *pb.StartRanks, start *pb.Start, shared []*os.File)
 		return nil, err
 	}
 	defer theirs.Close()
-	inherited := append([]*os.File{theirs}, shared...)
+	var outputs []*os.File // the ends from which its stdout and stderr are read
+	defer func() {
+		if err != nil {
+			ours.Close()
+			closeAll(outputs)
+		}
+	}()
 	start = proto.CloneOf(start)
 	for i := range shared {
 		start.Files = append(start.Files, int32(firstInherited+1+i))
 	}
-	environment := append(os.Environ(), all.Environment...)
+	var own []string
 	if a.node.Environment != nil {
-		own, err := a.node.Environment(startOf(start), all.Environment)
-		if err != nil {
-			ours.Close()
+		if own, err = a.node.Environment(startOf(start), all.Environment); err != nil {
 			return nil, err
 		}
-		environment = append(environment, own...)
+	}
+	command := exec.Command(a.command[0], a.command[1:]...)
+	command.Env = slices.Concat(os.Environ(), all.Environment, own, []string{rankVariable + "=" + strconv.Itoa(firstInherited)})
+	command.ExtraFiles = append([]*os.File{theirs}, shared...)
+	for _, output := range []*io.Writer{&command.Stdout, &command.Stderr} {
+		read, write, err := os.Pipe()
+		if err != nil {
+			return nil, err
+		}
+		defer write.Close()
+		*output, outputs = write, append(outputs, read)
 	}
 	r := &rank{start: start, link: ours, pulse: newPulse(), out: make(chan *pb.ToRank, 64), left: make(chan struct{})}
-	command := exec.Command(a.command[0], a.command[1:]...)
-	command.Env = append(environment, rankVariable+"="+strconv.Itoa(firstInherited))
-	command.ExtraFiles = inherited
-	outputs, err := r.pipes(command)
-	if err == nil {
-		r.child, err = startChild(command, false)
-		command.Stdout.(*os.File).Close()
-		command.Stderr.(*os.File).Close()
-	}
-	if err != nil {
-		ours.Close()
-		closeAll(outputs)
+	if r.child, err = startChild(command, false); err != nil {
 		return nil, err
 	}
 	r.out <- &pb.ToRank{Kind: &pb.ToRank_Start{Start: start}}
@@ -106,23 +110,6 @@ func startRank(a *agent, all *pb.StartRanks, start *pb.Start, shared []*os.File)
 		a.ended <- r
 	}()
 	return r, nil
-}
-
-// pipes connects a command's standard output and error, and returns the ends to
-// read from.
-func (r *rank) pipes(command *exec.Cmd) ([]*os.File, error) {
-	outRead, outWrite, err := os.Pipe()
-	if err != nil {
-		return nil, err
-	}
-	errRead, errWrite, err := os.Pipe()
-	if err != nil {
-		outRead.Close()
-		outWrite.Close()
-		return nil, err
-	}
-	command.Stdout, command.Stderr = outWrite, errWrite
-	return []*os.File{outRead, errRead}, nil
 }
 
 // hear passes on what the rank says.
@@ -164,16 +151,6 @@ func (r *rank) relay(a *agent, from io.Reader, isError bool) {
 		if err != nil && !errors.Is(err, bufio.ErrBufferFull) {
 			return
 		}
-	}
-}
-
-// tell queues a message. It says whether there was room for it.
-func (r *rank) tell(m *pb.ToRank) bool {
-	select {
-	case r.out <- m:
-		return true
-	default:
-		return false
 	}
 }
 
