@@ -2,7 +2,6 @@ package launcher
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"path/filepath"
 	"strings"
@@ -89,16 +88,13 @@ func (g *gang) placeOnCluster(ctx context.Context) []Placement {
 			return []string{JoinVariable + "=" + t.encode()}
 		},
 	})
-	var coded interface{ ExitCode() int }
-	switch {
+	switch code := exit.CodeOr(err, exit.NoResources); {
 	case err == nil:
 		return placements
 	case ctx.Err() != nil:
 		g.interrupt(interruptionOf(ctx))
-	case errors.As(err, &coded):
-		g.fail(reason, -1, coded.ExitCode(), exit.Cause(coded.ExitCode(), err), "%v", err)
 	default:
-		g.fail(reason, -1, exit.NoResources, exit.CauseNoResources, "%v", err)
+		g.fail(reason, -1, code, exit.Cause(code, err), "%v", err)
 	}
 	return nil
 }

@@ -131,11 +131,7 @@ func (g *gang) run(ctx context.Context, events <-chan event) Outcome {
 // interruptionOf is how a run ends whose launcher was told to.
 func interruptionOf(ctx context.Context) Outcome {
 	cause := context.Cause(ctx)
-	code := exit.Interrupted
-	var coded interface{ ExitCode() int }
-	if errors.As(cause, &coded) {
-		code = coded.ExitCode()
-	}
+	code := exit.CodeOr(cause, exit.Interrupted)
 	return Outcome{Code: code, Cause: exit.Cause(code, cause), Reason: cause.Error(), Rank: -1}
 }
 

@@ -18,7 +18,6 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/config"
-	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/trainstate"
@@ -50,7 +49,7 @@ type s3Run struct {
 
 // openS3 locks the run, downloads its records, and tells the ranks in job where it is.
 func openS3(ctx context.Context, job *spec, o Options, warnf warner, stop context.CancelCauseFunc) (storage, error) {
-	uri, lease, err := lockS3(ctx, job.Config.Run, o, func() { stop(exit.WithCause(store.ErrLeaseLost, exit.CauseLockLost)) })
+	uri, lease, err := lockS3(ctx, job.Config.Run, o, func() { stop(store.ErrLeaseLost) })
 	if store.IsRequestError(err) {
 		return nil, fmt.Errorf("run.storage_path: %w", err)
 	} else if err != nil {

@@ -192,10 +192,7 @@ func (r *rank) endPhase(ctx context.Context, phase string) error {
 // stopCause is the error of a rank that stops on its own or another rank's request.
 func stopCause(ctx context.Context) error {
 	cause := cmp.Or[error](context.Cause(ctx), errStopRequested)
-	if coded := (interface{ ExitCode() int })(nil); errors.As(cause, &coded) {
-		return exit.WithCode(cause, coded.ExitCode())
-	}
-	return exit.WithCode(cause, exit.Interrupted)
+	return exit.WithCode(cause, exit.CodeOr(cause, exit.Interrupted))
 }
 
 // send reports an event from rank 0, and does nothing on other ranks.

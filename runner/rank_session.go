@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/launcher"
@@ -92,7 +93,7 @@ func (s remoteSession) watch(timeout time.Duration) *watchdog {
 // done reports the rank's result and returns its exit code.
 func (s remoteSession) done(code int, err error) int {
 	if code == exit.Usage {
-		s.send(event{Errors: messages(err, nil)})
+		s.send(event{Errors: exit.Messages[config.Source](err, nil)})
 	}
 	s.DoneWithCause(code, exit.Cause(code, err), oneLine(err)) // if this fails, the launcher reports the missing result
 	return code

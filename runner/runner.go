@@ -124,19 +124,12 @@ func Rank(ctx context.Context) int {
 // asked, replaces its exit code.
 const errStopRequested = exit.Signal(syscall.SIGINT)
 
-// messages returns err's lines as users see them.
-func messages(err error, sources map[string]config.Source) []string {
-	if err == nil {
-		return nil
-	}
-	return exit.Messages(err, sources)
-}
-
-func oneLine(err error) string { return strings.Join(messages(err, nil), "; ") }
+// oneLine returns err as users see it, and "" for nil.
+func oneLine(err error) string { return strings.Join(exit.Messages[config.Source](err, nil), "; ") }
 
 // outcomeOf is the record of an attempt or run that ends with code because of err.
 func outcomeOf(code int, err error, sources map[string]config.Source) record.Outcome {
-	o := record.OutcomeOf(code, strings.Join(messages(err, sources), "; "))
+	o := record.OutcomeOf(code, strings.Join(exit.Messages(err, sources), "; "))
 	o.Cause = exit.Cause(code, err)
 	return o
 }

@@ -1,6 +1,7 @@
 package exit
 
 import (
+	"cmp"
 	"errors"
 	"syscall"
 )
@@ -62,26 +63,18 @@ func New(code int, cause, reason string) error {
 	return WithCode(WithCause(errors.New(reason), cause), code)
 }
 
+var defaultCauses = map[int]string{Usage: CauseInvalidInput, NoResources: CauseNoResources, Hung: CauseTimeout, Lost: CausePeerLost, Stopped: CausePeerLost}
+
 // Cause returns the cause code of a process that exits with code because of err, which may
 // be nil. It is empty for code 0 only.
 func Cause(code int, err error) string {
-	switch cause := attachedCause(err); {
-	case code == 0:
+	switch code {
+	case 0:
 		return ""
-	case code == Interrupted, code == Terminated:
+	case Interrupted, Terminated:
 		return CauseInterrupted
-	case cause != "":
-		return cause
-	case code == Usage:
-		return CauseInvalidInput
-	case code == NoResources:
-		return CauseNoResources
-	case code == Hung:
-		return CauseTimeout
-	case code == Lost, code == Stopped:
-		return CausePeerLost
 	}
-	return CauseError
+	return cmp.Or(attachedCause(err), defaultCauses[code], CauseError)
 }
 
 // attachedCause returns the first cause code in err's tree, else that of its errno, else "".

@@ -19,8 +19,6 @@ const (
 	Terminated  = 143 // SIGTERM
 )
 
-type coder interface{ ExitCode() int }
-
 type codedError struct {
 	error
 	code int
@@ -47,12 +45,20 @@ func User(err error) error {
 
 // Code returns the exit code for err. A cancellation takes the code of ctx's cause.
 func Code(ctx context.Context, err error) int {
-	var c coder
 	switch {
 	case err == nil:
 		return 0
-	case errors.Is(err, context.Canceled) && errors.As(context.Cause(ctx), &c), errors.As(err, &c):
+	case errors.Is(err, context.Canceled):
+		return CodeOr(context.Cause(ctx), CodeOr(err, Failure))
+	}
+	return CodeOr(err, Failure)
+}
+
+// CodeOr returns the first exit code in err's tree, or else fallback.
+func CodeOr(err error, fallback int) int {
+	var c interface{ ExitCode() int }
+	if errors.As(err, &c) {
 		return c.ExitCode()
 	}
-	return Failure
+	return fallback
 }

@@ -32,9 +32,11 @@ func Messages[S interface {
 	return all
 }
 
-// Split returns the errors that errors.Join put together.
+// Split returns the errors that errors.Join put together, and none for nil.
 func Split(err error) []error {
 	switch err.(type) {
+	case nil:
+		return nil
 	case codedError, causedError:
 		return Split(errors.Unwrap(err))
 	}
