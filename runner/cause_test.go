@@ -79,8 +79,12 @@ func TestStallTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const timeout = 10 * time.Minute
 		stalled := make(chan time.Time, 1)
-		w := startWatchdog(timeout, func(error) { stalled <- time.Now() })
-		defer w.stop()
+		var w watchdog
+		go func() {
+			if w.awaitStall(t.Context(), timeout) != nil {
+				stalled <- time.Now()
+			}
+		}()
 		time.Sleep(2*timeout + time.Second) // no phase is watched
 		w.enter("prepare")
 		for range 5 {

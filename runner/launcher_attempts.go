@@ -13,6 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/progress"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/text"
 	"github.com/gofsdp/gofsdp/internal/trainstate"
@@ -49,10 +50,8 @@ func (c *coordinator) run(ctx context.Context) error {
 		}
 		c.attempt().End(outcomeOf(code, err, nil))
 		c.warnf("%s; restarting (failure %d, run.failure.max_failures: %d)", oneLine(err), failures, limit)
-		select {
-		case <-ctx.Done():
+		if progress.Sleep(ctx, restartPause) != nil {
 			return stopCause(ctx)
-		case <-time.After(restartPause):
 		}
 	}
 }
@@ -170,10 +169,8 @@ func (warnf warner) retry(ctx context.Context, timeout time.Duration, note strin
 		if pause == time.Second {
 			warnf("%s; retrying (%s)", oneLine(err), note)
 		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(pause):
+		if err := progress.Sleep(ctx, pause); err != nil {
+			return err
 		}
 		err = try()
 	}

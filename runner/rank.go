@@ -30,7 +30,7 @@ type rank struct {
 	out      io.Writer // discards on ranks other than 0
 	outErr   error     // the first failed write to out
 	log      io.Writer
-	watchdog *watchdog
+	watchdog watchdog
 	flight   *flightRecorder
 	tempDir  string     // removed at the end, if set
 	rec      record.Run // the ranks' part of run.json; rank 0 sends it
@@ -43,8 +43,9 @@ func runRank(ctx context.Context, s session, job *spec, out io.Writer) (err erro
 	if r.start.Rank == 0 {
 		r.out = out
 	}
-	r.watchdog = s.watch(r.cfg.Run.Processes.StallTimeout)
-	defer r.watchdog.stop()
+	running, done := context.WithCancel(context.Background()) // a stop request must not end the watch
+	defer done()
+	go s.watch(running, &r.watchdog, r.cfg.Run.Processes.StallTimeout)
 	ctx = progress.With(ctx, r.watchdog.tick)
 	r.storage = newRankStorage(r)
 	r.flight = &flightRecorder{Flight: fsdp.NewFlight(), out: out, rank: r.start.Rank, world: r.start.World, quiet: job.Cluster || r.storage.location() != store.Join(r.start.Dir)}

@@ -12,6 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/progress"
 	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
@@ -27,8 +28,8 @@ type session interface {
 	send(event) error
 	// openDevice returns the rank's device. Ranks of one machine share its cores.
 	openDevice(backend.Choice, backend.RankOptions) (*backend.Rank, error)
-	// watch starts a watchdog, or returns nil if stalls cannot end this process.
-	watch(timeout time.Duration) *watchdog
+	// watch runs a watchdog until ctx ends, unless stalls cannot end this process.
+	watch(ctx context.Context, w *watchdog, timeout time.Duration)
 }
 
 // eventReporter sends metrics to the launcher.
@@ -51,8 +52,8 @@ func (s localSession) Start() launcher.Start {
 	return start
 }
 
-func (localSession) Context() context.Context      { return context.Background() }
-func (localSession) watch(time.Duration) *watchdog { return nil }
+func (localSession) Context() context.Context                        { return context.Background() }
+func (localSession) watch(context.Context, *watchdog, time.Duration) {}
 
 func (s localSession) send(e event) error {
 	if e.Node != nil {
@@ -86,8 +87,10 @@ func (remoteSession) openDevice(c backend.Choice, o backend.RankOptions) (*backe
 }
 
 // watch exits the process on a stall: the rank may be blocked in a system call.
-func (s remoteSession) watch(timeout time.Duration) *watchdog {
-	return startWatchdog(timeout, func(err error) { os.Exit(s.done(exit.Hung, exit.WithCause(err, exit.CauseStallTimeout))) })
+func (s remoteSession) watch(ctx context.Context, w *watchdog, timeout time.Duration) {
+	if err := w.awaitStall(ctx, timeout); err != nil {
+		os.Exit(s.done(exit.Hung, exit.WithCause(err, exit.CauseStallTimeout)))
+	}
 }
 
 // done reports the rank's result and returns its exit code.
@@ -100,62 +103,36 @@ func (s remoteSession) done(code int, err error) int {
 }
 
 // watchdog detects a phase that stops making progress, which heartbeats cannot: they
-// continue while a rank is blocked on a disk. A nil watchdog does nothing.
+// continue while a rank is blocked on a disk.
 type watchdog struct {
 	phase   atomic.Value // string; empty while the rank is not watched
 	waiting atomic.Bool  // at a barrier, where the peers' watchdogs apply
 	idle    atomic.Int32 // checks since the last progress
-	done    chan struct{}
 }
 
 // stallChecks divides the timeout. Counting checks, not time, keeps a suspended
 // machine from looking like a stall.
 const stallChecks = 20
 
-func startWatchdog(timeout time.Duration, stalled func(error)) *watchdog {
-	if timeout < stallChecks {
-		return nil
-	}
-	w := &watchdog{done: make(chan struct{})}
-	go func() {
-		for {
-			select {
-			case <-w.done:
-				return
-			case <-time.After(timeout / stallChecks):
-			}
-			if phase, _ := w.phase.Load().(string); phase != "" && !w.waiting.Load() && w.idle.Add(1) > stallChecks {
-				stalled(fmt.Errorf("the %s phase made no progress for %v; check the node's disk and network, or raise run.processes.stall_timeout", phase, timeout))
-				return
-			}
+// awaitStall describes the first stall. It returns nil when ctx ends, and for a timeout of 0.
+func (w *watchdog) awaitStall(ctx context.Context, timeout time.Duration) error {
+	for timeout >= stallChecks && progress.Sleep(ctx, timeout/stallChecks) == nil {
+		if phase, _ := w.phase.Load().(string); phase != "" && !w.waiting.Load() && w.idle.Add(1) > stallChecks {
+			return fmt.Errorf("the %s phase made no progress for %v; check the node's disk and network, or raise run.processes.stall_timeout", phase, timeout)
 		}
-	}()
-	return w
+	}
+	return nil
 }
 
 // enter starts watching a phase; "" suspends the watchdog.
 func (w *watchdog) enter(phase string) {
-	if w != nil {
-		w.tick()
-		w.phase.Store(phase)
-	}
+	w.tick()
+	w.phase.Store(phase)
 }
 
 func (w *watchdog) setWaiting(waiting bool) {
-	if w != nil {
-		w.tick()
-		w.waiting.Store(waiting)
-	}
+	w.tick()
+	w.waiting.Store(waiting)
 }
 
-func (w *watchdog) tick() {
-	if w != nil {
-		w.idle.Store(0)
-	}
-}
-
-func (w *watchdog) stop() {
-	if w != nil {
-		close(w.done)
-	}
-}
+func (w *watchdog) tick() { w.idle.Store(0) }

@@ -105,7 +105,7 @@ func (s launcherDisk) export(dir exportDir, stream exportStream) error {
 // s3Bucket is a run on S3. Checkpoints go there directly, and the model through the launcher.
 type s3Bucket struct {
 	*rank
-	workDir rankStorage // the launcher's
+	rankStorage // the launcher's working directory, which takes the exports
 }
 
 func (s3Bucket) shared() bool                     { return true }
@@ -129,10 +129,6 @@ func (s s3Bucket) writeCheckpointFile(step int, name string, fill func(io.Writer
 		return err
 	}
 	return store.Upload(ctx, s.location(trainstate.Name(step), name), store.IfAbsent, fill)
-}
-
-func (s s3Bucket) export(dir exportDir, stream exportStream) error {
-	return s.workDir.export(dir, stream)
 }
 
 // describe leaves the result to the launcher.
@@ -163,35 +159,26 @@ func (w *shardWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// shardReader reads a checkpoint in a directory. Its files stay open, which preserves the
-// kernel's readahead.
-type shardReader struct {
-	dir       string
-	keepCache bool // other ranks read the same ranges
-	files     map[string]*os.File
-}
-
+// openShards reads a checkpoint in a directory. Its files stay open, which preserves the
+// kernel's readahead. keepCache is for ranges that other ranks read too.
 func openShards(dir string, keepCache bool) (readAt trainstate.ReadAt, done func()) {
-	r := &shardReader{dir, keepCache, map[string]*os.File{}}
-	return r.readAt, r.close
-}
-
-func (r *shardReader) readAt(name string, offset int64, dst []byte) (err error) {
-	if r.files[name] == nil {
-		if r.files[name], err = os.Open(filepath.Join(r.dir, name)); err != nil {
-			return err
+	files := map[string]*os.File{}
+	readAt = func(name string, offset int64, dst []byte) (err error) {
+		if files[name] == nil {
+			if files[name], err = os.Open(filepath.Join(dir, name)); err != nil {
+				return err
+			}
 		}
+		n, err := files[name].ReadAt(dst, offset)
+		if start := offset / cacheBlock * cacheBlock; !keepCache && offset+int64(n) >= start+cacheBlock {
+			dropCache(files[name], start, cacheBlock)
+		}
+		return err
 	}
-	n, err := r.files[name].ReadAt(dst, offset)
-	if start := offset / cacheBlock * cacheBlock; !r.keepCache && offset+int64(n) >= start+cacheBlock {
-		dropCache(r.files[name], start, cacheBlock)
-	}
-	return err
-}
-
-func (r *shardReader) close() {
-	for _, f := range r.files {
-		f.Close()
+	return readAt, func() {
+		for _, f := range files {
+			f.Close()
+		}
 	}
 }
 
