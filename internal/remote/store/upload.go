@@ -100,6 +100,8 @@ func copyFile(name string) func(io.Writer) error {
 type Writer struct {
 	ctx      context.Context
 	uri      string
+	client   *s3.Client // nil only if err is set
+	at       address
 	cond     Condition
 	metadata map[string]string
 	buffer   []byte
@@ -115,7 +117,8 @@ type Writer struct {
 
 // NewWriter starts an upload. The object appears at Close, unless ctx is canceled first.
 func NewWriter(ctx context.Context, uri string, cond Condition) *Writer {
-	return &Writer{ctx: ctx, uri: uri, cond: cond, metadata: map[string]string{writeIDKey: rand.Text()}}
+	client, at, err := connect(ctx, uri)
+	return &Writer{ctx: ctx, uri: uri, client: client, at: at, err: err, cond: cond, metadata: map[string]string{writeIDKey: rand.Text()}}
 }
 
 // Write blocks while parallelParts parts are in flight.
@@ -139,13 +142,9 @@ func (w *Writer) explain(err error) error { return explain(w.ctx, w.uri, "s3:Put
 
 // sendPart uploads the buffer in the background.
 func (w *Writer) sendPart() error {
-	client, at, err := connect(w.ctx, w.uri)
-	if err != nil {
-		return err
-	}
 	if w.uploadID == nil {
-		out, err := client.CreateMultipartUpload(w.ctx, &s3.CreateMultipartUploadInput{
-			Bucket: at.bucket, Key: at.key, Metadata: w.metadata, ContentType: w.contentType(), ChecksumAlgorithm: types.ChecksumAlgorithmCrc32,
+		out, err := w.client.CreateMultipartUpload(w.ctx, &s3.CreateMultipartUploadInput{
+			Bucket: w.at.bucket, Key: w.at.key, Metadata: w.metadata, ContentType: w.contentType(), ChecksumAlgorithm: types.ChecksumAlgorithmCrc32,
 		})
 		if err != nil {
 			return w.explain(err)
@@ -157,8 +156,8 @@ func (w *Writer) sendPart() error {
 	data, part := w.buffer, &types.CompletedPart{PartNumber: new(int32(len(w.parts) + 1))}
 	w.parts = append(w.parts, part)
 	w.group.Go(func() error {
-		out, err := client.UploadPart(w.groupCtx, &s3.UploadPartInput{
-			Bucket: at.bucket, Key: at.key, UploadId: w.uploadID, PartNumber: part.PartNumber, Body: bytes.NewReader(data), ChecksumAlgorithm: types.ChecksumAlgorithmCrc32,
+		out, err := w.client.UploadPart(w.groupCtx, &s3.UploadPartInput{
+			Bucket: w.at.bucket, Key: w.at.key, UploadId: w.uploadID, PartNumber: part.PartNumber, Body: bytes.NewReader(data), ChecksumAlgorithm: types.ChecksumAlgorithmCrc32,
 		})
 		if err == nil {
 			part.ETag, part.ChecksumCRC32 = out.ETag, out.ChecksumCRC32
@@ -188,7 +187,8 @@ func (w *Writer) flush() {
 
 // stage transfers a local file without creating the object. The caller commits or aborts.
 func (w *Writer) stage(name string) error {
-	w.err = copyFile(name)(w)
+	err := copyFile(name)(w)
+	w.err = cmp.Or(w.err, err)
 	w.flush()
 	return w.err
 }
@@ -207,14 +207,10 @@ func (w *Writer) Close() error {
 	return w.err
 }
 
-func (w *Writer) commit() error {
-	client, at, err := connect(w.ctx, w.uri)
-	if err != nil {
-		return err
-	}
+func (w *Writer) commit() (err error) {
 	var etag *string
 	for attempt := 1; ; attempt++ {
-		etag, err = w.putOrComplete(client, at)
+		etag, err = w.putOrComplete()
 		// After a 409, a multipart upload has to start again from its first part.
 		if err = w.explain(err); w.uploadID != nil || !w.awaitRetry(attempt, err) {
 			break
@@ -225,7 +221,7 @@ func (w *Writer) commit() error {
 	}
 	if errors.Is(err, ErrConflict) || isContended(err) || err != nil && w.uploadID != nil {
 		// If a response was lost, the retry fails because the first request succeeded.
-		out, headErr := client.HeadObject(w.ctx, &s3.HeadObjectInput{Bucket: at.bucket, Key: at.key})
+		out, headErr := w.client.HeadObject(w.ctx, &s3.HeadObjectInput{Bucket: w.at.bucket, Key: w.at.key})
 		if headErr == nil && out.Metadata[writeIDKey] == w.metadata[writeIDKey] {
 			etag, err = out.ETag, nil
 		} else if headErr == nil && isContended(err) && w.cond.noneMatch != nil {
@@ -236,10 +232,10 @@ func (w *Writer) commit() error {
 	return err
 }
 
-func (w *Writer) putOrComplete(client *s3.Client, at address) (etag *string, _ error) {
+func (w *Writer) putOrComplete() (etag *string, _ error) {
 	if w.uploadID == nil {
-		out, err := client.PutObject(w.ctx, &s3.PutObjectInput{
-			Bucket: at.bucket, Key: at.key, Body: bytes.NewReader(w.buffer), Metadata: w.metadata, ContentType: w.contentType(), IfMatch: w.cond.match, IfNoneMatch: w.cond.noneMatch,
+		out, err := w.client.PutObject(w.ctx, &s3.PutObjectInput{
+			Bucket: w.at.bucket, Key: w.at.key, Body: bytes.NewReader(w.buffer), Metadata: w.metadata, ContentType: w.contentType(), IfMatch: w.cond.match, IfNoneMatch: w.cond.noneMatch,
 		})
 		if err != nil {
 			return nil, err
@@ -250,8 +246,8 @@ func (w *Writer) putOrComplete(client *s3.Client, at address) (etag *string, _ e
 	for _, part := range w.parts {
 		upload.Parts = append(upload.Parts, *part)
 	}
-	out, err := client.CompleteMultipartUpload(w.ctx, &s3.CompleteMultipartUploadInput{
-		Bucket: at.bucket, Key: at.key, UploadId: w.uploadID, MultipartUpload: &upload, IfMatch: w.cond.match, IfNoneMatch: w.cond.noneMatch,
+	out, err := w.client.CompleteMultipartUpload(w.ctx, &s3.CompleteMultipartUploadInput{
+		Bucket: w.at.bucket, Key: w.at.key, UploadId: w.uploadID, MultipartUpload: &upload, IfMatch: w.cond.match, IfNoneMatch: w.cond.noneMatch,
 	})
 	if err != nil {
 		return nil, err
@@ -267,7 +263,5 @@ func (w *Writer) abort() {
 	w.group.Wait()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.ctx), cleanupTimeout)
 	defer cancel()
-	if client, at, err := connect(ctx, w.uri); err == nil {
-		client.AbortMultipartUpload(ctx, &s3.AbortMultipartUploadInput{Bucket: at.bucket, Key: at.key, UploadId: w.uploadID})
-	}
+	w.client.AbortMultipartUpload(ctx, &s3.AbortMultipartUploadInput{Bucket: w.at.bucket, Key: w.at.key, UploadId: w.uploadID})
 }
