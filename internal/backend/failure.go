@@ -14,9 +14,13 @@ import (
 // Classify attaches the exit and cause codes from which the launcher finds the root cause. ended
 // is the context that is canceled when the run has failed elsewhere.
 func (c Choice) Classify(ended context.Context, err error) error {
-	switch {
+	switch nonFinite, _ := errors.AsType[*train.NotFinite](err); {
 	case errors.Is(err, nccl.ErrRequiredNetwork):
 		return exit.User(err)
+	case nonFinite != nil && nonFinite.Elsewhere:
+		return exit.WithCode(err, exit.Stopped)
+	case nonFinite != nil: // the root cause, whatever failed after it
+		return exit.WithCode(err, exit.Failure)
 	case c.GPUs != nil:
 		return classifyGPU(ended, err)
 	}
@@ -26,13 +30,8 @@ func (c Choice) Classify(ended context.Context, err error) error {
 // classifyCPU distinguishes a timeout, a lost peer and another rank's failure.
 func classifyCPU(ended context.Context, err error) error {
 	c := failedCollective(err)
-	var nonFinite *train.NotFinite
 	caused := c != nil && c.Missing == nil
 	switch {
-	case errors.As(err, &nonFinite) && nonFinite.Elsewhere:
-		return exit.WithCode(err, exit.Stopped)
-	case nonFinite != nil: // the root cause, whatever failed after it
-		return exit.WithCode(err, exit.Failure)
 	case ended.Err() != nil && (caused || errors.Is(err, context.Canceled)):
 		return context.Cause(ended)
 	case caused:
@@ -72,15 +71,12 @@ func failedCollective(err error) (first *collective.Error) {
 // classifyGPU reports a timeout or a lost peer, since NCCL does not say which peer
 // failed or why. The launcher may learn a better cause.
 func classifyGPU(ended context.Context, err error) error {
-	var nonFinite *train.NotFinite
 	var c *collective.Error
 	var n *nccl.Error
 	var d *cuda.Error
 	hung := errors.Is(err, collective.ErrDeadline)
 	gone := errors.As(err, &n) && n.Lost() || errors.As(err, &d) && d.Lost()
 	switch {
-	case errors.As(err, &nonFinite):
-		return classifyCPU(ended, err)
 	case ended.Err() != nil && (errors.As(err, &c) || hung || gone || errors.Is(err, context.Canceled)):
 		return context.Cause(ended)
 	case hung:

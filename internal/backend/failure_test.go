@@ -37,7 +37,7 @@ func TestClassifyCPUFailures(t *testing.T) {
 	} {
 		code := 0
 		var coded interface{ ExitCode() int }
-		if errors.As(classifyCPU(context.Background(), x.err), &coded) {
+		if errors.As(Choice{}.Classify(context.Background(), x.err), &coded) {
 			code = coded.ExitCode()
 		}
 		if code != x.code {
@@ -86,7 +86,7 @@ func TestClassifyGPUFailures(t *testing.T) {
 		"numbers that are not finite":               {t.Context(), &train.NotFinite{Step: 3}, exit.Failure},
 		"the same elsewhere":                        {t.Context(), &train.NotFinite{Step: 3, Elsewhere: true}, stopped.ExitCode()},
 	} {
-		if code := exit.Code(t.Context(), classifyGPU(c.ctx, c.err)); code != c.code {
+		if code := exit.Code(t.Context(), Choice{GPUs: new(GPUs)}.Classify(c.ctx, c.err)); code != c.code {
 			t.Errorf("%s: exit code %d, want %d", name, code, c.code)
 		}
 	}
