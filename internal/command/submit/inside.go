@@ -9,6 +9,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"path"
 	"path/filepath"
 	"strings"
 
@@ -75,29 +76,53 @@ func (j currentJob) entrypoint(program, dir string, args ...string) string {
 	return "exec " + ShellJoin(append([]string{program}, args...)...)
 }
 
-// printLocation says where the run directory is and how to copy it out of the cluster.
-func printLocation(out io.Writer, dir string, shared bool) {
-	host, _ := os.Hostname()
+// printLocation says where the run directory is and how to copy it out of the cluster. The copy
+// of a finished run leaves out its checkpoints, each of which is several times the model's size.
+func printLocation(out io.Writer, dir string, shared, finished bool) {
 	local := "./" + filepath.Base(dir)
 	if store.IsURI(dir) {
-		fmt.Fprintf(out, text.ResultsPrefix+"%s\n"+text.CopyPrefix+"%s\n", dir, ShellJoin("aws", "s3", "sync", "--exclude", "checkpoint_*", dir, local))
+		fmt.Fprintf(out, text.ResultsPrefix+"%s\n"+text.CopyPrefix+"%s\n", dir, ShellJoin("aws", "s3", "sync", "--exclude", checkpoints, dir, local))
 		return
 	}
-	command := []string{"scp", "-r", host + ":" + dir, local}
+	results, hasCheckpoints := withoutCheckpoints(dir)
+	partial := finished && hasCheckpoints
+	host, _ := os.Hostname()
+	command := ShellJoin("scp", "-r", host+":"+dir, local)
+	if partial {
+		command = ShellJoin("rsync", "-a", "--exclude", "/"+checkpoints, host+":"+dir+"/", local)
+	}
 	if os.Getenv("KUBERNETES_SERVICE_HOST") != "" {
 		host = cmp.Or(os.Getenv("RAY_CLOUD_INSTANCE_ID"), host)
-		pod := host
-		if namespace := podNamespace(); namespace != "" {
-			pod = namespace + "/" + pod
+		source := path.Join(podNamespace(), host) + ":" + dir
+		command = ShellJoin("kubectl", "cp", "--retries=10", source, local)
+		if partial { // kubectl cp takes one source and no exclusions
+			command = fmt.Sprintf("mkdir -p %[3]s && for f in %[1]s; do kubectl cp --retries=10 %[2]s/\"$f\" %[3]s/\"$f\"; done", ShellJoin(results...), ShellJoin(source), ShellJoin(local))
 		}
-		command = []string{"kubectl", "cp", "--retries=10", pod + ":" + dir, local}
 	}
+	where := " on " + host + " (copy them before you delete the cluster)"
 	if shared {
-		fmt.Fprintf(out, text.ResultsPrefix+"%s (visible on all nodes)\n", dir)
-	} else {
-		fmt.Fprintf(out, text.ResultsPrefix+"%s on %s (copy them before you delete the cluster)\n", dir, host)
+		where = " (visible on all nodes)"
 	}
-	fmt.Fprintf(out, text.CopyPrefix+"%s\n", ShellJoin(command...))
+	if partial {
+		where += "; the copy leaves out " + checkpoints
+	}
+	fmt.Fprintf(out, text.ResultsPrefix+"%s%s\n"+text.CopyPrefix+"%s\n", dir, where, command)
+}
+
+// checkpoints matches the names of a run's checkpoints.
+const checkpoints = "checkpoint_*"
+
+// withoutCheckpoints returns the other names in a run directory.
+func withoutCheckpoints(dir string) (names []string, hasCheckpoints bool) {
+	entries, _ := os.ReadDir(dir) // an unreadable one is copied whole
+	for _, e := range entries {
+		if match, _ := path.Match(checkpoints, e.Name()); match {
+			hasCheckpoints = true
+		} else {
+			names = append(names, e.Name())
+		}
+	}
+	return names, hasCheckpoints
 }
 
 func podNamespace() string {

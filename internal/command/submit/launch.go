@@ -33,7 +33,7 @@ func Launch(ctx context.Context, address string, cfg *config.Config, o runner.Op
 	if result.Dir == "" {
 		return withEarlierFailure(ctx, cfg.Run, err)
 	}
-	printLocation(o.Stdout, result.Dir, result.SharedStorage)
+	printLocation(o.Stdout, result.Dir, result.SharedStorage, !result.Record.Resumable)
 	return err
 }
 

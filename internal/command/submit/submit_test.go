@@ -192,8 +192,42 @@ func TestAgentEntrypoint(t *testing.T) {
 
 func TestLocationOnS3(t *testing.T) {
 	var out strings.Builder
-	printLocation(&out, "s3://bucket/runs/a", true)
+	printLocation(&out, "s3://bucket/runs/a", true, true)
 	if want := "results: s3://bucket/runs/a\ncopy:    aws s3 sync --exclude 'checkpoint_*' s3://bucket/runs/a ./a\n"; out.String() != want {
 		t.Errorf("printed %q, want %q", &out, want)
+	}
+}
+
+func TestCopyCommandSkipsCheckpointsOfFinishedRun(t *testing.T) {
+	t.Chdir(t.TempDir())
+	for _, dir := range []string{"a b/model", "a b/logs", "a b/checkpoint_000010", "c/model"} {
+		if err := os.MkdirAll(dir, 0o777); err != nil {
+			t.Fatal(err)
+		}
+	}
+	host, _ := os.Hostname()
+	t.Setenv("RAY_CLOUD_INSTANCE_ID", "head")
+	t.Setenv("RAY_CLUSTER_NAMESPACE", "ns")
+	const kubectl = "cp|--retries=10|ns/head:"
+	for _, c := range []struct {
+		kubernetes, dir string
+		finished        bool
+		want            string // the arguments of all calls
+	}{
+		{"", "a b", true, "-a|--exclude|/checkpoint_*|" + host + ":a b/|./a b|"},
+		{"", "a b", false, "-r|" + host + ":a b|./a b|"},
+		{"", "c", true, "-r|" + host + ":c|./c|"},
+		{"yes", "a b", true, kubectl + "a b/logs|./a b/logs|" + kubectl + "a b/model|./a b/model|"},
+		{"yes", "a b", false, kubectl + "a b|./a b|"},
+		{"yes", "c", true, kubectl + "c|./c|"},
+	} {
+		t.Setenv("KUBERNETES_SERVICE_HOST", c.kubernetes)
+		var out strings.Builder
+		printLocation(&out, c.dir, false, c.finished)
+		_, command, _ := strings.Cut(out.String(), "copy:")
+		const stubs = `scp() { printf '%s|' "$@"; }; rsync() { scp "$@"; }; kubectl() { scp "$@"; }; `
+		if got, err := exec.Command("sh", "-c", stubs+command).Output(); err != nil || string(got) != c.want {
+			t.Errorf("%+v: %s ran %q (%v)", c, command, got, err)
+		}
 	}
 }
