@@ -80,7 +80,8 @@ func TestResumeComparesInputsByContent(t *testing.T) {
 	wantError(t, err, exit.Usage, `^model: "moved" differs`)
 }
 
-// TestResumeComparesInputsByContent has the keys that name files.
+// TestResumeComparesInputsByContent has the keys that name files, and TestLoRAResumeRejectsChanges those
+// that decide the checkpoint's tensors.
 func TestEveryTrainingKeyCanBeAllowedToChange(t *testing.T) {
 	testtier.Long(t)
 	var rows string
@@ -89,6 +90,10 @@ func TestEveryTrainingKeyCanBeAllowedToChange(t *testing.T) {
 	}
 	file := filepath.Join(t.TempDir(), "rows.jsonl")
 	text, pairs := []string{"data.rows=text"}, []string{"data.template.prompt={{ prompt }}", "data.template.completion={{ completion }}"}
+	untested := trainingSettings(config.Config{})
+	for _, key := range slices.Concat(inputKeys, []string{"train.lora.rank", "train.lora.targets"}) {
+		delete(untested, key)
+	}
 	for _, c := range []struct{ base, changes []string }{
 		{text, []string{
 			"data.sequence_length=8", "data.holdout=0.5", "data.seed=1", "data.max_bytes=400", "data.text_key=title", "data.format=text",
@@ -98,13 +103,18 @@ func TestEveryTrainingKeyCanBeAllowedToChange(t *testing.T) {
 			"train.optimizer.eps=1e-6", "train.optimizer.weight_decay=0",
 		}},
 		{append(text, "data.tokenizer=train", "data.vocab_size=262"), []string{"data.vocab_size=260"}},
-		{append(text, "train.precision=bf16"), []string{"train.optimizer.stochastic_rounding=true"}},
-		{pairs, []string{"data.loss=all", "data.template.prompt=? {{ prompt }}", "data.template.completion={{ completion }}!", "data.template.chat=true"}},
+		{append(text, "train.precision=bf16"), []string{"train.optimizer.stochastic_rounding=true", "scaling.sharding.reduce_dtype=bf16"}},
+		{append(text, "train.lora.rank=2"), []string{"train.lora.alpha=1", "train.lora.base=nf4"}},
+		{pairs, []string{
+			"data.loss=all", "data.template.prompt=? {{ prompt }}", "data.template.completion={{ completion }}!", "data.template.chat=true", "data.share_prefixes=true",
+		}},
+		{append(pairs, "data.share_prefixes=true"), []string{"data.share_prefixes=false"}},
 	} {
 		writeFile(t, file, rows)
 		first, resume := firstRun(t, append(c.base, "data.path="+file)...)
 		for _, change := range c.changes {
 			key, _, _ := strings.Cut(change, "=")
+			delete(untested, key)
 			settings := []string{change, "run.checkpoint.resume_from=" + filepath.Join(first.Dir, trainstate.Name(2))}
 			if key == "data.template.text" || key == "data.format" {
 				settings = append(settings, "data.rows=auto")
@@ -119,6 +129,9 @@ func TestEveryTrainingKeyCanBeAllowedToChange(t *testing.T) {
 			_, err := resume(settings...)
 			wantError(t, err, exit.Usage, "^data.path: the dataset")
 		}
+	}
+	if len(untested) > 0 {
+		t.Errorf("no case changes %v", slices.Sorted(maps.Keys(untested)))
 	}
 }
 
