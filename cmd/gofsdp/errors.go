@@ -35,11 +35,7 @@ func byFlag(err error) error {
 	if err == nil || errors.Is(err, context.Canceled) {
 		return err
 	}
-	var all []error
-	for _, e := range exit.Split(err) {
-		all = append(all, errors.New(byFlags.Replace(e.Error())))
-	}
-	return exit.User(errors.Join(all...))
+	return exit.User(exit.Reword(err, byFlags.Replace))
 }
 
 // textError is asUser for errors about a text that was named on the command
@@ -49,12 +45,8 @@ func (a *app) textError(err error) error {
 	if a.ctx.Err() != nil {
 		return a.ctx.Err()
 	}
-	var all []error
-	for _, e := range exit.Split(err) {
-		text := strings.TrimPrefix(e.Error(), "data.path: ")
-		text = strings.TrimPrefix(text, "cannot read: ")
-		text = byFlags.Replace(text)
-		all = append(all, errors.New(text))
-	}
-	return exit.User(errors.Join(all...))
+	return exit.User(exit.Reword(err, func(text string) string {
+		text = strings.TrimPrefix(text, "data.path: ")
+		return byFlags.Replace(strings.TrimPrefix(text, "cannot read: "))
+	}))
 }
