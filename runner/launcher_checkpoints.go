@@ -61,7 +61,7 @@ func (k *checkpoints) checkOwn(p *resumePoint, restart bool) error {
 	settings, run := k.cfg.Run.Checkpoint, parentOf(p.Dir)
 	switch from := settings.ResumeFrom; {
 	case from == "" || sameDir(from, run) || sameDir(from, p.Dir):
-	case !sameDir(parentOf(from), run):
+	case !sameDir(parentOf(from), run) && !sameDir(parentOf(parentOf(from)), run): // neither its checkpoint nor a file of one
 		k.warnf("ignoring %s: %s has checkpoints of its own", from, run)
 	case !restart:
 		return fmt.Errorf("run.checkpoint.resume_from: %s would continue from %s, not from %s; choose a new run.name to go back to that checkpoint, or leave out --resume to continue", run, trainstate.Name(p.Step), from)

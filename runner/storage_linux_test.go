@@ -222,7 +222,7 @@ func (f *storageFixture) testGoBack(t *testing.T) {
 	f.cfg.Run.Checkpoint.NumToKeep = 0
 	step := f.stop(t, 5)
 	older, newest := f.path(trainstate.Name(2)), f.path(trainstate.Name(step))
-	for _, from := range []string{older, older + "/", f.path(trainstate.Name(1))} {
+	for _, from := range []string{older, older + "/", store.Join(older, trainstate.ManifestFile), f.path(trainstate.Name(1))} {
 		f.cfg.Run.Checkpoint.ResumeFrom = from
 		f.wantRejected(t, "^run.checkpoint.resume_from: .*new run.name")
 	}
