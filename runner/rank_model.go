@@ -29,11 +29,17 @@ func (r *rank) modelUse() modelUse {
 		return modelUse{weights: loads, renamed: renamed}
 	}
 	origin := from.Origin.Model
-	if repo, _, _ := strings.Cut(from.Settings["model"], "@"); !renamed || r.cfg.Model == repo+"@"+origin.Revision {
+	if !renamed || origin.Revision != "" && sameHubModel(r.cfg.Model, from.Settings["model"], origin.Revision) {
 		return modelUse{weights: r.resumeNeedsWeights(), known: true}
 	}
 	_, hadWeights := origin.WeightsDigest.Get()
 	return modelUse{weights: r.resumeNeedsWeights() || !changeAllowed(r.cfg, "model") && (loads || hadWeights), renamed: true}
+}
+
+// sameHubModel reports whether name means the saved name's branch, or the commit that it resolved to.
+func sameHubModel(name, saved, commit string) bool {
+	repo, _, _ := strings.Cut(saved, "@")
+	return name == repo+"@"+commit || strings.TrimSuffix(name, "@main") == strings.TrimSuffix(saved, "@main")
 }
 
 // resumeNeedsWeights reports whether the checkpoint lacks weights that the model has: it

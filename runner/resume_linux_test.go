@@ -164,7 +164,7 @@ func TestResumeKeepsHubRevision(t *testing.T) {
 	for _, c := range []struct {
 		model string
 		down  bool
-	}{{"org/base", false}, {"org/base@" + commit, false}, {"org/base", true}} {
+	}{{"org/base", false}, {"org/base@main", false}, {"org/base@" + commit, false}, {"org/base", true}} {
 		emptyCache()
 		down.Store(c.down)
 		cfg.Model, cfg.Run.StoragePath = c.model, t.TempDir()
