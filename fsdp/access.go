@@ -121,13 +121,18 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 		d.writes = []span{p.span(p.loss)}
 		upload(p.letterOf(p.in.IDs))
 		download(p.loss)
+	case &p.gen.gather:
+		d = p.gatherOnceAccess()
 	default: // a decoding pass, or one of Whole
 		for i := range p.gen.passes {
 			if prog != p.passProgram(i) {
 				continue
 			}
 			in, logits := p.gen.passes[i].in, p.gen.passes[i].logits
-			d.reads = append(weights(), inputs(in.IDs, in.Pos, in.Cached, in.Slot, in.Last)...)
+			if d.reads = p.gatheredSpans(); d.reads == nil {
+				d.reads = weights()
+			}
+			d.reads = append(d.reads, inputs(in.IDs, in.Pos, in.Cached, in.Slot, in.Last)...)
 			d.writes = []span{p.span(logits)}
 			for _, c := range p.gen.caches {
 				d.writes = append(d.writes, p.span(c.K), p.span(c.V))

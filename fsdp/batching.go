@@ -36,6 +36,7 @@ func (e *Engine) Generate(prompts [][]int32, next func(prompt int, logits []floa
 		}
 	}
 	e.Forget()
+	e.gen.ready = false
 	b := newBatcher(e, prompts)
 	for proceed() {
 		b.admit()

@@ -13,6 +13,12 @@ type Decoding struct {
 	Seqs     int // sequences generated at once
 	CacheLen int // longest prompt and continuation together, in tokens
 	Prefill  int // a forward pass takes up to Seqs × Prefill tokens
+	// Transient places the KV caches in memory that training and evaluation use only
+	// while they run. A sequence of Extend then ends at the next step or evaluation.
+	Transient bool
+	// GatherOnce all-gathers sharded or offloaded weights once for each call of Generate,
+	// instead of in every pass. The full copy also lies in that memory, and may enlarge it.
+	GatherOnce bool
 }
 
 // generation is the part of a plan that generates text.
@@ -21,6 +27,9 @@ type generation struct {
 	logits device.Tensor      // [Decoding.Seqs,Vocab] F32
 	caches []model.Cache      // by block, with a slot for each of Decoding.Seqs sequences
 	passes []decodePass       // by ascending rows
+
+	gather  Program           // see gatherOnce
+	weights [][]device.Tensor // by unit: what gather fills; nil if the passes gather
 }
 
 // decodePass is a forward pass over a ragged batch. Each row names its cache slot and
@@ -45,10 +54,14 @@ func (p *Plan) decodeBuffers() {
 	p.gen.in = model.DecodeInputs{IDs: in[0], Pos: in[1], Cached: in[2], Slot: in[3], Last: in[4]}
 	p.gen.logits = p.exchange("logits", Outputs, field{name: "logits", typ: device.F32, n: d.Seqs * c.Vocab})[0]
 	n := d.Seqs * d.CacheLen * c.KVHeads * c.HeadSize
+	keep := p.keep
+	if d.Transient {
+		keep = p.keepTransient
+	}
 	for l := range c.Layers {
 		p.gen.caches = append(p.gen.caches, model.Cache{
-			K: p.keep(fmt.Sprintf("block %d key cache", l), Caches, p.Type, n),
-			V: p.keep(fmt.Sprintf("block %d value cache", l), Caches, p.Type, n),
+			K: keep(fmt.Sprintf("block %d key cache", l), Caches, p.Type, n),
+			V: keep(fmt.Sprintf("block %d value cache", l), Caches, p.Type, n),
 		})
 	}
 }
@@ -60,6 +73,7 @@ func (p *Plan) decodePrograms() {
 	if d.Seqs == 0 {
 		return
 	}
+	p.gen.gather = p.program("gather for generation", p.gatherOnce)
 	p.Prefill = p.addPass("prefill", d.Seqs*d.Prefill)
 	p.Decode = p.addPass("decode", d.Seqs)
 	if !p.sketch {
@@ -83,10 +97,7 @@ func (p *Plan) addPass(name string, rows int) Program {
 	logits := p.gen.logits.Slice(0, wanted*int64(p.Model.Vocab))
 	prog := p.program(name, func(b *builder) {
 		b.upload(p.letterOf(in.IDs))
-		p.decoder(rows, 1).Decode(b, in, p.gen.caches, p.Decoding.CacheLen, logits, func(u int) {
-			b.leave(false)
-			b.enter(u)
-		})
+		p.decoder(rows, 1).Decode(b, in, p.gen.caches, p.Decoding.CacheLen, logits, b.enterForDecode)
 		b.download(logits)
 	})
 	p.gen.passes = append(p.gen.passes, decodePass{prog, rows, in, logits})
@@ -137,10 +148,12 @@ func (e *Engine) forward(index int, chunks []chunk) ([]float32, error) {
 	for ; row < pass.rows; row++ { // attention skips rows beyond the cache
 		ids[row], pos[row], cached[row], slot[row] = 0, 0, int32(e.Plan.Decoding.CacheLen), 0
 	}
-	if err := e.GatherWeights(); err != nil {
+	if err := e.prepareGeneration(); err != nil {
 		return nil, err
 	}
-	return e.mail(pass.logits).F32(), e.run(e.Plan.passProgram(index))
+	err := e.run(e.Plan.passProgram(index))
+	e.gen.ready = err == nil
+	return e.mail(pass.logits).F32(), err
 }
 
 // copyCache launches copies of the keys and values at positions [from,to) between two

@@ -240,6 +240,7 @@ func (e *Engine) GatherWeights() error {
 
 // run executes a program and waits for it.
 func (e *Engine) run(p *Program) error {
+	e.gen.ready = e.gen.ready && p == &e.Plan.Agree
 	b := e.bound[p]
 	if b == nil {
 		return nil // nothing to do on this mesh

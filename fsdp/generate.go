@@ -1,12 +1,17 @@
 package fsdp
 
-import "fmt"
+import (
+	"errors"
+	"fmt"
+	"slices"
+)
 
 // generationState is what Extend keeps between calls.
 type generationState struct {
 	logits []float32 // [Decoding.Seqs,Vocab]: of each sequence's newest token
 	cached []int     // rows in each sequence's caches
 	chunks []chunk   // scratch
+	ready  bool      // only generation has run since prepareGeneration
 }
 
 func newGenerationState(p *Plan) generationState {
@@ -28,6 +33,9 @@ func (e *Engine) Extend(tokens [][]int32) ([]float32, error) { return e.ExtendPa
 // issue the same collectives.
 func (e *Engine) ExtendPadded(tokens [][]int32, width int) ([]float32, error) {
 	d, vocab, cached := e.Plan.Decoding, e.Plan.Model.Vocab, e.gen.cached
+	if d.Transient && !e.gen.ready && slices.Max(cached) > 0 {
+		return nil, errors.New("fsdp: a step or evaluation has overwritten the KV caches; call Forget, or clear Decoding.Transient")
+	}
 	if len(tokens) != d.Seqs {
 		return nil, fmt.Errorf("fsdp: got tokens for %d sequences, but the plan has %d", len(tokens), d.Seqs)
 	}

@@ -21,7 +21,7 @@ func (p *Plan) Memory() []MemoryRow {
 		var n int64
 		var host bool
 		for _, b := range p.Buffers {
-			if b.Kind == k && b.Lasts {
+			if b.Kind == k && b.Lasts && !b.transient {
 				n += align(b.Bytes)
 				host = b.In == device.Pinned // all of a kind lie together, or apart as ranks read them
 			}

@@ -14,6 +14,7 @@ import (
 func (p *Plan) layOut() {
 	p.placePersistent()
 	p.place()
+	p.placeTransient(p.generationTop())
 	for _, prog := range p.Programs() {
 		p.order(prog)
 	}
@@ -35,7 +36,7 @@ func (p *Plan) placePersistent() {
 	}
 	for i := range p.Buffers {
 		b := &p.Buffers[i]
-		if !b.Lasts {
+		if !b.Lasts || b.transient {
 			continue
 		}
 		a := &p.Arenas[b.In]

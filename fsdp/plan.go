@@ -41,7 +41,8 @@ type Buffer struct {
 	In    device.Memory // whose arena
 	Off   int64         // from the arena's start
 
-	fields []field // of several things side by side
+	fields    []field // of several things side by side
+	transient bool    // it lasts only while generation runs; see transient.go
 }
 
 // Arena is a rank's memory of one kind. What lasts comes first; the tail, from
@@ -168,18 +169,24 @@ func emitPlan(o Options, sketch bool) (*Plan, error) {
 		if !o.Overlap {
 			p.Reduce = p.program("reduce", p.reduce)
 		}
-		p.Gather = p.program("gather", p.gatherDeferred)
+		if !sketch {
+			p.Gather = p.program("gather", p.gatherDeferred)
+		}
 		p.Norm = p.program("norm", p.norm)
 		p.Update = p.program("update", p.update)
 	}
 	if o.Mesh.Size() > 1 {
 		p.Agree = p.program("agree", p.agree)
 	}
-	p.Refresh = p.program("refresh", p.refresh)
+	if !(sketch && o.Train) { // it needs less memory than the update
+		p.Refresh = p.program("refresh", p.refresh)
+	}
 	if p.rows.end.has(sharded) {
 		p.Whole, p.whole = make([]Program, len(p.Units)), make([]device.Buf, len(p.Units))
 		for i, u := range p.trainedUnits() {
-			p.Whole[i] = p.program("unshard "+u.Name, p.gatherMaster(i))
+			if !sketch || i <= 1 || i == len(p.Units)-1 { // the blocks are alike
+				p.Whole[i] = p.program("unshard "+u.Name, p.gatherMaster(i))
+			}
 		}
 	}
 	if o.Eval && !(sketch && o.Train) { // it needs less memory than training
@@ -201,7 +208,7 @@ func (p *Plan) addUnit(mu model.Unit) {
 // the order in which it runs them.
 func (p *Plan) Programs() []*Program {
 	var list []*Program
-	for _, prog := range []*Program{&p.Micro[0], &p.Micro[1], &p.LastMicro, &p.Reduce, &p.Norm, &p.Agree, &p.Update, &p.Gather, &p.Refresh, &p.Evaluation} {
+	for _, prog := range []*Program{&p.Micro[0], &p.Micro[1], &p.LastMicro, &p.Reduce, &p.Norm, &p.Agree, &p.Update, &p.Gather, &p.Refresh, &p.Evaluation, &p.gen.gather} {
 		if len(prog.Steps) > 0 {
 			list = append(list, prog)
 		}

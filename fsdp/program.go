@@ -71,7 +71,10 @@ func (b *builder) Grad(param string) (device.Tensor, bool) {
 // Value implements model.Emitter.
 func (b *builder) Value(name string, typ device.DType, n int) device.Tensor {
 	t := device.Tensor{Type: typ, Len: int64(n)}
-	t.Buf = b.plan.buffer(b.plan.Units[b.unit].Name+" "+name, Activations, t.Bytes())
+	if !b.plan.sketch {
+		name = b.plan.Units[b.unit].Name + " " + name
+	}
+	t.Buf = b.plan.buffer(name, Activations, t.Bytes())
 	return t
 }
 

@@ -14,7 +14,7 @@ import (
 func TestGenerateOnSimulatedGPUsMatchesCPU(t *testing.T) {
 	o := Options{
 		Model: forGPUs("qwen3", true), Type: device.F32, Mesh: Mesh{Within: 2}, Strategy: FullShard,
-		Decoding: Decoding{Seqs: 3, CacheLen: 12, Prefill: 4},
+		Decoding: Decoding{Seqs: 3, CacheLen: 12, Prefill: 4, Transient: true, GatherOnce: true},
 	}
 	onGPUs(t, 2, sim.Config{Seed: 1}, cuda.Options{}, func(g *gpus) {
 		checkGenerate(t, o, g.setup(t, o.Mesh), rand.New(rand.NewPCG(1, 27)), 7, 1e-4)

@@ -19,6 +19,7 @@ func Sketch(o Options) (*Plan, error) {
 	for m, lives := range p.lives() {
 		p.Arenas[m].Bytes += mostAlive(lives)
 	}
+	p.placeTransient(p.Arenas[device.Local].Scratch)
 	p.orderByDataFlow()
 	return p, nil
 }

@@ -78,7 +78,7 @@ func (p *Plan) verify(prog *Program) error {
 			if lost := s.unread(r); lost != 0 && (o.Access == device.Write || lost != o.T.Buf) {
 				return fail(o, "it overwrites %s, which nothing has read", p.Buffers[lost-1].Name)
 			}
-			optional := step.Cut == "gather" || slices.Contains(optionalResults, o.Name) || slices.Contains(step.unused, o.Name)
+			optional := step.Cut == "gather" || slices.Contains(optionalResults, o.Name) || slices.Contains(step.unused, o.Name) || b.transient
 			// A scratch operand is left with undefined contents, which must not be read.
 			x := piece{span: r, buf: o.T.Buf, writtenHere: true, unread: !optional}
 			if o.Scratch {
@@ -117,7 +117,7 @@ func (p *Plan) verify(prog *Program) error {
 			errs = append(errs, fmt.Errorf("fsdp: program %s does not write all of %s", prog.Name, p.nameAt(r)))
 		}
 	}
-	return errors.Join(append(errs, p.verifyWaits(prog))...)
+	return errors.Join(append(errs, p.verifyTransient(prog, s), p.verifyWaits(prog))...)
 }
 
 // accesses returns op's operands with more precise access modes: a forward-only loss does not write
@@ -254,6 +254,10 @@ func (p *Plan) shadow(prog *Program) (*shadow, error) {
 	s, ends := &shadow{}, [device.Memories]int64{}
 	for i, b := range p.Buffers {
 		if !b.Lasts {
+			continue
+		}
+		if b.transient { // it lies in the tail
+			s.put(piece{span: b.span(), buf: device.Buf(i + 1)})
 			continue
 		}
 		if b.Kind != Inputs && b.Kind != Outputs && (b.Kind != Gradients || prog != &p.Micro[0]) {

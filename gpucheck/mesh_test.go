@@ -14,7 +14,7 @@ import (
 
 // A script stands in for gofsdp train here. The tests of cmd/gofsdp run this part with the real command.
 func TestMeshOutcome(t *testing.T) {
-	const l4 = 22888 << 20
+	const l4 = 22560 << 20
 	const writeRun = `cd "$(dirname "$2")"; mkdir run; echo '{"format":1}' >run/run.json; printf >run/progress.csv 'step,tokens_per_second\n`
 	for name, c := range map[string]struct {
 		gpus   int

@@ -5,6 +5,7 @@ import (
 	"context"
 	"runtime/debug"
 
+	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
@@ -24,9 +25,13 @@ func (r *registeredRank) chooseSettings(ctx context.Context, work *train.Work, p
 	if l.place = place; place.Sharding.Overlap == "auto" {
 		l.place.Sharding.Overlap = "full" // unless the search finds memory short
 	}
+	l.place.Sharding.GenerationGather = r.cfg.Scaling.Sharding.GenerationGather
 	memory, err := r.smallestMemory(place)
 	if err != nil {
 		return l, err
+	}
+	if place.Apart != nil {
+		memory.FlatGPUOverhead = r.choice.Limits(r.cfg.Scaling, fsdp.Mesh{Within: r.start.World}).Besides
 	}
 	r.rec.Auto, err = broadcast(r.rank, "settings", func() (auto *record.Auto, err error) {
 		auto, l.slowPlan, err = r.solve(ctx, *work, memory)
@@ -39,6 +44,12 @@ func (r *registeredRank) chooseSettings(ctx context.Context, work *train.Work, p
 	work.Train = cfg.Train
 	if cfg.Scaling.Workers > 1 {
 		l.place.Sharding = cfg.Scaling.Layout()
+	}
+	chosen, mesh := cfg.Scaling.Sharding, meshOf(cfg.Scaling)
+	l.place.Sharding.Offload, l.place.Sharding.GenerationGather = chosen.Offload, chosen.GenerationGather // also for a single rank
+	if l.place.Apart != nil {
+		l.place.Apart.Besides = memory.GPUOverheadOn(mesh)
+		r.backend.SetGroups(mesh.Groups())
 	}
 	return l, err
 }

@@ -56,7 +56,7 @@ func (s TaskSettings) enabled() bool { return len(s.Path) > 0 }
 // decoding returns the shape of batched generation. The largest pass sets the
 // activations' memory, so it shrinks with the sequences.
 func (s TaskSettings) decoding(length int) fsdp.Decoding {
-	return fsdp.Decoding{Seqs: max(s.Batch, 1), CacheLen: length, Prefill: min(max(length/16, 8), prefill, length)}
+	return fsdp.Decoding{Seqs: max(s.Batch, 1), CacheLen: length, Prefill: min(max(length/16, 8), prefill, length), Transient: true}
 }
 
 // load reads the task's files with the row settings of rows. stops end an

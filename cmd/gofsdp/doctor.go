@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/cpu"
 	"github.com/gofsdp/gofsdp/cuda"
 	"github.com/gofsdp/gofsdp/doctor"
+	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/hfcache"
@@ -133,7 +134,12 @@ func needsOf(cfg *config.Config, sources map[string]config.Source, onGPUs bool, 
 		return n, src.WeightsErr
 	}
 	s := cfg.Scaling
-	plan, err := autoplan.SmallestPlan(autoplan.Resolve(*cfg, onGPUs || s.Device == backend.Sim, nil), autoplan.Free(*cfg, sources), src.Config)
+	gpus := backend.Choice{Kind: backend.CUDA, GPUs: &backend.GPUs{Kind: backend.CUDA, Report: found}}
+	var room int64 // for a plan on a GPU
+	if onGPUs && len(found.Devices) > 0 {
+		room = found.Devices[0].Memory - gpus.Limits(s, fsdp.Mesh{Across: s.Nodes, Within: s.Workers / s.Nodes}).Besides
+	}
+	plan, err := autoplan.SmallestPlanWithin(autoplan.Resolve(*cfg, onGPUs || s.Device == backend.Sim, nil), autoplan.Free(*cfg, sources), src.Config, room)
 	if err != nil {
 		return n, err
 	}
@@ -142,7 +148,7 @@ func needsOf(cfg *config.Config, sources map[string]config.Source, onGPUs bool, 
 		n.Ranks = s.Workers / s.Nodes
 	}
 	if onGPUs {
-		apart := backend.Choice{Kind: backend.CUDA, GPUs: &backend.GPUs{Kind: backend.CUDA, Report: found}}.Limits(s, plan.Mesh)
+		apart := gpus.Limits(s, plan.Mesh)
 		own, host := apart.Needs(plan)
 		n.GPUMemory, n.Memory = own, int64(n.Ranks)*host
 		return n, apart.Supports(plan)

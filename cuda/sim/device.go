@@ -86,9 +86,9 @@ func with(more map[int]int) map[int]int {
 }
 
 // L4 describes NVIDIA's L4, of compute capability 8.9. Sources: its data sheet, the programming guide's
-// compute capability table, and the memory size listed for g6.12xlarge.
+// compute capability table, and the least memory size in public CUDA start-up logs.
 func L4() Device {
-	return Device{Name: "NVIDIA L4", Memory: 22888 << 20, Attributes: with(map[int]int{
+	return Device{Name: "NVIDIA L4", Memory: 22560 << 20, Attributes: with(map[int]int{
 		attributeMajor:       8,
 		attributeMinor:       9,
 		attributeSharedOptIn: 99 << 10,

@@ -116,7 +116,7 @@ func TestDevicePropertyQueries(t *testing.T) {
 
 	var bytes uint64
 	r.ok(r.DeviceTotalMem(&bytes, 0))
-	if bytes != 22888<<20 {
+	if bytes != 22560<<20 {
 		t.Errorf("memory %d", bytes)
 	}
 	r.want(r.DeviceTotalMem(nil, 0), sim.InvalidValue)

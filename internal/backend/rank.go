@@ -124,6 +124,10 @@ type Exchanger interface {
 	Exchange(ctx context.Context, key string, value []byte) ([][]byte, error)
 }
 
+// SetGroups replaces RankOptions.Groups before Connect. Only a GPU rank's groups may
+// change: shared memory is laid out for them when the rank opens.
+func (r *Rank) SetGroups(groups [][]int) { r.options.Groups = groups }
+
 // Connect creates the rank's communicators. All ranks must call it.
 func (r *Rank) Connect(ctx context.Context, x Exchanger) error {
 	o, start := r.options, r.options.Start

@@ -96,3 +96,11 @@ func TestPartsAlternateAndSurviveFailures(t *testing.T) {
 		t.Error("a failed part must fail the command")
 	}
 }
+
+func TestContention(t *testing.T) {
+	for both, want := range map[float64]float64{2: 0, 3: 0, 4: 0.5, 5: 1, 6: 1} {
+		if got := contention(2, 3, both); got != want {
+			t.Errorf("2 s and 3 s alone, %g s together: got %g, want %g", both, got, want)
+		}
+	}
+}

@@ -151,7 +151,7 @@ func (d *driver) runPart(ctx context.Context, p part) (sample, error) {
 	if p.Program == gofsdpProgram {
 		return timeTraining(ctx, cfg, runner.Options{Placer: placer, Binding: binding, Stdout: d.out, Stderr: d.out})
 	}
-	s, err := d.launch(ctx, task{Program: p.Program, Python: d.Python, Config: *cfg}, placer)
+	s, err := d.launch(ctx, task{Program: p.Program, Python: d.Python, Config: *cfg}, launcher.Job{Cluster: placer})
 	if err == nil && s.Profile != nil {
 		d.profile, err = saveProfile(s.Profile, d.dir)
 	}
@@ -190,14 +190,12 @@ func (t *stepTimer) Step(s train.StepReport) error {
 
 func (*stepTimer) Evaluated(int, train.Evaluation) error { return nil }
 
-// launch runs a task on all ranks and returns the sample that rank 0 reports.
-func (d *driver) launch(ctx context.Context, t task, placer launcher.ClusterPlacer) (s sample, err error) {
+// launch runs a task on all ranks and returns the sample that rank 0 reports. job supplies the placer.
+func (d *driver) launch(ctx context.Context, t task, job launcher.Job) (s sample, err error) {
 	var report string
-	job := launcher.Job{
-		Settings: t.Run.Processes, Run: t.Run.Name, Dir: filepath.Join(d.dir, t.Run.Name),
-		Nodes: t.Scaling.Nodes, Ranks: t.Scaling.Workers / t.Scaling.Nodes, Cluster: placer, Stdout: d.out, Stderr: d.out,
-		OnReport: func(_ int, _, text string) { report = text },
-	}
+	job.Settings, job.Run, job.Dir = t.Run.Processes, t.Run.Name, filepath.Join(d.dir, t.Run.Name)
+	job.Nodes, job.Ranks, job.Stdout, job.Stderr = t.Scaling.Nodes, t.Scaling.Workers/t.Scaling.Nodes, d.out, d.out
+	job.OnReport = func(_ int, _, text string) { report = text }
 	job.Deadline = max(job.Deadline, minDeadline)
 	if job.Config, err = json.Marshal(t); err != nil {
 		return s, err

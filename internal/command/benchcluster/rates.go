@@ -73,8 +73,11 @@ func (r *rank) measureRates() (s sample, err error) {
 	p := &probe{rank: r, probeSize: probeSizes[kind], dev: b.Device, stream: b.Device.NewStream("probe")}
 	p.measureDevice(&profile)
 	comms := meshOf(start).Comms(b.Comms)
-	p.measureLink(comms.Gather[fsdp.Within], 1, &profile.IntraNode, &profile.IntraNodeLatency)
-	p.measureLink(comms.Gather[fsdp.Across], start.LocalRanks, &profile.InterNode, &profile.InterNodeLatency)
+	within := p.measureLink(comms.Gather[fsdp.Within], 1, &profile.IntraNode, &profile.IntraNodeLatency)
+	across := p.measureLink(comms.Gather[fsdp.Across], start.LocalRanks, &profile.InterNode, &profile.InterNodeLatency)
+	if gpus != nil && within.comm != nil && across.comm != nil {
+		profile.Contention = p.measureContention(within, across)
+	}
 	return s, p.err
 }
 
@@ -103,16 +106,25 @@ func (p *probe) rate(value float64) hardware.Rate {
 
 // seconds returns the slowest rank's time for one repetition of ops. It doubles the
 // repetitions until they fill the duration; the earlier batches are the warm-up.
-func (p *probe) seconds(ops ...device.Op) float64 {
+func (p *probe) seconds(ops ...device.Op) float64 { return p.secondsBeside(ops, nil, nil) }
+
+// secondsBeside is seconds while another stream repeats otherOps as often.
+func (p *probe) secondsBeside(ops []device.Op, other device.Stream, otherOps []device.Op) float64 {
 	for n := 1; p.err == nil; n *= 2 {
 		began := time.Now()
 		for range n {
 			for _, op := range ops {
 				p.stream.Launch(op)
 			}
+			for _, op := range otherOps {
+				other.Launch(op)
+			}
 		}
 		var all []time.Duration
-		if p.err = p.stream.Sync(); p.err == nil {
+		if p.err = p.stream.Sync(); p.err == nil && other != nil {
+			p.err = other.Sync()
+		}
+		if p.err == nil {
 			all, p.err = allGather(p.rank, time.Since(began))
 		}
 		if p.err == nil && n > 1 && slices.Max(all) >= p.duration {
@@ -149,29 +161,55 @@ func (p *probe) measureDevice(profile *hardware.Profile) {
 	profile.F32, profile.BF16 = gemmRate(device.F32), gemmRate(device.BF16)
 }
 
+// smallShard is the elements of a shard that measures latency, and the alignment of larger ones.
+const smallShard = 32
+
+// link is a mesh axis, with the time of a transfer that fills its buffer.
+type link struct {
+	comm    collective.Comm
+	buffer  device.Buffer
+	shard   int64 // elements
+	seconds float64
+}
+
+// transfer binds an all-gather and a reduce-scatter with shards of n elements.
+func (p *probe) transfer(l link, n int64) []device.Op {
+	if p.err != nil {
+		return nil
+	}
+	data := l.buffer.In(device.F32, 0, n*int64(l.comm.Size()))
+	shard := data.Slice(int64(l.comm.Rank())*n, n)
+	var gather, reduce []device.Op
+	if gather, p.err = l.comm.Bind(&collective.AllGather{Own: shard, Data: data, Name: "probe"}); p.err == nil {
+		reduce, p.err = l.comm.Bind(&collective.ReduceScatter{Data: data, Out: shard, Name: "probe"})
+	}
+	return slices.Concat(gather, reduce)
+}
+
 // measureLink measures a mesh axis, whose link is shared by the given number of groups.
 // comm is nil if the axis has one rank, and the rates then stay assumed.
-func (p *probe) measureLink(comm collective.Comm, groups int, bandwidth, latency *hardware.Rate) {
+func (p *probe) measureLink(comm collective.Comm, groups int, bandwidth, latency *hardware.Rate) (l link) {
 	if comm == nil {
-		return
+		return l
 	}
-	buffer, size := p.alloc(device.Shared), int64(comm.Size())
-	// The mean of an all-gather and a reduce-scatter with shards of n elements.
-	seconds := func(n int64) float64 {
-		if p.err != nil {
-			return 0
-		}
-		data := buffer.In(device.F32, 0, n*size)
-		shard := data.Slice(int64(comm.Rank())*n, n)
-		var gather, reduce []device.Op
-		if gather, p.err = comm.Bind(&collective.AllGather{Own: shard, Data: data, Name: "probe"}); p.err == nil {
-			reduce, p.err = comm.Bind(&collective.ReduceScatter{Data: data, Out: shard, Name: "probe"})
-		}
-		return p.seconds(slices.Concat(gather, reduce)...) / 2
-	}
-	const smallShard = 32 // elements; also the alignment of large shards
-	n := p.bytes / 4 / size / smallShard * smallShard
-	*bandwidth = p.rate(float64(int64(groups)*(size-1)*n*4) / seconds(n))
+	size := int64(comm.Size())
+	l = link{comm: comm, buffer: p.alloc(device.Shared), shard: p.bytes / 4 / size / smallShard * smallShard}
+	l.seconds = p.seconds(p.transfer(l, l.shard)...)
+	*bandwidth = p.rate(2 * float64(int64(groups)*(size-1)*l.shard*4) / l.seconds)
 	hops := math.Ceil(math.Log2(float64(size))) // a profile holds the latency of two ranks
-	*latency = p.rate(seconds(smallShard) / hops)
+	*latency = p.rate(p.seconds(p.transfer(l, smallShard)...) / 2 / hops)
+	return l
 }
+
+// measureContention runs both axes at once, with transfers that alone take about equally long.
+func (p *probe) measureContention(within, across link) hardware.Rate {
+	scaled := func(l link) []device.Op {
+		n := int64(float64(l.shard) * min(within.seconds, across.seconds) / l.seconds)
+		return p.transfer(l, max(n/smallShard, 1)*smallShard)
+	}
+	a, b := scaled(within), scaled(across)
+	return p.rate(contention(p.seconds(a...), p.seconds(b...), p.secondsBeside(a, p.dev.NewStream("probe across"), b)))
+}
+
+// contention is 0 if transfers that take a and b seconds alone overlap fully, and 1 if not at all.
+func contention(a, b, both float64) float64 { return min(max((both-max(a, b))/min(a, b), 0), 1) }

@@ -89,7 +89,7 @@ func (r *results) print(out io.Writer) {
 	defer w.Flush()
 	if p := r.profile(); p != nil {
 		fmt.Fprintf(w, "\nhardware: %s\n", p.Name)
-		for _, rate := range p.Rates() {
+		for _, rate := range p.ShownRates() {
 			source := "assumed"
 			if r.Simulated {
 				source = "simulated"

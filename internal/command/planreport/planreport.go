@@ -126,6 +126,9 @@ func (r *Report) Err() error {
 	fix := "lower train.micro_batch, set train.recompute=block, or shard over more GPUs or nodes"
 	if r.problem.Free.Has(predict.MicroBatch) && r.problem.Free.Has(predict.Recompute) {
 		fix = "shard over more GPUs or nodes, lower data.sequence_length or, on GPUs, set scaling.sharding.offload"
+		if r.problem.Free.Has(predict.Offload) {
+			fix = "shard over more GPUs or nodes, or lower data.sequence_length"
+		}
 	}
 	for _, b := range r.budgets {
 		if b.exceeded() {

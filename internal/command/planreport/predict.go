@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"text/tabwriter"
 
@@ -19,6 +20,10 @@ type prediction struct {
 	Settings map[string]string `json:"settings"` // chosen, by configuration key
 	Selected bool              `json:"selected"` // the run would use it
 	predict.Prediction
+	// StepRange varies the link rates that are assumed; see predict.Range.
+	StepRange [2]float64 `json:"step_seconds_range"`
+	// DecodeSeconds is the pass that generates one token per sequence; 0 if the run generates nothing.
+	DecodeSeconds   float64 `json:"decode_seconds,omitempty"`
 	TokensPerSecond float64 `json:"tokens_per_second"`
 	Bottleneck      string  `json:"bottleneck"`
 	Memory          int64   `json:"memory_bytes"` // per rank, with overheads; GPU memory on GPUs
@@ -39,6 +44,9 @@ func (r *Report) choosePlan() error {
 		return err
 	}
 	r.plan = predict.Choose(all).Plan
+	if predict.GathersPerToken(r.plan) {
+		r.notes = append(r.notes, r.generationNote())
+	}
 	switch {
 	case r.auto():
 	case r.cfg.Scaling.Hardware == "":
@@ -64,6 +72,20 @@ func (r *Report) choosePlan() error {
 	return nil
 }
 
+// generationNote states what it costs to gather the weights for every token.
+func (r *Report) generationNote() string {
+	note := fmt.Sprintf("Generation gathers the weights for every token: %.3g s each, predicted for the hardware profile %s.",
+		predict.Decode(r.plan, r.problem.Hardware, r.ranksPerNode()).Step, r.problem.Hardware.Name)
+	o := r.plan.Options
+	o.Decoding.GatherOnce = true
+	once, err := fsdp.Sketch(o)
+	if err != nil {
+		return note
+	}
+	return fmt.Sprintf("%s With scaling.sharding.generation_gather=once it takes %.3g s, and a rank about %s more memory.",
+		note, predict.Decode(once, r.problem.Hardware, r.ranksPerNode()).Step, text.Bytes(max(once.Bytes()-r.plan.Bytes(), 0)))
+}
+
 func (r *Report) newPrediction(c predict.Candidate) prediction {
 	m := r.problem.Memory
 	p := prediction{
@@ -71,9 +93,13 @@ func (r *Report) newPrediction(c predict.Candidate) prediction {
 		Prediction: c.Prediction, Bottleneck: c.Prediction.Bottleneck(), Memory: c.Plan.Bytes() + m.HostOverhead,
 		TokensPerSecond: float64(r.cfg.Train.Batch) * float64(c.Plan.SeqLen) / c.Prediction.Step,
 	}
+	p.StepRange[0], p.StepRange[1] = predict.Range(c.Plan, r.problem.Hardware, r.ranksPerNode())
+	if c.Plan.Decoding.Seqs > 0 {
+		p.DecodeSeconds = predict.Decode(c.Plan, r.problem.Hardware, r.ranksPerNode()).Step
+	}
 	if r.device.GPUs != nil {
 		onGPU, _ := c.Plan.Apart()
-		p.Memory = onGPU + m.GPUOverhead
+		p.Memory = onGPU + m.GPUOverheadOn(c.Plan.Mesh)
 	}
 	if r.budgets[0].limit > 0 {
 		p.Fits = &c.Fits
@@ -105,14 +131,26 @@ func (r *Report) writePredictions(w io.Writer) {
 	} else {
 		fmt.Fprintln(w, "* as configured; --strategy auto also tunes the micro-batch, recomputation and schedule")
 	}
+	r.writeSelected(w, r.predictions[slices.IndexFunc(r.predictions, func(p prediction) bool { return p.Selected })])
 	r.writeRates(w, "Measured", true)
 	r.writeRates(w, "Assumed", false)
+}
+
+// writeSelected adds the uncertainty of the run's step, and the cost of generation.
+func (r *Report) writeSelected(w io.Writer, p prediction) {
+	if low, high := fmt.Sprintf("%.3g", p.StepRange[0]), fmt.Sprintf("%.3g", p.StepRange[1]); low != high {
+		fmt.Fprintf(w, "Predicted range while link rates are assumed: %s to %s s per step; gofsdp bench cluster measures them\n", low, high)
+	}
+	if p.DecodeSeconds == 0 {
+		return
+	}
+	fmt.Fprintf(w, "Predicted generation: %.3g s per token, for up to %s per rank\n", p.DecodeSeconds, text.Count(r.plan.Decoding.Seqs, "sequence"))
 }
 
 func (r *Report) writeRates(w io.Writer, label string, measured bool) {
 	const perLine = 3
 	var rates []string
-	for _, rate := range r.problem.Hardware.Rates() {
+	for _, rate := range r.problem.Hardware.ShownRates() {
 		if rate.Measured != measured {
 			continue
 		}

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 // predictPublished returns the selected row of plan --json for the published example
@@ -40,8 +41,22 @@ func predictPublished(t *testing.T, settings ...string) prediction {
 func TestPredictedStepOfPublishedExample(t *testing.T) {
 	// Weights and gradients, 3.09 GB each, cross PCIe at least once: 2 × 3/4 × 3.09 / 6.
 	const floor = 0.77
-	if p := predictPublished(t); p.Step > 1.1 || p.Step < floor {
+	p := predictPublished(t)
+	if p.Step > 1.1 || p.Step < floor {
 		t.Errorf("%.3f s per step, want %.2f to 1.1", p.Step, floor)
+	}
+	if low, high := p.StepRange[0], p.StepRange[1]; low < floor || low > 0.95 || high < 1.8 || high > 1.95 {
+		t.Errorf("the range is %.2f to %.2f s, want about 0.9 to 1.9", low, high)
+	}
+}
+
+func TestPredictedGenerationIncludesAllGathers(t *testing.T) {
+	testtier.Long(t)
+	decode := func(gather string) float64 {
+		return predictPublished(t, "train.sample.prompts=hello", "scaling.sharding.strategy=full_shard", "scaling.sharding.generation_gather="+gather).DecodeSeconds
+	}
+	if perToken, auto := decode("per_token"), decode("auto"); auto <= 0 || perToken < 10*auto {
+		t.Errorf("a token takes %.3f s with its own all-gathers, and %.3f s by default", perToken, auto)
 	}
 }
 

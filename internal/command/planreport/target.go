@@ -39,6 +39,7 @@ func (r *Report) setTarget(memory int64) error {
 	}
 	if limits := r.device.Limits(s, o.Mesh); limits != nil {
 		m.GPU, m.GPUOverhead = first.limit, limits.Besides
+		m.FlatGPUOverhead = r.device.Limits(s, fsdp.Mesh{Within: s.Workers}).Besides
 		var host budget
 		// This machine's RAM is a limit only if its GPUs are the ones being planned for.
 		if profile == nil && memory == 0 && first.limit > 0 {

@@ -26,8 +26,6 @@ const (
 // configuration fixes to the search.
 type change struct{ key, value string }
 
-var noOffload = change{"scaling.sharding.offload", string(fsdp.OffloadNone)}
-
 // changes lists those that apply. Lower precision is proposed only on GPUs, like auto.
 func (p Problem) changes(unset predict.Setting) (list []change) {
 	sharding, gpu := p.Config.Scaling.Sharding, p.Hardware.Device == hardware.CUDA
@@ -39,7 +37,6 @@ func (p Problem) changes(unset predict.Setting) (list []change) {
 	add(gpu && p.Config.Train.Precision != "bf16", change{precisionKey, "bf16"})
 	add(gpu && p.Config.Scaling.Workers > 1 && sharding.ReduceDType != "bf16", change{reduceKey, "bf16"})
 	add(sharding.Strategy != fsdp.AutoStrategy, change{keys[0].path, fsdp.AutoStrategy})
-	add(sharding.Offload != noOffload.value, noOffload)
 	add(slices.ContainsFunc(keys, func(k key) bool { return !unset.Has(k.setting) }), change{})
 	return list
 }
@@ -70,7 +67,7 @@ func (p Problem) try(changes []change, unset predict.Setting) alternative {
 			}
 		}
 	}
-	p.Free = searched(p.Config, unset)
+	p.Free = searched(p.Config, unset) &^ predict.GatherOnce
 	best, err := p.best()
 	if err != nil || !best.Fits {
 		return a
@@ -103,9 +100,6 @@ func (p Problem) SpeedWarning(unset predict.Setting) string {
 		return a.step*minSpeedup <= now && (p.Hardware.Device == hardware.CUDA || now-a.step >= minCPUSaving)
 	}
 	best := p.try(changes, unset)
-	if !worthwhile(best) && slices.Contains(changes, noOffload) { // the run may need its offloading
-		best = without(best, noOffload)
-	}
 	if !worthwhile(best) {
 		return ""
 	}

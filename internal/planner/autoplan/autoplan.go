@@ -4,6 +4,7 @@
 package autoplan
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/config"
@@ -19,6 +20,16 @@ import (
 type Memory struct {
 	GPU, GPUOverhead   int64
 	Host, HostOverhead int64
+	// FlatGPUOverhead replaces GPUOverhead on a mesh of one row, which has fewer communicators.
+	FlatGPUOverhead int64
+}
+
+// GPUOverheadOn returns the GPU memory that a rank of the mesh needs beyond its plan.
+func (m Memory) GPUOverheadOn(mesh fsdp.Mesh) int64 {
+	if mesh.Along(fsdp.Across) == 1 {
+		return cmp.Or(m.FlatGPUOverhead, m.GPUOverhead)
+	}
+	return m.GPUOverhead
 }
 
 // Problem is a run whose free settings are to be chosen.
@@ -44,18 +55,51 @@ func Profile(s config.Scaling) (*hardware.Profile, error) {
 
 func options(cfg config.Config, shape model.Config) (fsdp.Options, error) {
 	o, err := cfg.Train.OptionsOver(cfg.Scaling.Workers, 0, cfg.Scaling.Layout(), shape, cfg.Data.SequenceLength)
-	o.SharePrefixes = cfg.Data.SharePrefixes
+	o.SharePrefixes = o.SharePrefixes || cfg.Data.SharePrefixes
 	return o, err
 }
 
 // SmallestPlan returns the plan that decides whether a run can fit at all: with
-// strategy: auto, the one that it falls back to when memory is short.
+// strategy: auto, the smallest one that it need not offload for.
 func SmallestPlan(cfg config.Config, free predict.Setting, shape model.Config) (*fsdp.Plan, error) {
 	o, err := options(cfg, shape)
 	if err != nil {
 		return nil, err
 	}
-	return fsdp.NewPlan(free.Smallest(o))
+	var smallest *fsdp.Plan
+	for _, o := range free.Smallest(o) {
+		p, err := fsdp.NewPlan(o)
+		if err != nil {
+			return nil, err
+		}
+		if smallest == nil || p.Bytes() < smallest.Bytes() {
+			smallest = p
+		}
+	}
+	return smallest, nil
+}
+
+// SmallestPlanWithin is SmallestPlan, with the least offloading that brings it within
+// gpuBytes if a search may add that.
+func SmallestPlanWithin(cfg config.Config, free predict.Setting, shape model.Config, gpuBytes int64) (*fsdp.Plan, error) {
+	plain, err := SmallestPlan(cfg, free, shape)
+	if err != nil || !free.Has(predict.Offload) || gpuBytes <= 0 {
+		return plain, err
+	}
+	if own, _ := plain.Apart(); own <= gpuBytes {
+		return plain, nil
+	}
+	for _, offload := range []fsdp.Offload{fsdp.OffloadOptimizer, fsdp.OffloadAll} {
+		cfg.Scaling.Sharding.Offload = string(offload)
+		p, err := SmallestPlan(cfg, free, shape)
+		if err != nil {
+			return nil, err
+		}
+		if own, _ := p.Apart(); own <= gpuBytes {
+			return p, nil
+		}
+	}
+	return plain, nil
 }
 
 // Search returns the search over the problem's free settings.
@@ -66,9 +110,13 @@ func (p Problem) Search() (predict.Search, error) {
 		p.Free &^= predict.Schedule
 	}
 	if p.Memory.GPU == 0 && p.Memory.Host == 0 { // nothing would stop these from growing
-		p.Free &^= predict.MicroBatch | predict.HeadRows
+		p.Free &^= predict.MicroBatch | predict.HeadRows | predict.GatherOnce
 	}
-	return predict.Search{Base: base, Free: p.Free, Hardware: p.Hardware, RanksPerNode: s.Workers / s.Nodes, Fill: p.fill}, err
+	search := predict.Search{Base: base, Free: p.Free, Hardware: p.Hardware, RanksPerNode: s.Workers / s.Nodes, Fill: p.fill}
+	if host := cmp.Or(p.Memory.Host, p.Hardware.HostMemory/int64(search.RanksPerNode)); host > 0 {
+		search.HostMemory = max(host-p.Memory.HostOverhead, 1)
+	}
+	return search, err
 }
 
 func (p Problem) fill(plan *fsdp.Plan) float64 {
@@ -83,7 +131,7 @@ func (p Problem) fill(plan *fsdp.Plan) float64 {
 		return share(plan.Bytes()+m.HostOverhead, m.Host)
 	}
 	gpu, host := plan.Apart()
-	return max(share(gpu+m.GPUOverhead, m.GPU), share(host+m.HostOverhead, m.Host))
+	return max(share(gpu+m.GPUOverheadOn(plan.Mesh), m.GPU), share(host+m.HostOverhead, m.Host))
 }
 
 func (p Problem) best() (predict.Candidate, error) {
@@ -126,15 +174,23 @@ func (p Problem) keep(saved *record.Auto) (c predict.Candidate, ok bool) {
 		if !p.Free.Has(k.setting) {
 			continue
 		}
-		if settings[k.path], ok = saved.Settings[k.path]; !ok {
+		if settings[k.path], ok = saved.Settings[k.path]; ok {
+			continue
+		}
+		if k.setting != predict.Offload {
 			return c, false
 		}
+		settings[k.path] = string(fsdp.OffloadNone) // earlier releases did not choose it
+	}
+	// CPU ranks have laid out their shared memory for the configured mesh.
+	if mesh, ok := saved.Settings[meshKey]; ok && p.Free.Has(predict.Mesh) && p.Hardware.Device == hardware.CUDA {
+		settings[meshKey] = mesh
 	}
 	var err error
 	if p.Config, err = Apply(p.Config, settings); err != nil {
 		return c, false
 	}
-	p.Free = 0
+	p.Free &= predict.GatherOnce // it changes no bits
 	c, err = p.best()
 	return c, err == nil && c.Fits && c.Plan.Mesh.String() == saved.Mesh
 }

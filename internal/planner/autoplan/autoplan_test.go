@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/model"
@@ -55,7 +56,11 @@ func TestExplicitSettingsAreNotFree(t *testing.T) {
 		"scaling.sharding.keep_gathered=false":          predict.KeepStepWeights,
 		"scaling.sharding.reshard_after_forward=true":   predict.KeepWeights,
 		"scaling.sharding.reduce_each_micro_batch=true": predict.LateReduce,
-		"scaling.sharding.strategy=full_shard":          predict.Strategy | predict.MicroBatch | predict.Recompute | predict.Schedule,
+		"scaling.sharding.strategy=full_shard":          predict.Strategy | predict.MicroBatch | predict.Recompute | predict.Schedule | predict.Offload | predict.Mesh,
+		"scaling.sharding.offload=none":                 predict.Offload,
+		"scaling.sharding.mesh=2x2":                     predict.Mesh,
+		"scaling.sharding.generation_gather=per_token":  predict.GatherOnce,
+		"scaling.min_nodes=1":                           predict.Mesh,
 	} {
 		p, b := newProblem(t, testYAML, setting)
 		saved, _ := newProblem(t, string(CommentOut(b.MarshalSources(), p.Free)))
@@ -96,12 +101,24 @@ func TestSolveKeepsSavedChoiceWhileItApplies(t *testing.T) {
 	}
 	oneNode, _ := newProblem(t, testYAML, "scaling.nodes=1", "scaling.num_workers=2")
 	otherBatch, _ := newProblem(t, testYAML, "train.batch=12")
+	released := *small // before offload was searched
+	released.Settings = maps.Clone(small.Settings)
+	delete(released.Settings, "scaling.sharding.offload")
+	if got := solve(t, roomy, &released); !got.FromCheckpoint || !maps.Equal(got.Settings, small.Settings) {
+		t.Errorf("a choice without offload became %+v", got)
+	}
+	onGPUs := roomy
+	onGPUs.Hardware = hardware.ForGPU("")
+	flat := record.Auto{Mesh: "1x4", Settings: maps.Clone(small.Settings)}
+	flat.Settings[meshKey] = flat.Mesh
 	for name, c := range map[string]struct {
 		problem Problem
 		saved   *record.Auto
 		kept    bool
 	}{
 		"more memory":       {roomy, small, true},
+		"flat mesh on GPUs": {onGPUs, &flat, true},
+		"flat mesh on CPUs": {roomy, &flat, false},
 		"too little memory": {tight, large, false},
 		"another mesh":      {oneNode, small, false},
 		"another batch":     {otherBatch, large, false},
@@ -110,5 +127,50 @@ func TestSolveKeepsSavedChoiceWhileItApplies(t *testing.T) {
 		if got.FromCheckpoint != c.kept || maps.Equal(got.Settings, c.saved.Settings) != c.kept {
 			t.Errorf("%s: %v became %+v", name, c.saved.Settings, got)
 		}
+	}
+}
+
+func TestGenerationGathersOnceWhereTheWeightsFit(t *testing.T) {
+	p, _ := newProblem(t, testYAML, "scaling.sharding.strategy=full_shard", "train.sample.prompts=hello", "train.batch=4", "data.sequence_length=16")
+	p.Model.Layers, p.Memory = 16, Memory{Host: 8 << 30}
+	roomy := solve(t, p, nil)
+	if roomy.Settings[gatherKey] != "once" {
+		t.Errorf("with ample memory: %v", roomy.Settings)
+	}
+	o, _ := options(p.Config, p.Model)
+	plan, err := fsdp.NewPlan(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	p.Memory.Host = plan.Bytes()*4/3 + 4
+	if tight := solve(t, p, roomy); !tight.FromCheckpoint || tight.Settings[gatherKey] != "" {
+		t.Errorf("with memory for training alone: %+v", tight)
+	}
+}
+
+func TestSmallestPlanOffloadsOnlyIfNeededAndAllowed(t *testing.T) {
+	p, _ := newProblem(t, testYAML, "scaling.nodes=1", "scaling.num_workers=1", "data.sequence_length=16")
+	p.Model.Layers = 16
+	plain, err := SmallestPlan(p.Config, p.Free, p.Model)
+	if err != nil {
+		t.Fatal(err)
+	}
+	own, _ := plain.Apart()
+	for _, c := range []struct {
+		free  predict.Setting
+		bytes int64
+		want  fsdp.Offload
+	}{{p.Free, own, fsdp.OffloadNone}, {p.Free, own - 1, fsdp.OffloadOptimizer}, {p.Free &^ predict.Offload, own - 1, fsdp.OffloadNone}} {
+		if got, err := SmallestPlanWithin(p.Config, c.free, p.Model, c.bytes); err != nil || got.Offload != c.want {
+			t.Errorf("%+v: wrong offloading, or %v", c, err)
+		}
+	}
+}
+
+func TestTemplateLeavesEverySettingFree(t *testing.T) {
+	open, _ := newProblem(t, testYAML)
+	p, _ := newProblem(t, string(Template()), "data.path=[random]", "scaling.num_workers=4", "scaling.nodes=2", "scaling.sharding.strategy=auto")
+	if p.Free != open.Free {
+		t.Errorf("the template fixes %b", open.Free&^p.Free)
 	}
 }

@@ -27,7 +27,16 @@ var keys = []key{
 	{"scaling.sharding.reduce_each_micro_batch", predict.LateReduce, func(o *fsdp.Options) any { return !o.LateReduce }},
 	{"scaling.sharding.prefetch", predict.Prefetch, func(o *fsdp.Options) any { return o.Prefetch }},
 	{"scaling.sharding.overlap", predict.Overlap, overlap},
+	{"scaling.sharding.offload", predict.Offload, func(o *fsdp.Options) any { return o.Offload }},
 }
+
+const (
+	meshKey   = "scaling.sharding.mesh"
+	gatherKey = "scaling.sharding.generation_gather"
+)
+
+// optionalKeys are recorded only if a search departs from their defaults.
+var optionalKeys = []string{meshKey, gatherKey}
 
 func overlap(o *fsdp.Options) any {
 	if o.Overlap || o.Mesh.Size() == 1 {
@@ -37,9 +46,11 @@ func overlap(o *fsdp.Options) any {
 }
 
 // openIfAbsent are the settings that have no value, such as 0, that means "choose".
-const openIfAbsent = predict.Recompute | predict.Schedule
+const openIfAbsent = predict.Recompute | predict.Schedule | predict.Offload
 
-func (k key) name() string { return k.path[strings.LastIndex(k.path, ".")+1:] }
+func (k key) name() string { return lastName(k.path) }
+
+func lastName(path string) string { return path[strings.LastIndex(path, ".")+1:] }
 
 // in returns the key's value in the result of config.Config.Tree.
 func (k key) in(tree any) string {
@@ -65,6 +76,13 @@ func Unset(cfg config.Config, sources map[string]config.Source) (unset predict.S
 			unset |= k.setting
 		}
 	}
+	// A run that may shrink cannot name a mesh.
+	if s := cfg.Scaling; s.Sharding.Mesh == "" && s.Nodes > 1 && s.Workers > s.Nodes && (s.MinNodes == 0 || s.MinNodes >= s.Nodes) {
+		unset |= predict.Mesh
+	}
+	if cfg.Scaling.Sharding.GenerationGather == auto {
+		unset |= predict.GatherOnce
+	}
 	return unset | predict.Strategy
 }
 
@@ -76,7 +94,7 @@ func Free(cfg config.Config, sources map[string]config.Source) predict.Setting {
 // searched returns the part of unset that a search may change under cfg's strategy.
 func searched(cfg config.Config, unset predict.Setting) predict.Setting {
 	if cfg.Scaling.Sharding.Strategy != fsdp.AutoStrategy {
-		return unset & (predict.HeadRows | predict.Overlap)
+		return unset & (predict.HeadRows | predict.Overlap | predict.GatherOnce)
 	}
 	return unset
 }
@@ -88,6 +106,12 @@ func Settings(o fsdp.Options, selected predict.Setting) map[string]string {
 		if selected.Has(k.setting) {
 			settings[k.path] = fmt.Sprint(k.value(&o))
 		}
+	}
+	if selected.Has(predict.Mesh) && o.Mesh.Along(fsdp.Across) == 1 {
+		settings[meshKey] = o.Mesh.String()
+	}
+	if selected.Has(predict.GatherOnce) && o.Decoding.GatherOnce {
+		settings[gatherKey] = "once"
 	}
 	return settings
 }
@@ -101,6 +125,11 @@ func Apply(cfg config.Config, settings map[string]string) (out config.Config, er
 			b.SetBy("strategy: auto", k.path+"="+value)
 		}
 	}
+	for _, path := range optionalKeys {
+		if value, ok := settings[path]; ok {
+			b.SetBy("strategy: auto", path+"="+value)
+		}
+	}
 	return out, b.Check()
 }
 
@@ -112,6 +141,11 @@ func Format(settings map[string]string) string {
 	for _, k := range keys[1:] {
 		if value, ok := settings[k.path]; ok && value != k.in(initial) && value != "full" { // the usual overlap
 			words = append(words, k.name()+"="+value)
+		}
+	}
+	for _, path := range optionalKeys {
+		if value, ok := settings[path]; ok {
+			words = append(words, lastName(path)+"="+value)
 		}
 	}
 	return strings.Join(words, " ")

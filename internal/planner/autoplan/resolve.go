@@ -3,7 +3,6 @@ package autoplan
 import (
 	"cmp"
 	"regexp"
-	"strings"
 
 	"github.com/gofsdp/gofsdp/config"
 )
@@ -52,7 +51,7 @@ func KeepsSaved(key, value string) bool {
 // WriteTypes replaces auto with the result of Types in the output of config.Binding.Marshal.
 func WriteTypes(yaml []byte, types map[string]string) []byte {
 	for key, value := range types {
-		line := regexp.MustCompile(`(?m)^( +` + key[strings.LastIndex(key, ".")+1:] + `): auto(?:  #( .*))?$`)
+		line := regexp.MustCompile(`(?m)^( +` + lastName(key) + `): auto(?:  #( .*))?$`)
 		yaml = line.ReplaceAll(yaml, []byte("$1: "+value+"  # from auto$2"))
 	}
 	return yaml

@@ -62,6 +62,7 @@ func parse(data []byte, defaultName string) (p Profile, err error) {
 		p.Name = ""
 	}
 	fields := map[string]any{"base": &base, "name": &p.Name, "device": &p.Device, "gpu": &p.GPU, "gpu_major": &p.GPUMajor, "gpus_per_node": &p.GPUs, "memory": &p.Memory}
+	fields["host_memory"], fields["link_contention"] = &p.HostMemory, &p.Contention
 	for _, r := range p.Rates() {
 		fields[r.Key] = r.Rate
 	}

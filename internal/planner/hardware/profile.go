@@ -23,6 +23,8 @@ type Profile struct {
 	GPUMajor int    `json:"gpu_major,omitempty"`     // of the compute capability; 0 if unknown
 	GPUs     int    `json:"gpus_per_node,omitempty"` // 0 if unknown
 	Memory   int64  `json:"memory,omitempty"`        // bytes of one GPU, or of a CPU node; 0 if unknown
+	// HostMemory is the RAM of a GPU node in bytes, or 0 if unknown.
+	HostMemory int64 `json:"host_memory,omitempty"`
 
 	F32             Rate `json:"f32_flops"` // of GEMMs and attention
 	BF16            Rate `json:"bf16_flops"`
@@ -38,6 +40,10 @@ type Profile struct {
 	// The latencies are those of a small collective between two ranks.
 	IntraNodeLatency Rate `json:"intra_node_latency"`
 	InterNodeLatency Rate `json:"inter_node_latency"`
+	// Contention is the share of a transfer between nodes for which a GPU's link within
+	// the node is unavailable: 1 if the two never overlap. Whatever its value, the
+	// transfer's bytes also cross that link.
+	Contention Rate `json:"link_contention,omitzero"`
 }
 
 // Rate is a figure that was either measured on the hardware or assumed.
@@ -67,10 +73,20 @@ func (p *Profile) Rates() []NamedRate {
 	}
 }
 
+// ShownRates is Rates with the contention, if the profile has one.
+func (p *Profile) ShownRates() []NamedRate {
+	if p.Contention == (Rate{}) {
+		return p.Rates()
+	}
+	return append(p.Rates(), NamedRate{Rate: &p.Contention, Key: "link_contention"})
+}
+
 // String formats the value with its unit, such as "4.2 GB/s".
 func (r NamedRate) String() string {
 	scale, prefix := 1e6, "M"
 	switch {
+	case r.unit == "":
+		return fmt.Sprintf("%.2f", r.Value)
 	case r.unit == "s":
 		scale, prefix = 1e-6, "µ"
 	case r.Value >= 1e12:
@@ -96,6 +112,10 @@ func (p *Profile) validate() error {
 		return fmt.Errorf(`device is %q; set it to cpu or cuda, or name a built-in profile in "base"`, p.Device)
 	case p.Memory != 0 && p.Memory < 1<<20:
 		return fmt.Errorf("memory is %d; give it in bytes", p.Memory)
+	case p.HostMemory != 0 && p.HostMemory < 1<<20:
+		return fmt.Errorf("host_memory is %d; give it in bytes", p.HostMemory)
+	case !(p.Contention.Value >= 0 && p.Contention.Value <= 1):
+		return fmt.Errorf("link_contention is %g; give a share between 0 and 1", p.Contention.Value)
 	case p.GPUs < 0:
 		return fmt.Errorf("gpus_per_node is %d; it cannot be negative", p.GPUs)
 	}

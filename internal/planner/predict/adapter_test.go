@@ -7,19 +7,26 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
+	"github.com/gofsdp/gofsdp/model"
 )
 
 // adapterSearch trains rank 16 adapters on all projections, on eight L4s that have 22 GiB
 // less CUDA's and NCCL's overheads.
 func adapterSearch(t *testing.T, modelName string, tokens int, nf4 bool) Search {
 	s := newSearch(t, modelName, "g6.12xlarge", tokens, 1)
-	s.Base.Adapter, s.Fill = &lora.Spec{NF4: nf4}, within(22<<30-1500<<20)
-	for _, p := range s.Base.Model.Params() {
+	s.Base.Adapter, s.Fill = adapterFor(s.Base.Model, nf4), within(22<<30-1500<<20)
+	s.Free &^= Offload
+	return s
+}
+
+func adapterFor(shape model.Config, nf4 bool) *lora.Spec {
+	spec := &lora.Spec{NF4: nf4}
+	for _, p := range shape.Params() {
 		if name, ok := strings.CutSuffix(p.Name, "_proj.weight"); ok {
-			s.Base.Adapter.Modules = append(s.Base.Adapter.Modules, lora.Module{Name: name + "_proj", Out: p.Shape[0], In: p.Shape[1], Rank: 16, Scale: 2})
+			spec.Modules = append(spec.Modules, lora.Module{Name: name + "_proj", Out: p.Shape[0], In: p.Shape[1], Rank: 16, Scale: 2})
 		}
 	}
-	return s
+	return spec
 }
 
 func logCandidate(t *testing.T, c Candidate) {

@@ -18,6 +18,7 @@ func BenchmarkSearch4096(b *testing.B) {
 		{"qwen2.5-7b", "g6.12xlarge", 8},
 		{"qwen2.5-7b", "p5.48xlarge", 1},
 		{"qwen2.5-7b", "p5.48xlarge", 16},
+		{"qwen2.5-32b", "g6.12xlarge", 4},
 	} {
 		b.Run(fmt.Sprintf("%s/%s/batch=%d", c.model, c.hardware, c.batch), func(b *testing.B) {
 			s := newSearch(b, c.model, c.hardware, 2048, c.batch)

@@ -36,6 +36,8 @@ type costModel struct {
 	plan         *fsdp.Plan
 	hw           hardware.Profile
 	ranksPerNode int
+	// separateLinks lets traffic between nodes bypass the link within a node, as with GPUDirect RDMA.
+	separateLinks bool
 }
 
 func (m *costModel) gpu() bool { return m.hw.Device == hardware.CUDA }
@@ -98,6 +100,9 @@ func (m *costModel) collective(axis fsdp.Axis, data device.Tensor, passes float6
 	groups := float64(m.ranksPerNode / local) // that use the node's adapter at the same time
 	c.work[intraNode] = intra / m.hw.IntraNode.Value
 	c.work[interNode] = inter * groups / m.hw.InterNode.Value
+	if m.gpu() && local == 1 && m.ranksPerNode > 1 && !m.separateLinks { // the bytes reach the adapter over the GPU's PCIe link
+		c.work[intraNode] = max(inter/m.hw.IntraNode.Value, m.hw.Contention.Value*c.work[interNode])
+	}
 	if !m.gpu() { // the cores that compute also move the bytes
 		c.work[processor] = c.work[intraNode] + inter/float64(local)/m.hw.HostBandwidth.Value
 	}

@@ -38,9 +38,36 @@ func (p Prediction) Bottleneck() string {
 // Replay predicts a steady-state step of plan.MicroBatches micro-batches (at least one).
 // All ranks run the same schedule, so it follows one rank and charges the node's
 // adapter for all ranksPerNode.
-func Replay(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode int) (total Prediction) {
-	m := &costModel{plan, hw, ranksPerNode}
-	for prog, times := range plan.StepCounts(max(plan.MicroBatches, 1)) {
+func Replay(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode int) Prediction {
+	return (&costModel{plan: plan, hw: hw, ranksPerNode: ranksPerNode}).step()
+}
+
+// slowIntraNode scales an assumed rate within a node to the least that AWS's published
+// run implies: 4.2 GB/s where 6 are assumed.
+const slowIntraNode = 0.7
+
+// Range returns the step time of a GPU plan if its two links are independent, and if they
+// never overlap and the one within a node is slow. It varies only what the profile has not
+// measured, and no other rate.
+func Range(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode int) (low, high float64) {
+	fast := costModel{plan: plan, hw: hw, ranksPerNode: ranksPerNode}
+	slow := fast
+	if fast.gpu() && !hw.Contention.Measured {
+		fast.separateLinks, slow.hw.Contention.Value = true, 1
+	}
+	if fast.gpu() && !hw.IntraNode.Measured {
+		slow.hw.IntraNode.Value *= slowIntraNode
+	}
+	return fast.step().Step, slow.step().Step
+}
+
+// Decode predicts the pass that generates one token for each sequence. The plan must have Decoding.
+func Decode(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode int) Prediction {
+	return newTimeline(&costModel{plan: plan, hw: hw, ranksPerNode: ranksPerNode}, plan.Decode.Steps).run()
+}
+
+func (m *costModel) step() (total Prediction) {
+	for prog, times := range m.plan.StepCounts(max(m.plan.MicroBatches, 1)) {
 		p, n := newTimeline(m, prog.Steps).run(), float64(times)
 		total.Step += n * p.Step
 		total.Compute += n * p.Compute
@@ -88,6 +115,11 @@ func newTimeline(m *costModel, steps []fsdp.Step) *timeline {
 func isCollective(s *fsdp.Step) bool {
 	_, ok := s.Op.(collective.Op)
 	return ok
+}
+
+// GathersPerToken reports whether generation all-gathers or fetches the weights in every pass.
+func GathersPerToken(plan *fsdp.Plan) bool {
+	return slices.ContainsFunc(plan.Decode.Steps, func(s fsdp.Step) bool { return s.Cut == "gather" })
 }
 
 // run simulates to the end. Steps wait only for earlier steps, so the first unfinished

@@ -27,26 +27,27 @@ func TestTimeline(t *testing.T) {
 		steps        steps
 		want         float64
 	}{
-		{"streams overlap", gpu, 2, steps{kernel(), gather(1, within), gather(2, across)}, 1},
+		{"streams overlap", gpu, 2, steps{kernel(), gather(2, across)}, 1},
+		{"network traffic also crosses PCIe", gpu, 2, steps{gather(1, within), gather(2, across)}, 2},
 		{"a stream runs in order", gpu, 2, steps{gather(1, within), gather(1, across)}, 2},
 		{"a wait delays", gpu, 2, steps{gather(1, within), kernel(0)}, 2},
 		{"collectives share a link", gpu, 2, steps{gather(1, within), gather(2, within), kernel(0)}, 3},
 		{"a rank alone has the whole adapter", gpu, 1, steps{gather(1, across)}, 0.5},
 		{"one node has one link for both axes", gpu, 4, steps{gather(1, within), gather(2, across)}, 2},
 		{"an all-reduce moves data twice", gpu, 2, steps{{Op: &collective.AllReduce{Data: data}, Axis: across}}, 2},
-		{"NCCL starts in launch order", gpu, 2, steps{kernel(), gather(1, within, 0), gather(2, across), kernel(2)}, 3},
+		{"NCCL starts in launch order", gpu, 2, steps{kernel(), gather(1, within, 0), gather(2, across), kernel(2)}, 4},
 		{"CPUs have no launch order", cpu, 2, steps{kernel(), gather(1, across, 0), gather(2, across)}, 2.25},
 		{"shared memory takes the cores", cpu, 2, steps{kernel(), gather(1, within)}, 2},
 	} {
 		hw.Device = c.device
-		m := &costModel{&fsdp.Plan{Options: fsdp.Options{Mesh: fsdp.Mesh{Across: 2, Within: 2}}}, hw, c.ranksPerNode}
+		m := &costModel{plan: &fsdp.Plan{Options: fsdp.Options{Mesh: fsdp.Mesh{Across: 2, Within: 2}}}, hw: hw, ranksPerNode: c.ranksPerNode}
 		if got := newTimeline(m, c.steps).run().Step; math.Abs(got-c.want) > 1e-4 {
 			t.Errorf("%s: %g s, want %g", c.name, got, c.want)
 		}
 	}
 }
 
-// The expected times come from a separate replay of the basic schedule, to one decimal.
+// The expected times come from a separate replay of the basic schedule on separate links, to one decimal.
 func TestReplayOfBasicSchedule(t *testing.T) {
 	s := newSearch(t, "qwen2.5-1.5b", "g6.12xlarge", 128, 1)
 	o := s.Base
@@ -59,7 +60,7 @@ func TestReplayOfBasicSchedule(t *testing.T) {
 	} {
 		for i, shape := range [][3]int{{1, 1, 128}, {1, 2, 2048}, {8, 2, 2048}} {
 			o.Strategy, o.MicroBatches, o.Seqs, o.SeqLen = strategy, shape[0], shape[1], shape[2]
-			if got := Replay(mustPlan(t, o), s.Hardware, 4).Step; math.Abs(got-want[i]) > 0.1 {
+			if got := (&costModel{mustPlan(t, o), s.Hardware, 4, true}).step().Step; math.Abs(got-want[i]) > 0.1 {
 				t.Errorf("%s, %v: %.2f s, want %.1f", strategy, shape, got, want[i])
 			}
 		}

@@ -2,10 +2,10 @@ package predict
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"sync"
 
-	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 )
@@ -15,6 +15,16 @@ const (
 	minGain = 1.01
 	// finalists is how many of a strategy's sketches are planned in full, at most.
 	finalists = 2
+	// narrowMiss is the excess of memory that a leaner schedule may remove.
+	narrowMiss = 1.2
+	// flatSaving is the excess of memory that the flat mesh may remove.
+	flatSaving = 1.12
+	// maxRescues is how many such misses of a strategy are tried again.
+	maxRescues = 4
+	// worthwhile is the possible speedup that justifies more sketches.
+	worthwhile = 1.03
+	// minOffloadBytes is the least that is worth offloading, given its staging buffers.
+	minOffloadBytes = 128 << 20
 	// A search fills at most these shares of memory, unless nothing fits in them. A
 	// GPU's overheads are only estimates, and RAM is shared with other programs.
 	gpuFill, cpuFill = 0.96, 0.75
@@ -34,6 +44,9 @@ type Search struct {
 	// Fill returns the share of memory that a plan needs, above 1 if it does not fit.
 	// It is called concurrently. nil means unlimited memory.
 	Fill func(*fsdp.Plan) float64
+	// HostMemory is the RAM of one GPU's rank, which limits the offloading that a search
+	// adds. 0 means unlimited.
+	HostMemory int64
 }
 
 // Candidate is a plan with its predicted step.
@@ -44,13 +57,27 @@ type Candidate struct {
 
 	fill     float64
 	headroom bool // it stays within gpuFill or cpuFill
+	offloads bool // the search added offloading
+	sketched bool // Plan is a sketch
+
+	state stateBytes // of a sketch
+}
+
+// rank is the step time, with a penalty that makes offloading lose a tie.
+func (c Candidate) rank() float64 {
+	if c.offloads {
+		return c.Prediction.Step * minGain * minGain
+	}
+	return c.Prediction.Step
 }
 
 func (c Candidate) beats(other Candidate) bool {
-	return other.Plan == nil || c.Prediction.Step*minGain < other.Prediction.Step
+	return other.Plan == nil || c.rank()*minGain < other.rank()
 }
 
-func byStep(a, b Candidate) int { return cmp.Compare(a.Prediction.Step, b.Prediction.Step) }
+func byRank(a, b Candidate) int { return cmp.Compare(a.rank(), b.rank()) }
+
+func byFill(a, b Candidate) int { return cmp.Compare(a.fill, b.fill) }
 
 // Best returns the Choose of PerStrategy.
 func (s Search) Best() (Candidate, error) {
@@ -62,164 +89,165 @@ func (s Search) Best() (Candidate, error) {
 }
 
 // Choose returns the smallest candidate within 1% of the fastest that leaves memory
-// headroom. If none leaves any, it returns the smallest, which may not fit.
+// headroom, preferring those that generate without all-gathers. If none leaves headroom,
+// it returns the smallest, which may not fit.
 func Choose(all []Candidate) Candidate {
 	if safe := slices.DeleteFunc(slices.Clone(all), func(c Candidate) bool { return !c.headroom }); len(safe) > 0 {
-		all = slices.DeleteFunc(safe, slices.MinFunc(safe, byStep).beats)
+		all = slices.DeleteFunc(safe, slices.MinFunc(safe, byRank).beats)
+		if local := slices.DeleteFunc(slices.Clone(all), func(c Candidate) bool { return GathersPerToken(c.Plan) }); len(local) > 0 {
+			all = local
+		}
 	}
 	return slices.MinFunc(all, func(a, b Candidate) int {
-		return cmp.Or(cmp.Compare(a.fill, b.fill), cmp.Compare(a.Plan.Bytes(), b.Plan.Bytes()))
+		return cmp.Or(byFill(a, b), cmp.Compare(a.Plan.Bytes(), b.Plan.Bytes()))
 	})
 }
 
 // PerStrategy returns the fastest plan of each distinct strategy, or the strategy's
-// smallest plan if memory is short.
+// smallest plan if memory is short. It adds offloading or the flat mesh only where that
+// beats all other plans. The result of Choose is a full plan; one that does not fit may be a sketch.
 func (s Search) PerStrategy() ([]Candidate, error) {
 	if s.Fill == nil {
 		s.Fill = func(*fsdp.Plan) float64 { return 0 }
 	}
-	strategies := s.strategies()
-	all, errs := make([]Candidate, len(strategies)), make([]error, len(strategies))
-	var wg sync.WaitGroup
-	for i, strategy := range strategies {
-		wg.Go(func() {
-			t := tuner{Search: s}
-			t.Base.Strategy = strategy
-			all[i] = t.tune()
-			errs[i] = t.err
-		})
+	var tuners []*tuner
+	for _, s.Base.Strategy = range s.strategies() {
+		tuners = append(tuners, newTuner(s))
 	}
-	wg.Wait()
-	return all, cmp.Or(errs...)
-}
-
-// tuner searches the settings of one strategy.
-type tuner struct {
-	Search
-	err error // the first from package fsdp
-}
-
-func (t *tuner) tune() (best Candidate) {
-	planned := 0
-	for _, sketch := range t.shortlist() {
-		if planned == finalists || !sketch.beats(best) {
-			break
+	// A stage runs for all strategies at once, against the best of the earlier stages.
+	var rival Candidate
+	stage := func(run func(*tuner)) {
+		var wg sync.WaitGroup
+		for _, t := range tuners {
+			t.rival = rival
+			wg.Go(func() { run(t) })
 		}
-		if c := t.fit(fsdp.NewPlan, sketch.Plan.Options); c.headroom {
-			planned++
-			if c = t.tunePrefetch(c, best); c.beats(best) {
-				best = c
+		wg.Wait()
+		for _, t := range tuners {
+			if t.best.headroom && (rival.Plan == nil || t.best.rank() < rival.rank()) {
+				rival = t.best
 			}
 		}
 	}
-	if best.Plan == nil {
-		return t.smallest()
+	for _, offload := range s.offloads() {
+		stage(func(t *tuner) { t.tune(offload) })
 	}
-	return best
+	stage((*tuner).tuneFlatMesh)
+	stage((*tuner).refine)
+	stage((*tuner).fallBack)
+	stage((*tuner).gatherOnce)
+	for {
+		var all []Candidate
+		for _, t := range tuners {
+			if t.err != nil {
+				return nil, t.err
+			}
+			all = append(all, t.best)
+		}
+		chosen := Choose(all)
+		if !chosen.sketched {
+			return all, nil
+		}
+		t := tuners[slices.IndexFunc(all, func(c Candidate) bool { return c.Plan == chosen.Plan })]
+		t.best = t.plan(chosen.Plan.Options)
+	}
 }
 
-// smallest is the last resort when no plan leaves headroom.
-func (t *tuner) smallest() Candidate {
-	c := t.evaluate(fsdp.NewPlan, (t.Free &^ Overlap).Smallest(t.Base))
-	if !c.headroom && t.Base.Overlap && t.Free.Has(Overlap) {
-		if basic := t.evaluate(fsdp.NewPlan, t.Free.Smallest(t.Base)); basic.fill < c.fill {
-			return basic
+// tuneFlatMesh tunes the strategy again on the flat mesh, if the best plan or a narrow miss
+// looks fastest there. That mesh sends more between nodes, but its collectives never compete,
+// and it needs no buffers between their stages.
+func (t *tuner) tuneFlatMesh() {
+	s, ok := t.onFlatMesh()
+	if !ok {
+		return
+	}
+	flat := newTuner(s)
+	flat.rival = t.rival
+	promising := func(c Candidate) bool {
+		if c.Plan == nil {
+			return false
+		}
+		o := c.Plan.Options
+		o.Mesh = s.Base.Mesh
+		c = flat.fit(flat.sketch, o)
+		return c.headroom && c.rank()*worthwhile < flat.fastest()
+	}
+	misses := slices.DeleteFunc(slices.Clone(t.misses), func(c Candidate) bool {
+		return c.fill > t.maxFill()*flatSaving || c.rank() > flat.fastest()*narrowMiss
+	})
+	slices.SortStableFunc(misses, byRank)
+	lastResort := t.rival.Plan == nil && s.Base.Strategy == fsdp.FullShard
+	if lastResort || promising(t.best) || slices.ContainsFunc(misses[:min(len(misses), maxRescues)], promising) {
+		for _, offload := range s.offloads() {
+			flat.tune(offload)
 		}
 	}
-	return c
+	if t.err = cmp.Or(t.err, flat.err); flat.best.Plan != nil {
+		t.best = flat.best
+	}
 }
 
-// shortlist returns a sketch for each schedule and recomputation worth trying, fastest first.
-func (t *tuner) shortlist() (list []Candidate) {
-	for _, o := range t.schedules() {
-		list = t.sketchSchedule(list, o)
+// refine tries the combinations of mesh, overlap and prefetch depth for an offloading plan
+// near the lead. Together they can gain what none of them does alone.
+func (t *tuner) refine() {
+	if t.best.Plan == nil || !t.best.offloads || t.best.rank() > t.rival.rank()*worthwhile {
+		return
 	}
-	slices.SortStableFunc(list, byStep)
-	return list
+	options := []fsdp.Options{t.best.Plan.Options}
+	vary := func(change func(*fsdp.Options) bool) {
+		for _, o := range options {
+			if change(&o) {
+				options = append(options, o)
+			}
+		}
+	}
+	flat, ok := t.onFlatMesh()
+	vary(func(o *fsdp.Options) bool {
+		changed := ok && o.Mesh != flat.Base.Mesh
+		o.Mesh = flat.Base.Mesh
+		return changed
+	})
+	vary(func(o *fsdp.Options) bool {
+		o.Overlap = !o.Overlap
+		return t.Free.Has(Overlap) && o.Mesh.Size() > 1
+	})
+	vary(t.deeperPrefetch)
+	var sketches []Candidate
+	for _, o := range options[1:] {
+		if c := t.evaluate(fsdp.Sketch, o); c.headroom {
+			sketches = append(sketches, c)
+		}
+	}
+	slices.SortStableFunc(sketches, byRank)
+	for _, c := range sketches[:min(len(sketches), finalists)] {
+		if !c.beats(t.leader()) {
+			return
+		}
+		if c = t.plan(c.Plan.Options); c.headroom && c.beats(t.leader()) {
+			t.best = c
+		}
+	}
 }
 
-// sketchSchedule appends the sketches of one schedule. It adds recomputation only where
-// memory limits the micro-batch or the head chunks.
-func (t *tuner) sketchSchedule(list []Candidate, o fsdp.Options) []Candidate {
-	for level, recompute := range t.recomputations() {
-		o.Recompute = recompute
-		c := t.fit(fsdp.Sketch, o)
-		if c.Plan == nil || !t.hasHeadroomWithout(c.Plan, transientBytes(c.Plan)) {
-			break
-		}
-		if level > 0 && len(list) > 0 && c.Prediction.Compute > slices.MinFunc(list, byStep).Prediction.Step {
-			break // its compute alone takes longer than a known step
-		}
-		c, blocked := t.sizeMicroBatch(c)
-		if c.headroom {
-			list = append(list, c)
-		}
-		if blocked == nil {
-			break
-		}
-		o = blocked.Options
+// gatherOnce lets the best plan keep the unsharded weights during generation, if that leaves headroom.
+func (t *tuner) gatherOnce() {
+	if !t.Free.Has(GatherOnce) || !t.best.headroom || !GathersPerToken(t.best.Plan) {
+		return
 	}
-	return list
+	o := t.best.Plan.Options
+	if o.Decoding.GatherOnce = true; t.evaluate(fsdp.Sketch, o).headroom {
+		if c := t.plan(o); c.headroom {
+			t.best = c
+		}
+	}
 }
 
-// sizeMicroBatch shrinks a sketch's micro-batch until it fits, or grows it while that
-// pays. blocked is the smallest sketch that needed more memory, if any.
-func (t *tuner) sizeMicroBatch(c Candidate) (best Candidate, blocked *fsdp.Plan) {
-	o := c.Plan.Options
-	for best = c; !best.headroom; best = t.fit(fsdp.Sketch, o) {
-		if blocked = best.Plan; !t.stepMicroBatch(&o, -1) {
-			return best, blocked
-		}
+// fill is Fill, or infinite if the search's offloading takes too much of the host's memory.
+func (s Search) fill(p *fsdp.Plan) float64 {
+	if _, host := p.Apart(); p.Offload != s.Base.Offload && s.HostMemory > 0 && float64(host) > cpuFill*float64(s.HostMemory) {
+		return math.Inf(1)
 	}
-	for blocked == nil && o.Seqs < 2*best.Plan.Seqs && t.stepMicroBatch(&o, +1) {
-		if c = t.fit(fsdp.Sketch, o); !c.headroom {
-			blocked = c.Plan
-		} else if c.beats(best) {
-			best = c
-		}
-	}
-	if best.Plan.HeadRows != t.headRows(best.Plan.Options)[0] {
-		blocked = best.Plan
-	}
-	return best, blocked
-}
-
-// tunePrefetch doubles the prefetch depth while that speeds c up and could beat rival.
-func (t *tuner) tunePrefetch(c, rival Candidate) Candidate {
-	for o := c.Plan.Options; t.deeperPrefetch(&o); {
-		if sketch := t.evaluate(fsdp.Sketch, o); !sketch.headroom || !sketch.beats(c) || !sketch.beats(rival) {
-			break
-		}
-		deeper := t.evaluate(fsdp.NewPlan, o)
-		if !deeper.headroom || !deeper.beats(c) {
-			break
-		}
-		c = deeper
-	}
-	return c
-}
-
-type planner func(fsdp.Options) (*fsdp.Plan, error)
-
-// fit evaluates o with the largest head chunks that leave headroom.
-func (t *tuner) fit(plan planner, o fsdp.Options) (c Candidate) {
-	for _, o.HeadRows = range t.headRows(o) {
-		logits := int64(o.HeadChunkRows()) * int64(o.Model.Vocab) * o.Type.Size()
-		if c = t.evaluate(plan, o); c.headroom || c.Plan == nil || !t.hasHeadroomWithout(c.Plan, logits) {
-			break
-		}
-	}
-	return c
-}
-
-func (t *tuner) evaluate(plan planner, o fsdp.Options) Candidate {
-	p, err := plan(o)
-	if err != nil {
-		t.err = cmp.Or(t.err, err)
-		return Candidate{}
-	}
-	fill := t.Fill(p)
-	return Candidate{Plan: p, Prediction: Replay(p, t.Hardware, t.RanksPerNode), Fits: fill <= 1, fill: fill, headroom: fill <= t.maxFill()}
+	return s.Fill(p)
 }
 
 func (s Search) maxFill() float64 {
@@ -227,18 +255,4 @@ func (s Search) maxFill() float64 {
 		return gpuFill
 	}
 	return cpuFill
-}
-
-// hasHeadroomWithout reports whether saving this much device memory would be enough.
-func (s Search) hasHeadroomWithout(p *fsdp.Plan, bytes int64) bool {
-	smaller := *p
-	smaller.Arenas[device.Local].Bytes -= bytes
-	return s.Fill(&smaller) <= s.maxFill()
-}
-
-func transientBytes(p *fsdp.Plan) (bytes int64) {
-	for _, a := range p.Arenas {
-		bytes += a.Bytes - a.Scratch
-	}
-	return bytes
 }

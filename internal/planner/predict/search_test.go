@@ -10,7 +10,7 @@ import (
 	"github.com/gofsdp/gofsdp/model"
 )
 
-const everything = Strategy | MicroBatch | Recompute | HeadRows | Schedule | Overlap
+const everything = Strategy | MicroBatch | Recompute | HeadRows | Schedule | Overlap | Offload | Mesh
 
 // newSearch covers two nodes, in bf16. batch is a rank's.
 func newSearch(t testing.TB, modelName, profile string, seqLen, batch int) Search {
@@ -23,10 +23,10 @@ func newSearch(t testing.TB, modelName, profile string, seqLen, batch int) Searc
 		Base: fsdp.Options{
 			Model: shape, Type: device.BF16, ReduceType: device.BF16, Train: true, Eval: true,
 			Seqs: 1, SeqLen: seqLen, MicroBatches: batch, Recompute: fsdp.RecomputeNone,
-			Mesh: fsdp.Mesh{Across: 2, Within: hw.GPUs}, Strategy: fsdp.FullShard, Prefetch: 1, Overlap: true,
+			Mesh: fsdp.Mesh{Across: 2, Within: hw.GPUs}, Strategy: fsdp.FullShard, Prefetch: 1, Overlap: true, Offload: fsdp.OffloadNone,
 			Optimizer: fsdp.Optimizer{Beta1: 0.9, Beta2: 0.95, Eps: 1e-8},
 		},
-		Free: everything, Hardware: hw, RanksPerNode: hw.GPUs, Fill: within(hw.Memory),
+		Free: everything, Hardware: hw, RanksPerNode: hw.GPUs, Fill: within(hw.Memory), HostMemory: hw.HostMemory / int64(max(hw.GPUs, 1)),
 	}
 }
 
@@ -38,7 +38,12 @@ func shallowSearch(t *testing.T, seqLen, batch int) Search {
 }
 
 func within(bytes int64) func(*fsdp.Plan) float64 {
-	return func(p *fsdp.Plan) float64 { return float64(p.Bytes()) / float64(bytes) }
+	return func(p *fsdp.Plan) float64 { return float64(gpuBytes(p)) / float64(bytes) }
+}
+
+func gpuBytes(p *fsdp.Plan) int64 {
+	gpu, _ := p.Apart()
+	return gpu
 }
 
 func best(t testing.TB, s Search) Candidate {
@@ -78,7 +83,7 @@ func TestHeadRowsAndOverlapFollowMemory(t *testing.T) {
 	s.Free = HeadRows | Overlap
 	basic := s.Base
 	basic.Overlap = false
-	full, least := mustPlan(t, s.Base).Bytes(), mustPlan(t, basic).Bytes()
+	full, least := gpuBytes(mustPlan(t, s.Base)), gpuBytes(mustPlan(t, basic))
 	for _, c := range []struct {
 		memory        int64
 		rows          int
@@ -92,6 +97,43 @@ func TestHeadRowsAndOverlapFollowMemory(t *testing.T) {
 	s.Hardware, s.Fill = hardware.ForCPU(), nil
 	if rows := best(t, s).Plan.HeadRows; rows != 0 {
 		t.Errorf("CPUs got %d head rows, want the default", rows)
+	}
+}
+
+func TestSearchOffloadsOnlyIfNeededAndHostHasRoom(t *testing.T) {
+	s := shallowSearch(t, 128, 1)
+	s.Base.Mesh, s.RanksPerNode, s.Base.Model.Vocab = fsdp.Mesh{Across: 1, Within: 1}, 1, 4096
+	s.Base.Model.Layers = 8
+	if c := best(t, s); c.Plan.Offload != fsdp.OffloadNone {
+		t.Errorf("offloads %s with ample memory", c.Plan.Offload)
+	}
+	s.Fill = within(12 * s.Base.Model.NumParams())
+	if c := best(t, s); !c.Fits || c.Plan.Offload != fsdp.OffloadOptimizer {
+		t.Errorf("got offload %s, fits %v; want the optimizer offloaded", c.Plan.Offload, c.Fits)
+	}
+	s.HostMemory = 64 << 20
+	if c := best(t, s); c.Fits || c.Plan.Offload != fsdp.OffloadNone {
+		t.Errorf("got offload %s, fits %v without host memory", c.Plan.Offload, c.Fits)
+	}
+}
+
+func TestSearchTriesSingleMicroBatch(t *testing.T) {
+	s := newSearch(t, "qwen2.5-7b", "g6.12xlarge", 2048, 4)
+	s.Free, s.Base.Recompute = MicroBatch, fsdp.RecomputeBlock
+	single, _ := s.Free.singleMicroBatch(s.Base)
+	s.Fill = within(int64(float64(gpuBytes(mustPlan(t, single)))/gpuFill) + 1)
+	if c := best(t, s); !c.Fits || c.Plan.MicroBatches != 1 {
+		t.Errorf("got %d micro-batches, fits %v", c.Plan.MicroBatches, c.Fits)
+	}
+}
+
+func TestSearchChoosesFlatMeshIfLinksContend(t *testing.T) {
+	s := shallowSearch(t, 128, 1)
+	for contention, want := range []string{"2x4", "1x8"} {
+		s.Hardware.Contention.Value = float64(contention)
+		if got := best(t, s).Plan.Mesh.String(); got != want {
+			t.Errorf("contention %d: mesh %s, want %s", contention, got, want)
+		}
 	}
 }
 

@@ -20,7 +20,10 @@ const (
 	KeepStepWeights
 	LateReduce
 	Prefetch
-	Overlap // turned off only if nothing fits with it
+	Overlap    // turned off only if memory is short
+	Offload    // on GPUs only, and only to save memory
+	Mesh       // on GPUs only: the flat mesh instead of Base's
+	GatherOnce // of fsdp.Decoding: set where memory allows
 
 	Schedule = KeepWeights | KeepStepWeights | LateReduce | Prefetch
 )
@@ -35,9 +38,10 @@ const (
 // Has reports whether s includes any of other.
 func (s Setting) Has(other Setting) bool { return s&other != 0 }
 
-// Smallest returns o with the micro-batch, recomputation, prefetch and overlap that
-// need the least memory, as far as they are in s.
-func (s Setting) Smallest(o fsdp.Options) fsdp.Options {
+// Smallest returns the variants of o that may need the least memory without offloading,
+// changing only what is in s. A step of one micro-batch has more activations than one of
+// single sequences, but keeps no gradient accumulator.
+func (s Setting) Smallest(o fsdp.Options) []fsdp.Options {
 	if s.Has(MicroBatch) {
 		o.Seqs, o.MicroBatches = 1, o.Seqs*o.MicroBatches
 	}
@@ -48,7 +52,57 @@ func (s Setting) Smallest(o fsdp.Options) fsdp.Options {
 		o.Prefetch = 0
 	}
 	o.Overlap = o.Overlap && !s.Has(Overlap)
-	return o
+	if single, ok := s.singleMicroBatch(o); ok {
+		return []fsdp.Options{o, single}
+	}
+	return []fsdp.Options{o}
+}
+
+// singleMicroBatch returns o with the whole batch in one micro-batch, if that is allowed
+// and is a change.
+func (s Setting) singleMicroBatch(o fsdp.Options) (_ fsdp.Options, ok bool) {
+	ok = s.Has(MicroBatch) && o.MicroBatches > 1 && o.Seqs*o.MicroBatches <= maxSeqs(o)
+	o.Seqs, o.MicroBatches = o.Seqs*o.MicroBatches, 1
+	return o, ok
+}
+
+// maxSeqs is the largest micro-batch that a search tries.
+func maxSeqs(o fsdp.Options) int {
+	tokens := maxMicroBatchTokens
+	if o.HeadRows > 0 {
+		tokens = min(tokens, min(o.HeadRows, tokens)*maxHeadChunks)
+	}
+	return tokens / o.SeqLen
+}
+
+// offloads lists the values of Offload to try, Base's first.
+func (s Search) offloads() []fsdp.Offload {
+	if !s.Free.Has(Offload) || s.Hardware.Device != hardware.CUDA {
+		return []fsdp.Offload{s.Base.Offload}
+	}
+	return []fsdp.Offload{s.Base.Offload, fsdp.OffloadOptimizer, fsdp.OffloadParameters, fsdp.OffloadAll}
+}
+
+// onFlatMesh returns s on a mesh of one row, if that is allowed and its strategy is distinct there.
+func (s Search) onFlatMesh() (_ Search, ok bool) {
+	ok = s.Free.Has(Mesh) && s.Hardware.Device == hardware.CUDA && s.Base.Mesh.Along(fsdp.Across) > 1
+	s.Base.Mesh = fsdp.Mesh{Across: 1, Within: s.Base.Mesh.Size()}
+	return s, ok && slices.Contains(s.strategies(), s.Base.Strategy)
+}
+
+// leaner lists o with the cheaper schedules that save a little memory, leanest last.
+func (s Search) leaner(o fsdp.Options) (list []fsdp.Options) {
+	if basic := o; s.Free.Has(Overlap) && o.Overlap && o.Mesh.Size() > 1 {
+		basic.Overlap = false
+		list = append(list, basic)
+	}
+	if s.Free.Has(Prefetch) && o.Prefetch > 0 {
+		for _, o := range append([]fsdp.Options{o}, list...) {
+			o.Prefetch = 0
+			list = append(list, o)
+		}
+	}
+	return list
 }
 
 // strategies lists those that differ on the mesh.
@@ -122,11 +176,8 @@ func (s Search) headRows(o fsdp.Options) (list []int) {
 
 // stepMicroBatch moves to the next larger (+1) or smaller (-1) divisor of the batch, if any.
 func (s Search) stepMicroBatch(o *fsdp.Options, direction int) bool {
-	batch, tokens := o.Seqs*o.MicroBatches, maxMicroBatchTokens
-	if rows := s.Base.HeadRows; rows > 0 {
-		tokens = min(tokens, min(rows, tokens)*maxHeadChunks)
-	}
-	largest := max(o.Seqs, min(batch, tokens/o.SeqLen))
+	batch := o.Seqs * o.MicroBatches
+	largest := max(o.Seqs, min(batch, maxSeqs(s.Base)))
 	for n := o.Seqs + direction; s.Free.Has(MicroBatch) && n >= 1 && n <= largest; n += direction {
 		if batch%n == 0 {
 			o.Seqs, o.MicroBatches = n, batch/n

@@ -1,0 +1,46 @@
+package predict
+
+import (
+	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/fsdp"
+)
+
+// fillWithout returns the fill of a plan that saves this much device memory.
+func (s Search) fillWithout(p *fsdp.Plan, bytes int64) float64 {
+	smaller := *p
+	smaller.Arenas[device.Local].Bytes -= bytes
+	return s.fill(&smaller)
+}
+
+func (s Search) hasHeadroomWithout(p *fsdp.Plan, bytes int64) bool {
+	return s.fillWithout(p, bytes) <= s.maxFill()
+}
+
+// stateBytes is the device memory that lasts from step to step, by what can remove it.
+type stateBytes struct{ optimizer, weights, gradients int64 }
+
+func stateOf(p *fsdp.Plan) (s stateBytes) {
+	for _, row := range p.Memory() {
+		switch {
+		case row.Host:
+		case row.Kind == fsdp.Parameters, row.Kind == fsdp.Moments:
+			s.optimizer += row.Bytes
+		case row.Kind == fsdp.ComputeCopy, row.Kind == fsdp.Frozen:
+			s.weights += row.Bytes
+		case row.Kind == fsdp.Gradients:
+			s.gradients += row.Bytes
+		}
+	}
+	return s
+}
+
+func transientBytes(p *fsdp.Plan) (bytes int64) {
+	for _, a := range p.Arenas {
+		bytes += a.Bytes - a.Scratch
+	}
+	return bytes
+}
+
+func logitsBytes(o fsdp.Options) int64 {
+	return int64(o.HeadChunkRows()) * int64(o.Model.Vocab) * o.Type.Size()
+}

@@ -1,0 +1,333 @@
+package predict
+
+import (
+	"cmp"
+	"math"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/fsdp"
+)
+
+// tuner searches the settings of one strategy.
+type tuner struct {
+	Search
+	best     Candidate // so far; a full plan with headroom, until fallBack
+	rival    Candidate // what offloading or another mesh must beat
+	sketches map[variant]Candidate
+	list     []Candidate // the sketches that leave headroom
+	misses   []Candidate // those that need more memory
+	rescues  int         // calls of addLeaner that made sketches
+	err      error       // the first from package fsdp
+}
+
+func newTuner(s Search) *tuner { return &tuner{Search: s, sketches: map[variant]Candidate{}} }
+
+// variant identifies a combination of the settings that a tuner changes.
+type variant struct {
+	seqs, headRows, prefetch                          int
+	recompute                                         fsdp.Recompute
+	offload                                           fsdp.Offload
+	keepWeights, keepStepWeights, lateReduce, overlap bool
+}
+
+func variantOf(o fsdp.Options) variant {
+	return variant{o.Seqs, o.HeadRows, o.Prefetch, o.Recompute, o.Offload, o.KeepWeights, o.KeepStepWeights, o.LateReduce, o.Overlap}
+}
+
+// tune tries to improve the best plan with one value of Offload.
+func (t *tuner) tune(offload fsdp.Offload) {
+	t.shortlist(offload)
+	for planned := 0; planned < finalists && len(t.list) > 0; {
+		slices.SortStableFunc(t.list, byRank)
+		sketch := t.list[0]
+		// Deeper prefetch may still carry the first one past the leader.
+		if t.list = t.list[1:]; !sketch.beats(t.leader()) && (planned > 0 || sketch.rank() > t.leader().rank()*worthwhile) {
+			break
+		}
+		c := t.fit(t.plan, sketch.Plan.Options)
+		if !c.headroom {
+			t.rescues = 0
+			t.addLeaner(c)
+			continue
+		}
+		planned++
+		if c = t.tunePrefetch(c, t.leader()); c.beats(t.leader()) {
+			t.best = c
+		}
+	}
+	t.list, t.rescues = nil, 0
+}
+
+// leader returns the plan to beat, or the zero value.
+func (t *tuner) leader() Candidate {
+	if t.best.Plan == nil || t.rival.Plan != nil && t.rival.rank() < t.best.rank() {
+		return t.rival
+	}
+	return t.best
+}
+
+// fastest returns the shortest step known to leave headroom.
+func (t *tuner) fastest() float64 {
+	step := math.Inf(1)
+	if c := t.leader(); c.Plan != nil {
+		step = c.Prediction.Step
+	}
+	for _, c := range t.list {
+		step = min(step, c.Prediction.Step)
+	}
+	return step
+}
+
+// fallBack takes the smallest settings if no plan leaves headroom. It gives up overlap only
+// while memory is short, and offloads only if neither they nor the rival fit.
+func (t *tuner) fallBack() {
+	if t.best.Plan != nil {
+		return
+	}
+	for level, offload := range t.offloads() {
+		if level > 0 && (t.best.Fits || t.rival.Plan != nil) {
+			return
+		}
+		base := t.Base
+		base.Offload = offload
+		for _, free := range slices.Compact([]Setting{t.Free &^ Overlap, t.Free}) {
+			var sketches []Candidate
+			for _, o := range free.Smallest(base) {
+				sketches = append(sketches, t.evaluate(fsdp.Sketch, o))
+			}
+			c := slices.MinFunc(sketches, byFill)
+			if c.sketched = true; c.Fits {
+				c = t.plan(c.Plan.Options)
+			}
+			if t.best.Plan == nil || c.fill < t.best.fill {
+				t.best = c
+			}
+			if t.err != nil || t.best.headroom || c.fill > narrowMiss && t.rival.Plan != nil {
+				return
+			}
+		}
+	}
+}
+
+// shortlist sketches each schedule. It offloads only where memory keeps a faster plan out.
+func (t *tuner) shortlist(offload fsdp.Offload) {
+	known := len(t.misses)
+	if offload == t.Base.Offload {
+		known = 0 // tuneFlatMesh has sketched some
+	}
+	for _, o := range t.schedules() {
+		if o.Offload = offload; offload != t.Base.Offload && !t.worthOffloading(o) {
+			continue
+		}
+		t.sketchSchedule(o, t.recomputations(), t.sizeMicroBatch)
+		t.sketchSingleMicroBatch(o)
+	}
+	for _, c := range slices.SortedStableFunc(slices.Values(t.misses[known:]), byRank) {
+		t.addLeaner(c)
+	}
+	// The basic schedule all-gathers during the update, which offloading makes long enough to hide that.
+	slices.SortStableFunc(t.list, byRank)
+	for _, c := range t.list[:min(len(t.list), finalists)] {
+		if o := c.Plan.Options; c.offloads && t.Free.Has(Overlap) && o.Overlap && o.Mesh.Size() > 1 {
+			o.Overlap = false
+			t.add(t.sketch(o))
+		}
+	}
+}
+
+func sameSchedule(a, b *fsdp.Options) bool {
+	return a.KeepWeights == b.KeepWeights && a.KeepStepWeights == b.KeepStepWeights && a.LateReduce == b.LateReduce
+}
+
+// sketchSingleMicroBatch covers the one case in which a larger micro-batch can need less
+// memory: it keeps no gradient accumulator. It skips what would not fit even without that.
+func (t *tuner) sketchSingleMicroBatch(o fsdp.Options) {
+	single, ok := t.Free.singleMicroBatch(o)
+	if !ok || o.LateReduce {
+		return
+	}
+	levels, short := t.recomputations(), false
+	for _, c := range t.misses {
+		p := c.Plan
+		if !sameSchedule(&p.Options, &o) || p.Offload != o.Offload {
+			continue
+		}
+		if short = true; !t.hasHeadroomWithout(p, c.state.gradients+transientBytes(p)) {
+			return
+		}
+		if t.fillWithout(p, c.state.gradients) > t.maxFill()*narrowMiss {
+			levels = levels[slices.Index(levels, p.Recompute)+1:]
+		}
+	}
+	if short {
+		t.sketchSchedule(single, levels, t.keepMicroBatch)
+	}
+}
+
+// worthOffloading reports whether o's offloading makes room for a sketch of its schedule
+// that could then be the fastest, despite the transfers.
+func (t *tuner) worthOffloading(o fsdp.Options) bool {
+	return slices.ContainsFunc(t.misses, func(c Candidate) bool {
+		p := *c.Plan
+		if !sameSchedule(&p.Options, &o) || c.offloads && (o.Offload != fsdp.OffloadAll || p.Offload == o.Offload) {
+			return false
+		}
+		step := c.Prediction.Compute // at best, with a larger micro-batch
+		if !t.Free.Has(MicroBatch) || p.MicroBatches == 1 {
+			step = c.Prediction.Step
+		}
+		var moved int64
+		for part, bytes := range map[fsdp.Offload]int64{fsdp.OffloadOptimizer: c.state.optimizer, fsdp.OffloadParameters: c.state.weights} {
+			if part == p.Offload || part != o.Offload && o.Offload != fsdp.OffloadAll {
+				continue
+			}
+			if moved += bytes; bytes < minOffloadBytes {
+				return false
+			}
+		}
+		if o.Adapter == nil { // the update writes all of it back
+			step += float64(moved) / t.Hardware.HostBandwidth.Value
+		}
+		// spare is what other settings can save. If the state alone is too large, none were tried.
+		spare := logitsBytes(p.Options)
+		if !t.hasHeadroomWithout(&p, transientBytes(&p)) {
+			spare = transientBytes(&p)
+		}
+		p.Offload = o.Offload
+		p.Arenas[device.Pinned].Bytes += moved
+		return step*worthwhile < t.fastest() && t.hasHeadroomWithout(&p, moved+spare)
+	})
+}
+
+func (t *tuner) add(c Candidate) {
+	same := func(other Candidate) bool { return other.Plan == c.Plan }
+	if c.headroom && !slices.ContainsFunc(t.list, same) {
+		t.list = append(t.list, c)
+	}
+}
+
+// addLeaner tries to fit a fast plan that narrowly misses, with a leaner schedule.
+func (t *tuner) addLeaner(miss Candidate) {
+	if miss.Plan == nil || miss.fill > t.maxFill()*narrowMiss || miss.rank()*worthwhile >= t.fastest() || t.rescues == maxRescues {
+		return
+	}
+	o := miss.Plan.Options
+	o.HeadRows = t.Base.HeadRows
+	options := t.leaner(o)
+	if len(options) == 0 || t.sketch(o).headroom && miss.Plan.HeadRows != o.HeadRows {
+		return
+	}
+	if t.rescues++; !t.sketch(options[len(options)-1]).headroom {
+		return
+	}
+	for _, o := range options {
+		if c := t.sketch(o); c.headroom && c.rank() < t.fastest() {
+			t.add(c) // tune enlarges its head chunks
+		}
+	}
+}
+
+// sketchSchedule sketches one schedule. It adds recomputation only where memory limits
+// the micro-batch or the head chunks.
+func (t *tuner) sketchSchedule(o fsdp.Options, levels []fsdp.Recompute, size func(Candidate) (best Candidate, blocked *fsdp.Plan)) {
+	for _, o.Recompute = range levels {
+		c := t.fit(t.sketch, o)
+		if c.Plan == nil || !t.hasHeadroomWithout(c.Plan, transientBytes(c.Plan)) {
+			break
+		}
+		if o.Recompute != levels[0] && c.Prediction.Compute > t.fastest()*worthwhile {
+			break // its compute alone takes longer than a known step
+		}
+		c, blocked := size(c)
+		if t.add(c); blocked == nil {
+			break
+		}
+		o = blocked.Options
+	}
+}
+
+// keepMicroBatch is sizeMicroBatch for a micro-batch that must stay as it is.
+func (t *tuner) keepMicroBatch(c Candidate) (best Candidate, blocked *fsdp.Plan) {
+	if !c.headroom || c.Plan.HeadRows != t.headRows(c.Plan.Options)[0] {
+		blocked = c.Plan
+	}
+	return c, blocked
+}
+
+// sizeMicroBatch shrinks a sketch's micro-batch until it fits, or grows it while that
+// pays. blocked is the smallest sketch that needed more memory, if any.
+func (t *tuner) sizeMicroBatch(c Candidate) (best Candidate, blocked *fsdp.Plan) {
+	o := c.Plan.Options
+	for best = c; !best.headroom; best = t.fit(t.sketch, o) {
+		if blocked = best.Plan; !t.stepMicroBatch(&o, -1) {
+			return best, blocked
+		}
+	}
+	for blocked == nil && o.Seqs < 2*best.Plan.Seqs && t.stepMicroBatch(&o, +1) {
+		if c = t.fit(t.sketch, o); !c.headroom {
+			blocked = c.Plan
+		} else if c.beats(best) {
+			best = c
+		}
+	}
+	if best.Plan.HeadRows != t.headRows(best.Plan.Options)[0] {
+		blocked = best.Plan
+	}
+	return best, blocked
+}
+
+// tunePrefetch doubles the prefetch depth while that speeds c up and could beat rival.
+func (t *tuner) tunePrefetch(c, rival Candidate) Candidate {
+	for o := c.Plan.Options; t.deeperPrefetch(&o); {
+		if sketch := t.sketch(o); !sketch.headroom || !sketch.beats(c) || !sketch.beats(rival) {
+			break
+		}
+		deeper := t.plan(o)
+		if !deeper.headroom || !deeper.beats(c) {
+			break
+		}
+		c = deeper
+	}
+	return c
+}
+
+// fit evaluates o with the largest head chunks that leave headroom.
+func (t *tuner) fit(evaluate func(fsdp.Options) Candidate, o fsdp.Options) (c Candidate) {
+	for _, o.HeadRows = range t.headRows(o) {
+		if c = evaluate(o); c.headroom || c.Plan == nil || !t.hasHeadroomWithout(c.Plan, logitsBytes(o)) {
+			break
+		}
+	}
+	return c
+}
+
+func (t *tuner) plan(o fsdp.Options) Candidate { return t.evaluate(fsdp.NewPlan, o) }
+
+// sketch evaluates each variant once, and notes those that need more memory.
+func (t *tuner) sketch(o fsdp.Options) Candidate {
+	c, ok := t.sketches[variantOf(o)]
+	if ok {
+		return c
+	}
+	if c = t.evaluate(fsdp.Sketch, o); c.Plan != nil {
+		c.state = stateOf(c.Plan)
+		c.Plan = &fsdp.Plan{Options: c.Plan.Options, Arenas: c.Plan.Arenas} // frees the programs
+		if !c.headroom {
+			t.misses = append(t.misses, c)
+		}
+	}
+	t.sketches[variantOf(o)] = c
+	return c
+}
+
+func (t *tuner) evaluate(plan func(fsdp.Options) (*fsdp.Plan, error), o fsdp.Options) Candidate {
+	p, err := plan(o)
+	if err != nil {
+		t.err = cmp.Or(t.err, err)
+		return Candidate{}
+	}
+	c := Candidate{Plan: p, Prediction: Replay(p, t.Hardware, t.RanksPerNode), fill: t.fill(p), offloads: o.Offload != t.Base.Offload}
+	c.Fits, c.headroom = c.fill <= 1, c.fill <= t.maxFill()
+	return c
+}
