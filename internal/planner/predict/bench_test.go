@@ -23,6 +23,7 @@ func BenchmarkSearch4096(b *testing.B) {
 		b.Run(fmt.Sprintf("%s/%s/batch=%d", c.model, c.hardware, c.batch), func(b *testing.B) {
 			s := newSearch(b, c.model, c.hardware, 2048, c.batch)
 			s.Base.Mesh = fsdp.Mesh{Across: 4096 / s.RanksPerNode, Within: s.RanksPerNode}
+			s.Fill = within(s.Hardware.Memory - 1500<<20) // less the overheads of CUDA and NCCL
 			for b.Loop() {
 				if !best(b, s).Fits {
 					b.Fatal("no plan fits")

@@ -44,3 +44,12 @@ func transientBytes(p *fsdp.Plan) (bytes int64) {
 func logitsBytes(o fsdp.Options) int64 {
 	return int64(o.HeadChunkRows()) * int64(o.Model.Vocab) * o.Type.Size()
 }
+
+// savedBytes is a low estimate of the activations that one sequence keeps for the backward pass.
+func savedBytes(o fsdp.Options) int64 {
+	width := o.Model.Hidden
+	if o.Recompute != fsdp.RecomputeBlock {
+		width += o.Model.Hidden + 2*o.Model.MLP
+	}
+	return int64(o.SeqLen) * int64(o.Model.Layers) * int64(width) * o.Type.Size()
+}

@@ -173,10 +173,6 @@ func (t *tuner) worthOffloading(o fsdp.Options) bool {
 		if !sameSchedule(&p.Options, &o) || c.offloads && (o.Offload != fsdp.OffloadAll || p.Offload == o.Offload) {
 			return false
 		}
-		step := c.Prediction.Compute // at best, with a larger micro-batch
-		if !t.Free.Has(MicroBatch) || p.MicroBatches == 1 {
-			step = c.Prediction.Step
-		}
 		var moved int64
 		for part, bytes := range map[fsdp.Offload]int64{fsdp.OffloadOptimizer: c.state.optimizer, fsdp.OffloadParameters: c.state.weights} {
 			if part == p.Offload || part != o.Offload && o.Offload != fsdp.OffloadAll {
@@ -186,9 +182,6 @@ func (t *tuner) worthOffloading(o fsdp.Options) bool {
 				return false
 			}
 		}
-		if o.Adapter == nil { // the update writes all of it back
-			step += float64(moved) / t.Hardware.HostBandwidth.Value
-		}
 		// spare is what other settings can save. If the state alone is too large, none were tried.
 		spare := logitsBytes(p.Options)
 		if !t.hasHeadroomWithout(&p, transientBytes(&p)) {
@@ -196,6 +189,13 @@ func (t *tuner) worthOffloading(o fsdp.Options) bool {
 		}
 		p.Offload = o.Offload
 		p.Arenas[device.Pinned].Bytes += moved
+		step, larger := c.Prediction.Step, p.Options
+		if t.stepMicroBatch(&larger, +1) && t.hasHeadroomWithout(&p, moved+spare+c.state.gradients-int64(larger.Seqs-p.Seqs)*savedBytes(larger)) {
+			step = c.Prediction.Compute // at best, with a larger micro-batch
+		}
+		if o.Adapter == nil { // the update writes all of it back
+			step += float64(moved) / t.Hardware.HostBandwidth.Value
+		}
 		return step*worthwhile < t.fastest() && t.hasHeadroomWithout(&p, moved+spare)
 	})
 }
