@@ -34,6 +34,8 @@ func Resolve(name string) (Source, error) {
 	if info, err := os.Stat(name); err == nil {
 		if dir := filepath.Dir(name); !info.IsDir() && hfcache.Exists(filepath.Join(dir, hfcache.CheckpointShard)) {
 			return Source{}, hfcache.CheckpointError(dir)
+		} else if !info.IsDir() && hfcache.IsAdapter(hfcache.In(dir)) {
+			return Source{}, fmt.Errorf("model %q is a file; give the adapter's directory, %s", name, dir)
 		} else if !info.IsDir() {
 			return Source{}, fmt.Errorf("model %q is a file; give the directory that has config.json", name)
 		}
@@ -83,6 +85,9 @@ func missingConfigHint(dir string) string {
 	}
 	if hfcache.IsAdapter(hfcache.In(dir)) {
 		return "this is an adapter, and a whole model is needed here: merge it with `gofsdp checkpoint export " + dir + " DIR`"
+	}
+	if hfcache.Exists(filepath.Join(dir, hfcache.AdapterWeightsFile)) {
+		return "if this is an adapter, restore its " + hfcache.AdapterConfigFile
 	}
 	return "a model's directory has config.json, and its weights as model*.safetensors"
 }

@@ -63,20 +63,16 @@ func (s *Settings) resolveModel(name string) (model.Source, *adapter.Adapter, er
 
 // checkUnused rejects adapter settings in a run that trains all weights.
 func (l LoRA) checkUnused() error {
-	var key string
-	switch {
-	case l.Rank > 0:
-		return nil
-	case l.Base == adapter.NF4:
-		key = "base"
-	case l.Alpha != 0:
-		key = "alpha"
-	case len(l.Targets) > 0:
-		key = "targets"
-	default:
-		return nil
+	var errs []error
+	check := func(key string, set bool) {
+		if set && l.Rank == 0 {
+			errs = append(errs, fmt.Errorf("train.lora.%s: has no effect, because train.lora.rank is 0; set a rank such as 16, or remove the key", key))
+		}
 	}
-	return fmt.Errorf("train.lora.%s: has no effect, because train.lora.rank is 0; set a rank such as 16, or remove the key", key)
+	check("alpha", l.Alpha != 0)
+	check("targets", len(l.Targets) > 0)
+	check("base", l.Base == adapter.NF4)
+	return errors.Join(errs...)
 }
 
 // adopt takes the settings of an adapter that is trained further. Those that are set must agree with it.

@@ -131,7 +131,7 @@ func TestConfigFields(t *testing.T) {
 	base := writeBase(t, filepath.Join(t.TempDir(), "base"), 1)
 	for changes, want := range map[string]string{
 		`{"lora_dropout": 0.1, "inference_mode": true, "eva_config": {"rho": 2}, "new_field": null, "use_new": false, "loftq_config": { }}`: "",
-		`{"bias": "none", "init_lora_weights": "gaussian", "task_type": null, "layers_to_transform": [0, 1]}`:                               "",
+		`{"bias": "none", "init_lora_weights": "gaussian", "task_type": null, "runtime_config": {"x": 1}, "layers_to_transform": [0, 1]}`:   "",
 		`{"target_modules": ".*\\.(q|v)_proj"}`:                                      "",
 		`{"target_modules": "^(?!.*visual).*proj"}`:                                  "",
 		`{"target_modules": ["self_attn.q_proj", "v_proj", "not_in_model"]}`:         "",
@@ -146,7 +146,10 @@ func TestConfigFields(t *testing.T) {
 		`{"modules_to_save": ["lm_head"]}`:          "modules_to_save",
 		`{"layer_replication": [[0, 1]]}`:           "layer_replication",
 		`{"loftq_config": {"loftq_bits": 4}}`:       "loftq_config",
-		`{"new_field": 0}`:                          "new_field",
+		`{"new_field": 0}`:                          "new_field: unknown field; remove it",
+		`{"lora_alpha": null}`:                      "lora_alpha: null is not a number",
+		`{"r": null}`:                               "r: null is not an integer",
+		`{"peft_type": null}`:                       "peft_type is missing",
 		`{"init_lora_weights": "pissa"}`:            "init_lora_weights",
 		`{"r": "2"}`:                                `r: "2" is not an integer`,
 		`{"alpha_pattern": {"q_proj": null}}`:       `alpha_pattern: "q_proj" is null`,
@@ -175,6 +178,35 @@ func TestConfigFields(t *testing.T) {
 			t.Errorf("%s: %v", changes, err)
 		case want != "" && (err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), dir)):
 			t.Errorf("%s: the error is %v, want the file and %q", changes, err, want)
+		}
+	}
+}
+
+func TestInvalidJSONNamesTheLine(t *testing.T) {
+	for content, want := range map[string]string{
+		"{\n\"r\": 8,\n}":         "config:3: invalid JSON",
+		"{\n\"r\": \"8\n}":        "config:2: invalid JSON",
+		"":                        "config:1: invalid JSON",
+		"null":                    "config is not a JSON object",
+		`[{"peft_type": "LORA"}]`: "config is not a JSON object",
+	} {
+		if _, err := parseConfig([]byte(content), "config"); err == nil || !strings.HasPrefix(err.Error(), want) {
+			t.Errorf("%q: got %v, want %q", content, err, want)
+		}
+	}
+}
+
+func TestLoadRejectsNonFiniteValues(t *testing.T) {
+	spec, base := NewSpec(shape, 1, 1, []string{"k_proj"}), writeBase(t, filepath.Join(t.TempDir(), "base"), 1)
+	for _, value := range []float64{math.NaN(), math.Inf(-1)} {
+		x := Export{Spec: spec, Base: Base{Name: base}, Tensors: randomTensors(spec), Model: checkpoint.Export{Config: shape}}
+		name, dir := spec.Modules[1].B(), filepath.Join(t.TempDir(), "adapter")
+		x.Tensors[name][2] = float32(value)
+		must(t, atomicfile.WriteNewDir("the adapter", dir, x.Stream))
+		_, a, err := Resolve(dir)
+		must(t, err)
+		if _, err := a.Load(); err == nil || !strings.Contains(err.Error(), name+" has values that are not finite") {
+			t.Errorf("%v: got %v", value, err)
 		}
 	}
 }

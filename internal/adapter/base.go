@@ -51,6 +51,14 @@ func BaseOf(src model.Source) Base {
 // cacheSnapshot matches a directory in a Hugging Face cache, and captures owner, name and commit.
 var cacheSnapshot = regexp.MustCompile(`(?:^|/)models--([^/]+?)--([^/]+)/snapshots/([0-9a-f]{40})/?$`)
 
+// CachedHubName returns OWNER/NAME@COMMIT if the base is a directory in a Hugging Face cache, or else "".
+func (b Base) CachedHubName() string {
+	if m := cacheSnapshot.FindStringSubmatch(b.Name); m != nil {
+		return m[1] + "/" + m[2] + "@" + m[3]
+	}
+	return ""
+}
+
 // LocateBase returns the base as a directory, a Hub name or an s3:// URI. moved is set if
 // that is a directory other than the recorded one.
 func (f *Folder) LocateBase() (name string, moved bool, _ error) {
@@ -67,10 +75,10 @@ func (f *Folder) LocateBase() (name string, moved bool, _ error) {
 	case strings.Contains(b.Name, "://"):
 		return b.Name, false, nil
 	}
-	if m := cacheSnapshot.FindStringSubmatch(b.Name); m != nil {
-		return m[1] + "/" + m[2] + "@" + m[3], false, nil
+	if name := b.CachedHubName(); name != "" {
+		return name, false, nil
 	}
-	if dir := f.searchBase(); dir != "" {
+	if dir := f.searchBase(append(f.parents(), absolute("."))); dir != "" {
 		return dir, true, nil
 	}
 	if hfcache.IsHubName(b.Name) {
@@ -89,15 +97,51 @@ func asDirectory(dir string) string {
 	return dir
 }
 
-// searchBase looks for the recorded path, and then for ever shorter ends of it, in the
-// adapter's parent directories and the working directory. It returns "" if there is none.
-func (f *Folder) searchBase() string {
-	own, _ := filepath.Abs(f.Dir)
-	var roots []string
-	for dir := own; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
-		roots = append(roots, dir)
+// BaseInCopy returns where another machine looks for the base if its working directory is a
+// copy of root, which holds the adapter: at a path relative to root, or else at the recorded
+// one. It returns "" if the base is not a directory.
+func (f *Folder) BaseInCopy(root string) string {
+	name := f.Base.Name
+	root = absolute(root)
+	inRoot := func(dir string) string {
+		relative, _ := filepath.Rel(root, dir)
+		return relative
 	}
-	working, _ := filepath.Abs(".")
+	switch {
+	case f.Base.Seed != nil || name == "" || strings.Contains(name, "://"):
+		return ""
+	case filepath.IsLocal(name) && isModelDir(filepath.Join(root, name)):
+		return asDirectory(filepath.Clean(name))
+	case f.Base.CachedHubName() != "":
+		return ""
+	}
+	copied := slices.DeleteFunc(f.parents(), func(dir string) bool { return !filepath.IsLocal(inRoot(dir)) })
+	if dir := f.searchBase(copied); dir != "" && filepath.IsLocal(inRoot(dir)) {
+		return asDirectory(inRoot(dir))
+	}
+	if hfcache.IsHubName(name) {
+		return ""
+	}
+	return name
+}
+
+func absolute(path string) string {
+	path, _ = filepath.Abs(path) // fails only without a working directory
+	return path
+}
+
+// parents returns the directory of the adapter and those above it, nearest first.
+func (f *Folder) parents() (dirs []string) {
+	for dir := absolute(f.Dir); dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+		dirs = append(dirs, dir)
+	}
+	return dirs
+}
+
+// searchBase looks in roots for the recorded path, and then for ever shorter ends of it. It
+// returns "" if there is none.
+func (f *Folder) searchBase(roots []string) string {
+	own := absolute(f.Dir)
 	parts := strings.Split(filepath.Clean(f.Base.Name), "/")
 	for i := range parts {
 		end := filepath.Join(parts[i:]...)
@@ -105,7 +149,7 @@ func (f *Folder) searchBase() string {
 		if i > 0 && (hfcache.IsHubName(f.Base.Name) || end == "model" && f.Base.Digest == "") {
 			break
 		}
-		for _, root := range slices.Concat(roots, []string{working}) {
+		for _, root := range roots {
 			if dir := filepath.Join(root, end); isModelDir(dir) && dir != own && !isMergedSibling(dir, own) {
 				return dir
 			}
@@ -127,12 +171,17 @@ func (f *Folder) ResolveBase() (model.Source, error) {
 	}
 	src, err := model.Resolve(name)
 	if err != nil {
-		return src, fmt.Errorf("the base of the adapter %s: %w", f.Dir, err)
+		return src, f.BaseError(err)
 	}
 	if filepath.Base(name) == BaseLink {
 		src.Name = f.Base.Name
 	}
 	return src, nil
+}
+
+// BaseError explains that a model which cannot be used is named by the adapter.
+func (f *Folder) BaseError(err error) error {
+	return fmt.Errorf("%s: base_model_name_or_path: %w", filepath.Join(f.Dir, hfcache.AdapterConfigFile), err)
 }
 
 // Resolve is model.Resolve for a name that may denote an adapter. It then returns the

@@ -2,7 +2,6 @@ package adapter
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -34,7 +33,13 @@ type peftConfig struct {
 // ignoredFields do not affect a trained adapter's output.
 var ignoredFields = []string{
 	"inference_mode", "peft_version", "auto_mapping", "megatron_core", "qalora_group_size",
-	"ensure_weight_tying", "eva_config", "layers_pattern",
+	"ensure_weight_tying", "eva_config", "layers_pattern", "runtime_config",
+}
+
+// unsupportedFields change what an adapter computes, as do those that end in _config.
+var unsupportedFields = []string{
+	"use_dora", "lora_bias", "fan_in_fan_out", "modules_to_save", "target_parameters", "layer_replication",
+	"alora_invocation_tokens", "use_qalora", "use_bdlora",
 }
 
 // plainInitializations leave the base's weights unchanged, unlike PiSSA, OLoRA, CorDA and LoftQ.
@@ -48,16 +53,23 @@ func parseConfig(content []byte, path string) (*peftConfig, error) {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
 	var fields map[string]json.RawMessage
-	if err := json.Unmarshal(bytes.TrimPrefix(content, []byte("\ufeff")), &fields); err != nil {
-		return nil, fmt.Errorf("%s is not a UTF-8 JSON object: %w; save the adapter again", path, err)
+	content = bytes.TrimPrefix(content, []byte("\ufeff"))
+	if err := json.Unmarshal(content, &fields); err != nil || fields == nil {
+		if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
+			line := 1 + bytes.Count(content[:max(syntax.Offset-1, 0)], []byte("\n"))
+			return nil, fmt.Errorf("%s:%d: invalid JSON: %w; correct it, and save the file as UTF-8", path, line, err)
+		}
+		return nil, fmt.Errorf("%s is not a JSON object; save the adapter again", path)
 	}
 	c := &peftConfig{rank: 8, alpha: 8} // PEFT's defaults
 	var errs []error
 	bad := func(field, format string, args ...any) {
 		errs = append(errs, fmt.Errorf("%s: %s: %s", path, field, fmt.Sprintf(format, args...)))
 	}
-	if json.Unmarshal(fields["peft_type"], &c.peftType); c.peftType != "LORA" {
-		bad("peft_type", "%s is not supported, only \"LORA\"; %s", cmp.Or(string(fields["peft_type"]), "a missing type"), mergeFix)
+	if json.Unmarshal(fields["peft_type"], &c.peftType); c.peftType == "" {
+		return nil, fmt.Errorf("%s: peft_type is missing, so this is not in PEFT's format; save the adapter with PEFT's save_pretrained", path)
+	} else if c.peftType != "LORA" {
+		bad("peft_type", "%q is not supported, only \"LORA\"; %s", c.peftType, mergeFix)
 		return nil, errs[0] // the other fields belong to that type
 	}
 	supported := c.fields()
@@ -65,6 +77,8 @@ func parseConfig(content []byte, path string) (*peftConfig, error) {
 		value := compact(fields[name])
 		field, ok := supported[name]
 		switch {
+		case value == "null" && (name == "r" || name == "lora_alpha"):
+			bad(name, "null is not %s; restore the value that the adapter was trained with", field.want)
 		case value == "null" || slices.Contains(ignoredFields, name):
 		case ok:
 			if err := field.decode(fields[name]); errors.As(err, new(*json.UnmarshalTypeError)) {
@@ -72,8 +86,11 @@ func parseConfig(content []byte, path string) (*peftConfig, error) {
 			} else if err != nil {
 				bad(name, "%v", err)
 			}
-		case !slices.Contains([]string{"false", `""`, "[]", "{}"}, value):
+		case slices.Contains([]string{"false", `""`, "[]", "{}"}, value):
+		case slices.Contains(unsupportedFields, name) || strings.HasSuffix(name, "_config"):
 			bad(name, "%.60s is not supported; %s", value, mergeFix)
+		default:
+			bad(name, "unknown field; remove it if it does not change what the adapter computes, or else %s", mergeFix)
 		}
 	}
 	if c.taskType != "" && c.taskType != "CAUSAL_LM" {

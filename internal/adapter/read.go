@@ -7,11 +7,13 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/floats"
 	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/internal/lora"
@@ -210,7 +212,7 @@ func (a *Adapter) Digest() (string, error) {
 	return fmt.Sprintf("%x", h.Sum(nil)), err
 }
 
-// Load reads all of the adapter's tensors.
+// Load reads all of the adapter's tensors, and rejects NaN and infinity.
 func (a *Adapter) Load() (Tensors, error) {
 	file, err := a.openWeights()
 	if err != nil {
@@ -225,6 +227,9 @@ func (a *Adapter) Load() (Tensors, error) {
 		}
 		values[want.Name] = make([]float32, want.Len())
 		floats.Decode(values[want.Name], t.Data, t.DType)
+		if slices.ContainsFunc(values[want.Name], func(v float32) bool { return !(math.Abs(float64(v)) <= math.MaxFloat32) }) {
+			return nil, exit.User(fmt.Errorf("%s: tensor %s has values that are not finite; use an adapter from before its training diverged", filepath.Join(a.Dir, hfcache.AdapterWeightsFile), t.Name))
+		}
 	}
 	return values, nil
 }

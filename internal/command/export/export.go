@@ -41,8 +41,8 @@ func Write(ctx context.Context, path, out string, o Options) (source string, _ e
 	switch {
 	case o.AdapterOnly && !isAdapter:
 		return "", fmt.Errorf("--adapter: %s is not from a LoRA run; leave out the flag", source)
-	case o.AdapterOnly && m == nil:
-		return "", fmt.Errorf("--adapter: %s already is an adapter; copy it, or name a checkpoint", source)
+	case o.AdapterOnly && o.Type == safetensors.BF16:
+		return "", errors.New("--precision: an adapter is always written in f32; leave out this flag or --adapter")
 	case !isAdapter:
 		return source, trainstate.Export(ctx, source, out, o.Type)
 	}
@@ -115,7 +115,7 @@ func readAdapter(ctx context.Context, f *adapter.Folder, o Options) (x adapter.E
 	if err != nil {
 		return x, err
 	}
-	x = adapter.Export{Spec: a.Spec, Model: checkpoint.Export{Config: src.Config, From: f.TokenizerDir(src), Base: src.Dir}}
+	x = adapter.Export{Spec: a.Spec, Base: f.Base, Model: checkpoint.Export{Config: src.Config, From: f.TokenizerDir(src), Base: src.Dir}}
 	x.Tensors, err = a.Load()
 	return x, err
 }
@@ -145,7 +145,10 @@ func resolveBase(ctx context.Context, f *adapter.Folder, o hub.Options) (src mod
 			return src, err
 		}
 	}
-	return model.Resolve(name)
+	if src, err = model.Resolve(name); err != nil {
+		return src, f.BaseError(err)
+	}
+	return src, nil
 }
 
 func writeAdapter(out string, x adapter.Export) error {

@@ -3,6 +3,7 @@
 package inputs
 
 import (
+	"cmp"
 	"io/fs"
 	"os"
 	"path"
@@ -27,14 +28,15 @@ type Kind int
 const (
 	File       Kind = iota // one file
 	Dataset                // a file, directory or glob
-	Model                  // a model's directory
+	Model                  // a model's or an adapter's directory
+	Base                   // the directory of an adapter's base
 	Metadata               // a file, or a model's directory without its weights
 	Checkpoint             // a checkpoint or run directory
 )
 
 // Input is a local path in a config.
 type Input struct {
-	Key  string // such as data.path
+	Key  string // such as data.path; for a Base, the file and field
 	Path string // as written: absolute or relative, and for a Dataset possibly a glob
 	Kind Kind
 
@@ -57,7 +59,7 @@ func List(cfg *config.Config, dir string) []Input {
 	}
 	if _, builtin := model.Builtin(cfg.Model); !builtin && (!hfcache.IsHubName(cfg.Model) || exists(dir, cfg.Model)) {
 		add(Input{Key: "model", Path: cfg.Model, Kind: Model})
-		add(Input{Key: "model", Path: localBase(cfg.Model, dir), Kind: Model})
+		add(Input{Key: path.Join(cfg.Model, hfcache.AdapterConfigFile) + ": base_model_name_or_path", Path: basePath(cfg.Model, dir), Kind: Base})
 	}
 	if !cfg.Data.Random() {
 		addDataset("data.path", cfg.Data.Path, cfg.Data)
@@ -76,31 +78,36 @@ func List(cfg *config.Config, dir string) []Input {
 }
 
 // BaseOf returns the base of an adapter, or "" if name is no adapter or its base is unknown.
-func BaseOf(name string) (base string) {
-	if dir := adapter.Find(name); dir != "" {
-		if f, err := adapter.OpenFolder(dir); err == nil {
-			base, _, _ = f.LocateBase()
-		}
-	}
-	return base
-}
-
-// localBase returns the directory of an adapter's base, relative to dir if it is below that,
-// or "" if there is none.
-func localBase(name, dir string) string {
-	if !filepath.IsAbs(name) {
-		name = filepath.Join(dir, name)
-	}
-	base := BaseOf(name)
-	if base == "" || !hfcache.Exists(base) {
+// A base in this machine's Hub cache is given by its Hub name, since nodes download it.
+func BaseOf(name string) string {
+	f := openAdapter(name)
+	if f == nil {
 		return ""
 	}
-	root, _ := filepath.Abs(dir)
-	base, _ = filepath.Abs(base)
-	if relative, err := filepath.Rel(root, base); err == nil && filepath.IsLocal(relative) {
-		return relative
+	base, _, _ := f.LocateBase()
+	return cmp.Or(f.Base.CachedHubName(), base)
+}
+
+// openAdapter returns nil if name is no valid adapter.
+func openAdapter(name string) (f *adapter.Folder) {
+	if dir := adapter.Find(name); dir != "" {
+		f, _ = adapter.OpenFolder(dir)
 	}
-	return base
+	return f
+}
+
+// basePath returns the directory in which the nodes look for the base of an adapter, or ""
+// if there is nothing to upload or check.
+func basePath(name, dir string) string {
+	if !filepath.IsAbs(name) {
+		name = filepath.Join(dir, name)
+	} else if filepath.IsAbs(BaseOf(name)) { // both are on the cluster
+		return ""
+	}
+	if f := openAdapter(name); f != nil {
+		return f.BaseInCopy(dir)
+	}
+	return ""
 }
 
 // Upload returns the paths in dir that the config's relative inputs need, for
@@ -153,7 +160,7 @@ func (in Input) Reads(name string) bool {
 		return false
 	case in.Kind == Dataset:
 		return in.includes(path.Base(name))
-	case in.Kind == Model:
+	case in.Kind == Model || in.Kind == Base:
 		isWeights := name == hfcache.IndexFile || path.Dir(name) == "." && path.Ext(name) == ".safetensors"
 		return isWeights || slices.Contains(metadataFiles, name) || slices.Contains(hfcache.AdapterFiles, name)
 	}

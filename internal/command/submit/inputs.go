@@ -28,6 +28,13 @@ func checkInputs(cfg *config.Config, dir string, files *bundle.Bundle) (warnings
 	list := inputs.List(cfg, cmp.Or(dir, "."))
 	for _, in := range list {
 		if filepath.IsAbs(in.Path) {
+			switch {
+			case in.Kind != inputs.Base:
+			case isDir(in.Path):
+				errs = append(errs, fmt.Errorf("%s: %s is not uploaded with the adapter; set the field to a Hub name, an s3:// URI or a path relative to --working-dir, or if all nodes have that directory, put the adapter there too and give its absolute path", in.Key, in.Path))
+			default:
+				warnings = append(warnings, fmt.Sprintf("%s: %s is not on this machine; the job fails unless every node has it", in.Key, in.Path))
+			}
 			continue
 		}
 		uploaded, excluded, err := checkInput(in, dir, files)
@@ -35,8 +42,8 @@ func checkInputs(cfg *config.Config, dir string, files *bundle.Bundle) (warnings
 			err = fmt.Errorf("%s and %s are the same directory, which the upload would hold twice; remove the link, or name only one of them", first, second)
 		}
 		var effect string
-		if in.Kind == inputs.Model && in.Path == cfg.Model && err == nil {
-			effect, err = checkModel(cfg, dir, files)
+		if (in.Kind == inputs.Model || in.Kind == inputs.Base) && err == nil {
+			effect, err = checkModel(cfg, in, dir, files)
 		}
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", in.Key, err))
@@ -52,24 +59,24 @@ func checkInputs(cfg *config.Config, dir string, files *bundle.Bundle) (warnings
 
 // checkModel verifies that the job can load a model directory that is in the upload. effect
 // completes the warning about excluded files, if they are its weights.
-func checkModel(cfg *config.Config, dir string, files *bundle.Bundle) (effect string, _ error) {
-	name := cfg.Model // as written, since ./tiny is not the built-in shape
+func checkModel(cfg *config.Config, in inputs.Input, dir string, files *bundle.Bundle) (effect string, _ error) {
+	name := in.Path // as written, since ./tiny is not the built-in shape
 	if filepath.Clean(dir) != "." {
 		name = filepath.Join(dir, name)
 	}
 	if adapter.Find(name) != "" {
-		return "", checkAdapter(cfg, name, files)
+		return "", checkAdapter(cfg, name, dir, files)
 	}
 	source, err := model.Resolve(name)
 	switch length, limit := cfg.Data.SequenceLength, source.Config.MaxPositions; {
 	case err != nil:
 		return "", err
 	case length > limit:
-		return "", fmt.Errorf("%s has %d positions (max_position_embeddings), but data.sequence_length is %d; lower it", cfg.Model, limit, length)
-	case cfg.Train.Weights == "fresh" || cfg.Run.Checkpoint.ResumeFrom != "":
+		return "", fmt.Errorf("%s has %d positions (max_position_embeddings), but data.sequence_length is %d; lower it", in.Path, limit, length)
+	case in.Kind == inputs.Model && (cfg.Train.Weights == "fresh" || cfg.Run.Checkpoint.ResumeFrom != ""):
 		return "", nil
 	}
-	uploaded := func(file string) bool { return files.Contains(path.Join(filepath.ToSlash(cfg.Model), file)) }
+	uploaded := func(file string) bool { return files.Contains(path.Join(filepath.ToSlash(in.Path), file)) }
 	shards, _ := hfcache.Shards(source.Dir) // WeightsErr has any error
 	missing := slices.DeleteFunc(shards, uploaded)
 	switch {
@@ -77,6 +84,8 @@ func checkModel(cfg *config.Config, dir string, files *bundle.Bundle) (effect st
 		return "", source.WeightsErr
 	case uploaded(hfcache.WeightsFile) || uploaded(hfcache.IndexFile) && len(missing) == 0:
 		return "", nil
+	case in.Kind == inputs.Base:
+		return "", fmt.Errorf("the upload lacks weights of %s; restore them, and keep them out of --exclude", in.Path)
 	case uploaded(hfcache.IndexFile):
 		return "", fmt.Errorf("the upload has no %s, which %s lists; keep the weights out of --exclude, or set train.weights to fresh", missing[0], hfcache.IndexFile)
 	case cfg.Train.Weights == "load":
@@ -88,7 +97,7 @@ func checkModel(cfg *config.Config, dir string, files *bundle.Bundle) (effect st
 }
 
 // checkAdapter verifies an adapter in the upload, as far as its base is on this machine.
-func checkAdapter(cfg *config.Config, name string, files *bundle.Bundle) error {
+func checkAdapter(cfg *config.Config, name, dir string, files *bundle.Bundle) error {
 	if !files.Contains(path.Join(filepath.ToSlash(cfg.Model), hfcache.AdapterWeightsFile)) {
 		return fmt.Errorf("the upload has no %s in %s; keep the adapter's files out of --exclude", hfcache.AdapterWeightsFile, cfg.Model)
 	}
@@ -96,8 +105,11 @@ func checkAdapter(cfg *config.Config, name string, files *bundle.Bundle) error {
 	if err != nil {
 		return err
 	}
+	if _, _, err := f.LocateBase(); err != nil && f.BaseInCopy(dir) == "" {
+		return err // it names no base
+	}
 	if _, err := f.ResolveBase(); err != nil {
-		return nil // the nodes may download or have it
+		return nil // the nodes download it, or it is checked as an input of its own
 	}
 	_, err = new(cfg.Train).ResolveModel(name)
 	return err
@@ -153,7 +165,7 @@ func checkInput(in inputs.Input, dir string, files *bundle.Bundle) (uploaded, ex
 	switch {
 	case len(uploaded) == 0:
 		return nil, nil, explainMissing(in, dir, len(roots) > 0, leftOut)
-	case in.Kind == inputs.Model && !files.Contains(path.Join(roots[0], hfcache.ConfigFile)) && !files.Contains(path.Join(roots[0], hfcache.AdapterConfigFile)):
+	case (in.Kind == inputs.Model || in.Kind == inputs.Base) && !files.Contains(path.Join(roots[0], hfcache.ConfigFile)) && !files.Contains(path.Join(roots[0], hfcache.AdapterConfigFile)):
 		return nil, nil, fmt.Errorf("the upload has no %s; name a model's directory, and keep its files out of --exclude", path.Join(roots[0], hfcache.ConfigFile))
 	}
 	return uploaded, excluded, nil

@@ -188,3 +188,27 @@ func TestRenderMLflow(t *testing.T) {
 		}
 	}
 }
+
+func TestRenderChecksBaseOfAdapter(t *testing.T) {
+	inProject(t, map[string]string{"tuned/adapter_config.json": `{"peft_type": "LORA", "base_model_name_or_path": "/fsx/models/base"}`})
+	const config = "{model: tuned, data: {path: [random]}}"
+	if _, err := render(config, deploy.Options{VolumeClaim: "v", Attended: true}); err != nil {
+		t.Errorf("a base on the volume: %v", err)
+	}
+	const want = `tuned/adapter_config.json: base_model_name_or_path: "/fsx/models/base" is not on a volume`
+	if _, err := render(config, deploy.Options{Attended: true}); err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("got %v, want %q", err, want)
+	}
+}
+
+func TestContinuedAdapterKeepsQuantizedBase(t *testing.T) {
+	inProject(t, map[string]string{
+		"tuned/adapter_config.json": `{"peft_type": "LORA", "r": 16, "base_model_name_or_path": "Qwen/Qwen2.5-0.5B"}`,
+		"tuned/gofsdp_base.json":    `{"quantization": "nf4"}`,
+	})
+	got, err := Parse([]byte("{model: tuned, data: {path: [random]}}"))
+	want, wantErr := Parse([]byte("{model: Qwen/Qwen2.5-0.5B, data: {path: [random]}, train: {lora: {rank: 16, base: nf4}}}"))
+	if err != nil || wantErr != nil || got.GPUMemory != want.GPUMemory || got.GPUMemory == 0 {
+		t.Errorf("planned %d bytes (%v), want %d (%v)", got.GPUMemory, err, want.GPUMemory, wantErr)
+	}
+}

@@ -161,8 +161,11 @@ func describe(cfg *config.Config, b *config.Binding) (deploy.Workload, error) {
 // to plan it, and source is its base.
 func resolveModel(cfg *config.Config) (source model.Source, known bool, err error) {
 	name := cfg.Model
-	if base, rank, ok := remoteBase(name); ok {
-		name, cfg.Train.LoRA.Rank = base, cmp.Or(cfg.Train.LoRA.Rank, rank)
+	if f, base := remoteBase(name); f != nil {
+		lora := &cfg.Train.LoRA
+		if name, lora.Rank = base, cmp.Or(lora.Rank, f.Rank()); lora.Base == "auto" {
+			lora.Base = cmp.Or(f.Base.Quantization, lora.Base)
+		}
 	}
 	source, err = cfg.Train.ResolveModel(name)
 	if err == nil {
@@ -177,21 +180,23 @@ func resolveModel(cfg *config.Config) (source model.Source, known bool, err erro
 	return source, known, nil
 }
 
-// remoteBase returns the base and the rank of an adapter whose base is not on this machine.
-func remoteBase(name string) (base string, rank int, ok bool) {
+// remoteBase returns an adapter and its base if that is not on this machine, and otherwise nil.
+func remoteBase(name string) (_ *adapter.Folder, base string) {
 	dir := adapter.Find(name)
 	if dir == "" {
-		return "", 0, false
+		return nil, ""
 	}
 	f, err := adapter.OpenFolder(dir)
-	if err == nil {
-		base, _, err = f.LocateBase()
+	if err != nil {
+		return nil, ""
 	}
-	if err != nil || isDir(base) {
-		return "", 0, false
+	if base, _, err = f.LocateBase(); err != nil && path.IsAbs(f.BaseInCopy(".")) {
+		return f, f.Base.Name // it may be on a volume
 	}
-	_, err = model.Resolve(base)
-	return base, f.Rank(), err != nil
+	if _, unresolved := model.Resolve(base); err != nil || isDir(base) || unresolved == nil {
+		return nil, ""
+	}
+	return f, base
 }
 
 func isDir(name string) bool {

@@ -32,7 +32,7 @@ func Base(ctx context.Context, f *adapter.Folder, cacheDir string, o hub.Options
 	}
 	o.Revision = "" // that of the adapter
 	if name, err = modelFiles(ctx, name, cacheDir, o); err != nil {
-		return "", fmt.Errorf("the base of the adapter %s: %w", f.Dir, err)
+		return "", f.BaseError(err)
 	}
 	return name, nil
 }
@@ -42,6 +42,9 @@ func Base(ctx context.Context, f *adapter.Folder, cacheDir string, o hub.Options
 func withBase(ctx context.Context, name, cacheDir string, o hub.Options) (string, error) {
 	dir := adapter.Find(hfcache.AtRevision(name, o.Revision))
 	if dir == "" {
+		if has := hfcache.In(name); o.Log != nil && has(hfcache.AdapterConfigFile) && has(hfcache.AdapterWeightsFile) {
+			o.Log("warning: %s holds both a model and an adapter, and only the model is used; to use the adapter, move it to a directory of its own", name)
+		}
 		return name, nil
 	}
 	f, err := adapter.OpenFolder(dir)
