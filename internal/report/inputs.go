@@ -145,6 +145,9 @@ func (r *run) inputs() inputSet {
 	}
 	s.add("model", "family", r.Model.Family)
 	s.add("model", "parameters", r.Model.Parameters)
+	if n := r.Model.AdapterParameters; n > 0 {
+		s.add("model", "adapter parameters", n)
+	}
 	s.add("model", "architecture digest", r.Model.ConfigDigest)
 	s.add("model", "initial weights", nonZero(r.Model.Weights))
 	if r.Model.Weights != "fresh" {

@@ -78,6 +78,10 @@ func (c *Config) describeModel(m *baseModel) {
 	if m.Config.NumParams() >= 999.5e6 {
 		size = fmt.Sprintf("%.3gB", float64(m.Config.NumParams())/1e9)
 	}
+	if m.isAdapter {
+		c.explain("model", "an adapter, which is trained further; its base has %s parameters", size)
+		return
+	}
 	if m.pretrained {
 		c.explain("model", "%s parameters, pretrained", size)
 		return
