@@ -186,7 +186,7 @@ func (g *gpu) product(c *check, shape *device.MatMul, typ device.DType, picked d
 
 // compare computes some elements of a product of random numbers again. A sum of K products of numbers of
 // deviation 1 has a deviation of √K; in f32 it is off by up to about √(K/2)·2⁻²⁴ of that, eight times which is
-// the bound (internal/optest has the reasoning), and half a unit in the last place where it is stored. Tensor
+// the bound (internal/opcheck has the reasoning), and half a unit in the last place where it is stored. Tensor
 // cores add 16 products of bf16 to a sum at once and cut off what its last place does not hold, always towards
 // zero: up to K/16 times 2⁻²³ of about √K more.
 func (g *gpu) compare(o *device.MatMul, picked device.Tensor) (worst float64, err error) {

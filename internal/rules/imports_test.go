@@ -43,18 +43,20 @@ var parts = map[string]part{
 	},
 
 	"internal/optstep":          {[]string{"fsdp"}, "it runs one optimizer step, and knows no data or schedule"},
+	"internal/selftest":         {[]string{"fsdp", "internal/opcheck"}, "it checks any device, and knows neither CUDA nor runs"},
+	"internal/opcheck":          {[]string{"device"}, "it compares any device with the references, and knows no plans"},
 	"internal/backend":          {[]string{"config", "train", "cpu", "cuda", "nccl", "collective", "launcher"}, "it opens devices and communicators, and knows no command line"},
 	"internal/trainstate":       {[]string{"checkpoint", "internal/remote/store", "data"}, "it is a file format, and knows no ranks"},
 	"internal/planner/autoplan": {[]string{"config", "internal/planner/predict"}, "it chooses settings, and probes no hardware"},
 	"internal/planner/hardware": {nil, "it is a file format and a table, and measures nothing"},
 	"internal/planner/predict":  {[]string{"fsdp", "internal/planner/hardware"}, "it prices plans, and knows neither configurations nor devices"},
-	"runner":                    {[]string{"internal/planner/autoplan", "internal/backend", "internal/remote/fetch", "internal/trainstate", "runner/internal/metrics", "internal/provenance", "doctor", "internal/report", "internal/remote/mlflow"}, "it runs a configuration, and knows no flags, Ray or Kubernetes"},
+	"runner":                    {[]string{"internal/selftest", "internal/planner/autoplan", "internal/backend", "internal/remote/fetch", "internal/trainstate", "runner/internal/metrics", "internal/provenance", "doctor", "internal/report", "internal/remote/mlflow"}, "it runs a configuration, and knows no flags, Ray or Kubernetes"},
 
 	"bench":          {[]string{"internal/planner/predict", "config", "train", "cpu", "cuda", "nccl", "collective", "ray"}, "it measures everything but the command line"},
 	"bench/scenario": {[]string{"bench"}, "it compares programs, which it starts as commands, ours too"},
 	"bench/report":   {[]string{"bench/scenario"}, "it draws what was measured, and measures nothing"},
 	"doctor":         {[]string{"cuda", "cuda/nvml", "record"}, "it says what a machine has, whatever is to run there"},
-	"gpucheck":       {[]string{"bench/scenario", "cuda/nvml"}, "it takes GPUs from who calls it, so that tests run it on the simulator; the kernels' cases are a test binary's"},
+	"gpucheck":       {[]string{"bench/scenario", "cuda/nvml", "internal/opcheck"}, "it takes GPUs from who calls it, so that tests run it on the simulator; the kernels' cases are a test binary's"},
 	"cmd/gofsdp":     {[]string{"runner", "internal/command/export", "internal/command/submit", "internal/command/benchcluster", "internal/command/benchrun", "internal/command/planreport", "internal/command/complete", "internal/command/workload", "internal/remote/hub", "gpucheck", "bench/report", "bench/scenario", "config", "deploy", "doctor", "launcher", "train", "cpu", "cuda", "nccl", "ray", "internal/command/rayjob", "internal/command/starter"}, "the simulator is for tests"},
 
 	"internal/command/submit":       {[]string{"runner", "ray", "internal/command/bundle", "internal/command/inputs"}, "it connects a run to Ray, and parses no flags"},
@@ -105,7 +107,7 @@ var parts = map[string]part{
 
 	"internal/rules":             {nil, "it reads the code as text"},
 	"internal/golden":            {nil, "it reads golden files, for the tests of any part"},
-	"internal/optest":            {[]string{"device", "internal/testutil/testtier"}, "it tests any implementation of the compute seam against the reference"},
+	"internal/optest":            {[]string{"internal/opcheck", "internal/testutil/testtier"}, "it tests any implementation of the compute seam against the reference"},
 	"internal/testutil/pairwise": {nil, "it chooses cases for the tests of any part"},
 
 	"internal/atomicfile":        {nil, "every part may import it"},
@@ -155,7 +157,7 @@ var libraries = map[string]library{
 	"gonum.org/v1/gonum":                {[]string{"bench", "bench/report"}, "statistics are for the bench and for tests: its products are ten times slower than ours"},
 	"golang.org/x/perf":                 {[]string{"bench/report"}, "only bench compare needs significance tests"},
 	"gonum.org/v1/plot":                 {[]string{"bench/report"}, "plots are drawn in one place"},
-	"golang.org/x/sys":                  {[]string{"runner", "internal/exit", "device", "cpu", "safetensors", "record", "data", "cuda", "nccl", "collective", "launcher", "checkpoint", "doctor", "cmd/gofsdp", "internal/command/rayjob"}, "whatever knows no operating system stays portable"},
+	"golang.org/x/sys":                  {[]string{"internal/opcheck", "runner", "internal/exit", "device", "cpu", "safetensors", "record", "data", "cuda", "nccl", "collective", "launcher", "checkpoint", "doctor", "cmd/gofsdp", "internal/command/rayjob"}, "whatever knows no operating system stays portable"},
 	"pgregory.net/rapid":                {nil, "it is for tests"},
 	"go.uber.org/goleak":                {nil, "it is for tests"},
 	"github.com/google/go-cmp":          {nil, "it is for tests, and panics by design"},

@@ -1,4 +1,4 @@
-package optest
+package opcheck
 
 import (
 	"math"
@@ -12,7 +12,7 @@ import (
 // must give the tree's outputs, and their gradients must add up to the tree's.
 func TestTreeAttentionEqualsSeparateExamples(t *testing.T) {
 	const heads, kvHeads, size = 4, 2, 6
-	g := generator{NewMemory(t, Rand(t)), device.F64, device.F64}
+	g := testMemory(t, testRand(t)).generator(device.F64)
 	shape := func(seqLen int) *device.Attention {
 		return g.withOperands(&device.Attention{Seqs: 1, SeqLen: seqLen, Heads: heads, KVHeads: kvHeads, HeadSize: size})
 	}

@@ -1,72 +1,81 @@
-// Package optest generates random device operations and compares the results of
-// two implementations.
+// Package opcheck generates random device operations and compares the results of two
+// implementations. Outputs are prefilled with NaNs, and every tensor has guard bytes.
 //
-// Outputs are prefilled with NaNs, and guard bytes around every tensor are checked
-// when the test ends.
-package optest
+// It does not import package testing, because the GPU self-test uses it. Tests use it
+// through package optest.
+package opcheck
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"math"
 	"math/rand/v2"
-	"testing"
+	"sync"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
-// Rand returns random numbers of the test's seed.
-func Rand(t testing.TB) *rand.Rand {
-	t.Helper()
-	return rand.New(rand.NewPCG(testtier.Seed(t), 0))
+// Memory makes tensors outside of the Go heap, aligned as a device's buffers are. They are
+// valid until Free. Copies of a Memory share their tensors.
+type Memory struct {
+	rng    *rand.Rand
+	mapped *mappings
 }
 
-// Memory makes tensors outside of the Go heap, aligned as a device's buffers
-// are, that live as long as the test.
-type Memory struct {
-	t   testing.TB
-	rng *rand.Rand
+type mappings struct {
+	mu   sync.Mutex
+	list []mapping
+}
+
+// mapping is the memory of one tensor, with its guard bytes.
+type mapping struct {
+	all []byte
+	typ device.DType
+	n   int
 }
 
 // NewMemory returns Memory whose tensors are filled from rng.
-func NewMemory(t testing.TB, rng *rand.Rand) Memory { return Memory{t, rng} }
+func NewMemory(rng *rand.Rand) Memory { return Memory{rng, &mappings{}} }
 
-const (
-	margin = 256  // bytes before and behind a tensor
-	guard  = 0xa5 // what they hold
-)
+const margin = 256 // guard bytes before and after a tensor
 
-// Blank returns a tensor of NaNs, or of large negative integers.
+var guard = bytes.Repeat([]byte{0xa5}, margin)
+
+// Blank returns a tensor of NaNs, or of negative integers. Like make, it panics if the host is
+// out of memory.
 func (m Memory) Blank(typ device.DType, n int) device.Tensor {
-	m.t.Helper()
 	size := n * int(typ.Size())
 	all, err := unix.Mmap(-1, 0, size+2*margin, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_ANON|unix.MAP_PRIVATE)
 	if err != nil {
-		m.t.Fatalf("optest: %d bytes of memory: %v", size, err)
+		panic(fmt.Sprintf("opcheck: mapping %d bytes: %v", size, err))
 	}
-	front, body, back := all[:margin], all[margin:margin+size], all[margin+size:]
-	for _, b := range [][]byte{front, back} {
-		for i := range b {
-			b[i] = guard
-		}
+	for i := range size {
+		all[margin+i] = 0xff
 	}
-	for i := range body {
-		body[i] = 0xff
-	}
-	intact := bytes.Repeat([]byte{guard}, margin)
-	m.t.Cleanup(func() {
-		if !bytes.Equal(front, intact) || !bytes.Equal(back[:margin], intact) {
-			m.t.Errorf("optest: somebody wrote before or behind a tensor of %d × %s", n, typ)
-		}
-		if err := unix.Munmap(all); err != nil {
-			m.t.Errorf("optest: %v", err)
-		}
-	})
+	copy(all, guard)
+	copy(all[margin+size:], guard)
+	m.mapped.mu.Lock()
+	defer m.mapped.mu.Unlock()
+	m.mapped.list = append(m.mapped.list, mapping{all, typ, n})
 	return device.Tensor{Type: typ, Len: int64(n), Addr: device.Addr(uintptr(unsafe.Pointer(unsafe.SliceData(all)))) + margin}
+}
+
+// Free releases all tensors made so far, and reports those whose guard bytes were overwritten.
+func (m Memory) Free() (err error) {
+	m.mapped.mu.Lock()
+	defer m.mapped.mu.Unlock()
+	for _, x := range m.mapped.list {
+		if !bytes.HasPrefix(x.all, guard) || !bytes.HasSuffix(x.all, guard) {
+			err = errors.Join(err, fmt.Errorf("out-of-bounds write next to a tensor of %d × %s", x.n, x.typ))
+		}
+		err = errors.Join(err, unix.Munmap(x.all))
+	}
+	m.mapped.list = nil
+	return err
 }
 
 // Normal returns mean plus normally distributed numbers of the deviation.
@@ -109,10 +118,10 @@ func At(t device.Tensor, i int) float64 {
 	case device.I32:
 		return float64(t.I32()[i])
 	}
-	panic(fmt.Sprintf("optest: element of %s", t.Type))
+	panic(fmt.Sprintf("opcheck: element of %s", t.Type))
 }
 
-// Set sets element i of a tensor of real numbers; bf16 is rounded through
+// Set sets element i of a tensor of any type; bf16 is rounded through
 // float32, which is near enough for a test's input.
 func Set(t device.Tensor, i int, x float64) {
 	switch t.Type {
@@ -122,8 +131,10 @@ func Set(t device.Tensor, i int, x float64) {
 		t.BF16()[i] = device.ToBF16(float32(x))
 	case device.F64:
 		t.F64()[i] = x
+	case device.I32:
+		t.I32()[i] = int32(x)
 	default:
-		panic(fmt.Sprintf("optest: real number in %s", t.Type))
+		panic(fmt.Sprintf("opcheck: element of %s", t.Type))
 	}
 }
 

@@ -1,4 +1,4 @@
-package optest
+package opcheck
 
 import (
 	"fmt"
@@ -12,7 +12,7 @@ import (
 
 // The product of a and −b is added to the third number.
 func TestASmallDifferenceOfLargeTermsHasTheirRoom(t *testing.T) {
-	memory := NewMemory(t, Rand(t))
+	memory := testMemory(t, testRand(t))
 	one := func(x float64) device.Tensor { return memory.Floats(device.F32, 1, func(int) float64 { return x }) }
 	roundoff := func(a, b, c float64) float64 {
 		return memory.Bounds(&device.MatMul{A: one(a), B: one(-b), C: one(c), M: 1, N: 1, K: 1, Accumulate: true})["C"][0] / 0x1p-24
@@ -48,11 +48,11 @@ var mutants = []struct {
 
 // What attention may round to bf16 on the way leaves no room for a forgotten value.
 func TestBoundsOfAttentionInBF16HaveNoRoomForAMissingTerm(t *testing.T) {
-	rng := Rand(t)
-	memory := NewMemory(t, rng)
+	rng := testRand(t)
+	memory := testMemory(t, rng)
 	found := map[string]bool{} // by operand
 	for round := 0; round < 20 && (round == 0 || slices.Contains(slices.Collect(maps.Values(found)), false)); round++ {
-		g := generator{memory, device.BF16, device.F32}
+		g := memory.generator(device.BF16)
 		for _, op := range []device.Op{g.attention(), g.attentionBackward()} {
 			bounds, want := memory.Bounds(op), memory.Clone(op)
 			want.Reference()
@@ -86,13 +86,17 @@ func TestBoundsOfAttentionInBF16HaveNoRoomForAMissingTerm(t *testing.T) {
 
 // A term may matter too little in one case; in one of some it must be missed.
 func TestBoundsHaveNoRoomForAWrongTerm(t *testing.T) {
-	rng := Rand(t)
+	rng := testRand(t)
 	sign := func() float32 { return float32(1 - 2*rng.IntN(2)) }
 	found := map[string]bool{} // by operand and mutant
 	for round := 0; round < 20 && (round == 0 || slices.Contains(slices.Collect(maps.Values(found)), false)); round++ {
 		t.Run(fmt.Sprint(round), func(t *testing.T) { // memory of its own
-			memory := NewMemory(t, rng)
-			for _, c := range Cases(t, rng, device.F32) {
+			memory := testMemory(t, rng)
+			cases, err := memory.Cases(device.F32)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, c := range cases {
 				bounds, want := memory.Bounds(c.Op), memory.Clone(c.Op)
 				if bounds == nil {
 					continue

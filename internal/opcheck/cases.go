@@ -1,10 +1,8 @@
-package optest
+package opcheck
 
 import (
 	"fmt"
 	"math"
-	"math/rand/v2"
-	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
 )
@@ -18,34 +16,53 @@ type Case struct {
 // Cases returns some random operations of every kind on tensors of typ (F32,
 // BF16 or F64), each with inputs that its Check and its contract allow. What a
 // backward needs of its forward comes from the forward's reference.
-func Cases(t testing.TB, rng *rand.Rand, typ device.DType) []Case {
-	t.Helper()
-	g := generator{NewMemory(t, rng), typ, typ}
-	if typ != device.F64 {
-		g.stat = device.F32
-	}
+func (m Memory) Cases(typ device.DType) ([]Case, error) {
 	var cases []Case
-	for _, build := range []func() device.Op{
-		g.matMul, g.biasBackward, g.addRMSNorm, g.addRMSNormBackward, g.qkNormRoPE, g.qkNormRoPEBackward,
-		g.attention, g.attentionBackward, g.attentionDecode, g.embed, g.embedBackward, g.swiGLU,
-		g.swiGLUBackward, g.headLoss, g.reduceSum, g.sumSquares, g.checkFinite, g.adamW, g.cast, g.copy, g.fill,
-		g.treeAttention, g.treeAttentionBackward, g.scale, g.dequantizeNF4,
-	} {
+	for _, build := range m.generator(typ).builders() {
 		for i := range 4 {
 			op := build()
 			if err := op.Check(); err != nil {
-				t.Fatalf("optest: %v", err)
+				return nil, err
 			}
 			cases = append(cases, Case{fmt.Sprintf("%s/%d", device.Format(op), i), op})
 		}
 	}
-	return cases
+	return cases, nil
 }
 
 type generator struct {
 	Memory
 	typ  device.DType
 	stat device.DType // of statistics, tables and scales
+
+	small    bool // generate the shapes of SmallCases
+	headSize int  // with small
+}
+
+func (m Memory) generator(typ device.DType) generator {
+	g := generator{Memory: m, typ: typ, stat: device.F32}
+	if typ == device.F64 {
+		g.stat = typ
+	}
+	return g
+}
+
+// builders each return random operations of one kind.
+func (g generator) builders() []func() device.Op {
+	return []func() device.Op{
+		g.matMul, g.biasBackward, g.addRMSNorm, g.addRMSNormBackward, g.qkNormRoPE, g.qkNormRoPEBackward,
+		g.attention, g.attentionBackward, g.attentionDecode, g.embed, g.embedBackward, g.swiGLU,
+		g.swiGLUBackward, g.headLoss, g.reduceSum, g.sumSquares, g.checkFinite, g.adamW, g.cast, g.copy, g.fill,
+		g.treeAttention, g.treeAttentionBackward, g.scale, g.dequantizeNF4,
+	}
+}
+
+// size returns n, or one of small for SmallCases.
+func (g generator) size(n int, small ...int) int {
+	if g.small {
+		return g.oneOf(small...)
+	}
+	return n
 }
 
 // between returns a number from low to high, both included.
@@ -79,6 +96,7 @@ func (g generator) matMul() device.Op {
 	if g.rng.IntN(4) == 0 { // more than one block
 		o.M, o.N, o.K = g.between(60, 200), g.between(100, 300), g.between(200, 600)
 	}
+	o.M, o.N, o.K = g.size(o.M, 24), g.size(o.N, 40), g.size(o.K, 64)
 	switch g.rng.IntN(3) {
 	case 0:
 		o.TransA = true
@@ -93,13 +111,14 @@ func (g generator) matMul() device.Op {
 }
 
 func (g generator) biasBackward() device.Op {
-	o := &device.BiasBackward{M: g.between(1, 70), N: g.between(1, 150), Accumulate: g.coin()}
+	o := &device.BiasBackward{M: g.size(g.between(1, 70), smallRows), N: g.size(g.between(1, 150), smallWidth), Accumulate: g.coin()}
 	o.DOut, o.DBias = g.normal(o.M*o.N), g.acc(o.N, o.Accumulate)
 	return o
 }
 
 func (g generator) norm() *device.AddRMSNorm {
 	o := &device.AddRMSNorm{Rows: g.between(1, 70), Dim: g.oneOf(1, g.between(1, 150), g.between(1, 150), 1536), Eps: 1e-6}
+	o.Rows, o.Dim = g.size(o.Rows, smallRows), g.size(o.Dim, smallWidth)
 	n := o.Rows * o.Dim
 	o.X, o.Weight = g.normal(n), g.Gains(g.typ, o.Dim)
 	o.Out, o.RStd = g.out(n), g.Blank(g.stat, o.Rows)
@@ -133,12 +152,15 @@ func (g generator) addRMSNormBackward() device.Op {
 
 // heads returns query heads, key-value heads and a head size.
 func (g generator) heads() (heads, kvHeads, size int) {
+	if g.small {
+		return 4, 2, g.headSize
+	}
 	kvHeads = g.between(1, 3)
 	return kvHeads * g.between(1, 4), kvHeads, g.oneOf(2, 6, 16, 64, 80, 128)
 }
 
 func (g generator) rope() *device.QKNormRoPE {
-	o := &device.QKNormRoPE{Rows: g.between(1, 70), Positions: g.between(1, 90), Eps: 1e-6}
+	o := &device.QKNormRoPE{Rows: g.size(g.between(1, 70), smallRows), Positions: g.size(g.between(1, 90), smallRows), Eps: 1e-6}
 	o.Heads, o.KVHeads, o.HeadSize = g.heads()
 	q, k, half := o.Rows*o.Heads, o.Rows*o.KVHeads, o.HeadSize/2
 	o.Q, o.K = g.normal(q*o.HeadSize), g.normal(k*o.HeadSize)
@@ -190,6 +212,9 @@ func (m Memory) Starts(seqs, seqLen int) device.Tensor {
 }
 
 func (g generator) attend() *device.Attention {
+	if g.small {
+		return g.smallAttention()
+	}
 	o := &device.Attention{Seqs: g.between(1, 2), SeqLen: g.oneOf(1, g.between(1, 70), g.between(1, 70), 129)}
 	o.Heads, o.KVHeads, o.HeadSize = g.heads()
 	return g.withOperands(o)
@@ -231,12 +256,16 @@ func (m Memory) Parts(f *device.Attention) device.Tensor {
 
 func (g generator) attentionDecode() device.Op {
 	o := &device.AttentionDecode{Seqs: g.between(1, 4), SeqLen: g.oneOf(1, g.between(1, 9)), CacheLen: g.between(1, 70)}
+	o.Seqs, o.SeqLen, o.CacheLen = g.size(o.Seqs, 2), g.size(o.SeqLen, 2), g.size(o.CacheLen, 20)
 	o.Heads, o.KVHeads, o.HeadSize = g.heads()
 	o.Scale = float32(1 / math.Sqrt(float64(o.HeadSize)))
 	rows := o.Seqs * o.SeqLen
 	q, k, cache := rows*o.Heads*o.HeadSize, rows*o.KVHeads*o.HeadSize, o.Seqs*o.CacheLen*o.KVHeads*o.HeadSize
 	o.Q, o.K, o.V, o.Out = g.normal(q), g.normal(k), g.normal(k), g.out(q)
 	o.KCache, o.VCache = g.normal(cache), g.normal(cache)
-	o.Cached = g.Ints(o.Seqs, func(int) int { return g.between(0, o.CacheLen) })
+	o.Cached = g.Ints(o.Seqs, func(int) int { return g.size(g.between(0, o.CacheLen), 5, 17) })
+	if g.small && g.coin() {
+		o.Slots, o.Slot = o.Seqs, g.Ints(o.Seqs, func(i int) int { return o.Seqs - 1 - i })
+	}
 	return o
 }

@@ -1,4 +1,4 @@
-package optest
+package opcheck
 
 import "github.com/gofsdp/gofsdp/device"
 
@@ -50,6 +50,11 @@ func SharedPrefix(seqLen, prefix, leaf int) func(i int) int {
 }
 
 func (g generator) attendTree() *device.Attention {
+	if g.small {
+		o := g.smallAttention()
+		o.Start, o.End = g.Ints(o.SeqLen, func(int) int { return 0 }), g.Ints(o.SeqLen, SharedPrefix(o.SeqLen, 20, 19))
+		return o
+	}
 	o := &device.Attention{Seqs: g.between(1, 2), SeqLen: g.oneOf(g.between(2, 70), g.between(2, 70), g.between(129, 200))}
 	o.KVHeads = g.between(1, 2)
 	o.Heads, o.HeadSize = o.KVHeads*g.between(1, 3), g.oneOf(6, 64, 64, 128)

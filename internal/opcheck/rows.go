@@ -1,4 +1,4 @@
-package optest
+package opcheck
 
 import (
 	"math"
@@ -8,6 +8,7 @@ import (
 
 func (g generator) embed() device.Op {
 	o := &device.Embed{Rows: g.between(1, 70), Dim: g.between(1, 150), Vocab: g.oneOf(1, 33, 257)}
+	o.Rows, o.Dim, o.Vocab = g.size(o.Rows, smallRows, smallRows+1), g.size(o.Dim, smallWidth), g.size(o.Vocab, 12)
 	o.Table, o.Out = g.normal(o.Vocab*o.Dim), g.out(o.Rows*o.Dim)
 	o.IDs = g.Ints(o.Rows, func(int) int { return g.rng.IntN(o.Vocab) })
 	if o.Sharded = o.Rows%2 == 0; o.Sharded { // the middle half, which can start and end inside a row
@@ -19,6 +20,7 @@ func (g generator) embed() device.Op {
 
 func (g generator) embedBackward() device.Op {
 	o := &device.EmbedBackward{Rows: g.between(1, 70), Dim: g.between(1, 150), Vocab: g.oneOf(1, 33, 257)}
+	o.Rows, o.Dim, o.Vocab = g.size(o.Rows, smallRows), g.size(o.Dim, smallWidth), g.size(o.Vocab, 12)
 	o.DOut, o.DTable = g.normal(o.Rows*o.Dim), g.acc(o.Vocab*o.Dim, true)
 	o.IDs = g.Ints(o.Rows, func(int) int { return g.rng.IntN(o.Vocab) })
 	return o
@@ -26,7 +28,7 @@ func (g generator) embedBackward() device.Op {
 
 // count returns a number of elements for an operation on a vector.
 func (g generator) count() int {
-	return g.oneOf(1, g.between(1, 150), g.between(1000, 1050), g.between(2000, 5000))
+	return g.size(g.oneOf(1, g.between(1, 150), g.between(1000, 1050), g.between(2000, 5000)), smallCount)
 }
 
 func (g generator) swiGLU() device.Op {
@@ -45,6 +47,7 @@ func (g generator) swiGLUBackward() device.Op {
 
 func (g generator) headLoss() device.Op {
 	o := &device.HeadLoss{Rows: g.between(1, 70), Vocab: g.oneOf(1, 33, 257, g.between(500, 2500)), Backward: g.coin()}
+	o.Rows, o.Vocab = g.size(o.Rows, 4), g.size(o.Vocab, 520)
 	o.Logits, o.Loss = g.Normal(g.typ, o.Rows*o.Vocab, 0, 3), g.Blank(g.stat, o.Rows)
 	o.Targets = g.Ints(o.Rows, func(int) int { return g.between(-1, o.Vocab-1) })
 	if o.Backward {

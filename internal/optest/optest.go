@@ -1,0 +1,57 @@
+// Package optest is package opcheck for tests: tensors last until the test ends, when their
+// guard bytes are checked.
+package optest
+
+import (
+	"math/rand/v2"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/opcheck"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
+)
+
+// The types of package opcheck.
+type (
+	Bounds = opcheck.Bounds
+	Case   = opcheck.Case
+	Memory = opcheck.Memory
+)
+
+// The functions of package opcheck.
+var (
+	At           = opcheck.At
+	Bytes        = opcheck.Bytes
+	Compare      = opcheck.Compare
+	KeepsPoison  = opcheck.KeepsPoison
+	Set          = opcheck.Set
+	SharedPrefix = opcheck.SharedPrefix
+	Tolerance    = opcheck.Tolerance
+)
+
+// Rand returns random numbers of the test's seed.
+func Rand(t testing.TB) *rand.Rand {
+	t.Helper()
+	return rand.New(rand.NewPCG(testtier.Seed(t), 0))
+}
+
+// NewMemory returns Memory whose tensors are filled from rng and last until t ends.
+func NewMemory(t testing.TB, rng *rand.Rand) Memory {
+	m := opcheck.NewMemory(rng)
+	t.Cleanup(func() {
+		if err := m.Free(); err != nil {
+			t.Errorf("optest: %v", err)
+		}
+	})
+	return m
+}
+
+// Cases returns random operations of every kind on tensors of typ; see opcheck.Memory.Cases.
+func Cases(t testing.TB, rng *rand.Rand, typ device.DType) []Case {
+	t.Helper()
+	cases, err := NewMemory(t, rng).Cases(typ)
+	if err != nil {
+		t.Fatalf("optest: %v", err)
+	}
+	return cases
+}
