@@ -18,6 +18,8 @@ type Device struct {
 
 	// Attributes maps a CUdevice_attribute to its value. Querying a missing one fails.
 	Attributes map[int]int
+
+	Defect Defect
 }
 
 // The CUdevice_attribute values that the simulator itself reads.

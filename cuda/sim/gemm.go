@@ -170,6 +170,7 @@ func (k *gemmRunner) multiply(v memory, p *gemmOp, workspace *span) error {
 	if p.bias != nil {
 		k.bias = p.bias.load(k.bias, ins[p.bias])
 	}
+	v.device.Defect.corruptProduct(k.c)
 	p.finish(k.c, k.bias, out)
 	return nil
 }

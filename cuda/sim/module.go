@@ -64,7 +64,7 @@ func (c *context) load(image string) (*module, error) {
 	}
 	handle := m.handle(kindModule)
 	o := &module{ctx: c, handle: handle, name: fmt.Sprintf("module %d", number(handle)), functions: map[string]*function{}}
-	code, err := ptx.Parse(o.name, image)
+	code, err := ptx.Parse(o.name, c.device.Defect.miscompile(image))
 	if err != nil {
 		return nil, refuse(InvalidPTX, "%v", err)
 	}

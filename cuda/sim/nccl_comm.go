@@ -236,6 +236,7 @@ func (c *comm) runCollective(s *collectiveBuffers) error {
 	}
 	if s.recv.allocation != nil {
 		s.recv.markWritten()
+		c.ctx.device.Defect.corruptReceived(s.Call, s.recv)
 	}
 	return unwritten
 }
