@@ -45,6 +45,8 @@ type gpu struct {
 	peakMu     sync.Mutex // serializes PeakFLOPS measurements
 	peakStream *stream    // created by the first measurement; guarded by peakMu
 
+	recycled sync.Map // idle streams by name, which NewStream returns instead of new ones
+
 	// Only the device thread accesses the remaining fields.
 	setupStream    C.CUstream // zeroes new allocations
 	memInfo        Room       // memory use measured when the device was opened
@@ -303,6 +305,9 @@ func (g *gpu) buffer(t device.Tensor) (device.Buffer, bool) {
 // Creating those synchronizes with the GPU, so create streams before the first collective. If
 // creation fails, every Sync returns the error.
 func (g *gpu) NewStream(name string) device.Stream {
+	if s, ok := g.recycled.LoadAndDelete(name); ok {
+		return s.(*stream)
+	}
 	s := &stream{gpu: g, name: name, syncReplies: make(chan syncReply, 1)}
 	s.err = g.Do(func() error {
 		priority := g.priority.least
@@ -324,6 +329,14 @@ func (g *gpu) NewStream(name string) device.Stream {
 		s.err = s.createErr
 	}
 	return s
+}
+
+// Recycle gives back one of the device's streams, which must be synchronized and unobserved. The
+// next NewStream with its name returns it, and so needs no new cuBLAS handle or workspace.
+func (g *gpu) Recycle(idle device.Stream) {
+	s := idle.(*stream)
+	_ = g.Do(func() error { s.watched = nil; return nil }) // fails only on a closed device
+	g.recycled.Store(s.name, s)
 }
 
 // NewEvent implements device.Device. If creation fails, any stream that records the event fails.

@@ -42,6 +42,7 @@ type Run struct {
 	SharedStorage      Value[bool] `json:"shared_storage,omitzero"`             // all nodes could write to the run directory
 	InfrastructureOnly bool        `json:"infrastructure_check_only,omitempty"` // the tokens were random
 	Auto               *Auto       `json:"auto,omitempty"`                      // of the latest attempt
+	SelfTest           *SelfTest   `json:"self_test,omitempty"`                 // of the latest attempt, on GPUs
 	Task               *Task       `json:"task,omitempty"`
 	Samples            []Sample    `json:"samples,omitempty"`
 

@@ -117,6 +117,9 @@ func (r *registeredRank) failed(err error) error {
 // of all ranks, if that can be measured.
 func (r *preparedRank) load(ctx context.Context) (peakFLOPS float64, _ error) {
 	r.enter("load")
+	if err := r.selfTest(); err != nil {
+		return 0, err
+	}
 	defer r.resume()()
 	if err := r.run.Start(r.place, r.backend.Device); err != nil {
 		if r.start.World == 1 {

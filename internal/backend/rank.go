@@ -76,6 +76,9 @@ type Rank struct {
 	}
 }
 
+// Ordinal returns the index of the rank's GPU among those that the process sees.
+func (r *Rank) Ordinal() int { return r.options.Ordinal }
+
 // minProcs is the least GOMAXPROCS of a rank. A stream that waits for a peer holds a
 // P until the runtime notices, which must not stall other streams or heartbeats.
 const minProcs = 8

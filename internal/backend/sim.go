@@ -27,6 +27,8 @@ type simulation struct {
 	Memory  uint64      `json:"memory"`  // bytes of each; 0: an L4's
 	NCCL    map[int]int `json:"nccl"`    // what ncclGetVersion says to ranks, by their place on the node
 	EFA     bool        `json:"efa"`     // the nodes have a simulated EFA adapter
+
+	Defects map[int]sim.Defect `json:"defects"` // by GPU
 }
 
 // simulated starts this process's simulated machine, which lasts until it exits.
@@ -47,8 +49,9 @@ func simulated(slot Slot) (*GPUs, error) {
 		ranks = *s.Devices
 	}
 	c := sim.Config{NCCL: sim.NCCL{Version: s.NCCL[slot.Ordinal], Host: slot.Host, HostID: fmt.Sprint("node ", slot.Node), EFA: s.EFA}}
-	for range ranks {
+	for i := range ranks {
 		d := sim.L4()
+		d.Defect = s.Defects[i]
 		if s.Memory > 0 {
 			d.Memory = s.Memory
 		}
@@ -100,6 +103,11 @@ type simulatedDevice struct {
 // Room passes on what the GPU tells of its memory.
 func (d simulatedDevice) Room() (cuda.Room, error) {
 	return d.Device.(interface{ Room() (cuda.Room, error) }).Room()
+}
+
+// Recycle forwards to the GPU.
+func (d simulatedDevice) Recycle(s device.Stream) {
+	d.Device.(interface{ Recycle(device.Stream) }).Recycle(s)
 }
 
 // Close closes the device. Its error is also of work that did wrong, and of what

@@ -20,6 +20,7 @@ const (
 	CauseNotFinite = "not_finite"
 	CauseBaseline  = "baseline_not_beaten"
 	CauseAccuracy  = "accuracy_below_minimum"
+	CauseSelfTest  = "self_test_failed"
 
 	CauseNoGPU             = "no_gpu"
 	CauseRequiredNetwork   = "required_network"

@@ -61,12 +61,16 @@ func (r *run) claims() (all []Claim) {
 		check     func() Claim
 	}{
 		{"deployment", "Deployment as requested", r.deploymentClaim},
+		{"self_test", "GPU self-test", r.selfTestClaim},
 		{"transport", "Transport between nodes", r.transportClaim},
 		{"efficiency", "Efficiency", r.efficiencyClaim},
 		{"learning", "Learning on held-out data", r.learningClaim},
 		{"recovery", "Recovery from a checkpoint", r.recoveryClaim},
 		{"task", "Task result", r.taskClaim},
 	} {
+		if rule.id == "self_test" && r.SelfTest == nil {
+			continue
+		}
 		c := unreadable(recordFile) // the lost part might say that the run was simulated
 		if !r.damaged(recordFile) {
 			c = rule.check()

@@ -1,0 +1,144 @@
+package selftest
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/collective"
+	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/opcheck"
+)
+
+// The kinds of collectives that plans have.
+const (
+	allGather     = "all-gather"
+	reduceScatter = "reduce-scatter"
+	allReduce     = "all-reduce"
+)
+
+// collectiveCase is a kind of collective with its type and mesh axis.
+type collectiveCase struct {
+	kind string
+	typ  device.DType
+	axis fsdp.Axis
+}
+
+func (c collectiveCase) String() string {
+	return fmt.Sprintf("%s of %s on mesh axis %q", c.kind, c.typ, c.axis)
+}
+
+// collectivesOf lists the distinct collectives of a plan, in the same order on every rank.
+func collectivesOf(plan *fsdp.Plan) (cases []collectiveCase) {
+	for _, program := range plan.Programs() {
+		for _, s := range program.Steps {
+			var c collectiveCase
+			switch op := s.Op.(type) {
+			case *collective.AllGather:
+				c = collectiveCase{allGather, op.Data.Type, s.Axis}
+			case *collective.ReduceScatter:
+				c = collectiveCase{reduceScatter, op.Data.Type, s.Axis}
+			case *collective.AllReduce:
+				c = collectiveCase{allReduce, op.Data.Type, s.Axis}
+			default:
+				continue
+			}
+			if !slices.Contains(cases, c) {
+				cases = append(cases, c)
+			}
+		}
+	}
+	return cases
+}
+
+// Collectives runs one collective of each kind, type and mesh axis in the plan, on the plan's
+// communicators and about size bytes, and requires exact results. All ranks must call it together.
+// A rank continues after a mismatch, so that its peers do not wait for it.
+func Collectives(dev device.Device, plan *fsdp.Plan, comms fsdp.Comms, size int64) (r Result, err error) {
+	cases := collectivesOf(plan)
+	if len(cases) == 0 {
+		return r, nil
+	}
+	size = max(size, int64(plan.Mesh.Size())*device.F64.Size()) // no shard is empty
+	err = withWorkspace(dev, size, func(w *workspace) error {
+		for _, c := range cases {
+			comm := comms.Reduce[c.axis]
+			if c.kind == allGather {
+				comm = comms.Gather[c.axis]
+			}
+			mismatch, err := w.communicate(c, comm)
+			if err != nil {
+				return fmt.Errorf("%v: %w", c, err)
+			}
+			r.add(c.String(), mismatch)
+		}
+		return nil
+	})
+	return r, err
+}
+
+// communicate runs one collective in place, and checks this rank's result.
+func (w *workspace) communicate(c collectiveCase, comm collective.Comm) (mismatch, err error) {
+	rank, ranks := comm.Rank(), comm.Size()
+	each := int(w.local.Size/c.typ.Size()) / ranks
+	host, data := w.host.In(c.typ, 0, int64(each*ranks)), w.local.In(c.typ, 0, int64(each*ranks))
+	shard := data.Slice(int64(rank*each), int64(each))
+
+	const name = "self-test data"
+	var op collective.Op = &collective.AllReduce{Data: data, Name: name}
+	input := func(i int) int { return term(rank, ranks, i) }
+	want := func(i int) int { return sum(ranks, i) }
+	from, to := 0, each*ranks
+	switch c.kind {
+	case allGather:
+		op = &collective.AllGather{Own: shard, Data: data, Name: name}
+		input = func(i int) int { return value(rank, i) }
+		want = func(i int) int { return value(i/each, i) }
+	case reduceScatter:
+		op = &collective.ReduceScatter{Data: data, Out: shard, Name: name}
+		from, to = rank*each, (rank+1)*each
+	}
+
+	for i := range each * ranks {
+		opcheck.Set(host, i, float64(input(i)))
+	}
+	ops, err := comm.Bind(op)
+	if err == nil {
+		err = w.run(host.Bytes(), ops...)
+	}
+	if err != nil {
+		return nil, err
+	}
+	for i := from; i < to; i++ {
+		if got := opcheck.At(host, i); got != float64(want(i)) {
+			return fmt.Errorf("element %d of %d is %v, want %d", i, host.Len, got, want(i)), nil
+		}
+	}
+	return nil, nil
+}
+
+// A sum has at most maxTerms nonzero terms of at most maxValue. Every partial sum is then an
+// integer below 256, which bf16 holds exactly, so the order of a reduction cannot matter.
+const maxTerms, maxValue = 8, 31
+
+// value is a rank's pseudorandom integer for element i, from 1 to maxValue.
+func value(rank, i int) int { return 1 + int(device.RandomAt(uint64(rank)<<32, uint64(i))%maxValue) }
+
+// stride is the distance between the ranks that contribute to one element.
+func stride(ranks int) int { return (ranks + maxTerms - 1) / maxTerms }
+
+// term is what a rank adds to element i. In a large group, ranks take turns.
+func term(rank, ranks, i int) int {
+	if s := stride(ranks); rank%s != i%s {
+		return 0
+	}
+	return value(rank, i)
+}
+
+// sum adds all ranks' terms of element i.
+func sum(ranks, i int) (total int) {
+	for s, rank := stride(ranks), i%stride(ranks); rank < ranks; rank += s {
+		total += value(rank, i)
+	}
+	return total
+}

@@ -1,0 +1,127 @@
+package selftest
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"math/rand/v2"
+
+	"github.com/gofsdp/gofsdp/collective"
+	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/opcheck"
+)
+
+var errDeviceFailed = errors.New("an operation failed")
+
+// Operations compares dev with the Go reference on one small case of each variant of operation
+// in the plan. A wrong result is a Mismatch. So is an operation that fails, which ends the test.
+func Operations(dev device.Device, plan *fsdp.Plan) (r Result, err error) {
+	memory := opcheck.NewMemory(rand.New(rand.NewPCG(1, 0)))
+	defer func() { err = errors.Join(err, memory.Free()) }()
+	cases, untested, err := memory.SmallCases(operationsOf(plan), plan.Model.HeadSize)
+	if err != nil {
+		return r, err
+	}
+	r.Untested = untested
+	var size int64
+	for _, c := range cases {
+		_, bytes := layOut(c.Op)
+		size = max(size, bytes)
+	}
+	err = withWorkspace(dev, size, func(w *workspace) error {
+		for _, c := range cases {
+			bounds, want := memory.Bounds(c.Op), memory.Clone(c.Op)
+			want.Reference()
+			widen(bounds, want)
+			if err := w.compute(c.Op); err != nil {
+				r.add(describe(c.Op), err)
+				return errDeviceFailed
+			}
+			r.add(describe(c.Op), opcheck.Compare(c.Op, want, bounds))
+		}
+		return nil
+	})
+	if errors.Is(err, errDeviceFailed) {
+		return r, nil // errors from freeing memory only repeat the failure
+	}
+	return r, err
+}
+
+// operationsOf lists a plan's operations other than collectives.
+func operationsOf(plan *fsdp.Plan) (ops []device.Op) {
+	for _, program := range plan.Programs() {
+		for _, s := range program.Steps {
+			if _, ok := s.Op.(collective.Op); !ok {
+				ops = append(ops, s.Op)
+			}
+		}
+	}
+	return ops
+}
+
+// describe names an operation and the narrowest type that it works on.
+func describe(op device.Op) string {
+	typ, name := device.F32, device.Name(op)
+	for _, o := range device.Operands(op) {
+		if o.T.Type == device.BF16 {
+			typ = device.BF16
+		}
+	}
+	if _, ok := op.(*device.MatMul); ok {
+		name += " (cuBLAS)"
+	}
+	return fmt.Sprintf("%s in %s", name, typ)
+}
+
+// widen adds the rounding of real hardware to the bounds of the kernel tests, which assume fp32
+// sums that round to nearest. want has the reference's results.
+//
+// Tensor cores truncate a sum after every 16 products, which adds up to K/16 · 2⁻²³ of its
+// magnitude, as in gpucheck's GEMM bound. The tolerance of 8·√(K+8) · 2⁻²⁴ exceeds that up to
+// K = 4,096, so doubling covers it. Also, cuBLAS does not promise to round only once when it adds
+// a product to a bias or to a bf16 C, so the product may be off by half a bf16 ulp.
+func widen(bounds opcheck.Bounds, want device.Op) {
+	var rounding float64
+	if o, ok := want.(*device.MatMul); ok && o.C.Type == device.BF16 && (o.Accumulate || !o.Bias.Absent()) {
+		for i := range int(o.C.Len) {
+			rounding = max(rounding, 0x1p-8*math.Abs(opcheck.At(o.C, i)))
+		}
+	}
+	for _, bound := range bounds {
+		for i := range bound {
+			bound[i] = 2*bound[i] + rounding
+		}
+	}
+}
+
+// layOut gives each tensor of op an aligned offset in one buffer. Aliased operands share theirs.
+func layOut(op device.Op) (offsets map[device.Addr]int64, size int64) {
+	const alignment = 256
+	offsets = map[device.Addr]int64{}
+	for _, o := range device.Operands(op) {
+		if _, ok := offsets[o.T.Addr]; !ok {
+			offsets[o.T.Addr] = size
+			size += (o.T.Bytes() + alignment - 1) / alignment * alignment
+		}
+	}
+	return offsets, size
+}
+
+// compute runs op, whose operands are in host memory, on the device, and copies all of them back.
+func (w *workspace) compute(op device.Op) error {
+	offsets, size := layOut(op)
+	onDevice := device.Clone(op)
+	for _, o := range device.Operands(onDevice) {
+		offset := offsets[o.T.Addr]
+		copy(w.host.Host[offset:], opcheck.Bytes(*o.T))
+		*o.T = w.local.In(o.T.Type, offset, o.T.Len)
+	}
+	if err := w.run(size, onDevice); err != nil {
+		return err
+	}
+	for _, o := range device.Operands(op) {
+		copy(opcheck.Bytes(*o.T), w.host.Host[offsets[o.T.Addr]:])
+	}
+	return nil
+}
