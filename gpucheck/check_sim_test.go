@@ -83,7 +83,7 @@ func TestACheckOfSimulatedGPUs(t *testing.T) {
 	}
 	for _, p := range result.Parts {
 		want := gpucheck.OK
-		if p.Name == "witness" || p.Name == "mesh" {
+		if p.Name == "witness" || p.Name == "mesh" || p.Name == "engine-2x2" {
 			want = gpucheck.NotRun
 		}
 		if p.State != want {
@@ -186,9 +186,15 @@ func golden(t *testing.T, name, got string) {
 // run runs one part here, on a machine that is changed before.
 func run(t *testing.T, name string, change func(*gpucheck.Machine)) gpucheck.Outcome {
 	t.Helper()
+	return runOn(t, 2, name, change)
+}
+
+// runOn is run with a number of GPUs.
+func runOn(t *testing.T, gpus int, name string, change func(*gpucheck.Machine)) gpucheck.Outcome {
+	t.Helper()
 	tools, model := prepared(t)
 	t.Setenv(plantVariable, "")
-	m, end, err := simulate(2, tools)
+	m, end, err := simulate(gpus, tools)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -7,45 +7,87 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/opcheck"
 	"github.com/gofsdp/gofsdp/internal/optstep"
 	"github.com/gofsdp/gofsdp/train"
 )
 
-// trainee is an engine that is trained on random tokens, always the same: of the sequences of a step, in order,
-// each rank has its plan's.
+// trainee is an engine that trains on a fixed stream of random tokens. Each micro-batch is split
+// over the ranks in order, so one rank with all sequences gets the same data.
 type trainee struct {
-	engine *fsdp.Engine
-	rng    *rand.Rand
-	batch  fsdp.Batch
-	steps  int
+	engine  *fsdp.Engine
+	rng     *rand.Rand
+	batch   fsdp.Batch
+	trained []int // the rows that have a target
+	steps   int
 }
 
-// newTrainee makes one with fresh weights. All ranks make theirs at once.
+// newTrainee returns a trainee with random weights. All ranks call it together.
 func newTrainee(plan *fsdp.Plan, d device.Device, comms fsdp.Comms) (*trainee, error) {
 	e, err := fsdp.NewEngine(plan, d, comms)
 	if err != nil {
 		return nil, err
 	}
-	if err := train.SetWeights(e, nil, 1); err != nil {
+	if err = setAdapter(e); err == nil {
+		err = train.SetWeights(e, nil, 1)
+	}
+	if err != nil {
 		return nil, errors.Join(err, e.Close())
 	}
-	n := plan.Seqs * plan.SeqLen
-	b := fsdp.Batch{IDs: make([]int32, n), Targets: make([]int32, n), Start: make([]int32, n), Pos: make([]int32, n)}
-	for i := range n {
-		// Two documents a sequence.
-		if at := i % plan.SeqLen; at >= plan.SeqLen/3 {
-			b.Start[i] = int32(plan.SeqLen / 3)
-		}
-		b.Pos[i] = int32(i%plan.SeqLen) - b.Start[i]
-	}
-	return &trainee{engine: e, rng: rand.New(rand.NewPCG(1, 5)), batch: b}, nil
+	t := &trainee{engine: e, rng: rand.New(rand.NewPCG(1, 5))}
+	t.layOutBatch()
+	return t, nil
 }
 
-// stepped is what a step says of itself.
-type stepped struct{ loss, norm float64 }
+// setAdapter gives all adapter matrices random values. With LoRA's usual zero B, the first steps
+// would hardly depend on the adapter.
+func setAdapter(e *fsdp.Engine) error {
+	if e.Plan.Adapter == nil {
+		return nil
+	}
+	rng := rand.New(rand.NewPCG(2, 5))
+	for _, tensor := range e.Plan.Adapter.Tensors(e.Plan.Model.Hidden) {
+		values := make([]float32, tensor.Len())
+		for i := range values {
+			values[i] = float32(0.05 * rng.NormFloat64())
+		}
+		first, n := e.Owned(tensor.Name)
+		if err := e.WriteOwned(tensor.Name, first, values[first:][:n]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
 
-// step runs a training step of one micro-batch.
-func (t *trainee) step() (stepped, error) {
+// layOutBatch makes each sequence two documents or, with shared prefixes, a prefix without targets
+// and the examples that share it.
+func (t *trainee) layOutBatch() {
+	p := t.engine.Plan
+	n, third := p.Seqs*p.SeqLen, p.SeqLen/3
+	b := fsdp.Batch{IDs: make([]int32, n), Targets: make([]int32, n), Start: make([]int32, n), Pos: make([]int32, n)}
+	end := opcheck.SharedPrefix(p.SeqLen, third, third)
+	for i := range n {
+		at := i % p.SeqLen
+		b.Targets[i], b.Pos[i] = -1, int32(at)
+		switch {
+		case at < third:
+		case p.SharePrefixes:
+			b.Pos[i] = int32(third + at%third)
+		default:
+			b.Start[i], b.Pos[i] = int32(third), int32(at-third)
+		}
+		if p.SharePrefixes {
+			b.End = append(b.End, int32(end(at)))
+		}
+		if at > 0 && b.Pos[i] == b.Pos[i-1]+1 && (!p.SharePrefixes || at > third) {
+			t.trained = append(t.trained, i-1)
+		}
+	}
+	t.batch = b
+}
+
+// nextBatch draws a micro-batch for all ranks and returns this rank's part.
+func (t *trainee) nextBatch(int, int) fsdp.Batch {
 	p := t.engine.Plan
 	tokens := make([]int32, p.Mesh.Size()*len(t.batch.IDs))
 	for i := range tokens {
@@ -54,20 +96,28 @@ func (t *trainee) step() (stepped, error) {
 		tokens[i] = int32(u * u * u * float64(p.Model.Vocab))
 	}
 	copy(t.batch.IDs, tokens[p.Rank*len(t.batch.IDs):])
-	for i := range t.batch.IDs {
-		t.batch.Targets[i] = -1
-		if t.batch.Pos[i] > 0 {
-			t.batch.Targets[i-1] = t.batch.IDs[i]
-		}
+	for _, row := range t.trained {
+		t.batch.Targets[row] = t.batch.IDs[row+1]
 	}
-	valid := 0
-	for _, target := range t.batch.Targets {
-		if target >= 0 {
-			valid++
-		}
-	}
-	s := optstep.Stepper{Engine: t.engine, MicroBatches: 1, Clip: 1, Batch: func(int, int) fsdp.Batch { return t.batch }}
-	all, err := s.Run(t.steps, valid*p.Mesh.Size(), 1e-3, false) // all ranks have as many targets
+	return t.batch
+}
+
+// stepped is a step's mean loss and gradient norm.
+type stepped struct{ loss, norm float64 }
+
+// step runs one optimizer step.
+func (t *trainee) step() (stepped, error) {
+	p := t.engine.Plan
+	s := optstep.Stepper{Engine: t.engine, MicroBatches: p.MicroBatches, Clip: 1, Batch: t.nextBatch}
+	all, err := s.Run(t.steps, len(t.trained)*p.MicroBatches*p.Mesh.Size(), 1e-3, false)
 	t.steps++
 	return stepped{all.Loss, math.Sqrt(all.SquaredNorm)}, err
+}
+
+// tokenLosses returns the losses of this rank's targets in the last micro-batch.
+func (t *trainee) tokenLosses() (losses []float64) {
+	for _, row := range t.trained {
+		losses = append(losses, float64(t.engine.Losses()[row]))
+	}
+	return losses
 }

@@ -1,0 +1,203 @@
+package gpucheck
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/collective"
+	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/adapter"
+	"github.com/gofsdp/gofsdp/internal/text"
+	"github.com/gofsdp/gofsdp/model"
+)
+
+// engineCase is a configuration that is trained on checkMesh and on the CPU.
+type engineCase struct {
+	strategy      fsdp.Strategy
+	basicOverlap  bool
+	reduce        device.DType
+	microBatches  int
+	recompute     fsdp.Recompute
+	offload       fsdp.Offload
+	sharePrefixes bool
+	lora, nf4     bool
+}
+
+// engineCases start with the settings of the published job. docs/gpus.md lists them.
+var engineCases = []engineCase{
+	{strategy: fsdp.ShardGradOp, reduce: device.BF16, microBatches: 1},
+	{strategy: fsdp.NoShard, reduce: device.F32, microBatches: 2},
+	{strategy: fsdp.ShardOptimizer, basicOverlap: true, reduce: device.F32, microBatches: 1, offload: fsdp.OffloadOptimizer},
+	{strategy: fsdp.FullShard, reduce: device.BF16, microBatches: 2, recompute: fsdp.RecomputeBlock, offload: fsdp.OffloadAll},
+	{strategy: fsdp.HybridShard, basicOverlap: true, reduce: device.F32, microBatches: 2, recompute: fsdp.RecomputeSelective, offload: fsdp.OffloadParameters},
+	{strategy: fsdp.HybridFullShard, reduce: device.BF16, microBatches: 1, sharePrefixes: true},
+	{strategy: fsdp.NoShard, reduce: device.BF16, microBatches: 2, sharePrefixes: true, lora: true},
+	{strategy: fsdp.FullShard, reduce: device.F32, microBatches: 1, recompute: fsdp.RecomputeBlock, lora: true, nf4: true},
+}
+
+// caseSteps is the number of steps of a case. The second uses the updated weights, and by the
+// third the launches are CUDA graphs.
+const caseSteps = 3
+
+// tokenTolerance limits the RMS difference of the per-token losses, relative to their standard
+// deviation. A wrong mask or position barely moves the mean loss of an untrained model, but changes
+// single losses by a good part of their spread. Rounding to bf16 changes them by 1 to 2 %.
+const tokenTolerance = 0.08
+
+func (e engineCase) String() string {
+	overlap := "full overlap"
+	if e.basicOverlap {
+		overlap = "basic overlap"
+	}
+	words := []string{string(e.strategy), overlap, e.reduce.String() + " reduction"}
+	add := func(applies bool, word string) {
+		if applies {
+			words = append(words, word)
+		}
+	}
+	add(e.microBatches > 1, fmt.Sprint(e.microBatches, " micro-batches"))
+	add(e.recompute != "", "recompute "+string(e.recompute))
+	add(e.offload != "", "offload "+string(e.offload))
+	add(e.sharePrefixes, "shared prefixes")
+	add(e.lora, "LoRA")
+	add(e.nf4, "NF4")
+	return strings.Join(words, ", ")
+}
+
+// reference returns the options of one rank that computes all of the mesh's sequences.
+func (e engineCase) reference(s Shape, m model.Config) fsdp.Options {
+	o := s.options(m, checkMesh.Size())
+	o.MicroBatches, o.SharePrefixes = e.microBatches, e.sharePrefixes
+	if e.lora {
+		o.Adapter = adapter.NewSpec(m, 8, 16, nil)
+		o.Adapter.NF4 = e.nf4
+	}
+	return o
+}
+
+// sharded returns the options of a rank of the mesh, which has one sequence per micro-batch.
+func (e engineCase) sharded(s Shape, m model.Config, rank int) fsdp.Options {
+	o := e.reference(s, m)
+	o.Seqs, o.Mesh, o.Rank, o.Strategy, o.Prefetch = 1, checkMesh, rank, e.strategy, 1
+	o.Overlap, o.ReduceType, o.Recompute, o.Offload = !e.basicOverlap, e.reduce, e.recompute, e.offload
+	return o
+}
+
+// caseRun is one rank's results of a case.
+type caseRun struct {
+	steps  []stepped
+	tokens [][]float64 // by step; see trainee.tokenLosses
+}
+
+// strategies trains every engine case on four GPUs, and compares it with the CPU.
+func strategies(ctx context.Context, c *check) error {
+	ranks := checkMesh.Size()
+	if n, _ := c.several(); n < ranks {
+		return lacks("needs %d GPUs; this machine has %s available", ranks, text.Count(n, "GPU"))
+	}
+	library, err := c.NCCL()
+	if err != nil {
+		return err
+	}
+	src, err := model.Resolve(c.Engine.Model)
+	if err != nil {
+		return err
+	}
+	results, barriers := make([][]caseRun, len(engineCases)), make([][2]*meeting, len(engineCases))
+	for i := range engineCases {
+		results[i], barriers[i] = make([]caseRun, ranks), [2]*meeting{newMeeting(ranks), newMeeting(ranks)}
+	}
+	err = c.ranks(ctx, library, ranks, checkMesh.Groups(), func(ctx context.Context, rank int, g *gpu, ends []collective.Comm) (err error) {
+		for i, e := range engineCases {
+			// Freeing memory can block the other GPUs of this process, so no rank may be in a collective then.
+			barrier := func(n int) error {
+				_, err := barriers[i][n].exchange(rank)(ctx, nil)
+				return err
+			}
+			results[i][rank], err = trainCase(ctx, e.sharded(c.Engine, src.Config, rank), g.Device, checkMesh.Comms(ends), func() error { return barrier(0) })
+			if err == nil {
+				err = barrier(1)
+			}
+			if err != nil {
+				return fmt.Errorf("%v: %w", e, err)
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return c.compareCases(ctx, src.Config, results)
+}
+
+// trainCase runs caseSteps steps. If they succeed, it calls beforeClose before it frees the engine.
+func trainCase(ctx context.Context, o fsdp.Options, d device.Device, comms fsdp.Comms, beforeClose func() error) (run caseRun, err error) {
+	plan, err := fsdp.NewPlan(o)
+	if err != nil {
+		return run, err
+	}
+	t, err := newTrainee(plan, d, comms)
+	if err != nil {
+		return run, err
+	}
+	defer func() { err = errors.Join(err, t.engine.Close()) }()
+	for range caseSteps {
+		s, err := t.step()
+		if err = errors.Join(err, ctx.Err()); err != nil {
+			return run, err
+		}
+		run.steps, run.tokens = append(run.steps, s), append(run.tokens, t.tokenLosses())
+	}
+	return run, beforeClose()
+}
+
+// compareCases trains each case on the CPU, and compares the GPUs' results, by case and rank.
+func (c *check) compareCases(ctx context.Context, m model.Config, results [][]caseRun) (err error) {
+	cpu, err := c.CPU()
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, cpu.Close()) }()
+	t := c.table(fmt.Sprintf("Training %s in bf16 on a %v mesh: largest difference from the CPU in %d steps", c.Engine.Model, checkMesh, caseSteps),
+		Column{"case", Text}, Column{"mean loss", Error}, Column{"gradient norm", Error}, Column{"per-token losses", Error})
+	t.Note = fmt.Sprintf("Relative tolerances: %g, %g and %g. The last is an RMS difference, relative to the standard deviation of the losses.", lossTolerance, normTolerance, tokenTolerance)
+	for i, e := range engineCases {
+		want, err := trainCase(ctx, e.reference(c.Engine, m), cpu, fsdp.Comms{}, func() error { return nil })
+		if err != nil {
+			return fmt.Errorf("%v, on the CPU: %w", e, err)
+		}
+		var loss, norm, tokens float64
+		for step, s := range results[i][0].steps {
+			var losses []float64
+			for rank, run := range results[i] {
+				if losses = append(losses, run.tokens[step]...); run.steps[step] != s {
+					c.fail("%v: step %d: rank %d reports loss and gradient norm %v, but rank 0 reports %v", e, step+1, rank, run.steps[step], s)
+				}
+			}
+			loss, norm = max(loss, relative(s.loss, want.steps[step].loss)), max(norm, relative(s.norm, want.steps[step].norm))
+			tokens = max(tokens, scatter(losses, want.tokens[step]))
+		}
+		t.add(e.String(), loss, norm, tokens)
+		if !(loss <= lossTolerance && norm <= normTolerance && tokens <= tokenTolerance) {
+			c.fail("%v: the mean loss differs from the CPU's by %.2g, the gradient norm by %.2g and the per-token losses by %.2g", e, loss, norm, tokens)
+		}
+	}
+	return nil
+}
+
+// scatter returns the RMS difference of got and want, divided by the standard deviation of want.
+func scatter(got, want []float64) float64 {
+	var mean, difference, spread float64
+	for _, w := range want {
+		mean += w / float64(len(want))
+	}
+	for i, w := range want {
+		difference += (got[i] - w) * (got[i] - w)
+		spread += (w - mean) * (w - mean)
+	}
+	return math.Sqrt(difference / spread)
+}

@@ -1,0 +1,62 @@
+//go:build sim && cgo && linux
+
+package gpucheck_test
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/gpucheck"
+)
+
+// runEngineCases uses one layer to save time, and a vocabulary that is large enough for the lookup
+// on shards of the tied embedding, as in a real check.
+func runEngineCases(t *testing.T, changes ...func(*gpucheck.Machine)) gpucheck.Outcome {
+	t.Helper()
+	o := runOn(t, 4, "engine-2x2", func(m *gpucheck.Machine) {
+		smaller := strings.NewReplacer(`"vocab_size": 96`, `"vocab_size": 768`, `"hidden_size": 128`, `"hidden_size": 64, "head_dim": 64`,
+			`"num_hidden_layers": 2`, `"num_hidden_layers": 1`, `"intermediate_size": 192`, `"intermediate_size": 64`).Replace(config)
+		if err := os.WriteFile(filepath.Join(os.Getenv(modelVariable), "config.json"), []byte(smaller), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		for _, change := range changes {
+			change(m)
+		}
+	})
+	if len(o.Tables) != 1 || len(o.Tables[0].Rows) == 0 {
+		t.Fatalf("%s without a table: %s", o.State, o.Reason)
+	}
+	for _, row := range o.Tables[0].Rows {
+		t.Log(row...)
+	}
+	return o
+}
+
+func TestEngineCasesMatchCPU(t *testing.T) {
+	if o := runEngineCases(t); o.State != gpucheck.OK {
+		t.Errorf("%s: %s", o.State, o.Reason)
+	}
+}
+
+func TestEngineCasesDetectFaultsInTheirFeatures(t *testing.T) {
+	ignoreTree := tampered(func(o *device.Attention) device.Op {
+		if o.End.Absent() {
+			return nil
+		}
+		plain := *o
+		plain.End = device.Tensor{}
+		return &plain
+	})
+	wrongScale := tampered(func(o *device.DequantizeNF4) device.Op { return &device.Scale{X: o.Dst, N: o.N, Factor: 1.25} })
+	o := runEngineCases(t, ignoreTree, wrongScale)
+	for _, row := range o.Tables[0].Rows {
+		name := row[0].(string)
+		faulty := strings.Contains(name, "shared prefixes") || strings.Contains(name, "NF4")
+		if strings.Contains(o.Reason, name+": ") != faulty {
+			t.Errorf("%s: want failure %v; the reason is:\n%s", name, faulty, o.Reason)
+		}
+	}
+}
