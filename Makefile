@@ -90,6 +90,9 @@ bench-peers: .venv/peers/ready ## Install and check the PyTorch and Ray baseline
 # ---- fine-tuning
 
 DATA ?= .cache/banking77
+# TRL, PEFT and their dependencies, which are imported beside .venv/model.
+TRL_VENVS := .venv/chat .venv/lora .venv/dpo
+TRL = $$(printf '%s\n' $(TRL_VENVS:%=$(CURDIR)/%/lib/*/site-packages) | paste -sd: -)
 BANKING77_URL := https://raw.githubusercontent.com/PolyAI-LDN/task-specific-datasets/57ec275d8078af65b7731c2a98be812d844a6d6b/banking_data
 finetune-on = bin/gofsdp train examples/banking77.yaml --set data.path=$(1)/train.csv --set train.task.path=$(1)/test.csv
 
@@ -103,8 +106,8 @@ finetune-short: build ## Fine-tune SmolLM2 on 36 bundled rows and require 75% te
 		--set train.task.batch=6 --set train.task.min_accuracy=0.75 --set train.export=bf16 $(ARGS)
 
 .PHONY: finetune-compare
-finetune-compare: build .venv/model/ready .venv/lora/ready $(DATA)/train.csv $(DATA)/test.csv ## Compare accuracy and training time with PyTorch on the same BANKING77 rows (network, Python)
-	PYTHONPATH=$(PEFT) .venv/model/bin/python bench/finetune/compare.py $(DATA) $(ARGS)
+finetune-compare: build .venv/model/ready $(TRL_VENVS:%=%/ready) $(DATA)/train.csv $(DATA)/test.csv ## Compare accuracy and training time with PyTorch on the same BANKING77 rows (network, Python)
+	PYTHONPATH=$(TRL) .venv/model/bin/python bench/finetune/compare.py $(DATA) $(ARGS)
 
 .cache/banking77/%.csv:
 	curl -fsSL --retry 3 --create-dirs -o $@.part $(BANKING77_URL)/$(@F)
@@ -255,6 +258,7 @@ test-huggingface: need-go need-cc .venv/model/ready ## Test model import and exp
 		$(GO_TEST) -count=1 -run 'Transformers|HuggingFaceHub' ./checkpoint ./model ./train ./internal/remote/fetch
 
 .venv/chat/ready .venv/lora/ready: PIP_INSTALL := --no-deps
+.venv/dpo/ready: PIP_INSTALL := --no-deps --no-compile
 
 .PHONY: test-chat
 test-chat: need-go .venv/model/ready .venv/chat/ready ## Compare templates with Jinja2, and real models' with transformers (network, Python, 6 GB)
@@ -266,6 +270,10 @@ PEFT = $$(echo $(CURDIR)/.venv/lora/lib/*/site-packages)
 .PHONY: test-peft
 test-peft: need-go need-cc .venv/model/ready .venv/lora/ready .cache/smollm2/ready .cache/smollm2-base/ready ## Compare LoRA and NF4 with PEFT and bitsandbytes (network, Python, 6 GB)
 	GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python GOFSDP_PEFT=$(PEFT) GOFSDP_MODELS=$(CURDIR)/.cache $(GO_TEST) -count=1 -run PEFT ./train
+
+.PHONY: test-trl
+test-trl: need-go need-cc .venv/model/ready $(TRL_VENVS:%=%/ready) .cache/smollm2/ready ## Compare DPO with TRL (network, Python, 6 GB)
+	GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python GOFSDP_TRL=$(TRL) GOFSDP_MODELS=$(CURDIR)/.cache $(GO_TEST) -count=1 -run 'MatchesTRL|StopsAfterDPO' ./train $(ARGS)
 
 .PHONY: bench-data
 bench-data: build .venv/model/ready ## Measure data preparation, and transformers on chats (network, Python, 6 GB)

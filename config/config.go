@@ -67,6 +67,12 @@ func (c Config) Check() []error {
 	if strings.Contains(c.Data.CacheDir, "://") {
 		errs = append(errs, fmt.Errorf("data.cache_dir: is a URI; name a local directory"))
 	}
+	// The data section reports its own errors. These arise from the objective.
+	if d, err := c.Train.DataSettings(c.Data); err != nil {
+		errs = append(errs, err)
+	} else if len(c.Data.Check()) == 0 {
+		errs = append(errs, d.Check()...)
+	}
 	return errs
 }
 

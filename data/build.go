@@ -107,13 +107,13 @@ func (b *builder) write(ctx context.Context, f *os.File) error {
 	}
 	tokensSum, indexSum := crc32.New(castagnoli), crc32.New(castagnoli)
 	tokens, index := io.MultiWriter(f, tokensSum), bufio.NewWriterSize(io.MultiWriter(spill, indexSum), 64<<10)
-	h := header{examples: b.corpus.examples, width: uint32(b.width), key: b.key, endOfText: uint32(b.endOfText), maxID: uint32(b.endOfText)}
+	h := header{examples: b.corpus.examples, pairs: b.corpus.settings.Rows == preferenceRows, width: uint32(b.width), key: b.key, endOfText: uint32(b.endOfText), maxID: uint32(b.endOfText)}
 	meter := newMeter("tokenized", b.corpus.stats.TextBytes, b.corpus.log)
 	var doc entry // sum of the current document's pieces
 	var rejected error
 	err = b.encodeAll(ctx, func(x *batch) error {
 		for i, e := range x.entries {
-			if doc = (entry{doc.tokens + e.tokens, doc.bytes + e.bytes, cmp.Or(doc.first, e.first)}); x.docs[i].more {
+			if doc = (entry{doc.tokens + e.tokens, doc.bytes + e.bytes, cmp.Or(doc.first, e.first), e.branch}); x.docs[i].more {
 				continue
 			}
 			if _, err := index.Write(doc.append(index.AvailableBuffer())); err != nil {

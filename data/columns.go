@@ -74,16 +74,20 @@ var (
 	// errMarkedWrong is returned for a row that is left out on purpose.
 	errMarkedWrong = errors.New("the answer is marked as wrong")
 	// errPreference is never a reason to skip a row, since a dataset has only such rows.
-	errPreference = errors.New("preference pairs (DPO) are not supported")
+	errPreference = errors.New("preference pairs need train.objective: dpo")
 )
 
 func preferenceError(chosen, rejected string) error {
-	return fmt.Errorf("columns %.40q and %.40q: %w; to fine-tune on the preferred answers, append %[1]q to the messages and remove both columns, "+
-		`or set data.template.prompt and data.template.completion, such as "{{ %[1]s }}"`, chosen, rejected, errPreference)
+	rename := ""
+	if chosen != "chosen" || rejected != "rejected" {
+		rename = ` and the column names "chosen" and "rejected"`
+	}
+	return fmt.Errorf("columns %.40q and %.40q: %w%s; to fine-tune on the preferred answers alone, append %[1]q to the messages and remove both columns, "+
+		`or set data.template.prompt and data.template.completion, such as "{{ %[1]s }}"`, chosen, rejected, errPreference, rename)
 }
 
 // findPreference returns an error if the columns are those of a preference pair,
-// unless the document's answer is the chosen one.
+// unless the document is that pair or its answer is the chosen one.
 func findPreference(columns chat.Columns, d *document) error {
 	var chosen, rejected *chat.Column
 	for i, c := range columns {
@@ -96,7 +100,7 @@ func findPreference(columns chat.Columns, d *document) error {
 			rejected = &columns[i]
 		}
 	}
-	if chosen == nil || rejected == nil {
+	if chosen == nil || rejected == nil || d != nil && d.rejected != nil {
 		return nil
 	}
 	if d != nil {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
 	"github.com/gofsdp/gofsdp/internal/dataformat/jinja"
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
@@ -173,6 +174,8 @@ func (p *pass) readFile(f *file) error {
 		return err
 	case format != FormatText:
 		return p.readRows(f, in, format)
+	case p.settings.Rows == preferenceRows:
+		return fmt.Errorf("%w, but %s is read as plain text; set data.format to its format, or train.objective to sft", chat.ErrNoPairs, f.path)
 	case p.settings.Template.isSet() || !isAuto(p.settings.Rows) && p.settings.Rows != "text":
 		return fmt.Errorf("%s is read as plain text, which has no columns; set data.format to its format", f.path)
 	}

@@ -150,8 +150,13 @@ func (d *Dataset) TargetBytes() (n int64) {
 
 // window returns the range of a document's tokens that is used. A long example
 // loses its end. If that would leave no target, it loses the start of its prompt
-// first, until the answer fits or has half of the sequence.
+// first, until the answer fits or has half of the sequence. Of a preference pair, the
+// range is the prompt and the chosen answer.
 func (d *Dataset) window(doc int32) (from, to int64) {
+	if d.file.pairs {
+		chosen := d.shapeOf(d.file.entry(doc)).leaves[0]
+		return 0, chosen.from + chosen.rows + 1
+	}
 	n, limit := d.file.length(doc), int64(d.length)
 	if !d.file.examples || n <= limit {
 		return 0, n

@@ -28,6 +28,10 @@ type document struct {
 	text   string // the plain text or the completion
 	chat   chat.Conversation
 
+	// A preference pair is its chosen example, with the other one in rejected.
+	rejected *document
+	implicit bool // prompt is the common prefix of the pair's two texts
+
 	usesVariables bool // chat.Variables change the text
 
 	continued, more bool // pieces precede, follow
@@ -48,6 +52,9 @@ func (d *document) texts(yield func(string) bool) {
 			return
 		}
 	}
+	if d.rejected != nil {
+		d.rejected.texts(yield)
+	}
 }
 
 func (d *document) size() (n int64) {
@@ -60,6 +67,9 @@ func (d *document) size() (n int64) {
 // hashRow sets hash and splitKey and returns the scratch buffer. Only the
 // contents count, so a dataset splits the same way in every file format.
 func (d *document) hashRow(b []byte) []byte {
+	if d.rejected != nil {
+		b = d.rejected.hashRow(b)
+	}
 	b = b[:0]
 	add := func(fields ...string) {
 		for _, s := range fields {
@@ -85,8 +95,16 @@ func (d *document) hashRow(b []byte) []byte {
 			}
 		}
 	}
+	if d.rejected != nil {
+		add("rejected", string(d.rejected.hash[:]), strconv.FormatBool(d.implicit))
+	}
 	d.hash = sha256.Sum256(b)
 	d.splitKey = binary.LittleEndian.Uint64(d.hash[:])
+	if d.rejected != nil { // the pairs of one prompt stay in one split
+		if t := d.lastTurn(); t.prompt != 0 {
+			d.splitKey = t.question().key(t.system)
+		}
+	}
 	return b
 }
 

@@ -35,8 +35,17 @@ func (b *builder) encodeBatch(x *batch) error {
 	x.ids, x.entries, x.rejected, x.omitted = x.ids[:0], x.entries[:0], nil, omittedParts{}
 	for i := range x.docs {
 		d := &x.docs[i]
-		ids, err := b.encode(x, d)
-		if errors.Is(err, chat.ErrNoSpans) {
+		var ids []int32
+		var first, branch int
+		var err error
+		if d.rejected != nil {
+			ids, first, branch, err = b.encodePair(x, d)
+		} else {
+			ids, err = b.encode(x, d)
+		}
+		if errors.Is(err, chat.ErrNoSpans) && d.rejected != nil {
+			return fmt.Errorf("data.chat_template: %w; set another template", err)
+		} else if errors.Is(err, chat.ErrNoSpans) {
 			return fmt.Errorf("data.loss: %w; set data.loss to all", err)
 		}
 		if err != nil {
@@ -58,7 +67,9 @@ func (b *builder) encodeBatch(x *batch) error {
 		for _, reply := range x.replies {
 			b.addEnding(&x.endings, ids[reply.Start:reply.End])
 		}
-		if d.kind != plainText {
+		if d.rejected != nil {
+			e.first, e.branch = int64(first), int64(branch)
+		} else if d.kind != plainText {
 			e.first = int64(1 + slices.IndexFunc(ids[1:], func(id int32) bool { return id&noLoss == 0 }))
 		} else if len(ids) > 0 {
 			if !d.more {

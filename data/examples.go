@@ -24,12 +24,12 @@ func newExampleSet(file *tokenFile, docs []int32, s Settings, encoder documentEn
 	d := &Dataset{file: file, docs: docs[:0], length: s.SequenceLength, seed: uint64(s.Seed), shuffle: shuffle}
 	longest := 0
 	for doc, e := range file.entries(docs) {
-		switch long := e.tokens > int64(d.length); {
+		switch long := file.positions(e) > int64(d.length); {
 		case e.tokens == 1 && s.BadRows == skipBadRows:
 			omitted.rejected++
 		case e.first == 0:
 			omitted.noTargets++
-		case long && s.LongRows == dropLongRows:
+		case long && (s.LongRows == dropLongRows || file.pairs && !d.answersDiffer(doc)):
 			omitted.tooLong++
 		default:
 			if long {
@@ -38,8 +38,8 @@ func newExampleSet(file *tokenFile, docs []int32, s Settings, encoder documentEn
 			d.docs, d.tokens, longest = append(d.docs, doc), d.tokens+int64(d.size(doc)), max(longest, d.size(doc))
 		}
 	}
-	if s.SharePrefixes {
-		d.packAsTrees(encoder.Special)
+	if s.SharePrefixes || file.pairs {
+		d.packAsTrees(s.SharePrefixes, encoder.Special)
 	} else {
 		d.packSeparately(longest)
 	}
@@ -63,11 +63,25 @@ func (d *Dataset) packSeparately(longest int) {
 const planEpoch = -1
 
 // size is an example's length after truncation.
-func (d *Dataset) size(doc int32) int { return int(min(d.file.length(doc), int64(d.length))) }
+func (d *Dataset) size(doc int32) int {
+	if d.file.pairs {
+		return int(d.shapeOf(d.file.entry(doc)).rows())
+	}
+	return int(min(d.file.length(doc), int64(d.length)))
+}
 
 // targets counts an example's targets after truncation.
 func (d *Dataset) targets(doc int32) (n int) {
+	if d.file.pairs {
+		l := d.shapeOf(d.file.entry(doc)).leaves[1]
+		n = d.countTargets(doc, l.from, l.from+l.rows+1)
+	}
 	from, to := d.window(doc)
+	return n + d.countTargets(doc, from, to)
+}
+
+// countTargets counts the targets among a document's tokens [from, to), of which the first is only an input.
+func (d *Dataset) countTargets(doc int32, from, to int64) (n int) {
 	for i := from + 1; i < to; i++ {
 		if d.file.token(doc, i)&noLoss == 0 {
 			n++

@@ -32,6 +32,9 @@ func (d *Data) Inspect(w io.Writer, documents int) error {
 }
 
 func (d *Dataset) noun() string {
+	if d.file.pairs {
+		return "pair"
+	}
 	if d.file.examples {
 		return "example"
 	}
@@ -45,7 +48,7 @@ func (d *Dataset) describe() string {
 	padding := max(0, 1-float64(d.tokens-d.saved)/float64(d.packs*d.length))
 	line := fmt.Sprintf("%s, %d tokens in %s of %d, %.1f%% padding",
 		text.Count(len(d.docs), d.noun()), d.tokens, text.Count(d.packs, "sequence"), d.length, 100*padding)
-	if d.SharesPrefixes() {
+	if d.SharesPrefixes() && (d.saved > 0 || !d.file.pairs) {
 		line += fmt.Sprintf("\n  shared prefixes save %.1f%%: %d tokens are computed, with %.1f examples per sequence",
 			100*float64(d.saved)/float64(d.tokens), d.tokens-d.saved, float64(len(d.docs))/float64(d.packs))
 	}
@@ -57,14 +60,23 @@ func (d *Dataset) writeMask(b *strings.Builder, doc int32) {
 	const edge = 48 // tokens shown at each end of a long run
 	length := d.file.length(doc)
 	first, end := d.window(doc)
+	trained, width := "trained", 7
+	var rejected leaf
+	if d.file.pairs {
+		trained, width, rejected = "chosen", 8, d.shapeOf(d.file.entry(doc)).leaves[1]
+	}
 	label := func(i int64) string {
 		switch {
+		case d.file.pairs && i == rejected.from:
+			return "" // the prompt's last token again
+		case i > rejected.from && i <= rejected.from+rejected.rows:
+			return map[bool]string{true: "rejected", false: "masked"}[d.file.token(doc, i)&noLoss == 0]
 		case i < first || i >= end:
 			return "cut off"
 		case i == first || d.file.token(doc, i)&noLoss != 0:
 			return "masked"
 		}
-		return "trained"
+		return trained
 	}
 	decode := func(from, to int64) (decoded []byte) {
 		for i := from; i < to; i++ {
@@ -78,7 +90,10 @@ func (d *Dataset) writeMask(b *strings.Builder, doc int32) {
 		for to < length && label(to) == run {
 			to++
 		}
-		fmt.Fprintf(b, "  %-7s %5d  ", run, to-from)
+		if run == "" {
+			continue
+		}
+		fmt.Fprintf(b, "  %-*s %5d  ", width, run, to-from)
 		if to-from > 2*edge {
 			fmt.Fprintf(b, "%q ... %q\n", decode(from, from+edge), decode(to-edge, to))
 		} else {

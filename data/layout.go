@@ -92,6 +92,11 @@ func newDecoder(s Settings, dir string) (*decoder, error) {
 		}
 		return x, nil
 	}
+	if s.Rows == preferenceRows {
+		x.columns = []string{"chosen", "rejected"}
+		x.layouts = []layout{{preferenceRows, x.columns, x.decodePreference}}
+		return x, nil
+	}
 	for _, l := range []layout{
 		{"text", []string{s.TextKey}, x.decodeText},
 		{"messages", []string{"messages"}, x.decodeChat},
@@ -116,7 +121,9 @@ func (x *decoder) detect(row rows.Row) ([]layout, error) {
 		}
 		expected = append(expected, strings.Join(l.columns, "+"))
 	}
-	if len(found) == 0 {
+	if len(found) == 0 && x.settings.Rows == preferenceRows {
+		return nil, fmt.Errorf("%w, but the row has %.40q; rename the columns, or set train.objective to sft", chat.ErrNoPairs, row.Keys())
+	} else if len(found) == 0 {
 		fix := `set data.template.prompt and data.template.completion to "{{ column }}"`
 		if x.layouts[0].name == "text" {
 			fix = "set data.text_key to the text column, or " + fix
@@ -222,13 +229,17 @@ func exchange(question, answer string) []chat.Message {
 
 var alpacaHeadings = map[string]string{chat.User: "### Instruction:\n", chat.Assistant: "### Response:\n"}
 
-// decodeAlpaca makes a chat or, for a model without a chat template, a prompt with headings.
 func (x *decoder) decodeAlpaca(d *document) error {
 	instruction, instructionErr := x.text(d, "instruction")
 	output, err := x.text(d, "output")
 	if err := cmp.Or(instructionErr, err); err != nil {
 		return err
 	}
+	return x.setInstruction(d, instruction, output)
+}
+
+// setInstruction makes a chat or, for a model without a chat template, a prompt with headings.
+func (x *decoder) setInstruction(d *document, instruction, output string) error {
 	c := &d.chat
 	if input := c.OptionalText(x.cells, "input", "context").String(); input != "" {
 		instruction += "\n\n" + input

@@ -50,7 +50,8 @@ func (s Settings) patternGroups() [][]string {
 	}
 	tables := []string{"*.jsonl", "*.ndjson", "*.csv", "*.tsv"}
 	groups := [][]string{textPatterns, slices.Concat(tables, compressed(tables...), compressed("*.json", "*.txt"), []string{"*.parquet", "*.arrow", "*.feather"}), {"*.json"}}
-	if s.Template.isSet() || !isAuto(s.Rows) {
+	// The objective sets preferenceRows in place of auto, which must not select other files.
+	if s.Template.isSet() || !isAuto(s.Rows) && s.Rows != preferenceRows {
 		return groups[1:]
 	}
 	return groups

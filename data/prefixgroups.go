@@ -46,8 +46,9 @@ type groupFinder struct {
 	lastRead, mapped int64 // a byte offset in the token file; bytes mapped since the last release
 }
 
-// findGroups groups the examples of d. special identifies the tokens that end messages.
-func findGroups(d *Dataset, special func(id int32) bool) grouping {
+// findGroups groups the examples of d or, unless share is set, leaves all in the root.
+// special identifies the tokens that end messages.
+func findGroups(d *Dataset, share bool, special func(id int32) bool) grouping {
 	n := len(d.docs)
 	f := groupFinder{
 		grouping: grouping{groups: []prefixGroup{{parent: -1}}, group: make([]int32, n), rows: make([]int32, 0, n)},
@@ -61,7 +62,7 @@ func findGroups(d *Dataset, special func(id int32) bool) grouping {
 		}
 		f.rows, f.shareable = append(f.rows, int32(to-from)), append(f.shareable, int32(e.first-1-from))
 	}
-	if len(keys) > 1 {
+	if share && len(keys) > 1 {
 		f.split(keys, f.commonPrefix(keys, 0), 0, len(keys))
 	}
 	return f.grouping

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/text"
 )
 
@@ -126,8 +127,8 @@ func Open(ctx context.Context, s Settings, o Options) (*Data, error) {
 }
 
 // PrepareHeldOut prepares all of s.Path as one held-out set, for evaluation.
-// Train is nil; s.Holdout, s.Validation and s.Tokenizer are ignored. The caller
-// closes the result.
+// Train is nil; s.Holdout, s.Validation and s.Tokenizer are ignored. Preference
+// pairs are detected too. The caller closes the result.
 func PrepareHeldOut(ctx context.Context, s Settings, t *tokenizer.Tokenizer, log func(format string, args ...any)) (*Data, error) {
 	c, err := newCache(s.CacheDir, log)
 	if err != nil {
@@ -135,6 +136,12 @@ func PrepareHeldOut(ctx context.Context, s Settings, t *tokenizer.Tokenizer, log
 	}
 	s.Holdout, s.Validation, s.Tokenizer = holdOutAll, nil, TokenizerModel
 	d, err := c.openFiles(ctx, s, t, TaskRows{})
+	if errors.Is(err, errPreference) && isAuto(s.Rows) && s.Loss != lossOnAll {
+		s.Rows = preferenceRows
+		if pairs, pairsErr := c.openFiles(ctx, s, t, TaskRows{}); !errors.Is(pairsErr, chat.ErrNoPairs) {
+			d, err = pairs, pairsErr
+		}
+	}
 	if err == nil {
 		d.Train = nil
 	}
@@ -259,13 +266,17 @@ func (d *Data) report(o omissions, log func(string, ...any)) {
 	d.Stats.Skipped += o.rejected
 	warn := func(verb string, n int, reason string) {
 		if n > 0 {
-			log("warning: %s %d of %s: %s", verb, n, text.Count(d.Stats.Documents, "example"), reason)
+			log("warning: %s %d of %s: %s", verb, n, text.Count(d.Stats.Documents, d.HeldOut.noun()), reason)
 		}
 	}
 	long := fmt.Sprintf(text.TooLong+" (%d)", d.Train.length)
 	warn("truncated", o.truncated, long)
 	warn("dropped", o.tooLong, long)
-	warn("dropped", o.noTargets, "no assistant message or completion")
+	if d.file.pairs {
+		warn("dropped", o.noTargets, "an answer is empty, or both are identical")
+	} else {
+		warn("dropped", o.noTargets, "no assistant message or completion")
+	}
 	warn("skipped", o.rejected, "empty or rejected by the chat template")
 }
 
@@ -283,6 +294,8 @@ func (d *Data) checkTargets(docs *corpus, o omissions) error {
 			longest = max(longest, d.file.length(doc))
 		}
 		return fmt.Errorf("data.sequence_length: too few examples fit in %d tokens; raise it (the longest has %d)", d.Train.length, longest)
+	case (noTraining || evalOnly) && d.file.pairs:
+		return errors.New("data.path: no preference pair has two different answers that are not empty")
 	case (noTraining || evalOnly) && d.file.examples:
 		return errors.New("data.path: there is no text to predict: no row has a usable assistant message or completion")
 	case noTraining || evalOnly:

@@ -18,6 +18,8 @@ func (l layout) optionalColumns() []string {
 	switch l.name {
 	case "messages", "sharegpt", "prompt_completion":
 		return chat.OptionalColumns
+	case preferenceRows:
+		return slices.Concat(promptColumns, layout{name: "alpaca"}.optionalColumns())
 	case "alpaca":
 		return append([]string{"input", "context", "history"}, chat.OptionalColumns...)
 	}
@@ -63,7 +65,7 @@ func (x *decoder) selectColumns(columns []string) (use, peek []string) {
 // chooseLayout decides from a file's first row how its rows are read.
 func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*document) error, error) {
 	found, err := p.detect(row)
-	if err != nil || found[0].name == "text" && roleOf(p.settings.TextKey) != chosenColumn {
+	if p.settings.Rows != preferenceRows && (err != nil || found[0].name == "text" && roleOf(p.settings.TextKey) != chosenColumn) {
 		if preference := findPreference(chat.AppendColumns(nil, row), nil); preference != nil {
 			err = preference
 		}
@@ -90,7 +92,8 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 	audit.read = func(column string) bool {
 		// The text of the other optional columns is looked for in each example.
 		whole := isChat && containsFold([]string{"tools", "functions", "chat_template_kwargs"}, column) ||
-			best.name == "alpaca" && strings.EqualFold(column, "history") || audit.templated && p.reads(best, column)
+			best.name == "alpaca" && strings.EqualFold(column, "history") || audit.templated && p.reads(best, column) ||
+			best.name == preferenceRows && containsFold(promptColumns, column) && messageList(p.cells.Get(column)) != ""
 		// The columns of a second layout are named in the warning above.
 		return whole || slices.ContainsFunc(found, func(l layout) bool { return slices.Contains(l.columns, column) })
 	}

@@ -45,7 +45,7 @@ type Settings struct {
 	Path           []string `yaml:"path" help:"Training files, directories or globs, local or s3://, or Hub datasets as hf://datasets/OWNER/NAME[@REVISION][?config=NAME&split=NAME]. Of a dataset with splits, train is read. gosource is the source of Go's standard library; builtin:stories is generated sample text; random is random token ids, for checking infrastructure."`
 	Validation     []string `yaml:"validation" help:"Validation files, directories, globs or Hub datasets; of a dataset with splits, validation or else test. If set, holdout is ignored."`
 	Format         string   `yaml:"format" default:"auto" enum:"auto,text,jsonl,json,csv,tsv,parquet,arrow" help:"File format; auto detects it per file. With text each file is one document, otherwise each row is. gzip and zstd are always detected."`
-	Rows           string   `yaml:"rows" default:"auto" enum:"auto,text,messages,sharegpt,prompt_completion,alpaca" help:"Row layout; auto detects it from the columns of each file's first row."`
+	Rows           string   `yaml:"rows" default:"auto" enum:"auto,text,messages,sharegpt,prompt_completion,alpaca,preference" help:"Row layout; auto detects it from the columns of each file's first row, and means preference for train.objective: dpo."`
 	TextKey        string   `yaml:"text_key" default:"text" help:"Column that holds the text of plain-text rows."`
 	Template       Template `yaml:"template" help:"Jinja templates that build a document from any columns. They take precedence over rows."`
 	ChatTemplate   string   `yaml:"chat_template" help:"Chat template to train with and export: a Jinja file, or a model (directory or Hub name) whose template to use. Empty uses the model's own."`
@@ -105,6 +105,17 @@ func (s Settings) Check() []error {
 	}
 	_, templateErrs := s.Template.compile()
 	errs = append(errs, templateErrs...)
+	if s.Rows == preferenceRows {
+		if s.Template.isSet() {
+			bad("template", "cannot build preference pairs (train.objective: dpo); remove it, and name the columns prompt, chosen and rejected")
+		}
+		if s.Loss == lossOnAll {
+			bad("loss", "all does not apply to preference pairs (train.objective: dpo); remove the key")
+		}
+		if s.Random() {
+			bad("path", "random tokens are not preference pairs; name a dataset, or set train.objective to sft")
+		}
+	}
 	if s.Format == FormatJSONL && s.TextKey == "" {
 		bad("text_key", "is empty; name the column that holds the text")
 	}

@@ -25,13 +25,15 @@ import (
 //	index    three uint64 per document, see entry
 //
 // Format 1 holds plain text. Format 2 holds examples: tokens are 4 bytes wide
-// and carry the noLoss flag, and a chat ends as its template ends it.
+// and carry the noLoss flag, and a chat ends as its template ends it. Format 3 is
+// format 2 for preference pairs; see pairs.go.
 //
 // The file is named by its key and verified in full when it is opened.
 const (
 	tokenMagic    = "GOFSDPTK"
 	textFormat    = 1
 	exampleFormat = 2
+	pairFormat    = 3
 	headerSize    = 128
 	indexEntry    = 24
 )
@@ -44,18 +46,20 @@ type entry struct {
 	tokens int64 // including end-of-text
 	bytes  int64 // decoded; for plain text without the final end-of-text
 	first  int64 // plain text: bytes of the first token; example: position of the first target, 0 if none
+	branch int64 // preference pair: where the chosen answer ends; stored in the high half of first
 }
 
 func (e entry) append(b []byte) []byte {
 	le := binary.LittleEndian
-	return le.AppendUint64(le.AppendUint64(le.AppendUint64(b, uint64(e.tokens)), uint64(e.bytes)), uint64(e.first))
+	return le.AppendUint64(le.AppendUint64(le.AppendUint64(b, uint64(e.tokens)), uint64(e.bytes)), uint64(e.first|e.branch<<32))
 }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // header is the first part of a token file.
 type header struct {
-	examples  bool     // format 2
+	examples  bool     // format 2 or 3
+	pairs     bool     // format 3
 	width     uint32   // bytes of a token: 2 or 4
 	documents uint64   // entries of the index
 	tokens    uint64   // of all documents, end-of-texts included
@@ -78,7 +82,9 @@ func (h header) append(b []byte) []byte {
 	le := binary.LittleEndian
 	b = append(b, tokenMagic...)
 	format := uint32(textFormat)
-	if h.examples {
+	if h.pairs {
+		format = pairFormat
+	} else if h.examples {
 		format = exampleFormat
 	}
 	b = le.AppendUint32(b, format)
@@ -101,14 +107,15 @@ func readHeader(b []byte, size int64) (header, error) {
 	if len(b) < headerSize || string(b[:8]) != tokenMagic {
 		return header{}, fmt.Errorf("%w: it does not begin with a header", errDamaged)
 	}
-	if format := le.Uint32(b[8:]); format > exampleFormat {
-		return header{}, fmt.Errorf("%w: format %d, this program reads up to format %d", errNewer, format, exampleFormat)
+	if format := le.Uint32(b[8:]); format > pairFormat {
+		return header{}, fmt.Errorf("%w: format %d, this program reads up to format %d", errNewer, format, pairFormat)
 	}
 	if got, want := crc32.Checksum(b[:headerSize-4], castagnoli), le.Uint32(b[headerSize-4:]); got != want {
 		return header{}, fmt.Errorf("%w: the header's checksum is %08x, expected %08x", errDamaged, got, want)
 	}
 	h := header{
-		examples:  le.Uint32(b[8:]) == exampleFormat,
+		examples:  le.Uint32(b[8:]) >= exampleFormat,
+		pairs:     le.Uint32(b[8:]) == pairFormat,
 		width:     le.Uint32(b[12:]),
 		documents: le.Uint64(b[16:]),
 		tokens:    le.Uint64(b[24:]),
@@ -230,7 +237,16 @@ func (t *tokenFile) release() {
 
 func (t *tokenFile) entry(doc int32) entry {
 	le, e := binary.LittleEndian, t.index[int(doc)*indexEntry:]
-	return entry{int64(le.Uint64(e)), int64(le.Uint64(e[8:])), int64(le.Uint64(e[16:]))}
+	return entry{int64(le.Uint64(e)), int64(le.Uint64(e[8:])), int64(le.Uint32(e[16:])), int64(le.Uint32(e[20:]))}
+}
+
+// positions is what an example needs of a sequence. The last token of each answer of a
+// preference pair is only a target.
+func (t *tokenFile) positions(e entry) int64 {
+	if t.pairs {
+		return e.tokens - 2
+	}
+	return e.tokens
 }
 
 // entries iterates over ascending docs, releasing the pages that it has passed.

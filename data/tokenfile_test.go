@@ -132,9 +132,9 @@ func TestOpeningATokenFileNamesWhatIsWrong(t *testing.T) {
 
 func TestANewerFormatIsRefusedByName(t *testing.T) {
 	b := header{width: 2, key: [32]byte{}}.append(nil)
-	binary.LittleEndian.PutUint32(b[8:], 3)
+	binary.LittleEndian.PutUint32(b[8:], 4)
 	_, err := readHeader(b, headerSize)
-	wantError(t, err, "newer format: format 3, this program reads up to format 2")
+	wantError(t, err, "newer format: format 4, this program reads up to format 3")
 }
 
 func FuzzTokenFile(f *testing.F) {

@@ -12,8 +12,9 @@ type treePacker struct {
 }
 
 // packAsTrees gives d a treePacker.
-func (d *Dataset) packAsTrees(special func(id int32) bool) {
-	g := findGroups(d, special)
+// Unless share is set, each example is a tree of its own.
+func (d *Dataset) packAsTrees(share bool, special func(id int32) bool) {
+	g := findGroups(d, share, special)
 	plan := planTrees(d, g)
 	var ungrouped int64
 	for _, rows := range g.rows {
@@ -41,8 +42,11 @@ func (d *Dataset) SharesPrefixes() bool {
 func (d *Dataset) SavedTokens() int64 { return d.saved }
 
 // neededRows returns the tokens of an example that its loss depends on as inputs. The
-// token at to is its last target.
+// token at to is its last target. For a preference pair, to is its number of positions.
 func (d *Dataset) neededRows(doc int32) (from, to int64) {
+	if d.file.pairs {
+		return 0, int64(d.size(doc))
+	}
 	from, to = d.window(doc)
 	for to--; d.file.token(doc, to)&noLoss != 0; {
 		to--
@@ -74,18 +78,27 @@ func (p *treePacker) read(e *epoch, pack int, dst Pack) (filled int) {
 		if shared == 0 {
 			root = int32(filled)
 		}
-		from, to := p.neededRows(doc)
-		from += int64(shared)
-		n := int(to - from)
-		p.file.copy(dst.IDs[filled:filled+n], doc, from)
-		p.file.copy(dst.Targets[filled:filled+n], doc, from+1)
-		for i := range n {
-			dst.Start[filled+i], dst.Pos[filled+i] = root, shared+int32(i)
+		if p.file.pairs {
+			filled = p.readPair(doc, shared, root, dst, filled)
+		} else {
+			from, to := p.neededRows(doc)
+			filled = p.readRows(doc, from+int64(shared), to, shared, root, dst, filled)
 		}
-		filled += n
 	}
 	dst.applyMask(filled)
 	return filled
+}
+
+// readRows writes the inputs [from, to) of a document at dst's position at, as a path that
+// starts at a depth in the tree of root. It returns the next free position.
+func (d *Dataset) readRows(doc int32, from, to int64, depth, root int32, dst Pack, at int) int {
+	n := int(to - from)
+	d.file.copy(dst.IDs[at:at+n], doc, from)
+	d.file.copy(dst.Targets[at:at+n], doc, from+1)
+	for i := range n {
+		dst.Start[at+i], dst.Pos[at+i] = root, depth+int32(i)
+	}
+	return at + n
 }
 
 // setEnds derives End from Pos for the first n positions: a subtree ends at the next

@@ -74,6 +74,11 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 		d.writes = []span{p.span(p.loss)}
 		upload(p.letterOf(p.in.IDs))
 		download(p.loss)
+		if w := p.rowWeights; p.RowWeights {
+			d.writes = append(d.writes, p.span(w.losses))
+			download(w.losses)
+			upload(w.weights)
+		}
 		if prog == &p.Micro[0] {
 			d.writes = append(d.writes, p.staleWeights()...)
 		}

@@ -42,6 +42,9 @@ func (p *Plan) batchBuffers() {
 		*places[i] = t
 	}
 	p.loss = p.exchange("losses", Outputs, field{name: "losses", typ: device.F32, n: rows})[0]
+	if p.Train && p.RowWeights {
+		p.addRowWeightBuffers(rows)
+	}
 }
 
 // feed writes a batch to the pinned staging buffer and selects its row-count bucket.
@@ -83,11 +86,16 @@ func (e *Engine) runBatch(prog *Program) error {
 	if err := e.run(prog); err != nil {
 		return err
 	}
+	e.readLosses(e.Plan.loss)
+	return nil
+}
+
+// readLosses copies the downloaded losses of t to e.losses, in the batch's row order.
+func (e *Engine) readLosses(t device.Tensor) {
 	p := e.Plan
 	clear(e.losses)
-	losses := e.mail(p.loss).F32()
+	losses := e.mail(t).F32()
 	for i, row := range e.mail(p.in.Order).I32()[:p.bucketSize(e.bucket)] {
 		e.losses[row] = losses[i]
 	}
-	return nil
 }

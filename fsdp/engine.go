@@ -31,6 +31,9 @@ type Engine struct {
 	bucket int       // of the current batch's trained rows
 	losses []float32 // of the last batch, in its order
 
+	weights []float32 // by row, with Options.RowWeights
+	weigh   func(losses, weights []float32)
+
 	gen generationState
 }
 
@@ -58,6 +61,8 @@ type boundOp struct {
 	buckets []device.Op   // of a step on trained rows: replaces Op; nil entries are skipped
 	batched bool          // it is launched as part of a list
 	lists   [][]device.Op // set on a list's last operation: the list, or one per bucket
+
+	awaitsWeights bool // the host stages the row weights before it is launched
 }
 
 // in returns the operation to run in a bucket, or nil.
@@ -103,6 +108,7 @@ func (f *Flight) NewEngine(p *Plan, dev device.Device, comms Comms) (e *Engine, 
 		}
 	}()
 	e = made
+	e.weights = make([]float32, p.rowWeights.weights.Len)
 	for m, a := range p.Arenas {
 		if a.Bytes == 0 {
 			continue
@@ -171,7 +177,7 @@ func (e *Engine) bind(prog *Program) error {
 			}
 		}
 		for k, op := range ops {
-			o := boundOp{Op: op, step: i, queue: e.queues[s.Stream]}
+			o := boundOp{Op: op, step: i, queue: e.queues[s.Stream], awaitsWeights: s.Cut == weightsCut}
 			if s.rows.len() > 0 {
 				o.buckets = e.Plan.byBucket(op, s.rows)
 			}
@@ -258,6 +264,11 @@ func (e *Engine) run(p *Program) error {
 	e.pass(p)
 	for i := range b.ops {
 		o := &b.ops[i]
+		if o.awaitsWeights {
+			if err := e.stageRowWeights(o.queue); err != nil {
+				return fmt.Errorf("%s: %w", e.where(p, err), err)
+			}
+		}
 		for _, w := range o.waits {
 			o.queue.Wait(w)
 		}
@@ -395,6 +406,24 @@ func (e *Engine) Total(x float64) (float64, error) {
 	return a.Loss, err
 }
 
+// Sum replaces each element of x by its sum over the ranks. It is for short vectors: an
+// all-reduce carries about two elements per rank.
+func (e *Engine) Sum(x []float64) error {
+	if e.Plan.Mesh.Size() == 1 {
+		return nil
+	}
+	staged := e.mail(e.Plan.agreed).F64()
+	for len(x) > 0 {
+		clear(staged)
+		copy(staged, x)
+		if err := e.run(&e.Plan.Agree); err != nil {
+			return err
+		}
+		x = x[copy(x, staged):]
+	}
+	return nil
+}
+
 // agree all-reduces each rank's squared norm, each rank's loss and the stop requests.
 // Ranks fill only their own entries, so the sums are exact.
 func (e *Engine) agree(loss float64, stop bool, norm float64) (a Agreement, err error) {
@@ -455,6 +484,11 @@ func (e *Engine) Locate(b Batch, scale float32, first bool, stream device.Stream
 		o := &e.bound[prog].ops[i]
 		if o.in(e.bucket) == nil {
 			continue
+		}
+		if o.awaitsWeights {
+			if err := e.stageRowWeights(stream); err != nil {
+				return fmt.Errorf("%s: %w", prog.Name, err)
+			}
 		}
 		if o.parts > 0 {
 			e.flight.rings[replays].launch(prog, o, e.bucket)

@@ -32,7 +32,7 @@ func (b *program) batchLaunches(q device.Stream) {
 			continue
 		}
 		_, isCollective := b.plan.Steps[o.step].Op.(collective.Op)
-		if isCollective || len(o.waits) > 0 || len(run) > 0 && len(run[0].buckets) != len(o.buckets) {
+		if isCollective || o.awaitsWeights || len(o.waits) > 0 || len(run) > 0 && len(run[0].buckets) != len(o.buckets) {
 			flush()
 		}
 		if isCollective {

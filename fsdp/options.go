@@ -67,6 +67,9 @@ type Options struct {
 
 	// SharePrefixes lets a sequence be a forest of prefix trees; see Batch.End.
 	SharePrefixes bool
+	// RowWeights gives each row's loss its own weight; see Engine.SetRowWeights. It costs a
+	// second forward pass of the LM head.
+	RowWeights bool
 	// Adapter, if set, freezes the model and adds LoRA adapters. Strategy then says only
 	// whether the frozen weights are replicated or sharded. It must not be changed.
 	Adapter *lora.Spec

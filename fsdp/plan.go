@@ -122,6 +122,8 @@ type Plan struct {
 	base     spread // of their weights
 	adapters *lora.Operands
 
+	rowWeights rowWeightBuffers
+
 	letters []letter // by their places in the mailbox
 	mailed  int64    // bytes of the mailbox that they take
 	mailbox device.Buf

@@ -135,25 +135,36 @@ func (d *Decoder) HeadLoss(e Emitter, in Inputs, s Stream, loss device.Tensor, b
 	gathered := !in.Order.Absent()
 	defer onRows(e, gathered, 0, d.Rows())()
 	x, rstd, sum := d.norm(e, "head.norm", NormName, s, d.Rows())
-	var dx device.Tensor
-	if backward {
-		dx = e.Value("head.dx", d.Type, d.Rows()*d.Hidden)
+	chunks := func(loss, dx, weighted device.Tensor) {
+		for r := 0; r < d.Rows(); r += d.HeadRows {
+			rows := min(d.HeadRows, d.Rows()-r)
+			end := onRows(e, gathered, r, rows)
+			d.headChunk(e, in, x, weighted, loss, dx, r, rows)
+			end()
+		}
 	}
-	for r := 0; r < d.Rows(); r += d.HeadRows {
-		rows := min(d.HeadRows, d.Rows()-r)
-		end := onRows(e, gathered, r, rows)
-		d.headChunk(e, in, x, loss, dx, r, rows)
-		end()
-	}
+	forward := func(loss device.Tensor) { chunks(loss, device.Tensor{}, x) }
 	if !backward {
+		forward(loss)
 		return device.Tensor{}
 	}
+	// A row's weight belongs on its logits' gradient. Both GEMMs that read that are linear in
+	// each row, so it is applied to their much smaller operands x and dx instead.
+	scale := func(_ string, t device.Tensor) device.Tensor { return t }
+	if w, ok := e.(weightEmitter); ok {
+		if weighted := w.WeightRows(forward); weighted != nil {
+			scale = weighted
+		}
+	}
+	dx := e.Value("head.dx", d.Type, d.Rows()*d.Hidden)
+	chunks(loss, dx, scale("head.x.weighted", x))
+	dx = scale("head.dx.weighted", dx)
 	return d.normBackward(e, "head.norm", NormName, dx, device.Tensor{}, sum, rstd)
 }
 
 // headChunk emits the logits and losses of x's rows [first,first+rows), and their
-// backward pass if dx is present.
-func (d *Decoder) headChunk(e Emitter, in Inputs, x, loss, dx device.Tensor, first, rows int) {
+// backward pass if dx is present. The head's gradient is computed from weighted in place of x.
+func (d *Decoder) headChunk(e Emitter, in Inputs, x, weighted, loss, dx device.Tensor, first, rows int) {
 	chunk := func(t device.Tensor, width int) device.Tensor {
 		return t.Slice(int64(first*width), int64(rows*width))
 	}
@@ -169,11 +180,11 @@ func (d *Decoder) headChunk(e Emitter, in Inputs, x, loss, dx device.Tensor, fir
 	e.Emit("head.back", &device.MatMul{A: logits, B: e.Weight(d.HeadName()), C: chunk(dx, d.Hidden), M: rows, N: d.Hidden, K: d.Vocab})
 	switch a := adapters(e); {
 	case a == nil:
-		weightGradient(e, "head.back", d.HeadName(), logits, x, rows)
+		weightGradient(e, "head.back", d.HeadName(), logits, chunk(weighted, d.Hidden), rows)
 	case a.Head != "":
 		n := int(a.Columns.Len) / d.HeadRows * rows
 		columns := e.Value("head.dlogits.trained", d.Type, n)
 		e.Emit("head.back", &device.Embed{Table: logits, IDs: a.Columns.Slice(0, int64(n)), Out: columns, Rows: n, Dim: 1, Vocab: rows * d.Vocab})
-		weightGradient(e, "head.back", a.Head, columns, x, rows)
+		weightGradient(e, "head.back", a.Head, columns, chunk(weighted, d.Hidden), rows)
 	}
 }

@@ -13,6 +13,14 @@ type rowEmitter interface {
 	OnRows(first, n int) (end func())
 }
 
+// weightEmitter is an Emitter that can weight each row's loss once all losses are known.
+type weightEmitter interface {
+	// WeightRows calls forward to emit the losses, [T] F32. The result emits a copy of a
+	// [T,Hidden] tensor with each row multiplied by its weight. If rows have no weights,
+	// WeightRows emits nothing and returns nil.
+	WeightRows(forward func(losses device.Tensor)) (scale func(name string, x device.Tensor) device.Tensor)
+}
+
 // onRows calls e.OnRows if the rows have been reordered and e supports it.
 func onRows(e Emitter, gathered bool, first, n int) (end func()) {
 	if r, ok := e.(rowEmitter); ok && gathered {

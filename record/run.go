@@ -114,6 +114,12 @@ type Figures struct {
 	Examples          Value[int64]   `json:"examples,omitzero"`
 	ExamplesPerSecond Value[float64] `json:"examples_per_second,omitzero"`
 
+	// A DPO run's final rewards on all held-out pairs, and the time of its reference pass.
+	// Its losses are nats per pair, and BitsPerByte is that of the chosen answers.
+	HeldOutRewardMargin   Value[float64] `json:"held_out_reward_margin,omitzero"`
+	HeldOutRewardAccuracy Value[float64] `json:"held_out_reward_accuracy,omitzero"`
+	ReferenceSeconds      Value[float64] `json:"reference_seconds,omitzero"`
+
 	// Transport is what carried the collectives of several ranks: "efa", "tcp", "shm" and
 	// so on, followed by " (simulated)" on the simulator. On GPUs it comes from NCCL's logs.
 	Transport Value[string] `json:"transport,omitzero"`

@@ -34,6 +34,9 @@ func (r *rank) checkResume(ctx context.Context, run *train.Run, use modelUse) er
 	case from.Step > steps:
 		return fmt.Errorf("train.epochs: with this data, train.batch and data.sequence_length the run has %d steps, but %s is at step %d; raise train.epochs, and list it in run.checkpoint.allow_changes", steps, from.Dir, from.Step)
 	}
+	if (run.Data.Train.HasPairs() || from.Settings["train.objective"] == "dpo") && from.DataFingerprint != run.Data.Fingerprint {
+		return fmt.Errorf("train.objective: a DPO run resumes only with the same pairs, tokenizer and data settings, since its reference log-probabilities come from the initial weights; restore those of %s, or start a new run with model set to its export", from.Dir)
+	}
 	return r.checkResumedData(ctx, run)
 }
 
@@ -156,13 +159,20 @@ func (r *preparedRank) resume() (done func()) {
 	strategy := r.run.Plan.Strategy
 	readAt, done := r.openCheckpoint(r.start.World > 1 && (strategy == fsdp.NoShard || strategy == fsdp.HybridShard))
 	reader := trainstate.NewReader(m, readAt)
-	r.run.Resume = &train.Resume{Summary: r.spec.Resume.summary(), TaskBefore: m.TaskBefore, Read: func(s fsdp.State, param string, first int, dst []float32) error {
-		err := reader.Read(trainstate.States[s]+param, first, dst)
+	read := func(tensor string, first int, dst []float32) error {
+		err := reader.Read(tensor, first, dst)
 		if errors.Is(err, trainstate.ErrChecksum) || errors.Is(err, syscall.EIO) {
 			r.session.send(event{Damaged: true}) // fails only if the attempt has already ended
 		}
 		return err
-	}}
+	}
+	r.run.Resume = &train.Resume{
+		Summary: r.spec.Resume.summary(), TaskBefore: m.TaskBefore,
+		Read: func(s fsdp.State, param string, first int, dst []float32) error {
+			return read(trainstate.States[s]+param, first, dst)
+		},
+		ReadReference: func(dst []float32) error { return read(trainstate.ReferenceTensor, 0, dst) },
+	}
 	return done
 }
 

@@ -63,7 +63,7 @@ func (s *saver) scored() bool {
 // score evaluates the step of sum as a periodic evaluation would, so that all checkpoints
 // are ranked on the same sequences. It is collective.
 func (s *saver) score(ctx context.Context, sum *train.Summary) (err error) {
-	sum.HeldOut, err = train.Evaluate(ctx, s.run.Engine, s.run.Data.HeldOut, s.cfg.Train.EvalPacks)
+	sum.HeldOut, err = s.run.Evaluate(ctx, s.cfg.Train.EvalPacks)
 	sum.Evaluated = sum.Steps
 	return err
 }
@@ -165,6 +165,9 @@ func (s *saver) ranges() (all []trainstate.Range) {
 			}
 		}
 	}
+	if n := len(s.run.Reference()); n > 0 && s.start.Rank == 0 {
+		all = append(all, trainstate.Range{Tensor: trainstate.ReferenceTensor, Len: n})
+	}
 	return all
 }
 
@@ -175,6 +178,9 @@ func (s *saver) source(read stateReader) trainstate.Source {
 	block := make([]float32, trainstate.BlockLen)
 	return func(tensor string, first, n int) ([]float32, error) {
 		s.watchdog.tick()
+		if tensor == trainstate.ReferenceTensor {
+			return s.run.Reference()[first : first+n], nil
+		}
 		state, param, _ := strings.Cut(tensor, "/")
 		return block[:n], read(fsdp.State(slices.Index(trainstate.States[:], state+"/")), param, first, block[:n])
 	}

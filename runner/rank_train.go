@@ -24,7 +24,10 @@ func (r *preparedRank) train(ctx context.Context, peakFLOPS float64, saver *save
 	r.start = r.session.Start() // a local session has a directory only now
 	r.flight.arm(r.start.Dir)
 	r.printf("%s: %s; results in %s\n", r.run.Model.Name, r.run.Outline(), r.storage.location())
-	if err := r.run.EvaluateTaskBefore(ctx, r.printLine); errors.Is(err, context.Canceled) {
+	if err = r.computeReference(ctx); err == nil {
+		err = r.run.EvaluateTaskBefore(ctx, r.printLine)
+	}
+	if errors.Is(err, context.Canceled) {
 		return stopCause(ctx)
 	} else if err != nil {
 		return err
@@ -70,6 +73,17 @@ func (r *preparedRank) train(ctx context.Context, peakFLOPS float64, saver *save
 	if r.start.Rank == 0 {
 		err = errors.Join(err, r.rec.Task.Err())
 	}
+	return err
+}
+
+// computeReference runs and times the reference pass of DPO, unless the run resumes.
+func (r *preparedRank) computeReference(ctx context.Context) error {
+	if !r.run.Data.Train.HasPairs() || r.run.Resume != nil {
+		return nil
+	}
+	began := time.Now()
+	err := r.run.ComputeReference(ctx, r.printLine)
+	r.rec.Figures.ReferenceSeconds = record.Known(time.Since(began).Seconds())
 	return err
 }
 

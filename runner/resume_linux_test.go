@@ -91,7 +91,7 @@ func TestEveryTrainingKeyCanBeAllowedToChange(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "rows.jsonl")
 	text, pairs := []string{"data.rows=text"}, []string{"data.template.prompt={{ prompt }}", "data.template.completion={{ completion }}"}
 	untested := trainingSettings(config.Config{})
-	for _, key := range slices.Concat(inputKeys, []string{"train.lora.rank", "train.lora.targets"}) {
+	for _, key := range slices.Concat(inputKeys, []string{"train.lora.rank", "train.lora.targets", "train.objective", "train.dpo.beta", "train.dpo.sft_weight"}) {
 		delete(untested, key)
 	}
 	for _, c := range []struct{ base, changes []string }{

@@ -145,10 +145,11 @@ type evaluation struct {
 	Step              int
 	Targets           int64
 	Loss, BitsPerByte uint64
+	Rewards           train.Rewards `json:",omitzero"`
 }
 
 func (e evaluation) decode() train.Evaluation {
-	return train.Evaluation{Targets: e.Targets, Loss: math.Float64frombits(e.Loss), BitsPerByte: math.Float64frombits(e.BitsPerByte)}
+	return train.Evaluation{Targets: e.Targets, Loss: math.Float64frombits(e.Loss), BitsPerByte: math.Float64frombits(e.BitsPerByte), Rewards: e.Rewards}
 }
 
 // savedShard reports a rank's part of a checkpoint. Files lists only its own.

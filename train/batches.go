@@ -62,6 +62,7 @@ type stepReader struct {
 	sampler *data.Sampler
 	epochs  int // sequences of later epochs are replaced by padding
 	batch   batch
+	pairs   *pairLoss // follows the reading; nil unless the objective is DPO
 }
 
 func newStepReader(set *data.Dataset, s Settings, p *fsdp.Plan) (r *stepReader, err error) {
@@ -79,13 +80,20 @@ func newStepReader(set *data.Dataset, s Settings, p *fsdp.Plan) (r *stepReader, 
 	return r, err
 }
 
-// count returns the targets and examples of a step, over all ranks.
+// count returns the targets and examples of a step, over all ranks. It precedes the step's reads.
 func (r *stepReader) count(step int) (targets, examples int) {
+	chosenTargets := 0
 	for _, ref := range r.sampler.Step(step) {
 		if ref.Epoch < r.epochs {
 			targets += r.set.Valid(ref.Epoch, ref.Pack)
 			examples += r.set.Examples(ref.Epoch, ref.Pack)
+			if r.pairs != nil {
+				chosenTargets += r.pairs.chosenTargets(ref.Epoch, ref.Pack)
+			}
 		}
+	}
+	if r.pairs != nil {
+		r.pairs.normalize(examples, chosenTargets)
 	}
 	return targets, examples
 }
@@ -94,9 +102,11 @@ func (r *stepReader) count(step int) (targets, examples int) {
 // Ranks take turns, so that the first micro-batches of all are the step's first packs.
 func (r *stepReader) read(step, m int) fsdp.Batch {
 	at := (m*r.plan.Mesh.Size() + r.plan.Rank) * r.plan.Seqs
+	r.pairs.beginBatch()
 	for i, ref := range r.sampler.Step(step)[at : at+r.plan.Seqs] {
 		if ref.Epoch < r.epochs {
 			r.set.Read(ref.Epoch, ref.Pack, r.batch.pack(i))
+			r.pairs.addPack(ref.Epoch, ref.Pack, i)
 		} else {
 			r.batch.pack(i).Pad(0, r.set.EndOfText())
 		}
@@ -110,7 +120,7 @@ const minFineTuneSteps = 20
 // reportSteps logs what sharing saves, and warns of epochs that leave few steps.
 func (r *Run) reportSteps(log func(string, ...any)) {
 	set, s := r.Data.Train, r.Work.Train
-	if set.SharesPrefixes() {
+	if set.SharesPrefixes() && r.Work.Data.SharePrefixes {
 		log("data: shared prefixes save %.1f%% of the tokens; a step has about %.0f examples",
 			100*float64(set.SavedTokens())/float64(set.Tokens()), float64(s.Batch)*float64(set.Documents())/float64(set.Packs()))
 	} else if r.Work.Data.SharePrefixes {

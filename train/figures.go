@@ -48,5 +48,8 @@ func (s Summary) Figures(rec *record.Run, flops, peak float64) {
 	whole := !math.IsNaN(s.HeldOut.BitsPerByte) || !finite(s.HeldOut.Loss)
 	if s.HeldOut.Targets > 0 && s.Evaluated == s.Steps && whole {
 		f.HeldOutLoss, f.BitsPerByte = record.Known(s.HeldOut.Loss), record.Known(s.HeldOut.BitsPerByte)
+		if r := s.HeldOut.Rewards; r.Pairs > 0 {
+			f.HeldOutRewardMargin, f.HeldOutRewardAccuracy = record.Known(r.margin()), record.Known(r.Accuracy)
+		}
 	}
 }

@@ -81,23 +81,25 @@ func (in Inference) Generate(ctx context.Context, p Prompt, s Sample, seed uint6
 // Loss evaluates all of a dataset, and also returns the bytes of text that it
 // scored. A SequenceLength of 0 means 512, or the model's limit if that is less.
 func (in Inference) Loss(ctx context.Context, s data.Settings, log func(string, ...any)) (ev Evaluation, textBytes int64, err error) {
-	m, err := OpenForUse(in.Model, in.Precision, in.Place, in.Device, func(o *fsdp.Options, _ func(string) int) error {
+	var set *data.Data
+	m, err := in.open(func(o *fsdp.Options, tok *tokenizer.Tokenizer) (err error) {
 		s.SequenceLength = cmp.Or(s.SequenceLength, min(defaultEvalLength, o.Model.MaxPositions))
 		if s.SequenceLength > o.Model.MaxPositions {
 			return fmt.Errorf("data.sequence_length: %d tokens are more than the model's %d positions (max_position_embeddings)", s.SequenceLength, o.Model.MaxPositions)
 		}
 		planEvaluation(o, s.SequenceLength)
-		return nil
+		if set, err = data.PrepareHeldOut(ctx, s, tok, log); err == nil {
+			o.SharePrefixes = set.HeldOut.SharesPrefixes()
+		}
+		return err
 	})
+	if set != nil {
+		defer func() { err = errors.Join(err, set.Close()) }()
+	}
 	if err != nil {
 		return ev, 0, exit.User(err)
 	}
 	defer func() { err = errors.Join(err, m.Close()) }()
-	set, err := data.PrepareHeldOut(ctx, s, m.Tokenizer, log)
-	if err != nil {
-		return ev, 0, exit.User(err)
-	}
-	defer func() { err = errors.Join(err, set.Close()) }()
 	if err := checkVocabulary(m.Tokenizer, set.MaxID, m.Engine.Plan.Model.Vocab); err != nil {
 		return ev, 0, err
 	}

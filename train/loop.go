@@ -25,7 +25,7 @@ type Reporter interface {
 // StepReport is one optimizer step as it went.
 type StepReport struct {
 	Step, Steps int     // steps done, counting this one, and of the whole run
-	Loss        float64 // nats per valid target, before the update
+	Loss        float64 // nats per valid target or, with DPO, per pair; before the update
 	Norm        float64 // of the gradient, before clipping
 	LR          float64
 	Tokens      int64 // positions computed in this step, masked ones included; a shared prefix counts once per sequence
@@ -33,6 +33,7 @@ type StepReport struct {
 	Seconds     float64
 	Examples    int     // chats or pairs of this step; 0 for plain text
 	FLOPs       float64 // model FLOPs of this step
+	Rewards     Rewards `json:",omitzero"` // before the update
 }
 
 // Summary is how a run went.
@@ -159,7 +160,13 @@ func (j *Job) evaluate(ctx context.Context, step, packs int, sum *Summary) error
 		return nil // no validation set
 	}
 	j.trace.phase("evaluate")
-	ev, err := Evaluate(ctx, j.Engine, j.HeldOut, packs)
+	var ev Evaluation
+	var err error
+	if j.HeldOut.HasPairs() {
+		ev, err = j.run.Evaluate(ctx, packs)
+	} else {
+		ev, err = Evaluate(ctx, j.Engine, j.HeldOut, packs)
+	}
 	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
 		sum.Interrupted = true
 		return nil
@@ -192,6 +199,13 @@ func newLoop(j *Job, steps int) (*loop, error) {
 	seqs, ranks := j.Engine.Plan.Seqs, j.Engine.Plan.Mesh.Size()
 	l := &loop{Job: j, stepReader: reader, steps: steps, tokenFLOPs: j.Engine.Plan.ModelFLOPs(1, 0), targetFLOPs: j.Engine.Plan.ModelFLOPs(0, 1)}
 	l.stepper = optstep.Stepper{Engine: j.Engine, MicroBatches: j.Settings.Batch / seqs / ranks, Clip: j.Settings.Clip, Batch: l.read, Phase: j.trace.phase}
+	if j.Train.HasPairs() {
+		if j.run == nil || j.run.reference == nil {
+			return nil, errors.New("train.objective: preference pairs need dpo and its reference log-probabilities; use Run.Train")
+		}
+		l.pairs = newPairLoss(j.Settings.DPO, j.Train, j.run.reference)
+		l.stepper.UseDPO(&l.pairs.DPO)
+	}
 	return l, nil
 }
 
@@ -204,13 +218,20 @@ func (l *loop) step(step int, wish bool) (r StepReport, stop bool, err error) {
 	r = StepReport{Step: step + 1, Steps: l.steps, LR: l.Settings.Rate(step, l.steps), Tokens: int64(l.Settings.Batch * l.Train.Length())}
 	r.Targets, r.Examples = l.count(step)
 	r.FLOPs = l.tokenFLOPs*float64(r.Tokens) + l.targetFLOPs*float64(r.Targets)
-	all, err := l.stepper.Run(step, r.Targets, r.LR, wish)
+	terms := r.Targets // that the loss is the mean of
+	if l.pairs != nil {
+		terms = r.Examples
+	}
+	all, err := l.stepper.Run(step, terms, r.LR, wish)
 	if errors.Is(err, optstep.ErrNotFinite) {
-		return r, false, l.locate(step, float32(optstep.Scale(r.Targets)))
+		return r, false, l.locate(step, float32(optstep.Scale(terms)))
 	} else if err != nil {
 		return r, false, fmt.Errorf("step %d: %w", step+1, err)
 	}
 	r.Loss, r.Norm = all.Loss, math.Sqrt(all.SquaredNorm)
+	if l.pairs != nil {
+		r.Rewards = meanRewards(l.pairs.Sums, terms)
+	}
 	r.Seconds = time.Since(began).Seconds()
 	l.trace.end()
 	return r, all.Stop, nil

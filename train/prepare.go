@@ -25,6 +25,7 @@ func (s Settings) PlanOptions(cfg model.Config, seqLen int) fsdp.Options {
 	o := fsdp.Options{
 		Model: cfg, Type: s.Type(), Train: true, Eval: true, Seqs: s.Micro(seqLen), SeqLen: seqLen, HeadRows: s.HeadRows,
 		Recompute: fsdp.Recompute(s.Recompute), Optimizer: s.Optimizer, Seed: uint64(s.Seed), Adapter: s.LoRA.spec(cfg),
+		SharePrefixes: s.isDPO(), RowWeights: s.isDPO(),
 	}
 	if s.Task.enabled() {
 		o.Decoding = s.Task.decoding(min(seqLen, cfg.MaxPositions))
@@ -60,7 +61,7 @@ func (w Work) newPlan(ranks, rank int, sharding fsdp.Sharding, cfg model.Config)
 	if err != nil {
 		return nil, err
 	}
-	o.SharePrefixes = w.Data.SharePrefixes
+	o.SharePrefixes = o.SharePrefixes || w.Data.SharePrefixes
 	return fsdp.NewPlan(o)
 }
 

@@ -55,7 +55,7 @@ func (c *Console) Step(r StepReport) error {
 	}
 	c.printed = now
 	perSecond := c.recent.tokens / c.recent.seconds
-	line := fmt.Sprintf("step %*d/%d  loss %.4f  %s tokens/s", digits(r.Steps), r.Step, r.Steps, r.Loss, count(perSecond))
+	line := fmt.Sprintf("step %*d/%d  loss %.4f%s  %s tokens/s", digits(r.Steps), r.Step, r.Steps, r.Loss, r.Rewards.progress(), count(perSecond))
 	if c.Transport != "" {
 		line += " over " + c.Transport
 	}
@@ -77,7 +77,7 @@ func (c *Console) Step(r StepReport) error {
 
 // Evaluated implements Reporter.
 func (c *Console) Evaluated(step int, e Evaluation) error {
-	line := fmt.Sprintf("step %d  held-out loss %.4f", step, e.Loss)
+	line := fmt.Sprintf("step %d  held-out loss %.4f%s", step, e.Loss, e.Rewards.progress())
 	if !math.IsNaN(e.BitsPerByte) {
 		line += fmt.Sprintf("  %.3f bits per byte", e.BitsPerByte)
 	}

@@ -1,9 +1,13 @@
 package train
 
 import (
+	"bytes"
 	"errors"
 	"maps"
 	"math"
+	"os"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/gofsdp/gofsdp/record"
@@ -11,6 +15,24 @@ import (
 
 // columns are those of progress.csv, whose other metrics stay empty in a line.
 var columns = []string{"step", "loss", "grad_norm", "lr", "tokens", "tokens_per_second", "time_total_s", "eval_loss", "eval_bits_per_byte"}
+
+// dpoColumns replace columns in a DPO run.
+var dpoColumns = func() []string {
+	all := slices.Concat(columns, rewardColumns[:])
+	for _, name := range rewardColumns {
+		all = append(all, "eval_"+name)
+	}
+	return all
+}()
+
+// columnsFor returns the columns for a configuration, given as nested maps by key.
+func columnsFor(config any) []string {
+	tree, _ := config.(map[string]any)
+	if section, _ := tree["train"].(map[string]any); section["objective"] == objectiveDPO {
+		return dpoColumns
+	}
+	return columns
+}
 
 // Recorder writes a run's metrics into its directory: progress.csv and
 // TensorBoard's events with each step, result.json at most once a second and
@@ -26,11 +48,12 @@ type Recorder struct {
 	last            record.Metrics
 }
 
-// NewRecorder creates the files in dir. config goes into result.json.
+// NewRecorder creates the files in dir. config goes into result.json. To record the rewards of
+// DPO, it must be the configuration as nested maps, with train.objective.
 func NewRecorder(dir *record.Dir, began time.Time, config any) (*Recorder, error) {
 	r := &Recorder{began: began, last: record.Metrics{}}
 	var err error
-	if r.progress, err = dir.CreateProgress(columns...); err != nil {
+	if r.progress, err = dir.CreateProgress(columnsFor(config)...); err != nil {
 		return nil, err
 	}
 	if r.events, err = dir.CreateEvents(); err != nil {
@@ -61,7 +84,7 @@ func ResumeRecorder(dir *record.Dir, began time.Time, config any, done Summary) 
 		delete(m, "time_total_s")
 		maps.Copy(r.last, m)
 		return r.events.Scalars(step, at, m)
-	}, columns...)
+	}, columnsFor(config)...)
 	if err != nil {
 		return nil, errors.Join(err, r.events.Close())
 	}
@@ -70,7 +93,12 @@ func ResumeRecorder(dir *record.Dir, began time.Time, config any, done Summary) 
 
 // CheckMetrics returns an error if ResumeRecorder could not continue dir's metrics.
 func CheckMetrics(dir *record.Dir) error {
-	p, err := dir.RewindProgress(math.MaxInt, func(record.Metrics) error { return nil }, columns...)
+	keep := func(record.Metrics) error { return nil }
+	header := columns
+	if content, _ := os.ReadFile(dir.ProgressFile()); bytes.HasPrefix(content, []byte(strings.Join(dpoColumns, ","))) {
+		header = dpoColumns
+	}
+	p, err := dir.RewindProgress(math.MaxInt, keep, header...)
 	if err != nil {
 		return err
 	}
@@ -84,14 +112,14 @@ func (r *Recorder) Sync() error { return r.progress.Sync() }
 func (r *Recorder) Step(s StepReport) error {
 	r.tokens += s.Tokens
 	r.step = s.Step
-	return r.write(record.Metrics{
+	return r.write(s.Rewards.addTo(record.Metrics{
 		"loss": s.Loss, "grad_norm": s.Norm, "lr": s.LR, "tokens": float64(r.tokens), "tokens_per_second": float64(s.Tokens) / s.Seconds,
-	}, s.Step == s.Steps)
+	}, ""), s.Step == s.Steps)
 }
 
 // Evaluated implements Reporter.
 func (r *Recorder) Evaluated(step int, e Evaluation) error {
-	m := record.Metrics{"eval_loss": e.Loss}
+	m := e.Rewards.addTo(record.Metrics{"eval_loss": e.Loss}, "eval_")
 	if !math.IsNaN(e.BitsPerByte) {
 		m["eval_bits_per_byte"] = e.BitsPerByte
 	}

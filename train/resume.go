@@ -14,6 +14,8 @@ type Resume struct {
 	TaskBefore []byte  // from Run.TaskBefore
 	// Read fills dst with a parameter's saved state, starting at element first.
 	Read func(s fsdp.State, param string, first int, dst []float32) error
+	// ReadReference fills dst with what Run.Reference returned. Only DPO calls it.
+	ReadReference func(dst []float32) error
 }
 
 // restore loads this rank's part of the given states.
@@ -58,6 +60,9 @@ func (r *Run) restoreOptimizer() error {
 		}
 	}
 	if err := r.restore(fsdp.FirstMoment, fsdp.SecondMoment); err != nil {
+		return err
+	}
+	if err := r.restoreReference(); err != nil {
 		return err
 	}
 	return r.barrier()

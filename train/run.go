@@ -92,6 +92,8 @@ type Run struct {
 
 	task       *task.Task // nil: none
 	taskBefore *task.Outcome
+
+	reference []float32 // see Reference
 }
 
 // Open prepares a run on dev, as Check does, takes its memory and sets the
@@ -124,6 +126,9 @@ func (r *Run) closeWeights() (err error) {
 func Check(ctx context.Context, w Work, place Place, info device.Info, log func(string, ...any)) (r *Run, err error) {
 	if log == nil {
 		log = func(string, ...any) {}
+	}
+	if w.Data, err = w.Train.DataSettings(w.Data); err != nil {
+		return nil, err
 	}
 	base, initial, err := w.Train.resolveModel(hfcache.AtRevision(w.Model, w.Revision))
 	if err != nil {
@@ -229,6 +234,11 @@ func (r *Run) Close() error {
 
 // Train runs all steps and the last evaluation; see Job.
 func (r *Run) Train(ctx context.Context, report Reporter) (Summary, error) {
+	if err := r.ComputeReference(ctx, nil); errors.Is(err, context.Canceled) {
+		return Summary{Interrupted: true}, nil
+	} else if err != nil {
+		return Summary{}, err
+	}
 	j := Job{Settings: r.Work.Train, Engine: r.Engine, Device: r.dev, Train: r.Data.Train, HeldOut: r.Data.HeldOut, Report: report, trace: r.trace, run: r}
 	return j.Run(ctx)
 }
@@ -380,7 +390,7 @@ func (r *Run) Describe(rec *record.Run) {
 		IncompleteRows: d.Stats.Incomplete, MarkedWrongRows: d.Stats.MarkedWrong,
 		LeakedHeldOutRows: d.Stats.LeakedHeldOut, TaskRows: d.Stats.TaskRows, LeakedTaskRows: d.Stats.LeakedTask,
 	}
-	if d.Train.SharesPrefixes() {
+	if d.Train.SharesPrefixes() && r.Work.Data.SharePrefixes {
 		rec.Data.SavedTokens = record.Known(d.Train.SavedTokens())
 	}
 	rec.Seeds = map[string]uint64{"data": uint64(r.Work.Data.Seed), "train": uint64(r.Work.Train.Seed)}

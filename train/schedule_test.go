@@ -135,11 +135,11 @@ func TestHeldOutFiguresAreThoseOfTheLastWeightsAndAllText(t *testing.T) {
 		sum  Summary
 		want bool
 	}{
-		"the whole text after the last step":     {Summary{Steps: 9, Seconds: 1, Evaluated: 9, HeldOut: Evaluation{2, 5, 1.5}}, true},
-		"the whole text, steps before the end":   {Summary{Steps: 9, Seconds: 1, Evaluated: 5, HeldOut: Evaluation{2, 5, 1.5}, Interrupted: true}, false},
-		"a part of the text":                     {Summary{Steps: 9, Seconds: 1, Evaluated: 9, HeldOut: Evaluation{2, 5, math.NaN()}, Interrupted: true}, false},
+		"the whole text after the last step":     {Summary{Steps: 9, Seconds: 1, Evaluated: 9, HeldOut: Evaluation{Loss: 2, Targets: 5, BitsPerByte: 1.5}}, true},
+		"the whole text, steps before the end":   {Summary{Steps: 9, Seconds: 1, Evaluated: 5, HeldOut: Evaluation{Loss: 2, Targets: 5, BitsPerByte: 1.5}, Interrupted: true}, false},
+		"a part of the text":                     {Summary{Steps: 9, Seconds: 1, Evaluated: 9, HeldOut: Evaluation{Loss: 2, Targets: 5, BitsPerByte: math.NaN()}, Interrupted: true}, false},
 		"nothing":                                {Summary{Steps: 9, Seconds: 1}, false},
-		"a part, of weights that are not finite": {Summary{Steps: 9, Seconds: 1, Evaluated: 9, HeldOut: Evaluation{math.NaN(), 5, math.NaN()}}, true},
+		"a part, of weights that are not finite": {Summary{Steps: 9, Seconds: 1, Evaluated: 9, HeldOut: Evaluation{Loss: math.NaN(), Targets: 5, BitsPerByte: math.NaN()}}, true},
 	} {
 		var rec record.Run
 		c.sum.Figures(&rec, 1, 0)

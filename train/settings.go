@@ -25,6 +25,9 @@ type Settings struct {
 
 	Optimizer fsdp.Optimizer `yaml:"optimizer" help:"AdamW hyperparameters."`
 
+	Objective string `yaml:"objective" default:"sft" enum:"sft,dpo" help:"sft is next-token cross-entropy. dpo is Direct Preference Optimization, on rows with a chosen and a rejected answer."`
+	DPO       DPO    `yaml:"dpo" help:"Settings of objective: dpo."`
+
 	LoRA LoRA `yaml:"lora" help:"Train low-rank adapters instead of all weights (LoRA, QLoRA)."`
 
 	Weights   string `yaml:"weights" default:"auto" enum:"auto,load,fresh" help:"Initial weights: the model's pretrained weights, or fresh (random, from the seed). auto uses pretrained weights if the model has them."`
@@ -53,7 +56,7 @@ type Sample struct {
 // Check returns what is wrong with values that are right by themselves. Each
 // error begins with its key.
 func (s Settings) Check() []error {
-	errs := s.LoRA.check()
+	errs := append(s.LoRA.check(), s.checkDPO()...)
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 	if s.MicroBatch > 0 && s.Batch%s.MicroBatch != 0 {
 		bad("train.micro_batch: %d does not divide train.batch (%d)", s.MicroBatch, s.Batch)

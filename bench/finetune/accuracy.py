@@ -3,11 +3,12 @@
 import random
 
 import banking77
+import dpo
 from banking77 import Record
 from harness import CHATS, LORA, LORA_ALPHA, LORA_RANK, UNSHARED, Harness, Job
 from peer import Peer
 
-VARIANTS = ("unshared", "shared", "pytorch", "lora", "peft")
+VARIANTS = ("unshared", "shared", "pytorch", "lora", "peft", "dpo", "trl")
 TASK_BATCH = 64
 
 
@@ -41,6 +42,9 @@ def run_pytorch(harness: Harness, job: Job, seed: int, test: list[Record], steps
 
 
 def measure(harness: Harness, variant: str, seed: int) -> Record:
+    if variant in ("dpo", "trl"):
+        row: Record = dpo.accuracy(harness, variant, seed)
+        return row
     test = harness.records("chats", test=True)[: harness.args.test_rows]
     steps = max(harness.sequences(UNSHARED) // 2, 1)  # of two sequences
     job = shared_job(harness, steps) if variant in ("shared", "lora") else UNSHARED

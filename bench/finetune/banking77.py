@@ -1,4 +1,4 @@
-"""Writes BANKING77's rows as plain pairs, chats, chats with a long system prompt, and plain text.
+"""Writes BANKING77's rows as plain pairs, chats, chats with a long system prompt, plain text, and preference pairs.
 
 Data: BANKING77 by PolyAI (Casanueva et al., 2020), CC BY 4.0.
 """
@@ -14,7 +14,7 @@ from typing import Any
 Row = dict[str, str]
 Record = dict[str, Any]
 
-FORMS = ("pairs", "chats", "long-chats", "text")
+FORMS = ("pairs", "chats", "long-chats", "text", "preferences")
 SHORT_PROMPT = "You classify the messages of a bank's customers. Reply with the intent only."
 
 
@@ -38,12 +38,25 @@ def long_prompt(rows: Iterable[Row]) -> str:
     )
 
 
+def preference(row: Row, intents: list[str]) -> Record:
+    """Prefers the right intent to a wrong one, which is drawn at random but always the same for a text."""
+    wrong = random.Random(row["text"]).choice([name for name in intents if name != intent(row)])
+    return {
+        "prompt": [{"role": "system", "content": SHORT_PROMPT}, {"role": "user", "content": row["text"]}],
+        "chosen": [{"role": "assistant", "content": intent(row)}],
+        "rejected": [{"role": "assistant", "content": wrong}],
+    }
+
+
 def convert(rows: list[Row], form: str, train: list[Row]) -> list[Record]:
-    """Returns the rows in one of FORMS. The intents of the long prompt are those of train."""
+    """Returns the rows in one of FORMS. The long prompt and the wrong answers have the intents of train."""
     if form == "pairs":
         return [{"prompt": row["text"] + "\nIntent:", "completion": " " + intent(row)} for row in rows]
     if form == "text":
         return [{"text": f"{row['text']}\nIntent: {intent(row)}"} for row in rows]
+    if form == "preferences":
+        intents = sorted({intent(row) for row in train})
+        return [preference(row, intents) for row in rows]
     system = {"chats": SHORT_PROMPT, "long-chats": long_prompt(train)}[form]
     return [
         {

@@ -21,6 +21,7 @@ MEANINGS = {
     "text": "the baseline's speed",
     "lora-memory": "the peak memory of full fine-tuning",
     "nf4": "the step time of LoRA",
+    "dpo-memory": "the peak memory of supervised fine-tuning",
 }
 
 
@@ -46,6 +47,7 @@ def parse_arguments() -> argparse.Namespace:
     add = parser.add_argument_group("accuracy").add_argument
     add("--seeds", type=int, nargs="+", default=[0], help="of the data order and the adapters")
     add("--test-rows", type=int, default=3080, help="score the first rows of a fixed shuffle of the test set")
+    add("--dpo-pairs", type=int, nargs=2, default=[112, 200], metavar=("TRAIN", "TEST"), help="for dpo and trl")
     args = parser.parse_args()
     if not args.accuracy and "text" in args.rows and not args.baseline:
         parser.error("the row text needs --baseline")
@@ -63,6 +65,7 @@ def restart_with_tuned_libraries() -> None:
         tuned.tune(keep=True)
         os.execv(sys.executable, [sys.executable, *sys.argv])
     os.environ.update(json.loads(os.environ.pop(marker)))
+    os.environ.setdefault("HF_HUB_DISABLE_TELEMETRY", "1")
     os.environ.setdefault("TORCHINDUCTOR_CACHE_DIR", str(ROOT / ".cache/peers/inductor"))
     os.environ.setdefault("TORCHINDUCTOR_COMPILE_THREADS", "1")  # idle workers would compete with the timed steps
 
@@ -91,7 +94,7 @@ def main() -> None:
             """Saves after every row, so that an interrupted run keeps what it has measured."""
             rows[name] = row
             print(describe(name, row), flush=True)
-            libraries = [library for library in ("torch", "transformers", "peft") if library in sys.modules]
+            libraries = [library for library in ("torch", "transformers", "peft", "trl") if library in sys.modules]
             result = {
                 "command": ["compare.py", *(re.sub(r"(^|=)/.*/", r"\1", word.rstrip("/")) for word in sys.argv[1:])],
                 "started": time.strftime("%Y-%m-%dT%H:%M:%SZ", started),

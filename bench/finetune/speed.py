@@ -5,6 +5,7 @@ from collections.abc import Callable
 from pathlib import Path
 from statistics import mean
 
+import dpo
 from banking77 import Record
 from harness import CHATS, LONG_CHATS, LORA, LORA_ALPHA, LORA_RANK, PAIRS, TEXT, UNSHARED, Harness, Job, Run
 from peer import Example, Peer, micro_batches
@@ -141,4 +142,6 @@ ROWS: dict[str, Callable[[Speed], Record]] = {
     "lora-unshared": lambda speed: speed.against_pytorch(UNSHARED | LORA, 2),
     "lora-memory": Speed.memory,
     "nf4": Speed.nf4,
+    "dpo": lambda speed: dpo.speed(speed.harness),
+    "dpo-memory": lambda speed: dpo.memory(speed.harness),
 }

@@ -60,6 +60,9 @@ func (c *inspectCommand) Run(a *app) error {
 	if err != nil {
 		return err
 	}
+	if cfg.Data, err = cfg.Train.DataSettings(cfg.Data); err != nil {
+		return exit.User(err)
+	}
 	task := data.TaskRows{Path: cfg.Train.Task.Path, Prompt: cfg.Train.Task.Prompt, Answer: cfg.Train.Task.Answer}
 	if err := fetch.Data(a.ctx, &cfg.Data, &task.Path, a.notef); err != nil {
 		return err

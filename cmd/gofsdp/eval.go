@@ -78,6 +78,10 @@ func (c *evalCommand) Run(a *app) error {
 		if err == nil {
 			a.printf("loss %.4f nats a token over %d tokens, %.3f bits per byte over %d bytes\n", ev.Loss, ev.Targets, ev.BitsPerByte, bytes)
 		}
+		if r := ev.Rewards; r.Pairs > 0 {
+			a.printf("that is of the chosen answers, which are the more likely in %.1f%% of %d pairs (logps/chosen %.3f, logps/rejected %.3f)\n",
+				100*r.Accuracy, r.Pairs, r.ChosenLogProb, r.RejectedLogProb)
+		}
 		return err
 	})
 }

@@ -19,6 +19,8 @@ type Stepper struct {
 	Clip         float64                          // maximum gradient norm; 0 for no limit
 	Batch        func(step, micro int) fsdp.Batch // both count from 0
 	Phase        func(name string)                // optional; called as each phase begins
+
+	dpo *DPO // nil for supervised training
 }
 
 // Scale is the weight of each target's loss. A step without targets has a zero gradient.
@@ -29,6 +31,9 @@ func Scale(targets int) float64 { return 1 / float64(max(targets, 1)) }
 // any rank passed stop. All ranks call it together. It does not allocate.
 func (s *Stepper) Run(step, targets int, lr float64, stop bool) (all fsdp.Agreement, err error) {
 	var sum float64
+	if s.dpo != nil {
+		s.dpo.Sums = Sums{}
+	}
 	for m := range s.MicroBatches {
 		s.phase("batch")
 		b := s.Batch(step, m)
@@ -36,11 +41,20 @@ func (s *Stepper) Run(step, targets int, lr float64, stop bool) (all fsdp.Agreem
 		if err := s.Engine.MicroBatch(b, float32(Scale(targets)), m == 0); err != nil {
 			return all, err
 		}
-		sum += Total(s.Engine.Losses())
+		if s.dpo != nil {
+			sum += s.dpo.Add(s.Engine.Losses())
+		} else {
+			sum += Total(s.Engine.Losses())
+		}
 	}
 	s.phase("agree")
 	if all, err = s.Engine.Agree(sum, stop); err != nil {
 		return all, err
+	}
+	if s.dpo != nil {
+		if err := s.Engine.Sum(s.dpo.Sums[:]); err != nil {
+			return all, err
+		}
 	}
 	all.Loss *= Scale(targets)
 	norm, factor := math.Sqrt(all.SquaredNorm), 1.0

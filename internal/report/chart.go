@@ -126,5 +126,5 @@ func (r *run) charts() []chart {
 			speed.Y[i].Right = fmt.Sprintf("%.0f%%", 100*scale*t.value)
 		}
 	}
-	return []chart{loss, speed}
+	return slices.Concat([]chart{loss}, r.rewardCharts(), []chart{speed})
 }

@@ -230,6 +230,8 @@ func (r *run) learningClaim() Claim {
 		return notTested.because("No step was completed.").next(finishRun)
 	case counted && heldOut == 0:
 		return notTested.because("The run had no held-out data.").next("Set data.holdout or data.validation.")
+	case r.dpo:
+		return r.preferenceClaim()
 	}
 	var evidence []string
 	passed := true

@@ -54,9 +54,18 @@ type metrics struct {
 	// Losses on all held-out data and on its first train.eval_packs sequences are not
 	// comparable. Only the former come with bits per byte.
 	fullEval, subsetEval series
+
+	dpo              bool // the file has the columns of the rewards
+	margin, accuracy struct{ training, heldOut series }
 }
 
-var metricColumns = [...]string{"step", "loss", "tokens_per_second", "eval_loss", "eval_bits_per_byte"}
+// Only a DPO run has the metricColumns after the first requiredColumns.
+var metricColumns = [...]string{
+	"step", "loss", "tokens_per_second", "eval_loss", "eval_bits_per_byte",
+	"rewards/margins", "eval_rewards/margins", "rewards/accuracies", "eval_rewards/accuracies",
+}
+
+const requiredColumns = 5
 
 // parse keeps all valid rows and describes the others in its error. The file has no
 // quoted cells; splitting by line confines the damage of a stray quote to one row.
@@ -65,10 +74,11 @@ func (m *metrics) parse(csv string, wantSteps int) error {
 	header := strings.Split(strings.TrimSpace(first), ",")
 	var columns [len(metricColumns)]int
 	for i, name := range metricColumns {
-		if columns[i] = slices.Index(header, name); columns[i] < 0 {
+		if columns[i] = slices.Index(header, name); columns[i] < 0 && i < requiredColumns {
 			return fmt.Errorf("line 1 is not a comma-separated header with the column %q", name)
 		}
 	}
+	m.dpo = columns[requiredColumns] >= 0
 	number, skipped, firstSkipped := 1, 0, 0
 	for line := range strings.Lines(rows) {
 		number++
@@ -99,7 +109,9 @@ func (m *metrics) addRow(cells []string, columns [len(metricColumns)]int) bool {
 	var values [len(metricColumns)]float64
 	for i, column := range columns {
 		var err error
-		if values[i], err = strconv.ParseFloat(cmp.Or(cells[column], "NaN"), 64); err != nil {
+		if column < 0 {
+			values[i] = math.NaN()
+		} else if values[i], err = strconv.ParseFloat(cmp.Or(cells[column], "NaN"), 64); err != nil {
 			return false
 		}
 	}
@@ -114,6 +126,9 @@ func (m *metrics) addRow(cells []string, columns [len(metricColumns)]int) bool {
 	}
 	add(&m.loss, loss)
 	add(&m.throughput, throughput)
+	for i, s := range []*series{&m.margin.training, &m.margin.heldOut, &m.accuracy.training, &m.accuracy.heldOut} {
+		add(s, values[requiredColumns+i])
+	}
 	if math.IsNaN(bitsPerByte) {
 		add(&m.subsetEval, evalLoss)
 	} else {

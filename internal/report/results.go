@@ -74,10 +74,12 @@ func (r *run) results() []Result {
 		}
 		all = append(all, result)
 	}
-	median("training loss", "nats/token", r.loss[len(r.loss)*9/10:], 1)
+	lossUnit := map[bool]string{false: "nats/token", true: "nats/pair"}[r.dpo]
+	median("training loss", lossUnit, r.loss[len(r.loss)*9/10:], 1)
 	if loss, ok := r.Figures.HeldOutLoss.Get(); ok {
-		all = append(all, Result{"held-out loss", loss, "nats/token", nil, "final weights, all held-out data"})
+		all = append(all, Result{"held-out loss", loss, lossUnit, nil, "final weights, all held-out data"})
 	}
+	all = append(all, r.rewardResults()...)
 	if t := r.Task; t != nil {
 		all = append(all, Result{"task accuracy", t.Score.Accuracy, "fraction", t.Score.Interval[:], "95% interval, " + text.Count(t.Examples, "example")})
 	}

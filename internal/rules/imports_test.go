@@ -113,13 +113,14 @@ var parts = map[string]part{
 	"internal/atomicfile":        {nil, "every part may import it"},
 	"internal/command/complete":  {nil, "it completes any command line that kong describes"},
 	"internal/text":              {nil, "every part may import it"},
+	"internal/stats":             {nil, "every part may import it"},
 	"internal/exit":              {nil, "any part may attach an exit code to an error"},
 	"internal/progress":          {nil, "any part may report progress"},
 	"internal/testutil/testtier": {nil, "it marks long tests and seeds random ones in any part"},
 }
 
 // utilityParts depend on the standard library only, and every part may import them.
-var utilityParts = []string{"internal/diskspace", "internal/rss", "internal/thirdparty", "internal/redact", "internal/hfcache", "internal/exit", "internal/progress", "internal/atomicfile", "internal/text"}
+var utilityParts = []string{"internal/diskspace", "internal/rss", "internal/thirdparty", "internal/redact", "internal/hfcache", "internal/exit", "internal/progress", "internal/atomicfile", "internal/text", "internal/stats"}
 
 // testOnlyParts are imported by tests alone; the simulator also by what internal/backend has under its build tag.
 var testOnlyParts = []string{"internal/remote/store/s3test", "internal/testutil/testcluster", "internal/golden", "internal/optest", "internal/testutil/pairwise", "internal/rules", "internal/testutil/testtier", "cuda/sim"}

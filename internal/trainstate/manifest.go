@@ -35,6 +35,9 @@ const BytesPerParameter = 12
 // States are the prefixes of a parameter's tensors, with PyTorch's names for the moments.
 var States = [3]string{"weight/", "exp_avg/", "exp_avg_sq/"}
 
+// ReferenceTensor holds a DPO run's reference log-probabilities, for the pairs of DataFingerprint.
+const ReferenceTensor = "reference/logps"
+
 // Manifest describes a checkpoint.
 type Manifest struct {
 	Format  int       `json:"format"`

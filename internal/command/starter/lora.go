@@ -38,6 +38,9 @@ func (c *Config) chooseAdapterTraining() {
 	if c.model.Config.NumParams() <= smallModelParams {
 		rate = 5e-4
 	}
+	if c.cfg.Train.Objective == dpo {
+		rate = oneDigit(rate / dpoRateDivisor)
+	}
 	c.set("train.lr", rate, "for adapters, which need about ten times the rate of full fine-tuning; cosine decay")
 }
 

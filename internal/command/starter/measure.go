@@ -16,6 +16,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/text"
+	"github.com/gofsdp/gofsdp/train"
 )
 
 // placeholder is a row template that uses no column, which no command accepts.
@@ -51,6 +52,20 @@ func (r *reader) open(ctx context.Context, log func(string, ...any)) (*data.Data
 		return nil, cmp.Or(ctx.Err(), exit.User(err))
 	}
 	return d, nil
+}
+
+// openAnyRows opens the data as preference pairs if it has their columns and no other
+// reading was asked for. Some such datasets can also be read as chats.
+func (r *reader) openAnyRows(ctx context.Context) (*data.Data, error) {
+	if pairs, err := (train.Settings{Objective: dpo}).DataSettings(r.settings); err == nil && len(pairs.Check()) == 0 {
+		asked := r.settings
+		r.settings = pairs
+		if d, err := r.open(ctx, r.logUnsized); !errors.Is(err, chat.ErrNoPairs) || asked.Rows == pairs.Rows {
+			return d, err
+		}
+		r.settings = asked
+	}
+	return r.open(ctx, r.logUnsized)
 }
 
 // logOnce passes on each line once over all readings, and none about stand-ins.
@@ -99,7 +114,7 @@ func (c *Config) measure(ctx context.Context, m *baseModel, log func(string, ...
 		c.explain("data.chat_template", "formats the chats, and is exported with the model")
 	}
 	r.settings.SequenceLength, r.settings.SharePrefixes = min(maxExampleLength, m.Config.MaxPositions), true
-	d, err := r.open(ctx, r.logUnsized)
+	d, err := r.openAnyRows(ctx)
 	if cause := err; cause != nil {
 		if err = c.supplyTemplate(ctx, r, cause); err != nil {
 			return s, err

@@ -38,6 +38,7 @@ const (
 // survey is the size of a dataset.
 type survey struct {
 	examples  bool // chats or pairs, rather than plain text
+	pairs     bool // preference pairs, which are examples too
 	estimated bool // measured with a stand-in for a template
 	documents int
 	tokens    int64
@@ -54,7 +55,7 @@ type survey struct {
 func newSurvey(d *data.Data, maxPositions int) survey {
 	lengths := slices.AppendSeq(slices.Collect(d.Train.Lengths()), d.HeldOut.Lengths())
 	s := surveyOf(lengths, d.Train.HasExamples(), maxPositions)
-	if s.examples {
+	if s.pairs = d.Train.HasPairs(); s.examples {
 		n, saved := float64(d.Train.Documents()), float64(d.Train.SavedTokens())
 		s.prefix, s.own = saved/n, (float64(d.Train.Tokens())-saved)/n
 		s.growForExamples(maxPositions)
@@ -128,7 +129,7 @@ func (s survey) wantsLargerBatch(batch int) bool {
 // epochs is the usual number of passes: fewer over more data.
 func (s survey) epochs() int {
 	switch {
-	case s.tokens >= 20e6:
+	case s.tokens >= 20e6, s.pairs: // DPO overfits after one
 		return 1
 	case s.tokens >= 5e6:
 		return 2
@@ -189,11 +190,19 @@ func learningRate(parameters int64, pretrained bool) float64 {
 	if !pretrained {
 		rate = min(max(3e-4*math.Sqrt(3e8/n), 3e-4), 3e-3)
 	}
-	rate, _ = strconv.ParseFloat(strconv.FormatFloat(rate, 'e', 0, 64), 64)
-	return rate
+	return oneDigit(rate)
+}
+
+// oneDigit rounds to one significant digit.
+func oneDigit(x float64) float64 {
+	x, _ = strconv.ParseFloat(strconv.FormatFloat(x, 'e', 0, 64), 64)
+	return x
 }
 
 func (s survey) count(documents int) string {
+	if s.pairs {
+		return text.Count(documents, "pair")
+	}
 	if s.examples {
 		return text.Count(documents, "example")
 	}

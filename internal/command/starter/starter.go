@@ -108,13 +108,17 @@ func (c *Config) chooseTraining(m *baseModel, s survey) {
 	if m.pretrained {
 		purpose = "fine-tuning"
 		c.set("train.baseline", "none", "a pretrained model is compared with step 0, not with a trigram model")
-		if s.examples {
+		if s.examples && !s.pairs {
 			c.set("train.init_stop_tokens", true, "helps a base model learn to end its replies")
 		}
 	}
 	c.set("train.lr", learningRate(m.Config.NumParams(), m.pretrained), "for %s a model of this size; cosine decay", purpose)
 	c.set("train.warmup", r.warmup, "steps; avoids large first updates")
-	c.set("train.eval_first", true, "held-out loss before training, so that the report can show learning")
+	if s.pairs {
+		c.chooseDPO(m)
+	} else {
+		c.set("train.eval_first", true, "held-out loss before training, so that the report can show learning")
+	}
 	c.set("train.eval_every", r.evalEvery, "steps; a rising held-out loss means overfitting")
 	c.summary = fmt.Sprintf("%s, %s of %d × %d tokens", s.count(s.documents), text.Count(r.steps, "step"), r.batch, s.length)
 }

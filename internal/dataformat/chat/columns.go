@@ -1,6 +1,7 @@
 package chat
 
 import (
+	"errors"
 	"slices"
 	"strings"
 	"unicode"
@@ -9,6 +10,9 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
 )
+
+// ErrNoPairs marks data that is read as preference pairs and has none.
+var ErrNoPairs = errors.New(`train.objective: dpo needs preference pairs, in the columns "chosen" and "rejected"`)
 
 // Columns are the members of a row, parsed once.
 type Columns []Column

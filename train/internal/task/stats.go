@@ -3,19 +3,9 @@ package task
 import (
 	"math"
 
+	"github.com/gofsdp/gofsdp/internal/stats"
 	"github.com/gofsdp/gofsdp/record"
 )
-
-// z95 is the normal quantile of a two-sided 95% interval.
-const z95 = 1.959963984540054
-
-// wilson returns the Wilson score interval of a proportion.
-func wilson(successes, trials int) [2]float64 {
-	k, n := float64(successes), float64(trials)
-	center := (k + z95*z95/2) / (n + z95*z95)
-	half := z95 * math.Sqrt(k*(n-k)/n+z95*z95/4) / (n + z95*z95)
-	return [2]float64{max(center-half, 0), min(center+half, 1)}
-}
 
 // pairedChange compares two outcomes on the same examples. The Agresti-Min
 // interval is Wald's after adding half an example to each cell of the 2×2 table,
@@ -31,7 +21,7 @@ func pairedChange(before, after []bool) *record.TaskChange {
 		}
 	}
 	net, n := float64(c.Improved-c.Regressed), float64(len(after)+2)
-	half := z95 * math.Sqrt(float64(c.Improved+c.Regressed+1)-net*net/n) / n
+	half := stats.Z95 * math.Sqrt(float64(c.Improved+c.Regressed+1)-net*net/n) / n
 	c.Difference = net / float64(len(after))
 	c.Interval = [2]float64{max(net/n-half, -1), min(net/n+half, 1)}
 	return c
@@ -59,6 +49,6 @@ func (o *Outcome) Score() record.TaskScore {
 			s.Correct++
 		}
 	}
-	s.Accuracy, s.Interval = float64(s.Correct)/float64(len(o.correct)), wilson(s.Correct, len(o.correct))
+	s.Accuracy, s.Interval = float64(s.Correct)/float64(len(o.correct)), stats.Wilson(s.Correct, len(o.correct))
 	return s
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/stats"
 )
 
 // newTask builds a task with a byte tokenizer and one example per answer.
@@ -103,8 +104,8 @@ func TestConfidenceIntervals(t *testing.T) {
 		t.Errorf("change = %+v", change)
 	}
 	for _, c := range []struct{ got, want [2]float64 }{
-		{wilson(81, 263), [2]float64{0.2553, 0.3662}},
-		{wilson(0, 20), [2]float64{0, 0.1611}},
+		{stats.Wilson(81, 263), [2]float64{0.2553, 0.3662}},
+		{stats.Wilson(0, 20), [2]float64{0, 0.1611}},
 		{change.Interval, [2]float64{0.0533, 0.2408}},
 	} {
 		if math.Abs(c.got[0]-c.want[0]) > 1e-4 || math.Abs(c.got[1]-c.want[1]) > 1e-4 {

@@ -1,0 +1,169 @@
+"""The DPO rows and accuracy variants of compare.py, against TRL's DPOTrainer. docs/dpo.md describes the method."""
+
+import math
+import time
+from statistics import mean
+from typing import Any, Literal
+
+import banking77
+import torch
+import transformers
+from banking77 import Record
+from harness import CHATS, Harness, Job, Run
+from peer import Peer, compiled_graphs
+
+DPO: Job = CHATS | {"form": "preferences", "train.objective": "dpo", "train.lr": 2e-5, "train.warmup": 0}
+SPEED_PAIRS = 128  # gofsdp's reference pass covers them all
+MICRO_BATCHES = (4, 8)  # pairs, to try for TRL; 8 have about 900 tokens
+
+
+class StepTimer(transformers.TrainerCallback):
+    def __init__(self) -> None:
+        self.start, self.seconds = 0.0, 0.0
+
+    def on_step_begin(self, *args: Any, **kwargs: Any) -> None:
+        self.start = time.perf_counter()
+
+    def on_step_end(self, *args: Any, **kwargs: Any) -> None:
+        self.seconds += time.perf_counter() - self.start
+
+
+class TRL:
+    """DPOTrainer in fp32 with SDPA and fused AdamW, without activation checkpointing."""
+
+    def __init__(self, harness: Harness, run: Run, seed: int = 0) -> None:
+        directory, self.work, self.seed = run.record["model"]["weights_dir"], harness.work, seed
+        self.policy = Peer(directory, run.record["threads"], seed=seed)
+        self.policy.configure(run.settings)
+        self.reference = Peer(directory, run.record["threads"]).model.requires_grad_(False)
+        self.compiled = False
+
+    def by_length(self, records: list[Record]) -> list[Record]:
+        """Sorts pairs, so that TRL's batches need little padding."""
+
+        def length(record: Record) -> int:
+            chats = (record["prompt"] + record[answer] for answer in ("chosen", "rejected"))
+            return max(len(self.policy.encode({"messages": chat})) for chat in chats)
+
+        return sorted(records, key=length)
+
+    def train(self, records: list[Record], **options: Any) -> tuple[Any, float]:
+        """Returns the trainer, and the seconds of its steps, which include the reference model's forward passes."""
+        import datasets
+        import trl
+
+        datasets.disable_progress_bars()
+        settings, timer = self.policy.settings, StepTimer()
+        args = trl.DPOConfig(
+            output_dir=str(self.work / "trl"), use_cpu=True, bf16=False, gradient_checkpointing=False, report_to=[],
+            save_strategy="no", disable_tqdm=True, seed=self.seed, beta=settings["dpo"]["beta"],
+            learning_rate=settings["lr"], max_grad_norm=settings["clip"], **options,
+        )  # fmt: skip
+        trainer = trl.DPOTrainer(
+            model=self.policy.model,
+            ref_model=self.reference,
+            args=args,
+            train_dataset=datasets.Dataset.from_list(records),
+            processing_class=self.policy.tokenizer,
+            optimizers=(self.policy.optimizer, None),
+            callbacks=[timer],
+        )
+        trainer.remove_callback(transformers.PrinterCallback)
+        stance: Literal["default", "force_eager"] = "default" if self.compiled else "force_eager"
+        with torch.compiler.set_stance(stance):
+            trainer.train()
+        return trainer, timer.seconds
+
+    def step(self, records: list[Record], micro_batch: int) -> float:
+        """Returns the seconds of one step on all records, in their order. It repeats a step that included a compilation."""
+        while True:
+            graphs = compiled_graphs()
+            _, seconds = self.train(
+                records, max_steps=1, lr_scheduler_type="constant", train_sampling_strategy="sequential",
+                per_device_train_batch_size=micro_batch, gradient_accumulation_steps=math.ceil(len(records) / micro_batch),
+            )  # fmt: skip
+            if compiled_graphs() == graphs:
+                return seconds
+
+    def tune(self, records: list[Record], mode: str) -> tuple[int, dict[str, float]]:
+        """Returns the faster micro-batch and the trials' seconds. Compiles the blocks as Peer.choose_compile does."""
+        self.step(records, len(records))  # the allocator and the optimizer take their memory
+        eager = {size: self.step(records, size) for size in MICRO_BATCHES}
+        best, trials = min(eager, key=eager.__getitem__), {f"eager {size}": seconds for size, seconds in eager.items()}
+        if mode != "off":
+            for block in (*self.policy.model.model.layers, *self.reference.model.layers):
+                block.compile(dynamic=True)
+            self.compiled = True
+            trials[f"compiled {best}"] = self.step(records, best)
+            self.compiled = mode == "on" or trials[f"compiled {best}"] < eager[best]
+        return best, trials
+
+
+def with_pairs(harness: Harness, count: int) -> tuple[Job, list[Record]]:
+    records = harness.records("preferences")[:count]
+    return DPO | {"data.path": banking77.write(harness.work / "dpo.jsonl", records)}, records
+
+
+def speed(harness: Harness) -> Record:
+    """Compares pairs per second in one epoch, with the reference pass, at gofsdp's mean number of pairs per step."""
+    args = harness.args
+    job, records = with_pairs(harness, SPEED_PAIRS)
+    sequences = harness.sequences(job)
+    ours: list[float] = []  # seconds per pair
+    theirs: list[float] = []
+    parts = []
+    for number in range(args.rounds):
+        run = harness.time_steps(job | {"data.seed": number}, args.steps or 2)
+        per_step = len(records) * run.settings["batch"] / sequences
+        parts.append({"reference": run.record["figures"]["reference_seconds"], "steps": run.step_seconds})
+        ours.append(parts[-1]["reference"] / len(records) + mean(run.step_seconds) / per_step)
+        if number == 0:
+            peer = TRL(harness, run)
+            # Evenly spaced blocks of all sorted pairs pad TRL's batches as little as a whole sorted dataset does.
+            pairs, size = peer.by_length(harness.records("preferences")), max(MICRO_BATCHES)
+            count = math.ceil(per_step / size)
+            blocks = [pairs[(2 * i + 1) * (len(pairs) - size) // (2 * count) :][:size] for i in range(count)]
+            sample = [record for block in blocks for record in block]
+            micro_batch, trials = peer.tune(blocks[count // 2], args.compile)
+        theirs.append(peer.step(sample, micro_batch) / len(sample))
+    return {
+        "ratio": mean(theirs) / mean(ours),
+        "examples_per_second": {"gofsdp": 1 / mean(ours), "pytorch": 1 / mean(theirs)},
+        "examples_per_step": {"gofsdp": per_step, "pytorch": len(sample)},
+        "seconds_per_pair": {"gofsdp": ours, "pytorch": theirs},
+        "gofsdp_seconds": parts,
+        "job": DPO,
+        "threads": run.record["threads"],
+        "pytorch": {"compiled": peer.compiled, "micro_batch": micro_batch, "trial_seconds": trials},
+    }
+
+
+def memory(harness: Harness) -> Record:
+    fixed: Job = {"train.micro_batch": 2, "scaling.sharding.strategy": "no_shard"}
+    jobs = {"dpo": with_pairs(harness, SPEED_PAIRS)[0] | fixed, "sft": CHATS | fixed}
+    peaks = {name: harness.time_steps(jobs[name], 0).record["figures"]["peak_memory_bytes"] for name in jobs}
+    return {"ratio": peaks["dpo"] / peaks["sft"], "peak_memory_bytes": peaks, "jobs": {**jobs, "dpo": DPO | fixed}}
+
+
+def accuracy(harness: Harness, variant: str, seed: int) -> Record:
+    """Returns the reward accuracy on test pairs after one epoch, in steps of about 8 pairs."""
+    recipe: Job = {"data.sequence_length": 288, "train.batch": 1, "train.steps": 0, "data.seed": seed}
+    job, records = with_pairs(harness, harness.args.dpo_pairs[0])
+    test = harness.records("preferences", test=True)[: harness.args.dpo_pairs[1]]
+    steps = harness.sequences(job | recipe)
+    if variant == "dpo":
+        run = harness.train(job | recipe | {"data.validation": banking77.write(harness.work / "test.jsonl", test)})
+        figures = run.record["figures"]
+        score, margin = figures["held_out_reward_accuracy"], figures["held_out_reward_margin"]
+        seconds = figures["seconds"] + figures["reference_seconds"]  # with the reference of the test pairs
+    else:
+        import datasets
+
+        # One step of gofsdp resolves the model and the settings.
+        peer = TRL(harness, harness.train(with_pairs(harness, 1)[0] | recipe | {"train.steps": 1}), seed)
+        batch = round(len(records) / steps)
+        trainer, seconds = peer.train(records, max_steps=steps, per_device_train_batch_size=batch, per_device_eval_batch_size=4)
+        metrics = trainer.evaluate(datasets.Dataset.from_list(peer.by_length(test))) | trainer.state.log_history[-1]
+        score, margin = metrics["eval_rewards/accuracies"], metrics["eval_rewards/margins"]
+    sizes = {"train_rows": len(records), "test_rows": len(test), "steps": steps, "seconds": seconds}
+    return {"accuracy": score, "margin": margin, "variant": variant, "seed": seed, **sizes, "job": DPO | recipe}

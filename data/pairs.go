@@ -1,0 +1,75 @@
+package data
+
+import (
+	"bytes"
+	"slices"
+)
+
+// A preference pair is one document: the prompt, the chosen answer, the prompt's last token
+// again, and the rejected answer. In a pack it is a prefix tree with two leaves. Both start
+// with the prompt's last token, because a position has only one target.
+
+// pairShape is the part of a pair that is used.
+type pairShape struct {
+	trunk  int64   // positions that both answers share
+	leaves [2]leaf // chosen, rejected
+}
+
+// leaf has the inputs [from, from+rows) of a document. Its targets are one token later.
+type leaf struct{ from, rows int64 }
+
+func (s pairShape) rows() int64 { return s.trunk + s.leaves[0].rows + s.leaves[1].rows }
+
+// shapeOf cuts the ends of a pair's answers, the longer one first, until the pair fits a pack.
+func (d *Dataset) shapeOf(e entry) pairShape {
+	trunk := e.first - 1
+	chosen, rejected, room := e.branch-e.first, e.tokens-e.branch-1, max(int64(d.length)-trunk, 0)
+	limit := max(room/2, room-min(chosen, rejected))
+	return pairShape{trunk, [2]leaf{{trunk, min(chosen, limit)}, {e.branch, min(rejected, limit)}}}
+}
+
+// answersDiffer reports whether the answers still have targets and differ after truncation.
+func (d *Dataset) answersDiffer(doc int32) bool {
+	var tokens [2][]byte
+	for i, l := range d.shapeOf(d.file.entry(doc)).leaves {
+		if d.countTargets(doc, l.from, l.from+l.rows+1) == 0 {
+			return false
+		}
+		tokens[i] = d.file.raw(doc, int32(l.from), int32(l.from+l.rows+1))
+	}
+	return !bytes.Equal(tokens[0], tokens[1])
+}
+
+// readPair writes a pair without its first shared positions at dst's position at, and returns its end.
+func (d *Dataset) readPair(doc, shared, root int32, dst Pack, at int) int {
+	s := d.shapeOf(d.file.entry(doc))
+	at = d.readRows(doc, int64(shared), s.trunk+s.leaves[0].rows, shared, root, dst, at)
+	return d.readRows(doc, s.leaves[1].from, s.leaves[1].from+s.leaves[1].rows, int32(s.trunk), root, dst, at)
+}
+
+// HasPairs reports whether the documents are preference pairs.
+func (d *Dataset) HasPairs() bool { return d.file.pairs }
+
+// Pair locates a preference pair in a pack.
+type Pair struct {
+	Index int // in the dataset, below Documents; the same in every epoch
+	// Positions [Start, Branch) have the chosen answer's targets, and [Branch, End) the rejected one's.
+	Start, Branch, End int
+	ChosenTargets      int
+}
+
+// AppendPairs appends the pairs of a pack to dst. It needs HasPairs.
+func (d *Dataset) AppendPairs(dst []Pair, epoch, pack int) []Pair {
+	p, e, at := d.packer.(*treePacker), d.epoch(epoch), 0
+	for _, m := range p.slots(e.pack(pack)) {
+		doc := e.docs[m]
+		s := d.shapeOf(d.file.entry(doc))
+		pair := Pair{Start: at + int(s.trunk) - int(p.plan.shared[m])}
+		pair.Index, _ = slices.BinarySearch(d.docs, doc)
+		pair.Branch = pair.Start + int(s.leaves[0].rows)
+		pair.End = pair.Branch + int(s.leaves[1].rows)
+		pair.ChosenTargets = d.countTargets(doc, s.trunk, s.trunk+s.leaves[0].rows+1)
+		dst, at = append(dst, pair), pair.End
+	}
+	return dst
+}

@@ -1,0 +1,195 @@
+package data
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func pairSettings(t testing.TB, name, content string) Settings {
+	s := rowSettings(t, name, content)
+	s.Rows = preferenceRows
+	return s
+}
+
+// attendedText decodes what position q of a pack attends to, and appends the targets of
+// [from, q] in brackets in place of the inputs that repeat them.
+func attendedText(d *Data, p Pack, from, q int) string {
+	var b strings.Builder
+	for k := int(p.Start[q]); k <= from; k++ {
+		if q < int(p.End[k]) {
+			b.Write(d.Tokenizer.TokenBytes(p.IDs[k]))
+		}
+	}
+	trained := false
+	for k := from; k <= q; k++ {
+		id := p.Targets[k]
+		if trained != (id != Masked) {
+			b.WriteString(map[bool]string{false: "[", true: "]"}[trained])
+			trained = !trained
+		}
+		if id == Masked {
+			id = p.IDs[k+1]
+		}
+		b.Write(d.Tokenizer.TokenBytes(id))
+	}
+	return strings.NewReplacer("<|im_start|>", "<", "<|im_end|>", ">", "<|endoftext|>", "$", "\n", "/").Replace(b.String() + "]")
+}
+
+// packedPairs returns the two sequences of each training pair of an epoch, by its index.
+func packedPairs(t *testing.T, d *Data, epoch int) []string {
+	set := d.Train
+	all, p := make([]string, set.Documents()), NewPack(set.Length())
+	p.End = make([]int32, set.Length())
+	for pack := range set.Packs() {
+		set.Read(epoch, pack, p)
+		count := func(from, to int) int {
+			return len(slices.DeleteFunc(slices.Clone(p.Targets[from:to]), func(id int32) bool { return id == Masked }))
+		}
+		targets := 0
+		for _, pair := range set.AppendPairs(nil, epoch, pack) {
+			all[pair.Index] += attendedText(d, p, pair.Start, pair.Branch-1) + " " + attendedText(d, p, pair.Branch, pair.End-1)
+			if targets += count(pair.Start, pair.End); pair.ChosenTargets != count(pair.Start, pair.Branch) || p.Pos[pair.Start] != p.Pos[pair.Branch] {
+				t.Errorf("%+v in %v", pair, p)
+			}
+		}
+		if valid := set.Valid(epoch, pack); valid != targets || valid != count(0, set.Length()) {
+			t.Errorf("pack %d has %d valid targets, and its pairs %d", pack, valid, targets)
+		}
+	}
+	return all
+}
+
+func TestPreferenceLayouts(t *testing.T) {
+	const (
+		user, yes, no = `{"role":"user","content":"Q"}`, `{"role":"assistant","content":"yes"}`, `{"role":"assistant","content":"no"}`
+		chatPair      = "<user/Q>/<assistant/[yes>] <user/Q>/<assistant/[no>]"
+		system        = "<system/S>/<user/Q>/<assistant/[yes>] <system/S>/<user/Q>/<assistant/[no>]"
+		history       = "<user/Q>/<assistant/no>/<user/Q>/<assistant/"
+	)
+	row := func(prompt, chosen, rejected string) string {
+		return fmt.Sprintf(`{%s"chosen":%s,"rejected":%s}`, prompt, chosen, rejected)
+	}
+	list := func(messages ...string) string { return "[" + strings.Join(messages, ",") + "]" }
+	cell := func(json string) string { return `"` + strings.ReplaceAll(json, `"`, `""`) + `"` }
+	o := Options{Tokenizer: baseTokenizer(t, turnTemplate)}
+	for name, c := range map[string]struct{ file, want string }{
+		"explicit plain":   {row(`"prompt":"Q:","score_chosen":8,`, `" yes"`, `" yet"`), "Q:[ yes$] Q:[ yet$]"},
+		"implicit plain":   {row("", `"Q: é"`, `"Q: è"`), "Q: \xc3[\xa9$] Q: \xc3[\xa8$]"},
+		"no common prefix": {row("", `"ab"`, `"cd"`), "a[b$] c[d$]"},
+		"end token":        {row(`"prompt":"Q",`, `"a<|endoftext|>"`, `5`), "Q[a$] Q[5$]"},
+		"JSON answers":     {row(`"prompt":"Q",`, `"{\"role\":1}"`, `"[1]"`), `Q[{"role":1}$] Q[[1]$]`},
+		"explicit chat":    {row(`"prompt":`+list(user)+",", list(yes), list(no)), chatPair},
+		"implicit chat":    {row("", list(user, yes), list(user, no)), chatPair},
+		"repeated prompt":  {row(`"prompt":`+list(user)+",", list(user, yes), list(user, no)), chatPair},
+		"UltraFeedback":    {row(`"prompt":"Q","messages":`+list(user, yes)+",", list(user, yes), list(user, no)), chatPair},
+		"text prompt":      {row(`"prompt":"Q",`, list(yes), list(no)), chatPair},
+		"text answers":     {row(`"messages":`+list(user)+",", `"yes"`, `"no"`), chatPair},
+		"earlier replies":  {row("", list(user, no, user, yes), list(user, no, user, no)), history + "[yes>] " + history + "[no>]"},
+		"longer answer": {
+			row(`"prompt":`+list(user)+",", list(yes, user, yes), list(no)),
+			"<user/Q>/<assistant/[yes>]/<user/Q>/<assistant/[yes>] <user/Q>/<assistant/[no>]",
+		},
+		"ShareGPT": {row(`"system":"S","conversations":[{"from":"human","value":"Q"}],`, `{"from":"gpt","value":"yes"}`, `{"from":"gpt","value":"no"}`), system},
+		"question": {row(`"system":"S","question":"Q",`, `"yes"`, `"no"`), system},
+		"input":    {row(`"input":"Q",`, `"yes"`, `"no"`), chatPair},
+		"a.csv":    {"prompt,chosen,rejected\n" + cell(list(user)) + "," + cell(list(yes)) + "," + cell(no), chatPair},
+	} {
+		file := "a.jsonl"
+		if strings.HasSuffix(name, ".csv") {
+			file = name
+		}
+		d, log := openLogged(t, pairSettings(t, file, c.file+"\n"), o)
+		if got := packedPairs(t, d, 0); len(got) != 1 || got[0] != c.want || strings.Contains(log, "warning") {
+			t.Errorf("%s: got %q, want %q; log: %s", name, got, c.want, log)
+		}
+	}
+	s := pairSettings(t, "a.jsonl", row(`"prompt":"Q","context":"A passage that matters.",`, `"yes"`, `"no"`))
+	s.Template.Chat = true
+	if d, log := openLogged(t, s, o); packedPairs(t, d, 0)[0] != chatPair || !strings.Contains(log, `ignored in 1 of 1 row: column "context"`) {
+		t.Errorf("with data.template.chat: %q; log: %s", packedPairs(t, d, 0), log)
+	}
+}
+
+func TestUnusablePairsAreDroppedAndCounted(t *testing.T) {
+	s := pairSettings(t, "a.jsonl", `{"prompt":"Q","chosen":"a","rejected":"b"}
+{"prompt":"Q","chosen":"same","rejected":"same"}
+{"prompt":"Q","chosen":" ","rejected":"b"}
+{"prompt":"Q","chosen":"a","rejected":null}
+{"prompt":"Q","chosen":[{"role":"assistant","content":"a"}],"rejected":[]}
+{"prompt":"Q","chosen":[{"role":"assistant","content":""}],"rejected":[{"role":"assistant","content":"b"}]}
+{"prompt":"the prompt fills all","chosen":"a","rejected":"b"}
+{"prompt":"Q","chosen":"they differ too late: a","rejected":"they differ too late: b"}
+{"prompt":"Q:","chosen":"a long chosen answer","rejected":"b"}
+{"prompt":"Q:","chosen":"a long chosen answer","rejected":"the rejected one is too"}
+`)
+	s.SequenceLength = 12
+	o := Options{Tokenizer: baseTokenizer(t, turnTemplate)}
+	for range 2 { // the second time from the cache
+		d, log := openLogged(t, s, o)
+		want := []string{"Q[a$] Q[b$]", "Q:[a long ch] Q:[b$]", "Q:[a lon] Q:[the r]"}
+		if got := packedPairs(t, d, 0); !slices.Equal(got, want) || d.Stats.Dropped != 7 || d.Stats.Truncated != 2 {
+			t.Errorf("got %q and %+v, want %q", got, d.Stats, want)
+		}
+		var shown strings.Builder
+		must(t, d.Inspect(&shown, 2))
+		for _, part := range []string{
+			"dropped 5 of 10 pairs: an answer is empty, or both are identical", "dropped 2 of 10 pairs: longer", "truncated 2 of 10 pairs",
+			`  masked       2  "Q:"` + "\n" + `  chosen       9  "a long ch"` + "\n" + `  cut off     12  "osen answer<|endoftext|>"` + "\n" + `  rejected     2  "b<|endoftext|>"`,
+		} {
+			if !strings.Contains(log+shown.String(), part) {
+				t.Errorf("missing %q in:\n%s%s", part, log, &shown)
+			}
+		}
+	}
+	s.LongRows = dropLongRows
+	if d, _ := openLogged(t, s, o); d.Train.Documents() != 1 {
+		t.Errorf("long_rows: drop keeps %d pairs", d.Train.Documents())
+	}
+}
+
+func TestPairsKeepTheirIndexAndSplitInEveryPacking(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 2))
+	var rows strings.Builder
+	for i := range 120 {
+		fmt.Fprintf(&rows, `{"system":"a long system prompt %d","question":"Q%d.","chosen":"%s","rejected":"b%d"}`+"\n", i/3%2, i/3, strings.Repeat("a", 1+r.IntN(9)), i)
+	}
+	s := pairSettings(t, "a.jsonl", rows.String())
+	s.SequenceLength, s.Holdout = 160, 0.3
+	o := Options{Tokenizer: baseTokenizer(t, turnTemplate)}
+	separate, _ := openLogged(t, s, o)
+	s.SharePrefixes = true
+	shared, _ := openLogged(t, s, o)
+	want := packedPairs(t, separate, 0)
+	if shared.Train.Packs() >= separate.Train.Packs() || separate.Train.SavedTokens() != 0 {
+		t.Errorf("%d packs with sharing, %d without", shared.Train.Packs(), separate.Train.Packs())
+	}
+	for epoch := range 3 {
+		if !slices.Equal(packedPairs(t, separate, epoch), want) || !slices.Equal(packedPairs(t, shared, epoch), want) {
+			t.Errorf("epoch %d has other pairs", epoch)
+		}
+	}
+	held := separate.HeldOut.docs
+	for i, doc := range held {
+		if len(held)%3 != 0 || doc/3 != held[i/3*3]/3 {
+			t.Fatalf("the held-out pairs %v split a prompt", held)
+		}
+	}
+}
+
+func TestPreferenceErrors(t *testing.T) {
+	o := Options{Tokenizer: baseTokenizer(t, turnTemplate)}
+	for _, c := range []struct{ file, rows, want string }{
+		{"a.jsonl", pingRow, "train.objective: dpo needs preference pairs"},
+		{"a.txt", "some text", "train.objective: dpo needs preference pairs"},
+		{"a.jsonl", `{"prompt":"Q","chosen":"a","rejected":"a"}`, "no preference pair has two different answers"},
+		{"a.jsonl", `{"prompt":"Q","chosen":"a","rejected":"b"}` + "\n" + `{"prompt":"Q","chosen":"a"}`, `a.jsonl:2: no column "rejected"`},
+		{"a.jsonl", `{"prompt":"Q","chosen":"a","rejected":[{"role":"assistant","content":"b"}]}`, "write both in the same form"},
+		{"a.jsonl", `{"prompt":"Q","chosen":["a"],"rejected":["b"]}`, `column "chosen": message 2: not an object`},
+	} {
+		_, err := Open(t.Context(), pairSettings(t, c.file, c.rows), o)
+		wantError(t, err, c.want)
+	}
+}

@@ -1,0 +1,82 @@
+package fsdp
+
+import (
+	"errors"
+
+	"github.com/gofsdp/gofsdp/device"
+)
+
+// With Options.RowWeights, each row's loss has a weight that may depend on all losses of the
+// micro-batch, as in DPO. The head first runs forward only. The host then reads the losses and
+// writes the weights, and the head runs again with its backward pass. The blocks run once.
+
+// weightsCut labels the upload of the weights, before which the engine waits for the losses.
+const weightsCut = "head.weights"
+
+// rowWeightBuffers are absent without Options.RowWeights. Both are [T] F32, in the order of
+// model.Inputs.Order.
+type rowWeightBuffers struct{ losses, weights device.Tensor }
+
+func (p *Plan) addRowWeightBuffers(rows int) {
+	p.rowWeights.losses = p.exchange("losses before weighting", Outputs, field{name: "losses before weighting", typ: device.F32, n: rows})[0]
+	p.rowWeights.weights = p.exchange("row weights", Inputs, field{name: "row weights", typ: device.F32, n: rows})[0]
+}
+
+// WeightRows implements model.weightEmitter.
+func (b *builder) WeightRows(forward func(losses device.Tensor)) (scale func(name string, x device.Tensor) device.Tensor) {
+	w := b.plan.rowWeights
+	if w.weights.Absent() {
+		return nil
+	}
+	forward(w.losses)
+	defer b.OnRows(0, 0)() // the copies cover all rows
+	b.download(w.losses)
+	b.Emit(weightsCut, &device.Copy{Src: b.plan.mail(w.weights), Dst: w.weights, N: int(w.weights.Len)})
+	return b.scaleRows
+}
+
+// scaleRows emits a copy of x with each row multiplied by its weight. The gradient of an RMSNorm
+// with a zero input and unit weights is DOut·RStd, so that kernel serves.
+func (b *builder) scaleRows(name string, x device.Tensor) device.Tensor {
+	const cut = "head.scale"
+	weights, n := b.plan.rowWeights.weights, int(x.Len)
+	rows := int(weights.Len)
+	dim := n / rows
+	zeros, ones, out := b.Value(name+".zeros", x.Type, n), b.Value(name+".ones", x.Type, dim), b.Value(name, x.Type, n)
+	b.Emit(cut, &device.Fill{Dst: zeros, N: n})
+	b.Emit(cut, &device.Fill{Dst: ones, N: dim, Value: 1})
+	b.step(Step{Unit: b.unit, Cut: cut, unused: []string{"DWeight"}, Op: &device.AddRMSNormBackward{
+		DOut: x, Sum: zeros, Weight: ones, RStd: weights, DX: out, DWeight: b.Value("discarded gradient", device.F32, dim), Rows: rows, Dim: dim,
+	}})
+	return out
+}
+
+// SetRowWeights makes MicroBatch and Locate call weigh between the forward and the backward pass,
+// with each row's loss and weight in the batch's order. The weights start as 1, and multiply the
+// micro-batch's scale. It needs Options.RowWeights.
+func (e *Engine) SetRowWeights(weigh func(losses, weights []float32)) {
+	if !e.Plan.RowWeights {
+		panic("fsdp: SetRowWeights for a plan without RowWeights")
+	}
+	e.weigh = weigh
+}
+
+// stageRowWeights waits for the losses that q computes, and stages their weights.
+func (e *Engine) stageRowWeights(q device.Stream) error {
+	if err := q.Sync(); err != nil {
+		return errors.Join(err, e.sync())
+	}
+	p := e.Plan
+	e.readLosses(p.rowWeights.losses)
+	for i := range e.weights {
+		e.weights[i] = 1
+	}
+	if e.weigh != nil {
+		e.weigh(e.losses, e.weights)
+	}
+	staged := e.mail(p.rowWeights.weights).F32()
+	for i, row := range e.mail(p.in.Order).I32() {
+		staged[i] = e.weights[row]
+	}
+	return nil
+}

@@ -1,0 +1,82 @@
+package fsdp
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"testing"
+)
+
+// checkRowWeights compares weighted rows with plain micro-batches that each have the rows of
+// one weight. The weights depend on the losses, as those of DPO do.
+func checkRowWeights(t *testing.T, o Options, s rankSetup, tolerance float64) {
+	t.Helper()
+	o.RowWeights, o.Eval, o.MicroBatches = true, true, 2
+	o = toTrain(o)
+	world(t, o, s, func(e *Engine) error {
+		if err := fresh(e, 5); err != nil {
+			return err
+		}
+		factors := [2]float32{1.5, -0.25}
+		for _, targets := range []int{11 + 4*e.Plan.Rank, o.Seqs * o.SeqLen} {
+			b := withTargets(o, targets)
+			if err := e.Evaluate(b); err != nil {
+				return err
+			}
+			want := slices.Clone(e.Losses())
+			class := func(loss float32) int { return int(math.Float32bits(loss) >> 4 & 1) }
+			var norms [2]float64
+			for weighted := range 2 {
+				e.SetRowWeights(nil)
+				for m, factor := range factors {
+					part := b
+					if weighted == 1 {
+						factor = 0.5
+						e.SetRowWeights(func(losses, weights []float32) {
+							if !slices.Equal(losses, want) {
+								t.Errorf("the weights are chosen for the losses %v, want %v", losses, want)
+							}
+							for i, loss := range losses {
+								weights[i] *= factors[class(loss)]
+							}
+						})
+					} else {
+						part.Targets = slices.Clone(b.Targets)
+						for i, loss := range want {
+							if class(loss) != m {
+								part.Targets[i] = -1
+							}
+						}
+					}
+					if err := e.MicroBatch(part, factor, m == 0); err != nil {
+						return err
+					}
+				}
+				a, err := e.Agree(0, false)
+				if err != nil {
+					return err
+				}
+				norms[weighted] = a.SquaredNorm
+			}
+			if !(math.Abs(norms[1]/norms[0]-1) < tolerance) {
+				t.Errorf("%d targets: the squared gradient norm is %v with row weights, and %v without", targets, norms[1], norms[0])
+			}
+		}
+		sums := []float64{1, 2, 3, 4, 5, 6, 7, 8, 9, 10, float64(e.Plan.Rank)}
+		n := float64(o.Mesh.Size())
+		if err := e.Sum(sums); err != nil || sums[0] != n || sums[9] != 10*n || sums[10] != n*(n-1)/2 {
+			return fmt.Errorf("the sums are %v: %v", sums, err)
+		}
+		return nil
+	})
+}
+
+func TestRowWeights(t *testing.T) {
+	for i, s := range Strategies() {
+		o := Options{
+			Model: small(i%2 == 0), Seqs: 2, SeqLen: 12, HeadRows: 8 * (i % 3),
+			Mesh: Mesh{2, 2}, Strategy: s, Recompute: recomputations[i%3], Prefetch: 1, Overlap: i/2%2 == 0,
+		}
+		t.Run(string(s), func(t *testing.T) { checkRowWeights(t, o, listed(inProcess(o.Mesh), make([]*listing, 4)), 1e-5) })
+	}
+}

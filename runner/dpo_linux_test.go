@@ -1,0 +1,101 @@
+package runner
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
+	"github.com/gofsdp/gofsdp/internal/trainstate"
+	"github.com/gofsdp/gofsdp/record"
+)
+
+// dpoSettings writes preference pairs and a model to a new directory, and returns the settings that use them.
+func dpoSettings(t *testing.T) []string {
+	dir := newInputs(t)
+	addChatInputs(t, dir)
+	var rows string
+	for i := range 40 {
+		rows += fmt.Sprintf(`{"question": "q%d", "chosen": "a", "rejected": "b%d"}`+"\n", i, i%12)
+	}
+	writeFile(t, filepath.Join(dir, "pairs.jsonl"), rows)
+	return []string{
+		"model=" + filepath.Join(dir, "model"), "data.tokenizer=model", "data.path=" + filepath.Join(dir, "pairs.jsonl"), "data.chat_template=" + filepath.Join(dir, "chat.jinja"),
+		"data.sequence_length=32", "train.objective=dpo", "train.dpo.sft_weight=0.1", "train.lr=0.01", "train.steps=6", "train.eval_every=2",
+	}
+}
+
+func TestDPOResumesBitIdentically(t *testing.T) {
+	testtier.Long(t)
+	inputs, base := newInputs(t), dpoSettings(t)
+	for _, more := range [][]string{
+		{"run.checkpoint.checkpoint_score_attribute=eval_loss", "train.eval_packs=1"},
+		{"train.precision=bf16", "train.optimizer.stochastic_rounding=true"},
+		{"train.lora.rank=2", "train.lora.base=nf4", "data.share_prefixes=true"},
+	} {
+		settings := slices.Concat(base, more)
+		want, cfg := mustTrain(t, testConfig(t, inputs, settings...)), testConfig(t, inputs, settings...)
+		interruptAt(t, cfg, 1)
+		interruptAt(t, cfg, 3) // this checkpoint's reference was loaded, not computed
+		got := mustTrain(t, cfg)
+		if weightsOf(t, got) != weightsOf(t, want) || metricsOf(t, got) != metricsOf(t, want) || !strings.Contains(metricsOf(t, got), ",eval_rewards/accuracies,") {
+			t.Errorf("%v: the resumed run differs:\n%s\nwant\n%s", more, metricsOf(t, got), metricsOf(t, want))
+		}
+		if f := got.Record.Figures; f.HeldOutRewardAccuracy != record.Known(1.0) || f.HeldOutRewardMargin != want.Record.Figures.HeldOutRewardMargin {
+			t.Errorf("%v: recorded %+v", more, f)
+		}
+	}
+}
+
+func TestDPOResumeRejectsOtherPairs(t *testing.T) {
+	inputs, base := newInputs(t), dpoSettings(t)
+	from := "run.checkpoint.resume_from=" + mustTrain(t, testConfig(t, inputs, base...)).Dir
+	resume := func(settings ...string) error {
+		_, err := Train(t.Context(), testConfig(t, inputs, slices.Concat(base, []string{from}, settings)...), Options{})
+		return err
+	}
+	wantError(t, resume("train.dpo.beta=0.2"), exit.Usage, `^train.dpo.beta: "0.2" differs`)
+	must(t, resume("train.dpo.beta=0.2", "train.dpo.sft_weight=0", "train.steps=7", "run.checkpoint.allow_changes=train.dpo.beta,train.dpo.sft_weight,train.steps"))
+	chats := "data.path=" + filepath.Join(filepath.Dir(testConfig(t, inputs, base...).Data.Path[0]), "chats.jsonl")
+	err := resume("train.objective=sft", "train.dpo.sft_weight=0", chats, "run.checkpoint.allow_changes=train.objective,train.dpo.sft_weight,data.path")
+	wantError(t, err, exit.Usage, "^train.objective: a DPO run resumes only with the same pairs")
+	wantError(t, resume("data.holdout=0.5", "run.checkpoint.allow_changes=data.holdout"), exit.Usage, "^train.objective: a DPO run resumes only with the same pairs")
+	path := testConfig(t, inputs, base...).Data.Path[0]
+	must(t, os.WriteFile(path, []byte(strings.Replace(readFile(t, path), `"b1"`, `"c1"`, 1)), 0o666))
+	wantError(t, resume("run.checkpoint.allow_changes=data.path"), exit.Usage, "^train.objective: a DPO run resumes only with the same pairs")
+}
+
+// Without shared storage, the reference travels through the launcher in both directions.
+func TestDPOClusterRecoversFromKill(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	settings := append(dpoSettings(t), "train.steps=200", "train.lr=1e-4", "train.eval_every=50", "run.checkpoint.every=10", "run.failure.max_failures=1", "scaling.num_workers=2", "scaling.nodes=2")
+	want, c := mustTrain(t, testConfig(t, newInputs(t), settings...)), newTestCluster(t, settings...)
+	var kill sync.Once
+	got, err := Train(t.Context(), c.cfg, Options{Placer: c, Reporter: onStep(func(int) error {
+		dir := record.At(filepath.Join(c.cfg.Run.StoragePath, "test"))
+		if saved, _ := trainstate.List(t.Context(), dir.Path()); len(saved) == 0 {
+			return nil
+		}
+		rec, err := dir.ReadRun()
+		if err != nil {
+			return err
+		}
+		if pid, ok := rec.Attempts[0].Nodes[1].PID.Get(); ok {
+			kill.Do(func() { syscall.Kill(pid, syscall.SIGKILL) })
+		}
+		return nil
+	})})
+	must(t, err)
+	a := got.Record.Attempts
+	t.Logf("attempt %d started after step %d", len(a), a[len(a)-1].ResumedStep) // the result must not depend on when the kill lands
+	if weightsOf(t, got) != weightsOf(t, want) || metricsOf(t, got) != metricsOf(t, want) {
+		t.Errorf("the recovered run differs; attempts: %+v", a)
+	}
+}

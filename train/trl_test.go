@@ -1,0 +1,220 @@
+package train
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/atomicfile"
+	"github.com/gofsdp/gofsdp/record"
+)
+
+func needTRL(t *testing.T) {
+	if os.Getenv("GOFSDP_PYTHON") == "" || os.Getenv("GOFSDP_TRL") == "" || os.Getenv("GOFSDP_MODELS") == "" {
+		t.Skip("needs TRL: run make test-trl")
+	}
+}
+
+func runTRL(t *testing.T, args ...string) []byte {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), os.Getenv("GOFSDP_PYTHON"), append([]string{"../tools/golden/dpo/reference.py"}, args...)...)
+	cmd.Env = append(os.Environ(), "PYTHONPATH="+os.Getenv("GOFSDP_TRL"), "HF_HUB_OFFLINE=1", "HF_HUB_DISABLE_TELEMETRY=1", "HF_HUB_DISABLE_PROGRESS_BARS=1")
+	cmd.Stderr = t.Output()
+	out, err := cmd.Output()
+	noError(t, err)
+	return out
+}
+
+type tokenizedPair struct {
+	Prompt   []int32 `json:"prompt_ids"`
+	Chosen   []int32 `json:"chosen_ids"`
+	Rejected []int32 `json:"rejected_ids"`
+}
+
+// tokenizedPairs reads the pairs back from the packs, in the order of the rows.
+func tokenizedPairs(set *data.Dataset) []tokenizedPair {
+	all, p := make([]tokenizedPair, set.Documents()), data.NewPack(set.Length())
+	p.End = make([]int32, set.Length())
+	for pack := range set.Packs() {
+		set.Read(0, pack, p)
+		for _, pair := range set.AppendPairs(nil, 0, pack) {
+			x := tokenizedPair{Chosen: slices.Clone(p.Targets[pair.Start:pair.Branch]), Rejected: slices.Clone(p.Targets[pair.Branch:pair.End])}
+			for k := int(p.Start[pair.Start]); k <= pair.Start; k++ {
+				if pair.Start < int(p.End[k]) {
+					x.Prompt = append(x.Prompt, p.IDs[k])
+				}
+			}
+			all[pair.Index] = x
+		}
+	}
+	return all
+}
+
+// trlResult is what reference.py records of a case.
+type trlResult struct {
+	Steps              []map[string]float64
+	Gradients, Weights map[string][]float32
+	Pairs              []tokenizedPair
+}
+
+func readStates(t *testing.T, r *Run, s fsdp.State, factor float32) map[string][]float32 {
+	all := map[string][]float32{}
+	for _, p := range r.Plan.Trainable() {
+		values := make([]float32, p.Len())
+		noError(t, r.Engine.ReadState(s, p.Name, 0, values))
+		for i := range values {
+			values[i] *= factor
+		}
+		all[p.Name] = values
+	}
+	return all
+}
+
+func compareTensors(t *testing.T, what string, got, want map[string][]float32) {
+	if len(got) != len(want) {
+		t.Fatalf("%d tensors are trained, and in TRL %d", len(got), len(want))
+	}
+	var worst float64
+	for name := range want {
+		r := relativeError(got[name], want[name])
+		if worst = max(worst, r); !(r <= 1e-4) {
+			t.Errorf("the %s of %s has a relative error of %.2g", what, name, r)
+		}
+	}
+	t.Logf("largest relative error of a %s: %.2g", what, worst)
+}
+
+func checkAgainstTRL(t *testing.T, r *Run, want trlResult) {
+	for i, ours := range tokenizedPairs(r.Data.Train) {
+		theirs := want.Pairs[i]
+		if r.Data.TemplateDigest != "" { // TRL keeps the newline after the end token
+			theirs.Chosen, theirs.Rejected = theirs.Chosen[:len(theirs.Chosen)-1], theirs.Rejected[:len(theirs.Rejected)-1]
+		}
+		if !slices.Equal(slices.Concat(ours.Prompt, ours.Chosen, ours.Prompt, ours.Rejected), slices.Concat(theirs.Prompt, theirs.Chosen, theirs.Prompt, theirs.Rejected)) {
+			t.Errorf("pair %d has the tokens %v, and in TRL %v", i, ours, theirs)
+		}
+	}
+	saw := seen{stop: func(step int) {
+		if step == 1 { // the first moment is (1-beta1)·gradient
+			compareTensors(t, "first gradient", readStates(t, r, fsdp.FirstMoment, float32(1/(1-r.Work.Train.Optimizer.Beta1))), want.Gradients)
+		}
+	}}
+	_, err := r.Train(t.Context(), &saw)
+	if noError(t, err); len(saw.steps) != len(want.Steps) {
+		t.Fatalf("%d steps, and in TRL %d", len(saw.steps), len(want.Steps))
+	}
+	var worst float64
+	for i, s := range saw.steps {
+		for name, got := range s.Rewards.addTo(record.Metrics{"loss": s.Loss, "grad_norm": s.Norm}, "") {
+			theirs, tolerance := want.Steps[i][name], 1e-4
+			if i == 0 && name == "loss" {
+				tolerance = 1e-5
+			}
+			difference := math.Abs(got-theirs) / max(math.Abs(theirs), 1)
+			if i == 0 && name == "rewards/accuracies" {
+				continue // all margins are zero, or rounding errors
+			}
+			if worst = max(worst, difference); !(difference <= tolerance) {
+				t.Errorf("step %d: %s is %.8g, and in TRL %.8g", i+1, name, got, theirs)
+			}
+		}
+	}
+	t.Logf("largest difference of a metric: %.2g; the loss goes from %.6f to %.6f", worst, saw.steps[0].Loss, saw.steps[len(saw.steps)-1].Loss)
+	compareTensors(t, "final weight", readStates(t, r, fsdp.MasterWeights, 1), want.Weights)
+}
+
+// TestDPOMatchesTRL trains on all pairs in every step, in several micro-batches.
+func TestDPOMatchesTRL(t *testing.T) {
+	needTRL(t)
+	base, root := pairWork(t), t.TempDir()
+	const template = "{% for m in messages %}{{ m.role[0] }}\n{{ m.content + eos_token + '\\n' }}{% endfor %}{% if add_generation_prompt %}a\n{% endif %}"
+	noError(t, os.WriteFile(filepath.Join(base.Model, "chat_template.jinja"), []byte(template), 0o666))
+	base.Data.Validation, base.Train.Optimizer.WeightDecay = nil, 0.1
+	adapted := base // an adapter that has been trained, since the gradient of a new one's A is zero
+	adapted.Train.LoRA = LoRA{Rank: 2}
+	first, adapterDir := openOn(t, adapted, cpuDevice(t)), filepath.Join(root, "adapter")
+	_, err := first.Train(t.Context(), &seen{})
+	noError(t, errors.Join(err, atomicfile.WriteNewDir("the adapter", adapterDir, first.ExportAdapterTo)))
+
+	message := func(role, content string) string { return fmt.Sprintf(`{"role":%q,"content":%q}`, role, content) }
+	question := message("system", "the red fox") + "," + message("user", "Q")
+	yes, no := message("assistant", "YES"), message("assistant", "NO")
+	runs := map[string]*Run{}
+	for name, c := range map[string]struct {
+		row, adapter string
+		sftWeight    float64
+	}{
+		"explicit-plain":         {`{"prompt":"the Q","chosen":" YES","rejected":" NO"}`, "", 0},
+		"implicit-plain-sft":     {`{"chosen":"the Q YES","rejected":"the Q NO"}`, "", 0.5},
+		"explicit-chat":          {`{"prompt":[` + question + `],"chosen":[` + yes + `],"rejected":[` + no + `]}`, "", 0},
+		"implicit-chat-lora-sft": {`{"chosen":[` + question + "," + yes + `],"rejected":[` + question + "," + no + `]}`, adapterDir, 0.2},
+	} {
+		var rows strings.Builder
+		for i := range 9 {
+			answers := []string{"the" + strings.Repeat(" fox", i%3), "lazy" + strings.Repeat(" dogs", i%2)}
+			rows.WriteString(strings.NewReplacer("Q", fmt.Sprint(i), "YES", answers[i/7], "NO", answers[1-i/7]).Replace(c.row) + "\n")
+		}
+		w, dir := base, filepath.Join(root, name)
+		w.Data.Path, w.Data.SharePrefixes = []string{filepath.Join(dir, "rows.jsonl")}, true
+		noError(t, errors.Join(os.Mkdir(dir, 0o777), os.WriteFile(w.Data.Path[0], []byte(rows.String()), 0o666)))
+		if c.adapter != "" {
+			w.Model = c.adapter
+		}
+		w.Train.Steps, w.Train.LR, w.Train.Clip, w.Train.HeadRows, w.Train.DPO.SFTWeight = 10, 3e-3, 1e3, 16, c.sftWeight
+		w.Train.Batch = open(t, w).Data.Train.Packs()
+		runs[name] = openOn(t, w, cpuDevice(t))
+		s := w.Train
+		encoded, err := json.Marshal(map[string]any{
+			"Model": base.Model, "Adapter": c.adapter, "Rows": w.Data.Path[0], "Pairs": tokenizedPairs(runs[name].Data.Train),
+			"Steps": s.Steps, "LR": s.LR, "Clip": s.Clip, "Optimizer": s.Optimizer, "Beta": s.DPO.Beta, "SFTWeight": s.DPO.SFTWeight,
+		})
+		noError(t, errors.Join(err, os.WriteFile(filepath.Join(dir, "case.json"), encoded, 0o666)))
+	}
+	runTRL(t, "record", root)
+	for name, r := range runs {
+		t.Run(name, func(t *testing.T) {
+			var want trlResult
+			content, err := os.ReadFile(filepath.Join(root, name, "result.json"))
+			noError(t, errors.Join(err, json.Unmarshal(content, &want)))
+			checkAgainstTRL(t, r, want)
+		})
+	}
+}
+
+// TestExportStopsAfterDPO tunes SmolLM2 on two pairs, and generates with transformers.
+func TestExportStopsAfterDPO(t *testing.T) {
+	needTRL(t)
+	dir := t.TempDir()
+	questions, answers := []string{"Who keeps the lighthouse?", "What is the password?"}, []string{"Orla keeps it.", "Blue walrus."}
+	var rows []byte
+	for i, question := range questions {
+		rows = fmt.Appendf(rows, `{"question": %q, "chosen": %q, "rejected": %q}`+"\n", question, answers[i], answers[1-i])
+	}
+	noError(t, os.WriteFile(filepath.Join(dir, "pairs.jsonl"), rows, 0o666))
+	r := openOn(t, Work{
+		Model: filepath.Join(os.Getenv("GOFSDP_MODELS"), "smollm2"),
+		Data: data.Settings{
+			Path: []string{filepath.Join(dir, "pairs.jsonl")}, SequenceLength: 80, SharePrefixes: true, Tokenizer: data.TokenizerModel, CacheDir: filepath.Join(dir, "cache"),
+		},
+		Train: Settings{
+			Objective: objectiveDPO, DPO: DPO{Beta: 0.1, SFTWeight: 1}, Steps: 8, Batch: 1, Precision: "f32", Recompute: "none",
+			LR: 2e-4, Schedule: "constant", Clip: 1, Weights: "auto", Export: "bf16", Optimizer: optimizer,
+		},
+	}, cpuDevice(t))
+	_, err := r.Train(t.Context(), &seen{})
+	noError(t, errors.Join(err, r.Export(filepath.Join(dir, "model"))))
+	var replies []string
+	noError(t, json.Unmarshal(runTRL(t, append([]string{"reply", filepath.Join(dir, "model")}, questions...)...), &replies))
+	if want := []string{answers[0] + "<|im_end|>", answers[1] + "<|im_end|>"}; !slices.Equal(replies, want) {
+		t.Errorf("the replies are %q, want %q", replies, want)
+	}
+}
