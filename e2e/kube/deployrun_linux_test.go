@@ -143,13 +143,23 @@ func writeChats(t *testing.T, path string) (question, answer string) {
 	return question, answer
 }
 
-// initConfigOnGPUs runs a config from init on 8 simulated GPUs, where its auto values must
-// become the cluster's.
-func (s *suite) initConfigOnGPUs(t *testing.T, cluster string) {
-	log := s.start(t, `cp -r ~/runs/gpus-*/model base; gofsdp init auto.yaml --model base --data text.jsonl
-		gofsdp deploy run auto.yaml -o ~/runs --set scaling.device=sim --set train.steps=3 --set train.warmup=1 --ray-cluster `+cluster).wait(t, 0)
+// loraOnGPUs runs a config from init --lora on 8 simulated GPUs, where its auto values must
+// become the cluster's. The base is uploaded, and has moved when the client uses the adapter.
+func (s *suite) loraOnGPUs(t *testing.T, cluster string) {
+	log := s.start(t, `cp -r ~/runs/gpus-*/model base; gofsdp init auto.yaml --model base --data text.jsonl --lora
+		gofsdp deploy run auto.yaml -o ~/runs --set scaling.device=sim --set train.steps=3 --set train.warmup=1 --set train.lr=0.003 \
+			--set train.lora.merge=false --ray-cluster `+cluster).wait(t, 0)
 	expectEightRanks(t, log)
-	expect(t, s.run(t, "cat ~/runs/auto-*/config.yaml"), `precision: bf16`, `reduce_dtype: bf16`)
+	expect(t, log, `in adapters`, `(?m)^adapter: +/root/runs/auto-\S+/adapter$`)
+	expect(t, s.run(t, "test ! -e ~/runs/auto-*/model; cat ~/runs/auto-*/config.yaml"), `precision: bf16`, `reduce_dtype: bf16`)
+
+	expect(t, s.run(t, "mv base ~/base; gofsdp generate ~/runs/auto-*/adapter -p Ping -n 4 2>&1"), `using /root/base\n`, `(?m)^Ping`)
+	loss := func(model string) string {
+		return regexp.MustCompile(`loss \d\S+`).FindString(s.run(t, "gofsdp eval "+model+" text.jsonl"))
+	}
+	if base, tuned := loss("~/base"), loss("~/runs/auto-*/adapter"); tuned == "" || tuned == base {
+		t.Errorf("the adapter has %q, and its base %q", tuned, base)
+	}
 }
 
 // failureAndRetry kills a rank of a run that may not restart. Its checkpoints are on the

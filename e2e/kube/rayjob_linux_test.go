@@ -61,7 +61,7 @@ func (s *suite) existingCluster(t *testing.T, owner rayv1.RayJobStatus) {
 	// The pods' /tmp/ray volumes stand in for a shared one.
 	s.run(t, `for dir in /volumes/pods/*/tmp/ray; do mkdir "$dir/v"; cp -r /opt/bin/gofsdp ~/www/job.zip qwen text.jsonl "$dir/v"; done`)
 
-	t.Run("InitConfig", func(t *testing.T) { s.initConfigOnGPUs(t, owner.RayClusterName) })
+	t.Run("LoRA", func(t *testing.T) { s.loraOnGPUs(t, owner.RayClusterName) })
 	t.Run("FailureAndRetry", func(t *testing.T) { s.failureAndRetry(t, cluster) })
 	t.Run("Deadline", func(t *testing.T) { s.deadline(t, cluster) })
 	// Scripts that were written from the instructions of earlier releases.
