@@ -106,6 +106,7 @@ func (r *Run) untrainedSpecialTokens(log func(string, ...any)) []int32 {
 		used[id] = true
 	}
 	pack := data.NewPack(r.Data.Train.Length())
+	pack.End = make([]int32, len(pack.IDs)) // shared prefixes need it
 	for i := range min(r.Data.Train.Packs(), tokenScanPacks) {
 		r.Data.Train.Read(0, i, pack)
 		for _, id := range pack.IDs {

@@ -106,10 +106,20 @@ func TestUntrainedStopTokenStartsFromEOS(t *testing.T) {
 }
 
 func TestLoRATrainsUntrainedStopToken(t *testing.T) {
-	for _, twin := range []bool{true, false} {
+	for _, c := range []struct{ twin, share bool }{{true, false}, {true, true}, {false, false}} {
+		twin := c.twin
 		w, stop := untrainedStopWork(t, twin)
+		if c.share {
+			w.Data.Path, w.Data.SharePrefixes = []string{filepath.Join(t.TempDir(), "chats.jsonl")}, true
+			chat := `{"messages": [{"role": "user", "content": "Is it this? %d"}, {"role": "assistant", "content": "No."}]}` + "\n"
+			noError(t, os.WriteFile(w.Data.Path[0], fmt.Appendf(nil, chat+chat, 1, 2), 0o666))
+			w.Data.SequenceLength = 48
+		}
 		w.Train.LoRA, w.Train.LR, w.Train.Steps = LoRA{Rank: 2}, 0.01, 3
 		r := open(t, w)
+		if r.Data.Train.SharesPrefixes() != c.share {
+			t.Fatalf("%+v: the data shares prefixes: %v", c, !c.share)
+		}
 		if got := r.TrainedTokens(); slices.Equal(got, []int32{stop}) != twin || !twin && got != nil {
 			t.Fatalf("twin %v: the trained tokens are %v; the stop token is %d", twin, got, stop)
 		}
