@@ -55,7 +55,7 @@ class TRL:
         datasets.disable_progress_bars()
         settings, timer = self.policy.settings, StepTimer()
         args = trl.DPOConfig(
-            output_dir=str(self.work / "trl"), use_cpu=True, bf16=False, gradient_checkpointing=False, report_to=[],
+            output_dir=str(self.work / "trl"), use_cpu=True, bf16=False, activation_checkpointing=False, report_to=[],
             save_strategy="no", disable_tqdm=True, seed=self.seed, beta=settings["dpo"]["beta"],
             learning_rate=settings["lr"], max_grad_norm=settings["clip"], **options,
         )  # fmt: skip

@@ -55,7 +55,7 @@ def record(directory: Path) -> None:
     tokenizer: Any = AutoTokenizer.from_pretrained(case["Model"])
     with tempfile.TemporaryDirectory() as scratch:
         args = DPOConfig(
-            output_dir=scratch, use_cpu=True, bf16=False, gradient_checkpointing=False, report_to=[], save_strategy="no",
+            output_dir=scratch, use_cpu=True, bf16=False, activation_checkpointing=False, report_to=[], save_strategy="no",
             disable_tqdm=True, logging_steps=1, max_steps=case["Steps"], per_device_train_batch_size=len(case["Pairs"]),
             beta=case["Beta"], loss_type=list(losses), loss_weights=list(losses.values()),
             learning_rate=case["LR"], lr_scheduler_type="constant", max_grad_norm=case["Clip"], optim="adamw_torch",
