@@ -17,7 +17,7 @@ type Decoding struct {
 	// while they run. A sequence of Extend then ends at the next step or evaluation.
 	Transient bool
 	// GatherOnce all-gathers sharded or offloaded weights once for each call of Generate,
-	// instead of in every pass. The full copy also lies in that memory, and may enlarge it.
+	// instead of in every pass. The gathered copy also reuses activation memory, and may enlarge it.
 	GatherOnce bool
 }
 

@@ -256,7 +256,7 @@ func (p *Plan) shadow(prog *Program) (*shadow, error) {
 		if !b.Lasts {
 			continue
 		}
-		if b.transient { // it lies in the tail
+		if b.transient { // it reuses activation memory
 			s.put(piece{span: b.span(), buf: device.Buf(i + 1)})
 			continue
 		}
