@@ -40,6 +40,14 @@ type AllReduce struct {
 	Name string
 }
 
+// AllToAll sends shard r of Data to rank r, and stores what rank r sent in shard r of Out. The number
+// of ranks must divide the length. Data is unchanged.
+type AllToAll struct {
+	Data device.Tensor `op:"r"`
+	Out  device.Tensor `op:"w"` // has Data's type and length, and does not overlap it
+	Name string
+}
+
 // Broadcast copies Data from rank Root to all other ranks.
 type Broadcast struct {
 	Data device.Tensor `op:"rw"`
@@ -53,6 +61,7 @@ type Barrier struct{ Name string }
 func (o *AllGather) collective() (string, string)     { return "all-gather", o.Name }
 func (o *ReduceScatter) collective() (string, string) { return "reduce-scatter", o.Name }
 func (o *AllReduce) collective() (string, string)     { return "all-reduce", o.Name }
+func (o *AllToAll) collective() (string, string)      { return "all-to-all", o.Name }
 func (o *Broadcast) collective() (string, string)     { return "broadcast", o.Name }
 func (o *Barrier) collective() (string, string)       { return "barrier", o.Name }
 
@@ -76,6 +85,14 @@ func (o *ReduceScatter) Check() error {
 func (o *AllReduce) Check() error { return nil }
 
 // Check implements device.Op.
+func (o *AllToAll) Check() error {
+	if o.Out.Type != o.Data.Type || o.Out.Len != o.Data.Len {
+		return fmt.Errorf("all-to-all of %s: %d elements of %s cannot receive %d elements of %s", o.Name, o.Out.Len, o.Out.Type, o.Data.Len, o.Data.Type)
+	}
+	return nil
+}
+
+// Check implements device.Op.
 func (o *Broadcast) Check() error { return nil }
 
 // Check implements device.Op.
@@ -95,6 +112,9 @@ func (o *AllReduce) Cost() device.Cost {
 	return device.Cost{FLOPs: o.Data.Len, Bytes: 2 * o.Data.Bytes()}
 }
 
+// Cost implements device.Op. It counts the bytes received in the limit of many ranks.
+func (o *AllToAll) Cost() device.Cost { return device.Cost{Bytes: o.Data.Bytes()} }
+
 // Cost implements device.Op.
 func (o *Broadcast) Cost() device.Cost { return device.Cost{Bytes: o.Data.Bytes()} }
 
@@ -111,6 +131,9 @@ func (o *ReduceScatter) Reference() { panic(unbound) }
 
 // Reference implements device.Op. It panics, because a collective runs only through Comm.Bind.
 func (o *AllReduce) Reference() { panic(unbound) }
+
+// Reference implements device.Op. It panics, because a collective runs only through Comm.Bind.
+func (o *AllToAll) Reference() { panic(unbound) }
 
 // Reference implements device.Op. It panics, because a collective runs only through Comm.Bind.
 func (o *Broadcast) Reference() { panic(unbound) }

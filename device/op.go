@@ -257,5 +257,6 @@ func Ops() []Op {
 		&AdamW{},
 		&Cast{}, &Copy{}, &Fill{},
 		&Scale{}, &DequantizeNF4{},
+		&Quantize{}, &Dequantize{},
 	}
 }

@@ -99,6 +99,9 @@ type Options struct {
 	// ReduceType is the type in which ranks exchange gradients: F32 (also the zero
 	// value) or BF16. Gradients always accumulate over micro-batches in fp32.
 	ReduceType device.DType
+	// Compress quantizes the weights and gradients that ranks exchange. Compressed gradients ignore
+	// ReduceType.
+	Compress Compression
 	// KeepStepWeights keeps the compute weights unsharded, so that they are
 	// all-gathered once per step instead of in every micro-batch.
 	KeepStepWeights bool

@@ -9,7 +9,7 @@ import (
 )
 
 // Sharding is the configuration section that controls how training is sharded over ranks. Except
-// for ReduceDType, it affects results only through summation order.
+// for ReduceDType and Compress, it affects results only through summation order.
 type Sharding struct {
 	Mesh                string `yaml:"mesh" default:"" help:"Device mesh as AxB: A groups across nodes, each of B ranks within a node, such as 2x4. Empty uses nodes x ranks per node."`
 	Strategy            string `yaml:"strategy" default:"full_shard" enum:"auto,no_shard,shard_optimizer,shard_grad_op,full_shard,hybrid_shard,hybrid_full_shard" help:"Sharding strategy: no_shard is DDP, shard_optimizer ZeRO-1, shard_grad_op ZeRO-2 and full_shard FSDP (ZeRO-3). hybrid_shard (HSDP) shards within a node and replicates across nodes; hybrid_full_shard also shards optimizer state across nodes. auto picks the fastest that fits, along with train.micro_batch, train.recompute, reshard_after_forward, keep_gathered, reduce_each_micro_batch, prefetch and, on GPUs, offload and mesh, unless those keys are set."`
@@ -21,6 +21,8 @@ type Sharding struct {
 	ReduceDType         string `yaml:"reduce_dtype" default:"f32" enum:"f32,bf16,auto" help:"Type in which ranks exchange gradients. bf16 halves that traffic; gradients still accumulate over micro-batches in fp32. auto is train.precision on GPUs and f32 on CPUs; a resumed run keeps what it had."`
 	Overlap             string `yaml:"overlap" default:"auto" enum:"auto,full,basic" help:"Communication schedule. full also overlaps the last reductions and the all-gathers after the update with computation, and pipelines the mesh axes, for a few percent more memory. basic only prefetches and reduces per unit. auto is full unless memory is short."`
 	GenerationGather    string `yaml:"generation_gather" default:"auto" enum:"auto,once,per_token" help:"When generation during training all-gathers sharded or offloaded weights: once per evaluation, into a full copy that shares memory with the activations, or per_token. auto is once if that fits."`
+
+	Compress Compression `yaml:"compress" help:"Quantization of what ranks exchange. It changes results slightly, and helps when a step waits for the links."`
 }
 
 // AutoStrategy is the Sharding.Strategy that package runner replaces with the fastest
@@ -53,6 +55,7 @@ func (s Sharding) Over(ranks int, o *Options) error {
 	}
 	o.Strategy, o.KeepWeights, o.Prefetch, o.LateReduce = Strategy(s.Strategy), !s.ReshardAfterForward, s.Prefetch, !s.ReduceEachMicro
 	o.Offload, o.KeepStepWeights, o.ReduceType = Offload(s.Offload), s.KeepGathered, device.None
+	o.Compress = s.Compress
 	if s.Strategy == AutoStrategy {
 		o.Strategy = FullShard
 	}
