@@ -73,6 +73,18 @@ func tensor(t reporter, dev device.Device, r, n int) device.Tensor {
 	return x
 }
 
+// newAllToAll returns an all-to-all of size elements, rounded up to a multiple of the group's size.
+// Its output is in local memory.
+func newAllToAll(t reporter, dev device.Device, c Comm, size int, name string) *AllToAll {
+	size = (size + c.Size() - 1) / c.Size() * c.Size()
+	out, err := dev.Alloc(int64(max(size, 1))*4, device.Local)
+	if err != nil {
+		t.Error(err)
+		return &AllToAll{Name: name}
+	}
+	return &AllToAll{Data: tensor(t, dev, c.Rank(), size), Out: out.In(device.F32, 0, int64(size)), Name: name}
+}
+
 func rankValues(r, n int) []float32 {
 	rng, x := rand.New(rand.NewPCG(uint64(r), 5)), make([]float32, n)
 	for i := range x {
@@ -123,6 +135,12 @@ func checkAllCollectives(t reporter, r, n, size int, c Comm, dev device.Device, 
 	for again := range 2 { // bind twice: the second binding must not use the first one's memory
 		all, out := tensor(t, dev, r, size), tensor(t, dev, r, int(to-from))
 		half, one, own, whole := tensor(t, dev, r, size), tensor(t, dev, r, size), tensor(t, dev, r, size), tensor(t, dev, r, size)
+		exchange := newAllToAll(t, dev, c, size, "g")
+		length := int(exchange.Data.Len)
+		var exchanged []float32
+		for source := range n {
+			exchanged = append(exchanged, rankValues(source, length)[r*length/n:(r+1)*length/n]...)
+		}
 		for _, x := range []struct {
 			op   Op
 			got  device.Tensor
@@ -134,6 +152,8 @@ func checkAllCollectives(t reporter, r, n, size int, c Comm, dev device.Device, 
 			{&AllReduce{Data: whole, Name: "d"}, whole, sum},
 			{&Broadcast{Data: one, Root: n - 1, Name: "e"}, one, rankValues(n-1, size)},
 			{&Barrier{Name: "f"}, one, rankValues(n-1, size)},
+			{exchange, exchange.Out, exchanged},
+			{exchange, exchange.Data, rankValues(r, length)},
 		} {
 			ops, err := c.Bind(x.op)
 			if err != nil {

@@ -46,9 +46,14 @@ func (m *directComm) steps(op Op, peers []publication) []device.Op {
 		steps = append(steps, reduceRange(op.Data.Slice(from, to-from), peers, from, to)...)
 		steps = append(steps, &barrierStep{m, op, false})
 		steps = append(steps, gatherShards(op.Data, peers, m.rank)...)
+	case *AllToAll:
+		for i := range peers { // each rank starts with itself, so that they do not all read from one rank at once
+			r := (m.rank + i) % m.size
+			steps = append(steps, copyTensor(shardOf(peers[r].data, m.rank, m.size), shardOf(op.Out, r, m.size))...)
+		}
 	case *Broadcast:
-		if n := op.Data.Len; m.rank != op.Root && n > 0 {
-			steps = append(steps, &device.Copy{Src: peers[op.Root].data, Dst: op.Data, N: int(n)})
+		if m.rank != op.Root {
+			steps = append(steps, copyTensor(peers[op.Root].data, op.Data)...)
 		}
 	}
 	return append(steps, &barrierStep{m, op, true})
@@ -60,11 +65,23 @@ func gatherShards(full device.Tensor, peers []publication, rank int) (steps []de
 	n := len(peers)
 	for i := 1; i < n; i++ {
 		r := (rank + i) % n
-		if from, to := Part(full.Len, r, n); to > from {
-			steps = append(steps, &device.Copy{Src: peers[r].data.Slice(from, to-from), Dst: full.Slice(from, to-from), N: int(to - from)})
-		}
+		steps = append(steps, copyTensor(shardOf(peers[r].data, r, n), shardOf(full, r, n))...)
 	}
 	return steps
+}
+
+// shardOf returns rank r's shard of a tensor that is split over n ranks.
+func shardOf(full device.Tensor, r, n int) device.Tensor {
+	from, to := Part(full.Len, r, n)
+	return full.Slice(from, to-from)
+}
+
+// copyTensor returns the operation that copies src to dst, or none if they are empty.
+func copyTensor(src, dst device.Tensor) []device.Op {
+	if dst.Len == 0 {
+		return nil
+	}
+	return []device.Op{&device.Copy{Src: src, Dst: dst, N: int(dst.Len)}}
 }
 
 // reduceRange returns the operation that sums the range [from, to) of all ranks' data into out, in

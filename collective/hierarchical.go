@@ -89,6 +89,8 @@ func (b *hierarchicalBinding) bind() error {
 		b.add(done)
 		b.addBarrier(false) // the all-gather overwrites data that local peers read for their sums
 		b.allGather(op.Data, own)
+	case *AllToAll:
+		b.steps = append(b.steps, b.tcp.allToAll(op.Out, b.peers, b.intra.rank)...)
 	case *Broadcast:
 		b.broadcast(op)
 	default:
@@ -133,15 +135,12 @@ func (b *hierarchicalBinding) allGather(full, own device.Tensor) {
 func (b *hierarchicalBinding) copyLocalShards(full device.Tensor, node int) {
 	for i := 1; i < b.intra.size; i++ {
 		r := (b.intra.rank + i) % b.intra.size
-		if dst := b.shard(full, node, r); dst.Len > 0 {
-			b.steps = append(b.steps, &device.Copy{Src: b.shard(b.peers[r].data, node, r), Dst: dst, N: int(dst.Len)})
-		}
+		b.steps = append(b.steps, copyTensor(b.shard(b.peers[r].data, node, r), b.shard(full, node, r))...)
 	}
 }
 
 func (b *hierarchicalBinding) shard(full device.Tensor, node, localRank int) device.Tensor {
-	from, to := Part(full.Len, b.groupRank(node, localRank), b.Size())
-	return full.Slice(from, to-from)
+	return shardOf(full, b.groupRank(node, localRank), b.Size())
 }
 
 // broadcast sends the root's data over TCP to its inter-node group. The other ranks on each node
@@ -160,7 +159,7 @@ func (b *hierarchicalBinding) broadcast(op *Broadcast) {
 	}
 	b.add(b.tcp.last(s))
 	b.addBarrier(false)
-	if n := op.Data.Len; b.intra.rank != localRank && n > 0 {
-		b.steps = append(b.steps, &device.Copy{Src: b.peers[localRank].data, Dst: op.Data, N: int(n)})
+	if b.intra.rank != localRank {
+		b.steps = append(b.steps, copyTensor(b.peers[localRank].data, op.Data)...)
 	}
 }

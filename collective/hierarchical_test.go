@@ -83,7 +83,7 @@ func inProcessResults(t *testing.T, n, size int) [][]float32 {
 		wait.Go(func() {
 			dev := device.NewHost(device.Info{}, func(string) (device.Executor, error) { return plainExecutor{}, nil })
 			defer dev.Close()
-			want[r], errs[r] = runAllCollectives(func(n int) device.Tensor { return tensor(t, dev, r, n) }, comms[r], dev.NewStream("comm"), size)
+			want[r], errs[r] = runAllCollectives(t, dev, comms[r], dev.NewStream("comm"), size)
 		})
 	}
 	wait.Wait()
@@ -103,7 +103,7 @@ func TestHierarchicalCollectivesMatchInProcessBitwise(t *testing.T) {
 				if r.Size() != nodes*perNode {
 					return fmt.Errorf("a group of %d", r.Size())
 				}
-				got, err := runAllCollectives(func(n int) device.Tensor { return tensor(t, r.dev, r.Rank(), n) }, r, r.stream, size)
+				got, err := runAllCollectives(t, r.dev, r, r.stream, size)
 				if err == nil && !slices.Equal(got, want[r.Rank()]) {
 					err = errors.New("other bits")
 				}
@@ -176,7 +176,7 @@ func TestHierarchicalToleratesDelaysAndShortReads(t *testing.T) {
 	}
 	checkNoErrors(t, runHierarchicalOn(t, nodes, perNode, 20*time.Second, delayed, func(r hierarchicalRank) error {
 		jitter(r.inter, seed)
-		got, err := runAllCollectives(func(n int) device.Tensor { return tensor(t, r.dev, r.Rank(), n) }, r, r.stream, size)
+		got, err := runAllCollectives(t, r.dev, r, r.stream, size)
 		if err == nil && !slices.Equal(got, want[r.Rank()]) {
 			err = errors.New("other bits")
 		}
@@ -227,7 +227,7 @@ func TestHierarchicalLaunchDoesNotAllocate(t *testing.T) {
 	}))
 	// As with flat TCP, the Go runtime allocates in some rounds, so check the best one.
 	if slices.Min(allocated[:]) > 0 {
-		t.Errorf("%v allocations in rounds of %d launches of five collectives on four ranks", allocated, allocationLaunches)
+		t.Errorf("%v allocations in rounds of %d launches of every collective on four ranks", allocated, allocationLaunches)
 	}
 }
 

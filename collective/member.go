@@ -110,6 +110,13 @@ func validate(op Op, rank, size int) (signature string, err error) {
 		shardLen = op.Own.Len
 	case *ReduceScatter:
 		shardLen = op.Out.Len
+	case *AllToAll:
+		if full.Len%int64(size) != 0 {
+			return reject("cannot be split evenly over %d ranks", size)
+		}
+		if distance := int64(op.Out.Addr) - int64(full.Addr); max(distance, -distance) < full.Bytes() {
+			return reject("has an output that overlaps its input")
+		}
 	case *Broadcast:
 		if op.Root < 0 || op.Root >= size {
 			return reject("has root %d in a group of %d", op.Root, size)
@@ -135,6 +142,8 @@ func dataOf(op Op) device.Tensor {
 	case *ReduceScatter:
 		return op.Data
 	case *AllReduce:
+		return op.Data
+	case *AllToAll:
 		return op.Data
 	case *Broadcast:
 		return op.Data

@@ -113,7 +113,9 @@ func zeros(t testing.TB, dev device.Device, n int64) device.Tensor {
 
 // runAllCollectives runs each collective on size elements and returns this rank's results,
 // concatenated.
-func runAllCollectives(alloc func(n int) device.Tensor, c Comm, s device.Stream, size int) (results []float32, err error) {
+func runAllCollectives(t reporter, dev device.Device, c Comm, s device.Stream, size int) (results []float32, err error) {
+	alloc := func(n int) device.Tensor { return tensor(t, dev, c.Rank(), n) }
+	exchange := newAllToAll(t, dev, c, size, "g")
 	from, to := Part(int64(size), c.Rank(), c.Size())
 	all, out, half, own, one := alloc(size), alloc(int(to-from)), alloc(size), alloc(size), alloc(size)
 	for _, x := range []struct {
@@ -126,6 +128,7 @@ func runAllCollectives(alloc func(n int) device.Tensor, c Comm, s device.Stream,
 		{&AllReduce{Data: half, Name: "d"}, half},
 		{&Broadcast{Data: one, Root: c.Size() - 1, Name: "e"}, one},
 		{&Barrier{Name: "f"}, one},
+		{exchange, exchange.Out},
 	} {
 		ops, err := c.Bind(x.op)
 		if err != nil {
@@ -151,11 +154,11 @@ func TestTCPCollectivesMatchInProcessBitwise(t *testing.T) {
 				}
 				want := make([][]float32, n)
 				checkNoErrors(t, runInProcess(t, n, 20*time.Second, func(r int, c Comm, dev device.Device, s device.Stream) (err error) {
-					want[r], err = runAllCollectives(func(n int) device.Tensor { return tensor(t, dev, r, n) }, c, s, size)
+					want[r], err = runAllCollectives(t, dev, c, s, size)
 					return err
 				}))
 				checkNoErrors(t, runTCP(t, n, connections, 20*time.Second, func(r tcpRank) error {
-					got, err := runAllCollectives(func(n int) device.Tensor { return tensor(t, r.dev, r.Rank(), n) }, r, r.stream, size)
+					got, err := runAllCollectives(t, r.dev, r, r.stream, size)
 					if err == nil && !slices.Equal(got, want[r.Rank()]) {
 						err = errors.New("other bits")
 					}
@@ -208,6 +211,7 @@ func countAllocations(t *testing.T, dev device.Device, stream device.Stream, com
 		&AllGather{Own: x.Slice(from, to-from), Data: x, Name: "x"},
 		&ReduceScatter{Data: x, Out: x.Slice(from, to-from), Name: "x"},
 		&AllReduce{Data: x, Name: "x"}, &Broadcast{Data: x, Name: "x"}, &Barrier{Name: "x"},
+		newAllToAll(t, dev, comm, 600_001, "x"),
 	} {
 		ops, err := comm.Bind(op)
 		if err != nil {
@@ -239,7 +243,7 @@ func TestTCPLaunchDoesNotAllocate(t *testing.T) {
 	// The count covers all ranks. The Go runtime refills its per-processor pools for select waiters as
 	// goroutines migrate, so some rounds allocate; check the best one.
 	if slices.Min(allocated[:]) > 0 {
-		t.Errorf("%v allocations in rounds of %d launches of five collectives on three ranks", allocated, allocationLaunches)
+		t.Errorf("%v allocations in rounds of %d launches of every collective on three ranks", allocated, allocationLaunches)
 	}
 }
 
@@ -518,12 +522,12 @@ func TestTCPToleratesDelaysAndShortReads(t *testing.T) {
 	const n, size = 3, 200_003
 	want := make([][]float32, n)
 	checkNoErrors(t, runInProcess(t, n, 20*time.Second, func(r int, c Comm, dev device.Device, s device.Stream) (err error) {
-		want[r], err = runAllCollectives(func(n int) device.Tensor { return tensor(t, dev, r, n) }, c, s, size)
+		want[r], err = runAllCollectives(t, dev, c, s, size)
 		return err
 	}))
 	checkNoErrors(t, runTCP(t, n, 2, 20*time.Second, func(r tcpRank) error {
 		jitter(r.TCP, seed)
-		got, err := runAllCollectives(func(n int) device.Tensor { return tensor(t, r.dev, r.Rank(), n) }, r, r.stream, size)
+		got, err := runAllCollectives(t, r.dev, r, r.stream, size)
 		if err == nil && !slices.Equal(got, want[r.Rank()]) {
 			err = errors.New("other bits")
 		}

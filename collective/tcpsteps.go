@@ -159,6 +159,8 @@ func (b *tcpBinding) steps() (steps []device.Op, err error) {
 		// Wait for all sends first: the all-gather overwrites the shards that they read.
 		steps = append(steps, b.flush(b.step()))
 		return append(steps, b.last(b.allGather(op.Data, own))), nil
+	case *AllToAll:
+		return b.allToAll(op.Out, []publication{{data: op.Data}}, 0), nil
 	case *Broadcast:
 		s := b.step()
 		for _, r := range b.others() {
@@ -197,12 +199,38 @@ func (b *tcpBinding) others() (ranks []int) {
 func (b *tcpBinding) allGather(full, own device.Tensor) *transferStep {
 	s, received := b.step(), newLatch(b.comm.Size())
 	for _, r := range b.others() {
-		from, to := Part(full.Len, r, b.comm.Size())
-		b.receive(s, r, full.Slice(from, to-from), received)
+		b.receive(s, r, shardOf(full, r, b.comm.Size()), received)
 		b.send(s, r, own)
 	}
 	b.nextPart++
 	return s
+}
+
+// allToAll returns all steps of an all-to-all in which each rank of this group represents a node.
+// local holds the inputs of the ranks on this rank's node, and localRank is its index among them; in
+// a flat group it is the only one. A rank sends each peer the shards that all local ranks have for
+// that peer, straight from their memory, so that nothing is staged and each shard crosses the network
+// once. It runs at most one local rank ahead of its receives, which bounds the connections' queues.
+func (b *tcpBinding) allToAll(out device.Tensor, local []publication, localRank int) (steps []device.Op) {
+	node, nodes := b.comm.Rank(), b.comm.Size()
+	shard := func(full device.Tensor, node, localRank int) device.Tensor {
+		return shardOf(full, node*len(local)+localRank, nodes*len(local))
+	}
+	s := b.step()
+	for i, source := range local {
+		received := newLatch(nodes)
+		s.do.arm = append(s.do.arm, received)
+		for _, r := range b.others() {
+			b.addTransfer(s, r, false, shard(out, r, i), received)
+			b.send(s, r, shard(source.data, r, localRank))
+		}
+		b.nextPart++
+		steps = append(steps, s)
+		steps = append(steps, copyTensor(shard(source.data, node, localRank), shard(out, node, i))...)
+		s = b.step()
+		s.do.wait = append(s.do.wait, received)
+	}
+	return append(steps, b.last(s))
 }
 
 // reduceScatter returns the steps that sum this rank's shard of all ranks' data into out, chunk by
