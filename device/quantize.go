@@ -11,7 +11,8 @@ import (
 // byte, the first in the low nibble, with 4 bits.
 //
 // A value is its code times its block's scale. That product is exact in fp32, so the results do
-// not depend on whether an implementation fuses it with an addition.
+// not depend on whether an implementation fuses it with an addition. Every implementation gives the
+// same bits, except that the sign and payload of a decoded NaN are unspecified.
 const (
 	QuantBlock = 128
 	QuantGroup = 1024
@@ -19,7 +20,9 @@ const (
 	quantScaleBytes = 2 * QuantGroup / QuantBlock
 	// quantFloor keeps scales and their reciprocals in the normal range of fp32.
 	quantFloor = 0x1p-100
-	nanScale   = 0x7fc0
+	// quantCeiling keeps a code times its scale finite, although the scale is rounded up.
+	quantCeiling = 0x1p127
+	nanScale     = 0x7fc0
 )
 
 // QuantizedLen returns the number of I32 elements that hold n quantized values of the given width.
@@ -29,7 +32,7 @@ func QuantizedLen(n, bits int) int { return n / QuantGroup * (quantScaleBytes + 
 //
 // With m the largest magnitude in a block and L = 2^(Bits−1)−1, the scale is m×(1/L) rounded up to
 // bf16, and a code is x×(1/scale) rounded to nearest even. If m is below 2⁻¹⁰⁰, the scale is zero. If
-// the block holds a NaN or an infinity, the scale is NaN (0x7fc0). The codes are zero in both cases.
+// m is NaN or at least 2¹²⁷, infinity included, the scale is NaN (0x7fc0). The codes are zero in both cases.
 //
 // If Base is present, the values are the differences Src−Base, with Src first rounded to Base's type.
 // The decoded differences are then added to Base, exactly as Dequantize with Accumulate adds them.
@@ -96,7 +99,7 @@ func quantScale(block []float32, bits int) uint16 {
 	switch {
 	case largest < quantFloor:
 		return 0
-	case largest <= math.MaxFloat32:
+	case largest < quantCeiling:
 		limit := float32(int(1)<<(bits-1) - 1)
 		return uint16((math.Float32bits(largest*(1/limit)) + 0xffff) >> 16)
 	}
