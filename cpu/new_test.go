@@ -75,7 +75,7 @@ func TestAnIndexOutsideOfItsRangeBecomesTheStreamsError(t *testing.T) {
 	rng := optest.Rand(t)
 	for _, c := range optest.Cases(t, rng, device.F32) {
 		for _, o := range device.Operands(c.Op) {
-			if o.T.Type != device.I32 || o.Access&device.Write != 0 || device.Name(c.Op) == "Copy" || o.Name == "Codes" {
+			if o.T.Type != device.I32 || o.Access&device.Write != 0 || o.Name == "Src" || o.Name == "Codes" {
 				continue // not an index
 			}
 			at := rng.IntN(int(o.T.Len))

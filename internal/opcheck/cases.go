@@ -53,7 +53,7 @@ func (g generator) builders() []func() device.Op {
 		g.matMul, g.biasBackward, g.addRMSNorm, g.addRMSNormBackward, g.qkNormRoPE, g.qkNormRoPEBackward,
 		g.attention, g.attentionBackward, g.attentionDecode, g.embed, g.embedBackward, g.swiGLU,
 		g.swiGLUBackward, g.headLoss, g.reduceSum, g.sumSquares, g.checkFinite, g.adamW, g.cast, g.copy, g.fill,
-		g.treeAttention, g.treeAttentionBackward, g.scale, g.dequantizeNF4,
+		g.treeAttention, g.treeAttentionBackward, g.scale, g.dequantizeNF4, g.quantize, g.dequantize,
 	}
 }
 

@@ -85,7 +85,7 @@ func Compare(got, want device.Op, bounds Bounds) error {
 		case isAdamW && bounds != nil && g.Name == "Copy":
 			err = compareCopy(a)
 		default:
-			err = compareBits(*g.T, *wanted[i].T)
+			err = compareBits(*g.T, *wanted[i].T, anyNaN(got))
 		}
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%s.%s: %w", device.Name(got), g.Name, err))
@@ -180,7 +180,16 @@ func bias(gs, ws []float64, alike int) error {
 	return nil
 }
 
-func compareBits(got, want device.Tensor) error {
+// anyNaN reports whether op's contract fixes all bits of its results except those of a NaN.
+func anyNaN(op device.Op) bool {
+	switch op.(type) {
+	case *device.Quantize, *device.Dequantize:
+		return true
+	}
+	return false
+}
+
+func compareBits(got, want device.Tensor, nansEqual bool) error {
 	if bytes.Equal(Bytes(got), Bytes(want)) {
 		return nil
 	}
@@ -189,9 +198,15 @@ func compareBits(got, want device.Tensor) error {
 		if bytes.Equal(Bytes(got)[i*size:][:size], Bytes(want)[i*size:][:size]) {
 			continue
 		}
+		if nansEqual && math.IsNaN(At(got, i)) && math.IsNaN(At(want, i)) {
+			continue
+		}
 		if wrong++; wrong == 1 {
 			at = i
 		}
+	}
+	if wrong == 0 {
+		return nil
 	}
 	return fmt.Errorf("%d of %d elements have other bits; [%d] is %v, want %v", wrong, want.Len, at, At(got, at), At(want, at))
 }

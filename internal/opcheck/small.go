@@ -40,6 +40,10 @@ func variant(op device.Op) string {
 		if o.Heads > o.KVHeads {
 			words = append(words, "grouped")
 		}
+	case *device.Quantize:
+		words = append(words, fmt.Sprintf("int%d", o.Bits))
+	case *device.Dequantize:
+		words = append(words, fmt.Sprintf("int%d", o.Bits))
 	}
 	for field, value := range reflect.ValueOf(op).Elem().Fields() {
 		if value.Kind() == reflect.Bool && value.Bool() {

@@ -18,12 +18,16 @@ func TestTheReferenceEqualsItselfOnEveryCase(t *testing.T) {
 			if err := Compare(again, c.Op, nil); err != nil {
 				t.Errorf("%s: %v", c.Name, err)
 			}
+			switch c.Op.(type) {
+			case *device.CheckFinite, *device.Quantize, *device.Dequantize:
+				continue // their inputs hold NaNs
+			}
 			for _, o := range device.Operands(c.Op) {
 				if o.Scratch {
 					continue // a reference needs none
 				}
 				for i := range int(o.T.Len) {
-					if x := At(*o.T, i); x != x && device.Name(c.Op) != "CheckFinite" {
+					if x := At(*o.T, i); x != x {
 						t.Fatalf("%s: %s[%d] is not a number: not written", c.Name, o.Name, i)
 					}
 				}
