@@ -62,12 +62,12 @@ static inline ncclResult_t gofsdp_join(const gofsdp_nccl *t, ncclComm_t *comm, i
 // The arguments of one NCCL collective call. Addresses are integers, so that Go's garbage collector
 // ignores them.
 typedef struct {
-  int kind, type, root;
+  int kind, type, root; // root is the peer of SEND and RECV
   uint64_t send, recv;
   size_t count;
 } gofsdp_collective;
 
-enum { ALL_GATHER, REDUCE_SCATTER, ALL_REDUCE, REDUCE, BROADCAST };
+enum { ALL_GATHER, REDUCE_SCATTER, ALL_REDUCE, REDUCE, BROADCAST, SEND, RECV };
 
 static inline ncclResult_t gofsdp_call(const gofsdp_nccl *t, ncclComm_t comm, const gofsdp_collective *c, void *stream) {
   enum { SUM = 0 }; // ncclRedOp_t
@@ -82,6 +82,10 @@ static inline ncclResult_t gofsdp_call(const gofsdp_nccl *t, ncclComm_t comm, co
     return t->ncclAllReduce(send, recv, c->count, c->type, SUM, comm, stream);
   case REDUCE:
     return t->ncclReduce(send, recv, c->count, c->type, SUM, c->root, comm, stream);
+  case SEND:
+    return t->ncclSend(send, c->count, c->type, c->root, comm, stream);
+  case RECV:
+    return t->ncclRecv(recv, c->count, c->type, c->root, comm, stream);
   default:
     return t->ncclBroadcast(send, recv, c->count, c->type, c->root, comm, stream);
   }

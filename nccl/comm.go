@@ -39,9 +39,10 @@ type Comm struct {
 	signatures, hostSignatures, barrierBuffer device.Buffer
 	cStrings                                  [2]*C.char // the network and communicator names; NCCL may keep the pointers
 
-	bindMu       sync.Mutex // held while Bind exchanges signatures
-	stream       device.Stream
-	signatureOps []device.Op
+	bindMu         sync.Mutex // held while Bind runs its own collectives
+	stream         device.Stream
+	signatureOps   []device.Op
+	peersConnected bool // NCCL has made the point-to-point connections
 
 	callMu sync.Mutex // held during calls into NCCL
 
@@ -109,6 +110,7 @@ func (c *Comm) fail(o *operation, waited time.Duration, err error) error {
 }
 
 // Bind implements collective.Comm. An all-gather checks that every rank binds the same collective.
+// The first all-to-all also connects every pair of ranks.
 func (c *Comm) Bind(op collective.Op) ([]device.Op, error) {
 	o, err := c.newOperation(op)
 	if err != nil {
@@ -130,7 +132,28 @@ func (c *Comm) Bind(op collective.Op) ([]device.Op, error) {
 			return nil, c.fail(o, 0, fmt.Errorf("collective mismatch: rank %d bound %s, but this rank bound %s; their plans differ", r, theirs, o.signature))
 		}
 	}
+	if _, ok := op.(*collective.AllToAll); ok && !c.peersConnected {
+		if err := c.connectPeers(); err != nil {
+			return nil, fmt.Errorf("%s: bind %s: %w", c.where, o.signature, err)
+		}
+		c.peersConnected = true
+	}
 	return []device.Op{o}, nil
+}
+
+// connectPeers runs an all-to-all of one element per rank, in the signature buffer. NCCL connects two
+// ranks at their first send or receive, even with NCCL_RUNTIME_CONNECT=0, and on all their channels
+// whatever the size (p2pTaskAppend in its enqueue.cc). That allocates GPU memory and blocks the device
+// thread until the peer arrives, so it must not happen in a step, while other communicators' kernels
+// are waiting. The watchdog applies the join timeout.
+func (c *Comm) connectPeers() error {
+	n := int64(len(c.ranks))
+	words := c.signatures.In(device.I32, 0, 2*n)
+	c.stream.Launch(&operation{
+		comm: c, kind: "all-to-all", name: "connection warm-up", internal: true,
+		calls: c.allToAllCalls(words.Slice(0, n), words.Slice(n, n)),
+	})
+	return c.stream.Sync()
 }
 
 // gatherSignatures returns the operations that all-gather every rank's collective signature into

@@ -32,6 +32,8 @@
 //   - A communicator is used on one stream at a time, and never in a CUDA graph
 //     (LaunchAll rejects it): the watchdog could not observe it there, and NCCL
 //     cannot destroy a communicator that a graph references.
+//   - Binding a communicator's first all-to-all connects every pair of its ranks,
+//     which allocates GPU memory. Bind it before the first step.
 //   - Abort unblocks only this rank. Its peers time out, see a network error, or
 //     are stopped by the launcher. If NCCL's abort itself hangs, Close returns an
 //     error after the timeout and the process must exit.

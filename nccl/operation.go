@@ -23,7 +23,7 @@ type operation struct {
 	kind, name string
 	signature  string // its kind, name, size and type, which must match on all ranks
 	calls      []C.gofsdp_collective
-	internal   bool // Bind's own all-gather, which gets no sequence number
+	internal   bool // one of Bind's own collectives, which get no sequence number
 }
 
 var _ cuda.Watched = (*operation)(nil)
@@ -34,7 +34,7 @@ var types = map[device.DType]C.int{device.I32: 2, device.F32: 7, device.F64: 8, 
 // callNames maps a call's kind to its NCCL function, for error messages.
 var callNames = map[C.int]string{
 	C.ALL_GATHER: "ncclAllGather", C.REDUCE_SCATTER: "ncclReduceScatter", C.ALL_REDUCE: "ncclAllReduce",
-	C.REDUCE: "ncclReduce", C.BROADCAST: "ncclBroadcast",
+	C.REDUCE: "ncclReduce", C.BROADCAST: "ncclBroadcast", C.SEND: "ncclSend", C.RECV: "ncclRecv",
 }
 
 // newCall describes one NCCL call on count elements, from send to recv.
@@ -63,6 +63,8 @@ func (c *Comm) newOperation(op collective.Op) (*operation, error) {
 		o.kind, o.name, full, shard = "reduce-scatter", op.Name, op.Data, op.Out
 	case *collective.AllReduce:
 		o.kind, o.name, full = "all-reduce", op.Name, op.Data
+	case *collective.AllToAll:
+		o.kind, o.name, full = "all-to-all", op.Name, op.Data
 	case *collective.Broadcast:
 		o.kind, o.name, full, root = "broadcast", op.Name, op.Data, op.Root
 	case *collective.Barrier:
@@ -88,6 +90,13 @@ func (c *Comm) newOperation(op collective.Op) (*operation, error) {
 		h := fnv.New64a()
 		_, _ = h.Write([]byte(o.signature)) // never fails
 		o.signature = fmt.Sprintf("%s... %x", o.signature[:signatureBytes-32], h.Sum64())
+	}
+	if op, ok := op.(*collective.AllToAll); ok {
+		if full.Len%int64(size) != 0 {
+			return reject("has %d elements, which is not a multiple of %d ranks", full.Len, size)
+		}
+		o.calls = c.allToAllCalls(op.Data, op.Out)
+		return o, nil
 	}
 	from, to := collective.Part(full.Len, c.groupRank, size)
 	if !shard.Absent() && shard.Len != to-from {
@@ -127,6 +136,20 @@ func (c *Comm) ncclCalls(kind string, full, shard device.Tensor, root int) (call
 		} else {
 			calls = append(calls, newCall(C.REDUCE, peerShard, own, peerShard.Len, r))
 		}
+	}
+	return calls
+}
+
+// allToAllCalls returns one send and one receive per rank, including this one, or no calls for an
+// empty tensor. NCCL has ncclAlltoAll only since 2.28.
+func (c *Comm) allToAllCalls(data, out device.Tensor) (calls []C.gofsdp_collective) {
+	n := data.Len / int64(len(c.ranks))
+	if n == 0 {
+		return nil
+	}
+	for peer := range c.ranks {
+		send, recv := data.Slice(int64(peer)*n, n), out.Slice(int64(peer)*n, n)
+		calls = append(calls, newCall(C.SEND, send, recv, n, peer), newCall(C.RECV, send, recv, n, peer))
 	}
 	return calls
 }

@@ -140,6 +140,8 @@ func TestRealNCCLHeaderMatchesFunctionTable(t *testing.T) {
 		"ncclResult_t ncclAllReduce(const void* sendbuff, void* recvbuff, size_t count, ncclDataType_t datatype, ncclRedOp_t op, ncclComm_t comm, cudaStream_t stream);",
 		"ncclResult_t ncclReduce(const void* sendbuff, void* recvbuff, size_t count, ncclDataType_t datatype, ncclRedOp_t op, int root, ncclComm_t comm, cudaStream_t stream);",
 		"ncclResult_t ncclBroadcast(const void* sendbuff, void* recvbuff, size_t count, ncclDataType_t datatype, int root, ncclComm_t comm, cudaStream_t stream);",
+		"ncclResult_t ncclSend(const void* sendbuff, size_t count, ncclDataType_t datatype, int peer, ncclComm_t comm, cudaStream_t stream);",
+		"ncclResult_t ncclRecv(void* recvbuff, size_t count, ncclDataType_t datatype, int peer, ncclComm_t comm, cudaStream_t stream);",
 		"ncclResult_t ncclGroupStart();",
 		"ncclResult_t ncclGroupEnd();",
 	} {
@@ -222,7 +224,7 @@ func TestOpenRejectsLibraryThatIsNotNCCL(t *testing.T) {
 		t.Skip("this system has no libm to take for NCCL")
 	}
 	file = matches[0]
-	if _, err := nccl.Open(s); err == nil || !strings.Contains(err.Error(), "is missing 16 functions, including ncclGetVersion, ncclGetUniqueId") || !strings.Contains(err.Error(), "2.27 or newer") {
+	if _, err := nccl.Open(s); err == nil || !strings.Contains(err.Error(), "is missing 18 functions, including ncclGetVersion, ncclGetUniqueId") || !strings.Contains(err.Error(), "2.27 or newer") {
 		t.Errorf("no NCCL: %v", err)
 	}
 }

@@ -62,6 +62,10 @@ _Static_assert(offsetof(ncclConfig_t, netName) == 32 && offsetof(ncclConfig_t, t
   F(ncclResult_t, ncclBroadcast,                                                                                       \
     (const void *send, void *recv, size_t count, int type, int root, ncclComm_t comm, void *stream),                   \
     (send, recv, count, type, root, comm, stream))                                                                     \
+  F(ncclResult_t, ncclSend, (const void *send, size_t count, int type, int peer, ncclComm_t comm, void *stream),       \
+    (send, count, type, peer, comm, stream))                                                                           \
+  F(ncclResult_t, ncclRecv, (void *recv, size_t count, int type, int peer, ncclComm_t comm, void *stream),             \
+    (recv, count, type, peer, comm, stream))                                                                           \
   F(ncclResult_t, ncclGroupStart, (void), ())                                                                          \
   F(ncclResult_t, ncclGroupEnd, (void), ())
 

@@ -11,8 +11,8 @@ type Defect struct {
 	Instruction, Replacement string
 	// GEMM adds 1 to the last element of every product of cuBLAS and cuBLASLt.
 	GEMM bool
-	// Collective names an NCCL function, such as ncclAllReduce. One bit of the last element that
-	// the device receives from it is flipped.
+	// Collective names an NCCL function, such as ncclAllReduce or ncclRecv. One bit of the last
+	// element that the device receives from it is flipped.
 	Collective string
 }
 

@@ -169,7 +169,17 @@ func sim_ncclBroadcast(send, recv C.uintptr_t, count C.size_t, typ, root C.int, 
 	return inCollective(comm, stream, collectiveCall{task{"ncclBroadcast", uint64(count), int(typ), rootOf(root)}, 0, uint64(send), uint64(recv), 1, 1})
 }
 
-// rootOf maps a negative root to an out-of-range one, because -1 means "no root" internally.
+//export sim_ncclSend
+func sim_ncclSend(send C.uintptr_t, count C.size_t, typ, peer C.int, comm, stream C.uintptr_t) C.ncclResult_t {
+	return inCollective(comm, stream, collectiveCall{task{"ncclSend", uint64(count), int(typ), rootOf(peer)}, 0, uint64(send), 0, 1, 0})
+}
+
+//export sim_ncclRecv
+func sim_ncclRecv(recv C.uintptr_t, count C.size_t, typ, peer C.int, comm, stream C.uintptr_t) C.ncclResult_t {
+	return inCollective(comm, stream, collectiveCall{task{"ncclRecv", uint64(count), int(typ), rootOf(peer)}, 0, 0, uint64(recv), 0, 1})
+}
+
+// rootOf maps a negative root or peer to an out-of-range one, because -1 means "no root" internally.
 func rootOf(root C.int) int {
 	if root < 0 {
 		return 1 << 30

@@ -27,7 +27,11 @@ import (
 //   - Ranks that call different collectives are reported, and all get an asynchronous ncclInvalidUsage.
 //
 // These are unsupported and return ncclInvalidUsage: reductions other than sums, types other than int32,
-// float32, float64 and bfloat16, and creating a communicator inside a group call.
+// float32, float64 and bfloat16, creating a communicator inside a group call, and sends and receives other
+// than one group call that forms an all-to-all.
+//
+// As in NCCL, a communicator's first all-to-all stays in progress on the host until all ranks have called it,
+// whatever NCCL_RUNTIME_CONNECT says. NCCL's own buffers take no simulated memory.
 //
 // As in NCCL, two ranks are on the same GPU if their host and PCI address are equal. NCCL_HOSTID overrides
 // the host, so processes on one computer can act as several nodes.
@@ -170,6 +174,8 @@ type batch struct {
 	calls []func() error
 	comms []*comm
 	err   error
+
+	allToAll *allToAll // the group's sends and receives, if any
 }
 
 // inNCCL runs an NCCL call under the machine's lock and converts its error to a result code.
@@ -450,6 +456,9 @@ func (m *Machine) groupEnd() error {
 	delete(m.nccl.batches, syscall.Gettid())
 	if b.err != nil {
 		return b.err
+	}
+	if b.allToAll != nil {
+		return b.launchAllToAll()
 	}
 	var result error
 	for n, c := range b.comms {

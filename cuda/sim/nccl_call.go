@@ -13,7 +13,7 @@ type collectiveCall struct {
 	task
 	op           int
 	send, recv   uint64
-	sends, recvs uint64 // the buffers' sizes in multiples of Count: 1 or perRank
+	sends, recvs uint64 // the buffers' sizes in multiples of Count: 0, 1 or perRank
 }
 
 // collective implements ncclAllGather and the other collective calls.
@@ -40,6 +40,9 @@ func (m *Machine) collective(handle uintptr, stream uintptr, a collectiveCall) e
 		return err
 	}
 	st := m.streams[stream]
+	if a.Call == "ncclSend" || a.Call == "ncclRecv" {
+		return b.addTransfer(c, st, s)
+	}
 	start := func() error { return c.submit(st, a.Call, s) }
 	if b != nil {
 		b.calls, b.comms = append(b.calls, start), append(b.comms, c)
@@ -88,8 +91,8 @@ func (c *comm) resolveBuffers(a collectiveCall) (*collectiveBuffers, error) {
 	}
 	s := &collectiveBuffers{task: a.task}
 	var err error
-	reads := a.Call != "ncclBroadcast" || c.rank == a.Root
-	writes := a.Call != "ncclReduce" || c.rank == a.Root
+	reads := a.sends > 0 && (a.Call != "ncclBroadcast" || c.rank == a.Root)
+	writes := a.recvs > 0 && (a.Call != "ncclReduce" || c.rank == a.Root)
 	if reads {
 		if s.send, err = c.span("send", a, a.send, bytesOf(a.sends)); err != nil {
 			return nil, err

@@ -26,6 +26,7 @@ type comm struct {
 	then      func() error    // the pending non-blocking call, which runs after those polls
 	finalized bool            // ncclCommFinalize has been called
 	tail      <-chan struct{} // closed when its latest collective has finished
+	connected chan struct{}   // closed when the point-to-point connections exist; nil before the first send
 
 	stopped      chan struct{} // closed when it has been aborted or destroyed
 	stop         sync.Once

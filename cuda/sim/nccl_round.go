@@ -15,7 +15,7 @@ type task struct {
 	Call  string
 	Count uint64
 	Type  int
-	Root  int // -1 if the collective has no root
+	Root  int // -1 if the collective has no root; in a round of an all-to-all, the distance to the receiver
 }
 
 func (t task) String() string {
@@ -27,8 +27,8 @@ const maxElements = 1 << 48
 
 // check rejects a task that is not a valid collective.
 func (t task) check(ranks int) error {
-	known := t.isReduction() || t.Call == "ncclAllGather" || t.Call == "ncclBroadcast"
-	rooted := t.Call == "ncclReduce" || t.Call == "ncclBroadcast"
+	rooted := t.Call == "ncclReduce" || t.Call == "ncclBroadcast" || t.Call == "ncclRecv"
+	known := rooted || t.isReduction() || t.Call == "ncclAllGather" || t == connectTask
 	if !known || sizeOf(t.Type) == 0 || t.Count > maxElements || rooted && t.Root < 0 || t.Root >= ranks {
 		return fmt.Errorf("no collective of %d ranks: %v", ranks, t)
 	}
@@ -67,6 +67,11 @@ func (t task) steps(ranks int) iter.Seq[step] {
 		whole = nil
 		for r := range ranks {
 			whole = append(whole, step{from: everyone, to: r, sendAt: uint64(r) * size})
+		}
+	case "ncclRecv":
+		whole = nil
+		for r := range ranks {
+			whole = append(whole, step{from: r, to: (r + t.Root) % ranks})
 		}
 	case "ncclReduce":
 		whole[0].to = t.Root

@@ -110,6 +110,14 @@ func (NCCL) Broadcast(send, recv, count uint64, typ, root int, comm, stream uint
 	return int(C.call_ncclBroadcast(address(send), address(recv), C.size_t(count), C.int(typ), C.int(root), C.ncclComm_t(handle(comm)), handle(stream)))
 }
 
+func (NCCL) Send(send, count uint64, typ, peer int, comm, stream uintptr) int {
+	return int(C.call_ncclSend(address(send), C.size_t(count), C.int(typ), C.int(peer), C.ncclComm_t(handle(comm)), handle(stream)))
+}
+
+func (NCCL) Recv(recv, count uint64, typ, peer int, comm, stream uintptr) int {
+	return int(C.call_ncclRecv(address(recv), C.size_t(count), C.int(typ), C.int(peer), C.ncclComm_t(handle(comm)), handle(stream)))
+}
+
 func (NCCL) GroupStart() int { return int(C.call_ncclGroupStart()) }
 
 func (NCCL) GroupEnd() int { return int(C.call_ncclGroupEnd()) }

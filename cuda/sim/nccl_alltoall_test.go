@@ -1,0 +1,70 @@
+//go:build sim && cgo && linux
+
+package sim_test
+
+import (
+	"testing"
+
+	"github.com/gofsdp/gofsdp/cuda/sim"
+)
+
+func TestNCCLFirstAllToAllWaitsForPeers(t *testing.T) {
+	r := ranks(t, 2, sim.Config{})
+	var data, out [2]uint64
+	for k := range 2 {
+		r.on(k)
+		data[k], out[k] = r.upload(encode(i32, float64(10*k), float64(10*k+1))), r.upload(make([]byte, 8))
+	}
+	start := func(k int) {
+		r.on(k)
+		r.ncclOK(r.GroupStart())
+		for peer := range 2 {
+			r.ncclOK(r.Send(data[k]+uint64(4*peer), 1, i32, peer, r.comms[k], r.streams[k]))
+			r.ncclOK(r.Recv(out[k]+uint64(4*peer), 1, i32, peer, r.comms[k], r.streams[k]))
+		}
+		r.wantNCCL(r.GroupEnd(), sim.NCCLInProgress)
+	}
+	// Polling advances a non-blocking call, so this is enough for any call that needs no peer.
+	poll := func(k int) int {
+		var state int32
+		for range 10 {
+			r.ncclOK(r.CommGetAsyncError(r.comms[k], &state))
+		}
+		return int(state)
+	}
+	start(0)
+	r.wantNCCL(poll(0), sim.NCCLInProgress)
+	start(1)
+	r.settled(1, sim.NCCLSuccess)
+	r.settled(0, sim.NCCLSuccess)
+	for k := range 2 {
+		r.on(k)
+		r.expect(out[k], encode(i32, float64(k), float64(10+k)))
+	}
+	start(0)
+	r.wantNCCL(poll(0), sim.NCCLSuccess)
+	start(1)
+	r.settled(1, sim.NCCLSuccess)
+	r.expect(out[1], encode(i32, 1, 11))
+}
+
+func TestNCCLRejectsTransfersOtherThanAllToAll(t *testing.T) {
+	r := ranks(t, 1, sim.Config{})
+	data, out, comm := r.upload(encode(i32, 1, 2)), r.upload(make([]byte, 8)), r.comms[0]
+	send := func() int { return r.Send(data, 1, i32, 0, comm, r.stream) }
+	r.wantNCCL(r.Send(data, 1, i32, 1, comm, r.stream), sim.NCCLInvalidArgument)
+	r.wantNCCL(r.Recv(out, 1, i32, -1, comm, r.stream), sim.NCCLInvalidArgument)
+	r.wantNCCL(send(), sim.NCCLInvalidUsage) // outside a group
+	for name, rest := range map[string]func(){
+		"no receive":    func() {},
+		"unequal count": func() { r.Recv(out, 2, i32, 0, comm, r.stream) },
+		"second send":   func() { r.Recv(out, 1, i32, 0, comm, r.stream); send() },
+	} {
+		r.ncclOK(r.GroupStart())
+		r.ncclOK(send())
+		rest()
+		if got := sim.NCCLResult(r.GroupEnd()); got != sim.NCCLInvalidUsage {
+			t.Errorf("%s: %v, want %v", name, got, sim.NCCLInvalidUsage)
+		}
+	}
+}
