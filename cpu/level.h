@@ -5,6 +5,7 @@
 #include "rope.h"
 #include "pointwise.h"
 #include "lora.h"
+#include "quantize.h"
 #include "reduce.h"
 #include "adamw.h"
 #include "attention.h"
@@ -37,6 +38,8 @@ TASKS(copy)
 TASKS(fill)
 TASKS(scale)
 TASKS(dequantize_nf4)
+TASKS(quantize)
+TASKS(dequantize)
 
 #define BOTH_TYPES(op) {op##_f32, op##_bf16}
 const gk_task GK_TASKS[GK_OPS][2] = {
@@ -62,4 +65,6 @@ const gk_task GK_TASKS[GK_OPS][2] = {
     [GK_OP_FILL] = BOTH_TYPES(fill),
     [GK_OP_SCALE] = BOTH_TYPES(scale),
     [GK_OP_DEQUANTIZE_NF4] = BOTH_TYPES(dequantize_nf4),
+    [GK_OP_QUANTIZE] = BOTH_TYPES(quantize),
+    [GK_OP_DEQUANTIZE] = BOTH_TYPES(dequantize),
 };

@@ -65,6 +65,11 @@ static int64_t size_of_work(int op, const void *args) {
     case GK_OP_FILL: return ((const gk_move_args *)args)->n / 4;
     case GK_OP_SCALE: return ((const gk_scale_args *)args)->n / 4;
     case GK_OP_DEQUANTIZE_NF4: return ((const gk_dequantize_nf4_args *)args)->n / 4;
+    case GK_OP_QUANTIZE: return ((const gk_quantize_args *)args)->n / 2;
+    case GK_OP_DEQUANTIZE: {
+      const gk_dequantize_args *o = args;
+      return o->n * o->parts / 4;
+    }
   }
   return INT64_MAX;
 }

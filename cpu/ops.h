@@ -31,6 +31,8 @@ enum gk_op {
   GK_OP_FILL,
   GK_OP_SCALE,
   GK_OP_DEQUANTIZE_NF4,
+  GK_OP_QUANTIZE,
+  GK_OP_DEQUANTIZE,
   GK_OPS
 };
 
@@ -186,6 +188,21 @@ typedef struct {
   void *dst;
   int64_t n;
 } gk_dequantize_nf4_args;
+
+typedef struct {
+  const float *src;
+  void *base; // may be NULL if the call's type is GK_F32
+  uint8_t *dst;
+  int64_t n;
+  int bits;
+} gk_quantize_args;
+
+typedef struct {
+  const uint8_t *src;
+  void *dst;
+  int64_t n, parts;
+  int bits, accumulate;
+} gk_dequantize_args;
 
 // gk_run runs one operation on tensors of the given type. args points to the operation's struct.
 // Sizes and indices must be right already. It returns 0, or 1 where the scratch of the pool cannot

@@ -72,6 +72,10 @@ func (k *kernels) Run(op device.Op) error {
 		ran = k.scale(o)
 	case *device.DequantizeNF4:
 		ran = k.dequantizeNF4(o)
+	case *device.Quantize:
+		ran = k.quantize(o)
+	case *device.Dequantize:
+		ran = k.dequantize(o)
 	}
 	if !ran && err == nil {
 		op.Reference()

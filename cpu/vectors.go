@@ -105,3 +105,18 @@ func (k *kernels) dequantizeNF4(o *device.DequantizeNF4) bool {
 	args := C.gk_dequantize_nf4_args{codes: intsAt(o.Codes), absmax: floatsAt(o.Absmax), dst: o.Dst.Pointer(), n: C.int64_t(o.N)}
 	return computed(o.Dst) && k.run(C.GK_OP_DEQUANTIZE_NF4, o.Dst.Type, unsafe.Pointer(&args))
 }
+
+func (k *kernels) quantize(o *device.Quantize) bool {
+	args := C.gk_quantize_args{
+		src: floatsAt(o.Src), base: o.Base.Pointer(), dst: (*C.uint8_t)(o.Dst.Pointer()), n: C.int64_t(o.N), bits: C.int(o.Bits),
+	}
+	return k.run(C.GK_OP_QUANTIZE, o.Base.Type, unsafe.Pointer(&args))
+}
+
+func (k *kernels) dequantize(o *device.Dequantize) bool {
+	args := C.gk_dequantize_args{
+		src: (*C.uint8_t)(o.Src.Pointer()), dst: o.Dst.Pointer(), n: C.int64_t(o.N), parts: C.int64_t(o.Parts),
+		bits: C.int(o.Bits), accumulate: flag(o.Accumulate),
+	}
+	return k.run(C.GK_OP_DEQUANTIZE, o.Dst.Type, unsafe.Pointer(&args))
+}
