@@ -1,6 +1,10 @@
 package fsdp
 
-import "github.com/gofsdp/gofsdp/device"
+import (
+	"slices"
+
+	"github.com/gofsdp/gofsdp/device"
+)
 
 // accessRules lists a program's required accesses to memory other than activations. The program
 // must read all of reads and write all of writes; it may also write mayWrite, and nothing else. No
@@ -68,6 +72,12 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 	download := func(t device.Tensor) {
 		d.reads, d.writes = append(d.reads, p.span(t)), append(d.writes, p.span(p.mail(t)))
 	}
+	var pending []span
+	for i := range p.Units {
+		if t, ok := p.pending[i]; ok {
+			pending = append(pending, p.span(t))
+		}
+	}
 	switch prog {
 	case &p.Micro[0], &p.Micro[1], &p.LastMicro:
 		d.reads = append(weights(), inputs(p.in.IDs, p.in.Targets, p.in.Start, p.in.End, p.in.Pos, p.in.Scale)...)
@@ -80,7 +90,7 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 			upload(w.weights)
 		}
 		if prog == &p.Micro[0] {
-			d.writes = append(d.writes, p.staleWeights()...)
+			d.reads, d.writes = append(d.reads, pending...), slices.Concat(d.writes, p.staleWeights(), pending)
 		}
 		if p.gradientsAfter(prog) != p.rows.between {
 			d.mayWrite = append(d.mayWrite, whole(p.grad)...)
@@ -110,7 +120,7 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 		upload(p.agreed)
 		download(p.agreed)
 	case &p.Update:
-		d.reads, d.writes = append(gradients(p.rows.end), p.span(p.hyper)), whole(p.master, p.m, p.v)
+		d.reads, d.writes = append(gradients(p.rows.end), p.span(p.hyper)), append(whole(p.master, p.m, p.v), pending...)
 		for i, u := range p.Units {
 			if p.copies[i] != 0 {
 				d.writes = append(d.writes, p.span(p.copied(i, p.held(u.Len, p.weightsAfterUpdate(i)))))
@@ -118,9 +128,9 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 		}
 		upload(p.hyper)
 	case &p.Gather:
-		d.writes = p.staleWeights()
+		d.reads, d.writes = pending, append(p.staleWeights(), pending...)
 	case &p.Refresh:
-		d.reads, d.writes = whole(p.master), whole(p.copies)
+		d.reads, d.writes = whole(p.master), append(whole(p.copies), pending...)
 	case &p.Evaluation:
 		d.reads = append(weights(), inputs(p.in.IDs, p.in.Targets, p.in.Start, p.in.End, p.in.Pos)...)
 		d.writes = []span{p.span(p.loss)}
@@ -157,11 +167,8 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 // staleWeights returns the compute weights that Update leaves out of date.
 func (p *Plan) staleWeights() (list []span) {
 	for i, u := range p.Units {
-		all, current := p.held(u.Len, p.rows.params), p.held(u.Len, p.weightsAfterUpdate(i))
-		for _, e := range []extent{{all.from, current.from}, {current.to, all.to}} {
-			if e.len() > 0 {
-				list = append(list, p.span(p.copied(i, e)))
-			}
+		for _, e := range p.held(u.Len, p.rows.params).without(p.held(u.Len, p.weightsAfterUpdate(i))) {
+			list = append(list, p.span(p.copied(i, e)))
 		}
 	}
 	return list

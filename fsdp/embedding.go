@@ -48,10 +48,10 @@ func (b *builder) embed(d *model.Decoder) model.Stream {
 // embeddingLead returns the forward pass's additional prefetch depth, in blocks, that hides
 // the embedding's all-gather. The blocks use the memory that the embedding's unsharded
 // gradient takes later, so there is none if that gradient is persistent, or in another
-// arena because only its bf16 copy is communicated.
+// arena because only a smaller copy is communicated.
 func (p *Plan) embeddingLead() int {
 	persistent := p.accumulates() && !p.rows.between.has(sharded)
-	if p.rows.params.has(sharded) && (persistent || p.ReduceType == device.BF16) {
+	if p.rows.params.has(sharded) && (persistent || p.narrowsGradients()) {
 		return 0
 	}
 	return p.embeddingInBlocks()

@@ -190,6 +190,8 @@ func collectiveName(op collective.Op) string {
 		return "all-gather of " + op.Name
 	case *collective.ReduceScatter:
 		return "reduce-scatter of " + op.Name
+	case *collective.AllToAll:
+		return "all-to-all of " + op.Name
 	case *collective.AllReduce:
 		return "all-reduce of " + op.Name
 	}

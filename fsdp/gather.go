@@ -69,7 +69,7 @@ func (p *Plan) weightsAfterUpdate(unit int) spread {
 	if unit < first || unit > last {
 		return sp
 	}
-	if unit < last || sp[Across] == p.rows.params[Across] {
+	if unit < last || sp[Across] == p.rows.params[Across] || p.deltaBits() > 0 {
 		return p.rows.params
 	}
 	sp[Across] = p.rows.params[Across] // its intra-node all-gather is left to the forward pass
@@ -86,11 +86,17 @@ func (b *builder) markStale() {
 
 // gatherStale emits the current unit's all-gathers that Update deferred, once.
 func (b *builder) gatherStale() {
-	if p := b.plan; b.stale[b.unit] {
-		e := p.held(p.Units[b.unit].Len, p.rows.params)
-		b.allGather(p.copied(b.unit, e), p.Units[b.unit].Len, e.from, p.weightsAfterUpdate(b.unit), p.rows.params)
-		b.stale[b.unit] = false
+	p := b.plan
+	if !b.stale[b.unit] {
+		return
 	}
+	b.stale[b.unit] = false
+	if p.deltaBits() > 0 {
+		b.sendPendingDelta()
+		return
+	}
+	e := p.held(p.Units[b.unit].Len, p.rows.params)
+	b.allGather(p.copied(b.unit, e), p.Units[b.unit].Len, e.from, p.weightsAfterUpdate(b.unit), p.rows.params)
 }
 
 // gatherDeferred emits all the all-gathers that Update deferred.
@@ -145,6 +151,11 @@ func (b *builder) copyOrCast(dst, src device.Tensor) {
 // element origin of a vector of the given length. The inter-node axis goes first, so that the shards
 // of each all-gather are contiguous.
 func (b *builder) allGather(t device.Tensor, length, origin int, from, to spread) {
+	b.allGatherAs("gather", "weights", t, length, origin, from, to)
+}
+
+// allGatherAs is allGather with the steps' cut point and the tensor's name.
+func (b *builder) allGatherAs(cut, name string, t device.Tensor, length, origin int, from, to spread) {
 	for _, a := range []Axis{Across, Within} {
 		if from[a] != sharded || to[a] == sharded {
 			continue
@@ -152,7 +163,7 @@ func (b *builder) allGather(t device.Tensor, length, origin int, from, to spread
 		own := b.plan.part(t, length, origin, from)
 		from[a] = replicated
 		b.useAxisStream(a)
-		b.step(Step{Op: &collective.AllGather{Own: own, Data: b.plan.part(t, length, origin, from), Name: b.name("weights")}, Unit: b.unit, Cut: "gather", Axis: a})
+		b.step(Step{Op: &collective.AllGather{Own: own, Data: b.plan.part(t, length, origin, from), Name: b.name(name)}, Unit: b.unit, Cut: cut, Axis: a})
 	}
 }
 

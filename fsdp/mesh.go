@@ -2,6 +2,7 @@ package fsdp
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/collective"
@@ -172,6 +173,11 @@ func (o *Options) row() strategy {
 type extent struct{ from, to int }
 
 func (e extent) len() int { return e.to - e.from }
+
+// without returns the nonempty parts of e before and after inner, which it contains.
+func (e extent) without(inner extent) []extent {
+	return slices.DeleteFunc([]extent{{e.from, inner.from}, {inner.to, e.to}}, func(x extent) bool { return x.len() == 0 })
+}
 
 // has reports whether the placement is x along either axis.
 func (sp spread) has(x placement) bool { return sp[Across] == x || sp[Within] == x }

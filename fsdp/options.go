@@ -166,6 +166,9 @@ func (o *Options) check() error {
 			bad("generating up to %d tokens goes beyond the model's %d positions (max_position_embeddings)", d.CacheLen, o.Model.MaxPositions)
 		}
 	}
+	if err := o.CheckCompression(); err != nil {
+		bad("%w", err)
+	}
 	return errors.Join(append(errs, o.checkAdapter())...)
 }
 

@@ -171,6 +171,11 @@ func TestRandomShardedPlansVerify(t *testing.T) {
 		o.ReduceType = []device.DType{device.F32, device.BF16}[r.IntN(2)]
 		o.Offload = []Offload{OffloadNone, OffloadOptimizer, OffloadParameters, OffloadAll}[r.IntN(4)]
 		mustPlan(t, o)
+		o.Compress = []Compression{{Weights: "int4"}, {Weights: "int8", Gradients: "int8"}}[o.Rank%2]
+		if o.CheckCompression() != nil {
+			o.Compress = Compression{Gradients: "int8"}
+		}
+		mustPlan(t, o)
 	}
 }
 

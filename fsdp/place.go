@@ -215,7 +215,7 @@ func endOf(lives []life) (end int) {
 // linger returns, for each step, the step until which its operands keep their memory.
 // Those of a reduction or an offload store stay until the next unit's begins, so that
 // computation does not wait for them. The stage across nodes gets one more unit, and
-// bf16 gradients, being half the size, Prefetch more. Without prefetch, memory comes first.
+// bf16 or quantized gradients, being smaller, Prefetch more. Without prefetch, memory comes first.
 func (p *Plan) linger(prog *Program) []int {
 	until := make([]int, len(prog.Steps))
 	starts := []int{len(prog.Steps) - 1} // of the later units' reductions, nearest last
@@ -228,7 +228,7 @@ func (p *Plan) linger(prog *Program) []int {
 		if s.Stream == ReducingAcross {
 			units++
 		}
-		if p.ReduceType == device.BF16 && s.Cut == "reduce" {
+		if p.narrowsGradients() && s.Cut == "reduce" {
 			units += min(p.Prefetch, len(starts))
 		}
 		until[i] = starts[max(len(starts)-units, 0)]

@@ -117,6 +117,8 @@ type Plan struct {
 	gen    generation
 	whole  []device.Buf // by unit: where Whole gathers to
 
+	pending map[int]device.Tensor // by unit: the weight delta that Update leaves to the next program
+
 	// With an adapter, the model's units are frozen, and are 0 in the slices above.
 	frozen   []frozenUnit
 	base     spread // of their weights
@@ -303,8 +305,12 @@ func (p *Plan) state() {
 		return
 	}
 	p.grad, p.m, p.v = make([]device.Buf, len(p.frozen)), make([]device.Buf, len(p.frozen)), make([]device.Buf, len(p.frozen))
-	for _, u := range p.trainedUnits() {
+	p.pending = map[int]device.Tensor{}
+	for i, u := range p.trainedUnits() {
 		n := p.held(u.Len, p.rows.end).len()
+		if bits := p.deltaBits(); bits > 0 && p.weightsAfterUpdate(i) != p.rows.params {
+			p.pending[i] = p.keep(u.Name+" pending delta", ComputeCopy, device.I32, device.QuantizedLen(n, bits))
+		}
 		grad := p.keep(u.Name+" gradient", Gradients, device.F32, p.held(u.Len, p.rows.between).len()).Buf
 		p.Buffers[grad-1].Lasts = p.accumulates()
 		p.grad = append(p.grad, grad)

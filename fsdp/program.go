@@ -227,13 +227,15 @@ func (p *Plan) update(b *builder) {
 				Beta1: float32(o.Beta1), Beta2: float32(o.Beta2), Eps: float32(o.Eps), WeightDecay: float32(r.decay),
 				Index: int64(r.from),
 			}
-			if p.Type == device.BF16 && p.copies[i] != 0 {
+			if p.Type == device.BF16 && p.copies[i] != 0 && p.deltaBits() == 0 {
 				op.Copy, op.Stochastic = copies.Slice(int64(r.from-p.held(u.Len, p.rows.params).from), int64(n)), o.Stochastic
 				op.Seed = roundingSeed(p.Seed, u.Name)
 			}
 			b.Emit("update", op)
 		}
-		if p.copies[i] != 0 {
+		if p.deltaBits() > 0 {
+			b.sendDelta(state[0])
+		} else if p.copies[i] != 0 {
 			b.align(copies, state[0], p.Type == device.F32, p.weightsAfterUpdate(i))
 		}
 		for k, buf := range []device.Buf{p.master[i], p.m[i], p.v[i]} {
@@ -248,6 +250,7 @@ func (p *Plan) refresh(b *builder) {
 	for i, u := range p.Units {
 		if b.unit = i; p.copies[i] != 0 {
 			b.align(b.copies(), p.flat(p.master[i], device.F32, 0, p.held(u.Len, p.rows.end).len()), true, p.rows.params)
+			b.clearPendingDelta()
 		}
 	}
 }

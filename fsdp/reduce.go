@@ -82,6 +82,10 @@ func (b *builder) accumulated(sp spread) device.Tensor {
 // all have the same summation order. The builder stays on the last collective's stream.
 func (b *builder) reduceGradient(t device.Tensor, from, to spread, add bool) {
 	p, out := b.plan, b.accumulated(to)
+	if p.gradientBits() > 0 {
+		b.reduceQuantized(t, from, to, add)
+		return
+	}
 	if p.ReduceType == device.BF16 {
 		t = b.cast(t, b.Value("bf16 gradient", device.BF16, int(t.Len)))
 	}

@@ -26,7 +26,8 @@ type Sharding struct {
 }
 
 // AutoStrategy is the Sharding.Strategy that package runner replaces with the fastest
-// one. If it is not replaced, Over treats it as full_shard, which needs the least memory.
+// one. If it is not replaced, Over treats it as the one that needs the least memory:
+// full_shard, unless weights are compressed.
 const AutoStrategy = "auto"
 
 // ParseMesh parses the format of Mesh.String, such as "2x4".
@@ -57,7 +58,7 @@ func (s Sharding) Over(ranks int, o *Options) error {
 	o.Offload, o.KeepStepWeights, o.ReduceType = Offload(s.Offload), s.KeepGathered, device.None
 	o.Compress = s.Compress
 	if s.Strategy == AutoStrategy {
-		o.Strategy = FullShard
+		o.Strategy = o.leanestStrategy()
 	}
 	if o.Decoding.Seqs > 0 {
 		o.Decoding.GatherOnce = s.GenerationGather == "once"
@@ -65,5 +66,16 @@ func (s Sharding) Over(ranks int, o *Options) error {
 	if s.ReduceDType == "bf16" {
 		o.ReduceType = device.BF16
 	}
-	return nil
+	return o.CheckCompression()
+}
+
+// leanestStrategy returns the strategy that needs the least memory and supports o.Compress.
+func (o *Options) leanestStrategy() Strategy {
+	switch {
+	case formatBits[o.Compress.Weights] == 0:
+		return FullShard
+	case o.Mesh.Along(Across) > 1 && o.Mesh.Along(Within) > 1:
+		return HybridFullShard
+	}
+	return ShardGradOp
 }

@@ -9,12 +9,24 @@ import (
 // State selects one of the fp32 tensors that the optimizer keeps per parameter.
 type State int
 
-// The optimizer's state. A rank holds the same range, Engine.Owned, of all three.
+// The optimizer's state. A rank holds the same range, Engine.Owned, of each.
 const (
 	MasterWeights State = iota
 	FirstMoment
 	SecondMoment
+	// ComputeWeights are state only with weight deltas, where they lag behind the master weights.
+	// They are read-only: to restore them, write them as MasterWeights, call Engine.Refresh, and
+	// then write the master weights.
+	ComputeWeights
 )
+
+// States lists what a checkpoint must hold to continue with the same bits.
+func (o *Options) States() []State {
+	if o.deltaBits() > 0 {
+		return []State{MasterWeights, FirstMoment, SecondMoment, ComputeWeights}
+	}
+	return []State{MasterWeights, FirstMoment, SecondMoment}
+}
 
 // Exclusive returns a range of a parameter within Owned. Under every strategy the
 // ranks' ranges partition the parameter, so that each element is saved once. The range of
@@ -39,8 +51,11 @@ func (e *Engine) ReadState(s State, param string, first int, dst []float32) erro
 	return nil
 }
 
-// WriteState is like WriteOwned, but writes any State.
+// WriteState is like WriteOwned, but writes any State except ComputeWeights.
 func (e *Engine) WriteState(s State, param string, first int, src []float32) (err error) {
+	if s == ComputeWeights {
+		return fmt.Errorf("fsdp: the compute weights of %s are read-only", param)
+	}
 	if slot := e.Plan.slot(param); s == MasterWeights && e.Plan.isFrozen(slot.Unit) {
 		e.mustOwn(param, first, len(src))
 		err = e.writeFrozen(slot, first, src)
@@ -57,7 +72,7 @@ func (e *Engine) WriteState(s State, param string, first int, src []float32) (er
 // cannot address it. Use it only between steps.
 func (e *Engine) HostState(s State, param string) []float32 {
 	first, n := e.Owned(param)
-	if n == 0 {
+	if n == 0 || s == ComputeWeights {
 		return nil
 	}
 	t := e.owned(s, param, first, n)

@@ -13,7 +13,7 @@ import (
 type StateCopy struct {
 	engine *Engine
 	copies []device.Copy
-	ranges map[string]*[SecondMoment + 1]device.Tensor // by parameter
+	ranges map[string][]device.Tensor // by parameter and State
 
 	mu     sync.Mutex // keeps Close from unmapping the buffer under Read
 	buffer device.Buffer
@@ -21,11 +21,11 @@ type StateCopy struct {
 
 // NewStateCopy allocates a copy, which must be closed before the device. Call it between steps.
 func (e *Engine) NewStateCopy() (_ *StateCopy, err error) {
-	c := &StateCopy{engine: e, ranges: map[string]*[SecondMoment + 1]device.Tensor{}}
-	params, total := e.Plan.Trainable(), int64(0)
+	c := &StateCopy{engine: e, ranges: map[string][]device.Tensor{}}
+	params, states, total := e.Plan.Trainable(), e.Plan.States(), int64(0)
 	for _, p := range params {
 		_, n := e.Exclusive(p.Name)
-		total += int64(n) * int64(SecondMoment+1)
+		total += int64(n) * int64(len(states))
 	}
 	if c.buffer, err = e.dev.Alloc(max(total, 1)*device.F32.Size(), device.Pinned); err != nil {
 		return nil, fmt.Errorf("fsdp: allocating a copy of the optimizer state: %w", err)
@@ -36,11 +36,11 @@ func (e *Engine) NewStateCopy() (_ *StateCopy, err error) {
 		if n == 0 {
 			continue
 		}
-		c.ranges[p.Name] = new([SecondMoment + 1]device.Tensor)
-		for s := range SecondMoment + 1 {
-			dst := c.buffer.In(device.F32, offset, int64(n))
-			c.copies = append(c.copies, device.Copy{Src: e.at(e.owned(s, p.Name, first, n)), Dst: dst, N: n})
-			c.ranges[p.Name][s], offset = dst, offset+dst.Bytes()
+		for _, s := range states {
+			src := e.at(e.owned(s, p.Name, first, n))
+			dst := c.buffer.In(src.Type, offset, int64(n))
+			c.copies = append(c.copies, device.Copy{Src: src, Dst: dst, N: n})
+			c.ranges[p.Name], offset = append(c.ranges[p.Name], dst), offset+int64(n)*device.F32.Size()
 		}
 	}
 	return c, nil
@@ -50,7 +50,7 @@ func (e *Engine) NewStateCopy() (_ *StateCopy, err error) {
 func (c *StateCopy) Capture() error {
 	q := c.engine.queues[Computing]
 	for i, x := range c.copies {
-		if c.engine.onHost(x.Src) {
+		if c.engine.onHost(x.Src) && x.Src.Type == device.F32 {
 			copy(x.Dst.F32(), x.Src.F32()) // Go's large copies bypass the cache
 		} else {
 			q.Launch(&c.copies[i])
@@ -67,7 +67,7 @@ func (c *StateCopy) Read(s State, param string, first int, dst []float32) error 
 		return errors.New("fsdp: the state copy is closed")
 	}
 	start, _ := c.engine.Exclusive(param)
-	copy(dst, c.ranges[param][s].Slice(int64(first-start), int64(len(dst))).F32())
+	widen(dst, c.ranges[param][s].Slice(int64(first-start), int64(len(dst))))
 	return nil
 }
 

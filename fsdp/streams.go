@@ -74,7 +74,7 @@ func (seg *segment) add(s Step, ahead bool) {
 		stage = &seg.gather
 	case s.Stream == ReducingAcross:
 		stage = &seg.reduceAcross
-	case s.Stream == Gathering && len(seg.reduceAcross) > 0:
+	case (s.Stream == Gathering || s.Stream == GatheringAcross) && len(seg.reduceAcross) > 0:
 		stage = &seg.gatherReduced
 	}
 	*stage = append(*stage, s)

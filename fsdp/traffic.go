@@ -11,7 +11,7 @@ import (
 
 // Traffic totals the collectives of one kind along one mesh axis in an optimizer step.
 type Traffic struct {
-	Kind  string // "AllGather", "ReduceScatter", "AllReduce"
+	Kind  string // "AllGather", "ReduceScatter", "AllReduce", "AllToAll"
 	Axis  Axis
 	Count int
 	Bytes int64 // received by each rank from its peers

@@ -35,6 +35,9 @@ func (e *Engine) owned(state State, param string, first, count int) device.Tenso
 	if p.isFrozen(s.Unit) {
 		panic("fsdp: " + param + " is frozen and has no master weights or moments")
 	}
+	if state == ComputeWeights {
+		return p.shard(s.Unit).Slice(int64(s.Off+first-p.held(p.Units[s.Unit].Len, p.rows.params).from), int64(count))
+	}
 	own := p.held(p.Units[s.Unit].Len, p.rows.end)
 	return p.flat([...][]device.Buf{p.master, p.m, p.v}[state][s.Unit], device.F32, s.Off+first-own.from, count)
 }
@@ -92,9 +95,20 @@ func (e *Engine) read(t device.Tensor, x []float32) error {
 		if err := e.move(on, staged); err != nil {
 			return err
 		}
-		copy(x[at:], staged.F32())
+		widen(x[at:], staged)
 		return nil
 	})
+}
+
+// widen copies the fp32 or bf16 host tensor t to the start of dst.
+func widen(dst []float32, t device.Tensor) {
+	if t.Type == device.F32 {
+		copy(dst, t.F32())
+		return
+	}
+	for i, bits := range t.BF16() {
+		dst[i] = device.FromBF16(bits)
+	}
 }
 
 // write copies x to the device tensor t through the pinned staging buffer.

@@ -36,6 +36,9 @@ func (p *Plan) verify(prog *Program) error {
 				device.Name(step.Op), o.Name, fmt.Sprintf(format, args...))
 		}
 		operands := accesses(step.Op)
+		if _, ok := step.Op.(*device.Dequantize); ok && step.Cut == "gather" {
+			operands[1].Access = device.Write // only a delta may read stale weights, and it makes them current
+		}
 		for _, o := range operands {
 			if o.T.Buf < 1 || int(o.T.Buf) > len(p.Buffers) {
 				return fail(o, "there is no buffer %d", o.T.Buf)

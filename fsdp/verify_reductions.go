@@ -35,7 +35,7 @@ func (p *Plan) verifyReductions(prog *Program) error {
 				continue
 			}
 			from = sharded
-		case *collective.ReduceScatter:
+		case *collective.ReduceScatter, *collective.AllToAll:
 			to = sharded
 		default:
 			continue
