@@ -8,6 +8,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/nccl"
 	"github.com/gofsdp/gofsdp/train"
@@ -73,6 +74,14 @@ func (c Config) Check() []error {
 	} else if len(c.Data.Check()) == 0 {
 		errs = append(errs, d.Check()...)
 	}
+	// The scaling section checks compression against its own keys.
+	o := fsdp.Options{Compress: c.Scaling.Sharding.Compress, Optimizer: c.Train.Optimizer}
+	if c.Train.LoRA.Rank > 0 {
+		o.Adapter = new(lora.Spec)
+	}
+	if err := o.CheckCompression(); err != nil {
+		errs = append(errs, fmt.Errorf("scaling.sharding.%w", err))
+	}
 	return errs
 }
 
@@ -91,6 +100,10 @@ func (s Scaling) Check() []error {
 	// Then all groups have as many ranks on each of their nodes.
 	if row, node := o.Mesh.Along(fsdp.Within), s.Workers/s.Nodes; row%node != 0 && node%row != 0 {
 		return []error{fmt.Errorf("scaling.sharding.mesh: %v has rows of %d ranks, and each of %d nodes has %d: one of these two sizes must divide the other", o.Mesh, row, s.Nodes, node)}
+	}
+	if s.MinNodes == 1 && s.Nodes > 1 { // the run may be left without an inter-node axis
+		s.Workers, s.Nodes = s.Workers/s.Nodes, 1
+		return s.Check()
 	}
 	return nil
 }

@@ -168,6 +168,7 @@ func (r *preparedRank) resume() (done func()) {
 	}
 	r.run.Resume = &train.Resume{
 		Summary: r.spec.Resume.summary(), TaskBefore: m.TaskBefore,
+		HasComputeWeights: reader.Has(trainstate.States[fsdp.ComputeWeights] + r.run.Plan.Trainable()[0].Name),
 		Read: func(s fsdp.State, param string, first int, dst []float32) error {
 			return read(trainstate.States[s]+param, first, dst)
 		},

@@ -35,9 +35,13 @@ func (r *preparedRank) newSaver() *saver {
 		_, used = gpu.Needs(r.run.Plan)
 		limit = gpu.Host
 	}
-	used += trainstate.BytesPerParameter * r.run.TrainableParams() / int64(r.start.World)
+	used += checkpointBytes(r.run) / int64(r.start.World)
 	s.async = used*int64(r.place.HostRanks) <= limit/10*8 // leave room for the rest of the machine
 	return s
+}
+
+func checkpointBytes(run *train.Run) int64 {
+	return trainstate.Size(len(run.Plan.States()), run.TrainableParams())
 }
 
 func (s *saver) enabled() bool {
@@ -158,10 +162,10 @@ func (s *saver) save(sum train.Summary, async bool) error {
 }
 
 func (s *saver) ranges() (all []trainstate.Range) {
-	for _, state := range trainstate.States {
+	for _, state := range s.run.Plan.States() {
 		for _, p := range s.run.Plan.Trainable() {
 			if first, n := s.run.Engine.Exclusive(p.Name); n > 0 {
-				all = append(all, trainstate.Range{Tensor: state + p.Name, First: first, Len: n})
+				all = append(all, trainstate.Range{Tensor: trainstate.States[state] + p.Name, First: first, Len: n})
 			}
 		}
 	}

@@ -5,7 +5,6 @@ import (
 
 	"github.com/gofsdp/gofsdp/cuda"
 	"github.com/gofsdp/gofsdp/internal/backend"
-	"github.com/gofsdp/gofsdp/internal/trainstate"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -99,7 +98,7 @@ func (s *statsReporter) send() {
 		stats.HostMemory.Planned += r.run.Plan.PeerWindows(s.Workers / s.Nodes) // RSS counts them
 	}
 	if s.saver.staging != nil {
-		stats.HostMemory.Planned += trainstate.BytesPerParameter * r.run.TrainableParams() / int64(r.start.World)
+		stats.HostMemory.Planned += checkpointBytes(r.run) / int64(r.start.World)
 	}
 	if s.gpuPeak > 0 {
 		stats.GPUMemory.Measured = record.Known(s.gpuPeak)

@@ -214,7 +214,7 @@ func (s sharedDir) checkSpace(run *train.Run) (_ retention, err error) {
 			return keepNone, err
 		}
 	}
-	checkpoint := trainstate.BytesPerParameter * run.TrainableParams()
+	checkpoint := checkpointBytes(run)
 	d := diskBudget{free: free + s.spec.Resume.OwnBytes, reserved: reserved, checkpoint: checkpoint}
 	s.skipMergeUnlessFree(run, d.free-reserved-int64(checkpointSlots(s.cfg.Run))*checkpoint)
 	need := run.DiskBytes()

@@ -104,6 +104,7 @@ func TestEveryTrainingKeyCanBeAllowedToChange(t *testing.T) {
 		}},
 		{append(text, "data.tokenizer=train", "data.vocab_size=262"), []string{"data.vocab_size=260"}},
 		{append(text, "train.precision=bf16"), []string{"train.optimizer.stochastic_rounding=true", "scaling.sharding.reduce_dtype=bf16"}},
+		{text, []string{"scaling.sharding.compress.weights=int8", "scaling.sharding.compress.gradients=int8"}},
 		{append(text, "train.lora.rank=2"), []string{"train.lora.alpha=1", "train.lora.base=nf4"}},
 		{pairs, []string{
 			"data.loss=all", "data.template.prompt=? {{ prompt }}", "data.template.completion={{ completion }}!", "data.template.chat=true", "data.share_prefixes=true",

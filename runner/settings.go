@@ -16,7 +16,7 @@ import (
 
 // trainingKey matches the keys that decide what a run learns, as opposed to where it
 // runs and what it reports.
-var trainingKey = regexp.MustCompile(`^(model|scaling\.sharding\.reduce_dtype|data\..*|train\.(objective|dpo\..*|steps|epochs|batch|precision|lr|min_lr|schedule|warmup|decay_steps|clip|seed|optimizer\..*|lora\.(rank|alpha|targets|base)))$`)
+var trainingKey = regexp.MustCompile(`^(model|scaling\.sharding\.(reduce_dtype|compress\..*)|data\..*|train\.(objective|dpo\..*|steps|epochs|batch|precision|lr|min_lr|schedule|warmup|decay_steps|clip|seed|optimizer\..*|lora\.(rank|alpha|targets|base)))$`)
 
 // inputKeys are the training keys that name files. A checkpoint identifies the contents of
 // those, so the ranks compare the contents and the names may change.

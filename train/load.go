@@ -53,7 +53,7 @@ func (r *Run) setWeights() error {
 		}
 	}
 	if r.Resume != nil {
-		return r.restore(fsdp.MasterWeights)
+		return r.restore(fsdp.MasterWeights, r.resumedWeights())
 	}
 	if r.Plan.Adapter != nil {
 		tensors, err := r.initialAdapter()

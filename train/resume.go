@@ -2,6 +2,7 @@ package train
 
 import (
 	"maps"
+	"slices"
 
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/fsdp"
@@ -14,25 +15,33 @@ type Resume struct {
 	TaskBefore []byte  // from Run.TaskBefore
 	// Read fills dst with a parameter's saved state, starting at element first.
 	Read func(s fsdp.State, param string, first int, dst []float32) error
+	// HasComputeWeights says that Read also has fsdp.ComputeWeights.
+	HasComputeWeights bool
 	// ReadReference fills dst with what Run.Reference returned. Only DPO calls it.
 	ReadReference func(dst []float32) error
 }
 
-// restore loads this rank's part of the given states.
-func (r *Run) restore(states ...fsdp.State) error {
+// restore loads this rank's part of a saved state into the state s.
+func (r *Run) restore(s, saved fsdp.State) error {
 	buffer := make([]float32, pieceLen)
-	for _, s := range states {
-		for _, p := range r.Plan.Trainable() {
-			if err := r.restoreTensor(s, p.Name, buffer); err != nil {
-				return err
-			}
+	for _, p := range r.Plan.Trainable() {
+		if err := r.restoreTensor(s, saved, p.Name, buffer); err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
+// resumedWeights returns the saved state from which Refresh derives the compute weights.
+func (r *Run) resumedWeights() fsdp.State {
+	if r.Resume.HasComputeWeights && slices.Contains(r.Plan.States(), fsdp.ComputeWeights) {
+		return fsdp.ComputeWeights
+	}
+	return fsdp.MasterWeights
+}
+
 // restoreTensor reads into the engine's memory, or through buffer if that is on a GPU.
-func (r *Run) restoreTensor(s fsdp.State, param string, buffer []float32) error {
+func (r *Run) restoreTensor(s, saved fsdp.State, param string, buffer []float32) error {
 	first, n := r.Engine.Owned(param)
 	inPlace := r.Engine.HostState(s, param)
 	for at := 0; at < n; at += len(buffer) {
@@ -40,7 +49,7 @@ func (r *Run) restoreTensor(s fsdp.State, param string, buffer []float32) error 
 		if inPlace != nil {
 			values = inPlace[at : at+len(values)]
 		}
-		err := r.Resume.Read(s, param, first+at, values)
+		err := r.Resume.Read(saved, param, first+at, values)
 		if err == nil && inPlace == nil {
 			err = r.Engine.WriteState(s, param, first+at, values)
 		}
@@ -52,15 +61,20 @@ func (r *Run) restoreTensor(s fsdp.State, param string, buffer []float32) error 
 	return nil
 }
 
-// restoreOptimizer completes a resume once the weights are in place. It is collective.
+// restoreOptimizer completes a resume once the compute weights are in place. It is collective.
 func (r *Run) restoreOptimizer() error {
 	if r.Plan.Optimizer.Stochastic {
 		if err := r.replayRounding(); err != nil {
 			return err
 		}
 	}
-	if err := r.restore(fsdp.FirstMoment, fsdp.SecondMoment); err != nil {
-		return err
+	for _, s := range r.Plan.States() {
+		if s == r.resumedWeights() || s == fsdp.ComputeWeights {
+			continue
+		}
+		if err := r.restore(s, s); err != nil {
+			return err
+		}
 	}
 	if err := r.restoreReference(); err != nil {
 		return err

@@ -29,11 +29,12 @@ const ManifestFile = "manifest.json"
 // BlockLen is the number of float32 elements that one checksum covers.
 const BlockLen = 1 << 20
 
-// BytesPerParameter is the size of a master weight and its two moments.
-const BytesPerParameter = 12
+// States are the prefixes of a parameter's tensors, with PyTorch's names for the moments. Only
+// a run that sends weight deltas saves the last.
+var States = [4]string{"weight/", "exp_avg/", "exp_avg_sq/", "compute_weight/"}
 
-// States are the prefixes of a parameter's tensors, with PyTorch's names for the moments.
-var States = [3]string{"weight/", "exp_avg/", "exp_avg_sq/"}
+// Size returns the bytes of that many states of that many parameters.
+func Size(states int, params int64) int64 { return 4 * int64(states) * params }
 
 // ReferenceTensor holds a DPO run's reference log-probabilities, for the pairs of DataFingerprint.
 const ReferenceTensor = "reference/logps"

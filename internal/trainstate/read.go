@@ -60,6 +60,9 @@ func NewReader(m *Manifest, readAt ReadAt) *Reader {
 	return r
 }
 
+// Has reports whether the checkpoint holds any part of a tensor.
+func (r *Reader) Has(tensor string) bool { return len(r.tensors[tensor]) > 0 }
+
 // Read fills dst with a tensor's elements, starting at element first.
 func (r *Reader) Read(tensor string, first int, dst []float32) error {
 	ranges := r.tensors[tensor]

@@ -92,7 +92,7 @@ func (r *Report) writeMemory(w io.Writer) {
 	}
 	row(r.device.HostOverhead(s), "overhead: process (host, estimate)")
 	if r.cfg.Run.Checkpoint.Every != "off" {
-		row(trainstate.BytesPerParameter*r.trainable()/int64(s.Workers), "checkpoint staging (host, only if it fits)")
+		row(trainstate.Size(len(r.plan.States()), r.trainable())/int64(s.Workers), "checkpoint staging (host, only if it fits)")
 	}
 	if peers := r.plan.PeerWindows(r.ranksPerNode()); peers > 0 && r.device.GPUs == nil && backend.SharesMemory(s.Transport) {
 		row(peers, "mapped from other ranks (in RSS, but no extra RAM)")

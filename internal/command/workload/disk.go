@@ -14,7 +14,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/command/inputs"
 	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
-	"github.com/gofsdp/gofsdp/internal/trainstate"
 )
 
 const (
@@ -26,29 +25,29 @@ const (
 
 // resultBytes returns the peak size of the run directory, as the runner's disk check
 // counts it, and the size of the exports. trainable is less than params in a LoRA run.
-func resultBytes(cfg *config.Config, trainable, params int64) (peak, export int64) {
+func resultBytes(cfg *config.Config, checkpoint, trainable, params int64) (peak, export int64) {
 	model := 4 * params
 	if cfg.Train.Export == "bf16" {
 		model = 2 * params
 	}
 	if cfg.Train.LoRA.Rank == 0 {
-		return peakBytes(cfg, params, model), model
+		return peakBytes(cfg, checkpoint, model), model
 	}
 	// The merge is optional, so it must not keep the head from being scheduled.
-	peak, export = peakBytes(cfg, trainable, 4*trainable), 4*trainable
+	peak, export = peakBytes(cfg, checkpoint, 4*trainable), 4*trainable
 	if cfg.Train.LoRA.Merge && peak+model <= exampleResults {
 		return peak + model, export + model
 	}
 	return peak, export
 }
 
-func peakBytes(cfg *config.Config, params, export int64) int64 {
+func peakBytes(cfg *config.Config, checkpoint, export int64) int64 {
 	c := cfg.Run.Checkpoint
 	if c.Every == "off" {
 		return export
 	}
 	// A checkpoint or an interrupted run's export is deleted only after the next is written.
-	keeping := func(n int) int64 { return int64(n+1)*trainstate.BytesPerParameter*params + 2*export }
+	keeping := func(n int) int64 { return int64(n+1)*checkpoint + 2*export }
 	kept := max(c.NumToKeep, 1)
 	if c.ScoreAttribute != "none" {
 		kept++

@@ -150,8 +150,8 @@ func describe(cfg *config.Config, b *config.Binding) (deploy.Workload, error) {
 		return w, err
 	}
 	trainable := adapter.TrainableParams(plan.Adapter, shape)
-	w.CheckpointBytes = trainstate.BytesPerParameter * trainable
-	w.ResultBytes, w.ExportBytes = resultBytes(&resolved, trainable, shape.NumParams())
+	w.CheckpointBytes = trainstate.Size(len(plan.States()), trainable)
+	w.ResultBytes, w.ExportBytes = resultBytes(&resolved, w.CheckpointBytes, trainable, shape.NumParams())
 	w.GPUMemory, w.HostMemory = backend.RankMemory(s, plan, w.GPU)
 	return w, nil
 }
