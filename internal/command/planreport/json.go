@@ -26,8 +26,9 @@ type jsonReport struct {
 	Download     int64         `json:"download_bytes,omitempty"` // of the weights, on each node
 	Alternatives []alternative `json:"alternatives,omitempty"`   // if the run does not fit
 
-	Hardware  *hardware.Profile `json:"hardware,omitempty"`
-	Predicted []prediction      `json:"predicted,omitempty"`
+	Hardware    *hardware.Profile `json:"hardware,omitempty"`
+	Predicted   []prediction      `json:"predicted,omitempty"`
+	Compression []compressionGain `json:"compression,omitempty"` // predicted
 }
 
 // WriteJSON prints the verdict and any predictions as one JSON object.
@@ -36,7 +37,7 @@ func (r *Report) WriteJSON(out io.Writer) error {
 	report := jsonReport{
 		Model: r.name, Parameters: p.Model.NumParams(), Device: r.device.Kind, Mesh: p.Mesh.String(), Strategy: p.Strategy,
 		MicroBatch: p.Seqs, MicroBatches: p.MicroBatches, Needed: memory.need, Available: memory.limit, Predicted: r.predictions,
-		Trainable: r.trainable(), Download: r.download, Alternatives: r.alternatives,
+		Trainable: r.trainable(), Download: r.download, Alternatives: r.alternatives, Compression: r.compression,
 	}
 	if memory.limit > 0 {
 		fits := r.Err() == nil

@@ -35,6 +35,7 @@ type Report struct {
 	problem     autoplan.Problem
 	unset       predict.Setting
 	predictions []prediction // nil without a profile or strategy: auto
+	compression []compressionGain
 }
 
 // budget compares the need for one kind of memory with its size.

@@ -69,6 +69,7 @@ func (r *Report) choosePlan() error {
 	for _, c := range all {
 		r.predictions = append(r.predictions, r.newPrediction(c))
 	}
+	r.compression = r.predictCompression(search)
 	return nil
 }
 
@@ -132,6 +133,7 @@ func (r *Report) writePredictions(w io.Writer) {
 		fmt.Fprintln(w, "* as configured; --strategy auto also tunes the micro-batch, recomputation and schedule")
 	}
 	r.writeSelected(w, r.predictions[slices.IndexFunc(r.predictions, func(p prediction) bool { return p.Selected })])
+	r.writeCompression(w)
 	r.writeRates(w, "Measured", true)
 	r.writeRates(w, "Assumed", false)
 }

@@ -3,6 +3,7 @@ package planreport
 import (
 	"bytes"
 	"encoding/json"
+	"math"
 	"slices"
 	"testing"
 
@@ -10,9 +11,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
-// predictPublished returns the selected row of plan --json for the published example
-// on two g6.12xlarge.
-func predictPublished(t *testing.T, settings ...string) prediction {
+// planPublished returns plan --json for the published example on two g6.12xlarge.
+func planPublished(t *testing.T, settings ...string) (report jsonReport) {
 	var cfg config.Config
 	b := config.Bind(&cfg)
 	b.LoadFile("../../../deploy/examples/published.yaml")
@@ -30,9 +30,14 @@ func predictPublished(t *testing.T, settings ...string) prediction {
 	must(err)
 	must(r.Err())
 	var out bytes.Buffer
-	var report jsonReport
 	must(r.WriteJSON(&out))
 	must(json.Unmarshal(out.Bytes(), &report))
+	return report
+}
+
+// predictPublished returns the selected row of planPublished.
+func predictPublished(t *testing.T, settings ...string) prediction {
+	report := planPublished(t, settings...)
 	p := report.Predicted[slices.IndexFunc(report.Predicted, func(p prediction) bool { return p.Selected })]
 	t.Logf("predicted: %s, %.3f s per step, %.1f%% compute", p.Strategy, p.Step, 100*p.Compute/p.Step)
 	return p
@@ -47,6 +52,25 @@ func TestPredictedStepOfPublishedExample(t *testing.T) {
 	}
 	if low, high := p.StepRange[0], p.StepRange[1]; low < floor || low > 0.95 || high < 1.8 || high > 1.95 {
 		t.Errorf("the range is %.2f to %.2f s, want about 0.9 to 1.9", low, high)
+	}
+}
+
+// The gain that plan shows is that of the run with those settings, and holds under every link model.
+func TestPredictedGainOfCompression(t *testing.T) {
+	plain, gains := predictPublished(t), planPublished(t).Compression
+	if len(gains) != 2 {
+		t.Fatalf("plan shows %+v, want int8 and int4", gains)
+	}
+	for i, least := range []float64{1.6, 2} {
+		p := predictPublished(t, gains[i].Set...)
+		speedups := []float64{plain.Step / p.Step, plain.StepRange[0] / p.StepRange[0], plain.StepRange[1] / p.StepRange[1]}
+		t.Logf("predicted for %v: %.2f shown, %.2f planned", gains[i].Set, gains[i].Speedup, speedups)
+		if slices.Min(speedups) < least || math.Abs(gains[i].Speedup/speedups[0]-1) > 0.05 {
+			t.Errorf("%+v: the speedups are %.2f, want at least %v", gains[i], speedups, least)
+		}
+	}
+	if sharded := planPublished(t, "scaling.sharding.strategy=full_shard").Compression; len(sharded) != 1 || len(sharded[0].Set) != 1 {
+		t.Errorf("plan shows %+v for full_shard, want only gradients", sharded)
 	}
 }
 

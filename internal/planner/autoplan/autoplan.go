@@ -90,6 +90,10 @@ func SmallestPlanWithin(cfg config.Config, free predict.Setting, shape model.Con
 		return plain, nil
 	}
 	for _, offload := range []fsdp.Offload{fsdp.OffloadOptimizer, fsdp.OffloadAll} {
+		o := plain.Options
+		if o.Offload = offload; o.CheckCompression() != nil {
+			break
+		}
 		cfg.Scaling.Sharding.Offload = string(offload)
 		p, err := SmallestPlan(cfg, free, shape)
 		if err != nil {

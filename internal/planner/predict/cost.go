@@ -48,6 +48,8 @@ func (m *costModel) of(s *fsdp.Step) (c cost) {
 		return m.collective(s.Axis, op.Data, 1)
 	case *collective.ReduceScatter:
 		return m.collective(s.Axis, op.Data, 1)
+	case *collective.AllToAll:
+		return m.collective(s.Axis, op.Data, 1)
 	case *collective.AllReduce:
 		return m.collective(s.Axis, op.Data, 2)
 	case *device.Copy:

@@ -80,7 +80,10 @@ func (s Search) offloads() []fsdp.Offload {
 	if !s.Free.Has(Offload) || s.Hardware.Device != hardware.CUDA {
 		return []fsdp.Offload{s.Base.Offload}
 	}
-	return []fsdp.Offload{s.Base.Offload, fsdp.OffloadOptimizer, fsdp.OffloadParameters, fsdp.OffloadAll}
+	return slices.DeleteFunc([]fsdp.Offload{s.Base.Offload, fsdp.OffloadOptimizer, fsdp.OffloadParameters, fsdp.OffloadAll}, func(x fsdp.Offload) bool {
+		s.Base.Offload = x
+		return s.Base.CheckCompression() != nil
+	})
 }
 
 // onFlatMesh returns s on a mesh of one row, if that is allowed and its strategy is distinct there.
@@ -105,8 +108,15 @@ func (s Search) leaner(o fsdp.Options) (list []fsdp.Options) {
 	return list
 }
 
-// strategies lists those that differ on the mesh.
+// strategies lists those that differ on the mesh and support the compression.
 func (s Search) strategies() []fsdp.Strategy {
+	return slices.DeleteFunc(s.distinctStrategies(), func(x fsdp.Strategy) bool {
+		s.Base.Strategy = x
+		return s.Base.CheckCompression() != nil
+	})
+}
+
+func (s Search) distinctStrategies() []fsdp.Strategy {
 	switch mesh := s.Base.Mesh; {
 	case !s.Free.Has(Strategy):
 		return []fsdp.Strategy{s.Base.Strategy}
