@@ -70,6 +70,10 @@ func lower(op device.Op) ([]Launch, error) {
 		return scale(o)
 	case *device.DequantizeNF4:
 		return dequantizeNF4(o)
+	case *device.Quantize:
+		return quantize(o)
+	case *device.Dequantize:
+		return dequantize(o)
 	case *device.MatMul:
 		return nil, errors.New("it has no kernel here: GEMMs use cuBLAS")
 	}

@@ -116,14 +116,14 @@ var verifying = []func(*testing.T){
 	TestSumsLossAndUpdateHoldAtTheirEdges, TestAParameterAtTheEndOfItsRangeIsCopiedAsTheReferenceDoes, TestSumsOfSquaresEndAtAnyElement,
 	TestSumsOfSquaresHaveTheBitsOfAChain, TestAttentionRoundsResultsToNearest, TestGradientsOfLogitsAreRoundedToNearest,
 	TestEachPlaceOfAThreadIsRoundedToNearest, TestAttentionEndsAtAnyRow, TestTheGreatestScoreMayBeAnywhere,
-	TestTreeAttention, TestEndOutOfRangeStopsAttention,
+	TestTreeAttention, TestEndOutOfRangeStopsAttention, TestQuantizeMatchesReference, TestDequantizeMatchesReference,
 }
 
 const random = 4
 
 var (
 	testFunction = regexp.MustCompile(`(?ms)^func (Test\w+)\(t \*testing\.T\) \{$(.*?)^\}$`)
-	verification = regexp.MustCompile(`\b(verify|verifyCopies|stops|recorder|roundsToNearest|verifyWithin)\(`)
+	verification = regexp.MustCompile(`\b(verify|verifyCopies|verifyAlignments|stops|recorder|roundsToNearest|verifyWithin)\(`)
 )
 
 func TestMutantsAreTriedOnAllThatIsVerified(t *testing.T) {

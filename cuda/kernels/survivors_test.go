@@ -249,6 +249,11 @@ var survivors = []survivor{
 		[]mutate.Kind{mutate.RoundingChanged},
 		[]part{{"adamw.cu", "return from_float<bf16>(x);"}},
 	},
+	{
+		"a sum that starts at the smallest fp32 subnormal instead of zero rounds to the same bf16",
+		[]mutate.Kind{mutate.ImmediateChanged},
+		[]part{{"quantize.cu", "if (a.accumulate) load4(sum, dst, a.vector);"}},
+	},
 }
 
 // sources are the lines of the CUDA sources.

@@ -57,6 +57,7 @@ func All() []Kernel {
 		normKernels,
 		ropeKernels,
 		pointwiseKernels,
+		quantizeKernels,
 		reduceKernels,
 	)
 }

@@ -11,7 +11,7 @@ func (g generator) quantize() device.Op {
 }
 
 func (g generator) dequantize() device.Op {
-	return g.Dequantize(g.decodedType(), g.quantizedCount(), g.oneOf(8, 4), g.size(g.between(1, 8), 3), g.coin())
+	return g.Dequantize(g.decodedType(), g.quantizedCount(), g.oneOf(8, 4), g.size(g.between(1, 8), 5), g.coin())
 }
 
 func (g generator) quantizedCount() int {

@@ -1,0 +1,77 @@
+package kernels
+
+import (
+	"math"
+	"math/rand/v2"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/optest"
+)
+
+// verifyAlignments verifies op with and without vector accesses.
+func verifyAlignments(t *testing.T, memory optest.Memory, rng *rand.Rand, op device.Op) {
+	t.Helper()
+	unaligned := func(op device.Op) device.Op { return shifted(memory, op) }
+	for _, copyOf := range []func(device.Op) device.Op{memory.Clone, unaligned} {
+		if err := verifyCopies(memory, rng, op, copyOf, schedules[0]); err != nil {
+			t.Errorf("%s: %v", device.Format(op), err)
+		}
+	}
+}
+
+// The first group has the largest magnitudes at which the scale changes: its limits, and where
+// rounding it up carries or just does not. The other groups have the random blocks of opcheck.
+func TestQuantizeMatchesReference(t *testing.T) {
+	rng := optest.Rand(t)
+	memory := optest.NewMemory(t, rng)
+	below := func(x float32) float32 { return math.Nextafter32(x, 0) }
+	for _, bits := range []int{8, 4} {
+		limit := float32(int(1)<<(bits-1) - 1)
+		edges := []float32{0x1p-100, below(0x1p-100), 0x1p127, below(0x1p127), below(limit), limit, math.Nextafter32(limit, 128), limit * (1 + 0x1p-22)}
+		for _, base := range []struct {
+			typ     device.DType
+			present bool
+		}{{device.F32, false}, {device.F32, true}, {device.BF16, true}} {
+			op := memory.Quantize(base.typ, 4*device.QuantGroup, bits, base.present)
+			for i := range device.QuantGroup {
+				block := i / device.QuantBlock
+				largest := float64(edges[block])
+				// The largest value is at another of a lane's four positions in each block.
+				if i%device.QuantBlock != 17*block {
+					largest *= rng.Float64() - 0.5
+				}
+				optest.Set(op.Src, i, largest)
+				if base.present {
+					// In bf16, Base undoes the rounding of Src. In fp32 it is zero.
+					optest.Set(op.Base, i, largest)
+					optest.Set(op.Base, i, optest.At(op.Base, i)-largest)
+				}
+			}
+			verifyAlignments(t, memory, rng, op)
+		}
+	}
+}
+
+// The kernel adds four parts per iteration, and then the rest.
+func TestDequantizeMatchesReference(t *testing.T) {
+	rng := optest.Rand(t)
+	memory := optest.NewMemory(t, rng)
+	for _, typ := range []device.DType{device.F32, device.BF16} {
+		for _, bits := range []int{8, 4} {
+			for _, parts := range []int{1, 3, 4, 5, 10} {
+				for _, accumulate := range []bool{false, true} {
+					op := memory.Dequantize(typ, 2*device.QuantGroup, bits, parts, accumulate)
+					// Zero scales in all parts must keep the negative zeros of a block.
+					for part := range parts {
+						op.Src.I32()[part*device.QuantizedLen(op.N, bits)] &^= 0xffff
+					}
+					for i := range device.QuantBlock {
+						optest.Set(op.Dst, i, math.Copysign(0, -1))
+					}
+					verifyAlignments(t, memory, rng, op)
+				}
+			}
+		}
+	}
+}
