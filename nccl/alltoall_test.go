@@ -102,11 +102,16 @@ func TestAllToAllBindMismatch(t *testing.T) {
 	}
 }
 
-func TestAllToAllRejectsUnevenShards(t *testing.T) {
+func TestAllToAllRejectsInvalidTensors(t *testing.T) {
 	r := connect(t, 2, [][]int{{0, 1}}, longTimeout)
-	const want = "all-to-all of gradient has 7 elements, which is not a multiple of 2 ranks"
-	if _, err := r.groups[0].Comms[0].Bind(r.newAllToAll(0, 7)); err == nil || !strings.Contains(err.Error(), want) {
-		t.Errorf("%v, want %q", err, want)
+	x := r.alloc(0, device.I32, 8).onDevice
+	for want, op := range map[string]collective.Op{
+		"has 7 elements, which is not a multiple of 2 ranks": r.newAllToAll(0, 7),
+		"has an output that overlaps its input":              &collective.AllToAll{Data: x.Slice(3, 4), Out: x.Slice(0, 4), Name: "x"},
+	} {
+		if _, err := r.groups[0].Comms[0].Bind(op); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%v, want %q", err, want)
+		}
 	}
 }
 

@@ -95,6 +95,9 @@ func (c *Comm) newOperation(op collective.Op) (*operation, error) {
 		if full.Len%int64(size) != 0 {
 			return reject("has %d elements, which is not a multiple of %d ranks", full.Len, size)
 		}
+		if distance := int64(op.Out.Addr) - int64(full.Addr); max(distance, -distance) < full.Bytes() {
+			return reject("has an output that overlaps its input")
+		}
 		o.calls = c.allToAllCalls(op.Data, op.Out)
 		return o, nil
 	}
