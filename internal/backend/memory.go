@@ -29,6 +29,19 @@ const (
 	gpuProcess      = 600 << 20 // host memory of the driver and libraries
 )
 
+// GPU memory of the point-to-point connections that an all-to-all needs, from NCCL 2.29.
+const (
+	// Per channel and peer on the same node: ncclBufferBytes to receive and a header to
+	// send, each rounded up to 2 MiB (src/transport/p2p.cc).
+	ncclPeerBytes = 12 << 20
+	// Per channel, for all peers on other nodes together: 16 chunks of 128 KiB in each
+	// direction (sharedNetBuffersInit in src/transport/net.cc).
+	ncclNetworkBytes = 4 << 20
+	// A peer gets 2 channels over PCIe, and 2 per link over NVLink, up to the communicator's
+	// total (src/graph/paths.cc). Compute capabilities 9 and 10 usually have NVLink.
+	ncclNVLinkChannels = 32
+)
+
 // Measured host memory of a rank beyond its plan. The base covers the Go and C heaps
 // and a 150,000-entry tokenizer; a bf16 GEMM fills up to 13 MiB of scratch per thread.
 const (
@@ -53,7 +66,7 @@ type Overhead struct {
 }
 
 // GPUOverhead lists a rank's overheads. The simulator has no context or machine code.
-func (c Choice) GPUOverhead(mesh fsdp.Mesh) []Overhead {
+func (c Choice) GPUOverhead(s config.Scaling, mesh fsdp.Mesh) []Overhead {
 	kind, major := c.Kind, c.major()
 	comms := 0
 	for _, axis := range []fsdp.Axis{fsdp.Across, fsdp.Within} {
@@ -79,7 +92,32 @@ func (c Choice) GPUOverhead(mesh fsdp.Mesh) []Overhead {
 		}
 		rows = append(rows, Overhead{int64(comms) * each, text.Count(comms, "NCCL communicator"), kind == Sim})
 	}
+	if bytes := c.allToAllBytes(s, mesh); bytes > 0 {
+		rows = append(rows, Overhead{Bytes: bytes, Use: "NCCL buffers for all-to-all"})
+	}
 	return rows
+}
+
+// allToAllBytes estimates NCCL's point-to-point buffers. Only compressed gradients use them, on
+// each mesh axis's reduce communicator. The simulator allocates none.
+func (c Choice) allToAllBytes(s config.Scaling, mesh fsdp.Mesh) int64 {
+	if c.Kind != CUDA || cmp.Or(s.Sharding.Compress.Gradients, "none") == "none" {
+		return 0
+	}
+	channels := int64(ncclChannels)
+	if major := c.major(); major == 9 || major == 10 {
+		channels = ncclNVLinkChannels
+	}
+	perNode := max(s.Workers/max(s.Nodes, 1), 1)
+	within := mesh.Along(fsdp.Within)
+	perChannel := int64(min(within, perNode)-1) * ncclPeerBytes
+	if within > perNode { // a flat mesh
+		perChannel += ncclNetworkBytes
+	}
+	if mesh.Along(fsdp.Across) > 1 {
+		perChannel += ncclNetworkBytes
+	}
+	return channels * perChannel
 }
 
 // Limits returns what is needed to check that a plan fits the GPUs; nil for the CPU.
@@ -88,7 +126,7 @@ func (c Choice) Limits(s config.Scaling, mesh fsdp.Mesh) *train.Apart {
 		return nil
 	}
 	a := &train.Apart{Process: c.HostOverhead(s), Host: HostMemory(), Ranks: s.Workers / s.Nodes, Lacks: noKernel}
-	for _, row := range c.GPUOverhead(mesh) {
+	for _, row := range c.GPUOverhead(s, mesh) {
 		a.Besides += row.Bytes
 	}
 	return a
@@ -157,7 +195,7 @@ func RankMemory(s config.Scaling, plan *fsdp.Plan, gpu bool) (gpuBytes, hostByte
 	}
 	c := Choice{Kind: CUDA, GPUs: &GPUs{}}
 	gpuBytes, hostBytes = plan.Apart()
-	for _, row := range c.GPUOverhead(plan.Mesh) {
+	for _, row := range c.GPUOverhead(s, plan.Mesh) {
 		gpuBytes += row.Bytes
 	}
 	return gpuBytes, hostBytes + c.HostOverhead(s)

@@ -83,7 +83,7 @@ func (r *Report) writeMemory(w io.Writer) {
 	}
 	row(r.plan.Bytes(), "total buffers")
 	if r.device.GPUs != nil {
-		for _, o := range r.device.GPUOverhead(r.plan.Mesh) {
+		for _, o := range r.device.GPUOverhead(s, r.plan.Mesh) {
 			if !o.Exact {
 				o.Use += " (estimate)"
 			}

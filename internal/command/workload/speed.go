@@ -33,7 +33,7 @@ func SpeedWarning(cfg config.Config, sources map[string]config.Source, gpu bool)
 	p := autoplan.Problem{Config: autoplan.Resolve(cfg, gpu, nil), Model: source.Config, Hardware: profile}
 	if gpu {
 		p.Memory.GPU = profile.Memory
-		for _, overhead := range backend.ForProfile(profile.Device, profile.GPUMajor).GPUOverhead(o.Mesh) {
+		for _, overhead := range backend.ForProfile(profile.Device, profile.GPUMajor).GPUOverhead(s, o.Mesh) {
 			p.Memory.GPUOverhead += overhead.Bytes
 		}
 	} else {
