@@ -15,6 +15,7 @@ const (
 	allGather     = "all-gather"
 	reduceScatter = "reduce-scatter"
 	allReduce     = "all-reduce"
+	allToAll      = "all-to-all"
 )
 
 // collectiveCase is a kind of collective with its type and mesh axis.
@@ -40,6 +41,8 @@ func collectivesOf(plan *fsdp.Plan) (cases []collectiveCase) {
 				c = collectiveCase{reduceScatter, op.Data.Type, s.Axis}
 			case *collective.AllReduce:
 				c = collectiveCase{allReduce, op.Data.Type, s.Axis}
+			case *collective.AllToAll:
+				c = collectiveCase{allToAll, op.Data.Type, s.Axis}
 			default:
 				continue
 			}
@@ -59,7 +62,7 @@ func Collectives(dev device.Device, plan *fsdp.Plan, comms fsdp.Comms, size int6
 	if len(cases) == 0 {
 		return r, nil
 	}
-	size = max(size, int64(plan.Mesh.Size())*device.F64.Size()) // no shard is empty
+	size = max(size, 2*int64(plan.Mesh.Size())*device.F64.Size()) // no shard is empty
 	err = withWorkspace(dev, size, func(w *workspace) error {
 		for _, c := range cases {
 			comm := comms.Reduce[c.axis]
@@ -77,7 +80,8 @@ func Collectives(dev device.Device, plan *fsdp.Plan, comms fsdp.Comms, size int6
 	return r, err
 }
 
-// communicate runs one collective in place, and checks this rank's result.
+// communicate runs one collective and checks this rank's result. An all-to-all goes from the first
+// half of the workspace to the second, and the others run in place.
 func (w *workspace) communicate(c collectiveCase, comm collective.Comm) (mismatch, err error) {
 	rank, ranks := comm.Rank(), comm.Size()
 	each := int(w.local.Size/c.typ.Size()) / ranks
@@ -97,6 +101,12 @@ func (w *workspace) communicate(c collectiveCase, comm collective.Comm) (mismatc
 	case reduceScatter:
 		op = &collective.ReduceScatter{Data: data, Out: shard, Name: name}
 		from, to = rank*each, (rank+1)*each
+	case allToAll:
+		n := each / 2
+		from, to = n*ranks, 2*n*ranks
+		op = &collective.AllToAll{Data: data.Slice(0, int64(from)), Out: data.Slice(int64(from), int64(from)), Name: name}
+		input = func(i int) int { return value(rank, i) }
+		want = func(i int) int { return value((i-from)/n, rank*n+i%n) }
 	}
 
 	for i := range each * ranks {
