@@ -91,7 +91,7 @@ func (c *check) ranks(ctx context.Context, library *nccl.Library, n int, groups 
 	})
 }
 
-// collectives lets n GPUs gather, scatter and reduce.
+// collectives checks and times each kind of collective on n GPUs.
 func (c *check) collectives(ctx context.Context, n int) error {
 	library, err := c.NCCL()
 	if err != nil {
@@ -158,6 +158,10 @@ func (m *member) all(ctx context.Context, end collective.Comm, s Sizes) (rows []
 			if m.data, err = m.Local(typ, int(n)); err != nil {
 				return rows, err
 			}
+			exchanged, err := m.Local(typ, int(n))
+			if err != nil {
+				return rows, err
+			}
 			if m.pieces[typ].Absent() {
 				if m.pieces[typ], err = m.Pinned(typ, pieceLen); err != nil {
 					return rows, err
@@ -172,11 +176,12 @@ func (m *member) all(ctx context.Context, end collective.Comm, s Sizes) (rows []
 				{"all-gather", &collective.AllGather{Own: part, Data: m.data, Name: "test data"}},
 				{"reduce-scatter", &collective.ReduceScatter{Data: m.data, Out: part, Name: "test data"}},
 				{"all-reduce", &collective.AllReduce{Data: m.data, Name: "test data"}},
+				{"all-to-all", &collective.AllToAll{Data: m.data, Out: exchanged, Name: "test data"}},
 			} {
 				if err := ctx.Err(); err != nil {
 					return rows, err
 				}
-				seconds, err := m.one(end, x.kind, x.op, part)
+				seconds, err := m.one(end, x.op)
 				if err != nil {
 					return rows, fmt.Errorf("%s of %d of %s: %w", x.kind, n, typ, err)
 				}
@@ -191,7 +196,7 @@ func (m *member) all(ctx context.Context, end collective.Comm, s Sizes) (rows []
 }
 
 // one runs a collective: right, then again and again.
-func (m *member) one(end collective.Comm, kind string, op collective.Op, part device.Tensor) (float64, error) {
+func (m *member) one(end collective.Comm, op collective.Op) (float64, error) {
 	if err := m.write(); err != nil {
 		return 0, err
 	}
@@ -217,12 +222,15 @@ func (m *member) one(end collective.Comm, kind string, op collective.Op, part de
 	first := each * int64(m.rank)
 	want := func(i int64) float64 { return m.sum(i) }
 	result := m.data
-	switch kind {
-	case "all-gather":
+	switch op := op.(type) {
+	case *collective.AllGather:
 		want = func(i int64) float64 { return m.number(int(i/each), i) }
-	case "reduce-scatter":
-		result = part
+	case *collective.ReduceScatter:
+		result = op.Out
 		want = func(i int64) float64 { return m.sum(first + i) }
+	case *collective.AllToAll:
+		result = op.Out
+		want = func(i int64) float64 { return m.number(int(i/each), first+i%each) }
 	}
 	if err := m.read(result, want); err != nil {
 		return 0, err
