@@ -5,11 +5,24 @@ import random
 import banking77
 import dpo
 from banking77 import Record
-from harness import CHATS, LORA, LORA_ALPHA, LORA_RANK, UNSHARED, Harness, Job
+from harness import CHATS, LORA, LORA_ALPHA, LORA_RANK, PAIRS, UNSHARED, Harness, Job
 from peer import Peer
 
-VARIANTS = ("unshared", "shared", "pytorch", "lora", "peft", "dpo", "trl")
+# The variants that compare formats, as the settings compress.weights and compress.gradients.
+COMPRESSION = {"uncompressed": ("none", "none"), "int8": ("int8", "int8"), "int4": ("int4", "int8")}
+VARIANTS = ("unshared", "shared", "pytorch", "lora", "peft", "dpo", "trl", *COMPRESSION)
 TASK_BATCH = 64
+# On two mesh axes, a gradient is quantized twice.
+FOUR_RANKS: Job = PAIRS | {
+    "data.sequence_length": 128,
+    "train.batch": 4,
+    "train.steps": 0,
+    "train.precision": "bf16",
+    "scaling.num_workers": 4,
+    "scaling.sharding.mesh": "2x2",
+    "scaling.sharding.strategy": "shard_grad_op",
+    "scaling.sharding.reduce_dtype": "bf16",
+}
 
 
 def shared_job(harness: Harness, steps: int) -> Job:
@@ -25,7 +38,21 @@ def run_gofsdp(harness: Harness, job: Job, seed: int, test: list[Record]) -> Rec
     task: Job = {"train.task.path": banking77.write(harness.work / "test.jsonl", test), "train.task.batch": TASK_BATCH}
     run = harness.train(job | task | {"data.seed": seed, "train.seed": seed})
     figures = run.record["figures"]
-    return {"correct": run.record["task"]["score"]["correct"], "steps": figures["steps"], "seconds": figures["seconds"]}
+    wanted = ["steps", "seconds", *(["held_out_loss"] if "data.validation" in job else [])]
+    return {"correct": run.record["task"]["score"]["correct"], **{name: figures[name] for name in wanted}}
+
+
+def run_compression(harness: Harness, variant: str, seed: int) -> Record:
+    test = harness.records("pairs", test=True)[: harness.args.test_rows]
+    weights, gradients = COMPRESSION[variant]
+    job = FOUR_RANKS | {"scaling.sharding.compress.weights": weights, "scaling.sharding.compress.gradients": gradients}
+    held_out: Job = {"data.validation": banking77.write(harness.work / "held-out.jsonl", test)}
+    return summarize(harness, run_gofsdp(harness, job | held_out, seed, test), test, job)
+
+
+def summarize(harness: Harness, result: Record, test: list[Record], job: Job) -> Record:
+    sizes = {"train_rows": len(harness.records(job["form"])), "test_rows": len(test)}
+    return {"accuracy": result["correct"] / len(test), **result, **sizes, "job": job}
 
 
 def run_pytorch(harness: Harness, job: Job, seed: int, test: list[Record], steps: int) -> Record:
@@ -45,6 +72,9 @@ def measure(harness: Harness, variant: str, seed: int) -> Record:
     if variant in ("dpo", "trl"):
         row: Record = dpo.accuracy(harness, variant, seed)
         return row
+    labels = {"variant": variant, "seed": seed}
+    if variant in COMPRESSION:
+        return labels | run_compression(harness, variant, seed)
     test = harness.records("chats", test=True)[: harness.args.test_rows]
     steps = max(harness.sequences(UNSHARED) // 2, 1)  # of two sequences
     job = shared_job(harness, steps) if variant in ("shared", "lora") else UNSHARED
@@ -53,5 +83,4 @@ def measure(harness: Harness, variant: str, seed: int) -> Record:
         result = run_pytorch(harness, job, seed, test, steps)
     else:
         result = run_gofsdp(harness, job, seed, test)
-    sizes = {"train_rows": len(harness.records("chats")), "test_rows": len(test)}
-    return {"accuracy": result["correct"] / len(test), "variant": variant, "seed": seed, **result, **sizes, "job": job}
+    return labels | summarize(harness, result, test, job)

@@ -72,7 +72,8 @@ def restart_with_tuned_libraries() -> None:
 
 def describe(name: str, row: Record) -> str:
     if "accuracy" in row:
-        return f"{name}: {row['accuracy']:.1%} of {row['test_rows']} after {row['steps']} steps in {row['seconds']:.0f} s"
+        loss = f", held-out loss {row['held_out_loss']:.4f}," if "held_out_loss" in row else ""
+        return f"{name}: {row['accuracy']:.1%} of {row['test_rows']}{loss} after {row['steps']} steps in {row['seconds']:.0f} s"
     if name in MEANINGS:
         return f"{name}: {row['ratio']:.2f} x {MEANINGS[name]}"
     rates = row["examples_per_second"]
