@@ -85,6 +85,31 @@ func newAllToAll(t reporter, dev device.Device, c Comm, size int, name string) *
 	return &AllToAll{Data: tensor(t, dev, c.Rank(), size), Out: out.In(device.F32, 0, int64(size)), Name: name}
 }
 
+// opFactory creates a rank's collective of about size elements.
+type opFactory func(t reporter, dev device.Device, c Comm, size int, name string) Op
+
+// failureCases are the collectives that the failure and timeout tests run, by kind. The all-reduce
+// stands for its two phases, the reduce-scatter and the all-gather.
+var failureCases = map[string]opFactory{
+	"all-reduce": func(t reporter, dev device.Device, c Comm, size int, name string) Op {
+		return &AllReduce{Data: tensor(t, dev, c.Rank(), size), Name: name}
+	},
+	"all-to-all": func(t reporter, dev device.Device, c Comm, size int, name string) Op {
+		return newAllToAll(t, dev, c, size, name)
+	},
+}
+
+// forEachFailureCase runs test in parallel for each of failureCases.
+func forEachFailureCase(t *testing.T, test func(t *testing.T, kind string, newOp opFactory)) {
+	t.Parallel()
+	for kind, newOp := range failureCases {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			test(t, kind, newOp)
+		})
+	}
+}
+
 func rankValues(r, n int) []float32 {
 	rng, x := rand.New(rand.NewPCG(uint64(r), 5)), make([]float32, n)
 	for i := range x {
@@ -239,44 +264,68 @@ func allocated() uint64 {
 }
 
 func TestInProcessTimeoutNamesMissingRank(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) { // with a fake clock, time advances only while all ranks are blocked
-		errs := runInProcess(t, 3, 300*time.Millisecond, func(r int, c Comm, dev device.Device, s device.Stream) error {
-			ops, err := c.Bind(&AllReduce{Data: tensor(t, dev, r, 10), Name: "block 3 gradient"})
-			if err != nil {
-				return err
+	forEachFailureCase(t, func(t *testing.T, kind string, newOp opFactory) {
+		synctest.Test(t, func(t *testing.T) { // with a fake clock, time advances only while all ranks are blocked
+			errs := runInProcess(t, 3, 300*time.Millisecond, func(r int, c Comm, dev device.Device, s device.Stream) error {
+				ops, err := c.Bind(newOp(t, dev, c, 10, "block 3 gradient"))
+				if err != nil {
+					return err
+				}
+				if err := launch(s, ops); err != nil || r == 1 {
+					return err // rank 1 exits after the first collective
+				}
+				return launch(s, ops)
+			})
+			if errs[1] != nil {
+				t.Error(errs[1])
 			}
-			if err := launch(s, ops); err != nil || r == 1 {
-				return err // rank 1 exits after the first all-reduce
+			var first *Error
+			for _, r := range []int{0, 2} {
+				var e *Error
+				if !errors.As(errs[r], &e) || !errors.Is(e, ErrDeadline) || e.Rank != r || e.Number != 1 {
+					t.Fatalf("rank %d: %v", r, errs[r])
+				}
+				if e.Missing != nil {
+					first = e
+				}
 			}
-			return launch(s, ops)
+			if first == nil || !slices.Equal(first.Missing, []int{1}) || !strings.Contains(first.Error(), kind+" of block 3 gradient, number 1, waited 300ms for ranks [1]") {
+				t.Errorf("nobody says that rank 1 is missing: %v", errs)
+			}
 		})
-		if errs[1] != nil {
-			t.Error(errs[1])
-		}
-		var first *Error
-		for _, r := range []int{0, 2} {
-			var e *Error
-			if !errors.As(errs[r], &e) || !errors.Is(e, ErrDeadline) || e.Rank != r || e.Number != 1 {
-				t.Fatalf("rank %d: %v", r, errs[r])
-			}
-			if e.Missing != nil {
-				first = e
-			}
-		}
-		if first == nil || !slices.Equal(first.Missing, []int{1}) || !strings.Contains(first.Error(), "all-reduce of block 3 gradient, number 1, waited 300ms for ranks [1]") {
-			t.Errorf("nobody says that rank 1 is missing: %v", errs)
-		}
 	})
 }
 
 func TestInProcessBindRejectsMismatchedCollectives(t *testing.T) {
-	errs := runInProcess(t, 2, 5*time.Second, func(r int, c Comm, dev device.Device, s device.Stream) error {
-		_, err := c.Bind(&AllReduce{Data: tensor(t, dev, r, 10+r), Name: "x"})
-		return err
+	forEachFailureCase(t, func(t *testing.T, _ string, newOp opFactory) {
+		errs := runInProcess(t, 2, 5*time.Second, func(r int, c Comm, dev device.Device, s device.Stream) error {
+			_, err := c.Bind(newOp(t, dev, c, 10+2*r, "x"))
+			return err
+		})
+		for r, err := range errs {
+			if err == nil || !strings.Contains(err.Error(), "(10 of f32)") || !strings.Contains(err.Error(), "(12 of f32)") || !strings.Contains(err.Error(), "plans differ") {
+				t.Errorf("rank %d: %v", r, err)
+			}
+		}
 	})
-	for r, err := range errs {
-		if err == nil || !strings.Contains(err.Error(), "(10 of f32)") || !strings.Contains(err.Error(), "(11 of f32)") || !strings.Contains(err.Error(), "plans differ") {
-			t.Errorf("rank %d: %v", r, err)
+}
+
+func TestBindRejectsInvalidAllToAll(t *testing.T) {
+	dev := device.NewReference()
+	defer dev.Close()
+	x, comm := tensor(t, dev, 0, 20), NewGroup(2, time.Second)[0]
+	for _, c := range []struct {
+		data, out device.Tensor
+		want      string
+	}{
+		{device.Tensor{}, device.Tensor{}, "all-to-all of x has no data"},
+		{x.Slice(0, 10), x.Slice(10, 8), "8 elements of f32 cannot receive 10"},
+		{x.Slice(0, 9), x.Slice(10, 9), "cannot be split evenly over 2 ranks"},
+		{x.Slice(0, 10), x.Slice(9, 10), "overlaps its input"},
+		{x.Slice(9, 10), x.Slice(0, 10), "overlaps its input"},
+	} {
+		if _, err := comm.Bind(&AllToAll{Data: c.data, Out: c.out, Name: "x"}); err == nil || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%v, want %q", err, c.want)
 		}
 	}
 }

@@ -8,9 +8,9 @@ import (
 
 // hierarchical is a two-level communicator, for a group with the same number of ranks on each of
 // several nodes. Ranks within a node read each other's memory. Across nodes, a rank talks over TCP
-// to the ranks with the same local index, its inter-node group. Data thus crosses the network once
-// per node, not once per rank. If one level fails the other must be aborted too; the creator
-// arranges that through onError.
+// to the ranks with the same local index, its inter-node group. Data that several ranks need thus
+// crosses the network once per node, not once per rank. If one level fails the other must be aborted
+// too; the creator arranges that through onError.
 type hierarchical struct {
 	intra *directComm // the ranks on this node
 	inter *TCP        // one rank on each node, all with this rank's local index

@@ -40,11 +40,11 @@ func countInterNodeBytes(c *TCP, bytes *atomic.Int64, remote func(groupRank int)
 // size, for flat TCP and for the two-level algorithm.
 var trafficCases = []struct {
 	name           string
-	op             func(c Comm, x device.Tensor) Op
+	op             func(c Comm, x, out device.Tensor) Op
 	flat, twoLevel func(nodes, perNode float64) float64
 }{
 	{
-		"all-gather", func(c Comm, x device.Tensor) Op {
+		"all-gather", func(c Comm, x, _ device.Tensor) Op {
 			from, to := Part(x.Len, c.Rank(), c.Size())
 			return &AllGather{Own: x.Slice(from, to-from), Data: x, Name: "x"}
 		},
@@ -54,7 +54,7 @@ var trafficCases = []struct {
 	{
 		// The full tensor passes from each node to the next, and the last node returns the other nodes'
 		// shards.
-		"reduce-scatter", func(c Comm, x device.Tensor) Op {
+		"reduce-scatter", func(c Comm, x, _ device.Tensor) Op {
 			from, to := Part(x.Len, c.Rank(), c.Size())
 			return &ReduceScatter{Data: x, Out: x.Slice(from, to-from), Name: "x"}
 		},
@@ -62,12 +62,18 @@ var trafficCases = []struct {
 		func(nodes, perNode float64) float64 { return nodes - 1 + (nodes-1)/nodes },
 	},
 	{
-		"all-reduce", func(_ Comm, x device.Tensor) Op { return &AllReduce{Data: x, Name: "x"} },
+		"all-reduce", func(_ Comm, x, _ device.Tensor) Op { return &AllReduce{Data: x, Name: "x"} },
 		func(nodes, perNode float64) float64 { return 2 * perNode * (nodes - 1) },
 		func(nodes, perNode float64) float64 { return 2*(nodes-1) + (nodes-1)/nodes },
 	},
 	{
-		"broadcast", func(_ Comm, x device.Tensor) Op { return &Broadcast{Data: x, Root: 1, Name: "x"} },
+		// Every rank has different data for every peer, so two levels save nothing.
+		"all-to-all", func(_ Comm, x, out device.Tensor) Op { return &AllToAll{Data: x, Out: out, Name: "x"} },
+		func(nodes, perNode float64) float64 { return perNode * (nodes - 1) },
+		func(nodes, perNode float64) float64 { return perNode * (nodes - 1) },
+	},
+	{
+		"broadcast", func(_ Comm, x, _ device.Tensor) Op { return &Broadcast{Data: x, Root: 1, Name: "x"} },
 		func(nodes, perNode float64) float64 { return perNode * (nodes - 1) },
 		func(nodes, perNode float64) float64 { return nodes - 1 },
 	},
@@ -75,7 +81,7 @@ var trafficCases = []struct {
 
 // measureTraffic repeats a collective of size elements on a group that spans nodes, with the
 // two-level algorithm or flat TCP. It returns the time and the inter-node bytes per run.
-func measureTraffic(t testing.TB, op func(c Comm, x device.Tensor) Op, nodes, perNode int, size int64, times int, twoLevel bool) (time.Duration, int64) {
+func measureTraffic(t testing.TB, op func(c Comm, x, out device.Tensor) Op, nodes, perNode int, size int64, times int, twoLevel bool) (time.Duration, int64) {
 	t.Helper()
 	var bytes atomic.Int64
 	var took time.Duration
@@ -85,7 +91,7 @@ func measureTraffic(t testing.TB, op func(c Comm, x device.Tensor) Op, nodes, pe
 		} else {
 			countInterNodeBytes(remote, &bytes, func(groupRank int) bool { return groupRank/perNode != c.Rank()/perNode })
 		}
-		ops, err := c.Bind(op(c, zeros(t, dev, size)))
+		ops, err := c.Bind(op(c, zeros(t, dev, size), zeros(t, dev, size)))
 		if err != nil {
 			return err
 		}

@@ -116,6 +116,27 @@ func TestHierarchicalCollectivesMatchInProcessBitwise(t *testing.T) {
 	}
 }
 
+// An all-to-all sends one frame per local rank on a connection, here more than its queue holds.
+func TestHierarchicalAllToAllWithManyLocalRanks(t *testing.T) {
+	const nodes, perNode = 3, 12
+	checkNoErrors(t, runHierarchical(t, nodes, perNode, 20*time.Second, func(r hierarchicalRank) error {
+		op := newAllToAll(t, r.dev, r, r.Size(), "x")
+		ops, err := r.Bind(op)
+		if err != nil {
+			return err
+		}
+		if err := launch(r.stream, ops); err != nil {
+			return err
+		}
+		for source, got := range op.Out.F32() {
+			if want := rankValues(source, r.Size())[r.Rank()]; got != want {
+				return fmt.Errorf("received %v from rank %d, want %v", got, source, want)
+			}
+		}
+		return nil
+	}))
+}
+
 // typedTensor allocates n F64 or BF16 elements, filled with random values specific to rank r.
 func typedTensor(t testing.TB, dev device.Device, typ device.DType, r, n int) device.Tensor {
 	b, err := dev.Alloc(max(int64(n), 1)*typ.Size(), device.Shared)
@@ -232,70 +253,74 @@ func TestHierarchicalLaunchDoesNotAllocate(t *testing.T) {
 }
 
 func TestHierarchicalTimeoutNamesMissingRank(t *testing.T) {
-	t.Parallel()
-	const stuck = 3 // the nodes have ranks [0 1] and [2 3]
-	withTimeout(t, func(deadline time.Duration) error {
-		errs := runHierarchical(t, 2, 2, deadline, func(r hierarchicalRank) error {
-			ops, err := r.Bind(&AllReduce{Data: tensor(t, r.dev, r.Rank(), 10), Name: "block 3 gradient"})
-			if err != nil {
-				return err
+	forEachFailureCase(t, func(t *testing.T, kind string, newOp opFactory) {
+		const stuck = 3 // the nodes have ranks [0 1] and [2 3]
+		withTimeout(t, func(deadline time.Duration) error {
+			errs := runHierarchical(t, 2, 2, deadline, func(r hierarchicalRank) error {
+				ops, err := r.Bind(newOp(t, r.dev, r, 10, "block 3 gradient"))
+				if err != nil {
+					return err
+				}
+				err = launch(r.stream, ops)
+				if r.Rank() == stuck {
+					<-r.inter.failed
+					return err
+				}
+				return errors.Join(err, launch(r.stream, ops))
+			})
+			for r, err := range errs[:stuck] {
+				var e *Error
+				if !errors.As(err, &e) || !errors.Is(err, ErrDeadline) || e.Rank != r || e.Number != 1 || e.Missing != nil && !slices.Equal(e.Missing, []int{stuck}) ||
+					!strings.Contains(err.Error(), kind+" of block 3 gradient, number 1") || !strings.Contains(err.Error(), "for ranks [3]") {
+					return fmt.Errorf("rank %d: %w", r, err)
+				}
 			}
-			err = launch(r.stream, ops)
-			if r.Rank() == stuck {
-				<-r.inter.failed
-				return err
-			}
-			return errors.Join(err, launch(r.stream, ops))
+			return nil
 		})
-		for r, err := range errs[:stuck] {
-			var e *Error
-			if !errors.As(err, &e) || !errors.Is(err, ErrDeadline) || e.Rank != r || e.Number != 1 || e.Missing != nil && !slices.Equal(e.Missing, []int{stuck}) ||
-				!strings.Contains(err.Error(), "all-reduce of block 3 gradient, number 1") || !strings.Contains(err.Error(), "for ranks [3]") {
-				return fmt.Errorf("rank %d: %w", r, err)
-			}
-		}
-		return nil
 	})
 }
 
 func TestHierarchicalAbortReachesAllRanks(t *testing.T) {
-	began := time.Now()
-	done := make(chan int, 5)
-	for r, err := range runHierarchical(t, 3, 2, 30*time.Second, func(r hierarchicalRank) error {
-		if r.Rank() == 4 {
-			defer waitForPeers(done) // stay connected until all peers have seen the abort
-		} else {
-			defer func() { done <- r.Rank() }()
+	forEachFailureCase(t, func(t *testing.T, kind string, newOp opFactory) {
+		began := time.Now()
+		done := make(chan int, 5)
+		for r, err := range runHierarchical(t, 3, 2, 30*time.Second, func(r hierarchicalRank) error {
+			if r.Rank() == 4 {
+				defer waitForPeers(done) // stay connected until all peers have seen the abort
+			} else {
+				defer func() { done <- r.Rank() }()
+			}
+			ops, err := r.Bind(newOp(t, r.dev, r, 10, "x"))
+			if err != nil {
+				return err
+			}
+			if r.Rank() == 4 {
+				r.Abort(errors.New("the disk is full"))
+				return nil
+			}
+			return launch(r.stream, ops)
+		}) {
+			if r != 4 && (err == nil || !strings.Contains(err.Error(), kind+" of x, number 0") || !strings.Contains(err.Error(), "the disk is full")) {
+				t.Errorf("rank %d: %v", r, err)
+			}
 		}
-		ops, err := r.Bind(&Barrier{Name: "x"})
-		if err != nil {
-			return err
+		if time.Since(began) > 20*time.Second {
+			t.Error("it took long")
 		}
-		if r.Rank() == 4 {
-			r.Abort(errors.New("the disk is full"))
-			return nil
-		}
-		return launch(r.stream, ops)
-	}) {
-		if r != 4 && (err == nil || !strings.Contains(err.Error(), "barrier of x, number 0") || !strings.Contains(err.Error(), "the disk is full")) {
-			t.Errorf("rank %d: %v", r, err)
-		}
-	}
-	if time.Since(began) > 20*time.Second {
-		t.Error("it took long")
-	}
+	})
 }
 
 func TestHierarchicalBindRejectsMismatchedCollectives(t *testing.T) {
-	for r, err := range runHierarchical(t, 2, 2, 5*time.Second, func(r hierarchicalRank) error {
-		x := tensor(t, r.dev, r.Rank(), 20)
-		_, err := r.Bind(&AllReduce{Data: x.Slice(0, int64(10+r.Rank()/3)), Name: "x"})
-		return err
-	}) {
-		if err == nil || !strings.Contains(err.Error(), "plans differ") {
-			t.Errorf("rank %d: %v", r, err)
+	forEachFailureCase(t, func(t *testing.T, _ string, newOp opFactory) {
+		for r, err := range runHierarchical(t, 2, 2, 5*time.Second, func(r hierarchicalRank) error {
+			_, err := r.Bind(newOp(t, r.dev, r, 8+r.Rank()/3*4, "x"))
+			return err
+		}) {
+			if err == nil || !strings.Contains(err.Error(), "plans differ") {
+				t.Errorf("rank %d: %v", r, err)
+			}
 		}
-	}
+	})
 }
 
 // jitter adds random delays and short reads and writes to all of a rank's data connections.

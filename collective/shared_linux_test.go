@@ -115,6 +115,9 @@ func resources() (files, mappings int, err error) {
 // lostVariable is the environment variable that holds the rank that the test kills or stops.
 const lostVariable = "GOFSDP_TEST_LOST"
 
+// kindVariable is the environment variable that selects one of failureCases.
+const kindVariable = "GOFSDP_TEST_KIND"
+
 func (p *process) open() (err error) {
 	var files []*os.File
 	for i := range p.inherited() {
@@ -339,7 +342,7 @@ func init() {
 		return nil
 	}
 	roles["lost"] = func(p *process) error {
-		ops, err := p.comm.Bind(&AllReduce{Data: tensor(p, p.dev, p.rank, 10), Name: "block 3 gradient"})
+		ops, err := p.comm.Bind(failureCases[os.Getenv(kindVariable)](p, p.dev, p.comm, 10, "block 3 gradient"))
 		if err == nil {
 			err = launch(p.stream, ops)
 		}
@@ -457,38 +460,40 @@ func TestSharedMemoryCollectiveDoesNotAllocate(t *testing.T) {
 }
 
 func TestSharedMemoryTimeoutNamesKilledRank(t *testing.T) {
-	t.Parallel()
-	withTimeout(t, func(deadline time.Duration) error {
-		c := startRanks(t, "lost", 3, deadline)
-		if err := c[1].waitReady(); err != nil {
-			return err
-		}
-		if err := c[1].Process.Kill(); err != nil {
-			t.Fatal(err)
-		}
-		if err := c[1].Wait(); err == nil {
-			t.Error("it was not killed")
-		}
-		return waitAll(c[0], c[2])
+	forEachFailureCase(t, func(t *testing.T, kind string, _ opFactory) {
+		withTimeout(t, func(deadline time.Duration) error {
+			c := startRanks(t, "lost", 3, deadline, kindVariable+"="+kind)
+			if err := c[1].waitReady(); err != nil {
+				return err
+			}
+			if err := c[1].Process.Kill(); err != nil {
+				t.Fatal(err)
+			}
+			if err := c[1].Wait(); err == nil {
+				t.Error("it was not killed")
+			}
+			return waitAll(c[0], c[2])
+		})
 	})
 }
 
 func TestSharedMemoryStoppedRankIsNamedAndFailsOnResume(t *testing.T) {
-	t.Parallel()
-	withTimeout(t, func(deadline time.Duration) error {
-		c := startRanks(t, "lost", 3, deadline)
-		if err := c[1].waitReady(); err != nil {
-			return err
-		}
-		if err := c[1].Process.Signal(unix.SIGSTOP); err != nil {
-			t.Fatal(err)
-		}
-		err := waitAll(c[0], c[2])
-		fmt.Fprintln(c[1].in)
-		if err := c[1].Process.Signal(unix.SIGCONT); err != nil {
-			t.Fatal(err)
-		}
-		return errors.Join(err, waitAll(c[1]))
+	forEachFailureCase(t, func(t *testing.T, kind string, _ opFactory) {
+		withTimeout(t, func(deadline time.Duration) error {
+			c := startRanks(t, "lost", 3, deadline, kindVariable+"="+kind)
+			if err := c[1].waitReady(); err != nil {
+				return err
+			}
+			if err := c[1].Process.Signal(unix.SIGSTOP); err != nil {
+				t.Fatal(err)
+			}
+			err := waitAll(c[0], c[2])
+			fmt.Fprintln(c[1].in)
+			if err := c[1].Process.Signal(unix.SIGCONT); err != nil {
+				t.Fatal(err)
+			}
+			return errors.Join(err, waitAll(c[1]))
+		})
 	})
 }
 

@@ -248,30 +248,31 @@ func TestTCPLaunchDoesNotAllocate(t *testing.T) {
 }
 
 func TestTCPTimeoutNamesMissingRank(t *testing.T) {
-	t.Parallel()
-	withTimeout(t, func(deadline time.Duration) error {
-		errs := runTCP(t, 3, 1, deadline, func(r tcpRank) error {
-			ops, err := r.Bind(&AllReduce{Data: tensor(t, r.dev, r.Rank(), 10), Name: "block 3 gradient"})
-			if err != nil {
-				return err
+	forEachFailureCase(t, func(t *testing.T, kind string, newOp opFactory) {
+		withTimeout(t, func(deadline time.Duration) error {
+			errs := runTCP(t, 3, 1, deadline, func(r tcpRank) error {
+				ops, err := r.Bind(newOp(t, r.dev, r, 10, "block 3 gradient"))
+				if err != nil {
+					return err
+				}
+				err = launch(r.stream, ops)
+				if r.Rank() == 1 {
+					<-r.failed // simulate a hang: stay connected, but skip the collective
+					return err
+				}
+				return errors.Join(err, launch(r.stream, ops))
+			})
+			for _, r := range []int{0, 2} {
+				var e *Error
+				if !errors.As(errs[r], &e) || !errors.Is(e, ErrDeadline) || e.Rank != r || e.Number != 1 || !slices.Equal(e.Missing, []int{1}) {
+					return fmt.Errorf("rank %d: %w", r, errs[r])
+				}
+				if !strings.Contains(e.Error(), kind+" of block 3 gradient, number 1, waited ") || !strings.Contains(e.Error(), " for ranks [1]: ") || e.Waited < 2*deadline/3 || e.Waited > 15*deadline {
+					return e
+				}
 			}
-			err = launch(r.stream, ops)
-			if r.Rank() == 1 {
-				<-r.failed // simulate a hang: stay connected, but skip the collective
-				return err
-			}
-			return errors.Join(err, launch(r.stream, ops))
+			return nil
 		})
-		for _, r := range []int{0, 2} {
-			var e *Error
-			if !errors.As(errs[r], &e) || !errors.Is(e, ErrDeadline) || e.Rank != r || e.Number != 1 || !slices.Equal(e.Missing, []int{1}) {
-				return fmt.Errorf("rank %d: %w", r, errs[r])
-			}
-			if !strings.Contains(e.Error(), "all-reduce of block 3 gradient, number 1, waited ") || !strings.Contains(e.Error(), " for ranks [1]: ") || e.Waited < 2*deadline/3 || e.Waited > 15*deadline {
-				return e
-			}
-		}
-		return nil
 	})
 }
 
@@ -340,6 +341,9 @@ func TestTCPBindRejectsMismatchedCollectives(t *testing.T) {
 		"from group rank 0|from group rank 1": func(r tcpRank, x device.Tensor) Op { return &Broadcast{Data: x, Root: r.Rank(), Name: "x"} },
 		"all-reduce of x|broadcast of x": func(r tcpRank, x device.Tensor) Op {
 			return []Op{&AllReduce{Data: x, Name: "x"}, &Broadcast{Data: x, Name: "x"}}[r.Rank()]
+		},
+		"all-reduce of x|all-to-all of x": func(r tcpRank, x device.Tensor) Op {
+			return []Op{&AllReduce{Data: x, Name: "x"}, newAllToAll(t, r.dev, r, 20, "x")}[r.Rank()]
 		},
 		"(20 of f32)|(20 of i32)|rank 0|1": func(r tcpRank, x device.Tensor) Op {
 			x.Type = []device.DType{device.F32, device.I32}[r.Rank()]
