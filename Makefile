@@ -80,8 +80,9 @@ bench-short: build ## Smoke-test the benchmarks, without PyTorch
 	bin/gofsdp bench run bench/scenarios/short.yaml --out .cache/bench
 
 .PHONY: bench-network
-bench-network: need-go need-cc .venv/peers/ready ## Measure two nodes on a rate-limited link, against FSDP2 (root, iproute2, g++, Python)
-	go test ./bench -timeout=0 -v -run '^$$' -bench Network -benchtime=1x $(ARGS)
+bench-network: BENCH = Network|NetworkCompression
+bench-network: need-go need-cc .venv/model/ready ## Measure strategies and compression on a rate-limited link, against FSDP2 (root, iproute2, g++, Python)
+	go test ./bench -timeout=0 -v -run '^$$' -bench '^Benchmark($(BENCH))$$' -benchtime=1x $(ARGS)
 
 .PHONY: bench-peers
 bench-peers: .venv/peers/ready ## Install and check the PyTorch and Ray baselines (network, Python, 7 GB)

@@ -31,7 +31,7 @@ func newNetworkFlags(set *flag.FlagSet) *networkFlags {
 	f := new(networkFlags)
 	set.StringVar(&f.links, "net.links", "half,equal,tenfold", "transfer times, relative to compute time")
 	set.StringVar(&f.strategies, "net.strategies", "no_shard,shard_optimizer,shard_grad_op,full_shard,auto", "the first sets the rate of the equal link; the last is paired with FSDP2")
-	set.StringVar(&f.peers, "net.peers", "sharded,replicated", "FSDP2 layouts to run on the equal link")
+	set.StringVar(&f.peers, "net.peers", "sharded,replicated", "FSDP2 layouts to compare with")
 	set.StringVar(&f.model, "net.model", "bench-98m", "built-in model")
 	set.StringVar(&f.precision, "net.precision", "f32", "compute dtype")
 	set.StringVar(&f.reduce, "net.reduce", "f32", "gradient reduction dtype")
@@ -40,7 +40,7 @@ func newNetworkFlags(set *flag.FlagSet) *networkFlags {
 	set.IntVar(&f.length, "net.length", 512, "tokens per sequence")
 	set.IntVar(&f.sequences, "net.sequences", 1, "sequences per micro-batch")
 	set.IntVar(&f.microBatches, "net.micro-batches", 1, "micro-batches per step")
-	set.IntVar(&f.rounds, "net.rounds", 3, "timed steps per configuration and link; the tenfold link gets one")
+	set.IntVar(&f.rounds, "net.rounds", 3, "timed steps per configuration and link; BenchmarkNetwork runs one on the tenfold link")
 	return f
 }
 
@@ -53,14 +53,19 @@ func BenchmarkNetwork(b *testing.B) {
 	}
 }
 
-func TestNetworkBenchmark(t *testing.T) {
+// smallNetworkFlags returns the smallest settings, or skips a test that cannot create the nodes.
+func smallNetworkFlags(t *testing.T) *networkFlags {
 	testtier.Long(t)
 	if err := exec.Command("unshare", strings.Fields("--net --pid --fork --mount-proc tc qdisc add dev lo root tbf rate 1gbit burst 1m limit 1m")...).Run(); err != nil {
 		t.Skipf("needs root, util-linux and iproute2: %v", err)
 	}
 	f := newNetworkFlags(new(flag.FlagSet))
 	f.model, f.length, f.rounds, f.strategies, f.peers = "tiny", 16, 1, "no_shard,auto", ""
-	n := runNetworkBenchmark(t, f, t.Output())
+	return f
+}
+
+func TestNetworkBenchmark(t *testing.T) {
+	n := runNetworkBenchmark(t, smallNetworkFlags(t), t.Output())
 
 	// An all-reduce between two ranks sends every gradient once in each direction.
 	step, payload := n.results[0].steps["tenfold"][0], 4*float64(n.base.Model.NumParams())
@@ -79,6 +84,7 @@ type networkBenchmark struct {
 	*testbed
 	*networkFlags
 	out      io.Writer
+	layouts  []string // of FSDP2
 	settings StepSettings
 	base     fsdp.Options
 	gofsdp   *rankPair
@@ -93,43 +99,56 @@ type strategyResult struct {
 	steps map[string][]linkStep // by link and round
 }
 
-func (r strategyResult) medianSeconds(link string) float64 {
+func medianSeconds(steps []linkStep) float64 {
 	var seconds []float64
-	for _, s := range r.steps[link] {
+	for _, s := range steps {
 		seconds = append(seconds, s.seconds)
 	}
 	return SpreadOf(seconds).Median
 }
 
-func runNetworkBenchmark(t testing.TB, f *networkFlags, out io.Writer) *networkBenchmark {
-	list := func(name, value string, allowed ...string) []string {
-		items := strings.Fields(strings.ReplaceAll(value, ",", " "))
-		for _, item := range items {
-			if !slices.Contains(allowed, item) {
-				t.Fatalf("-net.%s: %q is not one of %v", name, item, allowed)
-			}
+// parseList splits the comma-separated value of flag -net.name and checks its items.
+func parseList(t testing.TB, name, value string, allowed ...string) []string {
+	items := strings.Fields(strings.ReplaceAll(value, ",", " "))
+	for _, item := range items {
+		if !slices.Contains(allowed, item) {
+			t.Fatalf("-net.%s: %q is not one of %v", name, item, allowed)
 		}
-		return items
 	}
-	links := list("links", f.links, "half", "equal", "tenfold")
-	layouts := list("peers", f.peers, "sharded", "replicated")
-	// With one rank per node, the hybrid strategies equal the first two.
-	strategies := list("strategies", f.strategies, "no_shard", "shard_optimizer", "shard_grad_op", "full_shard", "auto")
-	list("model", f.model, model.BuiltinNames()...)
-	list("precision", f.precision, "f32", "bf16")
-	list("reduce", f.reduce, "f32", "bf16")
-	if len(strategies) == 0 || strategies[0] == "auto" {
-		t.Fatal("-net.strategies must start with an explicit strategy, which calibrates auto")
-	}
-	if min(f.length, f.sequences, f.microBatches, f.rounds, len(links)) < 1 {
-		t.Fatal("-net.length, -net.sequences, -net.micro-batches and -net.rounds must be positive, and -net.links not empty")
-	}
-	withPyTorch := len(layouts) > 0 && slices.Contains(links, "equal")
+	return items
+}
 
-	n := &networkBenchmark{testbed: newTestbed(t, f.tcp, withPyTorch), networkFlags: f, out: out}
+// newNetworkBenchmark starts the nodes and gofsdp's ranks, and prints the table's header.
+func newNetworkBenchmark(t testing.TB, f *networkFlags, out io.Writer) *networkBenchmark {
+	layouts := parseList(t, "peers", f.peers, "sharded", "replicated")
+	parseList(t, "model", f.model, model.BuiltinNames()...)
+	parseList(t, "precision", f.precision, "f32", "bf16")
+	parseList(t, "reduce", f.reduce, "f32", "bf16")
+	if min(f.length, f.sequences, f.microBatches, f.rounds) < 1 {
+		t.Fatal("-net.length, -net.sequences, -net.micro-batches and -net.rounds must be positive")
+	}
+	n := &networkBenchmark{testbed: newTestbed(t, f.tcp, len(layouts) > 0), networkFlags: f, out: out, layouts: layouts}
 	n.prepare()
 	n.printf("%s, %d x %d x %d tokens per rank, %s compute, %s reduction, TCP %s", f.model, f.microBatches, f.sequences, f.length, f.precision, f.reduce, f.tcp)
 	n.printf("%-17s %-9s %7s %7s %8s %11s %11s", "configuration", "link", "MB", "MB/s", "seconds", "utilization", "predicted s")
+	return n
+}
+
+func runNetworkBenchmark(t testing.TB, flags *networkFlags, out io.Writer) *networkBenchmark {
+	f := *flags
+	links := parseList(t, "links", f.links, "half", "equal", "tenfold")
+	// With one rank per node, the hybrid strategies equal the first two.
+	strategies := parseList(t, "strategies", f.strategies, "no_shard", "shard_optimizer", "shard_grad_op", "full_shard", "auto")
+	if len(strategies) == 0 || strategies[0] == "auto" {
+		t.Fatal("-net.strategies must start with an explicit strategy, which calibrates auto")
+	}
+	if len(links) == 0 {
+		t.Fatal("-net.links must not be empty")
+	}
+	if !slices.Contains(links, "equal") {
+		f.peers = ""
+	}
+	n := newNetworkBenchmark(t, &f, out)
 	for _, strategy := range strategies {
 		n.measureStrategy(strategy, links)
 	}
@@ -137,11 +156,13 @@ func runNetworkBenchmark(t testing.TB, f *networkFlags, out io.Writer) *networkB
 	if n.gofsdp.name == "auto" && slices.Contains(links, "equal") {
 		n.compareAuto()
 	}
-	if withPyTorch {
-		n.comparePyTorch(layouts)
-	}
-	n.printf("=> largest relative loss difference: %.1e (loss %.3f to %.3f)", n.lossError, n.losses[0], n.losses[len(n.losses)-1])
+	n.comparePyTorch(n.gofsdp, "equal", n.equalLink.InterNode.Value)
+	n.printLossError()
 	return n
+}
+
+func (n *networkBenchmark) printLossError() {
+	n.printf("=> largest relative loss difference: %.1e (loss %.3f to %.3f)", n.lossError, n.losses[0], n.losses[len(n.losses)-1])
 }
 
 func (n *networkBenchmark) prepare() {
@@ -188,7 +209,7 @@ func (n *networkBenchmark) measureStrategy(strategy string, links []string) {
 	for round := range n.rounds {
 		unlimited := n.gofsdp.step(0)
 		steps["unlimited"] = append(steps["unlimited"], unlimited)
-		n.printf("%-17s %-9s %7.1f %7s %8.3f", strategy, "unlimited", unlimited.bytes/1e6, "", unlimited.seconds)
+		n.printf("%s", formatStep(strategy, "unlimited", unlimited))
 		if len(n.results) == 0 && round == 0 {
 			n.equalLink = calibrate(plan, unlimited.seconds, unlimited.bytes/unlimited.seconds)
 		}
@@ -235,30 +256,34 @@ func calibrate(plan *fsdp.Plan, unlimitedSeconds, rate float64) hardware.Profile
 // Their earlier steps were minutes apart, and a minimum of noisy times is biased.
 func (n *networkBenchmark) compareAuto() {
 	fastest := slices.MinFunc(n.results[:len(n.results)-1], func(a, b strategyResult) int {
-		return cmp.Compare(a.medianSeconds("equal"), b.medianSeconds("equal"))
+		return cmp.Compare(medianSeconds(a.steps["equal"]), medianSeconds(b.steps["equal"]))
 	}).name
 	other := n.startGofsdp()
 	other.load(fastest, rankRequest{Settings: &n.settings, Options: &n.plan(fastest).Options})
-	n.printf("=> auto, step time over the fastest strategy (%s): %s", fastest, n.alternate(n.gofsdp, other))
+	steps := n.alternate("equal", n.equalLink.InterNode.Value, n.rounds, n.gofsdp, other)
+	n.printf("=> auto, step time over the fastest strategy (%s): %s", fastest, formatRatios(steps[0], steps[1]))
 }
 
-// alternate interleaves steps on the equal link and summarizes a's times over b's.
-func (n *networkBenchmark) alternate(a, b *rankPair) string {
-	var steps [2][]linkStep
-	for range n.rounds {
-		for i, p := range []*rankPair{a, b} {
-			step := p.step(n.equalLink.InterNode.Value)
+// alternate interleaves the configurations' steps on one link, and returns them by configuration and round.
+func (n *networkBenchmark) alternate(link string, rate float64, rounds int, pairs ...*rankPair) [][]linkStep {
+	steps := make([][]linkStep, len(pairs))
+	for range rounds {
+		for i, p := range pairs {
+			step := p.step(rate)
 			steps[i] = append(steps[i], step)
-			n.printf("%s", formatStep(p.name, "equal", step))
+			n.printf("%s", formatStep(p.name, link, step))
 		}
 	}
-	return formatRatios(steps[0], steps[1])
+	return steps
 }
 
-// comparePyTorch pairs FSDP2 with the strategy that ran last.
-func (n *networkBenchmark) comparePyTorch(layouts []string) {
+// comparePyTorch pairs each FSDP2 layout with one of gofsdp's configurations.
+func (n *networkBenchmark) comparePyTorch(gofsdp *rankPair, link string, rate float64) {
+	if len(n.layouts) == 0 {
+		return
+	}
 	peer, s := n.startRanks("python", "/repo/bench/peers/network.py"), n.settings
-	for _, layout := range layouts {
+	for _, layout := range n.layouts {
 		peer.load("FSDP2 "+layout, rankRequest{Task: map[string]any{
 			"layout": layout, "start": s.Start, "tokens": s.Tokens, "precision": n.precision, "reduce": n.reduce, "micro_batches": n.microBatches,
 			"work": map[string]int{"length": s.Length, "sequences": s.Sequences},
@@ -266,7 +291,8 @@ func (n *networkBenchmark) comparePyTorch(layouts []string) {
 				"lr": s.LR, "clip": s.Clip, "beta1": usual.Beta1, "beta2": usual.Beta2, "eps": usual.Eps, "weight_decay": usual.WeightDecay,
 			},
 		}})
-		n.printf("=> %s, speedup over %s: %s", n.gofsdp.name, peer.name, n.alternate(peer, n.gofsdp))
+		steps := n.alternate(link, rate, n.rounds, peer, gofsdp)
+		n.printf("=> %s, speedup over %s on the %s link: %s", gofsdp.name, peer.name, link, formatRatios(steps[0], steps[1]))
 	}
 }
 
@@ -275,6 +301,9 @@ func (n *networkBenchmark) printf(format string, args ...any) {
 }
 
 func formatStep(name, link string, s linkStep) string {
+	if s.rate == 0 {
+		return fmt.Sprintf("%-17s %-9s %7.1f %7s %8.3f", name, link, s.bytes/1e6, "", s.seconds)
+	}
 	return fmt.Sprintf("%-17s %-9s %7.1f %7.1f %8.3f %10.1f%%", name, link, s.bytes/1e6, s.rate/1e6, s.seconds, 100*s.utilization())
 }
 

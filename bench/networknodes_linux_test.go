@@ -63,7 +63,7 @@ func newTestbed(t testing.TB, congestionControl string, withPyTorch bool) *testb
 func (b *testbed) pytorchImage() testcluster.NodeOptions {
 	root, err := filepath.Abs("..")
 	b.check(err)
-	venv, err := filepath.EvalSymlinks(filepath.Join(root, ".venv/peers"))
+	venv, err := filepath.EvalSymlinks(filepath.Join(root, ".venv/model"))
 	if err != nil {
 		b.Fatalf("PyTorch is missing; use make bench-network, or pass -net.peers= to skip it: %v", err)
 	}
