@@ -139,5 +139,7 @@ func benchOperations(m optest.Memory, rng *rand.Rand, typ device.DType) []device
 		&device.Fill{Dst: normal(n), N: n, Value: 1},
 		&device.Scale{X: normal(n), N: n, Factor: 1},
 		m.NF4(typ, benchDim*benchHidden),
+		&device.Quantize{Src: single(n), Base: normal(n), Dst: m.Blank(device.I32, device.QuantizedLen(n, 8)), N: n, Bits: 8},
+		m.Dequantize(typ, n, 8, 1, true),
 	}
 }
