@@ -132,6 +132,7 @@ type columnAudit struct {
 	roles     map[string]columnRole    // of the columns seen; metadataColumn for those that are read
 
 	rows, wrong int
+	noPrompt    int            // preference pairs
 	label       string         // the column that marked rows as wrong
 	ignored     map[string]int // rows by the description of a part
 	splits      splitCounts
@@ -165,7 +166,9 @@ func (a *columnAudit) count(part string) {
 // check examines the columns of a decoded example. It returns errMarkedWrong, an
 // error that makes the row bad, or one that wraps errPreference.
 func (a *columnAudit) check(columns chat.Columns, d *document) error {
-	a.rows++
+	if a.rows++; d.hasNoPrompt() {
+		a.noPrompt++
+	}
 	for _, part := range d.chat.Ignored {
 		a.count(part)
 	}
@@ -269,14 +272,14 @@ func (d *document) repeats(v gjson.Result, proseOnly bool, examined *int) bool {
 // reportColumns logs what the last pass left out of the rows, and returns the
 // number of rows that are marked as wrong.
 func (c *corpus) reportColumns() (wrong int) {
-	total, label, ignored, unused := 0, "", map[string]int{}, map[string]bool{}
+	total, noPrompt, label, ignored, unused := 0, 0, "", map[string]int{}, map[string]bool{}
 	var splits splitCounts
 	for _, f := range c.files {
 		a := c.audits[f.path]
 		if a == nil {
 			continue
 		}
-		if total, wrong = total+a.rows, wrong+a.wrong; a.wrong > 0 {
+		if total, noPrompt, wrong = total+a.rows, noPrompt+a.noPrompt, wrong+a.wrong; a.wrong > 0 {
 			label = a.label
 		}
 		if !f.validation && c.settings.Holdout != holdOutAll {
@@ -295,12 +298,19 @@ func (c *corpus) reportColumns() (wrong int) {
 	}
 	splits.report(c.log)
 	of := text.Count(total, "row")
+	keep, include := " or set data.template", ", or build them with data.template"
+	if c.settings.Rows == preferenceRows { // data.template cannot build pairs
+		keep, include = "", `; a pair's prompt belongs in the column "prompt", and plain pairs read "system" only with data.template.chat: true`
+	}
+	if noPrompt > 0 {
+		c.log(`warning: no prompt in %d of %s: the column "prompt" is missing or empty, and the answers have no common start; add or rename the column`, noPrompt, of)
+	}
 	if wrong > 0 {
-		c.log("warning: left out %d of %s whose column %q is false, which marks a wrong answer; to keep them, rename the column or set data.template", wrong, of, label)
+		c.log("warning: left out %d of %s whose column %q is false, which marks a wrong answer; to keep them, rename the column%s", wrong, of, label, keep)
 	}
 	parts := slices.Sorted(maps.Keys(ignored))
 	for _, part := range parts[:min(len(parts), maxWarnings)] {
-		c.log("warning: ignored in %d of %s: %s; if it matters, change or filter the rows, or build them with data.template", ignored[part], of, part)
+		c.log("warning: ignored in %d of %s: %s; if it matters, change or filter the rows%s", ignored[part], of, part, include)
 	}
 	maps.DeleteFunc(unused, func(column string, _ bool) bool { return ignored[fmt.Sprintf("column %.40q", column)] > 0 })
 	if names := slices.Sorted(maps.Keys(unused)); len(names) > 0 {

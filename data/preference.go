@@ -36,8 +36,9 @@ func (x *decoder) decodePreference(d *document) error {
 	if strings.EqualFold(prompt.Name, "input") { // setInstruction would add it again
 		x.cells = slices.DeleteFunc(x.cells, func(c chat.Column) bool { return c.Name == prompt.Name })
 	}
+	history := withoutAnswer(messageList(prompt.Value), x.cells.Get("chosen"), x.cells.Get("rejected"))
 	r := &document{file: d.file, row: d.row}
-	if err := cmp.Or(x.decodeAnswer(d, prompt, "chosen"), x.decodeAnswer(r, prompt, "rejected")); err != nil {
+	if err := cmp.Or(x.decodeAnswer(d, prompt.Name, history, "chosen"), x.decodeAnswer(r, prompt.Name, history, "rejected")); err != nil {
 		return err
 	}
 	d.rejected = r
@@ -62,23 +63,24 @@ func (x *decoder) decodePreference(d *document) error {
 	return nil
 }
 
-// decodeAnswer reads a prompt, which may be absent, and the answer in a column.
-func (x *decoder) decodeAnswer(d *document, prompt chat.Column, column string) (err error) {
+// decodeAnswer reads the answer in a column with the prompt in another, which is "" if there is
+// none. history is the prompt's messages, or nil if it is text.
+func (x *decoder) decodeAnswer(d *document, prompt string, history []gjson.Result, column string) (err error) {
 	value := x.cells.Get(column)
-	answer, history := messageList(value), messageList(prompt.Value)
+	answer := messageList(value)
 	var promptText, answerText string
-	if prompt.Name != "" && history == "" {
-		if promptText, err = x.text(d, prompt.Name); err != nil {
+	if prompt != "" && history == nil {
+		if promptText, err = x.text(d, prompt); err != nil {
 			return err
 		}
 	}
-	if answer == "" && (!chat.IsEmpty(value) || !d.row.Get(column).Exists()) {
+	if answer == nil && (!chat.IsEmpty(value) || !d.row.Get(column).Exists()) {
 		if answerText, err = x.text(d, column); err != nil {
 			return err
 		}
 	}
-	if answer == "" && history == "" {
-		switch name := strings.ToLower(prompt.Name); {
+	if answer == nil && history == nil {
+		switch name := strings.ToLower(prompt); {
 		case name == "instruction", name == "question", name == "input":
 			return x.setInstruction(d, promptText, answerText)
 		case name == "" || !x.settings.Template.Chat:
@@ -86,11 +88,15 @@ func (x *decoder) decodeAnswer(d *document, prompt chat.Column, column string) (
 			return nil
 		}
 	}
-	answer = cmp.Or(answer, oneMessage(chat.Assistant, answerText))
-	columns, names := chat.Columns{{Name: column, Value: gjson.Parse(answer)}}, []string{column}
-	if prompt.Name != "" && !includesPrompt(answer, history) {
-		history = cmp.Or(history, oneMessage(chat.User, promptText))
-		columns, names = append(columns, chat.Column{Name: prompt.Name, Value: gjson.Parse(history)}), []string{prompt.Name, column}
+	if answer == nil {
+		answer = oneMessage(chat.Assistant, answerText)
+	}
+	if role := chat.RoleOf(answer[0]); prompt != "" && history == nil && role != chat.System && role != chat.User {
+		history = oneMessage(chat.User, promptText)
+	}
+	columns, names := chat.Columns{listColumn(column, answer)}, []string{column}
+	if history = withoutOverlap(history, answer); len(history) > 0 {
+		columns, names = append(columns, listColumn(prompt, history)), []string{prompt, column}
 	}
 	d.kind = conversation
 	if d.chat, err = chat.FromColumns(slices.Concat(x.cells, columns), names...); err != nil {
@@ -99,35 +105,85 @@ func (x *decoder) decodeAnswer(d *document, prompt chat.Column, column string) (
 	return nil
 }
 
-// messageList returns v as a JSON list of messages if it is such a list or one message, also
-// as the text of a CSV cell. Otherwise it returns "".
-func messageList(v gjson.Result) string {
+// messageList returns the messages of v if it is a list of them or one message, also as the
+// text of a CSV cell. Otherwise it returns nil.
+func messageList(v gjson.Result) []gjson.Result {
 	isMessage := func(m gjson.Result) bool {
 		return m.Get("role").Exists() && (m.Get("content").Exists() || m.Get("tool_calls").Exists()) || m.Get("from").Exists() && m.Get("value").Exists()
 	}
 	switch parsed := chat.EmbeddedJSON(v); {
 	case chat.IsEmpty(parsed):
 	case parsed.IsArray() && (v.IsArray() || isMessage(parsed.Get("0"))):
-		return parsed.Raw
+		messages := parsed.Array()
+		for i, m := range messages {
+			messages[i] = chat.EmbeddedJSON(m)
+		}
+		return messages
 	case parsed.IsObject() && (v.IsObject() || isMessage(parsed)):
-		return "[" + parsed.Raw + "]"
+		return []gjson.Result{parsed}
 	}
-	return ""
+	return nil
 }
 
-func oneMessage(role, content string) string {
-	return fmt.Sprintf(`[{"role":%q,"content":%s}]`, role, rows.AppendString(nil, content))
+func oneMessage(role, content string) []gjson.Result {
+	return []gjson.Result{gjson.Parse(fmt.Sprintf(`{"role":%q,"content":%s}`, role, rows.AppendString(nil, content)))}
 }
 
-// includesPrompt reports whether an answer's messages are the whole chat, as in UltraFeedback.
-// history is the prompt's messages, or "" if the prompt is text.
-func includesPrompt(answer, history string) bool {
-	first := gjson.Get(answer, "0")
-	if history != "" {
-		return reflect.DeepEqual(first.Value(), gjson.Get(history, "0").Value())
+func listColumn(name string, messages []gjson.Result) chat.Column {
+	raw := make([]string, len(messages))
+	for i, m := range messages {
+		raw[i] = m.Raw
 	}
-	role := strings.ToLower(cmp.Or(first.Get("role").Str, first.Get("from").Str))
-	return role == chat.System || role == chat.User || role == "human"
+	return chat.Column{Name: name, Value: gjson.Parse("[" + strings.Join(raw, ",") + "]")}
+}
+
+// startsWith compares messages by role, content and tool calls, in any of their spellings.
+func startsWith(messages, prefix []gjson.Result) bool {
+	fields := func(m gjson.Result) []any {
+		content := m.Get("content")
+		if content.Type == gjson.Null {
+			content = m.Get("value")
+		}
+		return []any{chat.RoleOf(m), content.Value(), m.Get("tool_calls").Value()}
+	}
+	return len(prefix) <= len(messages) && slices.EqualFunc(messages[:len(prefix)], prefix, func(a, b gjson.Result) bool {
+		return reflect.DeepEqual(fields(a), fields(b))
+	})
+}
+
+// withoutAnswer removes one of the answers from the end of history. A dataset that also serves
+// supervised fine-tuning has the chosen answer there, and the prompt must not reveal it.
+func withoutAnswer(history []gjson.Result, answers ...gjson.Result) []gjson.Result {
+	if len(history) == 0 || chat.RoleOf(history[len(history)-1]) != chat.Assistant {
+		return history
+	}
+	for _, value := range answers {
+		answer := messageList(value)
+		if answer == nil {
+			answer = oneMessage(chat.Assistant, value.String())
+		}
+		if n := len(history) - len(answer); n >= 0 && startsWith(history[n:], answer) {
+			return history[:n]
+		}
+	}
+	return history
+}
+
+// withoutOverlap returns the messages of history that answer does not repeat. An answer may be
+// the whole chat, as in UltraFeedback, and only one of the two may have the system message.
+func withoutOverlap(history, answer []gjson.Result) []gjson.Result {
+	if chat.RoleOf(answer[0]) == chat.Assistant && !startsWith(answer, history) {
+		return history
+	}
+	for i := range history {
+		if startsWith(answer, history[i:]) {
+			return history[:i]
+		}
+	}
+	if len(history) > 0 && startsWith(answer, history[:1]) || chat.RoleOf(answer[0]) == chat.System && startsWith(answer[1:], history) {
+		return nil
+	}
+	return history
 }
 
 func commonPrefixLen[T comparable](a, b []T) (n int) {
@@ -143,6 +199,17 @@ func (d *document) hasNoAnswer() bool {
 		calls := slices.ContainsFunc(m.Extra, func(f chat.Field) bool { return f.Name == "tool_calls" && !chat.IsEmpty(gjson.Parse(f.JSON)) })
 		return m.Role == chat.Assistant && !m.NoLoss && (calls || strings.TrimSpace(m.Content) != "")
 	})
+}
+
+// hasNoPrompt reports whether d is a pair with two answers and nothing before them.
+func (d *document) hasNoPrompt() bool {
+	if d.rejected == nil || d.hasNoAnswer() || d.rejected.hasNoAnswer() {
+		return false
+	}
+	if d.kind == conversation {
+		return d.chat.Messages[0].Role == chat.Assistant && !d.chat.Messages[0].NoLoss
+	}
+	return strings.TrimSpace(d.prompt) == ""
 }
 
 // encodePair returns a pair's tokens and its entry's first and branch; see pairs.go. A pair

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 )
@@ -65,6 +66,7 @@ func packedPairs(t *testing.T, d *Data, epoch int) []string {
 func TestPreferenceLayouts(t *testing.T) {
 	const (
 		user, yes, no = `{"role":"user","content":"Q"}`, `{"role":"assistant","content":"yes"}`, `{"role":"assistant","content":"no"}`
+		sys           = `{"role":"system","content":"S"}`
 		chatPair      = "<user/Q>/<assistant/[yes>] <user/Q>/<assistant/[no>]"
 		system        = "<system/S>/<user/Q>/<assistant/[yes>] <system/S>/<user/Q>/<assistant/[no>]"
 		history       = "<user/Q>/<assistant/no>/<user/Q>/<assistant/"
@@ -76,18 +78,25 @@ func TestPreferenceLayouts(t *testing.T) {
 	cell := func(json string) string { return `"` + strings.ReplaceAll(json, `"`, `""`) + `"` }
 	o := Options{Tokenizer: baseTokenizer(t, turnTemplate)}
 	for name, c := range map[string]struct{ file, want string }{
-		"explicit plain":   {row(`"prompt":"Q:","score_chosen":8,`, `" yes"`, `" yet"`), "Q:[ yes$] Q:[ yet$]"},
-		"implicit plain":   {row("", `"Q: é"`, `"Q: è"`), "Q: \xc3[\xa9$] Q: \xc3[\xa8$]"},
-		"no common prefix": {row("", `"ab"`, `"cd"`), "a[b$] c[d$]"},
-		"end token":        {row(`"prompt":"Q",`, `"a<|endoftext|>"`, `5`), "Q[a$] Q[5$]"},
-		"JSON answers":     {row(`"prompt":"Q",`, `"{\"role\":1}"`, `"[1]"`), `Q[{"role":1}$] Q[[1]$]`},
-		"explicit chat":    {row(`"prompt":`+list(user)+",", list(yes), list(no)), chatPair},
-		"implicit chat":    {row("", list(user, yes), list(user, no)), chatPair},
-		"repeated prompt":  {row(`"prompt":`+list(user)+",", list(user, yes), list(user, no)), chatPair},
-		"UltraFeedback":    {row(`"prompt":"Q","messages":`+list(user, yes)+",", list(user, yes), list(user, no)), chatPair},
-		"text prompt":      {row(`"prompt":"Q",`, list(yes), list(no)), chatPair},
-		"text answers":     {row(`"messages":`+list(user)+",", `"yes"`, `"no"`), chatPair},
-		"earlier replies":  {row("", list(user, no, user, yes), list(user, no, user, no)), history + "[yes>] " + history + "[no>]"},
+		"explicit plain":    {row(`"prompt":"Q:","score_chosen":8,`, `" yes"`, `" yet"`), "Q:[ yes$] Q:[ yet$]"},
+		"implicit plain":    {row("", `"Q: é"`, `"Q: è"`), "Q: \xc3[\xa9$] Q: \xc3[\xa8$]"},
+		"end token":         {row(`"prompt":"Q",`, `"a<|endoftext|>"`, `5`), "Q[a$] Q[5$]"},
+		"JSON answers":      {row(`"prompt":"Q",`, `"{\"role\":1}"`, `"[1]"`), `Q[{"role":1}$] Q[[1]$]`},
+		"explicit chat":     {row(`"prompt":`+list(user)+",", list(yes), list(no)), chatPair},
+		"implicit chat":     {row("", list(user, yes), list(user, no)), chatPair},
+		"repeated prompt":   {row(`"prompt":`+list(user)+",", list(user, yes), list(user, no)), chatPair},
+		"UltraFeedback":     {row(`"prompt":"Q","messages":`+list(user, yes)+",", list(user, yes), list(user, no)), chatPair},
+		"text prompt":       {row(`"prompt":"Q",`, list(yes), list(no)), chatPair},
+		"text answers":      {row(`"messages":`+list(user)+",", `"yes"`, `"no"`), chatPair},
+		"answer in prompt":  {row(`"messages":`+list(user, yes)+",", list(yes), list(no)), chatPair},
+		"text in prompt":    {row(`"conversations":[{"from":"human","value":"Q"},{"from":"gpt","value":"no"}],`, `"yes"`, `"no"`), chatPair},
+		"chat in prompt":    {row(`"messages":`+list(user, yes)+",", list(user, yes), list(user, no)), chatPair},
+		"system in prompt":  {row(`"prompt":`+list(sys, user)+",", list(user, yes), list(user, no)), system},
+		"system in answers": {row(`"prompt":`+list(user)+",", list(sys, user, yes), list(sys, user, no)), system},
+		"two spellings":     {row(`"conversations":[{"from":"human","value":"Q"}],`, list(user, yes), list(user, no)), chatPair},
+		"repeated question": {row(`"prompt":`+list(user, no, user)+",", list(user, yes), list(user, no)), history + "[yes>] " + history + "[no>]"},
+		"quoted messages":   {row(`"prompt":`+list(strconv.Quote(user))+",", list(strconv.Quote(yes)), list(strconv.Quote(no))), chatPair},
+		"earlier replies":   {row("", list(user, no, user, yes), list(user, no, user, no)), history + "[yes>] " + history + "[no>]"},
 		"longer answer": {
 			row(`"prompt":`+list(user)+",", list(yes, user, yes), list(no)),
 			"<user/Q>/<assistant/[yes>]/<user/Q>/<assistant/[yes>] <user/Q>/<assistant/[no>]",
@@ -110,6 +119,28 @@ func TestPreferenceLayouts(t *testing.T) {
 	s.Template.Chat = true
 	if d, log := openLogged(t, s, o); packedPairs(t, d, 0)[0] != chatPair || !strings.Contains(log, `ignored in 1 of 1 row: column "context"`) {
 		t.Errorf("with data.template.chat: %q; log: %s", packedPairs(t, d, 0), log)
+	}
+}
+
+func TestPreferenceWarnings(t *testing.T) {
+	const (
+		noPrompt = "warning: no prompt in 1 of 1 row"
+		replies  = `"chosen":{"from":"gpt","value":"a"},"rejected":{"from":"gpt","value":"b"}}`
+	)
+	o := Options{Tokenizer: baseTokenizer(t, turnTemplate)}
+	for row, want := range map[string]string{
+		`{"chosen":"ab","rejected":"cd"}`:                         noPrompt,
+		`{"prompt":"","chosen":" ab","rejected":" cd"}`:           noPrompt,
+		`{"query":"Q",` + replies:                                 noPrompt,
+		`{"system":"S","prompt":"Q","chosen":"a","rejected":"b"}`: "only with data.template.chat: true",
+	} {
+		if _, log := openLogged(t, pairSettings(t, "a.jsonl", row), o); !strings.Contains(log, want) || strings.Contains(log, "build them") {
+			t.Errorf("%s: want %q in:\n%s", row, want, log)
+		}
+	}
+	d, _ := openLogged(t, pairSettings(t, "a.jsonl", `{"chosen":"ab","rejected":"cd"}`), o)
+	if got := packedPairs(t, d, 0)[0]; got != "a[b$] c[d$]" {
+		t.Errorf("a pair without a prompt is %q", got)
 	}
 }
 

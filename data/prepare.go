@@ -175,18 +175,19 @@ func (c cache) openFiles(ctx context.Context, s Settings, model *tokenizer.Token
 			return nil, err
 		}
 	}
-	if missing := t.MissingBytes(); len(missing) > 0 {
-		c.log("data: the tokenizer has no token for %d of the 256 byte values and drops them", len(missing))
-	}
 	json, err := t.MarshalJSON()
 	if err != nil {
 		return nil, err
 	}
 	d, err := c.prepare(ctx, docs, t, sha256.Sum256(json))
-	if err == nil {
-		d.Tokenizer, d.trained, d.findings.ChatTemplate = t, trained, chatTemplate
+	if err != nil {
+		return nil, err
 	}
-	return d, err
+	if missing := t.MissingBytes(); len(missing) > 0 {
+		c.log("data: the tokenizer has no token for %d of the 256 byte values and drops them", len(missing))
+	}
+	d.Tokenizer, d.trained, d.findings.ChatTemplate = t, trained, chatTemplate
+	return d, nil
 }
 
 // prepare scans the corpus and opens or builds its token file. fingerprint identifies e.

@@ -93,7 +93,7 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 		// The text of the other optional columns is looked for in each example.
 		whole := isChat && containsFold([]string{"tools", "functions", "chat_template_kwargs"}, column) ||
 			best.name == "alpaca" && strings.EqualFold(column, "history") || audit.templated && p.reads(best, column) ||
-			best.name == preferenceRows && containsFold(promptColumns, column) && messageList(p.cells.Get(column)) != ""
+			best.name == preferenceRows && containsFold(promptColumns, column) && messageList(p.cells.Get(column)) != nil
 		// The columns of a second layout are named in the warning above.
 		return whole || slices.ContainsFunc(found, func(l layout) bool { return slices.Contains(l.columns, column) })
 	}

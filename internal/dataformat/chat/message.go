@@ -1,6 +1,7 @@
 package chat
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -18,6 +19,11 @@ var roles = map[string]string{
 	Assistant: Assistant, "gpt": Assistant, "chatgpt": Assistant, "bot": Assistant, "model": Assistant,
 	"function_call": Assistant, "tool_call": Assistant,
 	Tool: Tool, "ipython": Tool, "observation": Tool, "function": Tool, "tool_response": Tool, "function_response": Tool,
+}
+
+// RoleOf returns the role of a JSON message as chat templates name it, or "" if it is unknown.
+func RoleOf(message gjson.Result) string {
+	return roles[strings.ToLower(cmp.Or(message.Get("role").Str, message.Get("from").Str))]
 }
 
 // lossFlags are the fields that say whether a message is trained on, each with
