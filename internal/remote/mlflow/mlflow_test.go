@@ -223,3 +223,21 @@ func TestIdentityFollowsUnfinishedRun(t *testing.T) {
 		}
 	}
 }
+
+// An earlier launcher changed both settings. This one has the first value of one again.
+func TestChangedTagFollowsRestoredSetting(t *testing.T) {
+	var logged strings.Builder
+	setEnvironment(t, "MLFLOW_RUN_ID=r", "MLFLOW_TRACKING_URI="+serve(t, func(w http.ResponseWriter, r *http.Request) {
+		io.Copy(&logged, r.Body)
+		io.WriteString(w, `{"run": {"info": {"run_id": "r", "experiment_id": "7", "lifecycle_stage": "active"}, "data": {
+			"params": [{"key": "restored", "value": "1"}, {"key": "kept", "value": "1"}],
+			"tags": [{"key": "changed.restored", "value": "2"}, {"key": "changed.kept", "value": "2"}]}}}`)
+	}))
+	dir := t.TempDir()
+	writeFile(t, dir+"/run.json", `{"started": "2026-01-01T00:00:00Z"}`)
+	writeFile(t, dir+"/config.yaml", "{restored: 1, kept: 2}")
+	_, err := Upload(t.Context(), dir)
+	if got := logged.String(); err != nil || !strings.Contains(got, `{"key":"changed.restored","value":"1"}`) || strings.Contains(got, "kept") {
+		t.Errorf("logged %s, with %v", got, err)
+	}
+}

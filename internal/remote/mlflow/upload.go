@@ -44,7 +44,7 @@ type remoteRun struct {
 		Stage      string `json:"lifecycle_stage"`
 		Artifacts  string `json:"artifact_uri"`
 	}
-	Data struct{ Params []pair }
+	Data struct{ Params, Tags []pair }
 }
 
 // uploader brings one MLflow run up to date with a run directory. Every step can be repeated.
@@ -78,6 +78,9 @@ func (u *uploader) adopt(r remoteRun) {
 	u.run, u.experimentID, u.params, u.tags = &r, r.Info.Experiment, map[string]string{}, map[string]string{}
 	for _, p := range r.Data.Params {
 		u.params[p.Key] = p.Value
+	}
+	for _, p := range r.Data.Tags {
+		u.tags[p.Key] = p.Value
 	}
 }
 
