@@ -1,6 +1,8 @@
 package runner
 
 import (
+	"bytes"
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -49,6 +51,44 @@ func TestDPOResumesBitIdentically(t *testing.T) {
 		}
 		if f := got.Record.Figures; f.HeldOutRewardAccuracy != record.Known(1.0) || f.HeldOutRewardMargin != want.Record.Figures.HeldOutRewardMargin {
 			t.Errorf("%v: recorded %+v", more, f)
+		}
+	}
+}
+
+// cancelWriter calls cancel when a write contains text.
+type cancelWriter struct {
+	bytes.Buffer
+	text   string
+	cancel func()
+}
+
+func (w *cancelWriter) Write(p []byte) (int, error) {
+	if bytes.Contains(p, []byte(w.text)) {
+		w.cancel()
+	}
+	return w.Buffer.Write(p)
+}
+
+func TestDPOInterruptedInReferencePassResumesAndServesRewards(t *testing.T) {
+	inputs, settings := newInputs(t), dpoSettings(t)
+	want, cfg := mustTrain(t, testConfig(t, inputs, settings...)), testConfig(t, inputs, settings...)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	out := &cancelWriter{text: "reference: computing", cancel: cancel}
+	stopped, err := Train(ctx, cfg, Options{Stdout: out})
+	wantError(t, err, exit.Interrupted, "canceled")
+	if _, timed := stopped.Record.Figures.ReferenceSeconds.Get(); timed || !strings.Contains(out.String(), "stopped before the first step") {
+		t.Errorf("recorded %+v, and printed:\n%s", stopped.Record.Figures, out)
+	}
+	seconds := interruptAt(t, cfg, 1).Record.Figures.ReferenceSeconds
+	knownValue(t, seconds)
+	got, page := trainAndScrape(t, cfg)
+	if weightsOf(t, got) != weightsOf(t, want) || got.Record.Figures.ReferenceSeconds != seconds {
+		t.Errorf("the weights differ, or the reference pass of %v s is recorded as %v", seconds, got.Record.Figures.ReferenceSeconds)
+	}
+	for _, want := range []string{`rewards_margins{`, `logps_chosen{run="test"} -`, `eval_rewards_accuracies{run="test"} 1`} {
+		if !bytes.Contains(page, []byte("\ngofsdp_"+want)) {
+			t.Errorf("no %s in:\n%s", want, page)
 		}
 	}
 }

@@ -171,6 +171,7 @@ func (c *coordinator) adopt(r record.Run) {
 	r.Started, r.Ended, r.Outcome, r.Attempts = own.Started, own.Ended, own.Outcome, own.Attempts
 	r.Note, r.BinaryDigest, r.Deployment = own.Note, own.BinaryDigest, own.Deployment
 	r.ExportedStep = cmp.Or(r.ExportedStep, own.ExportedStep)
+	r.Figures.ReferenceSeconds = cmp.Or(r.Figures.ReferenceSeconds, own.Figures.ReferenceSeconds) // a resume skips the pass
 	*c.rec = r
 	c.attempt().Auto = r.Auto
 }

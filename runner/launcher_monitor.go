@@ -67,7 +67,7 @@ func (c *coordinator) track(e event) {
 		m.state.Steps++
 		m.state.Tokens += e.Step.Tokens
 	case e.Eval != nil:
-		m.state.EvalLoss = record.Known(e.Eval.decode().Loss)
+		m.state.EvalLoss, m.state.EvalRewards = record.Known(e.Eval.decode().Loss), e.Eval.Rewards
 	case e.Stats != nil:
 		if i, found := slices.BinarySearchFunc(a.RankStats, e.Stats.Rank, func(s record.RankStats, rank int) int { return s.Rank - rank }); found {
 			a.RankStats[i] = *e.Stats

@@ -28,6 +28,7 @@ func (r *preparedRank) train(ctx context.Context, peakFLOPS float64, saver *save
 		err = r.run.EvaluateTaskBefore(ctx, r.printLine)
 	}
 	if errors.Is(err, context.Canceled) {
+		r.printf("stopped before the first step\n")
 		return stopCause(ctx)
 	} else if err != nil {
 		return err
@@ -82,9 +83,11 @@ func (r *preparedRank) computeReference(ctx context.Context) error {
 		return nil
 	}
 	began := time.Now()
-	err := r.run.ComputeReference(ctx, r.printLine)
+	if err := r.run.ComputeReference(ctx, r.printLine); err != nil {
+		return err
+	}
 	r.rec.Figures.ReferenceSeconds = record.Known(time.Since(began).Seconds())
-	return err
+	return r.send(event{Record: &r.rec})
 }
 
 func (r *rank) printLine(format string, args ...any) { r.printf(format+"\n", args...) }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 
+	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/record"
@@ -197,18 +198,7 @@ func TestResumeWithNewNoteServesMetrics(t *testing.T) {
 	_, err = Train(t.Context(), cfg, Options{})
 	wantError(t, err, exit.Usage, `^run.metrics.listen: .*in use; choose another address`)
 
-	cfg.Run.Metrics.Listen = "127.0.0.1:0"
-	var out bytes.Buffer
-	var page []byte
-	result, err := Train(t.Context(), cfg, Options{Stdout: &out, Reporter: onStep(func(int) error {
-		response, err := http.Get(regexp.MustCompile(`http://\S+`).FindString(out.String()))
-		if err == nil {
-			defer response.Body.Close()
-			page, err = io.ReadAll(response.Body)
-		}
-		return err
-	})})
-	must(t, err)
+	result, page := trainAndScrape(t, cfg)
 	rec := storedRecord(t, result)
 	if rec.Note != "second" || rec.Attempts[0].LastStep != 1 || rec.Attempts[1].ResumedStep != 1 {
 		t.Errorf("note %q, attempts %+v", rec.Note, rec.Attempts)
@@ -221,7 +211,26 @@ func TestResumeWithNewNoteServesMetrics(t *testing.T) {
 			t.Errorf("no %s in:\n%s", want, page)
 		}
 	}
+	if bytes.Contains(page, []byte("rewards")) {
+		t.Errorf("a supervised run has rewards:\n%s", page)
+	}
+}
+
+// trainAndScrape returns the Prometheus page at the last step, and lints it.
+func trainAndScrape(t *testing.T, cfg config.Config) (_ Result, page []byte) {
+	cfg.Run.Metrics.Listen = "127.0.0.1:0"
+	var out bytes.Buffer
+	result, err := Train(t.Context(), cfg, Options{Stdout: &out, Reporter: onStep(func(int) error {
+		response, err := http.Get(regexp.MustCompile(`http://\S+`).FindString(out.String()))
+		if err == nil {
+			defer response.Body.Close()
+			page, err = io.ReadAll(response.Body)
+		}
+		return err
+	})})
+	must(t, err)
 	if problems, err := promlint.New(bytes.NewReader(page)).Lint(); err != nil || len(problems) > 0 {
 		t.Errorf("promlint: %v, %v", problems, err)
 	}
+	return result, page
 }

@@ -73,8 +73,8 @@ func (r Rewards) margin() float64 { return r.Chosen - r.Rejected }
 // rewardColumns are TRL's names of the metrics.
 var rewardColumns = [...]string{"rewards/chosen", "rewards/rejected", "rewards/margins", "rewards/accuracies", "logps/chosen", "logps/rejected"}
 
-// addTo adds the metrics, if there are any, under rewardColumns with a prefix.
-func (r Rewards) addTo(m record.Metrics, prefix string) record.Metrics {
+// AddTo adds the metrics to m, if there are any, under TRL's names with a prefix. It returns m.
+func (r Rewards) AddTo(m record.Metrics, prefix string) record.Metrics {
 	if r.Pairs > 0 {
 		for i, v := range [len(rewardColumns)]float64{r.Chosen, r.Rejected, r.margin(), r.Accuracy, r.ChosenLogProb, r.RejectedLogProb} {
 			m[prefix+rewardColumns[i]] = v
@@ -186,6 +186,9 @@ func (r *Run) ComputeReference(ctx context.Context, log func(string, ...any)) er
 	reference := make([]float32, 2*pairs)
 	log = orDiscard(log)
 	log("reference: computing the log-probabilities of %s with the initial weights", Number(pairs, "pair"))
+	if used := r.Work.Train.StepsOver(train) * r.Work.Train.Batch; used < train.Packs()/2 {
+		log("reference: train.steps uses only %d of the %d training sequences; data.max_bytes limits the pairs, and so shortens this pass", used, train.Packs())
+	}
 	began, logged := time.Now(), time.Now()
 	sums, done, all := make([]float64, len(reference)), 0, train.Packs()+heldOut.Packs()
 	for i, set := range []*data.Dataset{train, heldOut} {

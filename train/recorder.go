@@ -112,14 +112,14 @@ func (r *Recorder) Sync() error { return r.progress.Sync() }
 func (r *Recorder) Step(s StepReport) error {
 	r.tokens += s.Tokens
 	r.step = s.Step
-	return r.write(s.Rewards.addTo(record.Metrics{
+	return r.write(s.Rewards.AddTo(record.Metrics{
 		"loss": s.Loss, "grad_norm": s.Norm, "lr": s.LR, "tokens": float64(r.tokens), "tokens_per_second": float64(s.Tokens) / s.Seconds,
 	}, ""), s.Step == s.Steps)
 }
 
 // Evaluated implements Reporter.
 func (r *Recorder) Evaluated(step int, e Evaluation) error {
-	m := e.Rewards.addTo(record.Metrics{"eval_loss": e.Loss}, "eval_")
+	m := e.Rewards.AddTo(record.Metrics{"eval_loss": e.Loss}, "eval_")
 	if !math.IsNaN(e.BitsPerByte) {
 		m["eval_bits_per_byte"] = e.BitsPerByte
 	}

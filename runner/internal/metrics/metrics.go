@@ -26,6 +26,7 @@ type State struct {
 	Step          train.StepReport // the latest
 	StepEnded     time.Time
 	EvalLoss      record.Value[float64]
+	EvalRewards   train.Rewards
 	RankStats     []record.RankStats
 }
 
@@ -80,14 +81,17 @@ func (s *Server) collect(out chan<- prometheus.Metric) {
 	if step := state.Step; step.Step > 0 {
 		emit("step", "The last completed step.", float64(step.Step), nil)
 		emit("planned_steps", "Steps of the full run.", float64(step.Steps), nil)
-		emit("loss", "Training loss in nats per token.", step.Loss, nil)
+		emit("loss", "Training loss in nats per token or, with DPO, per pair.", step.Loss, nil)
 		emit("gradient_norm", "Global gradient norm before clipping.", step.Norm, nil)
 		emit("learning_rate", "Learning rate of the last step.", step.LR, nil)
 		emit("last_step_duration_seconds", "Wall time of the last step.", step.Seconds, nil)
 		emit("last_step_timestamp_seconds", "Unix time of the last step's end.", float64(state.StepEnded.UnixMilli())/1e3, nil)
 	}
 	if loss, ok := state.EvalLoss.Get(); ok {
-		emit("eval_loss", "Latest held-out loss in nats per token.", loss, nil)
+		emit("eval_loss", "Latest held-out loss in nats per token or, with DPO, per pair.", loss, nil)
+	}
+	for name, value := range state.EvalRewards.AddTo(state.Step.Rewards.AddTo(record.Metrics{}, ""), "eval_") {
+		emit(strings.ReplaceAll(name, "/", "_"), "Latest "+name+" of DPO, a mean over pairs.", value, nil)
 	}
 	for _, r := range state.RankStats {
 		rank := prometheus.Labels{"rank": strconv.Itoa(r.Rank)}
