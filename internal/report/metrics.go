@@ -55,14 +55,14 @@ type metrics struct {
 	// comparable. Only the former come with bits per byte.
 	fullEval, subsetEval series
 
-	dpo              bool // the file has the columns of the rewards
-	margin, accuracy struct{ training, heldOut series }
+	dpo                             bool // the file has the columns of the rewards
+	margin, accuracy, chosenLogProb struct{ training, heldOut series }
 }
 
 // Only a DPO run has the metricColumns after the first requiredColumns.
 var metricColumns = [...]string{
 	"step", "loss", "tokens_per_second", "eval_loss", "eval_bits_per_byte",
-	"rewards/margins", "eval_rewards/margins", "rewards/accuracies", "eval_rewards/accuracies",
+	"rewards/margins", "eval_rewards/margins", "rewards/accuracies", "eval_rewards/accuracies", "logps/chosen", "eval_logps/chosen",
 }
 
 const requiredColumns = 5
@@ -126,7 +126,7 @@ func (m *metrics) addRow(cells []string, columns [len(metricColumns)]int) bool {
 	}
 	add(&m.loss, loss)
 	add(&m.throughput, throughput)
-	for i, s := range []*series{&m.margin.training, &m.margin.heldOut, &m.accuracy.training, &m.accuracy.heldOut} {
+	for i, s := range []*series{&m.margin.training, &m.margin.heldOut, &m.accuracy.training, &m.accuracy.heldOut, &m.chosenLogProb.training, &m.chosenLogProb.heldOut} {
 		add(s, values[requiredColumns+i])
 	}
 	if math.IsNaN(bitsPerByte) {

@@ -24,6 +24,7 @@ func (r *Report) html() ([]byte, error) {
 	t, err := template.New(pageFile).Funcs(template.FuncMap{
 		"class":     func(s any) string { return strings.ReplaceAll(fmt.Sprint(s), " ", "-") },
 		"excerpt":   func(s string) string { return truncate(s, 4000) },
+		"segments":  func(s string) []string { return strings.SplitAfter(s, "/") },
 		"timestamp": timestamp,
 	}).Parse(pageTemplate)
 	if err != nil {

@@ -26,6 +26,8 @@ func (r Result) format(v float64) string {
 		return text.Bytes(int64(v))
 	case math.Abs(v) >= 100 && math.Abs(v) < 1e9:
 		return fmt.Sprintf("%.0f", v)
+	case v != 0 && math.Abs(v) < 0.01: // four digits would not fit a card
+		return fmt.Sprintf("%#.2g", v)
 	}
 	return fmt.Sprintf("%#.4g", v)
 }
@@ -87,6 +89,9 @@ func (r *run) results() []Result {
 	median("MFU", "fraction", r.steadyThroughput(), r.mfuScale())
 	if rate := orZero(r.Figures.TokensPerSecond); rate > 0 {
 		median("examples/s", "examples/s", r.steadyThroughput(), orZero(r.Figures.ExamplesPerSecond)/rate)
+	}
+	if seconds, ok := r.Figures.ReferenceSeconds.Get(); ok {
+		all = append(all, Result{"reference pass", seconds, "seconds", nil, "seconds for all pairs, before step 1"})
 	}
 	if saved, ok := r.Data.SavedTokens.Get(); ok && orZero(r.Data.Tokens) > 0 {
 		all = append(all, Result{"shared-prefix saving", float64(saved) / float64(orZero(r.Data.Tokens)), "fraction", nil, "of the training tokens"})

@@ -34,7 +34,11 @@ func (r *run) rewardCharts() []chart {
 	draw := func(name string, training, heldOut series) chart {
 		return r.newChart(name, true, curve{Label: "training", Class: "blue", points: training}, curve{Label: "held-out", Class: "orange", points: heldOut})
 	}
-	return []chart{draw("rewards/margins", r.margin.training, r.margin.heldOut), draw("rewards/accuracies", r.accuracy.training, r.accuracy.heldOut)}
+	return []chart{
+		draw("rewards/margins", r.margin.training, r.margin.heldOut),
+		draw("rewards/accuracies", r.accuracy.training, r.accuracy.heldOut),
+		draw("logps/chosen", r.chosenLogProb.training, r.chosenLogProb.heldOut),
+	}
 }
 
 // preferenceClaim is the learning claim of a DPO run. The initial model has no rewards, so
