@@ -4,9 +4,9 @@
 model: HuggingFaceTB/SmolLM2-135M-Instruct
 data:
   path: [.cache/banking77/preferences-train.jsonl]
-  max_bytes: 300000 # about 1,700 pairs
+  max_bytes: 300000 # about 960 pairs
   holdout: 0.1
-  sequence_length: 288 # about 8 pairs
+  sequence_length: 288 # about 9 pairs
   share_prefixes: true
 train:
   objective: dpo

@@ -47,6 +47,9 @@ func (r *Report) choosePlan() error {
 	if predict.GathersPerToken(r.plan) {
 		r.notes = append(r.notes, r.generationNote())
 	}
+	if r.plan.RowWeights {
+		r.notes = append(r.notes, r.referenceNote())
+	}
 	switch {
 	case r.auto():
 	case r.cfg.Scaling.Hardware == "":
@@ -71,6 +74,14 @@ func (r *Report) choosePlan() error {
 	}
 	r.compression = r.predictCompression(search)
 	return nil
+}
+
+// referenceNote states what the reference pass of DPO costs.
+func (r *Report) referenceNote() string {
+	hw, node := r.problem.Hardware, r.ranksPerNode()
+	batch := float64(r.microBatches()) * predict.Evaluation(r.plan, hw, node).Step
+	return fmt.Sprintf("DPO first runs its reference pass over all pairs: %.3g s per batch, or %.0f%% of the time of one epoch, predicted for the hardware profile %s.",
+		batch, 100*batch/predict.Replay(r.plan, hw, node).Step, hw.Name)
 }
 
 // generationNote states what it costs to gather the weights for every token.

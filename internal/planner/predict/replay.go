@@ -66,6 +66,11 @@ func Decode(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode int) Prediction {
 	return newTimeline(&costModel{plan: plan, hw: hw, ranksPerNode: ranksPerNode}, plan.Decode.Steps).run()
 }
 
+// Evaluation predicts the forward pass of one micro-batch. The plan must have Eval, and not be a sketch.
+func Evaluation(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode int) Prediction {
+	return newTimeline(&costModel{plan: plan, hw: hw, ranksPerNode: ranksPerNode}, plan.Evaluation.Steps).run()
+}
+
 func (m *costModel) step() (total Prediction) {
 	for prog, times := range m.plan.StepCounts(max(m.plan.MicroBatches, 1)) {
 		p, n := newTimeline(m, prog.Steps).run(), float64(times)
