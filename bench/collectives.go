@@ -20,6 +20,8 @@ type CollectiveSettings struct {
 	Sizes   []int64 // bytes of the whole tensor, multiples of 4
 	Threads int     // of each rank, whose device has them; 0: GPUs
 	Short   bool
+	// AllToAll adds the all-to-all, whose output takes as much memory again on a GPU.
+	AllToAll bool
 
 	// Of each case so many pairs are measured that Bytes bytes of tensors go
 	// through the collective, but within Least and Most. Warm ones come before
@@ -35,21 +37,22 @@ type CollectiveSettings struct {
 // FullCollectives is what collectives are judged by.
 func FullCollectives(m Meshes) CollectiveSettings {
 	return CollectiveSettings{
-		Meshes: m, Sizes: []int64{1 << 20, 4 << 20, 16 << 20, 64 << 20, 256 << 20}, Threads: 1,
+		Meshes: m, Sizes: []int64{1 << 20, 4 << 20, 16 << 20, 64 << 20, 256 << 20}, Threads: 1, AllToAll: true,
 		Bytes: 4 << 30, Least: 20, Most: 500, Working: 256 << 20,
 	}
 }
 
 // ShortCollectives shows in seconds that all runs.
 func ShortCollectives(m Meshes) CollectiveSettings {
-	return CollectiveSettings{Meshes: m, Sizes: []int64{1 << 20, 4 << 20}, Threads: 1, Short: true, Least: 3, Most: 3, Working: 16 << 20}
+	return CollectiveSettings{Meshes: m, Sizes: []int64{1 << 20, 4 << 20}, Threads: 1, Short: true, AllToAll: true, Least: 3, Most: 3, Working: 16 << 20}
 }
 
 // collectiveKind is a collective as it is measured.
 type collectiveKind struct {
 	name string
-	// of returns the collective over x for a rank of a group.
-	of func(x device.Tensor, rank, size int) collective.Op
+	// of returns the collective over x for a rank of a group. Only the all-to-all
+	// writes to out, which has x's length.
+	of func(x, out device.Tensor, rank, size int) collective.Op
 	// reads returns the elements that a rank reads from others, of length in all;
 	// nil where there are none, and nothing to compare with.
 	reads func(length int64, rank, size int) int64
@@ -58,19 +61,19 @@ type collectiveKind struct {
 // collectiveKinds are all. Of an all-reduce both halves count: a sum of the own
 // part from all, then the others' parts of the sum.
 var collectiveKinds = []collectiveKind{
-	{"barrier", func(device.Tensor, int, int) collective.Op { return &collective.Barrier{Name: "bench"} }, nil},
-	{"all-gather", func(x device.Tensor, rank, size int) collective.Op {
+	{"barrier", func(_, _ device.Tensor, _, _ int) collective.Op { return &collective.Barrier{Name: "bench"} }, nil},
+	{"all-gather", func(x, _ device.Tensor, rank, size int) collective.Op {
 		return &collective.AllGather{Own: partOf(x, rank, size), Data: x, Name: "bench"}
 	}, othersParts},
-	{"reduce-scatter", func(x device.Tensor, rank, size int) collective.Op {
+	{"reduce-scatter", func(x, _ device.Tensor, rank, size int) collective.Op {
 		return &collective.ReduceScatter{Data: x, Out: partOf(x, rank, size), Name: "bench"}
 	}, ownPartOfOthers},
-	{"all-reduce", func(x device.Tensor, _, _ int) collective.Op {
+	{"all-reduce", func(x, _ device.Tensor, _, _ int) collective.Op {
 		return &collective.AllReduce{Data: x, Name: "bench"}
 	}, func(length int64, rank, size int) int64 {
 		return ownPartOfOthers(length, rank, size) + othersParts(length, rank, size)
 	}},
-	{"broadcast", func(x device.Tensor, _, _ int) collective.Op {
+	{"broadcast", func(x, _ device.Tensor, _, _ int) collective.Op {
 		return &collective.Broadcast{Data: x, Name: "bench"}
 	}, func(length int64, rank, _ int) int64 {
 		if rank == 0 {
@@ -78,7 +81,13 @@ var collectiveKinds = []collectiveKind{
 		}
 		return length
 	}},
+	{allToAll, func(x, out device.Tensor, _, size int) collective.Op {
+		n := x.Len - x.Len%int64(size) // shards must be equal
+		return &collective.AllToAll{Data: x.Slice(0, n), Out: out.Slice(0, n), Name: "bench"}
+	}, func(length int64, _, size int) int64 { return int64(size-1) * (length / int64(size)) }},
 }
+
+const allToAll = "all-to-all"
 
 // elements is reads of a tensor of so many bytes.
 func (k *collectiveKind) elements(bytes int64, rank, size int) int64 {
@@ -111,6 +120,9 @@ func (s *CollectiveSettings) cases(f func(i, mesh int, k collectiveKind, size in
 			continue
 		}
 		for _, k := range collectiveKinds {
+			if k.name == allToAll && !s.AllToAll {
+				continue
+			}
 			sizes := s.Sizes
 			if k.reads == nil {
 				sizes = []int64{0}
@@ -156,7 +168,9 @@ func (s *CollectiveSettings) Check(info device.Info) error {
 	}
 	need := 3 * s.working() * int64(s.Meshes.World())
 	if onGPU(info) {
-		need = s.working()
+		if need = s.working(); s.AllToAll {
+			need *= 2
+		}
 	}
 	switch {
 	case len(errs) > 0 || info.Memory == 0 || need <= info.Memory:
@@ -183,7 +197,7 @@ func (s *CollectiveSettings) Measure(ctx context.Context, m *Member) (err error)
 		to *device.Buffer
 		in device.Memory
 	}{{&c.shared, device.Shared}, {&c.from, device.Local}, {&c.to, device.Local}} {
-		if c.gpu && b.to != &c.shared {
+		if c.gpu && (b.to == &c.from || b.to == &c.to && !s.AllToAll) {
 			continue
 		}
 		if *b.to, err = m.Device.Alloc(s.working(), b.in); err != nil {
@@ -212,7 +226,7 @@ type collector struct {
 	*CollectiveSettings
 	*Member
 	stream           device.Stream
-	shared, from, to device.Buffer // the last two are of no size on a GPU
+	shared, from, to device.Buffer // on a GPU, from is empty and to holds only an all-to-all's output
 	gpu              bool
 }
 
@@ -237,7 +251,11 @@ func (c *collector) measure(comm collective.Comm, k collectiveKind, size int64) 
 	n := c.pairs(size)
 	var bound [][]device.Op
 	for at := int64(0); len(bound) == 0 || at+size <= c.Working && len(bound) < n; at += size {
-		ops, err := comm.Bind(k.of(c.shared.In(device.F32, at, size/4), comm.Rank(), comm.Size()))
+		var out device.Tensor
+		if k.name == allToAll {
+			out = c.to.In(device.F32, at, size/4)
+		}
+		ops, err := comm.Bind(k.of(c.shared.In(device.F32, at, size/4), out, comm.Rank(), comm.Size()))
 		if err != nil {
 			return nil, err
 		}

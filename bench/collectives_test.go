@@ -23,6 +23,7 @@ func TestARankReadsFromOthersWhatACollectiveNeeds(t *testing.T) {
 		{"all-reduce", 8, 2, []int64{8, 8}},
 		{"all-reduce", 8, 4, []int64{12, 12, 12, 12}},
 		{"broadcast", 8, 2, []int64{0, 8}},
+		{"all-to-all", 7, 3, []int64{4, 4, 4}},
 	} {
 		for r, want := range c.want {
 			got := kindOf(t, c.kind).reads(c.length, r, int(c.size))
@@ -45,10 +46,10 @@ func kindOf(t *testing.T, name string) collectiveKind {
 
 func TestEachKindOfCollectiveIsMeasured(t *testing.T) {
 	x := device.Tensor{Type: device.F32, Len: 8}
-	for _, want := range []collective.Op{&collective.AllGather{}, &collective.ReduceScatter{}, &collective.AllReduce{}, &collective.Broadcast{}, &collective.Barrier{}} {
+	for _, want := range []collective.Op{&collective.AllGather{}, &collective.ReduceScatter{}, &collective.AllReduce{}, &collective.AllToAll{}, &collective.Broadcast{}, &collective.Barrier{}} {
 		found := false
 		for _, k := range collectiveKinds {
-			op := k.of(x, 1, 2)
+			op := k.of(x, x, 1, 2)
 			found = found || device.Name(op) == device.Name(want)
 			if err := op.Check(); err != nil {
 				t.Errorf("%s: %v", k.name, err)
@@ -63,7 +64,7 @@ func TestEachKindOfCollectiveIsMeasured(t *testing.T) {
 func littleCollectives() CollectiveSettings {
 	return CollectiveSettings{
 		Meshes: Meshes{{Across: 1, Within: 1}, {Across: 1, Within: 2}, {Across: 1, Within: 3}},
-		Sizes:  []int64{64, 52}, Threads: 1, Bytes: 320, Least: 2, Most: 5, Working: 130,
+		Sizes:  []int64{64, 52}, Threads: 1, AllToAll: true, Bytes: 320, Least: 2, Most: 5, Working: 130,
 	}
 }
 
@@ -73,7 +74,7 @@ func TestCollectivesAreMeasuredOverAllRanksTogether(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	const cases = 1 + 4*2 // on each mesh
+	const cases = 1 + 5*2 // on each mesh
 	if want := 2 * cases; len(list) != want {
 		t.Fatalf("%d results, want %d", len(list), want)
 	}
@@ -102,7 +103,7 @@ func TestTheNumberOfPairsFollowsFromTheBytes(t *testing.T) {
 }
 
 func TestACollectiveTakesAsLongAsTheSlowestRankAndSoDoTheCopies(t *testing.T) {
-	s := CollectiveSettings{Meshes: Meshes{{Across: 1, Within: 2}}, Sizes: []int64{64}, Threads: 3, Least: 3, Most: 3}
+	s := CollectiveSettings{Meshes: Meshes{{Across: 1, Within: 2}}, Sizes: []int64{64}, Threads: 3, AllToAll: true, Least: 3, Most: 3}
 	reported := make([][]Sample, 2)
 	for i := range collectiveKinds {
 		reported[0] = append(reported[0], Sample{Case: i, Readings: []Reading{{Seconds: 4, Limit: 1}, {Seconds: 4, Limit: 2}, {Seconds: 8, Limit: 2}}})

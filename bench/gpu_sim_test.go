@@ -220,7 +220,7 @@ func TestWhatASimulatedGPUHasNoKernelForIsRefusedBeforeItIsMeasured(t *testing.T
 
 func TestCollectivesOfGPUsNeedTheMemoryOfOne(t *testing.T) {
 	s := ShortCollectives(Meshes{{Across: 1, Within: 8}})
-	gpu := device.Info{Name: "NVIDIA L4", Kind: gpuKind, Memory: 16 << 20}
+	gpu := device.Info{Name: "NVIDIA L4", Kind: gpuKind, Memory: 32 << 20}
 	if err := s.Check(gpu); err != nil {
 		t.Error(err)
 	}

@@ -16,7 +16,8 @@ func collectiveTables(b *bytes.Buffer, list []Collective, gpu bool) {
 			continue
 		}
 		fmt.Fprintf(b, "\ncollectives over shared memory, %s of %s. The limit is a concurrent local memory copy of the bytes\n"+
-			"that each rank reads from its peers (both phases for all-reduce); the target is 60 %% of it.\n\n",
+			"that each rank reads from its peers (both phases for all-reduce); the target is 60 %% of it.\n"+
+			"An all-to-all also copies the rank's own shard, which the limit leaves out.\n\n",
 			train.Number(ranks, "rank"), train.Number(list[i].Threads, "thread"))
 		t := newTable(b)
 		t.row("MB", "ms", "GB/s", "copy GB/s", "% of limit", "collective")
