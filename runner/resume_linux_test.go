@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"maps"
+	"math"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -133,6 +134,23 @@ func TestEveryTrainingKeyCanBeAllowedToChange(t *testing.T) {
 	}
 	if len(untested) > 0 {
 		t.Errorf("no case changes %v", slices.Sorted(maps.Keys(untested)))
+	}
+}
+
+// The next step's loss shows which compute weights a resume loaded. One rank sends no deltas, so it
+// derives them from the master weights.
+func TestComputeWeightsOfWeightDeltasReshard(t *testing.T) {
+	testtier.Long(t)
+	first, resume := firstRun(t, "scaling.num_workers=4", "scaling.sharding.strategy=shard_optimizer", "scaling.sharding.compress.weights=int4",
+		"train.lr=0.05", "train.warmup=0")
+	want, _ := first.Record.Figures.Loss.Get()
+	for ranks, same := range map[string]bool{"2": true, "1": false} {
+		r, err := resume("scaling.num_workers="+ranks, "run.checkpoint.resume_from="+filepath.Join(first.Dir, trainstate.Name(2)))
+		must(t, err)
+		got, _ := r.Record.Figures.Loss.Get()
+		if off := math.Abs(got/want - 1); (off < 1e-6) != same || off > 0.05 {
+			t.Errorf("%s ranks: step 3 has loss %v, and had %v on 4", ranks, got, want)
+		}
 	}
 }
 
