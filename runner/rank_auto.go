@@ -72,7 +72,8 @@ func (r *registeredRank) smallestMemory(place train.Place) (autoplan.Memory, err
 	return m, err
 }
 
-// solve makes and prints the choice. It returns nil if the configuration stays as it is.
+// solve makes the choice, and prints it if the strategy is auto or memory forced it.
+// It returns nil if the configuration stays as it is.
 func (r *registeredRank) solve(ctx context.Context, work train.Work, memory autoplan.Memory) (_ *record.Auto, slowPlan string, _ error) {
 	cfg := *r.cfg
 	architecture, err := r.architecture(ctx, work, &cfg.Train)
@@ -92,12 +93,13 @@ func (r *registeredRank) solve(ctx context.Context, work train.Work, memory auto
 	if err != nil {
 		return nil, slowPlan, err
 	}
-	changes, choice := autoplan.Format(auto.Settings), autoplan.Describe(auto.Settings, r.spec.Free)
+	concessions, choice := autoplan.Concessions(auto.Settings), autoplan.Describe(auto.Settings, r.spec.Free)
 	switch fixed := !r.spec.Free.Has(predict.Strategy); {
-	case fixed && changes == "":
+	case fixed && autoplan.Format(auto.Settings) == "":
 		return nil, slowPlan, nil
+	case fixed && concessions == "": // recorded, but not worth a line
 	case fixed:
-		r.printf("chosen for the available memory: %s\n", changes)
+		r.printf("chosen for the available memory: %s\n", concessions)
 	case auto.FromCheckpoint:
 		r.printf("strategy: auto keeps the checkpoint's %s\n", choice)
 	default:

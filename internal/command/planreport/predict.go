@@ -53,7 +53,7 @@ func (r *Report) choosePlan() error {
 	switch {
 	case r.auto():
 	case r.cfg.Scaling.Hardware == "":
-		if changes := autoplan.Format(autoplan.Settings(r.plan.Options, r.problem.Free)); changes != "" {
+		if changes := autoplan.Concessions(autoplan.Settings(r.plan.Options, r.problem.Free)); changes != "" {
 			r.notes = append(r.notes, "Chosen for the available memory: "+changes)
 		}
 		return nil

@@ -7,6 +7,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/backend"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/text"
 	"github.com/gofsdp/gofsdp/internal/trainstate"
 )
@@ -65,6 +66,9 @@ func (r *Report) writeRun(w io.Writer) {
 	}
 	fmt.Fprintf(w, "batch: %s of %d tokens, as %s of %d per rank; %.4g GFLOP per token\n",
 		text.Count(r.cfg.Train.Batch, "sequence"), p.SeqLen, text.Count(r.microBatches(), "micro-batch"), p.Seqs, p.ModelFLOPs(1, 1)/1e9)
+	if chosen := autoplan.Format(autoplan.Settings(p.Options, r.problem.Free)); chosen != "" && r.predictions == nil {
+		fmt.Fprintf(w, "automatic settings: %s\n", chosen)
+	}
 }
 
 func (r *Report) writeMemory(w io.Writer) {

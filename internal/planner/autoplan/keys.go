@@ -1,6 +1,7 @@
 package autoplan
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 	"strings"
@@ -26,13 +27,14 @@ var keys = []key{
 	{"scaling.sharding.keep_gathered", predict.KeepStepWeights, func(o *fsdp.Options) any { return o.KeepStepWeights }},
 	{"scaling.sharding.reduce_each_micro_batch", predict.LateReduce, func(o *fsdp.Options) any { return !o.LateReduce }},
 	{"scaling.sharding.prefetch", predict.Prefetch, func(o *fsdp.Options) any { return o.Prefetch }},
-	{"scaling.sharding.overlap", predict.Overlap, overlap},
+	{overlapKey, predict.Overlap, overlap},
 	{"scaling.sharding.offload", predict.Offload, func(o *fsdp.Options) any { return o.Offload }},
 }
 
 const (
-	meshKey   = "scaling.sharding.mesh"
-	gatherKey = "scaling.sharding.generation_gather"
+	overlapKey = "scaling.sharding.overlap"
+	meshKey    = "scaling.sharding.mesh"
+	gatherKey  = "scaling.sharding.generation_gather"
 )
 
 // optionalKeys are recorded only if a search departs from their defaults.
@@ -149,6 +151,12 @@ func Format(settings map[string]string) string {
 		}
 	}
 	return strings.Join(words, " ")
+}
+
+// Concessions is Format for the settings that a search gives up only if memory is short,
+// under a strategy other than auto.
+func Concessions(settings map[string]string) string {
+	return Format(map[string]string{overlapKey: cmp.Or(settings[overlapKey], "full")})
 }
 
 // Describe states a choice, and which settings the configuration kept out of it.
