@@ -12,6 +12,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/text"
 	"github.com/gofsdp/gofsdp/internal/trainstate"
@@ -39,7 +40,7 @@ func (k *checkpoints) choose(ctx context.Context, own []string, restart bool) (p
 	candidates, from := own, k.cfg.Run.Checkpoint.ResumeFrom
 	if len(own) == 0 && from != "" {
 		if candidates, err = trainstate.Find(ctx, from); err != nil {
-			return p, fmt.Errorf("run.checkpoint.resume_from: %w", err)
+			return p, fmt.Errorf("run.checkpoint.resume_from: %w", cmp.Or(explainExport(ctx, from), err))
 		}
 	}
 	if p, err = k.firstIntact(ctx, candidates); err != nil {
@@ -53,6 +54,24 @@ func (k *checkpoints) choose(ctx context.Context, own []string, restart bool) (p
 		damaged, p.OwnBytes = own[:slices.Index(own, p.Dir)], int64(len(own))*p.Bytes()
 	}
 	return p, k.storage.clear(ctx, damaged)
+}
+
+// explainExport returns an error if dir holds an exported adapter or model, and otherwise nil.
+func explainExport(ctx context.Context, dir string) error {
+	has := func(file string) bool {
+		if !store.IsURI(dir) {
+			return hfcache.In(dir)(file)
+		}
+		_, err := store.Head(ctx, store.Join(dir, file))
+		return err == nil
+	}
+	kind := "a model"
+	if hfcache.IsAdapter(has) {
+		kind = "an adapter"
+	} else if !has(hfcache.WeightsFile) && !has(hfcache.IndexFile) {
+		return nil
+	}
+	return fmt.Errorf("%s is %s without optimizer state, not a checkpoint; to train it further, set model: %[1]s instead", dir, kind)
 }
 
 // checkOwn compares the run's own checkpoint with what the user asked for. A run cannot go
