@@ -31,9 +31,22 @@ type Workload struct {
 
 	// HostMemory and GPUMemory are the planned bytes per rank, or 0 if unknown.
 	HostMemory, GPUMemory int64
+	// Offload returns what replaces those two on GPUs whose memory is less than GPUMemory.
+	// It is nil unless the run can then move state to host memory by itself.
+	Offload func(gpuMemory int64) (gpuBytes, hostBytes int64)
+	// Hardware is assumed for pods that select no instance type. The zero value is the
+	// published example's.
+	Hardware Hardware
 
 	// Disk space in bytes, or 0 if unknown. ResultBytes is the peak under StoragePath,
 	// and ExportBytes the size of one exported model. InputBytes is what each worker pod
 	// keeps on its own disk: downloads and token caches.
 	ResultBytes, ExportBytes, InputBytes int64
+}
+
+// Hardware describes a kind of GPU node. Sizes are in bytes, or 0 if unknown.
+type Hardware struct {
+	Name       string // such as an EC2 instance type
+	GPUMemory  int64  // of one GPU
+	HostMemory int64  // of the node
 }

@@ -12,17 +12,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/text"
 )
 
-const (
-	// rayMemory is an allowance for Ray's own processes and gofsdp's agent in a pod.
-	rayMemory = 1 << 30
-	// minShm leaves room for NCCL's buffers between the ranks of a node.
-	minShm = 1 << 30
-)
-
-// gpuMemory is the memory of one GPU in bytes, by EC2 instance family.
-var gpuMemory = map[string]int64{
-	"g5": 24e9, "g6": 24e9, "g6e": 48e9, "p4d": 40 << 30, "p4de": 80 << 30, "p5": 80 << 30,
-}
+// minShm leaves room for NCCL's buffers between the ranks of a node.
+const minShm = 1 << 30
 
 // checkCluster applies the rules for a cluster. w is nil if the run is unknown.
 func (o *object) checkCluster(w *Workload) {
@@ -228,32 +219,5 @@ func (o *object) checkWorkload(groups []group, w Workload) {
 		o.fail("ranks", at, fmt.Sprintf("the run needs %s for %s, but the cluster has %d", need, text.Count(ranks, "rank"), pods), fix)
 	case w.GPU && gpus > ranks && !valueOr(o.cluster.EnableInTreeAutoscaling, false):
 		o.warn("ranks", at, fmt.Sprintf("the run uses only %d of the cluster's %d GPUs", ranks, gpus), fix)
-	}
-}
-
-func (o *object) checkMemory(g group, w Workload) {
-	at := g.limitPath(corev1.ResourceMemory)
-	limit := g.limit(corev1.ResourceMemory)
-	if limit > 0 && limit < minRayMemory {
-		return // checkRayFits reports it
-	}
-	if w.HostMemory == 0 && (limit == 0 || limit > rayMemory) {
-		o.warn("memory", at, "memory was not checked, because the model's config.json is not on this machine", "run gofsdp plan on the config first, or check where the model is stored")
-		return
-	}
-	need := int64(w.RanksPerNode)*w.HostMemory + rayMemory
-	if limit > 0 && need >= limit {
-		o.fail("memory", at, fmt.Sprintf("%s has %s of memory, but %s and Ray need at least %s", g.name, text.Bytes(limit), text.Count(w.RanksPerNode, "rank"), text.Bytes(need)),
-			fmt.Sprintf("raise the worker memory to at least %dGi", need>>30+1))
-	}
-	family, _, _ := strings.Cut(g.pod.NodeSelector[corev1.LabelInstanceTypeStable], ".")
-	selected, instance := family != "", "a "+family+" instance"
-	if !selected {
-		family, instance = "g6", "the published example's g6 instances"
-	}
-	if have := gpuMemory[family]; have > 0 && w.GPUMemory > have {
-		o.report(errorIf(selected), "memory", g.limitPath(gpuResource),
-			fmt.Sprintf("each rank needs %s of GPU memory, but a GPU of %s has %s", text.Bytes(w.GPUMemory), instance, text.Bytes(have)),
-			"use more ranks, a smaller train.micro_batch or train.recompute: block, or select larger GPUs by the node label "+corev1.LabelInstanceTypeStable)
 	}
 }

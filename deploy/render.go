@@ -180,7 +180,7 @@ var noGPUs = corev1.EnvVar{Name: "NVIDIA_VISIBLE_DEVICES", Value: "void"}
 func workerGroup(w Workload, o Options) rayv1.WorkerGroupSpec {
 	// A rank gets a quarter of the example's g6.12xlarge pod.
 	quarters := min(w.RanksPerNode, 4)
-	limits := cpuAndMemory(cmp.Or(o.WorkerCPU, strconv.Itoa(max(10*quarters, w.reservedCPUs()))), cmp.Or(o.WorkerMemory, fmt.Sprintf("%dGi", 40*quarters)))
+	limits := cpuAndMemory(cmp.Or(o.WorkerCPU, strconv.Itoa(max(10*quarters, w.reservedCPUs()))), workerMemory(w, o, int64(40*quarters)))
 	name, selector, gpus, adapters := "cpu-workers", anyNode, 0, 0
 	env := []corev1.EnvVar{noGPUs}
 	if w.GPU {

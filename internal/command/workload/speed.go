@@ -13,19 +13,27 @@ import (
 // publishedHardware is the profile of the published example's nodes.
 const publishedHardware = "g6.12xlarge"
 
-// SpeedWarning names the keys to set if another plan is predicted to be much faster on
-// a cluster with or without GPUs. It assumes scaling.hardware, or else the published
-// example's nodes. It returns "" if there is no such plan, or the model's shape is unknown.
-func SpeedWarning(cfg config.Config, sources map[string]config.Source, gpu bool) string {
-	source, known, _ := resolveModel(&cfg)
-	s, kind, fallback := cfg.Scaling, hardware.CPU, hardware.CPU
+// clusterProfile returns scaling.hardware, or else the profile of the published example's
+// nodes or of CPUs.
+func clusterProfile(s config.Scaling, gpu bool) (hardware.Profile, error) {
+	kind, fallback := hardware.CPU, hardware.CPU
 	if gpu {
 		kind, fallback = hardware.CUDA, publishedHardware
 	}
 	profile, err := hardware.Load(cmp.Or(s.Hardware, fallback))
 	if err != nil || profile.Device != kind { // the file may exist only in the pods
-		profile, err = hardware.Load(fallback)
+		return hardware.Load(fallback)
 	}
+	return profile, nil
+}
+
+// SpeedWarning names the keys to set if another plan is predicted to be much faster on
+// a cluster with or without GPUs. It returns "" if there is no such plan, or the model's
+// shape is unknown.
+func SpeedWarning(cfg config.Config, sources map[string]config.Source, gpu bool) string {
+	source, known, _ := resolveModel(&cfg)
+	s := cfg.Scaling
+	profile, err := clusterProfile(s, gpu)
 	var o fsdp.Options
 	if !known || err != nil || s.Layout().Over(s.Workers, &o) != nil {
 		return ""

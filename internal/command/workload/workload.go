@@ -16,10 +16,12 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/deploy"
+	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/adapter"
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/trainstate"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -153,7 +155,28 @@ func describe(cfg *config.Config, b *config.Binding) (deploy.Workload, error) {
 	w.CheckpointBytes = trainstate.Size(len(plan.States()), trainable)
 	w.ResultBytes, w.ExportBytes = resultBytes(&resolved, w.CheckpointBytes, trainable, shape.NumParams())
 	w.GPUMemory, w.HostMemory = backend.RankMemory(s, plan, w.GPU)
+	if profile, err := clusterProfile(s, w.GPU); w.GPU && err == nil {
+		w.Hardware = deploy.Hardware{Name: profile.Name, GPUMemory: profile.Memory, HostMemory: profile.HostMemory}
+	}
+	if free.Has(predict.Offload) {
+		w.Offload = offloadedMemory(resolved, free, plan)
+	}
 	return w, nil
+}
+
+// offloadedMemory returns deploy.Workload.Offload for a run whose smallest plan without
+// offloading is plain.
+func offloadedMemory(cfg config.Config, free predict.Setting, plain *fsdp.Plan) func(int64) (int64, int64) {
+	total, _ := backend.RankMemory(cfg.Scaling, plain, true)
+	buffers, _ := plain.Apart()
+	return func(gpuMemory int64) (gpuBytes, hostBytes int64) {
+		plan, err := autoplan.SmallestPlanWithin(cfg, free, plain.Model, gpuMemory-(total-buffers))
+		if err != nil { // the run cannot offload either
+			plan = plain
+		}
+		gpuBytes, hostBytes = backend.RankMemory(cfg.Scaling, plan, true)
+		return gpuBytes, hostBytes + autoplan.OffloadReserve(cfg, plan)
+	}
 }
 
 // resolveModel finds a model's architecture if that needs no download. It is no error if

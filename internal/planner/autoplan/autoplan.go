@@ -80,18 +80,19 @@ func SmallestPlan(cfg config.Config, free predict.Setting, shape model.Config) (
 }
 
 // SmallestPlanWithin is SmallestPlan, with the least offloading that brings it within
-// gpuBytes if a search may add that.
+// gpuBytes if a search may add that. If none does, it returns the plan that comes closest.
 func SmallestPlanWithin(cfg config.Config, free predict.Setting, shape model.Config, gpuBytes int64) (*fsdp.Plan, error) {
-	plain, err := SmallestPlan(cfg, free, shape)
-	if err != nil || !free.Has(predict.Offload) || gpuBytes <= 0 {
-		return plain, err
+	onGPU := func(p *fsdp.Plan) int64 {
+		bytes, _ := p.Apart()
+		return bytes
 	}
-	if own, _ := plain.Apart(); own <= gpuBytes {
-		return plain, nil
+	smallest, err := SmallestPlan(cfg, free, shape)
+	if err != nil || !free.Has(predict.Offload) || gpuBytes <= 0 {
+		return smallest, err
 	}
 	for _, offload := range []fsdp.Offload{fsdp.OffloadOptimizer, fsdp.OffloadAll} {
-		o := plain.Options
-		if o.Offload = offload; o.CheckCompression() != nil {
+		o := smallest.Options
+		if o.Offload = offload; onGPU(smallest) <= gpuBytes || o.CheckCompression() != nil {
 			break
 		}
 		cfg.Scaling.Sharding.Offload = string(offload)
@@ -99,11 +100,21 @@ func SmallestPlanWithin(cfg config.Config, free predict.Setting, shape model.Con
 		if err != nil {
 			return nil, err
 		}
-		if own, _ := p.Apart(); own <= gpuBytes {
-			return p, nil
+		if onGPU(p) < onGPU(smallest) {
+			smallest = p
 		}
 	}
-	return plain, nil
+	return smallest, nil
+}
+
+// OffloadReserve returns the RAM that a rank must have beyond its needs for a search of
+// cfg to choose the plan. It is 0 unless the search would have to add the plan's offloading.
+func OffloadReserve(cfg config.Config, plan *fsdp.Plan) int64 {
+	if string(plan.Offload) == cfg.Scaling.Sharding.Offload {
+		return 0
+	}
+	_, host := plan.Apart()
+	return predict.HostMemoryToOffload(plan) - host
 }
 
 // Search returns the search over the problem's free settings.

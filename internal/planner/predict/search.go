@@ -242,9 +242,15 @@ func (t *tuner) gatherOnce() {
 	}
 }
 
+// HostMemoryToOffload returns the least Search.HostMemory with which a search adds p's offloading.
+func HostMemoryToOffload(p *fsdp.Plan) int64 {
+	_, host := p.Apart()
+	return int64(math.Ceil(float64(host) / cpuFill))
+}
+
 // fill is Fill, or infinite if the search's offloading takes too much of the host's memory.
 func (s Search) fill(p *fsdp.Plan) float64 {
-	if _, host := p.Apart(); p.Offload != s.Base.Offload && s.HostMemory > 0 && float64(host) > cpuFill*float64(s.HostMemory) {
+	if p.Offload != s.Base.Offload && s.HostMemory > 0 && HostMemoryToOffload(p) > s.HostMemory {
 		return math.Inf(1)
 	}
 	return s.Fill(p)

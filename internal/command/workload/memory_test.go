@@ -1,0 +1,95 @@
+package workload
+
+import (
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/deploy"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/backend"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/planner/hardware"
+	"github.com/gofsdp/gofsdp/model"
+)
+
+// offloadConfig needs about 50 GiB without offloading, of which 35 GiB are optimizer state.
+const offloadConfig = `
+model: qwen2.5-3b
+data: {path: [random], sequence_length: 256}
+train: {batch: 1, precision: bf16}
+scaling: {num_workers: 1, sharding: {strategy: auto}}
+`
+
+func TestRenderRequestsMemoryForAutoOffload(t *testing.T) {
+	m, err := render(offloadConfig, deploy.Options{})
+	if warnings := strings.Join(m.Warnings, "\n"); err != nil || strings.Contains(warnings, "memory") {
+		t.Fatalf("got %v and the warnings:\n%s", err, warnings)
+	}
+	sizes := regexp.MustCompile(`memory: (\d+)Gi`).FindAllSubmatch(m.YAML, -1)
+	gib, _ := strconv.ParseInt(string(sizes[len(sizes)-1][1]), 10, 64) // the worker's request
+
+	// The run's own search must fit in that pod, and not in the default one.
+	cfg, b := load(offloadConfig)
+	p := autoplan.Problem{Config: autoplan.Resolve(*cfg, true, nil), Free: autoplan.Free(*cfg, b.Sources())}
+	p.Model, _ = model.Builtin(cfg.Model)
+	p.Hardware, _ = hardware.Load(publishedHardware)
+	device := backend.ForProfile(p.Hardware.Device, p.Hardware.GPUMajor)
+	for pod, want := range map[int64]bool{gib - 1: true, 40: false} { // Ray takes 1 GiB
+		p.Memory = autoplan.Memory{
+			GPU: p.Hardware.Memory, GPUOverhead: device.Limits(cfg.Scaling, fsdp.Mesh{Within: 1}).Besides,
+			Host: pod << 30, HostOverhead: device.HostOverhead(cfg.Scaling),
+		}
+		search, err := p.Search()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if c, err := search.Best(); err != nil || c.Fits != want {
+			t.Errorf("with %d GiB of RAM: fits is %v (%v), want %v", pod, c.Fits, err, want)
+		}
+	}
+}
+
+func TestRenderChecksMemoryOfHardware(t *testing.T) {
+	inProject(t, map[string]string{"small.json": `{"base": "g6.12xlarge", "host_memory": 34359738368}`})
+	const selector = "node.kubernetes.io/instance-type="
+	for _, c := range []struct {
+		settings string
+		options  deploy.Options
+		want     string // part of the only message about memory
+	}{
+		{"scaling.sharding.offload=optimizer", deploy.Options{}, ""},
+		{"scaling.sharding.offload=none", deploy.Options{}, "a GPU of the assumed g6.12xlarge has 22 GiB"},
+		{"scaling.sharding.offload=none scaling.hardware=p5.48xlarge", deploy.Options{}, ""},
+		{"scaling.hardware=small.json", deploy.Options{}, "of RAM with the offloaded state"},
+		{"", deploy.Options{WorkerMemory: "40Gi"}, "raise the worker memory"},
+		{"", deploy.Options{WorkerMemory: "40Gi", WorkerNodeSelector: selector + "p5.48xlarge"}, ""},
+	} {
+		m, err := render(offloadConfig, c.options, strings.Fields(c.settings)...)
+		if err != nil {
+			m.Warnings = []string{err.Error()}
+		}
+		got := strings.Join(regexp.MustCompile(`.*(memory|RAM).*`).FindAllString(strings.Join(m.Warnings, "\n"), -1), "\n")
+		if !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
+			t.Errorf("%q with %+v: got %q, want %q", c.settings, c.options, got, c.want)
+		}
+	}
+}
+
+func TestDeployAndProfilesAgreeOnGPUMemory(t *testing.T) {
+	for _, name := range hardware.Names() {
+		profile, _ := hardware.Load(name)
+		if profile.Device != hardware.CUDA {
+			continue
+		}
+		// Another name keeps deploy from taking the size from the workload.
+		w := deploy.Workload{Config: "{}", Nodes: 1, RanksPerNode: 1, GPU: true, StoragePath: "/runs", HostMemory: 1, Hardware: deploy.Hardware{Name: "other"}}
+		for excess := range int64(2) {
+			w.GPUMemory = profile.Memory + excess
+			if _, err := deploy.Render(w, deploy.Options{WorkerNodeSelector: "node.kubernetes.io/instance-type=" + name}); (err != nil) != (excess > 0) {
+				t.Errorf("%s with %d bytes too many: %v", name, excess, err)
+			}
+		}
+	}
+}
