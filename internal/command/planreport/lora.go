@@ -1,6 +1,7 @@
 package planreport
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -22,18 +23,25 @@ type alternative struct {
 	Set    []string `json:"settings"` // arguments of --set
 	Needed int64    `json:"memory_needed_bytes"`
 	Fits   bool     `json:"fits"`
+	// HostNeeded is the RAM that a node must have if strategy: auto has to offload, and otherwise 0.
+	HostNeeded int64 `json:"offload_host_bytes,omitempty"`
 
 	memory string // the need, with its scope
 }
 
 func (a alternative) String() string {
-	if !a.Fits {
-		return fmt.Sprintf("%s would not fit either: at least %s", a.Name, a.memory)
+	memory := a.memory
+	if a.HostNeeded > 0 {
+		memory += fmt.Sprintf(" when offloading, which takes %s of RAM per node", text.Bytes(a.HostNeeded))
 	}
-	return fmt.Sprintf("%s would fit, in %s: --set %s", a.Name, a.memory, strings.Join(a.Set, " --set "))
+	if !a.Fits {
+		return fmt.Sprintf("%s would not fit either: at least %s", a.Name, memory)
+	}
+	return fmt.Sprintf("%s would fit, in %s: --set %s", a.Name, memory, strings.Join(a.Set, " --set "))
 }
 
-// findAlternatives tries LoRA and then QLoRA for a run that does not fit, until one does.
+// findAlternatives tries LoRA and then QLoRA for a run that does not fit, until one does
+// without offloading.
 func (r *Report) findAlternatives() {
 	other, set := *r, []string(nil)
 	lora := &other.problem.Config.Train.LoRA
@@ -50,29 +58,34 @@ func (r *Report) findAlternatives() {
 }
 
 // tryAlternative plans other as it is configured and, if that is too large, with all that
-// strategy: auto could change. It reports whether either fits.
+// strategy: auto could change. It reports whether either fits without added offloading.
 func (r *Report) tryAlternative(other Report, name string, set []string) bool {
 	a := alternative{Name: name, Set: set}
 	other.cfg, other.budgets = &other.problem.Config, append([]budget(nil), r.budgets...)
 	plan := func() bool {
-		var err error
-		if other.plan, err = autoplan.SmallestPlan(*other.cfg, other.problem.Free, other.problem.Model); err != nil || other.setNeeds() != nil {
+		p, err := &other.problem, error(nil)
+		if other.plan, err = autoplan.SmallestPlanWithin(p.Config, p.Free, p.Model, p.Memory.GPU-p.Memory.GPUOverhead); err != nil || other.setNeeds() != nil {
 			return false
 		}
 		memory := other.budgets[0]
 		a.Needed, a.Fits, a.memory = memory.need, other.Err() == nil, text.Bytes(memory.need)+" "+memory.scope
+		if reserve := autoplan.OffloadReserve(p.Config, other.plan); reserve > 0 {
+			a.HostNeeded = other.hostBudget().need + int64(r.ranksPerNode())*reserve
+			limit := cmp.Or(other.hostBudget().limit, p.Hardware.HostMemory)
+			a.Fits = a.Fits && (limit == 0 || a.HostNeeded <= limit)
+		}
 		return true
 	}
 	if !plan() {
 		return false
 	}
-	if !a.Fits && !r.auto() && r.unset.Has(predict.MicroBatch|predict.Recompute) {
+	if !a.Fits && !r.auto() && r.unset.Has(predict.MicroBatch|predict.Recompute|predict.Offload) {
 		other.cfg.Scaling.Sharding.Strategy, other.problem.Free = "auto", r.unset|predict.Strategy
 		a.Set = append(set[:len(set):len(set)], "scaling.sharding.strategy=auto")
 		plan()
 	}
 	r.alternatives = append(r.alternatives, a)
-	return a.Fits
+	return a.Fits && a.HostNeeded == 0
 }
 
 func (r *Report) trainable() int64 { return adapter.TrainableParams(r.plan.Adapter, r.plan.Model) }
