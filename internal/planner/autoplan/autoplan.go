@@ -56,6 +56,9 @@ func Profile(s config.Scaling) (*hardware.Profile, error) {
 func options(cfg config.Config, shape model.Config) (fsdp.Options, error) {
 	o, err := cfg.Train.OptionsOver(cfg.Scaling.Workers, 0, cfg.Scaling.Layout(), shape, cfg.Data.SequenceLength)
 	o.SharePrefixes = o.SharePrefixes || cfg.Data.SharePrefixes
+	if cfg.Scaling.Workers == 1 { // a single rank runs without prefetch, even if it offloads
+		o.Prefetch = 0
+	}
 	return o, err
 }
 
