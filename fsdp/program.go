@@ -82,8 +82,10 @@ func (b *builder) Value(name string, typ device.DType, n int) device.Tensor {
 func (b *builder) Emit(cut string, op device.Op) { b.step(Step{Op: op, Unit: b.unit, Cut: cut}) }
 
 func (b *builder) step(s Step) {
-	if err := s.Op.Check(); err != nil {
-		panic(fmt.Sprintf("fsdp: %s, %s: %v", b.plan.Units[s.Unit].Name, s.Cut, err))
+	if !b.plan.sketch { // a sketch never runs
+		if err := s.Op.Check(); err != nil {
+			panic(fmt.Sprintf("fsdp: %s, %s: %v", b.plan.Units[s.Unit].Name, s.Cut, err))
+		}
 	}
 	s.Stream, s.rows = b.stream, b.rows
 	if n := len(b.segments); n > 0 {

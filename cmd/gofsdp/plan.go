@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"runtime/debug"
 
 	"github.com/gofsdp/gofsdp/internal/command/planreport"
 	"github.com/gofsdp/gofsdp/internal/exit"
@@ -33,6 +34,7 @@ func (c *planCommand) Run(a *app) error {
 			return exit.User(fmt.Errorf("--memory: %w", err))
 		}
 	}
+	defer debug.SetGCPercent(debug.SetGCPercent(400)) // the search allocates gigabytes, but keeps little
 	report, err := planreport.New(a.ctx, cfg, a.sources, memory, a.say)
 	if err != nil {
 		return err

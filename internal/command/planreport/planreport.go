@@ -34,6 +34,7 @@ type Report struct {
 
 	problem     autoplan.Problem
 	unset       predict.Setting
+	chosen      predict.Candidate // plan, with its prediction
 	predictions []prediction // nil without a profile or strategy: auto
 	compression []compressionGain
 }
@@ -94,7 +95,7 @@ func New(ctx context.Context, cfg *config.Config, sources map[string]config.Sour
 }
 
 // SpeedWarning names the keys to set for a much faster plan, or returns "".
-func (r *Report) SpeedWarning() string { return r.problem.SpeedWarning(r.unset) }
+func (r *Report) SpeedWarning() string { return r.problem.SpeedWarningFor(r.chosen, r.unset) }
 
 func (r *Report) ranksPerNode() int { return r.cfg.Scaling.Workers / r.cfg.Scaling.Nodes }
 
@@ -125,6 +126,9 @@ func (r *Report) setNeeds() error {
 // Err returns a usage error if the run is known not to fit.
 func (r *Report) Err() error {
 	fix := "lower train.micro_batch, set train.recompute=block, or shard over more GPUs or nodes"
+	if !r.auto() {
+		fix = "try scaling.sharding.strategy=auto, " + fix
+	}
 	if r.problem.Free.Has(predict.MicroBatch) && r.problem.Free.Has(predict.Recompute) {
 		fix = "shard over more GPUs or nodes, lower data.sequence_length or, on GPUs, set scaling.sharding.offload"
 		if r.problem.Free.Has(predict.Offload) {

@@ -43,7 +43,8 @@ func (r *Report) choosePlan() error {
 	if err != nil {
 		return err
 	}
-	r.plan = predict.Choose(all).Plan
+	r.chosen = predict.Choose(all)
+	r.plan = r.chosen.Plan
 	if predict.GathersPerToken(r.plan) {
 		r.notes = append(r.notes, r.generationNote())
 	}

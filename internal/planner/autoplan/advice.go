@@ -26,6 +26,8 @@ const (
 // configuration fixes to the search.
 type change struct{ key, value string }
 
+var bf16Reductions = change{reduceKey, "bf16"}
+
 // changes lists those that apply. Lower precision is proposed only on GPUs, like auto.
 func (p Problem) changes(unset predict.Setting) (list []change) {
 	sharding, gpu := p.Config.Scaling.Sharding, p.Hardware.Device == hardware.CUDA
@@ -35,7 +37,7 @@ func (p Problem) changes(unset predict.Setting) (list []change) {
 		}
 	}
 	add(gpu && p.Config.Train.Precision != "bf16", change{precisionKey, "bf16"})
-	add(gpu && p.Config.Scaling.Workers > 1 && sharding.ReduceDType != "bf16", change{reduceKey, "bf16"})
+	add(gpu && p.Config.Scaling.Workers > 1 && sharding.ReduceDType != "bf16", bf16Reductions)
 	add(sharding.Strategy != fsdp.AutoStrategy, change{keys[0].path, fsdp.AutoStrategy})
 	add(slices.ContainsFunc(keys, func(k key) bool { return !unset.Has(k.setting) }), change{})
 	return list
@@ -85,13 +87,31 @@ func (p Problem) try(changes []change, unset predict.Setting) alternative {
 // least 1.25 times as fast. Otherwise, or if the run itself does not fit, it returns "".
 // p.Config has been through Resolve, and unset is the result of Unset.
 func (p Problem) SpeedWarning(unset predict.Setting) string {
-	changes := p.changes(unset)
-	if len(changes) == 0 {
+	if len(p.changes(unset)) == 0 {
 		return ""
 	}
-	now := p.try(nil, unset).step
-	if math.IsInf(now, 1) {
+	p.Free = searched(p.Config, unset) &^ predict.GatherOnce
+	current, err := p.best()
+	if err != nil {
 		return ""
+	}
+	return p.SpeedWarningFor(current, unset)
+}
+
+// SpeedWarningFor is SpeedWarning for a caller that has already searched for the run's plan.
+func (p Problem) SpeedWarningFor(current predict.Candidate, unset predict.Setting) string {
+	changes, now := p.changes(unset), current.Prediction.Step
+	if len(changes) == 0 || !current.Fits {
+		return ""
+	}
+	// If only the reductions' type can change, the current plan with that type stands in for
+	// a second search, which could only be faster.
+	if slices.Equal(changes, []change{bf16Reductions}) {
+		var err error
+		if p.Config, err = Apply(p.Config, Settings(current.Plan.Options, unset)); err != nil {
+			return ""
+		}
+		unset = 0
 	}
 	without := func(a alternative, c change) alternative {
 		return p.try(slices.DeleteFunc(slices.Clone(a.changes), func(other change) bool { return other == c }), unset)
@@ -105,6 +125,9 @@ func (p Problem) SpeedWarning(unset predict.Setting) string {
 	}
 	limit := best.step * minKeyGain
 	for _, c := range slices.Backward(best.changes) {
+		if len(best.changes) == 1 {
+			break // without it, this is the current plan
+		}
 		if fewer := without(best, c); fewer.step <= limit && worthwhile(fewer) {
 			best = fewer
 		}
