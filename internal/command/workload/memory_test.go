@@ -14,7 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/model"
 )
 
-// offloadConfig needs about 50 GiB without offloading, of which 35 GiB are optimizer state.
+// offloadConfig has 35 GiB of optimizer state, so it fits one L4 only by offloading.
 const offloadConfig = `
 model: qwen2.5-3b
 data: {path: [random], sequence_length: 256}

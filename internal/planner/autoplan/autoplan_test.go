@@ -3,6 +3,7 @@ package autoplan
 import (
 	"maps"
 	"reflect"
+	"strings"
 	"testing"
 
 	"github.com/gofsdp/gofsdp/config"
@@ -164,6 +165,17 @@ func TestSmallestPlanOffloadsOnlyIfNeededAndAllowed(t *testing.T) {
 		if got, err := SmallestPlanWithin(p.Config, c.free, p.Model, c.bytes); err != nil || got.Offload != c.want {
 			t.Errorf("%+v: wrong offloading, or %v", c, err)
 		}
+	}
+}
+
+func TestSingleRankIsPlannedWithoutPrefetch(t *testing.T) {
+	p, _ := newProblem(t, testYAML, "scaling.nodes=1", "scaling.num_workers=1", "scaling.sharding.offload=all")
+	c, err := p.best()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if shown := Format(Settings(c.Plan.Options, p.Free)); c.Plan.Prefetch != 0 || strings.Contains(shown, "prefetch") {
+		t.Errorf("planned with prefetch %d, shown as %q", c.Plan.Prefetch, shown)
 	}
 }
 

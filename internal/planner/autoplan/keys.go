@@ -26,7 +26,7 @@ var keys = []key{
 	{"scaling.sharding.reshard_after_forward", predict.KeepWeights, func(o *fsdp.Options) any { return !o.KeepWeights }},
 	{"scaling.sharding.keep_gathered", predict.KeepStepWeights, func(o *fsdp.Options) any { return o.KeepStepWeights }},
 	{"scaling.sharding.reduce_each_micro_batch", predict.LateReduce, func(o *fsdp.Options) any { return !o.LateReduce }},
-	{"scaling.sharding.prefetch", predict.Prefetch, func(o *fsdp.Options) any { return o.Prefetch }},
+	{"scaling.sharding.prefetch", predict.Prefetch, prefetch},
 	{overlapKey, predict.Overlap, overlap},
 	{"scaling.sharding.offload", predict.Offload, func(o *fsdp.Options) any { return o.Offload }},
 }
@@ -39,6 +39,14 @@ const (
 
 // optionalKeys are recorded only if a search departs from their defaults.
 var optionalKeys = []string{meshKey, gatherKey}
+
+// prefetch returns the key's default for a single rank, which ignores it.
+func prefetch(o *fsdp.Options) any {
+	if o.Mesh.Size() == 1 {
+		return 1
+	}
+	return o.Prefetch
+}
 
 func overlap(o *fsdp.Options) any {
 	if o.Overlap || o.Mesh.Size() == 1 {
