@@ -144,6 +144,32 @@ func TestPreferenceWarnings(t *testing.T) {
 	}
 }
 
+func TestQuestionsFromPreferencePairs(t *testing.T) {
+	const (
+		user    = `{"from":"human","value":"Q"}`
+		replies = `"chosen":{"from":"gpt","value":"yes"},"rejected":{"from":"gpt","value":"no"}}`
+		chat    = "<|im_start|>user\nQ<|im_end|>\n|yes"
+	)
+	tok := baseTokenizer(t, turnTemplate)
+	for row, want := range map[string]string{
+		`{"prompt":"Q","chosen":"yes","rejected":"no"}`:              "Q|yes",
+		`{"prompt":"Q","chosen":"yes","rejected":"no","answer":"4"}`: "Q|4",
+		`{"prompt":[` + user + `],` + replies:                        chat,
+		`{"conversations":[` + user + `],` + replies:                 chat,
+		`{"chosen":"Q: yes","rejected":"Q: yet"}`:                    `in the column "prompt"`,
+	} {
+		var got string
+		for q, err := range Questions(t.Context(), rowSettings(t, "a.jsonl", row), tok) {
+			if got = q.Prompt + "|" + q.Answer; err != nil {
+				got = err.Error()
+			}
+		}
+		if !strings.Contains(got, want) {
+			t.Errorf("%s: got %q, want %q", row, got, want)
+		}
+	}
+}
+
 func TestUnusablePairsAreDroppedAndCounted(t *testing.T) {
 	s := pairSettings(t, "a.jsonl", `{"prompt":"Q","chosen":"a","rejected":"b"}
 {"prompt":"Q","chosen":"same","rejected":"same"}

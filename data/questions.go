@@ -24,8 +24,8 @@ type Question struct {
 }
 
 // Questions streams the chats or prompt/completion rows of s.Path, read as in
-// training. The columns prompt or question, with answer, are accepted too. An
-// error ends the sequence.
+// training. The columns prompt or question, with answer, are accepted too, and so are
+// preference pairs, whose chosen answer is the right one. An error ends the sequence.
 func Questions(ctx context.Context, s Settings, t *tokenizer.Tokenizer) iter.Seq2[Question, error] {
 	s.Validation, s.MaxBytes, s.Holdout = nil, 0, holdOutAll
 	return func(yield func(Question, error) bool) {
@@ -59,6 +59,18 @@ func (x *decoder) expectAnswers() {
 		l := layout{prompt + "_answer", []string{prompt, "answer"}, func(d *document) error { return x.decodeColumns(d, prompt, "answer") }}
 		x.layouts, x.columns = append(x.layouts, l), append(x.columns, l.columns...)
 	}
+	for i, l := range x.layouts {
+		if l.name == "messages" || l.name == "sharegpt" { // their column may be the prompt of a pair
+			x.layouts[i].decode = func(d *document) error {
+				if findPreference(x.cells, nil) != nil {
+					return x.decodePreference(d)
+				}
+				return l.decode(d)
+			}
+		}
+	}
+	pairs := layout{preferenceRows, []string{"chosen", "rejected"}, x.decodePreference}
+	x.layouts, x.columns = append(x.layouts, pairs), append(x.columns, pairs.columns...)
 }
 
 func (c *corpus) question(d *document, t *tokenizer.Tokenizer) (Question, error) {
@@ -67,6 +79,9 @@ func (c *corpus) question(d *document, t *tokenizer.Tokenizer) (Question, error)
 	case plainText:
 		return q, fmt.Errorf("%s has plain text, not prompts and answers; set data.template.prompt and data.template.completion", d.file.path)
 	case promptCompletion:
+		if d.implicit { // the common start may include a part of the answer
+			return q, d.row.Bad(errors.New(`a task needs the prompt of a plain preference pair in the column "prompt"`))
+		}
 		q.PromptIDs = t.EncodeDocument(nil, q.Prompt)
 		return q, nil
 	}
