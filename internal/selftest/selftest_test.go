@@ -67,26 +67,56 @@ func TestCasesCoverEveryKernelOfPlan(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
 	for i := range 12 {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
-			plan := randomPlan(t, rng)
-			cases, missing, err := optest.NewMemory(t, rng).SmallCases(operationsOf(plan), plan.Model.HeadSize)
-			if err != nil || len(missing) > 0 {
-				t.Fatalf("no case for %q; error %v", missing, err)
-			}
-			var tested []string
-			for _, c := range cases {
-				if err := c.Op.Check(); err != nil {
-					t.Fatal(err)
-				}
-				tested = append(tested, kernelsOf(t, c.Op)...)
-			}
-			for _, op := range operationsOf(plan) {
-				for _, name := range kernelsOf(t, op) {
-					if !slices.Contains(tested, name) {
-						t.Fatalf("no case launches %s", name)
-					}
-				}
-			}
+			checkCoverage(t, rng, randomPlan(t, rng))
 		})
+	}
+}
+
+// checkCoverage requires the self-test's cases to launch every kernel of the plan, and returns their kernels.
+func checkCoverage(t *testing.T, rng *rand.Rand, plan *fsdp.Plan) (tested []string) {
+	t.Helper()
+	cases, missing, err := optest.NewMemory(t, rng).SmallCases(operationsOf(plan), plan.Model.HeadSize)
+	if err != nil || len(missing) > 0 {
+		t.Fatalf("no case for %q; error %v", missing, err)
+	}
+	for _, c := range cases {
+		if err := c.Op.Check(); err != nil {
+			t.Fatal(err)
+		}
+		tested = append(tested, kernelsOf(t, c.Op)...)
+	}
+	for _, op := range operationsOf(plan) {
+		for _, name := range kernelsOf(t, op) {
+			if !slices.Contains(tested, name) {
+				t.Fatalf("no case launches %s", name)
+			}
+		}
+	}
+	return tested
+}
+
+func TestCasesCoverCompression(t *testing.T) {
+	rng := rand.New(rand.NewPCG(1, 4))
+	src, err := model.Resolve("tiny")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, typ := range []device.DType{device.F32, device.BF16} {
+		for _, weights := range []string{"int8", "int4"} {
+			plan, err := fsdp.NewPlan(fsdp.Options{
+				Model: src.Config, Type: typ, Train: true, Seqs: 1, SeqLen: 128, MicroBatches: 2, Overlap: true,
+				Mesh: fsdp.Mesh{Across: 2, Within: 4}, Strategy: fsdp.ShardGradOp, Compress: fsdp.Compression{Weights: weights, Gradients: "int8"},
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
+			tested := checkCoverage(t, rng, plan)
+			for _, name := range []string{"quantize_f32", "dequantize_f32", "quantize_" + typ.String(), "dequantize_" + typ.String()} {
+				if !slices.Contains(tested, name) {
+					t.Errorf("%v with %s deltas: no case launches %s", typ, weights, name)
+				}
+			}
+		}
 	}
 }
 
