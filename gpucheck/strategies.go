@@ -1,6 +1,7 @@
 package gpucheck
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,6 +26,7 @@ type engineCase struct {
 	offload       fsdp.Offload
 	sharePrefixes bool
 	lora, nf4     bool
+	compress      fsdp.Compression // the CPU reference has one rank, and so no compression
 }
 
 // engineCases start with the settings of the published job. docs/gpus.md lists them.
@@ -37,6 +39,8 @@ var engineCases = []engineCase{
 	{strategy: fsdp.HybridFullShard, reduce: device.BF16, microBatches: 1, sharePrefixes: true},
 	{strategy: fsdp.NoShard, reduce: device.BF16, microBatches: 2, sharePrefixes: true, lora: true},
 	{strategy: fsdp.FullShard, reduce: device.F32, microBatches: 1, recompute: fsdp.RecomputeBlock, lora: true, nf4: true},
+	{strategy: fsdp.ShardGradOp, microBatches: 1, compress: fsdp.Compression{Weights: "int8", Gradients: "int8"}},
+	{strategy: fsdp.ShardOptimizer, basicOverlap: true, reduce: device.BF16, microBatches: 1, compress: fsdp.Compression{Weights: "int4"}},
 }
 
 // caseSteps is the number of steps of a case. The second uses the updated weights, and by the
@@ -53,7 +57,7 @@ func (e engineCase) String() string {
 	if e.basicOverlap {
 		overlap = "basic overlap"
 	}
-	words := []string{string(e.strategy), overlap, e.reduce.String() + " reduction"}
+	words := []string{string(e.strategy), overlap, cmp.Or(e.compress.Gradients, e.reduce.String()) + " reduction"}
 	add := func(applies bool, word string) {
 		if applies {
 			words = append(words, word)
@@ -65,6 +69,7 @@ func (e engineCase) String() string {
 	add(e.sharePrefixes, "shared prefixes")
 	add(e.lora, "LoRA")
 	add(e.nf4, "NF4")
+	add(e.compress.Weights != "", e.compress.Weights+" weight deltas")
 	return strings.Join(words, ", ")
 }
 
@@ -83,7 +88,7 @@ func (e engineCase) reference(s Shape, m model.Config) fsdp.Options {
 func (e engineCase) sharded(s Shape, m model.Config, rank int) fsdp.Options {
 	o := e.reference(s, m)
 	o.Seqs, o.Mesh, o.Rank, o.Strategy, o.Prefetch = 1, checkMesh, rank, e.strategy, 1
-	o.Overlap, o.ReduceType, o.Recompute, o.Offload = !e.basicOverlap, e.reduce, e.recompute, e.offload
+	o.Overlap, o.ReduceType, o.Recompute, o.Offload, o.Compress = !e.basicOverlap, e.reduce, e.recompute, e.offload, e.compress
 	return o
 }
 

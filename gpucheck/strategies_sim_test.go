@@ -51,10 +51,25 @@ func TestEngineCasesDetectFaultsInTheirFeatures(t *testing.T) {
 		return &plain
 	})
 	wrongScale := tampered(func(o *device.DequantizeNF4) device.Op { return &device.Scale{X: o.Dst, N: o.N, Factor: 1.25} })
-	o := runEngineCases(t, ignoreTree, wrongScale)
+	// Only the replicas miss the int4 deltas: the owner of a shard has already added its own.
+	lostDeltas := tampered(func(o *device.Quantize) device.Op {
+		if o.Bits != 4 {
+			return nil
+		}
+		return &device.Fill{Dst: o.Dst, N: int(o.Dst.Len)}
+	})
+	lostGradients := tampered(func(o *device.Dequantize) device.Op {
+		if o.Parts == 1 {
+			return nil
+		}
+		first := *o
+		first.Src, first.Parts = o.Src.Slice(0, o.Src.Len/int64(o.Parts)), 1
+		return &first
+	})
+	o := runEngineCases(t, ignoreTree, wrongScale, lostDeltas, lostGradients)
 	for _, row := range o.Tables[0].Rows {
 		name := row[0].(string)
-		faulty := strings.Contains(name, "shared prefixes") || strings.Contains(name, "NF4")
+		faulty := strings.Contains(name, "shared prefixes") || strings.Contains(name, "NF4") || strings.Contains(name, "weight deltas")
 		if strings.Contains(o.Reason, name+": ") != faulty {
 			t.Errorf("%s: want failure %v; the reason is:\n%s", name, faulty, o.Reason)
 		}

@@ -1,0 +1,168 @@
+package gpucheck
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/cuda"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/planner/hardware"
+	"github.com/gofsdp/gofsdp/internal/planner/predict"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
+	"github.com/gofsdp/gofsdp/model"
+)
+
+// Assumed costs of what the predictor does not model, in seconds or per second.
+const (
+	openSeconds    = 2     // a CUDA context with cached kernels and cuBLAS
+	jitSeconds     = 15    // ptxas takes 4 s for all kernels
+	connectSeconds = 2     // an NCCL communicator; a rank has two per mesh axis
+	hostFLOPS      = 40e9  // a CPU reference on one core; 45e9 and 120e9 were measured
+	hostElements   = 200e6 // random weights drawn (400e6 measured on one core), or results compared
+	diskBytes      = 200e6
+	timedLaunches  = 8 // of an operation that is too long for bench.GPU.Seconds to repeat more often
+)
+
+// estimator predicts the seconds of the parts of a full check on one node.
+type estimator struct {
+	*check
+	t  *testing.T
+	hw hardware.Profile
+}
+
+func (e estimator) must(err error) {
+	e.t.Helper()
+	if err != nil {
+		e.t.Fatal(err)
+	}
+}
+
+func (e estimator) config(s Shape) model.Config {
+	src, err := model.Resolve(s.Model)
+	e.must(err)
+	return src.Config
+}
+
+// train is the time to initialize the weights and run steps on GPUs.
+func (e estimator) train(o fsdp.Options, steps int) float64 {
+	plan, err := fsdp.NewPlan(o)
+	e.must(err)
+	return float64(o.Model.NumParams())/hostElements + float64(steps)*predict.Replay(plan, e.hw, o.Mesh.Size()).Step
+}
+
+// trainOnCPU is the time of a CPU reference.
+func trainOnCPU(o fsdp.Options, steps int) float64 {
+	return float64(steps*o.MicroBatches*o.Seqs*o.SeqLen) * o.Model.FLOPsPerToken(o.SeqLen) / hostFLOPS
+}
+
+// trainAlone is train on one GPU, or 0 if the model does not fit and the part is not run.
+func (e estimator) trainAlone(s Shape, steps int) float64 {
+	_, plan, err := s.fit(e.hw.Memory)
+	if errors.As(err, &lacking{}) {
+		return 0
+	}
+	e.must(err)
+	return e.train(plan.Options, steps)
+}
+
+// collectives runs four kinds in two types. Each is checked once on the host, and moves at most
+// twice its tensor in each of its runs.
+func (e estimator) collectives(gpus int) float64 {
+	seconds := float64(gpus*openSeconds + connectSeconds)
+	for _, bytes := range e.Collectives {
+		seconds += 4 * 2 * float64(bytes) * (0.5/hostElements + (4+timedCollectives)*2/e.hw.IntraNode.Value)
+	}
+	return seconds
+}
+
+func (e estimator) parts() map[string]float64 {
+	gpus, ranks, tiny := e.hw.GPUs, checkMesh.Size(), e.config(e.Engine)
+	one := e.Engine.options(tiny, e.Engine.Sequences[0])
+	all := one
+	all.Mesh, all.Strategy = fsdp.Mesh{Across: 1, Within: gpus}, fsdp.FullShard
+	largest := e.Models[len(e.Models)-1]
+	sharded := largest.options(e.config(largest), 1)
+	sharded.Mesh, sharded.Strategy = checkMesh, fsdp.FullShard
+	limits, meshStart := 3*e.Reading.Seconds(), float64(ranks*openSeconds+4*connectSeconds)
+
+	seconds := map[string]float64{
+		"loader":     openSeconds,
+		"compiled":   openSeconds + jitSeconds,
+		"kernels":    openSeconds + e.Kernels.Seconds(),
+		"gemm":       openSeconds + limits,
+		"shares":     openSeconds + limits,
+		"graphs":     2 * openSeconds,
+		"nccl":       e.collectives(1),
+		"nccl-all":   e.collectives(gpus),
+		"engine":     2*(openSeconds+e.train(one, e.EngineSteps)) + trainOnCPU(one, e.EngineSteps),
+		"engine-all": float64(gpus*openSeconds+2*connectSeconds) + e.train(all, e.EngineSteps) + trainOnCPU(one, gpus*e.EngineSteps),
+		"engine-2x2": meshStart,
+		"memory":     2*(openSeconds+2*connectSeconds) + e.trainAlone(e.Models[0], 1),
+		"mesh":       meshStart + e.train(sharded, e.Warm+e.Timed) + 2*float64(sharded.Model.NumParams())/diskBytes,
+		"witness":    2 * openSeconds,
+		"sustained":  openSeconds + e.Sustained.Seconds(),
+	}
+	for _, c := range engineCases {
+		seconds["engine-2x2"] += e.train(c.sharded(e.Engine, tiny, 0), caseSteps) + trainOnCPU(c.reference(e.Engine, tiny), caseSteps)
+	}
+	for _, m := range e.Models {
+		plan, err := m.small(e.check)
+		e.must(err)
+		products, err := m.products(e.check)
+		e.must(err)
+		for _, o := range products {
+			for _, rate := range []hardware.Rate{e.hw.F32, e.hw.BF16} {
+				seconds["gemm"] += e.Reading.Seconds()/4 + timedLaunches*float64(o.Cost().FLOPs)/rate.Value
+			}
+		}
+		distinct := map[string]bool{}
+		for _, program := range plan.Programs() {
+			for _, s := range program.Steps {
+				distinct[describe(s.Op)] = true
+			}
+		}
+		seconds["shares"] += e.train(plan.Options, 1+timedLaunches) + float64(len(distinct))*e.Reading.Seconds()/8
+		seconds["training-"+m.Name] = openSeconds + limits + e.trainAlone(m, e.Warm+e.Timed)
+	}
+	return seconds
+}
+
+// The PyTorch comparisons are left out: no plan predicts torch.compile. They run last, in the time that remains.
+func TestFullCheckFitsTimeLimit(t *testing.T) {
+	testtier.Long(t)
+	const limit = 8 * 60 // the default of --within
+	manual, err := os.ReadFile("../docs/gpus.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range hardware.Names() {
+		hw, err := hardware.Load(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if hw.Device != hardware.CUDA {
+			continue
+		}
+		machine := &Machine{Report: cuda.Report{Devices: []cuda.Properties{{Memory: hw.Memory}}}}
+		seconds, total := estimator{&check{Machine: machine, Sizes: Full()}, t, hw}.parts(), 0.0
+		for _, p := range Parts(Full()) {
+			if strings.HasPrefix(p.Name, "pytorch-") {
+				continue
+			}
+			if s := seconds[p.Name]; s == 0 || s > p.Within.Seconds() {
+				t.Errorf("%s: %s is estimated at %.0f s, want an estimate within its timeout of %v", name, p.Name, s, p.Within)
+			}
+			total += seconds[p.Name]
+		}
+		t.Logf("%s: %.0f s: %v", name, total, seconds)
+		if total > limit {
+			t.Errorf("%s: the check is estimated at %.0f s, and its limit is %d s", name, total, limit)
+		}
+		if claim := fmt.Sprintf("about %.0f minutes on a %s", total/60, name); name == "g6.12xlarge" && !strings.Contains(string(manual), claim) {
+			t.Errorf("docs/gpus.md does not say %q", claim)
+		}
+	}
+}
