@@ -9,6 +9,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 func pick[T any](r *rand.Rand, values ...T) T { return values[r.IntN(len(values))] }
@@ -97,11 +98,30 @@ func pinned(t *testing.T, r *rand.Rand, s Search, explicit *tuner) Candidate {
 	return explicit.evaluate(fsdp.Sketch, best(t, s).Plan.Options)
 }
 
+var randomModels = []string{"qwen2.5-0.5b", "qwen2.5-1.5b", "qwen2.5-3b", "qwen2.5-7b", "qwen2.5-14b", "qwen2.5-32b"}
+
+// In this workload of FULL=1, the fastest plan needs offloading, the flat mesh, the basic
+// schedule and recomputation together.
+func TestSearchCombinesSavingsAtMemoryLimit(t *testing.T) {
+	testtier.Long(t)
+	const index = 25
+	s, name := randomWorkload(t, rand.New(rand.NewPCG(29, index)), index, randomModels)
+	o := s.Base
+	o.Strategy, o.Mesh = fsdp.ShardGradOp, fsdp.Mesh{Across: 1, Within: o.Mesh.Size()}
+	o.Offload, o.Overlap, o.Recompute = fsdp.OffloadOptimizer, false, fsdp.RecomputeSelective
+	auto, explicit := best(t, s), newTuner(s).plan(o)
+	if !explicit.headroom {
+		t.Skipf("the explicit plan no longer leaves headroom: %s", describe(explicit))
+	}
+	if auto.Prediction.Step > 1.05*explicit.Prediction.Step {
+		t.Errorf("%s: chose %s, and the explicit plan takes %s", name, describe(auto), describe(explicit))
+	}
+}
+
 // Full-size models have too many explicit plans to try them all. This test climbs towards the
 // fastest by random mutations, from the search's choice and from its choices with some keys set.
 func TestSearchIsCloseToExplicitPlans(t *testing.T) {
-	models := []string{"qwen2.5-0.5b", "qwen2.5-1.5b", "qwen2.5-3b", "qwen2.5-7b", "qwen2.5-14b", "qwen2.5-32b"}
-	workloads, restarts, steps := 6, 1, 12
+	models, workloads, restarts, steps := randomModels, 6, 1, 12
 	if testing.Short() {
 		models, workloads, restarts = models[:2], 1, 0
 	} else if os.Getenv("FULL") == "1" {

@@ -17,6 +17,8 @@ const (
 	finalists = 2
 	// narrowMiss is the excess of memory that a leaner schedule may remove.
 	narrowMiss = 1.2
+	// leanSaving is the excess of memory after offloading that the basic schedule or the flat mesh may remove.
+	leanSaving = 1.03
 	// flatSaving is the excess of memory that the flat mesh may remove.
 	flatSaving = 1.12
 	// maxRescues is how many such misses of a strategy are tried again.
@@ -169,8 +171,19 @@ func (t *tuner) tuneFlatMesh() {
 		}
 		o := c.Plan.Options
 		o.Mesh = s.Base.Mesh
-		c = flat.fit(flat.sketch, o)
-		return c.headroom && c.rank()*worthwhile < flat.fastest()
+		options := []fsdp.Options{o}
+		if c.offloads && o.Overlap && t.Free.Has(Overlap) { // the basic schedule may be faster; see shortlist
+			o.Overlap = false
+			options = append(options, o)
+		}
+		return slices.ContainsFunc(options, func(o fsdp.Options) bool {
+			c := flat.fit(flat.sketch, o)
+			if !c.headroom || c.rank()*worthwhile >= flat.fastest() {
+				return false
+			}
+			flat.add(c)
+			return true
+		})
 	}
 	misses := slices.DeleteFunc(slices.Clone(t.misses), func(c Candidate) bool {
 		return c.fill > t.maxFill()*flatSaving || c.rank() > flat.fastest()*narrowMiss

@@ -48,6 +48,7 @@ func (t *tuner) tune(offload fsdp.Offload) {
 		c := t.fit(t.plan, sketch.Plan.Options)
 		if !c.headroom {
 			t.rescues = 0
+			t.addRecomputation(c) // first, because leaner sketches are as optimistic as this one was
 			t.addLeaner(c)
 			continue
 		}
@@ -196,7 +197,7 @@ func (t *tuner) worthOffloading(o fsdp.Options) bool {
 		if o.Adapter == nil { // the update writes all of it back
 			step += float64(moved) / t.Hardware.HostBandwidth.Value
 		}
-		return step*worthwhile < t.fastest() && t.hasHeadroomWithout(&p, moved+spare)
+		return step*worthwhile < t.fastest() && t.fillWithout(&p, moved+spare) <= t.maxFill()*leanSaving
 	})
 }
 
@@ -225,6 +226,19 @@ func (t *tuner) addLeaner(miss Candidate) {
 		if c := t.sketch(o); c.headroom && c.rank() < t.fastest() {
 			t.add(c) // tune enlarges its head chunks
 		}
+	}
+}
+
+// addRecomputation tries the next level of recomputation for a plan that needs more
+// memory than its sketch, which gave sketchSchedule no reason to try that.
+func (t *tuner) addRecomputation(miss Candidate) {
+	if miss.Plan == nil || miss.rank()*worthwhile >= t.fastest() {
+		return
+	}
+	o, levels := miss.Plan.Options, t.recomputations()
+	if next := slices.Index(levels, o.Recompute) + 1; next < len(levels) {
+		o.Recompute = levels[next]
+		t.add(t.fit(t.sketch, o))
 	}
 }
 
