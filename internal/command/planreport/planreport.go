@@ -35,7 +35,7 @@ type Report struct {
 	problem     autoplan.Problem
 	unset       predict.Setting
 	chosen      predict.Candidate // plan, with its prediction
-	predictions []prediction // nil without a profile or strategy: auto
+	predictions []prediction      // nil without a profile or strategy: auto
 	compression []compressionGain
 }
 
