@@ -39,11 +39,9 @@ func runInProcess(t *testing.T, n int, deadline time.Duration, f func(r int, c C
 	comms, errs := NewGroup(n, deadline), make([]error, n)
 	var wait sync.WaitGroup
 	for r := range n {
-		wait.Go(func() {
-			dev := device.NewReference()
-			defer dev.Close()
-			errs[r] = f(r, comms[r], dev, dev.NewStream("comm"))
-		})
+		dev := device.NewReference()
+		defer dev.Close() // after all ranks: a peer may still read the memory of one that has failed
+		wait.Go(func() { errs[r] = f(r, comms[r], dev, dev.NewStream("comm")) })
 	}
 	wait.Wait()
 	return errs

@@ -47,9 +47,9 @@ func runHierarchicalOn(t testing.TB, nodes, perNode int, deadline time.Duration,
 			ranks = append(ranks, node*perNode+column)
 		}
 		for node, rank := range ranks {
+			dev := wrap(rank, device.NewHost(device.Info{Name: "plain", Kind: "cpu"}, func(string) (device.Executor, error) { return plainExecutor{}, nil }))
+			defer dev.Close() // after all ranks: a peer may still read the memory of one that has failed
 			wait.Go(func() {
-				dev := wrap(rank, device.NewHost(device.Info{Name: "plain", Kind: "cpu"}, func(string) (device.Executor, error) { return plainExecutor{}, nil }))
-				defer dev.Close()
 				inter, err := NewTCP(context.Background(), ls[node], TCPSettings{
 					Group: fmt.Sprint(column), Rank: node, Ranks: ranks, Addresses: addresses, Secret: tcpSecret,
 					Deadline: interNodeTimeout(deadline), Connections: 2, Device: dev,
