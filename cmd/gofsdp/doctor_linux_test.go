@@ -123,7 +123,7 @@ func TestTheDoctorTellsOfDrivers(t *testing.T) {
 		"an NCCL that lacks what is called": {
 			is: driverControl{12040, 0, 2, 8}, env: map[string]string{cuda.OverrideNCCL: there.lackingNCCL}, args: []string{"--gpus", "2"}, code: 1,
 			out: []string{"REMEDY NCCL 2.18.5, "},
-			err: "is missing 15 functions, including ncclGetUniqueId, ",
+			err: "is missing 17 functions, including ncclGetUniqueId, ",
 		},
 		"a cuBLAS that lacks what is called": {
 			is: driverControl{12040, 0, 2, 8}, env: map[string]string{cuda.OverrideBLAS: there.lackingBLAS}, args: []string{"--gpus", "1"}, code: 1,
