@@ -152,8 +152,8 @@ func (c *Client) Stopping() <-chan struct{} { return c.stopping }
 
 // Exchange gives a value of at most MaxValue bytes under a key, and returns all
 // ranks' values under it, by rank. It blocks until all ranks have given theirs,
-// ctx ends, or the run fails (Stopped). A key may be used again once its
-// exchange is through.
+// ctx ends, or the run fails (Stopped). An exchange that completed before the run
+// failed succeeds on every rank. A key may be used again once its exchange is through.
 func (c *Client) Exchange(ctx context.Context, key string, value []byte) ([][]byte, error) {
 	if len(value) > MaxValue {
 		return nil, fmt.Errorf("exchange of %q: the value has %d bytes and the limit is %d; use a collective", key, len(value), MaxValue)
@@ -165,15 +165,22 @@ func (c *Client) Exchange(ctx context.Context, key string, value []byte) ([][]by
 	if err := c.say(&pb.RankMessage{Kind: &pb.RankMessage_Give{Give: &pb.Give{Key: key, Value: value}}}); err != nil {
 		return nil, fmt.Errorf("exchange of %q: %w", key, err)
 	}
+	var cause error
 	select {
 	case values := <-answer:
 		return values, nil
 	case <-ctx.Done():
-		return nil, fmt.Errorf("exchange of %q: %w", key, context.Cause(ctx))
+		cause = context.Cause(ctx)
 	case <-c.ctx.Done():
-		return nil, fmt.Errorf("exchange of %q: %w", key, context.Cause(c.ctx))
+		cause = context.Cause(c.ctx)
 	case <-c.left:
-		return nil, fmt.Errorf("exchange of %q: %w", key, errLeft)
+		cause = errLeft
+	}
+	select {
+	case values := <-answer: // both were ready, and select chose at random
+		return values, nil
+	default:
+		return nil, fmt.Errorf("exchange of %q: %w", key, cause)
 	}
 }
 

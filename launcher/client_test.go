@@ -101,6 +101,38 @@ func TestAnExchangeEndsByAllValuesOrByTheRunsEnd(t *testing.T) {
 	}
 }
 
+// descheduledContext holds a caller back, just before it waits, until resume is closed.
+type descheduledContext struct {
+	context.Context
+	resume <-chan struct{}
+}
+
+func (c descheduledContext) Done() <-chan struct{} {
+	<-c.resume
+	return c.Context.Done()
+}
+
+// A peer may leave a barrier and abort the run before a slow rank reads the barrier's result.
+func TestCompletedExchangeSurvivesLaterAbort(t *testing.T) {
+	for range 32 { // select chooses among ready cases at random
+		c, agent := joined(t)
+		go func() {
+			m := &pb.RankMessage{}
+			for agent.read(m) == nil {
+				if give := m.GetGive(); give != nil {
+					_ = agent.write(&pb.ToRank{Kind: &pb.ToRank_Gathered{Gathered: &pb.Gathered{Key: give.Key, Values: [][]byte{nil, give.Value}}}})
+					_ = agent.write(&pb.ToRank{Kind: &pb.ToRank_Abort{Abort: &pb.Abort{Reason: "rank 0: not finite"}}})
+					return
+				}
+			}
+		}()
+		values, err := c.Exchange(descheduledContext{c.Context(), c.Context().Done()}, "barrier", []byte("1"))
+		if err != nil || len(values) != 2 {
+			t.Fatalf("Exchange = %q, %v; want both ranks' values", values, err)
+		}
+	}
+}
+
 func TestAnAgentThatSpeaksGarbageIsALostPeerAndIsTold(t *testing.T) {
 	c, agent := joined(t)
 	agent.Conn.Write(bytes.Repeat([]byte{0xff}, 64))

@@ -88,7 +88,7 @@ func TestTheRankThatMeetsANaNFirstIsTheReasonForAll(t *testing.T) {
 		var step int
 		fmt.Sscan(found[3], &step)
 		if want := fmt.Sprintf("failed after step %d; the weights are in runs/%s/model\n", step-1, name); step > 1 && !strings.Contains(out, want) {
-			t.Errorf("%s: want %q:\n%s", name, want, out)
+			t.Errorf("%s: want %q:\n%s%s", name, want, out, said)
 		}
 	}
 }
