@@ -50,6 +50,11 @@ func (r *preparedRank) train(ctx context.Context, peakFLOPS float64, saver *save
 	sum, err := r.run.Train(ctx, reporters)
 	err = errors.Join(err, console.End())
 	r.flight.dumpIfRelevant(err, sum.Finite()) // before later operations overwrite it
+	if errors.As(err, new(*train.NotFinite)) || !sum.Finite() {
+		// All ranks fail here. The first to report would abort a peer's last collective, and
+		// that peer may be the one that knows the cause.
+		err = errors.Join(err, r.place.Meet())
+	}
 	defer func() {
 		r.flight.dumpIfRelevant(err, true)
 		sum.Figures(&r.rec, flops, peakFLOPS)

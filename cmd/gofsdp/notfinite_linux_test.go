@@ -57,18 +57,23 @@ func TestTheRankThatMeetsANaNFirstIsTheReasonForAll(t *testing.T) {
 		t.Fatalf("exit code %d\n%s%s", code, out, said)
 	}
 	spoilRow(t, filepath.Join(dir, "runs", "mine", "model"), "Z")
+	if err := os.CopyFS(filepath.Join(dir, "early"), os.DirFS(filepath.Join(dir, "runs", "mine", "model"))); err != nil {
+		t.Fatal(err)
+	}
+	spoilRow(t, filepath.Join(dir, "early"), ".") // fails in step 1, so no export follows
 
 	for _, c := range []struct {
-		ranks, strategy, where string
+		ranks, strategy, model, where string
 	}{
-		{"2", "no_shard", `Embed: Out.* embed`},
-		{"2", "full_shard", `embed`}, // all have it, as soon as it is gathered
-		{"4 --mesh 2x2", "shard_optimizer", `embed, gather`},
-		{"4 --mesh 2x2", "hybrid_shard", `embed`},
+		{"2", "no_shard", "runs/mine/model", `Embed: Out.* embed`},
+		{"2", "full_shard", "runs/mine/model", `embed`}, // all have it, as soon as it is gathered
+		{"4 --mesh 2x2", "shard_optimizer", "runs/mine/model", `embed, gather`},
+		{"4 --mesh 2x2", "hybrid_shard", "runs/mine/model", `embed`},
+		{"2 --nodes 2", "no_shard", "early", `embed`},
 	} {
-		name := strings.NewReplacer(" --mesh ", "-").Replace(c.ranks) + "-" + c.strategy
+		name := strings.NewReplacer(" --mesh ", "-", " --nodes ", "-nodes-").Replace(c.ranks) + "-" + c.strategy
 		args := append(strings.Fields("train run.yaml --ranks "+c.ranks),
-			"--strategy", c.strategy, "--set", "run.name="+name, "--set", "model=runs/mine/model", "--set", "data.tokenizer=model",
+			"--strategy", c.strategy, "--set", "run.name="+name, "--set", "model="+c.model, "--set", "data.tokenizer=model",
 			"--set", "train.batch=4", "--set", "train.micro_batch=1", "--set", "train.steps=100")
 		code, out, said := gofsdp(args...)
 		word := regexp.MustCompile(`^gofsdp: (rank (\d): step (\d+): the gradient is not finite: micro-batch \d: .*` + c.where + `.*; lower train.lr, .*)\n$`)
