@@ -65,7 +65,7 @@ func TestResidentMemoryMatchesPlanAndDoesNotGrow(t *testing.T) {
 		"a large plan, in shared memory":              {Options{Model: big, Mesh: Mesh{1, 2}, Strategy: FullShard}, 2, 8, 0},
 		"a large plan, all weights":                   {Options{Model: big, Mesh: Mesh{1, 2}, Strategy: NoShard, Offload: OffloadAll}, 2, 8, 0},
 		"a small plan, in shared memory":              {Options{Model: twoBlocks(true), Mesh: Mesh{1, 3}, Strategy: FullShard}, 3, 200, 2},
-		"a small plan, in shared memory of two nodes": {Options{Model: twoBlocks(true), Mesh: Mesh{1, 4}, Strategy: HybridShard}, 2, 80, 14},
+		"a small plan, in shared memory of two nodes": {Options{Model: twoBlocks(true), Mesh: Mesh{1, 4}, Strategy: HybridShard}, 2, 200, 14},
 	} {
 		t.Run(what, func(t *testing.T) {
 			o := toTrain(c.Options)
