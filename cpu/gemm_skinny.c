@@ -11,7 +11,7 @@ enum {
   MAX_RANK = 32,
   MAX_SMALL = 1 << 17, // elements of the small matrix, which is read again and again and so must stay in L2
   MIN_ROWS = 32,       // of the large matrix
-  BLOCK_K = 32,        // rows of the large matrix that a weight gradient reads side by side
+  BLOCK_K = 64,        // rows of the large matrix that a weight gradient reads side by side
   AHEAD = 128,         // bytes from where such a row is read to where it is prefetched
   SERIAL = 1 << 18,    // multiply-adds that are not worth a second thread
 };
@@ -76,7 +76,8 @@ static void small_gradient(void *arg, int thread, int threads) {
         const int64_t i = tall ? along : across, j = tall ? across : along;
         t.a = (const char *)x->a + k * t.a_step + i * 4;
         t.b = (const char *)x->b + k * t.b_step + j * 4;
-        t.ahead = (tall ? t.a : t.b) + AHEAD;
+        // A tile prefetches one line per row, so the tiles that share a wider piece of B take turns.
+        t.ahead = (tall ? t.a : t.b + across / rows * 64 % (cols * 4)) + AHEAD;
         run_tile(p, &t, i, j, k == 0);
       }
   }
