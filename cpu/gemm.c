@@ -6,16 +6,21 @@
 //     columns of C (all, but for bf16 results over several blocks of k)
 //       block of k: pack A, where it cannot be read in place
 //         group of columns: pack B, just in time, into the second-level cache
-//           tiles
+//           chunk of rows
+//             tiles
 //
 // Blocks of k store and reload the fp32 partial sums, which changes no bit.
 //
-// Threads share no packed panel: that was tried with two threads of a Zen 5 machine and lost. Panels of
-// B packed together, 256 columns between two barriers, made products of 1024 rows 0.92 to 1.00 times as
-// fast as private ones of threads that divide columns (weight gradients 0.96 to 1.03), 0.98 to 1.01 where
-// threads divide rows and so each pack all of B. Panels of A packed together made weight
-// gradients 1.01 to 1.05 times as fast where the cores have their last-level cache in common (a line
-// crosses in 45 ns), and 0.70 to 0.87 times where not (180 ns).
+// Cores run at different speeds: some are efficiency cores, or share their units with another
+// hardware thread. So a thread that has finished steals chunks from the last block of others.
+// Which thread computes a chunk changes no bit either.
+//
+// Otherwise threads share no packed panel: that was tried with two threads of a Zen 5 machine and lost.
+// Panels of B packed together, 256 columns between two barriers, made products of 1024 rows 0.92 to
+// 1.00 times as fast as private ones of threads that divide columns (weight gradients 0.96 to 1.03),
+// 0.98 to 1.01 where threads divide rows and so each pack all of B. Panels of A packed together made
+// weight gradients 1.01 to 1.05 times as fast where the cores have their last-level cache in common (a
+// line crosses in 45 ns), and 0.70 to 0.87 times where not (180 ns).
 //
 // Reached on a Zen 5 core with two 512-bit multiply-adds a cycle (265 GFLOP/s in fp32, 525 in bf16),
 // 1024 rows, packing included: forward and input gradient 90-97 % of that in fp32 and 83-94 % in
@@ -25,12 +30,15 @@
 #include "gemm.h"
 
 #include <math.h>
+#include <stdatomic.h>
 
 #include "gemm_units.h"
 
 enum {
   MAX_UNITS = 1024,      // longest block of k
   GROUP = 64,            // columns of B packed at a time: at most 256 KiB, half of a small L2
+  CHUNK = 48,            // rows of a group that a thread claims at a time; whole tiles at every level
+  MAX_VICTIMS = 8,       // parts that a thread tries to steal from; each look is a cache miss
   MAX_ROWS = 1024,       // of a packed block of A, or of partial sums; rounded up to whole tiles
   MAX_LOOKAHEAD = 24,    // lines prefetched at once; more would wait for the core's miss buffers
   VECTOR_COLUMNS = 2048, // of a product with one row: their sums stay in the first-level cache
@@ -46,6 +54,23 @@ enum {
 
 _Static_assert(PACKED_B + PACKED_A + PARTIAL <= GK_MATMUL_SCRATCH, "the scratch is too small");
 
+// block is a rectangle of C over one block of k. Its chunks are numbered group by group.
+typedef struct block {
+  int64_t row, rows;    // of C
+  int64_t col, cols;    // of C
+  int64_t k, len;       // of k, in elements
+  const char *packed_a; // or NULL
+  char *partial;        // fp32 sums of the block's first element and on, or NULL
+  int64_t partial_row;  // bytes
+} block;
+
+// queue holds a part's last block. By then its earlier blocks are complete, and its packed A and
+// partial sums stay where they are, so any thread can compute a chunk.
+typedef struct queue {
+  _Alignas(64) _Atomic int64_t next; // the first unclaimed chunk; negative until block is set
+  block block;
+} queue;
+
 // plan is one product as its threads see it.
 typedef struct plan {
   const gk_matmul_args *args;
@@ -56,6 +81,7 @@ typedef struct plan {
   int64_t unit_k;          // k in one unit
   int64_t block_k;         // k in one block, a multiple of unit_k
   int row_parts, col_parts;
+  queue *queues; // by part
 } plan;
 
 static int64_t round_up(int64_t n, int64_t to) { return (n + to - 1) / to * to; }
@@ -96,17 +122,6 @@ static void narrow_tile(const plan *p, gk_tile t, gk_tile_func func, int rows, i
                   whole[i * p->tile->cols + j]);
 }
 
-// block is what one group of columns and one block of k work on.
-typedef struct block {
-  int64_t row, rows;    // of C
-  int64_t col, cols;    // of C
-  int64_t k, len;       // of k, in elements
-  const char *packed_a; // or NULL
-  char *partial;        // fp32 sums of the block's first element and on, or NULL
-  int64_t partial_row;  // bytes
-  int64_t next_cols;    // of the group that follows in this block of k
-} block;
-
 // lookahead walks over the part of B that the next group packs. With few rows of A, packing is a large
 // part of a product, and B, a weight matrix, comes from main memory: the tiles' FMAs hide that wait.
 typedef struct lookahead {
@@ -115,13 +130,19 @@ typedef struct lookahead {
   int64_t lines; // to prefetch before each tile
 } lookahead;
 
-static lookahead plan_lookahead(const plan *p, const block *b, const char *src) {
+// pack_group packs the group of B's columns that starts at a block's column j, and returns the
+// lookahead for the next group.
+static lookahead pack_group(const plan *p, const block *b, int64_t j, char *packed_b) {
   const gk_matmul_args *x = p->args;
+  const int64_t col = b->col + j, cols = least(GROUP, b->cols - j), next_cols = least(GROUP, b->cols - j - cols);
+  const char *src = (const char *)x->b + (x->trans_b ? col * x->k + b->k : b->k * x->n + col) * p->size_ab;
   lookahead l = {.stride = (x->trans_b ? x->k : x->n) * p->size_ab};
-  if (b->next_cols == 0) return l;
-  l.row = src + b->cols * (x->trans_b ? l.stride : p->size_ab);
-  l.rows = x->trans_b ? b->next_cols : b->len;
-  l.row_bytes = (x->trans_b ? b->len : b->next_cols) * p->size_ab;
+  gk_pack_simd(&(gk_pack){.src = src, .stride = l.stride, .k_contiguous = x->trans_b, .unit = p->unit, .count = cols,
+                          .k = b->len, .width = p->tile->cols, .dst = packed_b});
+  if (next_cols == 0) return l;
+  l.row = src + cols * (x->trans_b ? l.stride : p->size_ab);
+  l.rows = x->trans_b ? next_cols : b->len;
+  l.row_bytes = (x->trans_b ? b->len : next_cols) * p->size_ab;
   const int64_t tiles = round_up(b->rows, p->tile->rows) / p->tile->rows * (GROUP / p->tile->cols);
   l.lines = least(MAX_LOOKAHEAD, l.rows * round_up(l.row_bytes, 64) / 64 / tiles + 1);
   return l;
@@ -134,33 +155,30 @@ static void prefetch_lines(lookahead *l) {
   }
 }
 
-// multiply_group packs B's columns of the block and computes the block's tiles.
-static void multiply_group(const plan *p, const block *b, char *packed_b) {
+// multiply_chunk computes the chunk that starts at a block's row `top` and column `left`.
+static void multiply_chunk(const plan *p, const block *b, int64_t top, int64_t left, const char *packed_b,
+                           lookahead *ahead) {
   const gk_matmul_args *x = p->args;
   const int64_t units = (b->len + p->unit_k - 1) / p->unit_k, width = p->tile->cols;
+  const int64_t col = b->col + left, cols = least(GROUP, b->cols - left), bottom = least(top + CHUNK, b->rows);
   const int first = b->k == 0, last = b->k + b->len == x->k;
-  const char *src = (const char *)x->b + (x->trans_b ? b->col * x->k + b->k : b->k * x->n + b->col) * p->size_ab;
-  gk_pack_simd(&(gk_pack){.src = src, .stride = (x->trans_b ? x->k : x->n) * p->size_ab, .k_contiguous = x->trans_b,
-                          .unit = p->unit, .count = b->cols, .k = b->len, .width = (int)width, .dst = packed_b});
-
   float start[GROUP] = {0};
   if (x->bias != NULL)
-    for (int64_t j = 0; j < b->cols; j++)
-      start[j] = read_float((const char *)x->bias + (b->col + j) * p->size_ab, x->dtype_a == GK_BF16);
+    for (int64_t j = 0; j < cols; j++)
+      start[j] = read_float((const char *)x->bias + (col + j) * p->size_ab, x->dtype_a == GK_BF16);
 
-  lookahead ahead = plan_lookahead(p, b, src);
   gk_tile t = {.units = units};
   t.a_row = x->k * p->size_ab;
   t.out_bf16 = x->dtype_c == GK_BF16 && last;
   t.out_row = last || b->partial == NULL ? x->n * p->size_c : b->partial_row;
-  for (int64_t i = 0; i < b->rows; i += p->tile->rows) {
+  for (int64_t i = top; i < bottom; i += p->tile->rows) {
     int rows = (int)least(p->tile->rows, b->rows - i);
     if (b->packed_a != NULL) t.a = b->packed_a + i * units * 4;
     else t.a = (const char *)x->a + ((b->row + i) * x->k + b->k) * p->size_ab;
     gk_tile_func func = b->packed_a != NULL ? p->tile->packed[rows] : p->tile->strided[rows];
-    for (int64_t j = 0; j < b->cols; j += width) {
-      char *c = at_c(p, b->row + i, b->col + j);
-      char *sum = b->partial == NULL ? c : b->partial + i * b->partial_row + j * 4;
+    for (int64_t j = 0; j < cols; j += width) {
+      char *c = at_c(p, b->row + i, col + j);
+      char *sum = b->partial == NULL ? c : b->partial + i * b->partial_row + (left + j) * 4;
       t.b = packed_b + j * units * 4;
       t.out = last ? c : sum;
       if (!first) {
@@ -173,13 +191,40 @@ static void multiply_group(const plan *p, const block *b, char *packed_b) {
         t.init = (const char *)(start + j), t.init_bf16 = 0;
         t.init_row = 0;
       }
-      int64_t beyond = j + width < b->cols ? width : p->tile->rows * x->n - j;
+      int64_t beyond = j + width < cols ? width : p->tile->rows * x->n - j;
       t.next = c + beyond * p->size_c;
       t.next_row = x->n * p->size_c;
-      prefetch_lines(&ahead);
-      if (b->cols - j >= width) func(&t);
-      else narrow_tile(p, t, func, rows, b->cols - j);
+      prefetch_lines(ahead);
+      if (cols - j >= width) func(&t);
+      else narrow_tile(p, t, func, rows, cols - j);
     }
+  }
+}
+
+static int64_t group_chunks(const block *b) { return round_up(b->rows, CHUNK) / CHUNK; }
+static int64_t block_chunks(const block *b) { return group_chunks(b) * (round_up(b->cols, GROUP) / GROUP); }
+
+// drain claims and computes a queue's chunks until none is left.
+static void drain(const plan *p, queue *q, char *packed_b) {
+  const block b = q->block;
+  const int64_t per_group = group_chunks(&b), chunks = block_chunks(&b);
+  int64_t packed = -1; // the column of the group in packed_b
+  lookahead ahead = {0};
+  for (int64_t chunk; (chunk = atomic_fetch_add(&q->next, 1)) < chunks;) {
+    const int64_t left = chunk / per_group * GROUP;
+    if (left != packed) ahead = pack_group(p, &b, left, packed_b);
+    packed = left;
+    multiply_chunk(p, &b, chunk % per_group * CHUNK, left, packed_b, &ahead);
+  }
+}
+
+// steal helps the parts after a finished one. A single chunk is not worth packing its group again.
+static void steal(const plan *p, int part, char *packed_b) {
+  const int parts = p->row_parts * p->col_parts;
+  for (int i = 1; i < parts && i <= MAX_VICTIMS; i++) {
+    queue *q = &p->queues[(part + i) % parts];
+    const int64_t next = atomic_load(&q->next);
+    if (next >= 0 && block_chunks(&q->block) - next > 1) drain(p, q, packed_b);
   }
 }
 
@@ -202,7 +247,8 @@ static void multiply(void *arg, int thread, int threads) {
   for (int64_t i = row; i < row_end; i += max_rows) {
     block b = {.row = i, .rows = least(max_rows, row_end - i)};
     for (int64_t j = col; j < col_end; j += max_cols) {
-      int64_t j_end = least(j + max_cols, col_end);
+      b.col = j, b.cols = least(max_cols, col_end - j);
+      if (sums) b.partial = partial, b.partial_row = b.cols * 4;
       for (b.k = 0; b.k < x->k; b.k += p->block_k) {
         b.len = least(p->block_k, x->k - b.k);
         if (p->pack_a) {
@@ -212,18 +258,15 @@ static void multiply(void *arg, int thread, int threads) {
                                   .width = p->tile->rows, .dst = packed_a});
           b.packed_a = packed_a;
         }
-        for (b.col = j; b.col < j_end; b.col += GROUP) {
-          b.cols = least(GROUP, j_end - b.col);
-          b.next_cols = least(GROUP, j_end - b.col - b.cols);
-          if (sums) {
-            b.partial = partial + (b.col - j) * 4;
-            b.partial_row = (j_end - j) * 4;
-          }
-          multiply_group(p, &b, packed_b);
-        }
+        const int last = i + b.rows == row_end && j + b.cols == col_end && b.k + b.len == x->k;
+        queue unshared, *q = last ? &p->queues[thread] : &unshared;
+        q->block = b;
+        atomic_store(&q->next, 0);
+        drain(p, q, packed_b);
       }
     }
   }
+  steal(p, thread, packed_b);
 }
 
 // divide chooses into how many parts threads cut the rows and columns of C: the slowest thread's tiles,
@@ -336,6 +379,10 @@ void gk_matmul(gk_ctx *ctx, const gk_matmul_args *x) {
   if (p.tile != &gk_tile_avx2 && gk_matmul_skinny(ctx, x, &gk_tile_avx2)) return;
 #endif
   divide(&p, gk_pool_threads(ctx->pool));
-  if (p.row_parts * p.col_parts == 1) multiply(&p, 0, 1);
+  const int parts = p.row_parts * p.col_parts;
+  queue queues[parts];
+  for (int i = 0; i < parts; i++) atomic_init(&queues[i].next, -1);
+  p.queues = queues;
+  if (parts == 1) multiply(&p, 0, 1);
   else gk_pool_share(ctx->pool, multiply, &p);
 }
