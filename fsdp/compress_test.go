@@ -162,21 +162,10 @@ func TestCompressedGradientsKeepNonFiniteValues(t *testing.T) {
 func TestVerifierDetectsMissingStepsInCompressedPlans(t *testing.T) {
 	for name, o := range compressedCases() {
 		o.Model.Layers, o.Eval = 1, false
-		p := mustPlan(t, o)
-		for k, prog := range p.Programs() {
-			for i, s := range prog.Steps {
-				if !slices.ContainsFunc(device.Operands(s.Op), func(x device.Operand) bool { return x.T.Type == device.I32 }) ||
-					s.Cut != "gather" && s.Cut != "reduce" && s.Cut != "update" {
-					continue
-				}
-				if verifyAfter(p, k, func(q *Plan, prog *Program) {
-					prog.Steps = slices.Delete(prog.Steps, i, i+1)
-					q.order(prog)
-				}) == nil {
-					t.Errorf("%s: the plan verifies without %s", name, describe(p, prog, i))
-				}
-			}
-		}
+		wantStepsRequired(t, name, mustPlan(t, o), func(s Step) bool {
+			quantized := slices.ContainsFunc(device.Operands(s.Op), func(x device.Operand) bool { return x.T.Type == device.I32 })
+			return quantized && (s.Cut == "gather" || s.Cut == "reduce" || s.Cut == "update")
+		})
 	}
 }
 

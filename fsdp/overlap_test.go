@@ -141,19 +141,24 @@ func TestInferenceAfterUpdateGathersDeferredWeights(t *testing.T) {
 func TestVerifierDetectsMissingStepsInOverlappedPlans(t *testing.T) {
 	for name, o := range overlapCases() {
 		o.Model.Layers = 1
-		p := mustPlan(t, o)
-		for k, prog := range p.Programs() {
-			for i, s := range prog.Steps {
-				_, isCollective := s.Op.(collective.Op)
-				if _, isCast := s.Op.(*device.Cast); !isCollective && !isCast && s.Cut != lookupCut && s.Cut != shardLookupCut {
-					continue
-				}
-				if verifyAfter(p, k, func(q *Plan, prog *Program) {
-					prog.Steps = slices.Delete(prog.Steps, i, i+1)
-					q.order(prog)
-				}) == nil {
-					t.Errorf("%s: the plan verifies without %s", name, describe(p, prog, i))
-				}
+		wantStepsRequired(t, name, mustPlan(t, o), func(s Step) bool {
+			_, isCollective := s.Op.(collective.Op)
+			_, isCast := s.Op.(*device.Cast)
+			return isCollective || isCast || s.Cut == lookupCut || s.Cut == shardLookupCut
+		})
+	}
+}
+
+// wantStepsRequired checks that a plan fails verification without any one of the selected steps.
+func wantStepsRequired(t *testing.T, name string, p *Plan, selected func(Step) bool) {
+	t.Helper()
+	for k, prog := range p.Programs() {
+		for i, s := range prog.Steps {
+			if selected(s) && verifyAfter(p, k, func(q *Plan, prog *Program) {
+				prog.Steps = slices.Delete(prog.Steps, i, i+1)
+				q.order(prog)
+			}) == nil {
+				t.Errorf("%s: the plan verifies without %s", name, describe(p, prog, i))
 			}
 		}
 	}
