@@ -111,7 +111,7 @@ func TestSearchCombinesSavingsAtMemoryLimit(t *testing.T) {
 	o.Offload, o.Overlap, o.Recompute = fsdp.OffloadOptimizer, false, fsdp.RecomputeSelective
 	auto, explicit := best(t, s), newTuner(s).plan(o)
 	if !explicit.headroom {
-		t.Skipf("the explicit plan no longer leaves headroom: %s", describe(explicit))
+		t.Fatalf("the explicit plan no longer leaves headroom, so this test needs another workload: %s", describe(explicit))
 	}
 	if auto.Prediction.Step > 1.05*explicit.Prediction.Step {
 		t.Errorf("%s: chose %s, and the explicit plan takes %s", name, describe(auto), describe(explicit))
