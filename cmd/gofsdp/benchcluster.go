@@ -3,7 +3,7 @@ package main
 import (
 	"os"
 
-	"github.com/gofsdp/gofsdp/internal/command/benchcluster"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/benchcluster"
 )
 
 type benchClusterCommand struct {

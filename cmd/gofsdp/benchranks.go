@@ -7,10 +7,10 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/bench"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/benchrun"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/backend"
-	"github.com/gofsdp/gofsdp/internal/command/benchrun"
 	"github.com/gofsdp/gofsdp/internal/exit"
 )
 

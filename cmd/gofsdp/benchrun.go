@@ -4,7 +4,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/gofsdp/gofsdp/internal/command/benchrun"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/benchrun"
 	"github.com/gofsdp/gofsdp/internal/exit"
 )
 

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/internal/command/export"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/export"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/trainstate"
 	"github.com/gofsdp/gofsdp/safetensors"

@@ -3,8 +3,8 @@ package main
 import (
 	"github.com/alecthomas/kong"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/complete"
 	"github.com/gofsdp/gofsdp/config"
-	"github.com/gofsdp/gofsdp/internal/command/complete"
 )
 
 type completionCommand struct {

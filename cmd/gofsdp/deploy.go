@@ -11,10 +11,10 @@ import (
 
 	"github.com/alecthomas/kong"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/bundle"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/submit"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
 	"github.com/gofsdp/gofsdp/deploy"
-	"github.com/gofsdp/gofsdp/internal/command/bundle"
-	"github.com/gofsdp/gofsdp/internal/command/submit"
-	"github.com/gofsdp/gofsdp/internal/command/workload"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/text"
 )

@@ -5,10 +5,10 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/rayjob"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/results"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
 	"github.com/gofsdp/gofsdp/deploy"
-	"github.com/gofsdp/gofsdp/internal/command/rayjob"
-	"github.com/gofsdp/gofsdp/internal/command/results"
-	"github.com/gofsdp/gofsdp/internal/command/workload"
 )
 
 // deployJobCommands are the subcommands of deploy that call Kubernetes.

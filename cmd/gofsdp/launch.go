@@ -1,7 +1,7 @@
 package main
 
 import (
-	"github.com/gofsdp/gofsdp/internal/command/submit"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/submit"
 	"github.com/gofsdp/gofsdp/runner"
 )
 

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"runtime/debug"
 
-	"github.com/gofsdp/gofsdp/internal/command/planreport"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/planreport"
 	"github.com/gofsdp/gofsdp/internal/exit"
 )
 

@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/gofsdp/gofsdp/internal/command/bundle"
-	"github.com/gofsdp/gofsdp/internal/command/submit"
-	"github.com/gofsdp/gofsdp/internal/command/workload"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/bundle"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/submit"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
 	"github.com/gofsdp/gofsdp/internal/exit"
 )
 

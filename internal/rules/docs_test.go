@@ -75,7 +75,8 @@ func TestArchitectureListsEveryPackage(t *testing.T) {
 	page, missing := markdownPages(t)["docs/architecture.md"], map[string]bool{}
 	for _, f := range sourceFiles(t) {
 		dir := path.Dir(f.path)
-		if !strings.Contains(page, "`"+dir+"`") && !strings.Contains(page, "`"+strings.TrimPrefix(dir, "internal/")+"`") {
+		short := strings.TrimPrefix(strings.TrimPrefix(dir, "cmd/gofsdp/"), "internal/")
+		if !strings.Contains(page, "`"+dir+"`") && !strings.Contains(page, "`"+short+"`") {
 			missing[dir] = true
 		}
 	}

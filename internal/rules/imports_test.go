@@ -57,20 +57,20 @@ var parts = map[string]part{
 	"bench/report":   {[]string{"bench/scenario"}, "it draws what was measured, and measures nothing"},
 	"doctor":         {[]string{"cuda", "cuda/nvml", "record"}, "it says what a machine has, whatever is to run there"},
 	"gpucheck":       {[]string{"bench/scenario", "cuda/nvml", "internal/opcheck"}, "it takes GPUs from who calls it, so that tests run it on the simulator; the kernels' cases are a test binary's"},
-	"cmd/gofsdp":     {[]string{"runner", "internal/command/export", "internal/command/submit", "internal/command/benchcluster", "internal/command/benchrun", "internal/command/planreport", "internal/command/complete", "internal/command/workload", "internal/remote/hub", "gpucheck", "bench/report", "bench/scenario", "config", "deploy", "doctor", "launcher", "train", "cpu", "cuda", "nccl", "ray", "internal/command/rayjob", "internal/command/starter"}, "the simulator is for tests"},
+	"cmd/gofsdp":     {[]string{"runner", "cmd/gofsdp/internal/export", "cmd/gofsdp/internal/submit", "cmd/gofsdp/internal/benchcluster", "cmd/gofsdp/internal/benchrun", "cmd/gofsdp/internal/planreport", "cmd/gofsdp/internal/complete", "cmd/gofsdp/internal/workload", "internal/remote/hub", "gpucheck", "bench/report", "bench/scenario", "config", "deploy", "doctor", "launcher", "train", "cpu", "cuda", "nccl", "ray", "cmd/gofsdp/internal/rayjob", "cmd/gofsdp/internal/starter"}, "the simulator is for tests"},
 
-	"internal/command/submit":       {[]string{"runner", "ray", "internal/command/bundle", "internal/command/inputs"}, "it connects a run to Ray, and parses no flags"},
-	"internal/command/workload":     {[]string{"internal/planner/autoplan", "deploy", "internal/trainstate", "internal/backend", "internal/command/bundle", "internal/command/inputs"}, "it describes a configuration to deploy, offline"},
+	"cmd/gofsdp/internal/submit":    {[]string{"runner", "ray", "cmd/gofsdp/internal/bundle", "cmd/gofsdp/internal/inputs"}, "it connects a run to Ray, and parses no flags"},
+	"cmd/gofsdp/internal/workload":  {[]string{"internal/planner/autoplan", "deploy", "internal/trainstate", "internal/backend", "cmd/gofsdp/internal/bundle", "cmd/gofsdp/internal/inputs"}, "it describes a configuration to deploy, offline"},
 	"e2e/kube":                      {nil, "it has only tests"},
 	"e2e/ray":                       {nil, "it has only tests"},
-	"internal/command/bundle":       {nil, "it builds a zip archive, and knows neither Ray nor configurations"},
+	"cmd/gofsdp/internal/bundle":    {nil, "it builds a zip archive, and knows neither Ray nor configurations"},
 	"internal/testutil/testcluster": {nil, "it isolates processes, for end-to-end tests"},
 
-	"internal/command/rayjob":     {[]string{"internal/command/kube", "internal/command/results", "internal/command/submit", "internal/command/workload"}, "it drives a RayJob from the client, and parses no flags"},
-	"internal/command/kube":       {nil, "it calls Kubernetes, and knows neither Ray's APIs nor training"},
-	"internal/command/results":    {[]string{"record", "internal/remote/store"}, "it copies run directories, and knows neither Ray nor Kubernetes"},
-	"internal/command/inputs":     {[]string{"config", "internal/remote/fetch", "internal/planner/hardware"}, "it lists a configuration's files, and reads none"},
-	"internal/command/starter":    {[]string{"config", "internal/remote/fetch"}, "it writes a configuration, and trains nothing"},
+	"cmd/gofsdp/internal/rayjob":  {[]string{"cmd/gofsdp/internal/kube", "cmd/gofsdp/internal/results", "cmd/gofsdp/internal/submit", "cmd/gofsdp/internal/workload"}, "it drives a RayJob from the client, and parses no flags"},
+	"cmd/gofsdp/internal/kube":    {nil, "it calls Kubernetes, and knows neither Ray's APIs nor training"},
+	"cmd/gofsdp/internal/results": {[]string{"record", "internal/remote/store"}, "it copies run directories, and knows neither Ray nor Kubernetes"},
+	"cmd/gofsdp/internal/inputs":  {[]string{"config", "internal/remote/fetch", "internal/planner/hardware"}, "it lists a configuration's files, and reads none"},
+	"cmd/gofsdp/internal/starter": {[]string{"config", "internal/remote/fetch"}, "it writes a configuration, and trains nothing"},
 	"internal/dataformat/dataset": {nil, "it assigns files to splits, and reads no rows"},
 
 	"internal/remote/store":        {nil, "it moves files to and from S3, and does not know their contents"},
@@ -82,7 +82,7 @@ var parts = map[string]part{
 	"internal/redact":         {nil, "any part may remove credentials from text"},
 	"internal/report":         {[]string{"record", "config", "internal/remote/store"}, "it reads run directories, and opens no device"},
 
-	"internal/command/benchcluster": {[]string{"internal/command/benchrun", "internal/command/submit", "internal/planner/hardware"}, "it benchmarks a Ray cluster, and parses no flags"},
+	"cmd/gofsdp/internal/benchcluster": {[]string{"cmd/gofsdp/internal/benchrun", "cmd/gofsdp/internal/submit", "internal/planner/hardware"}, "it benchmarks a Ray cluster, and parses no flags"},
 
 	"internal/dataformat/rows":  {nil, "it reads file formats, and does not interpret columns"},
 	"internal/dataformat/jinja": {[]string{"internal/dataformat/rows"}, "it renders templates, and knows no chats"},
@@ -92,31 +92,31 @@ var parts = map[string]part{
 	"train/internal/task": {[]string{"fsdp", "data", "record"}, "it scores answers, and knows no training"},
 	"internal/remote/hub": {[]string{"internal/hfcache", "internal/exit", "internal/progress"}, "it downloads files, and knows no model families"},
 
-	"internal/command/benchrun":   {[]string{"bench/scenario", "internal/backend"}, "it starts benchmarks, and parses no flags"},
-	"internal/command/planreport": {[]string{"internal/planner/autoplan", "internal/trainstate", "internal/backend", "internal/remote/fetch"}, "it describes a run, and starts none"},
+	"cmd/gofsdp/internal/benchrun":   {[]string{"bench/scenario", "internal/backend"}, "it starts benchmarks, and parses no flags"},
+	"cmd/gofsdp/internal/planreport": {[]string{"internal/planner/autoplan", "internal/trainstate", "internal/backend", "internal/remote/fetch"}, "it describes a run, and starts none"},
 
-	"internal/lora":           {[]string{"device"}, "it describes adapters, and knows neither plans nor files"},
-	"internal/nf4":            {nil, "it is a number format"},
-	"internal/floats":         {[]string{"safetensors"}, "it converts numbers, and knows no models"},
-	"internal/adapter":        {[]string{"checkpoint"}, "it is a file format, and knows no training"},
-	"internal/command/export": {[]string{"internal/adapter", "internal/trainstate", "internal/remote/fetch"}, "it converts stored weights, and opens no device"},
-	"internal/remote/mlflow":  {[]string{"record", "internal/remote/store"}, "it reads run directories, and knows no training"},
-	"internal/rss":            {nil, "any part may measure its memory"},
-	"internal/diskspace":      {nil, "any part may measure free space"},
-	"internal/thirdparty":     {nil, "any part may interpret another program's message"},
+	"internal/lora":              {[]string{"device"}, "it describes adapters, and knows neither plans nor files"},
+	"internal/nf4":               {nil, "it is a number format"},
+	"internal/floats":            {[]string{"safetensors"}, "it converts numbers, and knows no models"},
+	"internal/adapter":           {[]string{"checkpoint"}, "it is a file format, and knows no training"},
+	"cmd/gofsdp/internal/export": {[]string{"internal/adapter", "internal/trainstate", "internal/remote/fetch"}, "it converts stored weights, and opens no device"},
+	"internal/remote/mlflow":     {[]string{"record", "internal/remote/store"}, "it reads run directories, and knows no training"},
+	"internal/rss":               {nil, "any part may measure its memory"},
+	"internal/diskspace":         {nil, "any part may measure free space"},
+	"internal/thirdparty":        {nil, "any part may interpret another program's message"},
 
 	"internal/rules":             {nil, "it reads the code as text"},
 	"internal/golden":            {nil, "it reads golden files, for the tests of any part"},
 	"internal/optest":            {[]string{"internal/opcheck", "internal/testutil/testtier"}, "it tests any implementation of the compute seam against the reference"},
 	"internal/testutil/pairwise": {nil, "it chooses cases for the tests of any part"},
 
-	"internal/atomicfile":        {nil, "every part may import it"},
-	"internal/command/complete":  {nil, "it completes any command line that kong describes"},
-	"internal/text":              {nil, "every part may import it"},
-	"internal/stats":             {nil, "every part may import it"},
-	"internal/exit":              {nil, "any part may attach an exit code to an error"},
-	"internal/progress":          {nil, "any part may report progress"},
-	"internal/testutil/testtier": {nil, "it marks long tests and seeds random ones in any part"},
+	"internal/atomicfile":          {nil, "every part may import it"},
+	"cmd/gofsdp/internal/complete": {nil, "it completes any command line that kong describes"},
+	"internal/text":                {nil, "every part may import it"},
+	"internal/stats":               {nil, "every part may import it"},
+	"internal/exit":                {nil, "any part may attach an exit code to an error"},
+	"internal/progress":            {nil, "any part may report progress"},
+	"internal/testutil/testtier":   {nil, "it marks long tests and seeds random ones in any part"},
 }
 
 // utilityParts depend on the standard library only, and every part may import them.
@@ -134,18 +134,18 @@ type library struct {
 // libraries are the modules that this one requires; another one is a decision, which is noted here.
 var libraries = map[string]library{
 	"github.com/prometheus":             {[]string{"runner/internal/metrics"}, "metrics are served in one place"},
-	"github.com/alecthomas/kong":        {[]string{"cmd/gofsdp", "internal/command/complete"}, "the command line is parsed in one place"},
+	"github.com/alecthomas/kong":        {[]string{"cmd/gofsdp", "cmd/gofsdp/internal/complete"}, "the command line is parsed in one place"},
 	"github.com/goccy/go-yaml":          {[]string{"config", "bench/scenario", "internal/report", "internal/remote/mlflow"}, "YAML is read strictly: configurations, and lists of what is compared"},
-	"github.com/ray-project/kuberay":    {[]string{"deploy", "internal/command/rayjob"}, "only the deploy commands know Kubernetes"},
-	"k8s.io":                            {[]string{"deploy", "internal/command/kube", "internal/command/rayjob"}, "only the deploy commands know Kubernetes"},
+	"github.com/ray-project/kuberay":    {[]string{"deploy", "cmd/gofsdp/internal/rayjob"}, "only the deploy commands know Kubernetes"},
+	"k8s.io":                            {[]string{"deploy", "cmd/gofsdp/internal/kube", "cmd/gofsdp/internal/rayjob"}, "only the deploy commands know Kubernetes"},
 	"go.yaml.in/yaml/v3":                {[]string{"deploy", "internal/dataformat/dataset"}, "manifests and dataset cards are read by the parser family of kubectl and PyYAML, with line numbers"},
-	"sigs.k8s.io/yaml":                  {[]string{"internal/command/rayjob"}, "manifests are converted to JSON with it, as by kubectl"},
+	"sigs.k8s.io/yaml":                  {[]string{"cmd/gofsdp/internal/rayjob"}, "manifests are converted to JSON with it, as by kubectl"},
 	"github.com/NVIDIA/go-nvml":         {[]string{"cuda/nvml"}, "the management library is asked in one place"},
 	"golang.org/x/term":                 {[]string{"cmd/gofsdp"}, "only the command line knows terminals"},
 	"golang.org/x/text":                 {[]string{"data", "internal/dataformat/rows", "internal/dataformat/jinja"}, "only the tokenizer, the file readers and templates convert text"},
 	"golang.org/x/sync":                 {[]string{"data", "internal/trainstate", "internal/remote/store", "internal/remote/fetch", "internal/report"}, "it is for worker pools"},
 	"github.com/aws":                    {[]string{"internal/remote/store", "internal/remote/mlflow"}, "S3 is accessed in one place, and SageMaker's MLflow in another"},
-	"github.com/bmatcuk/doublestar/v4":  {[]string{"data", "internal/remote/fetch", "internal/command/bundle", "internal/dataformat/dataset", "internal/command/inputs"}, "only data paths and exclusions are globs"},
+	"github.com/bmatcuk/doublestar/v4":  {[]string{"data", "internal/remote/fetch", "cmd/gofsdp/internal/bundle", "internal/dataformat/dataset", "cmd/gofsdp/internal/inputs"}, "only data paths and exclusions are globs"},
 	"github.com/klauspost/compress":     {[]string{"internal/dataformat/rows"}, "data files are decompressed in one place"},
 	"github.com/apache/arrow-go/v18":    {[]string{"internal/dataformat/rows"}, "data files are parsed in one place"},
 	"github.com/google/flatbuffers":     {[]string{"internal/dataformat/rows"}, "Arrow's headers are checked before its reader allocates"},
@@ -158,7 +158,7 @@ var libraries = map[string]library{
 	"gonum.org/v1/gonum":                {[]string{"bench", "bench/report"}, "statistics are for the bench and for tests: its products are ten times slower than ours"},
 	"golang.org/x/perf":                 {[]string{"bench/report"}, "only bench compare needs significance tests"},
 	"gonum.org/v1/plot":                 {[]string{"bench/report"}, "plots are drawn in one place"},
-	"golang.org/x/sys":                  {[]string{"internal/opcheck", "runner", "internal/exit", "device", "cpu", "safetensors", "record", "data", "cuda", "nccl", "collective", "launcher", "checkpoint", "doctor", "cmd/gofsdp", "internal/command/rayjob"}, "whatever knows no operating system stays portable"},
+	"golang.org/x/sys":                  {[]string{"internal/opcheck", "runner", "internal/exit", "device", "cpu", "safetensors", "record", "data", "cuda", "nccl", "collective", "launcher", "checkpoint", "doctor", "cmd/gofsdp", "cmd/gofsdp/internal/rayjob"}, "whatever knows no operating system stays portable"},
 	"pgregory.net/rapid":                {nil, "it is for tests"},
 	"go.uber.org/goleak":                {nil, "it is for tests"},
 	"github.com/google/go-cmp":          {nil, "it is for tests, and panics by design"},
@@ -185,6 +185,26 @@ func TestEveryPartHasARule(t *testing.T) {
 	for _, f := range sourceFiles(t) {
 		if _, ok := parts[f.part()]; !ok {
 			t.Errorf("%s: no rule says what %s may import, and why; add it to parts", f.path, f.part())
+		}
+	}
+}
+
+// A package that only the command line uses belongs under cmd/gofsdp/internal.
+func TestInternalPackagesHaveLibraryUsers(t *testing.T) {
+	commandOnly := map[string]bool{}
+	for _, f := range sourceFiles(t) {
+		for _, imp := range f.imports {
+			target := partOf(strings.TrimPrefix(imp.path, module+"/"))
+			if f.isTest() || target == f.part() || !strings.HasPrefix(imp.path, module+"/internal/") {
+				continue
+			}
+			only, seen := commandOnly[target]
+			commandOnly[target] = (only || !seen) && strings.HasPrefix(f.path, "cmd/gofsdp/")
+		}
+	}
+	for target, only := range commandOnly {
+		if only {
+			t.Errorf("only cmd/gofsdp imports %s; move it to cmd/gofsdp/internal", target)
 		}
 	}
 }
@@ -237,6 +257,7 @@ func TestTheRulesForbid(t *testing.T) {
 		{"train/loop.go", "net/http", ""},
 		{"cpu/pool.go", "C", ""},
 		{"device/host.go", "C", "without a C compiler"},
+		{"runner/train.go", module + "/cmd/gofsdp/internal/bundle", "knows no flags"},
 		{"newpart/x.go", module + "/device", "no rule"},
 	} {
 		file, tag, _ := strings.Cut(c.file, ",")

@@ -15,8 +15,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/inputs"
 	"github.com/gofsdp/gofsdp/config"
-	"github.com/gofsdp/gofsdp/internal/command/inputs"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/ray"

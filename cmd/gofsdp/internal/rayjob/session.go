@@ -14,8 +14,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/gofsdp/gofsdp/internal/command/kube"
-	"github.com/gofsdp/gofsdp/internal/command/submit"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/kube"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/submit"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/ray"
 )

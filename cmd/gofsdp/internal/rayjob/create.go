@@ -16,8 +16,8 @@ import (
 	utilyaml "k8s.io/apimachinery/pkg/util/yaml"
 	"sigs.k8s.io/yaml"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/kube"
 	"github.com/gofsdp/gofsdp/deploy"
-	"github.com/gofsdp/gofsdp/internal/command/kube"
 	"github.com/gofsdp/gofsdp/internal/exit"
 )
 

@@ -11,10 +11,10 @@ import (
 
 	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/bundle"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/inputs"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/submit"
 	"github.com/gofsdp/gofsdp/config"
-	"github.com/gofsdp/gofsdp/internal/command/bundle"
-	"github.com/gofsdp/gofsdp/internal/command/inputs"
-	"github.com/gofsdp/gofsdp/internal/command/submit"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/provenance"
 	"github.com/gofsdp/gofsdp/internal/text"

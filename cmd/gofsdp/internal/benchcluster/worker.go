@@ -9,10 +9,10 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/benchrun"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/backend"
-	"github.com/gofsdp/gofsdp/internal/command/benchrun"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/nccl"

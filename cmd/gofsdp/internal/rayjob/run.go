@@ -9,11 +9,11 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/kube"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/submit"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/deploy"
-	"github.com/gofsdp/gofsdp/internal/command/kube"
-	"github.com/gofsdp/gofsdp/internal/command/submit"
-	"github.com/gofsdp/gofsdp/internal/command/workload"
 	"github.com/gofsdp/gofsdp/internal/exit"
 )
 

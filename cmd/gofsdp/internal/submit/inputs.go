@@ -11,10 +11,10 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/bundle"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/inputs"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/adapter"
-	"github.com/gofsdp/gofsdp/internal/command/bundle"
-	"github.com/gofsdp/gofsdp/internal/command/inputs"
 	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
 	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/internal/text"

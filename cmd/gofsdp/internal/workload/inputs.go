@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/inputs"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/deploy"
-	"github.com/gofsdp/gofsdp/internal/command/inputs"
 	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
 )
 

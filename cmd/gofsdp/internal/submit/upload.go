@@ -13,7 +13,7 @@ import (
 	"sync"
 	"syscall"
 
-	"github.com/gofsdp/gofsdp/internal/command/bundle"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/bundle"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/text"
 	"github.com/gofsdp/gofsdp/ray"

@@ -11,7 +11,7 @@ import (
 
 	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
 
-	"github.com/gofsdp/gofsdp/internal/command/kube"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/kube"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/progress"
 )

@@ -10,9 +10,9 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/checkpoint"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/inputs"
 	"github.com/gofsdp/gofsdp/internal/adapter"
 	"github.com/gofsdp/gofsdp/internal/atomicfile"
-	"github.com/gofsdp/gofsdp/internal/command/inputs"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/model"
 )

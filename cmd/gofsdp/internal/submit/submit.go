@@ -12,8 +12,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/bundle"
 	"github.com/gofsdp/gofsdp/config"
-	"github.com/gofsdp/gofsdp/internal/command/bundle"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/redact"
 	"github.com/gofsdp/gofsdp/internal/thirdparty"

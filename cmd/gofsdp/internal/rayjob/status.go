@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/gofsdp/gofsdp/internal/command/submit"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/submit"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/ray"
 )

@@ -9,8 +9,8 @@ import (
 	"regexp"
 	"slices"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/bundle"
 	"github.com/gofsdp/gofsdp/internal/atomicfile"
-	"github.com/gofsdp/gofsdp/internal/command/bundle"
 	"github.com/gofsdp/gofsdp/internal/text"
 )
 

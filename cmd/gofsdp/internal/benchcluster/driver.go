@@ -12,9 +12,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/submit"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/backend"
-	"github.com/gofsdp/gofsdp/internal/command/submit"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/record"

@@ -13,10 +13,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/bundle"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/kube"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/results"
 	"github.com/gofsdp/gofsdp/internal/atomicfile"
-	"github.com/gofsdp/gofsdp/internal/command/bundle"
-	"github.com/gofsdp/gofsdp/internal/command/kube"
-	"github.com/gofsdp/gofsdp/internal/command/results"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/progress"
 	"github.com/gofsdp/gofsdp/internal/remote/store"

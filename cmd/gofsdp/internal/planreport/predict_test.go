@@ -15,7 +15,7 @@ import (
 func planPublished(t *testing.T, settings ...string) (report jsonReport) {
 	var cfg config.Config
 	b := config.Bind(&cfg)
-	b.LoadFile("../../../deploy/examples/published.yaml")
+	b.LoadFile("../../../../deploy/examples/published.yaml")
 	for _, s := range append(settings, "model=qwen2.5-1.5b", "scaling.hardware=g6.12xlarge") {
 		b.Set(s)
 	}
