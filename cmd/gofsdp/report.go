@@ -4,9 +4,11 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/remote/mlflow"
 	"github.com/gofsdp/gofsdp/internal/report"
+	"github.com/gofsdp/gofsdp/train"
 )
 
 type reportFormat struct {
@@ -61,7 +63,11 @@ func (c *diffCommand) Run(a *app) error {
 	if err := errors.Join(errA, errB); err != nil {
 		return exit.User(err)
 	}
-	return report.Print(a.out, report.Compare(first, second), c.Format)
+	defaults := report.Defaults{
+		Config:     config.Bind(new(config.Config)).Marshal(),
+		MicroBatch: func(batch, seqLen int) int { return train.Settings{Batch: batch}.Micro(seqLen) },
+	}
+	return report.Print(a.out, report.Compare(first, second, defaults), c.Format)
 }
 
 type runsCommand struct {

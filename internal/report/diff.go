@@ -10,9 +10,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/record"
-	"github.com/gofsdp/gofsdp/train"
 )
 
 // Diff is what changed between two runs.
@@ -41,11 +39,17 @@ type ResultChange struct {
 	Verdict string  `json:"verdict"`
 }
 
+// Defaults are the values that a run uses for settings that its configuration leaves open.
+type Defaults struct {
+	Config     []byte                      // YAML with the default of every key
+	MicroBatch func(batch, seqLen int) int // for a rank's batch, when train.micro_batch is 0
+}
+
 // Compare returns the changes from a to b.
-func Compare(a, b *Report) *Diff {
+func Compare(a, b *Report, defaults Defaults) *Diff {
 	d := &Diff{A: a.Entry, B: b.Entry, Inputs: []InputChange{}, Unknown: []InputChange{}, Results: []ResultChange{}, Warnings: []string{}}
 	d.A.Name, d.B.Name = a.location, b.location // base names are often equal
-	d.compareInputs(a.run, b.run)
+	d.compareInputs(a.run, b.run, defaults)
 	incomparable := d.checkWorkloads(a.run, b.run)
 	for _, result := range slices.Concat(a.Results, b.Results) {
 		if slices.ContainsFunc(d.Results, func(c ResultChange) bool { return c.Name == result.Name }) {
@@ -78,15 +82,15 @@ func (r *Report) result(name string) *Result {
 	return nil
 }
 
-func (d *Diff) compareInputs(a, b *run) {
-	defaults, _ := parseConfig(config.Bind(new(config.Config)).Marshal()) // always valid YAML
+func (d *Diff) compareInputs(a, b *run, defaults Defaults) {
+	keys, _ := parseConfig(defaults.Config) // without them, a missing key is unknown
 	inputsA, inputsB := a.inputs(), b.inputs()
 	union := maps.Clone(inputsA)
 	maps.Copy(union, inputsB)
 	for _, key := range union.keys() {
-		c := InputChange{key.group, key.name, a.lookup(inputsA, key, defaults), b.lookup(inputsB, key, defaults)}
+		c := InputChange{key.group, key.name, a.lookup(inputsA, key, keys), b.lookup(inputsB, key, keys)}
 		if key.name == "train.micro_batch" && c.A != c.B {
-			c.A, c.B = a.resolveMicroBatch(c.A), b.resolveMicroBatch(c.B)
+			c.A, c.B = a.resolveMicroBatch(c.A, defaults), b.resolveMicroBatch(c.B, defaults)
 		}
 		switch {
 		case c.A.Reason() != "" || c.B.Reason() != "" || c.A == c.B && strings.Contains(orZero(c.A), "REDACTED"):
@@ -98,14 +102,14 @@ func (d *Diff) compareInputs(a, b *run) {
 }
 
 // resolveMicroBatch replaces a train.micro_batch of 0 with the size that the run used.
-func (r *run) resolveMicroBatch(value record.Value[string]) record.Value[string] {
+func (r *run) resolveMicroBatch(value record.Value[string], defaults Defaults) record.Value[string] {
 	batch, _ := strconv.Atoi(r.config["train.batch"])
 	seqLen, _ := strconv.Atoi(r.config["data.sequence_length"])
 	ranks := r.trainingAttempt().Ranks
 	if value != record.Known("0") || ranks < 1 || batch < ranks || seqLen < 1 {
 		return value
 	}
-	return record.Known(strconv.Itoa(train.Settings{Batch: batch / ranks}.Micro(seqLen)))
+	return record.Known(strconv.Itoa(defaults.MicroBatch(batch/ranks, seqLen)))
 }
 
 // lookup also interprets an input's absence: an unset variable, or a configuration key

@@ -5,8 +5,17 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train"
 )
+
+func compare(a, b *Report) *Diff {
+	return Compare(a, b, Defaults{
+		Config:     config.Bind(new(config.Config)).Marshal(),
+		MicroBatch: func(batch, seqLen int) int { return train.Settings{Batch: batch}.Micro(seqLen) },
+	})
+}
 
 func TestDiffFindsExactlyTheChangedInput(t *testing.T) {
 	for want, change := range map[string]func(*fixture){
@@ -34,7 +43,7 @@ func TestDiffFindsExactlyTheChangedInput(t *testing.T) {
 		},
 	} {
 		var got []string
-		for _, c := range Compare(reportWith(t), reportWith(t, change)).Inputs {
+		for _, c := range compare(reportWith(t), reportWith(t, change)).Inputs {
 			got = append(got, c.Group+"/"+c.Name)
 		}
 		if strings.Join(got, ", ") != want {
@@ -51,7 +60,7 @@ func TestDiffResolvesDefaultMicroBatch(t *testing.T) {
 		auto := reportWith(t, func(f *fixture) {
 			f.attempt.Auto = &record.Auto{Settings: map[string]string{"train.micro_batch": chosen}}
 		})
-		if got := Compare(reportWith(t), auto).Inputs; !slices.Equal(got, want) {
+		if got := compare(reportWith(t), auto).Inputs; !slices.Equal(got, want) {
 			t.Errorf("auto chose %s: got %v, want %v", chosen, got, want)
 		}
 	}
@@ -75,7 +84,7 @@ func TestDiffResults(t *testing.T) {
 		{"task accuracy", "not comparable", "examples", func(f *fixture) { f.Task.Fingerprint = "other" }},
 		{"task accuracy", "not comparable", "", func(f *fixture) { f.Task = nil }},
 	} {
-		d := Compare(reportWith(t), reportWith(t, tc.change))
+		d := compare(reportWith(t), reportWith(t, tc.change))
 		got := d.Results[slices.IndexFunc(d.Results, func(c ResultChange) bool { return c.Name == tc.result })].change()
 		if got != tc.want || (tc.warning == "") != (len(d.Warnings) == 0) {
 			t.Errorf("%s: got %q with warnings %q, want %q", tc.result, got, d.Warnings, tc.want)

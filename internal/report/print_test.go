@@ -18,7 +18,7 @@ func TestEscapeMarkdown(t *testing.T) {
 
 func TestPrintEscapesUserText(t *testing.T) {
 	r := reportWith(t, func(f *fixture) { f.Note = "größe\x1b[2J\t\n\u009b\u202e a|b" })
-	for _, doc := range []Document{r, Compare(r, r), Listing{r.Entry}} {
+	for _, doc := range []Document{r, compare(r, r), Listing{r.Entry}} {
 		wantText(t, printed(t, doc, "text"), `größe\x1b[2J\t\n\u009b\u202e a|b`)
 		wantText(t, printed(t, doc, "markdown"), "`größe\\x1b[2J\\t\\n\\u009b\\u202e` a")
 	}

@@ -29,7 +29,7 @@ func TestReleasedRun(t *testing.T) {
 		t.Errorf("got %q with problems %v, want %q", got, r.Problems, want)
 	}
 	wantText(t, printed(t, r, "markdown"), "2 ranks on 1 node", "7.6302 at step 4 to 6.8035 at step 8", "| tokens/s | 464 (427 to 493) |", "83.1 MiB")
-	wantText(t, printed(t, Compare(r, reportWith(t)), "markdown"), "| config | train.batch | 2 → 8 |", "**code:** binary digest")
+	wantText(t, printed(t, compare(r, reportWith(t)), "markdown"), "| config | train.batch | 2 → 8 |", "**code:** binary digest")
 	list, err := List(t.Context(), "testdata")
 	must(t, err)
 	wantText(t, printed(t, list, "markdown"), "| released |", "| succeeded | 12 | tiny |")
@@ -78,7 +78,7 @@ func TestDamagedRun(t *testing.T) {
 			page, err := r.html()
 			must(t, err)
 			wantText(t, string(page), "<b>"+tc.file)
-			wantText(t, printed(t, Compare(reportWith(t), r), "text"), "run/"+tc.file)
+			wantText(t, printed(t, compare(reportWith(t), r), "text"), "run/"+tc.file)
 		})
 	}
 }
@@ -107,7 +107,7 @@ func FuzzReport(f *testing.F) {
 		r := reportOf(t, fstest.MapFS{recordFile: {Data: rec}, configFile: {Data: config}, metricsFile: {Data: csv}})
 		_, err := r.html()
 		must(t, err)
-		if d := Compare(r, r); len(d.Inputs) > 0 {
+		if d := compare(r, r); len(d.Inputs) > 0 {
 			t.Errorf("a run differs from itself: %v", d.Inputs)
 		}
 		if out := printed(t, r, "text"); strings.ContainsAny(out, "\x1b\r\x00") {
@@ -132,7 +132,7 @@ func TestS3ReportDiffAndList(t *testing.T) {
 	remote, err := Open(ctx, root+"/released/")
 	must(t, err)
 	wantText(t, printed(t, remote, "json"), printed(t, local, "json"))
-	wantText(t, printed(t, Compare(local, remote), "text"), "No recorded input changed")
+	wantText(t, printed(t, compare(local, remote), "text"), "No recorded input changed")
 	_, err = remote.WritePage(ctx, "")
 	must(t, err)
 	page, err := store.ReadFile(ctx, root+"/released/report.html")

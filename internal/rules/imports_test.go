@@ -80,7 +80,7 @@ var parts = map[string]part{
 	"runner/internal/metrics": {[]string{"train"}, "it serves a run's state, and controls nothing"},
 	"internal/provenance":     {[]string{"record"}, "it describes this process, and knows no training"},
 	"internal/redact":         {nil, "any part may remove credentials from text"},
-	"internal/report":         {[]string{"record", "config", "internal/remote/store"}, "it reads run directories, and opens no device"},
+	"internal/report":         {[]string{"record", "internal/remote/store"}, "it reads run directories alone"},
 
 	"cmd/gofsdp/internal/benchcluster": {[]string{"cmd/gofsdp/internal/benchrun", "cmd/gofsdp/internal/submit", "internal/planner/hardware"}, "it benchmarks a Ray cluster, and parses no flags"},
 
@@ -258,6 +258,8 @@ func TestTheRulesForbid(t *testing.T) {
 		{"cpu/pool.go", "C", ""},
 		{"device/host.go", "C", "without a C compiler"},
 		{"runner/train.go", module + "/cmd/gofsdp/internal/bundle", "knows no flags"},
+		{"internal/report/diff.go", module + "/train", "run directories alone"},
+		{"internal/report/diff.go", module + "/config", "run directories alone"},
 		{"newpart/x.go", module + "/device", "no rule"},
 	} {
 		file, tag, _ := strings.Cut(c.file, ",")
