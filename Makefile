@@ -28,7 +28,7 @@ MUTANTS ?= all
 TOOLS := .cache/tools
 
 # The commits of all releases.
-RELEASED := c0d9031 b290857
+RELEASED := c0d9031 b290857 dfff93f
 
 # The project's own build tags: every word of a build constraint that the toolchain does not define.
 TAGS = $(shell grep -rh --include='*.go' --exclude-dir=witness '^//go:build ' */ | grep -oE '[a-z0-9_]+' | sort -u | \
