@@ -1,4 +1,4 @@
-// Package progress lets long operations tell a watchdog that they are advancing.
+// Package progress lets long operations wait, retry, and tell a watchdog that they advance.
 // It must not know what the work is or who is watching.
 package progress
 
@@ -29,4 +29,23 @@ func Sleep(ctx context.Context, d time.Duration) error {
 	case <-time.After(d):
 	}
 	return ctx.Err()
+}
+
+// Wait is Sleep with ticks, for a bounded wait that is not a stall.
+func Wait(ctx context.Context, d time.Duration) error {
+	const interval = 250 * time.Millisecond
+	for ; d > 0 && Sleep(ctx, min(d, interval)) == nil; d -= interval {
+		Tick(ctx)
+	}
+	return ctx.Err()
+}
+
+// Retry repeats try while again accepts its error and ctx lasts, and returns the last error.
+// The pause doubles after each failure, up to 16 times the first.
+func Retry(ctx context.Context, pause time.Duration, again func(failures int, err error) bool, try func() error) error {
+	for failures := 1; ; failures++ {
+		if err := try(); err == nil || !again(failures, err) || Wait(ctx, pause<<min(failures-1, 4)) != nil {
+			return err
+		}
+	}
 }

@@ -166,8 +166,8 @@ func (c *client) list(ctx context.Context, commit string, recursive bool) (map[s
 }
 
 func (c *client) api(ctx context.Context, path string, result any) (header http.Header, err error) {
-	err = c.retry(ctx, func() (bool, error) {
-		return false, c.get(ctx, path, 0, func(body io.Reader, resp *http.Response) error {
+	err = c.retry(ctx, func() error {
+		return c.get(ctx, path, 0, func(body io.Reader, resp *http.Response) error {
 			text, err := io.ReadAll(io.LimitReader(body, maxAPIResponse))
 			if err != nil {
 				return err

@@ -238,30 +238,30 @@ func (d *downloader) publish(ctx context.Context, f remoteFile, blob *partialBlo
 }
 
 // transfer appends the missing bytes to blob, resuming after network errors.
-func (d *downloader) transfer(ctx context.Context, f remoteFile, blob *partialBlob) error {
-	if blob.size >= f.Size {
-		return nil
-	}
+func (d *downloader) transfer(ctx context.Context, f remoteFile, blob *partialBlob) (err error) {
 	path := d.client.repoPath() + "/resolve/" + d.commit + "/" + strings.ReplaceAll(url.PathEscape(f.Path), "%2F", "/")
-	furthest := blob.size
+	receive := func(body io.Reader, resp *http.Response) error {
+		if resp.StatusCode != http.StatusPartialContent {
+			if err := blob.reset(); err != nil {
+				return err
+			}
+		}
+		_, err := io.CopyN(blob, d.logProgress(withTicks(ctx, body), f, blob.size), f.Size-blob.size)
+		if err == io.EOF {
+			return fmt.Errorf("%w: the response ended after %d of %d bytes", errNetwork, blob.size, f.Size)
+		}
+		return err
+	}
 	waiting := progress.With(ctx, func() { progress.Tick(ctx); blob.touch() })
-	return d.client.retry(waiting, func() (bool, error) {
-		err := d.client.get(ctx, path, blob.size, func(body io.Reader, resp *http.Response) error {
-			if resp.StatusCode != http.StatusPartialContent {
-				if err := blob.reset(); err != nil {
-					return err
-				}
+	for furthest := blob.size; err == nil && blob.size < f.Size; furthest = blob.size {
+		err = d.client.retry(waiting, func() error {
+			if err := d.client.get(ctx, path, blob.size, receive); blob.size <= furthest || !errors.Is(err, errNetwork) {
+				return err
 			}
-			_, err := io.CopyN(blob, d.logProgress(withTicks(ctx, body), f, blob.size), f.Size-blob.size)
-			if err == io.EOF {
-				return fmt.Errorf("%w: the response ended after %d of %d bytes", errNetwork, blob.size, f.Size)
-			}
-			return err
+			return nil // progress resets the retry limits
 		})
-		progressed := blob.size > furthest
-		furthest = max(furthest, blob.size)
-		return progressed, err
-	})
+	}
+	return err
 }
 
 // logProgress reports at intervals how much of f has arrived through body.

@@ -1,6 +1,7 @@
 package hub
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,8 +18,7 @@ const (
 	maxAttempts = 4 // consecutive attempts without progress
 	// maxDelay bounds the sum of the delays that the Hub may request without progress in
 	// between. Its rate limits have windows of five minutes.
-	maxDelay     = 16 * time.Minute
-	tickInterval = 250 * time.Millisecond
+	maxDelay = 16 * time.Minute
 )
 
 var retryDelay = 500 * time.Millisecond // doubles with each attempt
@@ -52,33 +52,22 @@ func requestedDelay(resp *http.Response) (delay time.Duration) {
 }
 
 // retry repeats attempt after network errors, after the delay that the Hub requests or else
-// with exponential backoff. An attempt that made progress resets both limits.
-func (c *client) retry(ctx context.Context, attempt func() (progressed bool, err error)) error {
-	var failures int
-	var delayed time.Duration
-	for {
-		progressed, err := attempt()
-		if !errors.Is(err, errNetwork) {
-			return err
+// with exponential backoff.
+func (c *client) retry(ctx context.Context, attempt func() error) error {
+	for delayed := time.Duration(0); ; {
+		var e delayError
+		err := progress.Retry(ctx, retryDelay, func(failures int, err error) bool {
+			e, _ = errors.AsType[delayError](err)
+			return errors.Is(err, errNetwork) && e.delay == 0 && failures < maxAttempts
+		}, attempt)
+		if e.delay == 0 || ctx.Err() != nil {
+			return cmp.Or(ctx.Err(), err)
 		}
-		if progressed {
-			failures, delayed = 0, 0
+		pause := e.delay + time.Second // the headers are rounded to seconds
+		if delayed += pause; c.hasFallback || delayed > maxDelay {
+			return fmt.Errorf("%w; it asks for a retry in %v", err, e.delay)
 		}
-		pause := retryDelay << failures
-		if e, _ := errors.AsType[delayError](err); e.delay > 0 {
-			pause = e.delay + time.Second // the headers are rounded to seconds
-			if delayed += pause; c.hasFallback || delayed > maxDelay {
-				return fmt.Errorf("%w; it asks for a retry in %v", err, e.delay)
-			}
-			c.log("warning: %v; retrying in %v, as it asks", err, pause)
-		} else if failures++; failures == maxAttempts {
-			return err
-		}
-		for ; pause > 0; pause -= tickInterval {
-			progress.Tick(ctx) // a bounded wait is not a stall
-			if err := progress.Sleep(ctx, min(pause, tickInterval)); err != nil {
-				return err
-			}
-		}
+		c.log("warning: %v; retrying in %v, as it asks", err, pause)
+		_ = progress.Wait(ctx, pause) // the next attempt sees a cancellation
 	}
 }

@@ -44,7 +44,7 @@ func Connect(ctx context.Context, resumed bool, warnf func(format string, args .
 	t := &Tracker{uploader: uploader{client: c}, warnf: warnf}
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
-	err = retry(ctx, func() error { return t.connect(ctx) })
+	err = progress.Retry(ctx, retryPause, again, func() error { return t.connect(ctx) })
 	if resumed && transient(err) {
 		t.warnOnce(err)
 		return t, nil
@@ -62,7 +62,7 @@ func (t *Tracker) Follow(dir string) {
 	go func() {
 		defer close(t.done)
 		for ctx.Err() == nil {
-			if err := retry(ctx, func() error { return t.sync(ctx, dir) }); err != nil && ctx.Err() == nil {
+			if err := progress.Retry(ctx, retryPause, again, func() error { return t.sync(ctx, dir) }); err != nil && ctx.Err() == nil {
 				t.warnOnce(err)
 			}
 			_ = progress.Sleep(ctx, syncInterval)
@@ -89,17 +89,10 @@ func (t *Tracker) Stop() {
 // in MLflow. Call Stop first.
 func (t *Tracker) Finish(ctx context.Context, location string) (page string, err error) {
 	defer t.http.CloseIdleConnections()
-	if err := retry(ctx, func() error { return t.sync(ctx, location) }); err != nil {
+	if err := progress.Retry(ctx, retryPause, again, func() error { return t.sync(ctx, location) }); err != nil {
 		return "", t.explain(err)
 	}
 	return t.page(), nil
 }
 
-func retry(ctx context.Context, call func() error) error {
-	for attempt := 1; ; attempt++ {
-		err := call()
-		if attempt == attempts || !transient(err) || progress.Sleep(ctx, time.Duration(attempt)*retryPause) != nil {
-			return err
-		}
-	}
-}
+func again(failures int, err error) bool { return failures < attempts && transient(err) }
