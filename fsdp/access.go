@@ -149,8 +149,8 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 			}
 			d.reads = append(d.reads, inputs(in.IDs, in.Pos, in.Cached, in.Slot, in.Last)...)
 			d.writes = []span{p.span(logits)}
-			for _, c := range p.gen.caches {
-				d.writes = append(d.writes, p.span(c.K), p.span(c.V))
+			for _, t := range p.gen.cached {
+				d.writes = append(d.writes, p.span(t))
 			}
 			upload(p.letterOf(in.IDs))
 			download(logits)

@@ -42,17 +42,17 @@ func (o *Options) checkAdapter() error {
 	if len(a.Modules)+len(a.EmbedRows)+len(a.HeadRows) == 0 {
 		bad("has no tensors")
 	}
-	shapes := map[string][]int{}
-	for _, u := range o.Model.Units()[1 : 1+o.Model.Layers] {
-		for _, p := range u.Params {
-			shapes[p.Name] = p.Shape
+	linears := map[string]model.Linear{}
+	for layer := range o.Model.Layers {
+		for _, l := range o.Model.Linears(layer) {
+			linears[l.Name] = l
 		}
 	}
 	for _, m := range a.Modules {
-		if !slices.Equal(shapes[m.Name+".weight"], []int{m.Out, m.In}) {
+		if l, ok := linears[m.Name]; !ok || l.In != m.In || l.Out != m.Out {
 			bad("repeats %s, or the model has no such %d x %d projection", m.Name, m.Out, m.In)
 		}
-		delete(shapes, m.Name+".weight")
+		delete(linears, m.Name)
 		if m.Rank < 1 {
 			bad("of %s has rank %d", m.Name, m.Rank)
 		}

@@ -26,6 +26,7 @@ type generation struct {
 	in     model.DecodeInputs // of the largest pass; the others use its first rows
 	logits device.Tensor      // [Decoding.Seqs,Vocab] F32
 	caches []model.Cache      // by block, with a slot for each of Decoding.Seqs sequences
+	cached []device.Tensor    // the tensors of caches that are present
 	passes []decodePass       // by ascending rows
 
 	gather  Program           // see gatherOnce
@@ -53,16 +54,18 @@ func (p *Plan) decodeBuffers() {
 		ints("new token ids", rows), ints("new positions", rows), ints("cached rows", rows), ints("cache slots", rows), ints("last rows", d.Seqs))
 	p.gen.in = model.DecodeInputs{IDs: in[0], Pos: in[1], Cached: in[2], Slot: in[3], Last: in[4]}
 	p.gen.logits = p.exchange("logits", Outputs, field{name: "logits", typ: device.F32, n: d.Seqs * c.Vocab})[0]
-	n := d.Seqs * d.CacheLen * c.KVHeads * c.HeadSize
 	keep := p.keep
 	if d.Transient {
 		keep = p.keepTransient
 	}
 	for l := range c.Layers {
-		p.gen.caches = append(p.gen.caches, model.Cache{
-			K: keep(fmt.Sprintf("block %d key cache", l), Caches, p.Type, n),
-			V: keep(fmt.Sprintf("block %d value cache", l), Caches, p.Type, n),
-		})
+		var cache model.Cache
+		if n := d.Seqs * d.CacheLen * c.Sublayers(l)[0].CacheWidth; n > 0 {
+			cache.K = keep(fmt.Sprintf("block %d key cache", l), Caches, p.Type, n)
+			cache.V = keep(fmt.Sprintf("block %d value cache", l), Caches, p.Type, n)
+			p.gen.cached = append(p.gen.cached, cache.K, cache.V)
+		}
+		p.gen.caches = append(p.gen.caches, cache)
 	}
 }
 
@@ -159,15 +162,11 @@ func (e *Engine) forward(index int, chunks []chunk) ([]float32, error) {
 // copyCache launches copies of the keys and values at positions [from,to) between two
 // slots. The next pass waits for them.
 func (e *Engine) copyCache(dst, src, from, to int) {
-	p := e.Plan
-	width := p.Model.KVHeads * p.Model.HeadSize
-	n := (to - from) * width
-	for _, c := range p.gen.caches {
-		for _, t := range []device.Tensor{c.K, c.V} {
-			rows := func(slot int) device.Tensor {
-				return e.at(t.Slice(int64((slot*p.Decoding.CacheLen+from)*width), int64(n)))
-			}
-			e.queues[Computing].Launch(&device.Copy{Src: rows(src), Dst: rows(dst), N: n})
-		}
+	d := e.Plan.Decoding
+	for _, t := range e.Plan.gen.cached {
+		width := int(t.Len) / (d.Seqs * d.CacheLen)
+		n := (to - from) * width
+		rows := func(slot int) device.Tensor { return e.at(t.Slice(int64((slot*d.CacheLen+from)*width), int64(n))) }
+		e.queues[Computing].Launch(&device.Copy{Src: rows(src), Dst: rows(dst), N: n})
 	}
 }

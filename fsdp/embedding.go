@@ -26,9 +26,13 @@ func (p *Plan) defersEmbedding() bool {
 	return p.exchangesRows(8) && p.Prefetch > 0 && !p.Offload.parameters()
 }
 
-// embeddingInBlocks returns the embedding's size as a number of transformer blocks, rounded down
-// and capped at the number of layers.
-func (p *Plan) embeddingInBlocks() int { return min(p.Units[0].Len/p.Units[1].Len, p.Model.Layers) }
+// embeddingInBlocks returns how many of the first blocks are together no larger than the embedding.
+func (p *Plan) embeddingInBlocks() (n int) {
+	for left := p.Units[0].Len; n < p.Model.Layers && left >= p.Units[1+n].Len; n++ {
+		left -= p.Units[1+n].Len
+	}
+	return n
+}
 
 // embed emits a micro-batch's embedding lookup.
 func (b *builder) embed(d *model.Decoder) model.Stream {

@@ -139,7 +139,7 @@ func (f *Flight) NewEngine(p *Plan, dev device.Device, comms Comms) (e *Engine, 
 			return nil, err
 		}
 	}
-	cos, sin := p.Model.RopeTables(int(p.in.Cos.Len) * 2 / p.Model.HeadSize)
+	cos, sin := p.Model.RopeTables(p.positions)
 	if err := errors.Join(e.write(p.in.Cos, cos), e.write(p.in.Sin, sin)); err != nil {
 		return nil, fmt.Errorf("fsdp: writing rotary tables: %w", err)
 	}

@@ -1,28 +1,34 @@
 package fsdp
 
-import "strings"
-
 // ModelFLOPs returns the training FLOPs, as MFU counts them, for a number of computed tokens and the
-// number of those that have a target. The LM head and the last block's output projection and MLP
-// count only for tokens with a target. A frozen weight counts 4 FLOPs per token rather than 6, or 2
-// if the backward pass stops above it. See also model.Config.FLOPsPerToken.
+// number of those that have a target. It corrects model.Config.FLOPsPerToken in two ways. The LM head,
+// and the last block from its mixer's output projection on, count only for tokens with a target. A
+// frozen weight counts 4 FLOPs per token rather than 6, or 2 if the backward pass stops above it.
 func (o *Options) ModelFLOPs(tokens, targets float64) float64 {
-	c := o.Model
-	hidden, q, kv := float64(c.Hidden), float64(c.Heads*c.HeadSize), float64(c.KVHeads*c.HeadSize)
-	head, tail := hidden*float64(c.Vocab), hidden*(q+3*float64(c.MLP))
-	all, trainedOnly := c.FLOPsPerToken(o.SeqLen), 6*(head+tail)
+	c, first := o.Model, o.firstTrainedBlock()
+	perWeight, all, ranks := 6.0, c.FLOPsPerToken(o.SeqLen), map[string]int{}
 	if o.Adapter != nil {
-		attention := 6 * q * float64(o.SeqLen) // of one block
-		all -= (all - float64(c.Layers)*attention) / 3
-		all -= float64(o.firstTrainedBlock()) * (2*(tail+hidden*(q+2*kv)) + attention*2/3)
-		trainedOnly = 4 * (head + tail)
+		perWeight, all = 4, all-c.FLOPsPerToken(0)/3
 		for _, m := range o.Adapter.Modules {
-			flops := 6 * float64(m.Rank) * float64(m.In+m.Out)
-			all += flops
-			if m.Layer() == c.Layers-1 && (strings.Contains(m.Name, ".mlp.") || strings.HasSuffix(m.Name, ".o_proj")) {
-				trainedOnly += flops
+			ranks[m.Name] = m.Rank
+		}
+	}
+	targetsOnly := perWeight * float64(c.Hidden) * float64(c.Vocab)
+	for layer := range c.Layers {
+		for half, s := range c.Sublayers(layer) {
+			if layer < first {
+				all -= 2 * float64(s.ContextFLOPs) * float64(o.SeqLen)
+			}
+			for i, l := range s.Linears {
+				weights, adapter := float64(l.In)*float64(l.Out), 6*float64(ranks[l.Name])*float64(l.In+l.Out)
+				if all += adapter; layer < first {
+					all -= 2 * weights
+				}
+				if layer == c.Layers-1 && (half == 1 || i == len(s.Linears)-1) {
+					targetsOnly += perWeight*weights + adapter
+				}
 			}
 		}
 	}
-	return tokens*all - (tokens-targets)*trainedOnly
+	return tokens*all - (tokens-targets)*targetsOnly
 }

@@ -2,6 +2,7 @@ package fsdp
 
 import (
 	"fmt"
+	"slices"
 	"unsafe"
 
 	"github.com/gofsdp/gofsdp/device"
@@ -16,12 +17,10 @@ type frozenUnit struct {
 	// shards are placed as Plan.base says: one vector of compute weights, or a vector of
 	// NF4 codes and one of absmax values. Alignment keeps NF4 blocks within shards.
 	shards []device.Tensor
-	// vectors holds a quantized unit's norms and biases, from element Decayed on. They
-	// are small, and replicated.
-	vectors device.Tensor
+	// plain holds, by name, the parameters of a quantized unit that stay in the compute type.
+	// They are small, and replicated.
+	plain map[string]device.Tensor
 }
-
-func (f frozenUnit) quantized() bool { return !f.vectors.Absent() }
 
 func (p *Plan) isFrozen(unit int) bool { return unit < len(p.frozen) }
 
@@ -38,7 +37,18 @@ func (p *Plan) freeze(u Unit) (f frozenUnit) {
 	}
 	shard("NF4 codes", device.I32, codesPerWord)
 	shard("NF4 absmax", device.F32, nf4.BlockLen)
-	f.vectors = p.keep(u.Name+" norms and biases", ComputeCopy, p.Type, u.Len-u.Decayed)
+	slots, length := slices.Clone(u.Slots), u.Len
+	for _, l := range p.Model.Linears(u.Slots[0].Unit - 1) {
+		if l.Quantize {
+			slots = slices.DeleteFunc(slots, func(s Slot) bool { return s.Name == l.Weight() })
+			length -= roundUp(l.In*l.Out, paramAlign)
+		}
+	}
+	all, off := p.keep(u.Name+" norms and biases", ComputeCopy, p.Type, length), 0
+	f.plain = map[string]device.Tensor{}
+	for _, s := range slots {
+		f.plain[s.Name], off = all.Slice(int64(off), int64(s.Len())), off+roundUp(s.Len(), paramAlign)
+	}
 	return f
 }
 
@@ -88,10 +98,10 @@ func (b *builder) frozenWeight(s Slot) device.Tensor {
 func (p *Plan) locate(s Slot, shards []device.Tensor, origin, first, n int) []device.Tensor {
 	f, at := p.frozen[s.Unit], int64(s.Off+first-origin)
 	switch {
-	case !f.quantized():
+	case len(shards) == 1:
 		return []device.Tensor{shards[0].Slice(at, int64(n))}
-	case !s.Decay:
-		return []device.Tensor{f.vectors.Slice(int64(s.Off+first-p.Units[s.Unit].Decayed), int64(n))}
+	case !f.plain[s.Name].Absent():
+		return []device.Tensor{f.plain[s.Name].Slice(int64(first), int64(n))}
 	case first%nf4.BlockLen != 0 || n%nf4.BlockLen != 0 && first+n != s.Len():
 		panic(fmt.Sprintf("fsdp: the elements %d to %d of %s split an NF4 block", first, first+n, s.Name))
 	}

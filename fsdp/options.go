@@ -166,6 +166,12 @@ func (o *Options) check() error {
 			bad("generating up to %d tokens goes beyond the model's %d positions (max_position_embeddings)", d.CacheLen, o.Model.MaxPositions)
 		}
 	}
+	for l := 0; o.SharePrefixes && l < o.Model.Layers; l++ {
+		if s := o.Model.Sublayers(l); !s[0].SupportsTrees || !s[1].SupportsTrees {
+			bad("block %d of this model cannot share prefixes, which data.share_prefixes and DPO need", l)
+			break
+		}
+	}
 	if err := o.CheckCompression(); err != nil {
 		bad("%w", err)
 	}

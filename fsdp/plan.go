@@ -117,6 +117,8 @@ type Plan struct {
 	gen    generation
 	whole  []device.Buf // by unit: where Whole gathers to
 
+	positions int // rows of the RoPE tables
+
 	pending map[int]device.Tensor // by unit: the weight delta that Update leaves to the next program
 
 	// With an adapter, the model's units are frozen, and are 0 in the slices above.
@@ -187,9 +189,10 @@ func emitPlan(o Options, sketch bool) (*Plan, error) {
 	}
 	if p.rows.end.has(sharded) {
 		p.Whole, p.whole = make([]Program, len(p.Units)), make([]device.Buf, len(p.Units))
+		largest := 0
 		for i, u := range p.trainedUnits() {
-			if !sketch || i <= 1 || i == len(p.Units)-1 { // the blocks are alike
-				p.Whole[i] = p.program("unshard "+u.Name, p.gatherMaster(i))
+			if !sketch || u.Len > largest { // the largest unit bounds the memory
+				p.Whole[i], largest = p.program("unshard "+u.Name, p.gatherMaster(i)), max(largest, u.Len)
 			}
 		}
 	}
@@ -332,14 +335,12 @@ func (p *Plan) offloaded(t device.Tensor) bool { return p.Buffers[t.Buf-1].In ==
 
 // inputs lays out what the host writes and reads, and the caches.
 func (p *Plan) inputs() {
-	c := p.Model
 	alone := func(name string, kind Kind, typ device.DType, n int) device.Tensor {
 		return p.exchange(name, kind, field{name: name, typ: typ, n: n})[0]
 	}
-	positions := 0
 	if p.Train || p.Eval {
 		p.batchBuffers()
-		positions = p.SeqLen
+		p.positions = p.SeqLen
 	}
 	if p.Train {
 		p.norms = alone("squared norms", Outputs, device.F64, len(p.Units)-len(p.frozen))
@@ -349,9 +350,10 @@ func (p *Plan) inputs() {
 		p.agreed = alone("agreement", Inputs, device.F64, agreeLen(n))
 	}
 	if d := p.Decoding; d.Seqs > 0 {
-		positions = max(positions, d.CacheLen)
+		p.positions = max(p.positions, d.CacheLen)
 		p.decodeBuffers()
 	}
-	p.in.Cos = p.keep("cosines", Tables, device.F32, positions*c.HeadSize/2)
-	p.in.Sin = p.keep("sines", Tables, device.F32, positions*c.HeadSize/2)
+	row, _ := p.Model.RopeTables(1)
+	p.in.Cos = p.keep("cosines", Tables, device.F32, p.positions*len(row))
+	p.in.Sin = p.keep("sines", Tables, device.F32, p.positions*len(row))
 }

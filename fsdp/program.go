@@ -99,17 +99,14 @@ func (b *builder) step(s Step) {
 func (b *builder) begin(unit int) {
 	b.unit = unit
 	var next segment
-	if n := len(b.segments); n > 0 { // blocks have equally many steps
+	if n := len(b.segments); n > 0 { // most blocks have equally many steps
 		next.body = make([]Step, 0, len(b.segments[n-1].body))
 	}
 	b.segments = append(b.segments, next)
 }
 
 func (p *Plan) decoder(seqs, seqLen int) *model.Decoder {
-	return &model.Decoder{
-		Config: p.Model, Type: p.Type, Seqs: seqs, SeqLen: seqLen,
-		Positions: int(p.in.Cos.Len) * 2 / p.Model.HeadSize, HeadRows: p.headRows(),
-	}
+	return &model.Decoder{Config: p.Model, Type: p.Type, Seqs: seqs, SeqLen: seqLen, Positions: p.positions, HeadRows: p.headRows()}
 }
 
 // micro emits forward and backward of a micro-batch. Weights are gathered as a

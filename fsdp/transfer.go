@@ -13,7 +13,7 @@ func (e *Engine) Owned(param string) (first, n int) { return e.Plan.ownedRange(e
 func (p *Plan) ownedRange(s Slot) (first, n int) {
 	sp := p.rows.end
 	if p.isFrozen(s.Unit) {
-		if p.frozen[s.Unit].quantized() && !s.Decay {
+		if !p.frozen[s.Unit].plain[s.Name].Absent() {
 			return 0, s.Len()
 		}
 		sp = p.base

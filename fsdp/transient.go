@@ -154,10 +154,8 @@ func (e *Engine) prepareGeneration() error {
 		return err
 	}
 	if e.Plan.Decoding.Transient {
-		for _, c := range e.Plan.gen.caches {
-			for _, t := range []device.Tensor{c.K, c.V} {
-				e.queues[Computing].Launch(&device.Fill{Dst: e.at(t), N: int(t.Len)})
-			}
+		for _, t := range e.Plan.gen.cached {
+			e.queues[Computing].Launch(&device.Fill{Dst: e.at(t), N: int(t.Len)})
 		}
 	}
 	return e.run(&e.Plan.gen.gather)

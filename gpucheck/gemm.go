@@ -131,8 +131,23 @@ func (s Shape) small(c *check) (*fsdp.Plan, error) {
 		return nil, err
 	}
 	config := src.Config
-	config.Layers = min(config.Layers, c.Layers)
+	config.Layers = min(config.Layers, max(c.Layers, distinctLayers(config)))
 	return fsdp.NewPlan(s.options(config, sequences))
+}
+
+// distinctLayers returns how many of a model's first layers include every shape of block.
+func distinctLayers(config model.Config) (n int) {
+	seen := map[string]bool{}
+	for layer, unit := range config.Units()[1 : 1+config.Layers] {
+		shapes := ""
+		for _, p := range unit.Params {
+			shapes += fmt.Sprint(p.Shape)
+		}
+		if !seen[shapes] {
+			seen[shapes], n = true, layer+1
+		}
+	}
+	return n
 }
 
 // shapeText names a product, such as "1024 × 896 × 4864, B transposed".

@@ -1,180 +1,127 @@
 package model
 
-import (
-	"math"
+import "github.com/gofsdp/gofsdp/device"
 
-	"github.com/gofsdp/gofsdp/device"
+// The weights of the norms before a block's mixer and feed-forward network.
+const (
+	mixerNorm       = "input_layernorm.weight"
+	feedForwardNorm = "post_attention_layernorm.weight"
 )
 
-// Acts are the activations of a block that its backward reads.
+// Acts are the activations of a block that its backward reads. Those of attention and SwiGLU
+// are absent in a block that has other sublayers.
 type Acts struct {
 	HIn, RStd1, N1           device.Tensor // input, its norm
 	QRaw, KRaw, QRStd, KRStd device.Tensor // before q/k norm; with QKNorm only
 	Q, K, V, Att, LSE        device.Tensor
-	HMid, RStd2, N2          device.Tensor // after attention, its norm
+	HMid, RStd2, N2          device.Tensor // after the mixer, its norm
 	Gate, Up, S              device.Tensor // the MLP's inside
 
-	gathered bool          // attOut and all that follows it are in the order of Inputs.Order
-	attOut   device.Tensor // Att as the output projection reads it
+	mixer, feedForward sublayer
+	mixed              device.Tensor // the input of the mixer's output projection
+}
 
-	low struct{ q, k, v, o, gate, up, down device.Tensor } // the results of lowRank
+// call is the state of one pass through a block.
+type call struct {
+	*Decoder
+	Emitter
+	in       Inputs
+	acts     Acts
+	decoding *decoding // nil in training and evaluation
+
+	inMixer    bool          // the mixer is being emitted
+	residual   device.Tensor // the residual stream beside the mixer, or its gradient
+	gathered   bool          // from the mixer's output projection on, rows are in the order of in.Order
+	endRows    func()        // ends the operations on those rows
+	skipOutput bool          // nothing reads the block's output
+}
+
+func (d *Decoder) newCall(e Emitter, layer int, in Inputs, a Acts) *call {
+	return &call{Decoder: d, Emitter: e, in: in, acts: a, gathered: layer == d.Layers-1 && !in.Order.Absent()}
+}
+
+// value returns a new tensor of the compute type, [Rows,width].
+func (c *call) value(name string, width int) device.Tensor {
+	return c.Value(name, c.Type, c.Rows()*width)
 }
 
 // Block emits the forward of a block and returns its output, and what its
 // backward reads.
 func (d *Decoder) Block(e Emitter, layer int, in Inputs, s Stream) (Stream, Acts) {
-	a := d.block(e, layer, in, s, d.attention(e, in))
-	return d.down(e, layer, a), a
+	c := d.newCall(e, layer, in, Acts{})
+	s = c.forward(layer, s)
+	return s, c.acts
 }
 
-// attention emits the attention of whole sequences.
-func (d *Decoder) attention(e Emitter, in Inputs) func(*Acts) {
-	return func(a *Acts) {
-		a.LSE = e.Value("attn.core.lse", device.F32, d.Rows()*d.Heads)
-		e.Emit("attn.core", &device.Attention{
-			Q: a.Q, K: a.K, V: a.V, Start: in.Start, End: in.End, Out: a.Att, LSE: a.LSE,
-			Seqs: d.Seqs, SeqLen: d.SeqLen, Heads: d.Heads, KVHeads: d.KVHeads, HeadSize: d.HeadSize, Scale: d.scale(),
-		})
+func (c *call) forward(layer int, s Stream) Stream {
+	a, b, rows := &c.acts, blockName(layer), c.Rows()
+	a.mixer, a.feedForward = c.sublayers(layer)
+	a.N1, a.RStd1, a.HIn = c.norm(c.Emitter, "attn.norm", b+mixerNorm, s, rows)
+	c.inMixer, c.residual = true, a.HIn
+	y := a.mixer.forward(c, a.N1)
+	c.inMixer = false
+	defer c.endRows()
+	a.N2, a.RStd2, a.HMid = c.norm(c.Emitter, "mlp.norm", b+feedForwardNorm, Stream{Residual: c.residual, Delta: y}, rows)
+	return Stream{Residual: a.HMid, Delta: a.feedForward.forward(c, a.N2)}
+}
+
+// output emits a sublayer's output projection. In the last block's mixer, it first gathers the
+// rows that have a target. It omits a GEMM whose result nothing reads.
+func (c *call) output(l *linear, x device.Tensor) (y device.Tensor) {
+	if c.inMixer {
+		c.endRows = onRows(c.Emitter, c.gathered, 0, c.Rows())
+		if c.gathered {
+			x, c.residual = c.gatherRows(c.Emitter, "attn.trained", c.in, x), c.gatherRows(c.Emitter, "x.trained", c.in, c.residual)
+		}
+		c.acts.mixed = x
+	} else if c.skipOutput {
+		l.lowRank(c, x)
+		return y
 	}
+	return l.forward(c, x)
 }
 
-// block emits a block up to its last product, around the kind of attention
-// that core emits.
-func (d *Decoder) block(e Emitter, layer int, in Inputs, s Stream, core func(*Acts)) Acts {
-	var a Acts
-	b, rows, p := blockName(layer), d.Rows(), d.projections(layer)
-	a.N1, a.RStd1, a.HIn = d.norm(e, "attn.norm", b+"input_layernorm.weight", s, rows)
-	a.QRaw, a.low.q = d.linear(e, p.q, a.N1)
-	a.KRaw, a.low.k = d.linear(e, p.k, a.N1)
-	a.V, a.low.v = d.linear(e, p.v, a.N1)
-	d.rotate(e, b, in, rows, &a)
-	a.Att = e.Value("attn.core.out", d.Type, rows*d.Heads*d.HeadSize)
-	core(&a)
-	a.gathered, a.attOut = layer == d.Layers-1 && !in.Order.Absent(), a.Att
-	defer onRows(e, a.gathered, 0, rows)()
-	residual := a.HIn
-	if a.gathered {
-		a.attOut, residual = d.gatherRows(e, "attn.trained", in, a.Att), d.gatherRows(e, "x.trained", in, a.HIn)
+// outputBackward emits the backward of a mixer's output. It returns the gradient of x, in
+// the rows' original order, as a tensor with the given name.
+func (c *call) outputBackward(l *linear, name string, dy device.Tensor) device.Tensor {
+	defer c.endRows()
+	dx := c.value(name, l.In)
+	l.backward(c, c.acts.mixed, dy, dx, false)
+	if c.gathered {
+		dx, c.residual = c.scatterRows(c.Emitter, name+".all", c.in, dx), c.scatterRows(c.Emitter, "dx.all", c.in, c.residual)
 	}
-	var o device.Tensor
-	o, a.low.o = d.linear(e, p.o, a.attOut)
-	a.N2, a.RStd2, a.HMid = d.norm(e, "mlp.norm", b+"post_attention_layernorm.weight", Stream{Residual: residual, Delta: o}, rows)
-	a.Gate, a.low.gate = d.linear(e, p.gate, a.N2)
-	a.Up, a.low.up = d.linear(e, p.up, a.N2)
-	d.swiglu(e, rows, &a)
-	a.low.down = d.lowRank(e, p.down, a.S)
-	return a
+	return dx
 }
 
-// down emits a block's last product, whose output its backward does not read.
-func (d *Decoder) down(e Emitter, layer int, a Acts) Stream {
-	defer onRows(e, a.gathered, 0, d.Rows())()
-	y := d.project(e, d.projections(layer).down, a.S, a.low.down)
-	return Stream{Residual: a.HMid, Delta: y}
-}
-
-// scale is what attention multiplies its scores by.
-func (d *Decoder) scale() float32 { return float32(1 / math.Sqrt(float64(d.HeadSize))) }
-
-// rotate emits q/k norm and RoPE: in place where there is no norm, since then
-// the backward does not read what was there before.
-func (d *Decoder) rotate(e Emitter, b string, in Inputs, rows int, a *Acts) {
-	op := &device.QKNormRoPE{
-		Q: a.QRaw, K: a.KRaw, Pos: in.Pos, Cos: in.Cos, Sin: in.Sin,
-		Rows: rows, Heads: d.Heads, KVHeads: d.KVHeads, HeadSize: d.HeadSize, Positions: d.Positions, Eps: float32(d.NormEps),
-	}
-	a.Q, a.K = a.QRaw, a.KRaw
-	if d.QKNorm {
-		a.Q = e.Value("attn.rope.q", d.Type, rows*d.Heads*d.HeadSize)
-		a.K = e.Value("attn.rope.k", d.Type, rows*d.KVHeads*d.HeadSize)
-		a.QRStd = e.Value("attn.rope.qrstd", device.F32, rows*d.Heads)
-		a.KRStd = e.Value("attn.rope.krstd", device.F32, rows*d.KVHeads)
-		op.QWeight, op.KWeight = e.Weight(b+"self_attn.q_norm.weight"), e.Weight(b+"self_attn.k_norm.weight")
-		op.QRStd, op.KRStd = a.QRStd, a.KRStd
-	}
-	op.QOut, op.KOut = a.Q, a.K
-	e.Emit("attn.rope", op)
-}
-
-func (d *Decoder) swiglu(e Emitter, rows int, a *Acts) {
-	a.S = e.Value("mlp.act.out", d.Type, rows*d.MLP)
-	e.Emit("mlp.act", &device.SwiGLU{Gate: a.Gate, Up: a.Up, Out: a.S, N: rows * d.MLP})
-}
-
-// RecomputeCheap emits again what costs little: the norms, and SwiGLU. What it
-// returns may replace a in the backward, bit by bit, so that the originals need
-// not live so long.
+// RecomputeCheap emits again what costs little: the norms, and the sublayers' elementwise
+// operations. What it returns replaces a in the backward, bit by bit, so that the originals
+// need not live so long.
 func (d *Decoder) RecomputeCheap(e Emitter, layer int, in Inputs, a Acts) Acts {
-	b, rows := blockName(layer), d.Rows()
-	a.N1, a.RStd1, _ = d.norm(e, "attn.norm", b+"input_layernorm.weight", Stream{Delta: a.HIn}, rows)
-	if d.QKNorm {
-		d.rotate(e, b, in, rows, &a)
-	}
-	defer onRows(e, a.gathered, 0, rows)()
-	a.N2, a.RStd2, _ = d.norm(e, "mlp.norm", b+"post_attention_layernorm.weight", Stream{Delta: a.HMid}, rows)
-	d.swiglu(e, rows, &a)
-	return a
+	c, b, rows := d.newCall(e, layer, in, a), blockName(layer), d.Rows()
+	c.acts.N1, c.acts.RStd1, _ = d.norm(e, "attn.norm", b+mixerNorm, Stream{Delta: a.HIn}, rows)
+	a.mixer.recompute(c)
+	defer onRows(e, c.gathered, 0, rows)()
+	c.acts.N2, c.acts.RStd2, _ = d.norm(e, "mlp.norm", b+feedForwardNorm, Stream{Delta: a.HMid}, rows)
+	a.feedForward.recompute(c)
+	return c.acts
 }
 
 // RecomputeBlock emits again from the block's input alone all that its backward
 // reads.
 func (d *Decoder) RecomputeBlock(e Emitter, layer int, in Inputs, a Acts) Acts {
-	return d.block(e, layer, in, Stream{Delta: a.HIn}, d.attention(e, in))
+	c := d.newCall(e, layer, in, Acts{})
+	c.skipOutput = true
+	c.forward(layer, Stream{Delta: a.HIn})
+	return c.acts
 }
 
 // BlockBackward emits the backward of a block. dh is the gradient of its
 // output and is overwritten. It returns the gradient of the block's input.
 func (d *Decoder) BlockBackward(e Emitter, layer int, in Inputs, a Acts, dh device.Tensor) device.Tensor {
-	b, rows, p := blockName(layer), d.Rows(), d.projections(layer)
-	q, kv := d.Heads*d.HeadSize, d.KVHeads*d.HeadSize
-
-	end := onRows(e, a.gathered, 0, rows)
-	ds := e.Value("mlp.ds", d.Type, rows*d.MLP)
-	d.linearBackward(e, p.down, a.S, a.low.down, dh, ds, false)
-	dup := e.Value("mlp.dup", d.Type, rows*d.MLP)
-	e.Emit("mlp.act.back", &device.SwiGLUBackward{Gate: a.Gate, Up: a.Up, DOut: ds, DGate: ds, DUp: dup, N: rows * d.MLP})
-	dn := e.Value("mlp.dn", d.Type, rows*d.Hidden)
-	d.linearBackward(e, p.gate, a.N2, a.low.gate, ds, dn, false)
-	d.linearBackward(e, p.up, a.N2, a.low.up, dup, dn, true)
-	dh = d.normBackward(e, "mlp.norm", b+"post_attention_layernorm.weight", dn, dh, a.HMid, a.RStd2)
-
-	datt := e.Value("attn.datt", d.Type, rows*q)
-	d.linearBackward(e, p.o, a.attOut, a.low.o, dh, datt, false)
-	if a.gathered {
-		datt, dh = d.scatterRows(e, "attn.datt.all", in, datt), d.scatterRows(e, "dx.all", in, dh)
-	}
-	end()
-	dq, dk, dv := e.Value("attn.dq", d.Type, rows*q), e.Value("attn.dk", d.Type, rows*kv), e.Value("attn.dv", d.Type, rows*kv)
-	var parts device.Tensor
-	if n := device.AttentionParts(d.Type, d.Seqs, d.SeqLen, d.Heads, d.KVHeads); n > 1 {
-		parts = e.Value("attn.core.parts", device.F32, n*2*rows*kv)
-	}
-	e.Emit("attn.core.back", &device.AttentionBackward{
-		Q: a.Q, K: a.K, V: a.V, Start: in.Start, End: in.End, Out: a.Att, LSE: a.LSE, DOut: datt,
-		D: e.Value("attn.core.d", device.F32, rows*d.Heads), Parts: parts, DQ: dq, DK: dk, DV: dv,
-		Seqs: d.Seqs, SeqLen: d.SeqLen, Heads: d.Heads, KVHeads: d.KVHeads, HeadSize: d.HeadSize, Scale: d.scale(),
-	})
-	d.rotateBackward(e, b, in, a, dq, dk)
-	dn = e.Value("attn.dn", d.Type, rows*d.Hidden)
-	d.linearBackward(e, p.q, a.N1, a.low.q, dq, dn, false)
-	d.linearBackward(e, p.k, a.N1, a.low.k, dk, dn, true)
-	d.linearBackward(e, p.v, a.N1, a.low.v, dv, dn, true)
-	return d.normBackward(e, "attn.norm", b+"input_layernorm.weight", dn, dh, a.HIn, a.RStd1)
-}
-
-// rotateBackward turns the gradients of the rotated q and k into those of the
-// projections, in place.
-func (d *Decoder) rotateBackward(e Emitter, b string, in Inputs, a Acts, dq, dk device.Tensor) {
-	op := &device.QKNormRoPEBackward{
-		DQOut: dq, DKOut: dk, DQ: dq, DK: dk, Pos: in.Pos, Cos: in.Cos, Sin: in.Sin,
-		Rows: d.Rows(), Heads: d.Heads, KVHeads: d.KVHeads, HeadSize: d.HeadSize, Positions: d.Positions,
-	}
-	if d.QKNorm {
-		op.Q, op.K, op.QRStd, op.KRStd = a.QRaw, a.KRaw, a.QRStd, a.KRStd
-		op.QWeight, op.KWeight = e.Weight(b+"self_attn.q_norm.weight"), e.Weight(b+"self_attn.k_norm.weight")
-		op.DQWeight, op.Accumulate = e.Grad(b + "self_attn.q_norm.weight")
-		op.DKWeight, _ = e.Grad(b + "self_attn.k_norm.weight")
-		op.Parts = e.Value("attn.rope.parts", device.F32, device.QKNormParts(d.Rows(), d.Heads)*2*d.HeadSize)
-	}
-	e.Emit("attn.rope.back", op)
+	c, b := d.newCall(e, layer, in, a), blockName(layer)
+	c.endRows = onRows(e, c.gathered, 0, d.Rows())
+	dn := a.feedForward.backward(c, a.N2, dh)
+	c.residual = d.normBackward(e, "mlp.norm", b+feedForwardNorm, dn, dh, a.HMid, a.RStd2)
+	dn = a.mixer.backward(c, a.N1, c.residual)
+	return d.normBackward(e, "attn.norm", b+mixerNorm, dn, c.residual, a.HIn, a.RStd1)
 }

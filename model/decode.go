@@ -2,8 +2,8 @@ package model
 
 import "github.com/gofsdp/gofsdp/device"
 
-// Cache holds the keys and values of a block's past rows.
-type Cache struct{ K, V device.Tensor } // [Seqs,CacheLen,KVHeads,HeadSize]
+// Cache holds the keys and values of a block's past rows, if its mixer has a CacheWidth.
+type Cache struct{ K, V device.Tensor } // [Seqs,CacheLen,CacheWidth]
 
 // DecodeInputs are what the host fills before each decoding step.
 type DecodeInputs struct {
@@ -16,26 +16,26 @@ type DecodeInputs struct {
 	Sin    device.Tensor
 }
 
+// decoding is what a mixer needs to decode.
+type decoding struct {
+	DecodeInputs
+	cache    Cache
+	cacheLen int
+}
+
 // Decode emits one decoding step: SeqLen new rows for each of Seqs sequences
 // through all blocks, and into logits (F32, [len(Last),Vocab]) those of the rows
 // Last. unit is called as each unit begins.
 func (d *Decoder) Decode(e Emitter, in DecodeInputs, caches []Cache, cacheLen int, logits device.Tensor, unit func(index int)) {
-	rows, wanted, slots := d.Rows(), int(in.Last.Len), 0
-	if !in.Slot.Absent() {
-		slots = int(caches[0].K.Len) / (cacheLen * d.KVHeads * d.HeadSize)
-	}
+	rows, wanted := d.Rows(), int(in.Last.Len)
 	rope := Inputs{IDs: in.IDs, Pos: in.Pos, Cos: in.Cos, Sin: in.Sin}
 	unit(0)
 	s := d.Embed(e, rope)
 	for l := range d.Layers {
 		unit(1 + l)
-		a := d.block(e, l, rope, s, func(a *Acts) {
-			e.Emit("attn.core", &device.AttentionDecode{
-				Q: a.Q, K: a.K, V: a.V, Cached: in.Cached, Slot: in.Slot, Slots: slots, KCache: caches[l].K, VCache: caches[l].V, Out: a.Att,
-				Seqs: d.Seqs, SeqLen: d.SeqLen, CacheLen: cacheLen, Heads: d.Heads, KVHeads: d.KVHeads, HeadSize: d.HeadSize, Scale: d.scale(),
-			})
-		})
-		s = d.down(e, l, a)
+		c := d.newCall(e, l, rope, Acts{})
+		c.decoding = &decoding{in, caches[l], cacheLen}
+		s = c.forward(l, s)
 	}
 	unit(d.HeadUnit())
 	x, _, _ := d.norm(e, "head.norm", NormName, s, rows)

@@ -10,6 +10,9 @@ type family struct {
 	qkvBias bool   // the query, key and value projections have biases
 	qkNorm  bool   // an RMS norm of each query and key head before RoPE
 
+	// block creates a layer's sublayers. nil means attention and SwiGLU in every layer.
+	block func(c Config, layer int) (mixer, feedForward sublayer)
+
 	// What transformers fills in where a file says nothing.
 	positions int  // of max_position_embeddings
 	headSize  int  // of head_dim; 0: hidden_size / num_attention_heads

@@ -20,53 +20,46 @@ func adapters(e Emitter) *lora.Operands {
 	return nil
 }
 
-// adapterOf returns a projection's adapter, if it has one.
-func adapterOf(e Emitter, module string) (m lora.Module, ok bool) {
-	if a := adapters(e); a != nil {
-		m, ok = a.Modules[module]
+// linear emits a Linear and its adapter, if it has one.
+type linear struct {
+	Linear
+	cut string
+	u   device.Tensor // the result of lowRank
+}
+
+func newLinear(cut, module string, in, out int, bias bool) linear {
+	return linear{Linear: Linear{Name: module, In: in, Out: out, Bias: bias, Quantize: true}, cut: cut}
+}
+
+func (l *linear) adapter(c *call) (m lora.Module, ok bool) {
+	if a := adapters(c.Emitter); a != nil {
+		m, ok = a.Modules[l.Name]
 	}
 	return m, ok
 }
 
-// projection is a linear layer of a block.
-type projection struct {
-	cut, module string
-	bias        bool
-	in, out     int
-}
-
-// projections are a block's linear layers.
-type projections struct{ q, k, v, o, gate, up, down projection }
-
-func (d *Decoder) projections(layer int) projections {
-	b, q, kv := blockName(layer), d.Heads*d.HeadSize, d.KVHeads*d.HeadSize
-	return projections{
-		q:    projection{"attn.qkv", b + "self_attn.q_proj", d.QKVBias, d.Hidden, q},
-		k:    projection{"attn.qkv", b + "self_attn.k_proj", d.QKVBias, d.Hidden, kv},
-		v:    projection{"attn.qkv", b + "self_attn.v_proj", d.QKVBias, d.Hidden, kv},
-		o:    projection{"attn.out", b + "self_attn.o_proj", false, q, d.Hidden},
-		gate: projection{"mlp.up", b + "mlp.gate_proj", false, d.Hidden, d.MLP},
-		up:   projection{"mlp.up", b + "mlp.up_proj", false, d.Hidden, d.MLP},
-		down: projection{"mlp.down", b + "mlp.down_proj", false, d.MLP, d.Hidden},
+// forward emits y = x·Wᵀ + bias + u·Bᵀ.
+func (l *linear) forward(c *call, x device.Tensor) device.Tensor {
+	l.lowRank(c, x)
+	y := c.value(l.cut+"."+leaf(l.Name), l.Out)
+	op := &device.MatMul{A: x, B: c.Weight(l.Weight()), C: y, M: c.Rows(), N: l.Out, K: l.In, TransB: true}
+	if l.Bias {
+		op.Bias = c.Weight(l.Name + ".bias")
 	}
-}
-
-// linear emits y = x·Wᵀ + bias + u·Bᵀ, and returns y and the u of lowRank.
-func (d *Decoder) linear(e Emitter, p projection, x device.Tensor) (y, u device.Tensor) {
-	u = d.lowRank(e, p, x)
-	return d.project(e, p, x, u), u
-}
-
-// lowRank emits u = scale·x·Aᵀ, [rows,rank]. It is absent without an adapter.
-func (d *Decoder) lowRank(e Emitter, p projection, x device.Tensor) (u device.Tensor) {
-	m, ok := adapterOf(e, p.module)
-	if !ok {
-		return u
+	c.Emit(l.cut, op)
+	if m, ok := l.adapter(c); ok {
+		c.Emit(l.cut, &device.MatMul{A: l.u, B: c.Weight(m.B()), C: y, M: c.Rows(), N: l.Out, K: m.Rank, TransB: true, Accumulate: true})
 	}
-	u = e.Value(p.cut+"."+leaf(p.module)+".lora", d.Type, d.Rows()*m.Rank)
-	e.Emit(p.cut, &device.MatMul{A: x, B: e.Weight(m.A()), C: u, M: d.Rows(), N: m.Rank, K: p.in, TransB: true})
-	scale(e, p.cut, u, m.Scale)
-	return u
+	return y
+}
+
+// lowRank emits u = scale·x·Aᵀ, [rows,rank], if there is an adapter.
+func (l *linear) lowRank(c *call, x device.Tensor) {
+	if m, ok := l.adapter(c); ok {
+		l.u = c.value(l.cut+"."+leaf(l.Name)+".lora", m.Rank)
+		c.Emit(l.cut, &device.MatMul{A: x, B: c.Weight(m.A()), C: l.u, M: c.Rows(), N: m.Rank, K: l.In, TransB: true})
+		scale(c, l.cut, l.u, m.Scale)
+	}
 }
 
 func scale(e Emitter, cut string, x device.Tensor, factor float64) {
@@ -75,43 +68,27 @@ func scale(e Emitter, cut string, x device.Tensor, factor float64) {
 	}
 }
 
-// project emits y = x·Wᵀ + bias + u·Bᵀ, where u is the result of lowRank.
-func (d *Decoder) project(e Emitter, p projection, x, u device.Tensor) device.Tensor {
-	rows := d.Rows()
-	y := e.Value(p.cut+"."+leaf(p.module), d.Type, rows*p.out)
-	op := &device.MatMul{A: x, B: e.Weight(p.module + ".weight"), C: y, M: rows, N: p.out, K: p.in, TransB: true}
-	if p.bias {
-		op.Bias = e.Weight(p.module + ".bias")
-	}
-	e.Emit(p.cut, op)
-	if m, ok := adapterOf(e, p.module); ok {
-		e.Emit(p.cut, &device.MatMul{A: u, B: e.Weight(m.B()), C: y, M: rows, N: p.out, K: m.Rank, TransB: true, Accumulate: true})
-	}
-	return y
-}
-
-// linearBackward emits the gradients of a projection's trainable parameters, and that of x
-// into dx, adding where addDX.
-func (d *Decoder) linearBackward(e Emitter, p projection, x, u, dy, dx device.Tensor, addDX bool) {
-	cut, rows := p.cut+".back", d.Rows()
-	e.Emit(cut, &device.MatMul{A: dy, B: e.Weight(p.module + ".weight"), C: dx, M: rows, N: p.in, K: p.out, Accumulate: addDX})
-	if adapters(e) == nil {
-		weightGradient(e, cut, p.module+".weight", dy, x, rows)
-		if p.bias {
-			grad, accumulate := e.Grad(p.module + ".bias")
-			e.Emit(cut, &device.BiasBackward{DOut: dy, DBias: grad, M: rows, N: p.out, Accumulate: accumulate})
+// backward emits the gradients of the trainable parameters, and that of x into dx, adding if addDX.
+func (l *linear) backward(c *call, x, dy, dx device.Tensor, addDX bool) {
+	cut, rows := l.cut+".back", c.Rows()
+	c.Emit(cut, &device.MatMul{A: dy, B: c.Weight(l.Weight()), C: dx, M: rows, N: l.In, K: l.Out, Accumulate: addDX})
+	if adapters(c.Emitter) == nil {
+		weightGradient(c, cut, l.Weight(), dy, x, rows)
+		if l.Bias {
+			grad, accumulate := c.Grad(l.Name + ".bias")
+			c.Emit(cut, &device.BiasBackward{DOut: dy, DBias: grad, M: rows, N: l.Out, Accumulate: accumulate})
 		}
 	}
-	m, ok := adapterOf(e, p.module)
+	m, ok := l.adapter(c)
 	if !ok {
 		return
 	}
-	weightGradient(e, cut, m.B(), dy, u, rows)
-	du := e.Value(p.cut+"."+leaf(p.module)+".dlora", d.Type, rows*m.Rank)
-	e.Emit(cut, &device.MatMul{A: dy, B: e.Weight(m.B()), C: du, M: rows, N: m.Rank, K: p.out})
-	scale(e, cut, du, m.Scale)
-	weightGradient(e, cut, m.A(), du, x, rows)
-	e.Emit(cut, &device.MatMul{A: du, B: e.Weight(m.A()), C: dx, M: rows, N: p.in, K: m.Rank, Accumulate: true})
+	weightGradient(c, cut, m.B(), dy, l.u, rows)
+	du := c.value(l.cut+"."+leaf(l.Name)+".dlora", m.Rank)
+	c.Emit(cut, &device.MatMul{A: dy, B: c.Weight(m.B()), C: du, M: rows, N: m.Rank, K: l.Out})
+	scale(c, cut, du, m.Scale)
+	weightGradient(c, cut, m.A(), du, x, rows)
+	c.Emit(cut, &device.MatMul{A: du, B: c.Weight(m.A()), C: dx, M: rows, N: l.In, K: m.Rank, Accumulate: true})
 }
 
 // weightGradient emits dyᵀ·x as the gradient of a matrix.

@@ -2,6 +2,7 @@ package model
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -66,7 +67,7 @@ func (c Config) Units() []Unit {
 		units[0] = Unit{Name: "embed+head", Params: []Param{embed, norm}}
 	}
 	for l := range c.Layers {
-		units = append(units, Unit{Name: fmt.Sprintf("block %d", l), Params: c.blockParams(l)})
+		units = append(units, Unit{Name: fmt.Sprintf("block %d", l), Params: c.layerParams(l)})
 	}
 	if !c.Tied {
 		units = append(units, Unit{Name: "head", Params: []Param{matrix(headName, c.Vocab, c.Hidden), norm}})
@@ -92,16 +93,20 @@ func (c Config) NumParams() int64 {
 	return n
 }
 
-// FLOPsPerToken returns the training work of a token at sequence length seqLen:
-// 6·N + 6·L·d·T, where N counts a tied embedding once and an untied look-up not
-// at all, d is the width of attention (heads times head size) and attention
-// counts as causal; recomputation does not count.
+// FLOPsPerToken returns the training work of a token at sequence length seqLen: 6 FLOPs per
+// parameter, and three times the sublayers' ContextFLOPs·seqLen. A tied embedding counts once
+// and an untied look-up not at all; attention counts as causal; recomputation does not count.
 func (c Config) FLOPsPerToken(seqLen int) float64 {
-	n := float64(c.NumParams())
+	flops := 6 * float64(c.NumParams())
 	if !c.Tied {
-		n -= float64(c.Vocab) * float64(c.Hidden)
+		flops -= 6 * float64(c.Vocab) * float64(c.Hidden)
 	}
-	return 6*n + 6*float64(c.Layers)*float64(c.Heads*c.HeadSize)*float64(seqLen)
+	for l := range c.Layers {
+		for _, s := range c.Sublayers(l) {
+			flops += 3 * float64(s.ContextFLOPs) * float64(seqLen)
+		}
+	}
+	return flops
 }
 
 func blockName(layer int) string { return "model.layers." + strconv.Itoa(layer) + "." }
@@ -117,27 +122,20 @@ func ones(name string, n int) Param { return Param{Name: name, Shape: []int{n}, 
 
 func zeros(name string, n int) Param { return Param{Name: name, Shape: []int{n}, Init: Zero} }
 
-func (c Config) blockParams(layer int) []Param {
+// layerParams lists a block's parameters. Their order decides the order of sums over a unit.
+func (c Config) layerParams(layer int) []Param {
+	var weights, others []Param
+	for _, s := range c.Sublayers(layer) {
+		for _, l := range s.Linears {
+			weights = append(weights, matrix(l.Weight(), l.Out, l.In))
+			if l.Bias {
+				others = append(others, zeros(l.Name+".bias", l.Out))
+			}
+		}
+		others = append(others, s.Params...)
+	}
 	b := blockName(layer)
-	q, kv := c.Heads*c.HeadSize, c.KVHeads*c.HeadSize
-	list := []Param{
-		matrix(b+"self_attn.q_proj.weight", q, c.Hidden),
-		matrix(b+"self_attn.k_proj.weight", kv, c.Hidden),
-		matrix(b+"self_attn.v_proj.weight", kv, c.Hidden),
-		matrix(b+"self_attn.o_proj.weight", c.Hidden, q),
-		matrix(b+"mlp.gate_proj.weight", c.MLP, c.Hidden),
-		matrix(b+"mlp.up_proj.weight", c.MLP, c.Hidden),
-		matrix(b+"mlp.down_proj.weight", c.Hidden, c.MLP),
-		ones(b+"input_layernorm.weight", c.Hidden),
-		ones(b+"post_attention_layernorm.weight", c.Hidden),
-	}
-	if c.QKVBias {
-		list = append(list, zeros(b+"self_attn.q_proj.bias", q), zeros(b+"self_attn.k_proj.bias", kv), zeros(b+"self_attn.v_proj.bias", kv))
-	}
-	if c.QKNorm {
-		list = append(list, ones(b+"self_attn.q_norm.weight", c.HeadSize), ones(b+"self_attn.k_norm.weight", c.HeadSize))
-	}
-	return list
+	return slices.Concat(weights, []Param{ones(b+mixerNorm, c.Hidden), ones(b+feedForwardNorm, c.Hidden)}, others)
 }
 
 // HeadUnit returns the index of the unit that holds head and final norm.

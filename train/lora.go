@@ -16,15 +16,15 @@ import (
 type LoRA struct {
 	Rank    int      `yaml:"rank" default:"0" min:"0" max:"4096" help:"Rank of the adapters, such as 16. 0 trains all weights, unless the model is an adapter, which is then trained further."`
 	Alpha   float64  `yaml:"alpha" default:"0" min:"0" help:"The adapters' output is scaled by alpha / rank. 0 uses twice the rank."`
-	Targets []string `yaml:"targets" default:"[]" help:"Projections that get adapters: any of q_proj, k_proj, v_proj, o_proj, gate_proj, up_proj and down_proj. An empty list, like all-linear, means all."`
+	Targets []string `yaml:"targets" default:"[]" help:"Projections that get adapters, such as q_proj, k_proj, v_proj, o_proj, gate_proj, up_proj and down_proj. An empty list, like all-linear, means every linear layer of the blocks."`
 	Base    string   `yaml:"base" default:"auto" enum:"auto,full,nf4" help:"How the frozen weights are held: full is train.precision, and nf4 quantizes the projections to 4 bits (QLoRA). auto is full, or for a model that is an adapter, what it was trained with."`
 	Merge   bool     `yaml:"merge" default:"true" help:"Besides adapter/, export the merged model/ if the disk has space for it."`
 }
 
 func (l LoRA) check() (errs []error) {
 	for _, target := range l.Targets {
-		if target != adapter.AllLinear && !slices.Contains(adapter.Projections, target) {
-			errs = append(errs, fmt.Errorf("train.lora.targets: %q cannot have an adapter; choose among %s, or %s", target, strings.Join(adapter.Projections, ", "), adapter.AllLinear))
+		if target != adapter.AllLinear && !slices.Contains(model.LinearNames(), target) {
+			errs = append(errs, fmt.Errorf("train.lora.targets: %q cannot have an adapter; choose among %s, or %s", target, strings.Join(model.LinearNames(), ", "), adapter.AllLinear))
 		}
 	}
 	return errs
@@ -52,7 +52,7 @@ func (s *Settings) resolveModel(name string) (model.Source, *adapter.Adapter, er
 	switch {
 	case err != nil:
 	case a == nil:
-		err = s.LoRA.checkUnused()
+		err = s.LoRA.checkUnused(src.Config)
 	case s.Weights == "fresh":
 		err = fmt.Errorf("train.weights: fresh would discard the adapter %s and its base; set it to auto, or name the base as the model", name)
 	default:
@@ -61,8 +61,9 @@ func (s *Settings) resolveModel(name string) (model.Source, *adapter.Adapter, er
 	return src, a, err
 }
 
-// checkUnused rejects adapter settings in a run that trains all weights.
-func (l LoRA) checkUnused() error {
+// checkUnused rejects adapter settings in a run that trains all weights, and targets that only
+// other models have.
+func (l LoRA) checkUnused(cfg model.Config) error {
 	var errs []error
 	check := func(key string, set bool) {
 		if set && l.Rank == 0 {
@@ -72,6 +73,12 @@ func (l LoRA) checkUnused() error {
 	check("alpha", l.Alpha != 0)
 	check("targets", len(l.Targets) > 0)
 	check("base", l.Base == adapter.NF4)
+	present := adapter.ProjectionsOf(adapter.NewSpec(cfg, 1, 1, nil))
+	for _, target := range l.Targets {
+		if slices.Contains(model.LinearNames(), target) && !slices.Contains(present, target) {
+			errs = append(errs, fmt.Errorf("train.lora.targets: this model has no %s; choose among %s, or %s", target, strings.Join(present, ", "), adapter.AllLinear))
+		}
+	}
 	return errors.Join(errs...)
 }
 

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/hfcache"
+	"github.com/gofsdp/gofsdp/model"
 )
 
 // peftConfig holds the supported fields of adapter_config.json.
@@ -197,7 +198,7 @@ func (s *selector) UnmarshalJSON(value []byte) error {
 		return json.Unmarshal(value, &s.names)
 	}
 	if strings.EqualFold(text, AllLinear) {
-		s.names, s.known = Projections, true
+		s.names, s.known = model.LinearNames(), true
 		return nil
 	}
 	s.expression, _ = regexp.Compile("^(?:" + text + ")$")

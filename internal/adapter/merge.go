@@ -30,7 +30,7 @@ func Merge(base ReadFunc, cfg model.Config, spec *lora.Spec, tensors Tensors) Re
 		modules[m.Name+".weight"] = m
 	}
 	for _, p := range projections(cfg) {
-		if spec.NF4 {
+		if spec.NF4 && p.quantize {
 			quantized[p.Name+".weight"] = p.Out * p.In
 		}
 	}

@@ -5,17 +5,13 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/model"
 )
 
-// Projections are the modules of a block that can have an adapter.
-var Projections = []string{"q_proj", "k_proj", "v_proj", "o_proj", "gate_proj", "up_proj", "down_proj"}
-
-// AllLinear is PEFT's name for all Projections.
+// AllLinear is PEFT's name for every linear that a sublayer declares.
 const AllLinear = "all-linear"
 
 const (
@@ -27,13 +23,13 @@ const (
 type projection struct {
 	lora.Module // without rank and scale
 	layer       int
+	quantize    bool
 }
 
 func projections(cfg model.Config) (list []projection) {
-	for _, p := range cfg.Params() {
-		if name, ok := strings.CutSuffix(p.Name, ".weight"); ok && slices.Contains(Projections, leaf(name)) {
-			layer, _ := strconv.Atoi(strings.Split(name, ".")[2]) // model.layers.N
-			list = append(list, projection{lora.Module{Name: name, Out: p.Shape[0], In: p.Shape[1]}, layer})
+	for layer := range cfg.Layers {
+		for _, l := range cfg.Linears(layer) {
+			list = append(list, projection{lora.Module{Name: l.Name, In: l.In, Out: l.Out}, layer, l.Quantize})
 		}
 	}
 	return list
@@ -41,8 +37,8 @@ func projections(cfg model.Config) (list []projection) {
 
 func leaf(name string) string { return name[strings.LastIndexByte(name, '.')+1:] }
 
-// NewSpec describes new adapters on the given Projections of every block. No targets, like
-// AllLinear, means all of them.
+// NewSpec describes new adapters on the linears with the given short names, in every block that
+// has them. No targets, like AllLinear, means all linears.
 func NewSpec(cfg model.Config, rank int, alpha float64, targets []string) *lora.Spec {
 	spec := &lora.Spec{}
 	for _, p := range projections(cfg) {
@@ -88,7 +84,7 @@ func (c *peftConfig) spec(cfg model.Config, has func(tensor string) bool) (*lora
 		spec.Modules = append(spec.Modules, p.Module)
 	}
 	if len(spec.Modules) == 0 && len(errs) == 0 {
-		errs = append(errs, fmt.Errorf("target_modules: selects none of the model's projections (%s); check that the adapter belongs to this base", strings.Join(Projections, ", ")))
+		errs = append(errs, fmt.Errorf("target_modules: selects none of the model's projections (%s); check that the adapter belongs to this base", strings.Join(ProjectionsOf(NewSpec(cfg, 1, 1, nil)), ", ")))
 	}
 	if err := c.setTokenRows(spec, cfg); err != nil {
 		errs = append(errs, fmt.Errorf("trainable_token_indices: %w", err))

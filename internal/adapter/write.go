@@ -135,16 +135,16 @@ func overrides(spec *lora.Spec, value func(lora.Module) float64) (common float64
 	return common, others
 }
 
-// ProjectionsOf returns those of Projections that have an adapter in any layer.
+// ProjectionsOf returns the short names of the linears that have an adapter in any layer.
 func ProjectionsOf(spec *lora.Spec) []string {
-	return slices.DeleteFunc(slices.Clone(Projections), func(name string) bool {
+	return slices.DeleteFunc(model.LinearNames(), func(name string) bool {
 		return !slices.ContainsFunc(spec.Modules, func(m lora.Module) bool { return leaf(m.Name) == name })
 	})
 }
 
-// targetModules names the adapted projections or, if the layers differ, every adapted module.
+// targetModules names the adapted projections or, if some layers lack an adapter on one, every adapted module.
 func targetModules(spec *lora.Spec, cfg model.Config) (names []string) {
-	if short := ProjectionsOf(spec); len(spec.Modules) == len(short)*cfg.Layers {
+	if short := ProjectionsOf(spec); len(spec.Modules) == len(NewSpec(cfg, 1, 1, short).Modules) {
 		return short
 	}
 	for _, m := range spec.Modules {

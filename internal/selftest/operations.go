@@ -1,10 +1,13 @@
 package selftest
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"math/rand/v2"
+	"slices"
 
 	"github.com/gofsdp/gofsdp/collective"
 	"github.com/gofsdp/gofsdp/device"
@@ -19,11 +22,15 @@ var errDeviceFailed = errors.New("an operation failed")
 func Operations(dev device.Device, plan *fsdp.Plan) (r Result, err error) {
 	memory := opcheck.NewMemory(rand.New(rand.NewPCG(1, 0)))
 	defer func() { err = errors.Join(err, memory.Free()) }()
-	cases, untested, err := memory.SmallCases(operationsOf(plan), plan.Model.HeadSize)
-	if err != nil {
-		return r, err
+	var cases []opcheck.Case
+	ops := operationsByHeadSize(plan)
+	for _, headSize := range slices.Sorted(maps.Keys(ops)) {
+		found, untested, err := memory.SmallCases(ops[headSize], headSize)
+		if err != nil {
+			return r, err
+		}
+		cases, r.Untested = append(cases, found...), append(r.Untested, untested...)
 	}
-	r.Untested = untested
 	var size int64
 	for _, c := range cases {
 		_, bytes := layOut(c.Op)
@@ -48,12 +55,18 @@ func Operations(dev device.Device, plan *fsdp.Plan) (r Result, err error) {
 	return r, err
 }
 
-// operationsOf lists a plan's operations other than collectives.
-func operationsOf(plan *fsdp.Plan) (ops []device.Op) {
+// operationsByHeadSize lists a plan's operations other than collectives, by the head size of their
+// block, which selects the attention kernels. Those without one count as the model's.
+func operationsByHeadSize(plan *fsdp.Plan) map[int][]device.Op {
+	ops, headSizes := map[int][]device.Op{}, make([]int, len(plan.Units))
+	for l := range plan.Model.Layers {
+		headSizes[1+l] = plan.Model.Sublayers(l)[0].HeadSize
+	}
 	for _, program := range plan.Programs() {
 		for _, s := range program.Steps {
 			if _, ok := s.Op.(collective.Op); !ok {
-				ops = append(ops, s.Op)
+				size := cmp.Or(headSizes[s.Unit], plan.Model.HeadSize)
+				ops[size] = append(ops[size], s.Op)
 			}
 		}
 	}

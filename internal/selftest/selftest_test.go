@@ -75,7 +75,7 @@ func TestCasesCoverEveryKernelOfPlan(t *testing.T) {
 // checkCoverage requires the self-test's cases to launch every kernel of the plan, and returns their kernels.
 func checkCoverage(t *testing.T, rng *rand.Rand, plan *fsdp.Plan) (tested []string) {
 	t.Helper()
-	cases, missing, err := optest.NewMemory(t, rng).SmallCases(operationsOf(plan), plan.Model.HeadSize)
+	cases, missing, err := optest.NewMemory(t, rng).SmallCases(operationsByHeadSize(plan)[plan.Model.HeadSize], plan.Model.HeadSize)
 	if err != nil || len(missing) > 0 {
 		t.Fatalf("no case for %q; error %v", missing, err)
 	}
@@ -85,7 +85,7 @@ func checkCoverage(t *testing.T, rng *rand.Rand, plan *fsdp.Plan) (tested []stri
 		}
 		tested = append(tested, kernelsOf(t, c.Op)...)
 	}
-	for _, op := range operationsOf(plan) {
+	for _, op := range operationsByHeadSize(plan)[plan.Model.HeadSize] {
 		for _, name := range kernelsOf(t, op) {
 			if !slices.Contains(tested, name) {
 				t.Fatalf("no case launches %s", name)

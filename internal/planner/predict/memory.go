@@ -47,9 +47,12 @@ func logitsBytes(o fsdp.Options) int64 {
 
 // savedBytes is a low estimate of the activations that one sequence keeps for the backward pass.
 func savedBytes(o fsdp.Options) int64 {
-	width := o.Model.Hidden
+	width := o.Model.Layers * o.Model.Hidden // the blocks' inputs
 	if o.Recompute != fsdp.RecomputeBlock {
-		width += o.Model.Hidden + 2*o.Model.MLP
+		for l := range o.Model.Layers {
+			s := o.Model.Sublayers(l)
+			width += s[0].SavedWidth + o.Model.Hidden + s[1].SavedWidth
+		}
 	}
-	return int64(o.SeqLen) * int64(o.Model.Layers) * int64(width) * o.Type.Size()
+	return int64(o.SeqLen) * int64(width) * o.Type.Size()
 }

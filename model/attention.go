@@ -1,0 +1,133 @@
+package model
+
+import (
+	"math"
+
+	"github.com/gofsdp/gofsdp/device"
+)
+
+func init() { sublayerKinds = append(sublayerKinds, newAttention) }
+
+// attention is the mixer of grouped-query attention with RoPE, and optionally with biases and
+// RMS norms of queries and keys. Its activations are fields of Acts.
+type attention struct {
+	q, k, v, o   linear
+	qNorm, kNorm string // parameter names; empty without Config.QKNorm
+	headSize     int
+}
+
+func newAttention(c Config, layer int) sublayer {
+	module, q, kv := blockName(layer)+"self_attn.", c.Heads*c.HeadSize, c.KVHeads*c.HeadSize
+	s := &attention{
+		q:        newLinear("attn.qkv", module+"q_proj", c.Hidden, q, c.QKVBias),
+		k:        newLinear("attn.qkv", module+"k_proj", c.Hidden, kv, c.QKVBias),
+		v:        newLinear("attn.qkv", module+"v_proj", c.Hidden, kv, c.QKVBias),
+		o:        newLinear("attn.out", module+"o_proj", q, c.Hidden, false),
+		headSize: c.HeadSize,
+	}
+	if c.QKNorm {
+		s.qNorm, s.kNorm = module+"q_norm.weight", module+"k_norm.weight"
+	}
+	return s
+}
+
+func (s *attention) describe() Sublayer {
+	d := Sublayer{
+		Linears:      []Linear{s.q.Linear, s.k.Linear, s.v.Linear, s.o.Linear},
+		ContextFLOPs: 2 * s.q.Out, // two GEMMs, each over half of the sequence on average
+		CacheWidth:   s.k.Out, HeadSize: s.headSize, SupportsTrees: true,
+	}
+	if s.qNorm != "" {
+		d.Params = []Param{ones(s.qNorm, s.headSize), ones(s.kNorm, s.headSize)}
+	}
+	return d
+}
+
+func (s *attention) forward(c *call, x device.Tensor) device.Tensor {
+	a := &c.acts
+	a.QRaw, a.KRaw, a.V = s.q.forward(c, x), s.k.forward(c, x), s.v.forward(c, x)
+	s.rotate(c)
+	a.Att = c.value("attn.core.out", s.q.Out)
+	if d := c.decoding; d != nil {
+		op := &device.AttentionDecode{
+			Q: a.Q, K: a.K, V: a.V, Cached: d.Cached, Slot: d.Slot, KCache: d.cache.K, VCache: d.cache.V, Out: a.Att,
+			Seqs: c.Seqs, SeqLen: c.SeqLen, CacheLen: d.cacheLen, Heads: c.Heads, KVHeads: c.KVHeads, HeadSize: s.headSize, Scale: s.scale(),
+		}
+		if !d.Slot.Absent() {
+			op.Slots = int(d.cache.K.Len) / (d.cacheLen * s.k.Out)
+		}
+		c.Emit("attn.core", op)
+	} else {
+		a.LSE = c.Value("attn.core.lse", device.F32, c.Rows()*c.Heads)
+		c.Emit("attn.core", &device.Attention{
+			Q: a.Q, K: a.K, V: a.V, Start: c.in.Start, End: c.in.End, Out: a.Att, LSE: a.LSE,
+			Seqs: c.Seqs, SeqLen: c.SeqLen, Heads: c.Heads, KVHeads: c.KVHeads, HeadSize: s.headSize, Scale: s.scale(),
+		})
+	}
+	return c.output(&s.o, a.Att)
+}
+
+// scale is the factor of the attention scores.
+func (s *attention) scale() float32 { return float32(1 / math.Sqrt(float64(s.headSize))) }
+
+// rotate emits the q/k norms and RoPE. Without norms it works in place, because the backward
+// pass then does not read the inputs.
+func (s *attention) rotate(c *call) {
+	a, rows := &c.acts, c.Rows()
+	op := &device.QKNormRoPE{
+		Q: a.QRaw, K: a.KRaw, Pos: c.in.Pos, Cos: c.in.Cos, Sin: c.in.Sin,
+		Rows: rows, Heads: c.Heads, KVHeads: c.KVHeads, HeadSize: s.headSize, Positions: c.Positions, Eps: float32(c.NormEps),
+	}
+	a.Q, a.K = a.QRaw, a.KRaw
+	if s.qNorm != "" {
+		a.Q, a.K = c.value("attn.rope.q", s.q.Out), c.value("attn.rope.k", s.k.Out)
+		a.QRStd = c.Value("attn.rope.qrstd", device.F32, rows*c.Heads)
+		a.KRStd = c.Value("attn.rope.krstd", device.F32, rows*c.KVHeads)
+		op.QWeight, op.KWeight, op.QRStd, op.KRStd = c.Weight(s.qNorm), c.Weight(s.kNorm), a.QRStd, a.KRStd
+	}
+	op.QOut, op.KOut = a.Q, a.K
+	c.Emit("attn.rope", op)
+}
+
+func (s *attention) recompute(c *call) {
+	if s.qNorm != "" {
+		s.rotate(c)
+	}
+}
+
+func (s *attention) backward(c *call, x, dy device.Tensor) device.Tensor {
+	a, rows := &c.acts, c.Rows()
+	datt := c.outputBackward(&s.o, "attn.datt", dy)
+	dq, dk, dv := c.value("attn.dq", s.q.Out), c.value("attn.dk", s.k.Out), c.value("attn.dv", s.v.Out)
+	var parts device.Tensor
+	if n := device.AttentionParts(c.Type, c.Seqs, c.SeqLen, c.Heads, c.KVHeads); n > 1 {
+		parts = c.Value("attn.core.parts", device.F32, n*2*rows*s.k.Out)
+	}
+	c.Emit("attn.core.back", &device.AttentionBackward{
+		Q: a.Q, K: a.K, V: a.V, Start: c.in.Start, End: c.in.End, Out: a.Att, LSE: a.LSE, DOut: datt,
+		D: c.Value("attn.core.d", device.F32, rows*c.Heads), Parts: parts, DQ: dq, DK: dk, DV: dv,
+		Seqs: c.Seqs, SeqLen: c.SeqLen, Heads: c.Heads, KVHeads: c.KVHeads, HeadSize: s.headSize, Scale: s.scale(),
+	})
+	s.rotateBackward(c, dq, dk)
+	dx := c.value("attn.dn", c.Hidden)
+	s.q.backward(c, x, dq, dx, false)
+	s.k.backward(c, x, dk, dx, true)
+	s.v.backward(c, x, dv, dx, true)
+	return dx
+}
+
+// rotateBackward turns the gradients of the rotated q and k into those of the projections, in place.
+func (s *attention) rotateBackward(c *call, dq, dk device.Tensor) {
+	op := &device.QKNormRoPEBackward{
+		DQOut: dq, DKOut: dk, DQ: dq, DK: dk, Pos: c.in.Pos, Cos: c.in.Cos, Sin: c.in.Sin,
+		Rows: c.Rows(), Heads: c.Heads, KVHeads: c.KVHeads, HeadSize: s.headSize, Positions: c.Positions,
+	}
+	if a := &c.acts; s.qNorm != "" {
+		op.Q, op.K, op.QRStd, op.KRStd = a.QRaw, a.KRaw, a.QRStd, a.KRStd
+		op.QWeight, op.KWeight = c.Weight(s.qNorm), c.Weight(s.kNorm)
+		op.DQWeight, op.Accumulate = c.Grad(s.qNorm)
+		op.DKWeight, _ = c.Grad(s.kNorm)
+		op.Parts = c.Value("attn.rope.parts", device.F32, device.QKNormParts(c.Rows(), c.Heads)*2*s.headSize)
+	}
+	c.Emit("attn.rope.back", op)
+}

@@ -1,0 +1,89 @@
+package model
+
+import (
+	"slices"
+
+	"github.com/gofsdp/gofsdp/device"
+)
+
+// Sublayer describes one half of a block, without the norm before it: the mixer, through which
+// tokens see each other, or the feed-forward network. Layers of one model may differ.
+type Sublayer struct {
+	// Linears are the projections that can have an adapter. A mixer's last one is its output
+	// projection, from which on rows are independent.
+	Linears []Linear
+	// Params are the parameters other than the weights and biases of Linears.
+	Params []Param
+
+	ContextFLOPs  int  // forward FLOPs per token besides those of the parameters, divided by the sequence length
+	SavedWidth    int  // a lower bound on the elements per token that selective recomputation keeps
+	CacheWidth    int  // elements per token in each tensor of the block's Cache; 0 without a KV cache
+	HeadSize      int  // elements of an attention head; 0 without attention
+	SupportsTrees bool // it honors Inputs.End, or its rows are independent
+}
+
+// Linear is a projection y = x·Wᵀ + bias.
+type Linear struct {
+	Name     string // the module, such as model.layers.0.self_attn.q_proj
+	In, Out  int
+	Bias     bool
+	Quantize bool // an NF4 base holds W in 4 bits
+}
+
+// Weight returns the name of the parameter W.
+func (l Linear) Weight() string { return l.Name + ".weight" }
+
+// sublayer emits one half of a block. A value serves one forward pass, and keeps what the
+// backward pass reads. The Decoder owns the norms and the residual stream. All tensors that the
+// methods take and return are [Rows,Hidden].
+type sublayer interface {
+	describe() Sublayer
+	// forward returns the output for the normalized input x. A mixer must end with
+	// call.output, and must decode if call.decoding is set.
+	forward(c *call, x device.Tensor) (y device.Tensor)
+	// recompute emits the cheap operations of forward again, and keeps the new results
+	// in place of the old, which can then be freed early.
+	recompute(c *call)
+	// backward returns the gradient of x, and must not overwrite dy. A mixer must begin
+	// with call.outputBackward.
+	backward(c *call, x, dy device.Tensor) (dx device.Tensor)
+}
+
+// sublayerKind creates the sublayer of a layer.
+type sublayerKind func(c Config, layer int) sublayer
+
+// sublayerKinds has every kind. Each adds itself in its file.
+var sublayerKinds []sublayerKind
+
+// sublayers creates a layer's mixer and feed-forward network.
+func (c Config) sublayers(layer int) (mixer, feedForward sublayer) {
+	f, _ := familyOf(c.Family)
+	if f.block == nil {
+		return newAttention(c, layer), newSwiGLU(c, layer)
+	}
+	return f.block(c, layer)
+}
+
+// Sublayers describes a layer's mixer and feed-forward network, in that order.
+func (c Config) Sublayers(layer int) [2]Sublayer {
+	mixer, feedForward := c.sublayers(layer)
+	return [2]Sublayer{mixer.describe(), feedForward.describe()}
+}
+
+// Linears returns the Linears of a layer's two sublayers.
+func (c Config) Linears(layer int) []Linear {
+	s := c.Sublayers(layer)
+	return slices.Concat(s[0].Linears, s[1].Linears)
+}
+
+// LinearNames returns the short names, such as q_proj, of the Linears of all supported models.
+func LinearNames() (names []string) {
+	for _, kind := range sublayerKinds {
+		for _, l := range kind(Config{}, 0).describe().Linears {
+			if name := leaf(l.Name); !slices.Contains(names, name) {
+				names = append(names, name)
+			}
+		}
+	}
+	return names
+}
