@@ -82,13 +82,13 @@ func (r *preparedRank) train(ctx context.Context, peakFLOPS float64, saver *save
 	return err
 }
 
-// computeReference runs and times the reference pass of DPO, unless the run resumes.
+// computeReference runs and times the objective's reference pass, if it has one and the run does not resume.
 func (r *preparedRank) computeReference(ctx context.Context) error {
-	if !r.run.Data.Train.HasPairs() || r.run.Resume != nil {
+	if r.run.Resume != nil {
 		return nil
 	}
 	began := time.Now()
-	if err := r.run.ComputeReference(ctx, r.printLine); err != nil {
+	if err := r.run.ComputeReference(ctx, r.printLine); err != nil || r.run.Reference() == nil {
 		return err
 	}
 	r.rec.Figures.ReferenceSeconds = record.Known(time.Since(began).Seconds())

@@ -3,7 +3,6 @@ package train
 import (
 	"errors"
 	"fmt"
-	"math"
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
@@ -41,6 +40,33 @@ func (b batch) pack(i int) data.Pack {
 	return p
 }
 
+// read fills the first sequences with packs of set, and the rest with padding.
+func (b batch) read(set *data.Dataset, packs []data.PackRef) fsdp.Batch {
+	for i, ref := range packs {
+		set.Read(ref.Epoch, ref.Pack, b.pack(i))
+	}
+	for i := len(packs); i < len(b.IDs)/b.length; i++ {
+		b.pack(i).Pad(0, set.EndOfText())
+	}
+	return b.Batch
+}
+
+// share returns this rank's part of micro-batch m, which may be empty. Ranks take turns, so
+// that the first micro-batches of all are the first packs.
+func share(p *fsdp.Plan, packs []data.PackRef, m int) []data.PackRef {
+	at := (m*p.Mesh.Size() + p.Rank) * p.Seqs
+	return packs[min(at, len(packs)):min(at+p.Seqs, len(packs))]
+}
+
+// countTargets returns the targets and examples of packs.
+func countTargets(set *data.Dataset, packs []data.PackRef) (targets, examples int) {
+	for _, ref := range packs {
+		targets += set.Valid(ref.Epoch, ref.Pack)
+		examples += set.Examples(ref.Epoch, ref.Pack)
+	}
+	return targets, examples
+}
+
 // StepsOver returns the number of steps of a run with these settings over set.
 //
 // Sequences of the last epoch that do not fill a step are left out. With shared
@@ -53,65 +79,6 @@ func (s Settings) StepsOver(set *data.Dataset) int {
 		return (s.Epochs*set.Packs() + s.Batch - 1) / s.Batch
 	}
 	return max(s.Epochs*set.Packs()/s.Batch, 1)
-}
-
-// stepReader reads the training data of one rank, step by step.
-type stepReader struct {
-	set     *data.Dataset
-	plan    *fsdp.Plan
-	sampler *data.Sampler
-	epochs  int // sequences of later epochs are replaced by padding
-	batch   batch
-	pairs   *pairLoss // follows the reading; nil unless the objective is DPO
-}
-
-func newStepReader(set *data.Dataset, s Settings, p *fsdp.Plan) (r *stepReader, err error) {
-	if ranks := p.Mesh.Size(); s.Batch%(p.Seqs*ranks) != 0 {
-		return nil, fmt.Errorf("train.batch: %d sequences cannot be split into micro-batches of %d for %s", s.Batch, p.Seqs, Number(ranks, "rank"))
-	}
-	r = &stepReader{set: set, plan: p, epochs: math.MaxInt}
-	if s.Steps == 0 && set.SharesPrefixes() {
-		r.epochs = s.Epochs
-	}
-	if r.sampler, err = data.NewSampler(set, s.Batch); err != nil {
-		return nil, err
-	}
-	r.batch, err = newBatchOf(set, p)
-	return r, err
-}
-
-// count returns the targets and examples of a step, over all ranks. It precedes the step's reads.
-func (r *stepReader) count(step int) (targets, examples int) {
-	chosenTargets := 0
-	for _, ref := range r.sampler.Step(step) {
-		if ref.Epoch < r.epochs {
-			targets += r.set.Valid(ref.Epoch, ref.Pack)
-			examples += r.set.Examples(ref.Epoch, ref.Pack)
-			if r.pairs != nil {
-				chosenTargets += r.pairs.chosenTargets(ref.Epoch, ref.Pack)
-			}
-		}
-	}
-	if r.pairs != nil {
-		r.pairs.normalize(examples, chosenTargets)
-	}
-	return targets, examples
-}
-
-// read returns this rank's micro-batch m of a step, which is valid until the next call.
-// Ranks take turns, so that the first micro-batches of all are the step's first packs.
-func (r *stepReader) read(step, m int) fsdp.Batch {
-	at := (m*r.plan.Mesh.Size() + r.plan.Rank) * r.plan.Seqs
-	r.pairs.beginBatch()
-	for i, ref := range r.sampler.Step(step)[at : at+r.plan.Seqs] {
-		if ref.Epoch < r.epochs {
-			r.set.Read(ref.Epoch, ref.Pack, r.batch.pack(i))
-			r.pairs.addPack(ref.Epoch, ref.Pack, i)
-		} else {
-			r.batch.pack(i).Pad(0, r.set.EndOfText())
-		}
-	}
-	return r.batch.Batch
 }
 
 // minFineTuneSteps is the length under which a fine-tune is likely a mistake.

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
+	"slices"
 	"time"
 
 	"github.com/gofsdp/gofsdp/data"
@@ -63,11 +65,6 @@ type Rewards struct {
 	ChosenLogProb, RejectedLogProb float64
 }
 
-func meanRewards(s optstep.Sums, pairs int) Rewards {
-	n := float64(pairs)
-	return Rewards{pairs, s[optstep.ChosenReward] / n, s[optstep.RejectedReward] / n, s[optstep.Correct] / n, s[optstep.ChosenLogProb] / n, s[optstep.RejectedLogProb] / n}
-}
-
 func (r Rewards) margin() float64 { return r.Chosen - r.Rejected }
 
 // rewardColumns are TRL's names of the metrics.
@@ -91,79 +88,134 @@ func (r Rewards) progress() string {
 	return fmt.Sprintf("  rewards/margins %.3f  rewards/accuracies %.3f", r.margin(), r.Accuracy)
 }
 
-// pairLoss computes the DPO loss of one dataset's micro-batches.
-type pairLoss struct {
-	optstep.DPO
+// dpoLoss is the objective dpo: Direct Preference Optimization (Rafailov et al., arXiv 2305.18290),
+// plus an optional supervised loss on the chosen answers. Its terms are pairs.
+type dpoLoss struct {
+	DPO
 	set       *data.Dataset
-	sftWeight float64
 	reference []float32 // the chosen and the rejected answer's log-probability, by data.Pair.Index; nil: zeros
-	indices   []int     // of Pairs
-	scratch   []data.Pair
+
+	terms, chosenTargets int     // of the step or evaluation
+	sftScale             float64 // multiplies a chosen answer's summed cross-entropy
+	sums                 [numSums]float64
+
+	pairs []data.Pair // of the micro-batch, with positions in its rows
 }
 
-func newPairLoss(s DPO, set *data.Dataset, reference []float32) *pairLoss {
-	return &pairLoss{DPO: optstep.DPO{Beta: s.Beta}, set: set, sftWeight: s.SFTWeight, reference: reference}
-}
+// The indices of dpoLoss.sums.
+const (
+	chosenReward = iota
+	rejectedReward
+	correctPairs // whose chosen answer has the higher reward
+	chosenLogProb
+	rejectedLogProb
+	numSums
+)
 
-// beginBatch starts a micro-batch without pairs. Like addPack, it does nothing if l is nil.
-func (l *pairLoss) beginBatch() {
-	if l != nil {
-		l.Pairs, l.indices = l.Pairs[:0], l.indices[:0]
+func (*dpoLoss) columns() []string {
+	all := slices.Concat(columns, rewardColumns[:])
+	for _, name := range rewardColumns {
+		all = append(all, "eval_"+name)
 	}
+	return all
 }
 
-// addPack adds the pairs of the pack that is the micro-batch's sequence seq.
-func (l *pairLoss) addPack(epoch, pack, seq int) {
-	if l == nil {
-		return
+func (*dpoLoss) plan(o *fsdp.Options) { o.SharePrefixes, o.RowWeights = true, true }
+
+// bind needs the result of ComputeReference.
+func (*dpoLoss) bind(r *Run, set *data.Dataset) objective {
+	l := &dpoLoss{DPO: r.Work.Train.DPO, set: set, reference: r.reference}
+	if set != r.Data.Train {
+		l.reference = r.reference[2*r.Data.Train.Documents():]
 	}
-	l.scratch = l.set.AppendPairs(l.scratch[:0], epoch, pack)
-	at := seq * l.set.Length()
-	for _, p := range l.scratch {
-		pair := optstep.Pair{Start: at + p.Start, Branch: at + p.Branch, End: at + p.End}
-		if l.reference != nil {
-			pair.Reference = [2]float32(l.reference[2*p.Index:])
+	return l
+}
+
+func (l *dpoLoss) begin(packs []data.PackRef, _, pairs int) int {
+	l.terms, l.chosenTargets, l.sums = pairs, 0, [numSums]float64{}
+	for _, ref := range packs {
+		l.pairs = l.set.AppendPairs(l.pairs[:0], ref.Epoch, ref.Pack)
+		for _, p := range l.pairs {
+			l.chosenTargets += p.ChosenTargets
 		}
-		l.Pairs, l.indices = append(l.Pairs, pair), append(l.indices, p.Index)
+	}
+	// The supervised term is a mean over tokens, although the loss is divided by the pairs.
+	l.sftScale = l.SFTWeight * float64(pairs) / float64(l.chosenTargets)
+	return pairs
+}
+
+func (l *dpoLoss) batch(packs []data.PackRef) {
+	l.pairs = l.pairs[:0]
+	for seq, ref := range packs {
+		first, at := len(l.pairs), seq*l.set.Length()
+		l.pairs = l.set.AppendPairs(l.pairs, ref.Epoch, ref.Pack)
+		for i := first; i < len(l.pairs); i++ {
+			p := &l.pairs[i]
+			p.Start, p.Branch, p.End = at+p.Start, at+p.Branch, at+p.End
+		}
 	}
 }
 
-func (l *pairLoss) chosenTargets(epoch, pack int) (n int) {
-	l.scratch = l.set.AppendPairs(l.scratch[:0], epoch, pack)
-	for _, p := range l.scratch {
-		n += p.ChosenTargets
-	}
-	return n
+// pairLogProbs returns the log-probabilities of the chosen and the rejected answer. They are
+// rounded as the reference's are, so that unchanged weights give rewards of exactly zero.
+func pairLogProbs(p data.Pair, losses []float32) [2]float32 {
+	return [2]float32{float32(-optstep.Total(losses[p.Start:p.Branch])), float32(-optstep.Total(losses[p.Branch:p.End]))}
 }
 
-// normalize makes the supervised term a mean over tokens, although the loss is divided by the pairs.
-func (l *pairLoss) normalize(pairs, chosenTargets int) {
-	l.SFTScale = l.sftWeight * float64(pairs) / float64(chosenTargets)
+func (l *dpoLoss) pairRewards(p data.Pair, logProbs [2]float32) (chosen, rejected float64) {
+	var reference [2]float32
+	if l.reference != nil {
+		reference = [2]float32(l.reference[2*p.Index:])
+	}
+	return l.Beta * (float64(logProbs[0]) - float64(reference[0])), l.Beta * (float64(logProbs[1]) - float64(reference[1]))
 }
 
-// evaluate is Evaluate for preference pairs. Targets and BitsPerByte are those of the chosen answers.
-func (l *pairLoss) evaluate(ctx context.Context, e *fsdp.Engine, packs int) (Evaluation, error) {
-	var pairs, targets int
-	for pack := range packs {
-		pairs, targets = pairs+l.set.Examples(0, pack), targets+l.chosenTargets(0, pack)
+func (l *dpoLoss) Add(losses []float32) (loss float64) {
+	for _, p := range l.pairs {
+		logProbs := pairLogProbs(p, losses)
+		chosen, rejected := l.pairRewards(p, logProbs)
+		margin := chosen - rejected
+		loss += max(-margin, 0) + math.Log1p(math.Exp(-math.Abs(margin))) // −log σ(margin)
+		loss -= l.sftScale * float64(logProbs[0])
+		l.sums[chosenReward] += chosen
+		l.sums[rejectedReward] += rejected
+		l.sums[chosenLogProb] += float64(logProbs[0])
+		l.sums[rejectedLogProb] += float64(logProbs[1])
+		if margin > 0 {
+			l.sums[correctPairs]++
+		}
 	}
-	l.normalize(pairs, targets)
-	var sum float64
-	err := forward(ctx, e, l.set, packs, l, func(int) { sum += l.Add(e.Losses()) })
-	if err == nil {
-		sum, err = e.Total(sum)
+	return loss
+}
+
+func (l *dpoLoss) Sums() []float64 { return l.sums[:] }
+
+// weigh sets each row's weight to the derivative of its pair's loss by the row's cross-entropy.
+func (l *dpoLoss) weigh(losses, weights []float32) {
+	for _, p := range l.pairs {
+		chosen, rejected := l.pairRewards(p, pairLogProbs(p, losses))
+		w := l.Beta / (1 + math.Exp(chosen-rejected)) // β·σ(−margin)
+		for i := p.Start; i < p.Branch; i++ {
+			weights[i] = float32(w + l.sftScale)
+		}
+		for i := p.Branch; i < p.End; i++ {
+			weights[i] = float32(-w)
+		}
 	}
-	if err == nil {
-		err = e.Sum(l.Sums[:])
-	}
-	if err != nil {
-		return Evaluation{}, err
-	}
-	ev := Evaluation{Loss: sum / float64(pairs), Targets: int64(targets), BitsPerByte: bitsPerByte(-l.Sums[optstep.ChosenLogProb], l.set, packs)}
+}
+
+func (l *dpoLoss) rewards() Rewards {
+	s, n := l.sums, float64(l.terms)
+	return Rewards{l.terms, s[chosenReward] / n, s[rejectedReward] / n, s[correctPairs] / n, s[chosenLogProb] / n, s[rejectedLogProb] / n}
+}
+
+// evaluation counts only the chosen answers in Targets and BitsPerByte.
+func (l *dpoLoss) evaluation(sum float64, pairs, packs int) Evaluation {
+	ev := Evaluation{Loss: sum / float64(pairs), Targets: int64(l.chosenTargets), BitsPerByte: bitsPerByte(-l.sums[chosenLogProb], l.set, packs)}
 	if finite(ev.Loss) { // reports travel as JSON, which has no NaN
-		ev.Rewards = meanRewards(l.Sums, pairs)
+		ev.Rewards = l.rewards()
 	}
-	return ev, nil
+	return ev
 }
 
 // Reference returns the log-probabilities of the answers under the initial weights, which a
@@ -183,20 +235,19 @@ func (r *Run) ComputeReference(ctx context.Context, log func(string, ...any)) er
 	}
 	train, heldOut := r.Data.Train, r.Data.HeldOut
 	pairs := train.Documents() + heldOut.Documents()
-	reference := make([]float32, 2*pairs)
 	log = orDiscard(log)
 	log("reference: computing the log-probabilities of %s with the initial weights", Number(pairs, "pair"))
 	if used := r.Work.Train.StepsOver(train) * r.Work.Train.Batch; used < train.Packs()/2 {
 		log("reference: train.steps uses only %d of the %d training sequences; data.max_bytes limits the pairs, and so shortens this pass", used, train.Packs())
 	}
 	began, logged := time.Now(), time.Now()
-	sums, done, all := make([]float64, len(reference)), 0, train.Packs()+heldOut.Packs()
+	sums, done, all := make([]float64, 2*pairs), 0, train.Packs()+heldOut.Packs()
 	for i, set := range []*data.Dataset{train, heldOut} {
-		l, part := newPairLoss(DPO{}, set, nil), sums[2*i*train.Documents():]
-		err := forward(ctx, r.Engine, set, set.Packs(), l, func(packs int) {
-			for k, p := range l.Pairs {
-				for side, logProb := range p.LogProbs(r.Engine.Losses()) {
-					part[2*l.indices[k]+side] = float64(logProb)
+		l, part := &dpoLoss{set: set}, sums[2*i*train.Documents():]
+		err := forward(ctx, r.Engine, set, firstPacks(set, 0), l, func(packs int) {
+			for _, p := range l.pairs {
+				for side, logProb := range pairLogProbs(p, r.Engine.Losses()) {
+					part[2*p.Index+side] = float64(logProb)
 				}
 			}
 			if done += packs; time.Since(logged) >= referenceInterval && done < all {
@@ -211,10 +262,10 @@ func (r *Run) ComputeReference(ctx context.Context, log func(string, ...any)) er
 	if err := r.Engine.Sum(sums); err != nil { // exact, since one rank has each pair
 		return err
 	}
+	r.reference = make([]float32, len(sums))
 	for i, sum := range sums {
-		reference[i] = float32(sum)
+		r.reference[i] = float32(sum)
 	}
-	r.reference = reference
 	log("reference: took %s", short(time.Since(began).Seconds()))
 	return nil
 }
@@ -229,16 +280,4 @@ func (r *Run) restoreReference() error {
 	}
 	r.reference = make([]float32, 2*(r.Data.Train.Documents()+r.Data.HeldOut.Documents()))
 	return r.Resume.ReadReference(r.reference)
-}
-
-// Evaluate is the function Evaluate for the held-out data and the run's objective.
-func (r *Run) Evaluate(ctx context.Context, packs int) (Evaluation, error) {
-	set := r.Data.HeldOut
-	if !set.HasPairs() {
-		return Evaluate(ctx, r.Engine, set, packs)
-	}
-	if err := r.ComputeReference(ctx, nil); err != nil {
-		return Evaluation{}, err
-	}
-	return newPairLoss(r.Work.Train.DPO, set, r.reference[2*r.Data.Train.Documents():]).evaluate(ctx, r.Engine, firstPacks(set, packs))
 }

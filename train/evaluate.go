@@ -7,7 +7,6 @@ import (
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/optstep"
 )
 
 // Evaluation is what a model made of held-out text.
@@ -26,31 +25,48 @@ type Evaluation struct {
 // Of preference pairs, the loss is that of the chosen answers' tokens. There is no
 // reference model here, so the rewards are the log-probabilities; see Run.Evaluate.
 func Evaluate(ctx context.Context, e *fsdp.Engine, set *data.Dataset, packs int) (Evaluation, error) {
-	packs = firstPacks(set, packs)
-	if set.HasPairs() {
-		l := newPairLoss(DPO{Beta: 1}, set, nil)
-		ev, err := l.evaluate(ctx, e, packs)
-		ev.Loss = -l.Sums[optstep.ChosenLogProb] / float64(max(ev.Targets, 1))
-		return ev, err
+	if !set.HasPairs() {
+		return evaluate(ctx, e, set, packs, supervised{set: set})
 	}
+	l := &dpoLoss{DPO: DPO{Beta: 1}, set: set}
+	ev, err := evaluate(ctx, e, set, packs, l)
+	ev.Loss = -l.sums[chosenLogProb] / float64(max(ev.Targets, 1))
+	return ev, err
+}
+
+// Evaluate is the function Evaluate for the held-out data and the run's objective.
+func (r *Run) Evaluate(ctx context.Context, packs int) (Evaluation, error) {
+	if err := r.ComputeReference(ctx, nil); err != nil {
+		return Evaluation{}, err
+	}
+	return evaluate(ctx, r.Engine, r.Data.HeldOut, packs, newObjective(r, r.Data.HeldOut))
+}
+
+// evaluate is Evaluate for an objective that is bound to set.
+func evaluate(ctx context.Context, e *fsdp.Engine, set *data.Dataset, n int, loss objective) (Evaluation, error) {
+	packs := firstPacks(set, n)
+	targets, examples := countTargets(set, packs)
+	terms := loss.begin(packs, targets, examples)
 	var sum float64
-	var targets int64
-	for pack := range packs {
-		targets += int64(set.Valid(0, pack))
-	}
-	err := forward(ctx, e, set, packs, nil, func(int) { sum += optstep.Total(e.Losses()) })
+	err := forward(ctx, e, set, packs, loss, func(int) { sum += loss.Add(e.Losses()) })
 	if err == nil {
 		sum, err = e.Total(sum)
+	}
+	if err == nil {
+		err = e.Sum(loss.Sums())
 	}
 	if err != nil {
 		return Evaluation{}, err
 	}
-	return Evaluation{Loss: sum / float64(targets), Targets: targets, BitsPerByte: bitsPerByte(sum, set, packs)}, nil
+	return loss.evaluation(sum, terms, len(packs)), nil
 }
 
-// firstPacks resolves a number of packs to evaluate, where 0 means all.
-func firstPacks(set *data.Dataset, packs int) int {
-	return min(cmp.Or(packs, set.Packs()), set.Packs())
+// firstPacks returns the first n packs of epoch 0, or all if n is 0.
+func firstPacks(set *data.Dataset, n int) (packs []data.PackRef) {
+	for i := range min(cmp.Or(n, set.Packs()), set.Packs()) {
+		packs = append(packs, data.PackRef{Pack: i})
+	}
+	return packs
 }
 
 // bitsPerByte converts the summed loss of some packs. It is NaN unless they are all of set.
@@ -61,33 +77,24 @@ func bitsPerByte(nats float64, set *data.Dataset, packs int) float64 {
 	return nats / math.Ln2 / float64(set.TargetBytes())
 }
 
-// forward runs the forward pass on this rank's share of the first packs of epoch 0. After each
-// micro-batch it calls visit with the number of packs that all ranks ran. pairs, unless it is
-// nil, then holds the micro-batch's preference pairs.
-func forward(ctx context.Context, e *fsdp.Engine, set *data.Dataset, packs int, pairs *pairLoss, visit func(packs int)) error {
+// forward runs the forward pass on this rank's share of packs. After each micro-batch it calls
+// visit with the number of packs that all ranks ran.
+func forward(ctx context.Context, e *fsdp.Engine, set *data.Dataset, packs []data.PackRef, loss objective, visit func(packs int)) error {
 	b, err := newBatchOf(set, e.Plan)
 	if err != nil {
 		return err
 	}
 	stride := e.Plan.Mesh.Size() * e.Plan.Seqs
-	for begin := 0; begin < packs; begin += stride {
+	for m := 0; m*stride < len(packs); m++ {
 		if stop, err := wished(ctx, e); err != nil || stop {
 			return stopped(ctx, err)
 		}
-		pairs.beginBatch()
-		at := begin + e.Plan.Rank*e.Plan.Seqs
-		for i := range e.Plan.Seqs {
-			if at+i < packs {
-				set.Read(0, at+i, b.pack(i))
-				pairs.addPack(0, at+i, i)
-			} else {
-				b.pack(i).Pad(0, set.EndOfText())
-			}
-		}
-		if err := e.Evaluate(b.Batch); err != nil {
+		own := share(e.Plan, packs, m)
+		loss.batch(own)
+		if err := e.Evaluate(b.read(set, own)); err != nil {
 			return err
 		}
-		visit(min(stride, packs-begin))
+		visit(min(stride, len(packs)-m*stride))
 	}
 	return nil
 }

@@ -160,13 +160,7 @@ func (j *Job) evaluate(ctx context.Context, step, packs int, sum *Summary) error
 		return nil // no validation set
 	}
 	j.trace.phase("evaluate")
-	var ev Evaluation
-	var err error
-	if j.HeldOut.HasPairs() {
-		ev, err = j.run.Evaluate(ctx, packs)
-	} else {
-		ev, err = Evaluate(ctx, j.Engine, j.HeldOut, packs)
-	}
+	ev, err := evaluate(ctx, j.Engine, j.HeldOut, packs, newObjective(j.run, j.HeldOut))
 	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
 		sum.Interrupted = true
 		return nil
@@ -184,29 +178,51 @@ func (j *Job) evaluate(ctx context.Context, step, packs int, sum *Summary) error
 // loop is what lasts from step to step.
 type loop struct {
 	*Job
-	*stepReader
 	steps   int
+	sampler *data.Sampler
+	batch   batch
+	loss    objective
 	stepper optstep.Stepper
 
 	tokenFLOPs, targetFLOPs float64 // the coefficients of Plan.ModelFLOPs, which allocates
 }
 
-func newLoop(j *Job, steps int) (*loop, error) {
-	reader, err := newStepReader(j.Train, j.Settings, j.Engine.Plan)
-	if err != nil {
+func newLoop(j *Job, steps int) (l *loop, err error) {
+	if j.run == nil && j.Train.HasPairs() {
+		return nil, errors.New("train.objective: preference pairs need dpo and its reference log-probabilities; use Run.Train")
+	}
+	p, ranks := j.Engine.Plan, j.Engine.Plan.Mesh.Size()
+	if j.Settings.Batch%(p.Seqs*ranks) != 0 {
+		return nil, fmt.Errorf("train.batch: %d sequences cannot be split into micro-batches of %d for %s", j.Settings.Batch, p.Seqs, Number(ranks, "rank"))
+	}
+	l = &loop{Job: j, steps: steps, loss: newObjective(j.run, j.Train), tokenFLOPs: p.ModelFLOPs(1, 0), targetFLOPs: p.ModelFLOPs(0, 1)}
+	if l.sampler, err = data.NewSampler(j.Train, j.Settings.Batch); err != nil {
 		return nil, err
 	}
-	seqs, ranks := j.Engine.Plan.Seqs, j.Engine.Plan.Mesh.Size()
-	l := &loop{Job: j, stepReader: reader, steps: steps, tokenFLOPs: j.Engine.Plan.ModelFLOPs(1, 0), targetFLOPs: j.Engine.Plan.ModelFLOPs(0, 1)}
-	l.stepper = optstep.Stepper{Engine: j.Engine, MicroBatches: j.Settings.Batch / seqs / ranks, Clip: j.Settings.Clip, Batch: l.read, Phase: j.trace.phase}
-	if j.Train.HasPairs() {
-		if j.run == nil || j.run.reference == nil {
-			return nil, errors.New("train.objective: preference pairs need dpo and its reference log-probabilities; use Run.Train")
-		}
-		l.pairs = newPairLoss(j.Settings.DPO, j.Train, j.run.reference)
-		l.stepper.UseDPO(&l.pairs.DPO)
+	l.stepper = optstep.Stepper{Engine: j.Engine, MicroBatches: j.Settings.Batch / p.Seqs / ranks, Clip: j.Settings.Clip, Batch: l.read, Phase: j.trace.phase, Loss: l.loss}
+	if w, ok := l.loss.(interface {
+		weigh(losses, weights []float32)
+	}); ok {
+		j.Engine.SetRowWeights(w.weigh)
 	}
-	return l, nil
+	l.batch, err = newBatchOf(j.Train, p)
+	return l, err
+}
+
+// packs returns a step's packs, over all ranks. It omits the padding of a last step; see StepsOver.
+func (l *loop) packs(step int) []data.PackRef {
+	s, packs := l.Settings, l.sampler.Step(step)
+	if s.Steps == 0 && l.Train.SharesPrefixes() {
+		return packs[:min(len(packs), s.Epochs*l.Train.Packs()-step*s.Batch)]
+	}
+	return packs
+}
+
+// read returns this rank's micro-batch m of a step, which is valid until the next call.
+func (l *loop) read(step, m int) fsdp.Batch {
+	packs := share(l.Engine.Plan, l.packs(step), m)
+	l.loss.batch(packs)
+	return l.batch.read(l.Train, packs)
 }
 
 // step runs one optimizer step: of its packs this rank takes every so many
@@ -216,22 +232,17 @@ func (l *loop) step(step int, wish bool) (r StepReport, stop bool, err error) {
 	began := time.Now()
 	l.trace.begin(step + 1)
 	r = StepReport{Step: step + 1, Steps: l.steps, LR: l.Settings.Rate(step, l.steps), Tokens: int64(l.Settings.Batch * l.Train.Length())}
-	r.Targets, r.Examples = l.count(step)
+	packs := l.packs(step)
+	r.Targets, r.Examples = countTargets(l.Train, packs)
 	r.FLOPs = l.tokenFLOPs*float64(r.Tokens) + l.targetFLOPs*float64(r.Targets)
-	terms := r.Targets // that the loss is the mean of
-	if l.pairs != nil {
-		terms = r.Examples
-	}
+	terms := l.loss.begin(packs, r.Targets, r.Examples)
 	all, err := l.stepper.Run(step, terms, r.LR, wish)
 	if errors.Is(err, optstep.ErrNotFinite) {
 		return r, false, l.locate(step, float32(optstep.Scale(terms)))
 	} else if err != nil {
 		return r, false, fmt.Errorf("step %d: %w", step+1, err)
 	}
-	r.Loss, r.Norm = all.Loss, math.Sqrt(all.SquaredNorm)
-	if l.pairs != nil {
-		r.Rewards = meanRewards(l.pairs.Sums, terms)
-	}
+	r.Loss, r.Norm, r.Rewards = all.Loss, math.Sqrt(all.SquaredNorm), l.loss.rewards()
 	r.Seconds = time.Since(began).Seconds()
 	l.trace.end()
 	return r, all.Stop, nil

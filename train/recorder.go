@@ -6,7 +6,6 @@ import (
 	"maps"
 	"math"
 	"os"
-	"slices"
 	"strings"
 	"time"
 
@@ -16,22 +15,12 @@ import (
 // columns are those of progress.csv, whose other metrics stay empty in a line.
 var columns = []string{"step", "loss", "grad_norm", "lr", "tokens", "tokens_per_second", "time_total_s", "eval_loss", "eval_bits_per_byte"}
 
-// dpoColumns replace columns in a DPO run.
-var dpoColumns = func() []string {
-	all := slices.Concat(columns, rewardColumns[:])
-	for _, name := range rewardColumns {
-		all = append(all, "eval_"+name)
-	}
-	return all
-}()
-
 // columnsFor returns the columns for a configuration, given as nested maps by key.
 func columnsFor(config any) []string {
 	tree, _ := config.(map[string]any)
-	if section, _ := tree["train"].(map[string]any); section["objective"] == objectiveDPO {
-		return dpoColumns
-	}
-	return columns
+	section, _ := tree["train"].(map[string]any)
+	name, _ := section["objective"].(string)
+	return objectiveNamed(name).columns()
 }
 
 // Recorder writes a run's metrics into its directory: progress.csv and
@@ -95,8 +84,11 @@ func ResumeRecorder(dir *record.Dir, began time.Time, config any, done Summary) 
 func CheckMetrics(dir *record.Dir) error {
 	keep := func(record.Metrics) error { return nil }
 	header := columns
-	if content, _ := os.ReadFile(dir.ProgressFile()); bytes.HasPrefix(content, []byte(strings.Join(dpoColumns, ","))) {
-		header = dpoColumns
+	content, _ := os.ReadFile(dir.ProgressFile())
+	for _, o := range objectives {
+		if c := o.columns(); len(c) > len(header) && bytes.HasPrefix(content, []byte(strings.Join(c, ","))) {
+			header = c
+		}
 	}
 	p, err := dir.RewindProgress(math.MaxInt, keep, header...)
 	if err != nil {

@@ -124,9 +124,7 @@ func (r *Run) closeWeights() (err error) {
 // tokenises the text. log gets lines for the user; it may be nil. The caller
 // closes the run.
 func Check(ctx context.Context, w Work, place Place, info device.Info, log func(string, ...any)) (r *Run, err error) {
-	if log == nil {
-		log = func(string, ...any) {}
-	}
+	log = orDiscard(log)
 	if w.Data, err = w.Train.DataSettings(w.Data); err != nil {
 		return nil, err
 	}

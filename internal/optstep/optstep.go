@@ -2,6 +2,7 @@
 package optstep
 
 import (
+	"cmp"
 	"errors"
 	"math"
 
@@ -19,44 +20,49 @@ type Stepper struct {
 	Clip         float64                          // maximum gradient norm; 0 for no limit
 	Batch        func(step, micro int) fsdp.Batch // both count from 0
 	Phase        func(name string)                // optional; called as each phase begins
-
-	dpo *DPO // nil for supervised training
+	Loss         Loss                             // nil means CrossEntropy
 }
+
+// Loss derives a training loss from the rows' cross-entropies.
+type Loss interface {
+	// Add returns the summed loss of the current micro-batch, and adds its metrics to Sums.
+	Add(losses []float32) float64
+	// Sums returns the metrics, which the caller sums over the ranks in place.
+	Sums() []float64
+}
+
+// CrossEntropy is the Loss that adds up the rows. It has no metrics.
+type CrossEntropy struct{}
+
+func (CrossEntropy) Add(losses []float32) float64 { return Total(losses) }
+func (CrossEntropy) Sums() []float64              { return nil }
 
 // Scale is the weight of each target's loss. A step without targets has a zero gradient.
 func Scale(targets int) float64 { return 1 / float64(max(targets, 1)) }
 
-// Run runs a step, counted from 0, that has this many targets on all ranks. It
+// Run runs a step, counted from 0, that has this many loss terms on all ranks. It
 // returns the mean loss, the squared gradient norm before clipping, and whether
 // any rank passed stop. All ranks call it together. It does not allocate.
-func (s *Stepper) Run(step, targets int, lr float64, stop bool) (all fsdp.Agreement, err error) {
+func (s *Stepper) Run(step, terms int, lr float64, stop bool) (all fsdp.Agreement, err error) {
 	var sum float64
-	if s.dpo != nil {
-		s.dpo.Sums = Sums{}
-	}
+	loss := cmp.Or[Loss](s.Loss, CrossEntropy{})
 	for m := range s.MicroBatches {
 		s.phase("batch")
 		b := s.Batch(step, m)
 		s.phase("micro-batch")
-		if err := s.Engine.MicroBatch(b, float32(Scale(targets)), m == 0); err != nil {
+		if err := s.Engine.MicroBatch(b, float32(Scale(terms)), m == 0); err != nil {
 			return all, err
 		}
-		if s.dpo != nil {
-			sum += s.dpo.Add(s.Engine.Losses())
-		} else {
-			sum += Total(s.Engine.Losses())
-		}
+		sum += loss.Add(s.Engine.Losses())
 	}
 	s.phase("agree")
 	if all, err = s.Engine.Agree(sum, stop); err != nil {
 		return all, err
 	}
-	if s.dpo != nil {
-		if err := s.Engine.Sum(s.dpo.Sums[:]); err != nil {
-			return all, err
-		}
+	if err := s.Engine.Sum(loss.Sums()); err != nil {
+		return all, err
 	}
-	all.Loss *= Scale(targets)
+	all.Loss *= Scale(terms)
 	norm, factor := math.Sqrt(all.SquaredNorm), 1.0
 	if x := all.Loss + norm; math.IsNaN(x) || math.IsInf(x, 0) {
 		return all, ErrNotFinite
