@@ -53,6 +53,9 @@ func (c change) ofReading() bool {
 	return strings.HasPrefix(c.key, "data.") && !slices.Contains(inputKeys, c.key)
 }
 
+// hubQuery matches the query of a Hub dataset, which an earlier release saved redacted.
+var hubQuery = regexp.MustCompile(`(hf://[^\s?]+\?)\w+=[^\s\]]+`)
+
 // changesSince compares cfg with saved settings, in the order of the keys. A key that an
 // earlier release did not save had its default.
 func changesSince(cfg *config.Config, saved map[string]string) (all []change) {
@@ -62,6 +65,9 @@ func changesSince(cfg *config.Config, saved map[string]string) (all []change) {
 	maps.Copy(before, saved)
 	for _, key := range slices.Sorted(maps.Keys(now)) {
 		c := change{key, redact.Text(before[key]), now[key]}
+		if c.was == hubQuery.ReplaceAllString(c.now, "${1}"+redact.Mark) {
+			continue
+		}
 		if c.was != c.now && !autoplan.KeepsSaved(key, c.now) && !(slices.Contains(inputKeys, key) && slices.Equal(cleanPaths(c.was), cleanPaths(c.now))) {
 			all = append(all, c)
 		}

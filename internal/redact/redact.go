@@ -7,6 +7,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	"html"
 	"os"
 	"regexp"
 	"slices"
@@ -31,7 +32,12 @@ var (
 	option     = regexp.MustCompile(`^([a-z_]+|.{0,7})$`)
 	signedURL  = regexp.MustCompile(`://[^/\s@]*:[^/\s@]+@|(?i:://\S*[?&][\w-]*(signature|sig|token|credential|key)=)`)
 	userInfo   = regexp.MustCompile(`(\w://?)[^/\s"]+@`) // cleaning a path leaves one slash
-	query      = regexp.MustCompile(`(\w:/[^\s"?]+\?)[^\s"'\\]*=([^\s"'\\]*[^\s"'\\,:;)\]])?`)
+	query      = regexp.MustCompile(`(\w+:/[^\s"?]+\?)[^\s"'\\]*=([^\s"'\\]*[^\s"'\\,:;)\]])?`)
+	tokenURL   = regexp.MustCompile(`(?i)\b(https?|socks\w*)://[^/\s@?#$][^/\s@?#]*@`)       // elsewhere a name alone is no secret, as in ssh://git@host
+	bareLogin  = regexp.MustCompile(`(^|[\s="',\[])[\w.%+-]+:[^\s/"']+@([\w.-]+:\d{2,5}\b)`) // USER:PASSWORD@HOST:PORT
+	proxyName  = regexp.MustCompile(`(?i)(^|_)(https?|all|ftp|grpc|socks\d?)_proxy$`)
+	s3Glob     = regexp.MustCompile(`^s3:/[^?]+\?[^=]*/`) // such as part-?/year=2026
+	htmlText   = regexp.MustCompile(`[^<>"]+`)
 	token      = regexp.MustCompile(`\bhf_[A-Za-z0-9]{30,}|\bA[KS]IA[A-Z0-9]{16}\b`)
 	jsonString = regexp.MustCompile(`"([^"\\]|\\.)*":?`)
 )
@@ -39,11 +45,25 @@ var (
 // IsCredential reports whether a variable looks like a secret, by its name or its value.
 func IsCredential(name, value string) bool {
 	isOption := !secretName.MatchString(name) && option.MatchString(value) // such as TEXT_KEY=prompt; records still omit it
-	return namesSecret(name, value) && !isOption || HasCredential(value)
+	return namesSecret(name, value) && !isOption || HasCredential(value) || proxyLogin(name, value) != ""
 }
 
-// HasCredential reports whether s has a well-known token, or a URL with a password or signature.
-func HasCredential(s string) bool { return token.MatchString(s) || signedURL.MatchString(s) }
+// HasCredential reports whether s has a well-known token, or an address with a password,
+// token or signature.
+func HasCredential(s string) bool {
+	return token.MatchString(s) || signedURL.MatchString(s) || tokenURL.MatchString(s) || bareLogin.MatchString(s)
+}
+
+// proxyLogin returns the user information in a proxy variable, whose scheme and port are optional.
+func proxyLogin(name, value string) string {
+	if _, address, ok := strings.Cut(value, "://"); ok {
+		value = address
+	}
+	if i := strings.LastIndex(value, "@"); i > 0 && proxyName.MatchString(name) {
+		return value[:i]
+	}
+	return ""
+}
 
 func namesSecret(name, value string) bool {
 	named := secretName.MatchString(name) || vagueName.MatchString(name) && !lookupKey.MatchString(name)
@@ -57,6 +77,9 @@ func Text(s string) string { return replace(s, environmentSecrets()) }
 func Variable(name, value string) string {
 	if namesSecret(name, value) {
 		return Mark
+	}
+	if login := proxyLogin(name, value); login != "" {
+		value = strings.Replace(value, login+"@", Mark+"@", 1)
 	}
 	return Text(value)
 }
@@ -74,14 +97,39 @@ func JSON(document []byte) []byte {
 	})
 }
 
+// HTML applies Text to the text and attribute values in the output of package html/template.
+func HTML(page []byte) []byte {
+	secrets := environmentSecrets()
+	return htmlText.ReplaceAllFunc(page, func(escaped []byte) []byte {
+		text := html.UnescapeString(string(escaped))
+		if clean := replace(text, secrets); clean != text {
+			return []byte(html.EscapeString(clean))
+		}
+		return escaped
+	})
+}
+
 func replace(s string, secrets []string) string {
 	for _, secret := range secrets {
 		s = strings.ReplaceAll(s, secret, Mark)
 	}
 	if strings.Contains(s, ":/") {
-		s = query.ReplaceAllString(userInfo.ReplaceAllString(s, "${1}"+Mark+"@"), "${1}"+Mark)
+		s = query.ReplaceAllStringFunc(userInfo.ReplaceAllString(s, "${1}"+Mark+"@"), withoutQuery)
+	}
+	if strings.Contains(s, "@") {
+		s = bareLogin.ReplaceAllString(s, "${1}"+Mark+"@${2}")
 	}
 	return token.ReplaceAllString(s, Mark)
+}
+
+// withoutQuery keeps the queries that select data: those of hf:// paths, and wildcards on S3.
+func withoutQuery(url string) string {
+	location, parameters, _ := strings.Cut(url, "?")
+	selectsData := strings.HasPrefix(url, "hf:/") || s3Glob.MatchString(url)
+	if selectsData && !signedURL.MatchString("://?"+parameters) && !strings.Contains(parameters, ":/") {
+		return url
+	}
+	return location + "?" + Mark
 }
 
 // environmentSecrets returns the longest first, because one may contain another.
@@ -90,6 +138,8 @@ func environmentSecrets() (secrets []string) {
 		name, value, _ := strings.Cut(v, "=")
 		if value = strings.TrimSpace(value); len(value) >= minSecretLen && namesSecret(name, value) {
 			secrets = append(secrets, value)
+		} else if login := proxyLogin(name, value); len(login) >= minSecretLen && strings.Contains(login, ":") {
+			secrets = append(secrets, login)
 		}
 	}
 	slices.SortFunc(secrets, func(a, b string) int { return cmp.Compare(len(b), len(a)) })
