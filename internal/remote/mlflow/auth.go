@@ -29,6 +29,9 @@ func endpoint(ctx context.Context, uri string) (string, authorizer, error) {
 	if arn.IsARN(uri) {
 		return sageMakerEndpoint(ctx, uri)
 	}
+	if uri == "databricks" || strings.HasPrefix(uri, "databricks://") {
+		return "", nil, errors.New("MLFLOW_TRACKING_URI: Databricks profiles are not read; set it to the workspace's https:// URL, MLFLOW_TRACKING_TOKEN to an access token, and MLFLOW_EXPERIMENT_NAME to an absolute path such as /Users/YOU/gofsdp")
+	}
 	u, err := url.Parse(uri)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" {
 		return "", nil, errors.New("MLFLOW_TRACKING_URI must be a server's http:// or https:// URL, or a SageMaker ARN; for a file or database store, start mlflow server on it")

@@ -55,7 +55,7 @@ func newClient(ctx context.Context) (*client, error) {
 	}}, nil
 }
 
-// apiError is a reply other than 200.
+// apiError is a reply other than 2xx.
 type apiError struct {
 	status  int
 	Code    string `json:"error_code"`
@@ -127,7 +127,7 @@ func (c *client) do(ctx context.Context, method, path string, body []byte, reply
 	if err != nil {
 		return networkError{err}
 	}
-	if response.StatusCode != http.StatusOK {
+	if response.StatusCode/100 != 2 {
 		e := &apiError{status: response.StatusCode}
 		if json.Unmarshal(text, e) != nil && !bytes.Contains(text, []byte("<")) {
 			e.Message = string(text) // such as MLflow's rejection of a host name, but not a proxy's page
@@ -166,6 +166,9 @@ func (c *client) experiment(ctx context.Context) (string, error) {
 		err = c.get(ctx, "experiments/get-by-name", "experiment_name", name, &found)
 		if hasCode(err, "RESOURCE_DOES_NOT_EXIST") {
 			err = c.post(ctx, "experiments/create", object{"name": name}, &found)
+		}
+		if hasCode(err, "INVALID_PARAMETER_VALUE") && !strings.HasPrefix(name, "/") {
+			return "", fmt.Errorf("%w; check MLFLOW_EXPERIMENT_NAME, which on Databricks must be an absolute path such as /Users/YOU/gofsdp", err)
 		}
 		if hasCode(err, "RESOURCE_ALREADY_EXISTS") { // another run was faster
 			err = c.get(ctx, "experiments/get-by-name", "experiment_name", name, &found)

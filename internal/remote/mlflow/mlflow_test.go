@@ -72,6 +72,9 @@ func TestConnectErrors(t *testing.T) {
 		"MLFLOW_RUN_ID: the run abc is deleted":     {uri(200, `{"run": {"info": {"lifecycle_stage": "deleted"}}}`), "MLFLOW_RUN_ID=abc"},
 		"MLFLOW_TRACKING_SERVER_CERT_PATH: open":    {uri(200, foundExperiment), "MLFLOW_TRACKING_SERVER_CERT_PATH=absent"},
 		"an mlflow-tracking-server or an mlflow-ap": {"MLFLOW_TRACKING_URI=arn:aws:sagemaker:us-west-2:123456789012:domain/d"},
+		"the workspace's https:// URL":              {"MLFLOW_TRACKING_URI=databricks"},
+		"profiles are not read":                     {"MLFLOW_TRACKING_URI=databricks://team"},
+		"must be an absolute path":                  {uri(400, `{"error_code": "INVALID_PARAMETER_VALUE"}`)},
 		"no AWS credentials":                        {uri(200, foundExperiment), "MLFLOW_TRACKING_AWS_SIGV4=True"},
 	} {
 		setEnvironment(t, environment...)

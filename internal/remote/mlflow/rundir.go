@@ -96,6 +96,10 @@ func (d *runDir) tags() map[string]string {
 		}
 	}
 	tags["attempts"], tags["outcome.reason"], tags["outcome.cause"] = strconv.Itoa(len(d.Attempts)), d.fields["outcome.reason"], d.Outcome.Cause
+	if len(d.DatasetRevisions) > 0 { // one tag, because MLflow rejects the @ of these names in a key
+		revisions, _ := json.Marshal(d.DatasetRevisions)
+		tags["dataset_revisions"] = string(revisions)
+	}
 	if note := d.fields["note"]; note != "" {
 		tags["mlflow.note.content"] = note
 	}

@@ -5,15 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
-	"net/http"
 	"net/url"
 	"os"
 	"slices"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -26,10 +23,7 @@ const (
 
 const identityTag = "gofsdp.started"
 
-var (
-	statuses  = map[record.State]string{record.Succeeded: "FINISHED", record.Failed: "FAILED", record.Interrupted: "KILLED"}
-	artifacts = []string{"run.json", "config.yaml", "report.html"}
-)
+var statuses = map[record.State]string{record.Succeeded: "FINISHED", record.Failed: "FAILED", record.Interrupted: "KILLED"}
 
 type pair struct {
 	Key   string `json:"key"`
@@ -182,33 +176,13 @@ func (u *uploader) logBatch(ctx context.Context, kind string, batch any) error {
 	return u.post(ctx, "runs/log-batch", object{"run_id": u.run.Info.ID, kind: batch}, nil)
 }
 
-func (u *uploader) logArtifacts(ctx context.Context, location string) error {
-	root := u.run.Info.Artifacts
-	proxied, err := url.Parse(root)
-	if !store.IsURI(root) && (err != nil || proxied.Scheme != "mlflow-artifacts") {
-		return errors.New("the metrics are logged, but not the files: the experiment's artifacts are neither served by MLflow nor on S3; start the server with --serve-artifacts and use a new experiment")
-	}
-	for _, name := range artifacts {
-		content, err := store.ReadFile(ctx, store.Join(location, name))
-		switch {
-		case errors.Is(err, fs.ErrNotExist):
-			continue
-		case err != nil:
-		case store.IsURI(root):
-			err = store.WriteFile(ctx, store.Join(root, name), content)
-		default:
-			err = u.do(ctx, http.MethodPut, "/api/2.0/mlflow-artifacts/artifacts"+proxied.EscapedPath()+"/"+name, content, nil)
-		}
-		if err != nil {
-			return fmt.Errorf("uploading %s: %w", name, err)
-		}
-	}
-	return nil
-}
-
 // page returns the URL of the run in MLflow's interface.
 func (u *uploader) page() string {
-	return fmt.Sprintf("%s/#/experiments/%s/runs/%s", u.base, u.experimentID, u.run.Info.ID)
+	page := fmt.Sprintf("%s/#/experiments/%s/runs/%s", u.base, u.experimentID, u.run.Info.ID)
+	if workspace := os.Getenv("MLFLOW_WORKSPACE"); workspace != "" {
+		page += "?workspace=" + url.QueryEscape(workspace)
+	}
+	return page
 }
 
 // explain names the server, and the fix for one that cannot be reached.
