@@ -54,7 +54,8 @@ func (c *submitCommand) Run(a *app) (err error) {
 	if err != nil {
 		return err
 	}
-	if warning := workload.SpeedWarning(*r.Config, a.sources, submit.UsesGPUs(a.ctx, client, r.Config)); warning != "" {
+	r.Files.Target = &bundle.Target{GPUs: submit.UsesGPUs(a.ctx, client, r.Config)}
+	if warning := workload.SpeedWarning(*r.Config, a.sources, r.Files.Target.GPUs); warning != "" {
 		a.notef("warning: %s", warning)
 	}
 	job, err := submit.Submit(a.ctx, client, r, a.out)

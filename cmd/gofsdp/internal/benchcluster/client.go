@@ -52,7 +52,9 @@ func Run(ctx context.Context, o Options, out io.Writer) error {
 	if err := os.MkdirAll(o.Dir, 0o777); err != nil {
 		return exit.User(fmt.Errorf("--out: %w", err))
 	}
-	job, err := submit.Command(ctx, client, roleArgs("driver"), bundle.Options{Binary: o.Binary, Files: files}, append([]string{stopGrace}, o.Env...), out)
+	cfg, _, _ := o.load() // files has validated it
+	target := &bundle.Target{GPUs: submit.UsesGPUs(ctx, client, cfg)}
+	job, err := submit.Command(ctx, client, roleArgs("driver"), bundle.Options{Binary: o.Binary, Target: target, Files: files}, append([]string{stopGrace}, o.Env...), out)
 	if err != nil {
 		return err
 	}

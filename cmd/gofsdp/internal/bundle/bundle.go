@@ -9,13 +9,11 @@ import (
 	"compress/flate"
 	"context"
 	"crypto/sha256"
-	"debug/elf"
 	"fmt"
 	"io"
 	"io/fs"
 	"maps"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -26,8 +24,9 @@ const BinaryName = "gofsdp"
 
 // Options selects the contents of a bundle.
 type Options struct {
-	Binary     string // a linux/amd64 gofsdp; empty means the running program
-	WorkingDir string // copied to the root of the archive, without .git; may be empty
+	Binary     string  // a linux/amd64 gofsdp; empty means the running program
+	Target     *Target // that Binary must suit; nil if it is unknown
+	WorkingDir string  // copied to the root of the archive, without .git; may be empty
 	// Only, unless it is nil, restricts the copy to these clean, slash-separated paths in
 	// WorkingDir. Hidden files inside the listed directories are left out.
 	Only []string
@@ -41,7 +40,7 @@ type Options struct {
 
 // Bundle is a list of files, which are read when it is hashed or written.
 type Bundle struct {
-	Warnings []string // about Options.Exclude
+	Warnings []string // about Options.Binary and Options.Exclude
 
 	files   map[string]file   // by slash-separated name
 	skipped map[string]Status // entries of the working directory that were left out
@@ -57,10 +56,11 @@ type file struct {
 // New lists the files that o selects. All of its errors are the user's to fix.
 func New(o Options) (*Bundle, error) {
 	b := &Bundle{files: map[string]file{}, skipped: map[string]Status{}}
-	binary, err := findBinary(o.Binary)
+	binary, warnings, err := findBinary(o.Binary, o.Target)
 	if err != nil {
 		return nil, err
 	}
+	b.Warnings = warnings
 	exclusions := make([]*exclusion, len(o.Exclude))
 	for i, text := range o.Exclude {
 		if exclusions[i], err = parseExclusion(o.WorkingDir, text); err != nil {
@@ -86,31 +86,6 @@ func New(o Options) (*Bundle, error) {
 		b.files[name] = file{content: content, size: int64(len(content)), mode: 0o644}
 	}
 	return b, nil
-}
-
-// findBinary checks that the program at path, or else this one, can run on the cluster.
-func findBinary(path string) (file, error) {
-	var err error
-	if path == "" {
-		path, err = os.Executable()
-	} else {
-		path, err = filepath.Abs(path)
-	}
-	if err != nil {
-		return file{}, err
-	}
-	info, err := os.Stat(path)
-	if err != nil {
-		return file{}, fmt.Errorf("--binary: %w", err)
-	}
-	program, err := elf.Open(path)
-	if err == nil {
-		defer program.Close()
-	}
-	if err != nil || program.Machine != elf.EM_X86_64 {
-		return file{}, fmt.Errorf("%s is not a linux/amd64 executable, so the cluster cannot run it; pass a linux/amd64 build of gofsdp with --binary", path)
-	}
-	return file{path: path, size: info.Size(), mode: 0o755}, nil
 }
 
 // Contains reports whether the bundle has a file or directory with this clean,

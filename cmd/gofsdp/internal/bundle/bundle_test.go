@@ -3,14 +3,14 @@ package bundle
 import (
 	"archive/zip"
 	"bytes"
-	"debug/elf"
-	"encoding/binary"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/bundle/bundletest"
 )
 
 func check(t *testing.T, err error) {
@@ -27,10 +27,7 @@ func write(t *testing.T, path, content string) string {
 	return path
 }
 
-func elfHeader(machine elf.Machine) string {
-	header, _ := binary.Append(nil, binary.LittleEndian, elf.Header64{Ident: [16]byte{0x7f, 'E', 'L', 'F', 2, 1, 1}, Machine: uint16(machine), Version: 1})
-	return string(header)
-}
+var gofsdp = string(bundletest.Program{}.Bytes())
 
 func build(t *testing.T, o Options) (archive []byte, digest string) {
 	t.Helper()
@@ -54,7 +51,7 @@ func TestZipContents(t *testing.T) {
 		check(t, os.Symlink(target, link))
 	}
 	archive, _ := build(t, Options{
-		Binary: write(t, "w/bin/program", elfHeader(elf.EM_X86_64)), WorkingDir: "w",
+		Binary: write(t, "w/bin/program", gofsdp), WorkingDir: "w",
 		Exclude: []string{"./runs/", "absent"}, Files: map[string][]byte{"run.yaml": nil},
 	})
 	r, err := zip.NewReader(bytes.NewReader(archive), int64(len(archive)))
@@ -71,7 +68,7 @@ func TestZipContents(t *testing.T) {
 
 func TestZipDependsOnContentOnly(t *testing.T) {
 	t.Chdir(t.TempDir())
-	o := Options{Binary: write(t, "program", elfHeader(elf.EM_X86_64)), WorkingDir: "."}
+	o := Options{Binary: write(t, "program", gofsdp), WorkingDir: "."}
 	write(t, "a", "one")
 	first, digest := build(t, o)
 	check(t, os.Chtimes("a", time.Time{}, time.Unix(1e9, 0)))
@@ -86,10 +83,9 @@ func TestZipDependsOnContentOnly(t *testing.T) {
 
 func TestNewRejectsBadInput(t *testing.T) {
 	t.Chdir(t.TempDir())
-	good := write(t, "good", elfHeader(elf.EM_X86_64))
+	good := write(t, "good", gofsdp)
 	write(t, "w/gofsdp/main.go", "")
 	for want, o := range map[string]Options{
-		"arm is not a linux/amd64":    {Binary: write(t, "arm", elfHeader(elf.EM_AARCH64))},
 		"script is not a linux/amd64": {Binary: write(t, "script", "#!/bin/sh")},
 		"--binary: ":                  {Binary: "absent"},
 		"--working-dir: ":             {Binary: good, WorkingDir: "absent"},

@@ -1,7 +1,6 @@
 package bundle
 
 import (
-	"debug/elf"
 	"maps"
 	"os"
 	"path/filepath"
@@ -17,7 +16,7 @@ func project(t *testing.T) Options {
 	for _, name := range projectFiles {
 		write(t, "w/"+name, name)
 	}
-	return Options{Binary: write(t, "program", elfHeader(elf.EM_X86_64)), WorkingDir: "w"}
+	return Options{Binary: write(t, "program", gofsdp), WorkingDir: "w"}
 }
 
 func TestExclude(t *testing.T) {

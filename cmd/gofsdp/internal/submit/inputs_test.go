@@ -1,8 +1,6 @@
 package submit
 
 import (
-	"debug/elf"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -15,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/bundle/bundletest"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/inputs"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/exit"
@@ -32,8 +31,7 @@ func writeFile(t *testing.T, name string, content []byte) {
 // enterProject changes to a directory with a stand-in for the binary and a project in w.
 func enterProject(t *testing.T) {
 	t.Chdir(t.TempDir())
-	header, _ := binary.Append(nil, binary.LittleEndian, elf.Header64{Ident: [16]byte{0x7f, 'E', 'L', 'F', 2, 1, 1}, Machine: uint16(elf.EM_X86_64), Version: 1})
-	writeFile(t, "program", header)
+	writeFile(t, "program", bundletest.Program{}.Bytes())
 	for name := range strings.FieldsSeq(`rows.jsonl .env chat.jinja hw.json parts/a.jsonl parts/more/b.jsonl broken/a.jsonl images/a.png
 		models/m/model.safetensors models/m/tokenizer.json models/m/tokenizer_config.json
 		models/dead/config.json models/dead/tokenizer.json saved/manifest.json`) {
