@@ -137,7 +137,7 @@ var libraries = map[string]library{
 	"github.com/alecthomas/kong":        {[]string{"cmd/gofsdp", "cmd/gofsdp/internal/complete"}, "the command line is parsed in one place"},
 	"github.com/goccy/go-yaml":          {[]string{"config", "bench/scenario", "internal/report", "internal/remote/mlflow"}, "YAML is read strictly: configurations, and lists of what is compared"},
 	"github.com/ray-project/kuberay":    {[]string{"deploy", "cmd/gofsdp/internal/rayjob"}, "only the deploy commands know Kubernetes"},
-	"k8s.io":                            {[]string{"deploy", "cmd/gofsdp/internal/kube", "cmd/gofsdp/internal/rayjob"}, "only the deploy commands know Kubernetes"},
+	"k8s.io":                            {[]string{"deploy", "cmd/gofsdp/internal/workload", "cmd/gofsdp/internal/kube", "cmd/gofsdp/internal/rayjob"}, "only the deploy commands know Kubernetes"},
 	"go.yaml.in/yaml/v3":                {[]string{"deploy", "internal/dataformat/dataset"}, "manifests and dataset cards are read by the parser family of kubectl and PyYAML, with line numbers"},
 	"sigs.k8s.io/yaml":                  {[]string{"cmd/gofsdp/internal/rayjob"}, "manifests are converted to JSON with it, as by kubectl"},
 	"github.com/NVIDIA/go-nvml":         {[]string{"cuda/nvml"}, "the management library is asked in one place"},

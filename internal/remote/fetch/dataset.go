@@ -46,22 +46,6 @@ func PinData(ctx context.Context, s data.Settings, task []string, known Revision
 	return used, err
 }
 
-// DatasetBytes checks the Hub datasets in s and task, and returns the size of the files that
-// each node will download. It downloads only their descriptions.
-func DatasetBytes(ctx context.Context, s data.Settings, task []string) (total int64, err error) {
-	h, seen := newHubReader(nil, nil), map[string]bool{}
-	err = eachURI(ctx, pathLists(&s, &task), func(l pathList, u dataset.URI) ([]string, error) {
-		repo, selection, err := h.selectFiles(ctx, l, u)
-		for _, name := range selection.Files {
-			if id := u.Repo() + "/" + name; !seen[id] {
-				total, seen[id] = total+repo.Size(name), true
-			}
-		}
-		return nil, err
-	})
-	return total, err
-}
-
 // eachURI replaces each hf:// path by the paths that visit returns, in new slices. It stops
 // at the first error, since the lists usually name the same repository.
 func eachURI(ctx context.Context, lists []pathList, visit func(pathList, dataset.URI) ([]string, error)) error {

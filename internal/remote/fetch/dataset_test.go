@@ -86,9 +86,10 @@ func (f *hubFixture) want(got, want string) {
 
 func TestDatasetDownloadsNeededFilesOnce(t *testing.T) {
 	f := newHubFixture(t)
-	size, err := DatasetBytes(t.Context(), data.Settings{Path: []string{keys, "local.csv"}}, []string{keys + "?split=train"})
-	if size != int64(len("first+")) || err != nil || f.hub.Downloads("en/train-00000-of-00002.parquet") != 0 {
-		t.Errorf("DatasetBytes: %d, %v", size, err)
+	listed, err := HubDatasets(t.Context(), data.Settings{Path: []string{keys, "local.csv"}}, []string{keys + "?split=test"})
+	if len(listed) != 2 || listed[0].Files["en/train-00000-of-00002.parquet"] != int64(len("first")) || len(listed[1].Files) != 1 ||
+		err != nil || f.hub.Downloads("en/train-00000-of-00002.parquet") != 0 {
+		t.Errorf("HubDatasets: %v, %v", listed, err)
 	}
 	var processes sync.WaitGroup
 	for range 3 {

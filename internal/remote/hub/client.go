@@ -44,10 +44,18 @@ func offline() bool {
 	return slices.Contains([]string{"1", "on", "yes", "true"}, strings.ToLower(os.Getenv("HF_HUB_OFFLINE")))
 }
 
+type cacheOnlyKey struct{}
+
+// CacheOnly returns a context under which this package sends no request, as with HF_HUB_OFFLINE.
+func CacheOnly(ctx context.Context) context.Context {
+	return context.WithValue(ctx, cacheOnlyKey{}, true)
+}
+
 // client makes the HTTP requests for one repository.
 type client struct {
 	endpoint, repo, token string
 	kind                  string // "model" or "dataset"
+	method                string // empty means GET
 	idleTimeout           time.Duration
 	log                   func(string, ...any)
 	hasFallback           bool // the caller can use the cache, so a rate limit is not worth a wait
@@ -59,6 +67,11 @@ func (c *client) repoPath() string {
 		return "/" + c.repo
 	}
 	return "/datasets/" + c.repo
+}
+
+// filePath is the URL path of a file's content.
+func (c *client) filePath(revision, name string) string {
+	return c.repoPath() + "/resolve/" + url.PathEscape(revision) + "/" + strings.ReplaceAll(url.PathEscape(name), "%2F", "/")
 }
 
 func (c *client) apiPath(path string) string { return "/api/" + c.kind + "s/" + c.repo + "/" + path }
@@ -185,7 +198,7 @@ func (c *client) api(ctx context.Context, path string, result any) (header http.
 // get requests path from offset on and passes the body to read. It starts at
 // byte 0 unless the status is 206. The request fails once it is idle for too long.
 func (c *client) get(ctx context.Context, path string, offset int64, read func(body io.Reader, resp *http.Response) error) error {
-	if offline() {
+	if offline() || ctx.Value(cacheOnlyKey{}) != nil {
 		return errOffline
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -195,7 +208,7 @@ func (c *client) get(ctx context.Context, path string, offset int64, read func(b
 	})
 	defer idle.Stop()
 
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, c.endpoint+path, nil)
+	req, err := http.NewRequestWithContext(ctx, c.method, c.endpoint+path, nil)
 	if err != nil || req.URL.Host == "" {
 		return errors.New("HF_ENDPOINT must be a URL such as " + defaultEndpoint)
 	}
@@ -215,10 +228,10 @@ func (c *client) get(ctx context.Context, path string, offset int64, read func(b
 	}
 	defer resp.Body.Close()
 	switch code := resp.StatusCode; {
-	case code == http.StatusTooManyRequests, code >= http.StatusInternalServerError:
+	case code == http.StatusRequestTimeout, code == http.StatusTooManyRequests, code >= http.StatusInternalServerError:
 		return delayError{networkError(errors.New("HTTP " + resp.Status)), requestedDelay(resp)}
 	case code != http.StatusOK && code != http.StatusPartialContent:
-		return c.statusError(resp)
+		return rejection{c.statusError(resp), resp}
 	}
 	body := readerFunc(func(p []byte) (int, error) {
 		idle.Reset(c.idleTimeout)
@@ -229,6 +242,12 @@ func (c *client) get(ctx context.Context, path string, offset int64, read func(b
 		return n, err
 	})
 	return read(body, resp)
+}
+
+// rejection is a final response. Its body is closed.
+type rejection struct {
+	error
+	response *http.Response
 }
 
 type readerFunc func([]byte) (int, error)

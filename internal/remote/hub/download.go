@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/url"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -239,7 +238,7 @@ func (d *downloader) publish(ctx context.Context, f remoteFile, blob *partialBlo
 
 // transfer appends the missing bytes to blob, resuming after network errors.
 func (d *downloader) transfer(ctx context.Context, f remoteFile, blob *partialBlob) (err error) {
-	path := d.client.repoPath() + "/resolve/" + d.commit + "/" + strings.ReplaceAll(url.PathEscape(f.Path), "%2F", "/")
+	path := d.client.filePath(d.commit, f.Path)
 	receive := func(body io.Reader, resp *http.Response) error {
 		if resp.StatusCode != http.StatusPartialContent {
 			if err := blob.reset(); err != nil {

@@ -16,6 +16,9 @@ import (
 
 const (
 	maxAttempts = 4 // consecutive attempts without progress
+	// maxBusyAttempts applies instead if the Hub answers with 408, 429 or 5xx and the cache
+	// has no fallback. The pauses add up to 23.5 s, about as in huggingface_hub.
+	maxBusyAttempts = 7
 	// maxDelay bounds the sum of the delays that the Hub may request without progress in
 	// between. Its rate limits have windows of five minutes.
 	maxDelay = 16 * time.Minute
@@ -58,6 +61,9 @@ func (c *client) retry(ctx context.Context, attempt func() error) error {
 		var e delayError
 		err := progress.Retry(ctx, retryDelay, func(failures int, err error) bool {
 			e, _ = errors.AsType[delayError](err)
+			if e.error != nil && !c.hasFallback {
+				return e.delay == 0 && failures < maxBusyAttempts
+			}
 			return errors.Is(err, errNetwork) && e.delay == 0 && failures < maxAttempts
 		}, attempt)
 		if e.delay == 0 || ctx.Err() != nil {

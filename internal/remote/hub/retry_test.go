@@ -69,12 +69,24 @@ func TestRateLimitIsAwaited(t *testing.T) {
 	}
 }
 
+func TestBusyHubIsRetried(t *testing.T) {
+	for _, status := range []int{408, 429, 500, 504} {
+		f := newFixture(t)
+		synctest.Test(t, func(t *testing.T) {
+			rejected := f.limit("config.json", status, "Server: busy", 40*retryDelay)
+			if err := Fetch(t.Context(), demo, Options{}); err != nil || *rejected != maxBusyAttempts-1 {
+				t.Errorf("HTTP %d: error %v after %d rejected requests", status, err, *rejected)
+			}
+		})
+	}
+}
+
 func TestLastingOutageHasItsCause(t *testing.T) {
 	for header, want := range map[string]time.Duration{
 		"Retry-After: 299":   15 * time.Minute,
 		"Retry-After: 86400": 0,
-		"Retry-After: soon":  7 * retryDelay,
-		"Retry-After: -5":    7 * retryDelay,
+		"Retry-After: soon":  47 * retryDelay,
+		"Retry-After: -5":    47 * retryDelay,
 	} {
 		f := newFixture(t)
 		synctest.Test(t, func(t *testing.T) {

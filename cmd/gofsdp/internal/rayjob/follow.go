@@ -126,7 +126,7 @@ func submission(j *job, r Request) submit.Request {
 	config.Bind(cfg).Load("config", text)
 	request := submit.Request{
 		Config: cfg, File: submit.ConfigFile{Name: "run.yaml", Text: text},
-		Files: bundle.Options{Binary: r.Binary, WorkingDir: ".", Only: inputs.Upload(cfg, "."), Exclude: r.Exclude},
+		Files: bundle.Options{Binary: r.Binary, Target: j.binaryTarget(cfg), WorkingDir: ".", Only: inputs.Upload(cfg, "."), Exclude: r.Exclude},
 	}
 	if l := j.location(); !l.named {
 		request.Set = []string{"run.name=" + l.name}

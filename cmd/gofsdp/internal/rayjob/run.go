@@ -81,13 +81,12 @@ func Run(ctx context.Context, r Request, out, warn io.Writer) error {
 }
 
 func render(ctx context.Context, r Request) (*manifest, error) {
-	if !r.NoCheck {
-		if err := checkHub(ctx, r.Config); err != nil {
-			return nil, err
-		}
+	onS3, err := checkRemoteInputs(ctx, r)
+	if err != nil {
+		return nil, err
 	}
 	r.Render.Attended = true
-	rendered, err := workload.Render(r.Config, r.Binding, r.Render)
+	rendered, err := workload.Render(r.Config, r.Binding, r.Render, onS3...)
 	if err != nil {
 		return nil, exit.User(err)
 	}
@@ -120,6 +119,9 @@ func (s *session) check(ctx context.Context, r Request, m *manifest, warn io.Wri
 	}
 	for _, warning := range m.warnings {
 		fmt.Fprintln(warn, "warning:", warning)
+	}
+	if err := s.checkPodAccess(ctx, r, warn); err != nil {
+		return err
 	}
 	if err := r.check(); err != nil || !m.job.interactive() {
 		return err

@@ -2,6 +2,9 @@ package workload
 
 import (
 	"cmp"
+	"context"
+	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -9,11 +12,17 @@ import (
 	"slices"
 	"strings"
 
+	"k8s.io/apimachinery/pkg/api/resource"
+
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/inputs"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/deploy"
+	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
 	"github.com/gofsdp/gofsdp/internal/hfcache"
+	"github.com/gofsdp/gofsdp/internal/remote/fetch"
+	"github.com/gofsdp/gofsdp/internal/remote/hub"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/text"
 )
 
 const (
@@ -59,32 +68,104 @@ func peakBytes(cfg *config.Config, checkpoint, export int64) int64 {
 	return keeping(kept)
 }
 
-// inputBytes estimates the downloads and token caches on each worker's own disk.
-func inputBytes(cfg *config.Config, o deploy.Options) (total int64) {
-	env := map[string]string{}
+// inputSize is what each worker keeps on its own disk.
+type inputSize struct {
+	files      int64    // downloads and unpacked inputs, whose sizes are known
+	estimated  int64    // token caches, and the allowance for data of unknown size
+	unmeasured []string // remote datasets of unknown size
+}
+
+// CachesOnVolume reports whether the pods' Hub cache and data cache are on the volume claim.
+func CachesOnVolume(cfg *config.Config, o deploy.Options) (hubCache, dataCache bool) {
+	return onVolume(o, cmp.Or(PodVariable(o, "HF_HUB_CACHE"), PodVariable(o, "HF_HOME"), PodVariable(o, "XDG_CACHE_HOME"))),
+		onVolume(o, cmp.Or(cfg.Data.CacheDir, PodVariable(o, "XDG_CACHE_HOME")))
+}
+
+// PodVariable returns the value that --env gives a variable, or "".
+func PodVariable(o deploy.Options, name string) (value string) {
 	for _, entry := range o.Env {
-		name, value, _ := strings.Cut(entry, "=")
-		env[name] = value
-	}
-	hubIsLocal := !onVolume(o, cmp.Or(env["HF_HUB_CACHE"], env["HF_HOME"], env["XDG_CACHE_HOME"]))
-	cacheIsLocal := !onVolume(o, cmp.Or(cfg.Data.CacheDir, env["XDG_CACHE_HOME"]))
-	if name := cmp.Or(inputs.BaseOf(cfg.Model), cfg.Model); hfcache.IsHubName(name) && hubIsLocal || store.IsURI(name) && cacheIsLocal {
-		total += weightBytes(cfg)
-	}
-	for _, in := range inputs.List(cfg, ".") {
-		packaged, tokens := localBytes(in)
-		total += 2 * packaged // Ray unpacks a downloaded zip
-		if cacheIsLocal {
-			total += tokens
+		if v, ok := strings.CutPrefix(entry, name+"="); ok {
+			value = v
 		}
 	}
-	unmeasured := func(p string) bool {
-		return cacheIsLocal && (strings.Contains(p, "://") || filepath.IsAbs(p)) || hubIsLocal && strings.HasPrefix(p, "hf://")
+	return value
+}
+
+// measureInputs sizes a run's inputs. It takes Hub datasets from the listings in this
+// machine's Hub cache.
+func measureInputs(cfg *config.Config, o deploy.Options, onS3 []fetch.Download) (size inputSize) {
+	hubShared, cacheShared := CachesOnVolume(cfg, o)
+	isLocal := func(name string) bool { // whether its download is on the pod's disk
+		return store.IsURI(name) && !cacheShared || (dataset.IsURI(name) || hfcache.IsHubName(name)) && !hubShared
 	}
-	if slices.ContainsFunc(slices.Concat(cfg.Data.Path, cfg.Data.Validation, cfg.Train.Task.Path), unmeasured) {
-		total += remoteDataBytes
+	tokens := map[string]int64{} // by key
+	for _, in := range inputs.List(cfg, ".") {
+		packaged, cache := localBytes(in)
+		size.files += 2 * packaged // Ray unpacks a downloaded zip
+		tokens[in.Key] += cache
 	}
-	return total
+	onHub, _ := fetch.HubDatasets(hub.CacheOnly(context.Background()), cfg.Data, cfg.Train.Task.Path) // the rest is unmeasured
+	measured, counted := map[string]bool{}, map[[2]string]bool{}
+	for _, d := range slices.Concat(onHub, onS3) {
+		for name, bytes := range d.Files {
+			id := [2]string{d.Repo, name}
+			if isLocal(d.Path) && !counted[id] && (d.Key != "model" || cfg.Train.Weights != "fresh") {
+				size.files += bytes
+			}
+			if d.Key != "model" {
+				tokens[d.Key] += tokenBytes(name, bytes)
+			}
+			measured[d.Path], counted[id] = true, true
+		}
+	}
+	if name := cmp.Or(inputs.BaseOf(cfg.Model), cfg.Model); isLocal(name) && !measured[name] {
+		size.files += weightBytes(cfg)
+	}
+	if limit := cfg.Data.MaxBytes; limit > 0 && limit < tokens["data.path"] { // it does not limit the download
+		tokens["data.path"] = min(tokens["data.path"], tokenBytes("", limit))
+	}
+	for _, bytes := range tokens {
+		if !cacheShared {
+			size.estimated += bytes
+		}
+	}
+	var allowance int64
+	for _, p := range slices.Concat(cfg.Data.Path, cfg.Data.Validation, cfg.Train.Task.Path) {
+		if remote := strings.Contains(p, "://"); remote && !measured[p] && (isLocal(p) || !cacheShared) {
+			size.unmeasured, allowance = append(size.unmeasured, p), remoteDataBytes
+		} else if filepath.IsAbs(p) && !cacheShared {
+			allowance = remoteDataBytes
+		}
+	}
+	size.estimated += allowance
+	return size
+}
+
+// checkDisks rejects a disk flag that is below what the pod is certain to write. Package
+// deploy warns of one that is only below the estimate.
+func checkDisks(cfg *config.Config, w deploy.Workload, o deploy.Options, size inputSize) (warnings []string, _ error) {
+	var results int64
+	if cfg.Train.LoRA.Rank == 0 { // a merge is skipped if it does not fit
+		results = w.ExportBytes
+	}
+	if onVolume(o, w.StoragePath) {
+		results = 0
+	} else if w.Checkpoints && !store.IsURI(w.StoragePath) {
+		results += w.CheckpointBytes
+	}
+	var errs []error
+	check := func(flag, value string, need int64, what, fix string) {
+		if q, err := resource.ParseQuantity(value); err == nil && q.Sign() > 0 && q.CmpInt64(need) < 0 {
+			errs = append(errs, fmt.Errorf("%s: %s is less than the %s that %s; raise it, leave the flag out, or %s", flag, value, text.Bytes(need), what, fix))
+		}
+	}
+	check("--head-disk", o.HeadDisk, results, "the results take on the head", "put the results on --volume-claim")
+	check("--worker-disk", o.WorkerDisk, size.files, "each worker downloads", "put HF_HOME and data.cache_dir on --volume-claim")
+	if len(size.unmeasured) > 0 && o.WorkerDisk == "" && o.RayCluster == "" {
+		warnings = []string{fmt.Sprintf("the size of %s is not known on this machine, so each worker requests %s of disk for the data and its token cache; if they need more, set --worker-disk",
+			strings.Join(size.unmeasured, ", "), text.Bytes(remoteDataBytes))}
+	}
+	return warnings, errors.Join(errs...)
 }
 
 // weightBytes returns the size of the model's download, or 0 if it is unknown.
@@ -98,8 +179,16 @@ func weightBytes(cfg *config.Config) int64 {
 
 var compressedFile = regexp.MustCompile(`\.(gz|zstd?|parquet)$`)
 
-// localBytes returns the size of a relative input, and an estimate of its token cache:
-// twice the size of text, which is taken to compress fourfold.
+// tokenBytes estimates the token cache of a data file: twice the size of its text, which is
+// taken to compress fourfold.
+func tokenBytes(name string, size int64) int64 {
+	if compressedFile.MatchString(name) {
+		return 8 * size
+	}
+	return 2 * size
+}
+
+// localBytes returns the size of a relative input, and an estimate of its token cache.
 func localBytes(in inputs.Input) (size, tokens int64) {
 	for _, root := range in.Expand(".") {
 		fs.WalkDir(os.DirFS("."), root, func(name string, _ fs.DirEntry, _ error) error {
@@ -108,12 +197,8 @@ func localBytes(in inputs.Input) (size, tokens int64) {
 				return nil // packaging reports unreadable files
 			}
 			size += info.Size()
-			switch {
-			case in.Kind != inputs.Dataset:
-			case compressedFile.MatchString(name):
-				tokens += 8 * info.Size()
-			default:
-				tokens += 2 * info.Size()
+			if in.Kind == inputs.Dataset {
+				tokens += tokenBytes(name, info.Size())
 			}
 			return nil
 		})

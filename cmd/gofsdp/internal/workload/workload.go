@@ -22,6 +22,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
+	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/trainstate"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -36,7 +37,8 @@ const (
 const defaultMaxFailures = 3
 
 // Render completes a config for a cluster and renders its RayJob. b is bound to cfg.
-func Render(cfg *config.Config, b *config.Binding, o deploy.Options) (deploy.Manifest, error) {
+// onS3 has the sizes of the inputs on S3 that the caller has listed.
+func Render(cfg *config.Config, b *config.Binding, o deploy.Options, onS3 ...fetch.Download) (deploy.Manifest, error) {
 	if slices.Contains(cfg.Data.Path, data.GoSource) && o.Image == "" && o.RayCluster == "" {
 		return deploy.Manifest{}, fmt.Errorf("data.path: %s needs Go, which the image does not have; use your own files, %s or random", data.GoSource, data.Stories)
 	}
@@ -56,16 +58,18 @@ func Render(cfg *config.Config, b *config.Binding, o deploy.Options) (deploy.Man
 	if key := "run.failure.max_failures"; b.Sources()[key] == (config.Source{}) {
 		b.SetBy("deploy default", fmt.Sprintf("%s=%d", key, defaultMaxFailures))
 	}
-	w.Config, w.InputBytes = marshal(b), inputBytes(cfg, o)
+	size := measureInputs(cfg, o, onS3)
+	w.Config, w.InputBytes = marshal(b), size.files+size.estimated
 	warnings, inputErr := checkInputs(cfg, o)
+	diskWarnings, diskErr := checkDisks(cfg, w, o, size)
 	m, err := deploy.Render(w, o)
-	if err := errors.Join(err, inputErr); err != nil {
+	if err := errors.Join(err, inputErr, diskErr); err != nil {
 		return deploy.Manifest{}, err
 	}
 	if warning := SpeedWarning(*cfg, b.Sources(), w.GPU); warning != "" {
 		warnings = append(warnings, warning)
 	}
-	m.Warnings = append(warnings, m.Warnings...)
+	m.Warnings = slices.Concat(warnings, diskWarnings, m.Warnings)
 	return m, nil
 }
 
