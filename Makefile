@@ -352,7 +352,6 @@ gpu-check: gpu-check-bundle ## Check this machine's GPUs in under eight minutes 
 gpu-check-bundle: need-go need-cc ## Build bin/gpu-check, for GPU machines without Go, a compiler or a network
 	@rm -rf $(BUNDLE) && mkdir -p $(BUNDLE)/bench/peers
 	go build -buildvcs=auto -ldflags='-s -w' -o $(BUNDLE)/ ./cmd/gofsdp
-	go test -c -ldflags='-s -w' -o $(BUNDLE)/gpucheck.test ./gpucheck
 	cp bench/peers/fsdp2.py bench/peers/ranks.py bench/peers/tuned.py $(BUNDLE)/bench/peers/
 	cp tools/gpucheck/run $(BUNDLE)/run
 	@if $(MAKE) --no-print-directory witness-binary; then cp bin/witness.test $(BUNDLE)/; \

@@ -37,10 +37,6 @@ const config = `{"model_type": "qwen2", "vocab_size": 96, "hidden_size": 128, "n
 func prepared(t *testing.T) (tools, model string) {
 	t.Helper()
 	tools, model = t.TempDir(), t.TempDir()
-	self, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
 	write := func(path, text string, mode os.FileMode) {
 		t.Helper()
 		if err := os.MkdirAll(filepath.Dir(path), 0o777); err != nil {
@@ -50,14 +46,10 @@ func prepared(t *testing.T) (tools, model string) {
 			t.Fatal(err)
 		}
 	}
-	if err := os.Symlink(self, filepath.Join(tools, "gpucheck.test")); err != nil {
-		t.Fatal(err)
-	}
 	write(filepath.Join(tools, "bench", "peers", "fsdp2.py"), "", 0o600)
 	write(filepath.Join(model, "config.json"), config, 0o600)
 	t.Setenv(modelVariable, model)
 	t.Setenv("GOFSDP_TEST_TOOLS", tools)
-	t.Setenv("GOFSDP_SEED", "1")
 	return tools, model
 }
 
@@ -235,9 +227,7 @@ func TestAFaultMakesItsPartFail(t *testing.T) {
 				return nil, errors.New("218: this PTX is not what the driver takes")
 			}
 		}, "this PTX is not what the driver takes"},
-		{"an element one number beyond its bound", "kernels", func(m *gpucheck.Machine) {
-			m.Environment = []string{plantVariable + "=wrong SwiGLU"}
-		}, "SwiGLU f32: SwiGLU.Out: 1 of "},
+		{"an element one number beyond its bound", "kernels", func(*gpucheck.Machine) { corruptByOneULP(t, "SwiGLU") }, "SwiGLU f32: SwiGLU.Out: 1 of "},
 		{"a product whose second half is lost", "gemm", tampered[*device.MatMul](func(o *device.MatMul) device.Op {
 			n := o.C.Len / 2
 			return &device.Fill{Dst: o.C.Slice(o.C.Len-n, n), N: int(n)}
@@ -293,7 +283,6 @@ func TestWhatAMachineLacksIsNotRun(t *testing.T) {
 		change     func(*gpucheck.Machine)
 		want       string
 	}{
-		{"no test binary", "kernels", func(m *gpucheck.Machine) { m.Tools = t.TempDir() }, "gpucheck.test was not found"},
 		{"one GPU", "nccl-all", func(m *gpucheck.Machine) { m.Report.Devices = m.Report.Devices[:1] }, "this machine has 1 GPU available"},
 		{"no witness", "witness", func(*gpucheck.Machine) {}, "witness.test was not found"},
 		{"no Python", "pytorch-tiny", func(m *gpucheck.Machine) { m.Pythons = nil }, "Python was not found"},

@@ -12,6 +12,5 @@
 // GEMM. Data sheet values are labeled as such.
 //
 // The caller supplies the GPUs, NCCL and problem sizes, so tests can run every part
-// on the simulator. The kernel test cases need a testing.TB and therefore run in a
-// separate test binary, which is shipped next to gofsdp (see Machine.Tools).
+// on the simulator.
 package gpucheck

@@ -1,115 +1,138 @@
 package gpucheck
 
 import (
-	"bufio"
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
-	"io"
 	"maps"
-	"os"
-	"os/exec"
-	"path/filepath"
+	"math/rand/v2"
 	"slices"
 	"strings"
+	"time"
+
+	"github.com/gofsdp/gofsdp/cuda"
+	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/opcheck"
 )
 
-// What the test binary is told by its environment: to run the cases of operations, for so long, and where to
-// write what came of them.
+// Deprecated: nothing reads these environment variables.
 const (
-	CasesVariable   = "GOFSDP_GPU_CASES"   // the file, a CaseResult a line
-	ForVariable     = "GOFSDP_GPU_FOR"     // a duration
-	OrdinalVariable = "GOFSDP_GPU_ORDINAL" // of the GPU
-	casesTest       = "TestEveryOperationIsItsReference"
+	CasesVariable   = "GOFSDP_GPU_CASES"
+	ForVariable     = "GOFSDP_GPU_FOR"
+	OrdinalVariable = "GOFSDP_GPU_ORDINAL"
 )
 
-// CaseResult is what the test binary says of a case.
+// CaseResult is the result of one random operation.
 type CaseResult struct {
 	Operation string `json:"operation"`
 	Type      string `json:"type"`
-	Case      string `json:"case"`              // how it is found again
-	Refused   string `json:"refused,omitempty"` // by name, such as a head size for which there is no kernel
+	Case      string `json:"case"`              // the operation's sizes and options
+	Refused   string `json:"refused,omitempty"` // why there is no kernel, such as an unusual head size
 	Wrong     string `json:"wrong,omitempty"`
 }
 
-// kernels runs the cases of the tests on the GPU, by the test binary.
-func kernels(ctx context.Context, c *check) error {
-	binary := filepath.Join(c.Tools, "gpucheck.test")
-	if _, err := os.Stat(binary); err != nil {
-		return lacks("the test binary %s was not found; make gpu-check-bundle builds it", binary)
-	}
-	dir, err := os.MkdirTemp("", "gofsdp-gpu-check-")
+// maxRounds far exceeds the rounds that it takes to draw a supported case of every operation.
+const maxRounds = 1000
+
+// compareResults is a variable so that a test can corrupt a result by one ulp beyond its bound.
+var compareResults = opcheck.Compare
+
+// kernels compares random operations with their references: one round of all, more for c.Kernels,
+// and then only those without a supported case so far. A round with a failure is the last.
+func kernels(ctx context.Context, c *check) (err error) {
+	g, err := c.onGPU(cuda.Options{})
 	if err != nil {
 		return err
 	}
-	defer func() { _ = os.RemoveAll(dir) }()
-	cases := filepath.Join(dir, "cases")
-	said, err := c.start(ctx, []string{CasesVariable + "=" + cases, ForVariable + "=" + c.Kernels.String(), OrdinalVariable + "=" + fmt.Sprint(c.first().Ordinal)},
-		binary, "-test.run", "^"+casesTest+"$", "-test.count", "1", "-test.timeout", "0")
-	results, unread := readCases(cases)
+	defer func() { err = errors.Join(err, g.Close()) }()
+	var results []CaseResult
+	rng, began := rand.New(rand.NewPCG(1, 0)), time.Now()
+	types, covered := []device.DType{device.F32, device.BF16}, map[[2]string]bool{}
+	done := func() bool {
+		return slices.ContainsFunc(results, func(r CaseResult) bool { return r.Wrong != "" }) ||
+			len(covered) == len(types)*len(device.Ops()) && time.Since(began) >= c.Kernels
+	}
+	for round := 0; round < maxRounds && !done(); round++ {
+		for _, typ := range types {
+			memory := opcheck.NewMemory(rng)
+			cases, err := memory.Cases(typ)
+			for _, x := range cases {
+				r := CaseResult{Operation: device.Name(x.Op), Type: typ.String(), Case: x.Name}
+				key := [2]string{r.Operation, r.Type}
+				if ctx.Err() != nil || round > 0 && covered[key] && time.Since(began) >= c.Kernels {
+					continue
+				}
+				if err := g.compareOp(rng, x.Op); errors.As(err, &lacking{}) {
+					r.Refused = err.Error()
+				} else if covered[key] = true; err != nil {
+					r.Wrong = err.Error()
+				}
+				results = append(results, r)
+			}
+			if err := errors.Join(err, memory.Free(), ctx.Err()); err != nil {
+				return err
+			}
+		}
+	}
 	c.cases(results)
-	switch {
-	case err != nil && len(c.failures) == 0:
-		return failed(binary, err, said)
-	case err != nil: // that is what the failures say
-		return nil
-	}
-	return unread
+	return nil
 }
 
-// start runs a program and returns the end of what it writes.
-func (c *check) start(ctx context.Context, environment []string, program string, args ...string) (string, error) {
-	var all bytes.Buffer
-	cmd := exec.CommandContext(ctx, program, args...)
-	cmd.Env = append(append(os.Environ(), c.Environment...), environment...)
-	cmd.Stdout = io.MultiWriter(&all, c.Log)
-	cmd.Stderr = cmd.Stdout
-	err := cmd.Run()
-	return lastLines(all.String(), 12), errors.Join(err, ctx.Err())
-}
+// compareOp runs op on the GPU and by its reference. The error is a lacking if op has no kernel.
+func (g *gpu) compareOp(rng *rand.Rand, op device.Op) (err error) {
+	memory := opcheck.NewMemory(rng)
+	defer func() { err = errors.Join(err, memory.Free(), g.Release()) }()
+	want, got := memory.Clone(op), memory.Clone(op)
+	bounds := memory.Bounds(want)
+	want.Reference()
 
-// failed says why a test binary has ended so, what tells first.
-func failed(binary string, err error, said string) error {
-	cause := err.Error()
-	for line := range strings.Lines(said) {
-		if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "---") && !strings.HasPrefix(line, "===") && line != "FAIL" {
-			cause = line
-			break
+	// Aliased operands share one tensor on the GPU.
+	type operand struct{ host, staged, local device.Tensor }
+	var operands []operand
+	onGPU := device.Clone(got)
+	for _, o := range device.Operands(onGPU) {
+		i := slices.IndexFunc(operands, func(x operand) bool { return x.host.Addr == o.T.Addr })
+		if i < 0 {
+			host, offset := *o.T, misalignment(op, rng)
+			var local device.Tensor
+			if local, err = g.Local(host.Type, int(offset+host.Len)); err != nil {
+				return err
+			}
+			var b device.Buffer
+			if b, err = g.Alloc(max(1, host.Bytes()), device.Pinned); err != nil {
+				return err
+			}
+			defer func() { err = errors.Join(err, g.Free(b)) }()
+			copy(b.Host, opcheck.Bytes(host))
+			i = len(operands)
+			operands = append(operands, operand{host, b.In(host.Type, 0, host.Len), local.Slice(offset, host.Len)})
 		}
+		o.T.Addr = operands[i].local.Addr
 	}
-	return fmt.Errorf("%s: %s\n%w; output:\n%s", filepath.Base(binary), cause, err, said)
+	for _, x := range operands {
+		g.Stream.Launch(&device.Copy{Src: x.staged, Dst: x.local, N: int(x.host.Len)})
+	}
+	g.Stream.Launch(onGPU)
+	for _, x := range operands {
+		g.Stream.Launch(&device.Copy{Src: x.local, Dst: x.staged, N: int(x.host.Len)})
+	}
+	if err := g.Stream.Sync(); err != nil && cuda.Runs(onGPU) != nil {
+		return lacks("%v", err)
+	} else if err != nil {
+		return err
+	}
+	for _, x := range operands {
+		copy(opcheck.Bytes(x.host), opcheck.Bytes(x.staged))
+	}
+	return compareResults(got, want, bounds)
 }
 
-// lastLines returns the end of a text.
-func lastLines(text string, n int) string {
-	lines := strings.Split(strings.TrimSpace(text), "\n")
-	return strings.Join(lines[max(len(lines)-n, 0):], "\n")
-}
-
-func readCases(path string) (list []CaseResult, err error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return nil, err
+// misalignment returns an operand's offset in its buffer, in elements. Attention's kernels need
+// aligned operands. So may cuBLAS, whose fault would leave the GPU unusable for the later cases.
+func misalignment(op device.Op, rng *rand.Rand) int64 {
+	if name := device.Name(op); strings.HasPrefix(name, "Attention") || name == "MatMul" {
+		return 0
 	}
-	defer func() { err = errors.Join(err, f.Close()) }()
-	lines := bufio.NewScanner(f)
-	lines.Buffer(nil, 1<<20)
-	for lines.Scan() {
-		var r CaseResult
-		if err := json.Unmarshal(lines.Bytes(), &r); err != nil {
-			return list, err
-		}
-		list = append(list, r)
-	}
-	if err := lines.Err(); err != nil {
-		return list, err
-	}
-	if len(list) == 0 {
-		return nil, errors.New("the test binary ran no cases")
-	}
-	return list, nil
+	return int64(rng.IntN(2))
 }
 
 // cases puts results together by operation. Each operation must have run in each type.

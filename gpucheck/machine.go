@@ -21,7 +21,7 @@ type Machine struct {
 	// NCCL opens the library.
 	NCCL func() (*nccl.Library, error)
 	// Gofsdp is this program, which with the arguments Side does gofsdp's side of a comparison; and
-	// Tools the folder of what else is needed: gpucheck.test, witness.test, bench/peers.
+	// Tools the folder of what else is needed: witness.test, bench/peers.
 	Gofsdp, Tools string
 	Side          []string
 	// Pythons are asked for PyTorch, one after the other.
@@ -32,7 +32,7 @@ type Machine struct {
 	State func(uuid string) (nvml.Device, bool)
 	// Simulated makes the runs that Gofsdp starts use simulated GPUs.
 	Simulated bool
-	// Environment is added to that of the test binaries that are started.
+	// Environment is added to the environment of child processes.
 	Environment []string
 }
 

@@ -20,7 +20,7 @@ import (
 	"github.com/gofsdp/gofsdp/cuda/sim"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/gpucheck"
-	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/opcheck"
 	"github.com/gofsdp/gofsdp/nccl"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -205,34 +205,22 @@ func small(model string) gpucheck.Sizes {
 	return s
 }
 
-func init() {
-	openGPU = func() (device.Device, error) {
-		m, _, err := simulate(1, "")
-		if err != nil {
-			return nil, err
-		}
-		return m.Open(cuda.Options{})
-	}
-	plant := os.Getenv(plantVariable)
-	operation, planted := strings.CutPrefix(plant, "wrong ")
-	if !planted {
-		return
-	}
-	tamper = func(got, want device.Op, bounds optest.Bounds) {
-		if device.Name(got) != operation {
-			return
-		}
+// corruptByOneULP moves the first f32 result of an operation just beyond its bound, until t ends.
+func corruptByOneULP(t *testing.T, operation string) {
+	t.Cleanup(func() { *gpucheck.CompareResults = opcheck.Compare })
+	*gpucheck.CompareResults = func(got, want device.Op, bounds opcheck.Bounds) error {
 		for i, o := range device.Operands(got) {
-			if bound := bounds[o.Name]; bound != nil && o.T.Type == device.F32 {
+			if bound := bounds[o.Name]; device.Name(got) == operation && bound != nil && o.T.Type == device.F32 {
 				w := float64(device.Operands(want)[i].T.F32()[0])
 				edge := w + bound[0] + 0x1p-21*math.Abs(w)
 				x := float32(edge)
-				for float64(x) <= edge { // the next number beyond what is allowed
+				for float64(x) <= edge {
 					x = math.Nextafter32(x, float32(math.Inf(1)))
 				}
 				o.T.F32()[0] = x
-				return
+				break
 			}
 		}
+		return opcheck.Compare(got, want, bounds)
 	}
 }

@@ -98,7 +98,7 @@ func (c *check) trainOnMesh(ctx context.Context, s Shape) ([]float64, error) {
 	if err := os.WriteFile(file, config, 0o600); err != nil {
 		return nil, err
 	}
-	if output, err := c.start(ctx, nil, c.Gofsdp, "train", file); err != nil {
+	if output, err := c.start(ctx, c.Gofsdp, "train", file); err != nil {
 		return nil, fmt.Errorf("gofsdp train: %w: %s\noutput:\n%s", err, lastLines(output, 1), output)
 	}
 	run, err := record.Open(filepath.Join(dir, "run"))

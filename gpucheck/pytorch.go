@@ -68,7 +68,7 @@ func (c *check) python(ctx context.Context) (path, versions string, err error) {
 	}
 	var why []string
 	for _, path := range c.Pythons {
-		said, err := c.start(ctx, nil, path, "-c", needed)
+		said, err := c.start(ctx, path, "-c", needed)
 		if err == nil {
 			return path, said, nil
 		}

@@ -1,8 +1,10 @@
 package gpucheck
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -168,3 +170,20 @@ func (e *ending) Write(b []byte) (int, error) {
 }
 
 func (e *ending) text() string { return lastLines(string(e.end), 12) }
+
+// start runs a program and returns the end of what it writes.
+func (c *check) start(ctx context.Context, program string, args ...string) (string, error) {
+	var all bytes.Buffer
+	cmd := exec.CommandContext(ctx, program, args...)
+	cmd.Env = append(os.Environ(), c.Environment...)
+	cmd.Stdout = io.MultiWriter(&all, c.Log)
+	cmd.Stderr = cmd.Stdout
+	err := cmd.Run()
+	return lastLines(all.String(), 12), errors.Join(err, ctx.Err())
+}
+
+// lastLines returns the end of a text.
+func lastLines(text string, n int) string {
+	lines := strings.Split(strings.TrimSpace(text), "\n")
+	return strings.Join(lines[max(len(lines)-n, 0):], "\n")
+}

@@ -31,7 +31,7 @@ type gpuCheckCommand struct {
 // gpuTools are the flags for what a check is of, and what it needs besides this program.
 type gpuTools struct {
 	Device string `default:"cuda" enum:"cuda,sim" help:"GPUs to check: cuda for this machine's, or sim for a small workload on simulated GPUs (needs a build with -tags sim)."`
-	Tools  string `placeholder:"DIR" help:"Directory with gpucheck.test, witness.test and bench/peers, as built by make gpu-check-bundle. Defaults to this binary's directory."`
+	Tools  string `placeholder:"DIR" help:"Directory with witness.test and bench/peers, as built by make gpu-check-bundle. Defaults to this binary's directory."`
 }
 
 // exitNoGPU says that there was nothing to check.

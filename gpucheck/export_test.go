@@ -1,0 +1,4 @@
+package gpucheck
+
+// CompareResults lets tests replace compareResults.
+var CompareResults = &compareResults
