@@ -247,7 +247,7 @@ func TestAFaultMakesItsPartFail(t *testing.T) {
 		{"no NCCL", "nccl", func(m *gpucheck.Machine) {
 			m.NCCL = func() (*nccl.Library, error) { return nil, errors.New("no library: libnccl.so.2 was not found") }
 		}, "libnccl.so.2 was not found"},
-		{"a wrong sum", "nccl-all", spoilt, "element 3 is 99"},
+		{"a wrong sum", "nccl-all", spoilt, "element 3 of 1024 is 99"},
 		{"a norm that forgets", "engine", tampered[*device.AddRMSNorm](func(o *device.AddRMSNorm) device.Op {
 			n := o.Out.Len / 2
 			return &device.Fill{Dst: o.Out.Slice(n, n), N: int(n)}

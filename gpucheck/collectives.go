@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/gofsdp/gofsdp/collective"
 	"github.com/gofsdp/gofsdp/cuda"
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/selftest"
 	"github.com/gofsdp/gofsdp/nccl"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -99,29 +101,24 @@ func (c *check) collectives(ctx context.Context, n int) error {
 	}
 	t := c.table(fmt.Sprintf("NCCL %s on %s", library.Version(), train.Number(n, "GPU")), Column{"collective", Text}, Column{"type", Text}, Column{"tensor", Byte}, Column{"time", Second}, Column{"algorithm bandwidth", Rate}, Column{"bus bandwidth", Rate})
 	t.Note = "Times are those of the slowest rank. Bus bandwidth follows nccl-tests: algorithm bandwidth × 2(n−1)/n for all-reduce and × (n−1)/n otherwise. Inputs are small integers, so sums must be exact."
-	rows := make([][][]any, n)
+	timings := make([][]timing, n) // by rank
 	err = c.ranks(ctx, library, n, [][]int{everyone(n)}, func(ctx context.Context, rank int, g *gpu, ends []collective.Comm) (err error) {
-		m := &member{gpu: g, rank: rank, ranks: n, pieces: map[device.DType]device.Tensor{}}
-		rows[rank], err = m.all(ctx, ends[0], c.Sizes)
+		timings[rank], err = g.timeCollectives(ctx, ends[0], c.Collectives)
 		return err
 	})
-	for i := range rows[0] {
-		row, slowest := rows[0][i], 0.0
-		for _, r := range rows {
-			if i < len(r) {
-				slowest = max(slowest, r[i][3].(float64))
+	for i, x := range timings[0] {
+		for _, other := range timings {
+			if i < len(other) {
+				x.seconds = max(x.seconds, other[i].seconds)
 			}
 		}
-		bytes := row[2].(float64)
-		row[3], row[4] = slowest, bytes/slowest
-		row[5] = nil
+		var bus any
 		if n > 1 {
-			row[5] = bytes / slowest * busPart(row[0].(string), n)
+			rate := x.bytes / x.seconds * busPart(x.kind, n)
+			c.figure(fmt.Sprintf("%s %s %.0f", x.kind, x.typ, x.bytes), rate)
+			bus = rate
 		}
-		t.add(row...)
-		if n > 1 {
-			c.figure(fmt.Sprintf("%s %s %.0f", row[0], row[1], bytes), row[5].(float64))
-		}
+		t.add(x.kind, x.typ.String(), x.bytes, x.seconds, x.bytes/x.seconds, bus)
 	}
 	return err
 }
@@ -135,152 +132,53 @@ func busPart(kind string, n int) float64 {
 	return part
 }
 
-// member is a rank with its GPU.
-type member struct {
-	*gpu
-	rank, ranks int
-	data        device.Tensor                  // on the GPU
-	piece       device.Tensor                  // on the host, of the same type
-	pieces      map[device.DType]device.Tensor // one of each type
+// timing is one rank's time for one collective.
+type timing struct {
+	kind           string
+	typ            device.DType
+	bytes, seconds float64
 }
 
-// period is after how many elements a rank's numbers begin again.
-const period = 7
+// All ranks launch a collective this often in a row: to warm it up, and then to time it.
+const warmCollectives, timedCollectives = 3, 10
 
-// pieceLen is how many elements pass between host and GPU at once: whole periods.
-const pieceLen = period << 16
-
-// all runs each kind of collective in each type and size, first once to be checked, then to be timed.
-func (m *member) all(ctx context.Context, end collective.Comm, s Sizes) (rows [][]any, err error) {
-	for _, bytes := range s.Collectives {
-		for _, typ := range []device.DType{device.F32, device.BF16} {
-			n := bytes / typ.Size() / int64(m.ranks) * int64(m.ranks)
-			if m.data, err = m.Local(typ, int(n)); err != nil {
-				return rows, err
-			}
-			exchanged, err := m.Local(typ, int(n))
-			if err != nil {
-				return rows, err
-			}
-			if m.pieces[typ].Absent() {
-				if m.pieces[typ], err = m.Pinned(typ, pieceLen); err != nil {
-					return rows, err
-				}
-			}
-			m.piece = m.pieces[typ]
-			part := m.data.Slice(n/int64(m.ranks)*int64(m.rank), n/int64(m.ranks))
-			for _, x := range []struct {
-				kind string
-				op   collective.Op
-			}{
-				{"all-gather", &collective.AllGather{Own: part, Data: m.data, Name: "test data"}},
-				{"reduce-scatter", &collective.ReduceScatter{Data: m.data, Out: part, Name: "test data"}},
-				{"all-reduce", &collective.AllReduce{Data: m.data, Name: "test data"}},
-				{"all-to-all", &collective.AllToAll{Data: m.data, Out: exchanged, Name: "test data"}},
-			} {
-				if err := ctx.Err(); err != nil {
-					return rows, err
-				}
-				seconds, err := m.one(end, x.op)
-				if err != nil {
-					return rows, fmt.Errorf("%s of %d of %s: %w", x.kind, n, typ, err)
-				}
-				rows = append(rows, []any{x.kind, typ.String(), float64(n * typ.Size()), seconds, nil, nil})
-			}
-			if err := m.Release(); err != nil {
-				return rows, err
-			}
-		}
+// timeCollectives checks and then times each kind of collective in each size and type.
+func (g *gpu) timeCollectives(ctx context.Context, comm collective.Comm, sizes []int64) (timings []timing, err error) {
+	if len(sizes) == 0 {
+		return nil, nil
 	}
-	return rows, nil
-}
-
-// one runs a collective: right, then again and again.
-func (m *member) one(end collective.Comm, op collective.Op) (float64, error) {
-	if err := m.write(); err != nil {
-		return 0, err
-	}
-	steps, err := end.Bind(op)
+	// Closing the GPU frees both, when no rank is in a collective any more.
+	local, err := g.Alloc(2*slices.Max(sizes), device.Local)
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
-	run := func(times int) (float64, error) {
-		took, err := m.Stream.Time(func() {
-			for range times {
-				for _, step := range steps {
-					m.Stream.Launch(step)
+	host, err := g.Alloc(local.Size, device.Pinned)
+	if err != nil {
+		return nil, err
+	}
+	for _, bytes := range sizes {
+		for _, typ := range []device.DType{device.F32, device.BF16} {
+			size := bytes - bytes%(typ.Size()*int64(comm.Size())) // equal shards
+			for _, kind := range selftest.CollectiveKinds {
+				if err := ctx.Err(); err != nil {
+					return timings, err
 				}
-			}
-		})
-		return max(took.Seconds(), 1e-9) / float64(times), err
-	}
-	if _, err := run(1); err != nil {
-		return 0, err
-	}
-	whole := m.data.Len
-	each := whole / int64(m.ranks)
-	first := each * int64(m.rank)
-	want := func(i int64) float64 { return m.sum(i) }
-	result := m.data
-	switch op := op.(type) {
-	case *collective.AllGather:
-		want = func(i int64) float64 { return m.number(int(i/each), i) }
-	case *collective.ReduceScatter:
-		result = op.Out
-		want = func(i int64) float64 { return m.sum(first + i) }
-	case *collective.AllToAll:
-		result = op.Out
-		want = func(i int64) float64 { return m.number(int(i/each), first+i%each) }
-	}
-	if err := m.read(result, want); err != nil {
-		return 0, err
-	}
-	if _, err := run(3); err != nil { // warm
-		return 0, err
-	}
-	return run(timedCollectives)
-}
-
-// timedCollectives is in how many in a row a collective is timed. All ranks do as many.
-const timedCollectives = 10
-
-// number is element i of a rank's tensor, and sum that of all ranks': whole numbers that bf16 holds.
-func (m *member) number(rank int, i int64) float64 { return float64(i%period) + float64(rank) }
-
-func (m *member) sum(i int64) float64 {
-	n := float64(m.ranks)
-	return n*float64(i%period) + n*(n-1)/2
-}
-
-// write gives the rank's tensor its numbers.
-func (m *member) write() error {
-	for i := range int(m.piece.Len) {
-		set(m.piece, i, float32(m.number(m.rank, int64(i))))
-	}
-	for done := int64(0); done < m.data.Len; {
-		n := min(m.piece.Len, m.data.Len-done)
-		m.Stream.Launch(&device.Copy{Src: m.piece.Slice(0, n), Dst: m.data.Slice(done, n), N: int(n)})
-		done += n
-	}
-	return m.Stream.Sync()
-}
-
-// read compares a tensor with what it must hold.
-func (m *member) read(t device.Tensor, want func(i int64) float64) error {
-	for done := int64(0); done < t.Len; {
-		n := min(m.piece.Len, t.Len-done)
-		m.Stream.Launch(&device.Copy{Src: t.Slice(done, n), Dst: m.piece.Slice(0, n), N: int(n)})
-		if err := m.Stream.Sync(); err != nil {
-			return err
-		}
-		for i := range n {
-			if got := float64(get(m.piece, int(i))); got != want(done+i) {
-				return fmt.Errorf("rank %d: element %d is %v, want %v", m.rank, done+i, got, want(done+i))
+				ops, err := selftest.CheckCollective(g.Stream, local, host, comm, kind, typ, size)
+				if err == nil {
+					_, err = g.timeLaunches(warmCollectives, ops...)
+				}
+				var seconds float64
+				if err == nil {
+					seconds, err = g.timeLaunches(timedCollectives, ops...)
+				}
+				if err != nil {
+					return timings, fmt.Errorf("%s of %d of %s: rank %d: %w", kind, size/typ.Size(), typ, comm.Rank(), err)
+				}
+				timings = append(timings, timing{kind, typ, float64(size), seconds / timedCollectives})
 			}
 		}
-		done += n
 	}
-	return nil
+	return timings, nil
 }
 
 // meeting lets ranks of one process exchange values, once.

@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/cuda"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/opcheck"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -244,7 +245,7 @@ func (g *gpu) compare(o *device.MatMul, picked device.Tensor) (worst float64, er
 			bound += k / 16 * 0x1p-23 * math.Sqrt(k+2)
 		}
 		bound += math.Abs(sum) * map[device.DType]float64{device.F32: 0x1p-21, device.BF16: 0x1p-7}[o.C.Type]
-		if off := math.Abs(float64(get(one, i))-sum) / bound; !(off <= worst) {
+		if off := math.Abs(opcheck.At(one, i)-sum) / bound; !(off <= worst) {
 			worst = off
 		}
 	}

@@ -79,21 +79,16 @@ func onStream(d device.Device, s Sizes) (*gpu, error) {
 	return &gpu{g}, nil
 }
 
-// set writes a number of f32 or bf16.
-func set(t device.Tensor, i int, x float32) {
-	if t.Type == device.BF16 {
-		t.BF16()[i] = device.ToBF16(x)
-	} else {
-		t.F32()[i] = x
-	}
-}
-
-// get reads one.
-func get(t device.Tensor, i int) float32 {
-	if t.Type == device.BF16 {
-		return device.FromBF16(t.BF16()[i])
-	}
-	return t.F32()[i]
+// timeLaunches launches ops n times in a row, and returns the seconds that the GPU took.
+func (g *gpu) timeLaunches(n int, ops ...device.Op) (float64, error) {
+	took, err := g.Stream.Time(func() {
+		for range n {
+			for _, op := range ops {
+				g.Stream.Launch(op)
+			}
+		}
+	})
+	return max(took.Seconds(), 1e-9), err
 }
 
 // mostLaunches is how often an operation is launched in a row: the queue of a device is not to be filled, since

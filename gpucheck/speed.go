@@ -44,15 +44,11 @@ func sustained(ctx context.Context, c *check) (err error) {
 		launched := 0
 		for time.Since(began) < end || launched == 0 {
 			n := min(max(int(0.5/one), 1), mostLaunches)
-			d, err := g.Stream.Time(func() {
-				for range n {
-					g.Stream.Launch(o)
-				}
-			})
+			seconds, err := g.timeLaunches(n, o)
 			if err != nil {
 				return err
 			}
-			took, launched = took+max(d.Seconds(), 1e-9), launched+n
+			took, launched = took+seconds, launched+n
 		}
 		last = float64(o.Cost().FLOPs) * float64(launched) / took
 		var share any

@@ -135,8 +135,9 @@ func spoilt(m *gpucheck.Machine) {
 	opened(m, func(t *tamperer) error {
 		var last device.Tensor
 		t.then = func(op device.Op) (device.Op, error) {
-			if c, ok := op.(*device.Copy); ok && c.Dst.Type == device.F32 && c.N > 8 {
+			if c, ok := op.(*device.Copy); ok && c.Dst.Type == device.I32 && c.N >= 1<<10 {
 				last = c.Dst
+				last.Type = device.F32
 			}
 			if _, ok := op.(cuda.Native); ok && !last.Absent() {
 				return &device.Fill{Dst: last.Slice(3, 1), N: 1, Value: 99}, nil

@@ -56,7 +56,7 @@ var parts = map[string]part{
 	"bench/scenario": {[]string{"bench"}, "it compares programs, which it starts as commands, ours too"},
 	"bench/report":   {[]string{"bench/scenario"}, "it draws what was measured, and measures nothing"},
 	"doctor":         {[]string{"cuda", "cuda/nvml", "record"}, "it says what a machine has, whatever is to run there"},
-	"gpucheck":       {[]string{"bench/scenario", "cuda/nvml", "internal/opcheck"}, "it takes GPUs from who calls it, so that tests run it on the simulator"},
+	"gpucheck":       {[]string{"bench/scenario", "cuda/nvml", "internal/selftest"}, "it takes GPUs from who calls it, so that tests run it on the simulator"},
 	"cmd/gofsdp":     {[]string{"runner", "cmd/gofsdp/internal/export", "cmd/gofsdp/internal/submit", "cmd/gofsdp/internal/benchcluster", "cmd/gofsdp/internal/benchrun", "cmd/gofsdp/internal/planreport", "cmd/gofsdp/internal/complete", "cmd/gofsdp/internal/workload", "internal/remote/hub", "gpucheck", "bench/report", "bench/scenario", "config", "deploy", "doctor", "launcher", "train", "cpu", "cuda", "nccl", "ray", "cmd/gofsdp/internal/rayjob", "cmd/gofsdp/internal/starter"}, "the simulator is for tests"},
 
 	"cmd/gofsdp/internal/submit":    {[]string{"runner", "ray", "cmd/gofsdp/internal/bundle", "cmd/gofsdp/internal/inputs"}, "it connects a run to Ray, and parses no flags"},

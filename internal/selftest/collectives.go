@@ -1,6 +1,8 @@
 package selftest
 
 import (
+	"bytes"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -69,7 +71,7 @@ func Collectives(dev device.Device, plan *fsdp.Plan, comms fsdp.Comms, size int6
 			if c.kind == allGather {
 				comm = comms.Gather[c.axis]
 			}
-			mismatch, err := w.communicate(c, comm)
+			_, mismatch, err := w.communicate(c.kind, c.typ, comm, size)
 			if err != nil {
 				return fmt.Errorf("%v: %w", c, err)
 			}
@@ -80,12 +82,26 @@ func Collectives(dev device.Device, plan *fsdp.Plan, comms fsdp.Comms, size int6
 	return r, err
 }
 
-// communicate runs one collective and checks this rank's result. An all-to-all goes from the first
-// half of the workspace to the second, and the others run in place.
-func (w *workspace) communicate(c collectiveCase, comm collective.Comm) (mismatch, err error) {
+// CollectiveKinds lists the kinds that CheckCollective takes.
+var CollectiveKinds = []string{allGather, reduceScatter, allReduce, allToAll}
+
+// CheckCollective runs one collective of about size bytes on stream, and requires exact results.
+// local and the pinned buffer host need twice that size. It returns the bound operations, which
+// may be launched again while local exists.
+func CheckCollective(stream device.Stream, local, host device.Buffer, comm collective.Comm, kind string, typ device.DType, size int64) ([]device.Op, error) {
+	if kind == allToAll {
+		size *= 2
+	}
+	ops, mismatch, err := (&workspace{stream: stream, local: local, host: host}).communicate(kind, typ, comm, size)
+	return ops, errors.Join(mismatch, err)
+}
+
+// communicate runs one collective on the first size bytes of the workspace, and checks this rank's
+// result. An all-to-all goes from their first half to the second, and the others run in place.
+func (w *workspace) communicate(kind string, typ device.DType, comm collective.Comm, size int64) (ops []device.Op, mismatch, err error) {
 	rank, ranks := comm.Rank(), comm.Size()
-	each := int(w.local.Size/c.typ.Size()) / ranks
-	host, data := w.host.In(c.typ, 0, int64(each*ranks)), w.local.In(c.typ, 0, int64(each*ranks))
+	each := int(size/typ.Size()) / ranks
+	host, data := w.host.In(typ, 0, int64(each*ranks)), w.local.In(typ, 0, int64(each*ranks))
 	shard := data.Slice(int64(rank*each), int64(each))
 
 	const name = "self-test data"
@@ -93,7 +109,7 @@ func (w *workspace) communicate(c collectiveCase, comm collective.Comm) (mismatc
 	input := func(i int) int { return term(rank, ranks, i) }
 	want := func(i int) int { return sum(ranks, i) }
 	from, to := 0, each*ranks
-	switch c.kind {
+	switch kind {
 	case allGather:
 		op = &collective.AllGather{Own: shard, Data: data, Name: name}
 		input = func(i int) int { return value(rank, i) }
@@ -102,44 +118,60 @@ func (w *workspace) communicate(c collectiveCase, comm collective.Comm) (mismatc
 		op = &collective.ReduceScatter{Data: data, Out: shard, Name: name}
 		from, to = rank*each, (rank+1)*each
 	case allToAll:
-		n := each / 2
-		from, to = n*ranks, 2*n*ranks
+		each /= 2
+		from, to = each*ranks, 2*each*ranks
 		op = &collective.AllToAll{Data: data.Slice(0, int64(from)), Out: data.Slice(int64(from), int64(from)), Name: name}
 		input = func(i int) int { return value(rank, i) }
-		want = func(i int) int { return value((i-from)/n, rank*n+i%n) }
+		want = func(i int) int { return value((i-from)/each, rank*each+i%each) }
 	}
 
-	for i := range each * ranks {
+	for i := range min(int(host.Len), period) {
 		opcheck.Set(host, i, float64(input(i)))
 	}
-	ops, err := comm.Bind(op)
+	for all, done := opcheck.Bytes(host), period*int(typ.Size()); done < len(all); done *= 2 {
+		copy(all[done:], all[:done])
+	}
+	ops, err = comm.Bind(op)
 	if err == nil {
 		err = w.run(host.Bytes(), ops...)
 	}
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	for i := from; i < to; i++ {
-		if got := opcheck.At(host, i); got != float64(want(i)) {
-			return fmt.Errorf("element %d of %d is %v, want %d", i, host.Len, got, want(i)), nil
+	for at := from; at < to; at += each {
+		// Of a shard that repeats, as it should, only the first period needs comparing.
+		n := each
+		if all, shift := opcheck.Bytes(host.Slice(int64(at), int64(n))), period*int(typ.Size()); n > period && bytes.Equal(all[shift:], all[:len(all)-shift]) {
+			n = period
+		}
+		for i := at; i < at+n; i++ {
+			if got := opcheck.At(host, i); got != float64(want(i)) {
+				return nil, fmt.Errorf("element %d of %d is %v, want %d", i, host.Len, got, want(i)), nil
+			}
 		}
 	}
-	return nil, nil
+	return ops, nil, nil
 }
+
+// Inputs repeat after period elements, so that large tensors are filled and compared at the speed
+// of memory. It is prime, so that shards differ.
+const period = 65521
 
 // A sum has at most maxTerms nonzero terms of at most maxValue. Every partial sum is then an
 // integer below 256, which bf16 holds exactly, so the order of a reduction cannot matter.
 const maxTerms, maxValue = 8, 31
 
 // value is a rank's pseudorandom integer for element i, from 1 to maxValue.
-func value(rank, i int) int { return 1 + int(device.RandomAt(uint64(rank)<<32, uint64(i))%maxValue) }
+func value(rank, i int) int {
+	return 1 + int(device.RandomAt(uint64(rank)<<32, uint64(i%period))%maxValue)
+}
 
 // stride is the distance between the ranks that contribute to one element.
 func stride(ranks int) int { return (ranks + maxTerms - 1) / maxTerms }
 
 // term is what a rank adds to element i. In a large group, ranks take turns.
 func term(rank, ranks, i int) int {
-	if s := stride(ranks); rank%s != i%s {
+	if s := stride(ranks); rank%s != i%period%s {
 		return 0
 	}
 	return value(rank, i)
@@ -147,7 +179,7 @@ func term(rank, ranks, i int) int {
 
 // sum adds all ranks' terms of element i.
 func sum(ranks, i int) (total int) {
-	for s, rank := stride(ranks), i%stride(ranks); rank < ranks; rank += s {
+	for s, rank := stride(ranks), i%period%stride(ranks); rank < ranks; rank += s {
 		total += value(rank, i)
 	}
 	return total
