@@ -74,11 +74,8 @@ func engineOfAll(ctx context.Context, c *check) error {
 	err = c.ranks(ctx, library, n, mesh.Groups(), func(ctx context.Context, rank int, g *gpu, ends []collective.Comm) error {
 		o := c.Engine.options(src.Config, c.Engine.Sequences[0])
 		o.Mesh, o.Rank, o.Strategy, o.Prefetch = mesh, rank, fsdp.FullShard, 1
-		plan, err := fsdp.NewPlan(o)
-		if err != nil {
-			return err
-		}
-		byRank[rank], err = c.steps(ctx, plan, g.Device, mesh.Comms(ends))
+		run, err := trainCase(ctx, o, c.EngineSteps, g.Device, mesh.Comms(ends), nil)
+		byRank[rank] = run.steps
 		return err
 	})
 	if err != nil {
@@ -101,36 +98,13 @@ func (c *check) onOne(ctx context.Context, ranks int, open func() (device.Device
 	if err != nil {
 		return nil, err
 	}
-	plan, err := fsdp.NewPlan(c.Engine.options(src.Config, ranks*c.Engine.Sequences[0]))
-	if err != nil {
-		return nil, err
-	}
 	d, err := open()
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, d.Close()) }()
-	return c.steps(ctx, plan, d, fsdp.Comms{})
-}
-
-// steps trains a plan.
-func (c *check) steps(ctx context.Context, plan *fsdp.Plan, d device.Device, comms fsdp.Comms) (list []stepped, err error) {
-	t, err := newTrainee(plan, d, comms)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, t.engine.Close()) }()
-	for range c.EngineSteps {
-		if err := ctx.Err(); err != nil {
-			return nil, err
-		}
-		s, err := t.step()
-		if err != nil {
-			return nil, err
-		}
-		list = append(list, s)
-	}
-	return list, nil
+	run, err := trainCase(ctx, c.Engine.options(src.Config, ranks*c.Engine.Sequences[0]), c.EngineSteps, d, fsdp.Comms{}, nil)
+	return run.steps, err
 }
 
 // parity holds steps on GPUs against those on the CPU.

@@ -2,6 +2,7 @@ package gpucheck
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"math"
 	"strings"
@@ -27,7 +28,7 @@ func (r *Result) Page(out *bytes.Buffer) {
 	} else if modified, ok := r.Build.Modified.Get(); ok && modified {
 		commit += ", modified"
 	}
-	line("- CUDA driver %s, cuBLAS %s, NCCL %s", or(r.Machine.Driver.Version), or(r.Machine.BLAS.Version), or(r.Machine.NCCL.Version))
+	line("- CUDA driver %s, cuBLAS %s, NCCL %s", cmp.Or(r.Machine.Driver.Version, "unknown"), cmp.Or(r.Machine.BLAS.Version, "unknown"), cmp.Or(r.Machine.NCCL.Version, "unknown"))
 	line("- gofsdp %s", commit)
 	counts := map[State]int{}
 	for _, p := range r.Parts {
@@ -139,13 +140,6 @@ func scaled(x float64, unit string) string {
 	prefixes := map[int]string{-3: "n", -2: "µ", -1: "m", 0: "", 1: "k", 2: "M", 3: "G", 4: "T", 5: "P"}
 	power := min(max(int(math.Floor(math.Log10(math.Abs(x))/3)), -3), 5)
 	return fmt.Sprintf("%.3g %s%s", x/math.Pow(1000, float64(power)), prefixes[power], unit)
-}
-
-func or(version string) string {
-	if version == "" {
-		return "unknown"
-	}
-	return version
 }
 
 func firstLine(text string) string {

@@ -164,20 +164,13 @@ func Choose(all []Part, names []string) (chosen []Part, err error) {
 	var known []string
 	for _, p := range all {
 		known = append(known, p.Name)
-		for _, name := range names {
-			if wanted(p, name) {
-				chosen = append(chosen, p)
-				break
-			}
+		if slices.ContainsFunc(names, func(name string) bool { return wanted(p, name) }) {
+			chosen = append(chosen, p)
 		}
 	}
 	var errs []error
 	for _, name := range names {
-		found := false
-		for _, p := range all {
-			found = found || wanted(p, name)
-		}
-		if !found {
+		if !slices.ContainsFunc(all, func(p Part) bool { return wanted(p, name) }) {
 			errs = append(errs, fmt.Errorf("there is no part %q; the parts are %s", name, strings.Join(known, ", ")))
 		}
 	}

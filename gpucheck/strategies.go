@@ -123,7 +123,7 @@ func strategies(ctx context.Context, c *check) error {
 				_, err := barriers[i][n].exchange(rank)(ctx, nil)
 				return err
 			}
-			results[i][rank], err = trainCase(ctx, e.sharded(c.Engine, src.Config, rank), g.Device, checkMesh.Comms(ends), func() error { return barrier(0) })
+			results[i][rank], err = trainCase(ctx, e.sharded(c.Engine, src.Config, rank), caseSteps, g.Device, checkMesh.Comms(ends), func() error { return barrier(0) })
 			if err == nil {
 				err = barrier(1)
 			}
@@ -139,8 +139,8 @@ func strategies(ctx context.Context, c *check) error {
 	return c.compareCases(ctx, src.Config, results)
 }
 
-// trainCase runs caseSteps steps. If they succeed, it calls beforeClose before it frees the engine.
-func trainCase(ctx context.Context, o fsdp.Options, d device.Device, comms fsdp.Comms, beforeClose func() error) (run caseRun, err error) {
+// trainCase runs training steps. If they succeed, it calls beforeClose, unless nil, before it frees the engine.
+func trainCase(ctx context.Context, o fsdp.Options, steps int, d device.Device, comms fsdp.Comms, beforeClose func() error) (run caseRun, err error) {
 	plan, err := fsdp.NewPlan(o)
 	if err != nil {
 		return run, err
@@ -150,12 +150,15 @@ func trainCase(ctx context.Context, o fsdp.Options, d device.Device, comms fsdp.
 		return run, err
 	}
 	defer func() { err = errors.Join(err, t.engine.Close()) }()
-	for range caseSteps {
+	for range steps {
 		s, err := t.step()
 		if err = errors.Join(err, ctx.Err()); err != nil {
 			return run, err
 		}
 		run.steps, run.tokens = append(run.steps, s), append(run.tokens, t.tokenLosses())
+	}
+	if beforeClose == nil {
+		return run, nil
 	}
 	return run, beforeClose()
 }
@@ -171,7 +174,7 @@ func (c *check) compareCases(ctx context.Context, m model.Config, results [][]ca
 		Column{"case", Text}, Column{"mean loss", Error}, Column{"gradient norm", Error}, Column{"per-token losses", Error})
 	t.Note = fmt.Sprintf("Relative tolerances: %g, %g and %g. The last is an RMS difference, relative to the standard deviation of the losses.", lossTolerance, normTolerance, tokenTolerance)
 	for i, e := range engineCases {
-		want, err := trainCase(ctx, e.reference(c.Engine, m), cpu, fsdp.Comms{}, func() error { return nil })
+		want, err := trainCase(ctx, e.reference(c.Engine, m), caseSteps, cpu, fsdp.Comms{}, nil)
 		if err != nil {
 			return fmt.Errorf("%v, on the CPU: %w", e, err)
 		}
