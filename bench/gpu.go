@@ -150,28 +150,10 @@ const mostLaunches = 500
 // Seconds returns what the GPU takes for op, launched in a row for about d, and at
 // least once.
 func (g *GPU) Seconds(op device.Op, d time.Duration) (float64, error) {
-	run := func(n int) (float64, error) {
-		took, err := g.Stream.Time(func() {
-			for range n {
-				g.Stream.Launch(op)
-			}
-		})
-		return max(took.Seconds(), 1e-9) / float64(n), err
+	if _, err := timeIn(g.Stream, func() { g.Stream.Launch(op) }); err != nil { // loads the kernel
+		return 0, err
 	}
-	best, err := run(1) // loads the kernel
-	if err == nil {
-		best, err = run(1)
-	}
-	n := min(max(int(d.Seconds()/tries/best), 1), mostLaunches)
-	for range tries {
-		if err != nil {
-			return 0, err
-		}
-		var t float64
-		t, err = run(n)
-		best = min(best, t)
-	}
-	return best, err
+	return timeOf(g.Stream, op, func(once float64) int { return min(max(int(d.Seconds()/tries/once), 1), mostLaunches) })
 }
 
 // Square returns a product of n rows, columns and depth, of random numbers, whose

@@ -30,7 +30,8 @@ func measureAlone(ctx context.Context, dev device.Device, stream device.Stream, 
 			if err := fill(plan, o.op, ordinary); err != nil {
 				return err
 			}
-			t, err := timeOf(stream, o.op)
+			// 1,000 launches do not fill a device's queue.
+			t, err := timeOf(stream, o.op, func(once float64) int { return min(1+int(atLeast.Seconds()/once), 1000) })
 			if err != nil {
 				return err
 			}
@@ -48,7 +49,8 @@ func measureAlone(ctx context.Context, dev device.Device, stream device.Stream, 
 const tries = 3
 
 // timeOf returns the seconds that op takes on memory that it has just used.
-func timeOf(stream device.Stream, op device.Op) (float64, error) {
+// Given the seconds of a first launch, launches returns how many each try has.
+func timeOf(stream device.Stream, op device.Op, launches func(once float64) int) (float64, error) {
 	run := func(n int) (float64, error) {
 		seconds, err := timeIn(stream, func() {
 			for range n {
@@ -57,8 +59,8 @@ func timeOf(stream device.Stream, op device.Op) (float64, error) {
 		})
 		return seconds / float64(n), err
 	}
-	best, err := run(1)                           // finds the memory cold; so it counts least
-	n := min(1+int(atLeast.Seconds()/best), 1000) // which is fewer than fill a device's queue
+	best, err := run(1) // finds the memory cold; so it counts least
+	n := launches(best)
 	for range tries {
 		if err != nil {
 			break

@@ -3,6 +3,7 @@ package bench
 import (
 	"bytes"
 	"fmt"
+	"slices"
 
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -10,46 +11,33 @@ import (
 // collectiveTables writes a table for each number of ranks.
 func collectiveTables(b *bytes.Buffer, list []Collective, gpu bool) {
 	for i := 0; i < len(list); {
-		ranks := list[i].Ranks
+		ranks, t := list[i].Ranks, newTable(b)
 		if gpu {
-			i += gpuCollectives(b, list[i:], ranks)
-			continue
+			fmt.Fprintf(b, "\ncollectives over NCCL, %s with one GPU each. GB/s is the bytes a rank receives over the slowest rank's time.\n\n", train.Number(ranks, "rank"))
+		} else {
+			fmt.Fprintf(b, "\ncollectives over shared memory, %s of %s. The limit is a concurrent local memory copy of the bytes\n"+
+				"that each rank reads from its peers (both phases for all-reduce); the target is 60 %% of it.\n"+
+				"An all-to-all also copies the rank's own shard, which the limit leaves out.\n\n",
+				train.Number(ranks, "rank"), train.Number(list[i].Threads, "thread"))
 		}
-		fmt.Fprintf(b, "\ncollectives over shared memory, %s of %s. The limit is a concurrent local memory copy of the bytes\n"+
-			"that each rank reads from its peers (both phases for all-reduce); the target is 60 %% of it.\n"+
-			"An all-to-all also copies the rank's own shard, which the limit leaves out.\n\n",
-			train.Number(ranks, "rank"), train.Number(list[i].Threads, "thread"))
-		t := newTable(b)
-		t.row("MB", "ms", "GB/s", "copy GB/s", "% of limit", "collective")
+		row := func(cells ...string) {
+			if gpu {
+				cells = slices.Delete(cells, 3, 5) // GPUs have no copy to compare with
+			}
+			t.row(cells...)
+		}
+		row("MB", "ms", "GB/s", "copy GB/s", "% of limit", "collective")
 		for ; i < len(list) && list[i].Ranks == ranks; i++ {
 			c := &list[i]
 			if c.Reads == 0 {
-				t.row("", scaled(c.Seconds, 1e3), "", "", "", c.Kind)
+				row("", scaled(c.Seconds, 1e3), "", "", "", c.Kind)
 				continue
 			}
 			reads := float64(c.Reads) * 1e-9
-			t.row(short(float64(c.Bytes)/(1<<20)), scaled(c.Seconds, 1e3), short(reads/c.Seconds.Median), short(reads/c.Copy.Median), scaled(c.Share, 100), c.Kind)
+			row(short(float64(c.Bytes)/(1<<20)), scaled(c.Seconds, 1e3), short(reads/c.Seconds.Median), short(reads/c.Copy.Median), scaled(c.Share, 100), c.Kind)
 		}
 		t.end()
 	}
-}
-
-// gpuCollectives writes the table of the first, those of so many ranks, and returns
-// how many they are.
-func gpuCollectives(b *bytes.Buffer, list []Collective, ranks int) (n int) {
-	fmt.Fprintf(b, "\ncollectives over NCCL, %s with one GPU each. GB/s is the bytes a rank receives over the slowest rank's time.\n\n", train.Number(ranks, "rank"))
-	t := newTable(b)
-	t.row("MB", "ms", "GB/s", "collective")
-	for ; n < len(list) && list[n].Ranks == ranks; n++ {
-		c := &list[n]
-		if c.Reads == 0 {
-			t.row("", scaled(c.Seconds, 1e3), "", c.Kind)
-			continue
-		}
-		t.row(short(float64(c.Bytes)/(1<<20)), scaled(c.Seconds, 1e3), short(float64(c.Reads)*1e-9/c.Seconds.Median), c.Kind)
-	}
-	t.end()
-	return n
 }
 
 func (w *RankedWorkload) table(b *bytes.Buffer, gpu bool) {

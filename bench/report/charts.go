@@ -77,7 +77,7 @@ func (s *Set) grouped(kinds []string, rowsOf func(*scenario.Result) []row) []gro
 			continue
 		}
 		if list := rowsOf(r); len(list) > 0 {
-			groups = append(groups, group{title: orElse(r.Scenario.Title, r.Scenario.Name), rows: list})
+			groups = append(groups, group{title: cmp.Or(r.Scenario.Title, r.Scenario.Name), rows: list})
 		}
 	}
 	return groups

@@ -1,6 +1,7 @@
 package report
 
 import (
+	"cmp"
 	"fmt"
 	"image/color"
 	"slices"
@@ -41,7 +42,7 @@ const panelHeight = 180 * vg.Length(1)
 func collectives(r *scenario.Result, colours map[string]color.Color) []chart {
 	var panels []panel
 	c := chart{
-		name: r.Scenario.Name, title: orElse(r.Scenario.Title, r.Scenario.Name), width: chartWidth,
+		name: r.Scenario.Name, title: cmp.Or(r.Scenario.Title, r.Scenario.Name), width: chartWidth,
 		note: "full tensor size (MiB) over the slowest rank's time: " + whiskers,
 	}
 	add := func(kind string, size float64, of string, style draw.LineStyle, seconds bench.Spread) {

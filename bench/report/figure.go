@@ -1,6 +1,7 @@
 package report
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -107,7 +108,7 @@ func (f *Figure) unit() (float64, string) {
 // measured is the median with its spread, or why there is none.
 func (f *Figure) measured() string {
 	if f.Spread.Count == 0 {
-		return orElse(f.Failure, "not measured")
+		return cmp.Or(f.Failure, "not measured")
 	}
 	scale, sign := f.unit()
 	return scaled(f.Spread, scale) + sign
@@ -249,12 +250,4 @@ func figureTable(r *scenario.Result) string {
 func side(name string) string {
 	before, _, _ := strings.Cut(name, "/")
 	return before
-}
-
-// orElse is text, or what stands where there is none.
-func orElse(text, other string) string {
-	if text == "" {
-		return other
-	}
-	return text
 }

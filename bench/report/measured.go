@@ -163,7 +163,7 @@ func measuredTable(r *scenario.Result) string {
 	t := newTable(head...)
 	for i := range all {
 		m := &all[i]
-		cells := []string{m.label(), orElse(m.failure, scaled(m.seconds, seconds))}
+		cells := []string{m.label(), cmp.Or(m.failure, scaled(m.seconds, seconds))}
 		for _, c := range columns {
 			cells = append(cells, scaled(c.value(m), c.unit))
 		}

@@ -1,6 +1,7 @@
 package report
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"path/filepath"
@@ -87,7 +88,7 @@ func (s *Set) circumstances() string {
 			system += fmt.Sprintf(", %s GiB of memory", number(float64(bytes)/(1<<30)))
 		}
 		add(&systems, system)
-		add(&isas, orElse(r.Device.ISA, "unknown"))
+		add(&isas, cmp.Or(r.Device.ISA, "unknown"))
 		commit := known(r.Build.Commit)
 		commit = commit[:min(len(commit), 12)]
 		if modified, _ := r.Build.Modified.Get(); modified {
@@ -144,7 +145,7 @@ func known(v record.Value[string]) string {
 
 func writeScenario(b *strings.Builder, r *scenario.Result) {
 	s := &r.Scenario
-	fmt.Fprintf(b, "\n## %s\n\n`%s`", orElse(s.Title, s.Name), s.Name)
+	fmt.Fprintf(b, "\n## %s\n\n`%s`", cmp.Or(s.Title, s.Name), s.Name)
 	if work := describe(r); work != "" {
 		fmt.Fprintf(b, ": %s", work)
 	}
