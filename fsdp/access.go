@@ -12,26 +12,20 @@ import (
 type accessRules struct{ reads, writes, mayWrite []span }
 
 func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
-	whole := func(bufs ...[]device.Buf) (list []span) {
-		for _, units := range bufs {
-			for _, b := range units {
-				if b == 0 {
-					continue
-				}
-				list = append(list, p.Buffers[b-1].span())
+	// The spans of the trained units' buffers, by kind.
+	var master, copies, grads, moments, pending []span
+	for _, u := range p.trained {
+		add := func(list *[]span, buf device.Buf) {
+			if buf != 0 {
+				*list = append(*list, p.Buffers[buf-1].span())
 			}
 		}
-		return list
-	}
-	// The padding between parameters is accessed only by Norm and Update, which read zeros there, and
-	// by a micro-batch whose gradient buffers are not persistent.
-	params := func(units []device.Buf, typ device.DType) (list []span) {
-		for i, u := range p.trainedUnits() {
-			for _, slot := range u.Slots {
-				list = append(list, p.span(p.flat(units[i], typ, slot.Off, slot.Len())))
-			}
-		}
-		return list
+		add(&master, u.master)
+		add(&copies, u.copies)
+		add(&grads, u.gradient)
+		add(&moments, u.m)
+		add(&moments, u.v)
+		add(&pending, u.pending.Buf)
 	}
 	inputs := func(ts ...device.Tensor) (list []span) {
 		for _, t := range ts {
@@ -41,28 +35,16 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 		}
 		return append(list, p.span(p.in.Cos), p.span(p.in.Sin))
 	}
-	// This rank's compute weights: every parameter if they are replicated, or else its shard of the
-	// flat vector.
-	frozen, tables := p.frozenSpans()
-	d.mayWrite = tables
-	weights := func() []span {
-		switch {
-		case p.Adapter != nil && p.copies[len(p.frozen)] != 0:
-			return append(frozen, params(p.copies, p.Type)...)
-		case p.Adapter != nil:
-			return append(frozen, params(p.master, p.Type)...)
-		case p.rows.params.has(sharded) && p.copies[0] != 0:
-			return whole(p.copies)
-		case p.rows.params.has(sharded):
-			return whole(p.master)
-		case p.copies[0] != 0:
-			return params(p.copies, p.Type)
+	weights := func() (list []span) {
+		for _, state := range p.states {
+			reads, mayWrite := state.forwardAccess(p)
+			list, d.mayWrite = append(list, reads...), append(d.mayWrite, mayWrite...)
 		}
-		return params(p.master, p.Type)
+		return list
 	}
 	gradients := func(sp spread) (list []span) {
-		for i, u := range p.trainedUnits() {
-			list = append(list, p.span(p.gradient(i, p.held(u.Len, sp))))
+		for _, u := range p.trained {
+			list = append(list, p.span(p.gradient(u.index, p.held(u.Len, sp))))
 		}
 		return list
 	}
@@ -71,12 +53,6 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 	}
 	download := func(t device.Tensor) {
 		d.reads, d.writes = append(d.reads, p.span(t)), append(d.writes, p.span(p.mail(t)))
-	}
-	var pending []span
-	for i := range p.Units {
-		if t, ok := p.pending[i]; ok {
-			pending = append(pending, p.span(t))
-		}
 	}
 	switch prog {
 	case &p.Micro[0], &p.Micro[1], &p.LastMicro:
@@ -93,26 +69,26 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 			d.reads, d.writes = append(d.reads, pending...), slices.Concat(d.writes, p.staleWeights(), pending)
 		}
 		if p.gradientsAfter(prog) != p.rows.between {
-			d.mayWrite = append(d.mayWrite, whole(p.grad)...)
+			d.mayWrite = append(d.mayWrite, grads...)
 		}
 		if p.rows.between.has(sharded) {
-			d.writes = append(d.writes, whole(p.grad)...)
+			d.writes = append(d.writes, grads...)
 			break
 		}
-		d.writes = append(d.writes, params(p.grad, device.F32)...)
-		if p.accumulates() {
-			break
-		}
-		for i, u := range p.trainedUnits() {
+		// Persistent gradients keep the zeros in their padding, which Norm and Update read.
+		for _, u := range p.trained {
+			d.writes = append(d.writes, u.paramSpans(p, p.gradient(u.index, extent{0, u.Len}))...)
 			for _, g := range u.gaps() {
-				d.writes = append(d.writes, p.span(p.gradient(i, g)))
+				if !p.accumulates() {
+					d.writes = append(d.writes, p.span(p.gradient(u.index, g)))
+				}
 			}
 		}
 	case &p.Reduce:
-		d.reads, d.writes, d.mayWrite = whole(p.grad), gradients(p.rows.end), whole(p.grad)
+		d.reads, d.writes, d.mayWrite = grads, gradients(p.rows.end), grads
 	case &p.Norm:
-		for i := range p.trainedUnits() {
-			d.reads = append(d.reads, p.span(p.finestGradient(i)))
+		for _, u := range p.trained {
+			d.reads = append(d.reads, p.span(p.finestGradient(u.index)))
 		}
 		d.writes = append(d.writes, p.span(p.norms))
 		download(p.norms)
@@ -120,17 +96,17 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 		upload(p.agreed)
 		download(p.agreed)
 	case &p.Update:
-		d.reads, d.writes = append(gradients(p.rows.end), p.span(p.hyper)), append(whole(p.master, p.m, p.v), pending...)
-		for i, u := range p.Units {
-			if p.copies[i] != 0 {
-				d.writes = append(d.writes, p.span(p.copied(i, p.held(u.Len, p.weightsAfterUpdate(i)))))
+		d.reads, d.writes = append(gradients(p.rows.end), p.span(p.hyper)), slices.Concat(master, moments, pending)
+		for _, u := range p.trained {
+			if u.copies != 0 {
+				d.writes = append(d.writes, p.span(p.copied(u.index, p.held(u.Len, p.weightsAfterUpdate(u.index)))))
 			}
 		}
 		upload(p.hyper)
 	case &p.Gather:
 		d.reads, d.writes = pending, append(p.staleWeights(), pending...)
 	case &p.Refresh:
-		d.reads, d.writes = whole(p.master), append(whole(p.copies), pending...)
+		d.reads, d.writes = master, append(copies, pending...)
 	case &p.Evaluation:
 		d.reads = append(weights(), inputs(p.in.IDs, p.in.Targets, p.in.Start, p.in.End, p.in.Pos)...)
 		d.writes = []span{p.span(p.loss)}
@@ -155,9 +131,9 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 			upload(p.letterOf(in.IDs))
 			download(logits)
 		}
-		for u := range p.Whole {
-			if prog == &p.Whole[u] {
-				d.reads, d.writes = whole(p.master[u:u+1]), whole(p.whole[u:u+1])
+		for i, u := range p.trained {
+			if p.Whole != nil && prog == &p.Whole[u.index] {
+				d.reads, d.writes = master[i:i+1], []span{p.Buffers[u.whole-1].span()}
 			}
 		}
 	}
@@ -166,9 +142,9 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 
 // staleWeights returns the compute weights that Update leaves out of date.
 func (p *Plan) staleWeights() (list []span) {
-	for i, u := range p.Units {
-		for _, e := range p.held(u.Len, p.rows.params).without(p.held(u.Len, p.weightsAfterUpdate(i))) {
-			list = append(list, p.span(p.copied(i, e)))
+	for _, u := range p.trained {
+		for _, e := range p.held(u.Len, p.rows.params).without(p.held(u.Len, p.weightsAfterUpdate(u.index))) {
+			list = append(list, p.span(p.copied(u.index, e)))
 		}
 	}
 	return list
@@ -181,11 +157,11 @@ func (p *Plan) transientGradients(prog *Program) (found, left []device.Tensor) {
 	if p.accumulates() || !p.Train {
 		return nil, nil
 	}
-	for i, u := range p.trainedUnits() {
-		between, end := p.gradient(i, p.held(u.Len, p.rows.between)), p.gradient(i, p.held(u.Len, p.rows.end))
+	for _, u := range p.trained {
+		between, end := p.gradient(u.index, p.held(u.Len, p.rows.between)), p.gradient(u.index, p.held(u.Len, p.rows.end))
 		switch prog {
 		case &p.Micro[0]:
-			left = append(left, p.gradient(i, p.held(u.Len, p.gradientsAfter(prog))))
+			left = append(left, p.gradient(u.index, p.held(u.Len, p.gradientsAfter(prog))))
 		case &p.Reduce:
 			found, left = append(found, between), append(left, end)
 		case &p.Norm, &p.Agree:

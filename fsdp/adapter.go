@@ -3,7 +3,6 @@ package fsdp
 import (
 	"errors"
 	"fmt"
-	"iter"
 	"math"
 	"slices"
 
@@ -76,12 +75,15 @@ func (o *Options) checkAdapter() error {
 
 // addAdapter freezes the model's units and appends the adapter's.
 func (p *Plan) addAdapter() {
-	adapter := p.Options
-	adapter.Strategy = ShardOptimizer
-	p.base, p.rows = p.rows.params, adapter.row()
 	for _, u := range p.Units {
-		p.frozen = append(p.frozen, p.freeze(u))
+		p.states = append(p.states, p.freeze(u))
 	}
+	adapter, out := p.Options, OffloadNone
+	if p.Offload.optimizer() { // the adapter's compute weights stay on the device
+		out = OffloadOptimizer
+	}
+	adapter.Strategy = ShardOptimizer
+	p.rows = adapter.row()
 	p.addUnit(model.Unit{Name: "adapter", Params: p.Trainable()})
 	p.adapters = &lora.Operands{Modules: map[string]lora.Module{}}
 	for _, m := range p.Adapter.Modules {
@@ -91,30 +93,11 @@ func (p *Plan) addAdapter() {
 		p.adapters.Head = name
 		p.adapters.Columns = p.keep("trained logit indices", Tables, device.I32, p.headRows()*len(tokens))
 	}
+	p.addTrainedUnits(out)
 }
 
 // Adapters implements model.adapterEmitter.
 func (b *builder) Adapters() *lora.Operands { return b.plan.adapters }
-
-// trainedUnits yields the units that are not frozen, with their indices.
-func (p *Plan) trainedUnits() iter.Seq2[int, Unit] {
-	return func(yield func(int, Unit) bool) {
-		for i := len(p.frozen); i < len(p.Units) && yield(i, p.Units[i]); i++ {
-		}
-	}
-}
-
-// trainedOffload returns the offload setting for the trainable units. An adapter's compute weights
-// are small and stay on the device.
-func (p *Plan) trainedOffload() Offload {
-	switch {
-	case p.Adapter == nil:
-		return p.Offload
-	case p.Offload.optimizer():
-		return OffloadOptimizer
-	}
-	return OffloadNone
-}
 
 // firstTrainedBlock returns the lowest block that the backward pass must reach.
 func (o *Options) firstTrainedBlock() int {

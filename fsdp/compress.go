@@ -77,7 +77,7 @@ func (o *Options) CheckCompression() error {
 func (b *builder) sendDelta(master device.Tensor) {
 	p := b.plan
 	quantize := &device.Quantize{
-		Src: master, Base: p.copied(b.unit, p.held(p.Units[b.unit].Len, p.rows.end)), Dst: p.pending[b.unit],
+		Src: master, Base: p.copied(b.unit, p.held(p.Units[b.unit].Len, p.rows.end)), Dst: p.trainedUnit(b.unit).pending,
 		N: int(master.Len), Bits: p.deltaBits(),
 	}
 	if !quantize.Dst.Absent() {
@@ -99,13 +99,13 @@ func (b *builder) sendPendingDelta() {
 	p := b.plan
 	all, own := b.codes("weight deltas", p.deltaBits(), p.rows.params, p.rows.end)
 	b.useAxisStream(Across)
-	b.copyOrCast(own, p.pending[b.unit])
+	b.copyOrCast(own, p.trainedUnit(b.unit).pending)
 	b.clearPendingDelta()
 	b.applyDeltas(all)
 }
 
 func (b *builder) clearPendingDelta() {
-	if t := b.plan.pending[b.unit]; !t.Absent() {
+	if t := b.plan.trainedUnit(b.unit).pending; !t.Absent() {
 		b.Emit("gather", &device.Fill{Dst: t, N: int(t.Len)})
 	}
 }

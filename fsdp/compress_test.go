@@ -46,7 +46,7 @@ func computeWeights(e *Engine) (map[string]paramShard, error) {
 	for u, unit := range p.Units {
 		held := p.held(unit.Len, p.rows.params)
 		values := make([]float32, held.len())
-		if err := e.read(p.shard(u), values); err != nil {
+		if err := e.read(p.trainedUnit(u).shard(p), values); err != nil {
 			return nil, err
 		}
 		if p.Type == device.BF16 { // a shard may be cast only when it is gathered

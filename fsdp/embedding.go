@@ -66,7 +66,7 @@ func (p *Plan) embeddingLead() int {
 func (b *builder) lookUpOnShards(sp spread) device.Tensor {
 	p := b.plan
 	ids := b.gatherRows(shardLookupCut, "token ids", p.in.IDs, sp)
-	shard := b.part(p.shard(0), p.held(p.Units[0].Len, p.rows.params).from, sp)
+	shard := b.part(p.trainedUnit(0).shard(p), p.held(p.Units[0].Len, p.rows.params).from, sp)
 	n := int(ids.Len) * p.Model.Hidden
 	rows := b.Value("partial rows", shard.Type, n)
 	b.Emit(shardLookupCut, &device.Embed{

@@ -12,24 +12,26 @@ import (
 // codesPerWord is the number of NF4 codes in an I32, the type in which ranks exchange them.
 const codesPerWord = 8
 
-// frozenUnit holds weights without a master copy, gradient or moments.
+// frozenUnit is the unitState of weights without a master copy, gradient or moments.
 type frozenUnit struct {
-	// shards are placed as Plan.base says: one vector of compute weights, or a vector of
-	// NF4 codes and one of absmax values. Alignment keeps NF4 blocks within shards.
-	shards []device.Tensor
+	Unit
+	placed spread
+	// vectors are this rank's shards: of the compute weights, or of NF4 codes and of absmax
+	// values. Alignment keeps NF4 blocks within shards.
+	vectors []device.Tensor
 	// plain holds, by name, the parameters of a quantized unit that stay in the compute type.
 	// They are small, and replicated.
 	plain map[string]device.Tensor
 }
 
-func (p *Plan) isFrozen(unit int) bool { return unit < len(p.frozen) }
-
-// freeze adds the buffers of a frozen unit. Only blocks are quantized.
-func (p *Plan) freeze(u Unit) (f frozenUnit) {
+// freeze adds the buffers of a frozen unit, placed as the strategy's weights. Only the blocks'
+// linears are quantized.
+func (p *Plan) freeze(u Unit) *frozenUnit {
+	f := &frozenUnit{Unit: u, placed: p.rows.params}
 	shard := func(name string, typ device.DType, weightsPerElement int) {
-		t := p.keep(u.Name+" "+name, Frozen, typ, p.held(u.Len/weightsPerElement, p.base).len())
+		t := p.keep(u.Name+" "+name, Frozen, typ, p.held(u.Len/weightsPerElement, f.placed).len())
 		p.offload(p.Offload.parameters(), t)
-		f.shards = append(f.shards, t)
+		f.vectors = append(f.vectors, t)
 	}
 	if index := u.Slots[0].Unit; !p.Adapter.NF4 || index == 0 || index > p.Model.Layers {
 		shard("frozen weights", p.Type, 1)
@@ -52,39 +54,31 @@ func (p *Plan) freeze(u Unit) (f frozenUnit) {
 	return f
 }
 
-// frozenInPlace reports whether the frozen weights are replicated in device memory, and so need no
-// all-gather or copy.
-func (p *Plan) frozenInPlace() bool { return !p.base.has(sharded) && !p.Offload.parameters() }
+func (f *frozenUnit) shards(*Plan) []device.Tensor { return f.vectors }
 
-// enterFrozen all-gathers the current frozen unit's weights, if they are sharded or offloaded and
-// not already gathered, and applies the trained token rows.
-func (b *builder) enterFrozen() {
-	p := b.plan
-	if b.frozen[b.unit] != nil {
+func (f *frozenUnit) inPlace(p *Plan) bool { return !f.placed.has(sharded) && !p.Offload.parameters() }
+
+// gather also applies the trained token rows.
+func (f *frozenUnit) gather(b *builder) {
+	if b.weights[b.unit] != nil {
 		return
 	}
-	shards := p.frozen[b.unit].shards
-	if p.frozenInPlace() {
-		b.frozen[b.unit] = shards
+	if f.inPlace(b.plan) {
+		b.weights[b.unit] = f.vectors
 	} else {
 		restore := b.prefetching()
-		length := p.Units[b.unit].Len
-		for _, shard := range shards {
-			weightsPerElement := p.held(length, p.base).len() / int(shard.Len)
-			b.frozen[b.unit] = append(b.frozen[b.unit], b.unshard(shard, shard.Type, length/weightsPerElement, p.base))
+		for _, shard := range f.vectors {
+			weightsPerElement := b.plan.held(f.Len, f.placed).len() / int(shard.Len)
+			b.weights[b.unit] = append(b.weights[b.unit], b.unshard(shard, shard.Type, f.Len/weightsPerElement, f.placed))
 		}
 		restore()
 	}
 	b.replaceTokenRows()
 }
 
-// frozenWeight returns a frozen parameter. A quantized one is dequantized for every use,
-// so that only one matrix at a time exists in the compute type.
-func (b *builder) frozenWeight(s Slot) device.Tensor {
-	if b.frozen[s.Unit] == nil {
-		panic("fsdp: " + s.Name + " is used before its all-gather")
-	}
-	stored := b.plan.locate(s, b.frozen[s.Unit], 0, 0, s.Len())
+// weight dequantizes a matrix for every use, so that only one at a time exists in the compute type.
+func (f *frozenUnit) weight(b *builder, s Slot) device.Tensor {
+	stored := f.locate(s, b.vectors(s))
 	if len(stored) == 1 {
 		return stored[0]
 	}
@@ -93,10 +87,26 @@ func (b *builder) frozenWeight(s Slot) device.Tensor {
 	return w
 }
 
-// locate returns n elements of a frozen parameter from element first on: the weights, or
+// grad returns scratch memory, because the norm kernels always compute their weight's gradient.
+func (f *frozenUnit) grad(b *builder, s Slot) (device.Tensor, bool) {
+	return b.Value("discarded gradient", device.F32, s.Len()), false
+}
+
+func (f *frozenUnit) owned(p *Plan, s Slot) (first, n int) {
+	if !f.plain[s.Name].Absent() {
+		return 0, s.Len()
+	}
+	return s.within(p.held(f.Len, f.placed))
+}
+
+func (f *frozenUnit) locate(s Slot, vectors []device.Tensor) []device.Tensor {
+	return f.locateRange(s, vectors, 0, 0, s.Len())
+}
+
+// locateRange returns n elements of a parameter from element first on: the weights, or
 // their codes and absmax values. shards begin at element origin of the unit.
-func (p *Plan) locate(s Slot, shards []device.Tensor, origin, first, n int) []device.Tensor {
-	f, at := p.frozen[s.Unit], int64(s.Off+first-origin)
+func (f *frozenUnit) locateRange(s Slot, shards []device.Tensor, origin, first, n int) []device.Tensor {
+	at := int64(s.Off + first - origin)
 	switch {
 	case len(shards) == 1:
 		return []device.Tensor{shards[0].Slice(at, int64(n))}
@@ -111,17 +121,17 @@ func (p *Plan) locate(s Slot, shards []device.Tensor, origin, first, n int) []de
 	}
 }
 
-// locateOwned is like locate, but returns ranges of this rank's persistent shards.
-func (p *Plan) locateOwned(s Slot, first, n int) []device.Tensor {
-	return p.locate(s, p.frozen[s.Unit].shards, p.held(p.Units[s.Unit].Len, p.base).from, first, n)
+// locateOwned is like locateRange, but returns ranges of this rank's persistent shards.
+func (f *frozenUnit) locateOwned(p *Plan, s Slot, first, n int) []device.Tensor {
+	return f.locateRange(s, f.vectors, p.held(f.Len, f.placed).from, first, n)
 }
 
-// writeFrozen rounds or quantizes src on the host, and stores it from element first on.
-func (e *Engine) writeFrozen(s Slot, first int, src []float32) error {
+// write rounds or quantizes src on the host, and stores it from element first on.
+func (f *frozenUnit) write(e *Engine, s Slot, first int, src []float32) error {
 	if len(src) == 0 {
 		return nil
 	}
-	dst := e.Plan.locateOwned(s, first, len(src))
+	dst := f.locateOwned(e.Plan, s, first, len(src))
 	switch {
 	case len(dst) == 2:
 		words, absmax := make([]int32, dst[0].Len), make([]float32, dst[1].Len)
@@ -141,22 +151,19 @@ func (e *Engine) writeFrozen(s Slot, first int, src []float32) error {
 	return e.write(dst[0], src)
 }
 
-// frozenSpans returns, for the verifier, the frozen weights that a forward pass must read, and the
-// embedding and LM head tables that it may overwrite with trained token rows.
-func (p *Plan) frozenSpans() (weights, tables []span) {
-	for _, u := range p.Units[:len(p.frozen)] {
-		for _, s := range u.Slots {
-			first, n := p.ownedRange(s)
-			if n == 0 {
-				continue
-			}
-			for _, t := range p.locateOwned(s, first, n) {
-				weights = append(weights, p.span(t))
-				if _, tokens := p.tokenRows(s.Name); len(tokens) > 0 && p.frozenInPlace() {
-					tables = append(tables, p.span(t))
-				}
+// forwardAccess lets trained token rows overwrite the embedding and the LM head.
+func (f *frozenUnit) forwardAccess(p *Plan) (reads, mayWrite []span) {
+	for _, s := range f.Slots {
+		first, n := f.owned(p, s)
+		if n == 0 {
+			continue
+		}
+		for _, t := range f.locateOwned(p, s, first, n) {
+			reads = append(reads, p.span(t))
+			if _, tokens := p.tokenRows(s.Name); len(tokens) > 0 && f.inPlace(p) {
+				mayWrite = append(mayWrite, p.span(t))
 			}
 		}
 	}
-	return weights, tables
+	return reads, mayWrite
 }

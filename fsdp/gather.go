@@ -9,17 +9,8 @@ import (
 
 // enter starts a unit's segment, and all-gathers its weights unless they are present.
 func (b *builder) enter(unit int) {
-	p := b.plan
 	b.begin(unit)
-	if p.isFrozen(unit) {
-		b.enterFrozen()
-		return
-	}
-	defer b.prefetching()()
-	b.gatherStale()
-	if p.lasting(unit) == 0 && b.weights[unit] == 0 {
-		b.weights[unit] = b.unshard(p.shard(unit), p.Type, p.Units[unit].Len, p.rows.params).Buf
-	}
+	b.plan.states[unit].gather(b)
 }
 
 // unshard emits the all-gathers that assemble a vector of the given type and length from
@@ -107,35 +98,20 @@ func (p *Plan) gatherDeferred(b *builder) {
 	}
 }
 
-// gatherMaster returns an emitter of the all-gathers that unshard a unit's master weights.
-func (p *Plan) gatherMaster(unit int) func(*builder) {
-	return func(b *builder) {
-		b.unit = unit
-		u := p.Units[unit]
-		own, whole := p.held(u.Len, p.rows.end), b.Value("unsharded weights", device.F32, u.Len)
-		b.copyOrCast(whole.Slice(int64(own.from), int64(own.len())), p.flat(p.master[unit], device.F32, 0, own.len()))
-		b.allGather(whole, u.Len, 0, p.rows.end, spread{})
-		p.whole[unit] = whole.Buf
-	}
+// gatherMaster emits the all-gathers that unshard the master weights.
+func (u *trainedUnit) gatherMaster(b *builder) {
+	b.unit = u.index
+	whole := b.Value("unsharded weights", device.F32, u.Len)
+	b.copyOrCast(b.part(whole, 0, b.plan.rows.end), u.state(b.plan, MasterWeights))
+	b.allGather(whole, u.Len, 0, b.plan.rows.end, spread{})
+	u.whole = whole.Buf
 }
 
 // leave releases the current unit's all-gathered weights, unless keep is set.
 func (b *builder) leave(keep bool) {
-	if !keep {
+	if !keep && !b.plan.states[b.unit].inPlace(b.plan) {
 		delete(b.weights, b.unit)
-		if !b.plan.frozenInPlace() {
-			delete(b.frozen, b.unit)
-		}
 	}
-}
-
-// shard returns this rank's shard of a unit's compute weights.
-func (p *Plan) shard(unit int) device.Tensor {
-	own := p.held(p.Units[unit].Len, p.rows.params)
-	if p.copies[unit] != 0 {
-		return p.copied(unit, own)
-	}
-	return p.flat(p.master[unit], device.F32, 0, own.len())
 }
 
 // copyOrCast emits dst = src, rounded where dst is bf16.
@@ -184,11 +160,11 @@ func (b *builder) name(what string) string { return b.plan.Units[b.unit].Name + 
 // copies returns the tensor in which the current unit's compute weights are rebuilt: their
 // persistent buffer, or a temporary one on the device if they are offloaded.
 func (b *builder) copies() device.Tensor {
-	p, unit := b.plan, b.unit
-	if p.copies[unit] == 0 {
+	p, u := b.plan, b.plan.trainedUnit(b.unit)
+	if u.copies == 0 {
 		return device.Tensor{}
 	}
-	t := p.copied(unit, p.held(p.Units[unit].Len, p.rows.params))
+	t := u.shard(p)
 	if p.offloaded(t) {
 		return b.Value("compute weights on the device", t.Type, int(t.Len))
 	}

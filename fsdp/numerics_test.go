@@ -37,9 +37,9 @@ func train(t testing.TB, e *Engine, seed uint64, steps int) {
 
 // state returns all of an engine's master weights, gradients and moments.
 func state(e *Engine) (all []float32) {
-	for i, u := range e.Plan.Units {
-		for _, units := range [][]device.Buf{e.Plan.master, e.Plan.grad, e.Plan.m, e.Plan.v} {
-			all = append(all, e.at(e.Plan.flat(units[i], device.F32, 0, u.Len)).F32()...)
+	for _, u := range e.Plan.trained {
+		for _, buf := range []device.Buf{u.master, u.gradient, u.m, u.v} {
+			all = append(all, e.at(e.Plan.flat(buf, device.F32, 0, u.Len)).F32()...)
 		}
 	}
 	return all
@@ -91,7 +91,7 @@ func TestPaddingBetweenParametersStaysZero(t *testing.T) {
 					for _, s := range u.Slots {
 						clear(gap[s.Off : s.Off+s.Len()])
 					}
-					for _, buf := range []device.Buf{e.Plan.master[i], e.Plan.grad[i], e.Plan.m[i], e.Plan.v[i]} {
+					for _, buf := range []device.Buf{e.Plan.trained[i].master, e.Plan.trained[i].gradient, e.Plan.trained[i].m, e.Plan.trained[i].v} {
 						for j, x := range e.at(e.Plan.flat(buf, device.F32, 0, u.Len)).F32() {
 							if gap[j] && x != 0 {
 								t.Fatalf("%s, element %d of %s, which belongs to no parameter, is %v", typ, j, e.Plan.Buffers[buf-1].Name, x)
@@ -101,7 +101,7 @@ func TestPaddingBetweenParametersStaysZero(t *testing.T) {
 					if typ == device.F32 {
 						continue
 					}
-					for j, x := range e.at(e.Plan.flat(e.Plan.lasting(i), typ, 0, u.Len)).BF16() {
+					for j, x := range e.at(e.Plan.flat(e.Plan.trained[i].shard(e.Plan).Buf, typ, 0, u.Len)).BF16() {
 						if gap[j] && x != 0 {
 							t.Fatalf("element %d of the bf16 copy of %s, which belongs to no parameter, is %#x", j, u.Name, x)
 						}
@@ -174,8 +174,8 @@ func TestComputeWeightsAreRoundedMasterWeights(t *testing.T) {
 			initialise(t, e, 5)
 			train(t, e, 3, 1)
 			for i, u := range e.Plan.Units {
-				rounded = append(rounded, e.at(e.Plan.flat(e.Plan.lasting(i), device.BF16, 0, u.Len)).BF16()...)
-				exact = append(exact, e.at(e.Plan.flat(e.Plan.master[i], device.F32, 0, u.Len)).F32()...)
+				rounded = append(rounded, e.at(e.Plan.flat(e.Plan.trained[i].shard(e.Plan).Buf, device.BF16, 0, u.Len)).BF16()...)
+				exact = append(exact, e.at(e.Plan.flat(e.Plan.trained[i].master, device.F32, 0, u.Len)).F32()...)
 			}
 			return rounded, exact
 		}

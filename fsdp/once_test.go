@@ -59,7 +59,7 @@ func TestTransientGradientBuffersMatchPersistentOnes(t *testing.T) {
 					}
 					var got []float32
 					for i, u := range p.Units {
-						for _, buf := range []device.Buf{p.master[i], p.m[i], p.v[i]} {
+						for _, buf := range []device.Buf{p.trained[i].master, p.trained[i].m, p.trained[i].v} {
 							got = append(got, e.at(p.flat(buf, device.F32, 0, u.Len)).F32()...)
 						}
 					}

@@ -102,28 +102,20 @@ type Plan struct {
 	// each sequence; see model.Decoder.Decode.
 	Prefill, Decode Program
 
-	sketch bool // made by Sketch
-	slots  map[string]Slot
-	rows   strategy     // how things are spread on this mesh
-	master []device.Buf // by unit, spread as rows.end; m and v alike
-	copies []device.Buf // by unit, spread as rows.params: what computes, 0 where the master weights do
-	grad   []device.Buf // by unit, spread as rows.between
-	m, v   []device.Buf
-	in     model.Inputs
-	loss   device.Tensor // [T] F32
-	norms  device.Tensor // [units] F64
-	agreed device.Tensor // F64; see Engine.agree
-	hyper  device.Tensor // [HyperLen] F32
-	gen    generation
-	whole  []device.Buf // by unit: where Whole gathers to
+	sketch  bool // made by Sketch
+	slots   map[string]Slot
+	rows    strategy       // how things are spread on this mesh
+	states  []unitState    // by unit
+	trained []*trainedUnit // those that are not frozen
+	in      model.Inputs
+	loss    device.Tensor // [T] F32
+	norms   device.Tensor // [units] F64
+	agreed  device.Tensor // F64; see Engine.agree
+	hyper   device.Tensor // [HyperLen] F32
+	gen     generation
 
 	positions int // rows of the RoPE tables
 
-	pending map[int]device.Tensor // by unit: the weight delta that Update leaves to the next program
-
-	// With an adapter, the model's units are frozen, and are 0 in the slices above.
-	frozen   []frozenUnit
-	base     spread // of their weights
 	adapters *lora.Operands
 
 	rowWeights rowWeightBuffers
@@ -160,8 +152,9 @@ func emitPlan(o Options, sketch bool) (*Plan, error) {
 	}
 	if o.Adapter != nil {
 		p.addAdapter()
+	} else {
+		p.addTrainedUnits(o.Offload)
 	}
-	p.state()
 	p.inputs()
 	p.pinned()
 	if o.Train {
@@ -188,11 +181,11 @@ func emitPlan(o Options, sketch bool) (*Plan, error) {
 		p.Refresh = p.program("refresh", p.refresh)
 	}
 	if p.rows.end.has(sharded) {
-		p.Whole, p.whole = make([]Program, len(p.Units)), make([]device.Buf, len(p.Units))
+		p.Whole = make([]Program, len(p.Units))
 		largest := 0
-		for i, u := range p.trainedUnits() {
+		for _, u := range p.trained {
 			if !sketch || u.Len > largest { // the largest unit bounds the memory
-				p.Whole[i], largest = p.program("unshard "+u.Name, p.gatherMaster(i)), max(largest, u.Len)
+				p.Whole[u.index], largest = p.program("unshard "+u.Name, u.gatherMaster), max(largest, u.Len)
 			}
 		}
 	}
@@ -223,9 +216,9 @@ func (p *Plan) Programs() []*Program {
 	for i := range slices.Backward(p.gen.passes) {
 		list = append(list, p.passProgram(i))
 	}
-	for u := range p.Whole {
-		if !p.isFrozen(u) {
-			list = append(list, &p.Whole[u])
+	for _, u := range p.trained {
+		if p.Whole != nil {
+			list = append(list, &p.Whole[u.index])
 		}
 	}
 	return list
@@ -286,42 +279,6 @@ func (p *Plan) keep(name string, kind Kind, typ device.DType, n int) device.Tens
 	return t
 }
 
-// state lays out what lasts from step to step.
-func (p *Plan) state() {
-	computes := p.rows.params != p.rows.end || p.Type != device.F32 && (!p.rows.params.has(sharded) || p.Optimizer.Stochastic)
-	// Where only one of two is offloaded, or what is gathered is smaller than the
-	// master weights, they are two buffers.
-	out := p.trainedOffload()
-	if out.optimizer() != out.parameters() || p.Type != device.F32 && out.parameters() {
-		computes = true
-	}
-	p.master, p.copies = make([]device.Buf, len(p.frozen)), make([]device.Buf, len(p.frozen))
-	for _, u := range p.trainedUnits() {
-		p.master = append(p.master, p.offload(p.Offload.optimizer(), p.keep(u.Name+" weights", Parameters, device.F32, p.held(u.Len, p.rows.end).len())))
-		var c device.Buf
-		if computes {
-			c = p.offload(out.parameters(), p.keep(u.Name+" compute weights", ComputeCopy, p.Type, p.held(u.Len, p.rows.params).len()))
-		}
-		p.copies = append(p.copies, c)
-	}
-	if !p.Train {
-		return
-	}
-	p.grad, p.m, p.v = make([]device.Buf, len(p.frozen)), make([]device.Buf, len(p.frozen)), make([]device.Buf, len(p.frozen))
-	p.pending = map[int]device.Tensor{}
-	for i, u := range p.trainedUnits() {
-		n := p.held(u.Len, p.rows.end).len()
-		if bits := p.deltaBits(); bits > 0 && p.weightsAfterUpdate(i) != p.rows.params {
-			p.pending[i] = p.keep(u.Name+" pending delta", ComputeCopy, device.I32, device.QuantizedLen(n, bits))
-		}
-		grad := p.keep(u.Name+" gradient", Gradients, device.F32, p.held(u.Len, p.rows.between).len()).Buf
-		p.Buffers[grad-1].Lasts = p.accumulates()
-		p.grad = append(p.grad, grad)
-		p.m = append(p.m, p.offload(p.Offload.optimizer(), p.keep(u.Name+" first moment", Moments, device.F32, n)))
-		p.v = append(p.v, p.offload(p.Offload.optimizer(), p.keep(u.Name+" second moment", Moments, device.F32, n)))
-	}
-}
-
 // offload keeps t's buffer in the host's memory, if asked, and returns it.
 func (p *Plan) offload(out bool, t device.Tensor) device.Buf {
 	if out {
@@ -343,7 +300,7 @@ func (p *Plan) inputs() {
 		p.positions = p.SeqLen
 	}
 	if p.Train {
-		p.norms = alone("squared norms", Outputs, device.F64, len(p.Units)-len(p.frozen))
+		p.norms = alone("squared norms", Outputs, device.F64, len(p.trained))
 		p.hyper = alone("learning rate and clip factor", Inputs, device.F32, device.HyperLen)
 	}
 	if n := p.Mesh.Size(); n > 1 {

@@ -23,8 +23,7 @@ type builder struct {
 	forwardLead int // prefetch depth beyond Prefetch, for the forward pass and the head
 
 	stale    map[int]bool            // units whose all-gather after the update is still due
-	weights  map[int]device.Buf      // by unit: gathered weights
-	frozen   map[int][]device.Tensor // by unit: a frozen unit's unsharded vectors
+	weights  map[int][]device.Tensor // by unit: the unsharded vectors that were gathered
 	segments []segment               // of a program that goes from unit to unit
 	ahead    bool                    // what is emitted may run ahead of the segments before
 	grads    map[int]device.Buf      // by unit: whole gradients that this micro-batch has begun
@@ -33,7 +32,7 @@ type builder struct {
 // program collects what emit emits.
 func (p *Plan) program(name string, emit func(*builder)) Program {
 	prog := Program{Name: name}
-	b := &builder{plan: p, prog: &prog, written: map[string]bool{}, weights: map[int]device.Buf{}, grads: map[int]device.Buf{}, frozen: map[int][]device.Tensor{}}
+	b := &builder{plan: p, prog: &prog, written: map[string]bool{}, weights: map[int][]device.Tensor{}, grads: map[int]device.Buf{}}
 	emit(b)
 	b.flatten()
 	if p.Adapter != nil && len(b.grads) > 0 {
@@ -45,27 +44,13 @@ func (p *Plan) program(name string, emit func(*builder)) Program {
 // Weight implements model.Emitter.
 func (b *builder) Weight(param string) device.Tensor {
 	s := b.plan.slot(param)
-	if b.plan.isFrozen(s.Unit) {
-		return b.frozenWeight(s)
-	}
-	buf := b.plan.lasting(s.Unit)
-	if buf == 0 {
-		if buf = b.weights[s.Unit]; buf == 0 {
-			panic("fsdp: nobody has gathered " + param)
-		}
-	}
-	return b.plan.flat(buf, b.plan.Type, s.Off, s.Len())
+	return b.plan.states[s.Unit].weight(b, s)
 }
 
 // Grad implements model.Emitter.
 func (b *builder) Grad(param string) (device.Tensor, bool) {
-	s, p := b.plan.slot(param), b.plan
-	if p.isFrozen(s.Unit) { // the norm kernels always compute their weight's gradient
-		return b.Value("discarded gradient", device.F32, s.Len()), false
-	}
-	add := b.written[param] || b.add && !p.rows.between.has(sharded)
-	b.written[param] = true
-	return p.flat(b.gradient(s.Unit), device.F32, s.Off, s.Len()), add
+	s := b.plan.slot(param)
+	return b.plan.states[s.Unit].grad(b, s)
 }
 
 // Value implements model.Emitter.
@@ -146,7 +131,7 @@ func (p *Plan) micro(prog *Program) func(*builder) {
 			b.leave(false)
 			b.reduceUnit()
 		}
-		b.begin(len(p.frozen)) // the embedding's or the adapter's unit; the lookup's gradient needs no weights
+		b.begin(p.trained[0].index) // the embedding's or the adapter's unit; the lookup's gradient needs no weights
 		if split {
 			b.addLookups(dh)
 		} else {
@@ -177,12 +162,12 @@ func (p *Plan) evaluation(b *builder) {
 // rank holds that shard under every strategy, so the global norm has the same bits
 // under all of them. Padding is zero.
 func (p *Plan) norm(b *builder) {
-	for i := range p.trainedUnits() {
-		b.unit = i
-		shard := p.finestGradient(i)
+	for i, u := range p.trained {
+		b.unit = u.index
+		shard := p.finestGradient(u.index)
 		n := int(shard.Len)
 		b.Emit("norm", &device.SumSquares{
-			X: shard, Parts: b.Value("norm.parts", device.F64, device.NormBlocks(n)), Out: p.norms.Slice(int64(i-len(p.frozen)), 1), N: n,
+			X: shard, Parts: b.Value("norm.parts", device.F64, device.NormBlocks(n)), Out: p.norms.Slice(int64(i), 1), N: n,
 		})
 	}
 	b.download(p.norms)
@@ -199,17 +184,16 @@ func (p *Plan) update(b *builder) {
 	o := p.Optimizer
 	b.upload(p.hyper)
 	first, _ := p.gatheredInUpdate()
-	for k := range p.trainedUnits() {
-		i := (first + k) % len(p.Units)
-		u := p.Units[i]
-		b.unit = i
-		if out := p.trainedOffload(); out.optimizer() || out.parameters() {
-			b.begin(i)
+	for k := range p.trained {
+		u := p.trained[(first+k)%len(p.trained)]
+		b.unit = u.index
+		if p.offloaded(u.state(p, MasterWeights)) || p.offloaded(u.shard(p)) {
+			b.begin(u.index)
 		}
 		own := p.held(u.Len, p.rows.end)
 		var state [3]device.Tensor
-		for k, buf := range []device.Buf{p.master[i], p.m[i], p.v[i]} {
-			state[k] = b.fetched(p.flat(buf, device.F32, 0, own.len()))
+		for s := range state {
+			state[s] = b.fetched(u.state(p, State(s)))
 		}
 		copies := b.copies()
 		for _, r := range []struct {
@@ -221,12 +205,12 @@ func (p *Plan) update(b *builder) {
 				continue
 			}
 			op := &device.AdamW{
-				Param: state[0].Slice(at, int64(n)), Grad: p.gradient(i, r.extent),
+				Param: state[0].Slice(at, int64(n)), Grad: p.gradient(u.index, r.extent),
 				M: state[1].Slice(at, int64(n)), V: state[2].Slice(at, int64(n)), Hyper: p.hyper, N: n,
 				Beta1: float32(o.Beta1), Beta2: float32(o.Beta2), Eps: float32(o.Eps), WeightDecay: float32(r.decay),
 				Index: int64(r.from),
 			}
-			if p.Type == device.BF16 && p.copies[i] != 0 && p.deltaBits() == 0 {
+			if p.Type == device.BF16 && u.copies != 0 && p.deltaBits() == 0 {
 				op.Copy, op.Stochastic = copies.Slice(int64(r.from-p.held(u.Len, p.rows.params).from), int64(n)), o.Stochastic
 				op.Seed = roundingSeed(p.Seed, u.Name)
 			}
@@ -234,11 +218,11 @@ func (p *Plan) update(b *builder) {
 		}
 		if p.deltaBits() > 0 {
 			b.sendDelta(state[0])
-		} else if p.copies[i] != 0 {
-			b.align(copies, state[0], p.Type == device.F32, p.weightsAfterUpdate(i))
+		} else if u.copies != 0 {
+			b.align(copies, state[0], p.Type == device.F32, p.weightsAfterUpdate(u.index))
 		}
-		for k, buf := range []device.Buf{p.master[i], p.m[i], p.v[i]} {
-			b.stored(p.flat(buf, device.F32, 0, own.len()), state[k])
+		for s := range state {
+			b.stored(u.state(p, State(s)), state[s])
 		}
 	}
 }
@@ -246,9 +230,9 @@ func (p *Plan) update(b *builder) {
 // refresh emits what brings the weights that compute in line with master
 // weights that were set from outside.
 func (p *Plan) refresh(b *builder) {
-	for i, u := range p.Units {
-		if b.unit = i; p.copies[i] != 0 {
-			b.align(b.copies(), p.flat(p.master[i], device.F32, 0, p.held(u.Len, p.rows.end).len()), true, p.rows.params)
+	for _, u := range p.trained {
+		if b.unit = u.index; u.copies != 0 {
+			b.align(b.copies(), u.state(p, MasterWeights), true, p.rows.params)
 			b.clearPendingDelta()
 		}
 	}
@@ -269,24 +253,10 @@ func (p *Plan) flat(buf device.Buf, typ device.DType, off, n int) device.Tensor 
 
 // gradient returns a range of a unit's gradient as it lasts.
 func (p *Plan) gradient(unit int, e extent) device.Tensor {
-	return p.flat(p.grad[unit], device.F32, e.from-p.held(p.Units[unit].Len, p.rows.between).from, e.len())
+	return p.flat(p.trainedUnit(unit).gradient, device.F32, e.from-p.held(p.Units[unit].Len, p.rows.between).from, e.len())
 }
 
 // copied returns a range of a unit's computing weights as they last.
 func (p *Plan) copied(unit int, e extent) device.Tensor {
-	return p.flat(p.copies[unit], p.Type, e.from-p.held(p.Units[unit].Len, p.rows.params).from, e.len())
-}
-
-// lasting returns the buffer of a unit's whole computing weights, 0 where they
-// have to be gathered, or fetched.
-func (p *Plan) lasting(unit int) device.Buf {
-	switch {
-	case p.rows.params.has(sharded):
-		return 0
-	case p.offloaded(p.shard(unit)):
-		return 0
-	case p.copies[unit] != 0:
-		return p.copies[unit]
-	}
-	return p.master[unit]
+	return p.flat(p.trainedUnit(unit).copies, p.Type, e.from-p.held(p.Units[unit].Len, p.rows.params).from, e.len())
 }

@@ -31,7 +31,7 @@ func (b *builder) gradient(unit int) device.Buf {
 		return buf
 	}
 	p, u := b.plan, b.plan.Units[unit]
-	buf := p.grad[unit]
+	buf := p.trainedUnit(unit).gradient
 	if p.rows.between.has(sharded) {
 		buf = b.Value("unsharded gradient", device.F32, u.Len).Buf
 	}
@@ -60,7 +60,8 @@ func (b *builder) reduceUnit() {
 
 // reduce emits the reductions that remain after the last micro-batch.
 func (p *Plan) reduce(b *builder) {
-	for b.unit = range p.trainedUnits() {
+	for _, u := range p.trained {
+		b.unit = u.index
 		b.sumAccumulated(p.rows.end)
 	}
 }

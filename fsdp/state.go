@@ -36,11 +36,10 @@ func (e *Engine) Exclusive(param string) (first, n int) {
 	s := p.slot(param)
 	size := p.Units[s.Unit].Len / p.Mesh.Size()
 	start := p.finestShardIndex(p.Rank) * size
-	from, to := max(s.Off, start), min(s.Off+s.Len(), start+size)
-	if from >= to || p.isFrozen(s.Unit) {
+	if p.isFrozen(s.Unit) {
 		return 0, 0
 	}
-	return from - s.Off, to - from
+	return s.within(extent{start, start + size})
 }
 
 // ReadState is like ReadOwned, but reads any State.
@@ -56,9 +55,10 @@ func (e *Engine) WriteState(s State, param string, first int, src []float32) (er
 	if s == ComputeWeights {
 		return fmt.Errorf("fsdp: the compute weights of %s are read-only", param)
 	}
-	if slot := e.Plan.slot(param); s == MasterWeights && e.Plan.isFrozen(slot.Unit) {
+	slot := e.Plan.slot(param)
+	if frozen, ok := e.Plan.states[slot.Unit].(*frozenUnit); ok && s == MasterWeights {
 		e.mustOwn(param, first, len(src))
-		err = e.writeFrozen(slot, first, src)
+		err = frozen.write(e, slot, first, src)
 	} else {
 		err = e.write(e.owned(s, param, first, len(src)), src)
 	}

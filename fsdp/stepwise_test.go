@@ -57,7 +57,7 @@ func checkEachStep(t *testing.T, single Options, got outcome, history []outcome)
 // zero and restores the moments.
 func roundWeights(e *Engine, step int) error {
 	for i, u := range e.Plan.Units {
-		for _, buf := range []device.Buf{e.Plan.m[i], e.Plan.v[i]} {
+		for _, buf := range []device.Buf{e.Plan.trained[i].m, e.Plan.trained[i].v} {
 			moments := e.at(e.Plan.flat(buf, device.F32, 0, u.Len)).F32()
 			defer copy(moments, slices.Clone(moments))
 		}

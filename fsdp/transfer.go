@@ -8,22 +8,9 @@ import (
 
 // Owned returns the range of a parameter's master weights that this rank holds: n elements starting
 // at first. The range may be empty. Of a frozen parameter it is the range of the compute weights.
-func (e *Engine) Owned(param string) (first, n int) { return e.Plan.ownedRange(e.Plan.slot(param)) }
-
-func (p *Plan) ownedRange(s Slot) (first, n int) {
-	sp := p.rows.end
-	if p.isFrozen(s.Unit) {
-		if !p.frozen[s.Unit].plain[s.Name].Absent() {
-			return 0, s.Len()
-		}
-		sp = p.base
-	}
-	own := p.held(p.Units[s.Unit].Len, sp)
-	from, to := max(s.Off, own.from), min(s.Off+s.Len(), own.to)
-	if from >= to {
-		return 0, 0
-	}
-	return from - s.Off, to - from
+func (e *Engine) Owned(param string) (first, n int) {
+	s := e.Plan.slot(param)
+	return e.Plan.states[s.Unit].owned(e.Plan, s)
 }
 
 // owned returns count elements of a parameter's state, starting at element first. It
@@ -35,11 +22,12 @@ func (e *Engine) owned(state State, param string, first, count int) device.Tenso
 	if p.isFrozen(s.Unit) {
 		panic("fsdp: " + param + " is frozen and has no master weights or moments")
 	}
-	if state == ComputeWeights {
-		return p.shard(s.Unit).Slice(int64(s.Off+first-p.held(p.Units[s.Unit].Len, p.rows.params).from), int64(count))
+	u := p.trainedUnit(s.Unit)
+	shard, placed := u.shard(p), p.rows.params
+	if state != ComputeWeights {
+		shard, placed = u.state(p, state), p.rows.end
 	}
-	own := p.held(p.Units[s.Unit].Len, p.rows.end)
-	return p.flat([...][]device.Buf{p.master, p.m, p.v}[state][s.Unit], device.F32, s.Off+first-own.from, count)
+	return p.flat(shard.Buf, shard.Type, s.Off+first-p.held(u.Len, placed).from, count)
 }
 
 func (e *Engine) mustOwn(param string, first, count int) {
@@ -78,13 +66,13 @@ func (e *Engine) Whole(unit int) error {
 // gives each parameter's offset in it. The vector is valid only until the engine runs another
 // program.
 func (e *Engine) ReadWhole(first int, dst []float32) error {
-	p, u := e.Plan, e.gathered
-	buf := p.master[u]
+	p, u := e.Plan, e.Plan.trainedUnit(e.gathered)
+	buf := u.master
 	if len(p.Whole) > 0 {
-		buf = p.whole[u]
+		buf = u.whole
 	}
 	if err := e.read(p.flat(buf, device.F32, first, len(dst)), dst); err != nil {
-		return fmt.Errorf("fsdp: reading %s: %w", p.Units[u].Name, err)
+		return fmt.Errorf("fsdp: reading %s: %w", u.Name, err)
 	}
 	return nil
 }

@@ -21,21 +21,13 @@ func (p *Plan) keepTransient(name string, kind Kind, typ device.DType, n int) de
 // gatherOnce emits the program that copies every unit's unsharded weights to transient
 // buffers. It has no steps if the weights are already replicated in device memory.
 func (p *Plan) gatherOnce(b *builder) {
-	inPlace := p.frozenInPlace()
-	if p.Adapter == nil {
-		inPlace = p.lasting(0) != 0
-	}
-	if !p.Decoding.GatherOnce || inPlace {
+	if !p.Decoding.GatherOnce || p.states[0].inPlace(p) {
 		return
 	}
 	for u, unit := range p.Model.Units() {
 		b.enter(u)
-		gathered := b.frozen[u]
-		if p.Adapter == nil {
-			gathered = []device.Tensor{p.flat(b.weights[u], p.Type, 0, p.Units[u].Len)}
-		}
 		var kept []device.Tensor
-		for _, t := range gathered {
+		for _, t := range b.weights[u] {
 			kept = append(kept, p.keepTransient(unit.Name+" weights for generation", ComputeCopy, t.Type, int(t.Len)))
 			b.copyOrCast(kept[len(kept)-1], t)
 		}
@@ -46,17 +38,13 @@ func (p *Plan) gatherOnce(b *builder) {
 
 // enterForDecode is enter for a generation pass.
 func (b *builder) enterForDecode(unit int) {
-	switch p := b.plan; {
-	case p.gen.weights == nil:
-		b.leave(false)
-		b.enter(unit)
-	case p.isFrozen(unit):
+	if kept := b.plan.gen.weights; kept != nil {
 		b.begin(unit)
-		b.frozen[unit] = p.gen.weights[unit]
-	default:
-		b.begin(unit)
-		b.weights[unit] = p.gen.weights[unit][0].Buf
+		b.weights[unit] = kept[unit]
+		return
 	}
+	b.leave(false)
+	b.enter(unit)
 }
 
 // generationPrograms returns the programs that must leave the transient buffers intact.
@@ -102,12 +90,7 @@ func (p *Plan) placeTransient(off int64) {
 // and writes all of the unsharded weights.
 func (p *Plan) gatherOnceAccess() (d accessRules) {
 	for u, kept := range p.gen.weights {
-		var shards []device.Tensor
-		if p.isFrozen(u) {
-			shards = p.frozen[u].shards
-		} else {
-			shards = append(shards, p.shard(u))
-		}
+		shards := p.states[u].shards(p)
 		for i, t := range kept {
 			d.reads, d.writes = append(d.reads, p.span(shards[i])), append(d.writes, p.span(t))
 		}
@@ -119,11 +102,7 @@ func (p *Plan) gatherOnceAccess() (d accessRules) {
 func (p *Plan) gatheredSpans() (list []span) {
 	for u, kept := range p.gen.weights {
 		for _, s := range p.Units[u].Slots {
-			if !p.isFrozen(u) {
-				list = append(list, p.span(kept[0].Slice(int64(s.Off), int64(s.Len()))))
-				continue
-			}
-			for _, t := range p.locate(s, kept, 0, 0, s.Len()) {
+			for _, t := range p.states[u].locate(s, kept) {
 				list = append(list, p.span(t))
 			}
 		}

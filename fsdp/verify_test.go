@@ -294,7 +294,7 @@ func TestVerifierDetectsGradientOverwrittenBeforeUpdate(t *testing.T) {
 					overwriteAt := func(at int) error {
 						return verifyAfter(p, k, func(q *Plan, prog *Program) {
 							r := q.span(q.gradient(u, extent{e.to - 64, e.to}))
-							b := Buffer{Name: "a stranger", Kind: Activations, Bytes: 256, In: q.Buffers[q.grad[u]-1].In}
+							b := Buffer{Name: "a stranger", Kind: Activations, Bytes: 256, In: q.Buffers[q.trained[u].gradient-1].In}
 							b.Off = r.from - (Buffer{In: b.In}).span().from
 							q.Buffers = append(q.Buffers, b)
 							x := device.Tensor{Buf: device.Buf(len(q.Buffers)), Type: device.F32, Len: 64}
