@@ -2,6 +2,8 @@ package device
 
 import "math"
 
+func init() { register(&AdamW{}) }
+
 // What AdamW's Hyper holds, by index.
 const (
 	HyperLR        = iota // learning rate of this step

@@ -5,6 +5,8 @@ import (
 	"slices"
 )
 
+func init() { register(&Attention{}, &AttentionBackward{}, &AttentionDecode{}) }
+
 // Attention is causal self-attention over Seqs sequences of SeqLen rows each.
 // Row i of a sequence attends to its rows Start[i]..i, so that documents that
 // share a sequence do not see each other. Query head h reads key-value head

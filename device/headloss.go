@@ -5,6 +5,8 @@ import (
 	"slices"
 )
 
+func init() { register(&HeadLoss{}) }
+
 // HeadLoss is the cross-entropy of a chunk of rows. Its logits come from a
 // MatMul with the head; so full logits are never stored, only a chunk's.
 //

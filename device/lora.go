@@ -1,5 +1,7 @@
 package device
 
+func init() { register(&Scale{}, &DequantizeNF4{}) }
+
 // Scale multiplies X by Factor in place. The product is computed in fp32, or in float64 for F64,
 // and then rounded to X's type.
 type Scale struct {

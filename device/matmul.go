@@ -1,5 +1,7 @@
 package device
 
+func init() { register(&MatMul{}, &BiasBackward{}) }
+
 // MatMul computes C[M,N] (+)= op(A)[M,K] · op(B)[K,N] + Bias[N].
 //
 // With weights W[out,in] the three products of a linear layer are: forward

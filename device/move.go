@@ -1,5 +1,7 @@
 package device
 
+func init() { register(&Cast{}, &Copy{}, &Fill{}) }
+
 // Cast converts Src to the type of Dst, rounding to nearest even.
 type Cast struct {
 	Src Tensor `op:"r"` // [N]

@@ -2,6 +2,8 @@ package device
 
 import "math"
 
+func init() { register(&AddRMSNorm{}, &AddRMSNormBackward{}) }
+
 // AddRMSNorm computes, for each row of Dim elements, Sum = X + Residual,
 // RStd = 1/√(mean(Sum²) + Eps) and Out = Sum · RStd · Weight (Zhang and
 // Sennrich, arXiv 1910.07467). Without Residual there is no Sum: X is it. RStd

@@ -244,19 +244,20 @@ func Format(op Op) string {
 	return s.String()
 }
 
-// Ops returns a new, empty operation of every kind.
+// registered holds an empty operation of every kind, sorted by name.
+var registered []Op
+
+// register adds operations to Ops. The file that declares them calls it from init.
+func register(ops ...Op) {
+	registered = append(registered, ops...)
+	slices.SortFunc(registered, func(a, b Op) int { return strings.Compare(Name(a), Name(b)) })
+}
+
+// Ops returns a new, empty operation of every kind, sorted by name.
 func Ops() []Op {
-	return []Op{
-		&MatMul{}, &BiasBackward{},
-		&AddRMSNorm{}, &AddRMSNormBackward{},
-		&QKNormRoPE{}, &QKNormRoPEBackward{},
-		&Attention{}, &AttentionBackward{}, &AttentionDecode{},
-		&Embed{}, &EmbedBackward{}, &SwiGLU{}, &SwiGLUBackward{},
-		&HeadLoss{},
-		&ReduceSum{}, &SumSquares{}, &CheckFinite{},
-		&AdamW{},
-		&Cast{}, &Copy{}, &Fill{},
-		&Scale{}, &DequantizeNF4{},
-		&Quantize{}, &Dequantize{},
+	ops := make([]Op, len(registered))
+	for i, op := range registered {
+		ops[i] = reflect.New(reflect.TypeOf(op).Elem()).Interface().(Op)
 	}
+	return ops
 }

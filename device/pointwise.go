@@ -2,6 +2,8 @@ package device
 
 import "math"
 
+func init() { register(&Embed{}, &EmbedBackward{}, &SwiGLU{}, &SwiGLUBackward{}) }
+
 // Embed copies row IDs[t] of Table to row t of Out: an embedding, or any
 // gathering of rows.
 type Embed struct {

@@ -5,6 +5,8 @@ import (
 	"math"
 )
 
+func init() { register(&Quantize{}, &Dequantize{}) }
+
 // The layout of a quantized vector. It is a sequence of groups of QuantGroup values, so any range
 // of whole groups is a quantized vector too. A group starts with the bf16 scales of its eight blocks
 // of QuantBlock values. The two's complement codes follow: one per byte with 8 bits, and two per

@@ -5,6 +5,8 @@ import (
 	"math"
 )
 
+func init() { register(&ReduceSum{}, &SumSquares{}, &CheckFinite{}) }
+
 // ReduceSum computes Dst = Σ Srcs, sources in order, added in fp32 and rounded
 // once. It is how host collectives reduce; sources are ranks in rank order.
 type ReduceSum struct {

@@ -2,6 +2,8 @@ package device
 
 import "math"
 
+func init() { register(&QKNormRoPE{}, &QKNormRoPEBackward{}) }
+
 // QKNormRoPE normalises each head of Q and K (Qwen3; only with QWeight and
 // KWeight) as AddRMSNorm does a row, then rotates it by its position: with
 // h = HeadSize/2, c = Cos[pos,i] and s = Sin[pos,i],
