@@ -1,5 +1,19 @@
 // AdamW: one pass over the parameters, which reads and writes each once.
+#include "ops.h"
 
+typedef struct {
+  float *param, *m, *v;
+  const void *grad; // of the call's type
+  const float *hyper;
+  gk_bf16 *copy; // may be NULL
+  int64_t n;
+  float beta1, beta2, eps, weight_decay;
+  int stochastic;
+  uint64_t seed;
+  int64_t index;
+} gk_adamw_args;
+
+#ifdef GK_LEVEL
 INLINED uint64_t mix(uint64_t z) {
   z += 0x9e3779b97f4a7c15u;
   z = (z ^ z >> 30) * 0xbf58476d1ce4e5b9u;
@@ -45,3 +59,6 @@ INLINED void adamw(const gk_call *c, int thread, int threads, int type) {
       o->copy[k] = stochastic(lanes[k - i], mix(seed + (uint64_t)(o->index + k)));
   }
 }
+
+GK_PLAN(adamw, gk_adamw_args, .work = o->n)
+#endif

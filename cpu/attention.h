@@ -418,3 +418,10 @@ static void attention_decode(const gk_call *c, int thread, int threads, int type
     memcpy(at_w(o->v_cache, type, to), at(o->v, type, r * width), (size_t)width * element);
   }
 }
+
+// attention_scratch is the bytes of a thread's tiles and of at least one block of keys.
+static size_t attention_scratch(const gk_attention_args *o) { return (o->head_size + 32) * (3 * 128 + 4 * 256) * sizeof(float) + (1 << 20); }
+static int64_t attention_work(const gk_attention_args *o, int64_t keys) { return o->seqs * o->seq_len * keys * o->heads * o->head_size / 8; }
+
+GK_PLAN(attention, gk_attention_args, .work = attention_work(o, o->seq_len), .scratch = attention_scratch(o))
+GK_PLAN(attention_decode, gk_attention_args, .work = attention_work(o, o->cache_len), .phases = 2, .scratch = attention_scratch(o))

@@ -287,3 +287,5 @@ static void attention_backward(const gk_call *c, int thread, int threads, int ty
   }
   share_backward(c, &m, threads, type);
 }
+
+GK_PLAN(attention_backward, gk_attention_args, .work = attention_work(o, o->seq_len), .phases = 2, .scratch = attention_scratch(o))

@@ -1,8 +1,28 @@
 // What every attention kernel knows of its problem: one key-value head of one sequence, the query heads
-// that read it as the rows of one matrix, and which keys a row sees. Included after vec.h.
+// that read it as the rows of one matrix, and which keys a row sees. Kernels include it after vec.h.
 #ifndef GK_ATTENTION_HEAD_H
 #define GK_ATTENTION_HEAD_H
+#include "ops.h"
 
+typedef struct {
+  const void *q, *k, *v;
+  const int32_t *start; // NULL in decode: every row starts at key 0
+  const int32_t *end;   // may be NULL
+  void *out;
+  float *lse; // NULL in decode
+
+  const void *out_in, *dout; // backward: Out and its gradient
+  float *d;
+  void *dq, *dk, *dv;
+
+  const int32_t *cached, *slot; // decode; without slot, sequence s uses cache s
+  void *k_cache, *v_cache;
+
+  int64_t seqs, seq_len, cache_len, heads, kv_heads, head_size;
+  float scale;
+} gk_attention_args;
+
+#ifdef GK_LEVEL
 static const double LOG2_E = 1.4426950408889634, LN_2 = 0.6931471805599453;
 
 // head is one key-value head of one sequence and the query heads that read it.
@@ -132,4 +152,5 @@ INLINED int64_t parts(int64_t heads, int64_t tiles, int threads) {
 // MAX_SLOTS is how many packed blocks of keys a thread keeps track of.
 enum { MAX_SLOTS = 4096 };
 
+#endif
 #endif

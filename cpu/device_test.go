@@ -4,6 +4,7 @@ package cpu
 
 import (
 	"fmt"
+	"reflect"
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
@@ -27,6 +28,14 @@ func pool(t testing.TB, threads int, isa ISA) *kernels {
 	}
 	t.Cleanup(k.close)
 	return k
+}
+
+func TestEveryOperationHasABinding(t *testing.T) {
+	for _, op := range device.Ops() {
+		if bindings[reflect.TypeOf(op)] == nil {
+			t.Errorf("%s has no C kernel; call bind in its family's file", device.Name(op))
+		}
+	}
 }
 
 // hasProducts says whether an operation multiplies matrices with the bf16 dot product where there is one.

@@ -33,12 +33,17 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
+func init() { bind((*kernels).matMul) }
+
 // The scratch must hold what gk_matmul asks for, or this does not compile.
 const _ = uint(scratchBytes - C.GK_MATMUL_SCRATCH)
 
 // matMul computes a checked product of F32 or BF16 operands; gemm.h says which bits come out.
 // It blocks until C is written, in one cgo call, and allocates nothing.
-func (k *kernels) matMul(o *device.MatMul) {
+func (k *kernels) matMul(o *device.MatMul) bool {
+	if !computed(o.A) || !computed(o.C) {
+		return false
+	}
 	var flags C.int
 	if o.TransA {
 		flags |= C.TRANS_A
@@ -61,4 +66,5 @@ func (k *kernels) matMul(o *device.MatMul) {
 	}
 	C.matmul(k.ctx, o.A.Pointer(), o.B.Pointer(), bias, o.C.Pointer(),
 		C.int64_t(o.M), C.int64_t(o.N), C.int64_t(o.K), flags)
+	return true
 }

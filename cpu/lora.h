@@ -1,5 +1,20 @@
 // The elementwise operations of LoRA and QLoRA.
+#include "ops.h"
 
+typedef struct {
+  void *x;
+  int64_t n;
+  float factor;
+} gk_scale_args;
+
+typedef struct {
+  const int32_t *codes;
+  const float *absmax;
+  void *dst;
+  int64_t n;
+} gk_dequantize_nf4_args;
+
+#ifdef GK_LEVEL
 INLINED void scale(const gk_call *c, int thread, int threads, int type) {
   const gk_scale_args args = *(const gk_scale_args *)c->args; // a copy: no store can change it
   int64_t begin, end;
@@ -29,3 +44,7 @@ INLINED void dequantize_nf4(const gk_call *c, int thread, int threads, int type)
     v_st(args.dst, type, i, end, v_mul(v_look_up(NF4_VALUES, codes), v_set(args.absmax[i / NF4_BLOCK])));
   }
 }
+
+GK_PLAN(scale, gk_scale_args, .work = o->n / 4)
+GK_PLAN(dequantize_nf4, gk_dequantize_nf4_args, .work = o->n / 4)
+#endif

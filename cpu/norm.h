@@ -1,5 +1,23 @@
 // AddRMSNorm and the sums over rows that its backward and that of QKNormRoPE share.
+#include "ops.h"
 
+typedef struct {
+  const void *x, *residual, *weight; // residual may be NULL
+  void *sum, *out;
+  float *rstd;
+  int64_t rows, dim;
+  float eps;
+} gk_add_rms_norm_args;
+
+typedef struct {
+  const void *dout, *dsum, *sum, *weight; // dsum may be NULL
+  const float *rstd;
+  void *dx, *dweight;
+  int64_t rows, dim;
+  int dweight_type, accumulate;
+} gk_add_rms_norm_backward_args;
+
+#ifdef GK_LEVEL
 // Sums over rows are made of blocks of rows, so that threads can share them out: a block's rows are
 // added in order, then the blocks in order. The blocks depend on the number of rows alone.
 enum { MAX_BLOCKS = 64, MIN_BLOCK_ROWS = 16 };
@@ -112,3 +130,8 @@ INLINED void add_rms_norm_backward(const gk_call *c, int thread, int threads, in
     }
   }
 }
+
+GK_PLAN(add_rms_norm, gk_add_rms_norm_args, .work = o->rows * o->dim)
+GK_PLAN(add_rms_norm_backward, gk_add_rms_norm_backward_args, .work = o->rows * o->dim, .phases = 2,
+        .scratch = 65 * o->dim * sizeof(float))
+#endif

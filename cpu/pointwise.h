@@ -1,5 +1,38 @@
 // Operations that work element by element or copy rows.
+#include "ops.h"
 
+typedef struct {
+  const void *table;
+  const int32_t *ids;
+  void *out;
+  int64_t rows, dim;
+  int64_t first, held; // the elements of the flat table that `table` holds; the others read as zero
+} gk_embed_args;
+
+typedef struct {
+  const void *dout;
+  const int32_t *ids;
+  void *dtable;
+  int64_t rows, dim, vocab;
+  int dtable_type;
+} gk_embed_backward_args;
+
+typedef struct {
+  const void *gate, *up, *dout; // dout: backward
+  void *out, *dgate, *dup;      // out: forward
+  int64_t n;
+} gk_swiglu_args;
+
+typedef struct {
+  const void *src;
+  void *dst;
+  int64_t n;
+  int dst_type; // cast
+  int64_t size; // copy, fill: bytes of an element
+  uint64_t bits; // fill: the element
+} gk_move_args;
+
+#ifdef GK_LEVEL
 // Elements that a thread takes together: whole pages' worth of lines, so that threads do not share them.
 enum { GRANULE = 1024 };
 
@@ -167,3 +200,13 @@ INLINED void fill(const gk_call *c, int thread, int threads, int type) {
   for (; last - to >= 64; to += 64) memcpy(to, pattern, 64);
   memcpy(to, pattern, (size_t)(last - to));
 }
+
+GK_PLAN(embed, gk_embed_args, .work = o->rows * o->dim / 4)
+GK_PLAN(embed_backward, gk_embed_backward_args, .work = o->rows * o->dim, .phases = 2,
+        .scratch = (o->vocab + o->rows) * sizeof(int32_t))
+GK_PLAN(swiglu, gk_swiglu_args, .work = o->n)
+GK_PLAN(swiglu_backward, gk_swiglu_args, .work = o->n)
+GK_PLAN(cast, gk_move_args, .work = o->n / 4)
+GK_PLAN(copy, gk_move_args, .work = o->n / 4)
+GK_PLAN(fill, gk_move_args, .work = o->n / 4)
+#endif

@@ -1,5 +1,22 @@
 // Block quantization. device/quantize.go defines the layout and the arithmetic.
+#include "ops.h"
 
+typedef struct {
+  const float *src;
+  void *base; // may be NULL if the call's type is GK_F32
+  uint8_t *dst;
+  int64_t n;
+  int bits;
+} gk_quantize_args;
+
+typedef struct {
+  const uint8_t *src;
+  void *dst;
+  int64_t n, parts;
+  int bits, accumulate;
+} gk_dequantize_args;
+
+#ifdef GK_LEVEL
 enum {
   QUANT_BLOCK = 128,
   QUANT_GROUP = 1024,
@@ -250,3 +267,7 @@ INLINED void dequantize(const gk_call *c, int thread, int threads, int type) {
   if (o->bits == 8) dequantize_groups(*o, 8, type, begin, end);
   else dequantize_groups(*o, 4, type, begin, end);
 }
+
+GK_PLAN(quantize, gk_quantize_args, .work = o->n / 2)
+GK_PLAN(dequantize, gk_dequantize_args, .work = o->n * o->parts / 4)
+#endif

@@ -1,4 +1,43 @@
 // Sums over ranks, rows and vectors, the loss of a row of logits, and the optimizer.
+#include "ops.h"
+
+typedef struct {
+  void *logits;
+  const int32_t *targets;
+  const float *scale;
+  float *loss;
+  int64_t rows, vocab;
+  int backward;
+} gk_head_loss_args;
+
+typedef struct {
+  const void *dout;
+  void *dbias;
+  int64_t m, n;
+  int dbias_type, accumulate;
+} gk_bias_backward_args;
+
+typedef struct {
+  const char *srcs; // the first source's address is at srcs, the next ones stride bytes further
+  int64_t stride, count;
+  void *dst;
+  int64_t n;
+  int dst_type;
+} gk_reduce_sum_args;
+
+// One vector in, one result out. The result of sum_squares is a double, of check_finite an int32_t.
+typedef struct {
+  const void *x;
+  void *out;
+  int64_t n;
+} gk_vector_args;
+
+#ifdef GK_LEVEL
+// The block of device.NormBlock, and how many of their sums fit the threads' scratch at once.
+enum { GK_NORM_BLOCK = 1024 };
+static inline int64_t gk_norm_round(gk_pool *pool, int threads) {
+  return (int64_t)(gk_pool_scratch_bytes(pool) / sizeof(double)) * threads;
+}
 
 // reduce_source returns the address of source s.
 INLINED const void *reduce_source(const gk_reduce_sum_args *o, int64_t s) {
@@ -272,3 +311,11 @@ INLINED void head_loss(const gk_call *c, int thread, int threads, int type) {
     v_st(at_w(x, type, target), type, 0, 1, v_load(chosen));
   }
 }
+
+GK_PLAN(reduce_sum, gk_reduce_sum_args, .work = o->n * o->count / 4)
+GK_PLAN(bias_backward, gk_bias_backward_args, .work = o->m * o->n / 4, .scratch = (o->n + 64) * sizeof(float))
+GK_PLAN(sum_squares, gk_vector_args, .work = o->n / 4, // two phases in each round
+        .phases = 2 + 2 * (int)((o->n - 1) / (GK_NORM_BLOCK * gk_norm_round(c->ctx->pool, gk_pool_threads(c->ctx->pool)))))
+GK_PLAN(check_finite, gk_vector_args, .work = o->n / 4, .phases = 2)
+GK_PLAN(head_loss, gk_head_loss_args, .work = o->rows * o->vocab, .scratch = (o->vocab + 64) * sizeof(float))
+#endif

@@ -1,5 +1,39 @@
 // QKNormRoPE: the norm of heads and their rotation.
+#include "ops.h"
 
+// One of the two tensors, Q or K, of a rotation.
+typedef struct {
+  const void *x, *weight; // weight may be NULL: no norm
+  void *out;
+  float *rstd;
+  int64_t heads;
+} gk_rope_part;
+
+typedef struct {
+  gk_rope_part part[2];
+  const int32_t *pos;
+  const float *cos, *sin;
+  int64_t rows, head_size;
+  float eps;
+} gk_qk_norm_rope_args;
+
+typedef struct {
+  const void *dout, *x, *weight; // x, weight and what follows only with a norm
+  const float *rstd;
+  void *dx, *dweight;
+  int64_t heads;
+  int dweight_type;
+} gk_rope_backward_part;
+
+typedef struct {
+  gk_rope_backward_part part[2];
+  const int32_t *pos;
+  const float *cos, *sin;
+  int64_t rows, head_size;
+  int accumulate;
+} gk_qk_norm_rope_backward_args;
+
+#ifdef GK_LEVEL
 INLINED void qk_norm_rope(const gk_call *c, int thread, int threads, int type) {
   const gk_qk_norm_rope_args *o = c->args;
   int64_t begin, end, size = o->head_size, half = size / 2;
@@ -94,3 +128,8 @@ INLINED void qk_norm_rope_backward(const gk_call *c, int thread, int threads, in
                              o->sin + o->pos[r] * half, back, partial + part * size);
   }
 }
+
+GK_PLAN(qk_norm_rope, gk_qk_norm_rope_args, .work = o->rows * (o->part[0].heads + o->part[1].heads) * o->head_size / 4)
+GK_PLAN(qk_norm_rope_backward, gk_qk_norm_rope_backward_args, .work = o->rows * (o->part[0].heads + o->part[1].heads) * o->head_size / 4,
+        .phases = o->part[0].weight == NULL ? 1 : 2, .scratch = (131 * o->head_size + 64) * sizeof(float))
+#endif

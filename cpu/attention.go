@@ -1,0 +1,76 @@
+//go:build cgo && (amd64 || arm64)
+
+package cpu
+
+// #include "attention_head.h"
+import "C"
+
+import "github.com/gofsdp/gofsdp/device"
+
+func init() {
+	bindIndexed((*kernels).attention)
+	bindIndexed((*kernels).attentionBackward)
+	bindIndexed((*kernels).attentionDecode)
+}
+
+func (k *kernels) attention(o *device.Attention) (bool, error) {
+	if err := checkMask("Attention", o.Start, o.End, o.SeqLen); err != nil {
+		return false, err
+	}
+	args := C.gk_attention_args{
+		q: o.Q.Pointer(), k: o.K.Pointer(), v: o.V.Pointer(), start: intsAt(o.Start), end: intsAt(o.End),
+		out: o.Out.Pointer(), lse: floatsAt(o.LSE),
+		seqs: C.int64_t(o.Seqs), seq_len: C.int64_t(o.SeqLen), heads: C.int64_t(o.Heads),
+		kv_heads: C.int64_t(o.KVHeads), head_size: C.int64_t(o.HeadSize), scale: C.float(o.Scale),
+	}
+	return computed(o.Q) && single(o.LSE) && run(k, C.gk_op_attention, o.Q.Type, &args), nil
+}
+
+func (k *kernels) attentionBackward(o *device.AttentionBackward) (bool, error) {
+	if err := checkMask("AttentionBackward", o.Start, o.End, o.SeqLen); err != nil {
+		return false, err
+	}
+	args := C.gk_attention_args{
+		q: o.Q.Pointer(), k: o.K.Pointer(), v: o.V.Pointer(), start: intsAt(o.Start), end: intsAt(o.End), out_in: o.Out.Pointer(),
+		dout: o.DOut.Pointer(), lse: floatsAt(o.LSE), d: floatsAt(o.D), dq: o.DQ.Pointer(), dk: o.DK.Pointer(), dv: o.DV.Pointer(),
+		seqs: C.int64_t(o.Seqs), seq_len: C.int64_t(o.SeqLen), heads: C.int64_t(o.Heads),
+		kv_heads: C.int64_t(o.KVHeads), head_size: C.int64_t(o.HeadSize), scale: C.float(o.Scale),
+	}
+	return computed(o.Q) && single(o.LSE) && single(o.D) && run(k, C.gk_op_attention_backward, o.Q.Type, &args), nil
+}
+
+func (k *kernels) attentionDecode(o *device.AttentionDecode) (bool, error) {
+	if err := inside("AttentionDecode", "Cached", o.Cached, 0, 1<<31-1); err != nil {
+		return false, err
+	}
+	if !o.Slot.Absent() {
+		if err := inside("AttentionDecode", "Slot", o.Slot, 0, o.Slots-1); err != nil {
+			return false, err
+		}
+	}
+	args := C.gk_attention_args{
+		q: o.Q.Pointer(), k: o.K.Pointer(), v: o.V.Pointer(), out: o.Out.Pointer(), cached: intsAt(o.Cached), slot: intsAt(o.Slot),
+		k_cache: o.KCache.Pointer(), v_cache: o.VCache.Pointer(),
+		seqs: C.int64_t(o.Seqs), seq_len: C.int64_t(o.SeqLen), cache_len: C.int64_t(o.CacheLen), heads: C.int64_t(o.Heads),
+		kv_heads: C.int64_t(o.KVHeads), head_size: C.int64_t(o.HeadSize), scale: C.float(o.Scale),
+	}
+	return computed(o.Q) && run(k, C.gk_op_attention_decode, o.Q.Type, &args), nil
+}
+
+// checkMask returns an error unless every row of attention sees itself and only rows of its own sequence.
+func checkMask(op string, start, end device.Tensor, seqLen int) error {
+	for i, x := range start.I32() {
+		if row := int32(i % seqLen); x < 0 || x > row {
+			return &device.IndexError{Op: op, Operand: "Start", Index: i, Value: x, Low: 0, High: row}
+		}
+	}
+	if end.Absent() {
+		return nil
+	}
+	for i, x := range end.I32() {
+		if row := int32(i % seqLen); x <= row || int(x) > seqLen {
+			return &device.IndexError{Op: op, Operand: "End", Index: i, Value: x, Low: row + 1, High: int32(seqLen)}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,40 @@
+// The list of C operations. With GK_OP defined it expands to GK_OP(name) for each operation, which
+// generates the enum, the tasks and the tables. Otherwise it includes each family's kernels.
+// The name ends in .h because Go's build cache ignores files with unknown extensions.
+#ifdef GK_OP
+GK_OP(add_rms_norm)
+GK_OP(add_rms_norm_backward)
+GK_OP(qk_norm_rope)
+GK_OP(qk_norm_rope_backward)
+GK_OP(attention)
+GK_OP(attention_backward)
+GK_OP(attention_decode)
+GK_OP(embed)
+GK_OP(embed_backward)
+GK_OP(swiglu)
+GK_OP(swiglu_backward)
+GK_OP(head_loss)
+GK_OP(bias_backward)
+GK_OP(reduce_sum)
+GK_OP(sum_squares)
+GK_OP(check_finite)
+GK_OP(adamw)
+GK_OP(cast)
+GK_OP(copy)
+GK_OP(fill)
+GK_OP(scale)
+GK_OP(dequantize_nf4)
+GK_OP(quantize)
+GK_OP(dequantize)
+#undef GK_OP
+#else
+#include "norm.h"
+#include "rope.h"
+#include "pointwise.h"
+#include "lora.h"
+#include "quantize.h"
+#include "reduce.h"
+#include "adamw.h"
+#include "attention.h"
+#include "attention_backward.h"
+#endif
