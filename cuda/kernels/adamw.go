@@ -2,9 +2,12 @@ package kernels
 
 import "github.com/gofsdp/gofsdp/device"
 
-// Five blocks of 256 threads, each thread with 56 bytes or more under way, are enough
-// for the memory's latency; a sixth would cost spills.
-var adamWKernels = kernelsOf[adamWArgs]("adamw", "adam_w", 256, 5)
+func init() {
+	// Five blocks of 256 threads, each thread with 56 bytes or more under way, are enough
+	// for the memory's latency; a sixth would cost spills.
+	registerKernels(kernelsOf[adamWArgs]("adamw", "adam_w", 256, 5))
+	registerOp(adamW)
+}
 
 type adamWArgs struct {
 	param, m, v, grad, hyper, copy                        uint64
@@ -15,14 +18,10 @@ type adamWArgs struct {
 }
 
 func adamW(o *device.AdamW) ([]Launch, error) {
-	if _, err := named("adam_w", o.Param.Type); err != nil {
+	if err := checkType(o.Param.Type); err != nil {
 		return nil, err
 	}
-	kernel, err := named("adam_w", o.Grad.Type)
-	if err != nil {
-		return nil, err
-	}
-	return []Launch{line(kernel, cover(o.N, 256*4), 256, pack(adamWArgs{
+	return []Launch{line(named("adam_w", o.Grad.Type), cover(o.N, 256*4), 256, pack(adamWArgs{
 		param: at(o.Param), m: at(o.M), v: at(o.V), grad: at(o.Grad), hyper: at(o.Hyper), copy: at(o.Copy),
 		seed: o.Seed, index: o.Index, n: int64(o.N),
 		// A difference to 1 is rounded once, from the beta that was asked for.

@@ -8,10 +8,16 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
+func init() {
+	registerKernels(attentionKernels())
+	registerOp(attention)
+	registerOp(attentionBackward)
+}
+
 // attentionKernels are bound by the tensor cores in bf16, or by what shared
 // memory can bring them, which 8 warps keep busy: two blocks of 4 that have 32
 // rows each, or one of 8 where registers only allow 16.
-var attentionKernels = func() (list []Kernel) {
+func attentionKernels() (list []Kernel) {
 	for _, size := range []int{64, 128} {
 		stages := 2 * 2 * tileBytes(size) // two, of two tiles
 		threads, blocks := attentionThreads(size), 128/size
@@ -29,7 +35,7 @@ var attentionKernels = func() (list []Kernel) {
 		list = append(list, attentionKernel[attentionBackwardArgs]("attention_backward_sum", size, 256, 6, 0))
 	}
 	return list
-}()
+}
 
 func attentionKernel[A any](name string, headSize, threads, blocks, shared int) Kernel {
 	module := "attention"
@@ -72,7 +78,7 @@ type attentionBackwardArgs struct {
 // attentionName returns the entry point of a kernel of attention. It refuses
 // what the kernels of all three operations cannot do, all of it at once.
 func attentionName(kernel string, headSize int, scale float32, typ device.DType, aligned uint32) (string, error) {
-	name, err := named(fmt.Sprintf("%s_h%d", kernel, headSize), typ)
+	name, err := named(fmt.Sprintf("%s_h%d", kernel, headSize), typ), checkType(typ)
 	if headSize != 64 && headSize != 128 {
 		err = errors.Join(err, fmt.Errorf("unsupported head size %d: the GPU kernels need 64 or 128", headSize))
 	}

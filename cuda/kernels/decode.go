@@ -2,17 +2,17 @@ package kernels
 
 import (
 	"fmt"
-	"slices"
 
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// Bound by memory.
-var decodeKernels = slices.Concat(
-	kernelsOf[attentionDecodeArgs]("decode", "attention_decode_append", 256, 6),
-	kernelsOf[attentionDecodeArgs]("decode", "attention_decode_h64", 256, 3),
-	kernelsOf[attentionDecodeArgs]("decode", "attention_decode_h128", 256, 3),
-)
+func init() {
+	// Bound by memory.
+	registerKernels(kernelsOf[attentionDecodeArgs]("decode", "attention_decode_append", 256, 6))
+	registerKernels(kernelsOf[attentionDecodeArgs]("decode", "attention_decode_h64", 256, 3))
+	registerKernels(kernelsOf[attentionDecodeArgs]("decode", "attention_decode_h128", 256, 3))
+	registerOp(attentionDecode)
+}
 
 type attentionDecodeArgs struct {
 	q, k, v, cached, slot, kCache, vCache, out uint64

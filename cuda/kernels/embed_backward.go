@@ -1,15 +1,12 @@
 package kernels
 
-import (
-	"slices"
+import "github.com/gofsdp/gofsdp/device"
 
-	"github.com/gofsdp/gofsdp/device"
-)
-
-var embedBackwardKernels = slices.Concat(
-	kernelsOf[embedBackwardArgs]("embed_backward", "embed_backward", embedBackwardThreads, 5),
-	mixed[embedBackwardArgs]("embed_backward", "embed_backward", embedBackwardThreads, 5),
-)
+func init() {
+	registerKernels(kernelsOf[embedBackwardArgs]("embed_backward", "embed_backward", embedBackwardThreads, 5))
+	registerKernels(mixed[embedBackwardArgs]("embed_backward", "embed_backward", embedBackwardThreads, 5))
+	registerOp(embedBackward)
+}
 
 const embedBackwardThreads = 256
 
@@ -19,15 +16,11 @@ type embedBackwardArgs struct {
 }
 
 func embedBackward(o *device.EmbedBackward) ([]Launch, error) {
-	kernel, err := namedMixed("embed_backward", o.DOut.Type, o.DTable.Type)
-	if err != nil {
-		return nil, err
-	}
 	vector, columns := alignedRows(o.Dim, o.DOut, o.DTable), embedBackwardThreads // of a block
 	if vector == 1 {
 		columns *= 16 / int(o.DTable.Type.Size())
 	}
-	l := line(kernel, cover(o.Rows, 1), embedBackwardThreads, pack(embedBackwardArgs{
+	l := line(namedMixed("embed_backward", o.DOut.Type, o.DTable.Type), cover(o.Rows, 1), embedBackwardThreads, pack(embedBackwardArgs{
 		at(o.DOut), at(o.IDs), at(o.DTable), uint32(o.Rows), uint32(o.Dim), uint32(o.Vocab), vector,
 	}))
 	l.Grid[1] = cover(o.Dim, columns)

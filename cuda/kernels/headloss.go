@@ -2,7 +2,10 @@ package kernels
 
 import "github.com/gofsdp/gofsdp/device"
 
-var headLossKernels = kernelsOf[headLossArgs]("headloss", "head_loss", headLossThreads, 2)
+func init() {
+	registerKernels(kernelsOf[headLossArgs]("headloss", "head_loss", headLossThreads, 2))
+	registerOp(headLoss)
+}
 
 const headLossThreads = 512 // of a row's block
 
@@ -12,11 +15,7 @@ type headLossArgs struct {
 }
 
 func headLoss(o *device.HeadLoss) ([]Launch, error) {
-	kernel, err := named("head_loss", o.Logits.Type)
-	if err != nil {
-		return nil, err
-	}
-	return []Launch{line(kernel, cover(o.Rows, 1), headLossThreads, pack(headLossArgs{
+	return []Launch{line(named("head_loss", o.Logits.Type), cover(o.Rows, 1), headLossThreads, pack(headLossArgs{
 		at(o.Logits), at(o.Targets), at(o.Scale), at(o.Loss),
 		uint32(o.Vocab), alignedRows(o.Vocab, o.Logits), flag(o.Backward),
 	}))}, nil

@@ -1,15 +1,13 @@
 package kernels
 
-import (
-	"slices"
+import "github.com/gofsdp/gofsdp/device"
 
-	"github.com/gofsdp/gofsdp/device"
-)
-
-var loraKernels = slices.Concat(
-	kernelsOf[scaleArgs]("lora", "scale", 256, 6),
-	kernelsOf[dequantizeNF4Args]("lora", "dequantize_nf4", 256, 6),
-)
+func init() {
+	registerKernels(kernelsOf[scaleArgs]("lora", "scale", 256, 6))
+	registerKernels(kernelsOf[dequantizeNF4Args]("lora", "dequantize_nf4", 256, 6))
+	registerOp(scale)
+	registerOp(dequantizeNF4)
+}
 
 type scaleArgs struct {
 	x      uint64
@@ -25,19 +23,12 @@ type dequantizeNF4Args struct {
 }
 
 func scale(o *device.Scale) ([]Launch, error) {
-	kernel, err := named("scale", o.X.Type)
-	if err != nil {
-		return nil, err
-	}
+	kernel := named("scale", o.X.Type)
 	return []Launch{line(kernel, packs(o.N, o.X.Type), 256, pack(scaleArgs{at(o.X), int64(o.N), o.Factor, aligned(o.X)}))}, nil
 }
 
 func dequantizeNF4(o *device.DequantizeNF4) ([]Launch, error) {
-	kernel, err := named("dequantize_nf4", o.Dst.Type)
-	if err != nil {
-		return nil, err
-	}
-	return []Launch{line(kernel, packs(o.N, o.Dst.Type), 256, pack(dequantizeNF4Args{
+	return []Launch{line(named("dequantize_nf4", o.Dst.Type), packs(o.N, o.Dst.Type), 256, pack(dequantizeNF4Args{
 		at(o.Codes), at(o.Absmax), at(o.Dst), int64(o.N), aligned(o.Dst),
 	}))}, nil
 }

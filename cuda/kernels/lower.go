@@ -3,21 +3,26 @@ package kernels
 import (
 	"errors"
 	"fmt"
+	"reflect"
+	"slices"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/device"
 )
+
+// lowerings holds the function that returns each operation's launches.
+var lowerings = map[reflect.Type]func(device.Op) ([]Launch, error){}
+
+// registerOp registers the lowering of operation O. A family's file calls it from init.
+func registerOp[O device.Op](lower func(O) ([]Launch, error)) {
+	lowerings[reflect.TypeFor[O]()] = func(op device.Op) ([]Launch, error) { return lower(op.(O)) }
+}
 
 // Lower returns the launches that compute op, in order, on one stream. The
 // operands' addresses are read now. Op must pass its Check. An error names the
 // operation and what of it no kernel can do.
 func Lower(op device.Op) ([]Launch, error) {
 	launches, err := lower(op)
-	for _, l := range launches {
-		if l.Grid[0] > maxGrid || l.Grid[1] > 65535 || l.Grid[2] > 65535 {
-			err = errors.Join(err, fmt.Errorf("%s in %d × %d × %d blocks is larger than a grid may be; make the micro-batch smaller",
-				l.Kernel, l.Grid[0], l.Grid[1], l.Grid[2]))
-		}
-	}
 	if err != nil {
 		return nil, fmt.Errorf("cuda: %s: %w", device.Name(op), err)
 	}
@@ -25,65 +30,34 @@ func Lower(op device.Op) ([]Launch, error) {
 }
 
 func lower(op device.Op) ([]Launch, error) {
-	switch o := op.(type) {
-	case *device.Attention:
-		return attention(o)
-	case *device.AttentionBackward:
-		return attentionBackward(o)
-	case *device.AttentionDecode:
-		return attentionDecode(o)
-	case *device.SwiGLU:
-		return swiGLU(o)
-	case *device.SwiGLUBackward:
-		return swiGLUBackward(o)
-	case *device.AddRMSNorm:
-		return addRMSNorm(o)
-	case *device.AddRMSNormBackward:
-		return addRMSNormBackward(o)
-	case *device.QKNormRoPE:
-		return qkNormRoPE(o)
-	case *device.QKNormRoPEBackward:
-		return qkNormRoPEBackward(o)
-	case *device.Cast:
-		return cast(o)
-	case *device.Copy:
-		return copyBits(o.Src, o.Dst, o.N)
-	case *device.Fill:
-		return fill(o)
-	case *device.Embed:
-		return embedRows(o)
-	case *device.BiasBackward:
-		return biasBackward(o)
-	case *device.EmbedBackward:
-		return embedBackward(o)
-	case *device.HeadLoss:
-		return headLoss(o)
-	case *device.ReduceSum:
-		return reduceSum(o)
-	case *device.SumSquares:
-		return sumSquares(o)
-	case *device.CheckFinite:
-		return checkFinite(o)
-	case *device.AdamW:
-		return adamW(o)
-	case *device.Scale:
-		return scale(o)
-	case *device.DequantizeNF4:
-		return dequantizeNF4(o)
-	case *device.Quantize:
-		return quantize(o)
-	case *device.Dequantize:
-		return dequantize(o)
-	case *device.MatMul:
-		return nil, errors.New("it has no kernel here: GEMMs use cuBLAS")
+	lowering, ok := lowerings[reflect.TypeOf(op)]
+	if !ok {
+		return nil, errors.New("it has no kernel here")
 	}
-	return nil, errors.New("it has no kernel")
+	launches, err := lowering(op)
+	for _, l := range launches {
+		if !slices.ContainsFunc(table, func(k Kernel) bool { return k.Name == l.Kernel }) {
+			return nil, typeError(l.Kernel[strings.LastIndexByte(l.Kernel, '_')+1:])
+		}
+		if l.Grid[0] > maxGrid || l.Grid[1] > 65535 || l.Grid[2] > 65535 {
+			err = errors.Join(err, fmt.Errorf("%s in %d × %d × %d blocks is larger than a grid may be; make the micro-batch smaller",
+				l.Kernel, l.Grid[0], l.Grid[1], l.Grid[2]))
+		}
+	}
+	return launches, err
 }
 
-// named returns the entry point of a kernel for operands of typ.
-func named(kernel string, typ device.DType) (string, error) {
+// named returns the entry point of a kernel for operands of typ. Lower rejects one that does not exist.
+func named(kernel string, typ device.DType) string { return kernel + "_" + typ.String() }
+
+// checkType rejects an unsupported operand type that is not part of the entry point's name.
+func checkType(typ device.DType) error {
 	if typ != device.F32 && typ != device.BF16 {
-		return "", fmt.Errorf("operands of %s: there are kernels for %s and %s", typ, device.F32, device.BF16)
+		return typeError(typ.String())
 	}
-	return kernel + "_" + typ.String(), nil
+	return nil
+}
+
+func typeError(typ string) error {
+	return fmt.Errorf("operands of %s: there are kernels for f32 and bf16", typ)
 }

@@ -1,6 +1,7 @@
 package kernels
 
 import (
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -8,6 +9,14 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/optest"
 )
+
+func TestEveryOperationHasALowering(t *testing.T) {
+	for _, op := range device.Ops() {
+		if _, usesCuBLAS := op.(*device.MatMul); !usesCuBLAS && lowerings[reflect.TypeOf(op)] == nil {
+			t.Errorf("%s has no CUDA kernel; call registerOp in its family's file", device.Name(op))
+		}
+	}
+}
 
 func TestEveryOperationIsLoweredToKernelsOfTheTable(t *testing.T) {
 	rng := optest.Rand(t)

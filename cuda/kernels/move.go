@@ -3,18 +3,21 @@ package kernels
 import (
 	"fmt"
 	"math"
-	"slices"
 
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// Bound by memory: they want as many threads as a multiprocessor has.
-var moveKernels = slices.Concat(
-	kernelsOf[castArgs]("move", "cast", 256, 6), // by the type of Dst
-	kernelsOf[copyArgs]("move", "copy", 256, 6), // by the elements' size
-	kernelsOf[fillArgs]("move", "fill", 256, 6),
-	kernelsOf[embedArgs]("move", "embed", 256, 6),
-)
+func init() {
+	// Bound by memory: they want as many threads as a multiprocessor has.
+	registerKernels(kernelsOf[castArgs]("move", "cast", 256, 6)) // by the type of Dst
+	registerKernels(kernelsOf[copyArgs]("move", "copy", 256, 6)) // by the elements' size
+	registerKernels(kernelsOf[fillArgs]("move", "fill", 256, 6))
+	registerKernels(kernelsOf[embedArgs]("move", "embed", 256, 6))
+	registerOp(cast)
+	registerOp(func(o *device.Copy) ([]Launch, error) { return copyBits(o.Src, o.Dst, o.N) })
+	registerOp(fill)
+	registerOp(embedRows)
+}
 
 type castArgs struct {
 	src, dst uint64
@@ -47,14 +50,10 @@ func cast(o *device.Cast) ([]Launch, error) {
 	if o.Src.Type == o.Dst.Type {
 		return copyBits(o.Src, o.Dst, o.N)
 	}
-	if _, err := named("cast", o.Src.Type); err != nil {
+	if err := checkType(o.Src.Type); err != nil {
 		return nil, err
 	}
-	kernel, err := named("cast", o.Dst.Type)
-	if err != nil {
-		return nil, err
-	}
-	return []Launch{line(kernel, packs(o.N, device.F32), 256, pack(castArgs{
+	return []Launch{line(named("cast", o.Dst.Type), packs(o.N, device.F32), 256, pack(castArgs{
 		at(o.Src), at(o.Dst), int64(o.N), aligned(o.Src, o.Dst),
 	}))}, nil
 }
@@ -86,12 +85,8 @@ func fill(o *device.Fill) ([]Launch, error) {
 }
 
 func embedRows(o *device.Embed) ([]Launch, error) {
-	kernel, err := named("embed", o.Table.Type)
-	if err != nil {
-		return nil, err
-	}
 	vector := aligned(o.Table, o.Out) & wholePacks(o.Dim, o.Table.Type) & wholePacks(o.First, o.Table.Type)
-	return []Launch{line(kernel, cover(o.Rows, 8), 256, pack(embedArgs{
+	return []Launch{line(named("embed", o.Table.Type), cover(o.Rows, 8), 256, pack(embedArgs{
 		at(o.Table), at(o.IDs), at(o.Out), int64(o.Rows), int64(o.Dim), int64(o.First), o.Table.Len, int32(o.Vocab), vector,
 	}))}, nil
 }

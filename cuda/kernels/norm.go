@@ -1,19 +1,17 @@
 package kernels
 
-import (
-	"slices"
+import "github.com/gofsdp/gofsdp/device"
 
-	"github.com/gofsdp/gofsdp/device"
-)
-
-// Rows are kept in registers, 64 of them a thread, so that each is read once:
-// half of a multiprocessor's threads, with some packs under way each, still
-// keep its memory busy.
-var normKernels = slices.Concat(
-	kernelsOf[addRMSNormArgs]("norm", "add_rms_norm", 256, 4),
-	kernelsOf[addRMSNormBackwardArgs]("norm", "add_rms_norm_backward", 256, 4),
-	kernelsOf[addRMSNormBackwardArgs]("norm", "add_rms_norm_weights", 512, 2),
-)
+func init() {
+	// Rows are kept in registers, 64 of them a thread, so that each is read once:
+	// half of a multiprocessor's threads, with some packs under way each, still
+	// keep its memory busy.
+	registerKernels(kernelsOf[addRMSNormArgs]("norm", "add_rms_norm", 256, 4))
+	registerKernels(kernelsOf[addRMSNormBackwardArgs]("norm", "add_rms_norm_backward", 256, 4))
+	registerKernels(kernelsOf[addRMSNormBackwardArgs]("norm", "add_rms_norm_weights", 512, 2))
+	registerOp(addRMSNorm)
+	registerOp(addRMSNormBackward)
+}
 
 type addRMSNormArgs struct {
 	x, residual, weight, sum, out, rstd uint64
@@ -48,13 +46,9 @@ func rowWarps(dim int, typ device.DType, vector uint32, keep int) uint32 {
 func wholePacks(dim int, typ device.DType) uint32 { return flag(int64(dim)*typ.Size()%16 == 0) }
 
 func addRMSNorm(o *device.AddRMSNorm) ([]Launch, error) {
-	kernel, err := named("add_rms_norm", o.X.Type)
-	if err != nil {
-		return nil, err
-	}
 	vector := aligned(o.X, o.Residual, o.Weight, o.Sum, o.Out) & wholePacks(o.Dim, o.X.Type)
 	warps := rowWarps(o.Dim, o.X.Type, vector, 4)
-	return []Launch{line(kernel, cover(o.Rows, int(8/warps)), 256, pack(addRMSNormArgs{
+	return []Launch{line(named("add_rms_norm", o.X.Type), cover(o.Rows, int(8/warps)), 256, pack(addRMSNormArgs{
 		at(o.X), at(o.Residual), at(o.Weight), at(o.Sum), at(o.Out), at(o.RStd), int64(o.Rows), int64(o.Dim), o.Eps, warps, vector,
 	}))}, nil
 }
@@ -62,11 +56,6 @@ func addRMSNorm(o *device.AddRMSNorm) ([]Launch, error) {
 // addRMSNormBackward computes DWeight first, for DX may be DOut.
 func addRMSNormBackward(o *device.AddRMSNormBackward) ([]Launch, error) {
 	typ := o.DOut.Type
-	kernel, err := named("add_rms_norm_backward", typ)
-	if err != nil {
-		return nil, err
-	}
-	weights, _ := named("add_rms_norm_weights", typ)
 	vector := aligned(o.DOut, o.DSum, o.Sum, o.Weight, o.DX) & wholePacks(o.Dim, typ)
 	warps := rowWarps(o.Dim, typ, vector, 2)
 	args := pack(addRMSNormBackwardArgs{
@@ -74,7 +63,7 @@ func addRMSNormBackward(o *device.AddRMSNormBackward) ([]Launch, error) {
 		warps, vector, flag(o.Accumulate), flag(o.DWeight.Type == device.F32),
 	})
 	return []Launch{
-		line(weights, cover(o.Dim, 32/int(typ.Size())), 512, args),
-		line(kernel, cover(o.Rows, int(8/warps)), 256, args),
+		line(named("add_rms_norm_weights", typ), cover(o.Dim, 32/int(typ.Size())), 512, args),
+		line(named("add_rms_norm_backward", typ), cover(o.Rows, int(8/warps)), 256, args),
 	}, nil
 }

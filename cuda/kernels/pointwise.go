@@ -1,16 +1,14 @@
 package kernels
 
-import (
-	"slices"
+import "github.com/gofsdp/gofsdp/device"
 
-	"github.com/gofsdp/gofsdp/device"
-)
-
-// Bound by memory: they want as many threads as a multiprocessor has.
-var pointwiseKernels = slices.Concat(
-	kernelsOf[swiGLUArgs]("pointwise", "swi_glu", 256, 6),
-	kernelsOf[swiGLUBackwardArgs]("pointwise", "swi_glu_backward", 256, 6),
-)
+func init() {
+	// Bound by memory: they want as many threads as a multiprocessor has.
+	registerKernels(kernelsOf[swiGLUArgs]("pointwise", "swi_glu", 256, 6))
+	registerKernels(kernelsOf[swiGLUBackwardArgs]("pointwise", "swi_glu_backward", 256, 6))
+	registerOp(swiGLU)
+	registerOp(swiGLUBackward)
+}
 
 type swiGLUArgs struct {
 	gate, up, out uint64
@@ -28,21 +26,13 @@ type swiGLUBackwardArgs struct {
 func packs(n int, typ device.DType) uint32 { return cover(n, 256*16/int(typ.Size())) }
 
 func swiGLU(o *device.SwiGLU) ([]Launch, error) {
-	kernel, err := named("swi_glu", o.Gate.Type)
-	if err != nil {
-		return nil, err
-	}
-	return []Launch{line(kernel, packs(o.N, o.Gate.Type), 256, pack(swiGLUArgs{
+	return []Launch{line(named("swi_glu", o.Gate.Type), packs(o.N, o.Gate.Type), 256, pack(swiGLUArgs{
 		at(o.Gate), at(o.Up), at(o.Out), int64(o.N), aligned(o.Gate, o.Up, o.Out),
 	}))}, nil
 }
 
 func swiGLUBackward(o *device.SwiGLUBackward) ([]Launch, error) {
-	kernel, err := named("swi_glu_backward", o.Gate.Type)
-	if err != nil {
-		return nil, err
-	}
-	return []Launch{line(kernel, packs(o.N, o.Gate.Type), 256, pack(swiGLUBackwardArgs{
+	return []Launch{line(named("swi_glu_backward", o.Gate.Type), packs(o.N, o.Gate.Type), 256, pack(swiGLUBackwardArgs{
 		at(o.Gate), at(o.Up), at(o.DOut), at(o.DGate), at(o.DUp), int64(o.N), aligned(o.Gate, o.Up, o.DOut, o.DGate, o.DUp),
 	}))}, nil
 }

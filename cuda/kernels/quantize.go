@@ -1,15 +1,13 @@
 package kernels
 
-import (
-	"slices"
+import "github.com/gofsdp/gofsdp/device"
 
-	"github.com/gofsdp/gofsdp/device"
-)
-
-var quantizeKernels = slices.Concat(
-	kernelsOf[quantizeArgs]("quantize", "quantize", 256, 6),
-	kernelsOf[dequantizeArgs]("quantize", "dequantize", 256, 6),
-)
+func init() {
+	registerKernels(kernelsOf[quantizeArgs]("quantize", "quantize", 256, 6))
+	registerKernels(kernelsOf[dequantizeArgs]("quantize", "dequantize", 256, 6))
+	registerOp(quantize)
+	registerOp(dequantize)
+}
 
 type quantizeArgs struct {
 	src, base, dst uint64
@@ -27,21 +25,13 @@ func quantize(o *device.Quantize) ([]Launch, error) {
 	if !o.Base.Absent() {
 		typ = o.Base.Type
 	}
-	kernel, err := named("quantize", typ)
-	if err != nil {
-		return nil, err
-	}
-	return []Launch{line(kernel, cover(o.N, device.QuantGroup), 256, pack(quantizeArgs{
+	return []Launch{line(named("quantize", typ), cover(o.N, device.QuantGroup), 256, pack(quantizeArgs{
 		at(o.Src), at(o.Base), at(o.Dst), uint32(o.Bits), aligned(o.Src, o.Base),
 	}))}, nil
 }
 
 func dequantize(o *device.Dequantize) ([]Launch, error) {
-	kernel, err := named("dequantize", o.Dst.Type)
-	if err != nil {
-		return nil, err
-	}
-	return []Launch{line(kernel, cover(o.N, device.QuantGroup), 256, pack(dequantizeArgs{
+	return []Launch{line(named("dequantize", o.Dst.Type), cover(o.N, device.QuantGroup), 256, pack(dequantizeArgs{
 		at(o.Src), at(o.Dst), uint32(o.Bits), uint32(o.Parts), flag(o.Accumulate), aligned(o.Dst),
 	}))}, nil
 }

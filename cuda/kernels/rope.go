@@ -3,18 +3,19 @@ package kernels
 import (
 	"fmt"
 	"math"
-	"slices"
 
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// The weights' gradients have so much under way in a thread that one block on a multiprocessor will do.
-var ropeKernels = slices.Concat(
-	kernelsOf[qkNormRoPEArgs]("rope", "qk_norm_rope", 256, 4),
-	kernelsOf[qkNormRoPEBackwardArgs]("rope", "qk_norm_rope_backward", 256, 3),
-	kernelsOf[qkNormRoPEBackwardArgs]("rope", "qk_norm_rope_weights", 512, 1),
-	kernelsOf[qkNormRoPEBackwardArgs]("rope", "qk_norm_rope_weights_end", 128, 6),
-)
+func init() {
+	// The weights' gradients have so much under way in a thread that one block on a multiprocessor will do.
+	registerKernels(kernelsOf[qkNormRoPEArgs]("rope", "qk_norm_rope", 256, 4))
+	registerKernels(kernelsOf[qkNormRoPEBackwardArgs]("rope", "qk_norm_rope_backward", 256, 3))
+	registerKernels(kernelsOf[qkNormRoPEBackwardArgs]("rope", "qk_norm_rope_weights", 512, 1))
+	registerKernels(kernelsOf[qkNormRoPEBackwardArgs]("rope", "qk_norm_rope_weights_end", 128, 6))
+	registerOp(qkNormRoPE)
+	registerOp(qkNormRoPEBackward)
+}
 
 type qkNormRoPEArgs struct {
 	q, k, qWeight, kWeight, pos, cos, sin, qOut, kOut, qRStd, kRStd uint64
@@ -59,16 +60,12 @@ func qkNormRoPE(o *device.QKNormRoPE) ([]Launch, error) { return rope(o, 1) }
 // rope normalises, where there are weights, and rotates by sign.
 func rope(o *device.QKNormRoPE, sign float32) ([]Launch, error) {
 	typ := o.Q.Type
-	kernel, err := named("qk_norm_rope", typ)
-	if err != nil {
-		return nil, err
-	}
 	if err := countHeads(o.Rows, o.Heads, o.KVHeads); err != nil {
 		return nil, err
 	}
 	vector := aligned(o.Q, o.K, o.QWeight, o.KWeight, o.Cos, o.Sin, o.QOut, o.KOut) & wholePacks(o.HeadSize/2, typ)
 	lanes := headLanes(o.HeadSize, typ, vector)
-	return []Launch{line(kernel, cover(o.Rows*(o.Heads+o.KVHeads), int(256/lanes)), 256, pack(qkNormRoPEArgs{
+	return []Launch{line(named("qk_norm_rope", typ), cover(o.Rows*(o.Heads+o.KVHeads), int(256/lanes)), 256, pack(qkNormRoPEArgs{
 		at(o.Q), at(o.K), at(o.QWeight), at(o.KWeight), at(o.Pos), at(o.Cos), at(o.Sin), at(o.QOut), at(o.KOut), at(o.QRStd), at(o.KRStd),
 		int64(o.Rows), int32(o.Heads), int32(o.KVHeads), int32(o.HeadSize), int32(o.Positions), lanes, vector, o.Eps, sign,
 	}))}, nil
@@ -83,12 +80,6 @@ func qkNormRoPEBackward(o *device.QKNormRoPEBackward) ([]Launch, error) {
 		}, -1)
 	}
 	typ := o.DQOut.Type
-	kernel, err := named("qk_norm_rope_backward", typ)
-	if err != nil {
-		return nil, err
-	}
-	weights, _ := named("qk_norm_rope_weights", typ)
-	end, _ := named("qk_norm_rope_weights_end", typ)
 	if err := countHeads(o.Rows, o.Heads, o.KVHeads); err != nil {
 		return nil, err
 	}
@@ -105,8 +96,8 @@ func qkNormRoPEBackward(o *device.QKNormRoPEBackward) ([]Launch, error) {
 		lanes, vector, flag(o.Accumulate), flag(o.DQWeight.Type == device.F32), flag(o.DKWeight.Type == device.F32),
 	})
 	return []Launch{
-		{Kernel: weights, Grid: [3]uint32{uint32(packs), 2, uint32(parts)}, Block: [3]uint32{512, 1, 1}, Args: args},
-		line(end, cover(2*o.HeadSize, 128), 128, args),
-		line(kernel, cover(o.Rows*(o.Heads+o.KVHeads), int(256/lanes)), 256, args),
+		{Kernel: named("qk_norm_rope_weights", typ), Grid: [3]uint32{uint32(packs), 2, uint32(parts)}, Block: [3]uint32{512, 1, 1}, Args: args},
+		line(named("qk_norm_rope_weights_end", typ), cover(2*o.HeadSize, 128), 128, args),
+		line(named("qk_norm_rope_backward", typ), cover(o.Rows*(o.Heads+o.KVHeads), int(256/lanes)), 256, args),
 	}, nil
 }

@@ -43,24 +43,14 @@ func (k Kernel) Fits(used, spilled int) error {
 	return nil
 }
 
+// table holds the kernels of all families.
+var table []Kernel
+
+// registerKernels adds entry points to All. A family's file calls it from init.
+func registerKernels(list []Kernel) { table = append(table, list...) }
+
 // All lists the kernels of all families.
-func All() []Kernel {
-	return slices.Concat(
-		adamWKernels,
-		attentionKernels,
-		biasKernels,
-		decodeKernels,
-		embedBackwardKernels,
-		headLossKernels,
-		loraKernels,
-		moveKernels,
-		normKernels,
-		ropeKernels,
-		pointwiseKernels,
-		quantizeKernels,
-		reduceKernels,
-	)
-}
+func All() []Kernel { return slices.Clone(table) }
 
 // kernelsOf returns the kernels called name_f32 and name_bf16 of a family.
 func kernelsOf[A any](module, name string, threads, blocks int) []Kernel {
