@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/opcheck"
 )
 
 // operation is one name and shape, with its measurements.
@@ -107,26 +108,7 @@ func others(step *collection) *collection {
 	if of == nil {
 		return c
 	}
-	as := func(t device.Tensor, typ device.DType, n int) device.Tensor {
-		t.Type, t.Len = typ, int64(n)
-		return t
-	}
-	ops := []device.Op{
-		&device.ReduceSum{Srcs: []device.Tensor{of.Param, of.M}, Dst: of.V, N: of.N},
-		&device.CheckFinite{X: of.Param, Flag: as(of.V, device.I32, 1), N: of.N},
-		&device.Cast{Src: of.Param, Dst: as(of.V, device.BF16, of.N), N: of.N},
-		&device.Copy{Src: of.Param, Dst: of.V, N: of.N},
-		&device.Fill{Dst: of.V, N: of.N},
-		&device.Scale{X: of.V, N: of.N, Factor: 1},
-		&device.DequantizeNF4{Codes: as(of.Param, device.I32, (of.N+7)/8), Absmax: as(of.M, device.F32, (of.N+63)/64), Dst: of.V, N: of.N},
-	}
-	if n := of.N / device.QuantGroup * device.QuantGroup; n > 0 {
-		payload := as(of.V, device.I32, device.QuantizedLen(n, 8))
-		ops = append(ops,
-			&device.Quantize{Src: as(of.Param, device.F32, n), Dst: payload, N: n, Bits: 8},
-			&device.Dequantize{Src: payload, Dst: as(of.M, device.F32, n), N: n, Bits: 8, Parts: 1})
-	}
-	for _, op := range ops {
+	for _, op := range opcheck.LargeCases(opcheck.Vectors{X: of.Param, Y: of.M, Z: of.V, N: of.N}) {
 		if !seen[device.Name(op)] {
 			c.add(op, 0)
 		}

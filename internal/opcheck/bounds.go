@@ -40,13 +40,16 @@ func (m Memory) Bounds(op device.Op) Bounds {
 	for range draws {
 		s.draw()
 	}
-	bounds, inner := Bounds{}, inner(op)
+	bounds, c := Bounds{}, contractOf(op)
 	for _, o := range s.operands {
 		base, squares := s.base[o.T.Addr], s.squares[o.T.Addr]
 		if base == nil {
 			continue
 		}
-		least := max(rms(base), inner[o.Name])
+		least, relative := max(rms(base), c.floor[o.Name]), tolerance
+		if slices.Contains(c.rounded, o.Name) {
+			relative += c.roundingError
+		}
 		all := 0.0
 		for _, x := range squares {
 			all += x
@@ -54,50 +57,11 @@ func (m Memory) Bounds(op device.Op) Bounds {
 		least = max(least, math.Sqrt(all/float64(int(draws)*max(1, len(squares)))))
 		bound := make([]float64, len(squares))
 		for i, x := range squares {
-			bound[i] = (tolerance + rounded(op, o.Name)) * max(least, math.Sqrt(x/float64(draws)))
+			bound[i] = relative * max(least, math.Sqrt(x/float64(draws)))
 		}
 		bounds[o.Name] = bound
 	}
 	return bounds
-}
-
-// rounded returns how much farther an operand may be off, in the same measure,
-// where the contract allows to round what is computed on the way to bf16 before
-// it is multiplied. Each probability or score gradient of attention is then off
-// by a relative 2⁻⁹ at most, and 0.4·2⁻⁹ in the root mean square; a sum of such
-// products changes like that of values (of keys, of queries) that are off by as
-// much, which is the measure. Four times the most is ten deviations: some
-// thousand elements need five, the rest is for the roughness of the measure.
-func rounded(op device.Op, operand string) float64 {
-	switch o := op.(type) {
-	case *device.Attention:
-		if o.Q.Type == device.BF16 && operand == "Out" {
-			return 4 * 0x1p-9
-		}
-	case *device.AttentionBackward:
-		if o.Q.Type == device.BF16 {
-			return 4 * 0x1p-9
-		}
-	}
-	return 0
-}
-
-// inner returns the size of terms inside of an operation that cancel while its
-// inputs hardly matter, by operand: a softmax that is nearly all at one place
-// is 1 less a little there, and the logarithm of a sum is as far off as its
-// argument is relative to 1.
-func inner(op device.Op) map[string]float64 {
-	switch o := op.(type) {
-	case *device.Attention:
-		return map[string]float64{"LSE": 1}
-	case *device.HeadLoss:
-		inner := map[string]float64{"Loss": 1}
-		if o.Backward {
-			inner["Logits"] = math.Abs(At(o.Scale, 0))
-		}
-		return inner
-	}
-	return nil
 }
 
 // sensitivity sums the squares of how the results of an operation change, in
@@ -111,15 +75,15 @@ type sensitivity struct {
 	squares  map[device.Addr][]float64 // of (result − base)/step
 }
 
-// newSensitivity copies op to float64. A bf16 copy of parameters is left out:
+// newSensitivity copies op to float64. A derived operand is left out:
 // Compare knows its bits.
 func (m Memory) newSensitivity(op device.Op) *sensitivity {
 	s := &sensitivity{
 		Memory: m, op: device.Clone(op),
 		inputs: map[device.Addr][]float64{}, base: map[device.Addr][]float64{}, squares: map[device.Addr][]float64{},
 	}
-	if o, ok := s.op.(*device.AdamW); ok {
-		o.Copy, o.Stochastic = device.Tensor{}, false
+	if drop := contractOf(s.op).dropDerived; drop != nil {
+		drop()
 	}
 	s.operands = slices.DeleteFunc(device.Operands(s.op), func(o device.Operand) bool { return !o.T.Type.Float() })
 	copies := map[device.Addr]device.Tensor{}

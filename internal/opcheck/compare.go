@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/gofsdp/gofsdp/device"
 )
@@ -19,33 +20,8 @@ import (
 // of that leaves room for the largest of some thousand elements and for
 // operations that chain two sums.
 func Tolerance(op device.Op) float64 {
-	var n int
-	switch o := op.(type) {
-	case *device.MatMul:
-		n = o.K
-	case *device.BiasBackward:
-		n = o.M
-	case *device.AddRMSNorm:
-		n = o.Dim
-	case *device.AddRMSNormBackward:
-		n = max(o.Rows, o.Dim)
-	case *device.QKNormRoPE:
-		n = o.HeadSize
-	case *device.QKNormRoPEBackward:
-		n = max(o.Rows*o.Heads, o.HeadSize)
-	case *device.Attention:
-		n = max(o.SeqLen, o.HeadSize)
-	case *device.AttentionBackward:
-		n = max(o.SeqLen*o.Heads/o.KVHeads, o.HeadSize)
-	case *device.AttentionDecode:
-		n = max(o.CacheLen, o.HeadSize)
-	case *device.EmbedBackward:
-		n = o.Rows
-	case *device.HeadLoss:
-		n = o.Vocab
-	case *device.SwiGLU, *device.SwiGLUBackward, *device.AdamW:
-		n = 1
-	default: // bits are the contract
+	n := contractOf(op).terms
+	if n == 0 {
 		return 0
 	}
 	return 8 * math.Sqrt(float64(n+8)) * 0x1p-24
@@ -72,41 +48,27 @@ func roundoff(typ device.DType) float64 {
 // Scratch is not compared.
 func Compare(got, want device.Op, bounds Bounds) error {
 	var errs []error
-	wanted := device.Operands(want)
+	wanted, c := device.Operands(want), contractOf(got)
 	for i, g := range device.Operands(got) {
 		if g.Scratch {
 			continue
 		}
 		var err error
-		a, isAdamW := got.(*device.AdamW)
 		switch bound, ok := bounds[g.Name]; {
+		case ok && slices.Contains(c.rounded, g.Name):
+			err = compare(*g.T, *wanted[i].T, bound, c.correlated)
 		case ok:
-			err = compare(*g.T, *wanted[i].T, bound, alike(got, g.Name))
-		case isAdamW && bounds != nil && g.Name == "Copy":
-			err = compareCopy(a)
+			err = compare(*g.T, *wanted[i].T, bound, 1)
+		case bounds != nil && g.Name == c.derived:
+			err = c.checkDerived()
 		default:
-			err = compareBits(*g.T, *wanted[i].T, anyNaN(got))
+			err = compareBits(*g.T, *wanted[i].T, c.anyNaN)
 		}
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%s.%s: %w", device.Name(got), g.Name, err))
 		}
 	}
 	return errors.Join(errs...)
-}
-
-// alike returns how many neighbours may be off by one error: a probability that
-// is rounded on the way is in all numbers of a head.
-func alike(op device.Op, operand string) int {
-	if rounded(op, operand) == 0 {
-		return 1
-	}
-	switch o := op.(type) {
-	case *device.Attention:
-		return o.HeadSize
-	case *device.AttentionBackward:
-		return o.HeadSize
-	}
-	return 1
 }
 
 func compare(got, want device.Tensor, bound []float64, alike int) error {
@@ -180,15 +142,6 @@ func bias(gs, ws []float64, alike int) error {
 	return nil
 }
 
-// anyNaN reports whether op's contract fixes all bits of its results except those of a NaN.
-func anyNaN(op device.Op) bool {
-	switch op.(type) {
-	case *device.Quantize, *device.Dequantize:
-		return true
-	}
-	return false
-}
-
 func compareBits(got, want device.Tensor, nansEqual bool) error {
 	if bytes.Equal(Bytes(got), Bytes(want)) {
 		return nil
@@ -209,21 +162,6 @@ func compareBits(got, want device.Tensor, nansEqual bool) error {
 		return nil
 	}
 	return fmt.Errorf("%d of %d elements have other bits; [%d] is %v, want %v", wrong, want.Len, at, At(got, at), At(want, at))
-}
-
-// compareCopy holds the Copy against the rounded Param of the same operation.
-func compareCopy(o *device.AdamW) error {
-	for i := range o.N {
-		p, step := float32(At(o.Param, i)), uint64(At(o.Hyper, device.HyperStep))
-		want := device.ToBF16(p)
-		if o.Stochastic {
-			want = device.StochasticBF16(p, device.Random(o.Seed, step, uint64(o.Index)+uint64(i)))
-		}
-		if got := o.Copy.BF16()[i]; got != want {
-			return fmt.Errorf("[%d] is %v, want %v, which is Param's %v rounded", i, device.FromBF16(got), device.FromBF16(want), p)
-		}
-	}
-	return nil
 }
 
 // KeepsPoison requires that what is not finite in want is not finite in got.

@@ -9,7 +9,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"math"
 	"math/rand/v2"
 	"sync"
 	"unsafe"
@@ -155,9 +154,4 @@ func (m Memory) Clone(op device.Op) device.Op {
 		o.T.Addr = to
 	}
 	return c
-}
-
-// angle is RoPE's angle of a position for pair i of half pairs.
-func angle(position, i, half int) float64 {
-	return float64(position) * math.Pow(10000, -float64(i)/float64(half))
 }

@@ -1,10 +1,34 @@
 package opcheck
 
 import (
+	"fmt"
 	"math"
 
 	"github.com/gofsdp/gofsdp/device"
 )
+
+func init() {
+	register(func(o *device.Quantize) contract { return quantizeContract(o.Bits) }, generator.quantize)
+	register(func(o *device.Dequantize) contract { return quantizeContract(o.Bits) }, generator.dequantize)
+	registerLarge(func(v Vectors) device.Op {
+		n, payload := v.quantized()
+		return &device.Quantize{Src: view(v.X, device.F32, n), Dst: payload, N: n, Bits: 8}
+	})
+	registerLarge(func(v Vectors) device.Op {
+		n, payload := v.quantized()
+		return &device.Dequantize{Src: payload, Dst: view(v.Y, device.F32, n), N: n, Bits: 8, Parts: 1}
+	})
+}
+
+func quantizeContract(bits int) contract {
+	return contract{anyNaN: true, variant: fmt.Sprintf("int%d", bits)}
+}
+
+// quantized returns the number of elements in whole groups, and memory for their 8-bit encoding.
+func (v Vectors) quantized() (n int, payload device.Tensor) {
+	n = v.N / device.QuantGroup * device.QuantGroup
+	return n, view(v.Z, device.I32, device.QuantizedLen(n, 8))
+}
 
 func (g generator) quantize() device.Op {
 	return g.Quantize(g.decodedType(), g.quantizedCount(), g.oneOf(8, 4), g.coin())

@@ -23,27 +23,15 @@ const (
 // maxDraws is how often SmallCases calls a builder. The rarest variant is 1 of 16 draws.
 const maxDraws = 200
 
-// smallAttention has grouped heads or not, because only the backward pass of grouped heads
-// sums in parts at this size.
-func (g generator) smallAttention() *device.Attention {
-	return g.withOperands(&device.Attention{Seqs: 1, SeqLen: smallSeqLen, Heads: 2, KVHeads: g.between(1, 2), HeadSize: g.headSize})
-}
-
 // variant describes what selects op's kernels and their branches: its kind, its flags, and the
 // types of the operands that are present. Sizes are not part of it.
 func variant(op device.Op) string {
-	words := []string{device.Name(op)}
-	switch o := op.(type) {
-	case *device.Copy: // bytes are copied alike for every type
+	words, c := []string{device.Name(op)}, contractOf(op)
+	if c.untyped {
 		return words[0]
-	case *device.Attention:
-		if o.Heads > o.KVHeads {
-			words = append(words, "grouped")
-		}
-	case *device.Quantize:
-		words = append(words, fmt.Sprintf("int%d", o.Bits))
-	case *device.Dequantize:
-		words = append(words, fmt.Sprintf("int%d", o.Bits))
+	}
+	if c.variant != "" {
+		words = append(words, c.variant)
 	}
 	for field, value := range reflect.ValueOf(op).Elem().Fields() {
 		if value.Kind() == reflect.Bool && value.Bool() {
@@ -69,7 +57,9 @@ func (m Memory) SmallCases(ops []device.Op, headSize int) (cases []Case, missing
 	for _, typ := range []device.DType{device.BF16, device.F32} {
 		g := scratch.generator(typ)
 		g.small, g.headSize = true, headSize
-		builders = append(builders, g.builders()...)
+		for _, build := range caseBuilders {
+			builders = append(builders, func() device.Op { return build(g) })
+		}
 	}
 	for range maxDraws {
 		// A builder is dropped once its kind has no variant left to find.

@@ -52,7 +52,7 @@ var parts = map[string]part{
 	"internal/planner/predict":  {[]string{"fsdp", "internal/planner/hardware"}, "it prices plans, and knows neither configurations nor devices"},
 	"runner":                    {[]string{"internal/selftest", "internal/planner/autoplan", "internal/backend", "internal/remote/fetch", "internal/trainstate", "runner/internal/metrics", "internal/provenance", "doctor", "internal/report", "internal/remote/mlflow"}, "it runs a configuration, and knows no flags, Ray or Kubernetes"},
 
-	"bench":          {[]string{"internal/planner/predict", "config", "train", "cpu", "cuda", "nccl", "collective", "ray"}, "it measures everything but the command line"},
+	"bench":          {[]string{"internal/opcheck", "internal/planner/predict", "config", "train", "cpu", "cuda", "nccl", "collective", "ray"}, "it measures everything but the command line"},
 	"bench/scenario": {[]string{"bench"}, "it compares programs, which it starts as commands, ours too"},
 	"bench/report":   {[]string{"bench/scenario"}, "it draws what was measured, and measures nothing"},
 	"doctor":         {[]string{"cuda", "cuda/nvml", "record"}, "it says what a machine has, whatever is to run there"},

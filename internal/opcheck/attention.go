@@ -1,0 +1,118 @@
+package opcheck
+
+import (
+	"math"
+
+	"github.com/gofsdp/gofsdp/device"
+)
+
+func init() {
+	register(attentionContract, generator.attention, generator.treeAttention)
+	register(attentionBackwardContract, generator.attentionBackward, generator.treeAttentionBackward)
+	register(func(o *device.AttentionDecode) contract { return contract{terms: max(o.CacheLen, o.HeadSize)} }, generator.attentionDecode)
+}
+
+// probabilityRounding is the tolerance for rounding probabilities and score gradients to bf16 before
+// they are multiplied. Each is then off by a relative 2⁻⁹ at most, and by 0.4·2⁻⁹ in RMS. Four times
+// the maximum is ten standard deviations: a few thousand elements need five, and the rest covers
+// the error of the sensitivity estimate.
+const probabilityRounding = 4 * 0x1p-9
+
+func attentionContract(o *device.Attention) contract {
+	// The logarithm of a sum has the absolute error that the sum has relative to 1.
+	c := contract{terms: max(o.SeqLen, o.HeadSize), floor: map[string]float64{"LSE": 1}}
+	if o.Q.Type == device.BF16 {
+		c.rounded, c.roundingError, c.correlated = []string{"Out"}, probabilityRounding, o.HeadSize
+	}
+	if o.Heads > o.KVHeads {
+		c.variant = "grouped"
+	}
+	return c
+}
+
+func attentionBackwardContract(o *device.AttentionBackward) contract {
+	c := contract{terms: max(o.SeqLen*o.Heads/o.KVHeads, o.HeadSize)}
+	if o.Q.Type == device.BF16 {
+		c.rounded, c.roundingError, c.correlated = []string{"DQ", "DK", "DV"}, probabilityRounding, o.HeadSize
+	}
+	return c
+}
+
+// Starts returns attention's Start of sequences that documents share.
+func (m Memory) Starts(seqs, seqLen int) device.Tensor {
+	start := 0
+	return m.Ints(seqs*seqLen, func(t int) int {
+		i := t % seqLen
+		if i == 0 {
+			start = 0
+		} else if m.rng.IntN(1+seqLen/3) == 0 {
+			start = i
+		}
+		return start
+	})
+}
+
+func (g generator) attend() *device.Attention {
+	if g.small {
+		return g.smallAttention()
+	}
+	o := &device.Attention{Seqs: g.between(1, 2), SeqLen: g.oneOf(1, g.between(1, 70), g.between(1, 70), 129)}
+	o.Heads, o.KVHeads, o.HeadSize = g.heads()
+	return g.withOperands(o)
+}
+
+// smallAttention has grouped heads or not, because only the backward pass of grouped heads
+// sums in parts at this size.
+func (g generator) smallAttention() *device.Attention {
+	return g.withOperands(&device.Attention{Seqs: 1, SeqLen: smallSeqLen, Heads: 2, KVHeads: g.between(1, 2), HeadSize: g.headSize})
+}
+
+// withOperands gives o, whose sizes are set, its scale and all operands but End.
+func (g generator) withOperands(o *device.Attention) *device.Attention {
+	o.Scale = float32(1 / math.Sqrt(float64(o.HeadSize)))
+	rows := o.Seqs * o.SeqLen
+	q, k := rows*o.Heads*o.HeadSize, rows*o.KVHeads*o.HeadSize
+	o.Q, o.K, o.V, o.Start = g.normal(q), g.normal(k), g.normal(k), g.Starts(o.Seqs, o.SeqLen)
+	o.Out, o.LSE = g.out(q), g.Blank(g.stat, rows*o.Heads)
+	return o
+}
+
+func (g generator) attention() device.Op { return g.attend() }
+
+func (g generator) attentionBackward() device.Op { return g.backwardOf(g.attend()) }
+
+// backwardOf runs f and returns its backward.
+func (g generator) backwardOf(f *device.Attention) device.Op {
+	f.Reference()
+	q, k := int(f.Q.Len), int(f.K.Len)
+	return &device.AttentionBackward{
+		Q: f.Q, K: f.K, V: f.V, Start: f.Start, End: f.End, Out: f.Out, LSE: f.LSE, DOut: g.normal(q),
+		D: g.Blank(g.stat, int(f.LSE.Len)), Parts: g.Parts(f), DQ: g.out(q), DK: g.out(k), DV: g.out(k),
+		Seqs: f.Seqs, SeqLen: f.SeqLen, Heads: f.Heads, KVHeads: f.KVHeads, HeadSize: f.HeadSize, Scale: f.Scale,
+	}
+}
+
+// Parts returns what the backward of f needs of that name.
+func (m Memory) Parts(f *device.Attention) device.Tensor {
+	parts := device.AttentionParts(f.Q.Type, f.Seqs, f.SeqLen, f.Heads, f.KVHeads)
+	if parts == 1 {
+		return device.Tensor{}
+	}
+	return m.Blank(device.F32, parts*2*int(f.K.Len))
+}
+
+func (g generator) attentionDecode() device.Op {
+	o := &device.AttentionDecode{Seqs: g.between(1, 4), SeqLen: g.oneOf(1, g.between(1, 9)), CacheLen: g.between(1, 70)}
+	o.Seqs, o.SeqLen, o.CacheLen = g.size(o.Seqs, 2), g.size(o.SeqLen, 2), g.size(o.CacheLen, 20)
+	o.Heads, o.KVHeads, o.HeadSize = g.heads()
+	o.Scale = float32(1 / math.Sqrt(float64(o.HeadSize)))
+	rows := o.Seqs * o.SeqLen
+	q, k, cache := rows*o.Heads*o.HeadSize, rows*o.KVHeads*o.HeadSize, o.Seqs*o.CacheLen*o.KVHeads*o.HeadSize
+	o.Q, o.K, o.V, o.Out = g.normal(q), g.normal(k), g.normal(k), g.out(q)
+	o.KCache, o.VCache = g.normal(cache), g.normal(cache)
+	o.Cached = g.Ints(o.Seqs, func(int) int { return g.size(g.between(0, o.CacheLen), 5, 17) })
+	if g.small && g.coin() {
+		o.Slots, o.Slot = o.Seqs, g.Ints(o.Seqs, func(i int) int { return o.Seqs - 1 - i })
+	}
+	return o
+}
