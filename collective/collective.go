@@ -30,7 +30,7 @@ type AllGather struct {
 // here and in AllReduce.
 type ReduceScatter struct {
 	Data device.Tensor `op:"r"`
-	Out  device.Tensor `op:"w"` // has the length of this rank's shard, and may alias it in Data
+	Out  device.Tensor `op:"w" within:"Data"` // has the length of this rank's shard, and may alias it in Data
 	Name string
 }
 

@@ -16,10 +16,10 @@ func init() { register(&HeadLoss{}) }
 // become their gradient in place: (softmax − onehot)·Scale[0]; Scale is where
 // 1/(the step's count of valid tokens) enters. Without it they stay.
 type HeadLoss struct {
-	Logits  Tensor `op:"rw"` // [Rows,Vocab]
-	Targets Tensor `op:"r"`  // [Rows] I32: −1 ≤ target < Vocab
-	Scale   Tensor `op:"r"`  // [1] F32, with Backward
-	Loss    Tensor `op:"w"`  // [Rows] F32
+	Logits  Tensor `op:"rw" rows:"Rows"` // [Rows,Vocab]
+	Targets Tensor `op:"r" rows:"Rows"`  // [Rows] I32: −1 ≤ target < Vocab
+	Scale   Tensor `op:"r"`              // [1] F32, with Backward
+	Loss    Tensor `op:"w" rows:"Rows"`  // [Rows] F32
 
 	Rows, Vocab int
 	Backward    bool

@@ -5,7 +5,7 @@ func init() { register(&Scale{}, &DequantizeNF4{}) }
 // Scale multiplies X by Factor in place. The product is computed in fp32, or in float64 for F64,
 // and then rounded to X's type.
 type Scale struct {
-	X Tensor `op:"rw"` // [N]
+	X Tensor `op:"rw" rows:"N"` // [N]
 
 	N      int
 	Factor float32
@@ -46,9 +46,9 @@ var nf4Values = [16]float32{
 // in memory order, holds two codes, the first in the high nibble. A weight is its code's value times
 // the Absmax of its block of 64, computed in fp32 and then rounded to Dst's type.
 type DequantizeNF4 struct {
-	Codes  Tensor `op:"r"` // [⌈N/8⌉] I32
-	Absmax Tensor `op:"r"` // [⌈N/64⌉] F32
-	Dst    Tensor `op:"w"` // [N]
+	Codes  Tensor `op:"r"`          // [⌈N/8⌉] I32
+	Absmax Tensor `op:"r"`          // [⌈N/64⌉] F32
+	Dst    Tensor `op:"w" rows:"-"` // [N]
 
 	N int
 }

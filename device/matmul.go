@@ -9,10 +9,10 @@ func init() { register(&MatMul{}, &BiasBackward{}) }
 // is refused. On the host in fp32 an element is one chain of fused
 // multiply-adds in the order of K that starts from C (Accumulate), Bias or 0.
 type MatMul struct {
-	A    Tensor `op:"r"`   // [M,K], or [K,M] with TransA
-	B    Tensor `op:"r"`   // [K,N], or [N,K] with TransB; the type of A
-	Bias Tensor `op:"r"`   // [N] or absent; the type of A; not with Accumulate
-	C    Tensor `op:"acc"` // [M,N]; the type of A, or F32
+	A    Tensor `op:"r" rows:"M"`   // [M,K], or [K,M] with TransA
+	B    Tensor `op:"r"`            // [K,N], or [N,K] with TransB; the type of A
+	Bias Tensor `op:"r"`            // [N] or absent; the type of A; not with Accumulate
+	C    Tensor `op:"acc" rows:"M"` // [M,N]; the type of A, or F32
 
 	M, N, K        int
 	TransA, TransB bool

@@ -50,7 +50,7 @@ func (o *Copy) Reference() { copy(raw(o.Dst), raw(o.Src)) }
 
 // Fill sets every element to Value.
 type Fill struct {
-	Dst Tensor `op:"w"` // [N]
+	Dst Tensor `op:"w" rows:"-"` // [N]
 
 	N     int
 	Value float32

@@ -10,12 +10,12 @@ func init() { register(&AddRMSNorm{}, &AddRMSNormBackward{}) }
 // and Out come from Sum as stored, after its rounding, so that computing them
 // again from the stored Sum alone gives the same bits.
 type AddRMSNorm struct {
-	X        Tensor `op:"r"` // [Rows,Dim]
-	Residual Tensor `op:"r"` // [Rows,Dim] or absent
-	Weight   Tensor `op:"r"` // [Dim]
-	Sum      Tensor `op:"w"` // [Rows,Dim], with Residual; may be X or Residual
-	Out      Tensor `op:"w"` // [Rows,Dim]
-	RStd     Tensor `op:"w"` // [Rows] F32
+	X        Tensor `op:"r" rows:"Rows"`                    // [Rows,Dim]
+	Residual Tensor `op:"r" rows:"Rows"`                    // [Rows,Dim] or absent
+	Weight   Tensor `op:"r"`                                // [Dim]
+	Sum      Tensor `op:"w" alias:"X,Residual" rows:"Rows"` // [Rows,Dim], with Residual; may be X or Residual
+	Out      Tensor `op:"w" rows:"Rows"`                    // [Rows,Dim]
+	RStd     Tensor `op:"w" rows:"Rows"`                    // [Rows] F32
 
 	Rows, Dim int
 	Eps       float32
@@ -73,13 +73,13 @@ func (o *AddRMSNorm) Reference() {
 //	DX = DSum + RStd·(g − Sum·RStd²·mean(g·Sum))
 //	DWeight (+)= Σ over rows, in order, of DOut·Sum·RStd
 type AddRMSNormBackward struct {
-	DOut    Tensor `op:"r"`   // [Rows,Dim]
-	DSum    Tensor `op:"r"`   // [Rows,Dim] or absent
-	Sum     Tensor `op:"r"`   // [Rows,Dim]: AddRMSNorm's Sum, or its X
-	Weight  Tensor `op:"r"`   // [Dim]
-	RStd    Tensor `op:"r"`   // [Rows]
-	DX      Tensor `op:"w"`   // [Rows,Dim]; may be DOut or DSum
-	DWeight Tensor `op:"acc"` // [Dim]; the type of DOut, or F32
+	DOut    Tensor `op:"r" rows:"Rows"`                   // [Rows,Dim]
+	DSum    Tensor `op:"r" rows:"Rows"`                   // [Rows,Dim] or absent
+	Sum     Tensor `op:"r" rows:"Rows"`                   // [Rows,Dim]: AddRMSNorm's Sum, or its X
+	Weight  Tensor `op:"r"`                               // [Dim]
+	RStd    Tensor `op:"r" rows:"Rows"`                   // [Rows]
+	DX      Tensor `op:"w" alias:"DOut,DSum" rows:"Rows"` // [Rows,Dim]; may be DOut or DSum
+	DWeight Tensor `op:"acc"`                             // [Dim]; the type of DOut, or F32
 
 	Rows, Dim  int
 	Accumulate bool // add to what DWeight holds

@@ -17,8 +17,13 @@ import (
 // A struct's Tensor fields are its operands; their tag says the access: "r"
 // read, "w" written whole, "rw" both, "acc" read too only where the struct's
 // Accumulate is true, "scratch" written in any way and of no meaning after.
-// Operands may not overlap unless the field's comment says
-// which may be one and the same.
+//
+// Operands may not overlap, unless an output's tag allows it: alias:"Gate,Up" names the inputs
+// that it may be identical to, and within:"Data" one that it may be a subrange of.
+//
+// An operation whose rows are independent can run on a prefix of them. Each operand that has
+// such rows names the field that is proportional to their number, as in rows:"N". The tag
+// rows:"-" marks an operation that does the same for any number of rows.
 type Op interface {
 	// Check returns what is wrong with sizes and types, all of it.
 	Check() error

@@ -82,6 +82,24 @@ func TestEveryTensorFieldSaysItsAccess(t *testing.T) {
 	}
 }
 
+func TestTagsNameFieldsOfTheirOperation(t *testing.T) {
+	for _, op := range Ops() {
+		typ := reflect.TypeOf(op).Elem()
+		for f := range typ.Fields() {
+			for input := range strings.FieldsFuncSeq(f.Tag.Get("alias"), func(r rune) bool { return r == ',' }) {
+				if in, _ := typ.FieldByName(input); in.Tag.Get("op") != "r" || f.Tag.Get("op") != "w" {
+					t.Errorf("%s.%s has alias %q, want an output that names an input", Name(op), f.Name, input)
+				}
+			}
+			if size := f.Tag.Get("rows"); size != "" && size != "-" {
+				if n, _ := typ.FieldByName(size); n.Type != reflect.TypeFor[int]() {
+					t.Errorf("%s.%s has rows %q, want the name of an int field", Name(op), f.Name, size)
+				}
+			}
+		}
+	}
+}
+
 func TestAccumulatingReadsWhatItWrites(t *testing.T) {
 	op := &BiasBackward{DOut: Tensor{Type: F32}, DBias: Tensor{Type: F32}}
 	for accumulate, want := range map[bool]string{false: "DOut:r DBias:w", true: "DOut:r DBias:rw"} {

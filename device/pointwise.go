@@ -98,9 +98,9 @@ func (o *EmbedBackward) Reference() {
 // SwiGLU computes Out = Gate/(1+e^−Gate) · Up, element by element (Shazeer,
 // arXiv 2002.05202).
 type SwiGLU struct {
-	Gate Tensor `op:"r"` // [N]
-	Up   Tensor `op:"r"` // [N]
-	Out  Tensor `op:"w"` // [N]; may be Gate or Up
+	Gate Tensor `op:"r" rows:"N"`                 // [N]
+	Up   Tensor `op:"r" rows:"N"`                 // [N]
+	Out  Tensor `op:"w" alias:"Gate,Up" rows:"N"` // [N]; may be Gate or Up
 
 	N int
 }
@@ -133,11 +133,11 @@ func sigmoid(x float64) float64 { return 1 / (1 + math.Exp(-x)) }
 //
 //	DUp = DOut·Gate·σ    DGate = DOut·Up·σ·(1 + Gate·(1−σ))
 type SwiGLUBackward struct {
-	Gate  Tensor `op:"r"` // [N]
-	Up    Tensor `op:"r"` // [N]
-	DOut  Tensor `op:"r"` // [N]
-	DGate Tensor `op:"w"` // [N]; may be Gate or DOut
-	DUp   Tensor `op:"w"` // [N]; may be Up
+	Gate  Tensor `op:"r" rows:"N"`                   // [N]
+	Up    Tensor `op:"r" rows:"N"`                   // [N]
+	DOut  Tensor `op:"r" rows:"N"`                   // [N]
+	DGate Tensor `op:"w" alias:"Gate,DOut" rows:"N"` // [N]; may be Gate or DOut
+	DUp   Tensor `op:"w" alias:"Up" rows:"N"`        // [N]; may be Up
 
 	N int
 }

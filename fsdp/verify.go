@@ -3,8 +3,10 @@ package fsdp
 import (
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"sort"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/collective"
 	"github.com/gofsdp/gofsdp/device"
@@ -147,23 +149,14 @@ func accesses(op device.Op) []device.Operand {
 	return operands
 }
 
-// inPlace maps an output operand to the inputs that it may alias exactly. A reduce-scatter's output
-// may be a subrange of its data. The operations' comments specify the same rules.
-var inPlace = map[string][]string{
-	"AddRMSNorm.Sum":        {"X", "Residual"},
-	"AddRMSNormBackward.DX": {"DOut", "DSum"},
-	"QKNormRoPE.QOut":       {"Q"},
-	"QKNormRoPE.KOut":       {"K"},
-	"QKNormRoPEBackward.DQ": {"DQOut"},
-	"QKNormRoPEBackward.DK": {"DKOut"},
-	"ReduceScatter.Out":     {"Data"},
-	"ReduceSum.Dst":         {"Srcs[0]"},
-	"SwiGLU.Out":            {"Gate", "Up"},
-	"SwiGLUBackward.DGate":  {"Gate", "DOut"},
-	"SwiGLUBackward.DUp":    {"Up"},
+// tagNames reports whether the tag key of op's output lists the input; see device.Op.
+func tagNames(op device.Op, output, key, input string) bool {
+	field, _ := reflect.TypeOf(op).Elem().FieldByName(output)
+	input, _, _ = strings.Cut(input, "[") // an element of a slice
+	return slices.Contains(strings.Split(field.Tag.Get(key), ","), input)
 }
 
-// collision returns an output of op and another operand that overlap without inPlace allowing it.
+// collision returns an output of op and another operand that overlap without a tag allowing it.
 func (p *Plan) collision(op device.Op, operands []device.Operand) (written, other device.Operand, found bool) {
 	for _, w := range operands {
 		if w.Access&device.Write == 0 {
@@ -174,8 +167,8 @@ func (p *Plan) collision(op device.Op, operands []device.Operand) (written, othe
 			if w.Name == o.Name || a.to <= b.from || b.to <= a.from {
 				continue
 			}
-			within := a == b || device.Name(op) == "ReduceScatter" && b.from <= a.from && a.to <= b.to
-			if !within || w.T.Buf != o.T.Buf || o.Access != device.Read || !slices.Contains(inPlace[device.Name(op)+"."+w.Name], o.Name) {
+			allowed := a == b && tagNames(op, w.Name, "alias", o.Name) || b.from <= a.from && a.to <= b.to && tagNames(op, w.Name, "within", o.Name)
+			if !allowed || w.T.Buf != o.T.Buf || o.Access != device.Read {
 				return w, o, true
 			}
 		}
