@@ -26,6 +26,7 @@ GK_OP(scale)
 GK_OP(dequantize_nf4)
 GK_OP(quantize)
 GK_OP(dequantize)
+GK_OP(copy_rows)
 #undef GK_OP
 #else
 #include "norm.h"
@@ -37,4 +38,5 @@ GK_OP(dequantize)
 #include "adamw.h"
 #include "attention.h"
 #include "attention_backward.h"
+#include "rows.h"
 #endif

@@ -20,6 +20,10 @@ func TestAnIndexOutsideOfItsRangeStopsTheKernel(t *testing.T) {
 				operand, end = "IDs", o.Vocab
 			case *device.EmbedBackward:
 				operand, end = "IDs", o.Vocab
+			case *device.GatherRows:
+				operand, end = "Index", o.SrcRows
+			case *device.ScatterRows:
+				operand, end = "Slot", o.DstRows+1
 			case *device.QKNormRoPE:
 				operand, end = "Pos", o.Positions
 			case *device.QKNormRoPEBackward:
@@ -68,7 +72,7 @@ func TestAnIndexOutsideOfItsRangeStopsTheKernel(t *testing.T) {
 			}
 		}
 	}
-	if len(tried) != 8 {
+	if len(tried) != 12 {
 		t.Errorf("only tried %v", tried)
 	}
 }

@@ -117,6 +117,7 @@ var verifying = []func(*testing.T){
 	TestSumsOfSquaresHaveTheBitsOfAChain, TestAttentionRoundsResultsToNearest, TestGradientsOfLogitsAreRoundedToNearest,
 	TestEachPlaceOfAThreadIsRoundedToNearest, TestAttentionEndsAtAnyRow, TestTheGreatestScoreMayBeAnywhere,
 	TestTreeAttention, TestEndOutOfRangeStopsAttention, TestQuantizeMatchesReference, TestDequantizeMatchesReference,
+	TestRowOperationsAtEveryWidth,
 }
 
 const random = 4

@@ -1,0 +1,41 @@
+// Operations on whole rows of a matrix. They are memory-bound, and use one warp per row.
+#include "common.cuh"
+
+struct CopyRowsArgs {
+  const void *src;
+  const int *index;
+  void *dst;
+  i64 rows;
+  i64 dim;
+  int src_rows; // an index from src_rows up gives a row of zeros
+  int limit;    // an index from limit up traps
+  u32 vector;   // every row is aligned to 16 bytes
+};
+
+__device__ __forceinline__ i64 warp_row() { return i64(blockIdx.x) * (blockDim.x / 32) + threadIdx.x / 32; }
+
+// Computes GatherRows and ScatterRows in units of U, with `width` units per row. It writes each row of dst once, and
+// reads at most as many bytes.
+template <typename U> __device__ __forceinline__ void copy_rows(const CopyRowsArgs &a, i64 width) {
+  const i64 row = warp_row();
+  if (row >= a.rows) return;
+  const int from = in_range(a.index[row], a.limit);
+  const U *src = static_cast<const U *>(a.src) + from * width;
+  U *dst = static_cast<U *>(a.dst) + row * width;
+  if (from < a.src_rows) {
+#pragma unroll 4
+    for (i64 i = threadIdx.x % 32; i < width; i += 32) dst[i] = src[i];
+  } else {
+#pragma unroll 1
+    for (i64 i = threadIdx.x % 32; i < width; i += 32) dst[i] = U{};
+  }
+}
+
+#define KERNELS(T, type)                                                                        \
+  extern "C" __global__ void __launch_bounds__(256, 6) copy_rows_##type(const CopyRowsArgs a) { \
+    if (a.vector) copy_rows<Words>(a, u64(a.dim) / full<T>);                                    \
+    else copy_rows<T>(a, a.dim);                                                                \
+  }
+
+KERNELS(float, f32)
+KERNELS(bf16, bf16)

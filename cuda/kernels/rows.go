@@ -1,0 +1,29 @@
+package kernels
+
+import "github.com/gofsdp/gofsdp/device"
+
+func init() {
+	registerKernels(kernelsOf[copyRowsArgs]("rows", "copy_rows", 256, 6))
+	registerOp(func(o *device.GatherRows) ([]Launch, error) {
+		return copyRows(o.Src, o.Index, o.Dst, o.Dim, o.SrcRows, o.SrcRows), nil
+	})
+	registerOp(func(o *device.ScatterRows) ([]Launch, error) {
+		return copyRows(o.Src, o.Slot, o.Dst, o.Dim, o.Rows, o.DstRows+1), nil
+	})
+}
+
+// rowsPerBlock is the number of warps in a block of 256 threads.
+const rowsPerBlock = 8
+
+type copyRowsArgs struct {
+	src, index, dst uint64
+	rows, dim       int64
+	srcRows, limit  int32
+	vector          uint32
+}
+
+func copyRows(src, index, dst device.Tensor, dim, srcRows, limit int) []Launch {
+	return []Launch{line(named("copy_rows", src.Type), cover(int(index.Len), rowsPerBlock), 256, pack(copyRowsArgs{
+		at(src), at(index), at(dst), index.Len, int64(dim), int32(srcRows), int32(limit), aligned(src, dst) & wholePacks(dim, src.Type),
+	}))}
+}

@@ -1,0 +1,77 @@
+package device
+
+func init() { register(&GatherRows{}, &ScatterRows{}) }
+
+// GatherRows copies row Index[t] of Src to row t of Dst.
+type GatherRows struct {
+	Src   Tensor `op:"r"`             // [SrcRows,Dim]
+	Index Tensor `op:"r" rows:"Rows"` // [Rows] I32: 0 ≤ index < SrcRows
+	Dst   Tensor `op:"w" rows:"Rows"` // [Rows,Dim]
+
+	Rows, Dim, SrcRows int
+}
+
+// Check implements Op.
+func (o *GatherRows) Check() error {
+	c := check(o)
+	c.positive("Rows", o.Rows)
+	c.positive("Dim", o.Dim)
+	c.positive("SrcRows", o.SrcRows)
+	c.tensor("Src", o.Src, false, o.SrcRows*o.Dim, F32, BF16, F64)
+	c.tensor("Index", o.Index, false, o.Rows, I32)
+	c.tensor("Dst", o.Dst, false, o.Rows*o.Dim, o.Src.Type)
+	return c.err()
+}
+
+// Cost implements Op.
+func (o *GatherRows) Cost() Cost { return Cost{0, 2*o.Dst.Bytes() + o.Index.Bytes()} }
+
+// Reference implements Op. It copies bits.
+func (o *GatherRows) Reference() {
+	for t, from := range o.Index.I32() {
+		mustIndex(o, "Index", t, from, 0, int32(o.SrcRows-1))
+		copy(rawRow(o.Dst, t, o.Dim), rawRow(o.Src, int(from), o.Dim))
+	}
+}
+
+// ScatterRows spreads the rows of Src over Dst, and zeroes Dst's other rows. Row t of Dst is row
+// Slot[t] of Src, or zero if Slot[t] ≥ Rows. So it undoes a GatherRows whose Index is the inverse
+// of Slot, even one that ran on only a prefix of its rows.
+type ScatterRows struct {
+	Src  Tensor `op:"r" rows:"Rows"` // [Rows,Dim]
+	Slot Tensor `op:"r"`             // [DstRows] I32: 0 ≤ slot ≤ DstRows
+	Dst  Tensor `op:"w"`             // [DstRows,Dim]
+
+	Rows, Dim, DstRows int
+}
+
+// Check implements Op.
+func (o *ScatterRows) Check() error {
+	c := check(o)
+	c.positive("Rows", o.Rows)
+	c.positive("Dim", o.Dim)
+	if o.DstRows < o.Rows {
+		c.failf("DstRows is %d, want at least Rows (%d)", o.DstRows, o.Rows)
+	}
+	c.tensor("Src", o.Src, false, o.Rows*o.Dim, F32, BF16, F64)
+	c.tensor("Slot", o.Slot, false, o.DstRows, I32)
+	c.tensor("Dst", o.Dst, false, o.DstRows*o.Dim, o.Src.Type)
+	return c.err()
+}
+
+// Cost implements Op.
+func (o *ScatterRows) Cost() Cost { return Cost{0, bytesOf(o.Src, o.Slot, o.Dst)} }
+
+// Reference implements Op. It copies bits.
+func (o *ScatterRows) Reference() {
+	clear(raw(o.Dst))
+	for t, from := range o.Slot.I32() {
+		mustIndex(o, "Slot", t, from, 0, int32(o.DstRows))
+		if int(from) < o.Rows {
+			copy(rawRow(o.Dst, t, o.Dim), rawRow(o.Src, int(from), o.Dim))
+		}
+	}
+}
+
+// rawRow returns the bytes of one row of a matrix with dim columns.
+func rawRow(t Tensor, row, dim int) []byte { return raw(t.Slice(int64(row*dim), int64(dim))) }

@@ -1,0 +1,30 @@
+package opcheck
+
+import "github.com/gofsdp/gofsdp/device"
+
+func init() {
+	register(bitExact[*device.GatherRows], generator.gatherRows)
+	register(bitExact[*device.ScatterRows], generator.scatterRows)
+}
+
+// matrix returns the shape of a row operation's operand.
+func (g generator) matrix() (rows, dim int) {
+	return g.size(g.between(1, 70), smallRows), g.size(g.oneOf(1, g.between(1, 150), 8*g.between(1, 200)), smallWidth)
+}
+
+func (g generator) gatherRows() device.Op {
+	rows, dim := g.matrix()
+	o := &device.GatherRows{Rows: rows, Dim: dim, SrcRows: g.between(1, 2*rows)}
+	o.Src, o.Dst = g.normal(o.SrcRows*dim), g.out(rows*dim)
+	o.Index = g.Ints(rows, func(int) int { return g.rng.IntN(o.SrcRows) })
+	return o
+}
+
+func (g generator) scatterRows() device.Op {
+	rows, dim := g.matrix()
+	o := &device.ScatterRows{Rows: g.between(1, rows), Dim: dim, DstRows: rows}
+	o.Src, o.Dst = g.normal(o.Rows*dim), g.out(rows*dim)
+	slots := g.rng.Perm(rows + 1)
+	o.Slot = g.Ints(rows, func(t int) int { return slots[t] })
+	return o
+}
