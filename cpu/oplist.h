@@ -27,6 +27,7 @@ GK_OP(dequantize_nf4)
 GK_OP(quantize)
 GK_OP(dequantize)
 GK_OP(copy_rows)
+GK_OP(scale_rows)
 #undef GK_OP
 #else
 #include "norm.h"

@@ -10,6 +10,7 @@ import "github.com/gofsdp/gofsdp/device"
 func init() {
 	bindIndexed((*kernels).gatherRows)
 	bindIndexed((*kernels).scatterRows)
+	bind((*kernels).scaleRows)
 }
 
 func (k *kernels) gatherRows(o *device.GatherRows) (bool, error) {
@@ -28,4 +29,11 @@ func (k *kernels) copyRows(src, index, dst device.Tensor, dim, srcRows int) bool
 		rows: C.int64_t(index.Len), dim: C.int64_t(dim), src_rows: C.int64_t(srcRows),
 	}
 	return computed(src) && run(k, C.gk_op_copy_rows, src.Type, &args)
+}
+
+func (k *kernels) scaleRows(o *device.ScaleRows) bool {
+	args := C.gk_scale_rows_args{
+		x: o.X.Pointer(), weights: floatsAt(o.Weights), out: o.Out.Pointer(), rows: C.int64_t(o.Rows), dim: C.int64_t(o.Dim),
+	}
+	return computed(o.X) && run(k, C.gk_op_scale_rows, o.X.Type, &args)
 }

@@ -8,6 +8,13 @@ typedef struct {
   int64_t rows, dim, src_rows;
 } gk_copy_rows_args;
 
+typedef struct {
+  const void *x;
+  const float *weights;
+  void *out;
+  int64_t rows, dim;
+} gk_scale_rows_args;
+
 #ifdef GK_LEVEL
 // copy_rows computes GatherRows and ScatterRows: an index beyond src gives a row of zeros.
 INLINED void copy_rows(const gk_call *c, int thread, int threads, int type) {
@@ -22,5 +29,18 @@ INLINED void copy_rows(const gk_call *c, int thread, int threads, int type) {
   }
 }
 
+INLINED void scale_rows(const gk_call *c, int thread, int threads, int type) {
+  const gk_scale_rows_args o = *(const gk_scale_rows_args *)c->args; // a copy, which stores cannot alias
+  int64_t begin, end;
+  gk_split(o.rows, 1, thread, threads, &begin, &end);
+  for (int64_t r = begin; r < end; r++) {
+    const vf weight = v_set(o.weights[r]);
+    const int64_t row_end = (r + 1) * o.dim;
+    for (int64_t i = r * o.dim; i < row_end; i += LANES)
+      v_st(o.out, type, i, row_end, v_fma(weight, v_ld(o.x, type, i, row_end), v_set(0)));
+  }
+}
+
 GK_PLAN(copy_rows, gk_copy_rows_args, .work = o->rows * o->dim / 4)
+GK_PLAN(scale_rows, gk_scale_rows_args, .work = o->rows * o->dim / 4)
 #endif

@@ -1,6 +1,8 @@
 package device
 
-func init() { register(&GatherRows{}, &ScatterRows{}) }
+import "math"
+
+func init() { register(&GatherRows{}, &ScatterRows{}, &ScaleRows{}) }
 
 // GatherRows copies row Index[t] of Src to row t of Dst.
 type GatherRows struct {
@@ -75,3 +77,39 @@ func (o *ScatterRows) Reference() {
 
 // rawRow returns the bytes of one row of a matrix with dim columns.
 func rawRow(t Tensor, row, dim int) []byte { return raw(t.Slice(int64(row*dim), int64(dim))) }
+
+// ScaleRows multiplies row t of X by Weights[t]. Each element is the fused multiply-add
+// x·weight + 0, so a zero factor gives +0. It is computed in fp32, or in float64 for F64, and then
+// rounded to Out's type.
+type ScaleRows struct {
+	X       Tensor `op:"r" rows:"Rows"`           // [Rows,Dim]
+	Weights Tensor `op:"r" rows:"Rows"`           // [Rows] F32
+	Out     Tensor `op:"w" alias:"X" rows:"Rows"` // [Rows,Dim]
+
+	Rows, Dim int
+}
+
+// Check implements Op.
+func (o *ScaleRows) Check() error {
+	c := check(o)
+	c.positive("Rows", o.Rows)
+	c.positive("Dim", o.Dim)
+	c.tensor("X", o.X, false, o.Rows*o.Dim, F32, BF16, F64)
+	c.tensor("Weights", o.Weights, false, o.Rows, wide(o.X.Type)...)
+	c.tensor("Out", o.Out, false, o.Rows*o.Dim, o.X.Type)
+	return c.err()
+}
+
+// Cost implements Op.
+func (o *ScaleRows) Cost() Cost { return Cost{o.X.Len, bytesOf(o.X, o.Weights, o.Out)} }
+
+// Reference implements Op.
+func (o *ScaleRows) Reference() {
+	xs, weights := load(o.X), load(o.Weights)
+	for i, x := range xs {
+		if xs[i] = math.FMA(x, weights[i/o.Dim], 0); o.X.Type != F64 {
+			xs[i] = float64(float32(xs[i]))
+		}
+	}
+	store(o.Out, xs)
+}

@@ -12,6 +12,15 @@ struct CopyRowsArgs {
   u32 vector;   // every row is aligned to 16 bytes
 };
 
+struct ScaleRowsArgs {
+  const void *x;
+  const float *weights;
+  void *out;
+  i64 rows;
+  i64 dim;
+  u32 vector; // every row is aligned to 16 bytes
+};
+
 __device__ __forceinline__ i64 warp_row() { return i64(blockIdx.x) * (blockDim.x / 32) + threadIdx.x / 32; }
 
 // Computes GatherRows and ScatterRows in units of U, with `width` units per row. It writes each row of dst once, and
@@ -31,11 +40,27 @@ template <typename U> __device__ __forceinline__ void copy_rows(const CopyRowsAr
   }
 }
 
+// Reads and writes each element once, N at a time. out may be x, because a thread writes only what it has read.
+template <typename T, int N> __device__ __forceinline__ void scale_rows(const ScaleRowsArgs &a) {
+  const i64 row = warp_row(), width = u64(a.dim) / N;
+  if (row >= a.rows) return;
+  const float weight = a.weights[row];
+#pragma unroll 1
+  for (i64 i = threadIdx.x % 32; i < width; i += 32) {
+    float x[N];
+    load(x, static_cast<const T *>(a.x), row * width + i);
+#pragma unroll
+    for (int k = 0; k < N; k++) x[k] = fmaf(weight, x[k], 0.0f);
+    store(static_cast<T *>(a.out), row * width + i, x);
+  }
+}
+
 #define KERNELS(T, type)                                                                        \
   extern "C" __global__ void __launch_bounds__(256, 6) copy_rows_##type(const CopyRowsArgs a) { \
     if (a.vector) copy_rows<Words>(a, u64(a.dim) / full<T>);                                    \
     else copy_rows<T>(a, a.dim);                                                                \
-  }
+  }                                                                                             \
+  extern "C" __global__ void __launch_bounds__(256, 6) scale_rows_##type(const ScaleRowsArgs a) { BODY(scale_rows, full<T>, T) }
 
 KERNELS(float, f32)
 KERNELS(bf16, bf16)

@@ -4,12 +4,14 @@ import "github.com/gofsdp/gofsdp/device"
 
 func init() {
 	registerKernels(kernelsOf[copyRowsArgs]("rows", "copy_rows", 256, 6))
+	registerKernels(kernelsOf[scaleRowsArgs]("rows", "scale_rows", 256, 6))
 	registerOp(func(o *device.GatherRows) ([]Launch, error) {
 		return copyRows(o.Src, o.Index, o.Dst, o.Dim, o.SrcRows, o.SrcRows), nil
 	})
 	registerOp(func(o *device.ScatterRows) ([]Launch, error) {
 		return copyRows(o.Src, o.Slot, o.Dst, o.Dim, o.Rows, o.DstRows+1), nil
 	})
+	registerOp(scaleRows)
 }
 
 // rowsPerBlock is the number of warps in a block of 256 threads.
@@ -26,4 +28,16 @@ func copyRows(src, index, dst device.Tensor, dim, srcRows, limit int) []Launch {
 	return []Launch{line(named("copy_rows", src.Type), cover(int(index.Len), rowsPerBlock), 256, pack(copyRowsArgs{
 		at(src), at(index), at(dst), index.Len, int64(dim), int32(srcRows), int32(limit), aligned(src, dst) & wholePacks(dim, src.Type),
 	}))}
+}
+
+type scaleRowsArgs struct {
+	x, weights, out uint64
+	rows, dim       int64
+	vector          uint32
+}
+
+func scaleRows(o *device.ScaleRows) ([]Launch, error) {
+	return []Launch{line(named("scale_rows", o.X.Type), cover(o.Rows, rowsPerBlock), 256, pack(scaleRowsArgs{
+		at(o.X), at(o.Weights), at(o.Out), int64(o.Rows), int64(o.Dim), aligned(o.X, o.Out) & wholePacks(o.Dim, o.X.Type),
+	}))}, nil
 }

@@ -19,6 +19,7 @@ func TestRowOperationsAtEveryWidth(t *testing.T) {
 				for _, op := range []device.Op{
 					&device.GatherRows{Src: src, Index: m.Ints(rows, func(i int) int { return 3 * i % 5 }), Dst: dst, Rows: rows, Dim: dim, SrcRows: 5},
 					&device.ScatterRows{Src: src, Slot: m.Ints(rows, func(i int) int { return 3 * i % 10 }), Dst: dst, Rows: 5, Dim: dim, DstRows: rows},
+					&device.ScaleRows{X: m.Normal(typ, rows*dim, 0, 1), Weights: m.Normal(device.F32, rows, 0, 1), Out: dst, Rows: rows, Dim: dim},
 				} {
 					if err := verify(m, rng, op, schedules[0]); err != nil {
 						t.Errorf("%s: %v", device.Format(op), err)

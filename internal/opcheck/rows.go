@@ -5,6 +5,14 @@ import "github.com/gofsdp/gofsdp/device"
 func init() {
 	register(bitExact[*device.GatherRows], generator.gatherRows)
 	register(bitExact[*device.ScatterRows], generator.scatterRows)
+	register(bitExact[*device.ScaleRows], generator.scaleRows)
+	registerLarge(func(v Vectors) device.Op {
+		dim := min(v.N, 1024)
+		rows := v.N / dim
+		return &device.ScaleRows{
+			X: view(v.X, device.F32, rows*dim), Weights: view(v.Y, device.F32, rows), Out: view(v.Z, device.F32, rows*dim), Rows: rows, Dim: dim,
+		}
+	})
 }
 
 // matrix returns the shape of a row operation's operand.
@@ -26,5 +34,14 @@ func (g generator) scatterRows() device.Op {
 	o.Src, o.Dst = g.normal(o.Rows*dim), g.out(rows*dim)
 	slots := g.rng.Perm(rows + 1)
 	o.Slot = g.Ints(rows, func(t int) int { return slots[t] })
+	return o
+}
+
+// scaleRows has zero weights, whose products with negative elements must be +0.
+func (g generator) scaleRows() device.Op {
+	rows, dim := g.matrix()
+	o := &device.ScaleRows{X: g.normal(rows * dim), Rows: rows, Dim: dim}
+	o.Weights = g.Floats(g.stat, rows, func(int) float64 { return float64(g.oneOf(0, 1, 1, 1)) * g.rng.NormFloat64() })
+	o.Out = g.maybe(o.X, g.out(rows*dim))
 	return o
 }
