@@ -35,19 +35,10 @@ func (b *builder) WeightRows(forward func(losses device.Tensor)) (scale func(nam
 	return b.scaleRows
 }
 
-// scaleRows emits a copy of x with each row multiplied by its weight. The gradient of an RMSNorm
-// with a zero input and unit weights is DOut·RStd, so that kernel serves.
+// scaleRows emits a copy of x with each row multiplied by its weight.
 func (b *builder) scaleRows(name string, x device.Tensor) device.Tensor {
-	const cut = "head.scale"
-	weights, n := b.plan.rowWeights.weights, int(x.Len)
-	rows := int(weights.Len)
-	dim := n / rows
-	zeros, ones, out := b.Value(name+".zeros", x.Type, n), b.Value(name+".ones", x.Type, dim), b.Value(name, x.Type, n)
-	b.Emit(cut, &device.Fill{Dst: zeros, N: n})
-	b.Emit(cut, &device.Fill{Dst: ones, N: dim, Value: 1})
-	b.step(Step{Unit: b.unit, Cut: cut, unused: []string{"DWeight"}, Op: &device.AddRMSNormBackward{
-		DOut: x, Sum: zeros, Weight: ones, RStd: weights, DX: out, DWeight: b.Value("discarded gradient", device.F32, dim), Rows: rows, Dim: dim,
-	}})
+	weights, out := b.plan.rowWeights.weights, b.Value(name, x.Type, int(x.Len))
+	b.Emit("head.scale", &device.ScaleRows{X: x, Weights: weights, Out: out, Rows: int(weights.Len), Dim: int(x.Len / weights.Len)})
 	return out
 }
 

@@ -1,6 +1,8 @@
 package fsdp
 
 import (
+	"reflect"
+
 	"github.com/gofsdp/gofsdp/device"
 )
 
@@ -72,53 +74,26 @@ func (o *Options) byBucket(op device.Op, rows extent) []device.Op {
 	return ops
 }
 
-// truncate returns a copy of op that processes only the first n of its rows.
+// truncate returns a copy of op that processes only the first n of its rows. The operands' rows
+// tags say what shrinks; see device.Op.
 func truncate(op device.Op, n, rows int) device.Op {
-	cut := func(size *int, operands ...*device.Tensor) {
-		*size = *size / rows * n
-		for _, t := range operands {
+	whole, op := reflect.ValueOf(op).Elem(), device.Clone(op)
+	short, declared := reflect.ValueOf(op).Elem(), false
+	gemm, _ := op.(*device.MatMul)
+	for field, operand := range short.Fields() {
+		size := field.Tag.Get("rows")
+		if gemm != nil && gemm.TransA { // a weight gradient, which sums over the rows
+			size = map[string]string{"A": "K", "B": "K"}[field.Name]
+		}
+		declared = declared || size != ""
+		if size != "" && size != "-" {
+			t := operand.Addr().Interface().(*device.Tensor)
 			t.Len = t.Len / int64(rows) * int64(n)
+			short.FieldByName(size).SetInt(whole.FieldByName(size).Int() / int64(rows) * int64(n))
 		}
 	}
-	switch o := device.Clone(op).(type) {
-	case *device.MatMul:
-		if o.TransA {
-			cut(&o.K, &o.A, &o.B)
-		} else {
-			cut(&o.M, &o.A, &o.C)
-		}
-		return o
-	case *device.Embed:
-		switch {
-		case o.Sharded: // a scatter, which writes all rows
-			cut(new(int), &o.Table)
-		case o.Vocab != o.Rows: // a selection of columns
-			cut(&o.Vocab, &o.Table)
-			fallthrough
-		default:
-			cut(&o.Rows, &o.IDs, &o.Out)
-		}
-		return o
-	case *device.AddRMSNorm:
-		cut(&o.Rows, &o.X, &o.Residual, &o.Sum, &o.Out, &o.RStd)
-		return o
-	case *device.AddRMSNormBackward:
-		cut(&o.Rows, &o.DOut, &o.DSum, &o.Sum, &o.RStd, &o.DX)
-		return o
-	case *device.SwiGLU:
-		cut(&o.N, &o.Gate, &o.Up, &o.Out)
-		return o
-	case *device.SwiGLUBackward:
-		cut(&o.N, &o.Gate, &o.Up, &o.DOut, &o.DGate, &o.DUp)
-		return o
-	case *device.HeadLoss:
-		cut(&o.Rows, &o.Logits, &o.Targets, &o.Loss)
-		return o
-	case *device.Scale:
-		cut(&o.N, &o.X)
-		return o
-	case *device.Fill, *device.DequantizeNF4: // independent of the row count
-		return op
+	if !declared {
+		panic("fsdp: " + device.Name(op) + " runs on trained rows, but no operand has a rows tag")
 	}
-	panic("fsdp: cannot truncate the rows of " + device.Name(op))
+	return op
 }

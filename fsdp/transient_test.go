@@ -101,7 +101,7 @@ func TestVerifierRejectsOverwrittenTransientBuffer(t *testing.T) {
 	}
 	// The head's input is written after the only read of the embedding.
 	last := slices.IndexFunc(p.Decode.Steps, func(s Step) bool { return s.Cut == "head.last" })
-	p.Buffers[p.Decode.Steps[last].Op.(*device.Embed).Out.Buf-1].Off = p.Buffers[p.gen.weights[0][0].Buf-1].Off
+	p.Buffers[p.Decode.Steps[last].Op.(*device.GatherRows).Dst.Buf-1].Off = p.Buffers[p.gen.weights[0][0].Buf-1].Off
 	if p.verify(&p.Decode) == nil {
 		t.Error("no error")
 	}

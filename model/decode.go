@@ -40,6 +40,6 @@ func (d *Decoder) Decode(e Emitter, in DecodeInputs, caches []Cache, cacheLen in
 	unit(d.HeadUnit())
 	x, _, _ := d.norm(e, "head.norm", NormName, s, rows)
 	last := e.Value("head.last", d.Type, wanted*d.Hidden)
-	e.Emit("head.last", &device.Embed{Table: x, IDs: in.Last, Out: last, Rows: wanted, Dim: d.Hidden, Vocab: rows})
+	e.Emit("head.last", &device.GatherRows{Src: x, Index: in.Last, Dst: last, Rows: wanted, Dim: d.Hidden, SrcRows: rows})
 	e.Emit("head.logits", &device.MatMul{A: last, B: e.Weight(d.HeadName()), C: logits, M: wanted, N: d.Vocab, K: d.Hidden, TransB: true})
 }

@@ -80,7 +80,7 @@ func (d *Decoder) EmbedBackward(e Emitter, in Inputs, dx device.Tensor) {
 			return
 		}
 		selected := e.Value("embed.dx.trained", d.Type, rows*d.Hidden)
-		e.Emit("embed.back", &device.Embed{Table: dx, IDs: a.Lookups, Out: selected, Rows: rows, Dim: d.Hidden, Vocab: rows + 1, Sharded: true})
+		e.Emit("embed.back", &device.ScatterRows{Src: dx, Slot: a.Lookups, Dst: selected, Rows: rows, Dim: d.Hidden, DstRows: rows})
 		param, ids, dx = lora.EmbedRowsName, a.Slots, selected
 	}
 	grad, accumulate := e.Grad(param)
@@ -184,7 +184,7 @@ func (d *Decoder) headChunk(e Emitter, in Inputs, x, weighted, loss, dx device.T
 	case a.Head != "":
 		n := int(a.Columns.Len) / d.HeadRows * rows
 		columns := e.Value("head.dlogits.trained", d.Type, n)
-		e.Emit("head.back", &device.Embed{Table: logits, IDs: a.Columns.Slice(0, int64(n)), Out: columns, Rows: n, Dim: 1, Vocab: rows * d.Vocab})
+		e.Emit("head.back", &device.GatherRows{Src: logits, Index: a.Columns.Slice(0, int64(n)), Dst: columns, Rows: n, Dim: 1, SrcRows: rows * d.Vocab})
 		weightGradient(e, "head.back", a.Head, columns, chunk(weighted, d.Hidden), rows)
 	}
 }

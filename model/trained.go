@@ -32,14 +32,13 @@ func onRows(e Emitter, gathered bool, first, n int) (end func()) {
 // gatherRows emits a copy of x's rows in the order of in.Order.
 func (d *Decoder) gatherRows(e Emitter, name string, in Inputs, x device.Tensor) device.Tensor {
 	out, rows := e.Value(name, x.Type, int(x.Len)), d.Rows()
-	e.Emit("rows.gather", &device.Embed{Table: x, IDs: in.Order, Out: out, Rows: rows, Dim: int(x.Len) / rows, Vocab: rows})
+	e.Emit("rows.gather", &device.GatherRows{Src: x, Index: in.Order, Dst: out, Rows: rows, Dim: int(x.Len) / rows, SrcRows: rows})
 	return out
 }
 
-// scatterRows emits the inverse of gatherRows. The lookup is Sharded so that rows which
-// an engine did not compute read as zero.
+// scatterRows emits the inverse of gatherRows. Rows that an engine did not compute become zero.
 func (d *Decoder) scatterRows(e Emitter, name string, in Inputs, x device.Tensor) device.Tensor {
 	out, rows := e.Value(name, x.Type, int(x.Len)), d.Rows()
-	e.Emit("rows.scatter", &device.Embed{Table: x, IDs: in.Slot, Out: out, Rows: rows, Dim: int(x.Len) / rows, Vocab: rows, Sharded: true})
+	e.Emit("rows.scatter", &device.ScatterRows{Src: x, Slot: in.Slot, Dst: out, Rows: rows, Dim: int(x.Len) / rows, DstRows: rows})
 	return out
 }
