@@ -70,7 +70,7 @@ func (c *client) openArtifacts(ctx context.Context, root string) (artifactWriter
 	case u.Scheme == "http" || u.Scheme == "https":
 		return c.httpWriter(ctx, root)
 	case u.Scheme == "dbfs":
-		return nil, errors.New("Databricks' dbfs: artifact storage is not supported; use an experiment whose artifact location is on S3")
+		return nil, errors.New("dbfs: artifact storage is not supported; use an experiment whose artifact location is on S3")
 	}
 	return nil, errors.New("the experiment's artifacts are neither served over HTTP nor on S3; start the server with --serve-artifacts and use a new experiment")
 }

@@ -39,7 +39,7 @@ func TestRenderCountsHubDatasetsAndRejectsSmallDisks(t *testing.T) {
 		{"run.storage_path=s3://bucket/runs", options{HeadDisk: "6Gi"}, "ephemeral-storage: 6Gi"},
 		{"", options{HeadDisk: "1Gi", VolumeClaim: "v"}, "ephemeral-storage: 1Gi"},
 	} {
-		m, err := render("model: Qwen/Qwen2.5-1.5B\ndata: {path: [random]}", c.options, strings.Fields(c.settings)...)
+		m, err := render("model: Qwen/Qwen2.5-1.5B\ndata: {path: [random]}\nscaling: {device: cpu, num_workers: 1, nodes: 1}", c.options, strings.Fields(c.settings)...)
 		got := fmt.Sprintf("%s%s", m.YAML, m.Warnings)
 		if err != nil {
 			got = fmt.Sprint("error: ", err)
