@@ -13,7 +13,7 @@ func TestRowOperationsAtEveryWidth(t *testing.T) {
 	rng := optest.Rand(t)
 	m := optest.NewMemory(t, rng)
 	for _, typ := range []device.DType{device.F32, device.BF16} {
-		for _, n := range []int{1, 33, 70, 101, 128, 150, 165, 301} {
+		for _, n := range []int{1, 33, 70, 101, 128, 150, 165, 301, 1301} {
 			for _, dim := range []int{n | 1, n * int(16/typ.Size())} {
 				src, dst := m.Normal(typ, 5*dim, 0, 1), m.Blank(typ, rows*dim)
 				for _, op := range []device.Op{
