@@ -230,7 +230,6 @@ func TestHierarchicalBoundCollectiveIsReusable(t *testing.T) {
 }
 
 func TestHierarchicalLaunchDoesNotAllocate(t *testing.T) {
-	var allocated [allocationRounds]uint64
 	kernels := func(_ int, d device.Device) device.Device {
 		dev, err := cpu.New(cpu.Options{Threads: 1})
 		if err != nil {
@@ -244,12 +243,8 @@ func TestHierarchicalLaunchDoesNotAllocate(t *testing.T) {
 		t.Skip("references allocate ", err)
 	}
 	checkNoErrors(t, runHierarchicalOn(t, 2, 2, 20*time.Second, kernels, func(r hierarchicalRank) error {
-		return countAllocations(t, r.dev, r.stream, r, &allocated)
+		return checkNoAllocations(t, r.dev, r.stream, r)
 	}))
-	// As with flat TCP, the Go runtime allocates in some rounds, so check the best one.
-	if slices.Min(allocated[:]) > 0 {
-		t.Errorf("%v allocations in rounds of %d launches of every collective on four ranks", allocated, allocationLaunches)
-	}
 }
 
 func TestHierarchicalTimeoutNamesMissingRank(t *testing.T) {

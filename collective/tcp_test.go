@@ -7,7 +7,6 @@ import (
 	"io"
 	"math/rand/v2"
 	"net"
-	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -15,6 +14,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testutil/allocs"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -196,14 +196,9 @@ func TestTCPBoundCollectiveIsReusable(t *testing.T) {
 	}))
 }
 
-const (
-	allocationRounds   = 20
-	allocationLaunches = 5 // launches per round
-)
-
-// countAllocations repeatedly launches each collective on one rank. Rank 0 records the process's
-// heap allocations in each round.
-func countAllocations(t *testing.T, dev device.Device, stream device.Stream, comm Comm, allocated *[allocationRounds]uint64) error {
+// checkNoAllocations repeatedly launches each collective on one rank. Rank 0 checks the heap
+// allocations of the whole process.
+func checkNoAllocations(t *testing.T, dev device.Device, stream device.Stream, comm Comm) error {
 	var all []device.Op
 	x := tensor(t, dev, comm.Rank(), 600_001)
 	from, to := Part(x.Len, comm.Rank(), comm.Size())
@@ -219,32 +214,30 @@ func countAllocations(t *testing.T, dev device.Device, stream device.Stream, com
 		}
 		all = append(all, ops...)
 	}
-	for round := range allocated {
-		var before, after runtime.MemStats
-		runtime.ReadMemStats(&before)
-		for range allocationLaunches {
-			if err := launch(stream, all); err != nil {
-				return err
-			}
+	repeat := func(n int) (err error) {
+		for i := 0; i < n && err == nil; i++ {
+			err = launch(stream, all)
 		}
-		runtime.ReadMemStats(&after)
-		if comm.Rank() == 0 {
-			allocated[round] = after.Mallocs - before.Mallocs
-		}
+		return err
 	}
-	return nil
+	const warmup, measured = 2, 20
+	if comm.Rank() != 0 {
+		return repeat(warmup + measured + 1)
+	}
+	if err := repeat(warmup); err != nil {
+		return err
+	}
+	sites, err := allocs.During(func() error { return repeat(measured) })
+	if len(sites) > 0 {
+		t.Errorf("%d launches of every collective allocate: %v", measured, sites)
+	}
+	return errors.Join(err, repeat(1)) // keeps the other ranks from ending during the measurement
 }
 
 func TestTCPLaunchDoesNotAllocate(t *testing.T) {
-	var allocated [allocationRounds]uint64
 	checkNoErrors(t, runTCP(t, 3, 2, 20*time.Second, func(r tcpRank) error {
-		return countAllocations(t, r.dev, r.stream, r, &allocated)
+		return checkNoAllocations(t, r.dev, r.stream, r)
 	}))
-	// The count covers all ranks. The Go runtime refills its per-processor pools for select waiters as
-	// goroutines migrate, so some rounds allocate; check the best one.
-	if slices.Min(allocated[:]) > 0 {
-		t.Errorf("%v allocations in rounds of %d launches of every collective on three ranks", allocated, allocationLaunches)
-	}
 }
 
 func TestTCPTimeoutNamesMissingRank(t *testing.T) {

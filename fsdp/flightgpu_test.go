@@ -29,7 +29,7 @@ func TestGPUTimingIsLimitedToSampledAndTracedSteps(t *testing.T) {
 					e.flight.Trace()
 				}
 				before, previous := g.machine.Calls(0), total
-				if _, err := steady(e, step-1, step); err != nil {
+				if err := trainSteps(e)(step-1, step); err != nil {
 					return err
 				}
 				after := g.machine.Calls(0)
@@ -76,7 +76,7 @@ func TestGPUFlightRecorderKeepsHungCollectiveAfterAbort(t *testing.T) {
 			}
 			abort(e.comms, reason)
 		}()
-		_, err := steady(e, 0, 1)
+		err := trainSteps(e)(0, 1)
 		if streams := e.flight.Streams(); !inCollective(e.flight) || streams[0].Queued == 0 || !e.flight.Failed() {
 			t.Errorf("want a running all-gather and queued compute, got %+v", streams)
 		}

@@ -157,16 +157,5 @@ func TestBatchedLaunchesDoNotAllocate(t *testing.T) {
 	if err := leave(); err != nil {
 		t.Fatal(err)
 	}
-	var allocated []uint64
-	world(t, o, listed(inProcess(o.Mesh), make([]*listing, 2)), func(e *Engine) error {
-		if _, err := steady(e, 0, 5); err != nil {
-			return err
-		}
-		a, err := steady(e, 5, 200)
-		if e.Plan.Rank == 0 {
-			allocated = a
-		}
-		return err
-	})
-	wantNone(t, "with lists", allocated, 2)
+	world(t, o, listed(inProcess(o.Mesh), make([]*listing, 2)), wantNoAllocations(t))
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"runtime/debug"
+	"strings"
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
@@ -15,13 +16,13 @@ import (
 // measureMemory repeats a training step and measures the process's memory after step 5 and after
 // the last step.
 func measureMemory(e *Engine, steps int) (x memoryUsage, err error) {
-	if _, err = steady(e, 0, 5); err != nil {
+	if err = trainSteps(e)(0, 5); err != nil {
 		return x, err
 	}
 	if x.AtFive, err = resident(); err != nil {
 		return x, err
 	}
-	if x.Allocated, err = steady(e, 5, steps); err != nil {
+	if x.Allocated, err = stepAllocations(e, 5, steps, steps >= 80); err != nil {
 		return x, err
 	}
 	x.AtEnd, err = resident()
@@ -60,12 +61,11 @@ func TestResidentMemoryMatchesPlanAndDoesNotGrow(t *testing.T) {
 	for what, c := range map[string]struct {
 		Options
 		sharing, steps int
-		runtimes       uint64 // allocations allowed for the Go runtime (see wantNone); TCP causes more
 	}{
-		"a large plan, in shared memory":              {Options{Model: big, Mesh: Mesh{1, 2}, Strategy: FullShard}, 2, 8, 0},
-		"a large plan, all weights":                   {Options{Model: big, Mesh: Mesh{1, 2}, Strategy: NoShard, Offload: OffloadAll}, 2, 8, 0},
-		"a small plan, in shared memory":              {Options{Model: twoBlocks(true), Mesh: Mesh{1, 3}, Strategy: FullShard}, 3, 200, 2},
-		"a small plan, in shared memory of two nodes": {Options{Model: twoBlocks(true), Mesh: Mesh{1, 4}, Strategy: HybridShard}, 2, 200, 14},
+		"a large plan, in shared memory":              {Options{Model: big, Mesh: Mesh{1, 2}, Strategy: FullShard}, 2, 8},
+		"a large plan, all weights":                   {Options{Model: big, Mesh: Mesh{1, 2}, Strategy: NoShard, Offload: OffloadAll}, 2, 8},
+		"a small plan, in shared memory":              {Options{Model: twoBlocks(true), Mesh: Mesh{1, 3}, Strategy: FullShard}, 3, 200},
+		"a small plan, in shared memory of two nodes": {Options{Model: twoBlocks(true), Mesh: Mesh{1, 4}, Strategy: HybridShard}, 2, 200},
 	} {
 		t.Run(what, func(t *testing.T) {
 			o := toTrain(c.Options)
@@ -84,8 +84,11 @@ func TestResidentMemoryMatchesPlanAndDoesNotGrow(t *testing.T) {
 				if grown := x.AtEnd - x.AtFive; grown > 4<<20 {
 					t.Errorf("rank %d takes %d bytes more in step %d than in step 5", rank, grown, c.steps)
 				}
-				if c.steps >= 80 {
-					wantNone(t, fmt.Sprintf("rank %d", rank), x.Allocated, c.runtimes)
+				for site, n := range x.Allocated {
+					// Progress messages between nodes are sent on a timer, not per step.
+					if !strings.Contains(site, ".relayProgress:") && !strings.Contains(site, ".readControl:") {
+						t.Errorf("rank %d: the steps allocate %d times in%s", rank, n, site)
+					}
 				}
 			}
 		})

@@ -247,7 +247,7 @@ func TestCUDAGraphsKeepResultsAndReduceLaunches(t *testing.T) {
 							return err
 						}
 						before := g.machine.Calls(p.Rank)
-						_, err = steady(e, steps, steps+1)
+						err = trainSteps(e)(steps, steps+1)
 						if p.Rank == 0 {
 							calls = launchCalls(before, g.machine.Calls(0))
 						}

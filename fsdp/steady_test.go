@@ -2,14 +2,12 @@ package fsdp
 
 import (
 	"errors"
-	"fmt"
 	"math/rand/v2"
-	"runtime"
-	"slices"
 	"sync"
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testutil/allocs"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -164,43 +162,54 @@ func runAllPrograms(e *Engine) error {
 	return errors.Join(errs...)
 }
 
-// steady runs the training steps in [from, to), each of two micro-batches, and returns the
-// process's heap allocation count for every 15 steps.
-func steady(e *Engine, from, to int) (allocated []uint64, err error) {
-	const each = 15
+// trainSteps returns a function that runs the training steps in [from, to), each of two
+// micro-batches, on one batch.
+func trainSteps(e *Engine) func(from, to int) error {
 	p := e.Plan
 	b := packed(rand.New(rand.NewPCG(1, 1)), p.Seqs, p.SeqLen, p.Model.Vocab)
-	var before, after runtime.MemStats
-	for step := from; step < to; step++ {
-		if (step-from)%each == 0 {
-			runtime.ReadMemStats(&before)
-		}
-		for micro := range 2 {
-			if err := e.MicroBatch(b, 0.1, micro == 0); err != nil {
-				return nil, err
+	return func(from, to int) error {
+		for step := from; step < to; step++ {
+			for micro := range 2 {
+				if err := e.MicroBatch(b, 0.1, micro == 0); err != nil {
+					return err
+				}
+			}
+			if _, err := e.Agree(1, false); err != nil {
+				return err
+			}
+			if err := e.Update(Hyper{LR: 1e-3, GradScale: 1, Step: step + 1}); err != nil {
+				return err
 			}
 		}
-		if _, err := e.Agree(1, false); err != nil {
-			return nil, err
-		}
-		if err := e.Update(Hyper{LR: 1e-3, GradScale: 1, Step: step + 1}); err != nil {
-			return nil, err
-		}
-		if (step-from)%each == each-1 {
-			runtime.ReadMemStats(&after)
-			allocated = append(allocated, after.Mallocs-before.Mallocs)
-		}
+		return nil
 	}
-	return allocated, nil
 }
 
-// wantNone checks that the best 15-step window has at most runtimes allocations, which the Go
-// runtime makes when goroutines migrate between processors. An allocation in the step itself would
-// appear in every window.
-func wantNone(t *testing.T, what string, allocated []uint64, runtimes uint64) {
-	t.Helper()
-	if len(allocated) < 5 || slices.Min(allocated) > runtimes {
-		t.Errorf("%s: in each 15 steps, the process allocates %v times", what, allocated)
+// stepAllocations runs the steps in [from, to). If measure is set, as it may be on one rank of a
+// process, it returns the process's allocations. It leaves out the first five steps and the last one,
+// so that no other rank of the process is starting or ending meanwhile.
+func stepAllocations(e *Engine, from, to int, measure bool) (sites allocs.Sites, err error) {
+	run := trainSteps(e)
+	if !measure {
+		return nil, run(from, to)
+	}
+	if err := run(from, from+5); err != nil {
+		return nil, err
+	}
+	if sites, err = allocs.During(func() error { return run(from+5, to-1) }); err != nil {
+		return nil, err
+	}
+	return sites, run(to-1, to)
+}
+
+// wantNoAllocations returns a rank function for world that checks 75 steps of all ranks.
+func wantNoAllocations(t *testing.T) func(e *Engine) error {
+	return func(e *Engine) error {
+		sites, err := stepAllocations(e, 0, 81, e.Plan.Rank == 0)
+		if len(sites) > 0 {
+			t.Errorf("mesh %v, %s: the steps allocate: %v", e.Plan.Mesh, e.Plan.Strategy, sites)
+		}
+		return err
 	}
 }
 
@@ -220,24 +229,13 @@ func TestTrainingStepsDoNotAllocateAfterWarmup(t *testing.T) {
 			if mesh.Size() == 1 && i > 2 {
 				break
 			}
-			var allocated []uint64
-			world(t, o, nil, func(e *Engine) error {
-				if _, err := steady(e, 0, 5); err != nil {
-					return err
-				}
-				a, err := steady(e, 5, 200)
-				if e.Plan.Rank == 0 {
-					allocated = a // this covers all ranks, which share the process
-				}
-				return err
-			})
-			wantNone(t, fmt.Sprintf("mesh %v, %s", mesh, s), allocated, 2)
+			world(t, o, nil, wantNoAllocations(t))
 		}
 	}
 }
 
 // memoryUsage holds the memory measurements of a rank's process.
 type memoryUsage struct {
-	Before, AtFive, AtEnd int64    // resident bytes, including shared memory
-	Allocated             []uint64 // heap allocations per 15 steps
+	Before, AtFive, AtEnd int64        // resident bytes, including shared memory
+	Allocated             allocs.Sites // heap allocations after warmup
 }

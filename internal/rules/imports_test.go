@@ -108,6 +108,7 @@ var parts = map[string]part{
 	"internal/rules":             {nil, "it reads the code as text"},
 	"internal/golden":            {nil, "it reads golden files, for the tests of any part"},
 	"internal/optest":            {[]string{"internal/opcheck", "internal/testutil/testtier"}, "it tests any implementation of the compute seam against the reference"},
+	"internal/testutil/allocs":   {nil, "it counts allocations for the tests of any part"},
 	"internal/testutil/pairwise": {nil, "it chooses cases for the tests of any part"},
 
 	"internal/atomicfile":          {nil, "every part may import it"},
@@ -123,7 +124,7 @@ var parts = map[string]part{
 var utilityParts = []string{"internal/diskspace", "internal/rss", "internal/thirdparty", "internal/redact", "internal/hfcache", "internal/exit", "internal/progress", "internal/atomicfile", "internal/text", "internal/stats"}
 
 // testOnlyParts are imported by tests alone; the simulator also by what internal/backend has under its build tag.
-var testOnlyParts = []string{"internal/remote/store/s3test", "internal/testutil/testcluster", "internal/golden", "internal/optest", "internal/testutil/pairwise", "internal/rules", "internal/testutil/testtier", "cuda/sim"}
+var testOnlyParts = []string{"internal/remote/store/s3test", "internal/testutil/testcluster", "internal/golden", "internal/optest", "internal/testutil/allocs", "internal/testutil/pairwise", "internal/rules", "internal/testutil/testtier", "cuda/sim"}
 
 // library is a module of others: which parts may import it, outside tests, and why no others.
 type library struct {
