@@ -2,6 +2,7 @@ package collective
 
 import (
 	"errors"
+	"flag"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -28,6 +29,10 @@ const roleVariable = "GOFSDP_TEST_ROLE"
 func TestMain(m *testing.M) {
 	if role := os.Getenv(roleVariable); role != "" && rankMain != nil {
 		os.Exit(rankMain(role))
+	}
+	// The parallel tests wait for timeouts, so more of them than cores can run at once.
+	if err := flag.Set("test.parallel", "8"); err != nil {
+		panic(err)
 	}
 	goleak.VerifyTestMain(m)
 }

@@ -50,6 +50,22 @@ func (p *process) ready() {
 	_, _ = bufio.NewReader(os.Stdin).ReadString('\n')
 }
 
+// launchWithin is launch, and fails if that is still running after limit. It counts the limit in
+// short sleeps, not on the clock, so a period in which the process gets no CPU counts as one sleep.
+func (p *process) launchWithin(limit time.Duration, ops []device.Op) error {
+	const tick = 10 * time.Millisecond
+	done := make(chan error, 1)
+	go func() { done <- launch(p.stream, ops) }()
+	for range limit / tick {
+		select {
+		case err := <-done:
+			return err
+		case <-time.After(tick):
+		}
+	}
+	return fmt.Errorf("still waiting after %v", limit)
+}
+
 var roles = map[string]func(p *process) error{}
 
 func init() {
@@ -297,14 +313,9 @@ func init() {
 			return err
 		}
 		fmt.Println("ready")
-		for began := time.Now(); ; began = time.Now() {
+		for err == nil {
 			clear(x.F32())
-			if err = launch(p.stream, ops); err != nil {
-				if waited := time.Since(began); waited > 3*p.deadline {
-					return fmt.Errorf("rank %d waited %v for %w", p.rank, waited, err)
-				}
-				break
-			}
+			err = p.launchWithin(3*p.deadline, ops)
 		}
 		if lost := envInt(lostVariable); !errors.Is(err, ErrDeadline) || !strings.Contains(err.Error(), fmt.Sprintf("for ranks [%d]", lost)) {
 			return fmt.Errorf("rank %d does not know that rank %d is missing: %w", p.rank, lost, err)
@@ -352,8 +363,7 @@ func init() {
 		if p.rank == 1 {
 			p.ready()
 		}
-		began := time.Now()
-		err = launch(p.stream, ops)
+		err = p.launchWithin(3*p.deadline, ops)
 		var e *Error
 		if !errors.As(err, &e) || !errors.Is(err, ErrDeadline) || e.Number != 1 || e.Rank != p.rank {
 			return fmt.Errorf("rank %d: %w", p.rank, err)
@@ -361,9 +371,6 @@ func init() {
 		// The first rank to time out lists the missing rank, and the others report its abort reason.
 		if p.rank != 1 && !slices.Equal(e.Missing, []int{1}) && !strings.Contains(err.Error(), "stopped waiting for ranks [1]") {
 			return fmt.Errorf("rank %d does not know who is missing: %w", p.rank, err)
-		}
-		if waited := time.Since(began); p.rank != 1 && waited > 10*p.deadline {
-			return fmt.Errorf("rank %d waited %v", p.rank, waited)
 		}
 		return nil
 	}
@@ -498,6 +505,7 @@ func TestSharedMemoryStoppedRankIsNamedAndFailsOnResume(t *testing.T) {
 }
 
 func TestSharedMemoryTimeoutNamesRankKilledAtRandomTime(t *testing.T) {
+	t.Parallel()
 	cases := 8
 	if os.Getenv("FULL") == "1" {
 		cases = 100

@@ -102,24 +102,27 @@ func TestTCPHandshakeRejectsMismatchedSettings(t *testing.T) {
 		{"another size", func(s *TCPSettings) { s.Addresses = append(s.Addresses, "127.0.0.1:1") }, "the peer's group has 3 ranks, this one 2", "group size mismatch"},
 		{"more connections", func(s *TCPSettings) { s.Connections = 2 }, "the peer wants 2 connections, this rank 1", "connection count mismatch"},
 	} {
-		withTimeout(t, func(deadline time.Duration) error {
-			ls, addresses := listeners(t, 2)
-			errs := make([]error, 2)
-			var wait sync.WaitGroup
-			wait.Go(func() {
-				errs[0] = connectAndClose(ls[0], nil, TCPSettings{Rank: 0, Addresses: addresses, Deadline: deadline})
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			withTimeout(t, func(deadline time.Duration) error {
+				ls, addresses := listeners(t, 2)
+				errs := make([]error, 2)
+				var wait sync.WaitGroup
+				wait.Go(func() {
+					errs[0] = connectAndClose(ls[0], nil, TCPSettings{Rank: 0, Addresses: addresses, Deadline: deadline})
+				})
+				wait.Go(func() {
+					errs[1] = connectAndClose(ls[1], c.change, TCPSettings{Rank: 1, Addresses: slices.Clone(addresses), Deadline: deadline})
+				})
+				wait.Wait()
+				if errs[0] == nil || !strings.Contains(errs[0].Error(), c.listenerErr) || !strings.Contains(errs[0].Error(), "rejected 127.0.0.1:") {
+					return fmt.Errorf("rank 0: %w", errs[0])
+				}
+				if errs[1] == nil || !strings.Contains(errs[1].Error(), c.dialerErr) {
+					return fmt.Errorf("rank 1: %w", errs[1])
+				}
+				return nil
 			})
-			wait.Go(func() {
-				errs[1] = connectAndClose(ls[1], c.change, TCPSettings{Rank: 1, Addresses: slices.Clone(addresses), Deadline: deadline})
-			})
-			wait.Wait()
-			if errs[0] == nil || !strings.Contains(errs[0].Error(), c.listenerErr) || !strings.Contains(errs[0].Error(), "rejected 127.0.0.1:") {
-				return fmt.Errorf("%s: rank 0: %w", c.name, errs[0])
-			}
-			if errs[1] == nil || !strings.Contains(errs[1].Error(), c.dialerErr) {
-				return fmt.Errorf("%s: rank 1: %w", c.name, errs[1])
-			}
-			return nil
 		})
 	}
 }
@@ -159,7 +162,8 @@ func TestTCPSetupIgnoresUnauthenticatedConnections(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	began := time.Now()
+	// The silent client's handshake never times out, so a setup that waited for it could not succeed.
+	ls[0] = &firstConnWithoutTimeout{Listener: ls[0]}
 	errs := make([]error, 2)
 	var wait sync.WaitGroup
 	for r := range 2 {
@@ -169,9 +173,30 @@ func TestTCPSetupIgnoresUnauthenticatedConnections(t *testing.T) {
 	}
 	wait.Wait()
 	checkNoErrors(t, errs)
-	if time.Since(began) >= minHandshakeTimeout {
-		t.Error("the silent one was waited for")
+}
+
+// firstConnWithoutTimeout is a listener whose first connection is a connWithoutTimeout.
+type firstConnWithoutTimeout struct {
+	net.Listener
+	once sync.Once
+}
+
+func (l *firstConnWithoutTimeout) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	if err == nil {
+		l.once.Do(func() { conn = connWithoutTimeout{conn} })
 	}
+	return conn, err
+}
+
+// connWithoutTimeout ignores future deadlines. A past one still interrupts it.
+type connWithoutTimeout struct{ net.Conn }
+
+func (c connWithoutTimeout) SetDeadline(at time.Time) error {
+	if at.After(time.Now()) {
+		return nil
+	}
+	return c.Conn.SetDeadline(at)
 }
 
 func TestTCPSetupErrorListsRejectedConnections(t *testing.T) {
@@ -263,8 +288,10 @@ func TestTCPDoesNotLeakFileDescriptors(t *testing.T) {
 	before := open()
 	checkNoErrors(t, runTCP(t, 3, 2, 20*time.Second, func(r tcpRank) error { return nil }))
 	_ = runTCP(t, 3, 2, 20*time.Second, func(r tcpRank) error { r.Abort(io.EOF); return nil })
-	t.Run("refused", TestTCPHandshakeRejectsMismatchedSettings)
-	t.Run("missing", TestTCPSetupTimeoutNamesMissingRank)
+	t.Run("failed setups", func(t *testing.T) { // returns when its parallel subtests have ended
+		t.Run("refused", TestTCPHandshakeRejectsMismatchedSettings)
+		t.Run("missing", TestTCPSetupTimeoutNamesMissingRank)
+	})
 	if after := open(); after > before {
 		t.Errorf("%d descriptors where there were %d", after, before)
 	}
