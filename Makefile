@@ -7,7 +7,7 @@ SHELL := bash
 # Never download another Go toolchain during a build.
 export GOTOOLCHAIN := local
 
-# Without a C compiler Go would quietly build the slow reference kernels, so cgo is asked for by name.
+# Enable cgo explicitly: without a C compiler, Go would silently build the slow reference kernels.
 CGO_ENABLED ?= 1
 export CGO_ENABLED
 ifeq ($(origin CC),default)
@@ -25,12 +25,14 @@ GO_TEST ?= "$(CURDIR)/tools/gotest.sh"
 FUZZTIME ?= 10s
 KERNELS ?=
 MUTANTS ?= all
+PACKAGES ?= ./...
+UV ?=
 TOOLS := .cache/tools
 
 # The commits of all releases.
 RELEASED := c0d9031 b290857 dfff93f
 
-# The project's own build tags: every word of a build constraint that the toolchain does not define.
+# The project's build tags: those in build constraints that the toolchain does not define.
 TAGS = $(shell grep -rh --include='*.go' --exclude-dir=witness '^//go:build ' */ | grep -oE '[a-z0-9_]+' | sort -u | \
 	grep -vxE "go|build|cgo|race|unix|ignore|$$(go tool dist list | tr '/\n' '||')gc" | paste -sd, -)
 
@@ -43,6 +45,8 @@ help: ## List the targets
 	@echo '  KERNELS="norm rope"         kernels for kernels and mutate'
 	@echo '  MUTANTS=60                  sample size for mutate'
 	@echo '  FUZZTIME=10s                time per fuzz target'
+	@echo '  PACKAGES=./fsdp             packages for test-long'
+	@echo '  UV=uv                       install Python packages with uv instead of pip'
 
 # ---- building and running
 
@@ -116,7 +120,7 @@ finetune-compare: build .venv/model/ready $(TRL_VENVS:%=%/ready) $(DATA)/train.c
 	grep -qxF "$$sum  $(@F)" bench/finetune/banking77.sha256 || { echo "$@: checksum mismatch" >&2; exit 1; }
 	mv $@.part $@
 
-# ---- the kernels
+# ---- CUDA kernels
 
 .PHONY: kernels
 kernels: .venv/kernels/ready ## Compile the CUDA kernels to PTX (network once, Python; no GPU)
@@ -140,29 +144,28 @@ mutate: need-go ## Run mutation tests on the kernels' PTX (25 minutes on two cor
 # ---- testing
 
 .PHONY: test
-test: need-go need-cc ## Run the quick tests (Go and a C compiler, under five minutes)
+test: need-go need-cc ## Run the quick tests (Go and a C compiler; about two minutes once compiled)
 	$(GO_TEST) -short ./...
 
 .PHONY: test-long
-test-long: need-go need-cc ## Run the quick and the long tests
-	$(GO_TEST) -timeout 30m ./...
+test-long: need-go need-cc ## Run, in full, the tests that make test skips or samples
+	tools/test-long.sh $(PACKAGES)
 
 .PHONY: race
 race: need-go need-cc ## Run all tests under the race detector (slow)
-	$(GO_TEST) -race -timeout 30m ./...
+	$(GO_TEST) -race ./...
 
 .PHONY: test-race
-test-race: need-go need-cc ## Run the quick tests of launcher, runner and collective under the race detector
-	$(GO_TEST) -race -short ./launcher ./runner ./collective
+test-race: need-go need-cc ## Run the quick and medium tests of launcher, runner and collective under the race detector
+	GOFSDP_MEDIUM=1 $(GO_TEST) -race -short ./launcher ./runner ./collective
 
-# The cpu package's own tests cover every level in one run.
+# The cpu package tests the kernels of every level in one run, so only whole-model comparisons are repeated.
 .PHONY: test-avx2
-test-avx2: need-go need-cc ## On a CPU with AVX-512, repeat the numeric tests with the AVX2 kernels
+test-avx2: need-go need-cc ## On a CPU with AVX-512, repeat the golden and bf16 tests with the AVX2 kernels
 ifeq ($(shell grep -lsw avx512f /proc/cpuinfo),)
-	@echo "this CPU has no AVX-512: make test-long and make test-sim already run without it"
+	@echo "this CPU has no AVX-512: the other targets already use the AVX2 kernels"
 else
-	GODEBUG=cpu.avx512f=off $(GO_TEST) -count=1 -timeout 30m ./fsdp ./train
-	GODEBUG=cpu.avx512f=off tools/test-tagged.sh sim ./fsdp
+	GODEBUG=cpu.avx512f=off $(GO_TEST) -count=1 -short -run 'Transformers|PyTorch|BF16' ./fsdp
 endif
 
 # The skipped tests start other arm64 programs, expect the speed of real hardware, or cover x86 stores.
@@ -170,7 +173,7 @@ endif
 test-arm64: need-go ## Test the NEON kernels under emulation (needs aarch64-linux-gnu-gcc and qemu-aarch64)
 	@hash aarch64-linux-gnu-gcc qemu-aarch64 || \
 		{ echo "on Debian or Ubuntu: apt-get install gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user" >&2; exit 1; }
-	GOARCH=arm64 CGO_ENABLED=1 CC=aarch64-linux-gnu-gcc $(GO_TEST) -short -skip '^Test(PoolStress|Bind|Measured|NonTemporal)' \
+	GOFSDP_MEDIUM=1 GOARCH=arm64 CGO_ENABLED=1 CC=aarch64-linux-gnu-gcc $(GO_TEST) -short -skip '^Test(PoolStress|Bind|Measured|NonTemporal)' \
 		-exec 'qemu-aarch64 -cpu cortex-a72 -L /usr/aarch64-linux-gnu' $(ARGS) ./cpu
 
 .PHONY: test-nocgo
@@ -181,7 +184,7 @@ test-nocgo: need-go ## Test the build without cgo, which uses the Go reference k
 test-sim: need-go need-cc ## Run the tests that need the GPU simulator (build tag sim)
 	tools/test-tagged.sh sim ./...
 
-# What the witness is compiled and linked with: cuda.h of NVIDIA's wheel, and a libcuda.a of our own.
+# cuda/witness, the third-party CUDA binding's test, builds with cuda.h from NVIDIA's wheel and a generated libcuda.a.
 WITNESS := $(CURDIR)/.cache/witness
 WITNESS_HEADERS = $$(echo $(CURDIR)/.venv/witness/lib/python*/site-packages/nvidia/cuda_runtime/include)
 in-witness = cd cuda/witness && CGO_CFLAGS="-g -O2 -w -I$(WITNESS_HEADERS)" CGO_LDFLAGS="-L$(WITNESS)"
@@ -363,7 +366,7 @@ gpu-check-nogpu: gpu-check-bundle ## Test that the bundle reports a missing GPU
 	@CUDA_VISIBLE_DEVICES=-1 $(BUNDLE)/run .cache/gpu-check; code=$$?; \
 		if [ $$code != 3 ]; then echo "exit code $$code, want 3" >&2; exit 1; fi
 
-# ---- the code itself
+# ---- lint, formatting and generated files
 
 .PHONY: lint
 lint: lint-go lint-python ## Run all linters
@@ -393,7 +396,7 @@ lint-python: .venv/lint/ready ## Run ruff, and mypy outside tests (network once,
 
 .PHONY: api-check
 api-check: need-go need-cc $(TOOLS)/built ## Check with apidiff that the Go API is compatible with every release
-	set -e; for commit in $(RELEASED); do tools/apidiff.sh $$commit; done
+	tools/apidiff.sh $(RELEASED)
 
 .PHONY: fmt
 fmt: need-go $(TOOLS)/built ## Format the Go code
@@ -402,7 +405,7 @@ fmt: need-go $(TOOLS)/built ## Format the Go code
 .PHONY: tools
 tools: $(TOOLS)/built ## Build the development tools that tools/go.mod pins
 
-# Host settings only: a cross build must not cross-build its tools.
+# The tools run on the host, also during a cross build.
 $(TOOLS)/built: tools/go.mod tools/go.sum
 	@$(MAKE) --no-print-directory need-go
 	@mkdir -p $(TOOLS)
@@ -418,10 +421,17 @@ golden: .venv/model/ready .venv/tokenizer/ready .venv/rows/ready ## Regenerate t
 	.venv/tokenizer/bin/python tools/golden/tokenizer/make.py
 	.venv/rows/bin/python tools/golden/rows/make.py internal/dataformat/rows/testdata
 
+# ---- Python environments and downloads
+
+.PHONY: downloads
+downloads: $(patsubst %,.venv/%/ready,ray model chat lora dpo mlflow kernels triton witness image) \
+	$(patsubst %,.cache/%/ready,kube $(KUBERAY:%=kube/kuberay-%) s3 smollm2 smollm2-base)
+
+# uv is faster than pip, and links the files of all environments to one cache.
 define venv
 	@command -v python3 >/dev/null || { echo "python3 is missing; install it, e.g. apt-get install python3-venv" >&2; exit 1; }
-	python3 -m venv $(@D)
-	$(@D)/bin/pip install -q $(PIP_INSTALL) -r $<
+	python3 -m venv $(if $(UV),--without-pip) $(@D)
+	$(if $(UV),$(UV) pip install --python $(@D)/bin/python,$(@D)/bin/pip install) -q $(PIP_INSTALL) -r $<
 	@touch $@
 endef
 
@@ -430,6 +440,10 @@ endef
 
 # Byte-compiling all of torch takes minutes; Python compiles the modules that it imports.
 .venv/model/ready .venv/mlflow/ready: PIP_INSTALL := --no-compile
+
+.venv/uv/ready: override UV :=
+.venv/uv/ready: .ci/requirements.txt
+	$(venv)
 
 .venv/lint/ready: tools/lint/requirements.txt
 	$(venv)
@@ -443,6 +457,8 @@ endef
 .venv/mlflow/ready: tools/mlflow/requirements.txt
 	$(venv)
 
+# The test nodes mount this environment read-only, so Python could not cache its bytecode.
+.venv/ray/ready: PIP_INSTALL := --compile
 .venv/ray/ready: tools/ray/requirements.txt
 	$(venv)
 

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Runs every fuzz target of the module for a while: tools/fuzz.sh [10s]
-# What a target finds is written to testdata/fuzz of its package, to be committed with the fix. The simulator's
-# are there under its tag alone.
+# Fuzzes each target of the module for a duration or a number of inputs: tools/fuzz.sh [10s|2000x]
+# Go saves a failing input in the package's testdata/fuzz; commit it with the fix.
+# The build tag sim includes the simulator's targets.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 

@@ -9,15 +9,19 @@ set -euo pipefail
 # Property tests follow testtier.Seed.
 [ -n "${FULL:-}" ] || export RAPID_SEED=${RAPID_SEED:-${GOFSDP_SEED:-1}}
 
+# One more package than cores runs at a time, because many tests wait for processes or timeouts.
+flags=(-vet=off -p $(($(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1)) -timeout=30m)
+[ -z "${FULL:-}" ] || flags+=(-timeout=0)
+
 if [ -n "${TEST_RESULTS:-}" ]; then
 	mkdir -p "$TEST_RESULTS"
 	log=$(mktemp "$TEST_RESULTS/events.XXXXXX")
 	"$(dirname "$0")/../.cache/tools/gotestsum" --format pkgname-and-test-fails --hide-summary skipped --jsonfile "$log" \
-		-- -vet=off -count=1 -timeout=30m "$@"
+		-- "${flags[@]}" -count=1 "$@"
 else
 	log=$(mktemp)
 	trap 'rm -f "$log"' EXIT
-	go test -vet=off "$@" | tee "$log"
+	go test "${flags[@]}" "$@" | tee "$log"
 fi
 
 if [[ " $* " == *" -run"[\ =]* ]] && grep -o 'ok .*\[no tests to run\]' "$log" >&2; then

@@ -23,4 +23,4 @@ if [ "${#names[@]}" = 0 ]; then
 	exit 1
 fi
 IFS='|'
-exec tools/gotest.sh -count=1 -timeout 30m -tags "$tag" -run "^(${names[*]})\$" "${packages[@]}"
+exec tools/gotest.sh -count=1 -tags "$tag" -run "^(${names[*]})\$" "${packages[@]}"

@@ -22,11 +22,12 @@ if grep -E '\.(symtab|debug_)' <<<"$sections"; then
 	exit 1
 fi
 
-train() { # DIRECTORY FLAG...: with only that directory on PATH, and an empty home
+train() { # DIRECTORY: trains three steps with only that directory on PATH, and an empty home
 	local home
 	home=$(mktemp -d -p "$work")
-	env -i -C "$home" HOME="$home" PATH="$work/$1" gofsdp train quickstart "${@:2}"
+	env -i -C "$home" HOME="$home" PATH="$work/$1" gofsdp train quickstart \
+		--set train.steps=3 --set train.warmup=1 --set train.baseline=none
 	test -s "$home/runs/quickstart-0001/model/model.safetensors"
 }
 train gofsdp-linux-amd64
-train installed --set train.steps=3 --set train.warmup=1 --set train.baseline=none
+train installed

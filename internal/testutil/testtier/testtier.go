@@ -3,7 +3,10 @@
 // Only tests import this package.
 package testtier
 
-import "testing"
+import (
+	"os"
+	"testing"
+)
 
 // Long skips the test under -short. Use it for a test that takes more than about two CPU-seconds.
 // A table-driven test should instead keep a few of its cases when testing.Short reports true.
@@ -11,5 +14,14 @@ func Long(t testing.TB) {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("long test: run make test-long")
+	}
+}
+
+// Medium is Long, except that the test still runs under -short if GOFSDP_MEDIUM is set. `make test-race`
+// and `make test-arm64` set it: they are too slow for long tests, but cover more than `make test`.
+func Medium(t testing.TB) {
+	t.Helper()
+	if os.Getenv("GOFSDP_MEDIUM") == "" {
+		Long(t)
 	}
 }
