@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -44,6 +45,7 @@ func (cramped) Info() device.Info { return device.Info{Memory: 1 << 20} }
 func quiet(string, ...any) {}
 
 func TestAShortRunMeasuresEveryOperation(t *testing.T) {
+	testtier.Long(t)
 	s := little(t)
 	r, err := Run(t.Context(), s, openMetered, quiet)
 	if err != nil {

@@ -11,12 +11,14 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 func oneDocument(int) int { return 0 }
 
 // The sequences span several blocks of keys, so that blocks are skipped, trimmed and partly masked.
 func TestTreeAttentionAtEveryLevelAndThreadCount(t *testing.T) {
+	testtier.Medium(t)
 	const seqLen, size = 570, 4
 	rng := optest.Rand(t)
 	m := optest.NewMemory(t, rng)

@@ -7,9 +7,11 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 func TestADeviceComputesWhatTheReferenceDoes(t *testing.T) {
+	testtier.Medium(t)
 	d, err := New(Options{Threads: 2})
 	if err != nil {
 		t.Fatal(err)

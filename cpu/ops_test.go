@@ -14,6 +14,7 @@ import (
 )
 
 func TestWhatIsNotFiniteIsNeverLost(t *testing.T) {
+	testtier.Medium(t)
 	rng := optest.Rand(t)
 	allOnes := math.Float64frombits(math.MaxUint64) // a NaN, too, as in memory that was filled with 0xff
 	poisons := []float64{math.NaN(), allOnes, math.Inf(1), math.Inf(-1)}

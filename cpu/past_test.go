@@ -8,12 +8,14 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 // From some size on, copies and sums are stored past the caches, in whole
 // aligned lines: what begins or ends elsewhere must be right all the same, and
 // nothing beside it be written.
 func TestNonTemporalStores(t *testing.T) {
+	testtier.Medium(t)
 	const enough = 4 << 20 / 4 // PAST of vec.h, in fp32
 	rng := optest.Rand(t)
 	memory := optest.NewMemory(t, rng)

@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 // compiler is what cgo uses.
@@ -23,6 +25,7 @@ func compiler(t *testing.T) []string {
 }
 
 func TestPoolStress(t *testing.T) {
+	testtier.Medium(t)
 	cc, program := compiler(t), filepath.Join(t.TempDir(), "stress")
 	build := func(flags ...string) ([]byte, error) {
 		args := append(cc[1:len(cc):len(cc)], "-O2", "-g", "-pthread", "-o", program, "testdata/pool_stress.c", "pool.c")

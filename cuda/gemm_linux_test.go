@@ -13,9 +13,11 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 func TestMatMulMapsToColumnMajorCuBLAS(t *testing.T) {
+	testtier.Long(t)
 	rng := optest.Rand(t)
 	d, c := testDevice(t, Options{})
 	s := d.NewStream("compute")

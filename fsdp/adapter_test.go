@@ -10,6 +10,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/nf4"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -120,6 +121,7 @@ func checkAdapterStep(t *testing.T, r *rand.Rand, o Options, setup rankSetup, mi
 }
 
 func TestRandomLoRAGradientsMatchMergedModel(t *testing.T) {
+	testtier.Long(t)
 	for seed := range 36 {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			r := rand.New(rand.NewPCG(uint64(seed), 2))

@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/testutil/pairwise"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -86,6 +87,7 @@ func trainedReplicas(t *testing.T, o Options, steps int, evaluate bool, g rankSe
 }
 
 func TestCompressedTraining(t *testing.T) {
+	testtier.Long(t)
 	for name, o := range compressedCases() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -112,7 +112,10 @@ func TestShardingConfigurationsMatchSingleRank(t *testing.T) {
 		}
 	}
 	known, tried := outcomeCache{}, map[string]bool{}
-	for _, c := range cases {
+	for i, c := range cases {
+		if testing.Short() && i%10 != 0 {
+			continue
+		}
 		o, sequences := c.It.options()
 		p, err := NewPlan(toTrain(o))
 		if err != nil {

@@ -9,7 +9,8 @@ import (
 )
 
 // onDevices runs a test on the reference device and on the host's kernels at
-// every level that this machine has, with one thread and with two.
+// every level that this machine has, with one thread and with two. Under -short it
+// uses only the highest level, which is much faster than the others.
 func onDevices(t *testing.T, f func(*testing.T, device.Device)) {
 	on := func(name string, dev device.Device, err error) {
 		t.Run(name, func(t *testing.T) {
@@ -24,8 +25,12 @@ func onDevices(t *testing.T, f func(*testing.T, device.Device)) {
 			f(t, dev)
 		})
 	}
-	on("reference", device.NewReference(), nil)
-	for isa := cpu.Generic; isa <= cpu.Detect(); isa++ {
+	lowest := cpu.Detect()
+	if !testing.Short() {
+		on("reference", device.NewReference(), nil)
+		lowest = cpu.Generic
+	}
+	for isa := lowest; isa <= cpu.Detect(); isa++ {
 		dev, err := cpu.New(cpu.Options{Threads: 1 + int(isa)%2, ISA: isa.String()})
 		on(fmt.Sprintf("cpu %s", isa), dev, err)
 	}

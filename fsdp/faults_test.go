@@ -10,11 +10,13 @@ import (
 
 	"github.com/gofsdp/gofsdp/collective"
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 // Removing any collective, or any operation that prepares its input or consumes its output, must
 // fail verification.
 func TestVerifierDetectsMissingCollective(t *testing.T) {
+	testtier.Long(t)
 	faults := 0
 	for _, s := range Strategies() {
 		for _, mesh := range []Mesh{{1, 4}, {2, 2}} {

@@ -11,12 +11,14 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/golden"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 // stepMetrics holds the loss and gradient norm that one rank saw at each step.
 type stepMetrics struct{ losses, norms []float64 }
 
 func TestTwentyStepsEqualFSDP2(t *testing.T) {
+	testtier.Long(t)
 	for _, name := range []string{"qwen2-tied", "qwen3"} {
 		c, cfg := parsed(t, name)
 		ref, err := golden.LoadFSDP2(name)
@@ -161,6 +163,7 @@ type fault struct {
 // A NaN may occur on only one rank. All ranks must see it before any updates its weights, or some
 // would stop while the others wait for them.
 func TestNaNOnOneRankIsSeenByAllRanksBeforeUpdate(t *testing.T) {
+	testtier.Long(t)
 	nan, inf := float32(math.NaN()), float32(math.Inf(1))
 	for what, f := range map[string]fault{
 		"a weight that is NaN":    {weight: nan},

@@ -12,6 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/optest"
 	"github.com/gofsdp/gofsdp/internal/testutil/pairwise"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 // withDiscreteMemory wraps each rank's device so that host access to device memory faults, as on a
@@ -41,6 +42,7 @@ var discreteMemoryFactors = []pairwise.Factor[variant]{
 }
 
 func TestTrainingWithDiscreteDeviceMemoryIsBitIdentical(t *testing.T) {
+	testtier.Long(t)
 	cases := pairwise.Cover(discreteMemoryFactors, possible, 0)
 	if len(cases) > 30 {
 		t.Errorf("%d cases are more than a test has time for", len(cases))

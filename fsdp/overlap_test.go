@@ -10,6 +10,7 @@ import (
 	"github.com/gofsdp/gofsdp/collective"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/testutil/pairwise"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -53,6 +54,7 @@ func overlapCases() map[string]Options {
 // Under random stream delays, each case is bit-identical to the simplest strategy with the same
 // summation order, and its gradient matches a single rank's up to rounding.
 func TestCommunicationOverlapPreservesResults(t *testing.T) {
+	testtier.Long(t)
 	for name, o := range overlapCases() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -165,6 +167,7 @@ func wantStepsRequired(t *testing.T, name string, p *Plan, selected func(Step) b
 }
 
 func TestRandomShardedPlansVerify(t *testing.T) {
+	testtier.Long(t)
 	r := rand.New(rand.NewPCG(17, 0))
 	coin := func() bool { return r.IntN(2) == 0 }
 	for range 300 {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/collective"
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 // trainAndGenerate generates around two training steps. It also returns rank 0's plan.
@@ -43,6 +44,7 @@ func hasCollective(prog *Program) bool {
 }
 
 func TestTransientBuffersChangeNoResult(t *testing.T) {
+	testtier.Long(t)
 	cases := map[string]func(*Options){
 		"offloaded":           func(o *Options) { o.Strategy, o.Offload = NoShard, OffloadAll },
 		"sharded offloaded":   func(o *Options) { o.Offload = OffloadParameters },

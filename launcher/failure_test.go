@@ -69,6 +69,7 @@ func drawnCase(i int, random *rand.Rand) failureCase {
 // TestWhateverIsKilledOrStoppedEndsAllWithItsReason draws cases over process,
 // signal and moment.
 func TestWhateverIsKilledOrStoppedEndsAllWithItsReason(t *testing.T) {
+	testtier.Medium(t)
 	random := rand.New(rand.NewPCG(testtier.Seed(t), 0))
 	t.Run("drawn", func(t *testing.T) {
 		for i := range *cases {

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	pb "github.com/gofsdp/gofsdp/launcher/gofsdpv1"
 )
 
@@ -116,6 +117,7 @@ func (h heldUp) Write(p []byte) (int, error) {
 }
 
 func TestATerminalThatIsHeldUpHoldsUpTheRunAndEndsNothing(t *testing.T) {
+	testtier.Medium(t)
 	t.Parallel()
 	until := make(chan time.Time)
 	held := hang + hang/2

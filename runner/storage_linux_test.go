@@ -32,7 +32,10 @@ type storageFixture struct {
 	rejectCommit func(step int) error
 }
 
-func TestSharedDirectoryStorage(t *testing.T) { runStorageSuite(t, useDirectory) }
+func TestSharedDirectoryStorage(t *testing.T) {
+	testtier.Medium(t)
+	runStorageSuite(t, useDirectory)
+}
 
 func TestLauncherDiskStorage(t *testing.T) {
 	testtier.Long(t)

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strconv"
 	"testing"
+
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 // progressOf returns what a run's directory says of each of its steps.
@@ -41,6 +43,7 @@ func progressOf(t *testing.T, dir string) (losses, norms []float64) {
 }
 
 func TestEightRanksOnAMeshTrainAsOneDoes(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	run := func(args ...string) (losses, norms []float64) {
 		s := begin(t, nil, append([]string{"train", "run.yaml", "--set", "train.steps=3", "--set", "train.batch=16", "--set", "train.lr=0.01", "--set", "train.micro_batch=1"}, args...)...)

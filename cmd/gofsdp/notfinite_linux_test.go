@@ -18,6 +18,7 @@ import (
 	"github.com/gofsdp/gofsdp/collective"
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
@@ -26,6 +27,7 @@ import (
 // A model in whose embedding the row of one letter is spoilt trains well until a
 // rank comes to that letter.
 func TestTheRankThatMeetsANaNFirstIsTheReasonForAll(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	dir := t.TempDir()
 	files := map[string]string{

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 // The product of a and −b is added to the third number.
@@ -86,6 +87,7 @@ func TestBoundsOfAttentionInBF16HaveNoRoomForAMissingTerm(t *testing.T) {
 
 // A term may matter too little in one case; in one of some it must be missed.
 func TestBoundsHaveNoRoomForAWrongTerm(t *testing.T) {
+	testtier.Long(t)
 	rng := testRand(t)
 	sign := func() float32 { return float32(1 - 2*rng.IntN(2)) }
 	found := map[string]bool{} // by operand and mutant

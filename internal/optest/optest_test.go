@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 func TestTheReferenceEqualsItselfOnEveryCase(t *testing.T) {
@@ -37,6 +38,7 @@ func TestTheReferenceEqualsItselfOnEveryCase(t *testing.T) {
 }
 
 func TestCompareFindsOneElementThatIsWrong(t *testing.T) {
+	testtier.Long(t)
 	rng := Rand(t)
 	for _, typ := range []device.DType{device.F32, device.BF16} {
 		for _, c := range Cases(t, rng, typ) {

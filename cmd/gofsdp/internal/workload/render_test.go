@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/deploy"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 const testPackage = "https://example.com/job.zip"
@@ -36,6 +37,7 @@ func render(config string, o deploy.Options, settings ...string) (deploy.Manifes
 }
 
 func TestRenderChecksInputs(t *testing.T) {
+	testtier.Long(t)
 	inProject(t, map[string]string{"rows.jsonl": "{}", "runs/a/run.json": "{}", "saved/manifest.json": "{}"})
 	volume := deploy.Options{VolumeClaim: "v"}
 	for _, c := range []struct {
