@@ -35,7 +35,7 @@ func (r *Run) planAdapter(place Place, log func(string, ...any)) (err error) {
 		}
 	}
 	if r.tokenRows = r.Work.TokenRows; !r.Work.Resuming {
-		r.tokenRows = r.untrainedSpecialTokens(log)
+		r.tokenRows = r.untrainedTokens(log)
 	}
 	if r.initial == nil && len(r.tokenRows) == 0 {
 		return nil

@@ -1,7 +1,6 @@
 package train
 
 import (
-	"maps"
 	"slices"
 	"strings"
 
@@ -19,6 +18,12 @@ import (
 type head struct {
 	weights *checkpoint.Weights
 	config  model.Config
+}
+
+// embedding returns a reader of the embedding's rows instead.
+func (h head) embedding() head {
+	h.config.Tied = true
+	return h
 }
 
 func (h head) row(id int32) []float32 {
@@ -90,36 +95,42 @@ func (r *Run) hasTrainedRow(id int32) bool {
 	return slices.Contains(r.initial.Spec.HeadRows, id) || r.Model.Config.Tied && slices.Contains(r.initial.Spec.EmbedRows, id)
 }
 
-// tokenScanPacks bounds the search for the special tokens of the training data.
-const tokenScanPacks = 1024
-
-// untrainedSpecialTokens returns, in order, the tokens whose rows a LoRA run must train:
-// none if the base knows the tokens that end the replies, and otherwise the data's untrained
-// special tokens. Adapters alone cannot raise one of several equal rows above the others.
-func (r *Run) untrainedSpecialTokens(log func(string, ...any)) []int32 {
+// untrainedTokens returns, in order, the tokens whose rows a LoRA run must train, because adapters
+// cannot tell equal rows apart. They are the data's added tokens that are untrained in the embedding,
+// or in the LM head if the model must predict them.
+func (r *Run) untrainedTokens(log func(string, ...any)) (ids []int32) {
 	h, tok := head{r.weights, r.Model.Config}, r.Data.Tokenizer
-	if r.weights == nil || !slices.ContainsFunc(r.Data.StopTokens(), h.untrained) {
+	if r.weights == nil || tok == nil || r.Work.Data.Random() {
 		return nil
 	}
-	used := map[int32]bool{}
-	for _, id := range r.Data.StopTokens() {
-		used[id] = true
-	}
-	pack := data.NewPack(r.Data.Train.Length())
-	pack.End = make([]int32, len(pack.IDs)) // shared prefixes need it
-	for i := range min(r.Data.Train.Packs(), tokenScanPacks) {
-		r.Data.Train.Read(0, i, pack)
-		for _, id := range pack.IDs {
-			used[id] = true
-		}
-	}
-	var ids []int32
+	read, predicted := usedTokens(r.Data.Train, h.config.Vocab)
 	var names []string
-	for _, id := range slices.Sorted(maps.Keys(used)) {
-		if (tok.Special(id) || slices.Contains(r.Data.StopTokens(), id)) && h.untrained(id) {
+	for id := range int32(h.config.Vocab) {
+		stop := slices.Contains(r.Data.StopTokens(), id)
+		if (stop || tok.Added(id)) && ((stop || predicted[id]) && h.untrained(id) || read[id] && h.embedding().untrained(id)) {
 			ids, names = append(ids, id), append(names, string(tok.TokenBytes(id)))
 		}
 	}
-	log("weights: the base was not pretrained on %s, so their rows are trained too", strings.Join(names, ", "))
+	if len(ids) > 0 {
+		log("weights: the base was not pretrained on %s, so their rows are trained too", strings.Join(names, ", "))
+	}
 	return ids
+}
+
+// usedTokens reports, by token, whether it is an input that a loss depends on, and whether it is a target.
+func usedTokens(set *data.Dataset, vocab int) (read, predicted []bool) {
+	read, predicted = make([]bool, vocab), make([]bool, vocab)
+	pack := data.NewPack(set.Length())
+	pack.End = make([]int32, len(pack.IDs)) // shared prefixes need it
+	for i := range set.Packs() {
+		set.Read(0, i, pack)
+		padding := true
+		for row, target := range slices.Backward(pack.Targets) {
+			if target >= 0 {
+				predicted[target], padding = true, false
+			}
+			read[pack.IDs[row]] = read[pack.IDs[row]] || !padding
+		}
+	}
+	return read, predicted
 }

@@ -38,23 +38,27 @@ func untrainedStopWork(t *testing.T, twin bool) (w Work, stop int32) {
 	}
 	defer r.Close()
 	stop = r.Data.StopTokens()[0]
-	if !twin {
-		return w, stop
+	if twin {
+		makeUntrained(t, base, stop)
 	}
+	return w, stop
+}
+
+// makeUntrained sets a token's row of the head to that of a token nearby.
+func makeUntrained(t *testing.T, base string, id int32) {
 	files, err := safetensors.OpenDir(base)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer files.Close()
-	tensor, _ := files.Tensor(r.Model.Config.HeadName())
-	size := len(tensor.Data) / r.Model.Config.Vocab
+	tensor, _ := files.Tensor(shape.HeadName())
+	size := len(tensor.Data) / shape.Vocab
 	row := func(id int32) string { return string(tensor.Data[int(id)*size:][:size]) }
 	content, err := os.ReadFile(filepath.Join(base, "model.safetensors"))
-	patched := strings.Replace(string(content), row(stop), row(stop-5), 1)
+	patched := strings.Replace(string(content), row(id), row(id-5), 1)
 	if err := errors.Join(err, os.WriteFile(filepath.Join(base, "model.safetensors"), []byte(patched), 0o666)); err != nil {
 		t.Fatal(err)
 	}
-	return w, stop
 }
 
 func TestUntrainedStopTokenStartsFromEOS(t *testing.T) {
@@ -134,5 +138,26 @@ func TestLoRATrainsUntrainedStopToken(t *testing.T) {
 				t.Errorf("twin %v: row %d changed: %v", twin, id, changed)
 			}
 		}
+	}
+}
+
+func TestLoRATrainsUntrainedAddedTokensOfTheData(t *testing.T) {
+	w, stop := untrainedStopWork(t, false)
+	think, unused := stop+1, stop+2
+	path := filepath.Join(w.Model, "tokenizer_config.json")
+	content, err := os.ReadFile(path)
+	noError(t, err)
+	added := fmt.Sprintf(`{"added_tokens_decoder": {"%d": {"content": "<|end|>", "special": true}, "%d": {"content": "<think>", "special": false},
+		"%d": {"content": "<unused>", "special": false}},`, stop, think, unused)
+	noError(t, os.WriteFile(path, append([]byte(added), content[1:]...), 0o666))
+	makeUntrained(t, w.Model, think)
+	makeUntrained(t, w.Model, unused)
+	chat := `{"messages": [{"role": "user", "content": "Ping?"}, {"role": "assistant", "content": "%sPong."}]}` + "\n"
+	rows := strings.Repeat(fmt.Sprintf(chat, ""), 2500) + fmt.Sprintf(chat, "<think>") // one row in over a thousand sequences
+	noError(t, os.WriteFile(w.Data.Path[0], []byte(rows), 0o666))
+	w.Train.LoRA = LoRA{Rank: 2}
+	r := open(t, w)
+	if got := r.TrainedTokens(); !slices.Equal(got, []int32{think}) {
+		t.Errorf("the trained tokens are %v, want only <think>, %d", got, think)
 	}
 }

@@ -138,6 +138,12 @@ func (t *Tokenizer) ID(token string) (int32, bool) {
 	return id, ok
 }
 
+// Added reports whether the id is that of an added token, special or not.
+func (t *Tokenizer) Added(id int32) bool {
+	_, ok := t.vocab.added[id]
+	return ok
+}
+
 // Special reports whether the id is that of a special token, one that controls
 // a model rather than being part of a text.
 func (t *Tokenizer) Special(id int32) bool {
