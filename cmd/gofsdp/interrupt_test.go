@@ -19,7 +19,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/gofsdp/gofsdp/internal/exit"
-	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -133,7 +132,7 @@ func TestASignalEndsTrainingAfterTheStepWithEverythingWritten(t *testing.T) {
 			t.Errorf("%v: recorded as %+v", c.signal, run.Outcome)
 		}
 		steps, _ := run.Figures.Steps.Get()
-		if want := fmt.Sprintf("stopped after step %d; the weights are in runs/mine/model\n", steps); steps == 0 || !strings.HasSuffix(s.out.String(), want) {
+		if want := fmt.Sprintf("stopped after step %d; the weights are in runs/mine/model\nto continue, run:\n%s\n", steps, strings.Join(s.run.Args, " ")); steps == 0 || !strings.HasSuffix(s.out.String(), want) {
 			t.Errorf("%v: the last line is not %q:\n%s", c.signal, want, &s.out)
 		}
 		progress, err := os.ReadFile(dir.ProgressFile())
@@ -155,6 +154,29 @@ func TestASignalEndsTrainingAfterTheStepWithEverythingWritten(t *testing.T) {
 			t.Errorf("%v: the weights cannot be used: %v\n%s", c.signal, err, out)
 		}
 	}
+}
+
+func TestPrintedCommandContinuesInterruptedRunWithoutName(t *testing.T) {
+	t.Parallel()
+	s := begin(t, nil, "train", "run.yaml", "--set", "run.name=", "--set", "run.note=it's mine")
+	s.until("step ")
+	s.signal(syscall.SIGINT)
+	s.end()
+	lines := strings.Split(strings.TrimSpace(s.out.String()), "\n")
+	again := exec.Command("sh", "-c", "exec "+lines[len(lines)-1])
+	again.Dir, again.Env = s.run.Dir, s.run.Env
+	out, err := again.StdoutPipe()
+	if err := cmp.Or(err, again.Start()); err != nil {
+		t.Fatal(err)
+	}
+	defer again.Wait()
+	defer again.Process.Kill()
+	for lines := bufio.NewScanner(out); lines.Scan() && !strings.HasPrefix(lines.Text(), "step "); {
+		if strings.HasPrefix(lines.Text(), "resuming from step ") {
+			return
+		}
+	}
+	t.Errorf("the last line does not resume the run:\n%s", &s.out)
 }
 
 func TestARunWhoseWeightsCannotBeWrittenHasFailed(t *testing.T) {
@@ -179,7 +201,6 @@ func TestARunWhoseWeightsCannotBeWrittenHasFailed(t *testing.T) {
 }
 
 func TestASecondCtrlCEndsAtOnce(t *testing.T) {
-	testtier.Long(t)
 	t.Parallel()
 	// A step of these takes seconds, so the second one is at work when the
 	// signals come. How soon the first is noticed depends on the machine's
@@ -270,7 +291,7 @@ func TestRanksEndTogetherAfterASignal(t *testing.T) {
 			t.Errorf("%v: recorded as %+v", c.signal, run.Outcome)
 		}
 		steps, _ := run.Figures.Steps.Get()
-		if want := fmt.Sprintf("stopped after step %d; the weights are in runs/mine/model\n", steps); steps == 0 || !strings.HasSuffix(s.out.String(), want) {
+		if want := fmt.Sprintf("stopped after step %d; the weights are in runs/mine/model\nto continue, run:\n%s\n", steps, strings.Join(s.run.Args, " ")); steps == 0 || !strings.HasSuffix(s.out.String(), want) {
 			t.Errorf("%v: the last line is not %q:\n%s", c.signal, want, &s.out)
 		}
 	}

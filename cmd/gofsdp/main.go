@@ -53,6 +53,7 @@ type commands struct {
 
 // app is what sub-commands run with.
 type app struct {
+	args     []string        // the command line, without the program
 	ctx      context.Context // ends with an interruption
 	out      io.Writer
 	err      io.Writer
@@ -74,7 +75,7 @@ func main() { os.Exit(run(os.Args[1:], os.Stdout, os.Stderr)) }
 func run(args []string, stdout, stderr io.Writer) int {
 	ctx, stop := exit.HandleSignals()
 	defer stop()
-	a := &app{ctx: ctx, out: stdout, err: stderr}
+	a := &app{args: args, ctx: ctx, out: stdout, err: stderr}
 	if f, ok := stdout.(*os.File); ok {
 		a.terminal = term.IsTerminal(int(f.Fd()))
 	}

@@ -1,11 +1,16 @@
 package main
 
 import (
+	"context"
+	"os"
 	"os/signal"
 	"path/filepath"
 	"strings"
 	"syscall"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/submit"
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/trainstate"
 	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/runner"
 )
@@ -34,8 +39,23 @@ func (c *trainCommand) Run(a *app) error {
 	if c.Manual {
 		o.Placer = launcher.Manual{}
 	}
-	_, err = runner.Train(a.ctx, *cfg, o)
+	result, err := runner.Train(a.ctx, *cfg, o)
+	if code := exit.Code(a.ctx, err); (code == exit.Interrupted || code == exit.Terminated) && result.Record != nil && result.Record.Resumable {
+		a.printResume(result.Dir, cfg.Run.Name != "")
+	}
 	return err
+}
+
+// printResume prints the command that continues the run in dir, if that has a checkpoint.
+func (a *app) printResume(dir string, named bool) {
+	if saved, _ := trainstate.List(context.WithoutCancel(a.ctx), dir); len(saved) == 0 {
+		return
+	}
+	words := append([]string{os.Args[0]}, a.args...)
+	if !named {
+		words = append(words, "--set", "run.name="+filepath.Base(dir))
+	}
+	a.printf("to continue, run:\n%s\n", submit.ShellJoin(words...))
 }
 
 // runName returns the prefix of a configuration's numbered runs; "" means the default.
