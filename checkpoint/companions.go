@@ -33,6 +33,9 @@ func (x *Export) companions() (companions, error) {
 	for _, key := range specialIDs {
 		config[key] = json.RawMessage("null")
 	}
+	if x.Merged {
+		config[mergedKey] = json.RawMessage("true")
+	}
 	files := companions{}
 	var err error
 	if x.From != "" {

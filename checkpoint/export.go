@@ -25,6 +25,11 @@ type Export struct {
 	// Type is the type that weights are stored in: safetensors.F32, which 0
 	// means too, or safetensors.BF16, rounded to nearest even.
 	Type safetensors.DType
+	// Stochastic rounds BF16 weights stochastically instead, which keeps the small updates of a
+	// fine-tuned model. Equal weights still give equal files.
+	Stochastic bool
+	// Merged marks the weights as a base plus an adapter; see IsMerged.
+	Merged bool
 	// MaxShard is the most bytes of weights in one file, but for a single
 	// tensor that is larger; 0 means 5 GB, as Hugging Face's tools had it for
 	// long.
@@ -177,7 +182,7 @@ func (x *Export) writeShard(w io.Writer, s shard) error {
 			if err := x.Weight(p.Name, first, values[:n]); err != nil {
 				return err
 			}
-			floats.InPieces(n, func(begin, end int) { floats.Encode(encoded[begin*size:], values[begin:end], x.Type) })
+			floats.InPieces(n, func(begin, end int) { x.encode(encoded[begin*size:], values[begin:end], p.Name, first+begin) })
 			if _, err := w.Write(encoded[:n*size]); err != nil {
 				return err
 			}

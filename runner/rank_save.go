@@ -200,7 +200,7 @@ func (s *saver) write(sum train.Summary, read stateReader, start time.Time, paus
 	}}
 	shard.TaskBefore, shard.ChatTemplateDigest = s.run.TaskBefore(), chatTemplateDigest(s.run)
 	shard.OnlyNewest, shard.Final = s.checkpoints == keepNewest, !sum.Interrupted && sum.Steps == s.run.Work.Train.StepsOver(s.run.Data.Train)
-	shard.Adapter = adapterState(s.run)
+	shard.Adapter, shard.ExportRounding = adapterState(s.run), s.cfg.Train.ExportRounding
 	shard.Corrections, shard.HasStopTokens = s.run.Data.Corrections(), true
 	if sum.Evaluated == sum.Steps && sum.HeldOut.Targets > 0 && sum.Finite() {
 		shard.Metrics["eval_loss"] = sum.HeldOut.Loss

@@ -28,6 +28,9 @@ func (r *Run) planAdapter(place Place, log func(string, ...any)) (err error) {
 		return nil
 	}
 	spec := *r.Plan.Adapter
+	if spec.NF4 && r.initial == nil && r.loadsWeights() && checkpoint.IsMerged(r.Model.Dir) {
+		log("warning: train.lora.base: %s is a merged adapter, and rounding it to NF4 undoes most of what that adapter learned; set model to the adapter to continue it, or train.lora.base to full", r.Model.Name)
+	}
 	if r.initial != nil {
 		spec.Modules, spec.EmbedRows, spec.HeadRows = r.initial.Spec.Modules, r.initial.Spec.EmbedRows, r.initial.Spec.HeadRows
 		if p := r.initial.Dropout(); p > 0 {
@@ -142,6 +145,7 @@ func (r *Run) exportMerged(write func(checkpoint.Export) error) error {
 			defer func() { err = errors.Join(err, r.closeWeights()) }()
 		}
 		merged := adapter.Merge(r.initialWeights(), r.Model.Config, r.Plan.Adapter, tensors)
+		x.Merged = true
 		x.Weight = func(param string, first int, dst []float32) error {
 			r.tick()
 			merged(param, first, dst)

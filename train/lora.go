@@ -85,8 +85,12 @@ func (l LoRA) checkUnused(cfg model.Config) error {
 // adopt takes the settings of an adapter that is trained further. Those that are set must agree with it.
 func (l *LoRA) adopt(a *adapter.Adapter, cfg model.Config) error {
 	var errs []error
+	fix := "remove the key, or name a merged model to start a new adapter"
+	if a.Spec.NF4 || l.Base == adapter.NF4 { // quantizing a merged model would undo the adapter
+		fix = "remove the key, or start a new adapter on a merged model with train.lora.base: full"
+	}
 	conflict := func(key string, set, has any) {
-		errs = append(errs, fmt.Errorf("train.lora.%s: %v differs from %v in the adapter %s, which training continues; remove the key, or name a merged model to start a new adapter", key, set, has, a.Dir))
+		errs = append(errs, fmt.Errorf("train.lora.%s: %v differs from %v in the adapter %s, which training continues; %s", key, set, has, a.Dir, fix))
 	}
 	var ranks []int
 	var alphas []float64

@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/adapter"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/floats"
 	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/record"
@@ -119,6 +120,11 @@ func (r *Run) TrainableParams() int64 { return adapter.TrainableParams(r.Plan.Ad
 // newExport returns an export of the run, without its weights.
 func (r *Run) newExport() (checkpoint.Export, error) {
 	x := checkpoint.Export{Config: r.Model.Config}
+	fresh := !r.loadsWeights()
+	if r.Resume != nil {
+		fresh = r.Resume.Fresh
+	}
+	x.Stochastic = floats.Rounding{Setting: r.Work.Train.ExportRounding, Merged: r.Plan.Adapter != nil, Fresh: fresh, Precision: r.Work.Train.Precision}.Stochastic()
 	if r.Work.Train.Export == "bf16" {
 		x.Type = safetensors.BF16
 	}

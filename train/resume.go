@@ -15,6 +15,8 @@ type Resume struct {
 	TaskBefore []byte  // from Run.TaskBefore
 	// Read fills dst with a parameter's saved state, starting at element first.
 	Read func(s fsdp.State, param string, first int, dst []float32) error
+	// Fresh says that the run began with random weights; see Settings.ExportRounding.
+	Fresh bool
 	// HasComputeWeights says that Read also has fsdp.ComputeWeights.
 	HasComputeWeights bool
 	// ReadReference fills dst with what Run.Reference returned. Only DPO calls it.

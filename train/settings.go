@@ -38,7 +38,9 @@ type Settings struct {
 
 	InitStopTokens bool `yaml:"init_stop_tokens" default:"false" help:"If replies end with a token that the model was not pretrained on, as in a base model, start its row of the LM head from that of the end-of-text token, so that the model learns to stop."`
 
-	Export   string `yaml:"export" default:"f32" enum:"f32,bf16" help:"Data type of the weights exported at the end of the run."`
+	Export         string `yaml:"export" default:"f32" enum:"f32,bf16" help:"Data type of the weights exported at the end of the run."`
+	ExportRounding string `yaml:"export_rounding" default:"auto" enum:"auto,nearest,stochastic" help:"How a bf16 export is rounded. nearest removes updates below half a bf16 step, which is most of what DPO and LoRA learn; stochastic keeps them on average. auto is stochastic, except after full training in bf16 or from fresh weights."`
+
 	Baseline string `yaml:"baseline" default:"show" enum:"none,show,beat" help:"Compare the final model with a byte trigram model fitted to the training data: skip it, print its bits per byte, or also fail the run unless the model beats it."`
 
 	Task   TaskSettings `yaml:"task" help:"Accuracy on prompts with known answers, measured before and after training."`

@@ -53,6 +53,7 @@ type checkpointExportCommand struct {
 	Path      string `arg:"" help:"Checkpoint, run or adapter directory, local or s3://."`
 	Out       string `arg:"" help:"Directory to create, local or s3://."`
 	Precision string `default:"f32" enum:"f32,bf16" help:"Type of the exported weights: f32 or bf16."`
+	Rounding  string `default:"auto" enum:"auto,nearest,stochastic" help:"How bf16 weights are rounded: nearest, or stochastic, which keeps small updates on average. auto follows train.export_rounding of the run."`
 	Adapter   bool   `help:"Write a LoRA checkpoint's adapter, in f32, instead of the merged model."`
 }
 
@@ -62,7 +63,7 @@ func (c *checkpointExportCommand) Run(a *app) error {
 	if err != nil {
 		return err
 	}
-	source, err := export.Write(a.ctx, c.Path, c.Out, export.Options{Type: dtype, AdapterOnly: c.Adapter, Log: a.notef})
+	source, err := export.Write(a.ctx, c.Path, c.Out, export.Options{Type: dtype, Rounding: c.Rounding, AdapterOnly: c.Adapter, Log: a.notef})
 	if err == nil {
 		a.printf("exported %s to %s\n", source, c.Out)
 	}

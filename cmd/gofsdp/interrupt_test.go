@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -201,6 +202,7 @@ func TestARunWhoseWeightsCannotBeWrittenHasFailed(t *testing.T) {
 }
 
 func TestASecondCtrlCEndsAtOnce(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	// A step of these takes seconds, so the second one is at work when the
 	// signals come. How soon the first is noticed depends on the machine's

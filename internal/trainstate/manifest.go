@@ -16,7 +16,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/gofsdp/gofsdp/internal/floats"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -66,6 +68,9 @@ type Manifest struct {
 	// trained replies. Earlier releases copied those of the base model.
 	HasStopTokens bool `json:"has_stop_tokens,omitempty"`
 
+	// ExportRounding is train.export_rounding. Earlier releases did not save it.
+	ExportRounding string `json:"export_rounding,omitempty"`
+
 	// Final is set if the run had finished training, including its last evaluation.
 	Final bool `json:"final,omitempty"`
 	// Origin identifies the model that the run started from. Earlier releases did not save it.
@@ -114,6 +119,17 @@ type Range struct {
 	Len    int      `json:"len"`
 	Offset int64    `json:"offset"` // in the file
 	CRC    []uint32 `json:"crc32c"` // of each block
+}
+
+// Rounding returns how the run rounds a bf16 export.
+func (m *Manifest) Rounding() floats.Rounding {
+	r := floats.Rounding{Setting: m.ExportRounding, Merged: m.Adapter != nil, Precision: m.Settings["train.precision"]}
+	if m.Origin != nil {
+		r.Fresh = m.Origin.Model.Weights == "fresh"
+	} else {
+		_, r.Fresh = model.Builtin(m.Settings["model"])
+	}
+	return r
 }
 
 // Bytes returns the size of the checkpoint's files.

@@ -211,7 +211,8 @@ func CopyCompanions(m *Manifest, readAt ReadAt) (dir string, err error) {
 }
 
 // Export streams the weights of the checkpoint in dir into a Hugging Face directory.
-func Export(ctx context.Context, dir, out string, dtype safetensors.DType) error {
+// stochastic is that of checkpoint.Export.
+func Export(ctx context.Context, dir, out string, dtype safetensors.DType, stochastic bool) error {
 	m, err := VerifyHeaders(ctx, dir)
 	if err != nil {
 		return err
@@ -221,7 +222,7 @@ func Export(ctx context.Context, dir, out string, dtype safetensors.DType) error
 		return err
 	}
 	r := NewReader(m, InDir(ctx, dir))
-	x := checkpoint.Export{Config: cfg, Type: dtype, From: dir, Weight: func(param string, first int, dst []float32) error {
+	x := checkpoint.Export{Config: cfg, Type: dtype, Stochastic: stochastic, From: dir, Weight: func(param string, first int, dst []float32) error {
 		return cmp.Or(ctx.Err(), r.Read(States[0]+param, first, dst))
 	}}
 	if store.IsURI(dir) {

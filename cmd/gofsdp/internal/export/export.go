@@ -13,6 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/adapter"
 	"github.com/gofsdp/gofsdp/internal/atomicfile"
+	"github.com/gofsdp/gofsdp/internal/floats"
 	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/remote/hub"
@@ -26,6 +27,7 @@ import (
 // Options say what Write writes.
 type Options struct {
 	Type        safetensors.DType // of a model's weights
+	Rounding    string            // of bf16 weights; auto is what the run does
 	AdapterOnly bool              // the adapter instead of the merged model
 	Log         func(string, ...any)
 }
@@ -33,9 +35,12 @@ type Options struct {
 // Write exports the newest weights at path to the new directory out, and returns the
 // checkpoint or adapter that it read. Both may be s3:// URIs.
 func Write(ctx context.Context, path, out string, o Options) (source string, _ error) {
-	source, m, err := newest(ctx, path)
+	source, m, rounding, err := newest(ctx, path)
 	if err != nil {
 		return "", err
+	}
+	if o.Rounding != "auto" {
+		rounding.Setting = o.Rounding
 	}
 	isAdapter := m == nil || slices.ContainsFunc(m.Files, func(f trainstate.File) bool { return f.Name == hfcache.AdapterConfigFile })
 	switch {
@@ -43,8 +48,10 @@ func Write(ctx context.Context, path, out string, o Options) (source string, _ e
 		return "", fmt.Errorf("--adapter: %s is not from a LoRA run; leave out the flag", source)
 	case o.AdapterOnly && o.Type == safetensors.BF16:
 		return "", errors.New("--precision: an adapter is always written in f32; leave out this flag or --adapter")
+	case o.Rounding != "auto" && o.Type != safetensors.BF16:
+		return "", errors.New("--rounding: only bf16 weights are rounded; add --precision bf16, or leave out this flag")
 	case !isAdapter:
-		return source, trainstate.Export(ctx, source, out, o.Type)
+		return source, trainstate.Export(ctx, source, out, o.Type, rounding.Stochastic())
 	}
 	files, read := "*", readAdapter
 	if m != nil {
@@ -68,25 +75,29 @@ func Write(ctx context.Context, path, out string, o Options) (source string, _ e
 	case o.AdapterOnly:
 		return source, writeAdapter(out, x)
 	}
+	x.Model.Merged, x.Model.Stochastic = true, rounding.Stochastic()
 	return source, writeMerged(ctx, out, folder, x, o)
 }
 
-// newest returns the checkpoint or adapter that path denotes, and a checkpoint's manifest.
-// Of a run, that is its exported adapter unless a checkpoint is later.
-func newest(ctx context.Context, path string) (dir string, _ *trainstate.Manifest, _ error) {
+// newest returns the checkpoint or adapter that path denotes, a checkpoint's manifest, and
+// how the run rounds its export. Of a run, that is its exported adapter unless a checkpoint is later.
+func newest(ctx context.Context, path string) (dir string, _ *trainstate.Manifest, _ floats.Rounding, _ error) {
+	rounding := floats.Rounding{Merged: true}
 	if hasAdapter(ctx, path) {
-		return path, nil, nil
+		return path, nil, rounding, nil
 	}
 	var m *trainstate.Manifest
 	dirs, err := trainstate.Find(ctx, path)
 	if err == nil {
 		dir = dirs[0]
-		m, err = trainstate.VerifyHeaders(ctx, dir)
+		if m, err = trainstate.VerifyHeaders(ctx, dir); err == nil {
+			rounding = m.Rounding()
+		}
 	}
 	if exported := store.Join(path, "adapter"); hasAdapter(ctx, exported) && (err != nil || exportedStep(ctx, path) >= m.Step) {
-		return exported, nil, nil
+		return exported, nil, rounding, nil
 	}
-	return dir, m, err
+	return dir, m, rounding, err
 }
 
 func hasAdapter(ctx context.Context, dir string) bool {
