@@ -28,13 +28,13 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "write the golden files anew")
 
-// config is a model that is trained in no time.
+// config is the config.json of a model small enough to train almost instantly.
 const config = `{"model_type": "qwen2", "vocab_size": 96, "hidden_size": 128, "num_hidden_layers": 2,
 "num_attention_heads": 2, "num_key_value_heads": 1, "intermediate_size": 192, "max_position_embeddings": 64,
 "rms_norm_eps": 1e-6, "rope_theta": 10000, "tie_word_embeddings": true, "initializer_range": 0.05}`
 
-// prepared makes a folder of tools and the small model, and tells processes that are started of them.
-func prepared(t *testing.T) (tools, model string) {
+// setUpFixtures creates the tools and model directories, and passes them to child processes in the environment.
+func setUpFixtures(t *testing.T) (tools, model string) {
 	t.Helper()
 	tools, model = t.TempDir(), t.TempDir()
 	write := func(path, text string, mode os.FileMode) {
@@ -53,10 +53,9 @@ func prepared(t *testing.T) (tools, model string) {
 	return tools, model
 }
 
-// TestACheckOfSimulatedGPUs runs all parts, each as a process, and holds the page against the golden one. Numbers
-// that are measured are left out of both.
-func TestACheckOfSimulatedGPUs(t *testing.T) {
-	tools, model := prepared(t)
+// This test runs every part in its own process and compares the report with the golden files, ignoring measured values.
+func TestReportOnSimulatedGPUsMatchesGolden(t *testing.T) {
+	tools, model := setUpFixtures(t)
 	m, end, err := simulate(2, tools)
 	if err != nil {
 		t.Fatal(err)
@@ -97,7 +96,7 @@ func TestACheckOfSimulatedGPUs(t *testing.T) {
 	if err := json.Unmarshal(text, &read); err != nil {
 		t.Fatal(err)
 	}
-	plain(&read)
+	normalize(&read)
 	if err := read.Write(out); err != nil {
 		t.Fatal(err)
 	}
@@ -110,7 +109,7 @@ func TestACheckOfSimulatedGPUs(t *testing.T) {
 		golden(t, file, strings.NewReplacer(model, "MODEL", tools, "TOOLS").Replace(string(text)))
 	}
 	compare("gpu-check.md")
-	// The form is the same for all parts.
+	// All parts have the same JSON structure, so the golden file holds only a few.
 	read.Parts = slices.DeleteFunc(read.Parts, func(p gpucheck.Outcome) bool {
 		return !slices.Contains([]string{"loader", "graphs", "witness", "sustained"}, p.Name)
 	})
@@ -120,8 +119,8 @@ func TestACheckOfSimulatedGPUs(t *testing.T) {
 	compare("gpu-check.json")
 }
 
-// plain leaves out what differs from run to run and from machine to machine: each number that is measured is 1.
-func plain(r *gpucheck.Result) {
+// normalize removes what varies between runs and machines from a result. Every measured number becomes 1.
+func normalize(r *gpucheck.Result) {
 	r.Time, r.Host, r.Build, r.Seconds = time.Time{}, record.Host{}, record.Build{}, 1
 	for i := range r.Goals {
 		r.Goals[i].Figure, r.Goals[i].Verdict = "", ""
@@ -134,7 +133,7 @@ func plain(r *gpucheck.Result) {
 		}
 		for k := range p.Tables {
 			t := &p.Tables[k]
-			if p.Name == "compiled" { // a line a kernel
+			if p.Name == "compiled" { // one row per kernel; keep only the first
 				t.Rows, t.Note = t.Rows[:1], ""
 			}
 			for _, row := range t.Rows {
@@ -148,7 +147,7 @@ func plain(r *gpucheck.Result) {
 					}
 				}
 			}
-			if p.Name == "shares" && t.Columns[0].Name == "operation" { // by time, and what bounds them by rates
+			if p.Name == "shares" && t.Columns[0].Name == "operation" { // the row order and the limit column depend on timings
 				slices.SortFunc(t.Rows, func(a, b []any) int { return strings.Compare(a[0].(string), b[0].(string)) })
 				for _, row := range t.Rows {
 					row[6] = "as it is"
@@ -171,21 +170,21 @@ func golden(t *testing.T, name, got string) {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(strings.Split(string(want), "\n"), strings.Split(got, "\n")); diff != "" {
-		t.Errorf("%s has changed; where that is wanted, renew it by -rewrite:\n%s", path, diff)
+		t.Errorf("%s differs; if that is intended, update it with -rewrite:\n%s", path, diff)
 	}
 }
 
-// run runs one part here, on a machine that is changed before.
+// run runs the named part in this process on two simulated GPUs, after applying change to the machine.
 func run(t *testing.T, name string, change func(*gpucheck.Machine)) gpucheck.Outcome {
 	t.Helper()
 	return runOn(t, 2, name, change)
 }
 
-// runOn is run with a number of GPUs.
+// runOn is like run, with the given number of simulated GPUs.
 func runOn(t *testing.T, gpus int, name string, change func(*gpucheck.Machine)) gpucheck.Outcome {
 	t.Helper()
-	tools, model := prepared(t)
-	t.Setenv(plantVariable, "")
+	tools, model := setUpFixtures(t)
+	t.Setenv(faultVariable, "")
 	m, end, err := simulate(gpus, tools)
 	if err != nil {
 		t.Fatal(err)
@@ -202,11 +201,11 @@ func runOn(t *testing.T, gpus int, name string, change func(*gpucheck.Machine)) 
 	return parts[i].Run(t.Context(), m, s)
 }
 
-// TestAFaultMakesItsPartFail plants one in what each part looks at.
-func TestAFaultMakesItsPartFail(t *testing.T) {
-	environment := func(plant string) func(*gpucheck.Machine) {
+// Each case injects a fault into the component that one part checks, and expects that part to fail.
+func TestInjectedFaultFailsItsPart(t *testing.T) {
+	environment := func(fault string) func(*gpucheck.Machine) {
 		return func(*gpucheck.Machine) {
-			if err := os.Setenv(plantVariable, plant); err != nil { // run sets it back
+			if err := os.Setenv(faultVariable, fault); err != nil { // run restores the variable
 				t.Fatal(err)
 			}
 		}
@@ -214,25 +213,25 @@ func TestAFaultMakesItsPartFail(t *testing.T) {
 	for _, c := range []struct {
 		name, part string
 		change     func(*gpucheck.Machine)
-		want       string // in the reason
+		want       string // substring of the failure reason
 	}{
-		{"a library that is missing", "loader", func(m *gpucheck.Machine) {
+		{"missing NCCL library", "loader", func(m *gpucheck.Machine) {
 			m.Report.NCCL = cuda.Library{Name: "libnccl.so.2", Problem: "libnccl.so.2 was not found"}
 		}, "NCCL: libnccl.so.2 was not found"},
-		{"a GPU that cannot be used", "loader", func(m *gpucheck.Machine) {
+		{"unusable GPU", "loader", func(m *gpucheck.Machine) {
 			m.Report.Devices[1].Problem = "device 1 has no bf16"
 		}, "device 1 has no bf16"},
-		{"a kernel that is not compiled", "compiled", func(m *gpucheck.Machine) {
+		{"JIT compilation error", "compiled", func(m *gpucheck.Machine) {
 			m.Open = func(cuda.Options) (device.Device, error) {
 				return nil, errors.New("218: this PTX is not what the driver takes")
 			}
 		}, "this PTX is not what the driver takes"},
-		{"an element one number beyond its bound", "kernels", func(*gpucheck.Machine) { corruptByOneULP(t, "SwiGLU") }, "SwiGLU f32: SwiGLU.Out: 1 of "},
-		{"a product whose second half is lost", "gemm", tampered[*device.MatMul](func(o *device.MatMul) device.Op {
+		{"kernel result one ulp beyond its error bound", "kernels", func(*gpucheck.Machine) { corruptByOneULP(t, "SwiGLU") }, "SwiGLU f32: SwiGLU.Out: 1 of "},
+		{"GEMM output half zeroed", "gemm", tampered[*device.MatMul](func(o *device.MatMul) device.Op {
 			n := o.C.Len / 2
 			return &device.Fill{Dst: o.C.Slice(o.C.Len-n, n), N: int(n)}
 		}), "times the rounding bound"},
-		{"a bias that is another's", "gemm", tampered[*device.MatMul](func(o *device.MatMul) device.Op {
+		{"GEMM with the wrong bias", "gemm", tampered[*device.MatMul](func(o *device.MatMul) device.Op {
 			if o.Bias.Absent() {
 				return nil
 			}
@@ -240,65 +239,64 @@ func TestAFaultMakesItsPartFail(t *testing.T) {
 			wrong.Bias = o.A.Slice(8, int64(o.N))
 			return &wrong
 		}), ", bias in f32: the error against float64 is "},
-		{"an operation that fails", "shares", refusing[*device.SwiGLU], "SwiGLU is refused"},
-		{"a list that loses a number", "graphs", tampered[*device.ReduceSum](func(o *device.ReduceSum) device.Op {
+		{"kernel launch error", "shares", rejecting[*device.SwiGLU], "SwiGLU is rejected"},
+		{"wrong element after a list launch", "graphs", tampered[*device.ReduceSum](func(o *device.ReduceSum) device.Op {
 			return &device.Fill{Dst: o.Dst.Slice(7, 1), N: 1, Value: 3}
 		}), "element 7 is 3"},
-		{"no NCCL", "nccl", func(m *gpucheck.Machine) {
+		{"NCCL fails to load", "nccl", func(m *gpucheck.Machine) {
 			m.NCCL = func() (*nccl.Library, error) { return nil, errors.New("no library: libnccl.so.2 was not found") }
 		}, "libnccl.so.2 was not found"},
-		{"a wrong sum", "nccl-all", spoilt, "element 3 of 1024 is 99"},
-		{"a norm that forgets", "engine", tampered[*device.AddRMSNorm](func(o *device.AddRMSNorm) device.Op {
+		{"corrupted collective result", "nccl-all", corruptCollectives, "element 3 of 1024 is 99"},
+		{"RMSNorm output half zeroed", "engine", tampered[*device.AddRMSNorm](func(o *device.AddRMSNorm) device.Op {
 			n := o.Out.Len / 2
 			return &device.Fill{Dst: o.Out.Slice(n, n), N: int(n)}
 		}), "step 1: the loss is "},
-		{"an update that is lost with graphs", "engine", forgetful, ": with graphs the loss is "},
-		{"an update that is lost on one rank", "engine-all", forgetful, "step 2: the loss is "},
-		{"memory that nobody accounts for", "memory", hoarding, "the components add up to "},
-		{"a witness that disagrees", "witness", func(m *gpucheck.Machine) {
+		{"weights zeroed only with CUDA graphs", "engine", zeroWeightsOnSecondOpen, ": with graphs the loss is "},
+		{"weights zeroed on one rank", "engine-all", zeroWeightsOnSecondOpen, "step 2: the loss is "},
+		{"unaccounted GPU allocation", "memory", leakOnSecondOpen, "the components add up to "},
+		{"independent driver binding disagrees", "witness", func(m *gpucheck.Machine) {
 			if err := os.WriteFile(filepath.Join(m.Tools, "witness.test"), []byte("#!/bin/sh\necho the copies differ; exit 1\n"), 0o700); err != nil {
 				t.Fatal(err)
 			}
 		}, "witness.test: the copies differ\n"},
-		{"a GPU that does not open", "sustained", func(m *gpucheck.Machine) {
+		{"GPU fails to open", "sustained", func(m *gpucheck.Machine) {
 			m.Open = func(cuda.Options) (device.Device, error) { return nil, errors.New("out of memory") }
 		}, "out of memory"},
-		{"a step that fails", "training-tiny", refusing[*device.AdamW], "AdamW is refused"},
-		{"a peer that ends", "pytorch-tiny", environment("the peer ends"), "the peer has ended"},
-		{"losses that differ", "pytorch-tiny", environment("other losses"), "the loss of "},
+		{"optimizer launch error", "training-tiny", rejecting[*device.AdamW], "AdamW is rejected"},
+		{"PyTorch baseline crashes", "pytorch-tiny", environment("baseline crashes"), "the baseline crashed"},
+		{"losses differ from PyTorch", "pytorch-tiny", environment("wrong losses"), "the loss of "},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			o := run(t, c.part, c.change)
 			if o.State != gpucheck.Failed || !strings.Contains(o.Reason, c.want) {
-				t.Errorf("%s: %s, want failed, by %q:\n%s", c.part, o.State, c.want, o.Reason)
+				t.Errorf("%s: %s, want failed with reason %q:\n%s", c.part, o.State, c.want, o.Reason)
 			}
 		})
 	}
 }
 
-// TestWhatAMachineLacksIsNotRun and never as good as ok.
-func TestWhatAMachineLacksIsNotRun(t *testing.T) {
+func TestPartWithMissingPrerequisiteIsNotRun(t *testing.T) {
 	for _, c := range []struct {
 		name, part string
 		change     func(*gpucheck.Machine)
 		want       string
 	}{
 		{"one GPU", "nccl-all", func(m *gpucheck.Machine) { m.Report.Devices = m.Report.Devices[:1] }, "this machine has 1 GPU available"},
-		{"no witness", "witness", func(*gpucheck.Machine) {}, "witness.test was not found"},
+		{"no witness.test binary", "witness", func(*gpucheck.Machine) {}, "witness.test was not found"},
 		{"no Python", "pytorch-tiny", func(m *gpucheck.Machine) { m.Pythons = nil }, "Python was not found"},
-		{"no PyTorch", "pytorch-tiny", func(m *gpucheck.Machine) { m.Environment = []string{plantVariable + "=no torch"} }, "No module named 'torch'"},
+		{"no PyTorch", "pytorch-tiny", func(m *gpucheck.Machine) { m.Environment = []string{faultVariable + "=no torch"} }, "No module named 'torch'"},
 		{"too little memory", "pytorch-tiny", func(m *gpucheck.Machine) { m.Report.Devices[0].Memory = 1 << 20 }, "; the GPU has 1 MiB, and this check uses at most 60 %"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			o := run(t, c.part, c.change)
 			if o.State != gpucheck.NotRun || !strings.Contains(o.Reason, c.want) {
-				t.Errorf("%s: %s, want not run, by %q: %s", c.part, o.State, c.want, o.Reason)
+				t.Errorf("%s: %s, want not run with reason %q: %s", c.part, o.State, c.want, o.Reason)
 			}
 		})
 	}
 }
 
-func TestWhereNoGPUCanBeUsedTheLoaderAloneIsRun(t *testing.T) {
+func TestOnlyLoaderPartRunsWithoutUsableGPU(t *testing.T) {
 	started := filepath.Join(t.TempDir(), "started")
 	r := &gpucheck.Runner{
 		Command: []string{"sh", "-c", "echo $1 >> " + started, "sh"}, Log: io.Discard, Say: func(string, ...any) {},
@@ -321,12 +319,12 @@ func TestWhereNoGPUCanBeUsedTheLoaderAloneIsRun(t *testing.T) {
 			t.Fatal(err)
 		}
 		if text, err := os.ReadFile(started); err != nil || string(text) != "loader\n" {
-			t.Errorf("of %q these were started: %q, %v", names, text, err)
+			t.Errorf("selecting %q started %q (%v), want only the loader", names, text, err)
 		}
 		for i, p := range result.Parts {
 			want := gpucheck.NotRun
 			if i == 0 {
-				want = gpucheck.Failed // this one leaves no result
+				want = gpucheck.Failed // the stub command writes no result file
 			}
 			if p.State != want || p.State == gpucheck.NotRun && !strings.Contains(p.Reason, "no usable GPU") {
 				t.Errorf("%s: %s: %s", p.Name, p.State, p.Reason)
@@ -338,8 +336,7 @@ func TestWhereNoGPUCanBeUsedTheLoaderAloneIsRun(t *testing.T) {
 	}
 }
 
-// TestAPartWhoseProcessEndsHasFailed, and the others are run all the same.
-func TestAPartWhoseProcessEndsHasFailed(t *testing.T) {
+func TestCrashedPartFailsWithoutAffectingOthers(t *testing.T) {
 	s := small("")
 	parts, err := gpucheck.Choose(gpucheck.Parts(s), []string{"loader", "graphs"})
 	if err != nil {
@@ -361,10 +358,9 @@ func TestAPartWhoseProcessEndsHasFailed(t *testing.T) {
 	}
 }
 
-// TestWhatNCCLSaysIsInTheLog also where nothing else is left of the part's process.
-func TestWhatNCCLSaysIsInTheLog(t *testing.T) {
+func TestNCCLDebugLogIsKeptWhenPartCrashes(t *testing.T) {
 	for _, name := range []string{"NCCL_DEBUG", "NCCL_DEBUG_FILE", "NCCL_LAUNCH_ORDER_IMPLICIT"} {
-		t.Setenv(name, "") // which puts back what it was
+		t.Setenv(name, "") // so that the test's cleanup restores the variable
 		if err := os.Unsetenv(name); err != nil {
 			t.Fatal(err)
 		}
@@ -384,17 +380,17 @@ func TestWhatNCCLSaysIsInTheLog(t *testing.T) {
 	}
 	for _, want := range []string{"nccl: INFO ALL 1\n", "nccl-all: INFO ALL 1\n"} {
 		if strings.Count(log.String(), want) != 1 {
-			t.Errorf("the log has no %q, or more than one:\n%s", want, log.String())
+			t.Errorf("want %q exactly once in the log:\n%s", want, log.String())
 		}
 	}
 }
 
-// TestAPartThatHangsIsEnded by its own limit, which is a failure, or because the time for all is over, which is not.
-func TestAPartThatHangsIsEnded(t *testing.T) {
+// A part that exceeds its own timeout has failed. One that is cut off by the overall time limit counts as not run.
+func TestHungPartIsKilledOnTimeout(t *testing.T) {
 	for _, c := range []struct {
-		whole bool // the limit is that of all parts
-		want  gpucheck.State
-		says  string
+		overall bool // apply the limit to the whole check, not to the part
+		want    gpucheck.State
+		reason  string
 	}{
 		{false, gpucheck.Failed, "timed out after %v; last output: "},
 		{true, gpucheck.NotRun, "%v was reached; run gofsdp gpu-check --parts graphs"},
@@ -408,20 +404,20 @@ func TestAPartThatHangsIsEnded(t *testing.T) {
 			Command: []string{"/bin/sh", "-c", "sleep 1000"},
 			Log:     io.Discard, Say: func(string, ...any) {},
 		}
-		if parts[0].Within = limit; c.whole {
+		if parts[0].Within = limit; c.overall {
 			parts[0].Within, r.Within = time.Hour, limit
 		}
 		result, err := r.Run(t.Context(), small(""), parts)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if p := result.Parts[0]; p.State != c.want || !strings.Contains(p.Reason, fmt.Sprintf(c.says, limit)) {
+		if p := result.Parts[0]; p.State != c.want || !strings.Contains(p.Reason, fmt.Sprintf(c.reason, limit)) {
 			t.Errorf("%s: %s", p.State, p.Reason)
 		}
 	}
 }
 
-func TestPartWithoutResultQuotesLastOutput(t *testing.T) {
+func TestPartExitingWithoutResultReportsLastOutput(t *testing.T) {
 	parts, err := gpucheck.Choose(gpucheck.Parts(small("")), []string{"graphs"})
 	if err != nil {
 		t.Fatal(err)
@@ -461,8 +457,7 @@ func TestPartsAreChosenByName(t *testing.T) {
 	}
 }
 
-// A context that ends is no result.
-func TestACheckThatIsInterruptedHasNoResult(t *testing.T) {
+func TestRunReturnsErrorOnCanceledContext(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	r := &gpucheck.Runner{Command: []string{"/bin/true"}, Log: io.Discard, Say: func(string, ...any) {}}

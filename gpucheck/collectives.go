@@ -19,34 +19,34 @@ import (
 // oneGPU checks NCCL on the first GPU.
 func oneGPU(ctx context.Context, c *check) error { return c.collectives(ctx, 1) }
 
-// allGPUs checks NCCL over all that can be used.
+// allGPUs checks NCCL across all usable GPUs.
 func allGPUs(ctx context.Context, c *check) error {
-	n, err := c.several()
+	n, err := c.multipleGPUs()
 	if err != nil {
 		return err
 	}
 	return c.collectives(ctx, n)
 }
 
-// several is how many GPUs there are that can be used, where that is more than one.
-func (c *check) several() (n int, err error) {
+// multipleGPUs returns the number of usable GPUs, with a notRunError if there are fewer than two.
+func (c *check) multipleGPUs() (n int, err error) {
 	for _, p := range c.Report.Devices {
 		if p.Problem == "" {
 			n++
 		}
 	}
 	if n < 2 {
-		err = lacks("needs at least 2 GPUs; this machine has %s available", train.Number(n, "GPU"))
+		err = notRun("needs at least 2 GPUs; this machine has %s available", train.Number(n, "GPU"))
 	}
 	return n, err
 }
 
-// collectiveDeadline only ends what has gone wrong.
-const collectiveDeadline = time.Minute
+// collectiveTimeout is long enough that only a hung collective reaches it.
+const collectiveTimeout = time.Minute
 
-// ranks opens GPUs, each a rank, joins their groups by NCCL and calls f for all at once. (Training has a process for
-// each GPU; here one is enough, since what is checked is NCCL and what it is called with.)
-func (c *check) ranks(ctx context.Context, library *nccl.Library, n int, groups [][]int, f func(ctx context.Context, rank int, g *gpu, ends []collective.Comm) error) (err error) {
+// withRanks opens n GPUs, one per rank, creates NCCL communicators for groups, and calls f on all ranks concurrently.
+// Training uses a process per GPU, but one process is enough to check NCCL and the arguments passed to it.
+func (c *check) withRanks(ctx context.Context, library *nccl.Library, n int, groups [][]int, f func(ctx context.Context, rank int, g *gpu, comms []collective.Comm) error) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var gpus []*gpu
@@ -59,7 +59,7 @@ func (c *check) ranks(ctx context.Context, library *nccl.Library, n int, groups 
 		if p.Problem != "" || len(gpus) == n {
 			continue
 		}
-		d, err := c.Open(cuda.Options{Ordinal: p.Ordinal, Urgent: asRanks.Urgent, Graphs: true})
+		d, err := c.Open(cuda.Options{Ordinal: p.Ordinal, Urgent: trainingOptions.Urgent, Graphs: true})
 		if err != nil {
 			return err
 		}
@@ -69,17 +69,17 @@ func (c *check) ranks(ctx context.Context, library *nccl.Library, n int, groups 
 		}
 		gpus = append(gpus, g)
 	}
-	meeting := newMeeting(n)
-	return together(n, func(rank int) (err error) {
+	peers := newRendezvous(n)
+	return runRanks(n, func(rank int) (err error) {
 		d, err := ncclDevice(gpus[rank].Device)
 		if err != nil {
 			return err
 		}
 		joined, err := library.Connect(ctx, groups, rank, nccl.ConnectSettings{
-			Run: "gpu-check", Deadline: collectiveDeadline, Device: d, Exchange: meeting.exchange(rank),
+			Run: "gpu-check", Deadline: collectiveTimeout, Device: d, Exchange: peers.exchange(rank),
 		})
 		if err != nil {
-			cancel() // nobody has to wait for this one
+			cancel() // so that the other ranks stop waiting for this one
 			return err
 		}
 		defer func() {
@@ -102,8 +102,8 @@ func (c *check) collectives(ctx context.Context, n int) error {
 	t := c.table(fmt.Sprintf("NCCL %s on %s", library.Version(), train.Number(n, "GPU")), Column{"collective", Text}, Column{"type", Text}, Column{"tensor", Byte}, Column{"time", Second}, Column{"algorithm bandwidth", Rate}, Column{"bus bandwidth", Rate})
 	t.Note = "Times are those of the slowest rank. Bus bandwidth follows nccl-tests: algorithm bandwidth × 2(n−1)/n for all-reduce and × (n−1)/n otherwise. Inputs are small integers, so sums must be exact."
 	timings := make([][]timing, n) // by rank
-	err = c.ranks(ctx, library, n, [][]int{everyone(n)}, func(ctx context.Context, rank int, g *gpu, ends []collective.Comm) (err error) {
-		timings[rank], err = g.timeCollectives(ctx, ends[0], c.Collectives)
+	err = c.withRanks(ctx, library, n, [][]int{allRanks(n)}, func(ctx context.Context, rank int, g *gpu, comms []collective.Comm) (err error) {
+		timings[rank], err = g.timeCollectives(ctx, comms[0], c.Collectives)
 		return err
 	})
 	for i, x := range timings[0] {
@@ -114,8 +114,8 @@ func (c *check) collectives(ctx context.Context, n int) error {
 		}
 		var bus any
 		if n > 1 {
-			rate := x.bytes / x.seconds * busPart(x.kind, n)
-			c.figure(fmt.Sprintf("%s %s %.0f", x.kind, x.typ, x.bytes), rate)
+			rate := x.bytes / x.seconds * busFactor(x.kind, n)
+			c.metric(fmt.Sprintf("%s %s %.0f", x.kind, x.typ, x.bytes), rate)
 			bus = rate
 		}
 		t.add(x.kind, x.typ.String(), x.bytes, x.seconds, x.bytes/x.seconds, bus)
@@ -123,8 +123,8 @@ func (c *check) collectives(ctx context.Context, n int) error {
 	return err
 }
 
-// busPart is the part of a tensor that each link carries.
-func busPart(kind string, n int) float64 {
+// busFactor converts algorithm bandwidth to bus bandwidth: the fraction of a tensor that each link carries.
+func busFactor(kind string, n int) float64 {
 	part := float64(n-1) / float64(n)
 	if kind == "all-reduce" {
 		part *= 2
@@ -139,7 +139,7 @@ type timing struct {
 	bytes, seconds float64
 }
 
-// All ranks launch a collective this often in a row: to warm it up, and then to time it.
+// Each rank launches a collective this many times in a row: first as warm-up, then timed.
 const warmCollectives, timedCollectives = 3, 10
 
 // timeCollectives checks and then times each kind of collective in each size and type.
@@ -147,7 +147,7 @@ func (g *gpu) timeCollectives(ctx context.Context, comm collective.Comm, sizes [
 	if len(sizes) == 0 {
 		return nil, nil
 	}
-	// Closing the GPU frees both, when no rank is in a collective any more.
+	// Both buffers are freed when the GPU is closed, after all ranks have left their collectives.
 	local, err := g.Alloc(2*slices.Max(sizes), device.Local)
 	if err != nil {
 		return nil, err
@@ -158,7 +158,7 @@ func (g *gpu) timeCollectives(ctx context.Context, comm collective.Comm, sizes [
 	}
 	for _, bytes := range sizes {
 		for _, typ := range []device.DType{device.F32, device.BF16} {
-			size := bytes - bytes%(typ.Size()*int64(comm.Size())) // equal shards
+			size := bytes - bytes%(typ.Size()*int64(comm.Size())) // rounded down to equal shards
 			for _, kind := range selftest.CollectiveKinds {
 				if err := ctx.Err(); err != nil {
 					return timings, err
@@ -181,22 +181,24 @@ func (g *gpu) timeCollectives(ctx context.Context, comm collective.Comm, sizes [
 	return timings, nil
 }
 
-// meeting lets ranks of one process exchange values, once.
-type meeting struct {
-	mu     sync.Mutex
-	values [][]byte
-	came   int
-	all    chan struct{}
+// rendezvous is a single-use all-gather of byte slices between ranks in one process.
+type rendezvous struct {
+	mu      sync.Mutex
+	values  [][]byte
+	arrived int
+	all     chan struct{}
 }
 
-func newMeeting(n int) *meeting { return &meeting{values: make([][]byte, n), all: make(chan struct{})} }
+func newRendezvous(n int) *rendezvous {
+	return &rendezvous{values: make([][]byte, n), all: make(chan struct{})}
+}
 
-// exchange returns a rank's end.
-func (m *meeting) exchange(rank int) func(context.Context, []byte) ([][]byte, error) {
+// exchange returns the function with which rank contributes its value and waits for the values of all ranks.
+func (m *rendezvous) exchange(rank int) func(context.Context, []byte) ([][]byte, error) {
 	return func(ctx context.Context, value []byte) ([][]byte, error) {
 		m.mu.Lock()
 		m.values[rank] = value
-		if m.came++; m.came == len(m.values) {
+		if m.arrived++; m.arrived == len(m.values) {
 			close(m.all)
 		}
 		m.mu.Unlock()
@@ -209,8 +211,8 @@ func (m *meeting) exchange(rank int) func(context.Context, []byte) ([][]byte, er
 	}
 }
 
-// together calls f for n ranks at once.
-func together(n int, f func(rank int) error) error {
+// runRanks calls f concurrently for ranks 0 to n-1 and joins their errors.
+func runRanks(n int, f func(rank int) error) error {
 	errs := make([]error, n)
 	var all sync.WaitGroup
 	for rank := range n {
@@ -220,7 +222,7 @@ func together(n int, f func(rank int) error) error {
 	return errors.Join(errs...)
 }
 
-func everyone(n int) (ranks []int) {
+func allRanks(n int) (ranks []int) {
 	for r := range n {
 		ranks = append(ranks, r)
 	}

@@ -7,12 +7,12 @@ import (
 	source "github.com/gofsdp/gofsdp/cuda/kernels"
 )
 
-func TestAKernelThatItsCompilerSpillsIsSaidToBeSo(t *testing.T) {
+func TestKernelOverRegisterBudgetIsFlaggedWithoutFailing(t *testing.T) {
 	c := &check{outcome: &Outcome{}}
 	k := source.Kernel{Name: "one", Threads: 256, Blocks: 2}
-	compiled(c, []cuda.Compiled{{Kernel: k, Registers: 128, Shared: 4}, {Kernel: k, Registers: 128, Spilled: 8}, {Kernel: k, Registers: 129}})
+	resourceTable(c, []cuda.Compiled{{Kernel: k, Registers: 128, Shared: 4}, {Kernel: k, Registers: 128, Spilled: 8}, {Kernel: k, Registers: 129}})
 	if n := len(c.outcome.Tables); n != 1 {
-		t.Fatalf("%d tables", n)
+		t.Fatalf("got %d tables, want 1", n)
 	}
 	rows := c.outcome.Tables[0].Rows
 	for i, want := range []string{"", "one: 8 bytes of registers are spilled, 0 are allowed", "one: 129 registers: 2 blocks of 256 threads do not fit"} {

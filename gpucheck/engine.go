@@ -14,46 +14,45 @@ import (
 	"github.com/gofsdp/gofsdp/train"
 )
 
-// How far steps on a GPU may be from those on the CPU, relatively. Both compute in bf16, whose numbers are
-// 2⁻⁸ apart, and round each activation once, from sums in other orders: so single activations differ by a unit in
-// the last place here and there, and the loss, a mean over thousands, by far less. A forgotten term, a wrong mask
-// or a gradient that is not added is off by percents.
+// Relative tolerances between training steps on a GPU and on the CPU. Both compute in bf16 (spacing 2⁻⁸) and round each
+// activation once, but sum in different orders. Some activations therefore differ by one ulp, and the loss, a mean over
+// thousands, by far less. A missing term, a wrong mask or a dropped gradient causes errors of several percent.
 const (
 	lossTolerance = 2e-3
 	normTolerance = 2e-2
 )
 
-// engine trains a small model on CPU and GPU.
+// engine trains a small model on the CPU and on one GPU, with and without CUDA graphs, and compares the results.
 func engine(ctx context.Context, c *check) error {
-	cpu, err := c.onOne(ctx, 1, c.CPU)
+	cpu, err := c.trainOnOneDevice(ctx, 1, c.CPU)
 	if err != nil {
 		return fmt.Errorf("on the CPU: %w", err)
 	}
 	onGPU := func(graphs bool) func() (device.Device, error) {
 		return func() (device.Device, error) {
-			return c.open(cuda.Options{Graphs: graphs, Urgent: asRanks.Urgent})
+			return c.open(cuda.Options{Graphs: graphs, Urgent: trainingOptions.Urgent})
 		}
 	}
-	gpu, err := c.onOne(ctx, 1, onGPU(false))
+	gpu, err := c.trainOnOneDevice(ctx, 1, onGPU(false))
 	if err != nil {
 		return err
 	}
-	again, err := c.onOne(ctx, 1, onGPU(true))
+	withGraphs, err := c.trainOnOneDevice(ctx, 1, onGPU(true))
 	if err != nil {
 		return fmt.Errorf("with graphs: %w", err)
 	}
 	c.parity("the GPU", cpu, gpu)
 	for i := range gpu {
-		if again[i] != gpu[i] {
-			c.fail("step %d: with graphs the loss is %v and the norm %v, without %v and %v", i+1, again[i].loss, again[i].norm, gpu[i].loss, gpu[i].norm)
+		if withGraphs[i] != gpu[i] {
+			c.fail("step %d: with graphs the loss is %v and the norm %v, without %v and %v", i+1, withGraphs[i].loss, withGraphs[i].norm, gpu[i].loss, gpu[i].norm)
 		}
 	}
 	return nil
 }
 
-// engineOfAll trains it on all GPUs, sharded, and with the same sequences on the CPU.
-func engineOfAll(ctx context.Context, c *check) error {
-	n, err := c.several()
+// engineAllGPUs trains a small model sharded over all GPUs, and compares it with the CPU on the same sequences.
+func engineAllGPUs(ctx context.Context, c *check) error {
+	n, err := c.multipleGPUs()
 	if err != nil {
 		return err
 	}
@@ -65,16 +64,16 @@ func engineOfAll(ctx context.Context, c *check) error {
 	if err != nil {
 		return err
 	}
-	cpu, err := c.onOne(ctx, n, c.CPU)
+	cpu, err := c.trainOnOneDevice(ctx, n, c.CPU)
 	if err != nil {
 		return fmt.Errorf("on the CPU: %w", err)
 	}
 	mesh := fsdp.Mesh{Across: 1, Within: n}
-	byRank := make([][]stepped, n)
-	err = c.ranks(ctx, library, n, mesh.Groups(), func(ctx context.Context, rank int, g *gpu, ends []collective.Comm) error {
+	byRank := make([][]stepResult, n)
+	err = c.withRanks(ctx, library, n, mesh.Groups(), func(ctx context.Context, rank int, g *gpu, comms []collective.Comm) error {
 		o := c.Engine.options(src.Config, c.Engine.Sequences[0])
 		o.Mesh, o.Rank, o.Strategy, o.Prefetch = mesh, rank, fsdp.FullShard, 1
-		run, err := trainCase(ctx, o, c.EngineSteps, g.Device, mesh.Comms(ends), nil)
+		run, err := trainCase(ctx, o, c.EngineSteps, g.Device, mesh.Comms(comms), nil)
 		byRank[rank] = run.steps
 		return err
 	})
@@ -92,8 +91,8 @@ func engineOfAll(ctx context.Context, c *check) error {
 	return nil
 }
 
-// onOne trains on one device what so many ranks would have in a step.
-func (c *check) onOne(ctx context.Context, ranks int, open func() (device.Device, error)) (list []stepped, err error) {
+// trainOnOneDevice trains on a single device with the global batch of the given number of ranks.
+func (c *check) trainOnOneDevice(ctx context.Context, ranks int, open func() (device.Device, error)) (list []stepResult, err error) {
 	src, err := model.Resolve(c.Engine.Model)
 	if err != nil {
 		return nil, err
@@ -107,8 +106,8 @@ func (c *check) onOne(ctx context.Context, ranks int, open func() (device.Device
 	return run.steps, err
 }
 
-// parity holds steps on GPUs against those on the CPU.
-func (c *check) parity(on string, cpu, gpu []stepped) {
+// parity compares each step's loss and gradient norm on the GPUs with those on the CPU.
+func (c *check) parity(on string, cpu, gpu []stepResult) {
 	t := c.table(fmt.Sprintf("Training %s in bf16 on %s", c.Engine.Model, on), Column{"step", Count}, Column{"loss, CPU", Text}, Column{"loss, GPU", Text}, Column{"relative difference", Error}, Column{"norm, CPU", Text}, Column{"norm, GPU", Text}, Column{"relative difference", Error})
 	t.Note = fmt.Sprintf("Relative tolerance: %g for losses, %g for gradient norms.", lossTolerance, normTolerance)
 	for i, want := range cpu {
@@ -123,7 +122,7 @@ func (c *check) parity(on string, cpu, gpu []stepped) {
 	}
 }
 
-// relative is the relative difference of two numbers.
+// relative returns the relative error of got against want.
 func relative(got, want float64) float64 { return math.Abs(got-want) / math.Abs(want) }
 
 func number(x float64) string { return fmt.Sprintf("%.5g", x) }

@@ -15,18 +15,18 @@ import (
 	"github.com/gofsdp/gofsdp/model"
 )
 
-// Assumed costs of what the predictor does not model, in seconds or per second.
+// Assumed costs that package predict does not model, as durations in seconds or rates per second.
 const (
-	openSeconds    = 2     // a CUDA context with cached kernels and cuBLAS
-	jitSeconds     = 15    // ptxas takes 4 s for all kernels
-	connectSeconds = 2     // an NCCL communicator; a rank has two per mesh axis
-	hostFLOPS      = 40e9  // a CPU reference on one core; 45e9 and 120e9 were measured
-	hostElements   = 200e6 // random weights drawn (400e6 measured on one core), or results compared
+	openSeconds    = 2     // to create a CUDA context and load cached kernels and cuBLAS
+	jitSeconds     = 15    // to JIT-compile all kernels; ptxas takes 4 s
+	connectSeconds = 2     // to create an NCCL communicator; a rank has two per mesh axis
+	hostFLOPS      = 40e9  // of the CPU reference on one core; measured: 45e9 and 120e9
+	hostElements   = 200e6 // random weights generated, or results compared, per second; measured: 400e6 on one core
 	diskBytes      = 200e6
-	timedLaunches  = 8 // of an operation that is too long for bench.GPU.Seconds to repeat more often
+	timedLaunches  = 8 // launches of an operation too slow for bench.GPU.Seconds to repeat more often
 )
 
-// estimator predicts the seconds of the parts of a full check on one node.
+// estimator predicts how many seconds each part of a full check takes on one node.
 type estimator struct {
 	*check
 	t  *testing.T
@@ -46,30 +46,30 @@ func (e estimator) config(s Shape) model.Config {
 	return src.Config
 }
 
-// train is the time to initialize the weights and run steps on GPUs.
+// train estimates the seconds to initialize the weights and run training steps on GPUs.
 func (e estimator) train(o fsdp.Options, steps int) float64 {
 	plan, err := fsdp.NewPlan(o)
 	e.must(err)
 	return float64(o.Model.NumParams())/hostElements + float64(steps)*predict.Replay(plan, e.hw, o.Mesh.Size()).Step
 }
 
-// trainOnCPU is the time of a CPU reference.
+// trainOnCPU estimates the seconds of the reference training run on the CPU.
 func trainOnCPU(o fsdp.Options, steps int) float64 {
 	return float64(steps*o.MicroBatches*o.Seqs*o.SeqLen) * o.Model.FLOPsPerToken(o.SeqLen) / hostFLOPS
 }
 
-// trainAlone is train on one GPU, or 0 if the model does not fit and the part is not run.
+// trainAlone estimates the seconds to train on one GPU, or returns 0 if the model does not fit and the part is not run.
 func (e estimator) trainAlone(s Shape, steps int) float64 {
 	_, plan, err := s.fit(e.hw.Memory)
-	if errors.As(err, &lacking{}) {
+	if errors.As(err, &notRunError{}) {
 		return 0
 	}
 	e.must(err)
 	return e.train(plan.Options, steps)
 }
 
-// collectives runs four kinds in two types. Each is checked once on the host, and moves at most
-// twice its tensor in each of its runs.
+// collectives estimates the seconds for four collectives in two data types. Each is verified once on the host, and each
+// launch moves at most twice the tensor's size.
 func (e estimator) collectives(gpus int) float64 {
 	seconds := float64(gpus*openSeconds + connectSeconds)
 	for _, bytes := range e.Collectives {
@@ -86,14 +86,14 @@ func (e estimator) parts() map[string]float64 {
 	largest := e.Models[len(e.Models)-1]
 	sharded := largest.options(e.config(largest), 1)
 	sharded.Mesh, sharded.Strategy = checkMesh, fsdp.FullShard
-	limits, meshStart := 3*e.Reading.Seconds(), float64(ranks*openSeconds+4*connectSeconds)
+	roofline, meshStart := 3*e.Reading.Seconds(), float64(ranks*openSeconds+4*connectSeconds)
 
 	seconds := map[string]float64{
 		"loader":     openSeconds,
 		"compiled":   openSeconds + jitSeconds,
 		"kernels":    openSeconds + e.Kernels.Seconds(),
-		"gemm":       openSeconds + limits,
-		"shares":     openSeconds + limits,
+		"gemm":       openSeconds + roofline,
+		"shares":     openSeconds + roofline,
 		"graphs":     2 * openSeconds,
 		"nccl":       e.collectives(1),
 		"nccl-all":   e.collectives(gpus),
@@ -109,11 +109,11 @@ func (e estimator) parts() map[string]float64 {
 		seconds["engine-2x2"] += e.train(c.sharded(e.Engine, tiny, 0), caseSteps) + trainOnCPU(c.reference(e.Engine, tiny), caseSteps)
 	}
 	for _, m := range e.Models {
-		plan, err := m.small(e.check)
+		plan, err := m.reducedPlan(e.check)
 		e.must(err)
-		products, err := m.products(e.check)
+		gemms, err := m.gemms(e.check)
 		e.must(err)
-		for _, o := range products {
+		for _, o := range gemms {
 			for _, rate := range []hardware.Rate{e.hw.F32, e.hw.BF16} {
 				seconds["gemm"] += e.Reading.Seconds()/4 + timedLaunches*float64(o.Cost().FLOPs)/rate.Value
 			}
@@ -125,12 +125,13 @@ func (e estimator) parts() map[string]float64 {
 			}
 		}
 		seconds["shares"] += e.train(plan.Options, 1+timedLaunches) + float64(len(distinct))*e.Reading.Seconds()/8
-		seconds["training-"+m.Name] = openSeconds + limits + e.trainAlone(m, e.Warm+e.Timed)
+		seconds["training-"+m.Name] = openSeconds + roofline + e.trainAlone(m, e.Warm+e.Timed)
 	}
 	return seconds
 }
 
-// The PyTorch comparisons are left out: no plan predicts torch.compile. They run last, in the time that remains.
+// The estimate omits the PyTorch comparisons, since torch.compile's time cannot be predicted. They run last, in the
+// time that remains.
 func TestFullCheckFitsTimeLimit(t *testing.T) {
 	testtier.Long(t)
 	const limit = 8 * 60 // the default of --within

@@ -15,44 +15,44 @@ import (
 	"github.com/gofsdp/gofsdp/model"
 )
 
-// samples is how many elements of a product are computed again on the host.
+// samples is the number of output elements of each GEMM that are recomputed on the host.
 const samples = 64
 
-// fusing is a device that tells how biases are added, as cuda's do.
-type fusing interface {
-	Epilogues() (fused, apart int, err error)
+// epilogueReporter is a device that counts the GEMM shapes with a fused bias and those with a separate bias kernel.
+type epilogueReporter interface {
+	Epilogues() (fused, separate int, err error)
 }
 
-// gemm checks and times the products of the models' training steps, and what their biases cost.
+// gemm checks and times the GEMMs of the models' training steps, and measures the cost of adding a bias.
 func gemm(ctx context.Context, c *check) (err error) {
 	g, err := c.onGPU(cuda.Options{})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, g.Close()) }()
-	l, err := g.limits(c.Sizes)
+	l, err := g.roofline(c.Sizes)
 	if err != nil {
 		return err
 	}
 	l.add(c)
-	picked, err := g.Pinned(device.F32, samples)
+	sampled, err := g.Pinned(device.F32, samples)
 	if err != nil {
 		return err
 	}
 	for _, m := range c.Models {
-		products, err := m.products(c)
+		gemms, err := m.gemms(c)
 		if err != nil {
 			return err
 		}
 		t := c.table("GEMMs of "+m.Model, Column{"GEMM", Text}, Column{"type", Text}, Column{"max error / bound", Share}, Column{"time", Second}, Column{"speed", FLOPS}, Column{"fraction of peak GEMM", Share})
 		t.Note = fmt.Sprintf("The error bound assumes f32 accumulation, with tensor-core rounding for bf16 inputs; TF32 would far exceed it. %d elements of each GEMM are recomputed in float64.", samples)
 		var biases [][]any
-		for _, o := range products {
+		for _, o := range gemms {
 			if err := ctx.Err(); err != nil {
 				return err
 			}
 			for _, typ := range []device.DType{device.F32, device.BF16} {
-				worst, seconds, err := g.product(c, o, typ, picked)
+				worst, seconds, err := g.runGEMM(c, o, typ, sampled)
 				if err != nil {
 					return errors.Join(err, g.Release())
 				}
@@ -67,9 +67,9 @@ func gemm(ctx context.Context, c *check) (err error) {
 				if o.Bias.Absent() {
 					continue
 				}
-				plain := *o
-				plain.Bias = device.Tensor{}
-				_, without, err := g.product(c, &plain, typ, picked)
+				noBias := *o
+				noBias.Bias = device.Tensor{}
+				_, without, err := g.runGEMM(c, &noBias, typ, sampled)
 				if err != nil {
 					return errors.Join(err, g.Release())
 				}
@@ -89,19 +89,19 @@ func gemm(ctx context.Context, c *check) (err error) {
 	return nil
 }
 
-// epilogues says how the biases were added that there have been so far.
+// epilogues returns a table note on how many of the GEMM shapes run so far had their bias fused by cuBLASLt.
 func (g *gpu) epilogues() (string, error) {
-	d, ok := g.Device.(fusing)
+	d, ok := g.Device.(epilogueReporter)
 	if !ok {
 		return "", nil
 	}
-	fused, apart, err := d.Epilogues()
-	return fmt.Sprintf("cuBLASLt fused the bias for %d combinations of shape and type so far. For %d it had no algorithm, and a separate kernel applies the bias.", fused, apart), err
+	fused, separate, err := d.Epilogues()
+	return fmt.Sprintf("cuBLASLt fused the bias for %d combinations of shape and type so far. For %d it had no algorithm, and a separate kernel applies the bias.", fused, separate), err
 }
 
-// products returns the products of a model's training step, each shape once. Their tensors have no memory.
-func (s Shape) products(c *check) (list []*device.MatMul, err error) {
-	plan, err := s.small(c)
+// gemms returns one GEMM per distinct shape in the model's training step. Their tensors are not allocated.
+func (s Shape) gemms(c *check) (list []*device.MatMul, err error) {
+	plan, err := s.reducedPlan(c)
 	if err != nil {
 		return nil, err
 	}
@@ -117,15 +117,15 @@ func (s Shape) products(c *check) (list []*device.MatMul, err error) {
 	return list, nil
 }
 
-// small returns a plan of few layers with all other shapes of the model's training on the first GPU: of as many
-// sequences as are trained there, or of the fewest where not even they fit.
-func (s Shape) small(c *check) (*fsdp.Plan, error) {
+// reducedPlan plans training on the first GPU with fewer layers but otherwise unchanged shapes. It uses the batch size
+// that fits the full model on that GPU, or the smallest one if none fits.
+func (s Shape) reducedPlan(c *check) (*fsdp.Plan, error) {
 	src, err := model.Resolve(s.Model)
 	if err != nil {
 		return nil, err
 	}
 	sequences, _, err := s.fit(c.first().Memory)
-	if errors.As(err, &lacking{}) {
+	if errors.As(err, &notRunError{}) {
 		sequences, err = s.Sequences[len(s.Sequences)-1], nil
 	}
 	if err != nil {
@@ -151,7 +151,7 @@ func distinctLayers(config model.Config) (n int) {
 	return n
 }
 
-// shapeText names a product, such as "1024 × 896 × 4864, B transposed".
+// shapeText describes a GEMM, such as "1024 × 896 × 4864, B transposed".
 func shapeText(o *device.MatMul) string {
 	text := fmt.Sprintf("%d × %d × %d", o.M, o.N, o.K)
 	switch {
@@ -169,14 +169,14 @@ func shapeText(o *device.MatMul) string {
 	return text
 }
 
-// product makes a product of random numbers of typ and returns how far the worst of some elements is off, as a
-// share of its bound, and the time that it takes.
-func (g *gpu) product(c *check, shape *device.MatMul, typ device.DType, picked device.Tensor) (worst, seconds float64, err error) {
+// runGEMM runs a GEMM on random inputs of type typ. It returns the largest error among the sampled output elements, as
+// a fraction of the error bound, and the time of one launch.
+func (g *gpu) runGEMM(c *check, shape *device.MatMul, typ device.DType, sampled device.Tensor) (worst, seconds float64, err error) {
 	defer func() { err = errors.Join(err, g.Release()) }()
 	o := *shape
 	result := typ
 	if shape.C.Type == device.F32 {
-		result = device.F32 // as gradients are
+		result = device.F32 // gradients are f32 even with bf16 inputs
 	}
 	for _, x := range []struct {
 		t   *device.Tensor
@@ -193,42 +193,41 @@ func (g *gpu) product(c *check, shape *device.MatMul, typ device.DType, picked d
 		}
 	}
 	g.Stream.Launch(&o)
-	if worst, err = g.compare(&o, picked); err != nil {
+	if worst, err = g.compare(&o, sampled); err != nil {
 		return 0, 0, err
 	}
 	seconds, err = g.Seconds(&o, c.Reading/4)
 	return worst, seconds, err
 }
 
-// compare computes some elements of a product of random numbers again. A sum of K products of numbers of
-// deviation 1 has a deviation of √K; in f32 it is off by up to about √(K/2)·2⁻²⁴ of that, eight times which is
-// the bound (internal/opcheck has the reasoning), and half a unit in the last place where it is stored. Tensor
-// cores add 16 products of bf16 to a sum at once and cut off what its last place does not hold, always towards
-// zero: up to K/16 times 2⁻²³ of about √K more.
-func (g *gpu) compare(o *device.MatMul, picked device.Tensor) (worst float64, err error) {
+// compare recomputes sampled output elements of a GEMM in float64 and returns the largest ratio of error to bound. A
+// sum of K products of unit-variance inputs has standard deviation √K, and f32 accumulation adds a relative error of up
+// to about √(K/2)·2⁻²⁴. The bound is eight times that (derived in internal/opcheck), plus half an ulp of the output
+// type. Tensor cores add 16 bf16 products at a time and truncate towards zero, which adds up to K/16·2⁻²³·√K.
+func (g *gpu) compare(o *device.MatMul, sampled device.Tensor) (worst float64, err error) {
 	rng := rand.New(rand.NewPCG(3, uint64(o.M)))
-	var places [samples]int
-	one := picked
-	one.Type = o.C.Type // the same memory, whose elements are not larger
+	var indices [samples]int
+	one := sampled
+	one.Type = o.C.Type // reuses the f32 buffer; no output type is wider
 	size := one.Type.Size()
-	for i := range places {
-		places[i] = rng.IntN(o.M * o.N)
+	for i := range indices {
+		indices[i] = rng.IntN(o.M * o.N)
 		to := one
 		to.Addr, to.Off, to.Len = one.Addr+device.Addr(int64(i)*size), one.Off+int64(i)*size, 1
-		g.Stream.Launch(&device.Copy{Src: o.C.Slice(int64(places[i]), 1), Dst: to, N: 1})
+		g.Stream.Launch(&device.Copy{Src: o.C.Slice(int64(indices[i]), 1), Dst: to, N: 1})
 	}
 	if err := g.Stream.Sync(); err != nil {
 		return 0, err
 	}
 	k := float64(o.K)
-	for i, place := range places {
-		m, n := place/o.N, place%o.N
+	for i, index := range indices {
+		m, n := index/o.N, index%o.N
 		var sum float64
 		switch {
 		case o.Accumulate:
-			sum = at(place)
+			sum = randomAt(index)
 		case !o.Bias.Absent():
-			sum = at(n)
+			sum = randomAt(n)
 		}
 		for k := range o.K {
 			a, b := m*o.K+k, k*o.N+n
@@ -238,7 +237,7 @@ func (g *gpu) compare(o *device.MatMul, picked device.Tensor) (worst float64, er
 			if o.TransB {
 				b = n*o.K + k
 			}
-			sum += at(a) * at(b)
+			sum += randomAt(a) * randomAt(b)
 		}
 		bound := 8 * math.Sqrt(k+8) * 0x1p-24 * math.Sqrt(k+2)
 		if o.A.Type == device.BF16 {
@@ -252,5 +251,5 @@ func (g *gpu) compare(o *device.MatMul, picked device.Tensor) (worst float64, er
 	return worst, nil
 }
 
-// at is element i of a tensor that random has filled.
-func at(i int) float64 { return bench.At(i) }
+// randomAt returns element i of a tensor filled by bench.GPU.Random.
+func randomAt(i int) float64 { return bench.At(i) }

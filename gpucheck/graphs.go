@@ -9,10 +9,10 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// listing is a stream that takes lists of operations, as cuda's do.
-type listing interface{ LaunchAll(ops []device.Op) }
+// listLauncher is a stream that launches a list of operations in one call, as package cuda's streams do.
+type listLauncher interface{ LaunchAll(ops []device.Op) }
 
-// graphs launches a list of small operations with and without graphs: what it costs then is launching.
+// graphs measures launch overhead by running a list of tiny operations with and without CUDA graphs.
 func graphs(ctx context.Context, c *check) error {
 	t := c.table("Launching a list of small operations", Column{"method", Text}, Column{"operations", Count}, Column{"time per operation", Second})
 	t.Note = "Time from the first launch to completion on the GPU, divided by the number of operations; best of several repetitions."
@@ -20,7 +20,7 @@ func graphs(ctx context.Context, c *check) error {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		each, err := c.list(on)
+		each, err := c.timeOpList(on)
 		if err != nil {
 			return err
 		}
@@ -33,15 +33,15 @@ func graphs(ctx context.Context, c *check) error {
 	return nil
 }
 
-// list launches operations that count, and checks the count.
-func (c *check) list(graphs bool) (each float64, err error) {
+// timeOpList launches a list of counter increments, checks the counter, and returns the best seconds per operation.
+func (c *check) timeOpList(graphs bool) (each float64, err error) {
 	const n, repetitions = 256, 6
 	g, err := c.onGPU(cuda.Options{Graphs: graphs})
 	if err != nil {
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, g.Close()) }()
-	l, ok := g.Stream.(listing)
+	l, ok := g.Stream.(listLauncher)
 	if !ok {
 		return 0, errors.New("the device's streams cannot launch lists of operations")
 	}
@@ -62,7 +62,7 @@ func (c *check) list(graphs bool) (each float64, err error) {
 	for range c.GraphOps {
 		ops = append(ops, &device.ReduceSum{Srcs: []device.Tensor{counter, one}, Dst: counter, N: n})
 	}
-	for turn := range repetitions {
+	for rep := range repetitions {
 		if err := g.Stream.Sync(); err != nil {
 			return 0, err
 		}
@@ -72,17 +72,17 @@ func (c *check) list(graphs bool) (each float64, err error) {
 			return 0, err
 		}
 		took := time.Since(began).Seconds() / float64(len(ops))
-		if turn >= 2 && (each == 0 || took < each) { // by then it is a graph
+		if rep >= 2 && (each == 0 || took < each) { // the graph is replayed from the third launch on
 			each = took
 		}
 		g.Stream.Launch(&device.Copy{Src: counter, Dst: back, N: n})
 		if err := g.Stream.Sync(); err != nil {
 			return 0, err
 		}
-		want := float32((turn + 1) * len(ops))
+		want := float32((rep + 1) * len(ops))
 		for i, x := range back.F32() {
 			if x != want {
-				c.fail("graphs %v, repetition %d: element %d is %v, want %v", graphs, turn+1, i, x, want)
+				c.fail("graphs %v, repetition %d: element %d is %v, want %v", graphs, rep+1, i, x, want)
 				break
 			}
 		}

@@ -36,8 +36,8 @@ const maxRounds = 1000
 // compareResults is a variable so that a test can corrupt a result by one ulp beyond its bound.
 var compareResults = opcheck.Compare
 
-// kernels compares random operations with their references: one round of all, more for c.Kernels,
-// and then only those without a supported case so far. A round with a failure is the last.
+// kernels compares random GPU operations with their Go references. It runs one round of all operations, repeats for the
+// duration c.Kernels, and then retries only those without a supported case. It stops after a round with a failure.
 func kernels(ctx context.Context, c *check) (err error) {
 	g, err := c.onGPU(cuda.Options{})
 	if err != nil {
@@ -61,7 +61,7 @@ func kernels(ctx context.Context, c *check) (err error) {
 				if ctx.Err() != nil || round > 0 && covered[key] && time.Since(began) >= c.Kernels {
 					continue
 				}
-				if err := g.compareOp(rng, x.Op); errors.As(err, &lacking{}) {
+				if err := g.compareOp(rng, x.Op); errors.As(err, &notRunError{}) {
 					r.Refused = err.Error()
 				} else if covered[key] = true; err != nil {
 					r.Wrong = err.Error()
@@ -73,11 +73,11 @@ func kernels(ctx context.Context, c *check) (err error) {
 			}
 		}
 	}
-	c.cases(results)
+	c.reportCases(results)
 	return nil
 }
 
-// compareOp runs op on the GPU and by its reference. The error is a lacking if op has no kernel.
+// compareOp compares op's result on the GPU with its Go reference. It returns a notRunError if op has no kernel.
 func (g *gpu) compareOp(rng *rand.Rand, op device.Op) (err error) {
 	memory := opcheck.NewMemory(rng)
 	defer func() { err = errors.Join(err, memory.Free(), g.Release()) }()
@@ -116,7 +116,7 @@ func (g *gpu) compareOp(rng *rand.Rand, op device.Op) (err error) {
 		g.Stream.Launch(&device.Copy{Src: x.local, Dst: x.staged, N: int(x.host.Len)})
 	}
 	if err := g.Stream.Sync(); err != nil && cuda.Runs(onGPU) != nil {
-		return lacks("%v", err)
+		return notRun("%v", err)
 	} else if err != nil {
 		return err
 	}
@@ -135,9 +135,9 @@ func misalignment(op device.Op, rng *rand.Rand) int64 {
 	return int64(rng.IntN(2))
 }
 
-// cases puts results together by operation. Each operation must have run in each type.
-func (c *check) cases(results []CaseResult) {
-	type counts struct{ right, wrong, refused float64 }
+// reportCases tabulates results by operation and type. It fails the part on a wrong result or an untested combination.
+func (c *check) reportCases(results []CaseResult) {
+	type counts struct{ right, wrong, unsupported float64 }
 	by := map[string]map[string]*counts{}
 	var types []string
 	for _, r := range results {
@@ -154,7 +154,7 @@ func (c *check) cases(results []CaseResult) {
 		}
 		switch {
 		case r.Refused != "":
-			n.refused++
+			n.unsupported++
 		case r.Wrong != "":
 			n.wrong++
 			c.fail("%s %s: %s (%s)", r.Operation, r.Type, r.Wrong, r.Case)
@@ -170,7 +170,7 @@ func (c *check) cases(results []CaseResult) {
 			if n == nil {
 				n = &counts{}
 			}
-			t.add(name, typ, n.right, n.wrong, n.refused)
+			t.add(name, typ, n.right, n.wrong, n.unsupported)
 			if n.right == 0 && n.wrong == 0 {
 				c.fail("no case of %s in %s ran: all were unsupported, or none was generated", name, typ)
 			}

@@ -7,7 +7,7 @@ import (
 	"github.com/gofsdp/gofsdp/cuda"
 )
 
-// loader tells what was found.
+// loader reports the CUDA libraries and GPUs that were found, and fails if any has a problem.
 func loader(_ context.Context, c *check) error {
 	r := c.Report
 	t := c.table("Libraries", Column{"library", Text}, Column{"version", Text}, Column{"file", Text})

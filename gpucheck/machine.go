@@ -14,32 +14,32 @@ import (
 // Machine gives access to the GPUs under test. Only Pythons, Simulated and Environment are optional.
 type Machine struct {
 	Report cuda.Report
-	// Open opens a GPU: a device of package cuda, or what stands in for one.
+	// Open opens a GPU: a device of package cuda, or a test double.
 	Open func(cuda.Options) (device.Device, error)
-	// CPU opens the device that GPUs are compared with.
+	// CPU opens the reference device that GPU results are compared with.
 	CPU func() (device.Device, error)
-	// NCCL opens the library.
+	// NCCL loads the NCCL library.
 	NCCL func() (*nccl.Library, error)
-	// Gofsdp is this program, which with the arguments Side does gofsdp's side of a comparison; and
-	// Tools the folder of what else is needed: witness.test, bench/peers.
+	// Gofsdp is the path of this program, and Side the arguments that make it run gofsdp's variant of the PyTorch
+	// comparison. Tools is the directory that holds witness.test and bench/peers.
 	Gofsdp, Tools string
 	Side          []string
-	// Pythons are asked for PyTorch, one after the other.
+	// Pythons are the interpreters to try, in order, until one can run PyTorch.
 	Pythons []string
-	// Log gets what programs write that are started.
+	// Log receives the output of child processes.
 	Log interface{ Write([]byte) (int, error) }
-	// State tells how a GPU is just now, by its UUID, as NVML does; false where nobody tells.
+	// State returns NVML's current readings for the GPU with this UUID, or false if they are unavailable.
 	State func(uuid string) (nvml.Device, bool)
-	// Simulated makes the runs that Gofsdp starts use simulated GPUs.
+	// Simulated makes the gofsdp train child processes use simulated GPUs.
 	Simulated bool
 	// Environment is added to the environment of child processes.
 	Environment []string
 }
 
-// roomy is a device that tells of its memory, as cuda's do.
-type roomy interface{ Room() (cuda.Room, error) }
+// memoryReporter is a device that reports its memory use, as package cuda's devices do.
+type memoryReporter interface{ Room() (cuda.Room, error) }
 
-// first is the first GPU that can be used, on which all parts work that need one.
+// first returns the first usable GPU, on which all single-GPU parts run.
 func (m *Machine) first() cuda.Properties {
 	for _, p := range m.Report.Devices {
 		if p.Problem == "" {
@@ -49,10 +49,10 @@ func (m *Machine) first() cuda.Properties {
 	return cuda.Properties{}
 }
 
-// state is how the first GPU is just now.
+// state returns NVML's current readings for the first usable GPU.
 func (m *Machine) state() (nvml.Device, bool) { return m.State(m.first().UUID) }
 
-// open opens it.
+// open opens the first usable GPU.
 func (m *Machine) open(o cuda.Options) (device.Device, error) {
 	o.Ordinal = m.first().Ordinal
 	return m.Open(o)
@@ -61,7 +61,7 @@ func (m *Machine) open(o cuda.Options) (device.Device, error) {
 // gpu is an open device with a stream to measure on.
 type gpu struct{ *bench.GPU }
 
-// onGPU opens the first GPU with a stream. It is to be closed.
+// onGPU opens the first usable GPU and creates a stream on it. The caller must close the result.
 func (c *check) onGPU(o cuda.Options) (*gpu, error) {
 	d, err := c.open(o)
 	if err != nil {
@@ -70,7 +70,7 @@ func (c *check) onGPU(o cuda.Options) (*gpu, error) {
 	return onStream(d, c.Sizes)
 }
 
-// onStream takes an open device, which is closed with it.
+// onStream creates a measurement stream on an open device. Closing the result also closes the device.
 func onStream(d device.Device, s Sizes) (*gpu, error) {
 	g, err := bench.OnGPU(d, bench.GPUSizes{Edge: s.Edge, Copy: s.Copy})
 	if err != nil {
@@ -91,15 +91,14 @@ func (g *gpu) timeLaunches(n int, ops ...device.Op) (float64, error) {
 	return max(took.Seconds(), 1e-9), err
 }
 
-// mostLaunches is how often an operation is launched in a row: the queue of a device is not to be filled, since
-// then launching is what is timed.
-const mostLaunches = 500
+// maxLaunches limits back-to-back launches. Once the device's queue is full, the timing measures launching instead.
+const maxLaunches = 500
 
-// limits are what a GPU can do, a second.
-type limits struct{ f32, bf16, copy float64 }
+// roofline holds a GPU's measured peaks: GEMM FLOP/s in f32 and bf16, and copy bandwidth in bytes/s.
+type roofline struct{ f32, bf16, copy float64 }
 
-// limits measures them.
-func (g *gpu) limits(s Sizes) (l limits, err error) {
+// roofline measures the GPU's peak copy bandwidth and GEMM throughput.
+func (g *gpu) roofline(s Sizes) (l roofline, err error) {
 	if l.copy, err = g.Copying(s.Reading); err != nil {
 		return l, err
 	}
@@ -110,8 +109,8 @@ func (g *gpu) limits(s Sizes) (l limits, err error) {
 	return l, err
 }
 
-// least returns the least seconds that an operation could take, and what bounds it.
-func (l limits) least(typ device.DType, c device.Cost) (seconds float64, by string) {
+// minSeconds returns the roofline lower bound on an operation's time, and whether compute or memory sets it.
+func (l roofline) minSeconds(typ device.DType, c device.Cost) (seconds float64, by string) {
 	peak := l.f32
 	if typ == device.BF16 {
 		peak = l.bf16
@@ -123,15 +122,15 @@ func (l limits) least(typ device.DType, c device.Cost) (seconds float64, by stri
 	return memory, "memory"
 }
 
-// add writes the limits into the table that shares are of.
-func (l limits) add(c *check) {
+// add appends the table of measured peaks, which the part's other tables give fractions of.
+func (l roofline) add(c *check) {
 	t := c.table("Measured roofline limits", Column{"limit", Text}, Column{"GEMM", FLOPS}, Column{"bandwidth", Rate})
 	t.add(fmt.Sprintf("a copy of %s", train.Bytes(c.Copy)), nil, l.copy)
 	t.add(fmt.Sprintf("cuBLAS, bf16, %d × %d × %d", c.Edge, c.Edge, c.Edge), l.bf16, nil)
 	t.add(fmt.Sprintf("cuBLAS, f32, %d × %d × %d", c.Edge, c.Edge, c.Edge), l.f32, nil)
 }
 
-// ncclDevice returns a device as NCCL needs it.
+// ncclDevice returns d as an nccl.Device, or an error if d does not support NCCL.
 func ncclDevice(d device.Device) (nccl.Device, error) {
 	if n, ok := d.(nccl.Device); ok {
 		return n, nil

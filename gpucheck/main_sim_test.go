@@ -25,31 +25,31 @@ import (
 	"github.com/gofsdp/gofsdp/record"
 )
 
-// What processes that this binary starts as others are told by their environment.
+// Environment variables that configure the test binary when it runs as a child process.
 const (
-	gpusVariable  = "GOFSDP_TEST_GPUS"  // how many there are
+	gpusVariable  = "GOFSDP_TEST_GPUS"  // the number of simulated GPUs
 	modelVariable = "GOFSDP_TEST_MODEL" // the folder of the small model
-	plantVariable = "GOFSDP_TEST_PLANT" // what is to be wrong
+	faultVariable = "GOFSDP_TEST_PLANT" // the fault to inject
 )
 
-// TestMain lets the binary be the programs that a check starts: gofsdp, and a Python with its peer.
+// TestMain lets the test binary stand in for the programs that a check starts: gofsdp, Python and the PyTorch baseline.
 func TestMain(m *testing.M) {
 	code := 0
 	switch args := os.Args[1:]; {
 	case len(args) > 1 && args[0] == "gpu-check":
-		code = program(args[1:])
+		code = fakeGofsdp(args[1:])
 	case len(args) > 1 && args[0] == "-c":
-		code = python()
+		code = fakePython()
 	case len(args) > 1 && strings.HasSuffix(args[0], "fsdp2.py"):
-		code = peer(args)
+		code = fakeBaseline(args)
 	default:
 		code = m.Run()
 	}
 	os.Exit(code)
 }
 
-// program is gofsdp gpu-check: a part, or a side of a comparison.
-func program(args []string) int {
+// fakeGofsdp stands in for gofsdp gpu-check. It runs one part, or gofsdp's variant of the PyTorch comparison.
+func fakeGofsdp(args []string) int {
 	m, end, err := simulate(2, os.Getenv("GOFSDP_TEST_TOOLS"))
 	if err == nil {
 		switch s := small(os.Getenv(modelVariable)); args[0] {
@@ -72,9 +72,9 @@ func program(args []string) int {
 	return 0
 }
 
-// python says what it has.
-func python() int {
-	if os.Getenv(plantVariable) == "no torch" {
+// fakePython answers the probe for PyTorch with a version, or with an import error if that fault is injected.
+func fakePython() int {
+	if os.Getenv(faultVariable) == "no torch" {
 		fmt.Fprintln(os.Stderr, "ModuleNotFoundError: No module named 'torch'")
 		return 1
 	}
@@ -82,11 +82,11 @@ func python() int {
 	return 0
 }
 
-// peer is the other side of a comparison. It trains as gofsdp does, on the CPU.
-func peer(args []string) int {
+// fakeBaseline stands in for the PyTorch baseline script by running the same task with gofsdp.
+func fakeBaseline(args []string) int {
 	err := func() error {
-		if os.Getenv(plantVariable) == "the peer ends" {
-			return errors.New("RuntimeError: the peer has ended")
+		if os.Getenv(faultVariable) == "baseline crashes" {
+			return errors.New("RuntimeError: the baseline crashed")
 		}
 		task, err := scenario.ReadTask(args[len(args)-1])
 		if err != nil {
@@ -101,14 +101,14 @@ func peer(args []string) int {
 		if err != nil {
 			return err
 		}
-		if code := program([]string{"side", "--task", task.Out + ".task"}); code != 0 {
-			return errors.New("the peer cannot train")
+		if code := fakeGofsdp([]string{"side", "--task", task.Out + ".task"}); code != 0 {
+			return errors.New("the fake baseline failed to train")
 		}
 		text, err = os.ReadFile(mine.Out)
 		if err != nil {
 			return err
 		}
-		if os.Getenv(plantVariable) == "other losses" {
+		if os.Getenv(faultVariable) == "wrong losses" {
 			var s scenario.Sample
 			if err := json.Unmarshal(text, &s); err != nil {
 				return err
@@ -127,7 +127,7 @@ func peer(args []string) int {
 	return 0
 }
 
-// simulate returns a machine with simulated GPUs. At its end nothing may be left or have gone wrong.
+// simulate returns a machine with simulated GPUs, and a function that stops the simulator and reports faults and leaks.
 func simulate(gpus int, tools string) (*gpucheck.Machine, func() error, error) {
 	c := sim.Config{Seed: 1}
 	for range gpus {
@@ -147,10 +147,10 @@ func simulate(gpus int, tools string) (*gpucheck.Machine, func() error, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	there := func(version string) cuda.Library {
+	found := func(version string) cuda.Library {
 		return cuda.Library{Name: "simulated", Path: "in memory", Version: version}
 	}
-	r := cuda.Report{State: cuda.Ready, Driver: there(driver.Version()), BLASLt: there("0"), BLAS: there("0"), NCCL: there(library.Version())}
+	r := cuda.Report{State: cuda.Ready, Driver: found(driver.Version()), BLASLt: found("0"), BLAS: found("0"), NCCL: found(library.Version())}
 	for n := range gpus {
 		p, err := driver.Properties(n)
 		if err != nil {
@@ -162,7 +162,7 @@ func simulate(gpus int, tools string) (*gpucheck.Machine, func() error, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	var last device.Device // that NVML is asked about
+	var last device.Device // the most recently opened device, whose memory the fake NVML reports
 	m := &gpucheck.Machine{
 		Report: r,
 		Open: func(o cuda.Options) (device.Device, error) {
@@ -198,7 +198,7 @@ func simulate(gpus int, tools string) (*gpucheck.Machine, func() error, error) {
 	return m, end, nil
 }
 
-// small is a check in a few seconds, of a model in a folder.
+// small returns problem sizes that run in a few seconds, for the model in the given directory.
 func small(model string) gpucheck.Sizes {
 	s := gpucheck.Short()
 	s.Models[0].Model, s.Engine.Model = model, model

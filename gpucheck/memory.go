@@ -13,22 +13,23 @@ import (
 	"github.com/gofsdp/gofsdp/train"
 )
 
-// memoryTolerance is how far the sum of the rows may be from what the driver counts, of that.
+// memoryTolerance is the allowed difference between the summed components and the memory in use, relative to the
+// latter.
 const memoryTolerance = 0.05
 
-// memory measures what a process takes of a GPU besides its plan, piece by piece; and then, in a device of its
-// own, whether these pieces and the plan add up to what training takes.
+// memory measures each component of a process's GPU memory overhead. It then reopens the device, trains a step, and
+// checks that the overhead and the planned buffers add up to the memory in use.
 func memory(ctx context.Context, c *check) error {
 	library, err := c.NCCL()
 	if err != nil {
 		return err
 	}
-	each, err := c.pieces(ctx, library)
+	overhead, err := c.overheads(ctx, library)
 	if err != nil {
 		return err
 	}
 	shape := c.Models[0]
-	_, plan, err := shape.fit(each.total)
+	_, plan, err := shape.fit(overhead.total)
 	if err != nil {
 		return err
 	}
@@ -45,39 +46,39 @@ func memory(ctx context.Context, c *check) error {
 		t.add(what, float64(bytes), how)
 		sum += bytes
 	}
-	row("CUDA context and other processes", "measured", each.context)
-	row("kernels", "measured", each.kernels)
-	row("first stream and cuBLAS handle", "measured", each.firstStream)
+	row("CUDA context and other processes", "measured", overhead.context)
+	row("kernels", "measured", overhead.kernels)
+	row("first stream and cuBLAS handle", "measured", overhead.firstStream)
 	if more := len(queues) - 1; more > 0 {
-		row(fmt.Sprintf("further streams and cuBLAS handles (%d)", more), "measured", int64(more)*each.stream)
+		row(fmt.Sprintf("further streams and cuBLAS handles (%d)", more), "measured", int64(more)*overhead.stream)
 	}
-	row("first communicator", "measured", each.firstComm)
-	row("second communicator", "measured", each.comm)
+	row("first communicator", "measured", overhead.firstComm)
+	row("second communicator", "measured", overhead.comm)
 	arenas, _ := plan.Apart()
 	row("planned buffers for "+shape.Model, "planned", arenas)
 	used, byNVML, err := c.inUse(ctx, library, plan)
 	if err != nil {
 		return err
 	}
-	apart := func(sum, used int64, who string) {
+	checkTotal := func(sum, used int64, source string) {
 		off := math.Abs(float64(used-sum)) / float64(used)
-		c.figure("memory off, "+who, off)
+		c.metric("memory off, "+source, off)
 		if !(off <= memoryTolerance) {
-			c.fail("the components add up to %s, but %s reports %s in use: a difference of %.1f %%, tolerance %.0f %%", train.Bytes(sum), who, train.Bytes(used), 100*off, 100*memoryTolerance)
+			c.fail("the components add up to %s, but %s reports %s in use: a difference of %.1f %%, tolerance %.0f %%", train.Bytes(sum), source, train.Bytes(used), 100*off, 100*memoryTolerance)
 		}
 	}
 	t.add("total", float64(sum), "")
 	t.add("in use after a step (driver)", float64(used), "measured")
-	apart(sum, used, "the driver")
+	checkTotal(sum, used, "the driver")
 	if byNVML > 0 {
-		t.add("reserved by the driver (counted by NVML only)", float64(each.reserved), "measured")
+		t.add("reserved by the driver (counted by NVML only)", float64(overhead.reserved), "measured")
 		t.add("in use after a step (NVML)", float64(byNVML), "measured")
-		apart(sum+each.reserved, byNVML, "NVML")
+		checkTotal(sum+overhead.reserved, byNVML, "NVML")
 	}
 	return nil
 }
 
-// usedByNVML is what NVML counts of the first GPU's memory; false where it does not tell.
+// usedByNVML returns the bytes in use on the first GPU according to NVML, or false if NVML does not report them.
 func (c *check) usedByNVML() (int64, bool) {
 	d, ok := c.state()
 	if !ok {
@@ -87,24 +88,24 @@ func (c *check) usedByNVML() (int64, bool) {
 	return m.Used, ok
 }
 
-// pieces are bytes that something takes.
-type pieces struct{ total, context, kernels, firstStream, stream, firstComm, comm, reserved int64 }
+// overheads holds a GPU's total memory and the size of each allocation outside the training plan, in bytes.
+type overheads struct{ total, context, kernels, firstStream, stream, firstComm, comm, reserved int64 }
 
-// room tells of a device's memory.
-func room(d device.Device) (cuda.Room, error) {
-	r, ok := d.(roomy)
+// memoryUse returns a device's total and free memory as the driver reports them.
+func memoryUse(d device.Device) (cuda.Room, error) {
+	r, ok := d.(memoryReporter)
 	if !ok {
 		return cuda.Room{}, errors.New("the device does not report its memory use")
 	}
 	return r.Room()
 }
 
-// asRanks are the options of a device that trains.
-var asRanks = cuda.Options{Urgent: []string{"gather", "reduce"}}
+// trainingOptions are the device options of a training rank: high priority for the gather and reduce streams.
+var trainingOptions = cuda.Options{Urgent: []string{"gather", "reduce"}}
 
-// pieces adds one thing after the other to a device.
-func (c *check) pieces(ctx context.Context, library *nccl.Library) (p pieces, err error) {
-	d, err := c.open(asRanks)
+// overheads creates two streams and two communicators, one at a time, and records the GPU memory that each takes.
+func (c *check) overheads(ctx context.Context, library *nccl.Library) (p overheads, err error) {
+	d, err := c.open(trainingOptions)
 	if err != nil {
 		return p, err
 	}
@@ -115,7 +116,7 @@ func (c *check) pieces(ctx context.Context, library *nccl.Library) (p pieces, er
 		}
 		err = errors.Join(err, d.Close())
 	}()
-	r, err := room(d)
+	r, err := memoryUse(d)
 	if err != nil {
 		return p, err
 	}
@@ -128,7 +129,7 @@ func (c *check) pieces(ctx context.Context, library *nccl.Library) (p pieces, er
 		if err := what(); err != nil {
 			return err
 		}
-		r, err := room(d)
+		r, err := memoryUse(d)
 		*into, last = last-r.Unused, r.Unused
 		return err
 	}
@@ -137,10 +138,10 @@ func (c *check) pieces(ctx context.Context, library *nccl.Library) (p pieces, er
 		if err != nil {
 			return err
 		}
-		return g.multiply()
+		return g.loadGEMMKernels()
 	}
 	communicator := func() error {
-		j, err := alone(ctx, library, d)
+		j, err := singleRankComm(ctx, library, d)
 		if err == nil {
 			joined = append(joined, j)
 		}
@@ -149,8 +150,8 @@ func (c *check) pieces(ctx context.Context, library *nccl.Library) (p pieces, er
 	return p, errors.Join(add(&p.firstStream, stream), add(&p.stream, stream), add(&p.firstComm, communicator), add(&p.comm, communicator))
 }
 
-// multiply runs a product of each type, which loads cuBLAS's kernels.
-func (g *gpu) multiply() error {
+// loadGEMMKernels runs a small GEMM in each type, so that cuBLAS loads its kernels.
+func (g *gpu) loadGEMMKernels() error {
 	for _, typ := range []device.DType{device.F32, device.BF16} {
 		o, err := g.Square(typ, 128)
 		if err == nil {
@@ -164,33 +165,33 @@ func (g *gpu) multiply() error {
 	return nil
 }
 
-// alone joins a group of one rank. Binding connects it.
-func alone(ctx context.Context, library *nccl.Library, d device.Device) (*nccl.Groups, error) {
+// singleRankComm creates and connects an NCCL communicator with one rank.
+func singleRankComm(ctx context.Context, library *nccl.Library, d device.Device) (*nccl.Groups, error) {
 	n, err := ncclDevice(d)
 	if err != nil {
 		return nil, err
 	}
 	return library.Connect(ctx, [][]int{{0}}, 0, nccl.ConnectSettings{
-		Run: "gpu-check", Deadline: collectiveDeadline, Device: n, Exchange: newMeeting(1).exchange(0),
+		Run: "gpu-check", Deadline: collectiveTimeout, Device: n, Exchange: newRendezvous(1).exchange(0),
 	})
 }
 
-// inUse trains a step of the plan, with what a rank among several has, and returns what the driver counts, and
-// NVML, or 0.
+// inUse trains one step of plan with two communicators open, as a rank of a multi-GPU run has. It returns the bytes in
+// use according to the driver and to NVML (0 if unavailable).
 func (c *check) inUse(ctx context.Context, library *nccl.Library, plan *fsdp.Plan) (used, byNVML int64, err error) {
-	d, err := c.open(asRanks)
+	d, err := c.open(trainingOptions)
 	if err != nil {
 		return 0, 0, err
 	}
 	defer func() { err = errors.Join(err, d.Close()) }()
 	for range 2 {
-		j, err := alone(ctx, library, d)
+		j, err := singleRankComm(ctx, library, d)
 		if err != nil {
 			return 0, 0, err
 		}
 		defer func() { err = errors.Join(err, j.Close()) }()
 	}
-	t, err := newTrainee(plan, d, fsdp.Comms{})
+	t, err := newTrainer(plan, d, fsdp.Comms{})
 	if err != nil {
 		return 0, 0, err
 	}
@@ -198,7 +199,7 @@ func (c *check) inUse(ctx context.Context, library *nccl.Library, plan *fsdp.Pla
 	if _, err := t.step(); err != nil {
 		return 0, 0, err
 	}
-	r, err := room(d)
+	r, err := memoryUse(d)
 	byNVML, _ = c.usedByNVML()
 	return r.Total - r.Unused, byNVML, err
 }

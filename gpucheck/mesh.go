@@ -20,7 +20,8 @@ import (
 // checkMesh is the smallest mesh with two axes. It gives each GPU four communicators, as a run on two nodes does.
 var checkMesh = fsdp.Mesh{Across: 2, Within: 2}
 
-// meshConfig leaves no setting to be chosen, so that the run has meshMemory's plan.
+// meshConfig sets every option that gofsdp train would otherwise choose, so the run uses the plan that meshMemory
+// sizes.
 const meshConfig = `model: %q
 data: {path: [random], sequence_length: %d}
 train: {steps: %d, batch: %d, precision: bf16, export: bf16, weights: fresh, baseline: none, head_rows: 2048}
@@ -32,16 +33,16 @@ run: {storage_path: %q, name: run}
 // covers NCCL's interprocess buffers and models that do not fit on one GPU.
 func mesh(ctx context.Context, c *check) error {
 	shape, ranks := c.Models[len(c.Models)-1], checkMesh.Size()
-	if n, _ := c.several(); n < ranks {
-		return lacks("needs %d GPUs; this machine has %s available", ranks, text.Count(n, "GPU"))
+	if n, _ := c.multipleGPUs(); n < ranks {
+		return notRun("needs %d GPUs; this machine has %s available", ranks, text.Count(n, "GPU"))
 	}
 	planned, err := shape.meshMemory()
 	if err != nil {
 		return err
 	}
-	if memory := c.first().Memory; float64(planned) > mostOfMemory*float64(memory) {
-		return lacks("training %s needs %s per GPU; the GPU has %s, and this check uses at most %.0f %% of it",
-			shape.Model, text.Bytes(planned), text.Bytes(memory), 100*mostOfMemory)
+	if memory := c.first().Memory; float64(planned) > maxMemoryFraction*float64(memory) {
+		return notRun("training %s needs %s per GPU; the GPU has %s, and this check uses at most %.0f %% of it",
+			shape.Model, text.Bytes(planned), text.Bytes(memory), 100*maxMemoryFraction)
 	}
 	stop := c.sampleMemory()
 	rates, err := c.trainOnMesh(ctx, shape)
@@ -53,11 +54,11 @@ func mesh(ctx context.Context, c *check) error {
 		return fmt.Errorf("gofsdp train recorded %s, want %d", text.Count(len(rates), "step"), want)
 	}
 	rate := bench.SpreadOf(rates[c.Warm:]).Median
-	c.figure("training tokens/s", rate)
+	c.metric("training tokens/s", rate)
 	var measured, overhead any // empty without NVML
 	if peak > 0 {
 		measured, overhead = float64(peak), float64(peak-planned)
-		c.figure("peak GPU memory", float64(peak))
+		c.metric("peak GPU memory", float64(peak))
 	}
 	t := c.table(fmt.Sprintf("%s, full_shard on a %v mesh", shape.title(ranks), checkMesh),
 		Column{"step time", Second}, Column{"tokens/s", Tokens}, Column{"planned buffers", Byte}, Column{"peak memory (NVML)", Byte}, Column{"overhead", Byte})

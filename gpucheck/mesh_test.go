@@ -13,7 +13,7 @@ import (
 )
 
 // A script stands in for gofsdp train here. The tests of cmd/gofsdp run this part with the real command.
-func TestMeshOutcome(t *testing.T) {
+func TestMeshPartReportsOKFailedOrNotRun(t *testing.T) {
 	const l4 = 22560 << 20
 	const writeRun = `cd "$(dirname "$2")"; mkdir run; echo '{"format":1}' >run/run.json; printf >run/progress.csv 'step,tokens_per_second\n`
 	for name, c := range map[string]struct {
@@ -37,7 +37,7 @@ func TestMeshOutcome(t *testing.T) {
 			for range c.gpus {
 				m.Report.Devices = append(m.Report.Devices, cuda.Properties{Memory: c.memory})
 			}
-			used := int64(1 << 30) // before training
+			used := int64(1 << 30) // GPU memory in use before training starts
 			m.State = func(string) (nvml.Device, bool) {
 				d := nvml.Device{Memory: record.Known(nvml.Memory{Used: used})}
 				used = 13 << 30

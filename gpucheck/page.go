@@ -10,7 +10,7 @@ import (
 	"github.com/gofsdp/gofsdp/train"
 )
 
-// Page writes the result as one page for people, in Markdown.
+// Page writes the result as a Markdown report.
 func (r *Result) Page(out *bytes.Buffer) {
 	line := func(format string, args ...any) { fmt.Fprintf(out, format+"\n", args...) }
 	line("# GPU check of %s", r.Time.Format("2006-01-02 15:04 UTC"))
@@ -40,11 +40,11 @@ func (r *Result) Page(out *bytes.Buffer) {
 	line("| part | result | seconds | details |")
 	line("|---|---|---|---|")
 	for _, p := range r.Parts {
-		said := p.Claim
+		details := p.Claim
 		if p.State != OK {
-			said = firstLine(p.Reason)
+			details = firstLine(p.Reason)
 		}
-		line("| %s | %s | %.1f | %s |", p.Name, p.State, p.Seconds, plainCell(said))
+		line("| %s | %s | %.1f | %s |", p.Name, p.State, p.Seconds, escapeCell(details))
 	}
 	if len(r.Goals) > 0 {
 		line("")
@@ -53,7 +53,7 @@ func (r *Result) Page(out *bytes.Buffer) {
 		line("| goal | measured | result |")
 		line("|---|---|---|")
 		for _, g := range r.Goals {
-			line("| %s | %s | %s |", plainCell(g.Goal), g.Figure, g.Verdict)
+			line("| %s | %s | %s |", escapeCell(g.Goal), g.Figure, g.Verdict)
 		}
 	}
 	for _, p := range r.Parts {
@@ -76,7 +76,7 @@ func (r *Result) Page(out *bytes.Buffer) {
 	}
 }
 
-// page writes a table.
+// page writes the table in Markdown.
 func (t *Table) page(out *bytes.Buffer) {
 	var head, rule []string
 	for _, c := range t.Columns {
@@ -91,7 +91,7 @@ func (t *Table) page(out *bytes.Buffer) {
 	for _, row := range t.Rows {
 		var cells []string
 		for i, x := range row {
-			cells = append(cells, plainCell(cell(x, t.Columns[i].Unit)))
+			cells = append(cells, escapeCell(cell(x, t.Columns[i].Unit)))
 		}
 		fmt.Fprintf(out, "| %s |\n", strings.Join(cells, " | "))
 	}
@@ -100,7 +100,7 @@ func (t *Table) page(out *bytes.Buffer) {
 	}
 }
 
-// cell writes what stands in a cell.
+// cell formats a table cell's value in its column's unit.
 func cell(x any, unit Unit) string {
 	f, ok := x.(float64)
 	if !ok {
@@ -132,7 +132,7 @@ func cell(x any, unit Unit) string {
 	return fmt.Sprint(f)
 }
 
-// scaled writes a number with a prefix of powers of a thousand.
+// scaled formats a number with an SI prefix, such as "1.5 GB/s".
 func scaled(x float64, unit string) string {
 	if x == 0 || math.IsNaN(x) || math.IsInf(x, 0) {
 		return fmt.Sprintf("%v %s", x, unit)
@@ -147,7 +147,7 @@ func firstLine(text string) string {
 	return line
 }
 
-// plainCell keeps a text from ending its cell.
-func plainCell(text string) string {
+// escapeCell escapes the characters that would end a Markdown table cell.
+func escapeCell(text string) string {
 	return strings.ReplaceAll(strings.ReplaceAll(text, "|", "\\|"), "\n", " ")
 }

@@ -10,28 +10,28 @@ import (
 	"time"
 )
 
-// State is how a part ended.
+// State is the result of a part: ok, failed or not run.
 type State string
 
-// The states.
+// The states of a finished part.
 const (
 	OK     State = "ok"
 	Failed State = "failed"
-	NotRun State = "not run" // for the reason that is given; never as good as OK
+	NotRun State = "not run" // Outcome.Reason gives the cause; never counts as passed
 )
 
-// Part is a piece of the check that can be run alone.
+// Part is one test of the GPU check. It can run independently of the others.
 type Part struct {
 	Name string
-	// Claim is what is true where the part is OK.
+	// Claim states what the part has verified if it ends as OK.
 	Claim string
-	// Within is the longest that it may take.
+	// Within is the part's timeout.
 	Within time.Duration
 
 	run func(ctx context.Context, c *check) error
 }
 
-// Outcome is what came of a part.
+// Outcome is the result of running one part.
 type Outcome struct {
 	Name    string  `json:"name"`
 	Claim   string  `json:"claim"`
@@ -39,12 +39,11 @@ type Outcome struct {
 	Reason  string  `json:"reason,omitempty"` // why it failed or was not run
 	Seconds float64 `json:"seconds"`
 	Tables  []Table `json:"tables,omitempty"`
-	// Figures are numbers that goals are judged by, by name: FLOP/s, ratios.
+	// Figures are the named metrics, such as FLOP/s and speedups, that performance goals are evaluated on.
 	Figures map[string]float64 `json:"figures,omitempty"`
 }
 
-// Table is figures as they are shown. A cell is a string, a float64 in the unit of
-// its column, or nil where there is no figure.
+// Table is a table of the report. A cell is a string, a float64 in its column's unit, or nil if there is no value.
 type Table struct {
 	Title   string   `json:"title"`
 	Columns []Column `json:"columns"`
@@ -52,16 +51,16 @@ type Table struct {
 	Note    string   `json:"note,omitempty"`
 }
 
-// Column names what stands in a table's column.
+// Column is the heading and unit of a table column.
 type Column struct {
 	Name string `json:"name"`
 	Unit Unit   `json:"unit,omitempty"`
 }
 
-// Unit is what a number counts.
+// Unit is the unit of a column's numbers, and selects their format.
 type Unit string
 
-// The units; Text is no number, Share is from 0 to 1, Times is a ratio.
+// Column units. Text is not numeric, Share is a fraction from 0 to 1, and Times is a ratio.
 const (
 	Text   Unit = ""
 	Count  Unit = "count"
@@ -75,7 +74,7 @@ const (
 	Error  Unit = "relative"
 )
 
-// check is a part that runs.
+// check is the state of a running part: its machine, problem sizes and results so far.
 type check struct {
 	*Machine
 	Sizes
@@ -83,13 +82,13 @@ type check struct {
 	failures []string
 }
 
-// table adds a table, to which rows may be added as long as the part runs.
+// table adds a table to the part's outcome and returns it, so that the part can add rows.
 func (c *check) table(title string, columns ...Column) *Table {
 	c.outcome.Tables = append(c.outcome.Tables, Table{Title: title, Columns: columns, Rows: [][]any{}})
 	return &c.outcome.Tables[len(c.outcome.Tables)-1]
 }
 
-// add adds a row. What is no number to JSON becomes a text.
+// add appends a row. NaN and infinities become strings, since JSON cannot represent them.
 func (t *Table) add(cells ...any) {
 	for i, x := range cells {
 		if f, ok := x.(float64); ok && (math.IsNaN(f) || math.IsInf(f, 0)) {
@@ -99,10 +98,10 @@ func (t *Table) add(cells ...any) {
 	t.Rows = append(t.Rows, cells)
 }
 
-// figure notes a number that goals are judged by.
-func (c *check) figure(name string, x float64) {
+// metric records a named value that performance goals are evaluated on.
+func (c *check) metric(name string, x float64) {
 	if math.IsNaN(x) || math.IsInf(x, 0) {
-		return // no goal is reached by it
+		return // a non-finite value must not satisfy a goal
 	}
 	if c.outcome.Figures == nil {
 		c.outcome.Figures = map[string]float64{}
@@ -110,22 +109,22 @@ func (c *check) figure(name string, x float64) {
 	c.outcome.Figures[name] = x
 }
 
-// fail notes what is wrong; the part goes on, to show what else is.
+// fail records a failure. The part keeps running, so that it reports any further failures too.
 func (c *check) fail(format string, args ...any) {
 	c.failures = append(c.failures, fmt.Sprintf(format, args...))
 }
 
-// lacking is why a part cannot be run on this machine.
-type lacking struct{ why string }
+// notRunError reports that this machine lacks a prerequisite of a part, which then ends as NotRun.
+type notRunError struct{ why string }
 
-func (l lacking) Error() string { return l.why }
+func (l notRunError) Error() string { return l.why }
 
-func lacks(format string, args ...any) error { return lacking{fmt.Sprintf(format, args...)} }
+func notRun(format string, args ...any) error { return notRunError{fmt.Sprintf(format, args...)} }
 
-// mostReasons bounds what is told of failures.
-const mostReasons = 10
+// maxReasons limits the number of failures listed in a part's Reason.
+const maxReasons = 10
 
-// Run runs the part in this process. A panic is a failure like any other.
+// Run runs the part in this process. A panic is recovered and reported as a failure.
 func (p Part) Run(ctx context.Context, m *Machine, s Sizes) (o Outcome) {
 	o = Outcome{Name: p.Name, Claim: p.Claim}
 	began := time.Now()
@@ -139,7 +138,7 @@ func (p Part) Run(ctx context.Context, m *Machine, s Sizes) (o Outcome) {
 		return p.run(ctx, c)
 	}()
 	o.Seconds = time.Since(began).Seconds()
-	var l lacking
+	var l notRunError
 	if errors.As(err, &l) && len(c.failures) == 0 {
 		o.State, o.Reason = NotRun, l.why
 		return o
@@ -149,16 +148,16 @@ func (p Part) Run(ctx context.Context, m *Machine, s Sizes) (o Outcome) {
 	}
 	if o.State = OK; len(c.failures) > 0 {
 		o.State = Failed
-		if more := len(c.failures) - mostReasons; more > 0 {
-			c.failures = append(c.failures[:mostReasons], fmt.Sprintf("and %d more", more))
+		if more := len(c.failures) - maxReasons; more > 0 {
+			c.failures = append(c.failures[:maxReasons], fmt.Sprintf("and %d more", more))
 		}
 		o.Reason = strings.Join(c.failures, "\n")
 	}
 	return o
 }
 
-// Choose returns the parts of these names, in the order of all. The name of several, such as training of
-// training-0.5b and training-1.5b, stands for each.
+// Choose returns the named parts, in the order of all. A name also selects the parts that it is a prefix of: training
+// selects training-0.5b and training-1.5b.
 func Choose(all []Part, names []string) (chosen []Part, err error) {
 	wanted := func(p Part, name string) bool { return p.Name == name || strings.HasPrefix(p.Name, name+"-") }
 	var known []string
@@ -177,15 +176,15 @@ func Choose(all []Part, names []string) (chosen []Part, err error) {
 	return chosen, errors.Join(errs...)
 }
 
-// loaderPart is what all others need.
+// loaderPart checks the libraries and GPUs that all other parts need.
 var loaderPart = Part{"loader", "the driver, cuBLAS and NCCL are found, and at least one GPU can be used", 90 * time.Second, loader}
 
-// Parts are all parts of a check of these sizes, in the order in which they run.
+// Parts returns all parts of a check with the given problem sizes, in the order in which they run.
 func Parts(s Sizes) []Part {
 	const short, long, longest = 90 * time.Second, 4 * time.Minute, 6 * time.Minute
 	parts := []Part{
 		loaderPart,
-		{"compiled", "the driver compiles every kernel for this GPU", long, compiles},
+		{"compiled", "the driver compiles every kernel for this GPU", long, compileKernels},
 		{"kernels", "every GPU operation matches its Go reference within rounding tolerance, in f32 and bf16, at odd sizes", long, kernels},
 		{"gemm", "GEMMs at the models' shapes are correct, in f32 (without TF32) and in bf16", short, gemm},
 		{"shares", "every operation of a training step runs at the models' shapes and is timed against the roofline", short, shares},
@@ -193,7 +192,7 @@ func Parts(s Sizes) []Part {
 		{"nccl", "NCCL collectives on one GPU are correct", short, oneGPU},
 		{"nccl-all", "NCCL collectives across all local GPUs are correct (ranks in one process)", long, allGPUs},
 		{"engine", "training steps on the GPU match the CPU, in bf16, with and without CUDA graphs", long, engine},
-		{"engine-all", "training steps with full_shard across all local GPUs match the CPU (ranks in one process)", long, engineOfAll},
+		{"engine-all", "training steps with full_shard across all local GPUs match the CPU (ranks in one process)", long, engineAllGPUs},
 		{"engine-2x2", "training steps on a 2x2 mesh match the CPU with every strategy, accumulation, recomputation, offload, shared prefixes, LoRA, NF4 and compression (ranks in one process)", long, strategies},
 		{"memory", "planned memory plus measured overhead is within 5 % of what the driver reports", short, memory},
 		{"mesh", "the train command runs the largest model as four processes on a 2x2 mesh; step time and memory are measured", long, mesh},
@@ -203,7 +202,7 @@ func Parts(s Sizes) []Part {
 	for _, m := range s.Models {
 		parts = append(parts, Part{"training-" + m.Name, "training in bf16 runs at the shape of " + m.Model, long, training(m)})
 	}
-	for _, m := range slices.Backward(s.Models) { // the largest first: it is what speed is judged by, if time runs out
+	for _, m := range slices.Backward(s.Models) { // largest first: its speed matters most, and time may run out
 		parts = append(parts, Part{"pytorch-" + m.Name, "training in bf16 is compared with PyTorch (FSDP2, SDPA, torch.compile) in alternating runs on one GPU, and the losses match", longest, pytorch(m)})
 	}
 	return parts

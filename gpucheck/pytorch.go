@@ -20,21 +20,21 @@ import (
 	"github.com/gofsdp/gofsdp/train"
 )
 
-// The sides of the comparison.
+// The names of the two variants in the PyTorch comparison.
 const (
-	ours   = "gofsdp"
-	theirs = "PyTorch, compiled"
+	gofsdpVariant  = "gofsdp"
+	pytorchVariant = "PyTorch, compiled"
 )
 
-// needed says whether PyTorch and what the peer stands on are there, and what they are.
-const needed = `
+// probeScript prints the PyTorch and transformers versions, or fails if the PyTorch baseline lacks a dependency.
+const probeScript = `
 import os, shutil, sys
 import numpy, safetensors, torch, transformers
 if not torch.cuda.is_available():
     sys.exit("PyTorch %s found no GPU" % torch.__version__)
 if shutil.which(os.environ.get("CXX", "g++")) is None:
     sys.exit("torch.compile needs a C++ compiler, and there is none")
-try:  # Triton compiles its access to the driver, by a C compiler and Python's headers, as the first it does
+try:  # on first use, Triton builds its driver binding, which needs a C compiler and Python's headers
     import triton
     triton.runtime.driver.active.get_current_target()
 except Exception as e:
@@ -42,12 +42,12 @@ except Exception as e:
 print("PyTorch", torch.__version__, "transformers", transformers.__version__)
 `
 
-// pytorch compares a shape with the peer, in turns.
+// pytorch returns the part that compares gofsdp's training speed and losses with PyTorch's, in alternating runs.
 func pytorch(s Shape) func(context.Context, *check) error {
 	return func(ctx context.Context, c *check) error {
-		peer := filepath.Join(c.Tools, "bench", "peers", "fsdp2.py")
-		if _, err := os.Stat(peer); err != nil {
-			return lacks("%s was not found", peer)
+		script := filepath.Join(c.Tools, "bench", "peers", "fsdp2.py")
+		if _, err := os.Stat(script); err != nil {
+			return notRun("%s was not found", script)
 		}
 		python, versions, err := c.python(ctx)
 		if err != nil {
@@ -61,26 +61,26 @@ func pytorch(s Shape) func(context.Context, *check) error {
 	}
 }
 
-// python returns the first Python that can run the peer, and what it has.
+// python returns the first interpreter that can run the PyTorch baseline, and its package versions.
 func (c *check) python(ctx context.Context) (path, versions string, err error) {
 	if len(c.Pythons) == 0 {
-		return "", "", lacks("Python was not found; set GOFSDP_PYTHON to an interpreter with PyTorch")
+		return "", "", notRun("Python was not found; set GOFSDP_PYTHON to an interpreter with PyTorch")
 	}
 	var why []string
 	for _, path := range c.Pythons {
-		said, err := c.start(ctx, path, "-c", needed)
+		output, err := c.start(ctx, path, "-c", probeScript)
 		if err == nil {
-			return path, said, nil
+			return path, output, nil
 		}
 		if ctx.Err() != nil {
 			return "", "", ctx.Err()
 		}
-		why = append(why, fmt.Sprintf("%s: %s", path, lastLines(said, 1)))
+		why = append(why, fmt.Sprintf("%s: %s", path, lastLines(output, 1)))
 	}
-	return "", "", lacks("no Python can run the PyTorch baseline; set GOFSDP_PYTHON to one that can (%s)", strings.Join(why, "; "))
+	return "", "", notRun("no Python can run the PyTorch baseline; set GOFSDP_PYTHON to one that can (%s)", strings.Join(why, "; "))
 }
 
-// compare runs the scenario.
+// compare runs gofsdp and PyTorch alternately, reports their throughput, and fails if their losses differ.
 func (c *check) compare(ctx context.Context, s Shape, sequences int, python, versions string) (err error) {
 	x := c.scenario(s, sequences)
 	r := &scenario.Runner{
@@ -95,7 +95,7 @@ func (c *check) compare(ctx context.Context, s Shape, sequences int, python, ver
 			}
 			return m, nil
 		},
-		Gofsdp: c.Gofsdp, Python: python, Dir: c.Tools, Within: 3 * time.Minute, // torch.compile begins with nothing
+		Gofsdp: c.Gofsdp, Python: python, Dir: c.Tools, Within: 3 * time.Minute, // torch.compile starts with a cold cache
 		Command: []string{"gofsdp", "gpu-check"}, Log: c.Log, Say: func(format string, args ...any) { fmt.Fprintf(c.Log, format+"\n", args...) },
 	}
 	defer func() { err = errors.Join(err, r.Close()) }()
@@ -108,8 +108,8 @@ func (c *check) compare(ctx context.Context, s Shape, sequences int, python, ver
 	for round, done := range result.Rounds {
 		for _, run := range done.Runs {
 			switch f := run.Failure; {
-			case f != nil && run.Side == theirs && f.Reason == scenario.OutOfMemory:
-				return lacks("%s ran out of memory with %s of %d tokens", theirs, train.Number(sequences, "sequence"), s.Length)
+			case f != nil && run.Side == pytorchVariant && f.Reason == scenario.OutOfMemory:
+				return notRun("%s ran out of memory with %s of %d tokens", pytorchVariant, train.Number(sequences, "sequence"), s.Length)
 			case f != nil:
 				c.fail("round %d: %s: %s: %s", round+1, run.Side, f.Reason, lastLines(f.Text, 4))
 				continue
@@ -126,13 +126,13 @@ func (c *check) compare(ctx context.Context, s Shape, sequences int, python, ver
 		if f.Failure == "" {
 			ratio := c.table("Speedup over PyTorch", Column{"pairs", Count}, Column{"median", Times}, Column{"min", Times}, Column{"max", Times})
 			ratio.add(float64(f.Spread.Count), f.Spread.Median, f.Spread.Low, f.Spread.High)
-			c.figure("speed over PyTorch's", f.Spread.Median)
+			c.metric("speed over PyTorch's", f.Spread.Median)
 		}
 	}
 	return nil
 }
 
-// scenario is the comparison.
+// scenario defines the benchmark that trains one model on one GPU with gofsdp and with compiled PyTorch.
 func (c *check) scenario(s Shape, sequences int) *scenario.Scenario {
 	return &scenario.Scenario{
 		Name: "gpu-" + s.Name, Title: "training " + s.Model + " on one GPU in bf16",
@@ -142,18 +142,19 @@ func (c *check) scenario(s Shape, sequences int) *scenario.Scenario {
 			Warm: c.Warm, Timed: c.Timed, Cases: []scenario.StepCase{{Name: "one GPU", Strategy: string(fsdp.FullShard)}},
 		},
 		Sides: []scenario.Side{
-			{Name: ours, Command: append([]string{"gofsdp"}, c.Side...)},
-			{Name: theirs, Command: []string{"python", "bench/peers/fsdp2.py", "--compile"}},
+			{Name: gofsdpVariant, Command: append([]string{"gofsdp"}, c.Side...)},
+			{Name: pytorchVariant, Command: []string{"python", "bench/peers/fsdp2.py", "--compile"}},
 		},
-		Ratios: []scenario.Ratio{{Of: ours, Against: theirs, By: scenario.BySpeed}},
-		Agree:  agreement,
+		Ratios: []scenario.Ratio{{Of: gofsdpVariant, Against: pytorchVariant, By: scenario.BySpeed}},
+		Agree:  variantLossTolerance,
 	}
 }
 
-// agreement is how far the losses of two sides that compute in bf16 may be apart, as in bench/scenarios.
-const agreement = 5e-3
+// variantLossTolerance is the allowed relative difference between the two variants' bf16 losses, as in bench/scenarios.
+const variantLossTolerance = 5e-3
 
-// Side does the work of a task of a comparison on a GPU and writes the sample.
+// Side runs gofsdp's variant of the PyTorch comparison: it trains the task in file on a GPU and writes the
+// measurements.
 func Side(ctx context.Context, m *Machine, s Sizes, file string) (err error) {
 	task, err := scenario.ReadTask(file)
 	if err != nil {
@@ -163,7 +164,7 @@ func Side(ctx context.Context, m *Machine, s Sizes, file string) (err error) {
 	if w.Kind != scenario.Steps || len(w.Cases) != 1 || w.Ranks != 1 {
 		return fmt.Errorf("%s: a GPU task must have exactly one case of training steps on one rank", file)
 	}
-	d, err := m.open(cuda.Options{Graphs: true, Urgent: asRanks.Urgent})
+	d, err := m.open(cuda.Options{Graphs: true, Urgent: trainingOptions.Urgent})
 	if err != nil {
 		return err
 	}

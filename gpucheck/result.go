@@ -13,31 +13,31 @@ import (
 	"github.com/gofsdp/gofsdp/record"
 )
 
-// Format is the format of results.
+// Format is the version of the gpu-check.json format.
 const Format = 1
 
-// Result is what a whole check gave.
+// Result is the report of a complete GPU check.
 type Result struct {
 	Format  int          `json:"format"`
 	Time    time.Time    `json:"time"`
 	Host    record.Host  `json:"host"`
 	Build   record.Build `json:"build"`
 	Machine cuda.Report  `json:"machine"`
-	// Simulated says that there was no GPU: nothing here was seen on one, and no time means anything.
+	// Simulated marks a run on simulated GPUs: it verifies no real hardware, and its timings are meaningless.
 	Simulated bool      `json:"simulated,omitempty"`
 	Seconds   float64   `json:"seconds"`
 	Parts     []Outcome `json:"parts"`
 	Goals     []Goal    `json:"goals,omitempty"`
 }
 
-// Goal is a speed that the project wants to reach. One that is missed is no failure of a part.
+// Goal is a performance target and its measured value. Missing a goal does not fail any part.
 type Goal struct {
 	Goal    string `json:"goal"`
 	Figure  string `json:"figure"`
-	Verdict string `json:"verdict"` // reached, missed, or unknown where the parts that tell were not run
+	Verdict string `json:"verdict"` // reached, missed, or unknown if the parts that measure it were not run
 }
 
-// Err is nil where no part has failed; those that were not run do not count.
+// Err returns an error that names the failed parts, or nil. Parts that were not run are not failures.
 func (r *Result) Err() error {
 	var failed []string
 	for _, p := range r.Parts {
@@ -71,9 +71,9 @@ func (r *Result) Write(dir string) error {
 	)
 }
 
-// judge compares the measurements with the performance goals.
-func (r *Result) judge(models []Shape) {
-	figure := func(part, name string) float64 {
+// evaluateGoals compares the measurements with the performance goals.
+func (r *Result) evaluateGoals(models []Shape) {
+	metric := func(part, name string) float64 {
 		for _, p := range r.Parts {
 			if p.Name == part && p.State == OK {
 				return p.Figures[name]
@@ -81,32 +81,32 @@ func (r *Result) judge(models []Shape) {
 		}
 		return 0
 	}
-	add := func(goal string, is, want float64, text string) {
+	add := func(goal string, got, want float64, text string) {
 		g := Goal{Goal: goal, Figure: text, Verdict: "missed"}
 		switch {
-		case is == 0:
+		case got == 0:
 			g.Figure, g.Verdict = "", "unknown"
-		case is >= want:
+		case got >= want:
 			g.Verdict = "reached"
 		}
 		r.Goals = append(r.Goals, g)
 	}
 	for _, m := range models {
-		ratio := figure("pytorch-"+m.Name, "speed over PyTorch's")
+		ratio := metric("pytorch-"+m.Name, "speed over PyTorch's")
 		add("at least as fast as PyTorch with torch.compile: "+m.Model, ratio, 1, cell(ratio, Times))
 	}
-	sustained, sheet := figure("sustained", "sustained FLOP/s"), figure("sustained", "data sheet FLOP/s")
+	sustained, sheet := metric("sustained", "sustained FLOP/s"), metric("sustained", "data sheet FLOP/s")
 	name := (&Machine{Report: r.Machine}).first().Name
 	for _, m := range models {
-		flops := figure("training-"+m.Name, "training FLOP/s")
-		goal, of, want := "80 % of sustained cuBLAS throughput", sustained, 0.8
+		flops := metric("training-"+m.Name, "training FLOP/s")
+		goal, peak, want := "80 % of sustained cuBLAS throughput", sustained, 0.8
 		if strings.Contains(name, "H100") || strings.Contains(name, "H200") {
-			goal, of, want = "50 % of the data sheet's dense peak", sheet, 0.5
+			goal, peak, want = "50 % of the data sheet's dense peak", sheet, 0.5
 		}
-		share := 0.0
-		if of > 0 {
-			share = flops / of
+		fraction := 0.0
+		if peak > 0 {
+			fraction = flops / peak
 		}
-		add(goal+": "+m.Model, share, want, cell(share, Share))
+		add(goal+": "+m.Model, fraction, want, cell(fraction, Share))
 	}
 }

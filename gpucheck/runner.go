@@ -20,26 +20,26 @@ import (
 	"github.com/gofsdp/gofsdp/record"
 )
 
-// Runner runs parts, each in a process of its own, one after the other.
+// Runner runs parts sequentially, each in its own process.
 type Runner struct {
-	// Command is the program that runs a part; the part's name and the file for its Outcome are added.
+	// Command is the command line that runs a part. The part's name and the path of its Outcome file are appended.
 	Command []string
-	// Report is what was found on the machine, and Simulated that there is no GPU.
+	// Report lists the machine's CUDA libraries and GPUs. Simulated is set if the GPUs are simulated.
 	Report    cuda.Report
 	Simulated bool
-	// Log gets what the parts write.
+	// Log receives the stdout and stderr of the parts.
 	Log io.Writer
-	// Within is the longest that all parts together may take; what does not fit is not run. 0: any time.
+	// Within is the time limit for all parts together, or 0 for none. Parts that do not finish in it end as NotRun.
 	Within time.Duration
-	// Say tells how it goes.
+	// Say prints progress messages.
 	Say func(format string, args ...any)
 }
 
-// grace is how long a process that is to stop may take to do so by itself.
-const grace = 5 * time.Second
+// waitDelay is how long to wait for a part's process and its output pipes after it has exited or been killed.
+const waitDelay = 5 * time.Second
 
-// Run runs the parts and returns what came of them; it blocks, for minutes. That a part fails is no error but in
-// the result. An error is ctx's, or that the parts cannot be started.
+// Run runs the parts and returns their results, which takes minutes. Failed parts are recorded in the result; Run
+// returns an error only if ctx is done or the parts cannot be started.
 func (r *Runner) Run(ctx context.Context, s Sizes, parts []Part) (*Result, error) {
 	result := &Result{
 		Format: Format, Time: time.Now().UTC().Truncate(time.Second), Host: record.ThisHost(), Build: record.ThisBuild(),
@@ -51,12 +51,12 @@ func (r *Runner) Run(ctx context.Context, s Sizes, parts []Part) (*Result, error
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
 	began := time.Now()
-	useless := r.Report.State == cuda.Unusable
-	if useless { // whatever was asked for, it is the loader that says why
+	noGPU := r.Report.State == cuda.Unusable
+	if noGPU { // run the loader part even if it was not selected: it reports the cause
 		parts = append([]Part{loaderPart}, slices.DeleteFunc(slices.Clone(parts), func(p Part) bool { return p.Name == loaderPart.Name })...)
 	}
 	for _, p := range parts {
-		if useless && p.Name != loaderPart.Name {
+		if noGPU && p.Name != loaderPart.Name {
 			o := Outcome{Name: p.Name, Claim: p.Claim, State: NotRun, Reason: "no usable GPU; see the " + loaderPart.Name + " part"}
 			result.Parts = append(result.Parts, o)
 			continue
@@ -76,54 +76,54 @@ func (r *Runner) Run(ctx context.Context, s Sizes, parts []Part) (*Result, error
 		r.Say("%s: %s (%.1f s)", p.Name, text, o.Seconds)
 		result.Parts = append(result.Parts, o)
 	}
-	if useless {
+	if noGPU {
 		r.Say("skipped all other parts: no usable GPU")
 	}
 	result.Seconds = time.Since(began).Seconds()
-	result.judge(s.Models)
+	result.evaluateGoals(s.Models)
 	return result, nil
 }
 
-// part runs one, for which so much time is left. Whatever becomes of its process, there is an outcome.
+// part runs p in a child process, for at most left. It returns an outcome even if the process crashes or times out.
 func (r *Runner) part(ctx context.Context, p Part, left time.Duration, file string) Outcome {
-	within, cancel := context.WithTimeout(ctx, min(p.Within, left))
+	partCtx, cancel := context.WithTimeout(ctx, min(p.Within, left))
 	defer cancel()
-	cmd := exec.CommandContext(within, r.Command[0], append(append([]string{}, r.Command[1:]...), p.Name, file)...)
-	end := &ending{}
+	cmd := exec.CommandContext(partCtx, r.Command[0], append(append([]string{}, r.Command[1:]...), p.Name, file)...)
+	end := &tailBuffer{}
 	cmd.Stdout = io.MultiWriter(r.Log, end)
 	cmd.Stderr = cmd.Stdout
 	dir := filepath.Dir(file)
-	ncclVariables, _ := nccl.Settings{}.RankEnvironment(dir, 0, os.Environ()) // no warnings without a required network
+	ncclVariables, _ := nccl.Settings{}.RankEnvironment(dir, 0, os.Environ()) // the discarded warnings apply only if a network is required
 	// Run removes dir, so a killed part leaves no temporary files, such as exported weights.
-	cmd.Env = slices.Concat(os.Environ(), compiledIn(dir), ncclVariables, []string{"TMPDIR=" + dir})
+	cmd.Env = slices.Concat(os.Environ(), kernelCacheEnv(dir), ncclVariables, []string{"TMPDIR=" + dir})
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
-	cmd.WaitDelay = grace
+	cmd.WaitDelay = waitDelay
 	began := time.Now()
 	err := cmd.Run()
-	r.keepNCCL(dir)
+	r.collectNCCLLogs(dir)
 	o := Outcome{Name: p.Name, Claim: p.Claim, State: Failed, Seconds: time.Since(began).Seconds()}
-	text, unread := os.ReadFile(file)
+	text, readErr := os.ReadFile(file)
 	switch {
-	case within.Err() != nil && left < p.Within:
+	case partCtx.Err() != nil && left < p.Within:
 		o.State, o.Reason = NotRun, fmt.Sprintf("the overall time limit of %v was reached; run gofsdp gpu-check --parts %s", r.Within, p.Name)
-	case within.Err() != nil:
+	case partCtx.Err() != nil:
 		o.Reason = fmt.Sprintf("timed out after %v; last output: %s", p.Within, end.text())
-	case unread != nil:
+	case readErr != nil:
 		o.Reason = fmt.Sprintf("the process exited without a result (%v); last output: %s", err, end.text())
 	default:
 		took := o.Seconds
 		if err := json.Unmarshal(text, &o); err != nil {
 			o.State, o.Reason = Failed, fmt.Sprintf("cannot read the result: %v", err)
 		}
-		o.Seconds = took // opening the program included
+		o.Seconds = took // includes process start-up
 	}
 	return o
 }
 
-// compiledIn lets the driver keep compiled kernels in a folder where it cannot keep them at home: otherwise every
-// part would compile them again, which takes seconds.
-func compiledIn(dir string) []string {
+// kernelCacheEnv points the driver's JIT cache into dir if the home directory is not writable. Otherwise every part
+// would spend seconds recompiling the kernels.
+func kernelCacheEnv(dir string) []string {
 	const variable = "CUDA_CACHE_PATH"
 	if os.Getenv(variable) != "" {
 		return nil
@@ -134,22 +134,22 @@ func compiledIn(dir string) []string {
 	return []string{variable + "=" + filepath.Join(dir, "compiled")}
 }
 
-// ncclLogs are the files that NCCL writes while a part runs.
+// ncclLogs matches the debug logs that NCCL writes while a part runs.
 const ncclLogs = "nccl.*.log"
 
-// keepNCCL moves what NCCL has said into the log.
-func (r *Runner) keepNCCL(dir string) {
-	files, _ := filepath.Glob(filepath.Join(dir, ncclLogs)) // the pattern is good
+// collectNCCLLogs appends NCCL's debug logs in dir to r.Log and deletes them.
+func (r *Runner) collectNCCLLogs(dir string) {
+	files, _ := filepath.Glob(filepath.Join(dir, ncclLogs)) // Glob fails only on a malformed pattern
 	for _, file := range files {
 		if text, err := os.ReadFile(file); err == nil && len(text) > 0 {
 			// All processes of a part inherit the same rank in the file name; host and process ID identify them.
 			fmt.Fprintf(r.Log, "=== %s\n%s", strings.Replace(filepath.Base(file), "rank-0000.", "", 1), text)
 		}
-		_ = os.Remove(file) // else it is there once more
+		_ = os.Remove(file) // on failure, the log is merely repeated after the next part
 	}
 }
 
-// WriteFile writes an outcome for the Runner.
+// WriteFile writes the outcome as JSON, for the Runner in the parent process to read.
 func (o *Outcome) WriteFile(path string) error {
 	text, err := json.Marshal(o)
 	if err != nil {
@@ -158,20 +158,20 @@ func (o *Outcome) WriteFile(path string) error {
 	return record.WriteFileAtomic(path, text, 0o600)
 }
 
-// ending keeps the end of what a process writes.
-type ending struct{ end []byte }
+// tailBuffer is a writer that keeps the last 8 KiB of a process's output.
+type tailBuffer struct{ end []byte }
 
-func (e *ending) Write(b []byte) (int, error) {
+func (e *tailBuffer) Write(b []byte) (int, error) {
 	e.end = append(e.end, b...)
-	if most := 8 << 10; len(e.end) > most {
-		e.end = append([]byte(nil), e.end[len(e.end)-most:]...)
+	if limit := 8 << 10; len(e.end) > limit {
+		e.end = append([]byte(nil), e.end[len(e.end)-limit:]...)
 	}
 	return len(b), nil
 }
 
-func (e *ending) text() string { return lastLines(string(e.end), 12) }
+func (e *tailBuffer) text() string { return lastLines(string(e.end), 12) }
 
-// start runs a program and returns the end of what it writes.
+// start runs a program to completion, logs its output, and returns the last 12 lines.
 func (c *check) start(ctx context.Context, program string, args ...string) (string, error) {
 	var all bytes.Buffer
 	cmd := exec.CommandContext(ctx, program, args...)
@@ -182,7 +182,7 @@ func (c *check) start(ctx context.Context, program string, args ...string) (stri
 	return lastLines(all.String(), 12), errors.Join(err, ctx.Err())
 }
 
-// lastLines returns the end of a text.
+// lastLines returns the last n lines of text.
 func lastLines(text string, n int) string {
 	lines := strings.Split(strings.TrimSpace(text), "\n")
 	return strings.Join(lines[max(len(lines)-n, 0):], "\n")

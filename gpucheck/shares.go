@@ -19,7 +19,7 @@ func shares(ctx context.Context, c *check) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, g.Close()) }()
-	l, err := g.limits(c.Sizes)
+	l, err := g.roofline(c.Sizes)
 	if err != nil {
 		return err
 	}
@@ -32,19 +32,19 @@ func shares(ctx context.Context, c *check) (err error) {
 	return nil
 }
 
-// shares lets an engine run a step, and then each of its operations on the memory that the engine has given it.
-func (s Shape) shares(ctx context.Context, c *check, g *gpu, l limits) (err error) {
-	plan, err := s.small(c)
+// shares records the operations of one training step, then times each alone on the buffers that the engine gave it.
+func (s Shape) shares(ctx context.Context, c *check, g *gpu, l roofline) (err error) {
+	plan, err := s.reducedPlan(c)
 	if err != nil {
 		return err
 	}
-	seen := &watcher{Device: g.Device, byKey: map[string]*seenOp{}}
-	t, err := newTrainee(plan, seen, fsdp.Comms{})
+	seen := &opRecorder{Device: g.Device, byKey: map[string]*recordedOp{}}
+	t, err := newTrainer(plan, seen, fsdp.Comms{})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, t.engine.Close()) }()
-	seen.list, seen.byKey = nil, map[string]*seenOp{} // what setting up has launched
+	seen.list, seen.byKey = nil, map[string]*recordedOp{} // discard the launches of engine setup
 	if _, err := t.step(); err != nil {
 		return err
 	}
@@ -58,7 +58,7 @@ func (s Shape) shares(ctx context.Context, c *check, g *gpu, l limits) (err erro
 		}
 		all += o.seconds * float64(o.count)
 	}
-	slices.SortStableFunc(seen.list, func(a, b *seenOp) int {
+	slices.SortStableFunc(seen.list, func(a, b *recordedOp) int {
 		return cmp.Compare(b.seconds*float64(b.count), a.seconds*float64(a.count))
 	})
 	table := c.table("Operations in a training step of "+s.Model, Column{"operation", Text}, Column{"calls per step", Count}, Column{"time", Second}, Column{"fraction of total time", Share},
@@ -66,8 +66,8 @@ func (s Shape) shares(ctx context.Context, c *check, g *gpu, l limits) (err erro
 	table.Note = "Measured on the model with fewer layers, sorted by time. Each operation is repeated alone on the same buffers, so one that fits the L2 cache can exceed memory bandwidth. Bytes and FLOPs are theoretical minimums."
 	for _, o := range seen.list {
 		cost := o.op.Cost()
-		least, by := l.least(device.Operands(o.op)[0].T.Type, cost)
-		table.add(o.name, float64(o.count), o.seconds, o.seconds*float64(o.count)/all, float64(cost.FLOPs)/o.seconds, float64(cost.Bytes)/o.seconds, by, least/o.seconds)
+		bound, by := l.minSeconds(device.Operands(o.op)[0].T.Type, cost)
+		table.add(o.name, float64(o.count), o.seconds, o.seconds*float64(o.count)/all, float64(cost.FLOPs)/o.seconds, float64(cost.Bytes)/o.seconds, by, bound/o.seconds)
 	}
 	if len(seen.list) == 0 {
 		c.fail("no operations were recorded in a step of %s", s.Model)
@@ -75,46 +75,45 @@ func (s Shape) shares(ctx context.Context, c *check, g *gpu, l limits) (err erro
 	return nil
 }
 
-// seenOp is an operation, by name and shape, with the first of them as it was launched.
-type seenOp struct {
+// recordedOp counts the launches of one operation at one shape, and keeps the first so that it can be timed.
+type recordedOp struct {
 	name    string
 	op      device.Op
 	count   int
 	seconds float64
 }
 
-// watcher is a device that remembers what is launched on it.
-type watcher struct {
+// opRecorder wraps a device and records the operations launched on it.
+type opRecorder struct {
 	device.Device
-	list  []*seenOp
-	byKey map[string]*seenOp
+	list  []*recordedOp
+	byKey map[string]*recordedOp
 }
 
-// NewStream implements device.Device. What its streams are given as lists they launch one by one.
-func (w *watcher) NewStream(name string) device.Stream {
-	return watchedStream{w.Device.NewStream(name), w}
+// NewStream implements device.Device. The stream has no LaunchAll, so every operation goes through Launch.
+func (w *opRecorder) NewStream(name string) device.Stream {
+	return recordingStream{w.Device.NewStream(name), w}
 }
 
-type watchedStream struct {
+type recordingStream struct {
 	device.Stream
-	w *watcher
+	w *opRecorder
 }
 
 // Launch implements device.Stream.
-func (s watchedStream) Launch(op device.Op) {
+func (s recordingStream) Launch(op device.Op) {
 	s.Stream.Launch(op)
 	name := describe(op)
 	o := s.w.byKey[name]
 	if o == nil {
-		o = &seenOp{name: name, op: op}
+		o = &recordedOp{name: name, op: op}
 		s.w.byKey[name] = o
 		s.w.list = append(s.w.list, o)
 	}
 	o.count++
 }
 
-// describe names an operation by its numbers and the types of its operands: those that differ in where their
-// operands lie alone are the same.
+// describe names an operation by its sizes and operand types, so launches that differ only in addresses share a name.
 func describe(op device.Op) string {
 	text, _, _ := strings.Cut(device.Format(op), ": ")
 	fields := strings.Fields(text)

@@ -10,43 +10,43 @@ import (
 	"github.com/gofsdp/gofsdp/train"
 )
 
-// Sizes say how much work the parts do. The sizes of a real check are Full's.
+// Sizes are the problem sizes and durations of the parts. Full returns those for real GPUs.
 type Sizes struct {
-	Models []Shape // whose shapes are measured
-	Layers int     // of a model, where only its operations' shapes matter
+	Models []Shape // models whose GEMMs, operations and training steps are measured
+	Layers int     // layers to keep when only the shapes of a model's operations matter
 
-	Kernels time.Duration // how long random cases are run; at least once
+	Kernels time.Duration // how long to run random kernel cases; one round always runs
 
-	Copy      int64         // bytes of a copy that no cache holds
-	Edge      int           // rows, columns and depth of a large product
-	Reading   time.Duration // of a limit
-	Sustained time.Duration // of the yardstick
+	Copy      int64         // bytes of the bandwidth test's copy; must exceed all caches
+	Edge      int           // M, N and K of the GEMM that measures peak throughput
+	Reading   time.Duration // duration of one measurement of peak bandwidth or throughput
+	Sustained time.Duration // duration of the sustained-throughput GEMM run
 
-	GraphOps int // operations of a list
+	GraphOps int // operations in the list that the CUDA graph test launches
 
-	Collectives []int64 // bytes of the whole tensors
+	Collectives []int64 // unsharded tensor sizes of the timed collectives, in bytes
 
 	Engine      Shape // the small model that is trained on GPU and CPU
 	EngineSteps int
 
-	Rounds, Warm, Timed int // of training: runs of a side, steps of a run that do not count and that do
+	Rounds, Warm, Timed int // training benchmarks: runs per variant, and warm-up and timed steps per run
 }
 
-// Shape is a model and the work of a step.
+// Shape is a model with the sequence length and batch sizes to train it at.
 type Shape struct {
-	Name      string // in parts' names
+	Name      string // suffix of part names, as in training-0.5b
 	Model     string // a name that model.Resolve knows
-	Length    int    // tokens of a sequence
-	Sequences []int  // of a step; the first number that fits is taken
+	Length    int    // tokens per sequence
+	Sequences []int  // candidate batch sizes; the first that fits in GPU memory is used
 }
 
-// Full is the check of a real machine.
+// Full returns the problem sizes for checking real GPUs.
 func Full() Sizes {
-	many := []int{16, 8, 4, 2, 1}
+	batchSizes := []int{16, 8, 4, 2, 1}
 	return Sizes{
 		Models: []Shape{
-			{"0.5b", "qwen2.5-0.5b", 1024, many},
-			{"1.5b", "qwen2.5-1.5b", 1024, many},
+			{"0.5b", "qwen2.5-0.5b", 1024, batchSizes},
+			{"1.5b", "qwen2.5-1.5b", 1024, batchSizes},
 		},
 		Layers: 2, Kernels: 30 * time.Second,
 		Copy: 1 << 30, Edge: 8192, Reading: 200 * time.Millisecond, Sustained: time.Minute,
@@ -57,7 +57,7 @@ func Full() Sizes {
 	}
 }
 
-// Short is little work of small models, to show that all runs where time means nothing, as on the simulator.
+// Short returns tiny problem sizes that exercise every part when timings do not matter, as on the simulator.
 func Short() Sizes {
 	return Sizes{
 		Models: []Shape{{"tiny", "tiny", 24, []int{1}}},
@@ -68,11 +68,11 @@ func Short() Sizes {
 	}
 }
 
-// mostOfMemory is the part of a GPU that a plan takes here at most. The rest is for what else there is, and for
-// PyTorch, which needs more.
-const mostOfMemory = 0.6
+// maxMemoryFraction is the largest fraction of GPU memory that a plan may use in this check. The rest is left for
+// overhead, and for PyTorch, which needs more memory at the same batch size.
+const maxMemoryFraction = 0.6
 
-// options are those of a plan that trains on one rank in bf16.
+// options returns the plan options for training on one rank in bf16.
 func (s Shape) options(c model.Config, sequences int) fsdp.Options {
 	return fsdp.Options{
 		Model: c, Type: device.BF16, Train: true, Seqs: sequences, SeqLen: s.Length, MicroBatches: 1,
@@ -80,35 +80,35 @@ func (s Shape) options(c model.Config, sequences int) fsdp.Options {
 	}
 }
 
-// adamW is an optimizer as runs have it.
+// adamW holds typical AdamW hyperparameters of a training run.
 var adamW = fsdp.Optimizer{Beta1: 0.9, Beta2: 0.95, Eps: 1e-8, WeightDecay: 0.1}
 
-// fit returns how many sequences a step has on a GPU of so much memory, and the plan.
+// fit returns the first batch size in s.Sequences that fits a GPU with memory bytes, and its plan.
 func (s Shape) fit(memory int64) (sequences int, plan *fsdp.Plan, err error) {
 	src, err := model.Resolve(s.Model)
 	if err != nil {
 		return 0, nil, err
 	}
-	var own int64
+	var planned int64
 	for _, sequences = range s.Sequences {
 		if plan, err = fsdp.NewPlan(s.options(src.Config, sequences)); err != nil {
 			return 0, nil, err
 		}
-		if own, _ = plan.Apart(); float64(own) <= mostOfMemory*float64(memory) {
+		if planned, _ = plan.Apart(); float64(planned) <= maxMemoryFraction*float64(memory) {
 			return sequences, plan, nil
 		}
 	}
-	return 0, nil, lacks("training %s with %s needs %s; the GPU has %s, and this check uses at most %.0f %% of it",
-		s.Model, train.Number(sequences, "sequence"), train.Bytes(own), train.Bytes(memory), 100*mostOfMemory)
+	return 0, nil, notRun("training %s with %s needs %s; the GPU has %s, and this check uses at most %.0f %% of it",
+		s.Model, train.Number(sequences, "sequence"), train.Bytes(planned), train.Bytes(memory), 100*maxMemoryFraction)
 }
 
-// densePeak returns the bf16 FLOP/s without sparsity that NVIDIA's data sheets give for a GPU of that name;
-// 0 where none is known here. Names are those of nvidia-smi.
+// densePeak returns the dense bf16 FLOP/s from NVIDIA's data sheet for a GPU name as nvidia-smi prints it, or 0 if the
+// GPU is unknown.
 func densePeak(name string) float64 {
 	return densePeaks[strings.TrimPrefix(name, "simulated ")] * 1e12
 }
 
-// densePeaks are TFLOP/s: half of what the sheets print with sparsity.
+// densePeaks holds dense bf16 TFLOP/s by GPU name: half of the data sheets' values with sparsity.
 var densePeaks = map[string]float64{
 	"NVIDIA L4":             121,
 	"NVIDIA L40S":           362,

@@ -14,7 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/train"
 )
 
-// sustained multiplies for as long as a GPU needs to come to the power and heat that it keeps.
+// sustained runs a large GEMM until the GPU's power and temperature are steady, and reports the throughput over time.
 func sustained(ctx context.Context, c *check) (err error) {
 	const windows = 6
 	g, err := c.onGPU(cuda.Options{})
@@ -43,7 +43,7 @@ func sustained(ctx context.Context, c *check) (err error) {
 		var took float64
 		launched := 0
 		for time.Since(began) < end || launched == 0 {
-			n := min(max(int(0.5/one), 1), mostLaunches)
+			n := min(max(int(0.5/one), 1), maxLaunches)
 			seconds, err := g.timeLaunches(n, o)
 			if err != nil {
 				return err
@@ -57,15 +57,15 @@ func sustained(ctx context.Context, c *check) (err error) {
 		}
 		t.add(append([]any{time.Since(began).Seconds(), last, share}, c.conditions()...)...)
 	}
-	c.figure("sustained FLOP/s", last)
+	c.metric("sustained FLOP/s", last)
 	if peak > 0 {
-		c.figure("data sheet FLOP/s", peak)
+		c.metric("data sheet FLOP/s", peak)
 	}
 	return nil
 }
 
-// conditions are how the first GPU is just now, under the load that has just ended: clock, power, temperature and
-// what keeps it from being faster. What nobody tells is nil.
+// conditions returns table cells for the first GPU's current clock, power, temperature and throttle reasons. Call it
+// right after a load. A reading that NVML does not provide is nil.
 func (c *check) conditions() []any {
 	cells := make([]any, 4)
 	d, ok := c.state()
@@ -87,10 +87,10 @@ func (c *check) conditions() []any {
 	return cells
 }
 
-// training measures steps as gofsdp trains.
+// training returns the part that measures gofsdp's training throughput and MFU for a model on one GPU.
 func training(s Shape) func(context.Context, *check) error {
 	return func(ctx context.Context, c *check) (err error) {
-		d, err := c.open(cuda.Options{Graphs: true, Urgent: asRanks.Urgent})
+		d, err := c.open(cuda.Options{Graphs: true, Urgent: trainingOptions.Urgent})
 		if err != nil {
 			return err
 		}
@@ -112,18 +112,18 @@ func training(s Shape) func(context.Context, *check) error {
 			shares = append(shares, limit/times.Seconds[i])
 		}
 		t.add("gofsdp", tokens.Median, tokens.Low, tokens.High, flops.Median, bench.SpreadOf(shares).Median)
-		c.figure("training FLOP/s", flops.Median)
-		c.figure("training tokens/s", tokens.Median)
+		c.metric("training FLOP/s", flops.Median)
+		c.metric("training tokens/s", tokens.Median)
 		return nil
 	}
 }
 
-// title names the training of a shape.
+// title returns the table title for a training run of this model and batch size.
 func (s Shape) title(sequences int) string {
 	return fmt.Sprintf("Training %s in bf16, %s of %d tokens", s.Model, train.Number(sequences, "sequence"), s.Length)
 }
 
-// settings are those of a step on one rank.
+// settings returns the benchmark settings for training steps on one rank.
 func (s Shape) settings(sequences int) bench.StepSettings {
 	return bench.StepSettings{
 		Cases: []bench.StepCase{{Name: "one GPU", Mesh: fsdp.Mesh{Across: 1, Within: 1}, Strategy: fsdp.NoShard, MicroBatches: 1, Recompute: fsdp.RecomputeNone}},
@@ -132,7 +132,7 @@ func (s Shape) settings(sequences int) bench.StepSettings {
 	}
 }
 
-// steps measures training steps on one GPU, as package bench does. The settings have one case.
+// steps times training steps on one GPU with package bench. x must have exactly one case.
 func steps(ctx context.Context, d device.Device, s Sizes, x bench.StepSettings) (*bench.StepTimes, error) {
 	m, err := onStream(d, s)
 	if err != nil {
@@ -158,7 +158,7 @@ func steps(ctx context.Context, d device.Device, s Sizes, x bench.StepSettings) 
 	return &times[0], nil
 }
 
-// speeds returns tokens and the model's FLOPs, a second.
+// speeds returns the distributions of tokens/s and model FLOP/s over the timed steps.
 func speeds(t *bench.StepTimes) (tokens, flops bench.Spread) {
 	var a, b []float64
 	for _, seconds := range t.Seconds {

@@ -29,7 +29,7 @@ type engineCase struct {
 	compress      fsdp.Compression // the CPU reference has one rank, and so no compression
 }
 
-// engineCases start with the settings of the published job. docs/gpus.md lists them.
+// engineCases are the configurations of the engine-2x2 part, listed in docs/gpus.md. The first is the published job's.
 var engineCases = []engineCase{
 	{strategy: fsdp.ShardGradOp, reduce: device.BF16, microBatches: 1},
 	{strategy: fsdp.NoShard, reduce: device.F32, microBatches: 2},
@@ -43,8 +43,8 @@ var engineCases = []engineCase{
 	{strategy: fsdp.ShardOptimizer, basicOverlap: true, reduce: device.BF16, microBatches: 1, compress: fsdp.Compression{Weights: "int4"}},
 }
 
-// caseSteps is the number of steps of a case. The second uses the updated weights, and by the
-// third the launches are CUDA graphs.
+// caseSteps is the number of training steps per engine case. The second step uses updated weights, and the third
+// replays CUDA graphs.
 const caseSteps = 3
 
 // tokenTolerance limits the RMS difference of the per-token losses, relative to their standard
@@ -73,7 +73,7 @@ func (e engineCase) String() string {
 	return strings.Join(words, ", ")
 }
 
-// reference returns the options of one rank that computes all of the mesh's sequences.
+// reference returns the options of a single rank that trains on the whole mesh's batch.
 func (e engineCase) reference(s Shape, m model.Config) fsdp.Options {
 	o := s.options(m, checkMesh.Size())
 	o.MicroBatches, o.SharePrefixes = e.microBatches, e.sharePrefixes
@@ -92,17 +92,17 @@ func (e engineCase) sharded(s Shape, m model.Config, rank int) fsdp.Options {
 	return o
 }
 
-// caseRun is one rank's results of a case.
+// caseRun is one rank's results from training one engineCase.
 type caseRun struct {
-	steps  []stepped
-	tokens [][]float64 // by step; see trainee.tokenLosses
+	steps  []stepResult
+	tokens [][]float64 // per-token losses of each step; see trainer.tokenLosses
 }
 
 // strategies trains every engine case on four GPUs, and compares it with the CPU.
 func strategies(ctx context.Context, c *check) error {
 	ranks := checkMesh.Size()
-	if n, _ := c.several(); n < ranks {
-		return lacks("needs %d GPUs; this machine has %s available", ranks, text.Count(n, "GPU"))
+	if n, _ := c.multipleGPUs(); n < ranks {
+		return notRun("needs %d GPUs; this machine has %s available", ranks, text.Count(n, "GPU"))
 	}
 	library, err := c.NCCL()
 	if err != nil {
@@ -112,18 +112,18 @@ func strategies(ctx context.Context, c *check) error {
 	if err != nil {
 		return err
 	}
-	results, barriers := make([][]caseRun, len(engineCases)), make([][2]*meeting, len(engineCases))
+	results, barriers := make([][]caseRun, len(engineCases)), make([][2]*rendezvous, len(engineCases))
 	for i := range engineCases {
-		results[i], barriers[i] = make([]caseRun, ranks), [2]*meeting{newMeeting(ranks), newMeeting(ranks)}
+		results[i], barriers[i] = make([]caseRun, ranks), [2]*rendezvous{newRendezvous(ranks), newRendezvous(ranks)}
 	}
-	err = c.ranks(ctx, library, ranks, checkMesh.Groups(), func(ctx context.Context, rank int, g *gpu, ends []collective.Comm) (err error) {
+	err = c.withRanks(ctx, library, ranks, checkMesh.Groups(), func(ctx context.Context, rank int, g *gpu, comms []collective.Comm) (err error) {
 		for i, e := range engineCases {
 			// Freeing memory can block the other GPUs of this process, so no rank may be in a collective then.
 			barrier := func(n int) error {
 				_, err := barriers[i][n].exchange(rank)(ctx, nil)
 				return err
 			}
-			results[i][rank], err = trainCase(ctx, e.sharded(c.Engine, src.Config, rank), caseSteps, g.Device, checkMesh.Comms(ends), func() error { return barrier(0) })
+			results[i][rank], err = trainCase(ctx, e.sharded(c.Engine, src.Config, rank), caseSteps, g.Device, checkMesh.Comms(comms), func() error { return barrier(0) })
 			if err == nil {
 				err = barrier(1)
 			}
@@ -145,7 +145,7 @@ func trainCase(ctx context.Context, o fsdp.Options, steps int, d device.Device, 
 	if err != nil {
 		return run, err
 	}
-	t, err := newTrainee(plan, d, comms)
+	t, err := newTrainer(plan, d, comms)
 	if err != nil {
 		return run, err
 	}
@@ -187,7 +187,7 @@ func (c *check) compareCases(ctx context.Context, m model.Config, results [][]ca
 				}
 			}
 			loss, norm = max(loss, relative(s.loss, want.steps[step].loss)), max(norm, relative(s.norm, want.steps[step].norm))
-			tokens = max(tokens, scatter(losses, want.tokens[step]))
+			tokens = max(tokens, normalizedRMS(losses, want.tokens[step]))
 		}
 		t.add(e.String(), loss, norm, tokens)
 		if !(loss <= lossTolerance && norm <= normTolerance && tokens <= tokenTolerance) {
@@ -197,8 +197,8 @@ func (c *check) compareCases(ctx context.Context, m model.Config, results [][]ca
 	return nil
 }
 
-// scatter returns the RMS difference of got and want, divided by the standard deviation of want.
-func scatter(got, want []float64) float64 {
+// normalizedRMS returns the RMS difference of got and want, divided by the standard deviation of want.
+func normalizedRMS(got, want []float64) float64 {
 	var mean, difference, spread float64
 	for _, w := range want {
 		mean += w / float64(len(want))

@@ -12,8 +12,8 @@ import (
 	"github.com/gofsdp/gofsdp/gpucheck"
 )
 
-// runEngineCases uses one layer to save time, and a vocabulary that is large enough for the lookup
-// on shards of the tied embedding, as in a real check.
+// runEngineCases runs the engine-2x2 part. The model has one layer, to save time, and a vocabulary large enough that
+// the tied embedding is looked up on its shards, as in a real check.
 func runEngineCases(t *testing.T, changes ...func(*gpucheck.Machine)) gpucheck.Outcome {
 	t.Helper()
 	o := runOn(t, 4, "engine-2x2", func(m *gpucheck.Machine) {
@@ -41,7 +41,7 @@ func TestEngineCasesMatchCPU(t *testing.T) {
 	}
 }
 
-func TestEngineCasesDetectFaultsInTheirFeatures(t *testing.T) {
+func TestKernelFaultFailsOnlyEngineCasesThatUseIt(t *testing.T) {
 	ignoreTree := tampered(func(o *device.Attention) device.Op {
 		if o.End.Absent() {
 			return nil

@@ -12,22 +12,22 @@ import (
 	"github.com/gofsdp/gofsdp/nccl"
 )
 
-// tamperer is a GPU whose streams launch something else too.
+// tamperer wraps a GPU to inject faults: its streams can reject an operation or launch an extra one after it.
 type tamperer struct {
 	nccl.Device
-	then func(op device.Op) (device.Op, error) // what comes behind op, if not nil; an error: op is refused
+	then func(op device.Op) (device.Op, error) // returns an operation to launch after op, or nil; an error rejects op
 	held device.Buffer
 }
 
-// Room passes on what the GPU says, less what the tamperer holds.
+// Room forwards the wrapped GPU's memory report.
 func (d *tamperer) Room() (cuda.Room, error) {
 	return d.Device.(interface{ Room() (cuda.Room, error) }).Room()
 }
 
-// Epilogues passes on what the GPU says.
-func (d *tamperer) Epilogues() (fused, apart int, err error) {
+// Epilogues forwards the wrapped GPU's counts of fused and separate biases.
+func (d *tamperer) Epilogues() (fused, separate int, err error) {
 	return d.Device.(interface {
-		Epilogues() (fused, apart int, err error)
+		Epilogues() (fused, separate int, err error)
 	}).Epilogues()
 }
 
@@ -46,7 +46,7 @@ func (d *tamperer) NewStream(name string) device.Stream {
 	return &tamperedStream{stream: d.Device.NewStream(name).(stream), d: d}
 }
 
-// stream is what streams of package cuda are.
+// stream is the method set of package cuda's streams.
 type stream interface {
 	device.Stream
 	LaunchAll(ops []device.Op)
@@ -72,7 +72,7 @@ func (s *tamperedStream) Launch(op device.Op) {
 	}
 }
 
-// LaunchAll launches one by one.
+// LaunchAll launches each operation separately, so that faults apply to lists too.
 func (s *tamperedStream) LaunchAll(ops []device.Op) {
 	for _, op := range ops {
 		s.Launch(op)
@@ -88,8 +88,8 @@ func (s *tamperedStream) Sync() error {
 	return err
 }
 
-// opened lets change have each GPU that is opened.
-func opened(m *gpucheck.Machine, change func(*tamperer) error) {
+// onOpen wraps each GPU that m opens in a tamperer and calls change on it.
+func onOpen(m *gpucheck.Machine, change func(*tamperer) error) {
 	open := m.Open
 	m.Open = func(o cuda.Options) (device.Device, error) {
 		d, err := open(o)
@@ -101,10 +101,10 @@ func opened(m *gpucheck.Machine, change func(*tamperer) error) {
 	}
 }
 
-// tampered lets something come behind each operation of a kind.
+// tampered returns a fault that launches more(op) after every operation of type O.
 func tampered[O device.Op](more func(O) device.Op) func(*gpucheck.Machine) {
 	return func(m *gpucheck.Machine) {
-		opened(m, func(t *tamperer) error {
+		onOpen(m, func(t *tamperer) error {
 			t.then = func(op device.Op) (device.Op, error) {
 				if o, ok := op.(O); ok {
 					return more(o), nil
@@ -116,12 +116,12 @@ func tampered[O device.Op](more func(O) device.Op) func(*gpucheck.Machine) {
 	}
 }
 
-// refusing refuses operations of a kind.
-func refusing[O device.Op](m *gpucheck.Machine) {
-	opened(m, func(t *tamperer) error {
+// rejecting makes every launch of an operation of type O fail.
+func rejecting[O device.Op](m *gpucheck.Machine) {
+	onOpen(m, func(t *tamperer) error {
 		t.then = func(op device.Op) (device.Op, error) {
 			if o, ok := op.(O); ok {
-				return nil, fmt.Errorf("%s is refused", device.Name(o))
+				return nil, fmt.Errorf("%s is rejected", device.Name(o))
 			}
 			return nil, nil
 		}
@@ -129,10 +129,10 @@ func refusing[O device.Op](m *gpucheck.Machine) {
 	})
 }
 
-// spoilt changes an element of the tensor that was last brought to a GPU, behind each collective. That of ranks'
-// agreement is of text.
-func spoilt(m *gpucheck.Machine) {
-	opened(m, func(t *tamperer) error {
+// corruptCollectives overwrites, after each collective, one element of the tensor last copied to the GPU. It ignores
+// small copies, such as the text that ranks exchange to compare their settings.
+func corruptCollectives(m *gpucheck.Machine) {
+	onOpen(m, func(t *tamperer) error {
 		var last device.Tensor
 		t.then = func(op device.Op) (device.Op, error) {
 			if c, ok := op.(*device.Copy); ok && c.Dst.Type == device.I32 && c.N >= 1<<10 {
@@ -148,10 +148,10 @@ func spoilt(m *gpucheck.Machine) {
 	})
 }
 
-// hoarding holds memory of the second GPU that is opened, on which the sum is tried.
-func hoarding(m *gpucheck.Machine) {
+// leakOnSecondOpen allocates 100 MiB on the second device opened, where the memory part measures the total.
+func leakOnSecondOpen(m *gpucheck.Machine) {
 	n := 0
-	opened(m, func(t *tamperer) (err error) {
+	onOpen(m, func(t *tamperer) (err error) {
 		if n++; n == 2 {
 			t.held, err = t.Alloc(100<<20, device.Local)
 		}
@@ -159,10 +159,10 @@ func hoarding(m *gpucheck.Machine) {
 	})
 }
 
-// forgetful sets what the second GPU's optimizer has made of the weights to zero.
-func forgetful(m *gpucheck.Machine) {
+// zeroWeightsOnSecondOpen zeroes the weights after every AdamW update on the second device opened.
+func zeroWeightsOnSecondOpen(m *gpucheck.Machine) {
 	n := 0
-	opened(m, func(t *tamperer) error {
+	onOpen(m, func(t *tamperer) error {
 		if n++; n == 2 {
 			t.then = func(op device.Op) (device.Op, error) {
 				if o, ok := op.(*device.AdamW); ok {

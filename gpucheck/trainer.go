@@ -12,9 +12,9 @@ import (
 	"github.com/gofsdp/gofsdp/train"
 )
 
-// trainee is an engine that trains on a fixed stream of random tokens. Each micro-batch is split
-// over the ranks in order, so one rank with all sequences gets the same data.
-type trainee struct {
+// trainer is an engine that trains on a fixed stream of random tokens. Each micro-batch is split over the ranks in
+// order, so one rank with all sequences gets the same data.
+type trainer struct {
 	engine  *fsdp.Engine
 	rng     *rand.Rand
 	batch   fsdp.Batch
@@ -22,8 +22,8 @@ type trainee struct {
 	steps   int
 }
 
-// newTrainee returns a trainee with random weights. All ranks call it together.
-func newTrainee(plan *fsdp.Plan, d device.Device, comms fsdp.Comms) (*trainee, error) {
+// newTrainer returns a trainer with random weights. It is a collective call: all ranks must make it.
+func newTrainer(plan *fsdp.Plan, d device.Device, comms fsdp.Comms) (*trainer, error) {
 	e, err := fsdp.NewEngine(plan, d, comms)
 	if err != nil {
 		return nil, err
@@ -34,7 +34,7 @@ func newTrainee(plan *fsdp.Plan, d device.Device, comms fsdp.Comms) (*trainee, e
 	if err != nil {
 		return nil, errors.Join(err, e.Close())
 	}
-	t := &trainee{engine: e, rng: rand.New(rand.NewPCG(1, 5))}
+	t := &trainer{engine: e, rng: rand.New(rand.NewPCG(1, 5))}
 	t.layOutBatch()
 	return t, nil
 }
@@ -61,7 +61,7 @@ func setAdapter(e *fsdp.Engine) error {
 
 // layOutBatch makes each sequence two documents or, with shared prefixes, a prefix without targets
 // and the examples that share it.
-func (t *trainee) layOutBatch() {
+func (t *trainer) layOutBatch() {
 	p := t.engine.Plan
 	n, third := p.Seqs*p.SeqLen, p.SeqLen/3
 	b := fsdp.Batch{IDs: make([]int32, n), Targets: make([]int32, n), Start: make([]int32, n), Pos: make([]int32, n)}
@@ -87,11 +87,11 @@ func (t *trainee) layOutBatch() {
 }
 
 // nextBatch draws a micro-batch for all ranks and returns this rank's part.
-func (t *trainee) nextBatch(int, int) fsdp.Batch {
+func (t *trainer) nextBatch(int, int) fsdp.Batch {
 	p := t.engine.Plan
 	tokens := make([]int32, p.Mesh.Size()*len(t.batch.IDs))
 	for i := range tokens {
-		// Small tokens are frequent, so that there is something to learn.
+		// Skew towards low token IDs, so that the model has something to learn.
 		u := t.rng.Float64()
 		tokens[i] = int32(u * u * u * float64(p.Model.Vocab))
 	}
@@ -102,20 +102,20 @@ func (t *trainee) nextBatch(int, int) fsdp.Batch {
 	return t.batch
 }
 
-// stepped is a step's mean loss and gradient norm.
-type stepped struct{ loss, norm float64 }
+// stepResult is a step's mean loss and gradient norm.
+type stepResult struct{ loss, norm float64 }
 
 // step runs one optimizer step.
-func (t *trainee) step() (stepped, error) {
+func (t *trainer) step() (stepResult, error) {
 	p := t.engine.Plan
 	s := optstep.Stepper{Engine: t.engine, MicroBatches: p.MicroBatches, Clip: 1, Batch: t.nextBatch}
 	all, err := s.Run(t.steps, len(t.trained)*p.MicroBatches*p.Mesh.Size(), 1e-3, false)
 	t.steps++
-	return stepped{all.Loss, math.Sqrt(all.SquaredNorm)}, err
+	return stepResult{all.Loss, math.Sqrt(all.SquaredNorm)}, err
 }
 
 // tokenLosses returns the losses of this rank's targets in the last micro-batch.
-func (t *trainee) tokenLosses() (losses []float64) {
+func (t *trainer) tokenLosses() (losses []float64) {
 	for _, row := range t.trained {
 		losses = append(losses, float64(t.engine.Losses()[row]))
 	}
