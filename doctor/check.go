@@ -10,71 +10,71 @@ import (
 	"github.com/gofsdp/gofsdp/record"
 )
 
-// Format is the version of a Report's JSON.
+// Format is the version of the Report JSON format.
 const Format = 1
 
-// Needs is what is asked of the machine. The zero value asks for nothing in particular.
+// Needs lists what a training run requires of the machine. The zero value has no requirements.
 type Needs struct {
-	By        string `json:"by,omitempty"`         // who asks: "run.yaml", "--gpus"
-	Ranks     int    `json:"ranks,omitempty"`      // processes of the run on this machine
-	GPUs      int    `json:"gpus,omitempty"`       // of which each takes one; 0: they compute on the CPU
-	GPUMemory int64  `json:"gpu_memory,omitempty"` // bytes of its GPU's that each rank takes; 0: not known
-	Simulated int    `json:"simulated,omitempty"`  // GPUs that a simulator stands in for
-	EFA       bool   `json:"efa,omitempty"`        // other nodes must be reached by it
-	Memory    int64  `json:"memory,omitempty"`     // bytes of the host's that they take together; 0: not known
-	Processor string `json:"processor,omitempty"`  // why the processor cannot do what is asked, if so
+	By        string `json:"by,omitempty"`         // source of the requirements, for messages: "run.yaml" or "--gpus"
+	Ranks     int    `json:"ranks,omitempty"`      // training processes on this machine
+	GPUs      int    `json:"gpus,omitempty"`       // GPUs required, one per rank; 0 for a CPU run
+	GPUMemory int64  `json:"gpu_memory,omitempty"` // bytes of GPU memory per rank; 0 if unknown
+	Simulated int    `json:"simulated,omitempty"`  // number of simulated GPUs
+	EFA       bool   `json:"efa,omitempty"`        // whether traffic between nodes must use EFA
+	Memory    int64  `json:"memory,omitempty"`     // bytes of host memory for all ranks together; 0 if unknown
+	Processor string `json:"processor,omitempty"`  // why the CPU cannot run the job; empty if it can
 }
 
-// Report is the machine, and how what was found compares with what is needed.
+// Report holds a machine's description and the results of checking it against a run's Needs.
 type Report struct {
 	Format int `json:"format"`
 	Machine
 	Needs  Needs   `json:"needs"`
 	Checks []Check `json:"checks"`
-	// What can compute here, by the kind of device: "cpu" on every machine, "cuda" where there are GPUs, of which
-	// so many can be used together.
+	// Ready lists the usable device kinds: always "cpu", and "cuda" if a GPU is usable. GPUs is the number of GPUs that
+	// one run can use together.
 	Ready []string `json:"ready"`
 	GPUs  int      `json:"gpus_ready"`
-	// Met says that nothing which is needed is missing.
+	// Met reports whether all Needs are satisfied, that is, no check blocks the run.
 	Met bool `json:"met"`
 }
 
-// Verdict is how a finding is.
+// Verdict is the result of one check.
 type Verdict string
 
-// The verdicts.
+// The possible results of a check.
 const (
 	OK      Verdict = "ok"
-	Missing Verdict = "missing" // it is not here, or not so much of it as is needed
-	Remedy  Verdict = "remedy"  // it is here, and something is to be done
+	Missing Verdict = "missing" // absent, or less than the run needs
+	Remedy  Verdict = "remedy"  // present, but the user should change something
 )
 
-// Check is a line of the report.
+// Check is one line of the report: what was checked, what was found and how to fix it.
 type Check struct {
 	Group   string  `json:"group"`
 	Name    string  `json:"name"`
 	Verdict Verdict `json:"verdict"`
 	Found   string  `json:"found"`
-	Remedy  string  `json:"remedy,omitempty"` // why and what to do; empty where there is no need
-	Blocks  bool    `json:"blocks"`           // what is asked for cannot run so
+	Remedy  string  `json:"remedy,omitempty"` // the problem and its fix; empty if no action is needed
+	Blocks  bool    `json:"blocks"`           // whether this finding prevents the requested run
 }
 
-// Check compares what was found with what is needed.
+// Check compares the machine with a run's requirements.
 func (m Machine) Check(n Needs) Report {
 	r := Report{Format: Format, Machine: m, Needs: n, Ready: []string{"cpu"}, GPUs: m.UsableGPUs()}
 	if r.GPUs > 0 {
 		r.Ready = append(r.Ready, "cuda")
 	}
-	r.machine()
-	r.limits()
-	r.gpus()
-	r.network()
-	r.settings()
+	r.checkMachine()
+	r.checkLimits()
+	r.checkGPUs()
+	r.checkNetwork()
+	r.checkSettings()
 	r.Met = r.Problem() == nil
 	return r
 }
 
-// Problem is why what is asked for cannot run here, all reasons at once; nil where it can.
+// Problem returns an error that lists every check that blocks the requested run, or nil if none does.
 func (r Report) Problem() error {
 	var errs []error
 	for _, c := range r.Checks {
@@ -94,9 +94,9 @@ func nonEmpty(all ...string) (list []string) {
 	return list
 }
 
-// UsableGPUs is how many GPUs can be used together: those of which each can, but one where there is nothing by which several talk.
+// UsableGPUs returns how many GPUs one run can use together: none without cuBLAS, and at most one without NCCL.
 func (m Machine) UsableGPUs() (n int) {
-	if !works(m.GPU.BLAS) {
+	if !usableLibrary(m.GPU.BLAS) {
 		return 0
 	}
 	for _, d := range m.GPU.Devices {
@@ -104,17 +104,17 @@ func (m Machine) UsableGPUs() (n int) {
 			n++
 		}
 	}
-	if !works(m.GPU.NCCL) {
+	if !usableLibrary(m.GPU.NCCL) {
 		n = min(n, 1)
 	}
 	return n
 }
 
-// works says whether a library is here and can be used.
-func works(l cuda.Library) bool { return l.Path != "" && l.Problem == "" }
+// usableLibrary reports whether a library was found and has no problem.
+func usableLibrary(l cuda.Library) bool { return l.Path != "" && l.Problem == "" }
 
-// severalGPUs says whether ranks on GPUs of this machine are to talk with each other.
-func (r *Report) severalGPUs() bool {
+// multiGPU reports whether the run needs several local GPUs or, if no requirements were given, several are usable.
+func (r *Report) multiGPU() bool {
 	return r.Needs.GPUs > 1 || r.Needs.By == "" && r.GPUs > 1
 }
 
@@ -123,8 +123,8 @@ func (r *Report) add(group, name string, v Verdict, found, remedy string) *Check
 	return &r.Checks[len(r.Checks)-1]
 }
 
-// machine judges what every run needs.
-func (r *Report) machine() {
+// checkMachine adds the checks that apply to every run: build, operating system, CPU and memory.
+func (r *Report) checkMachine() {
 	const group = "machine"
 	build := r.Build.Version.String()
 	if _, known := r.Build.Version.Get(); !known {
@@ -152,10 +152,10 @@ func (r *Report) machine() {
 	case r.Processor.Remedy != "":
 		c.Verdict, c.Remedy = Remedy, r.Processor.Remedy
 	}
-	r.memory(group)
+	r.checkMemory(group)
 }
 
-func (r *Report) memory(group string) {
+func (r *Report) checkMemory(group string) {
 	m, known := r.Memory.Get()
 	if !known {
 		r.add(group, "memory", Missing, "unknown: "+r.Memory.Reason(), "")
@@ -192,61 +192,61 @@ func (r *Report) memory(group string) {
 }
 
 const (
-	// enoughShm is where NCCL's buffers for a node's GPUs fit surely: one for a channel and direction has 9.2 MiB
-	// (its src/transport/shm.cc), and Docker's default of 64 MiB does not hold those of four GPUs.
-	enoughShm = 1 << 30
-	// enoughFiles is for connections, shared memory and files of weights.
-	enoughFiles = 4096
+	// minShmBytes is enough /dev/shm for NCCL's buffers on any node. Each channel and direction takes 9.2 MiB (NCCL's
+	// src/transport/shm.cc), so Docker's default of 64 MiB is too small for four GPUs.
+	minShmBytes = 1 << 30
+	// minOpenFiles is enough file descriptors for a run's sockets, shared memory and weight files.
+	minOpenFiles = 4096
 )
 
-// limits judges what a container's or a user's limits may be too low for.
-func (r *Report) limits() {
+// checkLimits checks the container and user limits that are often too low: /dev/shm, locked memory and open files.
+func (r *Report) checkLimits() {
 	const group = "limits"
 	if shm, known := r.Shm.Get(); !known {
 		c := r.add(group, "/dev/shm", Missing, "unknown: "+r.Shm.Reason(), "")
-		if r.severalGPUs() {
-			c.Remedy = moreShm
+		if r.multiGPU() {
+			c.Remedy = shmRemedy
 		}
 	} else {
 		c := r.add(group, "/dev/shm", OK, fmt.Sprintf("%s, %s free", text.Bytes(shm.Size), text.Bytes(shm.Free)), "")
-		if r.severalGPUs() && shm.Free < enoughShm {
-			c.Verdict, c.Remedy = Remedy, moreShm
+		if r.multiGPU() && shm.Free < minShmBytes {
+			c.Verdict, c.Remedy = Remedy, shmRemedy
 		}
 	}
 
 	locked := r.limit(group, "locked memory", r.Locked, text.Bytes)
-	if l, known := r.Locked.Get(); known && l.Soft != Unlimited && r.efa() {
+	if l, known := r.Locked.Get(); known && l.Soft != Unlimited && r.hasEFA() {
 		locked.Verdict = Remedy
 		locked.Remedy = "EFA needs locked memory; use ulimit -l unlimited, docker run --ulimit memlock=-1, or LimitMEMLOCK=infinity for the Kubernetes container runtime"
 	}
 	files := r.limit(group, "open files", r.OpenFiles, func(n int64) string { return fmt.Sprint(n) })
-	if l, known := r.OpenFiles.Get(); known && l.Soft != Unlimited && l.Soft < enoughFiles {
+	if l, known := r.OpenFiles.Get(); known && l.Soft != Unlimited && l.Soft < minOpenFiles {
 		files.Verdict = Remedy
-		files.Remedy = fmt.Sprintf("sockets and weight files may need %d descriptors; use ulimit -n %d, or docker run --ulimit nofile=%d", enoughFiles, enoughFiles, enoughFiles)
+		files.Remedy = fmt.Sprintf("sockets and weight files may need %d descriptors; use ulimit -n %d, or docker run --ulimit nofile=%d", minOpenFiles, minOpenFiles, minOpenFiles)
 	}
 }
 
-const moreShm = "NCCL uses up to 9.2 MiB of /dev/shm per channel and direction; use docker run --shm-size=8g, or in Kubernetes mount an emptyDir with medium Memory at /dev/shm"
+const shmRemedy = "NCCL uses up to 9.2 MiB of /dev/shm per channel and direction; use docker run --shm-size=8g, or in Kubernetes mount an emptyDir with medium Memory at /dev/shm"
 
-func (r *Report) limit(group, name string, v record.Value[Limit], write func(int64) string) *Check {
+func (r *Report) limit(group, name string, v record.Value[Limit], format func(int64) string) *Check {
 	l, known := v.Get()
 	if !known {
 		return r.add(group, name, Missing, "unknown: "+v.Reason(), "")
 	}
-	word := func(n int64) string {
+	describe := func(n int64) string {
 		if n == Unlimited {
 			return "unlimited"
 		}
-		return write(n)
+		return format(n)
 	}
-	found := word(l.Soft)
+	found := describe(l.Soft)
 	if l.Hard != l.Soft {
-		found += ", hard limit " + word(l.Hard)
+		found += ", hard limit " + describe(l.Hard)
 	}
 	return r.add(group, name, OK, found, "")
 }
 
-// orUnknown is a value's, in short where it is not known.
+// orUnknown returns v's value, or "unknown" without the reason.
 func orUnknown(v record.Value[string]) string {
 	if s, known := v.Get(); known {
 		return s

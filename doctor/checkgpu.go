@@ -12,24 +12,24 @@ import (
 
 const gpuGroup = "GPU"
 
-// gpus judges driver, devices and libraries. Where there is no GPU and none is asked for, it says so and
-// proposes nothing.
-func (r *Report) gpus() {
+// checkGPUs checks the NVIDIA driver, the GPUs and the CUDA libraries. If there is no GPU and the run needs none, it
+// reports that and suggests no fix.
+func (r *Report) checkGPUs() {
 	g := r.GPU
-	asked := r.Needs.GPUs > 0
-	concerns := asked || g.State == cuda.Ready || g.State == cuda.Unusable
-	r.kernelDriver(concerns)
+	required := r.Needs.GPUs > 0
+	relevant := required || g.State == cuda.Ready || g.State == cuda.Unusable
+	r.checkKernelDriver(relevant)
 
-	found := library(g.Driver)
+	found := describeLibrary(g.Driver)
 	c := r.add(gpuGroup, "driver", OK, found, "")
 	switch {
 	case g.State == cuda.NoLibrary:
-		c.Verdict, c.Found, c.Remedy, c.Blocks = Missing, "none", said(g.Problem), asked
+		c.Verdict, c.Found, c.Remedy, c.Blocks = Missing, "none", problemText(g.Problem), required
 	case g.State == cuda.Unusable && len(g.Devices) == 0:
-		c.Verdict, c.Remedy, c.Blocks = Remedy, said(g.Problem), asked
+		c.Verdict, c.Remedy, c.Blocks = Remedy, problemText(g.Problem), required
 	case g.State == cuda.NoDevice:
-		c = r.add(gpuGroup, "devices", Missing, "none", said(g.Problem))
-		c.Blocks = asked
+		c = r.add(gpuGroup, "devices", Missing, "none", problemText(g.Problem))
+		c.Blocks = required
 	}
 	usable := 0
 	for _, d := range g.Devices {
@@ -37,17 +37,17 @@ func (r *Report) gpus() {
 		c := r.add(gpuGroup, fmt.Sprintf("device %d", d.Ordinal), OK, detail, "")
 		switch {
 		case d.Problem != "":
-			c.Verdict, c.Remedy = Remedy, said(d.Problem)
+			c.Verdict, c.Remedy = Remedy, problemText(d.Problem)
 		case d.Memory < r.Needs.GPUMemory:
 			c.Verdict = Missing
 			c.Remedy = fmt.Sprintf("each rank of %s needs %s of GPU memory; use more ranks, activation checkpointing (train.recompute), offloading or a smaller micro-batch; run gofsdp plan for a breakdown", r.Needs.By, text.Bytes(r.Needs.GPUMemory))
 		default:
 			usable++
 		}
-		r.moment(d)
+		r.checkGPUStatus(d)
 	}
 	if len(g.Devices) > 0 && len(r.NVML.Devices) == 0 {
-		r.add(gpuGroup, "NVML", Missing, "unavailable, so GPU status is unknown", said(r.NVML.Problem))
+		r.add(gpuGroup, "NVML", Missing, "unavailable, so GPU status is unknown", problemText(r.NVML.Problem))
 	}
 	if g.State != cuda.NoLibrary && g.State != cuda.NoDevice && usable < r.Needs.GPUs && len(g.Devices) > 0 {
 		c := r.add(gpuGroup, "devices", Missing, fmt.Sprintf("%d usable, but %s needs %d", usable, r.Needs.By, r.Needs.GPUs),
@@ -58,36 +58,37 @@ func (r *Report) gpus() {
 		name string
 		cuda.Library
 		needed bool
-	}{{"cuBLASLt", g.BLASLt, asked}, {"cuBLAS", g.BLAS, asked}, {"NCCL", g.NCCL, r.Needs.GPUs > 1}} {
-		c := r.add(gpuGroup, l.name, OK, library(l.Library), "")
+	}{{"cuBLASLt", g.BLASLt, required}, {"cuBLAS", g.BLAS, required}, {"NCCL", g.NCCL, r.Needs.GPUs > 1}} {
+		c := r.add(gpuGroup, l.name, OK, describeLibrary(l.Library), "")
 		switch {
-		case works(l.Library):
+		case usableLibrary(l.Library):
 			continue
 		case l.Path != "":
-			c.Verdict, c.Remedy, c.Blocks = Remedy, said(l.Problem), l.needed
+			c.Verdict, c.Remedy, c.Blocks = Remedy, problemText(l.Problem), l.needed
 			continue
 		case l.Problem == "":
-			c.Verdict, c.Found = Missing, "not checked, because this build cannot load it" // the driver's line says why
+			c.Verdict, c.Found = Missing, "not checked, because this build cannot load it" // the driver check reports the cause
 			continue
 		}
 		c.Verdict, c.Found, c.Blocks = Missing, "none", l.needed
-		if concerns {
-			c.Remedy = said(l.Problem)
+		if relevant {
+			c.Remedy = problemText(l.Problem)
 		}
 	}
 }
 
-// moment judges how a GPU is just now, as far as that can be known. None of it keeps a run from starting.
-func (r *Report) moment(p cuda.Properties) {
+// checkGPUStatus reports a GPU's current NVML readings, such as clocks, throttling and ECC errors. It never blocks a
+// run.
+func (r *Report) checkGPUStatus(p cuda.Properties) {
 	name := fmt.Sprintf("device %d now", p.Ordinal)
 	d, known := r.NVML.Find(p.UUID)
 	if !known {
 		if len(r.NVML.Devices) > 0 {
-			r.add(gpuGroup, name, Missing, "unknown: NVML does not list this GPU", said(r.NVML.Problem))
+			r.add(gpuGroup, name, Missing, "unknown: NVML does not list this GPU", problemText(r.NVML.Problem))
 		}
 		return
 	}
-	var found, unknown, trouble []string
+	var found, unknown, warnings []string
 	add := func(what string, known bool, reason, detail string) {
 		if !known {
 			unknown = append(unknown, what+" ("+reason+")")
@@ -106,26 +107,26 @@ func (r *Report) moment(p cuda.Properties) {
 	k, ok := d.Link.Get()
 	add("PCIe", ok, d.Link.Reason(), fmt.Sprintf("PCIe %d ×%d of %d ×%d", k.Generation, k.Width, k.MaxGeneration, k.MaxWidth))
 	if ok && k.Width < k.MaxWidth {
-		trouble = append(trouble, fmt.Sprintf("only %d of %d PCIe lanes are connected, which slows host transfers; check the instance type or the slot", k.Width, k.MaxWidth))
+		warnings = append(warnings, fmt.Sprintf("only %d of %d PCIe lanes are connected, which slows host transfers; check the instance type or the slot", k.Width, k.MaxWidth))
 	}
-	slowed, ok := d.Slowed.Get()
+	throttled, ok := d.Slowed.Get()
 	add("throttle reasons", ok, d.Slowed.Reason(), "")
-	slowed = slices.DeleteFunc(slices.Clone(slowed), nvml.Harmless)
-	if len(slowed) > 0 {
-		trouble = append(trouble, "the GPU is throttled ("+strings.Join(slowed, ", ")+"), so benchmarks will be slow; see nvidia-smi -q -d PERFORMANCE")
+	throttled = slices.DeleteFunc(slices.Clone(throttled), nvml.Harmless)
+	if len(throttled) > 0 {
+		warnings = append(warnings, "the GPU is throttled ("+strings.Join(throttled, ", ")+"), so benchmarks will be slow; see nvidia-smi -q -d PERFORMANCE")
 	}
 	e, ok := d.ECC.Get()
 	add("ECC", ok, d.ECC.Reason(), "")
 	switch {
 	case e.Uncorrected > 0:
-		trouble = append(trouble, fmt.Sprintf("%d uncorrectable ECC errors; drain the node and reset the GPU (nvidia-smi -r)", e.Uncorrected))
+		warnings = append(warnings, fmt.Sprintf("%d uncorrectable ECC errors; drain the node and reset the GPU (nvidia-smi -r)", e.Uncorrected))
 	case e.Corrected > 0:
 		found = append(found, fmt.Sprintf("%d errors corrected by ECC", e.Corrected))
 	}
 	mig, ok := d.MIG.Get()
 	add("MIG", ok, d.MIG.Reason(), "")
 	if mig {
-		trouble = append(trouble, "MIG is enabled, so a run gets only part of the GPU; disable it with nvidia-smi -mig 0")
+		warnings = append(warnings, "MIG is enabled, so a run gets only part of the GPU; disable it with nvidia-smi -mig 0")
 	}
 	others, ok := d.Processes.Get()
 	add("processes", ok, d.Processes.Reason(), "")
@@ -134,23 +135,23 @@ func (r *Report) moment(p cuda.Properties) {
 		if o.Memory >= 0 {
 			detail += " and holds " + text.Bytes(o.Memory)
 		}
-		trouble = append(trouble, detail+"; stop it to free compute and memory")
+		warnings = append(warnings, detail+"; stop it to free compute and memory")
 	}
 	if len(unknown) > 0 {
 		found = append(found, "unknown: "+strings.Join(unknown, ", "))
 	}
-	line := r.add(gpuGroup, name, OK, strings.Join(found, ", "), strings.Join(trouble, "; "))
-	if len(trouble) > 0 {
+	line := r.add(gpuGroup, name, OK, strings.Join(found, ", "), strings.Join(warnings, "; "))
+	if len(warnings) > 0 {
 		line.Verdict = Remedy
 	}
 }
 
-// kernelDriver judges what the container's host has.
-func (r *Report) kernelDriver(concerns bool) {
+// checkKernelDriver checks the host's NVIDIA kernel driver, and that its device files are visible to this process.
+func (r *Report) checkKernelDriver(relevant bool) {
 	const name = "kernel's driver"
 	k, known := r.Kernel.Get()
 	switch {
-	case !known && concerns:
+	case !known && relevant:
 		r.add(gpuGroup, name, Missing, "unknown: "+r.Kernel.Reason(), "")
 	case !known:
 		r.add(gpuGroup, name, Missing, "none", "")
@@ -161,8 +162,8 @@ func (r *Report) kernelDriver(concerns bool) {
 	}
 }
 
-// library is what was found of one: its version and file.
-func library(l cuda.Library) string {
+// describeLibrary formats a library's version and path.
+func describeLibrary(l cuda.Library) string {
 	version := l.Version
 	if l.Release != "" {
 		version += " (release " + l.Release + ")"
@@ -173,8 +174,8 @@ func library(l cuda.Library) string {
 	return strings.Join(nonEmpty(version, l.Path), ", ")
 }
 
-// said is an error's text without the package that it comes from.
-func said(problem string) string {
+// problemText joins an error message into one line and strips prefixes such as "cuda: ".
+func problemText(problem string) string {
 	lines := strings.Split(problem, "\n")
 	for i, line := range lines {
 		for _, prefix := range []string{"cuda: ", "nccl: ", "nvml: ", "no library: ", "no device: "} {

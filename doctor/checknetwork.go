@@ -8,17 +8,17 @@ import (
 
 const networkGroup = "network"
 
-// efa says whether the machine has an EFA.
-func (r *Report) efa() bool {
+// hasEFA reports whether the machine has an AWS Elastic Fabric Adapter.
+func (r *Report) hasEFA() bool {
 	return slices.ContainsFunc(r.Network.Adapters, func(a Adapter) bool { return a.EFA })
 }
 
-// network judges what NCCL may reach other machines by. A run of one machine needs none of it, so nothing blocks
-// unless a network is demanded.
-func (r *Report) network() {
+// checkNetwork checks the adapters and libraries that NCCL uses between nodes. A single-node run needs none of them, so
+// these checks block only if the run requires EFA.
+func (r *Report) checkNetwork() {
 	n := r.Network
-	demanded := r.Needs.EFA
-	expected := demanded || r.setting("FI_PROVIDER") == "efa" // the container is made for it
+	required := r.Needs.EFA
+	expected := required || r.setting("FI_PROVIDER") == "efa" // the container is configured for EFA
 	for _, a := range n.Adapters {
 		kind := "not EFA"
 		if a.EFA {
@@ -30,43 +30,43 @@ func (r *Report) network() {
 		}
 	}
 	switch {
-	case !r.efa():
+	case !r.hasEFA():
 		c := r.add(networkGroup, "EFA", Missing, "no device", "")
 		if expected {
-			who := "FI_PROVIDER"
-			if demanded {
-				who = r.Needs.By
+			source := "FI_PROVIDER"
+			if required {
+				source = r.Needs.By
 			}
-			c.Remedy, c.Blocks = who+" requires EFA; request vpc.amazonaws.com/efa: 1 for the pod, on an instance with EFA", demanded
+			c.Remedy, c.Blocks = source+" requires EFA; request vpc.amazonaws.com/efa: 1 for the pod, on an instance with EFA", required
 		}
 	case len(n.Verbs) == 0:
 		c := r.add(networkGroup, "EFA", Remedy, "no device file /dev/infiniband/uverbs*",
 			"the host has EFA but the container cannot access it; request vpc.amazonaws.com/efa: 1 in Kubernetes, or use docker run --device /dev/infiniband/uverbs0")
-		c.Blocks = demanded
+		c.Blocks = required
 	default:
 		r.add(networkGroup, "EFA", OK, "device files "+strings.Join(n.Verbs, ", "), "")
 	}
-	r.fabrics(expected)
-	r.plugins()
+	r.checkLibfabric(expected)
+	r.checkPlugins()
 	if n.Installer != "" {
 		r.add(networkGroup, "EFA installer", OK, n.Installer, "")
 	}
 }
 
-// fabrics judges what libfabric says. Reliable datagrams (RDM) are a kind of endpoint of the network: they say
-// nothing of who may read a GPU's memory, so no more is said here.
-func (r *Report) fabrics(expected bool) {
+// checkLibfabric checks that fi_info lists an EFA provider with reliable datagram (RDM) endpoints. RDM does not imply
+// GPUDirect RDMA, so the report makes no claim about that.
+func (r *Report) checkLibfabric(expected bool) {
 	f := r.Network.FabricInfo
-	concerns := expected || r.efa()
+	relevant := expected || r.hasEFA()
 	const name = "libfabric"
 	if f.Path == "" {
 		c := r.add(networkGroup, name, Missing, "no fi_info", "")
-		if concerns {
+		if relevant {
 			c.Remedy = "the EFA installer puts fi_info in " + efaBin + "; it lists the providers available to aws-ofi-nccl"
 		}
 		return
 	}
-	// A line for each provider and fabric, with their types.
+	// Report one line per provider and fabric, listing its endpoint types.
 	var names []string
 	types := map[string][]string{}
 	reliable := false
@@ -80,9 +80,9 @@ func (r *Report) fabrics(expected bool) {
 		}
 		reliable = reliable || e.Provider == "efa" && e.Type == "FI_EP_RDM"
 	}
-	for _, of := range names {
-		provider, fabric, _ := strings.Cut(of, " ")
-		r.add(networkGroup, name, OK, fmt.Sprintf("provider %s, fabric %s, %s", provider, fabric, strings.Join(types[of], ", ")), "")
+	for _, key := range names {
+		provider, fabric, _ := strings.Cut(key, " ")
+		r.add(networkGroup, name, OK, fmt.Sprintf("provider %s, fabric %s, %s", provider, fabric, strings.Join(types[key], ", ")), "")
 	}
 	if f.Problem == "" && reliable {
 		return
@@ -92,24 +92,24 @@ func (r *Report) fabrics(expected bool) {
 		found = "no provider efa of type FI_EP_RDM"
 	}
 	c := r.add(networkGroup, name, Missing, found, "")
-	if concerns {
+	if relevant {
 		c.Remedy = "aws-ofi-nccl needs this provider; check the EFA lines above and the FI_* variables"
-		c.Blocks = r.Needs.EFA // fi_info has answered as the plugin will be
+		c.Blocks = r.Needs.EFA // the NCCL plugin would get the same answer from libfabric as fi_info did
 	}
 }
 
-// plugins judges NCCL's network plugins. One that is there was meant to be used.
-func (r *Report) plugins() {
+// checkPlugins checks NCCL's network plugins. An installed plugin that NCCL would not load is assumed to be a mistake.
+func (r *Report) checkPlugins() {
 	const name = "NCCL's plugin"
 	if len(r.Network.Plugins) == 0 {
 		c := r.add(networkGroup, name, Missing, "none", "")
-		if r.efa() || r.Needs.EFA {
+		if r.hasEFA() || r.Needs.EFA {
 			c.Remedy = "without aws-ofi-nccl, NCCL falls back to TCP; run the EFA installer, or set NCCL_NET_PLUGIN to the plugin's path"
 			c.Blocks = r.Needs.EFA
 		}
 		return
 	}
-	finds := false
+	loadable := false
 	for _, p := range r.Network.Plugins {
 		found := p.Path
 		if p.Version != "" {
@@ -118,18 +118,18 @@ func (r *Report) plugins() {
 		if !p.Found {
 			found += ", which NCCL will not load"
 		}
-		finds = finds || p.Found
+		loadable = loadable || p.Found
 		r.add(networkGroup, name, OK, found, "")
 	}
-	if wants := len(wantedPlugins(r.setting("NCCL_NET_PLUGIN"))) > 0; !finds && (wants || r.Needs.EFA) {
+	if requested := len(wantedPlugins(r.setting("NCCL_NET_PLUGIN"))) > 0; !loadable && (requested || r.Needs.EFA) {
 		c := &r.Checks[len(r.Checks)-1]
 		c.Verdict, c.Blocks = Remedy, r.Needs.EFA
 		c.Remedy = "add its directory to LD_LIBRARY_PATH, or set NCCL_NET_PLUGIN to its path; otherwise NCCL falls back to TCP"
 	}
 }
 
-// settings judges what NCCL and libfabric are told.
-func (r *Report) settings() {
+// checkSettings lists the NCCL, libfabric and CUDA variables, and flags values that are wrong for this machine.
+func (r *Report) checkSettings() {
 	for _, x := range r.Settings {
 		found := x.Value
 		if x.From != fromEnvironment {
@@ -145,15 +145,15 @@ func (r *Report) settings() {
 	}
 }
 
-// advice says what is wrong with a setting on this machine, if anything.
+// advice returns the problem with a variable's value on this machine and its fix, or "" if there is none.
 func (r *Report) advice(name, value string) string {
 	lower := strings.ToLower(value)
 	switch {
-	case name == "NCCL_NET_PLUGIN" && lower == "none" && r.efa():
+	case name == "NCCL_NET_PLUGIN" && lower == "none" && r.hasEFA():
 		return "this disables the plugin, so NCCL uses TCP although EFA is available; unset it"
-	case name == "NCCL_NET" && lower == "socket" && r.efa():
+	case name == "NCCL_NET" && lower == "socket" && r.hasEFA():
 		return "this makes NCCL use TCP although EFA is available; unset it"
-	case name == "FI_PROVIDER" && lower != "efa" && r.efa():
+	case name == "FI_PROVIDER" && lower != "efa" && r.hasEFA():
 		return "this may keep libfabric from using EFA; set it to efa"
 	case name == "NVIDIA_DRIVER_CAPABILITIES" && lower != "all" && !slices.Contains(strings.Split(lower, ","), "compute"):
 		return "with this value the container runtime does not mount libcuda; add compute"
@@ -163,15 +163,15 @@ func (r *Report) advice(name, value string) string {
 	return ""
 }
 
-// matchesInterface says whether NCCL_SOCKET_IFNAME leaves any interface: it lists beginnings of names, or after
-// "=" whole names; "^" before the list is for those that are not to be taken.
+// matchesInterface reports whether an NCCL_SOCKET_IFNAME value selects any of the interfaces. The value lists name
+// prefixes, or exact names after "="; a leading "^" excludes the listed interfaces instead.
 func matchesInterface(value string, interfaces []string) bool {
-	value, not := strings.CutPrefix(value, "^")
-	value, whole := strings.CutPrefix(value, "=")
+	value, exclude := strings.CutPrefix(value, "^")
+	value, exact := strings.CutPrefix(value, "=")
 	listed := func(name string) bool {
 		return slices.ContainsFunc(strings.Split(value, ","), func(x string) bool {
-			return x != "" && (name == x || !whole && strings.HasPrefix(name, x))
+			return x != "" && (name == x || !exact && strings.HasPrefix(name, x))
 		})
 	}
-	return slices.ContainsFunc(interfaces, func(name string) bool { return listed(name) != not })
+	return slices.ContainsFunc(interfaces, func(name string) bool { return listed(name) != exclude })
 }

@@ -20,18 +20,18 @@ import (
 	"github.com/gofsdp/gofsdp/record"
 )
 
-// rewrite renews what the tests compare with: go test ./doctor -rewrite, then look at the difference.
-var rewrite = flag.Bool("rewrite", false, "write what is said now into testdata")
+// rewrite updates the golden files: run go test ./doctor -rewrite, then review the diff.
+var rewrite = flag.Bool("rewrite", false, "update the golden files in testdata")
 
-// machine is a file of testdata, unpacked.
+// machine is a fake machine unpacked from a txtar archive in testdata.
 type machine struct {
 	Sources
 	archive *txtar.Archive
 	path    string
 }
 
-// unpack makes the machine of an archive: below root/ what its file system has, in environ its environment, in
-// space the size and free space of /dev/shm in MiB.
+// unpack builds a fake machine from an archive. Files under root/ form its file system, environ holds its environment,
+// and space holds the size and free space of /dev/shm in MiB.
 func unpack(t *testing.T, path string) *machine {
 	t.Helper()
 	a, err := txtar.ParseFile(path)
@@ -59,7 +59,7 @@ func unpack(t *testing.T, path string) *machine {
 	return m
 }
 
-// file is a part of the archive, empty where there is none.
+// file returns the contents of a file in the archive, or "" if there is none.
 func (m *machine) file(name string) string {
 	for _, f := range m.archive.Files {
 		if f.Name == name {
@@ -82,7 +82,7 @@ func (m *machine) decode(t *testing.T, name string, into any) {
 	}
 }
 
-// compare holds a part of the archive, the only one of that name, against what came.
+// compare checks got against the golden file of that name in the archive, or updates the file with -rewrite.
 func (m *machine) compare(t *testing.T, name, got string) {
 	t.Helper()
 	for i := range m.archive.Files {
@@ -97,14 +97,15 @@ func (m *machine) compare(t *testing.T, name, got string) {
 			}
 		}
 		if diff := cmp.Diff(strings.Split(string(f.Data), "\n"), strings.Split(got, "\n")); diff != "" {
-			t.Errorf("%s: %s (-want +got; -rewrite renews it):\n%s", m.path, name, diff)
+			t.Errorf("%s: %s (-want +got; update with -rewrite):\n%s", m.path, name, diff)
 		}
 		return
 	}
 	t.Fatalf("%s has no %s", m.path, name)
 }
 
-// report looks at the machine. What cannot be faked by files stands in the archive: GPUs and their libraries.
+// report runs Find and Check on the fake machine. GPUs and their libraries cannot be faked with files, so their
+// descriptions are decoded from JSON in the archive.
 func (m *machine) report(t *testing.T) Report {
 	t.Helper()
 	found := m.Find()
@@ -127,7 +128,7 @@ func (m *machine) report(t *testing.T) Report {
 	return found.Check(n)
 }
 
-func TestMachinesAreDescribed(t *testing.T) {
+func TestReportMatchesGoldenForEachMachineFixture(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txtar")
 	if err != nil || len(files) < 5 {
 		t.Fatal(files, err)
@@ -147,7 +148,7 @@ func TestMachinesAreDescribed(t *testing.T) {
 			}
 			m.compare(t, "problem", problem)
 			if r.Met != (problem == "") {
-				t.Errorf("met is %v, and the problem %q", r.Met, problem)
+				t.Errorf("Met is %v, but Problem returns %q", r.Met, problem)
 			}
 			if m.file("json") != "" {
 				text, err := json.MarshalIndent(r, "", "  ")
@@ -160,8 +161,8 @@ func TestMachinesAreDescribed(t *testing.T) {
 	}
 }
 
-// A report of format 1 is read by others; what this program writes it can read, too.
-func TestAReportSurvivesJSON(t *testing.T) {
+// Other programs read the JSON report (format 1), so it must decode and encode again without loss.
+func TestReportJSONRoundTrip(t *testing.T) {
 	r := unpack(t, "testdata/gpu_pod.txtar").report(t)
 	text, err := json.Marshal(r)
 	if err != nil {
@@ -179,7 +180,7 @@ func TestAReportSurvivesJSON(t *testing.T) {
 	}
 }
 
-func TestNothingIsSaidOfGPUDirect(t *testing.T) {
+func TestReportDoesNotClaimGPUDirectSupport(t *testing.T) {
 	var out bytes.Buffer
 	if err := unpack(t, "testdata/gpu_pod.txtar").report(t).Text(&out); err != nil {
 		t.Fatal(err)
@@ -190,12 +191,12 @@ func TestNothingIsSaidOfGPUDirect(t *testing.T) {
 	}
 	for _, word := range []string{"gpudirect", "gpu direct", "gdr"} {
 		if strings.Contains(text, word) {
-			t.Errorf("%q is claimed:\n%s", word, text)
+			t.Errorf("the report mentions %q:\n%s", word, text)
 		}
 	}
 }
 
-func TestAMachineWithoutAnyOfTheFilesIsDescribed(t *testing.T) {
+func TestMissingSystemFilesAreReportedAsUnknown(t *testing.T) {
 	r := Sources{Root: t.TempDir(), Environ: []string{}}.Find().Check(Needs{})
 	for _, reason := range []string{r.Memory.Reason(), r.Shm.Reason(), r.Locked.Reason(), r.OpenFiles.Reason(), r.Kernel.Reason()} {
 		if !strings.Contains(reason, "no such file") {
@@ -207,7 +208,7 @@ func TestAMachineWithoutAnyOfTheFilesIsDescribed(t *testing.T) {
 	}
 }
 
-func TestThisMachineIsRead(t *testing.T) {
+func TestFindReadsHostMemoryAndLimits(t *testing.T) {
 	m := Sources{}.Find()
 	if m.Host.Platform == "" || m.Build.Go == "" {
 		t.Errorf("%+v", m)
@@ -229,18 +230,18 @@ func TestThisMachineIsRead(t *testing.T) {
 	}
 }
 
-func TestAnFiInfoThatHangsOrSaysNothingIsNamed(t *testing.T) {
+func TestFiInfoFailureIsReported(t *testing.T) {
 	for name, c := range map[string]struct {
 		script, want string
-		patience     time.Duration
+		timeout      time.Duration
 	}{
-		"it hangs":          {"exec sleep 1000", "fi_info -p efa timed out after 100ms", 100 * time.Millisecond},
-		"it says nothing":   {"exit 0", "fi_info -p efa lists no provider", 0},
-		"it fails in words": {"echo no luck >&2; exit 3", "fi_info -p efa failed: no luck", 0},
-		"it fails silently": {"exit 3", "fi_info -p efa failed: exit status 3", 0},
+		"timeout":                   {"exec sleep 1000", "fi_info -p efa timed out after 100ms", 100 * time.Millisecond},
+		"empty output":              {"exit 0", "fi_info -p efa lists no provider", 0},
+		"failure with a message":    {"echo no luck >&2; exit 3", "fi_info -p efa failed: no luck", 0},
+		"failure without a message": {"exit 3", "fi_info -p efa failed: exit status 3", 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := Sources{Root: t.TempDir(), Environ: []string{"PATH=bin:/sbin:/usr/bin"}, patience: c.patience}
+			s := Sources{Root: t.TempDir(), Environ: []string{"PATH=bin:/sbin:/usr/bin"}, fiInfoTimeout: c.timeout}
 			file := s.Root + "/usr/bin/fi_info"
 			if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o755), os.WriteFile(file, []byte("#!/bin/sh\n"+c.script+"\n"), 0o755)); err != nil {
 				t.Fatal(err)
@@ -252,36 +253,36 @@ func TestAnFiInfoThatHangsOrSaysNothingIsNamed(t *testing.T) {
 	}
 }
 
-func TestFilesThatSayNonsenseAreNamed(t *testing.T) {
+func TestMalformedSystemFileErrorNamesThePath(t *testing.T) {
 	for name, c := range map[string]struct {
 		path, text string
 		reason     func(Machine) string
 		want       string
 	}{
-		"memory that is no number": {
+		"non-numeric MemTotal": {
 			"proc/meminfo", "MemTotal: much kB\n", func(m Machine) string { return m.Memory.Reason() },
 			`/proc/meminfo: invalid number in "MemTotal: much kB"`,
 		},
-		"memory without a total": {
+		"missing MemTotal": {
 			"proc/meminfo", "MemFree: 1 kB\n", func(m Machine) string { return m.Memory.Reason() }, "/proc/meminfo has no memory totals",
 		},
-		"a limit that is no number": {
+		"non-numeric rlimit": {
 			"proc/self/limits", "Max open files  many  many  files\n", func(m Machine) string { return m.OpenFiles.Reason() },
 			`/proc/self/limits: "many" is not a number`,
 		},
-		"a limit that is cut off": {
+		"truncated rlimit line": {
 			"proc/self/limits", "Max open files  12\n", func(m Machine) string { return m.OpenFiles.Reason() },
 			`/proc/self/limits: expected two numbers in "Max open files  12"`,
 		},
-		"limits without the line": {
+		"missing rlimit line": {
 			"proc/self/limits", "Max open files  1 1 files\n", func(m Machine) string { return m.Locked.Reason() },
 			`/proc/self/limits has no "Max locked memory"`,
 		},
-		"a driver without a release": {
+		"missing driver version": {
 			"proc/driver/nvidia/version", "NVRM version: x86_64\n", func(m Machine) string { return m.Kernel.Reason() },
 			"/proc/driver/nvidia/version contains no driver version",
 		},
-		"a file in place of a directory": {
+		"shm is a regular file": {
 			"dev/shm", "", func(m Machine) string { return m.Shm.Reason() }, "/dev/shm is not a directory",
 		},
 	} {
@@ -303,7 +304,7 @@ func TestFilesThatSayNonsenseAreNamed(t *testing.T) {
 	}
 }
 
-func TestNCCLsSettingsComeInItsOrder(t *testing.T) {
+func TestNCCLSettingsPrecedence(t *testing.T) {
 	root := t.TempDir()
 	for path, text := range map[string]string{
 		"etc/nccl.conf":      "# comment\nNCCL_DEBUG=INFO\nNCCL_SOCKET_IFNAME=^docker0,lo\nNCCL_ALGO=Ring\n",
@@ -320,7 +321,7 @@ func TestNCCLsSettingsComeInItsOrder(t *testing.T) {
 		environ []string
 		want    []Setting
 	}{
-		"the environment, the user's file, the machine's": {
+		"environment over user file over system file": {
 			[]string{"HOME=/home/me", "NCCL_SOCKET_IFNAME=eth0", "PATH=/bin", "FI_PROVIDER=tcp", "FI_PROVIDER=efa"},
 			[]Setting{
 				{"FI_PROVIDER", "efa", fromEnvironment, ""},
@@ -330,7 +331,7 @@ func TestNCCLsSettingsComeInItsOrder(t *testing.T) {
 				{"NCCL_SOCKET_IFNAME", "eth0", fromEnvironment, "/etc/nccl.conf"},
 			},
 		},
-		"the environment, with another value in each file": {
+		"environment overrides both files": {
 			[]string{"HOME=/home/me", "NCCL_DEBUG=VERSION"},
 			[]Setting{
 				{"NCCL_ALGO", "Ring", "/etc/nccl.conf", ""},
@@ -339,11 +340,11 @@ func TestNCCLsSettingsComeInItsOrder(t *testing.T) {
 				{"NCCL_SOCKET_IFNAME", "^docker0,lo", "/etc/nccl.conf", ""},
 			},
 		},
-		"nobody's home": {
+		"HOME unset": {
 			nil,
 			[]Setting{{"NCCL_ALGO", "Ring", "/etc/nccl.conf", ""}, {"NCCL_DEBUG", "INFO", "/etc/nccl.conf", ""}, {"NCCL_SOCKET_IFNAME", "^docker0,lo", "/etc/nccl.conf", ""}},
 		},
-		"a file that is named, in place of the user's": {
+		"NCCL_CONF_FILE replaces the user file": {
 			[]string{"HOME=/home/me", "NCCL_CONF_FILE=/mine.conf", "NCCL_DEBUG=TRACE"},
 			[]Setting{
 				{"NCCL_ALGO", "Ring", "/etc/nccl.conf", ""},
@@ -361,19 +362,19 @@ func TestNCCLsSettingsComeInItsOrder(t *testing.T) {
 	}
 }
 
-func TestInterfacesAreMeantAsNCCLReadsThem(t *testing.T) {
+func TestSocketIfnameMatchingFollowsNCCL(t *testing.T) {
 	here := []string{"ens5", "lo"}
 	for value, want := range map[string]bool{
 		"ens": true, "ens5": true, "eth0": false, "eth,ens": true, "=ens": false, "=ens5": true,
 		"^docker0,lo": true, "^ens,lo": false, "^=ens,lo": true, "eth0,": false,
 	} {
 		if got := matchesInterface(value, here); got != want {
-			t.Errorf("NCCL_SOCKET_IFNAME=%s means one of %v: %v, want %v", value, here, got, want)
+			t.Errorf("NCCL_SOCKET_IFNAME=%s matches one of %v: %v, want %v", value, here, got, want)
 		}
 	}
 }
 
-func TestPluginsAreNamedAsNCCLReadsThem(t *testing.T) {
+func TestNetPluginValueExpandsToLibraryNames(t *testing.T) {
 	for value, want := range map[string]string{
 		"": "libnccl-net.so", "ofi": "libnccl-net-ofi.so", "libmine.so": "libmine.so", "/a/b.so": "/a/b.so", "none": "",
 		"ofi,/a/b.so,STATIC_PLUGIN": "libnccl-net-ofi.so /a/b.so",
@@ -384,35 +385,35 @@ func TestPluginsAreNamedAsNCCLReadsThem(t *testing.T) {
 	}
 }
 
-func TestPluginsAreLookedForWhereTheLoaderDoes(t *testing.T) {
+func TestPluginSearchFollowsDynamicLoaderPaths(t *testing.T) {
 	const ofi = "/opt/amazon/ofi-nccl/lib64/libnccl-net-ofi.so"
 	for name, c := range map[string]struct {
 		environ []string
-		files   map[string]string // by path; "-> PATH" is a link
+		files   map[string]string // contents by path; "-> PATH" creates a symlink
 		want    []Plugin
 	}{
-		"a folder of LD_LIBRARY_PATH": {
+		"directory in LD_LIBRARY_PATH": {
 			[]string{"LD_LIBRARY_PATH=/nowhere:/opt/mine"},
 			map[string]string{"/opt/mine/libnccl-net.so": "Initializing aws-ofi-nccl 1.21.1-aws\n"},
 			[]Plugin{{"/opt/mine/libnccl-net.so", "1.21.1-aws", true}},
 		},
-		"a folder that the loader's configuration names": {
+		"directory in ld.so.conf.d": {
 			nil,
 			map[string]string{"/etc/ld.so.conf.d/efa.conf": "# comment\n/opt/amazon/ofi-nccl/lib64\n", "/opt/amazon/ofi-nccl/lib64/libnccl-net.so": ""},
 			[]Plugin{{"/opt/amazon/ofi-nccl/lib64/libnccl-net.so", "", true}},
 		},
-		"a folder of the system": {
+		"system library directory": {
 			nil, map[string]string{"/usr/lib64/libnccl-net.so": ""}, []Plugin{{"/usr/lib64/libnccl-net.so", "", true}},
 		},
-		"a file that is named": {
+		"absolute path in NCCL_NET_PLUGIN": {
 			[]string{"NCCL_NET_PLUGIN=" + ofi}, map[string]string{ofi: ""}, []Plugin{{ofi, "", true}},
 		},
-		"a name, found before others, and a link to the same file": {
+		"requested plugin first and symlinks deduplicated": {
 			[]string{"NCCL_NET_PLUGIN=ofi", "LD_LIBRARY_PATH=/opt/amazon/ofi-nccl/lib64"},
 			map[string]string{ofi: "", "/opt/amazon/ofi-nccl/lib64/libnccl-net.so": "-> libnccl-net-ofi.so", "/usr/local/lib/libnccl-net.so": ""},
 			[]Plugin{{ofi, "", true}, {"/usr/local/lib/libnccl-net.so", "", false}},
 		},
-		"a folder that the loader does not look into": {
+		"plugin disabled or outside the loader path": {
 			[]string{"NCCL_NET_PLUGIN=none"},
 			map[string]string{ofi: "", "/usr/lib64/libnccl-net.so": ""},
 			[]Plugin{{"/usr/lib64/libnccl-net.so", "", false}, {ofi, "", false}},
@@ -439,7 +440,7 @@ func TestPluginsAreLookedForWhereTheLoaderDoes(t *testing.T) {
 	}
 }
 
-func TestTextIsBrokenBetweenWordsAndPaths(t *testing.T) {
+func TestWrapBreaksAtSpacesAndPathSeparators(t *testing.T) {
 	for text, want := range map[string]string{
 		"": "", "one": "one", "one two three": "one two|three", "averylongwordthatfits not": "averylongwordthatfits|not",
 		"/usr/lib:/opt/lib:/a": "/usr/lib:|/opt/lib:/a", "a: b": "a: b",

@@ -17,80 +17,80 @@ import (
 	"github.com/gofsdp/gofsdp/record"
 )
 
-// Machine is what was found. What cannot be read is not known, and says why.
+// Machine describes a machine's hardware, limits and libraries. A value that could not be read holds the reason.
 type Machine struct {
 	Build     record.Build               `json:"build"`
 	Host      record.Host                `json:"host"`
 	Processor Processor                  `json:"processor"`
-	Container []string                   `json:"container"` // what shows that this is one: "docker", "kubernetes"
+	Container []string                   `json:"container"` // detected container environments, such as "docker" or "kubernetes"
 	Memory    record.Value[Memory]       `json:"memory"`
 	Shm       record.Value[Space]        `json:"dev_shm"`
-	Locked    record.Value[Limit]        `json:"locked_memory"` // bytes
+	Locked    record.Value[Limit]        `json:"locked_memory"` // RLIMIT_MEMLOCK, in bytes
 	OpenFiles record.Value[Limit]        `json:"open_files"`
 	GPU       cuda.Report                `json:"gpu"`
 	NVML      nvml.Report                `json:"nvml"`
-	Kernel    record.Value[KernelDriver] `json:"kernel_driver"` // NVIDIA's
+	Kernel    record.Value[KernelDriver] `json:"kernel_driver"` // the NVIDIA kernel module
 	Network   Network                    `json:"network"`
 	Settings  []Setting                  `json:"settings"`
 }
 
-// Processor is what the CPU's kernels found, which Find does not ask.
+// Processor describes which CPU kernels this machine can run. Find leaves it empty for the caller to fill in.
 type Processor struct {
-	ISA    string `json:"isa"`              // the best level here
-	Remedy string `json:"remedy,omitempty"` // what would make it faster
+	ISA    string `json:"isa"`              // the best instruction set that the CPU kernels can use here
+	Remedy string `json:"remedy,omitempty"` // how to get faster CPU kernels, if possible
 }
 
-// Memory is the host's, in bytes.
+// Memory describes host memory, in bytes.
 type Memory struct {
 	Total     int64     `json:"total"`
-	Available int64     `json:"available"` // without swapping, as the kernel estimates
-	Limit     int64     `json:"limit"`     // of the control group; 0: none that can be read
+	Available int64     `json:"available"` // MemAvailable: the kernel's estimate of what is usable without swapping
+	Limit     int64     `json:"limit"`     // cgroup memory limit; 0 if there is none or it cannot be read
 	Huge      HugePages `json:"huge_pages"`
 }
 
-// HugePages are those that were set aside, and whether others come by themselves.
+// HugePages describes the reserved huge pages and the transparent huge page mode.
 type HugePages struct {
-	Size        int64  `json:"size"` // bytes of one
+	Size        int64  `json:"size"` // bytes per huge page
 	Total       int64  `json:"total"`
 	Free        int64  `json:"free"`
-	Transparent string `json:"transparent"` // always, madvise or never; empty: not known
+	Transparent string `json:"transparent"` // always, madvise or never; empty if unknown
 }
 
-// Space is that of a file system, in bytes.
+// Space is a file system's size and free space, in bytes.
 type Space struct {
 	Size int64 `json:"size"`
 	Free int64 `json:"free"`
 }
 
-// Limit is one of getrlimit(2): what holds, and what it may be raised to.
+// Limit is a soft and a hard resource limit, as in getrlimit(2).
 type Limit struct {
 	Soft int64 `json:"soft"`
 	Hard int64 `json:"hard"`
 }
 
-// Unlimited is no limit.
+// Unlimited is the value of Limit.Soft or Limit.Hard for RLIM_INFINITY.
 const Unlimited = -1
 
-// KernelDriver is NVIDIA's in the kernel, which a container shares with its host.
+// KernelDriver describes the NVIDIA kernel module, which a container shares with its host.
 type KernelDriver struct {
-	Release string   `json:"release"` // "535.161.08"
-	Devices []string `json:"devices"` // device files of GPUs that can be seen here
+	Release string   `json:"release"` // driver version, such as "535.161.08"
+	Devices []string `json:"devices"` // GPU device files visible to this process
 }
 
-// Sources says where to look. The zero value is this machine.
+// Sources selects the file system and environment to inspect. The zero value inspects this machine.
 type Sources struct {
-	// Root is what absolute paths begin with: for an image that lies unpacked in a folder.
+	// Root is prepended to every absolute path, to inspect an image that is unpacked in a directory.
 	Root string
-	// Environ is the environment as os.Environ gives it, that where nil.
+	// Environ is the environment as "KEY=value" strings. If nil, os.Environ is used.
 	Environ []string
 
-	// space tells of the file system at a path; nil asks the kernel.
+	// space returns the size and free space of the file system at path. If nil, statfs is used.
 	space func(path string) (Space, error)
-	// patience is how long fi_info may take; 0: long enough.
-	patience time.Duration
+	// fiInfoTimeout limits how long fi_info may run. Zero means 20 seconds.
+	fiInfoTimeout time.Duration
 }
 
-// Find describes the machine, but for its processor. It takes seconds at most, and does not fail.
+// Find describes the machine, except for Machine.Processor. It takes at most seconds and never fails.
 func (s Sources) Find() Machine {
 	m := Machine{
 		Build:     record.ThisBuild(),
@@ -109,7 +109,7 @@ func (s Sources) Find() Machine {
 	return m
 }
 
-// nvml asks NVIDIA's management library how the GPUs are at this moment.
+// nvml queries NVML for the current status of all GPUs.
 func (s Sources) nvml() (r nvml.Report) {
 	l, err := nvml.Open(nvml.Sources{Root: s.Root, Env: s.env})
 	if err != nil {
@@ -122,10 +122,10 @@ func (s Sources) nvml() (r nvml.Report) {
 	return r
 }
 
-// env is os.Getenv for the environment.
+// env is like os.Getenv, but reads s.Environ if that is set.
 func (s Sources) env(name string) string {
 	value := ""
-	for _, v := range s.environ() { // of two the last one counts, as for exec
+	for _, v := range s.environ() { // the last duplicate wins, as in os/exec
 		if key, text, ok := strings.Cut(v, "="); ok && key == name {
 			value = text
 		}
@@ -140,55 +140,55 @@ func (s Sources) environ() []string {
 	return os.Environ()
 }
 
-// read returns a file's text. Errors name the file as it is called below the root.
+// read returns the contents of a file under s.Root. Errors name the path without the root.
 func (s Sources) read(path string) (string, error) {
 	text, err := os.ReadFile(s.Root + path)
-	return string(text), below(path, err)
+	return string(text), withPath(path, err)
 }
 
-// below makes an error of a file one of the path that it has below the root.
-func below(path string, err error) error {
-	var of *fs.PathError
-	if errors.As(err, &of) {
-		return fmt.Errorf("%s: %w", path, of.Err)
+// withPath replaces the path in an fs.PathError, so that messages do not include Sources.Root.
+func withPath(path string, err error) error {
+	var pathErr *fs.PathError
+	if errors.As(err, &pathErr) {
+		return fmt.Errorf("%s: %w", path, pathErr.Err)
 	}
 	return err
 }
 
-// line is a file's text without what surrounds it, empty where there is none.
+// line returns a file's contents without surrounding white space, or "" if it cannot be read.
 func (s Sources) line(path string) string {
 	text, _ := s.read(path)
 	return strings.TrimSpace(text)
 }
 
-// glob returns what is there, by the names that it has below the root.
+// glob returns the paths under s.Root that match pattern, without the root prefix.
 func (s Sources) glob(pattern string) (list []string) {
-	found, _ := filepath.Glob(s.Root + pattern) // the patterns are good
+	found, _ := filepath.Glob(s.Root + pattern) // Glob fails only on a malformed pattern
 	for _, path := range found {
 		list = append(list, strings.TrimPrefix(path, s.Root))
 	}
 	return list
 }
 
-// container tells what shows that the machine is one.
+// container returns the container environments detected from marker files and environment variables.
 func (s Sources) container() []string {
-	signs := []string{}
+	markers := []string{}
 	for _, c := range []struct {
-		sign  string
-		shown bool
+		marker  string
+		present bool
 	}{
 		{"docker", len(s.glob("/.dockerenv")) > 0},
 		{"podman", len(s.glob("/run/.containerenv")) > 0},
 		{"kubernetes", s.env("KUBERNETES_SERVICE_HOST") != ""},
 	} {
-		if c.shown {
-			signs = append(signs, c.sign)
+		if c.present {
+			markers = append(markers, c.marker)
 		}
 	}
 	if kind := s.env("DLC_CONTAINER_TYPE"); kind != "" {
-		signs = append(signs, "AWS deep learning container for "+kind)
+		markers = append(markers, "AWS deep learning container for "+kind)
 	}
-	return signs
+	return markers
 }
 
 func (s Sources) memory() (m Memory, err error) {
@@ -217,13 +217,13 @@ func (s Sources) memory() (m Memory, err error) {
 	if m.Total == 0 {
 		return m, errors.New("/proc/meminfo has no memory totals")
 	}
-	// Of the control groups' two versions; the older one writes a huge number for no limit.
+	// Try cgroup v2 and v1. Version 1 reports "no limit" as a huge number.
 	for _, file := range []string{"/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"} {
 		if n, err := strconv.ParseInt(s.line(file), 10, 64); err == nil && n < m.Total {
 			m.Limit = n
 		}
 	}
-	// "always [madvise] never": the one in brackets holds.
+	// The file reads like "always [madvise] never", with the active mode in brackets.
 	_, chosen, _ := strings.Cut(s.line("/sys/kernel/mm/transparent_hugepage/enabled"), "[")
 	m.Huge.Transparent, _, _ = strings.Cut(chosen, "]")
 	return m, nil
@@ -232,7 +232,7 @@ func (s Sources) memory() (m Memory, err error) {
 func (s Sources) shm() (Space, error) {
 	const path = "/dev/shm"
 	if info, err := os.Stat(s.Root + path); err != nil {
-		return Space{}, below(path, err)
+		return Space{}, withPath(path, err)
 	} else if !info.IsDir() {
 		return Space{}, fmt.Errorf("%s is not a directory", path)
 	}
@@ -247,8 +247,8 @@ func (s Sources) shm() (Space, error) {
 	return Space{Size: int64(f.Blocks) * block, Free: int64(f.Bavail) * block}, nil
 }
 
-// limit reads a line of /proc/self/limits: its name, what holds, what it may be raised to, a unit. Go has
-// raised that of open files by then, as it does in every process of a run.
+// limit parses the named line of /proc/self/limits: name, soft limit, hard limit and unit. The Go runtime has already
+// raised the soft limit on open files, as it does in every process of a run.
 func (s Sources) limit(name string) (Limit, error) {
 	const path = "/proc/self/limits"
 	text, err := s.read(path)
@@ -278,8 +278,8 @@ func (s Sources) limit(name string) (Limit, error) {
 	return Limit{}, fmt.Errorf("%s has no %q", path, name)
 }
 
-// kernelDriver reads a line such as "NVRM version: NVIDIA UNIX x86_64 Kernel Module  535.161.08  Sat ...";
-// that of the open modules says "Open Kernel Module for x86_64".
+// kernelDriver parses the driver version from a line such as "NVRM version: NVIDIA UNIX x86_64 Kernel Module 535.161.08
+// Sat ...". The open-source modules print "Open Kernel Module for x86_64" instead.
 func (s Sources) kernelDriver() (k KernelDriver, err error) {
 	const path = "/proc/driver/nvidia/version"
 	text, err := s.read(path)
@@ -288,7 +288,7 @@ func (s Sources) kernelDriver() (k KernelDriver, err error) {
 	}
 	k.Devices = append([]string{}, s.glob("/dev/nvidia[0-9]*")...)
 	for _, word := range strings.Fields(text) {
-		// The first word of numbers and dots alone.
+		// The version is the first word that consists only of digits and dots.
 		if strings.Contains(word, ".") && strings.Trim(word, "0123456789.") == "" {
 			k.Release = word
 			return k, nil

@@ -12,53 +12,53 @@ import (
 	"time"
 )
 
-// Network is what NCCL may reach other machines by.
+// Network describes the adapters, interfaces and plugins that NCCL can use to reach other machines.
 type Network struct {
-	Installer  string    `json:"efa_installer,omitempty"` // the release of EFA's installer, where it was run
-	Adapters   []Adapter `json:"adapters"`                // RDMA devices, EFA among them
-	Verbs      []string  `json:"verbs"`                   // device files by which a process reaches them
+	Installer  string    `json:"efa_installer,omitempty"` // version of the AWS EFA installer, if it was run
+	Adapters   []Adapter `json:"adapters"`                // RDMA devices, including EFA
+	Verbs      []string  `json:"verbs"`                   // the /dev/infiniband/uverbs* device files
 	FabricInfo Fabrics   `json:"fi_info"`
 	Plugins    []Plugin  `json:"nccl_plugins"`
-	Interfaces []string  `json:"interfaces"` // of IP
+	Interfaces []string  `json:"interfaces"` // names of the IP network interfaces
 }
 
-// Adapter is a device of /sys/class/infiniband.
+// Adapter is an RDMA device listed in /sys/class/infiniband.
 type Adapter struct {
 	Name  string `json:"name"`
-	PCI   string `json:"pci"`   // vendor and device, such as "1d0f:efa1"
-	State string `json:"state"` // of its first port: "ACTIVE"
+	PCI   string `json:"pci"`   // PCI vendor and device IDs, such as "1d0f:efa1"
+	State string `json:"state"` // state of the first port, such as "ACTIVE"
 	EFA   bool   `json:"efa"`
 }
 
-// Fabrics are what libfabric's fi_info -p efa says.
+// Fabrics is the parsed output of libfabric's fi_info -p efa.
 type Fabrics struct {
-	Path      string   `json:"path,omitempty"` // of fi_info; empty where there is none
+	Path      string   `json:"path,omitempty"` // path of fi_info; empty if it is not installed
 	Problem   string   `json:"problem,omitempty"`
 	Endpoints []Fabric `json:"endpoints,omitempty"`
 }
 
-// Fabric is one of its answers.
+// Fabric is one endpoint entry in the output of fi_info.
 type Fabric struct {
 	Provider string `json:"provider"`
 	Fabric   string `json:"fabric"`
 	Domain   string `json:"domain"`
 	Version  string `json:"version"`
-	Type     string `json:"type"` // FI_EP_RDM: reliable datagrams, of a network
+	Type     string `json:"type"` // endpoint type, such as FI_EP_RDM (reliable datagram)
 	Protocol string `json:"protocol"`
 }
 
-// Plugin is a file that NCCL may load to reach a network.
+// Plugin is an NCCL network plugin library found on disk.
 type Plugin struct {
-	Path    string `json:"path"`              // links followed
-	Version string `json:"version,omitempty"` // that it says of itself
-	Found   bool   `json:"found"`             // whether NCCL finds it, as the environment is
+	Path    string `json:"path"`              // with symlinks resolved
+	Version string `json:"version,omitempty"` // from the start-up banner embedded in the library
+	Found   bool   `json:"found"`             // whether NCCL would find it with the current environment
 }
 
-// Where EFA's installer puts things.
+// Paths that the AWS EFA installer creates.
 const (
-	installed = "/opt/amazon/efa_installed_packages"
-	efaBin    = "/opt/amazon/efa/bin"
-	ofiNCCL   = "/opt/amazon/ofi-nccl"
+	efaPackageList = "/opt/amazon/efa_installed_packages"
+	efaBin         = "/opt/amazon/efa/bin"
+	ofiNCCL        = "/opt/amazon/ofi-nccl"
 )
 
 func (s Sources) network(settings []Setting) Network {
@@ -66,13 +66,13 @@ func (s Sources) network(settings []Setting) Network {
 		Adapters: []Adapter{}, Verbs: append([]string{}, s.glob("/dev/infiniband/uverbs*")...),
 		Plugins: s.plugins(settings), Interfaces: []string{},
 	}
-	if text, ok := strings.CutPrefix(s.line(installed), "# EFA installer version: "); ok {
+	if text, ok := strings.CutPrefix(s.line(efaPackageList), "# EFA installer version: "); ok {
 		n.Installer, _, _ = strings.Cut(text, "\n")
 	}
 	for _, path := range s.glob("/sys/class/infiniband/*") {
 		id := func(file string) string { return strings.TrimPrefix(s.line(path+"/device/"+file), "0x") }
 		a := Adapter{Name: filepath.Base(path), PCI: id("vendor") + ":" + id("device")}
-		_, a.State, _ = strings.Cut(s.line(path+"/ports/1/state"), ": ") // "4: ACTIVE"
+		_, a.State, _ = strings.Cut(s.line(path+"/ports/1/state"), ": ") // the file reads like "4: ACTIVE"
 		a.EFA = strings.HasPrefix(a.PCI, "1d0f:efa")
 		n.Adapters = append(n.Adapters, a)
 	}
@@ -85,7 +85,7 @@ func (s Sources) network(settings []Setting) Network {
 	return n
 }
 
-// fabrics asks fi_info.
+// fabrics runs fi_info -p efa, if it is installed, and parses its output.
 func (s Sources) fabrics() (f Fabrics) {
 	for _, dir := range append(filepath.SplitList(s.env("PATH")), efaBin) {
 		file := filepath.Join(dir, "fi_info")
@@ -97,11 +97,11 @@ func (s Sources) fabrics() (f Fabrics) {
 	if f.Path == "" {
 		return f
 	}
-	patience := s.patience
-	if patience == 0 {
-		patience = 20 * time.Second
+	timeout := s.fiInfoTimeout
+	if timeout == 0 {
+		timeout = 20 * time.Second
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, s.Root+f.Path, "-p", "efa")
 	cmd.Env = s.environ()
@@ -110,11 +110,11 @@ func (s Sources) fabrics() (f Fabrics) {
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	f.Endpoints = parseFabrics(string(out))
-	switch said := firstLine(stderr.String()); {
+	switch message := firstLine(stderr.String()); {
 	case ctx.Err() != nil:
-		f.Problem = fmt.Sprintf("fi_info -p efa timed out after %v", patience)
-	case err != nil && said != "":
-		f.Problem = "fi_info -p efa failed: " + said
+		f.Problem = fmt.Sprintf("fi_info -p efa timed out after %v", timeout)
+	case err != nil && message != "":
+		f.Problem = "fi_info -p efa failed: " + message
 	case err != nil:
 		f.Problem = fmt.Sprintf("fi_info -p efa failed: %v", err)
 	case len(f.Endpoints) == 0:
@@ -128,7 +128,7 @@ func firstLine(text string) string {
 	return text
 }
 
-// parseFabrics reads groups of lines, the first of which is not indented:
+// parseFabrics parses the output of fi_info, in which each entry starts with an unindented provider line:
 //
 //	provider: efa
 //	    fabric: efa-direct
@@ -159,18 +159,18 @@ func parseFabrics(text string) (list []Fabric) {
 	return list
 }
 
-// pluginNames are the files that NCCL looks for (its src/plugin/net.cc): NCCL_NET_PLUGIN may be a file, a file's
-// name or what stands in it behind "libnccl-net-"; without it the second.
+// pluginNames are the usual file names of NCCL's network plugin; the second is NCCL's default. NCCL_NET_PLUGIN may give
+// a path, a file name, or the suffix after "libnccl-net-" (NCCL's src/plugin/net.cc).
 var pluginNames = []string{"libnccl-net-ofi.so", "libnccl-net.so"}
 
-// pluginFolders are looked into where the system's loader does not.
-var pluginFolders = []string{ofiNCCL + "/lib64", ofiNCCL + "/lib", ofiNCCL + "/lib/*-linux-gnu", "/opt/aws-ofi-nccl/lib*", "/usr/local/lib*"}
+// pluginDirs are common plugin install directories that the dynamic loader may not search.
+var pluginDirs = []string{ofiNCCL + "/lib64", ofiNCCL + "/lib", ofiNCCL + "/lib/*-linux-gnu", "/opt/aws-ofi-nccl/lib*", "/usr/local/lib*"}
 
-// plugins returns NCCL's network plugins, each file once, those that NCCL finds first. None is opened: they
-// change the environment when they are.
+// plugins lists NCCL's network plugins without duplicates, starting with those that NCCL would find. It does not dlopen
+// them, because loading a plugin changes the environment.
 func (s Sources) plugins(settings []Setting) []Plugin {
 	list := []Plugin{}
-	root, _ := filepath.EvalSymlinks(s.Root) // empty is the machine's
+	root, _ := filepath.EvalSymlinks(s.Root) // an empty Root means this machine's file system
 	add := func(path string, found bool) {
 		real, err := filepath.EvalSymlinks(s.Root + path)
 		if err != nil {
@@ -181,17 +181,17 @@ func (s Sources) plugins(settings []Setting) []Plugin {
 			list = append(list, Plugin{Path: path, Version: pluginVersion(real), Found: found})
 		}
 	}
-	asked := wantedPlugins(valueOf(settings, "NCCL_NET_PLUGIN"))
-	for _, name := range asked {
+	wanted := wantedPlugins(valueOf(settings, "NCCL_NET_PLUGIN"))
+	for _, name := range wanted {
 		if filepath.IsAbs(name) {
 			add(name, true)
 			continue
 		}
-		for _, dir := range s.loadersFolders() {
+		for _, dir := range s.loaderDirs() {
 			add(filepath.Join(dir, name), true)
 		}
 	}
-	for _, pattern := range append(s.loadersFolders(), pluginFolders...) {
+	for _, pattern := range append(s.loaderDirs(), pluginDirs...) {
 		for _, name := range pluginNames {
 			for _, path := range s.glob(filepath.Join(pattern, name)) {
 				add(path, false)
@@ -201,7 +201,7 @@ func (s Sources) plugins(settings []Setting) []Plugin {
 	return list
 }
 
-// wantedPlugins are the files that NCCL tries for a value of NCCL_NET_PLUGIN.
+// wantedPlugins returns the library names that NCCL tries to load for a value of NCCL_NET_PLUGIN.
 func wantedPlugins(value string) (names []string) {
 	if value == "" {
 		return []string{"libnccl-net.so"}
@@ -218,8 +218,8 @@ func wantedPlugins(value string) (names []string) {
 	return names
 }
 
-// loadersFolders are where the system's loader looks for libraries.
-func (s Sources) loadersFolders() (list []string) {
+// loaderDirs returns the directories that the dynamic loader searches for libraries.
+func (s Sources) loaderDirs() (list []string) {
 	add := func(dir string) {
 		if dir = strings.TrimSpace(dir); filepath.IsAbs(dir) {
 			list = append(list, filepath.Clean(dir))
@@ -231,7 +231,7 @@ func (s Sources) loadersFolders() (list []string) {
 	for _, file := range append([]string{"/etc/ld.so.conf"}, s.glob("/etc/ld.so.conf.d/*.conf")...) {
 		text, _ := s.read(file)
 		for line := range strings.Lines(text) {
-			add(line) // an include, and a comment, is no absolute path
+			add(line) // add skips includes and comments, which are not absolute paths
 		}
 	}
 	for _, pattern := range []string{"/lib64", "/usr/lib64", "/lib/*-linux-gnu", "/usr/lib/*-linux-gnu", "/lib", "/usr/lib"} {
@@ -242,10 +242,10 @@ func (s Sources) loadersFolders() (list []string) {
 
 var pluginBanner = regexp.MustCompile(`aws-ofi-nccl (\d+\.\d+\.\d+[\w.-]*)`)
 
-// pluginVersion looks for what the plugin says when it starts, "Initializing aws-ofi-nccl 1.18.0".
+// pluginVersion extracts the version from the banner in a plugin's binary: "Initializing aws-ofi-nccl 1.18.0".
 func pluginVersion(file string) string {
-	const most = 64 << 20 // it has a few MiB
-	if info, err := os.Stat(file); err != nil || info.Size() > most {
+	const maxSize = 64 << 20 // a real plugin is only a few MiB
+	if info, err := os.Stat(file); err != nil || info.Size() > maxSize {
 		return ""
 	}
 	text, err := os.ReadFile(file)

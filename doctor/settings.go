@@ -6,18 +6,18 @@ import (
 	"strings"
 )
 
-// Setting is a variable that NCCL, libfabric, the driver or the search for libraries reads.
+// Setting is a variable that affects NCCL, libfabric, the CUDA driver or the library search path.
 type Setting struct {
 	Name  string `json:"name"`
 	Value string `json:"value"`
-	From  string `json:"from"`           // "environment", or the file
-	Over  string `json:"over,omitempty"` // the file whose value it hides
+	From  string `json:"from"`           // "environment", or the path of an nccl.conf file
+	Over  string `json:"over,omitempty"` // the nccl.conf file whose value this one overrides
 }
 
 const fromEnvironment = "environment"
 
-// isRead says whether a variable is read by those.
-func isRead(name string) bool {
+// isRelevantVariable reports whether a variable affects NCCL, libfabric, the CUDA driver or the library search path.
+func isRelevantVariable(name string) bool {
 	for _, prefix := range []string{"NCCL_", "FI_", "OFI_NCCL_", "RDMAV_", "CUDA_", "GOFSDP_LIB"} {
 		if strings.HasPrefix(name, prefix) {
 			return true
@@ -26,8 +26,8 @@ func isRead(name string) bool {
 	return slices.Contains([]string{"LD_LIBRARY_PATH", "LD_PRELOAD", "NVIDIA_VISIBLE_DEVICES", "NVIDIA_DRIVER_CAPABILITIES"}, name)
 }
 
-// settings returns what holds, by name. NCCL reads a file of the user's and then one of the machine's, and takes
-// of each what is not set yet (its src/misc/param.cc), so the environment goes first.
+// settings returns the effective settings, sorted by name. As in NCCL (src/misc/param.cc), the environment overrides
+// the user's nccl.conf, which overrides /etc/nccl.conf.
 func (s Sources) settings() []Setting {
 	var list []Setting
 	add := func(name, value, from string) {
@@ -36,21 +36,21 @@ func (s Sources) settings() []Setting {
 		case at < 0:
 			list = append(list, Setting{Name: name, Value: value, From: from})
 		case from == fromEnvironment:
-			list[at].Value = value // of two the last one counts, as for exec
+			list[at].Value = value // the last duplicate wins, as in os/exec
 		case list[at].Value != value && list[at].Over == "" && list[at].From != from:
 			list[at].Over = from
 		}
 	}
 	for _, v := range s.environ() {
-		if name, value, _ := strings.Cut(v, "="); isRead(name) {
+		if name, value, _ := strings.Cut(v, "="); isRelevantVariable(name) {
 			add(name, value, fromEnvironment)
 		}
 	}
-	users := s.env("NCCL_CONF_FILE")
-	if home := s.env("HOME"); users == "" && home != "" {
-		users = filepath.Join(home, ".nccl.conf")
+	userConf := s.env("NCCL_CONF_FILE")
+	if home := s.env("HOME"); userConf == "" && home != "" {
+		userConf = filepath.Join(home, ".nccl.conf")
 	}
-	for _, file := range []string{users, "/etc/nccl.conf"} {
+	for _, file := range []string{userConf, "/etc/nccl.conf"} {
 		if file == "" {
 			continue
 		}
@@ -68,7 +68,7 @@ func (s Sources) settings() []Setting {
 	return list
 }
 
-// setting returns the value that holds, empty where there is none.
+// setting returns a variable's effective value, or "" if it is not set.
 func (m Machine) setting(name string) string { return valueOf(m.Settings, name) }
 
 func valueOf(list []Setting, name string) string {

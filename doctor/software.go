@@ -27,8 +27,8 @@ func (s Sources) Software() record.Software {
 		found.Libraries["aws-ofi-nccl"] = record.Known(p[0].Version)
 	}
 	for name, pattern := range packageVersions {
-		found.Libraries[name] = record.Unknown[string]("not listed in " + installed)
-		if m := pattern.FindStringSubmatch(s.line(installed)); m != nil {
+		found.Libraries[name] = record.Unknown[string]("not listed in " + efaPackageList)
+		if m := pattern.FindStringSubmatch(s.line(efaPackageList)); m != nil {
 			found.Libraries[name] = record.Known(m[1])
 		}
 	}

@@ -6,14 +6,13 @@ import (
 	"strings"
 )
 
-// Widths of the lines for people.
+// Widths of the text report, in characters.
 const (
 	verdictWidth = 9
 	lineWidth    = 110
 )
 
-// Text writes the report for people: the checks by group, a line each with what belongs to it indented below,
-// and then what the machine can do.
+// Text writes the human-readable report: the checks by group, each with its remedy indented below, then the summary.
 func (r Report) Text(w io.Writer) error {
 	var out strings.Builder
 	names := 0
@@ -48,7 +47,7 @@ func (r Report) Text(w io.Writer) error {
 	return err
 }
 
-// Summary says what can compute here, and how that is to what was asked for.
+// Summary returns one line that lists the usable devices and states whether the run's requirements are met.
 func (r Report) Summary() string {
 	ready := "the CPU (" + r.Processor.ISA + ")"
 	if r.GPUs == 1 {
@@ -70,7 +69,7 @@ func (r Report) Summary() string {
 	return fmt.Sprintf("%s: requirements are not met (see the lines marked MISSING or REMEDY); ready to compute: %s", r.Needs.By, ready)
 }
 
-// wrap breaks text into lines between words, and lists of paths behind a colon.
+// wrap breaks text into lines of the given width, between words or after a colon in a list of paths.
 func wrap(text string, width int) []string {
 	var lines []string
 	line := ""
