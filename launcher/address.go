@@ -31,7 +31,7 @@ func (j *Job) listen() (net.Listener, string, error) {
 	return l, address, nil
 }
 
-// advertised returns the address at which other machines reach a listener.
+// advertised returns the address that other machines should dial to reach a listener bound to the given address.
 func (s Settings) advertised(bound *net.TCPAddr) (address string, err error) {
 	if _, _, err := net.SplitHostPort(s.Advertise); err == nil {
 		return s.Advertise, nil
@@ -88,7 +88,7 @@ func localAddress(name, launcher string) (string, error) {
 	if name != "" {
 		return interfaceAddress(name)
 	}
-	conn, err := net.Dial("udp", launcher) // sends nothing
+	conn, err := net.Dial("udp", launcher) // dialing UDP only picks a route; no packet is sent
 	if err != nil {
 		return "", fmt.Errorf("cannot determine this node's address: %w; set run.processes.interface", err)
 	}

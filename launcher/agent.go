@@ -16,25 +16,22 @@ import (
 	pb "github.com/gofsdp/gofsdp/launcher/gofsdpv1"
 )
 
-// Node is what a program gives the ranks of its node. Either may be nil.
+// Node holds the hooks that prepare a node's rank processes. Either may be nil.
 type Node struct {
-	// Files makes the files that the ranks share, by what the first of them is told;
-	// each rank inherits all of them, in their order (Start.Files). They are made when
-	// the ranks are, and closed with them.
+	// Files creates the files that the node's ranks share, given the first rank's Start. Every rank inherits all of
+	// them, in order (see Start.Files). It is called just before the ranks start, and the agent then closes its copies.
 	Files func(first Start) ([]*os.File, error)
-	// Environment returns what a rank's process begins with, NAME=value each, besides
-	// what it inherits from the agent and the job's own, which it is given.
+	// Environment returns extra NAME=value pairs for one rank's process. They are added to the agent's environment and
+	// to the job's, which is passed as job.
 	Environment func(rank Start, job []string) ([]string, error)
 }
 
-// RunAgent is the whole life of an agent: it registers with the launcher that
-// its environment names, starts the node's ranks, each by the command, and
-// returns the exit code for its process when all have ended. What it has to
-// complain about itself it writes to its standard error. When ctx ends, somebody
-// told this process to end, as ctx's cause says: then the launcher is asked to
-// let all ranks end after the step at hand.
+// RunAgent is the main function of an agent process. It registers with the launcher named in its environment, starts
+// the node's ranks by running command, and returns the process's exit code once all ranks have exited. It writes its
+// own errors to stderr. Canceling ctx is a shutdown request, described by ctx's cause: the agent asks the launcher to
+// stop all ranks after the current step.
 //
-// node is what the node's ranks are given by the program that starts them.
+// node supplies the ranks' shared files and environment.
 func RunAgent(ctx context.Context, command []string, node Node) int {
 	code, err := runAgent(ctx, command, node)
 	if err != nil {
@@ -46,10 +43,10 @@ func RunAgent(ctx context.Context, command []string, node Node) int {
 	return code
 }
 
-func runAgent(told context.Context, command []string, of Node) (code int, err error) {
+func runAgent(interrupt context.Context, command []string, node Node) (code int, err error) {
 	t, err := readTicket()
 	if err != nil {
-		return exit.Code(told, err), err
+		return exit.Code(interrupt, err), err
 	}
 	if !t.remote {
 		// Lead a process group, so that the placer can kill the ranks with the agent.
@@ -59,24 +56,24 @@ func runAgent(told context.Context, command []string, of Node) (code int, err er
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	a := &agent{
-		command: command, node: of, timing: t.timing(), control: t.control, launcher: newPulse(),
+		command: command, node: node, timing: t.timing(), control: t.control, launcher: newHeartbeat(),
 		gone: make(chan struct{}), out: make(chan *pb.AgentMessage, 256), ended: make(chan *rank),
 	}
-	connection, stream, err := t.connect(ctx, told)
+	connection, stream, err := t.connect(ctx, interrupt)
 	if err != nil {
 		return exit.Lost, err
 	}
 	defer connection.Close()
-	a.launcher.beat()
+	a.launcher.touch()
 	host, hostErr := localAddress(t.Interface, t.Address)
-	name, _ := os.Hostname() // only for messages
+	name, _ := os.Hostname() // used only in error messages, so a failure is harmless
 	register := &pb.AgentMessage{Kind: &pb.AgentMessage_Register{Register: &pb.Register{Node: int32(t.Node), Host: host, Name: name}}}
 	a.startErr = exit.User(hostErr)
-	stream.Send(register) // before any beat; a failure shows in Recv
+	stream.Send(register) // must precede the first heartbeat; Recv reports any send error
 	sent := make(chan error, 1)
 	go func() {
 		beat := &pb.AgentMessage{Kind: &pb.AgentMessage_Beat{Beat: &pb.Beat{}}}
-		err := send(ctx.Done(), a.out, a.timing.every, beat, stream.Send)
+		err := send(ctx.Done(), a.out, a.timing.interval, beat, stream.Send)
 		stream.CloseSend()
 		sent <- err
 	}()
@@ -87,39 +84,39 @@ func runAgent(told context.Context, command []string, of Node) (code int, err er
 			m, err := stream.Recv()
 			if err != nil {
 				lost <- err
-				close(lost) // shutdown also waits for it
+				close(lost) // runAgent also waits on lost before it returns
 				return
 			}
-			a.launcher.beat()
+			a.launcher.touch()
 			if m.GetBeat() != nil {
 				continue
 			}
 			select {
 			case received <- m:
-			case <-finished: // drop it, and read on to the end of the stream
+			case <-finished: // a.run has returned: discard messages until the stream ends
 			}
 		}
 	}()
-	err = a.run(told, received, lost)
+	err = a.run(interrupt, received, lost)
 	close(finished)
 	a.closeScratch(err == nil)
-	if t.remote && a.aborted && err == nil { // this node's log has no other explanation
+	if t.remote && a.aborted && err == nil { // a remote node's own log would otherwise not show why it exited
 		fmt.Fprintf(os.Stderr, "the run failed: %s\n", a.abortReason)
 	}
-	// What was said last must arrive before the process is gone, if anybody listens.
-	patience := a.timing.silence
+	// Flush queued messages before the process exits. Wait only briefly if the launcher is lost.
+	wait := a.timing.timeout
 	if err != nil {
-		patience = a.timing.every
+		wait = a.timing.interval
 	}
-	a.saying.Wait()
+	a.enqueuing.Wait()
 	close(a.out)
 	select {
 	case <-sent:
-	case <-time.After(patience):
+	case <-time.After(wait):
 	}
 	select {
-	case <-lost: // the launcher has read all, and ends the stream
-	case <-time.After(patience):
+	case <-lost: // the launcher has read everything and closed the stream
+	case <-time.After(wait):
 	}
 	if exit.Code(ctx, err) == exit.Usage {
 		return exit.Usage, err
@@ -130,47 +127,46 @@ func runAgent(told context.Context, command []string, of Node) (code int, err er
 	return 0, nil
 }
 
-// agent is one node's. One goroutine owns it, but for out.
+// agent supervises the ranks of one node. One goroutine owns its state; others only use its channels.
 type agent struct {
 	command  []string
 	node     Node
 	timing   timing
-	launcher *pulse
+	launcher *heartbeat
 	gone     chan struct{} // closed when the launcher is lost
 	out      chan *pb.AgentMessage
-	ended    chan *rank // a rank, when its process and all that it said are through
+	ended    chan *rank // receives a rank once its process has exited and its output has been forwarded
 
 	control  control // holds the run's secret once the ranks have started
-	scratch  string  // stands in for a run directory that the node does not share
-	startErr error   // reported in place of starting the ranks
+	scratch  string  // temporary directory, used if the node does not share the run directory
+	startErr error   // if set, reported to the launcher instead of starting the ranks
 
 	ranks       []*rank
 	running     int
-	saying      sync.WaitGroup
+	enqueuing   sync.WaitGroup
 	aborted     bool
 	abortReason string
 	killAt      <-chan time.Time
 }
 
-// say queues a message for the launcher.
-func (a *agent) say(m *pb.AgentMessage) {
+// enqueue queues a message for the launcher. It blocks while the queue is full, unless the launcher is lost.
+func (a *agent) enqueue(m *pb.AgentMessage) {
 	select {
 	case a.out <- m:
 	case <-a.gone:
 	}
 }
 
-// sayLater is for the goroutine that owns the agent: a launcher that does not
-// read must not keep it from killing.
-func (a *agent) sayLater(m *pb.AgentMessage) { a.saying.Go(func() { a.say(m) }) }
+// enqueueAsync queues a message without blocking, so that the agent's main loop can still kill ranks when the launcher
+// stops reading.
+func (a *agent) enqueueAsync(m *pb.AgentMessage) { a.enqueuing.Go(func() { a.enqueue(m) }) }
 
-// run follows the node's ranks to their end. It returns an error when the
-// launcher is lost; then, too, no rank is left.
-func (a *agent) run(told context.Context, received <-chan *pb.ToAgent, lost <-chan error) (err error) {
-	ticks := time.NewTicker(a.timing.every)
+// run is the agent's main loop, and returns once all ranks have exited. The error is non-nil if the launcher was lost.
+func (a *agent) run(interrupt context.Context, received <-chan *pb.ToAgent, lost <-chan error) (err error) {
+	ticks := time.NewTicker(a.timing.interval)
 	defer ticks.Stop()
-	awake := wakefulness{a.timing, time.Now()}
-	interrupted := told.Done()
+	pauses := pauseDetector{a.timing, time.Now()}
+	interrupted := interrupt.Done()
 	for started := false; !started || a.running > 0; {
 		select {
 		case m := <-received:
@@ -179,41 +175,41 @@ func (a *agent) run(told context.Context, received <-chan *pb.ToAgent, lost <-ch
 				started = true
 				a.start(k.Start)
 			case *pb.ToAgent_Gathered:
-				a.tellAll(&pb.ToRank{Kind: &pb.ToRank_Gathered{Gathered: k.Gathered}})
+				a.broadcast(&pb.ToRank{Kind: &pb.ToRank_Gathered{Gathered: k.Gathered}})
 			case *pb.ToAgent_Stop:
-				a.tellAll(&pb.ToRank{Kind: &pb.ToRank_Stop{Stop: k.Stop}})
+				a.broadcast(&pb.ToRank{Kind: &pb.ToRank_Stop{Stop: k.Stop}})
 			case *pb.ToAgent_Abort:
 				a.abort(k.Abort.Reason)
-				started = true // or it never will be
+				started = true // no start message follows an abort, so stop waiting for one
 			}
 		case <-interrupted:
 			interrupted = nil
-			a.sayLater(&pb.AgentMessage{Kind: &pb.AgentMessage_Told{Told: &pb.Told{How: context.Cause(told).Error()}}})
+			a.enqueueAsync(&pb.AgentMessage{Kind: &pb.AgentMessage_Told{Told: &pb.Told{How: context.Cause(interrupt).Error()}}})
 		case r := <-a.ended:
 			a.running--
 			r.gone = true
 			r.close()
 		case cause := <-lost:
 			lost = nil
-			if err == nil { // else it ends because this agent has given it up
+			if err == nil { // otherwise the stream ended because this agent had already given up
 				err = lostLauncher(cause)
 			}
 		case <-a.killAt:
 			a.kill()
 		case <-ticks.C:
 		}
-		slept, judge := awake.tick()
+		paused, checkPeers := pauses.tick()
 		switch {
-		case slept > 0 && err == nil:
-			err = fmt.Errorf("this agent was stopped for %v, longer than the heartbeat timeout", slept.Round(time.Millisecond))
-		case judge:
-			if silent := a.launcher.silence(); silent > a.timing.silence && err == nil {
-				err = fmt.Errorf("the launcher sent no heartbeat for %v: it is suspended, its machine is down, or the network is partitioned", silent.Round(time.Millisecond))
+		case paused > 0 && err == nil:
+			err = fmt.Errorf("this agent was stopped for %v, longer than the heartbeat timeout", paused.Round(time.Millisecond))
+		case checkPeers:
+			if age := a.launcher.age(); age > a.timing.timeout && err == nil {
+				err = fmt.Errorf("the launcher sent no heartbeat for %v: it is suspended, its machine is down, or the network is partitioned", age.Round(time.Millisecond))
 			}
-			a.listen()
+			a.checkHeartbeats()
 		}
 		if err != nil {
-			a.giveUp(err)
+			a.markLauncherLost(err)
 			if !started {
 				return err
 			}
@@ -223,8 +219,8 @@ func (a *agent) run(told context.Context, received <-chan *pb.ToAgent, lost <-ch
 	return err
 }
 
-// giveUp marks the launcher as unreachable, and sends the reason in case it still reads.
-func (a *agent) giveUp(err error) {
+// markLauncherLost marks the launcher as unreachable, and sends it the reason in case it is still reading.
+func (a *agent) markLauncherLost(err error) {
 	select {
 	case <-a.gone:
 	default:
@@ -240,7 +236,7 @@ func lostLauncher(cause error) error {
 	return fmt.Errorf("lost the connection to the launcher: %w", cause)
 }
 
-// start starts all ranks. Where one cannot be started, the launcher hears why.
+// start starts the node's ranks. If one fails to start, it reports the error to the launcher and starts no more.
 func (a *agent) start(s *pb.StartRanks) {
 	var shared []*os.File
 	err := a.startErr
@@ -258,7 +254,7 @@ func (a *agent) start(s *pb.StartRanks) {
 		}
 		if err != nil {
 			code := exit.Code(context.Background(), err)
-			a.sayLater(lostMessage(start.Rank, int32(code), exit.Cause(code, err), "rank %d could not be started: %v", start.Rank, err))
+			a.enqueueAsync(lostMessage(start.Rank, int32(code), exit.Cause(code, err), "rank %d could not be started: %v", start.Rank, err))
 			return
 		}
 		a.ranks = append(a.ranks, r)
@@ -270,23 +266,22 @@ func lostMessage(rank, code int32, cause, format string, args ...any) *pb.AgentM
 	return &pb.AgentMessage{Kind: &pb.AgentMessage_Lost{Lost: &pb.Lost{Rank: rank, Code: code, Cause: cause, Reason: fmt.Sprintf(format, args...)}}}
 }
 
-func (a *agent) tellAll(m *pb.ToRank) {
+func (a *agent) broadcast(m *pb.ToRank) {
 	for _, r := range a.ranks {
 		if !r.gone && !trySend(r.out, m) && !r.killed.Load() {
-			a.sayLater(lostMessage(r.start.Rank, exit.Hung, exit.CauseHeartbeatTimeout, "rank %d is not reading its control messages", r.start.Rank))
+			a.enqueueAsync(lostMessage(r.start.Rank, exit.Hung, exit.CauseHeartbeatTimeout, "rank %d is not reading its control messages", r.start.Rank))
 			r.kill()
 		}
 	}
 }
 
-// abort tells the ranks that the run has failed, and kills those that are still
-// there after the grace.
+// abort notifies the ranks that the run has failed, and schedules a kill for those still running after the kill grace.
 func (a *agent) abort(reason string) {
 	if a.aborted {
 		return
 	}
 	a.aborted, a.abortReason = true, reason
-	a.tellAll(&pb.ToRank{Kind: &pb.ToRank_Abort{Abort: &pb.Abort{Reason: reason}}})
+	a.broadcast(&pb.ToRank{Kind: &pb.ToRank_Abort{Abort: &pb.Abort{Reason: reason}}})
 	a.killAt = time.After(a.timing.grace)
 }
 
@@ -298,16 +293,16 @@ func (a *agent) kill() {
 	}
 }
 
-// listen gives up ranks that are silent.
-func (a *agent) listen() {
+// checkHeartbeats kills the ranks that have exceeded the heartbeat timeout, and reports them to the launcher.
+func (a *agent) checkHeartbeats() {
 	for _, r := range a.ranks {
-		silent := r.pulse.silence()
-		if r.gone || r.killed.Load() || silent <= a.timing.silence {
+		age := r.heartbeat.age()
+		if r.gone || r.killed.Load() || age <= a.timing.timeout {
 			continue
 		}
-		// One that is done and does not leave is ended; that is no failure.
+		// A rank that reported Done but has not exited is killed without failing the run.
 		if r.done.Load() == nil && !a.aborted {
-			a.sayLater(lostMessage(r.start.Rank, exit.Hung, exit.CauseHeartbeatTimeout, "rank %d sent no heartbeat for %v: it is suspended or its machine is overloaded", r.start.Rank, silent.Round(time.Millisecond)))
+			a.enqueueAsync(lostMessage(r.start.Rank, exit.Hung, exit.CauseHeartbeatTimeout, "rank %d sent no heartbeat for %v: it is suspended or its machine is overloaded", r.start.Rank, age.Round(time.Millisecond)))
 		}
 		r.kill()
 	}

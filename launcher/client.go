@@ -14,27 +14,26 @@ import (
 	pb "github.com/gofsdp/gofsdp/launcher/gofsdpv1"
 )
 
-// MaxValue is the most bytes that a rank can give to an exchange.
+// MaxValue is the size limit, in bytes, of a rank's value in Client.Exchange.
 const MaxValue = 64 << 10
 
-// Start is all that a rank is told before it begins.
+// Start is the identity and configuration that a rank receives from the launcher before it begins.
 type Start struct {
 	Run         string
 	Attempt     int
 	Rank, World int
 	Node, Nodes int
 
-	LocalRank, LocalRanks int // within the node; the first is also the device's index
+	LocalRank, LocalRanks int // index and count within the node; LocalRank is also the device index
 
-	Mesh     string        // as the job has it
-	Hosts    []string      // by rank: address by which others reach it
-	Secret   []byte        // the run's; see Key
+	Mesh     string        // Job.Mesh, unchanged
+	Hosts    []string      // the address at which peers reach each rank, indexed by rank
+	Secret   []byte        // the run's shared secret; see Key
 	Config   []byte        // the resolved configuration
-	Deadline time.Duration // within which a hang must end the run
+	Deadline time.Duration // time within which a hung process must end the run
 
-	// Descriptors of the files that the node's ranks share, in the order in which
-	// RunAgent's memory made them. They belong to the rank, and are not inherited
-	// on.
+	// Files are the descriptors of the files that the node's ranks share, in the order in which Node.Files returned
+	// them. The rank owns them, and they are close-on-exec.
 	Files []int
 
 	// Dir is where the rank writes diagnostics. If Shared, it is the launcher's run
@@ -47,54 +46,52 @@ type Start struct {
 	ClockOffset time.Duration
 }
 
-// Stopped is the error of whatever was ended because the run has failed
-// elsewhere.
+// Stopped is the error of an operation that was canceled because another process of the run failed.
 type Stopped struct{ Reason string }
 
 func (s Stopped) Error() string { return "stopped after a failure elsewhere: " + s.Reason }
 
-// ExitCode is that of a rank which is not the reason.
+// ExitCode returns the exit code of a rank that stopped because of a failure elsewhere.
 func (Stopped) ExitCode() int { return exit.Stopped }
 
-// Garbled is the error of whatever was ended because the agent sent a malformed message:
-// unlike one that is gone it can be told.
+// Garbled is the error of an operation that was canceled because the agent sent a malformed message. The agent is still
+// connected, so the rank can report this to it.
 type Garbled struct{ err error }
 
 func (g Garbled) Error() string {
 	return "its agent sent a malformed control message: " + g.err.Error()
 }
 
-// ExitCode is that of a rank that has lost a peer.
+// ExitCode returns the exit code for a lost peer.
 func (Garbled) ExitCode() int { return exit.Lost }
 
-// Client is a rank's connection to its agent. All methods may be called at once.
+// Client is a rank's connection to its agent. It is safe for concurrent use.
 type Client struct {
 	start    Start
 	control  control
 	link     *link
 	timing   timing
 	out      chan *pb.RankMessage
-	agent    *pulse
-	ctx      context.Context // ends when the run has failed elsewhere
+	agent    *heartbeat
+	ctx      context.Context // canceled when the run has failed elsewhere
 	cancel   context.CancelCauseFunc
 	stopping chan struct{}
 	stop     func()
 	left     chan struct{} // closed by Done
 	leave    func()
 	loops    sync.WaitGroup
-	waiting  sync.Map // the chan [][]byte of each exchange in progress, by key
+	waiting  sync.Map // maps the key of each exchange in progress to its result channel (chan [][]byte)
 }
 
-// Join connects a rank's process to the agent that started it, and blocks until
-// it is told what it is. It is to be called before anything slow: the agent
-// gives up a rank that it does not hear. From then on the process ends itself,
-// with exit code 6, if its agent is lost.
+// Join connects a rank's process to the agent that started it, and blocks until it receives its Start. Call it before
+// any slow work, because the agent kills a rank that sends no heartbeats. After Join, the process exits with code 6 if
+// its agent is lost.
 func Join() (*Client, error) {
 	fd, err := strconv.Atoi(os.Getenv(rankVariable))
 	if err != nil {
 		return nil, fmt.Errorf("this process is not a rank of a run: %s is not set; ranks are started by gofsdp train", rankVariable)
 	}
-	os.Unsetenv(rankVariable) // no child of this process is that rank
+	os.Unsetenv(rankVariable) // so that child processes do not take themselves for this rank
 	l, err := newLink(os.NewFile(uintptr(fd), "agent"))
 	if err != nil {
 		return nil, err
@@ -107,7 +104,7 @@ func Join() (*Client, error) {
 		}
 	}
 	c := &Client{
-		start: startOf(first.GetStart()), link: l, out: make(chan *pb.RankMessage, 64), agent: newPulse(),
+		start: startOf(first.GetStart()), link: l, out: make(chan *pb.RankMessage, 64), agent: newHeartbeat(),
 		stopping: make(chan struct{}), left: make(chan struct{}),
 	}
 	for _, fd := range c.start.Files {
@@ -121,9 +118,9 @@ func Join() (*Client, error) {
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	c.stop = sync.OnceFunc(func() { close(c.stopping) })
 	c.leave = sync.OnceFunc(func() { close(c.left) })
-	c.loops.Go(c.speak)
-	c.loops.Go(c.hear)
-	c.loops.Go(c.listen)
+	c.loops.Go(c.writeLoop)
+	c.loops.Go(c.readLoop)
+	c.loops.Go(c.watchAgent)
 	return c, nil
 }
 
@@ -140,110 +137,109 @@ func startOf(s *pb.Start) Start {
 	}
 }
 
-// Start returns what the rank was told. Its slices are shared.
+// Start returns the rank's identity and configuration. Its slices are shared, not copied.
 func (c *Client) Start() Start { return c.start }
 
-// Context ends when the run has failed because of another; its cause is then a
-// Stopped, or Garbled. A rank has a fifth of the deadline to end, before it is killed.
+// Context is canceled when the run fails in another process, with a Stopped or Garbled as its cause. The rank is killed
+// unless it exits within the kill grace, by default a fifth of the deadline.
 func (c *Client) Context() context.Context { return c.ctx }
 
-// Stopping is closed when the rank is to end after the step at hand.
+// Stopping returns a channel that is closed when the rank should stop after the current step.
 func (c *Client) Stopping() <-chan struct{} { return c.stopping }
 
-// Exchange gives a value of at most MaxValue bytes under a key, and returns all
-// ranks' values under it, by rank. It blocks until all ranks have given theirs,
-// ctx ends, or the run fails (Stopped). An exchange that completed before the run
-// failed succeeds on every rank. A key may be used again once its exchange is through.
+// Exchange is an all-gather through the launcher. Each rank contributes at most MaxValue bytes under a key, and gets
+// all ranks' values, indexed by rank. It blocks until all ranks have contributed, ctx is done, or the run fails
+// (Stopped). An exchange that completed before the run failed succeeds on every rank. A key may be reused once its
+// exchange has completed.
 func (c *Client) Exchange(ctx context.Context, key string, value []byte) ([][]byte, error) {
 	if len(value) > MaxValue {
 		return nil, fmt.Errorf("exchange of %q: the value has %d bytes and the limit is %d; use a collective", key, len(value), MaxValue)
 	}
-	answer := make(chan [][]byte, 1)
-	if _, taken := c.waiting.LoadOrStore(key, answer); taken {
+	result := make(chan [][]byte, 1)
+	if _, inProgress := c.waiting.LoadOrStore(key, result); inProgress {
 		return nil, fmt.Errorf("exchange of %q: already in progress on this rank", key)
 	}
-	if err := c.say(&pb.RankMessage{Kind: &pb.RankMessage_Give{Give: &pb.Give{Key: key, Value: value}}}); err != nil {
+	if err := c.enqueue(&pb.RankMessage{Kind: &pb.RankMessage_Give{Give: &pb.Give{Key: key, Value: value}}}); err != nil {
 		return nil, fmt.Errorf("exchange of %q: %w", key, err)
 	}
 	var cause error
 	select {
-	case values := <-answer:
+	case values := <-result:
 		return values, nil
 	case <-ctx.Done():
 		cause = context.Cause(ctx)
 	case <-c.ctx.Done():
 		cause = context.Cause(c.ctx)
 	case <-c.left:
-		cause = errLeft
+		cause = errFinished
 	}
 	select {
-	case values := <-answer: // both were ready, and select chose at random
+	case values := <-result: // prefer a completed exchange: if both were ready, select chose at random
 		return values, nil
 	default:
 		return nil, fmt.Errorf("exchange of %q: %w", key, cause)
 	}
 }
 
-var errLeft = errors.New("this rank has already finished")
+var errFinished = errors.New("this rank has already finished")
 
-// Report tells the launcher something: its kind, and a text or JSON.
+// Report sends a message of the given kind, as plain text or JSON, to the launcher's Job.OnReport.
 func (c *Client) Report(kind, text string) error {
-	return c.say(&pb.RankMessage{Kind: &pb.RankMessage_Report{Report: &pb.Report{Kind: kind, Text: text}}})
+	return c.enqueue(&pb.RankMessage{Kind: &pb.RankMessage_Report{Report: &pb.Report{Kind: kind, Text: text}}})
 }
 
-// Told says that somebody told this process to end, and how. The launcher then
-// asks all ranks to end after the step at hand, this one too.
+// Told reports that this process received a shutdown request, such as SIGTERM, which how describes. The launcher then
+// asks all ranks, including this one, to stop after the current step.
 func (c *Client) Told(how string) error {
-	return c.say(&pb.RankMessage{Kind: &pb.RankMessage_Told{Told: &pb.Told{How: how}}})
+	return c.enqueue(&pb.RankMessage{Kind: &pb.RankMessage_Told{Told: &pb.Told{How: how}}})
 }
 
-// Done says how the rank ends, by the exit code that its process is about to
-// return and the reason, "" for 0. Nothing can be said after it, and the
-// process is to end soon. It returns when all has been handed over.
+// Done reports the exit code that the rank's process is about to return, and the reason ("" for code 0). It returns
+// once all queued messages are written. Nothing can be sent afterwards, and the process should exit soon.
 func (c *Client) Done(code int, reason string) error { return c.DoneWithCause(code, "", reason) }
 
 // DoneWithCause is Done with a cause code for the run's Outcome.
 func (c *Client) DoneWithCause(code int, cause, reason string) error {
-	err := c.say(&pb.RankMessage{Kind: &pb.RankMessage_Done{Done: &pb.Done{Code: int32(code), Cause: cause, Reason: reason}}})
+	err := c.enqueue(&pb.RankMessage{Kind: &pb.RankMessage_Done{Done: &pb.Done{Code: int32(code), Cause: cause, Reason: reason}}})
 	c.leave()
 	c.loops.Wait()
 	c.cancel(nil)
 	return err
 }
 
-func (c *Client) say(m *pb.RankMessage) error {
+func (c *Client) enqueue(m *pb.RankMessage) error {
 	select {
 	case <-c.left:
-		return errLeft
+		return errFinished
 	default:
 	}
 	select {
 	case c.out <- m:
 		return nil
 	case <-c.left:
-		return errLeft
+		return errFinished
 	}
 }
 
-// speak writes what is said, until the rank leaves; then what is queued.
-func (c *Client) speak() {
+// writeLoop writes queued messages and heartbeats to the agent. After Done, it flushes the queue and closes the socket.
+func (c *Client) writeLoop() {
 	beat := &pb.RankMessage{Kind: &pb.RankMessage_Beat{Beat: &pb.Beat{}}}
 	write := func(m *pb.RankMessage) error { return c.link.write(m) }
-	err := send(c.left, c.out, c.timing.every, beat, write)
+	err := send(c.left, c.out, c.timing.interval, beat, write)
 	for err == nil {
 		select {
 		case m := <-c.out:
 			err = write(m)
 		default:
-			c.link.Close() // ends hear
+			c.link.Close() // unblocks readLoop
 			return
 		}
 	}
 	c.lost(fmt.Errorf("its agent was lost: %w", err))
 }
 
-// hear takes what the agent says, until the link ends.
-func (c *Client) hear() {
+// readLoop handles the agent's messages until the socket closes.
+func (c *Client) readLoop() {
 	for {
 		m := &pb.ToRank{}
 		if err := c.link.read(m); err != nil {
@@ -252,53 +248,53 @@ func (c *Client) hear() {
 				return
 			default:
 			}
-			if foreign(err) {
+			if isMalformed(err) {
 				why := Garbled{err}
-				c.cancel(why) // the first cause stays
-				// At once, as what the rank is at may take longer than the grace.
-				c.say(&pb.RankMessage{Kind: &pb.RankMessage_Done{Done: &pb.Done{Code: int32(why.ExitCode()), Cause: exit.CauseProtocol, Reason: why.Error()}}})
+				c.cancel(why) // before c.lost, since a context keeps its first cause
+				// Report the failure now: the rank's current work may outlast the kill grace.
+				c.enqueue(&pb.RankMessage{Kind: &pb.RankMessage_Done{Done: &pb.Done{Code: int32(why.ExitCode()), Cause: exit.CauseProtocol, Reason: why.Error()}}})
 			}
 			c.lost(fmt.Errorf("its agent was lost: %w", err))
 			return
 		}
-		c.agent.beat()
+		c.agent.touch()
 		switch k := m.Kind.(type) {
 		case *pb.ToRank_Stop:
 			c.stop()
 		case *pb.ToRank_Abort:
 			c.cancel(Stopped{k.Abort.Reason})
 		case *pb.ToRank_Gathered:
-			if answer, ok := c.waiting.LoadAndDelete(k.Gathered.Key); ok {
-				answer.(chan [][]byte) <- k.Gathered.Values
+			if result, ok := c.waiting.LoadAndDelete(k.Gathered.Key); ok {
+				result.(chan [][]byte) <- k.Gathered.Values
 			}
 		}
 	}
 }
 
-// listen ends the process if the agent falls silent.
-func (c *Client) listen() {
-	ticks := time.NewTicker(c.timing.every)
+// watchAgent exits the process if the agent exceeds the heartbeat timeout.
+func (c *Client) watchAgent() {
+	ticks := time.NewTicker(c.timing.interval)
 	defer ticks.Stop()
-	awake := wakefulness{c.timing, time.Now()}
+	pauses := pauseDetector{c.timing, time.Now()}
 	for {
 		select {
 		case <-c.left:
 			return
 		case <-ticks.C:
 		}
-		if _, judge := awake.tick(); judge && c.agent.silence() > c.timing.silence {
-			c.lost(fmt.Errorf("its agent sent no heartbeat for %v", c.agent.silence().Round(time.Millisecond)))
+		if _, checkPeers := pauses.tick(); checkPeers && c.agent.age() > c.timing.timeout {
+			c.lost(fmt.Errorf("its agent sent no heartbeat for %v", c.agent.age().Round(time.Millisecond)))
 			return
 		}
 	}
 }
 
-// lost ends the process, after the grace for whoever watches Context: nobody is
-// left to say anything to.
+// lost handles the loss of the agent. It cancels Context, gives the rank the kill grace to clean up, and then exits the
+// process.
 func (c *Client) lost(err error) {
 	c.cancel(Stopped{err.Error()})
 	select {
-	case <-c.left: // it is about to end anyhow
+	case <-c.left: // the rank called Done and is about to exit by itself
 	case <-time.After(c.timing.grace):
 		fmt.Fprintf(os.Stderr, "gofsdp: rank %d ends because %v\n", c.start.Rank, err)
 		os.Exit(exit.Stopped)

@@ -15,9 +15,9 @@ import (
 	pb "github.com/gofsdp/gofsdp/launcher/gofsdpv1"
 )
 
-// joined returns a client in this process, and its agent's end of the link. The
-// agent is not heard again unless the test speaks for it.
-func joined(t *testing.T) (*Client, *link) {
+// newTestClient returns a Client in this process and the agent's end of its socket. After the Start message, the client
+// receives only what the test writes there.
+func newTestClient(t *testing.T) (*Client, *link) {
 	t.Helper()
 	agent, file, err := linkPair()
 	if err != nil {
@@ -42,38 +42,38 @@ func joined(t *testing.T) (*Client, *link) {
 	return c, agent
 }
 
-func TestAProcessThatIsNoRankIsToldSo(t *testing.T) {
+func TestJoinFailsOutsideRankProcess(t *testing.T) {
 	if _, err := Join(); err == nil || !strings.Contains(err.Error(), "not a rank of a run") {
-		t.Errorf("joining nothing brings %v", err)
+		t.Errorf("Join outside a rank process: got %v", err)
 	}
 }
 
-func TestARankIsToldWhatItIs(t *testing.T) {
-	c, _ := joined(t)
+func TestRankReceivesItsIdentity(t *testing.T) {
+	c, _ := newTestClient(t)
 	s := c.Start()
 	if s.Run != "r" || s.Rank != 1 || s.World != 2 || s.LocalRank != 1 || s.LocalRanks != 2 || s.Nodes != 1 ||
 		string(s.Config) != "c" || s.Deadline != time.Minute || len(s.Files) != 0 {
-		t.Errorf("the rank was told %+v", s)
+		t.Errorf("the rank received %+v", s)
 	}
 }
 
-func TestAnExchangeRefusesWhatItCannotCarry(t *testing.T) {
-	c, _ := joined(t)
+func TestExchangeRejectsLargeValueCanceledContextAndBusyKey(t *testing.T) {
+	c, _ := newTestClient(t)
 	if _, err := c.Exchange(context.Background(), "key", make([]byte, MaxValue+1)); err == nil || !strings.Contains(err.Error(), "the limit is 65536") {
-		t.Errorf("too large a value brings %v", err)
+		t.Errorf("oversized value: got %v", err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	if _, err := c.Exchange(ctx, "key", nil); !errors.Is(err, context.Canceled) {
-		t.Errorf("a context that has ended brings %v", err)
+		t.Errorf("canceled context: got %v", err)
 	}
 	if _, err := c.Exchange(context.Background(), "key", nil); err == nil || !strings.Contains(err.Error(), "already in progress") {
-		t.Errorf("a second exchange of the key brings %v", err)
+		t.Errorf("second exchange with the same key: got %v", err)
 	}
 }
 
-func TestAnExchangeEndsByAllValuesOrByTheRunsEnd(t *testing.T) {
-	c, agent := joined(t)
+func TestExchangeReturnsAllValuesOrAbortError(t *testing.T) {
+	c, agent := newTestClient(t)
 	answers := []*pb.ToRank{
 		{Kind: &pb.ToRank_Gathered{Gathered: &pb.Gathered{Key: "a", Values: [][]byte{[]byte("0"), []byte("1")}}}},
 		{Kind: &pb.ToRank_Abort{Abort: &pb.Abort{Reason: "rank 0: not finite"}}},
@@ -89,19 +89,19 @@ func TestAnExchangeEndsByAllValuesOrByTheRunsEnd(t *testing.T) {
 	}()
 	values, err := c.Exchange(context.Background(), "a", []byte("1"))
 	if err != nil || len(values) != 2 || string(slices.Concat(values...)) != "01" {
-		t.Errorf("the exchange brings %q, %v", values, err)
+		t.Errorf("Exchange = %q, %v", values, err)
 	}
 	_, err = c.Exchange(context.Background(), "b", nil)
 	var stopped Stopped
 	if !errors.As(err, &stopped) || stopped.Reason != "rank 0: not finite" || stopped.ExitCode() != exit.Stopped {
-		t.Errorf("a run that fails elsewhere brings %v", err)
+		t.Errorf("Exchange after an abort: got %v", err)
 	}
 	if context.Cause(c.Context()) != error(stopped) {
-		t.Errorf("the context ended by %v", context.Cause(c.Context()))
+		t.Errorf("the context's cause is %v", context.Cause(c.Context()))
 	}
 }
 
-// descheduledContext holds a caller back, just before it waits, until resume is closed.
+// descheduledContext simulates a descheduled goroutine: its Done method blocks until resume is closed.
 type descheduledContext struct {
 	context.Context
 	resume <-chan struct{}
@@ -114,8 +114,8 @@ func (c descheduledContext) Done() <-chan struct{} {
 
 // A peer may leave a barrier and abort the run before a slow rank reads the barrier's result.
 func TestCompletedExchangeSurvivesLaterAbort(t *testing.T) {
-	for range 32 { // select chooses among ready cases at random
-		c, agent := joined(t)
+	for range 32 { // repeat, since select chooses among ready cases at random
+		c, agent := newTestClient(t)
 		go func() {
 			m := &pb.RankMessage{}
 			for agent.read(m) == nil {
@@ -133,27 +133,27 @@ func TestCompletedExchangeSurvivesLaterAbort(t *testing.T) {
 	}
 }
 
-func TestAnAgentThatSpeaksGarbageIsALostPeerAndIsTold(t *testing.T) {
-	c, agent := joined(t)
+func TestRankReportsMalformedAgentMessageAsLostPeer(t *testing.T) {
+	c, agent := newTestClient(t)
 	agent.Conn.Write(bytes.Repeat([]byte{0xff}, 64))
 	<-c.Context().Done()
 	var garbled Garbled
 	if cause := context.Cause(c.Context()); !errors.As(cause, &garbled) || garbled.ExitCode() != exit.Lost {
-		t.Fatalf("the context ended by %v", cause)
+		t.Fatalf("the context's cause is %v", cause)
 	}
 	m := &pb.RankMessage{}
 	for m.GetDone() == nil {
 		if err := agent.read(m); err != nil {
-			t.Fatalf("the agent was not told: %v", err)
+			t.Fatalf("the agent received no Done message: %v", err)
 		}
 	}
 	if d := m.GetDone(); d.Code != exit.Lost || !strings.HasPrefix(d.Reason, "its agent sent a malformed control message: ") {
-		t.Errorf("the agent was told %v", d)
+		t.Errorf("the agent received %v", d)
 	}
 }
 
-func TestNothingIsSaidAfterDone(t *testing.T) {
-	c, agent := joined(t)
+func TestDoneFlushesQueueAndRejectsLaterReports(t *testing.T) {
+	c, agent := newTestClient(t)
 	for i := range 10 {
 		if err := c.Report("n", strconv.Itoa(i)); err != nil {
 			t.Fatal(err)
@@ -162,20 +162,20 @@ func TestNothingIsSaidAfterDone(t *testing.T) {
 	if err := c.Done(4, "hung"); err != nil {
 		t.Fatal(err)
 	}
-	if err := c.Report("n", "late"); !errors.Is(err, errLeft) {
-		t.Errorf("a report after the end brings %v", err)
+	if err := c.Report("n", "late"); !errors.Is(err, errFinished) {
+		t.Errorf("Report after Done: got %v", err)
 	}
-	var said []string
+	var got []string
 	m := &pb.RankMessage{}
 	for agent.read(m) == nil {
 		switch {
 		case m.GetReport() != nil:
-			said = append(said, m.GetReport().Text)
+			got = append(got, m.GetReport().Text)
 		case m.GetDone() != nil:
-			said = append(said, "done "+m.GetDone().Reason)
+			got = append(got, "done "+m.GetDone().Reason)
 		}
 	}
-	if want := []string{"0", "1", "2", "3", "4", "5", "6", "7", "8", "9", "done hung"}; !slices.Equal(said, want) {
-		t.Errorf("the agent heard %q, want %q", said, want)
+	if want := []string{"0", "1", "2", "3", "4", "5", "6", "7", "8", "9", "done hung"}; !slices.Equal(got, want) {
+		t.Errorf("the agent received %q, want %q", got, want)
 	}
 }

@@ -47,8 +47,8 @@ func (Manual) PlaceNodes(_ context.Context, r Request) ([]Placement, error) {
 	return placements, nil
 }
 
-// manualPlacement ends with the agent's stream. The launcher cannot kill such an
-// agent, which exits when it loses the stream.
+// manualPlacement is a manually started agent, which counts as ended when its stream closes. The launcher cannot kill
+// such an agent; it exits by itself when it loses the stream.
 type manualPlacement struct {
 	ended chan struct{}
 	once  sync.Once
@@ -65,11 +65,11 @@ func (g *gang) place(ctx context.Context) (placements []Placement) {
 	if g.job.Cluster != nil {
 		return g.placeOnCluster(ctx)
 	}
-	file, _ := filepath.Abs(controlPath(g.job.Dir)) // Run has checked this
+	file, _ := filepath.Abs(controlPath(g.job.Dir)) // cannot fail: Run has already resolved this directory
 	for i := range g.nodes {
 		p, err := g.job.Placer.Place(agentEnvironment(file, i, g.job.Settings))
 		if err != nil {
-			g.fail(reason, -1, exit.NoResources, exit.CauseNoResources, "node %d: %v", i, err)
+			g.fail(rootCause, -1, exit.NoResources, exit.CauseNoResources, "node %d: %v", i, err)
 			break
 		}
 		placements = append(placements, p)
@@ -92,9 +92,9 @@ func (g *gang) placeOnCluster(ctx context.Context) []Placement {
 	case err == nil:
 		return placements
 	case ctx.Err() != nil:
-		g.interrupt(interruptionOf(ctx))
+		g.interrupt(interruptOutcome(ctx))
 	default:
-		g.fail(reason, -1, code, exit.Cause(code, err), "%v", err)
+		g.fail(rootCause, -1, code, exit.Cause(code, err), "%v", err)
 	}
 	return nil
 }

@@ -27,7 +27,7 @@ func clusterJob(t *testing.T, s script, p ClusterPlacer) Job {
 	return job
 }
 
-// runAgentWith runs an agent process to its end.
+// runAgentWith runs an agent process with a join token, and returns its exit code and output.
 func runAgentWith(token string) (code int, output string) {
 	cmd := exec.Command(os.Args[0], "agent")
 	cmd.Env = append(os.Environ(), JoinVariable+"="+token)
@@ -61,7 +61,7 @@ func TestManualJoinTokensAreSingleUse(t *testing.T) {
 	_, first, _ := strings.Cut(<-lines, "--join ")
 	_, second, _ := strings.Cut(<-lines, "--join ")
 	all.Go(func() { join(first, 0, "") })
-	<-lines // node 0 joined
+	<-lines // wait for the "node 0 joined" status line
 	join(first, exit.Usage, "already used")
 	join(second[:40], exit.Usage, "malformed join token")
 
@@ -86,8 +86,8 @@ func TestManualJoinTokensAreSingleUse(t *testing.T) {
 	join(second, 0, "")
 }
 
-// refuseFirst drops the first connection to its listener and forwards the second.
-func refuseFirst(l net.Listener, target string) {
+// dropFirstConnection is a TCP proxy to target that drops its first connection and forwards the second.
+func dropFirstConnection(l net.Listener, target string) {
 	if conn, err := l.Accept(); err == nil {
 		conn.Close()
 	}
@@ -111,7 +111,7 @@ func TestAgentRetriesConnection(t *testing.T) {
 	defer proxy.Close()
 	job := clusterJob(t, script{Steps: 1}, placerFunc(func(_ context.Context, r Request) ([]Placement, error) {
 		ticket, _ := decodeTicket(strings.TrimPrefix(r.Environment(0)[0], JoinVariable+"="))
-		go refuseFirst(proxy, ticket.Address)
+		go dropFirstConnection(proxy, ticket.Address)
 		ticket.Address = proxy.Addr().String()
 		p, err := Local{Command: []string{os.Args[0], "agent"}}.Place([]string{JoinVariable + "=" + ticket.encode()})
 		return []Placement{p}, err
@@ -122,11 +122,11 @@ func TestAgentRetriesConnection(t *testing.T) {
 }
 
 // unkillable is an agent on a node that the scheduler cannot reach.
-type unkillable struct{ awaited }
+type unkillable struct{ pendingPlacement }
 
 func (unkillable) Kill() {}
 
-func TestTeardownIsBounded(t *testing.T) {
+func TestRunReturnsWhenAgentCannotBeKilled(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	job := clusterJob(t, script{}, placerFunc(func(context.Context, Request) ([]Placement, error) { return []Placement{unkillable{}}, nil }))

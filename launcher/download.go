@@ -9,8 +9,8 @@ import (
 )
 
 func (s *fileService) Read(ctx context.Context, r *pb.Extent) (*pb.Chunk, error) {
-	if !s.control.proven(ctx) {
-		return nil, errNotProven
+	if !s.control.authenticated(ctx) {
+		return nil, errUnauthenticated
 	}
 	if s.served == "" || r.Length < 0 || r.Length > maxMessage/2 {
 		return nil, fmt.Errorf("%d bytes of %s are not served", r.Length, r.Name)

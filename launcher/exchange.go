@@ -5,14 +5,14 @@ import (
 	pb "github.com/gofsdp/gofsdp/launcher/gofsdpv1"
 )
 
-// exchange is one that not all ranks have given to.
+// exchange collects the values of a Client.Exchange until all ranks have contributed.
 type exchange struct {
 	values [][]byte
 	given  []bool
 	count  int
 }
 
-// give adds a rank's value to an exchange, and tells all when it is complete.
+// give adds a rank's value to an exchange, and broadcasts the result once all ranks have contributed.
 func (g *gang) give(rank int, give *pb.Give) {
 	x := g.exchanges[give.Key]
 	if x == nil {
@@ -20,7 +20,7 @@ func (g *gang) give(rank int, give *pb.Give) {
 		g.exchanges[give.Key] = x
 	}
 	if x.given[rank] {
-		g.fail(reason, rank, exit.Failure, exit.CauseProtocol, "rank %d entered barrier %q twice", rank, give.Key)
+		g.fail(rootCause, rank, exit.Failure, exit.CauseProtocol, "rank %d entered barrier %q twice", rank, give.Key)
 		return
 	}
 	x.values[rank], x.given[rank] = give.Value, true
@@ -34,20 +34,20 @@ func (g *gang) give(rank int, give *pb.Give) {
 		g.gate, g.gated = g.job.Gate, result
 		return
 	}
-	g.tellAll(result)
+	g.broadcast(result)
 }
 
-// checkExchanges ends a run in which somebody waits for a rank that has left.
+// checkExchanges fails the run if an exchange can never complete because a missing rank has already finished.
 func (g *gang) checkExchanges() {
 	for key, x := range g.exchanges {
 		for r, s := range g.ranks {
-			// One that failed has, or will have, a reason of its own.
+			// Skip a rank that failed: its own failure is, or will be, reported as the cause.
 			switch {
 			case x.given[r] || s.done == nil || s.done.Code != 0 && g.stop == nil:
-			case g.stop != nil: // it left as it was asked to
-				g.fail(suspicion, g.stop.Rank, g.stop.Code, g.stop.Cause, "%s", g.stop.Reason)
+			case g.stop != nil: // the rank exited on a stop request, so report that request
+				g.fail(symptom, g.stop.Rank, g.stop.Code, g.stop.Cause, "%s", g.stop.Reason)
 			default:
-				g.fail(suspicion, r, exit.Failure, exit.CauseProtocol, "rank %d exited while its peers wait at barrier %q", r, key)
+				g.fail(symptom, r, exit.Failure, exit.CauseProtocol, "rank %d exited while its peers wait at barrier %q", r, key)
 			}
 		}
 	}

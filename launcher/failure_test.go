@@ -21,59 +21,57 @@ import (
 	pb "github.com/gofsdp/gofsdp/launcher/gofsdpv1"
 )
 
-var cases = flag.Int("cases", 16, "number of drawn failures")
+var cases = flag.Int("cases", 16, "number of random failure cases")
 
-// failureCase is one thing that goes wrong with one process at one moment.
+// failureCase describes a signal that is sent to one process of a run, in a given phase.
 type failureCase struct {
-	act     string // of the ranks meanwhile
+	act     string // the ranks' behavior; see script.Act
 	process string // "rank 0", "rank 1", "agent", "launcher"
 	signal  syscall.Signal
-	moment  moment
-	after   time.Duration // since the moment came
+	phase   phase
+	after   time.Duration // delay between reaching the phase and sending the signal
 }
 
-// moment is how far a run has come.
-type moment string
+// phase is how far a run's start-up has progressed.
+type phase string
 
 const (
-	agentIsPlaced moment = "its agent is placed"
-	oneOfTwoIs    moment = "one of its two agents is placed"
-	ranksRun      moment = "all ranks run"
+	agentStarted          phase = "the agent started"
+	oneOfTwoAgentsStarted phase = "one of two agents started"
+	ranksRunning          phase = "all ranks started"
 )
 
 func (c failureCase) String() string {
-	return fmt.Sprintf("%s gets signal %d %v after %s %s", c.process, c.signal, c.after.Round(time.Millisecond), c.moment, c.act)
+	return fmt.Sprintf("%s gets signal %d %v after %s %s", c.process, c.signal, c.after.Round(time.Millisecond), c.phase, c.act)
 }
 
-// drawnCase returns case i: every pair of process and signal comes in turn, the
-// rest is drawn.
-func drawnCase(i int, random *rand.Rand) failureCase {
+// randomCase returns case i. Cases cycle through all pairs of process and signal; the other fields are random.
+func randomCase(i int, random *rand.Rand) failureCase {
 	c := failureCase{
 		process: []string{"rank 0", "rank 1", "agent", "launcher"}[i%4],
 		signal:  []syscall.Signal{syscall.SIGKILL, syscall.SIGSTOP, syscall.SIGTERM, syscall.SIGINT}[i/4%4],
-		moment:  ranksRun,
+		phase:   ranksRunning,
 		after:   time.Duration(random.Int64N(int64(200 * time.Millisecond))),
 	}
 	if random.IntN(3) == 0 {
-		c.act = "chatter"
+		c.act = "verbose"
 	}
 	if !strings.HasPrefix(c.process, "rank") {
-		c.moment = []moment{agentIsPlaced, oneOfTwoIs, ranksRun, ranksRun}[random.IntN(4)]
+		c.phase = []phase{agentStarted, oneOfTwoAgentsStarted, ranksRunning, ranksRunning}[random.IntN(4)]
 	}
-	if c.moment == agentIsPlaced {
-		c.after /= 10 // it registers soon
+	if c.phase == agentStarted {
+		c.after /= 10 // the agent registers quickly, so this phase is short
 	}
 	return c
 }
 
-// TestWhateverIsKilledOrStoppedEndsAllWithItsReason draws cases over process,
-// signal and moment.
-func TestWhateverIsKilledOrStoppedEndsAllWithItsReason(t *testing.T) {
+// The cases vary the process, the signal and the phase of the run in which it is sent.
+func TestSignalToAnyProcessEndsRunWithRootCause(t *testing.T) {
 	testtier.Medium(t)
 	random := rand.New(rand.NewPCG(testtier.Seed(t), 0))
-	t.Run("drawn", func(t *testing.T) {
+	t.Run("random", func(t *testing.T) {
 		for i := range *cases {
-			c := drawnCase(i, random)
+			c := randomCase(i, random)
 			t.Run(c.String(), func(t *testing.T) {
 				t.Parallel()
 				c.run(t)
@@ -87,12 +85,12 @@ func (c failureCase) run(t *testing.T) {
 	if c.signal == syscall.SIGSTOP {
 		s.Deadline = hang
 	}
-	if c.moment == oneOfTwoIs {
+	if c.phase == oneOfTwoAgentsStarted {
 		s.Nodes, s.Missing = 2, true
 	}
 	p := launch(t, s)
 	pid := 0
-	await(t, c.process+" is there", func() bool {
+	await(t, c.process+" has started", func() bool {
 		pid = c.find(p)
 		return pid > 0 || p.hasEnded()
 	})
@@ -103,9 +101,9 @@ func (c failureCase) run(t *testing.T) {
 	}
 	if c.process == "launcher" && c.signal == syscall.SIGSTOP {
 		await(t, "only the launcher is left", func() bool { return len(p.alive()) == 1 })
-		// Its agents count from the last beat that they heard, it from what it
-		// last did, which may have been later.
-		time.Sleep(4 * Settings{Deadline: hang}.timing().every)
+		// Keep the launcher suspended a little longer. Agents time out from its last heartbeat, but it measures its own
+		// pause from its last event, which may be later.
+		time.Sleep(4 * Settings{Deadline: hang}.timing().interval)
 		syscall.Kill(pid, syscall.SIGCONT)
 	}
 	code, o := p.end()
@@ -113,19 +111,19 @@ func (c failureCase) run(t *testing.T) {
 		t.Errorf("exit code %d with %+v, want %d because %q", code, o, wantCode, wantReason)
 	}
 	if strings.Contains(p.output.String(), "context canceled") {
-		t.Error("what follows from giving up a lost launcher is told as its reason")
+		t.Error("the output reports a canceled context instead of the lost launcher")
 	}
 	if strings.HasPrefix(c.process, "rank") && fmt.Sprintf("rank %d", o.Rank) != c.process {
 		t.Errorf("the outcome blames rank %d, want %s", o.Rank, c.process)
 	}
 }
 
-// find returns the process that it happens to, 0 before the moment has come.
+// find returns the PID of the process to signal, or 0 if the run has not reached the case's phase.
 func (c failureCase) find(p *process) int {
 	agent := p.findAgent()
 	ranks := [2]int{p.findRank(0), p.findRank(1)}
 	switch {
-	case agent == 0 || c.moment == ranksRun && (ranks[0] == 0 || ranks[1] == 0):
+	case agent == 0 || c.phase == ranksRunning && (ranks[0] == 0 || ranks[1] == 0):
 		return 0
 	case c.process == "launcher":
 		return p.cmd.Process.Pid
@@ -135,7 +133,7 @@ func (c failureCase) find(p *process) int {
 	return ranks[c.process[5]-'0']
 }
 
-// outcome is how the run is to end.
+// outcome returns the run's expected exit code and a pattern for its reason.
 func (c failureCase) outcome() (code int, why *regexp.Regexp) {
 	who := c.process
 	if who == "agent" {
@@ -155,30 +153,30 @@ func (c failureCase) outcome() (code int, why *regexp.Regexp) {
 		return exit.Hung, regexp.MustCompile("^" + who + " sent no heartbeat for ")
 	case c.signal == syscall.SIGKILL:
 		return exit.Lost, regexp.MustCompile(killed)
-	case c.moment == ranksRun:
+	case c.phase == ranksRunning:
 		return exit.Lost, regexp.MustCompile("^" + who + " was shut down: interrupted$")
 	}
-	// A process that has just begun does not hear signals yet.
+	// A process that has just started may not have installed its signal handler yet.
 	return exit.Lost, regexp.MustCompile("^" + who + " was shut down: interrupted$|" + killed)
 }
 
-func TestARankThatEndsEndsAllWithItsReason(t *testing.T) {
+func TestRankExitEndsRunWithItsCodeAndReason(t *testing.T) {
 	for name, c := range map[string]struct {
 		act    string
 		code   int
 		reason string
 	}{
-		"a failure that would repeat":                   {"done 1", 1, "rank 1: by its own word"},
-		"the user's mistake":                            {"done 2", 2, "rank 1: by its own word"},
-		"resources that never came":                     {"done 3", 3, "rank 1: by its own word"},
-		"a hang that it found":                          {"done 4", 4, "rank 1: by its own word"},
-		"a lost device":                                 {"done 5", 5, "rank 1: by its own word"},
-		"because of another, but of nobody":             {"done 6", 5, "no root cause was reported: rank 1"},
-		"well, but too early":                           {"done 0", 1, "rank 1 exited while its peers wait at barrier \"step\""},
-		"without a word":                                {"exit 7", 1, "rank 1 ended with exit code 7 without reporting a cause"},
-		"well without a word":                           {"exit 0", 1, "rank 1 ended with exit code 0 without reporting a cause"},
-		"in a panic, which is no mistake of the user's": {"panic 0", 1, "panic: out of its mind"},
-		"in garbage to its agent":                       {"garbage 0", 5, "rank 1 sent a malformed control message"},
+		"reports a non-retryable failure":                      {"done 1", 1, "rank 1: scripted failure"},
+		"reports a usage error":                                {"done 2", 2, "rank 1: scripted failure"},
+		"reports missing resources":                            {"done 3", 3, "rank 1: scripted failure"},
+		"reports a hang":                                       {"done 4", 4, "rank 1: scripted failure"},
+		"reports a lost device":                                {"done 5", 5, "rank 1: scripted failure"},
+		"reports a failure elsewhere that nobody else reports": {"done 6", 5, "no root cause was reported: rank 1"},
+		"reports success while peers wait":                     {"done 0", 1, "rank 1 exited while its peers wait at barrier \"step\""},
+		"exits with code 7 without a report":                   {"exit 7", 1, "rank 1 ended with exit code 7 without reporting a cause"},
+		"exits with code 0 without a report":                   {"exit 0", 1, "rank 1 ended with exit code 0 without reporting a cause"},
+		"panic is not a usage error":                           {"panic 0", 1, "panic: scripted crash"},
+		"sends a malformed message":                            {"garbage 0", 5, "rank 1 sent a malformed control message"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -192,7 +190,7 @@ func TestARankThatEndsEndsAllWithItsReason(t *testing.T) {
 	}
 }
 
-func TestALostNodeEndsTheOthersAndIsNamed(t *testing.T) {
+func TestKilledAgentEndsRunAndNamesItsNode(t *testing.T) {
 	p := launch(t, script{Nodes: 2})
 	p.rank(0)
 	victim := p.parent(p.rank(3))
@@ -203,7 +201,7 @@ func TestALostNodeEndsTheOthersAndIsNamed(t *testing.T) {
 	}
 }
 
-func TestARankThatIsDoneAndStaysIsNoFailure(t *testing.T) {
+func TestRankHangingAfterDoneDoesNotFailRun(t *testing.T) {
 	t.Parallel()
 	p := launch(t, script{Steps: 3, Act: "linger", Rank: 0, Deadline: hang})
 	p.rank(0)
@@ -212,7 +210,7 @@ func TestARankThatIsDoneAndStaysIsNoFailure(t *testing.T) {
 	}
 }
 
-func TestTheFirstSignalEndsAllRanksAfterTheirStep(t *testing.T) {
+func TestFirstSignalStopsRanksAfterCurrentStep(t *testing.T) {
 	for signal, want := range map[syscall.Signal]int{syscall.SIGINT: exit.Interrupted, syscall.SIGTERM: exit.Terminated} {
 		p := launch(t, script{})
 		p.rank(0)
@@ -224,13 +222,13 @@ func TestTheFirstSignalEndsAllRanksAfterTheirStep(t *testing.T) {
 	}
 }
 
-// As a service manager or a batch system does.
-func TestAllProcessesToldAtOnceEndAsTheLauncherWasTold(t *testing.T) {
+// Service managers and batch schedulers signal all processes of a job at once.
+func TestSIGTERMToAllProcessesReportsTermination(t *testing.T) {
 	p := launch(t, script{})
 	p.rank(0)
 	p.rank(1)
 	all := p.alive()
-	// It first: who comes to the others late finds the run ended by their word.
+	// Signal the launcher first: otherwise a delay here could let the others' shutdown reports end the run.
 	syscall.Kill(p.cmd.Process.Pid, syscall.SIGTERM)
 	for pid := range all {
 		if pid != p.cmd.Process.Pid {
@@ -244,7 +242,7 @@ func TestAllProcessesToldAtOnceEndAsTheLauncherWasTold(t *testing.T) {
 
 func TestAgentExitsIfLauncherNeverAnswers(t *testing.T) {
 	t.Parallel()
-	stopped, err := net.Listen("tcp", "127.0.0.1:0") // connects, and says nothing
+	stopped, err := net.Listen("tcp", "127.0.0.1:0") // accepts connections but never responds
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -253,36 +251,36 @@ func TestAgentExitsIfLauncherNeverAnswers(t *testing.T) {
 	if err := (control{Format: controlFormat, Address: stopped.Addr().String()}).write(dir); err != nil {
 		t.Fatal(err)
 	}
-	var said strings.Builder
+	var stderr strings.Builder
 	agent := exec.Command(os.Args[0], "agent")
 	agent.Env = append(os.Environ(), agentEnvironment(controlPath(dir), 0, Settings{Deadline: hang})...)
-	agent.Stderr = &said
-	agent.Run() // its error is the exit code
-	if agent.ProcessState.ExitCode() != exit.Lost || !strings.Contains(said.String(), "has not answered for") {
-		t.Errorf("exit code %d, want %d; it said %q", agent.ProcessState.ExitCode(), exit.Lost, said.String())
+	agent.Stderr = &stderr
+	agent.Run() // the exit code is checked below
+	if agent.ProcessState.ExitCode() != exit.Lost || !strings.Contains(stderr.String(), "has not answered for") {
+		t.Errorf("exit code %d, want %d; stderr: %q", agent.ProcessState.ExitCode(), exit.Lost, stderr.String())
 	}
 }
 
-// silent is a launcher that hears agents and never says a word.
-type silent struct {
+// silentLauncher is a launcher that records an agent's messages and never sends any, not even heartbeats.
+type silentLauncher struct {
 	pb.UnimplementedControlServer
-	heard chan *pb.AgentMessage
+	received chan *pb.AgentMessage
 }
 
-func (s silent) Attend(stream grpc.BidiStreamingServer[pb.AgentMessage, pb.ToAgent]) error {
-	defer close(s.heard)
+func (s silentLauncher) Attend(stream grpc.BidiStreamingServer[pb.AgentMessage, pb.ToAgent]) error {
+	defer close(s.received)
 	for {
 		m, err := stream.Recv()
 		if err != nil {
 			return nil
 		}
-		s.heard <- m
+		s.received <- m
 	}
 }
 
-func TestAgentReportsSilentLauncher(t *testing.T) {
+func TestAgentReportsLauncherHeartbeatTimeout(t *testing.T) {
 	t.Parallel()
-	known, certificate, err := newControl()
+	ctl, certificate, err := newControl()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -290,9 +288,9 @@ func TestAgentReportsSilentLauncher(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	known.Address = listener.Addr().String()
+	ctl.Address = listener.Addr().String()
 	server := grpc.NewServer(grpc.Creds(credentials.NewServerTLSFromCert(&certificate)))
-	s := silent{heard: make(chan *pb.AgentMessage, 1000)}
+	s := silentLauncher{received: make(chan *pb.AgentMessage, 1000)}
 	pb.RegisterControlServer(server, s)
 	served := make(chan error)
 	go func() { served <- server.Serve(listener) }()
@@ -301,27 +299,27 @@ func TestAgentReportsSilentLauncher(t *testing.T) {
 		<-served
 	}()
 	dir := t.TempDir()
-	if err := known.write(dir); err != nil {
+	if err := ctl.write(dir); err != nil {
 		t.Fatal(err)
 	}
 	agent := exec.Command(os.Args[0], "agent")
 	agent.Env = append(os.Environ(), agentEnvironment(controlPath(dir), 0, Settings{Deadline: hang})...)
-	agent.Run() // its error is the exit code
+	agent.Run() // the exit code is checked below
 	if agent.ProcessState.ExitCode() != exit.Stopped {
 		t.Errorf("exit code %d, want %d", agent.ProcessState.ExitCode(), exit.Stopped)
 	}
 	var why string
-	for m := range s.heard {
+	for m := range s.received {
 		if l := m.GetLost(); l != nil && l.Rank == -1 && l.Code == exit.Hung {
 			why = l.Reason
 		}
 	}
 	if !strings.HasPrefix(why, "the launcher sent no heartbeat for ") {
-		t.Errorf("the launcher was told %q", why)
+		t.Errorf("the launcher received the reason %q", why)
 	}
 }
 
-func TestAShortStopOfAnyProcessEndsNothing(t *testing.T) {
+func TestBriefSIGSTOPDoesNotFailRun(t *testing.T) {
 	t.Parallel()
 	p := launch(t, script{Deadline: 2 * hang})
 	for _, pid := range []int{p.rank(0), p.findAgent(), p.cmd.Process.Pid} {
@@ -329,45 +327,44 @@ func TestAShortStopOfAnyProcessEndsNothing(t *testing.T) {
 		time.Sleep(hang / 5)
 		syscall.Kill(pid, syscall.SIGCONT)
 	}
-	time.Sleep(500 * time.Millisecond) // for who would complain of it
+	time.Sleep(500 * time.Millisecond) // give the other processes time to report a false timeout
 	syscall.Kill(p.cmd.Process.Pid, syscall.SIGINT)
 	if code, o := p.end(); code != exit.Interrupted || o.Reason != "interrupted" {
 		t.Errorf("exit code %d with %+v, want %d", code, o, exit.Interrupted)
 	}
 }
 
-func TestASecondSignalEndsAllAtOnce(t *testing.T) {
-	p := launch(t, script{Act: "deaf"})
+func TestSecondSignalKillsRunImmediately(t *testing.T) {
+	p := launch(t, script{Act: "ignore stop"})
 	p.rank(0)
 	p.rank(1)
 	syscall.Kill(p.cmd.Process.Pid, syscall.SIGINT)
 	time.Sleep(300 * time.Millisecond)
 	if len(p.alive()) != 4 {
-		t.Fatalf("ranks that do not end at the first signal: there are %v", p.alive())
+		t.Fatalf("want all 4 processes alive after the first signal, got %v", p.alive())
 	}
-	go func() { // until it is noticed: a busy launcher takes two that come close for one
+	go func() { // repeat the signal: a busy launcher may coalesce two that arrive close together
 		for p.cmd.Process.Signal(syscall.SIGINT) == nil {
 			time.Sleep(100 * time.Millisecond)
 		}
 	}()
 	if code, _ := p.end(); code != -1 {
-		t.Errorf("exit code %d, want an end by the signal", code)
+		t.Errorf("exit code %d, want termination by the signal", code)
 	}
 }
 
-// TestABetterReasonReplacesASuspicion shows the order of reasons, without processes.
-func TestABetterReasonReplacesASuspicion(t *testing.T) {
+func TestMostSpecificFailureBecomesRootCause(t *testing.T) {
 	g := newGang(&Job{Settings: Settings{Deadline: deadline}, Nodes: 1, Ranks: 3}, control{}, nil)
 	for _, c := range []struct {
 		weight, rank, want int
 		what               string
 	}{
-		{consequence, 0, 0, "a rank that ended because of another is all there is"},
-		{suspicion, 1, 1, "a lost peer explains more than that"},
-		{suspicion, 0, 1, "the first that lost one stays"},
-		{reason, 2, 2, "the rank that died explains it"},
-		{reason, 0, 2, "and the first of those stays"},
-		{consequence, 1, 2, "whatever follows"},
+		{consequence, 0, 0, "a consequence is kept if nothing else is known"},
+		{symptom, 1, 1, "a symptom replaces a consequence"},
+		{symptom, 0, 1, "the first symptom is kept"},
+		{rootCause, 2, 2, "a root cause replaces a symptom"},
+		{rootCause, 0, 2, "the first root cause is kept"},
+		{consequence, 1, 2, "a later consequence is ignored"},
 	} {
 		if g.fail(c.weight, c.rank, exit.Failure, "", "%s", c.what); g.outcome().Rank != c.want {
 			t.Errorf("%s: the outcome blames rank %d, want %d", c.what, g.outcome().Rank, c.want)
@@ -380,10 +377,10 @@ func TestPeerLossDuringShutdownIsNotRootCause(t *testing.T) {
 		code, want int
 		what       string
 	}{
-		{exit.Lost, exit.Terminated, "a peer that has left"},
-		{exit.Stopped, exit.Terminated, "whatever else another has ended"},
-		{exit.Hung, exit.Hung, "but not one that never comes"},
-		{exit.Failure, exit.Failure, "and not a failure of its own"},
+		{exit.Lost, exit.Terminated, "a lost peer is ignored"},
+		{exit.Stopped, exit.Terminated, "a stop caused by another rank is ignored"},
+		{exit.Hung, exit.Hung, "a hang is reported"},
+		{exit.Failure, exit.Failure, "the rank's own failure is reported"},
 	} {
 		g := newGang(&Job{Settings: Settings{Deadline: deadline}, Nodes: 1, Ranks: 2}, control{}, nil)
 		g.started = true
@@ -396,7 +393,7 @@ func TestPeerLossDuringShutdownIsNotRootCause(t *testing.T) {
 	}
 }
 
-func TestFilesOfTheNodeAreInheritedByAllItsRanks(t *testing.T) {
+func TestRanksInheritSharedNodeFiles(t *testing.T) {
 	p := launch(t, script{})
 	for r := range 2 {
 		pid := p.rank(r)

@@ -29,18 +29,18 @@ type fileService struct {
 	served  string // Job.Serve
 }
 
-var errNotProven = status.Error(codes.Unauthenticated, "transfers need the run's secret")
+var errUnauthenticated = status.Error(codes.Unauthenticated, "transfers need the run's secret")
 
 func (s *fileService) Upload(stream grpc.ClientStreamingServer[pb.Chunk, pb.Stored]) (err error) {
 	defer func() { err = withStatus(err) }()
-	if !s.control.proven(stream.Context()) {
-		return errNotProven
+	if !s.control.authenticated(stream.Context()) {
+		return errUnauthenticated
 	}
 	chunk, err := stream.Recv()
 	if err != nil {
 		return err
 	}
-	// Top-level files are run metadata, which only the launcher writes.
+	// Reject top-level files: they are run metadata, which only the launcher writes.
 	if !filepath.IsLocal(chunk.Name) || filepath.Dir(filepath.Clean(chunk.Name)) == "." {
 		return fmt.Errorf("%q is not in a subdirectory of the run directory", chunk.Name)
 	}
@@ -67,8 +67,8 @@ func (s *fileService) Upload(stream grpc.ClientStreamingServer[pb.Chunk, pb.Stor
 
 func (s *fileService) Commit(ctx context.Context, r *pb.Rename) (_ *pb.Stored, err error) {
 	defer func() { err = withStatus(err) }()
-	if !s.control.proven(ctx) {
-		return nil, errNotProven
+	if !s.control.authenticated(ctx) {
+		return nil, errUnauthenticated
 	}
 	if !filepath.IsLocal(r.From) || !filepath.IsLocal(r.To) {
 		return nil, fmt.Errorf("%q or %q is outside the run directory", r.From, r.To)
@@ -153,7 +153,7 @@ func (u *upload) Close() error {
 // diskCauses are the cause codes that a transfer's gRPC status carries to the rank.
 var diskCauses = map[codes.Code]string{codes.ResourceExhausted: exit.CauseDiskFull, codes.DataLoss: exit.CauseIOError}
 
-// withStatus gives an error of the launcher's disk its status from diskCauses.
+// withStatus converts a disk error on the launcher to its gRPC status in diskCauses. Other errors pass through.
 func withStatus(err error) error {
 	for code, cause := range diskCauses {
 		if exit.Cause(exit.Failure, err) == cause {

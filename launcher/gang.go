@@ -14,8 +14,8 @@ import (
 	pb "github.com/gofsdp/gofsdp/launcher/gofsdpv1"
 )
 
-// gang is all processes of a run as the launcher sees them. One goroutine owns
-// it; everything reaches it as an event.
+// gang is the launcher's state for all agents and ranks of a run. One goroutine owns it and receives all input as
+// events.
 type gang struct {
 	job     *Job
 	control control
@@ -26,35 +26,36 @@ type gang struct {
 	nodes     []*node
 	ranks     []rankState
 	exchanges map[string]*exchange
-	gate      <-chan struct{} // Job.Gate, while gated waits for it
+	gate      <-chan struct{} // Job.Gate, while it holds back the exchange result in gated
 	gated     *pb.ToAgent
 	started   bool
-	stop      *Outcome // of ranks that were asked to end, nil while they were not
-	cause     *failure // the best reason so far, nil while all is well
+	stop      *Outcome // the outcome to report after a stop request; nil if there was none
+	cause     *failure // the best root cause so far; nil if nothing has failed
 }
 
 type node struct {
 	placement Placement
-	pulse     *pulse      // nil while nobody knows whether its process is there
-	agent     *attendance // nil before it registers
-	left      bool        // its stream has ended
-	gone      bool        // its placement has
-	abandoned bool        // it is unreachable, so shutdown does not wait for it
+	heartbeat *heartbeat    // nil until the agent's process is known to be running
+	agent     *agentSession // nil until the agent registers
+	left      bool          // the agent's gRPC stream has closed
+	gone      bool          // the agent's placement (its process or pod) has ended
+	abandoned bool          // the agent is unreachable, so shutdown does not wait for it
 }
 
 type rankState struct {
-	done   *pb.Done // what it said last
+	done   *pb.Done // the rank's final report; nil until it sends one
 	exited bool
 }
 
-func newGang(job *Job, known control, tokens *joinTokens) *gang {
+func newGang(job *Job, ctl control, tokens *joinTokens) *gang {
 	return &gang{
-		job: job, control: known, tokens: tokens, timing: job.timing(),
+		job: job, control: ctl, tokens: tokens, timing: job.timing(),
 		nodes: make([]*node, job.Nodes), ranks: make([]rankState, job.Nodes*job.Ranks), exchanges: map[string]*exchange{},
 	}
 }
 
-// run places the agents and follows them to their end.
+// run is the launcher's main loop: it starts the agents, handles events until they have exited, and returns the
+// outcome.
 func (g *gang) run(ctx context.Context, events <-chan event) Outcome {
 	late := time.After(g.job.StartWithin)
 	placements := g.place(ctx)
@@ -71,98 +72,98 @@ func (g *gang) run(ctx context.Context, events <-chan event) Outcome {
 			}
 		}()
 	}
-	ticks := time.NewTicker(g.timing.every)
+	ticks := time.NewTicker(g.timing.interval)
 	defer ticks.Stop()
-	awake := wakefulness{g.timing, time.Now()}
+	pauses := pauseDetector{g.timing, time.Now()}
 	interrupted := ctx.Done()
-	var settled <-chan time.Time // when a failure has had its time
+	var killAt <-chan time.Time // fires when the agents' time to exit is over
 	for !g.over() {
-		if g.cause != nil && settled == nil {
-			g.tellAll(&pb.ToAgent{Kind: &pb.ToAgent_Abort{Abort: &pb.Abort{Reason: g.cause.Reason}}})
-			settled = time.After(g.shutdownTime())
+		if g.cause != nil && killAt == nil {
+			g.broadcast(&pb.ToAgent{Kind: &pb.ToAgent_Abort{Abort: &pb.Abort{Reason: g.cause.Reason}}})
+			killAt = time.After(g.shutdownTime())
 		}
-		if settled == nil && g.succeeded() && g.disconnected() {
-			settled = time.After(teardownTimeout)
+		if killAt == nil && g.succeeded() && g.disconnected() {
+			killAt = time.After(teardownTimeout)
 		}
 		var act func()
 		select {
 		case e := <-events:
-			act = func() { g.take(e) }
+			act = func() { g.handleEvent(e) }
 		case i := <-gone:
-			act = func() { g.lose(i) }
+			act = func() { g.agentExited(i) }
 		case <-g.gate:
 			g.gate = nil
-			act = func() { g.tellAll(g.gated) }
+			act = func() { g.broadcast(g.gated) }
 		case <-late:
-			act = g.late
+			act = g.startTimedOut
 		case <-interrupted:
 			interrupted = nil
-			act = func() { g.interrupt(interruptionOf(ctx)) }
-		case <-settled:
+			act = func() { g.interrupt(interruptOutcome(ctx)) }
+		case <-killAt:
 			g.end()
 			return g.outcome()
 		case <-ticks.C:
 			act = func() {}
 		}
-		// After a sleep, whatever happened is a consequence of it; after a short
-		// one, nobody may be judged before all that was said has been read.
-		slept, judge := awake.tick()
-		if slept > 0 && g.cause == nil {
-			g.fail(reason, -1, exit.Hung, exit.CauseHeartbeatTimeout, "the launcher was stopped for %v, longer than the heartbeat timeout", slept.Round(time.Millisecond))
+		// If this process was paused beyond the heartbeat timeout, that is the root cause of whatever happened
+		// meanwhile. After a shorter pause, read pending messages before checking heartbeats.
+		paused, checkPeers := pauses.tick()
+		if paused > 0 && g.cause == nil {
+			g.fail(rootCause, -1, exit.Hung, exit.CauseHeartbeatTimeout, "the launcher was stopped for %v, longer than the heartbeat timeout", paused.Round(time.Millisecond))
 			break
 		}
 		act()
-		if judge {
-			g.listen()
+		if checkPeers {
+			g.checkHeartbeats()
 		}
 	}
 	if g.stop != nil && interrupted != nil {
-		// Whoever told others may have told all, and this process hears it last.
+		// An agent or rank was signaled. Wait briefly, in case the same signal reaches the launcher last.
 		select {
 		case <-interrupted:
-			g.interrupt(interruptionOf(ctx))
-		case <-time.After(g.timing.every):
+			g.interrupt(interruptOutcome(ctx))
+		case <-time.After(g.timing.interval):
 		}
 	}
 	g.end()
 	return g.outcome()
 }
 
-// interruptionOf is how a run ends whose launcher was told to.
-func interruptionOf(ctx context.Context) Outcome {
+// interruptOutcome returns the outcome of a run whose launcher was interrupted through ctx.
+func interruptOutcome(ctx context.Context) Outcome {
 	cause := context.Cause(ctx)
 	code := exit.CodeOr(cause, exit.Interrupted)
 	return Outcome{Code: code, Cause: exit.Cause(code, cause), Reason: cause.Error(), Rank: -1}
 }
 
-// late gives up when the agents have not come in time.
-func (g *gang) late() {
+// startTimedOut fails the run if not all agents have registered within StartWithin.
+func (g *gang) startTimedOut() {
 	if !g.started {
-		g.fail(reason, -1, exit.NoResources, exit.CauseNoResources, "%d of %d nodes registered within %v; check that they can reach the launcher at %s, or raise run.processes.start_within",
+		g.fail(rootCause, -1, exit.NoResources, exit.CauseNoResources, "%d of %d nodes registered within %v; check that they can reach the launcher at %s, or raise run.processes.start_within",
 			g.registered(), len(g.nodes), g.job.StartWithin, g.control.Address)
 	}
 }
 
-// interrupt asks all ranks to end after the step at hand. What the launcher
-// itself was told counts more than what others were.
+// interrupt asks all ranks to stop after the current step. A signal to the launcher itself takes precedence over
+// signals to agents or ranks as the run's outcome.
 func (g *gang) interrupt(why Outcome) {
 	if g.stop != nil && why.Code == exit.Lost {
 		return
 	}
 	g.stop = &why
-	if g.cause != nil && g.cause.Cause == exit.CauseShutDown { // others got the same signal first
+	if g.cause != nil && g.cause.Cause == exit.CauseShutDown { // agents or ranks got the same signal before the launcher
 		g.cause.Outcome = why
 	}
 	if !g.started {
-		g.fail(reason, why.Rank, why.Code, why.Cause, "%s", why.Reason)
+		g.fail(rootCause, why.Rank, why.Code, why.Cause, "%s", why.Reason)
 		return
 	}
-	g.tellAll(&pb.ToAgent{Kind: &pb.ToAgent_Stop{Stop: &pb.Stop{}}})
+	g.broadcast(&pb.ToAgent{Kind: &pb.ToAgent_Stop{Stop: &pb.Stop{}}})
 }
 
-// told is for an agent or a rank whose process somebody told to end: its machine
-// is taken away, perhaps. All end well, and the run counts as one that lost it.
-func (g *gang) told(rank int, who string, t *pb.Told) {
+// shutdownRequested handles a signal to an agent or rank, as when its machine is being reclaimed. All ranks stop
+// cleanly, and the run ends with the exit code for a lost process.
+func (g *gang) shutdownRequested(rank int, who string, t *pb.Told) {
 	g.interrupt(Outcome{Code: exit.Lost, Cause: exit.CauseShutDown, Reason: fmt.Sprintf("%s was shut down: %s", who, t.How), Rank: rank})
 }
 
@@ -180,7 +181,7 @@ func (g *gang) disconnected() bool {
 func (g *gang) shutdownTime() time.Duration {
 	d := g.timing.grace + g.timing.grace/4
 	if g.job.Cluster != nil && g.started {
-		d += g.timing.silence // to upload diagnostics
+		d += g.timing.timeout // to upload diagnostics
 	}
 	return d
 }
@@ -205,42 +206,42 @@ func (g *gang) end() {
 	}
 }
 
-// take handles what an agent's stream brought.
-func (g *gang) take(e event) {
+// handleEvent handles an agent's registration, message or disconnection.
+func (g *gang) handleEvent(e event) {
 	i := e.from.node
 	if i < 0 || i >= len(g.nodes) || g.nodes[i] == nil {
-		return // it knows the secret and not the run: nothing hangs on it
+		return // authenticated, but not a node of this run: ignore it
 	}
 	n := g.nodes[i]
 	switch {
 	case e.message == nil && e.ended == nil:
 		if n.agent == nil {
-			n.agent, n.pulse = e.from, e.from.pulse
+			n.agent, n.heartbeat = e.from, e.from.heartbeat
 			if g.job.Cluster != nil {
 				g.status(g.nodeName(i) + " joined")
 			}
 			g.start()
 		}
-	case e.from != n.agent: // a second agent of the node is not listened to
+	case e.from != n.agent: // ignore a second agent that claims the same node
 	case e.ended != nil:
 		n.left = true
 		if !g.finished(i) && !errors.Is(e.ended, io.EOF) {
 			if n.abandoned = g.job.Cluster != nil; n.abandoned {
-				g.fail(reason, -1, exit.Lost, exit.CauseNodeLost, "the agent of %s was lost: its connection closed; check whether the pod was deleted, evicted or out of memory", g.nodeName(i))
-			} else { // its exit status follows at once and is the better reason
-				g.fail(suspicion, -1, exit.Lost, exit.CauseNodeLost, "the agent of node %d was lost: %v", i, e.ended)
+				g.fail(rootCause, -1, exit.Lost, exit.CauseNodeLost, "the agent of %s was lost: its connection closed; check whether the pod was deleted, evicted or out of memory", g.nodeName(i))
+			} else { // a local agent's exit status arrives next and is a more specific cause
+				g.fail(symptom, -1, exit.Lost, exit.CauseNodeLost, "the agent of node %d was lost: %v", i, e.ended)
 			}
 		}
 		if p, ok := n.placement.(*manualPlacement); ok {
 			p.Kill()
 		}
 	default:
-		g.hear(i, e.message)
+		g.handleMessage(i, e.message)
 	}
 }
 
-// hear handles what an agent said.
-func (g *gang) hear(node int, m *pb.AgentMessage) {
+// handleMessage dispatches a message from a node's agent, or from one of its ranks.
+func (g *gang) handleMessage(node int, m *pb.AgentMessage) {
 	switch k := m.Kind.(type) {
 	case *pb.AgentMessage_Exited:
 		if r := int(k.Exited.Rank); g.owns(node, r) {
@@ -248,13 +249,13 @@ func (g *gang) hear(node int, m *pb.AgentMessage) {
 		}
 	case *pb.AgentMessage_Lost:
 		switch r := int(k.Lost.Rank); {
-		case r < 0: // the agent gives up all, the launcher first
-			g.fail(reason, -1, int(k.Lost.Code), k.Lost.Cause, "the agent of %s: %s", g.nodeName(node), k.Lost.Reason)
+		case r < 0: // the agent has lost the launcher and is aborting all its ranks
+			g.fail(rootCause, -1, int(k.Lost.Code), k.Lost.Cause, "the agent of %s: %s", g.nodeName(node), k.Lost.Reason)
 		case g.owns(node, r):
-			g.fail(reason, r, int(k.Lost.Code), k.Lost.Cause, "%s", k.Lost.Reason)
+			g.fail(rootCause, r, int(k.Lost.Code), k.Lost.Cause, "%s", k.Lost.Reason)
 		}
 	case *pb.AgentMessage_Told:
-		g.told(-1, "the agent of "+g.nodeName(node), k.Told)
+		g.shutdownRequested(-1, "the agent of "+g.nodeName(node), k.Told)
 	case *pb.AgentMessage_FromRank:
 		r := int(k.FromRank.Rank)
 		if !g.owns(node, r) {
@@ -270,56 +271,56 @@ func (g *gang) hear(node int, m *pb.AgentMessage) {
 		case *pb.RankMessage_Done:
 			g.done(r, k.Done)
 		case *pb.RankMessage_Told:
-			g.told(r, fmt.Sprintf("rank %d", r), k.Told)
+			g.shutdownRequested(r, fmt.Sprintf("rank %d", r), k.Told)
 		}
 	}
 }
 
 func (g *gang) owns(node, rank int) bool { return rank >= 0 && rank/g.job.Ranks == node }
 
-// done handles a rank's last word.
+// done handles a rank's final report of its exit code and reason.
 func (g *gang) done(rank int, d *pb.Done) {
 	g.ranks[rank].done = d
 	code := int(d.Code)
-	asked := g.stop != nil && (code == exit.Stopped || code == exit.Interrupted || code == exit.Terminated)
-	if code == 0 || asked {
+	requested := g.stop != nil && (code == exit.Stopped || code == exit.Interrupted || code == exit.Terminated)
+	if code == 0 || requested {
 		g.checkExchanges()
 		return
 	}
 	weight := weightOf(code)
 	if g.stop != nil && code == exit.Lost {
-		weight = consequence // its peers have left as they were asked to
+		weight = consequence // its peers exited on the stop request, so losing them is expected
 	}
 	g.fail(weight, rank, code, d.Cause, "rank %d: %s", rank, d.Reason)
 }
 
-// exited handles the end of a rank's process.
+// exited handles the exit of a rank's process. Exiting without a final report is usually a failure.
 func (g *gang) exited(rank int, e *pb.Exited) {
 	s := &g.ranks[rank]
 	s.exited = true
-	said := ""
+	detail := ""
 	if e.Last != "" {
-		said = "; last output: " + e.Last
+		detail = "; last output: " + e.Last
 	}
 	switch code := int(e.Code); {
-	case s.done != nil: // it has said all, whatever its process then did
+	case s.done != nil: // the rank already reported its result, which overrides its exit status
 	case e.Signal != 0:
 		signal := syscall.Signal(e.Signal)
-		if signal == syscall.SIGKILL && said == "" {
-			said = " (possibly by the out-of-memory killer; check the kernel log)"
+		if signal == syscall.SIGKILL && detail == "" {
+			detail = " (possibly by the out-of-memory killer; check the kernel log)"
 		}
-		g.fail(reason, rank, exit.Lost, exit.CauseKilled, "rank %d was killed by signal %d (%v)%s", rank, e.Signal, signal, said)
+		g.fail(rootCause, rank, exit.Lost, exit.CauseKilled, "rank %d was killed by signal %d (%v)%s", rank, e.Signal, signal, detail)
 	case code == exit.Stopped, code == exit.Lost, code == exit.NoResources, code == exit.Hung:
-		g.fail(weightOf(code), rank, code, "", "rank %d ended with exit code %d%s", rank, code, said)
+		g.fail(weightOf(code), rank, code, "", "rank %d ended with exit code %d%s", rank, code, detail)
 	case g.stop != nil && (code == exit.Interrupted || code == exit.Terminated):
 	default:
-		// A Go program that panics exits with 2, so only a word makes that the user's mistake.
-		g.fail(reason, rank, exit.Failure, exit.CauseCrashed, "rank %d ended with exit code %d without reporting a cause%s", rank, code, said)
+		// A Go panic exits with code 2, so that code means a usage error only if the rank reported it with Done.
+		g.fail(rootCause, rank, exit.Failure, exit.CauseCrashed, "rank %d ended with exit code %d without reporting a cause%s", rank, code, detail)
 	}
 }
 
-// lose handles the end of a placement.
-func (g *gang) lose(i int) {
+// agentExited handles the exit of node i's agent, which is a failure if its ranks have not all exited.
+func (g *gang) agentExited(i int) {
 	n := g.nodes[i]
 	n.gone = true
 	if !g.finished(i) {
@@ -328,37 +329,37 @@ func (g *gang) lose(i int) {
 			what = "before its ranks"
 		}
 		how, lost := n.placement.How()
-		weight := reason
+		weight := rootCause
 		if lost {
-			weight = suspicion
+			weight = symptom
 		}
-		// Where its ranks failed, the agent's own end says nothing more.
-		if g.cause == nil || g.cause.weight < reason {
+		// If a root cause such as a rank's failure is known, the agent's exit adds nothing.
+		if g.cause == nil || g.cause.weight < rootCause {
 			g.fail(weight, -1, exit.Lost, exit.CauseNodeLost, "the agent of %s %s %s", g.nodeName(i), how, what)
 		}
 	}
 }
 
-// finished says whether all ranks of a node have ended.
+// finished reports whether all ranks of a node have exited.
 func (g *gang) finished(node int) bool {
 	return !slices.ContainsFunc(g.ranks[node*g.job.Ranks:][:g.job.Ranks], func(r rankState) bool { return !r.exited })
 }
 
-// listen checks the agents' heartbeats. A local agent is checked from the start of
+// checkHeartbeats fails the run if an agent exceeds the heartbeat timeout. A local agent is checked from the start of
 // its process; one on a cluster has until start_within to register.
-func (g *gang) listen() {
+func (g *gang) checkHeartbeats() {
 	for i, n := range g.nodes {
 		if n == nil || n.gone || n.left || n.abandoned {
 			continue
 		}
-		if n.pulse == nil && g.job.Cluster == nil && n.placement.Running() {
-			n.pulse = newPulse()
+		if n.heartbeat == nil && g.job.Cluster == nil && n.placement.Running() {
+			n.heartbeat = newHeartbeat()
 		}
-		if n.pulse == nil {
+		if n.heartbeat == nil {
 			continue
 		}
-		if silent := n.pulse.silence(); silent > g.timing.silence {
-			g.fail(reason, -1, exit.Hung, exit.CauseHeartbeatTimeout, "the agent of %s sent no heartbeat for %v: it is suspended, its machine is down, or the network is partitioned", g.nodeName(i), silent.Round(time.Millisecond))
+		if age := n.heartbeat.age(); age > g.timing.timeout {
+			g.fail(rootCause, -1, exit.Hung, exit.CauseHeartbeatTimeout, "the agent of %s sent no heartbeat for %v: it is suspended, its machine is down, or the network is partitioned", g.nodeName(i), age.Round(time.Millisecond))
 			n.abandoned = true
 			n.placement.Kill()
 		}
@@ -374,7 +375,7 @@ func (g *gang) registered() (count int) {
 	return count
 }
 
-// start is the second phase: once all agents are there, each rank is told all.
+// start sends each agent the Start messages of its ranks, once all agents have registered.
 func (g *gang) start() {
 	if g.registered() < len(g.nodes) || g.cause != nil {
 		return
@@ -387,7 +388,7 @@ func (g *gang) start() {
 	for i, n := range g.nodes {
 		message := &pb.StartRanks{Environment: g.job.Environment, Dir: g.job.Dir}
 		if g.job.Cluster != nil {
-			message.Dir, _ = filepath.Abs(g.job.Dir) // Run has checked this
+			message.Dir, _ = filepath.Abs(g.job.Dir) // cannot fail: Run has already resolved this directory
 			message.ClockNs = time.Now().UnixNano()
 		}
 		for local := range g.job.Ranks {
@@ -401,21 +402,21 @@ func (g *gang) start() {
 				HeartbeatTimeoutNs: int64(g.job.HeartbeatTimeout), KillGraceNs: int64(g.job.KillGrace),
 			})
 		}
-		g.tell(i, n, &pb.ToAgent{Kind: &pb.ToAgent_Start{Start: message}})
+		g.sendTo(i, n, &pb.ToAgent{Kind: &pb.ToAgent_Start{Start: message}})
 	}
 }
 
-func (g *gang) tellAll(m *pb.ToAgent) {
+func (g *gang) broadcast(m *pb.ToAgent) {
 	for i, n := range g.nodes {
 		if n != nil && n.agent != nil {
-			g.tell(i, n, m)
+			g.sendTo(i, n, m)
 		}
 	}
 }
 
-// tell queues a message. An agent that leaves so many unread is as good as gone.
-func (g *gang) tell(i int, n *node, m *pb.ToAgent) {
+// sendTo queues a message for node i's agent. A full queue means that the agent has stopped reading, and fails the run.
+func (g *gang) sendTo(i int, n *node, m *pb.ToAgent) {
 	if !trySend(n.agent.out, m) {
-		g.fail(suspicion, -1, exit.Hung, exit.CauseHeartbeatTimeout, "the agent of node %d is not reading its control messages", i)
+		g.fail(symptom, -1, exit.Hung, exit.CauseHeartbeatTimeout, "the agent of node %d is not reading its control messages", i)
 	}
 }

@@ -5,59 +5,58 @@ import (
 	"time"
 )
 
-// pulse is when somebody was last heard. While what it said is being passed on,
-// it is not silent: then the one who waits is the reader.
-type pulse struct {
-	last atomic.Int64 // since began
+// heartbeat tracks when a peer's last message arrived. Time spent forwarding its messages does not count towards the
+// timeout, because that delay is the reader's and not the peer's.
+type heartbeat struct {
+	last atomic.Int64 // nanoseconds since processStart
 	busy atomic.Int32
 }
 
-var began = time.Now()
+var processStart = time.Now()
 
-func newPulse() *pulse {
-	p := &pulse{}
-	p.beat()
+func newHeartbeat() *heartbeat {
+	p := &heartbeat{}
+	p.touch()
 	return p
 }
 
-func (p *pulse) beat() { p.last.Store(int64(time.Since(began))) }
+func (p *heartbeat) touch() { p.last.Store(int64(time.Since(processStart))) }
 
-// during counts as heard while f runs.
-func (p *pulse) during(f func()) {
+// whileBusy runs f, and treats the peer as alive for as long as f runs.
+func (p *heartbeat) whileBusy(f func()) {
 	p.busy.Add(1)
 	f()
-	p.beat()
+	p.touch()
 	p.busy.Add(-1)
 }
 
-func (p *pulse) silence() time.Duration {
+func (p *heartbeat) age() time.Duration {
 	if p.busy.Load() > 0 {
 		return 0
 	}
-	return time.Since(began) - time.Duration(p.last.Load())
+	return time.Since(processStart) - time.Duration(p.last.Load())
 }
 
-// wakefulness notices that this very process did not run for a while.
-type wakefulness struct {
+// pauseDetector detects that this process itself was not running for a while, as after SIGSTOP.
+type pauseDetector struct {
 	timing
 	last time.Time
 }
 
-// tick is called at every event, which come at least each t.every. It returns
-// how long the process slept if that is a loss, and whether others may be
-// judged: after a shorter sleep they were not heard for want of ears, and get
-// until the next event.
-func (w *wakefulness) tick() (slept time.Duration, judge bool) {
+// tick must be called on every event, and at least once per heartbeat interval. It returns the length of a pause that
+// exceeded the heartbeat timeout, or 0, and whether to check the peers' heartbeats now. After a shorter pause their
+// messages may still be unread, so the check waits for the next event.
+func (w *pauseDetector) tick() (paused time.Duration, checkPeers bool) {
 	now := time.Now()
 	gap := now.Sub(w.last)
 	w.last = now
-	if gap > w.silence {
+	if gap > w.timeout {
 		return gap, false
 	}
-	return 0, gap < 3*w.every
+	return 0, gap < 3*w.interval
 }
 
-// trySend queues a message without blocking, and reports whether there was room for it.
+// trySend queues a message without blocking, and reports false if the queue is full.
 func trySend[M any](queue chan<- M, m M) bool {
 	select {
 	case queue <- m:
@@ -67,10 +66,10 @@ func trySend[M any](queue chan<- M, m M) bool {
 	}
 }
 
-// send writes what comes from queue until it is closed, a write fails or done is
-// closed, and a beat each time that nothing was written for every.
-func send[M any](done <-chan struct{}, queue <-chan M, every time.Duration, beat M, write func(M) error) error {
-	ticks := time.NewTicker(every)
+// send writes the messages from queue, and the heartbeat message beat once per interval. It returns when queue or done
+// is closed, or a write fails.
+func send[M any](done <-chan struct{}, queue <-chan M, interval time.Duration, beat M, write func(M) error) error {
+	ticks := time.NewTicker(interval)
 	defer ticks.Stop()
 	for {
 		m := beat

@@ -26,14 +26,14 @@ import (
 // JoinVariable is the environment variable from which RunAgent reads a join token.
 const JoinVariable = "GOFSDP_JOIN"
 
-// An agent started by a Placer can read the run directory, and gets these instead.
+// A Placer's agents can read the run directory, so they get these environment variables instead of a join token.
 const (
 	controlVariable = "GOFSDP_CONTROL" // path of the control file
-	ticketVariable  = "GOFSDP_TICKET"  // the rest of its ticket
+	ticketVariable  = "GOFSDP_TICKET"  // the encoded ticket, without the control file's fields
 )
 
 func agentEnvironment(file string, node int, s Settings) []string {
-	s.StartWithin, s.Interface = 0, "" // these are for a cluster's network
+	s.StartWithin, s.Interface = 0, "" // these apply only to agents on a cluster
 	return []string{controlVariable + "=" + file, ticketVariable + "=" + newTicket(control{Format: controlFormat}, node, s).encode()}
 }
 
@@ -47,12 +47,12 @@ type ticket struct {
 	StartWithin time.Duration `json:"within"`
 	Interface   string        `json:"interface,omitempty"`
 
-	remote bool // it came from a join token
+	remote bool // set if the ticket came from a join token
 }
 
 func newTicket(c control, node int, s Settings) ticket {
 	t := s.timing()
-	return ticket{control: c, Node: node, Heartbeat: t.silence, Grace: t.grace, StartWithin: s.StartWithin, Interface: s.Interface}
+	return ticket{control: c, Node: node, Heartbeat: t.timeout, Grace: t.grace, StartWithin: s.StartWithin, Interface: s.Interface}
 }
 
 func (t ticket) timing() timing {
@@ -60,7 +60,7 @@ func (t ticket) timing() timing {
 }
 
 func (t ticket) encode() string {
-	text, _ := json.Marshal(t) // strings and numbers cannot fail
+	text, _ := json.Marshal(t) // marshaling strings and numbers cannot fail
 	return base64.RawURLEncoding.EncodeToString(text)
 }
 
@@ -75,7 +75,7 @@ func decodeTicket(token string) (t ticket, _ error) {
 // readTicket reads the agent's ticket from its environment.
 func readTicket() (ticket, error) {
 	token, file := os.Getenv(JoinVariable), os.Getenv(controlVariable)
-	os.Unsetenv(JoinVariable) // ranks must not inherit it
+	os.Unsetenv(JoinVariable) // ranks must not inherit the join token
 	if token == "" && file == "" {
 		return ticket{}, errors.New("no run to join; pass --join with a token from gofsdp train --manual")
 	}
@@ -98,7 +98,7 @@ func (t ticket) connect(ctx, interrupted context.Context) (*grpc.ClientConn, age
 	for end, first := time.Now().Add(t.StartWithin), true; ; first = false {
 		attempt, cancel := context.WithCancel(ctx)
 		timer := time.AfterFunc(t.Heartbeat, cancel)
-		conn, stream, err := attend(attempt, t.control)
+		conn, stream, err := openStream(attempt, t.control)
 		if inTime := timer.Stop(); inTime && err == nil {
 			return conn, stream, nil
 		} else if !inTime {
@@ -120,8 +120,8 @@ func (t ticket) connect(ctx, interrupted context.Context) (*grpc.ClientConn, age
 	}
 }
 
-// attend makes one attempt to open an agent's stream.
-func attend(ctx context.Context, c control) (*grpc.ClientConn, agentStream, error) {
+// openStream makes one attempt to open an agent's control stream to the launcher.
+func openStream(ctx context.Context, c control) (*grpc.ClientConn, agentStream, error) {
 	conn, err := c.dial()
 	if err == nil {
 		var stream agentStream

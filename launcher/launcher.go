@@ -17,30 +17,30 @@ import (
 	pb "github.com/gofsdp/gofsdp/launcher/gofsdpv1"
 )
 
-// Job is one attempt at a run.
+// Job describes one attempt at a training run: its processes, configuration and callbacks.
 type Job struct {
 	Settings
 	Run         string   // name of the run
-	Attempt     int      // from 0
-	Nodes       int      // agents
-	Ranks       int      // of each node
-	Mesh        string   // passed on to the ranks, which know what it means
-	Config      []byte   // the resolved configuration, passed on
-	Environment []string // NAME=value each, added to every rank's
-	Dir         string   // the run directory, which exists
+	Attempt     int      // attempt number, starting at 0
+	Nodes       int      // number of nodes, each with one agent
+	Ranks       int      // ranks per node
+	Mesh        string   // device mesh; opaque to the launcher and passed to the ranks
+	Config      []byte   // the resolved configuration, passed to the ranks
+	Environment []string // NAME=value pairs added to every rank's environment
+	Dir         string   // the run directory, which must exist
 	Serve       string   // a directory that ranks may read with Client.Download; optional
 
 	Placer         Placer
 	Cluster        ClusterPlacer // used instead of Placer if set
 	Listen         string        // overrides Settings.Listen
 	Stdout, Stderr io.Writer
-	// OnReport is called with what ranks report, in each rank's order, and
-	// never twice at once. It may be nil, and must not block for long.
+	// OnReport, if set, receives each Client.Report. Calls are never concurrent, and keep each rank's order. It must
+	// not block for long.
 	OnReport func(rank int, kind, text string)
 	// OnEnd, if set, gets the outcome before Run waits for uploads and output, which a
 	// hung disk can block.
 	OnEnd func(Outcome)
-	// Gate, if set, delays the end of the exchange with the key GateKey until it is closed.
+	// Gate, if set, holds back the result of the exchange with the key GateKey until the channel is closed.
 	Gate    <-chan struct{}
 	GateKey string
 }
@@ -48,33 +48,32 @@ type Job struct {
 // Outcome is how a run ended.
 type Outcome struct {
 	Code   int    // exit code for the launcher's process
-	Reason string // why, "" where all is well; names the rank or node
-	Rank   int    // that was the reason, -1 where none was
+	Reason string // message that names the failed rank or node; "" on success
+	Rank   int    // the rank that caused the failure, or -1
 	Cause  string // a stable code for the reason, as in record.Outcome
 }
 
-// check returns all that is wrong with a job.
+// check validates a job and returns all its errors at once.
 func (j *Job) check() error {
-	var wrong []error
+	var errs []error
 	if j.Nodes < 1 || j.Ranks < 1 {
-		wrong = append(wrong, fmt.Errorf("a run of %d nodes with %d ranks each: both must be 1 or more", j.Nodes, j.Ranks))
+		errs = append(errs, fmt.Errorf("a run of %d nodes with %d ranks each: both must be 1 or more", j.Nodes, j.Ranks))
 	}
 	if j.Deadline < 100*time.Millisecond {
-		wrong = append(wrong, fmt.Errorf("launcher.deadline: %v is too short; use 1s or more", j.Deadline))
+		errs = append(errs, fmt.Errorf("launcher.deadline: %v is too short; use 1s or more", j.Deadline))
 	}
 	if j.StartWithin <= 0 {
-		wrong = append(wrong, fmt.Errorf("launcher.start_within: %v is too short; use 1s or more", j.StartWithin))
+		errs = append(errs, fmt.Errorf("launcher.start_within: %v is too short; use 1s or more", j.StartWithin))
 	}
 	if j.Placer == nil && j.Cluster == nil || j.Stdout == nil || j.Stderr == nil {
-		wrong = append(wrong, errors.New("a job needs a Placer, Stdout and Stderr"))
+		errs = append(errs, errors.New("a job needs a Placer, Stdout and Stderr"))
 	}
-	return errors.Join(wrong...)
+	return errors.Join(errs...)
 }
 
-// Run starts a job's processes and blocks until all have ended and nothing is
-// left of them. When ctx ends, every rank is asked to end after the step at
-// hand; the outcome's code is then that of the cause's method ExitCode() int,
-// or 130. An error means that nothing was started.
+// Run starts a job's processes and blocks until all have exited and been cleaned up. If ctx is canceled, every rank is
+// asked to stop after the current step; the outcome's code then comes from the ExitCode() int method of ctx's cause, or
+// is 130. An error means that nothing was started.
 func Run(ctx context.Context, job Job) (Outcome, error) {
 	if err := job.check(); err != nil {
 		return Outcome{}, err
@@ -91,23 +90,23 @@ func Run(ctx context.Context, job Job) (Outcome, error) {
 		return Outcome{}, err
 	}
 	defer listener.Close()
-	known, certificate, err := newControl()
+	ctl, certificate, err := newControl()
 	if err != nil {
 		return Outcome{}, fmt.Errorf("generating the run's TLS key: %w", err)
 	}
-	known.Address = address
-	if err := known.write(job.Dir); err != nil {
+	ctl.Address = address
+	if err := ctl.write(job.Dir); err != nil {
 		return Outcome{}, fmt.Errorf("writing the control file: %w", err)
 	}
 	defer os.Remove(controlPath(job.Dir))
 
 	printer := newPrinter(job.Stdout, job.Stderr, logs)
 	defer printer.close()
-	for r := range job.Nodes * job.Ranks { // a rank that prints nothing has an empty log
+	for r := range job.Nodes * job.Ranks { // create every rank's log, even if it prints nothing
 		appendLog(logs, r, nil)
 	}
 	service := &service{
-		control: known, timing: job.timing(), tokens: &joinTokens{}, perNode: job.Ranks, printer: printer,
+		control: ctl, timing: job.timing(), tokens: &joinTokens{}, perNode: job.Ranks, printer: printer,
 		events: make(chan event), done: make(chan struct{}),
 	}
 	server := grpc.NewServer(
@@ -116,15 +115,15 @@ func Run(ctx context.Context, job Job) (Outcome, error) {
 		grpc.ConnectionTimeout(job.Deadline), grpc.WaitForHandlers(true),
 	)
 	pb.RegisterControlServer(server, service)
-	pb.RegisterFilesServer(server, &fileService{control: known, dir: job.Dir, served: job.Serve})
+	pb.RegisterFilesServer(server, &fileService{control: ctl, dir: job.Dir, served: job.Serve})
 	var serving sync.WaitGroup
-	serving.Go(func() { server.Serve(listener) }) // ends by Stop
+	serving.Go(func() { server.Serve(listener) }) // returns when server.Stop is called
 	defer func() {
 		close(service.done)
 		server.Stop()
 		serving.Wait()
 	}()
-	g := newGang(&job, known, service.tokens)
+	g := newGang(&job, ctl, service.tokens)
 	g.status = func(line string) { printer.lines <- printedLine{rank: -1, text: []byte(line)} }
 	outcome := g.run(ctx, service.events)
 	if job.OnEnd != nil {

@@ -21,7 +21,7 @@ import (
 	pb "github.com/gofsdp/gofsdp/launcher/gofsdpv1"
 )
 
-func TestTwoRanksStartExchangeReportAndEnd(t *testing.T) {
+func TestTwoRankRunDeliversReportsLogsAndOutput(t *testing.T) {
 	var out, err bytes.Buffer
 	job := script{Steps: 5, Dir: t.TempDir()}.job(t)
 	job.Stdout, job.Stderr = &out, &err
@@ -32,7 +32,7 @@ func TestTwoRanksStartExchangeReportAndEnd(t *testing.T) {
 		t.Fatal(failed)
 	}
 	if want := (Outcome{Rank: -1}); outcome != want {
-		t.Fatalf("the run ended with %+v, want %+v; it said\n%s%s", outcome, want, &out, &err)
+		t.Fatalf("the run ended with %+v, want %+v; output:\n%s%s", outcome, want, &out, &err)
 	}
 	for r := range 2 {
 		if want := []string{"step0", "step1", "step2", "step3", "step4"}; !slices.Equal(reports[r], want) {
@@ -59,48 +59,48 @@ func TestRanksOfTwoNodesExchangeInOrder(t *testing.T) {
 	var out bytes.Buffer
 	job := script{Steps: 5, Nodes: 2, Dir: t.TempDir()}.job(t)
 	job.Stdout, job.Stderr = &out, &out
-	before := descriptors(t)
+	before := countOpenFDs(t)
 	outcome, err := Run(context.Background(), job)
 	if want := (Outcome{Rank: -1}); err != nil || outcome != want {
-		t.Fatalf("the run ended with %+v, %v; it said\n%s", outcome, err, &out)
+		t.Fatalf("the run ended with %+v, %v; output:\n%s", outcome, err, &out)
 	}
 	for _, line := range []string{"[rank 1] all", "[rank 2] all", "[rank 3] all"} {
 		if !strings.Contains(out.String(), line) {
 			t.Errorf("the run printed %q, and lacks %q", &out, line)
 		}
 	}
-	if after := descriptors(t); after > before {
-		t.Errorf("the run leaves %d descriptors", after-before)
+	if after := countOpenFDs(t); after > before {
+		t.Errorf("the run leaked %d file descriptors", after-before)
 	}
 }
 
-func TestEachRankBeginsWithAnEnvironmentOfItsOwn(t *testing.T) {
+func TestEachRankGetsItsOwnEnvironment(t *testing.T) {
 	var out bytes.Buffer
 	job := script{Steps: 1, Act: "environment", Dir: t.TempDir()}.job(t)
-	job.Stdout, job.Stderr, job.Environment = &out, &out, []string{"A=1", ownVariable + "=of the job"}
+	job.Stdout, job.Stderr, job.Environment = &out, &out, []string{"A=1", rankEnvVariable + "=of the job"}
 	outcome, err := Run(context.Background(), job)
 	if want := (Outcome{Rank: -1}); err != nil || outcome != want {
-		t.Fatalf("the run ended with %+v, %v; it said\n%s", outcome, err, &out)
+		t.Fatalf("the run ended with %+v, %v; output:\n%s", outcome, err, &out)
 	}
 	for r := range 2 {
-		if want := fmt.Sprintf("rank %d, job [A=1 %s=of the job]\n", r, ownVariable); !strings.Contains(out.String(), want) {
+		if want := fmt.Sprintf("rank %d, job [A=1 %s=of the job]\n", r, rankEnvVariable); !strings.Contains(out.String(), want) {
 			t.Errorf("the run printed %q, and lacks %q", &out, want)
 		}
 	}
 }
 
-func TestARankWhoseEnvironmentIsNotKnownEndsTheRunByName(t *testing.T) {
+func TestEnvironmentHookErrorFailsRunAndNamesRank(t *testing.T) {
 	var out bytes.Buffer
-	job := script{Steps: 1, Act: "unprepared", Rank: 1, Dir: t.TempDir()}.job(t)
+	job := script{Steps: 1, Act: "environment error", Rank: 1, Dir: t.TempDir()}.job(t)
 	job.Stdout, job.Stderr = &out, &out
 	outcome, err := Run(context.Background(), job)
-	if want := (Outcome{exit.Failure, "rank 1 could not be started: nobody knows its environment", 1, "error"}); err != nil || outcome != want {
-		t.Fatalf("the run ended with %+v, %v, want %+v; it said\n%s", outcome, err, want, &out)
+	if want := (Outcome{exit.Failure, "rank 1 could not be started: scripted environment error", 1, "error"}); err != nil || outcome != want {
+		t.Fatalf("the run ended with %+v, %v, want %+v; output:\n%s", outcome, err, want, &out)
 	}
 }
 
-// descriptors counts those of this process.
-func descriptors(t *testing.T) int {
+// countOpenFDs returns the number of open file descriptors of this process.
+func countOpenFDs(t *testing.T) int {
 	entries, err := os.ReadDir("/proc/self/fd")
 	if err != nil {
 		t.Skip(err)
@@ -108,21 +108,21 @@ func descriptors(t *testing.T) int {
 	return len(entries)
 }
 
-// heldUp is a terminal at which somebody pressed Ctrl-S.
-type heldUp struct{ until <-chan time.Time }
+// blockedWriter blocks all writes until its channel is closed, like a terminal after Ctrl-S.
+type blockedWriter struct{ until <-chan time.Time }
 
-func (h heldUp) Write(p []byte) (int, error) {
+func (h blockedWriter) Write(p []byte) (int, error) {
 	<-h.until
 	return len(p), nil
 }
 
-func TestATerminalThatIsHeldUpHoldsUpTheRunAndEndsNothing(t *testing.T) {
+func TestBlockedStdoutStallsRunWithoutTimeout(t *testing.T) {
 	testtier.Medium(t)
 	t.Parallel()
 	until := make(chan time.Time)
 	held := hang + hang/2
-	job := script{Steps: 200, Act: "chatter", Dir: t.TempDir(), Deadline: hang}.job(t)
-	job.Stdout, job.Stderr = heldUp{until}, os.Stderr
+	job := script{Steps: 200, Act: "verbose", Dir: t.TempDir(), Deadline: hang}.job(t)
+	job.Stdout, job.Stderr = blockedWriter{until}, os.Stderr
 	began := time.Now()
 	time.AfterFunc(held, func() { close(until) })
 	outcome, err := Run(context.Background(), job)
@@ -130,11 +130,11 @@ func TestATerminalThatIsHeldUpHoldsUpTheRunAndEndsNothing(t *testing.T) {
 		t.Errorf("the run ended with %+v, %v", outcome, err)
 	}
 	if took := time.Since(began); took < held {
-		t.Errorf("the run took %v, and its output was held up for %v: it did not come to the test", took, held)
+		t.Errorf("the run took %v, less than the %v that stdout was blocked, so it never stalled", took, held)
 	}
 }
 
-func TestAJobThatCannotRunIsRefusedWithAllMistakes(t *testing.T) {
+func TestInvalidJobIsRejectedWithAllErrors(t *testing.T) {
 	_, err := Run(context.Background(), Job{Dir: t.TempDir()})
 	for _, want := range []string{"0 nodes with 0 ranks", "launcher.deadline", "launcher.start_within", "needs a Placer"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
@@ -143,7 +143,7 @@ func TestAJobThatCannotRunIsRefusedWithAllMistakes(t *testing.T) {
 	}
 }
 
-func TestAnAgentThatCannotBePlacedIsAnOutcome(t *testing.T) {
+func TestAgentStartFailureEndsRunWithNoResources(t *testing.T) {
 	job := script{Dir: t.TempDir()}.job(t)
 	job.Placer = Local{Command: []string{filepath.Join(job.Dir, "missing")}}
 	job.Stdout, job.Stderr = os.Stdout, os.Stderr
@@ -153,7 +153,7 @@ func TestAnAgentThatCannotBePlacedIsAnOutcome(t *testing.T) {
 	}
 }
 
-func TestAgentsThatNeverRegisterAreGivenUp(t *testing.T) {
+func TestRunTimesOutIfAgentsNeverRegister(t *testing.T) {
 	job := script{Dir: t.TempDir()}.job(t)
 	job.Placer = Local{Command: []string{"sleep", "3600"}}
 	job.Stdout, job.Stderr = os.Stdout, os.Stderr
@@ -164,7 +164,7 @@ func TestAgentsThatNeverRegisterAreGivenUp(t *testing.T) {
 	}
 }
 
-func TestStrangersAreRefusedAndDisturbNobody(t *testing.T) {
+func TestInvalidClientsAreRejectedWithoutAffectingRun(t *testing.T) {
 	p := launch(t, script{})
 	p.rank(1)
 	path := controlPath(p.dir)
@@ -175,32 +175,32 @@ func TestStrangersAreRefusedAndDisturbNobody(t *testing.T) {
 	if info.Mode().Perm() != 0o600 {
 		t.Errorf("%s has mode %v", path, info.Mode())
 	}
-	known, err := readControl(path)
+	ctl, err := readControl(path)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for range 5 {
-		conn, err := net.Dial("tcp", known.Address)
+		conn, err := net.Dial("tcp", ctl.Address)
 		if err != nil {
 			t.Fatal(err)
 		}
 		garbage := make([]byte, 4096)
 		rand.Read(garbage)
 		conn.Write(garbage)
-		defer conn.Close() // held open meanwhile
+		defer conn.Close() // keep the connection open for the rest of the test
 	}
-	wrong := known
+	wrong := ctl
 	wrong.Secret = "guessed"
-	if err := visit(wrong); status.Code(err) != codes.Unauthenticated {
-		t.Errorf("a wrong secret brings %v", err)
+	if err := connectWithoutRegistering(wrong); status.Code(err) != codes.Unauthenticated {
+		t.Errorf("wrong secret: got %v", err)
 	}
-	wrong = known
+	wrong = ctl
 	wrong.Fingerprint = strings.Repeat("0", 64)
-	if err := visit(wrong); err == nil || !strings.Contains(err.Error(), "TLS key does not match") {
-		t.Errorf("another's key brings %v", err)
+	if err := connectWithoutRegistering(wrong); err == nil || !strings.Contains(err.Error(), "TLS key does not match") {
+		t.Errorf("wrong TLS fingerprint: got %v", err)
 	}
-	if err := visit(known); status.Code(err) != codes.InvalidArgument {
-		t.Errorf("an agent that begins by a beat brings %v", err)
+	if err := connectWithoutRegistering(ctl); status.Code(err) != codes.InvalidArgument {
+		t.Errorf("heartbeat before registration: got %v", err)
 	}
 	p.cmd.Process.Signal(os.Interrupt)
 	if code, o := p.end(); code != exit.Interrupted {
@@ -208,11 +208,11 @@ func TestStrangersAreRefusedAndDisturbNobody(t *testing.T) {
 	}
 }
 
-// visit calls the launcher as an agent that does not register.
-func visit(c control) error {
+// connectWithoutRegistering opens a control stream, sends a heartbeat instead of registering, and returns the error.
+func connectWithoutRegistering(c control) error {
 	ctx, cancel := context.WithTimeout(context.Background(), deadline)
 	defer cancel()
-	connection, stream, err := attend(ctx, c)
+	connection, stream, err := openStream(ctx, c)
 	if err != nil {
 		return err
 	}

@@ -13,12 +13,12 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// maxMessage bounds a message of the control plane, in bytes: an exchange of the
-// largest values by a thousand ranks.
+// maxMessage limits the size of a control message, in bytes. It fits an exchange of MaxValue bytes from a thousand
+// ranks.
 const maxMessage = 64 << 20
 
-// link carries messages between an agent and a rank, each after its length.
-// One goroutine may read while another writes.
+// link is the socket between an agent and a rank. It carries length-prefixed protobuf messages, and one goroutine may
+// read while another writes.
 type link struct {
 	net.Conn
 	in *bufio.Reader
@@ -33,9 +33,9 @@ func newLink(file *os.File) (*link, error) {
 	return &link{Conn: conn, in: bufio.NewReader(conn)}, nil
 }
 
-// linkPair returns an agent's end, and the end that a rank inherits.
+// linkPair creates a socket pair, and returns the agent's end and the file that the rank inherits.
 func linkPair() (*link, *os.File, error) {
-	syscall.ForkLock.RLock() // no child may inherit both ends in between
+	syscall.ForkLock.RLock() // block forks until both descriptors are close-on-exec
 	fds, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM, 0)
 	if err == nil {
 		syscall.CloseOnExec(fds[0])
@@ -45,27 +45,26 @@ func linkPair() (*link, *os.File, error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("making a socket between agent and rank: %w", err)
 	}
-	ours, err := newLink(os.NewFile(uintptr(fds[0]), "agent"))
-	theirs := os.NewFile(uintptr(fds[1]), "rank")
+	agentEnd, err := newLink(os.NewFile(uintptr(fds[0]), "agent"))
+	rankEnd := os.NewFile(uintptr(fds[1]), "rank")
 	if err != nil {
-		theirs.Close()
+		rankEnd.Close()
 		return nil, nil, err
 	}
-	return ours, theirs, nil
+	return agentEnd, rankEnd, nil
 }
 
 func (l *link) read(m proto.Message) error {
 	return protodelim.UnmarshalOptions{MaxSize: maxMessage}.UnmarshalFrom(l.in, m)
 }
 
-// foreign says whether an error of read means that what came was no message, not
-// that nothing more came.
-func foreign(err error) bool {
-	var broken *net.OpError
-	return !errors.As(err, &broken) && !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF)
+// isMalformed reports whether an error from link.read means invalid data, as opposed to a closed or broken socket.
+func isMalformed(err error) bool {
+	var netErr *net.OpError
+	return !errors.As(err, &netErr) && !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF)
 }
 
-// write sends a message in one piece: half of one would be garbage.
+// write sends one length-prefixed message. Calls must not overlap: a partial message would corrupt the stream.
 func (l *link) write(m proto.Message) error {
 	_, err := protodelim.MarshalTo(l.Conn, m)
 	return err

@@ -22,14 +22,14 @@ import (
 	"github.com/gofsdp/gofsdp/internal/exit"
 )
 
-// markVariable marks all processes of one test, so that none is overlooked.
+// markVariable is set in the environment of all processes of one test, so that the test can find them in /proc.
 const markVariable = "GOFSDP_TEST_MARK"
 
-// ownVariable is what the agent gives each rank of its own.
-const ownVariable = "GOFSDP_TEST_OWN"
+// rankEnvVariable is the environment variable that the test agent sets to a different value for each rank.
+const rankEnvVariable = "GOFSDP_TEST_OWN"
 
-// deadline and startWithin are those of runs in which nobody falls silent: longer than a busy machine keeps a
-// process waiting. Where somebody does, the deadline is waited for, and hang is that.
+// deadline and startWithin are for tests that expect no timeout, and exceed any scheduling delay on a busy machine.
+// hang is the shorter deadline of tests that wait for a heartbeat timeout.
 const (
 	deadline    = 20 * time.Second * slowness
 	startWithin = 5 * deadline
@@ -40,14 +40,14 @@ const (
 	waitLimit = 4 * deadline
 )
 
-// TestMain makes this binary a launcher, an agent or a rank, by its argument.
+// TestMain runs the test binary as a launcher, an agent or a rank if its first argument names that role.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 {
 		switch os.Args[1] {
 		case "launcher":
 			os.Exit(launcherMain())
 		case "agent":
-			os.Exit(RunAgent(told(), []string{os.Args[0], "rank"}, Node{Files: func(first Start) (files []*os.File, err error) {
+			os.Exit(RunAgent(signalContext(), []string{os.Args[0], "rank"}, Node{Files: func(first Start) (files []*os.File, err error) {
 				for _, name := range []string{fmt.Sprintf("gofsdp-test-%d-ranks-", first.LocalRanks), "gofsdp-test-mesh-" + first.Mesh} {
 					f, err := os.CreateTemp("", name)
 					if err != nil {
@@ -64,38 +64,38 @@ func TestMain(m *testing.M) {
 				if err := json.Unmarshal(rank.Config, &s); err != nil {
 					return nil, err
 				}
-				if s.Act == "unprepared" && s.Rank == rank.Rank {
-					return nil, errors.New("nobody knows its environment")
+				if s.Act == "environment error" && s.Rank == rank.Rank {
+					return nil, errors.New("scripted environment error")
 				}
-				return []string{fmt.Sprintf("%s=rank %d, job %v", ownVariable, rank.Rank, job)}, nil
+				return []string{fmt.Sprintf("%s=rank %d, job %v", rankEnvVariable, rank.Rank, job)}, nil
 			}}))
 		case "rank":
 			os.Exit(rankMain())
 		}
 	}
-	if signal.Ignored(os.Interrupt) { // in a shell's background; the processes of the tests must not inherit it
+	if signal.Ignored(os.Interrupt) { // as in a shell's background job; child processes must not inherit the ignored SIGINT
 		signal.Notify(make(chan os.Signal, 1), os.Interrupt)
 	}
 	goleak.VerifyTestMain(m)
 }
 
-// script is what the ranks of a test do; it travels as the configuration.
+// script defines the behavior of a test's ranks. It is passed to them as Job.Config.
 type script struct {
-	Steps int // then all is done; 0 for no end
-	Nodes int // of two ranks; 0 is 1
-	Rank  int // the one that acts
+	Steps int // number of steps to run; 0 runs until stopped
+	Nodes int // number of nodes, with two ranks each; 0 means 1
+	Rank  int // the rank that performs a single-rank Act
 
-	Missing bool // all nodes but the first are asked for and never come
+	Missing bool // all nodes but the first stay pending and never start
 
-	Deadline time.Duration // 0 is deadline
+	Deadline time.Duration // 0 selects the constant deadline
 
-	// Act is what all do: "chatter" prints much, "deaf" never ends when asked,
-	// "environment" prints ownVariable; "unprepared" is Rank, which its agent cannot start;
-	// or Rank, when done: "linger"; or Rank at step 3: "done 4" (a word with
-	// that code), "exit 7", "panic 0", "garbage 0" (to its agent).
+	// Act selects a behavior. On all ranks: "verbose" prints a lot, "ignore stop" ignores stop requests, and
+	// "environment" prints rankEnvVariable. On Rank only: "environment error" prevents its start, and "linger" hangs
+	// after Done. On Rank at step 3: "done N" reports exit code N, "exit N" exits without a report, "panic 0" panics,
+	// and "garbage 0" sends its agent a malformed message.
 	Act string
 
-	Dir string // where each rank leaves its process's number
+	Dir string // the run directory, where each rank writes its PID
 }
 
 func (s script) job(t testing.TB) Job {
@@ -114,7 +114,7 @@ func (s script) job(t testing.TB) Job {
 	return job
 }
 
-// onlyFirst places the first agent, and waits for machines for the others.
+// onlyFirst is a Placer that starts the first agent and leaves all others pending.
 type onlyFirst struct {
 	Placer
 	placed bool
@@ -122,29 +122,29 @@ type onlyFirst struct {
 
 func (o *onlyFirst) Place(environment []string) (Placement, error) {
 	if o.placed {
-		return awaited{make(chan struct{})}, nil
+		return pendingPlacement{make(chan struct{})}, nil
 	}
 	o.placed = true
 	return o.Placer.Place(environment)
 }
 
-// awaited is an agent whose machine has not come.
-type awaited struct{ ended chan struct{} }
+// pendingPlacement is an agent that waits for a machine and never starts.
+type pendingPlacement struct{ ended chan struct{} }
 
-func (awaited) Running() bool            { return false }
-func (a awaited) Ended() <-chan struct{} { return a.ended }
-func (awaited) How() (string, bool)      { return "was not wanted any more", false }
-func (a awaited) Kill()                  { close(a.ended) }
+func (pendingPlacement) Running() bool            { return false }
+func (a pendingPlacement) Ended() <-chan struct{} { return a.ended }
+func (pendingPlacement) How() (string, bool)      { return "was not wanted any more", false }
+func (a pendingPlacement) Kill()                  { close(a.ended) }
 
-// interrupted is a cause as the command line has it.
+// interrupted is a context cause with an exit code, like the one that the gofsdp command sets on a signal.
 type interrupted struct{ code int }
 
 func (i interrupted) Error() string { return "interrupted" }
 func (i interrupted) ExitCode() int { return i.code }
 
-// told returns a context that the first signal ends, as the command line does:
-// the second one has its plain effect.
-func told() context.Context {
+// signalContext returns a context that the first SIGINT or SIGTERM cancels, as in the gofsdp command. A second signal
+// has its default effect.
+func signalContext() context.Context {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM)
@@ -160,7 +160,7 @@ func told() context.Context {
 	return ctx
 }
 
-// launcherMain runs the job of its script, until signals stop it.
+// launcherMain runs the job of the script in os.Args[2], and writes the outcome to a file for the test to read.
 func launcherMain() int {
 	var s script
 	if err := json.Unmarshal([]byte(os.Args[2]), &s); err != nil {
@@ -168,7 +168,7 @@ func launcherMain() int {
 	}
 	job := s.job(nil)
 	job.Stdout, job.Stderr = os.Stdout, os.Stderr
-	outcome, err := Run(told(), job)
+	outcome, err := Run(signalContext(), job)
 	if err != nil {
 		panic(err)
 	}
@@ -177,7 +177,7 @@ func launcherMain() int {
 	return outcome.Code
 }
 
-// rankMain exchanges its step until it is told to end, and acts by its script.
+// rankMain is the test rank: it does one exchange per step, as its script directs, until it finishes or is stopped.
 func rankMain() int {
 	c, err := Join()
 	if err != nil {
@@ -188,13 +188,13 @@ func rankMain() int {
 		panic(err)
 	}
 	me := c.Start().Rank
-	ctx := told()
+	ctx := signalContext()
 	context.AfterFunc(ctx, func() { c.Told(context.Cause(ctx).Error()) })
 	pid := filepath.Join(s.Dir, "pid-"+strconv.Itoa(me))
 	os.WriteFile(pid+".new", []byte(strconv.Itoa(os.Getpid())), 0o666)
 	os.Rename(pid+".new", pid)
 	if s.Act == "environment" {
-		fmt.Println(os.Getenv(ownVariable))
+		fmt.Println(os.Getenv(rankEnvVariable))
 	}
 	code, reason := rankSteps(c, s, me)
 	if err := c.Done(code, reason); err != nil {
@@ -210,7 +210,7 @@ func rankSteps(c *Client, s script, me int) (code int, reason string) {
 	for step := 0; s.Steps == 0 || step < s.Steps; step++ {
 		select {
 		case <-c.Stopping():
-			if s.Act != "deaf" {
+			if s.Act != "ignore stop" {
 				return exit.Interrupted, ""
 			}
 		default:
@@ -220,28 +220,28 @@ func rankSteps(c *Client, s script, me int) (code int, reason string) {
 			number, _ := strconv.Atoi(n)
 			switch act {
 			case "done":
-				return number, "by its own word"
+				return number, "scripted failure"
 			case "exit":
 				os.Exit(number)
 			case "panic":
-				panic("out of its mind")
+				panic("scripted crash")
 			case "garbage":
 				c.link.Conn.Write(bytes.Repeat([]byte{0xff}, 64))
 			}
 		}
-		if s.Act == "chatter" {
+		if s.Act == "verbose" {
 			for range 20 {
 				fmt.Println(strings.Repeat("x", 8000))
 			}
 		}
-		// The loop agrees on when to stop, as training does.
-		wish := "go on"
+		// The ranks vote on stopping, so that all stop at the same step, as in training.
+		vote := "go on"
 		select {
 		case <-c.Stopping():
-			wish = "stop"
+			vote = "stop"
 		default:
 		}
-		values, err := c.Exchange(context.Background(), "step", fmt.Appendf(nil, "%d %d %s", step, me, wish))
+		values, err := c.Exchange(context.Background(), "step", fmt.Appendf(nil, "%d %d %s", step, me, vote))
 		if err != nil {
 			var stopped Stopped
 			if !errors.As(err, &stopped) {
@@ -256,7 +256,7 @@ func rankSteps(c *Client, s script, me int) (code int, reason string) {
 			}
 			stop = stop || bytes.HasSuffix(v, []byte("stop"))
 		}
-		if stop && s.Act != "deaf" {
+		if stop && s.Act != "ignore stop" {
 			return exit.Interrupted, ""
 		}
 		c.Report("step", strconv.Itoa(step))
@@ -267,7 +267,7 @@ func rankSteps(c *Client, s script, me int) (code int, reason string) {
 	return 0, ""
 }
 
-// process is a launcher in a process of its own, with all that it started.
+// process is a launcher running as a child of the test, together with its agents and ranks.
 type process struct {
 	t      testing.TB
 	dir    string
@@ -277,11 +277,11 @@ type process struct {
 	ended  chan struct{}
 }
 
-// launch starts a launcher, and sees to it that nothing is left at the end.
+// launch starts a launcher process, and kills all remaining processes of its run when the test ends.
 func launch(t testing.TB, s script) *process {
 	t.Helper()
 	if _, err := os.Stat("/proc/self/environ"); err != nil {
-		t.Skipf("what is left of a run is looked for in /proc: %v", err)
+		t.Skipf("finding the run's processes needs /proc: %v", err)
 	}
 	s.Dir = t.TempDir()
 	text, err := json.Marshal(s)
@@ -308,20 +308,20 @@ func launch(t testing.TB, s script) *process {
 		<-p.ended
 		if t.Failed() {
 			outcome, _ := os.ReadFile(filepath.Join(p.dir, "outcome"))
-			t.Logf("the run ended with %s; the processes said:\n%s", outcome, &p.output)
+			t.Logf("the run ended with %s; output:\n%s", outcome, &p.output)
 		}
 	})
 	return p
 }
 
-// alive returns the run's processes, each with its role.
+// alive returns the role (launcher, agent or rank) of each live process of the run, by PID.
 func (p *process) alive() map[int]string {
 	found := map[int]string{}
 	entries, _ := filepath.Glob("/proc/[0-9]*/environ")
 	for _, path := range entries {
 		environ, err := os.ReadFile(path)
 		if err != nil || !bytes.Contains(environ, []byte(p.mark+"\x00")) {
-			continue // another's, or ended meanwhile
+			continue // not a process of this run, or it has just exited
 		}
 		line, _ := os.ReadFile(filepath.Join(filepath.Dir(path), "cmdline"))
 		pid, _ := strconv.Atoi(filepath.Base(filepath.Dir(path)))
@@ -332,17 +332,17 @@ func (p *process) alive() map[int]string {
 	return found
 }
 
-// await polls until what is wanted holds.
-func await(t testing.TB, what string, holds func() bool) {
+// await polls until condition is true, and fails the test after waitLimit.
+func await(t testing.TB, what string, condition func() bool) {
 	t.Helper()
-	for end := time.Now().Add(waitLimit); !holds(); time.Sleep(5 * time.Millisecond) {
+	for end := time.Now().Add(waitLimit); !condition(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("%s: not within %v", what, waitLimit)
+			t.Fatalf("timed out after %v waiting until %s", waitLimit, what)
 		}
 	}
 }
 
-// rank returns the process of a rank, once it is there.
+// rank waits until rank n has started, and returns its PID.
 func (p *process) rank(n int) (pid int) {
 	p.t.Helper()
 	await(p.t, fmt.Sprintf("rank %d runs", n), func() bool {
@@ -352,7 +352,7 @@ func (p *process) rank(n int) (pid int) {
 	return pid
 }
 
-// findRank returns the process of a rank, 0 before it is there.
+// findRank returns the PID of rank n, or 0 if it has not started.
 func (p *process) findRank(n int) int {
 	text, _ := os.ReadFile(filepath.Join(p.dir, "pid-"+strconv.Itoa(n)))
 	pid, _ := strconv.Atoi(string(text))
@@ -368,7 +368,7 @@ func (p *process) hasEnded() bool {
 	}
 }
 
-// findAgent returns the process of the agent, 0 before it is there.
+// findAgent returns the PID of an agent of the run, or 0 if none has started.
 func (p *process) findAgent() (agent int) {
 	for pid, role := range p.alive() {
 		if role == "agent" {
@@ -378,14 +378,14 @@ func (p *process) findAgent() (agent int) {
 	return agent
 }
 
-// parent returns the process that started another.
+// parent returns the PID of a process's parent.
 func (p *process) parent(pid int) int {
 	p.t.Helper()
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		p.t.Fatal(err)
 	}
-	// The name, in parentheses, may hold anything; then come state and parent.
+	// The command name, in parentheses, may contain any character. The state and the parent PID follow it.
 	fields := strings.Fields(string(text[bytes.LastIndexByte(text, ')')+1:]))
 	parent, err := strconv.Atoi(fields[1])
 	if err != nil {
@@ -394,16 +394,16 @@ func (p *process) parent(pid int) int {
 	return parent
 }
 
-// end waits for the launcher, and returns its exit code (-1 for a signal) and
-// what it made of the run. Nothing of the run may be left then.
+// end waits until the launcher and all other processes of the run have exited. It returns the launcher's exit code (-1
+// if a signal killed it) and the outcome that it wrote.
 func (p *process) end() (int, Outcome) {
 	p.t.Helper()
 	select {
 	case <-p.ended:
 	case <-time.After(waitLimit):
-		p.t.Fatalf("the launcher has not ended within %v; there are %v", waitLimit, p.alive())
+		p.t.Fatalf("the launcher has not ended within %v; live processes: %v", waitLimit, p.alive())
 	}
-	await(p.t, "nothing is left", func() bool { return len(p.alive()) == 0 })
+	await(p.t, "all processes have exited", func() bool { return len(p.alive()) == 0 })
 	var o Outcome
 	if text, err := os.ReadFile(filepath.Join(p.dir, "outcome")); err == nil {
 		if err := json.Unmarshal(text, &o); err != nil {

@@ -2,5 +2,5 @@
 
 package launcher
 
-// slowness is 1 where nothing watches.
+// slowness scales the tests' timeouts. It is 1 without the race detector.
 const slowness = 1

@@ -9,36 +9,34 @@ import (
 	"github.com/gofsdp/gofsdp/internal/exit"
 )
 
-// Placer starts agents. It is where machines come from: this one, a cluster's.
+// Placer starts agents one at a time, on machines that can read the run directory.
 type Placer interface {
-	// Place starts one agent that sees the environment, NAME=value each,
-	// besides its own. It returns once the agent has been asked for; an error
-	// says why there will be none.
+	// Place requests one agent, with the given NAME=value pairs added to its environment. It may return before the
+	// agent is running. An error means that the agent will not start.
 	Place(environment []string) (Placement, error)
 }
 
-// Placement is an agent that was asked for.
+// Placement is a handle on an agent that has been requested and may not have started yet.
 type Placement interface {
-	// Running says whether the agent is known to have been started. From then on
-	// it is to be heard within the deadline, and before it may take its time.
+	// Running reports whether the agent is known to have started. The heartbeat timeout applies only from then on.
 	Running() bool
-	// Ended is closed when the agent is gone, or will never come.
+	// Ended is closed when the agent has exited or will never start.
 	Ended() <-chan struct{}
-	// How says how it ended, after Ended: "was killed by signal 9 (killed)", and
-	// whether because it had lost the launcher, which has another reason.
+	// How describes the agent's exit once Ended is closed, such as "was killed by signal 9 (killed)". lost is true if
+	// the agent exited because it lost the launcher, in which case the root cause lies elsewhere.
 	How() (how string, lost bool)
-	// Kill ends the agent, and all that it started, without waiting for it.
+	// Kill kills the agent and its child processes, without waiting for them.
 	Kill()
 }
 
-// Local places agents on this machine, as child processes that lead process
-// groups of their own, so that a terminal's Ctrl-C reaches the launcher alone.
+// Local starts agents as child processes on this machine. Each leads its own process group, so that Ctrl-C in a
+// terminal reaches only the launcher.
 type Local struct {
-	Command []string  // what starts an agent: this program and a sub-command
-	Stderr  io.Writer // for what an agent itself has to complain about
+	Command []string  // the agent's command line: this program and a subcommand
+	Stderr  io.Writer // receives the agent's own error messages
 }
 
-// Place starts the agent at once.
+// Place starts the agent process immediately.
 func (l Local) Place(environment []string) (Placement, error) {
 	if len(l.Command) == 0 {
 		return nil, fmt.Errorf("launcher.Local has no agent command")
@@ -66,5 +64,5 @@ func (p localPlacement) How() (how string, lost bool) {
 	return fmt.Sprintf("ended with exit code %d", p.code), p.code == exit.Stopped
 }
 
-// Kill is enough for the group: its leader's end takes the others along.
+// Kill kills only the agent. Its exit terminates the rest of its process group (see startChild).
 func (p localPlacement) Kill() { p.kill() }

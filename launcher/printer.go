@@ -39,7 +39,7 @@ func newPrinter(out, err io.Writer, logs string) *printer {
 			if l.rank > 0 {
 				prefix = fmt.Sprintf("[rank %d] ", l.rank)
 			}
-			// What cannot be printed is still in the rank's log.
+			// Ignore write errors: the line is already in the rank's log file.
 			fmt.Fprintf(to, "%s%s\n", prefix, l.text)
 		}
 	})
@@ -55,7 +55,7 @@ func appendLog(dir string, rank int, text []byte) {
 	}
 }
 
-// close returns when all lines are written. No line may come after it.
+// close waits until all queued lines are written. No line may be queued afterwards.
 func (p *printer) close() {
 	close(p.lines)
 	p.done.Wait()

@@ -9,19 +9,19 @@ import (
 	"github.com/gofsdp/gofsdp/internal/exit"
 )
 
-// child is a process that was started here, and dies with this one.
+// child is a child process that terminates when this process dies.
 type child struct {
 	command *exec.Cmd
-	ended   chan struct{} // closed when it has ended; then the rest may be read
-	code    int           // exit code, where signal is 0
+	ended   chan struct{} // closed when the process has exited; code and signal are valid afterwards
+	code    int           // exit code; valid only if signal is 0
 	signal  syscall.Signal
 }
 
-// startChild starts a command. A leader gets a process group of its own, and
-// takes the whole group with it when it ends; others stay in their parent's.
+// startChild starts a command. If leader is set, the child gets its own process group, which is killed when the child
+// exits. Otherwise it stays in this process's group.
 //
-// The kernel signals a parent's death when the *thread* that started the child
-// ends, so one thread is kept for each child until that has been waited for.
+// The kernel sends the parent-death signal when the *thread* that started the child exits, so each child keeps an OS
+// thread locked until it has been reaped.
 func startChild(command *exec.Cmd, leader bool) (*child, error) {
 	command.SysProcAttr = childAttributes(leader)
 	c := &child{command: command, ended: make(chan struct{})}
@@ -35,7 +35,7 @@ func startChild(command *exec.Cmd, leader bool) (*child, error) {
 			return
 		}
 		if leader {
-			endGroupOf(command.Process.Pid)
+			killGroupOnExit(command.Process.Pid)
 		}
 		c.wait()
 		close(c.ended)
@@ -54,10 +54,10 @@ func (c *child) wait() {
 		} else {
 			c.code = status.ExitStatus()
 		}
-	} else if err != nil { // nobody knows how it ended
+	} else if err != nil { // Wait itself failed, so the exit status is unknown
 		c.code = exit.Failure
 	}
 }
 
-// kill ends a child at once, stopped or not.
+// kill sends SIGKILL, which also terminates a suspended process.
 func (c *child) kill() { c.command.Process.Kill() }

@@ -10,6 +10,6 @@ func childAttributes(leader bool) *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Setpgid: leader}
 }
 
-// endGroupOf does nothing: only Linux can look at a child that has ended and
-// leave it unreaped. Here the group is ended by its closed sockets.
-func endGroupOf(int) {}
+// killGroupOnExit does nothing: only Linux can wait for a child without reaping it. Here the group's other processes
+// exit when their sockets close.
+func killGroupOnExit(int) {}

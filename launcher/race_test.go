@@ -2,6 +2,5 @@
 
 package launcher
 
-// slowness is by how much the race detector slows processes down that do
-// little but start.
+// slowness scales the tests' timeouts, because the race detector slows down process start-up.
 const slowness = 2

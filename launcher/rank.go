@@ -20,61 +20,60 @@ import (
 	pb "github.com/gofsdp/gofsdp/launcher/gofsdpv1"
 )
 
-// rankVariable names the descriptor of a rank's socket.
+// rankVariable is the environment variable that holds the descriptor of a rank's socket to its agent.
 const rankVariable = "GOFSDP_RANK_SOCKET"
 
-// firstInherited is the number of a process's first descriptor beyond the
-// standard three.
-const firstInherited = 3
+// firstExtraFD is the first file descriptor after stdin, stdout and stderr.
+const firstExtraFD = 3
 
-// rank is a rank's process as its agent sees it.
+// rank is the agent's state for one rank process.
 type rank struct {
-	start *pb.Start
-	child *child
-	link  *link
-	pulse *pulse
-	out   chan *pb.ToRank
-	left  chan struct{} // closed when nobody writes any more
-	done  atomic.Pointer[pb.Done]
+	start     *pb.Start
+	child     *child
+	link      *link
+	heartbeat *heartbeat
+	out       chan *pb.ToRank
+	left      chan struct{} // closed to stop the goroutine that writes to the rank
+	done      atomic.Pointer[pb.Done]
 
-	killed atomic.Bool // by the agent
-	gone   bool        // owned by the agent's goroutine
+	killed atomic.Bool // set when the agent kills the process
+	gone   bool        // the process has exited; accessed only by the agent's main loop
 
 	readers sync.WaitGroup
 	writer  sync.WaitGroup
-	stderr  stderrTail // owned by its reader until that ends
+	stderr  stderrTail // accessed only by the stderr reader until that has finished
 }
 
-// startRank starts a rank's process and the goroutines that follow it.
+// startRank starts a rank's process, and the goroutines that relay its messages and output and report its exit.
 func startRank(a *agent, all *pb.StartRanks, start *pb.Start, shared []*os.File) (_ *rank, err error) {
 	if len(a.command) == 0 {
 		return nil, errors.New("the agent has no rank command")
 	}
-	ours, theirs, err := linkPair()
+	agentEnd, rankEnd, err := linkPair()
 	if err != nil {
 		return nil, err
 	}
-	defer theirs.Close()
-	var outputs []*os.File // the ends from which its stdout and stderr are read
+	defer rankEnd.Close()
+	var outputs []*os.File // read ends of the rank's stdout and stderr pipes
 	defer func() {
 		if err != nil {
-			ours.Close()
+			agentEnd.Close()
 			closeAll(outputs)
 		}
 	}()
 	start = proto.CloneOf(start)
 	for i := range shared {
-		start.Files = append(start.Files, int32(firstInherited+1+i))
+		start.Files = append(start.Files, int32(firstExtraFD+1+i))
 	}
-	var own []string
+	var rankEnv []string
 	if a.node.Environment != nil {
-		if own, err = a.node.Environment(startOf(start), all.Environment); err != nil {
+		if rankEnv, err = a.node.Environment(startOf(start), all.Environment); err != nil {
 			return nil, err
 		}
 	}
 	command := exec.Command(a.command[0], a.command[1:]...)
-	command.Env = slices.Concat(os.Environ(), all.Environment, own, []string{rankVariable + "=" + strconv.Itoa(firstInherited)})
-	command.ExtraFiles = append([]*os.File{theirs}, shared...)
+	command.Env = slices.Concat(os.Environ(), all.Environment, rankEnv, []string{rankVariable + "=" + strconv.Itoa(firstExtraFD)})
+	command.ExtraFiles = append([]*os.File{rankEnd}, shared...)
 	for _, output := range []*io.Writer{&command.Stdout, &command.Stderr} {
 		read, write, err := os.Pipe()
 		if err != nil {
@@ -83,70 +82,70 @@ func startRank(a *agent, all *pb.StartRanks, start *pb.Start, shared []*os.File)
 		defer write.Close()
 		*output, outputs = write, append(outputs, read)
 	}
-	r := &rank{start: start, link: ours, pulse: newPulse(), out: make(chan *pb.ToRank, 64), left: make(chan struct{})}
+	r := &rank{start: start, link: agentEnd, heartbeat: newHeartbeat(), out: make(chan *pb.ToRank, 64), left: make(chan struct{})}
 	if r.child, err = startChild(command, false); err != nil {
 		return nil, err
 	}
 	r.out <- &pb.ToRank{Kind: &pb.ToRank_Start{Start: start}}
 	r.writer.Go(func() {
 		beat := &pb.ToRank{Kind: &pb.ToRank_Beat{Beat: &pb.Beat{}}}
-		send(r.left, r.out, a.timing.every, beat, func(m *pb.ToRank) error { return r.link.write(m) })
+		send(r.left, r.out, a.timing.interval, beat, func(m *pb.ToRank) error { return r.link.write(m) })
 	})
-	r.readers.Go(func() { r.hear(a) })
+	r.readers.Go(func() { r.forwardMessages(a) })
 	for i, f := range outputs {
 		r.readers.Go(func() { r.relay(a, f, i == 1) })
 	}
 	go func() {
 		<-r.child.ended
-		// A grandchild may hold the ends, and has nothing to say.
-		soon := time.Now().Add(a.timing.grace)
-		r.link.SetReadDeadline(soon)
+		// A grandchild may keep the socket and pipes open, so limit the wait for EOF.
+		readDeadline := time.Now().Add(a.timing.grace)
+		r.link.SetReadDeadline(readDeadline)
 		for _, f := range outputs {
-			f.SetReadDeadline(soon)
+			f.SetReadDeadline(readDeadline)
 		}
 		r.readers.Wait()
 		closeAll(outputs)
-		a.say(&pb.AgentMessage{Kind: &pb.AgentMessage_Exited{Exited: r.exit()}})
+		a.enqueue(&pb.AgentMessage{Kind: &pb.AgentMessage_Exited{Exited: r.exit()}})
 		a.ended <- r
 	}()
 	return r, nil
 }
 
-// hear passes on what the rank says.
-func (r *rank) hear(a *agent) {
+// forwardMessages forwards the rank's control messages, except heartbeats, to the launcher.
+func (r *rank) forwardMessages(a *agent) {
 	for {
 		m := &pb.RankMessage{}
 		if err := r.link.read(m); err != nil {
-			if foreign(err) {
-				a.say(lostMessage(r.start.Rank, exit.Lost, exit.CauseProtocol, "rank %d sent a malformed control message: %v", r.start.Rank, err))
+			if isMalformed(err) {
+				a.enqueue(lostMessage(r.start.Rank, exit.Lost, exit.CauseProtocol, "rank %d sent a malformed control message: %v", r.start.Rank, err))
 			}
-			return // its process has ended, or is silent from now on
+			return // the process exit or the heartbeat timeout reports the failure
 		}
-		r.pulse.beat()
+		r.heartbeat.touch()
 		if m.GetBeat() != nil {
 			continue
 		}
 		if d := m.GetDone(); d != nil {
 			r.done.Store(d)
 		}
-		r.pulse.during(func() {
-			a.say(&pb.AgentMessage{Kind: &pb.AgentMessage_FromRank{FromRank: &pb.FromRank{Rank: r.start.Rank, Message: m}}})
+		r.heartbeat.whileBusy(func() {
+			a.enqueue(&pb.AgentMessage{Kind: &pb.AgentMessage_FromRank{FromRank: &pb.FromRank{Rank: r.start.Rank, Message: m}}})
 		})
 	}
 }
 
-// relay passes on the lines of one of the rank's outputs.
+// relay forwards the rank's stdout or stderr to the launcher, line by line.
 func (r *rank) relay(a *agent, from io.Reader, isError bool) {
 	in := bufio.NewReaderSize(from, 64<<10)
 	for {
-		// A longer line is passed on in parts.
+		// A line longer than the buffer is forwarded in pieces.
 		line, err := in.ReadSlice('\n')
 		if len(line) > 0 {
 			text := bytes.Clone(bytes.TrimSuffix(line, []byte("\n")))
 			if isError {
 				r.stderr.add(text)
 			}
-			a.say(&pb.AgentMessage{Kind: &pb.AgentMessage_Line{Line: &pb.Line{Rank: r.start.Rank, Error: isError, Text: text}}})
+			a.enqueue(&pb.AgentMessage{Kind: &pb.AgentMessage_Line{Line: &pb.Line{Rank: r.start.Rank, Error: isError, Text: text}}})
 		}
 		if err != nil && !errors.Is(err, bufio.ErrBufferFull) {
 			return
@@ -159,8 +158,8 @@ func (r *rank) kill() {
 	r.child.kill()
 }
 
-// exit says how the rank ended. One that the agent killed did so because of
-// another, or of what has been said already.
+// exit returns the message that reports the rank's exit status. A rank that the agent killed gets exit.Stopped, because
+// the cause is another process or has already been reported.
 func (r *rank) exit() *pb.Exited {
 	e := &pb.Exited{Rank: r.start.Rank, Code: int32(r.child.code), Signal: int32(r.child.signal), Last: string(r.stderr.line)}
 	if r.killed.Load() {
@@ -171,7 +170,7 @@ func (r *rank) exit() *pb.Exited {
 
 func (r *rank) close() {
 	close(r.left)
-	r.link.Close() // ends a write that nobody reads
+	r.link.Close() // unblocks a write to a rank that is no longer reading
 	r.writer.Wait()
 }
 

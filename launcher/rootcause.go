@@ -8,31 +8,31 @@ import (
 	"github.com/gofsdp/gofsdp/internal/exit"
 )
 
-// failure is a reason to end the run.
+// failure is a candidate for the root cause of a failed run.
 type failure struct {
 	Outcome
 	weight int
 }
 
-// How much a failure explains: more replaces less, and the first of its weight stays.
+// Failure weights, from least to most specific. A higher weight replaces a lower one; among equals, the first is kept.
 const (
-	consequence = iota // it ended because of another
-	suspicion          // it lost a peer or timed out; another process may report why
-	reason
+	consequence = iota // a process stopped because another one failed
+	symptom            // a process lost a peer or timed out; another may report the cause
+	rootCause
 )
 
-// weightOf says how much a rank's exit code explains.
+// weightOf returns the failure weight of a rank's exit code.
 func weightOf(code int) int {
 	switch code {
 	case exit.Stopped:
 		return consequence
 	case exit.Lost, exit.Hung:
-		return suspicion
+		return symptom
 	}
-	return reason
+	return rootCause
 }
 
-// outcome is how the run ends, as far as is known by now.
+// outcome returns the run's outcome, given the failures and stop requests seen so far.
 func (g *gang) outcome() Outcome {
 	switch {
 	case g.cause != nil && g.cause.weight > consequence:
@@ -45,7 +45,7 @@ func (g *gang) outcome() Outcome {
 	return Outcome{Rank: -1}
 }
 
-// succeeded says whether all ranks have ended well: then it is too late to stop.
+// succeeded reports whether all ranks have reported exit code 0. A stop request after that does not change the outcome.
 func (g *gang) succeeded() bool {
 	return !slices.ContainsFunc(g.ranks, func(r rankState) bool { return r.done == nil || r.done.Code != 0 })
 }
@@ -58,7 +58,7 @@ func (g *gang) nodeName(i int) string {
 	return fmt.Sprintf("node %d", i)
 }
 
-// fail notes a failure, and keeps the better reason. An empty cause is the code's default.
+// fail records a failure, unless one of at least its weight is known. An empty cause selects the exit code's default.
 func (g *gang) fail(weight, rank, code int, cause, format string, args ...any) {
 	if g.cause == nil || weight > g.cause.weight {
 		text := fmt.Sprintf(format, args...)

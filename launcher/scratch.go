@@ -15,9 +15,9 @@ import (
 	pb "github.com/gofsdp/gofsdp/launcher/gofsdpv1"
 )
 
-// chooseDir decides where the node's ranks write, and completes their start
-// messages. The control file is the marker of shared storage: a directory that
-// merely has the same path lacks this run's fingerprint.
+// chooseDir selects the directory that the node's ranks write to, and fills it into their Start messages: the run
+// directory if it is shared, or else a scratch directory. It counts as shared only if its control file has this run's
+// fingerprint, since a local directory may merely have the same path.
 func (a *agent) chooseDir(s *pb.StartRanks) (err error) {
 	var offset int64
 	if s.ClockNs != 0 {
@@ -63,14 +63,14 @@ func (a *agent) closeScratch(reachable bool) {
 func (a *agent) uploadScratch() error {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	timeout := time.AfterFunc(a.timing.silence, cancel)
+	timeout := time.AfterFunc(a.timing.timeout, cancel)
 	defer timeout.Stop()
 	files := os.DirFS(a.scratch)
 	return fs.WalkDir(files, ".", func(name string, d fs.DirEntry, err error) error {
 		if err != nil || !d.Type().IsRegular() || strings.HasPrefix(d.Name(), ".") { // skip partial files
 			return err
 		}
-		timeout.Reset(a.timing.silence)
+		timeout.Reset(a.timing.timeout)
 		from, err := files.Open(name)
 		if err != nil {
 			return err

@@ -28,14 +28,14 @@ import (
 	"github.com/gofsdp/gofsdp/record"
 )
 
-// secretHeader is the metadata by which an agent proves the secret.
+// secretHeader is the gRPC metadata key that carries the caller's secret.
 const secretHeader = "gofsdp-secret"
 
 // controlFormat is the version of the control file.
 const controlFormat = 1
 
-// control is what an agent must know to reach its launcher: a file of the run
-// directory that only its owner reads, and that goes with the run.
+// control holds what an agent needs to reach its launcher. It is stored in the run directory with mode 0600, and
+// deleted when the run ends.
 type control struct {
 	Format      int    `json:"format"`
 	Address     string `json:"address"`
@@ -47,14 +47,14 @@ type control struct {
 	wrongKey *atomic.Bool
 }
 
-// newControl returns a fresh secret, and a fresh key that serves under TLS.
+// newControl generates a run's secret and the launcher's self-signed TLS certificate.
 func newControl() (control, tls.Certificate, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return control{}, tls.Certificate{}, err
 	}
 	now := time.Now()
-	// Nobody checks names or dates, as the fingerprint says it all.
+	// Clients pin the certificate's fingerprint, so its name and validity dates are never checked.
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "gofsdp"},
 		NotBefore: now.Add(-time.Hour), NotAfter: now.AddDate(10, 0, 0),
@@ -92,14 +92,14 @@ func readControl(path string) (c control, err error) {
 	return c, nil
 }
 
-// clientTLS trusts the one certificate with the fingerprint, whatever its name.
+// clientTLS returns a TLS config that accepts only the certificate with c.Fingerprint, regardless of host name.
 func (c control) clientTLS() *tls.Config {
 	return &tls.Config{
 		MinVersion:         tls.VersionTLS13,
-		InsecureSkipVerify: true, // VerifyConnection checks more than names
+		InsecureSkipVerify: true, // VerifyConnection checks the pinned fingerprint instead
 		VerifyConnection: func(state tls.ConnectionState) error {
 			sum := sha256.Sum256(state.PeerCertificates[0].Raw)
-			if !same(hex.EncodeToString(sum[:]), c.Fingerprint) {
+			if !constantTimeEqual(hex.EncodeToString(sum[:]), c.Fingerprint) {
 				if c.wrongKey != nil {
 					c.wrongKey.Store(true)
 				}
@@ -110,15 +110,18 @@ func (c control) clientTLS() *tls.Config {
 	}
 }
 
-// GetRequestMetadata and RequireTransportSecurity prove the secret with each call.
+// GetRequestMetadata and RequireTransportSecurity implement gRPC's PerRPCCredentials, sending the secret with each
+// call.
 func (c control) GetRequestMetadata(context.Context, ...string) (map[string]string, error) {
 	return map[string]string{secretHeader: c.Secret}, nil
 }
 
 func (control) RequireTransportSecurity() bool { return true }
 
-// proven reports whether the caller presented the run's secret.
-func (c control) proven(ctx context.Context) bool { return same(presentedSecret(ctx), c.Secret) }
+// authenticated reports whether the caller presented the run's secret.
+func (c control) authenticated(ctx context.Context) bool {
+	return constantTimeEqual(presentedSecret(ctx), c.Secret)
+}
 
 func presentedSecret(ctx context.Context) string {
 	if values := metadata.ValueFromIncomingContext(ctx, secretHeader); len(values) == 1 {
@@ -137,12 +140,14 @@ func (c control) dial() (*grpc.ClientConn, error) {
 
 var errWrongKey = errors.New("the TLS key does not match: the join token or control file belongs to another run")
 
-// Key returns a key that the ranks of a run have alike and nobody else, for one
-// use: who learns it learns neither the run's secret nor the keys of other uses.
+// Key derives a key for one purpose from the run's secret. All ranks of the run get the same key, and nobody else can
+// compute it. A leaked key reveals neither the secret nor the keys for other purposes.
 func (s Start) Key(use string) []byte {
 	h := hmac.New(sha256.New, s.Secret)
 	h.Write([]byte("gofsdp/" + use))
 	return h.Sum(nil)
 }
 
-func same(a, b string) bool { return subtle.ConstantTimeCompare([]byte(a), []byte(b)) == 1 }
+func constantTimeEqual(a, b string) bool {
+	return subtle.ConstantTimeCompare([]byte(a), []byte(b)) == 1
+}

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestEachUseOfASecretHasAKeyOfItsOwn(t *testing.T) {
+func TestDerivedKeysDifferByPurposeAndRun(t *testing.T) {
 	one, other := Start{Secret: []byte("one run's secret"), Rank: 1}, Start{Secret: []byte("another run's secret")}
 	key := one.Key("collective")
 	if !bytes.Equal(key, Start{Secret: one.Secret, Rank: 2}.Key("collective")) {
@@ -13,7 +13,7 @@ func TestEachUseOfASecretHasAKeyOfItsOwn(t *testing.T) {
 	}
 	for what, k := range map[string][]byte{"another use": one.Key("other"), "another run": other.Key("collective"), "the secret": one.Secret} {
 		if len(key) < 16 || bytes.Equal(key, k) {
-			t.Errorf("the key is short, or that of %s", what)
+			t.Errorf("the key is too short, or equals that of %s", what)
 		}
 	}
 }

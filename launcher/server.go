@@ -10,32 +10,31 @@ import (
 	pb "github.com/gofsdp/gofsdp/launcher/gofsdpv1"
 )
 
-// service is what agents call. Each agent's stream becomes events for the gang,
-// which alone decides.
+// service implements the gRPC Control service. It turns each agent's stream into events for the launcher's main loop
+// (gang.run), which makes all decisions.
 type service struct {
 	pb.UnimplementedControlServer
 	control control
 	tokens  *joinTokens
 	timing  timing
-	perNode int // ranks
+	perNode int // ranks per node
 	printer *printer
 	events  chan event
-	done    chan struct{} // closed when nobody takes events any more
+	done    chan struct{} // closed when the main loop has stopped receiving events
 }
 
-// attendance is one agent's stream.
-type attendance struct {
-	node  int
-	host  string
-	name  string
-	out   chan *pb.ToAgent // to the agent
-	pulse *pulse
+// agentSession is the launcher's state for one agent's gRPC stream.
+type agentSession struct {
+	node      int
+	host      string
+	name      string
+	out       chan *pb.ToAgent // messages queued for the agent
+	heartbeat *heartbeat
 }
 
-// event is one thing that an agent's stream brought: its registration (both
-// others nil), a message, or its end.
+// event is one input from an agent's stream: a message, the stream's end, or the registration if both are nil.
 type event struct {
-	from    *attendance
+	from    *agentSession
 	message *pb.AgentMessage
 	ended   error
 }
@@ -43,7 +42,7 @@ type event struct {
 // Attend serves one agent until its stream ends.
 func (s *service) Attend(stream grpc.BidiStreamingServer[pb.AgentMessage, pb.ToAgent]) error {
 	node, redeemed := s.tokens.redeem(presentedSecret(stream.Context()))
-	if !redeemed && !s.control.proven(stream.Context()) {
+	if !redeemed && !s.control.authenticated(stream.Context()) {
 		return status.Error(codes.Unauthenticated, "the join token is invalid or was already used; each token admits one agent, once")
 	}
 	first, err := stream.Recv()
@@ -57,33 +56,33 @@ func (s *service) Attend(stream grpc.BidiStreamingServer[pb.AgentMessage, pb.ToA
 	if !redeemed {
 		node = int(register.Node)
 	}
-	a := &attendance{node: node, host: register.Host, name: register.Name, out: make(chan *pb.ToAgent, 64), pulse: newPulse()}
+	a := &agentSession{node: node, host: register.Host, name: register.Name, out: make(chan *pb.ToAgent, 64), heartbeat: newHeartbeat()}
 	left := make(chan struct{})
 	var sender sync.WaitGroup
-	defer sender.Wait() // nothing may be sent once this returns
+	defer sender.Wait() // gRPC forbids Send after the handler returns
 	defer close(left)
 	sender.Go(func() {
 		beat := &pb.ToAgent{Kind: &pb.ToAgent_Beat{Beat: &pb.Beat{}}}
-		send(left, a.out, s.timing.every, beat, stream.Send) // a failure shows in Recv
+		send(left, a.out, s.timing.interval, beat, stream.Send) // Recv reports any send error
 	})
-	// The gang takes no events until all nodes are placed, which may take minutes.
-	a.pulse.during(func() { s.deliver(event{from: a}) })
+	// The main loop receives no events until all nodes are placed, which may take minutes.
+	a.heartbeat.whileBusy(func() { s.deliver(event{from: a}) })
 	for {
 		m, err := stream.Recv()
 		if err != nil {
 			s.deliver(event{from: a, ended: err})
 			return nil
 		}
-		a.pulse.beat()
+		a.heartbeat.touch()
 		switch k := m.Kind.(type) {
 		case *pb.AgentMessage_Beat:
 		case *pb.AgentMessage_Line:
-			// Not by way of the gang, which a terminal that is held up would hold up too.
+			// Output bypasses the main loop, so that a blocked terminal cannot stall it.
 			if r := int(k.Line.Rank); r >= 0 && r/s.perNode == a.node {
-				a.pulse.during(func() { s.printer.lines <- printedLine{r, k.Line.Error, k.Line.Text} })
+				a.heartbeat.whileBusy(func() { s.printer.lines <- printedLine{r, k.Line.Error, k.Line.Text} })
 			}
 		default:
-			a.pulse.during(func() { s.deliver(event{from: a, message: m}) })
+			a.heartbeat.whileBusy(func() { s.deliver(event{from: a, message: m}) })
 		}
 	}
 }

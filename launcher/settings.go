@@ -20,9 +20,9 @@ type Settings struct {
 }
 
 // timing holds the heartbeat interval, the heartbeat timeout and the kill grace.
-type timing struct{ every, silence, grace time.Duration }
+type timing struct{ interval, timeout, grace time.Duration }
 
 func (s Settings) timing() timing {
-	silence := cmp.Or(s.HeartbeatTimeout, s.Deadline*7/10)
-	return timing{every: max(silence/14, time.Millisecond), silence: silence, grace: cmp.Or(s.KillGrace, s.Deadline/5)}
+	timeout := cmp.Or(s.HeartbeatTimeout, s.Deadline*7/10)
+	return timing{interval: max(timeout/14, time.Millisecond), timeout: timeout, grace: cmp.Or(s.KillGrace, s.Deadline/5)}
 }

@@ -36,7 +36,7 @@ func (p fakePlacement) Place([]string) (Placement, error) { return p, nil }
 // fakeRun is a launcher with one agent of two ranks, whose messages the test sends.
 type fakeRun struct {
 	placement fakePlacement
-	agent     *attendance
+	agent     *agentSession
 	events    chan event
 	outcome   chan Outcome
 }
@@ -45,7 +45,7 @@ func startFakeRun(ctx context.Context) *fakeRun {
 	ended := make(chan struct{})
 	r := &fakeRun{
 		placement: fakePlacement{ended, sync.OnceFunc(func() { close(ended) })},
-		agent:     &attendance{out: make(chan *pb.ToAgent, 64)},
+		agent:     &agentSession{out: make(chan *pb.ToAgent, 64)},
 		events:    make(chan event), outcome: make(chan Outcome, 1),
 	}
 	g := newGang(&Job{Settings: defaults, Nodes: 1, Ranks: 2, Placer: r.placement}, control{}, nil)
@@ -54,7 +54,7 @@ func startFakeRun(ctx context.Context) *fakeRun {
 }
 
 func (r *fakeRun) register() {
-	r.agent.pulse = newPulse()
+	r.agent.heartbeat = newHeartbeat()
 	r.events <- event{from: r.agent}
 }
 
@@ -67,7 +67,7 @@ func (r *fakeRun) sendFromRank(rank int32, m *pb.RankMessage) {
 	r.send(&pb.AgentMessage{Kind: &pb.AgentMessage_FromRank{FromRank: &pb.FromRank{Rank: rank, Message: m}}})
 }
 
-// want waits for the outcome, which must come after exactly that long.
+// want checks the run's exit code and cause, and that the outcome arrives after exactly the given fake time.
 func (r *fakeRun) want(t *testing.T, after time.Duration, code int, cause string) {
 	t.Helper()
 	start := time.Now()
@@ -76,22 +76,22 @@ func (r *fakeRun) want(t *testing.T, after time.Duration, code int, cause string
 	}
 }
 
-// beatSlowly sends ten heartbeats, each at the last moment.
-func beatSlowly(p *pulse) {
+// beatSlowly records ten heartbeats, each exactly when the heartbeat timeout would expire.
+func beatSlowly(p *heartbeat) {
 	for range 10 {
-		time.Sleep(defaults.timing().silence)
-		p.beat()
+		time.Sleep(defaults.timing().timeout)
+		p.touch()
 	}
 }
 
-// detection is the heartbeat timeout plus one interval between checks.
-const detection = 7500 * time.Millisecond
+// detectionTime is how long it takes to detect a hung peer: the heartbeat timeout plus one check interval.
+const detectionTime = 7500 * time.Millisecond
 
 func TestStartWithinTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := startFakeRun(t.Context())
 		time.Sleep(defaults.StartWithin)
-		r.want(t, 2500*time.Millisecond, exit.NoResources, exit.CauseNoResources) // the agent's time to exit
+		r.want(t, 2500*time.Millisecond, exit.NoResources, exit.CauseNoResources) // the time that agents get to exit after a failure
 	})
 }
 
@@ -99,18 +99,18 @@ func TestLauncherHeartbeatTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := startFakeRun(t.Context())
 		r.register()
-		beatSlowly(r.agent.pulse)
-		r.want(t, detection, exit.Hung, exit.CauseHeartbeatTimeout)
+		beatSlowly(r.agent.heartbeat)
+		r.want(t, detectionTime, exit.Hung, exit.CauseHeartbeatTimeout)
 	})
 }
 
-// A rank's failure is detected within 7.5 s, so this keeps the whole run within its deadline.
+// Detecting a rank's failure takes up to 7.5 s, so the agent must be killed within 2.5 s to meet the 10 s deadline.
 func TestAgentIsKilledAfterGrace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := startFakeRun(t.Context())
 		r.register()
 		r.sendFromRank(1, &pb.RankMessage{Kind: &pb.RankMessage_Done{Done: &pb.Done{Code: exit.Failure, Cause: exit.CauseDiskFull}}})
-		r.want(t, defaults.Deadline-detection, exit.Failure, exit.CauseDiskFull)
+		r.want(t, defaults.Deadline-detectionTime, exit.Failure, exit.CauseDiskFull)
 	})
 }
 
@@ -136,7 +136,7 @@ func TestLauncherSignalReplacesEarlierShutdown(t *testing.T) {
 func newFakeAgent() *agent {
 	gone := make(chan struct{})
 	return &agent{
-		timing: defaults.timing(), launcher: newPulse(), gone: gone,
+		timing: defaults.timing(), launcher: newHeartbeat(), gone: gone,
 		out: make(chan *pb.AgentMessage, 8), ended: make(chan *rank),
 	}
 }
@@ -146,14 +146,14 @@ func TestAgentHeartbeatTimeout(t *testing.T) {
 		a, start := newFakeAgent(), time.Now()
 		go beatSlowly(a.launcher)
 		err := a.run(t.Context(), nil, nil)
-		if took := time.Since(start) - 10*a.timing.silence; err == nil || took != detection || (<-a.out).GetLost().Cause != exit.CauseHeartbeatTimeout {
-			t.Errorf("error %v, %v after the last heartbeat; want a timeout after %v", err, took, detection)
+		if took := time.Since(start) - 10*a.timing.timeout; err == nil || took != detectionTime || (<-a.out).GetLost().Cause != exit.CauseHeartbeatTimeout {
+			t.Errorf("error %v, %v after the last heartbeat; want a timeout after %v", err, took, detectionTime)
 		}
 	})
 }
 
 func TestAgentKillsRank(t *testing.T) {
-	for name, want := range map[string]time.Duration{"silent": detection, "after an abort": defaults.timing().grace} {
+	for name, want := range map[string]time.Duration{"silent": detectionTime, "after an abort": defaults.timing().grace} {
 		t.Run(name, func(t *testing.T) {
 			process := exec.Command("sleep", "600")
 			if err := process.Start(); err != nil {
@@ -163,14 +163,14 @@ func TestAgentKillsRank(t *testing.T) {
 			defer process.Process.Kill()
 			synctest.Test(t, func(t *testing.T) {
 				a, received := newFakeAgent(), make(chan *pb.ToAgent, 1)
-				r := &rank{start: &pb.Start{}, child: &child{command: process}, pulse: newPulse(), out: make(chan *pb.ToRank, 1)}
+				r := &rank{start: &pb.Start{}, child: &child{command: process}, heartbeat: newHeartbeat(), out: make(chan *pb.ToRank, 1)}
 				a.ranks, a.running = []*rank{r}, 1
 				abort := &pb.ToAgent{Kind: &pb.ToAgent_Abort{Abort: &pb.Abort{}}}
 				if name != "silent" {
 					received <- abort
 				}
 				var running sync.WaitGroup
-				running.Go(func() { a.launcher.during(func() { a.run(t.Context(), received, nil) }) })
+				running.Go(func() { a.launcher.whileBusy(func() { a.run(t.Context(), received, nil) }) })
 				time.Sleep(want - time.Nanosecond)
 				early := r.killed.Load()
 				time.Sleep(time.Nanosecond)
@@ -189,14 +189,14 @@ func TestAgentKillsRank(t *testing.T) {
 
 func TestRankHeartbeatTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, start := &Client{timing: defaults.timing(), agent: newPulse(), left: make(chan struct{})}, time.Now()
-		defer close(c.left) // before the kill grace ends this process
+		c, start := &Client{timing: defaults.timing(), agent: newHeartbeat(), left: make(chan struct{})}, time.Now()
+		defer close(c.left) // stops the client before the kill grace expires and it exits the test process
 		c.ctx, c.cancel = context.WithCancelCause(t.Context())
 		go beatSlowly(c.agent)
-		go c.listen()
+		go c.watchAgent()
 		<-c.Context().Done()
-		if took, err := time.Since(start)-10*c.timing.silence, context.Cause(c.ctx); took != detection || !strings.Contains(err.Error(), "no heartbeat") {
-			t.Errorf("error %v, %v after the last heartbeat; want a timeout after %v", err, took, detection)
+		if took, err := time.Since(start)-10*c.timing.timeout, context.Cause(c.ctx); took != detectionTime || !strings.Contains(err.Error(), "no heartbeat") {
+			t.Errorf("error %v, %v after the last heartbeat; want a timeout after %v", err, took, detectionTime)
 		}
 	})
 }
