@@ -168,16 +168,7 @@ func decodeExtract(d *decoder, in *inst) error {
 	if err := d.wantOperands(4); err != nil {
 		return err
 	}
-	if err := d.dest(&in.d, d.s.args[0], n); err != nil {
-		return err
-	}
-	if err := d.source(&in.a, d.s.args[1], n); err != nil {
-		return err
-	}
-	if err := d.source(&in.b, d.s.args[2], 32); err != nil {
-		return err
-	}
-	if err := d.source(&in.c, d.s.args[3], 32); err != nil {
+	if err := d.operands(in, n, n, 32, 32); err != nil {
 		return err
 	}
 	extract := func(x uint64, b, c uint32) uint64 {
@@ -273,10 +264,7 @@ func decodeCount(d *decoder, in *inst) error {
 		}
 		return d.uniform(in, n)
 	}
-	if err := d.dest(&in.d, d.s.args[0], 32); err != nil {
-		return err
-	}
-	if err := d.source(&in.a, d.s.args[1], n); err != nil {
+	if err := d.operands(in, 32, n); err != nil {
 		return err
 	}
 	var f func(x uint64) uint32

@@ -262,11 +262,16 @@ func (d *decoder) dest(field *int32, o operand, bits int) error {
 
 // uniform binds the destination and sources of an instruction whose operands all have the same width.
 func (d *decoder) uniform(in *inst, bits int) error {
-	if err := d.dest(&in.d, d.s.args[0], bits); err != nil {
+	return d.operands(in, bits, []int{bits, bits, bits}[:len(d.s.args)-1]...)
+}
+
+// operands binds an instruction's destination and its first sources, given their widths.
+func (d *decoder) operands(in *inst, dest int, sources ...int) error {
+	if err := d.dest(&in.d, d.s.args[0], dest); err != nil {
 		return err
 	}
-	for i, field := range []*int32{&in.a, &in.b, &in.c}[:len(d.s.args)-1] {
-		if err := d.source(field, d.s.args[i+1], bits); err != nil {
+	for i, bits := range sources {
+		if err := d.source([]*int32{&in.a, &in.b, &in.c}[i], d.s.args[i+1], bits); err != nil {
 			return err
 		}
 	}

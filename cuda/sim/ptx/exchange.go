@@ -249,10 +249,7 @@ func decodeRedux(d *decoder, in *inst) error {
 	if err := d.wantOperands(3); err != nil {
 		return err
 	}
-	if err := d.dest(&in.d, s.args[0], 32); err != nil {
-		return err
-	}
-	if err := d.source(&in.a, s.args[1], 32); err != nil {
+	if err := d.operands(in, 32, 32); err != nil {
 		return err
 	}
 	in.run = func(w *warp, in *inst, m uint32) {

@@ -97,13 +97,7 @@ func (d *decoder) decodeWide(in *inst, n int, signed bool) error {
 		return d.unknown()
 	}
 	s := d.s
-	if err := d.dest(&in.d, s.args[0], 2*n); err != nil {
-		return err
-	}
-	if err := d.source(&in.a, s.args[1], n); err != nil {
-		return err
-	}
-	if err := d.source(&in.b, s.args[2], n); err != nil {
+	if err := d.operands(in, 2*n, n, n); err != nil {
 		return err
 	}
 	if s.op == "mad" {

@@ -9,13 +9,7 @@ func decodeShift(d *decoder, in *inst) error {
 	if err := d.wantOperands(3); err != nil {
 		return err
 	}
-	if err := d.dest(&in.d, d.s.args[0], n); err != nil {
-		return err
-	}
-	if err := d.source(&in.a, d.s.args[1], n); err != nil {
-		return err
-	}
-	if err := d.source(&in.b, d.s.args[2], 32); err != nil {
+	if err := d.operands(in, n, n, 32); err != nil {
 		return err
 	}
 	left, signed := d.s.op == "shl", kind == 's'
