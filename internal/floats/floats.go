@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/safetensors"
 )
 
@@ -112,7 +113,7 @@ func Encode(dst []byte, src []float32, typ safetensors.DType) {
 	if typ == safetensors.BF16 {
 		dst = dst[:2*len(src)]
 		for i, v := range src {
-			le.PutUint16(dst[2*i:], toBrain(v))
+			le.PutUint16(dst[2*i:], device.ToBF16(v))
 		}
 		return
 	}
@@ -120,14 +121,4 @@ func Encode(dst []byte, src []float32, typ safetensors.DType) {
 	for i, v := range src {
 		le.PutUint32(dst[4*i:], math.Float32bits(v))
 	}
-}
-
-// toBrain rounds to bfloat16, to nearest and ties to even. A NaN stays one,
-// where rounding its bits could make it an infinity.
-func toBrain(v float32) uint16 {
-	w := math.Float32bits(v)
-	if v != v {
-		return uint16(w>>16) | 0x40
-	}
-	return uint16((w + 0x7fff + w>>16&1) >> 16)
 }

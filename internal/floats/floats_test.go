@@ -8,6 +8,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/safetensors"
 )
 
@@ -91,7 +92,7 @@ func TestBrainFloatsAreRoundedToTheNearest(t *testing.T) {
 	value := func(b uint16) float64 { return float64(math.Float32frombits(uint32(b) << 16)) }
 	for b := range 1 << 16 {
 		v := math.Float32frombits(uint32(b) << 16)
-		got := toBrain(v)
+		got := device.ToBF16(v)
 		if v != v {
 			if x := value(got); x == x {
 				t.Errorf("the NaN %#04x becomes %v", b, x)
@@ -111,7 +112,7 @@ func TestBrainFloatsAreRoundedToTheNearest(t *testing.T) {
 		}
 		for low, want := range map[uint32]uint16{1: uint16(b), 0x7fff: uint16(b), 0x8000: even, 0x8001: uint16(b) + 1, 0xffff: uint16(b) + 1} {
 			v := math.Float32frombits(uint32(b)<<16 | low)
-			if got := toBrain(v); got != want {
+			if got := device.ToBF16(v); got != want {
 				t.Fatalf("%v becomes %v, want %v", v, value(got), value(want))
 			}
 			near, other := math.Abs(value(want)-float64(v)), math.Abs(value(uint16(b)+1-(want-uint16(b)))-float64(v))
@@ -127,7 +128,7 @@ func TestBrainFloatsAreRoundedToTheNearest(t *testing.T) {
 		{math.MaxFloat32, 0x7f80}, {-math.MaxFloat32, 0xff80}, // as PyTorch: past the largest lies infinity
 		{math.Float32frombits(0x7f800001), 0x7fc0}, {math.Float32frombits(0xffffffff), 0xffff},
 	} {
-		if got := toBrain(c.in); got != c.want {
+		if got := device.ToBF16(c.in); got != c.want {
 			t.Errorf("%v becomes %#04x, want %#04x", c.in, got, c.want)
 		}
 	}

@@ -97,7 +97,7 @@ var parts = map[string]part{
 
 	"internal/lora":              {[]string{"device"}, "it describes adapters, and knows neither plans nor files"},
 	"internal/nf4":               {nil, "it is a number format"},
-	"internal/floats":            {[]string{"safetensors"}, "it converts numbers, and knows no models"},
+	"internal/floats":            {[]string{"safetensors", "device"}, "it converts numbers, and knows no models"},
 	"internal/adapter":           {[]string{"checkpoint"}, "it is a file format, and knows no training"},
 	"cmd/gofsdp/internal/export": {[]string{"internal/adapter", "internal/trainstate", "internal/remote/fetch"}, "it converts stored weights, and opens no device"},
 	"internal/remote/mlflow":     {[]string{"record", "internal/remote/store"}, "it reads run directories, and knows no training"},
