@@ -12,14 +12,14 @@ import (
 	"github.com/gofsdp/gofsdp/train"
 )
 
-// mostRanks and mostMB bound what a file can ask of a machine by a slip.
+// maxRanks and maxMB keep a typo in a scenario file from exhausting the machine.
 const (
-	mostRanks = 64
-	mostMB    = 1 << 20
+	maxRanks = 64
+	maxMB    = 1 << 20
 )
 
-// check tells wrong all mistakes of a scenario, each with its key.
-func (s *Scenario) check(wrong func(key, format string, args ...any)) {
+// check validates the scenario and calls report with the YAML key of each error.
+func (s *Scenario) check(report func(key, format string, args ...any)) {
 	for _, text := range []struct{ key, value, is string }{
 		{"title", s.Title, "what is measured, in a few words"},
 		{"compared", s.Compared, "what is compared"},
@@ -27,22 +27,22 @@ func (s *Scenario) check(wrong func(key, format string, args ...any)) {
 		{"fair", s.Fair, "why that is fair"},
 	} {
 		if text.value == "" {
-			wrong(text.key, "is missing; describe %s", text.is)
+			report(text.key, "is missing; describe %s", text.is)
 		}
 	}
 	if s.Rounds < 1 {
-		wrong("rounds", "is %d; each side runs once per round, and a reliable result needs at least 5 rounds", s.Rounds)
+		report("rounds", "is %d; each side runs once per round, and a reliable result needs at least 5 rounds", s.Rounds)
 	}
-	s.Work.check(wrong)
-	s.checkSides(wrong)
+	s.Work.check(report)
+	s.checkSides(report)
 	for i, r := range s.Ratios {
 		key := index("ratios", i)
-		of, against := s.checkName(key+".of", r.Of, wrong), s.checkName(key+".against", r.Against, wrong)
+		of, against := s.checkName(key+".of", r.Of, report), s.checkName(key+".against", r.Against, report)
 		if of && against && strings.HasSuffix(r.Against, "*") && !strings.HasSuffix(r.Of, "*") {
-			wrong(key+".against", `matches several cases, but "of" matches one; name a case, or use * in both`)
+			report(key+".against", `matches several cases, but "of" matches one; name a case, or use * in both`)
 		}
 		if r.Of == r.Against {
-			wrong(key+".against", "is compared with itself; name another side or case")
+			report(key+".against", "is compared with itself; name another side or case")
 		}
 		better := 1.0
 		switch r.By {
@@ -50,53 +50,53 @@ func (s *Scenario) check(wrong func(key, format string, args ...any)) {
 		case ByMemory:
 			better = -1
 		default:
-			wrong(key+".by", "is %q; write %s or %s", r.By, BySpeed, ByMemory)
+			report(key+".by", "is %q; write %s or %s", r.By, BySpeed, ByMemory)
 		}
-		checkTargets(key, r.Firm, r.Aim, better, wrong)
+		checkTargets(key, r.Firm, r.Aim, better, report)
 	}
 	for i, sh := range s.Shares {
 		key := index("shares", i)
-		s.checkName(key+".of", sh.Of, wrong)
-		checkTargets(key, sh.Firm, sh.Aim, 1, wrong)
+		s.checkName(key+".of", sh.Of, report)
+		checkTargets(key, sh.Firm, sh.Aim, 1, report)
 	}
 	if s.Agree < 0 || s.Agree > 0 && s.Work.Kind != Steps {
-		wrong("agree", "is %v; set the maximum relative difference between training losses, or omit it", s.Agree)
+		report("agree", "is %v; set the maximum relative difference between training losses, or omit it", s.Agree)
 	}
 }
 
-func (s *Scenario) checkSides(wrong func(key, format string, args ...any)) {
+func (s *Scenario) checkSides(report func(key, format string, args ...any)) {
 	if len(s.Sides) == 0 {
-		wrong("sides", "is empty; name the programs that are compared, each with its command")
+		report("sides", "is empty; name the programs that are compared, each with its command")
 	}
 	for i, side := range s.Sides {
 		key := index("sides", i)
 		switch {
 		case side.Name == "" || strings.ContainsAny(side.Name, "/*"):
-			wrong(key+".name", "is %q; name the side, without / and *", side.Name)
+			report(key+".name", "is %q; name the side, without / and *", side.Name)
 		case slices.ContainsFunc(s.Sides[:i], func(o Side) bool { return o.Name == side.Name }):
-			wrong(key+".name", "duplicates %q; side names must be unique", side.Name)
+			report(key+".name", "duplicates %q; side names must be unique", side.Name)
 		}
 		if len(side.Command) == 0 || side.Command[0] == "" {
-			wrong(key+".command", "is empty; write the program and its arguments as a list")
+			report(key+".command", "is empty; write the program and its arguments as a list")
 		}
 		switch {
 		case s.Work.Kind == Startup && side.Marker == "":
-			wrong(key+".marker", "is missing; write a regular expression for the output line that ends startup")
+			report(key+".marker", "is missing; write a regular expression for the output line that ends startup")
 		case s.Work.Kind != Startup && side.Marker != "":
-			wrong(key+".marker", "only applies to work of kind %s; remove it", Startup)
+			report(key+".marker", "only applies to work of kind %s; remove it", Startup)
 		}
 		if _, err := regexp.Compile(side.Marker); err != nil {
-			wrong(key+".marker", "is not a valid regular expression: %v", err)
+			report(key+".marker", "is not a valid regular expression: %v", err)
 		}
 	}
 }
 
-// check tells what is wrong with the work: each kind has its keys, and no
+// check validates the workload. Each kind of work requires its own keys and rejects the
 // others.
-func (w *Work) check(wrong func(key, format string, args ...any)) {
+func (w *Work) check(report func(key, format string, args ...any)) {
 	kinds := []string{Steps, Collectives, Operations, Startup}
 	if !slices.Contains(kinds, w.Kind) {
-		wrong("work.kind", "is %q; write one of %s", w.Kind, strings.Join(kinds, ", "))
+		report("work.kind", "is %q; write one of %s", w.Kind, strings.Join(kinds, ", "))
 		return
 	}
 	trains := w.Kind == Steps || w.Kind == Operations
@@ -104,36 +104,36 @@ func (w *Work) check(wrong func(key, format string, args ...any)) {
 		key    string
 		value  int
 		needed bool
-		most   int
+		limit  int
 	}{
 		{"work.length", w.Length, trains, 1 << 20},
 		{"work.sequences", w.Sequences, trains, 1 << 16},
-		{"work.ranks", w.Ranks, true, mostRanks},
-		{"work.threads", w.Threads, w.Kind != Startup, mostRanks},
+		{"work.ranks", w.Ranks, true, maxRanks},
+		{"work.threads", w.Threads, w.Kind != Startup, maxRanks},
 		{"work.timed", w.Timed, w.Kind != Startup, 1 << 16},
 	} {
 		switch {
-		case n.needed && (n.value < 1 || n.value > n.most):
-			wrong(n.key, "is %d; for work of kind %s write a number from 1 to %d", n.value, w.Kind, n.most)
+		case n.needed && (n.value < 1 || n.value > n.limit):
+			report(n.key, "is %d; for work of kind %s write a number from 1 to %d", n.value, w.Kind, n.limit)
 		case !n.needed && n.value != 0:
-			wrong(n.key, "does not apply to work of kind %s; remove it", w.Kind)
+			report(n.key, "does not apply to work of kind %s; remove it", w.Kind)
 		}
 	}
 	switch {
 	case w.Kind == Collectives && w.Ranks == 1:
-		wrong("work.ranks", "is 1; collectives need at least 2")
+		report("work.ranks", "is 1; collectives need at least 2")
 	case w.Kind == Operations && w.Ranks > 1:
-		wrong("work.ranks", "is %d; operations are measured on 1", w.Ranks)
+		report("work.ranks", "is %d; operations are measured on 1", w.Ranks)
 	}
 	if w.Warm < 0 || w.Warm > 0 && w.Kind == Startup {
-		wrong("work.warm", "is %d; set the number of warmup repetitions (0 for startup)", w.Warm)
+		report("work.warm", "is %d; set the number of warmup repetitions (0 for startup)", w.Warm)
 	}
 	if trains {
 		if _, err := model.Resolve(w.Model); err != nil {
-			wrong("work.model", "%w", err)
+			report("work.model", "%w", err)
 		}
 		if w.Precision != "f32" && w.Precision != "bf16" {
-			wrong("work.precision", "is %q; write f32 or bf16", w.Precision)
+			report("work.precision", "is %q; write f32 or bf16", w.Precision)
 		}
 		if w.Length > 0 && w.Sequences > 0 {
 			if err := train.CheckRows(w.Sequences, w.Length); err != nil {
@@ -141,66 +141,66 @@ func (w *Work) check(wrong func(key, format string, args ...any)) {
 				if w.Sequences == 1 {
 					key = "work.length"
 				}
-				wrong(key, "%w", err)
+				report(key, "%w", err)
 			}
 		}
 	} else if w.Precision != "" {
-		wrong("work.precision", "does not apply to work of kind %s; remove it", w.Kind)
+		report("work.precision", "does not apply to work of kind %s; remove it", w.Kind)
 	}
-	w.checkCases(wrong)
+	w.checkCases(report)
 	switch {
 	case w.Kind != Collectives && len(w.Sizes) > 0:
-		wrong("work.sizes", "does not apply to work of kind %s; remove it", w.Kind)
+		report("work.sizes", "does not apply to work of kind %s; remove it", w.Kind)
 	case w.Kind == Collectives && len(w.Sizes) == 0:
-		wrong("work.sizes", "is empty; list full tensor sizes in MB, such as [1, 16]")
+		report("work.sizes", "is empty; list full tensor sizes in MB, such as [1, 16]")
 	}
 	for i, mb := range w.Sizes {
-		if mb < 1 || mb > mostMB || slices.Contains(w.Sizes[:i], mb) {
-			wrong(index("work.sizes", i), "is %d; write sizes from 1 to %d MB, each once", mb, mostMB)
+		if mb < 1 || mb > maxMB || slices.Contains(w.Sizes[:i], mb) {
+			report(index("work.sizes", i), "is %d; write sizes from 1 to %d MB, each once", mb, maxMB)
 		}
 	}
 }
 
-func (w *Work) checkCases(wrong func(key, format string, args ...any)) {
+func (w *Work) checkCases(report func(key, format string, args ...any)) {
 	switch {
 	case w.Kind != Steps && len(w.Cases) > 0:
-		wrong("work.cases", "does not apply to work of kind %s; remove it", w.Kind)
+		report("work.cases", "does not apply to work of kind %s; remove it", w.Kind)
 		return
 	case w.Kind == Steps && len(w.Cases) == 0:
-		wrong("work.cases", "is empty; list at least one case with a name and a strategy")
+		report("work.cases", "is empty; list at least one case with a name and a strategy")
 	}
 	for i, c := range w.Cases {
 		key := index("work.cases", i)
 		switch {
 		case c.Name == "" || strings.ContainsAny(c.Name, "*"):
-			wrong(key+".name", "is %q; name the case, without *", c.Name)
+			report(key+".name", "is %q; name the case, without *", c.Name)
 		case slices.ContainsFunc(w.Cases[:i], func(o StepCase) bool { return o.Name == c.Name }):
-			wrong(key+".name", "duplicates %q; case names must be unique", c.Name)
+			report(key+".name", "duplicates %q; case names must be unique", c.Name)
 		}
 		if c.Ranks < 0 || c.Ranks > max(w.Ranks, 0) {
-			wrong(key+".ranks", "is %d; it must not exceed work.ranks (%d)", c.Ranks, w.Ranks)
+			report(key+".ranks", "is %d; it must not exceed work.ranks (%d)", c.Ranks, w.Ranks)
 		}
 		if c.Mesh != "" {
 			if m, err := fsdp.ParseMesh(c.Mesh); err != nil {
-				wrong(key+".mesh", "%w", err)
+				report(key+".mesh", "%w", err)
 			} else if m.Size() != w.ranksOf(c) {
-				wrong(key+".mesh", "is %s, which has %d ranks; the case has %d", c.Mesh, m.Size(), w.ranksOf(c))
+				report(key+".mesh", "is %s, which has %d ranks; the case has %d", c.Mesh, m.Size(), w.ranksOf(c))
 			}
 		}
 		if names := append(fsdp.Strategies(), fsdp.AutoStrategy); !slices.Contains(names, fsdp.Strategy(c.Strategy)) {
-			wrong(key+".strategy", "is %q; write one of %v", c.Strategy, names)
+			report(key+".strategy", "is %q; write one of %v", c.Strategy, names)
 		}
 		if c.MicroBatches < 0 || c.MicroBatches > 1<<10 {
-			wrong(key+".micro_batches", "is %d; write a number from 1 to %d", c.MicroBatches, 1<<10)
+			report(key+".micro_batches", "is %d; write a number from 1 to %d", c.MicroBatches, 1<<10)
 		}
 		kinds := []fsdp.Recompute{"", fsdp.RecomputeNone, fsdp.RecomputeSelective, fsdp.RecomputeBlock}
 		if !slices.Contains(kinds, fsdp.Recompute(c.Recompute)) {
-			wrong(key+".recompute", "is %q; write one of %v", c.Recompute, kinds[1:])
+			report(key+".recompute", "is %q; write one of %v", c.Recompute, kinds[1:])
 		}
 	}
 }
 
-// ranksOf returns the ranks that do a case.
+// ranksOf returns the number of ranks that run a case.
 func (w *Work) ranksOf(c StepCase) int {
 	if c.Ranks == 0 {
 		return w.Ranks
@@ -208,26 +208,26 @@ func (w *Work) ranksOf(c StepCase) int {
 	return c.Ranks
 }
 
-// tokensOf returns the tokens of a case's step, over all ranks.
+// tokensOf returns a case's tokens per step, over all ranks.
 func (w *Work) tokensOf(c StepCase) int64 {
 	return int64(w.ranksOf(c)) * int64(max(c.MicroBatches, 1)) * int64(w.Sequences) * int64(w.Length)
 }
 
-// checkName tells what is wrong with "SIDE" or "SIDE/CASE" and says whether it
-// is right.
-func (s *Scenario) checkName(key, name string, wrong func(key, format string, args ...any)) bool {
+// checkName validates a reference of the form "SIDE" or "SIDE/CASE" against the scenario's
+// programs and cases, and returns whether it is valid.
+func (s *Scenario) checkName(key, name string, report func(key, format string, args ...any)) bool {
 	side, c, cased := strings.Cut(name, "/")
 	if !slices.ContainsFunc(s.Sides, func(o Side) bool { return o.Name == side }) {
 		var names []string
 		for _, o := range s.Sides {
 			names = append(names, o.Name)
 		}
-		wrong(key, "names the unknown side %q; choose one of: %s", side, strings.Join(names, ", "))
+		report(key, "names the unknown side %q; choose one of: %s", side, strings.Join(names, ", "))
 		return false
 	}
-	if s.Work.Kind != Steps { // what cases those have, the sides say
+	if s.Work.Kind != Steps { // for other kinds of work, case names are known only after the programs have run
 		if !cased && s.Work.Kind != Startup {
-			wrong(key, "names a side that has several cases; write %s/CASE, or %s/* for each of them", side, side)
+			report(key, "names a side that has several cases; write %s/CASE, or %s/* for each of them", side, side)
 			return false
 		}
 		return true
@@ -238,32 +238,32 @@ func (s *Scenario) checkName(key, name string, wrong func(key, format string, ar
 	}
 	switch {
 	case !cased && len(names) > 1:
-		wrong(key, "names a side that has several cases; write %s/CASE with one of: %s", side, strings.Join(names, ", "))
+		report(key, "names a side that has several cases; write %s/CASE with one of: %s", side, strings.Join(names, ", "))
 	case cased && !slices.ContainsFunc(names, func(o string) bool { return caseMatches(c, o) }):
-		wrong(key, "names the unknown case %q; choose one of: %s", c, strings.Join(names, ", "))
+		report(key, "names the unknown case %q; choose one of: %s", c, strings.Join(names, ", "))
 	default:
 		return true
 	}
 	return false
 }
 
-// caseMatches reports whether a name, which may end in "*", stands for a case.
+// caseMatches reports whether case c matches name, in which a trailing "*" is a wildcard.
 func caseMatches(name, c string) bool {
 	begin, several := strings.CutSuffix(name, "*")
 	return name == c || several && strings.HasPrefix(c, begin)
 }
 
-// checkTargets tells what is wrong with two targets, of which better is 1 where
-// more is better and -1 where less is.
-func checkTargets(key string, firm, aim, better float64, wrong func(key, format string, args ...any)) {
+// checkTargets validates a metric's required threshold (firm) and optional stricter target
+// (aim). better is 1 if higher values are better, and -1 if lower ones are.
+func checkTargets(key string, firm, aim, better float64, report func(key, format string, args ...any)) {
 	if firm < 0 || math.IsInf(firm, 0) || firm != firm {
-		wrong(key+".firm", "is %v; set a positive threshold, or omit it", firm)
+		report(key+".firm", "is %v; set a positive threshold, or omit it", firm)
 	}
 	switch {
 	case aim != 0 && firm == 0:
-		wrong(key+".aim", "is a target without a required threshold; set firm too")
+		report(key+".aim", "is a target without a required threshold; set firm too")
 	case aim != 0 && (aim <= 0 || math.IsInf(aim, 0) || aim != aim || (aim-firm)*better < 0):
-		wrong(key+".aim", "is %v, no better than the required threshold (firm) of %v; set a stricter target, or omit it", aim, firm)
+		report(key+".aim", "is %v, no better than the required threshold (firm) of %v; set a stricter target, or omit it", aim, firm)
 	}
 }
 

@@ -9,39 +9,39 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-func TestAllSidesComputeOnWhatTheRunnerSays(t *testing.T) {
+func TestRunnerPassesDeviceToProgramsAndHidesGPUsForCPU(t *testing.T) {
 	for on, hidden := range map[string]bool{"": false, "cpu": true, "cuda": false, "sim": false} {
 		t.Setenv("CUDA_VISIBLE_DEVICES", "0,1")
 		r, _ := runner(t)
 		r.Device = on
-		res, err := r.Run(t.Context(), comparison(1, side("one", "tells")))
+		res, err := r.Run(t.Context(), comparison(1, side("one", "print device")))
 		if err != nil {
 			t.Fatal(err)
 		}
 		f := res.Rounds[0].Runs[0].Failure
 		want := fmt.Sprintf("device %q, GPUs %q", on, map[bool]string{true: "", false: "0,1"}[hidden])
 		if f == nil || f.Text != want {
-			t.Errorf("on %q: a side is told %+v, want %s", on, f, want)
+			t.Errorf("on %q: the program received %+v, want %s", on, f, want)
 		}
 	}
 }
 
-// gpus is a machine of GPUs.
-type gpus struct{ machine }
+// fakeGPU is a fakeDevice that reports itself as a CUDA device.
+type fakeGPU struct{ fakeDevice }
 
-func (gpus) Info() device.Info { return device.Info{Name: "fake", Kind: "cuda"} }
+func (fakeGPU) Info() device.Info { return device.Info{Name: "fake", Kind: "cuda"} }
 
-func TestTheLimitsOfGPUsAreThoseOfOneForEachRank(t *testing.T) {
+func TestGPUPeakFLOPSScalesWithRankCount(t *testing.T) {
 	r, _ := runner(t)
 	s := comparison(1, side("one", "takes", "1", "4"))
 	s.Work.Ranks, s.Work.Threads, s.Work.Cases = 4, 7, []StepCase{{Name: "plain", Strategy: "full_shard"}, {Name: "two", Ranks: 2, Strategy: "full_shard"}}
 	read := 0.0
-	r.Open = func(int) (device.Device, error) { return gpus{machine{read: &read}}, nil }
+	r.Open = func(int) (device.Device, error) { return fakeGPU{fakeDevice{read: &read}}, nil }
 	res, err := r.Run(t.Context(), s)
 	if err != nil {
 		t.Fatal(err)
 	}
-	// One GPU reads 101 before and 201 after, see machine.
+	// One fake GPU measures 101 FLOP/s before the run and 201 after it, a mean of 151.
 	if got := res.Rounds[0].Runs[0].Limits; got != (Limits{604, 604, 604}) {
 		t.Errorf("limits %+v, want four times 151", got)
 	}
@@ -56,12 +56,12 @@ func TestTheLimitsOfGPUsAreThoseOfOneForEachRank(t *testing.T) {
 	}
 }
 
-func TestAStartUpTakesNoSimulatedGPUs(t *testing.T) {
+func TestStartupScenarioRejectsSimulatedGPUs(t *testing.T) {
 	r, _ := runner(t)
 	s := &Scenario{Name: "x", Work: Work{Kind: Startup}}
-	for on, refused := range map[string]bool{"cpu": false, "cuda": false, "sim": true} {
+	for on, rejected := range map[string]bool{"cpu": false, "cuda": false, "sim": true} {
 		r.Device = on
-		if err := r.Check(s); (err != nil) != refused || refused && !strings.Contains(err.Error(), "x: startup scenarios ") {
+		if err := r.Check(s); (err != nil) != rejected || rejected && !strings.Contains(err.Error(), "x: startup scenarios ") {
 			t.Errorf("on %s: %v", on, err)
 		}
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/gofsdp/gofsdp/bench"
 )
 
-// judge computes all figures from the rounds.
-func (r *Result) judge() {
+// computeMetrics computes the ratios, hardware utilizations and loss differences from the rounds.
+func (r *Result) computeMetrics() {
 	r.Ratios, r.Shares = nil, nil
 	for _, ratio := range r.Scenario.Ratios {
 		for _, one := range r.expand(ratio) {
@@ -24,7 +24,7 @@ func (r *Result) judge() {
 			one := share
 			one.Of = of
 			f := r.share(one)
-			if f.Failure == "" || of == share.Of { // of several, some may have no limit, as a barrier
+			if f.Failure == "" || of == share.Of { // a wildcard skips cases that have no hardware limit, such as a barrier
 				r.Shares = append(r.Shares, f)
 			}
 		}
@@ -32,7 +32,7 @@ func (r *Result) judge() {
 	r.Disagreement = r.disagreement()
 }
 
-// split cuts "SIDE/CASE". Without a case it is the only one that the side has.
+// split splits "SIDE/CASE" into the program and case names. A bare "SIDE" refers to the program's only case.
 func (r *Result) split(name string) (side, c string) {
 	side, c, cased := strings.Cut(name, "/")
 	if !cased {
@@ -46,8 +46,8 @@ func (r *Result) split(name string) (side, c string) {
 	return side, c
 }
 
-// names returns what a name stands for: itself, or with "*" one for each case
-// that the side had, in its order. A side that never had any stays as it is.
+// names expands a trailing "*" in "SIDE/CASE" to the matching cases that the program
+// reported, in order. A name without a wildcard or without a match is returned unchanged.
 func (r *Result) names(name string) []string {
 	side, pattern := r.split(name)
 	if !strings.HasSuffix(pattern, "*") {
@@ -67,7 +67,7 @@ func (r *Result) names(name string) []string {
 	return all
 }
 
-// expand returns the ratios that one with "*" stands for.
+// expand turns a ratio with a "*" wildcard into one ratio per matching case.
 func (r *Result) expand(ratio Ratio) []Ratio {
 	side, c := r.split(ratio.Against)
 	all := r.names(ratio.Of)
@@ -78,7 +78,7 @@ func (r *Result) expand(ratio Ratio) []Ratio {
 		if _, name := r.split(of); strings.HasSuffix(c, "*") && !strings.HasSuffix(name, "*") {
 			one.Against = side + "/" + name
 			if has := r.names(ratio.Against); has[0] != ratio.Against && !slices.Contains(has, one.Against) {
-				continue // no case that both have
+				continue // the baseline program did not report this case
 			}
 		}
 		if one.Of != one.Against {
@@ -88,7 +88,7 @@ func (r *Result) expand(ratio Ratio) []Ratio {
 	return list
 }
 
-// samples calls f with all that a side measured, round by round.
+// samples calls f for each successful run of the named program, in round order.
 func (r *Result) samples(side string, f func(*Run, *Sample)) {
 	for i := range r.Rounds {
 		if run := r.Rounds[i].of(side); run != nil && run.Sample != nil {
@@ -97,7 +97,7 @@ func (r *Result) samples(side string, f func(*Run, *Sample)) {
 	}
 }
 
-// of returns a side's run, or nil.
+// of returns the named program's run in this round, or nil.
 func (r *Round) of(side string) *Run {
 	for i := range r.Runs {
 		if r.Runs[i].Side == side {
@@ -107,7 +107,7 @@ func (r *Round) of(side string) *Run {
 	return nil
 }
 
-// failure says why a side has no figures, or nothing.
+// failure returns why the named program has no measurement of case c, or "" if any round has one.
 func (r *Result) failure(side, c string) string {
 	why := ""
 	for i := range r.Rounds {
@@ -126,7 +126,7 @@ func (r *Result) failure(side, c string) string {
 	return why
 }
 
-// ratio computes one figure.
+// ratio computes a speed or memory ratio from paired measurements and checks it against its thresholds.
 func (r *Result) ratio(ratio Ratio) RatioFigure {
 	f := RatioFigure{Ratio: ratio, Pairs: []float64{}}
 	ofSide, ofCase := r.split(ratio.Of)
@@ -172,12 +172,12 @@ func (r *Result) ratio(ratio Ratio) RatioFigure {
 	return f
 }
 
-// speed is work a second: tokens where something is trained, else repetitions.
+// speed returns tokens per second for training cases, and repetitions per second for others.
 func speed(c *Case, seconds float64) float64 {
 	return float64(max(c.Tokens, 1)) / seconds
 }
 
-// share computes one figure.
+// share computes the fraction of the hardware limit that a case reached and checks it against its thresholds.
 func (r *Result) share(share Share) ShareFigure {
 	f := ShareFigure{Share: share, Values: []float64{}}
 	side, name := r.split(share.Of)
@@ -205,7 +205,7 @@ func (r *Result) share(share Share) ShareFigure {
 	}
 	f.Failure = r.failure(side, name)
 	if f.Failure == "" && r.Device.Kind == gpu && r.Scenario.Work.Kind == Collectives {
-		f.Failure = side + ": no copy limit applies between GPUs" // and no target can be missed
+		f.Failure = side + ": no copy limit applies between GPUs" // without a limit, no threshold counts as missed
 		return f
 	}
 	f.Failure = cmp.Or(f.Failure, side+": no limit was measured")
@@ -215,8 +215,8 @@ func (r *Result) share(share Share) ShareFigure {
 	return f
 }
 
-// peak returns the FLOP/s that the machine had for a case's ranks, which may be
-// fewer than those that it was measured with.
+// peak returns the peak FLOP/s available to a case, scaled down if the case uses fewer
+// ranks than the peak was measured with.
 func (r *Result) peak(l Limits, name string) float64 {
 	w := &r.Scenario.Work
 	peak := l.F32
@@ -231,9 +231,10 @@ func (r *Result) peak(l Limits, name string) float64 {
 	return peak
 }
 
-// verdict judges a figure, of which more is better unless less is said to be.
-func verdict(x, firm, aim float64, less bool) Verdict {
-	if less {
+// verdict compares metric x with its required threshold (firm) and its stricter target
+// (aim).
+func verdict(x, firm, aim float64, lowerIsBetter bool) Verdict {
+	if lowerIsBetter {
 		x, firm, aim = -x, -firm, -aim
 	}
 	switch {
@@ -247,14 +248,14 @@ func verdict(x, firm, aim float64, less bool) Verdict {
 	return Missed
 }
 
-// disagreement returns the greatest relative difference of two sides' losses
-// over all rounds, cases and steps; nil where there is nothing to compare. A side
-// that warms up for longer than another is compared where both have steps.
+// disagreement returns the largest relative loss difference between any two programs over
+// all rounds, cases and steps, or nil if there is nothing to compare. If one program ran
+// more steps, such as a longer warmup, only the common steps are compared.
 func (r *Result) disagreement() *Disagreement {
 	if r.Scenario.Agree == 0 {
 		return nil
 	}
-	var most *Disagreement
+	var worst *Disagreement
 	for _, round := range r.Rounds {
 		for i, b := range round.Runs {
 			for _, a := range round.Runs[:i] {
@@ -272,29 +273,29 @@ func (r *Result) disagreement() *Disagreement {
 						if x != y {
 							relative = math.Abs(x-y) / max(math.Abs(x), math.Abs(y))
 						}
-						if most == nil || relative > most.Relative {
-							most = &Disagreement{Relative: relative, Step: t + 1, A: a.Side, B: b.Side, Case: c.Name, LossA: x, LossB: y}
+						if worst == nil || relative > worst.Relative {
+							worst = &Disagreement{Relative: relative, Step: t + 1, A: a.Side, B: b.Side, Case: c.Name, LossA: x, LossB: y}
 						}
 					}
 				}
 			}
 		}
 	}
-	return most
+	return worst
 }
 
-// Err returns what is wrong with the result: runs that failed for another reason
-// than memory, and losses that disagree. What was measured stays as it is.
+// Err returns an error for runs that failed other than by running out of memory, and for
+// losses that differ by more than the tolerance. It does not modify the measurements.
 func (r *Result) Err() error {
 	var errs []error
-	var said []string
+	var reported []string
 	for i, round := range r.Rounds {
 		for _, run := range round.Runs {
 			f := run.Failure
-			if f == nil || f.Reason == OutOfMemory || slices.Contains(said, run.Side) {
+			if f == nil || f.Reason == OutOfMemory || slices.Contains(reported, run.Side) {
 				continue
 			}
-			said = append(said, run.Side)
+			reported = append(reported, run.Side)
 			errs = append(errs, fmt.Errorf("%s: %s %s in round %d:\n%s", r.Scenario.Name, run.Side, f.Reason, i+1, f.Text))
 		}
 	}

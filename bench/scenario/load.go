@@ -16,8 +16,8 @@ import (
 	"github.com/goccy/go-yaml/token"
 )
 
-// Load reads a scenario file. All its mistakes are in the error, each a line of
-// its own with file, line, key and remedy.
+// Load reads and validates a scenario file. The error lists every problem on its own line,
+// with the file, line number, key and remedy.
 func Load(path string) (*Scenario, error) {
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -26,30 +26,30 @@ func Load(path string) (*Scenario, error) {
 	return Parse(path, text)
 }
 
-// Parse is Load of a text; path names it, and gives the scenario its name.
+// Parse is like Load but takes the file's contents. path appears in errors and gives the scenario its name.
 func Parse(path string, text []byte) (*Scenario, error) {
 	f := &file{path: path, lines: map[string]int{}}
 	s := &Scenario{Name: strings.TrimSuffix(filepath.Base(path), filepath.Ext(path))}
 	f.read(text, reflect.ValueOf(s).Elem())
-	if len(f.mistakes) == 0 { // what was not read looks as if it were missing
-		s.check(f.wrong)
+	if len(f.errs) == 0 { // after a decoding error, validation would report the undecoded keys as missing
+		s.check(f.report)
 	}
-	if len(f.mistakes) > 0 {
-		return nil, errors.Join(f.mistakes...)
+	if len(f.errs) > 0 {
+		return nil, errors.Join(f.errs...)
 	}
 	return s, nil
 }
 
-// file is a text that is being read.
+// file holds the decoding state of one scenario file.
 type file struct {
-	path     string
-	lines    map[string]int // of each key that is there
-	mistakes []error
+	path  string
+	lines map[string]int // line number of each key in the file
+	errs  []error
 }
 
-// wrong notes a mistake at a key, or where that is missing at what it is missing
-// from.
-func (f *file) wrong(key, format string, args ...any) {
+// report records an error at a key's line or, if the key is absent, at its nearest
+// parent's line.
+func (f *file) report(key, format string, args ...any) {
 	line := 1
 	for at := key; at != ""; at = at[:max(strings.LastIndexAny(at, ".["), 0)] {
 		if n, ok := f.lines[at]; ok {
@@ -57,15 +57,15 @@ func (f *file) wrong(key, format string, args ...any) {
 			break
 		}
 	}
-	f.mistakes = append(f.mistakes, fmt.Errorf("%s:%d: %s: %w", f.path, line, key, fmt.Errorf(format, args...)))
+	f.errs = append(f.errs, fmt.Errorf("%s:%d: %s: %w", f.path, line, key, fmt.Errorf(format, args...)))
 }
 
 func (f *file) read(text []byte, into reflect.Value) {
 	fail := func(line int, what string) {
-		f.mistakes = append(f.mistakes, fmt.Errorf("%s:%d: %s", f.path, line, what))
+		f.errs = append(f.errs, fmt.Errorf("%s:%d: %s", f.path, line, what))
 	}
 	defer func() {
-		if recover() != nil { // goccy/go-yaml issues 750 and 776
+		if recover() != nil { // the parser can panic: goccy/go-yaml issues 750 and 776
 			fail(1, "is not valid YAML")
 		}
 	}()
@@ -83,7 +83,7 @@ func (f *file) read(text []byte, into reflect.Value) {
 	}
 }
 
-// value reads a node into what it is for.
+// value decodes a YAML node into a struct, slice or scalar.
 func (f *file) value(key string, n ast.Node, into reflect.Value) {
 	switch into.Kind() {
 	case reflect.Struct:
@@ -91,7 +91,7 @@ func (f *file) value(key string, n ast.Node, into reflect.Value) {
 	case reflect.Slice:
 		list, ok := n.(*ast.SequenceNode)
 		if !ok {
-			f.wrong(key, "is %s; write a list", describe(n))
+			f.report(key, "is %s; write a list", describe(n))
 			return
 		}
 		into.Set(reflect.MakeSlice(into.Type(), len(list.Values), len(list.Values)))
@@ -105,11 +105,11 @@ func (f *file) value(key string, n ast.Node, into reflect.Value) {
 	}
 }
 
-// section reads a mapping into a struct, whose fields have their keys as tags.
+// section decodes a YAML mapping into a struct, matching keys to the fields' yaml tags.
 func (f *file) section(key string, n ast.Node, into reflect.Value) {
 	mapping, ok := n.(ast.MapNode)
 	if !ok {
-		f.wrong(key, "is %s; write a mapping", describe(n))
+		f.report(key, "is %s; write a mapping", describe(n))
 		return
 	}
 	fields := map[string]int{}
@@ -122,7 +122,7 @@ func (f *file) section(key string, n ast.Node, into reflect.Value) {
 		name := each.Key().GetToken().Value
 		at := strings.TrimPrefix(key+"."+name, ".")
 		if _, twice := f.lines[at]; twice {
-			f.wrong(at, "is a duplicate key, also on line %d; keep one", lineOf(each.Key()))
+			f.report(at, "is a duplicate key, also on line %d; keep one", lineOf(each.Key()))
 			continue
 		}
 		f.lines[at] = lineOf(each.Key())
@@ -133,7 +133,7 @@ func (f *file) section(key string, n ast.Node, into reflect.Value) {
 				names = append(names, known)
 			}
 			slices.Sort(names)
-			f.wrong(at, "is an unknown key; valid keys are %s", strings.Join(names, ", "))
+			f.report(at, "is an unknown key; valid keys are %s", strings.Join(names, ", "))
 			continue
 		}
 		f.value(at, each.Value(), into.Field(i))
@@ -145,7 +145,7 @@ func (f *file) scalar(key string, n ast.Node, into reflect.Value) {
 	switch n := n.(type) {
 	case *ast.StringNode:
 		text = n.Value
-		// The parser takes 1e-3 as text, which in YAML 1.2 is a number.
+		// The parser treats 1e-3 as a string, but YAML 1.2 defines it as a number.
 		if quote := n.GetToken().Type; quote != token.SingleQuoteType && quote != token.DoubleQuoteType {
 			_, err := strconv.ParseFloat(text, 64)
 			isNumber = err == nil
@@ -155,27 +155,27 @@ func (f *file) scalar(key string, n ast.Node, into reflect.Value) {
 	case *ast.IntegerNode, *ast.FloatNode:
 		text, isNumber = strings.ReplaceAll(n.GetToken().Value, "_", ""), true
 	default:
-		f.wrong(key, "is %s; write one value", describe(n))
+		f.report(key, "is %s; write one value", describe(n))
 		return
 	}
 	switch into.Kind() {
 	case reflect.String:
 		if isNumber {
-			f.wrong(key, "is the number %s; put it in quotes", text)
+			f.report(key, "is the number %s; put it in quotes", text)
 			return
 		}
 		into.SetString(strings.TrimSpace(text))
 	case reflect.Int, reflect.Int64:
 		v, err := strconv.ParseInt(text, 10, 64)
 		if err != nil || !isNumber {
-			f.wrong(key, "is %q; write an integer", text)
+			f.report(key, "is %q; write an integer", text)
 			return
 		}
 		into.SetInt(v)
 	case reflect.Float64:
 		v, err := strconv.ParseFloat(text, 64)
 		if err != nil || !isNumber {
-			f.wrong(key, "is %q; write a number", text)
+			f.report(key, "is %q; write a number", text)
 			return
 		}
 		into.SetFloat(v)
@@ -191,7 +191,7 @@ func lineOf(n ast.Node) int {
 	return 1
 }
 
-// describe says what stands in a file, where something else should.
+// describe names a YAML node's type or value for a type-mismatch error.
 func describe(n ast.Node) string {
 	switch n.(type) {
 	case *ast.MappingNode, *ast.MappingValueNode:
@@ -204,14 +204,14 @@ func describe(n ast.Node) string {
 	return fmt.Sprintf("%q", n.GetToken().Value)
 }
 
-// Only leaves the sides of these names, and of ratios and shares those that they
-// give.
+// Only keeps the sides (programs under test) with the given names, and drops the ratios
+// and shares that refer to any other.
 func (s *Scenario) Only(names []string) {
-	gone := func(name string) bool {
+	excluded := func(name string) bool {
 		side, _, _ := strings.Cut(name, "/")
 		return !slices.Contains(names, side)
 	}
-	s.Sides = slices.DeleteFunc(s.Sides, func(o Side) bool { return gone(o.Name) })
-	s.Ratios = slices.DeleteFunc(s.Ratios, func(r Ratio) bool { return gone(r.Of) || gone(r.Against) })
-	s.Shares = slices.DeleteFunc(s.Shares, func(sh Share) bool { return gone(sh.Of) })
+	s.Sides = slices.DeleteFunc(s.Sides, func(o Side) bool { return excluded(o.Name) })
+	s.Ratios = slices.DeleteFunc(s.Ratios, func(r Ratio) bool { return excluded(r.Of) || excluded(r.Against) })
+	s.Shares = slices.DeleteFunc(s.Shares, func(sh Share) bool { return excluded(sh.Of) })
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func TestEveryScenarioFileIsReadAndItsProgramsAreThere(t *testing.T) {
+func TestBundledScenariosLoadAndTheirScriptsExist(t *testing.T) {
 	files, err := filepath.Glob("../scenarios/*.yaml")
 	if err != nil || len(files) < 10 {
 		t.Fatalf("%d scenario files: %v", len(files), err)
@@ -36,7 +36,7 @@ func TestEveryScenarioFileIsReadAndItsProgramsAreThere(t *testing.T) {
 		}
 		peers := slices.ContainsFunc(s.Sides, func(o Side) bool { return o.Command[0] == "python" })
 		if peers && s.Rounds < 5 {
-			t.Errorf("%s has %d rounds; a peer is judged by at least 5 pairs", path, s.Rounds)
+			t.Errorf("%s has %d rounds; a comparison with PyTorch needs at least 5", path, s.Rounds)
 		}
 		if !peers && s.Rounds*s.Work.Timed < 5 && s.Name != "short" {
 			t.Errorf("%s has %d pairs, want at least 5", path, s.Rounds*s.Work.Timed)
@@ -44,7 +44,7 @@ func TestEveryScenarioFileIsReadAndItsProgramsAreThere(t *testing.T) {
 	}
 }
 
-const wholeFile = `
+const validScenario = `
 title: A step
 compared: >
   One thing
@@ -73,7 +73,7 @@ work:
 sides:
   - name: gofsdp
     command: [gofsdp, bench, side]
-  - name: peer # of another make
+  - name: peer # a trailing comment
     command: [python, peer.py, "--compile"]
 ratios:
   - of: gofsdp/*
@@ -89,8 +89,8 @@ shares:
 agree: 1e-3
 `
 
-func TestAScenarioIsReadWhole(t *testing.T) {
-	got, err := Parse("bench/scenarios/step.yaml", []byte(wholeFile))
+func TestParseDecodesAllScenarioFields(t *testing.T) {
+	got, err := Parse("bench/scenarios/step.yaml", []byte(validScenario))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -119,18 +119,18 @@ func TestAScenarioIsReadWhole(t *testing.T) {
 	}
 }
 
-// TestEveryMistakeIsToldWithItsPlace changes the whole file in one place.
-func TestEveryMistakeIsToldWithItsPlace(t *testing.T) {
+// Each case makes one invalid edit to a valid scenario file.
+func TestScenarioErrorsNameLineAndKey(t *testing.T) {
 	for what, c := range map[string]struct{ old, new, want string }{
 		"an unknown key":                 {"\nrounds: 5", "\nround: 5", "step.yaml:8: round: is an unknown key; valid keys are agree, compared, counted,"},
 		"a key twice":                    {"  warm: 1\n", "  warm: 1\n  warm: 2\n", "step.yaml:17: work.warm: is a duplicate key, also on line 18; keep one"},
-		"a text where a number goes":     {"rounds: 5", "rounds: five", `step.yaml:8: rounds: is "five"; write an integer`},
+		"a string instead of a number":   {"rounds: 5", "rounds: five", `step.yaml:8: rounds: is "five"; write an integer`},
 		"a fraction of a round":          {"rounds: 5", "rounds: 2.5", `step.yaml:8: rounds: is "2.5"; write an integer`},
 		"a quoted number":                {"agree: 1e-3", `agree: "1e-3"`, `step.yaml:43: agree: is "1e-3"; write a number`},
-		"a number where a text goes":     {"title: A step", "title: 5", "step.yaml:2: title: is the number 5; put it in quotes"},
-		"a list where a section goes":    {"shares:\n  - of: gofsdp/again\n    firm: 0.8\n", "shares: [1]\n", `step.yaml:40: shares[0]: is "1"; write a mapping`},
+		"a number instead of a string":   {"title: A step", "title: 5", "step.yaml:2: title: is the number 5; put it in quotes"},
+		"a scalar instead of a mapping":  {"shares:\n  - of: gofsdp/again\n    firm: 0.8\n", "shares: [1]\n", `step.yaml:40: shares[0]: is "1"; write a mapping`},
 		"an empty list":                  {"command: [gofsdp, bench, side]", "command:", "step.yaml:29: sides[0].command: is empty; write a list"},
-		"no YAML":                        {"rounds: 5", "rounds: [5", "step.yaml:"},
+		"invalid YAML":                   {"rounds: 5", "rounds: [5", "step.yaml:"},
 		"no title":                       {"title: A step\n", "", "step.yaml:1: title: is missing; describe what is measured"},
 		"no rounds":                      {"rounds: 5\n", "", "step.yaml:1: rounds: is 0; each side runs once per round"},
 		"rounds below one":               {"rounds: 5", "rounds: -1", "step.yaml:8: rounds: is -1;"},
@@ -138,38 +138,38 @@ func TestEveryMistakeIsToldWithItsPlace(t *testing.T) {
 		"an unknown model":               {"model: tiny", "model: tini", "step.yaml:11: work.model: "},
 		"a bad precision":                {"precision: f32", "precision: fp32", `step.yaml:12: work.precision: is "fp32"; write f32 or bf16`},
 		"no ranks":                       {"  ranks: 2\n", "", "step.yaml:9: work.ranks: is 0; for work of kind steps write a number from 1 to 64"},
-		"sizes of no collective":         {"  threads: 1\n", "  threads: 1\n  sizes: [1]\n", "step.yaml:17: work.sizes: does not apply to work of kind steps; remove it"},
-		"cases of no steps":              {"kind: steps", "kind: operations", "step.yaml:19: work.cases: does not apply to work of kind operations; remove it"},
-		"two cases of one name":          {"name: again", "name: plain", `step.yaml:21: work.cases[1].name: duplicates "plain"; case names must be unique`},
+		"sizes without collectives":      {"  threads: 1\n", "  threads: 1\n  sizes: [1]\n", "step.yaml:17: work.sizes: does not apply to work of kind steps; remove it"},
+		"cases without steps":            {"kind: steps", "kind: operations", "step.yaml:19: work.cases: does not apply to work of kind operations; remove it"},
+		"a duplicate case name":          {"name: again", "name: plain", `step.yaml:21: work.cases[1].name: duplicates "plain"; case names must be unique`},
 		"a case of too many ranks":       {"ranks: 1\n", "ranks: 3\n", "work.cases[1].ranks: is 3; it must not exceed work.ranks (2)"},
-		"a mesh of other ranks":          {"mesh: 1x1", "mesh: 1x2", "step.yaml:24: work.cases[1].mesh: is 1x2, which has 2 ranks; the case has 1"},
+		"a mesh of the wrong size":       {"mesh: 1x1", "mesh: 1x2", "step.yaml:24: work.cases[1].mesh: is 1x2, which has 2 ranks; the case has 1"},
 		"a bad strategy":                 {"strategy: no_shard", "strategy: none", `step.yaml:22: work.cases[1].strategy: is "none"; write one of [no_shard `},
 		"a bad recompute":                {"recompute: block", "recompute: all", `step.yaml:26: work.cases[1].recompute: is "all"; write one of [none selective block]`},
-		"two sides of one name":          {"name: peer", "name: gofsdp", `step.yaml:30: sides[1].name: duplicates "gofsdp"; side names must be unique`},
-		"a marker of no start-up":        {"command: [gofsdp, bench, side]", "command: [gofsdp]\n    marker: x", "step.yaml:30: sides[0].marker: only applies to work of kind startup; remove it"},
+		"a duplicate side name":          {"name: peer", "name: gofsdp", `step.yaml:30: sides[1].name: duplicates "gofsdp"; side names must be unique`},
+		"a marker without startup":       {"command: [gofsdp, bench, side]", "command: [gofsdp]\n    marker: x", "step.yaml:30: sides[0].marker: only applies to work of kind startup; remove it"},
 		"a ratio of an unknown side":     {"of: gofsdp/*", "of: gofdsp/*", `step.yaml:33: ratios[0].of: names the unknown side "gofdsp"; choose one of: gofsdp, peer`},
 		"a ratio of an unknown case":     {"against: peer/plain", "against: peer/plane", `step.yaml:39: ratios[1].against: names the unknown case "plane"; choose one of: plain, again`},
-		"a ratio of a side of two cases": {"of: gofsdp/plain", "of: gofsdp", "step.yaml:39: ratios[1].of: names a side that has several cases; write gofsdp/CASE"},
+		"a ratio with an ambiguous case": {"of: gofsdp/plain", "of: gofsdp", "step.yaml:39: ratios[1].of: names a side that has several cases; write gofsdp/CASE"},
 		"a ratio with itself":            {"against: peer/plain", "against: gofsdp/plain", "step.yaml:39: ratios[1].against: is compared with itself"},
 		"one against several":            {"of: gofsdp/*", "of: gofsdp/plain", `step.yaml:34: ratios[0].against: matches several cases, but "of" matches one`},
-		"a ratio by nothing known":       {"by: speed", "by: time", `step.yaml:35: ratios[0].by: is "time"; write speed or memory`},
-		"an aim below the firm target":   {"aim: 1.6", "aim: 1.4", "step.yaml:37: ratios[0].aim: is 1.4, no better than the required threshold (firm) of 1.5"},
-		"an aim above that of memory":    {"aim: 1e-1", "aim: 0.6", "step.yaml:39: ratios[1].aim: is 0.6, no better than the required threshold (firm) of 0.5"},
-		"an aim alone":                   {"    firm: 1.5\n", "", "step.yaml:36: ratios[0].aim: is a target without a required threshold; set firm too"},
+		"a ratio of an unknown metric":   {"by: speed", "by: time", `step.yaml:35: ratios[0].by: is "time"; write speed or memory`},
+		"a speed target too low":         {"aim: 1.6", "aim: 1.4", "step.yaml:37: ratios[0].aim: is 1.4, no better than the required threshold (firm) of 1.5"},
+		"a memory target too high":       {"aim: 1e-1", "aim: 0.6", "step.yaml:39: ratios[1].aim: is 0.6, no better than the required threshold (firm) of 0.5"},
+		"a target without a threshold":   {"    firm: 1.5\n", "", "step.yaml:36: ratios[0].aim: is a target without a required threshold; set firm too"},
 		"a share of an unknown side":     {"of: gofsdp/again", "of: other", `step.yaml:41: shares[0].of: names the unknown side "other"`},
-		"a negative agreement":           {"agree: 1e-3", "agree: -1", "step.yaml:43: agree: is -1; set the maximum relative difference"},
+		"a negative loss tolerance":      {"agree: 1e-3", "agree: -1", "step.yaml:43: agree: is -1; set the maximum relative difference"},
 	} {
-		if strings.Count(wholeFile, c.old) < 1 {
+		if strings.Count(validScenario, c.old) < 1 {
 			t.Fatalf("%s: the file has no %q", what, c.old)
 		}
-		_, err := Parse("step.yaml", []byte(strings.Replace(wholeFile, c.old, c.new, 1)))
+		_, err := Parse("step.yaml", []byte(strings.Replace(validScenario, c.old, c.new, 1)))
 		if err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: the error is\n  %v\nwant\n  %s", what, err, c.want)
 		}
 	}
 }
 
-func TestAllMistakesOfAFileAreToldAtOnce(t *testing.T) {
+func TestParseReportsAllScenarioErrorsAtOnce(t *testing.T) {
 	_, err := Parse("x.yaml", []byte("title: X\nrounds: 0\nwork: {kind: collectives, sizes: [0, 4, 4], ranks: 1, threads: 1, timed: 1, model: tiny}\nratios: [{of: a, against: b, by: x}]\n"))
 	if err == nil {
 		t.Fatal("accepted")
@@ -180,17 +180,17 @@ func TestAllMistakesOfAFileAreToldAtOnce(t *testing.T) {
 		}
 	}
 	if _, err := Parse("x.yaml", []byte("a: 1\nb: 2\ntitle: [x]\n")); err == nil || strings.Count(err.Error(), "\n") != 2 {
-		t.Errorf("of three mistakes of form it says %v", err)
+		t.Errorf("got %v, want three decoding errors", err)
 	}
 	for _, text := range []string{"", "# nothing\n", "- a\n", "x", "---\na: 1\n---\nb: 1\n", "{[", "\x00"} {
 		if _, err := Parse("x.yaml", []byte(text)); err == nil || !strings.Contains(err.Error(), "x.yaml:") {
-			t.Errorf("of %q it says %v", text, err)
+			t.Errorf("parsing %q: got %v, want an error with the file name", text, err)
 		}
 	}
 }
 
-func TestOnlyTheSidesThatAreNamedStay(t *testing.T) {
-	s, err := Parse("step.yaml", []byte(wholeFile))
+func TestScenarioFilterKeepsNamedProgramsAndTheirMetrics(t *testing.T) {
+	s, err := Parse("step.yaml", []byte(validScenario))
 	if err != nil {
 		t.Fatal(err)
 	}

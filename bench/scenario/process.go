@@ -16,35 +16,35 @@ import (
 	"github.com/gofsdp/gofsdp/internal/thirdparty"
 )
 
-// grace is how long a command that is to stop may take to do so by itself.
+// grace is how long a command may take to exit after SIGTERM before it is killed.
 const grace = 5 * time.Second
 
 // process is one run of a command.
 type process struct {
 	command     []string
-	environment []string // besides this one's
+	environment []string // added to this process's environment
 	dir         string
-	within      time.Duration  // the longest that it may take
-	log         io.Writer      // what it writes goes here
-	marker      *regexp.Regexp // nil: none is looked for
+	timeout     time.Duration  // maximum run time
+	log         io.Writer      // receives the command's stdout and stderr
+	marker      *regexp.Regexp // matches the output line that ends startup; may be nil
 }
 
-// ended is how a process ended.
-type ended struct {
+// exitInfo holds the timing and outcome of a finished process.
+type exitInfo struct {
 	seconds float64
-	marked  float64  // seconds to the marker, 0 where it did not come
-	failure *Failure // nil: exit code 0
+	marked  float64  // seconds until an output line matched the marker; 0 if none did
+	failure *Failure // nil if the exit code was 0
 }
 
-// run runs the process, in a process group of its own, until it and all that it
-// started have ended: after an error, too, nothing of it is left. It blocks; an
-// error is ctx's, or that the command cannot be started.
-func (p *process) run(ctx context.Context) (ended, error) {
-	within, cancel := context.WithTimeout(ctx, p.within)
+// run runs the command in its own process group and blocks until it and all its descendants have
+// exited; none survives, even after an error. It returns an error if ctx is done or the command
+// cannot be started or killed. A failure of the command itself is reported in exitInfo.
+func (p *process) run(ctx context.Context) (exitInfo, error) {
+	timeoutCtx, cancel := context.WithTimeout(ctx, p.timeout)
 	defer cancel()
-	log := &shared{to: p.log}
-	said := &tail{}
-	cmd := exec.CommandContext(within, p.command[0], p.command[1:]...)
+	log := &lockedWriter{to: p.log}
+	stderr := &tail{}
+	cmd := exec.CommandContext(timeoutCtx, p.command[0], p.command[1:]...)
 	cmd.Dir = p.dir
 	mark := newMark()
 	cmd.Env = append(append(os.Environ(), p.environment...), mark)
@@ -52,54 +52,54 @@ func (p *process) run(ctx context.Context) (ended, error) {
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
 	cmd.WaitDelay = grace
 	began := time.Now()
-	seen := &watch{marker: p.marker, began: began}
-	cmd.Stdout, cmd.Stderr = io.MultiWriter(log, seen), io.MultiWriter(log, seen, said)
-	kills := memoryKills()
+	seen := &markerWatcher{marker: p.marker, began: began}
+	cmd.Stdout, cmd.Stderr = io.MultiWriter(log, seen), io.MultiWriter(log, seen, stderr)
+	kills := oomKills()
 	if err := cmd.Start(); err != nil {
-		return ended{}, fmt.Errorf("starting %s: %w", p.command[0], err)
+		return exitInfo{}, fmt.Errorf("starting %s: %w", p.command[0], err)
 	}
-	sacrifice(cmd.Process.Pid)
+	raiseOOMScore(cmd.Process.Pid)
 	err := cmd.Wait()
-	e := ended{seconds: time.Since(began).Seconds(), marked: seen.at()}
-	swept := sweep(cmd.Process.Pid, mark)
+	e := exitInfo{seconds: time.Since(began).Seconds(), marked: seen.at()}
+	killErr := killAll(cmd.Process.Pid, mark)
 	if cause := ctx.Err(); cause != nil {
-		return e, errors.Join(cause, swept)
+		return e, errors.Join(cause, killErr)
 	}
 	if err == nil || errors.Is(err, exec.ErrWaitDelay) && cmd.ProcessState.Success() {
-		return e, swept
+		return e, killErr
 	}
-	e.failure = &Failure{Reason: Failed, Text: said.text()}
+	e.failure = &Failure{Reason: Failed, Text: stderr.text()}
 	switch {
-	case within.Err() != nil:
+	case timeoutCtx.Err() != nil:
 		e.failure.Reason = TimedOut
-	case memoryKills() > kills, thirdparty.OutOfMemory(e.failure.Text):
+	case oomKills() > kills, thirdparty.OutOfMemory(e.failure.Text):
 		e.failure.Reason = OutOfMemory
 	}
 	if e.failure.Text == "" {
 		e.failure.Text = err.Error()
 	}
-	return e, swept
+	return e, killErr
 }
 
-// shared lets both streams of a process write to one place.
-type shared struct {
+// lockedWriter lets a process's stdout and stderr share one writer.
+type lockedWriter struct {
 	mu sync.Mutex
 	to io.Writer
 }
 
-func (s *shared) Write(b []byte) (int, error) {
+func (s *lockedWriter) Write(b []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.to.Write(b)
 }
 
-// tail keeps the end of what is written to it.
+// tail is a writer that keeps only the last bytes written.
 type tail struct {
 	mu  sync.Mutex
 	end []byte
 }
 
-// tailBytes and tailLines are how much of a failure is told.
+// tailBytes and tailLines limit how much of a failed command's stderr is reported.
 const (
 	tailBytes = 4 << 10
 	tailLines = 20
@@ -115,7 +115,7 @@ func (t *tail) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// text returns the last lines.
+// text returns the last tailLines lines of the output.
 func (t *tail) text() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -124,8 +124,8 @@ func (t *tail) text() string {
 	return strings.Join(lines[max(len(lines)-tailLines, 0):], "\n")
 }
 
-// watch looks for the first line that its marker matches.
-type watch struct {
+// markerWatcher records the time of the first output line that matches marker.
+type markerWatcher struct {
 	marker *regexp.Regexp
 	began  time.Time
 
@@ -134,7 +134,7 @@ type watch struct {
 	when float64
 }
 
-func (w *watch) Write(b []byte) (int, error) {
+func (w *markerWatcher) Write(b []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.marker == nil || w.when > 0 {
@@ -154,7 +154,7 @@ func (w *watch) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-func (w *watch) at() float64 {
+func (w *markerWatcher) at() float64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.when

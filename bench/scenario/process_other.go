@@ -4,15 +4,15 @@ package scenario
 
 import "syscall"
 
-// newMark returns an environment variable of no use here.
+// newMark returns a placeholder; only Linux finds descendants by their environment.
 func newMark() string { return "GOFSDP_BENCH_RUN=1" }
 
-// sweep kills what is left of a process group.
-func sweep(group int, _ string) error {
-	syscall.Kill(-group, syscall.SIGKILL) // it may be gone
+// killAll kills the remaining processes of a process group.
+func killAll(group int, _ string) error {
+	syscall.Kill(-group, syscall.SIGKILL) // the group may already have exited
 	return nil
 }
 
-func sacrifice(int) {}
+func raiseOOMScore(int) {}
 
-func memoryKills() int { return 0 }
+func oomKills() int { return 0 }

@@ -7,20 +7,20 @@ import (
 	"github.com/gofsdp/gofsdp/record"
 )
 
-// Format is the format of results.
+// Format is the version of the JSON format of Result.
 const Format = 1
 
-// Result is what a scenario gave on a machine: every run as it was, and the
-// figures that come of them.
+// Result is the outcome of a scenario on one machine: the raw runs and the metrics
+// computed from them.
 type Result struct {
 	Format   int          `json:"format"`
 	Time     time.Time    `json:"time"`
 	Host     record.Host  `json:"host"`
 	Build    record.Build `json:"build"`
 	Device   bench.Device `json:"device"`
-	Command  []string     `json:"command"` // that made this result
+	Command  []string     `json:"command"` // command line that produced this result
 	Scenario Scenario     `json:"scenario"`
-	// FLOPsPerToken and Parameters are the model's, 0 where nothing is trained.
+	// FLOPsPerToken and Parameters describe the model; they are 0 if the scenario has none.
 	FLOPsPerToken float64 `json:"flops_per_token,omitempty"`
 	Parameters    int64   `json:"parameters,omitempty"`
 
@@ -28,36 +28,36 @@ type Result struct {
 
 	Ratios []RatioFigure `json:"ratios,omitempty"`
 	Shares []ShareFigure `json:"shares,omitempty"`
-	// Disagreement is the greatest relative difference of losses that was seen,
-	// and where; absent where losses are not compared.
+	// Disagreement is the largest relative loss difference between programs, and where it
+	// occurred. It is nil if losses are not compared.
 	Disagreement *Disagreement `json:"disagreement,omitempty"`
 }
 
-// Round is one turn of every side, in the order in which they ran.
+// Round holds one run of every benchmarked program, in execution order.
 type Round struct {
 	Runs []Run `json:"runs"`
 }
 
-// Run is one run of a side. It has a Sample or a Failure.
+// Run is one execution of a benchmarked program. It has either a Sample or a Failure.
 type Run struct {
 	Side    string   `json:"side"`
-	Seconds float64  `json:"seconds"` // of the whole command
-	Limits  Limits   `json:"limits"`  // means of a reading before and one after
+	Seconds float64  `json:"seconds"` // wall time of the whole command
+	Limits  Limits   `json:"limits"`  // mean of the measurements before and after the run
 	Sample  *Sample  `json:"sample,omitempty"`
 	Failure *Failure `json:"failure,omitempty"`
 }
 
-// Limits are the machine's, with all cores that the work may use: Ranks ×
-// Threads, as far as there are so many; or as many GPUs as Ranks, of which one was
-// measured.
+// Limits holds the machine's peak FLOP/s and copy bandwidth in bytes/s. On a CPU they are
+// measured on Ranks × Threads cores, or all cores if there are fewer. On GPUs, one is
+// measured and multiplied by Ranks.
 type Limits struct {
 	F32  float64 `json:"f32_flops"`
 	BF16 float64 `json:"bf16_flops"`
 	Copy float64 `json:"copy_bytes"`
 }
 
-// Parts returns the part of a run's Limits that so many of the work's ranks have: by
-// their cores, or a GPU each.
+// Parts returns the fraction of a run's peak FLOP/s and bandwidth that is available to the
+// given number of ranks, by their share of the cores or GPUs.
 func (r *Result) Parts(ranks int) float64 {
 	w := &r.Scenario.Work
 	parts := func(ranks int) float64 {
@@ -69,27 +69,27 @@ func (r *Result) Parts(ranks int) float64 {
 	return parts(ranks) / parts(w.Ranks)
 }
 
-// gpu is the kind of a device that is a GPU.
+// gpu is the device.Info.Kind of a GPU.
 const gpu = "cuda"
 
-// The reasons of a Failure.
+// Values of Failure.Reason.
 const (
-	OutOfMemory = "out of memory" // killed for it, or it said so
+	OutOfMemory = "out of memory" // killed by the OOM killer, or printed an out-of-memory error
 	TimedOut    = "timed out"
 	Failed      = "failed"
 )
 
-// Failure is why a run gave nothing. A side that ran out of memory or time is not
-// run again in later rounds: they have the same failure.
+// Failure says why a run produced no measurements. A program that ran out of memory or
+// timed out is not run again; later rounds record the same failure.
 type Failure struct {
 	Reason string `json:"reason"`
 	Text   string `json:"text"` // the last lines that the command wrote to standard error
 }
 
-// Verdict is how a figure stands to its targets.
+// Verdict says whether a metric met its required threshold and its target.
 type Verdict string
 
-// The verdicts.
+// Firm means that a metric met its required threshold, and Aimed that it also met the stricter target.
 const (
 	NoTarget Verdict = ""
 	Missed   Verdict = "missed"
@@ -97,18 +97,18 @@ const (
 	Aimed    Verdict = "aim"
 )
 
-// RatioFigure is a Ratio, for one case, with what came of it. Pairs are by
-// round, of the medians of the two runs; where both cases are of one side they
-// are by timed step. By memory a run counts with the greatest of its ranks.
+// RatioFigure is a Ratio evaluated for one case. Pairs has one ratio per round, from the
+// medians of the two runs, or one per timed step if both cases belong to the same program.
+// Memory ratios use each run's largest rank.
 type RatioFigure struct {
 	Ratio
 	Pairs   []float64    `json:"pairs"`
 	Spread  bench.Spread `json:"spread"`
-	Verdict Verdict      `json:"verdict,omitempty"` // of the median
-	Failure string       `json:"failure,omitempty"` // why there are no pairs: "FSDP2 eager: out of memory"
+	Verdict Verdict      `json:"verdict,omitempty"` // based on the median ratio
+	Failure string       `json:"failure,omitempty"` // why Pairs is empty, such as "FSDP2 eager: out of memory"
 }
 
-// ShareFigure is a Share, for one case, with what came of it by timed step.
+// ShareFigure is a Share evaluated for one case: the fraction of the hardware limit reached in each timed step.
 type ShareFigure struct {
 	Share
 	Values  []float64    `json:"values"`
@@ -117,10 +117,10 @@ type ShareFigure struct {
 	Failure string       `json:"failure,omitempty"`
 }
 
-// Disagreement is the greatest relative difference between two sides' losses.
+// Disagreement is the largest relative difference between the losses of two benchmarked programs.
 type Disagreement struct {
 	Relative float64 `json:"relative"`
-	Step     int     `json:"step"` // counted from 1
+	Step     int     `json:"step"` // 1-based training step
 	A        string  `json:"a"`
 	B        string  `json:"b"`
 	Case     string  `json:"case"`

@@ -22,34 +22,34 @@ import (
 
 // Runner runs scenarios. All fields must be set.
 type Runner struct {
-	Device  string     // what all sides compute on: cpu, cuda or sim, as Task has it
-	Open    bench.Open // a device that measures the machine's limits; of GPUs one
-	Gofsdp  string     // the program that "gofsdp" stands for
-	Python  string     // and "python"
-	Dir     string     // that commands run in
+	Device  string     // device for all benchmarked programs: cpu, cuda or sim, as in Task
+	Open    bench.Open // opens the CPU or one GPU, to measure peak FLOP/s and bandwidth
+	Gofsdp  string     // executable that replaces "gofsdp" in commands
+	Python  string     // executable that replaces "python" in commands
+	Dir     string     // working directory of the commands
 	Within  time.Duration
-	Command []string  // to be noted in results
-	Log     io.Writer // gets what sides write
+	Command []string  // command line to record in results
+	Log     io.Writer // receives the programs' stdout and stderr
 	Say     func(format string, args ...any)
 
-	starts *starts
+	inputs *inputs
 }
 
-// Each of the machine's limits is measured so often and so long.
+// The number and duration of the measurements of peak FLOP/s and bandwidth around each run.
 const (
 	readings = 3
 	reading  = 50 * time.Millisecond
 )
 
-// Close removes what was prepared for the sides.
+// Close removes the temporary weights and tokens that were prepared for the programs.
 func (r *Runner) Close() error {
-	if r.starts == nil {
+	if r.inputs == nil {
 		return nil
 	}
-	return r.starts.Close()
+	return r.inputs.Close()
 }
 
-// Check refuses a scenario whose programs are not there, before anything runs.
+// Check rejects a scenario whose interpreter or scripts are missing, before anything runs.
 func (r *Runner) Check(s *Scenario) error {
 	var errs []error
 	if s.Work.Kind == Startup && r.Device == simulated {
@@ -72,8 +72,8 @@ func (r *Runner) Check(s *Scenario) error {
 	return errors.Join(errs...)
 }
 
-// commandOf returns what a side's command is here. scratch is an empty directory
-// for what it leaves.
+// commandOf returns a program's command line with "gofsdp", "python" and "{scratch}"
+// substituted. scratch is an empty directory for the program's output files.
 func (r *Runner) commandOf(side Side, scratch string) []string {
 	command := slices.Clone(side.Command)
 	switch command[0] {
@@ -88,9 +88,9 @@ func (r *Runner) commandOf(side Side, scratch string) []string {
 	return command
 }
 
-// Run runs every side of a scenario in every round and returns what came of it.
-// That a side fails is no error but in the result; see Result.Err. It blocks, for
-// minutes or hours; after an error, which may be ctx's, no process is left.
+// Run runs every program of the scenario once per round and returns the result. A program's
+// failure is recorded in the result rather than returned; see Result.Err. Run blocks for minutes
+// or hours, and leaves no process behind, even after an error or cancellation.
 func (r *Runner) Run(ctx context.Context, s *Scenario) (*Result, error) {
 	res := &Result{
 		Format: Format, Time: time.Now().UTC().Truncate(time.Second), Host: record.ThisHost(), Build: record.ThisBuild(),
@@ -99,19 +99,19 @@ func (r *Runner) Run(ctx context.Context, s *Scenario) (*Result, error) {
 	if err := r.describe(res); err != nil {
 		return nil, err
 	}
-	if r.starts == nil {
+	if r.inputs == nil {
 		var err error
-		if r.starts, err = newStarts(); err != nil {
+		if r.inputs, err = newInputs(); err != nil {
 			return nil, err
 		}
 	}
 	r.Say("%s: %s", s.Name, s.Title)
-	task, err := r.starts.task(s.Work)
+	task, err := r.inputs.task(s.Work)
 	if err != nil {
 		return nil, fmt.Errorf("%s: preparing the shared weights and tokens: %w", s.Name, err)
 	}
 	task.Device = r.Device
-	given := map[string]*Failure{} // sides that are not tried again
+	permanent := map[string]*Failure{} // programs that ran out of memory or timed out and are not rerun
 	before, err := r.limits(ctx, res)
 	if err != nil {
 		return nil, err
@@ -120,9 +120,9 @@ func (r *Runner) Run(ctx context.Context, s *Scenario) (*Result, error) {
 		var done Round
 		for i := range s.Sides {
 			side := s.Sides[(round+i)%len(s.Sides)]
-			run := Run{Side: side.Name, Limits: before, Failure: given[side.Name]}
+			run := Run{Side: side.Name, Limits: before, Failure: permanent[side.Name]}
 			if run.Failure == nil {
-				if err := r.once(ctx, s, side, task, &run); err != nil {
+				if err := r.runOnce(ctx, s, side, task, &run); err != nil {
 					return nil, fmt.Errorf("%s: %s: %w", s.Name, side.Name, err)
 				}
 				after, err := r.limits(ctx, res)
@@ -132,18 +132,18 @@ func (r *Runner) Run(ctx context.Context, s *Scenario) (*Result, error) {
 				run.Limits, before = mean(before, after), after
 			}
 			if f := run.Failure; f != nil && f.Reason != Failed {
-				given[side.Name] = f
+				permanent[side.Name] = f
 			}
 			done.Runs = append(done.Runs, run)
 			r.Say("%s: round %d of %d: %s: %s", s.Name, round+1, s.Rounds, side.Name, run.summary())
 		}
 		res.Rounds = append(res.Rounds, done)
 	}
-	res.judge()
+	res.computeMetrics()
 	return res, nil
 }
 
-// describe notes the model and the device.
+// describe records the model's size and the device in res.
 func (r *Runner) describe(res *Result) error {
 	w := res.Scenario.Work
 	if w.Model != "" {
@@ -164,23 +164,22 @@ func (r *Runner) describe(res *Result) error {
 	return dev.Close()
 }
 
-// The devices that Task names and that make a difference here.
+// The values of Task.Device that the runner treats specially.
 const (
 	cpu       = "cpu"
 	simulated = "sim"
 )
 
-// noGPUs keeps CUDA's programs from seeing GPUs, so that no side takes one where the
-// others compute on the CPU.
+// noGPUs hides all GPUs from CUDA, so that no program uses one in a CPU comparison.
 const noGPUs = "CUDA_VISIBLE_DEVICES="
 
-// coresOf returns the cores that so many ranks may use.
+// coresOf returns how many cores the ranks may use: ranks × threads, capped at the CPU count.
 func coresOf(ranks, threads int) int {
 	return min(max(ranks, 1)*max(threads, 1), runtime.NumCPU())
 }
 
-// limits measures what the machine can do now, the best of some readings: what
-// else runs can only take from it. It blocks for a second or two.
+// limits measures the machine's current peak FLOP/s and bandwidth. It keeps the best of several
+// measurements, because other load can only lower them, and blocks for a second or two.
 func (r *Runner) limits(ctx context.Context, res *Result) (l Limits, err error) {
 	if err := ctx.Err(); err != nil {
 		return l, err
@@ -197,7 +196,7 @@ func (r *Runner) limits(ctx context.Context, res *Result) (l Limits, err error) 
 		}
 	}
 	if ranks := float64(max(res.Scenario.Work.Ranks, 1)); dev.Info().Kind == gpu {
-		l.F32, l.BF16, l.Copy = ranks*l.F32, ranks*l.BF16, ranks*l.Copy // they are alike
+		l.F32, l.BF16, l.Copy = ranks*l.F32, ranks*l.BF16, ranks*l.Copy // assumes identical GPUs
 	}
 	return l, errors.Join(err, dev.Close())
 }
@@ -206,20 +205,20 @@ func mean(a, b Limits) Limits {
 	return Limits{(a.F32 + b.F32) / 2, (a.BF16 + b.BF16) / 2, (a.Copy + b.Copy) / 2}
 }
 
-// once runs a side once and fills in what came of it.
-func (r *Runner) once(ctx context.Context, s *Scenario, side Side, task Task, run *Run) (err error) {
-	scratch, err := os.MkdirTemp(r.starts.dir, "run-")
+// runOnce runs one benchmarked program and stores its sample or failure in run.
+func (r *Runner) runOnce(ctx context.Context, s *Scenario, side Side, task Task, run *Run) (err error) {
+	scratch, err := os.MkdirTemp(r.inputs.dir, "run-")
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(scratch)) }()
-	p := &process{command: r.commandOf(side, scratch), dir: r.Dir, within: r.Within, log: r.Log}
+	p := &process{command: r.commandOf(side, scratch), dir: r.Dir, timeout: r.Within, log: r.Log}
 	if r.Device == cpu {
 		p.environment = []string{noGPUs}
 	}
 	task.Out = filepath.Join(scratch, "sample.json")
 	if side.Marker != "" {
-		p.marker = regexp.MustCompile(side.Marker) // as Load has checked
+		p.marker = regexp.MustCompile(side.Marker) // Load has validated the expression
 	} else {
 		text, err := json.MarshalIndent(task, "", "  ")
 		if err != nil {
@@ -241,7 +240,7 @@ func (r *Runner) once(ctx context.Context, s *Scenario, side Side, task Task, ru
 	run.Seconds, run.Failure = e.seconds, e.failure
 	switch {
 	case run.Failure != nil:
-		run.Failure.Text = r.impersonal(run.Failure.Text, scratch)
+		run.Failure.Text = r.redactPaths(run.Failure.Text, scratch)
 		return nil
 	case p.marker == nil:
 		run.Sample, err = readSample(task.Out, s)
@@ -251,17 +250,17 @@ func (r *Runner) once(ctx context.Context, s *Scenario, side Side, task Task, ru
 		run.Sample = &Sample{Format: TaskFormat, Cases: []Case{{Name: firstStep, Seconds: []float64{e.marked}}}}
 	}
 	if err != nil {
-		run.Failure = &Failure{Reason: Failed, Text: r.impersonal(err.Error(), scratch)}
+		run.Failure = &Failure{Reason: Failed, Text: r.redactPaths(err.Error(), scratch)}
 	}
 	return nil
 }
 
-// impersonal leaves out of a text where things lie on this machine, which results are
-// not to tell: what is below the folder of the tools is named from there.
-func (r *Runner) impersonal(text, scratch string) string {
-	home, _ := os.UserHomeDir() // else there is none to be told
+// redactPaths replaces this machine's directories in text with placeholders, so that
+// results do not reveal local paths. Paths under r.Dir become relative.
+func (r *Runner) redactPaths(text, scratch string) string {
+	home, _ := os.UserHomeDir() // without a home directory there is nothing to redact
 	tools, _ := filepath.Abs(r.Dir)
-	for _, x := range []struct{ dir, name string }{{scratch, "TASK"}, {r.starts.dir, "STARTS"}, {tools, "."}, {home, "~"}} {
+	for _, x := range []struct{ dir, name string }{{scratch, "TASK"}, {r.inputs.dir, "STARTS"}, {tools, "."}, {home, "~"}} {
 		if dir := filepath.Clean(x.dir); dir != "." && dir != "/" {
 			text = regexp.MustCompile(regexp.QuoteMeta(dir)+`(/|\b)`).ReplaceAllString(text, x.name+"$1")
 		}
@@ -269,5 +268,5 @@ func (r *Runner) impersonal(text, scratch string) string {
 	return text
 }
 
-// firstStep is the case of a start-up.
+// firstStep is the name of the only case in a startup scenario.
 const firstStep = "first step"

@@ -24,7 +24,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// TestMain makes this program a side where it is called as one.
+// TestMain lets the test binary act as a fake benchmarked program when its first argument is fakeSide.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 2 && os.Args[1] == fakeSide {
 		os.Exit(fake(os.Args[2], os.Args[3:]))
@@ -32,18 +32,18 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// fakeSide as the first argument is followed by what the side is to do.
+// fakeSide is the first argument of a fake benchmarked program; the second selects its behavior.
 const fakeSide = "fake-side"
 
-// fake is a side that behaves in some way. Its last two arguments are --task and
-// the file, but for a start-up.
-func fake(way string, args []string) int {
-	switch way {
+// fake runs a fake benchmarked program with the given behavior. Except in startup
+// scenarios, args ends with --task and the task file.
+func fake(behavior string, args []string) int {
+	switch behavior {
 	case "start":
 		fmt.Fprintln(os.Stderr, "joining")
 		fmt.Printf("first step of 1\nfirst step of 2\n")
 		return 0
-	case "sleep": // as a worker that heeds nobody, in a session of its own
+	case "sleep": // ignore SIGTERM and SIGINT, like a stuck worker
 		signal.Ignore(syscall.SIGTERM, syscall.SIGINT)
 		fmt.Println("asleep")
 		time.Sleep(time.Hour)
@@ -64,8 +64,8 @@ func fake(way string, args []string) int {
 		}
 		return 0
 	}
-	switch way {
-	case "takes": // SECONDS LOSS
+	switch behavior {
+	case "takes": // report the step time args[0] and the loss args[1]
 		seconds, _ := strconv.ParseFloat(args[0], 64)
 		loss, _ := strconv.ParseFloat(args[1], 64)
 		m := Sample{Format: TaskFormat, Versions: map[string]string{"fake": "1"}}
@@ -76,18 +76,18 @@ func fake(way string, args []string) int {
 		}
 		text, _ := json.Marshal(m)
 		return write(string(text))
-	case "says": // to standard error, and fails
+	case "print error": // print 100 lines and args[0] to stderr, then fail
 		for i := range 100 {
 			fmt.Fprintf(os.Stderr, "line %d\n", i)
 		}
 		fmt.Fprintln(os.Stderr, args[0])
 		return 3
-	case "tells where": // its task lies and it runs, and fails
+	case "print paths": // print the output, working and home paths, then fail
 		dir, _ := os.Getwd()
 		home, _ := os.UserHomeDir()
 		fmt.Fprintf(os.Stderr, "task %s, program %s/side.py, others %sish/side.py, home %s/.cache\n", task.Out, dir, dir, home)
 		return 3
-	case "tells": // what it is to compute on, and fails
+	case "print device": // print the task's device and the visible GPUs, then fail
 		fmt.Fprintf(os.Stderr, "device %q, GPUs %q\n", task.Device, os.Getenv("CUDA_VISIBLE_DEVICES"))
 		return 3
 	case "kills itself":
@@ -95,7 +95,7 @@ func fake(way string, args []string) int {
 		time.Sleep(time.Hour)
 	case "writes":
 		return write(args[0])
-	case "hangs": // with a worker, whose number it writes to a file
+	case "hangs": // start a worker in a new session, and write both PIDs to the file args[0]
 		worker := exec.Command(os.Args[0], fakeSide, "sleep")
 		worker.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 		out, err := worker.StdoutPipe()
@@ -115,54 +115,54 @@ func fake(way string, args []string) int {
 		}
 		return write(args[2])
 	}
-	return 0 // "nothing"
+	return 0 // the behavior "nothing" succeeds without writing a sample
 }
 
-// machine is a device of which only the limits are there. They are higher each
-// time that all are measured, and lower with each of the readings of one time.
-type machine struct {
+// fakeDevice implements only bench.Limits. Its peak FLOP/s and bandwidth rise by 100 with
+// each call to Runner.limits, and fall with each repeated measurement within a call.
+type fakeDevice struct {
 	device.Device
-	read *float64 // how often
+	read *float64 // number of f32 peak measurements so far
 }
 
-func (m machine) limit() float64 {
+func (m fakeDevice) limit() float64 {
 	times, more := math.Modf((*m.read - 1) / readings)
 	return 100*(times+1) + 1 - 10*more
 }
 
-func (machine) Info() device.Info { return device.Info{Name: "fake", Threads: 2} }
-func (machine) Close() error      { return nil }
-func (m machine) PeakFLOPS(typ device.DType, d time.Duration) float64 {
+func (fakeDevice) Info() device.Info { return device.Info{Name: "fake", Threads: 2} }
+func (fakeDevice) Close() error      { return nil }
+func (m fakeDevice) PeakFLOPS(typ device.DType, d time.Duration) float64 {
 	if d == reading && typ == device.F32 {
 		*m.read++
 	}
 	return m.limit()
 }
-func (m machine) CopyBandwidth(time.Duration) float64  { return m.limit() }
-func (m machine) TriadBandwidth(time.Duration) float64 { return m.limit() }
+func (m fakeDevice) CopyBandwidth(time.Duration) float64  { return m.limit() }
+func (m fakeDevice) TriadBandwidth(time.Duration) float64 { return m.limit() }
 
-// runner returns a runner of fakes, and what it says.
+// runner returns a Runner for fake programs, and the buffer that receives its progress messages.
 func runner(t *testing.T) (*Runner, *bytes.Buffer) {
 	t.Helper()
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
-	said, read := &bytes.Buffer{}, 0.0
+	progress, read := &bytes.Buffer{}, 0.0
 	r := &Runner{
-		Open:   func(int) (device.Device, error) { return machine{read: &read}, nil },
+		Open:   func(int) (device.Device, error) { return fakeDevice{read: &read}, nil },
 		Gofsdp: self, Python: self, Dir: t.TempDir(), Within: time.Minute, Command: []string{"test"}, Log: io.Discard,
-		Say: func(format string, args ...any) { fmt.Fprintf(said, format+"\n", args...) },
+		Say: func(format string, args ...any) { fmt.Fprintf(progress, format+"\n", args...) },
 	}
 	t.Cleanup(func() {
 		if err := r.Close(); err != nil {
 			t.Error(err)
 		}
 	})
-	return r, said
+	return r, progress
 }
 
-// comparison returns a scenario of fake sides.
+// comparison returns a training scenario that compares the given fake programs.
 func comparison(rounds int, sides ...Side) *Scenario {
 	return &Scenario{
 		Name: "fakes", Title: "Fakes", Rounds: rounds, Sides: sides, Agree: 0.01,
@@ -173,12 +173,12 @@ func comparison(rounds int, sides ...Side) *Scenario {
 	}
 }
 
-func side(name string, does ...string) Side {
-	return Side{Name: name, Command: append([]string{"gofsdp", fakeSide}, does...)}
+func side(name string, behavior ...string) Side {
+	return Side{Name: name, Command: append([]string{"gofsdp", fakeSide}, behavior...)}
 }
 
-func TestSidesTakeTurnsAndAreJudgedByRound(t *testing.T) {
-	r, said := runner(t)
+func TestRunnerRotatesProgramOrderAndPairsRatiosByRound(t *testing.T) {
+	r, progress := runner(t)
 	var log bytes.Buffer
 	r.Log = &log
 	s := comparison(3, side("a", "takes", "1", "4"), side("b", "takes", "2", "4"), side("c", "takes", "4", "4"))
@@ -200,7 +200,7 @@ func TestSidesTakeTurnsAndAreJudgedByRound(t *testing.T) {
 	if want := []string{"a", "b", "c", "b", "c", "a", "c", "a", "b"}; !slices.Equal(order, want) {
 		t.Errorf("sides ran as %v, want %v", order, want)
 	}
-	// Readings are 101, 201, ...: a run has the mean of the one before it and the one after.
+	// The fake device measures 101, 201, ... FLOP/s; each run records the mean of the values before and after it.
 	for i, run := range slices.Concat(res.Rounds[0].Runs, res.Rounds[1].Runs) {
 		if want := float64(151 + 100*i); run.Limits != (Limits{want, want, want}) {
 			t.Errorf("run %d has limits %v, want %v each", i, run.Limits, want)
@@ -210,15 +210,15 @@ func TestSidesTakeTurnsAndAreJudgedByRound(t *testing.T) {
 	if !near(f.Pairs, []float64{4, 4, 4}) || f.Verdict != Aimed || res.Ratios[1].Spread.Median != 1 {
 		t.Errorf("the ratios are %+v", res.Ratios)
 	}
-	// 16 tokens in a second, in the first round at 151 FLOP/s.
+	// The step trains 16 tokens in one second, and the first run's peak is 151 FLOP/s.
 	if want := 16 * res.FLOPsPerToken / 151; res.FLOPsPerToken == 0 || !near(res.Shares[0].Values[:1], []float64{want}) {
 		t.Errorf("the first share is %v, want %v", res.Shares[0].Values, want)
 	}
 	if res.Parameters != 3_150_144 || res.Device.Name != "fake" || res.Rounds[0].Runs[0].Sample.Versions["fake"] != "1" {
 		t.Errorf("the result describes %d parameters on %q by %v", res.Parameters, res.Device.Name, res.Rounds[0].Runs[0].Sample.Versions)
 	}
-	if want := "fakes: round 2 of 3: b: 2 s per step\n"; !strings.Contains(said.String(), want) {
-		t.Errorf("it says\n%s\nwant %s", said, want)
+	if want := "fakes: round 2 of 3: b: 2 s per step\n"; !strings.Contains(progress.String(), want) {
+		t.Errorf("progress output:\n%s\nwant %s", progress, want)
 	}
 	if n := strings.Count(log.String(), "=== fakes: "); n != 9 {
 		t.Errorf("the log has %d runs, want 9:\n%s", n, &log)
@@ -233,32 +233,32 @@ func TestSidesTakeTurnsAndAreJudgedByRound(t *testing.T) {
 	}
 }
 
-func TestASideThatFailsIsRecordedAsWhatItDiedOf(t *testing.T) {
+func TestFailedProgramIsRecordedWithReason(t *testing.T) {
 	t.Parallel()
 	for what, c := range map[string]struct {
-		does   []string
-		reason string
-		text   string
-		tries  int // of two rounds
+		behavior []string
+		reason   string
+		text     string
+		tries    int // how many of the two rounds run the program
 	}{
-		"memory that PyTorch misses":  {[]string{"says", "RuntimeError: [enforce fail] DefaultCPUAllocator: can't allocate memory: you tried"}, OutOfMemory, "line 99\nRuntimeError", 1},
-		"memory that Python misses":   {[]string{"says", "MemoryError"}, OutOfMemory, "MemoryError", 1},
-		"memory that Go misses":       {[]string{"says", "fatal error: runtime: out of memory"}, OutOfMemory, "out of memory", 1},
-		"an error":                    {[]string{"says", "ValueError: no"}, Failed, "line 99\nValueError: no", 2},
-		"where it lies":               {[]string{"tells where"}, Failed, "task TASK/sample.json, program ./side.py, others ", 2},
-		"a signal without a word":     {[]string{"kills itself"}, Failed, "signal: killed", 2},
-		"no sample":                   {[]string{"nothing"}, Failed, "it exited successfully but wrote no sample", 2},
-		"garbage":                     {[]string{"writes", "not JSON"}, Failed, "its sample cannot be read: invalid character", 2},
-		"a number that JSON has none": {[]string{"writes", `{"format": 1, "cases": [{"name": "plain", "losses": [NaN]}]}`}, Failed, "its sample cannot be read: ", 2},
-		"a key that nobody knows":     {[]string{"writes", `{"format": 1, "speed": 3}`}, Failed, `its sample cannot be read: json: unknown field "speed"`, 2},
-		"a sample of other work":      {[]string{"writes", `{"format": 1, "cases": [{"name": "x", "seconds": [1]}]}`}, Failed, `its sample does not match the task: there is no case "x"`, 2},
+		"PyTorch out of memory":      {[]string{"print error", "RuntimeError: [enforce fail] DefaultCPUAllocator: can't allocate memory: you tried"}, OutOfMemory, "line 99\nRuntimeError", 1},
+		"Python out of memory":       {[]string{"print error", "MemoryError"}, OutOfMemory, "MemoryError", 1},
+		"Go out of memory":           {[]string{"print error", "fatal error: runtime: out of memory"}, OutOfMemory, "out of memory", 1},
+		"Python exception":           {[]string{"print error", "ValueError: no"}, Failed, "line 99\nValueError: no", 2},
+		"local paths are redacted":   {[]string{"print paths"}, Failed, "task TASK/sample.json, program ./side.py, others ", 2},
+		"killed without output":      {[]string{"kills itself"}, Failed, "signal: killed", 2},
+		"no output file":             {[]string{"nothing"}, Failed, "it exited successfully but wrote no sample", 2},
+		"output is not JSON":         {[]string{"writes", "not JSON"}, Failed, "its sample cannot be read: invalid character", 2},
+		"NaN in JSON output":         {[]string{"writes", `{"format": 1, "cases": [{"name": "plain", "losses": [NaN]}]}`}, Failed, "its sample cannot be read: ", 2},
+		"unknown JSON field":         {[]string{"writes", `{"format": 1, "speed": 3}`}, Failed, `its sample cannot be read: json: unknown field "speed"`, 2},
+		"output has an unknown case": {[]string{"writes", `{"format": 1, "cases": [{"name": "x", "seconds": [1]}]}`}, Failed, `its sample does not match the task: there is no case "x"`, 2},
 	} {
 		t.Run(what, func(t *testing.T) {
 			t.Parallel()
-			r, said := runner(t)
+			r, progress := runner(t)
 			var log bytes.Buffer
 			r.Log = &log
-			s := comparison(2, side("good", "takes", "1", "4"), side("bad", c.does...))
+			s := comparison(2, side("good", "takes", "1", "4"), side("bad", c.behavior...))
 			s.Ratios = []Ratio{{Of: "good", Against: "bad", By: BySpeed, Firm: 1}}
 			res, err := r.Run(t.Context(), s)
 			if err != nil {
@@ -282,14 +282,14 @@ func TestASideThatFailsIsRecordedAsWhatItDiedOf(t *testing.T) {
 			if err := res.Err(); (err == nil) != (c.reason == OutOfMemory) {
 				t.Errorf("the error at the end is %v", err)
 			}
-			if want := "round 1 of 2: bad: " + c.reason; !strings.Contains(said.String(), want) {
-				t.Errorf("it says\n%s\nwant %s", said, want)
+			if want := "round 1 of 2: bad: " + c.reason; !strings.Contains(progress.String(), want) {
+				t.Errorf("progress output:\n%s\nwant %s", progress, want)
 			}
 		})
 	}
 }
 
-func TestLossesThatDisagreeAreAnErrorBesideTheResult(t *testing.T) {
+func TestLossMismatchIsReportedByResultErr(t *testing.T) {
 	r, _ := runner(t)
 	res, err := r.Run(t.Context(), comparison(1, side("a", "takes", "1", "4"), side("b", "takes", "1", "4.1")))
 	if err != nil {
@@ -301,7 +301,7 @@ func TestLossesThatDisagreeAreAnErrorBesideTheResult(t *testing.T) {
 	}
 }
 
-func TestAStartUpEndsWithTheMarkedLine(t *testing.T) {
+func TestStartupTimeEndsAtFirstMatchingOutputLine(t *testing.T) {
 	r, _ := runner(t)
 	s := &Scenario{
 		Name: "start", Rounds: 1, Work: Work{Kind: Startup, Ranks: 2},
@@ -328,7 +328,7 @@ func TestAStartUpEndsWithTheMarkedLine(t *testing.T) {
 		}
 	}
 	if f := res.Rounds[0].of("never").Failure; f == nil || f.Reason != Failed || !strings.Contains(f.Text, `it wrote no line that "^step" matches`) {
-		t.Errorf("a start-up without its line: %+v", f)
+		t.Errorf("startup without a marker line: %+v", f)
 	}
 	if len(res.Ratios[0].Pairs) != 1 {
 		t.Errorf("the ratio is %+v", res.Ratios[0])
@@ -338,14 +338,14 @@ func TestAStartUpEndsWithTheMarkedLine(t *testing.T) {
 	}
 }
 
-// gone waits until processes have ended, and fails where they never do.
-func gone(t *testing.T, pids string) {
+// waitForExit waits for the processes to exit, and fails the test if one is still running after a minute.
+func waitForExit(t *testing.T, pids string) {
 	t.Helper()
 	for _, pid := range strings.Fields(pids) {
 		for began := time.Now(); ; time.Sleep(10 * time.Millisecond) {
 			text, err := os.ReadFile("/proc/" + pid + "/stat")
 			if _, state, _ := strings.Cut(string(text), ") "); err != nil || strings.HasPrefix(state, "Z") {
-				break // a zombie is its parent's to wait for
+				break // a zombie has exited; its parent must reap it
 			}
 			if time.Since(began) > time.Minute {
 				t.Errorf("process %s is still there: %s", pid, text)
@@ -355,9 +355,9 @@ func gone(t *testing.T, pids string) {
 	}
 }
 
-func TestASideThatTakesTooLongIsRecordedAsThat(t *testing.T) {
+func TestTimedOutProgramIsRecordedAndNotRerun(t *testing.T) {
 	t.Parallel()
-	r, said := runner(t)
+	r, progress := runner(t)
 	r.Within = 200 * time.Millisecond
 	res, err := r.Run(t.Context(), comparison(2, side("slow", "sleep")))
 	if err != nil {
@@ -369,16 +369,16 @@ func TestASideThatTakesTooLongIsRecordedAsThat(t *testing.T) {
 		}
 	}
 	if res.Rounds[1].Runs[0].Seconds != 0 {
-		t.Error("what took too long was run again")
+		t.Error("the program that timed out was run again")
 	}
 	if err := res.Err(); err == nil || !strings.Contains(err.Error(), "slow timed out in round 1") || strings.Count(err.Error(), "slow") != 1 {
-		t.Errorf("the error is %v; it said %s", err, said)
+		t.Errorf("the error is %v; progress output: %s", err, progress)
 	}
 }
 
-func TestWhatASideLeavesRunningEndsWithIt(t *testing.T) {
+func TestLeftoverChildProcessesAreKilledAfterRun(t *testing.T) {
 	if _, err := os.Stat("/proc/self/environ"); err != nil {
-		t.Skip("processes are found in /proc, which is Linux's")
+		t.Skip("needs Linux's /proc to find processes")
 	}
 	t.Parallel()
 	r, _ := runner(t)
@@ -391,12 +391,12 @@ func TestWhatASideLeavesRunningEndsWithIt(t *testing.T) {
 	if err != nil {
 		t.Fatalf("%v: %+v", err, res.Rounds[0].Runs[0].Failure)
 	}
-	gone(t, string(text))
+	waitForExit(t, string(text))
 }
 
-func TestAnInterruptionLeavesNothingBehind(t *testing.T) {
+func TestCanceledRunLeavesNoProcessesOrTempFiles(t *testing.T) {
 	if _, err := os.Stat("/proc/self/environ"); err != nil {
-		t.Skip("processes are found in /proc, which is Linux's")
+		t.Skip("needs Linux's /proc to find processes")
 	}
 	t.Parallel()
 	r, _ := runner(t)
@@ -404,20 +404,20 @@ func TestAnInterruptionLeavesNothingBehind(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var wait sync.WaitGroup
 	wait.Go(func() {
-		await(pids)
+		waitForFile(pids)
 		cancel()
 	})
 	res, err := r.Run(ctx, comparison(2, side("a", "hangs", pids, "forever")))
 	wait.Wait()
 	if res != nil || !errors.Is(err, context.Canceled) {
-		t.Errorf("it ends with %v and %v", res, err)
+		t.Errorf("Run returned %v, %v; want nil, context.Canceled", res, err)
 	}
 	text, err := os.ReadFile(pids)
 	if err != nil {
 		t.Fatal(err)
 	}
-	gone(t, string(text))
-	dir := r.starts.dir
+	waitForExit(t, string(text))
+	dir := r.inputs.dir
 	if err := r.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -426,8 +426,8 @@ func TestAnInterruptionLeavesNothingBehind(t *testing.T) {
 	}
 }
 
-// await waits until a file is there, for a minute.
-func await(path string) {
+// waitForFile waits up to a minute for the file to hold a complete line.
+func waitForFile(path string) {
 	for began := time.Now(); time.Since(began) < time.Minute; time.Sleep(10 * time.Millisecond) {
 		if text, err := os.ReadFile(path); err == nil && bytes.HasSuffix(text, []byte("\n")) {
 			return
@@ -435,7 +435,7 @@ func await(path string) {
 	}
 }
 
-func TestNothingRunsWithoutItsPrograms(t *testing.T) {
+func TestCheckReportsMissingInterpreterAndScript(t *testing.T) {
 	r, _ := runner(t)
 	r.Python = filepath.Join(r.Dir, ".venv/peers/bin/python")
 	err := r.Check(&Scenario{Name: "x", Sides: []Side{
@@ -454,11 +454,11 @@ func TestNothingRunsWithoutItsPrograms(t *testing.T) {
 		}
 	}
 	if strings.Contains(err.Error(), "ours") {
-		t.Errorf("what is there is refused: %v", err)
+		t.Errorf("the error names a program that exists: %v", err)
 	}
 }
 
-func TestACommandThatCannotStartIsAnError(t *testing.T) {
+func TestRunFailsIfCommandCannotStart(t *testing.T) {
 	r, _ := runner(t)
 	r.Gofsdp = filepath.Join(r.Dir, "none")
 	if _, err := r.Run(t.Context(), comparison(1, side("a", "nothing"))); err == nil || !strings.Contains(err.Error(), "fakes: a: starting ") {

@@ -15,36 +15,35 @@ import (
 )
 
 const (
-	// seed is that of all weights and tokens: everybody begins with the same.
+	// seed generates all weights and tokens, so that every program starts from the same ones.
 	seed = 1
-	// mostTokens bounds the file of tokens; rows are used again where a scenario
-	// takes more.
-	mostTokens = 1 << 22
+	// maxTokens caps the size of the token file; rows are reused if a scenario needs more.
+	maxTokens = 1 << 22
 )
 
-// optimizer is what all sides train with: usual values, at a rate that moves the
-// loss in few steps and keeps it well-behaved.
+// optimizer holds the hyperparameters for all programs: typical values, with a learning
+// rate that moves the loss within a few steps without diverging.
 var optimizer = Optimizer{LR: 3e-4, Beta1: 0.9, Beta2: 0.95, Eps: 1e-8, WeightDecay: 0.1, Clip: 1}
 
-// starts are the weights and tokens that sides begin with, in a directory of
-// their own. Those of a model are written once and serve all scenarios.
-type starts struct {
+// inputs manages the initial weights and tokens in a temporary directory. A model's files
+// are written once and shared by all scenarios.
+type inputs struct {
 	dir    string
-	models map[string]string // directory, by model
-	tokens map[string]string // file, by what is in it
+	models map[string]string // weights directory, by model name
+	tokens map[string]string // token file, by vocabulary size, sequence length and row count
 }
 
-func newStarts() (*starts, error) {
+func newInputs() (*inputs, error) {
 	dir, err := os.MkdirTemp("", "gofsdp-bench-")
-	return &starts{dir: dir, models: map[string]string{}, tokens: map[string]string{}}, err
+	return &inputs{dir: dir, models: map[string]string{}, tokens: map[string]string{}}, err
 }
 
-// Close removes everything.
-func (s *starts) Close() error { return os.RemoveAll(s.dir) }
+// Close removes the temporary directory.
+func (s *inputs) Close() error { return os.RemoveAll(s.dir) }
 
-// weights returns a Hugging Face directory of the model with fresh fp32
-// weights. It holds no more of them at once than the largest parameter.
-func (s *starts) weights(name string, c model.Config) (string, error) {
+// weights returns a Hugging Face directory with newly initialized fp32 weights for the
+// model. Writing it holds at most one parameter in memory.
+func (s *inputs) weights(name string, c model.Config) (string, error) {
 	if dir, ok := s.models[name]; ok {
 		return dir, nil
 	}
@@ -67,13 +66,13 @@ func (s *starts) weights(name string, c model.Config) (string, error) {
 	return dir, nil
 }
 
-// rows returns a file of token rows for the work, as Task.Tokens says.
-func (s *starts) rows(w *Work, vocab int) (string, error) {
+// rows returns the path of a token file for the workload, in the format of Task.Tokens.
+func (s *inputs) rows(w *Work, vocab int) (string, error) {
 	rows := 1
 	for _, c := range w.Cases {
 		rows = max(rows, (w.Warm+w.Timed)*int(w.tokensOf(c))/w.Length)
 	}
-	rows = max(min(rows, mostTokens/(w.Length+1)), 1)
+	rows = max(min(rows, maxTokens/(w.Length+1)), 1)
 	key := fmt.Sprintf("%d-%d-%d", vocab, w.Length, rows)
 	if path, ok := s.tokens[key]; ok {
 		return path, nil
@@ -90,9 +89,9 @@ func (s *starts) rows(w *Work, vocab int) (string, error) {
 	return path, nil
 }
 
-// tokens returns n pseudo-random tokens, always the same. Small ones are
-// frequent: the density of x = token/vocab is that of u³ for a uniform u, so that
-// a model learns in its first steps which tokens there are.
+// tokens returns n deterministic pseudo-random tokens. Low IDs are frequent (token/vocab
+// is u³ for a uniform u), so that a model's loss falls in its first steps as it learns the
+// frequencies.
 func tokens(n, vocab int) []int32 {
 	rng := rand.New(rand.NewPCG(seed, uint64(vocab)))
 	all := make([]int32, n)
@@ -102,8 +101,8 @@ func tokens(n, vocab int) []int32 {
 	return all
 }
 
-// task returns what every side is told of the work, but for Out.
-func (s *starts) task(w Work) (Task, error) {
+// task returns the Task that all programs share; the caller sets Out for each run.
+func (s *inputs) task(w Work) (Task, error) {
 	t := Task{Format: TaskFormat, Work: w}
 	if w.Kind != Steps {
 		return t, nil

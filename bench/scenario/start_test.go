@@ -10,8 +10,8 @@ import (
 	"github.com/gofsdp/gofsdp/model"
 )
 
-func TestAllSidesBeginWithTheSameWeightsAndTokens(t *testing.T) {
-	s, err := newStarts()
+func TestTaskWeightsAndTokensAreDeterministicAndReused(t *testing.T) {
+	s, err := newInputs()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -56,7 +56,7 @@ func TestAllSidesBeginWithTheSameWeightsAndTokens(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// 3 steps of 4 micro-batches of 2 ranks of 2 sequences of 17 tokens.
+	// The token file holds 3 steps × 4 micro-batches × 2 ranks × 2 sequences × 17 tokens.
 	const n = 3 * 4 * 2 * 2 * 17
 	if len(text) != 4*n {
 		t.Fatalf("the file has %d bytes, want %d", len(text), 4*n)
@@ -70,7 +70,7 @@ func TestAllSidesBeginWithTheSameWeightsAndTokens(t *testing.T) {
 	w.Precision = "bf16"
 	again, err := s.task(w)
 	if err != nil || again.Start != task.Start || again.Tokens != task.Tokens {
-		t.Errorf("the same model is prepared anew: %q and %q, %q and %q, %v", task.Start, again.Start, task.Tokens, again.Tokens, err)
+		t.Errorf("inputs of the same model were not reused: %q and %q, %q and %q, %v", task.Start, again.Start, task.Tokens, again.Tokens, err)
 	}
 	dir := filepath.Dir(task.Start)
 	if err := s.Close(); err != nil {
@@ -88,7 +88,7 @@ func TestTokensAreWithinTheVocabularyAndSkewed(t *testing.T) {
 		if x < 0 || x >= vocab {
 			t.Fatalf("token %d is %d, of a vocabulary of %d", i, x, vocab)
 		}
-		if x < vocab/8 { // u³ < 1/8 where u < 1/2
+		if x < vocab/8 { // tokens are vocab·u³ for a uniform u, and u³ < 1/8 when u < 1/2
 			low++
 		}
 	}
@@ -97,8 +97,8 @@ func TestTokensAreWithinTheVocabularyAndSkewed(t *testing.T) {
 	}
 }
 
-func TestTheFileOfTokensIsBounded(t *testing.T) {
-	s, err := newStarts()
+func TestTokenFileSizeIsCapped(t *testing.T) {
+	s, err := newInputs()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -108,7 +108,7 @@ func TestTheFileOfTokensIsBounded(t *testing.T) {
 		t.Fatal(err)
 	}
 	info, err := os.Stat(path)
-	if row := int64(4 * (1<<19 + 1)); err != nil || info.Size() == 0 || info.Size() > 4*mostTokens || info.Size()%row != 0 {
-		t.Errorf("the file has %d bytes, want whole rows and at most %d: %v", info.Size(), 4*mostTokens, err)
+	if row := int64(4 * (1<<19 + 1)); err != nil || info.Size() == 0 || info.Size() > 4*maxTokens || info.Size()%row != 0 {
+		t.Errorf("the file has %d bytes, want whole rows and at most %d: %v", info.Size(), 4*maxTokens, err)
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/record"
 )
 
-// WriteFile writes the result as one JSON file, whole or not at all.
+// WriteFile atomically writes the result to a JSON file.
 func (r *Result) WriteFile(path string) error {
 	text, err := json.MarshalIndent(r, "", "  ")
 	if err != nil {
@@ -20,7 +20,7 @@ func (r *Result) WriteFile(path string) error {
 	return record.WriteFileAtomic(path, append(text, '\n'), 0o644)
 }
 
-// WriteSummary writes the figures, a line each.
+// WriteSummary writes one line per metric, with its thresholds and verdict.
 func (r *Result) WriteSummary(out io.Writer) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(w, "\n%s: %s\n", r.Scenario.Name, r.Scenario.Title)
@@ -37,7 +37,7 @@ func (r *Result) WriteSummary(out io.Writer) error {
 	if d := r.Disagreement; d != nil {
 		fmt.Fprintf(w, "  losses of %s and %s\tdiffer by at most %.1e\ttolerance %.1e\n", d.A, d.B, d.Relative, r.Scenario.Agree)
 	}
-	return w.Flush() // which has all earlier errors
+	return w.Flush() // Flush also returns any earlier write error
 }
 
 func line(w io.Writer, what, unit string, s bench.Spread, failure string, firm, aim float64, v Verdict) {
@@ -58,7 +58,7 @@ func line(w io.Writer, what, unit string, s bench.Spread, failure string, firm, 
 	fmt.Fprintln(w)
 }
 
-// summary says in a few words what came of a run.
+// summary describes a run's timings or failure in one progress line.
 func (r *Run) summary() string {
 	switch {
 	case r.Failure != nil && r.Failure.Reason == Failed:
@@ -82,7 +82,7 @@ func (r *Run) summary() string {
 	return strings.Join(parts, ", ")
 }
 
-// lastLine returns the end of a text, where programs say what was wrong.
+// lastLine returns the last line of text, which usually holds a program's error message.
 func lastLine(text string) string {
 	return text[strings.LastIndexByte(text, '\n')+1:]
 }

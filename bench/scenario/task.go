@@ -11,41 +11,38 @@ import (
 	"strings"
 )
 
-// TaskFormat is the format of tasks and samples.
+// TaskFormat is the version of the JSON format of Task and Sample.
 const TaskFormat = 1
 
-// Task is the file that tells a side its work, as JSON. All sides of a scenario
-// get the same one, but for Out.
+// Task is the JSON file that describes the workload to a benchmarked program. All programs
+// of a scenario get the same task, except for Out.
 type Task struct {
 	Format int  `json:"format"`
 	Work   Work `json:"work"`
 
-	// Device is what computes: cpu, cuda or sim; empty is auto: GPUs where
-	// there are.
+	// Device is cpu, cuda or sim. Empty means auto, which uses GPUs if there are any.
 	Device string `json:"device,omitempty"`
 
-	// Of training steps:
+	// Start, Tokens and Optimizer are set only for training steps.
 	//
-	// Start is a Hugging Face directory with config.json and fp32 weights, which
-	// all sides train from.
+	// Start is a Hugging Face directory with config.json and the initial fp32 weights.
 	Start string `json:"start,omitempty"`
-	// Tokens is a file of int32, little-endian, rows of Work.Length+1: inputs are
-	// all but the last token of a row, targets all but the first. Every row is one
-	// document and every target counts. Rows are in the order step, micro-batch,
-	// rank, sequence; where they are used up, they are used again from the first.
-	// A case with other numbers of ranks or micro-batches takes rows in the same
-	// order.
+	// Tokens is a file of little-endian int32 rows of Work.Length+1 tokens. The inputs are all
+	// but the last token of a row, and the targets all but the first. Each row is one
+	// document, and no target is masked. Rows are consumed by step, micro-batch, rank and
+	// sequence, whatever a case's number of ranks and micro-batches, and wrap around at the
+	// end of the file.
 	Tokens    string    `json:"tokens,omitempty"`
 	Optimizer Optimizer `json:"optimizer,omitzero"`
 
-	// Out is the file that the side writes its Sample to, whole or not at all.
+	// Out is the file to which the program must atomically write its Sample.
 	Out string `json:"out"`
 }
 
-// Optimizer is AdamW as PyTorch's, with the gradient's norm clipped. Norms and
-// biases do not decay.
+// Optimizer configures AdamW, as PyTorch defines it, with gradient norm clipping. Norm
+// weights and biases get no weight decay.
 type Optimizer struct {
-	LR          float64 `json:"lr"` // of every step
+	LR          float64 `json:"lr"` // constant learning rate
 	Beta1       float64 `json:"beta1"`
 	Beta2       float64 `json:"beta2"`
 	Eps         float64 `json:"eps"`
@@ -53,9 +50,9 @@ type Optimizer struct {
 	Clip        float64 `json:"clip"`
 }
 
-// ReadTask reads a task, as a side that is gofsdp does. All mistakes that can be
-// seen before the model and the files are opened are in the error, each a line of
-// its own with file and key.
+// ReadTask reads and validates a task file when gofsdp is the benchmarked program. The
+// error lists, one per line with file and key, every problem that is detectable without
+// opening the model and token files.
 func ReadTask(path string) (*Task, error) {
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -67,37 +64,37 @@ func ReadTask(path string) (*Task, error) {
 	if err := d.Decode(t); err != nil {
 		return nil, fmt.Errorf("%s: %s", path, strings.TrimPrefix(err.Error(), "json: "))
 	}
-	var mistakes []error
-	wrong := func(key, format string, args ...any) {
-		mistakes = append(mistakes, fmt.Errorf("%s: %s: %w", path, key, fmt.Errorf(format, args...)))
+	var errs []error
+	report := func(key, format string, args ...any) {
+		errs = append(errs, fmt.Errorf("%s: %s: %w", path, key, fmt.Errorf(format, args...)))
 	}
 	if t.Format != TaskFormat {
-		wrong("format", "is %d; this gofsdp reads format %d", t.Format, TaskFormat)
+		report("format", "is %d; this gofsdp reads format %d", t.Format, TaskFormat)
 	}
 	if dir, err := os.Stat(filepath.Dir(t.Out)); t.Out == "" || err != nil || !dir.IsDir() {
-		wrong("out", "is %q; name an output file in an existing directory", t.Out)
+		report("out", "is %q; name an output file in an existing directory", t.Out)
 	}
 	if devices := []string{"", "auto", "cpu", "cuda", "sim"}; !slices.Contains(devices, t.Device) {
-		wrong("device", "is %q; write one of %s, or leave it out", t.Device, strings.Join(devices[1:], ", "))
+		report("device", "is %q; write one of %s, or leave it out", t.Device, strings.Join(devices[1:], ", "))
 	}
 	if t.Work.Kind == Startup {
-		wrong("work.kind", "is %s, which runs as a plain command and takes no task", Startup)
+		report("work.kind", "is %s, which runs as a plain command and takes no task", Startup)
 	} else {
-		t.Work.check(wrong)
+		t.Work.check(report)
 	}
 	if t.Work.Kind == Steps {
-		t.Optimizer.check(wrong)
+		t.Optimizer.check(report)
 	}
-	return t, errors.Join(mistakes...)
+	return t, errors.Join(errs...)
 }
 
-// check tells what is wrong with the optimizer. Its numbers are computed with as
-// fp32, so what counts is what they are then.
-func (o *Optimizer) check(wrong func(key, format string, args ...any)) {
+// check validates the hyperparameters. The optimizer computes in fp32, so bounds are
+// checked after rounding to fp32.
+func (o *Optimizer) check(report func(key, format string, args ...any)) {
 	for _, x := range []struct {
 		key   string
 		value float64
-		right bool
+		valid bool
 		want  string
 	}{
 		{"lr", o.LR, o.LR > 0, "more than 0"},
@@ -107,38 +104,37 @@ func (o *Optimizer) check(wrong func(key, format string, args ...any)) {
 		{"weight_decay", o.WeightDecay, o.WeightDecay >= 0, "at least 0"},
 		{"clip", o.Clip, o.Clip >= 0, "at least 0 (0 disables clipping)"},
 	} {
-		if !x.right {
-			wrong("optimizer."+x.key, "is %g; write a number, %s", x.value, x.want)
+		if !x.valid {
+			report("optimizer."+x.key, "is %g; write a number, %s", x.value, x.want)
 		}
 	}
 }
 
-// Sample is what one run of a side measured.
+// Sample holds the measurements from one run of a benchmarked program.
 type Sample struct {
 	Format   int               `json:"format"`
-	Versions map[string]string `json:"versions"` // of what it is made of: "gofsdp", "torch", "python"
+	Versions map[string]string `json:"versions"` // software versions by name: "gofsdp", "torch", "python"
 	Cases    []Case            `json:"cases"`
 }
 
-// Case is what was measured of one case, once for each timed step or repetition.
-// What ranks do together lasts until the slowest of them is done.
+// Case holds one benchmark case's measurements, with one entry per timed step or
+// repetition. Times are those of the slowest rank.
 type Case struct {
-	Name    string    `json:"name"` // of StepCase; of a collective "all-gather 4 MB"; of an operation its name; of a start-up "first step"
+	Name    string    `json:"name"` // a StepCase name, an operation name, "first step", or a collective such as "all-gather 4 MB"
 	Seconds []float64 `json:"seconds"`
-	// Limit is the least seconds that each of Seconds could have been at the
-	// machine's limits at that time; empty where the side does not know them.
+	// Limit holds, for each entry of Seconds, the minimum possible time at the hardware limits
+	// measured at that moment. It is empty if the program does not measure them.
 	Limit []float64 `json:"limit_seconds,omitempty"`
-	// Tokens is what one of Seconds is for, over all ranks, and FLOPs their
-	// model's (docs/benchmarks.md, Method); 0 where it is no training.
+	// Tokens and FLOPs are the tokens and model FLOPs per step, over all ranks (see Method in
+	// docs/benchmarks.md). They are 0 if the case does not train.
 	Tokens int64   `json:"tokens,omitempty"`
-	FLOPs  float64 `json:"flops,omitempty"` // 0: the runner counts them from the model
-	// Losses are means over the step's targets, also those of the steps that are
-	// not timed.
+	FLOPs  float64 `json:"flops,omitempty"` // if 0, the runner derives FLOPs from the model
+	// Losses holds the mean loss per target token of every step, including warmup steps.
 	Losses []float64 `json:"losses,omitempty"`
-	// Peak is the greatest resident memory of each rank's process from the end of
-	// the first step to the last, in bytes: VmHWM after a reset through
-	// /proc/self/clear_refs. On a GPU it is what the process has taken of the GPU's
-	// memory: of a peer what its allocator has reserved, of gofsdp what the driver
-	// counts from before the weights are there, so also what NCCL takes for steps.
+	// Peak is each rank's peak RSS in bytes, from the end of the first step to the end of the
+	// last: VmHWM after a reset through /proc/self/clear_refs. On a GPU it is device memory:
+	// for PyTorch, what its allocator has reserved; for gofsdp, the growth that the driver
+	// reports since before the weights were allocated, which includes what NCCL allocates
+	// during steps.
 	Peak []int64 `json:"peak_bytes,omitempty"`
 }
