@@ -14,25 +14,24 @@ import (
 	"gonum.org/v1/plot/vg/vgsvg"
 )
 
-// chart is one picture. It has a white ground of its own, for pages that are
-// dark.
+// chart is one SVG image. It has an opaque white background, so that it stays readable on
+// dark pages.
 type chart struct {
-	name          string // of the file, without its ending
+	name          string // file name without its extension
 	title         string
-	note          string // how it is read, below the title
-	keys          []key  // below the note, where there are any
+	note          string // caption below the title
+	keys          []key  // legend below the caption; may be empty
 	width, height vg.Length
 	body          func(draw.Canvas)
 }
 
-// key says what a colour or a line means.
+// key is a legend entry: a label and its line style.
 type key struct {
 	text string
 	line draw.LineStyle
 }
 
-// The colours are those that people with any colour vision can tell apart.
-// Okabe, Ito: Color Universal Design, 2008.
+// The palette is colorblind-safe (Okabe and Ito, Color Universal Design, 2008).
 var (
 	palette = []color.Color{
 		color.RGBA{0x00, 0x72, 0xB2, 0xFF}, // blue
@@ -48,23 +47,23 @@ var (
 )
 
 const (
-	chartWidth = 640 * vg.Length(1) // points
-	margin     = 12 * vg.Length(1)
-	titleRoom  = 26 * vg.Length(1)
-	noteRoom   = 18 * vg.Length(1)
+	chartWidth  = 640 * vg.Length(1) // points
+	margin      = 12 * vg.Length(1)
+	titleHeight = 26 * vg.Length(1)
+	noteHeight  = 18 * vg.Length(1)
 )
 
-// words is the style of a text of that size.
-func words(size vg.Length, c color.Color, x text.XAlignment, y text.YAlignment) text.Style {
+// textStyle returns the chart's text style with the given size, color and alignment.
+func textStyle(size vg.Length, c color.Color, x text.XAlignment, y text.YAlignment) text.Style {
 	return text.Style{
 		Color: c, Font: font.From(font.Font{Typeface: "Liberation", Variant: "Sans"}, size),
 		XAlign: x, YAlign: y, Handler: plot.DefaultTextHandler,
 	}
 }
 
-// roomFor is the width that a text may take. Fonts are not in the file, and some
-// that stand in for the one that is measured are a seventh wider.
-func roomFor(style text.Style, words string) vg.Length { return style.Width(words) * 8 / 7 }
+// textWidth returns the width to reserve for a label. The SVG embeds no fonts, and some
+// fallback fonts are 1/7 wider than the one measured here.
+func textWidth(style text.Style, label string) vg.Length { return style.Width(label) * 8 / 7 }
 
 // file is the name of the chart's file.
 func (c *chart) file() string { return c.name + ".svg" }
@@ -75,31 +74,31 @@ func (c *chart) draw(canvas draw.Canvas) {
 	canvas.FillPolygon(color.White, []vg.Point{r.Min, {X: r.Max.X, Y: r.Min.Y}, r.Max, {X: r.Min.X, Y: r.Max.Y}})
 	inner := draw.Crop(canvas, margin, -margin, margin, -margin)
 	at := vg.Point{X: inner.Min.X, Y: inner.Max.Y}
-	inner.FillText(words(14, ink, text.XLeft, text.YTop), at, c.title)
-	at.Y -= titleRoom - 4
-	inner.FillText(words(10, dim, text.XLeft, text.YTop), at, c.note)
-	at.Y -= noteRoom
-	style := words(10, ink, text.XLeft, text.YTop)
+	inner.FillText(textStyle(14, ink, text.XLeft, text.YTop), at, c.title)
+	at.Y -= titleHeight - 4
+	inner.FillText(textStyle(10, dim, text.XLeft, text.YTop), at, c.note)
+	at.Y -= noteHeight
+	style := textStyle(10, ink, text.XLeft, text.YTop)
 	for _, k := range c.keys {
-		const room = vg.Length(20)
-		inner.StrokeLine2(k.line, at.X, at.Y-6, at.X+room, at.Y-6)
-		inner.FillText(style, vg.Point{X: at.X + room + 6, Y: at.Y}, k.text)
-		at.X += room + 6 + roomFor(style, k.text) + 22
+		const swatchWidth = vg.Length(20)
+		inner.StrokeLine2(k.line, at.X, at.Y-6, at.X+swatchWidth, at.Y-6)
+		inner.FillText(style, vg.Point{X: at.X + swatchWidth + 6, Y: at.Y}, k.text)
+		at.X += swatchWidth + 6 + textWidth(style, k.text) + 22
 	}
 	c.body(draw.Crop(inner, 0, 0, 0, -c.head()))
 }
 
-// head is the height of all that stands above the body.
+// head returns the height of the title, caption and legend above the chart's body.
 func (c *chart) head() vg.Length {
-	h := titleRoom + noteRoom
+	h := titleHeight + noteHeight
 	if len(c.keys) > 0 {
-		h += noteRoom
+		h += noteHeight
 	}
 	return h
 }
 
-// svg is the chart as a file. The fonts are not in it: those that it names first
-// set the widths, the others are as wide, or are there everywhere.
+// svg renders the chart as SVG. Fonts are not embedded: the layout uses Liberation Sans,
+// with fallbacks that have the same widths or are available everywhere.
 func (c *chart) svg() ([]byte, error) {
 	canvas := vgsvg.New(c.width, c.height)
 	c.draw(draw.New(canvas))
@@ -110,16 +109,16 @@ func (c *chart) svg() ([]byte, error) {
 	return bytes.ReplaceAll(b.Bytes(), []byte("font-family:Liberation Sans;"), []byte("font-family:'Liberation Sans',Arial,Helvetica,sans-serif;")), nil
 }
 
-// axes returns a plot with nothing in it but a horizontal axis and its grid.
+// axes returns an empty plot with styled axes and the given x-axis label.
 func axes(label string) *plot.Plot {
 	p := plot.New()
 	p.BackgroundColor = nil
 	p.X.Label.Text = label
 	for _, axis := range []*plot.Axis{&p.X, &p.Y} {
-		axis.Label.TextStyle.Font = words(10, dim, text.XCenter, text.YBottom).Font
+		axis.Label.TextStyle.Font = textStyle(10, dim, text.XCenter, text.YBottom).Font
 		axis.Label.TextStyle.Color = dim
 		axis.Label.Padding = 3
-		axis.Tick.Label.Font = words(9, dim, text.XCenter, text.YTop).Font
+		axis.Tick.Label.Font = textStyle(9, dim, text.XCenter, text.YTop).Font
 		axis.Tick.Label.Color = dim
 		axis.LineStyle.Color, axis.Tick.LineStyle.Color = dim, dim
 		axis.Tick.Length = 4
@@ -128,7 +127,7 @@ func axes(label string) *plot.Plot {
 	return p
 }
 
-// roundTicks marks about six round numbers.
+// roundTicks is a plot.Ticker that places about six ticks at round numbers.
 type roundTicks struct{}
 
 // Ticks returns the multiples, from low to high, of 1, 2 or 5 times a power of

@@ -10,10 +10,10 @@ import (
 	"github.com/gofsdp/gofsdp/bench/scenario"
 )
 
-// whiskers says how every chart of rows is read.
+// whiskers is the caption suffix that explains a chart's error bars.
 const whiskers = "medians; whiskers show min and max"
 
-// charts lists the charts that the set has something for.
+// charts returns every chart for which the result set has data.
 func (s *Set) charts() []chart {
 	var all []chart
 	colours := s.colours()
@@ -31,7 +31,7 @@ func (s *Set) charts() []chart {
 	return append(all, s.startup(colours)...)
 }
 
-// colours gives every side its own in all charts, the first one gofsdp's.
+// colours assigns each benchmarked program one color for all charts; gofsdp gets the first.
 func (s *Set) colours() map[string]color.Color {
 	var sides []string
 	for _, r := range s.Results {
@@ -56,7 +56,7 @@ func boolOf(b bool) int {
 	return 0
 }
 
-// precisions lists those that anything is trained in, in order.
+// precisions returns the distinct precisions of the training scenarios, f32 first.
 func (s *Set) precisions() []string {
 	var all []string
 	for _, r := range s.Results {
@@ -69,7 +69,7 @@ func (s *Set) precisions() []string {
 	return all
 }
 
-// grouped makes a group of each scenario of a kind that gives rows.
+// grouped returns one group of chart rows per scenario of the given kinds, skipping scenarios without rows.
 func (s *Set) grouped(kinds []string, rowsOf func(*scenario.Result) []row) []group {
 	var groups []group
 	for _, r := range s.Results {
@@ -83,8 +83,8 @@ func (s *Set) grouped(kinds []string, rowsOf func(*scenario.Result) []row) []gro
 	return groups
 }
 
-// measuredRows makes a row of each side and case that has the value, and of each
-// that failed; none where no side has it.
+// measuredRows returns a chart row for each program and case that has the value or that
+// failed. It returns nil if no program has the value.
 func measuredRows(r *scenario.Result, colours map[string]color.Color, unit float64, value func(*measured) bench.Spread, text func(*measured) string) []row {
 	var list []row
 	some := false
@@ -109,8 +109,7 @@ func inUnit(s bench.Spread, unit float64) bench.Spread {
 	return bench.Spread{Median: s.Median * unit, Low: s.Low * unit, High: s.High * unit, Count: s.Count}
 }
 
-// training is the chart of the training steps in one precision by the side that
-// does them.
+// training returns the chart of each program's MFU for training steps in one precision.
 func (s *Set) training(precision string, colours map[string]color.Color) []chart {
 	groups := s.grouped([]string{scenario.Steps}, func(r *scenario.Result) []row {
 		if r.Scenario.Work.Precision != precision || len(r.Scenario.Sides) < 2 {
@@ -127,7 +126,7 @@ func (s *Set) training(precision string, colours map[string]color.Color) []chart
 		rows{groups: groups, axis: "MFU (%)"})}
 }
 
-// figureRows makes a row of each figure of a measure.
+// figureRows returns a chart row for each metric of one type: speed, memory or utilization.
 func figureRows(r *scenario.Result, colours map[string]color.Color, measure string, label func(*Figure) string) []row {
 	var list []row
 	for _, f := range figures(r) {
@@ -144,7 +143,7 @@ func figureRows(r *scenario.Result, colours map[string]color.Color, measure stri
 	return list
 }
 
-// speed is the chart of the training steps' ratios.
+// speed returns the chart of training speedups.
 func (s *Set) speed(colours map[string]color.Color) []chart {
 	groups := s.grouped([]string{scenario.Steps}, func(r *scenario.Result) []row {
 		return figureRows(r, colours, scenario.BySpeed, func(f *Figure) string { return f.sides(" over ") })
@@ -153,10 +152,10 @@ func (s *Set) speed(colours map[string]color.Color) []chart {
 		return nil
 	}
 	return []chart{newRowChart("speed", "Training speedup", "first variant over second, paired by round: "+whiskers,
-		rows{groups: groups, axis: "times as fast", dots: true, even: 1, least: leastOf(groups, 1)})}
+		rows{groups: groups, axis: "times as fast", dots: true, parity: 1, axisMin: axisMinOf(groups, 1)})}
 }
 
-// shares is the chart of what operations and steps reach of their limits.
+// shares returns the chart of hardware utilization: MFU for steps, and roofline utilization for operations.
 func (s *Set) shares(colours map[string]color.Color) []chart {
 	groups := s.grouped([]string{scenario.Steps, scenario.Operations}, func(r *scenario.Result) []row {
 		return figureRows(r, colours, byShare, func(f *Figure) string { return f.Of })
@@ -168,7 +167,7 @@ func (s *Set) shares(colours map[string]color.Color) []chart {
 		rows{groups: groups, axis: "% of the limit"})}
 }
 
-// memory is the chart of the peak memory of a rank.
+// memory returns the chart of peak memory per rank.
 func (s *Set) memory(colours map[string]color.Color) []chart {
 	groups := s.grouped([]string{scenario.Steps}, func(r *scenario.Result) []row {
 		if len(r.Scenario.Sides) < 2 {
@@ -185,7 +184,7 @@ func (s *Set) memory(colours map[string]color.Color) []chart {
 		rows{groups: groups, axis: "GB"})}
 }
 
-// startup is the chart of the time until the first step has ended.
+// startup returns the chart of the time from launch to the end of the first step.
 func (s *Set) startup(colours map[string]color.Color) []chart {
 	groups := s.grouped([]string{scenario.Startup}, func(r *scenario.Result) []row {
 		return measuredRows(r, colours, 1, func(m *measured) bench.Spread { return m.seconds }, func(m *measured) string {

@@ -17,20 +17,20 @@ import (
 	"github.com/gofsdp/gofsdp/bench/scenario"
 )
 
-// panel is one collective of a chart of several: the rate of each side by size.
+// panel is the subplot of one collective: each program's bandwidth by tensor size.
 type panel struct {
 	title string
 	lines []line
 }
 
-// line is what one side reaches, or what it says is the limit.
+// line is one series of a subplot: a program's bandwidth, or the memory-copy limit that it reported.
 type line struct {
 	label  string
 	style  draw.LineStyle
 	points []point
 }
 
-// point is a size in MB of 2^20 bytes, and GB/s of the whole tensor.
+// point is a tensor size in MiB and its bandwidth in GB/s (full tensor size over time).
 type point struct {
 	size float64
 	rate bench.Spread
@@ -38,7 +38,7 @@ type point struct {
 
 const panelHeight = 180 * vg.Length(1)
 
-// collectives is the chart of a scenario of collectives, a panel each.
+// collectives returns the chart of a collectives scenario, with one subplot per collective.
 func collectives(r *scenario.Result, colours map[string]color.Color) []chart {
 	var panels []panel
 	c := chart{
@@ -55,7 +55,7 @@ func collectives(r *scenario.Result, colours map[string]color.Color) []chart {
 		if j < 0 {
 			j, p.lines = len(p.lines), append(p.lines, line{label: of, style: style})
 		}
-		// The longest time is the lowest rate.
+		// Bandwidth is inverse to time, so min and max swap.
 		bytes := size * (1 << 20) * 1e-9
 		p.lines[j].points = append(p.lines[j].points, point{size, bench.Spread{
 			Median: bytes / seconds.Median, Low: bytes / seconds.High, High: bytes / seconds.Low, Count: seconds.Count,
@@ -93,7 +93,7 @@ func collectives(r *scenario.Result, colours map[string]color.Color) []chart {
 	return []chart{c}
 }
 
-// collectiveOf reads a case's name: "all-gather 4 MB".
+// collectiveOf parses a case name such as "all-gather 4 MB".
 func collectiveOf(name string) (kind string, size float64, ok bool) {
 	parts := strings.Fields(name)
 	if len(parts) != 3 || parts[2] != "MB" {
@@ -104,7 +104,7 @@ func collectiveOf(name string) (kind string, size float64, ok bool) {
 }
 
 func (p panel) draw(c draw.Canvas) {
-	c.FillText(words(10.5, ink, text.XLeft, text.YTop), vg.Point{X: c.Min.X, Y: c.Max.Y}, p.title)
+	c.FillText(textStyle(10.5, ink, text.XLeft, text.YTop), vg.Point{X: c.Min.X, Y: c.Max.Y}, p.title)
 	a := axes("MB")
 	a.Y.Label.Text = "GB/s"
 	a.X.Scale = plot.LogScale{}
@@ -132,10 +132,10 @@ func (p panel) draw(c draw.Canvas) {
 	a.Draw(draw.Crop(c, 0, 0, 0, -18))
 }
 
-// grid is the lines across a plot at its vertical axis' ticks.
+// grid draws a horizontal grid line at each y-axis tick.
 type grid struct{}
 
-// Plot draws the lines.
+// Plot implements plot.Plotter.
 func (grid) Plot(c draw.Canvas, p *plot.Plot) {
 	_, toY := p.Transforms(&c)
 	for _, t := range p.Y.Tick.Marker.Ticks(p.Y.Min, p.Y.Max) {
@@ -143,7 +143,7 @@ func (grid) Plot(c draw.Canvas, p *plot.Plot) {
 	}
 }
 
-// Plot draws the line, with whiskers where it was measured.
+// Plot draws the series, with min–max whiskers unless it is a dashed limit line.
 func (l line) Plot(c draw.Canvas, p *plot.Plot) {
 	toX, toY := p.Transforms(&c)
 	var path []vg.Point

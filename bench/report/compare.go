@@ -8,64 +8,62 @@ import (
 	"github.com/gofsdp/gofsdp/bench/scenario"
 )
 
-// What must hold for a figure to be called slower or faster.
+// A metric counts as slower or faster only if it passes both thresholds.
 const (
-	// level is the greatest adjusted p value.
-	level = 0.05
-	// leastChange is the least change of the median: what is less is no matter,
-	// however sure it is.
-	leastChange = 0.01
+	// significanceLevel is the largest adjusted p-value that counts as significant.
+	significanceLevel = 0.05
+	// minChange is the smallest relative change of the median that is reported, however low
+	// the p-value.
+	minChange = 0.01
 )
 
-// Change is how one figure differs between two sets.
+// Change describes how one metric differs between two sets of results.
 type Change struct {
 	Scenario, Figure string
-	Old, New         float64 // medians over the rounds; NaN where there is none
+	Old, New         float64 // medians over the rounds; NaN if not measured
 	OldRounds        int
 	NewRounds        int
-	Change           float64 // New over Old, less 1
-	P                float64 // adjusted for the number of comparisons; NaN where none was made
+	Change           float64 // New/Old - 1
+	P                float64 // p-value, adjusted for multiple comparisons; NaN if not tested
 	Verdict          Outcome
-	Note             string // why there is nothing to compare
+	Note             string // why the metric could not be compared
 	scale            float64
 	unit             string
-	smaller          bool // is better
+	lowerIsBetter    bool // true for memory ratios
 }
 
-// Outcome is what a comparison found.
+// Outcome is the verdict of comparing a metric between two sets of results.
 type Outcome string
 
-// The outcomes.
+// Values of Change.Verdict.
 const (
-	Slower     Outcome = "slower" // or, of memory, more
-	Faster     Outcome = "faster" // or, of memory, less
-	Same       Outcome = "same"   // as far as can be told
+	Slower     Outcome = "slower" // or uses more memory
+	Faster     Outcome = "faster" // or uses less memory
+	Same       Outcome = "same"   // no significant change
 	TooFew     Outcome = "too few rounds"
 	OnlyOld    Outcome = "only old"
 	OnlyNew    Outcome = "only new"
 	OtherWork  Outcome = "other work"
 	Unmeasured Outcome = "not measured"
-	Fails      Outcome = "fails now" // the side whose figure it is, on the same work
+	Fails      Outcome = "fails now" // the measured program now fails on the same workload
 )
 
-// Comparison is what has changed between two sets.
+// Comparison lists the metric changes between two sets of results.
 type Comparison struct {
-	Changes  []Change
-	Warnings []string
-	limited  string // what the numbers of rounds cannot show
+	Changes      []Change
+	Warnings     []string
+	lowPowerNote string // note that there are too few rounds to detect a change in a single metric
 }
 
-// Compare finds the figures that have become worse or better from one set to
-// another. It compares ratios and shares, never seconds, which change with the
-// machine's day; and a round counts once, with its median, since the steps of
-// one run share its luck.
+// Compare finds the metrics that regressed or improved between two sets of results. It
+// compares ratios and utilizations, never absolute times, which vary from day to day. Each
+// round contributes only its median, because the steps of one run are correlated.
 //
-// The test is Mann–Whitney's, adjusted for the number of figures by
-// Benjamini and Hochberg. Of five rounds a side the least p value is 1/126: one
-// figure alone can be found among six at most, and 5 % slower with 2 % of noise
-// is, six times of ten; among more figures, several must have changed together.
-// With ten rounds a side it is found nineteen times of twenty among 20 figures,
-// with fifteen always.
+// It uses the Mann–Whitney U test with the Benjamini–Hochberg correction. With five rounds
+// per set the smallest p-value is 1/126, so a change in a single metric is detectable only
+// among at most six metrics; a 5 % slowdown with 2 % noise is then detected 60 % of the
+// time. Among more metrics, several must change together. Among 20 metrics, that slowdown
+// is detected 95 % of the time with ten rounds, and always with fifteen.
 func Compare(older, newer *Set) *Comparison {
 	c := new(Comparison)
 	if a, b := older.machine(), newer.machine(); a != b {
@@ -78,7 +76,7 @@ func Compare(older, newer *Set) *Comparison {
 		name := r.Scenario.Name
 		old, now := before[name], after[name]
 		if old != nil && now != nil && r != old {
-			continue // seen already
+			continue // the scenario is in both sets and was already compared
 		}
 		same := old != nil && now != nil && sameWork(&old.Scenario.Work, &now.Scenario.Work)
 		for _, pair := range pairUp(old, now) {
@@ -89,7 +87,7 @@ func Compare(older, newer *Set) *Comparison {
 			case change.Verdict != "":
 			case !same:
 				change.Verdict = OtherWork
-			case leastP(change.OldRounds, change.NewRounds) > level:
+			case minP(change.OldRounds, change.NewRounds) > significanceLevel:
 				change.Verdict = TooFew
 			default:
 				tested = append(tested, len(c.Changes))
@@ -101,9 +99,9 @@ func Compare(older, newer *Set) *Comparison {
 	for i, p := range adjusted(ps) {
 		x := &c.Changes[tested[i]]
 		x.P = p
-		x.judge()
+		x.setVerdict()
 	}
-	c.limit(tested)
+	c.noteLowPower(tested)
 	return c
 }
 
@@ -111,8 +109,8 @@ func (c *Comparison) warn(format string, args ...any) {
 	c.Warnings = append(c.Warnings, fmt.Sprintf(format, args...))
 }
 
-// Worse counts the figures that have become worse, or cannot be had any more since
-// their side fails.
+// Worse counts the metrics that regressed, or that are missing because their program now
+// fails.
 func (c *Comparison) Worse() int {
 	n := 0
 	for i := range c.Changes {
@@ -123,36 +121,36 @@ func (c *Comparison) Worse() int {
 	return n
 }
 
-// judge gives the verdict by P and Change.
-func (x *Change) judge() {
+// setVerdict sets Verdict from the p-value and the relative change.
+func (x *Change) setVerdict() {
 	switch {
-	case !(x.P <= level) || math.Abs(x.Change) < leastChange:
+	case !(x.P <= significanceLevel) || math.Abs(x.Change) < minChange:
 		x.Verdict = Same
-	case (x.Change < 0) != x.smaller:
+	case (x.Change < 0) != x.lowerIsBetter:
 		x.Verdict = Slower
 	default:
 		x.Verdict = Faster
 	}
 }
 
-// limit says how many figures must change together to be found, where one alone
-// could not.
-func (c *Comparison) limit(tested []int) {
-	least := 0.0
+// noteLowPower records how many metrics must change together to reach significance, if
+// there are too few rounds to detect a single one.
+func (c *Comparison) noteLowPower(tested []int) {
+	floorP := 0.0
 	for _, i := range tested {
 		x := &c.Changes[i]
-		least = max(least, leastP(x.OldRounds, x.NewRounds))
+		floorP = max(floorP, minP(x.OldRounds, x.NewRounds))
 	}
-	// By Benjamini and Hochberg the k-th least p value may be level·k/m.
-	if k := int(math.Ceil(least * float64(len(tested)) / level)); k > 1 {
-		c.limited = fmt.Sprintf("With this few rounds, a change is significant only if at least %d of the %d metrics change; run more rounds.", k, len(tested))
+	// Benjamini–Hochberg accepts the k-th smallest of m p-values if it is at most significanceLevel·k/m.
+	if k := int(math.Ceil(floorP * float64(len(tested)) / significanceLevel)); k > 1 {
+		c.lowPowerNote = fmt.Sprintf("With this few rounds, a change is significant only if at least %d of the %d metrics change; run more rounds.", k, len(tested))
 	}
 }
 
-// figurePair is one figure in both sets; nil where it is not there.
+// figurePair holds one metric from the old and the new results; either is nil if absent.
 type figurePair struct{ old, now *Figure }
 
-// pairUp pairs the figures of two results, those of the older one first.
+// pairUp matches the metrics of two results by name. Metrics that only the newer one has come last.
 func pairUp(old, now *scenario.Result) []figurePair {
 	var pairs []figurePair
 	index := map[string]int{}
@@ -174,8 +172,8 @@ func pairUp(old, now *scenario.Result) []figurePair {
 	return pairs
 }
 
-// change is the pair with its medians, and with a verdict where there is
-// nothing to compare.
+// change returns the metric's old and new medians. It sets the verdict only if one of them
+// is missing.
 func (p figurePair) change(old, now *scenario.Result) Change {
 	f := p.old
 	if f == nil {
@@ -183,7 +181,7 @@ func (p figurePair) change(old, now *scenario.Result) Change {
 	}
 	x := Change{Scenario: f.Scenario, Figure: f.Name(), Old: math.NaN(), New: math.NaN(), Change: math.NaN(), P: math.NaN()}
 	x.scale, x.unit = f.unit()
-	x.smaller = f.smaller()
+	x.lowerIsBetter = f.lowerIsBetter()
 	if values := byRound(old, p.old); len(values) > 0 {
 		x.Old, x.OldRounds = median(values), len(values)
 	} else if p.old != nil {
@@ -209,8 +207,8 @@ func (p figurePair) change(old, now *scenario.Result) Change {
 	return x
 }
 
-// byRound returns a value for each round of a figure: the median of those that
-// the round gave. Values are in the order of rounds, alike many in each.
+// byRound reduces a metric's values to one median per round. It assumes that the values
+// are in round order, with equally many per round.
 func byRound(r *scenario.Result, f *Figure) []float64 {
 	if r == nil || f == nil || len(f.Values) == 0 {
 		return nil
@@ -240,8 +238,8 @@ func byName(s *Set) map[string]*scenario.Result {
 	return m
 }
 
-// sameWork says whether figures of both can be compared: how often the work is
-// done, and what else was done in turns with it, may differ.
+// sameWork reports whether two workloads are comparable. Their repetition counts and lists
+// of cases may differ.
 func sameWork(a, b *scenario.Work) bool {
 	type key struct {
 		kind, model, precision            string
@@ -253,7 +251,7 @@ func sameWork(a, b *scenario.Work) bool {
 	return of(a) == of(b)
 }
 
-// Table is the comparison as a table, with what it cannot show below.
+// Table formats the comparison as a table, followed by a note if there are too few rounds.
 func (c *Comparison) Table() string {
 	t := newTable("scenario", "metric", ">old", ">new", ">change %", ">p", "verdict")
 	for i := range c.Changes {
@@ -271,13 +269,13 @@ func (c *Comparison) Table() string {
 		t.row(cells...)
 	}
 	text := t.String()
-	if c.limited != "" {
-		text += "\n" + c.limited + "\n"
+	if c.lowPowerNote != "" {
+		text += "\n" + c.lowPowerNote + "\n"
 	}
 	return text
 }
 
-// value writes a median in the figure's unit.
+// value formats a median in the metric's unit.
 func (x *Change) value(v float64) string {
 	if math.IsNaN(v) {
 		return none

@@ -11,8 +11,8 @@ import (
 	"github.com/gofsdp/gofsdp/bench/scenario"
 )
 
-// synthetic is a set with so many ratios of as many rounds, normal about 1.5
-// with 2 % of noise; the first one is changed by that factor.
+// synthetic returns results with the given numbers of speed ratios and rounds. Values are
+// normally distributed around 1.5 with 2 % noise, and the first ratio is scaled by change.
 func synthetic(random *rand.Rand, ratios, rounds int, change float64) *Set {
 	r := &scenario.Result{Scenario: scenario.Scenario{Name: "s", Sides: []scenario.Side{{Name: "gofsdp"}}, Work: scenario.Work{Kind: scenario.Steps}}}
 	for range rounds {
@@ -33,9 +33,9 @@ func synthetic(random *rand.Rand, ratios, rounds int, change float64) *Set {
 	return &Set{Results: []*scenario.Result{r}}
 }
 
-// found counts, of so many seeds, those in which a comparison finds anything
-// slower or faster, and those in which it finds the first figure slower.
-func found(seeds, ratios, rounds int, change float64) (some, first int) {
+// countDetections compares synthetic results for each seed. It counts the seeds with any
+// significant change, and those in which the first metric is detected as slower.
+func countDetections(seeds, ratios, rounds int, change float64) (some, first int) {
 	for seed := range seeds {
 		random := rand.New(rand.NewPCG(uint64(seed), 7))
 		c := Compare(synthetic(random, ratios, rounds, 1), synthetic(random, ratios, rounds, change))
@@ -53,28 +53,28 @@ func found(seeds, ratios, rounds int, change float64) (some, first int) {
 	return some, first
 }
 
-func TestAPlantedSlowDownIsFound(t *testing.T) {
+func TestCompareDetectsInjectedSlowdown(t *testing.T) {
 	for _, c := range []struct {
 		ratios, rounds int
-		least, most    int // of 100 seeds
+		low, high      int // bounds on the detections in 100 seeds
 	}{
-		// What Compare's comment says, and what 100 seeds may differ from it.
+		// The detection rates that Compare documents, with a margin for sampling error.
 		{20, 15, 99, 100},
 		{20, 10, 88, 99},
 		{6, 5, 45, 75},
-		{7, 5, 0, 10}, // one alone cannot be found, and is only by company of chance
+		{7, 5, 0, 10}, // five rounds cannot detect one change among seven metrics, unless another differs by chance
 	} {
-		if _, n := found(100, c.ratios, c.rounds, 0.95); n < c.least || n > c.most {
-			t.Errorf("of 5 %% slower among %d figures of %d rounds: found with %d of 100 seeds, want %d to %d", c.ratios, c.rounds, n, c.least, c.most)
+		if _, n := countDetections(100, c.ratios, c.rounds, 0.95); n < c.low || n > c.high {
+			t.Errorf("5 %% slowdown among %d metrics with %d rounds: detected with %d of 100 seeds, want %d to %d", c.ratios, c.rounds, n, c.low, c.high)
 		}
 	}
 }
 
-// The level is 5 % for any false alarm; with 1,000 seeds four standard
-// deviations more are 7.8 %.
-func TestWhereNothingHasChangedNothingIsFound(t *testing.T) {
+// The false-positive rate should be at most 5 %. With 1,000 seeds, a margin of four
+// standard deviations raises the bound to 7.8 %.
+func TestCompareFalsePositiveRateIsBounded(t *testing.T) {
 	for _, rounds := range []int{5, 10} {
-		n, _ := found(1000, 6, rounds, 1)
+		n, _ := countDetections(1000, 6, rounds, 1)
 		t.Logf("%d rounds: %d of 1000", rounds, n)
 		if n > 78 {
 			t.Errorf("with %d rounds %d of 1000 seeds show a change, want at most 78", rounds, n)
@@ -82,8 +82,8 @@ func TestWhereNothingHasChangedNothingIsFound(t *testing.T) {
 	}
 }
 
-// only returns the one change of a figure.
-func only(t *testing.T, c *Comparison, figure string) Change {
+// changeOf returns the Change of the named metric, and fails the test if there is none.
+func changeOf(t *testing.T, c *Comparison, figure string) Change {
 	t.Helper()
 	i := slices.IndexFunc(c.Changes, func(x Change) bool { return x.Figure == figure })
 	if i < 0 {
@@ -92,7 +92,7 @@ func only(t *testing.T, c *Comparison, figure string) Change {
 	return c.Changes[i]
 }
 
-func TestTheDirectionDependsOnWhatIsMeasured(t *testing.T) {
+func TestCompareTreatsHigherSpeedAndLowerMemoryAsBetter(t *testing.T) {
 	for _, c := range []struct {
 		by     string
 		change float64
@@ -108,35 +108,35 @@ func TestTheDirectionDependsOnWhatIsMeasured(t *testing.T) {
 		older, newer := synthetic(random, 1, 15, 1), synthetic(random, 1, 15, c.change)
 		older.Results[0].Ratios[0].By, newer.Results[0].Ratios[0].By = c.by, c.by
 		if got := Compare(older, newer).Changes[0]; got.Verdict != c.want {
-			t.Errorf("%s that is %g of what it was: %s, want %s (%+v)", c.by, c.change, got.Verdict, c.want, got)
+			t.Errorf("%s scaled by %g: %s, want %s (%+v)", c.by, c.change, got.Verdict, c.want, got)
 		}
 	}
 }
 
-func TestAChangeBelowOnePercentIsNoMatter(t *testing.T) {
+func TestCompareIgnoresChangesBelowOnePercent(t *testing.T) {
 	older, newer := synthetic(rand.New(rand.NewPCG(1, 1)), 1, 15, 1), synthetic(rand.New(rand.NewPCG(1, 1)), 1, 15, 1)
 	for i := range 15 {
 		older.Results[0].Ratios[0].Pairs[i] = 1 + 1e-5*float64(i)
 		newer.Results[0].Ratios[0].Pairs[i] = 0.992 + 1e-5*float64(i)
 	}
 	if x := Compare(older, newer).Changes[0]; x.Verdict != Same || x.P > 1e-6 {
-		t.Errorf("%+v, want the same, however sure", x)
+		t.Errorf("%+v, want no change despite the low p-value", x)
 	}
 }
 
-func TestFiguresThatCannotBeComparedAreListedWithTheReason(t *testing.T) {
+func TestCompareListsIncomparableMetricsWithReason(t *testing.T) {
 	random := rand.New(rand.NewPCG(4, 4))
 	older, newer := synthetic(random, 5, 15, 1), synthetic(random, 5, 15, 1)
 	before, after := older.Results[0], newer.Results[0]
-	before.Ratios = before.Ratios[:4] // peer 4 is new
-	after.Ratios = after.Ratios[1:]   // and peer 0 is gone
+	before.Ratios = before.Ratios[:4] // the ratio against "peer 4" is only in the new results
+	after.Ratios = after.Ratios[1:]   // the ratio against "peer 0" is only in the old results
 	after.Ratios[0].Pairs, after.Ratios[0].Failure = nil, "peer 1: out of memory"
 	before.Ratios[2].Pairs, before.Ratios[2].Failure = nil, "peer 2: out of memory"
 	after.Ratios[1].Pairs, after.Ratios[1].Failure = nil, "peer 2: out of memory"
 	before.Ratios[3].Pairs, after.Ratios[2].Pairs = before.Ratios[3].Pairs[:3], after.Ratios[2].Pairs[:3]
 	c := Compare(older, newer)
 	for peer, want := range map[int]Outcome{0: OnlyOld, 1: OnlyOld, 2: Unmeasured, 3: TooFew, 4: OnlyNew} {
-		if x := only(t, c, fmt.Sprintf("speed of gofsdp over peer %d", peer)); x.Verdict != want {
+		if x := changeOf(t, c, fmt.Sprintf("speed of gofsdp over peer %d", peer)); x.Verdict != want {
 			t.Errorf("peer %d: %s, want %s", peer, x.Verdict, want)
 		}
 	}
@@ -150,7 +150,7 @@ func TestFiguresThatCannotBeComparedAreListedWithTheReason(t *testing.T) {
 	}
 }
 
-func TestASideThatFailsNowHasBecomeWorse(t *testing.T) {
+func TestCompareCountsNewlyFailingProgramAsRegression(t *testing.T) {
 	random := rand.New(rand.NewPCG(4, 4))
 	for failure, want := range map[string]Outcome{
 		"gofsdp: failed": Fails, "gofsdp: timed out": Fails, "gofsdp: out of memory": Fails,
@@ -168,12 +168,12 @@ func TestASideThatFailsNowHasBecomeWorse(t *testing.T) {
 			t.Errorf("%q: %s and %d worse, want %s", failure, got, c.Worse(), want)
 		}
 		if newer.Results[0].Scenario.Work.Length = 1024; Compare(older, newer).Worse() != 0 {
-			t.Errorf("%q is worse at other work", failure)
+			t.Errorf("%q counts as a regression on a different workload", failure)
 		}
 	}
 }
 
-func TestOtherWorkIsNotCompared(t *testing.T) {
+func TestCompareSkipsDifferentWorkloads(t *testing.T) {
 	random := rand.New(rand.NewPCG(4, 4))
 	older, newer := synthetic(random, 1, 15, 1), synthetic(random, 1, 15, 0.5)
 	newer.Results[0].Scenario.Work.Length = 1024
@@ -183,13 +183,13 @@ func TestOtherWorkIsNotCompared(t *testing.T) {
 	newer.Results[0].Scenario.Work.Length = older.Results[0].Scenario.Work.Length
 	newer.Results[0].Scenario.Work.Timed = 7
 	if x := Compare(older, newer).Changes[0]; x.Verdict != Slower {
-		t.Errorf("%+v, want slower: how often the work is done is no matter", x)
+		t.Errorf("%+v, want slower: the number of timed steps must not affect comparability", x)
 	}
 }
 
-// Steps of one run share its luck: taken for as many measurements as there are
-// steps, two rounds against two others would be a discovery.
-func TestARoundCountsOnce(t *testing.T) {
+// The steps of one run are correlated. If they counted as independent samples, two rounds
+// against two would wrongly look significant.
+func TestCompareUsesOneSamplePerRoundNotPerStep(t *testing.T) {
 	older, newer := synthetic(rand.New(rand.NewPCG(1, 1)), 1, 2, 1), synthetic(rand.New(rand.NewPCG(1, 1)), 1, 2, 1)
 	for i, s := range []*Set{older, newer} {
 		f := scenario.ShareFigure{Share: scenario.Share{Of: "gofsdp"}}
@@ -200,31 +200,31 @@ func TestARoundCountsOnce(t *testing.T) {
 		}
 		s.Results[0].Shares = []scenario.ShareFigure{f}
 	}
-	x := only(t, Compare(older, newer), "MFU of gofsdp")
+	x := changeOf(t, Compare(older, newer), "MFU of gofsdp")
 	if x.Verdict != TooFew || x.OldRounds != 2 {
 		t.Errorf("%+v, want too few rounds", x)
 	}
 }
 
-func TestTheTableSaysWhatSoFewRoundsCannotShow(t *testing.T) {
+func TestComparisonTableWarnsAboutTooFewRounds(t *testing.T) {
 	random := rand.New(rand.NewPCG(5, 5))
 	few := Compare(synthetic(random, 20, 5, 1), synthetic(random, 20, 5, 1)).Table()
-	if want := "at least 4 of the 20 metrics"; !strings.Contains(few, want) { // 4·0.05/20 is above 1/126
+	if want := "at least 4 of the 20 metrics"; !strings.Contains(few, want) { // 4 is the smallest k for which k·0.05/20 exceeds the minimum p-value, 1/126
 		t.Errorf("the table does not say %q:\n%s", want, few)
 	}
 	if many := Compare(synthetic(random, 20, 15, 1), synthetic(random, 20, 15, 1)).Table(); strings.Contains(many, "at least") {
-		t.Errorf("with 15 rounds any one can be found:\n%s", many)
+		t.Errorf("unexpected note about too few rounds with 15 rounds:\n%s", many)
 	}
 }
 
-func TestSetsOfOtherMachinesAreComparedWithAWarning(t *testing.T) {
+func TestCompareWarnsAboutDifferentMachines(t *testing.T) {
 	random := rand.New(rand.NewPCG(6, 6))
 	older, newer := synthetic(random, 1, 5, 1), synthetic(random, 1, 5, 1)
 	if c := Compare(older, newer); len(c.Warnings) > 0 {
-		t.Errorf("of one machine: %q", c.Warnings)
+		t.Errorf("warnings for the same machine: %q", c.Warnings)
 	}
 	newer.Results[0].Device.Name = "Example 9000"
 	if c := Compare(older, newer); len(c.Warnings) != 1 || !strings.Contains(c.Warnings[0], "Example 9000, 0 CPUs") {
-		t.Errorf("of two machines: %q", c.Warnings)
+		t.Errorf("warnings for different machines: %q", c.Warnings)
 	}
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/record"
 )
 
-// maker makes results of invented figures, the same ones each time.
+// maker generates deterministic synthetic benchmark results.
 type maker struct{ random *rand.Rand }
 
 func newMaker() *maker { return &maker{rand.New(rand.NewPCG(5, 98))} }
@@ -29,7 +29,7 @@ func (m *maker) around(x float64, n int) []float64 {
 	return xs
 }
 
-// result is one of a scenario with nothing measured yet.
+// result returns a Result for the scenario with a fake host and no measurements yet.
 func (m *maker) result(s scenario.Scenario) *scenario.Result {
 	return &scenario.Result{
 		Format: scenario.Format, Time: time.Date(2026, 10, 2, 9, 30, 0, 0, time.UTC),
@@ -44,8 +44,8 @@ func (m *maker) result(s scenario.Scenario) *scenario.Result {
 	}
 }
 
-// caseOf says what is measured of a case: its seconds and, of a step, more.
-type caseOf struct {
+// caseSpec holds a synthetic case's nominal time and, optionally, its limit, tokens, FLOPs and peak memory.
+type caseSpec struct {
 	name    string
 	seconds float64
 	limit   float64
@@ -54,9 +54,9 @@ type caseOf struct {
 	peak    int64
 }
 
-// run adds a run of every side to a new round; a side with no cases fails as
-// the text says.
-func (m *maker) round(r *scenario.Result, sides map[string][]caseOf, failures map[string]string) {
+// round appends a round with one run per program. A program listed in failures fails with
+// that reason.
+func (m *maker) round(r *scenario.Result, sides map[string][]caseSpec, failures map[string]string) {
 	var round scenario.Round
 	for _, s := range r.Scenario.Sides {
 		run := scenario.Run{Side: s.Name, Seconds: 20, Limits: scenario.Limits{
@@ -83,7 +83,7 @@ func (m *maker) round(r *scenario.Result, sides map[string][]caseOf, failures ma
 	r.Rounds = append(r.Rounds, round)
 }
 
-// ratio adds a ratio, whose pairs are around x; a failure if x is 0.
+// ratio appends a ratio with values around x, or a failed ratio if x is 0.
 func (m *maker) ratio(r *scenario.Result, ratio scenario.Ratio, x float64, failure string) {
 	f := scenario.RatioFigure{Ratio: ratio, Failure: failure}
 	if x > 0 {
@@ -94,7 +94,7 @@ func (m *maker) ratio(r *scenario.Result, ratio scenario.Ratio, x float64, failu
 	r.Ratios = append(r.Ratios, f)
 }
 
-// share adds a share of what was measured of a side's case.
+// share appends a hardware utilization metric with values around x.
 func (m *maker) share(r *scenario.Result, share scenario.Share, x float64) {
 	f := scenario.ShareFigure{Share: share, Values: m.around(x, len(r.Rounds)*max(1, r.Scenario.Work.Timed))}
 	f.Spread = bench.SpreadOf(f.Values)
@@ -102,9 +102,9 @@ func (m *maker) share(r *scenario.Result, share scenario.Share, x float64) {
 	r.Shares = append(r.Shares, f)
 }
 
-func verdictOf(x, firm, aim float64, smaller bool) scenario.Verdict {
+func verdictOf(x, firm, aim float64, lowerIsBetter bool) scenario.Verdict {
 	reached := func(target float64) bool {
-		return target != 0 && ((x >= target) != smaller || x == target)
+		return target != 0 && ((x >= target) != lowerIsBetter || x == target)
 	}
 	switch {
 	case firm == 0 && aim == 0:
@@ -123,7 +123,7 @@ var (
 	compiled = scenario.Side{Name: "FSDP2 compiled", Command: []string{"python", "step.py", "--compile"}}
 )
 
-// step is a comparison of the training step with the peers.
+// step returns a synthetic training comparison of gofsdp with eager and compiled FSDP2.
 func (m *maker) step(name, title, model, precision string, rounds int, seconds, limit float64, failures map[string]string) *scenario.Result {
 	r := m.result(scenario.Scenario{
 		Name: name, Title: title, Compared: "The whole optimizer step, forward to update.",
@@ -138,11 +138,11 @@ func (m *maker) step(name, title, model, precision string, rounds int, seconds, 
 	if precision == "bf16" {
 		peak = 468e9
 	}
-	one := func(slower float64, gigabytes float64) []caseOf {
-		return []caseOf{{name: "full_shard", seconds: seconds * slower, tokens: 2048, flops: limit * peak * seconds, peak: int64(gigabytes * 1e9)}}
+	one := func(slower float64, gigabytes float64) []caseSpec {
+		return []caseSpec{{name: "full_shard", seconds: seconds * slower, tokens: 2048, flops: limit * peak * seconds, peak: int64(gigabytes * 1e9)}}
 	}
 	for range rounds {
-		m.round(r, map[string][]caseOf{"gofsdp": one(1, 1.3), "FSDP2 eager": one(1.58, 3.8), "FSDP2 compiled": one(1.37, 3.4)}, failures)
+		m.round(r, map[string][]caseSpec{"gofsdp": one(1, 1.3), "FSDP2 eager": one(1.58, 3.8), "FSDP2 compiled": one(1.37, 3.4)}, failures)
 	}
 	speed := func(side, failure string, x, firm, aim float64) {
 		m.ratio(r, scenario.Ratio{Of: "gofsdp", Against: side, By: scenario.BySpeed, Firm: firm, Aim: aim}, x, failure)
@@ -159,7 +159,7 @@ func (m *maker) step(name, title, model, precision string, rounds int, seconds, 
 	return r
 }
 
-// strategies is a comparison of one side's cases, two of which miss.
+// strategies returns a synthetic comparison of gofsdp's sharding strategies, two of which miss their threshold.
 func (m *maker) strategies() *scenario.Result {
 	r := m.result(scenario.Scenario{
 		Name: "strategies-98m", Title: "Every strategy, 98 M", Rounds: 5, Sides: []scenario.Side{ours},
@@ -167,13 +167,13 @@ func (m *maker) strategies() *scenario.Result {
 	})
 	names := []string{"no_shard", "shard_optimizer", "shard_grad_op", "full_shard", "hybrid_full_shard"}
 	speeds := []float64{1, 1.01, 0.985, 0.94, 0.91}
-	var cases []caseOf
+	var cases []caseSpec
 	for i, name := range names {
 		r.Scenario.Work.Cases = append(r.Scenario.Work.Cases, scenario.StepCase{Name: name, Strategy: name})
-		cases = append(cases, caseOf{name: name, seconds: 6.4 / speeds[i], tokens: 2048, flops: 1.25e12, peak: 1.3e9})
+		cases = append(cases, caseSpec{name: name, seconds: 6.4 / speeds[i], tokens: 2048, flops: 1.25e12, peak: 1.3e9})
 	}
 	for range 5 {
-		m.round(r, map[string][]caseOf{"gofsdp": cases}, nil)
+		m.round(r, map[string][]caseSpec{"gofsdp": cases}, nil)
 	}
 	for i, name := range names[1:] {
 		m.ratio(r, scenario.Ratio{
@@ -189,7 +189,7 @@ func (m *maker) collectives() *scenario.Result {
 		Name: "collectives", Title: "Collectives of two ranks", Rounds: 5, Sides: []scenario.Side{ours, {Name: "gloo", Command: []string{"python", "collectives.py"}}},
 		Work: scenario.Work{Kind: scenario.Collectives, Ranks: 2, Threads: 1, Warm: 2, Timed: 5, Sizes: []int64{1, 4, 16, 64, 256}},
 	})
-	var mine, theirs []caseOf
+	var mine, theirs []caseSpec
 	type kind struct {
 		name        string
 		reach, gloo float64
@@ -200,12 +200,12 @@ func (m *maker) collectives() *scenario.Result {
 			limit := float64(size) * (1 << 20) / 21e9
 			overhead := 30e-6
 			name := fmt.Sprintf("%s %d MB", k.name, size)
-			mine = append(mine, caseOf{name: name, seconds: limit/k.reach + overhead, limit: limit})
-			theirs = append(theirs, caseOf{name: name, seconds: limit/k.gloo + 4*overhead})
+			mine = append(mine, caseSpec{name: name, seconds: limit/k.reach + overhead, limit: limit})
+			theirs = append(theirs, caseSpec{name: name, seconds: limit/k.gloo + 4*overhead})
 		}
 	}
 	for range 5 {
-		m.round(r, map[string][]caseOf{"gofsdp": mine, "gloo": theirs}, nil)
+		m.round(r, map[string][]caseSpec{"gofsdp": mine, "gloo": theirs}, nil)
 	}
 	for i := range mine {
 		m.ratio(r, scenario.Ratio{Of: "gofsdp/" + mine[i].name, Against: "gloo/" + mine[i].name, By: scenario.BySpeed, Firm: 2, Aim: 3}, theirs[i].seconds/mine[i].seconds, "")
@@ -221,13 +221,13 @@ func (m *maker) operations() *scenario.Result {
 	})
 	shares := map[string]float64{"SwiGLU": 0.86, "RMSNorm": 0.83, "AdamW": 0.91, "attention": 0.57}
 	firm := map[string]float64{"SwiGLU": 0.8, "RMSNorm": 0.8, "AdamW": 0.8, "attention": 0.6}
-	var cases []caseOf
+	var cases []caseSpec
 	names := []string{"SwiGLU", "RMSNorm", "AdamW", "attention"}
 	for _, name := range names {
-		cases = append(cases, caseOf{name: name, seconds: 2e-3, limit: 2e-3 * shares[name]})
+		cases = append(cases, caseSpec{name: name, seconds: 2e-3, limit: 2e-3 * shares[name]})
 	}
 	for range 5 {
-		m.round(r, map[string][]caseOf{"gofsdp": cases}, nil)
+		m.round(r, map[string][]caseSpec{"gofsdp": cases}, nil)
 	}
 	for _, name := range names {
 		m.share(r, scenario.Share{Of: "gofsdp/" + name, Firm: firm[name]}, shares[name])
@@ -242,7 +242,7 @@ func (m *maker) startup() *scenario.Result {
 		Work:  scenario.Work{Kind: scenario.Startup, Model: "tiny", Precision: "f32", Length: 128, Sequences: 2, Ranks: 2, Threads: 1},
 	})
 	for range 5 {
-		m.round(r, map[string][]caseOf{
+		m.round(r, map[string][]caseSpec{
 			"gofsdp": {{name: "first step", seconds: 0.21}}, "torchrun": {{name: "first step", seconds: 3.4}},
 		}, map[string]string{"Ray Train": scenario.TimedOut})
 	}
@@ -251,8 +251,8 @@ func (m *maker) startup() *scenario.Result {
 	return r
 }
 
-// example writes a set of all kinds of results into a new directory: figures
-// that reach their targets, miss them or have none, and sides that failed.
+// example writes results of every kind into a new directory. They include metrics that
+// meet, miss or lack thresholds, and programs that failed.
 func example(t *testing.T) string {
 	m := newMaker()
 	return write(t,
@@ -276,7 +276,7 @@ func write(t *testing.T, results ...*scenario.Result) string {
 			t.Fatal(err)
 		}
 		if strings.Contains(r.Scenario.Name, "/") {
-			t.Fatalf("%s is no name", r.Scenario.Name)
+			t.Fatalf("scenario name %s contains a slash", r.Scenario.Name)
 		}
 		if err := os.WriteFile(filepath.Join(dir, r.Scenario.Name+".json"), text, 0o666); err != nil {
 			t.Fatal(err)

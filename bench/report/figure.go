@@ -10,30 +10,30 @@ import (
 	"github.com/gofsdp/gofsdp/bench/scenario"
 )
 
-// byShare is the measure of a figure that is a share of a limit; that of the
-// others is scenario.BySpeed or scenario.ByMemory.
+// byShare is the Figure.Measure of a utilization metric; ratios use scenario.BySpeed or
+// scenario.ByMemory.
 const byShare = "share"
 
-// Figure is a ratio or a share, as it is shown and compared.
+// Figure is a metric for display and comparison: a speed ratio, a memory ratio or a hardware utilization.
 type Figure struct {
 	Scenario string
 	Measure  string // scenario.BySpeed, scenario.ByMemory or byShare
-	Limit    string // of a share: "peak" or "limit"
-	Of       string // "SIDE" or "SIDE/CASE"
-	Against  string // the same; empty of a share
+	Limit    string // for utilization: "peak" (MFU) or "limit" (roofline)
+	Of       string // the measured program and case, as "SIDE" or "SIDE/CASE"
+	Against  string // the baseline, in the same form as Of; empty for utilization
 	Values   []float64
 	Spread   bench.Spread
 	Firm     float64
 	Aim      float64
 	Verdict  scenario.Verdict
-	Failure  string // why there are no values
+	Failure  string // why Values is empty
 	Why      string
 
-	alike int // of those that it stands for as the worst, see condense; 0: only itself
-	fell  int // of those the ones that miss
+	merged int // number of metrics that condense merged into this one; 0 if none
+	missed int // how many of the merged metrics missed their threshold
 }
 
-// figures lists those of a result, ratios first.
+// figures returns a result's metrics: ratios first, then utilizations.
 func figures(r *scenario.Result) []Figure {
 	var all []Figure
 	for _, f := range r.Ratios {
@@ -55,7 +55,7 @@ func figures(r *scenario.Result) []Figure {
 	return all
 }
 
-// Name says what the figure is: "speed of gofsdp over FSDP2 eager".
+// Name returns the metric's display name, such as "speed of gofsdp over FSDP2 eager".
 func (f *Figure) Name() string {
 	switch f.Measure {
 	case byShare:
@@ -69,8 +69,8 @@ func (f *Figure) Name() string {
 	return "speed of " + f.sides(" over ")
 }
 
-// sides names what a ratio is of, the case once where both have it, or the side
-// where it is the same: "gofsdp over gloo, all-gather 4 MB".
+// sides names a ratio's two operands without repeating a case or program that they share,
+// as in "gofsdp over gloo, all-gather 4 MB".
 func (f *Figure) sides(between string) string {
 	a, caseA, _ := strings.Cut(f.Of, "/")
 	b, caseB, _ := strings.Cut(f.Against, "/")
@@ -83,8 +83,8 @@ func (f *Figure) sides(between string) string {
 	return f.Of + between + f.Against
 }
 
-// fails says that there is no figure since its side fails; not that of a ratio's
-// other side.
+// fails reports whether the metric is missing because the measured program failed. A
+// failure of the baseline does not count.
 func (f *Figure) fails() bool {
 	for _, reason := range []string{scenario.Failed, scenario.TimedOut, scenario.OutOfMemory} {
 		if f.Failure == side(f.Of)+": "+reason {
@@ -94,10 +94,10 @@ func (f *Figure) fails() bool {
 	return false
 }
 
-// smaller says that less is better.
-func (f *Figure) smaller() bool { return f.Measure == scenario.ByMemory }
+// lowerIsBetter reports whether the metric improves as it falls.
+func (f *Figure) lowerIsBetter() bool { return f.Measure == scenario.ByMemory }
 
-// unit is what the figure is written in: times its own, and the sign behind it.
+// unit returns the metric's display scale and suffix: a percentage or a factor.
 func (f *Figure) unit() (float64, string) {
 	if f.Measure == byShare {
 		return 100, " %"
@@ -105,7 +105,7 @@ func (f *Figure) unit() (float64, string) {
 	return 1, " ×"
 }
 
-// measured is the median with its spread, or why there is none.
+// measured formats the metric's median, min and max, or the reason that it is missing.
 func (f *Figure) measured() string {
 	if f.Spread.Count == 0 {
 		return cmp.Or(f.Failure, "not measured")
@@ -114,20 +114,20 @@ func (f *Figure) measured() string {
 	return scaled(f.Spread, scale) + sign
 }
 
-// target writes what is to be reached.
+// target formats a threshold with its direction, such as "≥ 1.5 ×".
 func (f *Figure) target(x float64) string {
 	if x == 0 {
 		return none
 	}
 	scale, sign := f.unit()
 	bound := "≥ "
-	if f.smaller() {
+	if f.lowerIsBetter() {
 		bound = "≤ "
 	}
 	return bound + strings.TrimSuffix(strings.TrimRight(fmt.Sprintf("%.3f", x*scale), "0"), ".") + sign
 }
 
-// verdict is that of the results, in a column of a table.
+// verdict returns the recorded verdict as text for a table cell.
 func (f *Figure) verdict() string {
 	word := string(f.Verdict)
 	switch {
@@ -135,8 +135,8 @@ func (f *Figure) verdict() string {
 		return "not measured"
 	case f.Verdict == scenario.NoTarget:
 		return "no target"
-	case f.fell > 0:
-		return fmt.Sprintf("%s (%d of %d)", word, f.fell, f.alike)
+	case f.missed > 0:
+		return fmt.Sprintf("%s (%d of %d)", word, f.missed, f.merged)
 	case f.Verdict == scenario.Firm:
 		return "passed"
 	case f.Verdict == scenario.Aimed:
@@ -145,9 +145,8 @@ func (f *Figure) verdict() string {
 	return word
 }
 
-// condense puts figures that differ by their case alone, and have one target,
-// into one: the worst of them stands for all. What was not measured stands for
-// itself.
+// condense merges metrics that differ only in their case and have the same thresholds,
+// keeping the worst of each group. Metrics without measurements are not merged.
 func condense(all []Figure) []Figure {
 	type group struct {
 		scenario, measure, of, against string
@@ -161,9 +160,9 @@ func condense(all []Figure) []Figure {
 		if f.Spread.Count == 0 {
 			g.failed = f.Name()
 		}
-		f.alike, f.fell = 1, 0
+		f.merged, f.missed = 1, 0
 		if f.Verdict == scenario.Missed {
-			f.fell = 1
+			f.missed = 1
 		}
 		i, known := index[g]
 		if !known {
@@ -172,30 +171,30 @@ func condense(all []Figure) []Figure {
 			continue
 		}
 		k := &kept[i]
-		alike, fell := k.alike+1, k.fell+f.fell
-		if (f.Spread.Median < k.Spread.Median) != f.smaller() {
+		merged, missed := k.merged+1, k.missed+f.missed
+		if (f.Spread.Median < k.Spread.Median) != f.lowerIsBetter() {
 			*k = f
 		}
-		k.alike, k.fell = alike, fell
+		k.merged, k.missed = merged, missed
 	}
 	for i := range kept {
-		if kept[i].alike == 1 {
-			kept[i].alike, kept[i].fell = 0, 0
+		if kept[i].merged == 1 {
+			kept[i].merged, kept[i].missed = 0, 0
 		}
 	}
 	return kept
 }
 
-// Summary is the table of all figures of a set that are compared with
-// something, those of many cases by their worst.
+// Summary returns a table of all metrics in the set. A metric with many cases is shown by
+// its worst case.
 func (s *Set) Summary() string {
 	return s.tableOf(true, everyFigure)
 }
 
 func everyFigure(*scenario.Result, *Figure) bool { return true }
 
-// Judged is the part of the summary that has targets, and the start-up, which
-// has none.
+// Judged returns the summary table restricted to metrics with a required threshold, plus
+// the startup metrics, which have none.
 func (s *Set) Judged() string {
 	return s.tableOf(true, func(r *scenario.Result, f *Figure) bool {
 		return f.Firm != 0 || r.Scenario.Work.Kind == scenario.Startup
@@ -214,8 +213,8 @@ func (s *Set) tableOf(thresholds bool, shown func(*scenario.Result, *Figure) boo
 				continue
 			}
 			name := f.Name()
-			if f.alike > 1 {
-				name += fmt.Sprintf(", worst of %d", f.alike)
+			if f.merged > 1 {
+				name += fmt.Sprintf(", worst of %d", f.merged)
 			}
 			t.row([]string{f.Scenario, name, f.measured(), fmt.Sprint(f.Spread.Count), f.target(f.Firm), f.target(f.Aim), f.verdict()}[:len(head)]...)
 		}
@@ -223,8 +222,8 @@ func (s *Set) tableOf(thresholds bool, shown func(*scenario.Result, *Figure) boo
 	return t.String()
 }
 
-// figureTable is the table of the figures of one scenario, "" where it has none.
-// What is said beside figures has a column where there is anything.
+// figureTable returns the table of one scenario's metrics, or "" if it has none. The table
+// has a note column only if some metric has a note.
 func figureTable(r *scenario.Result) string {
 	all := figures(r)
 	head := []string{"metric", ">median (min–max)", ">pairs"}
@@ -246,7 +245,7 @@ func figureTable(r *scenario.Result) string {
 	return t.String()
 }
 
-// side is the first part of "SIDE/CASE".
+// side returns the program name from "SIDE/CASE".
 func side(name string) string {
 	before, _, _ := strings.Cut(name, "/")
 	return before

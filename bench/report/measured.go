@@ -8,20 +8,20 @@ import (
 	"github.com/gofsdp/gofsdp/bench/scenario"
 )
 
-// measured is what all runs of a side gave for one case. A run counts with its
-// median, so that all runs count alike.
+// measured summarizes all runs of one program on one case. Each run contributes its
+// median, so that runs have equal weight.
 type measured struct {
-	side, name string // of the case
-	only       bool   // the side's only case
+	side, name string // program name and case name
+	only       bool   // the program has no other case
 	seconds    bench.Spread
-	limit      bench.Spread // the seconds that the side says were the least
-	tokens     bench.Spread // a second
-	share      bench.Spread // of the peak, or of what the side says
-	peak       bench.Spread // bytes of the greatest rank
-	failure    string       // why no run gave anything
+	limit      bench.Spread // minimum possible seconds, as reported by the program
+	tokens     bench.Spread // tokens per second
+	share      bench.Spread // fraction of peak FLOP/s, or of the limit that the program reported
+	peak       bench.Spread // peak memory of the largest rank, in bytes
+	failure    string       // why no run produced a measurement
 }
 
-// label is "SIDE/CASE", or "SIDE".
+// label returns "SIDE/CASE", or just the program name if it has one case.
 func (m *measured) label() string {
 	if m.only || m.name == "" {
 		return m.side
@@ -29,7 +29,7 @@ func (m *measured) label() string {
 	return m.side + "/" + m.name
 }
 
-// measurements lists what was measured, sides and cases in the scenario's order.
+// measurements summarizes every program and case, in the scenario's order.
 func measurements(r *scenario.Result) []measured {
 	var all []measured
 	for _, s := range r.Scenario.Sides {
@@ -38,7 +38,7 @@ func measurements(r *scenario.Result) []measured {
 	return all
 }
 
-// ofSide lists the cases of a side, or its failure.
+// ofSide summarizes each case of one program, or returns its failure if it has no measurements.
 func ofSide(r *scenario.Result, side string) []measured {
 	type readings struct{ seconds, limit, tokens, share, peak []float64 }
 	var names []string
@@ -94,9 +94,9 @@ func ofSide(r *scenario.Result, side string) []measured {
 	return all
 }
 
-// shareOf is the part of the limit that a case reached: of what the side says,
-// else of the machine's peak with the cores of the case's ranks. It is 0 where
-// neither is known.
+// shareOf returns a case's hardware utilization: relative to the limit that the program
+// reported, or else to the peak FLOP/s of the case's ranks. It returns 0 if neither is
+// known.
 func shareOf(r *scenario.Result, run *scenario.Run, c *scenario.Case) float64 {
 	if len(c.Limit) > 0 && len(c.Limit) == len(c.Seconds) {
 		shares := make([]float64, len(c.Seconds))
@@ -122,7 +122,7 @@ func shareOf(r *scenario.Result, run *scenario.Run, c *scenario.Case) float64 {
 	return flops / peak / median(c.Seconds)
 }
 
-// machineLimits are the spreads of the machine's limits over all runs.
+// machineLimits summarizes the peak FLOP/s and copy bandwidth measured over all runs.
 func machineLimits(r *scenario.Result) (f32, bf16, copied bench.Spread) {
 	var a, b, c []float64
 	for _, round := range r.Rounds {
@@ -133,7 +133,7 @@ func machineLimits(r *scenario.Result) (f32, bf16, copied bench.Spread) {
 	return bench.SpreadOf(a), bench.SpreadOf(b), bench.SpreadOf(c)
 }
 
-// measuredTable is the table of what the sides of a scenario gave.
+// measuredTable returns the table of time, throughput, utilization and memory per program and case.
 func measuredTable(r *scenario.Result) string {
 	all := measurements(r)
 	head, seconds := []string{"side", ">seconds"}, 1.0

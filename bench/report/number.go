@@ -9,19 +9,19 @@ import (
 	"github.com/gofsdp/gofsdp/bench"
 )
 
-// number writes three significant digits, all that are before the point, and no
-// exponent: 0.0123, 1.60, 203, 15342.
+// number formats x with three significant digits, or more if its integer part is longer,
+// and no exponent: 0.0123, 1.60, 203, 15342.
 func number(x float64) string {
 	if x == 0 || math.IsNaN(x) || math.IsInf(x, 0) {
 		return strconv.FormatFloat(x, 'f', -1, 64)
 	}
-	// The exponent of the rounded number: that of 9.999 is 1.
+	// Take the exponent after rounding: 9.999 rounds to 10.0, whose exponent is 1.
 	_, exponent, _ := strings.Cut(strconv.FormatFloat(x, 'e', 2, 64), "e")
 	tens, _ := strconv.Atoi(exponent)
 	return strconv.FormatFloat(x, 'f', max(0, 2-tens), 64)
 }
 
-// scaled writes a spread in another unit: 2.31 (2.28–2.40); of one value, that.
+// scaled multiplies s by unit and formats it as "median (min–max)", or as a single number if s has one value.
 func scaled(s bench.Spread, unit float64) string {
 	switch s.Count {
 	case 0:
@@ -32,8 +32,7 @@ func scaled(s bench.Spread, unit float64) string {
 	return fmt.Sprintf("%s (%s–%s)", number(s.Median*unit), number(s.Low*unit), number(s.High*unit))
 }
 
-// none stands where there is no value.
+// none is the placeholder for a missing value in a table.
 const none = "–"
 
-// median returns the middle of xs.
 func median(xs []float64) float64 { return bench.SpreadOf(xs).Median }

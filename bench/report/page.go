@@ -14,11 +14,11 @@ import (
 	"github.com/gofsdp/gofsdp/record"
 )
 
-// PageFile is the name of a set's page, which a forge shows with the directory.
+// PageFile is the name of a result set's Markdown page, which code hosts display with the directory.
 const PageFile = "README.md"
 
-// Write draws the charts of the set and writes its page beside its results. It
-// returns the files, the page first.
+// Write renders the set's charts and Markdown page into its results directory. It returns
+// the paths written, the page first.
 func (s *Set) Write() ([]string, error) {
 	charts := s.charts()
 	page := filepath.Join(s.Dir, PageFile)
@@ -37,15 +37,15 @@ func (s *Set) Write() ([]string, error) {
 	return files, record.WriteFileAtomic(page, []byte(s.page(charts)), 0o644)
 }
 
-// how says how the tables are read.
-const how = "Values are medians, with min and max in parentheses. Each side (a program under test) runs once per round, and ratios are paired within a\n" +
+// readingGuide is the paragraph that explains the page's tables.
+const readingGuide = "Values are medians, with min and max in parentheses. Each side (a program under test) runs once per round, and ratios are paired within a\n" +
 	"round to cancel machine noise. Higher speed and lower memory are better. MFU and roofline utilization are relative to the peak FLOP/s and\n" +
 	"bandwidth measured in the same run. Per-side tables use each run's median.\n"
 
 // page writes the set's page. Thresholds stay in the scenario files and the terminal.
 func (s *Set) page(charts []chart) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "# Benchmarks: %s\n\n%s\n\n%s", s.machine(), s.circumstances(), how)
+	fmt.Fprintf(&b, "# Benchmarks: %s\n\n%s\n\n%s", s.machine(), s.environment(), readingGuide)
 	fmt.Fprintf(&b, "\n## Summary\n\n%s", s.tableOf(false, everyFigure))
 	for _, c := range charts {
 		fmt.Fprintf(&b, "\n![%s](%s)\n", c.title, c.file())
@@ -57,7 +57,7 @@ func (s *Set) page(charts []chart) string {
 	return b.String()
 }
 
-// machine names the machine of the set.
+// machine returns the device name and CPU count of each machine in the set.
 func (s *Set) machine() string {
 	var all []string
 	for _, r := range s.Results {
@@ -72,8 +72,8 @@ func (s *Set) machine() string {
 	return strings.Join(all, "; ")
 }
 
-// circumstances says what the results were made by and when, each thing once.
-func (s *Set) circumstances() string {
+// environment lists the results' distinct systems, instruction sets, commits, dates and software versions.
+func (s *Set) environment() string {
 	var systems, isas, commits []string
 	add := func(list *[]string, text string) {
 		if text != "" && !slices.Contains(*list, text) {
@@ -126,7 +126,7 @@ func (s *Set) circumstances() string {
 	return text
 }
 
-// days writes the time from first to last.
+// days formats a date range, or a single date if both times fall on the same day.
 func days(first, last time.Time) string {
 	a, b := first.UTC().Format(time.DateOnly), last.UTC().Format(time.DateOnly)
 	if a == b {
@@ -135,7 +135,7 @@ func days(first, last time.Time) string {
 	return a + " to " + b
 }
 
-// known writes a value, or that it is not known.
+// known returns the value, or "unknown" if it is not set.
 func known(v record.Value[string]) string {
 	if text, ok := v.Get(); ok {
 		return text
@@ -173,7 +173,7 @@ func writeScenario(b *strings.Builder, r *scenario.Result) {
 	}
 }
 
-// ofCase says in which case something was, where cases have names.
+// ofCase returns " of NAME" for a named case, and "" otherwise.
 func ofCase(name string) string {
 	if name == "" {
 		return ""
@@ -181,13 +181,13 @@ func ofCase(name string) string {
 	return " of " + name
 }
 
-// small writes a small number with one digit: 2e-05.
+// small formats x with one significant digit, such as 2e-05.
 func small(x float64) string { return fmt.Sprintf("%.1g", x) }
 
-// gpuKind is the kind of a device that is a GPU.
+// gpuKind is the device.Info.Kind of a GPU.
 const gpuKind = "cuda"
 
-// describe says what the work is, in the order in which users ask.
+// describe summarizes a workload: model, precision, ranks, batch shape and repetitions.
 func describe(r *scenario.Result) string {
 	w, each := &r.Scenario.Work, "a GPU"
 	if r.Device.Kind != gpuKind {

@@ -19,14 +19,14 @@ func rankSum(a, b []float64) float64 {
 }
 
 // leastP returns the smallest p-value that samples of sizes n and m can give.
-func leastP(n, m int) float64 {
+func minP(n, m int) float64 {
 	return min(1, 2/math.Round(combin.GeneralizedBinomial(float64(n+m), float64(n))))
 }
 
-// adjusted returns p values that hold for many comparisons: of what is called
-// different at a level, no greater part is chance, on average (Benjamini,
-// Hochberg: Controlling the false discovery rate, JRSS B 57, 1995). Where
-// nothing has changed, the level also bounds the chance of any false alarm.
+// adjusted returns p-values corrected for multiple comparisons (Benjamini and Hochberg,
+// Controlling the false discovery rate, JRSS B 57, 1995). Thresholding them at a level
+// bounds the expected fraction of false discoveries by that level. If nothing has changed,
+// it also bounds the probability of any false positive.
 func adjusted(ps []float64) []float64 {
 	order := make([]int, len(ps))
 	for i := range order {
@@ -35,7 +35,7 @@ func adjusted(ps []float64) []float64 {
 	slices.SortFunc(order, func(i, j int) int { return cmp.Compare(ps[j], ps[i]) })
 	out := make([]float64, len(ps))
 	least := 1.0
-	for i, k := range order { // the greatest first
+	for i, k := range order { // from the largest p-value to the smallest
 		rank := len(ps) - i
 		least = min(least, ps[k]*float64(len(ps))/float64(rank))
 		out[k] = least

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestSamplesThatAreApartHaveTheLeastP(t *testing.T) {
+func TestRankSumGivesMinimumPValueForNonOverlappingSamples(t *testing.T) {
 	for _, c := range []struct {
 		n, m int
 		want float64
@@ -18,12 +18,12 @@ func TestSamplesThatAreApartHaveTheLeastP(t *testing.T) {
 		for i := range b {
 			b[i] = float64(100 + i)
 		}
-		if got := rankSum(a, b); math.Abs(got/c.want-1) > 1e-9 || math.Abs(leastP(c.n, c.m)/c.want-1) > 1e-9 {
-			t.Errorf("%d and %d values: p %g, least %g, want %g", c.n, c.m, got, leastP(c.n, c.m), c.want)
+		if got := rankSum(a, b); math.Abs(got/c.want-1) > 1e-9 || math.Abs(minP(c.n, c.m)/c.want-1) > 1e-9 {
+			t.Errorf("%d and %d values: p %g, least %g, want %g", c.n, c.m, got, minP(c.n, c.m), c.want)
 		}
 	}
-	if p := leastP(0, 5); p != 1 {
-		t.Errorf("the least p of no values is %g, want 1", p)
+	if p := minP(0, 5); p != 1 {
+		t.Errorf("the minimum p-value of an empty sample is %g, want 1", p)
 	}
 	equal := make([]float64, 40)
 	if p := rankSum(equal, equal); p != 1 {
@@ -31,9 +31,9 @@ func TestSamplesThatAreApartHaveTheLeastP(t *testing.T) {
 	}
 }
 
-// The example in Benjamini and Hochberg's paper: of its 15 p values
-// four are significant at 0.05.
-func TestAdjustedValuesAreThoseOfThePaper(t *testing.T) {
+// The p-values are the example in Benjamini and Hochberg's paper, where 4 of 15 are
+// significant at 0.05.
+func TestBenjaminiHochbergMatchesPublishedExample(t *testing.T) {
 	ps := []float64{0.0001, 0.0004, 0.0019, 0.0095, 0.0201, 0.0278, 0.0298, 0.0344, 0.0459, 0.3240, 0.4262, 0.5719, 0.6528, 0.7590, 1}
 	shuffled := slices.Clone(ps)
 	slices.Reverse(shuffled)

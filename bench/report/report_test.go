@@ -12,8 +12,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// rewrite renews the page and the charts that the tests compare with:
-// go test ./bench/report -rewrite, then look at them.
+// rewrite regenerates the golden page and charts: run go test ./bench/report -rewrite,
+// then inspect them.
 var rewrite = flag.Bool("rewrite", false, "write what is drawn now into testdata")
 
 const goldenDir = "testdata/example"
@@ -27,8 +27,8 @@ func read(t *testing.T, file string) string {
 	return string(text)
 }
 
-// drawn writes the page of the example, and returns the texts of its files.
-func drawn(t *testing.T, dir string) map[string]string {
+// render writes the page and charts for the results in dir, and returns their contents by file name.
+func render(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	set, err := ReadSet(dir)
 	if err != nil {
@@ -45,8 +45,8 @@ func drawn(t *testing.T, dir string) map[string]string {
 	return texts
 }
 
-func TestTheExampleIsDrawnAsInTestdata(t *testing.T) {
-	got := drawn(t, example(t))
+func TestReportPageAndChartsMatchGoldenFiles(t *testing.T) {
+	got := render(t, example(t))
 	if *rewrite {
 		if err := os.RemoveAll(goldenDir); err != nil {
 			t.Fatal(err)
@@ -69,19 +69,19 @@ func TestTheExampleIsDrawnAsInTestdata(t *testing.T) {
 		want[e.Name()] = read(t, filepath.Join(goldenDir, e.Name()))
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("where that is wanted, renew it by\n\tgo test ./bench/report -rewrite\nand look at it (-golden +drawn):\n%s", diff)
+		t.Errorf("if the change is intended, run\n\tgo test ./bench/report -rewrite\nand inspect the result (-golden +rendered):\n%s", diff)
 	}
 }
 
-func TestTheSameResultsGiveTheSameBytes(t *testing.T) {
+func TestReportOutputIsDeterministic(t *testing.T) {
 	dir := example(t)
-	if diff := cmp.Diff(drawn(t, dir), drawn(t, dir)); diff != "" {
-		t.Errorf("drawn twice (-first +second):\n%s", diff)
+	if diff := cmp.Diff(render(t, dir), render(t, dir)); diff != "" {
+		t.Errorf("rendered twice (-first +second):\n%s", diff)
 	}
 }
 
-func TestEveryChartIsOnThePageAndHasItsGroundAndFonts(t *testing.T) {
-	texts := drawn(t, example(t))
+func TestChartsAreLinkedAndHaveWhiteBackgroundAndFallbackFonts(t *testing.T) {
+	texts := render(t, example(t))
 	for name, text := range texts {
 		if name == PageFile {
 			continue
@@ -89,21 +89,21 @@ func TestEveryChartIsOnThePageAndHasItsGroundAndFonts(t *testing.T) {
 		if !strings.Contains(texts[PageFile], "]("+name+")") {
 			t.Errorf("the page does not show %s", name)
 		}
-		if ground := strings.Index(text, "fill:#FFFFFF"); ground < 0 || ground > strings.Index(text, "<text") {
-			t.Errorf("%s has no white ground below its text", name)
+		if background := strings.Index(text, "fill:#FFFFFF"); background < 0 || background > strings.Index(text, "<text") {
+			t.Errorf("%s has no white background behind its text", name)
 		}
 		if strings.Count(text, "sans-serif") != strings.Count(text, "<text") {
-			t.Errorf("%s has a text without a font that is everywhere", name)
+			t.Errorf("%s has text without the sans-serif fallback font", name)
 		}
 		if strings.Contains(text, "NaN") || strings.Contains(text, "Inf") {
-			t.Errorf("%s has coordinates that are no numbers", name)
+			t.Errorf("%s has non-finite coordinates", name)
 		}
 	}
 }
 
-func TestTablesAreAligned(t *testing.T) {
+func TestMarkdownTablesAreAligned(t *testing.T) {
 	width := 0
-	for line := range strings.Lines(drawn(t, example(t))[PageFile]) {
+	for line := range strings.Lines(render(t, example(t))[PageFile]) {
 		line = strings.TrimSpace(line)
 		if !strings.HasPrefix(line, "|") {
 			width = 0
@@ -117,12 +117,12 @@ func TestTablesAreAligned(t *testing.T) {
 	}
 }
 
-func TestASetWithNothingButFailuresIsShown(t *testing.T) {
+func TestReportListsFailuresWhenAllProgramsFail(t *testing.T) {
 	m := newMaker()
 	all := map[string]string{"gofsdp": "failed", "FSDP2 eager": "out of memory", "FSDP2 compiled": "timed out"}
 	r := m.step("step", "Step", "tiny", "f32", 1, 1, 0.5, all)
 	r.Ratios, r.Shares, r.Disagreement = nil, nil, nil
-	texts := drawn(t, write(t, r))
+	texts := render(t, write(t, r))
 	if len(texts) != 1 {
 		t.Errorf("%d files, want the page alone", len(texts))
 	}
@@ -133,7 +133,7 @@ func TestASetWithNothingButFailuresIsShown(t *testing.T) {
 	}
 }
 
-func TestNumbersHaveThreeDigits(t *testing.T) {
+func TestNumbersAreFormattedWithThreeSignificantDigits(t *testing.T) {
 	for _, c := range []struct {
 		x    float64
 		want string
@@ -154,7 +154,7 @@ func TestNumbersHaveThreeDigits(t *testing.T) {
 	}
 }
 
-func TestResultsThatCannotBeReadAreRefusedByName(t *testing.T) {
+func TestInvalidResultFileErrorNamesTheFile(t *testing.T) {
 	for _, c := range []struct{ file, text, want string }{
 		{"a.json", "{", "a.json: not a result of gofsdp bench run: unexpected end"},
 		{"a.json", `{"format": 1}`, "a.json: not a result of gofsdp bench run: it names no scenario"},
@@ -172,11 +172,11 @@ func TestResultsThatCannotBeReadAreRefusedByName(t *testing.T) {
 		}
 	}
 	if _, err := Sets(filepath.Join(t.TempDir(), "missing")); !os.IsNotExist(err) {
-		t.Errorf("a directory that is not there: %v", err)
+		t.Errorf("missing directory: %v", err)
 	}
 }
 
-func TestAScenarioThatIsThereTwiceIsRefused(t *testing.T) {
+func TestReadSetRejectsDuplicateScenario(t *testing.T) {
 	dir := write(t, newMaker().startup())
 	if err := os.WriteFile(filepath.Join(dir, "copy.json"), []byte(read(t, filepath.Join(dir, "startup.json"))), 0o666); err != nil {
 		t.Fatal(err)
@@ -186,7 +186,7 @@ func TestAScenarioThatIsThereTwiceIsRefused(t *testing.T) {
 	}
 }
 
-func TestSetsAreFoundBelowADirectory(t *testing.T) {
+func TestResultSetsAreFoundInSubdirectories(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"machine-b", "machine-a", "empty"} {
 		if err := os.Mkdir(filepath.Join(dir, name), 0o777); err != nil {
@@ -209,7 +209,7 @@ func TestSetsAreFoundBelowADirectory(t *testing.T) {
 	}
 }
 
-func TestTheSummaryStandsBetweenTheMarkers(t *testing.T) {
+func TestSpliceReplacesOnlyTextBetweenMarkers(t *testing.T) {
 	set, err := ReadSet(example(t))
 	if err != nil {
 		t.Fatal(err)
@@ -220,7 +220,7 @@ func TestTheSummaryStandsBetweenTheMarkers(t *testing.T) {
 		t.Fatal(err)
 	}
 	var texts []string
-	for range 2 { // the second time nothing changes
+	for range 2 { // the second Splice must change nothing
 		if err := set.Splice(readme); err != nil {
 			t.Fatal(err)
 		}
@@ -232,22 +232,22 @@ func TestTheSummaryStandsBetweenTheMarkers(t *testing.T) {
 		t.Errorf("what is around the markers has changed:\n%s", texts[0])
 	}
 	if !strings.HasSuffix(middle, "\n\n"+set.Judged()) || !strings.Contains(middle, "(example/README.md)") || strings.Contains(middle, "old") {
-		t.Errorf("between the markers stands\n%s", middle)
+		t.Errorf("unexpected text between the markers:\n%s", middle)
 	}
 	for line := range strings.Lines(middle) {
 		if strings.HasSuffix(line, "| shown   |\n") && !strings.Contains(line, "startup") {
-			t.Errorf("without a target stands there %s", line)
+			t.Errorf("the summary has a metric without a threshold: %s", line)
 		}
 	}
 	if texts[0] != texts[1] {
-		t.Errorf("done twice it gives another text (-once +twice):\n%s", cmp.Diff(texts[0], texts[1]))
+		t.Errorf("a second Splice changed the file (-once +twice):\n%s", cmp.Diff(texts[0], texts[1]))
 	}
 	if info, err := os.Stat(readme); err != nil || info.Mode().Perm() != 0o640 {
 		t.Errorf("the mode has changed: %v, %v", info.Mode(), err)
 	}
 }
 
-func TestMarkersThatAreWrongAreRefused(t *testing.T) {
+func TestSpliceRejectsMissingDuplicateOrSwappedMarkers(t *testing.T) {
 	set, err := ReadSet(write(t, newMaker().startup()))
 	if err != nil {
 		t.Fatal(err)

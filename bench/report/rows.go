@@ -12,14 +12,14 @@ import (
 	"github.com/gofsdp/gofsdp/bench"
 )
 
-// rows is the body of a chart that has a line for each thing, in groups: a bar
-// from zero, or a dot, with a whisker from the lowest to the highest.
+// rows is the body of a horizontal chart with grouped rows. Each row is a bar from zero or
+// a dot, with a whisker from min to max.
 type rows struct {
-	groups []group
-	axis   string
-	dots   bool
-	even   float64 // where a line says that both are level; 0: none
-	least  float64 // of the axis with dots
+	groups  []group
+	axis    string
+	dots    bool
+	parity  float64 // x position of the parity line, such as a speedup of 1; 0 for none
+	axisMin float64 // start of the x-axis in a dot chart
 }
 
 type group struct {
@@ -30,49 +30,48 @@ type group struct {
 type row struct {
 	label  string
 	colour color.Color
-	spread bench.Spread // in the axis' unit
-	text   string       // behind the mark; of what was not measured, instead of it
+	spread bench.Spread // in the x-axis unit
+	text   string       // drawn after the bar or dot, or in its place if there is no measurement
 }
 
 const (
 	rowHeight  = 16 * vg.Length(1)
 	headHeight = 20 * vg.Length(1)
 	groupGap   = 6 * vg.Length(1)
-	axisRoom   = 34 * vg.Length(1)
+	axisHeight = 34 * vg.Length(1)
 	indent     = 10 * vg.Length(1)
 )
 
 var (
-	groupStyle = words(10.5, ink, text.XLeft, text.YCenter)
-	labelStyle = words(10, ink, text.XLeft, text.YCenter)
-	valueStyle = words(9.5, ink, text.XLeft, text.YCenter)
+	groupStyle = textStyle(10.5, ink, text.XLeft, text.YCenter)
+	labelStyle = textStyle(10, ink, text.XLeft, text.YCenter)
+	valueStyle = textStyle(9.5, ink, text.XLeft, text.YCenter)
 )
 
-// newRowChart returns the chart, as high as its rows and as wide as its words
-// need.
+// newRowChart returns a chart that is sized to fit its rows and labels.
 func newRowChart(name, title, note string, r rows) chart {
 	c := chart{name: name, title: title, note: note, body: r.draw}
 	labels, values := r.widths()
 	c.width = max(chartWidth, labels+values+chartWidth/3)
 	for _, g := range r.groups {
-		c.width = max(c.width, roomFor(groupStyle, g.title)+2*margin)
+		c.width = max(c.width, textWidth(groupStyle, g.title)+2*margin)
 	}
-	c.height = c.head() + r.height() + axisRoom + 2*margin
+	c.height = c.head() + r.height() + axisHeight + 2*margin
 	return c
 }
 
-// widths are those of the longest label and of the longest text.
+// widths returns the widths of the longest row label and the longest value text.
 func (r rows) widths() (labels, values vg.Length) {
 	for _, g := range r.groups {
 		for _, x := range g.rows {
-			labels = max(labels, indent+roomFor(labelStyle, x.label))
-			values = max(values, roomFor(valueStyle, x.text))
+			labels = max(labels, indent+textWidth(labelStyle, x.label))
+			values = max(values, textWidth(valueStyle, x.text))
 		}
 	}
 	return labels, values
 }
 
-// height is that of all rows.
+// height returns the total height of all rows and group headings.
 func (r rows) height() vg.Length {
 	h := vg.Length(0)
 	for _, g := range r.groups {
@@ -93,10 +92,10 @@ func (r rows) draw(c draw.Canvas) {
 	p.HideY()
 	p.X.Tick.Marker = roundTicks{}
 	p.Y.Min, p.Y.Max = -float64(r.height()), 0
-	// The longest text must have room behind the highest value.
-	room := c.Size().X - labels - 8
-	p.X.Min = r.least
-	p.X.Max = r.least + (high-r.least)*float64(room/max(room-values-12, room/4))
+	// Extend the x-axis so that the longest value text fits to the right of the highest value.
+	plotWidth := c.Size().X - labels - 8
+	p.X.Min = r.axisMin
+	p.X.Max = r.axisMin + (high-r.axisMin)*float64(plotWidth/max(plotWidth-values-12, plotWidth/4))
 	if !(p.X.Max > p.X.Min) {
 		p.X.Max = p.X.Min + 1
 	}
@@ -104,11 +103,11 @@ func (r rows) draw(c draw.Canvas) {
 	p.Draw(draw.Crop(c, labels+8, 0, 0, 0))
 }
 
-// rowPlotter draws the rows beside and within a plot, a unit of whose vertical
-// axis is a point.
+// rowPlotter draws the row labels to the left of a plot, and the bars or dots inside it.
+// One y-axis unit is one typographic point.
 type rowPlotter struct {
 	rows
-	labels vg.Length // the room to the left of the plot
+	labels vg.Length // width reserved for labels to the left of the plot
 }
 
 // Plot draws the rows.
@@ -129,20 +128,20 @@ func (r rowPlotter) Plot(c draw.Canvas, p *plot.Plot) {
 	}
 }
 
-// grid draws the lines behind the rows of a group, which begin at top.
+// grid draws the vertical grid lines behind one group's rows, from top to bottom.
 func (r rowPlotter) grid(c *draw.Canvas, p *plot.Plot, toX func(float64) vg.Length, top, bottom vg.Length) {
 	for _, t := range p.X.Tick.Marker.Ticks(p.X.Min, p.X.Max) {
 		c.StrokeLine2(draw.LineStyle{Color: thin, Width: 0.5}, toX(t.Value), bottom, toX(t.Value), top)
 	}
-	if r.even > p.X.Min {
-		c.StrokeLine2(draw.LineStyle{Color: dim, Width: 1}, toX(r.even), bottom, toX(r.even), top)
+	if r.parity > p.X.Min {
+		c.StrokeLine2(draw.LineStyle{Color: dim, Width: 1}, toX(r.parity), bottom, toX(r.parity), top)
 	}
 }
 
-// mark draws one row within the plot.
+// mark draws one row's bar or dot, its whisker and its value text.
 func (r rowPlotter) mark(c *draw.Canvas, x row, toX func(float64) vg.Length, at vg.Length) {
 	const half = rowHeight/2 - 2
-	end := toX(r.least)
+	end := toX(r.axisMin)
 	if s := x.spread; s.Count > 0 {
 		middle := toX(s.Median)
 		whisker := draw.LineStyle{Color: ink, Width: 1}
@@ -162,15 +161,15 @@ func (r rowPlotter) mark(c *draw.Canvas, x row, toX func(float64) vg.Length, at 
 		}
 		end = max(end, toX(s.High))
 	}
-	// On white, since it may stand on a line of the grid.
-	right := end + 6 + roomFor(valueStyle, x.text) + 1
+	// Draw the text on a white box, because it may overlap a grid line.
+	right := end + 6 + textWidth(valueStyle, x.text) + 1
 	c.FillPolygon(color.White, []vg.Point{{X: end + 5, Y: at - half}, {X: right, Y: at - half}, {X: right, Y: at + half}, {X: end + 5, Y: at + half}})
 	c.FillText(valueStyle, vg.Point{X: end + 6, Y: at + 1}, x.text)
 }
 
-// leastOf is where an axis with dots begins: below all that is on it.
-func leastOf(groups []group, even float64) float64 {
-	low, high := even, even
+// axisMinOf returns the start of a dot chart's x-axis: slightly below all values and the parity line.
+func axisMinOf(groups []group, parity float64) float64 {
+	low, high := parity, parity
 	for _, g := range groups {
 		for _, x := range g.rows {
 			for _, v := range []float64{x.spread.Low, x.spread.High} {

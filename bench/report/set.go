@@ -12,14 +12,14 @@ import (
 	"github.com/gofsdp/gofsdp/bench/scenario"
 )
 
-// Set is the results of one machine, a scenario each.
+// Set holds the benchmark results of one machine, one per scenario.
 type Set struct {
-	Dir     string // where they are
+	Dir     string // directory of the result files
 	Results []*scenario.Result
 }
 
-// Sets reads dir, or, where it holds no results itself, all directories in it
-// that do. Errors name the files.
+// Sets reads the results in dir or, if it has none, in each of its subdirectories that
+// does. Errors include the file name.
 func Sets(dir string) ([]*Set, error) {
 	dirs, err := directories(dir)
 	if err != nil {
@@ -62,7 +62,7 @@ func directories(dir string) ([]string, error) {
 	return found, nil
 }
 
-// resultFiles lists the files of a directory that results are in, by name.
+// resultFiles returns the JSON files in dir, sorted by name.
 func resultFiles(dir string) ([]string, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -77,8 +77,8 @@ func resultFiles(dir string) ([]string, error) {
 	return files, nil
 }
 
-// ReadSet reads a directory of results, or a file with one. All mistakes are
-// returned at once.
+// ReadSet reads a directory of results, or a single result file. It returns the errors of
+// all files together.
 func ReadSet(path string) (*Set, error) {
 	info, err := os.Stat(path)
 	if err != nil {
@@ -110,19 +110,19 @@ func ReadSet(path string) (*Set, error) {
 	}
 	slices.SortStableFunc(set.Results, func(a, b *scenario.Result) int {
 		return cmp.Or(cmp.Compare(kindOrder(a), kindOrder(b)),
-			cmp.Compare(b.Scenario.Work.Precision, a.Scenario.Work.Precision), // f32 first
+			cmp.Compare(b.Scenario.Work.Precision, a.Scenario.Work.Precision), // f32 before bf16
 			cmp.Compare(a.Scenario.Name, b.Scenario.Name))
 	})
 	return set, errors.Join(errs...)
 }
 
-// kindOrder is the order in which scenarios are shown: what users ask first,
-// first.
+// kindOrder returns a scenario's display position by kind of work, most important first,
+// or -1 for an unknown kind.
 func kindOrder(r *scenario.Result) int {
 	return slices.Index([]string{scenario.Steps, scenario.Collectives, scenario.Operations, scenario.Startup}, r.Scenario.Work.Kind)
 }
 
-// readResult reads one result, and refuses whatever else is in the file.
+// readResult reads one result file, and rejects it if it is not a valid result in the current format.
 func readResult(file string) (*scenario.Result, error) {
 	text, err := os.ReadFile(file)
 	if err != nil {

@@ -9,16 +9,16 @@ import (
 	"github.com/gofsdp/gofsdp/record"
 )
 
-// The markers in a page of somebody else's, each on a line of its own, between
-// which the figures of a set stand that have targets.
+// These markers, each on its own line, delimit the part of a Markdown file that Splice
+// replaces with the benchmark summary.
 const (
 	beginMarker = "<!-- bench:begin -->"
 	endMarker   = "<!-- bench:end -->"
 )
 
-// Splice replaces what stands between the markers in the file by the figures of
-// the set that are judged, and a link to its page. The file is written whole or not at all, and
-// not at all where nothing changes; its markers are there once each.
+// Splice replaces the text between the bench:begin and bench:end markers in file with the
+// table from Judged and a link to the set's page. Each marker must occur exactly once. The
+// file is written atomically, and only if it changes.
 func (s *Set) Splice(file string) error {
 	text, err := os.ReadFile(file)
 	if err != nil {
@@ -53,7 +53,7 @@ func (s *Set) Splice(file string) error {
 	return record.WriteFileAtomic(file, out.Bytes(), info.Mode().Perm())
 }
 
-// markerLine returns where the one line begins that is the marker.
+// markerLine returns the byte offset of marker, which must be alone on exactly one line.
 func markerLine(text []byte, marker string) (int, error) {
 	at, found, offset := 0, 0, 0
 	for line := range bytes.Lines(text) {

@@ -5,14 +5,14 @@ import (
 	"unicode/utf8"
 )
 
-// table is a Markdown table that is aligned for reading as it is, too. Columns of
-// numbers stand to the right.
+// table is a Markdown table, padded so that it is also readable as plain text. Numeric
+// columns are right-aligned.
 type table struct {
-	numbers []bool // of columns
+	numbers []bool // whether each column is numeric
 	rows    [][]string
 }
 
-// newTable begins a table. The heads of columns of numbers are marked by a ">".
+// newTable starts a table with the given headers. A ">" prefix marks a numeric column.
 func newTable(head ...string) *table {
 	t := &table{}
 	for i, h := range head {
@@ -30,7 +30,7 @@ func (t *table) row(cells ...string) {
 	t.rows = append(t.rows, cells)
 }
 
-// empty says that there is nothing below the head.
+// empty reports whether the table has only its header row.
 func (t *table) empty() bool { return len(t.rows) == 1 }
 
 func (t *table) String() string {
