@@ -1,4 +1,4 @@
-"""The accuracy mode of compare.py: one pass over the same rows in the same number of steps."""
+"""The accuracy mode of compare.py: every variant trains one epoch on the same rows in the same number of steps."""
 
 import random
 
@@ -8,7 +8,7 @@ from banking77 import Record
 from harness import CHATS, LORA, LORA_ALPHA, LORA_RANK, PAIRS, UNSHARED, Harness, Job
 from peer import Peer
 
-# The variants that compare formats, as the settings compress.weights and compress.gradients.
+# The compression variants, each with its values for compress.weights and compress.gradients.
 COMPRESSION = {"uncompressed": ("none", "none"), "int8": ("int8", "int8"), "int4": ("int4", "int8")}
 VARIANTS = ("unshared", "shared", "pytorch", "lora", "peft", "dpo", "trl", *COMPRESSION)
 TASK_BATCH = 64
@@ -26,7 +26,7 @@ FOUR_RANKS: Job = PAIRS | {
 
 
 def shared_job(harness: Harness, steps: int) -> Job:
-    """Returns the job with sharing whose epoch is nearest to that many steps, by its sequence length."""
+    """Returns a job with shared prefixes, whose sequence length makes an epoch take about `steps` steps."""
     length, tried = 512, {}
     while length not in tried:
         tried[length] = harness.sequences(CHATS | {"data.sequence_length": length})
@@ -56,7 +56,7 @@ def summarize(harness: Harness, result: Record, test: list[Record], job: Job) ->
 
 
 def run_pytorch(harness: Harness, job: Job, seed: int, test: list[Record], steps: int) -> Record:
-    # One step of gofsdp resolves the model and the settings.
+    # Run one gofsdp step to get the resolved model path and training settings.
     run, lora = harness.train(job | {"train.steps": 1, "train.warmup": 0}), "train.lora.rank" in job
     adapters = (LORA_RANK, LORA_ALPHA) if lora else None
     peer = Peer(run.record["model"]["weights_dir"], run.record["threads"], adapters, seed)
@@ -76,7 +76,7 @@ def measure(harness: Harness, variant: str, seed: int) -> Record:
     if variant in COMPRESSION:
         return labels | run_compression(harness, variant, seed)
     test = harness.records("chats", test=True)[: harness.args.test_rows]
-    steps = max(harness.sequences(UNSHARED) // 2, 1)  # of two sequences
+    steps = max(harness.sequences(UNSHARED) // 2, 1)  # two sequences per step
     job = shared_job(harness, steps) if variant in ("shared", "lora") else UNSHARED
     job = job | (LORA if variant in ("lora", "peft") else {}) | {"train.steps": 0, "train.warmup": min(10, steps // 4)}
     if variant in ("pytorch", "peft"):

@@ -30,7 +30,7 @@ def intent(row: Row) -> str:
 
 
 def long_prompt(rows: Iterable[Row]) -> str:
-    """Lists the intents, in about 400 of SmolLM2's tokens for all 77."""
+    """Returns a system prompt that lists the intents: about 400 SmolLM2 tokens for all 77."""
     intents = ", ".join(sorted({intent(row) for row in rows}))
     return (
         f"{SHORT_PROMPT} The intents are: {intents}. Choose exactly one of them, and spell it as it is listed. "
@@ -39,7 +39,7 @@ def long_prompt(rows: Iterable[Row]) -> str:
 
 
 def preference(row: Row, intents: list[str]) -> Record:
-    """Prefers the right intent to a wrong one, which is drawn at random but always the same for a text."""
+    """Returns a preference pair: the correct intent is chosen, and a wrong one, seeded by the text, is rejected."""
     wrong = random.Random(row["text"]).choice([name for name in intents if name != intent(row)])
     return {
         "prompt": [{"role": "system", "content": SHORT_PROMPT}, {"role": "user", "content": row["text"]}],
@@ -49,7 +49,7 @@ def preference(row: Row, intents: list[str]) -> Record:
 
 
 def convert(rows: list[Row], form: str, train: list[Row]) -> list[Record]:
-    """Returns the rows in one of FORMS. The long prompt and the wrong answers have the intents of train."""
+    """Returns the rows in one of FORMS. The long prompt and the rejected answers use the training set's intents."""
     if form == "pairs":
         return [{"prompt": row["text"] + "\nIntent:", "completion": " " + intent(row)} for row in rows]
     if form == "text":

@@ -92,7 +92,7 @@ def main() -> None:
         harness = Harness(args, Path(directory))
 
         def report(name: str, row: Record) -> None:
-            """Saves after every row, so that an interrupted run keeps what it has measured."""
+            """Saves after every result, so that an interrupted run keeps what it has measured."""
             rows[name] = row
             print(describe(name, row), flush=True)
             libraries = [library for library in ("torch", "transformers", "peft", "trl") if library in sys.modules]

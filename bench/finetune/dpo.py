@@ -13,8 +13,8 @@ from harness import CHATS, Harness, Job, Run
 from peer import Peer, compiled_graphs
 
 DPO: Job = CHATS | {"form": "preferences", "train.objective": "dpo", "train.lr": 2e-5, "train.warmup": 0}
-SPEED_PAIRS = 128  # gofsdp's reference pass covers them all
-MICRO_BATCHES = (4, 8)  # pairs, to try for TRL; 8 have about 900 tokens
+SPEED_PAIRS = 128  # pairs in the speed benchmark; gofsdp computes reference log-probabilities for all of them
+MICRO_BATCHES = (4, 8)  # micro-batch sizes to try for TRL, in pairs; 8 pairs have about 900 tokens
 
 
 class StepTimer(transformers.TrainerCallback):
@@ -86,8 +86,8 @@ class TRL:
                 return seconds
 
     def tune(self, records: list[Record], mode: str) -> tuple[int, dict[str, float]]:
-        """Returns the faster micro-batch and the trials' seconds. Compiles the blocks as Peer.choose_compile does."""
-        self.step(records, len(records))  # the allocator and the optimizer take their memory
+        """Returns the faster micro-batch size and the trials' seconds. Compiles blocks as Peer.choose_compile does."""
+        self.step(records, len(records))  # warmup: allocates the heap and the optimizer state
         eager = {size: self.step(records, size) for size in MICRO_BATCHES}
         best, trials = min(eager, key=eager.__getitem__), {f"eager {size}": seconds for size, seconds in eager.items()}
         if mode != "off":
@@ -119,7 +119,7 @@ def speed(harness: Harness) -> Record:
         ours.append(parts[-1]["reference"] / len(records) + mean(run.step_seconds) / per_step)
         if number == 0:
             peer = TRL(harness, run)
-            # Evenly spaced blocks of all sorted pairs pad TRL's batches as little as a whole sorted dataset does.
+            # Take evenly spaced blocks of the sorted pairs, so that TRL pads as little as on a full sorted dataset.
             pairs, size = peer.by_length(harness.records("preferences")), max(MICRO_BATCHES)
             count = math.ceil(per_step / size)
             blocks = [pairs[(2 * i + 1) * (len(pairs) - size) // (2 * count) :][:size] for i in range(count)]
@@ -155,11 +155,11 @@ def accuracy(harness: Harness, variant: str, seed: int) -> Record:
         run = harness.train(job | recipe | {"data.validation": banking77.write(harness.work / "test.jsonl", test)})
         figures = run.record["figures"]
         score, margin = figures["held_out_reward_accuracy"], figures["held_out_reward_margin"]
-        seconds = figures["seconds"] + figures["reference_seconds"]  # with the reference of the test pairs
+        seconds = figures["seconds"] + figures["reference_seconds"]  # includes the test pairs' reference pass
     else:
         import datasets
 
-        # One step of gofsdp resolves the model and the settings.
+        # Run one gofsdp step to get the resolved model path and training settings.
         peer = TRL(harness, harness.train(with_pairs(harness, 1)[0] | recipe | {"train.steps": 1}), seed)
         batch = round(len(records) / steps)
         trainer, seconds = peer.train(records, max_steps=steps, per_device_train_batch_size=batch, per_device_eval_batch_size=4)

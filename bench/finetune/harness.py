@@ -1,4 +1,4 @@
-"""Runs gofsdp on BANKING77 for the rows of compare.py."""
+"""Runs gofsdp on BANKING77 for the benchmarks in compare.py."""
 
 import argparse
 import csv
@@ -18,7 +18,7 @@ ROOT = Path(__file__).resolve().parents[2]
 CONFIG = ROOT / "examples/banking77.yaml"
 LORA_RANK, LORA_ALPHA = 16, 32
 
-# A job is its form of the data and its changes to CONFIG.
+# A job is a data format, under the key "form", and overrides of the settings in CONFIG.
 Job = dict[str, object]
 
 PAIRS: Job = {"form": "pairs", "data.share_prefixes": True}
@@ -31,7 +31,7 @@ LORA: Job = {"train.lora.rank": LORA_RANK, "train.lora.alpha": LORA_ALPHA, "trai
 
 @dataclass(frozen=True)
 class Run:
-    record: Record  # run.json
+    record: Record  # the contents of run.json
     settings: Record  # the resolved `train` section
     step_seconds: list[float]
 
@@ -39,7 +39,7 @@ class Run:
 class Harness:
     def __init__(self, args: argparse.Namespace, work: Path) -> None:
         self.args, self.work = args, work
-        # Jobs turn sharing on themselves, and older binaries do not know its key.
+        # Drop data.share_prefixes: jobs set it themselves, and older binaries reject the key.
         self.config = work / "config.yaml"
         self.config.write_text(re.sub(r" *share_prefixes:.*\n", "", CONFIG.read_text()))
         self.train_rows = banking77.read(args.data / "train.csv")
@@ -78,7 +78,7 @@ class Harness:
         return int(match[1])
 
     def train(self, job: Job, binary: Path | None = None) -> Run:
-        """Leaves the run's directory in work/run until the next call."""
+        """Runs gofsdp train. The run directory, work/run, is kept until the next call."""
         directory = self.work / "run"
         shutil.rmtree(directory, ignore_errors=True)
         call([binary or self.args.gofsdp, "train", *self.flags(job)])
@@ -94,12 +94,12 @@ class Harness:
         return Run(record, result["config"]["train"], seconds)
 
     def time_steps(self, job: Job, steps: int, binary: Path | None = None) -> Run:
-        """Trains for some steps after a first one, which touches the memory and is left out."""
+        """Times training steps after one untimed warmup step, which pages in the memory."""
         run = self.train(job | {"train.steps": 1 + steps, "train.warmup": 0, "train.export": "bf16"}, binary)
         return Run(run.record, run.settings, run.step_seconds[1:])
 
     def evaluate(self, model: Path, records: list[Record], batch: int, threads: int) -> tuple[int, float]:
-        """Returns the number of right answers, and the seconds from the loaded model to the result."""
+        """Returns the number of correct answers, and the evaluation's seconds without model loading."""
         path = banking77.write(self.work / "task.jsonl", records)
         flags = ["--task", "--json", "--device=cpu", f"--batch={batch}", f"--threads={threads}"]
         command = [self.args.gofsdp, "eval", model, path, *flags]

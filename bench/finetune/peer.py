@@ -24,7 +24,7 @@ ATTENTION_PARITY = 2000
 @dataclass(frozen=True)
 class Example:
     prompt: list[int]
-    answer: list[int]  # with the end token
+    answer: list[int]  # includes the end-of-sequence token
 
     def __len__(self) -> int:
         """Returns the number of positions; the last token is only a target."""
@@ -35,9 +35,9 @@ class Example:
 class MicroBatch:
     ids: torch.Tensor
     positions: torch.Tensor  # transformers derives the document mask from these
-    trained: torch.Tensor  # indices into the flattened rows
+    trained: torch.Tensor  # positions that have a loss, as indices into the flattened rows
     targets: torch.Tensor
-    tokens: int  # without padding
+    tokens: int  # token count without padding
 
 
 def balance(examples: Sequence[Example], count: int) -> list[list[Example]]:
@@ -85,7 +85,7 @@ def pack(examples: Sequence[Example]) -> MicroBatch:
             targets += example.answer
             ids += example.prompt + example.answer[:-1]
             positions += range(len(example))
-        padding = width - length(row)  # continues the last example, where no trained token sees it
+        padding = width - length(row)  # padding extends the last example; causal attention hides it
         ids += [0] * padding
         positions += range(len(row[-1]), len(row[-1]) + padding)
     return MicroBatch(
@@ -98,7 +98,7 @@ def pack(examples: Sequence[Example]) -> MicroBatch:
 
 
 def micro_batches(examples: Sequence[Example]) -> list[MicroBatch]:
-    """Splits a step into equally many examples of similar length."""
+    """Splits a step into micro-batches with equal example counts, grouping examples of similar length."""
     examples = sorted(examples, key=len)
     n, count = len(examples), min(math.ceil(length(examples) / MICRO_BATCH_TOKENS), len(examples))
     return [pack(examples[i * n // count : (i + 1) * n // count]) for i in range(count)]
@@ -125,7 +125,7 @@ class Peer:
         self.compiled = False
 
     def configure(self, settings: Record) -> None:
-        """Takes the optimizer from gofsdp's `train` settings."""
+        """Creates the optimizer from gofsdp's `train` settings."""
         adam, self.settings = settings["optimizer"], settings
         self.optimizer.param_groups[0].update(
             lr=settings["lr"], betas=(adam["beta1"], adam["beta2"]), eps=adam["eps"], weight_decay=adam["weight_decay"]
@@ -142,7 +142,7 @@ class Peer:
         return Example(prompt, [*self.tokenizer.encode(answer, add_special_tokens=False), self.tokenizer.eos_token_id])
 
     def loss(self, batch: MicroBatch) -> torch.Tensor:
-        """Returns the sum over the trained tokens."""
+        """Returns the loss, summed over the target tokens."""
         hidden = self.model.model(input_ids=batch.ids, position_ids=batch.positions, use_cache=False).last_hidden_state
         logits = self.model.lm_head(hidden.flatten(0, 1)[batch.trained])
         return torch.nn.functional.cross_entropy(logits, batch.targets, reduction="sum")
@@ -179,7 +179,7 @@ class Peer:
         return (middle - start) * scale + time.perf_counter() - middle
 
     def warm_step(self, batches: Sequence[MicroBatch], limit: int = 0) -> float:
-        """Is step, repeated if it included a compilation."""
+        """Calls step, and repeats it if it triggered a compilation."""
         while True:
             graphs, seconds = compiled_graphs(), self.step(batches, limit)
             if compiled_graphs() == graphs:
@@ -187,7 +187,7 @@ class Peer:
 
     def choose_compile(self, mode: str, batch: MicroBatch) -> dict[str, float]:
         """Compiles the blocks if mode is "on", or "auto" and that is faster. Returns the trial's seconds."""
-        self.step([batch])  # the allocator and the optimizer take their memory
+        self.step([batch])  # warmup: allocates the heap and the optimizer state
         if mode == "off":
             return {}
         trial = {"eager": self.step([batch])} if mode == "auto" else {}

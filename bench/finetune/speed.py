@@ -1,4 +1,4 @@
-"""The speed and memory rows of compare.py. Each alternates its two sides, and returns their ratio with all samples."""
+"""The speed and memory benchmarks of compare.py. Each interleaves two variants, and returns their ratio and samples."""
 
 import shutil
 from collections.abc import Callable
@@ -10,22 +10,22 @@ from banking77 import Record
 from harness import CHATS, LONG_CHATS, LORA, LORA_ALPHA, LORA_RANK, PAIRS, TEXT, UNSHARED, Harness, Job, Run
 from peer import Example, Peer, micro_batches
 
-TASK_MODEL_STEPS = 24  # enough for replies of an intent's length
+TASK_MODEL_STEPS = 24  # enough training for the model's replies to be as short as an intent label
 
 
 class Speed:
     def __init__(self, harness: Harness) -> None:
         self.harness, self.args = harness, harness.args
-        self.peers: dict[bool, tuple[Peer, dict[str, float]]] = {}  # by whether it trains adapters
+        self.peers: dict[bool, tuple[Peer, dict[str, float]]] = {}  # keyed by whether LoRA is used
 
     def peer(self, run: Run, lora: bool) -> tuple[Peer, dict[str, float]]:
-        """Returns a warm peer, and the trial that decided whether it is compiled."""
+        """Returns a warmed-up PyTorch trainer, and the timings that decided whether it uses torch.compile."""
         if lora not in self.peers:
             adapters = (LORA_RANK, LORA_ALPHA) if lora else None
             peer = Peer(run.record["model"]["weights_dir"], run.record["threads"], adapters)
             peer.configure(run.settings)
             examples = [peer.encode(record) for record in self.harness.records("chats")[:16]]
-            # Two examples in a row need the document mask.
+            # Two short examples get packed into one row, which exercises the document mask.
             peer.check_packing([*(Example(x.prompt[-8:], x.answer) for x in examples[:2]), examples[2]])
             self.peers[lora] = peer, peer.choose_compile(self.args.compile, micro_batches(examples)[0])
         return self.peers[lora]
@@ -44,7 +44,7 @@ class Speed:
             examples, count = sorted(map(peer.encode, records), key=len), round(per_step)
             batches = micro_batches([examples[(2 * i + 1) * len(examples) // (2 * count)] for i in range(count)])
             if number == 0:
-                peer.step(batches, limit=1)  # the allocator grows to this size
+                peer.step(batches, limit=1)  # warmup: grows the heap to this batch size
             theirs += [peer.warm_step(batches, self.args.micro_batches) for _ in range(self.args.steps or peer_steps)]
         rates = {"gofsdp": per_step / mean(ours), "pytorch": count / mean(theirs)}
         return {
@@ -88,7 +88,7 @@ class Speed:
         return {"ratio": peaks["lora"] / peaks["full"], "peak_memory_bytes": peaks, "jobs": jobs}
 
     def task_model(self) -> Path:
-        """Returns a model that is tuned on the chats, because an untuned one runs on to the token limit."""
+        """Returns a model fine-tuned on the chats, because the base model generates until the token limit."""
         model: Path = self.args.task_model
         if not model.exists():
             job = CHATS | {"train.batch": 1, "train.steps": self.args.steps or TASK_MODEL_STEPS, "train.warmup": 1}
@@ -98,11 +98,11 @@ class Speed:
         return model
 
     def task(self) -> Record:
-        """Compares examples per second of task evaluation, with each side at its best batch size."""
+        """Compares examples per second of task evaluation, with each program at its best batch size."""
         model, sizes = self.task_model(), self.args.batch_sizes
         threads = self.harness.time_steps(PAIRS, 0).record["threads"]
         peer = Peer(str(model), threads)
-        # Evenly spaced blocks of the sorted test set pad transformers' batches as little as the whole set does.
+        # Take evenly spaced blocks of the sorted test set, so that transformers pads as little as on the full set.
         records = sorted(self.harness.records("chats", test=True), key=lambda record: len(peer.encode(record).prompt))
         size, count = max(sizes), self.args.task_blocks
         blocks = [records[(2 * i + 1) * (len(records) - size) // (2 * count) :][:size] for i in range(count)]
@@ -111,7 +111,7 @@ class Speed:
             "gofsdp": lambda rows, batch: self.harness.evaluate(model, rows, batch, threads),
             "pytorch": lambda rows, batch: peer.evaluate([peer.encode(row) for row in rows], batch),
         }
-        sides["pytorch"](sample[:2], 2)  # touches the weights
+        sides["pytorch"](sample[:2], 2)  # warmup: pages in the weights
         trials = {name: {n: run(blocks[count // 2], n)[1] for n in sizes} for name, run in sides.items()}
         best = {name: min(seconds, key=seconds.__getitem__) for name, seconds in trials.items()}
         seconds: dict[str, list[float]] = {name: [] for name in sides}

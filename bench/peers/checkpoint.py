@@ -28,7 +28,7 @@ from torch.distributed.device_mesh import init_device_mesh
 
 WORLD = 2
 BLOCK = 4 << 20
-CORES = os.sched_getaffinity(0)  # before a rank is pinned
+CORES = os.sched_getaffinity(0)  # read at import, before the rank is pinned to a core
 STATES = ("weight", "exp_avg", "exp_avg_sq")
 
 Sample = dict[str, float]
@@ -181,7 +181,7 @@ def report(samples: list[Sample], off: Sample, background: Sample) -> bool:
     blocking, staged = mid["rss"] - off["rss"], background["rss"] - off["rss"]
     check(
         f"memory: {blocking / 1e6:+.0f} MB to load and save, {staged / 1e6:+.0f} MB with a staged shard of {shard / 1e6:.0f} MB",
-        max(blocking, staged - shard) < weights / WORLD,  # no room for another rank's weights
+        max(blocking, staged - shard) < weights / WORLD,  # too little to hold another rank's weights
     )
     return all(held)
 
@@ -193,7 +193,7 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=2)
     args = parser.parse_args()
     os.environ["CUDA_VISIBLE_DEVICES"] = ""
-    # In memory and seven steps apart, the first save ends before the second starts.
+    # Saving to tmpfs seven steps apart lets the first save finish before the second starts.
     with tempfile.TemporaryDirectory(dir="/dev/shm") as memory:
         off = train(args.binary, Path(memory, "off"), "off", "results in")
         background = train(args.binary, Path(memory, "background"), "7", "")

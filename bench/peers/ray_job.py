@@ -1,4 +1,4 @@
-"""Ray Train's side of `make bench-ray`: one step on two nodes, as a job on a running cluster."""
+"""The Ray Train baseline of `make bench-ray`: one step on two nodes, as a job on a running cluster."""
 
 from ray.train import ScalingConfig
 from ray.train.torch import TorchConfig, TorchTrainer
