@@ -17,7 +17,7 @@ func TestCheckResolvesAutoStrategy(t *testing.T) {
 	if err := s.Check(device.Info{Kind: "cpu", Threads: 1, Memory: 8 << 30}); err != nil {
 		t.Fatal(err)
 	}
-	// Only these communicate once per step.
+	// Only no_shard and shard_optimizer communicate once per step rather than once per micro-batch.
 	if got := s.Cases[0].Strategy; !slices.Contains([]fsdp.Strategy{fsdp.NoShard, fsdp.ShardOptimizer}, got) {
 		t.Errorf("chose %s", got)
 	}

@@ -13,24 +13,24 @@ import (
 	"github.com/gofsdp/gofsdp/train"
 )
 
-// Settings say what to measure, and how often.
+// Settings configures the single-rank benchmark: the workload and the repetition counts.
 type Settings struct {
-	Model      string // a name that model.Resolve knows; its weights are not read
-	Length     int    // tokens of a sequence
-	Sequences  int    // of a micro-batch
+	Model      string // model name for model.Resolve; its weights are not loaded
+	Length     int    // tokens per sequence
+	Sequences  int    // sequences per micro-batch
 	Precisions []device.DType
 	Recompute  fsdp.Recompute
-	Threads    int // of the device; 0: all cores, or a GPU
+	Threads    int // compute threads; 0 means all cores, or a GPU
 
 	Short    bool
 	Steps    int           // training steps to time
-	Watched  int           // training steps and decoded tokens to time operation by operation
-	Rounds   int           // measurements of each operation by itself
-	Readings int           // measurements of the machine's limits
-	Reading  time.Duration // of each
+	Watched  int           // training steps and decoded tokens to profile per operation
+	Rounds   int           // timings of each operation in isolation
+	Readings int           // measurements of peak FLOP/s and memory bandwidth
+	Reading  time.Duration // duration of one peak FLOP/s or bandwidth measurement
 }
 
-// Full is what speed is judged by.
+// Full returns the settings for real performance measurements.
 func Full() Settings {
 	return Settings{
 		Model: "bench-98m", Length: 512, Sequences: 2, Precisions: []device.DType{device.F32, device.BF16}, Recompute: fsdp.RecomputeNone,
@@ -38,7 +38,7 @@ func Full() Settings {
 	}
 }
 
-// Short shows in seconds that everything can be measured.
+// Short returns smoke-test settings that run every measurement within seconds.
 func Short() Settings {
 	s := Full()
 	s.Model, s.Length = "tiny", 128
@@ -47,12 +47,12 @@ func Short() Settings {
 	return s
 }
 
-// Open opens a device with that many threads, 0: with all cores; or a GPU, whatever
-// it is asked for. It must be one that has Limits.
+// Open opens a CPU device with the given number of threads (0 means all cores), or a GPU,
+// which ignores threads. The device must implement Limits.
 type Open func(threads int) (device.Device, error)
 
-// Run measures. It blocks until all is measured or ctx ends. log gets a line
-// before each part.
+// Run runs the single-rank benchmark and blocks until it finishes or ctx is done. It calls
+// log with a progress line before each phase.
 func Run(ctx context.Context, s Settings, open Open, log func(format string, args ...any)) (*Results, error) {
 	src, err := model.Resolve(s.Model)
 	if err != nil {
@@ -65,7 +65,7 @@ func Run(ctx context.Context, s Settings, open Open, log func(format string, arg
 		}
 	}
 	r := NewResults(s.Short)
-	if err := b.machine(r); err != nil {
+	if err := b.measureMachine(r); err != nil {
 		return nil, err
 	}
 	for _, typ := range s.Precisions {
@@ -78,7 +78,7 @@ func Run(ctx context.Context, s Settings, open Open, log func(format string, arg
 	return r, nil
 }
 
-// bench is one Run.
+// bench holds the state of one call to Run.
 type bench struct {
 	Settings
 	ctx    context.Context
@@ -87,13 +87,13 @@ type bench struct {
 	log    func(string, ...any)
 }
 
-// check refuses what cannot be planned or does not fit, before anything is
-// measured.
+// check rejects a workload that cannot be planned or does not fit in memory. It runs
+// before any measurement.
 func (b *bench) check(typ device.DType) error {
 	if err := train.CheckRows(b.Sequences, b.Length); err != nil {
 		return err
 	}
-	return b.with(b.Threads, func(dev device.Device, _ Limits) error {
+	return b.withDevice(b.Threads, func(dev device.Device, _ Limits) error {
 		plan, err := fsdp.NewPlan(b.options(typ, true))
 		if err != nil {
 			return err
@@ -105,8 +105,8 @@ func (b *bench) check(typ device.DType) error {
 	})
 }
 
-// with calls f with an open device and its limits, and closes it.
-func (b *bench) with(threads int, f func(device.Device, Limits) error) error {
+// withDevice opens a device, calls f with it and its Limits, and closes it.
+func (b *bench) withDevice(threads int, f func(device.Device, Limits) error) error {
 	dev, err := b.open(threads)
 	if err != nil {
 		return err
@@ -118,12 +118,12 @@ func (b *bench) with(threads int, f func(device.Device, Limits) error) error {
 	return errors.Join(err, dev.Close())
 }
 
-// machine measures the raw limits with one thread, all cores and the workload's
-// threads, or of a GPU, and notes which device has those.
-func (b *bench) machine(r *Results) error {
+// measureMachine measures peak FLOP/s and bandwidth with one thread, all cores and the
+// workload's thread count (once on a GPU), and records the workload's device in r.
+func (b *bench) measureMachine(r *Results) error {
 	done := map[int]bool{}
 	for _, threads := range []int{1, 0, b.Threads} {
-		err := b.with(threads, func(dev device.Device, l Limits) error {
+		err := b.withDevice(threads, func(dev device.Device, l Limits) error {
 			info := dev.Info()
 			if threads == b.Threads {
 				r.Device = DeviceOf(info)
@@ -132,7 +132,7 @@ func (b *bench) machine(r *Results) error {
 				return nil
 			}
 			done[info.Threads] = true
-			b.log("hardware limits, %s", computing(onGPU(info), info.Threads))
+			b.log("hardware limits, %s", computeLabel(onGPU(info), info.Threads))
 			m, err := b.limits(info.Threads, l)
 			r.Machine = append(r.Machine, m)
 			return err
@@ -144,8 +144,8 @@ func (b *bench) machine(r *Results) error {
 	return nil
 }
 
-// computing says what computes: a GPU, or threads.
-func computing(gpu bool, threads int) string {
+// computeLabel describes the compute resource in output: "a GPU" or "N threads".
+func computeLabel(gpu bool, threads int) string {
 	if gpu {
 		return "a GPU"
 	}
@@ -164,7 +164,7 @@ func (b *bench) limits(threads int, l Limits) (Machine, error) {
 	return Machine{Threads: threads, F32: SpreadOf(f32), BF16: SpreadOf(bf16), Copy: SpreadOf(copies), Triad: SpreadOf(triads)}, nil
 }
 
-// options returns those of a training plan, with decoding beside it if asked.
+// options returns the options of the training plan, which also supports decoding if decode is set.
 func (b *bench) options(typ device.DType, decode bool) fsdp.Options {
 	o := trainOptions(b.config, typ, b.Sequences, b.Length, b.Recompute)
 	if decode {
@@ -173,16 +173,16 @@ func (b *bench) options(typ device.DType, decode bool) fsdp.Options {
 	return o
 }
 
-// trainOptions returns those of a plan that trains on one rank, in steps of one
-// micro-batch.
+// trainOptions returns plan options for single-rank training with one micro-batch per
+// step.
 func trainOptions(c model.Config, typ device.DType, sequences, length int, r fsdp.Recompute) fsdp.Options {
 	return fsdp.Options{
-		Model: c, Type: typ, Train: true, Seqs: sequences, SeqLen: length, MicroBatches: 1, Recompute: r, Optimizer: usual,
+		Model: c, Type: typ, Train: true, Seqs: sequences, SeqLen: length, MicroBatches: 1, Recompute: r, Optimizer: defaultOptimizer,
 	}
 }
 
-// usual is an optimizer as runs have it.
-var usual = fsdp.Optimizer{Beta1: 0.9, Beta2: 0.95, Eps: 1e-8, WeightDecay: 0.1}
+// defaultOptimizer holds typical AdamW hyperparameters.
+var defaultOptimizer = fsdp.Optimizer{Beta1: 0.9, Beta2: 0.95, Eps: 1e-8, WeightDecay: 0.1}
 
 // workload measures training in one precision.
 func (b *bench) workload(typ device.DType) (*Workload, error) {
@@ -191,7 +191,7 @@ func (b *bench) workload(typ device.DType) (*Workload, error) {
 		Precision: typ.String(), Recompute: string(b.Recompute), FLOPsPerToken: b.config.FLOPsPerToken(b.Length),
 	}
 	began := time.Now()
-	err := b.with(b.Threads, func(dev device.Device, l Limits) error {
+	err := b.withDevice(b.Threads, func(dev device.Device, l Limits) error {
 		w.Startup.Device = time.Since(began).Seconds()
 		w.Threads = dev.Info().Threads
 		if err := b.steps(w, typ, dev, l); err != nil {
@@ -202,16 +202,16 @@ func (b *bench) workload(typ device.DType) (*Workload, error) {
 	return w, err
 }
 
-// steps measures the start-up and the step as users have them.
+// steps times startup and full training steps, without per-operation profiling.
 func (b *bench) steps(w *Workload, typ device.DType, dev device.Device, l Limits) (err error) {
-	b.log("training steps in %s, %s", typ, computing(onGPU(dev.Info()), w.Threads))
+	b.log("training steps in %s, %s", typ, computeLabel(onGPU(dev.Info()), w.Threads))
 	e, err := b.engine(b.options(typ, false), dev, &w.Startup)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, e.Close()) }()
 	w.ArenaBytes = e.Plan.Bytes()
-	t := newTrainee(e)
+	t := newTrainer(e)
 	if w.Startup.FirstStep, err = t.step(); err != nil {
 		return err
 	}
@@ -219,7 +219,7 @@ func (b *bench) steps(w *Workload, typ device.DType, dev device.Device, l Limits
 	return err
 }
 
-// engine makes one with fresh weights and notes how long its parts took.
+// engine creates an engine with newly initialized weights and records each startup phase's time in s.
 func (b *bench) engine(o fsdp.Options, dev device.Device, s *Startup) (*fsdp.Engine, error) {
 	last := time.Now()
 	lap := func() float64 {
@@ -245,18 +245,18 @@ func (b *bench) engine(o fsdp.Options, dev device.Device, s *Startup) (*fsdp.Eng
 		return nil, errors.Join(err, e.Close())
 	}
 	s.Weights = lap()
-	s.Target = targetOf(b.Model)
+	s.Target = startupTarget(b.Model)
 	if onGPU(dev.Info()) {
 		s.Target = record.Unknown[float64]("targets are for CPUs")
 	}
 	return e, nil
 }
 
-// targetOf returns the longest start-up that the project allows itself, in
+// startupTarget returns the project's target for the model's maximum startup time, in
 // seconds.
-func targetOf(name string) record.Value[float64] {
+func startupTarget(name string) record.Value[float64] {
 	switch name {
-	case "tiny": // the quickstart's
+	case "tiny": // the quickstart model
 		return record.Known(0.5)
 	case "bench-98m":
 		return record.Known(1.5)
@@ -264,16 +264,16 @@ func targetOf(name string) record.Value[float64] {
 	return record.Unknown[float64]("no target is set for this model")
 }
 
-// operations measures a step operation by operation, then each one alone.
+// operations profiles each operation inside training and decoding steps, then times it in isolation.
 func (b *bench) operations(w *Workload, typ device.DType, dev device.Device, l Limits) (err error) {
-	b.log("operations in %s, %s", typ, computing(onGPU(dev.Info()), w.Threads))
-	watch := &watcher{Device: dev, seen: ignore}
-	e, err := b.engine(b.options(typ, true), watch, new(Startup))
+	b.log("operations in %s, %s", typ, computeLabel(onGPU(dev.Info()), w.Threads))
+	prof := &profiler{Device: dev, onOp: ignore}
+	e, err := b.engine(b.options(typ, true), prof, new(Startup))
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, e.Close()) }()
-	t, g := newTrainee(e), gauge{l, typ, b.Reading / 2}
+	t, g := newTrainer(e), gauge{l, typ, b.Reading / 2}
 	step, decode := newCollection(InStep), newCollection(InDecode)
 	if _, err := t.step(); err != nil {
 		return err
@@ -284,26 +284,26 @@ func (b *bench) operations(w *Workload, typ device.DType, dev device.Device, l L
 		if err := b.ctx.Err(); err != nil {
 			return err
 		}
-		watch.seen = step.add
+		prof.onOp = step.add
 		s, err := t.step()
 		if err != nil {
 			return err
 		}
-		watch.seen = ignore
+		prof.onOp = ignore
 		after := g.all()
-		stepTimes, outside = append(stepTimes, s), append(outside, s-step.endRun(between(before, after)))
-		d, err := t.decode(func() { watch.seen = decode.add })
+		stepTimes, outside = append(stepTimes, s), append(outside, s-step.endRun(meanRates(before, after)))
+		d, err := t.decode(func() { prof.onOp = decode.add })
 		if err != nil {
 			return err
 		}
-		watch.seen = ignore
+		prof.onOp = ignore
 		before = g.all()
-		decode.endRun(between(after, before))
+		decode.endRun(meanRates(after, before))
 		decodeTimes = append(decodeTimes, d)
 	}
-	none := others(step)
+	extra := others(step)
 	stream := dev.NewStream("bench")
-	for _, c := range []*collection{step, decode, none} {
+	for _, c := range []*collection{step, decode, extra} {
 		if err := measureAlone(b.ctx, dev, stream, e.Plan, c.list, g, b.Rounds); err != nil {
 			return err
 		}
@@ -312,7 +312,7 @@ func (b *bench) operations(w *Workload, typ device.DType, dev device.Device, l L
 	w.Kinds = step.kinds(w.Watched.Median)
 	w.Operations = sorted(step, w.Watched.Median, before)
 	w.Operations = append(w.Operations, sorted(decode, SpreadOf(decodeTimes).Median, before)...)
-	w.Operations = append(w.Operations, sorted(none, 0, before)...)
+	w.Operations = append(w.Operations, sorted(extra, 0, before)...)
 	return nil
 }
 

@@ -18,8 +18,8 @@ import (
 	"github.com/gofsdp/gofsdp/record"
 )
 
-// little is a run that the reference device does in a second.
-func little(t *testing.T) Settings {
+// smallSettings returns a benchmark that the reference device finishes in about a second.
+func smallSettings(t *testing.T) Settings {
 	dir := t.TempDir()
 	c := model.Config{
 		Family: "qwen2", QKVBias: true, Vocab: 40, Hidden: 8, Layers: 2, Heads: 2, KVHeads: 1, HeadSize: 4, MLP: 12,
@@ -33,21 +33,23 @@ func little(t *testing.T) Settings {
 	return s
 }
 
-var said = rates{f32: 1e9, bf16: 2e9, bandwidth: 1e10}
+var testRates = rates{f32: 1e9, bf16: 2e9, bandwidth: 1e10}
 
-func openMetered(int) (device.Device, error) { return metered{device.NewReference(), said}, nil }
+func openFixedRate(int) (device.Device, error) {
+	return fixedRateDevice{device.NewReference(), testRates}, nil
+}
 
-// cramped is a device with one MiB of memory.
-type cramped struct{ metered }
+// lowMemoryDevice reports 1 MiB of memory.
+type lowMemoryDevice struct{ fixedRateDevice }
 
-func (cramped) Info() device.Info { return device.Info{Memory: 1 << 20} }
+func (lowMemoryDevice) Info() device.Info { return device.Info{Memory: 1 << 20} }
 
 func quiet(string, ...any) {}
 
-func TestAShortRunMeasuresEveryOperation(t *testing.T) {
+func TestShortRunMeasuresEveryOperation(t *testing.T) {
 	testtier.Long(t)
-	s := little(t)
-	r, err := Run(t.Context(), s, openMetered, quiet)
+	s := smallSettings(t)
+	r, err := Run(t.Context(), s, openFixedRate, quiet)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -55,13 +57,13 @@ func TestAShortRunMeasuresEveryOperation(t *testing.T) {
 		t.Errorf("machine: %+v", r.Machine)
 	}
 	if len(r.Workloads) != 2 {
-		t.Fatalf("%d workloads, want one a precision", len(r.Workloads))
+		t.Fatalf("%d workloads, want one per precision", len(r.Workloads))
 	}
 	for i, w := range r.Workloads {
 		if want := s.Precisions[i].String(); w.Precision != want {
 			t.Errorf("workload %d is in %s, want %s", i, w.Precision, want)
 		}
-		checkWorkload(t, s, &w, said.peak(s.Precisions[i]))
+		checkWorkload(t, s, &w, testRates.peak(s.Precisions[i]))
 	}
 }
 
@@ -71,17 +73,17 @@ func checkWorkload(t *testing.T, s Settings, w *Workload, peak float64) {
 		t.Errorf("%s: %+v", w.Precision, w.Step)
 	}
 	if c := w.Step.Cores; c.Count != s.Steps || c.Low < 0 || c.High == 0 {
-		t.Errorf("%s: share of cores: %+v", w.Precision, c)
+		t.Errorf("%s: on-CPU fraction: %+v", w.Precision, c)
 	}
 	if got, want := w.Step.Share.Median, w.Step.Tokens.Median*w.FLOPsPerToken/peak; !near(got, want) {
-		t.Errorf("%s: share %v, want %v", w.Precision, got, want)
+		t.Errorf("%s: MFU %v, want %v", w.Precision, got, want)
 	}
-	// In each step the share is the product of the other two.
+	// For each step, MFU equals the on-CPU MFU times the on-CPU fraction.
 	if st := w.Step; st.OnCores.High*st.Cores.High < st.Share.High*(1-1e-9) || st.OnCores.Low*st.Cores.Low > st.Share.Low*(1+1e-9) {
-		t.Errorf("%s: a share %+v is not %+v on cores times %+v of cores", w.Precision, st.Share, st.OnCores, st.Cores)
+		t.Errorf("%s: MFU %+v is not on-CPU MFU %+v times on-CPU fraction %+v", w.Precision, st.Share, st.OnCores, st.Cores)
 	}
 	if w.Outside.Low < 0 || w.Outside.High >= w.Watched.High || w.Outside.Count != s.Watched {
-		t.Errorf("%s: outside of operations: %+v of %+v", w.Precision, w.Outside, w.Watched)
+		t.Errorf("%s: time outside operations %+v, step time %+v", w.Precision, w.Outside, w.Watched)
 	}
 	seen, part := map[string]bool{}, 0.0
 	for _, o := range w.Operations {
@@ -91,7 +93,7 @@ func checkWorkload(t *testing.T, s Settings, w *Workload, peak float64) {
 			within = 0
 		}
 		if o.Alone.Seconds.Count != s.Rounds || o.Alone.Share.Low <= 0 || o.Within.Seconds.Count != within {
-			t.Errorf("%s: %s %s: measured %d times alone and %d within, want %d and %d",
+			t.Errorf("%s: %s %s: measured %d times in isolation and %d in the program, want %d and %d",
 				w.Precision, o.Name, o.Shape, o.Alone.Seconds.Count, o.Within.Seconds.Count, s.Rounds, within)
 		}
 		if o.Program == InStep {
@@ -103,64 +105,66 @@ func checkWorkload(t *testing.T, s Settings, w *Workload, peak float64) {
 			t.Errorf("%s: %s is not measured", w.Precision, device.Name(op))
 		}
 	}
-	if !(part > 0) || math.IsInf(part, 0) { // how near to 1 is a matter of who else uses the machine
-		t.Errorf("%s: the operations are %v of the step", w.Precision, part)
+	if !(part > 0) || math.IsInf(part, 0) { // how close the operations come to the full step time depends on machine load
+		t.Errorf("%s: operations take a fraction %v of the step, want finite and positive", w.Precision, part)
 	}
 }
 
-func TestABenchThatIsInterruptedSaysSo(t *testing.T) {
+func TestRunReturnsErrorWhenContextIsCanceled(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	parts := 0
-	_, err := Run(ctx, little(t), openMetered, func(string, ...any) {
+	_, err := Run(ctx, smallSettings(t), openFixedRate, func(string, ...any) {
 		if parts++; parts == 2 {
 			cancel()
 		}
 	})
 	if !errors.Is(err, context.Canceled) || parts != 2 {
-		t.Errorf("after part %d: %v", parts, err)
+		t.Errorf("after phase %d: got %v, want cancellation in phase 2", parts, err)
 	}
 }
 
-func TestWhatCannotBeMeasuredIsRefused(t *testing.T) {
-	unknown := little(t)
+func TestRunRejectsInvalidSettingsOrDeviceBeforeMeasuring(t *testing.T) {
+	unknown := smallSettings(t)
 	unknown.Model = "no-such-model-here"
-	long := little(t)
+	long := smallSettings(t)
 	long.Length = 65
-	many := little(t)
+	many := smallSettings(t)
 	many.Sequences = 1 << 40
-	large := little(t)
+	large := smallSettings(t)
 	large.Sequences = 1 << 14
 	broken := errors.New("no device")
-	for sentence, c := range map[string]struct {
+	for name, c := range map[string]struct {
 		s    Settings
 		open Open
 	}{
-		"a model that is not there":              {unknown, openMetered},
-		"sequences longer than the positions":    {long, openMetered},
-		"more sequences than can be planned":     {many, openMetered},
-		"more than the memory":                   {large, func(int) (device.Device, error) { return cramped{metered{device.NewReference(), said}}, nil }},
-		"a device that does not open":            {little(t), func(int) (device.Device, error) { return nil, broken }},
-		"a device that cannot tell its own peak": {little(t), func(int) (device.Device, error) { return device.NewReference(), nil }},
+		"unknown model":                  {unknown, openFixedRate},
+		"sequence exceeds max positions": {long, openFixedRate},
+		"too many sequences":             {many, openFixedRate},
+		"insufficient memory": {large, func(int) (device.Device, error) {
+			return lowMemoryDevice{fixedRateDevice{device.NewReference(), testRates}}, nil
+		}},
+		"device fails to open":              {smallSettings(t), func(int) (device.Device, error) { return nil, broken }},
+		"device cannot measure peak FLOP/s": {smallSettings(t), func(int) (device.Device, error) { return device.NewReference(), nil }},
 	} {
 		began := 0
 		if _, err := Run(t.Context(), c.s, c.open, func(string, ...any) { began++ }); err == nil || began > 0 {
-			t.Errorf("%s: %v, with %d parts begun", sentence, err, began)
+			t.Errorf("%s: got %v after %d phases, want an error before the first", name, err, began)
 		}
 	}
 }
 
-func TestOnlyActivationsAreFilled(t *testing.T) {
-	b := &bench{Settings: little(t), config: mustResolve(t, little(t).Model), log: quiet}
+func TestFillOverwritesActivationsButNotWeights(t *testing.T) {
+	b := &bench{Settings: smallSettings(t), config: mustResolve(t, smallSettings(t).Model), log: quiet}
 	dev := device.NewReference()
 	defer dev.Close()
 	var ops []device.Op
-	w := &watcher{Device: dev, seen: func(op device.Op, _ float64) { ops = append(ops, op) }}
+	w := &profiler{Device: dev, onOp: func(op device.Op, _ float64) { ops = append(ops, op) }}
 	e, err := b.engine(b.options(device.F32, false), w, new(Startup))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer e.Close()
-	if _, err := newTrainee(e).step(); err != nil {
+	if _, err := newTrainer(e).step(); err != nil {
 		t.Fatal(err)
 	}
 	weight := func() []float32 {
@@ -183,7 +187,7 @@ func TestOnlyActivationsAreFilled(t *testing.T) {
 		}
 	}
 	if filled == 0 {
-		t.Error("no product reads filled activations")
+		t.Error("no GEMM reads filled activations")
 	}
 	if diff := cmp.Diff(before, weight()); diff != "" {
 		t.Errorf("weights changed: %s", diff)
@@ -198,18 +202,18 @@ func mustResolve(t *testing.T, name string) model.Config {
 	return src.Config
 }
 
-func TestTargetsAreSetForTheModelsThatAreJudged(t *testing.T) {
+func TestStartupTimeTargetPerModel(t *testing.T) {
 	for name, want := range map[string]float64{"tiny": 0.5, "bench-98m": 1.5} {
-		if got, ok := targetOf(name).Get(); !ok || got != want {
+		if got, ok := startupTarget(name).Get(); !ok || got != want {
 			t.Errorf("%s: %v, want %v", name, got, want)
 		}
 	}
-	if _, ok := targetOf("qwen2.5-7b").Get(); ok {
-		t.Error("a model without a target has one")
+	if _, ok := startupTarget("qwen2.5-7b").Get(); ok {
+		t.Error("qwen2.5-7b has a startup target, want none")
 	}
 }
 
-// example is every field with a value that shows where it goes.
+// example returns Results with distinctive values in every field, for the golden files.
 func example() *Results {
 	sp := func(m float64) Spread { return Spread{m, m * 0.9, m * 1.2, 5} }
 	return &Results{
@@ -251,9 +255,9 @@ func example() *Results {
 
 var sameValues = cmp.AllowUnexported(record.Value[float64]{}, record.Value[string]{}, record.Value[int]{}, record.Value[int64]{}, record.Value[bool]{})
 
-// The format's golden file stays readable: whoever changes it counts Format up
-// and keeps the old file.
-func TestTheFormatIsTheGoldenOnes(t *testing.T) {
+// Stored results must stay readable: a format change increments Format and keeps the old
+// golden file.
+func TestResultsJSONMatchesGoldenFile(t *testing.T) {
 	golden := filepath.Join("testdata", "results.v2.json")
 	want, err := os.ReadFile(golden)
 	if err != nil {
@@ -279,8 +283,8 @@ func TestTheFormatIsTheGoldenOnes(t *testing.T) {
 	}
 }
 
-// Format 1 was of one rank: it had all but what several ranks measure.
-func TestTheFormerFormatIsStillRead(t *testing.T) {
+// Format 1 had only single-rank results: no collectives and no multi-rank steps.
+func TestResultsFormatV1IsStillReadable(t *testing.T) {
 	golden := filepath.Join("testdata", "results.v1.json")
 	text, err := os.ReadFile(golden)
 	if err != nil {

@@ -12,29 +12,27 @@ import (
 	"github.com/gofsdp/gofsdp/train"
 )
 
-// CollectiveSettings say which collectives to measure, and how often. Cases are
-// counted through the meshes, of each through the kinds, of each through the
-// sizes.
+// CollectiveSettings configures the collectives benchmark. Cases are numbered by mesh,
+// then by kind of collective, then by tensor size.
 type CollectiveSettings struct {
-	Meshes  Meshes  // of one node; those of one rank have nothing to do
-	Sizes   []int64 // bytes of the whole tensor, multiples of 4
-	Threads int     // of each rank, whose device has them; 0: GPUs
+	Meshes  Meshes  // single-node meshes; those with one rank are skipped
+	Sizes   []int64 // full tensor sizes in bytes, multiples of 4
+	Threads int     // compute threads per rank; 0 for GPUs
 	Short   bool
-	// AllToAll adds the all-to-all, whose output takes as much memory again on a GPU.
+	// AllToAll adds the all-to-all collective, whose output buffer doubles the GPU memory needed.
 	AllToAll bool
 
-	// Of each case so many pairs are measured that Bytes bytes of tensors go
-	// through the collective, but within Least and Most. Warm ones come before
-	// them.
+	// Each case is repeated until Bytes bytes of tensors have passed through the collective,
+	// but at least Least and at most Most times. Warm untimed repetitions run first.
 	Bytes       int64
 	Least, Most int
 	Warm        int
-	// Working is the memory that a rank goes through before it comes back to the
-	// same place: more than the caches hold.
+	// Working is the size in bytes of the buffer that each rank cycles through. It should
+	// exceed the CPU caches.
 	Working int64
 }
 
-// FullCollectives is what collectives are judged by.
+// FullCollectives returns the settings for real measurements of collectives.
 func FullCollectives(m Meshes) CollectiveSettings {
 	return CollectiveSettings{
 		Meshes: m, Sizes: []int64{1 << 20, 4 << 20, 16 << 20, 64 << 20, 256 << 20}, Threads: 1, AllToAll: true,
@@ -42,36 +40,36 @@ func FullCollectives(m Meshes) CollectiveSettings {
 	}
 }
 
-// ShortCollectives shows in seconds that all runs.
+// ShortCollectives returns smoke-test settings that run every collective within seconds.
 func ShortCollectives(m Meshes) CollectiveSettings {
 	return CollectiveSettings{Meshes: m, Sizes: []int64{1 << 20, 4 << 20}, Threads: 1, Short: true, AllToAll: true, Least: 3, Most: 3, Working: 16 << 20}
 }
 
-// collectiveKind is a collective as it is measured.
+// collectiveKind describes how to benchmark one type of collective.
 type collectiveKind struct {
 	name string
-	// of returns the collective over x for a rank of a group. Only the all-to-all
-	// writes to out, which has x's length.
-	of func(x, out device.Tensor, rank, size int) collective.Op
-	// reads returns the elements that a rank reads from others, of length in all;
-	// nil where there are none, and nothing to compare with.
+	// newOp returns the collective over x for one rank of a group. Only the all-to-all writes
+	// to out, which has x's length.
+	newOp func(x, out device.Tensor, rank, size int) collective.Op
+	// reads returns how many elements a rank reads from its peers for a tensor of length
+	// elements. It is nil for the barrier, which moves no data and so has no baseline copy.
 	reads func(length int64, rank, size int) int64
 }
 
-// collectiveKinds are all. Of an all-reduce both halves count: a sum of the own
-// part from all, then the others' parts of the sum.
+// collectiveKinds lists the benchmarked collectives. The reads of an all-reduce include
+// both phases: the reduce-scatter and the all-gather.
 var collectiveKinds = []collectiveKind{
 	{"barrier", func(_, _ device.Tensor, _, _ int) collective.Op { return &collective.Barrier{Name: "bench"} }, nil},
 	{"all-gather", func(x, _ device.Tensor, rank, size int) collective.Op {
 		return &collective.AllGather{Own: partOf(x, rank, size), Data: x, Name: "bench"}
-	}, othersParts},
+	}, allGatherReads},
 	{"reduce-scatter", func(x, _ device.Tensor, rank, size int) collective.Op {
 		return &collective.ReduceScatter{Data: x, Out: partOf(x, rank, size), Name: "bench"}
-	}, ownPartOfOthers},
+	}, reduceScatterReads},
 	{"all-reduce", func(x, _ device.Tensor, _, _ int) collective.Op {
 		return &collective.AllReduce{Data: x, Name: "bench"}
 	}, func(length int64, rank, size int) int64 {
-		return ownPartOfOthers(length, rank, size) + othersParts(length, rank, size)
+		return reduceScatterReads(length, rank, size) + allGatherReads(length, rank, size)
 	}},
 	{"broadcast", func(x, _ device.Tensor, _, _ int) collective.Op {
 		return &collective.Broadcast{Data: x, Name: "bench"}
@@ -89,7 +87,7 @@ var collectiveKinds = []collectiveKind{
 
 const allToAll = "all-to-all"
 
-// elements is reads of a tensor of so many bytes.
+// elements returns how many f32 elements a rank reads from its peers, given the tensor's size in bytes.
 func (k *collectiveKind) elements(bytes int64, rank, size int) int64 {
 	if k.reads == nil {
 		return 0
@@ -102,17 +100,17 @@ func partOf(x device.Tensor, rank, size int) device.Tensor {
 	return x.Slice(from, to-from)
 }
 
-func othersParts(length int64, rank, size int) int64 {
+func allGatherReads(length int64, rank, size int) int64 {
 	from, to := collective.Part(length, rank, size)
 	return length - (to - from)
 }
 
-func ownPartOfOthers(length int64, rank, size int) int64 {
+func reduceScatterReads(length int64, rank, size int) int64 {
 	from, to := collective.Part(length, rank, size)
 	return int64(size-1) * (to - from)
 }
 
-// cases calls f for each case in order; that of a barrier has size 0.
+// cases calls f for each benchmark case in order. A barrier has tensor size 0.
 func (s *CollectiveSettings) cases(f func(i, mesh int, k collectiveKind, size int64) error) error {
 	i := 0
 	for m, mesh := range s.Meshes {
@@ -138,12 +136,12 @@ func (s *CollectiveSettings) cases(f func(i, mesh int, k collectiveKind, size in
 	return nil
 }
 
-// pairs is how often a collective of that size is measured.
-func (s *CollectiveSettings) pairs(size int64) int {
+// repetitions returns how many times a collective on a tensor of size bytes is timed.
+func (s *CollectiveSettings) repetitions(size int64) int {
 	return int(min(max(s.Bytes/max(size, 1), int64(s.Least)), int64(s.Most)))
 }
 
-// working is the memory that a rank goes through: at least the largest tensor.
+// working returns the size of each rank's buffer: Working, or the largest tensor if that is larger.
 func (s *CollectiveSettings) working() int64 {
 	n := s.Working
 	for _, size := range s.Sizes {
@@ -152,8 +150,8 @@ func (s *CollectiveSettings) working() int64 {
 	return n
 }
 
-// Check returns all that is wrong with the settings on a machine whose ranks have
-// devices like that: they share its memory, or each has its own GPU's.
+// Check returns all errors in the settings, including insufficient memory on the device
+// that info describes. CPU ranks share the device's memory; each GPU rank has its own.
 func (s *CollectiveSettings) Check(info device.Info) error {
 	var errs []error
 	for _, m := range s.Meshes {
@@ -183,14 +181,14 @@ func (s *CollectiveSettings) Check(info device.Info) error {
 	return errors.Join(errs...)
 }
 
-// Measure takes this rank's part in all cases. The data is F32. Each collective
-// is followed by the copy that it is compared with, in memory of the rank's own.
-// Both begin when all ranks have come and end when all are done: ranks that have
-// to share a core copy one after the other.
+// Measure runs all cases on this rank, with f32 data. Each collective is followed by its
+// baseline, a local memory copy of the bytes that the rank reads from its peers. Both are
+// timed from when all ranks have arrived until all are done, because ranks that share a
+// core copy one after the other.
 //
-// GPUs have no such copy: they reach each other over links, and their own memory is
-// far faster. What they do together is timed by the host, from when it is asked for
-// until it is done, as peers time it.
+// GPUs have no baseline copy, because their local memory is far faster than the links
+// between them. Their collectives are timed on the host from launch to completion, as in
+// the PyTorch benchmarks.
 func (s *CollectiveSettings) Measure(ctx context.Context, m *Member) (err error) {
 	c := &collector{CollectiveSettings: s, Member: m, stream: m.Device.NewStream("bench"), gpu: onGPU(m.Device.Info())}
 	for _, b := range []struct {
@@ -203,7 +201,7 @@ func (s *CollectiveSettings) Measure(ctx context.Context, m *Member) (err error)
 		if *b.to, err = m.Device.Alloc(s.working(), b.in); err != nil {
 			return err
 		}
-		clear(b.to.Host) // takes its pages
+		clear(b.to.Host) // fault the pages in before timing
 		defer func() { err = errors.Join(err, m.Device.Free(*b.to)) }()
 	}
 	return s.cases(func(i, mesh int, k collectiveKind, size int64) error {
@@ -221,7 +219,7 @@ func (s *CollectiveSettings) Measure(ctx context.Context, m *Member) (err error)
 	})
 }
 
-// collector is one rank's Measure.
+// collector holds one rank's state during CollectiveSettings.Measure.
 type collector struct {
 	*CollectiveSettings
 	*Member
@@ -230,13 +228,12 @@ type collector struct {
 	gpu              bool
 }
 
-// inARow is how many pairs are queued before they are waited for, so that no
-// rank is late because its host was. More would not fit a stream's queue: one
-// that makes room wakes who waits for it, which takes as long as a small
-// collective.
-const inARow = 32
+// syncInterval is how many repetitions are queued between stream synchronizations, so that
+// host delays do not stall a rank. More would fill the stream's queue, and waking a
+// launcher that is blocked on a full queue takes as long as a small collective.
+const syncInterval = 32
 
-// measure measures one case.
+// measure times one kind of collective at one tensor size.
 func (c *collector) measure(comm collective.Comm, k collectiveKind, size int64) ([]Reading, error) {
 	barrier, err := comm.Bind(&collective.Barrier{Name: "bench"})
 	if err != nil {
@@ -247,22 +244,22 @@ func (c *collector) measure(comm collective.Comm, k collectiveKind, size int64) 
 			c.stream.Launch(op)
 		}
 	}
-	// Bound at each place of the memory, to be gone through in turn.
-	n := c.pairs(size)
+	// Bind the collective at successive offsets of the buffer; repetitions cycle through them.
+	n := c.repetitions(size)
 	var bound [][]device.Op
 	for at := int64(0); len(bound) == 0 || at+size <= c.Working && len(bound) < n; at += size {
 		var out device.Tensor
 		if k.name == allToAll {
 			out = c.to.In(device.F32, at, size/4)
 		}
-		ops, err := comm.Bind(k.of(c.shared.In(device.F32, at, size/4), out, comm.Rank(), comm.Size()))
+		ops, err := comm.Bind(k.newOp(c.shared.In(device.F32, at, size/4), out, comm.Rank(), comm.Size()))
 		if err != nil {
 			return nil, err
 		}
 		bound = append(bound, ops)
 	}
 	for _, ops := range bound {
-		launch(ops...) // the first time maps pages, of which a run has all after a step
+		launch(ops...) // warmup: the first launch maps pages, as the first step of a training run does
 	}
 	if err := c.stream.Sync(); err != nil {
 		return nil, err
@@ -290,7 +287,7 @@ func (c *collector) measure(comm collective.Comm, k collectiveKind, size int64) 
 		}
 		launch(barrier...)
 		launch(&s[3])
-		if (i+1)%inARow == 0 || i+1 == c.Warm+n {
+		if (i+1)%syncInterval == 0 || i+1 == c.Warm+n {
 			if err := c.stream.Sync(); err != nil {
 				return nil, err
 			}
@@ -304,7 +301,7 @@ func (c *collector) measure(comm collective.Comm, k collectiveKind, size int64) 
 	return list, nil
 }
 
-// onGPU measures n of the collectives, which take turns.
+// onGPU times n launches on the host, cycling through the bound collectives.
 func (c *collector) onGPU(bound [][]device.Op, barrier []device.Op, n int) (list []Reading, err error) {
 	run := func(ops []device.Op) error {
 		for _, op := range ops {
@@ -327,7 +324,7 @@ func (c *collector) onGPU(bound [][]device.Op, barrier []device.Op, n int) (list
 	return list, nil
 }
 
-// stamp is an operation that notes when its stream came to it.
+// stamp is an operation that records the time at which its stream executes it.
 type stamp struct{ time.Time }
 
 // Check implements device.Op.
@@ -339,23 +336,23 @@ func (*stamp) Cost() device.Cost { return device.Cost{} }
 // Reference implements device.Op.
 func (o *stamp) Reference() { o.Time = time.Now() }
 
-// CollectiveTimes is what the ranks measured of a collective together, pair by
-// pair.
+// CollectiveTimes holds the timings of one collective, combined over ranks, with one entry
+// per repetition.
 type CollectiveTimes struct {
 	Kind    string
 	Ranks   int
-	Bytes   int64     // of the whole tensor
-	Reads   int64     // the most bytes that a rank must read from others; 0: nothing to compare with
-	Seconds []float64 // until the slowest rank is done
-	Copy    []float64 // of the slowest rank, while all copy what each must read; empty where Reads is 0, and of GPUs
+	Bytes   int64     // size of the full tensor
+	Reads   int64     // maximum bytes that a rank reads from its peers; 0 means there is no baseline copy
+	Seconds []float64 // collective time on the slowest rank
+	Copy    []float64 // baseline copy time on the slowest rank, with all ranks copying at once; empty on GPUs or if Reads is 0
 }
 
-// Times puts together what the ranks reported, by rank.
+// Times combines the ranks' samples into timings per case. reported is indexed by rank.
 func (s *CollectiveSettings) Times(reported [][]Sample) ([]CollectiveTimes, error) {
 	var all []CollectiveTimes
 	err := s.cases(func(i, mesh int, k collectiveKind, size int64) error {
 		ranks := s.Meshes[mesh].Size()
-		byRank, err := readings(reported, ranks, i, s.pairs(size))
+		byRank, err := readings(reported, ranks, i, s.repetitions(size))
 		if err != nil {
 			return err
 		}
@@ -379,7 +376,7 @@ func (s *CollectiveSettings) Times(reported [][]Sample) ([]CollectiveTimes, erro
 	return all, err
 }
 
-// Results sums up what the ranks reported, by rank.
+// Results summarizes each case as median, min and max. reported is indexed by rank.
 func (s *CollectiveSettings) Results(reported [][]Sample) ([]Collective, error) {
 	all, err := s.Times(reported)
 	var list []Collective

@@ -10,14 +10,14 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-func TestARankReadsFromOthersWhatACollectiveNeeds(t *testing.T) {
+func TestCollectiveElementsReadFromPeers(t *testing.T) {
 	for _, c := range []struct {
 		kind         string
 		length, size int64
-		want         []int64 // by rank
+		want         []int64 // elements read, per rank
 	}{
 		{"all-gather", 8, 2, []int64{4, 4}},
-		{"all-gather", 7, 3, []int64{4, 4, 6}}, // parts of 3, 3 and 1
+		{"all-gather", 7, 3, []int64{4, 4, 6}}, // shards of 3, 3 and 1 elements
 		{"reduce-scatter", 8, 2, []int64{4, 4}},
 		{"reduce-scatter", 7, 3, []int64{6, 6, 2}},
 		{"all-reduce", 8, 2, []int64{8, 8}},
@@ -44,12 +44,12 @@ func kindOf(t *testing.T, name string) collectiveKind {
 	return collectiveKind{}
 }
 
-func TestEachKindOfCollectiveIsMeasured(t *testing.T) {
+func TestBenchmarkCoversEveryCollectiveType(t *testing.T) {
 	x := device.Tensor{Type: device.F32, Len: 8}
 	for _, want := range []collective.Op{&collective.AllGather{}, &collective.ReduceScatter{}, &collective.AllReduce{}, &collective.AllToAll{}, &collective.Broadcast{}, &collective.Barrier{}} {
 		found := false
 		for _, k := range collectiveKinds {
-			op := k.of(x, x, 1, 2)
+			op := k.newOp(x, x, 1, 2)
 			found = found || device.Name(op) == device.Name(want)
 			if err := op.Check(); err != nil {
 				t.Errorf("%s: %v", k.name, err)
@@ -61,28 +61,28 @@ func TestEachKindOfCollectiveIsMeasured(t *testing.T) {
 	}
 }
 
-func littleCollectives() CollectiveSettings {
+func smallCollectives() CollectiveSettings {
 	return CollectiveSettings{
 		Meshes: Meshes{{Across: 1, Within: 1}, {Across: 1, Within: 2}, {Across: 1, Within: 3}},
 		Sizes:  []int64{64, 52}, Threads: 1, AllToAll: true, Bytes: 320, Least: 2, Most: 5, Working: 130,
 	}
 }
 
-func TestCollectivesAreMeasuredOverAllRanksTogether(t *testing.T) {
-	s := littleCollectives()
-	list, err := s.Results(together(t, s.Meshes, s.Measure))
+func TestCollectiveBenchmarkReportsEveryCaseOnEachMesh(t *testing.T) {
+	s := smallCollectives()
+	list, err := s.Results(runRanks(t, s.Meshes, s.Measure))
 	if err != nil {
 		t.Fatal(err)
 	}
-	const cases = 1 + 5*2 // on each mesh
+	const cases = 1 + 5*2 // per mesh: a barrier, and five collectives at two sizes
 	if want := 2 * cases; len(list) != want {
 		t.Fatalf("%d results, want %d", len(list), want)
 	}
 	for i, c := range list {
 		if want := 2 + i/cases; c.Ranks != want || c.Threads != 1 {
-			t.Errorf("result %d is of %d ranks of %d threads, want %d", i, c.Ranks, c.Threads, want)
+			t.Errorf("result %d has %d ranks with %d threads, want %d", i, c.Ranks, c.Threads, want)
 		}
-		n := s.pairs(c.Bytes)
+		n := s.repetitions(c.Bytes)
 		copies := n
 		if c.Kind == "barrier" {
 			copies = 0
@@ -93,16 +93,16 @@ func TestCollectivesAreMeasuredOverAllRanksTogether(t *testing.T) {
 	}
 }
 
-func TestTheNumberOfPairsFollowsFromTheBytes(t *testing.T) {
+func TestCollectiveRepetitionsDependOnTensorSize(t *testing.T) {
 	s := CollectiveSettings{Bytes: 1000, Least: 3, Most: 20}
 	for size, want := range map[int64]int{0: 20, 1: 20, 100: 10, 400: 3, 5000: 3} {
-		if got := s.pairs(size); got != want {
-			t.Errorf("%d pairs of %d bytes, want %d", got, size, want)
+		if got := s.repetitions(size); got != want {
+			t.Errorf("%d repetitions for %d bytes, want %d", got, size, want)
 		}
 	}
 }
 
-func TestACollectiveTakesAsLongAsTheSlowestRankAndSoDoTheCopies(t *testing.T) {
+func TestCollectiveAndCopyTimesUseSlowestRank(t *testing.T) {
 	s := CollectiveSettings{Meshes: Meshes{{Across: 1, Within: 2}}, Sizes: []int64{64}, Threads: 3, AllToAll: true, Least: 3, Most: 3}
 	reported := make([][]Sample, 2)
 	for i := range collectiveKinds {
@@ -121,33 +121,33 @@ func TestACollectiveTakesAsLongAsTheSlowestRankAndSoDoTheCopies(t *testing.T) {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 	if list[0].Kind != "barrier" || list[0].Seconds != want.Seconds || list[0].Share != (Spread{}) {
-		t.Errorf("barrier: %+v, want times alone", list[0])
+		t.Errorf("barrier: %+v, want times but no baseline copy", list[0])
 	}
 	if list[4].Kind != "broadcast" || list[4].Reads != 64 {
-		t.Errorf("broadcast: %+v, want the bytes of whoever reads", list[4])
+		t.Errorf("broadcast: %+v, want the 64 bytes that a receiver reads", list[4])
 	}
 	if _, err := s.Results([][]Sample{reported[0], nil}); err == nil {
-		t.Error("a rank that has reported nothing is no error")
+		t.Error("no error for a rank that reported nothing")
 	}
 }
 
-func TestCollectivesThatCannotBeMeasuredAreRefused(t *testing.T) {
-	ok := littleCollectives()
+func TestCollectiveSettingsRejectInvalidMeshSizeOrMemory(t *testing.T) {
+	ok := smallCollectives()
 	if err := ok.Check(device.Info{Memory: math.MaxInt64}); err != nil {
 		t.Error(err)
 	}
-	for sentence, change := range map[string]func(*CollectiveSettings) int64{
-		"a mesh of two nodes": func(s *CollectiveSettings) int64 {
+	for name, change := range map[string]func(*CollectiveSettings) int64{
+		"two-node mesh": func(s *CollectiveSettings) int64 {
 			s.Meshes = append(s.Meshes, Meshes{{Across: 2, Within: 2}}...)
 			return 0
 		},
-		"half a number":        func(s *CollectiveSettings) int64 { s.Sizes[0] = 6; return 0 },
-		"nothing":              func(s *CollectiveSettings) int64 { s.Sizes[1] = 0; return 0 },
-		"more than the memory": func(s *CollectiveSettings) int64 { return 3*3*130 - 1 },
+		"size not a multiple of 4": func(s *CollectiveSettings) int64 { s.Sizes[0] = 6; return 0 },
+		"zero size":                func(s *CollectiveSettings) int64 { s.Sizes[1] = 0; return 0 },
+		"insufficient memory":      func(s *CollectiveSettings) int64 { return 3*3*130 - 1 },
 	} {
-		s := littleCollectives()
+		s := smallCollectives()
 		if memory := change(&s); s.Check(device.Info{Memory: memory}) == nil {
-			t.Errorf("%s is not refused", sentence)
+			t.Errorf("%s was not rejected", name)
 		}
 	}
 }

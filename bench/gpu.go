@@ -10,45 +10,45 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// gpuKind is what device.Info calls a GPU.
+// gpuKind is the device.Info.Kind of a GPU.
 const gpuKind = "cuda"
 
-// onGPU reports whether a device is a GPU: it has a memory of its own, no threads
-// that compute, and Limits only as a GPU of OnGPU.
+// onGPU reports whether a device is a GPU. A GPU has discrete memory and no compute
+// threads, and implements Limits only when wrapped by OnGPU.
 func onGPU(i device.Info) bool { return i.Kind == gpuKind }
 
-// TimedStream is a stream that tells how long the device took, as package cuda's
-// do.
+// TimedStream is a stream that can measure elapsed device time, as the streams of package
+// cuda do.
 type TimedStream interface {
 	device.Stream
 	Time(f func()) (time.Duration, error)
 }
 
-// GPUSizes are what a GPU's limits are measured by, at most: less where its memory
-// has no room.
+// GPUSizes are the problem sizes for measuring a GPU's peak FLOP/s and bandwidth. They are
+// reduced if the GPU has too little free memory.
 type GPUSizes struct {
-	Edge int   // rows, columns and depth of a product that is large
-	Copy int64 // bytes of a copy that no cache holds
+	Edge int   // M, N and K of the square GEMM
+	Copy int64 // bytes to copy; must exceed the GPU's caches
 }
 
-// WholeGPU are the sizes for real GPUs.
+// WholeGPU holds problem sizes that saturate a real GPU.
 var WholeGPU = GPUSizes{Edge: 8192, Copy: 1 << 30}
 
-// smallestPart is the part of the sizes that is still measured.
-const smallestPart = 8
+// maxSizeDivisor is the largest factor by which GPUSizes are reduced to fit in memory.
+const maxSizeDivisor = 8
 
-// GPU is a GPU that measures its own limits: by the products of its own library
-// and by copies in its own memory, on a stream of its own.
+// GPU wraps a CUDA device to measure its peak FLOP/s with cuBLAS GEMMs and its bandwidth
+// with device-to-device copies, on a dedicated stream.
 type GPU struct {
 	device.Device
 	Stream   TimedStream
 	sizes    GPUSizes
 	held     []device.Buffer
-	patterns map[device.DType]device.Tensor // in pinned memory
+	patterns map[device.DType]device.Tensor // random source data for Random, in pinned memory
 }
 
-// OnGPU takes an open device of package cuda, which is closed with the GPU and at
-// an error.
+// OnGPU wraps an open device of package cuda and takes ownership of it: closing the GPU
+// closes the device, and so does an error.
 func OnGPU(d device.Device, s GPUSizes) (*GPU, error) {
 	stream, ok := d.NewStream("measuring").(TimedStream)
 	if !ok {
@@ -57,10 +57,10 @@ func OnGPU(d device.Device, s GPUSizes) (*GPU, error) {
 	return &GPU{Device: d, Stream: stream, sizes: s, patterns: map[device.DType]device.Tensor{}}, nil
 }
 
-// Runs says what of an operation the GPU cannot do, as package fsdp asks.
+// Runs returns an error if the GPU does not support op. Package fsdp calls it to validate plans.
 func (g *GPU) Runs(op device.Op) error { return cuda.Runs(op) }
 
-// Room tells of the GPU's memory.
+// Room reports the GPU's memory usage.
 func (g *GPU) Room() (cuda.Room, error) {
 	r, ok := g.Device.(interface{ Room() (cuda.Room, error) })
 	if !ok {
@@ -69,7 +69,7 @@ func (g *GPU) Room() (cuda.Room, error) {
 	return r.Room()
 }
 
-// Local returns a tensor in the GPU's memory, which lives until Release or Close.
+// Local allocates a tensor in GPU memory. It stays valid until Release or Close.
 func (g *GPU) Local(typ device.DType, n int) (device.Tensor, error) {
 	b, err := g.Alloc(max(1, int64(n)*typ.Size()), device.Local)
 	if err != nil {
@@ -79,7 +79,7 @@ func (g *GPU) Local(typ device.DType, n int) (device.Tensor, error) {
 	return b.In(typ, 0, int64(n)), nil
 }
 
-// Release frees what Local has given out.
+// Release frees all tensors allocated by Local.
 func (g *GPU) Release() (err error) {
 	for _, b := range g.held {
 		err = errors.Join(err, g.Free(b))
@@ -88,7 +88,7 @@ func (g *GPU) Release() (err error) {
 	return err
 }
 
-// Pinned returns a tensor that the host sees. It lives until Close.
+// Pinned allocates a tensor in pinned host memory. It stays valid until Close.
 func (g *GPU) Pinned(typ device.DType, n int) (device.Tensor, error) {
 	b, err := g.Alloc(int64(n)*typ.Size(), device.Pinned)
 	if err != nil {
@@ -97,12 +97,12 @@ func (g *GPU) Pinned(typ device.DType, n int) (device.Tensor, error) {
 	return b.In(typ, 0, int64(n)), nil
 }
 
-// patternLen is after how many elements random numbers begin again: a prime, so
-// that rows differ.
+// patternLen is the period of the random fill pattern, in elements. It is prime so that
+// matrix rows differ.
 const patternLen = 65521
 
-// pattern are normally distributed numbers, as bf16 holds them, so that they are
-// the same in both types.
+// pattern holds normally distributed values, rounded to bf16 so that they are identical in
+// f32 and bf16.
 var pattern = func() []float32 {
 	rng, list := rand.New(rand.NewPCG(1, 2)), make([]float32, patternLen)
 	for i := range list {
@@ -111,11 +111,11 @@ var pattern = func() []float32 {
 	return list
 }()
 
-// At is element i of a tensor that Random has filled.
+// At returns element i of any tensor filled by GPU.Random.
 func At(i int) float64 { return float64(pattern[i%patternLen]) }
 
-// Random fills a tensor of f32 or bf16 with normally distributed numbers, the same
-// each time: see At.
+// Random fills an f32 or bf16 tensor with a fixed sequence of normally distributed values;
+// see At.
 func (g *GPU) Random(t device.Tensor) error {
 	p, ok := g.patterns[t.Type]
 	if !ok {
@@ -132,7 +132,7 @@ func (g *GPU) Random(t device.Tensor) error {
 		}
 		g.patterns[t.Type] = p
 	}
-	// The first piece comes from the host; what is there is doubled.
+	// Copy one period of the pattern from the host, then keep doubling it on the device.
 	n := min(int64(patternLen), t.Len)
 	g.Stream.Launch(&device.Copy{Src: p.Slice(0, n), Dst: t.Slice(0, n), N: int(n)})
 	for done := n; done < t.Len; {
@@ -143,21 +143,20 @@ func (g *GPU) Random(t device.Tensor) error {
 	return g.Stream.Sync()
 }
 
-// mostLaunches is how often an operation is launched in a row: the queue of a
-// device is not to be filled, since then launching is what is timed.
-const mostLaunches = 500
+// maxLaunches caps back-to-back launches of an operation. If the device's queue filled up,
+// the timing would measure launch overhead.
+const maxLaunches = 500
 
-// Seconds returns what the GPU takes for op, launched in a row for about d, and at
-// least once.
+// Seconds returns the GPU time of one launch of op. It launches op repeatedly for about d,
+// and at least once.
 func (g *GPU) Seconds(op device.Op, d time.Duration) (float64, error) {
-	if _, err := timeIn(g.Stream, func() { g.Stream.Launch(op) }); err != nil { // loads the kernel
+	if _, err := timeIn(g.Stream, func() { g.Stream.Launch(op) }); err != nil { // warmup: loads the kernel
 		return 0, err
 	}
-	return timeOf(g.Stream, op, func(once float64) int { return min(max(int(d.Seconds()/tries/once), 1), mostLaunches) })
+	return timeOf(g.Stream, op, func(once float64) int { return min(max(int(d.Seconds()/tries/once), 1), maxLaunches) })
 }
 
-// Square returns a product of n rows, columns and depth, of random numbers, whose
-// tensors are as those of Local.
+// Square returns an n×n×n GEMM on random inputs. Its tensors are allocated with Local.
 func (g *GPU) Square(typ device.DType, n int) (*device.MatMul, error) {
 	o := &device.MatMul{M: n, N: n, K: n, TransB: true}
 	for _, t := range []*device.Tensor{&o.A, &o.B, &o.C} {
@@ -169,10 +168,10 @@ func (g *GPU) Square(typ device.DType, n int) (*device.MatMul, error) {
 	return o, errors.Join(g.Random(o.A), g.Random(o.B))
 }
 
-// Multiplying returns the FLOP/s of a large product, measured for about d.
+// Multiplying returns the FLOP/s of a large GEMM, measured for about d.
 func (g *GPU) Multiplying(typ device.DType, d time.Duration) (float64, error) {
-	return g.within(func(part int) (float64, error) {
-		o, err := g.Square(typ, g.sizes.Edge/part)
+	return g.shrinkToFit(func(divisor int) (float64, error) {
+		o, err := g.Square(typ, g.sizes.Edge/divisor)
 		if err != nil {
 			return 0, err
 		}
@@ -181,11 +180,11 @@ func (g *GPU) Multiplying(typ device.DType, d time.Duration) (float64, error) {
 	})
 }
 
-// Copying returns the bytes a second, read and written, of a large copy, measured
-// for about d.
+// Copying returns the bandwidth of a large device-to-device copy in bytes/s, counting both
+// reads and writes, measured for about d.
 func (g *GPU) Copying(d time.Duration) (float64, error) {
-	return g.within(func(part int) (float64, error) {
-		o := &device.Copy{N: int(g.sizes.Copy/4) / part}
+	return g.shrinkToFit(func(divisor int) (float64, error) {
+		o := &device.Copy{N: int(g.sizes.Copy/4) / divisor}
 		for _, t := range []*device.Tensor{&o.Src, &o.Dst} {
 			var err error
 			if *t, err = g.Local(device.F32, o.N); err != nil {
@@ -200,18 +199,18 @@ func (g *GPU) Copying(d time.Duration) (float64, error) {
 	})
 }
 
-// within measures with the sizes divided by the least part that there is memory
-// for.
-func (g *GPU) within(measure func(part int) (float64, error)) (float64, error) {
-	for part := 1; ; part *= 2 {
+// shrinkToFit calls measure with size divisors 1, 2, 4, ... until it no longer runs out of
+// GPU memory, up to maxSizeDivisor.
+func (g *GPU) shrinkToFit(measure func(divisor int) (float64, error)) (float64, error) {
+	for divisor := 1; ; divisor *= 2 {
 		held := len(g.held)
-		rate, err := measure(part)
+		rate, err := measure(divisor)
 		for _, b := range g.held[held:] {
 			err = errors.Join(err, g.Free(b))
 		}
 		g.held = g.held[:held]
 		var e *cuda.Error
-		if err == nil || part == smallestPart || !errors.As(err, &e) || e.Code != outOfMemory {
+		if err == nil || divisor == maxSizeDivisor || !errors.As(err, &e) || e.Code != outOfMemory {
 			return rate, err
 		}
 	}
@@ -238,5 +237,5 @@ func (g *GPU) CopyBandwidth(d time.Duration) float64 {
 	return rate
 }
 
-// TriadBandwidth implements Limits: no operation is one.
+// TriadBandwidth implements Limits. It returns 0 because no GPU operation computes a STREAM triad.
 func (g *GPU) TriadBandwidth(time.Duration) float64 { return 0 }

@@ -16,8 +16,8 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// simulated returns what opens the GPU of a simulated machine with that much
-// memory. At the test's end nothing may be left on it or have gone wrong.
+// simulated returns an Open for a simulated GPU with the given memory in bytes. The test
+// fails if the simulator reports faults or leaks when it ends.
 func simulated(t *testing.T, memory uint64, s GPUSizes) Open {
 	t.Helper()
 	l4 := sim.L4()
@@ -32,7 +32,7 @@ func simulated(t *testing.T, memory uint64, s GPUSizes) Open {
 			t.Error(f)
 		}
 		if leaks := m.Leaks(); len(leaks) > 0 {
-			t.Errorf("left: %v", leaks)
+			t.Errorf("leaked: %v", leaks)
 		}
 		m.Close()
 	})
@@ -49,8 +49,8 @@ func simulated(t *testing.T, memory uint64, s GPUSizes) Open {
 	}
 }
 
-// opened opens it for the time of a test.
-func opened(t *testing.T, open Open) *GPU {
+// openGPU opens a GPU and closes it when the test ends.
+func openGPU(t *testing.T, open Open) *GPU {
 	t.Helper()
 	d, err := open(0)
 	if err != nil {
@@ -64,7 +64,7 @@ func opened(t *testing.T, open Open) *GPU {
 	return d.(*GPU)
 }
 
-// smallShape is one that GPUs have kernels for.
+// smallShape writes the config of a small model that the GPU kernels support, and returns its directory.
 func smallShape(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -78,7 +78,7 @@ func smallShape(t *testing.T) string {
 
 var tiny = GPUSizes{Edge: 64, Copy: 64 << 10}
 
-func TestASimulatedGPUIsMeasuredAsTheCPUIs(t *testing.T) {
+func TestRunMeasuresStepsAndOperationsOnSimulatedGPU(t *testing.T) {
 	open := simulated(t, 1<<30, tiny)
 	s := Short()
 	s.Model, s.Length, s.Sequences, s.Precisions = smallShape(t), 16, 1, []device.DType{device.BF16}
@@ -92,7 +92,7 @@ func TestASimulatedGPUIsMeasuredAsTheCPUIs(t *testing.T) {
 	}
 	w := r.Workloads[0]
 	if w.Threads != 0 || w.Step.Share.Low <= 0 || w.Step.Cores.Count != 0 || w.Step.OnCores.Count != 0 {
-		t.Errorf("of a step: %+v, %d threads", w.Step, w.Threads)
+		t.Errorf("step metrics: %+v, %d threads", w.Step, w.Threads)
 	}
 	for _, program := range []Program{InStep, InDecode, InNone} {
 		n := 0
@@ -112,38 +112,38 @@ func TestASimulatedGPUIsMeasuredAsTheCPUIs(t *testing.T) {
 	if err := r.WriteTable(&text); err != nil {
 		t.Fatal(err)
 	}
-	if said := text.String(); !strings.Contains(said, "in bf16, a GPU: 1 × 16 tokens") || strings.Contains(said, "thread") || strings.Contains(said, "cores") {
-		t.Errorf("the table says\n%s", said)
+	if table := text.String(); !strings.Contains(table, "in bf16, a GPU: 1 × 16 tokens") || strings.Contains(table, "thread") || strings.Contains(table, "cores") {
+		t.Errorf("unexpected table:\n%s", table)
 	}
 }
 
-func TestASimulatedGPUsLimitsAreMeasuredInTheMemoryThatThereIs(t *testing.T) {
-	// 2 × 128 MiB do not fit.
-	g := opened(t, simulated(t, 96<<20, GPUSizes{Copy: 128 << 20}))
+func TestSimulatedGPUBandwidthCopyShrinksToFitMemory(t *testing.T) {
+	// The source and destination, 128 MiB each, do not fit in the GPU's 96 MiB.
+	g := openGPU(t, simulated(t, 96<<20, GPUSizes{Copy: 128 << 20}))
 	if rate, err := g.Copying(time.Microsecond); err != nil || rate <= 0 {
 		t.Errorf("copying: %g bytes/s, %v", rate, err)
 	}
 }
 
-func TestASimulatedGPUWithoutRoomForMeasuringIsRefused(t *testing.T) {
-	full := opened(t, simulated(t, 16<<20, GPUSizes{Edge: 64 << 10, Copy: 1 << 30}))
+func TestLimitsOfRejectsSimulatedGPUWithTooLittleMemory(t *testing.T) {
+	full := openGPU(t, simulated(t, 16<<20, GPUSizes{Edge: 64 << 10, Copy: 1 << 30}))
 	if rate := full.PeakFLOPS(device.BF16, time.Microsecond); rate != 0 {
 		t.Errorf("%g FLOP/s without memory for the matrices", rate)
 	}
 	if _, err := LimitsOf(full); err == nil || !strings.Contains(err.Error(), "NVIDIA L4") || !strings.Contains(err.Error(), "of its memory free") {
-		t.Errorf("%v, want the GPU and the remedy", err)
+		t.Errorf("%v, want an error with the GPU's name and a remedy", err)
 	}
 }
 
-func TestMemoryOnASimulatedGPUIsWhatTheDriverCounts(t *testing.T) {
-	g := opened(t, simulated(t, 1<<30, tiny))
+func TestPeakMemoryOnSimulatedGPUComesFromDriver(t *testing.T) {
+	g := openGPU(t, simulated(t, 1<<30, tiny))
 	take := func() {
 		if _, err := g.Local(device.F32, 8<<20); err != nil {
 			t.Fatal(err)
 		}
 	}
 	take()
-	r, err := residentOn(g)
+	r, err := newMemoryTracker(g)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -157,12 +157,12 @@ func TestMemoryOnASimulatedGPUIsWhatTheDriverCounts(t *testing.T) {
 	}
 	r.begin()
 	if err := r.end(); err != nil || r.peak != 32<<20 {
-		t.Errorf("%d bytes, %v, want the greatest that there was", r.peak, err)
+		t.Errorf("%d bytes, %v, want the earlier peak of 32 MiB", r.peak, err)
 	}
 }
 
-func TestASimulatedGPUIsFilledWithTheNumbersThatAtTells(t *testing.T) {
-	g := opened(t, simulated(t, 1<<30, tiny))
+func TestRandomFillOnSimulatedGPUMatchesHostValues(t *testing.T) {
+	g := openGPU(t, simulated(t, 1<<30, tiny))
 	const n = 3*patternLen + 5
 	for _, typ := range []device.DType{device.F32, device.BF16} {
 		x, err := g.Local(typ, n)
@@ -194,7 +194,7 @@ func TestASimulatedGPUIsFilledWithTheNumbersThatAtTells(t *testing.T) {
 	}
 }
 
-func TestWhatASimulatedGPUHasNoKernelForIsRefusedBeforeItIsMeasured(t *testing.T) {
+func TestSimulatedGPURejectsUnsupportedHeadSizeBeforeMeasuring(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "config.json"), []byte(`{"model_type": "qwen2", "vocab_size": 320, "hidden_size": 80, "intermediate_size": 96,
 	  "num_hidden_layers": 1, "num_attention_heads": 2, "num_key_value_heads": 1, "head_dim": 40,
@@ -204,21 +204,21 @@ func TestWhatASimulatedGPUHasNoKernelForIsRefusedBeforeItIsMeasured(t *testing.T
 	s := Short()
 	s.Model, s.Length, s.Sequences = dir, 16, 1
 	open := simulated(t, 1<<30, tiny)
-	_, err := Run(t.Context(), s, open, func(string, ...any) { t.Error("something is measured") })
+	_, err := Run(t.Context(), s, open, func(string, ...any) { t.Error("a measurement started") })
 	if err == nil || !strings.Contains(err.Error(), "Attention") {
-		t.Errorf("%v, want the operation", err)
+		t.Errorf("%v, want an error that names Attention", err)
 	}
 	x, err := ShortStrategies("none", 2)
 	if err != nil {
 		t.Fatal(err)
 	}
 	x.Model, x.Length, x.Sequences = dir, 16, 1
-	if err := x.Check(opened(t, open).Info()); err == nil || !strings.Contains(err.Error(), "Attention") {
-		t.Errorf("of ranks: %v, want the operation", err)
+	if err := x.Check(openGPU(t, open).Info()); err == nil || !strings.Contains(err.Error(), "Attention") {
+		t.Errorf("multi-rank check: %v, want an error that names Attention", err)
 	}
 }
 
-func TestCollectivesOfGPUsNeedTheMemoryOfOne(t *testing.T) {
+func TestGPUCollectivesCheckMemoryPerGPUAndOmitCopyColumns(t *testing.T) {
 	s := ShortCollectives(Meshes{{Across: 1, Within: 8}})
 	gpu := device.Info{Name: "NVIDIA L4", Kind: gpuKind, Memory: 32 << 20}
 	if err := s.Check(gpu); err != nil {
@@ -226,7 +226,7 @@ func TestCollectivesOfGPUsNeedTheMemoryOfOne(t *testing.T) {
 	}
 	gpu.Memory--
 	if err := s.Check(gpu); err == nil || !strings.Contains(err.Error(), "of memory per GPU, but NVIDIA L4 has") {
-		t.Errorf("%v, want what is needed of each", err)
+		t.Errorf("%v, want an error with the memory needed per GPU", err)
 	}
 	var text bytes.Buffer
 	r := Results{Device: Device{Kind: gpuKind}, Collectives: []Collective{

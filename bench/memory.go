@@ -6,23 +6,23 @@ import (
 	"github.com/gofsdp/gofsdp/internal/rss"
 )
 
-// resident follows the greatest memory of this process, from each begin to the end
-// that follows it: what is resident, or on a GPU what is taken of the GPU's.
-type resident struct {
-	gpu    roomy // nil: it computes on the CPU
-	unused int64 // of the GPU's memory, at the beginning
-	known  bool  // the system lets this process begin again
-	peak   int64 // bytes; 0: not known
+// memoryTracker records this process's peak memory over the intervals between begin and
+// end: resident set size on a CPU, or device memory in use on a GPU.
+type memoryTracker struct {
+	gpu    memoryReporter // nil for a CPU device
+	unused int64          // unused GPU memory in bytes when tracking started
+	known  bool           // the peak can be measured: on a GPU, or if the OS allows resetting peak RSS
+	peak   int64          // peak memory in bytes; 0 if unknown
 }
 
-// roomy is a device that tells of its memory.
-type roomy interface{ Room() (cuda.Room, error) }
+// memoryReporter is a device that reports its memory usage.
+type memoryReporter interface{ Room() (cuda.Room, error) }
 
-// residentOn follows the memory of a process that computes on dev: of a GPU's what
-// is taken from now on.
-func residentOn(dev device.Device) (*resident, error) {
-	r := &resident{}
-	if gpu, ok := dev.(roomy); ok && onGPU(dev.Info()) {
+// newMemoryTracker returns a tracker for a process that computes on dev. On a GPU it
+// counts only memory allocated after this call.
+func newMemoryTracker(dev device.Device) (*memoryTracker, error) {
+	r := &memoryTracker{}
+	if gpu, ok := dev.(memoryReporter); ok && onGPU(dev.Info()) {
 		now, err := gpu.Room()
 		if err != nil {
 			return nil, err
@@ -32,21 +32,21 @@ func residentOn(dev device.Device) (*resident, error) {
 	return r, nil
 }
 
-func (r *resident) begin() { r.known = r.gpu != nil || rss.Reset() == nil }
+func (r *memoryTracker) begin() { r.known = r.gpu != nil || rss.Reset() == nil }
 
-func (r *resident) end() error {
+func (r *memoryTracker) end() error {
 	if !r.known {
 		return nil
 	}
-	now, err := r.taken()
+	now, err := r.usage()
 	r.peak = max(r.peak, now)
 	return err
 }
 
-// taken is the greatest memory since begin; of a GPU it is that of now, since a
-// step takes none that it gives back. As the driver counts it, so what cuBLAS and
-// NCCL take for a step is in it, too.
-func (r *resident) taken() (int64, error) {
+// usage returns the peak RSS since begin. On a GPU it returns the current usage, which
+// equals the peak because a step frees nothing. The number comes from the driver, so it
+// includes what cuBLAS and NCCL allocate during a step.
+func (r *memoryTracker) usage() (int64, error) {
 	if r.gpu == nil {
 		return rss.Peak()
 	}

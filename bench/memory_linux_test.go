@@ -2,15 +2,15 @@ package bench
 
 import "testing"
 
-func TestResidentMemoryIsThatOfTheTimeThatIsFollowed(t *testing.T) {
-	take := func() {
+func TestMemoryTrackerMeasuresPeakRSSBetweenBeginAndEnd(t *testing.T) {
+	allocate := func() {
 		b := make([]byte, 64<<20)
 		for i := range b {
 			b[i] = 1
 		}
-		taken = b
+		sink = b
 	}
-	var before, during resident
+	var before, during memoryTracker
 	before.begin()
 	if !before.known {
 		t.Skip("this process may not write /proc/self/clear_refs")
@@ -19,14 +19,14 @@ func TestResidentMemoryIsThatOfTheTimeThatIsFollowed(t *testing.T) {
 		t.Fatal(err)
 	}
 	during.begin()
-	take()
+	allocate()
 	if err := during.end(); err != nil {
 		t.Fatal(err)
 	}
 	if more := during.peak - before.peak; before.peak < 1<<20 || more < 32<<20 {
-		t.Errorf("%d bytes, and %d more once 64 MiB are taken", before.peak, more)
+		t.Errorf("%d bytes, and %d more after allocating 64 MiB", before.peak, more)
 	}
-	taken = nil
+	sink = nil
 }
 
-var taken []byte // kept from the compiler
+var sink []byte // keeps the compiler from eliminating the test's allocation

@@ -9,17 +9,17 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 )
 
-// atLeast is how long an operation is run in a row, so that neither the clock
-// nor the launch counts.
-const atLeast = 5 * time.Millisecond
+// minDuration is how long an operation is launched back to back, so that timer resolution
+// and launch overhead are negligible.
+const minDuration = 5 * time.Millisecond
 
-// measureAlone runs each operation by itself, rounds times. A round takes all of
-// them, one after the other, with a reading of the peaks between any two; so
-// what disturbs the machine for a while disturbs one round of each.
+// measureAlone times each operation in isolation, once per round. A round runs all
+// operations in order and measures peak FLOP/s between them, so that a transient slowdown
+// affects only one sample of each operation.
 func measureAlone(ctx context.Context, dev device.Device, stream device.Stream, plan *fsdp.Plan, ops []*operation, g gauge, rounds int) error {
-	ordinary := fillHost
+	fillTensor := fillHost
 	if gpu, ok := dev.(*GPU); ok {
-		ordinary = gpu.Random
+		fillTensor = gpu.Random
 	}
 	for range rounds {
 		before := g.all()
@@ -27,16 +27,16 @@ func measureAlone(ctx context.Context, dev device.Device, stream device.Stream, 
 			if err := ctx.Err(); err != nil {
 				return err
 			}
-			if err := fill(plan, o.op, ordinary); err != nil {
+			if err := fill(plan, o.op, fillTensor); err != nil {
 				return err
 			}
-			// 1,000 launches do not fill a device's queue.
-			t, err := timeOf(stream, o.op, func(once float64) int { return min(1+int(atLeast.Seconds()/once), 1000) })
+			// Cap at 1,000 launches so that the device's queue does not fill up.
+			t, err := timeOf(stream, o.op, func(once float64) int { return min(1+int(minDuration.Seconds()/once), 1000) })
 			if err != nil {
 				return err
 			}
 			after := g.peaks(before)
-			limit, _ := between(before, after).limit(o.typ, o.op.Cost())
+			limit, _ := meanRates(before, after).limit(o.typ, o.op.Cost())
 			o.alone, o.aloneShare = append(o.alone, t), append(o.aloneShare, limit/t)
 			before = after
 		}
@@ -44,12 +44,12 @@ func measureAlone(ctx context.Context, dev device.Device, stream device.Stream, 
 	return nil
 }
 
-// tries is how often an operation is timed in a round. The fastest counts, as
-// it does for the peaks: the others were interrupted.
+// tries is how many times an operation is timed per round. The fastest time is kept, as
+// for peak FLOP/s, because slower ones were interrupted.
 const tries = 3
 
-// timeOf returns the seconds that op takes on memory that it has just used.
-// Given the seconds of a first launch, launches returns how many each try has.
+// timeOf returns the best time of one launch of op with warm caches, in seconds. launches
+// maps the time of a first launch to the number of launches per try.
 func timeOf(stream device.Stream, op device.Op, launches func(once float64) int) (float64, error) {
 	run := func(n int) (float64, error) {
 		seconds, err := timeIn(stream, func() {
@@ -59,7 +59,7 @@ func timeOf(stream device.Stream, op device.Op, launches func(once float64) int)
 		})
 		return seconds / float64(n), err
 	}
-	best, err := run(1) // finds the memory cold; so it counts least
+	best, err := run(1) // the first launch has cold caches, so it is rarely the best
 	n := launches(best)
 	for range tries {
 		if err != nil {
@@ -72,16 +72,16 @@ func timeOf(stream device.Stream, op device.Op, launches func(once float64) int)
 	return best, err
 }
 
-// fill gives ordinary values to what op reads and does not last: other operations
-// have used its memory since, and where it was for another type its bits may be
-// numbers that take longer to compute with.
-func fill(plan *fsdp.Plan, op device.Op, ordinary func(device.Tensor) error) error {
+// fill overwrites op's transient float inputs with normal values. Later operations have
+// reused their memory, possibly with another dtype, and the leftover bits may be values
+// that are slow to compute with, such as denormals.
+func fill(plan *fsdp.Plan, op device.Op, fillTensor func(device.Tensor) error) error {
 	for _, o := range device.Operands(op) {
 		if o.Access&device.Read == 0 || o.T.Buf == 0 || plan.Buffers[o.T.Buf-1].Lasts {
 			continue
 		}
 		if typ := o.T.Type; typ == device.F32 || typ == device.BF16 {
-			if err := ordinary(*o.T); err != nil {
+			if err := fillTensor(*o.T); err != nil {
 				return err
 			}
 		}
@@ -89,7 +89,7 @@ func fill(plan *fsdp.Plan, op device.Op, ordinary func(device.Tensor) error) err
 	return nil
 }
 
-// fillHost fills a tensor of f32 or bf16 that the host sees.
+// fillHost fills an f32 or bf16 tensor in host memory with normally distributed values.
 func fillHost(t device.Tensor) error {
 	if t.Type == device.BF16 {
 		repeat(t.BF16(), normalsBF16)
@@ -106,7 +106,7 @@ func repeat[E any](dst, pattern []E) {
 	}
 }
 
-// normals are what they are filled with: normally distributed.
+// normals and normalsBF16 are the normally distributed values that fillHost repeats.
 var normals, normalsBF16 = func() (f []float32, b []uint16) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	for range 1 << 12 {

@@ -77,26 +77,26 @@ func TestNetworkBenchmark(t *testing.T) {
 	}
 }
 
-// transferRatios is transfer time over compute time, by link.
+// transferRatios maps each link speed's name to its ratio of transfer time to compute time.
 var transferRatios = map[string]float64{"half": 0.5, "equal": 1, "tenfold": 10}
 
 type networkBenchmark struct {
 	*testbed
 	*networkFlags
 	out      io.Writer
-	layouts  []string // of FSDP2
+	layouts  []string // FSDP2 layouts to compare with: sharded, replicated
 	settings StepSettings
 	base     fsdp.Options
 	gofsdp   *rankPair
 
-	equalLink        hardware.Profile // calibrated on the first strategy, and used by all
+	equalLink        hardware.Profile // profile of the link whose transfer time equals the first strategy's compute time
 	results          []strategyResult
 	predictionErrors []float64
 }
 
 type strategyResult struct {
 	name  string
-	steps map[string][]linkStep // by link and round
+	steps map[string][]linkStep // indexed by link name, then round
 }
 
 func medianSeconds(steps []linkStep) float64 {
@@ -137,7 +137,7 @@ func newNetworkBenchmark(t testing.TB, f *networkFlags, out io.Writer) *networkB
 func runNetworkBenchmark(t testing.TB, flags *networkFlags, out io.Writer) *networkBenchmark {
 	f := *flags
 	links := parseList(t, "links", f.links, "half", "equal", "tenfold")
-	// With one rank per node, the hybrid strategies equal the first two.
+	// With one rank per node, the hybrid strategies equal no_shard and shard_optimizer, so they are omitted.
 	strategies := parseList(t, "strategies", f.strategies, "no_shard", "shard_optimizer", "shard_grad_op", "full_shard", "auto")
 	if len(strategies) == 0 || strategies[0] == "auto" {
 		t.Fatal("-net.strategies must start with an explicit strategy, which calibrates auto")
@@ -169,7 +169,7 @@ func (n *networkBenchmark) prepare() {
 	dtypes := map[string]device.DType{"f32": device.F32, "bf16": device.BF16}
 	config, _ := model.Builtin(n.model)
 	n.settings = StepSettings{
-		Model: n.model, Length: n.length, Sequences: n.sequences, Precision: dtypes[n.precision], Optimizer: usual, LR: 1e-4, Clip: 1,
+		Model: n.model, Length: n.length, Sequences: n.sequences, Precision: dtypes[n.precision], Optimizer: defaultOptimizer, LR: 1e-4, Clip: 1,
 	}
 	n.base = n.settings.options(config, StepCase{Mesh: twoNodes, MicroBatches: n.microBatches, Recompute: fsdp.RecomputeNone}, 0)
 	n.base.ReduceType = dtypes[n.reduce]
@@ -200,8 +200,8 @@ func (n *networkBenchmark) plan(strategy string) *fsdp.Plan {
 	return plan
 }
 
-// measureStrategy starts each round with a step on the unlimited link, whose
-// time and bytes set the round's rates.
+// measureStrategy times a strategy on each link. Every round starts with a step without a
+// rate limit, whose time and bytes determine that round's link rates.
 func (n *networkBenchmark) measureStrategy(strategy string, links []string) {
 	plan := n.plan(strategy)
 	n.gofsdp.load(strategy, rankRequest{Settings: &n.settings, Options: &plan.Options})
@@ -229,7 +229,7 @@ func (n *networkBenchmark) measureStrategy(strategy string, links []string) {
 	}
 	if half := steps["half"]; half != nil {
 		n.printf("=> %s, step time on the half link over unlimited: %s", strategy, formatRatios(half, steps["unlimited"]))
-		// This ratio is within one step, so a machine whose speed varies affects it less.
+		// Step time and kernel time come from the same step, so their ratio is less sensitive to machine noise.
 		var exposed []float64
 		for _, s := range half {
 			exposed = append(exposed, s.seconds/s.compute)
@@ -252,8 +252,8 @@ func calibrate(plan *fsdp.Plan, unlimitedSeconds, rate float64) hardware.Profile
 	return p
 }
 
-// compareAuto pairs auto, which ran last, with the fastest explicit strategy.
-// Their earlier steps were minutes apart, and a minimum of noisy times is biased.
+// compareAuto reruns the auto strategy interleaved with the fastest explicit one. Their
+// earlier steps were minutes apart, and a minimum of noisy times is biased.
 func (n *networkBenchmark) compareAuto() {
 	fastest := slices.MinFunc(n.results[:len(n.results)-1], func(a, b strategyResult) int {
 		return cmp.Compare(medianSeconds(a.steps["equal"]), medianSeconds(b.steps["equal"]))
@@ -277,7 +277,7 @@ func (n *networkBenchmark) alternate(link string, rate float64, rounds int, pair
 	return steps
 }
 
-// comparePyTorch pairs each FSDP2 layout with one of gofsdp's configurations.
+// comparePyTorch interleaves the steps of each FSDP2 layout with gofsdp's, and prints the speedup.
 func (n *networkBenchmark) comparePyTorch(gofsdp *rankPair, link string, rate float64) {
 	if len(n.layouts) == 0 {
 		return
@@ -288,7 +288,7 @@ func (n *networkBenchmark) comparePyTorch(gofsdp *rankPair, link string, rate fl
 			"layout": layout, "start": s.Start, "tokens": s.Tokens, "precision": n.precision, "reduce": n.reduce, "micro_batches": n.microBatches,
 			"work": map[string]int{"length": s.Length, "sequences": s.Sequences},
 			"optimizer": map[string]float64{
-				"lr": s.LR, "clip": s.Clip, "beta1": usual.Beta1, "beta2": usual.Beta2, "eps": usual.Eps, "weight_decay": usual.WeightDecay,
+				"lr": s.LR, "clip": s.Clip, "beta1": defaultOptimizer.Beta1, "beta2": defaultOptimizer.Beta2, "eps": defaultOptimizer.Eps, "weight_decay": defaultOptimizer.WeightDecay,
 			},
 		}})
 		steps := n.alternate(link, rate, n.rounds, peer, gofsdp)

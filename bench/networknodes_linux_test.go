@@ -27,9 +27,9 @@ type testbed struct {
 	nodes  []*testcluster.Node
 	shared string
 
-	losses    []float64 // by step, from the first configuration that reached it
-	tolerance float64   // relative, on losses
-	lossError float64   // the largest relative difference so far
+	losses    []float64 // reference loss per step, from the first configuration that reached the step
+	tolerance float64   // allowed relative difference from the reference loss
+	lossError float64   // largest relative loss difference so far
 }
 
 func (b *testbed) check(err error) {
@@ -106,12 +106,12 @@ func (b *testbed) sentBytes() (total int64) {
 	return total
 }
 
-// rankPair is one program's process on each node. Idle ranks block on stdin.
+// rankPair is the two rank processes of gofsdp or PyTorch, one per node. Idle ranks block on stdin.
 type rankPair struct {
 	*testbed
 	pipes []jsonPipe
-	name  string // of the current configuration
-	steps int    // since it was loaded
+	name  string // name of the current configuration
+	steps int    // steps run since the configuration was loaded
 }
 
 func (b *testbed) startRanks(program, argument string) *rankPair {

@@ -94,7 +94,7 @@ func serveRank(number string) error {
 	}
 	var flight *fsdp.Flight
 	var compute time.Duration
-	for t := new(trainee); ; {
+	for t := new(trainer); ; {
 		request, err := pipe.next(rankReply{Loss: t.loss, Compute: compute.Seconds()})
 		switch {
 		case err != nil:
@@ -113,7 +113,7 @@ func serveRank(number string) error {
 }
 
 // restart replaces the engine and returns to the initial weights and tokens.
-func (t *trainee) restart(rank *backend.Rank, flight *fsdp.Flight, s *StepSettings, o fsdp.Options) error {
+func (t *trainer) restart(rank *backend.Rank, flight *fsdp.Flight, s *StepSettings, o fsdp.Options) error {
 	if t.engine != nil {
 		if err := t.engine.Close(); err != nil {
 			return err
@@ -129,6 +129,6 @@ func (t *trainee) restart(rank *backend.Rank, flight *fsdp.Flight, s *StepSettin
 	if err != nil {
 		return err
 	}
-	*t = *newTraineeOn(engine, tokens, o.MicroBatches, s.LR, s.Clip)
+	*t = *newTrainerOn(engine, tokens, o.MicroBatches, s.LR, s.Clip)
 	return s.setWeights(engine)
 }

@@ -10,71 +10,71 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 )
 
-// Member is one rank's process as it takes part in a measurement of several.
+// Member is one rank's process in a multi-rank benchmark.
 type Member struct {
 	Rank int
-	// Device computes with the threads of this rank alone, or is its GPU. The other
-	// ranks read its Shared memory.
+	// Device is this rank's CPU threads or its GPU. The other ranks can read its Shared
+	// memory.
 	Device device.Device
-	Ends   []collective.Comm // its ends of Meshes.Groups, nil where it is in none
-	// Meet returns when all ranks of the run have come to it. Whoever waits there
-	// takes no core from those that measure, however long.
+	Ends   []collective.Comm // this rank's communicator for each of Meshes.Groups; nil if it is not in the group
+	// Meet is a barrier across all ranks of the run. Waiting ranks must not use CPU time,
+	// which would disturb the ranks that are measuring.
 	Meet func(ctx context.Context) error
-	// Report hands over what this rank has measured.
+	// Report sends this rank's measurements to the caller.
 	Report func(Sample) error
-	// Log tells what begins. It is called on the first rank alone.
+	// Log prints a progress line before each case. Only rank 0 calls it.
 	Log func(format string, args ...any)
 }
 
-// Sample is what one rank measured of one case, which may be a part of it.
+// Sample holds one rank's measurements of one case. A case may be split over several samples.
 type Sample struct {
-	Case     int       `json:"case"` // as the settings count them
+	Case     int       `json:"case"` // index of the case in the benchmark's settings
 	Readings []Reading `json:"readings"`
-	// Of a training step: the memory that the rank's plan takes; the process's
-	// greatest resident memory in the turn's steps after the first, or at the first
-	// one's end, 0 where that is not known, and on a GPU what the process has taken of
-	// the GPU's for the turn; the loss of each step of the turn, over all ranks.
+	// Set for training steps only. Bytes is the memory that the rank's plan allocates. Memory
+	// is the process's peak RSS from the end of the first step on, or 0 if unknown; on a GPU
+	// it is the device memory allocated for this run of the case. Losses holds each step's
+	// loss over all ranks.
 	Bytes  int64     `json:"arena_bytes,omitempty"`
 	Memory int64     `json:"peak_bytes,omitempty"`
 	Losses []float64 `json:"losses,omitempty"`
 }
 
-// Reading is one measurement with the limit at that moment.
+// Reading is one timing, together with the hardware limit measured alongside it.
 type Reading struct {
 	Seconds float64 `json:"seconds"`
-	// Limit is, of a collective, the seconds in which this rank copied the bytes
-	// that it reads from others; of a step, the FLOP/s that its threads could do
-	// just before and after. Of a collective between GPUs it is 0.
+	// For a CPU collective, Limit is the seconds that this rank took to copy as many bytes as
+	// it reads from its peers; for a GPU collective it is 0. For a training step it is the
+	// rank's peak FLOP/s, averaged over measurements just before and after the step.
 	Limit float64 `json:"limit"`
-	// Cores is, of a step, the part of the time that a thread of this rank had a
-	// core; 0 where a GPU computes.
+	// Cores is the fraction of a training step's time that this rank's threads were on-CPU. It
+	// is 0 on a GPU.
 	Cores float64 `json:"cores,omitempty"`
 }
 
-// readings returns those of a case by rank, for ranks that have reported n each.
-func readings(reported [][]Sample, ranks, number, n int) ([][]Reading, error) {
+// readings returns one case's readings, indexed by rank. It fails unless each rank reported exactly n.
+func readings(reported [][]Sample, ranks, caseIndex, n int) ([][]Reading, error) {
 	all := make([][]Reading, ranks)
 	for r := range all {
 		for _, s := range reported[r] {
-			if s.Case == number {
+			if s.Case == caseIndex {
 				all[r] = append(all[r], s.Readings...)
 			}
 		}
 		if len(all[r]) != n {
-			return nil, fmt.Errorf("bench: rank %d has reported %d of the %d measurements of case %d", r, len(all[r]), n, number)
+			return nil, fmt.Errorf("bench: rank %d has reported %d of the %d measurements of case %d", r, len(all[r]), n, caseIndex)
 		}
 	}
 	return all, nil
 }
 
-// Meshes are those that a measurement takes place on, all by the processes of
-// one run: a mesh of n ranks is of the first n. So what is compared alternates,
-// and what disturbs the machine for a while disturbs all of it.
+// Meshes lists the meshes of a benchmark. One set of processes serves them all, and a mesh
+// of n ranks uses the first n. Cases can therefore be interleaved, so that machine noise
+// affects them all equally.
 type Meshes []fsdp.Mesh
 
-// MeshesOf returns the meshes for numbers of ranks: for each number one node
-// with that many and, where it is even and not below four, two nodes with half
-// as many each. Numbers that are less than 1 or come twice are an error.
+// MeshesOf returns the meshes for the given rank counts. Each count n yields one node with
+// n ranks and, if n is even and at least 4, two nodes with n/2 ranks each. A duplicate
+// count or one below 1 is an error.
 func MeshesOf(ranks ...int) (Meshes, error) {
 	var all Meshes
 	seen := map[int]bool{}
@@ -91,7 +91,7 @@ func MeshesOf(ranks ...int) (Meshes, error) {
 	return all, nil
 }
 
-// ParseMeshes reads meshes as String writes them.
+// ParseMeshes parses the format that Meshes.String returns, such as "1x2,2x2".
 func ParseMeshes(text string) (Meshes, error) {
 	var all Meshes
 	for part := range strings.SplitSeq(text, ",") {
@@ -114,11 +114,11 @@ func (m Meshes) String() string {
 
 // World returns the number of processes that the largest mesh needs.
 func (m Meshes) World() int {
-	most := 1
+	world := 1
 	for _, mesh := range m {
-		most = max(most, mesh.Size())
+		world = max(world, mesh.Size())
 	}
-	return most
+	return world
 }
 
 // Groups lists the groups of all meshes, as fsdp.Mesh.Groups does for one.
@@ -129,7 +129,7 @@ func (m Meshes) Groups() (groups [][]int) {
 	return groups
 }
 
-// comms returns a rank's ends of the groups of the i-th mesh.
+// comms selects the i-th mesh's communicators from ends, which is laid out as Member.Ends.
 func (m Meshes) comms(i int, ends []collective.Comm) fsdp.Comms {
 	from := len(m[:i].Groups())
 	return m[i].Comms(ends[from : from+len(m[i].Groups())])

@@ -15,9 +15,9 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 )
 
-// together runs f for each rank of the meshes' world, in this process, and
-// returns what each has reported.
-func together(t *testing.T, meshes Meshes, f func(ctx context.Context, m *Member) error) [][]Sample {
+// runRanks runs f in one goroutine per rank of the largest mesh, and returns the samples
+// that each rank reported.
+func runRanks(t *testing.T, meshes Meshes, f func(ctx context.Context, m *Member) error) [][]Sample {
 	t.Helper()
 	world := meshes.World()
 	ends := make([][]collective.Comm, world)
@@ -35,13 +35,13 @@ func together(t *testing.T, meshes Meshes, f func(ctx context.Context, m *Member
 	var wait sync.WaitGroup
 	for r := range world {
 		wait.Go(func() {
-			dev := metered{device.NewReference(), said}
+			dev := fixedRateDevice{device.NewReference(), testRates}
 			stream := dev.NewStream("meet")
-			meet, err := all[r].Bind(&collective.Barrier{Name: "all"})
+			barrier, err := all[r].Bind(&collective.Barrier{Name: "all"})
 			if err == nil {
 				err = f(t.Context(), &Member{
 					Rank: r, Device: dev, Ends: ends[r], Log: quiet,
-					Meet:   func(context.Context) error { stream.Launch(meet[0]); return stream.Sync() },
+					Meet:   func(context.Context) error { stream.Launch(barrier[0]); return stream.Sync() },
 					Report: func(s Sample) error { reported[r] = append(reported[r], s); return nil },
 				})
 			}
@@ -63,7 +63,7 @@ func together(t *testing.T, meshes Meshes, f func(ctx context.Context, m *Member
 	return reported
 }
 
-func TestNumbersOfRanksHaveTheirMeshes(t *testing.T) {
+func TestMeshesFromRankCountsRoundTripThroughString(t *testing.T) {
 	m, err := MeshesOf(1, 2, 3, 4)
 	if err != nil {
 		t.Fatal(err)
@@ -73,7 +73,7 @@ func TestNumbersOfRanksHaveTheirMeshes(t *testing.T) {
 	}
 	read, err := ParseMeshes(m.String())
 	if diff := cmp.Diff(m, read); diff != "" || err != nil {
-		t.Errorf("read again: %v %s", err, diff)
+		t.Errorf("round trip: %v %s", err, diff)
 	}
 	if m.World() != 4 {
 		t.Errorf("a world of %d ranks, want 4", m.World())
@@ -84,19 +84,19 @@ func TestNumbersOfRanksHaveTheirMeshes(t *testing.T) {
 		}
 	}
 	if m, err := ParseMeshes("1x2,2"); err == nil {
-		t.Errorf("read %v", m)
+		t.Errorf("parsed an invalid mesh list as %v", m)
 	}
 }
 
-func TestARankHasTheEndsOfEachMeshThatItIsIn(t *testing.T) {
+func TestRankGetsCommunicatorsOfEachMeshItBelongsTo(t *testing.T) {
 	m := Meshes{{Across: 1, Within: 2}, {Across: 2, Within: 2}}
 	groups := m.Groups()
 	for r := range m.World() {
-		// Ends that know which group they are of.
+		// Tag each communicator with the index of its group.
 		ends := make([]collective.Comm, len(groups))
 		for i, g := range groups {
 			if p := slices.Index(g, r); p >= 0 {
-				ends[i] = numbered{collective.NewGroup(len(g), time.Second)[p], i}
+				ends[i] = taggedComm{collective.NewGroup(len(g), time.Second)[p], i}
 			}
 		}
 		pair, square := m.comms(0, ends), m.comms(1, ends)
@@ -104,28 +104,28 @@ func TestARankHasTheEndsOfEachMeshThatItIsIn(t *testing.T) {
 			t.Errorf("rank %d of the pair: %+v", r, pair)
 		}
 		for _, a := range []fsdp.Axis{fsdp.Across, fsdp.Within} {
-			g := square.Gather[a].(numbered)
+			g := square.Gather[a].(taggedComm)
 			if groups[g.group][m[1].At(r, a)] != r || g.group < 2 || g.Rank() != m[1].At(r, a) {
-				t.Errorf("rank %d has the end %d of group %v %s", r, g.Rank(), groups[g.group], a)
+				t.Errorf("rank %d has communicator rank %d in group %v %s", r, g.Rank(), groups[g.group], a)
 			}
 		}
 	}
 }
 
-type numbered struct {
+type taggedComm struct {
 	collective.Comm
 	group int
 }
 
-func TestReadingsThatAreMissingAreAnError(t *testing.T) {
+func TestWrongNumberOfTimingsFromRankIsAnError(t *testing.T) {
 	one := []Reading{{Seconds: 1}}
 	reported := [][]Sample{{{Case: 0, Readings: one}, {Case: 1, Readings: one}, {Case: 0, Readings: one}}, {{Case: 0, Readings: slices.Repeat(one, 2)}}}
 	if got, err := readings(reported, 2, 0, 2); err != nil || len(got) != 2 || len(got[0]) != 2 || len(got[1]) != 2 {
 		t.Errorf("%v, %v", got, err)
 	}
-	for sentence, n := range map[string]int{"too few": 3, "too many": 1} {
+	for name, n := range map[string]int{"too few": 3, "too many": 1} {
 		if got, err := readings(reported, 2, 0, n); err == nil {
-			t.Errorf("%s: %v", sentence, got)
+			t.Errorf("%s: %v", name, got)
 		}
 	}
 	if got, err := readings(reported, 2, 1, 1); err == nil {

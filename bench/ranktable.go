@@ -22,7 +22,7 @@ func collectiveTables(b *bytes.Buffer, list []Collective, gpu bool) {
 		}
 		row := func(cells ...string) {
 			if gpu {
-				cells = slices.Delete(cells, 3, 5) // GPUs have no copy to compare with
+				cells = slices.Delete(cells, 3, 5) // drop the baseline-copy columns, which do not apply to GPUs
 			}
 			t.row(cells...)
 		}
@@ -41,12 +41,12 @@ func collectiveTables(b *bytes.Buffer, list []Collective, gpu bool) {
 }
 
 func (w *RankedWorkload) table(b *bytes.Buffer, gpu bool) {
-	aims := "' cores.\nTargets: 70 % MFU on two ranks, and at most 1.05 times the step time of no_shard.\n\n"
+	targets := "' cores.\nTargets: 70 % MFU on two ranks, and at most 1.05 times the step time of no_shard.\n\n"
 	if gpu {
-		aims = "' GPUs.\n\n"
+		targets = "' GPUs.\n\n"
 	}
 	fmt.Fprintf(b, "\n%s in %s, ranks of %s: %d × %d tokens per rank and step, activation checkpointing %s. MFU is relative to the measured peak of all ranks%s",
-		w.Model, w.Precision, computing(gpu, w.Threads), w.Sequences, w.Length, w.Recompute, aims)
+		w.Model, w.Precision, computeLabel(gpu, w.Threads), w.Sequences, w.Length, w.Recompute, targets)
 	t := newTable(b)
 	row := func(x, onCores []string, rest ...string) {
 		if !gpu {

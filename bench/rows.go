@@ -7,20 +7,20 @@ import (
 	"os"
 )
 
-// rows are what training steps learn: each has a token more than a sequence.
-// Inputs are all but its last, targets all but its first.
+// rows holds the training tokens. Each row is one token longer than a sequence: the inputs
+// are all but its last token, and the targets all but its first.
 type rows struct {
 	tokens []int32
-	length int // of a row
+	length int // tokens per row
 }
 
-// row returns the i-th; after the last comes the first.
+// row returns the i-th row of tokens, wrapping around after the last.
 func (r rows) row(i int) []int32 {
 	at := i % (len(r.tokens) / r.length) * r.length
 	return r.tokens[at : at+r.length]
 }
 
-// randomRows are n rows for sequences of that many tokens.
+// randomRows returns n rows of seeded random tokens for sequences of length seqLen.
 func randomRows(n, seqLen, vocab int) rows {
 	r := rows{make([]int32, n*(seqLen+1)), seqLen + 1}
 	rng := rand.New(rand.NewPCG(3, 4))
@@ -30,7 +30,7 @@ func randomRows(n, seqLen, vocab int) rows {
 	return r
 }
 
-// readRows reads a file of int32, little-endian, that is nothing but rows.
+// readRows reads a headerless file of little-endian int32 tokens, seqLen+1 per row.
 func readRows(path string, seqLen, vocab int) (rows, error) {
 	text, err := os.ReadFile(path)
 	if err != nil {

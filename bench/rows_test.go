@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestRowsAreReadInOrderAndAgainFromTheFirst(t *testing.T) {
+func TestTokenRowsAreReadInOrderAndWrapAround(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "rows")
 	if err := os.WriteFile(path, []byte("\x01\x00\x00\x00\x02\x01\x00\x00\x03\x00\x00\x00\x04\x00\x00\x00"), 0o666); err != nil {
 		t.Fatal(err)
@@ -24,19 +24,19 @@ func TestRowsAreReadInOrderAndAgainFromTheFirst(t *testing.T) {
 	}
 }
 
-func TestAFileThatHoldsNoRowsIsRefusedByName(t *testing.T) {
-	for sentence, c := range map[string]struct{ text, want string }{
-		"nothing":               {"", "has 0 bytes, which is not a multiple of a row of 2 4-byte tokens"},
-		"a row and a half":      {strings.Repeat("\x00", 12), "has 12 bytes, which is not a multiple of a row of 2 4-byte tokens"},
-		"a foreign token":       {"\x00\x00\x00\x00\x09\x00\x00\x00", "row 0 has token 9 at 1, but the model's vocabulary has 9"},
-		"a token that is below": {strings.Repeat("\x00", 8) + "\xff\xff\xff\xff\x00\x00\x00\x00", "row 1 has token -1 at 0"},
+func TestInvalidTokenFileErrorNamesTheFile(t *testing.T) {
+	for name, c := range map[string]struct{ text, want string }{
+		"empty file":                   {"", "has 0 bytes, which is not a multiple of a row of 2 4-byte tokens"},
+		"partial row":                  {strings.Repeat("\x00", 12), "has 12 bytes, which is not a multiple of a row of 2 4-byte tokens"},
+		"token outside the vocabulary": {"\x00\x00\x00\x00\x09\x00\x00\x00", "row 0 has token 9 at 1, but the model's vocabulary has 9"},
+		"negative token":               {strings.Repeat("\x00", 8) + "\xff\xff\xff\xff\x00\x00\x00\x00", "row 1 has token -1 at 0"},
 	} {
 		path := filepath.Join(t.TempDir(), "rows")
 		if err := os.WriteFile(path, []byte(c.text), 0o666); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := readRows(path, 1, 9); err == nil || !strings.HasPrefix(err.Error(), path) || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%s: %v, want %s", sentence, err, c.want)
+			t.Errorf("%s: %v, want %s", name, err, c.want)
 		}
 	}
 }

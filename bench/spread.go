@@ -2,16 +2,16 @@ package bench
 
 import "slices"
 
-// Spread is what several measurements of one thing gave.
+// Spread summarizes repeated measurements by their median, minimum and maximum.
 type Spread struct {
 	Median float64 `json:"median"`
-	Low    float64 `json:"low"`  // the least
-	High   float64 `json:"high"` // the greatest
+	Low    float64 `json:"low"`  // minimum
+	High   float64 `json:"high"` // maximum
 	Count  int     `json:"count"`
 }
 
-// SpreadOf returns the spread of xs; of none it is zero. Of an even number the
-// median is the mean of the middle two, which gonum/stat's quantiles are not.
+// SpreadOf summarizes xs, and returns the zero Spread if xs is empty. The median of an
+// even count is the mean of the middle two values, unlike gonum/stat's quantiles.
 func SpreadOf(xs []float64) Spread {
 	n := len(xs)
 	if n == 0 {

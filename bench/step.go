@@ -11,38 +11,38 @@ import (
 	"github.com/gofsdp/gofsdp/internal/optstep"
 )
 
-// trainee is an engine that is trained on rows of tokens again and again: each
-// sequence one document, every target valid.
-type trainee struct {
+// trainer runs benchmark training steps on an engine, cycling through rows of tokens. Each
+// sequence is one document, and no target is masked.
+type trainer struct {
 	engine  *fsdp.Engine
 	rows    rows
 	stepper optstep.Stepper
 	lr      float64
 	batch   fsdp.Batch
-	steps   int     // done
-	loss    float64 // of the last step, nats per target over all ranks
+	steps   int     // completed steps
+	loss    float64 // loss of the last step, in nats per target token over all ranks
 }
 
-// newTrainee returns one whose steps are a micro-batch of random tokens, the
-// same for each rank and step.
-func newTrainee(e *fsdp.Engine) *trainee {
-	return newTraineeOn(e, randomRows(e.Plan.Seqs, e.Plan.SeqLen, e.Plan.Model.Vocab), 1, 1e-4, 1)
+// newTrainer returns a trainer whose steps have one micro-batch of random tokens, the same
+// for every rank and step.
+func newTrainer(e *fsdp.Engine) *trainer {
+	return newTrainerOn(e, randomRows(e.Plan.Seqs, e.Plan.SeqLen, e.Plan.Model.Vocab), 1, 1e-4, 1)
 }
 
-func newTraineeOn(e *fsdp.Engine, r rows, micros int, lr, clip float64) *trainee {
+func newTrainerOn(e *fsdp.Engine, r rows, micros int, lr, clip float64) *trainer {
 	n := e.Plan.Seqs * e.Plan.SeqLen
 	b := fsdp.Batch{IDs: make([]int32, n), Targets: make([]int32, n), Start: make([]int32, n), Pos: make([]int32, n)}
 	for i := range n {
 		b.Pos[i] = int32(i % e.Plan.SeqLen)
 	}
-	t := &trainee{engine: e, rows: r, lr: lr, batch: b}
+	t := &trainer{engine: e, rows: r, lr: lr, batch: b}
 	t.stepper = optstep.Stepper{Engine: e, MicroBatches: micros, Clip: clip, Batch: t.read}
 	t.read(0, 0)
 	return t
 }
 
 // read fills the batch with this rank's micro-batch m of a step.
-func (t *trainee) read(step, m int) fsdp.Batch {
+func (t *trainer) read(step, m int) fsdp.Batch {
 	p := t.engine.Plan
 	first := ((step*t.stepper.MicroBatches+m)*p.Mesh.Size() + p.Rank) * p.Seqs
 	for s := range p.Seqs {
@@ -54,7 +54,7 @@ func (t *trainee) read(step, m int) fsdp.Batch {
 }
 
 // step runs a training step and returns its duration in seconds.
-func (t *trainee) step() (float64, error) {
+func (t *trainer) step() (float64, error) {
 	began := time.Now()
 	all, err := t.stepper.Run(t.steps, t.stepper.MicroBatches*t.engine.Plan.Mesh.Size()*len(t.batch.IDs), t.lr, false)
 	if err != nil {
@@ -64,9 +64,9 @@ func (t *trainee) step() (float64, error) {
 	return time.Since(began).Seconds(), nil
 }
 
-// decode generates as many tokens as the plan's cache holds, all but the last
-// unseen, and returns the seconds that the last one took.
-func (t *trainee) decode(last func()) (float64, error) {
+// decode prefills all but one position of the KV cache, calls last, and returns the
+// seconds taken to decode the final token.
+func (t *trainer) decode(last func()) (float64, error) {
 	d := t.engine.Plan.Decoding
 	t.engine.Forget()
 	prompt := make([][]int32, d.Seqs)
@@ -85,10 +85,10 @@ func (t *trainee) decode(last func()) (float64, error) {
 	return time.Since(began).Seconds(), err
 }
 
-// measureSteps runs the step on that many threads, 0 of a GPU, with a reading of the
-// peaks before and after each one.
-func measureSteps(ctx context.Context, t *trainee, g gauge, threads, steps int) (Step, error) {
-	var seconds, tokens, peaks, shares, had, onCores []float64
+// measureSteps times training steps, and measures peak FLOP/s before and after each one.
+// threads is the device's thread count, or 0 for a GPU.
+func measureSteps(ctx context.Context, t *trainer, g gauge, threads, steps int) (Step, error) {
+	var seconds, tokens, peaks, shares, onCPU, onCores []float64
 	p := t.engine.Plan
 	rows := float64(p.Seqs * p.SeqLen)
 	flops := rows * p.Model.FLOPsPerToken(p.SeqLen)
@@ -107,10 +107,10 @@ func measureSteps(ctx context.Context, t *trainee, g gauge, threads, steps int) 
 		after := g.peaks(rates{})
 		peaks = append(peaks, after.peak(g.typ))
 		seconds, tokens = append(seconds, s), append(tokens, rows/s)
-		shares = append(shares, flops/s/between(before, after).peak(g.typ))
+		shares = append(shares, flops/s/meanRates(before, after).peak(g.typ))
 		if threads > 0 {
-			used = max(used, 1e-6) / float64(threads) // the clock may be coarse
-			had, onCores = append(had, used/s), append(onCores, flops/used)
+			used = max(used, 1e-6) / float64(threads) // a coarse CPU clock may report 0
+			onCPU, onCores = append(onCPU, used/s), append(onCores, flops/used)
 		}
 		before = after
 	}
@@ -120,15 +120,15 @@ func measureSteps(ctx context.Context, t *trainee, g gauge, threads, steps int) 
 	}
 	return Step{
 		Seconds: SpreadOf(seconds), Tokens: SpreadOf(tokens), Peak: SpreadOf(peaks),
-		Share: SpreadOf(shares), Cores: SpreadOf(had), OnCores: SpreadOf(onCores),
+		Share: SpreadOf(shares), Cores: SpreadOf(onCPU), OnCores: SpreadOf(onCores),
 	}, nil
 }
 
-// cpuSeconds returns the time that this process's threads have had on cores.
+// cpuSeconds returns this process's total user and system CPU time.
 func cpuSeconds() float64 {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
-		panic(err) // the arguments are right, and there is no other reason
+		panic(err) // getrusage fails only on invalid arguments
 	}
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano()).Seconds()
 }

@@ -16,41 +16,41 @@ import (
 	"github.com/gofsdp/gofsdp/train"
 )
 
-// StepCase is one way to do the training step.
+// StepCase is one training configuration to benchmark.
 type StepCase struct {
 	Name         string
 	Mesh         fsdp.Mesh
 	Strategy     fsdp.Strategy
-	MicroBatches int // of a rank in a step
+	MicroBatches int // per rank and step
 	Recompute    fsdp.Recompute
 }
 
-// StepSettings say which training steps to measure, and how often. Cases take
-// turns, in rounds. The losses are those of training.
+// StepSettings configures the multi-rank training benchmark. Each round runs every case
+// once, and records real training losses.
 type StepSettings struct {
 	Cases     []StepCase
-	Model     string // a name that model.Resolve knows; its weights are not read
-	Start     string // directory with the weights to begin with; empty: fresh ones
-	Length    int    // tokens of a sequence
-	Sequences int    // of a rank's micro-batch
+	Model     string // model name for model.Resolve; its weights are not loaded
+	Start     string // directory of initial weights; empty means random initialization
+	Length    int    // tokens per sequence
+	Sequences int    // sequences per rank and micro-batch
 	Precision device.DType
-	Threads   int // of each rank, whose device has them; of GPUs it says nothing
+	Threads   int // compute threads per rank; ignored on GPUs
 
-	// Tokens is a file of rows of Length+1 int32, little-endian, each a document:
-	// in the order of steps, in a step of micro-batches, of these by ranks, and
-	// again from the first when all are used. Empty: random ones.
+	// Tokens is a file of little-endian int32 rows of Length+1 tokens, one document per row.
+	// Rows are consumed by step, then micro-batch, then rank, and wrap around at the end of
+	// the file. If Tokens is empty, random tokens are used.
 	Tokens    string
 	Optimizer fsdp.Optimizer
-	LR        float64 // of every step
-	Clip      float64 // greatest norm of the gradient; 0: any
+	LR        float64 // constant learning rate
+	Clip      float64 // maximum gradient norm; 0 disables clipping
 
-	Rounds  int           // in which all cases take turns
-	Warm    int           // steps of a turn that come before those that are timed
-	Steps   int           // that are timed in a turn
-	Reading time.Duration // of the peaks, before and after each timed step
+	Rounds  int           // each round runs every case once
+	Warm    int           // untimed warmup steps per case and round
+	Steps   int           // timed steps per case and round
+	Reading time.Duration // duration of the peak FLOP/s measurement before and after each timed step
 }
 
-// Meshes returns the meshes of the cases, each once.
+// Meshes returns the distinct meshes of the cases.
 func (s *StepSettings) Meshes() (all Meshes) {
 	for _, c := range s.Cases {
 		if !slices.Contains(all, c.Mesh) {
@@ -68,8 +68,8 @@ func (s *StepSettings) options(c model.Config, x StepCase, rank int) fsdp.Option
 	return o
 }
 
-// Check returns all that keeps cases from being planned, or from fitting a
-// device like that. It replaces fsdp.AutoStrategy with the fastest predicted strategy.
+// Check returns all errors that keep a case from being planned or from fitting on the device that
+// info describes. It replaces fsdp.AutoStrategy with the fastest predicted strategy.
 func (s *StepSettings) Check(info device.Info) error {
 	src, err := model.Resolve(s.Model)
 	if err != nil {
@@ -89,7 +89,7 @@ func (s *StepSettings) Check(info device.Info) error {
 		plan, err := fsdp.NewPlan(s.options(src.Config, c, 0))
 		switch {
 		case err != nil:
-		case onGPU(info): // each rank has a memory of its own
+		case onGPU(info): // GPU ranks do not share device memory
 			err = errors.Join(train.CheckMemory(plan, info, 1), plan.Limits(cuda.Runs))
 		default:
 			err = train.CheckMemory(plan, info, c.Mesh.Size())
@@ -108,7 +108,7 @@ func (s *StepSettings) Check(info device.Info) error {
 	return errors.Join(errs...)
 }
 
-// rows returns what is learnt.
+// rows returns the training tokens: those of the Tokens file, or random ones.
 func (s *StepSettings) rows(c model.Config) (rows, error) {
 	if s.Tokens == "" {
 		return randomRows(s.Sequences, s.Length, c.Vocab), nil
@@ -120,7 +120,7 @@ func (s *StepSettings) rows(c model.Config) (rows, error) {
 	return r, err
 }
 
-// weights opens those to begin with; nil: fresh ones.
+// weights opens the initial weights in Start. It returns nil if Start is empty.
 func (s *StepSettings) weights(c model.Config) (*checkpoint.Weights, error) {
 	if s.Start == "" {
 		return nil, nil
@@ -132,8 +132,8 @@ func (s *StepSettings) weights(c model.Config) (*checkpoint.Weights, error) {
 	return w, err
 }
 
-// Measure takes this rank's part in all cases, turn by turn. Each turn makes an
-// engine of its own, since those of all cases would not fit.
+// Measure runs every case on this rank, once per round. Each run creates its own engine,
+// because the engines of all cases would not fit in memory together.
 func (s *StepSettings) Measure(ctx context.Context, m *Member) error {
 	limits, err := LimitsOf(m.Device)
 	if err != nil {
@@ -160,13 +160,13 @@ func (s *StepSettings) Measure(ctx context.Context, m *Member) error {
 			if m.Rank == 0 {
 				m.Log("round %d of %d: %s", round+1, s.Rounds, c.Name)
 			}
-			sample, err := s.turn(m, src.Config, rows, c, meshes.comms(slices.Index(meshes, c.Mesh), m.Ends), g)
+			sample, err := s.runCase(m, src.Config, rows, c, meshes.comms(slices.Index(meshes, c.Mesh), m.Ends), g)
 			if err != nil {
 				return fmt.Errorf("%s: %w", c.Name, err)
 			}
 			sample.Case = i
 			if round > 0 {
-				sample.Losses = nil // they would be the same
+				sample.Losses = nil // later rounds repeat the first round's losses
 			}
 			if err := m.Report(*sample); err != nil {
 				return err
@@ -176,10 +176,10 @@ func (s *StepSettings) Measure(ctx context.Context, m *Member) error {
 	return nil
 }
 
-// turn times steps of one case. Ranks read the peaks all at once, as they
-// compute.
-func (s *StepSettings) turn(m *Member, config model.Config, r rows, c StepCase, comms fsdp.Comms, g gauge) (sample *Sample, err error) {
-	memory, err := residentOn(m.Device)
+// runCase times one case's steps for one round. All ranks measure peak FLOP/s at the same
+// time, so that they contend for the machine as they do in training.
+func (s *StepSettings) runCase(m *Member, config model.Config, r rows, c StepCase, comms fsdp.Comms, g gauge) (sample *Sample, err error) {
+	memory, err := newMemoryTracker(m.Device)
 	if err != nil {
 		return nil, err
 	}
@@ -195,15 +195,15 @@ func (s *StepSettings) turn(m *Member, config model.Config, r rows, c StepCase, 
 	if err := s.setWeights(e); err != nil {
 		return nil, err
 	}
-	t := newTraineeOn(e, r, c.MicroBatches, s.LR, s.Clip)
-	meet := func() error { _, err := e.Total(0); return err }
-	// Of a core for each thread: where there are fewer, a rank has its share.
+	t := newTrainerOn(e, r, c.MicroBatches, s.LR, s.Clip)
+	barrier := func() error { _, err := e.Total(0); return err }
+	// If there are fewer cores than threads, scale the rank's peak FLOP/s by its share of the cores.
 	gpu, cores := onGPU(m.Device.Info()), 1.0
 	if !gpu {
 		cores = min(1, float64(runtime.NumCPU())/float64(c.Mesh.Size()*s.Threads))
 	}
 	peak := func() (float64, error) {
-		if err := meet(); err != nil {
+		if err := barrier(); err != nil {
 			return 0, err
 		}
 		return cores * g.peaks(rates{}).peak(g.typ), nil
@@ -216,10 +216,10 @@ func (s *StepSettings) turn(m *Member, config model.Config, r rows, c StepCase, 
 				return nil, err
 			}
 		}
-		if i > 0 { // reading the peaks takes memory, too
+		if i > 0 { // reset the memory peak, because measuring peak FLOP/s also allocates
 			memory.begin()
 		}
-		if err := meet(); err != nil {
+		if err := barrier(); err != nil {
 			return nil, err
 		}
 		used := cpuSeconds()
@@ -244,7 +244,7 @@ func (s *StepSettings) turn(m *Member, config model.Config, r rows, c StepCase, 
 		}
 		reading := Reading{Seconds: seconds, Limit: (before + after) / 2}
 		if !gpu {
-			reading.Cores = max(used, 1e-6) / float64(s.Threads) / seconds // the clock may be coarse
+			reading.Cores = max(used, 1e-6) / float64(s.Threads) / seconds // a coarse CPU clock may report 0
 		}
 		sample.Readings = append(sample.Readings, reading)
 		before = after
@@ -253,22 +253,22 @@ func (s *StepSettings) turn(m *Member, config model.Config, r rows, c StepCase, 
 	return sample, nil
 }
 
-// StepTimes is what the ranks measured of a case together. Lists are by timed
-// step, unless it says otherwise.
+// StepTimes holds the measurements of one case, combined over ranks. Slices have one entry
+// per timed step unless noted otherwise.
 type StepTimes struct {
 	StepCase
-	Tokens  int64     // of a step, over all ranks
-	FLOPs   float64   // of a step, by the model; what is computed again does not count
-	Seconds []float64 // of the slowest rank
-	Peaks   []float64 // FLOP/s, summed over ranks
-	Cores   []float64 // mean part of the time on cores; 0 where GPUs compute
-	Losses  []float64 // of all steps of the first turn
-	Memory  []int64   // by rank: the greatest memory (Sample.Memory) in a turn's steps after the first, or at the first one's end; 0: not known
-	Arenas  int64     // of the first rank's plan
+	Tokens  int64     // tokens per step, over all ranks
+	FLOPs   float64   // model FLOPs per step, excluding recomputation
+	Seconds []float64 // step time on the slowest rank
+	Peaks   []float64 // peak FLOP/s, summed over ranks
+	Cores   []float64 // on-CPU fraction of the step, averaged over ranks; 0 on GPUs
+	Losses  []float64 // loss of every step of the first round, including warmup
+	Memory  []int64   // peak memory in bytes per rank (see Sample.Memory); 0 if unknown
+	Arenas  int64     // bytes that rank 0's plan allocates
 }
 
-// setWeights fills an engine. Files are closed at once: while they are mapped,
-// their pages count as this process's.
+// setWeights loads the initial weights into e. It closes the files immediately, because
+// mapped pages count toward the process's RSS.
 func (s *StepSettings) setWeights(e *fsdp.Engine) error {
 	w, err := s.weights(e.Plan.Model)
 	if err != nil {
@@ -281,7 +281,7 @@ func (s *StepSettings) setWeights(e *fsdp.Engine) error {
 	return err
 }
 
-// Times puts together what the ranks reported, by rank.
+// Times combines the ranks' samples into timings per case. reported is indexed by rank.
 func (s *StepSettings) Times(reported [][]Sample) ([]StepTimes, error) {
 	src, err := model.Resolve(s.Model)
 	if err != nil {
@@ -313,7 +313,7 @@ func (s *StepSettings) Times(reported [][]Sample) ([]StepTimes, error) {
 	return all, nil
 }
 
-// add puts the readings of ranks together.
+// add appends, for each step, the slowest rank's time, the summed peak FLOP/s and the mean on-CPU fraction.
 func (t *StepTimes) add(byRank [][]Reading) {
 	for i := range byRank[0] {
 		var seconds, peak, cores float64
@@ -328,8 +328,8 @@ func (t *StepTimes) add(byRank [][]Reading) {
 	}
 }
 
-// Limit returns the least seconds that each timed step could have been at the
-// ranks' peaks.
+// Limit returns the seconds that each timed step would take at the ranks' combined peak
+// FLOP/s.
 func (t *StepTimes) Limit() (list []float64) {
 	for _, peak := range t.Peaks {
 		list = append(list, t.FLOPs/peak)
@@ -337,7 +337,7 @@ func (t *StepTimes) Limit() (list []float64) {
 	return list
 }
 
-// step returns the figures of the steps.
+// step summarizes the timed steps: time, tokens/s, MFU and on-CPU fraction.
 func (t *StepTimes) step() Step {
 	var tokens, shares, cores, onCores []float64
 	best := slices.Max(t.Peaks)

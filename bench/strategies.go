@@ -9,15 +9,15 @@ import (
 	"github.com/gofsdp/gofsdp/model"
 )
 
-// FullStrategies is what strategies are judged by, at so many ranks each. The
-// cases are those of one rank, then of each mesh those strategies that differ on
-// it.
+// FullStrategies returns the settings for comparing sharding strategies at the given rank
+// counts. The cases are a single-rank baseline, then every strategy that is distinct on
+// each mesh.
 func FullStrategies(recompute fsdp.Recompute, ranks ...int) (StepSettings, error) {
 	meshes, err := MeshesOf(slices.Insert(ranks, 0, 1)...)
 	full := Full()
 	s := StepSettings{
 		Model: full.Model, Length: full.Length, Sequences: full.Sequences, Precision: device.F32, Threads: 1,
-		Optimizer: usual, LR: 1e-4, Clip: 1, Rounds: 5, Warm: 1, Steps: 2, Reading: 2 * full.Reading,
+		Optimizer: defaultOptimizer, LR: 1e-4, Clip: 1, Rounds: 5, Warm: 1, Steps: 2, Reading: 2 * full.Reading,
 	}
 	for _, m := range meshes {
 		for _, strategy := range strategiesOn(m) {
@@ -27,7 +27,7 @@ func FullStrategies(recompute fsdp.Recompute, ranks ...int) (StepSettings, error
 	return s, err
 }
 
-// ShortStrategies shows in seconds that all runs.
+// ShortStrategies returns smoke-test settings that run every sharding strategy within seconds.
 func ShortStrategies(recompute fsdp.Recompute, ranks ...int) (StepSettings, error) {
 	s, err := FullStrategies(recompute, ranks...)
 	short := Short()
@@ -35,8 +35,8 @@ func ShortStrategies(recompute fsdp.Recompute, ranks ...int) (StepSettings, erro
 	return s, err
 }
 
-// strategiesOn returns those that differ on a mesh. Along one axis a hybrid is
-// one of the others.
+// strategiesOn returns the sharding strategies that are distinct on a mesh. On a
+// one-dimensional mesh, each hybrid strategy equals a non-hybrid one.
 func strategiesOn(m fsdp.Mesh) []fsdp.Strategy {
 	switch {
 	case m.Size() == 1:
@@ -47,8 +47,8 @@ func strategiesOn(m fsdp.Mesh) []fsdp.Strategy {
 	return fsdp.Strategies()
 }
 
-// Results sums up what the ranks reported, by rank, of cases as FullStrategies
-// has them.
+// Results summarizes the ranks' samples; reported is indexed by rank. The cases must be
+// ordered as FullStrategies orders them.
 func (s *StepSettings) Results(reported [][]Sample) (*RankedWorkload, error) {
 	src, err := model.Resolve(s.Model)
 	if err != nil {
@@ -63,16 +63,16 @@ func (s *StepSettings) Results(reported [][]Sample) (*RankedWorkload, error) {
 	if err != nil {
 		return nil, err
 	}
-	one, plain := &all[0], &all[0]
+	one, noShard := &all[0], &all[0]
 	for i := range all {
 		t := &all[i]
 		if t.Strategy == fsdp.NoShard {
-			plain = t
+			noShard = t
 		}
 		var speedups, ratios []float64
 		for k, seconds := range t.Seconds {
 			speedups = append(speedups, float64(t.Tokens)/seconds/(float64(one.Tokens)/one.Seconds[k]))
-			ratios = append(ratios, seconds/plain.Seconds[k])
+			ratios = append(ratios, seconds/noShard.Seconds[k])
 		}
 		w.Steps = append(w.Steps, RankedStep{
 			Ranks: t.Mesh.Size(), Mesh: t.Mesh.String(), Strategy: string(t.Strategy), ArenaBytes: t.Arenas,

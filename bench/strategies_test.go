@@ -10,21 +10,21 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 )
 
-// littleStrategies is a run of up to four ranks that reference devices do in a
-// second.
-func littleStrategies(t *testing.T, ranks ...int) StepSettings {
+// smallStrategies returns a strategy benchmark that up to four reference devices finish in
+// about a second.
+func smallStrategies(t *testing.T, ranks ...int) StepSettings {
 	s, err := ShortStrategies(fsdp.RecomputeNone, ranks...)
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := little(t)
+	l := smallSettings(t)
 	s.Model, s.Length, s.Sequences, s.Reading = l.Model, l.Length, l.Sequences, l.Reading
 	return s
 }
 
-func TestEachStrategyIsMeasuredOnEachMeshWhereItDiffers(t *testing.T) {
-	s := littleStrategies(t, 2, 4)
-	w, err := s.Results(together(t, s.Meshes(), s.Measure))
+func TestStrategyBenchmarkCoversDistinctStrategiesOnEachMesh(t *testing.T) {
+	s := smallStrategies(t, 2, 4)
+	w, err := s.Results(runRanks(t, s.Meshes(), s.Measure))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -48,12 +48,12 @@ func TestEachStrategyIsMeasuredOnEachMeshWhereItDiffers(t *testing.T) {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 	if full, plain := w.Steps[8].ArenaBytes, w.Steps[5].ArenaBytes; full >= plain {
-		t.Errorf("a rank of four takes %d bytes by full_shard and %d by no_shard", full, plain)
+		t.Errorf("with 4 ranks, full_shard allocates %d bytes per rank, want less than no_shard's %d", full, plain)
 	}
 }
 
-func TestAStepIsOfTheSlowestRankAndOfAllRanksPeaks(t *testing.T) {
-	s := littleStrategies(t, 2)
+func TestStepMetricsUseSlowestRankAndSummedPeakFLOPS(t *testing.T) {
+	s := smallStrategies(t, 2)
 	s.Threads, s.Rounds, s.Steps = 3, 1, 2
 	rows, flops := float64(2*16), mustResolve(t, s.Model).FLOPsPerToken(16)
 	pair := func(a, b Reading) []Reading { return []Reading{a, b} }
@@ -69,7 +69,7 @@ func TestAStepIsOfTheSlowestRankAndOfAllRanksPeaks(t *testing.T) {
 	if w.Threads != 3 || w.FLOPsPerToken != flops || w.Steps[0].ArenaBytes != 7 || w.Steps[0].Speedup != (Spread{1, 1, 1, 2}) {
 		t.Errorf("%+v", w)
 	}
-	x := w.Steps[2] // shard_optimizer: 2 s and 8 s, with peaks of 40 and 30
+	x := w.Steps[2] // shard_optimizer: steps of 2 s and 8 s, at summed peaks of 40 and 30 FLOP/s
 	both := func(a, b float64) Spread { return Spread{(a + b) / 2, math.Min(a, b), math.Max(a, b), 2} }
 	rate := func(seconds float64) float64 { return 2 * rows / seconds }
 	want := RankedStep{
@@ -77,7 +77,7 @@ func TestAStepIsOfTheSlowestRankAndOfAllRanksPeaks(t *testing.T) {
 		Step: Step{
 			Seconds: both(2, 8), Tokens: both(rate(2), rate(8)), Peak: both(40, 30),
 			Share: both(rate(2)*flops/40, rate(8)*flops/30),
-			// The second rank's half of one second is a quarter of two.
+			// Rank 1 is on-CPU for 0.5 s, which is a quarter of the 2 s step.
 			Cores:   both((0.5+0.25)/2, (1+0.5)/2),
 			OnCores: both(rate(2)*flops/0.375/40, rate(8)*flops/0.75/40),
 		},
@@ -87,20 +87,20 @@ func TestAStepIsOfTheSlowestRankAndOfAllRanksPeaks(t *testing.T) {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 	if _, err := s.Results([][]Sample{reported[0], reported[1][1:]}); err == nil {
-		t.Error("a case that a rank has not reported is no error")
+		t.Error("no error for a case that a rank did not report")
 	}
 }
 
-func TestStrategiesThatCannotBeMeasuredAreRefused(t *testing.T) {
-	ok := littleStrategies(t, 2)
+func TestStepSettingsRejectInvalidModelBatchOrMemory(t *testing.T) {
+	ok := smallStrategies(t, 2)
 	if err := ok.Check(device.Info{Memory: 1 << 30}); err != nil {
 		t.Error(err)
 	}
-	for sentence, change := range map[string]func(*StepSettings) int64{
-		"a model that is not there":           func(s *StepSettings) int64 { s.Model = "no-such-model-here"; return 0 },
-		"sequences longer than the positions": func(s *StepSettings) int64 { s.Length = 65; return 0 },
-		"more sequences than can be planned":  func(s *StepSettings) int64 { s.Sequences = 1 << 40; return 0 },
-		"more than the memory of all ranks": func(s *StepSettings) int64 {
+	for name, change := range map[string]func(*StepSettings) int64{
+		"unknown model":                  func(s *StepSettings) int64 { s.Model = "no-such-model-here"; return 0 },
+		"sequence exceeds max positions": func(s *StepSettings) int64 { s.Length = 65; return 0 },
+		"too many sequences":             func(s *StepSettings) int64 { s.Sequences = 1 << 40; return 0 },
+		"insufficient memory for all ranks": func(s *StepSettings) int64 {
 			plan, err := fsdp.NewPlan(s.options(mustResolve(t, s.Model), s.Cases[1], 0))
 			if err != nil {
 				t.Fatal(err)
@@ -108,15 +108,15 @@ func TestStrategiesThatCannotBeMeasuredAreRefused(t *testing.T) {
 			return 2*plan.Bytes() - 1
 		},
 	} {
-		s := littleStrategies(t, 2)
+		s := smallStrategies(t, 2)
 		if memory := change(&s); s.Check(device.Info{Memory: memory}) == nil {
-			t.Errorf("%s: not refused", sentence)
+			t.Errorf("%s: not rejected", name)
 		}
 	}
 }
 
-func TestADeviceThatCannotTellItsPeakIsNoMeasureForSteps(t *testing.T) {
-	s := littleStrategies(t, 2)
+func TestStepBenchmarkFailsIfDeviceCannotMeasurePeakFLOPS(t *testing.T) {
+	s := smallStrategies(t, 2)
 	dev := device.NewReference()
 	defer dev.Close()
 	if err := s.Measure(t.Context(), &Member{Device: dev}); err == nil {

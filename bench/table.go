@@ -10,7 +10,7 @@ import (
 	"github.com/gofsdp/gofsdp/train"
 )
 
-// WriteTable writes the results for people.
+// WriteTable writes the results as human-readable tables.
 func (r *Results) WriteTable(w io.Writer) error {
 	var b bytes.Buffer
 	gpu := r.Device.Kind == gpuKind
@@ -21,7 +21,7 @@ func (r *Results) WriteTable(w io.Writer) error {
 		t := newTable(&b)
 		t.row("f32 GFLOP/s", "bf16 GFLOP/s", "copy GB/s", "triad GB/s", "measured with")
 		for _, m := range r.Machine {
-			t.row(scaled(m.F32, 1e-9), scaled(m.BF16, 1e-9), scaled(m.Copy, 1e-9), scaled(m.Triad, 1e-9), computing(gpu, m.Threads))
+			t.row(scaled(m.F32, 1e-9), scaled(m.BF16, 1e-9), scaled(m.Copy, 1e-9), scaled(m.Triad, 1e-9), computeLabel(gpu, m.Threads))
 		}
 		t.end()
 	}
@@ -41,7 +41,7 @@ func (r *Results) WriteTable(w io.Writer) error {
 
 func (w *Workload) table(b *bytes.Buffer, gpu bool) {
 	fmt.Fprintf(b, "\n%s in %s, %s: %d × %d tokens per step, activation checkpointing %s, %.2f GiB of memory\n",
-		w.Model, w.Precision, computing(gpu, w.Threads), w.Sequences, w.Length, w.Recompute, float64(w.ArenaBytes)/(1<<30))
+		w.Model, w.Precision, computeLabel(gpu, w.Threads), w.Sequences, w.Length, w.Recompute, float64(w.ArenaBytes)/(1<<30))
 	s := w.Step
 	fmt.Fprintf(b, "step: %s s, %s tokens/s, MFU %s %% of the %s GFLOP/s peak\n", scaled(s.Seconds, 1), scaled(s.Tokens, 1), scaled(s.Share, 100), scaled(s.Peak, 1e-9))
 	if !gpu {
@@ -87,7 +87,7 @@ func (w *Workload) operations(b *bytes.Buffer, p Program, title string) {
 	t.end()
 }
 
-// table is right-aligned but for its last column.
+// table is a text table whose columns are right-aligned, except for the last.
 type table struct {
 	w    *tabwriter.Writer
 	rows int
@@ -108,15 +108,15 @@ func (t *table) row(cells ...string) {
 	}
 }
 
-// end writes the rows. A bytes.Buffer takes all that is written to it.
+// end flushes the table. Writing to a bytes.Buffer cannot fail.
 func (t *table) end() { _ = t.w.Flush() }
 
-// scaled writes a spread in another unit: 2.31 (2.28–2.4).
+// scaled multiplies a Spread by unit and formats it as "median (min–max)".
 func scaled(s Spread, unit float64) string {
 	return fmt.Sprintf("%s (%s–%s)", short(s.Median*unit), short(s.Low*unit), short(s.High*unit))
 }
 
-// short writes three figures, more where they are before the point.
+// short formats x with three significant digits, or more if its integer part is longer.
 func short(x float64) string {
 	if x >= 100 {
 		return fmt.Sprintf("%.0f", x)

@@ -13,7 +13,7 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "update testdata/table.txt")
 
-func TestTheTableIsAsInTheTranscript(t *testing.T) {
+func TestWriteTableMatchesGoldenFile(t *testing.T) {
 	golden := filepath.Join("testdata", "table.txt")
 	want, err := os.ReadFile(golden)
 	if err != nil {
@@ -34,14 +34,14 @@ func TestTheTableIsAsInTheTranscript(t *testing.T) {
 	}
 }
 
-type full struct{}
+type failingWriter struct{}
 
 var errFull = errors.New("full")
 
-func (full) Write([]byte) (int, error) { return 0, errFull }
+func (failingWriter) Write([]byte) (int, error) { return 0, errFull }
 
-func TestATableThatCannotBeWrittenIsAnError(t *testing.T) {
-	if err := example().WriteTable(full{}); !errors.Is(err, errFull) {
+func TestWriteTableReturnsWriterError(t *testing.T) {
+	if err := example().WriteTable(failingWriter{}); !errors.Is(err, errFull) {
 		t.Errorf("%v, want %v", err, errFull)
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-func TestAWatcherSeesEachOperationOnceAndInOrder(t *testing.T) {
+func TestProfilerReportsEachOperationOnceInOrder(t *testing.T) {
 	dev := device.NewReference()
 	defer dev.Close()
 	buf, err := dev.Alloc(64, device.Local)
@@ -16,7 +16,7 @@ func TestAWatcherSeesEachOperationOnceAndInOrder(t *testing.T) {
 		t.Fatal(err)
 	}
 	var seen []string
-	w := &watcher{Device: dev, seen: func(op device.Op, seconds float64) {
+	w := &profiler{Device: dev, onOp: func(op device.Op, seconds float64) {
 		if seconds <= 0 {
 			t.Errorf("%s took %v s", device.Name(op), seconds)
 		}
@@ -37,7 +37,7 @@ func TestAWatcherSeesEachOperationOnceAndInOrder(t *testing.T) {
 	}
 }
 
-func TestAWatchedStreamThatFailsSaysSoOnce(t *testing.T) {
+func TestProfiledStreamReturnsErrorFromFirstSyncOnly(t *testing.T) {
 	dev := device.NewReference()
 	defer dev.Close()
 	buf, err := dev.Alloc(64, device.Local)
@@ -47,7 +47,7 @@ func TestAWatchedStreamThatFailsSaysSoOnce(t *testing.T) {
 	ids := buf.In(device.I32, 0, 1)
 	ids.I32()[0] = 9
 	seen := 0
-	w := &watcher{Device: dev, seen: func(device.Op, float64) { seen++ }}
+	w := &profiler{Device: dev, onOp: func(device.Op, float64) { seen++ }}
 	s := w.NewStream("test")
 	s.Launch(&device.Embed{Table: buf.In(device.F32, 4, 2), IDs: ids, Out: buf.In(device.F32, 12, 1), Rows: 1, Dim: 1, Vocab: 2})
 	s.Launch(&device.Fill{Dst: buf.In(device.F32, 4, 2), N: 2})
@@ -56,17 +56,17 @@ func TestAWatchedStreamThatFailsSaysSoOnce(t *testing.T) {
 		t.Errorf("%v, want an index error", err)
 	}
 	if err := s.Sync(); err != nil {
-		t.Errorf("again: %v", err)
+		t.Errorf("second Sync: %v", err)
 	}
 	if seen != 0 {
 		t.Errorf("%d operations seen after one failed", seen)
 	}
 }
 
-func TestTheOperationsOfStepsAreTimedByName(t *testing.T) {
-	s := little(t)
+func TestStepProfileGroupsTimesByOperationName(t *testing.T) {
+	s := smallSettings(t)
 	s.Precisions, s.Watched = s.Precisions[1:], 2
-	times, err := Watch(t.Context(), s, 1, openMetered)
+	times, err := Watch(t.Context(), s, 1, openFixedRate)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -83,7 +83,7 @@ func TestTheOperationsOfStepsAreTimedByName(t *testing.T) {
 		}
 	}
 	s.Sequences = 1 << 30
-	if _, err := Watch(t.Context(), s, 0, openMetered); err == nil {
-		t.Error("more sequences than can be planned are no error")
+	if _, err := Watch(t.Context(), s, 0, openFixedRate); err == nil {
+		t.Error("no error for too many sequences")
 	}
 }
