@@ -224,7 +224,7 @@ type collector struct {
 	*CollectiveSettings
 	*Member
 	stream           device.Stream
-	shared, from, to device.Buffer // on a GPU, from is empty and to holds only an all-to-all's output
+	shared, from, to device.Buffer // from and to serve the baseline copy; a GPU has only to, for all-to-all output
 	gpu              bool
 }
 

@@ -47,7 +47,7 @@ var (
 )
 
 const (
-	chartWidth  = 640 * vg.Length(1) // points
+	chartWidth  = 640 * vg.Length(1) // in typographic points
 	margin      = 12 * vg.Length(1)
 	titleHeight = 26 * vg.Length(1)
 	noteHeight  = 18 * vg.Length(1)

@@ -18,7 +18,7 @@ func rankSum(a, b []float64) float64 {
 	return min(1, benchmath.AssumeNothing.Compare(sample(a), sample(b)).P)
 }
 
-// leastP returns the smallest p-value that samples of sizes n and m can give.
+// minP returns the smallest p-value that samples of sizes n and m can give.
 func minP(n, m int) float64 {
 	return min(1, 2/math.Round(combin.GeneralizedBinomial(float64(n+m), float64(n))))
 }

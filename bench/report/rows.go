@@ -110,7 +110,7 @@ type rowPlotter struct {
 	labels vg.Length // width reserved for labels to the left of the plot
 }
 
-// Plot draws the rows.
+// Plot implements plot.Plotter.
 func (r rowPlotter) Plot(c draw.Canvas, p *plot.Plot) {
 	toX, toY := p.Transforms(&c)
 	left, y := c.Min.X-r.labels-8, vg.Length(0)
