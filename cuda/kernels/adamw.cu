@@ -6,20 +6,20 @@ struct AdamWArgs {
   float *m;
   float *v;
   const void *grad;
-  const float *hyper; // as device.Hyper... count
-  bf16 *copy;         // absent: 0
+  const float *hyper; // hyperparameters in device memory, indexed by the device.Hyper* constants
+  bf16 *copy;         // optional bf16 copy of the updated parameters; may be null
   u64 seed;
-  i64 index; // of the first element, for its random number
+  i64 index; // global index of element 0, which keys the random bits of stochastic rounding
   i64 n;
   float one_minus_beta1, beta2, one_minus_beta2, eps, weight_decay;
   u32 stochastic;
-  u32 vector; // all addresses are aligned to packs of four
+  u32 vector; // all addresses are aligned for four-element vector accesses
 };
 
-// What hyper holds, by index (device.HyperLR and on).
+// Indices into AdamWArgs.hyper. They must match device.HyperLR and the constants after it.
 enum { LR, GRAD_SCALE, BIAS1, BIAS2, STEP };
 
-// mix is splitmix64's finaliser, as package device has it.
+// mix is the splitmix64 finalizer. It must match the Go implementation in package device.
 __device__ __forceinline__ u64 mix(u64 z) {
   z += 0x9e3779b97f4a7c15ull;
   z = (z ^ z >> 30) * 0xbf58476d1ce4e5b9ull;
@@ -27,8 +27,8 @@ __device__ __forceinline__ u64 mix(u64 z) {
   return z ^ z >> 31;
 }
 
-// stochastic_bf16 rounds up with a probability of the distance from the lower neighbour: 16 random bits are
-// added to those that bf16 has no room for. What is not finite is rounded to nearest.
+// stochastic_bf16 rounds x to bf16 stochastically: it adds 16 random bits to the bits that bf16 drops, so the chance of
+// rounding away from zero is proportional to them. NaN and infinity are converted normally.
 __device__ __forceinline__ bf16 stochastic_bf16(float x, u64 random) {
   u32 b = __float_as_uint(x);
   if ((b & 0x7f800000u) == 0x7f800000u) return from_float<bf16>(x);
@@ -37,14 +37,14 @@ __device__ __forceinline__ bf16 stochastic_bf16(float x, u64 random) {
   return y;
 }
 
-// gradient reads N numbers at index i·N of p, at once.
+// gradient loads the N gradient elements that start at p[i·N] with one vector load.
 template <typename T, int N> __device__ __forceinline__ void gradient(float (&to)[N], const void *p, i64 i) {
   Pack<T, N> x = static_cast<const Pack<T, N> *>(p)[i];
 #pragma unroll
   for (int k = 0; k < N; k++) to[k] = to_float(x.v[k]);
 }
 
-// update computes N elements at index i·N, in the order of operations of device.AdamW.
+// update applies AdamW to the N elements that start at i·N, with the same order of operations as device.AdamW.
 template <typename T, int N> __device__ __forceinline__ void update(const AdamWArgs &a, i64 i) {
   float p[N], m[N], v[N], g[N];
   load(p, a.param, i);
@@ -72,12 +72,12 @@ template <typename T, int N> __device__ __forceinline__ void update(const AdamWA
   reinterpret_cast<Pack<bf16, N> *>(a.copy)[i] = copy;
 }
 
-// Moves, with a bf16 copy, 30 bytes an element with gradients in fp32 and 28 in bf16, for 12 FLOPs: bound by
-// memory. Division and square root are correctly rounded and the random numbers are whole splitmix64: 57
-// instructions of PTX an element, 38 without them; an H200 has time for about 170 while it moves them.
+// adam_w is memory-bound: with the bf16 copy, it moves 30 bytes per element (28 with bf16 gradients) for 12 FLOPs.
+// Correctly rounded division and square root and a full splitmix64 raise the PTX instructions per element from 38 to
+// 57; an H200 can issue about 170 in the time that the memory traffic takes.
 //
-// A thread has four elements: 16 bytes of what is fp32 and 8 of what is bf16, so that a warp's access is
-// always of neighbouring bytes. With eight, each access of fp32 would leave out every second 16 bytes.
+// Each thread handles four elements (16 bytes of fp32, 8 of bf16), so a warp's accesses are contiguous. With eight,
+// each fp32 access would skip every other 16 bytes.
 template <typename T> __device__ __forceinline__ void adam_w(const AdamWArgs &a) {
   constexpr int N = 4;
   i64 first = i64(blockIdx.x) * blockDim.x * N;

@@ -1,139 +1,137 @@
-// What attention and its gradients share: causal, of packed documents, in bf16, on tensor cores, for heads of 64
-// and 128 numbers. attention_f32.cu has the plain kernels in fp32.
+// Shared code of the bf16 tensor-core attention kernels, forward and backward: causal attention over packed documents,
+// for head sizes D of 64 and 128. attention_f32.cu has the unoptimized fp32 kernels.
 //
-// The ideas are FlashAttention-2's (Dao, arXiv 2307.08691): scores live in registers, a tile at a time; the
-// softmax is computed as the tiles pass, and the gradients compute its probabilities again from LSE.
+// The algorithm is FlashAttention-2 (Dao, arXiv 2307.08691): scores stay in registers, one tile at a time. The forward
+// pass uses an online softmax, and the backward pass recomputes the probabilities from the log-sum-exp (LSE).
 //
-// What all of it shares:
-//   - A tile is rows of one head in shared memory, D numbers each. It arrives by cp.async while the tile
-//     before it is computed on: there are two stages, and one barrier a tile, which says both that the tile
-//     is there and that nobody reads the stage any more that is filled next.
-//   - The 16 bytes at column c of row r lie at column c^(r%8): eight rows at one column, which is what
-//     ldmatrix reads at once, are then in eight different groups of four banks, and so are the eight
-//     neighbours of a row that are written at once.
-//   - A product of 16×8 keeps its result such that lane l holds rows l/4 and l/4+8, columns 2·(l%4) and on.
-//     Two such results side by side are, rounded to bf16, the left operand of the next product: scores and
-//     their gradients never go through memory. Which operand stands left is chosen for that.
-//   - Tiles that causality, the documents or End rule out for the whole block are not read; within a block,
-//     warps pass over the tiles that are ruled out for all their own rows.
-//   - No atomics: each result is summed by one warp, or by a few whose sums are then added in order.
-//   - What a row does not see enters products with a factor of 0. So a NaN or an infinity among values or gradients
-//     that it does not see reaches it where both are in one tile; the plain kernels do not read what is not seen.
+// Design:
+//   - A tile is consecutive rows of one head in shared memory. Tiles are double-buffered with cp.async. One barrier per
+//     tile ensures both that the tile has arrived and that no warp still reads the stage to be filled next.
+//   - Tiles are swizzled: 16-byte chunk c of row r is stored at chunk c^(r%8). This avoids bank conflicts both when
+//     ldmatrix reads one chunk of eight rows and when eight consecutive chunks of a row are written.
+//   - In a 16×8 MMA accumulator, lane l holds rows l/4 and l/4+8, columns 2·(l%4) and 2·(l%4)+1. Two adjacent
+//     accumulators, rounded to bf16, form the A fragment of the next MMA. Operands are ordered to exploit this, so
+//     scores and their gradients never go through memory.
+//   - A block does not load tiles that are fully masked by causality, document boundaries or End. Each warp also skips
+//     the tiles that are fully masked for its own rows.
+//   - There are no atomics: each output is accumulated by one warp, or by a few whose sums are added in order.
+//   - Masked positions enter the MMAs with a factor of 0. So a NaN or infinity in a masked value or gradient still
+//     reaches the rows that process its tile. The fp32 kernels never read masked positions.
 //
-// Whether the tensor cores are the limit. A product of 16×8×16 is 4,096 FLOPs: 4 clocks of an L4's multiprocessor
-// (121 TFLOP/s), 2 of an A100's, about 1.55 of an H200's, which reaches 62 % of its dense peak by mma.sync.
-// Shared memory gives 128 bytes a clock, so a product may read 512, 256 and 200 bytes. With 16·M rows a warp an
-// operand that is read, 512 bytes, serves 2·M products. Bytes a product, from the tiles' sizes below:
+// Shared-memory bandwidth can limit the tensor cores. An m16n8k16 MMA is 4,096 FLOPs: 4 SM cycles on an L4 (121
+// TFLOP/s), 2 on an A100, and about 1.55 on an H200, where mma.sync reaches 62 % of the dense peak. Shared memory
+// delivers 128 bytes per cycle, so the budgets are 512, 256 and 200 bytes per MMA. With 16·M rows per warp, each
+// 512-byte ldmatrix feeds 2·M MMAs. The tile sizes below give these bytes per MMA:
 //
-//     rows a warp              forward, DQ    DK and DV    share of its mma.sync that an H200 can reach
-//     32 (M = 2, heads of 64)          128          192    all, all
-//     16 (M = 1, heads of 128)         256          320    77 %, 62 %
+//     rows per warp            forward, DQ    DK and DV    attainable fraction of an H200's mma.sync rate
+//     32 (M = 2, D = 64)                128          192    100 %, 100 %
+//     16 (M = 1, D = 128)               256          320    77 %, 62 %
 //
-// Heads of 128 with 32 rows would need more registers than there are. Softmax and barriers come on top. (Rates by
-// data sheets; no GPU was at hand.)
+// At D = 128, 32 rows per warp would need too many registers. The table ignores softmax and barriers, and its rates
+// come from data sheets, not measurements.
 #pragma once
 #include "common.cuh"
 
-constexpr int ROWS = 128; // queries of a block that goes over keys
-constexpr int TILE = 64;  // rows of a tile that passes, and keys of a block that goes over queries
+constexpr int ROWS = 128; // queries per thread block in the forward and DQ kernels
+constexpr int TILE = 64;  // rows per streamed tile, and keys per thread block in the DK/DV kernel
 constexpr float LOG2E = 1.4426950408889634f;
 
 template <int D> constexpr int tile_bytes = TILE * D * 2;
 
-// tall<D> is how many times 16 rows a warp has, threads<D> how many threads a block.
-template <int D> constexpr int tall = D == 64 ? 2 : 1;
-template <int D> constexpr int threads = ROWS / (16 * tall<D>) * 32;
+// m_tiles<D> is the number of 16-row MMA tiles per warp (M), and threads<D> the number of threads per block.
+template <int D> constexpr int m_tiles = D == 64 ? 2 : 1;
+template <int D> constexpr int threads = ROWS / (16 * m_tiles<D>) * 32;
 
-// power_of_2 is 2^x to 22 bits, which is more than bf16 will keep.
-__device__ __forceinline__ float power_of_2(float x) {
+// exp2_approx computes 2^x to 22 bits, more than bf16 keeps.
+__device__ __forceinline__ float exp2_approx(float x) {
   float y;
   asm("ex2.approx.ftz.f32 %0, %1;" : "=f"(y) : "f"(x));
   return y;
 }
 
-// copy_4 is copy_16's sister for four bytes.
-__device__ __forceinline__ void copy_4(u32 to, const void *from, bool present) {
+// cp_async_4 is the 4-byte variant of cp_async_16.
+__device__ __forceinline__ void cp_async_4(u32 to, const void *from, bool present) {
   asm volatile("cp.async.ca.shared.global [%0], [%1], 4, %2;" ::"r"(to), "l"(from), "r"(present ? 4 : 0)
                : "memory");
 }
 
-// chunk is where the 16 bytes at column c (in chunks) of row r begin in a tile.
-template <int D> __device__ __forceinline__ u32 chunk(int r, int c) { return u32(r * (2 * D) + ((c ^ (r & 7)) << 4)); }
+// swizzle returns the byte offset, within a shared-memory tile, of 16-byte chunk c of row r.
+template <int D> __device__ __forceinline__ u32 swizzle(int r, int c) { return u32(r * (2 * D) + ((c ^ (r & 7)) << 4)); }
 
-// copy_tile starts the copies of R rows to a tile; rows at or beyond present become zeros.
+// copy_tile starts the cp.async copies of R rows into a tile. Rows with index ≥ `present` are zero-filled.
 template <int D, int R> __device__ __forceinline__ void copy_tile(u32 tile, const bf16 *from, int stride, int present) {
   constexpr int ACROSS = D / 8, STEP = threads<D> / ACROSS;
   int c = threadIdx.x % ACROSS, r = threadIdx.x / ACROSS;
 #pragma unroll
   for (int i = 0; i < R / STEP; i++, r += STEP) {
-    bool there = r < present;
-    copy_16(tile + chunk<D>(r, c), from + i64(there ? r : 0) * stride + c * 8, there);
+    bool valid = r < present;
+    cp_async_16(tile + swizzle<D>(r, c), from + i64(valid ? r : 0) * stride + c * 8, valid);
   }
 }
 
-// What a lane reads of tiles: lane_rows begins 16 rows, two chunks of each, lane_columns as many in the order of
-// right operands. A tile begins at a multiple of 8 rows, so the chunks 2·k on are at ^ 32·k, and eight rows on have
-// the same pattern: a place in a tile costs one instruction, and no register beside these two.
-template <int D> __device__ __forceinline__ u32 lane_rows() {
+// lane_offset_a and lane_offset_b return this lane's ldmatrix offset for a tile's first 16×16 block, in the order of an
+// A fragment and of two B fragments. Tiles start at multiples of 8 rows, the swizzle's period, so XOR with 32·k moves
+// to chunk 2·k. Addressing any block thus costs one instruction and no register besides these two.
+template <int D> __device__ __forceinline__ u32 lane_offset_a() {
   const int l = threadIdx.x % 32;
-  return chunk<D>(l % 16, l / 16);
+  return swizzle<D>(l % 16, l / 16);
 }
-template <int D> __device__ __forceinline__ u32 lane_columns() {
+template <int D> __device__ __forceinline__ u32 lane_offset_b() {
   const int l = threadIdx.x % 32;
-  return chunk<D>(l % 8 + l / 16 * 8, l / 8 % 2);
+  return swizzle<D>(l % 8 + l / 16 * 8, l / 8 % 2);
 }
 
-// here returns x, and keeps compilers from computing all that follows from it before a loop, for which there are no
-// registers.
-__device__ __forceinline__ u32 here(u32 x) {
+// opaque returns x but hides its value from the optimizer. This keeps computations that depend on x from being hoisted
+// out of a loop, which would need too many registers.
+__device__ __forceinline__ u32 opaque(u32 x) {
   asm volatile("" : "+r"(x));
   return x;
 }
 
-// left reads the left operand of a product: 16 rows of a tile from row on, columns 16·k and on. At is tile +
-// lane_rows, row a multiple of 8; so below.
-template <int D> __device__ __forceinline__ void left(u32 (&to)[4], u32 at, int row, int k) {
-  load_matrices(to, (at ^ k * 32) + row * (2 * D));
+// load_a loads an A fragment: 16 tile rows from `row`, 16 columns from 16·k. `at` is the tile's address plus
+// lane_offset_a. In all fragment loads, `row` must be a multiple of 8.
+template <int D> __device__ __forceinline__ void load_a(u32 (&to)[4], u32 at, int row, int k) {
+  ldmatrix(to, (at ^ k * 32) + row * (2 * D));
 }
 
-// right reads two right operands: rows of the tile are columns of the operand, eight each, from row on; its
-// rows are the tile's columns 16·k and on. So a·right = a·tileᵀ. At is tile + lane_columns.
-template <int D> __device__ __forceinline__ void right(u32 (&to)[4], u32 at, int row, int k) {
-  load_matrices(to, (at ^ k * 32) + row * (2 * D));
+// load_b loads two B fragments for a·tileᵀ: 16 tile rows from `row`, 8 per fragment, and 16 tile columns from 16·k.
+// `at` is the tile's address plus lane_offset_b.
+template <int D> __device__ __forceinline__ void load_b(u32 (&to)[4], u32 at, int row, int k) {
+  ldmatrix(to, (at ^ k * 32) + row * (2 * D));
 }
 
-// right_rows reads two right operands whose rows are 16 rows of the tile, from row on, and whose columns are
-// the tile's columns 16·n and 16·n+8 and on. So a·right_rows = a·tile. At is tile + lane_rows.
-template <int D> __device__ __forceinline__ void right_rows(u32 (&to)[4], u32 at, int row, int n) {
-  load_matrices_transposed(to, (at ^ n * 32) + row * (2 * D));
+// load_b_trans loads two B fragments for a·tile: 16 tile rows from `row`, and 16 tile columns from 16·n, 8 per
+// fragment. `at` is the tile's address plus lane_offset_a.
+template <int D> __device__ __forceinline__ void load_b_trans(u32 (&to)[4], u32 at, int row, int n) {
+  ldmatrix_trans(to, (at ^ n * 32) + row * (2 * D));
 }
 
-// as_left makes 16 columns of results, which are two products', a left operand.
-__device__ __forceinline__ void as_left(u32 (&to)[4], const float (&a)[4], const float (&b)[4]) {
-  to[0] = two_bf16(a[0], a[1]);
-  to[1] = two_bf16(a[2], a[3]);
-  to[2] = two_bf16(b[0], b[1]);
-  to[3] = two_bf16(b[2], b[3]);
+// to_a_fragment converts two adjacent 16×8 fp32 accumulators to one 16×16 bf16 A fragment.
+__device__ __forceinline__ void to_a_fragment(u32 (&to)[4], const float (&a)[4], const float (&b)[4]) {
+  to[0] = pack_bf16x2(a[0], a[1]);
+  to[1] = pack_bf16x2(a[2], a[3]);
+  to[2] = pack_bf16x2(b[0], b[1]);
+  to[3] = pack_bf16x2(b[2], b[3]);
 }
 
-// add_product adds a·tile to sum: a is M times 16×16, and the 16 rows of the tile begin at row. At is tile +
-// lane_rows.
+// mma_tile computes sum += a·tile for M A fragments and the 16 tile rows that start at `row`. `at` is the tile's
+// address plus lane_offset_a.
 template <int D, int M>
-__device__ __forceinline__ void add_product(float (&sum)[M][D / 8][4], const u32 (&a)[M][4], u32 at, int row) {
+__device__ __forceinline__ void mma_tile(float (&sum)[M][D / 8][4], const u32 (&a)[M][4], u32 at, int row) {
 #pragma unroll
   for (int n = 0; n < D / 16; n++) {
     u32 b[4];
-    right_rows<D>(b, at, row, n);
+    load_b_trans<D>(b, at, row, n);
 #pragma unroll
     for (int m = 0; m < M; m++) {
-      multiply_add(sum[m][2 * n], a[m], b[0], b[1]);
-      multiply_add(sum[m][2 * n + 1], a[m], b[2], b[3]);
+      mma(sum[m][2 * n], a[m], b[0], b[1]);
+      mma(sum[m][2 * n + 1], a[m], b[2], b[3]);
     }
   }
 }
 
-// write_rows rounds 16 rows of results, scaled, and writes those that are present with 16 bytes a lane.
-// They pass through the warp's own part of shared memory, which nobody else may be using.
+// write_rows scales 16 rows of accumulators, rounds them to bf16, and writes the first `present` rows with 16-byte
+// stores. It stages them in `part`, a region of shared memory that no other warp may be using.
 template <int D>
 __device__ __forceinline__ void write_rows(bf16 *to, i64 stride, int present, const float (&x)[D / 8][4], float scale0,
                                            float scale1, uint4 *part) {
@@ -141,8 +139,8 @@ __device__ __forceinline__ void write_rows(bf16 *to, i64 stride, int present, co
   char *p = reinterpret_cast<char *>(part);
 #pragma unroll
   for (int n = 0; n < D / 8; n++) {
-    *reinterpret_cast<u32 *>(p + chunk<D>(l / 4, n) + l % 4 * 4) = two_bf16(x[n][0] * scale0, x[n][1] * scale0);
-    *reinterpret_cast<u32 *>(p + chunk<D>(l / 4 + 8, n) + l % 4 * 4) = two_bf16(x[n][2] * scale1, x[n][3] * scale1);
+    *reinterpret_cast<u32 *>(p + swizzle<D>(l / 4, n) + l % 4 * 4) = pack_bf16x2(x[n][0] * scale0, x[n][1] * scale0);
+    *reinterpret_cast<u32 *>(p + swizzle<D>(l / 4 + 8, n) + l % 4 * 4) = pack_bf16x2(x[n][2] * scale1, x[n][3] * scale1);
   }
   __syncwarp();
   constexpr int ACROSS = D / 8;
@@ -150,68 +148,68 @@ __device__ __forceinline__ void write_rows(bf16 *to, i64 stride, int present, co
   for (int i = 0; i < ACROSS / 2; i++) {
     int r = i * (32 / ACROSS) + l / ACROSS, c = l % ACROSS;
     if (r >= present) continue;
-    *reinterpret_cast<Words *>(to + r * stride + c * 8) = *reinterpret_cast<const Words *>(p + chunk<D>(r, c));
+    *reinterpret_cast<Vec16 *>(to + r * stride + c * 8) = *reinterpret_cast<const Vec16 *>(p + swizzle<D>(r, c));
   }
 }
 
-// warp_min returns the least of the warp's numbers, to all lanes.
+// warp_min returns the minimum of x over the warp to all lanes.
 __device__ __forceinline__ int warp_min(int x) {
 #pragma unroll
   for (int d = 16; d > 0; d /= 2) x = min(x, __shfl_xor_sync(0xffffffffu, x, d));
   return x;
 }
 
-// Rows are the 16·M query rows of a warp in a block that goes over keys. Lane l has 2·M of them, l/4+8·i.
+// Rows describes a warp's 16·M query rows in the forward and DQ kernels. Lane l holds the 2·M rows l/4+8·i.
 template <int M> struct Rows {
-  int row[2 * M], start[2 * M]; // rows beyond the sequence are computed with, as copies of the last, and not written
-  int first;                    // of the warp's
-  int least, most;              // of the warp's starts
-  int from;                     // the least start of the whole block
-  bool any;                     // of the warp's rows lies in the sequence
+  int row[2 * M], start[2 * M]; // rows past the sequence's end reuse its last start and are never stored
+  int first;                    // the warp's first row
+  int min_start, max_start;              // range of start[] over the warp's rows
+  int from;                     // minimum of start[] over the thread block's rows
+  bool any;                     // whether any of the warp's rows is inside the sequence
 
   __device__ __forceinline__ Rows(const int *starts, int block, int seq_len) {
-    int l = threadIdx.x % 32, least_of_block = seq_len;
+    int l = threadIdx.x % 32, block_min = seq_len;
 #pragma unroll
     for (int i = 0; i < ROWS / 32; i++) {
       int r = block + l + 32 * i;
-      if (r < seq_len) least_of_block = min(least_of_block, in_range(starts[r], r + 1));
+      if (r < seq_len) block_min = min(block_min, in_range(starts[r], r + 1));
     }
-    from = warp_min(least_of_block);
+    from = warp_min(block_min);
     first = block + threadIdx.x / 32 * (16 * M);
     any = first < seq_len;
-    least = seq_len;
-    most = 0;
+    min_start = seq_len;
+    max_start = 0;
 #pragma unroll
     for (int i = 0; i < 2 * M; i++) {
       row[i] = first + l / 4 + 8 * i;
       start[i] = starts[min(row[i], seq_len - 1)];
-      least = min(least, start[i]);
-      most = max(most, start[i]);
+      min_start = min(min_start, start[i]);
+      max_start = max(max_start, start[i]);
     }
-    least = warp_min(least);
-    most = -warp_min(-most);
+    min_start = warp_min(min_start);
+    max_start = -warp_min(-max_start);
   }
 
-  // sees says whether one of the rows attends to one of n keys.
+  // sees reports whether any of the warp's rows may attend to a key in [key, key+n).
   __device__ __forceinline__ bool sees(int key, int n) const {
-    return any && key <= first + 16 * M - 1 && key + n > least;
+    return any && key <= first + 16 * M - 1 && key + n > min_start;
   }
-  // sees_all says whether all rows attend to all of n keys.
-  __device__ __forceinline__ bool sees_all(int key, int n) const { return key + n <= first + 1 && key >= most; }
-  // hides says whether row i does not attend to key.
+  // sees_all reports whether all of the warp's rows attend to every key in [key, key+n).
+  __device__ __forceinline__ bool sees_all(int key, int n) const { return key + n <= first + 1 && key >= max_start; }
+  // hides reports whether `key` is masked for the lane's row i by causality or a document boundary.
   __device__ __forceinline__ bool hides(int i, int key) const { return key < start[i] || key > row[i]; }
 };
 
-// Ends is device.Attention's End of one sequence. Where it is absent, each method is one uniform branch. All
-// lanes of a warp call the methods together.
+// Ends applies one sequence's tree mask, device.Attention.End: key k is visible only to rows below End[k]. Without End,
+// each method costs one uniform branch. All lanes of a warp must call the methods together.
 struct Ends {
-  const int *all; // of all sequences, or null
+  const int *all; // End for all sequences, or null if there is no tree mask
   int first, seq_len;
 
-  // of returns End of a key. Keys beyond the sequence, which causality hides, read as the last.
+  // of returns End[key]. Keys past the sequence's end, which causality masks anyway, use the last key's value.
   __device__ __forceinline__ int of(int key) const { return all[first + min(key, seq_len - 1)]; }
 
-  // checked_max stops the kernel if End of one of N keys is out of range, and returns the greatest of the lane's share.
+  // checked_max traps if End is out of range for a key in [key, key+N). It returns the largest End this lane read.
   template <int N> __device__ __forceinline__ int checked_max(int key) const {
     if (all == nullptr) return seq_len;
     int end = 0;
@@ -224,7 +222,7 @@ struct Ends {
     return end;
   }
 
-  // any_visible says whether End leaves one of N keys visible to `row`, and so possibly to later rows.
+  // any_visible reports whether End leaves any key in [key, key+N) visible to `row`, and so possibly to later rows.
   template <int N> __device__ __forceinline__ bool any_visible(int key, int row) const {
     if (all == nullptr) return true;
     bool visible = false;
@@ -233,8 +231,8 @@ struct Ends {
     return __any_sync(0xffffffffu, visible);
   }
 
-  // next_tile returns the first tile from `tile` on that has a key visible to `row`. Four tiles are read at once, by
-  // eight lanes each. The row's own tile ends the search, since a row sees itself.
+  // next_tile returns the first key tile, from `tile` on, that End leaves partly visible to `row`. It scans four tiles
+  // at once, with eight lanes each. The search ends at the row's own tile, since a row attends to itself.
   __device__ __forceinline__ int next_tile(int tile, int row) const {
     if (all == nullptr) return tile;
     const int lane = threadIdx.x % 32;
@@ -249,7 +247,7 @@ struct Ends {
     return tile;
   }
 
-  // mask sets the scores that End hides to −∞. They are those of 16·M rows from `row` on and of 8·N keys.
+  // mask sets the scores that End masks to −∞. p holds the scores of 16·M rows from `row` and 8·N keys from `key`.
   template <int M, int N> __device__ __forceinline__ void mask(float (&p)[M][N][4], int key, int row) const {
     if (all == nullptr) return;
     const int lane = threadIdx.x % 32;
@@ -262,7 +260,7 @@ struct Ends {
       const int rows_left = of(key + j / 2 * 8 + lane % 4 * 2 + j % 2) - (row + lane / 4);
 #pragma unroll
       for (int i = 0; i < 2 * M; i++) {
-        if (rows_left <= 8 * i) p[i / 2][j / 2][i % 2 * 2 + j % 2] = nothing();
+        if (rows_left <= 8 * i) p[i / 2][j / 2][i % 2 * 2 + j % 2] = neg_inf();
       }
     }
   }

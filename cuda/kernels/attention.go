@@ -14,12 +14,12 @@ func init() {
 	registerOp(attentionBackward)
 }
 
-// attentionKernels are bound by the tensor cores in bf16, or by what shared
-// memory can bring them, which 8 warps keep busy: two blocks of 4 that have 32
-// rows each, or one of 8 where registers only allow 16.
+// attentionKernels lists the attention entry points. In bf16 they are limited by tensor cores or shared-memory
+// bandwidth, which 8 warps per SM saturate: two blocks of 4 warps with 32 rows each at head size 64, or one block of 8
+// warps at head size 128, where the registers hold only 16 rows per warp.
 func attentionKernels() (list []Kernel) {
 	for _, size := range []int{64, 128} {
-		stages := 2 * 2 * tileBytes(size) // two, of two tiles
+		stages := 2 * 2 * tileBytes(size) // two pipeline stages of two tiles each
 		threads, blocks := attentionThreads(size), 128/size
 		list = append(list,
 			attentionKernel[attentionArgs]("attention", size, threads, blocks, stages),
@@ -27,7 +27,7 @@ func attentionKernels() (list []Kernel) {
 			attentionKernel[attentionBackwardArgs]("attention_backward_q", size, threads, blocks, stages),
 			attentionKernel[attentionBackwardArgs]("attention_backward_kv", size, threads, blocks, backwardKVShared(size)),
 		)
-		for _, k := range list[len(list)-4:] { // of fp32 no speed is asked
+		for _, k := range list[len(list)-4:] { // add the unoptimized fp32 variants
 			k.Name = k.Name[:len(k.Name)-len("bf16")] + "f32"
 			k.Module, k.Threads, k.Blocks, k.Shared = "attention_f32", 128, 4, 0
 			list = append(list, k)
@@ -47,18 +47,18 @@ func attentionKernel[A any](name string, headSize, threads, blocks, shared int) 
 	return k
 }
 
-// As in attention.cuh.
+// These tile sizes must match ROWS and TILE in attention.cuh.
 const (
-	attentionRows = 128 // queries of a block that goes over keys
-	attentionTile = 64  // rows of a tile that passes, and keys of a block that goes over queries
+	attentionRows = 128 // queries per thread block in the forward and DQ kernels
+	attentionTile = 64  // rows per streamed tile, and keys per thread block in the DK/DV kernel
 )
 
-// attentionThreads returns those of a block: warps of 32 rows for heads of 64 numbers, of 16 for heads of 128.
+// attentionThreads returns the threads per block. A warp takes 32 rows at head size 64, and 16 rows at 128.
 func attentionThreads(headSize int) int { return attentionRows / (16 * 128 / headSize) * 32 }
 
 func tileBytes(headSize int) int { return attentionTile * headSize * 2 }
 
-// backwardKVShared is six tiles and two numbers of each query of two of them.
+// backwardKVShared returns the DK/DV kernel's shared memory in bytes: six tiles, plus LSE and D for two query tiles.
 func backwardKVShared(headSize int) int { return 6*tileBytes(headSize) + 2*2*4*attentionTile }
 
 type attentionArgs struct {
@@ -75,14 +75,14 @@ type attentionBackwardArgs struct {
 	scale                                                    float32
 }
 
-// attentionName returns the entry point of a kernel of attention. It refuses
-// what the kernels of all three operations cannot do, all of it at once.
+// attentionName returns an attention kernel's entry point. Its error lists every unsupported type, head size, scale and
+// alignment; the limits are the same for the forward, backward and decode kernels.
 func attentionName(kernel string, headSize int, scale float32, typ device.DType, aligned uint32) (string, error) {
-	name, err := named(fmt.Sprintf("%s_h%d", kernel, headSize), typ), checkType(typ)
+	name, err := entryName(fmt.Sprintf("%s_h%d", kernel, headSize), typ), checkType(typ)
 	if headSize != 64 && headSize != 128 {
 		err = errors.Join(err, fmt.Errorf("unsupported head size %d: the GPU kernels need 64 or 128", headSize))
 	}
-	if !(scale > 0) { // the greatest score is looked for before it is scaled
+	if !(scale > 0) { // the kernels take the row maximum before scaling the scores
 		err = errors.Join(err, fmt.Errorf("scores scaled by %v: the kernels need a positive scale", scale))
 	}
 	if aligned == 0 {
@@ -91,14 +91,14 @@ func attentionName(kernel string, headSize int, scale float32, typ device.DType,
 	return name, err
 }
 
-// attentionLaunch returns the launch of a kernel whose blocks have a head each,
-// of so many, and so many rows of a sequence; in fp32 a warp has one row of one head.
+// attentionLaunch returns a launch with one block per head, sequence and group of `rows` rows. The fp32 kernels instead
+// use one warp per row and head.
 func attentionLaunch(kernel string, typ device.DType, heads, seqs, seqLen, headSize, rows, shared int, args []byte) Launch {
 	if typ == device.F32 {
-		return line(kernel, cover(seqs*seqLen*heads, 4), 128, args)
+		return launch1D(kernel, ceilDiv(seqs*seqLen*heads, 4), 128, args)
 	}
-	l := line(kernel, uint32(heads), uint32(attentionThreads(headSize)), args)
-	l.Grid[1], l.Grid[2], l.Shared = cover(seqs, 1), cover(seqLen, rows), uint32(shared)
+	l := launch1D(kernel, uint32(heads), uint32(attentionThreads(headSize)), args)
+	l.Grid[1], l.Grid[2], l.Shared = ceilDiv(seqs, 1), ceilDiv(seqLen, rows), uint32(shared)
 	return l
 }
 
@@ -108,13 +108,13 @@ func attention(o *device.Attention) ([]Launch, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !o.End.Absent() { // which the kernels index with 32 bits
-		if err := countHeads(o.Seqs*o.SeqLen, o.Heads, o.KVHeads); err != nil {
+	if !o.End.Absent() { // the kernels index End with 32-bit integers
+		if err := checkHeadCount(o.Seqs*o.SeqLen, o.Heads, o.KVHeads); err != nil {
 			return nil, err
 		}
 	}
-	return []Launch{attentionLaunch(kernel, typ, o.Heads, o.Seqs, o.SeqLen, o.HeadSize, attentionRows, 4*tileBytes(o.HeadSize), pack(attentionArgs{
-		at(o.Q), at(o.K), at(o.V), at(o.Start), at(o.End), at(o.Out), at(o.LSE),
+	return []Launch{attentionLaunch(kernel, typ, o.Heads, o.Seqs, o.SeqLen, o.HeadSize, attentionRows, 4*tileBytes(o.HeadSize), packArgs(attentionArgs{
+		addr(o.Q), addr(o.K), addr(o.V), addr(o.Start), addr(o.End), addr(o.Out), addr(o.LSE),
 		int64(o.Seqs) * int64(o.SeqLen), int32(o.SeqLen), int32(o.Heads), int32(o.KVHeads), o.Scale,
 	}))}, nil
 }
@@ -125,20 +125,20 @@ func attentionBackward(o *device.AttentionBackward) ([]Launch, error) {
 	if _, err := attentionName("attention_backward", o.HeadSize, o.Scale, typ, all); err != nil {
 		return nil, err
 	}
-	if err := countHeads(o.Seqs*o.SeqLen, o.Heads, o.KVHeads); err != nil {
+	if err := checkHeadCount(o.Seqs*o.SeqLen, o.Heads, o.KVHeads); err != nil {
 		return nil, err
 	}
 	rows, parts := o.Seqs*o.SeqLen, device.AttentionParts(typ, o.Seqs, o.SeqLen, o.Heads, o.KVHeads)
-	args := pack(attentionBackwardArgs{
-		at(o.Q), at(o.K), at(o.V), at(o.Start), at(o.End), at(o.Out), at(o.LSE), at(o.DOut), at(o.D), at(o.Parts), at(o.DQ), at(o.DK), at(o.DV),
-		int64(rows), int32(o.SeqLen), int32(o.Heads), int32(o.KVHeads), int32(parts), int32(cover(o.Heads/o.KVHeads, parts)), o.Scale,
+	args := packArgs(attentionBackwardArgs{
+		addr(o.Q), addr(o.K), addr(o.V), addr(o.Start), addr(o.End), addr(o.Out), addr(o.LSE), addr(o.DOut), addr(o.D), addr(o.Parts), addr(o.DQ), addr(o.DK), addr(o.DV),
+		int64(rows), int32(o.SeqLen), int32(o.Heads), int32(o.KVHeads), int32(parts), int32(ceilDiv(o.Heads/o.KVHeads, parts)), o.Scale,
 	})
 	name := func(part string) string {
 		return fmt.Sprintf("attention_backward_%s_h%d_%s", part, o.HeadSize, typ)
 	}
 	d := attentionLaunch(name("d"), device.F32, o.Heads, o.Seqs, o.SeqLen, 0, 0, 0, args)
-	if typ == device.BF16 { // of HeadSize/8 lanes a row and head
-		d = line(name("d"), cover(rows*o.Heads, 256*8/o.HeadSize), 256, args)
+	if typ == device.BF16 { // the bf16 kernel uses HeadSize/8 lanes per row and head
+		d = launch1D(name("d"), ceilDiv(rows*o.Heads, 256*8/o.HeadSize), 256, args)
 	}
 	launches := []Launch{
 		d,
@@ -146,8 +146,8 @@ func attentionBackward(o *device.AttentionBackward) ([]Launch, error) {
 		attentionLaunch(name("q"), typ, o.Heads, o.Seqs, o.SeqLen, o.HeadSize, attentionRows, 4*tileBytes(o.HeadSize), args),
 	}
 	if parts > 1 {
-		sum := line(name("sum"), cover(rows*o.KVHeads*o.HeadSize, 256*4), 256, args)
-		sum.Grid[1] = 2 // DK, DV
+		sum := launch1D(name("sum"), ceilDiv(rows*o.KVHeads*o.HeadSize, 256*4), 256, args)
+		sum.Grid[1] = 2 // one grid row for DK and one for DV
 		launches = append(launches, sum)
 	}
 	return launches, nil

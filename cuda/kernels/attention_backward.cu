@@ -1,28 +1,27 @@
-// The gradients of attention, in bf16, in three passes; attention.cuh says what they rest on.
+// Backward pass of attention in bf16, in three steps: D, then DK and DV, then DQ. attention.cuh describes the design.
 #include "attention.cuh"
 
-// Arguments of the backward, here and in attention_f32.cu.
+// Arguments of the attention backward kernels, here and in attention_f32.cu.
 struct AttentionBackwardArgs {
   const bf16 *q, *k, *v;
   const int *start;
-  const int *end; // or null
+  const int *end; // null if there is no tree mask
   const bf16 *out;
   const float *lse;
   const bf16 *dout;
   float *d;
-  float *sums; // of DK and DV by parts of the query heads, or 0
+  float *sums; // fp32 partial sums of DK and DV for each part; null if parts is 1
   bf16 *dq, *dk, *dv;
-  i64 rows; // of all sequences
+  i64 rows; // total over all sequences
   int seq_len, heads, kv_heads;
-  int parts, per; // of a key-value head's query heads, and how many a part has
+  int parts, per; // each KV head's query heads are split into `parts` parts of up to `per` heads
   float scale;
 };
 
 constexpr int D_THREADS = 256, SUM_THREADS = 256;
 
-// ---- D, the sum of DOut·Out of a row and head
-//
-// D/8 lanes a row and head. It moves 4·D bytes and does 2·D FLOPs for each: memory is the limit.
+// backward_d computes d = Σ DOut·Out for each row and head, with D/8 lanes each. It is memory-bound: 4·D bytes and 2·D
+// FLOPs per row and head.
 template <int D> __device__ __forceinline__ void backward_d(const AttentionBackwardArgs &a) {
   constexpr int ACROSS = D / 8;
   const i64 n = a.rows * a.heads, i = (i64(blockIdx.x) * D_THREADS + threadIdx.x) / ACROSS;
@@ -37,31 +36,29 @@ template <int D> __device__ __forceinline__ void backward_d(const AttentionBackw
   if (i < n && threadIdx.x % ACROSS == 0) a.d[i] = sum;
 }
 
-// ---- DK and DV, by blocks of keys
+// backward_kv computes DK and DV for 64 keys of one KV head per block. It iterates over that head's query heads in
+// order, and over each 64-query tile that may attend to these keys. A warp takes 16·M keys and half of each query tile;
+// the two halves' sums are added at the end, in order. Blocks of 128 keys would leave half of an L4 idle, because a
+// 1.5B model has only two KV heads.
 //
-// A block takes 64 keys of one key-value head and goes over query heads of it in order, and in each over the
-// queries that may see one of the keys, 64 at a time. A warp has 16·M keys and half of each tile of queries; the
-// halves' sums are added at the end, in order. Blocks of 128 keys would leave half an L4 idle: a model of 1.5B has
-// two key-value heads.
+// If there would still be few blocks, device.AttentionParts splits the query heads into parts. Each block then handles
+// one part and writes fp32 partial sums, which backward_sum adds.
 //
-// Where even so there would be few blocks (device.AttentionParts), a block has only some of the query heads, a
-// part, and leaves its sums in fp32 to the kernel below.
+// Scores are computed transposed (keys × queries), so they directly form the A fragments of DV += Pᵀ·DOut and DK +=
+// DSᵀ·Q. FLOPs: four GEMMs, 8·D per score. The DQ kernel brings the total to seven GEMMs; five would suffice if one
+// kernel accumulated DQ with atomics, in nondeterministic order. Traffic: K, V, DK and DV once; with parts, K and V
+// once per part, plus 8 bytes per part and element of DK and DV. Q and DOut are read once per block, from L2, at 128
+// FLOPs per byte.
 //
-// Scores are computed transposed, keys by queries: so they are left operands of DV += Pᵀ·DOut and
-// DK += DSᵀ·Q as they are. FLOPs: 8·D a score, four products; with the pass for DQ seven, where five would do
-// if one pass could add to DQ in whatever order its blocks come, that is, with atomics. Bytes: K, V, DK and DV
-// once, with parts K and V once a part and 8 bytes of sums for each number of DK and DV and part; Q and DOut once
-// a block, from L2: 128 FLOPs a byte.
-//
-// Shared memory 768·D + 1024 bytes (49 KB, 97 KB): keys and values stay there and are read again for each
-// tile of queries, as a warp's sums alone take M·D registers a lane. With the 1 KB that the system takes of each
-// block, two of D=64 are just the 100 KB of an L4's multiprocessor; so starts are read from L1. Registers at most
-// 255: two blocks of 4 warps for D=64, one of 8 for D=128.
+// Resources: 768·D + 1024 bytes of shared memory (49 or 97 KB). K and V stay there and are reread for each query tile,
+// because the accumulators alone take M·D registers per lane. With the 1 KB reserved per block, two D=64 blocks fill
+// the 100 KB of an L4's SM exactly, so start[] is read from L1. With up to 255 registers, an SM runs two blocks of 4
+// warps at D=64, or one of 8 warps at D=128.
 template <int D> __device__ __forceinline__ void backward_kv(const AttentionBackwardArgs &a) {
-  constexpr int M = tall<D>, HALF = threads<D> / 2; // threads that share half of a tile of queries
+  constexpr int M = m_tiles<D>, HALF = threads<D> / 2; // threads that work on the same half of a query tile
   extern __shared__ __align__(1024) uint4 shared[];
   const u32 keys = shared_address(shared), values = keys + tile_bytes<D>, stages = values + tile_bytes<D>;
-  float *const numbers = reinterpret_cast<float *>(shared) + 6 * tile_bytes<D> / 4; // of two stages: LSE, D
+  float *const row_stats = reinterpret_cast<float *>(shared) + 6 * tile_bytes<D> / 4; // LSE and D of both stages
   const int lane = threadIdx.x % 32, warp = threadIdx.x / 32, half = threadIdx.x / HALF;
   const int group = a.heads / a.kv_heads, block = blockIdx.z * TILE;
   const int kv_head = blockIdx.x / a.parts, first_head = kv_head * group + blockIdx.x % a.parts * a.per;
@@ -76,23 +73,23 @@ template <int D> __device__ __forceinline__ void backward_kv(const AttentionBack
     const u32 to = stages + stage * 2 * tile_bytes<D>;
     copy_tile<D, TILE>(to, a.q + i64(row) * q_stride + head * D, q_stride, present);
     copy_tile<D, TILE>(to + tile_bytes<D>, a.dout + i64(row) * q_stride + head * D, q_stride, present);
-    const int what = threadIdx.x / TILE, r = threadIdx.x % TILE;
-    if (what < 2) {
+    const int stat = threadIdx.x / TILE, r = threadIdx.x % TILE;
+    if (stat < 2) {
       const i64 at = i64(row + (r < present ? r : 0)) * a.heads + head;
-      copy_4(shared_address(numbers + (stage * 2 + what) * TILE + r), (what == 0 ? a.lse : a.d) + at, r < present);
+      cp_async_4(shared_address(row_stats + (stage * 2 + stat) * TILE + r), (stat == 0 ? a.lse : a.d) + at, r < present);
     }
-    commit();
+    cp_async_commit();
   };
 
-  // The walk: query heads in order, in each the tiles of queries that see a key. Tiles are looked at 32 at a
-  // time, which gives a bit each, and the loads of four of them are under way at once. It begins behind the last tile
-  // of the head before the first.
+  // next() iterates over the query heads in order, and within each over the query tiles that attend to this block's
+  // keys. It scans 32 tiles at a time into a bit mask, with the loads of four tiles in flight. Its initial state is
+  // just past the last tile of head first_head−1.
   const Ends ends{a.end, first, a.seq_len};
-  const int limit = -warp_min(-ends.checked_max<TILE>(block)); // of the queries that may see a key
+  const int limit = -warp_min(-ends.checked_max<TILE>(block)); // no query from `limit` on attends to these keys
   const int last_tile = (limit - 1) / TILE;
   int head = first_head - 1, base = last_tile, tile = last_tile + 1;
   u32 bits = 0;
-  auto next = [&]() { // moves head and tile on; false at the end
+  auto next = [&]() { // advances `head` and `tile`; returns false when no tile is left
     while (bits == 0) {
       base += 32;
       if (base > last_tile) {
@@ -118,43 +115,43 @@ template <int D> __device__ __forceinline__ void backward_kv(const AttentionBack
 
   float dk[M][D / 8][4] = {}, dv[M][D / 8][4] = {};
   const float scale = a.scale * LOG2E;
-  const int row = warp % (HALF / 32) * (16 * M); // of the warp's keys in their tile
-  for (int stage = 1;; stage ^= 1) { // in the first turn nothing but the first tile of queries is fetched
-    const int query = tile * TILE + half * 32; // the warp's first
-    wait_but<0>();
+  const int row = warp % (HALF / 32) * (16 * M); // offset of the warp's first key within the key tile
+  for (int stage = 1;; stage ^= 1) { // the first iteration only prefetches the first query tile
+    const int query = tile * TILE + half * 32; // the warp's first query
+    cp_async_wait<0>();
     __syncthreads();
     const bool more = next();
     if (more) fetch(stage ^ 1, head, tile);
     if (query < limit && query + 31 >= block + row) {
       const u32 tiles = stages + stage * 2 * tile_bytes<D>;
-      const u32 queries = tiles + lane_columns<D>(), query_rows = tiles + lane_rows<D>();
-      const u32 own = here(keys + lane_rows<D>() + row * (2 * D));
-      const float *lse = numbers + stage * 2 * TILE + half * 32, *d = lse + TILE;
+      const u32 queries = tiles + lane_offset_b<D>(), query_rows = tiles + lane_offset_a<D>();
+      const u32 own = opaque(keys + lane_offset_a<D>() + row * (2 * D));
+      const float *lse = row_stats + stage * 2 * TILE + half * 32, *d = lse + TILE;
       float p[M][4][4] = {}, ds[M][4][4] = {};
 #pragma unroll
       for (int i = 0; i < D / 16; i++) {
         u32 x[M][4];
 #pragma unroll
-        for (int m = 0; m < M; m++) left<D>(x[m], own, 16 * m, i);
+        for (int m = 0; m < M; m++) load_a<D>(x[m], own, 16 * m, i);
 #pragma unroll
         for (int n = 0; n < 2; n++) {
           u32 b[4];
-          right<D>(b, queries, half * 32 + 16 * n, i);
+          load_b<D>(b, queries, half * 32 + 16 * n, i);
 #pragma unroll
           for (int m = 0; m < M; m++) {
-            multiply_add(p[m][2 * n], x[m], b[0], b[1]);
-            multiply_add(p[m][2 * n + 1], x[m], b[2], b[3]);
+            mma(p[m][2 * n], x[m], b[0], b[1]);
+            mma(p[m][2 * n + 1], x[m], b[2], b[3]);
           }
         }
       }
-      u32 seen = 0; // a bit for each score
+      u32 visible = 0; // one bit per score of this lane, set if the score is not masked
 #pragma unroll
-      for (int j = 0; j < 8; j++) { // the lane's queries
+      for (int j = 0; j < 8; j++) { // the 8 queries in this lane's accumulators
         const int q = query + j / 2 * 8 + lane % 4 * 2 + j % 2, from = q < a.seq_len ? a.start[first + q] : a.seq_len;
 #pragma unroll
-        for (int i = 0; i < 2 * M; i++) { // its keys
+        for (int i = 0; i < 2 * M; i++) { // the 2·M keys in this lane's accumulators
           const int key = block + row + lane / 4 + 8 * i;
-          if (from <= key && key <= q) seen |= 1u << (8 * i + j);
+          if (from <= key && key <= q) visible |= 1u << (8 * i + j);
         }
       }
       if (a.end != nullptr) {
@@ -163,7 +160,7 @@ template <int D> __device__ __forceinline__ void backward_kv(const AttentionBack
           const int rows_left = ends.of(block + row + lane / 4 + 8 * i) - (query + lane % 4 * 2);
 #pragma unroll
           for (int j = 0; j < 8; j++) {
-            if (rows_left <= j / 2 * 8 + j % 2) seen &= ~(1u << (8 * i + j));
+            if (rows_left <= j / 2 * 8 + j % 2) visible &= ~(1u << (8 * i + j));
           }
         }
       }
@@ -171,11 +168,11 @@ template <int D> __device__ __forceinline__ void backward_kv(const AttentionBack
       for (int n = 0; n < 4; n++) {
 #pragma unroll
         for (int e = 0; e < 2; e++) {
-          const float less = lse[8 * n + lane % 4 * 2 + e] * LOG2E;
+          const float offset = lse[8 * n + lane % 4 * 2 + e] * LOG2E;
 #pragma unroll
           for (int i = 0; i < 2 * M; i++) {
             float &x = p[i / 2][n][i % 2 * 2 + e];
-            x = seen >> (8 * i + 2 * n + e) & 1 ? power_of_2(fmaf(x, scale, -less)) : 0.0f;
+            x = visible >> (8 * i + 2 * n + e) & 1 ? exp2_approx(fmaf(x, scale, -offset)) : 0.0f;
           }
         }
       }
@@ -183,22 +180,22 @@ template <int D> __device__ __forceinline__ void backward_kv(const AttentionBack
       for (int n = 0; n < 2; n++) {
         u32 x[M][4];
 #pragma unroll
-        for (int m = 0; m < M; m++) as_left(x[m], p[m][2 * n], p[m][2 * n + 1]);
-        add_product<D, M>(dv, x, query_rows + tile_bytes<D>, half * 32 + 16 * n);
+        for (int m = 0; m < M; m++) to_a_fragment(x[m], p[m][2 * n], p[m][2 * n + 1]);
+        mma_tile<D, M>(dv, x, query_rows + tile_bytes<D>, half * 32 + 16 * n);
       }
-#pragma unroll 2 // all four would cost spills
+#pragma unroll 2 // unrolling by four would spill registers
       for (int i = 0; i < D / 16; i++) {
         u32 x[M][4];
 #pragma unroll
-        for (int m = 0; m < M; m++) left<D>(x[m], own + tile_bytes<D>, 16 * m, i);
+        for (int m = 0; m < M; m++) load_a<D>(x[m], own + tile_bytes<D>, 16 * m, i);
 #pragma unroll
         for (int n = 0; n < 2; n++) {
           u32 b[4];
-          right<D>(b, queries + tile_bytes<D>, half * 32 + 16 * n, i);
+          load_b<D>(b, queries + tile_bytes<D>, half * 32 + 16 * n, i);
 #pragma unroll
           for (int m = 0; m < M; m++) {
-            multiply_add(ds[m][2 * n], x[m], b[0], b[1]);
-            multiply_add(ds[m][2 * n + 1], x[m], b[2], b[3]);
+            mma(ds[m][2 * n], x[m], b[0], b[1]);
+            mma(ds[m][2 * n + 1], x[m], b[2], b[3]);
           }
         }
       }
@@ -206,11 +203,11 @@ template <int D> __device__ __forceinline__ void backward_kv(const AttentionBack
       for (int n = 0; n < 4; n++) {
 #pragma unroll
         for (int e = 0; e < 2; e++) {
-          const float less = d[8 * n + lane % 4 * 2 + e];
+          const float offset = d[8 * n + lane % 4 * 2 + e];
 #pragma unroll
           for (int i = 0; i < 2 * M; i++) {
             float &x = ds[i / 2][n][i % 2 * 2 + e];
-            x = p[i / 2][n][i % 2 * 2 + e] * (x - less);
+            x = p[i / 2][n][i % 2 * 2 + e] * (x - offset);
           }
         }
       }
@@ -218,14 +215,14 @@ template <int D> __device__ __forceinline__ void backward_kv(const AttentionBack
       for (int n = 0; n < 2; n++) {
         u32 x[M][4];
 #pragma unroll
-        for (int m = 0; m < M; m++) as_left(x[m], ds[m][2 * n], ds[m][2 * n + 1]);
-        add_product<D, M>(dk, x, query_rows, half * 32 + 16 * n);
+        for (int m = 0; m < M; m++) to_a_fragment(x[m], ds[m][2 * n], ds[m][2 * n + 1]);
+        mma_tile<D, M>(dk, x, query_rows, half * 32 + 16 * n);
       }
     }
     if (!more) break;
   }
 
-  // The second half gives its DK away and takes the first half's DV.
+  // The block's halves exchange partial sums through shared memory: the first finishes DK, and the second DV.
   float *const sums = reinterpret_cast<float *>(shared);
   const int thread = threadIdx.x % HALF;
   __syncthreads();
@@ -251,10 +248,10 @@ template <int D> __device__ __forceinline__ void backward_kv(const AttentionBack
       }
     }
   }
-  const u32 of = here(blockIdx.x); // asked again, not kept
+  const u32 of = opaque(blockIdx.x); // reread blockIdx.x rather than keep it in a register through the loop
   const i64 to = i64(first + block + row) * kv_stride + of / a.parts * D;
   const int present = a.seq_len - block - row;
-  if (a.sums != nullptr) { // whole sectors of 32 bytes, as four lanes have eight neighbouring numbers
+  if (a.sums != nullptr) { // four lanes store eight consecutive floats, which fills a 32-byte sector
     float *const part_sums = a.sums + (of % a.parts * 2 + half) * (a.rows * kv_stride) + to;
 #pragma unroll
     for (int m = 0; m < M; m++) {
@@ -279,8 +276,8 @@ template <int D> __device__ __forceinline__ void backward_kv(const AttentionBack
   }
 }
 
-// backward_sum adds the parts' sums in order: a thread has four numbers of DK or DV. It reads 4 bytes for each and
-// part, which L2 may still hold, and writes 2: bound by memory.
+// backward_sum adds the partial sums of DK or DV in part order, four elements per thread. It is memory-bound: per
+// element it reads 4 bytes of each part, possibly from L2, and writes 2 bytes.
 template <int D> __device__ __forceinline__ void backward_sum(const AttentionBackwardArgs &a) {
   const i64 n = a.rows * a.kv_heads * (D / 4), i = i64(blockIdx.x) * SUM_THREADS + threadIdx.x;
   if (i >= n) return;
@@ -298,19 +295,18 @@ template <int D> __device__ __forceinline__ void backward_sum(const AttentionBac
   store(blockIdx.y == 0 ? a.dk : a.dv, i, sum);
 }
 
-// ---- DQ, by blocks of queries
+// backward_q computes DQ with the forward kernel's tiling. It keeps both Q and DOut in registers, and to make room
+// processes half a key tile at a time. FLOPs: three GEMMs, 6·D per score. Traffic: as in the forward kernel, plus DOut,
+// DQ, LSE and D once.
 //
-// As the forward, with DOut beside the queries in registers, and half a tile of keys at a time to leave room
-// for them. FLOPs: 6·D a score, three products. Bytes as the forward's, and DOut, DQ, LSE and D once.
-//
-// Shared memory 512·D bytes (32 KB, 64 KB). Registers at most 255: two blocks of 4 warps on a multiprocessor for
-// D=64, one of 8 for D=128.
+// Resources: 512·D bytes of shared memory (32 or 64 KB) and up to 255 registers. An SM runs two blocks of 4 warps at
+// D=64, or one of 8 warps at D=128.
 template <int D> __device__ __forceinline__ void backward_q(const AttentionBackwardArgs &a) {
-  constexpr int M = tall<D>;
+  constexpr int M = m_tiles<D>;
   extern __shared__ __align__(1024) uint4 shared[];
   const u32 stages = shared_address(shared);
   const int lane = threadIdx.x % 32, warp = threadIdx.x / 32;
-  const int head = blockIdx.x, block = (gridDim.z - 1 - blockIdx.z) * ROWS; // the longest first
+  const int head = blockIdx.x, block = (gridDim.z - 1 - blockIdx.z) * ROWS; // blocks with most keys first
   const i64 first = i64(blockIdx.y) * a.seq_len;
   const int q_stride = a.heads * D, kv_stride = a.kv_heads * D;
   const bf16 *k = a.k + first * kv_stride + head / (a.heads / a.kv_heads) * D;
@@ -318,7 +314,7 @@ template <int D> __device__ __forceinline__ void backward_q(const AttentionBackw
   const i64 at = (first + block) * q_stride + head * D;
   copy_tile<D, ROWS>(stages, a.q + at, q_stride, a.seq_len - block);
   copy_tile<D, ROWS>(stages + 2 * tile_bytes<D>, a.dout + at, q_stride, a.seq_len - block);
-  commit();
+  cp_async_commit();
   const Rows<M> rows(a.start + first, block, a.seq_len);
   const Ends ends{a.end, int(first), a.seq_len};
   float lse[2 * M], d[2 * M];
@@ -328,15 +324,15 @@ template <int D> __device__ __forceinline__ void backward_q(const AttentionBackw
     lse[i] = a.lse[at] * LOG2E;
     d[i] = a.d[at];
   }
-  wait_but<0>();
+  cp_async_wait<0>();
   __syncthreads();
   u32 q[D / 16][M][4], dout[D / 16][M][4];
 #pragma unroll
   for (int i = 0; i < D / 16; i++) {
 #pragma unroll
     for (int m = 0; m < M; m++) {
-      left<D>(q[i][m], stages + lane_rows<D>(), (warp * M + m) * 16, i);
-      left<D>(dout[i][m], stages + 2 * tile_bytes<D> + lane_rows<D>(), (warp * M + m) * 16, i);
+      load_a<D>(q[i][m], stages + lane_offset_a<D>(), (warp * M + m) * 16, i);
+      load_a<D>(dout[i][m], stages + 2 * tile_bytes<D> + lane_offset_a<D>(), (warp * M + m) * 16, i);
     }
   }
   __syncthreads();
@@ -346,7 +342,7 @@ template <int D> __device__ __forceinline__ void backward_q(const AttentionBackw
     u32 to = stages + stage * 2 * tile_bytes<D>;
     copy_tile<D, TILE>(to, k + at, kv_stride, a.seq_len - tile * TILE);
     copy_tile<D, TILE>(to + tile_bytes<D>, v + at, kv_stride, a.seq_len - tile * TILE);
-    commit();
+    cp_async_commit();
   };
   float dq[M][D / 8][4] = {};
   const float scale = a.scale * LOG2E;
@@ -356,11 +352,11 @@ template <int D> __device__ __forceinline__ void backward_q(const AttentionBackw
   for (; tile <= last; stage ^= 1) {
     const int first_key = tile * TILE;
     tile = ends.next_tile(tile + 1, block);
-    wait_but<0>();
+    cp_async_wait<0>();
     __syncthreads();
     if (tile <= last) fetch(stage ^ 1, tile);
     const u32 tiles = stages + stage * 2 * tile_bytes<D>;
-    const u32 keys = tiles + lane_columns<D>(), values = keys + tile_bytes<D>, key_rows = tiles + lane_rows<D>();
+    const u32 keys = tiles + lane_offset_b<D>(), values = keys + tile_bytes<D>, key_rows = tiles + lane_offset_a<D>();
 #pragma unroll 1
     for (int half = 0; half < TILE; half += 32) {
       const int key = first_key + half;
@@ -371,17 +367,17 @@ template <int D> __device__ __forceinline__ void backward_q(const AttentionBackw
 #pragma unroll
         for (int n = 0; n < 2; n++) {
           u32 b[4];
-          right<D>(b, keys, half + 16 * n, i);
+          load_b<D>(b, keys, half + 16 * n, i);
 #pragma unroll
           for (int m = 0; m < M; m++) {
-            multiply_add(p[m][2 * n], q[i][m], b[0], b[1]);
-            multiply_add(p[m][2 * n + 1], q[i][m], b[2], b[3]);
+            mma(p[m][2 * n], q[i][m], b[0], b[1]);
+            mma(p[m][2 * n + 1], q[i][m], b[2], b[3]);
           }
-          right<D>(b, values, half + 16 * n, i);
+          load_b<D>(b, values, half + 16 * n, i);
 #pragma unroll
           for (int m = 0; m < M; m++) {
-            multiply_add(ds[m][2 * n], dout[i][m], b[0], b[1]);
-            multiply_add(ds[m][2 * n + 1], dout[i][m], b[2], b[3]);
+            mma(ds[m][2 * n], dout[i][m], b[0], b[1]);
+            mma(ds[m][2 * n + 1], dout[i][m], b[2], b[3]);
           }
         }
       }
@@ -394,7 +390,7 @@ template <int D> __device__ __forceinline__ void backward_q(const AttentionBackw
 #pragma unroll
           for (int e = 0; e < 2; e++) {
             const bool hidden = !all && rows.hides(i, key + 8 * n + lane % 4 * 2 + e);
-            const float x = hidden ? 0.0f : power_of_2(fmaf(p[i / 2][n][i % 2 * 2 + e], scale, -lse[i]));
+            const float x = hidden ? 0.0f : exp2_approx(fmaf(p[i / 2][n][i % 2 * 2 + e], scale, -lse[i]));
             float &y = ds[i / 2][n][i % 2 * 2 + e];
             y = x * (y - d[i]);
           }
@@ -404,12 +400,12 @@ template <int D> __device__ __forceinline__ void backward_q(const AttentionBackw
       for (int n = 0; n < 2; n++) {
         u32 x[M][4];
 #pragma unroll
-        for (int m = 0; m < M; m++) as_left(x[m], ds[m][2 * n], ds[m][2 * n + 1]);
-        add_product<D, M>(dq, x, key_rows, half + 16 * n);
+        for (int m = 0; m < M; m++) to_a_fragment(x[m], ds[m][2 * n], ds[m][2 * n + 1]);
+        mma_tile<D, M>(dq, x, key_rows, half + 16 * n);
       }
     }
   }
-  __syncthreads(); // all are done with the tiles
+  __syncthreads(); // all warps must finish reading the tiles before write_rows reuses their memory
 #pragma unroll
   for (int m = 0; m < M; m++) {
     const int row = rows.first + 16 * m;

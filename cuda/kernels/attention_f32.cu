@@ -1,19 +1,18 @@
-// Causal attention of packed documents and its gradients, in fp32, for heads of 64 and 128 numbers. Plain
-// and in one order: fp32 is for comparing, and its speed does not matter. attention.cu has what is fast.
+// Causal attention over packed documents in fp32, forward and backward, for head sizes 64 and 128. These kernels are
+// deterministic but not optimized, because fp32 is only used for comparisons. attention.cu has the fast ones.
 //
-// One warp computes one row of a result for one head, with D/32 neighbouring numbers a lane, and goes over
-// the other rows one by one. Each score is a warp's sum, so it costs more shuffles than
-// FLOPs; the bytes, two rows of D a score, come from L1 and L2.
+// One warp computes one output row of one head, with D/32 consecutive elements per lane, and visits the other rows one
+// by one. Each score is a warp reduction, so shuffles dominate; its two input rows come from L1 and L2.
 #include "common.cuh"
 
-// Arguments as in attention.cu. Both head sizes share each kernel.
+// The fp32 version of AttentionArgs in attention.cu. Head sizes 64 and 128 share the same code.
 struct AttentionArgs {
   const float *q, *k, *v;
   const int *start;
-  const int *end; // or null
+  const int *end; // null if there is no tree mask
   float *out;
   float *lse;
-  i64 rows; // of all sequences
+  i64 rows; // total over all sequences
   int seq_len, heads, kv_heads;
   float scale;
 };
@@ -21,22 +20,22 @@ struct AttentionArgs {
 struct AttentionBackwardArgs {
   const float *q, *k, *v;
   const int *start;
-  const int *end; // or null
+  const int *end; // null if there is no tree mask
   const float *out;
   const float *lse;
   const float *dout;
   float *d;
-  float *sums; // absent
+  float *sums; // unused: the fp32 kernels write no partial sums
   float *dq, *dk, *dv;
-  i64 rows; // of all sequences
+  i64 rows; // total over all sequences
   int seq_len, heads, kv_heads;
-  int parts, per; // 1, and all query heads of a key-value head
+  int parts, per; // the query heads are not split in fp32: parts is 1, and per is heads / kv_heads
   float scale;
 };
 
 constexpr int THREADS = 128;
 
-// Row is a lane's part of a row of one head.
+// Row holds one lane's D/32 elements of a head's row.
 template <int D> struct Row {
   float x[D / 32];
 
@@ -54,7 +53,7 @@ template <int D> struct Row {
   }
 };
 
-// dot returns the product of two whole rows to all lanes.
+// dot returns the dot product of two rows, each distributed over the warp, to all lanes.
 template <int D> __device__ __forceinline__ float dot(const Row<D> &a, const Row<D> &b) {
   float sum = 0;
 #pragma unroll
@@ -62,71 +61,71 @@ template <int D> __device__ __forceinline__ float dot(const Row<D> &a, const Row
   return warp_sum(sum);
 }
 
-// Place is the row and head of a warp's result, of rows × heads.
-struct Place {
-  i64 row, first; // of all rows; the first of row's sequence
+// WarpTask is the (row, head) pair whose output this warp computes.
+struct WarpTask {
+  i64 row, first; // this row and the first row of its sequence, both counted over all sequences
   int head;
-  bool there;
+  bool valid;
 
-  __device__ __forceinline__ Place(i64 rows, int seq_len, int heads) {
+  __device__ __forceinline__ WarpTask(i64 rows, int seq_len, int heads) {
     const i64 i = i64(blockIdx.x) * (THREADS / 32) + threadIdx.x / 32;
     row = i / heads;
     head = int(i % heads);
     first = row / seq_len * seq_len;
-    there = row < rows;
+    valid = row < rows;
   }
 };
 
-// end_of returns End of the row of p, or seq_len without End. It stops the kernel if End is out of range.
-__device__ __forceinline__ int end_of(const int *end, const Place &p, int seq_len) {
+// end_of returns End (the tree mask) for p's row, or seq_len if there is no mask. It traps if End is out of range.
+__device__ __forceinline__ int end_of(const int *end, const WarpTask &p, int seq_len) {
   const int next_row = int(p.row - p.first) + 1;
   return end == nullptr ? seq_len : next_row + in_range(int(u32(end[p.row]) - u32(next_row)), seq_len - next_row + 1);
 }
 
 template <int D> __device__ __forceinline__ void forward(const AttentionArgs &a) {
-  const Place p(a.rows, a.seq_len, a.heads);
-  if (!p.there) return;
+  const WarpTask p(a.rows, a.seq_len, a.heads);
+  if (!p.valid) return;
   const int kv_head = p.head / (a.heads / a.kv_heads), at = int(p.row - p.first);
-  const i64 here = p.row * a.heads + p.head;
-  const Row<D> q(a.q + here * D);
-  end_of(a.end, p, a.seq_len); // checks the range
+  const i64 self = p.row * a.heads + p.head;
+  const Row<D> q(a.q + self * D);
+  end_of(a.end, p, a.seq_len); // called only to trap if End is out of range
   Row<D> out;
-  float most = nothing(), sum = 0;
+  float row_max = neg_inf(), sum = 0;
   for (int j = in_range(a.start[p.row], at + 1); j <= at; j++) {
     if (a.end != nullptr && a.end[p.first + j] <= at) continue;
     const i64 other = ((p.first + j) * a.kv_heads + kv_head) * D;
     const float score = a.scale * dot(q, Row<D>(a.k + other));
-    if (score == nothing()) continue; // an overflow, of which e^(−∞ − −∞) would be no number
-    if (score > most) {
-      const float shrink = expf(most - score);
-      sum *= shrink;
-      out.scale(shrink);
-      most = score;
+    if (score == neg_inf()) continue; // the score overflowed to −∞, and exp(−∞ − −∞) would be NaN
+    if (score > row_max) {
+      const float rescale = expf(row_max - score);
+      sum *= rescale;
+      out.scale(rescale);
+      row_max = score;
     }
-    const float e = expf(score - most);
+    const float e = expf(score - row_max);
     sum += e;
     out.add(e, Row<D>(a.v + other));
   }
   out.scale(1 / sum);
-  out.write(a.out + here * D);
-  if (threadIdx.x % 32 == 0) a.lse[here] = most + logf(sum);
+  out.write(a.out + self * D);
+  if (threadIdx.x % 32 == 0) a.lse[self] = row_max + logf(sum);
 }
 
 template <int D> __device__ __forceinline__ void backward_d(const AttentionBackwardArgs &a) {
-  const Place p(a.rows, a.seq_len, a.heads);
-  if (!p.there) return;
-  const i64 here = p.row * a.heads + p.head;
-  const float d = dot(Row<D>(a.dout + here * D), Row<D>(a.out + here * D));
-  if (threadIdx.x % 32 == 0) a.d[here] = d;
+  const WarpTask p(a.rows, a.seq_len, a.heads);
+  if (!p.valid) return;
+  const i64 self = p.row * a.heads + p.head;
+  const float d = dot(Row<D>(a.dout + self * D), Row<D>(a.out + self * D));
+  if (threadIdx.x % 32 == 0) a.d[self] = d;
 }
 
 template <int D> __device__ __forceinline__ void backward_q(const AttentionBackwardArgs &a) {
-  const Place p(a.rows, a.seq_len, a.heads);
-  if (!p.there) return;
+  const WarpTask p(a.rows, a.seq_len, a.heads);
+  if (!p.valid) return;
   const int kv_head = p.head / (a.heads / a.kv_heads), at = int(p.row - p.first);
-  const i64 here = p.row * a.heads + p.head;
-  const Row<D> q(a.q + here * D), dout(a.dout + here * D);
-  const float lse = a.lse[here], d = a.d[here];
+  const i64 self = p.row * a.heads + p.head;
+  const Row<D> q(a.q + self * D), dout(a.dout + self * D);
+  const float lse = a.lse[self], d = a.d[self];
   Row<D> dq;
   for (int j = in_range(a.start[p.row], at + 1); j <= at; j++) {
     if (a.end != nullptr && a.end[p.first + j] <= at) continue;
@@ -135,15 +134,15 @@ template <int D> __device__ __forceinline__ void backward_q(const AttentionBackw
     dq.add(expf(a.scale * dot(q, k) - lse) * (dot(dout, v) - d), k);
   }
   dq.scale(a.scale);
-  dq.write(a.dq + here * D);
+  dq.write(a.dq + self * D);
 }
 
 template <int D> __device__ __forceinline__ void backward_kv(const AttentionBackwardArgs &a) {
-  const Place p(a.rows, a.seq_len, a.kv_heads);
-  if (!p.there) return;
+  const WarpTask p(a.rows, a.seq_len, a.kv_heads);
+  if (!p.valid) return;
   const int group = a.heads / a.kv_heads, at = int(p.row - p.first);
-  const i64 here = (p.row * a.kv_heads + p.head) * D;
-  const Row<D> k(a.k + here), v(a.v + here);
+  const i64 self = (p.row * a.kv_heads + p.head) * D;
+  const Row<D> k(a.k + self), v(a.v + self);
   const int end = end_of(a.end, p, a.seq_len);
   Row<D> dk, dv;
   for (int head = p.head * group; head < (p.head + 1) * group; head++) {
@@ -157,8 +156,8 @@ template <int D> __device__ __forceinline__ void backward_kv(const AttentionBack
     }
   }
   dk.scale(a.scale);
-  dk.write(a.dk + here);
-  dv.write(a.dv + here);
+  dk.write(a.dk + self);
+  dv.write(a.dv + self);
 }
 
 #define KERNELS(D)                                                                                         \

@@ -11,7 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
-// withEnd is operations with End of each row of a sequence.
+// withEnd returns the forward and backward operations with a tree mask, End[row] = end(row) in every sequence.
 func (s attentionShape) withEnd(m optest.Memory, end func(row int) int) (*device.Attention, *device.AttentionBackward) {
 	forward, back := s.operations(m)
 	forward.End = m.Ints(s.seqs*s.seqLen, func(i int) int { return end(i % s.seqLen) })
@@ -19,31 +19,31 @@ func (s attentionShape) withEnd(m optest.Memory, end func(row int) int) (*device
 	return forward, back
 }
 
-// loneKeys hides each key from all later rows, except for the keys that have their End in ends.
+// loneKeys returns a tree mask that hides each key from all later rows, except that key k stays visible below ends[k].
 func loneKeys(ends map[int]int) func(int) int {
 	return func(i int) int { return max(i+1, ends[i]) }
 }
 
-func TestTreeAttention(t *testing.T) {
+func TestAttentionWithTreeMaskMatchesReference(t *testing.T) {
 	testtier.Long(t)
 	rng := optest.Rand(t)
 	for _, c := range []struct {
 		name                  string
 		seqs, seqLen, kvHeads int
-		end                   func(int) int // nil: random trees
+		end                   func(int) int // tree mask; nil selects random trees
 	}{
 		{"random trees", 2, 150, 2, nil},
-		{"hidden tiles after a prefix", 1, 330, 1, optest.SharedPrefix(330, 70, 27)},
-		{"ends at every place of a tile", 1, 200, 1, func(i int) int { return i + 1 + anywhere(199-i) }},
-		// The search for the next tile finds a key by each of a lane's loads. For the last row it finds a tile
-		// at each of its four places, and once none.
-		{"one key in each visible tile", 1, 14*64 + 1, 1, loneKeys(map[int]int{
+		{"masked tiles after a prefix", 1, 330, 1, optest.SharedPrefix(330, 70, 27)},
+		{"End at every offset in a tile", 1, 200, 1, func(i int) int { return i + 1 + randomStart(199-i) }},
+		// Each of a lane's loads in next_tile finds a visible key. For the last row, next_tile finds a tile at each of
+		// the four positions of its scan, and once finds none.
+		{"one visible key per tile", 1, 14*64 + 1, 1, loneKeys(map[int]int{
 			64: 641, 2*64 + 8: 897, 3*64 + 16: 768, 4*64 + 24: 769, 5*64 + 32: 897, 6*64 + 40: 641, 7*64 + 48: 768,
 			8*64 + 56: 641, 9*64 + 63: 897,
 		})},
-		{"more hidden tiles than are read at once", 1, 6*64 + 1, 1, loneKeys(nil)},
-		// Each End is at the first or the last row of a warp or block, or one after it.
-		{"ends at the edges of warps", 1, 260, 1, loneKeys(map[int]int{3: 129, 40: 161, 70: 192, 100: 257, 130: 225, 170: 256})},
+		{"more masked tiles than one scan covers", 1, 6*64 + 1, 1, loneKeys(nil)},
+		// Each key stays visible up to the first or last row of a warp or thread block, or one row further.
+		{"End at warp boundaries", 1, 260, 1, loneKeys(map[int]int{3: 129, 40: 161, 70: 192, 100: 257, 130: 225, 170: 256})},
 		{"prefixes that end one row early", 1, 260, 1, func(i int) int {
 			if end, ok := map[int]int{9: 159, 50: 191, 75: 223, 120: 255}[i]; ok {
 				return end
@@ -55,8 +55,8 @@ func TestTreeAttention(t *testing.T) {
 			typ  device.DType
 			size int
 		}{{device.BF16, 64}, {device.BF16, 128}, {device.F32, 64}, {device.F32, 128}} {
-			shape := attentionShape{kernel.typ, c.seqs, c.seqLen, c.kvHeads * c.kvHeads, c.kvHeads, kernel.size, one}
-			if kernel.typ == device.F32 { // these kernels have no tiles
+			shape := attentionShape{kernel.typ, c.seqs, c.seqLen, c.kvHeads * c.kvHeads, c.kvHeads, kernel.size, oneDocument}
+			if kernel.typ == device.F32 { // the fp32 kernels have no tiles, so skip the tile-boundary cases
 				if c.end != nil {
 					continue
 				}
@@ -82,18 +82,18 @@ func TestTreeAttention(t *testing.T) {
 	}
 }
 
-func TestEndOutOfRangeStopsAttention(t *testing.T) {
+func TestAttentionTrapsOnTreeMaskEndOutOfRange(t *testing.T) {
 	testtier.Long(t)
 	const seqLen = 130
 	memory := optest.NewMemory(t, optest.Rand(t))
 	for _, typ := range []device.DType{device.F32, device.BF16} {
 		for _, size := range []int{64, 128} {
-			for _, row := range []int{5, 40, 70, 100, 129} { // each of those that a lane checks
+			for _, row := range []int{5, 40, 70, 100, 129} { // one row for each load of the kernel's range check
 				for _, wrong := range []int{row, seqLen + 1} {
-					forward, back := attentionShape{typ, 1, seqLen, 1, 1, size, one}.withEnd(memory, loneKeys(nil))
+					forward, back := attentionShape{typ, 1, seqLen, 1, 1, size, oneDocument}.withEnd(memory, loneKeys(nil))
 					forward.End.I32()[row] = int32(wrong)
 					for _, op := range []device.Op{forward, back} {
-						if err := stops(op); err != nil {
+						if err := verifyTraps(op); err != nil {
 							t.Errorf("%v, %s, End[%d] = %d: %v", typ, device.Name(op), row, wrong, err)
 						}
 					}
@@ -103,12 +103,12 @@ func TestEndOutOfRangeStopsAttention(t *testing.T) {
 	}
 }
 
-// writeSharedPrefixWork adds to work.txt what one head costs with and without End, and requires that
-// hidden tiles are neither read nor multiplied.
+// writeSharedPrefixWork writes to work.txt the cost of one attention head with and without a tree mask. It also checks
+// that fully masked tiles are neither loaded nor multiplied.
 func writeSharedPrefixWork(t *testing.T, w io.Writer) {
 	const seqLen, prefix, leaf = 2048, 400, 27
 	memory := optest.NewMemory(t, optest.Rand(t))
-	forward, back := attentionShape{device.BF16, 1, seqLen, 1, 1, 64, one}.operations(memory)
+	forward, back := attentionShape{device.BF16, 1, seqLen, 1, 1, 64, oneDocument}.operations(memory)
 	fmt.Fprintf(w, "\nOne head of 64 on %d rows in bf16: one document, and a tree with a prefix of %d and leaves of %d\n", seqLen, prefix, leaf)
 	for _, op := range []struct {
 		device.Op
@@ -123,9 +123,9 @@ func writeSharedPrefixWork(t *testing.T, w io.Writer) {
 		}
 		document := count("document")
 		*op.end = memory.Ints(seqLen, optest.SharedPrefix(seqLen, prefix, leaf))
-		// The tree has 0.37 of the document's scores; the rest is for partly visible tiles.
+		// The tree mask keeps 37 % of the causal scores. The limit of 50 % allows for partly masked tiles.
 		if tree := count("tree"); 2*tree.Mma > document.Mma || tree.Read > document.Read {
-			t.Errorf("%s: the tree takes %d products and reads %d bytes, the document %d and %d",
+			t.Errorf("%s: the tree takes %d MMAs and reads %d bytes, the document %d and %d",
 				device.Name(op.Op), tree.Mma, tree.Read, document.Mma, document.Read)
 		}
 	}

@@ -1,4 +1,4 @@
-// The gradient of a bias: sums over columns.
+// The bias gradient: the column sums of the output gradient.
 #include "common.cuh"
 
 struct BiasBackwardArgs {
@@ -10,13 +10,12 @@ struct BiasBackwardArgs {
   u32 accumulate;
 };
 
-constexpr int ACROSS = 2, WARPS = 32, DOWN = WARPS * 32 / ACROSS; // threads of a block
+constexpr int ACROSS = 2, WARPS = 32, DOWN = WARPS * 32 / ACROSS; // a block is ACROSS × DOWN threads (columns × rows)
 
-// Reads rows·width numbers, one addition each: bound by memory, if enough of it is under way. Biases are narrow
-// (those of keys and values of a model with 2 key-value heads have 128 or 256 columns), so a block has 32 bytes of
-// columns, the least that memory gives at once, and all rows of them: 8 or 16 blocks for such a bias, each with
-// 64 KB under way. A thread adds every 512th row in order, 4 of them under way; then lanes and warps add up in
-// order. So the order depends on the number of rows alone.
+// bias_backward reads rows·width elements and does one addition each, so it is memory-bound if enough loads are in
+// flight. Biases are narrow (128 or 256 columns for K and V with two KV heads), so a block takes just one 32-byte
+// sector of columns, over all rows. That gives 8 or 16 blocks, each with 64 KB in flight. A thread adds every 512th
+// row, with 4 loads in flight; then lanes and warps are reduced in order. The order depends only on the row count.
 template <typename T, typename D, int N> __device__ __forceinline__ void bias_backward(const BiasBackwardArgs &a) {
   int across = threadIdx.x % ACROSS, down = threadIdx.x / ACROSS;
   i64 packs = a.width / N, pack = i64(blockIdx.x) * ACROSS + across;
@@ -32,12 +31,12 @@ template <typename T, typename D, int N> __device__ __forceinline__ void bias_ba
   }
   float total = columns_sum<WARPS, ACROSS>(sum);
   i64 column = i64(blockIdx.x) * ACROSS * N + threadIdx.x;
-  if (threadIdx.x < ACROSS * N && column < a.width) put<D>(a.dbias, column, total, a.accumulate);
+  if (threadIdx.x < ACROSS * N && column < a.width) store_or_add<D>(a.dbias, column, total, a.accumulate);
 }
 
 #define KERNEL(T, D, type)                                                                                       \
   extern "C" __global__ void __launch_bounds__(WARPS * 32, 1) bias_backward_##type(const BiasBackwardArgs a) {   \
-    BODY(bias_backward, full<T>, T, D)                                                                           \
+    DISPATCH(bias_backward, vec_len<T>, T, D)                                                                    \
   }
 
 KERNEL(float, float, f32)

@@ -1,16 +1,16 @@
-// Attention of a few new rows over a cache of keys and values.
+// Attention for decoding: a few new rows per sequence attend to a KV cache.
 #include "common.cuh"
 
-// Sequence s has cached[s] rows in its cache, which has room for cache_len.
+// The KV cache of sequence s holds cached[s] rows and has a capacity of cache_len rows.
 struct AttentionDecodeArgs {
   const void *q, *k, *v;
   const int *cached;
-  const int *slot; // the cache of each sequence; if null, sequence s has cache s
+  const int *slot; // index of each sequence's KV cache; if null, sequence s uses cache s
   void *k_cache, *v_cache, *out;
-  int rows; // new ones, of all sequences
+  int rows; // new rows, total over all sequences
   int seq_len, cache_len, heads, kv_heads;
   int slots;
-  int across; // how many times 16 bytes a row of keys is
+  int across; // 16-byte vectors per row of K, over all KV heads
   float scale;
 };
 
@@ -20,53 +20,53 @@ __device__ __forceinline__ i64 cached(const AttentionDecodeArgs &a, i64 s) {
   return in_range(a.cached[s], 0x7fffffff);
 }
 
-// cache_row is the first row of a sequence's cache.
+// cache_row returns the index of the first row of sequence s's KV cache.
 __device__ __forceinline__ i64 cache_row(const AttentionDecodeArgs &a, int s) {
   return i64(a.slot ? in_range(a.slot[s], a.slots) : s) * a.cache_len;
 }
 
-// append copies the new rows' keys and values to the caches, a warp each, 16 bytes a lane; what has no room stays
-// out. It moves two rows of kv_heads·D numbers for each new row, twice, and computes nothing.
+// append copies the new keys and values into the KV caches, with one warp per row and 16 bytes per lane. Rows beyond a
+// cache's capacity are dropped. Per new row, it reads and writes 2·kv_heads·D elements and computes nothing.
 __device__ __forceinline__ void append(const AttentionDecodeArgs &a) {
   const int t = (blockIdx.x * THREADS + threadIdx.x) / 32, s = t / a.seq_len;
   if (t >= a.rows) return;
-  const i64 place = cached(a, s) + t % a.seq_len, first = cache_row(a, s);
-  if (place >= a.cache_len) return;
-  const i64 from = i64(t) * a.across, to = (first + place) * a.across;
+  const i64 position = cached(a, s) + t % a.seq_len, first = cache_row(a, s);
+  if (position >= a.cache_len) return;
+  const i64 from = i64(t) * a.across, to = (first + position) * a.across;
 #pragma unroll 1
   for (int i = threadIdx.x % 32; i < a.across; i += 32) {
-    reinterpret_cast<Words *>(a.k_cache)[to + i] = reinterpret_cast<const Words *>(a.k)[from + i];
-    reinterpret_cast<Words *>(a.v_cache)[to + i] = reinterpret_cast<const Words *>(a.v)[from + i];
+    reinterpret_cast<Vec16 *>(a.k_cache)[to + i] = reinterpret_cast<const Vec16 *>(a.k)[from + i];
+    reinterpret_cast<Vec16 *>(a.v_cache)[to + i] = reinterpret_cast<const Vec16 *>(a.v)[from + i];
   }
 }
 
-// decode: a block takes one new row and one of its query heads. The lanes that hold a row of D numbers, 16
-// bytes each, are a team; the block's teams share the cached rows in turn, two at a time so that four loads
-// are under way, each with a softmax of its own. In the end teams are merged in order.
+// decode computes attention for one new row and one query head per block. A team is the group of lanes that holds one
+// row of D elements, 16 bytes per lane. Teams take the cached rows round-robin, two at a time to keep four loads in
+// flight. Each team runs its own online softmax, and the results are merged in order at the end.
 //
-// FLOPs: 4·D a cached row and query head. Bytes: a key-value head's cached rows, once from memory, as its
-// query heads' blocks are neighbours and find them in L2: one FLOP a byte of a bf16 cache and query head of
-// the group. So memory is the limit. A row is not split over blocks, as the operation has no place for parts;
-// with eight sequences and twelve heads 96 blocks of 8 warps fill an L4.
+// The kernel is memory-bound. It does 4·D FLOPs per cached row and query head: one FLOP per byte of a bf16 cache and
+// query head of the GQA group. A group's blocks are adjacent and share the cache through L2, so DRAM is read once. The
+// cache is not split across blocks, because the operation has no scratch memory for partial results; eight sequences of
+// twelve heads give 96 blocks of 8 warps, which fill an L4.
 template <typename T, int D> __device__ __forceinline__ void decode(const AttentionDecodeArgs &a) {
-  constexpr int N = full<T>, TEAM = D / N, TEAMS = THREADS / TEAM;
+  constexpr int N = vec_len<T>, TEAM = D / N, TEAMS = THREADS / TEAM;
   __shared__ float parts[TEAMS][D];
-  __shared__ float mosts[TEAMS], sums[TEAMS];
+  __shared__ float maxima[TEAMS], sums[TEAMS];
   const int team = threadIdx.x / TEAM, lane = threadIdx.x % TEAM;
   const int head = blockIdx.x % a.heads, kv_head = head / (a.heads / a.kv_heads);
   const int t = blockIdx.x / a.heads, s = t / a.seq_len;
-  const i64 rows = cached(a, s) + t % a.seq_len + 1, here = (i64(t) * a.heads + head) * TEAM;
+  const i64 rows = cached(a, s) + t % a.seq_len + 1, offset = (i64(t) * a.heads + head) * TEAM;
   const T *const k_cache = static_cast<const T *>(a.k_cache), *const v_cache = static_cast<const T *>(a.v_cache);
   T *const to = static_cast<T *>(a.out);
   float q[N], out[N] = {};
-  if (rows > a.cache_len) { // this row is not in the cache
-    if (team == 0) store(to, here + lane, out);
+  if (rows > a.cache_len) { // the new row did not fit in the KV cache, so its output is zero
+    if (team == 0) store(to, offset + lane, out);
     return;
   }
-  load(q, static_cast<const T *>(a.q), here + lane);
+  load(q, static_cast<const T *>(a.q), offset + lane);
   const i64 stride = i64(a.kv_heads) * TEAM, first = cache_row(a, s) * stride + kv_head * TEAM + lane;
-  float most = nothing(), sum = 0;
-  // All teams go on equally long, as a team's lanes add up with those of the warp's other teams.
+  float row_max = neg_inf(), sum = 0;
+  // All teams run the same number of iterations, because the shuffles in group_sum involve the whole warp.
   for (i64 j = team; j - team < rows; j += 2 * TEAMS) {
     float k[2][N] = {}, v[2][N] = {}, score[2] = {};
 #pragma unroll
@@ -80,16 +80,16 @@ template <typename T, int D> __device__ __forceinline__ void decode(const Attent
 #pragma unroll
       for (int i = 0; i < N; i++) score[u] += q[i] * k[u][i];
       score[u] = a.scale * group_sum<TEAM>(score[u]);
-      // A score of −∞, which is an overflow, counts for nothing beside others; e^(−∞ − −∞) would be no number.
-      if (j + u * TEAMS >= rows || score[u] == nothing()) continue;
-      if (score[u] > most) {
-        const float shrink = expf(most - score[u]);
-        sum *= shrink;
+      // Skip a score that overflowed to −∞: its weight is 0, and exp(−∞ − −∞) would be NaN.
+      if (j + u * TEAMS >= rows || score[u] == neg_inf()) continue;
+      if (score[u] > row_max) {
+        const float rescale = expf(row_max - score[u]);
+        sum *= rescale;
 #pragma unroll
-        for (int i = 0; i < N; i++) out[i] *= shrink;
-        most = score[u];
+        for (int i = 0; i < N; i++) out[i] *= rescale;
+        row_max = score[u];
       }
-      const float e = expf(score[u] - most);
+      const float e = expf(score[u] - row_max);
       sum += e;
 #pragma unroll
       for (int i = 0; i < N; i++) out[i] += e * v[u][i];
@@ -98,25 +98,25 @@ template <typename T, int D> __device__ __forceinline__ void decode(const Attent
 #pragma unroll
   for (int i = 0; i < N; i++) parts[team][lane * N + i] = out[i];
   if (lane == 0) {
-    mosts[team] = most;
+    maxima[team] = row_max;
     sums[team] = sum;
   }
   __syncthreads();
   if (team != 0) return;
 #pragma unroll
   for (int i = 0; i < N; i++) out[i] = 0;
-  most = mosts[0]; // of a team that has seen a row
-  for (int w = 1; w < TEAMS && w < rows; w++) most = fmaxf(most, mosts[w]);
+  row_max = maxima[0]; // team 0 always processes at least one cached row
+  for (int w = 1; w < TEAMS && w < rows; w++) row_max = fmaxf(row_max, maxima[w]);
   sum = 0;
   for (int w = 0; w < TEAMS && w < rows; w++) {
-    const float share = expf(mosts[w] - most);
-    sum += share * sums[w];
+    const float weight = expf(maxima[w] - row_max);
+    sum += weight * sums[w];
 #pragma unroll
-    for (int i = 0; i < N; i++) out[i] += share * parts[w][lane * N + i];
+    for (int i = 0; i < N; i++) out[i] += weight * parts[w][lane * N + i];
   }
 #pragma unroll
   for (int i = 0; i < N; i++) out[i] /= sum;
-  store(to, here + lane, out);
+  store(to, offset + lane, out);
 }
 
 #define KERNELS(T, NAME)                                                                                   \

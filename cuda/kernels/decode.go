@@ -7,7 +7,7 @@ import (
 )
 
 func init() {
-	// Bound by memory.
+	// The decode kernels are memory-bound.
 	registerKernels(kernelsOf[attentionDecodeArgs]("decode", "attention_decode_append", 256, 6))
 	registerKernels(kernelsOf[attentionDecodeArgs]("decode", "attention_decode_h64", 256, 3))
 	registerKernels(kernelsOf[attentionDecodeArgs]("decode", "attention_decode_h128", 256, 3))
@@ -23,8 +23,8 @@ type attentionDecodeArgs struct {
 	scale                                      float32
 }
 
-// attentionDecode appends to the caches first: a later launch of the stream
-// sees what blocks of an earlier one have written.
+// attentionDecode appends to the KV caches in a separate, earlier launch, so that stream order makes the new rows
+// visible to all blocks of the attention kernel.
 func attentionDecode(o *device.AttentionDecode) ([]Launch, error) {
 	typ := o.Q.Type
 	all := aligned(o.Q, o.K, o.V, o.KCache, o.VCache, o.Out)
@@ -33,12 +33,12 @@ func attentionDecode(o *device.AttentionDecode) ([]Launch, error) {
 		return nil, err
 	}
 	rows, across := o.Seqs*o.SeqLen, o.KVHeads*o.HeadSize*int(typ.Size())/16
-	args := pack(attentionDecodeArgs{
-		at(o.Q), at(o.K), at(o.V), at(o.Cached), at(o.Slot), at(o.KCache), at(o.VCache), at(o.Out), int32(rows),
+	args := packArgs(attentionDecodeArgs{
+		addr(o.Q), addr(o.K), addr(o.V), addr(o.Cached), addr(o.Slot), addr(o.KCache), addr(o.VCache), addr(o.Out), int32(rows),
 		int32(o.SeqLen), int32(o.CacheLen), int32(o.Heads), int32(o.KVHeads), int32(o.Slots), int32(across), o.Scale,
 	})
 	return []Launch{
-		line(fmt.Sprintf("attention_decode_append_%s", typ), cover(rows, 8), 256, args),
-		line(kernel, cover(rows*o.Heads, 1), 256, args),
+		launch1D(fmt.Sprintf("attention_decode_append_%s", typ), ceilDiv(rows, 8), 256, args),
+		launch1D(kernel, ceilDiv(rows*o.Heads, 1), 256, args),
 	}, nil
 }

@@ -9,23 +9,23 @@ import (
 	"github.com/gofsdp/gofsdp/internal/optest"
 )
 
-func TestDecodingIsRightInShortAndLongCaches(t *testing.T) {
+func TestDecodeMatchesReferenceAcrossKVCacheLengths(t *testing.T) {
 	cases := map[string]struct {
 		typ                                    device.DType
 		seqLen, cacheLen, heads, kvHeads, size int
 		cached                                 []int
 	}{
-		"rows that take a warp several turns":       {device.BF16, 1, 20, 6, 6, 128, []int{9, 11}},
-		"fp32, rows that take a warp several turns": {device.F32, 1, 20, 10, 5, 64, []int{9, 11}},
-		"fp32, heads of 64 and room for some rows":  {device.F32, 5, 20, 2, 1, 64, []int{17, 20, 1}},
-		"heads of 64 of three keys' heads":          {device.BF16, 1, 20, 6, 3, 64, []int{9, 11}},
-		"an empty cache":                            {device.BF16, 1, 9, 2, 1, 64, []int{0}},
-		"fewer rows than teams":                     {device.BF16, 1, 40, 7, 1, 128, []int{3, 14}},
-		"more rows than teams take in one turn":     {device.BF16, 2, 150, 8, 1, 64, []int{148, 63, 0}},
-		"a cache that is full":                      {device.BF16, 1, 70, 2, 1, 128, []int{70, 69}},
-		"a cache that has room for some rows":       {device.BF16, 5, 20, 2, 1, 64, []int{17, 20, 1}},
-		"fp32, a long cache":                        {device.F32, 1, 99, 7, 1, 64, []int{98, 15}},
-		"fp32, a cache with room for some rows":     {device.F32, 3, 11, 2, 1, 128, []int{9, 11}},
+		"KV rows wider than one warp-wide copy":       {device.BF16, 1, 20, 6, 6, 128, []int{9, 11}},
+		"fp32, KV rows wider than one warp-wide copy": {device.F32, 1, 20, 10, 5, 64, []int{9, 11}},
+		"fp32, head size 64, only some new rows fit":  {device.F32, 5, 20, 2, 1, 64, []int{17, 20, 1}},
+		"head size 64, three KV heads":                {device.BF16, 1, 20, 6, 3, 64, []int{9, 11}},
+		"an empty cache":                              {device.BF16, 1, 9, 2, 1, 64, []int{0}},
+		"fewer cached rows than lane groups":          {device.BF16, 1, 40, 7, 1, 128, []int{3, 14}},
+		"cache longer than one loop iteration":        {device.BF16, 2, 150, 8, 1, 64, []int{148, 63, 0}},
+		"a full cache":                                {device.BF16, 1, 70, 2, 1, 128, []int{70, 69}},
+		"only some new rows fit in the cache":         {device.BF16, 5, 20, 2, 1, 64, []int{17, 20, 1}},
+		"fp32, a long cache":                          {device.F32, 1, 99, 7, 1, 64, []int{98, 15}},
+		"fp32, only some new rows fit in the cache":   {device.F32, 3, 11, 2, 1, 128, []int{9, 11}},
 	}
 	for _, name := range slices.Sorted(maps.Keys(cases)) {
 		c := cases[name]
@@ -33,7 +33,7 @@ func TestDecodingIsRightInShortAndLongCaches(t *testing.T) {
 			rng := optest.Rand(t)
 			memory := optest.NewMemory(t, rng)
 			seqs := len(c.cached)
-			f, _ := attentionShape{c.typ, seqs, c.seqLen, c.heads, c.kvHeads, c.size, one}.operations(memory)
+			f, _ := attentionShape{c.typ, seqs, c.seqLen, c.heads, c.kvHeads, c.size, oneDocument}.operations(memory)
 			op := &device.AttentionDecode{
 				Q: f.Q, K: f.K, V: f.V, Out: f.Out, Cached: memory.Ints(seqs, func(i int) int { return c.cached[i] }),
 				KCache: memory.Normal(c.typ, seqs*c.cacheLen*c.kvHeads*c.size, 0, 1), VCache: memory.Normal(c.typ, seqs*c.cacheLen*c.kvHeads*c.size, 0, 1),
@@ -46,11 +46,11 @@ func TestDecodingIsRightInShortAndLongCaches(t *testing.T) {
 	}
 }
 
-// raggedDecode returns one row for each of slots, at the positions cached, over three caches of 20 rows.
+// raggedDecode returns a decode operation whose row i goes to position cached[i] of KV cache slots[i], one of three.
 func raggedDecode(memory optest.Memory, typ device.DType, size int, slots, cached []int) *device.AttentionDecode {
 	const caches, cacheLen, heads, kvHeads = 3, 20, 2, 1
 	rows := len(slots)
-	f, _ := attentionShape{typ, rows, 1, heads, kvHeads, size, one}.operations(memory)
+	f, _ := attentionShape{typ, rows, 1, heads, kvHeads, size, oneDocument}.operations(memory)
 	return &device.AttentionDecode{
 		Q: f.Q, K: f.K, V: f.V, Out: f.Out,
 		Cached: memory.Ints(rows, func(i int) int { return cached[i] }), Slot: memory.Ints(rows, func(i int) int { return slots[i] }),
@@ -64,30 +64,30 @@ func TestDecodeRaggedBatch(t *testing.T) {
 	for _, typ := range []device.DType{device.F32, device.BF16} {
 		for _, size := range []int{64, 128} {
 			memory := optest.NewMemory(t, rng)
-			// A run, a row that attends to a later row of the batch, and padding.
+			// The batch has consecutive rows of one cache, a row that attends to a later row of the batch, and padding.
 			op := raggedDecode(memory, typ, size, []int{2, 2, 2, 1, 0, 1, 0}, []int{3, 4, 5, 19, 0, 18, 20})
 			if err := verify(memory, rng, op, schedules...); err != nil {
-				t.Errorf("%v, heads of %d: %v", typ, size, err)
+				t.Errorf("%v, head size %d: %v", typ, size, err)
 			}
 		}
 	}
 }
 
-func TestDecodeTrapsOnSlotOutOfRange(t *testing.T) {
+func TestDecodeTrapsOnCacheSlotOutOfRange(t *testing.T) {
 	memory := optest.NewMemory(t, optest.Rand(t))
 	for _, slot := range []int{-1, 3} {
-		if err := stops(raggedDecode(memory, device.F32, 64, []int{0, slot}, []int{1, 1})); err != nil {
+		if err := verifyTraps(raggedDecode(memory, device.F32, 64, []int{0, slot}, []int{1, 1})); err != nil {
 			t.Errorf("slot %d: %v", slot, err)
 		}
 	}
 }
 
-func TestDecodingAfterAPrefillIsAttentionOverTheWhole(t *testing.T) {
+func TestPrefillThenDecodeMatchesFullAttention(t *testing.T) {
 	const seqLen, heads, kvHeads, size = 75, 6, 2, 64
 	rng := optest.Rand(t)
 	memory := optest.NewMemory(t, rng)
 	for _, typ := range []device.DType{device.F32, device.BF16} {
-		whole, _ := attentionShape{typ, 1, seqLen, heads, kvHeads, size, one}.operations(memory)
+		whole, _ := attentionShape{typ, 1, seqLen, heads, kvHeads, size, oneDocument}.operations(memory)
 		whole.Reference()
 		cached := memory.Ints(1, func(int) int { return 0 })
 		kCache, vCache := memory.Normal(typ, seqLen*kvHeads*size, 0, 1), memory.Normal(typ, seqLen*kvHeads*size, 0, 1)

@@ -4,7 +4,7 @@ import "github.com/gofsdp/gofsdp/device"
 
 func init() {
 	registerKernels(kernelsOf[embedBackwardArgs]("embed_backward", "embed_backward", embedBackwardThreads, 5))
-	registerKernels(mixed[embedBackwardArgs]("embed_backward", "embed_backward", embedBackwardThreads, 5))
+	registerKernels(mixedKernel[embedBackwardArgs]("embed_backward", "embed_backward", embedBackwardThreads, 5))
 	registerOp(embedBackward)
 }
 
@@ -16,13 +16,13 @@ type embedBackwardArgs struct {
 }
 
 func embedBackward(o *device.EmbedBackward) ([]Launch, error) {
-	vector, columns := alignedRows(o.Dim, o.DOut, o.DTable), embedBackwardThreads // of a block
+	vector, columns := alignedRows(o.Dim, o.DOut, o.DTable), embedBackwardThreads // columns per thread block
 	if vector == 1 {
 		columns *= 16 / int(o.DTable.Type.Size())
 	}
-	l := line(namedMixed("embed_backward", o.DOut.Type, o.DTable.Type), cover(o.Rows, 1), embedBackwardThreads, pack(embedBackwardArgs{
-		at(o.DOut), at(o.IDs), at(o.DTable), uint32(o.Rows), uint32(o.Dim), uint32(o.Vocab), vector,
+	l := launch1D(mixedEntryName("embed_backward", o.DOut.Type, o.DTable.Type), ceilDiv(o.Rows, 1), embedBackwardThreads, packArgs(embedBackwardArgs{
+		addr(o.DOut), addr(o.IDs), addr(o.DTable), uint32(o.Rows), uint32(o.Dim), uint32(o.Vocab), vector,
 	}))
-	l.Grid[1] = cover(o.Dim, columns)
+	l.Grid[1] = ceilDiv(o.Dim, columns)
 	return []Launch{l}, nil
 }

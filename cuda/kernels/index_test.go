@@ -7,7 +7,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/optest"
 )
 
-func TestAnIndexOutsideOfItsRangeStopsTheKernel(t *testing.T) {
+func TestKernelsTrapOnIndexOutOfRange(t *testing.T) {
 	rng := optest.Rand(t)
 	tried := map[string]bool{}
 	for _, typ := range []device.DType{device.F32, device.BF16} {
@@ -37,16 +37,16 @@ func TestAnIndexOutsideOfItsRangeStopsTheKernel(t *testing.T) {
 				}
 				index := o.T.I32()
 				at := rng.IntN(len(index))
-				right := index[at]
+				valid := index[at]
 				for _, wrong := range []int32{-1, int32(end), 1<<31 - 1, -1 << 31} {
 					index[at] = wrong
-					for _, op := range []device.Op{c.Op, shifted(memory, c.Op)} {
-						if err := stops(op); err != nil {
+					for _, op := range []device.Op{c.Op, misaligned(memory, c.Op)} {
+						if err := verifyTraps(op); err != nil {
 							t.Errorf("%s with %s[%d] = %d: %v", c.Name, o.Name, at, wrong, err)
 						}
 					}
 				}
-				index[at] = right
+				index[at] = valid
 				tried[device.Name(c.Op)+typ.String()] = true
 			}
 		}
@@ -56,7 +56,7 @@ func TestAnIndexOutsideOfItsRangeStopsTheKernel(t *testing.T) {
 		for _, dim := range []int{16, 5} {
 			for _, wrong := range []int{-1, 7} {
 				op := embedBackwardOf(memory, types[0], types[1], 3, dim, 7, func(i int) int { return []int{2, wrong, 1}[i] })
-				if err := stops(op); err != nil {
+				if err := verifyTraps(op); err != nil {
 					t.Errorf("%s: %v", device.Format(op), err)
 				}
 			}
@@ -66,13 +66,13 @@ func TestAnIndexOutsideOfItsRangeStopsTheKernel(t *testing.T) {
 		for _, size := range []int{64, 128} {
 			for _, slot := range []int{-1, 3} {
 				op := raggedDecode(optest.NewMemory(t, rng), typ, size, []int{0, slot}, []int{1, 1})
-				if err := stops(op); err != nil {
+				if err := verifyTraps(op); err != nil {
 					t.Errorf("%s with slot %d: %v", device.Format(op), slot, err)
 				}
 			}
 		}
 	}
 	if len(tried) != 12 {
-		t.Errorf("only tried %v", tried)
+		t.Errorf("covered only %v, want 12 pairs of operation and type", tried)
 	}
 }

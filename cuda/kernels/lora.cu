@@ -1,4 +1,4 @@
-// The elementwise operations of LoRA and QLoRA. Both are bound by memory.
+// The elementwise operations of LoRA and QLoRA. Both are memory-bound.
 #include "common.cuh"
 
 struct ScaleArgs {
@@ -16,7 +16,7 @@ struct DequantizeNF4Args {
   u32 vector; // dst is aligned to 16 bytes
 };
 
-// Reads and writes each element once.
+// Scale multiplies x by a constant in place, reading and writing each element once.
 template <typename T> struct Scale {
   const ScaleArgs &a;
 
@@ -29,7 +29,7 @@ template <typename T> struct Scale {
   }
 };
 
-// Reads 4.5 bits and writes one element a weight. A pack has at most 8 weights, so it lies in one word and one block.
+// DequantizeNF4 reads 4.5 bits per weight. A thread's weights (at most 8) share one code word and one absmax scale.
 template <typename T> struct DequantizeNF4 {
   const DequantizeNF4Args &a;
   const float *values;
@@ -45,7 +45,7 @@ template <typename T> struct DequantizeNF4 {
   }
 };
 
-// The 16 values lie in 16 banks of shared memory, so that look-ups never conflict.
+// The NF4 lookup table has 16 entries in 16 different shared-memory banks, so lookups have no bank conflicts.
 template <typename T> __device__ __forceinline__ void dequantize_nf4(const DequantizeNF4Args &a) {
   constexpr float VALUES[16] = {-1.0f,      -0.6961928f, -0.52507305f, -0.3949175f, -0.28444138f, -0.18477343f, -0.091050036f, 0.0f,
                                 0.0795803f, 0.1609302f,  0.2461123f,   0.33791524f, 0.44070983f,  0.562617f,    0.72295684f,   1.0f};
@@ -55,12 +55,12 @@ template <typename T> __device__ __forceinline__ void dequantize_nf4(const Dequa
     for (int k = 0; k < 16; k++) values[k] = VALUES[k];
   }
   __syncthreads();
-  each<full<T>>(a.n, a.vector, DequantizeNF4<T>{a, values});
+  for_each_pack<vec_len<T>>(a.n, a.vector, DequantizeNF4<T>{a, values});
 }
 
 #define KERNELS(T, type)                                                                                    \
   extern "C" __global__ void __launch_bounds__(256, 6) scale_##type(const ScaleArgs a) {                    \
-    each<full<T>>(a.n, a.vector, Scale<T>{a});                                                              \
+    for_each_pack<vec_len<T>>(a.n, a.vector, Scale<T>{a});                                                  \
   }                                                                                                         \
   extern "C" __global__ void __launch_bounds__(256, 6) dequantize_nf4_##type(const DequantizeNF4Args a) {   \
     dequantize_nf4<T>(a);                                                                                   \

@@ -23,12 +23,12 @@ type dequantizeNF4Args struct {
 }
 
 func scale(o *device.Scale) ([]Launch, error) {
-	kernel := named("scale", o.X.Type)
-	return []Launch{line(kernel, packs(o.N, o.X.Type), 256, pack(scaleArgs{at(o.X), int64(o.N), o.Factor, aligned(o.X)}))}, nil
+	kernel := entryName("scale", o.X.Type)
+	return []Launch{launch1D(kernel, vectorBlocks(o.N, o.X.Type), 256, packArgs(scaleArgs{addr(o.X), int64(o.N), o.Factor, aligned(o.X)}))}, nil
 }
 
 func dequantizeNF4(o *device.DequantizeNF4) ([]Launch, error) {
-	return []Launch{line(named("dequantize_nf4", o.Dst.Type), packs(o.N, o.Dst.Type), 256, pack(dequantizeNF4Args{
-		at(o.Codes), at(o.Absmax), at(o.Dst), int64(o.N), aligned(o.Dst),
+	return []Launch{launch1D(entryName("dequantize_nf4", o.Dst.Type), vectorBlocks(o.N, o.Dst.Type), 256, packArgs(dequantizeNF4Args{
+		addr(o.Codes), addr(o.Absmax), addr(o.Dst), int64(o.N), aligned(o.Dst),
 	}))}, nil
 }

@@ -10,17 +10,16 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// lowerings holds the function that returns each operation's launches.
+// lowerings maps each operation type to the function that returns its kernel launches.
 var lowerings = map[reflect.Type]func(device.Op) ([]Launch, error){}
 
-// registerOp registers the lowering of operation O. A family's file calls it from init.
+// registerOp registers the function that turns operation O into kernel launches. Call it from init.
 func registerOp[O device.Op](lower func(O) ([]Launch, error)) {
 	lowerings[reflect.TypeFor[O]()] = func(op device.Op) ([]Launch, error) { return lower(op.(O)) }
 }
 
-// Lower returns the launches that compute op, in order, on one stream. The
-// operands' addresses are read now. Op must pass its Check. An error names the
-// operation and what of it no kernel can do.
+// Lower returns the kernel launches that compute op, to be run in order on one stream. It captures the operands'
+// current addresses. op must pass its Check. An error names the operation and what the kernels do not support.
 func Lower(op device.Op) ([]Launch, error) {
 	launches, err := lower(op)
 	if err != nil {
@@ -47,8 +46,8 @@ func lower(op device.Op) ([]Launch, error) {
 	return launches, err
 }
 
-// named returns the entry point of a kernel for operands of typ. Lower rejects one that does not exist.
-func named(kernel string, typ device.DType) string { return kernel + "_" + typ.String() }
+// entryName returns a kernel's entry point for operands of typ. Lower rejects one that does not exist.
+func entryName(kernel string, typ device.DType) string { return kernel + "_" + typ.String() }
 
 // checkType rejects an unsupported operand type that is not part of the entry point's name.
 func checkType(typ device.DType) error {

@@ -18,13 +18,13 @@ func TestEveryOperationHasALowering(t *testing.T) {
 	}
 }
 
-func TestEveryOperationIsLoweredToKernelsOfTheTable(t *testing.T) {
+func TestLaunchesRespectRegisteredKernelLimits(t *testing.T) {
 	rng := optest.Rand(t)
 	for _, typ := range []device.DType{device.F32, device.BF16} {
 		for _, c := range optest.Cases(t, rng, typ) {
 			launches, err := Lower(c.Op)
-			if (err != nil) != refused(c.Op) {
-				t.Errorf("%s: %v, want an error: %v", c.Name, err, refused(c.Op))
+			if (err != nil) != unsupported(c.Op) {
+				t.Errorf("%s: %v, want an error: %v", c.Name, err, unsupported(c.Op))
 			}
 			for _, l := range launches {
 				i := slices.IndexFunc(All(), func(k Kernel) bool { return k.Name == l.Kernel })
@@ -33,7 +33,7 @@ func TestEveryOperationIsLoweredToKernelsOfTheTable(t *testing.T) {
 				}
 				k := All()[i]
 				if threads := l.Block[0] * l.Block[1] * l.Block[2]; threads == 0 || threads > uint32(k.Threads) {
-					t.Errorf("%s: %s is started with %v threads, it is made for %d", c.Name, l.Kernel, l.Block, k.Threads)
+					t.Errorf("%s: %s is launched with %v threads, but its launch bound is %d", c.Name, l.Kernel, l.Block, k.Threads)
 				}
 				if l.Grid[0]*l.Grid[1]*l.Grid[2] == 0 || l.Shared > uint32(k.Shared) || len(l.Args) != int(k.Args.Size()) {
 					t.Errorf("%s: %+v does not fit %+v", c.Name, l, k)
@@ -43,8 +43,8 @@ func TestEveryOperationIsLoweredToKernelsOfTheTable(t *testing.T) {
 	}
 }
 
-// refused says that a case of optest asks for what kernels need not do.
-func refused(op device.Op) bool {
+// unsupported reports whether Lower should reject op: a MatMul, or attention with a head size other than 64 or 128.
+func unsupported(op device.Op) bool {
 	switch o := op.(type) {
 	case *device.MatMul:
 		return true
@@ -58,7 +58,7 @@ func refused(op device.Op) bool {
 	return false
 }
 
-func TestWhatHasNoKernelIsNamed(t *testing.T) {
+func TestLowerErrorNamesUnsupportedOperation(t *testing.T) {
 	n := int(maxGrid) * 3000
 	for want, op := range map[string]device.Op{
 		"cuda: MatMul: it has no kernel here": &device.MatMul{},

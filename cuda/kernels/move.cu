@@ -1,5 +1,5 @@
-// Operations that move or fill memory: Cast, Copy, Fill, Embed. All are bound by memory; a thread has 16 bytes of
-// the wider operand, so that a warp's access is always of neighbouring bytes.
+// Operations that move or fill memory: Cast, Copy, Fill and Embed. All are memory-bound. Each thread handles 16 bytes
+// of the wider operand, so a warp's accesses are contiguous.
 #include "common.cuh"
 
 struct CastArgs {
@@ -19,7 +19,7 @@ struct CopyArgs {
 struct FillArgs {
   void *dst;
   i64 n;
-  u32 bits; // of one element; of bf16 the lower half
+  u32 bits; // bit pattern of the fill value; bf16 uses the lower 16 bits
   u32 vector;
 };
 
@@ -29,13 +29,13 @@ struct EmbedArgs {
   void *out;
   i64 rows;
   i64 dim;
-  i64 first; // `table` holds `held` elements of the flat table from this one on; the others read as zero
+  i64 first; // `table` is the shard [first, first+held) of the flattened table; other elements read as zero
   i64 held;
   int vocab;
-  u32 vector; // rows and `first` are whole multiples of 16 bytes, too
+  u32 vector; // the addresses, the row size and the offset `first` are all multiples of 16 bytes
 };
 
-// Moves 6 bytes an element, in either direction.
+// Cast converts between bf16 and fp32, and moves 6 bytes per element in either direction.
 template <typename From, typename To> struct Cast {
   const CastArgs &a;
 
@@ -46,10 +46,14 @@ template <typename From, typename To> struct Cast {
   }
 };
 
-extern "C" __global__ void __launch_bounds__(256, 6) cast_f32(const CastArgs a) { each<4>(a.n, a.vector, Cast<bf16, float>{a}); }
-extern "C" __global__ void __launch_bounds__(256, 6) cast_bf16(const CastArgs a) { each<4>(a.n, a.vector, Cast<float, bf16>{a}); }
+extern "C" __global__ void __launch_bounds__(256, 6) cast_f32(const CastArgs a) {
+  for_each_pack<4>(a.n, a.vector, Cast<bf16, float>{a});
+}
+extern "C" __global__ void __launch_bounds__(256, 6) cast_bf16(const CastArgs a) {
+  for_each_pack<4>(a.n, a.vector, Cast<float, bf16>{a});
+}
 
-// Moves each byte twice. T is any type of the elements' size: bits are copied.
+// Copy reads and writes each byte once. It copies raw bits, so T can be any type of the right size.
 template <typename T> struct Copy {
   const CopyArgs &a;
 
@@ -57,7 +61,7 @@ template <typename T> struct Copy {
     if constexpr (N == 1) {
       static_cast<T *>(a.dst)[i] = static_cast<const T *>(a.src)[i];
     } else {
-      static_cast<Words *>(a.dst)[i] = static_cast<const Words *>(a.src)[i];
+      static_cast<Vec16 *>(a.dst)[i] = static_cast<const Vec16 *>(a.src)[i];
     }
   }
 };
@@ -70,13 +74,13 @@ template <typename T> struct Fill {
       static_cast<T *>(a.dst)[i] = T(a.bits);
     } else {
       u32 w = sizeof(T) == 2 ? a.bits | a.bits << 16 : a.bits;
-      static_cast<Words *>(a.dst)[i] = Words{{w, w, w, w}};
+      static_cast<Vec16 *>(a.dst)[i] = Vec16{{w, w, w, w}};
     }
   }
 };
 
-// Reads and writes each row's bytes once, by one warp a row: rows of the table are far apart, and a warp
-// finds out with one read which one is its own.
+// embed copies each token's row of the embedding table, reading and writing each byte once. It uses one warp per row,
+// because the rows are scattered and a warp then needs only one load of the token id.
 template <typename T> __device__ __forceinline__ void embed(const EmbedArgs &a) {
   i64 row = i64(blockIdx.x) * (blockDim.x / 32) + threadIdx.x / 32;
   if (row >= a.rows) return;
@@ -84,9 +88,9 @@ template <typename T> __device__ __forceinline__ void embed(const EmbedArgs &a) 
   const T *table = static_cast<const T *>(a.table) + from;
   T *out = static_cast<T *>(a.out) + to;
   if (a.vector && from >= 0 && from + a.dim <= a.held) {
-    const Words *source = reinterpret_cast<const Words *>(table);
-    Words *target = reinterpret_cast<Words *>(out);
-    i64 n = a.dim / full<T>;
+    const Vec16 *source = reinterpret_cast<const Vec16 *>(table);
+    Vec16 *target = reinterpret_cast<Vec16 *>(out);
+    i64 n = a.dim / vec_len<T>;
 #pragma unroll 4
     for (i64 i = threadIdx.x % 32; i < n; i += 32) target[i] = source[i];
   } else {
@@ -97,10 +101,10 @@ template <typename T> __device__ __forceinline__ void embed(const EmbedArgs &a) 
 
 #define KERNELS(T, type)                                                                                    \
   extern "C" __global__ void __launch_bounds__(256, 6) copy_##type(const CopyArgs a) {                         \
-    each<full<T>>(a.n, a.vector, Copy<T>{a});                                                               \
+    for_each_pack<vec_len<T>>(a.n, a.vector, Copy<T>{a});                                                   \
   }                                                                                                         \
   extern "C" __global__ void __launch_bounds__(256, 6) fill_##type(const FillArgs a) {                         \
-    each<full<T>>(a.n, a.vector, Fill<T>{a});                                                               \
+    for_each_pack<vec_len<T>>(a.n, a.vector, Fill<T>{a});                                                   \
   }                                                                                                         \
   extern "C" __global__ void __launch_bounds__(256, 6) embed_##type(const EmbedArgs a) { embed<T>(a); }
 

@@ -8,9 +8,9 @@ import (
 )
 
 func init() {
-	// Bound by memory: they want as many threads as a multiprocessor has.
-	registerKernels(kernelsOf[castArgs]("move", "cast", 256, 6)) // by the type of Dst
-	registerKernels(kernelsOf[copyArgs]("move", "copy", 256, 6)) // by the elements' size
+	// These kernels are memory-bound, so they ask for full occupancy.
+	registerKernels(kernelsOf[castArgs]("move", "cast", 256, 6)) // the entry point's suffix is the type of Dst
+	registerKernels(kernelsOf[copyArgs]("move", "copy", 256, 6)) // the entry point's suffix only selects the element size
 	registerKernels(kernelsOf[fillArgs]("move", "fill", 256, 6))
 	registerKernels(kernelsOf[embedArgs]("move", "embed", 256, 6))
 	registerOp(cast)
@@ -53,12 +53,12 @@ func cast(o *device.Cast) ([]Launch, error) {
 	if err := checkType(o.Src.Type); err != nil {
 		return nil, err
 	}
-	return []Launch{line(named("cast", o.Dst.Type), packs(o.N, device.F32), 256, pack(castArgs{
-		at(o.Src), at(o.Dst), int64(o.N), aligned(o.Src, o.Dst),
+	return []Launch{launch1D(entryName("cast", o.Dst.Type), vectorBlocks(o.N, device.F32), 256, packArgs(castArgs{
+		addr(o.Src), addr(o.Dst), int64(o.N), aligned(o.Src, o.Dst),
 	}))}, nil
 }
 
-// copyBits copies n elements of one type.
+// copyBits returns the launch that copies n elements without conversion.
 func copyBits(src, dst device.Tensor, n int) ([]Launch, error) {
 	kernel, typ := "copy_f32", device.F32
 	switch src.Type {
@@ -67,7 +67,7 @@ func copyBits(src, dst device.Tensor, n int) ([]Launch, error) {
 	case device.F64:
 		n *= 2
 	}
-	return []Launch{line(kernel, packs(n, typ), 256, pack(copyArgs{at(src), at(dst), int64(n), aligned(src, dst)}))}, nil
+	return []Launch{launch1D(kernel, vectorBlocks(n, typ), 256, packArgs(copyArgs{addr(src), addr(dst), int64(n), aligned(src, dst)}))}, nil
 }
 
 func fill(o *device.Fill) ([]Launch, error) {
@@ -81,12 +81,12 @@ func fill(o *device.Fill) ([]Launch, error) {
 	default:
 		return nil, fmt.Errorf("elements of %s: there are kernels for f32, bf16 and i32", o.Dst.Type)
 	}
-	return []Launch{line(kernel, packs(o.N, typ), 256, pack(fillArgs{at(o.Dst), int64(o.N), bits, aligned(o.Dst)}))}, nil
+	return []Launch{launch1D(kernel, vectorBlocks(o.N, typ), 256, packArgs(fillArgs{addr(o.Dst), int64(o.N), bits, aligned(o.Dst)}))}, nil
 }
 
 func embedRows(o *device.Embed) ([]Launch, error) {
-	vector := aligned(o.Table, o.Out) & wholePacks(o.Dim, o.Table.Type) & wholePacks(o.First, o.Table.Type)
-	return []Launch{line(named("embed", o.Table.Type), cover(o.Rows, 8), 256, pack(embedArgs{
-		at(o.Table), at(o.IDs), at(o.Out), int64(o.Rows), int64(o.Dim), int64(o.First), o.Table.Len, int32(o.Vocab), vector,
+	vector := aligned(o.Table, o.Out) & multipleOf16(o.Dim, o.Table.Type) & multipleOf16(o.First, o.Table.Type)
+	return []Launch{launch1D(entryName("embed", o.Table.Type), ceilDiv(o.Rows, 8), 256, packArgs(embedArgs{
+		addr(o.Table), addr(o.IDs), addr(o.Out), int64(o.Rows), int64(o.Dim), int64(o.First), o.Table.Len, int32(o.Vocab), vector,
 	}))}, nil
 }

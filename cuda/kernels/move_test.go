@@ -7,14 +7,14 @@ import (
 	"github.com/gofsdp/gofsdp/internal/optest"
 )
 
-// A block of elementwise operations has 1,024 numbers of fp32 and 2,048 of bf16, moved 16 bytes at once where
-// the block is full and one by one where not.
-func TestElementwiseOperationsEndAtAnyElement(t *testing.T) {
+// An elementwise thread block covers 1,024 fp32 or 2,048 bf16 elements. Full blocks use 16-byte accesses, and the last,
+// partial block uses scalar ones.
+func TestElementwiseKernelsHandlePartialLastBlock(t *testing.T) {
 	rng := optest.Rand(t)
 	memory := optest.NewMemory(t, rng)
 	sizes := []int{1, 7, 8, 1023, 1024, 1025, 2047, 2048, 2049, 4095, 4096, 4097}
 	for k := range 8 {
-		sizes = append(sizes, 256*k+100) // a thread's kth element is the first that is not there
+		sizes = append(sizes, 256*k+100) // the tail ends at a thread's kth element
 	}
 	for _, n := range sizes {
 		for _, typ := range []device.DType{device.F32, device.BF16} {
@@ -52,8 +52,8 @@ func TestElementwiseOperationsEndAtAnyElement(t *testing.T) {
 	}
 }
 
-// A lane copies four elements, or packs of them, in a turn, and then what is left.
-func TestEmbeddingsOfAnyWidthAreCopied(t *testing.T) {
+// The widths cover every remainder of the copy loop, which is unrolled by four, with scalar and 16-byte accesses.
+func TestEmbeddingLookupAtEveryWidth(t *testing.T) {
 	rng := optest.Rand(t)
 	memory := optest.NewMemory(t, rng)
 	for _, typ := range []device.DType{device.F32, device.BF16} {
@@ -64,7 +64,7 @@ func TestEmbeddingsOfAnyWidthAreCopied(t *testing.T) {
 					Out: memory.Blank(typ, 9*dim), Rows: 9, Dim: dim, Vocab: 5,
 				}
 				ops := []*device.Embed{op}
-				// Shards that start at a row, inside one, and inside a 16-byte pack.
+				// Test table shards that start at a row boundary, inside a row, and inside a 16-byte vector.
 				for _, first := range []int{dim, 8, 1} {
 					shard := *op
 					shard.Table, shard.Sharded, shard.First = memory.Normal(typ, 3*dim-1, 0, 1), true, first

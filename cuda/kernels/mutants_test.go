@@ -25,50 +25,50 @@ import (
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
-// The tests of this package, tried: each mutant of the committed PTX is run on the operations that they verify,
-// and has to be found by wrong numbers, a fault, a race, or more or less work than the kernel's.
+// Mutation tests: each mutant of the committed PTX runs on the operations that this package's tests verify. A wrong
+// result, a fault, a race, or a change in the instruction or byte counts kills it.
 
 const (
-	// mutantsVariable says how many mutants are tried, spread over kernels and kinds; or which part of them; or all.
+	// mutantsVariable selects the mutants: a count, spread over kernels and kinds; a fraction such as 1/100; or "all".
 	mutantsVariable = "GOFSDP_MUTANTS"
-	// familiesVariable restricts them to some families.
+	// familiesVariable restricts mutation testing to the listed PTX modules.
 	familiesVariable = "GOFSDP_MUTANTS_OF"
-	// allowed is how many mutants, of each hundred, may survive.
-	allowed = 5
+	// maxSurvivorPercent is the percentage of mutants that may survive.
+	maxSurvivorPercent = 5
 )
 
-// trial is an operation that a test verifies.
+// A trial is an operation recorded from a test, to be replayed on mutants.
 type trial struct {
 	op     device.Op
-	module string // of its kernels
+	module string // PTX module that contains the operation's kernels
 	number uint64
-	asked  func(got, want device.Op) error // nil: to be within bounds
-	traps  bool                            // it must
-	counts bool                            // what it executes is known: it is always the same operation
+	check  func(got, want device.Op) error // custom result check; nil compares within the error bounds
+	traps  bool                            // the operation is expected to trap
+	counts bool                            // the inputs are fixed, so execution counts can be compared
 	once   sync.Once
 	want   device.Op
 	bounds optest.Bounds
-	work   ptx.Stats // of the right kernels
-	covers []bool    // lines of the module
-	limit  int64     // instructions of a warp: no warp of the right kernels has more than all have together
-	err    error     // of the right kernels
+	work   ptx.Stats // execution counts of the unmutated kernels
+	covers []bool    // the PTX lines that the unmutated kernels execute
+	limit  int64     // instruction limit per warp, just above the unmutated total of all warps
+	err    error     // failure of the unmutated kernels, if any
 }
 
-// copyOf returns a copy of the operation that lies like it: at addresses for 16 bytes or not.
+// copyOf returns a copy of the operation, which is misaligned if the original is not 16-byte aligned.
 func (t *trial) copyOf(m optest.Memory) device.Op {
 	for _, o := range device.Operands(t.op) {
 		if o.T.Addr%16 != 0 {
-			return shifted(m, t.op)
+			return misaligned(m, t.op)
 		}
 	}
 	return m.Clone(t.op)
 }
 
-// prepare computes what is right.
+// prepare computes the reference result and runs the unmutated kernels, once per trial.
 func (t *trial) prepare(tb testing.TB) error {
 	t.once.Do(func() {
 		m := optest.NewMemory(tb, rand.New(rand.NewPCG(t.number, 0)))
-		if t.asked == nil {
+		if t.check == nil {
 			t.bounds = m.Bounds(t.op)
 		}
 		if !t.traps {
@@ -83,7 +83,7 @@ func (t *trial) prepare(tb testing.TB) error {
 	return t.err
 }
 
-// judge says what is wrong with a run of the operation.
+// judge returns an error unless a run produced the trial's expected result or expected trap.
 func (t *trial) judge(got device.Op, err error) error {
 	switch {
 	case t.traps:
@@ -91,13 +91,13 @@ func (t *trial) judge(got device.Op, err error) error {
 	case err != nil:
 		return err
 	}
-	if t.asked != nil {
-		return t.asked(got, t.want)
+	if t.check != nil {
+		return t.check(got, t.want)
 	}
 	return optest.Compare(got, t.want, t.bounds)
 }
 
-// restore makes a copy of an operation what it was.
+// restore resets the operands of c, a copy of op, to the contents of op's operands.
 func restore(c, op device.Op) {
 	from := device.Operands(op)
 	for i, o := range device.Operands(c) {
@@ -105,29 +105,29 @@ func restore(c, op device.Op) {
 	}
 }
 
-// verifying are the tests that call verify and its sisters; the first few do with random operations.
+// verifying lists the tests whose operations are replayed on mutants. The first numRandomTests use random operations.
 var verifying = []func(*testing.T){
-	TestKernelsComputeWhatTheReferenceDoes, TestKernelsNeedNoAlignmentButThatOfAnElement, TestWhatIsNotFiniteIsNeverLost,
-	TestAnIndexOutsideOfItsRangeStopsTheKernel, TestATargetOutsideOfTheVocabularyStopsTheKernel, TestAStartBehindItsRowStopsAttention,
-	TestAttentionIsRightWhereTilesEndAndDocumentsBegin, TestAttentionOfLargeScoresIsFinite, TestACacheOfFewerThanNoRowsStopsDecoding, TestDecodingIsRightInShortAndLongCaches,
-	TestDecodeRaggedBatch, TestDecodeTrapsOnSlotOutOfRange,
-	TestNormsOfRowsOfAnyWidthAreRight, TestWeightsOfNormsAreSummedOverManyRows, TestGradientsOfTheHeadsWeightsAreSummedInParts,
-	TestElementwiseOperationsEndAtAnyElement, TestEmbeddingsOfAnyWidthAreCopied,
-	TestSumsLossAndUpdateHoldAtTheirEdges, TestAParameterAtTheEndOfItsRangeIsCopiedAsTheReferenceDoes, TestSumsOfSquaresEndAtAnyElement,
-	TestSumsOfSquaresHaveTheBitsOfAChain, TestAttentionRoundsResultsToNearest, TestGradientsOfLogitsAreRoundedToNearest,
-	TestEachPlaceOfAThreadIsRoundedToNearest, TestAttentionEndsAtAnyRow, TestTheGreatestScoreMayBeAnywhere,
-	TestTreeAttention, TestEndOutOfRangeStopsAttention, TestQuantizeMatchesReference, TestDequantizeMatchesReference,
+	TestKernelsMatchReference, TestKernelsAcceptMisalignedOperands, TestKernelsPropagateNaNAndInfinity,
+	TestKernelsTrapOnIndexOutOfRange, TestCrossEntropyTrapsOnTargetOutsideVocabulary, TestAttentionTrapsOnDocumentStartOutOfRange,
+	TestAttentionAtTileAndDocumentBoundaries, TestAttentionIsStableWithLargeScores, TestDecodeTrapsOnNegativeCacheLength, TestDecodeMatchesReferenceAcrossKVCacheLengths,
+	TestDecodeRaggedBatch, TestDecodeTrapsOnCacheSlotOutOfRange,
+	TestRMSNormMatchesReferenceAtEveryWidth, TestRMSNormWeightGradientOverManyRows, TestQKNormWeightGradientWithPartialSums,
+	TestElementwiseKernelsHandlePartialLastBlock, TestEmbeddingLookupAtEveryWidth,
+	TestReductionLossAndAdamWEdgeCases, TestAdamWRoundsExtremeValuesToBF16LikeReference, TestSumSquaresHandlesEveryTailLength,
+	TestSumSquaresMatchesSequentialSumBitwise, TestAttentionRoundsResultsToNearest, TestLogitGradientsRoundToNearest,
+	TestBF16OutputsRoundToNearestAtEveryVectorPosition, TestAttentionHandlesPartialLastTile, TestOnlineSoftmaxFindsMaximumAtAnyKey,
+	TestAttentionWithTreeMaskMatchesReference, TestAttentionTrapsOnTreeMaskEndOutOfRange, TestQuantizeMatchesReference, TestDequantizeMatchesReference,
 	TestRowOperationsAtEveryWidth,
 }
 
-const random = 4
+const numRandomTests = 4
 
 var (
 	testFunction = regexp.MustCompile(`(?ms)^func (Test\w+)\(t \*testing\.T\) \{$(.*?)^\}$`)
-	verification = regexp.MustCompile(`\b(verify|verifyCopies|verifyAlignments|stops|recorder|roundsToNearest|verifyWithin)\(`)
+	verification = regexp.MustCompile(`\b(verify|verifyCopies|verifyAlignments|verifyTraps|recorder|roundsToNearest|verifyWithin)\(`)
 )
 
-func TestMutantsAreTriedOnAllThatIsVerified(t *testing.T) {
+func TestMutantsRunAgainstEveryKernelTest(t *testing.T) {
 	files, err := filepath.Glob("*_test.go")
 	if err != nil {
 		t.Fatal(err)
@@ -148,18 +148,18 @@ func TestMutantsAreTriedOnAllThatIsVerified(t *testing.T) {
 	slices.Sort(called)
 	slices.Sort(listed)
 	if !slices.Equal(called, listed) {
-		t.Errorf("verifying, in this file, has to list the tests that verify: it has\n\t%v\nand should have\n\t%v", listed, called)
+		t.Errorf("verifying, in this file, must list every test that calls a verify helper: it has\n\t%v\nand should have\n\t%v", listed, called)
 	}
 }
 
-// verified returns the operations that tests verify: always the same ones of a pass.
-func verified(t *testing.T, pass int, tests []func(*testing.T)) []*trial {
+// recordTrials runs tests in recording mode and returns the operations that they verify. `pass` fixes the seeds.
+func recordTrials(t *testing.T, pass int, tests []func(*testing.T)) []*trial {
 	memory := optest.NewMemory(t, nil)
 	var all []*trial
-	recorder = func(op device.Op, asked func(got, want device.Op) error) {
+	recorder = func(op device.Op, check func(got, want device.Op) error) {
 		c := &trial{op: op}
-		traps := asked != nil && reflect.ValueOf(asked).Pointer() == reflect.ValueOf(trap).Pointer()
-		all = append(all, &trial{op: c.copyOf(memory), asked: asked, traps: traps, number: uint64(len(all))})
+		traps := check != nil && reflect.ValueOf(check).Pointer() == reflect.ValueOf(trap).Pointer()
+		all = append(all, &trial{op: c.copyOf(memory), check: check, traps: traps, number: uint64(len(all))})
 	}
 	defer func() { recorder = nil }()
 	for i, test := range tests {
@@ -169,14 +169,14 @@ func verified(t *testing.T, pass int, tests []func(*testing.T)) []*trial {
 	return all
 }
 
-// trialsOf returns what the tests verify, by kernel, the cheap ones first. Random operations are there twice, and
-// once it is known what they execute.
+// trialsOf returns the recorded operations by kernel, cheapest first. The random tests are recorded with two seeds;
+// execution counts are compared only for the first.
 func trialsOf(t *testing.T) map[string][]*trial {
-	all := verified(t, counted, verifying)
+	all := recordTrials(t, countedPass, verifying)
 	for _, c := range all {
 		c.counts = !c.traps
 	}
-	all = append(all, verified(t, counted+1, verifying[:random])...)
+	all = append(all, recordTrials(t, countedPass+1, verifying[:numRandomTests])...)
 	cost := func(t *trial) int64 { c := t.op.Cost(); return c.FLOPs + c.Bytes }
 	slices.SortStableFunc(all, func(a, b *trial) int { return cmp.Compare(cost(a), cost(b)) })
 	by := map[string][]*trial{}
@@ -202,25 +202,25 @@ func trialsOf(t *testing.T) map[string][]*trial {
 	return by
 }
 
-// hunter looks for mutants; each goroutine has one.
-type hunter struct {
+// A mutantRunner runs trials on mutants. Each goroutine has its own.
+type mutantRunner struct {
 	t       *testing.T
 	modules map[string]*mutate.Module
 	trials  map[string][]*trial
 	copies  map[*trial]device.Op
 }
 
-// errNoProgram is that of a mutant that the interpreter refuses: a rule made something that is no PTX.
-var errNoProgram = errors.New("no program")
+// errInvalidMutant means that a mutation produced PTX that the interpreter rejects.
+var errInvalidMutant = errors.New("invalid mutant")
 
-// errWork is that of a mutant whose numbers are right and whose work is another: the table of what kernels do shows it.
-var errWork = errors.New("it does not do the kernel's work")
+// errWork means that a mutant's results are correct but its execution counts differ, which work.txt would reveal.
+var errWork = errors.New("execution counts differ from the unmutated kernel's")
 
-// find returns how a mutant shows, nil if it does not.
-func (h *hunter) find(x mutate.Mutant) error {
+// find returns the failure that kills mutant x, or nil if x survives.
+func (h *mutantRunner) find(x mutate.Mutant) error {
 	module, err := ptx.Parse(x.Module, h.modules[x.Module].With(x))
 	if err != nil {
-		return fmt.Errorf("%w: %w", errNoProgram, err)
+		return fmt.Errorf("%w: %w", errInvalidMutant, err)
 	}
 	find := func(name string) (*ptx.Kernel, error) {
 		if name == x.Kernel {
@@ -233,14 +233,14 @@ func (h *hunter) find(x mutate.Mutant) error {
 	case mutate.BarrierDropped, mutate.WarpBarrierDropped, mutate.WaitDropped, mutate.WaitChanged, mutate.CommitDropped:
 		slices.Reverse(schedules)
 	}
-	worked := error(nil) // says that its work is another, where nothing worse shows
+	workErr := error(nil) // a difference in execution counts, reported only if nothing else fails
 	for _, how := range schedules {
 		for _, c := range h.trials[x.Kernel] {
 			if err := c.prepare(h.t); err != nil {
-				return fmt.Errorf("%w: the kernel itself is wrong: %w", errNoProgram, err)
+				return fmt.Errorf("%w: the unmutated kernel fails: %w", errInvalidMutant, err)
 			}
 			if !c.covers[x.Line-1] {
-				continue // and its change is nothing
+				continue // this trial never executes the mutated line
 			}
 			got := h.copies[c]
 			if got == nil {
@@ -255,15 +255,15 @@ func (h *hunter) find(x mutate.Mutant) error {
 			if err != nil {
 				return fmt.Errorf("%s: %w", device.Format(c.op), err)
 			}
-			if worked == nil && c.counts && how.Order == ptx.Forward && work != c.work {
-				worked = fmt.Errorf("%s: %w", device.Format(c.op), errWork)
+			if workErr == nil && c.counts && how.Order == ptx.Forward && work != c.work {
+				workErr = fmt.Errorf("%s: %w", device.Format(c.op), errWork)
 			}
 		}
 	}
-	return worked
+	return workErr
 }
 
-func TestMutantsOfTheKernelsAreFound(t *testing.T) {
+func TestPTXMutantsAreKilled(t *testing.T) {
 	many := os.Getenv(mutantsVariable)
 	if many == "" {
 		t.Skip(mutantsVariable + " is not set; make mutate sets it")
@@ -285,7 +285,7 @@ func TestMutantsOfTheKernelsAreFound(t *testing.T) {
 	switch {
 	case many == "all":
 	case err != nil || n <= 0:
-		t.Fatalf("%s is %q, and neither a number, nor a part such as 1/100, nor all", mutantsVariable, many)
+		t.Fatalf("%s is %q, want a count, a fraction such as 1/100, or all", mutantsVariable, many)
 	case isPart:
 		var some []mutate.Mutant
 		for i := n / 2; i < len(mutants); i += n {
@@ -301,7 +301,7 @@ func TestMutantsOfTheKernelsAreFound(t *testing.T) {
 	var wg sync.WaitGroup
 	for range runtime.GOMAXPROCS(0) {
 		wg.Go(func() {
-			h := hunter{t, modules, trials, map[*trial]device.Op{}}
+			h := mutantRunner{t, modules, trials, map[*trial]device.Op{}}
 			for {
 				i := int(next.Add(1)) - 1
 				if i >= len(mutants) {
@@ -309,7 +309,7 @@ func TestMutantsOfTheKernelsAreFound(t *testing.T) {
 				}
 				err := h.find(mutants[i])
 				if fault := (*ptx.Fault)(nil); errors.As(err, &fault) {
-					err = errors.New(err.Error()) // a fault holds the text of its module
+					err = errors.New(err.Error()) // drop the Fault, which keeps the module's whole PTX text alive
 				}
 				found[i] = err
 			}
@@ -319,13 +319,13 @@ func TestMutantsOfTheKernelsAreFound(t *testing.T) {
 	report(t, sources, mutants, found)
 }
 
-// report prints what was found, by kernel and by kind, and fails where that is too little, or not explained.
+// report logs the kill rates by kernel and mutation kind. It fails if too many mutants survive or one is unexplained.
 func report(t *testing.T, sources sources, mutants []mutate.Mutant, found []error) {
 	kernels, kinds := &tally{}, &tally{}
 	var survivors []mutate.Mutant
 	byWork := 0
 	for i, x := range mutants {
-		if errors.Is(found[i], errNoProgram) {
+		if errors.Is(found[i], errInvalidMutant) {
 			t.Errorf("%v: %v", x, found[i])
 		}
 		kernels.add(x.Kernel, found[i] != nil)
@@ -344,16 +344,16 @@ func report(t *testing.T, sources sources, mutants []mutate.Mutant, found []erro
 	t.Logf("by kind:\n%v", kinds)
 	explain(t, sources, survivors, os.Getenv(mutantsVariable) == "all" && os.Getenv(familiesVariable) == "")
 	left, all := len(survivors), len(mutants)
-	t.Logf("%d mutants, %d found, %d of them by their work alone: %.2f %%", all, all-left, byWork, 100*float64(all-left)/float64(all))
-	if 100*left > allowed*all {
-		t.Errorf("%d of %d mutants are not found; %d of 100 may be", left, all, allowed)
+	t.Logf("%d mutants, %d killed, %d of them only by execution counts: %.2f %%", all, all-left, byWork, 100*float64(all-left)/float64(all))
+	if 100*left > maxSurvivorPercent*all {
+		t.Errorf("%d of %d mutants survived; the limit is %d %%", left, all, maxSurvivorPercent)
 	}
 }
 
-// tally counts mutants by name.
+// tally counts killed and surviving mutants per kernel or mutation kind.
 type tally struct {
 	names []string
-	found map[string][2]int // not found, found
+	found map[string][2]int // {survived, killed}
 }
 
 func (t *tally) add(name string, found bool) {
@@ -372,11 +372,11 @@ func (t *tally) add(name string, found bool) {
 	t.found[name] = n
 }
 
-// String lays the counts out as a table.
+// String formats the counts as a table.
 func (t *tally) String() string {
 	var b strings.Builder
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprintln(w, "mutants\tfound\tsurvived\t%\t\t")
+	fmt.Fprintln(w, "mutants\tkilled\tsurvived\t%\t\t")
 	for _, name := range t.names {
 		n := t.found[name]
 		fmt.Fprintf(w, "%d\t%d\t%d\t%.1f\t%s\t\n", n[0]+n[1], n[1], n[0], 100*float64(n[1])/float64(n[0]+n[1]), name)

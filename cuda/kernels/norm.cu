@@ -1,24 +1,24 @@
-// AddRMSNorm and its backward. A row is some warps' of one block: as few as can keep it in registers, so
-// that narrow rows do not wait for each other, and wide ones are read once.
+// AddRMSNorm, forward and backward. Each row gets the fewest warps of a block that can hold it in registers, so narrow
+// rows do not wait for each other and wide rows are read only once.
 #include "common.cuh"
 
 struct AddRMSNormArgs {
   const void *x;
-  const void *residual; // or 0
+  const void *residual; // null if there is no residual to add
   const void *weight;
-  void *sum; // with residual
+  void *sum; // receives x + residual; unused without a residual
   void *out;
   float *rstd;
   i64 rows;
   i64 dim;
   float eps;
-  u32 warps;  // of a row: 1, 2, 4 or 8
-  u32 vector; // all addresses are aligned to 16 bytes, and rows are whole multiples of them
+  u32 warps;  // warps per row: 1, 2, 4 or 8
+  u32 vector; // all addresses and the row size are multiples of 16 bytes
 };
 
 struct AddRMSNormBackwardArgs {
   const void *dout;
-  const void *dsum; // or 0
+  const void *dsum; // gradient of the residual sum; may be null
   const void *sum;
   const void *weight;
   const float *rstd;
@@ -28,19 +28,19 @@ struct AddRMSNormBackwardArgs {
   i64 dim;
   u32 warps;
   u32 vector;
-  u32 accumulate; // add to dweight
-  u32 wide;       // dweight is fp32, whatever the rest is
+  u32 accumulate; // if set, add to dweight instead of overwriting it
+  u32 wide;       // if set, dweight is fp32 even if the other operands are bf16
 };
 
-constexpr int WARPS = 8; // of a block
+constexpr int WARPS = 8; // warps per block
 
-// Place is where a thread is: some warps of a block share a row.
-struct Place {
+// RowThread maps a thread to its row. Each row is shared by `warps` consecutive warps of the block.
+struct RowThread {
   i64 row;
-  int thread, threads; // of the row
-  int first;           // warp of the row
+  int thread, threads; // this thread's index within the row, and the number of threads per row
+  int first;           // the row's first warp within the block
 
-  __device__ __forceinline__ Place(u32 warps) {
+  __device__ __forceinline__ RowThread(u32 warps) {
     int warp = threadIdx.x / 32;
     row = i64(blockIdx.x) * (WARPS / warps) + warp / warps;
     first = warp / warps * warps;
@@ -49,9 +49,9 @@ struct Place {
   }
 };
 
-// row_sum adds the numbers of a row's threads: within warps, then warp by warp in order. All threads of the
-// block call it, once.
-__device__ __forceinline__ float row_sum(float x, const Place &at, u32 warps) {
+// row_sum adds x over a row's threads: within each warp, then across warps in order. All threads of the block must call
+// it, and only once per kernel.
+__device__ __forceinline__ float row_sum(float x, const RowThread &at, u32 warps) {
   __shared__ float partial[WARPS];
   x = warp_sum(x);
   if (warps == 1) return x;
@@ -64,23 +64,23 @@ __device__ __forceinline__ float row_sum(float x, const Place &at, u32 warps) {
   return x;
 }
 
-// add reads a pack of the sum, or computes and stores it.
+// add loads N elements of X. If there is a residual, it adds that, rounds the result and stores it to Sum.
 template <typename T, int N> __device__ __forceinline__ void add(float (&x)[N], const AddRMSNormArgs &a, i64 i) {
   load(x, static_cast<const T *>(a.x), i);
   if (a.residual == nullptr) return;
   float residual[N];
   load(residual, static_cast<const T *>(a.residual), i);
 #pragma unroll
-  for (int k = 0; k < N; k++) x[k] = stored<T>(x[k] + residual[k]);
+  for (int k = 0; k < N; k++) x[k] = round_to<T>(x[k] + residual[k]);
   store(static_cast<T *>(a.sum), i, x);
 }
 
-// Reads X and Residual, writes Sum and Out, Dim numbers each a row, and 4 bytes; 5 FLOPs a number: bound by
-// memory. KEEP packs of a thread stay in registers; a row that is longer than that is read again, of Sum or
-// X where it is the input.
+// norm is memory-bound: it reads X and Residual, writes Sum, Out and 4 bytes of RStd per row, and does 5 FLOPs per
+// element. Each thread keeps KEEP vectors in registers. The rest of a longer row is reread from Sum, or from X if there
+// is no residual.
 template <typename T, int N> __device__ __forceinline__ void norm(const AddRMSNormArgs &a) {
   constexpr int KEEP = 4;
-  Place at(a.warps);
+  RowThread at(a.warps);
   bool active = at.row < a.rows;
   int packs = active ? int(a.dim) / N : 0;
   i64 base = at.row * (a.dim / N);
@@ -114,10 +114,10 @@ template <typename T, int N> __device__ __forceinline__ void norm(const AddRMSNo
     for (int k = 0; k < N; k++) kept[j][k] *= rstd * weight[k];
     store(static_cast<T *>(a.out), base + i, kept[j]);
   }
-  const T *again = static_cast<const T *>(a.residual != nullptr ? a.sum : a.x);
+  const T *input = static_cast<const T *>(a.residual != nullptr ? a.sum : a.x);
   for (int i = at.thread + KEEP * at.threads; i < packs; i += at.threads) {
     float x[N], weight[N];
-    load(x, again, base + i);
+    load(x, input, base + i);
     load(weight, weights, i);
 #pragma unroll
     for (int k = 0; k < N; k++) x[k] *= rstd * weight[k];
@@ -125,9 +125,9 @@ template <typename T, int N> __device__ __forceinline__ void norm(const AddRMSNo
   }
 }
 
-// Slope is what a thread keeps of one pack of a row's backward.
-template <typename T, int N> struct Slope {
-  float g[N], x[N]; // DOut·Weight, and Sum
+// GradPack holds N elements of a row in registers between the two passes of the RMSNorm backward kernel.
+template <typename T, int N> struct GradPack {
+  float g[N], x[N]; // g is DOut·Weight, and x is the norm's input, Sum
 
   __device__ __forceinline__ float read(const AddRMSNormBackwardArgs &a, i64 base, int i) {
     float weight[N], dot = 0;
@@ -142,7 +142,7 @@ template <typename T, int N> struct Slope {
     return dot;
   }
 
-  // write computes DSum + RStd·(g − Sum·scale), with scale = RStd²·mean(g·Sum).
+  // write stores DX = DSum + RStd·(g − Sum·scale), where scale = RStd²·mean(g·Sum).
   __device__ __forceinline__ void write(const AddRMSNormBackwardArgs &a, i64 i, float rstd, float scale) {
     float dx[N];
     if (a.dsum != nullptr) {
@@ -157,22 +157,22 @@ template <typename T, int N> struct Slope {
   }
 };
 
-// Reads DOut, Sum and DSum, writes DX; 8 FLOPs a number: bound by memory. DX may be DOut or DSum, for a
-// thread reads what is at an index before it writes there.
+// norm_backward is memory-bound: it reads DOut, Sum and DSum, writes DX, and does 8 FLOPs per element. DX may alias
+// DOut or DSum, because a thread reads each element before it writes it.
 template <typename T, int N> __device__ __forceinline__ void norm_backward(const AddRMSNormBackwardArgs &a) {
   constexpr int KEEP = 2;
-  Place at(a.warps);
+  RowThread at(a.warps);
   bool active = at.row < a.rows;
   int packs = active ? int(a.dim) / N : 0;
   i64 base = at.row * (a.dim / N);
-  Slope<T, N> kept[KEEP];
+  GradPack<T, N> kept[KEEP];
   float dot = 0;
 #pragma unroll
   for (int j = 0; j < KEEP; j++) {
     int i = at.thread + j * at.threads;
     if (i < packs) dot += kept[j].read(a, base, i);
   }
-  for (int i = at.thread + KEEP * at.threads; i < packs; i += at.threads) dot += Slope<T, N>().read(a, base, i);
+  for (int i = at.thread + KEEP * at.threads; i < packs; i += at.threads) dot += GradPack<T, N>().read(a, base, i);
   float mean = row_sum(dot, at, a.warps) / float(a.dim);
   if (!active) return;
 
@@ -183,21 +183,21 @@ template <typename T, int N> __device__ __forceinline__ void norm_backward(const
     if (i < packs) kept[j].write(a, base + i, rstd, scale);
   }
   for (int i = at.thread + KEEP * at.threads; i < packs; i += at.threads) {
-    Slope<T, N> slope;
-    slope.read(a, base, i);
-    slope.write(a, base + i, rstd, scale);
+    GradPack<T, N> grad;
+    grad.read(a, base, i);
+    grad.write(a, base + i, rstd, scale);
   }
 }
 
-// Reads DOut and Sum, a second time after or before the kernel above (they may be in the L2 cache still);
-// 3 FLOPs a number. There is no memory for partial sums and no order among blocks, so a block has 32 bytes
-// of columns, the least that memory gives at once, and all rows of them: each thread adds every so many
-// rows, then lanes, then warps add up in order. That makes 56 blocks of a model of 896 dimensions and 96 of 1,536,
-// each with 64 KB under way in bf16: as much as an L4 and an H200 need to keep their memory busy.
+// norm_weights computes the weight gradient at 3 FLOPs per element. Like norm_backward it reads DOut and Sum, so one of
+// the two may find them in L2. There is no scratch for partial sums and blocks run in any order, so a block takes one
+// 32-byte sector of columns over all rows. Threads sum strided rows, then lanes and warps are reduced in order. A width
+// of 896 gives 56 blocks and 1,536 gives 96, each with 64 KB in flight in bf16: enough to saturate the memory bandwidth
+// of an L4 and an H200.
 constexpr int COLUMN_WARPS = 16;
 
 template <typename T, int N> __device__ __forceinline__ void norm_weights(const AddRMSNormBackwardArgs &a) {
-  constexpr int TILE = 32 / sizeof(T), C = TILE / N; // columns of a block, packs of them
+  constexpr int TILE = 32 / sizeof(T), C = TILE / N; // columns per block, and vectors per row of the block
   i64 packs = a.dim / N, pack = i64(blockIdx.x) * C + threadIdx.x % C;
   float sum[N] = {};
   if (pack < packs) {
@@ -214,22 +214,22 @@ template <typename T, int N> __device__ __forceinline__ void norm_weights(const 
   i64 i = i64(blockIdx.x) * TILE + threadIdx.x;
   if (threadIdx.x >= TILE || i >= a.dim) return;
   if (a.wide)
-    put<float>(a.dweight, i, total, a.accumulate);
+    store_or_add<float>(a.dweight, i, total, a.accumulate);
   else
-    put<T>(a.dweight, i, total, a.accumulate);
+    store_or_add<T>(a.dweight, i, total, a.accumulate);
 }
 
 #define KERNELS(T, type)                                                                                    \
   extern "C" __global__ void __launch_bounds__(256, 4) add_rms_norm_##type(const AddRMSNormArgs a) {        \
-    BODY(norm, full<T>, T)                                                                                           \
+    DISPATCH(norm, vec_len<T>, T)                                                                                    \
   }                                                                                                         \
   extern "C" __global__ void __launch_bounds__(256, 4)                                                      \
       add_rms_norm_backward_##type(const AddRMSNormBackwardArgs a) {                                        \
-    BODY(norm_backward, full<T>, T)                                                                                  \
+    DISPATCH(norm_backward, vec_len<T>, T)                                                                           \
   }                                                                                                         \
   extern "C" __global__ void __launch_bounds__(COLUMN_WARPS * 32, 2)                                        \
       add_rms_norm_weights_##type(const AddRMSNormBackwardArgs a) {                                         \
-    BODY(norm_weights, full<T>, T)                                                                                   \
+    DISPATCH(norm_weights, vec_len<T>, T)                                                                            \
   }
 
 KERNELS(float, f32)

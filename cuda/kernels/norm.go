@@ -3,9 +3,8 @@ package kernels
 import "github.com/gofsdp/gofsdp/device"
 
 func init() {
-	// Rows are kept in registers, 64 of them a thread, so that each is read once:
-	// half of a multiprocessor's threads, with some packs under way each, still
-	// keep its memory busy.
+	// These kernels use 64 registers per thread to hold a row, so that it is read only once. Even at half occupancy,
+	// several vector loads in flight per thread saturate memory bandwidth.
 	registerKernels(kernelsOf[addRMSNormArgs]("norm", "add_rms_norm", 256, 4))
 	registerKernels(kernelsOf[addRMSNormBackwardArgs]("norm", "add_rms_norm_backward", 256, 4))
 	registerKernels(kernelsOf[addRMSNormBackwardArgs]("norm", "add_rms_norm_weights", 512, 2))
@@ -26,9 +25,8 @@ type addRMSNormBackwardArgs struct {
 	warps, vector, accumulate, wide            uint32
 }
 
-// rowWarps returns how many of a block's 8 warps share a row of so many bytes:
-// as few as can keep it, with keep packs of 16 bytes a thread, or of one
-// element where packs cannot be moved.
+// rowWarps returns how many of a block's 8 warps share a row of dim elements: the fewest that hold it in registers, if
+// each thread holds `keep` 16-byte vectors, or `keep` scalars when vector is 0.
 func rowWarps(dim int, typ device.DType, vector uint32, keep int) uint32 {
 	packs := dim
 	if vector != 0 {
@@ -41,29 +39,28 @@ func rowWarps(dim int, typ device.DType, vector uint32, keep int) uint32 {
 	return uint32(warps)
 }
 
-// wholePacks says, as a kernel's argument, that dim elements are a whole
-// multiple of 16 bytes.
-func wholePacks(dim int, typ device.DType) uint32 { return flag(int64(dim)*typ.Size()%16 == 0) }
+// multipleOf16 returns 1 if dim elements of typ are a multiple of 16 bytes, and 0 otherwise.
+func multipleOf16(dim int, typ device.DType) uint32 { return flag(int64(dim)*typ.Size()%16 == 0) }
 
 func addRMSNorm(o *device.AddRMSNorm) ([]Launch, error) {
-	vector := aligned(o.X, o.Residual, o.Weight, o.Sum, o.Out) & wholePacks(o.Dim, o.X.Type)
+	vector := aligned(o.X, o.Residual, o.Weight, o.Sum, o.Out) & multipleOf16(o.Dim, o.X.Type)
 	warps := rowWarps(o.Dim, o.X.Type, vector, 4)
-	return []Launch{line(named("add_rms_norm", o.X.Type), cover(o.Rows, int(8/warps)), 256, pack(addRMSNormArgs{
-		at(o.X), at(o.Residual), at(o.Weight), at(o.Sum), at(o.Out), at(o.RStd), int64(o.Rows), int64(o.Dim), o.Eps, warps, vector,
+	return []Launch{launch1D(entryName("add_rms_norm", o.X.Type), ceilDiv(o.Rows, int(8/warps)), 256, packArgs(addRMSNormArgs{
+		addr(o.X), addr(o.Residual), addr(o.Weight), addr(o.Sum), addr(o.Out), addr(o.RStd), int64(o.Rows), int64(o.Dim), o.Eps, warps, vector,
 	}))}, nil
 }
 
-// addRMSNormBackward computes DWeight first, for DX may be DOut.
+// addRMSNormBackward launches the DWeight kernel first, because DX may alias DOut and overwrite it.
 func addRMSNormBackward(o *device.AddRMSNormBackward) ([]Launch, error) {
 	typ := o.DOut.Type
-	vector := aligned(o.DOut, o.DSum, o.Sum, o.Weight, o.DX) & wholePacks(o.Dim, typ)
+	vector := aligned(o.DOut, o.DSum, o.Sum, o.Weight, o.DX) & multipleOf16(o.Dim, typ)
 	warps := rowWarps(o.Dim, typ, vector, 2)
-	args := pack(addRMSNormBackwardArgs{
-		at(o.DOut), at(o.DSum), at(o.Sum), at(o.Weight), at(o.RStd), at(o.DX), at(o.DWeight), int64(o.Rows), int64(o.Dim),
+	args := packArgs(addRMSNormBackwardArgs{
+		addr(o.DOut), addr(o.DSum), addr(o.Sum), addr(o.Weight), addr(o.RStd), addr(o.DX), addr(o.DWeight), int64(o.Rows), int64(o.Dim),
 		warps, vector, flag(o.Accumulate), flag(o.DWeight.Type == device.F32),
 	})
 	return []Launch{
-		line(named("add_rms_norm_weights", typ), cover(o.Dim, 32/int(typ.Size())), 512, args),
-		line(named("add_rms_norm_backward", typ), cover(o.Rows, int(8/warps)), 256, args),
+		launch1D(entryName("add_rms_norm_weights", typ), ceilDiv(o.Dim, 32/int(typ.Size())), 512, args),
+		launch1D(entryName("add_rms_norm_backward", typ), ceilDiv(o.Rows, int(8/warps)), 256, args),
 	}, nil
 }

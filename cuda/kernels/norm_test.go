@@ -9,15 +9,15 @@ import (
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
-// Rows of models, rows that take all warps of a block, and such as do not fit into its registers.
-func TestNormsOfRowsOfAnyWidthAreRight(t *testing.T) {
+// The widths include those of real models, rows that need all warps of a block, and rows too long for its registers.
+func TestRMSNormMatchesReferenceAtEveryWidth(t *testing.T) {
 	testtier.Long(t)
 	rng := optest.Rand(t)
 	memory := optest.NewMemory(t, rng)
 	for _, typ := range []device.DType{device.F32, device.BF16} {
 		for _, dim := range []int{5, 37, 69, 101, 24, 152, 280, 408, 536, 792, 201, 401, 600, 601, 896, 1024, 1033, 1537, 1793, 2048, 2500, 4096, 4100, 4600, 6144, 7168, 8192, 8200, 8201, 12288, 14336, 17000} {
 			rows := 3
-			if dim == 1024 { // all that a warp keeps: enough to see how each part of it is rounded
+			if dim == 1024 { // this width fills one warp's registers; more rows test the rounding of each
 				rows = 9
 			}
 			n := rows * dim
@@ -48,11 +48,11 @@ func TestNormsOfRowsOfAnyWidthAreRight(t *testing.T) {
 	}
 }
 
-func TestWeightsOfNormsAreSummedOverManyRows(t *testing.T) {
+func TestRMSNormWeightGradientOverManyRows(t *testing.T) {
 	rng := optest.Rand(t)
 	memory := optest.NewMemory(t, rng)
 	for _, typ := range []device.DType{device.F32, device.BF16} {
-		for _, c := range [][2]int{{1100, 24}, {1100, 5}, {1100, 37}, {2100, 24}, {3400, 5}, {800, 24}, {600, 24}, {500, 24}, {200, 5}, {100, 5}} { // of the last, four for a thread
+		for _, c := range [][2]int{{1100, 24}, {1100, 5}, {1100, 37}, {2100, 24}, {3400, 5}, {800, 24}, {600, 24}, {500, 24}, {200, 5}, {100, 5}} { // {rows, dim}; the last cases give a thread about four rows
 			rows, dim := c[0], c[1]
 			b := &device.AddRMSNormBackward{
 				DOut: memory.Normal(typ, rows*dim, 0, 1), Sum: memory.Normal(typ, rows*dim, 0, 1), Weight: memory.Gains(typ, dim),
@@ -66,7 +66,7 @@ func TestWeightsOfNormsAreSummedOverManyRows(t *testing.T) {
 	}
 }
 
-func TestARowHasAsFewWarpsAsCanKeepIt(t *testing.T) {
+func TestRMSNormUsesFewestWarpsPerRow(t *testing.T) {
 	for _, c := range []struct {
 		dim    int
 		typ    device.DType
@@ -84,7 +84,7 @@ func TestARowHasAsFewWarpsAsCanKeepIt(t *testing.T) {
 		{129, device.F32, 0, 2},
 	} {
 		if got := rowWarps(c.dim, c.typ, c.vector, 4); got != c.want {
-			t.Errorf("%s: %d warps, want %d", fmt.Sprint(c.dim, " × ", c.typ, " at once: ", c.vector), got, c.want)
+			t.Errorf("%s: %d warps, want %d", fmt.Sprint(c.dim, " × ", c.typ, " vector: ", c.vector), got, c.want)
 		}
 	}
 }

@@ -1,4 +1,4 @@
-// SwiGLU and its backward, element by element.
+// The elementwise SwiGLU activation, forward and backward.
 #include "common.cuh"
 
 struct SwiGLUArgs {
@@ -19,9 +19,9 @@ struct SwiGLUBackwardArgs {
   u32 vector;
 };
 
-// sigmoid is 1/(1+e^−x): right to a few roundings for fp32. For bf16 it is what the special function unit
-// gives, in 4 instructions for some 20: with those, a GPU whose memory moves 4 TB/s would wait for its
-// arithmetic. It is off by a relative 2⁻²² or so, and by |x|·2⁻²⁴ where x is negative and large.
+// sigmoid computes 1/(1+exp(−x)), to within a few roundings for fp32. For bf16 it uses the special function unit: 4
+// instructions instead of about 20, which would make the kernel compute-bound at 4 TB/s. Its relative error is about
+// 2⁻²², or |x|·2⁻²⁴ for large negative x.
 template <typename T> __device__ __forceinline__ float sigmoid(float x);
 template <> __device__ __forceinline__ float sigmoid<float>(float x) { return 1.0f / (1.0f + expf(-x)); }
 template <> __device__ __forceinline__ float sigmoid<bf16>(float x) {
@@ -31,8 +31,8 @@ template <> __device__ __forceinline__ float sigmoid<bf16>(float x) {
   return y;
 }
 
-// Moves 3 numbers an element, 6 FLOPs: bound by memory. A thread has one pack of each operand, so that a
-// full multiprocessor has 64 KB under way, and no loop.
+// SwiGLU is memory-bound: 3 accesses and 6 FLOPs per element. Each thread handles one vector per operand, without a
+// loop, so a fully occupied SM has 64 KB in flight.
 template <typename T> struct SwiGLU {
   const SwiGLUArgs &a;
 
@@ -46,8 +46,8 @@ template <typename T> struct SwiGLU {
   }
 };
 
-// Moves 5 numbers an element, 10 FLOPs. Operands may be written in place, as a thread reads all of an
-// element before it writes.
+// SwiGLUBackward does 5 accesses and 10 FLOPs per element. Outputs may alias inputs, because a thread reads all inputs
+// of an element before it writes.
 template <typename T> struct SwiGLUBackward {
   const SwiGLUBackwardArgs &a;
 
@@ -69,10 +69,10 @@ template <typename T> struct SwiGLUBackward {
 
 #define KERNELS(T, type)                                                                                    \
   extern "C" __global__ void __launch_bounds__(256, 6) swi_glu_##type(const SwiGLUArgs a) {                    \
-    each<full<T>>(a.n, a.vector, SwiGLU<T>{a});                                                                   \
+    for_each_pack<vec_len<T>>(a.n, a.vector, SwiGLU<T>{a});                                                       \
   }                                                                                                         \
   extern "C" __global__ void __launch_bounds__(256, 6) swi_glu_backward_##type(const SwiGLUBackwardArgs a) {   \
-    each<full<T>>(a.n, a.vector, SwiGLUBackward<T>{a});                                                           \
+    for_each_pack<vec_len<T>>(a.n, a.vector, SwiGLUBackward<T>{a});                                               \
   }
 
 KERNELS(float, f32)

@@ -3,7 +3,7 @@ package kernels
 import "github.com/gofsdp/gofsdp/device"
 
 func init() {
-	// Bound by memory: they want as many threads as a multiprocessor has.
+	// These kernels are memory-bound, so they ask for full occupancy.
 	registerKernels(kernelsOf[swiGLUArgs]("pointwise", "swi_glu", 256, 6))
 	registerKernels(kernelsOf[swiGLUBackwardArgs]("pointwise", "swi_glu_backward", 256, 6))
 	registerOp(swiGLU)
@@ -22,17 +22,17 @@ type swiGLUBackwardArgs struct {
 	vector                     uint32
 }
 
-// packs returns how many blocks of 256 threads have 16 bytes of typ a thread.
-func packs(n int, typ device.DType) uint32 { return cover(n, 256*16/int(typ.Size())) }
+// vectorBlocks returns how many 256-thread blocks cover n elements of typ, at 16 bytes per thread.
+func vectorBlocks(n int, typ device.DType) uint32 { return ceilDiv(n, 256*16/int(typ.Size())) }
 
 func swiGLU(o *device.SwiGLU) ([]Launch, error) {
-	return []Launch{line(named("swi_glu", o.Gate.Type), packs(o.N, o.Gate.Type), 256, pack(swiGLUArgs{
-		at(o.Gate), at(o.Up), at(o.Out), int64(o.N), aligned(o.Gate, o.Up, o.Out),
+	return []Launch{launch1D(entryName("swi_glu", o.Gate.Type), vectorBlocks(o.N, o.Gate.Type), 256, packArgs(swiGLUArgs{
+		addr(o.Gate), addr(o.Up), addr(o.Out), int64(o.N), aligned(o.Gate, o.Up, o.Out),
 	}))}, nil
 }
 
 func swiGLUBackward(o *device.SwiGLUBackward) ([]Launch, error) {
-	return []Launch{line(named("swi_glu_backward", o.Gate.Type), packs(o.N, o.Gate.Type), 256, pack(swiGLUBackwardArgs{
-		at(o.Gate), at(o.Up), at(o.DOut), at(o.DGate), at(o.DUp), int64(o.N), aligned(o.Gate, o.Up, o.DOut, o.DGate, o.DUp),
+	return []Launch{launch1D(entryName("swi_glu_backward", o.Gate.Type), vectorBlocks(o.N, o.Gate.Type), 256, packArgs(swiGLUBackwardArgs{
+		addr(o.Gate), addr(o.Up), addr(o.DOut), addr(o.DGate), addr(o.DUp), int64(o.N), aligned(o.Gate, o.Up, o.DOut, o.DGate, o.DUp),
 	}))}, nil
 }

@@ -8,12 +8,12 @@ import (
 	"github.com/gofsdp/gofsdp/internal/optest"
 )
 
-func TestTheSigmoidIsRightOverItsWholeRange(t *testing.T) {
+func TestSwiGLUSigmoidAccuracyOverFullRange(t *testing.T) {
 	const n = 4096
 	memory := optest.NewMemory(t, optest.Rand(t))
 	for typ, allowed := range map[device.DType]float64{
-		device.F32:  0x1p-22, // four roundings
-		device.BF16: 0x1p-8,  // the store's alone
+		device.F32:  0x1p-22, // tolerance for four fp32 roundings
+		device.BF16: 0x1p-8,  // tolerance for the final rounding to bf16 only
 	} {
 		op := &device.SwiGLU{
 			Gate: memory.Floats(typ, n, func(i int) float64 { return 240 * (float64(i)/n - 0.5) }),
@@ -25,7 +25,7 @@ func TestTheSigmoidIsRightOverItsWholeRange(t *testing.T) {
 		}
 		for i := range n {
 			x, got := optest.At(op.Gate, i), optest.At(op.Out, i)
-			// Below the normal numbers, what is flushed to zero.
+			// The absolute tolerance allows for subnormal intermediates that are flushed to zero.
 			if want := x / (1 + math.Exp(-x)); math.Abs(got-want) > allowed*math.Abs(want)+0x1p-118 {
 				t.Fatalf("%s: x·σ(x) of %v is %v, want %v", typ, x, got, want)
 			}

@@ -14,24 +14,24 @@ import (
 // assembler; make kernels-check sets it.
 const ptxasVariable = "GOFSDP_PTXAS"
 
-// multiprocessor is what one has, of a kind of GPU (CUDA programming guide,
-// "Technical specifications per compute capability").
+// multiprocessor holds the per-SM limits of a GPU architecture (CUDA programming guide, "Technical specifications per
+// compute capability").
 type multiprocessor struct {
 	arch              string
-	threads           int // at most
-	shared, sharedMax int // bytes of all blocks, and of one
+	threads           int // maximum resident threads
+	shared, sharedMax int // bytes of shared memory per SM, and per block
 }
 
 var multiprocessors = []multiprocessor{
 	{"sm_80", 2048, 164 << 10, 163 << 10},
-	{"sm_89", 1536, 100 << 10, 99 << 10}, // the least of all: what fits here fits anywhere
+	{"sm_89", 1536, 100 << 10, 99 << 10}, // the tightest limits: a kernel that fits here fits on all
 	{"sm_90", 2048, 228 << 10, 227 << 10},
 }
 
-// reserved are the bytes of shared memory that the system takes of each block.
+// reserved is the shared memory that CUDA reserves per block, in bytes.
 const reserved = 1024
 
-// compiledKernel is what ptxas says of one.
+// compiledKernel is the resource usage that ptxas reports for one kernel.
 type compiledKernel struct{ registers, shared, spills, stack int }
 
 var (
@@ -41,7 +41,7 @@ var (
 	stack     = regexp.MustCompile(`(\d+) bytes stack frame, (\d+) bytes spill stores, (\d+) bytes spill loads`)
 )
 
-// readLog reads the log of ptxas -v.
+// readLog parses the output of ptxas -v into each kernel's resource usage.
 func readLog(log string) map[string]compiledKernel {
 	kernels := map[string]compiledKernel{}
 	starts := compiling.FindAllStringSubmatchIndex(log, -1)
@@ -65,23 +65,23 @@ func readLog(log string) map[string]compiledKernel {
 	return kernels
 }
 
-// check says what is wrong with how k was compiled for m.
+// check returns an error if kernel k, as compiled, exceeds m's limits or misses its required occupancy.
 func (m multiprocessor) check(k Kernel, got compiledKernel) error {
 	shared := got.shared + k.Shared
 	switch {
 	case got.registers == 0:
-		return fmt.Errorf("ptxas says nothing of it")
+		return fmt.Errorf("missing from the ptxas log")
 	case k.Blocks*k.Threads > m.threads:
-		return fmt.Errorf("%d blocks of %d threads are more than a multiprocessor has", k.Blocks, k.Threads)
+		return fmt.Errorf("%d blocks of %d threads exceed the SM's thread limit", k.Blocks, k.Threads)
 	case shared > m.sharedMax || shared > 99<<10:
-		return fmt.Errorf("%d bytes of shared memory, more than a block may have everywhere", shared)
+		return fmt.Errorf("%d bytes of shared memory exceed the portable limit per block", shared)
 	case k.Blocks*(shared+reserved) > m.shared:
 		return fmt.Errorf("%d blocks of %d bytes of shared memory do not fit", k.Blocks, shared)
 	}
 	return k.Fits(got.registers, got.spills)
 }
 
-func TestPtxasMakesKernelsThatFitAndSpillNothing(t *testing.T) {
+func TestPtxasMeetsOccupancyWithoutSpills(t *testing.T) {
 	ptxas := os.Getenv(ptxasVariable)
 	if ptxas == "" {
 		t.Skip(ptxasVariable + " is not set; make kernels-check sets it")
@@ -108,7 +108,7 @@ func TestPtxasMakesKernelsThatFitAndSpillNothing(t *testing.T) {
 	}
 }
 
-func TestAKernelThatDoesNotFitIsSeen(t *testing.T) {
+func TestResourceCheckDetectsSpillsAndLowOccupancy(t *testing.T) {
 	const log = `ptxas info    : 0 bytes gmem
 ptxas info    : Compiling entry function 'one' for 'sm_89'
 ptxas info    : Function properties for one
@@ -133,7 +133,7 @@ ptxas info    : Used 40 registers
 		fits bool
 	}{
 		{"two", Kernel{Threads: 256, Blocks: 6}, true},
-		{"two", Kernel{Threads: 512, Blocks: 4}, false}, // more threads than there are
+		{"two", Kernel{Threads: 512, Blocks: 4}, false}, // exceeds the SM's thread limit
 		{"two", Kernel{Threads: 256, Blocks: 7, Shared: 20 << 10}, false},
 		{"two", Kernel{Threads: 1024, Blocks: 1, Shared: 100 << 10}, false},
 		{"one", Kernel{Threads: 128, Blocks: 3, Spills: 72}, true},

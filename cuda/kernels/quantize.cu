@@ -42,7 +42,7 @@ template <typename T> __device__ __forceinline__ void store4(T *p, const float (
   for (int k = 0; k < 4; k++) p[k] = from_float<T>(x[k]);
 }
 
-// Reads src once and writes the codes; with a base, also reads and writes it once.
+// quantize reads src once and writes the codes. If there is a base tensor, it also reads and updates that once.
 template <typename T> __device__ __forceinline__ void quantize(const QuantizeArgs &a) {
   const bool has_base = sizeof(T) == 2 || a.base != nullptr;
   float x[4], base[4] = {};
@@ -50,11 +50,11 @@ template <typename T> __device__ __forceinline__ void quantize(const QuantizeArg
   load4(x, lane_values(a.src), a.vector);
   if (has_base) load4(base, base_at, a.vector);
 
-  // As integers, magnitudes keep their order and NaNs are above infinity. One redux.sync finds the block's largest.
+  // Magnitudes order like their bit patterns, with NaN above infinity, so an integer redux.sync finds the maximum.
   u32 largest = 0;
 #pragma unroll
   for (int k = 0; k < 4; k++) {
-    x[k] = stored<T>(x[k]) - base[k];
+    x[k] = round_to<T>(x[k]) - base[k];
     largest = max(largest, __float_as_uint(fabsf(x[k])));
   }
   largest = __reduce_max_sync(0xffffffffu, largest);
@@ -81,7 +81,7 @@ template <typename T> __device__ __forceinline__ void quantize(const QuantizeArg
     reinterpret_cast<u16 *>(group + SCALE_WORDS)[threadIdx.x] = codes;
 }
 
-// Reads each part once and writes dst once; with accumulate, also reads it. With 4 bits, two lanes share a word.
+// dequantize sums the quantized parts into dst, reading each once. With 4-bit codes, two lanes share a 32-bit word.
 template <typename T> __device__ __forceinline__ void dequantize(const DequantizeArgs &a) {
   float sum[4] = {};
   T *dst = lane_values(static_cast<T *>(a.dst));

@@ -25,13 +25,13 @@ func quantize(o *device.Quantize) ([]Launch, error) {
 	if !o.Base.Absent() {
 		typ = o.Base.Type
 	}
-	return []Launch{line(named("quantize", typ), cover(o.N, device.QuantGroup), 256, pack(quantizeArgs{
-		at(o.Src), at(o.Base), at(o.Dst), uint32(o.Bits), aligned(o.Src, o.Base),
+	return []Launch{launch1D(entryName("quantize", typ), ceilDiv(o.N, device.QuantGroup), 256, packArgs(quantizeArgs{
+		addr(o.Src), addr(o.Base), addr(o.Dst), uint32(o.Bits), aligned(o.Src, o.Base),
 	}))}, nil
 }
 
 func dequantize(o *device.Dequantize) ([]Launch, error) {
-	return []Launch{line(named("dequantize", o.Dst.Type), cover(o.N, device.QuantGroup), 256, pack(dequantizeArgs{
-		at(o.Src), at(o.Dst), uint32(o.Bits), uint32(o.Parts), flag(o.Accumulate), aligned(o.Dst),
+	return []Launch{launch1D(entryName("dequantize", o.Dst.Type), ceilDiv(o.N, device.QuantGroup), 256, packArgs(dequantizeArgs{
+		addr(o.Src), addr(o.Dst), uint32(o.Bits), uint32(o.Parts), flag(o.Accumulate), aligned(o.Dst),
 	}))}, nil
 }

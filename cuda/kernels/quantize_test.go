@@ -12,7 +12,7 @@ import (
 // verifyAlignments verifies op with and without vector accesses.
 func verifyAlignments(t *testing.T, memory optest.Memory, rng *rand.Rand, op device.Op) {
 	t.Helper()
-	unaligned := func(op device.Op) device.Op { return shifted(memory, op) }
+	unaligned := func(op device.Op) device.Op { return misaligned(memory, op) }
 	for _, copyOf := range []func(device.Op) device.Op{memory.Clone, unaligned} {
 		if err := verifyCopies(memory, rng, op, copyOf, schedules[0]); err != nil {
 			t.Errorf("%s: %v", device.Format(op), err)
@@ -20,8 +20,8 @@ func verifyAlignments(t *testing.T, memory optest.Memory, rng *rand.Rand, op dev
 	}
 }
 
-// The first group has the largest magnitudes at which the scale changes: its limits, and where
-// rounding it up carries or just does not. The other groups have the random blocks of opcheck.
+// The first quantization group has block maxima at the edge cases of the scale: its lower and upper limits, and values
+// where rounding it up just does or does not carry. The other groups have opcheck's random blocks.
 func TestQuantizeMatchesReference(t *testing.T) {
 	rng := optest.Rand(t)
 	memory := optest.NewMemory(t, rng)
@@ -37,13 +37,13 @@ func TestQuantizeMatchesReference(t *testing.T) {
 			for i := range device.QuantGroup {
 				block := i / device.QuantBlock
 				largest := float64(edges[block])
-				// The largest value is at another of a lane's four positions in each block.
+				// Each quantization block has its maximum at a different one of a lane's four positions.
 				if i%device.QuantBlock != 17*block {
 					largest *= rng.Float64() - 0.5
 				}
 				optest.Set(op.Src, i, largest)
 				if base.present {
-					// In bf16, Base undoes the rounding of Src. In fp32 it is zero.
+					// In bf16, Base is set to the rounding error of Src, which cancels it. In fp32, Base is zero.
 					optest.Set(op.Base, i, largest)
 					optest.Set(op.Base, i, optest.At(op.Base, i)-largest)
 				}
@@ -53,7 +53,7 @@ func TestQuantizeMatchesReference(t *testing.T) {
 	}
 }
 
-// The kernel adds four parts per iteration, and then the rest.
+// The part counts cover the dequantize loop, which is unrolled by four, and its remainder.
 func TestDequantizeMatchesReference(t *testing.T) {
 	rng := optest.Rand(t)
 	memory := optest.NewMemory(t, rng)
@@ -62,7 +62,7 @@ func TestDequantizeMatchesReference(t *testing.T) {
 			for _, parts := range []int{1, 3, 4, 5, 10} {
 				for _, accumulate := range []bool{false, true} {
 					op := memory.Dequantize(typ, 2*device.QuantGroup, bits, parts, accumulate)
-					// Zero scales in all parts must keep the negative zeros of a block.
+					// If a block's scale is zero in all parts, accumulating must preserve the negative zeros in Dst.
 					for part := range parts {
 						op.Src.I32()[part*device.QuantizedLen(op.N, bits)] &^= 0xffff
 					}

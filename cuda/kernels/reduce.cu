@@ -1,4 +1,4 @@
-// Sums over sources, sums of squares, and the search for what is not finite.
+// Reductions: the elementwise sum of several tensors, the sum of squares, and the check for NaN and infinity.
 #include "common.cuh"
 
 struct ReduceSumArgs {
@@ -11,7 +11,7 @@ struct ReduceSumArgs {
 
 struct SumSquaresArgs {
   const void *x;
-  double *parts; // of each norm block
+  double *parts; // one partial sum per NORM_BLOCK elements
   double *out;
   i64 n;
   u32 vector;
@@ -24,8 +24,8 @@ struct CheckFiniteArgs {
   u32 vector;
 };
 
-// sum_sources adds N elements at index i of all sources, in order: plain fp32 additions, so the bits are
-// those of the contract. Four sources are under way at once.
+// sum_sources adds vector i (N elements) of all sources in source order. Plain fp32 additions give exactly the bits
+// that device.ReduceSum specifies. The loads of four sources are in flight at once.
 template <typename T, typename D, int N> __device__ __forceinline__ void sum_sources(const ReduceSumArgs &a, i64 i) {
   float sum[N];
   load(sum, static_cast<const T *>(a.srcs[0]), i);
@@ -39,11 +39,11 @@ template <typename T, typename D, int N> __device__ __forceinline__ void sum_sou
   store(static_cast<D *>(a.dst), i, sum);
 }
 
-// Moves count numbers of T and one of D an element, count−1 FLOPs: bound by memory. A thread has 16 bytes of the
-// wider operand, so that a warp's access is always of neighbouring bytes, and no other work; one of the sources may be dst, as it reads all of them
-// before it writes. Where packs cannot be, a warp reads single elements side by side.
+// reduce_sum is memory-bound: per element it reads `count` values, writes one, and does count−1 FLOPs. Each thread
+// handles 16 bytes of the wider type, or coalesced scalars if vector accesses are not possible. dst may alias a source,
+// because a thread reads all sources before it writes.
 template <typename T, typename D> __device__ __forceinline__ void reduce_sum(const ReduceSumArgs &a) {
-  constexpr int N = full<D>; // D is T or wider
+  constexpr int N = vec_len<D>; // D, the destination type, is at least as wide as T
   i64 first = i64(blockIdx.x) * blockDim.x * N;
   if (a.vector && first + i64(blockDim.x) * N <= a.n) {
     sum_sources<T, D, N>(a, first / N + threadIdx.x);
@@ -56,7 +56,7 @@ template <typename T, typename D> __device__ __forceinline__ void reduce_sum(con
   }
 }
 
-// load_or_zero reads N elements from index i·N on; those from n on are zero.
+// load_or_zero loads the N elements that start at p[i·N]. Elements at index n or above read as zero.
 template <typename T, int N>
 __device__ __forceinline__ void load_or_zero(float (&to)[N], const T *p, i64 i, i64 n, u32 vector) {
   if (vector && (i + 1) * N <= n) {
@@ -67,27 +67,26 @@ __device__ __forceinline__ void load_or_zero(float (&to)[N], const T *p, i64 i, 
   for (int k = 0; k < N; k++) to[k] = i * N + k < n ? to_float(p[i * N + k]) : 0.0f;
 }
 
-constexpr int NORM_BLOCK = 1024; // device.NormBlock
-constexpr int PARTIALS = 16;     // interleaved sums of one
+constexpr int NORM_BLOCK = 1024; // elements per partial sum of squares; must equal device.NormBlock
+constexpr int PARTIALS = 16;     // interleaved accumulators within each NORM_BLOCK elements
 
-// Reads n numbers and writes 8 bytes for each 1,024 of them; one multiplication and one addition in float64
-// an element, as one fused instruction: a product of two fp32 numbers is exact in float64, so fusing changes
-// no bit. A square is never negative and what lies behind the end counts as zero, which changes no bit
-// either. Memory is the limit, but on GPUs with two lanes for float64 a multiprocessor: two such instructions
-// an element (the conversion is one) let an L4 add 118·10⁹ elements a second, 473 GB of fp32, for which its
-// memory is too slow, or 237 GB of bf16, for which it is not.
+// sum_squares writes one fp64 sum of squares per norm block of 1,024 elements. It uses an fp64 FMA, which changes no
+// bit, because the product of two fp32 values is exact in fp64. Padding the tail with zeros changes no bit either,
+// because squares are never negative. The kernel is memory-bound, except for bf16 on GPUs with two fp64 lanes per SM.
+// At two fp64 instructions per element (convert, FMA), an L4 handles 118·10⁹ elements per second: 473 GB/s of fp32,
+// above its memory bandwidth, or 237 GB/s of bf16, below it.
 //
-// A norm block belongs to 16/N neighbouring lanes, N being the elements of 16 bytes; each keeps N of the 16
-// interleaved sums in registers. The lanes then add all 16 in order, the running sum going from lane to lane.
+// A norm block uses 16/N adjacent lanes, where N elements make 16 bytes. Each lane keeps N of the 16 interleaved
+// accumulators in registers. The 16 are then added in order, by passing the running sum from lane to lane.
 template <typename T> __device__ __forceinline__ void sum_squares(const SumSquaresArgs &a) {
-  constexpr int N = full<T>, LANES = PARTIALS / N;
+  constexpr int N = vec_len<T>, LANES = PARTIALS / N;
   int lane = threadIdx.x % LANES, leader = threadIdx.x % 32 / LANES * LANES;
   i64 block = (i64(blockIdx.x) * blockDim.x + threadIdx.x) / LANES;
-  bool there = block * NORM_BLOCK < a.n;
+  bool valid = block * NORM_BLOCK < a.n;
   double part[N];
 #pragma unroll
   for (int k = 0; k < N; k++) part[k] = 0;
-  if (there) {
+  if (valid) {
     i64 at = block * (NORM_BLOCK / N) + lane;
 #pragma unroll 4
     for (int j = 0; j < NORM_BLOCK / PARTIALS; j++) {
@@ -100,47 +99,47 @@ template <typename T> __device__ __forceinline__ void sum_squares(const SumSquar
   double sum = 0;
 #pragma unroll
   for (int l = 0; l < LANES; l++) {
-    double through = sum;
+    double running = sum;
 #pragma unroll
-    for (int k = 0; k < N; k++) through += part[k];
-    sum = __shfl_sync(0xffffffffu, through, leader + l);
+    for (int k = 0; k < N; k++) running += part[k];
+    sum = __shfl_sync(0xffffffffu, running, leader + l);
   }
-  if (there && lane == 0) a.parts[block] = sum;
+  if (valid && lane == 0) a.parts[block] = sum;
 }
 
-// together adds each lane's N numbers to total as one addition after the other would, in whatever order they stand,
-// if it can, and says whether it could. All lanes have the same total; no number is negative.
+// try_parallel_add adds each lane's N values to `total` if it can match sequential fp64 addition bit for bit, and
+// reports whether it did. All lanes must pass the same total, and no value may be negative.
 //
-// As long as sums stay below the next power of two, their last place has one value: an addition moves the sum by
-// the number, rounded to whole such steps. That does not depend on the sum, unless the number is halfway between
-// two: then the even sum is taken. So where no number is halfway and the end is below the power of two, the steps of
-// all numbers may be counted at once and added up, as integers; a step is a step of the sum's bits.
-template <int N> __device__ __forceinline__ bool together(double &total, const double (&x)[N]) {
-  const u64 was = __double_as_longlong(total), one = 1;
-  const int exponent = int(was >> 52);
-  bool good = was != 0; // and then far above the least numbers, as a sum of squares of fp32 numbers is
-  u64 steps = 0;
+// While the sum stays below the next power of two, its ulp is constant, and each addition advances it by the addend
+// rounded to whole ulps. That amount is independent of the sum, except for ties, which round to even. So if there is no
+// tie and the exponent does not change, the ulp counts can be summed in any order as integers, and added to the bit
+// pattern of `total`.
+template <int N> __device__ __forceinline__ bool try_parallel_add(double &total, const double (&x)[N]) {
+  const u64 old_bits = __double_as_longlong(total), one = 1;
+  const int exponent = int(old_bits >> 52);
+  bool exact = old_bits != 0; // a nonzero sum of squared fp32 values is far above the fp64 subnormals
+  u64 ulps = 0;
 #pragma unroll
   for (int k = 0; k < N; k++) {
     const u64 bits = __double_as_longlong(x[k]), sum = __double_as_longlong(total + x[k]);
-    good = good && int(sum >> 52) == exponent; // steps cannot add up to more than 64 bits hold
-    steps += sum - was;
-    const int lost = exponent - int(bits >> 52); // places that the sum has no room for
+    exact = exact && int(sum >> 52) == exponent; // also keeps `ulps` from overflowing 64 bits
+    ulps += sum - old_bits;
+    const int lost = exponent - int(bits >> 52); // low bits of x[k] that fall below the sum's ulp
     const u64 rest = (bits | one << 52) & ((one << (lost & 63)) - 1);
-    good = good && !(lost > 0 && lost <= 53 && rest == one << (lost - 1));
+    exact = exact && !(lost > 0 && lost <= 53 && rest == one << (lost - 1));
   }
 #pragma unroll
-  for (int d = 16; d > 0; d /= 2) steps += __shfl_xor_sync(0xffffffffu, steps, d);
-  const u64 now = was + steps;
-  if (!__all_sync(0xffffffffu, good && int(now >> 52) == exponent)) return false;
-  total = __longlong_as_double(now);
+  for (int d = 16; d > 0; d /= 2) ulps += __shfl_xor_sync(0xffffffffu, ulps, d);
+  const u64 new_bits = old_bits + ulps;
+  if (!__all_sync(0xffffffffu, exact && int(new_bits >> 52) == exponent)) return false;
+  total = __longlong_as_double(new_bits);
   return true;
 }
 
-// sum_parts adds the norm blocks' sums in their order: a chain, for which an L4 would take about 40 clocks an
-// addition, 20 ms for 10⁹ elements. One warp takes 256 sums together where it can, else 32, else one after the
-// other: that is once for each power of two that the sum passes, and for about one in n of the n-th 256 sums. It
-// reads 8 bytes a sum.
+// sum_parts adds the norm blocks' fp64 partial sums in order, with one warp. Sequential addition would take about 40
+// cycles each on an L4, or 20 ms for 10⁹ elements. So it tries 256 sums in parallel, then 32, and only then adds
+// sequentially. That happens whenever the total crosses a power of two, and with a probability of about 1/n for the nth
+// batch of 256.
 __device__ __forceinline__ void sum_parts(const SumSquaresArgs &a) {
   constexpr int N = 8;
   const i64 blocks = (a.n + NORM_BLOCK - 1) / NORM_BLOCK;
@@ -158,11 +157,11 @@ __device__ __forceinline__ void sum_parts(const SumSquaresArgs &a) {
 #pragma unroll
     for (int k = 0; k < N; k++) x[k] = next[k];
     fetch(first + N * 32);
-    if (together(total, x)) continue;
+    if (try_parallel_add(total, x)) continue;
 #pragma unroll
     for (int k = 0; k < N; k++) {
-      const double some[1] = {x[k]};
-      if (together(total, some)) continue;
+      const double single[1] = {x[k]};
+      if (try_parallel_add(total, single)) continue;
 #pragma unroll 8
       for (int lane = 0; lane < 32; lane++) total += __shfl_sync(0xffffffffu, x[k], lane);
     }
@@ -170,21 +169,21 @@ __device__ __forceinline__ void sum_parts(const SumSquaresArgs &a) {
   if (threadIdx.x == 0) *a.out = total;
 }
 
-// not_finite looks at exponents only: 16 bytes of T at once.
+// not_finite reports whether a 32-bit word (one fp32 or two bf16 values) holds a NaN or infinity, by its exponents.
 template <typename T> __device__ __forceinline__ bool not_finite(u32 word) {
   constexpr u32 E = sizeof(T) == 4 ? 0x7f800000u : 0x7f80u;
   return (word & E) == E || (sizeof(T) == 2 && (word & E << 16) == E << 16);
 }
 
-// Reads n numbers and does nothing else. Before it, check_finite_begin clears the flag. A block that finds
-// something sets one bit of it, which gives the same in any order; one access a block, as all of a vector may be
-// NaN, and the flag in the host's memory.
+// check_finite sets the flag if x has a NaN or infinity; check_finite_begin clears it first. It only reads x. atomicOr
+// gives the same result in any order, and runs at most once per block, because all of x may be NaN and the flag may be
+// in host memory.
 template <typename T> __device__ __forceinline__ void check_finite(const CheckFiniteArgs &a) {
-  constexpr int N = full<T>;
+  constexpr int N = vec_len<T>;
   i64 first = i64(blockIdx.x) * blockDim.x * N;
   bool found = false;
   if (a.vector && first + i64(blockDim.x) * N <= a.n) {
-    Words x = static_cast<const Words *>(a.x)[first / N + threadIdx.x];
+    Vec16 x = static_cast<const Vec16 *>(a.x)[first / N + threadIdx.x];
 #pragma unroll
     for (int k = 0; k < 4; k++) found |= not_finite<T>(x.w[k]);
   } else {

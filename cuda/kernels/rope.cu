@@ -1,28 +1,28 @@
-// QKNormRoPE and its backward. A head is a few neighbouring lanes': each has a pack of the lower half and
-// the pack of the upper half that it is rotated with, so that a rotation needs no other lane.
+// QKNormRoPE, forward and backward. A few adjacent lanes share one head. Each lane holds a vector from the head's lower
+// half and the matching one from its upper half, so the rotation needs no data from other lanes.
 #include "common.cuh"
 
 struct QKNormRoPEArgs {
   const void *q;
   const void *k;
-  const void *q_weight; // or 0, with k_weight: no norm
+  const void *q_weight; // null, as is k_weight, if there is no QK norm
   const void *k_weight;
   const int *pos;
   const float *cos;
   const float *sin;
   void *q_out;
   void *k_out;
-  float *q_rstd; // with q_weight
+  float *q_rstd; // written only if q_weight is set
   float *k_rstd;
   i64 rows;
   int heads;
   int kv_heads;
   int head_size;
   int positions;
-  u32 lanes; // of a head: a power of two up to 32
-  u32 vector; // all addresses are aligned to 16 bytes, and half a head is a whole multiple of them
+  u32 lanes; // lanes per head: a power of two up to 32
+  u32 vector; // all addresses and the size of half a head are multiples of 16 bytes
   float eps;
-  float sign; // −1 rotates back
+  float sign; // 1 for the forward rotation, −1 for its inverse
 };
 
 struct QKNormRoPEBackwardArgs {
@@ -37,7 +37,7 @@ struct QKNormRoPEBackwardArgs {
   const int *pos;
   const float *cos;
   const float *sin;
-  float *sums; // of each part, for the query heads and for the key-value heads
+  float *sums; // partial sums of the weight gradients, laid out as [parts][Q, K][head_size]
   void *dq;
   void *dk;
   void *dq_weight;
@@ -50,16 +50,16 @@ struct QKNormRoPEBackwardArgs {
   int parts;
   u32 lanes;
   u32 vector;
-  u32 accumulate; // add to dq_weight and dk_weight
-  u32 q_wide;     // dq_weight is fp32, whatever the rest is
+  u32 accumulate; // if set, add to dq_weight and dk_weight instead of overwriting them
+  u32 q_wide;     // if set, dq_weight is fp32 even if the other operands are bf16
   u32 k_wide;
 };
 
-// Head is which head a thread has a part of.
+// Head identifies the query or key head that this thread works on.
 struct Head {
   u32 row;
   bool active, query;
-  i64 index; // of the row's query heads or key-value heads
+  i64 index; // index of the head within Q if `query` is set, otherwise within K
 
   // Heads are numbered row by row, query heads before key-value heads.
   template <typename Args> __device__ __forceinline__ Head(const Args &a) {
@@ -72,13 +72,13 @@ struct Head {
   }
 };
 
-// lanes_sum adds the numbers of the lanes of a head, as a butterfly. All lanes of the warp call it.
+// lanes_sum is a butterfly all-reduce over the lanes that share a head. All lanes of the warp must call it.
 __device__ __forceinline__ float lanes_sum(float x, u32 lanes) {
   for (u32 d = lanes / 2; d > 0; d /= 2) x += __shfl_xor_sync(0xffffffffu, x, d);
   return x;
 }
 
-// Halves are a pack of a head's lower half and its partner of the upper half.
+// Halves holds N elements of a head's lower half, and the N of its upper half that RoPE pairs them with.
 template <int N> struct Halves {
   float low[N], high[N];
 
@@ -107,7 +107,7 @@ template <int N> struct Halves {
     }
   }
 
-  // rotate turns by the angles of one position, whose tables' rows cos and sin are.
+  // rotate applies RoPE. cos and sin point to the table rows of the token's position.
   __device__ __forceinline__ void rotate(const float *cos, const float *sin, float sign, int i) {
     float c[N], s[N];
     load(c, cos, i);
@@ -121,8 +121,8 @@ template <int N> struct Halves {
   }
 };
 
-// Reads Q and K, writes as much, and the tables once for all heads of a row; 6 FLOPs a number without
-// norms, 10 with: bound by memory. A head is read twice where there is a norm, the second time from L1.
+// rope is memory-bound: it reads Q and K, writes as many bytes, and reads the cos and sin tables once per row. It does
+// 6 FLOPs per element, or 10 with QK norm, which reads each head a second time, from L1.
 template <typename T, int N> __device__ __forceinline__ void rope(const QKNormRoPEArgs &a) {
   Head head(a);
   int half = a.head_size / 2, lane = threadIdx.x % a.lanes, packs = head.active ? half / N : 0;
@@ -155,9 +155,9 @@ template <typename T, int N> __device__ __forceinline__ void rope(const QKNormRo
   }
 }
 
-// Reads DQOut, DKOut, Q and K, writes DQ and DK; 20 FLOPs a number: bound by memory. Only with norms;
-// without, rope turns back. DX = RStd·(g − X·RStd²·mean(g·X)), where g is the gradient, turned back, times
-// the weight. A head is read twice, the second time from L1.
+// rope_backward computes DQ and DK with QK norm; without it, the backward pass is rope with sign −1. DX = RStd·(g −
+// X·RStd²·mean(g·X)), where g is the inversely rotated output gradient times the weight. It is memory-bound, at 20
+// FLOPs per element: it reads DQOut, DKOut, Q and K twice, the second time from L1.
 template <typename T, int N> __device__ __forceinline__ void rope_backward(const QKNormRoPEBackwardArgs &a) {
   Head head(a);
   int half = a.head_size / 2, lane = threadIdx.x % a.lanes, packs = head.active ? half / N : 0;
@@ -196,22 +196,22 @@ template <typename T, int N> __device__ __forceinline__ void rope_backward(const
   }
 }
 
-// Gradients of the weights: the sum over rows and heads of DOut, turned back, times X·RStd. Reads what the
-// kernel above reads, 14 FLOPs a number: bound by memory. A block takes a pack of both halves, of the query heads
-// or of the key-value heads, and one part of them, 8,192 query heads or more: 16 blocks a part for heads of 128
-// numbers in bf16, each with 48 KB under way beside the angles. It has half of the sectors that it reads, its
-// neighbour the other half, from L2. A thread adds every 512th head of the part, then lanes, then warps add up in
-// order. weights_end adds the parts in order.
+// rope_weights computes partial gradients of the QK norm weights: the inversely rotated DOut times X·RStd, summed over
+// rows and heads. It is memory-bound, with rope_backward's reads and 14 FLOPs per element. A block takes one vector of
+// columns from each half of a head, for Q or K, over one part of the heads (8,192 query heads or more). At head size
+// 128 in bf16, a part has 16 blocks, each with 48 KB in flight besides the angles. A block uses half of each sector
+// that it reads; its neighbor gets the other half from L2. A thread adds every 512th head, then lanes and warps are
+// reduced in order. weights_end adds the parts.
 constexpr int WEIGHT_WARPS = 16;
 
 template <typename T, int N> __device__ __forceinline__ void rope_weights(const QKNormRoPEBackwardArgs &a) {
   bool query = blockIdx.y == 0;
   int half = a.head_size / 2, pack = blockIdx.x;
-  u32 heads = query ? a.heads : a.kv_heads, items = u32(a.rows) * heads, each = (items + a.parts - 1) / a.parts;
-  u32 first = blockIdx.z * each, end = min(items, first + each);
+  u32 heads = query ? a.heads : a.kv_heads, items = u32(a.rows) * heads, per_part = (items + a.parts - 1) / a.parts;
+  u32 first = blockIdx.z * per_part, end = min(items, first + per_part);
   const T *x = static_cast<const T *>(query ? a.q : a.k), *dout = static_cast<const T *>(query ? a.dq_out : a.dk_out);
   const float *rstd = query ? a.q_rstd : a.k_rstd;
-  float sum[2 * N] = {}; // of the lower half, then of the upper half
+  float sum[2 * N] = {}; // N columns of the head's lower half, then N of its upper half
 #pragma unroll 4
   for (u32 item = first + threadIdx.x; item < end; item += WEIGHT_WARPS * 32) {
     i64 angles = i64(in_range(a.pos[item / heads], a.positions)) * half, at = i64(item) * a.head_size;
@@ -232,7 +232,7 @@ template <typename T, int N> __device__ __forceinline__ void rope_weights(const 
   a.sums[(blockIdx.z * 2 + blockIdx.y) * a.head_size + i] = total;
 }
 
-// Adds the parts' sums, which are few, in order: a thread has a number of one of the two weights.
+// weights_end adds the few partial sums of the QK norm weight gradients in order, with one thread per weight.
 template <typename T> __device__ __forceinline__ void weights_end(const QKNormRoPEBackwardArgs &a) {
   int i = blockIdx.x * blockDim.x + threadIdx.x, column = i % a.head_size;
   if (i >= 2 * a.head_size) return;
@@ -242,22 +242,22 @@ template <typename T> __device__ __forceinline__ void weights_end(const QKNormRo
   bool query = i < a.head_size;
   void *dweight = query ? a.dq_weight : a.dk_weight;
   if (query ? a.q_wide : a.k_wide)
-    put<float>(dweight, column, total, a.accumulate);
+    store_or_add<float>(dweight, column, total, a.accumulate);
   else
-    put<T>(dweight, column, total, a.accumulate);
+    store_or_add<T>(dweight, column, total, a.accumulate);
 }
 
 #define KERNELS(T, type)                                                                                    \
   extern "C" __global__ void __launch_bounds__(256, 4) qk_norm_rope_##type(const QKNormRoPEArgs a) {        \
-    BODY(rope, full<T>, T)                                                                                           \
+    DISPATCH(rope, vec_len<T>, T)                                                                                    \
   }                                                                                                         \
   extern "C" __global__ void __launch_bounds__(256, 3)                                                      \
       qk_norm_rope_backward_##type(const QKNormRoPEBackwardArgs a) {                                        \
-    BODY(rope_backward, full<T>, T)                                                                                  \
+    DISPATCH(rope_backward, vec_len<T>, T)                                                                           \
   }                                                                                                         \
   extern "C" __global__ void __launch_bounds__(WEIGHT_WARPS * 32, 1)                                        \
       qk_norm_rope_weights_##type(const QKNormRoPEBackwardArgs a) {                                         \
-    BODY(rope_weights, full<T>, T)                                                                          \
+    DISPATCH(rope_weights, vec_len<T>, T)                                                                   \
   }                                                                                                         \
   extern "C" __global__ void __launch_bounds__(128, 6)                                                      \
       qk_norm_rope_weights_end_##type(const QKNormRoPEBackwardArgs a) {                                     \

@@ -9,8 +9,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
-// Rows and heads that make several parts, the last of which is shorter, and whose key-value heads leave parts empty.
-func TestGradientsOfTheHeadsWeightsAreSummedInParts(t *testing.T) {
+// The shapes split the weight gradient into several partial sums, with a shorter last part and empty parts for K.
+func TestQKNormWeightGradientWithPartialSums(t *testing.T) {
 	testtier.Long(t)
 	rng := optest.Rand(t)
 	memory := optest.NewMemory(t, rng)
@@ -28,7 +28,7 @@ func TestGradientsOfTheHeadsWeightsAreSummedInParts(t *testing.T) {
 		{device.F32, 2740, 24, 2},
 		{device.BF16, 2740, 24, 2},
 		{device.BF16, 2100, 24, 2},
-		// Ends in each of the four turns that a thread makes at once.
+		// These row counts end in each of the four iterations of the unrolled loop.
 		{device.F32, 100, 1, 8},
 		{device.F32, 612, 1, 2},
 		{device.F32, 1124, 1, 8},

@@ -11,29 +11,29 @@ import (
 	"github.com/gofsdp/gofsdp/internal/optest"
 )
 
-// Attention may round probabilities and their gradients to bf16, which hides how results are rounded, unless these have
-// no more than 8 bits. Scores that are next to nothing give all of a row's keys one probability, the reciprocal of a
-// power of two here, or a little more or less: to nearest it is rounded to that, and so is what is made of it and of
-// small integers. Of one operand of the backward only the other two have random numbers.
+// Attention may round probabilities and their gradients to bf16, which hides the rounding of the outputs unless those
+// intermediates fit in 8 bits. So this test uses near-zero scores, a power-of-two number of keys per row, and small
+// integers: the intermediates then round to exact values. Each gradient gets its own inputs, in which only the other
+// operands are random.
 //
-// How many numbers may be rounded otherwise is a statistic, so these are always the same ones.
+// The share of outputs that may round differently is a statistical bound, so the seed is fixed.
 func TestAttentionRoundsResultsToNearest(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	memory := optest.NewMemory(t, rng)
 	for _, size := range []int{64, 128} {
-		for _, heads := range []int{1, 2, 3} { // of several, each sums by itself
+		for _, heads := range []int{1, 2, 3} { // with several query heads, each has its own partial sum
 			scales := map[string][2]float64{"DQ": {0x1p-22, 1}, "DK": {1, 0x1p-22}, "DV": {0x1p-22, 1}}
-			for _, exact := range []string{"DQ", "DK", "DV"} { // a map's order would change the random numbers
+			for _, exact := range []string{"DQ", "DK", "DV"} { // iterating over the map would make the random inputs vary
 				scale := scales[exact]
 				if err := roundsToNearest(memory, rng, size, heads, exact, scale[0], scale[1]); err != nil {
-					t.Errorf("heads of %d, %d on one, %s: %v", size, heads, exact, err)
+					t.Errorf("head size %d, %d heads per KV head, %s: %v", size, heads, exact, err)
 				}
 			}
 		}
 	}
 }
 
-// roundsToNearest looks at one result of the backward, and at that of the forward.
+// roundsToNearest checks the rounding of the gradient named by `exact`; with DV, also that of the forward output.
 func roundsToNearest(memory optest.Memory, rng *rand.Rand, size, heads int, exact string, queries, keys float64) error {
 	shape := attentionShape{device.BF16, 1, 192, heads, 1, size, func(row int) int {
 		return row + 1 - min(64, 1<<(bits.Len(uint(row+1))-1))
@@ -48,7 +48,7 @@ func roundsToNearest(memory optest.Memory, rng *rand.Rand, size, heads int, exac
 			optest.Set(t.Tensor, i, t.by*optest.At(t.Tensor, i))
 		}
 	}
-	if exact != "DV" { // probabilities' gradients are ±1, ±2 or ±3, of neighbours other ones
+	if exact != "DV" { // make the probabilities' gradients ±1, ±2 or ±3, alternating in sign between keys
 		for i := range int(back.V.Len) {
 			optest.Set(back.V, i, 0)
 			if i%size == 0 {
@@ -61,7 +61,7 @@ func roundsToNearest(memory optest.Memory, rng *rand.Rand, size, heads int, exac
 	}
 	ops := []device.Op{back}
 	if exact == "DV" {
-		f := memory.Clone(forward).(*device.Attention) // whose sums of few values are often halfway between two of bf16
+		f := memory.Clone(forward).(*device.Attention) // use more keys per row: sums of few values are often bf16 ties
 		for i := range f.Start.I32() {
 			f.Start.I32()[i] = int32(max(0, i-62))
 		}
@@ -72,7 +72,7 @@ func roundsToNearest(memory optest.Memory, rng *rand.Rand, size, heads int, exac
 		bounds := memory.Bounds(op)
 		for _, name := range []string{exact, "Out"} {
 			for i := range bounds[name] {
-				bounds[name][i] *= 0x1p-12 // without what bf16 leaves out
+				bounds[name][i] *= 0x1p-12 // remove the tolerance for intermediates rounded to bf16
 			}
 		}
 		if err := verifyWithin(memory, op, bounds); err != nil {
@@ -82,8 +82,8 @@ func roundsToNearest(memory optest.Memory, rng *rand.Rand, size, heads int, exac
 	return nil
 }
 
-// A probability is a power and has a relative error, as long as the target's is not near 1.
-func TestGradientsOfLogitsAreRoundedToNearest(t *testing.T) {
+// A purely relative error bound holds for the logit gradients, as long as the target's probability is not near 1.
+func TestLogitGradientsRoundToNearest(t *testing.T) {
 	rng := optest.Rand(t)
 	memory := optest.NewMemory(t, rng)
 	for _, vocab := range []int{512*8*7 + 8*300, 512*7 + 301, 512 * 2} {
@@ -100,9 +100,9 @@ func TestGradientsOfLogitsAreRoundedToNearest(t *testing.T) {
 	}
 }
 
-// Of what is computed in fp32 and rounded once, hardly any number has other bits than the reference's, wherever a
-// thread has it: rounded to zero, half of the numbers of a place would.
-func TestEachPlaceOfAThreadIsRoundedToNearest(t *testing.T) {
+// Results computed in fp32 and rounded once should almost always match the reference bit for bit, at every element
+// position within a thread. If one position were truncated instead, half of its results would differ.
+func TestBF16OutputsRoundToNearestAtEveryVectorPosition(t *testing.T) {
 	rng := optest.Rand(t)
 	memory := optest.NewMemory(t, rng)
 	normal := func(n int) device.Tensor { return memory.Normal(device.BF16, n, 0, 1) }
@@ -138,7 +138,7 @@ func TestEachPlaceOfAThreadIsRoundedToNearest(t *testing.T) {
 		&device.SwiGLU{Gate: normal(n), Up: normal(n), Out: blank(n), N: n},
 		&device.SwiGLUBackward{Gate: normal(n), Up: normal(n), DOut: normal(n), DGate: blank(n), DUp: blank(n), N: n},
 	} {
-		for _, op := range []device.Op{op, shifted(memory, op)} {
+		for _, op := range []device.Op{op, misaligned(memory, op)} {
 			if recorder != nil {
 				recorder(op, nearest)
 				continue
@@ -154,7 +154,7 @@ func TestEachPlaceOfAThreadIsRoundedToNearest(t *testing.T) {
 	}
 }
 
-// nearest requires that of all results in bf16 few have other bits than those wanted, in each place of 1,024.
+// nearest checks that at most 10 % of the bf16 outputs differ from want, at each element position within a thread.
 func nearest(got, want device.Op) error {
 	wanted := device.Operands(want)
 	for i, g := range device.Operands(got) {
@@ -173,14 +173,14 @@ func nearest(got, want device.Op) error {
 		}
 		for at, n := range places {
 			if 10*n[1] > n[0] {
-				return fmt.Errorf("%s.%s: %d of %d numbers in place %v have other bits", device.Name(got), g.Name, n[1], n[0], at)
+				return fmt.Errorf("%s.%s: %d of %d values at position %v differ from the reference", device.Name(got), g.Name, n[1], n[0], at)
 			}
 		}
 	}
 	return nil
 }
 
-// verifyWithin is verify within bounds of its own, in one schedule.
+// verifyWithin checks op against the reference like verify, but with custom error bounds and only one schedule.
 func verifyWithin(memory optest.Memory, op device.Op, bounds optest.Bounds) error {
 	near := func(got, want device.Op) error { return optest.Compare(got, want, bounds) }
 	if recorder != nil {

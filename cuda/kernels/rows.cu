@@ -7,8 +7,8 @@ struct CopyRowsArgs {
   void *dst;
   i64 rows;
   i64 dim;
-  int src_rows; // an index from src_rows up gives a row of zeros
-  int limit;    // an index from limit up traps
+  int src_rows; // an index ≥ src_rows produces a row of zeros
+  int limit;    // an index ≥ limit traps
   u32 vector;   // every row is aligned to 16 bytes
 };
 
@@ -23,8 +23,8 @@ struct ScaleRowsArgs {
 
 __device__ __forceinline__ i64 warp_row() { return i64(blockIdx.x) * (blockDim.x / 32) + threadIdx.x / 32; }
 
-// Computes GatherRows and ScatterRows in units of U, with `width` units per row. It writes each row of dst once, and
-// reads at most as many bytes.
+// copy_rows implements GatherRows and ScatterRows. A row is `width` values of type U. It writes each row of dst once,
+// and reads at most as many bytes.
 template <typename U> __device__ __forceinline__ void copy_rows(const CopyRowsArgs &a, i64 width) {
   const i64 row = warp_row();
   if (row >= a.rows) return;
@@ -40,7 +40,7 @@ template <typename U> __device__ __forceinline__ void copy_rows(const CopyRowsAr
   }
 }
 
-// Reads and writes each element once, N at a time. out may be x, because a thread writes only what it has read.
+// scale_rows multiplies each row by its weight. out may alias x, because a thread writes only what it has read.
 template <typename T, int N> __device__ __forceinline__ void scale_rows(const ScaleRowsArgs &a) {
   const i64 row = warp_row(), width = u64(a.dim) / N;
   if (row >= a.rows) return;
@@ -57,10 +57,10 @@ template <typename T, int N> __device__ __forceinline__ void scale_rows(const Sc
 
 #define KERNELS(T, type)                                                                        \
   extern "C" __global__ void __launch_bounds__(256, 6) copy_rows_##type(const CopyRowsArgs a) { \
-    if (a.vector) copy_rows<Words>(a, u64(a.dim) / full<T>);                                    \
+    if (a.vector) copy_rows<Vec16>(a, u64(a.dim) / vec_len<T>);                                 \
     else copy_rows<T>(a, a.dim);                                                                \
   }                                                                                             \
-  extern "C" __global__ void __launch_bounds__(256, 6) scale_rows_##type(const ScaleRowsArgs a) { BODY(scale_rows, full<T>, T) }
+  extern "C" __global__ void __launch_bounds__(256, 6) scale_rows_##type(const ScaleRowsArgs a) { DISPATCH(scale_rows, vec_len<T>, T) }
 
 KERNELS(float, f32)
 KERNELS(bf16, bf16)

@@ -25,8 +25,8 @@ type copyRowsArgs struct {
 }
 
 func copyRows(src, index, dst device.Tensor, dim, srcRows, limit int) []Launch {
-	return []Launch{line(named("copy_rows", src.Type), cover(int(index.Len), rowsPerBlock), 256, pack(copyRowsArgs{
-		at(src), at(index), at(dst), index.Len, int64(dim), int32(srcRows), int32(limit), aligned(src, dst) & wholePacks(dim, src.Type),
+	return []Launch{launch1D(entryName("copy_rows", src.Type), ceilDiv(int(index.Len), rowsPerBlock), 256, packArgs(copyRowsArgs{
+		addr(src), addr(index), addr(dst), index.Len, int64(dim), int32(srcRows), int32(limit), aligned(src, dst) & multipleOf16(dim, src.Type),
 	}))}
 }
 
@@ -37,7 +37,7 @@ type scaleRowsArgs struct {
 }
 
 func scaleRows(o *device.ScaleRows) ([]Launch, error) {
-	return []Launch{line(named("scale_rows", o.X.Type), cover(o.Rows, rowsPerBlock), 256, pack(scaleRowsArgs{
-		at(o.X), at(o.Weights), at(o.Out), int64(o.Rows), int64(o.Dim), aligned(o.X, o.Out) & wholePacks(o.Dim, o.X.Type),
+	return []Launch{launch1D(entryName("scale_rows", o.X.Type), ceilDiv(o.Rows, rowsPerBlock), 256, packArgs(scaleRowsArgs{
+		addr(o.X), addr(o.Weights), addr(o.Out), int64(o.Rows), int64(o.Dim), aligned(o.X, o.Out) & multipleOf16(o.Dim, o.X.Type),
 	}))}, nil
 }

@@ -16,8 +16,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/optest"
 )
 
-// interpreted finds a kernel as the interpreter has it; each module is read
-// once.
+// interpreted returns the named kernel, parsed for the PTX interpreter. Each module is parsed only once.
 func interpreted(name string) (*ptx.Kernel, error) {
 	i := slices.IndexFunc(All(), func(k Kernel) bool { return k.Name == name })
 	if i < 0 {
@@ -36,19 +35,18 @@ func interpreted(name string) (*ptx.Kernel, error) {
 
 var modules sync.Map // name → func() (*ptx.Module, error)
 
-// schedule is one way in which a launch may go.
+// A schedule sets the interpreter's warp order, and whether asynchronous copies complete eagerly.
 type schedule struct {
 	order ptx.Order
 	eager bool
-	races bool // are looked for: accesses that no barrier puts in order
+	races bool // detect data races: conflicting accesses with no barrier between them
 }
 
-// schedules are those that must all give the same bytes.
+// schedules lists the interpreter schedules under which a kernel must produce identical bytes.
 var schedules = []schedule{{ptx.Forward, false, false}, {ptx.Reverse, true, false}, {ptx.Random, false, true}, {ptx.Random, true, false}}
 
-// run executes op's launches on the interpreter, on op's own memory. What an
-// operation only writes counts as never written before, and must be written
-// whole.
+// run executes op's launches on the PTX interpreter, in op's own memory. Write-only operands start uninitialized, and
+// must be written in full.
 func run(op device.Op, s schedule, seed uint64) error {
 	how := ptx.Launch{Order: s.order, Eager: s.eager, Races: s.races, Seed: seed, Limit: 1 << 22}
 	if err := execute(op, how, interpreted); err != nil {
@@ -57,7 +55,7 @@ func run(op device.Op, s schedule, seed uint64) error {
 	return nil
 }
 
-// execute is run of the kernels that find returns.
+// execute runs op's launches like run, but looks kernels up with find, which may substitute a mutant.
 func execute(op device.Op, how ptx.Launch, find func(name string) (*ptx.Kernel, error)) error {
 	launches, err := Lower(op)
 	if err != nil {
@@ -85,8 +83,7 @@ func execute(op device.Op, how ptx.Launch, find func(name string) (*ptx.Kernel, 
 	return nil
 }
 
-// regionsOf presents the memory of op's operands, and lists what has to be
-// written.
+// regionsOf maps op's operands to interpreter memory regions, and lists the outputs that must be written in full.
 func regionsOf(op device.Op) (memory ptx.Regions, outputs []*ptx.Region) {
 	access, scratch := map[device.Addr]device.Access{}, map[device.Addr]bool{}
 	for _, o := range device.Operands(op) {
@@ -95,9 +92,9 @@ func regionsOf(op device.Op) (memory ptx.Regions, outputs []*ptx.Region) {
 	}
 	for _, o := range device.Operands(op) {
 		if access[o.T.Addr] == 0 {
-			continue // seen
+			continue // an operand at the same address is already mapped
 		}
-		// An operand of an odd address is in the middle of an allocation.
+		// A misaligned operand starts inside its allocation, so map it from the allocation's 256-byte boundary.
 		from := o.T.Addr &^ 255
 		before := int(o.T.Addr - from)
 		first := device.Tensor{Addr: from}
@@ -118,13 +115,13 @@ func regionsOf(op device.Op) (memory ptx.Regions, outputs []*ptx.Region) {
 	return memory, outputs
 }
 
-// verify runs a copy of op in each schedule and requires of the first what the
-// reference gives, within bounds, and of the others the same bytes.
+// verify runs a copy of op under each schedule. The first result must match the reference within the error bounds, and
+// the others must be bit-identical to the first.
 func verify(memory optest.Memory, rng *rand.Rand, op device.Op, schedules ...schedule) error {
 	return verifyCopies(memory, rng, op, memory.Clone, schedules...)
 }
 
-// verifyCopies runs the copies that copyOf makes: not all lie as op itself does.
+// verifyCopies is verify with a custom copy function, which may for example misalign the operands.
 func verifyCopies(memory optest.Memory, rng *rand.Rand, op device.Op, copyOf func(device.Op) device.Op, schedules ...schedule) error {
 	if recorder != nil {
 		recorder(copyOf(op), nil)
@@ -144,14 +141,14 @@ func verifyCopies(memory optest.Memory, rng *rand.Rand, op device.Op, copyOf fun
 				return err
 			}
 		} else if err := optest.Compare(got, first, nil); err != nil {
-			return fmt.Errorf("%v, eager %v, unlike %v: %w", s.order, s.eager, schedules[0].order, err)
+			return fmt.Errorf("%v, eager %v, differs from %v: %w", s.order, s.eager, schedules[0].order, err)
 		}
 	}
 	return nil
 }
 
-// stops requires that one of op's kernels traps.
-func stops(op device.Op) error {
+// verifyTraps returns an error unless one of op's kernels traps.
+func verifyTraps(op device.Op) error {
 	if recorder != nil {
 		recorder(op, trap)
 		return nil
@@ -159,7 +156,7 @@ func stops(op device.Op) error {
 	return trapped(run(op, schedules[0], 0))
 }
 
-// trapped returns an error unless err is a trap's.
+// trapped returns an error unless err reports that a kernel executed a trap instruction.
 func trapped(err error) error {
 	var fault *ptx.Fault
 	if !errors.As(err, &fault) || fault.Kind != ptx.Undefined || !strings.Contains(fault.Text, "trap") {
@@ -168,15 +165,14 @@ func trapped(err error) error {
 	return nil
 }
 
-// recorder, where it is set, is given the operations that would be run, with what is asked of them: nil for
-// what optest.Compare asks, trap for what trapped does.
-var recorder func(op device.Op, asked func(got, want device.Op) error)
+// If recorder is set, the verify helpers pass it each operation and its result check instead of running it. A nil check
+// means optest.Compare, and `trap` means that the operation must trap.
+var recorder func(op device.Op, check func(got, want device.Op) error)
 
-func trap(_, _ device.Op) error { return errors.New("it has not stopped") }
+func trap(_, _ device.Op) error { return errors.New("the kernel did not trap") }
 
-// shifted returns a copy of op whose operands begin one element after an
-// address that 16 bytes may be moved at.
-func shifted(memory optest.Memory, op device.Op) device.Op {
+// misaligned returns a copy of op whose operands start one element past a 16-byte boundary.
+func misaligned(memory optest.Memory, op device.Op) device.Op {
 	c, copies := device.Clone(op), map[device.Addr]device.Addr{}
 	for _, o := range device.Operands(c) {
 		to, ok := copies[o.T.Addr]
@@ -191,12 +187,12 @@ func shifted(memory optest.Memory, op device.Op) device.Op {
 	return c
 }
 
-func TestKernelsComputeWhatTheReferenceDoes(t *testing.T) {
+func TestKernelsMatchReference(t *testing.T) {
 	rng := optest.Rand(t)
 	for _, typ := range []device.DType{device.F32, device.BF16} {
 		memory := optest.NewMemory(t, rng)
 		for _, c := range optest.Cases(t, rng, typ) {
-			if refused(c.Op) {
+			if unsupported(c.Op) {
 				continue
 			}
 			if err := verify(memory, rng, c.Op, schedules...); err != nil {
@@ -206,15 +202,15 @@ func TestKernelsComputeWhatTheReferenceDoes(t *testing.T) {
 	}
 }
 
-func TestKernelsNeedNoAlignmentButThatOfAnElement(t *testing.T) {
+func TestKernelsAcceptMisalignedOperands(t *testing.T) {
 	rng := optest.Rand(t)
 	for _, typ := range []device.DType{device.F32, device.BF16} {
 		memory := optest.NewMemory(t, rng)
 		for _, c := range optest.Cases(t, rng, typ) {
-			if refused(c.Op) || strings.HasPrefix(device.Name(c.Op), "Attention") {
-				continue // attention's tiles are 16 bytes
+			if unsupported(c.Op) || strings.HasPrefix(device.Name(c.Op), "Attention") {
+				continue // the attention kernels require 16-byte alignment
 			}
-			shift := func(op device.Op) device.Op { return shifted(memory, op) }
+			shift := func(op device.Op) device.Op { return misaligned(memory, op) }
 			if err := verifyCopies(memory, rng, c.Op, shift, schedules[0]); err != nil {
 				t.Errorf("%s: %v", c.Name, err)
 			}
@@ -222,15 +218,15 @@ func TestKernelsNeedNoAlignmentButThatOfAnElement(t *testing.T) {
 	}
 }
 
-// poisons are what is not finite; the second is a NaN of ones, which a carry makes zero.
+// poisons are the non-finite test values. The second is an all-ones NaN, which a rounding carry would turn into zero.
 var poisons = []float64{math.NaN(), math.Float64frombits(math.MaxUint64), math.Inf(1), math.Inf(-1)}
 
-func TestWhatIsNotFiniteIsNeverLost(t *testing.T) {
+func TestKernelsPropagateNaNAndInfinity(t *testing.T) {
 	rng := optest.Rand(t)
 	for _, typ := range []device.DType{device.F32, device.BF16} {
 		memory := optest.NewMemory(t, rng)
 		for _, c := range optest.Cases(t, rng, typ) {
-			if refused(c.Op) {
+			if unsupported(c.Op) {
 				continue
 			}
 			for i, o := range device.Operands(c.Op) {

@@ -9,16 +9,16 @@ import (
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
-// Powers of scores that are not relative to the largest would be infinite or zero.
-func TestAttentionOfLargeScoresIsFinite(t *testing.T) {
+// Unless the softmax subtracts the row maximum, the exponentials of these scores overflow or underflow.
+func TestAttentionIsStableWithLargeScores(t *testing.T) {
 	testtier.Long(t)
 	for _, typ := range []device.DType{device.F32, device.BF16} {
 		for _, size := range []int{64, 128} {
-			t.Run(fmt.Sprintf("%s, head %d", typ, size), func(t *testing.T) {
+			t.Run(fmt.Sprintf("%s, head size %d", typ, size), func(t *testing.T) {
 				rng := optest.Rand(t)
 				memory := optest.NewMemory(t, rng)
 				const seqLen, heads = 90, 2
-				forward, back := attentionShape{typ, 1, seqLen, heads, 1, size, one}.operations(memory)
+				forward, back := attentionShape{typ, 1, seqLen, heads, 1, size, oneDocument}.operations(memory)
 				cached := 37
 				decode := &device.AttentionDecode{
 					Q: forward.Q, K: forward.K, V: forward.V, Out: memory.Blank(typ, seqLen*heads*size),
@@ -43,22 +43,22 @@ func TestAttentionOfLargeScoresIsFinite(t *testing.T) {
 	}
 }
 
-// Each row has one key, at another place of tiles, whose score is above all others by more than powers can have.
-func TestTheGreatestScoreMayBeAnywhere(t *testing.T) {
+// Each row's maximum score is at a different tile offset, and is so large that exp overflows if the kernel misses it.
+func TestOnlineSoftmaxFindsMaximumAtAnyKey(t *testing.T) {
 	testtier.Long(t)
 	rng := optest.Rand(t)
 	for _, typ := range []device.DType{device.F32, device.BF16} {
 		for _, size := range []int{64, 128} {
 			memory := optest.NewMemory(t, rng)
 			const seqLen = 260
-			forward, back := attentionShape{typ, 1, seqLen, 1, 1, size, one}.operations(memory)
+			forward, back := attentionShape{typ, 1, seqLen, 1, 1, size, oneDocument}.operations(memory)
 			for i := range seqLen {
 				for x := range size {
 					optest.Set(forward.K, i*size+x, 0)
 					optest.Set(forward.Q, i*size+x, 0)
 				}
 				optest.Set(forward.K, i*size+i%size, 60)
-				optest.Set(forward.Q, i*size+anywhere(i)%size, 60)
+				optest.Set(forward.Q, i*size+randomStart(i)%size, 60)
 			}
 			const cached = seqLen - 1
 			zero := func(int) float64 { return 0 }
@@ -68,29 +68,29 @@ func TestTheGreatestScoreMayBeAnywhere(t *testing.T) {
 				Cached: memory.Ints(40, func(int) int { return cached }), Out: memory.Blank(typ, 40*size),
 				Seqs: 40, SeqLen: 1, CacheLen: seqLen, Heads: 1, KVHeads: 1, HeadSize: size, Scale: forward.Scale,
 			}
-			for i := range 40 { // sequences, whose greatest score is that of a row of their own
+			for i := range 40 { // sequence i has its maximum score at cached row i
 				optest.Set(decode.Q, i*size+3, 60)
 				optest.Set(decode.KCache, (i*seqLen+i)*size+3, 60)
 			}
 			for _, op := range []device.Op{forward, decode} {
 				if err := verify(memory, rng, op, schedules[0]); err != nil {
-					t.Errorf("%s, head %d: %v", typ, size, err)
+					t.Errorf("%s, head size %d: %v", typ, size, err)
 				}
 			}
 			forward.Reference()
 			if err := verify(memory, rng, back, schedules[0]); err != nil {
-				t.Errorf("%s, head %d: %v", typ, size, err)
+				t.Errorf("%s, head size %d: %v", typ, size, err)
 			}
 		}
 	}
 }
 
-func TestACacheOfFewerThanNoRowsStopsDecoding(t *testing.T) {
+func TestDecodeTrapsOnNegativeCacheLength(t *testing.T) {
 	for _, typ := range []device.DType{device.F32, device.BF16} {
 		for _, size := range []int{64, 128} {
 			memory := optest.NewMemory(t, optest.Rand(t))
 			const seqLen, seqs, cacheLen = 3, 2, 8
-			f, _ := attentionShape{typ, seqs, seqLen, 1, 1, size, one}.operations(memory)
+			f, _ := attentionShape{typ, seqs, seqLen, 1, 1, size, oneDocument}.operations(memory)
 			for _, wrong := range []int{-1, -3, -1 << 31} {
 				op := &device.AttentionDecode{
 					Q: f.Q, K: f.K, V: f.V, Out: memory.Blank(typ, seqs*seqLen*size),
@@ -98,7 +98,7 @@ func TestACacheOfFewerThanNoRowsStopsDecoding(t *testing.T) {
 					Cached: memory.Ints(seqs, func(i int) int { return i * wrong }),
 					Seqs:   seqs, SeqLen: seqLen, CacheLen: cacheLen, Heads: 1, KVHeads: 1, HeadSize: size, Scale: f.Scale,
 				}
-				if err := stops(op); err != nil {
+				if err := verifyTraps(op); err != nil {
 					t.Errorf("%s, %d rows in the cache: %v", typ, wrong, err)
 				}
 			}

@@ -11,18 +11,18 @@ import (
 	"github.com/gofsdp/gofsdp/cuda/sim/mutate"
 )
 
-// survivor explains mutants that no test can find, or none needs to: those of some kinds, of what is compiled of
-// some lines of source.
+// A survivor explains why some mutants cannot or need not be killed. It matches mutants of the given kinds in PTX that
+// was compiled from the given source lines.
 type survivor struct {
 	why   string
 	kinds []mutate.Kind
-	lines []part
+	lines []linePattern
 }
 
-// part is a part of lines of a file of CUDA source, or of a header; without a file, of all.
-type part struct{ file, line string }
+// A linePattern matches the CUDA source lines that contain `line`, in `file` or, if that is empty, in any file.
+type linePattern struct{ file, line string }
 
-// arithmetic are the kinds that code which is never executed may have.
+// arithmetic lists the mutation kinds that can survive in code that is never executed.
 var arithmetic = []mutate.Kind{
 	mutate.IndexShifted, mutate.ImmediateChanged, mutate.ShiftChanged, mutate.OperandsSwapped, mutate.ComparisonMoved,
 	mutate.OperatorChanged, mutate.PredicateLost, mutate.PredicateNegated, mutate.RoundingChanged, mutate.StoreDropped,
@@ -30,9 +30,9 @@ var arithmetic = []mutate.Kind{
 
 var survivors = []survivor{
 	{
-		"all lanes have the number, so any of them may store it",
+		"all lanes hold the same value, so any of them may store it",
 		[]mutate.Kind{mutate.ImmediateChanged},
-		[]part{
+		[]linePattern{
 			{"", "threadIdx.x % 32 == 0"},
 			{"", "threadIdx.x == 0"},
 			{"", "lane == 0"},
@@ -50,9 +50,9 @@ var survivors = []survivor{
 		},
 	},
 	{
-		"what a lane begins with that has no number, or whose first number takes its place",
+		"the mutated initial value belongs to an inactive lane, or is overwritten before use",
 		[]mutate.Kind{mutate.ImmediateChanged},
-		[]part{
+		[]linePattern{
 			{"attention.cu", "for (; tile <= last; stage ^= 1) {"},
 			{"attention_backward.cu", "for (; tile <= last; stage ^= 1) {"},
 			{"attention_backward.cu", "for (int j = 0; j < 8; j++) sum += x[j] * y[j];"},
@@ -71,111 +71,111 @@ var survivors = []survivor{
 			{"headloss.cu", "observe<U, T, N>(s, x, i);"},
 			{"headloss.cu", "if (threadIdx.x == 0) a.loss[blockIdx.x] = 0;"},
 			{"norm.cu", "if (i >= packs) continue;"},
-			{"norm.cu", "put<float>(a.dweight, i, total, a.accumulate);"},
-			{"reduce.cu", "bool there = block * NORM_BLOCK < a.n;"},
+			{"norm.cu", "store_or_add<float>(a.dweight, i, total, a.accumulate);"},
+			{"reduce.cu", "bool valid = block * NORM_BLOCK < a.n;"},
 			{"rope.cu", "if (a.q_weight != nullptr) {"},
 			{"rope.cu", "const T *weight = "},
 			{"rope.cu", "total += a.sums[part * 2 * a.head_size + i];"},
 		},
 	},
 	{
-		"the power of nothing is 0 beside any number",
+		"exp(−∞ − x) is 0 for any finite x",
 		[]mutate.Kind{mutate.ImmediateChanged},
-		[]part{{"attention.cu", "const float less = now == nothing() ? 0.0f : now;"}},
+		[]linePattern{{"attention.cu", "const float offset = new_scaled == neg_inf() ? 0.0f : new_scaled;"}},
 	},
 	{
-		"a lane has to know what its own rows see, and four lanes have the same rows: what the others see saves work only",
+		"a lane needs only its own rows' masks, which four lanes share; the other lanes' bounds only skip work",
 		[]mutate.Kind{mutate.ShuffleChanged, mutate.OperatorChanged},
-		[]part{{"attention.cuh", "x = min(x, __shfl_xor_sync(0xffffffffu, x, d));"}, {"attention.cuh", "most = max(most, start[i]);"}},
+		[]linePattern{{"attention.cuh", "x = min(x, __shfl_xor_sync(0xffffffffu, x, d));"}, {"attention.cuh", "max_start = max(max_start, start[i]);"}},
 	},
 	{
-		"a row is its own key, or the first that it sees, in one of four or eight places of a tile only, in others never",
+		"a key can equal the row, or the row's start, at only one in four or eight unrolled positions",
 		[]mutate.Kind{mutate.ComparisonMoved},
-		[]part{{"attention.cuh", "bool hides(int i, int key)"}, {"attention_backward.cu", "if (from <= key && key <= q) seen |= 1u << (8 * i + j);"}},
+		[]linePattern{{"attention.cuh", "bool hides(int i, int key)"}, {"attention_backward.cu", "if (from <= key && key <= q) visible |= 1u << (8 * i + j);"}},
 	},
 	{
-		"tiles, and the rows of warps, begin at multiples of 16, so these are never equal, or an element more is as good",
+		"tiles and warps start at multiples of 16 rows, so the operands are never equal, or being off by one is harmless",
 		[]mutate.Kind{mutate.ComparisonMoved, mutate.ImmediateChanged, mutate.IndexShifted},
-		[]part{
-			{"attention.cuh", "return any && key <= first + 16 * M - 1 && key + n > least;"},
+		[]linePattern{
+			{"attention.cuh", "return any && key <= first + 16 * M - 1 && key + n > min_start;"},
 			{"attention.cuh", "bool sees_all(int key, int n)"},
 			{"attention.cuh", "any = first < seq_len;"},
 			{"attention_backward.cu", "const int key = first_key + half;"},
 			{"attention_backward.cu", "const int lane = threadIdx.x % 32, warp = threadIdx.x / 32;"},
 			{"attention_backward.cu", "if (query < limit && query + 31 >= block + row) {"},
 			{"attention_backward.cu", "const int row = warp % (HALF / 32) * (16 * M);"},
-			{"attention_backward.cu", "const u32 queries = tiles + lane_columns<D>(), query_rows = tiles + lane_rows<D>();"},
-			{"attention_backward.cu", "const u32 keys = tiles + lane_columns<D>(), values = keys + tile_bytes<D>, key_rows = tiles + lane_rows<D>();"},
-			{"attention.cuh", "u32 chunk(int r, int c) { return u32(r * (2 * D) + ((c ^ (r & 7)) << 4)); }"},
+			{"attention_backward.cu", "const u32 queries = tiles + lane_offset_b<D>(), query_rows = tiles + lane_offset_a<D>();"},
+			{"attention_backward.cu", "const u32 keys = tiles + lane_offset_b<D>(), values = keys + tile_bytes<D>, key_rows = tiles + lane_offset_a<D>();"},
+			{"attention.cuh", "u32 swizzle(int r, int c) { return u32(r * (2 * D) + ((c ^ (r & 7)) << 4)); }"},
 		},
 	},
 	{
-		"the first tile that a block reads is whole, unless it is the block's own, which begins at a multiple of 128",
+		"the first tile that a block reads is full, unless it is the block's own, which begins at a multiple of 128",
 		[]mutate.Kind{mutate.ImmediateChanged},
-		[]part{
+		[]linePattern{
 			{"attention.cu", "copy_tile<D, TILE>(to, k + at, kv_stride, a.seq_len - tile * TILE);"},
 			{"attention_backward.cu", "copy_tile<D, TILE>(to, k + at, kv_stride, a.seq_len - tile * TILE);"},
 		},
 	},
 	{
-		"any tile behind the last will do",
+		"any initial tile index past the last tile works",
 		[]mutate.Kind{mutate.IndexShifted},
-		[]part{{"attention_backward.cu", "int head = first_head - 1, base = last_tile, tile = last_tile + 1;"}},
+		[]linePattern{{"attention_backward.cu", "int head = first_head - 1, base = last_tile, tile = last_tile + 1;"}},
 	},
 	{
-		"both factors of a product are read in the same other order",
+		"both MMA operands are permuted in the same way",
 		[]mutate.Kind{mutate.IndexShifted},
-		[]part{{"attention.cuh", "load_matrices(to, (at ^ k * 32) + row * (2 * D));"}, {"attention_backward.cu", "multiply_add(ds[m][2 * n + 1], x[m], b[2], b[3]);"}},
+		[]linePattern{{"attention.cuh", "ldmatrix(to, (at ^ k * 32) + row * (2 * D));"}, {"attention_backward.cu", "mma(ds[m][2 * n + 1], x[m], b[2], b[3]);"}},
 	},
 	{
-		"a warp's place in shared memory may be anywhere, if it is its own",
+		"a warp's staging area may be anywhere in shared memory, as long as no other warp uses it",
 		[]mutate.Kind{mutate.ShiftChanged},
-		[]part{{"", "shared + (warp * M + m) * (16 * D / 8));"}},
+		[]linePattern{{"", "shared + (warp * M + m) * (16 * D / 8));"}},
 	},
 	{
-		"a row is in its sequence and sees itself, and a group has a head, so what asks before the first turn is never equal",
+		"these loops run at least once: a row is in its sequence and attends to itself, and a GQA group has a head",
 		[]mutate.Kind{mutate.ComparisonMoved, mutate.PredicateLost, mutate.IndexShifted},
-		[]part{
+		[]linePattern{
 			{"attention_f32.cu", "for (int i = at; i < end; i++)"},
 			{"attention_f32.cu", "j <= at; j++) {"},
 			{"attention_f32.cu", "for (int head = p.head * group; head < (p.head + 1) * group; head++) {"},
-			{"attention_f32.cu", "const Row<D> k(a.k + here), v(a.v + here);"},
+			{"attention_f32.cu", "const Row<D> k(a.k + self), v(a.v + self);"},
 		},
 	},
 	{
-		"there are two parts at least",
+		"the kernel runs only with at least two parts",
 		[]mutate.Kind{mutate.ComparisonMoved, mutate.ImmediateChanged, mutate.PredicateLost, mutate.IndexShifted},
-		[]part{{"attention_backward.cu", "for (int part = 0; part < a.parts; part++) {"}},
+		[]linePattern{{"attention_backward.cu", "for (int part = 0; part < a.parts; part++) {"}},
 	},
 	{
-		"there is a row in the cache, the new one",
+		"the cache always holds at least the new row",
 		[]mutate.Kind{mutate.ComparisonMoved, mutate.ImmediateChanged},
-		[]part{{"decode.cu", "for (i64 j = team; j - team < rows; j += 2 * TEAMS) {"}, {"decode.cu", "w < TEAMS && w < rows; w++)"}},
+		[]linePattern{{"decode.cu", "for (i64 j = team; j - team < rows; j += 2 * TEAMS) {"}, {"decode.cu", "w < TEAMS && w < rows; w++)"}},
 	},
 	{
-		"an index that is out of its range stops another kernel of the operation as well, or before",
+		"another kernel of the same operation also traps on the out-of-range index",
 		[]mutate.Kind{mutate.ComparisonMoved, mutate.ImmediateChanged, mutate.PredicateLost},
-		[]part{{"decode.cu", "return in_range(a.cached[s], 0x7fffffff);"}, {"rope.cu", "in_range(a.pos["}},
+		[]linePattern{{"decode.cu", "return in_range(a.cached[s], 0x7fffffff);"}, {"rope.cu", "in_range(a.pos["}},
 	},
 	{
-		"in fp32 the gradients of weights have one type",
+		"in the fp32 kernels, both branches store the weight gradient as fp32",
 		arithmetic,
-		[]part{
+		[]linePattern{
 			{"norm.cu", "if (a.wide)"},
-			{"norm.cu", "put<T>(a.dweight, i, total, a.accumulate);"},
+			{"norm.cu", "store_or_add<T>(a.dweight, i, total, a.accumulate);"},
 			{"rope.cu", "if (query ? a.q_wide : a.k_wide)"},
-			{"rope.cu", "put<T>(dweight, column, total, a.accumulate);"},
+			{"rope.cu", "store_or_add<T>(dweight, column, total, a.accumulate);"},
 		},
 	},
 	{
-		"rows have 2, 4 or 8 warps here",
+		"this loop runs only with 2, 4 or 8 warps per row",
 		[]mutate.Kind{mutate.ComparisonMoved, mutate.ImmediateChanged},
-		[]part{{"norm.cu", "do x += partial[at.first + w];"}},
+		[]linePattern{{"norm.cu", "do x += partial[at.first + w];"}},
 	},
 	{
-		"a row that is longer than what its threads keep has all of the block's warps, of which the first is 0",
+		"a row too long for the registers uses all of the block's warps, so its first warp is 0",
 		[]mutate.Kind{mutate.ShiftChanged},
-		[]part{
+		[]linePattern{
 			{"norm.cu", "for (int i = at.thread + KEEP * at.threads; i < packs; i += at.threads)"},
 			{"norm.cu", "thread = threadIdx.x - first * 32;"},
 			{"norm.cu", "if (a.residual == nullptr) return;"},
@@ -183,80 +183,80 @@ var survivors = []survivor{
 		},
 	},
 	{
-		"the compiler counts turns beside the addresses, four at once: a count that is a little ahead ends at the same turn, unless there are fifty",
+		"the loop, unrolled by four, has a counter separate from its addresses; a small offset in it matters only after about fifty iterations",
 		[]mutate.Kind{mutate.IndexShifted},
-		[]part{
+		[]linePattern{
 			{"bias.cu", "for (i64 row = down; row < a.rows; row += DOWN) {"},
 			{"norm.cu", "r += COLUMN_WARPS * 32 / C) {"},
 		},
 	},
 	{
-		"the other bits of what is masked are zero",
+		"the bits that the mutated mask adds are always zero",
 		[]mutate.Kind{mutate.ImmediateChanged},
-		[]part{
+		[]linePattern{
 			{"bias.cu", "for (i64 row = down; row < a.rows; row += DOWN) {"},
 			{"bias.cu", "int across = threadIdx.x % ACROSS"},
 			{"norm.cu", "r += COLUMN_WARPS * 32 / C) {"},
 		},
 	},
 	{
-		"what is not zero is true",
+		"any nonzero value counts as true",
 		[]mutate.Kind{mutate.ImmediateChanged},
-		[]part{{"reduce.cu", "return (word & E) == E ||"}, {"reduce.cu", "found |= not_finite<T>("}},
+		[]linePattern{{"reduce.cu", "return (word & E) == E ||"}, {"reduce.cu", "found |= not_finite<T>("}},
 	},
 	{
-		"what is squared has no sign",
+		"squaring discards the sign",
 		[]mutate.Kind{mutate.ImmediateChanged},
-		[]part{{"reduce.cu", "load(to, p, i);"}},
+		[]linePattern{{"reduce.cu", "load(to, p, i);"}},
 	},
 	{
-		"the compiler has a copy of it for the last pack of aligned numbers, which is not whole: its last element is never there",
+		"the compiler duplicates this line for the partial last vector of aligned input, whose last element is never in range",
 		arithmetic,
-		[]part{{"reduce.cu", "to[k] = i * N + k < n ? to_float(p[i * N + k]) : 0.0f;"}},
+		[]linePattern{{"reduce.cu", "to[k] = i * N + k < n ? to_float(p[i * N + k]) : 0.0f;"}},
 	},
 	{
-		"a number that is 54 places below has no half of a step, and one that is 53 below is taken alone in any case",
+		"an addend 54 binary places below the sum cannot be a tie, and one 53 places below is added sequentially anyway",
 		[]mutate.Kind{mutate.ComparisonMoved, mutate.ImmediateChanged},
-		[]part{{"reduce.cu", "good = good && !(lost > 0 && lost <= 53 && rest == one << (lost - 1));"}},
+		[]linePattern{{"reduce.cu", "exact = exact && !(lost > 0 && lost <= 53 && rest == one << (lost - 1));"}},
 	},
 	{
-		"a turn behind the last row finds no row",
+		"an extra iteration past the last row matches no row",
 		[]mutate.Kind{mutate.ComparisonMoved},
-		[]part{{"embed_backward.cu", "for (int from = row; from < int(a.rows); from += TURN) {"}},
+		[]linePattern{{"embed_backward.cu", "for (int from = row; from < int(a.rows); from += SCAN) {"}},
 	},
 	{
-		"the compiler takes turns in pairs, of which there is an even number here, so these are never equal",
+		"the compiler unrolls by two and the iteration count is even here, so the operands are never equal",
 		[]mutate.Kind{mutate.ImmediateChanged},
-		[]part{{"headloss.cu", "differentiate<U, T, N>(row, x, i);"}},
+		[]linePattern{{"headloss.cu", "differentiate<U, T, N>(row, x, i);"}},
 	},
 	{
-		"a difference is odd if the opposite is",
+		"a−b and b−a have the same parity",
 		[]mutate.Kind{mutate.OperandsSwapped},
-		[]part{{"attention_f32.cu", "const Row<D> k(a.k + other), v(a.v + other);"}},
+		[]linePattern{{"attention_f32.cu", "const Row<D> k(a.k + other), v(a.v + other);"}},
 	},
 	{
-		"the other lanes have the same sums, and store the same or in the same place",
+		"the other lanes hold the same sums, so their stores change nothing",
 		[]mutate.Kind{mutate.ComparisonMoved, mutate.PredicateNegated},
-		[]part{{"common.cuh", "if (threadIdx.x % 32 < ACROSS) partial"}, {"reduce.cu", "if (there && lane == 0) a.parts[block] = sum;"}},
+		[]linePattern{{"common.cuh", "if (threadIdx.x % 32 < ACROSS) partial"}, {"reduce.cu", "if (valid && lane == 0) a.parts[block] = sum;"}},
 	},
 	{
-		"the compiler divides 32 bits where the numbers fit, and tests have no larger ones",
+		"the compiler uses 32-bit division if the operands fit, and no test has larger ones",
 		[]mutate.Kind{mutate.OperandsSwapped, mutate.PredicateLost},
-		[]part{{"attention_f32.cu", "row = i / heads;"}, {"attention_f32.cu", "first = row / seq_len * seq_len;"}},
+		[]linePattern{{"attention_f32.cu", "row = i / heads;"}, {"attention_f32.cu", "first = row / seq_len * seq_len;"}},
 	},
 	{
-		"it rounds what is not finite",
+		"the rounding mode does not affect NaN or infinity",
 		[]mutate.Kind{mutate.RoundingChanged},
-		[]part{{"adamw.cu", "return from_float<bf16>(x);"}},
+		[]linePattern{{"adamw.cu", "return from_float<bf16>(x);"}},
 	},
 	{
 		"a sum that starts at the smallest fp32 subnormal instead of zero rounds to the same bf16",
 		[]mutate.Kind{mutate.ImmediateChanged},
-		[]part{{"quantize.cu", "if (a.accumulate) load4(sum, dst, a.vector);"}},
+		[]linePattern{{"quantize.cu", "if (a.accumulate) load4(sum, dst, a.vector);"}},
 	},
 }
 
-// sources are the lines of the CUDA sources.
+// sources maps each CUDA source file's name to its lines.
 type sources map[string][]string
 
 func sourcesOf(t *testing.T) sources {
@@ -275,9 +275,9 @@ func sourcesOf(t *testing.T) sources {
 
 func (s sources) at(p mutate.Place) string { return strings.TrimSpace(s[p.File][p.Line-1]) }
 
-// library says whether a mutant changes how CUDA's own expf or logf go about it. expf multiplies two powers,
-// whose exponents add up wherever they are parted, and its last constant is less than a bound; logf parts a number
-// near 2/3, or a little above, and looks for what no sum of powers is: zero, infinity and subnormal numbers.
+// library reports whether a mutant changes the internals of CUDA's expf or logf, where many mutants are equivalent.
+// expf multiplies two powers whose exponents may be split anywhere, and its last constant is below the error bound.
+// logf splits its argument near 2/3, and handles zero, infinity and subnormals, which no sum of exponentials is.
 func (s sources) library(x mutate.Mutant) bool {
 	if len(x.Source) == 0 || !regexp.MustCompile(`\b(expf|logf|log2f)\(`).MatchString(s.at(x.Source[0])) {
 		return false
@@ -289,21 +289,21 @@ func (s sources) library(x mutate.Mutant) bool {
 	return false
 }
 
-// explain fails for each survivor that is not explained, counts the others, and fails for each explanation that
-// none of all mutants needs.
+// explain fails for each surviving mutant without an entry in survivors, and logs how many each entry matches. If all
+// mutants were run, it also fails for entries that match none.
 func explain(t *testing.T, sources sources, left []mutate.Mutant, all bool) {
 	t.Helper()
 	used := make([]int, len(survivors))
 	for _, x := range left {
 		i := slices.IndexFunc(survivors, func(s survivor) bool {
 			return slices.Contains(s.kinds, x.Kind) && slices.ContainsFunc(x.Source, func(p mutate.Place) bool {
-				return slices.ContainsFunc(s.lines, func(l part) bool {
+				return slices.ContainsFunc(s.lines, func(l linePattern) bool {
 					return (l.file == "" || l.file == p.File) && strings.Contains(sources.at(p), l.line)
 				})
 			})
 		})
 		if i < 0 {
-			what := fmt.Sprintf("not found, and not explained: %v", x)
+			what := fmt.Sprintf("mutant survived without an explanation: %v", x)
 			for _, p := range x.Source {
 				what += "\n\t" + sources.at(p)
 			}
@@ -315,19 +315,19 @@ func explain(t *testing.T, sources sources, left []mutate.Mutant, all bool) {
 	for i, s := range survivors {
 		switch {
 		case used[i] > 0:
-			t.Logf("%d not found: %s", used[i], s.why)
+			t.Logf("%d survived: %s", used[i], s.why)
 		case all:
-			t.Errorf("%q: all mutants are found now: what explains that they are not can go", s.why)
+			t.Errorf("%q: no surviving mutant matches this explanation; delete it", s.why)
 		}
 	}
 }
 
-// A survivor whose line is gone explains nothing any more.
-func TestExplainedSurvivorsAreLinesOfTheirSource(t *testing.T) {
+// An entry in survivors is stale if the source line that it quotes no longer exists.
+func TestSurvivingMutantListQuotesExistingSourceLines(t *testing.T) {
 	sources := sourcesOf(t)
 	for _, s := range survivors {
 		if s.why == "" || len(s.kinds) == 0 || len(s.lines) == 0 {
-			t.Errorf("%v lacks something", s)
+			t.Errorf("%v lacks a reason, mutation kinds or source lines", s)
 		}
 		for _, l := range s.lines {
 			found := false
@@ -335,7 +335,7 @@ func TestExplainedSurvivorsAreLinesOfTheirSource(t *testing.T) {
 				found = found || (l.file == "" || l.file == file) && slices.ContainsFunc(lines, func(line string) bool { return strings.Contains(line, l.line) })
 			}
 			if !found {
-				t.Errorf("%s has no line %q any more: explain its mutants anew", l.file, l.line)
+				t.Errorf("%s no longer contains %q: update its entry in survivors", l.file, l.line)
 			}
 		}
 	}

@@ -8,30 +8,27 @@ import (
 	"strings"
 )
 
-// Kernel is an entry point of a module, and what is asked of its compiled form.
+// Kernel describes a PTX entry point and the resource limits that its compiled code must meet.
 type Kernel struct {
 	Name   string       // entry point
-	Module string       // the family whose PTX has it
-	Args   reflect.Type // struct of its one parameter
-	// Threads is the most a block may have: its __launch_bounds__.
+	Module string       // name of the PTX module that contains it
+	Args   reflect.Type // Go type of its only parameter, a struct
+	// Threads is the maximum block size: the first argument of __launch_bounds__.
 	Threads int
-	// Blocks of so many threads have to fit into one multiprocessor at a time,
-	// by their registers and shared memory: the wanted occupancy, and the second
-	// of its __launch_bounds__. No multiprocessor has fewer than 1,536 threads.
+	// Blocks is the required occupancy, and the second argument of __launch_bounds__: this many blocks must fit in one
+	// SM's registers and shared memory. Every supported SM holds at least 1,536 threads.
 	Blocks int
-	// Shared is the most dynamic shared memory that it is launched with.
+	// Shared is the maximum dynamic shared memory of any launch, in bytes.
 	Shared int
-	// Spills is how many bytes of registers may be spilled; why is said where
-	// it is not 0.
+	// Spills is the allowed register spill, in bytes. A nonzero value needs a comment that justifies it.
 	Spills int
 }
 
-// registers are those of 32 bits in a multiprocessor.
+// registers is the number of 32-bit registers per SM.
 const registers = 65536
 
-// Fits says what is wrong with how a compiler made k: so many registers a
-// thread and so many bytes of them in memory. Registers are given to warps, in
-// units of 256.
+// Fits returns an error if k, compiled to `used` registers per thread and `spilled` bytes of spills, exceeds its spill
+// limit or misses its occupancy. Registers are allocated per warp, in units of 256.
 func (k Kernel) Fits(used, spilled int) error {
 	perBlock := (k.Threads + 31) / 32 * 32 * ((used + 7) / 8 * 8)
 	switch {
@@ -43,16 +40,16 @@ func (k Kernel) Fits(used, spilled int) error {
 	return nil
 }
 
-// table holds the kernels of all families.
+// table holds every registered kernel.
 var table []Kernel
 
-// registerKernels adds entry points to All. A family's file calls it from init.
+// registerKernels adds entry points to the list that All returns. Call it from init.
 func registerKernels(list []Kernel) { table = append(table, list...) }
 
-// All lists the kernels of all families.
+// All returns the kernels of all PTX modules.
 func All() []Kernel { return slices.Clone(table) }
 
-// kernelsOf returns the kernels called name_f32 and name_bf16 of a family.
+// kernelsOf describes the entry points name_f32 and name_bf16 of a PTX module.
 func kernelsOf[A any](module, name string, threads, blocks int) []Kernel {
 	k := Kernel{Module: module, Args: reflect.TypeFor[A](), Threads: threads, Blocks: blocks}
 	f32, bf16 := k, k
@@ -63,11 +60,11 @@ func kernelsOf[A any](module, name string, threads, blocks int) []Kernel {
 //go:embed generated/*.ptx
 var compiled embed.FS
 
-// Modules returns the names of the families, in order.
+// Modules returns the sorted names of the PTX modules, one per .cu file.
 func Modules() []string {
 	entries, err := compiled.ReadDir("generated")
 	if err != nil {
-		panic(fmt.Sprintf("kernels: %v", err)) // it is part of the program
+		panic(fmt.Sprintf("kernels: %v", err)) // unreachable: the directory is embedded in the binary
 	}
 	var names []string
 	for _, e := range entries {
@@ -76,7 +73,7 @@ func Modules() []string {
 	return names
 }
 
-// PTX returns the text of a family's module. It panics where there is none.
+// PTX returns a module's PTX text. It panics if the module does not exist.
 func PTX(module string) string {
 	text, err := compiled.ReadFile("generated/" + module + ".ptx")
 	if err != nil {

@@ -23,7 +23,7 @@ func readFile(t *testing.T, name string) string {
 	return string(text)
 }
 
-func TestTheCommittedPTXIsThatOfItsSources(t *testing.T) {
+func TestCommittedPTXMatchesSources(t *testing.T) {
 	include := regexp.MustCompile(`(?m)^#include "(\w+\.cuh)"$`)
 	sources, err := filepath.Glob("*.cu")
 	if err != nil {
@@ -53,12 +53,12 @@ func TestTheCommittedPTXIsThatOfItsSources(t *testing.T) {
 		}
 		want := fmt.Sprintf("// sources %x\n", sha256.Sum256([]byte(text)))
 		if !strings.HasPrefix(PTX(m), want) {
-			t.Errorf("%s.ptx was not made of %s.cu and the headers as they are; run make kernels and commit it", m, m)
+			t.Errorf("%s.ptx is out of date with %s.cu or its headers; run make kernels and commit it", m, m)
 		}
 	}
 }
 
-func TestThePTXIsForDriversFromR535AndGPUsFromSM80(t *testing.T) {
+func TestPTXTargetsDriverR535AndSM80(t *testing.T) {
 	for _, m := range Modules() {
 		for _, want := range []string{"\n.version 8.2\n", "\n.target sm_80\n", "\n.address_size 64\n"} {
 			if !strings.Contains(PTX(m), want) {
@@ -67,29 +67,29 @@ func TestThePTXIsForDriversFromR535AndGPUsFromSM80(t *testing.T) {
 		}
 		for _, l := range regexp.MustCompile(`(?m)^\s*\.file.*$`).FindAllString(PTX(m), -1) {
 			if strings.Contains(l, "/") {
-				t.Errorf("%s.ptx depends on where it was made: %s", m, l)
+				t.Errorf("%s.ptx contains a build directory: %s", m, l)
 			}
 		}
 	}
 }
 
 var (
-	entryOf  = regexp.MustCompile(`\.visible \.entry (\w+)\(\n((?:.*\n)*?)\)\n((?:\..*\n)*)`)
-	paramOf  = regexp.MustCompile(`^\s*\.param \.align 8 \.b8 \w+_param_0\[(\d+)\]\n$`)
-	maxOf    = regexp.MustCompile(`\.maxntid (\d+), 1, 1`)
-	leastOf  = regexp.MustCompile(`\.minnctapersm (\d+)`)
-	structOf = regexp.MustCompile(`(?s)struct (\w+Args) \{(.*?)\n\};`)
-	headOf   = regexp.MustCompile(`(\w+(?:##\w+)*)\(const (\w+) a\)`)
-	lineOf   = regexp.MustCompile(`^\s*(const )?(\w+) ([^;]+);\s*(//.*)?$`)
-	fieldOf  = regexp.MustCompile(`^(\*?)(\w+)(?:\[(\d+)\])?$`)
+	entryOf     = regexp.MustCompile(`\.visible \.entry (\w+)\(\n((?:.*\n)*?)\)\n((?:\..*\n)*)`)
+	paramOf     = regexp.MustCompile(`^\s*\.param \.align 8 \.b8 \w+_param_0\[(\d+)\]\n$`)
+	maxOf       = regexp.MustCompile(`\.maxntid (\d+), 1, 1`)
+	minBlocksOf = regexp.MustCompile(`\.minnctapersm (\d+)`)
+	structOf    = regexp.MustCompile(`(?s)struct (\w+Args) \{(.*?)\n\};`)
+	headOf      = regexp.MustCompile(`(\w+(?:##\w+)*)\(const (\w+) a\)`)
+	lineOf      = regexp.MustCompile(`^\s*(const )?(\w+) ([^;]+);\s*(//.*)?$`)
+	fieldOf     = regexp.MustCompile(`^(\*?)(\w+)(?:\[(\d+)\])?$`)
 )
 
-func TestEachEntryPointIsInTheTableWithItsParameterAndThreads(t *testing.T) {
+func TestPTXEntryPointsMatchRegisteredArgsAndLaunchBounds(t *testing.T) {
 	found := map[string]bool{}
 	for _, m := range Modules() {
 		entries := entryOf.FindAllStringSubmatch(PTX(m), -1)
 		if len(entries) != strings.Count(PTX(m), ".entry ") {
-			t.Errorf("%s.ptx has entry points that this test cannot read", m)
+			t.Errorf("%s.ptx has entry points that this test cannot parse", m)
 		}
 		for _, e := range entries {
 			i := slices.IndexFunc(All(), func(k Kernel) bool { return k.Name == e[1] })
@@ -108,8 +108,8 @@ func TestEachEntryPointIsInTheTableWithItsParameterAndThreads(t *testing.T) {
 			if max := maxOf.FindStringSubmatch(e[3]); max == nil || max[1] != strconv.Itoa(k.Threads) {
 				t.Errorf("%s: __launch_bounds__ gives %q, the table %d threads", k.Name, e[3], k.Threads)
 			}
-			// So that also the compiler of a driver that is not at hand keeps to it.
-			if least := leastOf.FindStringSubmatch(e[3]); least == nil || least[1] != strconv.Itoa(k.Blocks) {
+			// __launch_bounds__ must state the occupancy, so that every driver's JIT compiler respects it.
+			if blocks := minBlocksOf.FindStringSubmatch(e[3]); blocks == nil || blocks[1] != strconv.Itoa(k.Blocks) {
 				t.Errorf("%s: __launch_bounds__ gives %q, the table %d blocks", k.Name, e[3], k.Blocks)
 			}
 		}
@@ -121,13 +121,13 @@ func TestEachEntryPointIsInTheTableWithItsParameterAndThreads(t *testing.T) {
 	}
 }
 
-// kinds are what a field of a kernel's arguments may be, in CUDA C++ and in Go.
+// kinds maps the CUDA types allowed in a kernel's argument struct to their Go kinds.
 var kinds = map[string]reflect.Kind{
 	"*": reflect.Uint64, "i64": reflect.Int64, "u64": reflect.Uint64,
 	"int": reflect.Int32, "u32": reflect.Uint32, "float": reflect.Float32,
 }
 
-func TestArgumentsHaveTheSameFieldsInGoAndCUDA(t *testing.T) {
+func TestKernelArgumentStructsMatchInGoAndCUDA(t *testing.T) {
 	for _, k := range All() {
 		source := readFile(t, k.Module+".cu")
 		args := ""
@@ -137,7 +137,7 @@ func TestArgumentsHaveTheSameFieldsInGoAndCUDA(t *testing.T) {
 				if i == 0 || part == "_" {
 					name.WriteString(part)
 				} else {
-					name.WriteString(`\w+`) // a macro's parameter
+					name.WriteString(`\w+`) // a token-pasted macro parameter matches any word
 				}
 			}
 			if regexp.MustCompile("^(?:"+name.String()+")$").MatchString(k.Name) && len(h[2]) > 0 && strings.HasSuffix(h[2], "Args") &&
@@ -146,7 +146,7 @@ func TestArgumentsHaveTheSameFieldsInGoAndCUDA(t *testing.T) {
 			}
 		}
 		if args == "" {
-			t.Errorf("%s.cu has no %s(const X a) with a struct X called %s, whatever the case", k.Module, k.Name, k.Args.Name())
+			t.Errorf("%s.cu has no %s(const X a) with a struct X called %s, ignoring case", k.Module, k.Name, k.Args.Name())
 			continue
 		}
 		fields, err := fieldsOf(source, args)
@@ -169,9 +169,8 @@ func TestArgumentsHaveTheSameFieldsInGoAndCUDA(t *testing.T) {
 	}
 }
 
-// fieldsOf reads the fields of a struct of a CUDA source: their names without
-// underscores, in lower case, and the kind of Go's that each is. Equal kinds in
-// equal order have equal offsets: both languages align a field to its size.
+// fieldsOf parses a struct in CUDA source, and returns each field's name (lowercase, without underscores) and Go kind.
+// Equal kinds in equal order imply equal offsets, because both languages align a field to its size.
 func fieldsOf(source, name string) ([]string, error) {
 	body := ""
 	for _, s := range structOf.FindAllStringSubmatch(source, -1) {
@@ -186,19 +185,19 @@ func fieldsOf(source, name string) ([]string, error) {
 		}
 		decl := lineOf.FindStringSubmatch(l)
 		if decl == nil {
-			return nil, fmt.Errorf("%q is not read by this test", l)
+			return nil, fmt.Errorf("this test cannot parse %q", l)
 		}
 		for _, d := range strings.Split(decl[3], ",") {
 			f := fieldOf.FindStringSubmatch(strings.TrimSpace(d))
 			if f == nil {
-				return nil, fmt.Errorf("%q is not read by this test", l)
+				return nil, fmt.Errorf("this test cannot parse %q", l)
 			}
 			kind, ok := kinds[decl[2]]
 			if f[1] == "*" {
 				kind, ok = kinds["*"], true
 			}
 			if !ok {
-				return nil, fmt.Errorf("%q is of a type that arguments may not have", l)
+				return nil, fmt.Errorf("%q has a type that kernel arguments may not use", l)
 			}
 			typ := kind.String()
 			if f[3] != "" {
@@ -213,7 +212,7 @@ func fieldsOf(source, name string) ([]string, error) {
 	return fields, nil
 }
 
-func TestAFieldThatDiffersIsSeen(t *testing.T) {
+func TestCUDAStructParserReadsFieldsAndRejectsUnsupportedOnes(t *testing.T) {
 	const source = "struct XArgs {\n  const void *from, *to; // two\n  i64 row_count;\n  const void *list[3];\n\n  u32 on;\n};\n"
 	got, err := fieldsOf(source, "XArgs")
 	if want := []string{"from uint64", "to uint64", "rowcount int64", "list uint64[3]", "on uint32"}; err != nil || !slices.Equal(got, want) {

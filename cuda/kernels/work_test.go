@@ -17,18 +17,18 @@ import (
 
 var update = goflag.Bool("update", false, "write work.txt")
 
-// counted is the pass of verified whose work is counted.
-const counted = 0
+// countedPass is the recordTrials pass, and so the set of seeds, whose execution counts are in work.txt.
+const countedPass = 0
 
-// What is right may still be slow: a kernel that goes element by element where it may move 16 bytes, looks at a
-// tile too many, or stores in every lane what one has to. So what the kernels execute on the operations of these
-// tests is a file, and a change of a source or of the compiler shows there what it costs or saves.
-func TestKernelsDoTheWorkThatTheirTableSays(t *testing.T) {
+// A correct kernel can still be slow: it may use scalar instead of vector accesses, visit an extra tile, or store
+// redundantly from every lane. So work.txt records each kernel's instruction and byte counts on the test operations,
+// and its diff shows the cost of a source or compiler change.
+func TestInstructionAndByteCountsMatchGoldenWorkFile(t *testing.T) {
 	testtier.Long(t)
 	work := map[string]*ptx.Stats{}
-	for _, c := range verified(t, counted, verifying) {
+	for _, c := range recordTrials(t, countedPass, verifying) {
 		if c.traps {
-			continue // what other blocks have done by then is not said
+			continue // how much other blocks execute before a trap is unspecified
 		}
 		launches, err := Lower(c.op)
 		if err != nil {
@@ -79,7 +79,7 @@ func TestKernelsDoTheWorkThatTheirTableSays(t *testing.T) {
 		}
 	}
 	if t.Failed() {
-		t.Log("if that is meant: go test ./cuda/kernels -run Work -update, and say in the commit why it costs more or less")
+		t.Log("if the change is intended, run go test ./cuda/kernels -run Work -update and explain it in the commit")
 	}
 }
 
