@@ -19,7 +19,9 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/hfcache"
+	"github.com/gofsdp/gofsdp/internal/provenance"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/text"
 	"github.com/gofsdp/gofsdp/internal/trainstate"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -33,6 +35,7 @@ type s3Run struct {
 	warnf    warner
 	lease    *store.Lease
 	isNew    bool // not a resumed run
+	disk     diskLifetime
 	wake     chan struct{}
 	stopSync func()
 
@@ -55,12 +58,12 @@ func openS3(ctx context.Context, job *spec, o Options, warnf warner, stop contex
 	} else if err != nil {
 		return nil, err
 	}
-	temp, err := os.MkdirTemp("", "gofsdp-run-")
+	temp, err := os.MkdirTemp("", store.WorkDirPrefix)
 	if err != nil {
 		lease.Release()
 		return nil, fmt.Errorf("a run on S3 needs a local working directory: %w; set TMPDIR", err)
 	}
-	s := &s3Run{uri: uri, dir: filepath.Join(temp, path.Base(uri)), run: job.Config.Run, out: o.Stdout, warnf: warnf, lease: lease, wake: make(chan struct{}, 1)}
+	s := &s3Run{uri: uri, dir: filepath.Join(temp, path.Base(uri)), run: job.Config.Run, out: o.Stdout, warnf: warnf, lease: lease, disk: diskLifetimeOf(o), wake: make(chan struct{}, 1)}
 	s.run.StoragePath, s.run.Name = filepath.Split(s.dir)
 	s.records = store.Mirror{Dir: s.dir, URI: uri, Lease: lease, Exclude: notRecord, Marker: runFile, Replaced: replacedRecord}
 	job.URI, job.LeaseID = uri, lease.ID()
@@ -80,8 +83,8 @@ func openS3(ctx context.Context, job *spec, o Options, warnf warner, stop contex
 	return s, nil
 }
 
-func (s *s3Run) local() config.Run         { return s.run }
-func (s *s3Run) locate(text string) string { return strings.ReplaceAll(text, s.dir, s.uri) }
+func (s *s3Run) local() config.Run            { return s.run }
+func (s *s3Run) locate(message string) string { return strings.ReplaceAll(message, s.dir, s.uri) }
 
 // lockS3 takes the lease of run.name, or of the next numbered run.
 func lockS3(ctx context.Context, r config.Run, options Options, onLost func()) (uri string, lease *store.Lease, err error) {
@@ -186,17 +189,45 @@ func (s *s3Run) undo(ctx context.Context) {
 	}
 }
 
-// finalSync retries for the stall timeout. While the model exists only on this machine, whose
-// disk may go when the job ends, it waits out an outage of any length unless ctx is canceled.
+// diskLifetime says whether the working directory outlives a launcher that fails.
+type diskLifetime int
+
+const (
+	diskMayGo diskLifetime = iota
+	diskGoes               // KubeRay may delete the head pod as soon as the job ends
+	diskStays              // the RayJob keeps its head, and releases its GPUs when the job ends
+)
+
+func diskLifetimeOf(o Options) diskLifetime {
+	switch {
+	case o.Ray == nil || os.Getenv("KUBERNETES_SERVICE_HOST") == "":
+		return diskMayGo
+	case os.Getenv(provenance.HeadKeptVariable) != "":
+		return diskStays
+	}
+	return diskGoes
+}
+
+// finalSync retries for the stall timeout. While the model exists only on this machine, it
+// then continues until ctx is canceled: after any error if the disk goes with the job, and
+// through an outage if it may.
 func (s *s3Run) finalSync(ctx context.Context) error {
 	uninterrupted := context.WithoutCancel(ctx)
 	timeout := cmp.Or(s.run.Processes.StallTimeout, finalSyncTimeout)
+	announce := sync.OnceFunc(func() {
+		fmt.Fprintf(s.out, text.HeldPrefix+"the model exists only in %s, so the job runs until S3 accepts it or the job is stopped\n", s.dir)
+	})
 	return s.warnf.retry(uninterrupted, timeout, "the results are in "+s.dir+" until the upload succeeds",
 		func() error { return s.sync(uninterrupted) },
 		func(err error, timedOut bool) bool {
-			if timedOut {
-				return store.IsOutage(err) && s.exportPending && ctx.Err() == nil
+			onlyCopy := s.exportPending && ctx.Err() == nil
+			switch {
+			case !timedOut && (store.IsRequestError(err) || errors.Is(err, store.ErrConflict)):
+				return true
+			case onlyCopy && s.disk == diskGoes && !errors.Is(err, store.ErrLeaseLost):
+				announce()
+				return true
 			}
-			return store.IsRequestError(err) || errors.Is(err, store.ErrConflict)
+			return onlyCopy && s.disk == diskMayGo && store.IsOutage(err)
 		})
 }

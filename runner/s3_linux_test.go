@@ -19,8 +19,10 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/provenance"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/remote/store/s3test"
+	"github.com/gofsdp/gofsdp/internal/text"
 	"github.com/gofsdp/gofsdp/internal/trainstate"
 	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/record"
@@ -43,8 +45,9 @@ func TestS3Run(t *testing.T) {
 	for name, test := range map[string]func(*s3Fixture, *testing.T){
 		"ReadOnly": (*s3Fixture).testReadOnly, "RejectedRun": (*s3Fixture).testRejectedRun,
 		"Outage": (*s3Fixture).testOutage, "FailedUpload": (*s3Fixture).testFailedUpload,
-		"KilledLauncher": (*s3Fixture).testKilledLauncher,
-		"StaleLauncher":  (*s3Fixture).testStaleLauncher, "Cluster": (*s3Fixture).testCluster,
+		"RejectedUploadOnKubernetes": (*s3Fixture).testRejectedUploadOnKubernetes,
+		"KilledLauncher":             (*s3Fixture).testKilledLauncher,
+		"StaleLauncher":              (*s3Fixture).testStaleLauncher, "Cluster": (*s3Fixture).testCluster,
 		"CommitRetry": (*s3Fixture).testCommitRetry, "Eviction": (*s3Fixture).testEviction, "TempCleaner": (*s3Fixture).testTempCleaner,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -216,6 +219,38 @@ func (f *s3Fixture) testFailedUpload(t *testing.T) {
 	}
 	f.Intercept(nil)
 	wantMatch(t, f.finish(t, Options{}), "resuming from step 6 ")
+}
+
+// KubeRay may delete the head when the launcher exits, unless the RayJob says otherwise.
+func (f *s3Fixture) testRejectedUploadOnKubernetes(t *testing.T) {
+	defer func(d time.Duration) { finalSyncTimeout = d }(finalSyncTimeout)
+	f.cfg.Run.Processes.StallTimeout, finalSyncTimeout = 0, time.Nanosecond
+	t.Setenv("KUBERNETES_SERVICE_HOST", "api")
+	var out heldWatcher
+	f.Intercept(func(w http.ResponseWriter, r *http.Request, s3 http.Handler) {
+		if isPut(r, "model.safetensors") && !out.Load() {
+			http.Error(w, "<Error><Code>AccessDenied</Code></Error>", http.StatusForbidden)
+		} else {
+			s3.ServeHTTP(w, r)
+		}
+	})
+	o := Options{Ray: &record.Ray{JobID: "job"}, Stdout: &out}
+	t.Setenv(provenance.HeadKeptVariable, "1")
+	_, err := Train(t.Context(), f.cfg, o)
+	wantError(t, err, exit.Failure, "not uploaded")
+
+	t.Setenv(provenance.HeadKeptVariable, "")
+	if got, err := Train(t.Context(), f.cfg, o); err != nil || got.Dir != f.uri || !out.Load() {
+		t.Errorf("got %q and %v; the launcher has waited: %t", got.Dir, err, out.Load())
+	}
+}
+
+// heldWatcher becomes true when a launcher reports that it only waits for S3.
+type heldWatcher struct{ atomic.Bool }
+
+func (w *heldWatcher) Write(p []byte) (int, error) {
+	w.CompareAndSwap(false, strings.HasPrefix(string(p), text.HeldPrefix))
+	return len(p), nil
 }
 
 // signalLauncher starts a launcher process with its own disk, and signals it when it writes

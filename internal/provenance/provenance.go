@@ -19,6 +19,8 @@ import (
 const (
 	ImageVariable    = "GOFSDP_IMAGE"
 	ManifestVariable = "GOFSDP_MANIFEST_DIGEST"
+	// HeadKeptVariable is set on a head pod that KubeRay keeps if the job fails.
+	HeadKeptVariable = "GOFSDP_HEAD_KEPT"
 )
 
 // BinaryDigest returns the SHA-256 of the running executable.

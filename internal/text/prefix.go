@@ -6,6 +6,7 @@ const (
 	WarningPrefix = "warning: "
 	ResultsPrefix = "results: "       // where the run directory is
 	CopyPrefix    = "copy:    "       // the command that copies it
+	HeldPrefix    = "not on S3 yet: " // the launcher keeps running, because only its node has the model
 	ResumePrefix  = "to resume from " // the newest checkpoint of a failed run
 )
 

@@ -11,6 +11,9 @@ import (
 	"slices"
 )
 
+// WorkDirPrefix starts the name of the temporary directory that holds the Mirror of a run.
+const WorkDirPrefix = "gofsdp-run-"
+
 // Mirror keeps a copy of a local directory on S3, under a lease. It is not safe for concurrent use.
 type Mirror struct {
 	Dir, URI string
