@@ -13,7 +13,8 @@ import (
 // leadingKeys come first in a mapping, in this order. Other keys follow alphabetically.
 var leadingKeys = []string{
 	"apiVersion", "kind", "name", "namespace", "groupName", "replicas", "minReplicas", "image", "working_dir",
-	"submissionMode", "entrypoint", "runtimeEnvYAML", "activeDeadlineSeconds", "backoffLimit", "shutdownAfterJobFinishes", "ttlSecondsAfterFinished",
+	"submissionMode", "entrypoint", "runtimeEnvYAML", "activeDeadlineSeconds", "preRunningDeadlineSeconds", "backoffLimit", "shutdownAfterJobFinishes", "ttlSecondsAfterFinished",
+	"deletionStrategy", "policy",
 	"rayVersion", "authOptions", "serviceAccountName", "nodeSelector", "tolerations", "affinity", "podSelector", "policyTypes",
 }
 

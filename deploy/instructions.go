@@ -16,9 +16,14 @@ func header(w Workload, o Options) string {
 		device = "GPU rank"
 	}
 	lifetime := "The cluster keeps running after the job ends, until this RayJob is deleted."
-	if o.RayCluster != "" {
+	switch l := o.lifetime(w); {
+	case o.RayCluster != "":
 		lifetime = "The job runs on the existing cluster " + o.RayCluster + "."
-	} else if o.deletesCluster(w) {
+	case l == deleteWorkers:
+		lifetime = "The workers are deleted when the job ends. The head keeps the results until this RayJob is deleted."
+	case l == deleteClusterIfSuccess:
+		lifetime = "The cluster is deleted once the results are on S3. After a failure, the head stays until this RayJob is deleted."
+	case l == deleteCluster:
 		lifetime = "The cluster is deleted when the job ends. The results stay on " + storageName(w, o) + "."
 	}
 	return fmt.Sprintf("# Rendered by gofsdp deploy render: %s on %s.\n# %s\n",
@@ -37,10 +42,14 @@ func storageWarnings(w Workload, o Options) (warnings []string) {
 	if isS3(w.StoragePath) && o.ServiceAccount == "" && o.RayCluster == "" {
 		warnings = append(warnings, "the pods need credentials for run.storage_path; pass --service-account with an IAM role that can write there")
 	}
-	if o.ActiveDeadline > 0 && !o.deletesCluster(w) && !o.Attended {
-		warnings = append(warnings, "at --active-deadline KubeRay fails the RayJob but does not stop the training, because the cluster is kept; to free the GPUs then, put the results on --volume-claim or s3://, without --keep-cluster or --ray-cluster")
+	if o.ActiveDeadline > 0 && o.lifetime(w) == keepCluster && !o.Attended {
+		warnings = append(warnings, "at --active-deadline KubeRay fails the RayJob but does not stop the training, because the cluster is kept; to free the GPUs then, pass --release-workers or put the results on --volume-claim or s3://, without --keep-cluster or --ray-cluster")
 	}
-	const cost = "the cluster keeps running, and costing money, until you delete the RayJob"
+	cost := "the cluster keeps running, and costing money, until you delete the RayJob"
+	fix := "; with --volume-claim it shuts down by itself, and on KubeRay 1.6 --release-workers frees the workers"
+	if o.lifetime(w) == deleteWorkers {
+		cost, fix = "the head keeps running, and costing money, until you delete the RayJob", ""
+	}
 	switch {
 	case o.Attended:
 	case o.KeepCluster && o.durable(w):
@@ -49,7 +58,7 @@ func storageWarnings(w Workload, o Options) (warnings []string) {
 	case o.RayCluster != "":
 		warnings = append(warnings, fmt.Sprintf("unless %s is on a persistent volume, the results last only as long as the head pod of %s", w.StoragePath, o.RayCluster))
 	case o.VolumeClaim == "":
-		warnings = append(warnings, "the results will exist only on the head pod, so "+cost+"; with --volume-claim it shuts down by itself")
+		warnings = append(warnings, "the results will exist only on the head pod, so "+cost+fix)
 	default:
 		warnings = append(warnings, fmt.Sprintf("run.storage_path %s is outside the volume at %s, so the results will exist only on the head pod and %s", w.StoragePath, o.mountPath(), cost))
 	}
@@ -81,7 +90,10 @@ func instructions(w Workload, o Options) string {
 		line("# To train again from step 0, set another run.name.")
 	}
 	switch {
-	case o.deletesCluster(w):
+	case o.lifetime(w) == deleteClusterIfSuccess && !o.interactive():
+		line("\n# The results go to %s. If the job fails, its head stays; fetch what S3 lacks, then delete %s:", quoteWords(w.StoragePath), owned)
+		line("gofsdp deploy fetch %s && gofsdp deploy delete %[1]s", job)
+	case o.lifetime(w) == deleteCluster:
 		line("\n# The cluster is deleted when the job ends. The results stay in %s on %s.", quoteWords(w.StoragePath), storageName(w, o))
 	case o.interactive(): // deploy run fetches and deletes
 	case isS3(w.StoragePath):

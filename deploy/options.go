@@ -80,6 +80,10 @@ type Options struct {
 	KeepCluster bool   // keep the cluster after the job even with durable storage
 	Queue       string // Kueue's LocalQueue
 
+	// ReleaseWorkers makes KubeRay 1.6 and later delete the workers when the job ends, or has
+	// not started after 30 minutes, even if the head must keep the results.
+	ReleaseWorkers bool
+
 	BackoffLimit *int32 // retries on a new cluster; default 2 where a retry can resume the run
 
 	WorkerCPU          string
@@ -123,11 +127,6 @@ func isS3(p string) bool { return strings.HasPrefix(p, "s3://") }
 // durable reports whether the results outlive the cluster.
 func (o Options) durable(w Workload) bool { return isS3(w.StoragePath) || o.onVolume(w.StoragePath) }
 
-// deletesCluster reports whether KubeRay deletes the cluster when the job ends.
-func (o Options) deletesCluster(w Workload) bool {
-	return o.durable(w) && !o.KeepCluster && o.RayCluster == ""
-}
-
 func (o Options) image() string {
 	if digest := strings.TrimPrefix(o.Image, "@"); strings.HasPrefix(digest, "sha256:") {
 		repository, _, _ := strings.Cut(awsImage, ":")
@@ -170,6 +169,7 @@ func (o Options) validate(w Workload) error {
 		o.validatePods(&p)
 		o.validateStorage(&p, w)
 		o.validateAccess(&p)
+		o.validateLifetime(&p)
 	}
 	o.validateRetries(&p, w)
 	o.validateSubmission(&p, w)
@@ -300,7 +300,7 @@ func (o Options) validateExistingCluster(p *problems) {
 	for flag, set := range map[string]bool{
 		"--image": o.Image != "", "--ray-version": o.RayVersion != "", "--service-account": o.ServiceAccount != "",
 		"--hf-token-secret": o.HFTokenSecret != "", "--mlflow-secret": o.MLflowSecret != "", "--env": len(o.Env) > 0, "--volume-claim": o.VolumeClaim != "",
-		"--mount-path": o.MountPath != "", "--keep-cluster": o.KeepCluster, "--queue": o.Queue != "",
+		"--mount-path": o.MountPath != "", "--keep-cluster": o.KeepCluster, "--queue": o.Queue != "", "--release-workers": o.ReleaseWorkers,
 		"--worker-cpu": o.WorkerCPU != "", "--worker-memory": o.WorkerMemory != "", "--efa": o.EFA != nil,
 		"--head-node-selector": o.HeadNodeSelector != "", "--worker-node-selector": o.WorkerNodeSelector != "",
 		"--head-disk": o.HeadDisk != "", "--worker-disk": o.WorkerDisk != "", "--toleration": len(o.Tolerations) > 0,

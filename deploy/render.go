@@ -34,9 +34,6 @@ const (
 
 	gpuResource corev1.ResourceName = "nvidia.com/gpu"
 	efaResource corev1.ResourceName = "vpc.amazonaws.com/efa"
-
-	// shutdownDelaySeconds lets log followers finish before the cluster is deleted.
-	shutdownDelaySeconds = 30
 )
 
 // A Manifest is a rendered RayJob.
@@ -67,10 +64,10 @@ func Render(w Workload, o Options) (Manifest, error) {
 	if err != nil {
 		return Manifest{}, err
 	}
-	if err := cmp.Or(exposeMetrics(job, w.MetricsListen), addDigest(job, o)); err != nil {
+	if err := cmp.Or(exposeMetrics(job, w.MetricsListen), addDigest(job, w, o)); err != nil {
 		return Manifest{}, err
 	}
-	text, err := encodeObjects(job, o)
+	text, err := encodeObjects(job, w, o)
 	if err != nil {
 		return Manifest{}, err
 	}
@@ -126,12 +123,8 @@ func newRayJob(w Workload, o Options) (*rayv1.RayJob, error) {
 		HeadGroupSpec:    headGroup(w, o),
 		WorkerGroupSpecs: []rayv1.WorkerGroupSpec{workerGroup(w, o)},
 	}
-	if o.deletesCluster(w) {
-		job.Spec.ShutdownAfterJobFinishes = true
-		job.Spec.TTLSecondsAfterFinished = shutdownDelaySeconds
-	}
 	if o.canRetry(w) {
-		job.Spec.BackoffLimit = new(valueOr(o.BackoffLimit, defaultBackoffLimit))
+		job.Spec.BackoffLimit = new(o.backoffLimit(w))
 	}
 	if o.Queue != "" {
 		job.Labels = map[string]string{queueLabel: o.Queue} // Kueue's webhook suspends the job
@@ -140,7 +133,8 @@ func newRayJob(w Workload, o Options) (*rayv1.RayJob, error) {
 }
 
 // encodeObjects returns the manifest's documents.
-func encodeObjects(job *rayv1.RayJob, o Options) ([]byte, error) {
+func encodeObjects(job *rayv1.RayJob, w Workload, o Options) ([]byte, error) {
+	job, later := applyLifetime(job, w, o)
 	fields, err := runtime.DefaultUnstructuredConverter.ToUnstructured(job)
 	if err == nil && o.TokenAuth { // KubeRay 1.4.0's types lack the field
 		err = unstructured.SetNestedField(fields, "token", "spec", "rayClusterSpec", "authOptions", "mode")
@@ -148,6 +142,7 @@ func encodeObjects(job *rayv1.RayJob, o Options) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	maps.Copy(fields["spec"].(map[string]any), later)
 	text, err := encodeYAML(fields)
 	if err != nil || !o.NetworkPolicy {
 		return text, err

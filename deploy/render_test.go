@@ -2,6 +2,8 @@ package deploy
 
 import (
 	"os/exec"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -110,6 +112,39 @@ func TestRenderDeletesClusterOnlyWithDurableResults(t *testing.T) {
 		c.options.Attended = true
 		if attended, _ := mustRender(t, w, c.options); len(attended.Warnings) > 0 || string(attended.YAML) != string(m.YAML) {
 			t.Errorf("%+v: got the warnings %q or another manifest", c, attended.Warnings)
+		}
+	}
+}
+
+func TestRenderReleasesWorkersAndKeepsUnstoredResults(t *testing.T) {
+	const workers, cluster, shutdown, headKept = "policy: DeleteWorkers", "policy: DeleteCluster", "shutdownAfterJobFinishes: true", "GOFSDP_HEAD_KEPT"
+	digest := regexp.MustCompile(`gofsdp-manifest-digest: .*`)
+	for _, c := range []struct {
+		options Options
+		storage string
+		want    []string
+	}{
+		{Options{}, "runs", []string{workers}},
+		{Options{VolumeClaim: "v"}, "runs", []string{shutdown}},
+		{Options{}, "s3://b/runs", []string{workers, cluster, headKept}},
+		{Options{Package: testPackage, BackoffLimit: new(int32(0))}, "s3://b/runs", []string{workers, cluster, headKept}},
+		{Options{Package: testPackage}, "s3://b/runs", []string{shutdown}}, // a retry would delete the head
+	} {
+		w := testWorkload(c.options)
+		w.StoragePath, w.RunName, w.Checkpoints = c.options.StoragePath(c.storage), "a", true
+		portable, _ := mustRender(t, w, c.options)
+		c.options.ReleaseWorkers = true
+		m, err := Render(w, c.options)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, field := range []string{workers, cluster, shutdown, headKept} {
+			if has := strings.Contains(string(m.YAML), field); has != slices.Contains(c.want, field) {
+				t.Errorf("%+v: %s is set: %t", c, field, has)
+			}
+		}
+		if !strings.Contains(string(m.YAML), "preRunningDeadlineSeconds: 1800") || digest.FindString(string(m.YAML)) != digest.FindString(string(portable.YAML)) {
+			t.Errorf("%+v: no deadline, or another digest:\n%s", c, m.YAML)
 		}
 	}
 }

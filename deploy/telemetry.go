@@ -51,8 +51,9 @@ func exposeMetrics(job *rayv1.RayJob, address string) error {
 
 // addDigest hashes a complete job and passes the digest to its launcher. In
 // InteractiveMode the submitter does that, from the annotation.
-func addDigest(job *rayv1.RayJob, o Options) error {
-	text, err := encodeObjects(job, o)
+func addDigest(job *rayv1.RayJob, w Workload, o Options) error {
+	o.ReleaseWorkers = false // deploy run sets it by the operator's version, and the job is the same
+	text, err := encodeObjects(job, w, o)
 	if err != nil {
 		return err
 	}

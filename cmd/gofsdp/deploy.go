@@ -64,6 +64,8 @@ type renderFlags struct {
 	KeepCluster bool   `help:"Keep the cluster after the job even with --volume-claim or s3:// storage."`
 	Queue       string `placeholder:"NAME" help:"Kueue LocalQueue. Needs --package or --binary-path, and --volume-claim or s3:// storage."`
 
+	ReleaseWorkers bool `help:"Delete the workers when the job ends or does not start, even if the head keeps the results. Needs KubeRay 1.6; deploy run detects that."`
+
 	BackoffLimit *int32 `placeholder:"N" help:"Retries of a failed job on a new cluster (default: 2 with --package or --binary-path and durable storage)."`
 
 	WorkerCPU          string `name:"worker-cpu" placeholder:"N" help:"CPUs per worker pod (default: 10 per rank up to 40, or as many as the threads of its CPU ranks)."`
