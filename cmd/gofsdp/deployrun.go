@@ -39,7 +39,7 @@ type deployRunCommand struct {
 	kubeFlags
 	fetchFlags
 	Exclude []string `sep:"none" placeholder:"PATTERN" help:"Files below the config's inputs to leave out of the upload. Repeatable."`
-	NoCheck bool     `help:"Do not download the model's config and prepare the data on this machine first."`
+	NoCheck bool     `help:"Do not check the model, the data and run.name from this machine first."`
 	Retry   bool     `help:"Submit a failed job again on the cluster that was kept, where it resumes."`
 }
 
@@ -111,10 +111,15 @@ type serveResultsCommand struct {
 	Storage     string `required:"" help:"The run's storage path."`
 	Name        string `required:"" help:"The run's name."`
 	Job         string `help:"The Ray job of the run, for one with another name."`
+	WorkDir     bool   `help:"Serve the launcher's working directory of a run on S3."`
 	TokenDigest string `required:"" help:"SHA-256 of the client's token."`
 }
 
 // Run serves the run directory until the client is done.
 func (c *serveResultsCommand) Run(a *app) error {
-	return results.Serve(a.ctx, "", results.FindRun(c.Storage, c.Name, c.Job), c.TokenDigest, a.out)
+	dir := results.FindRun(c.Storage, c.Name, c.Job)
+	if c.WorkDir {
+		dir = results.FindWorkDir(os.TempDir(), c.Name, c.Job)
+	}
+	return results.Serve(a.ctx, "", dir, c.TokenDigest, a.out)
 }

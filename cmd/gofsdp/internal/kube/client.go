@@ -18,43 +18,53 @@ import (
 
 	authorizationv1 "k8s.io/api/authorization/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/validation"
 	_ "k8s.io/client-go/plugin/pkg/client/auth/oidc" // as in kubectl
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
+
+	"github.com/gofsdp/gofsdp/internal/thirdparty"
 )
 
-const requestTimeout = 30 * time.Second
+const (
+	// requestTimeout covers a request and its retries by retryTransport.
+	requestTimeout = 30 * time.Second
+	// maxCalls is how often a request is sent whose response times out or breaks off.
+	maxCalls = 3
+)
 
-// Client calls the API server. It does not retry.
+// Client calls the API server. Every request is repeated after a transient failure, so a
+// Create may conflict with its own first attempt, and a Delete may find nothing.
 type Client struct {
 	Namespace string
 	Server    string // the API server's URL
 
-	config *rest.Config
-	http   *http.Client
+	auth *authTransport
+	http *http.Client
+	logs map[string]string // of crashed containers, by pod, container and restart count
 }
 
 // Open loads a kubeconfig as kubectl does, without contacting the server. An empty file or
 // context selects the default.
 func Open(file, kubeContext, namespace string) (*Client, error) {
-	rules := clientcmd.NewDefaultClientConfigLoadingRules()
-	rules.ExplicitPath, rules.WarnIfAllMissing = file, false
-	config, err := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, &clientcmd.ConfigOverrides{CurrentContext: kubeContext}).ClientConfig()
-	if clientcmd.IsEmptyConfig(err) {
+	auth := &authTransport{load: func() (*rest.Config, error) {
+		rules := clientcmd.NewDefaultClientConfigLoadingRules()
+		rules.ExplicitPath, rules.WarnIfAllMissing = file, false
+		return clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, &clientcmd.ConfigOverrides{CurrentContext: kubeContext}).ClientConfig()
+	}}
+	if err := auth.reload(); clientcmd.IsEmptyConfig(err) {
 		return nil, errors.New("no Kubernetes cluster is configured; pass --kubeconfig FILE or set KUBECONFIG (on EKS: aws eks update-kubeconfig --name CLUSTER)")
 	} else if err != nil {
 		return nil, fmt.Errorf("kubeconfig: %w", err)
 	}
-	config.UserAgent = "gofsdp"
-	server, _, err := rest.DefaultServerUrlFor(config)
+	server, _, err := rest.DefaultServerUrlFor(auth.current.Load().config)
 	if err != nil {
 		return nil, fmt.Errorf("kubeconfig: %w", err)
 	}
-	client, err := rest.HTTPClientFor(config)
-	if err != nil {
-		return nil, fmt.Errorf("kubeconfig: %w", err)
-	}
-	return &Client{Namespace: namespace, Server: strings.TrimRight(server.String(), "/"), config: config, http: client}, nil
+	return &Client{
+		Namespace: namespace, Server: strings.TrimRight(server.String(), "/"),
+		auth: auth, http: &http.Client{Transport: retryTransport{auth}}, logs: map[string]string{},
+	}, nil
 }
 
 // A Resource is a namespaced collection of objects.
@@ -68,6 +78,8 @@ var (
 	RayJobs         = Resource{"ray.io", "rayjobs"}
 	RayClusters     = Resource{"ray.io", "rayclusters"}
 	NetworkPolicies = Resource{"networking.k8s.io", "networkpolicies"}
+	RayJobStatus    = Resource{"ray.io", "rayjobs/status"}
+	PodLog          = Resource{"", "pods/log"}
 	Pods            = Resource{"", "pods"}
 	PodProxy        = Resource{"", "pods/proxy"}
 	PodPortForward  = Resource{"", "pods/portforward"}
@@ -82,18 +94,36 @@ func (r Resource) groupPath() string {
 	return "/apis/" + r.Group + "/v1"
 }
 
-func (c *Client) path(r Resource, name string) string {
-	return strings.TrimSuffix(r.groupPath()+"/namespaces/"+url.PathEscape(c.Namespace)+"/"+r.Name+"/"+url.PathEscape(name), "/")
+func (c *Client) collection(r Resource) string {
+	plural, _, _ := strings.Cut(r.Name, "/")
+	return r.groupPath() + "/namespaces/" + url.PathEscape(c.Namespace) + "/" + plural
+}
+
+// path returns the path of an object or its subresource. Names may come from other objects.
+func (c *Client) path(r Resource, name string) (string, error) {
+	if len(validation.IsDNS1123Subdomain(name)) > 0 {
+		return "", &Error{metav1.Status{Code: http.StatusBadRequest, Message: fmt.Sprintf("%q is not a valid name for %s", name, r.Name)}}
+	}
+	_, subresource, _ := strings.Cut(r.Name, "/")
+	return strings.TrimSuffix(c.collection(r)+"/"+name+"/"+subresource, "/"), nil
+}
+
+func (c *Client) callObject(ctx context.Context, method string, r Resource, name string, in, out any) error {
+	path, err := c.path(r, name)
+	if err != nil {
+		return err
+	}
+	return c.call(ctx, method, path, in, out)
 }
 
 // Get decodes an object into out.
 func (c *Client) Get(ctx context.Context, r Resource, name string, out any) error {
-	return c.call(ctx, http.MethodGet, c.path(r, name), nil, out)
+	return c.callObject(ctx, http.MethodGet, r, name, nil, out)
 }
 
 // List decodes into out the objects that match a "labelSelector" or "fieldSelector".
 func (c *Client) List(ctx context.Context, r Resource, kind, selector string, out any) error {
-	return c.call(ctx, http.MethodGet, c.path(r, "")+"?"+url.Values{kind: {selector}}.Encode(), nil, out)
+	return c.call(ctx, http.MethodGet, c.collection(r)+"?"+url.Values{kind: {selector}}.Encode(), nil, out)
 }
 
 // Create creates an object, or with dryRun only has it validated. A field that the server
@@ -103,18 +133,25 @@ func (c *Client) Create(ctx context.Context, r Resource, object any, dryRun bool
 	if dryRun {
 		query += "&dryRun=All"
 	}
-	return c.call(ctx, http.MethodPost, c.path(r, "")+query, object, nil)
+	return c.call(ctx, http.MethodPost, c.collection(r)+query, object, nil)
 }
 
-// Patch applies a JSON merge patch, and decodes the result into out.
+// JSONPatch is a list of RFC 6902 operations. Unlike a merge patch, it can change a list's item.
+type JSONPatch []map[string]any
+
+// Patch applies a JSONPatch or else a JSON merge patch, and decodes the result into out.
 func (c *Client) Patch(ctx context.Context, r Resource, name string, patch, out any) error {
-	return c.call(ctx, http.MethodPatch, c.path(r, name), patch, out)
+	return c.callObject(ctx, http.MethodPatch, r, name, patch, out)
 }
 
-// Delete deletes an object, unless another one has taken its name.
+// Delete deletes an object. It succeeds if the object is gone, or another one has taken its name.
 func (c *Client) Delete(ctx context.Context, r Resource, object metav1.Object) error {
 	options := metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(string(object.GetUID()))}
-	return c.call(ctx, http.MethodDelete, c.path(r, object.GetName()), options, nil)
+	err := c.callObject(ctx, http.MethodDelete, r, object.GetName(), options, nil)
+	if code := StatusCode(err); code == http.StatusNotFound || code == http.StatusConflict {
+		return nil
+	}
+	return err
 }
 
 // Installed reports whether the server has the resource's API group.
@@ -154,40 +191,63 @@ func StatusCode(err error) int {
 	return 0
 }
 
-// call sends a JSON request. in and out may be nil.
-func (c *Client) call(ctx context.Context, method, path string, in, out any) error {
-	var body bytes.Buffer
+// ErrCredentials is in the error of a request for which the kubeconfig's plugin gave no credentials.
+var ErrCredentials = errors.New("the kubeconfig's credential plugin failed")
+
+// call sends a JSON request. in and out may be nil. A *string in out receives the body as it is.
+func (c *Client) call(ctx context.Context, method, path string, in, out any) (err error) {
+	var body, reply []byte
 	if in != nil {
-		if err := json.NewEncoder(&body).Encode(in); err != nil {
+		if body, err = json.Marshal(in); err != nil {
 			return err
 		}
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, requestTimeout, fmt.Errorf("no response within %v", requestTimeout))
-	defer cancel()
-	request, err := http.NewRequestWithContext(ctx, method, c.Server+path, &body)
-	if err != nil {
-		return err
+	contentType := "application/json"
+	if _, ok := in.(JSONPatch); ok {
+		contentType = "application/json-patch+json"
+	} else if method == http.MethodPatch {
+		contentType = "application/merge-patch+json"
 	}
-	request.Header.Set("Content-Type", "application/json")
-	if method == http.MethodPatch {
-		request.Header.Set("Content-Type", "application/merge-patch+json")
+	for calls, again := 0, true; again && calls < maxCalls && ctx.Err() == nil; calls++ {
+		reply, again, err = c.send(ctx, method, path, contentType, body)
 	}
-	response, err := c.http.Do(request)
-	if err != nil {
-		return fmt.Errorf("cannot reach the Kubernetes API server at %s: %w", c.Server, withoutURL(err))
+	if reply == nil {
+		return cmp.Or(err, ctx.Err())
+	} else if out == nil {
+		return nil
 	}
-	defer response.Body.Close()
-	if response.StatusCode >= http.StatusMultipleChoices {
-		return responseError(response)
-	}
-	if out == nil {
-		_, err = io.Copy(io.Discard, response.Body)
-		return err
-	}
-	if err := json.NewDecoder(response.Body).Decode(out); err != nil {
+	if text, ok := out.(*string); ok {
+		*text = string(reply)
+	} else if err := json.Unmarshal(reply, out); err != nil {
 		return fmt.Errorf("reading the response of the Kubernetes API server at %s: %w", c.Server, err)
 	}
 	return nil
+}
+
+// send returns the body of a successful response. incomplete reports whether the response
+// timed out or broke off.
+func (c *Client) send(ctx context.Context, method, path, contentType string, body []byte) (reply []byte, incomplete bool, _ error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, requestTimeout, fmt.Errorf("no response within %v", requestTimeout))
+	defer cancel()
+	request, err := http.NewRequestWithContext(ctx, method, c.Server+path, bytes.NewReader(body))
+	if err != nil {
+		return nil, false, err
+	}
+	request.Header.Set("Content-Type", contentType)
+	response, err := c.http.Do(request)
+	if thirdparty.KubeCredentialsFailed(err) {
+		return nil, false, fmt.Errorf("%w (%w); log in again, for example with aws sso login", ErrCredentials, withoutURL(err))
+	} else if err != nil {
+		return nil, ctx.Err() != nil, fmt.Errorf("cannot reach the Kubernetes API server at %s: %w", c.Server, withoutURL(err))
+	}
+	defer response.Body.Close()
+	if response.StatusCode >= http.StatusMultipleChoices {
+		return nil, false, responseError(response)
+	}
+	if reply, err = io.ReadAll(response.Body); err != nil {
+		return nil, true, fmt.Errorf("reading the response of the Kubernetes API server at %s: %w", c.Server, err)
+	}
+	return reply, false, nil
 }
 
 func responseError(response *http.Response) error {

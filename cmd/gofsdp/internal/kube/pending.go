@@ -4,7 +4,11 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net/http"
+	"net/url"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -26,6 +30,9 @@ func (c *Client) PendingPods(ctx context.Context, label string) (reasons []strin
 			continue
 		}
 		reason := podProblem(pod)
+		if crash := c.describeCrash(ctx, pod); crash != "" && pod.Status.Reason == "" && pod.DeletionTimestamp == nil {
+			reason = crash
+		}
 		if reason == "" {
 			reason = cmp.Or(c.LastEvent(ctx, &pod), "starting")
 		}
@@ -54,15 +61,59 @@ func podProblem(pod corev1.Pod) string {
 		}
 	}
 	for _, c := range slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses) {
-		switch waiting, last := c.State.Waiting, c.LastTerminationState.Terminated; {
-		case waiting == nil || waiting.Reason == "ContainerCreating" || waiting.Reason == "PodInitializing":
-		case last != nil:
-			return fmt.Sprintf("container %s exited with code %d (%s) and is restarting", c.Name, last.ExitCode, last.Reason)
-		default:
+		if waiting := c.State.Waiting; waiting != nil && waiting.Reason != "ContainerCreating" && waiting.Reason != "PodInitializing" {
 			return describe(waiting.Reason, waiting.Message)
 		}
 	}
 	return ""
+}
+
+// describeCrash describes a pod's first container that has crashed, with the end of its log.
+func (c *Client) describeCrash(ctx context.Context, pod corev1.Pod) string {
+	for _, status := range slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses) {
+		ended, restarting := status.State.Terminated, ""
+		if ended == nil {
+			ended, restarting = status.LastTerminationState.Terminated, " and is restarting"
+		}
+		if ended != nil && !status.Ready && (ended.ExitCode != 0 || restarting != "") {
+			return fmt.Sprintf("container %s exited with code %d (%s)%s%s", status.Name, ended.ExitCode, ended.Reason, restarting, c.logTail(ctx, pod, status))
+		}
+	}
+	return ""
+}
+
+// logTail returns the last lines that a crashed container wrote, as the end of a sentence.
+func (c *Client) logTail(ctx context.Context, pod corev1.Pod, status corev1.ContainerStatus) string {
+	key := fmt.Sprint(pod.UID, "/", status.Name, "/", status.RestartCount)
+	if tail, ok := c.logs[key]; ok {
+		return tail
+	}
+	query := url.Values{"container": {status.Name}, "previous": {strconv.FormatBool(status.State.Terminated == nil)}, "tailLines": {"15"}, "limitBytes": {"16384"}}
+	var log string
+	path, err := c.path(PodLog, pod.Name)
+	if err == nil {
+		err = c.call(ctx, http.MethodGet, path+"?"+query.Encode(), nil, &log)
+	}
+	tail := ""
+	if log = strings.TrimSpace(printable(log)); StatusCode(err) == http.StatusForbidden {
+		tail = "; seeing its log needs permission to get pods/log"
+	} else if log != "" {
+		tail = "; its log ends with:\n  " + strings.ReplaceAll(log, "\n", "\n  ")
+	}
+	c.logs[key] = tail
+	return tail
+}
+
+var terminalControls = regexp.MustCompile(`\x1b\[[0-9;]*[A-Za-z]|[^\PC\n\t]`)
+
+// printable removes colors and other control characters from a container's output.
+func printable(log string) string { return terminalControls.ReplaceAllString(log, "") }
+
+// AnyScheduled reports whether a pod with a label has been given a node.
+func (c *Client) AnyScheduled(ctx context.Context, label string) (bool, error) {
+	var pods corev1.PodList
+	err := c.List(ctx, Pods, "labelSelector", label, &pods)
+	return slices.ContainsFunc(pods.Items, func(pod corev1.Pod) bool { return pod.Spec.NodeName != "" }), err
 }
 
 // LastEvent returns an object's newest event if it is a warning or an image pull, and

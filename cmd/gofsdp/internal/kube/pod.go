@@ -32,17 +32,21 @@ type Endpoint struct {
 // permission or a firewall blocks that, a port-forward. It requests probePath to test them.
 // Neither route opens a local port.
 func (c *Client) Connect(ctx context.Context, pod string, port int, probePath string) (Endpoint, error) {
-	proxy := Endpoint{URL: fmt.Sprintf("%s%s:%d/proxy", c.Server, c.path(Pods, pod), port), HTTP: c.http}
+	path, err := c.path(Pods, pod)
+	if err != nil {
+		return Endpoint{}, err
+	}
+	proxy := Endpoint{URL: fmt.Sprintf("%s%s:%d/proxy", c.Server, path, port), HTTP: c.http}
 	var proxyErr error
 	if denied := c.Denied(ctx, PodProxy, "get", "create", "update"); len(denied) > 0 {
 		proxyErr = fmt.Errorf("no permission to %s pods/proxy", strings.Join(denied, ", "))
 	} else if proxyErr = proxy.probe(ctx, probePath); proxyErr == nil {
 		return proxy, nil
 	}
-	dial := func(context.Context, string, string) (net.Conn, error) { return c.forward(pod, port) }
+	dial := func(context.Context, string, string) (net.Conn, error) { return c.forward(path, port) }
 	tunnel := Endpoint{
 		URL:        fmt.Sprintf("http://%s:%d", pod, port),
-		HTTP:       &http.Client{Transport: &http.Transport{DialContext: dial, IdleConnTimeout: time.Minute}},
+		HTTP:       &http.Client{Transport: retryTransport{&http.Transport{DialContext: dial, IdleConnTimeout: time.Minute}}},
 		ProxyError: proxyErr,
 	}
 	if err := tunnel.probe(ctx, probePath); err != nil {
@@ -71,13 +75,14 @@ func (e Endpoint) probe(ctx context.Context, path string) error {
 }
 
 // forward opens one TCP connection to a pod's port through its kubelet.
-func (c *Client) forward(pod string, port int) (net.Conn, error) {
-	dialer, err := c.forwardDialer(pod)
+func (c *Client) forward(podPath string, port int) (net.Conn, error) {
+	dialer, err := c.forwardDialer(podPath)
 	if err != nil {
 		return nil, err
 	}
 	tunnel, _, err := dialer.Dial(portforward.PortForwardProtocolV1Name)
 	if err != nil {
+		_ = c.auth.reload() // the error has no status, and may be a 401
 		return nil, err
 	}
 	// The kubelet connects once it has both streams.
@@ -111,16 +116,17 @@ func (c *Client) forward(pod string, port int) (net.Conn, error) {
 }
 
 // forwardDialer prefers WebSockets, which pass more gateways, to SPDY, as kubectl does.
-func (c *Client) forwardDialer(pod string) (httpstream.Dialer, error) {
-	target, err := url.Parse(c.Server + c.path(Pods, pod) + "/portforward")
+func (c *Client) forwardDialer(podPath string) (httpstream.Dialer, error) {
+	config := c.auth.current.Load().config
+	target, err := url.Parse(c.Server + podPath + "/portforward")
 	if err != nil {
 		return nil, err
 	}
-	websocket, err := portforward.NewSPDYOverWebsocketDialer(target, c.config)
+	websocket, err := portforward.NewSPDYOverWebsocketDialer(target, config)
 	if err != nil {
 		return nil, err
 	}
-	transport, upgrader, err := spdy.RoundTripperFor(c.config)
+	transport, upgrader, err := spdy.RoundTripperFor(config)
 	if err != nil {
 		return nil, err
 	}

@@ -12,13 +12,13 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-	"k8s.io/apimachinery/pkg/runtime"
 	utilyaml "k8s.io/apimachinery/pkg/util/yaml"
 	"sigs.k8s.io/yaml"
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/kube"
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 )
 
 // manifest is the output of deploy render. Its objects are untyped, because they may have
@@ -28,6 +28,7 @@ type manifest struct {
 	rayJob   *unstructured.Unstructured
 	policies []*unstructured.Unstructured
 	warnings []string
+	onS3     []fetch.Download // the inputs that it was sized for
 }
 
 func parseManifest(rendered deploy.Manifest) (*manifest, error) {
@@ -35,7 +36,7 @@ func parseManifest(rendered deploy.Manifest) (*manifest, error) {
 	for documents := utilyaml.NewYAMLReader(bufio.NewReader(bytes.NewReader(rendered.YAML))); ; {
 		document, err := documents.Read()
 		if err == io.EOF {
-			return m, runtime.DefaultUnstructuredConverter.FromUnstructured(m.rayJob.Object, &m.job.RayJob)
+			return m, nil
 		}
 		object := new(unstructured.Unstructured)
 		if err == nil {
@@ -46,6 +47,9 @@ func parseManifest(rendered deploy.Manifest) (*manifest, error) {
 			return nil, err
 		case object.GetKind() == "RayJob":
 			m.rayJob = object
+			if err := yaml.Unmarshal(document, m.job); err != nil {
+				return nil, err
+			}
 		default:
 			m.policies = append(m.policies, object)
 		}
@@ -112,17 +116,23 @@ func (s *session) checkPermissions(ctx context.Context, m *manifest) error {
 
 // create creates the RayJob. An interruption could leave a cluster that the user knows
 // nothing of, so it ignores one.
-func (s *session) create(ctx context.Context, m *manifest) error {
+func (s *session) create(ctx context.Context, r Request, m *manifest, warn io.Writer) (err error) {
+	if s.inputs, err = digestInputs(ctx, m.job, r); err != nil {
+		return err
+	}
 	ctx = context.WithoutCancel(ctx)
 	annotations := m.rayJob.GetAnnotations()
-	annotations[creatorAnnotation] = "deploy run"
+	annotations[creatorAnnotation], annotations[inputsAnnotation] = "deploy run", s.inputs.String()
 	m.rayJob.SetAnnotations(annotations)
-	err := s.kube.Create(ctx, kube.RayJobs, m.rayJob, false)
-	if err == nil {
+	// A conflict is with this request's first attempt, or with another user's RayJob.
+	if err = s.kube.Create(ctx, kube.RayJobs, m.rayJob, false); err == nil || kube.StatusCode(err) == http.StatusConflict {
 		err = s.refresh(ctx)
 	}
 	if err != nil {
-		return fmt.Errorf("creating the RayJob: %w; check whether it exists: %s", err, s.command("status"))
+		return fmt.Errorf("creating the RayJob: %w; if it exists, the same command attaches to it. Check with: %s", err, s.command("status"))
+	}
+	if err := s.compare(m, warn); err != nil {
+		return err
 	}
 	if s.job.ownsCluster() {
 		s.printf("created %v at %s: %s", s.job, s.kube.Server, s.job.size())
@@ -135,7 +145,7 @@ func (s *session) create(ctx context.Context, m *manifest) error {
 // createPolicies creates the manifest's NetworkPolicies, which are deleted with the RayJob.
 func (s *session) createPolicies(ctx context.Context, m *manifest) error {
 	for _, policy := range m.policies {
-		policy.SetOwnerReferences([]metav1.OwnerReference{{APIVersion: m.rayJob.GetAPIVersion(), Kind: "RayJob", Name: s.job.Name, UID: s.job.UID}})
+		policy.SetOwnerReferences([]metav1.OwnerReference{s.job.asOwner()})
 		if err := s.kube.Create(ctx, kube.NetworkPolicies, policy, false); err != nil && kube.StatusCode(err) != http.StatusConflict {
 			return fmt.Errorf("creating the NetworkPolicy %s: %w", policy.GetName(), err)
 		}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -67,8 +68,13 @@ func (o FetchOptions) check() error {
 
 // fetched is the outcome of a fetch.
 type fetched struct {
-	dir   string
-	files []results.File // of the original, whether fetched or not
+	dir      string
+	files    []results.File // of the original, whether fetched or not
+	run      *record.Run    // nil if the job has recorded nothing
+	unstored bool           // they came from the head, because S3 lacks them
+	// complete means that the job has ended, and that all that it leaves on the head and that
+	// has a use is verified here: the export, and the checkpoints of an unfinished run.
+	complete bool
 }
 
 func (f fetched) has(name string) bool {
@@ -77,8 +83,7 @@ func (f fetched) has(name string) bool {
 
 // resumable reports whether training is unfinished and has a checkpoint.
 func (f fetched) resumable() bool {
-	run, err := record.At(f.dir).ReadRun()
-	return (err != nil || run.Resumable) && slices.ContainsFunc(f.files, results.File.IsCheckpoint)
+	return (f.run == nil || f.run.Resumable || f.run.Started.IsZero()) && slices.ContainsFunc(f.files, results.File.IsCheckpoint)
 }
 
 // Fetch copies a RayJob's results so far, and changes nothing that runs.
@@ -90,19 +95,21 @@ func Fetch(ctx context.Context, t Target, o FetchOptions, out io.Writer) error {
 	if err := o.check(); err != nil {
 		return err
 	}
-	if s.job.awaitsUpload() || len(s.pending(ctx)) > 0 && !s.job.location().onS3() {
+	s.fetchFlags = o.flags()
+	state, _ := s.observe(ctx) // the fetch reports an unreachable head
+	if earlier := count(s.job.Status.Failed) > 1 || s.job.location().onS3() && !s.job.interactive(); !state.started && !earlier {
 		return exit.User(fmt.Errorf("%v has not started training; see: %s", s.job, s.command("status")))
 	}
-	state, _ := s.observe(ctx) // the fetch reports an unreachable head
-	l := s.job.location()
 	got, err := s.fetch(ctx, o, state)
-	if errors.Is(err, errNoCluster) && l.durable() {
-		return exit.User(fmt.Errorf("the cluster of %v is gone, so nothing serves its results; they are in %v", s.job, l))
-	} else if err != nil {
-		return cmp.Or(ctx.Err(), exit.WithCode(err, exit.Lost))
+	if errors.Is(err, errUploaded) {
+		state.held = false
+		got, err = s.fetch(ctx, o, state)
 	}
-	s.printResults(got, state.ended && state.succeeded)
-	if !state.ended {
+	if err != nil {
+		return cmp.Or(ctx.Err(), exit.WithCode(err, exit.CodeOr(err, exit.Lost)))
+	}
+	s.printResults(got, state.succeeded)
+	if !state.ended && !got.complete {
 		s.printf("the job has not ended; fetch again for its later results")
 	}
 	if _, err := s.cluster(ctx); err == nil {
@@ -114,22 +121,12 @@ func Fetch(ctx context.Context, t Target, o FetchOptions, out io.Writer) error {
 // fetch mirrors the run directory, and adds the launcher's log. If nothing more can be lost
 // with the cluster, it then notes that on the RayJob.
 func (s *session) fetch(ctx context.Context, o FetchOptions, state observation) (got fetched, err error) {
-	mirror, err := results.OpenMirror(filepath.Join(o.Out, s.job.location().local), s.job.origin())
-	if err != nil {
+	if err := s.job.location().check(); err != nil {
 		return got, err
 	}
-	defer mirror.Close()
-	got.dir = mirror.Dir
-	// The log comes first: it may be all that explains a failure.
-	if state.log != "" {
-		logs := filepath.Join(got.dir, "logs")
-		if err := cmp.Or(os.MkdirAll(logs, 0o777), atomicfile.Write(filepath.Join(logs, "ray-job.log"), []byte(state.log), 0o666)); err != nil {
-			return got, err
-		}
-	}
-	defer s.postponeShutdown(ctx)()
+	defer s.postponeShutdown(ctx, state)()
 	for attempt := 1; ; attempt++ {
-		got.files, err = s.fetchOnce(ctx, mirror, o)
+		got, err = s.fetchOnce(ctx, o, state)
 		if err == nil || attempt == maxFetchAttempts || !isOutage(ctx, err) {
 			break
 		}
@@ -138,25 +135,66 @@ func (s *session) fetch(ctx context.Context, o FetchOptions, state observation) 
 			return got, err
 		}
 	}
-	switch {
-	case err == nil && state.succeeded && !got.has("run.json"):
-		return got, errors.New("the job succeeded, but its results are not there; the head pod may have been replaced, or the job was submitted with another run.name or run.storage_path")
-	case err != nil || !state.ended || got.resumable() && !o.Checkpoints:
+	if err != nil && got.dir == "" && state.log != "" && ctx.Err() == nil && !errors.Is(err, errUploaded) {
+		if mirror, err := s.openMirror(o, nil, state.log); err == nil { // the log may be all that explains a failure
+			mirror.Close()
+		}
+	}
+	if err != nil {
 		return got, err
 	}
-	return got, s.patch(ctx, map[string]string{fetchedAnnotation: s.job.rayJobID()}, nil)
+	if state.succeeded && (got.run == nil || got.run.ExportedStep > 0 && !slices.ContainsFunc(got.files, results.File.IsExport)) {
+		return got, errors.New("the job succeeded, but its results are not there; the head pod may have been replaced, or the job was submitted with another run.name or run.storage_path")
+	}
+	got.complete = (state.ended || got.unstored) && (!got.resumable() || o.Checkpoints || s.job.location().durable())
+	if got.complete && !s.deleted {
+		// Without the note, deploy delete only asks for --force.
+		if err := s.patch(ctx, map[string]string{fetchedAnnotation: s.job.rayJobID()}, nil); err != nil && kube.StatusCode(err) != http.StatusNotFound {
+			s.printf("warning: the fetch is complete, but deploy delete will not know that: %v", err)
+		}
+	}
+	return got, nil
 }
 
-func (s *session) fetchOnce(ctx context.Context, mirror *results.Mirror, o FetchOptions) ([]results.File, error) {
-	if l := s.job.location(); l.onS3() {
-		return mirror.Fetch(ctx, results.S3(l.path()), o.Checkpoints, s.out)
+func (s *session) fetchOnce(ctx context.Context, o FetchOptions, state observation) (got fetched, _ error) {
+	if !state.started && s.job.ended() && count(s.job.Status.Failed) <= 1 { // there is nothing, and maybe no head to ask
+		return got, nil
 	}
-	server, err := s.startServer(ctx, o.Binary)
+	src, err := s.openSource(ctx, o, state)
+	defer src.close()
 	if err != nil {
+		return got, err
+	}
+	if src.Run != nil && !s.job.launched(src.Run) {
+		s.printf("%v holds the run of another job, which is not fetched", s.job.location())
+		src.Listing = results.Listing{}
+	}
+	if len(src.Files) == 0 && state.log == "" {
+		return got, nil
+	}
+	mirror, err := s.openMirror(o, src.Run, state.log)
+	if err != nil {
+		return got, err
+	}
+	defer mirror.Close()
+	if got = (fetched{dir: mirror.Dir, run: src.Run, unstored: src.unstored}); len(src.Files) > 0 {
+		got.files, err = mirror.Fetch(ctx, src.Source, o.Checkpoints, s.out)
+	}
+	return got, err
+}
+
+// openMirror opens the local copy of run, which is nil if it is unknown, and writes the job's log there.
+func (s *session) openMirror(o FetchOptions, run *record.Run, log string) (*results.Mirror, error) {
+	mirror, err := results.OpenMirror(filepath.Join(o.Out, s.job.location().local), results.Origin{Location: s.job.origin(), Job: s.job.rayJobID(), Run: run})
+	if err != nil || log == "" {
+		return mirror, err
+	}
+	logs := filepath.Join(mirror.Dir, "logs")
+	if err := cmp.Or(os.MkdirAll(logs, 0o777), atomicfile.Write(filepath.Join(logs, "ray-job.log"), []byte(log), 0o666)); err != nil {
+		mirror.Close()
 		return nil, err
 	}
-	defer server.Close(ctx)
-	return mirror.Fetch(ctx, server, o.Checkpoints, s.out)
+	return mirror, nil
 }
 
 // isOutage reports whether a failed fetch may succeed later.
@@ -164,15 +202,15 @@ func isOutage(ctx context.Context, err error) bool {
 	if store.IsRequestError(err) {
 		return store.IsOutage(err)
 	}
-	return ctx.Err() == nil && !results.IsLocalError(err) && exit.Code(ctx, err) != exit.Lost
+	return ctx.Err() == nil && !results.IsLocalError(err) && !errors.Is(err, errUploaded) && !errors.Is(err, results.ErrBusy) && exit.Code(ctx, err) != exit.Lost
 }
 
 // postponeShutdown keeps KubeRay from deleting the cluster until stop is called. Each delay
 // is bounded, so a client that dies cannot leave the cluster running for good.
-func (s *session) postponeShutdown(ctx context.Context) (stop func()) {
+func (s *session) postponeShutdown(ctx context.Context, state observation) (stop func()) {
 	ctx, stop = context.WithCancel(ctx)
 	j, ended := s.job, time.Now()
-	if !j.Spec.ShutdownAfterJobFinishes || j.location().onS3() {
+	if !j.Spec.ShutdownAfterJobFinishes || s.deleted || j.location().onS3() && (state.succeeded || !state.ended && !state.held) {
 		return stop
 	}
 	if j.Status.EndTime != nil {
@@ -181,7 +219,7 @@ func (s *session) postponeShutdown(ctx context.Context) (stop func()) {
 	postpone := func() {
 		ttl := max(int32((time.Since(ended) + fetchGrace).Seconds()), j.Spec.TTLSecondsAfterFinished)
 		patch := map[string]any{"metadata": map[string]any{"uid": j.UID}, "spec": map[string]any{"ttlSecondsAfterFinished": ttl}}
-		_ = s.kube.Patch(ctx, kube.RayJobs, j.Name, patch, nil) // the results are durable either way
+		_ = s.kube.Patch(ctx, kube.RayJobs, j.Name, patch, nil) // the next call tries again
 	}
 	if _, err := s.cluster(ctx); !errors.Is(err, errNoCluster) {
 		postpone()
@@ -201,7 +239,10 @@ func (s *session) printResults(got fetched, succeeded bool) {
 	if _, err := os.Stat(filepath.Join(got.dir, "model", "config.json")); err == nil && got.has("model/config.json") {
 		s.printf("model:  %s", filepath.Join(got.dir, "model"))
 	}
-	if !succeeded {
+	if got.unstored {
+		s.printf("these results came from the head pod: %v lacks them", s.job.location())
+	}
+	if !succeeded && got.dir != "" {
 		s.printf("logs:   %s", filepath.Join(got.dir, "logs"))
 	}
 	if got.has("report.html") {

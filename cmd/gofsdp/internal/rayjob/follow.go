@@ -1,7 +1,9 @@
 package rayjob
 
 import (
+	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -23,8 +25,10 @@ import (
 
 // ending is how a job ended.
 type ending struct {
-	err error  // nil after a success
-	log string // the launcher's output
+	err   error  // nil after a success
+	log   string // the launcher's output
+	held  bool   // the job has not ended, but only waits for S3 to accept its model
+	known bool   // Ray has had the job
 }
 
 // follower takes a RayJob to the end of its Ray job, through outages and KubeRay's retries.
@@ -32,6 +36,7 @@ type follower struct {
 	*session
 	request   Request
 	retry     string    // the config of a retry that is still to be submitted
+	mismatch  error     // why the RayJob is not the one that was asked for, unless it is retried
 	forwarded bool      // the port-forward was announced
 	headSeen  time.Time // when the cluster last had a head pod
 	end       ending
@@ -39,19 +44,16 @@ type follower struct {
 
 // follow waits for the cluster, submits the job if that is up to the client, and copies its
 // log until it ends. The error is of this client, not of the job.
-func (s *session) follow(ctx context.Context, r Request, m *manifest) (ending, error) {
-	f := &follower{session: s, request: r, headSeen: time.Now()}
-	if r.Retry {
-		f.retry = m.job.configText()
-	}
+func (f *follower) follow(ctx context.Context) (ending, error) {
+	f.headSeen, f.end.held, f.end.err = time.Now(), false, nil
 	for {
 		var h *head
-		err := s.await(ctx, func() (reasons []string, err error) {
+		err := f.await(ctx, func() (reasons []string, err error) {
 			h, reasons, err = f.start(ctx)
 			return reasons, err
 		})
 		if err != nil || h == nil {
-			return f.end, err
+			return f.end, cmp.Or(err, f.mismatch)
 		}
 		if done, err := f.stream(ctx, h); done || err != nil {
 			return f.end, err
@@ -62,6 +64,7 @@ func (s *session) follow(ctx context.Context, r Request, m *manifest) (ending, e
 // start returns the head once it has the Ray job, or else the reasons to wait. If it returns
 // neither, the job is over and f.end says how.
 func (f *follower) start(ctx context.Context) (*head, []string, error) {
+	f.extendStartDeadline(ctx, false)
 	if reasons := f.pending(ctx); len(reasons) > 0 {
 		f.headSeen = time.Now()
 		return nil, reasons, nil
@@ -94,11 +97,14 @@ func (f *follower) start(ctx context.Context) (*head, []string, error) {
 	if !known && submit.StatusCode(err) != http.StatusNotFound {
 		return nil, nil, fmt.Errorf("asking Ray for the job: %w", err)
 	}
+	failed := !known || state.Status.Done() && state.Status != ray.Succeeded
 	switch {
+	case f.retry != "" && failed && (!f.job.awaitsUpload() || f.job.hasRetry() && !known):
+		reasons, err = f.resubmit(ctx, h, known)
+	case f.mismatch != nil:
+		return nil, nil, f.mismatch
 	case f.job.awaitsUpload():
-		err = f.submit(ctx, h, known)
-	case f.retry != "" && (!known || state.Status.Done() && state.Status != ray.Succeeded):
-		err = f.resubmit(ctx, h, known)
+		reasons, err = f.submit(ctx, h, known)
 	case known && f.retry != "":
 		f.printf("--retry has no effect: the job has not failed")
 	case known:
@@ -111,10 +117,10 @@ func (f *follower) start(ctx context.Context) (*head, []string, error) {
 	default:
 		return nil, []string{"for KubeRay to submit the job"}, nil
 	}
-	if err != nil {
-		return nil, nil, err
+	if err != nil || len(reasons) > 0 {
+		return nil, reasons, err
 	}
-	f.retry = ""
+	f.retry, f.end.known = "", true
 	return h, nil, nil
 }
 
@@ -135,32 +141,69 @@ func submission(j *job, r Request) submit.Request {
 }
 
 // submit starts the RayJob's job, unless a client that was killed did, and tells KubeRay.
-func (f *follower) submit(ctx context.Context, h *head, started bool) error {
-	request := submission(f.job, f.request)
-	request.ID, request.Env = f.job.rayJobID(), []string{provenance.ManifestVariable + "=" + f.job.Annotations[digestAnnotation]}
-	if !started {
-		if _, err := submit.Submit(ctx, h.dashboard, request, logFilter{f.out, h}); err != nil && !errors.Is(err, submit.ErrJobExists) {
-			return transient(ctx, request, err)
+func (f *follower) submit(ctx context.Context, h *head, started bool) (reasons []string, err error) {
+	if !started && f.job.hasRetry() {
+		if reasons, err = f.restoreWorkers(ctx); err != nil || len(reasons) > 0 {
+			return reasons, err
 		}
 	}
-	return f.patch(context.WithoutCancel(ctx), nil, map[string]any{"jobId": request.ID})
+	if !started {
+		f.extendStartDeadline(ctx, true)
+		if err := f.upload(ctx, h); err != nil {
+			return nil, err
+		}
+	}
+	return nil, f.patch(context.WithoutCancel(ctx), nil, map[string]any{"jobId": f.job.rayJobID()})
 }
 
-// resubmit runs f.retry on the same cluster, where it resumes the run. It passes no manifest
-// digest, since the config may have changed and the launcher refuses to repeat a manifest's failure.
-func (f *follower) resubmit(ctx context.Context, h *head, idTaken bool) error {
-	id := f.job.rayJobID()
-	if idTaken {
-		id = fmt.Sprintf("%s-retry-%d", f.Name, time.Now().Unix())
+// upload records the inputs as they are now, and submits the RayJob's current Ray job. A retry
+// gets no manifest digest: its config may differ, and the launcher refuses to repeat a manifest's failure.
+func (f *follower) upload(ctx context.Context, h *head) (err error) {
+	request := submission(f.job, f.request)
+	if request.ID = f.job.rayJobID(); !f.job.hasRetry() {
+		request.Env = []string{provenance.ManifestVariable + "=" + f.job.Annotations[digestAnnotation]}
 	}
-	// The annotation comes first, so that a killed client leaves no job that the RayJob does not name.
-	if err := f.patch(ctx, map[string]string{configAnnotation: f.retry, retryAnnotation: id, fetchedAnnotation: ""}, nil); err != nil {
+	if f.inputs, err = digestInputs(ctx, f.job, f.request); err != nil {
 		return err
 	}
-	request := submission(f.job, f.request)
-	request.ID = id
-	_, err := submit.Submit(ctx, h.dashboard, request, logFilter{f.out, h})
+	if now := f.inputs.String(); now != f.job.Annotations[inputsAnnotation] {
+		if err := f.patch(ctx, map[string]string{inputsAnnotation: now}, nil); err != nil {
+			return err
+		}
+	}
+	if _, err = submit.Submit(ctx, h.dashboard, request, logFilter{out: f.out, head: h}); errors.Is(err, submit.ErrJobExists) {
+		return nil
+	}
 	return transient(ctx, request, err)
+}
+
+// resubmit runs f.retry on the same cluster, where it resumes the run.
+func (f *follower) resubmit(ctx context.Context, h *head, idTaken bool) (reasons []string, _ error) {
+	released := f.job.releasesWorkers()
+	if released {
+		if err := f.checkRetryPermissions(ctx); err != nil {
+			return nil, err
+		}
+		if idTaken && !f.job.ended() { // its verdict would release the workers again
+			return []string{"for KubeRay to see that the job has ended"}, nil
+		}
+	}
+	id := f.job.rayJobID()
+	if idTaken {
+		id = fmt.Sprintf("%s-retry-%.6s", f.Name, strings.ToLower(rand.Text()))
+	}
+	// The annotations come first, so that a killed client leaves no job that the RayJob does not name.
+	if err := f.patch(ctx, map[string]string{configAnnotation: f.retry, inputsAnnotation: f.inputs.String(), retryAnnotation: id, fetchedAnnotation: ""}, nil); err != nil {
+		return nil, err
+	}
+	if f.mismatch = nil; !released {
+		return nil, f.upload(ctx, h)
+	}
+	if err := f.reopen(ctx, id); err != nil {
+		return nil, err
+	}
+	f.retry = "" // the next call of start submits it
+	return []string{"for the workers to return"}, nil
 }
 
 // transient removes the exit code from an error of Submit, so that await tries again, unless
@@ -185,8 +228,14 @@ func (f *follower) stream(ctx context.Context, h *head) (done bool, _ error) {
 		deadline = start.Add(seconds(*limit))
 		defer time.AfterFunc(time.Until(deadline), func() { _ = h.dashboard.Stop(ctx, rayJob.ID) }).Stop()
 	}
-	state, err := rayJob.Stream(ctx, logFilter{f.out, h}, &f.end.log)
+	streaming, stop := context.WithCancel(ctx)
+	defer stop()
+	state, err := rayJob.Stream(streaming, logFilter{f.out, h, stop}, &f.end.log)
 	switch {
+	case err != nil && streaming.Err() != nil && ctx.Err() == nil:
+		f.end.held = true
+		f.end.err = exit.WithCode(fmt.Errorf("the results were not uploaded to %v", f.job.location()), exit.Failure)
+		return true, nil
 	case errors.Is(err, submit.ErrUnreachable), errors.Is(err, submit.ErrUnknownJob):
 		f.printf("lost contact with the job; reconnecting")
 		return false, nil
@@ -218,12 +267,16 @@ func (f *follower) stream(ctx context.Context, h *head) (done bool, _ error) {
 // logFilter adapts the lines that are written for gofsdp submit: it names the head pod instead
 // of its URL, and drops the launcher's advice on copying the results and resuming.
 type logFilter struct {
-	out  io.Writer
-	head *head
+	out    io.Writer
+	head   *head
+	onHeld func() // called if the launcher reports that it only waits for S3; may be nil
 }
 
 func (r logFilter) Write(p []byte) (int, error) {
 	for line := range strings.Lines(string(p)) {
+		if strings.HasPrefix(line, text.HeldPrefix) && r.onHeld != nil {
+			r.onHeld()
+		}
 		if strings.HasPrefix(line, text.ResultsPrefix) || strings.HasPrefix(line, text.CopyPrefix) || strings.HasPrefix(line, text.ResumePrefix) {
 			continue
 		}

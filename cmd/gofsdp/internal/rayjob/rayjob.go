@@ -6,12 +6,14 @@ package rayjob
 
 import (
 	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"path/filepath"
 	"strings"
 
 	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/yaml"
 
 	"github.com/gofsdp/gofsdp/config"
@@ -29,8 +31,9 @@ const (
 	configVariable   = "GOFSDP_CONFIG"
 	// creatorAnnotation tells a RayJob of deploy run from one that was applied.
 	creatorAnnotation = "gofsdp-created-by"
-	// retryAnnotation is the Ray job that replaced the RayJob's own, which KubeRay never
-	// does in InteractiveMode.
+	// inputsAnnotation holds the inputDigests of the current Ray job.
+	inputsAnnotation = "gofsdp-inputs"
+	// retryAnnotation is the Ray job of --retry. KubeRay tracks it only after session.reopen.
 	retryAnnotation = "gofsdp-retry-job"
 	// directoryAnnotation is the name of the run directory, where the launcher chose it.
 	directoryAnnotation = "gofsdp-run-directory"
@@ -39,7 +42,31 @@ const (
 )
 
 // job is a RayJob that deploy render wrote.
-type job struct{ rayv1.RayJob }
+type job struct {
+	rayv1.RayJob
+	later laterSpec
+}
+
+// laterSpec has the parts of a RayJob's spec that KubeRay 1.4.0's types lack.
+type laterSpec struct {
+	DeletionStrategy          any
+	PreRunningDeadlineSeconds int32
+	RayClusterSpec            map[string]any
+}
+
+func (j *job) UnmarshalJSON(text []byte) error {
+	later := struct{ Spec *laterSpec }{&j.later}
+	return cmp.Or(json.Unmarshal(text, &j.RayJob), json.Unmarshal(text, &later))
+}
+
+func (j *job) asOwner() metav1.OwnerReference {
+	return metav1.OwnerReference{APIVersion: rayv1.GroupVersion.String(), Kind: "RayJob", Name: j.Name, UID: j.UID}
+}
+
+// pods returns the label selector of the cluster's "head" or "worker" pods.
+func (j *job) pods(nodeType string) string {
+	return clusterLabel + "=" + j.Status.RayClusterName + ",ray.io/node-type=" + nodeType
+}
 
 func (j *job) String() string { return "RayJob " + j.Namespace + "/" + j.Name }
 
@@ -55,7 +82,10 @@ func (j *job) ended() bool {
 }
 
 // retried reports whether the RayJob's status describes an earlier job than the current one.
-func (j *job) retried() bool { return j.Annotations[retryAnnotation] != "" }
+func (j *job) retried() bool { return j.hasRetry() && j.Annotations[retryAnnotation] != j.Status.JobId }
+
+// hasRetry reports whether --retry has replaced the RayJob's first Ray job.
+func (j *job) hasRetry() bool { return j.Annotations[retryAnnotation] != "" }
 
 // settled reports whether KubeRay has given its verdict on the current job.
 func (j *job) settled() bool { return j.ended() && !j.retried() }
@@ -75,11 +105,17 @@ func (j *job) awaitsUpload() bool { return j.interactive() && j.Spec.JobId == ""
 
 // configText returns the embedded run config, or "" if gofsdp did not render the RayJob.
 func (j *job) configText() string {
-	var env struct {
-		Variables map[string]string `json:"env_vars"`
-	}
+	return cmp.Or(j.Annotations[configAnnotation], j.runtimeEnv().Variables[configVariable])
+}
+
+type runtimeEnv struct {
+	WorkingDir string            `json:"working_dir"`
+	Variables  map[string]string `json:"env_vars"`
+}
+
+func (j *job) runtimeEnv() (env runtimeEnv) {
 	_ = yaml.Unmarshal([]byte(j.Spec.RuntimeEnvYAML), &env) // KubeRay reports a malformed one
-	return cmp.Or(j.Annotations[configAnnotation], env.Variables[configVariable])
+	return env
 }
 
 // A location is where a job's run directory is.
@@ -103,6 +139,17 @@ func (l location) String() string {
 		return l.path() + " on the claim " + l.claim
 	}
 	return l.path() + " on the head pod"
+}
+
+// check rejects names that would lead out of their directory. They come from the cluster,
+// where anyone who may patch RayJobs can set them.
+func (l location) check() error { return cmp.Or(checkDirName(l.local), checkDirName(l.name)) }
+
+func checkDirName(name string) error {
+	if name == "" || name == "." || name == ".." || strings.ContainsAny(name, "/\\\x00") {
+		return exit.User(fmt.Errorf("the cluster gives the run the name %q, which is not the name of a single directory; check who has changed the RayJob", name))
+	}
+	return nil
 }
 
 // location reads only the two keys that it needs, so that it works for a RayJob of any release.
@@ -133,7 +180,7 @@ func (j *job) location() location {
 	return l
 }
 
-// origin identifies the run directory among all that a user may fetch.
+// origin names the run directory's place. Local copies record it, so its form must not change.
 func (j *job) origin() string {
 	l := j.location()
 	if l.name = l.local; l.durable() {
@@ -174,7 +221,7 @@ func (j *job) verdict() error {
 	}
 	code := exit.Lost
 	switch reported, ok := thirdparty.RayExitCode(s.Message); {
-	case s.Reason == rayv1.DeadlineExceeded:
+	case s.Reason == rayv1.DeadlineExceeded, s.Reason == "PreRunningDeadlineExceeded":
 		code = exit.Hung
 	case s.Reason == "ValidationFailed":
 		code = exit.Usage

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
 
@@ -70,9 +71,12 @@ func TestRunExplainsUnusableClusters(t *testing.T) {
 		}))
 		r := request(t, deploy.Options{})
 		r.Kubeconfig = kubeconfig(t, server.URL)
-		if err := Run(t.Context(), r, io.Discard, io.Discard); exit.Code(t.Context(), err) != exit.Usage || !strings.Contains(err.Error(), want) {
-			t.Errorf("status %d: got %v, want %q", code, err, want)
-		}
+		server.Config.SetKeepAlivesEnabled(false) // see standIn
+		synctest.Test(t, func(t *testing.T) {
+			if err := Run(t.Context(), r, io.Discard, io.Discard); exit.Code(t.Context(), err) != exit.Usage || !strings.Contains(err.Error(), want) {
+				t.Errorf("status %d: got %v, want %q", code, err, want)
+			}
+		})
 		server.Close()
 	}
 }
@@ -95,7 +99,7 @@ func TestRunSurvivesAPIServerOutage(t *testing.T) {
 	j, requests := rendered(t, deploy.Options{}), 0
 	j.Status.JobDeploymentStatus = rayv1.JobDeploymentStatusSuspended
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if requests++; requests == 2 {
+		if requests++; requests >= 2 && requests < 20 { // more than one request's retries
 			http.Error(w, "<html>", http.StatusBadGateway)
 			return
 		}
@@ -104,12 +108,15 @@ func TestRunSurvivesAPIServerOutage(t *testing.T) {
 	defer server.Close()
 	r := request(t, deploy.Options{})
 	r.Kubeconfig = kubeconfig(t, server.URL)
-	ctx, cancel := context.WithCancel(t.Context())
-	out := &cancelOn{text: "is suspended", cancel: cancel}
-	err := Run(ctx, r, out, out)
-	if log := out.String(); !errors.Is(err, context.Canceled) || !strings.Contains(log, "502 Bad Gateway") || !strings.Contains(log, "detached") || strings.Contains(log, "warning") {
-		t.Errorf("got %v after:\n%s", err, log)
-	}
+	server.Config.SetKeepAlivesEnabled(false)
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		out := &cancelOn{text: "is suspended", cancel: cancel}
+		err := Run(ctx, r, out, out)
+		if log := out.String(); !errors.Is(err, context.Canceled) || !strings.Contains(log, "502 Bad Gateway") || !strings.Contains(log, "detached") || strings.Contains(log, "other flags") || strings.Contains(log, "applied from") {
+			t.Errorf("got %v after:\n%s", err, log)
+		}
+	})
 }
 
 func TestLocationOfResults(t *testing.T) {
@@ -134,7 +141,7 @@ func TestVerdictHasTheRunsExitCode(t *testing.T) {
 		exit.Lost:        {Reason: rayv1.AppFailed, Message: "Ray head pod not found."},
 		exit.Terminated:  {JobStatus: rayv1.JobStatusStopped},
 	} {
-		j := &job{rayv1.RayJob{Status: status}}
+		j := &job{RayJob: rayv1.RayJob{Status: status}}
 		if got := exit.Code(t.Context(), j.verdict()); got != want {
 			t.Errorf("%+v: got %d, want %d", status, got, want)
 		}

@@ -11,7 +11,11 @@ rules:
     verbs: [create, get, patch, delete]
   - apiGroups: [ray.io]
     resources: [rayclusters]
-    verbs: [get]
+    verbs: [get, patch]
+  # With patch above: --retry brings back workers that KubeRay has released.
+  - apiGroups: [ray.io]
+    resources: [rayjobs/status]
+    verbs: [patch]
   # The route to the head pod: uploads, the job's log and the results.
   - apiGroups: [""]
     resources: [pods/proxy]
@@ -24,6 +28,10 @@ rules:
   - apiGroups: [""]
     resources: [pods, events]
     verbs: [list]
+  # Optional: the end of a crashed container's log.
+  - apiGroups: [""]
+    resources: [pods/log]
+    verbs: [get]
   # For --network-policy:
   # - apiGroups: [networking.k8s.io]
   #   resources: [networkpolicies]

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/kube"
@@ -15,6 +16,8 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/remote/fetch"
+	"github.com/gofsdp/gofsdp/record"
 )
 
 // Request describes a run on Kubernetes.
@@ -27,6 +30,8 @@ type Request struct {
 	Exclude []string // patterns to leave out of the upload
 	NoCheck bool     // do not read the model and data on this machine
 	Retry   bool     // submit a failed job again on its cluster
+
+	portable bool // the operator has rejected deletion rules
 }
 
 // Run creates the RayJob or attaches to it, follows it to its end and fetches the results.
@@ -43,9 +48,12 @@ func Run(ctx context.Context, r Request, out, warn io.Writer) error {
 	if s != nil {
 		s.fetchFlags = r.flags()
 	}
+	f := &follower{session: s, request: r}
 	switch {
 	case err == nil && s.job != nil && s.job.Annotations[creatorAnnotation] == "":
-		m, err = s.attachToApplied(m, warn)
+		if m, err = s.checkApplied(m, warn); err == nil {
+			err = f.attach(ctx, m, warn)
+		}
 	case err == nil && s.job != nil && renderErr != nil:
 		s.printf("%v exists; to get its results without the config: %s", s.job, s.command("fetch"))
 		s.printCost()
@@ -53,31 +61,45 @@ func Run(ctx context.Context, r Request, out, warn io.Writer) error {
 	case renderErr != nil || err != nil:
 		err = cmp.Or(renderErr, err)
 	case s.job != nil:
-		err = s.attach(m, r.Retry, warn)
+		err = f.attach(ctx, m, warn)
 	default:
-		if err = s.check(ctx, r, m, warn); err == nil {
-			err = s.create(ctx, m)
+		if m, err = s.check(ctx, r, m, warn); err == nil {
+			err = s.create(ctx, r, m, warn)
 		}
 	}
 	if err == nil && r.Retry {
-		err = submission(m.job, r).Check()
+		f.retry, err = m.job.configText(), submission(m.job, r).Check()
 	}
 	if err != nil {
 		return err
 	}
 	defer func() {
-		if ctx.Err() != nil && s.job != nil {
+		if ctx.Err() != nil && !s.deleted {
 			s.printDetached()
 		}
 	}()
 	if err := s.createPolicies(ctx, m); err != nil {
 		return s.leave(ctx, err)
 	}
-	end, err := s.follow(ctx, r, m)
-	if err != nil {
-		return s.leave(ctx, err)
+	for {
+		end, err := f.follow(ctx)
+		switch {
+		case s.deleted && s.job.location().onS3() && s.job.started() && ctx.Err() == nil:
+			end.err = cmp.Or(end.err, err) // an operator can be set to delete RayJobs that have ended
+		case err != nil:
+			return s.leave(ctx, err)
+		case s.job.Status.Reason == "ValidationFailed" && s.job.releasesWorkers() && !r.Render.ReleaseWorkers && !r.portable && !s.holdsOnlyCopy(ctx, observation{started: s.job.started()}, false):
+			s.printf("KubeRay rejects the RayJob (%s); creating it again without deletion rules", s.job.Status.Message)
+			if err := s.remove(ctx); err != nil {
+				return s.leave(ctx, err)
+			}
+			r.portable = true
+			return Run(ctx, r, out, warn)
+		}
+		if err := s.finish(ctx, r, end); !errors.Is(err, errUploaded) {
+			return err
+		}
 	}
-	return s.finish(ctx, r, end)
 }
 
 func render(ctx context.Context, r Request) (*manifest, error) {
@@ -85,12 +107,20 @@ func render(ctx context.Context, r Request) (*manifest, error) {
 	if err != nil {
 		return nil, err
 	}
+	return renderSized(r, onS3)
+}
+
+func renderSized(r Request, onS3 []fetch.Download) (*manifest, error) {
 	r.Render.Attended = true
 	rendered, err := workload.Render(r.Config, r.Binding, r.Render, onS3...)
 	if err != nil {
 		return nil, exit.User(err)
 	}
-	return parseManifest(rendered)
+	m, err := parseManifest(rendered)
+	if err == nil {
+		m.onS3 = onS3
+	}
+	return m, err
 }
 
 // awaitName reads the RayJob, if there is one. One that is being deleted holds its name
@@ -103,26 +133,41 @@ func (s *session) awaitName(ctx context.Context) error {
 		return s.explain(ctx, err)
 	}
 	err = s.await(ctx, func() ([]string, error) { return []string{"for KubeRay to delete the previous RayJob"}, nil })
-	if s.job == nil {
+	if s.deleted {
+		s.job, s.deleted = nil, false
 		return nil
 	}
 	return err
 }
 
-// check finds all that can be known before a cluster is created.
-func (s *session) check(ctx context.Context, r Request, m *manifest, warn io.Writer) error {
+// check finds all that can be known before a cluster is created, and returns the manifest
+// that suits its operator.
+func (s *session) check(ctx context.Context, r Request, m *manifest, warn io.Writer) (*manifest, error) {
 	if r.Retry {
-		return exit.User(fmt.Errorf("--retry: there is no RayJob %s in the namespace %s; leave the flag out to create one", s.Name, s.kube.Namespace))
+		return nil, exit.User(fmt.Errorf("--retry: there is no RayJob %s in the namespace %s; leave the flag out to create one", s.Name, s.kube.Namespace))
 	}
 	if err := s.checkCluster(ctx, m); err != nil {
-		return err
+		return nil, err
+	}
+	m, err := s.withWorkerRelease(ctx, r, m)
+	if err != nil {
+		return nil, err
 	}
 	for _, warning := range m.warnings {
 		fmt.Fprintln(warn, "warning:", warning)
 	}
+	s.warnIfRetryDenied(ctx, m, warn)
 	if err := s.checkPodAccess(ctx, r, warn); err != nil {
-		return err
+		return nil, err
 	}
+	if err := checkLocal(ctx, r, m, warn); err != nil {
+		return nil, err
+	}
+	return m, s.checkName(ctx, r, m, warn) // last, since it may start a pod
+}
+
+// checkLocal runs the checks that need no cluster.
+func checkLocal(ctx context.Context, r Request, m *manifest, warn io.Writer) error {
 	if err := r.check(); err != nil || !m.job.interactive() {
 		return err
 	}
@@ -134,51 +179,75 @@ func (s *session) check(ctx context.Context, r Request, m *manifest, warn io.Wri
 	return checkData(ctx, r.Config, warn)
 }
 
-// attach accepts an existing RayJob if it is the one that was asked for.
-func (s *session) attach(m *manifest, retry bool, warn io.Writer) error {
-	switch {
-	case s.job.configText() != m.job.configText() && !retry:
-		return exit.User(fmt.Errorf("%v exists with another config; to attach to it, use its config and flags. Otherwise pass another --name, or start with: %s", s.job, s.command("status")))
-	case s.job.Annotations[digestAnnotation] != m.job.Annotations[digestAnnotation] && !s.job.retried() && !retry:
-		fmt.Fprintf(warn, "warning: %v was created with other flags, and keeps them; to apply these, first run: %s\n", s.job, s.command("delete"))
+// attach accepts an existing RayJob if it is the one that was asked for. With --retry, a
+// difference is an error only if the job turns out not to have failed.
+func (f *follower) attach(ctx context.Context, m *manifest, warn io.Writer) (err error) {
+	if err := f.job.location().check(); err != nil {
+		return err
 	}
-	s.printAttached()
+	if f.inputs, err = digestInputs(ctx, m.job, f.request); err != nil {
+		return err
+	}
+	if f.request.Retry {
+		f.mismatch = f.compare(m, io.Discard)
+	} else if err := f.compare(m, warn); err != nil {
+		return err
+	}
+	f.printf("attached to %v, created %s", f.job, f.job.CreationTimestamp.Format(time.DateTime))
 	return nil
 }
 
-// attachToApplied accepts a RayJob that was created from the output of deploy render, and
+// compare returns an error if the RayJob's results would not be those of m and s.inputs.
+func (s *session) compare(m *manifest, warn io.Writer) error {
+	j := s.job
+	changed, unknown := j.changedInputs(s.inputs)
+	switch {
+	case j.configText() != m.job.configText():
+		return exit.User(fmt.Errorf("%v exists with another config; to attach to it, use its config and flags. Otherwise pass another --name, or start with: %s", j, s.command("status")))
+	case j.runtimeEnv().WorkingDir != m.job.runtimeEnv().WorkingDir && !j.hasRetry():
+		changed = append(changed, "--package")
+	case j.Annotations[digestAnnotation] != m.job.Annotations[digestAnnotation] && !j.hasRetry():
+		fmt.Fprintf(warn, "warning: %v was created with other flags, and keeps them; to apply these, first run: %s\n", j, s.command("delete"))
+	}
+	if len(changed) > 0 {
+		return exit.User(fmt.Errorf("%v exists with other inputs (a difference in %s), so its model would not be of yours; pass another --name, or first delete it: %s. To get its results anyway: %s",
+			j, strings.Join(changed, ", "), s.command("delete"), s.command("fetch")))
+	}
+	if len(unknown) > 0 && !j.awaitsUpload() {
+		fmt.Fprintf(warn, "warning: cannot tell whether %v started with today's content of %s\n", j, strings.Join(unknown, ", "))
+	}
+	return nil
+}
+
+// checkApplied accepts a RayJob that was created from the output of deploy render, and
 // returns it as the manifest. asked is what this command would have created, or nil.
-func (s *session) attachToApplied(asked *manifest, warn io.Writer) (*manifest, error) {
+func (s *session) checkApplied(asked *manifest, warn io.Writer) (*manifest, error) {
 	if err := s.checkRendered(); err != nil {
 		return nil, err
 	}
-	s.printAttached()
 	if asked == nil || asked.job.Annotations[digestAnnotation] != s.job.Annotations[digestAnnotation] {
 		fmt.Fprintf(warn, "warning: %v was applied from a manifest, and runs with the config and flags that it was rendered from\n", s.job)
 	}
 	return &manifest{job: s.job}, nil
 }
 
-func (s *session) printAttached() {
-	s.printf("attached to %v, created %s", s.job, s.job.CreationTimestamp.Format(time.DateTime))
-}
-
 // leave ends a command that could not see the job through.
 func (s *session) leave(ctx context.Context, err error) error {
-	if ctx.Err() == nil && s.job != nil {
+	switch l := s.job.location(); {
+	case ctx.Err() != nil:
+	case !s.deleted:
 		s.printf("%v is left as it is; the same command attaches again", s.job)
 		s.printCost()
+	case l.durable() && s.job.started():
+		s.printf("what the job has stored is in %v", l)
 	}
 	return cmp.Or(ctx.Err(), err)
 }
 
 func (s *session) printDetached() {
-	switch l := s.job.location(); {
-	case s.job.awaitsUpload():
+	if s.job.awaitsUpload() {
 		s.printf("\ndetached; %v trains nothing until the same command attaches again and uploads the job", s.job)
-	case l.claim != "" && s.job.Spec.ShutdownAfterJobFinishes:
-		s.printf("\ndetached from %v, which is not stopped; the same command attaches again while its cluster exists, and the results stay in %v", s.job, l)
-	default:
+	} else {
 		s.printf("\ndetached from %v, which is not stopped; the same command attaches again and fetches the results", s.job)
 	}
 	s.printCost()
@@ -186,36 +255,33 @@ func (s *session) printDetached() {
 
 // finish fetches the results of an ended job, and deletes the RayJob if nothing is lost by that.
 func (s *session) finish(ctx context.Context, r Request, end ending) error {
-	got, err := s.fetch(ctx, r.FetchOptions, observation{ended: true, succeeded: end.err == nil, log: end.log})
-	if ctx.Err() != nil || s.job == nil {
-		return cmp.Or(ctx.Err(), err)
+	state := observation{started: end.known || s.job.started(), ended: !end.held, succeeded: end.err == nil, held: end.held, log: end.log}
+	if state.ended && !s.keepsCluster(r) {
+		s.releaseWorkers(ctx)
 	}
+	got, err := s.fetch(ctx, r.FetchOptions, state)
 	l := s.job.location()
 	switch {
+	case ctx.Err() != nil || errors.Is(err, errUploaded):
+		return cmp.Or(ctx.Err(), err)
 	case err == nil:
+		if s.deleted && got.run != nil && got.run.Outcome.State == record.Succeeded && !got.unstored {
+			end.err = nil
+		}
 		s.printResults(got, end.err == nil)
-	case errors.Is(err, errNoCluster) && l.durable():
-		s.printf("the results were not fetched (%v); they are in %v", err, l)
-	case errors.Is(err, errNoCluster):
+	case errors.Is(err, errNoCluster) && !l.durable():
 		s.printf("the cluster is gone, and no results were fetched")
 		end.err = cmp.Or(end.err, exit.WithCode(err, exit.Lost))
 	default:
 		return s.leave(ctx, errors.Join(end.err, exit.WithCode(fmt.Errorf("fetching %v: %w", l, err), exit.Lost)))
 	}
+	// The checkpoints of an unfinished run keep a shared cluster's RayJob too, for --retry.
 	resumable := end.err != nil && got.resumable()
-	switch {
-	case resumable && l.durable() && l.named && exit.Code(ctx, end.err) == exit.Failure:
-		// The launcher refuses to repeat a manifest's failure.
-		s.printf("the checkpoints are in %v; to resume the run, fix the cause and change the config, if only with --set run.note=retry", l)
-	case resumable && l.durable() && l.named:
-		s.printf("the checkpoints are in %v; the same command resumes the run", l)
-	case resumable && l.durable():
-		s.printf("the checkpoints are in %v; to resume the run, add: %s", l, submit.ShellJoin("--set", "run.name="+l.name))
-	case resumable:
-		s.printf("the checkpoints are in %v, so the cluster is kept", l)
-		s.printf("resume there: the same command with --retry\ncopy them:    %s\ndiscard them: %s", s.command("fetch", "--checkpoints"), s.command("delete", "--force"))
+	keep := s.holdsOnlyCopy(ctx, state, got.complete) || resumable && !l.durable() || s.keepsCluster(r)
+	if resumable {
+		s.printHowToResume(exit.Code(ctx, end.err))
 	}
-	if resumable && !l.durable() || s.keepsCluster(r) {
+	if keep || s.deleted {
 		s.printCost()
 		return end.err
 	}
@@ -225,7 +291,22 @@ func (s *session) finish(ctx context.Context, r Request, end ending) error {
 	return end.err
 }
 
+func (s *session) printHowToResume(code int) {
+	switch l := s.job.location(); {
+	case !l.durable():
+		s.printf("the checkpoints are in %v, so the cluster is kept", l)
+		s.printf("resume there: the same command with --retry\ncopy them:    %s\ndiscard them: %s", s.command("fetch", "--checkpoints"), s.command("delete", "--force"))
+	case !l.named:
+		s.printf("the checkpoints are in %v; to resume the run, add: %s", l, submit.ShellJoin("--set", "run.name="+l.name))
+	case code == exit.Failure: // the launcher refuses to repeat a manifest's failure
+		s.printf("the checkpoints are in %v; to resume the run, fix the cause and change the config, if only with --set run.note=retry", l)
+	default:
+		s.printf("the checkpoints are in %v; the same command resumes the run", l)
+	}
+}
+
 // keepsCluster reports whether this command or the RayJob's manifest has --keep-cluster.
 func (s *session) keepsCluster(r Request) bool {
-	return r.Render.KeepCluster || s.job.location().durable() && s.job.ownsCluster() && !s.job.Spec.ShutdownAfterJobFinishes
+	j := s.job
+	return r.Render.KeepCluster || j.location().durable() && j.ownsCluster() && !j.Spec.ShutdownAfterJobFinishes && !j.releasesWorkers()
 }

@@ -21,34 +21,43 @@ const serverTimeout = 5 * time.Minute
 
 // startServer runs gofsdp serve-results on the head, as another Ray job. Unlike Ray's log
 // API, it can continue a download, and unlike kubectl cp, it needs no permission to exec.
-func (s *session) startServer(ctx context.Context, binary string) (server results.Remote, _ error) {
+// It returns the name of the directory that the server has found at l, or for the Ray job.
+func (s *session) startServer(ctx context.Context, l location, jobID, binary string) (server results.Remote, name string, _ error) {
 	var h *head
 	err := s.await(ctx, func() (reasons []string, err error) {
-		if h, err = s.connect(ctx); errors.Is(err, errNoCluster) {
-			err = exit.WithCode(err, exit.Lost)
+		switch h, reasons, err = s.tryConnect(ctx); {
+		case errors.Is(err, errNoCluster), errors.Is(err, errNoHead):
+			err = exit.WithCode(errNoCluster, exit.Lost)
+		case len(reasons) > 0: // a head that stays unready is an outage
+			err = errors.New(strings.Join(reasons, "; "))
 		}
 		return nil, err
 	})
+	if s.deleted {
+		err = exit.WithCode(errNoCluster, exit.Lost)
+	}
 	if err != nil {
-		return server, err
+		return server, "", err
 	}
 	s.printf("starting the results server on %s", h.pod)
-	l, token := s.job.location(), rand.Text()
-	args := []string{"serve-results", "--storage=" + l.storage, "--name=" + l.name, "--job=" + s.job.rayJobID(), "--token-digest=" + results.TokenDigest(token)}
+	token := rand.Text()
+	args := []string{"serve-results", "--storage=" + l.storage, "--name=" + l.name, "--job=" + jobID, "--token-digest=" + results.TokenDigest(token)}
+	if l.onS3() {
+		args = append(args, "--work-dir")
+	}
 	rayJob, err := submit.Command(ctx, h.dashboard, args, bundle.Options{Binary: binary}, nil, io.Discard)
-	var name string
 	var port int
 	if err == nil {
 		name, port, err = awaitServer(ctx, rayJob)
 	}
-	if err == nil && name != l.name { // a retry needs it to resume
-		err = s.patch(ctx, map[string]string{directoryAnnotation: name}, nil)
+	if err == nil {
+		err = checkDirName(name)
 	}
 	if err != nil {
-		return server, fmt.Errorf("starting the results server on %s: %w", h.pod, err)
+		return server, "", fmt.Errorf("starting the results server on %s: %w", h.pod, err)
 	}
 	endpoint, err := s.kube.Connect(ctx, h.pod, port, results.ProbePath)
-	return results.Remote{URL: endpoint.URL, HTTP: endpoint.HTTP, Token: token}, err
+	return results.Remote{URL: endpoint.URL, HTTP: endpoint.HTTP, Token: token}, name, err
 }
 
 // awaitServer returns the name of the directory that a server has found, and its port.

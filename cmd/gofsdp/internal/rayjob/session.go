@@ -38,8 +38,11 @@ type session struct {
 	out  io.Writer
 	job  *job // as last read; nil until it exists
 
-	fetchFlags []string // those that a later fetch needs as well
-	headLost   bool     // the head pod is gone for good
+	fetchFlags []string     // those that a later fetch needs as well
+	inputs     inputDigests // on this machine, for deploy run
+	deleted    bool         // the RayJob no longer exists
+	released   bool         // the cluster's workers are suspended
+	headLost   bool         // the head pod is gone for good
 }
 
 func open(t Target, out io.Writer) (*session, error) {
@@ -126,7 +129,9 @@ func (s *session) explain(ctx context.Context, err error) error {
 		return exit.User(fmt.Errorf("the API server at %s rejected your credentials; log in again, or check --context", s.kube.Server))
 	case code == http.StatusForbidden:
 		return exit.User(fmt.Errorf("%w; %s", err, s.permissionFix()))
-	case code == 0:
+	case errors.Is(err, kube.ErrCredentials):
+		return exit.User(err)
+	case code == 0 && exit.Code(ctx, err) == exit.Failure:
 		return exit.User(fmt.Errorf("%w; check your network and --context", err))
 	}
 	return err
@@ -140,9 +145,15 @@ func (s *session) permissionFix() string {
 type cluster struct {
 	metav1.ObjectMeta `json:"metadata"`
 	Spec              struct {
-		AuthOptions struct{ Mode, SecretName string }
+		AuthOptions      struct{ Mode, SecretName string }
+		WorkerGroupSpecs []workerGroup
 	}
 	Status rayv1.RayClusterStatus
+}
+
+type workerGroup struct {
+	Replicas int32
+	Suspend  bool
 }
 
 var (
@@ -159,6 +170,7 @@ func (s *session) cluster(ctx context.Context) (*cluster, error) {
 	if kube.StatusCode(err) == http.StatusNotFound || err == nil && c.DeletionTimestamp != nil {
 		return nil, errNoCluster
 	}
+	s.released = c.suspended()
 	return c, err
 }
 
@@ -171,7 +183,7 @@ type head struct {
 }
 
 func (s *session) connect(ctx context.Context) (*head, error) {
-	if s.headLost || s.job.Status.DashboardURL == "" { // or it was never ready
+	if s.headLost || s.deleted || s.job.Status.DashboardURL == "" { // or it was never ready
 		return nil, errNoCluster
 	}
 	c, err := s.cluster(ctx)
@@ -223,38 +235,6 @@ func (t tokenTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		r.Header.Set("X-Ray-Authorization", token)
 	}
 	return cmp.Or(t.next, http.DefaultTransport).RoundTrip(r)
-}
-
-// printCost says what still runs, and how to end it.
-func (s *session) printCost() {
-	switch spec := s.job.Spec; {
-	case !s.job.ownsCluster():
-		s.printf("%v remains on the cluster %s; remove it: %s", s.job, s.job.Status.RayClusterName, s.command("delete"))
-	case spec.ShutdownAfterJobFinishes && !s.job.awaitsUpload():
-		s.printf("the cluster (%s) costs money until %v after the job ends, or until: %s", s.job.size(), seconds(spec.TTLSecondsAfterFinished), s.command("delete"))
-	default:
-		s.printf("the cluster (%s) costs money until you delete it: %s", s.job.size(), s.command("delete"))
-	}
-}
-
-// delete removes the RayJob, and with it the cluster that it owns.
-func (s *session) delete(ctx context.Context) error {
-	// KubeRay stops only the job that it tracks, and a shared cluster would go on running another.
-	if j := s.job; !j.ownsCluster() && (j.retried() || j.awaitsUpload()) {
-		if h, err := s.connect(ctx); err == nil {
-			_ = h.dashboard.Stop(ctx, j.rayJobID()) // fails if there is no such job
-		}
-	}
-	if err := s.kube.Delete(ctx, kube.RayJobs, s.job); err != nil && kube.StatusCode(err) != http.StatusNotFound {
-		return fmt.Errorf("deleting %v: %w", s.job, err)
-	}
-	if s.job.ownsCluster() {
-		s.printf("deleted %v and its cluster; the nodes cost money until you or an autoscaler remove them", s.job)
-	} else {
-		s.printf("deleted %v; the cluster %s keeps running", s.job, s.job.Status.RayClusterName)
-	}
-	s.job = nil
-	return nil
 }
 
 func seconds(n int32) time.Duration { return time.Duration(n) * time.Second }

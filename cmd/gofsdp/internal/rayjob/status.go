@@ -10,38 +10,57 @@ import (
 	"strings"
 	"time"
 
+	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
+
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/submit"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/text"
 	"github.com/gofsdp/gofsdp/ray"
 )
 
-// observation is the state of the Ray job, which after a retry KubeRay does not track.
+// observation is the state of the Ray job, which after a retry KubeRay may not track.
 type observation struct {
 	status           string
+	started          bool // the current cluster may have trained
 	ended, succeeded bool
+	held             bool // the launcher runs only because S3 has not accepted the model
+	stale            bool // Ray could not be asked, so this is KubeRay's last knowledge
 	log              string
 }
 
-// observe asks Ray about the job. If that fails, the result has KubeRay's last knowledge.
+// observe asks Ray about the job. The observation is valid even if that fails.
 func (s *session) observe(ctx context.Context) (observation, error) {
-	o := observation{status: string(s.job.Status.JobStatus)}
-	if o.ended = s.job.settled(); o.ended {
-		o.succeeded = s.job.verdict() == nil
+	j := s.job
+	o := observation{status: string(j.Status.JobStatus), started: j.started(), stale: true}
+	if j.Status.DashboardURL == "" {
+		o.ended = j.ended()
+		return o, errNoCluster
 	}
 	h, err := s.connect(ctx)
-	if err != nil {
+	var state ray.Job
+	if err == nil {
+		state, err = h.dashboard.Job(ctx, j.rayJobID())
+	}
+	if err == nil {
+		o = observation{status: string(state.Status), started: true, ended: state.Status.Done(), succeeded: state.Status == ray.Succeeded}
+		o.log, err = h.dashboard.Logs(ctx, j.rayJobID())
+		o.held, o.stale = !o.ended && strings.Contains("\n"+o.log, "\n"+text.HeldPrefix), err != nil
 		return o, err
 	}
-	state, err := h.dashboard.Job(ctx, s.job.rayJobID())
-	if submit.StatusCode(err) == http.StatusNotFound && o.status != "" {
-		o.status, o.ended = "unknown to Ray, whose head has restarted", o.ended || s.job.interactive()
+	// KubeRay's verdict at a deadline does not stop the job.
+	unknown := submit.StatusCode(err) == http.StatusNotFound
+	o.ended = j.settled() && (rayv1.IsJobTerminal(j.Status.JobStatus) || unknown || errors.Is(err, errNoCluster))
+	o.succeeded = o.ended && j.verdict() == nil
+	if unknown && o.status != "" {
+		o.status, o.ended = "unknown to Ray, whose head has restarted", o.ended || j.interactive()
 		return o, nil
-	} else if err != nil {
-		return o, err
 	}
-	o = observation{status: string(state.Status), ended: state.Status.Done(), succeeded: state.Status == ray.Succeeded}
-	o.log, err = h.dashboard.Logs(ctx, s.job.rayJobID())
 	return o, err
+}
+
+// started reports whether KubeRay knows of a Ray job on the current cluster.
+func (j *job) started() bool {
+	return j.hasRetry() || j.Status.DashboardURL != "" && (!j.interactive() || j.Spec.JobId != "")
 }
 
 // Status prints a RayJob's state, why it waits, the end of its log, and what it costs.
@@ -68,11 +87,14 @@ func Status(ctx context.Context, t Target, out io.Writer) error {
 		if hasCluster = !errors.Is(err, errNoCluster); err != nil && hasCluster && state.status != "" {
 			s.printf("cannot ask Ray: %v", err)
 		}
+		if state.held {
+			s.printf("S3 has not accepted the model, which exists only on the head pod")
+		}
 		if hasCluster && !state.ended {
 			reasons = s.clusterProblems(ctx)
 		}
 		s.printf("results: %v", s.job.location())
-		if !s.isFetched() && (hasCluster || s.job.location().onS3()) {
+		if !s.isFetched() && (hasCluster || s.job.location().durable()) {
 			s.printf("fetch them: %s", s.command("fetch"))
 		}
 	}
@@ -96,11 +118,14 @@ func Delete(ctx context.Context, t Target, force bool, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	j := s.job
-	if !force && j.ownsCluster() && !j.location().durable() && !j.awaitsUpload() && !s.isFetched() && len(s.pending(ctx)) == 0 {
-		if _, _, err := s.tryConnect(ctx); !errors.Is(err, errNoCluster) && !errors.Is(err, errNoHead) {
-			return exit.User(fmt.Errorf("%v has results or checkpoints that exist only on its head pod; once the job has ended, fetch them (%s, and --checkpoints if it failed), or pass --force to lose them", j, s.command("fetch")))
+	if !force {
+		if state, _ := s.observe(ctx); s.holdsOnlyCopy(ctx, state, s.isFetched()) {
+			what, flags := "has results or checkpoints", ", and --checkpoints if it failed"
+			if s.job.location().onS3() {
+				what, flags = "may have results", ""
+			}
+			return exit.User(fmt.Errorf("%v %s that exist only on its head pod; once the job has ended, fetch them (%s%s), or pass --force to lose them", s.job, what, s.command("fetch"), flags))
 		}
 	}
-	return s.explain(ctx, s.delete(ctx))
+	return s.delete(ctx)
 }

@@ -19,7 +19,7 @@ import (
 const (
 	clusterLabel = "ray.io/cluster"
 
-	pollInterval = 2 * time.Second
+	pollInterval = time.Second
 	// reminderInterval is how long a wait may print nothing.
 	reminderInterval = time.Minute
 	// outageTimeout is how long the API server, or a head that is ready, may be unreachable.
@@ -38,7 +38,7 @@ func (s *session) await(ctx context.Context, step func() (reasons []string, _ er
 		var reasons []string
 		err := s.refresh(ctx)
 		if kube.StatusCode(err) == http.StatusNotFound {
-			err, s.job = exit.WithCode(fmt.Errorf("%v was deleted", s.job), exit.Lost), nil
+			err, s.deleted = exit.WithCode(fmt.Errorf("%v was deleted", s.job), exit.Lost), true
 		} else if err == nil {
 			reasons, err = step()
 		}
@@ -54,6 +54,9 @@ func (s *session) await(ctx context.Context, step func() (reasons []string, _ er
 		case code == http.StatusForbidden:
 			return s.explain(ctx, err)
 		case time.Since(healthy) > outageTimeout:
+			if code == http.StatusUnauthorized {
+				err = s.explain(ctx, err)
+			}
 			return exit.WithCode(err, exit.Lost)
 		default:
 			reasons = []string{err.Error()}
@@ -131,7 +134,7 @@ func (s *session) tryConnect(ctx context.Context) (h *head, reasons []string, er
 	if h, err = s.connect(ctx); err == nil || errors.Is(err, errNoCluster) {
 		return h, nil, err
 	}
-	reasons, pods, listErr := s.kube.PendingPods(ctx, clusterLabel+"="+s.job.Status.RayClusterName+",ray.io/node-type=head")
+	reasons, pods, listErr := s.kube.PendingPods(ctx, s.job.pods("head"))
 	if listErr == nil && pods == 0 {
 		return nil, nil, errNoHead
 	} else if len(reasons) > 0 {

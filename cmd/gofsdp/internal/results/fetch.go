@@ -28,7 +28,7 @@ const (
 	retryDelay  = time.Second
 )
 
-// A Source is a run directory elsewhere: a [Remote] or [S3].
+// A Source is a run directory elsewhere: a [Remote], [S3] or an [Overlay].
 type Source interface {
 	list(ctx context.Context) ([]File, error)
 	// download leaves a verified, synced copy of f at staged, continuing one that is
@@ -42,11 +42,14 @@ type Mirror struct {
 	lock *os.File
 }
 
+// ErrBusy is in the error of OpenMirror if the mirror is in use.
+var ErrBusy = errors.New("another process is fetching")
+
 // OpenMirror returns the mirror of origin: dir or, if that holds anything else, the first of
 // dir-2, dir-3, ... that does not. It never takes over another run's files.
-func OpenMirror(dir, origin string) (*Mirror, error) {
+func OpenMirror(dir string, origin Origin) (*Mirror, error) {
 	m := &Mirror{Dir: dir}
-	for n := 2; !m.accepts(origin); n++ {
+	for n := 2; !origin.accepts(m.Dir); n++ {
 		m.Dir = fmt.Sprintf("%s-%d", dir, n)
 	}
 	err := os.MkdirAll(m.Dir, 0o777)
@@ -58,24 +61,15 @@ func OpenMirror(dir, origin string) (*Mirror, error) {
 	}
 	// Other errors mean that the file system has no locks.
 	if errors.Is(syscall.Flock(int(m.lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB), syscall.EWOULDBLOCK) {
-		err = fmt.Errorf("another process is fetching into %s; wait for it to finish", m.Dir)
+		err = fmt.Errorf("%w into %s; wait for it to finish", ErrBusy, m.Dir)
 	} else {
-		_, err = m.lock.WriteString(origin)
+		_, err = m.lock.WriteString(origin.Location)
 	}
 	if err != nil {
 		m.Close()
 		return nil, err
 	}
 	return m, nil
-}
-
-func (m *Mirror) accepts(origin string) bool {
-	if _, err := os.Lstat(m.Dir); err != nil {
-		return true // creating it reports any other error
-	}
-	entries, err := os.ReadDir(m.Dir)
-	mirrored, _ := os.ReadFile(filepath.Join(m.Dir, originFile))
-	return err == nil && (len(entries) == 0 || string(mirrored) == origin)
 }
 
 // Close releases the directory's lock.

@@ -2,6 +2,7 @@ package results
 
 import (
 	"bytes"
+	"encoding/json"
 	"fmt"
 	"io"
 	"io/fs"
@@ -12,11 +13,13 @@ import (
 	"strings"
 	"testing"
 	"testing/iotest"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/remote/store/s3test"
+	"github.com/gofsdp/gofsdp/record"
 )
 
 func check(t *testing.T, err error) {
@@ -64,7 +67,7 @@ func serve(t *testing.T, files map[string]string) (string, Remote) {
 }
 
 func openMirror(t *testing.T) *Mirror {
-	m, err := OpenMirror(filepath.Join(t.TempDir(), "runs", "a"), "origin")
+	m, err := OpenMirror(filepath.Join(t.TempDir(), "runs", "a"), Origin{Location: "origin"})
 	check(t, err)
 	t.Cleanup(m.Close)
 	return m
@@ -182,12 +185,74 @@ func TestMirrorAvoidsOtherRuns(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "a")
 	writeTree(t, dir, map[string]string{"run.json": "a local run"})
 	for _, c := range [][2]string{{"first", "-2"}, {"second", "-3"}, {"first", "-2"}} {
-		m, err := OpenMirror(dir, c[0])
+		m, err := OpenMirror(dir, Origin{Location: c[0]})
 		check(t, err)
-		if _, err := OpenMirror(dir, c[0]); m.Dir != dir+c[1] || err == nil {
+		if _, err := OpenMirror(dir, Origin{Location: c[0]}); m.Dir != dir+c[1] || err == nil {
 			t.Errorf("%s: got %s, and %v for a second client", c[0], m.Dir, err)
 		}
 		m.Close()
+	}
+}
+
+// The copy has the form that every release has written.
+func TestMirrorIdentifiesItsRun(t *testing.T) {
+	run := func(second, step int, job string, resumable bool) *record.Run {
+		r := record.NewRun()
+		r.Started, r.ExportedStep, r.Resumable = time.Unix(int64(second), 0), step, resumable
+		r.Deployment = record.Known(record.Deployment{Ray: record.Known(record.Ray{JobID: job})})
+		return r
+	}
+	stopped, finished := run(1, 5, "a", true), run(1, 9, "b", false)
+	for name, c := range map[string]struct {
+		local  *record.Run
+		file   string
+		origin Origin
+		reused bool
+	}{
+		"unchanged":              {finished, "run.json", Origin{Run: finished}, true},
+		"resumed":                {stopped, "run.json", Origin{Run: finished}, true},
+		"interrupted commit":     {finished, ".partial/run.json", Origin{Run: finished}, true},
+		"unreachable":            {finished, "run.json", Origin{Job: "b"}, true},
+		"another job's log":      {finished, "run.json", Origin{Job: "c"}, false},
+		"another start":          {finished, "run.json", Origin{Run: run(2, 9, "b", false)}, false},
+		"stale original":         {finished, "run.json", Origin{Run: stopped}, false},
+		"earlier export":         {stopped, "run.json", Origin{Run: run(1, 3, "a", true)}, false},
+		"finished a second time": {finished, "run.json", Origin{Run: run(1, 9, "c", false)}, false},
+		"model without a record": {finished, "other.json", Origin{Run: finished}, false},
+		"original has no record": {finished, "run.json", Origin{Run: new(record.Run)}, false},
+	} {
+		dir := filepath.Join(t.TempDir(), "a")
+		content, err := json.Marshal(c.local)
+		check(t, err)
+		c.origin.Location = "s3://bucket/runs/a"
+		writeTree(t, dir, map[string]string{originFile: c.origin.Location, "model/weights": "", c.file: string(content)})
+		m, err := OpenMirror(dir, c.origin)
+		check(t, err)
+		if m.Close(); (m.Dir == dir) != c.reused {
+			t.Errorf("%s: got %s", name, m.Dir)
+		}
+	}
+}
+
+func TestFindWorkDirPrefersExport(t *testing.T) {
+	temp := t.TempDir()
+	launch := func(dir, job string, files map[string]string) string {
+		r := record.NewRun()
+		r.Deployment = record.Known(record.Deployment{Ray: record.Known(record.Ray{JobID: job})})
+		content, err := json.Marshal(r)
+		check(t, err)
+		files["run.json"], dir = string(content), filepath.Join(temp, store.WorkDirPrefix+dir)
+		writeTree(t, dir, files)
+		return dir
+	}
+	launch("1/other", "other", map[string]string{"model/weights": ""})
+	retry := launch("2/a", "retry", map[string]string{})
+	launch("3/a", "second", map[string]string{})
+	if got := FindWorkDir(temp, "a", "retry"); got != retry {
+		t.Errorf("got %s, want the job's own directory", got)
+	}
+	if first := launch("4/a", "first", map[string]string{"model/weights": ""}); FindWorkDir(temp, "a", "retry") != first {
+		t.Error("a failed retry hides the model of an earlier launch")
 	}
 }
 

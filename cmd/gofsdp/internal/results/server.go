@@ -16,11 +16,13 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"time"
 
+	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -41,6 +43,11 @@ type File struct {
 // IsCheckpoint reports whether the file is part of a checkpoint.
 func (f File) IsCheckpoint() bool { return strings.HasPrefix(f.Name, "checkpoint_") }
 
+// IsExport reports whether the file is part of the model or the adapter.
+func (f File) IsExport() bool {
+	return strings.HasPrefix(f.Name, "model/") || strings.HasPrefix(f.Name, "adapter/")
+}
+
 // isResult excludes the run's secret, its lock, and files that are still being written.
 func isResult(name string) bool {
 	return fs.ValidPath(name) && !strings.Contains("/"+name, "/.") && name != "control.json" && name != "logs/launcher.lock"
@@ -59,17 +66,34 @@ func FindRun(storage, name, jobID string) string {
 	entries, _ := os.ReadDir(storage)
 	for _, e := range entries {
 		dir := filepath.Join(storage, e.Name())
-		if run, err := record.At(dir).ReadRun(); err == nil && startedBy(run, jobID) {
+		if run, err := record.At(dir).ReadRun(); err == nil && jobID != "" && JobID(run) == jobID {
 			return dir
 		}
 	}
 	return named
 }
 
-func startedBy(run *record.Run, jobID string) bool {
-	deployment, _ := run.Deployment.Get()
-	ray, ok := deployment.Ray.Get()
-	return ok && ray.JobID == jobID
+// FindWorkDir returns the directory below temp that a launcher of a run on S3 has left, because
+// it still runs or could not upload it. Of several, it returns the one with the latest export,
+// and then that of the Ray job. The result need not exist.
+func FindWorkDir(temp, name, jobID string) string {
+	best, bestStep := filepath.Join(temp, store.WorkDirPrefix, name), -1
+	found, _ := fs.Glob(os.DirFS(temp), store.WorkDirPrefix+"*/*")
+	for _, dir := range found {
+		dir = filepath.Join(temp, dir)
+		run, err := record.At(dir).ReadRun()
+		if err != nil || filepath.Base(dir) != name && JobID(run) != jobID {
+			continue
+		}
+		step := 0
+		if entries, _ := os.ReadDir(dir); slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return File{Name: e.Name() + "/"}.IsExport() }) {
+			step = max(run.ExportedStep, 1)
+		}
+		if step > bestStep || step == bestStep && JobID(run) == jobID {
+			best, bestStep = dir, step
+		}
+	}
+	return best
 }
 
 // Serve offers dir, read-only, to the client that has the token. It listens on a free port
@@ -118,7 +142,7 @@ func (s *server) handle(serve func(http.ResponseWriter, *http.Request) error) ht
 		defer s.track(-1)
 		w.Header().Set("Content-Type", "application/octet-stream") // the pod proxy rewrites HTML
 		if err := serve(w, r); err != nil {
-			http.Error(w, err.Error(), http.StatusInternalServerError)
+			http.Error(w, err.Error(), http.StatusUnprocessableEntity) // a 5xx would be retried as the API server's
 		}
 	}
 }

@@ -88,7 +88,12 @@ func Command(ctx context.Context, c *ray.Client, args []string, files bundle.Opt
 		return Job{}, exit.User(err)
 	}
 	entrypoint := uploadedCommand(append([]string{"./" + bundle.BinaryName}, args...)...)
-	return start(ctx, c, ray.JobSpec{ID: newJobID(), Entrypoint: entrypoint, RuntimeEnv: ray.RuntimeEnv{EnvVars: vars}}, b, out)
+	id := newJobID()
+	job, err := start(ctx, c, ray.JobSpec{ID: id, Entrypoint: entrypoint, RuntimeEnv: ray.RuntimeEnv{EnvVars: vars}}, b, out)
+	if errors.Is(err, ErrJobExists) { // the ID is new, so the client's transport has repeated the request
+		return Job{c, id}, nil
+	}
+	return job, err
 }
 
 func newJobID() string { return "gofsdp-" + strings.ToLower(rand.Text()[:8]) }

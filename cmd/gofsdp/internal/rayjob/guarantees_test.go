@@ -1,0 +1,442 @@
+package rayjob
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/bundle/bundletest"
+	"github.com/gofsdp/gofsdp/deploy"
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/progress"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
+)
+
+// user runs deploy commands in a project directory, against a standIn.
+type user struct {
+	*standIn
+	options    deploy.Options
+	settings   []string
+	kubeconfig string
+	dead       atomic.Bool // ends the running command
+	log        string      // of the last command
+}
+
+const jobName = "gofsdp-bot"
+
+func newUser(t *testing.T, storage string) *user {
+	u := &user{standIn: newStandIn(t), settings: []string{"run.name=a", "scaling.device=cpu", "scaling.num_workers=2", "scaling.nodes=2", "data.path=rows.jsonl", "model=/image/model"}}
+	u.kubeconfig, u.options.Image = kubeconfig(t, u.url), "image:1" // a model in the image saves planning and preparing the data
+	t.Chdir(t.TempDir())
+	u.write(".", "rows.jsonl", `{"text": "one"}`)
+	u.write(".", "gofsdp", string(bundletest.Program{}.Bytes()))
+	switch storage {
+	case "claim":
+		u.options.VolumeClaim = "shared"
+	case "s3":
+		u.settings = append(u.settings, "run.storage_path=s3://bucket/runs")
+	}
+	return u
+}
+
+var fetchOptions = FetchOptions{Out: "runs", Binary: "gofsdp"}
+
+// command runs f in a bubble and returns its exit code.
+func (u *user) command(f func(context.Context, *strings.Builder) error) (code int) {
+	synctest.Test(u.t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Hour)
+		defer cancel()
+		go func() { // only a goroutine of the bubble may cancel its context
+			for !u.dead.Load() && progress.Sleep(ctx, time.Second+1) == nil { // never at the instant of a request
+			}
+			cancel()
+		}()
+		var out strings.Builder
+		err := f(ctx, &out)
+		code, u.log = exit.Code(ctx, err), fmt.Sprintf("%s%v\n", &out, err)
+	})
+	u.t.Logf("exit code %d after:\n%s", code, u.log)
+	return code
+}
+
+func (u *user) run(changes ...func(*Request)) int {
+	r := request(u.t, u.options, u.settings...)
+	r.Kubeconfig, r.FetchOptions = u.kubeconfig, fetchOptions
+	for _, change := range changes {
+		change(&r)
+	}
+	return u.command(func(ctx context.Context, out *strings.Builder) error { return Run(ctx, r, out, out) })
+}
+
+func retry(r *Request)   { r.Retry = true }
+func noCheck(r *Request) { r.NoCheck = true }
+
+func (u *user) target() Target { return Target{Name: jobName, Kubeconfig: u.kubeconfig} }
+
+func (u *user) fetch() int {
+	return u.command(func(ctx context.Context, out *strings.Builder) error {
+		return Fetch(ctx, u.target(), fetchOptions, out)
+	})
+}
+
+func (u *user) delete(force bool) int {
+	return u.command(func(ctx context.Context, out *strings.Builder) error { return Delete(ctx, u.target(), force, out) })
+}
+
+// runUntil ends deploy run at the first request after which done holds. Like a killed
+// client, it then reaches the cluster no more.
+func (u *user) runUntil(done func() bool, changes ...func(*Request)) {
+	dead := false
+	u.locked(func() {
+		u.intercept = func(w http.ResponseWriter, r *http.Request, serve http.HandlerFunc) {
+			if dead = dead || done(); dead {
+				u.dead.Store(true)
+				reject(w, http.StatusTeapot, "the client is dead")
+			} else {
+				serve(w, r)
+			}
+		}
+	})
+	u.run(changes...)
+	u.locked(func() { u.intercept = nil })
+	u.dead.Store(false)
+}
+
+func (u *user) job() *job { return convert[*job](u.jobs[jobName]) }
+
+func (u *user) submitted() bool { return u.jobs[jobName] != nil && u.job().Spec.JobId != "" }
+
+// idleWorkers reports whether a cluster has workers.
+func (u *user) idleWorkers() (idle bool) {
+	u.locked(func() {
+		for _, cluster := range u.clusters {
+			idle = idle || cluster.workers && !cluster.suspended
+		}
+	})
+	return idle
+}
+
+func (u *user) expect(got, want int, patterns ...string) {
+	u.t.Helper()
+	if got != want {
+		u.t.Fatalf("exit code %d, want %d", got, want)
+	}
+	for _, pattern := range patterns {
+		if !regexp.MustCompile(pattern).MatchString(u.log) {
+			u.t.Fatalf("the output does not match %q", pattern)
+		}
+	}
+}
+
+func hasModel(dir, want string) bool {
+	got, err := os.ReadFile(filepath.Join(dir, "model", "model.safetensors"))
+	return err == nil && string(got) == want
+}
+
+func (u *user) expectModel(dir string) {
+	u.t.Helper()
+	u.locked(func() {
+		if !hasModel(dir, u.model) {
+			u.t.Errorf("%s does not have %q", dir, u.model)
+		}
+	})
+}
+
+func (u *user) jobsLeft() (n int) {
+	u.locked(func() { n = len(u.jobs) })
+	return n
+}
+
+type scenario struct {
+	storage                  string
+	oldOperator, rejectModel bool
+}
+
+func (s scenario) String() string {
+	return fmt.Sprintf("%s,old=%t,rejected=%t", s.storage, s.oldOperator, s.rejectModel)
+}
+
+func (s scenario) start(t *testing.T) (_ *user, exitCode int) {
+	u := newUser(t, s.storage)
+	if u.oldOperator, u.rejectModel = s.oldOperator, s.rejectModel; s.rejectModel {
+		return u, exit.Failure
+	}
+	return u, 0
+}
+
+var scenarios = []scenario{
+	{"head", false, false},
+	{"head", true, false},
+	{"claim", false, false},
+	{"claim", true, false},
+	{"s3", false, false},
+	{"s3", true, false},
+	{"s3", false, true},
+	{"s3", true, true},
+}
+
+// TestFaultInjection fails each request of a deploy run in turn, or ends the client there.
+// Without FULL=1 it takes a seeded sample of each scenario's cases.
+func TestFaultInjection(t *testing.T) {
+	const sample = 3 // cases per scenario
+	faults := []string{"401", "403", "429", "503", "lost", "killed"}
+	random := rand.New(rand.NewPCG(testtier.Seed(t), 0))
+	for _, s := range scenarios {
+		requests := 0
+		t.Run(fmt.Sprint(s, "/undisturbed"), func(t *testing.T) {
+			u, code := s.start(t)
+			u.intercept = func(w http.ResponseWriter, r *http.Request, serve http.HandlerFunc) {
+				requests++
+				serve(w, r)
+			}
+			u.expect(u.run(), code, `model: +runs/a/model\n`, `deleted RayJob`)
+			u.expectModel("runs/a")
+			if warned := strings.Count(u.log, "cannot release idle workers"); (warned == 1) != s.oldOperator {
+				t.Errorf("%d warnings about the operator", warned)
+			}
+		})
+		cases := random.Perm(requests * len(faults))
+		if os.Getenv("FULL") == "" {
+			cases = cases[:min(sample, len(cases))]
+		}
+		for _, c := range cases {
+			fault, index := faults[c%len(faults)], c/len(faults)
+			t.Run(fmt.Sprint(s, "/", fault, "/", index), func(t *testing.T) { testFault(t, s, fault, index) })
+		}
+	}
+}
+
+func testFault(t *testing.T, s scenario, fault string, index int) {
+	u, want := s.start(t)
+	requests, code := 0, -1
+	if fault == "killed" {
+		u.runUntil(func() bool { requests++; return requests > index })
+	} else {
+		u.intercept = func(w http.ResponseWriter, r *http.Request, serve http.HandlerFunc) {
+			if requests++; requests != index+1 {
+				serve(w, r)
+				return
+			}
+			t.Logf("%s: %s %s", fault, r.Method, r.URL)
+			status := map[string]int{"401": 401, "403": 403, "429": 429, "503": 503}[fault]
+			switch {
+			case fault == "lost":
+				serve(httptest.NewRecorder(), r)
+				panic(http.ErrAbortHandler)
+			case strings.HasPrefix(r.URL.Path, "/bucket"):
+				http.Error(w, "<Error><Code>Injected</Code></Error>", status)
+				fault = "S3"
+			default:
+				reject(w, status, "injected")
+			}
+		}
+		code = u.run()
+		u.locked(func() { u.intercept = nil })
+		if code != want && fault != "403" && fault != "S3" {
+			t.Errorf("exit code %d, want %d: the request should have been repeated", code, want)
+		}
+	}
+	if code == 0 && (u.jobsLeft() > 0 || !hasModel("runs/a", u.model)) {
+		t.Fatalf("exit code 0 with %d RayJobs left, or without the model", u.jobsLeft())
+	}
+	if code > 0 && u.jobs[jobName] != nil && !strings.Contains(u.log, "the same command attaches") {
+		t.Error("the output does not say how to continue")
+	}
+
+	u.settle()
+	if u.model != "" && !s.oldOperator && u.submitted() && u.idleWorkers() {
+		t.Error("the job has ended, but its workers run")
+	}
+	trained := u.model
+	if trained == "" || u.jobsLeft() > 0 || !hasModel("runs/a", trained) {
+		u.expect(u.run(), want)
+	}
+	if u.expectModel("runs/a"); trained != "" && trained != u.model {
+		t.Error("the model was trained again instead of being recovered")
+	}
+	if n := u.jobsLeft(); n > 0 {
+		t.Errorf("%d RayJobs are left", n)
+	}
+}
+
+func TestFetchAndDeleteWithoutClient(t *testing.T) {
+	for _, s := range scenarios {
+		t.Run(s.String(), func(t *testing.T) {
+			u, _ := s.start(t)
+			u.runUntil(u.submitted)
+			u.settle()
+			if s.storage == "head" || s.rejectModel {
+				u.expect(u.delete(false), exit.Usage, `only on its head pod`)
+			}
+			u.expect(u.fetch(), 0, `model: +runs/a/model`)
+			u.expectModel("runs/a")
+			if u.expect(u.delete(false), 0); u.jobsLeft() > 0 {
+				t.Error("a RayJob is left")
+			}
+		})
+	}
+}
+
+func TestUnattendedJobHoldsRejectedModel(t *testing.T) {
+	u := newUser(t, "s3")
+	u.rejectModel, u.options.Package = true, "https://example.test/job.zip" // with a backoffLimit
+	u.expect(u.run(), exit.Failure, `came from the head pod`, `deleted RayJob`)
+	u.expectModel("runs/a")
+}
+
+// The run on S3 is unfinished, so the same command resumes it and exports another model.
+func TestResumeKeepsRescuedModel(t *testing.T) {
+	u := newUser(t, "s3")
+	u.rejectModel = true
+	u.expect(u.run(), exit.Failure)
+	rescued := u.model
+	u.rejectModel = false
+	u.expect(u.run(), 0)
+	if u.expectModel("runs/a-2"); !hasModel("runs/a", rescued) {
+		t.Error("the rescued model was overwritten")
+	}
+}
+
+func TestUsedName(t *testing.T) {
+	for _, storage := range []string{"claim", "s3"} {
+		t.Run(storage, func(t *testing.T) {
+			u := newUser(t, storage)
+			u.expect(u.run(), 0)
+			first := u.model
+			if u.expect(u.run(), exit.Usage, `run.name: .* has finished`); u.workers != 1 || u.jobsLeft() > 0 {
+				t.Errorf("%d clusters had workers, and %d RayJobs are left", u.workers, u.jobsLeft())
+			}
+			// The stand-in's clock stands still, so only another name shows that the job is another.
+			u.expect(u.run(noCheck, func(r *Request) { r.Render.Name = "other" }), exit.Usage, `the run of another job`)
+			if strings.Contains(u.log, "model:") {
+				t.Error("the earlier run's model was printed")
+			}
+			check(t, os.RemoveAll(filepath.Join(u.dir, storage)))
+			u.expect(u.run(), 0, `model: +runs/a-2/model`)
+			if u.expectModel("runs/a-2"); !hasModel("runs/a", first) {
+				t.Error("the first model was overwritten")
+			}
+		})
+	}
+}
+
+func TestAttachComparesInputs(t *testing.T) {
+	u := newUser(t, "head")
+	u.settings = append(u.settings, "data.validation=s3://bucket/held/*.jsonl")
+	held := filepath.Join(u.dir, "s3", "bucket", "held")
+	u.write(held, "a.jsonl", "one")
+	u.runUntil(u.submitted)
+
+	u.write(".", "rows.jsonl", `{"text": "two"}`)
+	u.expect(u.run(), exit.Usage, `other inputs .*the uploaded files`)
+	u.settle()
+	u.expect(u.run(retry), exit.Usage, `other inputs`) // the job has succeeded
+	u.write(".", "rows.jsonl", `{"text": "one"}`)
+	u.write(held, "a.jsonl", "two")
+	u.expect(u.run(), exit.Usage, `other inputs .*s3://bucket/held`)
+
+	u.write(held, "a.jsonl", "one")
+	u.write(held, "notes.txt", "no input")
+	u.write(".", "gofsdp", string(bundletest.Program{}.Bytes())+"a later release")
+	u.expect(u.run(), 0, `attached`)
+}
+
+func TestAttachToEarlierRelease(t *testing.T) {
+	u := newUser(t, "head")
+	u.oldOperator = true
+	u.runUntil(u.submitted)
+	mergePatch(u.jobs[jobName], object{"metadata": object{"annotations": object{inputsAnnotation: nil}}})
+	u.oldOperator = false
+	if u.expect(u.run(), 0, `cannot tell whether`, `deleted RayJob`); strings.Contains(u.log, "other flags") {
+		t.Error("the manifest's digest depends on the operator")
+	}
+	u.expectModel("runs/a")
+}
+
+func TestRetry(t *testing.T) {
+	for _, old := range []bool{false, true} {
+		t.Run(fmt.Sprint("old=", old), func(t *testing.T) {
+			u := newUser(t, "head")
+			u.oldOperator, u.failures = old, 2
+			u.expect(u.run(), exit.Lost, `so the cluster is kept`)
+			if u.idleWorkers() != old {
+				t.Errorf("workers run: %t", !old)
+			}
+			u.expect(u.delete(false), exit.Usage)
+			if u.denied = "rayclusters"; !old {
+				u.expect(u.run(retry), exit.Usage, `--retry needs permission to patch rayclusters`)
+			}
+			u.denied = ""
+
+			// KubeRay releases the workers of a retry too.
+			u.runUntil(func() bool { return u.failures == 0 || !old && strings.Contains(u.job().Spec.JobId, "retry") }, retry)
+			if u.settle(); u.failures != 0 || u.idleWorkers() != old {
+				t.Errorf("%d launches are missing; workers run: %t", u.failures, u.idleWorkers())
+			}
+			u.expect(u.delete(false), exit.Usage)
+			u.write(".", "rows.jsonl", `{"text": "corrected"}`)
+			u.expect(u.run(retry), 0, `deleted RayJob`)
+			u.expectModel("runs/a")
+		})
+	}
+}
+
+func TestStartDeadlineWaitsForCapacity(t *testing.T) {
+	u := newUser(t, "head")
+	u.noCapacity = true
+	u.runUntil(func() bool {
+		return u.jobs[jobName] != nil && seconds(u.job().later.PreRunningDeadlineSeconds) > startTimeout
+	})
+	if got := seconds(u.job().later.PreRunningDeadlineSeconds); got <= startTimeout || got > 2*startTimeout {
+		t.Errorf("the deadline is %v", got)
+	}
+}
+
+func TestOperatorWithoutFeatureGate(t *testing.T) {
+	u := newUser(t, "head")
+	u.gateOff = true
+	u.expect(u.run(), 0, `without deletion rules`, `cannot release idle workers`)
+	u.expectModel("runs/a")
+}
+
+func TestRayJobVanishesDuringS3Fetch(t *testing.T) {
+	for name, when := range map[string]string{"before": "/rayclusters/", "during": "/bucket"} {
+		t.Run(name, func(t *testing.T) {
+			u := newUser(t, "s3")
+			u.intercept = func(w http.ResponseWriter, r *http.Request, serve http.HandlerFunc) {
+				if u.model != "" && strings.Contains(r.URL.Path, when) {
+					u.deleteJob(jobName)
+				}
+				serve(w, r)
+			}
+			u.expect(u.run(), 0)
+			u.expectModel("runs/a")
+		})
+	}
+}
+
+func TestClusterTextIsNoPath(t *testing.T) {
+	for name, patch := range map[string]object{
+		"run.name":   {"metadata": object{"annotations": object{configAnnotation: "run: {name: ../../x}"}}},
+		"annotation": {"metadata": object{"annotations": object{configAnnotation: "model: tiny", directoryAnnotation: ".."}}},
+		"job name":   {"metadata": object{"name": "../x", "annotations": object{configAnnotation: "model: tiny"}}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			u := newUser(t, "head")
+			u.runUntil(u.submitted)
+			u.settle()
+			mergePatch(u.jobs[jobName], patch)
+			u.expect(u.fetch(), exit.Usage, `not the name of a single directory`)
+		})
+	}
+}

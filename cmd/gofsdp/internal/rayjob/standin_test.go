@@ -1,0 +1,468 @@
+package rayjob
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
+
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/results"
+	"github.com/gofsdp/gofsdp/internal/provenance"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/text"
+	"github.com/gofsdp/gofsdp/ray"
+	"github.com/gofsdp/gofsdp/record"
+)
+
+// standIn is an API server, a KubeRay operator, Ray, a launcher and S3 on one loopback port.
+// The operator follows KubeRay's rayjob_controller.go, and takes one step per request to the
+// API server. The results server is the real one.
+//
+// Clients run in a synctest bubble, where sleeps take no time. The stand-in runs outside it
+// and closes every connection, so the bubble's clock advances only between requests.
+type standIn struct {
+	t   *testing.T
+	url string
+	dir string // has s3/BUCKET, claim/PATH and CLUSTER/PATH
+
+	// Settings.
+	oldOperator bool   // the CRD is that of KubeRay 1.4.0
+	gateOff     bool   // the operator's feature gate for deletion rules is off
+	rejectModel bool   // S3 rejects the launcher's last upload
+	failures    int    // of the next launches, after a checkpoint
+	denied      string // a resource that the user may not patch
+	noCapacity  bool   // no worker is scheduled
+	intercept   func(w http.ResponseWriter, r *http.Request, serve http.HandlerFunc)
+
+	mu       sync.Mutex
+	jobs     map[string]object
+	clusters map[string]*fakeCluster
+	serial   int
+	workers  int    // the number of clusters with workers that were ever created
+	model    string // the content of the latest export
+	servers  sync.WaitGroup
+	ctx      context.Context
+}
+
+type object = map[string]any
+
+type fakeCluster struct {
+	name               string
+	owner              string
+	workers, suspended bool
+	jobs               map[string]*fakeJob
+}
+
+type fakeJob struct {
+	ray.Job
+	log  string
+	step func() // advances a running job
+}
+
+// epoch is the time at which a synctest bubble starts.
+var epoch = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
+
+func newStandIn(t *testing.T) *standIn {
+	c := &standIn{t: t, dir: t.TempDir(), jobs: map[string]object{}, clusters: map[string]*fakeCluster{}, ctx: t.Context()}
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if c.intercept != nil {
+			c.intercept(w, r, c.serve)
+		} else {
+			c.serve(w, r)
+		}
+	}))
+	server.Config.SetKeepAlivesEnabled(false)
+	server.Config.ReadHeaderTimeout = 30 * time.Second // an unused connection would stop the clock
+	server.Start()
+	t.Cleanup(func() {
+		server.Close()
+		c.servers.Wait()
+	})
+	c.url = server.URL
+	for _, v := range os.Environ() {
+		if name, _, _ := strings.Cut(v, "="); strings.HasPrefix(name, "AWS_") {
+			t.Setenv(name, "")
+		}
+	}
+	for name, value := range map[string]string{
+		"AWS_ENDPOINT_URL": c.url, "AWS_ACCESS_KEY_ID": "key", "AWS_SECRET_ACCESS_KEY": "secret", "AWS_CONFIG_FILE": os.DevNull,
+		"AWS_SHARED_CREDENTIALS_FILE": filepath.Join(c.dir, "absent"), "AWS_EC2_METADATA_DISABLED": "true",
+	} {
+		t.Setenv(name, value)
+	}
+	return c
+}
+
+// locked runs f between requests.
+func (c *standIn) locked(f func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	f()
+}
+
+func convert[T any](from any) (to T) {
+	text, _ := json.Marshal(from)
+	json.Unmarshal(text, &to)
+	return to
+}
+
+func mergePatch(target, patch object) {
+	for key, value := range patch {
+		if fields, ok := value.(object); ok {
+			if target[key] == nil {
+				target[key] = object{}
+			}
+			mergePatch(target[key].(object), fields)
+		} else if target[key] = value; value == nil {
+			delete(target, key)
+		}
+	}
+}
+
+func reject(w http.ResponseWriter, code int, message string) {
+	w.WriteHeader(code)
+	json.NewEncoder(w).Encode(object{"kind": "Status", "message": message})
+}
+
+var (
+	objectPath = regexp.MustCompile(`^/apis?/(?:[^/]+/)?v1/namespaces/ray-train/(\w+)/?([^/]*)/?(.*)$`)
+	podPort    = regexp.MustCompile(`^(.*)-head:(\d+)$`)
+)
+
+func (c *standIn) serve(w http.ResponseWriter, r *http.Request) {
+	if strings.HasPrefix(r.URL.Path, "/bucket") {
+		c.serveS3(w, r)
+		return
+	}
+	body, _ := io.ReadAll(r.Body)
+	var in object
+	json.Unmarshal(body, &in)
+	reply := func(v any) { json.NewEncoder(w).Encode(v) }
+	parts := objectPath.FindStringSubmatch(r.URL.Path)
+	if parts == nil { // discovery or an access review
+		reply(object{"status": object{"allowed": c.denied == "" || !strings.Contains(string(body), `"patch"`) || !strings.Contains(string(body), c.denied)}})
+		return
+	}
+	resource, name, rest := parts[1], parts[2], parts[3]
+	if resource == "rayjobs" && r.Method == http.MethodGet {
+		c.reconcile(false)
+	}
+	stored, cluster := c.jobs[name], c.clusters[name]
+	switch {
+	case resource == "rayjobs" && r.Method == http.MethodPost:
+		c.createJob(w, in, r.FormValue("dryRun") != "")
+	case resource == "rayjobs" && stored != nil && r.Method == http.MethodDelete:
+		c.deleteJob(name)
+		reply(object{})
+	case resource == "rayjobs" && stored != nil:
+		if rest != "status" {
+			delete(in, "status")
+		}
+		mergePatch(stored, in)
+		reply(stored)
+	case resource == "rayclusters" && cluster != nil:
+		if r.Method == http.MethodPatch {
+			cluster.suspended = strings.Contains(string(body), `"value":true`)
+		}
+		groups, ready := []object{}, 0
+		if cluster.workers {
+			groups = append(groups, object{"replicas": 2, "suspend": cluster.suspended})
+		}
+		if cluster.workers && !cluster.suspended {
+			ready = 2
+		}
+		reply(object{"metadata": object{"name": name}, "spec": object{"workerGroupSpecs": groups}, "status": object{"head": object{"podName": name + "-head"}, "readyWorkerReplicas": ready}})
+	case resource == "events":
+		reply(object{})
+	case resource == "pods" && name == "":
+		pod := object{"spec": object{"nodeName": "node"}, "status": object{"conditions": []object{{"type": "Ready", "status": "True"}}}}
+		if c.noCapacity {
+			pod = object{}
+		}
+		reply(object{"items": []object{pod, pod}})
+	case resource == "pods" && podPort.MatchString(name) && c.clusters[podPort.FindStringSubmatch(name)[1]] != nil:
+		at := podPort.FindStringSubmatch(name)
+		if r.URL.Path = strings.TrimPrefix(rest, "proxy"); at[2] == fmt.Sprint(dashboardPort) {
+			c.serveRay(w, r, c.clusters[at[1]], body)
+			return
+		}
+		proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: "127.0.0.1:" + at[2]})
+		proxy.Transport = &http.Transport{DisableKeepAlives: true}
+		proxy.ErrorHandler = func(w http.ResponseWriter, _ *http.Request, err error) {
+			reject(w, http.StatusServiceUnavailable, err.Error())
+		}
+		proxy.ServeHTTP(w, r)
+	default:
+		reject(w, http.StatusNotFound, r.URL.Path+" not found")
+	}
+}
+
+func (c *standIn) createJob(w http.ResponseWriter, in object, dryRun bool) {
+	j := convert[*job](in)
+	switch {
+	case c.oldOperator && (j.releasesWorkers() || j.hasStartDeadline()):
+		reject(w, http.StatusBadRequest, "strict decoding error: unknown field")
+	case c.jobs[j.Name] != nil:
+		reject(w, http.StatusConflict, j.Name+" already exists")
+	case !dryRun:
+		c.serial++
+		mergePatch(in, object{"metadata": object{"namespace": "ray-train", "uid": fmt.Sprintf("%08d", c.serial), "creationTimestamp": epoch}, "status": object{}})
+		c.jobs[j.Name] = in
+	}
+}
+
+func (c *standIn) deleteJob(name string) {
+	delete(c.jobs, name)
+	c.deleteCluster(name)
+	for other, stored := range c.jobs {
+		if owners := convert[*job](stored).OwnerReferences; len(owners) > 0 && owners[0].Name == name {
+			c.deleteJob(other)
+		}
+	}
+}
+
+func (c *standIn) deleteCluster(owner string) {
+	for name, cluster := range c.clusters {
+		if cluster.owner == owner {
+			delete(c.clusters, name)
+			os.RemoveAll(filepath.Join(c.dir, name))
+		}
+	}
+}
+
+// settle lets everything run to its end without a client, and lets every TTL expire.
+func (c *standIn) settle() {
+	c.locked(func() {
+		for range 10 {
+			c.reconcile(true)
+		}
+	})
+}
+
+func (c *standIn) reconcile(ttlExpired bool) {
+	for _, name := range slices.Sorted(maps.Keys(c.jobs)) {
+		j := convert[*job](c.jobs[name])
+		set := func(status object) { mergePatch(c.jobs[name], object{"status": status}) }
+		cluster := c.clusters[j.Status.RayClusterName]
+		if cluster != nil {
+			for _, rayJob := range cluster.jobs {
+				if rayJob.step != nil && !rayJob.Status.Done() {
+					rayJob.step()
+				}
+			}
+		}
+		switch status := j.Status.JobDeploymentStatus; {
+		case status == "" && c.gateOff && j.releasesWorkers():
+			set(object{"jobDeploymentStatus": "ValidationFailed", "reason": "ValidationFailed", "message": "the feature gate must be enabled"})
+		case status == "":
+			cluster = &fakeCluster{name: name + "-" + string(j.UID), owner: name, workers: len(j.Spec.RayClusterSpec.WorkerGroupSpecs) > 0, jobs: map[string]*fakeJob{}}
+			if c.clusters[cluster.name] = cluster; cluster.workers {
+				c.workers++
+			}
+			set(object{"jobDeploymentStatus": "Initializing", "rayClusterName": cluster.name, "startTime": epoch})
+		case status == "Initializing" && c.noCapacity:
+		case status == "Initializing" && j.interactive():
+			set(object{"jobDeploymentStatus": "Waiting", "dashboardURL": "head"})
+		case status == "Initializing":
+			set(object{"jobDeploymentStatus": "Running", "dashboardURL": "head", "jobId": name + "-abcde"})
+			if j.configText() != "" {
+				c.launch(cluster, name+"-abcde")
+			}
+		case status == "Waiting" && j.Spec.JobId != "":
+			set(object{"jobDeploymentStatus": "Running", "jobId": j.Spec.JobId})
+		case status == "Running" && cluster.jobs[j.Status.JobId] != nil:
+			rayJob := cluster.jobs[j.Status.JobId]
+			set(object{"jobStatus": rayJob.Status, "jobDeploymentStatus": cmp.Or(map[ray.Status]string{ray.Succeeded: "Complete", ray.Failed: "Failed"}[rayJob.Status], "Running")})
+		case rayv1.IsJobDeploymentTerminal(status) && cluster != nil:
+			c.applyDeletion(j, cluster, ttlExpired)
+		}
+	}
+}
+
+func (c *standIn) applyDeletion(j *job, cluster *fakeCluster, ttlExpired bool) {
+	type rule struct {
+		Policy    string
+		Condition struct {
+			JobStatus           rayv1.JobStatus
+			JobDeploymentStatus rayv1.JobDeploymentStatus
+			TTLSeconds          int
+		}
+	}
+	for _, r := range convert[struct{ DeletionRules []rule }](j.later.DeletionStrategy).DeletionRules {
+		matches := r.Condition.JobStatus != "" && r.Condition.JobStatus == j.Status.JobStatus || r.Condition.JobDeploymentStatus == j.Status.JobDeploymentStatus
+		if due := matches && (r.Condition.TTLSeconds == 0 || ttlExpired); due && r.Policy == "DeleteWorkers" {
+			cluster.suspended = true
+		} else if due {
+			c.deleteCluster(j.Name)
+		}
+	}
+	if j.Spec.ShutdownAfterJobFinishes && ttlExpired {
+		c.deleteCluster(j.Name)
+	}
+}
+
+func (c *standIn) serveRay(w http.ResponseWriter, r *http.Request, cluster *fakeCluster, body []byte) {
+	reply := func(v any) { json.NewEncoder(w).Encode(v) }
+	id, verb, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/api/jobs/"), "/")
+	var spec ray.JobSpec
+	json.Unmarshal(body, &spec)
+	switch rayJob := cluster.jobs[cmp.Or(spec.ID, id)]; {
+	case !strings.HasPrefix(r.URL.Path, "/api/jobs/"): // the version, or a package that it has
+		reply(object{"ray_version": "2.58.0"})
+	case spec.ID != "" && rayJob != nil:
+		http.Error(w, "ValueError: Job with submission_id "+spec.ID+" already exists.", http.StatusBadRequest)
+	case strings.Contains(spec.Entrypoint, "serve-results"):
+		c.serveResults(cluster, spec)
+		reply(object{"submission_id": spec.ID})
+	case spec.ID != "":
+		c.launch(cluster, spec.ID)
+		reply(object{"submission_id": spec.ID})
+	case rayJob == nil:
+		http.Error(w, "no such job", http.StatusNotFound)
+	case verb == "logs":
+		reply(object{"logs": rayJob.log})
+	default:
+		if rayJob.step != nil && !rayJob.Status.Done() {
+			rayJob.step()
+		}
+		reply(rayJob.Job)
+	}
+}
+
+// path returns the local path of a path or URI in a cluster's head pod.
+func (c *standIn) path(cluster *fakeCluster, name string) string {
+	if key, ok := strings.CutPrefix(name, "s3://"); ok {
+		return filepath.Join(c.dir, "s3", key)
+	} else if strings.HasPrefix(name, "/fsx") {
+		return filepath.Join(c.dir, "claim", name)
+	}
+	return filepath.Join(c.dir, cluster.name, name)
+}
+
+func (c *standIn) serveResults(cluster *fakeCluster, spec ray.JobSpec) {
+	flag := func(name string) string {
+		return regexp.MustCompile(`--` + name + `=([^ ']*)`).FindStringSubmatch(spec.Entrypoint)[1]
+	}
+	dir := results.FindRun(c.path(cluster, flag("storage")), flag("name"), flag("job"))
+	if strings.Contains(spec.Entrypoint, "--work-dir") {
+		dir = results.FindWorkDir(c.path(cluster, "/tmp"), flag("name"), flag("job"))
+	}
+	r, w := io.Pipe()
+	c.servers.Go(func() { results.Serve(c.ctx, "127.0.0.1", dir, flag("token-digest"), w) })
+	line := make([]byte, 256)
+	n, _ := r.Read(line)
+	cluster.jobs[spec.ID] = &fakeJob{Job: ray.Job{Status: ray.Running}, log: string(line[:n])}
+}
+
+func (c *standIn) write(dir, name string, content any) {
+	text, ok := content.(string)
+	if !ok {
+		encoded, _ := json.Marshal(content)
+		text = string(encoded)
+	}
+	path := filepath.Join(dir, name)
+	if err := cmp.Or(os.MkdirAll(filepath.Dir(path), 0o777), os.WriteFile(path, []byte(text), 0o666)); err != nil {
+		c.t.Error(err)
+	}
+}
+
+// launch starts a Ray job that saves a checkpoint in its first step and ends in its third.
+func (c *standIn) launch(cluster *fakeCluster, id string) {
+	j := convert[*job](c.jobs[cluster.owner])
+	l, rayJob := j.location(), &fakeJob{Job: ray.Job{Status: ray.Running}}
+	cluster.jobs[id] = rayJob
+	exit := func(code int, line string) {
+		if rayJob.Status, rayJob.ExitCode, rayJob.log = ray.Failed, &code, rayJob.log+line+"\n"; code == 0 {
+			rayJob.Status = ray.Succeeded
+		}
+	}
+	dir := c.path(cluster, l.path())
+	c.serial++
+	run, err := record.At(dir).ReadRun()
+	if err != nil {
+		run = record.NewRun()
+		run.Started, run.Resumable = epoch.Add(time.Duration(c.serial)), true
+	} else if !run.Resumable {
+		exit(2, "the run directory exists and is not empty")
+		return
+	}
+	run.Deployment = record.Known(record.Deployment{Ray: record.Known(record.Ray{JobID: id})})
+	run.Attempts = append(run.Attempts, record.Attempt{Began: run.Started})
+	steps := 0
+	rayJob.step = func() {
+		switch steps++; {
+		case steps == 1:
+			c.write(dir, "run.json", run)
+			c.write(dir, "checkpoint_000001/shard", "state")
+		case steps != 3:
+		case cluster.suspended:
+			exit(3, "no workers")
+		case c.failures > 0:
+			c.failures--
+			exit(5, "a rank was lost")
+		default:
+			unstored := l.onS3() && c.rejectModel
+			if unstored {
+				dir = c.path(cluster, "/tmp/"+store.WorkDirPrefix+id+"/"+l.name)
+			}
+			c.model = "the weights of " + id
+			run.Resumable, run.ExportedStep = false, 3
+			run.End(record.Outcome{State: record.Succeeded})
+			c.write(dir, "model/model.safetensors", c.model)
+			c.write(dir, "model/config.json", "{}")
+			c.write(dir, "run.json", run)
+			if !unstored {
+				exit(0, "done")
+			} else if strings.Contains(fmt.Sprint(j.later.RayClusterSpec), provenance.HeadKeptVariable) {
+				exit(1, "the results were not uploaded")
+			} else {
+				rayJob.log += text.HeldPrefix + "the model exists only here\n"
+			}
+		}
+	}
+}
+
+// serveS3 answers ListObjectsV2, HeadObject and GetObject.
+func (c *standIn) serveS3(w http.ResponseWriter, r *http.Request) {
+	bucket := os.DirFS(filepath.Join(c.dir, "s3", "bucket"))
+	etag := func(content []byte) string { return fmt.Sprintf(`"%.8x"`, sha256.Sum256(content)) }
+	if r.FormValue("list-type") != "" {
+		io.WriteString(w, "<ListBucketResult>")
+		fs.WalkDir(bucket, ".", func(key string, _ fs.DirEntry, _ error) error {
+			if content, err := fs.ReadFile(bucket, key); err == nil && strings.HasPrefix(key, r.FormValue("prefix")) {
+				fmt.Fprintf(w, "<Contents><Key>%s</Key><Size>%d</Size><ETag>%s</ETag></Contents>", key, len(content), etag(content))
+			}
+			return nil
+		})
+		io.WriteString(w, "</ListBucketResult>")
+		return
+	}
+	key := strings.TrimPrefix(r.URL.Path, "/bucket/")
+	content, err := fs.ReadFile(bucket, key)
+	if err != nil {
+		http.Error(w, "<Error><Code>NoSuchKey</Code></Error>", http.StatusNotFound)
+		return
+	}
+	w.Header().Set("ETag", etag(content))
+	http.ServeFileFS(w, r, bucket, key)
+}

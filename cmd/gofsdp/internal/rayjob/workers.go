@@ -1,0 +1,158 @@
+package rayjob
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"time"
+
+	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
+
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/kube"
+	"github.com/gofsdp/gofsdp/internal/exit"
+)
+
+// startTimeout is how long workers may hold their nodes before the job is submitted.
+const startTimeout = 30 * time.Minute
+
+// releasesWorkers reports whether KubeRay deletes the workers when the job ends, and keeps the head.
+func (j *job) releasesWorkers() bool { return j.later.DeletionStrategy != nil }
+
+func (j *job) hasStartDeadline() bool { return j.later.PreRunningDeadlineSeconds > 0 }
+
+func (j *job) startDeadline() string {
+	start := j.CreationTimestamp.Time
+	if j.Status.StartTime != nil {
+		start = j.Status.StartTime.Time
+	}
+	return start.Add(seconds(j.later.PreRunningDeadlineSeconds)).Format(time.TimeOnly)
+}
+
+// withWorkerRelease returns the manifest with --release-workers if the cluster's CRD has its
+// fields, which KubeRay 1.6 added, and otherwise m with a warning about what stays running.
+func (s *session) withWorkerRelease(ctx context.Context, r Request, m *manifest) (*manifest, error) {
+	if o := r.Render; o.ReleaseWorkers || o.KeepCluster || o.Queue != "" || o.RayCluster != "" {
+		return m, nil
+	}
+	if !r.portable {
+		r.Render.ReleaseWorkers = true
+		releasing, err := renderSized(r, m.onS3)
+		if err != nil {
+			return nil, err
+		}
+		switch err := s.kube.Create(ctx, kube.RayJobs, releasing.rayJob, true); kube.StatusCode(err) {
+		case http.StatusBadRequest, http.StatusUnprocessableEntity:
+		default:
+			releasing.warnings = m.warnings
+			return releasing, s.explain(ctx, err)
+		}
+	}
+	when := "before the job has started"
+	if !m.job.location().durable() {
+		when = "before it has fetched the results"
+	}
+	m.warnings = append(m.warnings, fmt.Sprintf("this KubeRay cannot release idle workers (1.6 can): if this command ends %s, the cluster (%s) keeps running until you repeat it or run: %s",
+		when, m.job.size(), s.command("delete")))
+	return m, nil
+}
+
+func (s *session) warnIfRetryDenied(ctx context.Context, m *manifest, warn io.Writer) {
+	if m.job.releasesWorkers() && !m.job.location().durable() {
+		if err := s.checkRetryPermissions(ctx); err != nil {
+			fmt.Fprintln(warn, "warning:", err)
+		}
+	}
+}
+
+func (s *session) checkRetryPermissions(ctx context.Context) error {
+	for _, r := range []kube.Resource{kube.RayClusters, kube.RayJobStatus} {
+		if len(s.kube.Denied(ctx, r, "patch")) > 0 {
+			return exit.User(fmt.Errorf("--retry needs permission to patch %s, to bring released workers back; ask for the role that gofsdp deploy rbac now prints", r.Name))
+		}
+	}
+	return nil
+}
+
+// extendStartDeadline gives a job that has not started startTimeout from now. Unless force is
+// set, it does so only while no worker holds a node: waiting for capacity costs nothing.
+func (s *session) extendStartDeadline(ctx context.Context, force bool) {
+	j := s.job
+	status := j.Status.JobDeploymentStatus
+	if !j.hasStartDeadline() || j.Status.StartTime == nil || status != rayv1.JobDeploymentStatusInitializing && status != rayv1.JobDeploymentStatusWaiting {
+		return
+	}
+	want := time.Since(j.Status.StartTime.Time) + startTimeout
+	if want-seconds(j.later.PreRunningDeadlineSeconds) < startTimeout/6 {
+		return
+	}
+	if holding, err := s.kube.AnyScheduled(ctx, j.pods("worker")); force || !holding && (err == nil || kube.StatusCode(err) == http.StatusForbidden) {
+		_ = s.patch(ctx, nil, map[string]any{"preRunningDeadlineSeconds": int32(want.Seconds())}) // the next poll tries again
+	}
+}
+
+// releaseWorkers frees the workers of an ended job for the time of a fetch. It covers what
+// KubeRay's rules do not: a job that was stopped, and a cluster whose shutdown is postponed.
+func (s *session) releaseWorkers(ctx context.Context) {
+	if s.job.hasStartDeadline() && !s.deleted {
+		if c, err := s.cluster(ctx); err == nil {
+			s.released = s.suspendWorkers(ctx, c, true) == nil || s.job.releasesWorkers() && s.job.Status.JobStatus != rayv1.JobStatusStopped
+		}
+	}
+}
+
+func (c *cluster) suspended() bool {
+	return slices.ContainsFunc(c.Spec.WorkerGroupSpecs, func(g workerGroup) bool { return g.Suspend })
+}
+
+func (s *session) suspendWorkers(ctx context.Context, c *cluster, suspend bool) error {
+	var patch kube.JSONPatch
+	for i, group := range c.Spec.WorkerGroupSpecs {
+		if group.Suspend != suspend {
+			patch = append(patch, map[string]any{"op": "add", "path": fmt.Sprintf("/spec/workerGroupSpecs/%d/suspend", i), "value": suspend})
+		}
+	}
+	if patch == nil {
+		return nil
+	}
+	return s.kube.Patch(ctx, kube.RayClusters, c.Name, patch, nil)
+}
+
+// reopen makes an ended RayJob wait for the Ray job id, as a new one in InteractiveMode does.
+// KubeRay then tracks the retry, and releases the workers again when it ends or never starts.
+func (s *session) reopen(ctx context.Context, id string) error {
+	spec := map[string]any{"submissionMode": rayv1.InteractiveMode, "jobId": nil, "backoffLimit": nil, "preRunningDeadlineSeconds": int32(startTimeout.Seconds())}
+	if err := s.patch(ctx, nil, spec); err != nil {
+		return err
+	}
+	status := map[string]any{
+		"jobDeploymentStatus": rayv1.JobDeploymentStatusWaiting, "jobId": id, "startTime": time.Now().UTC().Format(time.RFC3339),
+		"jobStatus": nil, "reason": nil, "message": nil, "endTime": nil, "rayJobInfo": nil, "jobStatusCheckFailureStartTime": nil,
+	}
+	return s.kube.Patch(ctx, kube.RayJobStatus, s.Name, map[string]any{"metadata": map[string]any{"uid": s.job.UID}, "status": status}, nil)
+}
+
+// restoreWorkers brings back the workers of a reopened RayJob, and says why they are not ready.
+func (s *session) restoreWorkers(ctx context.Context) (reasons []string, _ error) {
+	c, err := s.cluster(ctx)
+	if errors.Is(err, errNoCluster) {
+		return nil, exit.WithCode(err, exit.Lost)
+	} else if err != nil {
+		return nil, err
+	}
+	waiting := []string{"for the workers to return"}
+	if c.suspended() {
+		return waiting, s.suspendWorkers(ctx, c, false)
+	}
+	var want int32
+	for _, group := range c.Spec.WorkerGroupSpecs {
+		want += group.Replicas
+	}
+	reasons, pods, err := s.kube.PendingPods(ctx, s.job.pods("worker"))
+	if len(reasons) == 0 && (c.Status.ReadyWorkerReplicas < want || err == nil && int32(pods) < want) {
+		reasons = waiting
+	}
+	return reasons, nil
+}
