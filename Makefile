@@ -302,7 +302,7 @@ cross: need-go ## Compile and vet for the other platforms, without C
 # ---- Kubernetes and releases
 
 KUBE := $(CURDIR)/.cache/kube
-KUBERAY ?= 1.4.0 $(if $(FULL),1.8.0)
+KUBERAY ?= 1.8.0 $(if $(FULL),1.4.0)
 KUBE_TEST_NEEDS = build-sim .venv/ray/ready .cache/kube/ready $(KUBERAY:%=.cache/kube/kuberay-%/ready)
 KUBE_TEST_ENV = GOFSDP_KUBE_TOOLS=$(KUBE) GOFSDP_RAY_VENV=$(CURDIR)/.venv/ray
 

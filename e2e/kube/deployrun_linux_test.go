@@ -7,11 +7,13 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
 
 	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/remote/hub/hubtest"
@@ -50,13 +52,20 @@ func (s *suite) pendingPods(t *testing.T) {
 	client.signal(t, syscall.SIGINT)
 	expect(t, client.wait(t, exit.Interrupted), `detached; .* trains nothing until`, `costs money until you delete it: gofsdp deploy delete gofsdp-run\n`)
 	expect(t, s.run(t, "gofsdp deploy status run.yaml"), reasons...)
+	crashed := corev1.PodStatus{ContainerStatuses: []corev1.ContainerStatus{{
+		Name:                 "ray-head",
+		State:                corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "CrashLoopBackOff"}},
+		LastTerminationState: corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{ExitCode: 127, Reason: "Error"}},
+	}}}
+	check(t, s.kubelet.setStatus(s.pods(t, "head")[0], crashed))
+	expect(t, s.run(t, "gofsdp deploy status run.yaml"), `exited with code 127 .*its log ends with:\n  `+crashLog)
 	expect(t, s.start(t, command+" --set train.steps=4").wait(t, exit.Usage), `exists with another config`)
 	s.run(t, "gofsdp deploy delete gofsdp-run")
 	s.awaitNoPods(t, "gofsdp-run")
 }
 
 // chats runs the README's three commands with a real base model on two CPU pods. The client
-// is killed while the job trains, and again while it fetches.
+// is killed before a first launch fails, while its retry trains, and while it fetches.
 func (s *suite) chats(t *testing.T) {
 	const model = "HuggingFaceTB/SmolLM2-135M"
 	var hub hubtest.Hub
@@ -69,29 +78,51 @@ func (s *suite) chats(t *testing.T) {
 	question, answer := writeChats(t, s.laptop.Path("/root/chats/chats.jsonl"))
 	writeFile(t, s.laptop.Path("/root/chats/private.txt"), "not an input")
 	t.Log(s.run(t, home+"gofsdp init run.yaml --model "+model+" --data chats.jsonl; cat run.yaml"))
-	command := home + "gofsdp deploy run run.yaml --ranks 2 --nodes 2 --set scaling.device=cpu --set scaling.threads=1 --env " + endpoint
+	command := home + "gofsdp deploy run run.yaml --ranks 2 --nodes 2 --set scaling.device=cpu --set scaling.threads=1 --set run.failure.max_failures=0 --env " + endpoint
 	if s.kuberay != oldestKubeRay { // with the Role's optional rules
 		s.run(t, `gofsdp deploy rbac | sed -E 's/^  # (- |  )/  \1/' | kubectl -n ray-train apply -f -`)
 		command += " --token-auth --network-policy"
 	}
 
 	client := s.start(t, command)
-	client.await(t, `step +\d+/\d+ +loss`)
+	client.await(t, `submitted`)
+	waitFor(t, "a rank", func() bool {
+		return slices.ContainsFunc(s.kubelet.processes(""), regexp.MustCompile(`^\S+ rank\b`).MatchString)
+	})
 	client.kill(t)
-	expect(t, s.run(t, "gofsdp deploy status gofsdp-run"), `Running`, `RUNNING`, `on the head pod`, `costs money`)
+	if warned := strings.Contains(client.output(), "cannot release idle workers"); warned != (s.kuberay == oldestKubeRay) {
+		t.Errorf("a warning about idle workers: %t", warned)
+	}
+	worker, rank := s.kubelet.find(t, "rank")
+	check(t, worker.Signal(rank, syscall.SIGKILL))
+	s.awaitEnd(t, "gofsdp-run", rayv1.JobStatusFailed)
+	s.awaitRelease(t)
+
+	client = s.start(t, command+" --retry")
+	client.await(t, `submitted Ray job \S+-retry-(?s:.*)step +\d+/\d+ +loss`)
+	client.kill(t)
+	expect(t, s.run(t, "gofsdp deploy status gofsdp-run"), `-retry-\w+: (RUNNING|SUCCEEDED)`, `on the head pod`, `costs money`)
 	expect(t, s.start(t, "gofsdp deploy delete gofsdp-run").wait(t, exit.Usage), `exist only on its head pod`)
 	if uploaded := s.run(t, "find /volumes/pods -name private.txt -o -name chats.jsonl"); !strings.Contains(uploaded, "chats") || strings.Contains(uploaded, "private") {
 		t.Errorf("the pods should have the data and no other file: %s", uploaded)
 	}
 
-	head, _ := s.kubelet.find(t, "launch")
+	head := s.kubelet.sandbox(s.pods(t, "head")[0].Name)
 	if s.kuberay != oldestKubeRay {
 		expect(t, s.start(t, "kubectl -n ray-train get networkpolicy gofsdp-run; gofsdp job status any --address "+head.IP).wait(t, exit.Usage), `requires a token`)
 	}
-	client = s.start(t, command)
-	client.await(t, `attached to RayJob`, `step +(\d+)/\d+ +loss`)
-	s.awaitEnd(t, "gofsdp-run", rayv1.JobStatusSucceeded)
+	s.run(t, home+"tail -1 chats.jsonl >row; cat row >>chats.jsonl")
+	expect(t, s.start(t, command).wait(t, exit.Usage), `exists with other inputs`)
+
+	if s.kuberay == oldestKubeRay { // which does not track the retry
+		waitFor(t, "the retry to end", func() bool { return !strings.Contains(s.run(t, "gofsdp deploy status gofsdp-run"), "RUNNING") })
+	} else {
+		s.awaitEnd(t, "gofsdp-run", rayv1.JobStatusSucceeded)
+	}
+	s.awaitRelease(t)
+	fetch := home + "gofsdp deploy fetch run.yaml"
 	check(t, head.LimitRate(10e6))
+	client = s.start(t, fetch)
 	waitFor(t, "a part of the weights", func() bool {
 		partial, _ := filepath.Glob(s.laptop.Path("/root/chats/runs/*/.partial/model/model.safetensors"))
 		if len(partial) == 0 {
@@ -105,7 +136,7 @@ func (s *suite) chats(t *testing.T) {
 	s.run(t, home+"test ! -e runs/*/model")
 	original := s.run(t, "sha256sum </volumes/pods/*/tmp/ray/gofsdp/runs/*/model/model.safetensors")
 
-	log := s.start(t, command).wait(t, 0)
+	log := s.start(t, fetch+"; gofsdp deploy delete run.yaml").wait(t, 0)
 	expect(t, log, `fetched and verified .* MiB from an earlier fetch`, `deleted RayJob`)
 	s.awaitNoPods(t, "gofsdp-run")
 	dir := regexp.MustCompile(`(?m)^model: +(runs/\S+)/model$`).FindStringSubmatch(log)[1]
@@ -185,7 +216,7 @@ func (s *suite) failureAndRetry(t *testing.T, flags string) {
 
 // deadline runs a job on a cluster that KubeRay does not delete, so the client has to stop it.
 func (s *suite) deadline(t *testing.T, flags string) {
-	log := s.start(t, "gofsdp deploy run run.yaml --name late -o ~/runs --active-deadline 25s --set train.steps=10000000 --set run.checkpoint.every=off"+flags).wait(t, exit.Hung)
+	log := s.start(t, "gofsdp deploy run run.yaml --name late -o ~/runs --active-deadline 12s --set train.steps=10000000 --set run.checkpoint.every=off"+flags).wait(t, exit.Hung)
 	expect(t, log, `ran out of time|DeadlineExceeded`, `deleted RayJob`)
 }
 
@@ -201,5 +232,8 @@ func BenchmarkFetch(b *testing.B) {
 	b.ResetTimer()
 	expect(b, client.wait(b, 0), `verified 1.86 GiB`)
 	b.SetBytes(size)
-	b.ReportMetric(float64(client.cmd.ProcessState.SysUsage().(*syscall.Rusage).Maxrss)*1024/1e6, "peak-MB")
+	peak := float64(client.cmd.ProcessState.SysUsage().(*syscall.Rusage).Maxrss) * 1024 / 1e6
+	if b.ReportMetric(peak, "peak-MB"); peak > 150 {
+		b.Errorf("the client needed %.0f MB, want at most 150", peak)
+	}
 }

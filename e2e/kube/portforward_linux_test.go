@@ -13,11 +13,18 @@ import (
 	"github.com/gofsdp/gofsdp/internal/testutil/testcluster"
 )
 
+const crashLog = "ray: command not found"
+
 // servePortForward serves the part of the kubelet's API to which the API server passes
-// port-forwards. All nodes have the bridge's address.
+// port-forwards and requests for the log of a crashed container. All nodes have the bridge's address.
 func (k *kubelet) servePortForward() {
 	routes := http.NewServeMux()
 	routes.HandleFunc("/portForward/"+namespace+"/{pod}", k.portForward)
+	routes.HandleFunc("/containerLogs/", func(w http.ResponseWriter, r *http.Request) {
+		if r.FormValue("previous") == "true" {
+			io.WriteString(w, crashLog+"\n")
+		}
+	})
 	server := httptest.NewUnstartedServer(routes)
 	server.Listener.Close()
 	var err error

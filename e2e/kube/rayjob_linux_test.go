@@ -1,7 +1,6 @@
 package kube
 
 import (
-	"net/http"
 	"regexp"
 	"slices"
 	"strings"
@@ -32,13 +31,15 @@ func TestRayJob(t *testing.T) {
 	t.Run("ErrorsBeforeCreation", s.errorsBeforeCreation)
 	// The nodes hold one Ray cluster at a time.
 	_ = t.Run("PendingPods", s.pendingPods) && t.Run("Chats", s.chats) && t.Run("SimulatedGPUs", s.simulatedGPUs) &&
-		t.Run("PackageURL", s.packageURL) && t.Run("Recovery", s.recovery) && t.Run("LostHeadWithS3", s.lostHeadWithS3)
+		t.Run("Recovery", s.recovery) && t.Run("UsedNameOnClaim", s.usedNameOnClaim) && t.Run("RejectedUploadWithoutClient", s.rejectedUploadWithoutClient) &&
+		t.Run("LostHeadWithS3", s.lostHeadWithS3)
 }
 
 // simulatedGPUs trains on 8 GPUs, as a user who may not use the pod proxy. It keeps the
 // cluster to run more RayJobs there.
 func (s *suite) simulatedGPUs(t *testing.T) {
-	flags := " --name gpus --context no-proxy --keep-cluster -o ~/runs" + simulatedEFA + recordFlags
+	bucket := s.startS3(t)
+	flags := " --name gpus --context no-proxy --keep-cluster -o ~/runs" + simulatedEFA + recordFlags + bucket.podFlags("/tmp/ray/v")
 	log := s.start(t, "gofsdp deploy run run.yaml"+flags).wait(t, 0)
 	expectEightRanks(t, log)
 	expect(t, log, `using a port-forward`, `with 8 GPUs\) costs money until you delete it: gofsdp deploy delete gpus --context no-proxy`)
@@ -46,21 +47,27 @@ func (s *suite) simulatedGPUs(t *testing.T) {
 	s.checkRecord(t, "gpus", "~/runs/gpus-*")
 	expect(t, s.run(t, "gofsdp eval ~/runs/gpus-*/model text.jsonl"), `loss`)
 
-	t.Run("ExistingCluster", func(t *testing.T) { s.existingCluster(t, status) })
+	t.Run("ExistingCluster", func(t *testing.T) { s.existingCluster(t, status, bucket) })
 
 	expect(t, s.run(t, "gofsdp deploy delete gpus"), `deleted RayJob ray-train/gpus and its cluster`)
 	s.awaitNoPods(t, "gpus")
 }
 
-func (s *suite) existingCluster(t *testing.T, owner rayv1.RayJobStatus) {
+func (s *suite) existingCluster(t *testing.T, owner rayv1.RayJobStatus, bucket *bucket) {
 	cluster := " --ray-cluster " + owner.RayClusterName + smallRun
 	address := "http://" + owner.DashboardURL
 	upload := func(t *testing.T) string {
 		return " --package " + strings.TrimSpace(s.run(t, "gofsdp deploy package --working-dir . --upload "+address))
 	}
 	// The pods' /tmp/ray volumes stand in for a shared one.
-	s.run(t, `for dir in /volumes/pods/*/tmp/ray; do mkdir "$dir/v"; cp -r /opt/bin/gofsdp ~/www/job.zip qwen text.jsonl "$dir/v"; done`)
+	s.run(t, `for dir in /volumes/pods/*/tmp/ray; do mkdir "$dir/v"; cp -r /opt/bin/gofsdp ~/www/job.zip ~/aws qwen text.jsonl "$dir/v"; done`)
 
+	// The launcher retries for a minute, during which other jobs run.
+	rejected := s.start(t, bucket.rejectedRun()+cluster)
+	rejected.await(t, `until the upload succeeds`)
+	waitFor(t, "its ranks to exit", func() bool {
+		return !slices.ContainsFunc(s.kubelet.processes(""), regexp.MustCompile(`^\S+ rank\b`).MatchString)
+	})
 	t.Run("LoRA", func(t *testing.T) { s.loraOnGPUs(t, owner.RayClusterName) })
 	t.Run("FailureAndRetry", func(t *testing.T) { s.failureAndRetry(t, cluster) })
 	t.Run("Deadline", func(t *testing.T) { s.deadline(t, cluster) })
@@ -88,6 +95,10 @@ func (s *suite) existingCluster(t *testing.T, owner rayv1.RayJobStatus) {
 		expect(t, s.start(t, "gofsdp deploy run run.yaml --name bad -o ~/runs").wait(t, exit.Usage), `applied from a manifest`, `deleted RayJob`)
 		expect(t, s.run(t, "cat ~/runs/bad-*/logs/ray-job.log"), `data\.path.*missing\.jsonl`)
 	})
+	t.Run("RejectedUpload", func(t *testing.T) {
+		expect(t, rejected.wait(t, exit.Failure), `access denied`, `came from the head pod`, `model: +/root/runs/rejected/model`, `deleted RayJob`)
+		s.checkRescuedModel(t)
+	})
 	t.Run("DeleteWhileTraining", func(t *testing.T) {
 		s.apply(t, "endless", cluster+upload(t)+metricsFlag+" --set train.steps=10000000")
 		waitFor(t, "the first step", func() bool {
@@ -109,18 +120,32 @@ func (s *suite) existingCluster(t *testing.T, owner rayv1.RayJobStatus) {
 	})
 }
 
-// packageURL lets the operator submit the job and then delete its cluster, with no client.
-func (s *suite) packageURL(t *testing.T) {
-	flags := "--package " + s.serve(t, http.FileServer(http.Dir(s.laptop.Path("/root/www")))) + "/job.zip" + simulatedEFA + recordFlags +
-		` --volume-claim shared --queue gpus --service-account trainer --hf-token-secret hf-token --set "run.name=$AWKWARD"`
-	s.apply(t, "url", flags)
-	expect(t, s.awaitEnd(t, "url", rayv1.JobStatusSucceeded).Message, `success`)
-	expectEightRanks(t, s.run(t, "gofsdp job logs "+s.status(t, "url").JobId+" --address "+s.status(t, "url").DashboardURL))
-	s.checkRecord(t, "url", `"/volumes/claims/shared/runs/$AWKWARD"`)
-	s.awaitNoPods(t, "url")
-	expect(t, s.run(t, `gofsdp eval "/volumes/claims/shared/runs/$AWKWARD/model" text.jsonl`), `loss`)
-	expect(t, s.run(t, "gofsdp deploy status url"), `Complete`, `on the claim shared`, `the cluster is gone`)
-	expect(t, s.start(t, "gofsdp deploy run run.yaml --name url "+flags).wait(t, 0), `not fetched.*on the claim shared`, `deleted RayJob`)
+// usedNameOnClaim needs a reader, since no cluster mounts the claim yet.
+func (s *suite) usedNameOnClaim(t *testing.T) {
+	needsFull(t)
+	settings := smallRun + " --set run.name=used"
+	s.run(t, "gofsdp train run.yaml --set run.storage_path=/volumes/claims/shared/runs --set run.processes.deadline=5m"+settings)
+	expect(t, s.start(t, "gofsdp deploy run run.yaml --volume-claim shared"+settings).wait(t, exit.Usage), `without workers`, `run.name: .* has finished`)
+	s.awaitNoPods(t, "gofsdp-run")
+}
+
+// pods returns the "head" or "worker" pods.
+func (s *suite) pods(t *testing.T, nodeType string) []corev1.Pod {
+	t.Helper()
+	var pods corev1.PodList
+	check(t, s.api.call("GET", coreAPI+"/pods?labelSelector=ray.io/node-type="+nodeType, nil, &pods))
+	return pods.Items
+}
+
+// awaitRelease waits until only the head is left, if the operator has deletion rules.
+func (s *suite) awaitRelease(t *testing.T) {
+	t.Helper()
+	if s.kuberay != oldestKubeRay {
+		waitFor(t, "the workers to be deleted", func() bool { return len(s.pods(t, "worker")) == 0 })
+	}
+	if heads := s.pods(t, "head"); len(heads) != 1 || heads[0].DeletionTimestamp != nil {
+		t.Fatal("the head is gone")
+	}
 }
 
 func (s *suite) status(t *testing.T, name string) rayv1.RayJobStatus {

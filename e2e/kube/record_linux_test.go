@@ -33,8 +33,14 @@ func (s *suite) checkRecord(t *testing.T, name, dir string) {
 		d.ManifestDigest != record.Known(job.Annotations["gofsdp-manifest-digest"]) {
 		t.Errorf("note %q, deployment %+v", rec.Note, d)
 	}
+	var provider string
+	for _, v := range cluster.WorkerGroupSpecs[0].Template.Spec.Containers[0].Env {
+		if v.Name == "FI_PROVIDER" {
+			provider = v.Value
+		}
+	}
 	for _, node := range rec.Attempts[0].Nodes {
-		if sw, _ := node.Software.Get(); sw.Image != image || sw.Settings["FI_PROVIDER"] != "efa" {
+		if sw, _ := node.Software.Get(); sw.Image != image || sw.Settings["FI_PROVIDER"] != provider {
 			t.Errorf("node %d: %+v", node.Number, sw)
 		}
 	}

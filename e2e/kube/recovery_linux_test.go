@@ -3,14 +3,16 @@ package kube
 import (
 	"encoding/json"
 	"fmt"
+	"net/http"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
+
+	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
 
 	"github.com/gofsdp/gofsdp/internal/trainstate"
 	"github.com/gofsdp/gofsdp/record"
@@ -23,29 +25,39 @@ type fault struct {
 	reason  string
 }
 
-// recovery removes pods from under one RayJob, whose client must fetch the weights of an
-// undisturbed run. Faults of the head restart all of Ray, so they need FULL=1.
+// recovery removes pods from under a RayJob that the operator submits from a URL, and whose cluster
+// it deletes. A later client must fetch the weights of an undisturbed run from the claim. Faults of the head restart all of Ray, so they need FULL=1.
 func (s *suite) recovery(t *testing.T) {
 	faults := []fault{{"agent", true, "evicted"}, {"agent", false, "was lost|no heartbeat"}}
 	if os.Getenv("FULL") == "1" {
 		faults = append(faults, fault{"launch", true, "evicted"}, fault{"launch", false, "launcher was lost"})
 	}
 	settings := fmt.Sprint(smallRun, " --set train.steps=", 300*len(faults))
-	s.run(t, "gofsdp train run.yaml --set run.storage_path=/root --set run.name=undisturbed --set run.processes.deadline=5m"+settings+
-		"; mkdir -p /volumes/claims/shared; cp ~/www/job.zip /volumes/claims/shared")
+	s.run(t, "gofsdp train run.yaml --set run.storage_path=/root --set run.name=undisturbed --set run.processes.deadline=5m"+settings)
 	if s.kuberay != oldestKubeRay { // where only SidecarMode survives a lost head
 		settings += " --sidecar"
 	}
-	s.apply(t, "recovery", "--volume-claim shared --package /fsx/job.zip --set run.checkpoint.every=25 --set run.failure.max_failures=2"+settings)
-	name := "runs/" + regexp.MustCompile(`recovery-[0-9a-f]{8}`).FindString(s.run(t, "cat ~/job.yaml"))
-	dir := record.At(filepath.Join(s.kubelet.dir, "claims", "shared", name))
+	s.apply(t, "recovery", "--package "+s.serve(t, http.FileServer(http.Dir(s.laptop.Path("/root/www"))))+"/job.zip"+settings+recordFlags+
+		` --volume-claim shared --queue gpus --service-account trainer --hf-token-secret hf-token --set "run.name=$AWKWARD"`+
+		" --set run.checkpoint.every=25 --set run.failure.max_failures=2")
+	s.run(t, `kubectl -n ray-train patch rayjob/recovery --type merge -p '{"spec":{"ttlSecondsAfterFinished":0}}'`)
+	const name = `"runs/$AWKWARD"`
+	dir := record.At(filepath.Join(s.kubelet.dir, "claims", "shared", "runs", awkwardText))
 
-	client := s.start(t, "gofsdp deploy run run.yaml --name recovery -o ~/runs")
+	const command = "gofsdp deploy run run.yaml --name recovery -o ~/runs"
+	client := s.start(t, command)
 	for attempt, f := range faults {
 		s.awaitCheckpoint(t, "recovery", dir, attempt)
 		s.inject(t, f)
 	}
-	client.wait(t, 0)
+	client.kill(t)
+	expect(t, client.output(), `attached to RayJob`)
+	expect(t, s.awaitEnd(t, "recovery", rayv1.JobStatusSucceeded).Message, `success`)
+	s.checkRecord(t, "recovery", "/volumes/claims/shared/"+name)
+	s.awaitNoPods(t, "recovery")
+	expect(t, s.run(t, "gofsdp deploy status recovery"), `Complete`, `on the claim shared`, `the cluster is gone`)
+	expect(t, s.start(t, command).wait(t, 0), `a head pod without workers`, `deleted RayJob`)
+	s.awaitNoPods(t, "recovery")
 	s.run(t, "cmp ~/undisturbed/model/model.safetensors ~/"+name+"/model/model.safetensors")
 
 	run, err := dir.ReadRun()

@@ -17,6 +17,7 @@ import (
 
 const (
 	oldestKubeRay = "1.4.0"
+	newestKubeRay = "1.8.0"
 	scriptPrefix  = "AWKWARD=$(cat awkward); cd project\n"
 )
 
@@ -38,7 +39,7 @@ func newSuite(t testing.TB) *suite {
 	check(t, err)
 	// Let the head start slowly, and the workers wait for it, but exit soon if a raylet aborts.
 	image.Env = append(image.Env, "RAY_DASHBOARD_STARTUP_TIMEOUT_S=300", "RAY_NUM_REDIS_GET_RETRIES=150", "RAY_raylet_start_wait_time_s=45", "PYTHONUNBUFFERED=1")
-	s := &suite{kuberay: cmp.Or(os.Getenv("GOFSDP_KUBERAY"), oldestKubeRay)}
+	s := &suite{kuberay: cmp.Or(os.Getenv("GOFSDP_KUBERAY"), newestKubeRay)}
 	s.api = startControlPlane(t, tools, s.kuberay)
 	s.kubelet = startKubelet(t, s.api, image)
 	mounts := []testcluster.Mount{{Source: s.kubelet.dir, Target: "/volumes", Writable: true}}
@@ -64,6 +65,13 @@ func newSuite(t testing.TB) *suite {
 		mkdir www; cp -r /testdata/project .; cp /text.jsonl project
 		gofsdp deploy package --working-dir project -o www/job.zip`)
 	return s
+}
+
+func needsFull(t *testing.T) {
+	t.Helper()
+	if os.Getenv("FULL") != "1" {
+		t.Skip("starts Ray again: set FULL=1")
+	}
 }
 
 // run runs a script in the project directory on the laptop.
