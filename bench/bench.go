@@ -301,7 +301,7 @@ func (b *bench) operations(w *Workload, typ device.DType, dev device.Device, l L
 		decode.endRun(meanRates(after, before))
 		decodeTimes = append(decodeTimes, d)
 	}
-	extra := others(step)
+	extra := extraOperations(step)
 	stream := dev.NewStream("bench")
 	for _, c := range []*collection{step, decode, extra} {
 		if err := measureAlone(b.ctx, dev, stream, e.Plan, c.list, g, b.Rounds); err != nil {
@@ -310,9 +310,9 @@ func (b *bench) operations(w *Workload, typ device.DType, dev device.Device, l L
 	}
 	w.Watched, w.Outside = SpreadOf(stepTimes), SpreadOf(outside)
 	w.Kinds = step.kinds(w.Watched.Median)
-	w.Operations = sorted(step, w.Watched.Median, before)
-	w.Operations = append(w.Operations, sorted(decode, SpreadOf(decodeTimes).Median, before)...)
-	w.Operations = append(w.Operations, sorted(extra, 0, before)...)
+	w.Operations = sortedResults(step, w.Watched.Median, before)
+	w.Operations = append(w.Operations, sortedResults(decode, SpreadOf(decodeTimes).Median, before)...)
+	w.Operations = append(w.Operations, sortedResults(extra, 0, before)...)
 	return nil
 }
 

@@ -11,23 +11,23 @@ import (
 	"github.com/gofsdp/gofsdp/internal/opcheck"
 )
 
-// operation is one name and shape, with its measurements.
+// operation accumulates the timings of all launches with the same name, shape and dtypes.
 type operation struct {
 	program Program
-	op      device.Op    // the first of them, bound to memory
-	typ     device.DType // of the first operand: what it computes in
+	op      device.Op    // the first such launch, with its operands bound to memory
+	typ     device.DType // compute dtype, taken from the first operand
 	shape   string
-	count   int // in one run of the program
+	count   int // launches per run of the program
 
 	alone, aloneShare   []float64
-	within, withinShare []float64 // each the mean over one run of the program
-	run                 float64   // seconds in the run at hand
+	within, withinShare []float64 // mean seconds per launch and roofline utilization, one entry per run
+	run                 float64   // total seconds in the current run
 }
 
-// collection groups the operations of a program.
+// collection groups the operations launched by a training or decoding step.
 type collection struct {
 	program Program
-	list    []*operation // in the order of their first launch
+	list    []*operation // in order of first launch
 	byKey   map[string]*operation
 	runs    int
 }
@@ -36,8 +36,8 @@ func newCollection(p Program) *collection {
 	return &collection{program: p, byKey: map[string]*operation{}}
 }
 
-// add notes that op took that long in the run at hand. Operations that differ
-// only in where their operands lie, or in factors, are the same.
+// add records a launch of op and its duration in the current run. Launches that differ
+// only in operand addresses or scalar factors count as the same operation.
 func (c *collection) add(op device.Op, seconds float64) {
 	key := device.Name(op) + " " + shape(op) + " " + operands(op)
 	o := c.byKey[key]
@@ -52,8 +52,8 @@ func (c *collection) add(op device.Op, seconds float64) {
 	o.run += seconds
 }
 
-// endRun closes one run of the program, during which the limits were r, and
-// returns the seconds of all its operations.
+// endRun finishes one run of the program and returns the total seconds of its operations.
+// r holds the peak FLOP/s and bandwidth during the run.
 func (c *collection) endRun(r rates) (sum float64) {
 	for _, o := range c.list {
 		each := o.run / float64(o.count)
@@ -66,14 +66,14 @@ func (c *collection) endRun(r rates) (sum float64) {
 	return sum
 }
 
-// shape writes an operation's sizes and switches, such as "M=8 N=2 K=4 TransB".
+// shape formats an operation's sizes and flags, such as "M=8 N=2 K=4 TransB".
 func shape(op device.Op) string {
 	var parts []string
 	v := reflect.ValueOf(op).Elem()
 	for i := range v.NumField() {
 		name := v.Type().Field(i).Name
 		switch f := v.Field(i); {
-		case name == "First": // an offset; stored results name Embed without it
+		case name == "First": // an offset, not a size; stored results omit it from Embed's shape
 		case f.Kind() == reflect.Int:
 			parts = append(parts, fmt.Sprintf("%s=%d", name, f.Int()))
 		case f.Kind() == reflect.Bool && f.Bool():
@@ -83,8 +83,7 @@ func shape(op device.Op) string {
 	return strings.Join(parts, " ")
 }
 
-// operands writes which operands there are and their types, such as
-// "A f32, B f32".
+// operands formats an operation's operand names and dtypes, such as "A f32, B f32".
 func operands(op device.Op) string {
 	var parts []string
 	for _, o := range device.Operands(op) {
@@ -93,15 +92,15 @@ func operands(op device.Op) string {
 	return strings.Join(parts, ", ")
 }
 
-// others returns operations that no training step has, over the memory of an
-// AdamW that one has: its state is spoilt by them.
-func others(step *collection) *collection {
+// extraOperations returns the operations that a training step does not launch, so that they are
+// benchmarked too. They reuse the buffers of an AdamW launch and so corrupt its state.
+func extraOperations(step *collection) *collection {
 	var of *device.AdamW
-	seen, most := map[string]bool{}, 0
+	seen, largest := map[string]bool{}, 0
 	for _, o := range step.list {
 		seen[device.Name(o.op)] = true
-		if a, ok := o.op.(*device.AdamW); ok && a.N*o.count > most {
-			of, most = a, a.N*o.count
+		if a, ok := o.op.(*device.AdamW); ok && a.N*o.count > largest {
+			of, largest = a, a.N*o.count
 		}
 	}
 	c := newCollection(InNone)
@@ -116,8 +115,8 @@ func others(step *collection) *collection {
 	return c
 }
 
-// result returns what was measured. program is the program's whole time in
-// seconds; r are the limits that say what bounds the operation.
+// result summarizes the operation's timings. program is the total seconds of the step that
+// launched it, and r determines whether it is compute-bound or memory-bound.
 func (o *operation) result(program float64, r rates) Operation {
 	cost := o.op.Cost()
 	_, bound := r.limit(o.typ, cost)
@@ -133,9 +132,9 @@ func (o *operation) result(program float64, r rates) Operation {
 	return x
 }
 
-// sorted returns the results of a program's operations, those first that lose
-// most time.
-func sorted(c *collection, program float64, r rates) []Operation {
+// sortedResults returns the results of a program's operations, sorted by the time that
+// they spend beyond their roofline, largest first.
+func sortedResults(c *collection, program float64, r rates) []Operation {
 	var list []Operation
 	for _, o := range c.list {
 		list = append(list, o.result(program, r))
@@ -144,15 +143,15 @@ func sorted(c *collection, program float64, r rates) []Operation {
 	return list
 }
 
-// KindTimes is all operations of one name, by run of their program.
+// KindTimes holds the timings of all operations with one name, with one entry per profiled step.
 type KindTimes struct {
 	Name    string
-	Count   int       // in a run
-	Seconds []float64 // of all of them
-	Limit   []float64 // the least seconds that they could have taken
+	Count   int       // launches per step
+	Seconds []float64 // total time of those launches
+	Limit   []float64 // their total roofline time, in seconds
 }
 
-// times puts a program's operations together by name, most time first.
+// times groups a program's operation timings by name, longest total time first.
 func (c *collection) times() []KindTimes {
 	var list []KindTimes
 	at := map[string]int{}
@@ -178,7 +177,7 @@ func (c *collection) times() []KindTimes {
 	return list
 }
 
-// kinds sums up a program's operations by name. program is its whole time.
+// kinds summarizes the operations by name. program is the total seconds of the step that launched them.
 func (c *collection) kinds(program float64) []Kind {
 	var list []Kind
 	for _, t := range c.times() {

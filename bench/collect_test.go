@@ -56,7 +56,7 @@ func TestOperationTimeFractionsAndRooflineUtilization(t *testing.T) {
 			t.Errorf("the operations of a run took %v s, want 8", sum)
 		}
 	}
-	list := sorted(c, 10, r)
+	list := sortedResults(c, 10, r)
 	if len(list) != 2 || list[0].Shape != "M=2 N=3 K=2" || list[1].Shape != "M=4 N=3 K=2" {
 		t.Fatalf("%+v, want the small GEMM before the large one", list)
 	}
@@ -82,7 +82,7 @@ func TestOperationFasterThanRooflineReportsNoLostTime(t *testing.T) {
 	c := newCollection(InStep)
 	c.add(matMul(1, 1, 1), 0.5)
 	c.endRun(r)
-	if o := sorted(c, 1, r)[0]; o.Lost != 0 || o.Within.Share.Median != 4 {
+	if o := sortedResults(c, 1, r)[0]; o.Lost != 0 || o.Within.Share.Median != 4 {
 		t.Errorf("share %v and lost %v, want 4 and 0", o.Within.Share.Median, o.Lost)
 	}
 }
@@ -90,7 +90,7 @@ func TestOperationFasterThanRooflineReportsNoLostTime(t *testing.T) {
 func TestExtraOperationsAreSkippedWithoutAdamWBuffers(t *testing.T) {
 	c := newCollection(InStep)
 	c.add(matMul(1, 1, 1), 1)
-	if got := others(c).list; len(got) != 0 {
+	if got := extraOperations(c).list; len(got) != 0 {
 		t.Errorf("%d extra operations without AdamW buffers, want 0", len(got))
 	}
 }
