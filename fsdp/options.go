@@ -110,6 +110,8 @@ type Options struct {
 	// weights, and the two mesh axes are pipelined. Every step must then run exactly
 	// MicroBatches micro-batches. See also Engine.GatherWeights.
 	Overlap bool
+	// Snapshot reserves host memory for a copy of the trainable weights; see Engine.SaveSnapshot.
+	Snapshot bool
 }
 
 // headBytes bounds a chunk of logits: large enough that packing the head's

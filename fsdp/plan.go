@@ -21,6 +21,7 @@ const (
 	ComputeCopy Kind = "parameters (compute)"
 	Gradients   Kind = "gradients"
 	Moments     Kind = "optimizer moments"
+	Snapshots   Kind = "weights of the best step"
 	Inputs      Kind = "batch"
 	Tables      Kind = "rotary tables"
 	Outputs     Kind = "losses, norms, logits"

@@ -18,14 +18,26 @@ const (
 	// They are read-only: to restore them, write them as MasterWeights, call Engine.Refresh, and
 	// then write the master weights.
 	ComputeWeights
+	// SnapshotWeights and SnapshotComputeWeights are what Engine.SaveSnapshot copied.
+	SnapshotWeights
+	SnapshotComputeWeights
+
+	numStates
 )
 
 // States lists what a checkpoint must hold to continue with the same bits.
 func (o *Options) States() []State {
+	states := []State{MasterWeights, FirstMoment, SecondMoment}
 	if o.deltaBits() > 0 {
-		return []State{MasterWeights, FirstMoment, SecondMoment, ComputeWeights}
+		states = append(states, ComputeWeights)
 	}
-	return []State{MasterWeights, FirstMoment, SecondMoment}
+	if o.Snapshot {
+		states = append(states, SnapshotWeights)
+	}
+	if o.Snapshot && o.deltaBits() > 0 {
+		states = append(states, SnapshotComputeWeights)
+	}
+	return states
 }
 
 // Exclusive returns a range of a parameter within Owned. Under every strategy the

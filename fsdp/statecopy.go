@@ -13,7 +13,7 @@ import (
 type StateCopy struct {
 	engine *Engine
 	copies []device.Copy
-	ranges map[string][]device.Tensor // by parameter and State
+	ranges map[string]*[numStates]device.Tensor // by parameter and State
 
 	mu     sync.Mutex // keeps Close from unmapping the buffer under Read
 	buffer device.Buffer
@@ -21,7 +21,7 @@ type StateCopy struct {
 
 // NewStateCopy allocates a copy, which must be closed before the device. Call it between steps.
 func (e *Engine) NewStateCopy() (_ *StateCopy, err error) {
-	c := &StateCopy{engine: e, ranges: map[string][]device.Tensor{}}
+	c := &StateCopy{engine: e, ranges: map[string]*[numStates]device.Tensor{}}
 	params, states, total := e.Plan.Trainable(), e.Plan.States(), int64(0)
 	for _, p := range params {
 		_, n := e.Exclusive(p.Name)
@@ -36,11 +36,12 @@ func (e *Engine) NewStateCopy() (_ *StateCopy, err error) {
 		if n == 0 {
 			continue
 		}
+		c.ranges[p.Name] = new([numStates]device.Tensor)
 		for _, s := range states {
 			src := e.at(e.owned(s, p.Name, first, n))
 			dst := c.buffer.In(src.Type, offset, int64(n))
 			c.copies = append(c.copies, device.Copy{Src: src, Dst: dst, N: n})
-			c.ranges[p.Name], offset = append(c.ranges[p.Name], dst), offset+int64(n)*device.F32.Size()
+			c.ranges[p.Name][s], offset = dst, offset+int64(n)*device.F32.Size()
 		}
 	}
 	return c, nil

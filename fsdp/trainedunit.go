@@ -7,11 +7,12 @@ type trainedUnit struct {
 	Unit
 	index int // in Plan.Units
 
-	master, m, v device.Buf    // placed as Plan.rows.end
-	copies       device.Buf    // the compute weights, placed as rows.params; 0 if the master weights compute
-	gradient     device.Buf    // placed as rows.between
-	whole        device.Buf    // where Plan.Whole gathers to
-	pending      device.Tensor // the weight delta that Update leaves to the next program
+	master, m, v              device.Buf    // placed as Plan.rows.end
+	snapshot, computeSnapshot device.Buf    // like master, in host memory
+	copies                    device.Buf    // the compute weights, placed as rows.params; 0 if the master weights compute
+	gradient                  device.Buf    // placed as rows.between
+	whole                     device.Buf    // where Plan.Whole gathers to
+	pending                   device.Tensor // the weight delta that Update leaves to the next program
 }
 
 // addTrainedUnits adds the state of the units that have none yet. out is their offload setting.
@@ -42,12 +43,18 @@ func (p *Plan) addTrainedUnits(out Offload) {
 		p.Buffers[u.gradient-1].Lasts = p.accumulates()
 		u.m = p.offload(out.optimizer(), p.keep(u.Name+" first moment", Moments, device.F32, n))
 		u.v = p.offload(out.optimizer(), p.keep(u.Name+" second moment", Moments, device.F32, n))
+		if p.Snapshot {
+			u.snapshot = p.offload(true, p.keep(u.Name+" snapshot", Snapshots, device.F32, n))
+		}
+		if p.Snapshot && p.deltaBits() > 0 {
+			u.computeSnapshot = p.offload(true, p.keep(u.Name+" compute snapshot", Snapshots, device.F32, n))
+		}
 	}
 }
 
-// state returns this rank's shard of the master weights or of a moment.
+// state returns this rank's shard of any State but ComputeWeights.
 func (u *trainedUnit) state(p *Plan, s State) device.Tensor {
-	return p.flat([...]device.Buf{u.master, u.m, u.v}[s], device.F32, 0, p.held(u.Len, p.rows.end).len())
+	return p.flat([numStates]device.Buf{u.master, u.m, u.v, 0, u.snapshot, u.computeSnapshot}[s], device.F32, 0, p.held(u.Len, p.rows.end).len())
 }
 
 // shard returns this rank's shard of the compute weights.

@@ -38,7 +38,8 @@ type Run struct {
 	Figures    Figures           `json:"figures"`
 
 	Resumable          bool        `json:"resumable,omitempty"`                 // training is unfinished, and the same run.name continues it
-	ExportedStep       int         `json:"exported_step,omitempty"`             // the step of the latest export
+	ExportedStep       int         `json:"exported_step,omitempty"`             // the step of the weights in the latest export
+	BestStep           int         `json:"best_step,omitempty"`                 // the last step, or an earlier one with a clearly lower held-out loss
 	SharedStorage      Value[bool] `json:"shared_storage,omitzero"`             // all nodes could write to the run directory
 	InfrastructureOnly bool        `json:"infrastructure_check_only,omitempty"` // the tokens were random
 	Auto               *Auto       `json:"auto,omitempty"`                      // of the latest attempt

@@ -63,7 +63,7 @@ func smallFiles(t *testing.T, dir string) map[string]string {
 
 func exportCheckpoint(t *testing.T, dir string) map[string]string {
 	out := filepath.Join(t.TempDir(), "model")
-	must(t, trainstate.Export(t.Context(), dir, out, safetensors.F32, false))
+	must(t, trainstate.Export(t.Context(), dir, trainstate.States[0], out, safetensors.F32, false))
 	return smallFiles(t, out)
 }
 

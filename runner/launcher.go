@@ -134,7 +134,7 @@ func (c *coordinator) handle(rank int, e event) error {
 		c.adoptTypes(e.Resolved)
 	}
 	if e.Exported { // before anything writes run.json
-		c.storage.exported(c.rec.ExportedStep)
+		c.storage.exported(e.Trained)
 	}
 	c.track(e)
 	switch {
@@ -151,7 +151,7 @@ func (c *coordinator) handle(rank int, e event) error {
 	case e.Shard != nil:
 		c.collectShard(e.Shard)
 	case e.Exported:
-		c.dir.removeExportsUpTo(c.rec.ExportedStep)
+		c.dir.removeExportsUpTo(e.Trained)
 		_ = c.writeRecord() // finish writes it again, with the reserved space
 	case e.Started:
 		return c.startMetrics()

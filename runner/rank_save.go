@@ -146,16 +146,17 @@ func (s *saver) save(sum train.Summary, async bool) error {
 		s.staging, _ = s.run.Engine.NewStateCopy() // without the memory, training waits for the write
 	}
 	var err error
+	best := s.run.Best() // the next evaluation changes it
 	if async = async && s.staging != nil; async {
 		err = s.staging.Capture()
 	} else {
-		s.write(sum, s.run.Engine.ReadState, start, 0)
+		s.write(sum, best, s.run.Engine.ReadState, start, 0)
 	}
 	if err == nil {
 		err = s.place.Meet() // a slow disk must not count against the next collective
 	}
 	if pause := time.Since(start); async && err == nil {
-		s.writing.Go(func() { s.write(sum, s.staging.Read, start, pause) })
+		s.writing.Go(func() { s.write(sum, best, s.staging.Read, start, pause) })
 	}
 	s.lastStep, s.lastTime = sum.Steps, time.Now()
 	return err
@@ -192,14 +193,14 @@ func (s *saver) source(read stateReader) trainstate.Source {
 
 // write stores the rank's files and reports them. A failure costs only this checkpoint.
 // pause is 0 if training waits for the write.
-func (s *saver) write(sum train.Summary, read stateReader, start time.Time, pause time.Duration) {
+func (s *saver) write(sum train.Summary, best []byte, read stateReader, start time.Time, pause time.Duration) {
 	ranges, src := s.ranges(), s.source(read)
 	shard := savedShard{Manifest: trainstate.Manifest{
 		Step: sum.Steps, Tokens: sum.Tokens, Examples: sum.Examples, FLOPs: sum.FLOPs, Seconds: sum.Seconds,
 		Metrics: map[string]float64{"loss": sum.Loss}, DataFingerprint: s.run.Data.Fingerprint,
 	}}
-	shard.TaskBefore, shard.ChatTemplateDigest = s.run.TaskBefore(), chatTemplateDigest(s.run)
-	shard.OnlyNewest, shard.Final = s.checkpoints == keepNewest, !sum.Interrupted && sum.Steps == s.run.Work.Train.StepsOver(s.run.Data.Train)
+	shard.TaskBefore, shard.Best, shard.ChatTemplateDigest = s.run.TaskBefore(), best, chatTemplateDigest(s.run)
+	shard.OnlyNewest, shard.Final = s.checkpoints == keepNewest, !sum.Interrupted && (sum.StoppedEarly || sum.Steps == s.run.Work.Train.StepsOver(s.run.Data.Train))
 	shard.Adapter, shard.ExportRounding = adapterState(s.run), s.cfg.Train.ExportRounding
 	shard.Corrections, shard.HasStopTokens = s.run.Data.Corrections(), true
 	if sum.Evaluated == sum.Steps && sum.HeldOut.Targets > 0 && sum.Finite() {

@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -67,6 +68,9 @@ func (r *preparedRank) train(ctx context.Context, peakFLOPS float64, saver *save
 	if err == nil {
 		err = r.reportThroughput(sum, r.readEFACounters().since(before))
 	}
+	if err == nil && !sum.Interrupted {
+		sum, err = r.run.RestoreBest(ctx, sum, r.printLine)
+	}
 	if err := r.export(sum, saver.lastStep > 0, err); err != nil {
 		return err
 	}
@@ -124,8 +128,8 @@ func (r *preparedRank) export(sum train.Summary, hasCheckpoint bool, err error) 
 			where, exportErr = r.writeExports(err == nil && !sum.Interrupted)
 		}
 		if exportErr == nil { // reported at once, so that a later failure cannot restart a finished run
-			r.rec.ExportedStep, r.rec.Resumable = sum.Steps, err != nil || sum.Interrupted
-			exportErr = r.send(event{Record: &r.rec, Exported: true})
+			r.rec.ExportedStep, r.rec.Resumable = cmp.Or(sum.Restored, sum.Steps), err != nil || sum.Interrupted
+			exportErr = r.send(event{Record: &r.rec, Exported: true, Trained: sum.Steps})
 		}
 		if exportErr == nil { // no rank may report err, and so abort the run, before the commit
 			exportErr = r.place.Meet()

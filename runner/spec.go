@@ -135,6 +135,7 @@ type event struct {
 	Step     *train.StepReport `json:",omitempty"`
 	Eval     *evaluation       `json:",omitempty"`
 	Exported bool              `json:",omitempty"` // the model is in the run directory
+	Trained  int               `json:",omitempty"` // with Exported: the completed steps, by which exports supersede each other
 	Shard    *savedShard       `json:",omitempty"`
 	Damaged  bool              `json:",omitempty"` // the rank could not load its part of the checkpoint
 	Errors   []string          `json:",omitempty"` // the rank's input errors

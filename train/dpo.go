@@ -95,9 +95,9 @@ type dpoLoss struct {
 	set       *data.Dataset
 	reference []float32 // the chosen and the rejected answer's log-probability, by data.Pair.Index; nil: zeros
 
-	terms, chosenTargets int     // of the step or evaluation
-	sftScale             float64 // multiplies a chosen answer's summed cross-entropy
-	sums                 [numSums]float64
+	numPairs, chosenTargets int     // of the step or evaluation
+	sftScale                float64 // multiplies a chosen answer's summed cross-entropy
+	sums                    [numSums]float64
 
 	pairs []data.Pair // of the micro-batch, with positions in its rows
 }
@@ -131,8 +131,10 @@ func (*dpoLoss) bind(r *Run, set *data.Dataset) objective {
 	return l
 }
 
-func (l *dpoLoss) begin(packs []data.PackRef, _, pairs int) int {
-	l.terms, l.chosenTargets, l.sums = pairs, 0, [numSums]float64{}
+func (*dpoLoss) terms(_, pairs int) int { return pairs }
+
+func (l *dpoLoss) begin(packs []data.PackRef, pairs int) {
+	l.numPairs, l.chosenTargets, l.sums = pairs, 0, [numSums]float64{}
 	for _, ref := range packs {
 		l.pairs = l.set.AppendPairs(l.pairs[:0], ref.Epoch, ref.Pack)
 		for _, p := range l.pairs {
@@ -141,7 +143,6 @@ func (l *dpoLoss) begin(packs []data.PackRef, _, pairs int) int {
 	}
 	// The supervised term is a mean over tokens, although the loss is divided by the pairs.
 	l.sftScale = l.SFTWeight * float64(pairs) / float64(l.chosenTargets)
-	return pairs
 }
 
 func (l *dpoLoss) batch(packs []data.PackRef) {
@@ -205,8 +206,8 @@ func (l *dpoLoss) weigh(losses, weights []float32) {
 }
 
 func (l *dpoLoss) rewards() Rewards {
-	s, n := l.sums, float64(l.terms)
-	return Rewards{l.terms, s[chosenReward] / n, s[rejectedReward] / n, s[correctPairs] / n, s[chosenLogProb] / n, s[rejectedLogProb] / n}
+	s, n := l.sums, float64(l.numPairs)
+	return Rewards{l.numPairs, s[chosenReward] / n, s[rejectedReward] / n, s[correctPairs] / n, s[chosenLogProb] / n, s[rejectedLogProb] / n}
 }
 
 // evaluation counts only the chosen answers in Targets and BitsPerByte.
@@ -244,7 +245,7 @@ func (r *Run) ComputeReference(ctx context.Context, log func(string, ...any)) er
 	sums, done, all := make([]float64, 2*pairs), 0, train.Packs()+heldOut.Packs()
 	for i, set := range []*data.Dataset{train, heldOut} {
 		l, part := &dpoLoss{set: set}, sums[2*i*train.Documents():]
-		err := forward(ctx, r.Engine, set, firstPacks(set, 0), l, func(packs int) {
+		err := forward(ctx, r.Engine, set, firstPacks(set, 0), l, func(_ []data.PackRef, packs int) {
 			for _, p := range l.pairs {
 				for side, logProb := range pairLogProbs(p, r.Engine.Losses()) {
 					part[2*p.Index+side] = float64(logProb)

@@ -26,10 +26,10 @@ type Evaluation struct {
 // reference model here, so the rewards are the log-probabilities; see Run.Evaluate.
 func Evaluate(ctx context.Context, e *fsdp.Engine, set *data.Dataset, packs int) (Evaluation, error) {
 	if !set.HasPairs() {
-		return evaluate(ctx, e, set, packs, supervised{set: set})
+		return evaluate(ctx, e, set, packs, supervised{set: set}, nil)
 	}
 	l := &dpoLoss{DPO: DPO{Beta: 1}, set: set}
-	ev, err := evaluate(ctx, e, set, packs, l)
+	ev, err := evaluate(ctx, e, set, packs, l, nil)
 	ev.Loss = -l.sums[chosenLogProb] / float64(max(ev.Targets, 1))
 	return ev, err
 }
@@ -39,16 +39,21 @@ func (r *Run) Evaluate(ctx context.Context, packs int) (Evaluation, error) {
 	if err := r.ComputeReference(ctx, nil); err != nil {
 		return Evaluation{}, err
 	}
-	return evaluate(ctx, r.Engine, r.Data.HeldOut, packs, newObjective(r, r.Data.HeldOut))
+	return evaluate(ctx, r.Engine, r.Data.HeldOut, packs, newObjective(r, r.Data.HeldOut), nil)
 }
 
-// evaluate is Evaluate for an objective that is bound to set.
-func evaluate(ctx context.Context, e *fsdp.Engine, set *data.Dataset, n int, loss objective) (Evaluation, error) {
+// evaluate is Evaluate for an objective that is bound to set. visit, unless it is nil, receives
+// each of this rank's micro-batches with its rows' losses.
+func evaluate(ctx context.Context, e *fsdp.Engine, set *data.Dataset, n int, loss objective, visit func([]data.PackRef, []float32)) (Evaluation, error) {
 	packs := firstPacks(set, n)
-	targets, examples := countTargets(set, packs)
-	terms := loss.begin(packs, targets, examples)
+	terms := loss.terms(countTargets(set, packs))
+	loss.begin(packs, terms)
 	var sum float64
-	err := forward(ctx, e, set, packs, loss, func(int) { sum += loss.Add(e.Losses()) })
+	err := forward(ctx, e, set, packs, loss, func(own []data.PackRef, _ int) {
+		if sum += loss.Add(e.Losses()); visit != nil {
+			visit(own, e.Losses())
+		}
+	})
 	if err == nil {
 		sum, err = e.Total(sum)
 	}
@@ -78,8 +83,8 @@ func bitsPerByte(nats float64, set *data.Dataset, packs int) float64 {
 }
 
 // forward runs the forward pass on this rank's share of packs. After each micro-batch it calls
-// visit with the number of packs that all ranks ran.
-func forward(ctx context.Context, e *fsdp.Engine, set *data.Dataset, packs []data.PackRef, loss objective, visit func(packs int)) error {
+// visit with this rank's packs and the number of packs that all ranks ran.
+func forward(ctx context.Context, e *fsdp.Engine, set *data.Dataset, packs []data.PackRef, loss objective, visit func(own []data.PackRef, packs int)) error {
 	b, err := newBatchOf(set, e.Plan)
 	if err != nil {
 		return err
@@ -94,7 +99,7 @@ func forward(ctx context.Context, e *fsdp.Engine, set *data.Dataset, packs []dat
 		if err := e.Evaluate(b.read(set, own)); err != nil {
 			return err
 		}
-		visit(min(stride, len(packs)-m*stride))
+		visit(own, min(stride, len(packs)-m*stride))
 	}
 	return nil
 }

@@ -30,11 +30,12 @@ func (s *Summary) backfill(set *data.Dataset, p *fsdp.Plan) {
 	}
 }
 
-// Figures records the results; held-out figures only if they are those of the last
+// Figures records the results; held-out figures only if they are those of the engine's
 // weights on all held-out data. flops is the work per token, for a summary without
 // FLOPs. peak is the devices' FLOPS, or 0 if unknown.
 func (s Summary) Figures(rec *record.Run, flops, peak float64) {
 	f := &rec.Figures
+	rec.BestStep = s.Best
 	f.Steps, f.Tokens, f.Seconds = record.Known(int64(s.Steps)), record.Known(s.Tokens), record.Known(s.Seconds)
 	if s.Steps > 0 {
 		f.Loss, f.TokensPerSecond = record.Known(s.Loss), record.Known(float64(s.Tokens)/s.Seconds)
@@ -46,7 +47,7 @@ func (s Summary) Figures(rec *record.Run, flops, peak float64) {
 		f.Examples, f.ExamplesPerSecond = record.Known(s.Examples), record.Known(float64(s.Examples)/s.Seconds)
 	}
 	whole := !math.IsNaN(s.HeldOut.BitsPerByte) || !finite(s.HeldOut.Loss)
-	if s.HeldOut.Targets > 0 && s.Evaluated == s.Steps && whole {
+	if s.HeldOut.Targets > 0 && s.Evaluated == cmp.Or(s.Restored, s.Steps) && whole {
 		f.HeldOutLoss, f.BitsPerByte = record.Known(s.HeldOut.Loss), record.Known(s.HeldOut.BitsPerByte)
 		if r := s.HeldOut.Rewards; r.Pairs > 0 {
 			f.HeldOutRewardMargin, f.HeldOutRewardAccuracy = record.Known(r.margin()), record.Known(r.Accuracy)

@@ -38,6 +38,7 @@ func (r *Run) Start(place Place, dev device.Device) (err error) {
 	if err := r.barrier(); err != nil {
 		return err
 	}
+	r.startBest()
 	if err := r.Engine.Refresh(); err != nil || r.Resume == nil {
 		return err
 	}

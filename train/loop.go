@@ -47,6 +47,10 @@ type Summary struct {
 	Interrupted bool       // ctx ended it; HeldOut is an earlier one or none
 	Examples    int64      // chats or pairs; 0 for plain text
 	FLOPs       float64    // model FLOPs of the training steps
+
+	StoppedEarly bool // train.patience ended it
+	Best         int  // of a finished Run with held-out data: Steps, or an earlier step with a clearly lower loss
+	Restored     int  // the step whose weights Run.RestoreBest restored; 0 if none
 }
 
 // Finite says whether the last losses are numbers, and so the weights.
@@ -116,7 +120,16 @@ func (j *Job) Run(ctx context.Context) (Summary, error) {
 			return sum, err
 		}
 	}
-	for step := sum.Steps; step < steps; step++ {
+	due := func(step int) bool {
+		every := j.Settings.EvalEvery
+		return every > 0 && step%every == 0 && step < steps
+	}
+	if decides := j.Settings.ExportBest || j.Settings.Patience > 0; decides && due(sum.Steps) && run.best.Evaluated < sum.Steps { // a stop skipped it
+		if err := j.evaluate(ctx, sum.Steps, j.Settings.EvalPacks, &sum); err != nil || sum.Interrupted {
+			return sum, err
+		}
+	}
+	for step := sum.Steps; step < steps && !run.outOfPatience(); step++ {
 		if sum.Interrupted || j.alone() && ctx.Err() != nil {
 			sum.Interrupted = true
 			return sum, nil
@@ -137,18 +150,25 @@ func (j *Job) Run(ctx context.Context) (Summary, error) {
 				return sum, err
 			}
 		}
-		if every := j.Settings.EvalEvery; !sum.Interrupted && every > 0 && (step+1)%every == 0 && step+1 < steps {
+		if !sum.Interrupted && due(step+1) {
 			if err := j.evaluate(ctx, step+1, j.Settings.EvalPacks, &sum); err != nil || sum.Interrupted {
 				return sum, err
 			}
 		}
-		if run.AfterStep != nil && !sum.Interrupted && step+1 < steps {
+		if run.AfterStep != nil && !sum.Interrupted && step+1 < steps && !run.outOfPatience() {
 			if err := run.AfterStep(sum); err != nil {
 				return sum, err
 			}
 		}
 	}
-	return sum, j.evaluate(ctx, steps, 0, &sum)
+	sum.StoppedEarly = sum.Steps < steps
+	if evaluatedAll := sum.Evaluated == sum.Steps && sum.HeldOut.BitsPerByte > 0; !sum.StoppedEarly || !evaluatedAll {
+		err = j.evaluate(ctx, sum.Steps, 0, &sum)
+	}
+	if err == nil && !sum.Interrupted {
+		sum.Best = run.best.chosen()
+	}
+	return sum, err
 }
 
 // alone reports whether this is the only rank. Of several, none may act on what
@@ -160,7 +180,16 @@ func (j *Job) evaluate(ctx context.Context, step, packs int, sum *Summary) error
 		return nil // no validation set
 	}
 	j.trace.phase("evaluate")
-	ev, err := evaluate(ctx, j.Engine, j.HeldOut, packs, newObjective(j.run, j.HeldOut))
+	var losses []float64
+	var visit func([]data.PackRef, []float32)
+	if j.run != nil {
+		losses = make([]float64, len(j.run.best.terms))
+		visit = j.run.sequenceLosses(losses)
+	}
+	ev, err := evaluate(ctx, j.Engine, j.HeldOut, packs, newObjective(j.run, j.HeldOut), visit)
+	if err == nil && j.run != nil && finite(ev.Loss) {
+		err = j.run.observe(step, losses)
+	}
 	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
 		sum.Interrupted = true
 		return nil
@@ -235,7 +264,8 @@ func (l *loop) step(step int, wish bool) (r StepReport, stop bool, err error) {
 	packs := l.packs(step)
 	r.Targets, r.Examples = countTargets(l.Train, packs)
 	r.FLOPs = l.tokenFLOPs*float64(r.Tokens) + l.targetFLOPs*float64(r.Targets)
-	terms := l.loss.begin(packs, r.Targets, r.Examples)
+	terms := l.loss.terms(r.Targets, r.Examples)
+	l.loss.begin(packs, terms)
 	all, err := l.stepper.Run(step, terms, r.LR, wish)
 	if errors.Is(err, optstep.ErrNotFinite) {
 		return r, false, l.locate(step, float32(optstep.Scale(terms)))

@@ -8,8 +8,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/optstep"
 )
 
-// objective is a training loss: a mean over terms, such as targets or pairs. Only columns, plan
-// and bind work before bind. The methods that a step calls must not allocate. A loss that plans
+// objective is a training loss: a mean over terms, such as targets or pairs. Only columns, plan,
+// terms and bind work before bind. The methods that a step calls must not allocate. A loss that plans
 // RowWeights also has a method weigh, for fsdp.Engine.SetRowWeights.
 type objective interface {
 	// columns returns the header of progress.csv.
@@ -18,8 +18,10 @@ type objective interface {
 	plan(*fsdp.Options)
 	// bind returns the loss on the run's training or held-out set.
 	bind(r *Run, set *data.Dataset) objective
-	// begin starts a step or an evaluation of these packs, over all ranks, and returns its number of terms.
-	begin(packs []data.PackRef, targets, examples int) (terms int)
+	// terms returns the number of terms in packs with that many targets and examples.
+	terms(targets, examples int) int
+	// begin starts a step or an evaluation of these packs, over all ranks.
+	begin(packs []data.PackRef, terms int)
 	// batch starts a micro-batch. Its first sequences are packs, and the rest are padding.
 	batch(packs []data.PackRef)
 	optstep.Loss

@@ -25,6 +25,7 @@ func (s Settings) PlanOptions(cfg model.Config, seqLen int) fsdp.Options {
 	o := fsdp.Options{
 		Model: cfg, Type: s.Type(), Train: true, Eval: true, Seqs: s.Micro(seqLen), SeqLen: seqLen, HeadRows: s.HeadRows,
 		Recompute: fsdp.Recompute(s.Recompute), Optimizer: s.Optimizer, Seed: uint64(s.Seed), Adapter: s.LoRA.spec(cfg),
+		Snapshot: s.ExportBest,
 	}
 	objectiveNamed(s.Objective).plan(&o)
 	if s.Task.enabled() {

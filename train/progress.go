@@ -76,12 +76,14 @@ func (c *Console) Step(r StepReport) error {
 }
 
 // Evaluated implements Reporter.
-func (c *Console) Evaluated(step int, e Evaluation) error {
+func (c *Console) Evaluated(step int, e Evaluation) error { return c.print(e.line(step), true) }
+
+func (e Evaluation) line(step int) string {
 	line := fmt.Sprintf("step %d  held-out loss %.4f%s", step, e.Loss, e.Rewards.progress())
 	if !math.IsNaN(e.BitsPerByte) {
 		line += fmt.Sprintf("  %.3f bits per byte", e.BitsPerByte)
 	}
-	return c.print(line, true)
+	return line
 }
 
 // print writes a line; on a terminal one that is not to stay is overwritten by

@@ -13,6 +13,7 @@ import (
 type Resume struct {
 	Summary    Summary // of the completed steps
 	TaskBefore []byte  // from Run.TaskBefore
+	Best       []byte  // from Run.Best
 	// Read fills dst with a parameter's saved state, starting at element first.
 	Read func(s fsdp.State, param string, first int, dst []float32) error
 	// Fresh says that the run began with random weights; see Settings.ExportRounding.
@@ -70,11 +71,12 @@ func (r *Run) restoreOptimizer() error {
 			return err
 		}
 	}
-	for _, s := range r.Plan.States() {
-		if s == r.resumedWeights() || s == fsdp.ComputeWeights {
-			continue
+	for _, s := range r.resumedStates() {
+		saved := s
+		if s == fsdp.SnapshotComputeWeights && !r.Resume.HasComputeWeights { // the checkpoint is not compressed
+			saved = fsdp.SnapshotWeights
 		}
-		if err := r.restore(s, s); err != nil {
+		if err := r.restore(s, saved); err != nil {
 			return err
 		}
 	}

@@ -94,6 +94,7 @@ type Run struct {
 	taskBefore *task.Outcome
 
 	reference []float32 // see Reference
+	best      bestStep
 }
 
 // Open prepares a run on dev, as Check does, takes its memory and sets the
@@ -177,6 +178,9 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	if w.Train.Baseline == "beat" && !random && r.Data.HeldOut.Packs() == 0 {
 		return r, errors.New("train.baseline: beat needs held-out data; set data.holdout or data.validation")
 	}
+	if (w.Train.ExportBest || w.Train.Patience > 0) && r.Data.HeldOut.Packs() == 0 {
+		log("warning: train.export_best and train.patience have no effect without held-out data; set data.holdout or data.validation")
+	}
 	if err = errors.Join(r.checkPrompts(r.Plan), r.checkSteps()); err != nil {
 		return r, err
 	}
@@ -230,7 +234,7 @@ func (r *Run) Close() error {
 	return errors.Join(append(errs, r.closeWeights())...)
 }
 
-// Train runs all steps and the last evaluation; see Job.
+// Train runs all steps and the last evaluation; see Job. RestoreBest follows it.
 func (r *Run) Train(ctx context.Context, report Reporter) (Summary, error) {
 	if err := r.ComputeReference(ctx, nil); errors.Is(err, context.Canceled) {
 		return Summary{Interrupted: true}, nil

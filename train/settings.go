@@ -2,6 +2,7 @@ package train
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/gofsdp/gofsdp/fsdp"
 )
@@ -36,6 +37,9 @@ type Settings struct {
 	EvalEvery int    `yaml:"eval_every" default:"0" min:"0" help:"Steps between evaluations on the held-out (validation) data; 0 evaluates only at the end. The final evaluation always uses all held-out data."`
 	EvalPacks int    `yaml:"eval_packs" default:"32" min:"0" help:"Held-out sequences per intermediate evaluation; 0 uses all."`
 
+	ExportBest bool `yaml:"export_best" default:"false" help:"Export the evaluated step with the lowest held-out loss if the last step is clearly worse. Needs eval_every, and host memory for a copy of the trainable weights."`
+	Patience   int  `yaml:"patience" default:"0" min:"0" help:"Stop after this many evaluations without a lower held-out loss; 0 never stops early. Needs eval_every."`
+
 	InitStopTokens bool `yaml:"init_stop_tokens" default:"false" help:"If replies end with a token that the model was not pretrained on, as in a base model, start its row of the LM head from that of the end-of-text token, so that the model learns to stop."`
 
 	Export         string `yaml:"export" default:"f32" enum:"f32,bf16" help:"Data type of the weights exported at the end of the run."`
@@ -58,7 +62,7 @@ type Sample struct {
 // Check returns what is wrong with values that are right by themselves. Each
 // error begins with its key.
 func (s Settings) Check() []error {
-	errs := append(s.LoRA.check(), s.checkDPO()...)
+	errs := slices.Concat(s.LoRA.check(), s.checkDPO(), s.checkBest())
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 	if s.MicroBatch > 0 && s.Batch%s.MicroBatch != 0 {
 		bad("train.micro_batch: %d does not divide train.batch (%d)", s.MicroBatch, s.Batch)

@@ -12,12 +12,13 @@ type supervised struct {
 	set *data.Dataset
 }
 
-func (supervised) columns() []string                          { return columns }
-func (supervised) plan(*fsdp.Options)                         {}
-func (supervised) bind(_ *Run, set *data.Dataset) objective   { return supervised{set: set} }
-func (supervised) begin(_ []data.PackRef, targets, _ int) int { return targets }
-func (supervised) batch([]data.PackRef)                       {}
-func (supervised) rewards() Rewards                           { return Rewards{} }
+func (supervised) columns() []string                        { return columns }
+func (supervised) plan(*fsdp.Options)                       {}
+func (supervised) bind(_ *Run, set *data.Dataset) objective { return supervised{set: set} }
+func (supervised) terms(targets, _ int) int                 { return targets }
+func (supervised) begin([]data.PackRef, int)                {}
+func (supervised) batch([]data.PackRef)                     {}
+func (supervised) rewards() Rewards                         { return Rewards{} }
 
 func (s supervised) evaluation(sum float64, targets, packs int) Evaluation {
 	return Evaluation{Loss: sum / float64(targets), Targets: int64(targets), BitsPerByte: bitsPerByte(sum, s.set, packs)}

@@ -14,7 +14,7 @@ import (
 type checkpointCommand struct {
 	Ls     checkpointListCommand   `cmd:"" help:"List a run's checkpoints, newest first."`
 	Verify checkpointVerifyCommand `cmd:"" help:"Verify the checksums of a checkpoint, or of all checkpoints of a run."`
-	Export checkpointExportCommand `cmd:"" help:"Write a checkpoint, or a run's newest, as a Hugging Face directory. An adapter is merged into its base."`
+	Export checkpointExportCommand `cmd:"" help:"Write a checkpoint, or a run's exported or else newest step, as a Hugging Face directory. An adapter is merged into its base."`
 }
 
 type checkpointPath struct {

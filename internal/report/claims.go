@@ -241,6 +241,11 @@ func (r *run) learningClaim() Claim {
 	}
 	if len(evals) >= 2 {
 		first, last := evals[0], evals.last()
+		if loss, ok := r.Figures.HeldOutLoss.Get(); ok && r.exportedBest() && len(r.fullEval) >= 2 {
+			last = point{r.BestStep, loss}
+		} else if r.exportedBest() && r.BestStep > first.step {
+			last = evals[:len(evals)-len(evals.after(r.BestStep))].last()
+		}
 		passed = last.value < first.value*(1-minLossDrop)
 		evidence = append(evidence, fmt.Sprintf("Loss on %s went from %.4f at step %d to %.4f at step %d (threshold: %.0f%% lower).",
 			scope, first.value, first.step, last.value, last.step, 100*minLossDrop))
@@ -260,14 +265,18 @@ func (r *run) learningClaim() Claim {
 			next("Set train.eval_first: true.")
 	}
 	leaked, note := leakage(r.Data.LeakedHeldOutRows, int(orZero(r.Data.HeldOutDocuments)), "held-out row")
-	evidence[len(evidence)-1] += note
+	evidence[len(evidence)-1] += r.bestStepNote() + note
 	switch {
 	case leaked > maxLeakage:
 		return notShown.because("%s", strings.Join(evidence, " ")).next("Remove the held-out rows and their repeats from data.path.")
 	case !passed:
 		return notShown.because("%s", strings.Join(evidence, " ")).next("Train longer if held-out loss is falling; otherwise tune train.lr or add data.")
 	}
-	return shown.because("%s", strings.Join(evidence, " ")).next("Check the task result: a lower loss does not imply better answers.")
+	next := "Check the task result: a lower loss does not imply better answers."
+	if r.lossRose() && !r.exportedBest() {
+		next = "Set train.export_best: true, or train for fewer steps."
+	}
+	return shown.because("%s", strings.Join(evidence, " ")).next(next)
 }
 
 // leakage returns the share of rows that are trained on and, if there are any, a sentence to

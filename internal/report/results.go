@@ -79,7 +79,7 @@ func (r *run) results() []Result {
 	lossUnit := map[bool]string{false: "nats/token", true: "nats/pair"}[r.dpo]
 	median("training loss", lossUnit, r.loss[len(r.loss)*9/10:], 1)
 	if loss, ok := r.Figures.HeldOutLoss.Get(); ok {
-		all = append(all, Result{"held-out loss", loss, lossUnit, nil, "final weights, all held-out data"})
+		all = append(all, Result{"held-out loss", loss, lossUnit, nil, r.exportedWeights() + ", all held-out data"})
 	}
 	all = append(all, r.rewardResults()...)
 	if t := r.Task; t != nil {

@@ -23,7 +23,7 @@ func (r *run) rewardResults() []Result {
 	}
 	return []Result{
 		{"eval_rewards/accuracies", accuracy, "fraction", interval[:], "95% interval, " + text.Count(pairs, "held-out pair")},
-		{"eval_rewards/margins", orZero(r.Figures.HeldOutRewardMargin), "nats", nil, "final weights, all held-out pairs"},
+		{"eval_rewards/margins", orZero(r.Figures.HeldOutRewardMargin), "nats", nil, r.exportedWeights() + ", all held-out pairs"},
 	}
 }
 
@@ -57,5 +57,5 @@ func (r *run) preferenceClaim() Claim {
 		status, next = notShown, "Hold out more pairs, train longer, or tune train.lr and train.dpo.beta."
 	}
 	return status.because("Reward accuracy is %s on %s (95%% interval: %s to %s; chance: 50%%), with a mean margin of %.3f.%s", percent(accuracy),
-		text.Count(pairs, "held-out pair"), percent(interval[0]), percent(interval[1]), orZero(r.Figures.HeldOutRewardMargin), note).next(next)
+		text.Count(pairs, "held-out pair"), percent(interval[0]), percent(interval[1]), orZero(r.Figures.HeldOutRewardMargin), r.bestStepNote()+note).next(next)
 }

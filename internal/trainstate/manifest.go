@@ -32,8 +32,12 @@ const ManifestFile = "manifest.json"
 const BlockLen = 1 << 20
 
 // States are the prefixes of a parameter's tensors, with PyTorch's names for the moments. Only
-// a run that sends weight deltas saves the last.
-var States = [4]string{"weight/", "exp_avg/", "exp_avg_sq/", "compute_weight/"}
+// a run that sends weight deltas saves compute weights, and only one with train.export_best those
+// of its best step.
+var States = [6]string{"weight/", "exp_avg/", "exp_avg_sq/", "compute_weight/", BestWeights, "best_compute_weight/"}
+
+// BestWeights is the prefix of the best step's weights.
+const BestWeights = "best_weight/"
 
 // Size returns the bytes of that many states of that many parameters.
 func Size(states int, params int64) int64 { return 4 * int64(states) * params }
@@ -73,6 +77,8 @@ type Manifest struct {
 
 	// Final is set if the run had finished training, including its last evaluation.
 	Final bool `json:"final,omitempty"`
+	// Best is the state of the search for the best step.
+	Best json.RawMessage `json:"best,omitempty"`
 	// Origin identifies the model that the run started from. Earlier releases did not save it.
 	Origin *Origin `json:"origin,omitempty"`
 
@@ -119,6 +125,18 @@ type Range struct {
 	Len    int      `json:"len"`
 	Offset int64    `json:"offset"` // in the file
 	CRC    []uint32 `json:"crc32c"` // of each block
+}
+
+// BestStep returns the step of the checkpoint's BestWeights, or 0 if it has none.
+func (m *Manifest) BestStep() int {
+	var best struct {
+		Step  int
+		Saved bool
+	}
+	if json.Unmarshal(m.Best, &best) != nil || !best.Saved {
+		return 0
+	}
+	return best.Step
 }
 
 // Rounding returns how the run rounds a bf16 export.

@@ -211,8 +211,8 @@ func CopyCompanions(m *Manifest, readAt ReadAt) (dir string, err error) {
 }
 
 // Export streams the weights of the checkpoint in dir into a Hugging Face directory.
-// stochastic is that of checkpoint.Export.
-func Export(ctx context.Context, dir, out string, dtype safetensors.DType, stochastic bool) error {
+// state is the prefix of the weights, and stochastic is that of checkpoint.Export.
+func Export(ctx context.Context, dir, state, out string, dtype safetensors.DType, stochastic bool) error {
 	m, err := VerifyHeaders(ctx, dir)
 	if err != nil {
 		return err
@@ -223,7 +223,7 @@ func Export(ctx context.Context, dir, out string, dtype safetensors.DType, stoch
 	}
 	r := NewReader(m, InDir(ctx, dir))
 	x := checkpoint.Export{Config: cfg, Type: dtype, Stochastic: stochastic, From: dir, Weight: func(param string, first int, dst []float32) error {
-		return cmp.Or(ctx.Err(), r.Read(States[0]+param, first, dst))
+		return cmp.Or(ctx.Err(), r.Read(state+param, first, dst))
 	}}
 	if store.IsURI(dir) {
 		x.From, err = CopyCompanions(m, InDir(ctx, dir))

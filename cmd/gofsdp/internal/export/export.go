@@ -32,7 +32,7 @@ type Options struct {
 	Log         func(string, ...any)
 }
 
-// Write exports the newest weights at path to the new directory out, and returns the
+// Write exports the weights at path, or those that the run there exported or else saved last, to the new directory out, and returns the
 // checkpoint or adapter that it read. Both may be s3:// URIs.
 func Write(ctx context.Context, path, out string, o Options) (source string, _ error) {
 	source, m, rounding, err := newest(ctx, path)
@@ -41,6 +41,11 @@ func Write(ctx context.Context, path, out string, o Options) (source string, _ e
 	}
 	if o.Rounding != "auto" {
 		rounding.Setting = o.Rounding
+	}
+	state := trainstate.States[0]
+	if step, finished := exportedStep(ctx, path); m != nil && finished && step == m.BestStep() && step < m.Step {
+		state = trainstate.BestWeights
+		o.Log("exporting step %d, the best, as the run did; name %s for step %d", step, source, m.Step)
 	}
 	isAdapter := m == nil || slices.ContainsFunc(m.Files, func(f trainstate.File) bool { return f.Name == hfcache.AdapterConfigFile })
 	switch {
@@ -51,13 +56,13 @@ func Write(ctx context.Context, path, out string, o Options) (source string, _ e
 	case o.Rounding != "auto" && o.Type != safetensors.BF16:
 		return "", errors.New("--rounding: only bf16 weights are rounded; add --precision bf16, or leave out this flag")
 	case !isAdapter:
-		return source, trainstate.Export(ctx, source, out, o.Type, rounding.Stochastic())
+		return source, trainstate.Export(ctx, source, state, out, o.Type, rounding.Stochastic())
 	}
 	files, read := "*", readAdapter
 	if m != nil {
 		files = "*.{json,jinja,txt,model}"
 		read = func(ctx context.Context, f *adapter.Folder, _ Options) (adapter.Export, error) {
-			return readCheckpoint(ctx, f, source, m)
+			return readCheckpoint(ctx, f, source, state, m)
 		}
 	}
 	dir, err := fetch.Dir(ctx, source, files)
@@ -94,7 +99,8 @@ func newest(ctx context.Context, path string) (dir string, _ *trainstate.Manifes
 			rounding = m.Rounding()
 		}
 	}
-	if exported := store.Join(path, "adapter"); hasAdapter(ctx, exported) && (err != nil || exportedStep(ctx, path) >= m.Step) {
+	step, finished := exportedStep(ctx, path)
+	if exported := store.Join(path, "adapter"); hasAdapter(ctx, exported) && (err != nil || finished || step >= m.Step) {
 		return exported, nil, rounding, nil
 	}
 	return dir, m, rounding, err
@@ -108,13 +114,13 @@ func hasAdapter(ctx context.Context, dir string) bool {
 	return err == nil
 }
 
-// exportedStep returns 0 if the run's record cannot be read.
-func exportedStep(ctx context.Context, run string) int {
+// exportedStep returns the step of a run's export, or 0 if it has none or its record cannot be read.
+func exportedStep(ctx context.Context, run string) (step int, finished bool) {
 	var rec record.Run
 	if content, err := store.ReadFile(ctx, store.Join(run, "run.json")); err != nil || json.Unmarshal(content, &rec) != nil {
-		return 0
+		return 0, false
 	}
-	return rec.ExportedStep
+	return rec.ExportedStep, rec.ExportedStep > 0 && !rec.Resumable
 }
 
 func readAdapter(ctx context.Context, f *adapter.Folder, o Options) (x adapter.Export, err error) {
@@ -131,7 +137,7 @@ func readAdapter(ctx context.Context, f *adapter.Folder, o Options) (x adapter.E
 	return x, err
 }
 
-func readCheckpoint(ctx context.Context, f *adapter.Folder, dir string, m *trainstate.Manifest) (x adapter.Export, err error) {
+func readCheckpoint(ctx context.Context, f *adapter.Folder, dir, state string, m *trainstate.Manifest) (x adapter.Export, err error) {
 	x = adapter.Export{Base: f.Base, Tensors: adapter.Tensors{}, Model: checkpoint.Export{From: f.Dir}}
 	if x.Model.Config, err = trainstate.Model(ctx, dir); err != nil {
 		return x, err
@@ -142,7 +148,7 @@ func readCheckpoint(ctx context.Context, f *adapter.Folder, dir string, m *train
 	r := trainstate.NewReader(m, trainstate.InDir(ctx, dir))
 	for _, t := range x.Spec.Tensors(x.Model.Config.Hidden) {
 		x.Tensors[t.Name] = make([]float32, t.Len())
-		if err := r.Read(trainstate.States[0]+t.Name, 0, x.Tensors[t.Name]); err != nil {
+		if err := r.Read(state+t.Name, 0, x.Tensors[t.Name]); err != nil {
 			return x, fmt.Errorf("%s: %w", dir, err)
 		}
 	}

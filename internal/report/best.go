@@ -1,0 +1,28 @@
+package report
+
+import "fmt"
+
+// lossRose reports whether an earlier step had a clearly lower held-out loss than the last.
+func (r *run) lossRose() bool { return 0 < r.BestStep && r.BestStep < r.steps() }
+
+// exportedBest reports whether that step was exported. The record's results then describe it.
+func (r *run) exportedBest() bool { return r.lossRose() && r.ExportedStep == r.BestStep }
+
+// exportedWeights names the weights that the record's results describe.
+func (r *run) exportedWeights() string {
+	if r.exportedBest() {
+		return fmt.Sprintf("step %d, chosen as the best", r.BestStep)
+	}
+	return "final weights"
+}
+
+// bestStepNote returns a sentence to append to the evidence, if the held-out loss rose.
+func (r *run) bestStepNote() string {
+	switch {
+	case r.exportedBest():
+		return fmt.Sprintf(" The held-out loss rose after step %d, so that step of %d was exported; a step chosen on held-out data looks slightly better there than it is.", r.BestStep, r.steps())
+	case r.lossRose():
+		return fmt.Sprintf(" The held-out loss rose after step %d, but step %d was exported.", r.BestStep, r.steps())
+	}
+	return ""
+}

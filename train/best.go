@@ -1,0 +1,172 @@
+package train
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/fsdp"
+)
+
+// bestStep tracks the evaluated step with the lowest loss. All steps are compared on the
+// sequences of a periodic evaluation, and all ranks hold the same values.
+type bestStep struct {
+	Sequences string    `json:"sequences"` // identifies them
+	Step      int       `json:"step"`      // 0 until a step was evaluated
+	Losses    []float64 `json:"losses"`    // at Step, summed by sequence
+	Saved     bool      `json:"saved"`     // the engine's snapshot holds the weights of Step
+	Evaluated int       `json:"evaluated"` // the last step that was compared
+	Stale     int       `json:"stale"`     // evaluations since Step
+	Initial   float64   `json:"initial"`   // the sum of the losses at step 0; 0 if it was not evaluated
+
+	terms, latest []float64 // by sequence: the loss's terms, and its sum at Evaluated
+}
+
+func (s Settings) checkBest() (errs []error) {
+	check := func(key string, set bool) {
+		if set && s.EvalEvery == 0 {
+			errs = append(errs, fmt.Errorf("train.%s: has no effect, because train.eval_every is 0; set that to a number of steps, or remove the key", key))
+		}
+	}
+	check("export_best", s.ExportBest)
+	check("patience", s.Patience > 0)
+	return errs
+}
+
+// startBest begins to track the best step, or continues from a checkpoint with the same held-out data.
+func (r *Run) startBest() {
+	packs, loss := firstPacks(r.Data.HeldOut, r.Work.Train.EvalPacks), objectiveNamed(r.Work.Train.Objective)
+	r.best = bestStep{Sequences: fmt.Sprintf("%d of %s", len(packs), r.Data.Fingerprint)}
+	var saved bestStep
+	if r.Resume != nil && json.Unmarshal(r.Resume.Best, &saved) == nil && saved.Sequences == r.best.Sequences && (saved.Saved || !r.Plan.Snapshot) {
+		r.best, r.best.Saved = saved, saved.Saved && r.Plan.Snapshot
+	}
+	for i := range packs {
+		r.best.terms = append(r.best.terms, float64(loss.terms(countTargets(r.Data.HeldOut, packs[i:i+1]))))
+	}
+}
+
+// sequenceLosses returns a visitor for evaluate, which fills this rank's part of losses.
+func (r *Run) sequenceLosses(losses []float64) func(own []data.PackRef, rows []float32) {
+	set := r.Data.HeldOut
+	packs, loss := firstPacks(set, len(losses)), newObjective(r, set)
+	loss.begin(packs, int(total(r.best.terms)))
+	return func(own []data.PackRef, rows []float32) {
+		for i, ref := range own {
+			if ref.Pack < len(losses) {
+				loss.batch(own[i : i+1])
+				losses[ref.Pack] = loss.Add(rows[i*set.Length():][:set.Length()])
+			}
+		}
+	}
+}
+
+// observe compares a step's finite losses with the best ones. It is collective.
+func (r *Run) observe(step int, losses []float64) error {
+	b := &r.best
+	if err := r.Engine.Sum(losses); err != nil { // exact, since one rank has each sequence
+		return err
+	}
+	again := step == b.Evaluated
+	switch b.latest, b.Evaluated = losses, step; {
+	case step == 0:
+		b.Initial = total(losses)
+	case again:
+	case b.Step > 0 && total(losses) >= total(b.Losses):
+		b.Stale++
+	default:
+		b.Step, b.Losses, b.Stale, b.Saved = step, losses, 0, r.Plan.Snapshot
+		if b.Saved {
+			return r.Engine.SaveSnapshot()
+		}
+	}
+	return nil
+}
+
+func total(x []float64) (sum float64) {
+	for _, v := range x {
+		sum += v
+	}
+	return sum
+}
+
+// chosen returns the last evaluated step, unless it is worse than the best by more than one
+// standard error of their paired difference.
+func (b *bestStep) chosen() int {
+	if b.latest == nil || b.Step == 0 {
+		return b.Evaluated
+	}
+	rise, n, squares := total(b.latest)-total(b.Losses), float64(len(b.latest)), 0.0
+	perTerm := rise / total(b.terms)
+	for i, terms := range b.terms {
+		residual := b.latest[i] - b.Losses[i] - perTerm*terms
+		squares += residual * residual
+	}
+	if rise > math.Sqrt(squares*n/max(n-1, 1)) {
+		return b.Step
+	}
+	return b.Evaluated
+}
+
+// outOfPatience reports whether train.patience ends the run.
+func (r *Run) outOfPatience() bool {
+	return r.Work.Train.Patience > 0 && r.best.Stale >= r.Work.Train.Patience
+}
+
+// Best returns what a checkpoint keeps of the best step besides its weights; see Resume.Best.
+func (r *Run) Best() []byte {
+	if r.best.Step == 0 {
+		return nil
+	}
+	state, _ := json.Marshal(r.best) // its numbers are finite
+	return state
+}
+
+// RestoreBest follows a Train that was not interrupted. It warns if the held-out loss rose. With
+// train.export_best it then restores the best step's weights and evaluates them, after which the
+// engine no longer holds a state to save or to train. It is collective. log may be nil.
+func (r *Run) RestoreBest(ctx context.Context, sum Summary, log func(string, ...any)) (Summary, error) {
+	b, log := &r.best, orDiscard(log)
+	if sum.Best == 0 {
+		return sum, nil
+	}
+	mean := func(sum float64) float64 { return sum / total(b.terms) }
+	if sum.StoppedEarly {
+		log("stopped early after step %d: %s without a lower held-out loss (train.patience)", sum.Steps, Number(b.Stale, "evaluation"))
+	}
+	if b.Initial > 0 && b.Initial < total(b.Losses) {
+		log("warning: the held-out loss was lowest before training, %.4f against %.4f at the best step; lower train.lr, or check the data", mean(b.Initial), mean(total(b.Losses)))
+	}
+	if sum.Best == sum.Steps {
+		return sum, nil
+	}
+	rose := fmt.Sprintf("the loss on %s rose from %.4f at step %d to %.4f at step %d",
+		Number(len(b.terms), "held-out sequence"), mean(total(b.Losses)), b.Step, mean(total(b.latest)), sum.Steps)
+	if !b.Saved {
+		log("warning: %s, which is exported; set train.export_best to true, or train for fewer steps", rose)
+		return sum, nil
+	}
+	log("%s, so step %d is exported (train.export_best)", rose, b.Step)
+	err := r.Engine.RestoreSnapshot()
+	if err == nil {
+		sum.Restored, sum.Evaluated = b.Step, b.Step
+		sum.HeldOut, err = r.Evaluate(ctx, 0)
+	}
+	if sum.Interrupted = errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded); sum.Interrupted {
+		return sum, nil
+	} else if err == nil {
+		log("%s", sum.HeldOut.line(b.Step))
+	}
+	return sum, err
+}
+
+// resumedStates returns the optimizer states that a resume reads.
+func (r *Run) resumedStates() []fsdp.State {
+	return slices.DeleteFunc(r.Plan.States(), func(s fsdp.State) bool {
+		return s == r.resumedWeights() || s == fsdp.ComputeWeights || s >= fsdp.SnapshotWeights && !r.best.Saved
+	})
+}

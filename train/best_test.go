@@ -1,0 +1,45 @@
+package train
+
+import (
+	"context"
+	"errors"
+	"math"
+	"slices"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/fsdp"
+)
+
+func TestLastStepIsKeptWithinOneStandardError(t *testing.T) {
+	for _, c := range []struct {
+		latest []float64
+		want   int
+	}{
+		{[]float64{11, 22, 11, 22}, 3}, // worse on every sequence
+		{[]float64{14, 18, 9, 20}, 9},  // worse by 1, with a standard error of about 5
+		{[]float64{10, 20, 10, 20}, 9},
+	} {
+		b := bestStep{Step: 3, Losses: []float64{10, 20, 10, 20}, Evaluated: 9, latest: c.latest, terms: []float64{1, 2, 1, 2}}
+		if got := b.chosen(); got != c.want {
+			t.Errorf("losses %v: step %d is chosen, want %d", c.latest, got, c.want)
+		}
+	}
+}
+
+func TestSequenceLossesAddUpToPeriodicEvaluation(t *testing.T) {
+	w := work(t)
+	w.Train.Steps, w.Train.Warmup, w.Train.Batch, w.Train.MicroBatch, w.Train.EvalPacks = 1, 0, 4, 2, 5
+	var losses [2][]float64
+	noError(t, errors.Join(onRanks(w, 2, sharded(fsdp.FullShard), func(ctx context.Context, _ func(), r *Run) error {
+		_, err := r.Train(ctx, &seen{}) // its final evaluation covers more sequences
+		ev, evalErr := r.Evaluate(ctx, w.Train.EvalPacks)
+		if got := total(r.best.Losses) / total(r.best.terms); !(math.Abs(got/ev.Loss-1) < 1e-9) {
+			t.Errorf("the sequences' mean loss is %v, want %v", got, ev.Loss)
+		}
+		losses[r.Plan.Rank] = r.best.Losses
+		return errors.Join(err, evalErr)
+	})...))
+	if len(losses[0]) != 5 || !slices.Equal(losses[0], losses[1]) {
+		t.Errorf("the ranks hold the losses %v", losses)
+	}
+}
