@@ -28,63 +28,10 @@ func decodeLogic(d *decoder, in *inst) error {
 		return err
 	}
 	if n == 64 {
-		in.run = run64
-		in.f64 = map[string]func(d, a, b, c *slot64){
-			"and": func(d, a, b, _ *slot64) {
-				for i := range d {
-					d[i] = a[i] & b[i]
-				}
-			},
-			"or": func(d, a, b, _ *slot64) {
-				for i := range d {
-					d[i] = a[i] | b[i]
-				}
-			},
-			"xor": func(d, a, b, _ *slot64) {
-				for i := range d {
-					d[i] = a[i] ^ b[i]
-				}
-			},
-			"not": each64(func(x, _ uint64) uint64 { return ^x }),
-			"cnot": each64(func(x, _ uint64) uint64 {
-				if x == 0 {
-					return 1
-				}
-				return 0
-			}),
-		}[d.s.op]
-		return nil
+		in.run, in.f64 = run64, logic(d.s.op, ^uint64(0))
+	} else {
+		in.run, in.f32 = run32, logic(d.s.op, uint32(1<<n-1))
 	}
-	cut := uint32(1<<n - 1)
-	in.run = run32
-	in.f32 = map[string]func(d, a, b, c *slot32){
-		"and": func(d, a, b, _ *slot32) {
-			for i := range d {
-				d[i] = a[i] & b[i]
-			}
-		},
-		"or": func(d, a, b, _ *slot32) {
-			for i := range d {
-				d[i] = a[i] | b[i]
-			}
-		},
-		"xor": func(d, a, b, _ *slot32) {
-			for i := range d {
-				d[i] = a[i] ^ b[i]
-			}
-		},
-		"not": func(d, a, _, _ *slot32) {
-			for i := range d {
-				d[i] = ^a[i] & cut
-			}
-		},
-		"cnot": each32(func(x, _ uint32) uint32 {
-			if x == 0 {
-				return 1
-			}
-			return 0
-		}),
-	}[d.s.op]
 	return nil
 }
 
@@ -258,9 +205,9 @@ func decodeCount(d *decoder, in *inst) error {
 	}
 	if d.s.op == "brev" {
 		if n == 64 {
-			in.run, in.f64 = run64, each64(func(x, _ uint64) uint64 { return bits.Reverse64(x) })
+			in.run, in.f64 = run64, each(func(x, _ uint64) uint64 { return bits.Reverse64(x) })
 		} else {
-			in.run, in.f32 = run32, each32(func(x, _ uint32) uint32 { return bits.Reverse32(x) })
+			in.run, in.f32 = run32, each(func(x, _ uint32) uint32 { return bits.Reverse32(x) })
 		}
 		return d.uniform(in, n)
 	}

@@ -50,14 +50,20 @@ func decodeArithmetic(d *decoder, in *inst) error {
 		return err
 	}
 	if n == 64 {
-		f := arithmetic64(s.op, form, signed)
+		f := arithmetic[uint64, uint64](s.op, form)
+		if signed {
+			f = arithmetic[uint64, int64](s.op, form)
+		}
 		if f == nil {
 			return d.unknown()
 		}
 		in.run, in.f64 = run64, f
 		return nil
 	}
-	f := arithmetic32(s.op, form, signed)
+	f := arithmetic[uint32, uint32](s.op, form)
+	if signed {
+		f = arithmetic[uint32, int32](s.op, form)
+	}
 	if f == nil {
 		return d.unknown()
 	}
@@ -150,156 +156,6 @@ func (d *decoder) decodeWide(in *inst, n int, signed bool) error {
 		}
 	}
 	return nil
-}
-
-// arithmetic32 returns the function that applies a 32-bit operation to all lanes.
-func arithmetic32(op, form string, signed bool) func(d, a, b, c *slot32) {
-	switch op {
-	case "add":
-		return func(d, a, b, _ *slot32) {
-			for i := range d {
-				d[i] = a[i] + b[i]
-			}
-		}
-	case "sub":
-		return func(d, a, b, _ *slot32) {
-			for i := range d {
-				d[i] = a[i] - b[i]
-			}
-		}
-	case "mul":
-		switch {
-		case form == "lo":
-			return func(d, a, b, _ *slot32) {
-				for i := range d {
-					d[i] = a[i] * b[i]
-				}
-			}
-		case signed:
-			return func(d, a, b, _ *slot32) {
-				for i := range d {
-					d[i] = uint32(uint64(int64(int32(a[i]))*int64(int32(b[i]))) >> 32)
-				}
-			}
-		}
-		return func(d, a, b, _ *slot32) {
-			for i := range d {
-				d[i] = uint32(uint64(a[i]) * uint64(b[i]) >> 32)
-			}
-		}
-	case "mad":
-		product := arithmetic32("mul", form, signed)
-		if form == "lo" {
-			return func(d, a, b, c *slot32) {
-				for i := range d {
-					d[i] = a[i]*b[i] + c[i]
-				}
-			}
-		}
-		return func(d, a, b, c *slot32) {
-			var p slot32
-			product(&p, a, b, nil)
-			for i := range d {
-				d[i] = p[i] + c[i]
-			}
-		}
-	case "neg":
-		return func(d, a, _, _ *slot32) {
-			for i := range d {
-				d[i] = -a[i]
-			}
-		}
-	}
-	if signed {
-		return signed32(op)
-	}
-	switch op {
-	case "div": // division by zero is undefined in PTX; GPUs return all ones
-		return each32(func(x, y uint32) uint32 {
-			if y == 0 {
-				return allLanes
-			}
-			return x / y
-		})
-	case "rem":
-		return each32(func(x, y uint32) uint32 {
-			if y == 0 {
-				return x
-			}
-			return x % y
-		})
-	case "min":
-		return func(d, a, b, _ *slot32) {
-			for i := range d {
-				d[i] = min(a[i], b[i])
-			}
-		}
-	case "max":
-		return func(d, a, b, _ *slot32) {
-			for i := range d {
-				d[i] = max(a[i], b[i])
-			}
-		}
-	case "sad":
-		return func(d, a, b, c *slot32) {
-			for i := range d {
-				d[i] = c[i] + max(a[i], b[i]) - min(a[i], b[i])
-			}
-		}
-	}
-	return nil
-}
-
-func signed32(op string) func(d, a, b, c *slot32) {
-	switch op {
-	case "div":
-		return each32(func(x, y uint32) uint32 {
-			if y == 0 {
-				return allLanes
-			}
-			return uint32(int32(x) / int32(y))
-		})
-	case "rem":
-		return each32(func(x, y uint32) uint32 {
-			if y == 0 {
-				return x
-			}
-			return uint32(int32(x) % int32(y))
-		})
-	case "min":
-		return func(d, a, b, _ *slot32) {
-			for i := range d {
-				d[i] = uint32(min(int32(a[i]), int32(b[i])))
-			}
-		}
-	case "max":
-		return func(d, a, b, _ *slot32) {
-			for i := range d {
-				d[i] = uint32(max(int32(a[i]), int32(b[i])))
-			}
-		}
-	case "abs":
-		return func(d, a, _, _ *slot32) {
-			for i := range d {
-				d[i] = uint32(max(int32(a[i]), -int32(a[i])))
-			}
-		}
-	case "sad":
-		return func(d, a, b, c *slot32) {
-			for i := range d {
-				d[i] = c[i] + uint32(max(int32(a[i]), int32(b[i]))-min(int32(a[i]), int32(b[i])))
-			}
-		}
-	}
-	return nil
-}
-
-func each32(f func(x, y uint32) uint32) func(d, a, b, c *slot32) {
-	return func(d, a, b, _ *slot32) {
-		for i := range d {
-			d[i] = f(a[i], b[i])
-		}
-	}
 }
 
 // decodeMul24 decodes mul24 and mad24. Only the .lo form is supported.

@@ -358,39 +358,28 @@ func store(w *warp, in *inst, m uint32) {
 	for j, r := range in.vec {
 		off := uintptr(j) * uintptr(in.size)
 		if in.wide {
-			s := &w.r64[r]
-			for i, v := range s {
-				if m>>i&1 == 0 {
-					continue
-				}
-				p := unsafe.Add(unsafe.Pointer(w.address[i]), off)
-				switch in.size {
-				case 8:
-					*(*uint64)(p) = v
-				case 4:
-					*(*uint32)(p) = uint32(v)
-				case 2:
-					*(*uint16)(p) = uint16(v)
-				case 1:
-					*(*uint8)(p) = uint8(v)
-				}
-			}
+			storeLanes(w, &w.r64[r], m, off, int(in.size))
+		} else {
+			storeLanes(w, &w.r32[r], m, off, int(in.size))
+		}
+	}
+}
+
+// storeLanes writes size bytes of each lane in m, at off from the lane's address.
+func storeLanes[W laneBits](w *warp, values *[32]W, m uint32, off uintptr, size int) {
+	for i, v := range values {
+		if m>>i&1 == 0 {
 			continue
 		}
-		s := &w.r32[r]
-		for i, v := range s {
-			if m>>i&1 == 0 {
-				continue
-			}
-			p := unsafe.Add(unsafe.Pointer(w.address[i]), off)
-			switch in.size {
-			case 4:
-				*(*uint32)(p) = v
-			case 2:
-				*(*uint16)(p) = uint16(v)
-			case 1:
-				*(*uint8)(p) = uint8(v)
-			}
+		switch p := unsafe.Add(unsafe.Pointer(w.address[i]), off); size {
+		case 8:
+			*(*uint64)(p) = uint64(v)
+		case 4:
+			*(*uint32)(p) = uint32(v)
+		case 2:
+			*(*uint16)(p) = uint16(v)
+		case 1:
+			*(*uint8)(p) = uint8(v)
 		}
 	}
 }

@@ -243,9 +243,9 @@ func decodeCvta(d *decoder, in *inst) error {
 	case base == 0:
 		in.f64 = copy64
 	case to:
-		in.f64 = each64(func(x, _ uint64) uint64 { return x - base })
+		in.f64 = each(func(x, _ uint64) uint64 { return x - base })
 	default:
-		in.f64 = each64(func(x, _ uint64) uint64 { return x + base })
+		in.f64 = each(func(x, _ uint64) uint64 { return x + base })
 	}
 	return d.uniform(in, 64)
 }
