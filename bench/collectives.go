@@ -230,7 +230,7 @@ type collector struct {
 
 // syncInterval is how many repetitions are queued between stream synchronizations, so that
 // host delays do not stall a rank. More would fill the stream's queue, and waking a
-// launcher that is blocked on a full queue takes as long as a small collective.
+// goroutine that is blocked on a full queue takes as long as a small collective.
 const syncInterval = 32
 
 // measure times one kind of collective at one tensor size.

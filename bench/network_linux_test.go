@@ -264,7 +264,8 @@ func (n *networkBenchmark) compareAuto() {
 	n.printf("=> auto, step time over the fastest strategy (%s): %s", fastest, formatRatios(steps[0], steps[1]))
 }
 
-// alternate interleaves the configurations' steps on one link, and returns them by configuration and round.
+// alternate runs one training step of each configuration in turn, rounds times, on one link. It returns
+// the measurements by configuration and round.
 func (n *networkBenchmark) alternate(link string, rate float64, rounds int, pairs ...*rankPair) [][]linkStep {
 	steps := make([][]linkStep, len(pairs))
 	for range rounds {

@@ -156,8 +156,8 @@ func (p Part) Run(ctx context.Context, m *Machine, s Sizes) (o Outcome) {
 	return o
 }
 
-// Choose returns the named parts, in the order of all. A name also selects the parts that it is a prefix of: training
-// selects training-0.5b and training-1.5b.
+// Choose filters a list of checks by name and keeps its order. A name also selects the checks that it is a prefix of:
+// training selects training-0.5b and training-1.5b.
 func Choose(all []Part, names []string) (chosen []Part, err error) {
 	wanted := func(p Part, name string) bool { return p.Name == name || strings.HasPrefix(p.Name, name+"-") }
 	var known []string

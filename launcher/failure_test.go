@@ -393,7 +393,7 @@ func TestPeerLossDuringShutdownIsNotRootCause(t *testing.T) {
 	}
 }
 
-func TestRanksInheritSharedNodeFiles(t *testing.T) {
+func TestRanksInheritSharedMemoryDescriptors(t *testing.T) {
 	p := launch(t, script{})
 	for r := range 2 {
 		pid := p.rank(r)
