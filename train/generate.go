@@ -8,9 +8,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/progress"
-	"github.com/gofsdp/gofsdp/train/internal/task"
 )
 
 // Generate continues prompt by up to s.Tokens tokens, or until a stop token, and
@@ -25,27 +23,36 @@ func Generate(ctx context.Context, e *fsdp.Engine, tok *tokenizer.Tokenizer, pro
 	return generate(ctx, e, tok, ids, nil, s, seed, emit)
 }
 
+// Reply is the text that a model generated for one prompt.
+type Reply struct {
+	Text         string // valid UTF-8
+	Tokens       int    // without the stop token
+	FinishReason string
+}
+
+// The values of Reply.FinishReason.
+const (
+	FinishStop    = "stop"    // the model gave a stop token
+	FinishLength  = "length"  // cut off at Sample.Tokens
+	FinishContext = "context" // cut off at the context length
+)
+
 // generate also ends at stops, in addition to the tokenizer's stop tokens.
 func generate(ctx context.Context, e *fsdp.Engine, tok *tokenizer.Tokenizer, prompt, stops []int32, s Sample, seed uint64, emit func([]byte)) error {
-	if s.Tokens <= 0 {
-		return nil
+	_, err := generateReply(ctx, e, newSampler(tok, stops, s, seed), prompt, emit)
+	return err
+}
+
+func generateReply(ctx context.Context, e *fsdp.Engine, s sampler, prompt []int32, emit func([]byte)) (Reply, error) {
+	if s.maxTokens <= 0 {
+		return Reply{FinishReason: FinishLength}, nil
 	}
-	c := chooser{temperature: s.Temperature, topP: s.TopP, seed: seed}
 	var failure error
-	left := s.Tokens
-	next := func(_ int, logits []float32) (int32, bool) {
+	reply := partialReply{room: e.Plan.Decoding.CacheLen - len(prompt)}
+	next := func(_ int, logits []float32) (id int32, more bool) {
 		progress.Tick(ctx)
-		id, isFinite := task.Argmax(logits)
-		if !isFinite {
-			failure = exit.WithCause(fmt.Errorf("the model gives %v as a logit: its weights are not finite, or overflow", logits[id]), exit.CauseNotFinite)
-			return 0, false
-		}
-		if id = c.choose(logits); tok.IsStop(id) || slices.Contains(stops, id) {
-			return 0, false
-		}
-		emit(tok.TokenBytes(id))
-		left--
-		return id, left > 0
+		id, more, failure = s.next(&reply, logits, emit)
+		return id, more
 	}
 	proceed := func() bool {
 		if stop, err := wished(ctx, e); failure == nil && (err != nil || stop) {
@@ -54,9 +61,9 @@ func generate(ctx context.Context, e *fsdp.Engine, tok *tokenizer.Tokenizer, pro
 		return failure == nil
 	}
 	if err := e.Generate([][]int32{prompt}, next, proceed); err != nil {
-		return err
+		return Reply{}, err
 	}
-	return failure
+	return reply.finish(), failure
 }
 
 // promptTokens encodes and checks a prompt. Without a BOS token, an empty prompt

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
@@ -41,10 +42,8 @@ func (p Prompt) encode(tok *tokenizer.Tokenizer, contextLen, vocab int) (ids, st
 		ids, err = promptTokens(tok, p.Text, contextLen, vocab)
 		return ids, nil, err
 	}
-	template, err := chat.Load(tok.Dir())
-	if errors.Is(err, chat.ErrNoTemplate) {
-		return nil, nil, errors.New("the model has no chat template; leave out --chat, use an instruct model, or fine-tune this one with data.chat_template")
-	} else if err != nil {
+	template, err := loadChatTemplate(tok)
+	if err != nil {
 		return nil, nil, err
 	}
 	var c chat.Conversation
@@ -60,8 +59,22 @@ func (p Prompt) encode(tok *tokenizer.Tokenizer, contextLen, vocab int) (ids, st
 	return ids, template.StopTokens(tok), checkPrompt(tok, ids, contextLen, vocab)
 }
 
+func loadChatTemplate(tok *tokenizer.Tokenizer) (*chat.Template, error) {
+	template, err := chat.Load(tok.Dir())
+	if errors.Is(err, chat.ErrNoTemplate) {
+		return nil, errors.New("the model has no chat template; leave out --chat, use an instruct model, or fine-tune this one with data.chat_template")
+	}
+	return template, err
+}
+
 // Generate emits the prompt and its continuation or, for a chat, only the reply.
-func (in Inference) Generate(ctx context.Context, p Prompt, s Sample, seed uint64, emit func([]byte)) (err error) {
+func (in Inference) Generate(ctx context.Context, p Prompt, s Sample, seed uint64, emit func([]byte)) error {
+	_, err := in.Complete(ctx, p, s, seed, emit)
+	return err
+}
+
+// Complete is Generate, and also returns the new text and why it ended.
+func (in Inference) Complete(ctx context.Context, p Prompt, s Sample, seed uint64, emit func([]byte)) (_ Reply, err error) {
 	var ids, stops []int32
 	m, err := in.open(func(o *fsdp.Options, tok *tokenizer.Tokenizer) (err error) {
 		ids, stops, err = p.encode(tok, o.Model.MaxPositions, o.Model.Vocab)
@@ -69,13 +82,13 @@ func (in Inference) Generate(ctx context.Context, p Prompt, s Sample, seed uint6
 		return err
 	})
 	if err != nil {
-		return exit.User(err)
+		return Reply{}, exit.User(err)
 	}
 	defer func() { err = errors.Join(err, m.Close()) }()
 	if !p.Chat {
 		emit([]byte(p.Text))
 	}
-	return generate(ctx, m.Engine, m.Tokenizer, ids, stops, s, seed, emit)
+	return generateReply(ctx, m.Engine, newSampler(m.Tokenizer, stops, s, seed), ids, emit)
 }
 
 // Loss evaluates all of a dataset, and also returns the bytes of text that it
@@ -109,7 +122,12 @@ func (in Inference) Loss(ctx context.Context, s data.Settings, log func(string, 
 
 // Task measures accuracy on the files of s, whose format and templates are those
 // of rows. log receives the progress and the report; it may be nil.
-func (in Inference) Task(ctx context.Context, s TaskSettings, rows data.Settings, log func(string, ...any)) (result *record.Task, err error) {
+func (in Inference) Task(ctx context.Context, s TaskSettings, rows data.Settings, log func(string, ...any)) (*record.Task, error) {
+	return in.TaskWithReplies(ctx, s, rows, io.Discard, log)
+}
+
+// TaskWithReplies is Task, and also writes the reply to each example as a line of JSON.
+func (in Inference) TaskWithReplies(ctx context.Context, s TaskSettings, rows data.Settings, replies io.Writer, log func(string, ...any)) (result *record.Task, err error) {
 	var t *task.Task
 	m, err := in.open(func(o *fsdp.Options, tok *tokenizer.Tokenizer) (err error) {
 		if t, err = s.load(ctx, rows, tok, o.Model.Vocab, nil); err != nil {
@@ -129,7 +147,13 @@ func (in Inference) Task(ctx context.Context, s TaskSettings, rows data.Settings
 	defer func() { err = errors.Join(err, m.Close()) }()
 	log = orDiscard(log)
 	log("task: %v", t)
-	return s.evaluate(ctx, t, m.Engine, nil, log)
+	outcome, err := t.Evaluate(ctx, m.Engine, true, log)
+	if err != nil {
+		return nil, err
+	}
+	result = t.Result(nil, outcome, s.MinAccuracy)
+	task.Print(result, log)
+	return result, t.WriteReplies(replies, outcome)
 }
 
 func planEvaluation(o *fsdp.Options, seqLen int) {

@@ -2,12 +2,63 @@ package train
 
 import (
 	"cmp"
+	"fmt"
 	"math"
 	"slices"
+	"strings"
 
+	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/train/internal/task"
 )
+
+// sampler extends replies token by token, and decides where they end.
+type sampler struct {
+	chooser
+	tok       *tokenizer.Tokenizer
+	stops     []int32 // in addition to the tokenizer's
+	maxTokens int
+}
+
+func newSampler(tok *tokenizer.Tokenizer, stops []int32, s Sample, seed uint64) sampler {
+	return sampler{chooser{temperature: s.Temperature, topP: s.TopP, seed: seed}, tok, stops, s.Tokens}
+}
+
+// partialReply is a reply while it is generated.
+type partialReply struct {
+	Reply
+	text []byte
+	room int // free positions of the KV cache after the prompt
+}
+
+func (r *partialReply) finish() Reply {
+	r.Text = strings.ToValidUTF8(string(r.text), "\uFFFD")
+	return r.Reply
+}
+
+// next draws a token, adds it to r and passes it to emit, which may be nil. If the reply has
+// ended, it sets r.FinishReason and returns false.
+func (s *sampler) next(r *partialReply, logits []float32, emit func([]byte)) (id int32, more bool, err error) {
+	if id, isFinite := task.Argmax(logits); !isFinite {
+		return 0, false, exit.WithCause(fmt.Errorf("the model gives %v as a logit: its weights are not finite, or overflow", logits[id]), exit.CauseNotFinite)
+	}
+	if id = s.choose(logits); s.tok.IsStop(id) || slices.Contains(s.stops, id) {
+		r.FinishReason = FinishStop
+		return 0, false, nil
+	}
+	token := s.tok.TokenBytes(id)
+	if r.text = append(r.text, token...); emit != nil {
+		emit(token)
+	}
+	switch r.Tokens++; {
+	case r.Tokens >= s.maxTokens:
+		r.FinishReason = FinishLength
+	case r.Tokens > r.room: // the last token needs no position
+		r.FinishReason = FinishContext
+	}
+	return id, r.FinishReason == "", nil
+}
 
 // chooser draws tokens from logits. Draw i of a seed is always the same.
 type chooser struct {

@@ -1,12 +1,15 @@
 package main
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/answer"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
@@ -24,7 +27,8 @@ type evalCommand struct {
 	Limit       uint32  `placeholder:"N" help:"With --task: evaluate a fixed random sample of N rows."`
 	Batch       uint16  `default:"16" help:"With --task: answers to generate at once."`
 	MinAccuracy float64 `placeholder:"FRACTION" help:"With --task: exit with code 1 if the accuracy is below this."`
-	JSON        bool    `help:"With --task: print the result as JSON, and the report to standard error."`
+	JSON        bool    `help:"Print the result as JSON, and the report to standard error."`
+	Replies     string  `placeholder:"FILE" help:"With --task: save every reply to this file, as JSON Lines."`
 
 	AnswerPattern string `placeholder:"REGEXP" help:"With --task: compare only the last match, or its group, in the reply and in the expected text."`
 	MaxNewTokens  uint16 `placeholder:"N" help:"With --task: maximum tokens of a reply, including its reasoning; by default at least 256 for reasoning."`
@@ -39,10 +43,15 @@ func (c *evalCommand) check() error {
 		return errors.New("--batch: 0 is below the minimum, 1")
 	case !(c.MinAccuracy >= 0 && c.MinAccuracy <= 1):
 		return fmt.Errorf("--min-accuracy: %v is not between 0 and 1", c.MinAccuracy)
-	case !c.Task && (c.Limit > 0 || c.MinAccuracy > 0 || c.JSON):
-		return errors.New("--limit, --min-accuracy and --json need --task")
+	case !c.Task && (c.Limit > 0 || c.MinAccuracy > 0 || c.Replies != ""):
+		return errors.New("--limit, --min-accuracy and --replies need --task")
 	case !c.Task && (c.AnswerPattern != "" || c.MaxNewTokens > 0 || c.Think):
 		return errors.New("--answer-pattern, --max-new-tokens and --think need --task")
+	}
+	if c.Replies != "" {
+		if err := answer.CheckOutput(c.Replies, c.Text); err != nil {
+			return fmt.Errorf("--replies: %w", err)
+		}
 	}
 	if err := errors.Join(c.taskSettings(nil).Check()...); err != nil {
 		return errors.New(strings.Replace(err.Error(), "train.task.answer_pattern", "--answer-pattern", 1))
@@ -70,30 +79,33 @@ func (c *evalCommand) Run(a *app) error {
 	if err := fetch.EvalData(a.ctx, &rows, a.notef); err != nil {
 		return a.textError(err)
 	}
-	return c.withModel(a, c.CacheDir, func(model train.Inference) error {
-		if c.Task {
-			return c.printTask(a, model, rows)
-		}
-		ev, bytes, err := model.Loss(a.ctx, rows, a.notef)
-		if err == nil {
-			a.printf("loss %.4f nats a token over %d tokens, %.3f bits per byte over %d bytes\n", ev.Loss, ev.Targets, ev.BitsPerByte, bytes)
-		}
-		if r := ev.Rewards; r.Pairs > 0 {
-			a.printf("that is of the chosen answers, which are the more likely in %.1f%% of %d pairs (logps/chosen %.3f, logps/rejected %.3f)\n",
-				100*r.Accuracy, r.Pairs, r.ChosenLogProb, r.RejectedLogProb)
-		}
-		return err
-	})
-}
-
-func (c *evalCommand) printTask(a *app, model train.Inference, rows data.Settings) error {
 	log := func(format string, args ...any) { a.printf(format+"\n", args...) }
 	if c.JSON {
 		log = a.notef
 	}
-	result, err := model.Task(a.ctx, c.taskSettings(rows.Path), rows, log)
+	return c.withModel(a, c.CacheDir, func(model train.Inference) error {
+		if c.Task {
+			return c.printTask(a, model, rows, log)
+		}
+		ev, textBytes, err := model.Loss(a.ctx, rows, a.notef)
+		if err != nil {
+			return err
+		}
+		if answer.PrintLoss(ev, textBytes, log); c.JSON {
+			return answer.WriteLossJSON(a.out, ev, textBytes)
+		}
+		return nil
+	})
+}
+
+func (c *evalCommand) printTask(a *app, model train.Inference, rows data.Settings, log func(string, ...any)) error {
+	var replies bytes.Buffer // a failed evaluation must not replace the file
+	result, err := model.TaskWithReplies(a.ctx, c.taskSettings(rows.Path), rows, &replies, log)
 	if err == nil && c.JSON {
 		err = json.NewEncoder(a.out).Encode(result)
+	}
+	if err == nil && c.Replies != "" {
+		err = os.WriteFile(c.Replies, replies.Bytes(), 0o666)
 	}
 	return cmp.Or(err, result.Err())
 }

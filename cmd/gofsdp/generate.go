@@ -1,12 +1,16 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 
+	"golang.org/x/term"
+
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/answer"
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/backend"
@@ -55,20 +59,24 @@ func (f modelFlags) withModel(a *app, cacheDir string, use func(train.Inference)
 
 type generateCommand struct {
 	modelFlags
-	Prompt      string  `short:"p" help:"Text to continue; - reads standard input."`
-	Chat        bool    `help:"Send the prompt as a user message through the model's chat template, and print only the reply."`
-	System      string  `placeholder:"TEXT" help:"With --chat: the system message."`
-	Tokens      int     `short:"n" default:"128" help:"Maximum number of new tokens."`
-	Temperature float64 `default:"0.8" help:"Sampling temperature; 0 is greedy decoding."`
-	TopP        float64 `default:"0.95" help:"Nucleus sampling: keep the most likely tokens up to this total probability."`
-	Seed        uint64  `default:"0" help:"Random seed for sampling."`
+	Prompt      []string `short:"p" sep:"none" placeholder:"TEXT" help:"Text to continue; - reads standard input."`
+	Chat        bool     `help:"Send prompts as user messages through the model's chat template, and print only the replies. Without -p or --input, hold a conversation with one message per line of standard input."`
+	System      string   `placeholder:"TEXT" help:"With --chat: the system message."`
+	Tokens      *int     `short:"n" placeholder:"N" help:"Maximum number of new tokens; by default 128 for a single prompt, and 2048 in a conversation and with --input."`
+	Temperature float64  `default:"0.8" help:"Sampling temperature; 0 is greedy decoding."`
+	TopP        float64  `default:"0.95" help:"Nucleus sampling: keep the most likely tokens up to this total probability."`
+	Seed        uint64   `default:"0" help:"Random seed for sampling."`
+
+	Input []string `sep:"none" placeholder:"FILE" help:"Answer every row of this file, directory or dataset, and print JSON Lines; may be repeated."`
+	Batch *uint16  `placeholder:"N" help:"With --input: replies to generate at once, each with its own KV cache; by default 16."`
+	dataFlags
 }
 
 // check returns what is wrong with the flags.
 func (c *generateCommand) check() error {
 	var errs []error
-	if c.Tokens < 1 {
-		errs = append(errs, fmt.Errorf("--tokens: %d is below the minimum, 1", c.Tokens))
+	if c.Tokens != nil && *c.Tokens < 1 {
+		errs = append(errs, fmt.Errorf("--tokens: %d is below the minimum, 1", *c.Tokens))
 	}
 	if !(c.Temperature >= 0) {
 		errs = append(errs, fmt.Errorf("--temperature: %v is below the minimum, 0", c.Temperature))
@@ -79,32 +87,59 @@ func (c *generateCommand) check() error {
 	if c.System != "" && !c.Chat {
 		errs = append(errs, errors.New("--system needs --chat"))
 	}
+	if c.Batch != nil && *c.Batch < 1 {
+		errs = append(errs, errors.New("--batch: 0 is below the minimum, 1"))
+	}
+	switch {
+	case c.Input == nil && (c.Batch != nil || c.Format != data.FormatAuto || c.Set != nil):
+		errs = append(errs, errors.New("--batch, --format and --set need --input"))
+	case c.Input != nil && (c.Prompt != nil || c.System != ""):
+		errs = append(errs, errors.New("--input cannot be combined with --prompt or --system; the rows hold the messages"))
+	}
 	return errors.Join(errs...)
 }
 
-// Run prints the prompt and its continuation, or the chat reply.
+// Run answers a dataset, holds a conversation or answers one prompt.
 func (c *generateCommand) Run(a *app) error {
 	if err := c.check(); err != nil {
 		return exit.User(err)
 	}
-	if c.Prompt == "-" {
-		text, err := io.ReadAll(os.Stdin)
-		if err != nil {
-			return err
-		}
-		c.Prompt = string(text)
-	}
-	prompt := train.Prompt{Text: c.Prompt, Chat: c.Chat, System: c.System}
-	sample := train.Sample{Tokens: c.Tokens, Temperature: c.Temperature, TopP: c.TopP}
-	return c.withModel(a, "", func(model train.Inference) error {
-		printed := false
-		err := model.Generate(a.ctx, prompt, sample, c.Seed, func(text []byte) {
-			a.printf("%s", text)
-			printed = true
+	switch {
+	case c.Input != nil:
+		return c.answerDataset(a)
+	case c.Chat && c.Prompt == nil:
+		return c.withGenerator(a, answer.LongTokens, func(g answer.Generator) error {
+			return g.Converse(a.ctx, c.System, os.Stdin, term.IsTerminal(int(os.Stdin.Fd())))
 		})
-		if printed {
-			a.printf("\n")
-		}
+	}
+	text, err := answer.ReadPrompt(c.Prompt, os.Stdin, a.notef)
+	if err != nil {
 		return err
+	}
+	return c.withGenerator(a, answer.PromptTokens, func(g answer.Generator) error {
+		return g.Prompt(a.ctx, train.Prompt{Text: text, Chat: c.Chat, System: c.System})
+	})
+}
+
+func (c *generateCommand) answerDataset(a *app) error {
+	if c.Chat {
+		c.Set = append(c.Set, "data.template.chat=true")
+	}
+	c.Set = answer.WithoutAnswers(c.Set)
+	rows, err := c.dataSettings(c.Input)
+	if err != nil {
+		return err
+	}
+	if err := fetch.EvalData(a.ctx, &rows, a.notef); err != nil {
+		return a.textError(err)
+	}
+	batch := *cmp.Or(c.Batch, new(uint16(answer.DefaultBatch)))
+	return c.withGenerator(a, answer.LongTokens, func(g answer.Generator) error { return g.Dataset(a.ctx, rows, int(batch)) })
+}
+
+func (c *generateCommand) withGenerator(a *app, defaultTokens int, use func(answer.Generator) error) error {
+	sample := train.Sample{Tokens: *cmp.Or(c.Tokens, &defaultTokens), Temperature: c.Temperature, TopP: c.TopP}
+	return c.withModel(a, "", func(model train.Inference) error {
+		return use(answer.Generator{Model: model, Sample: sample, Seed: c.Seed, Out: a.out, Err: a.err})
 	})
 }

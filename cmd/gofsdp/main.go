@@ -27,7 +27,7 @@ type commands struct {
 	Plan     planCommand     `cmd:"" help:"Check whether a run fits in memory, and predict its speed."`
 	Init     initCommand     `cmd:"" help:"Write a configuration: a short one for --model and --data, or one with all defaults."`
 	Config   configCommand   `cmd:"" help:"Inspect the configuration format."`
-	Generate generateCommand `cmd:"" help:"Generate text from a prompt."`
+	Generate generateCommand `cmd:"" help:"Continue a prompt, hold a conversation, or answer every row of a dataset."`
 	Eval     evalCommand     `cmd:"" help:"Measure a model's loss on a dataset, or its accuracy on a task."`
 	Report   reportCommand   `cmd:"" help:"Summarize what a run showed, and write its report.html."`
 	Diff     diffCommand     `cmd:"" help:"List the inputs and results that differ between two runs."`

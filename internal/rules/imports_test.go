@@ -57,7 +57,7 @@ var parts = map[string]part{
 	"bench/report":   {[]string{"bench/scenario"}, "it draws what was measured, and measures nothing"},
 	"doctor":         {[]string{"cuda", "cuda/nvml", "record"}, "it says what a machine has, whatever is to run there"},
 	"gpucheck":       {[]string{"bench/scenario", "cuda/nvml", "internal/selftest"}, "it takes GPUs from who calls it, so that tests run it on the simulator"},
-	"cmd/gofsdp":     {[]string{"runner", "cmd/gofsdp/internal/export", "cmd/gofsdp/internal/submit", "cmd/gofsdp/internal/benchcluster", "cmd/gofsdp/internal/benchrun", "cmd/gofsdp/internal/planreport", "cmd/gofsdp/internal/complete", "cmd/gofsdp/internal/workload", "internal/remote/hub", "gpucheck", "bench/report", "bench/scenario", "config", "deploy", "doctor", "launcher", "train", "cpu", "cuda", "nccl", "ray", "cmd/gofsdp/internal/rayjob", "cmd/gofsdp/internal/starter"}, "the simulator is for tests"},
+	"cmd/gofsdp":     {[]string{"runner", "cmd/gofsdp/internal/export", "cmd/gofsdp/internal/submit", "cmd/gofsdp/internal/benchcluster", "cmd/gofsdp/internal/benchrun", "cmd/gofsdp/internal/planreport", "cmd/gofsdp/internal/complete", "cmd/gofsdp/internal/workload", "internal/remote/hub", "gpucheck", "bench/report", "bench/scenario", "config", "deploy", "doctor", "launcher", "train", "cpu", "cuda", "nccl", "ray", "cmd/gofsdp/internal/rayjob", "cmd/gofsdp/internal/starter", "cmd/gofsdp/internal/answer"}, "the simulator is for tests"},
 
 	"cmd/gofsdp/internal/submit":    {[]string{"runner", "ray", "cmd/gofsdp/internal/bundle", "cmd/gofsdp/internal/inputs"}, "it connects a run to Ray, and parses no flags"},
 	"cmd/gofsdp/internal/workload":  {[]string{"internal/planner/autoplan", "deploy", "internal/trainstate", "internal/backend", "cmd/gofsdp/internal/bundle", "cmd/gofsdp/internal/inputs"}, "it describes a configuration to deploy, offline"},
@@ -92,6 +92,7 @@ var parts = map[string]part{
 	"train/internal/task": {[]string{"fsdp", "data", "record"}, "it scores answers, and knows no training"},
 	"internal/remote/hub": {[]string{"internal/hfcache", "internal/exit", "internal/progress"}, "it downloads files, and knows no model families"},
 
+	"cmd/gofsdp/internal/answer":     {[]string{"train"}, "it prints a model's output, and parses no flags"},
 	"cmd/gofsdp/internal/benchrun":   {[]string{"bench/scenario", "internal/backend"}, "it starts benchmarks, and parses no flags"},
 	"cmd/gofsdp/internal/planreport": {[]string{"internal/planner/autoplan", "internal/trainstate", "internal/backend", "internal/remote/fetch"}, "it describes a run, and starts none"},
 
@@ -153,7 +154,7 @@ var libraries = map[string]library{
 	"github.com/andybalholm/brotli":     {[]string{"internal/dataformat/rows"}, "data files are decompressed in one place"},
 	"github.com/pierrec/lz4/v4":         {[]string{"internal/dataformat/rows"}, "data files are decompressed in one place"},
 	"github.com/parquet-go/parquet-go":  {[]string{"internal/dataformat/rows"}, "data files are parsed in one place"},
-	"github.com/tidwall/gjson":          {[]string{"internal/dataformat/rows", "internal/dataformat/jinja", "internal/dataformat/chat", "data"}, "only rows need ordered JSON without reflection"},
+	"github.com/tidwall/gjson":          {[]string{"internal/dataformat/rows", "internal/dataformat/jinja", "internal/dataformat/chat", "data", "train/internal/task"}, "only rows need ordered JSON without reflection"},
 	"google.golang.org/protobuf":        {[]string{"record", "launcher"}, "only TensorBoard's events and the control plane's messages are protobuf"},
 	"google.golang.org/grpc":            {[]string{"launcher"}, "only the control plane is remote calls: tensors have transports of their own"},
 	"gonum.org/v1/gonum":                {[]string{"bench", "bench/report"}, "statistics are for the bench and for tests: its products are ten times slower than ours"},

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/gofsdp/gofsdp/fsdp"
@@ -25,6 +26,9 @@ type Outcome struct {
 	correct []bool
 	wrong   []record.WrongAnswer
 	advice  []string
+	// replies are whole, and answers are what was compared. Both are empty for the
+	// examples of other ranks, and nil after DecodeOutcome.
+	replies, answers []reply
 }
 
 // Evaluate runs the model on all examples. It is collective; if ctx ends on any
@@ -36,17 +40,19 @@ func (t *Task) Evaluate(ctx context.Context, e *fsdp.Engine, advise bool, log fu
 	if g.any(g.broadcast(0, hash) != hash) {
 		g.fail(errors.New("the task's examples differ between ranks; put the same file on every node"))
 	}
-	var answers []reply
+	var replies, answers []reply
 	if t.MultipleChoice() {
 		answers = t.choose(ctx, g)
+		replies = answers
 	} else {
-		answers = t.generate(ctx, g, t.examples, t.format)
+		replies = t.generate(ctx, g, t.examples, t.format)
+		answers = slices.Clone(replies)
 		for i := range answers {
 			answers[i].text = t.format.answer(answers[i].text)
 		}
 	}
 
-	o := &Outcome{correct: make([]bool, len(answers))}
+	o := &Outcome{correct: make([]bool, len(answers)), replies: replies, answers: answers}
 	var wrong []int
 	for i, a := range answers {
 		if o.correct[i] = g.any(a.owner == e.Plan.Rank && a.text == t.examples[i].Answer); !o.correct[i] {

@@ -2,7 +2,9 @@ package task
 
 import (
 	"encoding/hex"
+	"encoding/json"
 	"fmt"
+	"io"
 
 	"github.com/gofsdp/gofsdp/internal/text"
 	"github.com/gofsdp/gofsdp/record"
@@ -67,6 +69,30 @@ func Print(r *record.Task, log func(string, ...any)) {
 	for _, advice := range r.Score.Advice {
 		log("warning: %s", advice)
 	}
+}
+
+// savedReply is one line of the output of WriteReplies.
+type savedReply struct {
+	Where    string `json:"where"`
+	Prompt   string `json:"prompt"`
+	Expected string `json:"expected"`
+	Reply    string `json:"reply"`
+	Answer   string `json:"answer"` // the part of Reply that was compared
+	Correct  bool   `json:"correct"`
+	CutOff   bool   `json:"cut_off"`
+}
+
+// WriteReplies writes each example's reply as a line of JSON. o must come from Evaluate on one rank.
+func (t *Task) WriteReplies(w io.Writer, o *Outcome) error {
+	out := json.NewEncoder(w)
+	out.SetEscapeHTML(false)
+	for i, x := range t.examples {
+		r := o.replies[i]
+		if err := out.Encode(savedReply{x.Where, x.Prompt, x.Answer, r.text, o.answers[i].text, o.correct[i], r.cutOff != notCutOff}); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // abbreviate drops the middle of a long text. It keeps more of the end, where a

@@ -1,0 +1,73 @@
+package answer
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"math"
+	"os"
+	"path/filepath"
+
+	"github.com/gofsdp/gofsdp/train"
+)
+
+// lossReport is the output of eval --json without a task. A figure that is not finite is null.
+type lossReport struct {
+	Loss        *float64    `json:"loss"`
+	Tokens      int64       `json:"tokens"`
+	BitsPerByte *float64    `json:"bits_per_byte"`
+	Bytes       int64       `json:"bytes"`
+	Preference  *pairReport `json:"preference,omitempty"`
+}
+
+type pairReport struct {
+	Pairs    int      `json:"pairs"`
+	Accuracy *float64 `json:"accuracy"`
+	Chosen   *float64 `json:"logps_chosen"`
+	Rejected *float64 `json:"logps_rejected"`
+}
+
+func finite(x float64) *float64 {
+	if math.IsNaN(x) || math.IsInf(x, 0) {
+		return nil
+	}
+	return &x
+}
+
+// PrintLoss reports an evaluation of textBytes bytes, one line per call of log.
+func PrintLoss(ev train.Evaluation, textBytes int64, log func(string, ...any)) {
+	log("loss %.4f nats a token over %d tokens, %.3f bits per byte over %d bytes", ev.Loss, ev.Targets, ev.BitsPerByte, textBytes)
+	if r := ev.Rewards; r.Pairs > 0 {
+		log("that is of the chosen answers, which are the more likely in %.1f%% of %d pairs (logps/chosen %.3f, logps/rejected %.3f)",
+			100*r.Accuracy, r.Pairs, r.ChosenLogProb, r.RejectedLogProb)
+	}
+}
+
+// WriteLossJSON writes the figures of PrintLoss as one JSON object.
+func WriteLossJSON(w io.Writer, ev train.Evaluation, textBytes int64) error {
+	report := lossReport{Loss: finite(ev.Loss), Tokens: ev.Targets, BitsPerByte: finite(ev.BitsPerByte), Bytes: textBytes}
+	if r := ev.Rewards; r.Pairs > 0 {
+		report.Preference = &pairReport{r.Pairs, finite(r.Accuracy), finite(r.ChosenLogProb), finite(r.RejectedLogProb)}
+	}
+	return json.NewEncoder(w).Encode(report)
+}
+
+// CheckOutput returns an error if path cannot name a file, or names one of the inputs.
+func CheckOutput(path string, inputs []string) error {
+	if dir, err := os.Stat(filepath.Dir(path)); err != nil || !dir.IsDir() {
+		return fmt.Errorf("%s: no such directory", filepath.Dir(path))
+	}
+	output, err := os.Stat(path)
+	if err != nil {
+		return nil // a new file
+	}
+	if output.IsDir() {
+		return fmt.Errorf("%s is a directory; name a file", path)
+	}
+	for _, name := range inputs {
+		if input, err := os.Stat(name); err == nil && os.SameFile(input, output) {
+			return fmt.Errorf("%s is also an input; name another file", path)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,183 @@
+// Package answer prints a saved model's output for the generate and eval commands.
+package answer
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/text"
+	"github.com/gofsdp/gofsdp/train"
+)
+
+// Default limits on new tokens. The long one leaves room for reasoning.
+const (
+	PromptTokens = 128
+	LongTokens   = 2048
+)
+
+// DefaultBatch is the number of rows that are answered at once.
+const DefaultBatch = 16
+
+// ReadPrompt returns the text that the values of -p give, and warns about input that it ignores.
+func ReadPrompt(values []string, stdin *os.File, log func(string, ...any)) (string, error) {
+	if len(values) == 0 {
+		if info, err := stdin.Stat(); err == nil && (info.Mode()&os.ModeNamedPipe != 0 || info.Size() > 0) {
+			log("warning: the prompt is empty; -p - reads it from standard input")
+		}
+		return "", nil
+	}
+	if len(values) > 1 {
+		log("warning: -p is given %d times, and only the last is used; --input answers several prompts", len(values))
+	}
+	if last := values[len(values)-1]; last != "-" {
+		return last, nil
+	}
+	prompt, err := io.ReadAll(stdin)
+	return string(prompt), err
+}
+
+// WithoutAnswers completes KEY=VALUE settings that have a template for the prompt with a default
+// for the completion, which renders no text.
+func WithoutAnswers(set []string) []string {
+	if !slices.ContainsFunc(set, func(s string) bool { return strings.HasPrefix(s, "data.template.prompt=") }) {
+		return set
+	}
+	return append([]string{"data.template.completion={% if row %}{% endif %}"}, set...)
+}
+
+// Generator writes generated text to Out, and notices to Err.
+type Generator struct {
+	Model    train.Inference
+	Sample   train.Sample
+	Seed     uint64
+	Out, Err io.Writer
+}
+
+func (g Generator) notef(format string, args ...any) { fmt.Fprintf(g.Err, format+"\n", args...) }
+
+// Prompt prints a prompt and its continuation, or the reply to one chat message.
+func (g Generator) Prompt(ctx context.Context, p train.Prompt) error {
+	return g.stream(false, func(emit func([]byte)) (train.Reply, error) {
+		return g.Model.Complete(ctx, p, g.Sample, g.Seed, emit)
+	})
+}
+
+// stream prints text as it is generated, and says if it was cut off. Unless emptyLine is
+// set, no text prints nothing.
+func (g Generator) stream(emptyLine bool, generate func(emit func([]byte)) (train.Reply, error)) error {
+	out, printed := bufio.NewWriter(g.Out), false // out keeps the first write error
+	reply, err := generate(func(token []byte) {
+		out.Write(token)
+		out.Flush()
+		printed = true
+	})
+	if printed || emptyLine && err == nil {
+		out.WriteByte('\n')
+	}
+	err = errors.Join(err, out.Flush())
+	if err == nil && reply.FinishReason != train.FinishStop {
+		g.notef("note: the output was cut off %s", g.limit(reply.FinishReason))
+	}
+	return err
+}
+
+func (g Generator) limit(finishReason string) string {
+	if finishReason == train.FinishContext {
+		return "at the model's context length"
+	}
+	return fmt.Sprintf("after %s; -n raises the limit", text.Count(g.Sample.Tokens, "token"))
+}
+
+// Converse replies to each line of in that is not blank, until its end. It prompts for
+// the lines if they come from a terminal.
+func (g Generator) Converse(ctx context.Context, system string, in io.Reader, terminal bool) (err error) {
+	c, err := g.Model.Chat(system, g.Sample, g.Seed)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, c.Close()) }()
+	if terminal {
+		g.notef("Type a message and press Enter. Ctrl-D ends the conversation.")
+	}
+	lines, turns := bufio.NewReader(in), 0
+	for ended := false; !ended; {
+		if terminal {
+			fmt.Fprint(g.Err, "> ")
+		}
+		line, err := readLine(ctx, lines)
+		if terminal && err != nil {
+			fmt.Fprintln(g.Err)
+		}
+		if ended = err == io.EOF; err != nil && !ended {
+			return err
+		}
+		if strings.TrimSpace(line) == "" {
+			continue
+		}
+		turns++
+		err = g.stream(true, func(emit func([]byte)) (train.Reply, error) {
+			return c.Send(ctx, strings.TrimRight(line, "\r\n"), emit)
+		})
+		if err != nil {
+			return err
+		}
+	}
+	if turns == 0 && !terminal {
+		g.notef("warning: standard input had no message; give one per line, or use -p")
+	}
+	return nil
+}
+
+// readLine returns when ctx ends, although the read goes on; r must then not be used again.
+func readLine(ctx context.Context, r *bufio.Reader) (string, error) {
+	var line string
+	done := make(chan error, 1)
+	go func() {
+		var err error
+		line, err = r.ReadString('\n')
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return line, err
+	case <-ctx.Done():
+		return "", ctx.Err()
+	}
+}
+
+// rowReply is one line of the output of Dataset.
+type rowReply struct {
+	Where        string          `json:"where"`
+	Prompt       string          `json:"prompt"`
+	Expected     string          `json:"expected,omitempty"`
+	Reply        string          `json:"reply"`
+	Tokens       int             `json:"tokens"`
+	FinishReason string          `json:"finish_reason"`
+	Row          json.RawMessage `json:"row"`
+}
+
+// Dataset prints the reply to every row as JSON Lines, in the order of the rows.
+func (g Generator) Dataset(ctx context.Context, rows data.Settings, batch int) error {
+	out := json.NewEncoder(g.Out)
+	out.SetEscapeHTML(false)
+	total, finished := 0, map[string]int{}
+	err := g.Model.Answer(ctx, rows, batch, g.Sample, g.Seed, g.notef, func(q data.Question, r train.Reply) error {
+		total++
+		finished[r.FinishReason]++
+		return out.Encode(rowReply{q.Where, q.Prompt, q.Answer, r.Text, r.Tokens, r.FinishReason, json.RawMessage(q.Row)})
+	})
+	for _, reason := range []string{train.FinishLength, train.FinishContext} {
+		if n := finished[reason]; n > 0 {
+			g.notef("note: %d of %s cut off %s", n, text.Count(total, "row"), g.limit(reason))
+		}
+	}
+	return err
+}

@@ -1,0 +1,85 @@
+package train
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/progress"
+	"github.com/gofsdp/gofsdp/train/internal/task"
+)
+
+// Answer replies to every row of a dataset by continuous batching, up to batch rows at once.
+// The rows need not have answers. emit is called in the order of the rows, and its error ends
+// generation. Each row has its own random stream, so
+// sampling does not depend on batch. log receives lines for the user; it may be nil.
+func (in Inference) Answer(ctx context.Context, rows data.Settings, batch int, s Sample, seed uint64, log func(string, ...any), emit func(data.Question, Reply) error) (err error) {
+	var questions []data.Question
+	var prompts [][]int32
+	m, err := in.open(func(o *fsdp.Options, tok *tokenizer.Tokenizer) error {
+		longest := 0
+		for q, err := range task.Prompts(ctx, rows, tok) {
+			if err != nil {
+				return err
+			}
+			if err := checkPrompt(tok, q.PromptIDs, o.Model.MaxPositions, o.Model.Vocab); err != nil {
+				return fmt.Errorf("%s: %w", q.Where, err)
+			}
+			questions, prompts, longest = append(questions, q), append(prompts, q.PromptIDs), max(longest, len(q.PromptIDs))
+		}
+		if len(questions) == 0 {
+			return errors.New("the dataset has no rows")
+		}
+		o.Decoding = TaskSettings{Batch: min(batch, len(questions))}.decoding(longest + min(s.Tokens, o.Model.MaxPositions-longest))
+		return nil
+	})
+	if err != nil {
+		return exit.User(err)
+	}
+	defer func() { err = errors.Join(err, m.Close()) }()
+
+	var stops []int32
+	if template, err := chat.LoadFrom(rows.ChatTemplate, m.Tokenizer.Dir()); err == nil { // chats have loaded it before
+		if slices.ContainsFunc(questions, func(q data.Question) bool { return q.Chat }) {
+			stops = template.StopTokens(m.Tokenizer)
+		} else {
+			orDiscard(log)("note: the prompts are continued as plain text; --chat sends them through the model's chat template")
+		}
+	}
+	sampler, replies := newSampler(m.Tokenizer, stops, s, seed), make([]partialReply, len(prompts))
+	for i, p := range prompts {
+		replies[i].room = m.Engine.Plan.Decoding.CacheLen - len(p)
+	}
+	var failure error
+	next := func(i int, logits []float32) (int32, bool) {
+		sampler.seed, sampler.draws = device.Random(seed, 1, uint64(i)), uint64(replies[i].Tokens)
+		id, more, err := sampler.next(&replies[i], logits, nil)
+		if err != nil {
+			failure = fmt.Errorf("%s: %w", questions[i].Where, err)
+		}
+		return id, more
+	}
+	emitted := 0
+	proceed := func() bool {
+		progress.Tick(ctx)
+		for ; failure == nil && emitted < len(replies) && replies[emitted].FinishReason != ""; emitted++ {
+			failure = emit(questions[emitted], replies[emitted].finish())
+			replies[emitted] = partialReply{}
+		}
+		if failure == nil {
+			failure = ctx.Err()
+		}
+		return failure == nil
+	}
+	if err := m.Engine.Generate(prompts, next, proceed); err != nil {
+		return err
+	}
+	return failure
+}

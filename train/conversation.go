@@ -1,0 +1,126 @@
+package train
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/progress"
+)
+
+// minChatCache is the initial length of a conversation's KV cache. A cache for all of a
+// model's positions can be larger than its weights.
+const minChatCache = 4096
+
+// Conversation is a chat with a loaded model. It is not safe for concurrent use.
+type Conversation struct {
+	in       Inference
+	model    *Ready // nil after Close or a failed reload
+	template *chat.Template
+	sampler  sampler
+	history  []chat.Message
+	cached   []int32 // the tokens in the KV cache
+}
+
+// Chat loads the model for a conversation. system may be empty. The caller closes the result.
+func (in Inference) Chat(system string, s Sample, seed uint64) (*Conversation, error) {
+	c := &Conversation{in: in}
+	if system != "" {
+		c.history = []chat.Message{{Role: chat.System, Content: system}}
+	}
+	if err := c.load(minChatCache); err != nil {
+		return nil, err
+	}
+	c.sampler = newSampler(c.model.Tokenizer, c.template.StopTokens(c.model.Tokenizer), s, seed)
+	return c, nil
+}
+
+// load opens the model with an empty KV cache of up to cacheLen tokens.
+func (c *Conversation) load(cacheLen int) (err error) {
+	if err := c.Close(); err != nil {
+		return err
+	}
+	c.model, err = c.in.open(func(o *fsdp.Options, tok *tokenizer.Tokenizer) (err error) {
+		o.Decoding = Decoding(min(cacheLen, o.Model.MaxPositions))
+		c.template, err = loadChatTemplate(tok)
+		return err
+	})
+	return exit.User(err)
+}
+
+// Close frees the model.
+func (c *Conversation) Close() error {
+	m := c.model
+	if c.model, c.cached = nil, nil; m == nil {
+		return nil
+	}
+	return m.Close()
+}
+
+// Send adds a user message and the model's reply to the history, and passes each token
+// of the reply to emit. After an error, the history is unchanged.
+func (c *Conversation) Send(ctx context.Context, message string, emit func([]byte)) (Reply, error) {
+	if c.model == nil {
+		return Reply{}, errors.New("the conversation is closed")
+	}
+	history := append(slices.Clip(c.history), chat.Message{Role: chat.User, Content: strings.ToValidUTF8(message, "\uFFFD")})
+	text, err := c.template.Render(chat.Conversation{Messages: history}, true)
+	if err != nil {
+		return Reply{}, exit.User(err)
+	}
+	tok, config := c.model.Tokenizer, c.model.Engine.Plan.Model
+	ids := tok.Encode(nil, text)
+	if len(ids) >= config.MaxPositions {
+		return Reply{}, exit.User(fmt.Errorf("the conversation has %d tokens, which leaves no room in the model's context length of %d; start a new one", len(ids), config.MaxPositions))
+	}
+	if err := checkPrompt(tok, ids, config.MaxPositions, config.Vocab); err != nil {
+		return Reply{}, exit.User(err)
+	}
+	need := len(ids) + min(c.sampler.maxTokens, config.MaxPositions-len(ids))
+	if have := c.model.Engine.Plan.Decoding.CacheLen; need > have {
+		if err := c.load(max(need, 2*have)); err != nil {
+			return Reply{}, err
+		}
+	}
+	reply, err := c.decode(ctx, ids, emit)
+	if err == nil {
+		c.history = append(history, chat.Message{Role: chat.Assistant, Content: reply.Text})
+	}
+	return reply, err
+}
+
+// decode continues prompt. It keeps the KV cache if the prompt extends it, which is not so
+// if the template drops earlier reasoning, or a reply is tokenized otherwise as text.
+func (c *Conversation) decode(ctx context.Context, prompt []int32, emit func([]byte)) (Reply, error) {
+	e := c.model.Engine
+	if n := len(c.cached); n >= len(prompt) || !slices.Equal(c.cached, prompt[:n]) {
+		e.Forget()
+		c.cached = nil
+	}
+	pending := slices.Clone(prompt[len(c.cached):])
+	reply := partialReply{room: e.Plan.Decoding.CacheLen - len(prompt)}
+	for {
+		if progress.Tick(ctx); ctx.Err() != nil {
+			return Reply{}, ctx.Err()
+		}
+		n := min(len(pending), e.Plan.Decoding.Prefill)
+		logits, err := e.Extend([][]int32{pending[:n]})
+		if err != nil {
+			return Reply{}, err
+		}
+		if c.cached, pending = append(c.cached, pending[:n]...), pending[n:]; len(pending) > 0 {
+			continue
+		}
+		id, more, err := c.sampler.next(&reply, logits, emit)
+		if !more {
+			return reply.finish(), err
+		}
+		pending = append(pending, id)
+	}
+}
