@@ -22,6 +22,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/cpu"
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 // These tests run ranks as child processes of the test binary. Each inherits its node's files from
@@ -411,6 +412,7 @@ func init() {
 }
 
 func TestSharedMemoryCollectiveResults(t *testing.T) {
+	testtier.Medium(t)
 	for n := 2; n <= 4; n++ { // four ranks oversubscribe the cores of a small machine
 		t.Run(fmt.Sprintf("%d ranks", n), func(t *testing.T) { mustSucceed(t, startRanks(t, "every", n, time.Minute)...) })
 	}

@@ -153,6 +153,7 @@ func TestPlanWithOneAdaptedModulePassesVerifier(t *testing.T) {
 }
 
 func TestAdapterTrainingMatchesSingleRankWithEveryStrategy(t *testing.T) {
+	testtier.Long(t)
 	const steps, sequences = 3, 8
 	for _, tied := range []bool{true, false} {
 		c := twoBlocks(tied)

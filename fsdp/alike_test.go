@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -71,6 +72,7 @@ func newEnginesWithMismatch(o Options, other int, change func(*Options)) []error
 }
 
 func TestPlanMismatchOnOneRankIsRejectedAtStartup(t *testing.T) {
+	testtier.Long(t)
 	o := Options{
 		Model: twoBlocks(true), Type: device.BF16, Eval: true, Seqs: 2, SeqLen: 8, Mesh: Mesh{2, 2}, Strategy: ShardGradOp,
 		Decoding: Decoding{Seqs: 1, CacheLen: 8, Prefill: 4},

@@ -6,6 +6,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/collective"
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -40,6 +41,7 @@ func TestEmbeddingAllGatherOverlapsTransformerBlocks(t *testing.T) {
 
 // The embedding is larger than both transformer blocks here, so both are prefetched.
 func TestShardedEmbeddingLookupIsBitExact(t *testing.T) {
+	testtier.Long(t)
 	for _, strategy := range []Strategy{ShardGradOp, FullShard, HybridFullShard} {
 		for _, typ := range []device.DType{device.F32, device.BF16} {
 			o := overlapped(Mesh{3, 2}, strategy, 2)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/collective"
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 // listing is a device whose streams implement LaunchAll and record the operation lists passed to
@@ -105,6 +106,7 @@ func remembered(e *Engine) (lines []string) {
 
 // Batching launches with LaunchAll changes neither the results nor the flight recorder's history.
 func TestBatchedLaunchesSplitOnlyAtStreamDependencies(t *testing.T) {
+	testtier.Long(t)
 	const steps, sequences = 3, 8
 	for i, s := range Strategies() {
 		for _, mesh := range []Mesh{{1, 1}, {1, 2}, {2, 2}} {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/cpu"
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -215,6 +216,7 @@ func TestComputeWeightsAreRoundedMasterWeights(t *testing.T) {
 }
 
 func TestTrainingIsBitIdenticalAcrossThreadCountsAndISAs(t *testing.T) {
+	testtier.Long(t)
 	want := map[string][]float32{}
 	onISAs(t, []int{1, 2, 3}, func(t *testing.T, isa cpu.ISA, threads int, dev device.Device) {
 		for _, typ := range []device.DType{device.F32, device.BF16} {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/cpu"
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -34,6 +35,7 @@ func anyOptions(r *rand.Rand) Options {
 // and the logits after prompts of any length. No optimizer step is taken: AdamW's first step
 // follows the gradient's sign, which rounding decides when the gradient is almost zero.
 func TestRandomPlansMatchReferenceDevice(t *testing.T) {
+	testtier.Long(t)
 	best, err := cpu.New(cpu.Options{Threads: 2})
 	if err != nil {
 		t.Fatal(err)

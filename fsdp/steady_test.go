@@ -93,6 +93,7 @@ func writtenLen(b []byte) int {
 // The memory that operations address, and the memory that they write, equal the planned arena sizes
 // to within the 256-byte alignment. Nothing is written past an arena's end.
 func TestArenaHighWaterMarksMatchPlan(t *testing.T) {
+	testtier.Long(t)
 	for _, s := range Strategies() {
 		for _, o := range []Options{
 			{Mesh: Mesh{1, 3}, Type: device.F32},

@@ -25,6 +25,7 @@ func attemptCauses(t *testing.T, r Result) (causes []string) {
 }
 
 func TestCauseIsRecordedInAndAcrossProcesses(t *testing.T) {
+	testtier.Medium(t)
 	inputs := newInputs(t)
 	for setting, want := range map[string]string{"train.lr=1e30": exit.CauseNotFinite, "train.baseline=beat": exit.CauseBaseline} {
 		for _, ranks := range []string{"scaling.num_workers=1", "scaling.num_workers=2"} {

@@ -17,6 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/remote/store/s3test"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/internal/trainstate"
 	"github.com/gofsdp/gofsdp/safetensors"
 )
@@ -86,6 +87,7 @@ func editManifest(t *testing.T, dir string, edit func(*trainstate.Manifest)) {
 }
 
 func TestClusterExportsChatTemplateAndStopTokens(t *testing.T) {
+	testtier.Medium(t)
 	t.Parallel()
 	for _, shared := range []bool{false, true} {
 		c := newTestCluster(t, addChatInputs(t, t.TempDir())...)

@@ -91,6 +91,7 @@ func TestClusterMatchesOneMachine(t *testing.T) {
 }
 
 func TestClusterRejectsBadNode(t *testing.T) {
+	testtier.Medium(t)
 	t.Parallel()
 	for want, damage := range map[string]func(*testCluster){
 		`^model: the weights differ between node 1 .* and node 0 `: func(c *testCluster) {
@@ -120,6 +121,7 @@ func TestClusterRejectsBadNode(t *testing.T) {
 }
 
 func TestClusterUploadsFlightRecorders(t *testing.T) {
+	testtier.Medium(t)
 	t.Parallel()
 	result, err := newTestCluster(t, "train.lr=1e30").train(t)
 	wantError(t, err, exit.Failure, `^node \d .*rank \d: step 2: `)

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 const smallDiskBytes = 8 << 20
@@ -49,6 +50,7 @@ func fillDisk(t *testing.T, path string, free int64) {
 }
 
 func TestFullDiskKeepsCommittedCheckpoint(t *testing.T) {
+	testtier.Medium(t)
 	inputs := newInputs(t)
 	want := mustTrain(t, testConfig(t, inputs))
 	for _, free := range []int64{0, 48 << 10} { // the save fails at its first byte, or partway

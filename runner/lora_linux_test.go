@@ -39,6 +39,7 @@ func adapterTensors(t *testing.T, r Result) adapter.Tensors {
 }
 
 func TestLoRAResumesBitIdentically(t *testing.T) {
+	testtier.Medium(t)
 	_, lora := loraConfigs(t)
 	for _, settings := range [][]string{{}, {"train.lora.base=nf4", "train.precision=bf16"}} {
 		want, cfg := mustTrain(t, lora(settings...)), lora(settings...)

@@ -19,6 +19,7 @@ import (
 const autoStrategy = "scaling.sharding.strategy=auto"
 
 func TestAutoResumeKeepsChoice(t *testing.T) {
+	testtier.Medium(t)
 	inputs := newInputs(t)
 	settings := []string{autoStrategy, "scaling.num_workers=2", "train.steps=4", "run.checkpoint.every=2"}
 	want, cfg := mustTrain(t, testConfig(t, inputs, settings...)), testConfig(t, inputs, settings...)

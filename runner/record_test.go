@@ -19,6 +19,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -53,6 +54,7 @@ func wantPhases(t *testing.T, a record.Attempt, want string) {
 }
 
 func TestRecordDescribesClusterRun(t *testing.T) {
+	testtier.Medium(t)
 	t.Setenv("GOFSDP_IMAGE", "ray:1@sha256:aa")
 	t.Setenv("GOFSDP_MANIFEST_DIGEST", "sha256:bb")
 	t.Setenv("FI_PROVIDER", "efa")
@@ -128,6 +130,7 @@ func (emptyCluster) PlaceNodes(context.Context, launcher.Request) ([]launcher.Pl
 
 // All failures use one run.name, which stays usable with other settings until training starts.
 func TestFailedRunRecordsItsPhase(t *testing.T) {
+	testtier.Medium(t)
 	t.Setenv("CUDA_VISIBLE_DEVICES", "")
 	c := newTestCluster(t, "scaling.num_workers=2")
 	good := c.cfg
@@ -156,6 +159,7 @@ func TestFailedRunRecordsItsPhase(t *testing.T) {
 }
 
 func TestRunDirectoryHasNoSecrets(t *testing.T) {
+	testtier.Medium(t)
 	const url = "https://user:planted-1@files.invalid/a?X-Amz-Signature=planted-2"
 	for name, value := range map[string]string{
 		"HF_TOKEN": "planted-3", "AWS_SECRET_ACCESS_KEY": "planted-4", "FI_AUTH_KEY": "planted", "UNRELATED": "planted-5", "NCCL_COLLECTOR": url,

@@ -120,6 +120,7 @@ func TestClusterFallsBackWhenOneRankFindsDamage(t *testing.T) {
 }
 
 func TestResumeKeepsTaskAccuracyBefore(t *testing.T) {
+	testtier.Medium(t)
 	inputs := newInputs(t)
 	questions := filepath.Join(inputs, "task.jsonl")
 	rows := strings.Repeat(`{"prompt": "the", "completion": "a", "choices": ["a", "b"]}`+"\n"+`{"prompt": "the", "completion": "b", "choices": ["a", "b"]}`+"\n", 5)
@@ -178,6 +179,7 @@ func TestNonFiniteGradientIsNotRetried(t *testing.T) {
 }
 
 func TestSameManifestDoesNotRepeatTrainingFailure(t *testing.T) {
+	testtier.Medium(t)
 	t.Setenv(provenance.ManifestVariable, "sha256:1")
 	cfg := testConfig(t, newInputs(t), "train.lr=1e30", "run.checkpoint.every=1")
 	r, err := Train(t.Context(), cfg, Options{})

@@ -155,6 +155,7 @@ func TestComputeWeightsOfWeightDeltasReshard(t *testing.T) {
 }
 
 func TestResumeKeepsHubRevision(t *testing.T) {
+	testtier.Medium(t)
 	var server hubtest.Hub
 	var down atomic.Bool
 	endpoint := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

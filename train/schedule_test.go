@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -74,6 +75,7 @@ func TestAMicroBatchDividesTheBatch(t *testing.T) {
 }
 
 func TestAMicroBatchThatNoDeviceHoldsIsRefusedBeforeItIsPlanned(t *testing.T) {
+	testtier.Long(t)
 	src, err := model.Resolve("tiny")
 	if err != nil {
 		t.Fatal(err)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 // Ranks have packs to evaluate, or none: of a few packs some ranks get nothing,
@@ -78,6 +79,7 @@ func scant(t *testing.T, length, empty int) Work {
 // more; so does a whole step. Of an epoch that is shorter than a step, some packs
 // come twice in it.
 func TestRanksWithoutARealSequenceTrainAsOneRankDoes(t *testing.T) {
+	testtier.Long(t)
 	for what, w := range map[string]Work{
 		"an epoch of less than a step": scant(t, 32, 0),
 		"packs without a target":       scant(t, 4, 400),

@@ -300,6 +300,7 @@ func TestRanksEndTogetherAfterASignal(t *testing.T) {
 }
 
 func TestAKilledRankEndsTheRunWithItsNameAndNothingIsLeft(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	for _, rank := range []int{0, 1} {
 		mark := markOf(t) + strconv.Itoa(rank)

@@ -6,9 +6,11 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/deploy"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 func TestRenderCountsHubDatasetsAndRejectsSmallDisks(t *testing.T) {
+	testtier.Long(t)
 	const repo, rows = "hub/datasets--owner--rows/", "data.path=hf://datasets/owner/rows"
 	commit := strings.Repeat("a", 40)
 	inProject(t, map[string]string{

@@ -91,6 +91,7 @@ func TestRenderChecksBatchOfUnknownModel(t *testing.T) {
 }
 
 func TestRenderWarnsOfDeadlineThatStopsNothing(t *testing.T) {
+	testtier.Long(t)
 	for _, c := range []struct {
 		options deploy.Options
 		want    bool
@@ -109,6 +110,7 @@ func TestRenderWarnsOfDeadlineThatStopsNothing(t *testing.T) {
 }
 
 func TestRenderSizesDisks(t *testing.T) {
+	testtier.Long(t)
 	commit := strings.Repeat("a", 40)
 	inProject(t, map[string]string{
 		"rows.jsonl":                          "{}",
