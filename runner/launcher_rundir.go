@@ -24,7 +24,7 @@ import (
 // Names in a run directory.
 const (
 	runFile  = "run.json"
-	lockFile = "logs/launcher.lock"
+	lockFile = store.RunLockFile
 )
 
 // checkStorage rejects a run directory that is taken or cannot be created.

@@ -215,9 +215,9 @@ func (s *s3Run) finalSync(ctx context.Context) error {
 	uninterrupted := context.WithoutCancel(ctx)
 	timeout := cmp.Or(s.run.Processes.StallTimeout, finalSyncTimeout)
 	announce := sync.OnceFunc(func() {
-		fmt.Fprintf(s.out, text.HeldPrefix+"the model exists only in %s, so the job runs until S3 accepts it or the job is stopped\n", s.dir)
+		fmt.Fprintf(s.out, text.HeldPrefix+"the model exists only in %s, so the job runs until S3 accepts it; get it with gofsdp deploy fetch before you stop the job, which would lose it\n", s.dir)
 	})
-	return s.warnf.retry(uninterrupted, timeout, "the results are in "+s.dir+" until the upload succeeds",
+	return s.warnf.retry(uninterrupted, timeout, "the results are in "+s.dir+text.UploadPending,
 		func() error { return s.sync(uninterrupted) },
 		func(err error, timedOut bool) bool {
 			onlyCopy := s.exportPending && ctx.Err() == nil

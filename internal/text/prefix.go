@@ -10,6 +10,9 @@ const (
 	ResumePrefix  = "to resume from " // the newest checkpoint of a failed run
 )
 
+// UploadPending is in the launcher's warning that its last upload has failed and is repeated.
+const UploadPending = " until the upload succeeds"
+
 // Phrases in the log lines of package data, by which gofsdp init selects them.
 const (
 	HoldingOut = "holding out"

@@ -24,6 +24,9 @@ var (
 	ErrLeaseLost = exit.WithCause(errors.New("the lock was taken over or deleted"), exit.CauseLockLost)
 )
 
+// RunLockFile is the launcher's lock in a run directory.
+const RunLockFile = "logs/launcher.lock"
+
 // renewalsPerTTL is how often the holder renews a lease within its lifetime.
 const renewalsPerTTL = 6
 
@@ -101,6 +104,12 @@ func Acquire(ctx context.Context, uri string, o LeaseOptions) (*Lease, error) {
 		}
 	})
 	return l, nil
+}
+
+// CheckUnheld returns ErrLeaseHeld if Acquire would, without taking the lock.
+func CheckUnheld(ctx context.Context, uri string, onWait func(holder string, left time.Duration)) error {
+	_, err := awaitExpiry(ctx, uri, onWait)
+	return err
 }
 
 // awaitExpiry returns the ETag of the expired lock, or "" once there is none.

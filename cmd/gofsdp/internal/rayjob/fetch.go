@@ -112,7 +112,9 @@ func Fetch(ctx context.Context, t Target, o FetchOptions, out io.Writer) error {
 	if !state.ended && !got.complete {
 		s.printf("the job has not ended; fetch again for its later results")
 	}
-	if _, err := s.cluster(ctx); err == nil {
+	if state.held {
+		s.printf("the job holds its workers until S3 accepts the model; release them: %s", s.command("delete"))
+	} else if _, err := s.cluster(ctx); err == nil {
 		s.printCost()
 	}
 	return nil
@@ -210,7 +212,7 @@ func isOutage(ctx context.Context, err error) bool {
 func (s *session) postponeShutdown(ctx context.Context, state observation) (stop func()) {
 	ctx, stop = context.WithCancel(ctx)
 	j, ended := s.job, time.Now()
-	if !j.Spec.ShutdownAfterJobFinishes || s.deleted || j.location().onS3() && (state.succeeded || !state.ended && !state.held) {
+	if !j.Spec.ShutdownAfterJobFinishes || s.deleted || j.location().onS3() && state.succeeded || !state.ended && !state.held {
 		return stop
 	}
 	if j.Status.EndTime != nil {

@@ -179,6 +179,9 @@ func (f *follower) upload(ctx context.Context, h *head) (err error) {
 
 // resubmit runs f.retry on the same cluster, where it resumes the run.
 func (f *follower) resubmit(ctx context.Context, h *head, idTaken bool) (reasons []string, _ error) {
+	if err := f.checkRetry(f.retry); err != nil {
+		return nil, err
+	}
 	released := f.job.releasesWorkers()
 	if released {
 		if err := f.checkRetryPermissions(ctx); err != nil {

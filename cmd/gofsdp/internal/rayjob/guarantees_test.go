@@ -19,7 +19,9 @@ import (
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/progress"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
+	"github.com/gofsdp/gofsdp/internal/text"
 )
 
 // user runs deploy commands in a project directory, against a standIn.
@@ -332,7 +334,9 @@ func TestUsedName(t *testing.T) {
 
 func TestAttachComparesInputs(t *testing.T) {
 	u := newUser(t, "head")
-	u.settings = append(u.settings, "data.validation=s3://bucket/held/*.jsonl")
+	u.settings = append(u.settings, "data.validation=s3://bucket/held/*.jsonl", "run.checkpoint.resume_from=s3://bucket/earlier")
+	earlier := filepath.Join(u.dir, "s3", "bucket", "earlier")
+	u.write(earlier, "manifest.json", "one")
 	held := filepath.Join(u.dir, "s3", "bucket", "held")
 	u.write(held, "a.jsonl", "one")
 	u.runUntil(u.submitted)
@@ -346,6 +350,10 @@ func TestAttachComparesInputs(t *testing.T) {
 	u.expect(u.run(), exit.Usage, `other inputs .*s3://bucket/held`)
 
 	u.write(held, "a.jsonl", "one")
+	u.write(earlier, "manifest.json", "two")
+	u.expect(u.run(), exit.Usage, `other inputs .*s3://bucket/earlier`)
+
+	u.write(earlier, "manifest.json", "one")
 	u.write(held, "notes.txt", "no input")
 	u.write(".", "gofsdp", string(bundletest.Program{}.Bytes())+"a later release")
 	u.expect(u.run(), 0, `attached`)
@@ -388,6 +396,74 @@ func TestRetry(t *testing.T) {
 			u.expect(u.run(retry), 0, `deleted RayJob`)
 			u.expectModel("runs/a")
 		})
+	}
+}
+
+func TestRetryKeepsTheRunsLocation(t *testing.T) {
+	for _, setting := range []string{"run.name=b", "run.storage_path=/elsewhere"} {
+		u := newUser(t, "head")
+		u.failures = 1
+		u.expect(u.run(), exit.Lost)
+		u.settings = append(u.settings, setting)
+		u.expect(u.run(retry), exit.Usage, `run.name and run.storage_path cannot change`)
+		u.expect(u.delete(false), exit.Usage, `only on its head pod`)
+	}
+}
+
+func TestRetryRefusesClusterThatIsAboutToBeDeleted(t *testing.T) {
+	u := newUser(t, "claim")
+	u.failures = 1
+	u.runUntil(func() bool { return u.jobs[jobName] != nil && u.job().ended() })
+	u.expect(u.run(retry), exit.Usage, `about to delete the cluster`)
+}
+
+func TestDeleteNeedsForceWhileLastUploadFails(t *testing.T) {
+	u := newUser(t, "s3")
+	u.runUntil(u.submitted)
+	u.pauseJob("warning: 403; retrying (the results are in /tmp/a" + text.UploadPending + ")\n")
+	u.expect(u.delete(false), exit.Usage, `only on its head pod`)
+	u.pauseJob("step 1\n")
+	u.expect(u.delete(false), 0)
+}
+
+// pauseJob keeps the training job running with this log.
+func (u *user) pauseJob(log string) {
+	u.locked(func() {
+		rayJob := u.clusters[u.job().Status.RayClusterName].jobs[u.job().Spec.JobId]
+		rayJob.step()
+		rayJob.step, rayJob.log = func() {}, log
+	})
+}
+
+func TestOnlyFetchOfEndedJobPostponesShutdown(t *testing.T) {
+	u := newUser(t, "claim")
+	u.runUntil(u.submitted)
+	u.pauseJob("")
+	ttl := u.job().Spec.TTLSecondsAfterFinished
+	if u.expect(u.fetch(), 0, `has not ended`); u.job().Spec.TTLSecondsAfterFinished != ttl {
+		t.Errorf("a fetch during training keeps the GPUs for %d s after it", u.job().Spec.TTLSecondsAfterFinished)
+	}
+
+	u = newUser(t, "s3")
+	u.oldOperator, u.failures = true, 1
+	u.runUntil(func() bool { return u.jobs[jobName] != nil && u.job().ended() })
+	if u.expect(u.fetch(), 0); seconds(u.job().Spec.TTLSecondsAfterFinished) < fetchGrace {
+		t.Errorf("KubeRay may delete the head %d s after the job, during the fetch", u.job().Spec.TTLSecondsAfterFinished)
+	}
+}
+
+func TestNameOfLiveRunIsRefused(t *testing.T) {
+	u := newUser(t, "s3")
+	u.failures = 1
+	u.expect(u.run(), exit.Lost)
+	renewals := 0
+	u.intercept = func(w http.ResponseWriter, r *http.Request, serve http.HandlerFunc) {
+		renewals++
+		u.write(filepath.Join(u.dir, "s3/bucket/runs/a"), store.RunLockFile, object{"holder": "a colleague", "ttl_ns": time.Minute, "renewals": renewals})
+		serve(w, r)
+	}
+	if u.expect(u.run(), exit.Usage, `another job is training in .*a colleague`); u.workers != 1 {
+		t.Errorf("%d clusters had workers", u.workers)
 	}
 }
 

@@ -3,6 +3,7 @@ package rayjob
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/results"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -30,11 +32,23 @@ func (s *session) checkName(ctx context.Context, r Request, m *manifest, warn io
 		if err != nil && ctx.Err() == nil {
 			fmt.Fprintf(warn, "warning: cannot check that run.name is unused, and a fetch will need the same access: %v\n", err)
 		}
-		return cmp.Or(ctx.Err(), checkVacant(dir, m.job))
+		if err := cmp.Or(ctx.Err(), checkVacant(dir, m.job)); err != nil || dir.Run == nil {
+			return err
+		}
+		err = store.CheckUnheld(ctx, store.Join(l.path(), store.RunLockFile), func(holder string, left time.Duration) {
+			s.printf("%v is locked by %s; waiting up to %v to see whether that still runs", l, holder, left.Round(time.Second))
+		})
+		if errors.Is(err, store.ErrLeaseHeld) {
+			return exit.User(fmt.Errorf("run.name: another job is training in %v (%w); choose another name with --set run.name=NAME", l, err))
+		}
+		return ctx.Err()
 	}
 	dir, err := s.inspectClaim(ctx, m, r.Binary)
 	if err != nil {
 		return cmp.Or(ctx.Err(), fmt.Errorf("checking run.name on the claim %s: %w; --no-check skips this", l.claim, err))
+	}
+	if dir.Run != nil && dir.Run.Outcome.State == record.Running {
+		fmt.Fprintf(warn, "warning: the run in %v has not ended; this job resumes it if it has crashed, and fails if another job still trains there\n", l)
 	}
 	return checkVacant(dir, m.job)
 }

@@ -4,8 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/kube"
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/text"
 )
 
 // holdsOnlyCopy reports whether deleting the RayJob may lose a model or a checkpoint that
@@ -19,11 +22,26 @@ func (s *session) holdsOnlyCopy(ctx context.Context, state observation, verified
 		return false
 	case l.onS3() && state.succeeded: // the launcher exits with 0 only after its last upload
 		return false
-	case l.onS3() && !state.ended && !state.held && !state.stale: // it uploads when it is stopped
+	case l.onS3() && !state.ended && !state.held && !state.stale && !strings.Contains(state.log, text.UploadPending): // it uploads when it is stopped
 		return false
 	}
 	_, _, err := s.tryConnect(ctx)
 	return !errors.Is(err, errNoCluster) && !errors.Is(err, errNoHead)
+}
+
+// checkRetry rejects a retry with a config for which the cluster's lifetime was not chosen: one
+// that leaves the failed run's checkpoints behind, or writes where KubeRay deletes them.
+func (s *session) checkRetry(config string) error {
+	j, retried := s.job, *s.job
+	retried.Annotations = map[string]string{configAnnotation: config, directoryAnnotation: j.Annotations[directoryAnnotation]}
+	switch was, now := j.location(), retried.location(); {
+	case !j.ownsCluster():
+	case j.Spec.ShutdownAfterJobFinishes:
+		return exit.User(fmt.Errorf("--retry: KubeRay is about to delete the cluster of %v; run the command without the flag, which says how to resume from %v", j, was))
+	case was.path() != now.path():
+		return exit.User(fmt.Errorf("--retry resumes the run in %v, so run.name and run.storage_path cannot change; restore them, or pass another --name for a new run", was))
+	}
+	return nil
 }
 
 // delete removes the RayJob, and with it the cluster that it owns.
