@@ -14,6 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/cuda/sim/ptx"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 // interpreted returns the named kernel, parsed for the PTX interpreter. Each module is parsed only once.
@@ -188,6 +189,7 @@ func misaligned(memory optest.Memory, op device.Op) device.Op {
 }
 
 func TestKernelsMatchReference(t *testing.T) {
+	testtier.Long(t)
 	rng := optest.Rand(t)
 	for _, typ := range []device.DType{device.F32, device.BF16} {
 		memory := optest.NewMemory(t, rng)
@@ -222,6 +224,7 @@ func TestKernelsAcceptMisalignedOperands(t *testing.T) {
 var poisons = []float64{math.NaN(), math.Float64frombits(math.MaxUint64), math.Inf(1), math.Inf(-1)}
 
 func TestKernelsPropagateNaNAndInfinity(t *testing.T) {
+	testtier.Long(t)
 	rng := optest.Rand(t)
 	for _, typ := range []device.DType{device.F32, device.BF16} {
 		memory := optest.NewMemory(t, rng)
