@@ -228,7 +228,11 @@ func (b *Binding) take(f *field, at Source, n ast.Node) {
 		err = f.limits.check(f.kind, v)
 	}
 	if err != nil {
-		b.note(f.key, at, "%w", err)
+		var advice string
+		if number, ok := n.(*ast.FloatNode); ok {
+			advice = fractionAdvice(f.key, number.Token.Value)
+		}
+		b.note(f.key, at, "%w%s", err, advice)
 		return
 	}
 	f.set(v, at)
@@ -394,9 +398,9 @@ func (b *Binding) SetBy(name, assignment string) {
 	v, err := f.parse(text)
 	switch {
 	case errors.Is(err, errUnlike):
-		b.note(key, at, "expected %s, found %q", f.kind.want(), text)
+		b.note(key, at, "expected %s, found %q%s", f.kind.want(), text, fractionAdvice(key, text))
 	case err != nil:
-		b.note(key, at, "%w", err)
+		b.note(key, at, "%w%s", err, fractionAdvice(key, text))
 	default:
 		f.set(v, at)
 	}

@@ -136,6 +136,9 @@ func checkSection(f *field) []error {
 // unknown says what to do about a key that is not there: the nearest key of the same section, or
 // the key of that name elsewhere, or what the section has.
 func (b *Binding) unknown(section *field, name string) string {
+	if advice := equivalentOf(name); advice != "" {
+		return advice
+	}
 	var siblings []string
 	for _, f := range section.fields {
 		siblings = append(siblings, f.name)
@@ -163,6 +166,9 @@ func (b *Binding) unknown(section *field, name string) string {
 // unknownSet is unknown for a key of --set, written in full: where only the name of a section on its way
 // is misspelt, it gives the whole key.
 func (b *Binding) unknownSet(section *field, name, key string) string {
+	if advice := equivalentOf(key[strings.LastIndex(key, ".")+1:]); advice != "" {
+		return advice
+	}
 	var sections []string
 	for _, f := range section.fields {
 		if f.isSection() {

@@ -1,0 +1,86 @@
+package config
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// equivalents gives the advice for settings of TRL, transformers, PEFT and similar tools. A name
+// with a dot is a key of ours that is an integer here and may be a fraction there.
+var equivalents = []struct{ names, advice string }{
+	{"train.epochs", "for a part of an epoch, set train.steps"},
+	{"train.warmup", "it counts steps, not a share of the run"},
+	{"train.eval_every", "it counts steps, not a share of the run"},
+
+	{"model_name model_name_or_path base_model", "use the top-level key model"},
+	{"dataset dataset_name datasets train_file data_files", "use data.path"},
+	{"eval_dataset validation_file", "use data.validation"},
+	{"val_size val_set_size test_size", "use data.holdout"},
+	{"dataset_text_field", "use data.text_key"},
+	{"max_length max_seq_length cutoff_len sequence_len block_size", "use data.sequence_length"},
+	{"packing sample_packing", "rows are always packed into sequences of data.sequence_length"},
+	{"assistant_only_loss completion_only_loss train_on_inputs train_on_prompt", "use data.loss, which by default covers only the answers"},
+	{"system_prompt system_message default_system", "use data.system"},
+	{"chat_template_path", "use data.chat_template"},
+
+	{"learning_rate", "use train.lr"},
+	{"num_train_epochs num_epochs", "use train.epochs, or train.steps for a part of an epoch"},
+	{"max_steps", "use train.steps"},
+	{"warmup_steps", "use train.warmup"},
+	{"warmup_ratio", "use train.warmup, which counts steps"},
+	{"lr_scheduler_type lr_scheduler", "use train.schedule"},
+	{"batch_size global_batch_size", "use train.batch, the sequences per step over all ranks"},
+	{"per_device_train_batch_size micro_batch_size", "use train.micro_batch; train.batch is the sequences per step over all ranks"},
+	{"gradient_accumulation_steps", "use train.batch, the sequences per step over all ranks; accumulation follows from train.micro_batch"},
+	{"gradient_checkpointing", "use train.recompute"},
+	{"max_grad_norm", "use train.clip"},
+	{"optim", "the optimizer is always AdamW; see train.optimizer"},
+	{"adam_beta1", "use train.optimizer.beta1"},
+	{"adam_beta2", "use train.optimizer.beta2"},
+	{"adam_epsilon", "use train.optimizer.eps"},
+	{"bf16 fp16 torch_dtype", "use train.precision"},
+	{"eval_steps eval_strategy evaluation_strategy", "use train.eval_every, which counts steps"},
+	{"eval_on_start", "use train.eval_first"},
+	{"pref_beta dpo_beta", "use train.dpo.beta"},
+
+	{"r lora_r lora_rank use_peft", "use train.lora.rank"},
+	{"lora_alpha", "use train.lora.alpha"},
+	{"target_modules lora_target_modules lora_target", "use train.lora.targets"},
+	{"load_in_4bit quantization_bit", "set train.lora.base to nf4"},
+	{"lora_dropout dropout", "there is no dropout; against overfitting, lower train.epochs"},
+
+	{"output_dir", "use run.storage_path and run.name"},
+	{"run_name", "use run.name"},
+	{"save_steps save_strategy", "use run.checkpoint.every"},
+	{"save_total_limit", "use run.checkpoint.num_to_keep"},
+	{"resume_from_checkpoint", "use run.checkpoint.resume_from"},
+	{"report_to", "TensorBoard files are always written; for MLflow, use run.mlflow"},
+	{"fsdp deepspeed", "use scaling.sharding.strategy"},
+}
+
+func adviceFor(name string) string {
+	for _, e := range equivalents {
+		if slices.Contains(strings.Fields(e.names), name) {
+			return e.advice
+		}
+	}
+	return ""
+}
+
+// equivalentOf returns the error text for an unknown key that another tool has, or "".
+func equivalentOf(name string) string {
+	if advice := adviceFor(name); advice != "" && !strings.Contains(name, ".") {
+		return "unknown key; " + advice
+	}
+	return ""
+}
+
+// fractionAdvice returns what to append to the error about a key's value if that is a fraction.
+func fractionAdvice(key, value string) string {
+	x, err := strconv.ParseFloat(value, 64)
+	if advice := adviceFor(key); advice != "" && err == nil && x != float64(int64(x)) {
+		return "; " + advice
+	}
+	return ""
+}

@@ -1,0 +1,45 @@
+package config
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+)
+
+func TestEquivalentsNameExistingKeys(t *testing.T) {
+	b := Bind(new(Config))
+	mention := regexp.MustCompile(`\b(data|train|scaling|run)(\.\w+)+`)
+	for _, e := range equivalents {
+		for _, key := range mention.FindAllString(e.names+" "+e.advice, -1) {
+			if b.byKey[key] == nil {
+				t.Errorf("%q mentions the unknown key %s", e, key)
+			}
+		}
+	}
+	for key, f := range b.byKey {
+		if equivalentOf(f.name) != "" {
+			t.Errorf("the table hides the suggestion of %s", key)
+		}
+	}
+}
+
+func TestErrorsNameEquivalents(t *testing.T) {
+	for _, c := range []struct{ set, yaml, want string }{
+		{"train.learning_rate=1e-4", "train: {learning_rate: 1e-4}", "train.learning_rate: unknown key; use train.lr"},
+		{"train.lora.r=8", "train: {lora: {r: 8}}", "train.lora.r: unknown key; use train.lora.rank"},
+		{"peft.lora_dropout=0.1", "lora_dropout: 0.1", "lora_dropout: unknown key; there is no dropout; against overfitting, lower train.epochs"},
+		{"warmup_ratio=0.1", "warmup_ratio: 0.1", "use train.warmup, which counts steps"},
+		{"train.epochs=0.5", "train: {epochs: 1.5}", "; for a part of an epoch, set train.steps"},
+		{"train.warmup=0.03", "train: {warmup: 0.03}", "; it counts steps, not a share of the run"},
+	} {
+		flag, file := Bind(new(Config)), Bind(new(Config))
+		flag.Set(c.set)
+		file.Load("run.yaml", []byte(c.yaml))
+		for _, b := range []*Binding{flag, file} {
+			b.Set("data.path=rows.jsonl")
+			if err := b.Check(); err == nil || !strings.HasSuffix(err.Error(), c.want) {
+				t.Errorf("%s: got %v, want %q", c.set, err, c.want)
+			}
+		}
+	}
+}
