@@ -3,6 +3,7 @@ package train
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
@@ -81,8 +82,13 @@ func (s Settings) StepsOver(set *data.Dataset) int {
 	return max(s.Epochs*set.Packs()/s.Batch, 1)
 }
 
-// minFineTuneSteps is the length under which a fine-tune is likely a mistake.
-const minFineTuneSteps = 20
+const (
+	// minFineTuneSteps is the length under which a fine-tune is likely a mistake. Half of it
+	// is enough if a step has at most smallStep examples, because the dataset is then small.
+	minFineTuneSteps, smallStep = 20, 64
+	// More epochs than these tend to overfit, so they are never advised.
+	maxAdvisedEpochs, maxAdvisedDPOEpochs = 3, 2
+)
 
 // reportSteps logs what sharing saves, and warns of epochs that leave few steps.
 func (r *Run) reportSteps(log func(string, ...any)) {
@@ -93,13 +99,25 @@ func (r *Run) reportSteps(log func(string, ...any)) {
 	} else if r.Work.Data.SharePrefixes {
 		log("data: data.share_prefixes has no effect on plain text")
 	}
-	steps := s.StepsOver(set)
-	if r.weights == nil || s.Steps > 0 || steps >= minFineTuneSteps {
+	steps, enough := s.StepsOver(set), minFineTuneSteps
+	if set.HasExamples() && s.Batch*set.Documents() <= smallStep*set.Packs() {
+		enough /= 2
+	}
+	if r.weights == nil || s.Steps > 0 || steps >= enough {
 		return
 	}
-	fix := fmt.Sprintf("set train.epochs to %d for at least %d steps", (minFineTuneSteps*s.Batch+set.Packs()-1)/set.Packs(), minFineTuneSteps)
+	maxEpochs := maxAdvisedEpochs
+	if s.isDPO() {
+		maxEpochs = maxAdvisedDPOEpochs
+	}
+	fix := "add data, since many epochs would overfit"
+	if epochs := (enough*s.Batch + set.Packs() - 1) / set.Packs(); epochs <= maxEpochs {
+		fix = fmt.Sprintf("set train.epochs to %d for at least %d steps", epochs, enough)
+	}
 	if s.Batch > r.Plan.Mesh.Size() {
 		fix = "lower train.batch, or " + fix
+	} else if set.HasExamples() && 2*slices.Max(slices.Collect(set.Lengths())) <= int64(set.Length()) {
+		fix = "lower data.sequence_length, or " + fix
 	}
 	log("warning: this fine-tune has only %s (%s of %s, in batches of %d), which may be too few to learn; %s",
 		Number(steps, "step"), Number(s.Epochs, "epoch"), Number(set.Packs(), "sequence"), s.Batch, fix)

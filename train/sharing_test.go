@@ -122,20 +122,27 @@ func TestSharedPrefixesResumeAndCountEveryExample(t *testing.T) {
 
 func TestShortFineTuneWarning(t *testing.T) {
 	w := sharingWork(t)
-	w.Train.Batch, w.Train.MicroBatch = 2, 1
-	enough := (2*minFineTuneSteps-1)/open(t, w).Data.Train.Packs() + 1
+	w.Train.MicroBatch, w.Data.SequenceLength = 1, 128
+	packs := open(t, w).Data.Train.Packs()
+	const overfit = "lower train.batch, or add data, since many epochs would overfit\n"
 	for _, c := range []struct {
-		steps, epochs int
-		weights       string
-		warns         bool
-	}{{0, enough - 1, "auto", true}, {0, enough, "auto", false}, {3, 1, "auto", false}, {0, 1, "fresh", false}} {
-		w.Train.Steps, w.Train.Epochs, w.Train.Weights = c.steps, c.epochs, c.weights
+		steps, epochs, batch int
+		weights, fix         string
+	}{
+		{0, 1, 1, "auto", fmt.Sprintf("set train.epochs to %d for at least 10 steps\n", (9+packs)/packs)},
+		{0, 3, packs, "auto", overfit},
+		{0, 10, packs, "auto", ""},
+		{0, 30, 3 * packs, "auto", overfit}, // as many steps, but large ones
+		{3, 1, packs, "auto", ""},
+		{0, 1, packs, "fresh", ""},
+	} {
+		w.Train.Steps, w.Train.Epochs, w.Train.Batch, w.Train.Weights = c.steps, c.epochs, c.batch, c.weights
 		var log strings.Builder
 		r, err := Check(t.Context(), w, Place{}, device.Info{}, func(format string, args ...any) { fmt.Fprintf(&log, format+"\n", args...) })
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := strings.Contains(log.String(), fmt.Sprintf("lower train.batch, or set train.epochs to %d ", enough)); got != c.warns {
+		if warns := strings.Contains(log.String(), "too few to learn"); warns != (c.fix != "") || !strings.Contains(log.String(), c.fix) {
 			t.Errorf("%+v logs:\n%s", c, &log)
 		}
 		r.Close()
