@@ -54,6 +54,9 @@ func newBuilder(ctx context.Context, c *corpus, e documentEncoder, fingerprint [
 	if c.stats.MarkedWrong = c.reportColumns(); err != nil {
 		return nil, err
 	}
+	if c.settings.System != "" && !c.chats {
+		return nil, errors.New("data.system: the rows are neither chats nor prompts with answers; remove the key, or build such rows with data.template")
+	}
 	if !c.examples {
 		if b.key = c.correctedKey(c.digest); len(b.lengths) <= 1<<16 {
 			b.width = 2

@@ -26,6 +26,8 @@ type corpus struct {
 	threshold float64 // documents that draw a lower number are held out
 	task      taskIndex
 	summary   // of the last scan
+
+	missingBytes []byte // that the tokenizer has no token for
 }
 
 // newCorpus lists the files of s. templateDir holds the chat template, if any.

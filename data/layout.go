@@ -78,6 +78,7 @@ func newDecoder(s Settings, dir string) (*decoder, error) {
 	if len(errs) > 0 {
 		return nil, errors.Join(errs...)
 	}
+	s.Template.Chat = s.Template.Chat || s.System != ""
 	x := &decoder{settings: s, templates: templates, chat: sync.OnceValues(func() (*chat.Template, error) { return chat.LoadFrom(s.ChatTemplate, dir) })}
 	x.audits = map[string]*columnAudit{}
 	if s.Template.isSet() {
@@ -259,7 +260,7 @@ func (x *decoder) setInstruction(d *document, instruction, output string) error 
 		options = chat.AppendColumns(nil, row)
 	}
 	c.ReadOptions(options)
-	if _, err := x.chat(); !errors.Is(err, chat.ErrNoTemplate) {
+	if _, err := x.chat(); !errors.Is(err, chat.ErrNoTemplate) || x.settings.System != "" {
 		d.kind = conversation
 		return nil
 	}

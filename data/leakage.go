@@ -301,9 +301,9 @@ func (c *corpus) reportLeaks() {
 		return fmt.Sprintf("%d of %s %s trained on", n, text.Count(of, noun), verb)
 	}
 	if n := c.leaks.heldOut; n > 0 && len(c.settings.Validation) > 0 {
-		c.log("warning: %s, so the held-out loss is too low; remove the rows of data.validation from data.path", trainedOn(n, c.heldDocs, "validation row"))
+		c.log("warning: %s, "+text.Leaked+"; remove the rows of data.validation from data.path", trainedOn(n, c.heldDocs, "validation row"))
 	} else if n > 0 {
-		c.log("warning: %s as a near-duplicate or as the start of a longer chat, so the held-out loss is too low; remove the repeats, or set data.validation", trainedOn(n, c.heldDocs, "held-out row"))
+		c.log("warning: %s as a near-duplicate or as the start of a longer chat, "+text.Leaked+"; remove the repeats, or set data.validation", trainedOn(n, c.heldDocs, "held-out row"))
 	}
 	if n := c.leaks.task; n > 0 {
 		c.log("warning: %s (the first is %s), so the accuracy is too high; remove the rows of train.task.path from data.path", trainedOn(n, len(c.task.rows), "task row"), c.leaks.firstTaskRow)

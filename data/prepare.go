@@ -179,12 +179,13 @@ func (c cache) openFiles(ctx context.Context, s Settings, model *tokenizer.Token
 	if err != nil {
 		return nil, err
 	}
+	docs.missingBytes = t.MissingBytes()
 	d, err := c.prepare(ctx, docs, t, sha256.Sum256(json))
 	if err != nil {
 		return nil, err
 	}
-	if missing := t.MissingBytes(); len(missing) > 0 {
-		c.log("data: the tokenizer has no token for %d of the 256 byte values and drops them", len(missing))
+	if n := docs.dropped.count; n > 0 {
+		c.log("data: the tokenizer has no token for %s of the data, such as 0x%02x, and drops them", text.Count(n, "byte"), docs.dropped.example)
 	}
 	d.Tokenizer, d.trained, d.findings.ChatTemplate = t, trained, chatTemplate
 	return d, nil

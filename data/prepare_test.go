@@ -199,3 +199,16 @@ func BenchmarkPrepareAgain(b *testing.B) {
 	b.ReportMetric(bits, "trigram-bits/byte")
 	b.ReportMetric(perToken, "bytes/token")
 }
+
+func TestMissingBytesAreReportedOnlyIfInData(t *testing.T) {
+	for content, want := range map[string]string{"a b c": "", "a\x04b\x04c": "no token for 2 bytes of the data, such as 0x04,"} {
+		s := fixture(t, testTemplate, "a.txt", strings.Repeat("text ", 30)+content)
+		file, err := os.ReadFile(s.Tokenizer)
+		must(t, err)
+		// Ą stands for the byte 0x04 in a byte-level vocabulary.
+		must(t, os.WriteFile(s.Tokenizer, []byte(strings.Replace(string(file), `"Ą"`, `"xyz"`, 1)), 0o666))
+		if _, log := openLogged(t, s, Options{}); strings.Contains(log, "no token for") != (want != "") || !strings.Contains(log, want) {
+			t.Errorf("%q logs:\n%s", content, log)
+		}
+	}
+}

@@ -164,8 +164,12 @@ func (p *pass) auditedText(f *file, audit *columnAudit, warn, projected bool) fu
 	}
 }
 
-// normalize adapts a chat to the template. A missing template is reported later, once.
+// normalize adds data.system to a chat and adapts it to the template. A missing template is
+// reported later, once.
 func (x *decoder) normalize(d *document) error {
+	if x.settings.System != "" && !slices.ContainsFunc(d.chat.Messages, func(m chat.Message) bool { return m.Role == chat.System }) {
+		d.chat.Messages = slices.Insert(d.chat.Messages, 0, chat.Message{Role: chat.System, Content: x.settings.System})
+	}
 	template, err := x.chat()
 	if err != nil {
 		return nil

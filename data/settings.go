@@ -49,6 +49,7 @@ type Settings struct {
 	TextKey        string   `yaml:"text_key" default:"text" help:"Column that holds the text of plain-text rows."`
 	Template       Template `yaml:"template" help:"Jinja templates that build a document from any columns. They take precedence over rows."`
 	ChatTemplate   string   `yaml:"chat_template" help:"Chat template to train with and export: a Jinja file, or a model (directory or Hub name) whose template to use. Empty uses the model's own."`
+	System         string   `yaml:"system" help:"System prompt for chats that have none, also those of train.task. It makes prompt/completion rows chats."`
 	Loss           string   `yaml:"loss" default:"completion" enum:"completion,all" help:"Tokens of chats and prompt/completion pairs that the loss covers: assistant messages and completions with their end token, or all."`
 	LongRows       string   `yaml:"long_rows" default:"truncate" enum:"truncate,drop" help:"What to do with a chat or prompt/completion pair longer than sequence_length: cut its end (and the start of a prompt that leaves no room for the answer), or leave it out."`
 	BadRows        string   `yaml:"bad_rows" default:"error" enum:"error,skip" help:"What to do with a malformed row: fail with its file and line, or skip and count it."`

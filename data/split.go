@@ -21,7 +21,24 @@ type summary struct {
 	examples bool    // pairs or chats rather than plain text
 	chats    bool
 	leaks    leaks
+	dropped  droppedBytes
 	digest   [32]byte // see digestOf
+}
+
+// droppedBytes counts the bytes of a corpus that the tokenizer has no token for.
+type droppedBytes struct {
+	count   int
+	example byte
+}
+
+func (b *droppedBytes) add(d *document, missing *[256]bool) {
+	for text := range d.texts {
+		for i := range len(text) {
+			if missing[text[i]] {
+				b.count, b.example = b.count+1, text[i]
+			}
+		}
+	}
 }
 
 // digestOf defines summary.digest: a hash of prefix and the documents' hashes.
@@ -39,6 +56,10 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 	digest.Write(of.prefix)
 	holdsOut := c.threshold > 0 || slices.ContainsFunc(c.files, func(f file) bool { return f.validation || f.tailAt > 0 })
 	check := &leakCheck{task: c.task, active: c.threshold != holdOutAll && (holdsOut || c.task.rows != nil)}
+	var missing [256]bool
+	for _, b := range c.missingBytes {
+		missing[b] = true
+	}
 	var first *file
 	var size int64
 	err := c.each(ctx, func(d *document) error {
@@ -46,6 +67,9 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 			first, c.examples = d.file, example
 		} else if example != c.examples {
 			return fmt.Errorf("%s: %s and %s mix plain text with chats or prompt/completion pairs; use one kind per run", d.file.key(), first.path, d.file.path)
+		}
+		if len(c.missingBytes) > 0 {
+			c.dropped.add(d, &missing)
 		}
 		n := d.size()
 		meter.add(n)

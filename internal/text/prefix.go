@@ -17,5 +17,6 @@ const UploadPending = " until the upload succeeds"
 const (
 	HoldingOut = "holding out"
 	TooLong    = "longer than data.sequence_length"
+	Leaked     = "so the held-out loss is too low"
 	OnlyColumn = "only column "
 )
