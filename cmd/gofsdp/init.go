@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -21,13 +20,15 @@ type initCommand struct {
 	Data         []string `sep:"none" placeholder:"PATH" help:"Training file, directory, glob or URI; may be repeated."`
 	ChatTemplate string   `placeholder:"SOURCE" help:"Jinja file, or a model whose chat template to use (default: the model's own, or else that of its instruct version)."`
 	LoRA         bool     `name:"lora" help:"Train LoRA adapters instead of all weights, which needs far less memory."`
-	dataFlags
+	Format       string   `default:"auto" enum:"auto,text,jsonl,json,csv,tsv,parquet,arrow" help:"File format (data.format): auto, text, jsonl, json, csv, tsv, parquet or arrow."`
+	Set          []string `sep:"none" placeholder:"KEY=VALUE" help:"Set a config key, such as data.text_key=body or train.epochs=1; init chooses the others to suit it. May be repeated."`
+	Force        bool     `help:"Overwrite the output file if it exists."`
 }
 
 // Run writes a configuration for a model and its data, or else one with all defaults.
 func (c *initCommand) Run(a *app) error {
 	if c.File != "-" {
-		if err := vacant(c.File); err != nil {
+		if err := c.checkOutput(); err != nil {
 			return exit.User(err)
 		}
 	}
@@ -45,22 +46,9 @@ func (c *initCommand) writeStarter(a *app) error {
 	if c.Model == "" || c.Data == nil {
 		return exit.User(errors.New("init needs both --model and --data to choose settings; without flags, it writes all defaults"))
 	}
-	for i, arg := range c.Data {
-		c.Data[i] = starter.DataPath(arg)
-	}
-	reading, err := c.dataSettings(c.Data)
+	cfg, err := starter.New(a.ctx, starter.Options{Model: c.Model, Data: c.Data, Format: c.Format, ChatTemplate: c.ChatTemplate, LoRA: c.LoRA, Set: c.Set}, a.notef)
 	if err != nil {
 		return err
-	}
-	reading.ChatTemplate = cmp.Or(c.ChatTemplate, reading.ChatTemplate)
-	cfg, err := starter.New(a.ctx, c.Model, reading, a.notef)
-	if err != nil {
-		return err
-	}
-	if c.LoRA {
-		if err := cfg.UseLoRA(); err != nil {
-			return err
-		}
 	}
 	if err := c.write(a, cfg.YAML()); err != nil {
 		return err
@@ -77,6 +65,17 @@ func (c *initCommand) write(a *app, text []byte) error {
 		return err
 	}
 	return exit.User(record.WriteFileAtomic(c.File, text, 0o644))
+}
+
+// checkOutput returns an error if init may not write its file.
+func (c *initCommand) checkOutput() error {
+	switch info, err := os.Lstat(c.File); {
+	case err != nil || !info.Mode().IsRegular():
+		return vacant(c.File)
+	case !c.Force:
+		return fmt.Errorf("%s exists already; name another file, or add --force", c.File)
+	}
+	return nil
 }
 
 // vacant returns an error where no new file can be made at path.

@@ -15,16 +15,17 @@ const (
 	smallModelParams = 1e9
 )
 
-// UseLoRA changes the configuration to train adapters.
-func (c *Config) UseLoRA() error {
+// useLoRA changes the configuration to train adapters.
+func (c *Config) useLoRA() error {
 	switch m := c.model; {
 	case m.isAdapter: // it is trained further as it is
+		c.chooseAdapterTraining()
 		return nil
 	case !m.pretrained:
 		return exit.User(fmt.Errorf("--lora: %s has no weights to adapt; name a pretrained model, or leave out the flag", m.Name))
 	}
 	c.set("train.lora.rank", loraRank, "trains small adapters and freezes the model")
-	c.set("train.lora.alpha", 2*loraRank, "twice the rank")
+	c.set("train.lora.alpha", 2*c.cfg.Train.LoRA.Rank, "twice the rank")
 	c.set("train.lora.targets", "["+adapter.AllLinear+"]", "all seven projections of each block")
 	if c.model.Config.NumParams() > maxUnquantizedParams {
 		c.set("train.lora.base", adapter.NF4, "4-bit frozen weights (QLoRA), so that the model fits eight 24 GB GPUs")

@@ -68,8 +68,12 @@ func (m *baseModel) instructVersion(ctx context.Context, cacheDir string) string
 	if onHub {
 		name, _, _ = strings.Cut(name, "@")
 	}
-	stem := strings.TrimSuffix(name, "-Base")
-	for _, sibling := range []string{stem + "-Instruct", stem} {
+	stem := strings.TrimSuffix(strings.TrimSuffix(name, "-Base"), "-base")
+	siblings := []string{stem + "-Instruct", stem}
+	if !onHub { // the Hub ignores case
+		siblings = append(siblings, stem+"-instruct")
+	}
+	for _, sibling := range siblings {
 		if sibling == name || !onHub && !hfcache.Exists(sibling) {
 			continue
 		}

@@ -1,6 +1,7 @@
 package starter
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -24,10 +25,12 @@ const (
 	maxStepTokens = 32768
 	// A step grows beyond minBatch short sequences only while the run keeps this many.
 	targetSteps = 300
-	// A small dataset is repeated for this many steps. Plain text overfits sooner,
-	// because the loss covers all of it; fewer than 20 steps get a warning.
+	// A small dataset gets smaller steps, and then more epochs, to reach this many steps.
+	// Plain text overfits sooner, because the loss covers all of it.
 	minExampleSteps, minTextSteps = 30, 20
-	// The range of examples per step, as far as minBatch allows.
+	// More epochs overfit. Only supervised data of fewer than tinyDataset documents gets more.
+	maxEpochs, maxDPOEpochs, tinyDataset = 3, 2, 100
+	// The range of examples per step, as far as minBatch and minExampleSteps allow.
 	minStepExamples, maxStepExamples = 16, 64
 	// Sequences grow beyond half of maxStepExamples only while the run keeps this many steps.
 	packedSteps = 100
@@ -50,11 +53,16 @@ type survey struct {
 	length    int // of a sequence
 	packs     int // training sequences per epoch
 	trained   int // documents in those
+	heldOut   int // documents
+
+	unshared bool     // data.share_prefixes is set to false
+	fixed    schedule // the batch, epochs and steps that the user set, or 0
 }
 
-func newSurvey(d *data.Data, maxPositions int) survey {
+func newSurvey(d *data.Data, maxPositions int, fixed schedule) survey {
 	lengths := slices.AppendSeq(slices.Collect(d.Train.Lengths()), d.HeldOut.Lengths())
 	s := surveyOf(lengths, d.Train.HasExamples(), maxPositions)
+	s.fixed, s.unshared = fixed, !d.Train.SharesPrefixes()
 	if s.pairs = d.Train.HasPairs(); s.examples {
 		n, saved := float64(d.Train.Documents()), float64(d.Train.SavedTokens())
 		s.prefix, s.own = saved/n, (float64(d.Train.Tokens())-saved)/n
@@ -100,6 +108,7 @@ func surveyOf(lengths []int64, examples bool, maxPositions int) survey {
 // of padding, while minBatch of them hold few enough examples.
 func (s *survey) growForExamples(maxPositions int) {
 	perStep := min(max(s.documents*s.epochs()/packedSteps, maxStepExamples/2), maxStepExamples, s.documents/2)
+	perStep = min(perStep, int(float64(s.documents*s.epochs())*(1-s.holdout())/minExampleSteps))
 	limit := min(s.prefix+s.own*float64(perStep)/minBatch, s.prefix+packedLength, float64(min(maxPositions, maxExampleLength)))
 	s.length = max(s.length, int(limit)/lengthUnit*lengthUnit)
 }
@@ -123,18 +132,34 @@ func (s survey) wantsLargerBatch(batch int) bool {
 	if !s.examples {
 		return leavesSteps
 	}
-	return s.stepExamples(batch) < minStepExamples && 2*batch <= s.packs || leavesSteps && s.stepExamples(2*batch) <= maxStepExamples
+	tooSmall := s.stepExamples(batch) < minStepExamples && 2*batch*minExampleSteps <= s.epochs()*s.packs
+	return tooSmall || leavesSteps && s.stepExamples(2*batch) <= maxStepExamples
 }
 
 // epochs is the usual number of passes: fewer over more data.
 func (s survey) epochs() int {
 	switch {
+	case s.fixed.epochs > 0:
+		return s.fixed.epochs
 	case s.tokens >= 20e6, s.pairs: // DPO overfits after one
 		return 1
 	case s.tokens >= 5e6:
 		return 2
 	}
-	return 3
+	return maxEpochs
+}
+
+// epochLimit bounds the repetition of a small dataset.
+func (s survey) epochLimit() int {
+	switch {
+	case s.fixed.epochs > 0:
+		return s.fixed.epochs
+	case s.pairs:
+		return maxDPOEpochs
+	case s.documents >= tinyDataset:
+		return maxEpochs
+	}
+	return math.MaxInt
 }
 
 // stepTokens is the largest step that leaves targetSteps.
@@ -167,18 +192,20 @@ func (s survey) schedule() schedule {
 	for s.wantsLargerBatch(r.batch) {
 		r.batch *= 2
 	}
+	r.batch = cmp.Or(s.fixed.batch, r.batch)
 	minSteps := minTextSteps
 	if s.examples {
 		minSteps = minExampleSteps
 	}
-	if needed := (minSteps*r.batch + s.packs - 1) / s.packs; needed > r.epochs {
+	if needed := min((minSteps*r.batch+s.packs-1)/s.packs, s.epochLimit()); needed > r.epochs {
 		r.epochs, r.repeated = needed, true
 	}
-	if r.steps = r.epochs * s.packs / r.batch; s.examples && r.epochs*s.packs%r.batch > 0 {
+	if r.steps = r.epochs * s.packs / r.batch; s.examples && !s.unshared && r.epochs*s.packs%r.batch > 0 {
 		r.steps++ // with shared prefixes, the last step is padded
 	}
+	r.steps = cmp.Or(s.fixed.steps, max(r.steps, 1))
 	r.warmup = min((r.steps+19)/20, maxWarmup)
-	r.evalEvery = min(r.steps/5, maxEvalEvery)
+	r.evalEvery = min(max(r.steps/5, 1), maxEvalEvery)
 	return r
 }
 

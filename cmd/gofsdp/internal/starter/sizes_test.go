@@ -21,9 +21,16 @@ func TestSizesAreValidForAnyDataset(t *testing.T) {
 			s.growForExamples(positions)
 		}
 		s.packs, s.trained = max(int(s.tokens)/s.length, 1), s.documents
-		r := s.schedule()
-		if s.length < 2 || s.length > min(positions, maxExampleLength) || r.batch%8 != 0 || r.steps < minTextSteps ||
-			r.warmup < 1 || r.warmup > r.steps/4 || r.evalEvery < 1 || r.evalEvery >= r.steps {
+		s.pairs = s.examples && random.IntN(3) == 0
+		r, epochLimit := s.schedule(), math.MaxInt
+		if s.pairs {
+			epochLimit = 2
+		} else if s.documents >= 100 {
+			epochLimit = 3
+		}
+		if s.length < 2 || s.length > min(positions, maxExampleLength) || r.batch%8 != 0 || r.epochs > epochLimit ||
+			r.steps < minTextSteps && (r.epochs < epochLimit || r.batch > minBatch) ||
+			r.warmup < 1 || r.warmup > max(r.steps/4, 1) || r.evalEvery < 1 || r.evalEvery > max(r.steps/2, 1) {
 			t.Errorf("%d documents of %d tokens with %d positions give length %d and %+v", s.documents, s.tokens, positions, s.length, r)
 		}
 	}

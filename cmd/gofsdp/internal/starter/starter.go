@@ -4,6 +4,7 @@
 package starter
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -26,6 +27,7 @@ type Config struct {
 	cfg     config.Config
 	binding *config.Binding
 	reasons map[string]string // by key; these keys are written even if they have their defaults
+	fixed   map[string]bool   // the keys of --set
 
 	summary string
 	notes   []string
@@ -34,18 +36,30 @@ type Config struct {
 	model   *baseModel
 }
 
-// New chooses the settings for training a model on the data that reading selects. log
-// receives progress lines and the data's warnings.
-func New(ctx context.Context, modelName string, reading data.Settings, log func(string, ...any)) (*Config, error) {
-	c := &Config{reasons: map[string]string{}}
+// Options are the flags of gofsdp init.
+type Options struct {
+	Model        string
+	Data         []string // command-line arguments
+	Format       string
+	ChatTemplate string
+	LoRA         bool
+	Set          []string // KEY=VALUE; these values are kept, and the others are chosen around them
+}
+
+// New chooses the settings for training a model on a dataset. log receives progress lines
+// and the data's warnings.
+func New(ctx context.Context, o Options, log func(string, ...any)) (*Config, error) {
+	c := &Config{reasons: map[string]string{}, fixed: map[string]bool{}}
 	c.binding = config.Bind(&c.cfg)
-	c.cfg.Model, c.cfg.Data = modelName, reading
+	if err := c.apply(o); err != nil {
+		return nil, exit.User(err)
+	}
 	for _, input := range c.inputs() {
 		if !utf8.ValidString(input) {
 			return nil, exit.User(fmt.Errorf("%q is not UTF-8, so YAML cannot hold it; rename it", input))
 		}
 	}
-	m, err := openModel(ctx, modelName, reading.CacheDir, log)
+	m, err := openModel(ctx, o.Model, c.cfg.Data.CacheDir, log)
 	if err != nil {
 		return nil, err
 	}
@@ -56,17 +70,65 @@ func New(ctx context.Context, modelName string, reading data.Settings, log func(
 	}
 	c.chooseTraining(m, s)
 	c.choosePortable()
-	if c.model = m; m.isAdapter {
-		c.chooseAdapterTraining()
+	if c.model = m; m.isAdapter || o.LoRA || c.cfg.Train.LoRA.Rank > 0 {
+		if err := c.useLoRA(); err != nil {
+			return nil, err
+		}
+	}
+	if len(c.todo) == 0 { // a value of --set may conflict with a chosen one
+		if err := c.binding.Check(); err != nil {
+			return nil, exit.User(err)
+		}
 	}
 	c.notePaths()
 	return c, nil
 }
 
-// set assigns a value that needs no quoting.
+// apply puts the options into the configuration.
+func (c *Config) apply(o Options) error {
+	c.cfg.Model, c.cfg.Data.Format = o.Model, cmp.Or(o.Format, data.FormatAuto)
+	for _, arg := range o.Data {
+		c.cfg.Data.Path = append(c.cfg.Data.Path, DataPath(arg))
+	}
+	for _, assignment := range o.Set {
+		key, _, _ := strings.Cut(assignment, "=")
+		if key = strings.TrimSpace(key); key == "model" || key == "data.path" {
+			return fmt.Errorf("--set %s: name the model with --model, and the data with --data", key)
+		}
+		c.binding.Set(assignment)
+		c.fixed[key] = true
+		c.explain(key, "from --set")
+	}
+	c.cfg.Data.ChatTemplate = cmp.Or(o.ChatTemplate, c.cfg.Data.ChatTemplate)
+	// Keys of other sections may depend on values that are not chosen yet, so they are checked last.
+	invalid, sources := len(c.cfg.Data.Check()) > 0, c.binding.Sources()
+	for key := range c.fixed {
+		invalid = invalid || sources[key].Name == ""
+	}
+	if invalid {
+		return c.binding.Check()
+	}
+	return nil
+}
+
+// fixedSchedule returns the part of the schedule that --set gives.
+func (c *Config) fixedSchedule() schedule {
+	r := schedule{steps: c.cfg.Train.Steps}
+	if c.fixed["train.epochs"] {
+		r.epochs = c.cfg.Train.Epochs
+	}
+	if c.fixed["train.batch"] {
+		r.batch = c.cfg.Train.Batch
+	}
+	return r
+}
+
+// set assigns a value that needs no quoting, unless --set has assigned the key.
 func (c *Config) set(key string, value any, reason string, args ...any) {
-	c.binding.Set(fmt.Sprint(key, "=", value))
-	c.explain(key, reason, args...)
+	if !c.fixed[key] {
+		c.binding.SetBy("init", fmt.Sprint(key, "=", value))
+		c.explain(key, reason, args...)
+	}
 }
 
 func (c *Config) explain(key, reason string, args ...any) {
@@ -97,12 +159,14 @@ func (c *Config) describeModel(m *baseModel) {
 func (c *Config) chooseTraining(m *baseModel, s survey) {
 	r := s.schedule()
 	c.chooseBatch(m, s, r.batch)
-	if s.estimated { // a number of epochs could turn out shorter than the warmup
-		c.set("train.steps", r.steps, "about %s, estimated", text.Count(r.epochs, "epoch"))
-	} else if r.repeated {
-		c.set("train.epochs", r.epochs, "%d steps; fewer would learn little from so small a dataset", r.steps)
-	} else {
-		c.set("train.epochs", r.epochs, "%s", text.Count(r.steps, "step"))
+	switch steps := s.about() + text.Count(r.steps, "step"); {
+	case s.fixed.steps > 0:
+	case r.steps < minTextSteps:
+		c.set("train.epochs", r.epochs, "%s; more epochs would overfit", steps)
+	case r.repeated:
+		c.set("train.epochs", r.epochs, "%s; fewer would learn little from so small a dataset", steps)
+	default:
+		c.set("train.epochs", r.epochs, "%s", steps)
 	}
 	purpose := "training from scratch"
 	if m.pretrained {
@@ -116,10 +180,12 @@ func (c *Config) chooseTraining(m *baseModel, s survey) {
 	c.set("train.warmup", r.warmup, "steps; avoids large first updates")
 	if s.pairs {
 		c.chooseDPO(m)
-	} else {
+	} else if s.heldOut > 0 {
 		c.set("train.eval_first", true, "held-out loss before training, so that the report can show learning")
 	}
-	c.set("train.eval_every", r.evalEvery, "steps; a rising held-out loss means overfitting")
+	if s.heldOut > 0 {
+		c.set("train.eval_every", r.evalEvery, "steps; a rising held-out loss means overfitting")
+	}
 	c.summary = fmt.Sprintf("%s, %s of %d × %d tokens", s.count(s.documents), text.Count(r.steps, "step"), r.batch, s.length)
 }
 
@@ -130,7 +196,7 @@ func (c *Config) chooseBatch(m *baseModel, s survey, batch int) {
 	}
 	c.set("train.batch", batch, "sequences per step, with about %.0f examples; suits 1, 2, 4 or 8 ranks", s.stepExamples(batch))
 	length, gain := s.singleSequence(batch)
-	if gain >= 2 && s.prefix > packedLength/4 && length <= min(m.Config.MaxPositions, maxExampleLength) && !s.estimated {
+	if gain >= 2 && s.prefix > packedLength/4 && length <= min(m.Config.MaxPositions, maxExampleLength) && !s.estimated && s.fixed.batch == 0 {
 		c.notes = append(c.notes, fmt.Sprintf("each of a step's %d sequences repeats a long prefix; on a single rank, "+
 			"train.batch: 1 with data.sequence_length: %d computes %.1f times fewer tokens for about the same steps", batch, length, gain))
 	}
@@ -178,6 +244,9 @@ func (c *Config) WriteNextSteps(w io.Writer, file string) error {
 		if c.chats {
 			chat = " --chat"
 		}
+		if system := c.cfg.Data.System; system != "" {
+			chat += " --system " + shellQuote(system)
+		}
 		fmt.Fprintf(&b, `next, from this directory:
   gofsdp data inspect %[1]s  # show the tokens that are trained
   gofsdp train %[1]s         # on this machine
@@ -199,8 +268,10 @@ func shellWord(file string) string {
 	if plainWord.MatchString(file) {
 		return file
 	}
-	return "'" + strings.ReplaceAll(file, "'", `'\''`) + "'"
+	return shellQuote(file)
 }
+
+func shellQuote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
 
 var globEscaper = strings.NewReplacer(`\`, `\\`, "[", `\[`, "*", `\*`, "?", `\?`)
 

@@ -1,10 +1,12 @@
 package starter
 
 import (
+	"cmp"
 	"fmt"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -66,13 +68,9 @@ func repeatRow(format string, n int) string {
 }
 
 // initialize returns the configuration as it is read back, with Check's error, and the next steps.
-func initialize(t *testing.T, modelName string, paths ...string) (cfg config.Config, steps string, invalid error) {
+func initialize(t *testing.T, modelName, path string, set ...string) (cfg config.Config, steps string, invalid error) {
 	t.Helper()
-	config.Bind(&cfg)
-	for _, path := range paths {
-		cfg.Data.Path = append(cfg.Data.Path, DataPath(path))
-	}
-	c, err := New(t.Context(), modelName, cfg.Data, t.Logf)
+	c, err := New(t.Context(), Options{Model: modelName, Data: []string{path}, Set: set}, t.Logf)
 	must(t, err)
 	yaml := c.YAML()
 	if lines := strings.Count(string(yaml), "\n"); lines > 35 {
@@ -128,7 +126,7 @@ func TestConfigRuns(t *testing.T) {
 				t.Errorf("%q on %d ranks: %d steps, %v", name, ranks, steps, err)
 			}
 		}
-		chats := strings.Contains(content, "messages") || name == "alpaca.jsonl"
+		chats := strings.Contains(content, "Pier")
 		if cfg.Run.Name != "" || strings.Contains(next, "--chat") != chats || !strings.Contains(next, `gofsdp deploy run 'it'\''s.yaml'`) {
 			t.Errorf("%q: run.name is %q, and the next steps are:\n%s", name, cfg.Run.Name, next)
 		}
@@ -159,7 +157,7 @@ func TestSizesFollowSharing(t *testing.T) {
 		d, err := data.Open(t.Context(), cfg.Data, data.Options{Tokenizer: tok})
 		must(t, err)
 		perStep, steps := cfg.Train.Batch*d.Train.Documents()/d.Train.Packs(), cfg.Train.StepsOver(d.Train)
-		if !cfg.Data.SharePrefixes || perStep < minStepExamples || perStep > maxStepExamples || steps < minExampleSteps ||
+		if !cfg.Data.SharePrefixes || perStep < minStepExamples && name != "few.jsonl" || perStep > maxStepExamples || steps < minExampleSteps ||
 			!strings.Contains(next, fmt.Sprintf(" %d steps of ", steps)) || strings.Contains(next, "on a single rank") != (name == "long.jsonl") {
 			t.Errorf("%s: %d steps of %d examples, sharing is %v:\n%s", name, steps, perStep, cfg.Data.SharePrefixes, next)
 		}
@@ -200,6 +198,130 @@ func TestUnknownColumnsLeaveTemplate(t *testing.T) {
 	cfg.Data.Template.Prompt, cfg.Data.Template.Completion = "{{ row['the question'] }}", "{{ answer }}"
 	if _, err := checkRun(t, cfg, 8); err != nil || !cfg.Data.Template.Chat {
 		t.Errorf("the filled template %+v gives %v", cfg.Data.Template, err)
+	}
+}
+
+func TestSmallDatasetGetsSmallStepsAndFewEpochs(t *testing.T) {
+	enterTempDir(t)
+	writeModel(t, "model", chatML)
+	for name, c := range map[string]struct {
+		rows   string
+		epochs int
+	}{
+		"chats.jsonl": {repeatRow(chatRow, 180), 3},
+		"pairs.jsonl": {repeatRow(`{"prompt": "Ship %d?", "chosen": "Pier %[1]d.", "rejected": "No."}`, 150), 2},
+	} {
+		writeFile(t, name, c.rows)
+		cfg, _, err := initialize(t, "model", name)
+		must(t, err)
+		if steps, err := checkRun(t, cfg, 8); err != nil || cfg.Train.Epochs != c.epochs || steps < minExampleSteps {
+			t.Errorf("%s: %d epochs in %d steps, %v", name, cfg.Train.Epochs, steps, err)
+		}
+	}
+}
+
+// firstPrompt returns the prompt of the first row, as training and a task render it.
+func firstPrompt(t *testing.T, cfg config.Config) string {
+	_, tok, _, err := train.OpenModel(cfg.Model, "fresh")
+	must(t, err)
+	for q, err := range data.Questions(t.Context(), cfg.Data, tok) {
+		must(t, err)
+		return q.Prompt
+	}
+	return ""
+}
+
+func TestExamplesBecomeChats(t *testing.T) {
+	enterTempDir(t)
+	writeModel(t, "m", chatML)
+	writeModel(t, "m-base", "")
+	writeModel(t, "alone", "")
+	const asChat = "<|im_start|>user\nShip 0?<|im_end|>\n<|im_start|>assistant\n"
+	for _, c := range []struct {
+		columns, plain string
+		set            []string
+	}{
+		{"id,instruction,output", "### Instruction:\nShip 0?\n\n### Response:\n", nil},
+		{"id,Question,Answer", "Question: Ship 0?\nAnswer:", nil},
+		{"id,prompt,completion", "Ship 0?", nil},
+		{"id,q,a", "Ship 0?", []string{"data.template.prompt={{ q }}", "data.template.completion={{ a }}"}},
+	} {
+		writeFile(t, "rows.csv", c.columns+"\n"+repeatRow("%d,Ship %[1]d?,Pier %[1]d.", 12))
+		for _, v := range []struct{ model, set, want string }{
+			{"m", "", asChat},
+			{"m-base", "", asChat},
+			{"m-base", "data.system=Don't\nramble.", "<|im_start|>system\nDon't\nramble.<|im_end|>\n" + asChat},
+			{"m-base", "data.template.chat=false", c.plain},
+			{"alone", "", c.plain},
+		} {
+			cfg, next, err := initialize(t, v.model, "rows.csv", append(c.set, cmp.Or(v.set, "train.seed=0"))...)
+			must(t, err)
+			if got := firstPrompt(t, cfg); got != v.want || strings.Contains(next, " --chat ") != (v.want != c.plain) ||
+				strings.Contains(next, "--system 'Don'\\''t\nramble.'") != (cfg.Data.System != "") {
+				t.Errorf("%s, %+v: got the prompt %q, and:\n%s", c.columns, v, got, next)
+			}
+		}
+	}
+	writeFile(t, "passages.csv", "context,question,answer\n"+repeatRow("Ships dock.,Ship %d?,Pier %[1]d.", 12))
+	if cfg, _, _ := initialize(t, "m-base", "passages.csv"); cfg.Data.Template.Prompt != placeholder || !cfg.Data.Template.Chat || cfg.Data.ChatTemplate != "m" {
+		t.Errorf("questions about passages get %+v", cfg.Data)
+	}
+	writeFile(t, "book.txt", repeatRow("Ship %d docks.", 50))
+	if cfg, _, err := initialize(t, "m-base", "book.txt"); err != nil || cfg.Data.Template.Chat || cfg.Data.ChatTemplate != "" {
+		t.Errorf("plain text gets %+v, %v", cfg.Data, err)
+	}
+}
+
+func TestScheduleFollowsSet(t *testing.T) {
+	enterTempDir(t)
+	writeModel(t, "model", chatML)
+	writeFile(t, "chats.jsonl", repeatRow(chatRow, 200))
+	for _, set := range [][]string{
+		{"train.epochs=1"},
+		{"train.epochs=7", "train.batch=2", "data.sequence_length=200", "data.holdout=0.3"},
+		{"train.steps=400", "train.lr=0.5"},
+		{"data.share_prefixes=false"},
+	} {
+		cfg, next, err := initialize(t, "model", "chats.jsonl", set...)
+		must(t, err)
+		var again config.Config
+		b := config.Bind(&again)
+		again = cfg
+		for _, assignment := range set {
+			b.Set(assignment)
+		}
+		steps, err := checkRun(t, cfg, 1)
+		if err != nil || !reflect.DeepEqual(again, cfg) || !strings.Contains(next, fmt.Sprintf(" %d steps of ", steps)) ||
+			cfg.Train.EvalEvery != steps/5 || cfg.Train.Warmup != (steps+19)/20 {
+			t.Errorf("%q: %d steps, %v, %+v:\n%s", set, steps, err, cfg.Train, next)
+		}
+	}
+	if cfg, _, err := initialize(t, "model", "chats.jsonl", "data.holdout=0"); err != nil || cfg.Train.EvalFirst || cfg.Train.EvalEvery > 0 {
+		t.Errorf("a run without held-out data gets %+v, %v", cfg.Train, err)
+	}
+	for set, want := range map[string]string{
+		"train.learning_rate=1": "use train.lr",
+		"train.micro_batch=3":   "does not divide train.batch",
+		"model=other":           "--model",
+		"train.objective=dpo":   "needs preference pairs",
+	} {
+		if _, err := New(t.Context(), Options{Model: "model", Data: []string{"chats.jsonl"}, Set: []string{set}}, t.Logf); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %q", set, err, want)
+		}
+	}
+}
+
+func TestLeakageWarningIsLoggedOnce(t *testing.T) {
+	enterTempDir(t)
+	writeModel(t, "model", chatML)
+	var rows, log strings.Builder
+	for i := range 200 {
+		fmt.Fprintf(&rows, `{"prompt": "Ship %d?%s", "completion": "Pier 1."}`+"\n", i/4, strings.Repeat(" ", i%4))
+	}
+	writeFile(t, "rows.jsonl", rows.String())
+	_, err := New(t.Context(), Options{Model: "model", Data: []string{"rows.jsonl"}}, func(format string, args ...any) { fmt.Fprintf(&log, format+"\n", args...) })
+	if err != nil || strings.Count(log.String(), "near-duplicate") != 1 {
+		t.Errorf("got %v, and:\n%s", err, &log)
 	}
 }
 
