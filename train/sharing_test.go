@@ -122,14 +122,14 @@ func TestSharedPrefixesResumeAndCountEveryExample(t *testing.T) {
 
 func TestShortFineTuneWarning(t *testing.T) {
 	w := sharingWork(t)
-	w.Train.MicroBatch, w.Data.SequenceLength = 1, 128
+	w.Train.MicroBatch = 1
 	packs := open(t, w).Data.Train.Packs()
 	const overfit = "lower train.batch, or add data, since many epochs would overfit\n"
 	for _, c := range []struct {
 		steps, epochs, batch int
 		weights, fix         string
 	}{
-		{0, 1, 1, "auto", fmt.Sprintf("set train.epochs to %d for at least 10 steps\n", (9+packs)/packs)},
+		{0, 1, packs * 3 / 10, "auto", "lower train.batch, or set train.epochs to 3 for at least 10 steps\n"},
 		{0, 3, packs, "auto", overfit},
 		{0, 10, packs, "auto", ""},
 		{0, 30, 3 * packs, "auto", overfit}, // as many steps, but large ones
