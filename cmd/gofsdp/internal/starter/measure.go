@@ -146,7 +146,7 @@ func (c *Config) measure(ctx context.Context, m *baseModel, log func(string, ...
 	}
 	c.explain("data.path", "%s, %s%d tokens", s.count(s.documents), s.about(), s.tokens)
 	c.set("data.sequence_length", s.length, "%s", s.lengthReason())
-	c.set("data.holdout", r.settings.Holdout, "keeps %s for evaluation", s.count(s.heldOut))
+	c.set("data.holdout", r.settings.Holdout, "keeps %s for evaluation", s.count(d.HeldOut.Documents()))
 	return s, d.Close()
 }
 
@@ -160,7 +160,7 @@ func (r *reader) pack(ctx context.Context, s *survey) (*data.Data, error) {
 		if err != nil {
 			return nil, err
 		}
-		s.packs, s.trained, s.heldOut = d.Train.Packs(), d.Train.Documents(), d.HeldOut.Documents()
+		s.packs, s.trained, s.heldOut = d.Train.Packs(), d.Train.Documents(), d.HeldOut.Packs()
 		if !s.examples || s.length <= s.minLength || s.stepExamples(minBatch) <= maxStepExamples {
 			for _, line := range lines {
 				r.logOnce("%s", line)

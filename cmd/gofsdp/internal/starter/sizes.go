@@ -36,6 +36,8 @@ const (
 	packedSteps = 100
 
 	maxWarmup, maxEvalEvery = 100, 500
+	// Early stopping saves little in a shorter run.
+	minPatienceSteps = 100
 )
 
 // survey is the size of a dataset.
@@ -53,7 +55,7 @@ type survey struct {
 	length    int // of a sequence
 	packs     int // training sequences per epoch
 	trained   int // documents in those
-	heldOut   int // documents
+	heldOut   int // held-out sequences
 
 	unshared bool     // data.share_prefixes is set to false
 	fixed    schedule // the batch, epochs and steps that the user set, or 0
@@ -207,6 +209,17 @@ func (s survey) schedule() schedule {
 	r.warmup = min((r.steps+19)/20, maxWarmup)
 	r.evalEvery = min(max(r.steps/5, 1), maxEvalEvery)
 	return r
+}
+
+// patience returns the number of evaluations without improvement after which a run should stop:
+// those of one epoch, and at least two. It is 0 if stopping could save little. One epoch repeats
+// no example, so it does not overfit.
+func (r schedule) patience(packs, evalEvery int) int {
+	n := max((packs/r.batch+evalEvery-1)/evalEvery, 2)
+	if r.steps < minPatienceSteps || (n+1)*evalEvery >= r.steps {
+		return 0
+	}
+	return n
 }
 
 // learningRate falls with the model's size, and has one significant digit. For

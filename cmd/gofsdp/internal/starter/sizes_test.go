@@ -65,6 +65,15 @@ func TestLargeDatasetGetsOneEpochOfLargeSteps(t *testing.T) {
 	}
 }
 
+func TestPatienceOnlyWhereItSavesTime(t *testing.T) {
+	for _, c := range []struct{ packs, epochs, want int }{{80, 3, 0}, {800, 3, 2}, {800, 1, 0}, {80_000, 1, 0}, {80_000, 3, 20}} {
+		r := survey{examples: true, packs: c.packs, trained: c.packs, fixed: schedule{batch: 8, epochs: c.epochs}}.schedule()
+		if got := r.patience(c.packs, r.evalEvery); got != c.want {
+			t.Errorf("%+v: got %d for %+v", c, got, r)
+		}
+	}
+}
+
 func TestLearningRate(t *testing.T) {
 	for parameters, want := range map[int64]float64{135e6: 1e-4, 494e6: 6e-5, 1544e6: 2e-5, 7616e6: 1e-5} {
 		if got := learningRate(parameters, true); got != want {

@@ -186,6 +186,13 @@ func (c *Config) chooseTraining(m *baseModel, s survey) {
 	if s.heldOut > 0 {
 		c.set("train.eval_every", r.evalEvery, "steps; a rising held-out loss means overfitting")
 	}
+	// One sequence gives no standard error, so any noise would decide between the steps.
+	if every := c.cfg.Train.EvalEvery; every > 0 && s.heldOut > 1 {
+		c.set("train.export_best", true, "exports an earlier step if the last has a clearly higher held-out loss")
+		if n := r.patience(s.packs, every); n > 0 {
+			c.set("train.patience", n, "stops after this many evaluations without a lower held-out loss")
+		}
+	}
 	c.summary = fmt.Sprintf("%s, %s of %d × %d tokens", s.count(s.documents), text.Count(r.steps, "step"), r.batch, s.length)
 }
 
