@@ -31,7 +31,7 @@ type commands struct {
 	Eval     evalCommand     `cmd:"" help:"Measure a model's loss on a dataset, or its accuracy on a task."`
 	Report   reportCommand   `cmd:"" help:"Summarize what a run showed, and write its report.html."`
 	Diff     diffCommand     `cmd:"" help:"List the inputs and results that differ between two runs."`
-	Runs     runsCommand     `cmd:"" help:"List runs with their outcomes and notes."`
+	Runs     runsCommand     `cmd:"" help:"List runs with their results and the settings that differ."`
 	Deploy   deployCommand   `cmd:"" help:"Run on Kubernetes as a KubeRay RayJob."`
 	Data     dataCommand     `cmd:"" help:"Prepare data."`
 	Bench    benchCommand    `cmd:"" help:"Run benchmarks."`

@@ -1,13 +1,16 @@
 package report
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -26,6 +29,11 @@ type Entry struct {
 	Steps        int          `json:"steps"`
 	Note         string       `json:"note,omitempty"`
 	Problems     []Problem    `json:"problems,omitempty"`
+
+	// Only List sets these.
+	HeldOutLoss  *float64          `json:"held_out_loss,omitempty"`
+	TaskAccuracy *float64          `json:"task_accuracy,omitempty"`
+	Settings     map[string]string `json:"settings,omitempty"` // those that differ among the listed runs
 }
 
 func (r *run) entry() Entry {
@@ -56,7 +64,7 @@ func openDir(ctx context.Context, location string) (store.ReadFunc, error) {
 type Listing []Entry
 
 // List finds the runs directly under a directory or S3 URI, which may itself be a run.
-// It reads only their records.
+// It reads only their records and configurations.
 func List(ctx context.Context, location string) (Listing, error) {
 	read, err := openDir(ctx, location)
 	if err != nil {
@@ -67,6 +75,7 @@ func List(ctx context.Context, location string) (Listing, error) {
 		return nil, fmt.Errorf("listing %s: %w", location, err)
 	}
 	if e := readEntry(read, baseName(location)); e.Name != "" {
+		e.Settings = nil
 		return Listing{e}, nil
 	}
 	list := make(Listing, len(children))
@@ -83,10 +92,28 @@ func List(ctx context.Context, location string) (Listing, error) {
 	err = readers.Wait()
 	list = slices.DeleteFunc(list, func(e Entry) bool { return e.Name == "" })
 	slices.SortStableFunc(list, func(a, b Entry) int { return a.Started.Compare(b.Started) })
+	list.dropCommonSettings()
 	return list, err
 }
 
-// readEntry returns the zero Entry if the directory is not a run's.
+// dropCommonSettings keeps the settings for which the runs have several values. A key that
+// a run lacks, because it is newer than the run, is no difference.
+func (l Listing) dropCommonSettings() {
+	seen, differs := map[string]string{}, map[string]bool{}
+	for _, e := range l {
+		for key, value := range e.Settings {
+			if other, ok := seen[key]; ok && other != value {
+				differs[key] = true
+			}
+			seen[key] = value
+		}
+	}
+	for _, e := range l {
+		maps.DeleteFunc(e.Settings, func(key, _ string) bool { return !differs[key] || key == "run.name" || key == "run.note" })
+	}
+}
+
+// readEntry returns the zero Entry if the directory is not a run's. The entry has all settings.
 func readEntry(read store.ReadFunc, name string) Entry {
 	r := &run{name: name}
 	if errors.Is(r.readRecord(read), fs.ErrNotExist) {
@@ -94,24 +121,90 @@ func readEntry(read store.ReadFunc, name string) Entry {
 			return Entry{}
 		}
 	}
-	return r.entry()
+	e := r.entry()
+	if loss, ok := r.Figures.HeldOutLoss.Get(); ok {
+		e.HeldOutLoss = &loss
+	}
+	if r.Task != nil {
+		e.TaskAccuracy = &r.Task.Score.Accuracy
+	}
+	if text, err := read(configFile); err == nil {
+		e.Settings, _ = parseConfig(text) // gofsdp report names the damage
+	}
+	return e
+}
+
+// maxSettingColumns is the most differing settings that are shown as columns.
+const maxSettingColumns = 3
+
+// settingKeys returns the sorted keys of all settings, except model, which has its own column.
+func (l Listing) settingKeys() []string {
+	all := map[string]string{}
+	for _, e := range l {
+		maps.Copy(all, e.Settings)
+	}
+	delete(all, "model")
+	return slices.Sorted(maps.Keys(all))
+}
+
+// cells returns the entry's row, with a column for each of the settings keys.
+func (e Entry) cells(keys []string) []string {
+	steps, loss, accuracy := "-", "-", "-"
+	if e.Steps > 0 {
+		steps = strconv.Itoa(e.Steps)
+	}
+	if e.HeldOutLoss != nil {
+		loss = Result{Value: *e.HeldOutLoss}.Text()
+	}
+	if e.TaskAccuracy != nil {
+		accuracy = percent(*e.TaskAccuracy)
+	}
+	row := []string{e.Name, timestamp(e.Started), e.outcome(), steps, e.Model, loss, accuracy}
+	for _, key := range keys {
+		row = append(row, truncate(e.setting(key), 40))
+	}
+	return append(row, truncate(e.Note, 100))
+}
+
+func (e Entry) setting(key string) string {
+	if value, ok := e.Settings[key]; ok {
+		return cmp.Or(value, `""`)
+	}
+	return "-"
 }
 
 func (l Listing) print(p *printer) {
 	if len(l) == 0 {
 		p.heading("No runs found")
 	}
-	var rows, problems [][]string
+	columns, listed := l.settingKeys(), []string(nil)
+	if len(columns) > maxSettingColumns {
+		columns, listed = nil, columns
+	}
+	var rows, settings, problems [][]string
 	for _, e := range l {
-		steps := "-"
-		if e.Steps > 0 {
-			steps = strconv.Itoa(e.Steps)
+		rows = append(rows, e.cells(columns))
+		var assignments []string
+		for _, key := range listed {
+			if _, ok := e.Settings[key]; ok {
+				assignments = append(assignments, key+"="+truncate(e.setting(key), 40))
+			}
 		}
-		rows = append(rows, []string{e.Name, timestamp(e.Started), e.outcome(), steps, e.Model, truncate(e.Note, 100)})
+		if assignments != nil {
+			settings = append(settings, []string{e.Name, strings.Join(assignments, " ")})
+		}
 		for _, problem := range e.Problems {
 			problems = append(problems, []string{e.Name + "/" + problem.File, problem.Error})
 		}
 	}
-	p.table([]string{"Run", "Started (UTC)", "Outcome", "Steps", "Model", "Note"}, rows)
+	header := []string{"Run", "Started (UTC)", "Outcome", "Steps", "Model", "Held-out loss", "Accuracy"}
+	for _, key := range columns { // the printer does not escape labels, and these come from files
+		if p.markdown {
+			key = strings.ReplaceAll(escapeMarkdown(key), "|", `\|`)
+		}
+		header = append(header, EscapeControls(key))
+	}
+	p.table(append(header, "Note"), rows)
+	p.table([]string{"Run", "Settings that differ"}, settings)
 	p.table([]string{"Damaged file", "Problem"}, problems)
 }
