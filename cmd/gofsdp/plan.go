@@ -6,6 +6,7 @@ import (
 	"runtime/debug"
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/planreport"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
 	"github.com/gofsdp/gofsdp/internal/exit"
 )
 
@@ -40,6 +41,9 @@ func (c *planCommand) Run(a *app) error {
 		return err
 	}
 	if warning := report.SpeedWarning(); warning != "" {
+		defer a.notef("warning: %s", warning)
+	}
+	if warning := report.SizeWarning(workload.DefaultSize()); warning != "" {
 		defer a.notef("warning: %s", warning)
 	}
 	if c.JSON {

@@ -26,6 +26,10 @@ type jsonReport struct {
 	Download     int64         `json:"download_bytes,omitempty"` // of the weights, on each node
 	Alternatives []alternative `json:"alternatives,omitempty"`   // if the run does not fit
 
+	// Both are absent if the steps are unknown or the run does not fit.
+	Steps        int     `json:"steps,omitempty"`
+	TotalSeconds float64 `json:"predicted_total_seconds,omitempty"` // of the steps alone
+
 	Hardware    *hardware.Profile `json:"hardware,omitempty"`
 	Predicted   []prediction      `json:"predicted,omitempty"`
 	Compression []compressionGain `json:"compression,omitempty"` // predicted
@@ -38,6 +42,7 @@ func (r *Report) WriteJSON(out io.Writer) error {
 		Model: r.name, Parameters: p.Model.NumParams(), Device: r.device.Kind, Mesh: p.Mesh.String(), Strategy: p.Strategy,
 		MicroBatch: p.Seqs, MicroBatches: p.MicroBatches, Needed: memory.need, Available: memory.limit, Predicted: r.predictions,
 		Trainable: r.trainable(), Download: r.download, Alternatives: r.alternatives, Compression: r.compression,
+		Steps: r.steps, TotalSeconds: r.totalSeconds(),
 	}
 	if memory.limit > 0 {
 		fits := r.Err() == nil

@@ -1,6 +1,6 @@
 // Package planreport answers whether a run fits in memory, breaks down its memory,
 // compute and communication per rank, and predicts its speed.
-// It needs no GPU, weights or data.
+// It needs no GPU, weights or data, but counts the steps of small local data.
 package planreport
 
 import (
@@ -29,6 +29,8 @@ type Report struct {
 	budgets []budget // the device's memory first
 	notes   []string
 
+	steps        int           // of the run; 0 if unknown
+	defaultSize  bool          // neither ranks nor nodes are configured
 	download     int64         // bytes of weights that each node downloads
 	alternatives []alternative // if the run does not fit
 
@@ -72,10 +74,12 @@ func New(ctx context.Context, cfg *config.Config, sources map[string]config.Sour
 	if errors.Is(src.WeightsErr, hfcache.ErrCheckpoint) && cfg.Train.Weights != "fresh" {
 		return nil, exit.User(src.WeightsErr)
 	}
-	if _, err := fetch.ChatTemplate(ctx, cfg.Data.ChatTemplate, cfg.Data.CacheDir, log); err != nil {
+	template, err := fetch.ChatTemplate(ctx, cfg.Data.ChatTemplate, cfg.Data.CacheDir, log)
+	if err != nil {
 		return nil, err
 	}
 	r := &Report{cfg: cfg, name: cfg.Model, unset: autoplan.Unset(*cfg, sources)}
+	r.defaultSize = sources["scaling.num_workers"] == config.Source{} && sources["scaling.nodes"] == config.Source{}
 	r.problem = autoplan.Problem{Config: planned, Free: autoplan.Free(*cfg, sources), Model: src.Config}
 	if err := r.setTarget(memory); err != nil {
 		return nil, err
@@ -90,8 +94,22 @@ func New(ctx context.Context, cfg *config.Config, sources map[string]config.Sour
 	}
 	if r.noteDownload(src); r.Err() != nil {
 		r.findAlternatives()
+		return r, nil
 	}
-	return r, nil
+	local := *r.cfg
+	local.Model, local.Data.ChatTemplate = name, template
+	r.steps = countSteps(ctx, local)
+	return r, ctx.Err()
+}
+
+// SizeWarning says if the plan is for one GPU of a profile only because the configuration has
+// no size, for which deploy run would use the given ranks and nodes. Otherwise it returns "".
+func (r *Report) SizeWarning(ranks, nodes int) string {
+	if !r.defaultSize || r.cfg.Scaling.Hardware == "" || r.device.GPUs == nil {
+		return ""
+	}
+	return fmt.Sprintf("this plan is for 1 GPU, but gofsdp deploy run would use %d on %s; add --ranks %d --nodes %d to plan that",
+		ranks, text.Count(nodes, "node"), ranks, nodes)
 }
 
 // SpeedWarning names the keys to set for a much faster plan, or returns "".

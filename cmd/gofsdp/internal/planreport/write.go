@@ -17,6 +17,7 @@ func (r *Report) Write(out io.Writer, ops bool) error {
 	w := bufio.NewWriter(out) // Flush returns the first write error
 	r.writeVerdict(w)
 	r.writeRun(w)
+	r.writeTotal(w)
 	r.writePredictions(w)
 	r.writeMemory(w)
 	r.writeCompute(w)

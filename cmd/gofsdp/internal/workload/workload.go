@@ -33,6 +33,9 @@ const (
 	gpusPerNode  = 4
 )
 
+// DefaultSize returns the size of a RayJob whose configuration sets neither ranks nor nodes.
+func DefaultSize() (ranks, nodes int) { return defaultNodes * gpusPerNode, defaultNodes }
+
 // defaultMaxFailures lets a job outlive a few evicted workers.
 const defaultMaxFailures = 3
 
