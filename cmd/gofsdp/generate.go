@@ -93,8 +93,8 @@ func (c *generateCommand) check() error {
 	switch {
 	case c.Input == nil && (c.Batch != nil || c.Format != data.FormatAuto || c.Set != nil):
 		errs = append(errs, errors.New("--batch, --format and --set need --input"))
-	case c.Input != nil && (c.Prompt != nil || c.System != ""):
-		errs = append(errs, errors.New("--input cannot be combined with --prompt or --system; the rows hold the messages"))
+	case c.Input != nil && c.Prompt != nil:
+		errs = append(errs, errors.New("--input cannot be combined with --prompt; the rows hold the prompts"))
 	}
 	return errors.Join(errs...)
 }
@@ -130,6 +130,7 @@ func (c *generateCommand) answerDataset(a *app) error {
 	if err != nil {
 		return err
 	}
+	rows.System = cmp.Or(c.System, rows.System)
 	if err := fetch.EvalData(a.ctx, &rows, a.notef); err != nil {
 		return a.textError(err)
 	}

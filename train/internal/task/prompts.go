@@ -28,11 +28,11 @@ func Prompts(ctx context.Context, s data.Settings, tok *tokenizer.Tokenizer) ite
 	if s.Template.Prompt != "" {
 		return data.Questions(ctx, s, tok)
 	}
-	r := promptReader{tok, s.Template.Chat, sync.OnceValues(func() (*chat.Template, error) { return chat.LoadFrom(s.ChatTemplate, tok.Dir()) })}
+	r := promptReader{tok, s.Template.Chat || s.System != "", s.System, sync.OnceValues(func() (*chat.Template, error) { return chat.LoadFrom(s.ChatTemplate, tok.Dir()) })}
 	return func(yield func(data.Question, error) bool) {
 		// The first row decides whether the rows are read without a layout.
 		raw, answered := s, true
-		raw.Rows, raw.Template = "auto", data.Template{Prompt: emptyTemplate, Completion: emptyTemplate}
+		raw.Rows, raw.System, raw.Template = "auto", "", data.Template{Prompt: emptyTemplate, Completion: emptyTemplate}
 		for first, err := range data.Questions(ctx, raw, tok) {
 			if isOpen, _ := r.readUnanswered(&first); err == nil && isOpen {
 				s, answered = raw, false
@@ -57,7 +57,8 @@ func Prompts(ctx context.Context, s data.Settings, tok *tokenizer.Tokenizer) ite
 
 type promptReader struct {
 	tok      *tokenizer.Tokenizer
-	asChat   bool // a plain prompt is a user message
+	asChat   bool   // a plain prompt is a user message
+	system   string // for chats that have none
 	template func() (*chat.Template, error)
 }
 
@@ -88,6 +89,9 @@ func (r promptReader) readUnanswered(q *data.Question) (isOpen bool, err error) 
 	default:
 		*q = data.Question{Where: q.Where, Row: q.Row, Prompt: value.Str, PromptIDs: r.tok.EncodeDocument(nil, value.Str)}
 		return true, nil
+	}
+	if r.system != "" && !slices.ContainsFunc(c.Messages, func(m chat.Message) bool { return m.Role == chat.System }) {
+		c.Messages = slices.Insert(c.Messages, 0, chat.Message{Role: chat.System, Content: r.system})
 	}
 	template, err := r.template()
 	if err == nil {
