@@ -97,7 +97,8 @@ func (r *Run) hasTrainedRow(id int32) bool {
 
 // untrainedTokens returns, in order, the tokens whose rows a LoRA run must train, because adapters
 // cannot tell equal rows apart. They are the data's added tokens that are untrained in the embedding,
-// or in the LM head if the model must predict them.
+// or in the LM head if the model must predict them. If none is predicted they are only named, because
+// some servers reject adapters with token rows.
 func (r *Run) untrainedTokens(log func(string, ...any)) (ids []int32) {
 	h, tok := head{r.weights, r.Model.Config}, r.Data.Tokenizer
 	if r.weights == nil || tok == nil || r.Work.Data.Random() {
@@ -105,16 +106,25 @@ func (r *Run) untrainedTokens(log func(string, ...any)) (ids []int32) {
 	}
 	read, predicted := usedTokens(r.Data.Train, h.config.Vocab)
 	var names []string
+	needed := false
 	for id := range int32(h.config.Vocab) {
 		stop := slices.Contains(r.Data.StopTokens(), id)
-		if (stop || tok.Added(id)) && ((stop || predicted[id]) && h.untrained(id) || read[id] && h.embedding().untrained(id)) {
+		if !stop && !tok.Added(id) {
+			continue
+		}
+		output := (stop || predicted[id]) && h.untrained(id)
+		if needed = needed || output; output || read[id] && h.embedding().untrained(id) {
 			ids, names = append(ids, id), append(names, string(tok.TokenBytes(id)))
 		}
 	}
-	if len(ids) > 0 {
+	if needed {
 		log("weights: the base was not pretrained on %s, so their rows are trained too", strings.Join(names, ", "))
+		return ids
 	}
-	return ids
+	if len(ids) > 0 {
+		log("weights: the prompts have %s, which the base cannot tell from unused tokens; only full fine-tuning changes that", strings.Join(names, ", "))
+	}
+	return nil
 }
 
 // usedTokens reports, by token, whether it is an input that a loss depends on, and whether it is a target.
