@@ -3,7 +3,6 @@ package deploy
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/text"
@@ -80,7 +79,7 @@ func instructions(w Workload, o Options) string {
 	}
 	if o.interactive() {
 		line("# After kubectl apply, upload the binary and the inputs, and follow the run. Nothing trains until then:")
-		line("gofsdp deploy run %s", cmp.Or(quoteWords(o.Arguments...), "CONFIG --name "+job))
+		line("gofsdp deploy run %s", cmp.Or(text.ShellJoin(o.Arguments...), "CONFIG --name "+job))
 	} else {
 		line("# After kubectl apply, the job starts by itself. Check on it with:")
 		line("gofsdp deploy status %s", job)
@@ -91,30 +90,17 @@ func instructions(w Workload, o Options) string {
 	}
 	switch {
 	case o.lifetime(w) == deleteClusterIfSuccess && !o.interactive():
-		line("\n# The results go to %s. If the job fails, its head stays; fetch what S3 lacks, then delete %s:", quoteWords(w.StoragePath), owned)
+		line("\n# The results go to %s. If the job fails, its head stays; fetch what S3 lacks, then delete %s:", text.ShellJoin(w.StoragePath), owned)
 		line("gofsdp deploy fetch %s && gofsdp deploy delete %[1]s", job)
 	case o.lifetime(w) == deleteCluster:
-		line("\n# The cluster is deleted when the job ends. The results stay in %s on %s.", quoteWords(w.StoragePath), storageName(w, o))
+		line("\n# The cluster is deleted when the job ends. The results stay in %s on %s.", text.ShellJoin(w.StoragePath), storageName(w, o))
 	case o.interactive(): // deploy run fetches and deletes
 	case isS3(w.StoragePath):
-		line("\n# The results are in %s. When the job has ended, delete %s:", quoteWords(w.StoragePath), owned)
+		line("\n# The results are in %s. When the job has ended, delete %s:", text.ShellJoin(w.StoragePath), owned)
 		line("gofsdp deploy delete %s", job)
 	default: // one && chain, so that pasting it cannot lose results
 		line("\n# When the job has ended, fetch the results into runs/, then delete %s:", owned)
 		line("gofsdp deploy fetch %s && gofsdp deploy delete %[1]s", job)
 	}
 	return out.String()
-}
-
-var shellWord = regexp.MustCompile(`^[\w./-][\w./:=,@+-]*$`)
-
-// quoteWords joins arguments for a shell.
-func quoteWords(words ...string) string {
-	quoted := make([]string, len(words))
-	for i, word := range words {
-		if quoted[i] = word; !shellWord.MatchString(word) {
-			quoted[i] = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
-		}
-	}
-	return strings.Join(quoted, " ")
 }

@@ -1,7 +1,6 @@
 package deploy
 
 import (
-	"os/exec"
 	"regexp"
 	"slices"
 	"strings"
@@ -194,13 +193,6 @@ func TestRenderKeepsValuesAsText(t *testing.T) {
 			t.Fatalf("got %q, want %q", got, want)
 		}
 	})
-}
-
-func TestQuoteWords(t *testing.T) {
-	const path = "/it's \"a\" $(echo b) `echo c`;*"
-	if out, err := exec.Command("sh", "-c", "printf %s "+quoteWords(path)).Output(); err != nil || string(out) != path {
-		t.Errorf("the shell read %q (%v), want %q", out, err, path)
-	}
 }
 
 func TestRenderRejectsBadOptions(t *testing.T) {

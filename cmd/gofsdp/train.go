@@ -8,8 +8,8 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/submit"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/text"
 	"github.com/gofsdp/gofsdp/internal/trainstate"
 	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/runner"
@@ -55,7 +55,7 @@ func (a *app) printResume(dir string, named bool) {
 	if !named {
 		words = append(words, "--set", "run.name="+filepath.Base(dir))
 	}
-	a.printf("to continue, run:\n%s\n", submit.ShellJoin(words...))
+	a.printf("to continue, run:\n%s\n", text.ShellJoin(words...))
 }
 
 // runName returns the prefix of a configuration's numbered runs; "" means the default.

@@ -11,12 +11,12 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/kube"
-	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/submit"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
+	"github.com/gofsdp/gofsdp/internal/text"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -297,7 +297,7 @@ func (s *session) printHowToResume(code int) {
 		s.printf("the checkpoints are in %v, so the cluster is kept", l)
 		s.printf("resume there: the same command with --retry\ncopy them:    %s\ndiscard them: %s", s.command("fetch", "--checkpoints"), s.command("delete", "--force"))
 	case !l.named:
-		s.printf("the checkpoints are in %v; to resume the run, add: %s", l, submit.ShellJoin("--set", "run.name="+l.name))
+		s.printf("the checkpoints are in %v; to resume the run, add: %s", l, text.ShellJoin("--set", "run.name="+l.name))
 	case code == exit.Failure: // the launcher refuses to repeat a manifest's failure
 		s.printf("the checkpoints are in %v; to resume the run, fix the cause and change the config, if only with --set run.note=retry", l)
 	default:

@@ -17,6 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/kube"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/submit"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/text"
 	"github.com/gofsdp/gofsdp/ray"
 )
 
@@ -85,7 +86,7 @@ func (s *session) command(verb string, flags ...string) string {
 	if verb == "fetch" {
 		words = append(words, s.fetchFlags...)
 	}
-	return submit.ShellJoin(append(words, flags...)...)
+	return text.ShellJoin(append(words, flags...)...)
 }
 
 // refresh reads the RayJob. One that has replaced the RayJob of an earlier call counts as

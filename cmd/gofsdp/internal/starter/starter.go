@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -252,7 +251,7 @@ func (c *Config) WriteNextSteps(w io.Writer, file string) error {
 			chat = " --chat"
 		}
 		if system := c.cfg.Data.System; system != "" {
-			chat += " --system " + shellQuote(system)
+			chat += " --system " + text.ShellJoin(system)
 		}
 		fmt.Fprintf(&b, `next, from this directory:
   gofsdp data inspect %[1]s  # show the tokens that are trained
@@ -265,20 +264,13 @@ func (c *Config) WriteNextSteps(w io.Writer, file string) error {
 	return err
 }
 
-var plainWord = regexp.MustCompile(`^[\w./+-]+$`)
-
 // shellWord quotes a file name for a command line.
 func shellWord(file string) string {
 	if strings.HasPrefix(file, "-") {
 		file = "./" + file
 	}
-	if plainWord.MatchString(file) {
-		return file
-	}
-	return shellQuote(file)
+	return text.ShellJoin(file)
 }
-
-func shellQuote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
 
 var globEscaper = strings.NewReplacer(`\`, `\\`, "[", `\[`, "*", `\*`, "?", `\?`)
 

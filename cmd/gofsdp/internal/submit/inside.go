@@ -73,7 +73,7 @@ func (j currentJob) entrypoint(program, dir string, args ...string) string {
 	if rel, err := filepath.Rel(dir, program); err == nil && filepath.IsLocal(rel) && j.RuntimeEnv.WorkingDir != "" {
 		return uploadedCommand(append([]string{"./" + rel}, args...)...)
 	}
-	return "exec " + ShellJoin(append([]string{program}, args...)...)
+	return "exec " + text.ShellJoin(append([]string{program}, args...)...)
 }
 
 // printLocation says where the run directory is and how to copy it out of the cluster. The copy
@@ -81,22 +81,22 @@ func (j currentJob) entrypoint(program, dir string, args ...string) string {
 func printLocation(out io.Writer, dir string, shared, finished bool) {
 	local := "./" + filepath.Base(dir)
 	if store.IsURI(dir) {
-		fmt.Fprintf(out, text.ResultsPrefix+"%s\n"+text.CopyPrefix+"%s\n", dir, ShellJoin("aws", "s3", "sync", "--exclude", checkpoints, dir, local))
+		fmt.Fprintf(out, text.ResultsPrefix+"%s\n"+text.CopyPrefix+"%s\n", dir, text.ShellJoin("aws", "s3", "sync", "--exclude", checkpoints, dir, local))
 		return
 	}
 	results, hasCheckpoints := withoutCheckpoints(dir)
 	partial := finished && hasCheckpoints
 	host, _ := os.Hostname()
-	command := ShellJoin("scp", "-r", host+":"+dir, local)
+	command := text.ShellJoin("scp", "-r", host+":"+dir, local)
 	if partial {
-		command = ShellJoin("rsync", "-a", "--exclude", "/"+checkpoints, host+":"+dir+"/", local)
+		command = text.ShellJoin("rsync", "-a", "--exclude", "/"+checkpoints, host+":"+dir+"/", local)
 	}
 	if os.Getenv("KUBERNETES_SERVICE_HOST") != "" {
 		host = cmp.Or(os.Getenv("RAY_CLOUD_INSTANCE_ID"), host)
 		source := path.Join(podNamespace(), host) + ":" + dir
-		command = ShellJoin("kubectl", "cp", "--retries=10", source, local)
+		command = text.ShellJoin("kubectl", "cp", "--retries=10", source, local)
 		if partial { // kubectl cp takes one source and no exclusions
-			command = fmt.Sprintf("mkdir -p %[3]s && for f in %[1]s; do kubectl cp --retries=10 %[2]s/\"$f\" %[3]s/\"$f\"; done", ShellJoin(results...), ShellJoin(source), ShellJoin(local))
+			command = fmt.Sprintf("mkdir -p %[3]s && for f in %[1]s; do kubectl cp --retries=10 %[2]s/\"$f\" %[3]s/\"$f\"; done", text.ShellJoin(results...), text.ShellJoin(source), text.ShellJoin(local))
 		}
 	}
 	where := " on " + host + " (copy them before you delete the cluster)"

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/text"
 	"github.com/gofsdp/gofsdp/ray"
 )
 
@@ -19,7 +20,7 @@ type Job struct {
 
 // command returns a gofsdp job command line for the user to copy.
 func (j Job) command(verb string, flags ...string) string {
-	return ShellJoin(append([]string{"gofsdp", "job", verb, j.ID, "--address", j.Client.Address}, flags...)...)
+	return text.ShellJoin(append([]string{"gofsdp", "job", verb, j.ID, "--address", j.Client.Address}, flags...)...)
 }
 
 // PrintCommands tells the user how to follow and stop the job.
@@ -91,4 +92,11 @@ func (j Job) Stop(ctx context.Context, out io.Writer) error {
 		fmt.Fprintln(out, j.ID, state.Status)
 	}
 	return j.withAdvice(err)
+}
+
+// uploadedCommand returns an entrypoint for a program in the working directory.
+// Older Ray versions drop the executable bit. Without exec, the shell would hide
+// the program from the signals that Ray sends when its node shuts down.
+func uploadedCommand(words ...string) string {
+	return "chmod +x " + text.ShellJoin(words[0]) + " && exec " + text.ShellJoin(words...)
 }

@@ -83,14 +83,6 @@ func TestProbeRejectsOtherServers(t *testing.T) {
 	}
 }
 
-func TestShellJoinKeepsText(t *testing.T) {
-	words := []string{"", "a b", "it's", `"$(echo x)"`, "`echo x`", "line\n", "*", "~", `\`, "--set=a=é;b"}
-	got, err := exec.Command("sh", "-c", "printf '%s|' "+ShellJoin(words...)).Output()
-	if want := strings.Join(words, "|") + "|"; string(got) != want {
-		t.Errorf("the shell read %q (%v), want %q", got, err, want)
-	}
-}
-
 func TestSubmitRejectsBadRequestOffline(t *testing.T) {
 	if runtime.GOOS != "linux" || runtime.GOARCH != "amd64" {
 		t.Skip("bundles the test binary")

@@ -1,0 +1,19 @@
+package text
+
+import (
+	"regexp"
+	"strings"
+)
+
+var shellWord = regexp.MustCompile(`^[\w./-][\w./:=,@+-]*$`)
+
+// ShellJoin quotes words so that a POSIX shell reads each as one literal argument.
+func ShellJoin(words ...string) string {
+	quoted := make([]string, len(words))
+	for i, word := range words {
+		if quoted[i] = word; !shellWord.MatchString(word) {
+			quoted[i] = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+		}
+	}
+	return strings.Join(quoted, " ")
+}
