@@ -39,9 +39,10 @@ type Client struct {
 	Namespace string
 	Server    string // the API server's URL
 
-	auth *authTransport
-	http *http.Client
-	logs map[string]string // of crashed containers, by pod, container and restart count
+	auth    *authTransport
+	http    *http.Client
+	allowed map[authorizationv1.ResourceAttributes]bool // the permissions that the server has confirmed
+	logs    map[string]string                           // of crashed containers, by pod, container and restart count
 }
 
 // Open loads a kubeconfig as kubectl does, without contacting the server. An empty file or
@@ -63,7 +64,7 @@ func Open(file, kubeContext, namespace string) (*Client, error) {
 	}
 	return &Client{
 		Namespace: namespace, Server: strings.TrimRight(server.String(), "/"),
-		auth: auth, http: &http.Client{Transport: retryTransport{auth}}, logs: map[string]string{},
+		auth: auth, http: &http.Client{Transport: retryTransport{auth}}, logs: map[string]string{}, allowed: map[authorizationv1.ResourceAttributes]bool{},
 	}, nil
 }
 
@@ -170,8 +171,12 @@ func (c *Client) Denied(ctx context.Context, r Resource, verbs ...string) (denie
 	for _, verb := range verbs {
 		var review authorizationv1.SelfSubjectAccessReview
 		review.Spec.ResourceAttributes = &authorizationv1.ResourceAttributes{Namespace: c.Namespace, Verb: verb, Group: r.Group, Resource: name, Subresource: subresource}
+		asked := *review.Spec.ResourceAttributes
+		if c.allowed[asked] {
+			continue
+		}
 		err := c.call(ctx, http.MethodPost, "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", review, &review)
-		if err == nil && !review.Status.Allowed && review.Status.EvaluationError == "" {
+		if c.allowed[asked] = review.Status.Allowed; err == nil && !review.Status.Allowed && review.Status.EvaluationError == "" {
 			denied = append(denied, verb)
 		}
 	}

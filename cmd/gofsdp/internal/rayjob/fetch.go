@@ -100,6 +100,9 @@ func Fetch(ctx context.Context, t Target, o FetchOptions, out io.Writer) error {
 	if earlier := count(s.job.Status.Failed) > 1 || s.job.location().onS3() && !s.job.interactive(); !state.started && !earlier {
 		return exit.User(fmt.Errorf("%v has not started training; see: %s", s.job, s.command("status")))
 	}
+	if state.ended && s.job.Spec.ShutdownAfterJobFinishes {
+		s.releaseWorkers(ctx)
+	}
 	got, err := s.fetch(ctx, o, state)
 	if errors.Is(err, errUploaded) {
 		state.held = false
@@ -207,7 +210,7 @@ func isOutage(ctx context.Context, err error) bool {
 	return ctx.Err() == nil && !results.IsLocalError(err) && !errors.Is(err, errUploaded) && !errors.Is(err, results.ErrBusy) && exit.Code(ctx, err) != exit.Lost
 }
 
-// postponeShutdown keeps KubeRay from deleting the cluster until stop is called. Each delay
+// postponeShutdown keeps KubeRay from deleting the cluster of an ended job until stop is called. Each delay
 // is bounded, so a client that dies cannot leave the cluster running for good.
 func (s *session) postponeShutdown(ctx context.Context, state observation) (stop func()) {
 	ctx, stop = context.WithCancel(ctx)
