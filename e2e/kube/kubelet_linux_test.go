@@ -144,8 +144,9 @@ func (k *kubelet) runPod(ctx context.Context, pod corev1.Pod) error {
 	}
 	running, exited := context.WithCancelCause(context.Background())
 	go func() {
-		// The raylet aborts unless its Python agents start within a hard-coded 15 s.
-		priority := []string{"nice", "-n", "-5"}
+		// The raylet aborts unless its Python agents start within a hard-coded 15 s, so a
+		// pod has a high priority until it is ready.
+		priority := []string{"nice", "-n", "-12"}
 		exited(k.runWithRestarts(ctx, node, func() error { return command(main, priority, main.Command, main.Args).Run() }))
 	}()
 	for _, c := range pod.Spec.Containers[1:] {
@@ -170,6 +171,8 @@ func (k *kubelet) runPod(ctx context.Context, pod corev1.Pod) error {
 	}
 	for sleep(running, time.Second) {
 		if command(main, probe.Command).Run() == nil && k.setStatus(pod, ready) == nil {
+			// The pod's /proc lists only its own threads. One may exit meanwhile.
+			_ = node.Command("sh", "-c", `renice -n -2 -p $(ls /proc/[0-9]*/task | grep -x '[0-9][0-9]*')`).Run()
 			<-running.Done()
 		}
 	}

@@ -471,6 +471,9 @@ func TestStartDeadlineWaitsForCapacity(t *testing.T) {
 	u := newUser(t, "head")
 	u.noCapacity = true
 	u.runUntil(func() bool {
+		if j := u.jobs[jobName]; j != nil {
+			mergePatch(j, object{"status": object{"startTime": epoch.Add(-startTimeout / 2)}})
+		}
 		return u.jobs[jobName] != nil && seconds(u.job().later.PreRunningDeadlineSeconds) > startTimeout
 	})
 	if got := seconds(u.job().later.PreRunningDeadlineSeconds); got <= startTimeout || got > 2*startTimeout {
