@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/data"
@@ -72,7 +71,7 @@ func (r *reader) logOnce(format string, args ...any) {
 // logUnsized also drops the lines that depend on settings that are not chosen yet.
 func (r *reader) logUnsized(format string, args ...any) {
 	line := fmt.Sprintf(format, args...)
-	if !slices.ContainsFunc([]string{text.TooLong, text.HoldingOut, text.Leaked}, func(phrase string) bool { return strings.Contains(line, phrase) }) {
+	if !strings.Contains(line, text.TooLong) && !strings.Contains(line, text.HoldingOut) && !strings.Contains(line, text.Leaked) {
 		r.logOnce("%s", line)
 	}
 }
