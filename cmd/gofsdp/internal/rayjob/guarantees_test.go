@@ -190,6 +190,7 @@ var scenarios = []scenario{
 // TestFaultInjection fails each request of a deploy run in turn, or ends the client there.
 // Without FULL=1 it takes a seeded sample of each scenario's cases.
 func TestFaultInjection(t *testing.T) {
+	testtier.Long(t)
 	const sample = 3 // cases per scenario
 	faults := []string{"401", "403", "429", "503", "lost", "killed"}
 	random := rand.New(rand.NewPCG(testtier.Seed(t), 0))
