@@ -75,7 +75,7 @@ func (c *client) openArtifacts(ctx context.Context, root string) (artifactWriter
 	return nil, errors.New("the experiment's artifacts are neither served over HTTP nor on S3; start the server with --serve-artifacts and use a new experiment")
 }
 
-// httpWriter uploads with PUT. Whoever creates an experiment chooses its root, so the
+// httpWriter uploads with PUT. An experiment's artifact root can be any URL, so the
 // credentials go only to the tracking server's host, and never from HTTPS to HTTP.
 func (c *client) httpWriter(ctx context.Context, root string) (artifactWriter, error) {
 	server, serverErr := url.Parse(c.base)
