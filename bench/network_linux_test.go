@@ -46,7 +46,7 @@ func newNetworkFlags(set *flag.FlagSet) *networkFlags {
 
 var networkCommandLine = newNetworkFlags(flag.CommandLine)
 
-// BenchmarkNetwork trains on two nodes with a rate-limited link; see docs/benchmarks.md.
+// BenchmarkNetwork trains on two nodes with a rate-limited link; see bench/README.md.
 func BenchmarkNetwork(b *testing.B) {
 	for b.Loop() {
 		runNetworkBenchmark(b, networkCommandLine, os.Stdout)

@@ -22,7 +22,7 @@ var compressionCases = []struct {
 // unlimitedRoundsFactor multiplies the rounds on the unlimited link, where steps are short and noisy.
 const unlimitedRoundsFactor = 5
 
-// BenchmarkNetworkCompression compares compressed collectives with bf16; see docs/benchmarks.md.
+// BenchmarkNetworkCompression compares compressed collectives with bf16; see bench/README.md.
 func BenchmarkNetworkCompression(b *testing.B) {
 	for b.Loop() {
 		runCompressionBenchmark(b, *networkCommandLine, os.Stdout)

@@ -1,4 +1,4 @@
-"""Compares fine-tuning on BANKING77 in gofsdp and in PyTorch. docs/fine-tuning.md describes the method."""
+"""Compares fine-tuning on BANKING77 in gofsdp and in PyTorch. README.md describes the method."""
 
 import argparse
 import json

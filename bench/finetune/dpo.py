@@ -1,4 +1,4 @@
-"""The DPO rows and accuracy variants of compare.py, against TRL's DPOTrainer. docs/dpo.md describes the method."""
+"""The DPO rows and accuracy variants of compare.py, against TRL's DPOTrainer. README.md describes the method."""
 
 import math
 import time

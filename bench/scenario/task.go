@@ -126,7 +126,7 @@ type Case struct {
 	// measured at that moment. It is empty if the program does not measure them.
 	Limit []float64 `json:"limit_seconds,omitempty"`
 	// Tokens and FLOPs are the tokens and model FLOPs per step, over all ranks (see Method in
-	// docs/benchmarks.md). They are 0 if the case does not train.
+	// bench/README.md). They are 0 if the case does not train.
 	Tokens int64   `json:"tokens,omitempty"`
 	FLOPs  float64 `json:"flops,omitempty"` // if 0, the runner derives FLOPs from the model
 	// Losses holds the mean loss per target token of every step, including warmup steps.
