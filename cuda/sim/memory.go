@@ -80,8 +80,8 @@ func (s *space) alloc(c *context, n uint64) *allocation {
 	s.next = a.Base + n
 	a.Bytes = a.backing(int(n))
 	first := a.Bytes[:min(n, maxPoisonBytes)]
-	for i := range first {
-		first[i] = poison
+	for filled := copy(first, []byte{poison}); filled < len(first); {
+		filled += copy(first[filled:], first[:filled])
 	}
 	words := a.backing((int(n) + 63) / 64 * 8)
 	a.Written = unsafe.Slice((*uint64)(unsafe.Pointer(&words[0])), len(words)/8)

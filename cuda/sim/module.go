@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"github.com/gofsdp/gofsdp/cuda/sim/ptx"
@@ -42,6 +43,16 @@ var (
 	targetLine  = regexp.MustCompile(`(?m)^\s*\.target\s+sm_(\d+)(a?)`)
 )
 
+// parsed maps a PTX text to the function that returns its parsed module.
+var parsed sync.Map
+
+// parse parses each text once per process, since parsing costs more than a short test's kernels. All devices
+// therefore share a module's .global variables; the kernels keep only constants there.
+func parse(text string) (*ptx.Module, error) {
+	once, _ := parsed.LoadOrStore(text, sync.OnceValues(func() (*ptx.Module, error) { return ptx.Parse("PTX", text) }))
+	return once.(func() (*ptx.Module, error))()
+}
+
 // load implements cuModuleLoadDataEx for PTX source.
 func (c *context) load(image string) (*module, error) {
 	m := c.m
@@ -64,7 +75,7 @@ func (c *context) load(image string) (*module, error) {
 	}
 	handle := m.handle(kindModule)
 	o := &module{ctx: c, handle: handle, name: fmt.Sprintf("module %d", number(handle)), functions: map[string]*function{}}
-	code, err := ptx.Parse(o.name, c.device.Defect.miscompile(image))
+	code, err := parse(c.device.Defect.miscompile(image))
 	if err != nil {
 		return nil, refuse(InvalidPTX, "%v", err)
 	}
