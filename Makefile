@@ -114,6 +114,16 @@ finetune-short: build ## Fine-tune SmolLM2 on 36 bundled rows and require 75% te
 finetune-compare: build .venv/model/ready $(TRL_VENVS:%=%/ready) $(DATA)/train.csv $(DATA)/test.csv ## Compare accuracy and training time with PyTorch on the same BANKING77 rows (network, Python)
 	PYTHONPATH=$(TRL) .venv/model/bin/python bench/finetune/compare.py $(DATA) $(ARGS)
 
+INSTRUCTIONS ?= .cache/alpaca_en_demo.json
+
+.PHONY: finetune-quality
+finetune-quality: build .venv/model/ready $(DATA)/train.csv $(DATA)/test.csv $(INSTRUCTIONS) ## Score the models that init's settings export (network, Python; 80 minutes on two cores, resumable)
+	HF_HUB_DISABLE_TELEMETRY=1 .venv/model/bin/python bench/finetune/quality.py $(DATA) $(INSTRUCTIONS) $(ARGS)
+
+.cache/alpaca_en_demo.json:
+	curl -fsSL --retry 3 --create-dirs -o $@.part https://raw.githubusercontent.com/hiyouga/LLaMA-Factory/ff6d4d12eeb035d6ce06805a5733dd7b29f2ac30/data/$(@F)
+	mv $@.part $@
+
 .cache/banking77/%.csv:
 	curl -fsSL --retry 3 --create-dirs -o $@.part $(BANKING77_URL)/$(@F)
 	@sum=$$($$(command -v sha256sum || echo shasum -a 256) <$@.part | cut -c1-64); \

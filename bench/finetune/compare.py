@@ -74,10 +74,11 @@ def describe(name: str, row: Record) -> str:
     if "accuracy" in row:
         loss = f", held-out loss {row['held_out_loss']:.4f}," if "held_out_loss" in row else ""
         return f"{name}: {row['accuracy']:.1%} of {row['test_rows']}{loss} after {row['steps']} steps in {row['seconds']:.0f} s"
+    ratio = f"{row['ratio']:.2f}" + (" ({:.2f} to {:.2f})".format(*row["range"]) if "range" in row else "")
     if name in MEANINGS:
-        return f"{name}: {row['ratio']:.2f} x {MEANINGS[name]}"
+        return f"{name}: {ratio} x {MEANINGS[name]}"
     rates = row["examples_per_second"]
-    return f"{name}: {row['ratio']:.2f} x PyTorch ({rates['gofsdp']:.3g} against {rates['pytorch']:.3g} examples/s)"
+    return f"{name}: {ratio} x PyTorch ({rates['gofsdp']:.3g} against {rates['pytorch']:.3g} examples/s)"
 
 
 def main() -> None:

@@ -9,7 +9,7 @@ import banking77
 import torch
 import transformers
 from banking77 import Record
-from harness import CHATS, Harness, Job, Run
+from harness import CHATS, Harness, Job, Run, ratio
 from peer import Peer, compiled_graphs
 
 DPO: Job = CHATS | {"form": "preferences", "train.objective": "dpo", "train.lr": 2e-5, "train.warmup": 0}
@@ -127,7 +127,7 @@ def speed(harness: Harness) -> Record:
             micro_batch, trials = peer.tune(blocks[count // 2], args.compile)
         theirs.append(peer.step(sample, micro_batch) / len(sample))
     return {
-        "ratio": mean(theirs) / mean(ours),
+        **ratio(theirs, ours, args.rounds),
         "examples_per_second": {"gofsdp": 1 / mean(ours), "pytorch": 1 / mean(theirs)},
         "examples_per_step": {"gofsdp": per_step, "pytorch": len(sample)},
         "seconds_per_pair": {"gofsdp": ours, "pytorch": theirs},

@@ -10,6 +10,7 @@ import sys
 import time
 from dataclasses import dataclass
 from pathlib import Path
+from statistics import mean
 
 import banking77
 from banking77 import Record
@@ -112,6 +113,17 @@ class Harness:
         start = next(at for at, line in lines if "task: " in line)
         end = next(at for at, line in lines if "task accuracy" in line)
         return json.loads(output)["score"]["correct"], end - start
+
+
+def ratio(numerators: list[float], denominators: list[float], rounds: int) -> Record:
+    """Returns the ratio of the means, and its lowest and highest value within a round."""
+
+    def by_round(samples: list[float]) -> list[float]:
+        size = len(samples) // rounds
+        return [mean(samples[first : first + size]) for first in range(0, len(samples), size)]
+
+    ratios = [a / b for a, b in zip(by_round(numerators), by_round(denominators), strict=True)]
+    return {"ratio": mean(numerators) / mean(denominators), "range": [min(ratios), max(ratios)]}
 
 
 def call(command: list[Path | str]) -> str:

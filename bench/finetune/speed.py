@@ -7,7 +7,7 @@ from statistics import mean
 
 import dpo
 from banking77 import Record
-from harness import CHATS, LONG_CHATS, LORA, LORA_ALPHA, LORA_RANK, PAIRS, TEXT, UNSHARED, Harness, Job, Run
+from harness import CHATS, LONG_CHATS, LORA, LORA_ALPHA, LORA_RANK, PAIRS, TEXT, UNSHARED, Harness, Job, Run, ratio
 from peer import Example, Peer, micro_batches
 
 TASK_MODEL_STEPS = 24  # enough training for the model's replies to be as short as an intent label
@@ -48,7 +48,7 @@ class Speed:
             theirs += [peer.warm_step(batches, self.args.micro_batches) for _ in range(self.args.steps or peer_steps)]
         rates = {"gofsdp": per_step / mean(ours), "pytorch": count / mean(theirs)}
         return {
-            "ratio": rates["gofsdp"] / rates["pytorch"],
+            **ratio([s / count for s in theirs], [s / per_step for s in ours], self.args.rounds),
             "examples_per_second": rates,
             "examples_per_step": {"gofsdp": per_step, "pytorch": count},
             "step_seconds": {"gofsdp": ours, "pytorch": theirs},
@@ -71,8 +71,8 @@ class Speed:
                 run = self.harness.time_steps(job, self.args.steps or steps, binary)
                 samples[name] += run.step_seconds
                 builds[name] = {"job": job, "build": run.record["gofsdp"], "threads": run.record["threads"]}
-        first, second = map(mean, samples.values())
-        return {"ratio": first / second, "step_seconds": samples, "sides": builds}
+        first, second = samples.values()
+        return {**ratio(first, second, self.args.rounds), "step_seconds": samples, "sides": builds}
 
     def text(self) -> Record:
         return self.step_time({"baseline": (TEXT, self.args.baseline), "gofsdp": (TEXT, None)}, 3)
@@ -121,7 +121,7 @@ class Speed:
                 correct[name], elapsed = run(sample, best[name])
                 seconds[name].append(elapsed)
         return {
-            "ratio": mean(seconds["pytorch"]) / mean(seconds["gofsdp"]),
+            **ratio(seconds["pytorch"], seconds["gofsdp"], self.args.rounds),
             "examples_per_second": {name: len(sample) / mean(seconds[name]) for name in sides},
             "examples": len(sample),
             "correct": correct,
@@ -134,6 +134,7 @@ class Speed:
 
 ROWS: dict[str, Callable[[Speed], Record]] = {
     "chats": lambda speed: speed.against_pytorch(CHATS, 2),
+    "chats-unshared": lambda speed: speed.against_pytorch(UNSHARED, 2),
     "long-chats": lambda speed: speed.against_pytorch(LONG_CHATS, 1),
     "pairs": lambda speed: speed.against_pytorch(PAIRS, 3, peer_steps=2),
     "task": Speed.task,
