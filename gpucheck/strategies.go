@@ -29,7 +29,7 @@ type engineCase struct {
 	compress      fsdp.Compression // the CPU reference has one rank, and so no compression
 }
 
-// engineCases are the configurations of the engine-2x2 part, listed in docs/gpus.md. The first is the published job's.
+// engineCases are the configurations of the engine-2x2 part, listed in README.md. The first is the published job's.
 var engineCases = []engineCase{
 	{strategy: fsdp.ShardGradOp, reduce: device.BF16, microBatches: 1},
 	{strategy: fsdp.NoShard, reduce: device.F32, microBatches: 2},

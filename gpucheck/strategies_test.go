@@ -10,7 +10,7 @@ import (
 )
 
 func TestEngineCasesCoverEveryStrategyAndAreDocumented(t *testing.T) {
-	manual, err := os.ReadFile("../docs/gpus.md")
+	manual, err := os.ReadFile("README.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -18,7 +18,7 @@ func TestEngineCasesCoverEveryStrategyAndAreDocumented(t *testing.T) {
 	for i, e := range engineCases {
 		covered[e.strategy] = true
 		if item := fmt.Sprintf("\n%d. %v\n", i+1, e); !strings.Contains(strings.ReplaceAll(string(manual), "`", ""), item) {
-			t.Errorf("docs/gpus.md does not list %q", item)
+			t.Errorf("README.md does not list %q", item)
 		}
 	}
 	for _, s := range fsdp.Strategies() {
