@@ -1,6 +1,6 @@
 """Compare checkpoints with torch.distributed.checkpoint (DCP), the disk and a memory copy.
 
-docs/checkpoints.md describes the method. The exit code is 1 if a threshold is missed.
+README.md describes the method. The exit code is 1 if a threshold is missed.
 """
 
 import argparse

@@ -1,7 +1,7 @@
 // Package trainstate is the format of training checkpoints: a directory with one
 // safetensors shard per rank and a manifest. Tensors are stored by name and element
 // range, so any world size can load them. It must not know ranks, devices or plans.
-// Directories may be s3:// URIs. docs/checkpoints.md specifies the format.
+// Directories may be s3:// URIs. README.md specifies the format.
 package trainstate
 
 import (
