@@ -3,8 +3,10 @@ package main
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"os"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 
@@ -46,35 +48,69 @@ func codeSpan(s string) string {
 	return "`" + strings.ReplaceAll(s, "|", `\|`) + "`"
 }
 
+// minSharedFlags is the number of an earlier command's flags from which a section refers to
+// that command instead of repeating them.
+const minSharedFlags = 5
+
 // commandReference renders an index and one section per visible command.
 func commandReference(root *kong.Node) string {
 	var index, sections strings.Builder
 	index.WriteString("\n| Command | Description |\n|---|---|\n")
+	firstUse := map[string]string{} // by a flag's table row: a link to the first command that has it
 	for _, command := range root.Leaves(true) {
 		name, help := command.Path(), escapeMarkdown(command.Help)
-		fmt.Fprintf(&index, "| [%s](#%s) | %s |\n", name, strings.ReplaceAll(name, " ", "-"), help)
+		link := fmt.Sprintf("[%s](#%s)", name, strings.ReplaceAll(name, " ", "-"))
+		fmt.Fprintf(&index, "| %s | %s |\n", link, help)
 		fmt.Fprintf(&sections, "\n## %s\n\n%s\n\n    gofsdp %s\n", name, help, command.Summary())
-		header := "\n| Argument | Default | Description |\n|---|---|---|\n"
-		row := func(name string, v *kong.Value) {
-			fmt.Fprintf(&sections, "%s| %s | %s | %s |\n", header, codeSpan(name), codeSpan(v.Default), escapeMarkdown(v.Help))
-			header = ""
-		}
+
+		var rows []string
 		for _, arg := range command.Positional {
-			row(arg.Summary(), arg)
+			rows = append(rows, argumentRow(arg.Summary(), arg))
 		}
-		for node := command; node != root; node = node.Parent {
-			for _, flag := range node.Flags {
-				name := strings.TrimSpace("--" + flag.Name + " " + flag.PlaceHolder)
-				if flag.Short != 0 {
-					name = fmt.Sprintf("-%c, %s", flag.Short, name)
-				}
-				if !flag.Hidden {
-					row(name, flag.Value)
-				}
+		flags := visibleFlags(command, root)
+		shared := map[string][]string{} // flag names, by the link to an earlier command
+		for _, flag := range flags {
+			if earlier, ok := firstUse[flagRow(flag)]; ok {
+				shared[earlier] = append(shared[earlier], codeSpan("--"+flag.Name))
 			}
+		}
+		maps.DeleteFunc(shared, func(_ string, names []string) bool { return len(names) < minSharedFlags })
+		for _, flag := range flags {
+			if row := flagRow(flag); shared[firstUse[row]] == nil {
+				rows = append(rows, row)
+				firstUse[row] = cmp.Or(firstUse[row], link)
+			}
+		}
+
+		if len(rows) > 0 {
+			sections.WriteString("\n| Argument | Default | Description |\n|---|---|---|\n" + strings.Join(rows, ""))
+		}
+		for _, earlier := range slices.Sorted(maps.Keys(shared)) {
+			fmt.Fprintf(&sections, "\nAs in %s: %s.\n", earlier, strings.Join(shared[earlier], ", "))
 		}
 	}
 	return index.String() + sections.String()
+}
+
+// visibleFlags returns the flags of a command and of its parents below root.
+func visibleFlags(command, root *kong.Node) []*kong.Flag {
+	var flags []*kong.Flag
+	for node := command; node != root; node = node.Parent {
+		flags = append(flags, node.Flags...)
+	}
+	return slices.DeleteFunc(flags, func(flag *kong.Flag) bool { return flag.Hidden })
+}
+
+func flagRow(flag *kong.Flag) string {
+	name := strings.TrimSpace("--" + flag.Name + " " + flag.PlaceHolder)
+	if flag.Short != 0 {
+		name = fmt.Sprintf("-%c, %s", flag.Short, name)
+	}
+	return argumentRow(name, flag.Value)
+}
+
+func argumentRow(name string, v *kong.Value) string {
+	return fmt.Sprintf("| %s | %s | %s |\n", codeSpan(name), codeSpan(v.Default), escapeMarkdown(v.Help))
 }
 
 // sectionReference renders the keys of a settings struct, then its subsections.
