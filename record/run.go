@@ -47,6 +47,9 @@ type Run struct {
 	Task               *Task       `json:"task,omitempty"`
 	Samples            []Sample    `json:"samples,omitempty"`
 
+	// HeldOutSamples are those of train.sample.held_out.
+	HeldOutSamples []HeldOutSample `json:"held_out_samples,omitempty"`
+
 	// DatasetRevisions has the commit of each Hub dataset, by OWNER/NAME@REVISION.
 	DatasetRevisions map[string]string `json:"dataset_revisions,omitempty"`
 

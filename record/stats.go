@@ -33,3 +33,22 @@ type Sample struct {
 	Prompt string `json:"prompt"`
 	Text   string `json:"text"` // without the prompt
 }
+
+// HeldOutSample is a held-out prompt with the greedy replies before and after training.
+type HeldOutSample struct {
+	Prompt   string `json:"prompt"`   // as the model reads it, with the chat template
+	Expected string `json:"expected"` // the dataset's reply; of a preference pair, the chosen one
+	// Base is zero if the run resumed from a checkpoint that lacks it.
+	Base Reply `json:"base,omitzero"`
+	// Tuned is that of Run.ExportedStep. It is zero unless training finished.
+	Tuned Reply `json:"tuned,omitzero"`
+}
+
+// Reply is the text that a model generated for a prompt.
+type Reply struct {
+	Text   string `json:"text"`
+	Tokens int    `json:"tokens"` // without the stop token
+	// FinishReason is "stop" at a stop token, "length" at the token limit, "context" at the
+	// sequence length, or "not_finite" if the logits were not finite.
+	FinishReason string `json:"finish_reason"`
+}

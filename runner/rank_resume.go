@@ -167,7 +167,7 @@ func (r *preparedRank) resume() (done func()) {
 		return err
 	}
 	r.run.Resume = &train.Resume{
-		Summary: r.spec.Resume.summary(), TaskBefore: m.TaskBefore, Best: m.Best, Fresh: r.rec.Model.Weights == "fresh",
+		Summary: r.spec.Resume.summary(), TaskBefore: m.TaskBefore, BaseReplies: m.BaseReplies, Best: m.Best, Fresh: r.rec.Model.Weights == "fresh",
 		HasComputeWeights: reader.Has(trainstate.States[fsdp.ComputeWeights] + r.run.Plan.Trainable()[0].Name),
 		Read: func(s fsdp.State, param string, first int, dst []float32) error {
 			return read(trainstate.States[s]+param, first, dst)

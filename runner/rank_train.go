@@ -28,6 +28,9 @@ func (r *preparedRank) train(ctx context.Context, peakFLOPS float64, saver *save
 	if err = r.computeReference(ctx); err == nil {
 		err = r.run.EvaluateTaskBefore(ctx, r.printLine)
 	}
+	if err == nil {
+		r.rec.HeldOutSamples, err = r.run.SampleBefore(ctx, r.printLine)
+	}
 	if errors.Is(err, context.Canceled) {
 		r.printf("stopped before the first step\n")
 		return stopCause(ctx)
@@ -38,6 +41,9 @@ func (r *preparedRank) train(ctx context.Context, peakFLOPS float64, saver *save
 
 	flops := r.run.Plan.ModelFLOPs(1, 1)
 	console := &train.Console{Out: r.out, Terminal: r.spec.Terminal, FLOPsPerToken: flops, PeakFLOPS: peakFLOPS}
+	if t := r.cfg.Train; t.Steps == 0 {
+		console.Epochs, console.EpochsPerStep = t.Epochs, float64(t.Batch)/float64(r.run.Data.Train.Packs())
+	}
 	if r.start.Nodes > 1 || r.choice.GPUs != nil {
 		console.Transport, _ = r.rec.Figures.Transport.Get()
 	}
@@ -59,6 +65,9 @@ func (r *preparedRank) train(ctx context.Context, peakFLOPS float64, saver *save
 	defer func() {
 		r.flight.dumpIfRelevant(err, true)
 		sum.Figures(&r.rec, flops, peakFLOPS)
+		if console.PeakFLOPS < peakFLOPS {
+			r.rec.Figures.ShareOfPeak = record.Unknown[float64]("a step was faster than the measured peak")
+		}
 		r.rec.Figures.PeakMemory = peakMemory()
 		err = errors.Join(err, r.send(event{Record: &r.rec}))
 	}()
@@ -185,6 +194,11 @@ func (r *preparedRank) assess(ctx context.Context, sum train.Summary) error {
 		}
 	}
 	var err error
+	if r.rec.HeldOutSamples, err = r.run.SampleAfter(ctx, r.printLine); errors.Is(err, context.Canceled) {
+		return err
+	} else if err != nil { // the model is already exported
+		r.logf("warning: the report will have no tuned replies: %s", oneLine(err))
+	}
 	if r.rec.Task, err = r.run.EvaluateTask(ctx, r.printLine); r.rec.Task != nil {
 		err = r.place.Meet() // a missed threshold must not abort a peer's last collective
 	}

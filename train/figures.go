@@ -39,8 +39,10 @@ func (s Summary) Figures(rec *record.Run, flops, peak float64) {
 	f.Steps, f.Tokens, f.Seconds = record.Known(int64(s.Steps)), record.Known(s.Tokens), record.Known(s.Seconds)
 	if s.Steps > 0 {
 		f.Loss, f.TokensPerSecond = record.Known(s.Loss), record.Known(float64(s.Tokens)/s.Seconds)
-		if peak > 0 {
-			f.ShareOfPeak = record.Known(cmp.Or(s.FLOPs, float64(s.Tokens)*flops) / s.Seconds / peak)
+		if rate := cmp.Or(s.FLOPs, float64(s.Tokens)*flops) / s.Seconds; peak > 0 && rate > peak {
+			f.ShareOfPeak = record.Unknown[float64]("training was faster than the measured peak")
+		} else if peak > 0 {
+			f.ShareOfPeak = record.Known(rate / peak)
 		}
 	}
 	if s.Examples > 0 {

@@ -22,6 +22,11 @@ func (s Settings) Type() device.DType {
 // PlanOptions returns what a run of these settings needs of a plan, with
 // sequences of seqLen tokens.
 func (s Settings) PlanOptions(cfg model.Config, seqLen int) fsdp.Options {
+	return s.planOptions(cfg, seqLen, 1)
+}
+
+// planOptions is PlanOptions for one of that many ranks, whose share of the batch is s.Batch.
+func (s Settings) planOptions(cfg model.Config, seqLen, ranks int) fsdp.Options {
 	o := fsdp.Options{
 		Model: cfg, Type: s.Type(), Train: true, Eval: true, Seqs: s.Micro(seqLen), SeqLen: seqLen, HeadRows: s.HeadRows,
 		Recompute: fsdp.Recompute(s.Recompute), Optimizer: s.Optimizer, Seed: uint64(s.Seed), Adapter: s.LoRA.spec(cfg),
@@ -30,6 +35,8 @@ func (s Settings) PlanOptions(cfg model.Config, seqLen int) fsdp.Options {
 	objectiveNamed(s.Objective).plan(&o)
 	if s.Task.enabled() {
 		o.Decoding = s.Task.decoding(min(seqLen, cfg.MaxPositions))
+	} else if s.Sample.HeldOut > 0 {
+		o.Decoding = s.Sample.decoding(min(seqLen, cfg.MaxPositions), ranks)
 	} else if len(s.Sample.Prompts) > 0 {
 		o.Decoding = Decoding(min(seqLen, cfg.MaxPositions))
 	}
@@ -76,7 +83,7 @@ func (s Settings) OptionsOver(ranks, rank int, sharding fsdp.Sharding, cfg model
 	if seqLen > cfg.MaxPositions {
 		return o, fmt.Errorf("data.sequence_length: %d tokens are more than the model's %d positions (max_position_embeddings)", seqLen, cfg.MaxPositions)
 	}
-	o = s.PlanOptions(cfg, seqLen)
+	o = s.planOptions(cfg, seqLen, ranks)
 	if err := CheckRows(o.Seqs, seqLen); err != nil {
 		key := "train.micro_batch"
 		if o.Seqs == 1 {

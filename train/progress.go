@@ -14,11 +14,15 @@ import (
 type Console struct {
 	Out      io.Writer
 	Terminal bool
-	// PeakFLOPS is the denominator of MFU; 0 leaves MFU out. FLOPsPerToken gives
-	// the work of steps that report no FLOPs.
+	// PeakFLOPS is the denominator of MFU; 0 leaves MFU out. A step that exceeds it shows
+	// that it was measured too low, and sets it to 0. FLOPsPerToken gives the work of steps
+	// that report no FLOPs.
 	FLOPsPerToken, PeakFLOPS float64
 	// Transport, if set, is printed beside the throughput.
 	Transport string
+	// Epochs is the length of a run that is measured in epochs; 0 leaves the epoch out.
+	Epochs        int
+	EpochsPerStep float64
 
 	began, printed time.Time
 	seconds        float64 // of training steps
@@ -45,6 +49,12 @@ func (c *Console) Step(r StepReport) error {
 	c.seconds += r.Seconds
 	r.FLOPs = cmp.Or(r.FLOPs, float64(r.Tokens)*c.FLOPsPerToken)
 	c.recent.add(r)
+	if c.PeakFLOPS > 0 && r.FLOPs > c.PeakFLOPS*r.Seconds {
+		c.PeakFLOPS = 0
+		if err := c.print(fmt.Sprintf("note: step %d exceeded the peak FLOP/s measured at the start, probably on a busy machine, so MFU is left out", r.Step), true); err != nil {
+			return err
+		}
+	}
 	every := 10 * time.Second
 	if c.Terminal {
 		every = 200 * time.Millisecond
@@ -55,7 +65,11 @@ func (c *Console) Step(r StepReport) error {
 	}
 	c.printed = now
 	perSecond := c.recent.tokens / c.recent.seconds
-	line := fmt.Sprintf("step %*d/%d  loss %.4f%s  %s tokens/s", digits(r.Steps), r.Step, r.Steps, r.Loss, r.Rewards.progress(), count(perSecond))
+	line := fmt.Sprintf("step %*d/%d  loss %.4f%s", digits(r.Steps), r.Step, r.Steps, r.Loss, r.Rewards.progress())
+	if c.Epochs > 0 { // the last step may be padded
+		line += fmt.Sprintf("  epoch %.1f/%d", min(float64(r.Step)*c.EpochsPerStep, float64(c.Epochs)), c.Epochs)
+	}
+	line += fmt.Sprintf("  %s tokens/s", count(perSecond))
 	if c.Transport != "" {
 		line += " over " + c.Transport
 	}

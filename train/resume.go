@@ -14,6 +14,8 @@ type Resume struct {
 	Summary    Summary // of the completed steps
 	TaskBefore []byte  // from Run.TaskBefore
 	Best       []byte  // from Run.Best
+	// BaseReplies is from Run.BaseReplies.
+	BaseReplies []byte
 	// Read fills dst with a parameter's saved state, starting at element first.
 	Read func(s fsdp.State, param string, first int, dst []float32) error
 	// Fresh says that the run began with random weights; see Settings.ExportRounding.

@@ -92,6 +92,7 @@ type Run struct {
 
 	task       *task.Task // nil: none
 	taskBefore *task.Outcome
+	samples    []heldOutPrompt
 
 	reference []float32 // see Reference
 	best      bestStep
@@ -190,6 +191,7 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	if err := r.loadTask(ctx, log); err != nil {
 		return r, err
 	}
+	r.chooseSamples(log)
 	if !w.Resuming {
 		log("weights: %s", r.weightsOrigin())
 	}

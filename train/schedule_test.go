@@ -248,6 +248,36 @@ func TestProgressOnATerminalIsOneLine(t *testing.T) {
 	}
 }
 
+func TestProgressShowsEpoch(t *testing.T) {
+	for step, want := range map[int]string{1: "loss 0.0000  epoch 0.8/2  10 tokens/s", 3: "epoch 2.0/2"} {
+		var b strings.Builder
+		c := Console{Out: &b, Epochs: 2, EpochsPerStep: 0.8}
+		if err := c.Step(StepReport{Step: step, Steps: 3, Tokens: 10, Seconds: 1}); err != nil || !strings.Contains(b.String(), want) {
+			t.Errorf("step %d printed %q, want %q (%v)", step, &b, want, err)
+		}
+	}
+}
+
+func TestMFUIsLeftOutIfPeakIsExceeded(t *testing.T) {
+	var b strings.Builder
+	c := Console{Out: &b, PeakFLOPS: 100}
+	var sum Summary
+	for i, flops := range []float64{50, 624, 50} {
+		r := StepReport{Step: i + 1, Steps: 3, Tokens: 1, FLOPs: flops, Seconds: 1}
+		if sum.add(r); c.Step(r) != nil {
+			t.Fatal("Step failed")
+		}
+	}
+	if out := b.String(); strings.Count(out, "% of peak") != 1 || strings.Count(out, "note: step 2 exceeded the peak") != 1 {
+		t.Errorf("printed %q, want MFU for step 1 only, and one note", out)
+	}
+	var rec record.Run
+	sum.Figures(&rec, 0, 100)
+	if share, known := rec.Figures.ShareOfPeak.Get(); known {
+		t.Errorf("recorded %v of peak", share)
+	}
+}
+
 func TestALineThatWaitsToBeOverwrittenIsEndedWithTheRun(t *testing.T) {
 	var b strings.Builder
 	c := Console{Out: &b, Terminal: true}

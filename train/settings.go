@@ -48,15 +48,16 @@ type Settings struct {
 	Baseline string `yaml:"baseline" default:"show" enum:"none,show,beat" help:"Compare the final model with a byte trigram model fitted to the training data: skip it, print its bits per byte, or also fail the run unless the model beats it."`
 
 	Task   TaskSettings `yaml:"task" help:"Accuracy on prompts with known answers, measured before and after training."`
-	Sample Sample       `yaml:"sample" help:"Sample text generated at the end of the run."`
+	Sample Sample       `yaml:"sample" help:"Text that the run generates for its report."`
 }
 
-// Sample says what is generated at the end of a run.
+// Sample says what text a run generates.
 type Sample struct {
-	Prompts     []string `yaml:"prompts" default:"[]" help:"Prompts to continue; an empty list disables sampling."`
-	Tokens      int      `yaml:"tokens" default:"96" min:"1" help:"Maximum number of new tokens per prompt."`
+	Prompts     []string `yaml:"prompts" default:"[]" help:"Prompts to continue at the end of the run."`
+	Tokens      int      `yaml:"tokens" default:"96" min:"1" help:"Maximum number of new tokens per prompt. A held-out prompt may get more: twice the tokens of its expected reply, up to 256."`
 	Temperature float64  `yaml:"temperature" default:"0.8" min:"0" help:"Sampling temperature; 0 is greedy decoding."`
 	TopP        float64  `yaml:"top_p" default:"0.95" min:"0" max:"1" help:"Cumulative probability for nucleus (top-p) sampling."`
+	HeldOut     int      `yaml:"held_out" default:"0" min:"0" max:"100" help:"Number of held-out prompts that are answered greedily before and after training. The report shows the replies beside the expected ones."`
 }
 
 // Check returns what is wrong with values that are right by themselves. Each

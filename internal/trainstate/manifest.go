@@ -59,6 +59,8 @@ type Manifest struct {
 	Metrics map[string]float64 `json:"metrics"`
 	// TaskBefore is the task evaluation before step 1, if there was one.
 	TaskBefore json.RawMessage `json:"task_before,omitempty"`
+	// BaseReplies are the replies to held-out prompts before step 1, if there were any.
+	BaseReplies json.RawMessage `json:"base_replies,omitempty"`
 	// Settings are the config values that determine the result of training.
 	Settings        map[string]string `json:"settings"`
 	DataFingerprint string            `json:"data_fingerprint"`

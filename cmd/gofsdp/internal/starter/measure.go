@@ -131,6 +131,7 @@ func (c *Config) measure(ctx context.Context, m *baseModel, log func(string, ...
 	if d, err = r.pack(ctx, &s); err != nil {
 		return s, err
 	}
+	s.samples = countSamples(d.HeldOut)
 	if s.examples {
 		saving := 100 * float64(d.Train.SavedTokens()) / float64(d.Train.Tokens())
 		c.set("data.share_prefixes", true, "computes a common prefix once per sequence; saves %s%.0f%% of the tokens", s.about(), saving)
@@ -147,6 +148,20 @@ func (c *Config) measure(ctx context.Context, m *baseModel, log func(string, ...
 	c.set("data.sequence_length", s.length, "%s", s.lengthReason())
 	c.set("data.holdout", r.settings.Holdout, "keeps %s for evaluation", s.count(d.HeldOut.Documents()))
 	return s, d.Close()
+}
+
+// maxSamples is the value of train.sample.held_out if the data has that many prompts.
+const maxSamples = 4
+
+// countSamples counts the distinct prompts of a dataset, up to maxSamples.
+func countSamples(set *data.Dataset) int {
+	seen := map[string]bool{}
+	for prompt := range set.Exchanges() {
+		if seen[fmt.Sprint(prompt)] = true; len(seen) == maxSamples {
+			break
+		}
+	}
+	return len(seen)
 }
 
 // pack opens the data with the survey's sizes and counts its sequences. It shortens

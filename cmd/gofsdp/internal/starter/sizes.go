@@ -56,6 +56,7 @@ type survey struct {
 	packs     int // training sequences per epoch
 	trained   int // documents in those
 	heldOut   int // held-out sequences
+	samples   int // distinct held-out prompts, up to maxSamples
 
 	unshared bool     // data.share_prefixes is set to false
 	fixed    schedule // the batch, epochs and steps that the user set, or 0

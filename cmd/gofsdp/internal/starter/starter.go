@@ -192,6 +192,9 @@ func (c *Config) chooseTraining(m *baseModel, s survey) {
 			c.set("train.patience", n, "stops after this many evaluations without a lower held-out loss")
 		}
 	}
+	if s.samples > 0 {
+		c.set("train.sample.held_out", s.samples, "prompts that the report shows answered before and after training")
+	}
 	c.summary = fmt.Sprintf("%s, %s of %d × %d tokens", s.count(s.documents), text.Count(r.steps, "step"), r.batch, s.length)
 }
 

@@ -220,6 +220,28 @@ func TestSmallDatasetGetsSmallStepsAndFewEpochs(t *testing.T) {
 	}
 }
 
+func TestSamplesNeedHeldOutPrompts(t *testing.T) {
+	enterTempDir(t)
+	writeModel(t, "model", chatML)
+	writeFile(t, "chats.jsonl", repeatRow(chatRow, 180))
+	writeFile(t, "text.jsonl", repeatRow(`{"text": "Ship %d is at the pier."}`, 180))
+	for _, c := range []struct {
+		path string
+		set  []string
+		want int
+	}{
+		{"chats.jsonl", nil, maxSamples},
+		{"chats.jsonl", []string{"train.sample.held_out=9"}, 9},
+		{"chats.jsonl", []string{"data.holdout=0"}, 0},
+		{"chats.jsonl", []string{"data.loss=all"}, 0},
+		{"text.jsonl", nil, 0},
+	} {
+		if cfg, _, err := initialize(t, "model", c.path, c.set...); err != nil || cfg.Train.Sample.HeldOut != c.want {
+			t.Errorf("%s with %v: %d samples, want %d (%v)", c.path, c.set, cfg.Train.Sample.HeldOut, c.want, err)
+		}
+	}
+}
+
 // firstPrompt returns the prompt of the first row, as training and a task render it.
 func firstPrompt(t *testing.T, cfg config.Config) string {
 	_, tok, _, err := train.OpenModel(cfg.Model, "fresh")
