@@ -3,6 +3,7 @@ package report
 import (
 	"fmt"
 	"math"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -36,6 +37,9 @@ type axis struct{ low, high float64 }
 
 func (a axis) position(v float64) float64 { return math.Round(1e4*(v-a.low)/(a.high-a.low)) / 100 }
 
+// exponentZeros matches the zeros around the exponent's sign in 1.50e-04.
+var exponentZeros = regexp.MustCompile(`\.?0*e-0?`)
+
 // ticks returns up to six round values that are at least minStep apart.
 func (a axis) ticks(minStep float64) (ticks []tick) {
 	rough := max(math.Abs(a.high-a.low)/5, minStep)
@@ -51,6 +55,8 @@ func (a axis) ticks(minStep float64) (ticks []tick) {
 		label := fmt.Sprintf("%.6g", v)
 		if step >= 1000 && v != 0 && v < 1e8 {
 			label = fmt.Sprintf("%.6gk", v/1000)
+		} else if v != 0 && math.Abs(v) < 1e-3 { // learning rates
+			label = exponentZeros.ReplaceAllString(fmt.Sprintf("%.2e", v), "e-")
 		}
 		ticks = append(ticks, tick{At: a.position(v), Label: label, value: v})
 	}
@@ -69,7 +75,7 @@ func (r *run) newChart(title string, fromZero bool, curves ...curve) chart {
 			low, high = min(low, p.value), max(high, p.value)
 		}
 	}
-	margin := max(0.06*(high-low), 0.01*math.Abs(high), 1e-6)
+	margin := max(0.06*(high-low), 0.01*math.Abs(high), 1e-9)
 	y := axis{high + margin, low - margin}
 	if low >= 0 && (fromZero || low < margin) {
 		y = axis{1.05*high + margin, 0}
@@ -107,11 +113,18 @@ func (c *curve) draw(x, y axis) {
 	}
 }
 
-func (r *run) charts() []chart {
+func (r *run) learningCharts() []chart {
 	loss := r.newChart("Loss", false,
 		curve{Label: "training", Class: "blue", points: r.loss},
 		curve{Label: "held-out subset", Class: "purple", points: r.subsetEval},
 		curve{Label: "held-out", Class: "orange", points: r.fullEval})
+	return slices.Concat([]chart{loss}, r.rewardCharts(), []chart{
+		r.newChart("Learning rate", true, curve{Label: "lr", Class: "blue", points: r.lr}),
+		r.newChart("Gradient norm", true, curve{Label: "before clipping", Class: "blue", points: r.gradNorm}),
+	})
+}
+
+func (r *run) throughputChart() chart {
 	speed := r.newChart("Throughput", true, curve{Label: "tokens/s", Class: "blue", points: r.throughput})
 	ranks := r.trainingAttempt().Ranks
 	scale := r.mfuScale()
@@ -123,8 +136,10 @@ func (r *run) charts() []chart {
 	if scale > 0 && len(speed.Curves) > 0 {
 		speed.Title, speed.Curves[0].Label = "Throughput and MFU", "tokens/s (left), MFU (right)"
 		for i, t := range speed.Y {
-			speed.Y[i].Right = fmt.Sprintf("%.0f%%", 100*scale*t.value)
+			if mfu := scale * t.value; mfu <= 1 {
+				speed.Y[i].Right = fmt.Sprintf("%.0f%%", 100*mfu)
+			}
 		}
 	}
-	return slices.Concat([]chart{loss}, r.rewardCharts(), []chart{speed})
+	return speed
 }

@@ -91,6 +91,14 @@ func (r *run) request() (_ record.Request, ok bool) {
 	return record.Request{Nodes: nodes, Ranks: ranks, Device: r.config["scaling.device"]}, !r.damaged(configFile)
 }
 
+// advice chooses between the next step for a run on the user's own machine and for one on a cluster.
+func (r *run) advice(local, cluster string) string {
+	if want, _ := r.request(); want.Nodes <= 1 && cmp.Or(orZero(r.Deployment).Scheduler, "local") == "local" {
+		return local
+	}
+	return cluster
+}
+
 // distinct returns the sorted, non-empty values that nodes have for a property.
 func distinct(nodes []record.Node, property func(record.Node) string) (values []string) {
 	for _, n := range nodes {
@@ -124,7 +132,7 @@ func (r *run) deploymentClaim() Claim {
 	}
 	if ranks != want.Ranks || nodes != want.Nodes || want.Device != "auto" && want.Device != device {
 		return notShown.because("Requested %s (device %s), but got %s (device %s).", layout(want.Ranks, want.Nodes), want.Device, layout(ranks, nodes), device).
-			next("Check the cluster's free capacity, and run gofsdp doctor on each node.")
+			next(r.advice("Run gofsdp doctor.", "Check the cluster's free capacity, and run gofsdp doctor on each node."))
 	}
 	if images := distinct(attempt.Nodes, func(n record.Node) string {
 		image := orZero(n.Software).Image
@@ -144,7 +152,7 @@ func (r *run) deploymentClaim() Claim {
 }
 
 func (r *run) transportClaim() Claim {
-	const testEFA = "To test EFA, train on two GPU nodes with scaling.nccl.require: efa."
+	testEFA := r.advice("Nothing: a run on one machine needs no network.", "To test EFA, train on two GPU nodes with scaling.nccl.require: efa.")
 	const fixEFA = "Read the NCCL logs in evidence/, run gofsdp doctor on a worker, and rerun with scaling.nccl.require: efa."
 	nodes, transport := r.trainingAttempt().Nodes, orZero(r.Figures.Transport)
 	sent, counted := r.Figures.EFABytesSent.Get()
@@ -188,6 +196,10 @@ func (r *run) efficiencyClaim() Claim {
 	}
 	_, rate, _ := steady.quartiles()
 	mfu := rate * r.mfuScale()
+	if r.peakExceeded() {
+		return notShown.because("The median step ran at %.0f tokens/s. MFU is unknown: training exceeded the measured peak, so the peak was underestimated.", rate).
+			next("Repeat the run on an idle machine.")
+	}
 	if mfu == 0 {
 		return notTested.because("The median step ran at %.0f tokens/s, but MFU was not recorded.", rate).
 			next("Let the run finish: MFU is recorded at its end, by builds with cgo.")
@@ -202,19 +214,18 @@ func (r *run) efficiencyClaim() Claim {
 		}
 	}
 	switch compute := orZero(slowest.ComputeSeconds); {
-	case mfu > 1:
-		return notShown.because("%s The peak must have been underestimated.", speed).next("Repeat the run on an idle machine.")
 	case compute > limit:
 		return notShown.because("%s Rank %d is a straggler, with %.2f times the median compute time.", speed, slowest.Rank, compute/limit*stragglerRatio).
-			next(fmt.Sprintf("Check node %d for throttling and competing processes.", slowest.Node))
+			next(r.advice("Check this machine", fmt.Sprint("Check node ", slowest.Node)) + " for throttling and competing processes.")
 	case mfu < minMFU:
-		return notShown.because("%s", speed).next("Profile with --trace 3, and compare strategies with gofsdp plan.")
+		return notShown.because("%s", speed).
+			next(r.advice("Close other programs, and profile with --trace 3.", "Profile with --trace 3, and compare strategies with gofsdp plan."))
 	case !math.IsInf(limit, 1):
 		speed += " No rank is a straggler."
 	case attempt.Ranks > 1:
 		speed += " Compute time per rank was not recorded."
 	}
-	return shown.because("%s", speed).next("Check gofsdp plan for a faster strategy.")
+	return shown.because("%s", speed).next(r.advice("Check gofsdp plan for faster settings.", "Check gofsdp plan for a faster strategy."))
 }
 
 func (r *run) learningClaim() Claim {
@@ -275,6 +286,8 @@ func (r *run) learningClaim() Claim {
 	next := "Check the task result: a lower loss does not imply better answers."
 	if r.lossRose() && !r.exportedBest() {
 		next = "Set train.export_best: true, or train for fewer steps."
+	} else if r.Task == nil && len(r.HeldOutSamples) > 0 {
+		next = "Read the replies: a lower loss does not imply better answers."
 	}
 	return shown.because("%s", strings.Join(evidence, " ")).next(next)
 }
@@ -292,7 +305,8 @@ func leakage(leaked, rows int, noun string) (share float64, note string) {
 func (r *run) recoveryClaim() Claim {
 	trained := false
 	c := notTested.because("The run never resumed from a checkpoint.").
-		next("Set run.checkpoint.every and run.failure.max_failures, then kill a rank during a run.")
+		next(r.advice("For a long run, set run.checkpoint.every, so that it can continue after a crash.",
+			"Set run.checkpoint.every and run.failure.max_failures, then kill a rank during a run."))
 	for i, a := range r.Attempts {
 		reached := a.LastStep
 		if a.Phases == nil && a.Outcome.State == record.Succeeded { // older records have no LastStep

@@ -1,6 +1,7 @@
 package report
 
 import (
+	"regexp"
 	"slices"
 	"testing"
 
@@ -96,6 +97,53 @@ func TestClaims(t *testing.T) {
 			wantText(t, got.Evidence, tc.evidence)
 		})
 	}
+}
+
+func TestLocalRunGetsNoClusterAdvice(t *testing.T) {
+	clusterAdvice := regexp.MustCompile(`EFA|kill|cluster|node|strateg`)
+	for _, change := range []func(*fixture){
+		func(*fixture) {},
+		func(f *fixture) { f.rate = 100 },
+		func(f *fixture) { f.deployment.Requested.Ranks = 3; f.fail(5, "lost") },
+		slowNode,
+	} {
+		r := reportWith(t, func(f *fixture) {
+			f.deployment = record.Deployment{Scheduler: "local", Requested: record.Request{Nodes: 1, Ranks: 2, Device: "auto"}}
+			f.Attempts, f.attempt.Nodes, f.attempt.ResumedStep = f.Attempts[1:], f.attempt.Nodes[:1], 0
+		}, change)
+		for _, c := range r.Claims {
+			if clusterAdvice.MatchString(c.Next) {
+				t.Errorf("%s: %s", c.ID, c.Next)
+			}
+		}
+		if r.Failure != nil && clusterAdvice.MatchString(r.Failure.Next) {
+			t.Error(r.Failure.Next)
+		}
+	}
+}
+
+func TestExceededPeakGivesNoMFU(t *testing.T) {
+	for name, change := range map[string]func(*fixture){
+		"not recorded": func(f *fixture) {
+			f.Figures.ShareOfPeak, f.Figures.PeakFLOPS = record.Value[float64]{}, record.Known(1e9)
+		},
+		"earlier release": func(f *fixture) { f.Figures.ShareOfPeak = record.Known(6.24) },
+		"upper quartile":  func(f *fixture) { f.Figures.ShareOfPeak = record.Known(0.99) },
+	} {
+		r := reportWith(t, change)
+		if slices.ContainsFunc(r.Results, func(r Result) bool { return r.Name == "MFU" }) || r.run.throughputChart().Title != "Throughput" {
+			t.Errorf("%s: MFU is shown: %+v", name, r.Results)
+		}
+		wantText(t, printed(t, r, "json"), "MFU is unknown")
+	}
+}
+
+func TestClaimsDescribeExportedStep(t *testing.T) {
+	r := reportWith(t, withReplies, func(f *fixture) {
+		f.evals = map[int]string{10: "3.0,1.5", 20: "2.1,", 40: "3.5,1.7"}
+		f.BestStep, f.ExportedStep = 20, 20
+	})
+	wantText(t, printed(t, r, "markdown"), "held-out data: shown", "to 2.0000 at step 20", "step 20, chosen as the best", "Tuned (step 20)")
 }
 
 func TestFailureClass(t *testing.T) {

@@ -33,9 +33,9 @@ func (r *run) failure() *Failure {
 	case f.Cause == exit.CauseSelfTest:
 		f.Class, f.Next = "infrastructure", examineGPU
 	case f.Cause == exit.CauseHubUnavailable:
-		f.Class, f.Next = "infrastructure", "Check the nodes' access to the Hub, or try again later."
+		f.Class, f.Next = "infrastructure", r.advice("Check this machine's", "Check the nodes'")+" access to the Hub, or try again later."
 	default:
-		f.Class, f.Next = "infrastructure", "Read logs/, and run gofsdp doctor on the affected node."
+		f.Class, f.Next = "infrastructure", r.advice("Read logs/, and run gofsdp doctor.", "Read logs/, and run gofsdp doctor on the affected node.")
 	}
 	return f
 }

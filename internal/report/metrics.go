@@ -50,7 +50,7 @@ func (s series) quartiles() (lower, median, upper float64) {
 
 // metrics is the content of progress.csv.
 type metrics struct {
-	loss, throughput series
+	loss, throughput, lr, gradNorm series
 	// Losses on all held-out data and on its first train.eval_packs sequences are not
 	// comparable. Only the former come with bits per byte.
 	fullEval, subsetEval series
@@ -59,10 +59,11 @@ type metrics struct {
 	margin, accuracy, chosenLogProb struct{ training, heldOut series }
 }
 
-// Only a DPO run has the metricColumns after the first requiredColumns.
+// The metricColumns after the first requiredColumns are optional. Only a DPO run has the rewards.
 var metricColumns = [...]string{
 	"step", "loss", "tokens_per_second", "eval_loss", "eval_bits_per_byte",
 	"rewards/margins", "eval_rewards/margins", "rewards/accuracies", "eval_rewards/accuracies", "logps/chosen", "eval_logps/chosen",
+	"lr", "grad_norm",
 }
 
 const requiredColumns = 5
@@ -126,7 +127,7 @@ func (m *metrics) addRow(cells []string, columns [len(metricColumns)]int) bool {
 	}
 	add(&m.loss, loss)
 	add(&m.throughput, throughput)
-	for i, s := range []*series{&m.margin.training, &m.margin.heldOut, &m.accuracy.training, &m.accuracy.heldOut, &m.chosenLogProb.training, &m.chosenLogProb.heldOut} {
+	for i, s := range []*series{&m.margin.training, &m.margin.heldOut, &m.accuracy.training, &m.accuracy.heldOut, &m.chosenLogProb.training, &m.chosenLogProb.heldOut, &m.lr, &m.gradNorm} {
 		add(s, values[requiredColumns+i])
 	}
 	if math.IsNaN(bitsPerByte) {

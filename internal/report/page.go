@@ -23,7 +23,7 @@ var (
 func (r *Report) html() ([]byte, error) {
 	t, err := template.New(pageFile).Funcs(template.FuncMap{
 		"class":     func(s any) string { return strings.ReplaceAll(fmt.Sprint(s), " ", "-") },
-		"excerpt":   func(s string) string { return truncate(s, 4000) },
+		"excerpt":   func(s string) string { return truncate(s, pageExcerpt) },
 		"segments":  func(s string) []string { return strings.SplitAfter(s, "/") },
 		"timestamp": timestamp,
 	}).Parse(pageTemplate)
@@ -31,14 +31,18 @@ func (r *Report) html() ([]byte, error) {
 		return nil, err
 	}
 	var page bytes.Buffer
+	learning, infrastructure := r.sections()
 	err = t.Execute(&page, struct {
 		*Report
-		Record *record.Run
-		Style  template.CSS
-		Charts []chart
-		Bars   []barChart
-		Groups []string
-	}{r, &r.run.Run, template.CSS(pageStyle), r.run.charts(), r.run.barCharts(), groups})
+		Record                   *record.Run
+		Style                    template.CSS
+		Learning, Infrastructure section
+		Replies                  *replyTable
+		Charts                   []chart
+		Throughput               chart
+		Bars                     []barChart
+		Groups                   []string
+	}{r, &r.run.Run, template.CSS(pageStyle), learning, infrastructure, r.run.replyTable(pageExcerpt), r.run.learningCharts(), r.run.throughputChart(), r.run.barCharts(), groups})
 	return page.Bytes(), err
 }
 

@@ -19,7 +19,7 @@ import (
 	"github.com/gofsdp/gofsdp/record"
 )
 
-const markup = `</title></pre>"><img src=/image><script>document.body.remove()</script><a href=/link>&amp;`
+const markup = `</title></pre></td></p></div>'"><img src=/image><script>document.body.remove()</script><a href=/link>&amp;`
 
 // pageWithMarkup returns a page with markup and a long word in every kind of user text.
 func pageWithMarkup(t *testing.T) (page []byte, texts []string) {
@@ -30,9 +30,17 @@ func pageWithMarkup(t *testing.T) (page []byte, texts []string) {
 	r := reportWith(t, slowNode, func(f *fixture) {
 		f.fail(5, text("reason"))
 		f.Note, f.Model.Source = text("note"), record.Known(text("model"))
-		f.config += "model: '" + text("config") + "'\n"
+		f.config += "model: '" + strings.ReplaceAll(text("config"), "'", "''") + "'\n"
 		f.software[0].Settings[text("variable")] = text("value")
 		f.Samples = []record.Sample{{Prompt: text("prompt"), Text: text("sample")}}
+		shared := text("shared") + "\n"
+		for _, id := range []string{"1", "2"} {
+			f.HeldOutSamples = append(f.HeldOutSamples, record.HeldOutSample{
+				Prompt: shared + text("held-out prompt"+id) + id, Expected: text("expected reply"),
+				Base:  record.Reply{Text: text("base"), Tokens: 96, FinishReason: "length"},
+				Tuned: record.Reply{Text: text("tuned"), FinishReason: "stop"},
+			})
+		}
 		f.Task.Score.Wrong = []record.WrongAnswer{{Where: text("where"), Prompt: text("question"), Expected: text("expected"), Got: text("got")}}
 	})
 	r.Name = text("name")
@@ -68,22 +76,22 @@ func TestPageInChromium(t *testing.T) {
 	defer server.Close()
 
 	type view struct {
-		Text                                                 string
-		Claims, Stragglers                                   []string
-		Columns, Overflows, Injected, Curves, Bars, Restarts int
+		Text                                                               string
+		Claims, Stragglers                                                 []string
+		Columns, ReplyColumns, Overflows, Injected, Curves, Bars, Restarts int
 	}
 	var views [2]view
 	_, output, _ := strings.Cut(dumpDOM(t, browser, server.URL), "<output>")
 	must(t, json.NewDecoder(strings.NewReader(html.UnescapeString(output))).Decode(&views))
-	for i, columns := range []int{3, 1} {
+	for i, columns := range [][2]int{{2, 4}, {1, 1}} {
 		want := view{
-			Text: views[i].Text, Columns: columns, Curves: 3, Bars: 17, Restarts: 2, Stragglers: []string{"rank 2", "rank 3"},
-			Claims: []string{"shown", "shown", "not shown", "shown", "shown", "shown"},
+			Text: views[i].Text, Columns: columns[0], ReplyColumns: columns[1], Curves: 5, Bars: 17, Restarts: 4, Stragglers: []string{"rank 2", "rank 3"},
+			Claims: []string{"shown", "shown", "shown", "shown", "not shown", "shown"},
 		}
 		if diff := cmp.Diff(want, views[i]); diff != "" {
 			t.Errorf("view %d (-want +got):\n%s", i, diff)
 		}
-		wantText(t, views[i].Text, append(texts, "19 GiB / 20 GiB", "Throughput and MFU", "from the checkpoint of step 10")...)
+		wantText(t, views[i].Text, append(texts, "cut off after 96 tokens", "19 GiB / 20 GiB", "Throughput and MFU", "from the checkpoint of step 10")...)
 	}
 }
 
@@ -120,6 +128,16 @@ func TestLongCurveKeepsSpikes(t *testing.T) {
 		t.Errorf("got %d points, want %d", got, maxChartPoints)
 	}
 	wantText(t, c.Band, " 54.38,10 ")
+}
+
+func TestLearningRateTicks(t *testing.T) {
+	var labels []string
+	for _, tick := range (axis{2.2e-6, 0}).ticks(0) {
+		labels = append(labels, tick.Label)
+	}
+	if got, want := strings.Join(labels, " "), "0 5e-7 1e-6 1.5e-6 2e-6"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
 }
 
 func TestBarChartKeepsSlowestRanks(t *testing.T) {

@@ -18,9 +18,11 @@ type Document interface{ print(*printer) }
 // Print writes doc as "text", "markdown" or "json".
 func Print(w io.Writer, doc Document, format string) error {
 	if format == "json" {
-		e := json.NewEncoder(w)
-		e.SetIndent("", "  ")
-		return e.Encode(doc)
+		encoded, err := json.MarshalIndent(doc, "", "  ")
+		if err == nil {
+			_, err = fmt.Fprintf(w, "%s\n", unescapedControl.ReplaceAllFunc(encoded, func(c []byte) []byte { return fmt.Appendf(nil, `\u%04x`, bytes.Runes(c)[0]) }))
+		}
+		return err
 	}
 	p := &printer{markdown: format == "markdown"}
 	doc.print(p)
@@ -29,6 +31,11 @@ func Print(w io.Writer, doc Document, format string) error {
 }
 
 var trailingSpace = regexp.MustCompile(`(?m) +$`)
+
+// unescapedControl matches the control and bidirectional characters that package json leaves as they are.
+var unescapedControl = regexp.MustCompile(`[\x{7f}-\x{9f}\x{61c}\x{200e}\x{200f}\x{202a}-\x{202e}\x{2066}-\x{2069}]`)
+
+const lineWidth = 100
 
 // printer lays out terminal text or Markdown. It escapes everything but labels.
 type printer struct {
@@ -53,10 +60,10 @@ func (p *printer) item(label, value string) {
 		fmt.Fprintf(&p.out, "- **%s:** %s\n", label, escapeMarkdown(value))
 		return
 	}
-	const indent, width = 13, 100
+	const indent = 13
 	line := fmt.Sprintf("%-*s", indent, "  "+label+":")
 	for word := range strings.SplitSeq(EscapeControls(value), " ") {
-		if len(line) > indent && len(line)+len(word) >= width {
+		if len(line) > indent && len(line)+len(word) >= lineWidth {
 			fmt.Fprintln(&p.out, line)
 			line = strings.Repeat(" ", indent)
 		}
@@ -89,6 +96,46 @@ func (p *printer) table(header []string, rows [][]string) {
 		fmt.Fprintln(w)
 	}
 	w.Flush()
+}
+
+// wrappedTable is table for cells of several lines, which it wraps to fit a terminal.
+func (p *printer) wrappedTable(header []string, rows [][]string) {
+	if p.markdown {
+		p.table(header, rows)
+		return
+	}
+	var lines [][]string
+	for _, row := range rows {
+		first := len(lines)
+		for column, cell := range row {
+			for i, line := range wrap(cell, lineWidth/len(header)-2) {
+				if first+i == len(lines) {
+					lines = append(lines, make([]string, len(header)))
+				}
+				lines[first+i][column] = line
+			}
+		}
+		lines = append(lines, make([]string, len(header)))
+	}
+	p.table(header, lines[:max(len(lines)-1, 0)])
+}
+
+// wrap escapes s and breaks it into lines of up to width characters, at spaces where it can.
+func wrap(s string, width int) (lines []string) {
+	for paragraph := range strings.SplitSeq(s, "\n") {
+		rest := []rune(EscapeControls(paragraph))
+		for len(rest) > width {
+			end, next := width, width
+			for i := 1; i <= width; i++ {
+				if rest[i] == ' ' {
+					end, next = i, i+1
+				}
+			}
+			lines, rest = append(lines, string(rest[:end])), rest[next:]
+		}
+		lines = append(lines, string(rest))
+	}
+	return lines
 }
 
 // EscapeControls makes line breaks, terminal escapes and bidirectional overrides visible.

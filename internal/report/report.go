@@ -22,6 +22,8 @@ type Report struct {
 	Results []Result `json:"results"`
 	Inputs  []Input  `json:"inputs"`
 
+	HeldOutSamples []record.HeldOutSample `json:"held_out_samples,omitempty"`
+
 	run      *run
 	location string
 }
@@ -50,7 +52,7 @@ func baseName(location string) string {
 }
 
 func newReport(r *run) *Report {
-	report := &Report{Entry: r.entry(), Failure: r.failure(), Claims: r.claims(), Results: r.results(), run: r, location: r.name}
+	report := &Report{Entry: r.entry(), Failure: r.failure(), Claims: r.claims(), Results: r.results(), HeldOutSamples: r.HeldOutSamples, run: r, location: r.name}
 	inputs := r.inputs()
 	for _, key := range inputs.keys() {
 		report.Inputs = append(report.Inputs, Input{key.group, key.name, inputs.value(key)})
@@ -131,13 +133,41 @@ func (r *Report) print(p *printer) {
 	for _, problem := range r.Problems {
 		p.item("Damaged", problem.File+": "+problem.Error)
 	}
+	learning, infrastructure := r.sections()
+	learning.print(p)
+	if replies := r.run.replyTable(terminalExcerpt); replies != nil {
+		replies.print(p)
+	}
+	infrastructure.print(p)
+}
+
+// section is the claims and results on one subject.
+type section struct {
+	Claims  []Claim
+	Results []Result
+}
+
+// sections separates what the model learned from how the machines performed.
+func (r *Report) sections() (learning, infrastructure section) {
+	learning.Results, infrastructure.Results = r.run.learningResults(), r.run.performanceResults()
 	for _, c := range r.Claims {
+		if c.ID == "learning" || c.ID == "task" {
+			learning.Claims = append(learning.Claims, c)
+		} else {
+			infrastructure.Claims = append(infrastructure.Claims, c)
+		}
+	}
+	return learning, infrastructure
+}
+
+func (s section) print(p *printer) {
+	for _, c := range s.Claims {
 		p.heading(fmt.Sprintf("%s: %s", c.Title, c.Status))
 		p.item("Evidence", c.Evidence)
 		p.item("Next", c.Next)
 	}
 	var rows [][]string
-	for _, result := range r.Results {
+	for _, result := range s.Results {
 		rows = append(rows, []string{result.Name, resultCell(&result), result.Basis})
 	}
 	p.table([]string{"Result", "Value", "Basis"}, rows)

@@ -56,28 +56,49 @@ func (r *run) steadyThroughput() series {
 // mfuScale converts tokens per second to MFU. It is 0 if MFU is unknown or meaningless.
 func (r *run) mfuScale() float64 {
 	rate := orZero(r.Figures.TokensPerSecond)
-	if rate <= 0 || r.simulated() {
+	if rate <= 0 || r.simulated() || r.peakExceeded() {
 		return 0
 	}
 	return orZero(r.Figures.ShareOfPeak) / rate
 }
 
-func (r *run) results() []Result {
-	all := []Result{}
-	median := func(name, unit string, s series, scale float64) {
-		if len(s) == 0 || scale == 0 {
-			return
-		}
-		lower, median, upper := s.quartiles()
-		result := Result{name, median * scale, unit, nil, fmt.Sprintf("step %d", s[0].step)}
-		if len(s) > 1 {
-			result.Range = []float64{lower * scale, upper * scale}
-			result.Basis = fmt.Sprintf("median and quartiles of steps %d to %d", s[0].step, s.last().step)
-		}
-		all = append(all, result)
+// peakExceeded reports whether training outran the measured peak, which was therefore too low.
+// A run then records no MFU, but those of earlier releases did.
+func (r *run) peakExceeded() bool {
+	rate := orZero(r.Figures.TokensPerSecond)
+	share, known := r.Figures.ShareOfPeak.Get()
+	if !known {
+		return rate > 0 && orZero(r.Figures.PeakFLOPS) > 0
 	}
+	upper := 0.0
+	if steady := r.steadyThroughput(); len(steady) > 0 {
+		_, _, upper = steady.quartiles()
+	}
+	return share > 1 || share*upper > rate
+}
+
+// median summarizes a scaled series. It returns nothing if s is empty or scale is 0.
+func median(name, unit string, s series, scale float64) []Result {
+	if len(s) == 0 || scale == 0 {
+		return nil
+	}
+	lower, middle, upper := s.quartiles()
+	result := Result{name, middle * scale, unit, nil, fmt.Sprintf("step %d", s[0].step)}
+	if len(s) > 1 {
+		result.Range = []float64{lower * scale, upper * scale}
+		result.Basis = fmt.Sprintf("median and quartiles of steps %d to %d", s[0].step, s.last().step)
+	}
+	return []Result{result}
+}
+
+// results is never nil, so that JSON has a list.
+func (r *run) results() []Result {
+	return append(append([]Result{}, r.learningResults()...), r.performanceResults()...)
+}
+
+func (r *run) learningResults() []Result {
 	lossUnit := map[bool]string{false: "nats/token", true: "nats/pair"}[r.dpo]
-	median("training loss", lossUnit, r.loss[len(r.loss)*9/10:], 1)
+	all := median("training loss", lossUnit, r.loss[len(r.loss)*9/10:], 1)
 	if loss, ok := r.Figures.HeldOutLoss.Get(); ok {
 		all = append(all, Result{"held-out loss", loss, lossUnit, nil, r.exportedWeights() + ", all held-out data"})
 	}
@@ -85,10 +106,14 @@ func (r *run) results() []Result {
 	if t := r.Task; t != nil {
 		all = append(all, Result{"task accuracy", t.Score.Accuracy, "fraction", t.Score.Interval[:], "95% interval, " + text.Count(t.Examples, "example")})
 	}
-	median("tokens/s", "tokens/s", r.steadyThroughput(), 1)
-	median("MFU", "fraction", r.steadyThroughput(), r.mfuScale())
+	return all
+}
+
+func (r *run) performanceResults() []Result {
+	steady := r.steadyThroughput()
+	all := append(median("tokens/s", "tokens/s", steady, 1), median("MFU", "fraction", steady, r.mfuScale())...)
 	if rate := orZero(r.Figures.TokensPerSecond); rate > 0 {
-		median("examples/s", "examples/s", r.steadyThroughput(), orZero(r.Figures.ExamplesPerSecond)/rate)
+		all = append(all, median("examples/s", "examples/s", steady, orZero(r.Figures.ExamplesPerSecond)/rate)...)
 	}
 	if seconds, ok := r.Figures.ReferenceSeconds.Get(); ok {
 		all = append(all, Result{"reference pass", seconds, "seconds", nil, "seconds for all pairs, before step 1"})
