@@ -78,6 +78,14 @@ func TestSamplesMatchGenerateAndLeaveTrainingUnchanged(t *testing.T) {
 	}
 }
 
+func TestSampleIsCutOffAtSequenceLength(t *testing.T) {
+	_, configure := sampleConfigs(t)
+	s := mustTrain(t, configure("train.steps=1", "train.sample.tokens=99")).Record.HeldOutSamples[0]
+	if prompt := len("u:q20") + 1 + len("a:"); s.Base.FinishReason != "context" || s.Base.Tokens != 32-prompt+1 {
+		t.Errorf("got %+v", s)
+	}
+}
+
 func TestResumeKeepsBaseReplies(t *testing.T) {
 	_, configure := sampleConfigs(t)
 	want := mustTrain(t, configure()).Record.HeldOutSamples

@@ -71,7 +71,7 @@ func (r *run) newChart(title string, fromZero bool, curves ...curve) chart {
 	x, low, high := axis{math.Inf(1), 0}, math.Inf(1), math.Inf(-1)
 	for _, curve := range c.Curves {
 		for _, p := range curve.points {
-			x = axis{min(x.low, float64(p.step-1)), max(x.high, float64(p.step))}
+			x = axis{min(x.low, float64(max(p.step-1, 0))), max(x.high, float64(p.step), 1)}
 			low, high = min(low, p.value), max(high, p.value)
 		}
 	}
