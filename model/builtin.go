@@ -57,11 +57,12 @@ var builtins = []builtin{
 		Vocab: 152064, Hidden: 8192, Layers: 80, Heads: 64, KVHeads: 8, HeadSize: 128, MLP: 29568,
 		MaxPositions: 131072, RopeTheta: 1e6, NormEps: 1e-5,
 	})},
-	{"qwen3-0.6b", Config{ // 596,049,920
-		Family: "qwen3", QKNorm: true, NormEps: 1e-6, InitStd: 0.02,
-		Vocab: 151936, Hidden: 1024, Layers: 28, Heads: 16, KVHeads: 8, HeadSize: 128, MLP: 3072,
-		MaxPositions: 40960, RopeTheta: 1e6, Tied: true,
-	}},
+	{"qwen3-0.6b", qwen3(Config{Hidden: 1024, Layers: 28, Heads: 16, MLP: 3072, Tied: true})}, // 596,049,920
+	{"qwen3-1.7b", qwen3(Config{Hidden: 2048, Layers: 28, Heads: 16, MLP: 6144, Tied: true})}, // 1,720,574,976
+	{"qwen3-4b", qwen3(Config{Hidden: 2560, Layers: 36, Heads: 32, MLP: 9728, Tied: true})},   // 4,022,468,096
+	{"qwen3-8b", qwen3(Config{Hidden: 4096, Layers: 36, Heads: 32, MLP: 12288})},              // 8,190,735,360
+	{"qwen3-14b", qwen3(Config{Hidden: 5120, Layers: 40, Heads: 40, MLP: 17408})},             // 14,768,307,200
+	{"qwen3-32b", qwen3(Config{Hidden: 5120, Layers: 64, Heads: 64, MLP: 25600})},             // 32,762,123,264
 	{"smollm2-135m", Config{ // 134,515,008
 		Family: "llama", NormEps: 1e-5, InitStd: 1.0 / 24,
 		Vocab: 49152, Hidden: 576, Layers: 30, Heads: 9, KVHeads: 3, HeadSize: 64, MLP: 1536,
@@ -73,6 +74,13 @@ var builtins = []builtin{
 func qwen2(c Config) Config {
 	c.Family, c.QKVBias, c.NormEps = "qwen2", true, cmp.Or(c.NormEps, 1e-6)
 	c.InitStd = cmp.Or(c.InitStd, 0.02)
+	return c
+}
+
+// qwen3 adds what all dense Qwen3 models have in common.
+func qwen3(c Config) Config {
+	c.Family, c.QKNorm, c.NormEps, c.InitStd = "qwen3", true, 1e-6, 0.02
+	c.Vocab, c.KVHeads, c.HeadSize, c.MaxPositions, c.RopeTheta = 151936, 8, 128, 40960, 1e6
 	return c
 }
 

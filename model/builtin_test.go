@@ -33,6 +33,11 @@ func TestBuiltInShapesAreConsistentAndHaveAsManyParametersAsTheyClaim(t *testing
 		"qwen2.5-32b":  32_763_876_352,
 		"qwen2.5-72b":  72_706_203_648,
 		"qwen3-0.6b":   596_049_920,
+		"qwen3-1.7b":   1_720_574_976,
+		"qwen3-4b":     4_022_468_096,
+		"qwen3-8b":     8_190_735_360,
+		"qwen3-14b":    14_768_307_200,
+		"qwen3-32b":    32_762_123_264,
 		"smollm2-135m": 134_515_008,
 	}
 	for _, name := range BuiltinNames() {
