@@ -52,8 +52,7 @@ func (files companions) setChatTemplate(source string) error {
 // already stops at all of ids.
 //
 // The existing ids stay first, because readers take the first as the default for
-// padding and the end of text. For the same reason the tokenizer's eos_token is kept:
-// changing it would change how templates render and how documents end.
+// padding and the end of text.
 func (files companions) addStopTokens(config jsonObject, ids []int32) error {
 	generation, err := files.object(generationConfigFile)
 	if err != nil {

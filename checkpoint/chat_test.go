@@ -68,7 +68,7 @@ func TestExportReplacesChatTemplateInAllFiles(t *testing.T) {
 	if got := file(t, dir, "chat_template.jinja"); got != x.ChatTemplate {
 		t.Errorf("chat_template.jinja is %q", got)
 	}
-	if diff := cmp.Diff(map[string]any{"eos_token": "</s>", "chat_template": x.ChatTemplate}, fields(t, dir, "tokenizer_config.json")); diff != "" {
+	if diff := cmp.Diff(map[string]any{"eos_token": "</s>", "pad_token": "</s>", "chat_template": x.ChatTemplate}, fields(t, dir, "tokenizer_config.json")); diff != "" {
 		t.Errorf("tokenizer_config.json (-want +got):\n%s", diff)
 	}
 	if diff := cmp.Diff([]string{"chat_template.jinja", "config.json", "model.safetensors", "tokenizer_config.json"}, listing(t, dir)); diff != "" {

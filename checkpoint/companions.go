@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/safetensors"
@@ -37,6 +39,7 @@ func (x *Export) companions() (companions, error) {
 		config[mergedKey] = json.RawMessage("true")
 	}
 	files := companions{}
+	maps.Copy(files, x.Extra)
 	var err error
 	if x.From != "" {
 		err = x.copyCompanions(files, config)
@@ -49,6 +52,7 @@ func (x *Export) companions() (companions, error) {
 	if err == nil && len(x.StopTokens) > 0 {
 		err = files.addStopTokens(config, x.StopTokens)
 	}
+	files.addPadToken(config)
 	files[hfcache.ConfigFile] = encodeJSON(config)
 	return files, err
 }
@@ -107,7 +111,23 @@ func (x *Export) copyCompanions(files companions, config jsonObject) error {
 			delete(config, key) // transformers' default was meant, and is again
 		}
 	}
+	if path != filepath.Join(x.From, hfcache.ConfigFile) {
+		x.keepAdapterStops(files, config)
+	}
 	return nil
+}
+
+// keepAdapterStops gives config, which has the base's ids, the stop tokens of the adapter if
+// its training added any. The result is that of addStopTokens in the adapter's run.
+func (x *Export) keepAdapterStops(files companions, config jsonObject) {
+	base := companions{}
+	base[generationConfigFile], _ = os.ReadFile(filepath.Join(x.Base, generationConfigFile))
+	before, _ := base.object(generationConfigFile) // nil if the base has none
+	after, _ := files.object(generationConfigFile)
+	known := slices.Concat(parseIDs(before[stopKey]), parseIDs(config[stopKey]))
+	if slices.ContainsFunc(parseIDs(after[stopKey]), func(id int32) bool { return !slices.Contains(known, id) }) {
+		config[stopKey] = after[stopKey]
+	}
 }
 
 // addTokenizer adds x.Tokenizer and the least that AutoTokenizer needs

@@ -31,7 +31,7 @@ func TestATokenizerOfOurOwnGetsWhatTransformersNeeds(t *testing.T) {
 	}
 	for name, want := range map[string]map[string]any{
 		"tokenizer_config.json": {
-			"tokenizer_class": "PreTrainedTokenizerFast", "eos_token": "<|endoftext|>",
+			"tokenizer_class": "PreTrainedTokenizerFast", "eos_token": "<|endoftext|>", "pad_token": "<|endoftext|>",
 			"model_max_length": 64.0, "clean_up_tokenization_spaces": false,
 			"model_input_names": []any{"input_ids", "attention_mask"},
 		},

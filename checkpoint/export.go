@@ -6,6 +6,7 @@ import (
 	"io"
 	"maps"
 	"os"
+	"path/filepath"
 	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/floats"
@@ -38,7 +39,9 @@ type Export struct {
 	// From is the directory that a fine-tuned model came from. The files of
 	// its tokenizer and of its generation settings are copied, byte for byte
 	// unless ChatTemplate or StopTokens change them, and its config.json's ids of
-	// special tokens are kept. Empty: none.
+	// special tokens are kept. A tokenizer without a pad token gets one, and its
+	// eos_token may become the stop token with which the chat template ends a
+	// reply. Empty: none.
 	From string
 	// Base is the model of an adapter in From. It supplies config.json's special
 	// tokens and the generation settings if From has none. Empty: none.
@@ -60,6 +63,9 @@ type Export struct {
 	ChatTemplate string
 	// StopTokens end generation, in addition to the stop tokens of From or EndOfText.
 	StopTokens []int32
+
+	// Extra holds more files by base name, such as a model card and a license.
+	Extra map[string][]byte
 }
 
 // StreamHuggingFace writes the files of a model that transformers and
@@ -98,6 +104,11 @@ func (x *Export) validate() error {
 	if info, err := os.Stat(x.From); x.From != "" && (err != nil || !info.IsDir()) {
 		errs = append(errs, fmt.Errorf("the tokenizer source %s is not a directory", x.From))
 	}
+	for name := range x.Extra {
+		if !filepath.IsLocal(name) || name != filepath.Base(name) {
+			errs = append(errs, fmt.Errorf("the extra file %q is not a base name", name))
+		}
+	}
 	if x.From != "" && x.Tokenizer != nil {
 		errs = append(errs, fmt.Errorf("both a tokenizer and a directory to take it from, %s, are given", x.From))
 	}
@@ -111,6 +122,8 @@ func (x *Export) write(out sink) error {
 	if err != nil {
 		return err
 	}
+	// Not in Companions: checkpoints and adapters keep the tokenizer that they were trained with.
+	small.endAtReply(x.StopTokens)
 	for _, name := range slices.Sorted(maps.Keys(small)) {
 		if err := out.writeBytes(name, small[name]); err != nil {
 			return err

@@ -64,7 +64,7 @@ func smallFiles(t *testing.T, dir string) map[string]string {
 
 func exportCheckpoint(t *testing.T, dir string) map[string]string {
 	out := filepath.Join(t.TempDir(), "model")
-	must(t, trainstate.Export(t.Context(), dir, trainstate.States[0], out, safetensors.F32, false))
+	must(t, trainstate.Export(t.Context(), dir, trainstate.States[0], out, safetensors.F32, false, nil))
 	return smallFiles(t, out)
 }
 
@@ -98,6 +98,10 @@ func TestClusterExportsChatTemplateAndStopTokens(t *testing.T) {
 		r, err := c.train(t)
 		must(t, err)
 		files := smallFiles(t, filepath.Join(r.Dir, "model"))
+		if card := files["README.md"]; !strings.Contains(card, "the weights of step 3, the last") {
+			t.Errorf("shared %v: the model card is %q", shared, card)
+		}
+		delete(files, "README.md") // the command adds a checkpoint's
 		wantStopTokens(t, files, "[256,257]")
 		if files["chat_template.jinja"] != turnTemplate {
 			t.Errorf("shared %v: the exported template is %q", shared, files["chat_template.jinja"])

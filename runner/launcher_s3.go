@@ -48,6 +48,7 @@ type s3Run struct {
 	storedStep    int         // of the model on S3; 0 if unknown
 	vacated       []exportDir // no longer hold storedStep's export
 	uploaded      []exportDir // by the last upload
+	staleCards    []exportDir // whose local model card is newer than that on S3
 }
 
 // openS3 locks the run, downloads its records, and tells the ranks in job where it is.
@@ -157,6 +158,7 @@ func (s *s3Run) close(ctx context.Context, result Result, runErr error) (Result,
 		os.RemoveAll(filepath.Dir(s.dir))
 		return result, runErr
 	}
+	s.staleCards = addTaskToCards(result, s.warnf)
 	err := s.finalSync(ctx)
 	result.SharedStorage = err == nil
 	switch {

@@ -109,6 +109,9 @@ func (s *s3Run) syncLocked(ctx context.Context) error {
 		}
 		s.exportPending, s.storedStep = false, s.exportStep
 	}
+	if err := s.uploadCards(ctx); err != nil {
+		return err
+	}
 	return s.records.Sync(ctx)
 }
 

@@ -33,7 +33,7 @@ type storage interface {
 // openStorage chooses the storage and takes over an unfinished run of the same name.
 // stop is called if another launcher later takes the run from this one.
 func (c *coordinator) openStorage(ctx context.Context, stop context.CancelCauseFunc) (err error) {
-	c.storage = dirStorage{c.spec.Config.Run}
+	c.storage = dirStorage{c.spec.Config.Run, c.warnf}
 	if store.IsURI(c.spec.Config.Run.StoragePath) {
 		if c.storage, err = openS3(ctx, c.spec, c.options, c.warnf, stop); err != nil {
 			return err
@@ -55,14 +55,21 @@ func relocate(s storage, err error) error {
 }
 
 // dirStorage keeps the run in a directory, whether or not the nodes share it.
-type dirStorage struct{ run config.Run }
+type dirStorage struct {
+	run   config.Run
+	warnf warner
+}
 
-func (s dirStorage) local() config.Run                                          { return s.run }
-func (dirStorage) locate(text string) string                                    { return text }
-func (dirStorage) recordsChanged()                                              {}
-func (dirStorage) exported(int)                                                 {}
-func (dirStorage) flush(context.Context) error                                  { return nil }
-func (dirStorage) close(_ context.Context, r Result, err error) (Result, error) { return r, err }
+func (s dirStorage) local() config.Run         { return s.run }
+func (dirStorage) locate(text string) string   { return text }
+func (dirStorage) recordsChanged()             {}
+func (dirStorage) exported(int)                {}
+func (dirStorage) flush(context.Context) error { return nil }
+
+func (s dirStorage) close(_ context.Context, r Result, err error) (Result, error) {
+	addTaskToCards(r, s.warnf)
+	return r, err
+}
 
 func (dirStorage) clear(_ context.Context, damaged []string) (err error) {
 	for _, dir := range damaged {

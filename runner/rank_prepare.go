@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/modelcard"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
@@ -37,6 +38,7 @@ type preparedRank struct {
 	layout
 	run         *train.Run
 	checkpoints retention
+	base        modelcard.Base // on rank 0
 }
 
 // prepare downloads, tokenizes and validates the inputs. Each node's first rank does
@@ -108,7 +110,7 @@ func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err erro
 	if err := r.send(event{Record: &r.rec}); err != nil {
 		return nil, err
 	}
-	return &preparedRank{r, layout, run, all[0].Checkpoints}, r.endPhase(ctx, "prepare")
+	return &preparedRank{r, layout, run, all[0].Checkpoints, r.readBase(ctx, run)}, r.endPhase(ctx, "prepare")
 }
 
 func (r *registeredRank) newPlace() train.Place {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"maps"
 	"math"
 	"slices"
 	"strings"
@@ -219,7 +220,9 @@ func (s *saver) write(sum train.Summary, best []byte, read stateReader, start ti
 	err := writeFile(name, func(w io.Writer) (trainstate.File, error) { return trainstate.WriteShard(w, name, ranges, src) })
 	if err == nil && s.start.Rank == 0 {
 		var files map[string][]byte
-		files, err = s.run.Companions()
+		if files, err = s.run.Companions(); err == nil {
+			maps.Copy(files, s.checkpointNotices())
+		}
 		for name, content := range files {
 			err = cmp.Or(err, writeFile(name, func(w io.Writer) (trainstate.File, error) { return trainstate.WriteFile(w, name, content) }))
 		}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/modelcard"
 	"github.com/gofsdp/gofsdp/internal/rss"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
@@ -134,7 +135,7 @@ func (r *preparedRank) export(sum train.Summary, hasCheckpoint bool, err error) 
 			_, exportErr = r.session.Exchange(r.session.Context(), exportBarrier, nil)
 		}
 		if exportErr == nil {
-			where, exportErr = r.writeExports(err == nil && !sum.Interrupted)
+			where, exportErr = r.writeExports(sum, err == nil && !sum.Interrupted)
 		}
 		if exportErr == nil { // reported at once, so that a later failure cannot restart a finished run
 			r.rec.ExportedStep, r.rec.Resumable = cmp.Or(sum.Restored, sum.Steps), err != nil || sum.Interrupted
@@ -162,18 +163,18 @@ func (r *preparedRank) export(sum train.Summary, hasCheckpoint bool, err error) 
 // writeExports writes the model or, for a LoRA run, the adapter first. It returns a phrase that
 // says where they are. An unfinished run is not merged, because that may take longer than
 // it has left to stop.
-func (r *preparedRank) writeExports(finished bool) (where string, _ error) {
-	dirs := []exportDir{modelDir}
+func (r *preparedRank) writeExports(sum train.Summary, finished bool) (where string, _ error) {
+	dirs, kind, training := []exportDir{modelDir}, modelcard.Full, r.describeTraining(sum, finished)
 	if r.run.Plan.Adapter != nil {
-		if err := r.storage.export(adapterDir, r.run.ExportAdapterTo); err != nil {
+		if err := r.storage.export(adapterDir, r.withCard(modelcard.Adapter, training, r.run.ExportAdapterTo)); err != nil {
 			return "", err
 		}
 		merge, err := allGather(r.rank, "merge", finished && r.run.Work.Train.LoRA.Merge) // rank 0 has checked the disk
-		if dirs = exportDirs; err != nil || !merge[0] {
+		if dirs, kind = exportDirs, modelcard.Merged; err != nil || !merge[0] {
 			return r.storage.describe([]exportDir{adapterDir}), err
 		}
 	}
-	return r.storage.describe(dirs), r.storage.export(modelDir, r.run.ExportTo)
+	return r.storage.describe(dirs), r.storage.export(modelDir, r.withCard(kind, training, r.run.ExportTo))
 }
 
 // assess generates the samples and evaluates the task, which are collective, and

@@ -69,6 +69,8 @@ func readModelSettings(dir string) (modelSettings, error) {
 	var config struct {
 		specialTokensJSON
 		Added map[int64]addedTokenJSON `json:"added_tokens_decoder"`
+		// EndOfText is set in an export whose eos_token became the end of a reply.
+		EndOfText string `json:"gofsdp_end_of_text"`
 	}
 	var generation struct {
 		Stops idsJSON `json:"eos_token_id"`
@@ -85,7 +87,7 @@ func readModelSettings(dir string) (modelSettings, error) {
 			config.Added[id] = addedTokenJSON{Content: content, Normalized: true}
 		}
 	}
-	s := modelSettings{dir: dir, eosToken: config.EOS.Content, stopIDs: generation.Stops}
+	s := modelSettings{dir: dir, eosToken: cmp.Or(config.EndOfText, config.EOS.Content), stopIDs: generation.Stops}
 	for _, id := range slices.Sorted(maps.Keys(config.Added)) {
 		s.tokens = append(s.tokens, config.Added[id])
 	}

@@ -48,13 +48,10 @@ func BaseOf(src model.Source) Base {
 	return Base{Name: rayWorkingDir.ReplaceAllString(path, "./")}
 }
 
-// cacheSnapshot matches a directory in a Hugging Face cache, and captures owner, name and commit.
-var cacheSnapshot = regexp.MustCompile(`(?:^|/)models--([^/]+?)--([^/]+)/snapshots/([0-9a-f]{40})/?$`)
-
 // CachedHubName returns OWNER/NAME@COMMIT if the base is a directory in a Hugging Face cache, or else "".
 func (b Base) CachedHubName() string {
-	if m := cacheSnapshot.FindStringSubmatch(b.Name); m != nil {
-		return m[1] + "/" + m[2] + "@" + m[3]
+	if id, commit := hfcache.ParseSnapshot(b.Name); id != "" {
+		return id + "@" + commit
 	}
 	return ""
 }

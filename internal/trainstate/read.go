@@ -211,8 +211,8 @@ func CopyCompanions(m *Manifest, readAt ReadAt) (dir string, err error) {
 }
 
 // Export streams the weights of the checkpoint in dir into a Hugging Face directory.
-// state is the prefix of the weights, and stochastic is that of checkpoint.Export.
-func Export(ctx context.Context, dir, state, out string, dtype safetensors.DType, stochastic bool) error {
+// state is the prefix of the weights, and stochastic and extra are those of checkpoint.Export.
+func Export(ctx context.Context, dir, state, out string, dtype safetensors.DType, stochastic bool, extra map[string][]byte) error {
 	m, err := VerifyHeaders(ctx, dir)
 	if err != nil {
 		return err
@@ -222,7 +222,7 @@ func Export(ctx context.Context, dir, state, out string, dtype safetensors.DType
 		return err
 	}
 	r := NewReader(m, InDir(ctx, dir))
-	x := checkpoint.Export{Config: cfg, Type: dtype, Stochastic: stochastic, From: dir, Weight: func(param string, first int, dst []float32) error {
+	x := checkpoint.Export{Config: cfg, Type: dtype, Stochastic: stochastic, From: dir, Extra: extra, Weight: func(param string, first int, dst []float32) error {
 		return cmp.Or(ctx.Err(), r.Read(state+param, first, dst))
 	}}
 	if store.IsURI(dir) {

@@ -64,13 +64,15 @@ func linkAdapter(dir, base string) (string, error) {
 	dir, dirErr := filepath.Abs(dir)
 	base, baseErr := filepath.Abs(base)
 	links := map[string]string{adapter.BaseLink: base}
-	for _, name := range slices.Concat(hfcache.AdapterFiles, hfcache.Companions) {
-		if path := filepath.Join(dir, name); hfcache.Exists(path) {
+	entries, listErr := os.ReadDir(dir)
+	for _, e := range entries {
+		name, path := e.Name(), filepath.Join(dir, e.Name())
+		if (hfcache.IsNotice(name) || slices.Contains(hfcache.AdapterFiles, name) || slices.Contains(hfcache.Companions, name)) && hfcache.Exists(path) {
 			links[name] = path
 		}
 	}
 	linked := fmt.Sprintf("%s.adapter-%.10x", base, sha256.Sum256(fmt.Append(nil, links)))
-	errs := []error{dirErr, baseErr, os.MkdirAll(linked, 0o777)}
+	errs := []error{dirErr, baseErr, listErr, os.MkdirAll(linked, 0o777)}
 	for name, target := range links {
 		if err := os.Symlink(target, filepath.Join(linked, name)); !errors.Is(err, fs.ErrExist) {
 			errs = append(errs, err)

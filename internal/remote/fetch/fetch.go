@@ -57,7 +57,7 @@ func modelObjects(ctx context.Context, uri string, weights bool) ([]store.Object
 		return nil, err
 	case hfcache.IsAdapter(has):
 		return slices.DeleteFunc(objects, func(o store.Object) bool {
-			return !isMetadata(o.Name) && !slices.Contains(hfcache.AdapterFiles, o.Name)
+			return !isMetadata(o.Name) && !hfcache.IsNotice(o.Name) && !slices.Contains(hfcache.AdapterFiles, o.Name)
 		}), nil
 	case !has(hfcache.ConfigFile) && has("model/"+hfcache.ConfigFile):
 		return nil, fmt.Errorf("%s has no %s; did you mean %s?", uri, hfcache.ConfigFile, store.Join(uri, "model"))
@@ -73,7 +73,7 @@ func modelObjects(ctx context.Context, uri string, weights bool) ([]store.Object
 	}
 	return slices.DeleteFunc(objects, func(o store.Object) bool {
 		isWeights := o.Name == hfcache.IndexFile || path.Dir(o.Name) == "." && path.Ext(o.Name) == ".safetensors"
-		return !(isMetadata(o.Name) || weights && isWeights)
+		return !(isMetadata(o.Name) || hfcache.IsNotice(o.Name) || weights && isWeights)
 	}), nil
 }
 

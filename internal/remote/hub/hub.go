@@ -102,6 +102,7 @@ func fetch(ctx context.Context, repo hfcache.Repo, o Options) error {
 	if err := d.fetchMetadata(ctx, files); err != nil {
 		return err
 	}
+	_ = d.fetchNotices(ctx, files) // only an export needs them; it calls Notices, which tries again
 	if o.Weights && !hfcache.IsAdapter(listed(files)) {
 		if err := d.fetchWeights(ctx, files); err != nil {
 			return err

@@ -8,6 +8,7 @@ The Go test writes the directories and calls this script:
     check.py GOLDEN weights CASE DIRECTORY     GOLDEN/CASE's weights, stored in whatever type
     check.py GOLDEN tokenizer FILE DIRECTORY   a tokenizer of our own, FILE being its tokenizer.json
     check.py GOLDEN carried SOURCE DIRECTORY   tokenizer and settings of SOURCE, carried along
+    check.py GOLDEN card BASE DIRECTORY        the model card of an adapter merged into BASE
 
 as many of the three-word checks as there are, after one GOLDEN. It ends with the count of checks, or
 with a traceback at the first that fails.
@@ -21,6 +22,7 @@ import numpy as np
 import tokenizers
 import torch
 import transformers
+from huggingface_hub import ModelCard
 from safetensors import safe_open
 from safetensors.numpy import load_file
 from transformers import AutoModelForCausalLM, AutoTokenizer, GenerationConfig, PreTrainedTokenizerFast
@@ -129,6 +131,8 @@ def check_tokenizer(golden, file, directory):
     assert tokenizer.model_max_length == config.max_position_embeddings, tokenizer.model_max_length
     assert config.eos_token_id == end, config.eos_token_id
     assert GenerationConfig.from_pretrained(directory).eos_token_id == end
+    batch = tokenizer(["hello world, again", "a"], padding=True)
+    assert batch["input_ids"][1][-1] == end and batch["attention_mask"][1][-1] == 0, batch
     # Generation stops there: the logit of that token alone is not zero, and its sign is the model's.
     model = AutoModelForCausalLM.from_pretrained(directory)
     ids = tokenizer("hello", return_tensors="pt")
@@ -164,12 +168,23 @@ def check_carried(golden, source, directory):
     return f"tokenizer, chat template, generation settings and {len(a)} tensors are the source's"
 
 
+def check_card(golden, base, directory):
+    card = ModelCard.load(os.path.join(directory, "README.md"))  # its validate() would use the network
+    assert card.data.to_dict() == {
+        "base_model": base, "base_model_relation": "finetune", "datasets": ["acme/rows"],
+        "license": "other", "license_name": "1.0", "license_link": "LICENSE",
+        "library_name": "transformers", "pipeline_tag": "text-generation", "tags": ["gofsdp", "lora"],
+    }, card.data  # fmt: skip
+    assert card.text.lstrip().startswith("# ") and "## Results" in card.text, card.text
+    return "huggingface_hub reads the card"
+
+
 def main():
     golden, words = sys.argv[1], sys.argv[2:]
     torch.set_num_threads(1)
     transformers.logging.set_verbosity_error()
     transformers.utils.logging.disable_progress_bar()
-    checks = {"weights": check_weights, "tokenizer": check_tokenizer, "carried": check_carried}
+    checks = {"weights": check_weights, "tokenizer": check_tokenizer, "carried": check_carried, "card": check_card}
     assert words and len(words) % 3 == 0, __doc__
     for i in range(0, len(words), 3):
         kind, other, directory = words[i : i + 3]

@@ -5,7 +5,6 @@ package export
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -15,12 +14,12 @@ import (
 	"github.com/gofsdp/gofsdp/internal/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/floats"
 	"github.com/gofsdp/gofsdp/internal/hfcache"
+	"github.com/gofsdp/gofsdp/internal/modelcard"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/remote/hub"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/trainstate"
 	"github.com/gofsdp/gofsdp/model"
-	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/safetensors"
 )
 
@@ -30,6 +29,14 @@ type Options struct {
 	Rounding    string            // of bf16 weights; auto is what the run does
 	AdapterOnly bool              // the adapter instead of the merged model
 	Log         func(string, ...any)
+}
+
+// adapterKind returns what an adapter is exported as.
+func (o Options) adapterKind() modelcard.Kind {
+	if o.AdapterOnly {
+		return modelcard.Adapter
+	}
+	return modelcard.Merged
 }
 
 // Write exports the weights at path, or those that the run there exported or else saved last, to the new directory out, and returns the
@@ -42,9 +49,12 @@ func Write(ctx context.Context, path, out string, o Options) (source string, _ e
 	if o.Rounding != "auto" {
 		rounding.Setting = o.Rounding
 	}
-	state := trainstate.States[0]
-	if step, finished := exportedStep(ctx, path); m != nil && finished && step == m.BestStep() && step < m.Step {
-		state = trainstate.BestWeights
+	state, step := trainstate.States[0], 0
+	if m != nil {
+		step = m.Step
+	}
+	if exported, finished := exportedStep(ctx, path); finished && exported < step && exported == m.BestStep() {
+		state, step = trainstate.BestWeights, exported
 		o.Log("exporting step %d, the best, as the run did; name %s for step %d", step, source, m.Step)
 	}
 	isAdapter := m == nil || slices.ContainsFunc(m.Files, func(f trainstate.File) bool { return f.Name == hfcache.AdapterConfigFile })
@@ -56,13 +66,17 @@ func Write(ctx context.Context, path, out string, o Options) (source string, _ e
 	case o.Rounding != "auto" && o.Type != safetensors.BF16:
 		return "", errors.New("--rounding: only bf16 weights are rounded; add --precision bf16, or leave out this flag")
 	case !isAdapter:
-		return source, trainstate.Export(ctx, source, state, out, o.Type, rounding.Stochastic())
+		return source, trainstate.Export(ctx, source, state, out, o.Type, rounding.Stochastic(), checkpointCard(ctx, modelcard.Full, source, m, step, o))
 	}
 	files, read := "*", readAdapter
 	if m != nil {
 		files = "*.{json,jinja,txt,model}"
 		read = func(ctx context.Context, f *adapter.Folder, _ Options) (adapter.Export, error) {
-			return readCheckpoint(ctx, f, source, state, m)
+			x, err := readCheckpoint(ctx, f, source, state, m)
+			if err == nil {
+				x.Model.Extra = checkpointCard(ctx, o.adapterKind(), source, m, step, o)
+			}
+			return x, err
 		}
 	}
 	dir, err := fetch.Dir(ctx, source, files)
@@ -116,10 +130,7 @@ func hasAdapter(ctx context.Context, dir string) bool {
 
 // exportedStep returns the step of a run's export, or 0 if it has none or its record cannot be read.
 func exportedStep(ctx context.Context, run string) (step int, finished bool) {
-	var rec record.Run
-	if content, err := store.ReadFile(ctx, store.Join(run, "run.json")); err != nil || json.Unmarshal(content, &rec) != nil {
-		return 0, false
-	}
+	rec := readRecord(ctx, run)
 	return rec.ExportedStep, rec.ExportedStep > 0 && !rec.Resumable
 }
 
@@ -133,6 +144,7 @@ func readAdapter(ctx context.Context, f *adapter.Folder, o Options) (x adapter.E
 		return x, err
 	}
 	x = adapter.Export{Spec: a.Spec, Base: f.Base, Model: checkpoint.Export{Config: src.Config, From: f.TokenizerDir(src), Base: src.Dir}}
+	x.Model.Extra = adapterCard(ctx, o.adapterKind(), f, src, o)
 	x.Tensors, err = a.Load()
 	return x, err
 }

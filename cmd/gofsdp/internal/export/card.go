@@ -1,0 +1,103 @@
+package export
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/adapter"
+	"github.com/gofsdp/gofsdp/internal/hfcache"
+	"github.com/gofsdp/gofsdp/internal/modelcard"
+	"github.com/gofsdp/gofsdp/internal/remote/hub"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/trainstate"
+	"github.com/gofsdp/gofsdp/model"
+	"github.com/gofsdp/gofsdp/record"
+)
+
+// checkpointCard returns the model card and license files for the weights of a step in the checkpoint dir.
+func checkpointCard(ctx context.Context, kind modelcard.Kind, dir string, m *trainstate.Manifest, step int, o Options) map[string][]byte {
+	rec := recordOf(ctx, dir, m, step)
+	var base modelcard.Base
+	if !m.Rounding().Fresh && rec.Model.Weights != "fresh" {
+		var err error
+		base, err = checkpointBase(ctx, dir, m, rec.Model.WeightsDir)
+		o.warnOfLicense(err)
+	}
+	return modelcard.Files(kind, base, modelcard.Describe(m.Settings, rec))
+}
+
+// checkpointBase reads the license in a checkpoint. If that has none, as from an earlier release, it asks the Hub.
+func checkpointBase(ctx context.Context, dir string, m *trainstate.Manifest, weightsDir string) (modelcard.Base, error) {
+	notices := &trainstate.Manifest{Files: slices.DeleteFunc(slices.Clone(m.Files), func(f trainstate.File) bool { return !hfcache.IsNotice(f.Name) })}
+	copied, copyErr := trainstate.CopyCompanions(notices, trainstate.InDir(ctx, dir))
+	defer os.RemoveAll(copied)
+	base, err := modelcard.ReadBase(weightsDir, copied)
+	if id, commit := hfcache.ParseSnapshot(weightsDir); id != "" && !base.HasLicense() {
+		var cached string
+		if cached, err = hub.Notices(ctx, id, commit); err == nil {
+			base, err = modelcard.ReadBase(weightsDir, copied, cached)
+		}
+	}
+	return base, errors.Join(copyErr, err)
+}
+
+// recordOf returns what is known of a step in a checkpoint. Only the run.json beside it has
+// the size of the data, and the results of the step that the run exported.
+func recordOf(ctx context.Context, dir string, m *trainstate.Manifest, step int) *record.Run {
+	run := readRecord(ctx, store.Join(dir, ".."))
+	if fingerprint, _ := run.Data.Fingerprint.Get(); fingerprint != m.DataFingerprint {
+		run = record.Run{}
+	}
+	if m.Origin != nil {
+		run.Model = m.Origin.Model
+	}
+	if run.ExportedStep == step && !run.Resumable {
+		return &run
+	}
+	rec := &record.Run{Model: run.Model, Data: run.Data, ExportedStep: step, Resumable: !m.Final, DatasetRevisions: map[string]string{}}
+	for key, commit := range m.Settings {
+		if name, ok := strings.CutPrefix(key, "hf://datasets/"); ok {
+			rec.DatasetRevisions[name] = commit
+		}
+	}
+	if loss, ok := m.Metrics["eval_loss"]; ok {
+		rec.Figures.HeldOutLoss = record.Known(loss)
+	}
+	return rec
+}
+
+// readRecord returns the run.json of a run, or an empty record if it cannot be read.
+func readRecord(ctx context.Context, run string) (rec record.Run) {
+	if content, err := store.ReadFile(ctx, store.Join(run, "run.json")); err != nil || json.Unmarshal(content, &rec) != nil {
+		return record.Run{}
+	}
+	return rec
+}
+
+// adapterCard returns the model card and license files for an adapter on the base src.
+func adapterCard(ctx context.Context, kind modelcard.Kind, f *adapter.Folder, src model.Source, o Options) map[string][]byte {
+	var base modelcard.Base
+	if f.Base.Seed == nil {
+		var err, fetchErr error
+		if id, commit := hfcache.ParseSnapshot(src.Dir); id != "" && src.Revision != "" {
+			_, fetchErr = hub.Notices(ctx, id, commit)
+		}
+		base, err = modelcard.ReadBase(src.Dir, src.Dir, f.Dir)
+		o.warnOfLicense(errors.Join(fetchErr, err))
+	}
+	var training modelcard.Training
+	if f.Base.Digest != "" || f.Base.Seed != nil { // otherwise the results may be those of another base
+		training = modelcard.ReadTraining(f.Dir)
+	}
+	return modelcard.Files(kind, base, training)
+}
+
+func (o Options) warnOfLicense(err error) {
+	if err != nil {
+		o.Log("warning: the export may lack the base model's license: %s", strings.ReplaceAll(err.Error(), "\n", "; "))
+	}
+}

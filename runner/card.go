@@ -1,0 +1,106 @@
+package runner
+
+import (
+	"context"
+	"errors"
+	"io"
+	"maps"
+	"path/filepath"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/internal/adapter"
+	"github.com/gofsdp/gofsdp/internal/hfcache"
+	"github.com/gofsdp/gofsdp/internal/modelcard"
+	"github.com/gofsdp/gofsdp/internal/remote/hub"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/train"
+)
+
+// readBase reads the base's license on rank 0, before training: the files may be gone by
+// the time of the export. A failure does not stop the run.
+func (r *rank) readBase(ctx context.Context, run *train.Run) (base modelcard.Base) {
+	if r.start.Rank != 0 || r.rec.Model.Weights != "loaded" {
+		return base
+	}
+	var fetchErr error
+	initial := adapter.Find(hfcache.AtRevision(run.Work.Model, run.Work.Revision))
+	if id, commit := hfcache.ParseSnapshot(run.Model.Dir); id != "" && (run.Work.Revision != "" || initial != "") {
+		_, fetchErr = hub.Notices(ctx, id, commit)
+	}
+	base, err := modelcard.ReadBase(r.rec.Model.WeightsDir, run.Model.Dir, initial)
+	if err = errors.Join(fetchErr, err); err != nil && ctx.Err() == nil {
+		r.logf("warning: the export may lack the base model's license: %s", oneLine(err))
+	}
+	return base
+}
+
+// checkpointNotices returns the files that carry the base's license through a checkpoint.
+func (r *preparedRank) checkpointNotices() map[string][]byte {
+	if !r.base.Pretrained() {
+		return nil
+	}
+	return modelcard.Files(modelcard.Checkpoint, r.base, modelcard.Training{})
+}
+
+// describeTraining describes the weights that are about to be exported.
+func (r *preparedRank) describeTraining(sum train.Summary, finished bool) modelcard.Training {
+	cfg, rec := *r.cfg, r.rec
+	cfg.Train = r.run.Work.Train // with the rank and targets of a continued adapter
+	sum.Figures(&rec, 0, 0)
+	if rec.ExportedStep, rec.Resumable = sum.Steps, !finished; sum.Restored > 0 {
+		rec.ExportedStep = sum.Restored
+	}
+	return modelcard.Describe(trainingSettings(cfg), &rec)
+}
+
+// withCard adds the model card and the license files to an export.
+func (r *preparedRank) withCard(kind modelcard.Kind, t modelcard.Training, stream exportStream) exportStream {
+	if r.start.Rank != 0 {
+		return stream
+	}
+	return func(create func(string) (io.WriteCloser, error)) error {
+		files := modelcard.Files(kind, r.base, t)
+		for _, name := range slices.Sorted(maps.Keys(files)) {
+			w, err := create(name)
+			if err != nil {
+				return err
+			}
+			if _, err = w.Write(files[name]); err != nil {
+				w.Close() // err matters more
+				return err
+			}
+			if err := w.Close(); err != nil {
+				return err
+			}
+		}
+		return stream(create)
+	}
+}
+
+// addTaskToCards completes the cards of a concluded run, whose task was evaluated after the
+// export. It returns the exports that changed.
+func addTaskToCards(result Result, warnf warner) (changed []exportDir) {
+	if result.Dir == "" || result.Record == nil || result.Record.Task == nil {
+		return nil
+	}
+	for _, x := range exportsIn(result.Dir) {
+		if err := modelcard.AddTask(filepath.Join(result.Dir, x.name), result.Record); err != nil {
+			warnf("the model card lacks the task's accuracy: %s", oneLine(err))
+		} else {
+			changed = append(changed, x)
+		}
+	}
+	return changed
+}
+
+// uploadCards replaces the cards that changed after their exports were uploaded. The caller holds s.mu.
+func (s *s3Run) uploadCards(ctx context.Context) error {
+	for ; len(s.staleCards) > 0; s.staleCards = s.staleCards[1:] {
+		name := s.staleCards[0].name
+		card := store.Mirror{Dir: filepath.Join(s.dir, name), URI: store.Join(s.uri, name), Lease: s.lease, Marker: hfcache.CardFile, Exclude: func(string) bool { return true }}
+		if err := card.Sync(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
