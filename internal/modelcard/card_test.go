@@ -102,7 +102,8 @@ func TestAdapterCard(t *testing.T) {
 	if diff := cmp.Diff(string(want), string(got)); diff != "" {
 		t.Errorf("card (-want +got):\n%s", diff)
 	}
-	if carried, direct := Files(Merged, base, ReadTraining(dir)), Files(Merged, base, Describe(settings, rec)); !cmp.Equal(carried, direct) {
+	training, _ := ReadTraining(dir)
+	if carried, direct := Files(Merged, base, training), Files(Merged, base, Describe(settings, rec)); !cmp.Equal(carried, direct) {
 		t.Errorf("the card of the merged adapter is\n%s\nwant\n%s", carried["README.md"], direct["README.md"])
 	}
 }
@@ -124,7 +125,8 @@ func TestForeignCardGivesOnlyItsLicense(t *testing.T) {
 	model := dirWith(t, map[string]string{"README.md": "---\nlicense: mit\nbase_model: acme/pretrained\n---\n"})
 	adapter := dirWith(t, map[string]string{"README.md": "---\nlicense: cc-by-nc-4.0\ndatasets: [ann/rows]\n---\n\n## Details\n/home/ann\n"})
 	base, _ := ReadBase(model, model, adapter)
-	card := string(Files(Merged, base, ReadTraining(adapter))["README.md"])
+	training, _ := ReadTraining(adapter)
+	card := string(Files(Merged, base, training)["README.md"])
 	if strings.Contains(card, "acme") || strings.Contains(card, "ann") || !strings.Contains(card, "`mit`, `cc-by-nc-4.0`") {
 		t.Errorf("the card is\n%s", card)
 	}

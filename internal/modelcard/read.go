@@ -166,17 +166,17 @@ func (c parsedCard) first(field string, pattern *regexp.Regexp) string {
 	return ""
 }
 
-// ReadTraining returns the training that the card in dir describes. It is empty unless
+// ReadTraining returns the training that the card in dir describes. ok is false unless
 // gofsdp wrote that card: those of other programs may hold local paths.
-func ReadTraining(dir string) (t Training) {
+func ReadTraining(dir string) (t Training, ok bool) {
 	card, _ := readCard(dir) // ReadBase reports the error
 	if !card.isOwn() {
-		return t
+		return t, false
 	}
 	t.objective = card.first("tags", objective)
 	t.datasets = slices.DeleteFunc(card.fields["datasets"], func(id string) bool { return !hubID.MatchString(id) })
 	if i := strings.Index(card.body, "\n## "); i >= 0 {
 		t.sections = card.body[i:]
 	}
-	return t
+	return t, true
 }

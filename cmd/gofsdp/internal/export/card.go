@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"os"
+	"path"
 	"slices"
 	"strings"
 
@@ -78,8 +79,8 @@ func readRecord(ctx context.Context, run string) (rec record.Run) {
 	return rec
 }
 
-// adapterCard returns the model card and license files for an adapter on the base src.
-func adapterCard(ctx context.Context, kind modelcard.Kind, f *adapter.Folder, src model.Source, o Options) map[string][]byte {
+// adapterCard returns the model card and license files for the adapter at source, on the base src.
+func adapterCard(ctx context.Context, f *adapter.Folder, source string, src model.Source, o Options) map[string][]byte {
 	var base modelcard.Base
 	if f.Base.Seed == nil {
 		var err, fetchErr error
@@ -91,9 +92,24 @@ func adapterCard(ctx context.Context, kind modelcard.Kind, f *adapter.Folder, sr
 	}
 	var training modelcard.Training
 	if f.Base.Digest != "" || f.Base.Seed != nil { // otherwise the results may be those of another base
-		training = modelcard.ReadTraining(f.Dir)
+		var ok bool
+		if training, ok = modelcard.ReadTraining(f.Dir); !ok && path.Base(source) == "adapter" {
+			training = exportedTraining(ctx, store.Join(source, ".."))
+		}
 	}
-	return modelcard.Files(kind, base, training)
+	return modelcard.Files(o.adapterKind(), base, training)
+}
+
+// exportedTraining describes the export of a finished run, for which an earlier release wrote
+// no card. It is empty if the run has no checkpoint.
+func exportedTraining(ctx context.Context, run string) modelcard.Training {
+	step, finished := exportedStep(ctx, run)
+	if dirs, err := trainstate.Find(ctx, run); err == nil && finished {
+		if m, err := trainstate.Load(ctx, dirs[0]); err == nil {
+			return modelcard.Describe(m.Settings, recordOf(ctx, dirs[0], m, step))
+		}
+	}
+	return modelcard.Training{}
 }
 
 func (o Options) warnOfLicense(err error) {

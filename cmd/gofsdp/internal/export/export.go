@@ -68,16 +68,9 @@ func Write(ctx context.Context, path, out string, o Options) (source string, _ e
 	case !isAdapter:
 		return source, trainstate.Export(ctx, source, state, out, o.Type, rounding.Stochastic(), checkpointCard(ctx, modelcard.Full, source, m, step, o))
 	}
-	files, read := "*", readAdapter
+	files := "*"
 	if m != nil {
 		files = "*.{json,jinja,txt,model}"
-		read = func(ctx context.Context, f *adapter.Folder, _ Options) (adapter.Export, error) {
-			x, err := readCheckpoint(ctx, f, source, state, m)
-			if err == nil {
-				x.Model.Extra = checkpointCard(ctx, o.adapterKind(), source, m, step, o)
-			}
-			return x, err
-		}
 	}
 	dir, err := fetch.Dir(ctx, source, files)
 	if err != nil {
@@ -87,7 +80,12 @@ func Write(ctx context.Context, path, out string, o Options) (source string, _ e
 	if err != nil {
 		return "", err
 	}
-	x, err := read(ctx, folder, o)
+	var x adapter.Export
+	if m == nil {
+		x, err = readAdapter(ctx, folder, source, o)
+	} else if x, err = readCheckpoint(ctx, folder, source, state, m); err == nil {
+		x.Model.Extra = checkpointCard(ctx, o.adapterKind(), source, m, step, o)
+	}
 	switch {
 	case err != nil:
 		return "", err
@@ -134,7 +132,7 @@ func exportedStep(ctx context.Context, run string) (step int, finished bool) {
 	return rec.ExportedStep, rec.ExportedStep > 0 && !rec.Resumable
 }
 
-func readAdapter(ctx context.Context, f *adapter.Folder, o Options) (x adapter.Export, err error) {
+func readAdapter(ctx context.Context, f *adapter.Folder, source string, o Options) (x adapter.Export, err error) {
 	src, err := resolveBase(ctx, f, hub.Options{Log: o.Log})
 	if err != nil {
 		return x, err
@@ -144,7 +142,7 @@ func readAdapter(ctx context.Context, f *adapter.Folder, o Options) (x adapter.E
 		return x, err
 	}
 	x = adapter.Export{Spec: a.Spec, Base: f.Base, Model: checkpoint.Export{Config: src.Config, From: f.TokenizerDir(src), Base: src.Dir}}
-	x.Model.Extra = adapterCard(ctx, o.adapterKind(), f, src, o)
+	x.Model.Extra = adapterCard(ctx, f, source, src, o)
 	x.Tensors, err = a.Load()
 	return x, err
 }
