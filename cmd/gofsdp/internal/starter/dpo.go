@@ -2,18 +2,13 @@ package starter
 
 import "fmt"
 
-const (
-	dpo = "dpo"
-	// dpoRateDivisor turns the supervised learning rate of a 1.5B model into TRL's default for DPO, 1e-6.
-	dpoRateDivisor = 20
-)
+const dpo = "dpo"
 
 // chooseDPO changes the supervised settings to those for preference pairs.
 func (c *Config) chooseDPO(m *baseModel) {
 	c.set("train.objective", dpo, "the rows are preference pairs")
 	c.explain("train.dpo.beta", "higher keeps the model closer to its initial weights")
 	c.explain("train.dpo.sft_weight", "raise it, up to 1, if logps/chosen falls and the replies get worse")
-	c.set("train.lr", oneDigit(c.cfg.Train.LR/dpoRateDivisor), "for DPO of a model of this size; cosine decay")
 	if !m.pretrained || c.chats && !m.hasChatTemplate() {
 		c.notes = append(c.notes, fmt.Sprintf("DPO only ranks answers, so it cannot teach %s to reply or to stop; fine-tune it on the chosen answers first, or name an instruct model", m.Name))
 	}

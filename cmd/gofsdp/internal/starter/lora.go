@@ -11,15 +11,12 @@ const (
 	loraRank = 16
 	// Above this size, a bf16 base leaves no room on eight 24 GB GPUs.
 	maxUnquantizedParams = 40e9
-	// Up to this size, adapters tolerate a higher learning rate.
-	smallModelParams = 1e9
 )
 
 // useLoRA changes the configuration to train adapters.
 func (c *Config) useLoRA() error {
 	switch m := c.model; {
 	case m.isAdapter: // it is trained further as it is
-		c.chooseAdapterTraining()
 		return nil
 	case !m.pretrained:
 		return exit.User(fmt.Errorf("--lora: %s has no weights to adapt; name a pretrained model, or leave out the flag", m.Name))
@@ -30,19 +27,7 @@ func (c *Config) useLoRA() error {
 	if c.model.Config.NumParams() > maxUnquantizedParams {
 		c.set("train.lora.base", adapter.NF4, "4-bit frozen weights (QLoRA), so that the model fits eight 24 GB GPUs")
 	}
-	c.chooseAdapterTraining()
 	return nil
-}
-
-func (c *Config) chooseAdapterTraining() {
-	rate := 2e-4
-	if c.model.Config.NumParams() <= smallModelParams {
-		rate = 5e-4
-	}
-	if c.cfg.Train.Objective == dpo {
-		rate = oneDigit(rate / dpoRateDivisor)
-	}
-	c.set("train.lr", rate, "for adapters, which need about ten times the rate of full fine-tuning; cosine decay")
 }
 
 // result returns the directory of a run that the user should try first.

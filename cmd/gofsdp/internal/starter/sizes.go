@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strconv"
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/text"
@@ -50,6 +49,7 @@ type survey struct {
 	lengths   []int64 // of the documents, ascending
 	// The mean example shares prefix tokens with others and adds own, in a long sequence.
 	prefix, own float64
+	answer      float64 // the mean number of trained tokens in an example
 
 	minLength int // the shortest sequence that holds all but the outliers
 	length    int // of a sequence
@@ -69,9 +69,19 @@ func newSurvey(d *data.Data, maxPositions int, fixed schedule) survey {
 	if s.pairs = d.Train.HasPairs(); s.examples {
 		n, saved := float64(d.Train.Documents()), float64(d.Train.SavedTokens())
 		s.prefix, s.own = saved/n, (float64(d.Train.Tokens())-saved)/n
+		s.answer = meanTargets(d.Train)
 		s.growForExamples(maxPositions)
 	}
 	return s
+}
+
+// meanTargets returns the mean number of trained tokens of the examples in the first shuffled sequences.
+func meanTargets(d *data.Dataset) float64 {
+	targets, examples := 0, 0
+	for pack := range min(d.Packs(), 1000) {
+		targets, examples = targets+d.Valid(0, pack), examples+d.Examples(0, pack)
+	}
+	return float64(targets) / float64(max(examples, 1))
 }
 
 // longer counts the documents that exceed a sequence.
@@ -221,23 +231,6 @@ func (r schedule) patience(packs, evalEvery int) int {
 		return 0
 	}
 	return n
-}
-
-// learningRate falls with the model's size, and has one significant digit. For
-// fine-tuning it passes through the 2e-5 of AWS's example for Qwen2.5-1.5B.
-func learningRate(parameters int64, pretrained bool) float64 {
-	n := float64(parameters)
-	rate := min(max(2e-5*1.5e9/n, 1e-5), 1e-4)
-	if !pretrained {
-		rate = min(max(3e-4*math.Sqrt(3e8/n), 3e-4), 3e-3)
-	}
-	return oneDigit(rate)
-}
-
-// oneDigit rounds to one significant digit.
-func oneDigit(x float64) float64 {
-	x, _ = strconv.ParseFloat(strconv.FormatFloat(x, 'e', 0, 64), 64)
-	return x
 }
 
 func (s survey) count(documents int) string {

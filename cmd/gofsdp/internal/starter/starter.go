@@ -69,7 +69,9 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (*Config, err
 	}
 	c.chooseTraining(m, s)
 	c.choosePortable()
-	if c.model = m; m.isAdapter || o.LoRA || c.cfg.Train.LoRA.Rank > 0 {
+	adapters := m.isAdapter || o.LoRA || c.cfg.Train.LoRA.Rank > 0
+	c.chooseRate(m, s, adapters)
+	if c.model = m; adapters {
 		if err := c.useLoRA(); err != nil {
 			return nil, err
 		}
@@ -167,15 +169,12 @@ func (c *Config) chooseTraining(m *baseModel, s survey) {
 	default:
 		c.set("train.epochs", r.epochs, "%s", steps)
 	}
-	purpose := "training from scratch"
 	if m.pretrained {
-		purpose = "fine-tuning"
 		c.set("train.baseline", "none", "a pretrained model is compared with step 0, not with a trigram model")
 		if s.examples && !s.pairs {
 			c.set("train.init_stop_tokens", true, "helps a base model learn to end its replies")
 		}
 	}
-	c.set("train.lr", learningRate(m.Config.NumParams(), m.pretrained), "for %s a model of this size; cosine decay", purpose)
 	c.set("train.warmup", r.warmup, "steps; avoids large first updates")
 	if s.pairs {
 		c.chooseDPO(m)
