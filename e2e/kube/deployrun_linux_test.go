@@ -77,7 +77,7 @@ func (s *suite) chats(t *testing.T) {
 	home := "export " + endpoint + "; cd ~/chats\n"
 	question, answer := writeChats(t, s.laptop.Path("/root/chats/chats.jsonl"))
 	writeFile(t, s.laptop.Path("/root/chats/private.txt"), "not an input")
-	t.Log(s.run(t, home+"gofsdp init run.yaml --model "+model+" --data chats.jsonl; cat run.yaml"))
+	t.Log(s.run(t, home+"gofsdp init run.yaml --model "+model+" --data chats.jsonl --set train.steps=14 --set train.sample.tokens=8; cat run.yaml"))
 	command := home + "gofsdp deploy run run.yaml --ranks 2 --nodes 2 --set scaling.device=cpu --set scaling.threads=1 --set run.failure.max_failures=0 --env " + endpoint
 	if s.kuberay != oldestKubeRay { // with the Role's optional rules
 		s.run(t, `gofsdp deploy rbac | sed -E 's/^  # (- |  )/  \1/' | kubectl -n ray-train apply -f -`)
