@@ -47,6 +47,7 @@ class Quality:
         path = self.work / "init.yaml"
         call([self.args.gofsdp, "init", path, "--force", f"--model={model}", f"--data={data}", *flags])
         config: Record = yaml.safe_load(path.read_text())
+        config["train"].pop("sample", None)  # the report's samples take time, and do not change the weights
         return config
 
     def train(self, config: Record) -> Path:
