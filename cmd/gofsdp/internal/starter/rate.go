@@ -9,8 +9,9 @@ const (
 	// Up to this size, adapters and short answers get higher learning rates.
 	smallModelParams = 1e9
 	// Labels and other short answers give a step few targets, and a small model underfits them at
-	// the usual rate. The factor was measured on BANKING77 by make finetune-quality.
-	maxShortAnswer, shortAnswerFactor = 16, 3
+	// the usual rate. Adapters start at zero, so they need the factor twice in a short run. It was
+	// measured on BANKING77 by make finetune-quality.
+	maxShortAnswer, shortAnswerFactor, shortRunSteps = 16, 3, 100
 	// dpoRateDivisor turns the supervised learning rate of a 1.5B model into TRL's default for DPO, 1e-6.
 	dpoRateDivisor = 20
 )
@@ -29,7 +30,11 @@ func (c *Config) chooseRate(m *baseModel, s survey, adapters bool) {
 	case c.cfg.Train.Objective == dpo:
 		c.set("train.lr", oneDigit(rate/dpoRateDivisor), "for DPO of a model of this size; cosine decay")
 	case s.hasShortAnswers() && m.pretrained && parameters < smallModelParams:
-		c.set("train.lr", roundDigits(rate*shortAnswerFactor, 2), "for %s a small model, tripled for short answers; cosine decay", purpose)
+		factor := shortAnswerFactor
+		if adapters && s.schedule().steps < shortRunSteps {
+			factor *= shortAnswerFactor
+		}
+		c.set("train.lr", roundDigits(rate*float64(factor), 2), "for %s a small model, times %d for short answers; cosine decay", purpose, factor)
 	default:
 		c.set("train.lr", rate, "for %s a model of this size; cosine decay", purpose)
 	}

@@ -11,6 +11,7 @@ func TestShortAnswersRaiseTheRateOfSmallModels(t *testing.T) {
 	enterTempDir(t)
 	writeModel(t, "model", chatML)
 	writeFile(t, "labels.jsonl", repeatRow(chatRow, 180))
+	writeFile(t, "many-labels.jsonl", repeatRow(chatRow, 2500))
 	writeFile(t, "essays.jsonl", repeatRow(strings.Replace(chatRow, "Pier", "It leaves every hour from pier", 1), 180))
 	writeFile(t, "text.jsonl", repeatRow(`{"text": "Pier %d."}`, 180))
 	writeFile(t, "pairs.jsonl", repeatRow(`{"prompt": "Ship %d?", "chosen": "Yes.", "rejected": "No."}`, 180))
@@ -18,8 +19,9 @@ func TestShortAnswersRaiseTheRateOfSmallModels(t *testing.T) {
 		path, shape string
 		full, lora  float64
 	}{
-		{"labels.jsonl", "tiny", 3e-4, 1.5e-3},
-		{"labels.jsonl", "qwen2.5-0.5b", 1.8e-4, 1.5e-3},
+		{"labels.jsonl", "tiny", 3e-4, 4.5e-3},
+		{"many-labels.jsonl", "tiny", 3e-4, 1.5e-3},
+		{"labels.jsonl", "qwen2.5-0.5b", 1.8e-4, 4.5e-3},
 		{"labels.jsonl", "qwen2.5-1.5b", 2e-5, 2e-4},
 		{"essays.jsonl", "tiny", 1e-4, 5e-4},
 		{"text.jsonl", "tiny", 1e-4, 5e-4},
