@@ -169,7 +169,7 @@ class Quality:
             models: dict[str, Path | str] = {
                 "initial": INSTRUCT,
                 "f32": self.export(run, run / "f32", "--precision=f32"),
-                "bf16": self.export(run / "model", run / "merged", "--precision=bf16") if flags else run / "model",
+                "bf16": run / "model",
                 "bf16_nearest": self.export(run, run / "nearest", "--precision=bf16", "--rounding=nearest"),
             }
             margins = {name: self.in_transformers(scoring.pair_margin, model, test) for name, model in models.items()}
