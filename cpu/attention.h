@@ -97,6 +97,18 @@ static __attribute__((noinline)) void product(float *c, int64_t ldc, const float
   }
 }
 
+// dense_product is product for any even number of rows from 4 up. Its 6×16 tiles have enough accumulators to hide
+// the FMA latency under AVX2.
+INLINED void dense_product(float *c, int64_t ldc, const float *a, int64_t row_step, int64_t k_step, const float *b,
+                           int64_t ldb, int64_t panel, int64_t depth, int rows, int cols, int add) {
+  const int tiled = (rows - 4) / 6 * 6; // leaves 4, 6 or 8 rows
+  for (int col = 0; col < cols; col += LANES)
+    for (int row = 0; row < tiled; row += 6)
+      tile(c + row * ldc + col, ldc, a + row * row_step, row_step, k_step, b + col / PANEL * panel + col % PANEL, ldb, depth,
+           6, 1, add);
+  product(c + tiled * ldc, ldc, a + tiled * row_step, row_step, k_step, b, ldb, panel, depth, rows - tiled, cols, add);
+}
+
 // pack_row copies a row of `size` elements as floats, times scale, and fills up to `padded`.
 INLINED void pack_row(float *dst, const void *src, int type, int size, int padded, float scale) {
   for (int i = 0; i < padded; i += LANES) v_store(dst + i, v_mul(v_ld(src, type, i, size), v_set(scale)));
@@ -139,7 +151,7 @@ static void pack_along(const head *h, const void *src, int64_t begin, float *dst
 // memory_forward is a thread's scratch: the tile, then as many packed blocks as fit.
 typedef struct {
   float *q, *out;        // [ROWS][padded]
-  float *scores, *top;   // [STRIP][SCORES], [STRIP][LANES]
+  float *scores, *top;   // [ROWS][SCORES], of which a strip uses the first rows; [STRIP][LANES]
   float *max, *sum;      // [ROWS], [ROWS][LANES]
   int64_t *first, *end;  // [ROWS]: keys that a row sees
   key_ends *ends;        // of the current block, or NULL
@@ -157,7 +169,7 @@ static memory_forward forward_memory(const gk_call *c, int thread, int padded) {
   float *f = (float *)(ends + 1);
   m.q = f, f += ROWS * padded;
   m.out = f, f += ROWS * padded;
-  m.scores = f, f += STRIP * SCORES;
+  m.scores = f, f += ROWS * SCORES;
   m.top = f, f += STRIP * LANES;
   m.max = f, f += ROWS;
   m.sum = f, f += ROWS * LANES;
@@ -294,6 +306,23 @@ static __attribute__((noinline)) void weigh_strip(const memory_forward *m, int i
   }
 }
 
+// attend_unmasked handles a block whose keys every row of a full tile attends to, as plain GEMMs. The summation
+// order is that of the strips.
+static __attribute__((noinline)) void attend_unmasked(const head *h, const memory_forward *m, const float *keys,
+                                                      const float *values, int began) {
+  dense_product(m->scores, SCORES, m->q, h->padded, 1, keys, PANEL, PANEL * h->size, h->size, ROWS, KEYS, 0);
+  memory_forward strip = *m;
+  for (int i = 0; i < ROWS; i += STRIP, strip.scores += STRIP * SCORES) {
+    for (int r = 0; r < STRIP; r++) {
+      vf top = v_set(-INFINITY);
+      for (int key = 0; key < KEYS; key += LANES) top = v_max(top, v_load(strip.scores + r * SCORES + key));
+      v_store(m->top + r * LANES, top);
+    }
+    weigh_strip(&strip, i, STRIP, 0, KEYS, h->padded, began);
+  }
+  dense_product(m->out, h->padded, m->scores, SCORES, 1, values, h->padded, PANEL, KEYS, ROWS, h->padded, began);
+}
+
 // attend computes rows [begin, end) of a head, at most ROWS.
 static void attend(const head *h, memory_forward *m, int64_t begin, int64_t end) {
   const gk_attention_args *o = h->args;
@@ -322,6 +351,13 @@ static void attend(const head *h, memory_forward *m, int64_t begin, int64_t end)
       pack_across(h, h->k, base, keys);
       if (!in_place) pack_along(h, h->v, base, values);
       m->packed[slot] = block;
+    }
+    const unsigned all_strips = (1u << ROWS / STRIP) - 1;
+    if (GK_LEVEL == 1 && many == ROWS && !in_place && (begun == 0 || begun == all_strips) &&
+        all_seen(m->first, m->end, m->ends, ROWS, base, 0, KEYS)) {
+      attend_unmasked(h, m, keys, values, begun != 0);
+      begun = all_strips;
+      continue;
     }
     for (int i = 0; i < many; i += STRIP) {
       int rows = many - i < STRIP ? many - i : STRIP;

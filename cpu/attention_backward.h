@@ -1,8 +1,9 @@
 // Attention, backward. A tile of query rows and a block of keys give probabilities P (from LSE) and
 // score gradients S; the tile's DQ adds S·K, the block's DK and DV add Sᵀ·Q and Pᵀ·DOut. The order of
-// every sum is by keys or by rows, ascending, whoever computes it. So there are two ways with the same
+// every sum is by keys or by rows, ascending, whoever computes it. So there are three ways with the same
 // bits: where heads are enough for all threads, and a head's gradients fit the scratch, both
 // directions are done together; else DQ by tiles and DK, DV by blocks, each computing P and S for itself.
+// Long sequences in fp32 use a wavefront instead, which computes P and S once for any number of heads.
 //
 // Under AVX-512, scores stay in registers: both products of 4 rows and 32 keys fill 16 sums, which become P and S
 // there. That, and to fetch rows ahead, gave 3 to 6 %. Reached as attention.h says: 75-79 % of the peak,
@@ -18,7 +19,7 @@ typedef struct {
   int64_t slots, *packed;
 } memory_backward;
 
-enum { BLOCK_PARTS = 5 };
+enum { BLOCK_PARTS = 5, MAX_RUNS = 4096 };
 
 // SCORE_ROWS rows and WIDTH keys of both scores fit the registers.
 #if GK_LEVEL == 2
@@ -30,7 +31,7 @@ enum { WIDTH = TILE_VECTORS * LANES };
 
 static memory_backward backward_memory(const gk_call *c, int thread, int padded) {
   memory_backward m;
-  m.packed = gk_pool_scratch(c->ctx->pool, thread);
+  m.packed = (int64_t *)gk_pool_scratch(c->ctx->pool, thread) + MAX_RUNS; // after the wavefront's progress
   m.first = m.packed + MAX_SLOTS;
   m.end = m.first + ROWS;
   key_ends *ends = (key_ends *)(m.end + ROWS);
@@ -147,18 +148,6 @@ static __attribute__((noinline)) void score_strip_backward(const memory_backward
     }
 }
 
-// dense_product is product for any even number of rows from 4 up. Its 6×16 tiles have enough accumulators to hide
-// the FMA latency under AVX2.
-INLINED void dense_product(float *c, int64_t ldc, const float *a, int64_t row_step, int64_t k_step, const float *b,
-                           int64_t ldb, int64_t panel, int64_t depth, int rows, int cols, int add) {
-  const int tiled = (rows - 4) / 6 * 6; // leaves 4, 6 or 8 rows
-  for (int col = 0; col < cols; col += LANES)
-    for (int row = 0; row < tiled; row += 6)
-      tile(c + row * ldc + col, ldc, a + row * row_step, row_step, k_step, b + col / PANEL * panel + col % PANEL, ldb, depth,
-           6, 1, add);
-  product(c + tiled * ldc, ldc, a + tiled * row_step, row_step, k_step, b, ldb, panel, depth, rows - tiled, cols, add);
-}
-
 // backward_unmasked handles the leading keys of a packed block that every row of a full tile attends to,
 // as plain GEMMs, and returns their number, a multiple of PANEL. The summation order is backward_block's.
 static __attribute__((noinline)) int backward_unmasked(const head *h, const memory_backward *m, float *block, int64_t base,
@@ -259,6 +248,7 @@ static void store_block(const head *h, memory_backward *m, int64_t block, int64_
 
 enum { BACK_ROWS = ROWS };
 #include "attention_backward_parts.h"
+#include "attention_backward_wavefront.h"
 
 // sum_d computes D of up to STRIP rows. Each is one chain in the order in which backward_block multiplies DOut with
 // a value: a row that sees a single key, whose value is its Out, so gets a score gradient of exactly zero.
@@ -283,9 +273,11 @@ static void attention_backward(const gk_call *c, int thread, int threads, int ty
   if (c->phase == 0) {
     gk_split(o->seqs * o->seq_len * o->heads, LANES, thread, threads, &begin, &end);
     for (int64_t r = begin; r < end; r += STRIP) sum_d(o, &m, type, r, (int)(end - r < STRIP ? end - r : STRIP));
+    if (thread == 0) memset(gk_pool_scratch(c->ctx->pool, 0), 0, (size_t)(wavefront_runs(o, &m, threads, type) * 8));
     return;
   }
-  share_backward(c, &m, threads, type);
+  if (wavefront_runs(o, &m, threads, type) > 0) backward_wavefront(c, &m);
+  else share_backward(c, &m, threads, type);
 }
 
 GK_PLAN(attention_backward, gk_attention_args, .work = attention_work(o, o->seq_len), .phases = 2, .scratch = attention_scratch(o))

@@ -140,6 +140,7 @@ func TestAttentionIsTheSameHoweverItIsCut(t *testing.T) {
 	}{
 		"one key-value head for many threads":    {device.F32, 1, 300, 6, 1, 64, func(int) int { return 0 }, []int{2, 3, 5, 16}, true},
 		"documents within blocks of keys":        {device.F32, 1, 390, 4, 2, 80, func(i int) int { return i / 37 * 37 }, []int{3, 4}, true},
+		"a wavefront over runs of two blocks":    {device.F32, 1, 1100, 3, 1, 16, func(i int) int { return i / 700 * 700 }, []int{2}, true},
 		"starts that go back":                    {device.F32, 1, 280, 2, 2, 16, func(i int) int { return i % 3 * i / 3 }, []int{3}, true},
 		"bf16, heads of their own":               {device.BF16, 2, 257, 3, 3, 128, func(i int) int { return i / 200 * 200 }, []int{4, 7}, true},
 		"bf16, one key-value head":               {device.BF16, 1, 410, 4, 1, 64, func(int) int { return 0 }, []int{2, 3, 16}, true},
