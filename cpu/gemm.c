@@ -33,6 +33,7 @@
 #include <stdatomic.h>
 
 #include "gemm_units.h"
+#include "lora.h"
 
 enum {
   MAX_UNITS = 1024,      // longest block of k
@@ -50,9 +51,10 @@ enum {
   PACKED_B = 4 * MAX_UNITS * GROUP,
   PACKED_A = 4 * MAX_UNITS * (MAX_ROWS + 8),
   PARTIAL = 8 << 20, // fp32 sums of a bf16 result between blocks of k
+  DECODED = PACKED_B + 4 * NF4_BLOCK, // a group of NF4 weights before it is packed
 };
 
-_Static_assert(PACKED_B + PACKED_A + PARTIAL <= GK_MATMUL_SCRATCH, "the scratch is too small");
+_Static_assert(PACKED_B + PACKED_A + PARTIAL + DECODED <= GK_MATMUL_SCRATCH, "the scratch is too small");
 
 // block is a rectangle of C over one block of k. Its chunks are numbered group by group.
 typedef struct block {
@@ -130,15 +132,36 @@ typedef struct lookahead {
   int64_t lines; // to prefetch before each tile
 } lookahead;
 
+// decode_nf4 dequantizes n elements of B, from element `first` on, to dst. It begins at their NF4 block, and so
+// overwrites up to NF4_BLOCK - 1 elements before dst. They are too few for gk_run to use the pool.
+static void decode_nf4(const plan *p, int64_t first, int64_t n, char *dst) {
+  const gk_matmul_args *x = p->args;
+  const int64_t block = (x->b_first + first) / NF4_BLOCK, before = (x->b_first + first) % NF4_BLOCK;
+  const gk_dequantize_nf4_args args = {(const int32_t *)x->b + block * (NF4_BLOCK / 8), x->absmax + block,
+                                       dst - before * p->size_ab, before + n};
+  gk_run(p->ctx, gk_op_dequantize_nf4, x->dtype_a, &args);
+}
+
 // pack_group packs the group of B's columns that starts at a block's column j, and returns the
 // lookahead for the next group.
 static lookahead pack_group(const plan *p, const block *b, int64_t j, char *packed_b) {
   const gk_matmul_args *x = p->args;
   const int64_t col = b->col + j, cols = least(GROUP, b->cols - j), next_cols = least(GROUP, b->cols - j - cols);
-  const char *src = (const char *)x->b + (x->trans_b ? col * x->k + b->k : b->k * x->n + col) * p->size_ab;
-  lookahead l = {.stride = (x->trans_b ? x->k : x->n) * p->size_ab};
-  gk_pack_simd(&(gk_pack){.src = src, .stride = l.stride, .k_contiguous = x->trans_b, .unit = p->unit, .count = cols,
-                          .k = b->len, .width = p->tile->cols, .dst = packed_b});
+  const int64_t first = x->trans_b ? col * x->k + b->k : b->k * x->n + col, stride = x->trans_b ? x->k : x->n;
+  lookahead l = {.stride = stride * p->size_ab};
+  gk_pack pack = {.stride = l.stride, .k_contiguous = x->trans_b, .unit = p->unit, .count = cols, .k = b->len,
+                  .width = p->tile->cols, .dst = packed_b};
+  if (x->absmax != NULL) {
+    const int64_t length = x->trans_b ? b->len : cols;
+    char *decoded = packed_b + PACKED_B + PACKED_A + PARTIAL + 4 * NF4_BLOCK;
+    pack.src = decoded, pack.stride = length * p->size_ab;
+    for (int64_t row = x->trans_b ? cols : b->len; row-- > 0;) // backwards, because a row overwrites the one before
+      decode_nf4(p, first + row * stride, length, decoded + row * pack.stride);
+    gk_pack_simd(&pack);
+    return l;
+  }
+  const char *src = pack.src = (const char *)x->b + first * p->size_ab;
+  gk_pack_simd(&pack);
   if (next_cols == 0) return l;
   l.row = src + cols * (x->trans_b ? l.stride : p->size_ab);
   l.rows = x->trans_b ? next_cols : b->len;
@@ -238,7 +261,7 @@ static void multiply(void *arg, int thread, int threads) {
   gk_split(x->m, p->tile->rows, thread % p->row_parts, p->row_parts, &row, &row_end);
   gk_split(x->n, p->tile->cols, thread / p->row_parts, p->col_parts, &col, &col_end);
 
-  char *packed_b = gk_pool_scratch(p->ctx->pool, thread);
+  char *packed_b = gk_gemm_scratch(p->ctx, thread);
   char *packed_a = packed_b + PACKED_B, *partial = packed_a + PACKED_A;
   const int sums = x->k > p->block_k && x->dtype_c == GK_BF16;
   int64_t max_rows = p->pack_a || sums ? round_up(MAX_ROWS, p->tile->rows) : x->m, max_cols = x->n;
@@ -301,7 +324,7 @@ static void multiply_vector(void *arg, int thread, int threads) {
   int64_t col, end;
   gk_split(x->n, 32, thread, threads, &col, &end);
   if (col == end) return;
-  int32_t *a = gk_pool_scratch(p->ctx->pool, thread);
+  int32_t *a = gk_gemm_scratch(p->ctx, thread);
   gk_pack row = {.src = x->a, .k_contiguous = 1, .unit = p->unit, .count = 1, .k = x->k};
   for (int64_t u = 0; u * p->unit_k < x->k; u++) a[u] = (int32_t)unit_at(&row, 0, u);
   for (; col < end; col += VECTOR_COLUMNS) {
@@ -335,8 +358,11 @@ static void multiply_plain(void *arg, int thread, int threads) {
     else if (x->bias != NULL) c = read_float((const char *)x->bias + j * p->size_ab, half);
     for (int64_t k = 0; k < x->k; k++) {
       int64_t a = x->trans_a ? k * x->m + i : i * x->k + k, b = x->trans_b ? j * x->k + k : k * x->n + j;
-      c = fmaf(read_float((const char *)x->a + a * p->size_ab, half),
-               read_float((const char *)x->b + b * p->size_ab, half), c);
+      float decoded[NF4_BLOCK];
+      char *weight = (char *)&decoded[NF4_BLOCK - 1];
+      if (x->absmax != NULL) decode_nf4(p, b, 1, weight);
+      else weight = (char *)x->b + b * p->size_ab;
+      c = fmaf(read_float((const char *)x->a + a * p->size_ab, half), read_float(weight, half), c);
     }
     write_float(at_c(p, i, j), half_c, c);
   }
@@ -359,7 +385,7 @@ void gk_matmul(gk_ctx *ctx, const gk_matmul_args *x) {
   p.size_ab = half ? 2 : 4;
   p.size_c = x->dtype_c == GK_BF16 ? 2 : 4;
   if (p.tile == NULL) {
-    gk_pool_share(ctx->pool, multiply_plain, &p);
+    gk_gemm_share(ctx, multiply_plain, &p);
     return;
   }
   p.unit = dots ? GK_UNIT_PAIR : half ? GK_UNIT_WIDEN : GK_UNIT_F32;
@@ -368,9 +394,9 @@ void gk_matmul(gk_ctx *ctx, const gk_matmul_args *x) {
   p.pack_a = x->trans_a || (half && !(dots && x->k % 2 == 0));
   int64_t units = (x->k + p.unit_k - 1) / p.unit_k, blocks = (units + MAX_UNITS - 1) / MAX_UNITS;
   p.block_k = round_up((units + blocks - 1) / blocks, 8) * p.unit_k;
-  if (x->m == 1 && units * 4 <= (int64_t)gk_pool_scratch_bytes(ctx->pool)) {
+  if (x->m == 1 && x->absmax == NULL && units * 4 <= (int64_t)gk_pool_scratch_bytes(ctx->pool)) {
     if (x->n * x->k < SMALL_VECTOR) multiply_vector(&p, 0, 1);
-    else gk_pool_share(ctx->pool, multiply_vector, &p);
+    else gk_gemm_share(ctx, multiply_vector, &p);
     return;
   }
   if (gk_matmul_skinny(ctx, x, p.tile)) return;
@@ -378,11 +404,11 @@ void gk_matmul(gk_ctx *ctx, const gk_matmul_args *x) {
   // The AVX2 tile is half as wide and gives the same bits, so it serves rank 16 under AVX-512.
   if (p.tile != &gk_tile_avx2 && gk_matmul_skinny(ctx, x, &gk_tile_avx2)) return;
 #endif
-  divide(&p, gk_pool_threads(ctx->pool));
+  divide(&p, gk_gemm_threads(ctx));
   const int parts = p.row_parts * p.col_parts;
   queue queues[parts];
   for (int i = 0; i < parts; i++) atomic_init(&queues[i].next, -1);
   p.queues = queues;
   if (parts == 1) multiply(&p, 0, 1);
-  else gk_pool_share(ctx->pool, multiply, &p);
+  else gk_gemm_share(ctx, multiply, &p);
 }

@@ -23,10 +23,17 @@ typedef struct gk_matmul_args {
   int64_t m, n, k;
   int trans_a, trans_b, accumulate;
   int dtype_a, dtype_b, dtype_c; // enum gk_dtype
+  // With absmax, b holds the NF4 codes of a longer tensor, in which B starts at element b_first.
+  const float *absmax;
+  int64_t b_first;
 } gk_matmul_args;
 
 // gk_matmul blocks until C is written. It needs GK_MATMUL_SCRATCH bytes of scratch a thread.
 void gk_matmul(gk_ctx *ctx, const gk_matmul_args *args);
+
+// gk_grouped_matmul is device.GroupedMatMul: args has the sizes of the whole operation, and offsets
+// must be valid. Each expert's product has the bits that gk_matmul gives it.
+void gk_grouped_matmul(gk_ctx *ctx, const gk_matmul_args *args, const int32_t *offsets, int64_t groups);
 
 #define GK_MATMUL_SCRATCH (13 << 20)
 

@@ -4,6 +4,16 @@
 
 #include "kernels.h"
 
+// The threads of a GEMM: the pool's, or only the caller.
+static inline int gk_gemm_threads(const gk_ctx *ctx) { return ctx->own != NULL ? 1 : gk_pool_threads(ctx->pool); }
+static inline void *gk_gemm_scratch(const gk_ctx *ctx, int thread) {
+  return ctx->own != NULL ? ctx->own : gk_pool_scratch(ctx->pool, thread);
+}
+static inline void gk_gemm_share(const gk_ctx *ctx, gk_task task, void *arg) {
+  if (ctx->own != NULL) task(arg, 0, 1);
+  else gk_pool_share(ctx->pool, task, arg);
+}
+
 // A unit is what one lane takes in one step along k, 4 bytes: a float, or two bf16 of adjacent k.
 enum gk_unit {
   GK_UNIT_F32,   // a float

@@ -46,7 +46,7 @@ static void small_weight(void *arg, int thread, int threads) {
   int64_t begin, end;
   gk_split(x->m, rows, thread, threads, &begin, &end);
   if (begin == end) return;
-  char *packed = gk_pool_scratch(p->ctx->pool, thread);
+  char *packed = gk_gemm_scratch(p->ctx, thread);
   gk_pack_simd(&(gk_pack){.src = x->b, .stride = (x->trans_b ? x->k : x->n) * 4, .k_contiguous = x->trans_b,
                           .unit = GK_UNIT_F32, .count = x->n, .k = x->k, .width = cols, .dst = packed});
   gk_tile t = {.units = x->k, .a_row = x->k * 4, .a_step = 4, .b_step = cols * 4, .ahead_step = rows * 4};
@@ -84,12 +84,12 @@ static void small_gradient(void *arg, int thread, int threads) {
 }
 
 int gk_matmul_skinny(gk_ctx *ctx, const gk_matmul_args *x, const gk_tile_table *tile) {
-  if (x->dtype_a != GK_F32 || x->bias != NULL || x->n % tile->cols != 0) return 0;
+  if (x->dtype_a != GK_F32 || x->bias != NULL || x->absmax != NULL || x->n % tile->cols != 0) return 0;
   const int64_t rows = x->trans_a ? x->k : x->m, width = x->trans_a ? x->m : x->k; // of A as it is stored
   if (rows < MIN_ROWS || least(width, x->n) > MAX_RANK || width * x->n > MAX_SMALL) return 0;
   const gk_task task = x->trans_a ? small_gradient : small_weight;
   plan p = {x, ctx, tile};
   if (x->m * x->n * x->k < SERIAL) task(&p, 0, 1);
-  else gk_pool_share(ctx->pool, task, &p);
+  else gk_gemm_share(ctx, task, &p);
   return 1;
 }

@@ -7,6 +7,8 @@ typedef struct {
   float factor;
 } gk_scale_args;
 
+enum { NF4_BLOCK = 64 }; // weights that share an absmax
+
 typedef struct {
   const int32_t *codes;
   const float *absmax;
@@ -22,7 +24,6 @@ INLINED void scale(const gk_call *c, int thread, int threads, int type) {
   for (int64_t i = begin; i < end; i += LANES) v_st(args.x, type, i, end, v_mul(v_ld(args.x, type, i, end), v_set(args.factor)));
 }
 
-enum { NF4_BLOCK = 64 };
 static const float NF4_VALUES[LANES] = {-1.0f,        -0.6961928f,   -0.52507305f, -0.3949175f, -0.28444138f, -0.18477343f,
                                         -0.091050036f, 0.0f,         0.0795803f,   0.1609302f,  0.2461123f,   0.33791524f,
                                         0.44070983f,  0.562617f,     0.72295684f,  1.0f};

@@ -35,6 +35,11 @@ GK_OP(causal_conv_decode)
 GK_OP(delta_rule)
 GK_OP(delta_rule_backward)
 GK_OP(delta_rule_decode)
+GK_OP(route)
+GK_OP(route_backward)
+GK_OP(combine_rows)
+GK_OP(expert_swiglu)
+GK_OP(expert_swiglu_backward)
 #undef GK_OP
 #else
 #include "norm.h"
@@ -51,4 +56,5 @@ GK_OP(delta_rule_decode)
 #include "conv.h"
 #include "deltarule.h"
 #include "deltarule_backward.h"
+#include "experts.h"
 #endif

@@ -4,9 +4,9 @@ func init() { register(&SplitColumns{}, &JoinColumns{}) }
 
 // SplitColumns copies the first half of each row of Src to Left, and the second half to Right.
 type SplitColumns struct {
-	Src   Tensor `op:"r"` // [Rows,2,Dim]
-	Left  Tensor `op:"w"` // [Rows,Dim]
-	Right Tensor `op:"w"` // [Rows,Dim]
+	Src   Tensor `op:"r" rows:"Rows"` // [Rows,2,Dim]
+	Left  Tensor `op:"w" rows:"Rows"` // [Rows,Dim]
+	Right Tensor `op:"w" rows:"Rows"` // [Rows,Dim]
 
 	Rows, Dim int
 }
@@ -29,9 +29,9 @@ func (o *SplitColumns) Reference() {
 
 // JoinColumns is the inverse of SplitColumns.
 type JoinColumns struct {
-	Left  Tensor `op:"r"` // [Rows,Dim]
-	Right Tensor `op:"r"` // [Rows,Dim]
-	Dst   Tensor `op:"w"` // [Rows,2,Dim]
+	Left  Tensor `op:"r" rows:"Rows"` // [Rows,Dim]
+	Right Tensor `op:"r" rows:"Rows"` // [Rows,Dim]
+	Dst   Tensor `op:"w" rows:"Rows"` // [Rows,2,Dim]
 
 	Rows, Dim int
 }

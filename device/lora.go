@@ -67,11 +67,19 @@ func (o *DequantizeNF4) Check() error {
 func (o *DequantizeNF4) Cost() Cost { return Cost{int64(o.N), bytesOf(o.Codes, o.Absmax, o.Dst)} }
 
 // Reference implements Op.
-func (o *DequantizeNF4) Reference() {
-	codes, absmax, xs := raw(o.Codes), o.Absmax.F32(), make([]float64, o.N)
+func (o *DequantizeNF4) Reference() { store(o.Dst, nf4Weights(o.Codes, load(o.Absmax), o.N, F32)) }
+
+// nf4Weights returns n dequantized weights, rounded to typ.
+func nf4Weights(codes Tensor, absmax []float64, n int, typ DType) []float64 {
+	packed, xs := raw(codes), make([]float64, n)
 	for i := range xs {
-		code := codes[i/2] >> (4 * (1 - i%2)) & 15
-		xs[i] = float64(float32(nf4Values[code] * absmax[i/nf4Block]))
+		xs[i] = float64(nf4Values[packed[i/2]>>(4*(1-i%2))&15]) * absmax[i/nf4Block]
+		switch typ {
+		case F32:
+			xs[i] = float64(float32(xs[i]))
+		case BF16:
+			xs[i] = float64(FromBF16(ToBF16(float32(xs[i]))))
+		}
 	}
-	store(o.Dst, xs)
+	return xs
 }

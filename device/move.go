@@ -4,8 +4,8 @@ func init() { register(&Cast{}, &Copy{}, &Fill{}) }
 
 // Cast converts Src to the type of Dst, rounding to nearest even.
 type Cast struct {
-	Src Tensor `op:"r"` // [N]
-	Dst Tensor `op:"w"` // [N]
+	Src Tensor `op:"r" rows:"N"` // [N]
+	Dst Tensor `op:"w" rows:"N"` // [N]
 
 	N int
 }

@@ -1,5 +1,5 @@
 // The elementwise operations of LoRA and QLoRA. Both are memory-bound.
-#include "common.cuh"
+#include "nf4.cuh"
 
 struct ScaleArgs {
   void *x;
@@ -40,20 +40,14 @@ template <typename T> struct DequantizeNF4 {
     const float absmax = a.absmax[first / 64];
     float x[N];
 #pragma unroll
-    for (int k = 0; k < N; k++) x[k] = values[word >> 4 * ((u32(first) + k) % 8 ^ 1) & 15] * absmax;
+    for (int k = 0; k < N; k++) x[k] = nf4_value(values, word, u32(first) + k) * absmax;
     store(static_cast<T *>(a.dst), i, x);
   }
 };
 
-// The NF4 lookup table has 16 entries in 16 different shared-memory banks, so lookups have no bank conflicts.
 template <typename T> __device__ __forceinline__ void dequantize_nf4(const DequantizeNF4Args &a) {
-  constexpr float VALUES[16] = {-1.0f,      -0.6961928f, -0.52507305f, -0.3949175f, -0.28444138f, -0.18477343f, -0.091050036f, 0.0f,
-                                0.0795803f, 0.1609302f,  0.2461123f,   0.33791524f, 0.44070983f,  0.562617f,    0.72295684f,   1.0f};
   __shared__ float values[16];
-  if (threadIdx.x == 0) {
-#pragma unroll
-    for (int k = 0; k < 16; k++) values[k] = VALUES[k];
-  }
+  fill_nf4_table(values);
   __syncthreads();
   for_each_pack<vec_len<T>>(a.n, a.vector, DequantizeNF4<T>{a, values});
 }

@@ -85,6 +85,11 @@ func (m Memory) newSensitivity(op device.Op) *sensitivity {
 	if drop := contractOf(s.op).dropDerived; drop != nil {
 		drop()
 	}
+	for _, o := range device.Operands(s.op) {
+		if o.T.Type == device.I32 && o.Access == device.Write { // op's own must stay blank
+			*o.T = m.Blank(device.I32, int(o.T.Len))
+		}
+	}
 	s.operands = slices.DeleteFunc(device.Operands(s.op), func(o device.Operand) bool { return !o.T.Type.Float() })
 	copies := map[device.Addr]device.Tensor{}
 	for _, o := range s.operands {

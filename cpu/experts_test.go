@@ -1,0 +1,44 @@
+//go:build cgo && (amd64 || arm64)
+
+package cpu
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/optest"
+)
+
+// The shape has two blocks of k and several groups of columns. Threads divide the first expert and take the others whole.
+func TestGroupedMatMulWithNF4HasTheBitsOfDequantizedWeights(t *testing.T) {
+	m := optest.NewMemory(t, optest.Rand(t))
+	k := pool(t, 3, Detect())
+	for _, typ := range []device.DType{device.F32, device.BF16} {
+		for _, transB := range []bool{false, true} {
+			quantized := m.GroupedMatMul(device.GroupedMatMul{TransB: transB}, typ, []int{60, 0, 7, 1, 9}, 131, 2051, true)
+			plain := m.Clone(quantized).(*device.GroupedMatMul)
+			n := plain.Groups * plain.N * plain.K
+			weights := &device.DequantizeNF4{Codes: plain.B, Absmax: plain.Absmax, Dst: m.Blank(typ, n), N: n}
+			plain.B, plain.Absmax = weights.Dst, device.Tensor{}
+			if err := errors.Join(k.Run(weights), k.Run(plain), k.Run(quantized)); err != nil {
+				t.Fatal(err)
+			}
+			quantized.B, quantized.Absmax = plain.B, plain.Absmax
+			if err := optest.Compare(quantized, plain, nil); err != nil {
+				t.Errorf("%v, TransB %v: %v", typ, transB, err)
+			}
+		}
+	}
+}
+
+func TestGroupedMatMulRejectsBadOffsets(t *testing.T) {
+	m := optest.NewMemory(t, optest.Rand(t))
+	for at, wrong := range []int32{1, 5, 1, 3} {
+		o := m.GroupedMatMul(device.GroupedMatMul{}, device.F32, []int{2, 1, 1}, 4, 4, false)
+		o.Offsets.I32()[at] = wrong
+		if bad, ok := errors.AsType[*device.IndexError](pool(t, 1, Detect()).Run(o)); !ok || bad.Index != at {
+			t.Errorf("Offsets[%d] = %d gives %v", at, wrong, bad)
+		}
+	}
+}

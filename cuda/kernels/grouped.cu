@@ -1,0 +1,244 @@
+// device.GroupedMatMul: one GEMM per expert, with row counts that only the GPU knows. cuBLAS's grouped GEMM takes its
+// sizes from the host, so it would need a synchronization.
+//
+// The grid is static, and a block computes one tile of one expert's C. Without TransA, expert g owns the row tiles from
+// offsets[g]/TILE + g on. That leaves each expert enough tiles for any routing, and the blocks of the others exit.
+//
+// The bf16 kernels use tensor cores. They are compute-bound if experts have several hundred rows, and otherwise bound
+// by reading each chosen expert's weights. NF4 weights are decoded on their way to shared memory.
+#include "nf4.cuh"
+
+struct GroupedArgs {
+  const void *a;
+  const void *b;       // NF4 codes if absmax is set
+  const float *absmax; // or null
+  const int *offsets;
+  void *c;
+  int m;
+  int n;
+  int k;
+  int groups;
+  u32 trans_a;
+  u32 trans_b;
+  u32 accumulate;
+  u32 vector_a; // every row of A is aligned to 16 bytes
+  u32 vector_b; // the same for B, or every row of codes begins a word
+  u32 vector_c; // C is aligned to 16 bytes, and n is even
+};
+
+// Tile is a block's part of the product: rows × cols of C, and a sum over `depth`.
+struct Tile {
+  i64 a, b, c; // the first element of each operand
+  int rows, cols, depth;
+};
+
+// locate finds this block's tile. If there is none, rows is not positive.
+template <int TILE> __device__ __forceinline__ Tile locate(const GroupedArgs &a, bool trans_a, bool trans_b) {
+  int g = blockIdx.z;
+  if (!trans_a) {
+#pragma unroll 1
+    for (int end = a.groups; end - g > 1;) {
+      const int middle = (g + end) / 2;
+      if (u32(a.offsets[middle]) / TILE + middle <= blockIdx.y) g = middle;
+      else end = middle;
+    }
+  }
+  const int total = trans_a ? a.k : a.m, end = in_range(a.offsets[g + 1], total + 1), begin = in_range(a.offsets[g], end + 1);
+  if (a.offsets[0] != 0 || a.offsets[a.groups] != total) __trap();
+  const int col = blockIdx.x * TILE, cols = a.n - col;
+  if (trans_a) {
+    const int row = blockIdx.y * TILE;
+    return {i64(begin) * a.m + row, i64(begin) * a.n + col, (i64(g) * a.m + row) * a.n + col, a.m - row, cols, end - begin};
+  }
+  const int row = begin + (blockIdx.y - (u32(begin) / TILE + g)) * TILE;
+  return {i64(row) * a.k, i64(g) * a.k * a.n + (trans_b ? i64(col) * a.k : col), i64(row) * a.n + col, end - row, cols, a.k};
+}
+
+// decode_weight returns element i of an NF4 B.
+__device__ __forceinline__ float decode_weight(const GroupedArgs &a, const float *table, u64 i) {
+  return nf4_value(table, static_cast<const u32 *>(a.b)[i / 8], u32(i)) * a.absmax[i / 64];
+}
+
+// ---- bf16
+
+// Eight warps each compute 64 × 32 elements of a 128 × 128 tile, in steps of 32 along k.
+constexpr int TILE = 128, STEP = 32, THREADS = 256;
+
+// Stage is one step of an operand in shared memory, oriented as in global memory: a row runs along k, or with K_MAJOR
+// across it. Rows are padded by 16 bytes, so ldmatrix has no bank conflicts. A thread fills two chunks of 8 elements.
+template <bool K_MAJOR> struct Stage {
+  static constexpr int WIDTH = K_MAJOR ? TILE : STEP, PITCH = WIDTH + 8;
+  i64 first;  // the operand's element at the stage's first row and column
+  int stride; // of the operand's rows
+  int rows, cols; // what lies beyond these is zero
+
+  // `extent` is the tile's size across k.
+  __device__ __forceinline__ Stage(i64 origin, int stride, int extent, int k, int depth)
+      : first(origin + (K_MAJOR ? i64(k) * stride : k)), stride(stride), rows(K_MAJOR ? depth - k : extent), cols(K_MAJOR ? extent : depth - k) {}
+
+  static __device__ __forceinline__ int row(int chunk) { return (chunk * THREADS + threadIdx.x) / (WIDTH / 8); }
+  static __device__ __forceinline__ int col() { return threadIdx.x % (WIDTH / 8) * 8; }
+  static __device__ __forceinline__ int place(int chunk) { return row(chunk) * PITCH + col(); }
+  __device__ __forceinline__ i64 index(int chunk) const { return first + i64(row(chunk)) * stride + col(); }
+  __device__ __forceinline__ bool has(int chunk, int j = 0) const { return row(chunk) < rows && col() + j < cols; }
+
+  // copy_async fills the stage from an aligned operand.
+  __device__ __forceinline__ void copy_async(bf16 *to, const void *from) const {
+#pragma unroll
+    for (int i = 0; i < 2; i++) cp_async_16(shared_address(to + place(i)), static_cast<const bf16 *>(from) + (has(i) ? index(i) : first), has(i));
+  }
+
+  // copy_elements fills the stage with element(index). It serves short rows, such as an adapter's.
+  template <typename F> __device__ __forceinline__ void copy_elements(bf16 *to, F element) const {
+#pragma unroll 1
+    for (int i = 0; i < 2; i++) {
+      *reinterpret_cast<Vec16 *>(to + place(i)) = Vec16{};
+#pragma unroll 1
+      for (int j = 0; j < 8 && has(i, j); j++) to[place(i) + j] = element(index(i) + j);
+    }
+  }
+
+  // load_fragments reads 16 × 16 elements, from `across` and `k`, as an A fragment or as two B fragments.
+  template <bool IS_A> static __device__ __forceinline__ void load_fragments(u32 (&to)[4], const bf16 *stage, int across, int k) {
+    const int l = threadIdx.x % 32;
+    const int r = IS_A != K_MAJOR ? l % 16 : l % 8 + l / 16 * 8, c = IS_A != K_MAJOR ? l / 16 * 8 : l / 8 % 2 * 8;
+    if (K_MAJOR) ldmatrix_trans(to, shared_address(stage + (k + r) * PITCH + across + c));
+    else ldmatrix(to, shared_address(stage + (across + r) * PITCH + k + c));
+  }
+};
+
+// store_tile writes or adds a warp's accumulators to C. `row` and `col` are the lane's first element in the tile.
+template <typename T> __device__ __forceinline__ void store_tile(const GroupedArgs &a, const Tile &t, const float (&sum)[4][4][4], int row, int col) {
+#pragma unroll
+  for (int i = 0; i < 8; i++) {
+    if (row + 8 * i >= t.rows) continue;
+    T *to = static_cast<T *>(a.c) + t.c + i64(row + 8 * i) * a.n + col;
+#pragma unroll
+    for (int j = 0; j < 4; j++) {
+      if (col + 8 * j >= t.cols) continue;
+      float pair[2] = {sum[i / 2][j][i % 2 * 2], sum[i / 2][j][i % 2 * 2 + 1]}, old[2];
+      if (a.vector_c) {
+        if (a.accumulate) load(old, to, 4 * j), pair[0] += old[0], pair[1] += old[1];
+        store(to, 4 * j, pair);
+      } else {
+        store_or_add<T>(to, 8 * j, pair[0], a.accumulate);
+        if (col + 8 * j + 1 < t.cols) store_or_add<T>(to, 8 * j + 1, pair[1], a.accumulate);
+      }
+    }
+  }
+}
+
+// The loop is double-buffered. Its one barrier ensures both that a stage has arrived and that no warp still reads the
+// one to be filled next. The first iteration only loads.
+template <bool TRANS_A, bool TRANS_B, bool NF4> __device__ __forceinline__ void grouped_mma(const GroupedArgs &a) {
+  using A = Stage<TRANS_A>;
+  using B = Stage<!TRANS_B>;
+  __shared__ __align__(16) bf16 stages[2][2][TILE * Stage<false>::PITCH];
+  __shared__ float table[16];
+  const Tile t = locate<TILE>(a, TRANS_A, TRANS_B);
+  if (t.rows <= 0) return;
+  if (NF4) fill_nf4_table(table);
+  const int warp = threadIdx.x / 32, top = warp % 2 * 64, left = warp / 2 * 32;
+  float sum[4][4][4] = {};
+#pragma unroll 1
+  for (int k = 0; k < t.depth + STEP; k += STEP) {
+    bf16 *next_a = stages[k / STEP % 2][0], *next_b = stages[k / STEP % 2][1];
+    const bf16 *now_a = stages[1 - k / STEP % 2][0], *now_b = stages[1 - k / STEP % 2][1];
+    cp_async_wait<0>();
+    __syncthreads();
+    u32 codes[2] = {};
+    float absmax[2] = {};
+    if (k < t.depth) {
+      const A x(t.a, TRANS_A ? a.m : a.k, t.rows, k, t.depth);
+      const B y(t.b, TRANS_B ? a.k : a.n, t.cols, k, t.depth);
+      if (a.vector_a) x.copy_async(next_a, a.a);
+      else x.copy_elements(next_a, [&](i64 i) { return static_cast<const bf16 *>(a.a)[i]; });
+      if (!a.vector_b) {
+        y.copy_elements(next_b, [&](i64 i) { return NF4 ? from_float<bf16>(decode_weight(a, table, i)) : static_cast<const bf16 *>(a.b)[i]; });
+      } else if (NF4) { // decoded after the MMAs, which hide the latency of these loads
+#pragma unroll
+        for (int i = 0; i < 2; i++) {
+          if (y.has(i)) codes[i] = static_cast<const u32 *>(a.b)[u64(y.index(i)) / 8], absmax[i] = a.absmax[u64(y.index(i)) / 64];
+        }
+      } else {
+        y.copy_async(next_b, a.b);
+      }
+      cp_async_commit();
+    }
+    if (k > 0 && top < t.rows && left < t.cols) {
+#pragma unroll
+      for (int inner = 0; inner < STEP; inner += 16) {
+        u32 x[4], y[2][4];
+#pragma unroll
+        for (int j = 0; j < 2; j++) B::template load_fragments<false>(y[j], now_b, left + 16 * j, inner);
+#pragma unroll
+        for (int i = 0; i < 4; i++) {
+          A::template load_fragments<true>(x, now_a, top + 16 * i, inner);
+#pragma unroll
+          for (int j = 0; j < 4; j++) mma(sum[i][j], x, y[j / 2][j % 2 * 2], y[j / 2][j % 2 * 2 + 1]);
+        }
+      }
+    }
+    if (NF4 && a.vector_b && k < t.depth) {
+#pragma unroll
+      for (int i = 0; i < 2; i++) {
+        float weights[8];
+#pragma unroll
+        for (int j = 0; j < 8; j++) weights[j] = nf4_value(table, codes[i], j) * absmax[i];
+        store(next_b + B::place(i), 0, weights);
+      }
+    }
+  }
+  const int row = top + threadIdx.x % 32 / 4, col = left + threadIdx.x % 4 * 2;
+  if (TRANS_A) store_tile<float>(a, t, sum, row, col);
+  else store_tile<bf16>(a, t, sum, row, col);
+}
+
+extern "C" __global__ void __launch_bounds__(THREADS, 2) grouped_nt_bf16(const GroupedArgs a) { grouped_mma<false, true, false>(a); }
+extern "C" __global__ void __launch_bounds__(THREADS, 2) grouped_nn_bf16(const GroupedArgs a) { grouped_mma<false, false, false>(a); }
+extern "C" __global__ void __launch_bounds__(THREADS, 2) grouped_tn_bf16(const GroupedArgs a) { grouped_mma<true, false, false>(a); }
+extern "C" __global__ void __launch_bounds__(THREADS, 2) grouped_nt_nf4_bf16(const GroupedArgs a) { grouped_mma<false, true, true>(a); }
+extern "C" __global__ void __launch_bounds__(THREADS, 2) grouped_nn_nf4_bf16(const GroupedArgs a) { grouped_mma<false, false, true>(a); }
+
+// ---- fp32, without tensor cores or double buffering. A thread computes 4 × 4 elements of a 64 × 64 tile.
+
+constexpr int F32_TILE = 64, F32_STEP = 16;
+
+// fill_f32 stores one step of an operand as to[k][across]. Consecutive threads read along the operand's rows.
+template <typename F>
+__device__ __forceinline__ void fill_f32(float (&to)[F32_STEP][F32_TILE + 1], bool k_major, i64 first, int stride, int extent, int k, int depth, F element) {
+#pragma unroll 1
+  for (int i = threadIdx.x; i < F32_STEP * F32_TILE; i += THREADS) {
+    const int along = k_major ? i / F32_TILE : i % F32_STEP, across = k_major ? i % F32_TILE : i / F32_STEP;
+    const i64 at = first + (k_major ? i64(k + along) * stride + across : i64(across) * stride + k + along);
+    to[along][across] = across < extent && k + along < depth ? element(at) : 0.0f;
+  }
+}
+
+extern "C" __global__ void __launch_bounds__(THREADS, 2) grouped_f32(const GroupedArgs a) {
+  __shared__ float x[F32_STEP][F32_TILE + 1], y[F32_STEP][F32_TILE + 1], table[16];
+  const Tile t = locate<F32_TILE>(a, a.trans_a, a.trans_b);
+  if (t.rows <= 0) return;
+  fill_nf4_table(table);
+  const int row = threadIdx.x / 16 * 4, col = threadIdx.x % 16;
+  float sum[4][4] = {};
+#pragma unroll 1
+  for (int k = 0; k < t.depth; k += F32_STEP) {
+    __syncthreads();
+    fill_f32(x, a.trans_a, t.a, a.trans_a ? a.m : a.k, t.rows, k, t.depth, [&](i64 i) { return static_cast<const float *>(a.a)[i]; });
+    fill_f32(y, !a.trans_b, t.b, a.trans_b ? a.k : a.n, t.cols, k, t.depth,
+             [&](i64 i) { return a.absmax != nullptr ? decode_weight(a, table, i) : static_cast<const float *>(a.b)[i]; });
+    __syncthreads();
+    if (row >= t.rows) continue;
+#pragma unroll 2
+    for (int inner = 0; inner < F32_STEP; inner++) {
+#pragma unroll
+      for (int i = 0; i < 16; i++) sum[i / 4][i % 4] = fmaf(x[inner][row + i / 4], y[inner][col + i % 4 * 16], sum[i / 4][i % 4]);
+    }
+  }
+#pragma unroll
+  for (int i = 0; i < 16; i++) {
+    const int r = row + i / 4, c = col + i % 4 * 16;
+    if (r < t.rows && c < t.cols) store_or_add<float>(a.c, t.c + i64(r) * a.n + c, sum[i / 4][i % 4], a.accumulate);
+  }
+}

@@ -1,0 +1,48 @@
+package kernels
+
+import "github.com/gofsdp/gofsdp/device"
+
+func init() {
+	registerKernels(kernelsOf[groupedArgs]("grouped", "grouped", 256, 2)[:1])
+	for _, form := range []string{"nt", "nn", "tn", "nt_nf4", "nn_nf4"} {
+		registerKernels(kernelsOf[groupedArgs]("grouped", "grouped_"+form, 256, 2)[1:])
+	}
+	registerOp(groupedMatMul)
+}
+
+// The edges of a block's tile of C.
+const groupedTile, groupedTileF32 = 128, 64
+
+type groupedArgs struct {
+	a, b, absmax, offsets, c   uint64
+	m, n, k, groups            int32
+	transA, transB, accumulate uint32
+	vectorA, vectorB, vectorC  uint32
+}
+
+func groupedMatMul(o *device.GroupedMatMul) ([]Launch, error) {
+	form, strideA, strideB := "_nn", o.K, o.N
+	if o.TransA {
+		form, strideA = "_tn", o.M
+	} else if o.TransB {
+		form, strideB = "_nt", o.K
+	}
+	vectorB := flag(strideB%8 == 0)
+	if o.Absmax.Absent() {
+		vectorB &= aligned(o.B)
+	} else {
+		form += "_nf4"
+	}
+	tile := groupedTile
+	if o.A.Type != device.BF16 {
+		form, tile = "", groupedTileF32
+	}
+	l := launch1D(entryName("grouped"+form, o.A.Type), ceilDiv(o.N, tile), 256, packArgs(groupedArgs{
+		addr(o.A), addr(o.B), addr(o.Absmax), addr(o.Offsets), addr(o.C), int32(o.M), int32(o.N), int32(o.K), int32(o.Groups),
+		flag(o.TransA), flag(o.TransB), flag(o.Accumulate), aligned(o.A) & flag(strideA%8 == 0), vectorB, aligned(o.C) & flag(o.N%2 == 0),
+	}))
+	if l.Grid[1] = uint32(o.M/tile + o.Groups); o.TransA {
+		l.Grid[1], l.Grid[2] = ceilDiv(o.M, tile), uint32(o.Groups)
+	}
+	return []Launch{l}, nil
+}
