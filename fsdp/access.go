@@ -60,6 +60,10 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 		d.writes = []span{p.span(p.loss)}
 		upload(p.letterOf(p.in.IDs))
 		download(p.loss)
+		if !p.loads.Absent() {
+			d.writes = append(d.writes, p.span(p.loads))
+			download(p.loads)
+		}
 		if w := p.rowWeights; p.RowWeights {
 			d.writes = append(d.writes, p.span(w.losses))
 			download(w.losses)

@@ -48,7 +48,7 @@ func (o *Options) checkAdapter() error {
 		}
 	}
 	for _, m := range a.Modules {
-		if l, ok := linears[m.Name]; !ok || l.In != m.In || l.Out != m.Out {
+		if l, ok := linears[m.Name]; !ok || l.In != m.In || l.Out != m.Out || l.Experts != m.Experts {
 			bad("repeats %s, or the model has no such %d x %d projection", m.Name, m.Out, m.In)
 		}
 		delete(linears, m.Name)

@@ -21,7 +21,7 @@ func adapt(c model.Config, rank func(module string) int) *lora.Spec {
 	for layer := range c.Layers {
 		for _, l := range c.Linears(layer) {
 			if r := rank(l.Name); r > 0 {
-				s.Modules = append(s.Modules, lora.Module{Name: l.Name, Out: l.Out, In: l.In, Rank: r, Scale: 2 / float64(r)})
+				s.Modules = append(s.Modules, lora.Module{Name: l.Name, Out: l.Out, In: l.In, Rank: r, Scale: 2 / float64(r), Experts: l.Experts})
 			}
 		}
 	}
@@ -59,7 +59,7 @@ func randomAdapter(r *rand.Rand, c model.Config) *lora.Spec {
 }
 
 // quantized matches the weights that an NF4 base holds in 4 bits.
-var quantized = regexp.MustCompile(`_proj(_qkv|_z)?\.weight$`)
+var quantized = regexp.MustCompile(`_proj(_qkv|_z)?(\.weight)?$`)
 
 // merged returns the weights of the plain model that computes what o's adapted one does.
 func merged(o Options, weights map[string][]float32) map[string][]float32 {
@@ -76,10 +76,10 @@ func merged(o Options, weights map[string][]float32) map[string][]float32 {
 		plain[p.Name] = w
 	}
 	for _, m := range o.Adapter.Modules {
-		w, a, b := plain[m.Name+".weight"], weights[m.A()], weights[m.B()]
+		w, a, b := plain[m.Weight()], weights[m.A()], weights[m.B()]
 		for i := range w {
 			for k := range m.Rank {
-				w[i] += float32(m.Scale) * b[i/m.In*m.Rank+k] * a[k*m.In+i%m.In]
+				w[i] += float32(m.Scale) * b[i/m.In*m.Rank+k] * a[(i/m.In/m.Out*m.Rank+k)*m.In+i%m.In]
 			}
 		}
 	}
@@ -98,9 +98,9 @@ func adapterGradients(o Options, weights, plain map[string][]float32) map[string
 	for _, m := range o.Adapter.Modules {
 		a, b := weights[m.A()], weights[m.B()]
 		da, db := make([]float32, len(a)), make([]float32, len(b))
-		for i, dw := range plain[m.Name+".weight"] {
+		for i, dw := range plain[m.Weight()] {
 			for k := range m.Rank {
-				ia, ib := k*m.In+i%m.In, i/m.In*m.Rank+k
+				ia, ib := (i/m.In/m.Out*m.Rank+k)*m.In+i%m.In, i/m.In*m.Rank+k
 				da[ia] += float32(m.Scale) * dw * b[ib]
 				db[ib] += float32(m.Scale) * dw * a[ia]
 			}

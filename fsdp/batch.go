@@ -46,10 +46,17 @@ func (p *Plan) batchBuffers() {
 		add(&p.adapters.Lookups, "rows of trained tokens", device.I32, rows)
 		add(&p.adapters.Slots, "slots of trained tokens", device.I32, rows)
 	}
+	experts := p.Model.Layers * p.Model.Experts.Count
+	if p.Train && experts > 0 {
+		add(&p.in.Counted, "rows without padding", device.I32, rows)
+	}
 	for i, t := range p.exchange("batch", Inputs, fields...) {
 		*places[i] = t
 	}
 	p.loss = p.exchange("losses", Outputs, field{name: "losses", typ: device.F32, n: rows})[0]
+	if p.Train && experts > 0 {
+		p.loads = p.exchange("expert loads", Outputs, field{name: "expert loads", typ: device.I32, n: experts})[0]
+	}
 	if p.Train && p.RowWeights {
 		p.addRowWeightBuffers(rows)
 	}
@@ -74,6 +81,7 @@ func (e *Engine) feed(b Batch, scale float32) error {
 		targets[i] = b.Targets[row]
 	}
 	e.feedTokenRows(b.IDs)
+	e.feedCounted(b.Targets)
 	e.mail(in.Scale).F32()[0] = scale
 	switch {
 	case b.End != nil && !p.SharePrefixes:

@@ -31,6 +31,8 @@ type Engine struct {
 	bucket int       // of the current batch's trained rows
 	losses []float32 // of the last batch, in its order
 
+	loads []int64 // by layer and expert: the rows of all training micro-batches
+
 	weights []float32 // by row, with Options.RowWeights
 	weigh   func(losses, weights []float32)
 
@@ -108,7 +110,7 @@ func (f *Flight) NewEngine(p *Plan, dev device.Device, comms Comms) (e *Engine, 
 		}
 	}()
 	e = made
-	e.weights = make([]float32, p.rowWeights.weights.Len)
+	e.weights, e.loads = make([]float32, p.rowWeights.weights.Len), make([]int64, p.loads.Len)
 	for m, a := range p.Arenas {
 		if a.Bytes == 0 {
 			continue
@@ -346,7 +348,11 @@ func (e *Engine) MicroBatch(b Batch, scale float32, first bool) error {
 	if err := e.feed(b, scale); err != nil {
 		return err
 	}
-	return e.runBatch(e.micro(first))
+	if err := e.runBatch(e.micro(first)); err != nil {
+		return err
+	}
+	e.addLoads()
+	return nil
 }
 
 func (e *Engine) micro(first bool) *Program {

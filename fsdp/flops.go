@@ -20,7 +20,7 @@ func (o *Options) ModelFLOPs(tokens, targets float64) float64 {
 				all -= 2 * float64(s.ContextFLOPs) * float64(o.SeqLen)
 			}
 			for i, l := range s.Linears {
-				weights, adapter := float64(l.In)*float64(l.Out), 6*float64(ranks[l.Name])*float64(l.In+l.Out)
+				weights, adapter := float64(l.ActiveParams()), 6*float64(max(l.Chosen, 1)*ranks[l.Name])*float64(l.In+l.Out)
 				if all += adapter; layer < first {
 					all -= 2 * weights
 				}

@@ -43,7 +43,7 @@ func (p *Plan) freeze(u Unit) *frozenUnit {
 	for _, l := range p.Model.Linears(u.Slots[0].Unit - 1) {
 		if l.Quantize {
 			slots = slices.DeleteFunc(slots, func(s Slot) bool { return s.Name == l.Weight() })
-			length -= roundUp(l.In*l.Out, paramAlign)
+			length -= roundUp(p.slot(l.Weight()).Len(), paramAlign)
 		}
 	}
 	all, off := p.keep(u.Name+" norms and biases", ComputeCopy, p.Type, length), 0

@@ -205,7 +205,7 @@ func TestLossLogitsAndGradientsEqualTransformers(t *testing.T) {
 
 func TestTwentyStepsEqualPyTorch(t *testing.T) {
 	onDevices(t, func(t *testing.T, dev device.Device) {
-		for _, name := range []string{"qwen2-tied", "qwen3", "qwen3.5"} {
+		for _, name := range []string{"qwen2-tied", "qwen3", "qwen3.5", "qwen3-moe", "qwen3-moe-unnormalized", "qwen3.5-moe"} {
 			t.Run(name, func(t *testing.T) {
 				c, cfg := parsed(t, name)
 				tr := c.Training

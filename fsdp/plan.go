@@ -110,6 +110,7 @@ type Plan struct {
 	trained []*trainedUnit // those that are not frozen
 	in      model.Inputs
 	loss    device.Tensor // [T] F32
+	loads   device.Tensor // [layers,experts] I32, if the plan trains a mixture of experts
 	norms   device.Tensor // [units] F64
 	agreed  device.Tensor // F64; see Engine.agree
 	hyper   device.Tensor // [HyperLen] F32

@@ -112,10 +112,11 @@ func (p *Plan) micro(prog *Program) func(*builder) {
 		d, acts := p.decoder(p.Seqs, p.SeqLen), make([]model.Acts, p.Model.Layers)
 		first, recompute := p.firstTrainedBlock(), p.recomputations(d)
 		b.upload(p.letterOf(p.in.IDs))
-		s := b.embed(d)
+		s, counting := b.embed(d), p.in
+		counting.Loads = p.loads // not in a recomputation
 		for l := range acts {
 			b.enter(1 + l)
-			if s, acts[l] = d.Block(b, l, p.in, s); p.offloadsInput(l, first) {
+			if s, acts[l] = d.Block(b, l, counting, s); p.offloadsInput(l, first) {
 				acts[l].HIn = b.storeInput(acts[l].HIn)
 			}
 			b.leave(p.KeepWeights || l == len(acts)-1)
@@ -146,7 +147,9 @@ func (p *Plan) micro(prog *Program) func(*builder) {
 			d.EmbedBackward(b, p.in, dh)
 			b.reduceUnit()
 		}
-		b.download(p.loss)
+		if b.download(p.loss); !p.loads.Absent() {
+			b.download(p.loads)
+		}
 	}
 }
 

@@ -79,10 +79,10 @@ func (o *Options) byBucket(op device.Op, rows extent) []device.Op {
 func truncate(op device.Op, n, rows int) device.Op {
 	whole, op := reflect.ValueOf(op).Elem(), device.Clone(op)
 	short, declared := reflect.ValueOf(op).Elem(), false
-	gemm, _ := op.(*device.MatMul)
+	transA := whole.FieldByName("TransA")
 	for field, operand := range short.Fields() {
 		size := field.Tag.Get("rows")
-		if gemm != nil && gemm.TransA { // a weight gradient, which sums over the rows
+		if transA.IsValid() && transA.Bool() { // a weight gradient, which sums over the rows
 			size = map[string]string{"A": "K", "B": "K"}[field.Name]
 		}
 		declared = declared || size != ""

@@ -340,7 +340,7 @@ func (s *shadow) fullyWritten(r span) bool {
 // optionalResults names the forward outputs that only a backward pass may need, so that they can
 // stay unread. All-gathered weights can also stay partly unread: the embedding lookup skips a tied
 // unit's norm, and nothing reads the padding between parameters.
-var optionalResults = []string{"Sum", "RStd", "QRStd", "KRStd", "LSE", "U"}
+var optionalResults = []string{"Sum", "RStd", "QRStd", "KRStd", "LSE", "U", "Chosen"}
 
 // put replaces the contents of x's range with x.
 func (s *shadow) put(x piece) {

@@ -68,6 +68,15 @@ var builtins = []builtin{
 	{"qwen3.5-4b", qwen35(Config{Hidden: 2560, Layers: 32, Heads: 16, KVHeads: 4, MLP: 9216, Tied: true}, 32)},  // 4,205,751,296
 	{"qwen3.5-9b", qwen35(Config{Hidden: 4096, Layers: 32, Heads: 16, KVHeads: 4, MLP: 12288}, 32)},             // 8,953,803,264
 	{"qwen3.5-27b", qwen35(Config{Hidden: 5120, Layers: 64, Heads: 24, KVHeads: 4, MLP: 17408}, 48)},            // 26,895,998,464, also 3.6 and 3.8
+	{"qwen3-30b-a3b", Config{ // 30,532,122,624
+		Family: "qwen3_moe", QKNorm: true, NormEps: 1e-6, InitStd: 0.02,
+		Vocab: 151936, Hidden: 2048, Layers: 48, Heads: 32, KVHeads: 4, HeadSize: 128, MaxPositions: 40960, RopeTheta: 1e6,
+		Experts: Experts{Count: 128, Chosen: 8, Width: 768, Normalize: true},
+	}},
+	{"qwen3.5-35b-a3b", qwen35(Config{ // 34,660,610,688, also 3.6
+		Family: hybridExpertsFamily, Hidden: 2048, Layers: 40, Heads: 16, KVHeads: 2,
+		Experts: Experts{Count: 256, Chosen: 8, Width: 512, SharedWidth: 512, Normalize: true},
+	}, 32)},
 	{"smollm2-135m", Config{ // 134,515,008
 		Family: "llama", NormEps: 1e-5, InitStd: 1.0 / 24,
 		Vocab: 49152, Hidden: 576, Layers: 30, Heads: 9, KVHeads: 3, HeadSize: 64, MLP: 1536,
@@ -89,9 +98,9 @@ func qwen3(c Config) Config {
 	return c
 }
 
-// qwen35 adds what the decoders of all dense Qwen3.5 models have in common.
+// qwen35 adds what the decoders of all Qwen3.5 models have in common.
 func qwen35(c Config, valueHeads int) Config {
-	c.Family, c.QKNorm, c.NormEps, c.InitStd = hybridFamily, true, 1e-6, 0.02
+	c.Family, c.QKNorm, c.NormEps, c.InitStd = cmp.Or(c.Family, hybridFamily), true, 1e-6, 0.02
 	c.Vocab, c.HeadSize, c.RotarySize, c.MaxPositions, c.RopeTheta = 248320, 256, 64, 262144, 1e7
 	c.DeltaNet = DeltaNet{Pattern: "DDDA", KeyHeads: 16, ValueHeads: valueHeads, KeySize: 128, ValueSize: 128}
 	return c

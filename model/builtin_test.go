@@ -6,6 +6,8 @@ import "testing"
 func parameterCount(c Config) int {
 	q, kv := c.Heads*c.HeadSize, c.KVHeads*c.HeadSize
 	block := 2*q*c.Hidden + 2*kv*c.Hidden + 3*c.Hidden*c.MLP + 2*c.Hidden
+	x := c.Experts
+	block += c.Hidden * (x.Count*(3*x.Width+1) + 3*x.SharedWidth + min(x.SharedWidth, 1))
 	if c.QKVBias {
 		block += q + 2*kv
 	}
@@ -48,7 +50,10 @@ func TestBuiltInShapesAreConsistentAndHaveAsManyParametersAsTheyClaim(t *testing
 		"qwen3.5-4b":   4_205_751_296,
 		"qwen3.5-9b":   8_953_803_264,
 		"qwen3.5-27b":  26_895_998_464,
-		"smollm2-135m": 134_515_008,
+
+		"qwen3-30b-a3b":   30_532_122_624,
+		"qwen3.5-35b-a3b": 34_660_610_688,
+		"smollm2-135m":    134_515_008,
 	}
 	for _, name := range BuiltinNames() {
 		c, ok := Builtin(name)

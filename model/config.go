@@ -19,7 +19,7 @@ type Config struct {
 	Heads        int            // query heads
 	KVHeads      int            // key and value heads; divides Heads
 	HeadSize     int            // elements of one head, even; Heads·HeadSize may differ from Hidden
-	MLP          int            // width of the gated MLP
+	MLP          int            // width of the gated MLP; 0 with Experts
 	MaxPositions int            // longest sequence that the model is meant for
 	NormEps      float64        // added to the mean square under each norm's root
 	RopeTheta    float64        // base of RoPE's wavelengths
@@ -33,6 +33,7 @@ type Config struct {
 	RotarySize int      `json:",omitzero"` // RoPE rotates only the first elements of a head; 0 means all
 	DeltaNet   DeltaNet `json:",omitzero"`
 	YaRN       YaRN     `json:",omitzero"`
+	Experts    Experts  `json:",omitzero"`
 }
 
 func (c Config) rotarySize() int { return cmp.Or(c.RotarySize, c.HeadSize) }
@@ -82,7 +83,6 @@ func (c Config) check() []mistake {
 		{"num_attention_heads", c.Heads, mostWidth},
 		{"num_key_value_heads", c.KVHeads, mostWidth},
 		{"head_dim", c.HeadSize, mostWidth},
-		{"intermediate_size", c.MLP, mostWidth},
 		{"max_position_embeddings", c.MaxPositions, mostPositions},
 	} {
 		if size.value < 1 || size.value > size.most {
@@ -124,7 +124,7 @@ func (c Config) check() []mistake {
 			wrong("rope_scaling.original_max_position_embeddings", "%d is not between 1 and %d", s.OriginalMaxPositions, mostPositions)
 		}
 	}
-	return slices.Concat(mistakes, c.checkYaRN(), c.checkHybrid())
+	return slices.Concat(mistakes, c.checkFeedForward(of), c.checkYaRN(), c.checkHybrid())
 }
 
 // JSON writes the config.json that transformers loads as this model and that ParseConfig reads back
@@ -170,6 +170,9 @@ func (c Config) JSON() []byte {
 	if c.hybrid() {
 		file.hybridFile = c.hybridFile()
 	}
+	if of.experts {
+		file.expertsFile = c.expertsFile()
+	}
 	if s := c.RopeScaling; s != nil {
 		file.RopeScaling = &ropeFile{
 			Factor:               float(s.Factor),
@@ -198,7 +201,7 @@ type configFile struct {
 	HiddenAct        string    `json:"hidden_act"`
 	Hidden           int       `json:"hidden_size"`
 	InitStd          float     `json:"initializer_range"`
-	MLP              int       `json:"intermediate_size"`
+	MLP              int       `json:"intermediate_size,omitempty"`
 	MaxPositions     int       `json:"max_position_embeddings"`
 	MLPBias          *bool     `json:"mlp_bias,omitempty"`
 	Family           string    `json:"model_type"`
@@ -213,6 +216,7 @@ type configFile struct {
 	UseSlidingWindow *bool     `json:"use_sliding_window,omitempty"`
 	Vocab            int       `json:"vocab_size"`
 	*hybridFile
+	*expertsFile
 }
 
 type ropeFile struct {

@@ -31,17 +31,14 @@ func (n DeltaNet) has(layer int) bool {
 // hybridBlock creates the sublayers of a Qwen3.5 block.
 func hybridBlock(c Config, layer int) (mixer, feedForward sublayer) {
 	if c.DeltaNet.has(layer) {
-		return newDeltaNet(c, layer), newSwiGLU(c, layer)
+		return newDeltaNet(c, layer), newFeedForward(c, layer)
 	}
-	return newAttention(c, layer), newSwiGLU(c, layer)
+	return newAttention(c, layer), newFeedForward(c, layer)
 }
-
-// multimodalType is the model_type of a Qwen3.5 model with its vision encoder.
-const multimodalType = "qwen3_5"
 
 // readTextConfig returns the decoder's part of a multimodal config.json, or nil if it is missing.
 // The outer tie_word_embeddings decides, as it does in transformers.
-func readTextConfig(outer *fields) *fields {
+func readTextConfig(outer *fields, multimodalType string) *fields {
 	if !outer.has("text_config") {
 		outer.wrong("text_config", "is missing: it has the decoder's settings in a %s model", multimodalType)
 	}
@@ -69,9 +66,7 @@ func readDeltaNet(f *fields, c *Config) {
 	f.only("linear_conv_kernel_dim", strconv.Itoa(device.ConvWidth), "other widths are not implemented")
 	f.only("attn_output_gate", "true", "attention without its gate is not implemented")
 	f.only("output_gate_type", `"swish"`, "other gates are not implemented")
-	if layers := []int(nil); f.take("mlp_only_layers", "a list of integers", &layers) && len(layers) > 0 {
-		f.wrong("mlp_only_layers", "%v is not supported, only []", layers)
-	}
+	refuseDenseLayers(f)
 	for _, key := range f.left() {
 		// The state is always fp32, and multi-token prediction is not part of the decoder.
 		if key == "mamba_ssm_dtype" || key == "language_model_only" || strings.HasPrefix(key, "mtp_") {

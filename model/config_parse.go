@@ -25,13 +25,13 @@ func ParseConfig(text []byte, name string) (Config, error) {
 		return Config{}, err
 	}
 	c := Config{Family: f.text("model_type", "")}
-	if c.Family == multimodalType {
+	if multimodalType := c.Family; (Config{Family: multimodalType + textSuffix}).hybrid() {
 		outer := f
-		if f = readTextConfig(outer); f == nil {
+		if f = readTextConfig(outer, multimodalType); f == nil {
 			return Config{}, errors.Join(outer.errs...)
 		}
-		f.only("model_type", `"`+hybridFamily+`"`, "that is the decoder of a "+multimodalType+" model")
-		c.Family = hybridFamily
+		c.Family += textSuffix
+		f.only("model_type", `"`+c.Family+`"`, "that is the decoder of a "+multimodalType+" model")
 	}
 	of, ok := familyOf(c.Family)
 	if !ok {
@@ -70,7 +70,11 @@ func readSizes(f *fields, of family, c *Config) {
 	c.Hidden = f.required("hidden_size")
 	c.Layers = f.required("num_hidden_layers")
 	c.Heads = f.required("num_attention_heads")
-	c.MLP = f.required("intermediate_size")
+	if of.experts {
+		readExperts(f, c)
+	} else {
+		c.MLP = f.required("intermediate_size")
+	}
 
 	if of.kvHeads {
 		c.KVHeads = f.integer("num_key_value_heads", c.Heads)

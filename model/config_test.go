@@ -269,7 +269,7 @@ func TestWhatWouldChangeTheNumbersIsRefusedByNameAndValue(t *testing.T) {
 		"a layer that slides":               {with(leastQwen2, `"layer_types": ["full_attention", "sliding_attention"]`), `layer_types: entry 1: "sliding_attention" is not supported, only full_attention`},
 		"too few kinds of layers":           {with(leastQwen2, `"layer_types": ["full_attention"]`), `layer_types: has 1 entries for num_hidden_layers 2`},
 		"experts":                           {with(leastQwen2, `"num_experts": 8`), `num_experts: 8: the field is unknown`},
-		"a mixture of experts":              {with(leastQwen2, `"model_type": "qwen3_moe"`), `model_type: "qwen3_moe" is not supported, only qwen2, qwen3, qwen3_5, qwen3_5_text and llama`},
+		"another mixture of experts":        {with(leastQwen2, `"model_type": "qwen2_moe"`), `model_type: "qwen2_moe" is not supported, only qwen2, qwen3, qwen3_moe, qwen3_5, qwen3_5_text, qwen3_5_moe, qwen3_5_moe_text and llama`},
 		"code of the model's own":           {with(leastQwen2, `"auto_map": {"AutoModel": "m.M"}`), `auto_map: {"AutoModel":"m.M"}: the field is unknown`},
 		"a head tied both ways":             {"{" + `"tie_word_embeddings": true, "tie_word_embeddings": false, ` + leastQwen2[1:], `tie_word_embeddings: appears twice: true and false`},
 		"no family":                         {`{"vocab_size": 33}`, `model_type: is missing`},

@@ -9,8 +9,9 @@ type family struct {
 	class   string // that transformers loads it into
 	qkvBias bool   // the query, key and value projections have biases
 	qkNorm  bool   // an RMS norm of each query and key head before RoPE
+	experts bool   // a mixture of experts replaces the MLP
 
-	// block creates a layer's sublayers. nil means attention and SwiGLU in every layer.
+	// block creates a layer's sublayers. nil means attention and newFeedForward in every layer.
 	block func(c Config, layer int) (mixer, feedForward sublayer)
 
 	// What transformers fills in where a file says nothing.
@@ -31,21 +32,28 @@ const (
 	absent                 // sliding_window is null or not there
 )
 
-// The defaults are those of transformers 5.24, configuration_{qwen2,qwen3,qwen3_5,llama}.py. Of Qwen it takes 32 for an
+// The defaults are those of transformers 5.24, configuration_*.py. Of Qwen it takes 32 for an
 // absent number of key and value heads and all heads for null; nobody means either, so a file must say it.
 var families = []family{
 	{name: "qwen2", class: "Qwen2ForCausalLM", qkvBias: true, positions: 32768, window: switched},
 	{name: "qwen3", class: "Qwen3ForCausalLM", qkNorm: true, positions: 32768, headSize: 128, window: switched},
+	{name: "qwen3_moe", class: "Qwen3MoeForCausalLM", qkNorm: true, experts: true, positions: 32768, window: switched},
 	{name: hybridFamily, class: "Qwen3_5ForCausalLM", qkNorm: true, block: hybridBlock, positions: 32768, headSize: 256, window: switched},
+	{name: hybridExpertsFamily, class: "Qwen3_5MoeForCausalLM", qkNorm: true, experts: true, block: hybridBlock, positions: 32768, headSize: 256, window: switched},
 	{name: "llama", class: "LlamaForCausalLM", positions: 2048, kvHeads: true, window: absent, evenHeads: true, mlpBias: true},
 }
 
-// hybridFamily is the decoder of Qwen3.5, 3.6 and 3.8.
-const hybridFamily = "qwen3_5_text"
+// The decoders of Qwen3.5, 3.6 and 3.8. Without textSuffix, a name is the model_type of the
+// multimodal model that contains the decoder.
+const (
+	textSuffix          = "_text"
+	hybridFamily        = "qwen3_5" + textSuffix
+	hybridExpertsFamily = "qwen3_5_moe" + textSuffix
+)
 
 // hybrid reports whether the model mixes DeltaNet and attention blocks. Its attention then has an
 // output gate and partial RoPE, and its norms multiply by 1 + weight.
-func (c Config) hybrid() bool { return c.Family == hybridFamily }
+func (c Config) hybrid() bool { return c.Family == hybridFamily || c.Family == hybridExpertsFamily }
 
 // familyOf returns the family of that name.
 func familyOf(name string) (family, bool) {
@@ -61,8 +69,8 @@ func familyOf(name string) (family, bool) {
 func familyNames(word string) string {
 	var names []string
 	for _, f := range families {
-		if f.name == hybridFamily {
-			names = append(names, multimodalType)
+		if multimodal, ok := strings.CutSuffix(f.name, textSuffix); ok {
+			names = append(names, multimodal)
 		}
 		names = append(names, f.name)
 	}

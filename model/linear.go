@@ -20,11 +20,18 @@ func adapters(e Emitter) *lora.Operands {
 	return nil
 }
 
+// quantizedEmitter is an Emitter whose frozen weights may be quantized.
+type quantizedEmitter interface {
+	// NF4 returns a parameter's codes and absmax values, which are absent unless it is quantized.
+	NF4(param string) (codes, absmax device.Tensor)
+}
+
 // linear emits a Linear and its adapter, if it has one.
 type linear struct {
 	Linear
-	cut string
-	u   device.Tensor // the result of lowRank
+	cut     string
+	u       device.Tensor // the result of lowRank
+	offsets device.Tensor // with Experts: how the rows, of which each token has Chosen, are divided among them
 }
 
 func newLinear(cut, module string, in, out int, bias bool) linear {
@@ -38,26 +45,61 @@ func (l *linear) adapter(c *call) (m lora.Module, ok bool) {
 	return m, ok
 }
 
+func (l *linear) rows(c *call) int { return c.Rows() * max(l.Chosen, 1) }
+
+// value returns a new tensor with width elements for each of the linear's rows.
+func (l *linear) value(c *call, suffix string, typ device.DType, width int) device.Tensor {
+	return c.Value(l.cut+"."+leaf(l.Name)+suffix, typ, l.rows(c)*width)
+}
+
+// multiply emits op with a parameter as its B. Experts stay quantized, so that only the chosen ones are read.
+func (l *linear) multiply(c *call, cut, param string, op device.MatMul) {
+	var absmax device.Tensor
+	if q, ok := c.Emitter.(quantizedEmitter); ok && l.Experts > 0 {
+		op.B, absmax = q.NF4(param)
+	}
+	if absmax.Absent() {
+		op.B = c.Weight(param)
+	}
+	op.M = l.rows(c)
+	l.emit(c, cut, &op, absmax)
+}
+
+// emit emits op, or with Experts its grouped form.
+func (l *linear) emit(c *call, cut string, op *device.MatMul, absmax device.Tensor) {
+	if l.Experts == 0 {
+		c.Emit(cut, op)
+		return
+	}
+	c.Emit(cut, &device.GroupedMatMul{
+		A: op.A, B: op.B, Absmax: absmax, Offsets: l.offsets, C: op.C, M: op.M, N: op.N, K: op.K, Groups: l.Experts,
+		TransA: op.TransA, TransB: op.TransB, Accumulate: op.Accumulate,
+	})
+}
+
 // forward emits y = x·Wᵀ + bias + u·Bᵀ.
 func (l *linear) forward(c *call, x device.Tensor) device.Tensor {
 	l.lowRank(c, x)
-	y := c.value(l.cut+"."+leaf(l.Name), l.Out)
-	op := &device.MatMul{A: x, B: c.Weight(l.Weight()), C: y, M: c.Rows(), N: l.Out, K: l.In, TransB: true}
+	typ := c.Type
+	if l.Router {
+		typ = device.F32
+	}
+	op := device.MatMul{A: x, C: l.value(c, "", typ, l.Out), N: l.Out, K: l.In, TransB: true}
 	if l.Bias {
 		op.Bias = c.Weight(l.Name + ".bias")
 	}
-	c.Emit(l.cut, op)
+	l.multiply(c, l.cut, l.Weight(), op)
 	if m, ok := l.adapter(c); ok {
-		c.Emit(l.cut, &device.MatMul{A: l.u, B: c.Weight(m.B()), C: y, M: c.Rows(), N: l.Out, K: m.Rank, TransB: true, Accumulate: true})
+		l.multiply(c, l.cut, m.B(), device.MatMul{A: l.u, C: op.C, N: l.Out, K: m.Rank, TransB: true, Accumulate: true})
 	}
-	return y
+	return op.C
 }
 
 // lowRank emits u = scale·x·Aᵀ, [rows,rank], if there is an adapter.
 func (l *linear) lowRank(c *call, x device.Tensor) {
 	if m, ok := l.adapter(c); ok {
-		l.u = c.value(l.cut+"."+leaf(l.Name)+".lora", m.Rank)
-		c.Emit(l.cut, &device.MatMul{A: x, B: c.Weight(m.A()), C: l.u, M: c.Rows(), N: m.Rank, K: l.In, TransB: true})
+		l.u = l.value(c, ".lora", c.Type, m.Rank)
+		l.multiply(c, l.cut, m.A(), device.MatMul{A: x, C: l.u, N: m.Rank, K: l.In, TransB: true})
 		scale(c, l.cut, l.u, m.Scale)
 	}
 }
@@ -70,10 +112,13 @@ func scale(e Emitter, cut string, x device.Tensor, factor float64) {
 
 // backward emits the gradients of the trainable parameters, and that of x into dx, adding if addDX.
 func (l *linear) backward(c *call, x, dy, dx device.Tensor, addDX bool) {
-	cut, rows := l.cut+".back", c.Rows()
-	c.Emit(cut, &device.MatMul{A: dy, B: c.Weight(l.Weight()), C: dx, M: rows, N: l.In, K: l.Out, Accumulate: addDX})
+	cut, rows := l.cut+".back", l.rows(c)
+	gradient := func(param string, dy, x device.Tensor) {
+		l.emit(c, cut, weightGradient(c, param, dy, x, rows), device.Tensor{})
+	}
+	l.multiply(c, cut, l.Weight(), device.MatMul{A: dy, C: dx, N: l.In, K: l.Out, Accumulate: addDX})
 	if adapters(c.Emitter) == nil {
-		weightGradient(c, cut, l.Weight(), dy, x, rows)
+		gradient(l.Weight(), dy, x)
 		if l.Bias {
 			grad, accumulate := c.Grad(l.Name + ".bias")
 			c.Emit(cut, &device.BiasBackward{DOut: dy, DBias: grad, M: rows, N: l.Out, Accumulate: accumulate})
@@ -83,16 +128,16 @@ func (l *linear) backward(c *call, x, dy, dx device.Tensor, addDX bool) {
 	if !ok {
 		return
 	}
-	weightGradient(c, cut, m.B(), dy, l.u, rows)
-	du := c.value(l.cut+"."+leaf(l.Name)+".dlora", m.Rank)
-	c.Emit(cut, &device.MatMul{A: dy, B: c.Weight(m.B()), C: du, M: rows, N: m.Rank, K: l.Out})
+	gradient(m.B(), dy, l.u)
+	du := l.value(c, ".dlora", c.Type, m.Rank)
+	l.multiply(c, cut, m.B(), device.MatMul{A: dy, C: du, N: m.Rank, K: l.Out})
 	scale(c, cut, du, m.Scale)
-	weightGradient(c, cut, m.A(), du, x, rows)
-	c.Emit(cut, &device.MatMul{A: du, B: c.Weight(m.A()), C: dx, M: rows, N: l.In, K: m.Rank, Accumulate: true})
+	gradient(m.A(), du, x)
+	l.multiply(c, cut, m.A(), device.MatMul{A: du, C: dx, N: l.In, K: m.Rank, Accumulate: true})
 }
 
-// weightGradient emits dyᵀ·x as the gradient of a matrix.
-func weightGradient(e Emitter, cut, param string, dy, x device.Tensor, rows int) {
+// weightGradient returns dyᵀ·x as the gradient of a matrix.
+func weightGradient(e Emitter, param string, dy, x device.Tensor, rows int) *device.MatMul {
 	grad, accumulate := e.Grad(param)
-	e.Emit(cut, &device.MatMul{A: dy, B: x, C: grad, M: int(dy.Len) / rows, N: int(x.Len) / rows, K: rows, TransA: true, Accumulate: accumulate})
+	return &device.MatMul{A: dy, B: x, C: grad, M: int(dy.Len) / rows, N: int(x.Len) / rows, K: rows, TransA: true, Accumulate: accumulate}
 }

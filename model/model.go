@@ -1,4 +1,4 @@
-// Package model describes the decoder families (Qwen2, Qwen2.5, Qwen3, Qwen3.5, Llama) as
+// Package model describes the decoder families (Qwen2 to Qwen3.5, dense or with experts, and Llama) as
 // data: a configuration, the parameters under their Hugging Face names, and the
 // device operations of the forward pass, backward pass and decoding.
 //
@@ -46,6 +46,10 @@ type Inputs struct {
 	// Depth is the number of slots that it may name.
 	Links device.Tensor
 	Depth int
+
+	// Loads, if present, receives the rows of each expert in a forward pass, [Layers,Experts] I32.
+	// It leaves out the rows whose Counted, [T] I32, is negative; after Order, those without a target.
+	Loads, Counted device.Tensor
 }
 
 // Decoder emits the operations of a Config at one batch shape and one compute
@@ -185,11 +189,11 @@ func (d *Decoder) headChunk(e Emitter, in Inputs, x, weighted, loss, dx device.T
 	e.Emit("head.back", &device.MatMul{A: logits, B: e.Weight(d.HeadName()), C: chunk(dx, d.Hidden), M: rows, N: d.Hidden, K: d.Vocab})
 	switch a := adapters(e); {
 	case a == nil:
-		weightGradient(e, "head.back", d.HeadName(), logits, chunk(weighted, d.Hidden), rows)
+		e.Emit("head.back", weightGradient(e, d.HeadName(), logits, chunk(weighted, d.Hidden), rows))
 	case a.Head != "":
 		n := int(a.Columns.Len) / d.HeadRows * rows
 		columns := e.Value("head.dlogits.trained", d.Type, n)
 		e.Emit("head.back", &device.GatherRows{Src: logits, Index: a.Columns.Slice(0, int64(n)), Dst: columns, Rows: n, Dim: 1, SrcRows: rows * d.Vocab})
-		weightGradient(e, "head.back", a.Head, columns, chunk(weighted, d.Hidden), rows)
+		e.Emit("head.back", weightGradient(e, a.Head, columns, chunk(weighted, d.Hidden), rows))
 	}
 }

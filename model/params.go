@@ -94,11 +94,17 @@ func (c Config) NumParams() int64 {
 	return n
 }
 
+// ActiveParams is NumParams without the experts that a token does not use.
+func (c Config) ActiveParams() int64 {
+	x := c.Experts
+	return c.NumParams() - 3*int64(c.Layers)*int64(x.Count-x.Chosen)*int64(x.Width)*int64(c.Hidden)
+}
+
 // FLOPsPerToken returns the training work of a token at sequence length seqLen: 6 FLOPs per
-// parameter, and three times the sublayers' ContextFLOPs·seqLen. A tied embedding counts once
+// active parameter, and three times the sublayers' ContextFLOPs·seqLen. A tied embedding counts once
 // and an untied look-up not at all; attention counts as causal; recomputation does not count.
 func (c Config) FLOPsPerToken(seqLen int) float64 {
-	flops := 6 * float64(c.NumParams())
+	flops := 6 * float64(c.ActiveParams())
 	if !c.Tied {
 		flops -= 6 * float64(c.Vocab) * float64(c.Hidden)
 	}
@@ -136,7 +142,11 @@ func (c Config) layerParams(layer int) []Param {
 	var weights, others []Param
 	for _, s := range c.Sublayers(layer) {
 		for _, l := range s.Linears {
-			weights = append(weights, matrix(l.Weight(), l.Out, l.In))
+			w := matrix(l.Weight(), l.Out, l.In)
+			if l.Experts > 0 {
+				w.Shape = []int{l.Experts, l.Out, l.In}
+			}
+			weights = append(weights, w)
 			if l.Bias {
 				others = append(others, zeros(l.Name+".bias", l.Out))
 			}

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/lora"
 )
 
 // Sublayer describes one half of a block, without the norm before it: the mixer, through which
@@ -32,10 +33,17 @@ type Linear struct {
 	In, Out  int
 	Bias     bool
 	Quantize bool // an NF4 base holds W in 4 bits
+	Router   bool // y is the F32 logits that weight experts; new adapters leave it out unless they name it
+
+	// With Experts, W is that many matrices, [Experts,Out,In], of which a token uses Chosen.
+	Experts, Chosen int
 }
 
+// ActiveParams counts the elements of W that one token uses.
+func (l Linear) ActiveParams() int { return max(l.Chosen, 1) * l.In * l.Out }
+
 // Weight returns the name of the parameter W.
-func (l Linear) Weight() string { return l.Name + ".weight" }
+func (l Linear) Weight() string { return lora.Module{Name: l.Name, Experts: l.Experts}.Weight() }
 
 // sublayer emits one half of a block. A value serves one forward pass, and keeps what the
 // backward pass reads. The Decoder owns the norms and the residual stream. All tensors that the
@@ -64,7 +72,7 @@ var sublayerKinds []sublayerKind
 func (c Config) sublayers(layer int) (mixer, feedForward sublayer) {
 	f, _ := familyOf(c.Family)
 	if f.block == nil {
-		return newAttention(c, layer), newSwiGLU(c, layer)
+		return newAttention(c, layer), newFeedForward(c, layer)
 	}
 	return f.block(c, layer)
 }
@@ -95,7 +103,7 @@ func (c Config) Linears(layer int) []Linear {
 func LinearNames() (names []string) {
 	for _, kind := range sublayerKinds {
 		for _, l := range kind(Config{}, 0).describe().Linears {
-			if name := leaf(l.Name); !slices.Contains(names, name) {
+			if name := lora.ShortName(l.Name); !slices.Contains(names, name) {
 				names = append(names, name)
 			}
 		}

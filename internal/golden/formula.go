@@ -30,7 +30,7 @@ func Words(name string, n int) []uint64 {
 
 // Weight returns the parameter of that Hugging Face name and shape, row-major: uniform in c ± a,
 // where norms have a = 0.2 and c = 1, biases a = 0.2, the embedding a = 0.2, and a matrix
-// [out, in] has a = 1.5/√in. DeltaNet's dt_bias has a = 1, and its A_log ranges from slow heads
+// [out, in], or an expert's, has a = 1.5/√in. DeltaNet's dt_bias has a = 1, and its A_log ranges from slow heads
 // to fast ones with a = 4 and c = −1.
 func Weight(name string, shape ...int) []float32 {
 	n := 1
@@ -57,6 +57,8 @@ func spread(name string, shape []int) (a, c float64) {
 		return 1, 0
 	case strings.HasSuffix(name, ".bias"), strings.HasSuffix(name, "embed_tokens.weight"):
 		return 0.2, 0
+	case strings.Contains(name, ".experts."):
+		return 1.5 / math.Sqrt(float64(shape[len(shape)-1])), 0
 	default:
 		return 1.5 / math.Sqrt(float64(shape[1])), 0
 	}

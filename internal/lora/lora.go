@@ -25,6 +25,23 @@ type Module struct {
 	In, Out int
 	Rank    int
 	Scale   float64
+	Experts int // unless 0, the projection is that many matrices, each with its own A and B
+}
+
+// Weight returns the name of the parameter W.
+func (m Module) Weight() string {
+	if m.Experts > 0 {
+		return m.Name
+	}
+	return m.Name + ".weight"
+}
+
+// ShortName returns a module's name in a list of targets, such as q_proj or experts.down_proj.
+func ShortName(module string) string {
+	if i := strings.Index(module, ".experts."); i >= 0 {
+		return module[i+1:]
+	}
+	return module[strings.LastIndexByte(module, '.')+1:]
 }
 
 // Layer returns the index of the module's block.
@@ -34,10 +51,10 @@ func (m Module) Layer() int {
 	return layer
 }
 
-// A returns the name of the [Rank,In] matrix.
+// A returns the name of the [Rank,In] matrix, or of one per expert.
 func (m Module) A() string { return m.Name + ".lora_A.weight" }
 
-// B returns the name of the [Out,Rank] matrix.
+// B returns the name of the [Out,Rank] matrix, or of one per expert.
 func (m Module) B() string { return m.Name + ".lora_B.weight" }
 
 // The names of the trained token rows, [len(EmbedRows),Hidden] and [len(HeadRows),Hidden].
@@ -55,11 +72,13 @@ type Tensor struct {
 // Len returns the number of elements.
 func (t Tensor) Len() int { return t.Rows * t.Cols }
 
-// Tensors lists the trainable matrices of a model with the given hidden size.
+// Tensors lists the trainable matrices of a model with the given hidden size: each module's A and B,
+// and then the token rows.
 func (s *Spec) Tensors(hidden int) []Tensor {
 	var list []Tensor
 	for _, m := range s.Modules {
-		list = append(list, Tensor{m.A(), m.Rank, m.In}, Tensor{m.B(), m.Out, m.Rank})
+		n := max(m.Experts, 1)
+		list = append(list, Tensor{m.A(), n * m.Rank, m.In}, Tensor{m.B(), n * m.Out, m.Rank})
 	}
 	if n := len(s.EmbedRows); n > 0 {
 		list = append(list, Tensor{EmbedRowsName, n, hidden})

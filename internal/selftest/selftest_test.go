@@ -153,6 +153,29 @@ func TestCasesCoverGatedDeltaNet(t *testing.T) {
 	}
 }
 
+func TestCasesCoverExperts(t *testing.T) {
+	rng := rand.New(rand.NewPCG(1, 7))
+	shape, _ := model.Builtin("qwen3.5-35b-a3b")
+	shape.Layers, shape.DeltaNet.Pattern, shape.HeadSize = 2, "A", 128
+	for i, typ := range []device.DType{device.F32, device.BF16, device.BF16} {
+		o := fsdp.Options{Model: shape, Type: typ, Train: true, Seqs: 1, SeqLen: 128, MicroBatches: 2, Decoding: fsdp.Decoding{Seqs: 4, CacheLen: 64, Prefill: 16}}
+		if i == 2 {
+			o.Adapter = adapter.NewSpec(shape, 16, 32, nil)
+			o.Adapter.NF4 = true
+		}
+		plan, err := fsdp.NewPlan(o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		tested := checkCoverage(t, rng, plan)
+		for _, name := range []string{"route_sort_f32", "combine_rows_" + typ.String(), []string{"grouped_f32", "grouped_tn_bf16", "grouped_nn_nf4_bf16"}[i]} {
+			if !slices.Contains(tested, name) {
+				t.Errorf("no case launches %s", name)
+			}
+		}
+	}
+}
+
 func TestCasesCoverCompression(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 4))
 	src, err := model.Resolve("tiny")

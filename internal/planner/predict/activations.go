@@ -48,7 +48,7 @@ func newActivationModel(o fsdp.Options) *activationModel {
 		block := tradeoff{int64(mixer.SavedWidth+c.Hidden+s[1].SavedWidth)*size + f32, core.flops}
 		linears := slices.Concat(mixer.Linears, s[1].Linears)
 		for _, x := range linears[:len(linears)-1] { // nothing reads the last one's result
-			block.flops += 2 * float64(x.In) * float64(x.Out)
+			block.flops += 2 * float64(x.ActiveParams())
 		}
 		m.selective, m.core, m.flops = append(m.selective, block), append(m.core, core), m.flops+block.flops
 		if mixer.ContextFLOPs > 0 {

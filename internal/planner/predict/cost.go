@@ -78,6 +78,14 @@ func (m *costModel) kernelSeconds(op device.Op) float64 {
 	if gemm, ok := op.(*device.MatMul); ok && gemm.Accumulate {
 		work.Bytes += gemm.C.Bytes() // read as well as written
 	}
+	if gemm, ok := op.(*device.GroupedMatMul); ok {
+		if gemm.Accumulate {
+			work.Bytes += gemm.C.Bytes()
+		}
+		if m.gpu() && !gemm.TransA { // on average, half of an expert's last 64 rows are padding
+			work.FLOPs += 2 * 32 * int64(min(gemm.Groups, gemm.M)) * int64(gemm.N) * int64(gemm.K)
+		}
+	}
 	if attention, ok := op.(*device.AttentionBackward); ok && m.gpu() {
 		// To avoid atomics, the CUDA kernels repeat two of the five products. Heads of 256 repeat one more to save registers.
 		products := int64(7)

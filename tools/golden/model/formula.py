@@ -41,7 +41,7 @@ def spread(name, shape):
         return 0.2, 0.0
     if name.endswith("embed_tokens.weight"):
         return 0.2, 0.0
-    return 1.5 / float(np.sqrt(np.float64(shape[1]))), 0.0
+    return 1.5 / float(np.sqrt(np.float64(shape[2 if ".experts." in name else 1]))), 0.0
 
 
 def weight(name, shape):

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import torch
-from make import QWEN2_UNTIED, QWEN3, QWEN3_5, VERSIONS, build, cross_entropy, gradients
+from make import QWEN2_UNTIED, QWEN3, QWEN3_5, QWEN3_5_MOE, VERSIONS, build, cross_entropy, gradients
 from safetensors.numpy import save_file
 
 Example = dict[str, list[Any]]
@@ -74,6 +74,7 @@ def main() -> None:
     write(Path(sys.argv[1]) / "qwen3", QWEN3, seed=1)
     write(Path(sys.argv[1]) / "qwen2-untied", QWEN2_UNTIED, seed=2)
     write(Path(sys.argv[1]) / "qwen3.5", QWEN3_5, seed=3)
+    write(Path(sys.argv[1]) / "qwen3.5-moe", QWEN3_5_MOE, seed=4)
 
 
 if __name__ == "__main__":
