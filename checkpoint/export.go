@@ -71,7 +71,7 @@ type Export struct {
 	// Extra holds more files by base name, such as a model card and a license.
 	Extra map[string][]byte
 
-	// Layout, from Weights.Layout, gives the export of a Qwen3.5 model the tensor names and
+	// Layout, from Weights.Layout, gives the export the tensor names and
 	// types of the files that it was trained from. If those are multimodal or have mtp tensors,
 	// Source is their directory: it supplies config.json, the processor files and the tensors
 	// outside the decoder, which are copied byte for byte.
@@ -174,10 +174,11 @@ func (x *Export) write(out sink) error {
 	return out.writeBytes(safetensors.IndexFile, encodeJSON(map[string]any{"metadata": map[string]int64{"total_size": total}, "weight_map": files}))
 }
 
-// exported is a tensor of the export: a parameter, or else a copy of the source's Data.
+// exported is a tensor of the export: a range of a parameter, or else a copy of the source's Data.
 type exported struct {
 	safetensors.Tensor
-	param model.Param
+	param    string
+	first, n int
 }
 
 // shard is the tensors of one file.
@@ -197,11 +198,13 @@ func (x *Export) shards(copied []safetensors.Tensor) []shard {
 		s.tensors, s.bytes = append(s.tensors, t), s.bytes+n
 	}
 	for _, p := range x.Config.Params() {
-		entry := safetensors.Entry{Name: x.Layout.Name(p.Name), DType: x.Type, Shape: shapeOf(p)}
-		if x.Layout.KeepsF32(p.Name) {
-			entry.DType = safetensors.F32
+		for i, part := range x.Layout.Tensors(p) {
+			entry := safetensors.Entry{Name: x.Layout.Name(part.Name), DType: x.Type, Shape: shapeOf(part)}
+			if x.Layout.KeepsF32(p.Name) {
+				entry.DType = safetensors.F32
+			}
+			add(exported{safetensors.Tensor{Entry: entry}, p.Name, i * part.Len(), part.Len()}, int64(part.Len())*entry.DType.Size())
 		}
-		add(exported{safetensors.Tensor{Entry: entry}, p}, int64(p.Len())*entry.DType.Size())
 	}
 	for _, t := range copied {
 		add(exported{Tensor: t}, int64(len(t.Data)))
@@ -227,19 +230,19 @@ func (x *Export) writeShard(w io.Writer, s shard) error {
 	}
 	values, encoded := make([]float32, exportChunk), make([]byte, 4*exportChunk)
 	for _, t := range s.tensors {
-		p, size := t.param, int(t.DType.Size())
-		if p.Name == "" {
+		size := int(t.DType.Size())
+		if t.param == "" {
 			if err := copyTensor(w, t.Tensor); err != nil {
 				return err
 			}
 			continue
 		}
-		for first := 0; first < p.Len(); first += exportChunk {
-			n := min(exportChunk, p.Len()-first)
-			if err := x.Weight(p.Name, first, values[:n]); err != nil {
+		for first := t.first; first < t.first+t.n; first += exportChunk {
+			n := min(exportChunk, t.first+t.n-first)
+			if err := x.Weight(t.param, first, values[:n]); err != nil {
 				return err
 			}
-			floats.InPieces(n, func(begin, end int) { x.encode(encoded[begin*size:], values[begin:end], t.DType, p.Name, first+begin) })
+			floats.InPieces(n, func(begin, end int) { x.encode(encoded[begin*size:], values[begin:end], t.DType, t.param, first+begin) })
 			if _, err := w.Write(encoded[:n*size]); err != nil {
 				return err
 			}

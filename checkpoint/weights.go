@@ -24,8 +24,9 @@ import (
 // model's configuration.
 type Weights struct {
 	dir     *safetensors.Dir
-	params  []model.Param
-	tensors map[string]safetensors.Tensor // by parameter name
+	params  []model.Param                 // as they are stored
+	tensors map[string]safetensors.Tensor // by the names of params
+	parts   map[string][]model.Param      // by the model's parameter; see layout.Layout.Tensors
 	copied  []safetensors.Tensor          // those that are no part of the decoder, sorted by name
 	layout  layout.Layout
 }
@@ -34,13 +35,18 @@ type Weights struct {
 // the parameters of cfg, with the right shapes, as F32, BF16 or F16. Prefixes
 // that wrappers such as torch.compile add to names are ignored, and a tied matrix
 // may be stored under either name. A Qwen3.5 model may also have a vision encoder and mtp
-// tensors, which only exports use. The error has a line for each mismatch.
+// tensors, which only exports use. Routed experts may be fused or separate. The error has a line for each mismatch.
 func OpenWeights(dir string, cfg model.Config) (*Weights, error) {
 	d, err := safetensors.OpenDir(dir)
 	if err != nil {
 		return nil, fmt.Errorf("the weights of %s cannot be used:\n%w", dir, err)
 	}
-	w := &Weights{dir: d, params: cfg.Params(), tensors: map[string]safetensors.Tensor{}}
+	w := &Weights{dir: d, tensors: map[string]safetensors.Tensor{}, parts: map[string][]model.Param{}}
+	w.layout.Fused = layout.FindFused(d.Names())
+	for _, p := range cfg.Params() {
+		w.parts[p.Name] = w.layout.Tensors(p)
+		w.params = append(w.params, w.parts[p.Name]...)
+	}
 	// Unexpected tensors come first: they often explain the missing ones.
 	canonical, prefix := canonicalNames(d.Names())
 	errs := w.index(cfg, canonical)
@@ -133,11 +139,19 @@ func sameTensor(a, b safetensors.Tensor) bool {
 // Read converts len(dst) elements of a parameter, from element first on, to
 // float32 without rounding. It uses all cores, and panics if the range is invalid.
 func (w *Weights) Read(param string, first int, dst []float32) {
-	from := w.tensors[param]
-	size := int(from.DType.Size())
-	if first < 0 || (first+len(dst))*size > len(from.Data) {
+	parts := w.parts[param]
+	if len(parts) == 0 || first < 0 || first+len(dst) > len(parts)*parts[0].Len() {
 		panic(fmt.Sprintf("checkpoint: parameter %s is shorter than %d elements from %d on", param, len(dst), first))
 	}
+	for each := parts[0].Len(); len(dst) > 0; {
+		n := min(len(dst), each-first%each)
+		decode(w.tensors[parts[first/each].Name], first%each, dst[:n])
+		first, dst = first+n, dst[n:]
+	}
+}
+
+func decode(from safetensors.Tensor, first int, dst []float32) {
+	size := int(from.DType.Size())
 	floats.InPieces(len(dst), func(begin, end int) {
 		floats.Decode(dst[begin:end], from.Data[(first+begin)*size:(first+end)*size], from.DType)
 	})
@@ -190,6 +204,6 @@ func digest(ctx context.Context, tensors []safetensors.Tensor) (string, error) {
 
 // Close unmaps the files. A second call does nothing.
 func (w *Weights) Close() error {
-	w.tensors, w.copied = nil, nil
+	w.tensors, w.parts, w.copied = nil, nil, nil
 	return w.dir.Close()
 }

@@ -34,7 +34,10 @@ func (v visionConfig) params(out int64) int64 {
 // mtpParams counts a projection of two hidden states, three norms, and blocks with gated attention.
 func mtpParams(c model.Config, layers int64) int64 {
 	h, head := int64(c.Hidden), int64(c.HeadSize)
-	block := h*head*int64(3*c.Heads+2*c.KVHeads) + 2*head + 3*h*int64(c.MLP) + 2*h
+	block := h*head*int64(3*c.Heads+2*c.KVHeads) + 2*head + 2*h
+	for _, l := range c.Sublayers(0)[1].Linears {
+		block += int64(max(l.Experts, 1)) * int64(l.In) * int64(l.Out)
+	}
 	return min(layers, 1)*(2*h*h+3*h) + layers*block
 }
 

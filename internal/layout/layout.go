@@ -1,5 +1,5 @@
-// Package layout describes how a Qwen3.5 model's files differ from its decoder's parameter table,
-// so that an export can restore them. The Hub's files nest the decoder in a multimodal model, beside
+// Package layout describes how a model's files differ from its decoder's parameter table,
+// so that an export can restore them. Experts may have a tensor each. The Hub's files of Qwen3.5 nest the decoder in a multimodal model, beside
 // a vision encoder and a multi-token prediction layer, and keep a few parameters in float32.
 //
 // It must not know training or the network.
@@ -26,6 +26,9 @@ type Layout struct {
 	Nested bool `json:"nested,omitempty"`
 	// F32 lists the DeltaNet parameters that are stored as float32, by their names within a block.
 	F32 []string `json:"f32,omitempty"`
+	// Fused lists the ExpertParams that are stored whole. Of the others, each routed expert has its
+	// own matrices. transformers writes both forms, even within one file.
+	Fused []string `json:"fused,omitempty"`
 
 	// VisionBytes and MTPBytes are the sizes of the tensors that an export copies.
 	VisionBytes int64 `json:"vision_bytes,omitempty"`

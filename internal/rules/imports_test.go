@@ -113,7 +113,7 @@ var parts = map[string]part{
 	"internal/rules":             {nil, "it reads the code as text"},
 	"internal/golden":            {nil, "it reads golden files, for the tests of any part"},
 	"internal/optest":            {[]string{"internal/opcheck", "internal/testutil/testtier"}, "it tests any implementation of the compute seam against the reference"},
-	"internal/testutil/hubmodel": {[]string{"model", "internal/floats", "data"}, "it writes a small model for the tests of any part"},
+	"internal/testutil/hubmodel": {[]string{"model", "internal/floats", "internal/layout", "data"}, "it writes a small model for the tests of any part"},
 	"internal/testutil/allocs":   {nil, "it counts allocations for the tests of any part"},
 	"internal/testutil/pairwise": {nil, "it chooses cases for the tests of any part"},
 

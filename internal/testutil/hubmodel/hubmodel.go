@@ -16,6 +16,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/floats"
+	"github.com/gofsdp/gofsdp/internal/layout"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/safetensors"
 )
@@ -50,11 +51,26 @@ const template = `{% for m in messages %}{{ '<|im_start|>' + m.role + '\n' }}` +
 
 // Write writes the model to dir. The vision encoder has a grid of side × side positions,
 // which takes 16 × side² bytes and lets a test choose the size of the files.
-func Write(dir string, side int) error {
+func Write(dir string, side int) error { return write(dir, fmt.Sprintf(config, side*side), side) }
+
+const experts = `"num_experts": 6, "num_experts_per_tok": 2, "moe_intermediate_size": 24`
+
+// WriteExperts writes a mixture of experts as the Hub has it: a qwen3_5_moe with fused experts, or
+// a qwen3_moe with separate ones.
+func WriteExperts(dir, modelType string) error {
+	if modelType == "qwen3_moe" {
+		return write(dir, `{"model_type": "qwen3_moe", "vocab_size": 272, "eos_token_id": 257, "hidden_size": 64, "num_hidden_layers": 2,
+			"max_position_embeddings": 512, "num_attention_heads": 2, "num_key_value_heads": 1, "norm_topk_prob": true, `+experts+"}", 0)
+	}
+	return write(dir, strings.NewReplacer(`"qwen3_5`, `"qwen3_5_moe`, "Qwen3_5For", "Qwen3_5MoeFor",
+		`"intermediate_size": 96`, experts+`, "shared_expert_intermediate_size": 16`).Replace(fmt.Sprintf(config, 4)), 2)
+}
+
+func write(dir, config string, side int) error {
 	vocabulary, err := tokenizerFile()
 	errs := []error{err, os.MkdirAll(dir, 0o777)}
 	for name, content := range map[string]string{
-		"config.json":              fmt.Sprintf(config, side*side),
+		"config.json":              config,
 		"tokenizer.json":           string(vocabulary),
 		"tokenizer_config.json":    `{"tokenizer_class": "PreTrainedTokenizerFast", "eos_token": "<|im_end|>", "pad_token": "<|endoftext|>"}`,
 		"chat_template.jinja":      template,
@@ -88,7 +104,7 @@ func tokenizerFile() ([]byte, error) {
 	return json.Marshal(file)
 }
 
-// tensors lists the decoder, the whole vision encoder and a part of the mtp layer.
+// tensors lists the decoder and, for a Qwen3.5, the whole vision encoder and a part of the mtp layer.
 func tensors(cfg model.Config, positions int64) (entries []safetensors.Entry) {
 	add := func(name string, shape ...int64) {
 		dtype := safetensors.BF16
@@ -97,14 +113,27 @@ func tensors(cfg model.Config, positions int64) (entries []safetensors.Entry) {
 		}
 		entries = append(entries, safetensors.Entry{Name: name, DType: dtype, Shape: shape})
 	}
-	add("mtp.fc.weight", 64, 128)
-	add("mtp.layers.0.input_layernorm.weight", 64)
-	for _, p := range cfg.Params() {
-		var shape []int64
-		for _, n := range p.Shape {
-			shape = append(shape, int64(n))
+	files := layout.Layout{Nested: cfg.Recurrent(), Fused: layout.ExpertParams}
+	if files.Nested {
+		add("mtp.fc.weight", 64, 128)
+		add("mtp.layers.0.input_layernorm.weight", 64)
+	} else {
+		files.Fused = nil
+	}
+	if files.Nested && cfg.Experts.Count > 0 {
+		add("mtp.layers.0.mlp.experts.0.up_proj.weight", 24, 64)
+	}
+	for _, param := range cfg.Params() {
+		for _, p := range files.Tensors(param) {
+			var shape []int64
+			for _, n := range p.Shape {
+				shape = append(shape, int64(n))
+			}
+			add(files.Name(p.Name), shape...)
 		}
-		add(strings.Replace(p.Name, "model.", "model.language_model.", 1), shape...)
+	}
+	if !files.Nested {
+		return entries
 	}
 	add("model.visual.pos_embed.weight", positions, 8)
 	modules := map[string][]int64{
@@ -130,8 +159,8 @@ func writeWeights(path string, entries []safetensors.Entry) error {
 		switch {
 		case strings.HasSuffix(e.Name, "A_log"):
 			mean, std = -3, 1
-		case strings.HasSuffix(e.Name, "linear_attn.norm.weight"):
-			mean = 1
+		case strings.HasSuffix(e.Name, "linear_attn.norm.weight"), strings.HasSuffix(e.Name, "norm.weight") && !strings.HasPrefix(entries[0].Name, "mtp."):
+			mean = 1 // Qwen3.5's other norms add 1 to their weight
 		case e.Name == "lm_head.weight" || strings.Contains(e.Name, "embed_tokens") || strings.Contains(e.Name, "conv1d"):
 			std = 0.4 // with smaller rows in a frozen head, no adapter could make a token certain
 		}

@@ -50,6 +50,15 @@ def stored(directory):
     return tensors
 
 
+def fuse_experts(tensors):
+    """Replaces the matrices of separate experts with the parameters that transformers makes of them."""
+    for module in [name.removesuffix("0.down_proj.weight") for name in tensors if name.endswith(".experts.0.down_proj.weight")]:
+        count = len(tensors[module.removesuffix("experts.") + "gate.weight"])
+        gate, up, down = (torch.stack([tensors.pop(f"{module}{e}.{part}_proj.weight") for e in range(count)]) for part in ("gate", "up", "down"))
+        tensors[module + "gate_up_proj"], tensors[module + "down_proj"] = torch.cat([gate, up], dim=1), down
+    return tensors
+
+
 def bits(t):
     return t.contiguous().view(torch.int32 if t.dtype == torch.float32 else torch.int16)
 
@@ -57,7 +66,7 @@ def bits(t):
 def check_weights(golden, case, directory):
     with open(os.path.join(golden, case, "case.json")) as f:
         want = json.load(f)
-    files = stored(directory)
+    files = fuse_experts(stored(directory))
     (dtype,) = {t.dtype for t in files.values()}
     expected = {p["name"]: torch.from_numpy(weight(p["name"], tuple(p["shape"]))).to(dtype) for p in want["parameters"]}
     assert files.keys() == expected.keys(), files.keys() ^ expected.keys()
