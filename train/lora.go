@@ -16,7 +16,7 @@ import (
 type LoRA struct {
 	Rank        int      `yaml:"rank" default:"0" min:"0" max:"4096" help:"Rank of the adapters, such as 16. 0 trains all weights, unless the model is an adapter, which is then trained further."`
 	Alpha       float64  `yaml:"alpha" default:"0" min:"0" help:"The adapters' output is scaled by alpha / rank. 0 uses twice the rank."`
-	Targets     []string `yaml:"targets" default:"[]" help:"Projections that get adapters, such as q_proj, k_proj, v_proj, o_proj, gate_proj, up_proj and down_proj; in Qwen3.5's DeltaNet blocks, in_proj_qkv, in_proj_z, in_proj_b, in_proj_a and out_proj. An empty list, like all-linear, means every linear layer of the blocks."`
+	Targets     []string `yaml:"targets" default:"[]" help:"Projections that get adapters, such as q_proj, k_proj, v_proj, o_proj, gate_proj, up_proj and down_proj; in Qwen3.5's DeltaNet blocks, in_proj_qkv, in_proj_z, in_proj_b, in_proj_a and out_proj. In a mixture of experts, experts.gate_up_proj and experts.down_proj. An empty list, like all-linear, means every linear layer of the blocks except the routers, gate and shared_expert_gate."`
 	Base        string   `yaml:"base" default:"auto" enum:"auto,full,nf4" help:"How the frozen weights are held: full is train.precision, and nf4 quantizes the projections to 4 bits (QLoRA). auto is full, or for a model that is an adapter, what it was trained with."`
 	AdapterBase string   `yaml:"adapter_base" default:"" help:"For a model that is an adapter: its base, in place of the one that it records. A directory, a Hub name or an s3:// URI."`
 	Merge       bool     `yaml:"merge" default:"true" help:"Besides adapter/, export the merged model/ if the disk has space for it."`
@@ -76,7 +76,7 @@ func (l LoRA) checkUnused(cfg model.Config) error {
 	check("alpha", l.Alpha != 0)
 	check("targets", len(l.Targets) > 0)
 	check("base", l.Base == adapter.NF4)
-	present := adapter.ProjectionsOf(adapter.NewSpec(cfg, 1, 1, nil))
+	present := adapter.ProjectionsOf(adapter.NewSpec(cfg, 1, 1, model.LinearNames()))
 	for _, target := range l.Targets {
 		if slices.Contains(model.LinearNames(), target) && !slices.Contains(present, target) {
 			errs = append(errs, fmt.Errorf("train.lora.targets: this model has no %s; choose among %s, or %s", target, strings.Join(present, ", "), adapter.AllLinear))
@@ -102,6 +102,15 @@ func warnOfSkippedMixers(spec *lora.Spec, cfg model.Config, log func(string, ...
 	}
 }
 
+// warnOfSkippedExperts warns if new adapters cover the shared expert but no routed one, as the usual
+// lists of targets do.
+func warnOfSkippedExperts(spec *lora.Spec, log func(string, ...any)) {
+	shared := func(m lora.Module) bool { return strings.Contains(m.Name, ".shared_expert.") }
+	if slices.ContainsFunc(spec.Modules, shared) && !slices.ContainsFunc(spec.Modules, func(m lora.Module) bool { return m.Experts > 0 }) {
+		log("warning: train.lora.targets: only the shared expert gets adapters, not the routed ones; add experts.gate_up_proj and experts.down_proj, or use %s", adapter.AllLinear)
+	}
+}
+
 // adopt takes the settings of an adapter that is trained further. Those that are set must agree with it.
 func (l *LoRA) adopt(a *adapter.Adapter, cfg model.Config) error {
 	var errs []error
@@ -115,7 +124,9 @@ func (l *LoRA) adopt(a *adapter.Adapter, cfg model.Config) error {
 	var ranks []int
 	var alphas []float64
 	for _, m := range a.Spec.Modules {
-		ranks, alphas = append(ranks, m.Rank), append(alphas, adapter.Alpha(m))
+		if ranks, alphas = append(ranks, m.Rank), append(alphas, adapter.Alpha(m)); m.Experts > 0 {
+			ranks = append(ranks, m.Rank*cfg.Experts.Chosen) // the rank of which NewSpec gives experts this much
+		}
 	}
 	targets := adapter.ProjectionsOf(a.Spec)
 	if l.Rank != 0 && !slices.Contains(ranks, l.Rank) {

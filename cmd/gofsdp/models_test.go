@@ -61,6 +61,12 @@ func writeQwen35(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(hubmodel.Write(ts.MkAbs(args[0]), 4))
 }
 
+// writeExperts implements "experts MODEL_TYPE DIR", which writes a random mixture of experts.
+func writeExperts(ts *testscript.TestScript, neg bool, args []string) {
+	usage(ts, neg, args, 2, "experts MODEL_TYPE DIR")
+	ts.Check(hubmodel.WriteExperts(ts.MkAbs(args[1]), args[0]))
+}
+
 // sameLayout implements "same-layout SOURCE EXPORT".
 func sameLayout(ts *testscript.TestScript, neg bool, args []string) {
 	usage(ts, neg, args, 2, "same-layout SOURCE EXPORT")

@@ -90,7 +90,7 @@ func runScripts(t *testing.T, dir string) {
 			"exits": exits, "unchanged": unchanged, "corpus": corpus, "bytes": writeBytes,
 			"same-settings": sameSettings, "json": jsonValue, "held-out": heldOut,
 			"model": completeModel, "hub": serveHub, "s3": s3Command,
-			"qwen35": writeQwen35, "same-layout": sameLayout, "python": runPython, "loss": wantLoss,
+			"qwen35": writeQwen35, "experts": writeExperts, "same-layout": sameLayout, "python": runPython, "loss": wantLoss,
 		},
 	})
 }

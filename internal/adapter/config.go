@@ -24,6 +24,7 @@ type peftConfig struct {
 	rankPattern          patterns
 	alphaPattern         patterns
 	targets, excluded    selector
+	parameters           selector // target_parameters, which is always a list
 	saved                []string // modules_to_save
 	layers               []int
 	tokens               []int32            // the list form of trainable_token_indices
@@ -40,7 +41,7 @@ var ignoredFields = []string{
 
 // unsupportedFields change what an adapter computes, as do those that end in _config.
 var unsupportedFields = []string{
-	"use_dora", "lora_bias", "fan_in_fan_out", "target_parameters", "layer_replication",
+	"use_dora", "lora_bias", "fan_in_fan_out", "layer_replication",
 	"alora_invocation_tokens", "use_qalora", "use_bdlora",
 }
 
@@ -148,6 +149,7 @@ func (c *peftConfig) fields() map[string]field {
 		"rank_pattern":            into("an object of numbers", &c.rankPattern),
 		"alpha_pattern":           into("an object of numbers", &c.alphaPattern),
 		"target_modules":          into(names, &c.targets),
+		"target_parameters":       into("a list of parameter names", &c.parameters.names),
 		"exclude_modules":         into(names, &c.excluded),
 		"modules_to_save":         into("a list of module names", &c.saved),
 		"trainable_token_indices": into("a list of token ids, or an object of such lists", &c.tokens, &c.tokensByLayer),

@@ -16,11 +16,11 @@ func Initialize(spec *lora.Spec, seed uint64) Tensors {
 		h := fnv.New64a()
 		h.Write([]byte(m.A()))
 		key, bound := device.RandomKey(seed, h.Sum64()), float32(1/math.Sqrt(float64(m.In)))
-		a := make([]float32, m.Rank*m.In)
+		a := make([]float32, max(m.Experts, 1)*m.Rank*m.In)
 		for i := range a {
 			a[i] = bound * (float32(int64(device.RandomAt(key, uint64(i)))>>40) / (1 << 23))
 		}
-		tensors[m.A()], tensors[m.B()] = a, make([]float32, m.Out*m.Rank)
+		tensors[m.A()], tensors[m.B()] = a, make([]float32, max(m.Experts, 1)*m.Out*m.Rank)
 	}
 	return tensors
 }

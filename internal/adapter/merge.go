@@ -27,11 +27,11 @@ func RandomWeights(cfg model.Config, seed uint64) ReadFunc {
 func Merge(base ReadFunc, cfg model.Config, spec *lora.Spec, tensors Tensors) ReadFunc {
 	modules, quantized := map[string]lora.Module{}, map[string]int{}
 	for _, m := range spec.Modules {
-		modules[m.Name+".weight"] = m
+		modules[m.Weight()] = m
 	}
 	for _, p := range projections(cfg) {
-		if spec.NF4 && p.quantize {
-			quantized[p.Name+".weight"] = p.Out * p.In
+		if spec.NF4 && p.linear.Quantize {
+			quantized[p.Weight()] = max(p.Experts, 1) * p.Out * p.In
 		}
 	}
 	return func(param string, first int, dst []float32) {
@@ -64,7 +64,8 @@ func readDequantized(base ReadFunc, param string, size, first int, dst []float32
 	copy(dst, blocks[first-from:])
 }
 
-// addUpdate adds Scale·BA to dst, the elements of a module's matrix from first on.
+// addUpdate adds Scale·BA to dst, the elements of a module's matrix from first on. The
+// matrices of experts follow each other.
 func addUpdate(dst []float32, first int, m lora.Module, a, b []float32) {
 	sums := make([]float32, m.In)
 	for len(dst) > 0 {
@@ -72,7 +73,7 @@ func addUpdate(dst []float32, first int, m lora.Module, a, b []float32) {
 		sum := sums[:min(len(dst), m.In-column)]
 		clear(sum)
 		for k, factor := range b[row*m.Rank:][:m.Rank] {
-			for i, v := range a[k*m.In+column:][:len(sum)] {
+			for i, v := range a[(row/m.Out*m.Rank+k)*m.In+column:][:len(sum)] {
 				sum[i] += factor * v
 			}
 		}

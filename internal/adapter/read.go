@@ -197,6 +197,9 @@ const maxErrors = 8
 // checkTensors rejects unexpected, missing and misshapen tensors. PEFT only warns of the
 // first two, and then computes something close to the base's output.
 func (a *Adapter) checkTensors(file *safetensors.File) error {
+	if err := a.checkExpertLayout(file); err != nil {
+		return err
+	}
 	var problems []string
 	expected := a.expected()
 	for _, name := range file.Names() {
@@ -241,7 +244,11 @@ func (a *Adapter) Digest() (string, error) {
 	}
 	defer file.Close()
 	h := sha256.New()
-	fmt.Fprintln(h, *a.Spec)
+	var modules []string
+	for _, m := range a.Spec.Modules { // checkpoints store the digest, so this text must not change
+		modules = append(modules, fmt.Sprintf("{%s %d %d %d %v}", m.Name, m.In, m.Out, m.Rank, m.Scale))
+	}
+	fmt.Fprintf(h, "{%v %v %v %v}\n", modules, a.Spec.EmbedRows, a.Spec.HeadRows, a.Spec.NF4)
 	_, err = io.Copy(h, file)
 	return fmt.Sprintf("%x", h.Sum(nil)), err
 }
@@ -255,12 +262,13 @@ func (a *Adapter) Load() (Tensors, error) {
 	defer file.Close()
 	values := Tensors{}
 	for _, want := range a.tensors() {
-		t, ok := file.Tensor(storedName(want.Name, a.nested))
+		t, ok := file.Tensor(want.stored)
 		if !ok || !floats.Readable(t.DType) || int64(len(t.Data)) != int64(want.Len())*t.DType.Size() {
 			return nil, a.changedError()
 		}
 		values[want.Name] = make([]float32, want.Len())
 		floats.Decode(values[want.Name], t.Data, t.DType)
+		values[want.Name] = want.fromFile(values[want.Name])
 		if slices.ContainsFunc(values[want.Name], func(v float32) bool { return !(math.Abs(float64(v)) <= math.MaxFloat32) }) {
 			return nil, exit.User(fmt.Errorf("%s: tensor %s has values that are not finite; use an adapter from before its training diverged", filepath.Join(a.Dir, hfcache.AdapterWeightsFile), t.Name))
 		}

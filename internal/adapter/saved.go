@@ -108,17 +108,17 @@ func (a *Adapter) expected() map[string][]int {
 		}
 	}
 	for _, t := range a.tensors() {
-		shapes[storedName(t.Name, a.nested)] = []int{t.Rows, t.Cols}
+		shapes[t.stored] = t.shape
 	}
 	return shapes
 }
 
 // tensors lists the low-rank matrices and the token rows.
-func (a *Adapter) tensors() []lora.Tensor {
-	list := a.Spec.Tensors(a.Config.Hidden)
+func (a *Adapter) tensors() []fileTensor {
+	list := fileTensors(a.Spec, a.Config.Hidden, a.nested)
 	for _, m := range a.changes.updates {
 		right, left := updateTensors(m)
-		list = append(list, right, left)
+		list = append(list, plainTensor(right, a.nested), plainTensor(left, a.nested))
 	}
 	return list
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/model"
 )
 
-// AllLinear is PEFT's name for every linear that a sublayer declares.
+// AllLinear is PEFT's name for every linear that a sublayer declares. Here it includes routed experts, and no router.
 const AllLinear = "all-linear"
 
 const (
@@ -24,13 +24,13 @@ const (
 type projection struct {
 	lora.Module // without rank and scale
 	layer       int
-	quantize    bool
+	linear      model.Linear
 }
 
 func projections(cfg model.Config) (list []projection) {
 	for layer := range cfg.Layers {
 		for _, l := range cfg.Linears(layer) {
-			list = append(list, projection{lora.Module{Name: l.Name, In: l.In, Out: l.Out}, layer, l.Quantize})
+			list = append(list, projection{lora.Module{Name: l.Name, In: l.In, Out: l.Out, Experts: l.Experts}, layer, l})
 		}
 	}
 	return list
@@ -39,12 +39,13 @@ func projections(cfg model.Config) (list []projection) {
 func leaf(name string) string { return name[strings.LastIndexByte(name, '.')+1:] }
 
 // NewSpec describes new adapters on the linears with the given short names, in every block that
-// has them. No targets, like AllLinear, means all linears.
+// has them. No targets, like AllLinear, means all linears but the routers. A token's experts share
+// the rank, so each gets a part of it, with the same scale.
 func NewSpec(cfg model.Config, rank int, alpha float64, targets []string) *lora.Spec {
-	spec := &lora.Spec{}
+	spec, all := &lora.Spec{}, len(targets) == 0 || slices.Contains(targets, AllLinear)
 	for _, p := range projections(cfg) {
-		if len(targets) == 0 || slices.Contains(targets, AllLinear) || slices.Contains(targets, leaf(p.Name)) {
-			p.Rank, p.Scale = rank, alpha/float64(rank)
+		if all && !p.linear.Router || slices.Contains(targets, lora.ShortName(p.Name)) {
+			p.Rank, p.Scale = max(rank/max(p.linear.Chosen, 1), 1), alpha/float64(rank)
 			spec.Modules = append(spec.Modules, p.Module)
 		}
 	}
@@ -77,7 +78,9 @@ func (c *peftConfig) spec(cfg model.Config, nested bool, has func(tensor string)
 	spec := &lora.Spec{}
 	for _, p := range projections(cfg) {
 		name := layout.Rename(p.Name, nested)
-		if !c.selects(name, p.layer, has(p.A()) || has(p.B())) {
+		if weight := layout.Rename(p.Weight(), nested); c.parameters.matches(weight) {
+			name = weight
+		} else if isParameter(p.Module) || !c.selects(name, p.layer, has(p.A()) || has(p.B())) {
 			continue
 		}
 		if p.Rank, p.Scale = c.hyperparameters(name); p.Rank < 1 || p.Rank > maxRank {

@@ -8,11 +8,11 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/floats"
 	"github.com/gofsdp/gofsdp/internal/hfcache"
-	"github.com/gofsdp/gofsdp/internal/layout"
 	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/safetensors"
@@ -56,13 +56,13 @@ func (x Export) Stream(create func(name string) (io.WriteCloser, error)) error {
 }
 
 func (x Export) writeTensors(w io.Writer) error {
-	tensors := x.Spec.Tensors(x.Model.Config.Hidden)
+	tensors := fileTensors(x.Spec, x.Model.Config.Hidden, x.Model.Layout.Multimodal)
 	entries := make([]safetensors.Entry, len(tensors))
 	for i, t := range tensors {
 		if n := len(x.Tensors[t.Name]); n != t.Len() {
 			panic(fmt.Sprintf("adapter: tensor %s has %d elements, not %d", t.Name, n, t.Len()))
 		}
-		entries[i] = safetensors.Entry{Name: storedName(t.Name, x.Model.Layout.Multimodal), DType: safetensors.F32, Shape: []int64{int64(t.Rows), int64(t.Cols)}}
+		entries[i] = safetensors.Entry{Name: t.stored, DType: safetensors.F32, Shape: []int64{int64(t.shape[0]), int64(t.shape[1])}}
 	}
 	encoded, err := safetensors.Header(entries, map[string]string{"format": "pt"})
 	if err == nil {
@@ -73,7 +73,7 @@ func (x Export) writeTensors(w io.Writer) error {
 			break
 		}
 		encoded = slices.Grow(encoded[:0], 4*t.Len())[:4*t.Len()]
-		floats.Encode(encoded, x.Tensors[t.Name], safetensors.F32)
+		floats.Encode(encoded, t.toFile(x.Tensors[t.Name]), safetensors.F32)
 		_, err = w.Write(encoded)
 	}
 	return err
@@ -85,9 +85,13 @@ func (x Export) writeTensors(w io.Writer) error {
 func ConfigFiles(spec *lora.Spec, base Base, cfg model.Config, nested bool) map[string][]byte {
 	rank, rankPattern := overrides(spec, nested, func(m lora.Module) float64 { return float64(m.Rank) })
 	alpha, alphaPattern := overrides(spec, nested, Alpha)
+	modules, parameters := targets(spec, cfg, nested)
 	fields := map[string]any{
 		"peft_type": "LORA", "task_type": "CAUSAL_LM", "base_model_name_or_path": base.Name,
-		"r": rank, "lora_alpha": alpha, "target_modules": targetModules(spec, cfg, nested),
+		"r": rank, "lora_alpha": alpha, "target_modules": modules,
+	}
+	if len(parameters) > 0 {
+		fields["target_parameters"] = parameters
 	}
 	if base.Revision != "" {
 		fields["revision"] = base.Revision
@@ -131,7 +135,7 @@ func overrides(spec *lora.Spec, nested bool, value func(lora.Module) float64) (c
 	}
 	for _, m := range spec.Modules {
 		if v := value(m); v != common {
-			others[layout.Rename(m.Name, nested)] = v
+			others[peftKey(m, nested)] = v
 		}
 	}
 	return common, others
@@ -140,19 +144,34 @@ func overrides(spec *lora.Spec, nested bool, value func(lora.Module) float64) (c
 // ProjectionsOf returns the short names of the linears that have an adapter in any layer.
 func ProjectionsOf(spec *lora.Spec) []string {
 	return slices.DeleteFunc(model.LinearNames(), func(name string) bool {
-		return !slices.ContainsFunc(spec.Modules, func(m lora.Module) bool { return leaf(m.Name) == name })
+		return !slices.ContainsFunc(spec.Modules, func(m lora.Module) bool { return lora.ShortName(m.Name) == name })
 	})
 }
 
-// targetModules names the adapted projections or, if some layers lack an adapter on one, every adapted module.
-func targetModules(spec *lora.Spec, cfg model.Config, nested bool) (names []string) {
-	if short := ProjectionsOf(spec); len(spec.Modules) == len(NewSpec(cfg, 1, 1, short).Modules) {
-		return short
-	}
+// targets returns target_modules and target_parameters. They name the adapted projections or, if
+// some layers lack an adapter on one, every adapted module.
+func targets(spec *lora.Spec, cfg model.Config, nested bool) (modules, parameters []string) {
+	short := ProjectionsOf(spec)
+	everyLayer := len(spec.Modules) == len(NewSpec(cfg, 1, 1, short).Modules)
 	for _, m := range spec.Modules {
-		names = append(names, layout.Rename(m.Name, nested))
+		key := peftKey(m, nested)
+		switch {
+		case !isParameter(m):
+			modules = append(modules, key)
+			continue
+		case everyLayer:
+			key = key[strings.LastIndex(key, "mlp."):]
+		}
+		if !slices.Contains(parameters, key) {
+			parameters = append(parameters, key)
+		}
 	}
-	return names
+	if everyLayer {
+		modules = slices.DeleteFunc(short, func(name string) bool {
+			return !slices.ContainsFunc(modules, func(module string) bool { return leaf(module) == name })
+		})
+	}
+	return modules, parameters
 }
 
 func encodeJSON(value any) []byte {

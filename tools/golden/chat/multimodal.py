@@ -10,9 +10,8 @@ import torch
 from transformers import AutoModelForImageTextToText, AutoTokenizer
 
 
-def load(directory: str) -> Any:
+def load(directory: str, loader: Any = AutoModelForImageTextToText) -> Any:
     """Load a model, and fail where transformers would only warn of missing or unexpected tensors."""
-    loader: Any = AutoModelForImageTextToText
     model, info = loader.from_pretrained(directory, dtype=torch.float32, output_loading_info=True)
     if any(info.values()):
         raise ValueError(f"{directory}: {info}")

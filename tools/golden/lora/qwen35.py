@@ -44,8 +44,8 @@ def print_replies() -> None:
     print(directory, *(reply(model, directory, message, eos_token_id=stops) for message in MESSAGES))
 
 
-def write_loss(model: Any, name: str) -> None:
-    tokenizer: Any = AutoTokenizer.from_pretrained("base")
+def write_loss(model: Any, name: str, base: str = "base") -> None:
+    tokenizer: Any = AutoTokenizer.from_pretrained(base)
     ids = torch.tensor([[*tokenizer.encode(Path("text.txt").read_text()), tokenizer.eos_token_id]])
     Path(name + ".loss").write_text(str(model(input_ids=ids, labels=ids, use_cache=False).loss.item()))
 
