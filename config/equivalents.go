@@ -36,6 +36,7 @@ var equivalents = []struct{ names, advice string }{
 	{"gradient_accumulation_steps", "use train.batch, the sequences per step over all ranks; accumulation follows from train.micro_batch"},
 	{"gradient_checkpointing", "use train.recompute"},
 	{"max_grad_norm", "use train.clip"},
+	{"router_aux_loss_coef moe_aux_loss_coef output_router_logits", "there is no load-balancing loss; the report shows the busiest expert's load"},
 	{"optim", "the optimizer is always AdamW; see train.optimizer"},
 	{"adam_beta1", "use train.optimizer.beta1"},
 	{"adam_beta2", "use train.optimizer.beta2"},
@@ -47,7 +48,7 @@ var equivalents = []struct{ names, advice string }{
 
 	{"r lora_r lora_rank use_peft", "use train.lora.rank"},
 	{"lora_alpha", "use train.lora.alpha"},
-	{"target_modules lora_target_modules lora_target", "use train.lora.targets"},
+	{"target_modules target_parameters lora_target_modules lora_target", "use train.lora.targets"},
 	{"load_in_4bit quantization_bit", "set train.lora.base to nf4"},
 	{"lora_dropout dropout", "there is no dropout; against overfitting, lower train.epochs"},
 

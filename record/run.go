@@ -135,6 +135,10 @@ type Figures struct {
 	HeldOutRewardAccuracy Value[float64] `json:"held_out_reward_accuracy,omitzero"`
 	ReferenceSeconds      Value[float64] `json:"reference_seconds,omitzero"`
 
+	// BusiestExpertLoad is the largest ratio of an expert's rows to the mean in its block, on
+	// rank 0 in the last attempt. A dense model has none.
+	BusiestExpertLoad Value[float64] `json:"busiest_expert_load,omitzero"`
+
 	// Transport is what carried the collectives of several ranks: "efa", "tcp", "shm" and
 	// so on, followed by " (simulated)" on the simulator. On GPUs it comes from NCCL's logs.
 	Transport Value[string] `json:"transport,omitzero"`

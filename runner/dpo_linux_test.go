@@ -136,14 +136,15 @@ func TestDPOResumeOnNewPairsRecomputesTheReference(t *testing.T) {
 }
 
 // Without shared storage, the reference travels through the launcher in both directions.
-// The model is a Qwen3.5, so the pairs also share their prompts' recurrent states.
+// The model is a Qwen3.5 with experts, so the pairs also share their prompts' recurrent states.
 func TestHybridDPOClusterRecoversFromKill(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	dir := t.TempDir()
 	addChatInputs(t, dir)
-	writeFile(t, filepath.Join(dir, "model", "config.json"), strings.NewReplacer(`"qwen2"`, `"qwen3_5_text"`, `"num_hidden_layers": 1`,
+	writeFile(t, filepath.Join(dir, "model", "config.json"), strings.NewReplacer(`"qwen2"`, `"qwen3_5_moe_text"`, `"num_hidden_layers": 1`,
 		`"num_hidden_layers": 2, "full_attention_interval": 2, "linear_num_key_heads": 1, "linear_num_value_heads": 2, `+
+			`"num_experts": 6, "num_experts_per_tok": 2, "moe_intermediate_size": 8, "shared_expert_intermediate_size": 8, `+
 			`"linear_key_head_dim": 8, "linear_value_head_dim": 8`).Replace(testModel))
 	settings := append(dpoSettings(t), "model="+filepath.Join(dir, "model"), "train.steps=200", "train.lr=1e-4", "train.eval_every=50", "run.checkpoint.every=10", "run.failure.max_failures=1", "scaling.num_workers=2", "scaling.nodes=2")
 	want, c := mustTrain(t, testConfig(t, newInputs(t), settings...)), newTestCluster(t, settings...)

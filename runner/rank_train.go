@@ -70,6 +70,9 @@ func (r *preparedRank) train(ctx context.Context, peakFLOPS float64, saver *save
 			r.rec.Figures.ShareOfPeak = record.Unknown[float64]("a step was faster than the measured peak")
 		}
 		r.rec.Figures.PeakMemory = peakMemory()
+		if load := r.run.Engine.BusiestExpertLoad(); load > 0 {
+			r.rec.Figures.BusiestExpertLoad = record.Known(load)
+		}
 		err = r.endDivergedRun(errors.Join(err, r.send(event{Record: &r.rec})), saver)
 	}()
 	if saver.enabled() && r.inLockstep(err) {

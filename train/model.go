@@ -135,8 +135,12 @@ func (r *Run) Layout() layout.Layout {
 	return r.layout
 }
 
-// checkModelFiles warns of faults that copies of Qwen3.5 models often have.
+// checkModelFiles warns of a loss that is not computed, and of faults that copies of Qwen3.5 models often have.
 func (r *Run) checkModelFiles(log func(string, ...any)) {
+	if r.Model.Config.Experts.BalanceLoss {
+		log("warning: %s: output_router_logits asks for a load-balancing loss, which gofsdp does not compute; the report shows the busiest expert's load",
+			filepath.Join(r.Model.Dir, hfcache.ConfigFile))
+	}
 	if warning := r.layout.ProcessorWarning(r.Model.Dir); warning != "" {
 		log("warning: %s", warning)
 	}
