@@ -1,6 +1,7 @@
 package planreport
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -13,10 +14,15 @@ import (
 // planLoRA plans examples/lora.yaml on two g6.12xlarge.
 func planLoRA(t *testing.T, settings ...string) *Report {
 	t.Helper()
+	return planExample(t, "lora.yaml", append([]string{"model=qwen2.5-7b"}, settings...)...)
+}
+
+func planExample(t *testing.T, file string, settings ...string) *Report {
+	t.Helper()
 	var cfg config.Config
 	b := config.Bind(&cfg)
-	b.LoadFile("../../../../examples/lora.yaml")
-	for _, s := range append([]string{"model=qwen2.5-7b", "data.path=random", "scaling.hardware=g6.12xlarge"}, settings...) {
+	b.LoadFile("../../../../examples/" + file)
+	for _, s := range append([]string{"data.path=random", "scaling.hardware=g6.12xlarge"}, settings...) {
 		b.Set(s)
 	}
 	if err := b.Check(); err != nil {
@@ -54,6 +60,24 @@ func TestLongSequencesArePlannedToFit(t *testing.T) {
 		gpu, host := r.budgets[0].need, r.hostBudget().need
 		if _, pinned := r.plan.Apart(); r.Err() != nil || gpu > 22<<30 || host > 192<<30*3/4 || host < 4*pinned {
 			t.Errorf("%s: %d bytes per GPU and %d per node (%v)", settings, gpu, host, r.Err())
+		}
+	}
+}
+
+func TestExpertsArePlannedToFit(t *testing.T) {
+	testtier.Long(t)
+	for _, name := range []string{"qwen3-30b-a3b", "qwen3.5-35b-a3b"} {
+		plan := func(base string) *Report {
+			return planExample(t, "moe.yaml", "model="+name, "train.micro_batch=4", "train.lora.base="+base) // 8,192 tokens
+		}
+		nf4, bf16 := plan("nf4"), plan("full")
+		if err := errors.Join(nf4.Err(), bf16.Err()); err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		// init and the manual give the factor as about 3.
+		step := nf4.chosen.Prediction.Step
+		if factor := bf16.chosen.Prediction.Step / step; 8192/step < 1300 || factor < 2.5 || factor > 3.6 {
+			t.Errorf("%s: a step takes %.2f s in NF4, and %.1f times as long in bf16", name, step, factor)
 		}
 	}
 }

@@ -58,6 +58,9 @@ func (r *Report) microBatches() int { return r.cfg.Train.Batch / r.plan.Seqs / r
 func (r *Report) writeRun(w io.Writer) {
 	p, m, s := r.plan, r.plan.Model, r.cfg.Scaling
 	fmt.Fprintf(w, "\n%s (%s): %d parameters, %s, %s\n", r.name, m.Family, m.NumParams(), text.Count(m.Layers, "layer"), r.cfg.Train.Precision)
+	if x := m.Experts; x.Count > 0 {
+		fmt.Fprintf(w, "a token uses %d of %s per block, and %d parameters\n", x.Chosen, text.Count(x.Count, "expert"), m.ActiveParams())
+	}
 	if p.Adapter != nil {
 		base := map[bool]string{false: r.cfg.Train.Precision, true: "NF4"}[p.Adapter.NF4]
 		fmt.Fprintf(w, "LoRA: %d trainable parameters at rank %d, on a frozen base in %s\n", r.trainable(), r.cfg.Train.LoRA.Rank, base)

@@ -11,10 +11,29 @@ const (
 	loraRank = 16
 	// Above this size, a bf16 base leaves no room on eight 24 GB GPUs.
 	maxUnquantizedParams = 40e9
+	// Above this size, a bf16 base is too large for each 24 GB GPU to hold a copy.
+	maxReplicatedParams = 9e9
+	// The default cluster is two g6.12xlarge. With the optimizer offloaded, each of their GPUs and its
+	// share of the RAM hold this many trained parameters.
+	defaultGPUs, maxTrainedParamsPerGPU = 8, 2.5e9
 )
 
-// useLoRA changes the configuration to train adapters.
-func (c *Config) useLoRA() error {
+// needsLoRA reports whether full fine-tuning cannot fit the target cluster. It leaves the choice
+// to a user who has set the rank, or named other hardware.
+func (c *Config) needsLoRA(m *baseModel) bool {
+	s := c.cfg.Scaling
+	return m.pretrained && !c.fixed["train.lora.rank"] && (s.Hardware == "" || s.Hardware == "g6.12xlarge") &&
+		float64(m.Config.NumParams()) > maxTrainedParamsPerGPU*float64(max(s.Workers, defaultGPUs))
+}
+
+// gathersExperts reports whether GPUs must gather a mixture of experts for each micro-batch. They
+// then move all weights to use a tenth of them, so few bytes and large micro-batches pay.
+func (m *baseModel) gathersExperts() bool {
+	return m.Config.Experts.Count > 0 && m.Config.NumParams() > maxReplicatedParams
+}
+
+// useLoRA changes the configuration to train adapters. asked is false if needsLoRA decided it.
+func (c *Config) useLoRA(asked bool) error {
 	switch m := c.model; {
 	case m.isAdapter: // it is trained further as it is
 		return nil
@@ -22,10 +41,16 @@ func (c *Config) useLoRA() error {
 		return exit.User(fmt.Errorf("--lora: %s has no weights to adapt; name a pretrained model, or leave out the flag", m.Name))
 	}
 	c.set("train.lora.rank", loraRank, "trains small adapters and freezes the model")
+	if !asked {
+		c.explain("train.lora.rank", "trains small adapters, because all weights do not fit %d L4 GPUs", max(c.cfg.Scaling.Workers, defaultGPUs))
+		c.notes = append(c.notes, "the model is too large for full fine-tuning on L4 GPUs, so the run uses LoRA; for a larger cluster, repeat init with --set train.lora.rank=0")
+	}
 	c.set("train.lora.alpha", 2*c.cfg.Train.LoRA.Rank, "twice the rank")
 	c.set("train.lora.targets", "["+adapter.AllLinear+"]", "all projections of each block")
 	if c.model.Config.NumParams() > maxUnquantizedParams {
 		c.set("train.lora.base", adapter.NF4, "4-bit frozen weights (QLoRA), so that the model fits eight 24 GB GPUs")
+	} else if c.model.gathersExperts() {
+		c.set("train.lora.base", adapter.NF4, "4-bit frozen weights, whose effect on quality is unmeasured; full (bf16) is predicted to take about 3 times as long on eight L4s")
 	}
 	return nil
 }

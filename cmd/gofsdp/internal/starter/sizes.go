@@ -34,6 +34,8 @@ const (
 	minStepExamples, maxStepExamples = 16, 64
 	// Sequences grow beyond half of maxStepExamples only while the run keeps this many steps.
 	packedSteps = 100
+	// With a micro-batch of this size, computing a mixture of experts takes as long as gathering it in NF4.
+	expertTokensPerGPU = 8192
 
 	maxWarmup, maxEvalEvery = 100, 500
 	// Early stopping saves little in a shorter run.
@@ -58,6 +60,8 @@ type survey struct {
 	trained   int // documents in those
 	heldOut   int // held-out sequences
 	samples   int // distinct held-out prompts, up to maxSamples
+
+	gathersExperts bool // see baseModel.gathersExperts
 
 	unshared bool     // data.share_prefixes is set to false
 	fixed    schedule // the batch, epochs and steps that the user set, or 0
@@ -140,6 +144,9 @@ func (s survey) singleSequence(batch int) (length int, gain float64) {
 
 // wantsLargerBatch reports whether to double a batch.
 func (s survey) wantsLargerBatch(batch int) bool {
+	if s.gathersExperts && batch*s.length < defaultGPUs*expertTokensPerGPU && 2*batch*packedSteps <= s.epochs()*s.packs {
+		return true
+	}
 	leavesSteps := 2*batch*s.length <= s.stepTokens()
 	if !s.examples {
 		return leavesSteps

@@ -68,12 +68,14 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (*Config, err
 	if err != nil {
 		return nil, err
 	}
+	s.gathersExperts = m.gathersExperts()
 	c.chooseTraining(m, s)
 	c.choosePortable()
-	adapters := m.isAdapter || o.LoRA || c.cfg.Train.LoRA.Rank > 0
+	asked := m.isAdapter || o.LoRA || c.cfg.Train.LoRA.Rank > 0
+	adapters := asked || c.needsLoRA(m)
 	c.chooseRate(m, s, adapters)
 	if c.model = m; adapters {
-		if err := c.useLoRA(); err != nil {
+		if err := c.useLoRA(asked); err != nil {
 			return nil, err
 		}
 	}
@@ -204,6 +206,10 @@ func (c *Config) chooseTraining(m *baseModel, s survey) {
 }
 
 func (c *Config) chooseBatch(m *baseModel, s survey, batch int) {
+	if s.gathersExperts {
+		c.set("train.batch", batch, "sequences per step; experts are fastest from %d tokens per GPU, as far as the data leaves %d steps", expertTokensPerGPU, packedSteps)
+		return
+	}
 	if !s.examples {
 		c.set("train.batch", batch, "sequences per step, over all ranks; suits 1, 2, 4 or 8")
 		return
