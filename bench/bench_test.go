@@ -49,13 +49,14 @@ func quiet(string, ...any) {}
 func TestShortRunMeasuresEveryOperation(t *testing.T) {
 	testtier.Long(t)
 	hybrid := smallSettings(t)
-	config := `{"model_type": "qwen3_5_text", "vocab_size": 40, "hidden_size": 8, "num_hidden_layers": 2, "full_attention_interval": 2,
-		"num_attention_heads": 2, "num_key_value_heads": 1, "head_dim": 8, "intermediate_size": 12, "max_position_embeddings": 64,
+	config := `{"model_type": "qwen3_5_moe_text", "vocab_size": 40, "hidden_size": 8, "num_hidden_layers": 2, "full_attention_interval": 2,
+		"num_attention_heads": 2, "num_key_value_heads": 1, "head_dim": 8, "max_position_embeddings": 64,
+		"num_experts": 4, "num_experts_per_tok": 2, "moe_intermediate_size": 6, "shared_expert_intermediate_size": 6,
 		"linear_num_key_heads": 1, "linear_num_value_heads": 2, "linear_key_head_dim": 4, "linear_value_head_dim": 4}`
 	if err := os.WriteFile(filepath.Join(hybrid.Model, "config.json"), []byte(config), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	// The operations of a recurrent model are measured only with such a model.
+	// The recurrent operations and those of experts are measured only with a model that has them.
 	seen := map[string]bool{}
 	for _, s := range []Settings{smallSettings(t), hybrid} {
 		checkShortRun(t, s, seen)
@@ -198,7 +199,7 @@ func TestFillOverwritesActivationsButNotWeights(t *testing.T) {
 	before := weight()
 	filled := 0
 	for _, op := range ops {
-		if err := fill(e.Plan, op, fillHost); err != nil {
+		if err := fill(e.Plan, op, fillHost, fillHostIndices); err != nil {
 			t.Fatal(err)
 		}
 		if m, ok := op.(*device.MatMul); ok && m.A.F32()[0] == normals[0] {

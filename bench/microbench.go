@@ -2,11 +2,13 @@ package bench
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
 	"time"
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/opcheck"
 )
 
 // minDuration is how long an operation is launched back to back, so that timer resolution
@@ -17,9 +19,9 @@ const minDuration = 5 * time.Millisecond
 // operations in order and measures peak FLOP/s between them, so that a transient slowdown
 // affects only one sample of each operation.
 func measureAlone(ctx context.Context, dev device.Device, stream device.Stream, plan *fsdp.Plan, ops []*operation, g gauge, rounds int) error {
-	fillTensor := fillHost
+	refill := func(plan *fsdp.Plan, op device.Op) error { return fill(plan, op, fillHost, fillHostIndices) }
 	if gpu, ok := dev.(*GPU); ok {
-		fillTensor = gpu.Random
+		refill = gpu.Refill
 	}
 	for range rounds {
 		before := g.all()
@@ -27,7 +29,7 @@ func measureAlone(ctx context.Context, dev device.Device, stream device.Stream, 
 			if err := ctx.Err(); err != nil {
 				return err
 			}
-			if err := fill(plan, o.op, fillTensor); err != nil {
+			if err := refill(plan, o.op); err != nil {
 				return err
 			}
 			// Cap at 1,000 launches so that the device's queue does not fill up.
@@ -74,17 +76,45 @@ func timeOf(stream device.Stream, op device.Op, launches func(once float64) int)
 
 // fill overwrites op's transient float inputs with normal values. Later operations have
 // reused their memory, possibly with another dtype, and the leftover bits may be values
-// that are slow to compute with, such as denormals.
-func fill(plan *fsdp.Plan, op device.Op, fillTensor func(device.Tensor) error) error {
+// that are slow to compute with, such as denormals. Transient indices get a balanced routing.
+func fill(plan *fsdp.Plan, op device.Op, floats func(device.Tensor) error, indices func(device.Tensor, func(i int) int32) error) error {
 	for _, o := range device.Operands(op) {
 		if o.Access&device.Read == 0 || o.T.Buf == 0 || plan.Buffers[o.T.Buf-1].Lasts {
 			continue
 		}
-		if typ := o.T.Type; typ == device.F32 || typ == device.BF16 {
-			if err := fillTensor(*o.T); err != nil {
-				return err
-			}
+		var err error
+		switch o.T.Type {
+		case device.F32, device.BF16:
+			err = floats(*o.T)
+		case device.I32:
+			err = indices(*o.T, func(i int) int32 { return opcheck.BalancedIndex(op, o.Name, i) })
 		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Refill gives op, an operation of plan that an engine has bound, valid inputs in place of those
+// whose memory its step has reused. It can then be repeated alone.
+func (g *GPU) Refill(plan *fsdp.Plan, op device.Op) error {
+	return fill(plan, op, g.Random, func(t device.Tensor, index func(i int) int32) (err error) {
+		staged, err := g.Alloc(t.Bytes(), device.Pinned)
+		if err != nil {
+			return err
+		}
+		host := staged.In(device.I32, 0, t.Len)
+		if err = fillHostIndices(host, index); err == nil {
+			g.Stream.Launch(&device.Copy{Src: host, Dst: t, N: int(t.Len)})
+		}
+		return errors.Join(err, g.Stream.Sync(), g.Free(staged))
+	})
+}
+
+func fillHostIndices(t device.Tensor, index func(i int) int32) error {
+	for i := range t.I32() {
+		t.I32()[i] = index(i)
 	}
 	return nil
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/gofsdp/gofsdp/gpucheck"
 )
 
-func TestSharesTimesGatedDeltaNet(t *testing.T) {
+func TestSharesTimesGatedDeltaNetAndExperts(t *testing.T) {
 	m, end, err := simulate(1, t.TempDir())
 	if err != nil {
 		t.Fatal(err)
@@ -22,6 +22,7 @@ func TestSharesTimesGatedDeltaNet(t *testing.T) {
 	}()
 	s := gpucheck.Short()
 	s.Models, s.Hybrid = nil, []gpucheck.Shape{{Model: "../model/testdata/golden/qwen3.5", Length: 8, Sequences: []int{1}}}
+	s.Experts = []gpucheck.Shape{{Model: "../model/testdata/golden/qwen3-moe", Length: 8, Sequences: []int{1}}}
 	parts, err := gpucheck.Choose(gpucheck.Parts(s), []string{"shares"})
 	if err != nil {
 		t.Fatal(err)
@@ -30,10 +31,21 @@ func TestSharesTimesGatedDeltaNet(t *testing.T) {
 	if o.State != gpucheck.OK {
 		t.Fatalf("%s: %s", o.State, o.Reason)
 	}
-	for _, name := range []string{"AttentionDecode", "CausalConv", "CausalConvBackward", "DeltaRule", "DeltaRuleBackward"} {
+	var rows [][]any
+	beside := 0
+	for _, table := range o.Tables {
+		if rows = append(rows, table.Rows...); strings.HasPrefix(table.Title, "Grouped GEMMs") {
+			beside += len(table.Rows)
+		}
+	}
+	for _, name := range strings.Fields(`AttentionDecode CausalConv CausalConvBackward DeltaRule DeltaRuleBackward
+		Route RouteBackward CombineRows GroupedMatMul ExpertSwiGLU ExpertSwiGLUBackward`) {
 		timed := func(row []any) bool { return strings.HasPrefix(row[0].(string), name+" ") && row[2].(float64) > 0 }
-		if !slices.ContainsFunc(o.Tables[len(o.Tables)-1].Rows, timed) {
+		if !slices.ContainsFunc(rows, timed) {
 			t.Errorf("the report has no time for %s", name)
 		}
+	}
+	if beside < 6+4 { // two linears in three forms, and in two with NF4
+		t.Errorf("%d grouped GEMMs are compared with cuBLAS, want at least 10", beside)
 	}
 }

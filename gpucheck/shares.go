@@ -25,48 +25,59 @@ func shares(ctx context.Context, c *check) (err error) {
 	}
 	l.add(c)
 	for _, m := range slices.Concat(c.Models, c.Hybrid) {
-		if err := m.shares(ctx, c, g, l); err != nil {
+		plan, err := m.reducedPlan(c)
+		if err == nil {
+			_, err = timeOperations(ctx, c, g, l, plan, m.Model)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	for _, m := range c.Experts {
+		if err := m.timeExperts(ctx, c, g, l); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// shares records the operations of one training step, then times each alone on the buffers that the engine gave it.
-func (s Shape) shares(ctx context.Context, c *check, g *gpu, l roofline) (err error) {
-	plan, err := s.reducedPlan(c)
-	if err != nil {
-		return err
-	}
+// timeOperations records the operations of one training step, then times each alone on the buffers that the engine
+// gave it. It adds their table, and returns them.
+func timeOperations(ctx context.Context, c *check, g *gpu, l roofline, plan *fsdp.Plan, title string) (_ []*recordedOp, err error) {
 	seen := &opRecorder{Device: g.Device, byKey: map[string]*recordedOp{}}
 	t, err := newTrainer(plan, seen, fsdp.Comms{})
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer func() { err = errors.Join(err, t.engine.Close()) }()
 	seen.list, seen.byKey = nil, map[string]*recordedOp{} // discard the launches of engine setup
 	if _, err := t.step(); err != nil {
-		return err
+		return nil, err
 	}
 	cached, err := g.Local(device.I32, 1)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	seen.addPrefill(g.Stream, cached)
 	var all float64
 	for _, o := range seen.list {
 		if err := ctx.Err(); err != nil {
-			return err
+			return nil, err
+		}
+		if plan.Model.Experts.Count > 0 { // the routing is among the activations
+			if err := g.Refill(plan, o.op); err != nil {
+				return nil, err
+			}
 		}
 		if o.seconds, err = g.Seconds(o.op, c.Reading/8); err != nil {
-			return err
+			return nil, err
 		}
 		all += o.seconds * float64(o.count)
 	}
 	slices.SortStableFunc(seen.list, func(a, b *recordedOp) int {
 		return cmp.Compare(b.seconds*float64(b.count), a.seconds*float64(a.count))
 	})
-	table := c.table("Operations in a training step of "+s.Model, Column{"operation", Text}, Column{"calls per step", Count}, Column{"time", Second}, Column{"fraction of total time", Share},
+	table := c.table("Operations in a training step of "+title, Column{"operation", Text}, Column{"calls per step", Count}, Column{"time", Second}, Column{"fraction of total time", Share},
 		Column{"speed", FLOPS}, Column{"bandwidth", Rate}, Column{"limit", Text}, Column{"fraction of roofline", Share})
 	table.Note = "Measured on the model with fewer layers, sorted by time. Each operation is repeated alone on the same buffers, so one that fits the L2 cache can exceed memory bandwidth. Bytes and FLOPs are theoretical minimums. AttentionDecode is not part of the step: it prefills the last chunk of a prompt."
 	for _, o := range seen.list {
@@ -75,9 +86,9 @@ func (s Shape) shares(ctx context.Context, c *check, g *gpu, l roofline) (err er
 		table.add(o.name, float64(o.count), o.seconds, o.seconds*float64(o.count)/all, float64(cost.FLOPs)/o.seconds, float64(cost.Bytes)/o.seconds, by, bound/o.seconds)
 	}
 	if len(seen.list) == 0 {
-		c.fail("no operations were recorded in a step of %s", s.Model)
+		c.fail("no operations were recorded in a step of %s", title)
 	}
-	return nil
+	return seen.list, nil
 }
 
 // recordedOp counts the launches of one operation at one shape, and keeps the first so that it can be timed.
@@ -153,6 +164,9 @@ func describe(op device.Op) string {
 		if typ := o.T.Type.String(); !slices.Contains(types, typ) && (o.T.Type.Float() || len(types) == 0) {
 			types = append(types, typ)
 		}
+	}
+	if gemm, ok := op.(*device.GroupedMatMul); ok && !gemm.Absmax.Absent() {
+		types = []string{types[0], "nf4"}
 	}
 	return strings.Join(append(fields, strings.Join(types, "/")), " ")
 }

@@ -14,7 +14,10 @@ import (
 type Sizes struct {
 	Models []Shape // models whose GEMMs, operations and training steps are measured
 	Hybrid []Shape // models with Gated DeltaNet, of which only the operations are measured
-	Layers int     // layers to keep when only the shapes of a model's operations matter
+	// Experts are mixtures of experts, of which only the operations of one block are measured, in
+	// full fine-tuning and in QLoRA. The first of Sequences is used.
+	Experts []Shape
+	Layers  int // layers to keep when only the shapes of a model's operations matter
 
 	Kernels time.Duration // how long to run random kernel cases; one round always runs
 
@@ -49,8 +52,9 @@ func Full() Sizes {
 			{"0.5b", "qwen2.5-0.5b", 1024, batchSizes},
 			{"1.5b", "qwen2.5-1.5b", 1024, batchSizes},
 		},
-		Hybrid: []Shape{{"3.5-0.8b", "qwen3.5-0.8b", 1024, batchSizes}},
-		Layers: 2, Kernels: 30 * time.Second,
+		Hybrid:  []Shape{{"3.5-0.8b", "qwen3.5-0.8b", 1024, batchSizes}},
+		Experts: []Shape{{"30b-a3b", "qwen3-30b-a3b", 2048, []int{4}}},
+		Layers:  2, Kernels: 30 * time.Second,
 		Copy: 1 << 30, Edge: 8192, Reading: 200 * time.Millisecond, Sustained: time.Minute,
 		GraphOps:    200,
 		Collectives: []int64{64 << 10, 1 << 20, 16 << 20, 256 << 20},
