@@ -9,6 +9,7 @@ import math
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any, Literal
 
 import torch
@@ -112,11 +113,22 @@ def compiled_graphs() -> int:
     return int(torch._dynamo.utils.counters["stats"]["unique_graphs"])
 
 
+def peak_memory() -> int:
+    """Returns this process's peak RSS in bytes. ru_maxrss would include the parent's memory at the fork."""
+    return 1024 * int(Path("/proc/self/status").read_text().split("VmHWM:")[1].split()[0])
+
+
 class Peer:
     def __init__(
-        self, model_dir: str, threads: int, lora: tuple[int, int] | None = None, seed: int = 0, tokenizer_dir: str = ""
+        self,
+        model_dir: str,
+        threads: int,
+        lora: tuple[int, int] | None = None,
+        seed: int = 0,
+        tokenizer_dir: str = "",
+        targets: Record | None = None,
     ) -> None:
-        """lora is the rank and alpha of adapters on all projections, or None for full fine-tuning."""
+        """lora is the adapters' rank and alpha, or None for full fine-tuning. targets replaces all-linear."""
         torch.set_num_threads(threads)
         torch.manual_seed(seed)
         self.tokenizer: Any = transformers.AutoTokenizer.from_pretrained(tokenizer_dir or model_dir, padding_side="left")
@@ -124,7 +136,7 @@ class Peer:
         if lora:
             import peft
 
-            config = peft.LoraConfig(r=lora[0], lora_alpha=lora[1], target_modules="all-linear")
+            config = peft.LoraConfig(r=lora[0], lora_alpha=lora[1], **(targets or {"target_modules": "all-linear"}))
             peft.get_peft_model(self.model, config)  # changes the model in place
         self.parameters = [p for p in self.model.parameters() if p.requires_grad]
         self.optimizer = torch.optim.AdamW(self.parameters, fused=True)

@@ -16,7 +16,7 @@ import torch
 import transformers
 from banking77 import Record
 from harness import CHATS, LORA, LORA_ALPHA, LORA_RANK, UNSHARED, Harness, Job, ratio
-from peer import Example, MicroBatch, Peer, lay_out
+from peer import Example, MicroBatch, Peer, lay_out, peak_memory
 
 TOKENIZER = "HuggingFaceTB/SmolLM2-135M-Instruct"
 TEXT_VOCABULARY, TEXT_LENGTH, TEXT_SEQUENCES = 8192, 512, 2
@@ -130,9 +130,7 @@ def main() -> None:
     if sys.argv[3] == "True":
         peer.model.gradient_checkpointing_enable({"use_reentrant": False})
     peer.step(padded(random_examples(MEMORY_LENGTH, 1), 1))
-    # ru_maxrss would include the parent's memory at the fork.
-    status = Path("/proc/self/status").read_text()
-    print(1024 * int(status.split("VmHWM:")[1].split()[0]))
+    print(peak_memory())
 
 
 if __name__ == "__main__":

@@ -6,6 +6,7 @@ from pathlib import Path
 from statistics import mean
 
 import dpo
+import experts
 import qwen35
 import recompute
 from banking77 import Record
@@ -158,4 +159,9 @@ ROWS: dict[str, Callable[[Speed], Record]] = {
     "qwen35-chats": lambda speed: qwen35.speed(speed.harness, chats=True, lora=False),
     "qwen35-memory": lambda speed: qwen35.memory(speed.harness, checkpointing=False),
     "qwen35-memory-recompute": lambda speed: qwen35.memory(speed.harness, checkpointing=True),
+    "experts-512": lambda speed: experts.speed(speed.harness, 512, lora=False),
+    "experts-2048": lambda speed: experts.speed(speed.harness, 2048, lora=False),
+    "experts-lora-512": lambda speed: experts.speed(speed.harness, 512, lora=True),
+    "experts-lora-2048": lambda speed: experts.speed(speed.harness, 2048, lora=True),
+    "experts-memory": lambda speed: experts.memory(speed.harness),
 }
