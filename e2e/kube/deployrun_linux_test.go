@@ -176,14 +176,16 @@ func writeChats(t *testing.T, path string) (question, answer string) {
 }
 
 // loraOnGPUs runs a config from init --lora on 8 simulated GPUs, where its auto values must
-// become the cluster's. The base is uploaded, and has moved when the client uses the adapter.
+// become the cluster's. Its two data sources and its base are uploaded. The base has moved when the client uses the adapter.
 func (s *suite) loraOnGPUs(t *testing.T, cluster string) {
-	log := s.start(t, `cp -r ~/runs/gpus-*/model base; gofsdp init auto.yaml --model base --data text.jsonl --lora
+	log := s.start(t, `cp -r ~/runs/gpus-*/model base; printf '{"prompt": "%s?", "completion": "Yes."}\n' {1..12} >pairs.jsonl
+		gofsdp init auto.yaml --model base --data text.jsonl --data pairs.jsonl --set data.sources.1.repeat=2 --lora
 		gofsdp deploy run auto.yaml -o ~/runs --set scaling.device=sim --set train.steps=3 --set train.warmup=1 --set train.lr=0.003 \
 			--set train.lora.merge=false --ray-cluster `+cluster).wait(t, 0)
 	expectEightRanks(t, log)
 	expect(t, log, `in adapters`, `(?m)^adapter: +/root/runs/auto-\S+/adapter$`)
-	expect(t, s.run(t, "test ! -e ~/runs/auto-*/model; cat ~/runs/auto-*/config.yaml"), `precision: bf16`, `reduce_dtype: bf16`)
+	expect(t, s.run(t, "test ! -e ~/runs/auto-*/model; cat ~/runs/auto-*/config.yaml"), `precision: bf16`, `reduce_dtype: bf16`, `repeat: 2`)
+	expect(t, s.run(t, "gofsdp report ~/runs/auto-*/"), `share of source 1`)
 
 	expect(t, s.run(t, "mv base ~/base; gofsdp generate ~/runs/auto-*/adapter -p Ping -n 4 2>&1"), `using /root/base\n`, `(?m)^Ping`)
 	loss := func(model string) string {
