@@ -8,6 +8,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 // The shape has two blocks of k and several groups of columns. Threads divide the first expert and take the others whole.
@@ -41,4 +42,9 @@ func TestGroupedMatMulRejectsBadOffsets(t *testing.T) {
 			t.Errorf("Offsets[%d] = %d gives %v", at, wrong, bad)
 		}
 	}
+}
+
+func TestGroupedMatMulWithLargeIndices(t *testing.T) {
+	testtier.Long(t)
+	optest.CheckLargeExpertIndices(t, pool(t, 2, Detect()).Run)
 }

@@ -37,21 +37,9 @@ func TestExpertsStrategiesOnSimulatedGPUsMatchOneCPU(t *testing.T) {
 
 // Every token uses all experts here, because bf16 could otherwise flip a choice.
 func TestExpertsBF16AdapterGradientsOnSimulatedGPUAreAsAccurateAsOnCPU(t *testing.T) {
-	o := Options{Model: mixtureForGPUs(true), Seqs: 1, SeqLen: 40, Recompute: RecomputeBlock}
-	o.Model.Experts.Chosen = o.Model.Experts.Count
-	o.Adapter = everyFeature(o.Model, true)
-	b, weights := packed(rand.New(rand.NewPCG(2, 40)), 1, o.SeqLen, o.Model.Vocab), initialWeights(o)
-	exact := runStep(t, o, nil, weights, b)
-	o.Type = device.BF16
-	onCPU := runStep(t, o, nil, weights, b)
-	onGPUs(t, 1, randomSimConfig(1, 0), cuda.Options{}, func(g *gpus) {
-		got := runStep(t, o, g.setup(t, o.Mesh), weights, b)
-		for name, want := range exact.grads {
-			if gpu, cpu := relative(got.grads[name], want, 0), relative(onCPU.grads[name], want, 0); gpu > max(3*cpu, 0x1p-6) {
-				t.Errorf("the gradient of %s is %.2g off fp32's, and %.2g on the CPU", name, gpu, cpu)
-			}
-		}
-	})
+	c := mixtureForGPUs(true)
+	c.Experts.Chosen = c.Experts.Count
+	checkBF16AdapterGradients(t, c)
 }
 
 func TestExpertsGenerateOnSimulatedGPUMatchesCPU(t *testing.T) {

@@ -43,7 +43,11 @@ func TestHybridStrategiesOnSimulatedGPUsMatchOneCPU(t *testing.T) {
 }
 
 func TestHybridBF16AdapterGradientsOnSimulatedGPUAreAsAccurateAsOnCPU(t *testing.T) {
-	o := Options{Model: hybridForGPUs(), Seqs: 1, SeqLen: 40, Recompute: RecomputeBlock}
+	checkBF16AdapterGradients(t, hybridForGPUs())
+}
+
+func checkBF16AdapterGradients(t *testing.T, c model.Config) {
+	o := Options{Model: c, Seqs: 1, SeqLen: 40, Recompute: RecomputeBlock}
 	o.Adapter = everyFeature(o.Model, true)
 	b, weights := packed(rand.New(rand.NewPCG(2, 37)), 1, o.SeqLen, o.Model.Vocab), initialWeights(o)
 	exact := runStep(t, o, nil, weights, b)

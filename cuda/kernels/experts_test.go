@@ -98,3 +98,8 @@ func TestExpertKernelsTrapOnBadIndices(t *testing.T) {
 		}
 	}
 }
+
+func TestGroupedMatMulWithLargeIndices(t *testing.T) {
+	testtier.Long(t)
+	optest.CheckLargeExpertIndices(t, func(op device.Op) error { return run(op, schedules[0], 0) })
+}

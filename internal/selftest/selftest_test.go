@@ -153,10 +153,12 @@ func TestCasesCoverGatedDeltaNet(t *testing.T) {
 	}
 }
 
+// The experts are those of the 397B model, so every launch must also accept a block of 6.4 billion elements.
 func TestCasesCoverExperts(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 7))
 	shape, _ := model.Builtin("qwen3.5-35b-a3b")
 	shape.Layers, shape.DeltaNet.Pattern, shape.HeadSize = 2, "A", 128
+	shape.Hidden, shape.Experts = 4096, model.Experts{Count: 512, Chosen: 10, Width: 1024, SharedWidth: 1024, Normalize: true}
 	for i, typ := range []device.DType{device.F32, device.BF16, device.BF16} {
 		o := fsdp.Options{Model: shape, Type: typ, Train: true, Seqs: 1, SeqLen: 128, MicroBatches: 2, Decoding: fsdp.Decoding{Seqs: 4, CacheLen: 64, Prefill: 16}}
 		if i == 2 {
