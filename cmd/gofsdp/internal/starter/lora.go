@@ -50,7 +50,7 @@ func (c *Config) useLoRA(asked bool) error {
 	if c.model.Config.NumParams() > maxUnquantizedParams {
 		c.set("train.lora.base", adapter.NF4, "4-bit frozen weights (QLoRA), so that the model fits eight 24 GB GPUs")
 	} else if c.model.gathersExperts() {
-		c.set("train.lora.base", adapter.NF4, "4-bit frozen weights, whose effect on quality is unmeasured; full (bf16) is predicted to take about 3 times as long on eight L4s")
+		c.set("train.lora.base", adapter.NF4, "4-bit frozen weights, whose effect on quality is unmeasured; full (bf16) is predicted to take 3 times as long or more on eight L4s")
 	}
 	return nil
 }
