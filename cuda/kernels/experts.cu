@@ -150,6 +150,7 @@ template <typename T> __device__ __forceinline__ void route_backward(const Route
   if (row >= a.rows) return;
   const float *logits = a.logits + i64(row) * a.experts;
   const int *chosen = a.chosen + row * a.count, *slot = a.slot + row * a.count;
+  __builtin_assume(a.count > 0);
   const float largest = logits[in_range(chosen[0], a.experts)];
   float sum = 0, mean = 0;
 #pragma unroll 1

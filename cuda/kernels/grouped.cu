@@ -23,7 +23,7 @@ struct GroupedArgs {
   u32 accumulate;
   u32 vector_a; // every row of A is aligned to 16 bytes
   u32 vector_b; // the same for B, or every row of codes begins a word
-  u32 vector_c; // C is aligned to 16 bytes, and n is even
+  u32 vector_c; // C is aligned to 16 bytes, and n is a multiple of 8
 };
 
 // Tile is a block's part of the product: rows × cols of C, and a sum over `depth`.
@@ -107,23 +107,40 @@ template <bool K_MAJOR> struct Stage {
   }
 };
 
-// store_tile writes or adds a warp's accumulators to C. `row` and `col` are the lane's first element in the tile.
-template <typename T> __device__ __forceinline__ void store_tile(const GroupedArgs &a, const Tile &t, const float (&sum)[4][4][4], int row, int col) {
+// store_tile writes or adds a warp's accumulators to C, from the tile's row `top` and column `left` on. They pass
+// through the warp's part of shared memory 16 rows at a time, so that a lane has 8 consecutive elements.
+constexpr int STAGED_PITCH = 40;
+template <typename T>
+__device__ __forceinline__ void store_tile(const GroupedArgs &a, const Tile &t, const float (&sum)[4][4][4], int top, int left, float *staged) {
+  const int l = threadIdx.x % 32, col = left + l % 4 * 8;
+#pragma unroll 1
+  for (int row = 0; row < 64 && top + row < t.rows; row += 8) {
+    if (row % 16 == 0) {
+      __syncwarp();
 #pragma unroll
-  for (int i = 0; i < 8; i++) {
-    if (row + 8 * i >= t.rows) continue;
-    T *to = static_cast<T *>(a.c) + t.c + i64(row + 8 * i) * a.n + col;
+      for (int i = 0; i < 4; i++) {
+        if (row != 16 * i) continue; // registers need constant indices
 #pragma unroll
-    for (int j = 0; j < 4; j++) {
-      if (col + 8 * j >= t.cols) continue;
-      float pair[2] = {sum[i / 2][j][i % 2 * 2], sum[i / 2][j][i % 2 * 2 + 1]}, old[2];
-      if (a.vector_c) {
-        if (a.accumulate) load(old, to, 4 * j), pair[0] += old[0], pair[1] += old[1];
-        store(to, 4 * j, pair);
-      } else {
-        store_or_add<T>(to, 8 * j, pair[0], a.accumulate);
-        if (col + 8 * j + 1 < t.cols) store_or_add<T>(to, 8 * j + 1, pair[1], a.accumulate);
+        for (int j = 0; j < 8; j++) {
+          const float pair[2] = {sum[i][j / 2][j % 2 * 2], sum[i][j / 2][j % 2 * 2 + 1]};
+          store(staged + (l / 4 + j % 2 * 8) * STAGED_PITCH + j / 2 * 8, l % 4, pair);
+        }
       }
+      __syncwarp();
+    }
+    if (top + row + l / 4 >= t.rows || col >= t.cols) continue;
+    const float *from = staged + (row % 16 + l / 4) * STAGED_PITCH + l % 4 * 8;
+    T *to = static_cast<T *>(a.c) + t.c + i64(top + row + l / 4) * a.n + col;
+    if (a.vector_c) {
+      float x[8], old[8] = {};
+      load(x, from, 0);
+      if (a.accumulate) load(old, to, 0);
+#pragma unroll
+      for (int j = 0; j < 8; j++) x[j] += old[j];
+      store(to, 0, x);
+    } else {
+#pragma unroll 1
+      for (int j = 0; j < 8 && col + j < t.cols; j++) store_or_add<T>(to, j, from[j], a.accumulate);
     }
   }
 }
@@ -189,9 +206,11 @@ template <bool TRANS_A, bool TRANS_B, bool NF4> __device__ __forceinline__ void 
       }
     }
   }
-  const int row = top + threadIdx.x % 32 / 4, col = left + threadIdx.x % 4 * 2;
-  if (TRANS_A) store_tile<float>(a, t, sum, row, col);
-  else store_tile<bf16>(a, t, sum, row, col);
+  __syncthreads();
+  float *staged = reinterpret_cast<float *>(stages) + warp * 16 * STAGED_PITCH;
+  if (left >= t.cols) return;
+  if (TRANS_A) store_tile<float>(a, t, sum, top, left, staged);
+  else store_tile<bf16>(a, t, sum, top, left, staged);
 }
 
 extern "C" __global__ void __launch_bounds__(THREADS, 2) grouped_nt_bf16(const GroupedArgs a) { grouped_mma<false, true, false>(a); }

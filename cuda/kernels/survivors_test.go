@@ -30,6 +30,41 @@ var arithmetic = []mutate.Kind{
 
 var survivors = []survivor{
 	{
+		"one operand's padding meets zeros of the other, or belongs to results that are not stored",
+		[]mutate.Kind{mutate.ImmediateChanged},
+		[]linePattern{{"grouped.cu", "y.copy_elements(next_b,"}, {"grouped.cu", "to[along][across] ="}},
+	},
+	{
+		"keys are distinct and far above 1, and a NaN's place among infinities does not matter, because all weights are then NaN",
+		[]mutate.Kind{mutate.ComparisonMoved, mutate.ImmediateChanged},
+		[]linePattern{
+			{"experts.cu", "if (key < previous) best = max(best, key);"},
+			{"experts.cu", "const int row = warp_row(), lane = threadIdx.x % 32;"},
+			{"experts.cu", "const u32 bits = logit == logit"},
+		},
+	},
+	{
+		"any part that covers the choices, and any lane of a warp's equal sums, gives the same order; no warp follows the last",
+		[]mutate.Kind{mutate.IndexShifted, mutate.ImmediateChanged},
+		[]linePattern{
+			{"experts.cu", "const int choices = a.rows * a.count, part ="},
+			{"experts.cu", "const int expert = blockIdx.x, warp ="},
+			{"experts.cu", "next += partial[w][0]"},
+		},
+	},
+	{
+		"a flag is only compared with zero, a mask's lowest bit is always clear in its operand, and depth is never negative",
+		[]mutate.Kind{mutate.ImmediateChanged, mutate.ComparisonMoved},
+		[]linePattern{
+			{"experts.cu", "if (!a.normalize) sum ="},
+			{"experts.cu", "if (chosen[j] == e) counts = true"},
+			{"grouped.cu", "top = warp % 2 * 64"},
+			{"grouped.cu", "const bf16 *now_a ="},
+			{"grouped.cu", "if (row % 16 == 0) {"},
+			{"grouped.cu", "for (int k = 0; k < t.depth + STEP; k += STEP) {"},
+		},
+	},
+	{
 		"all lanes hold the same value, so any of them may store it",
 		[]mutate.Kind{mutate.ImmediateChanged},
 		[]linePattern{
