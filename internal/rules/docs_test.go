@@ -72,7 +72,8 @@ func TestReadmeListsEveryDocPage(t *testing.T) {
 }
 
 func TestArchitectureListsEveryPackage(t *testing.T) {
-	page, missing := markdownPages(t)["docs/architecture.md"], map[string]bool{}
+	pages := markdownPages(t)
+	page, missing := pages["docs/architecture.md"]+pages["CONTRIBUTING.md"], map[string]bool{}
 	for _, f := range sourceFiles(t) {
 		dir := path.Dir(f.path)
 		short := strings.TrimPrefix(strings.TrimPrefix(dir, "cmd/gofsdp/"), "internal/")
@@ -81,6 +82,6 @@ func TestArchitectureListsEveryPackage(t *testing.T) {
 		}
 	}
 	for dir := range missing {
-		t.Errorf("docs/architecture.md does not list the package %s", dir)
+		t.Errorf("neither docs/architecture.md nor, for test support, CONTRIBUTING.md lists the package %s", dir)
 	}
 }
