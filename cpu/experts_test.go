@@ -11,13 +11,17 @@ import (
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
-// The shape has two blocks of k and several groups of columns. Threads divide the first expert and take the others whole.
+// One shape has several blocks of k and groups of columns, and the other fills the wide tile's scratch.
+// Threads divide the first expert and take the others whole.
 func TestGroupedMatMulWithNF4HasTheBitsOfDequantizedWeights(t *testing.T) {
 	m := optest.NewMemory(t, optest.Rand(t))
 	k := pool(t, 3, Detect())
 	for _, typ := range []device.DType{device.F32, device.BF16} {
-		for _, transB := range []bool{false, true} {
-			quantized := m.GroupedMatMul(device.GroupedMatMul{TransB: transB}, typ, []int{60, 0, 7, 1, 9}, 131, 2051, true)
+		for _, c := range []struct {
+			transB bool
+			n, k   int
+		}{{false, 131, 2051}, {true, 131, 2051}, {false, 192, 768}, {true, 192, 768}} {
+			quantized := m.GroupedMatMul(device.GroupedMatMul{TransB: c.transB}, typ, []int{65, 0, 7, 1, 9}, c.n, c.k, true)
 			plain := m.Clone(quantized).(*device.GroupedMatMul)
 			n := plain.Groups * plain.N * plain.K
 			weights := &device.DequantizeNF4{Codes: plain.B, Absmax: plain.Absmax, Dst: m.Blank(typ, n), N: n}
@@ -27,7 +31,7 @@ func TestGroupedMatMulWithNF4HasTheBitsOfDequantizedWeights(t *testing.T) {
 			}
 			quantized.B, quantized.Absmax = plain.B, plain.Absmax
 			if err := optest.Compare(quantized, plain, nil); err != nil {
-				t.Errorf("%v, TransB %v: %v", typ, transB, err)
+				t.Errorf("%v, %+v: %v", typ, c, err)
 			}
 		}
 	}

@@ -15,18 +15,8 @@
 // hardware thread. So a thread that has finished steals chunks from the last block of others.
 // Which thread computes a chunk changes no bit either.
 //
-// Otherwise threads share no packed panel: that was tried with two threads of a Zen 5 machine and lost.
-// Panels of B packed together, 256 columns between two barriers, made products of 1024 rows 0.92 to
-// 1.00 times as fast as private ones of threads that divide columns (weight gradients 0.96 to 1.03),
-// 0.98 to 1.01 where threads divide rows and so each pack all of B. Panels of A packed together made
-// weight gradients 1.01 to 1.05 times as fast where the cores have their last-level cache in common (a
-// line crosses in 45 ns), and 0.70 to 0.87 times where not (180 ns).
-//
-// Reached on a Zen 5 core with two 512-bit multiply-adds a cycle (265 GFLOP/s in fp32, 525 in bf16),
-// 1024 rows, packing included: forward and input gradient 90-97 % of that in fp32 and 83-94 % in
-// bf16, weight gradient 85-93 % and 83-91 %; two threads 1.9 to 2 times as much. A Zen 4 core has half
-// the peak, so loads and packing weigh half as much there. Decoding a token reads fp32 weights at 30
-// to 35 GB/s and bf16 at 22 to 29 where a copy counts 40 to 47.
+// Otherwise threads share no packed panel. On Zen 5, shared panels of B are up to 8 % slower than private ones,
+// and shared panels of A up to 30 % slower where the cores have separate last-level caches.
 #include "gemm.h"
 
 #include <math.h>
@@ -38,6 +28,9 @@
 enum {
   MAX_UNITS = 1024,      // longest block of k
   GROUP = 64,            // columns of B packed at a time: at most 256 KiB, half of a small L2
+  WIDE_UNITS = 768,      // MAX_UNITS of the wide tile
+  WIDE_GROUP = 128,      // its GROUP: at most 384 KiB, since most AVX-512 cores have 1 MiB of L2 or more
+  WIDE_MIN_ROWS = 64,    // of C; with fewer, packing B dominates and the wide tile gains nothing
   CHUNK = 48,            // rows of a group that a thread claims at a time; whole tiles at every level
   MAX_VICTIMS = 8,       // parts that a thread tries to steal from; each look is a cache miss
   MAX_ROWS = 1024,       // of a packed block of A, or of partial sums; rounded up to whole tiles
@@ -48,12 +41,13 @@ enum {
   SMALL = 1 << 18,
   SMALL_VECTOR = 1 << 16,
   // A thread's scratch, in bytes.
-  PACKED_B = 4 * MAX_UNITS * GROUP,
+  PACKED_B = 4 * WIDE_UNITS * WIDE_GROUP,
   PACKED_A = 4 * MAX_UNITS * (MAX_ROWS + 8),
   PARTIAL = 8 << 20, // fp32 sums of a bf16 result between blocks of k
   DECODED = PACKED_B + 4 * NF4_BLOCK, // a group of NF4 weights before it is packed
 };
 
+_Static_assert(4 * MAX_UNITS * GROUP <= PACKED_B, "a packed group does not fit");
 _Static_assert(PACKED_B + PACKED_A + PARTIAL + DECODED <= GK_MATMUL_SCRATCH, "the scratch is too small");
 
 // block is a rectangle of C over one block of k. Its chunks are numbered group by group.
@@ -82,6 +76,7 @@ typedef struct plan {
   int64_t size_ab, size_c; // bytes of an element
   int64_t unit_k;          // k in one unit
   int64_t block_k;         // k in one block, a multiple of unit_k
+  int64_t group;           // columns of B packed at a time
   int row_parts, col_parts;
   queue *queues; // by part
 } plan;
@@ -106,6 +101,14 @@ static void write_float(char *to, int bf16, float f) {
   else memcpy(to, &f, 4);
 }
 
+// convert_row copies n elements, of which one side is fp32.
+static void convert_row(char *to, int to_bf16, const char *from, int from_bf16, int64_t n) {
+  if (!to_bf16 && !from_bf16) memcpy(to, from, (size_t)(4 * n));
+  else
+    for (int64_t j = 0; j < n; j++)
+      write_float(to + j * (to_bf16 ? 2 : 4), to_bf16, read_float(from + j * (from_bf16 ? 2 : 4), from_bf16));
+}
+
 // narrow_tile computes the first `cols` columns of a tile, by way of a whole one.
 static void narrow_tile(const plan *p, gk_tile t, gk_tile_func func, int rows, int64_t cols) {
   float whole[8 * 32] = {0};
@@ -113,15 +116,9 @@ static void narrow_tile(const plan *p, gk_tile t, gk_tile_func func, int rows, i
   inner.init = inner.out = (char *)whole;
   inner.init_row = inner.out_row = p->tile->cols * 4;
   inner.init_bf16 = inner.out_bf16 = 0;
-  for (int i = 0; i < rows; i++)
-    for (int j = 0; j < cols; j++)
-      whole[i * p->tile->cols + j] =
-          read_float(t.init + i * t.init_row + j * (t.init_bf16 ? 2 : 4), t.init_bf16);
+  for (int i = 0; i < rows; i++) convert_row(inner.out + i * inner.out_row, 0, t.init + i * t.init_row, t.init_bf16, cols);
   func(&inner);
-  for (int i = 0; i < rows; i++)
-    for (int j = 0; j < cols; j++)
-      write_float(t.out + i * t.out_row + j * (t.out_bf16 ? 2 : 4), t.out_bf16,
-                  whole[i * p->tile->cols + j]);
+  for (int i = 0; i < rows; i++) convert_row(t.out + i * t.out_row, t.out_bf16, inner.out + i * inner.out_row, 0, cols);
 }
 
 // lookahead walks over the part of B that the next group packs. With few rows of A, packing is a large
@@ -146,7 +143,7 @@ static void decode_nf4(const plan *p, int64_t first, int64_t n, char *dst) {
 // lookahead for the next group.
 static lookahead pack_group(const plan *p, const block *b, int64_t j, char *packed_b) {
   const gk_matmul_args *x = p->args;
-  const int64_t col = b->col + j, cols = least(GROUP, b->cols - j), next_cols = least(GROUP, b->cols - j - cols);
+  const int64_t col = b->col + j, cols = least(p->group, b->cols - j), next_cols = least(p->group, b->cols - j - cols);
   const int64_t first = x->trans_b ? col * x->k + b->k : b->k * x->n + col, stride = x->trans_b ? x->k : x->n;
   lookahead l = {.stride = stride * p->size_ab};
   gk_pack pack = {.stride = l.stride, .k_contiguous = x->trans_b, .unit = p->unit, .count = cols, .k = b->len,
@@ -166,7 +163,7 @@ static lookahead pack_group(const plan *p, const block *b, int64_t j, char *pack
   l.row = src + cols * (x->trans_b ? l.stride : p->size_ab);
   l.rows = x->trans_b ? next_cols : b->len;
   l.row_bytes = (x->trans_b ? b->len : next_cols) * p->size_ab;
-  const int64_t tiles = round_up(b->rows, p->tile->rows) / p->tile->rows * (GROUP / p->tile->cols);
+  const int64_t tiles = round_up(b->rows, p->tile->rows) / p->tile->rows * (p->group / p->tile->cols);
   l.lines = least(MAX_LOOKAHEAD, l.rows * round_up(l.row_bytes, 64) / 64 / tiles + 1);
   return l;
 }
@@ -178,20 +175,30 @@ static void prefetch_lines(lookahead *l) {
   }
 }
 
+// assign_patch lets a wide tile prefetch the lookahead's next patch. If none is left, it gets its own panel.
+static void assign_patch(lookahead *l, const gk_tile_table *tile, gk_tile *t) {
+  t->next_b = t->b, t->next_b_row = 0;
+  if (l->rows <= 0) return;
+  t->next_b = l->row + l->offset, t->next_b_row = l->stride;
+  if ((l->offset += 4 * tile->cols) >= l->row_bytes) l->offset = 0, l->row += tile->rows * l->stride, l->rows -= tile->rows;
+}
+
 // multiply_chunk computes the chunk that starts at a block's row `top` and column `left`.
 static void multiply_chunk(const plan *p, const block *b, int64_t top, int64_t left, const char *packed_b,
                            lookahead *ahead) {
   const gk_matmul_args *x = p->args;
   const int64_t units = (b->len + p->unit_k - 1) / p->unit_k, width = p->tile->cols;
-  const int64_t col = b->col + left, cols = least(GROUP, b->cols - left), bottom = least(top + CHUNK, b->rows);
+  const int64_t col = b->col + left, cols = least(p->group, b->cols - left), bottom = least(top + CHUNK, b->rows);
   const int first = b->k == 0, last = b->k + b->len == x->k;
-  float start[GROUP] = {0};
+  float start[WIDE_GROUP] = {0};
   if (x->bias != NULL)
     for (int64_t j = 0; j < cols; j++)
       start[j] = read_float((const char *)x->bias + (col + j) * p->size_ab, x->dtype_a == GK_BF16);
 
   gk_tile t = {.units = units};
-  t.a_row = x->k * p->size_ab;
+  t.a_row = b->packed_a != NULL ? units * 4 : x->k * p->size_ab;
+  // Two wide tiles side by side each prefetch half of the next rows of A.
+  t.ahead_step = GK_WIDE_UNROLL * p->tile->rows * (cols > width ? 2 : 4);
   t.out_bf16 = x->dtype_c == GK_BF16 && last;
   t.out_row = last || b->partial == NULL ? x->n * p->size_c : b->partial_row;
   for (int64_t i = top; i < bottom; i += p->tile->rows) {
@@ -217,7 +224,9 @@ static void multiply_chunk(const plan *p, const block *b, int64_t top, int64_t l
       int64_t beyond = j + width < cols ? width : p->tile->rows * x->n - j;
       t.next = c + beyond * p->size_c;
       t.next_row = x->n * p->size_c;
-      prefetch_lines(ahead);
+      t.ahead = t.a + p->tile->rows * t.a_row + (j > 0 ? units * 2 : 0);
+      if (p->tile->wide) assign_patch(ahead, p->tile, &t);
+      else prefetch_lines(ahead);
       if (cols - j >= width) func(&t);
       else narrow_tile(p, t, func, rows, cols - j);
     }
@@ -225,16 +234,16 @@ static void multiply_chunk(const plan *p, const block *b, int64_t top, int64_t l
 }
 
 static int64_t group_chunks(const block *b) { return round_up(b->rows, CHUNK) / CHUNK; }
-static int64_t block_chunks(const block *b) { return group_chunks(b) * (round_up(b->cols, GROUP) / GROUP); }
+static int64_t block_chunks(const plan *p, const block *b) { return group_chunks(b) * (round_up(b->cols, p->group) / p->group); }
 
 // drain claims and computes a queue's chunks until none is left.
 static void drain(const plan *p, queue *q, char *packed_b) {
   const block b = q->block;
-  const int64_t per_group = group_chunks(&b), chunks = block_chunks(&b);
+  const int64_t per_group = group_chunks(&b), chunks = block_chunks(p, &b);
   int64_t packed = -1; // the column of the group in packed_b
   lookahead ahead = {0};
   for (int64_t chunk; (chunk = atomic_fetch_add(&q->next, 1)) < chunks;) {
-    const int64_t left = chunk / per_group * GROUP;
+    const int64_t left = chunk / per_group * p->group;
     if (left != packed) ahead = pack_group(p, &b, left, packed_b);
     packed = left;
     multiply_chunk(p, &b, chunk % per_group * CHUNK, left, packed_b, &ahead);
@@ -247,7 +256,7 @@ static void steal(const plan *p, int part, char *packed_b) {
   for (int i = 1; i < parts && i <= MAX_VICTIMS; i++) {
     queue *q = &p->queues[(part + i) % parts];
     const int64_t next = atomic_load(&q->next);
-    if (next >= 0 && block_chunks(&q->block) - next > 1) drain(p, q, packed_b);
+    if (next >= 0 && block_chunks(p, &q->block) - next > 1) drain(p, q, packed_b);
   }
 }
 
@@ -265,7 +274,7 @@ static void multiply(void *arg, int thread, int threads) {
   char *packed_a = packed_b + PACKED_B, *partial = packed_a + PACKED_A;
   const int sums = x->k > p->block_k && x->dtype_c == GK_BF16;
   int64_t max_rows = p->pack_a || sums ? round_up(MAX_ROWS, p->tile->rows) : x->m, max_cols = x->n;
-  if (sums) max_cols = PARTIAL / 4 / least(max_rows, round_up(x->m, 8)) / GROUP * GROUP;
+  if (sums) max_cols = PARTIAL / 4 / least(max_rows, round_up(x->m, 8)) / p->group * p->group;
 
   for (int64_t i = row; i < row_end; i += max_rows) {
     block b = {.row = i, .rows = least(max_rows, row_end - i)};
@@ -392,8 +401,7 @@ void gk_matmul(gk_ctx *ctx, const gk_matmul_args *x) {
   p.unit_k = dots ? 2 : 1;
   // Rows of A that are already units along k are read in place.
   p.pack_a = x->trans_a || (half && !(dots && x->k % 2 == 0));
-  int64_t units = (x->k + p.unit_k - 1) / p.unit_k, blocks = (units + MAX_UNITS - 1) / MAX_UNITS;
-  p.block_k = round_up((units + blocks - 1) / blocks, 8) * p.unit_k;
+  const int64_t units = (x->k + p.unit_k - 1) / p.unit_k;
   if (x->m == 1 && x->absmax == NULL && units * 4 <= (int64_t)gk_pool_scratch_bytes(ctx->pool)) {
     if (x->n * x->k < SMALL_VECTOR) multiply_vector(&p, 0, 1);
     else gk_gemm_share(ctx, multiply_vector, &p);
@@ -403,7 +411,12 @@ void gk_matmul(gk_ctx *ctx, const gk_matmul_args *x) {
 #ifdef __x86_64__
   // The AVX2 tile is half as wide and gives the same bits, so it serves rank 16 under AVX-512.
   if (p.tile != &gk_tile_avx2 && gk_matmul_skinny(ctx, x, &gk_tile_avx2)) return;
+  // narrow_tile has no room for a wide tile.
+  if (p.tile == &gk_tile_avx512 && x->m >= WIDE_MIN_ROWS && x->n % gk_tile_avx512_wide.cols == 0) p.tile = &gk_tile_avx512_wide;
 #endif
+  const int64_t max_units = p.tile->wide ? WIDE_UNITS : MAX_UNITS, blocks = (units + max_units - 1) / max_units;
+  p.block_k = round_up((units + blocks - 1) / blocks, 8) * p.unit_k;
+  p.group = p.tile->wide ? WIDE_GROUP : GROUP;
   divide(&p, gk_gemm_threads(ctx));
   const int parts = p.row_parts * p.col_parts;
   queue queues[parts];

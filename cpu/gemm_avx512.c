@@ -1,7 +1,8 @@
 //go:build cgo && amd64
 
 // AVX-512: a tile of 8×32 is 16 accumulators, which covers two units with a latency of 4 cycles
-// (Zen 5) twice over, for 10 loads in 16 multiply-adds.
+// (Zen 5) twice over, for 10 loads in 16 multiply-adds. The wide tile, 6×64, has 10 loads in 24. Its lower
+// instruction count pays most where two hardware threads share a core, as cloud vCPUs do.
 #include "gemm_parts.h"
 
 #include <immintrin.h>
@@ -26,6 +27,24 @@ GK_INLINE GK_TARGET_AVX512 void store_bf16(void *p, __m512 v) {
 #define TILE_TARGET GK_TARGET_AVX512
 #define ROWS 8
 #define VECS 2
+#define VEC __m512
+#define LANES 16
+#define FACTOR __m512
+#define LOAD_UNITS(p) _mm512_loadu_ps(p)
+#define BROADCAST_UNIT(p) _mm512_set1_ps(gk_load_f32(p))
+#define MULADD(c, a, b) _mm512_fmadd_ps(a, b, c)
+#define LOAD(p) _mm512_loadu_ps(p)
+#define STORE(p, v) _mm512_storeu_ps(p, v)
+#define LOAD_BF16(p) load_bf16(p)
+#define STORE_BF16(p, v) store_bf16(p, v)
+#include "gemm_tile.h"
+
+#define TILE_TABLE gk_tile_avx512_wide
+#define TILE_(x) avx512_wide_##x
+#define TILE_TARGET GK_TARGET_AVX512
+#define WIDE 1
+#define ROWS 6
+#define VECS 4
 #define VEC __m512
 #define LANES 16
 #define FACTOR __m512

@@ -24,7 +24,7 @@ GK_INLINE int batch(const gk_pack *p) { return p->width == 6 ? 6 : 8; }
 // are done together, so that whole lines of it are written.
 GK_INLINE TARGET8 void pack_rows(const gk_pack *p, int64_t units, int64_t vectors, int64_t u8, int unit) {
   const int64_t step = unit == GK_UNIT_WIDEN ? 2 : 4;
-  const int64_t wide = p->width == 32 && crowded(p) ? 16 : p->width;
+  const int64_t wide = p->width < 32 ? p->width : crowded(p) ? 16 : 32;
   for (int64_t panel = 0; panel < vectors; panel += wide) {
     int64_t end = panel + wide < vectors ? panel + wide : vectors;
     for (int64_t u = 0; u < u8; u += 8) {
@@ -80,13 +80,16 @@ GK_INLINE TARGET8 void pack_columns6(const gk_pack *p, int64_t units, int64_t ve
 
 // Units and vectors at the edges, and the zero vectors that fill the last panel.
 static void pack_edges(const gk_pack *p, int64_t units, int64_t vectors, int64_t u_done) {
-  int64_t padded = (p->count + p->width - 1) / p->width * p->width;
-  for (int64_t v = 0; v < padded; v++) {
+  const int64_t step = 4 * p->width, padding = (p->width - p->count % p->width) % p->width;
+  for (int64_t v = u_done < units ? 0 : vectors; v < p->count; v++) {
+    char *to = place(p, units, v, 0);
     for (int64_t u = v < vectors ? u_done : 0; u < units; u++) {
-      uint32_t x = v < p->count ? unit_at(p, v, u) : 0;
-      memcpy(place(p, units, v, u), &x, 4);
+      const uint32_t x = unit_at(p, v, u);
+      memcpy(to + u * step, &x, 4);
     }
   }
+  char *zeros = place(p, units, p->count, 0);
+  for (int64_t u = 0; padding > 0 && u < units; u++) memset(zeros + u * step, 0, (size_t)(4 * padding));
 }
 
 #define PACK(NAME, UNIT, WIDTH)                                                                 \
@@ -106,19 +109,21 @@ PACK(pack_f32_6, GK_UNIT_F32, 6)
 PACK(pack_f32_8, GK_UNIT_F32, 8)
 PACK(pack_f32_16, GK_UNIT_F32, 16)
 PACK(pack_f32_32, GK_UNIT_F32, 32)
+PACK(pack_f32_64, GK_UNIT_F32, 64)
 PACK(pack_widen_6, GK_UNIT_WIDEN, 6)
 PACK(pack_widen_8, GK_UNIT_WIDEN, 8)
 PACK(pack_widen_16, GK_UNIT_WIDEN, 16)
 PACK(pack_widen_32, GK_UNIT_WIDEN, 32)
+PACK(pack_widen_64, GK_UNIT_WIDEN, 64)
 PACK(pack_pair_8, GK_UNIT_PAIR, 8)
 PACK(pack_pair_32, GK_UNIT_PAIR, 32)
 
 void gk_pack_simd(const gk_pack *p) {
-  static void (*const table[3][4])(const gk_pack *) = {
-      [GK_UNIT_F32] = {pack_f32_6, pack_f32_8, pack_f32_16, pack_f32_32},
-      [GK_UNIT_WIDEN] = {pack_widen_6, pack_widen_8, pack_widen_16, pack_widen_32},
+  static void (*const table[3][5])(const gk_pack *) = {
+      [GK_UNIT_F32] = {pack_f32_6, pack_f32_8, pack_f32_16, pack_f32_32, pack_f32_64},
+      [GK_UNIT_WIDEN] = {pack_widen_6, pack_widen_8, pack_widen_16, pack_widen_32, pack_widen_64},
       [GK_UNIT_PAIR] = {NULL, pack_pair_8, NULL, pack_pair_32},
   };
-  int column = p->width == 6 ? 0 : p->width == 8 ? 1 : p->width == 16 ? 2 : 3;
+  int column = p->width == 6 ? 0 : p->width == 8 ? 1 : p->width == 16 ? 2 : p->width == 32 ? 3 : 4;
   table[p->unit][column](p);
 }

@@ -24,7 +24,7 @@ enum gk_unit {
 // One call of a register tile. Strides are in bytes.
 typedef struct gk_tile {
   const char *a;   // packed: the panel; else the first unit of the first row
-  ptrdiff_t a_row; // unless packed
+  ptrdiff_t a_row; // packed: the size of a panel, over its rows
   const char *b;   // the panel; streamed: or B in place
   int64_t units;   // steps along k
   const char *init; // what the chains start from; init_row 0 repeats one row
@@ -34,21 +34,26 @@ typedef struct gk_tile {
   const char *next; // fetched into the cache meanwhile: the next tile's output
   ptrdiff_t next_row;
   int init_bf16, out_bf16;
-  // Streamed only: the strides along k, and an address that is prefetched at each k.
-  ptrdiff_t a_step, b_step, ahead_step;
+  ptrdiff_t a_step, b_step; // streamed only: the strides along k
+  // A streamed tile prefetches this address at each k. For a wide tile it is in the next rows of A.
   const char *ahead;
+  ptrdiff_t ahead_step;
+  const char *next_b; // wide only: a patch of unpacked B to prefetch, of the size of an fp32 tile
+  ptrdiff_t next_b_row;
 } gk_tile;
+
+enum { GK_WIDE_UNROLL = 4 }; // steps along k for each prefetch of A
 
 enum gk_tile_layout { GK_TILE_STRIDED, GK_TILE_PACKED, GK_TILE_STREAMED };
 
 typedef void (*gk_tile_func)(const gk_tile *);
 
 typedef struct gk_tile_table {
-  int rows, cols;
+  int rows, cols, wide;
   gk_tile_func strided[9], packed[9], streamed[9]; // by layout and number of rows
 } gk_tile_table;
 
-extern const gk_tile_table gk_tile_avx2, gk_tile_avx512, gk_tile_avx512bf16, gk_tile_neon;
+extern const gk_tile_table gk_tile_avx2, gk_tile_avx512, gk_tile_avx512_wide, gk_tile_avx512bf16, gk_tile_neon;
 
 // gk_matmul_skinny computes an fp32 product with one short dimension by the tiles of a table. For any other
 // product it does nothing and returns 0.
@@ -63,7 +68,7 @@ typedef struct gk_pack {
   int k_contiguous;   // elements of one vector are adjacent; else those of one k
   int unit;           // enum gk_unit
   int64_t count, k;   // k in elements; GK_UNIT_PAIR pads an odd one with zero
-  int width;          // 6, 8, 16 or 32
+  int width;          // 6, 8, 16, 32 or 64
   char *dst;
 } gk_pack;
 

@@ -13,8 +13,8 @@ import (
 func TestGEMMWorkStealingKeepsResults(t *testing.T) {
 	r := seed(t)
 	serial, crowded := pool(t, 1, Detect()), pool(t, min(2*runtime.NumCPU()+1, 17), Detect())
-	// One block of k, two blocks with partial sums, and a division by columns.
-	for i, s := range []struct{ m, n, k int }{{650, 200, 96}, {250, 140, 2100}, {20, 1500, 130}} {
+	// One block of k, two blocks with partial sums, a division by columns, and the wide tile.
+	for i, s := range []struct{ m, n, k int }{{650, 200, 96}, {250, 140, 2100}, {20, 1500, 130}, {200, 192, 800}} {
 		for j, typ := range types {
 			for l, layout := range layouts {
 				if sampled() && l != (i+j)%len(layouts) {

@@ -6,6 +6,7 @@
 //   TILE_TARGET     target attribute
 //   ROWS, VECS      size of the tile; ROWS is 6 or 8
 //   UNROLL_K        optional pragma for the loop over k
+//   WIDE            optional; 1 spreads all prefetches over the loop over k
 //   VEC, LANES      fp32 vector
 //   FACTOR          vector of units: floats, or pairs of bf16
 //   LOAD_UNITS, BROADCAST_UNIT, MULADD(c, a, b)
@@ -19,6 +20,19 @@
 #ifndef UNROLL_K
 #define UNROLL_K
 #endif
+#ifndef WIDE
+#define WIDE 0
+#endif
+
+// step adds the outer product of one k.
+GK_INLINE TILE_TARGET void TILE_(step)(VEC c[ROWS][VECS], const char *a, ptrdiff_t a_row, const char *b, int rows) {
+  FACTOR bv[VECS];
+  GK_UNROLL for (int j = 0; j < VECS; j++) bv[j] = LOAD_UNITS(b + j * LANES * 4);
+  GK_UNROLL for (int i = 0; i < rows; i++) {
+    FACTOR av = BROADCAST_UNIT(a + i * a_row);
+    GK_UNROLL for (int j = 0; j < VECS; j++) c[i][j] = MULADD(c[i][j], av, bv[j]);
+  }
+}
 
 GK_INLINE TILE_TARGET void TILE_(run)(const gk_tile *t, int rows, int layout) {
   const int packed = layout == GK_TILE_PACKED, streamed = layout == GK_TILE_STREAMED;
@@ -32,17 +46,27 @@ GK_INLINE TILE_TARGET void TILE_(run)(const gk_tile *t, int rows, int layout) {
     const char *from = t->init + i * t->init_row;
     GK_UNROLL for (int j = 0; j < VECS; j++)
       c[i][j] = t->init_bf16 ? LOAD_BF16(from + j * LANES * 2) : LOAD(from + j * LANES * 4);
+    if (WIDE) continue;
     // The tile that is computed after this one: its lines arrive meanwhile.
     GK_UNROLL for (int j = 0; j < VECS * LANES * 4; j += 64)
       __builtin_prefetch(t->next + i * t->next_row + j, 1);
   }
-  UNROLL_K for (int64_t k = t->units; k > 0; k--) {
-    FACTOR bv[VECS];
-    GK_UNROLL for (int j = 0; j < VECS; j++) bv[j] = LOAD_UNITS(b + j * LANES * 4);
-    GK_UNROLL for (int i = 0; i < rows; i++) {
-      FACTOR av = BROADCAST_UNIT(a + i * a_row);
-      GK_UNROLL for (int j = 0; j < VECS; j++) c[i][j] = MULADD(c[i][j], av, bv[j]);
+  // A burst of prefetches would stall on the core's miss buffers. So a wide tile cuts k into ROWS parts,
+  // each of which prefetches one row of the next A, B and C into L2.
+  const int64_t iterations = WIDE ? t->units / (GK_WIDE_UNROLL * ROWS) : 0;
+  for (int row = 0; WIDE && row < ROWS; row++) {
+    GK_UNROLL for (int j = 0; j < VECS * LANES * 4; j += 64) {
+      __builtin_prefetch(t->next + row * t->next_row + j, 0, 2);
+      __builtin_prefetch(t->next_b + row * t->next_b_row + j, 0, 2);
     }
+    ahead = t->ahead + row * t->a_row;
+    for (int64_t i = iterations; i > 0; i--, ahead += ahead_step) {
+      __builtin_prefetch(ahead, 0, 2);
+      GK_UNROLL for (int k = 0; k < GK_WIDE_UNROLL; k++, a += a_step, b += b_step) TILE_(step)(c, a, a_row, b, rows);
+    }
+  }
+  UNROLL_K for (int64_t k = t->units - iterations * GK_WIDE_UNROLL * ROWS; k > 0; k--) {
+    TILE_(step)(c, a, a_row, b, rows);
     a += a_step;
     b += b_step;
     if (streamed) {
@@ -84,6 +108,7 @@ TILE_ROWS(8)
 const gk_tile_table TILE_TABLE = {
     .rows = ROWS,
     .cols = VECS * LANES,
+    .wide = WIDE,
     .strided = BY_ROWS(strided),
     .packed = BY_ROWS(packed),
     .streamed = BY_ROWS(streamed),
@@ -95,6 +120,7 @@ const gk_tile_table TILE_TABLE = {
 #undef TILE_
 #undef TILE_TARGET
 #undef UNROLL_K
+#undef WIDE
 #undef ROWS
 #undef VECS
 #undef VEC
