@@ -11,16 +11,22 @@
 #include "gemm_parts.h"
 
 enum {
-  STRIP = 8,         // rows of one micro-kernel
-  PANEL = 2 * LANES, // its columns
-  ROWS = 64,         // rows of a tile
-  KEYS = 128,        // keys of a block: part of the order of sums
-  SCORES = KEYS + 16 // leading dimension of scores: no power of two, so that rows differ in cache set
+  STRIP = 8,                       // rows of one micro-kernel
+  PANEL = 2 * LANES,               // its columns
+  ROWS = 64,                       // rows of a tile of the backward pass
+  BAND = 48,                       // rows of the forward pass's unmasked GEMMs: a multiple of STRIP and of 6
+  MAX_BANDS = 4,                   // in a tile of the forward pass
+  FORWARD_ROWS = MAX_BANDS * BAND, // the most rows of such a tile
+  LONG_SEQUENCE = 2048,            // from this length on, a head's packed keys and values exceed the L2 cache
+  KEYS = 128,                      // keys of a block: part of the order of sums
+  SCORES = KEYS + 16               // leading dimension of scores: no power of two, so that rows differ in cache set
 };
 
-// UNROLL_K unrolls a micro-kernel's loop over k under AVX2, where one iteration takes only 4 to 6 cycles.
+// UNROLL_K unrolls a micro-kernel's loop over k on x86-64, where one iteration takes only 4 to 12 cycles.
 #if GK_LEVEL == 1
 #define UNROLL_K _Pragma("GCC unroll 4")
+#elif GK_LEVEL == 2
+#define UNROLL_K _Pragma("GCC unroll 2")
 #else
 #define UNROLL_K
 #endif
@@ -28,17 +34,17 @@ enum {
 // tile computes c = a·b, or c += a·b, for rows × 16·vectors elements: one chain of fused
 // multiply-adds each, k ascending.
 INLINED void tile(float *c, int64_t ldc, const float *a, int64_t row_step, int64_t k_step, const float *b,
-                    int64_t ldb, int64_t depth, int rows, int vectors, int add) {
-  vf acc[STRIP][2];
+                    int64_t ldb, int64_t panel, int64_t depth, int rows, int vectors, int add) {
+  vf acc[STRIP][4];
   GK_UNROLL
   for (int i = 0; i < rows; i++)
     GK_UNROLL
     for (int j = 0; j < vectors; j++) acc[i][j] = add ? v_load(c + i * ldc + j * LANES) : v_set(0);
   UNROLL_K
   for (int64_t k = 0; k < depth; k++) {
-    vf bk[2];
+    vf bk[4];
     GK_UNROLL
-    for (int j = 0; j < vectors; j++) bk[j] = v_load(b + k * ldb + j * LANES);
+    for (int j = 0; j < vectors; j++) bk[j] = v_load(b + k * ldb + j / 2 * panel + j % 2 * LANES);
     GK_UNROLL
     for (int i = 0; i < rows; i++) {
       vf x = v_set(a[i * row_step + k * k_step]);
@@ -72,8 +78,8 @@ static __attribute__((noinline)) void product(float *c, int64_t ldc, const float
       int many = rows - row;
 #define TILE(r, v)                                                                   \
   do {                                                                               \
-    if (add) tile(cr, ldc, ar, row_step, k_step, bc, ldb, depth, r, v, 1);           \
-    else tile(cr, ldc, ar, row_step, k_step, bc, ldb, depth, r, v, 0);               \
+    if (add) tile(cr, ldc, ar, row_step, k_step, bc, ldb, panel, depth, r, v, 1);    \
+    else tile(cr, ldc, ar, row_step, k_step, bc, ldb, panel, depth, r, v, 0);        \
   } while (0)
 #if GK_LEVEL == 2
       if (many > 4) {
@@ -97,16 +103,23 @@ static __attribute__((noinline)) void product(float *c, int64_t ldc, const float
   }
 }
 
-// dense_product is product for any even number of rows from 4 up. Its 6×16 tiles have enough accumulators to hide
-// the FMA latency under AVX2.
+// The columns of dense_product's tiles. With 6 rows, their sums take three quarters of the registers.
+enum { DENSE_VECTORS = GK_LEVEL == 2 ? 4 : 1, DENSE_COLS = DENSE_VECTORS * LANES };
+
+// has_dense_path reports whether unmasked blocks of a head run as plain GEMMs.
+INLINED int has_dense_path(int padded) { return GK_LEVEL > 0 && padded % DENSE_COLS == 0; }
+
+// dense_product is product for any even number of rows from 4 up, and a multiple of DENSE_COLS columns.
 INLINED void dense_product(float *c, int64_t ldc, const float *a, int64_t row_step, int64_t k_step, const float *b,
                            int64_t ldb, int64_t panel, int64_t depth, int rows, int cols, int add) {
-  const int tiled = (rows - 4) / 6 * 6; // leaves 4, 6 or 8 rows
-  for (int col = 0; col < cols; col += LANES)
+  const int tiled = rows % 6 == 2 ? rows - 8 : rows / 6 * 6; // leaves 0, 4 or 8 rows
+  for (int col = 0; col < cols; col += DENSE_COLS) {
+    const float *bc = b + col / PANEL * panel + col % PANEL;
     for (int row = 0; row < tiled; row += 6)
-      tile(c + row * ldc + col, ldc, a + row * row_step, row_step, k_step, b + col / PANEL * panel + col % PANEL, ldb, depth,
-           6, 1, add);
-  product(c + tiled * ldc, ldc, a + tiled * row_step, row_step, k_step, b, ldb, panel, depth, rows - tiled, cols, add);
+      tile(c + row * ldc + col, ldc, a + row * row_step, row_step, k_step, bc, ldb, panel, depth, 6, DENSE_VECTORS, add);
+    for (int row = tiled; row < rows; row += 4)
+      tile(c + row * ldc + col, ldc, a + row * row_step, row_step, k_step, bc, ldb, panel, depth, 4, DENSE_VECTORS, add);
+  }
 }
 
 // pack_row copies a row of `size` elements as floats, times scale, and fills up to `padded`.
@@ -150,10 +163,10 @@ static void pack_along(const head *h, const void *src, int64_t begin, float *dst
 
 // memory_forward is a thread's scratch: the tile, then as many packed blocks as fit.
 typedef struct {
-  float *q, *out;        // [ROWS][padded]
-  float *scores, *top;   // [ROWS][SCORES], of which a strip uses the first rows; [STRIP][LANES]
-  float *max, *sum;      // [ROWS], [ROWS][LANES]
-  int64_t *first, *end;  // [ROWS]: keys that a row sees
+  float *q, *out;        // [FORWARD_ROWS][padded]
+  float *scores, *top;   // [BAND][SCORES], of which a strip uses the first rows; [STRIP][LANES]
+  float *max, *sum;      // [FORWARD_ROWS], [FORWARD_ROWS][LANES]
+  int64_t *first, *end;  // [FORWARD_ROWS]: keys that a row sees
   key_ends *ends;        // of the current block, or NULL
   float *blocks;         // each keys then values
   int64_t slots, *packed; // how many, and which block each slot holds, or −1
@@ -163,16 +176,16 @@ static memory_forward forward_memory(const gk_call *c, int thread, int padded) {
   memory_forward m;
   m.packed = gk_pool_scratch(c->ctx->pool, thread);
   m.first = m.packed + MAX_SLOTS;
-  m.end = m.first + ROWS;
-  key_ends *ends = (key_ends *)(m.end + ROWS);
+  m.end = m.first + FORWARD_ROWS;
+  key_ends *ends = (key_ends *)(m.end + FORWARD_ROWS);
   m.ends = ((const gk_attention_args *)c->args)->end ? ends : NULL;
   float *f = (float *)(ends + 1);
-  m.q = f, f += ROWS * padded;
-  m.out = f, f += ROWS * padded;
-  m.scores = f, f += ROWS * SCORES;
+  m.q = f, f += FORWARD_ROWS * padded;
+  m.out = f, f += FORWARD_ROWS * padded;
+  m.scores = f, f += BAND * SCORES;
   m.top = f, f += STRIP * LANES;
-  m.max = f, f += ROWS;
-  m.sum = f, f += ROWS * LANES;
+  m.max = f, f += FORWARD_ROWS;
+  m.sum = f, f += FORWARD_ROWS * LANES;
   m.blocks = f;
   char *end = (char *)gk_pool_scratch(c->ctx->pool, thread) + gk_pool_scratch_bytes(c->ctx->pool);
   m.slots = (end - (char *)f) / (int64_t)(2 * KEYS * (int64_t)padded * (int64_t)sizeof(float));
@@ -306,24 +319,26 @@ static __attribute__((noinline)) void weigh_strip(const memory_forward *m, int i
   }
 }
 
-// attend_unmasked handles a block whose keys every row of a full tile attends to, as plain GEMMs. The summation
-// order is that of the strips.
-static __attribute__((noinline)) void attend_unmasked(const head *h, const memory_forward *m, const float *keys,
+// attend_unmasked handles the band from row `band` of the tile on, whose rows attend to all keys of a block, as plain
+// GEMMs. The summation order is that of the strips.
+static __attribute__((noinline)) void attend_unmasked(const head *h, const memory_forward *m, int band, const float *keys,
                                                       const float *values, int began) {
-  dense_product(m->scores, SCORES, m->q, h->padded, 1, keys, PANEL, PANEL * h->size, h->size, ROWS, KEYS, 0);
+  const int size = h->size, padded = h->padded;
+  dense_product(m->scores, SCORES, m->q + band * padded, padded, 1, keys, PANEL, PANEL * size, size, BAND, KEYS, 0);
   memory_forward strip = *m;
-  for (int i = 0; i < ROWS; i += STRIP, strip.scores += STRIP * SCORES) {
+  for (int i = band; i < band + BAND; i += STRIP, strip.scores += STRIP * SCORES) {
     for (int r = 0; r < STRIP; r++) {
       vf top = v_set(-INFINITY);
+      GK_UNROLL
       for (int key = 0; key < KEYS; key += LANES) top = v_max(top, v_load(strip.scores + r * SCORES + key));
       v_store(m->top + r * LANES, top);
     }
-    weigh_strip(&strip, i, STRIP, 0, KEYS, h->padded, began);
+    weigh_strip(&strip, i, STRIP, 0, KEYS, padded, began);
   }
-  dense_product(m->out, h->padded, m->scores, SCORES, 1, values, h->padded, PANEL, KEYS, ROWS, h->padded, began);
+  dense_product(m->out + band * padded, padded, m->scores, SCORES, 1, values, padded, PANEL, KEYS, BAND, padded, began);
 }
 
-// attend computes rows [begin, end) of a head, at most ROWS.
+// attend computes rows [begin, end) of a head, at most FORWARD_ROWS.
 static void attend(const head *h, memory_forward *m, int64_t begin, int64_t end) {
   const gk_attention_args *o = h->args;
   int many = (int)(end - begin), padded = h->padded;
@@ -337,7 +352,7 @@ static void attend(const head *h, memory_forward *m, int64_t begin, int64_t end)
     } else memset(m->q + i * padded, 0, (size_t)padded * sizeof *m->q);
   }
   // Values that a single tile reads are not worth a copy.
-  int in_place = h->type == GK_F32 && h->size == padded && h->rows <= ROWS;
+  int in_place = h->type == GK_F32 && h->size == padded && h->rows <= BAND;
   int64_t lo, hi;
   span(h, begin, end, &lo, &hi);
   unsigned begun = 0; // a bit for each strip whose Out holds a sum
@@ -352,14 +367,15 @@ static void attend(const head *h, memory_forward *m, int64_t begin, int64_t end)
       if (!in_place) pack_along(h, h->v, base, values);
       m->packed[slot] = block;
     }
-    const unsigned all_strips = (1u << ROWS / STRIP) - 1;
-    if (GK_LEVEL == 1 && many == ROWS && !in_place && (begun == 0 || begun == all_strips) &&
-        all_seen(m->first, m->end, m->ends, ROWS, base, 0, KEYS)) {
-      attend_unmasked(h, m, keys, values, begun != 0);
-      begun = all_strips;
-      continue;
-    }
     for (int i = 0; i < many; i += STRIP) {
+      const unsigned band = ((1u << BAND / STRIP) - 1) << i / STRIP; // the strips of the band that starts here
+      if (has_dense_path(padded) && i % BAND == 0 && i + BAND <= many && !in_place &&
+          ((begun & band) == 0 || (begun & band) == band) && all_seen(m->first + i, m->end + i, m->ends, BAND, base, 0, KEYS)) {
+        attend_unmasked(h, m, i, keys, values, (begun & band) != 0);
+        begun |= band;
+        i += BAND - STRIP;
+        continue;
+      }
       int rows = many - i < STRIP ? many - i : STRIP;
       if (block == lo / KEYS) {
         fetch_rows(h, o->q, end + i, end + i + STRIP);
@@ -403,7 +419,10 @@ INLINED int continues(const gk_attention_args *o, int64_t seq) {
 static void forward_heads(const gk_call *c, int thread, int threads, int type) {
   const gk_attention_args *o = c->args;
   int64_t heads = o->seqs * o->kv_heads, rows = o->seq_len * (o->heads / o->kv_heads);
-  int64_t cut = parts(heads, (rows + ROWS - 1) / ROWS, threads), holds = -1, item;
+  // In a long sequence, larger tiles read the packed blocks less often, and packing is cheap enough to
+  // balance the threads with more items.
+  const int bands = o->seq_len >= LONG_SEQUENCE ? MAX_BANDS : 1, tile_rows = bands * BAND;
+  int64_t cut = parts(heads, (rows + tile_rows - 1) / tile_rows, bands * threads), holds = -1, item;
   memory_forward m = forward_memory(c, thread, (int)((o->head_size + LANES - 1) / LANES * LANES));
   while ((item = gk_next(c)) < heads * cut) {
     int64_t which = item / cut, seq = which / o->kv_heads, kv_head = which % o->kv_heads;
@@ -426,8 +445,8 @@ static void forward_heads(const gk_call *c, int thread, int threads, int type) {
       for (int64_t s = 0; s < m.slots; s++) m.packed[s] = -1;
       holds = which;
     }
-    for (int64_t row = item % cut * ROWS; row < h.rows; row += cut * ROWS)
-      attend(&h, &m, row, row + ROWS < h.rows ? row + ROWS : h.rows);
+    for (int64_t row = item % cut * tile_rows; row < h.rows; row += cut * tile_rows)
+      attend(&h, &m, row, row + tile_rows < h.rows ? row + tile_rows : h.rows);
   }
 }
 

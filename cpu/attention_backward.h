@@ -5,9 +5,7 @@
 // directions are done together; else DQ by tiles and DK, DV by blocks, each computing P and S for itself.
 // Long sequences in fp32 use a wavefront instead, which computes P and S once for any number of heads.
 //
-// Under AVX-512, scores stay in registers: both products of 4 rows and 32 keys fill 16 sums, which become P and S
-// there. That, and to fetch rows ahead, gave 3 to 6 %. Reached as attention.h says: 75-79 % of the peak,
-// 72-74 % out of the caches.
+// Where a mask applies, scores stay in registers until they have become P and S. On x86-64, unmasked keys use plain GEMMs.
 
 typedef struct {
   float *q, *dout, *dq;    // [ROWS][padded]; q is scaled
@@ -152,21 +150,23 @@ static __attribute__((noinline)) void score_strip_backward(const memory_backward
 // as plain GEMMs, and returns their number, a multiple of PANEL. The summation order is backward_block's.
 static __attribute__((noinline)) int backward_unmasked(const head *h, const memory_backward *m, float *block, int64_t base,
                                                        int want_dq, int want_dkv) {
-  const int padded = h->padded;
+  const int size = h->size, padded = h->padded;
   const int64_t part = KEYS * (int64_t)padded, visible = m->end[0] - base;
+  const int step = GK_LEVEL == 2 ? DENSE_COLS : PANEL;
   int keys = 0;
-  while (keys < KEYS && keys + PANEL <= visible && none_ended(m->ends, keys, PANEL, m->end[ROWS - 1])) keys += PANEL;
+  while (keys < KEYS && keys + step <= visible && none_ended(m->ends, keys, step, m->end[ROWS - 1])) keys += step;
   if (keys == 0 || !all_seen(m->first, m->end, NULL, ROWS, base, 0, keys)) return 0;
-  dense_product(m->p, SCORES, m->q, padded, 1, block, PANEL, PANEL * h->size, h->size, ROWS, keys, 0);
-  dense_product(m->s, SCORES, m->dout, padded, 1, block + part, PANEL, PANEL * h->size, h->size, ROWS, keys, 0);
+  dense_product(m->p, SCORES, m->q, padded, 1, block, PANEL, PANEL * size, size, ROWS, keys, 0);
+  dense_product(m->s, SCORES, m->dout, padded, 1, block + part, PANEL, PANEL * size, size, ROWS, keys, 0);
   for (int r = 0; r < ROWS; r++) {
     const vf lse = v_set(m->lse[r]), d = v_set(m->d[r]);
     float *p = m->p + r * SCORES, *s = m->s + r * SCORES;
-    for (int j = 0; j < keys; j += LANES) {
-      vf weight = v_sub(v_load(p + j), lse);
-      v_weights(&weight, 1);
-      v_store(p + j, weight);
-      v_store(s + j, v_mul(weight, v_sub(v_load(s + j), d)));
+    for (int j = 0; j < keys; j += STEP_LANES) {
+      vf weight[STEP];
+      EACH_STEP weight[k] = v_sub(v_load(p + j + k * LANES), lse);
+      v_weights(weight, STEP);
+      EACH_STEP v_store(p + j + k * LANES, weight[k]);
+      EACH_STEP v_store(s + j + k * LANES, v_mul(weight[k], v_sub(v_load(s + j + k * LANES), d)));
     }
   }
   if (want_dq) dense_product(m->dq, padded, m->s, SCORES, 1, block + 2 * part, padded, PANEL, keys, ROWS, padded, 1);
@@ -194,8 +194,8 @@ static void backward_block(const head *h, memory_backward *m, int64_t begin, int
   if (is_empty(of_tile)) return;
   float *f = packed_block(h, m, block);
   load_ends(h, base, KEYS, m->ends);
-  // With 16 registers, score_both needs one load per FMA, so AVX2 uses it only where a mask applies.
-  const int done = GK_LEVEL == 1 && many == ROWS ? backward_unmasked(h, m, f, base, want_dq, want_dkv) : 0;
+  // score_both needs more loads per FMA than a GEMM, so x86-64 uses it only where a mask applies.
+  const int done = has_dense_path(padded) && many == ROWS ? backward_unmasked(h, m, f, base, want_dq, want_dkv) : 0;
   if (done > 0) of_tile = visible_keys(h, begin, begin + many, base, (key_range){done, of_tile.hi});
   if (is_empty(of_tile)) return;
   // DK and DV read P and S of keys [low, high), in the rows at and after each key's position.
@@ -276,7 +276,7 @@ static void attention_backward(const gk_call *c, int thread, int threads, int ty
     if (thread == 0) memset(gk_pool_scratch(c->ctx->pool, 0), 0, (size_t)(wavefront_runs(o, &m, threads, type) * 8));
     return;
   }
-  if (wavefront_runs(o, &m, threads, type) > 0) backward_wavefront(c, &m);
+  if (wavefront_runs(o, &m, threads, type) > 0) backward_wavefront(c, &m, threads);
   else share_backward(c, &m, threads, type);
 }
 

@@ -39,10 +39,13 @@ typedef struct {
   const int32_t *end;     // of this sequence, or NULL
 } head;
 
-INLINED int64_t position(const head *h, int64_t row) { return row / h->group; }
+// A 64-bit division takes several times as long as a 32-bit one on Intel cores before Ice Lake.
+INLINED int64_t position(const head *h, int64_t row) {
+  return (row | h->group) >> 32 ? row / h->group : (uint32_t)row / (uint32_t)h->group;
+}
 // query is the index of a row's vector in Q, and of its number in LSE.
 INLINED int64_t query(const head *h, int64_t row) {
-  return h->first + row / h->group * h->args->heads + row % h->group;
+  return h->first + row + position(h, row) * (h->args->heads - h->group);
 }
 INLINED int64_t first_key(const head *h, int64_t row) { return h->start ? h->start[position(h, row)] : 0; }
 INLINED int64_t end_key(const head *h, int64_t row) { return h->offset + position(h, row) + 1; }
