@@ -73,14 +73,14 @@ func TestEveryOperationIsItsReferenceAndTheSameAtEveryLevelAndNumberOfThreads(t 
 					if err := m.Run(got); err != nil {
 						t.Fatalf("%s: %v", m.name, err)
 					}
-					if err := optest.Compare(got, want, bounds); err != nil {
-						t.Errorf("%s: %v", m.name, err)
-					}
 					if typ == device.BF16 && m.isa == AVX512BF16 && m.threads() == 1 && hasProducts(got) {
 						first = nil // bf16 products have bits of their own there
 					}
 					if first == nil {
 						first = got
+						if err := optest.Compare(got, want, bounds); err != nil {
+							t.Errorf("%s: %v", m.name, err)
+						}
 					} else if err := optest.Compare(got, first, nil); err != nil {
 						t.Errorf("%s has other bits: %v", m.name, err)
 					}

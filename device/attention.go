@@ -103,7 +103,7 @@ func (h heads) query(x []float64, t, head int) []float64 {
 
 // key returns the key or value that a query head reads.
 func (h heads) key(x []float64, t, head int) []float64 {
-	return x[(t*h.kvHeads+head/(h.heads/h.kvHeads))*h.size:][:h.size]
+	return x[(t*h.kvHeads+head*h.kvHeads/h.heads)*h.size:][:h.size]
 }
 
 // attend lets one query head attend to the rows in keys and returns its LSE.
@@ -118,9 +118,7 @@ func (h heads) attend(out, q, k, v []float64, keys []int, head int, scale float6
 		sum += scores[j]
 	}
 	for j, p := range scores {
-		for i, x := range h.key(v, keys[j], head) {
-			out[i] += p / sum * x
-		}
+		addScaled(out, p/sum, h.key(v, keys[j], head))
 	}
 	return most + math.Log(sum)
 }
@@ -221,11 +219,9 @@ func (o *AttentionBackward) Reference() {
 				kj, dkj, dvj := h.key(k, j, head), h.key(dk, j, head), h.key(dv, j, head)
 				p := math.Exp(scale*dot(qt, kj) - lse[th])
 				ds := p * (dot(dt, h.key(v, j, head)) - d[th])
-				for i := range o.HeadSize {
-					dqt[i] += scale * ds * kj[i]
-					dkj[i] += scale * ds * qt[i]
-					dvj[i] += p * dt[i]
-				}
+				addScaled(dqt, scale*ds, kj)
+				addScaled(dkj, scale*ds, qt)
+				addScaled(dvj, p, dt)
 			}
 		}
 	}

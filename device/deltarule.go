@@ -139,13 +139,6 @@ func l2Norm(x []float64, scale float64) []float64 {
 	return y
 }
 
-// addScaled adds a·x to y.
-func addScaled(y []float64, a float64, x []float64) {
-	for i := range x {
-		y[i] += a * x[i]
-	}
-}
-
 // advance turns the parent's state into that of row t. out and u must be zero.
 func (in deltaInputs) advance(state []float64, t, h int, out, u []float64) {
 	q, k, v, beta, g := in.row(t, h)

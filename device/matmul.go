@@ -50,26 +50,30 @@ func (o *MatMul) Reference() {
 	if !o.Bias.Absent() {
 		bias = load(o.Bias)
 	}
+	if o.TransA {
+		a = transposed(a, o.K, o.M)
+	}
+	if o.TransB {
+		b = transposed(b, o.N, o.K)
+	}
 	for m := range o.M {
-		for n := range o.N {
-			sum := c[m*o.N+n]
-			if bias != nil {
-				sum = bias[n]
-			}
-			for k := range o.K {
-				i, j := m*o.K+k, k*o.N+n
-				if o.TransA {
-					i = k*o.M + m
-				}
-				if o.TransB {
-					j = n*o.K + k
-				}
-				sum += a[i] * b[j]
-			}
-			c[m*o.N+n] = sum
+		row := c[m*o.N:][:o.N]
+		copy(row, bias)
+		for k, x := range a[m*o.K:][:o.K] {
+			addScaled(row, x, b[k*o.N:][:o.N])
 		}
 	}
 	store(o.C, c)
+}
+
+func transposed(x []float64, rows, cols int) []float64 {
+	t := make([]float64, len(x))
+	for i := range rows {
+		for j, v := range x[i*cols:][:cols] {
+			t[j*rows+i] = v
+		}
+	}
+	return t
 }
 
 // BiasBackward computes DBias[N] (+)= the sum over the rows of DOut[M,N], rows

@@ -28,14 +28,19 @@ func load(t Tensor) []float64 {
 
 // store rounds each element once, to nearest even.
 func store(t Tensor, xs []float64) {
+	if len(xs) == 0 { // t may be absent
+		return
+	}
 	switch t.Type {
 	case F32:
+		to := t.F32()
 		for i, x := range xs {
-			t.F32()[i] = float32(x)
+			to[i] = float32(x)
 		}
 	case BF16:
+		to := t.BF16()
 		for i, x := range xs {
-			t.BF16()[i] = roundBF16(x)
+			to[i] = roundBF16(x)
 		}
 	default:
 		copy(t.F64(), xs)
@@ -81,4 +86,19 @@ func dot(a, b []float64) (sum float64) {
 		sum += a[i] * b[i]
 	}
 	return sum
+}
+
+// addScaled adds a·x to y. It is unrolled because the references spend most of their time in it.
+func addScaled(y []float64, a float64, x []float64) {
+	y = y[:len(x)]
+	i := 0
+	for ; i < len(x)-3; i += 4 {
+		y[i] += a * x[i]
+		y[i+1] += a * x[i+1]
+		y[i+2] += a * x[i+2]
+		y[i+3] += a * x[i+3]
+	}
+	for ; i < len(x); i++ {
+		y[i] += a * x[i]
+	}
 }
