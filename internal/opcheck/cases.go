@@ -17,9 +17,9 @@ type Case struct {
 // backward needs of its forward comes from the forward's reference.
 func (m Memory) Cases(typ device.DType) ([]Case, error) {
 	var cases []Case
-	for _, build := range caseBuilders {
+	for _, b := range caseBuilders {
 		for i := range 4 {
-			op := build(m.generator(typ))
+			op := b.build(m.generator(typ))
 			if err := op.Check(); err != nil {
 				return nil, err
 			}

@@ -31,17 +31,25 @@ type contract struct {
 
 func bitExact[O device.Op](O) contract { return contract{} }
 
+// caseBuilder makes random cases of one kind of operation.
+type caseBuilder struct {
+	kind  reflect.Type
+	build func(generator) device.Op
+}
+
 // Each family's file fills these from init.
 var (
 	contracts     = map[reflect.Type]func(device.Op) contract{}
-	caseBuilders  []func(generator) device.Op
+	caseBuilders  []caseBuilder
 	largeBuilders []func(Vectors) device.Op
 )
 
 // register adds operation O with its contract and its builders of random cases.
 func register[O device.Op](describe func(O) contract, builders ...func(generator) device.Op) {
 	contracts[reflect.TypeFor[O]()] = func(op device.Op) contract { return describe(op.(O)) }
-	caseBuilders = append(caseBuilders, builders...)
+	for _, build := range builders {
+		caseBuilders = append(caseBuilders, caseBuilder{reflect.TypeFor[O](), build})
+	}
 }
 
 func contractOf(op device.Op) contract { return contracts[reflect.TypeOf(op)](op) }

@@ -11,10 +11,13 @@ func TestEveryOperationHasAContractAndASmallCase(t *testing.T) {
 	g := testMemory(t, testRand(t)).generator(device.F32)
 	g.small, g.headSize = true, 64
 	built := map[string]bool{}
-	for _, build := range caseBuilders {
-		op := build(g)
+	for _, b := range caseBuilders {
+		op := b.build(g)
 		if err := op.Check(); err != nil {
 			t.Error(err)
+		}
+		if reflect.TypeOf(op) != b.kind {
+			t.Errorf("a builder of %v made a %T", b.kind, op)
 		}
 		built[device.Name(op)] = true
 	}

@@ -48,29 +48,26 @@ func variant(op device.Op) string {
 // memory. A variant is a kind of operation with its flags and operand types, and is the case's
 // Name. missing lists the variants that no generator produces.
 func (m Memory) SmallCases(ops []device.Op, headSize int) (cases []Case, missing []string, err error) {
-	wanted := map[string]string{} // the kind of each variant
+	wanted := map[string]reflect.Type{} // the kind of each variant
 	for _, op := range ops {
-		wanted[variant(op)] = device.Name(op)
+		wanted[variant(op)] = reflect.TypeOf(op)
 	}
 	scratch := NewMemory(rand.New(rand.NewPCG(m.rng.Uint64(), 0)))
-	var builders []func() device.Op
-	for _, typ := range []device.DType{device.BF16, device.F32} {
-		g := scratch.generator(typ)
-		g.small, g.headSize = true, headSize
-		for _, build := range caseBuilders {
-			builders = append(builders, func() device.Op { return build(g) })
-		}
-	}
-	for range maxDraws {
-		// A builder is dropped once its kind has no variant left to find.
-		builders = slices.DeleteFunc(builders, func(build func() device.Op) bool {
-			op := build()
-			if name := variant(op); wanted[name] != "" {
-				cases = append(cases, Case{name, m.Clone(op)})
-				delete(wanted, name)
+	for draw := 0; draw < maxDraws && len(wanted) > 0; draw++ {
+		for _, typ := range []device.DType{device.BF16, device.F32} {
+			g := scratch.generator(typ)
+			g.small, g.headSize = true, headSize
+			for _, b := range caseBuilders {
+				if !slices.Contains(slices.Collect(maps.Values(wanted)), b.kind) {
+					continue
+				}
+				op := b.build(g)
+				if name := variant(op); wanted[name] != nil {
+					cases = append(cases, Case{name, m.Clone(op)})
+					delete(wanted, name)
+				}
 			}
-			return !slices.Contains(slices.Collect(maps.Values(wanted)), device.Name(op))
-		})
+		}
 		err = errors.Join(err, scratch.Free())
 	}
 	return cases, slices.Sorted(maps.Keys(wanted)), err
