@@ -16,9 +16,10 @@ func (p *Plan) Hash() (uint64, error) {
 		o := p.Options
 		o.Rank = 0
 		var err error
-		if zero, err = NewPlan(o); err != nil {
+		if zero, err = emitPlan(o, false); err != nil {
 			return 0, err
 		}
+		zero.placeBuffers() // rank 0 orders and verifies its plan itself
 	}
 	h := fnv.New64a()
 	// The settings for the rotary tables and for weight initialization appear in no operation, so hash

@@ -12,12 +12,16 @@ import (
 
 // layOut assigns every buffer its address and every step its waits.
 func (p *Plan) layOut() {
-	p.placePersistent()
-	p.place()
-	p.placeTransient(p.generationTop())
+	p.placeBuffers()
 	for _, prog := range p.Programs() {
 		p.order(prog)
 	}
+}
+
+func (p *Plan) placeBuffers() {
+	p.placePersistent()
+	p.place()
+	p.placeTransient(p.generationTop())
 }
 
 // placePersistent assigns all buffers to arenas, and addresses to the persistent ones.
