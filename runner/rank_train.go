@@ -245,6 +245,10 @@ const (
 	gpuPeakTime = 400 * time.Millisecond
 )
 
+// A model with fewer parameters stays far below any peak, and its run can be shorter than the measurement.
+// So it gets a rough one, in a tenth of the time.
+const toyModelParams = 500_000
+
 // measurePeak estimates the FLOP/s of all ranks from this rank's device.
 func (r *preparedRank) measurePeak() (peakFLOPS float64) {
 	dev, ok := r.backend.Device.(interface {
@@ -259,6 +263,9 @@ func (r *preparedRank) measurePeak() (peakFLOPS float64) {
 		// Ranks beyond a machine's cores add nothing.
 		perHost := max(float64(runtime.NumCPU())/float64(threads), 1)
 		devices, duration = devices*min(1, perHost/float64(r.place.HostRanks)), cpuPeakTime
+	}
+	if r.run.Model.Config.NumParams() < toyModelParams {
+		duration /= 10
 	}
 	if peakFLOPS = dev.PeakFLOPS(r.cfg.Train.Type(), duration) * devices; peakFLOPS > 0 {
 		r.rec.Figures.PeakFLOPS = record.Known(peakFLOPS)
