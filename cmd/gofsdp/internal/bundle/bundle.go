@@ -6,7 +6,6 @@ package bundle
 import (
 	"archive/zip"
 	"cmp"
-	"compress/flate"
 	"context"
 	"crypto/sha256"
 	"fmt"
@@ -17,6 +16,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/klauspost/compress/flate"
 )
 
 // BinaryName is the name of the executable at the root of the archive.
