@@ -13,7 +13,8 @@ var equivalents = []struct{ names, advice string }{
 	{"train.warmup", "it counts steps, not a share of the run"},
 	{"train.eval_every", "it counts steps, not a share of the run"},
 
-	{"model_name model_name_or_path base_model", "use the top-level key model"},
+	{"model_name model_name_or_path", "use the top-level key model"},
+	{"base_model", "use the top-level key model; train.lora.base_model only replaces the base of an adapter"},
 	{"dataset dataset_name datasets train_file data_files", "use data.path"},
 	{"dataset_mixer interleave_probs weight max_samples num_samples", "use data.sources, whose entries take a limit or a repeat"},
 	{"eval_dataset validation_file", "use data.validation"},

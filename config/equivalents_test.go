@@ -17,7 +17,7 @@ func TestEquivalentsNameExistingKeys(t *testing.T) {
 		}
 	}
 	for key, f := range b.byKey {
-		if equivalentOf(f.name) != "" {
+		if advice := equivalentOf(f.name); advice != "" && !strings.Contains(advice, key) {
 			t.Errorf("the table hides the suggestion of %s", key)
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/modelcard"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
@@ -154,6 +155,9 @@ func (r *registeredRank) prepareNode(ctx context.Context, work train.Work, place
 	}
 	if run, err = train.Check(ctx, work, place, r.backend.Device.Info(), logf); err != nil {
 		return run, in, err
+	}
+	if warning := autoplan.UnusedWarning(run.Plan); warning != "" && logf != nil {
+		logf("warning: %s", warning)
 	}
 	in = inputs{Data: run.Data.Fingerprint, Task: run.TaskDigest(), ChatTemplate: chatTemplateDigest(run), DataIndex: run.Data.Index()}
 	in.Paths = inputPaths{work.Model, work.Data.Tokenizer, work.Data.ChatTemplate, work.Data.Path, work.Data.Validation, work.Train.Task.Path, work.Data.Sources}

@@ -14,12 +14,12 @@ import (
 
 // LoRA selects the training of low-rank adapters on a frozen model.
 type LoRA struct {
-	Rank        int      `yaml:"rank" default:"0" min:"0" max:"4096" help:"Rank of the adapters, such as 16. 0 trains all weights, unless the model is an adapter, which is then trained further."`
-	Alpha       float64  `yaml:"alpha" default:"0" min:"0" help:"The adapters' output is scaled by alpha / rank. 0 uses twice the rank."`
-	Targets     []string `yaml:"targets" default:"[]" help:"Projections that get adapters, such as q_proj, k_proj, v_proj, o_proj, gate_proj, up_proj and down_proj; in Qwen3.5's DeltaNet blocks, in_proj_qkv, in_proj_z, in_proj_b, in_proj_a and out_proj. In a mixture of experts, experts.gate_up_proj and experts.down_proj. An empty list, like all-linear, means every linear layer of the blocks except the routers, gate and shared_expert_gate."`
-	Base        string   `yaml:"base" default:"auto" enum:"auto,full,nf4" help:"How the frozen weights are held: full is train.precision, and nf4 quantizes the projections to 4 bits (QLoRA). auto is full, or for a model that is an adapter, what it was trained with."`
-	AdapterBase string   `yaml:"adapter_base" default:"" help:"For a model that is an adapter: its base, in place of the one that it records. A directory, a Hub name or an s3:// URI."`
-	Merge       bool     `yaml:"merge" default:"true" help:"Besides adapter/, export the merged model/ if the disk has space for it."`
+	Rank      int      `yaml:"rank" default:"0" min:"0" max:"4096" help:"Rank of the adapters, such as 16. 0 trains all weights, unless the model is an adapter, which is then trained further."`
+	Alpha     float64  `yaml:"alpha" default:"0" min:"0" help:"The adapters' output is scaled by alpha / rank. 0 uses twice the rank."`
+	Targets   []string `yaml:"targets" default:"[]" help:"Projections that get adapters, such as q_proj, k_proj, v_proj, o_proj, gate_proj, up_proj and down_proj; in Qwen3.5's DeltaNet blocks, in_proj_qkv, in_proj_z, in_proj_b, in_proj_a and out_proj. In a mixture of experts, experts.gate_up_proj and experts.down_proj. An empty list, like all-linear, means every linear layer of the blocks except the routers, gate and shared_expert_gate."`
+	Base      string   `yaml:"base" default:"auto" enum:"auto,full,nf4" help:"How the frozen weights are held: full is train.precision, and nf4 quantizes the projections to 4 bits (QLoRA). auto is full, or for a model that is an adapter, what it was trained with."`
+	BaseModel string   `yaml:"base_model" default:"" help:"For a model that is an adapter: its base, in place of the one that it records. A directory, a Hub name or an s3:// URI."`
+	Merge     bool     `yaml:"merge" default:"true" help:"Besides adapter/, export the merged model/ if the disk has space for it."`
 }
 
 func (l LoRA) check() (errs []error) {
@@ -49,7 +49,7 @@ func (s *Settings) ResolveModel(name string) (model.Source, error) {
 }
 
 func (s *Settings) resolveModel(name string) (model.Source, *adapter.Adapter, error) {
-	src, a, err := adapter.Resolve(name, s.LoRA.AdapterBase)
+	src, a, err := adapter.Resolve(name, s.LoRA.BaseModel)
 	switch {
 	case err != nil:
 	case a == nil:

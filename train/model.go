@@ -28,9 +28,9 @@ func OpenModel(name, mode string) (model.Source, *tokenizer.Tokenizer, *checkpoi
 	return LoRA{}.OpenModel(name, mode)
 }
 
-// OpenModel is the function OpenModel, with l.AdapterBase as the base of an adapter.
+// OpenModel is the function OpenModel, with l.BaseModel as the base of an adapter.
 func (l LoRA) OpenModel(name, mode string) (model.Source, *tokenizer.Tokenizer, *checkpoint.Weights, error) {
-	src, a, err := adapter.Resolve(name, l.AdapterBase)
+	src, a, err := adapter.Resolve(name, l.BaseModel)
 	if a != nil && mode != "fresh" {
 		src, err = model.Resolve(name) // explains how to merge it
 	}

@@ -30,7 +30,7 @@ func (s Settings) planOptions(cfg model.Config, seqLen, ranks int) fsdp.Options 
 	o := fsdp.Options{
 		Model: cfg, Type: s.Type(), Train: true, Eval: true, Seqs: s.Micro(seqLen), SeqLen: seqLen, HeadRows: s.HeadRows,
 		Recompute: fsdp.Recompute(s.Recompute), Optimizer: s.Optimizer, Seed: uint64(s.Seed), Adapter: s.LoRA.spec(cfg),
-		Snapshot: s.ExportBest, RecomputeBlocks: s.RecomputeBlocks, KeepAttention: s.KeepAttention, OffloadActivations: s.OffloadActivations,
+		Snapshot: s.ExportBest, RecomputeBlocks: s.RecomputeBlocks, KeepAttention: s.KeepAttentionBlocks, OffloadActivations: s.OffloadActivations,
 	}
 	objectiveNamed(s.Objective).plan(&o)
 	if s.Task.enabled() {

@@ -189,9 +189,6 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	if (w.Train.ExportBest || w.Train.Patience > 0) && r.Data.HeldOut.Packs() == 0 {
 		log("warning: train.export_best and train.patience have no effect without held-out data; set data.holdout or data.validation")
 	}
-	if p := r.Plan; p.KeepAttention > 0 && p.RecomputeBlocks == 0 && p.Recompute != fsdp.RecomputeBlock {
-		log("warning: train.keep_attention has no effect, because no block is recomputed whole; set train.recompute: block, or remove the key")
-	}
 	if err = errors.Join(r.checkPrompts(r.Plan), r.checkSteps()); err != nil {
 		return r, err
 	}

@@ -17,9 +17,9 @@ type Settings struct {
 	Recompute  string `yaml:"recompute" default:"none" enum:"none,selective,block" help:"Activation checkpointing: selective recomputes norms and SwiGLU in the backward pass, block recomputes each transformer block. Saves memory without changing results."`
 	HeadRows   int    `yaml:"head_rows" default:"0" min:"0" help:"Tokens per chunk of the LM head and loss; 0 picks as many as fit in 128 MiB of logits or, on GPUs with enough memory, up to 2,048."`
 
-	RecomputeBlocks    int  `yaml:"recompute_blocks" default:"0" min:"0" help:"Recompute only this many blocks whole. The others follow recompute, where block then means selective. With 0, all blocks follow recompute."`
-	KeepAttention      int  `yaml:"keep_attention" default:"0" min:"0" help:"Number of recomputed blocks that keep the output of attention (or of the delta rule) instead of computing it again. It saves the most time on long sequences."`
-	OffloadActivations bool `yaml:"offload_activations" default:"false" help:"Keep each block's input in pinned host memory until its backward pass, and prefetch it one block ahead. Only useful on GPUs."`
+	RecomputeBlocks     int  `yaml:"recompute_blocks" default:"0" min:"0" help:"Recompute only this many blocks whole. The others follow recompute, where block then means selective. With 0, all blocks follow recompute."`
+	KeepAttentionBlocks int  `yaml:"keep_attention_blocks" default:"0" min:"0" help:"Number of recomputed blocks that keep the output of attention (or of the delta rule) instead of computing it again. It saves the most time on long sequences."`
+	OffloadActivations  bool `yaml:"offload_activations" default:"false" help:"Keep each block's input in pinned host memory until its backward pass, and prefetch it one block ahead. Only useful on GPUs."`
 
 	LR         float64 `yaml:"lr" default:"3e-4" min:"0" help:"Peak learning rate."`
 	MinLR      float64 `yaml:"min_lr" default:"0" min:"0" help:"Learning rate at the end of the schedule."`

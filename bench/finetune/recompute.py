@@ -18,7 +18,7 @@ def job(harness: Harness, blocks: int, keep_attention: int) -> Job:
         "train.batch": 1,
         "train.recompute": "block",
         "train.recompute_blocks": blocks,
-        "train.keep_attention": keep_attention,
+        "train.keep_attention_blocks": keep_attention,
     }
 
 

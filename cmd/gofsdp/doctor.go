@@ -91,7 +91,7 @@ func (c *doctorCommand) configuration(a *app) (*config.Config, error) {
 	case c.File != "":
 		cfg, _, err := configured{c.File, c.changed}.load(a, c.assignments()...)
 		if err == nil && store.IsURI(cfg.Model) {
-			cfg.Model, err = fetch.ModelWithBase(a.ctx, cfg.Model, cfg.Train.LoRA.AdapterBase, cfg.Data.CacheDir, hub.Options{})
+			cfg.Model, err = fetch.ModelWithBase(a.ctx, cfg.Model, cfg.Train.LoRA.BaseModel, cfg.Data.CacheDir, hub.Options{})
 		}
 		return cfg, err
 	case len(c.Set)+len(c.assignments()) > 0 || c.Cluster != "":

@@ -40,11 +40,10 @@ func (c *planCommand) Run(a *app) error {
 	if err != nil {
 		return err
 	}
-	if warning := report.SpeedWarning(); warning != "" {
-		defer a.notef("warning: %s", warning)
-	}
-	if warning := report.SizeWarning(workload.DefaultSize()); warning != "" {
-		defer a.notef("warning: %s", warning)
+	for _, warning := range []string{report.SpeedWarning(), report.SizeWarning(workload.DefaultSize()), report.UnusedWarning()} {
+		if warning != "" {
+			defer a.notef("warning: %s", warning)
+		}
 	}
 	if c.JSON {
 		return errors.Join(report.WriteJSON(a.out), report.Err())

@@ -89,7 +89,7 @@ func (f *Folder) useUnquantizedBase() {
 func (f *Folder) QuantizedBase() string { return f.quantizedBase }
 
 // baseFix says how to choose another base.
-const baseFix = "name the base with --base, or in a run with train.lora.adapter_base"
+const baseFix = "name the base with --base, or in a run with train.lora.base_model"
 
 // LocateBase returns the base as a directory, a Hub name or an s3:// URI. moved is set if
 // that is a directory other than the recorded one.
@@ -228,7 +228,7 @@ func Resolve(name, base string) (model.Source, *Adapter, error) {
 	if dir == "" {
 		src, err := model.Resolve(name)
 		if err == nil && base != "" {
-			err = fmt.Errorf("%s is not an adapter, so it has no base to replace; leave out --base or train.lora.adapter_base", name)
+			err = fmt.Errorf("%s is not an adapter, so it has no base to replace; leave out --base or train.lora.base_model", name)
 		}
 		return src, nil, err
 	}

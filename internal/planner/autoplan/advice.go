@@ -135,3 +135,11 @@ func (p Problem) SpeedWarningFor(current predict.Candidate, unset predict.Settin
 	return fmt.Sprintf("another plan is predicted to be %.2f times as fast on the hardware profile %s (%.3g s per step instead of %.3g s): --set %s selects it",
 		now/best.step, p.Hardware.Name, best.step, now, strings.Join(best.set, " --set "))
 }
+
+// UnusedWarning names a setting that has no effect in the plan, or returns "".
+func UnusedWarning(p *fsdp.Plan) string {
+	if p.KeepAttention == 0 || p.RecomputeBlocks > 0 || p.Recompute == fsdp.RecomputeBlock {
+		return ""
+	}
+	return "train.keep_attention_blocks has no effect, because no block is recomputed whole; set train.recompute: block, or remove the key"
+}

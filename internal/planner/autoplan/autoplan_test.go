@@ -52,7 +52,7 @@ func TestExplicitSettingsAreNotFree(t *testing.T) {
 		"train.head_rows=64":                            predict.HeadRows,
 		"train.recompute=none":                          predict.Recompute | predict.Activations,
 		"train.recompute_blocks=0":                      predict.RecomputeBlocks,
-		"train.keep_attention=3":                        predict.KeepAttention,
+		"train.keep_attention_blocks=3":                 predict.KeepAttention,
 		"train.offload_activations=false":               predict.OffloadActivations,
 		"scaling.sharding.prefetch=1":                   predict.Prefetch,
 		"scaling.sharding.overlap=auto":                 0,

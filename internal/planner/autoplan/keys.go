@@ -23,7 +23,7 @@ var keys = []key{
 	{"train.micro_batch", predict.MicroBatch, func(o *fsdp.Options) any { return o.Seqs }},
 	{"train.recompute", predict.Recompute, func(o *fsdp.Options) any { return o.Recompute }},
 	{"train.recompute_blocks", predict.RecomputeBlocks, func(o *fsdp.Options) any { return o.RecomputeBlocks }},
-	{"train.keep_attention", predict.KeepAttention, func(o *fsdp.Options) any { return o.KeepAttention }},
+	{"train.keep_attention_blocks", predict.KeepAttention, func(o *fsdp.Options) any { return o.KeepAttention }},
 	{"train.offload_activations", predict.OffloadActivations, func(o *fsdp.Options) any { return o.OffloadActivations }},
 	{"train.head_rows", predict.HeadRows, func(o *fsdp.Options) any { return o.HeadRows }},
 	{"scaling.sharding.reshard_after_forward", predict.KeepWeights, func(o *fsdp.Options) any { return !o.KeepWeights }},

@@ -73,7 +73,7 @@ func (s Spec) files(ctx context.Context) (map[string][]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	name, err := fetch.ModelWithBase(ctx, cfg.Model, cfg.Train.LoRA.AdapterBase, cfg.Data.CacheDir, hub.Options{})
+	name, err := fetch.ModelWithBase(ctx, cfg.Model, cfg.Train.LoRA.BaseModel, cfg.Data.CacheDir, hub.Options{})
 	if err != nil {
 		return nil, err
 	}

@@ -61,16 +61,16 @@ func List(cfg *config.Config, dir string) []Input {
 	}
 	if _, builtin := model.Builtin(cfg.Model); !builtin && (!hfcache.IsHubName(cfg.Model) || exists(dir, cfg.Model)) {
 		add(Input{Key: "model", Path: cfg.Model, Kind: Model})
-		if cfg.Train.LoRA.AdapterBase == "" {
+		if cfg.Train.LoRA.BaseModel == "" {
 			add(Input{Key: path.Join(cfg.Model, hfcache.AdapterConfigFile) + ": base_model_name_or_path", Path: basePath(cfg.Model, dir), Kind: Base})
 		}
 	}
-	if base := cfg.Train.LoRA.AdapterBase; !hfcache.IsHubName(base) || exists(dir, base) {
+	if base := cfg.Train.LoRA.BaseModel; !hfcache.IsHubName(base) || exists(dir, base) {
 		kind := Base
 		if filepath.IsAbs(base) { // it is on the cluster, like a model with such a path
 			kind = Model
 		}
-		add(Input{Key: "train.lora.adapter_base", Path: base, Kind: kind})
+		add(Input{Key: "train.lora.base_model", Path: base, Kind: kind})
 	}
 	if !cfg.Data.Random() {
 		addDataset("data.path", cfg.Data.Path, cfg.Data)
@@ -94,7 +94,7 @@ func List(cfg *config.Config, dir string) []Input {
 // BaseOf returns the base of a run's adapter, or "" if its model is no adapter or the base is unknown.
 // A base in this machine's Hub cache is given by its Hub name, since nodes download it.
 func BaseOf(cfg *config.Config) string {
-	return cmp.Or(cfg.Train.LoRA.AdapterBase, recordedBase(cfg.Model))
+	return cmp.Or(cfg.Train.LoRA.BaseModel, recordedBase(cfg.Model))
 }
 
 func recordedBase(name string) string {

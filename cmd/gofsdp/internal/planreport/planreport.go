@@ -63,7 +63,7 @@ func (b budget) String() string {
 // 0 means that of scaling.hardware or this machine. For a remote model, New downloads
 // everything but the weights and reports progress to log.
 func New(ctx context.Context, cfg *config.Config, sources map[string]config.Source, memory int64, log func(string, ...any)) (*Report, error) {
-	name, err := fetch.ModelWithBase(ctx, cfg.Model, cfg.Train.LoRA.AdapterBase, cfg.Data.CacheDir, hub.Options{Log: log})
+	name, err := fetch.ModelWithBase(ctx, cfg.Model, cfg.Train.LoRA.BaseModel, cfg.Data.CacheDir, hub.Options{Log: log})
 	if err != nil {
 		return nil, err
 	}
@@ -116,6 +116,9 @@ func (r *Report) SizeWarning(ranks, nodes int) string {
 
 // SpeedWarning names the keys to set for a much faster plan, or returns "".
 func (r *Report) SpeedWarning() string { return r.problem.SpeedWarningFor(r.chosen, r.unset) }
+
+// UnusedWarning names a setting that has no effect in the plan, or returns "".
+func (r *Report) UnusedWarning() string { return autoplan.UnusedWarning(r.plan) }
 
 func (r *Report) ranksPerNode() int { return r.cfg.Scaling.Workers / r.cfg.Scaling.Nodes }
 

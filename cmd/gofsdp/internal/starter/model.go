@@ -34,7 +34,7 @@ func openModel(ctx context.Context, name, base, cacheDir string, log func(string
 	if err != nil {
 		return nil, err
 	}
-	src, tok, _, err := train.LoRA{AdapterBase: base}.OpenModel(local, "fresh")
+	src, tok, _, err := train.LoRA{BaseModel: base}.OpenModel(local, "fresh")
 	m := &baseModel{Source: src, tokenizer: tok, pretrained: remote || src.HasWeights}
 	m.Name, m.isAdapter = name, adapter.Find(local) != ""
 	m.pretrained = m.pretrained || m.isAdapter

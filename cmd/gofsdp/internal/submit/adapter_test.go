@@ -67,7 +67,7 @@ func TestUploadedAdapterFindsItsBase(t *testing.T) {
 func TestChosenBaseIsUploaded(t *testing.T) {
 	enterProject(t)
 	writeAdapter(t, adapter.Base{Name: "./absent"})
-	r := request(t, "model=tuned train.lora.adapter_base=./models/m")
+	r := request(t, "model=tuned train.lora.base_model=./models/m")
 	r.Files.Only = inputs.Upload(r.Config, "w")
 	_, files, err := r.prepare()
 	if must(t, err); !files.Contains("models/m/model.safetensors") {
@@ -88,7 +88,7 @@ func TestCheckRejectsAdapterWithoutBase(t *testing.T) {
 		{"./models/m", "--exclude=models", field + ": models/m is not in the upload"},
 		{"./models/m", "--exclude=models/m/model.safetensors", field + ": the upload lacks weights of models/m"},
 		{"./models/m", "--exclude=adapter_model.*", "the upload has no adapter_model.safetensors in tuned"},
-		{"./models/m", "train.lora.adapter_base=./absent", "train.lora.adapter_base: ./absent does not exist"},
+		{"./models/m", "train.lora.base_model=./absent", "train.lora.base_model: ./absent does not exist"},
 		{"./models/m", "data.sequence_length=8192", "models/m has 4096 positions"},
 		{"./models/m", "train.lora.rank=3", "train.lora.rank: 3 differs from 2"},
 	} {

@@ -105,7 +105,7 @@ func checkAdapter(cfg *config.Config, name, dir string, files *bundle.Bundle) er
 	if err != nil {
 		return err
 	}
-	f.SetBase(cfg.Train.LoRA.AdapterBase)
+	f.SetBase(cfg.Train.LoRA.BaseModel)
 	if _, _, err := f.LocateBase(); err != nil && f.BaseInCopy(dir) == "" {
 		return err // it names no base
 	}

@@ -209,9 +209,9 @@ func offloadedMemory(cfg config.Config, free predict.Setting, plain *fsdp.Plan) 
 // to plan it, and source is its base.
 func resolveModel(cfg *config.Config) (source model.Source, known bool, err error) {
 	name := cfg.Model
-	if f, base := remoteBase(name, cfg.Train.LoRA.AdapterBase); f != nil {
+	if f, base := remoteBase(name, cfg.Train.LoRA.BaseModel); f != nil {
 		lora := &cfg.Train.LoRA
-		if name, lora.Rank, lora.AdapterBase = base, cmp.Or(lora.Rank, f.Rank()), ""; lora.Base == "auto" {
+		if name, lora.Rank, lora.BaseModel = base, cmp.Or(lora.Rank, f.Rank()), ""; lora.Base == "auto" {
 			lora.Base = cmp.Or(f.Base.Quantization, lora.Base)
 		}
 	}
