@@ -9,6 +9,9 @@ set -euo pipefail
 # Property tests follow testtier.Seed.
 [ -n "${FULL:-}" ] || export RAPID_SEED=${RAPID_SEED:-${GOFSDP_SEED:-1}}
 
+# The linker and the tests are short-lived, so memory is cheaper for them than garbage collection.
+export GOGC=${GOGC:-300}
+
 # One more package than cores runs at a time, because many tests wait for processes or timeouts.
 flags=(-vet=off -p $(($(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1)) -timeout=30m)
 [ -z "${FULL:-}" ] || flags+=(-timeout=0)
