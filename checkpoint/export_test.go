@@ -17,6 +17,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/golden"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/safetensors"
 )
@@ -55,6 +56,7 @@ func resolved(t *testing.T, dir string) model.Config {
 }
 
 func TestWhatIsWrittenIsReadBackBitForBit(t *testing.T) {
+	testtier.Long(t)
 	cases, err := golden.Names()
 	check(t, err)
 	for _, name := range cases {

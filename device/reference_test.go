@@ -9,6 +9,7 @@ import (
 
 	. "github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 func near(t *testing.T, what string, got []float64, want ...float64) {
@@ -118,6 +119,7 @@ func TestReduceSumAddsInFloat32InTheSourcesOrder(t *testing.T) {
 
 // An operand that may be another one makes no difference.
 func TestSharedOperandsChangeNoResult(t *testing.T) {
+	testtier.Long(t)
 	rng := optest.Rand(t)
 	m, shared := optest.NewMemory(t, rng), 0
 	for _, typ := range []DType{F32, BF16} {

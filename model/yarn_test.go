@@ -4,10 +4,13 @@ import (
 	"math"
 	"strings"
 	"testing"
+
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 // The expected sines are those of transformers 5.24 at position 100,000.
 func TestYaRNTablesMatchTransformers(t *testing.T) {
+	testtier.Long(t)
 	const position, yarn = 100_000, `"rope_type": "yarn", "factor": 4.0, "original_max_position_embeddings": 32768`
 	qwen3 := func(more string) string {
 		return with(leastQwen3, `"rope_theta": 1e6`, `"rope_scaling": {`+yarn+more+`}`)

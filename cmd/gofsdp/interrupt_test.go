@@ -274,6 +274,7 @@ func TestASignalDuringPreparationLeavesNoRun(t *testing.T) {
 }
 
 func TestRanksEndTogetherAfterASignal(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	for _, c := range []struct {
 		signal syscall.Signal

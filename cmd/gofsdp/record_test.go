@@ -11,10 +11,12 @@ import (
 	"github.com/gofsdp/gofsdp/cpu"
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/record"
 )
 
 func TestTheRecordSaysWhatRanWhere(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	best, err := backend.ThisMachine()
 	if err != nil {

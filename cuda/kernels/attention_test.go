@@ -157,6 +157,7 @@ func TestAttentionAtTileAndDocumentBoundaries(t *testing.T) {
 
 // The sequence lengths put the last valid row in every warp, lane and accumulator register.
 func TestAttentionHandlesPartialLastTile(t *testing.T) {
+	testtier.Long(t)
 	rng := optest.Rand(t)
 	for _, size := range headSizes {
 		memory := optest.NewMemory(t, rng)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 // Attention may round probabilities and their gradients to bf16, which hides the rounding of the outputs unless those
@@ -18,6 +19,7 @@ import (
 //
 // The share of outputs that may round differently is a statistical bound, so the seed is fixed.
 func TestAttentionRoundsResultsToNearest(t *testing.T) {
+	testtier.Long(t)
 	rng := rand.New(rand.NewPCG(1, 2))
 	memory := optest.NewMemory(t, rng)
 	for _, size := range headSizes {

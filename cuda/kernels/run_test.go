@@ -206,6 +206,7 @@ func TestKernelsMatchReference(t *testing.T) {
 }
 
 func TestKernelsAcceptMisalignedOperands(t *testing.T) {
+	testtier.Long(t)
 	rng := optest.Rand(t)
 	for _, typ := range []device.DType{device.F32, device.BF16} {
 		memory := optest.NewMemory(t, rng)

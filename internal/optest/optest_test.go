@@ -10,6 +10,7 @@ import (
 )
 
 func TestTheReferenceEqualsItselfOnEveryCase(t *testing.T) {
+	testtier.Long(t)
 	rng := Rand(t)
 	for _, typ := range []device.DType{device.F32, device.BF16, device.F64} {
 		for _, c := range Cases(t, rng, typ) {

@@ -13,6 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/adapter"
 	"github.com/gofsdp/gofsdp/internal/opcheck"
 	"github.com/gofsdp/gofsdp/internal/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -91,6 +92,7 @@ func TestCasesCoverGatedAttention(t *testing.T) {
 }
 
 func TestCasesCoverEveryKernelOfPlan(t *testing.T) {
+	testtier.Long(t)
 	rng := rand.New(rand.NewPCG(1, 1))
 	for i := range 12 {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {

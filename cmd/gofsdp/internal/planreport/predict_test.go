@@ -57,6 +57,7 @@ func TestPredictedStepOfPublishedExample(t *testing.T) {
 
 // The gain that plan shows is that of the run with those settings, and holds under every link model.
 func TestPredictedGainOfCompression(t *testing.T) {
+	testtier.Long(t)
 	plain, gains := predictPublished(t), planPublished(t).Compression
 	if len(gains) != 2 {
 		t.Fatalf("plan shows %+v, want int8 and int4", gains)
