@@ -231,7 +231,8 @@ func TestOperationsNameOnlyTheWrongOperation(t *testing.T) {
 	defer dev.Close()
 	r, err := Operations(alteredDevice{dev, func(op device.Op) {
 		if o, ok := op.(*device.SwiGLU); ok {
-			opcheck.Set(o.Out, o.N-1, opcheck.At(o.Out, o.N-1)*1.02+0.01)
+			x := opcheck.At(o.Out, o.N-1)
+			opcheck.Set(o.Out, o.N-1, x*1.02+math.Copysign(0.01, x))
 		}
 	}}, plan)
 	if want := "SwiGLU in " + plan.Type.String(); err != nil || len(r.Mismatches) != 1 || r.Mismatches[0].Operation != want {
