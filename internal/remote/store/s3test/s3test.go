@@ -106,6 +106,7 @@ func startWeed(t testing.TB, weed, dir string) (address string) {
 		{"name": "reader", "credentials": [{"accessKey": %[2]q, "secretKey": %[3]q}], "actions": ["Read", "List"]}]}`, AccessKey, ReadOnlyKey, SecretKey)
 	check(t, os.WriteFile(filepath.Join(dir, "users.json"), users, 0o600))
 	cmd := exec.Command(weed, "-logtostderr", "server", "-dir=.", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.telemetry=false",
+		"-master.peers=none", // a single master needs no leader election
 		"-master.volumeSizeLimitMB=1024", "-volume.max=32", "-volume.minFreeSpace=0", "-filer.localSocket=filer.sock",
 		"-s3", "-s3.config=users.json", "-s3.ip.bind=127.0.0.1", "-s3.port.iceberg=0", "-s3.localSocket=s3.sock")
 	ports := reservePorts(t, 8)
