@@ -113,10 +113,13 @@ func forEachFailureCase(t *testing.T, test func(t *testing.T, kind string, newOp
 	}
 }
 
+// rankValues returns random values in [-2, 2]. It uses Knuth's MMIX generator on a local variable, because
+// math/rand would take most of these tests' time under the race detector.
 func rankValues(r, n int) []float32 {
-	rng, x := rand.New(rand.NewPCG(uint64(r), 5)), make([]float32, n)
+	state, x := rand.NewPCG(uint64(r), 5).Uint64(), make([]float32, n)
 	for i := range x {
-		x[i] = rng.Float32()*4 - 2
+		state = state*6364136223846793005 + 1442695040888963407
+		x[i] = float32(int32(state>>32)) / (1 << 30)
 	}
 	return x
 }
