@@ -208,7 +208,7 @@ func TestASecondCtrlCEndsAtOnce(t *testing.T) {
 	// signals come. How soon the first is noticed depends on the machine's
 	// load: the second is sent until it is. Where the step has ended before,
 	// a longer one is taken.
-	for batch := 40_000; ; batch *= 4 {
+	for batch := 10_000; ; batch *= 4 {
 		s := begin(t, nil, "train", "run.yaml", "--set", "train.batch="+strconv.Itoa(batch), "--set", "scaling.threads=1")
 		s.until("step ")
 		time.Sleep(500 * time.Millisecond) // between two steps one would be enough
