@@ -2,6 +2,7 @@
 
 from statistics import mean
 
+import timeslice
 import torch
 from banking77 import Record
 from harness import UNSHARED, Harness, Job, ratio
@@ -47,3 +48,11 @@ def kept_attention(harness: Harness) -> Record:
         "threads": run.record["threads"],
         "pytorch": {"compiled": peer.compiled, "trial_seconds": trial},
     }
+
+
+def half_recomputed(harness: Harness) -> Record:
+    """Compares recomputing half of the blocks with recomputing all of them."""
+    args, jobs = harness.args, {"all": job(harness, BLOCKS, 0), "half": job(harness, BLOCKS // 2, 0)}
+    harness.time_steps(jobs["all"] | {"data.sequence_length": 16}, 0)  # records the build and the hardware
+    seconds = timeslice.time_steps(harness, jobs, args.rounds * (args.steps or 1))
+    return {**ratio(seconds["all"], seconds["half"], args.rounds), "step_seconds": seconds, "jobs": jobs}

@@ -84,10 +84,6 @@ class Speed:
         job = CHATS | LORA | {"train.batch": 1}
         return self.step_time({base: (job | {"train.lora.base": base}, None) for base in ("nf4", "full")}, 2)
 
-    def half_recomputed(self) -> Record:
-        blocks = {"all": recompute.BLOCKS, "half": recompute.BLOCKS // 2}
-        return self.step_time({name: (recompute.job(self.harness, n, 0), None) for name, n in blocks.items()}, 1)
-
     def memory(self) -> Record:
         job = UNSHARED | {"train.micro_batch": 1, "scaling.sharding.strategy": "no_shard"}
         jobs = {"lora": job | LORA, "full": job}
@@ -153,7 +149,7 @@ ROWS: dict[str, Callable[[Speed], Record]] = {
     "dpo": lambda speed: dpo.speed(speed.harness),
     "dpo-memory": lambda speed: dpo.memory(speed.harness),
     "keep-attention": lambda speed: recompute.kept_attention(speed.harness),
-    "recompute-half": Speed.half_recomputed,
+    "recompute-half": lambda speed: recompute.half_recomputed(speed.harness),
     "qwen35-text": lambda speed: qwen35.speed(speed.harness, chats=False, lora=False),
     "qwen35-lora": lambda speed: qwen35.speed(speed.harness, chats=False, lora=True),
     "qwen35-chats": lambda speed: qwen35.speed(speed.harness, chats=True, lora=False),
