@@ -154,7 +154,7 @@ mutate: need-go ## Run mutation tests on the kernels' PTX (25 minutes on two cor
 # ---- testing
 
 .PHONY: test
-test: need-go need-cc ## Run the quick tests (Go and a C compiler; three to four minutes once compiled)
+test: need-go need-cc ## Run the quick tests (Go and a C compiler; two to three minutes once compiled)
 	$(GO_TEST) -short ./...
 
 .PHONY: test-long
