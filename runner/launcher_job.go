@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/provenance"
 	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -141,6 +142,9 @@ func (c *coordinator) job() (job launcher.Job, err error) {
 			return job, err
 		}
 		job.Placer = launcher.Local{Command: []string{self, "agent"}, Stderr: o.Stderr}
+	}
+	if !s.Cluster {
+		s.Binary = new(provenance.ThisBinary())
 	}
 	job.Config, err = json.Marshal(s)
 	return job, err

@@ -34,7 +34,7 @@ func (c *coordinator) describeLaunch() {
 	} else if c.spec.Cluster {
 		d.Scheduler = "manual"
 	}
-	c.rec.Deployment, c.rec.BinaryDigest, c.rec.Note = record.Known(d), provenance.BinaryDigest(), cfg.Run.Note
+	c.rec.Deployment, c.rec.BinaryDigest, c.rec.Note = record.Known(d), provenance.ThisBinary().Digest, cfg.Run.Note
 	c.rec.Model.Source, c.rec.InfrastructureOnly = record.Known(cfg.Model), cfg.Data.Random()
 }
 

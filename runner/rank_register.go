@@ -85,7 +85,7 @@ func (r *rank) describeNode(gpus *backend.GPUs, slot backend.Slot) (reg registra
 	}
 	software := doctor.Sources{}.Software()
 	delete(software.Settings, "NCCL_DEBUG_FILE") // differs in every run
-	software.Image, software.BinaryDigest = provenance.Image(), provenance.BinaryDigest()
+	software.Image, software.BinaryDigest = provenance.Image(), provenance.BinaryDigest(r.spec.Binary)
 	reg.Binary = software.BinaryDigest.String()
 	node := record.ThisNode(r.start.Node, r.start.LocalRanks, os.Getppid(), reg.ISA)
 	node.GPUs, node.Software = gpus.Record(), record.Known(software)

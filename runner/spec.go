@@ -16,6 +16,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
+	"github.com/gofsdp/gofsdp/internal/provenance"
 	"github.com/gofsdp/gofsdp/internal/trainstate"
 	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/model"
@@ -36,6 +37,7 @@ type spec struct {
 	Advise   bool              // rank 0 warns if another plan is much faster
 
 	Resume resumePoint
+	Binary *provenance.Binary // the launcher's; nil on a cluster, where each node hashes its own
 
 	// URI is the run directory if it is on S3, and LeaseID identifies the launcher's lock on it.
 	URI, LeaseID  string

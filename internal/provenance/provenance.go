@@ -3,13 +3,10 @@
 package provenance
 
 import (
-	"crypto/sha256"
 	"encoding/json"
 	"fmt"
-	"io"
 	"os"
 	"regexp"
-	"sync"
 
 	"github.com/gofsdp/gofsdp/internal/redact"
 	"github.com/gofsdp/gofsdp/record"
@@ -22,24 +19,6 @@ const (
 	// HeadKeptVariable is set on a head pod that KubeRay keeps if the job fails.
 	HeadKeptVariable = "GOFSDP_HEAD_KEPT"
 )
-
-// BinaryDigest returns the SHA-256 of the running executable.
-var BinaryDigest = sync.OnceValue(func() record.Value[string] { return record.ValueOf(hashExecutable()) })
-
-func hashExecutable() (string, error) {
-	path, err := os.Executable()
-	if err != nil {
-		return "", err
-	}
-	f, err := os.Open(path)
-	if err != nil {
-		return "", err
-	}
-	defer f.Close()
-	h := sha256.New()
-	_, err = io.Copy(h, f)
-	return fmt.Sprintf("sha256:%x", h.Sum(nil)), err
-}
 
 // ManifestDigest returns the digest of the RayJob that started this process.
 func ManifestDigest() record.Value[string] {
