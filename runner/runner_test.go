@@ -15,6 +15,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/provenance"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/record"
@@ -22,6 +23,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
+	provenance.CacheBinaryDigest()
 	if len(os.Args) > 1 {
 		switch os.Args[1] {
 		case "agent":

@@ -25,6 +25,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/cuda"
+	"github.com/gofsdp/gofsdp/internal/provenance"
 )
 
 // rewrite renews what the tests compare with: go test ./cmd/gofsdp -rewrite,
@@ -41,6 +42,7 @@ func TestMain(m *testing.M) {
 	if strings.HasSuffix(os.Args[0], ".test") { // not the commands, whose environment a test chooses
 		os.Setenv("HF_HUB_OFFLINE", "1")
 	}
+	provenance.CacheBinaryDigest()
 	testscript.Main(m, map[string]func(){"gofsdp": main})
 }
 
