@@ -26,6 +26,7 @@ FUZZTIME ?= 10s
 KERNELS ?=
 MUTANTS ?= all
 PACKAGES ?= ./...
+PYTHON ?= python3
 UV ?=
 TOOLS := .cache/tools
 
@@ -46,6 +47,7 @@ help: ## List the targets
 	@echo '  MUTANTS=60                  sample size for mutate'
 	@echo '  FUZZTIME=10s                time per fuzz target'
 	@echo '  PACKAGES=./fsdp             packages for test-long'
+	@echo '  PYTHON=python3.11           interpreter for new Python environments'
 	@echo '  UV=uv                       install Python packages with uv instead of pip'
 
 # ---- building and running
@@ -446,11 +448,16 @@ downloads: $(patsubst %,.venv/%/ready,ray model chat lora dpo mlflow kernels ptx
 
 # uv is faster than pip, and links the files of all environments to one cache.
 define venv
-	@command -v python3 >/dev/null || { echo "python3 is missing; install it, e.g. apt-get install python3-venv" >&2; exit 1; }
-	python3 -m venv $(if $(UV),--without-pip) $(@D)
+	@command -v $(PYTHON) >/dev/null || { echo "$(PYTHON) is missing; install it, e.g. apt-get install python3-venv" >&2; exit 1; }
+	$(PYTHON) -m venv $(if $(UV),--without-pip) $(@D)
 	$(if $(UV),$(UV) pip install --python $(@D)/bin/python,$(@D)/bin/pip install) -q $(PIP_INSTALL) -r $<
+	$(AFTER_INSTALL)
 	@touch $@
 endef
+
+# The tests start hundreds of short Python processes, which would spend a tenth of their time collecting garbage.
+.venv/model/ready .venv/mlflow/ready .venv/ray/ready: AFTER_INSTALL = \
+	cd $(@D)/lib/python*/site-packages && echo 'import gc; gc.set_threshold(100_000)' >gc_threshold.pth
 
 .venv/%/ready: tools/golden/%/requirements.txt
 	$(venv)
