@@ -103,6 +103,7 @@ func (c *controlPlane) start(t testing.TB, program string, args ...string) {
 	check(t, err)
 	defer log.Close()
 	cmd := c.node.Command("sh", append([]string{"-c", `while :; do "$@"; sleep 2; done`, "sh", program}, args...)...)
+	cmd.Env = append(cmd.Env, "GOGC=400") // the API server allocates much for KubeRay's large CRDs
 	cmd.Stdout, cmd.Stderr = log, log
 	check(t, cmd.Start())
 	go cmd.Wait()

@@ -139,6 +139,7 @@ func (c *cluster) startPod(t testing.TB, name string, flags ...string) (*testclu
 	const restart = `for try in 1 2 3 4 5; do RAY_raylet_start_wait_time_s=40 ray start "$@"; done`
 	cmd := node.Command("sh", append([]string{
 		"-c", restart, "sh", "--block", "--disable-usage-stats", "--node-ip-address=" + node.IP, "--object-store-memory=80000000",
+		"--include-log-monitor=false", // it polls every worker's log for drivers; job logs do not pass through it
 	}, flags...)...)
 	cmd.Env = append(cmd.Env, "PYTHONUNBUFFERED=1", "HF_TOKEN="+hubToken, "KUBERNETES_SERVICE_HOST="+testcluster.BridgeIP, "RAY_CLUSTER_NAMESPACE=ray-train")
 	return node, start(t, cmd)

@@ -162,6 +162,11 @@ func RayImage(venv string) (NodeOptions, error) {
 		Env: []string{
 			"PATH=" + filepath.Join(venv, "bin") + ":" + SystemPath,
 			"RAY_USAGE_STATS_ENABLED=0",
+			"SSL_CERT_FILE=/dev/null", // no node reaches a public server, and every Python process would parse the CA bundle
+			// Nothing reads Ray's own statistics.
+			"RAY_enable_metrics_collection=0",
+			"RAY_task_events_report_interval_ms=0",
+			"REPORTER_UPDATE_INTERVAL_MS=600000",
 			// All nodes share one machine's memory and cores.
 			"RAY_memory_monitor_refresh_ms=0",
 			"RAY_enable_worker_prestart=0",
