@@ -171,9 +171,12 @@ func KeepsPoison(got, want device.Op) error {
 		if g.Scratch || !g.T.Type.Float() {
 			continue
 		}
-		for j := range int(g.T.Len) {
-			w, x := At(*wanted[i].T, j), At(*g.T, j)
-			if w-w != 0 && x-x == 0 {
+		if g.T.Type == wanted[i].T.Type && bytes.Equal(Bytes(*g.T), Bytes(*wanted[i].T)) { // as inputs are
+			continue
+		}
+		ws := values(*wanted[i].T)
+		for j, x := range values(*g.T) {
+			if w := ws[j]; w-w != 0 && x-x == 0 {
 				return fmt.Errorf("%s[%d] is %v, want %v", g.Name, j, x, w)
 			}
 		}
