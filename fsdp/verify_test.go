@@ -47,17 +47,21 @@ func shapes(t testing.TB) map[string]*Plan {
 }
 
 // verifyAfter applies change to program k of a copy of p, and returns the verifier's error.
+// The copy shares its operations with p, so change must get an operation from cloneOp to modify it.
 func verifyAfter(p *Plan, k int, change func(*Plan, *Program)) error {
 	q := *p
 	q.Buffers, q.Whole = slices.Clone(p.Buffers), slices.Clone(p.Whole)
 	q.gen.passes = slices.Clone(p.gen.passes)
 	prog := q.Programs()[k]
 	prog.Steps = slices.Clone(prog.Steps)
-	for i := range prog.Steps {
-		prog.Steps[i].Op = device.Clone(prog.Steps[i].Op)
-	}
 	change(&q, prog)
 	return q.verify(prog)
+}
+
+// cloneOp replaces the operation of step i with a copy, and returns the copy.
+func cloneOp(prog *Program, i int) device.Op {
+	prog.Steps[i].Op = device.Clone(prog.Steps[i].Op)
+	return prog.Steps[i].Op
 }
 
 // describe names a plan step for failure messages.
@@ -121,7 +125,7 @@ func TestVerifierDetectsWrongAccumulateFlag(t *testing.T) {
 				}
 				flags++
 				err := verifyAfter(p, k, func(_ *Plan, q *Program) {
-					f := reflect.ValueOf(q.Steps[i].Op).Elem().FieldByName("Accumulate")
+					f := reflect.ValueOf(cloneOp(q, i)).Elem().FieldByName("Accumulate")
 					f.SetBool(!f.Bool())
 				})
 				if err == nil {
@@ -181,7 +185,7 @@ func TestVerifierDetectsMisplacedOperand(t *testing.T) {
 						}
 					}
 					for what, change := range wrong {
-						if err := verifyAfter(p, k, func(_ *Plan, q *Program) { change(device.Operands(q.Steps[i].Op)[j].T) }); err == nil {
+						if err := verifyAfter(p, k, func(_ *Plan, q *Program) { change(device.Operands(cloneOp(q, i))[j].T) }); err == nil {
 							t.Errorf("%s: with %s of %s %s, nothing is found wrong", name, o.Name, describe(p, prog, i), what)
 						}
 					}
@@ -210,8 +214,10 @@ func readers(prog *Program, t device.Tensor) (n int) {
 // preserve them for later programs.
 func liveRange(p *Plan, prog *Program, b device.Buf, bytes int64) life {
 	l := life{buf: b, first: -1}
+	var operands []device.Operand
 	for i, s := range prog.Steps {
-		for _, o := range device.Operands(s.Op) {
+		operands = device.AppendOperands(operands[:0], s.Op)
+		for _, o := range operands {
 			if o.T.Buf != b || o.T.Off >= bytes {
 				continue
 			}
@@ -245,6 +251,9 @@ func TestVerifierDetectsOverlappingLiveBuffers(t *testing.T) {
 			}
 			for a, placed := range used {
 				for b, other := range used {
+					if !placed || !other || a >= b {
+						continue
+					}
 					// Compare only the bytes that would overlap: the start of a gathered weight buffer is dead
 					// before the rest.
 					n := min(p.Buffers[a-1].Bytes, p.Buffers[b-1].Bytes)
@@ -253,7 +262,7 @@ func TestVerifierDetectsOverlappingLiveBuffers(t *testing.T) {
 					// Testing all pairs is too slow. Always test those whose live ranges overlap in one step, the
 					// likeliest planner bug, and sample the others.
 					gradient := p.Buffers[a-1].Kind == Gradients || p.Buffers[b-1].Kind == Gradients
-					if !placed || !other || a >= b || !together || x.last != y.first && y.last != x.first && !gradient && r.IntN(8) > 0 {
+					if !together || x.last != y.first && y.last != x.first && !gradient && r.IntN(8) > 0 {
 						continue
 					}
 					planted++
