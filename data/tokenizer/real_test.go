@@ -14,7 +14,7 @@ func realVocabulary(t testing.TB) *Tokenizer {
 	t.Helper()
 	path := os.Getenv("GOFSDP_QWEN_TOKENIZER")
 	if path == "" {
-		t.Skip("GOFSDP_QWEN_TOKENIZER does not name a tokenizer.json; run tools/golden/tokenizer/qwen.sh")
+		t.Skip("GOFSDP_QWEN_TOKENIZER does not name a tokenizer.json; run make test-tokenizer")
 	}
 	tok, err := Load(path)
 	if err != nil {
