@@ -37,6 +37,7 @@ func newSuite(t testing.TB) *suite {
 	}
 	image, err := testcluster.RayImage(os.Getenv("GOFSDP_RAY_VENV"))
 	check(t, err)
+	image.Env = append(image.Env, testcluster.NoRayStatistics...)
 	// Let the head start slowly, and the workers wait for it, but exit soon if a raylet aborts.
 	image.Env = append(image.Env, "RAY_DASHBOARD_STARTUP_TIMEOUT_S=300", "RAY_NUM_REDIS_GET_RETRIES=150", "RAY_raylet_start_wait_time_s=45", "PYTHONUNBUFFERED=1")
 	s := &suite{kuberay: cmp.Or(os.Getenv("GOFSDP_KUBERAY"), newestKubeRay)}

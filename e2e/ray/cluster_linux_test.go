@@ -139,8 +139,12 @@ func (c *cluster) startPod(t testing.TB, name string, flags ...string) (*testclu
 	const restart = `for try in 1 2 3 4 5; do RAY_raylet_start_wait_time_s=40 ray start "$@"; done`
 	cmd := node.Command("sh", append([]string{
 		"-c", restart, "sh", "--block", "--disable-usage-stats", "--node-ip-address=" + node.IP, "--object-store-memory=80000000",
-		"--include-log-monitor=false", // it polls every worker's log for drivers; job logs do not pass through it
 	}, flags...)...)
+	// Tests save the CPU time of Ray's polling. Benchmarks keep it, because Ray Train's workers print through the log monitor.
+	if _, isTest := t.(*testing.T); isTest {
+		cmd.Args = append(cmd.Args, "--include-log-monitor=false")
+		cmd.Env = append(cmd.Env, testcluster.NoRayStatistics...)
+	}
 	cmd.Env = append(cmd.Env, "PYTHONUNBUFFERED=1", "HF_TOKEN="+hubToken, "KUBERNETES_SERVICE_HOST="+testcluster.BridgeIP, "RAY_CLUSTER_NAMESPACE=ray-train")
 	return node, start(t, cmd)
 }

@@ -149,6 +149,9 @@ func (n *Node) Signal(pid int, signal syscall.Signal) error {
 	return run(n.Command("sh", "-c", fmt.Sprintf("kill -%d %d", signal, pid)))
 }
 
+// NoRayStatistics is the environment that stops Ray from collecting statistics, which no test reads.
+var NoRayStatistics = []string{"RAY_enable_metrics_collection=0", "RAY_task_events_report_interval_ms=0", "REPORTER_UPDATE_INTERVAL_MS=600000"}
+
 // RayImage returns the options of a node that has Ray on its PATH, from the
 // virtual environment at the absolute path venv. Telemetry is off.
 func RayImage(venv string) (NodeOptions, error) {
@@ -163,10 +166,6 @@ func RayImage(venv string) (NodeOptions, error) {
 			"PATH=" + filepath.Join(venv, "bin") + ":" + SystemPath,
 			"RAY_USAGE_STATS_ENABLED=0",
 			"SSL_CERT_FILE=/dev/null", // no node reaches a public server, and every Python process would parse the CA bundle
-			// Nothing reads Ray's own statistics.
-			"RAY_enable_metrics_collection=0",
-			"RAY_task_events_report_interval_ms=0",
-			"REPORTER_UPDATE_INTERVAL_MS=600000",
 			// All nodes share one machine's memory and cores.
 			"RAY_memory_monitor_refresh_ms=0",
 			"RAY_enable_worker_prestart=0",
