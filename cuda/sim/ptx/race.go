@@ -34,7 +34,7 @@ var conflicts = [numAccessKinds][numAccessKinds]bool{
 // whichever order they ran in. Happens-before is the part of the PTX manual's "causality order" that
 // barriers establish: a block barrier orders the accesses of all its threads, and bar.warp.sync those of
 // the lanes in its mask. Shuffles, votes and matrix instructions do not order memory. The blocks of a
-// launch are unordered. Each four-byte word has a list of the accesses that a later one may conflict with,
+// launch are unordered. Each cell of memory has a list of the accesses that a later one may conflict with,
 // as in Flanagan and Freund, "FastTrack" (PLDI 2009).
 type raceDetector struct {
 	kernel  *Kernel
@@ -43,7 +43,7 @@ type raceDetector struct {
 	records []record // accesses of the running block; index 0 ends a list
 	free    int32    // head of the free list of records
 	shared  []cell
-	global  map[*Region][]cell
+	global  map[*Region][]globalCell
 }
 
 // clocks holds the vector clocks of a warp. An access happens before another warp's if that warp's clock
@@ -56,22 +56,37 @@ type clocks struct {
 // never is the timestamp of a cp.async that has not been waited for.
 const never = math.MaxUint32
 
-// record is an access to one word by lanes of one warp.
+// The bytes that a cell covers. Races are found per byte at any size. A 16-byte cell takes a vector access
+// in one step; global memory has smaller cells because each remembers only one instruction of earlier blocks.
+const (
+	sharedCellSize = 16
+	globalCellSize = 4
+)
+
+// byteMask returns the mask of n bytes at offset off of a cell.
+func byteMask(off, n uint64) uint16 { return uint16((uint32(1)<<(n&31) - 1) << (off & 15)) }
+
+// record is an access to one cell by lanes of one warp.
 type record struct {
 	next        int32
 	pc          int32
 	lanes       uint32
 	epoch, tick uint32
+	bytes       uint16 // mask of the accessed bytes of the cell
 	warp        uint8
-	bytes       uint8 // mask of the accessed bytes of the word
 	how         accessKind
 }
 
-// cell is the shadow state of one word of memory.
+// cell is the shadow state of a few bytes of memory within one block.
 type cell struct {
-	block        uint32 // the block that list and now refer to
-	list         int32
-	now          [numAccessKinds]uint8 // bytes that this block has accessed
+	block uint32 // the block that list refers to
+	list  int32
+}
+
+// globalCell adds the accesses of earlier blocks to a cell.
+type globalCell struct {
+	cell
+	now          [numAccessKinds]uint8 // bytes that the cell's block has accessed
 	before       [numAccessKinds]uint8 // bytes that earlier blocks have accessed
 	pc, beforePC [numAccessKinds]int32 // the last instruction that did so
 }
@@ -79,7 +94,7 @@ type cell struct {
 func newRaceDetector(b *block) *raceDetector {
 	return &raceDetector{
 		kernel: b.kernel, clocks: make([]clocks, len(b.warps)), records: make([]record, 1),
-		shared: make([]cell, (len(b.sharedMem)+3)/4), global: map[*Region][]cell{},
+		shared: make([]cell, len(b.sharedMem)/sharedCellSize+1), global: map[*Region][]globalCell{},
 	}
 }
 
@@ -152,10 +167,19 @@ func (r *raceDetector) isBefore(a *record, w int, lane int) bool {
 // sharedAccess records the shared memory accesses of the lanes of m. It returns false if it finds a race.
 func (r *raceDetector) sharedAccess(w *warp, m uint32, size uint64, how accessKind) bool {
 	for ; m != 0; m &= m - 1 {
-		lane := bits.TrailingZeros32(m)
+		lane := firstLane(m)
 		off := w.scratch64[lane] - sharedStart
-		if !r.access(w, lane, r.shared, false, off, size, how, "shared memory") {
-			return false
+		for end := off + size; off < end; {
+			n := min(sharedCellSize-off%sharedCellSize, end-off)
+			c := &r.shared[off/sharedCellSize]
+			if c.block != r.block {
+				*c = cell{block: r.block}
+			}
+			if a := r.add(c, w, lane, byteMask(off%sharedCellSize, n), how); a != nil {
+				r.reportWithinBlock(w, lane, how, off, n, "shared memory", a)
+				return false
+			}
+			off += n
 		}
 	}
 	return true
@@ -163,64 +187,81 @@ func (r *raceDetector) sharedAccess(w *warp, m uint32, size uint64, how accessKi
 
 // globalAccess is like sharedAccess for global memory.
 func (r *raceDetector) globalAccess(w *warp, m uint32, size uint64, how accessKind) bool {
+	var last *Region
+	var cells []globalCell
 	for ; m != 0; m &= m - 1 {
-		lane := bits.TrailingZeros32(m)
+		lane := firstLane(m)
 		v := w.scratch64[lane]
 		region := w.region(lane, v, size, how != reads)
 		if region == nil {
 			return false
 		}
-		cells := r.global[region]
-		if cells == nil {
-			cells = make([]cell, (len(region.Bytes)+3)/4)
-			r.global[region] = cells
+		if region != last {
+			if last, cells = region, r.global[region]; cells == nil {
+				cells = make([]globalCell, len(region.Bytes)/globalCellSize+1)
+				r.global[region] = cells
+			}
 		}
-		if !r.access(w, lane, cells, true, v-region.Base, size, how, region.Name) {
-			return false
+		off := v - region.Base
+		for end := off + size; off < end; {
+			n := min(globalCellSize-off%globalCellSize, end-off)
+			b := byteMask(off%globalCellSize, n)
+			c := &cells[off/globalCellSize]
+			if c.block != r.block {
+				c.beginBlock(r.block)
+			}
+			if t, found := c.earlierConflict(uint8(b), how); found {
+				r.report(w, lane, how, off, n, region.Name, fmt.Sprintf("another block has %v", t), c.beforePC[t], "blocks have no order")
+				return false
+			}
+			if a := r.add(&c.cell, w, lane, b, how); a != nil {
+				r.reportWithinBlock(w, lane, how, off, n, region.Name, a)
+				return false
+			}
+			c.now[how] |= uint8(b)
+			c.pc[how] = w.pc
+			off += n
 		}
 	}
 	return true
 }
 
-// access records one lane's access. It returns false if it finds a race.
-func (r *raceDetector) access(w *warp, lane int, cells []cell, acrossBlocks bool, off, size uint64, how accessKind, place string) bool {
-	for end := off + size; off < end; {
-		n := min(4-off%4, end-off)
-		b := uint8(1<<n-1) << (off % 4)
-		c := &cells[off/4]
-		if c.block != r.block {
-			for t := range c.now {
-				if acrossBlocks && c.now[t] != 0 {
-					c.before[t] |= c.now[t]
-					c.beforePC[t] = c.pc[t]
-				}
-			}
-			c.block, c.list, c.now = r.block, 0, [numAccessKinds]uint8{}
+// beginBlock counts the cell's accesses so far as those of earlier blocks.
+func (c *globalCell) beginBlock(block uint32) {
+	for t := range c.now {
+		if c.now[t] != 0 {
+			c.before[t] |= c.now[t]
+			c.beforePC[t] = c.pc[t]
 		}
-		for t := range numAccessKinds {
-			if c.before[t]&b != 0 && conflicts[how][t] {
-				r.report(w, lane, how, off, n, place, fmt.Sprintf("another block has %v", t), c.beforePC[t], "blocks have no order")
-				return false
-			}
-		}
-		if a := r.word(c, w, lane, b, how); a != nil {
-			who, between := "the lane itself", "nothing has waited for that"
-			switch {
-			case int(a.warp) != w.index:
-				who = fmt.Sprintf("warp %d lane %d", a.warp, bits.TrailingZeros32(a.lanes))
-				between = "no barrier is between them"
-			case a.lanes != 1<<lane:
-				who = fmt.Sprintf("lane %d", bits.TrailingZeros32(a.lanes&^(1<<lane)))
-				between = "no barrier is between them"
-			}
-			r.report(w, lane, how, off, n, place, fmt.Sprintf("%s has %v", who, a.how), a.pc, between)
-			return false
-		}
-		c.now[how] |= b
-		c.pc[how] = w.pc
-		off += n
 	}
-	return true
+	c.cell, c.now = cell{block: block}, [numAccessKinds]uint8{}
+}
+
+// earlierConflict returns the kind of an earlier block's access that conflicts with one to bytes b.
+func (c *globalCell) earlierConflict(b uint8, how accessKind) (kind accessKind, found bool) {
+	if c.before == [numAccessKinds]uint8{} {
+		return 0, false
+	}
+	for t := range numAccessKinds {
+		if c.before[t]&b != 0 && conflicts[how][t] {
+			return t, true
+		}
+	}
+	return 0, false
+}
+
+// reportWithinBlock reports a race with access a of the running block.
+func (r *raceDetector) reportWithinBlock(w *warp, lane int, how accessKind, off, n uint64, place string, a *record) {
+	who, between := "the lane itself", "nothing has waited for that"
+	switch {
+	case int(a.warp) != w.index:
+		who = fmt.Sprintf("warp %d lane %d", a.warp, bits.TrailingZeros32(a.lanes))
+		between = "no barrier is between them"
+	case a.lanes != 1<<lane:
+		who = fmt.Sprintf("lane %d", bits.TrailingZeros32(a.lanes&^(1<<lane)))
+		between = "no barrier is between them"
+	}
+	r.report(w, lane, how, off, n, place, fmt.Sprintf("%s has %v", who, a.how), a.pc, between)
 }
 
 func (r *raceDetector) report(w *warp, lane int, how accessKind, off, n uint64, place, who string, pc int32, why string) {
@@ -234,14 +275,12 @@ func (r *raceDetector) report(w *warp, lane int, how accessKind, off, n uint64, 
 		lane, doing, n, place, off, who, at.Line, source, at.Text, why)
 }
 
-// word adds an access to a word's list. It returns a conflicting unordered access, if there is one.
-func (r *raceDetector) word(c *cell, w *warp, lane int, b uint8, how accessKind) *record {
+// add adds an access to bytes b to a cell's list. It returns a conflicting unordered access, if there is one.
+func (r *raceDetector) add(c *cell, w *warp, lane int, b uint16, how accessKind) *record {
 	t := &r.clocks[w.index]
-	now := record{
-		pc: w.pc, lanes: 1 << lane, epoch: t.epochs[w.index], tick: t.ticks[lane][lane], warp: uint8(w.index), bytes: b, how: how,
-	}
+	epoch, tick := t.epochs[w.index], t.ticks[lane][lane]
 	if how == copies {
-		now.epoch, now.tick = never, never
+		epoch, tick = never, never
 	}
 	var same *record
 	for link := &c.list; *link != 0; {
@@ -255,7 +294,7 @@ func (r *raceDetector) word(c *cell, w *warp, lane int, b uint8, how accessKind)
 		switch {
 		case !before && conflicts[how][a.how]:
 			return a
-		case a.warp == now.warp && a.how == how && a.epoch == now.epoch && a.tick == now.tick && a.bytes == b:
+		case int(a.warp) == w.index && a.how == how && a.epoch == epoch && a.tick == tick && a.bytes == b:
 			same = a
 		case before && a.bytes&^b == 0 && (how == writes || how == copies || how == a.how):
 			// Any access that races with a also races with this one, so a can be dropped.
@@ -266,18 +305,17 @@ func (r *raceDetector) word(c *cell, w *warp, lane int, b uint8, how accessKind)
 		link = &a.next
 	}
 	if same != nil {
-		same.lanes |= now.lanes
+		same.lanes |= 1 << lane
 		return nil
 	}
-	now.next = c.list
 	at := r.free
 	if at != 0 {
 		r.free = r.records[at].next
-		r.records[at] = now
 	} else {
 		at = int32(len(r.records))
-		r.records = append(r.records, now)
+		r.records = append(r.records, record{})
 	}
+	r.records[at] = record{next: c.list, pc: w.pc, lanes: 1 << lane, epoch: epoch, tick: tick, bytes: b, warp: uint8(w.index), how: how}
 	c.list = at
 	return nil
 }
@@ -286,11 +324,10 @@ func (r *raceDetector) word(c *cell, w *warp, lane int, b uint8, how accessKind)
 // current time.
 func (r *raceDetector) copyCompleted(w *warp, copied *asyncCopy) {
 	t := &r.clocks[w.index]
-	for word := copied.at / 4; word < (copied.at+uint32(copied.size))/4; word++ {
-		for at := r.shared[word].list; at != 0; at = r.records[at].next {
-			if a := &r.records[at]; a.how == copies && int(a.warp) == w.index && a.lanes == 1<<copied.lane {
-				a.how, a.epoch, a.tick = writes, t.epochs[w.index], t.ticks[copied.lane][copied.lane]
-			}
+	b := byteMask(uint64(copied.at%sharedCellSize), uint64(copied.size)) // a copy is aligned, so it lies in one cell
+	for at := r.shared[copied.at/sharedCellSize].list; at != 0; at = r.records[at].next {
+		if a := &r.records[at]; a.how == copies && a.bytes == b && int(a.warp) == w.index && a.lanes == 1<<copied.lane {
+			a.how, a.epoch, a.tick = writes, t.epochs[w.index], t.ticks[copied.lane][copied.lane]
 		}
 	}
 }

@@ -74,6 +74,20 @@ var raceCases = map[string]struct {
 		wrong: []string{"", "cp.async.wait_group 1;"}, right: []string{"cp.async.wait_group 0;"},
 		shape: Launch{Eager: true}, text: "ld.shared.u32 %r9, [%r8]", what: "which the lane itself has begun to write asynchronously",
 	},
+	"adjacent copies of a lane complete separately": {
+		body: "mov.u32 %r8, s;\nshl.b32 %r9, %r1, 4;\nadd.s32 %r8, %r8, %r9;\ncp.async.ca.shared.global [%r8], [%rd1], 4;\ncp.async.commit_group;\n" +
+			"cp.async.ca.shared.global [%r8+8], [%rd1], 8;\ncp.async.commit_group;\ncp.async.wait_group 1;\nORDER",
+		wrong: []string{"ld.shared.u32 %r9, [%r8+8];", "ld.shared.u8 %r9, [%r8+15];"},
+		right: []string{"ld.shared.u32 %r9, [%r8];", "st.shared.u32 [%r8+4], 1;"},
+		shape: Launch{Eager: true}, what: "which the lane itself has begun to write asynchronously",
+	},
+	"a scalar store overlaps part of a vector load": {
+		body: "mov.u32 %r8, s;\nshl.b32 %r9, %r1, 4;\nadd.s32 %r8, %r8, %r9;\nst.shared.v4.u32 [%r8], {%r1, %r1, %r1, %r1};\nbar.sync 0;\n" +
+			"xor.b32 %r10, %r8, 16;\nld.shared.v2.u32 {%r7, %r9}, [%r10+8];\nORDER",
+		wrong: []string{"st.shared.u8 [%r8+8], 1;", "st.shared.u8 [%r8+15], 1;"},
+		right: []string{"st.shared.u8 [%r8+7], 1;", "bar.warp.sync -1;\nst.shared.u8 [%r8+15], 1;"},
+		what:  "which lane 1 has read",
+	},
 	"a copy into what a warp still reads": {
 		body:  "shl.b32 %r8, %r1, 4;\nmov.u32 %r9, s;\nadd.s32 %r8, %r8, %r9;\nst.shared.u32 [%r8], 1;\nbar.sync 0;\nxor.b32 %r10, %r8, 512;\nld.shared.u32 %r9, [%r10];\nORDER\ncp.async.cg.shared.global [%r8], [%rd1], 16;",
 		wrong: []string{""}, right: []string{"bar.sync 0;"},
