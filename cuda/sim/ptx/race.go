@@ -56,8 +56,9 @@ type clocks struct {
 // never is the timestamp of a cp.async that has not been waited for.
 const never = math.MaxUint32
 
-// The bytes that a cell covers. Races are found per byte at any size. A 16-byte cell takes a vector access
-// in one step; global memory has smaller cells because each remembers only one instruction of earlier blocks.
+// Shadow memory granularity in bytes. Byte masks keep detection exact at any granularity. Shared memory uses
+// 16, so a vector access updates one cell. Global memory uses 4, because a cell stores only one PC per access
+// kind for earlier blocks, and a larger cell would report the wrong instruction more often.
 const (
 	sharedCellSize = 16
 	globalCellSize = 4
@@ -275,7 +276,7 @@ func (r *raceDetector) report(w *warp, lane int, how accessKind, off, n uint64, 
 		lane, doing, n, place, off, who, at.Line, source, at.Text, why)
 }
 
-// add adds an access to bytes b to a cell's list. It returns a conflicting unordered access, if there is one.
+// add records an access with byte mask b in a cell. It returns a conflicting unordered access, if there is one.
 func (r *raceDetector) add(c *cell, w *warp, lane int, b uint16, how accessKind) *record {
 	t := &r.clocks[w.index]
 	epoch, tick := t.epochs[w.index], t.ticks[lane][lane]
@@ -324,7 +325,8 @@ func (r *raceDetector) add(c *cell, w *warp, lane int, b uint16, how accessKind)
 // current time.
 func (r *raceDetector) copyCompleted(w *warp, copied *asyncCopy) {
 	t := &r.clocks[w.index]
-	b := byteMask(uint64(copied.at%sharedCellSize), uint64(copied.size)) // a copy is aligned, so it lies in one cell
+	// cp.async is naturally aligned and at most 16 bytes, so it never crosses a cell boundary.
+	b := byteMask(uint64(copied.at%sharedCellSize), uint64(copied.size))
 	for at := r.shared[copied.at/sharedCellSize].list; at != 0; at = r.records[at].next {
 		if a := &r.records[at]; a.how == copies && a.bytes == b && int(a.warp) == w.index && a.lanes == 1<<copied.lane {
 			a.how, a.epoch, a.tick = writes, t.epochs[w.index], t.ticks[copied.lane][copied.lane]
