@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"unsafe"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/gofsdp/gofsdp/cuda/sim/ptx"
 )
 
@@ -80,6 +82,11 @@ func (s *space) alloc(c *context, n uint64) *allocation {
 	s.next = a.Base + n
 	a.Bytes = a.backing(int(n))
 	first := a.Bytes[:min(n, maxPoisonBytes)]
+	if n >= mmapThreshold {
+		// Best effort: poisoning would otherwise take a page fault for every 4 KiB.
+		_ = unix.Madvise(first, unix.MADV_HUGEPAGE)
+		_ = unix.Madvise(first, unix.MADV_POPULATE_WRITE)
+	}
 	for filled := copy(first, []byte{poison}); filled < len(first); {
 		filled += copy(first[filled:], first[:filled])
 	}
