@@ -8,12 +8,13 @@ import (
 
 // Checkpoint controls saving and resuming. The retention keys have Ray Train's names.
 type Checkpoint struct {
-	Every          string `yaml:"every" default:"auto" accepts:"integer" help:"Checkpoint interval: a number of steps, a duration such as 10m, or off. auto means 30m, and turns off with a warning if the disk is too small. Unless it is off, the last step, Ctrl-C and SIGTERM also save one."`
+	Every          string `yaml:"every" default:"auto" accepts:"integer" help:"Checkpoint interval: a number of steps, a duration such as 10m, or off. auto follows the cost of a save: about 4m for adapters and 30m for large models. It turns off with a warning if the disk is too small. Unless it is off, Ctrl-C and SIGTERM also save one."`
 	NumToKeep      int    `yaml:"num_to_keep" default:"2" min:"0" help:"Number of checkpoints to keep; 0 keeps all."`
 	ScoreAttribute string `yaml:"checkpoint_score_attribute" default:"none" enum:"none,loss,eval_loss" help:"Keep the best checkpoints by this metric, plus the newest; none keeps the most recent."`
 	ScoreOrder     string `yaml:"checkpoint_score_order" default:"min" enum:"min,max" help:"Whether the lowest or the highest score is best."`
 	ResumeFrom     string `yaml:"resume_from" default:"" help:"Checkpoint or run directory, local or s3://, to start from if this run has no checkpoint of its own."`
 	AllowChanges   string `yaml:"allow_changes" default:"" help:"Comma-separated keys that may differ from the checkpoint's, such as train.lr,train.steps."`
+	Final          string `yaml:"final" default:"always" enum:"always,auto,never" help:"Whether a finished run saves its last step, which is needed only to train it for longer. auto saves it, unless deploy run would delete it with the cluster."`
 }
 
 // Failure controls automatic recovery.
@@ -22,6 +23,7 @@ type Failure struct {
 }
 
 // Interval returns Every as steps or as a duration. Both are zero if it is off or invalid.
+// For auto it returns the interval of a large model; a run adapts that to the cost of its saves.
 func (c Checkpoint) Interval() (steps int, period time.Duration) {
 	if c.Every == "auto" {
 		return 0, 30 * time.Minute

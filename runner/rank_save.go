@@ -120,7 +120,7 @@ func (s *saver) finish(ctx context.Context, sum train.Summary, failed bool) erro
 	finished := !sum.Interrupted
 	unsaved := sum.Steps > s.lastStep || finished && sum.Steps == s.spec.Resume.Step && s.spec.Resume.OwnBytes == 0
 	infrastructureCheck := finished && s.cfg.Data.Random() && s.cfg.Run.Checkpoint.Every == "auto"
-	if failed || !unsaved || infrastructureCheck {
+	if failed || !unsaved || infrastructureCheck || finished && s.cfg.Run.Checkpoint.Final == "never" {
 		s.awaitWrite()
 		return nil
 	}

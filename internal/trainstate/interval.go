@@ -1,0 +1,29 @@
+package trainstate
+
+import "time"
+
+const (
+	maxAdapterLoss   = 5 * time.Minute // the training time that a lost node may cost an adapter run
+	minAutoInterval  = 4 * time.Minute
+	maxAutoInterval  = 30 * time.Minute
+	intervalPerSave  = 10
+	assumedWriteRate = 125 << 20 // bytes per second, as on a default gp3 volume
+)
+
+// AssumedSaveTime estimates the time to save a checkpoint of this size before any was timed.
+func AssumedSaveTime(bytes int64) time.Duration {
+	return time.Duration(float64(bytes) / assumedWriteRate * float64(time.Second))
+}
+
+// AutoInterval returns the training time between checkpoints under run.checkpoint.every: auto.
+// save is the duration of one save, and pause is the part of it in which training waits.
+//
+// A lost node costs an interval and the save that follows it. For an adapter, they take at most
+// five minutes even if that save is twice as slow as the last. Other checkpoints, and adapters
+// too large for that, pause training for at most a tenth of the interval.
+func AutoInterval(adapter bool, save, pause time.Duration) time.Duration {
+	if interval := maxAdapterLoss - 2*save; adapter && interval >= save {
+		return min(interval, minAutoInterval)
+	}
+	return max(minAutoInterval, min(intervalPerSave*save, maxAutoInterval), save, intervalPerSave*pause)
+}
