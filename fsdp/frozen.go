@@ -6,6 +6,7 @@ import (
 	"unsafe"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/floats"
 	"github.com/gofsdp/gofsdp/internal/nf4"
 )
 
@@ -135,7 +136,10 @@ func (f *frozenUnit) write(e *Engine, s Slot, first int, src []float32) error {
 	switch {
 	case len(dst) == 2:
 		words, absmax := make([]int32, dst[0].Len), make([]float32, dst[1].Len)
-		nf4.Quantize(unsafe.Slice((*byte)(unsafe.Pointer(&words[0])), dst[0].Bytes()), absmax, src)
+		codes := unsafe.Slice((*byte)(unsafe.Pointer(&words[0])), dst[0].Bytes())
+		floats.InPieces(len(src), func(begin, end int) { // pieces are whole blocks
+			nf4.Quantize(codes[begin/2:], absmax[begin/nf4.BlockLen:], src[begin:end])
+		})
 		if err := e.upload(dst[0], func(staged device.Tensor, at int64) { copy(staged.I32(), words[at:]) }); err != nil {
 			return err
 		}
@@ -143,9 +147,11 @@ func (f *frozenUnit) write(e *Engine, s Slot, first int, src []float32) error {
 	case dst[0].Type == device.BF16:
 		return e.upload(dst[0], func(staged device.Tensor, at int64) {
 			bits := staged.BF16()
-			for i, x := range src[at:][:len(bits)] {
-				bits[i] = device.ToBF16(x)
-			}
+			floats.InPieces(len(bits), func(begin, end int) {
+				for i, x := range src[at:][begin:end] {
+					bits[begin+i] = device.ToBF16(x)
+				}
+			})
 		})
 	}
 	return e.write(dst[0], src)

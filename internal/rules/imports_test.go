@@ -31,7 +31,7 @@ var parts = map[string]part{
 	"cuda/nvml":  {[]string{"record"}, "it tells facts of GPUs, and nothing that computes depends on them"},
 	"cuda/sim":   {[]string{"cuda", "nccl", "collective", "cpu"}, "it stands in for what is below cuda and nccl"},
 
-	"fsdp":       {[]string{"model", "collective", "device", "internal/nf4"}, "the plan is pure and reaches devices through the seams: it knows no CUDA"},
+	"fsdp":       {[]string{"model", "collective", "device", "internal/nf4", "internal/floats"}, "the plan is pure and reaches devices through the seams: it knows no CUDA"},
 	"checkpoint": {[]string{"fsdp", "model", "collective", "safetensors", "record", "internal/floats", "internal/layout"}, "it stores layouts and names, and knows no training"},
 	"data":       {[]string{"record", "internal/dataformat/chat", "internal/dataformat/dataset", "internal/rowtree"}, "packs are a function of data and seed: they know no model and no rank"},
 	"train":      {[]string{"internal/adapter", "internal/optstep", "train/internal/task", "fsdp", "checkpoint", "data", "record"}, "the loop reaches hardware through the seams alone"},
