@@ -98,6 +98,7 @@ var OptionalColumns = []string{"system", "system_prompt", "tools", "functions", 
 // FromColumns joins the message lists in the given columns, of which only the
 // last is trained on, and reads OptionalColumns. Template.Normalize completes the result.
 func FromColumns(all Columns, columns ...string) (c Conversation, err error) {
+	number := 0
 	for i, column := range columns {
 		list := EmbeddedJSON(all.Get(column))
 		if !list.Exists() {
@@ -107,12 +108,10 @@ func FromColumns(all Columns, columns ...string) (c Conversation, err error) {
 			return c, fmt.Errorf("column %q is not a JSON list of messages, nor one in Python's notation", column)
 		}
 		for _, item := range list.ForEach {
-			m, err := c.parseMessage(item)
-			if err != nil {
-				return c, fmt.Errorf("message %d: %w", len(c.Messages)+1, err)
+			number++
+			if err := c.appendMessage(item, i < len(columns)-1); err != nil {
+				return c, fmt.Errorf("message %d: %w", number, err)
 			}
-			m.NoLoss = m.NoLoss || i < len(columns)-1
-			c.Messages = append(c.Messages, m)
 		}
 	}
 	if len(c.Messages) == 0 {
@@ -132,7 +131,7 @@ func FromColumns(all Columns, columns ...string) (c Conversation, err error) {
 // ReadOptions adds the values of OptionalColumns to a conversation that has messages.
 func (c *Conversation) ReadOptions(all Columns) {
 	if c.Messages[0].Role != System {
-		if system := c.OptionalText(all, "system", "system_prompt").Str; system != "" {
+		if system := c.systemText(c.OptionalText(all, "system", "system_prompt")); system != "" {
 			c.Messages = slices.Insert(c.Messages, 0, Message{Role: System, Content: system})
 		}
 	}

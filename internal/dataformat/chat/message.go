@@ -36,10 +36,12 @@ var lossFlags = map[string]float64{
 // lossWords in the name of any other field suggest that it controls the loss.
 var lossWords = []string{"loss", "weight", "weights", "mask", "train", "ignore", "skip", "label"}
 
-func (c *Conversation) parseMessage(object gjson.Result) (m Message, err error) {
+// appendMessage adds a JSON message, which may become several. With context, it is not trained on.
+func (c *Conversation) appendMessage(object gjson.Result, context bool) (err error) {
 	if object = EmbeddedJSON(object); !object.IsObject() {
-		return m, errors.New(`not an object with "role" and "content"`)
+		return errors.New(`not an object with "role" and "content"`)
 	}
+	var m Message
 	var role string
 	var content gjson.Result
 	for key, value := range object.ForEach {
@@ -61,17 +63,20 @@ func (c *Conversation) parseMessage(object gjson.Result) (m Message, err error) 
 	}
 	name := strings.ToLower(role)
 	if m.Role = roles[name]; m.Role == "" {
-		return m, fmt.Errorf("unknown role %.40q; use system, user, assistant or tool", role)
+		return fmt.Errorf("unknown role %.40q; use system, user, assistant or tool", role)
 	}
 	if m.Role == Assistant {
 		c.readLossFlags(&m)
 	}
+	m.NoLoss = m.NoLoss || context
 	switch {
+	case hasResults(m, content):
+		return c.appendResults(m, content)
 	case strings.HasSuffix(name, "_call") && (!IsEmpty(content) || !m.callsTools()):
 		if role != "function_call" {
 			c.correct(callsCorrection)
 		}
-		err = m.addCalls(EmbeddedJSON(content))
+		err = c.readCallMessage(&m, content)
 	case content.Type == gjson.String:
 		m.Content = content.Str
 	case content.IsArray():
@@ -81,7 +86,10 @@ func (c *Conversation) parseMessage(object gjson.Result) (m Message, err error) 
 	case content.Exists() || !m.callsTools() && m.field(legacyCallField) == "":
 		err = errors.New("the content is missing or not a string")
 	}
-	return m, err
+	if err == nil {
+		c.Messages = append(c.Messages, m)
+	}
+	return err
 }
 
 const otherWeight = "message field %.40q with values other than 0 and 1, which count as 1"
@@ -122,59 +130,4 @@ func Flag(v gjson.Result) (float64, bool) {
 		return number, err == nil || strings.EqualFold(text, "false")
 	}
 	return 0, false
-}
-
-const mediaCorrection = "a content part that is not text makes a row bad"
-
-// mediaKey returns the key under which a content part has an image, audio or video, or "".
-func mediaKey(part gjson.Result) string {
-	for key, value := range part.ForEach {
-		if key.Str != "type" && key.Str != "text" && IsMedia(key.Str) && !IsEmpty(value) {
-			return key.Str
-		}
-	}
-	return ""
-}
-
-// readParts reads content of the form [{"type": "text", "text": ...}].
-func (c *Conversation) readParts(m *Message, parts gjson.Result) error {
-	var content, reasoning strings.Builder
-	var calls []string
-	for _, part := range parts.ForEach {
-		text, kind := firstOf(part, "text", "value", "content"), part.Get("type").Str
-		switch media := mediaKey(part); {
-		case media != "" && (kind == "" || kind == "text"):
-			c.correct(mediaCorrection)
-			return fmt.Errorf("the content has a part with %.40q, which is not text", media)
-		case part.Type == gjson.String:
-			content.WriteString(part.Str)
-		case kind == "tool_call" && m.Role == Assistant && text.Exists():
-			calls = append(calls, EmbeddedJSON(text).Raw)
-		case kind == "tool_use" && m.Role == Assistant:
-			calls = append(calls, part.Raw)
-		case (kind == "reasoning" || kind == "thinking") && firstOf(part, kind, "text", "value").Type == gjson.String:
-			reasoning.WriteString(firstOf(part, kind, "text", "value").Str)
-			c.correct(reasoningCorrection)
-		case text.Type == gjson.String && part.Get("thought").Type == gjson.True: // Gemini's form
-			reasoning.WriteString(text.Str)
-			c.correct(reasoningCorrection)
-		case kind == "" && part.Get("text").Type != gjson.String && len(part.Map()) > 1:
-			// A record, such as a tool's result, of which "value" is only one member.
-			return errors.New(`the content is a list of objects that have no key "text"; write it as a JSON string`)
-		case text.Type == gjson.String && (kind == "" || strings.HasSuffix(kind, "text")):
-			content.WriteString(text.Str)
-		case kind != "" && kind != "text":
-			c.correct(mediaCorrection)
-			return fmt.Errorf("the content has a part of type %.40q, which is not text", kind)
-		default:
-			return errors.New(`the content has a part that is not text: it has no string under the key "text"`)
-		}
-	}
-	if m.Content = content.String(); reasoning.Len() > 0 {
-		m.setField(reasoningField, quote(gjson.Parse(m.field(reasoningField)).Str+reasoning.String()))
-	}
-	if len(calls) == 0 {
-		return nil
-	}
-	return m.addCalls(gjson.Parse("[" + strings.Join(calls, ",") + "]"))
 }

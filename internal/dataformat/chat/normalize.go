@@ -1,6 +1,7 @@
 package chat
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -31,6 +32,9 @@ type dialect struct {
 	legacyCalls     bool     // function_call
 	parallelCalls   bool     // several calls in a message
 	textWithCalls   bool     // content and calls in a message
+	printedCall     string   // a conversation with one call; empty if calls are not printed
+	jsonCalls       bool     // calls as JSON in <tool_call> tags
+	wrapsResults    bool     // results in <tool_response> tags
 	endTokens       []string // that a reply's content must not end with
 	thinking        thinkingDialect
 }
@@ -62,6 +66,11 @@ func (t *Template) probeDialect() (d dialect) {
 	}
 	d.parallelCalls = strings.Count(render("", "", calls(call, call)), marker) > strings.Count(render("", "", calls(call)), marker)
 	d.textWithCalls = strings.Contains(render("", "probe_text", calls(call)), "probe_text")
+	if text := render("", "", calls(call)); prints(text) {
+		d.printedCall, d.jsonCalls = text, jsonCallStart.MatchString(text)
+	}
+	answered, _ := t.Render(Conversation{Messages: []Message{{Role: User, Content: "Q"}, {Role: Assistant, Extra: []Field{calls(call)}}, {Role: Tool, Content: "R"}}}, false)
+	d.wrapsResults = strings.Contains(answered, resultOpen)
 	if ending, _ := t.ReplyEnding(); strings.HasPrefix(ending, "<") {
 		d.endTokens = []string{ending}
 		if eos := t.special["eos_token"]; eos != "" {
@@ -79,11 +88,15 @@ func (t *Template) Normalize(c *Conversation) error {
 		if m := &c.Messages[i]; m.Role == Assistant {
 			d.trimEndToken(c, m)
 			d.renameReasoning(c, m)
+			err := d.convertInlineCalls(c, m)
 			d.splitReasoning(c, m)
-			if err := d.normalizeCalls(c, m); err != nil {
+			if err = cmp.Or(err, d.normalizeCalls(c, m)); err != nil {
 				return fmt.Errorf("message %d: %w", i+1, err)
 			}
 		}
+	}
+	if err := d.unwrapResults(c); err != nil {
+		return err
 	}
 	d.mergeCalls(c)
 	if c.Tools != "" && !areNormalTools(c.Tools) {

@@ -200,6 +200,11 @@ func FuzzNormalize(f *testing.F) {
 			f.Add(row)
 		}
 	}
+	for _, forms := range equivalentTraces {
+		for _, row := range forms {
+			f.Add(row)
+		}
+	}
 	template := must(newTemplate(toolTemplate, nil))
 	f.Fuzz(func(t *testing.T, row string) {
 		if !json.Valid([]byte(row)) || !utf8.ValidString(row) {

@@ -11,6 +11,9 @@ import (
 // legacyCallField holds a single call in OpenAI's older form.
 const legacyCallField = "function_call"
 
+// schemaNames are Anthropic's and MCP's names for a tool's "parameters".
+var schemaNames = []string{"input_schema", "inputSchema"}
+
 var errCall = errors.New(`a tool call is not a JSON object like {"name": ..., "arguments": {...}}`)
 
 // items returns the elements of a list, or a value that is no list by itself.
@@ -145,7 +148,7 @@ func (d dialect) normalizeArguments(function gjson.Result) (string, error) {
 // areNormalTools recognizes, without parsing them, most lists that normalizeTool
 // would not change: no JSON in strings, and a function object in each item.
 func areNormalTools(list string) bool {
-	if strings.Contains(list, `"{`) || strings.Contains(list, `\"`) {
+	if strings.Contains(list, `"{`) || strings.Contains(list, `\"`) || slices.ContainsFunc(schemaNames, func(name string) bool { return strings.Contains(list, name) }) {
 		return false
 	}
 	depth, tools, functions := 0, 0, 0
@@ -187,8 +190,13 @@ func (d dialect) normalizeTool(tool gjson.Result) (string, error) {
 	return wrapFunction(parseParameters(tool)), nil
 }
 
-// parseParameters parses a function's schema if it is JSON in a string.
+// parseParameters parses a function's schema if it is JSON in a string, and gives it its usual name.
 func parseParameters(function gjson.Result) string {
+	for _, name := range schemaNames {
+		if schema := EmbeddedJSON(function.Get(name)); function.IsObject() && schema.IsObject() && !function.Get("parameters").Exists() {
+			return replaceMember(function, name, "parameters", schema.Raw)
+		}
+	}
 	if written := function.Get("parameters"); function.IsObject() && written.Type == gjson.String && EmbeddedJSON(written).IsObject() {
 		return replaceMember(function, "parameters", "parameters", EmbeddedJSON(written).Raw)
 	}

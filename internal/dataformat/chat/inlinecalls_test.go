@@ -1,0 +1,125 @@
+package chat
+
+import (
+	"strings"
+	"testing"
+)
+
+// agentTemplate wraps results and splits think blocks off, as Qwen's templates do. call prints the function f.
+func agentTemplate(call string) *Template {
+	return must(newTemplate(`{% if tools %}{{ tools | tojson }}{% endif %}{% for m in messages %}<{{ m.role }}>`+
+		`{% if m.role == 'tool' %}<tool_response>{{ m.content }}</tool_response>`+
+		`{% elif '</think>' in m.content %}({{ m.content.split('</think>')[0].split('<think>')[-1] | trim }}){{ m.content.split('</think>')[-1] | trim }}`+
+		`{% else %}{% if m.reasoning_content %}({{ m.reasoning_content }}){% endif %}{{ m.content }}{% endif %}`+
+		`{% for c in m.tool_calls or [] %}{% set f = c.function %}<tool_call>`+call+`</tool_call>{% endfor %}</s>{% endfor %}`, nil))
+}
+
+var (
+	xmlAgent  = agentTemplate(`<function={{ f.name }}>{% for k, v in f.arguments | items %}<parameter={{ k }}>{{ v }}</parameter>{% endfor %}</function>`)
+	jsonAgent = agentTemplate(`{"name": "{{ f.name }}", "arguments": {{ f.arguments | tojson }}}`)
+)
+
+const (
+	lsCall   = `{"name": "ls", "arguments": {"dir": "src"}}`
+	lsTagged = "<tool_call>\n" + lsCall + "\n</tool_call>"
+	lsXML    = "<tool_call><function=ls><parameter=dir>src</parameter></function></tool_call>"
+	lsPart   = `{"type": "tool_use", "id": "1", "name": "ls", "input": {"dir": "src"}}`
+)
+
+func textMessage(role, content string) string {
+	return `{"role": "` + role + `", "content": ` + quote(content) + `}`
+}
+
+func partsMessage(role string, parts ...string) string {
+	return `{"role": "` + role + `", "content": [` + strings.Join(parts, ",") + `]}`
+}
+
+// equivalentTraces maps a rendering by xmlAgent to rows that give it.
+var equivalentTraces = map[string][]string{
+	"<user>Q</s><assistant>" + lsXML + "</s>": {
+		chatRow(textMessage(Assistant, lsTagged)),
+		chatRow(textMessage(Assistant, strings.ReplaceAll(lsTagged, `"`, "'")+"\n")),
+		chatRow(textMessage(Assistant, strings.ReplaceAll(lsTagged, "\n", "\r\n"))),
+		chatRow(textMessage(Assistant, `<tool_call>{"arguments": "{\"dir\": \"src\"}", "name": "ls"}</tool_call>`)),
+		chatRow(`{"role": "assistant", "content": ` + quote(lsTagged) + `, "tool_calls": [` + lsCall + `]}`),
+		chatRow(shareGPTCall(lsTagged)),
+	},
+	"<user>Q</s><assistant>(List.)" + lsXML + lsXML + "</s>": {
+		chatRow(textMessage(Assistant, "<think>\nList.\n</think>\n"+lsTagged+"\n"+lsTagged)),
+		chatRow(shareGPTCall("<think>\nList.\n</think>\n\n[" + lsCall + "," + lsCall + "]")),
+		chatRow(shareGPTCall("<think>List.</think>"+lsTagged) + "," + shareGPTCall(lsCall)),
+		chatRow(partsMessage(Assistant, `{"type": "thinking", "thinking": "List.", "signature": "x"}`, lsPart, lsPart)),
+	},
+	"<user>Q</s><assistant>Run `ls`." + strings.Replace(lsXML, "src", "</tool_call>", 1) + "</s>": {
+		chatRow(textMessage(Assistant, "Run `ls`.\n"+strings.Replace(lsTagged, "src", "</tool_call>", 1))),
+	},
+	"<user>Q</s><tool><tool_response>a</tool_response></s><tool><tool_response></tool_response></s><user>And?</s>": {
+		chatRow(textMessage(Tool, "<tool_response>\na\n</tool_response>\n<tool_response>\n</tool_response>\n") + "," + textMessage(User, "And?")),
+		chatRow(partsMessage(User, `{"type": "tool_result", "tool_use_id": "1", "content": [{"type": "text", "text": "a"}], "is_error": false}`,
+			`{"type": "tool_result", "tool_use_id": "2"}`, `{"type": "text", "text": "And?"}`)),
+	},
+	"[" + skyTool + "]<system>S</s><user>Q</s><assistant>A</s>": {
+		chatRow(plainReply, `"system": [{"type": "text", "text": "S"}]`, `"tools": [{"name": "sky", "input_schema": {"b": 1}}]`),
+	},
+}
+
+func TestAgentTracesUseTheTemplatesFormat(t *testing.T) {
+	for want, forms := range equivalentTraces {
+		for _, row := range forms {
+			c, err := readRow(xmlAgent, row)
+			if err != nil {
+				t.Errorf("%s: %v", row, err)
+				continue
+			}
+			r := must(xmlAgent.Trace(c))
+			if r.Text != want || len(r.Omitted())+len(c.Ignored) > 0 || len(c.Corrections) == 0 {
+				t.Errorf("%s:\ngot  %s, without %q %q, corrections %q\nwant %s", row, r.Text, r.Omitted(), c.Ignored, c.Corrections, want)
+			}
+		}
+	}
+}
+
+func TestAgentTracesThatStayText(t *testing.T) {
+	noTools := must(newTemplate(`{% for m in messages %}{{ m.content }};{% endfor %}`, nil))
+	for _, c := range []struct {
+		template     *Template
+		row, warning string
+	}{
+		{jsonAgent, chatRow(textMessage(Assistant, lsTagged)), ""},
+		{xmlAgent, chatRow(textMessage(Assistant, lsXML)), ""},
+		{noTools, chatRow(textMessage(Assistant, lsTagged) + "," + textMessage(Tool, "<tool_response>a</tool_response>")), ""},
+		{xmlAgent, chatRow(textMessage(Assistant, "Calls start with <tool_call>, as in\n```\n"+lsTagged+"\n```")), ""},
+		{xmlAgent, chatRow(textMessage(Assistant, "<think>Perhaps "+lsTagged+"</think>No.")), ""},
+		{xmlAgent, chatRow(textMessage(User, "<tool_response>a</tool_response>")), ""},
+		{xmlAgent, chatRow(`{"role": "assistant", "content": "<tool_call>{\"name", "weight": 0}`), ""},
+		{jsonAgent, chatRow(textMessage(Assistant, lsXML)), "<function="},
+		{xmlAgent, chatRow(textMessage(Assistant, "<functioncall> "+lsCall)), "<functioncall>"},
+		{xmlAgent, chatRow(textMessage(Assistant, lsTagged+" Done.")), "continues after"},
+		{xmlAgent, chatRow(textMessage(Assistant, lsTagged), `"system": "Put JSON in <tool_call> tags."`), "the system prompt asks"},
+	} {
+		got := must(readRow(c.template, c.row))
+		warnings := strings.Join(got.Ignored, "; ")
+		if len(got.Corrections) > 0 || !strings.Contains(warnings, c.warning) || (warnings == "") != (c.warning == "") {
+			t.Errorf("%s: corrections %q, warnings %q; want only the warning %q", c.row, got.Corrections, warnings, c.warning)
+		}
+	}
+}
+
+func TestMalformedAgentTraces(t *testing.T) {
+	for message, want := range map[string]string{
+		textMessage(Assistant, `<tool_call>{"name": "ls", </tool_call>`):              "not valid JSON",
+		textMessage(Assistant, "<tool_call>"+lsCall):                                  "not followed by </tool_call>",
+		textMessage(Assistant, `<tool_call>{"arguments": {}}</tool_call>`):            "not a JSON object like",
+		textMessage(Tool, "<tool_response>a"):                                         "does not end with </tool_response>",
+		shareGPTCall("<think>List.</think>"):                                          "not a JSON object like",
+		shareGPTCall("<think>List." + lsCall):                                         "not a JSON object like",
+		partsMessage(Assistant, `{"type": "tool_use", "input": {}}`):                  `no "name"`,
+		partsMessage(User, `{"type": "tool_result", "content": [{"type": "image"}]}`): `"image", which is not text`,
+	} {
+		for _, template := range []*Template{xmlAgent, jsonAgent} {
+			if _, err := readRow(template, chatRow(message)); err == nil || !strings.HasPrefix(err.Error(), "message 2: ") || !strings.Contains(err.Error(), want) {
+				t.Errorf("%s: got %v, want %q", message, err, want)
+			}
+		}
+	}
+}

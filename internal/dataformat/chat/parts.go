@@ -1,0 +1,126 @@
+package chat
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tidwall/gjson"
+)
+
+const mediaCorrection = "a content part that is not text makes a row bad"
+
+// mediaKey returns the key under which a content part has an image, audio or video, or "".
+func mediaKey(part gjson.Result) string {
+	for key, value := range part.ForEach {
+		if key.Str != "type" && key.Str != "text" && IsMedia(key.Str) && !IsEmpty(value) {
+			return key.Str
+		}
+	}
+	return ""
+}
+
+// readParts reads content of the form [{"type": "text", "text": ...}].
+func (c *Conversation) readParts(m *Message, parts gjson.Result) error {
+	var content, reasoning strings.Builder
+	var calls []string
+	for _, part := range parts.ForEach {
+		text, kind := firstOf(part, "text", "value", "content"), part.Get("type").Str
+		switch media := mediaKey(part); {
+		case media != "" && (kind == "" || kind == "text"):
+			c.correct(mediaCorrection)
+			return fmt.Errorf("the content has a part with %.40q, which is not text", media)
+		case part.Type == gjson.String:
+			content.WriteString(part.Str)
+		case kind == "tool_call" && m.Role == Assistant && text.Exists():
+			calls = append(calls, EmbeddedJSON(text).Raw)
+		case kind == "tool_use" && m.Role == Assistant:
+			if callName(part) == "" {
+				c.correct(partsCorrection)
+				return errors.New(`a tool_use part has no "name"`)
+			}
+			calls = append(calls, part.Raw)
+		case kind == "redacted_thinking":
+			c.ignore("content parts of type %q, which are encrypted", kind)
+			c.correct(partsCorrection)
+		case (kind == "reasoning" || kind == "thinking") && firstOf(part, kind, "text", "value").Type == gjson.String:
+			reasoning.WriteString(firstOf(part, kind, "text", "value").Str)
+			c.correct(reasoningCorrection)
+		case text.Type == gjson.String && part.Get("thought").Type == gjson.True: // Gemini's form
+			reasoning.WriteString(text.Str)
+			c.correct(reasoningCorrection)
+		case kind == "" && part.Get("text").Type != gjson.String && len(part.Map()) > 1:
+			// A record, such as a tool's result, of which "value" is only one member.
+			return errors.New(`the content is a list of objects that have no key "text"; write it as a JSON string`)
+		case text.Type == gjson.String && (kind == "" || strings.HasSuffix(kind, "text")):
+			content.WriteString(text.Str)
+		case kind != "" && kind != "text":
+			c.correct(mediaCorrection)
+			return fmt.Errorf("the content has a part of type %.40q, which is not text", kind)
+		default:
+			return errors.New(`the content has a part that is not text: it has no string under the key "text"`)
+		}
+	}
+	if m.Content = content.String(); reasoning.Len() > 0 {
+		m.setField(reasoningField, quote(gjson.Parse(m.field(reasoningField)).Str+reasoning.String()))
+	}
+	if len(calls) == 0 {
+		return nil
+	}
+	return m.addCalls(gjson.Parse("[" + strings.Join(calls, ",") + "]"))
+}
+
+const partsCorrection = "Anthropic's content parts are read"
+
+func isResultPart(part gjson.Result) bool { return part.Get("type").Str == "tool_result" }
+
+// appendResults appends a tool message for each of Anthropic's tool_result parts, and then the rest of m.
+func (c *Conversation) appendResults(m Message, parts gjson.Result) error {
+	var others []string
+	for _, part := range parts.ForEach {
+		if !isResultPart(part) {
+			others = append(others, part.Raw)
+			continue
+		}
+		content := part.Get("content")
+		result := Message{Role: Tool, Content: content.String(), NoLoss: m.NoLoss}
+		if content.IsArray() {
+			if err := c.readParts(&result, content); err != nil {
+				return fmt.Errorf("tool_result: %w", err)
+			}
+		}
+		if id := part.Get("tool_use_id"); id.Type == gjson.String {
+			result.setField("tool_call_id", id.Raw)
+		}
+		if part.Get("is_error").Bool() {
+			c.ignore("%q of a tool_result, so only its text shows the failure", "is_error")
+		}
+		c.Messages = append(c.Messages, result)
+	}
+	c.correct(partsCorrection)
+	err := c.readParts(&m, gjson.Parse("["+strings.Join(others, ",")+"]"))
+	if m.Content != "" {
+		c.Messages = append(c.Messages, m)
+	}
+	return err
+}
+
+// hasResults reports whether the content of a user or tool message has tool_result parts.
+func hasResults(m Message, content gjson.Result) bool {
+	return (m.Role == User || m.Role == Tool) && content.IsArray() && slices.ContainsFunc(content.Array(), isResultPart)
+}
+
+// systemText returns the system prompt in a column, which Anthropic's requests may have as a list of parts.
+func (c *Conversation) systemText(column gjson.Result) string {
+	if column.Type != gjson.JSON || IsEmpty(column) {
+		return column.Str
+	}
+	var m Message
+	if !column.IsArray() || new(Conversation).readParts(&m, column) != nil {
+		c.ignore("the %s prompt's column, which is not text", System)
+		return ""
+	}
+	c.correct(partsCorrection)
+	return m.Content
+}
