@@ -46,14 +46,13 @@ var errChecksum = errors.New("its SHA-256 differs from the original's")
 
 func (r Remote) download(ctx context.Context, f File, current, staged string, m *meter) error {
 	query := "?" + url.Values{"name": {f.Name}, "size": {strconv.FormatInt(f.Size, 10)}}.Encode()
-	var digest strings.Builder
-	if err := r.request(ctx, http.MethodGet, "/sha256"+query, 0, &digest); err != nil {
-		return err
-	}
-	want := strings.TrimSpace(digest.String())
-	if hasDigest(current, f.Size, want) {
-		m.skip(f.Size)
-		return os.RemoveAll(staged)
+	if info, err := os.Stat(current); err == nil && info.Size() == f.Size {
+		if want, err := r.digest(ctx, query); err != nil {
+			return err
+		} else if hasDigest(current, f.Size, want) {
+			m.skip(f.Size)
+			return os.RemoveAll(staged)
+		}
 	}
 	file, err := os.OpenFile(staged, os.O_RDWR|os.O_CREATE, 0o666)
 	if err != nil {
@@ -70,10 +69,24 @@ func (r Remote) download(ctx context.Context, f File, current, staged string, m 
 			return err
 		}
 	}
-	if fmt.Sprintf("%x", h.Sum(nil)) != want {
+	if want, err := r.digest(ctx, query); err != nil {
+		return err
+	} else if fmt.Sprintf("%x", h.Sum(nil)) != want {
 		return errors.Join(errChecksum, os.Remove(staged))
 	}
 	return errors.Join(file.Sync(), file.Close())
+}
+
+// digest returns a file's SHA-256. A response that a proxy has cut is an error rather than a
+// mismatch, which would discard the download.
+func (r Remote) digest(ctx context.Context, query string) (string, error) {
+	var body strings.Builder
+	err := r.request(ctx, http.MethodGet, "/sha256"+query, 0, &body)
+	digest := strings.TrimSpace(body.String())
+	if err == nil && len(digest) != 2*sha256.Size {
+		err = fmt.Errorf("the server sent %.200q instead of a SHA-256", digest)
+	}
+	return digest, err
 }
 
 func hasDigest(path string, size int64, want string) bool {

@@ -126,6 +126,7 @@ func Serve(ctx context.Context, host, dir, tokenDigest string, out io.Writer) er
 
 type server struct {
 	dir, tokenDigest string
+	digests          digestCache
 
 	mu     sync.Mutex
 	active int // requests in progress
@@ -178,45 +179,64 @@ func (s *server) index(w http.ResponseWriter, _ *http.Request) error {
 	return json.NewEncoder(w).Encode(files)
 }
 
-// read calls use with the requested file, cut to the size that the client has from the
-// index, because a running job appends to its logs.
-func (s *server) read(r *http.Request, use func(*io.SectionReader) error) error {
+// open returns the requested file and the size that the client has from the index. Only
+// that many bytes count, because a running job appends to its logs.
+func (s *server) open(r *http.Request) (*os.File, int64, error) {
 	name := r.FormValue("name")
 	size, err := strconv.ParseInt(r.FormValue("size"), 10, 64)
 	if err != nil || !isResult(name) {
-		return fmt.Errorf("%q is not a result", name)
+		return nil, 0, fmt.Errorf("%q is not a result", name)
 	}
 	f, err := os.OpenInRoot(s.dir, name)
+	return f, size, err
+}
+
+func (s *server) startDigest(r *http.Request) (*digestTask, error) {
+	f, size, err := s.open(r)
+	if err != nil {
+		return nil, err
+	}
+	return s.digests.start(f, size), nil
+}
+
+// content sends a file, and hashes a large one meanwhile: the client asks for its digest next.
+func (s *server) content(w http.ResponseWriter, r *http.Request) error {
+	f, size, err := s.open(r)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	return use(io.NewSectionReader(f, 0, size))
-}
-
-func (s *server) content(w http.ResponseWriter, r *http.Request) error {
-	return s.read(r, func(file *io.SectionReader) error {
-		http.ServeContent(w, r, "", time.Time{}, file)
-		return nil
-	})
-}
-
-// digest sends a space after each block that it hashes, so that a slow disk does not look
-// like a stalled connection.
-func (s *server) digest(w http.ResponseWriter, r *http.Request) error {
-	const block = 64 << 20
-	return s.read(r, func(file *io.SectionReader) error {
-		h := sha256.New()
-		for r.Context().Err() == nil {
-			if _, err := io.CopyN(h, file, block); err == io.EOF {
-				break
-			} else if err != nil {
-				return err
-			}
-			io.WriteString(w, " ")
-			http.NewResponseController(w).Flush()
+	if size >= minCachedSize {
+		if _, err := s.startDigest(r); err != nil {
+			return err
 		}
-		_, err := fmt.Fprintf(w, "%x", h.Sum(nil))
+	}
+	http.ServeContent(w, r, "", time.Time{}, io.NewSectionReader(f, 0, size))
+	return nil
+}
+
+// digest sends a file's SHA-256. While hashing advances, it sends spaces as a heartbeat, so
+// that a slow disk does not look like a stalled connection.
+func (s *server) digest(w http.ResponseWriter, r *http.Request) error {
+	task, err := s.startDigest(r)
+	if err != nil {
 		return err
-	})
+	}
+	for reported := int64(0); ; {
+		select {
+		case <-r.Context().Done():
+			return r.Context().Err()
+		case <-task.done:
+			if task.err == nil {
+				io.WriteString(w, task.digest)
+			}
+			return task.err
+		case <-time.After(time.Second):
+			if hashed := task.hashed.Load(); hashed > reported {
+				reported = hashed
+				io.WriteString(w, " ")
+				http.NewResponseController(w).Flush()
+			}
+		}
+	}
 }
