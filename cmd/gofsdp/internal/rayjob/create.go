@@ -123,6 +123,9 @@ func (s *session) create(ctx context.Context, r Request, m *manifest, warn io.Wr
 	ctx = context.WithoutCancel(ctx)
 	annotations := m.rayJob.GetAnnotations()
 	annotations[creatorAnnotation], annotations[inputsAnnotation] = "deploy run", s.inputs.String()
+	if !r.Render.KeepCluster {
+		annotations[releaseAnnotation] = "true"
+	}
 	m.rayJob.SetAnnotations(annotations)
 	// A conflict is with this request's first attempt, or with another user's RayJob.
 	if err = s.kube.Create(ctx, kube.RayJobs, m.rayJob, false); err == nil || kube.StatusCode(err) == http.StatusConflict {

@@ -86,7 +86,7 @@ func (f fetched) resumable() bool {
 	return (f.run == nil || f.run.Resumable || f.run.Started.IsZero()) && slices.ContainsFunc(f.files, results.File.IsCheckpoint)
 }
 
-// Fetch copies a RayJob's results so far, and changes nothing that runs.
+// Fetch copies a RayJob's results so far. If the job has ended, it first releases the workers.
 func Fetch(ctx context.Context, t Target, o FetchOptions, out io.Writer) error {
 	s, err := openExisting(ctx, t, out)
 	if err != nil {
@@ -100,7 +100,7 @@ func Fetch(ctx context.Context, t Target, o FetchOptions, out io.Writer) error {
 	if earlier := count(s.job.Status.Failed) > 1 || s.job.location().onS3() && !s.job.interactive(); !state.started && !earlier {
 		return exit.User(fmt.Errorf("%v has not started training; see: %s", s.job, s.command("status")))
 	}
-	if state.ended && s.job.Spec.ShutdownAfterJobFinishes {
+	if j := s.job; state.ended && (j.Spec.ShutdownAfterJobFinishes || j.releasesWorkers() || j.Annotations[releaseAnnotation] != "") {
 		s.releaseWorkers(ctx)
 	}
 	got, err := s.fetch(ctx, o, state)
@@ -130,6 +130,9 @@ func (s *session) fetch(ctx context.Context, o FetchOptions, state observation) 
 		return got, err
 	}
 	defer s.postponeShutdown(ctx, state)()
+	if s.released && state.ended && state.started {
+		s.awaitRelease(ctx)
+	}
 	for attempt := 1; ; attempt++ {
 		got, err = s.fetchOnce(ctx, o, state)
 		if err == nil || attempt == maxFetchAttempts || !isOutage(ctx, err) {

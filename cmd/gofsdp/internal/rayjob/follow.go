@@ -190,6 +190,8 @@ func (f *follower) resubmit(ctx context.Context, h *head, idTaken bool) (reasons
 		if idTaken && !f.job.ended() { // its verdict would release the workers again
 			return []string{"for KubeRay to see that the job has ended"}, nil
 		}
+	} else if reasons, err := f.restoreWorkers(ctx); err != nil || len(reasons) > 0 {
+		return reasons, err
 	}
 	id := f.job.rayJobID()
 	if idTaken {

@@ -122,7 +122,7 @@ func (u *user) submitted() bool { return u.jobs[jobName] != nil && u.job().Spec.
 func (u *user) idleWorkers() (idle bool) {
 	u.locked(func() {
 		for _, cluster := range u.clusters {
-			idle = idle || cluster.workers && !cluster.suspended
+			idle = idle || cluster.workerPods() > 0
 		}
 	})
 	return idle
@@ -176,6 +176,15 @@ func (s scenario) start(t *testing.T) (_ *user, exitCode int) {
 	return u, 0
 }
 
+// checkRelease checks that the workers were gone before the model was fetched. They stay only
+// for a launcher that still runs, because it holds a rejected model.
+func (s scenario) checkRelease(u *user) {
+	u.t.Helper()
+	if held := s.oldOperator && s.rejectModel; u.fetchedWithWorkers && !held {
+		u.t.Error("the workers ran during the fetch")
+	}
+}
+
 var scenarios = []scenario{
 	{"head", false, false},
 	{"head", true, false},
@@ -204,6 +213,7 @@ func TestFaultInjection(t *testing.T) {
 			}
 			u.expect(u.run(), code, `model: +runs/a/model\n`, `deleted RayJob`)
 			u.expectModel("runs/a")
+			s.checkRelease(u)
 			if warned := strings.Count(u.log, "cannot release idle workers"); (warned == 1) != s.oldOperator {
 				t.Errorf("%d warnings about the operator", warned)
 			}
@@ -256,6 +266,7 @@ func testFault(t *testing.T, s scenario, fault string, index int) {
 		t.Error("the output does not say how to continue")
 	}
 
+	denied := fault == "403" && (!s.oldOperator || strings.Contains(u.log, "the workers keep their nodes"))
 	u.settle()
 	if u.model != "" && !s.oldOperator && u.submitted() && u.idleWorkers() {
 		t.Error("the job has ended, but its workers run")
@@ -266,6 +277,9 @@ func testFault(t *testing.T, s scenario, fault string, index int) {
 	}
 	if u.expectModel("runs/a"); trained != "" && trained != u.model {
 		t.Error("the model was trained again instead of being recovered")
+	}
+	if !denied {
+		s.checkRelease(u)
 	}
 	if n := u.jobsLeft(); n > 0 {
 		t.Errorf("%d RayJobs are left", n)
@@ -283,6 +297,7 @@ func TestFetchAndDeleteWithoutClient(t *testing.T) {
 			}
 			u.expect(u.fetch(), 0, `model: +runs/a/model`)
 			u.expectModel("runs/a")
+			s.checkRelease(u)
 			if u.expect(u.delete(false), 0); u.jobsLeft() > 0 {
 				t.Error("a RayJob is left")
 			}
@@ -378,13 +393,12 @@ func TestRetry(t *testing.T) {
 			u := newUser(t, "head")
 			u.oldOperator, u.failures = old, 2
 			u.expect(u.run(), exit.Lost, `so the cluster is kept`)
-			if u.idleWorkers() != old {
-				t.Errorf("workers run: %t", !old)
+			if u.idleWorkers() {
+				t.Error("the workers of the failed job run")
 			}
 			u.expect(u.delete(false), exit.Usage)
-			if u.denied = "rayclusters"; !old {
-				u.expect(u.run(retry), exit.Usage, `--retry needs permission to patch rayclusters`)
-			}
+			u.denied = "rayclusters"
+			u.expect(u.run(retry), exit.Usage, `patch rayclusters.*gofsdp deploy rbac`)
 			u.denied = ""
 
 			// KubeRay releases the workers of a retry too.

@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
@@ -39,6 +40,11 @@ const (
 	directoryAnnotation = "gofsdp-run-directory"
 	// fetchedAnnotation is the Ray job whose final results a client has verified.
 	fetchedAnnotation = "gofsdp-fetched-job"
+	// releaseAnnotation lets deploy fetch release an ended job's workers. Without deletion
+	// rules, the spec does not show whether the RayJob was created with --keep-cluster.
+	releaseAnnotation = "gofsdp-release-workers"
+
+	gpuResource = "nvidia.com/gpu"
 )
 
 // job is a RayJob that deploy render wrote.
@@ -199,7 +205,7 @@ func (j *job) size() string {
 		replicas := int64(count(group.Replicas))
 		pods += replicas
 		for _, container := range group.Template.Spec.Containers {
-			perPod := container.Resources.Limits["nvidia.com/gpu"]
+			perPod := container.Resources.Limits[gpuResource]
 			gpus += replicas * perPod.Value()
 		}
 	}
@@ -208,6 +214,24 @@ func (j *job) size() string {
 		size += " with " + text.Count(int(gpus), "GPU")
 	}
 	return size
+}
+
+// resources returns the sorted names of the resources that the RayJob's own pods request.
+func (j *job) resources() (names []string) {
+	if !j.ownsCluster() {
+		return nil
+	}
+	containers := j.Spec.RayClusterSpec.HeadGroupSpec.Template.Spec.Containers
+	for _, group := range j.Spec.RayClusterSpec.WorkerGroupSpecs {
+		containers = slices.Concat(containers, group.Template.Spec.Containers)
+	}
+	for _, container := range containers {
+		for name := range container.Resources.Requests {
+			names = append(names, string(name))
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 // verdict returns the outcome of an ended RayJob whose Ray job can no longer be asked.

@@ -9,6 +9,7 @@ rules:
   - apiGroups: [ray.io]
     resources: [rayjobs]
     verbs: [create, get, patch, delete]
+  # patch releases the workers before a fetch.
   - apiGroups: [ray.io]
     resources: [rayclusters]
     verbs: [get, patch]
@@ -24,7 +25,7 @@ rules:
   - apiGroups: [""]
     resources: [pods/portforward]
     verbs: [get, create]
-  # Optional: why a pod is not ready.
+  # Optional: why a pod is not ready, and whether the head fits a node.
   - apiGroups: [""]
     resources: [pods, events]
     verbs: [list]

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -42,7 +43,7 @@ type session struct {
 	fetchFlags []string     // those that a later fetch needs as well
 	inputs     inputDigests // on this machine, for deploy run
 	deleted    bool         // the RayJob no longer exists
-	released   bool         // the cluster's workers are suspended
+	released   bool         // the cluster's workers are suspended or scaled to zero
 	headLost   bool         // the head pod is gone for good
 }
 
@@ -171,7 +172,8 @@ func (s *session) cluster(ctx context.Context) (*cluster, error) {
 	if kube.StatusCode(err) == http.StatusNotFound || err == nil && c.DeletionTimestamp != nil {
 		return nil, errNoCluster
 	}
-	s.released = c.suspended()
+	groups := c.Spec.WorkerGroupSpecs
+	s.released = s.job.ownsCluster() && len(groups) > 0 && !slices.ContainsFunc(groups, workerGroup.active)
 	return c, err
 }
 

@@ -14,6 +14,7 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"os"
+	"path"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -52,23 +53,34 @@ type standIn struct {
 	noCapacity  bool   // no worker is scheduled
 	intercept   func(w http.ResponseWriter, r *http.Request, serve http.HandlerFunc)
 
-	mu       sync.Mutex
-	jobs     map[string]object
-	clusters map[string]*fakeCluster
-	serial   int
-	workers  int    // the number of clusters with workers that were ever created
-	model    string // the content of the latest export
-	servers  sync.WaitGroup
-	ctx      context.Context
+	mu                 sync.Mutex
+	jobs               map[string]object
+	clusters           map[string]*fakeCluster
+	serial             int
+	workers            int    // the number of clusters with workers that were ever created
+	model              string // the content of the latest export
+	fetchedWithWorkers bool   // the model was transferred while its cluster had workers
+	servers            sync.WaitGroup
+	ctx                context.Context
 }
 
 type object = map[string]any
 
 type fakeCluster struct {
-	name               string
-	owner              string
-	workers, suspended bool
-	jobs               map[string]*fakeJob
+	name    string
+	owner   string
+	workers bool   // it has a worker group
+	group   object // that group's spec
+	jobs    map[string]*fakeJob
+}
+
+// workerPods follows KubeRay's GetWorkerGroupDesiredReplicas.
+func (c *fakeCluster) workerPods() int {
+	group := convert[rayv1.WorkerGroupSpec](c.group)
+	if group.Suspend != nil && *group.Suspend {
+		return 0
+	}
+	return int(max(count(group.Replicas), count(group.MinReplicas)))
 }
 
 type fakeJob struct {
@@ -150,6 +162,11 @@ var (
 )
 
 func (c *standIn) serve(w http.ResponseWriter, r *http.Request) {
+	for _, cluster := range c.clusters {
+		if strings.Contains(r.URL.String(), "model.safetensors") && cluster.workerPods() > 0 {
+			c.fetchedWithWorkers = true
+		}
+	}
 	if strings.HasPrefix(r.URL.Path, "/bucket") {
 		c.serveS3(w, r)
 		return
@@ -180,26 +197,24 @@ func (c *standIn) serve(w http.ResponseWriter, r *http.Request) {
 		}
 		mergePatch(stored, in)
 		reply(stored)
+	case resource == c.denied && r.Method == http.MethodPatch:
+		reject(w, http.StatusForbidden, "cannot patch "+resource)
 	case resource == "rayclusters" && cluster != nil:
-		if r.Method == http.MethodPatch {
-			cluster.suspended = strings.Contains(string(body), `"value":true`)
+		for _, operation := range convert[[]object](json.RawMessage(body)) {
+			cluster.group[path.Base(operation["path"].(string))] = operation["value"]
 		}
-		groups, ready := []object{}, 0
+		if (c.oldOperator || c.gateOff) && cluster.group["suspend"] == true {
+			c.t.Error("this operator rejects a suspended worker group")
+		}
+		groups := []object{}
 		if cluster.workers {
-			groups = append(groups, object{"replicas": 2, "suspend": cluster.suspended})
+			groups = append(groups, cluster.group)
 		}
-		if cluster.workers && !cluster.suspended {
-			ready = 2
-		}
-		reply(object{"metadata": object{"name": name}, "spec": object{"workerGroupSpecs": groups}, "status": object{"head": object{"podName": name + "-head"}, "readyWorkerReplicas": ready}})
+		reply(object{"metadata": object{"name": name}, "spec": object{"workerGroupSpecs": groups}, "status": object{"head": object{"podName": name + "-head"}, "readyWorkerReplicas": cluster.workerPods()}})
 	case resource == "events":
 		reply(object{})
 	case resource == "pods" && name == "":
-		pod := object{"spec": object{"nodeName": "node"}, "status": object{"conditions": []object{{"type": "Ready", "status": "True"}}}}
-		if c.noCapacity {
-			pod = object{}
-		}
-		reply(object{"items": []object{pod, pod}})
+		reply(object{"items": c.pods(r.FormValue("labelSelector"))})
 	case resource == "pods" && podPort.MatchString(name) && c.clusters[podPort.FindStringSubmatch(name)[1]] != nil:
 		at := podPort.FindStringSubmatch(name)
 		if r.URL.Path = strings.TrimPrefix(rest, "proxy"); at[2] == fmt.Sprint(dashboardPort) {
@@ -215,6 +230,26 @@ func (c *standIn) serve(w http.ResponseWriter, r *http.Request) {
 	default:
 		reject(w, http.StatusNotFound, r.URL.Path+" not found")
 	}
+}
+
+// pods returns the pods that match a label selector.
+func (c *standIn) pods(selector string) (pods []object) {
+	for _, cluster := range c.clusters {
+		if strings.Contains(selector, clusterLabel) && !strings.Contains(selector, cluster.name) {
+			continue
+		}
+		pod := object{"spec": object{"nodeName": "node"}, "status": object{"conditions": []object{{"type": "Ready", "status": "True"}}}}
+		if !strings.HasSuffix(selector, "=worker") {
+			pods = append(pods, pod)
+		}
+		if c.noCapacity {
+			pod = object{}
+		}
+		if !strings.HasSuffix(selector, "=head") {
+			pods = append(pods, slices.Repeat([]object{pod}, cluster.workerPods())...)
+		}
+	}
+	return pods
 }
 
 func (c *standIn) createJob(w http.ResponseWriter, in object, dryRun bool) {
@@ -278,6 +313,8 @@ func (c *standIn) reconcile(ttlExpired bool) {
 			cluster = &fakeCluster{name: name + "-" + string(j.UID), owner: name, workers: len(j.Spec.RayClusterSpec.WorkerGroupSpecs) > 0, jobs: map[string]*fakeJob{}}
 			if c.clusters[cluster.name] = cluster; cluster.workers {
 				c.workers++
+				group := j.Spec.RayClusterSpec.WorkerGroupSpecs[0]
+				cluster.group = object{"replicas": group.Replicas, "minReplicas": group.MinReplicas}
 			}
 			set(object{"jobDeploymentStatus": "Initializing", "rayClusterName": cluster.name, "startTime": epoch})
 		case status == "Initializing" && c.noCapacity:
@@ -311,7 +348,7 @@ func (c *standIn) applyDeletion(j *job, cluster *fakeCluster, ttlExpired bool) {
 	for _, r := range convert[struct{ DeletionRules []rule }](j.later.DeletionStrategy).DeletionRules {
 		matches := r.Condition.JobStatus != "" && r.Condition.JobStatus == j.Status.JobStatus || r.Condition.JobDeploymentStatus == j.Status.JobDeploymentStatus
 		if due := matches && (r.Condition.TTLSeconds == 0 || ttlExpired); due && r.Policy == "DeleteWorkers" {
-			cluster.suspended = true
+			cluster.group["suspend"] = true
 		} else if due {
 			c.deleteCluster(j.Name)
 		}
@@ -415,7 +452,7 @@ func (c *standIn) launch(cluster *fakeCluster, id string) {
 			c.write(dir, "run.json", run)
 			c.write(dir, "checkpoint_000001/shard", "state")
 		case steps != 3:
-		case cluster.suspended:
+		case cluster.workerPods() == 0:
 			exit(3, "no workers")
 		case c.failures > 0:
 			c.failures--

@@ -89,7 +89,8 @@ func (s *session) pending(ctx context.Context) []string {
 		}
 		return []string{"for KubeRay to accept the RayJob"}
 	case rayv1.JobDeploymentStatusSuspended, rayv1.JobDeploymentStatusSuspending:
-		return []string{"the RayJob is suspended; with Kueue, until its queue has the quota"}
+		return []string{"the RayJob is suspended; with Kueue, until its queue has the quota. Kueue never admits it unless each of " +
+			strings.Join(j.resources(), ", ") + " is in the ClusterQueue's coveredResources or in Kueue's excludeResourcePrefixes; see: kubectl -n " + j.Namespace + " describe workloads"}
 	case rayv1.JobDeploymentStatusRetrying:
 		return []string{"KubeRay is replacing the cluster to try again"}
 	case rayv1.JobDeploymentStatusInitializing:

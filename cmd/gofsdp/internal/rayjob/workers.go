@@ -13,10 +13,15 @@ import (
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/kube"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/progress"
 )
 
-// startTimeout is how long workers may hold their nodes before the job is submitted.
-const startTimeout = 30 * time.Minute
+const (
+	// startTimeout is how long workers may hold their nodes before the job is submitted.
+	startTimeout = 30 * time.Minute
+	// releaseTimeout is how long a fetch waits for the pods of released workers to end.
+	releaseTimeout = time.Minute
+)
 
 // releasesWorkers reports whether KubeRay deletes the workers when the job ends, and keeps the head.
 func (j *job) releasesWorkers() bool { return j.later.DeletionStrategy != nil }
@@ -52,7 +57,7 @@ func (s *session) withWorkerRelease(ctx context.Context, r Request, m *manifest)
 	}
 	when := "before the job has started"
 	if !m.job.location().durable() {
-		when = "before it has fetched the results"
+		when = "before the job has ended"
 	}
 	m.warnings = append(m.warnings, fmt.Sprintf("this KubeRay cannot release idle workers (1.6 can): if this command ends %s, the cluster (%s) keeps running until you repeat it or run: %s",
 		when, m.job.size(), s.command("delete")))
@@ -93,31 +98,57 @@ func (s *session) extendStartDeadline(ctx context.Context, force bool) {
 	}
 }
 
-// releaseWorkers frees the workers of an ended job for the time of a fetch. It covers what
-// KubeRay's rules do not: a job that was stopped, and a cluster whose shutdown is postponed.
+// releaseWorkers frees the workers of an ended job before its results are fetched. It covers
+// what deletion rules do not: an operator without them, a job that was stopped, and a cluster
+// whose shutdown is postponed.
 func (s *session) releaseWorkers(ctx context.Context) {
-	if s.job.hasStartDeadline() && !s.deleted {
-		if c, err := s.cluster(ctx); err == nil {
-			s.released = s.suspendWorkers(ctx, c, true) == nil || s.job.releasesWorkers() && s.job.Status.JobStatus != rayv1.JobStatusStopped
+	if !s.job.ownsCluster() || s.deleted {
+		return
+	}
+	c, err := s.cluster(ctx)
+	if errors.Is(err, errNoCluster) || s.released {
+		return
+	}
+	if err == nil {
+		var patch kube.JSONPatch
+		for i := range c.Spec.WorkerGroupSpecs {
+			if s.job.releasesWorkers() {
+				patch = append(patch, setGroupField(i, "suspend", true))
+			} else { // without its feature gate, KubeRay stops reconciling a cluster that has a suspended group
+				patch = append(patch, setGroupField(i, "replicas", 0), setGroupField(i, "minReplicas", 0))
+			}
 		}
+		err = s.kube.Patch(ctx, kube.RayClusters, c.Name, patch, nil)
+	}
+	s.released = err == nil || s.job.releasesWorkers() && s.job.Status.JobStatus != rayv1.JobStatusStopped
+	if !s.released && ctx.Err() == nil && kube.StatusCode(err) != http.StatusNotFound {
+		s.printf("warning: the workers keep their nodes during the fetch: %v", s.explain(ctx, err))
 	}
 }
 
-func (c *cluster) suspended() bool {
-	return slices.ContainsFunc(c.Spec.WorkerGroupSpecs, func(g workerGroup) bool { return g.Suspend })
-}
-
-func (s *session) suspendWorkers(ctx context.Context, c *cluster, suspend bool) error {
-	var patch kube.JSONPatch
-	for i, group := range c.Spec.WorkerGroupSpecs {
-		if group.Suspend != suspend {
-			patch = append(patch, map[string]any{"op": "add", "path": fmt.Sprintf("/spec/workerGroupSpecs/%d/suspend", i), "value": suspend})
+// awaitRelease waits for the pods of released workers to end, and reports that their nodes are free.
+func (s *session) awaitRelease(ctx context.Context) {
+	state, nodes := "gone", "their nodes"
+	for start := time.Now(); ; {
+		holding, err := s.kube.AnyScheduled(ctx, s.job.pods("worker"))
+		if err == nil && !holding {
+			break
+		}
+		if err != nil || time.Since(start) > releaseTimeout || progress.Sleep(ctx, pollInterval) != nil {
+			state = "being deleted"
+			break
 		}
 	}
-	if patch == nil {
-		return nil
+	if slices.Contains(s.job.resources(), gpuResource) {
+		nodes = "the GPU nodes"
 	}
-	return s.kube.Patch(ctx, kube.RayClusters, c.Name, patch, nil)
+	s.printf("the workers are %s, so %s can be removed now; keep the head's node until the fetch ends", state, nodes)
+}
+
+func (g workerGroup) active() bool { return !g.Suspend && g.Replicas > 0 }
+
+func setGroupField(group int, field string, value any) map[string]any {
+	return map[string]any{"op": "add", "path": fmt.Sprintf("/spec/workerGroupSpecs/%d/%s", group, field), "value": value}
 }
 
 // reopen makes an ended RayJob wait for the Ray job id, as a new one in InteractiveMode does.
@@ -134,8 +165,11 @@ func (s *session) reopen(ctx context.Context, id string) error {
 	return s.kube.Patch(ctx, kube.RayJobStatus, s.Name, map[string]any{"metadata": map[string]any{"uid": s.job.UID}, "status": status}, nil)
 }
 
-// restoreWorkers brings back the workers of a reopened RayJob, and says why they are not ready.
+// restoreWorkers brings back released workers for a retry, and says why they are not ready.
 func (s *session) restoreWorkers(ctx context.Context) (reasons []string, _ error) {
+	if !s.job.ownsCluster() {
+		return nil, nil
+	}
 	c, err := s.cluster(ctx)
 	if errors.Is(err, errNoCluster) {
 		return nil, exit.WithCode(err, exit.Lost)
@@ -143,12 +177,21 @@ func (s *session) restoreWorkers(ctx context.Context) (reasons []string, _ error
 		return nil, err
 	}
 	waiting := []string{"for the workers to return"}
-	if c.suspended() {
-		return waiting, s.suspendWorkers(ctx, c, false)
-	}
 	var want int32
-	for _, group := range c.Spec.WorkerGroupSpecs {
+	var patch kube.JSONPatch
+	original := s.job.Spec.RayClusterSpec.WorkerGroupSpecs
+	for i, group := range c.Spec.WorkerGroupSpecs {
 		want += group.Replicas
+		if group.Suspend {
+			patch = append(patch, setGroupField(i, "suspend", false))
+		}
+		if i < len(original) && group.Replicas < count(original[i].Replicas) {
+			patch = append(patch, setGroupField(i, "replicas", original[i].Replicas), setGroupField(i, "minReplicas", count(original[i].MinReplicas)))
+		}
+	}
+	if patch != nil {
+		s.released = false
+		return waiting, s.kube.Patch(ctx, kube.RayClusters, c.Name, patch, nil)
 	}
 	reasons, pods, err := s.kube.PendingPods(ctx, s.job.pods("worker"))
 	if len(reasons) == 0 && (c.Status.ReadyWorkerReplicas < want || err == nil && int32(pods) < want) {
