@@ -13,8 +13,10 @@ import (
 const (
 	// baseDisk is an allowance for the package, zipped and unpacked, and for logs.
 	baseDisk = 1 << 30
-	// exampleDisk is what Kubernetes can allocate of the published example's 80 GiB disks.
-	exampleDisk = 70 << 30
+	// The disks of the published example's nodes.
+	exampleHeadDisk, exampleWorkerDisk = 80 << 30, 200 << 30
+	// imageDisk estimates what the system and the image take of a node's disk. The scheduler ignores it.
+	imageDisk = 20 << 30
 )
 
 // headBytes returns the space that the results take on the head's own disk.
@@ -64,20 +66,30 @@ func describeDisk(w Workload, o Options) string {
 		describe(o.headDisk(w), o.headBytes(w), "results"), describe(o.workerDisk(w), w.InputBytes, "downloads and caches"))
 }
 
+// headDiskFix names the ways to write less on the head.
+func headDiskFix(w Workload) string {
+	if isS3(w.StoragePath) || !w.Checkpoints { // the export passes through the head on its way to S3
+		return "put the results on --volume-claim, or export only an adapter (init --lora)"
+	}
+	return "put the results on S3 (run.storage_path) or --volume-claim, train an adapter (init --lora), or set run.checkpoint.every: off"
+}
+
 func diskWarnings(w Workload, o Options) (warnings []string) {
 	if o.RayCluster != "" {
 		return nil
 	}
 	var unknown []string
 	for _, pod := range []struct {
-		name, flag, override, selector string
-		request                        resource.Quantity
-		need                           int64
-		fix                            string
+		name, flag, override string
+		request              resource.Quantity
+		need, exampleDisk    int64
+		fix                  string
 	}{
-		{"the head", "--head-disk", o.HeadDisk, o.HeadNodeSelector, o.headDisk(w), o.headBytes(w), "put the results on --volume-claim, turn run.checkpoint.every off"},
-		{"each worker", "--worker-disk", o.WorkerDisk, o.WorkerNodeSelector, o.workerDisk(w), w.InputBytes, "put HF_HOME and data.cache_dir on --volume-claim"},
+		{"the head", "--head-disk", o.HeadDisk, o.headDisk(w), o.headBytes(w), exampleHeadDisk, headDiskFix(w)},
+		{"each worker", "--worker-disk", o.WorkerDisk, o.workerDisk(w), w.InputBytes, exampleWorkerDisk, "put HF_HOME and data.cache_dir on --volume-claim"},
 	} {
+		usable := pod.exampleDisk * 9 / 10 // the kubelet evicts pods beyond this
+		allocatable := usable - 2<<30      // less the node's own reservation and file system
 		switch {
 		case pod.override != "":
 			if !pod.request.IsZero() && pod.request.CmpInt64(pod.need) < 0 {
@@ -85,8 +97,12 @@ func diskWarnings(w Workload, o Options) (warnings []string) {
 			}
 		case w.ExportBytes == 0:
 			unknown = append(unknown, pod.flag)
-		case pod.selector == "" && pod.request.CmpInt64(exampleDisk) > 0:
-			warnings = append(warnings, fmt.Sprintf("%s requests %s of disk, and stays Pending on the published example's 80 GiB disks; use larger ones, %s, or set %s", pod.name, &pod.request, pod.fix, pod.flag))
+		case pod.request.CmpInt64(allocatable) > 0:
+			warnings = append(warnings, fmt.Sprintf("%s requests %s of disk, and stays Pending on a node with the published example's %d GiB; unless yours is larger, %s",
+				pod.name, &pod.request, pod.exampleDisk>>30, pod.fix))
+		case pod.need > usable-imageDisk:
+			warnings = append(warnings, fmt.Sprintf("%s may write %s, but the system and the image leave about %d GiB on a node with the published example's %d GiB; unless yours is larger, %s",
+				pod.name, text.Bytes(pod.need), (usable-imageDisk)>>30, pod.exampleDisk>>30, pod.fix))
 		}
 	}
 	if len(unknown) > 0 {

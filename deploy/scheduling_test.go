@@ -78,11 +78,13 @@ func TestRenderRequestsDisk(t *testing.T) {
 		{Options{HeadDisk: "1Ti", WorkerDisk: "0"}, "runs", 20 << 30, "1Ti", "0", ""},
 		{Options{HeadDisk: "10Gi"}, "runs", 20 << 30, "10Gi", "4Gi", "--head-disk is 10Gi"},
 		{Options{}, "runs", 200 << 30, "201Gi", "4Gi", "stays Pending"},
-		{Options{HeadNodeSelector: "disk=large"}, "runs", 200 << 30, "201Gi", "4Gi", ""},
+		{Options{HeadNodeSelector: "disk=large"}, "runs", 200 << 30, "201Gi", "4Gi", "on S3"},
+		{Options{}, "runs", 60 << 30, "61Gi", "4Gi", "the image leave about 52 GiB"},
 		{Options{}, "runs", 0, "1Gi", "4Gi", "leave out the model"},
 	} {
 		c.options.Attended, c.options.ServiceAccount = true, "trainer" // no other warnings
 		w := testWorkload(c.options)
+		w.Checkpoints = true
 		w.StoragePath, w.ResultBytes, w.ExportBytes = c.options.StoragePath(c.storage), c.results, min(c.results, 2<<30)
 		m, head, worker := renderPods(t, w, c.options)
 		request := func(pod corev1.PodTemplateSpec) string {

@@ -28,8 +28,9 @@ import (
 )
 
 const (
-	// exampleResults is the room for results on the published example's head node.
-	exampleResults = 69 << 30
+	// exampleResults is the room for results on the published example's head node: its disk,
+	// less the kubelet's eviction threshold and an estimate for the system and the image.
+	exampleResults = (80 - 8 - 20) << 30
 	// remoteDataBytes is an allowance for datasets whose size is unknown offline.
 	remoteDataBytes = 4 << 30
 )
