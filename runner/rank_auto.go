@@ -5,11 +5,15 @@ import (
 	"context"
 	"fmt"
 	"runtime/debug"
+	"sync"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
+	"github.com/gofsdp/gofsdp/internal/remote/fetch"
+	"github.com/gofsdp/gofsdp/internal/remote/hub"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -82,6 +86,7 @@ func (r *registeredRank) solve(ctx context.Context, work train.Work, place train
 		return nil, slowPlan, err
 	}
 	problem := autoplan.Problem{Config: cfg, Free: r.spec.Free, Model: architecture, Hardware: r.hardwareProfile(), Memory: memory}
+	problem.Volume = sync.OnceValue(func() autoplan.Volume { return r.readVolume(ctx, work) })
 	defer debug.FreeOSMemory() // steps allocate nothing, so the search's garbage would stay resident
 	// A resumed run cannot change its precision, and a restarted one has already warned.
 	if r.spec.Advise && !work.Resuming && r.start.Attempt == 0 {
@@ -110,6 +115,18 @@ func (r *registeredRank) solve(ctx context.Context, work train.Work, place train
 		r.printf("strategy: auto chose %s, using the hardware profile %s\n", choice, auto.Hardware)
 	}
 	return auto, slowPlan, nil
+}
+
+// readVolume downloads and tokenizes the data ahead of prepareNode, which finds it cached and
+// reports any error.
+func (r *registeredRank) readVolume(ctx context.Context, work train.Work) autoplan.Volume {
+	cfg := *r.cfg
+	name, err := fetch.ModelWithBase(ctx, work.Model, cfg.Train.LoRA.BaseModel, cfg.Data.CacheDir, hub.Options{Revision: work.Revision, Log: r.logf})
+	if err != nil || fetch.PinnedData(ctx, &cfg.Data, &cfg.Train.Task.Path, r.rec.DatasetRevisions, r.logf) != nil {
+		return autoplan.AssumeVolume(cfg)
+	}
+	cfg.Model = hfcache.AtRevision(name, work.Revision)
+	return autoplan.ReadVolume(ctx, cfg)
 }
 
 // checkFit makes the memory check of train.Check before any weights or data are downloaded,

@@ -7,16 +7,18 @@ import (
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/planreport"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
+	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/internal/exit"
 )
 
 type planCommand struct {
 	configured
 	spread
-	Hardware string `placeholder:"PROFILE" help:"Predict the speed of each strategy on this hardware: a built-in profile such as g6.12xlarge, or a JSON file (scaling.hardware)."`
-	Memory   string `placeholder:"SIZE" help:"Memory of one GPU (for CPU training, of one node), such as 24GiB; defaults to the profile's or this machine's."`
-	Ops      bool   `xor:"format" help:"Also list every operation, with its stream and dependencies."`
-	JSON     bool   `xor:"format" help:"Print the verdict and the predictions as JSON."`
+	Hardware    string `placeholder:"PROFILE" help:"Predict the speed of each strategy on this hardware: a built-in profile such as g6.12xlarge, or a JSON file (scaling.hardware)."`
+	Memory      string `placeholder:"SIZE" help:"Memory of one GPU (for CPU training, of one node), such as 24GiB; defaults to the profile's or this machine's."`
+	VolumeClaim string `placeholder:"NAME" help:"Predict a RayJob whose results are on a PersistentVolumeClaim, as with this flag of deploy run."`
+	Ops         bool   `xor:"format" help:"Also list every operation, with its stream and dependencies."`
+	JSON        bool   `xor:"format" help:"Print the verdict and the predictions as JSON."`
 }
 
 // Run prints the plan, and fails if it does not fit.
@@ -39,6 +41,9 @@ func (c *planCommand) Run(a *app) error {
 	report, err := planreport.New(a.ctx, cfg, a.sources, memory, a.say)
 	if err != nil {
 		return err
+	}
+	if c.VolumeClaim != "" {
+		report.OnCluster(deploy.Options{VolumeClaim: c.VolumeClaim})
 	}
 	for _, warning := range []string{report.SpeedWarning(), report.SizeWarning(workload.DefaultSize()), report.UnusedWarning()} {
 		if warning != "" {

@@ -34,7 +34,7 @@ var parts = map[string]part{
 	"fsdp":       {[]string{"model", "collective", "device", "internal/nf4", "internal/floats"}, "the plan is pure and reaches devices through the seams: it knows no CUDA"},
 	"checkpoint": {[]string{"fsdp", "model", "collective", "safetensors", "record", "internal/floats", "internal/layout"}, "it stores layouts and names, and knows no training"},
 	"data":       {[]string{"record", "internal/dataformat/chat", "internal/dataformat/dataset", "internal/rowtree"}, "packs are a function of data and seed: they know no model and no rank"},
-	"train":      {[]string{"internal/adapter", "internal/optstep", "train/internal/task", "fsdp", "checkpoint", "data", "record"}, "the loop reaches hardware through the seams alone"},
+	"train":      {[]string{"internal/samplelimit", "internal/adapter", "internal/optstep", "train/internal/task", "fsdp", "checkpoint", "data", "record"}, "the loop reaches hardware through the seams alone"},
 	"launcher":   {[]string{"record"}, "it starts processes, and knows no tensors"},
 	"ray":        {[]string{"launcher"}, "it is one way to place agents"},
 	"config": {
@@ -70,7 +70,7 @@ var parts = map[string]part{
 	"cmd/gofsdp/internal/kube":    {nil, "it calls Kubernetes, and knows neither Ray's APIs nor training"},
 	"cmd/gofsdp/internal/results": {[]string{"record", "internal/remote/store"}, "it copies run directories, and knows neither Ray nor Kubernetes"},
 	"cmd/gofsdp/internal/inputs":  {[]string{"config", "internal/remote/fetch", "internal/planner/hardware"}, "it lists a configuration's files, and reads none"},
-	"cmd/gofsdp/internal/starter": {[]string{"config", "internal/backend", "internal/remote/fetch"}, "it writes a configuration, and trains nothing"},
+	"cmd/gofsdp/internal/starter": {[]string{"cmd/gofsdp/internal/planreport", "config", "internal/backend", "internal/remote/fetch"}, "it writes a configuration, and trains nothing"},
 	"internal/dataformat/dataset": {nil, "it assigns files to splits, and reads no rows"},
 
 	"internal/remote/store":        {nil, "it moves files to and from S3, and does not know their contents"},
@@ -95,7 +95,8 @@ var parts = map[string]part{
 
 	"cmd/gofsdp/internal/answer":     {[]string{"train"}, "it prints a model's output, and parses no flags"},
 	"cmd/gofsdp/internal/benchrun":   {[]string{"bench/scenario", "internal/backend"}, "it starts benchmarks, and parses no flags"},
-	"cmd/gofsdp/internal/planreport": {[]string{"internal/planner/autoplan", "internal/trainstate", "internal/backend", "internal/remote/fetch"}, "it describes a run, and starts none"},
+	"cmd/gofsdp/internal/jobtime":    {[]string{"internal/planner/autoplan", "internal/trainstate", "internal/remote/hub"}, "it prices the phases of a job, and reads no files"},
+	"cmd/gofsdp/internal/planreport": {[]string{"cmd/gofsdp/internal/jobtime", "cmd/gofsdp/internal/workload", "internal/planner/autoplan", "internal/trainstate", "internal/backend", "internal/remote/fetch"}, "it describes a run, and starts none"},
 
 	"internal/rowtree":           {nil, "it links rows, and knows no tensors"},
 	"internal/lora":              {[]string{"device"}, "it describes adapters, and knows neither plans nor files"},
@@ -122,6 +123,7 @@ var parts = map[string]part{
 	"internal/text":                {nil, "every part may import it"},
 	"internal/stats":               {nil, "every part may import it"},
 	"internal/exit":                {nil, "any part may attach an exit code to an error"},
+	"internal/samplelimit":         {nil, "training and the planner share it"},
 	"internal/progress":            {nil, "any part may report progress"},
 	"internal/testutil/testtier":   {nil, "it marks long tests and seeds random ones in any part"},
 }

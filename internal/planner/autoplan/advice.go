@@ -69,7 +69,7 @@ func (p Problem) try(changes []change, unset predict.Setting) alternative {
 			}
 		}
 	}
-	p.Free = searched(p.Config, unset) &^ predict.GatherOnce
+	p.Free, p.Volume = searched(p.Config, unset)&^predict.GatherOnce, nil
 	best, err := p.best()
 	if err != nil || !best.Fits {
 		return a
@@ -90,7 +90,7 @@ func (p Problem) SpeedWarning(unset predict.Setting) string {
 	if len(p.changes(unset)) == 0 {
 		return ""
 	}
-	p.Free = searched(p.Config, unset) &^ predict.GatherOnce
+	p.Free, p.Volume = searched(p.Config, unset)&^predict.GatherOnce, nil
 	current, err := p.best()
 	if err != nil {
 		return ""
@@ -103,6 +103,9 @@ func (p Problem) SpeedWarningFor(current predict.Candidate, unset predict.Settin
 	changes, now := p.changes(unset), current.Prediction.Step
 	if len(changes) == 0 || !current.Fits {
 		return ""
+	}
+	if current.CountsGeneration() { // its step may be slower on purpose
+		return p.SpeedWarning(unset)
 	}
 	// If only the reductions' type can change, the current plan with that type stands in for
 	// a second search, which could only be faster.

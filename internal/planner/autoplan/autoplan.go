@@ -39,6 +39,9 @@ type Problem struct {
 	Model    model.Config
 	Hardware hardware.Profile
 	Memory   Memory
+	// Volume lets strategy: auto weigh generation against training. It is called only when
+	// needed, but then repeatedly. If it is nil, plans are ranked by their step.
+	Volume func() Volume
 }
 
 // Profile loads the profile that scaling.hardware names. It returns nil if there is none.
@@ -75,6 +78,9 @@ func (p Problem) Search() (predict.Search, error) {
 	search := predict.Search{Base: base, Free: p.Free, Hardware: p.Hardware, RanksPerNode: s.Workers / s.Nodes, Fill: p.fill}
 	if host := cmp.Or(p.Memory.Host, p.Hardware.HostMemory/int64(search.RanksPerNode)); host > 0 {
 		search.HostMemory = max(host-p.Memory.HostOverhead, 1)
+	}
+	if p.Volume != nil && p.Free.Has(predict.Strategy) {
+		search.Generation = p.generationPerStep
 	}
 	return search, err
 }

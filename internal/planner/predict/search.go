@@ -49,6 +49,9 @@ type Search struct {
 	// HostMemory is the RAM of one GPU's rank, which limits the offloading that a search
 	// adds. 0 means unlimited.
 	HostMemory int64
+	// Generation returns the seconds that a full plan spends generating, divided by the run's
+	// steps. It is called only if that could change the choice. nil ranks by the step alone.
+	Generation func(Candidate) float64
 }
 
 // Candidate is a plan with its predicted step.
@@ -64,14 +67,15 @@ type Candidate struct {
 
 	// cautious is Prediction, but with a slow host link if Search.distrustsHostLink. Offloaded
 	// weights cross that link in every pass, so a wrong rate costs much.
-	cautious Prediction
-	penalty  float64 // see Search.penalty
+	cautious   Prediction
+	penalty    float64 // see Search.penalty
+	generation float64 // see Search.Generation
 
 	state stateBytes // of a sketch
 }
 
-// rank is the step time by which candidates are compared.
-func (c Candidate) rank() float64 { return c.cautious.Step * c.penalty }
+// rank is the time per step by which candidates are compared.
+func (c Candidate) rank() float64 { return c.cautious.Step*c.penalty + c.generation }
 
 // AddsOffloading reports whether o offloads anything that base does not.
 func AddsOffloading(base, o *fsdp.Options) bool {
@@ -138,6 +142,15 @@ func (s Search) PerStrategy() ([]Candidate, error) {
 		defer relaxGC()()
 	}
 	s.Free = s.Usable()
+	all, err := s.byStepTime()
+	if err != nil {
+		return nil, err
+	}
+	return s.withGeneration(all)
+}
+
+// byStepTime is PerStrategy without the cost of generation.
+func (s Search) byStepTime() ([]Candidate, error) {
 	var tuners []*tuner
 	for _, s.Base.Strategy = range s.strategies() {
 		tuners = append(tuners, newTuner(s))

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"io"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/jobtime"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 )
@@ -32,6 +33,8 @@ type jsonReport struct {
 	Steps        int     `json:"steps,omitempty"`
 	TotalSeconds float64 `json:"predicted_total_seconds,omitempty"` // of the steps alone
 
+	Job *jobtime.Estimate `json:"job,omitempty"` // if the run fits
+
 	Hardware    *hardware.Profile `json:"hardware,omitempty"`
 	Predicted   []prediction      `json:"predicted,omitempty"`
 	Compression []compressionGain `json:"compression,omitempty"` // predicted
@@ -49,6 +52,9 @@ func (r *Report) WriteJSON(out io.Writer) error {
 	if memory.limit > 0 {
 		fits := r.Err() == nil
 		report.Fits = &fits
+	}
+	if r.Err() == nil {
+		report.Job = new(r.job().Estimate())
 	}
 	if r.predictions != nil {
 		report.Hardware = &r.problem.Hardware

@@ -6,8 +6,6 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/adapter"
-	"github.com/gofsdp/gofsdp/internal/hfcache"
-	"github.com/gofsdp/gofsdp/internal/layout"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
@@ -93,7 +91,7 @@ func (r *Report) trainable() int64 { return adapter.TrainableParams(r.plan.Adapt
 
 // noteDownload states the disk space that the weights take on each node.
 func (r *Report) noteDownload(src model.Source) {
-	r.download = hfcache.WeightBytes(src.Dir, src.Config.NumParams()) + layout.Estimate(src)
+	r.download = weightBytes(src)
 	size := text.Bytes(r.download)
 	if r.download >= 1e9 { // as the Hub and volumes state it
 		size += fmt.Sprintf(" (%.3g GB)", float64(r.download)/1e9)

@@ -7,8 +7,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/exit"
@@ -18,12 +20,15 @@ import (
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/remote/hub"
 	"github.com/gofsdp/gofsdp/internal/text"
+	"github.com/gofsdp/gofsdp/model"
 )
 
 // Report describes one rank's plan and the memory that it must fit in.
 type Report struct {
 	cfg     *config.Config
 	name    string // of the model
+	source  model.Source
+	cluster *deploy.Options // nil for a run on this machine
 	plan    *fsdp.Plan
 	device  backend.Choice
 	budgets []budget // the device's memory first
@@ -63,6 +68,37 @@ func (b budget) String() string {
 // 0 means that of scaling.hardware or this machine. For a remote model, New downloads
 // everything but the weights and reports progress to log.
 func New(ctx context.Context, cfg *config.Config, sources map[string]config.Source, memory int64, log func(string, ...any)) (*Report, error) {
+	r, err := open(ctx, cfg, sources, log)
+	if err != nil {
+		return nil, err
+	}
+	profile, err := autoplan.Profile(cfg.Scaling)
+	if err != nil {
+		return nil, exit.User(err)
+	}
+	if err := r.setTarget(profile, memory); err != nil {
+		return nil, err
+	}
+	if gpus := r.device.GPUs; cfg.Scaling.Nodes > 1 || gpus != nil && (profile != nil || len(gpus.Report.Devices) == 0) {
+		r.OnCluster(deploy.Options{})
+	}
+	if err := r.choosePlan(); err != nil {
+		return nil, exit.User(err)
+	}
+	if err := r.setNeeds(); err != nil {
+		return r, exit.User(err)
+	}
+	if r.noteDownload(r.source); r.Err() != nil {
+		r.findAlternatives()
+		r.longest = r.problem.LongestSequence()
+		return r, nil
+	}
+	r.steps = r.problem.Volume().Steps
+	return r, ctx.Err()
+}
+
+// open reads the model of a report. Its data is read when it is first needed.
+func open(ctx context.Context, cfg *config.Config, sources map[string]config.Source, log func(string, ...any)) (*Report, error) {
 	name, err := fetch.ModelWithBase(ctx, cfg.Model, cfg.Train.LoRA.BaseModel, cfg.Data.CacheDir, hub.Options{Log: log})
 	if err != nil {
 		return nil, err
@@ -79,29 +115,17 @@ func New(ctx context.Context, cfg *config.Config, sources map[string]config.Sour
 	if err != nil {
 		return nil, err
 	}
-	r := &Report{cfg: cfg, name: cfg.Model, unset: autoplan.Unset(*cfg, sources)}
-	r.defaultSize = sources["scaling.num_workers"] == config.Source{} && sources["scaling.nodes"] == config.Source{}
-	r.problem = autoplan.Problem{Config: planned, Free: autoplan.Free(*cfg, sources), Model: src.Config}
-	if err := r.setTarget(memory); err != nil {
-		return nil, err
-	}
-	r.problem.Config = autoplan.Resolve(planned, r.device.GPUs != nil, nil)
-	r.cfg = &r.problem.Config
-	if err := r.choosePlan(); err != nil {
-		return nil, exit.User(err)
-	}
-	if err := r.setNeeds(); err != nil {
-		return r, exit.User(err)
-	}
-	if r.noteDownload(src); r.Err() != nil {
-		r.findAlternatives()
-		r.longest = r.problem.LongestSequence()
-		return r, nil
-	}
-	local := *r.cfg
+	local := planned
 	local.Model, local.Data.ChatTemplate = name, template
-	r.steps = countSteps(ctx, local)
-	return r, ctx.Err()
+	return newReport(planned, sources, src, sync.OnceValue(func() autoplan.Volume { return readVolume(ctx, local) })), nil
+}
+
+func newReport(cfg config.Config, sources map[string]config.Source, src model.Source, volume func() autoplan.Volume) *Report {
+	r := &Report{name: cfg.Model, source: src, unset: autoplan.Unset(cfg, sources)}
+	r.defaultSize = sources["scaling.num_workers"] == config.Source{} && sources["scaling.nodes"] == config.Source{}
+	r.problem = autoplan.Problem{Config: cfg, Free: autoplan.Free(cfg, sources), Model: src.Config, Volume: volume}
+	r.cfg = &r.problem.Config
+	return r
 }
 
 // SizeWarning says if the plan is for one GPU of a profile only because the configuration has

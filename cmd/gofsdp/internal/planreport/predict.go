@@ -8,6 +8,7 @@ import (
 	"strings"
 	"text/tabwriter"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/jobtime"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
@@ -23,11 +24,13 @@ type prediction struct {
 	// StepRange varies the link rates that are assumed; see predict.Range.
 	StepRange [2]float64 `json:"step_seconds_range"`
 	// DecodeSeconds is the pass that generates one token per sequence; 0 if the run generates nothing.
-	DecodeSeconds   float64 `json:"decode_seconds,omitempty"`
-	TokensPerSecond float64 `json:"tokens_per_second"`
-	Bottleneck      string  `json:"bottleneck"`
-	Memory          int64   `json:"memory_bytes"` // per rank, with overheads; GPU memory on GPUs
-	Fits            *bool   `json:"fits"`         // nil if the memory size is unknown
+	DecodeSeconds float64 `json:"decode_seconds,omitempty"`
+	// GenerationSeconds is the whole run's task and samples; 0 if the plan does not fit.
+	GenerationSeconds float64 `json:"generation_seconds,omitempty"`
+	TokensPerSecond   float64 `json:"tokens_per_second"`
+	Bottleneck        string  `json:"bottleneck"`
+	Memory            int64   `json:"memory_bytes"` // per rank, with overheads; GPU memory on GPUs
+	Fits              *bool   `json:"fits"`         // nil if the memory size is unknown
 }
 
 func (r *Report) auto() bool { return r.problem.Free.Has(predict.Strategy) }
@@ -110,6 +113,10 @@ func (r *Report) newPrediction(c predict.Candidate) prediction {
 	if c.Plan.Decoding.Seqs > 0 {
 		p.DecodeSeconds = predict.Decode(c.Plan, r.problem.Hardware, r.ranksPerNode()).Step
 	}
+	if c.Fits {
+		g := r.problem.Generation(c, r.problem.Volume())
+		p.GenerationSeconds = g.Task + g.Samples
+	}
 	if r.device.GPUs != nil {
 		onGPU, _ := c.Plan.Apart()
 		p.Memory = onGPU + m.GPUOverheadOn(c.Plan.Mesh)
@@ -141,6 +148,7 @@ func (r *Report) writePredictions(w io.Writer) {
 	table.Flush() // w keeps the first error
 	if free := r.problem.Free; r.auto() {
 		fmt.Fprintf(w, "* strategy: auto chooses %s\n", autoplan.Describe(autoplan.Settings(r.plan.Options, free), free))
+		r.writeRanking(w)
 	} else {
 		fmt.Fprintln(w, "* as configured; --strategy auto also tunes the micro-batch, recomputation and schedule")
 	}
@@ -148,6 +156,21 @@ func (r *Report) writePredictions(w io.Writer) {
 	r.writeCompression(w)
 	r.writeRates(w, "Measured", true)
 	r.writeRates(w, "Assumed", false)
+}
+
+// writeRanking explains a choice that generation has influenced.
+func (r *Report) writeRanking(w io.Writer) {
+	if !r.chosen.CountsGeneration() {
+		return
+	}
+	var times []string
+	steps := float64(cmp.Or(r.steps, autoplan.AssumedSteps))
+	for _, p := range r.predictions {
+		if p.GenerationSeconds > 0 {
+			times = append(times, fmt.Sprintf("%s %s + %s", p.Strategy, jobtime.Format(steps*p.Step), jobtime.Format(p.GenerationSeconds)))
+		}
+	}
+	fmt.Fprintf(w, "Ranked by training plus generation: %s\n", strings.Join(times, ", "))
 }
 
 // writeSelected adds the uncertainty of the run's step, and the cost of generation.

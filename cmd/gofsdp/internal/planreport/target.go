@@ -14,16 +14,12 @@ import (
 )
 
 // setTarget determines the device, rates and memory sizes to plan for: those of
-// scaling.hardware, or else this machine's. memory, unless 0, overrides the device's.
-func (r *Report) setTarget(memory int64) error {
+// profile or, if that is nil, this machine's. memory, unless 0, overrides the device's.
+func (r *Report) setTarget(profile *hardware.Profile, memory int64) (err error) {
 	s := r.cfg.Scaling
-	profile, err := autoplan.Profile(s)
-	switch {
-	case err != nil:
-		return exit.User(err)
-	case profile != nil:
+	if profile != nil {
 		err = r.targetProfile(*profile)
-	default:
+	} else {
 		err = r.targetThisMachine()
 	}
 	if err != nil {
@@ -48,6 +44,7 @@ func (r *Report) setTarget(memory int64) error {
 		r.budgets = append(r.budgets, host)
 	}
 	m.Host, m.HostOverhead = r.hostBudget().limit/int64(r.ranksPerNode()), r.device.HostOverhead(s)
+	*r.cfg = autoplan.Resolve(*r.cfg, r.device.GPUs != nil, nil)
 	return nil
 }
 

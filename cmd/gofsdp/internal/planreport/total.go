@@ -9,39 +9,32 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/jobtime"
 	"github.com/gofsdp/gofsdp/config"
-	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/remote/fetch"
+	"github.com/gofsdp/gofsdp/internal/remote/hub"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/text"
 )
 
-const (
-	// maxCountedBytes bounds the data that is tokenized to count the steps, which keeps planning quick.
-	maxCountedBytes = 32 << 20
-	// exampleSteps stands in for an unknown number of steps.
-	exampleSteps = 1000
-)
+// maxCountedBytes bounds the data that is tokenized to count the steps, which keeps planning quick.
+const maxCountedBytes = 256 << 20
 
-// countSteps returns the run's optimizer steps, or 0 if they depend on data that is remote,
-// large or unreadable. The model and chat template of cfg are local.
-func countSteps(ctx context.Context, cfg config.Config) int {
-	if cfg.Train.Steps > 0 {
-		return cfg.Train.Steps
+// readVolume measures data that is small, and local or in the Hub cache. The model and chat
+// template of cfg are local.
+func readVolume(ctx context.Context, cfg config.Config) autoplan.Volume {
+	paths := func() []string {
+		return slices.Concat(cfg.Data.TrainingPaths(), cfg.Data.Validation, cfg.Train.Task.Path)
 	}
-	s, err := cfg.Train.DataSettings(cfg.Data)
-	task := data.TaskRows{Path: cfg.Train.Task.Path, Prompt: cfg.Train.Task.Prompt, Answer: cfg.Train.Task.Answer}
-	if err != nil || s.Random() || s.Tokenizer == data.TokenizerTrain || !smallAndLocal(slices.Concat(s.TrainingPaths(), s.Validation, task.Path)) {
-		return 0
+	t := cfg.Train
+	if t.Steps > 0 && t.Sample.HeldOut == 0 && len(t.Task.Path) == 0 || slices.ContainsFunc(paths(), store.IsURI) {
+		return autoplan.AssumeVolume(cfg)
 	}
-	src, tok, _, err := cfg.Train.LoRA.OpenModel(cfg.Model, "fresh")
-	if err != nil || tok == nil && s.Tokenizer == data.TokenizerModel {
-		return 0
+	if fetch.Data(hub.CacheOnly(ctx), &cfg.Data, &cfg.Train.Task.Path, func(string, ...any) {}) != nil || !smallAndLocal(paths()) {
+		return autoplan.AssumeVolume(cfg)
 	}
-	d, err := data.Open(ctx, s.ForRecurrentModel(src.Config.Recurrent()), data.Options{Tokenizer: tok, Vocab: src.Config.Vocab, Task: task})
-	if err != nil {
-		return 0
-	}
-	defer d.Close() // only read
-	return cfg.Train.StepsOver(d.Train)
+	return autoplan.ReadVolume(ctx, cfg)
 }
 
 // smallAndLocal reports whether paths are files or directories of at most maxCountedBytes in total.
@@ -75,24 +68,11 @@ func (r *Report) writeTotal(w io.Writer) {
 	profile := r.problem.Hardware.Name
 	if r.steps == 0 {
 		fmt.Fprintf(w, "Predicted time: %s per %d steps (hardware profile %s); the number of steps depends on data that was not read\n",
-			formatSeconds(exampleSteps*r.chosen.Prediction.Step), exampleSteps, profile)
-		return
+			jobtime.Format(autoplan.AssumedSteps*r.chosen.Prediction.Step), autoplan.AssumedSteps, profile)
+	} else {
+		fmt.Fprintf(w, "Predicted time: %s for %s (hardware profile %s), of training alone\n",
+			jobtime.Format(r.totalSeconds()), text.Count(r.steps, "step"), profile)
 	}
-	fmt.Fprintf(w, "Predicted time: %s for %s (hardware profile %s), without startup, evaluation and checkpoints\n",
-		formatSeconds(r.totalSeconds()), text.Count(r.steps, "step"), profile)
-}
-
-// formatSeconds rounds to the precision that a prediction has.
-func formatSeconds(seconds float64) string {
-	switch {
-	case seconds < 1:
-		return "under 1 s"
-	case seconds < 100:
-		return fmt.Sprintf("%.0f s", seconds)
-	case seconds < 100*60:
-		return fmt.Sprintf("%.0f min", seconds/60)
-	case seconds < 48*3600:
-		return fmt.Sprintf("%.1f h", seconds/3600)
-	}
-	return fmt.Sprintf("%.1f days", seconds/(24*3600))
+	fmt.Fprintln(w)
+	r.job().Estimate().Write(w)
 }

@@ -1,0 +1,264 @@
+// Package jobtime predicts a whole job by phase, from the cold start of its cluster to the
+// fetch of its results. It assumes one attempt that runs all steps.
+package jobtime
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"strings"
+	"time"
+
+	"github.com/gofsdp/gofsdp/internal/adapter"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/planner/hardware"
+	"github.com/gofsdp/gofsdp/internal/planner/predict"
+	"github.com/gofsdp/gofsdp/internal/progress"
+	"github.com/gofsdp/gofsdp/internal/remote/hub"
+	"github.com/gofsdp/gofsdp/internal/text"
+	"github.com/gofsdp/gofsdp/internal/trainstate"
+)
+
+// Storage is where weights or results are kept.
+type Storage string
+
+// The places of weights and results.
+const (
+	Disk  Storage = "disk" // of the machines that train
+	Hub   Storage = "hub"
+	S3    Storage = "s3"
+	Head  Storage = "head" // the head pod's disk, which is deleted with the cluster
+	Claim Storage = "claim"
+)
+
+// Job is a planned run with its surroundings. Sizes are in bytes.
+type Job struct {
+	autoplan.Problem
+	Chosen  predict.Candidate // a full plan
+	Cluster bool              // it runs as a RayJob, not on this machine
+	CPUs    int               // of a node
+	// RAM is that of a node, or 0 if unknown. Its ranks take UsedRAM.
+	RAM, UsedRAM int64
+
+	Source      Storage // of the weights
+	WeightBytes int64   // 0 if they are random
+
+	Results                                 Storage
+	CheckpointBytes, ExportBytes, PeakBytes int64
+}
+
+// estimator adds a job's phases to an estimate.
+type estimator struct {
+	Job
+	out    Estimate
+	volume autoplan.Volume
+	steps  int
+}
+
+// Estimate predicts the job.
+func (j Job) Estimate() Estimate {
+	v := j.Volume()
+	e := &estimator{Job: j, volume: v, steps: cmp.Or(v.Steps, autoplan.AssumedSteps)}
+	e.out = Estimate{Complete: v.Steps > 0, Storage: j.Results, Step: j.Chosen.Prediction.Step, Hardware: j.Hardware.Name}
+	e.out.measured = v.Measured || v.HeldOutPacks+v.Samples.Count+v.Task.Count == 0
+	if j.Hardware.Device == hardware.CUDA {
+		e.out.GPUs = j.Config.Scaling.Workers
+	}
+	generation := j.Generation(j.Chosen, v)
+	e.start()
+	e.download()
+	e.load()
+	e.training()
+	e.evaluation(generation)
+	e.samples(generation)
+	e.checkpoints()
+	e.export()
+	e.deliver()
+	return e.out
+}
+
+func (e *estimator) add(name string, seconds float64, format string, args ...any) {
+	if seconds == 0 {
+		return
+	}
+	p := Phase{name, seconds, e.out.GPUs > 0 && name != Fetch, fmt.Sprintf(format, args...)}
+	if e.out.Phases, e.out.Seconds = append(e.out.Phases, p), e.out.Seconds+seconds; p.HoldsGPUs {
+		e.out.GPUSeconds += seconds
+	}
+}
+
+func (e *estimator) ranksPerNode() int { return e.Config.Scaling.Workers / e.Config.Scaling.Nodes }
+
+func (e *estimator) start() {
+	if e.Cluster {
+		e.add(ColdStart, e.out.rate(coldStartTime), "image pull, Ray and the upload of the inputs")
+	}
+	if e.out.GPUs > 0 {
+		e.add(progress.Startup, e.out.rate(gpuStartTime), "planning, kernel compilation and NCCL")
+	}
+}
+
+func (e *estimator) download() {
+	if e.WeightBytes == 0 || e.Source == Disk {
+		return
+	}
+	var rate float64
+	var from string
+	if e.Source == S3 {
+		rate, from = e.out.rate(s3Rate), "S3"
+	} else {
+		rate, from = hub.Connections*e.out.rate(hubRate), fmt.Sprintf("the Hub over %d connections", hub.Connections)
+	}
+	if disk := e.out.rate(diskRate); disk < rate {
+		rate, from = disk, from+", limited by the disk"
+	}
+	e.add(progress.Download, float64(e.WeightBytes)/rate, "%s per node from %s", text.Bytes(e.WeightBytes), from)
+}
+
+// load prices one pass for the weights' digest, and one in which each rank converts its part.
+func (e *estimator) load() {
+	if e.WeightBytes == 0 {
+		return
+	}
+	bytes, node, cpus := float64(e.WeightBytes), float64(e.ranksPerNode()), float64(e.CPUs)
+	copies := node // at most, since sharded ranks read less
+	hash, convert := bytes*e.out.rate(hashCost)/cpus, copies*bytes*e.out.rate(loadCost)/cpus
+	read, from := bytes/e.out.rate(diskRate), "the page cache"
+	if e.RAM > 0 && e.WeightBytes > e.RAM {
+		hash, convert, from = max(hash, read), max(convert, read), "the disk, twice, because they exceed the RAM"
+	} else if e.Source == Disk {
+		hash, from = max(hash, read), "the disk"
+	}
+	e.add(progress.Load, hash+convert, "hashing and converting the weights on %s, from %s", text.Count(e.CPUs, "CPU"), from)
+}
+
+// forward predicts the forward passes over that many sequences.
+func (e *estimator) forward(sequences int) float64 {
+	passes := math.Ceil(float64(sequences) / float64(e.Config.Scaling.Workers*e.Chosen.Plan.Seqs))
+	return passes * predict.Evaluation(e.Chosen.Plan, e.Hardware, e.ranksPerNode()).Step
+}
+
+func (e *estimator) training() {
+	seconds, detail := float64(e.steps)*e.out.Step, ""
+	if e.Chosen.Plan.RowWeights {
+		reference := e.forward(e.volume.TrainPacks) + e.forward(e.volume.HeldOutPacks)
+		seconds, detail = seconds+reference, fmt.Sprintf(", and %s for DPO's reference pass", Format(reference))
+	}
+	e.add(progress.Training, seconds, "%s of %.3g s%s", text.Count(e.steps, "step"), e.out.Step, detail)
+}
+
+func (e *estimator) evaluation(g autoplan.GenerationTime) {
+	t, packs := e.Config.Train, e.volume.HeldOutPacks
+	full, periodic := 1, 0
+	if t.EvalFirst {
+		full++
+	}
+	if t.EvalEvery > 0 {
+		periodic = (e.steps - 1) / t.EvalEvery
+	}
+	var parts []string
+	if packs > 0 {
+		parts = append(parts, text.Count(full+periodic, "evaluation")+" of the held-out loss")
+	}
+	if task := e.volume.Task; task.Count > 0 {
+		part := fmt.Sprintf("%s for the task's %s", Format(g.Task), text.Count(task.Count, "row"))
+		if e.volume.TaskChoices == 0 {
+			part += " with replies of " + text.Count(task.ReplyTokens, "token")
+		}
+		parts = append(parts, part)
+	}
+	loss := float64(full)*e.forward(packs) + float64(periodic)*e.forward(min(cmp.Or(t.EvalPacks, packs), packs))
+	e.add(progress.Evaluation, loss+g.Task, "%s", strings.Join(parts, ", and "))
+}
+
+func (e *estimator) samples(g autoplan.GenerationTime) {
+	var parts []string
+	if n := e.volume.Samples.Count; n > 0 {
+		parts = append(parts, fmt.Sprintf("%s, twice, with up to %s", text.Count(n, "held-out prompt"), text.Count(g.ReplyTokens, "new token")))
+	}
+	if n := len(e.Config.Train.Sample.Prompts); n > 0 {
+		parts = append(parts, text.Count(n, "prompt")+" to continue")
+	}
+	if g.Samples < g.FullSamples {
+		parts = append(parts, "shortened from "+Format(g.FullSamples))
+	}
+	e.add(progress.Samples, g.Samples, "%s", strings.Join(parts, "; "))
+}
+
+// checkpoints prices the time for which training waits, as the runner's saver schedules it.
+func (e *estimator) checkpoints() {
+	c, s, bytes := e.Config.Run.Checkpoint, e.Config.Scaling, float64(e.CheckpointBytes)
+	if c.Every == "off" {
+		return
+	}
+	write := bytes / e.out.rate(diskRate)
+	if e.Results == S3 {
+		write = bytes / float64(s.Nodes) / e.out.rate(s3Rate)
+	}
+	pause, background, how := bytes/float64(s.Workers)/e.Hardware.HostBandwidth.Value, write, "in the background"
+	if e.RAM > 0 && e.UsedRAM+e.CheckpointBytes/int64(s.Nodes) > e.RAM/10*8 {
+		pause, background, how = write, 0, "during training, without the RAM to stage them"
+	}
+	every, period := c.Interval()
+	if c.Every == "auto" {
+		duration := func(seconds float64) time.Duration { return time.Duration(seconds * float64(time.Second)) }
+		period = trainstate.AutoInterval(e.Chosen.Plan.Adapter != nil, duration(write), duration(pause))
+	}
+	every = cmp.Or(every, max(int(math.Ceil(period.Seconds()/e.out.Step)), 1))
+	saves := (e.steps - 1) / every
+	unfinished := func(steps int) float64 { return max(background-float64(steps)*e.out.Step, 0) }
+	if c.Every == "auto" && saves > 0 && float64(e.steps-saves*every)*e.out.Step < write {
+		saves-- // it could not finish before the last step
+	}
+	var seconds float64
+	var parts []string
+	if saves > 0 { // each save waits for the one before it, and the export for the last
+		seconds = float64(saves)*pause + float64(saves-1)*unfinished(every) + unfinished(e.steps-saves*every)
+		parts = append(parts, fmt.Sprint(saves, " ", how))
+	}
+	skipsFinal := c.Final == "never" || c.Final == "auto" && e.Results == Head || e.Config.Data.Random() && c.Every == "auto"
+	if !skipsFinal {
+		seconds, parts = seconds+write, append(parts, "1 after the last step")
+	}
+	e.add(progress.Checkpoints, seconds, "%s each: %s", text.Bytes(e.CheckpointBytes), strings.Join(parts, ", and "))
+}
+
+// export overlaps computing with writing.
+func (e *estimator) export() {
+	bytes, plan, what, cost := float64(e.ExportBytes), e.Chosen.Plan, "the model", exportCost
+	if plan.Adapter != nil {
+		if what = "the adapter"; e.ExportBytes > 4*adapter.TrainableParams(plan.Adapter, plan.Model) {
+			if what += " and the merged model"; plan.Adapter.NF4 {
+				cost = exportNF4Cost
+			}
+		} else if e.Config.Train.LoRA.Merge {
+			what += "; a head with more disk than AWS's example also exports the merged model"
+		}
+	}
+	seconds := max(bytes/e.out.rate(diskRate), bytes*e.out.rate(cost)/float64(e.CPUs))
+	e.add(progress.Export, seconds, "%s: %s", text.Bytes(e.ExportBytes), what)
+}
+
+// deliver prices the way from the launcher's disk to the user.
+func (e *estimator) deliver() {
+	bytes := float64(e.ExportBytes)
+	read := bytes / e.out.rate(diskRate)
+	if e.Results == S3 {
+		e.add(Upload, max(read, bytes/e.out.rate(s3Rate)), "the export to S3, limited by the disk")
+	}
+	if !e.Cluster {
+		e.out.Storage = Disk // there is no head
+		return
+	}
+	seconds := bytes / e.out.rate(fetchRate)
+	switch e.Results {
+	case S3:
+		e.out.HeadDisk = e.ExportBytes
+	case Head:
+		e.out.HeadDisk = e.PeakBytes
+	}
+	if e.Results != S3 {
+		seconds += read // the head hashes each file before it sends it
+	}
+	e.add(Fetch, seconds, "the export to this machine, after the workers are released")
+}

@@ -1,0 +1,104 @@
+package planreport
+
+import (
+	"cmp"
+	"context"
+	"runtime"
+
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/jobtime"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/deploy"
+	"github.com/gofsdp/gofsdp/internal/hfcache"
+	"github.com/gofsdp/gofsdp/internal/layout"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/model"
+)
+
+// cpusPerGPU is what a worker pod of the published example requests.
+const cpusPerGPU = 10
+
+// EstimateJob predicts a RayJob by phase. cfg has been through workload.Render. It fails if the
+// model cannot be read on this machine, or the run does not fit its hardware profile.
+func EstimateJob(ctx context.Context, cfg *config.Config, sources map[string]config.Source, o deploy.Options) (jobtime.Estimate, error) {
+	r, err := open(ctx, cfg, sources, func(string, ...any) {})
+	if err != nil {
+		return jobtime.Estimate{}, err
+	}
+	r.OnCluster(o)
+	job, err := r.clusterJob()
+	if err != nil {
+		return jobtime.Estimate{}, err
+	}
+	return job.Estimate(), ctx.Err()
+}
+
+// ClusterJob plans the RayJob of EstimateJob for a caller that has read the model and the data.
+func ClusterJob(cfg config.Config, sources map[string]config.Source, src model.Source, v autoplan.Volume) (jobtime.Job, error) {
+	r := newReport(cfg, sources, src, func() autoplan.Volume { return v })
+	r.OnCluster(deploy.Options{})
+	return r.clusterJob()
+}
+
+// OnCluster makes the report describe a RayJob with these options.
+func (r *Report) OnCluster(o deploy.Options) { r.cluster = &o }
+
+func (r *Report) clusterJob() (job jobtime.Job, err error) {
+	profile, err := workload.Profile(r.cfg.Scaling)
+	if err != nil {
+		return job, err
+	}
+	if err := r.setTarget(&profile, 0); err != nil {
+		return job, err
+	}
+	search, err := r.problem.Search()
+	if err != nil {
+		return job, err
+	}
+	if r.chosen, err = search.Best(); err != nil {
+		return job, err
+	}
+	r.plan = r.chosen.Plan
+	if err := r.setNeeds(); err != nil {
+		return job, err
+	}
+	return r.job(), r.Err()
+}
+
+// job places the chosen plan on its cluster, or on this machine.
+func (r *Report) job() jobtime.Job {
+	host, src := r.hostBudget(), r.source
+	j := jobtime.Job{
+		Problem: r.problem, Chosen: r.chosen, Cluster: r.cluster != nil, CPUs: runtime.GOMAXPROCS(0),
+		RAM: cmp.Or(host.limit, r.problem.Hardware.HostMemory), UsedRAM: host.need, Source: jobtime.Disk, Results: jobtime.Disk,
+	}
+	if j.Cluster {
+		if j.CPUs = r.ranksPerNode() * cpusPerGPU; r.device.GPUs == nil {
+			j.CPUs = r.ranksPerNode() * max(r.cfg.Scaling.Threads, 1)
+		}
+		if j.Results = jobtime.Head; workload.ResultsOnVolume(r.cfg, *r.cluster) {
+			j.Results = jobtime.Claim
+		}
+	}
+	if store.IsURI(r.cfg.Run.StoragePath) {
+		j.Results = jobtime.S3
+	}
+	j.CheckpointBytes, j.ExportBytes, j.PeakBytes = workload.ResultSizes(*r.cfg, r.plan, src, j.Cluster && j.Results != jobtime.Claim)
+
+	switch {
+	case src.HasWeights && !j.Cluster: // any download is cached
+	case src.Revision != "":
+		j.Source = jobtime.Hub
+	case store.IsURI(r.name) || store.IsURI(src.Name):
+		j.Source = jobtime.S3
+	}
+	if r.cfg.Train.Weights != "fresh" && (src.HasWeights || j.Source != jobtime.Disk) {
+		j.WeightBytes = weightBytes(src)
+	}
+	return j
+}
+
+func weightBytes(src model.Source) int64 {
+	return hfcache.WeightBytes(src.Dir, src.Config.NumParams()) + layout.Estimate(src)
+}

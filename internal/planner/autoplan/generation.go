@@ -1,0 +1,59 @@
+package autoplan
+
+import (
+	"cmp"
+	"sort"
+
+	"github.com/gofsdp/gofsdp/internal/planner/predict"
+	"github.com/gofsdp/gofsdp/internal/samplelimit"
+)
+
+// shortenedWeight bounds what a search pays for complete samples, as a multiple of their time limit.
+// At 1 it would never prefer them to shortened ones, and without a bound they could double a job.
+const shortenedWeight = 2
+
+// GenerationTime is the predicted time of a run's task and samples, in seconds.
+type GenerationTime struct {
+	Task        float64 // all evaluations of train.task
+	Samples     float64 // within their time limit
+	FullSamples float64 // if nothing shortened them
+	ReplyTokens int     // that a held-out reply may reach within the limit
+}
+
+// Generation predicts the task and the samples under a full plan.
+func (p Problem) Generation(c predict.Candidate, v Volume) (t GenerationTime) {
+	if c.Plan.Decoding.Seqs == 0 {
+		return t
+	}
+	settings, ranks := p.Config.Train, p.Config.Scaling.Workers
+	node := ranks / p.Config.Scaling.Nodes
+	g := predict.NewGeneration(c.Plan, p.Hardware, node)
+	seconds := func(r Requests) float64 { return g.Seconds((r.Count+ranks-1)/ranks, r.PromptTokens, r.ReplyTokens) }
+
+	if t.Task = seconds(v.Task); v.TaskChoices > 0 {
+		tokens, perPass := v.Task.Count*v.TaskChoices*(v.Task.PromptTokens+v.Task.ReplyTokens), ranks*c.Plan.Seqs*c.Plan.SeqLen
+		t.Task = float64((tokens+perPass-1)/perPass) * predict.Evaluation(c.Plan, p.Hardware, node).Step
+	}
+	if settings.Task.Before {
+		t.Task *= 2
+	}
+
+	var prompts float64
+	for _, prompt := range settings.Sample.Prompts {
+		prompts += g.Seconds(1, len(prompt)/bytesPerToken+1, settings.Sample.Tokens)
+	}
+	limit := samplelimit.Split(float64(cmp.Or(v.Steps, AssumedSteps))*c.Prediction.Step, v.Samples.Count, len(settings.Sample.Prompts))
+	round := seconds(v.Samples)
+	t.FullSamples, t.Samples = 2*round+prompts, 2*min(round, limit.Base)+min(prompts, limit.Prompts)
+	t.ReplyTokens = sort.Search(v.Samples.ReplyTokens, func(n int) bool {
+		return seconds(Requests{v.Samples.Count, v.Samples.PromptTokens, n + 1}) > limit.Base
+	})
+	return t
+}
+
+// generationPerStep is predict.Search.Generation.
+func (p Problem) generationPerStep(c predict.Candidate) float64 {
+	v := p.Volume()
+	t, steps := p.Generation(c, v), float64(cmp.Or(v.Steps, AssumedSteps))
+	return (t.Task + min(t.FullSamples, shortenedWeight*samplelimit.Seconds(steps*c.Prediction.Step))) / steps
+}

@@ -1,0 +1,123 @@
+package autoplan
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/samplelimit"
+)
+
+// Stand-ins for the sizes of data that was not read.
+const (
+	AssumedSteps    = 1000
+	assumedTaskRows = 1000
+	bytesPerToken   = 4
+	// reasoningTokens is a task's default room for reasoning.
+	reasoningTokens = 256
+)
+
+// Volume is the amount of work that a run's data causes.
+type Volume struct {
+	Steps                    int // 0 if unknown
+	TrainPacks, HeldOutPacks int // sequences
+	Samples                  Requests
+	Task                     Requests
+	// TaskChoices is the mean number of choices in a row of the task; 0 if its answers are generated.
+	TaskChoices int
+	Measured    bool // false if the sizes are assumed
+}
+
+// Requests are prompts with the typical sizes of one prompt and its reply.
+type Requests struct{ Count, PromptTokens, ReplyTokens int }
+
+// AssumeVolume returns the volume of a run whose data was not read.
+func AssumeVolume(cfg config.Config) Volume {
+	t, prompt := cfg.Train, cfg.Data.SequenceLength/2
+	v := Volume{Steps: t.Steps, TrainPacks: cmp.Or(t.Steps, AssumedSteps) * t.Batch / max(t.Epochs, 1)}
+	if !cfg.Data.Random() {
+		v.HeldOutPacks = int(float64(v.TrainPacks) * cfg.Data.Holdout)
+		v.Samples = Requests{t.Sample.HeldOut, prompt, max(t.Sample.Tokens, samplelimit.LongReplyTokens)}
+	}
+	if len(t.Task.Path) > 0 {
+		v.Task = Requests{cmp.Or(t.Task.Limit, assumedTaskRows), prompt, cmp.Or(t.Task.MaxNewTokens, reasoningTokens)}
+	}
+	return v
+}
+
+// ReadVolume tokenizes a run's data into the cache that the run uses. The model and all paths of
+// cfg are local. If they cannot be read, it returns AssumeVolume and leaves the error to the run.
+func ReadVolume(ctx context.Context, cfg config.Config) Volume {
+	s, err := cfg.Train.DataSettings(cfg.Data)
+	if err != nil || s.Random() || s.Tokenizer == data.TokenizerTrain {
+		return AssumeVolume(cfg)
+	}
+	src, tok, _, err := cfg.Train.LoRA.OpenModel(cfg.Model, "fresh")
+	if err != nil || tok == nil && s.Tokenizer == data.TokenizerModel {
+		return AssumeVolume(cfg)
+	}
+	task := data.TaskRows{Path: cfg.Train.Task.Path, Prompt: cfg.Train.Task.Prompt, Answer: cfg.Train.Task.Answer}
+	d, err := data.Open(ctx, s.ForRecurrentModel(src.Config.Recurrent()), data.Options{Tokenizer: tok, Vocab: src.Config.Vocab, Task: task})
+	if err != nil {
+		return AssumeVolume(cfg)
+	}
+	defer d.Close() // only read
+	return MeasureVolume(ctx, cfg, d)
+}
+
+// MeasureVolume is ReadVolume for data that is already open.
+func MeasureVolume(ctx context.Context, cfg config.Config, d *data.Data) Volume {
+	v := Volume{Steps: cfg.Train.StepsOver(d.Train), TrainPacks: d.Train.Packs(), HeldOutPacks: d.HeldOut.Packs(), Measured: true}
+	// Samples are answered together, so the longest sets their time.
+	seen, s := map[string]bool{}, &v.Samples
+	for prompt, reply := range d.HeldOut.Exchanges() {
+		if s.Count == cfg.Train.Sample.HeldOut {
+			break
+		}
+		seen[fmt.Sprint(prompt)] = true
+		*s = Requests{len(seen), max(s.PromptTokens, len(prompt)), max(s.ReplyTokens, samplelimit.ReplyTokens(cfg.Train.Sample.Tokens, len(reply)))}
+	}
+	if len(cfg.Train.Task.Path) > 0 && v.measureTask(ctx, cfg, d.Tokenizer) != nil {
+		v.Task, v.Measured = AssumeVolume(cfg).Task, false
+	}
+	return v
+}
+
+// measureTask takes a reply to be as long as the expected one, unless the settings make room for more.
+func (v *Volume) measureTask(ctx context.Context, cfg config.Config, tok *tokenizer.Tokenizer) error {
+	task, s := cfg.Train.Task, cfg.Data
+	s.Path, s.Format, s.Rows, s.Include, s.Template.Text = task.Path, data.FormatAuto, "auto", nil, ""
+	s.Template.Prompt, s.Template.Completion = cmp.Or(task.Prompt, s.Template.Prompt), cmp.Or(task.Answer, s.Template.Completion)
+	var rows, prompts, replies, choices int
+	var previous []int32
+	for q, err := range data.Questions(ctx, s, tok) {
+		if err != nil {
+			return err
+		}
+		var row struct{ Choices []json.RawMessage }
+		_ = json.Unmarshal([]byte(q.Row), &row) // most rows have no choices
+		shared := 0                             // generation computes a common prefix once
+		for row.Choices == nil && shared < min(len(previous), len(q.PromptIDs)-1) && previous[shared] == q.PromptIDs[shared] {
+			shared++
+		}
+		previous = slices.Clone(q.PromptIDs)
+		rows, prompts, choices = rows+1, prompts+len(q.PromptIDs)-shared, choices+len(row.Choices)
+		replies += len(tok.Encode(nil, cmp.Or(q.Reply, q.Answer))) + 1
+	}
+	if rows == 0 {
+		return errors.New("the task has no rows")
+	}
+	reply := replies / rows
+	if task.Think {
+		reply = max(reply, reasoningTokens)
+	}
+	v.Task = Requests{min(cmp.Or(task.Limit, rows), rows), prompts / rows, cmp.Or(task.MaxNewTokens, reply)}
+	v.TaskChoices = choices / rows
+	return nil
+}

@@ -1,0 +1,86 @@
+package predict
+
+import (
+	"math"
+
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/planner/hardware"
+)
+
+// Generation has the predicted durations of a plan's generation programs, in seconds.
+type Generation struct {
+	Gather  float64 // once per call of Engine.Generate; 0 without Decoding.GatherOnce
+	Prefill float64 // the largest pass
+	Decode  float64 // one token for each sequence
+
+	shape fsdp.Decoding
+}
+
+// NewGeneration prices the generation of a plan, which must have Decoding.
+func NewGeneration(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode int) Generation {
+	seconds := func(p *fsdp.Program) float64 {
+		return newTimeline(&costModel{plan: plan, hw: hw, ranksPerNode: ranksPerNode}, p.Steps).run().Step
+	}
+	g := Generation{Prefill: seconds(&plan.Prefill), Decode: seconds(&plan.Decode), shape: plan.Decoding}
+	for _, p := range plan.Programs() {
+		if p.Name == "gather for generation" {
+			g.Gather = seconds(p)
+		}
+	}
+	return g
+}
+
+// Seconds predicts one call of Engine.Generate in which a rank answers that many prompts.
+func (g Generation) Seconds(prompts, promptTokens, replyTokens int) float64 {
+	if prompts == 0 {
+		return 0
+	}
+	passes := float64(prompts) * float64(promptTokens) / float64(g.shape.Seqs*g.shape.Prefill)
+	// A pass that is partly filled still reads all weights, as a decoding pass does.
+	prefill := math.Ceil(passes)*g.Decode + passes*max(g.Prefill-g.Decode, 0)
+	batches := (prompts + g.shape.Seqs - 1) / g.shape.Seqs
+	tokens := max(min(replyTokens-1, g.shape.CacheLen-promptTokens), 0) // the prefill yields the first
+	return g.Gather + prefill + float64(batches)*float64(tokens)*g.Decode
+}
+
+// withGeneration ranks the best plan of each strategy by training plus generation. If the fastest
+// gathers its weights for every token, it also searches the plans that make room to gather them once.
+func (s Search) withGeneration(all []Candidate) ([]Candidate, error) {
+	fastest := Choose(all)
+	if s.Generation == nil || !fastest.headroom || !GathersPerToken(fastest.Plan) {
+		return all, nil
+	}
+	price := func(list []Candidate) {
+		for i, c := range list {
+			if c.headroom {
+				list[i].generation = s.Generation(c)
+			}
+		}
+	}
+	price(all)
+	if !s.Free.Has(GatherOnce) || !fastest.beats(Choose(all)) || !s.holdsUnshardedWeights(fastest.Plan) {
+		return all, nil
+	}
+	s.Base.Decoding.GatherOnce = true
+	once, err := s.byStepTime()
+	price(once)
+	for i, c := range once {
+		if c.headroom && all[i].headroom && GathersPerToken(all[i].Plan) && c.beats(all[i]) {
+			all[i] = c
+		}
+	}
+	return all, err
+}
+
+// holdsUnshardedWeights reports whether a device has room for all weights of p, with nothing else.
+func (s Search) holdsUnshardedWeights(p *fsdp.Plan) bool {
+	bytes := p.Model.NumParams() * p.Type.Size()
+	if p.Adapter != nil && p.Adapter.NF4 {
+		bytes = p.Model.NumParams() / 2
+	}
+	used, _ := p.Apart()
+	return s.hasHeadroomWithout(p, used-bytes)
+}
+
+// CountsGeneration reports whether the candidate was ranked by more than its step time.
+func (c Candidate) CountsGeneration() bool { return c.generation > 0 }
