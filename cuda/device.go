@@ -267,7 +267,9 @@ func (g *gpu) allocHost(size int64) (device.Buffer, error) {
 		return device.Buffer{}, err
 	}
 	b := device.Buffer{Memory: device.Pinned, Addr: device.Addr(at), Size: size, Host: unsafe.Slice((*byte)(host), size)}
-	clear(b.Host)
+	if !g.driver.zeroesPinned {
+		clear(b.Host)
+	}
 	return b, nil
 }
 

@@ -26,6 +26,8 @@ type Driver struct {
 	library Library
 	blas    *C.gofsdp_blas // nil if cuBLAS is unavailable
 	noBLAS  error          // why Open could not load cuBLAS
+
+	zeroesPinned bool // new pinned memory needs no clearing; NVIDIA does not promise that
 }
 
 // Open loads the CUDA driver and cuBLAS, and initializes the driver. Its error wraps ErrNoLibrary

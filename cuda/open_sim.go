@@ -13,5 +13,6 @@ import "unsafe"
 // must look like non-Go addresses: the Go runtime rejects pointer values below 4096.
 func OpenTable(table, blas unsafe.Pointer) (*Driver, error) {
 	d := &Driver{table: (*C.gofsdp_driver)(table), blas: (*C.gofsdp_blas)(blas), library: Library{Name: "the simulated driver"}}
+	d.zeroesPinned = true // untouched pages then cost no RAM, so plans of real size fit
 	return d, d.start()
 }

@@ -140,7 +140,7 @@ func (c *context) toDevice(to uint64, host unsafe.Pointer, n uint64, s *stream) 
 	staged := bytes.Clone(unsafe.Slice((*byte)(host), n))
 	return s.submit("cuMemcpyHtoDAsync", func() error {
 		b, err := dst.bytes()
-		if err != nil {
+		if err != nil || c.m.skipsTransfer(dst.n) {
 			return err
 		}
 		copy(b, staged)
@@ -171,7 +171,7 @@ func (c *context) toHost(host unsafe.Pointer, from, n uint64, s *stream) error {
 	}
 	s.enqueue("cuMemcpyDtoHAsync", func() error {
 		b, err := src.bytes()
-		if err != nil {
+		if err != nil || c.m.skipsTransfer(n) {
 			return err
 		}
 		copy(unsafe.Slice((*byte)(host), n), b)
@@ -212,7 +212,7 @@ func copySpan(dst, src span) error {
 		return err
 	}
 	from, err := src.bytes()
-	if err != nil {
+	if err != nil || dst.ctx.m.skipsTransfer(dst.n) {
 		return err
 	}
 	copy(to, from)
@@ -252,7 +252,7 @@ func (c *context) fill(to uint64, value uint32, width, count uint64, s *stream) 
 	pattern := binary.LittleEndian.AppendUint32(nil, value)[:width]
 	return s.submit(fmt.Sprintf("cuMemsetD%dAsync", 8*width), func() error {
 		b, err := dst.bytes()
-		if err != nil {
+		if err != nil || c.m.skipsTransfer(dst.n) {
 			return err
 		}
 		for done := copy(b, pattern); done < len(b); done *= 2 {

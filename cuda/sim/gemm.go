@@ -157,6 +157,9 @@ func (k *gemmRunner) multiply(v memory, p *gemmOp, workspace *span) error {
 		return errors.New("another product of the same handle is under way, with the same workspace: two graphs of one handle must wait for each other")
 	}
 	defer k.mu.Unlock()
+	if v.m.config.NoArithmetic {
+		return nil
+	}
 	k.c = sized(k.c, p.m*p.n)
 	if p.readsInputs() {
 		k.a, k.b = p.a.load(k.a, ins[&p.a]), p.b.load(k.b, ins[&p.b])

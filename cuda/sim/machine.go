@@ -37,6 +37,11 @@ type Config struct {
 	// AdaRounding gives mma instructions and bf16 GEMMs the rounding of an L4's tensor cores; see ptx.AdaDot.
 	AdaRounding bool
 
+	// NoArithmetic lets plans of real size run. Calls, memory limits and the order of collectives are
+	// checked as usual, but kernels and GEMMs do not execute, and transfers above 64 KiB move no data.
+	// Memory starts as zeros, and reads of uninitialized memory go undetected.
+	NoArithmetic bool
+
 	NCCL NCCL
 }
 

@@ -27,7 +27,14 @@ const (
 	maxPoisonBytes = 4 << 20  // only this much of an allocation is poisoned, to save host memory
 	poison         = 0xff     // a NaN in both fp32 and bf16
 	mmapThreshold  = 1 << 20  // larger allocations use mmap, so that untouched pages cost nothing
+
+	// maxSmallTransfer is the largest transfer that Config.NoArithmetic performs. Ranks need the small ones
+	// to agree on counts and on when to stop.
+	maxSmallTransfer = 64 << 10
 )
+
+// skipsTransfer reports whether a copy, fill or collective of n bytes moves no data.
+func (m *Machine) skipsTransfer(n uint64) bool { return m.config.NoArithmetic && n > maxSmallTransfer }
 
 // allocation is a block of device memory or of pinned host memory.
 type allocation struct {
@@ -73,7 +80,7 @@ func (s *space) before(addr uint64) *allocation {
 	return l[i-1]
 }
 
-// alloc allocates n bytes of device memory, poisoned and marked as uninitialized.
+// alloc allocates n bytes of device memory.
 func (s *space) alloc(c *context, n uint64) *allocation {
 	s.count++
 	a := &allocation{number: s.count, ctx: c}
@@ -81,6 +88,18 @@ func (s *space) alloc(c *context, n uint64) *allocation {
 	a.Base = (s.next+guard+2*alignment-1)/(2*alignment)*(2*alignment) + alignment
 	s.next = a.Base + n
 	a.Bytes = a.backing(int(n))
+	if !c.m.config.NoArithmetic {
+		a.poison()
+	}
+	a.Name = a.String()
+	grown := append(s.all(), a)
+	s.list.Store(&grown)
+	return a
+}
+
+// poison fills the start of the allocation with NaNs, and marks all of it as uninitialized.
+func (a *allocation) poison() {
+	n := len(a.Bytes)
 	first := a.Bytes[:min(n, maxPoisonBytes)]
 	if n >= mmapThreshold {
 		// Best effort: poisoning would otherwise take a page fault for every 4 KiB.
@@ -90,12 +109,8 @@ func (s *space) alloc(c *context, n uint64) *allocation {
 	for filled := copy(first, []byte{poison}); filled < len(first); {
 		filled += copy(first[filled:], first[:filled])
 	}
-	words := a.backing((int(n) + 63) / 64 * 8)
+	words := a.backing((n + 63) / 64 * 8)
 	a.Written = unsafe.Slice((*uint64)(unsafe.Pointer(&words[0])), len(words)/8)
-	a.Name = a.String()
-	grown := append(s.all(), a)
-	s.list.Store(&grown)
-	return a
 }
 
 // backing returns n zeroed bytes of host memory, aligned to 8 bytes.
@@ -125,7 +140,7 @@ func (a *allocation) free() {
 func (s *space) pin(c *context, n uint64) (*allocation, error) {
 	page := uint64(syscall.Getpagesize())
 	size := (n + page - 1) / page * page
-	b, err := syscall.Mmap(-1, 0, int(size+page), syscall.PROT_READ|syscall.PROT_WRITE, syscall.MAP_PRIVATE|syscall.MAP_ANON)
+	b, err := syscall.Mmap(-1, 0, int(size+page), syscall.PROT_READ|syscall.PROT_WRITE, syscall.MAP_PRIVATE|syscall.MAP_ANON|syscall.MAP_NORESERVE)
 	if err != nil {
 		return nil, refuse(OutOfMemory, "%d bytes of pinned memory: %v", n, err)
 	}

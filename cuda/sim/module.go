@@ -227,6 +227,9 @@ func (f *function) launch(grid, block [3]uint32, shared uint32, s *stream, args 
 		if f.module.unloaded.Load() {
 			return refuse(LaunchFailed, "%s was unloaded while %s was queued", f.module.name, f.kernel.Name)
 		}
+		if config.NoArithmetic {
+			return nil
+		}
 		return f.kernel.Run(l, memory{c})
 	})
 }

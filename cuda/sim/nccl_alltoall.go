@@ -50,7 +50,7 @@ func (b *batch) launchAllToAll() error {
 		if send.Count != first.Count || recv.Count != first.Count || send.Type != first.Type || recv.Type != first.Type {
 			return errNotAllToAll
 		}
-		rounds[k] = &collectiveBuffers{task{"ncclRecv", first.Count, first.Type, k}, send.send, recv.recv}
+		rounds[k] = &collectiveBuffers{task{"ncclRecv", first.Count, first.Type, k, first.NoData}, send.send, recv.recv}
 	}
 	return c.proceed(func() error {
 		if err := c.connectPeers(); err != nil {

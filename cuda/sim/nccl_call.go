@@ -90,6 +90,7 @@ func (c *comm) resolveBuffers(a collectiveCall) (*collectiveBuffers, error) {
 		return counts * a.Count * size
 	}
 	s := &collectiveBuffers{task: a.task}
+	s.NoData = c.m.skipsTransfer(a.Count * size)
 	var err error
 	reads := a.sends > 0 && (a.Call != "ncclBroadcast" || c.rank == a.Root)
 	writes := a.recvs > 0 && (a.Call != "ncclReduce" || c.rank == a.Root)

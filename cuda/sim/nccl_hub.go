@@ -371,8 +371,9 @@ func transfer(t task, members []*hubRank) bool {
 		}
 		return 1
 	})
-	buffer, sum := make([]byte, min(maxDataBytes, t.Count*sizeOf(t.Type))), []byte(nil)
+	var buffer, sum []byte
 	for step := range t.steps(len(members)) {
+		buffer = slices.Grow(buffer, int(step.n))
 		piece := buffer[:step.n]
 		sum = sum[:0]
 		for hop := range members {

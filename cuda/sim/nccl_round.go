@@ -16,6 +16,8 @@ type task struct {
 	Count uint64
 	Type  int
 	Root  int // -1 if the collective has no root; in a round of an all-to-all, the distance to the receiver
+
+	NoData bool `json:",omitempty"` // the ranks only meet; see Config.NoArithmetic
 }
 
 func (t task) String() string {
@@ -56,6 +58,9 @@ func (s step) receives(rank int) bool { return s.to == everyone || s.to == rank 
 // steps returns a collective's transfers in order. The ranks and the hub compute the same sequence.
 func (t task) steps(ranks int) iter.Seq[step] {
 	size := t.Count * sizeOf(t.Type)
+	if t.NoData {
+		size = 0
+	}
 	whole := []step{{from: everyone, to: everyone}}
 	switch t.Call {
 	case "ncclAllGather":
