@@ -37,8 +37,8 @@ type Workload struct {
 	// LongestSequence returns the largest sequence length with which a run that is too large for
 	// such a node would fit, or 0 if there is none. It may be nil.
 	LongestSequence func(Hardware) int
-	// Hardware is assumed for pods that select no instance type. The zero value is the
-	// published example's.
+	// Hardware is assumed for pods that select no instance type. If it names a known one, they
+	// are sized for it and prefer it. The zero value is the published example's.
 	Hardware Hardware
 
 	// Disk space in bytes, or 0 if unknown. ResultBytes is the peak under StoragePath,

@@ -46,6 +46,7 @@ func (o *object) checkCluster(w *Workload) {
 		}
 		if g.gpus() > 0 {
 			o.checkShm(g)
+			o.checkInstance(g, w)
 			if multiNode {
 				o.checkEFA(g, w)
 			}
@@ -158,13 +159,26 @@ func (o *object) checkShm(g group) {
 func (o *object) checkEFA(g group, w *Workload) {
 	required := w != nil && w.RequireEFA
 	provider, providerAt := g.env("FI_PROVIDER")
+	instance, known := g.instance(w)
+	share := instance.Share(int(g.gpus())).EFA
 	if g.limit(efaResource) == 0 && len(g.container.Resources.Claims) == 0 {
 		reason := g.name + " has no EFA adapter, so NCCL falls back to TCP between nodes"
 		if required {
 			reason = g.name + " has no EFA adapter, but scaling.nccl.require is efa"
 		}
-		o.report(errorIf(required || provider == "efa"), "efa-resource", g.limitPath(efaResource), reason, fmt.Sprintf("add %s: 1 to its limits and requests", efaResource))
+		fix := fmt.Sprintf("add %s: %d to its limits and requests", efaResource, share)
+		if share == 0 {
+			fix = "use one node with more GPUs, or an instance type with EFA, which " + instance.Name + " lacks"
+		}
+		o.report(errorIf(required || provider == "efa"), "efa-resource", g.limitPath(efaResource), reason, fix)
 		return
+	}
+	if n := int(g.limit(efaResource)); known && n > 0 && n < instance.EFA {
+		fix := fmt.Sprintf("request %d", instance.EFA)
+		if share < instance.EFA {
+			fix = fmt.Sprintf("give each pod all %d GPUs and all adapters", instance.GPUs)
+		}
+		o.warn("efa-resource", g.limitPath(efaResource), fmt.Sprintf("%s has %d of the %d EFA adapters of %s, so its network is slower than gofsdp plan assumes", g.name, n, instance.EFA, instance.Name), fix)
 	}
 	if providerAt == "" && len(g.container.EnvFrom) == 0 {
 		o.warn("efa-env", g.field("env"), g.name+" does not set FI_PROVIDER, so the image decides whether libfabric uses EFA", "set FI_PROVIDER=efa")

@@ -1,34 +1,29 @@
 package deploy
 
 import (
-	"cmp"
 	"fmt"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/text"
 )
 
 // rayMemory is an allowance for Ray's own processes and gofsdp's agent in a pod.
 const rayMemory = 1 << 30
 
-// gpuMemory is what CUDA reports for one GPU in bytes, by EC2 instance family. It equals
-// the memory in the planner's hardware profiles.
-var gpuMemory = map[string]int64{
-	"g5": 22888 << 20, "g6": 22560 << 20, "g6e": 45776 << 20, "p4d": 40 << 30, "p4de": 80 << 30, "p5": 81559 << 20,
-}
-
-var publishedHardware = Hardware{Name: "g6.12xlarge", GPUMemory: gpuMemory["g6"], HostMemory: 192 << 30}
-
 // hardware returns the nodes that a pod runs on. selected is false if that is an assumption.
 func (w Workload) hardware(nodeSelector map[string]string) (_ Hardware, selected bool) {
-	assumed, instance := cmp.Or(w.Hardware, publishedHardware), nodeSelector[corev1.LabelInstanceTypeStable]
-	if instance == "" || instance == assumed.Name {
-		return assumed, instance != ""
+	name := nodeSelector[corev1.LabelInstanceTypeStable]
+	if selected = name != ""; w.Hardware != (Hardware{}) && (!selected || name == w.Hardware.Name) {
+		return w.Hardware, selected
 	}
-	family, _, _ := strings.Cut(instance, ".")
-	return Hardware{Name: instance, GPUMemory: gpuMemory[family]}, true
+	i, known := hardware.LookupInstance(name)
+	if selected && !known {
+		return Hardware{Name: name}, true
+	}
+	p := i.Profile()
+	return Hardware{Name: p.Name, GPUMemory: p.Memory, HostMemory: p.HostMemory}, selected
 }
 
 // memoryOn returns the bytes that the run needs on each GPU of such a node, and in its pod.

@@ -90,10 +90,13 @@ type Options struct {
 	WorkerMemory       string
 	HeadDisk           string // ephemeral-storage request; default from the workload, "0" for none
 	WorkerDisk         string
-	EFA                *int   // adapters per worker; default 1 for GPUs on several nodes
+	EFA                *int   // adapters per worker; default from the instance type, for GPUs on several nodes
 	HeadNodeSelector   string // KEY=VALUE,... or "none"
 	WorkerNodeSelector string
 	Tolerations        []string // KEY[=VALUE][:EFFECT], for all pods
+
+	// Spot means that the workers may get Spot nodes even if their node selector does not say so.
+	Spot bool
 }
 
 func (o Options) withDefaults() Options {
@@ -304,7 +307,7 @@ func (o Options) validateExistingCluster(p *problems) {
 		"--worker-cpu": o.WorkerCPU != "", "--worker-memory": o.WorkerMemory != "", "--efa": o.EFA != nil,
 		"--head-node-selector": o.HeadNodeSelector != "", "--worker-node-selector": o.WorkerNodeSelector != "",
 		"--head-disk": o.HeadDisk != "", "--worker-disk": o.WorkerDisk != "", "--toleration": len(o.Tolerations) > 0,
-		"--sidecar": o.Sidecar, "--token-auth": o.TokenAuth, "--network-policy": o.NetworkPolicy, "--allow-from": len(o.AllowFrom) > 0,
+		"--spot": o.Spot, "--sidecar": o.Sidecar, "--token-auth": o.TokenAuth, "--network-policy": o.NetworkPolicy, "--allow-from": len(o.AllowFrom) > 0,
 	} {
 		if set {
 			flags = append(flags, flag)

@@ -115,6 +115,7 @@ func (g group) summarize() map[string]string {
 		}
 	}
 	delete(settings, "env "+provenance.ImageVariable) // repeats the image
+	delete(settings, "env "+provenance.NodeVariable)  // only for messages
 	for _, m := range g.container.VolumeMounts {
 		v, _ := g.volume(m.Name)
 		settings["mount "+m.MountPath] = describeVolume(v)

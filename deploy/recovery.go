@@ -111,6 +111,9 @@ func (o *object) checkEviction(g group, w Workload) {
 	if !w.Checkpoints || g.head && !g.durable(w.StoragePath) {
 		return
 	}
+	if !g.head && selectsSpot(g.pod) && g.template.Annotations[doNotDisrupt] == "true" {
+		o.warn("eviction", g.path+".template.metadata.annotations", "Karpenter does not evict "+g.name+" before a Spot interruption, so no checkpoint is saved", "remove the annotation "+doNotDisrupt)
+	}
 	hook := valueOr(valueOr(g.container.Lifecycle, corev1.Lifecycle{}).PreStop, corev1.LifecycleHandler{}).Exec
 	switch grace := valueOr(g.pod.TerminationGracePeriodSeconds, corev1.DefaultTerminationGracePeriodSeconds); {
 	case hook == nil || !strings.Contains(strings.Join(hook.Command, " "), "USR1"):

@@ -71,7 +71,7 @@ func Render(w Workload, o Options) (Manifest, error) {
 	if err != nil {
 		return Manifest{}, err
 	}
-	m := Manifest{YAML: append([]byte(header(w, o)), text...), Instructions: instructions(w, o), Warnings: slices.Concat(storageWarnings(w, o), diskWarnings(w, o))}
+	m := Manifest{YAML: append([]byte(header(w, o)), text...), Instructions: instructions(w, o), Warnings: slices.Concat(instanceWarnings(w, o), storageWarnings(w, o), diskWarnings(w, o))}
 	var errs []error
 	for _, f := range Lint(m.YAML, LintOptions{Workload: &w}).Findings {
 		if message := f.Reason + "; " + f.Fix; f.Severity == SeverityError {
@@ -165,7 +165,7 @@ func headGroup(w Workload, o Options) rayv1.HeadGroupSpec {
 	}
 	return rayv1.HeadGroupSpec{
 		RayStartParams: map[string]string{"dashboard-host": "0.0.0.0", "num-cpus": "0", "num-gpus": "0"},
-		Template:       newTemplate(o, pod),
+		Template:       newTemplate(o, pod, selectsSpot(pod) && o.resumable(w)),
 	}
 }
 
@@ -173,9 +173,10 @@ func headGroup(w Workload, o Options) rayv1.HeadGroupSpec {
 var noGPUs = corev1.EnvVar{Name: "NVIDIA_VISIBLE_DEVICES", Value: "void"}
 
 func workerGroup(w Workload, o Options) rayv1.WorkerGroupSpec {
-	// A rank gets a quarter of the example's g6.12xlarge pod.
-	quarters := min(w.RanksPerNode, 4)
-	limits := cpuAndMemory(cmp.Or(o.WorkerCPU, strconv.Itoa(max(10*quarters, w.reservedCPUs()))), workerMemory(w, o, int64(40*quarters)))
+	labels, _ := parseNodeSelector(o.WorkerNodeSelector) // checked by validate
+	instance, _ := w.instance(labels)
+	share := instance.Share(w.RanksPerNode)
+	limits := cpuAndMemory(cmp.Or(o.WorkerCPU, strconv.Itoa(max(share.CPUs, w.reservedCPUs()))), workerMemory(w, o, int64(share.MemoryGiB)))
 	name, selector, gpus, adapters := "cpu-workers", anyNode, 0, 0
 	env := []corev1.EnvVar{noGPUs}
 	if w.GPU {
@@ -186,7 +187,7 @@ func workerGroup(w Workload, o Options) rayv1.WorkerGroupSpec {
 	if o.EFA != nil {
 		adapters = *o.EFA
 	} else if w.GPU && w.Nodes > 1 {
-		adapters = 1
+		adapters = share.EFA
 	}
 	if adapters > 0 {
 		limits[efaResource] = *resource.NewQuantity(int64(adapters), resource.DecimalSI)
@@ -203,15 +204,21 @@ func workerGroup(w Workload, o Options) rayv1.WorkerGroupSpec {
 	})
 	if w.GPU {
 		pod.Tolerations = append(pod.Tolerations, parseToleration(string(gpuResource)))
+		node := &corev1.EnvVarSource{FieldRef: &corev1.ObjectFieldSelector{FieldPath: "spec.nodeName"}}
+		pod.Containers[0].Env = append(pod.Containers[0].Env, corev1.EnvVar{Name: provenance.NodeVariable, ValueFrom: node})
 	}
 	if adapters > 0 && w.Nodes > 1 {
 		pod.Affinity = sameZone(o)
+	}
+	if w.GPU && labels[corev1.LabelInstanceTypeStable] == "" {
+		pod.Affinity = cmp.Or(pod.Affinity, &corev1.Affinity{})
+		pod.Affinity.NodeAffinity = gpuNodeAffinity(w)
 	}
 	replicas := new(int32(w.Nodes))
 	return rayv1.WorkerGroupSpec{
 		GroupName: name, Replicas: replicas, MinReplicas: replicas, MaxReplicas: replicas,
 		RayStartParams: map[string]string{"num-gpus": strconv.Itoa(gpus)},
-		Template:       newTemplate(o, pod),
+		Template:       newTemplate(o, pod, selectsSpot(pod) || o.Spot),
 	}
 }
 

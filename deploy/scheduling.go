@@ -10,19 +10,33 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 )
 
+const doNotDisrupt = "karpenter.sh/do-not-disrupt"
+
 // newTemplate labels a pod, and keeps node autoscalers from evicting it to save cost: the
 // head may hold the only copy of the results, and a lost worker stops all ranks.
-func newTemplate(o Options, pod corev1.PodSpec) corev1.PodTemplateSpec {
-	return corev1.PodTemplateSpec{
-		ObjectMeta: metav1.ObjectMeta{
-			Labels: map[string]string{jobLabel: o.Name},
-			Annotations: map[string]string{
-				"karpenter.sh/do-not-disrupt":                    "true",
-				"cluster-autoscaler.kubernetes.io/safe-to-evict": "false",
-			},
-		},
-		Spec: pod,
+//
+// Karpenter honors its annotation even after a Spot notice, so that the node would vanish
+// before the preStop hook runs. A pod that needs the notice goes without.
+func newTemplate(o Options, pod corev1.PodSpec, needsSpotNotice bool) corev1.PodTemplateSpec {
+	annotations := map[string]string{"cluster-autoscaler.kubernetes.io/safe-to-evict": "false"}
+	if !needsSpotNotice {
+		annotations[doNotDisrupt] = "true"
 	}
+	return corev1.PodTemplateSpec{
+		ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{jobLabel: o.Name}, Annotations: annotations},
+		Spec:       pod,
+	}
+}
+
+// selectsSpot reports whether a pod selects Spot nodes. The label's key differs between
+// Karpenter, EKS's managed node groups and self-managed ones.
+func selectsSpot(pod corev1.PodSpec) bool {
+	for _, value := range pod.NodeSelector {
+		if strings.EqualFold(value, "spot") {
+			return true
+		}
+	}
+	return false
 }
 
 // sameZone keeps a job's workers in one availability zone, which EFA traffic cannot leave.

@@ -44,7 +44,7 @@ func TestRenderKeepsEFAWorkersInOneZone(t *testing.T) {
 		t.Errorf("workers: %v, head: %v", term, head.Spec.Affinity)
 	}
 	w.RequireEFA = false
-	if _, _, worker := renderPods(t, w, Options{EFA: new(0)}); worker.Spec.Affinity != nil {
+	if _, _, worker := renderPods(t, w, Options{EFA: new(0)}); worker.Spec.Affinity.PodAffinity != nil {
 		t.Errorf("without EFA: %v", worker.Spec.Affinity)
 	}
 }

@@ -147,7 +147,7 @@ func TestFullCheckFitsTimeLimit(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if hw.Device != hardware.CUDA {
+		if hardware.ForGPU(hw.GPU).Name != name { // one instance type per GPU
 			continue
 		}
 		machine := &Machine{Report: cuda.Report{Devices: []cuda.Properties{{Memory: hw.Memory}}}}

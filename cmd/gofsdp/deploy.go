@@ -68,15 +68,17 @@ type renderFlags struct {
 
 	BackoffLimit *int32 `placeholder:"N" help:"Retries of a failed job on a new cluster (default: 2 with --package or --binary-path and durable storage)."`
 
-	WorkerCPU          string `name:"worker-cpu" placeholder:"N" help:"CPUs per worker pod (default: 10 per rank up to 40, or as many as the threads of its CPU ranks)."`
-	WorkerMemory       string `placeholder:"SIZE" help:"Memory per worker pod (default: 40Gi per rank, at most 160Gi)."`
+	WorkerCPU          string `name:"worker-cpu" placeholder:"N" help:"CPUs per worker pod (default: its GPUs' share of the instance type, 10 per rank on g6.12xlarge; at least the threads of its CPU ranks)."`
+	WorkerMemory       string `placeholder:"SIZE" help:"Memory per worker pod (default: its GPUs' share of the instance type, 40Gi per rank on g6.12xlarge)."`
 	HeadDisk           string `placeholder:"SIZE" help:"Ephemeral storage that the head requests, or 0 (default: what the checkpoints and the exported model need)."`
 	WorkerDisk         string `placeholder:"SIZE" help:"Ephemeral storage that each worker pod requests, or 0 (default: what downloads and token caches need)."`
-	EFA                *int   `name:"efa" placeholder:"N" help:"EFA adapters per worker pod (default: 1 for GPUs on several nodes, otherwise 0)."`
+	EFA                *int   `name:"efa" placeholder:"N" help:"EFA adapters per worker pod (default: its GPUs' share of the instance type on several nodes, otherwise 0)."`
 	HeadNodeSelector   string `placeholder:"LABELS" help:"Node labels for the head, as KEY=VALUE,... or none (default: role=system)."`
 	WorkerNodeSelector string `placeholder:"LABELS" help:"Node labels for the workers, or none (default for GPUs: role=gpu-worker)."`
 
 	Tolerations []string `name:"toleration" placeholder:"TAINT" help:"Taint that all pods tolerate, as KEY[=VALUE][:EFFECT]. Repeatable."`
+
+	Spot bool `help:"The workers may get Spot nodes: let Karpenter evict them, so that they save a checkpoint on a notice. Implied by a node selector for Spot."`
 }
 
 // Run prints the manifest, then warnings and instructions.

@@ -16,6 +16,8 @@ import (
 const (
 	ImageVariable    = "GOFSDP_IMAGE"
 	ManifestVariable = "GOFSDP_MANIFEST_DIGEST"
+	// NodeVariable is the Kubernetes node of a GPU worker.
+	NodeVariable = "GOFSDP_NODE"
 	// HeadKeptVariable is set on a head pod that KubeRay keeps if the job fails.
 	HeadKeptVariable = "GOFSDP_HEAD_KEPT"
 )

@@ -21,7 +21,7 @@ var parts = map[string]part{
 	"device":      {[]string{"internal/rowtree"}, "the compute seam is what everything else stands on"},
 	"safetensors": {nil, "it is a file format, and knows no models"},
 	"record":      {nil, "it knows neither tensors nor clusters, so that anything can be recorded"},
-	"deploy":      {[]string{"internal/provenance"}, "Kubernetes stays here, and here stays out of the rest: cmd hands it what the plan needs"},
+	"deploy":      {[]string{"internal/provenance", "internal/planner/hardware"}, "Kubernetes stays here, and here stays out of the rest: cmd hands it what the plan needs"},
 
 	"model":      {[]string{"device", "internal/lora"}, "a model is data and operations: it knows no ranks and no hardware"},
 	"cpu":        {[]string{"device"}, "kernels know operations, and neither models nor ranks"},

@@ -68,3 +68,13 @@ func TestForGPU(t *testing.T) {
 		}
 	}
 }
+
+func TestInstanceNetworkRates(t *testing.T) {
+	for name, want := range map[string]float64{
+		"g5.12xlarge": 4.2e9, "g6.12xlarge": 4.2e9, "g6e.12xlarge": 10.5e9, "p4d.24xlarge": 42e9, "p5.48xlarge": 336e9, "g6.xlarge": 125e6,
+	} {
+		if p, err := Load(name); err != nil || p.InterNode.Value != want {
+			t.Errorf("%s: got %v, %v; want %v", name, p.InterNode.Value, err, want)
+		}
+	}
+}

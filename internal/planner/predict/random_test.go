@@ -14,10 +14,11 @@ import (
 
 func pick[T any](r *rand.Rand, values ...T) T { return values[r.IntN(len(values))] }
 
-// randomWorkload cycles through the built-in profiles. Tight memory is up to twice that of
+// randomWorkload cycles through one profile per GPU. Tight memory is up to twice that of
 // the smallest plan that does not offload, and may be less than it.
 func randomWorkload(t *testing.T, r *rand.Rand, index int, models []string) (Search, string) {
-	profile := hardware.Names()[(index+2)%len(hardware.Names())]
+	profiles := []string{hardware.CPU, "g5.12xlarge", "g6.12xlarge", "g6e.12xlarge", "p4d.24xlarge", "p5.48xlarge"}
+	profile := profiles[(index+2)%len(profiles)]
 	name, batch := pick(r, models...), pick(r, 1, 2, 4, 6, 8, 16)
 	s := newSearch(t, name, profile, pick(r, 256, 1024, 2048), batch)
 	ranks := pick(r, 4, 8, 16, 32)

@@ -131,7 +131,7 @@ func newReport(cfg config.Config, sources map[string]config.Source, src model.So
 // SizeWarning says if the plan is for one GPU of a profile only because the configuration has
 // no size, for which deploy run would use the given ranks and nodes. Otherwise it returns "".
 func (r *Report) SizeWarning(ranks, nodes int) string {
-	if !r.defaultSize || r.cfg.Scaling.Hardware == "" || r.device.GPUs == nil {
+	if !r.defaultSize || ranks == 1 || r.cfg.Scaling.Hardware == "" || r.device.GPUs == nil {
 		return ""
 	}
 	return fmt.Sprintf("this plan is for 1 GPU, but gofsdp deploy run would use %d on %s; add --ranks %d --nodes %d to plan that",

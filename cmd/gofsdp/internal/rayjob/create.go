@@ -29,6 +29,8 @@ type manifest struct {
 	policies []*unstructured.Unstructured
 	warnings []string
 	onS3     []fetch.Download // the inputs that it was sized for
+	// earlierConfig is what earlier releases embedded for the same command, or "".
+	earlierConfig string
 }
 
 func parseManifest(rendered deploy.Manifest) (*manifest, error) {

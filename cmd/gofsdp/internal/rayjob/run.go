@@ -118,7 +118,7 @@ func renderSized(r Request, onS3 []fetch.Download) (*manifest, error) {
 	}
 	m, err := parseManifest(rendered)
 	if err == nil {
-		m.onS3 = onS3
+		m.onS3, m.earlierConfig = onS3, workload.EarlierConfig(r.Binding)
 	}
 	return m, err
 }
@@ -201,12 +201,13 @@ func (f *follower) attach(ctx context.Context, m *manifest, warn io.Writer) (err
 func (s *session) compare(m *manifest, warn io.Writer) error {
 	j := s.job
 	changed, unknown := j.changedInputs(s.inputs)
+	differs := j.configText() != m.job.configText()
 	switch {
-	case j.configText() != m.job.configText():
+	case differs && (m.earlierConfig == "" || j.configText() != m.earlierConfig):
 		return exit.User(fmt.Errorf("%v exists with another config; to attach to it, use its config and flags. Otherwise pass another --name, or start with: %s", j, s.command("status")))
 	case j.runtimeEnv().WorkingDir != m.job.runtimeEnv().WorkingDir && !j.hasRetry():
 		changed = append(changed, "--package")
-	case j.Annotations[digestAnnotation] != m.job.Annotations[digestAnnotation] && !j.hasRetry():
+	case j.Annotations[digestAnnotation] != m.job.Annotations[digestAnnotation] && !j.hasRetry() && !differs:
 		fmt.Fprintf(warn, "warning: %v was created with other flags, and keeps them; to apply these, first run: %s\n", j, s.command("delete"))
 	}
 	if len(changed) > 0 {

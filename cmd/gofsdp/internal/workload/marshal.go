@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/config"
@@ -10,10 +11,13 @@ import (
 // them only in double-quoted strings, where YAML reads the escapes back.
 var expansionEscaper = strings.NewReplacer("$", `\x24`, "`", `\x60`)
 
-// marshal returns the lines of Binding.Marshal whose keys were set explicitly.
-func marshal(b *config.Binding) string {
+// marshal returns the lines of Binding.Marshal whose keys were set explicitly, except those in omit.
+func marshal(b *config.Binding, omit ...string) string {
 	explicit := map[string]bool{} // keys and their sections
 	for key, source := range b.Sources() {
+		if slices.Contains(omit, key) {
+			continue
+		}
 		for ; key != "" && source != (config.Source{}); key = key[:max(0, strings.LastIndex(key, "."))] {
 			explicit[key] = true
 		}

@@ -117,8 +117,9 @@ func TestRenderRequestsMemoryForOffloadedActivations(t *testing.T) {
 		}
 	}
 
+	inProject(t, map[string]string{"large.json": `{"base": "p5.48xlarge", "gpus_per_node": 4}`})
 	// These inputs take 4 × 78.75 GiB, which is above the default request.
-	m, err := render(longConfig, deploy.Options{}, "model=qwen2.5-32b", "data.sequence_length=131072", "scaling.hardware=p5.48xlarge",
+	m, err := render(longConfig, deploy.Options{}, "model=qwen2.5-32b", "data.sequence_length=131072", "scaling.hardware=large.json",
 		"train.recompute=block", "train.offload_activations=true")
 	if err != nil || !regexp.MustCompile(`memory: 3(1[6-9]|2\d)Gi`).Match(m.YAML) {
 		t.Errorf("got %v and the requests %s", err, regexp.MustCompile(`memory: \d+Gi`).FindAll(m.YAML, -1))

@@ -11,7 +11,7 @@ import (
 )
 
 // publishedHardware is the profile of the published example's nodes.
-const publishedHardware = "g6.12xlarge"
+const publishedHardware = hardware.DefaultInstance
 
 // clusterProfile returns scaling.hardware, or else the profile of the published example's
 // nodes or of CPUs.

@@ -28,18 +28,6 @@ import (
 	"github.com/gofsdp/gofsdp/model"
 )
 
-// The published example's cluster.
-const (
-	defaultNodes = 2
-	gpusPerNode  = 4
-)
-
-// DefaultSize returns the size of a RayJob whose configuration sets neither ranks nor nodes.
-func DefaultSize() (ranks, nodes int) { return defaultNodes * gpusPerNode, defaultNodes }
-
-// defaultMaxFailures lets a job outlive a few evicted workers.
-const defaultMaxFailures = 3
-
 // Render completes a config for a cluster and renders its RayJob. b is bound to cfg.
 // onS3 has the sizes of the inputs on S3 that the caller has listed.
 func Render(cfg *config.Config, b *config.Binding, o deploy.Options, onS3 ...fetch.Download) (deploy.Manifest, error) {
@@ -49,19 +37,19 @@ func Render(cfg *config.Config, b *config.Binding, o deploy.Options, onS3 ...fet
 	if o.VolumeClaim != "" {
 		b.SetBy("--volume-claim", "run.storage_path="+o.StoragePath(cfg.Run.StoragePath))
 	}
-	w, err := forCluster(cfg, b)
+	w, err := forCluster(cfg, b, o)
 	if err != nil {
 		return deploy.Manifest{}, err
 	}
+	// RunName hashes the config. It gets none of the later defaults, so that a job rendered
+	// before they existed still finds its run.
+	w.Config = EarlierConfig(b)
 	if name := o.RunName(w); name != w.RunName {
-		b.SetBy("deploy default", "run.name="+name)
+		b.SetBy(defaultSource, "run.name="+name)
 		w.RunName = name
 	}
-	// This follows RunName, which hashes the config, so that a job rendered before the
-	// default existed still finds its run.
-	if key := "run.failure.max_failures"; b.Sources()[key] == (config.Source{}) {
-		b.SetBy("deploy default", fmt.Sprintf("%s=%d", key, defaultMaxFailures))
-	}
+	setDefault(b, "run.failure.max_failures", defaultMaxFailures)
+	setDefault(b, startWithinKey, defaultStartWithin)
 	size := measureInputs(cfg, o, onS3)
 	w.Config, w.InputBytes = marshal(b), size.files+size.estimated
 	warnings, inputErr := checkInputs(cfg, o)
@@ -70,46 +58,15 @@ func Render(cfg *config.Config, b *config.Binding, o deploy.Options, onS3 ...fet
 	if err := errors.Join(err, inputErr, diskErr); err != nil {
 		return deploy.Manifest{}, err
 	}
-	if warning := SpeedWarning(*cfg, b.Sources(), w.GPU); warning != "" {
+	planned := *cfg
+	if i, known := Instance(cfg.Scaling, o); known {
+		planned.Scaling.Hardware = cmp.Or(cfg.Scaling.Hardware, i.Name)
+	}
+	if warning := SpeedWarning(planned, b.Sources(), w.GPU); warning != "" {
 		warnings = append(warnings, warning)
 	}
 	m.Warnings = slices.Concat(warnings, diskWarnings, m.Warnings)
 	return m, nil
-}
-
-// ForManifest describes a config as it would run under a manifest: with Render's default
-// cluster size if the manifest was rendered, and as written otherwise.
-func ForManifest(manifest []byte, cfg *config.Config, b *config.Binding) (deploy.Workload, error) {
-	if embedsConfig.Match(manifest) {
-		return forCluster(cfg, b)
-	}
-	return describe(cfg, b)
-}
-
-var embedsConfig = regexp.MustCompile(`gofsdp-config"?:|env:GOFSDP_CONFIG`)
-
-// forCluster describes a config, after filling in the published example's cluster where
-// it leaves ranks or nodes unset. b is bound to cfg.
-func forCluster(cfg *config.Config, b *config.Binding) (deploy.Workload, error) {
-	sources := b.Sources()
-	unset := func(key string) bool { return sources[key] == config.Source{} }
-	set := func(key string, value int) { b.SetBy("deploy default", fmt.Sprintf("%s=%d", key, value)) }
-	const ranks, nodes = "scaling.num_workers", "scaling.nodes"
-	if unset(ranks) && unset(nodes) {
-		set(ranks, defaultNodes*gpusPerNode)
-	}
-	if unset(nodes) {
-		perNode := gpusPerNode
-		for cfg.Scaling.Workers%perNode != 0 {
-			perNode--
-		}
-		set(nodes, cfg.Scaling.Workers/perNode)
-	}
-	w, err := describe(cfg, b)
-	if err != nil && unset(ranks) && b.Check() == nil && cfg.Train.Batch%cfg.Scaling.Workers != 0 {
-		err = fmt.Errorf("%w (the default for a RayJob); change the batch or set %s", err, ranks)
-	}
-	return w, err
 }
 
 // Parse describes a config that is embedded in a manifest.
@@ -139,6 +96,7 @@ func describe(cfg *config.Config, b *config.Binding) (deploy.Workload, error) {
 		StoragePath:   deploy.Options{}.StoragePath(cfg.Run.StoragePath),
 		MetricsListen: cfg.Run.Metrics.Listen,
 		RelativePaths: relativePaths(cfg),
+		Hardware:      describeHardware(s),
 		RunName:       cfg.Run.Name,
 		Checkpoints:   cfg.Run.Checkpoint.Every != "off",
 	}
@@ -163,9 +121,6 @@ func describe(cfg *config.Config, b *config.Binding) (deploy.Workload, error) {
 	w.CheckpointBytes = trainstate.Size(len(plan.States()), trainable)
 	w.ResultBytes, w.ExportBytes = resultBytes(&resolved, w.CheckpointBytes, trainable, shape.NumParams(), copiedBytes(cfg, source))
 	w.GPUMemory, w.HostMemory = backend.RankMemory(s, plan, w.GPU)
-	if profile, err := clusterProfile(s, w.GPU); w.GPU && err == nil {
-		w.Hardware = deploy.Hardware{Name: profile.Name, GPUMemory: profile.Memory, HostMemory: profile.HostMemory}
-	}
 	if free.Has(predict.Offload | predict.OffloadActivations) {
 		w.Offload = offloadedMemory(resolved, free, plan)
 	}

@@ -48,7 +48,8 @@ func TestForClusterFillsInShape(t *testing.T) {
 		"{num_workers: 12}":          {3, 4},
 		"{num_workers: 8, nodes: 1}": {1, 8},
 	} {
-		w, err := forCluster(load("data: {path: [a]}\ntrain: {batch: 24}\nscaling: " + scaling))
+		cfg, b := load("data: {path: [a]}\ntrain: {batch: 24}\nscaling: " + scaling)
+		w, err := forCluster(cfg, b, deploy.Options{})
 		if got := [2]int{w.Nodes, w.RanksPerNode}; err != nil || got != want {
 			t.Errorf("%s: got %v nodes and ranks per node (%v), want %v", scaling, got, err, want)
 		}
