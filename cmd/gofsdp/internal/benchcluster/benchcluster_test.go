@@ -104,3 +104,10 @@ func TestContention(t *testing.T) {
 		}
 	}
 }
+
+func TestTCPRunsAreTuned(t *testing.T) {
+	env := overTCP(map[string]string{"FI_PROVIDER": "efa", "NCCL_SOCKET_NTHREADS": "2"})
+	if env["FI_PROVIDER"] != "tcp" || env["NCCL_SOCKET_NTHREADS"] != "2" || env["NCCL_NSOCKS_PERTHREAD"] != "4" {
+		t.Errorf("got %v", env)
+	}
+}

@@ -32,6 +32,17 @@ const (
 // forceTCP keeps NCCL off EFA.
 var forceTCP = map[string]string{"NCCL_NET": "Socket", "NCCL_NET_PLUGIN": "none", "FI_PROVIDER": "tcp"}
 
+// tunedTCP gives NCCL 16 sockets per connection, because EC2 limits the bandwidth of each flow.
+var tunedTCP = map[string]string{"NCCL_SOCKET_NTHREADS": "4", "NCCL_NSOCKS_PERTHREAD": "4"}
+
+// overTCP returns a job's environment for a run over TCP. It keeps the job's own tuning.
+func overTCP(env map[string]string) map[string]string {
+	merged := maps.Clone(tunedTCP)
+	maps.Copy(merged, env)
+	maps.Copy(merged, forceTCP)
+	return merged
+}
+
 const (
 	minDeadline       = 30 * time.Second
 	collectiveTimeout = 5 * time.Minute
@@ -146,7 +157,7 @@ func (d *driver) runPart(ctx context.Context, p part) (sample, error) {
 	placer := d.cluster.Placer(cfg, agent...)
 	placer.ID += "-" + name
 	if p.Network == tcpNetwork {
-		maps.Copy(placer.RuntimeEnv.EnvVars, forceTCP)
+		placer.RuntimeEnv.EnvVars = overTCP(placer.RuntimeEnv.EnvVars)
 	}
 	if p.Program == gofsdpProgram {
 		return timeTraining(ctx, cfg, runner.Options{Placer: placer, Binding: binding, Stdout: d.out, Stderr: d.out})
