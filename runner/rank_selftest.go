@@ -3,10 +3,12 @@ package runner
 import (
 	"context"
 	"fmt"
+	"os"
 	"time"
 
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/provenance"
 	"github.com/gofsdp/gofsdp/internal/selftest"
 	"github.com/gofsdp/gofsdp/internal/text"
 	"github.com/gofsdp/gofsdp/record"
@@ -112,6 +114,19 @@ func (r *rank) failSelfTest(failures []selfTestFailure) error {
 		<-ended.Done()
 		return context.Cause(ended)
 	}
-	return exit.WithCause(fmt.Errorf("GPU self-test (%s): %s; run %s on that node, or set scaling.self_test: false to train anyway",
-		text.Count(len(failures), "failed check"), first.Mismatch, first.Command), exit.CauseSelfTest)
+	return exit.WithCause(fmt.Errorf("GPU self-test (%s): %s; %s, or set scaling.self_test: false to train anyway",
+		text.Count(len(failures), "failed check"), first.Mismatch, selfTestAdvice(first.Command)), exit.CauseSelfTest)
+}
+
+// selfTestAdvice says how to examine this rank's GPU. A pod is usually deleted with its job,
+// so that nobody could run localCommand there.
+func selfTestAdvice(localCommand string) string {
+	const onCluster = "run gofsdp deploy gpu-check with this job's namespace, image and instance type for an archive to attach to a bug report"
+	switch node := os.Getenv(provenance.NodeVariable); {
+	case node != "":
+		return fmt.Sprintf("%s (--worker-node-selector kubernetes.io/hostname=%s selects that node)", onCluster, node)
+	case os.Getenv("KUBERNETES_SERVICE_HOST") != "": // a cluster that gofsdp did not render
+		return fmt.Sprintf("%s, or %s in that pod", onCluster, localCommand)
+	}
+	return fmt.Sprintf("run %s on that node", localCommand)
 }

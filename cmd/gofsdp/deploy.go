@@ -24,6 +24,8 @@ type deployCommand struct {
 	Render  deployRenderCommand  `cmd:"" help:"Print a KubeRay RayJob for kubectl apply -f -. The next steps go to standard error."`
 	Lint    deployLintCommand    `cmd:"" help:"Check the RayJobs and RayClusters in a manifest."`
 	Package deployPackageCommand `cmd:"" help:"Build the zip with the binary and data that a RayJob runs."`
+
+	GPUCheck deployGPUCheckCommand `cmd:"" name:"gpu-check" help:"Run gpu-check on one worker as a RayJob, fetch an archive for a bug report, and delete the job."`
 }
 
 type deployRenderCommand struct {

@@ -26,6 +26,8 @@ type gpuCheckCommand struct {
 	// What it starts.
 	Part gpuCheckPart `cmd:"" hidden:"" help:"Run one part of the check (internal)."`
 	Side gpuCheckSide `cmd:"" hidden:"" help:"Run the gofsdp variant of a GPU benchmark (internal)."`
+
+	Collect gpuCheckCollect `cmd:"" hidden:"" help:"Run the check and print its files; started by deploy gpu-check."`
 }
 
 // gpuTools are the flags for what a check is of, and what it needs besides this program.
@@ -45,31 +47,45 @@ func (n noGPU) Error() string { return "there is no GPU to check: " + n.why }
 // ExitCode is none that a check has which ran.
 func (noGPU) ExitCode() int { return exitNoGPU }
 
+// gpuCheckScope are the flags for how much is checked.
+type gpuCheckScope struct {
+	Parts  []string      `placeholder:"NAME" help:"Run these parts only, such as kernels,nccl; --parts list shows all."`
+	Within time.Duration `default:"8m" help:"Time limit for the whole check. Parts that do not finish in time are reported as not run."`
+}
+
+// selectParts returns the parts to run: none after an error, or after printing --parts list.
+func (c gpuCheckScope) selectParts(a *app, sizes gpucheck.Sizes) (parts []gpucheck.Part, err error) {
+	parts = gpucheck.Parts(sizes)
+	if len(c.Parts) == 1 && c.Parts[0] == "list" {
+		for _, p := range parts {
+			a.printf("%-14s %s\n", p.Name, p.Claim)
+		}
+		return nil, nil
+	}
+	if len(c.Parts) > 0 {
+		if parts, err = gpucheck.Choose(parts, c.Parts); err != nil {
+			return nil, exit.User(fmt.Errorf("--parts: %w", err))
+		}
+	}
+	if c.Within <= 0 {
+		return nil, exit.User(fmt.Errorf("--within: must be positive, got %v", c.Within))
+	}
+	return parts, nil
+}
+
 type gpuCheckAll struct {
-	Out     string        `default:"gpu-check" placeholder:"DIR" help:"Output directory for gpu-check.md, gpu-check.json and gpu-check.log."`
-	Parts   []string      `placeholder:"NAME" help:"Run these parts only, such as kernels,nccl; --parts list shows all."`
-	Within  time.Duration `default:"8m" help:"Time limit for the whole check. Parts that do not finish in time are reported as not run."`
-	Verbose bool          `help:"Also print each part's output."`
+	Out string `default:"gpu-check" placeholder:"DIR" help:"Output directory for gpu-check.md, gpu-check.json and gpu-check.log."`
+	gpuCheckScope
+	Verbose bool `help:"Also print each part's output."`
 	gpuTools
 }
 
 // Run checks. Its code is 1 where a part has failed, and 3 where there is no GPU.
 func (c *gpuCheckAll) Run(a *app) (err error) {
 	sizes := c.sizes()
-	parts := gpucheck.Parts(sizes)
-	if len(c.Parts) == 1 && c.Parts[0] == "list" {
-		for _, p := range parts {
-			a.printf("%-14s %s\n", p.Name, p.Claim)
-		}
-		return nil
-	}
-	if len(c.Parts) > 0 {
-		if parts, err = gpucheck.Choose(parts, c.Parts); err != nil {
-			return exit.User(fmt.Errorf("--parts: %w", err))
-		}
-	}
-	if c.Within <= 0 {
-		return exit.User(fmt.Errorf("--within: must be positive, got %v", c.Within))
+	parts, err := c.selectParts(a, sizes)
+	if len(parts) == 0 {
+		return err
 	}
 	found, err := c.gpus()
 	if err != nil {

@@ -6,7 +6,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/text"
 )
 
-const examineGPU = "Run the gpu-check command from the error on that node, and replace the node if it fails."
+const examineGPU = "Run the gpu-check command from the error, and replace the node if it fails."
 
 // selfTestClaim requires a record with a self-test, which only runs on GPUs have.
 func (r *run) selfTestClaim() Claim {

@@ -68,6 +68,9 @@ func openExisting(ctx context.Context, t Target, out io.Writer) (*session, error
 }
 
 func (s *session) checkRendered() error {
+	if s.job.isGPUCheck() {
+		return exit.User(fmt.Errorf("%v %w; repeat gofsdp deploy gpu-check to get its archive", s.job, errGPUCheck))
+	}
 	if s.job.configText() == "" {
 		return exit.User(fmt.Errorf("%v was not created by gofsdp; use kubectl for it, or another --name", s.job))
 	}

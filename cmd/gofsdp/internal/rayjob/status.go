@@ -67,7 +67,9 @@ func (j *job) started() bool {
 func Status(ctx context.Context, t Target, out io.Writer) error {
 	const logLines = 5
 	s, err := openExisting(ctx, t, out)
-	if err != nil {
+	if errors.Is(err, errGPUCheck) {
+		return s.printGPUCheckStatus(ctx)
+	} else if err != nil {
 		return err
 	}
 	s.printf("%v: %s, created %s", s.job, cmp.Or(s.job.Status.JobDeploymentStatus, "New"), s.job.CreationTimestamp.Format(time.DateTime))
@@ -115,7 +117,9 @@ func (s *session) isFetched() bool { return s.job.Annotations[fetchedAnnotation]
 // refuses to delete the only copy of results that were not fetched.
 func Delete(ctx context.Context, t Target, force bool, out io.Writer) error {
 	s, err := openExisting(ctx, t, out)
-	if err != nil {
+	if errors.Is(err, errGPUCheck) {
+		return s.delete(ctx)
+	} else if err != nil {
 		return err
 	}
 	if !force {

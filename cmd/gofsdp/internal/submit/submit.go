@@ -87,11 +87,16 @@ func Command(ctx context.Context, c *ray.Client, args []string, files bundle.Opt
 	if err != nil {
 		return Job{}, exit.User(err)
 	}
-	entrypoint := uploadedCommand(append([]string{"./" + bundle.BinaryName}, args...)...)
-	id := newJobID()
-	job, err := start(ctx, c, ray.JobSpec{ID: id, Entrypoint: entrypoint, RuntimeEnv: ray.RuntimeEnv{EnvVars: vars}}, b, out)
-	if errors.Is(err, ErrJobExists) { // the ID is new, so the client's transport has repeated the request
-		return Job{c, id}, nil
+	return StartCommand(ctx, c, ray.JobSpec{ID: newJobID(), RuntimeEnv: ray.RuntimeEnv{EnvVars: vars}}, args, b, out)
+}
+
+// StartCommand is Command with the ID, environment and reservation of spec. A job with that ID
+// counts as this one, since the client's transport may repeat the request.
+func StartCommand(ctx context.Context, c *ray.Client, spec ray.JobSpec, args []string, files *bundle.Bundle, out io.Writer) (Job, error) {
+	spec.Entrypoint = uploadedCommand(append([]string{"./" + bundle.BinaryName}, args...)...)
+	job, err := start(ctx, c, spec, files, out)
+	if errors.Is(err, ErrJobExists) {
+		return Job{c, spec.ID}, nil
 	}
 	return job, err
 }

@@ -1,0 +1,82 @@
+package main
+
+import (
+	"os"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/checkreport"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/rayjob"
+	"github.com/gofsdp/gofsdp/deploy"
+)
+
+// remoteCheckFlags are the flags of gpu-check that deploy gpu-check passes on.
+type remoteCheckFlags struct {
+	gpuCheckScope
+	Device string `default:"cuda" enum:"cuda,sim" help:"GPUs to check: cuda for the worker's, or sim for simulated ones (needs a build with -tags sim)."`
+}
+
+// flags returns all but --within.
+func (f remoteCheckFlags) flags() []string {
+	flags := []string{"--device=" + f.Device}
+	if len(f.Parts) > 0 {
+		flags = append(flags, "--parts="+strings.Join(f.Parts, ","))
+	}
+	return flags
+}
+
+type deployGPUCheckCommand struct {
+	Hardware string `placeholder:"TYPE" help:"Instance type that the worker is sized for and prefers, such as p5.48xlarge (default: the selected one, or the size of g6.12xlarge)."`
+	GPUs     *int   `name:"gpus" placeholder:"N" help:"GPUs of the worker (default: all of the instance type's)."`
+	remoteCheckFlags
+	Out    string `short:"o" default:"runs" placeholder:"DIR" help:"Local directory that receives the archive (default: runs)."`
+	Binary string `placeholder:"FILE" help:"linux/amd64 build of gofsdp to run on the cluster (default: this program)."`
+
+	Name      string `default:"gofsdp-gpu-check" placeholder:"NAME" help:"Name of the RayJob (default: gofsdp-gpu-check)."`
+	Namespace string `short:"n" placeholder:"NAME" help:"Namespace (default: ray-train)."`
+	kubeFlags
+
+	Image              string   `placeholder:"IMAGE" help:"Container image (default: that of deploy run)."`
+	RayVersion         string   `placeholder:"VERSION" help:"Ray version in the image (default: from its tag)."`
+	ServiceAccount     string   `placeholder:"NAME" help:"Service account of the pods."`
+	Env                []string `sep:"none" placeholder:"NAME=VALUE" help:"Environment variable for all pods. Repeatable. Credentials are rejected."`
+	TokenAuth          bool     `help:"Require a token for Ray's dashboard and API. Needs KubeRay 1.5.1 and Ray 2.52."`
+	NetworkPolicy      bool     `help:"Add a NetworkPolicy that admits only the job's pods and the KubeRay operator."`
+	AllowFrom          []string `placeholder:"SOURCE" help:"CIDR or namespace that --network-policy also admits. Repeatable."`
+	Queue              string   `placeholder:"NAME" help:"Kueue LocalQueue."`
+	WorkerCPU          string   `name:"worker-cpu" placeholder:"N" help:"CPUs of the worker (default: its GPUs' share of the instance type)."`
+	WorkerMemory       string   `placeholder:"SIZE" help:"Memory of the worker (default: its GPUs' share of the instance type)."`
+	WorkerDisk         string   `placeholder:"SIZE" help:"Ephemeral storage that the worker requests, or 0 (default: 10Gi)."`
+	EFA                *int     `name:"efa" placeholder:"N" help:"EFA adapters of the worker, for doctor to inspect (default: 0)."`
+	HeadNodeSelector   string   `placeholder:"LABELS" help:"Node labels for the head, as KEY=VALUE,... or none (default: role=system)."`
+	WorkerNodeSelector string   `placeholder:"LABELS" help:"Node labels for the worker, or none (default: role=gpu-worker)."`
+	Tolerations        []string `name:"toleration" placeholder:"TAINT" help:"Taint that all pods tolerate, as KEY[=VALUE][:EFFECT]. Repeatable."`
+}
+
+// Run exits with the check's exit code.
+func (c *deployGPUCheckCommand) Run(a *app) error {
+	if parts, err := c.selectParts(a, gpuTools{Device: c.Device}.sizes()); len(parts) == 0 {
+		return err
+	}
+	return rayjob.GPUCheck(a.ctx, rayjob.GPUCheckRequest{
+		Render: deploy.Options{
+			Name: c.Name, Namespace: c.Namespace, Image: c.Image, RayVersion: c.RayVersion, ServiceAccount: c.ServiceAccount, Env: c.Env,
+			TokenAuth: c.TokenAuth, NetworkPolicy: c.NetworkPolicy, AllowFrom: c.AllowFrom, Queue: c.Queue,
+			WorkerCPU: c.WorkerCPU, WorkerMemory: c.WorkerMemory, WorkerDisk: c.WorkerDisk, EFA: c.EFA,
+			HeadNodeSelector: c.HeadNodeSelector, WorkerNodeSelector: c.WorkerNodeSelector, Tolerations: c.Tolerations,
+		},
+		Kubeconfig: c.Kubeconfig, Context: c.Context, FetchOptions: rayjob.FetchOptions{Out: c.Out, Binary: c.Binary},
+		Hardware: c.Hardware, GPUs: c.GPUs, Within: c.Within, Flags: c.flags(),
+	}, a.out, a.err)
+}
+
+// gpuCheckCollect is the Ray job of deploy gpu-check.
+type gpuCheckCollect struct{ remoteCheckFlags }
+
+// Run prints the check's output and files.
+func (c *gpuCheckCollect) Run(a *app) error {
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	return checkreport.Collect(a.ctx, self, c.flags(), c.Within, a.out)
+}
