@@ -6,7 +6,7 @@ metadata:
   name: gofsdp-finetune
   namespace: ray-train
   annotations:
-    gofsdp-manifest-digest: sha256:c6ea2d19831e4a35ecd94d738fafa847023e141200df3c40110676421e3ed6df
+    gofsdp-manifest-digest: sha256:a53bc7c7e63e99266fd48f387360afb9670f3647d46d4b856f3b4cc441099d67
 spec:
   submissionMode: HTTPMode
   entrypoint: ./gofsdp launch env:GOFSDP_CONFIG
@@ -47,7 +47,9 @@ spec:
           storage_path: /fsx/runs
           failure:
             max_failures: 3
-      GOFSDP_MANIFEST_DIGEST: sha256:c6ea2d19831e4a35ecd94d738fafa847023e141200df3c40110676421e3ed6df
+          processes:
+            start_within: 30m
+      GOFSDP_MANIFEST_DIGEST: sha256:a53bc7c7e63e99266fd48f387360afb9670f3647d46d4b856f3b4cc441099d67
       RAY_JOB_STOP_WAIT_TIME_S: "600"
   backoffLimit: 2
   shutdownAfterJobFinishes: true
@@ -143,6 +145,20 @@ spec:
               - key: nvidia.com/gpu
                 operator: Exists
             affinity:
+              nodeAffinity:
+                requiredDuringSchedulingIgnoredDuringExecution:
+                  nodeSelectorTerms:
+                    - matchExpressions:
+                        - key: node.kubernetes.io/instance-type
+                          operator: NotIn
+                          values:
+                            - g4dn.xlarge
+                            - g4dn.2xlarge
+                            - g4dn.4xlarge
+                            - g4dn.8xlarge
+                            - g4dn.12xlarge
+                            - g4dn.16xlarge
+                            - g4dn.metal
               podAffinity:
                 requiredDuringSchedulingIgnoredDuringExecution:
                   - labelSelector:
@@ -164,6 +180,10 @@ spec:
                     value: public.ecr.aws/deep-learning-containers/ray:train-ml-cuda-v1.1.0
                   - name: HF_HOME
                     value: /fsx/hf_cache
+                  - name: GOFSDP_NODE
+                    valueFrom:
+                      fieldRef:
+                        fieldPath: spec.nodeName
                 lifecycle:
                   preStop:
                     exec:

@@ -31,7 +31,9 @@ metadata:
       run:
         failure:
           max_failures: 3
-    gofsdp-manifest-digest: sha256:30d6983b372415778ca150775f9d4cf58fbdebcc527f9ed3f5da4b70591416f1
+        processes:
+          start_within: 30m
+    gofsdp-manifest-digest: sha256:17c4406289b9c5ab6c8d58e2e37548c117a8197b49724779ca589683ce64c7d4
 spec:
   submissionMode: InteractiveMode
   rayClusterSpec:
@@ -88,7 +90,7 @@ spec:
                   memory: 16Gi
                 requests:
                   cpu: "2"
-                  ephemeral-storage: 59Gi
+                  ephemeral-storage: 42Gi
                   memory: 8Gi
               volumeMounts:
                 - name: ray-tmp
@@ -118,6 +120,20 @@ spec:
               - key: nvidia.com/gpu
                 operator: Exists
             affinity:
+              nodeAffinity:
+                requiredDuringSchedulingIgnoredDuringExecution:
+                  nodeSelectorTerms:
+                    - matchExpressions:
+                        - key: node.kubernetes.io/instance-type
+                          operator: NotIn
+                          values:
+                            - g4dn.xlarge
+                            - g4dn.2xlarge
+                            - g4dn.4xlarge
+                            - g4dn.8xlarge
+                            - g4dn.12xlarge
+                            - g4dn.16xlarge
+                            - g4dn.metal
               podAffinity:
                 requiredDuringSchedulingIgnoredDuringExecution:
                   - labelSelector:
@@ -137,6 +153,10 @@ spec:
                     value: ofi
                   - name: GOFSDP_IMAGE
                     value: public.ecr.aws/deep-learning-containers/ray:train-ml-cuda-v1.1.0
+                  - name: GOFSDP_NODE
+                    valueFrom:
+                      fieldRef:
+                        fieldPath: spec.nodeName
                 lifecycle:
                   preStop:
                     exec:
