@@ -28,7 +28,7 @@ func (caller Caller) CheckAccess(ctx context.Context, kind, name, file string) e
 	c.endpoint, c.token = cmp.Or(strings.TrimRight(caller.Endpoint, "/"), c.endpoint), caller.Token
 	c.method, c.hasFallback = http.MethodHead, true
 	err := c.retry(ctx, func() error {
-		return c.get(ctx, c.filePath(cmp.Or(revision, "main"), file), 0, func(io.Reader, *http.Response) error { return nil })
+		return c.get(ctx, c.filePath(cmp.Or(revision, "main"), file), func(io.Reader, *http.Response) error { return nil })
 	})
 	if errors.Is(err, errOffline) {
 		return nil

@@ -18,6 +18,8 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/gofsdp/gofsdp/internal/diskspace"
 	"github.com/gofsdp/gofsdp/internal/progress"
 	"github.com/gofsdp/gofsdp/internal/text"
@@ -27,6 +29,8 @@ const (
 	partialSuffix = ".incomplete"
 	// abandonedAfter is how long a partial file must be unchanged before it is removed.
 	abandonedAfter = 10 * time.Minute
+	// syncEvery keeps the disk busy during a download, so that the network does not idle at its end.
+	syncEvery = 32 << 20
 )
 
 // partialBlob is a file being downloaded, with the running hash of its content. It has one
@@ -36,6 +40,9 @@ type partialBlob struct {
 	file   *os.File
 	hash   hash.Hash
 	size   int64
+
+	unsynced int64
+	syncing  errgroup.Group
 }
 
 // openPartial creates a partial file for the blob at path. It starts as a copy of the longest
@@ -47,6 +54,7 @@ func openPartial(ctx context.Context, path string, f remoteFile) (*partialBlob, 
 		return nil, err
 	}
 	b := &partialBlob{remote: f, file: file, hash: newHash(f.digest(), f.Size)}
+	b.syncing.SetLimit(1)
 	if len(others) > 0 {
 		longest := slices.MaxFunc(others, func(a, b fs.FileInfo) int { return cmp.Compare(a.Size(), b.Size()) })
 		if source, err := os.Open(filepath.Join(filepath.Dir(path), longest.Name())); err == nil {
@@ -93,8 +101,14 @@ func (b *partialBlob) Write(p []byte) (int, error) {
 	n, err := b.file.WriteAt(p, b.size)
 	b.hash.Write(p[:n])
 	b.size += int64(n)
+	if b.unsynced += int64(n); b.unsynced >= syncEvery && b.syncing.TryGo(b.file.Sync) {
+		b.unsynced = 0
+	}
 	return n, err
 }
+
+// sync makes the file durable. The kernel reports a write error only once, perhaps to a background sync.
+func (b *partialBlob) sync() error { return cmp.Or(b.syncing.Wait(), b.file.Sync()) }
 
 func (b *partialBlob) digest() string { return hex.EncodeToString(b.hash.Sum(nil)) }
 

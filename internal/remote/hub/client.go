@@ -15,6 +15,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/gofsdp/gofsdp/internal/exit"
@@ -59,6 +60,9 @@ type client struct {
 	idleTimeout           time.Duration
 	log                   func(string, ...any)
 	hasFallback           bool // the caller can use the cache, so a rate limit is not worth a wait
+
+	mu        sync.Mutex
+	notBefore time.Time // the end of the delay that the Hub last requested
 }
 
 // repoPath is the URL path of the repository's page.
@@ -77,12 +81,16 @@ func (c *client) filePath(revision, name string) string {
 func (c *client) apiPath(path string) string { return "/api/" + c.kind + "s/" + c.repo + "/" + path }
 
 func newClient(kind, repo string, log func(string, ...any)) *client {
-	if log == nil {
-		log = func(string, ...any) {}
-	}
 	c := &client{
 		endpoint: strings.TrimRight(cmp.Or(os.Getenv("HF_ENDPOINT"), defaultEndpoint), "/"),
-		repo:     repo, kind: kind, token: accessToken(), idleTimeout: defaultIdleTimeout, log: log,
+		repo:     repo, kind: kind, token: accessToken(), idleTimeout: defaultIdleTimeout,
+	}
+	c.log = func(format string, args ...any) { // ranges log concurrently
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if log != nil {
+			log(format, args...)
+		}
 	}
 	if seconds, err := strconv.ParseFloat(os.Getenv("HF_HUB_DOWNLOAD_TIMEOUT"), 64); err == nil && seconds > 0 {
 		c.idleTimeout = time.Duration(seconds * float64(time.Second))
@@ -107,18 +115,6 @@ func accessToken() string {
 	saved, _ := os.ReadFile(path) // public repositories need no token
 	return strings.TrimSpace(string(saved))
 }
-
-// httpClient keeps the token from the CDN that large files redirect to. Go's
-// default policy would forward it to subdomains and other ports.
-var httpClient = &http.Client{CheckRedirect: func(req *http.Request, via []*http.Request) error {
-	if len(via) >= maxRedirects {
-		return errors.New("too many redirects")
-	}
-	if first := via[0].URL; req.URL.Host != first.Host || req.URL.Scheme != first.Scheme {
-		req.Header.Del("Authorization")
-	}
-	return nil
-}}
 
 // commit resolves a branch, tag or abbreviated commit.
 func (c *client) commit(ctx context.Context, revision string) (string, error) {
@@ -180,7 +176,7 @@ func (c *client) list(ctx context.Context, commit string, recursive bool) (map[s
 
 func (c *client) api(ctx context.Context, path string, result any) (header http.Header, err error) {
 	err = c.retry(ctx, func() error {
-		return c.get(ctx, path, 0, func(body io.Reader, resp *http.Response) error {
+		return c.get(ctx, path, func(body io.Reader, resp *http.Response) error {
 			text, err := io.ReadAll(io.LimitReader(body, maxAPIResponse))
 			if err != nil {
 				return err
@@ -194,65 +190,6 @@ func (c *client) api(ctx context.Context, path string, result any) (header http.
 	})
 	return header, err
 }
-
-// get requests path from offset on and passes the body to read. It starts at
-// byte 0 unless the status is 206. The request fails once it is idle for too long.
-func (c *client) get(ctx context.Context, path string, offset int64, read func(body io.Reader, resp *http.Response) error) error {
-	if offline() || ctx.Value(cacheOnlyKey{}) != nil {
-		return errOffline
-	}
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	idle := time.AfterFunc(c.idleTimeout, func() {
-		cancel(fmt.Errorf("no data for %v (HF_HUB_DOWNLOAD_TIMEOUT)", c.idleTimeout))
-	})
-	defer idle.Stop()
-
-	req, err := http.NewRequestWithContext(ctx, c.method, c.endpoint+path, nil)
-	if err != nil || req.URL.Host == "" {
-		return errors.New("HF_ENDPOINT must be a URL such as " + defaultEndpoint)
-	}
-	req.Header.Set("User-Agent", "gofsdp")
-	if c.token != "" {
-		req.Header.Set("Authorization", "Bearer "+c.token)
-	}
-	if offset > 0 {
-		req.Header.Set("Range", fmt.Sprintf("bytes=%d-", offset))
-	}
-	networkError := func(err error) error {
-		return fmt.Errorf("%w at %s: %v", errNetwork, req.URL.Host, cmp.Or(context.Cause(ctx), err))
-	}
-	resp, err := httpClient.Do(req)
-	if err != nil {
-		return networkError(errors.Unwrap(err)) // without the URL, which may be signed
-	}
-	defer resp.Body.Close()
-	switch code := resp.StatusCode; {
-	case code == http.StatusRequestTimeout, code == http.StatusTooManyRequests, code >= http.StatusInternalServerError:
-		return delayError{networkError(errors.New("HTTP " + resp.Status)), requestedDelay(resp)}
-	case code != http.StatusOK && code != http.StatusPartialContent:
-		return rejection{c.statusError(resp), resp}
-	}
-	body := readerFunc(func(p []byte) (int, error) {
-		idle.Reset(c.idleTimeout)
-		n, err := resp.Body.Read(p)
-		if err != nil && err != io.EOF {
-			err = networkError(err)
-		}
-		return n, err
-	})
-	return read(body, resp)
-}
-
-// rejection is a final response. Its body is closed.
-type rejection struct {
-	error
-	response *http.Response
-}
-
-type readerFunc func([]byte) (int, error)
-
-func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
 // statusError explains a rejected request. The Hub does not distinguish missing
 // repositories from private ones, and mirrors omit X-Error-Code.

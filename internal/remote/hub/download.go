@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -19,10 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/text"
 )
 
-const (
-	logInterval      = 5 * time.Second
-	lockPollInterval = 100 * time.Millisecond
-)
+const lockPollInterval = 100 * time.Millisecond
 
 var blobName = regexp.MustCompile(`^([0-9a-f]{40}|[0-9a-f]{64})$`)
 
@@ -210,7 +205,7 @@ func (d *downloader) download(ctx context.Context, f remoteFile) error {
 		d.client.log("resuming %s at %s of %s", f.Path, text.Bytes(blob.size), text.Bytes(f.Size))
 	}
 	for {
-		if err := d.transfer(ctx, f, blob); err != nil {
+		if err := d.transfer(ctx, blob); err != nil {
 			return err
 		}
 		got := blob.digest()
@@ -230,7 +225,7 @@ func (d *downloader) download(ctx context.Context, f remoteFile) error {
 // publish gives a complete partial file the blob's name. It keeps a blob that another node has
 // published: on NFS, replacing a file breaks its readers.
 func (d *downloader) publish(ctx context.Context, f remoteFile, blob *partialBlob) error {
-	if err := blob.file.Sync(); err != nil || d.intact(ctx, d.blobPath(f)) {
+	if err := blob.sync(); err != nil || d.intact(ctx, d.blobPath(f)) {
 		return err
 	}
 	info, err := blob.file.Stat()
@@ -239,46 +234,4 @@ func (d *downloader) publish(ctx context.Context, f remoteFile, blob *partialBlo
 	}
 	d.stamp(f.digest(), info)
 	return os.Rename(blob.file.Name(), d.blobPath(f))
-}
-
-// transfer appends the missing bytes to blob, resuming after network errors.
-func (d *downloader) transfer(ctx context.Context, f remoteFile, blob *partialBlob) (err error) {
-	path := d.client.filePath(d.commit, f.Path)
-	receive := func(body io.Reader, resp *http.Response) error {
-		if resp.StatusCode != http.StatusPartialContent {
-			if err := blob.reset(); err != nil {
-				return err
-			}
-		}
-		_, err := io.CopyN(blob, d.logProgress(withTicks(ctx, body), f, blob.size), f.Size-blob.size)
-		if err == io.EOF {
-			return fmt.Errorf("%w: the response ended after %d of %d bytes", errNetwork, blob.size, f.Size)
-		}
-		return err
-	}
-	waiting := progress.With(ctx, func() { progress.Tick(ctx); blob.touch() })
-	for furthest := blob.size; err == nil && blob.size < f.Size; furthest = blob.size {
-		err = d.client.retry(waiting, func() error {
-			if err := d.client.get(ctx, path, blob.size, receive); blob.size <= furthest || !errors.Is(err, errNetwork) {
-				return err
-			}
-			return nil // progress resets the retry limits
-		})
-	}
-	return err
-}
-
-// logProgress reports at intervals how much of f has arrived through body.
-func (d *downloader) logProgress(body io.Reader, f remoteFile, done int64) io.Reader {
-	lastTime, lastDone := time.Now(), done
-	return readerFunc(func(p []byte) (int, error) {
-		n, err := body.Read(p)
-		done += int64(n)
-		if elapsed := time.Since(lastTime); elapsed >= logInterval {
-			rate := int64(float64(done-lastDone) / elapsed.Seconds())
-			d.client.log("%s: %s of %s (%d%%), %s/s", f.Path, text.Bytes(done), text.Bytes(f.Size), 100*done/f.Size, text.Bytes(rate))
-			lastTime, lastDone = time.Now(), done
-		}
-		return n, err
-	})
 }

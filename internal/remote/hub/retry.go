@@ -73,7 +73,24 @@ func (c *client) retry(ctx context.Context, attempt func() error) error {
 		if delayed += pause; c.hasFallback || delayed > maxDelay {
 			return fmt.Errorf("%w; it asks for a retry in %v", err, e.delay)
 		}
-		c.log("warning: %v; retrying in %v, as it asks", err, pause)
-		_ = progress.Wait(ctx, pause) // the next attempt sees a cancellation
+		if c.delayRequests(pause) {
+			c.log("warning: %v; retrying in %v, as it asks", err, pause)
+		}
 	}
+}
+
+// delayRequests holds back all of the client's requests. It returns false if they already were.
+func (c *client) delayRequests(pause time.Duration) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	left := time.Until(c.notBefore)
+	c.notBefore = time.Now().Add(max(left, pause))
+	return left <= 0
+}
+
+func (c *client) awaitDelay(ctx context.Context) {
+	c.mu.Lock()
+	left := time.Until(c.notBefore)
+	c.mu.Unlock()
+	_ = progress.Wait(ctx, left) // the request sees a cancellation
 }

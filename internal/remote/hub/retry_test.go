@@ -17,7 +17,14 @@ type roundTripper http.HandlerFunc
 func (serve roundTripper) RoundTrip(r *http.Request) (*http.Response, error) {
 	w := httptest.NewRecorder()
 	serve(w, r)
-	return w.Result(), nil
+	resp := w.Result()
+	resp.Request = r
+	return resp, nil
+}
+
+func (f *fixture) useTransport(t http.RoundTripper) {
+	transport = t
+	f.Cleanup(func() { transport = newTransport() })
 }
 
 // limit answers the paths that contain part with status and header until window has passed, and
@@ -25,7 +32,7 @@ func (serve roundTripper) RoundTrip(r *http.Request) (*http.Response, error) {
 func (f *fixture) limit(part string, status int, header string, window time.Duration) *int {
 	rejected, end := new(int), time.Now().Add(window)
 	name, value, _ := strings.Cut(header, ": ")
-	httpClient.Transport = roundTripper(func(w http.ResponseWriter, r *http.Request) {
+	f.useTransport(roundTripper(func(w http.ResponseWriter, r *http.Request) {
 		if !strings.Contains(r.URL.Path, part) || !time.Now().Before(end) {
 			f.hub.ServeHTTP(w, r)
 			return
@@ -33,8 +40,7 @@ func (f *fixture) limit(part string, status int, header string, window time.Dura
 		*rejected++
 		w.Header().Set(name, value)
 		w.WriteHeader(status)
-	})
-	f.Cleanup(func() { httpClient.Transport = nil })
+	}))
 	return rejected
 }
 
