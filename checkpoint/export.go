@@ -1,6 +1,7 @@
 package checkpoint
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -212,10 +213,8 @@ func (x *Export) shards(copied []safetensors.Tensor) []shard {
 	return list
 }
 
-// exportChunk is the number of elements that are converted and written at once.
-const exportChunk = 4 * floats.PieceLen
-
-func (x *Export) writeShard(w io.Writer, s shard) error {
+// writeShard computes each chunk on all cores while the previous one is written.
+func (x *Export) writeShard(w io.Writer, s shard) (err error) {
 	entries := make([]safetensors.Entry, len(s.tensors))
 	for i, t := range s.tensors {
 		entries[i] = t.Entry
@@ -228,22 +227,25 @@ func (x *Export) writeShard(w io.Writer, s shard) error {
 	if _, err := w.Write(header); err != nil {
 		return err
 	}
-	values, encoded := make([]float32, exportChunk), make([]byte, 4*exportChunk)
+	var writes floats.Pipeline[byte]
+	defer func() { err = cmp.Or(err, writes.Wait()) }()
+	values := make([]float32, floats.ChunkLen())
 	for _, t := range s.tensors {
 		size := int(t.DType.Size())
 		if t.param == "" {
-			if err := copyTensor(w, t.Tensor); err != nil {
+			if err := writes.Consume(func() error { return copyTensor(w, t.Tensor) }); err != nil {
 				return err
 			}
 			continue
 		}
-		for first := t.first; first < t.first+t.n; first += exportChunk {
-			n := min(exportChunk, t.first+t.n-first)
+		for first := t.first; first < t.first+t.n; first += len(values) {
+			n := min(len(values), t.first+t.n-first)
 			if err := x.Weight(t.param, first, values[:n]); err != nil {
 				return err
 			}
+			encoded := writes.Buffer(n * size)
 			floats.InPieces(n, func(begin, end int) { x.encode(encoded[begin*size:], values[begin:end], t.DType, t.param, first+begin) })
-			if _, err := w.Write(encoded[:n*size]); err != nil {
+			if err := writes.Consume(func() error { _, err := w.Write(encoded); return err }); err != nil {
 				return err
 			}
 		}

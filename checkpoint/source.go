@@ -86,8 +86,9 @@ func (x *Export) openSource() (*Weights, error) {
 
 // copyTensor writes a source tensor in pieces, which it then unmaps.
 func copyTensor(w io.Writer, t safetensors.Tensor) error {
-	for begin := 0; begin < len(t.Data); begin += exportChunk {
-		end := min(begin+exportChunk, len(t.Data))
+	const chunk = 1 << 20
+	for begin := 0; begin < len(t.Data); begin += chunk {
+		end := min(begin+chunk, len(t.Data))
 		if _, err := w.Write(t.Data[begin:end]); err != nil {
 			return err
 		}

@@ -180,13 +180,16 @@ func (w *Weights) Digest(ctx context.Context) (string, error) {
 	return digest(ctx, tensors)
 }
 
+// digestPiece is the bytes that are hashed together. Stored digests depend on it.
+const digestPiece = 1 << 18
+
 func digest(ctx context.Context, tensors []safetensors.Tensor) (string, error) {
 	h := sha256.New()
 	for _, t := range tensors {
-		sums := make([][sha256.Size]byte, (len(t.Data)+floats.PieceLen-1)/floats.PieceLen)
-		floats.InPieces(len(t.Data), func(begin, end int) {
+		sums := make([][sha256.Size]byte, (len(t.Data)+digestPiece-1)/digestPiece)
+		floats.InPiecesOf(digestPiece, len(t.Data), func(begin, end int) {
 			if ctx.Err() == nil {
-				sums[begin/floats.PieceLen] = sha256.Sum256(t.Data[begin:end])
+				sums[begin/digestPiece] = sha256.Sum256(t.Data[begin:end])
 				progress.Tick(ctx)
 			}
 		})

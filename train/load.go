@@ -10,6 +10,8 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/adapter"
+	"github.com/gofsdp/gofsdp/internal/floats"
+	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -68,6 +70,26 @@ func (r *Run) setWeights() error {
 			r.rowCopies.apply(head{r.weights, cfg}, first, dst)
 		}
 	}, r.tick)
+}
+
+// writeShards sets this rank's part of the parameters, without any collective. It reads each
+// chunk while the previous one is converted and uploaded.
+func writeShards(e *fsdp.Engine, params []model.Param, read adapter.ReadFunc, tick func()) error {
+	var uploads floats.Pipeline[float32]
+	defer uploads.Wait() // if read panics, the engine is closed
+	chunk := floats.ChunkLen()
+	for _, p := range params {
+		begin, n := e.Owned(p.Name)
+		for first := begin; first < begin+n; first += chunk {
+			values := uploads.Buffer(min(chunk, begin+n-first))
+			read(p.Name, first, values)
+			tick()
+			if err := uploads.Consume(func() error { return e.WriteOwned(p.Name, first, values) }); err != nil {
+				return err
+			}
+		}
+	}
+	return uploads.Wait()
 }
 
 // initialWeights reads the model's files, which must be open, or makes fresh weights.

@@ -179,22 +179,5 @@ func weightsOrRandom(weights *checkpoint.Weights, cfg model.Config, seed uint64)
 	return weights.Read
 }
 
-// writeShards sets this rank's part of the parameters piece by piece, without any collective.
-func writeShards(e *fsdp.Engine, params []model.Param, read adapter.ReadFunc, tick func()) error {
-	buffer := make([]float32, pieceLen)
-	for _, p := range params {
-		first, n := e.Owned(p.Name)
-		for end := first + n; first < end; first += len(buffer) {
-			values := buffer[:min(len(buffer), end-first)]
-			read(p.Name, first, values)
-			tick()
-			if err := e.WriteOwned(p.Name, first, values); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
 // pieceLen is the elements of a parameter that pass to or from an engine at once.
 const pieceLen = 1 << 20

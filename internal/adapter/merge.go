@@ -61,26 +61,44 @@ func readDequantized(base ReadFunc, param string, size, first int, dst []float32
 	}
 	base(param, from, blocks)
 	floats.InPieces(len(blocks), func(begin, end int) { nf4.Round(blocks[begin:end]) })
-	copy(dst, blocks[first-from:])
+	if len(blocks) != len(dst) {
+		copy(dst, blocks[first-from:])
+	}
 }
 
 // addUpdate adds Scale·BA to dst, the elements of a module's matrix from first on. The
 // matrices of experts follow each other.
 func addUpdate(dst []float32, first int, m lora.Module, a, b []float32) {
-	sums := make([]float32, m.In)
+	var sums [1024]float32
 	for len(dst) > 0 {
 		row, column := first/m.In, first%m.In
-		sum := sums[:min(len(dst), m.In-column)]
-		clear(sum)
-		for k, factor := range b[row*m.Rank:][:m.Rank] {
-			for i, v := range a[(row/m.Out*m.Rank+k)*m.In+column:][:len(sum)] {
-				sum[i] += factor * v
-			}
-		}
+		sum := sums[:min(len(sums), len(dst), m.In-column)]
+		combineRows(sum, b[row*m.Rank:][:m.Rank], a[row/m.Out*m.Rank*m.In+column:], m.In)
 		for i, v := range sum {
 			dst[i] += float32(m.Scale) * v
 		}
 		first, dst = first+len(sum), dst[len(sum):]
+	}
+}
+
+// combineRows sets sum to the rows of a, which are stride apart, weighted by factors. It adds four
+// rows per pass, in the order of one at a time.
+func combineRows(sum, factors, a []float32, stride int) {
+	clear(sum)
+	row := func(k int) []float32 { return a[k*stride:][:len(sum)] }
+	k := 0
+	for ; k+4 <= len(factors); k += 4 {
+		f0, f1, f2, f3 := factors[k], factors[k+1], factors[k+2], factors[k+3]
+		a0, a1, a2, a3 := row(k), row(k+1), row(k+2), row(k+3)
+		for i, s := range sum {
+			sum[i] = s + f0*a0[i] + f1*a1[i] + f2*a2[i] + f3*a3[i]
+		}
+	}
+	for ; k < len(factors); k++ {
+		factor := factors[k]
+		for i, v := range row(k) {
+			sum[i] += factor * v
+		}
 	}
 }
 

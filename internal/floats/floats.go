@@ -4,9 +4,7 @@ package floats
 import (
 	"encoding/binary"
 	"math"
-	"runtime"
 	"sync"
-	"sync/atomic"
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/safetensors"
@@ -14,29 +12,6 @@ import (
 
 // le is the order of bytes in a file.
 var le = binary.LittleEndian
-
-// PieceLen is the elements that one core converts at a time: 1 MiB of float32.
-const PieceLen = 1 << 18
-
-// InPieces divides 0 to n into pieces of PieceLen, processes them on all cores
-// and waits. One tensor per core would not balance: the embedding dominates.
-func InPieces(n int, do func(begin, end int)) {
-	pieces := (n + PieceLen - 1) / PieceLen
-	var next atomic.Int64
-	work := func() {
-		for i := int(next.Add(1)) - 1; i < pieces; i = int(next.Add(1)) - 1 {
-			do(i*PieceLen, min(n, (i+1)*PieceLen))
-		}
-	}
-	var wait sync.WaitGroup
-	for worker := 1; worker < min(pieces, workers()); worker++ {
-		wait.Go(work)
-	}
-	work()
-	wait.Wait()
-}
-
-func workers() int { return runtime.GOMAXPROCS(0) }
 
 // Readable tells whether Decode knows the type.
 func Readable(typ safetensors.DType) bool {
