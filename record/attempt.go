@@ -34,6 +34,10 @@ type Attempt struct {
 
 	Phases    []Phase     `json:"phases,omitempty"`     // it ended, or still is, in the last one
 	RankStats []RankStats `json:"rank_stats,omitempty"` // sorted by rank
+
+	// PhaseTimes divides the attempt's time as gofsdp plan predicts it: startup, download, load,
+	// training, evaluation, samples, checkpoints and export. Earlier releases did not record it.
+	PhaseTimes []Phase `json:"phase_times,omitempty"`
 }
 
 // Node is a machine's part in an attempt.

@@ -1,6 +1,6 @@
 package record
 
-// Phase is the time that an attempt has spent in one phase. The names are, in order:
+// Phase is the time that an attempt has spent in one phase. The names in Attempt.Phases are, in order:
 // place, register, prepare, connect, load, train, export and evaluate.
 type Phase struct {
 	Name    string  `json:"name"`

@@ -58,6 +58,7 @@ func newCoordinator(cfg config.Config, o Options) (*coordinator, error) {
 	c.log.out, c.warnf = o.Stderr, c.log.warnf
 	b := config.Bind(&s.Config)
 	defaultDeadline := s.Config.Run.Processes.Deadline
+	cfg.Run.Checkpoint.Final = cmp.Or(cfg.Run.Checkpoint.Final, s.Config.Run.Checkpoint.Final) // Go code may predate the field
 	s.Config = cfg
 	c.configFile = b.Marshal()
 	if o.Binding != nil {
@@ -136,6 +137,7 @@ func (c *coordinator) handle(rank int, e event) error {
 	if e.Exported { // before anything writes run.json
 		c.storage.exported(e.Trained)
 	}
+	c.monitor.timer.observe(time.Now(), rank, e)
 	c.track(e)
 	switch {
 	case e.Errors != nil:

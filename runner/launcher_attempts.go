@@ -114,10 +114,12 @@ func (c *coordinator) runAttempt(ctx context.Context) (err error) {
 	s, number := c.spec.Config.Scaling, len(c.rec.Attempts)
 	c.rec.Attempts = append(c.rec.Attempts, record.NewAttempt(number, s.Nodes, s.Workers/s.Nodes))
 	c.attempt().ResumedStep, c.attempt().ResumedFrom = c.spec.Resume.Step, c.spec.Resume.Dir
+	c.monitor.timer = newPhaseTimer(start)
+	c.attempt().PhaseTimes = c.monitor.timer.times
 	c.track(event{Phase: "place"})
 	defer func() {
 		if !errors.Is(err, errLauncherBlocked) {
-			c.handle(0, event{}) // times the last phase
+			c.handle(0, event{ended: true}) // times the last phase
 		}
 	}()
 	if c.spec.Resume.Step > 0 {

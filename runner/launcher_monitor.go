@@ -17,6 +17,7 @@ const recordInterval = 30 * time.Second
 // monitor is the coordinator's view of a run's progress, for run.json and Prometheus.
 type monitor struct {
 	phaseBegan, written time.Time
+	timer               *phaseTimer // of the current attempt
 	state               metrics.State
 	server              *metrics.Server // nil unless run.metrics.listen is set
 }

@@ -73,6 +73,7 @@ func (r *preparedRank) execute(ctx context.Context) (err error) {
 	stats.send() // the planned memory explains a rank that is killed while loading
 	defer stats.send()
 	defer func() { err = r.failed(err) }()
+	r.timePhase(progress.Startup)
 	if err := r.connect(); err != nil {
 		return err
 	}
@@ -117,6 +118,7 @@ func (r *registeredRank) failed(err error) error {
 // of all ranks, if that can be measured.
 func (r *preparedRank) load(ctx context.Context) (peakFLOPS float64, _ error) {
 	r.enter("load")
+	r.timePhase(progress.Load)
 	if err := r.selfTest(); err != nil {
 		return 0, err
 	}
@@ -182,6 +184,17 @@ func (r *rank) enter(phase string) {
 
 func (r *rank) reportPhase(phase string) {
 	r.session.send(event{Phase: phase}) // fails only if the run has already ended
+}
+
+// timePhase charges the run's time from now on to one of progress.Phases.
+func (r *rank) timePhase(phase string) {
+	r.send(event{TimedPhase: phase}) // fails only if the run has already ended
+}
+
+// timeDownload charges the run's time to the download until done is called, on any rank.
+func (r *rank) timeDownload() (done func()) {
+	r.session.send(event{TimedPhase: progress.Download})
+	return func() { r.session.send(event{TimedPhase: progress.Load}) }
 }
 
 // endPhase is a barrier at which all ranks stop if any of them was asked to.

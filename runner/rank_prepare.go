@@ -14,6 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/modelcard"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/progress"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
@@ -50,6 +51,7 @@ type preparedRank struct {
 // the work; the others then open its results.
 func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err error) {
 	r.enter("prepare")
+	r.timePhase(progress.Load)
 	var run *train.Run
 	defer func() {
 		if err != nil && ctx.Err() != nil { // the error is only that of the interrupted work
@@ -125,10 +127,7 @@ func (r *registeredRank) newPlace() train.Place {
 		Ranks: s.Workers, Rank: r.start.Rank, HostRanks: hostRanks, Sharding: s.Layout(),
 		Flight: r.flight.Flight, Apart: r.choice.Limits(s, meshOf(s)), Progress: r.watchdog.tick,
 		Join: func(p *fsdp.Plan) (fsdp.Comms, error) { return p.Mesh.Comms(r.backend.Comms), nil },
-		Meet: func() error {
-			_, err := r.Exchange(r.session.Context(), "weights", nil)
-			return err
-		},
+		Meet: r.meet,
 	}
 	if s.Workers == 1 {
 		place.Sharding = fsdp.Sharding{Offload: s.Sharding.Offload} // the rest needs peers
@@ -143,12 +142,14 @@ func (r *registeredRank) prepareNode(ctx context.Context, work train.Work, place
 	if err := r.storage.checkAccess(ctx); err != nil {
 		return run, in, fmt.Errorf("run.storage_path: %w", err)
 	}
+	downloaded := r.timeDownload()
 	if err := fetch.PinnedData(ctx, &work.Data, &work.Train.Task.Path, r.rec.DatasetRevisions, r.logf); err != nil {
 		return run, in, err
 	}
 	if work.Model, err = r.fetchModel(ctx, work, use); err != nil {
 		return run, in, err
 	}
+	downloaded()
 	logf := r.logf
 	if r.start.Rank != 0 {
 		logf = nil // every node would print the same lines

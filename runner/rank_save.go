@@ -6,13 +6,14 @@ import (
 	"errors"
 	"io"
 	"maps"
-	"math"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/progress"
 	"github.com/gofsdp/gofsdp/internal/trainstate"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -20,17 +21,23 @@ import (
 // saver writes a rank's shard of each checkpoint. The launcher commits them.
 type saver struct {
 	*preparedRank
-	console   *train.Console
-	staging   *fsdp.StateCopy // allocated at the first asynchronous save
-	async     bool            // the host has memory for the staging copy
-	writing   sync.WaitGroup
-	lastStep  int // of the last checkpoint that was loaded or begun
-	lastTime  time.Time
-	nextCheck int // the step at which to look at the clock again
+	console  *train.Console
+	staging  *fsdp.StateCopy // allocated at the first asynchronous save
+	async    bool            // the host has memory for the staging copy
+	writing  sync.WaitGroup
+	lastStep int // of the last checkpoint that was loaded or begun
+
+	clock        checkpointClock
+	nextCheck    int           // the step at which to look at the clock again
+	trained      float64       // Summary.Seconds after the previous step
+	saveTime     atomic.Int64  // a time.Duration: of this rank's last save, and at first an estimate
+	pause        time.Duration // of training, in the last save
+	skippedFinal bool          // run.checkpoint.final left the last step unsaved
 }
 
 func (r *preparedRank) newSaver() *saver {
-	s := &saver{preparedRank: r, lastStep: r.spec.Resume.Step}
+	s := &saver{preparedRank: r, lastStep: r.spec.Resume.Step, trained: r.spec.Resume.Seconds}
+	s.saveTime.Store(int64(trainstate.AssumedSaveTime(checkpointBytes(r.run))))
 	used, limit := r.run.Plan.Bytes()+r.choice.HostOverhead(r.cfg.Scaling), r.backend.Device.Info().Memory
 	if gpu := r.place.Apart; gpu != nil {
 		_, used = gpu.Needs(r.run.Plan)
@@ -49,9 +56,9 @@ func (s *saver) enabled() bool {
 	return s.checkpoints != keepNone && s.cfg.Run.Checkpoint.Every != "off"
 }
 
-// attach makes the run call afterStep, and starts the clock.
+// attach makes the run call afterStep.
 func (s *saver) attach(ctx context.Context, console *train.Console, report train.Reporter) {
-	if s.console, s.lastTime = console, time.Now(); !s.enabled() {
+	if s.console, s.clock.stepEnded = console, time.Now(); !s.enabled() {
 		return
 	}
 	s.run.AfterStep = func(sum train.Summary) error { return s.afterStep(ctx, sum, report) }
@@ -84,20 +91,12 @@ func (s *saver) close() error {
 // afterStep saves a checkpoint if one is due. It is collective.
 func (s *saver) afterStep(ctx context.Context, sum train.Summary, report train.Reporter) error {
 	steps, period := s.cfg.Run.Checkpoint.Interval()
-	if steps > 0 && sum.Steps%steps != 0 || sum.Steps < s.nextCheck {
+	if steps > 0 && sum.Steps%steps != 0 {
 		return nil
 	}
 	if period > 0 {
-		// Rank 0's clock decides. Checking again after half the remaining time takes only
-		// a few messages per interval.
-		elapsed := max(time.Since(s.lastTime), 1)
-		left := float64(period-elapsed) / float64(elapsed) * float64(sum.Steps-s.lastStep)
-		all, err := allGather(s.rank, "checkpoint clock", int(math.Ceil(left/2)))
-		if err != nil {
+		if due, err := s.timeIsUp(sum, period); !due {
 			return err
-		}
-		if s.nextCheck = sum.Steps + all[0]; all[0] > 0 {
-			return nil
 		}
 	}
 	if s.scored() && sum.Evaluated != sum.Steps {
@@ -111,21 +110,51 @@ func (s *saver) afterStep(ctx context.Context, sum train.Summary, report train.R
 			return err
 		}
 	}
+	defer s.timePhase(progress.Training)
 	return s.save(sum, s.async)
+}
+
+// timeIsUp reports whether a timed checkpoint is due. It is collective, and rank 0's clock decides.
+func (s *saver) timeIsUp(sum train.Summary, period time.Duration) (bool, error) {
+	t := s.run.Work.Train
+	evaluated, evaluatesNext := sum.Evaluated == sum.Steps, t.EvalEvery > 0 && (sum.Steps+1)%t.EvalEvery == 0
+	s.clock.observe(time.Now(), time.Duration((sum.Seconds-s.trained)*float64(time.Second)), evaluated)
+	if s.trained = sum.Seconds; sum.Steps < s.nextCheck && !evaluated && !evaluatesNext {
+		return false, nil
+	}
+	steps := s.clock.stepsUntil(period)
+	if s.cfg.Run.Checkpoint.Every == "auto" {
+		save := max(time.Duration(s.saveTime.Load()), s.pause)
+		period = trainstate.AutoInterval(s.run.Plan.Adapter != nil, save, s.pause)
+		steps = s.clock.stepsUntilAuto(period, save, t.StepsOver(s.run.Data.Train)-sum.Steps, evaluatesNext || s.scored())
+	}
+	all, err := allGather(s.rank, "checkpoint clock", steps)
+	if err != nil {
+		return false, err
+	}
+	s.nextCheck = sum.Steps + all[0]
+	return all[0] == 0, nil
 }
 
 // finish saves the last step of a run that finished or was stopped, so that it can be
 // continued. After a failure it only waits for the last write.
-func (s *saver) finish(ctx context.Context, sum train.Summary, failed bool) error {
+func (s *saver) finish(ctx context.Context, sum train.Summary, failed bool) (err error) {
 	finished := !sum.Interrupted
 	unsaved := sum.Steps > s.lastStep || finished && sum.Steps == s.spec.Resume.Step && s.spec.Resume.OwnBytes == 0
 	infrastructureCheck := finished && s.cfg.Data.Random() && s.cfg.Run.Checkpoint.Every == "auto"
-	if failed || !unsaved || infrastructureCheck || finished && s.cfg.Run.Checkpoint.Final == "never" {
+	needed := !failed && unsaved && !infrastructureCheck
+	if needed && finished {
+		if s.skippedFinal, err = s.skipFinal(ctx); err != nil {
+			return err
+		}
+	}
+	if !needed || s.skippedFinal {
 		s.awaitWrite()
 		return nil
 	}
 	// The final evaluation covers all sequences, and a stop has no time for that many.
 	if s.scored() && s.cfg.Train.EvalPacks > 0 {
+		s.timePhase(progress.Evaluation)
 		if err := s.score(context.WithoutCancel(ctx), &sum); err != nil {
 			return err
 		}
@@ -135,6 +164,7 @@ func (s *saver) finish(ctx context.Context, sum train.Summary, failed bool) erro
 
 // awaitWrite waits for an asynchronous save to end.
 func (s *saver) awaitWrite() {
+	s.timePhase(progress.Checkpoints)
 	s.watchdog.enter("checkpoint")
 	defer s.watchdog.enter("")
 	s.writing.Wait()
@@ -143,6 +173,7 @@ func (s *saver) awaitWrite() {
 // save writes the rank's state, unless its replicas have diverged. If async, training pauses only for a copy.
 func (s *saver) save(sum train.Summary, async bool) error {
 	start := time.Now()
+	s.timePhase(progress.Checkpoints)
 	s.watchdog.enter("checkpoint")
 	defer s.watchdog.enter("")
 	err := s.checkReplicas(sum.Steps)
@@ -167,7 +198,8 @@ func (s *saver) save(sum train.Summary, async bool) error {
 	if pause := time.Since(start); async && err == nil {
 		s.writing.Go(func() { s.write(sum, best, s.staging.Read, start, pause) })
 	}
-	s.lastStep, s.lastTime = sum.Steps, time.Now()
+	now := time.Now()
+	s.lastStep, s.pause, s.clock.since, s.clock.stepEnded = sum.Steps, now.Sub(start), now, now
 	return err
 }
 
@@ -237,5 +269,6 @@ func (s *saver) write(sum train.Summary, best []byte, read stateReader, start ti
 	}
 	shard.Error, shard.Elapsed = oneLine(err), time.Since(start)
 	shard.Pause = cmp.Or(pause, shard.Elapsed)
+	s.saveTime.Store(int64(shard.Elapsed))
 	s.session.send(event{Shard: &shard}) // fails only if the run has already ended
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/modelcard"
+	"github.com/gofsdp/gofsdp/internal/progress"
 	"github.com/gofsdp/gofsdp/internal/rss"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
@@ -20,6 +21,8 @@ import (
 func (r *preparedRank) train(ctx context.Context, peakFLOPS float64, saver *saver, stats *statsReporter) (err error) {
 	r.watchdog.enter("") // the collective timeout covers steps, which may be long
 	r.reportPhase("train")
+	r.timePhase(progress.Training)
+	saver.clock.since = time.Now() // a checkpoint also keeps the work before step 1
 	if err := r.send(event{Record: &r.rec, Started: true}); err != nil {
 		return err
 	}
@@ -27,9 +30,11 @@ func (r *preparedRank) train(ctx context.Context, peakFLOPS float64, saver *save
 	r.flight.arm(r.start.Dir)
 	r.printf("%s: %s; results in %s\n", r.run.Model.Name, r.run.Outline(), r.storage.location())
 	if err = r.computeReference(ctx); err == nil {
+		r.timePhase(progress.Evaluation)
 		err = r.run.EvaluateTaskBefore(ctx, r.printLine)
 	}
 	if err == nil {
+		r.timePhase(progress.Samples)
 		r.rec.HeldOutSamples, err = r.run.SampleBefore(ctx, r.printLine)
 	}
 	if errors.Is(err, context.Canceled) {
@@ -38,6 +43,7 @@ func (r *preparedRank) train(ctx context.Context, peakFLOPS float64, saver *save
 	} else if err != nil {
 		return err
 	}
+	r.timePhase(progress.Training)
 	r.traceSteps()
 
 	flops := r.run.Plan.ModelFLOPs(1, 1)
@@ -82,9 +88,14 @@ func (r *preparedRank) train(ctx context.Context, peakFLOPS float64, saver *save
 		err = r.reportThroughput(sum, r.readEFACounters().since(before))
 	}
 	if err == nil && !sum.Interrupted {
-		sum, err = r.run.RestoreBest(ctx, sum, r.printLine)
+		r.timePhase(progress.Evaluation)
+		restoring := ctx
+		if saver.skippedFinal { // a run that stopped here would have no checkpoint to resume from
+			restoring = context.WithoutCancel(ctx)
+		}
+		sum, err = r.run.RestoreBest(restoring, sum, r.printLine)
 	}
-	if err := r.export(sum, saver.lastStep > 0, err); err != nil {
+	if err := r.export(sum, saver, err); err != nil {
 		return err
 	}
 	if sum.Interrupted {
@@ -124,14 +135,15 @@ func (r *rank) inLockstep(err error) bool {
 
 // export writes the model if training, which ended with err, left usable weights and
 // all ranks can still take part. It returns err with its own error.
-func (r *preparedRank) export(sum train.Summary, hasCheckpoint bool, err error) error {
+func (r *preparedRank) export(sum train.Summary, saver *saver, err error) error {
 	if err == nil && !sum.Interrupted { // otherwise the attempt ended in training
 		r.reportPhase("export")
 	}
+	r.timePhase(progress.Export)
 	r.watchdog.enter("export")
 	defer r.watchdog.enter("")
 	where := "there are no weights to keep"
-	if hasCheckpoint {
+	if saver.lastStep > 0 {
 		where = "the model was not exported"
 	}
 	if sum.Steps > 0 && sum.Finite() && r.inLockstep(err) {
@@ -151,6 +163,9 @@ func (r *preparedRank) export(sum train.Summary, hasCheckpoint bool, err error) 
 		}
 		if exportErr == nil { // no rank may report err, and so abort the run, before the commit
 			exportErr = r.place.Meet()
+		}
+		if exportErr != nil && saver.skippedFinal {
+			exportErr = saver.saveAfterFailedExport(sum, exportErr)
 		}
 		if exportErr != nil {
 			where, err = "the weights could not be written", errors.Join(err, exportErr)
@@ -180,6 +195,9 @@ func (r *preparedRank) writeExports(sum train.Summary, finished bool) (where str
 		if err := r.storage.export(adapterDir, r.withCard(modelcard.Adapter, training, r.run.ExportAdapterTo)); err != nil {
 			return "", err
 		}
+		if err := r.place.Meet(); err != nil { // the peers learn here of a failed commit
+			return "", err
+		}
 		merge, err := allGather(r.rank, "merge", finished && r.run.Work.Train.LoRA.Merge) // rank 0 has checked the disk
 		if dirs, kind = exportDirs, modelcard.Merged; err != nil || !merge[0] {
 			return r.storage.describe([]exportDir{adapterDir}), err
@@ -195,6 +213,7 @@ func (r *preparedRank) writeExports(sum train.Summary, finished bool) (where str
 // compares with the baseline.
 func (r *preparedRank) assess(ctx context.Context, sum train.Summary) error {
 	r.reportPhase("evaluate")
+	r.timePhase(progress.Samples)
 	for _, prompt := range r.cfg.Train.Sample.Prompts {
 		r.printf("\n--- %q continued:\n%s", prompt, prompt)
 		var sample []byte
@@ -214,6 +233,7 @@ func (r *preparedRank) assess(ctx context.Context, sum train.Summary) error {
 	} else if err != nil { // the model is already exported
 		r.logf("warning: the report will have no tuned replies: %s", oneLine(err))
 	}
+	r.timePhase(progress.Evaluation)
 	if r.rec.Task, err = r.run.EvaluateTask(ctx, r.printLine); r.rec.Task != nil {
 		err = r.place.Meet() // a missed threshold must not abort a peer's last collective
 	}

@@ -12,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -81,6 +82,9 @@ func TestRecordDescribesClusterRun(t *testing.T) {
 		}
 	}
 	wantPhases(t, a, "place register prepare connect load train export evaluate")
+	if len(a.PhaseTimes) != 8 || slices.ContainsFunc(a.PhaseTimes, func(p record.Phase) bool { return p.Seconds <= 0 }) {
+		t.Errorf("phase times %v", a.PhaseTimes)
+	}
 	if a.LastStep != 3 || len(a.RankStats) != 4 || len(rec.Samples) != 1 || rec.Samples[0].Text == "" {
 		t.Errorf("last step %d, %d ranks, samples %q", a.LastStep, len(a.RankStats), rec.Samples)
 	}

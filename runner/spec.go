@@ -125,7 +125,7 @@ func rankEnvironment(start launcher.Start, _ []string) ([]string, error) {
 	return append(append(env, vars...), warningsVariable+"="+strings.Join(warnings, "\n")), dir.MakeEvidence()
 }
 
-// event is a report from a rank to the launcher. Only Phase, Stats, Node, Shard, Damaged and
+// event is a report from a rank to the launcher. Only Phase, TimedPhase, Stats, Node, Shard, Damaged and
 // Errors come from ranks other than 0.
 type event struct {
 	Phase    string            `json:",omitempty"` // that the rank enters
@@ -141,6 +141,9 @@ type event struct {
 	Shard    *savedShard       `json:",omitempty"`
 	Damaged  bool              `json:",omitempty"` // the rank could not load its part of the checkpoint
 	Errors   []string          `json:",omitempty"` // the rank's input errors
+
+	TimedPhase string `json:",omitempty"` // the one of progress.Phases that the rank enters
+	ended      bool   // from the launcher itself: the attempt is over
 }
 
 // evaluation carries floats as bits, because JSON has no NaN.

@@ -115,17 +115,7 @@ func (r *run) barCharts() []barChart {
 			steps.Bars = append(steps.Bars, b)
 		}
 	}
-	phases := barChart{Title: "Time per phase, all attempts"}
-	for _, a := range r.Attempts {
-		for _, p := range a.Phases {
-			i := slices.IndexFunc(phases.Bars, func(b bar) bool { return b.Label == p.Name })
-			if i < 0 {
-				i, phases.Bars = len(phases.Bars), append(phases.Bars, bar{Label: p.Name})
-			}
-			phases.Bars[i].Value += p.Seconds
-			phases.Bars[i].Text = seconds(phases.Bars[i].Value)
-		}
-	}
+	phases := phaseChart(r.phaseTimes())
 	if gpu.Bars == nil {
 		return []barChart{steps.fit(), host.fit(), phases.fit()}
 	}

@@ -23,6 +23,7 @@ type Report struct {
 	Inputs  []Input  `json:"inputs"`
 
 	HeldOutSamples []record.HeldOutSample `json:"held_out_samples,omitempty"`
+	PhaseTimes     []record.Phase         `json:"phase_times,omitempty"` // of all attempts
 
 	run      *run
 	location string
@@ -53,6 +54,7 @@ func baseName(location string) string {
 
 func newReport(r *run) *Report {
 	report := &Report{Entry: r.entry(), Failure: r.failure(), Claims: r.claims(), Results: r.results(), HeldOutSamples: r.HeldOutSamples, run: r, location: r.name}
+	report.PhaseTimes = r.phaseTimes()
 	inputs := r.inputs()
 	for _, key := range inputs.keys() {
 		report.Inputs = append(report.Inputs, Input{key.group, key.name, inputs.value(key)})
@@ -139,6 +141,7 @@ func (r *Report) print(p *printer) {
 		replies.print(p)
 	}
 	infrastructure.print(p)
+	p.table([]string{"Phase", "Time", "Share"}, phaseRows(r.PhaseTimes))
 }
 
 // section is the claims and results on one subject.

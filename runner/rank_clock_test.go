@@ -1,0 +1,70 @@
+package runner
+
+import (
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/gofsdp/gofsdp/internal/trainstate"
+)
+
+// clockRun simulates a run under every: auto.
+type clockRun struct {
+	adapter                       bool
+	steps, evalEvery              int
+	step, evaluation, save, pause time.Duration
+}
+
+// simulate returns the most work that a lost node could cost, the number of saves and the run's duration.
+func (r clockRun) simulate() (worstLoss time.Duration, saves int, total time.Duration) {
+	var now time.Time
+	var pause time.Duration
+	c, nextCheck := checkpointClock{}, 0
+	for step := 1; step < r.steps; step++ {
+		evaluated, evaluatesNext := step%r.evalEvery == 0, (step+1)%r.evalEvery == 0
+		if now = now.Add(r.step); evaluated {
+			now = now.Add(r.evaluation)
+		}
+		if c.observe(now, r.step, evaluated); step < nextCheck && !evaluated && !evaluatesNext {
+			continue
+		}
+		worstLoss = max(worstLoss, now.Sub(c.since))
+		nextCheck = step + c.stepsUntilAuto(trainstate.AutoInterval(r.adapter, r.save, pause), r.save, r.steps-step, evaluatesNext)
+		if nextCheck == step {
+			worstLoss = max(worstLoss, now.Sub(c.since)+r.save)
+			saves, pause, now = saves+1, r.pause, now.Add(r.pause)
+			c.since, c.stepEnded = now, now
+		}
+	}
+	return worstLoss, saves, now.Sub(time.Time{})
+}
+
+func TestAutoCheckpointsBoundAdapterLoss(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	upTo := func(seconds int) time.Duration { return time.Duration(1+random.IntN(1000*seconds)) * time.Millisecond }
+	for range 500 {
+		r := clockRun{adapter: true, steps: 2000, evalEvery: 1 + random.IntN(200), step: upTo(1 + random.IntN(60)), evaluation: upTo(30), save: upTo(100)}
+		if loss, _, _ := r.simulate(); loss > 5*time.Minute {
+			t.Fatalf("%+v loses %v", r, loss)
+		}
+	}
+	long := clockRun{adapter: true, steps: 2000, evalEvery: 50, step: time.Second, evaluation: 3 * time.Minute, save: 15 * time.Second}
+	if loss, _, _ := long.simulate(); loss > 5*time.Minute {
+		t.Errorf("with long evaluations, a run loses %v", loss)
+	}
+}
+
+func TestAutoCheckpointsLimitPauses(t *testing.T) {
+	for _, gigabytes := range []int64{1, 25, 143, 500} {
+		save := trainstate.AssumedSaveTime(gigabytes * 1e9)
+		_, saves, total := clockRun{steps: 100_000, evalEvery: 100, step: 9 * time.Second, save: save, pause: save}.simulate()
+		if paused := time.Duration(saves) * save; saves == 0 || paused > total/10 {
+			t.Errorf("%d GB: %d saves pause %v of %v", gigabytes, saves, paused, total)
+		}
+	}
+	for minutes, want := range map[int]int{9: 0, 32: 0, 35: 1} {
+		if _, saves, _ := (clockRun{steps: 60 * minutes, evalEvery: 100, step: time.Second, save: 190 * time.Second}).simulate(); saves != want {
+			t.Errorf("a run of %d minutes saved %d times, want %d", minutes, saves, want)
+		}
+	}
+}

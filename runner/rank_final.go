@@ -1,0 +1,58 @@
+package runner
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/train"
+)
+
+// meetKey names the barrier that precedes each collective of loading and export.
+const meetKey = "weights"
+
+var errExportAbandoned = errors.New("rank 0 could not write the export")
+
+// meet implements train.Place.Meet. Rank 0 may end an export here; see saveAfterFailedExport.
+func (r *rank) meet() error {
+	values, err := r.Exchange(r.session.Context(), meetKey, nil)
+	if err == nil && len(values[0]) > 0 {
+		return errExportAbandoned
+	}
+	return err
+}
+
+// skipFinal reports whether a run that finished training leaves its last step unsaved. After a stop
+// request, the export may not have time to finish. It is collective.
+func (s *saver) skipFinal(ctx context.Context) (bool, error) {
+	if s.cfg.Run.Checkpoint.Final != "never" {
+		return false, nil
+	}
+	stops, err := allGather(s.rank, "final checkpoint", ctx.Err() != nil)
+	return !slices.Contains(stops, true), err
+}
+
+// saveAfterFailedExport saves the skipped final checkpoint if rank 0 could not write the export,
+// because the trained weights exist nowhere else. It returns the rank's error.
+func (s *saver) saveAfterFailedExport(sum train.Summary, exportErr error) error {
+	ended := s.session.Context()
+	switch code := exit.CodeOr(s.choice.Classify(ended, exportErr), exit.Failure); {
+	case errors.Is(exportErr, errExportAbandoned):
+		if err := s.save(sum, false); err != nil {
+			return err
+		}
+		<-ended.Done() // the launcher names the rank that fails first
+		return context.Cause(ended)
+	case s.start.Rank != 0 || code != exit.Failure && code != exit.Usage || errors.As(exportErr, new(divergedError)):
+		return exportErr
+	}
+	if _, err := s.Exchange(ended, meetKey, []byte("abandoned")); err != nil {
+		return exportErr
+	}
+	s.printf("the export failed, so the last step is saved despite run.checkpoint.final; to export it, resume the run or use gofsdp checkpoint export\n")
+	if sum.Restored > 0 {
+		s.printf("note: that checkpoint has the weights of step %d (train.export_best)\n", sum.Restored)
+	}
+	return errors.Join(exportErr, s.save(sum, false))
+}
