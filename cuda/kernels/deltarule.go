@@ -13,7 +13,8 @@ func init() {
 		registerKernels(kernelsOf[deltaRuleArgs]("deltarule", "delta_rule"+height, deltaThreads, 3))
 		registerKernels(kernelsOf[deltaRuleArgs]("deltarule", "delta_rule_decode"+height, deltaThreads, 3))
 		registerKernels(kernelsOf[deltaRuleBackwardArgs]("deltarule_backward", "delta_rule_backward_values"+height, deltaThreads, 3))
-		registerKernels(kernelsOf[deltaRuleBackwardArgs]("deltarule_backward", "delta_rule_backward_keys"+height, deltaThreads, 2))
+		registerKernels(kernelsOf[deltaRuleBackwardArgs]("deltarule_backward", "delta_rule_backward_keys"+height, deltaThreads, 2)[:1]) // fp32
+		registerKernels(kernelsOf[deltaRuleBackwardArgs]("deltarule_backward", "delta_rule_backward_keys"+height, deltaThreads, 3)[1:]) // bf16
 	}
 	registerKernels(kernelsOf[deltaRuleBackwardArgs]("deltarule_backward", "delta_rule_backward_rows", deltaThreads, 6))
 	registerKernels(kernelsOf[deltaRuleBackwardArgs]("deltarule_backward", "delta_rule_backward_gates", deltaThreads, 6))

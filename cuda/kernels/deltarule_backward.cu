@@ -151,7 +151,6 @@ template <typename T, int D> __device__ __forceinline__ void backward_keys(const
     float x[D / PARTS], k[2], dq[2], recalled[2];
     const Factors f = tile.factors[i];
     const Route route = tile.routes[i];
-    m.read_vector(x, tile.r[i]);
     m.read_pair(k, tile.k[i]);
     tree.inherit(m, route);
     if (row % EXACT_EVERY == 0) {
@@ -164,6 +163,7 @@ template <typename T, int D> __device__ __forceinline__ void backward_keys(const
       dg = warp_sum(dg);
       if (threadIdx.x % 32 == 0) tile.exact[threadIdx.x / 32] = dg;
     }
+    m.read_vector(x, tile.r[i]); // any earlier, it spills on sm_90
     m.dot(recalled, x);
     m.read_vector(x, tile.u[i]);
     m.update(f.decay, x, k);
@@ -292,12 +292,15 @@ template <typename T> __device__ __forceinline__ void backward_gates(const Args 
   else store_or_add<T>(to, head.h, sum, a.accumulate);
 }
 
-// With three blocks per SM, backward_keys spills on sm_90.
+// With three blocks per SM, backward_keys spills in fp32 on sm_90.
+template <typename T> constexpr int KEYS_BLOCKS = sizeof(T) == 2 ? 3 : 2;
+
 #define PASSES(T, type, D)                                                                                                            \
   extern "C" __global__ void __launch_bounds__(THREADS, 3) delta_rule_backward_values_h##D##_##type(const DeltaRuleBackwardArgs a) {  \
     backward_values<T, D>(a);                                                                                                         \
   }                                                                                                                                   \
-  extern "C" __global__ void __launch_bounds__(THREADS, 2) delta_rule_backward_keys_h##D##_##type(const DeltaRuleBackwardArgs a) {    \
+  extern "C" __global__ void __launch_bounds__(THREADS, KEYS_BLOCKS<T>)                                                               \
+      delta_rule_backward_keys_h##D##_##type(const DeltaRuleBackwardArgs a) {                                                         \
     backward_keys<T, D>(a);                                                                                                           \
   }
 
