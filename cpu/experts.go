@@ -53,13 +53,13 @@ func (k *kernels) combineRows(o *device.CombineRows) (bool, error) {
 }
 
 func (k *kernels) groupedMatMul(o *device.GroupedMatMul) (bool, error) {
-	if err := o.CheckOffsets(); err != nil || !computed(o.A) || !single(o.Absmax) {
+	if err := o.CheckOffsets(); err != nil || !computed(o.A) || o.Absmax.Type == device.F64 {
 		return false, err
 	}
 	args := C.gk_matmul_args{
-		a: o.A.Pointer(), b: o.B.Pointer(), c: o.C.Pointer(), absmax: floatsAt(o.Absmax), m: C.int64_t(o.M), n: C.int64_t(o.N), k: C.int64_t(o.K),
+		a: o.A.Pointer(), b: o.B.Pointer(), c: o.C.Pointer(), absmax: o.Absmax.Pointer(), m: C.int64_t(o.M), n: C.int64_t(o.N), k: C.int64_t(o.K),
 		trans_a: flag(o.TransA), trans_b: flag(o.TransB), accumulate: flag(o.Accumulate),
-		dtype_a: ctype(o.A.Type), dtype_b: ctype(o.A.Type), dtype_c: ctype(o.C.Type),
+		dtype_a: ctype(o.A.Type), dtype_b: ctype(o.A.Type), dtype_c: ctype(o.C.Type), dtype_absmax: ctype(o.Absmax.Type),
 	}
 	C.gk_grouped_matmul(k.ctx, &args, intsAt(o.Offsets), C.int64_t(o.Groups))
 	return true, nil

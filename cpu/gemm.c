@@ -134,8 +134,9 @@ typedef struct lookahead {
 static void decode_nf4(const plan *p, int64_t first, int64_t n, char *dst) {
   const gk_matmul_args *x = p->args;
   const int64_t block = (x->b_first + first) / NF4_BLOCK, before = (x->b_first + first) % NF4_BLOCK;
-  const gk_dequantize_nf4_args args = {(const int32_t *)x->b + block * (NF4_BLOCK / 8), x->absmax + block,
-                                       dst - before * p->size_ab, before + n};
+  const char *absmax = (const char *)x->absmax + block * (x->dtype_absmax == GK_BF16 ? 2 : 4);
+  const gk_dequantize_nf4_args args = {(const int32_t *)x->b + block * (NF4_BLOCK / 8), absmax,
+                                       dst - before * p->size_ab, before + n, x->dtype_absmax};
   gk_run(p->ctx, gk_op_dequantize_nf4, x->dtype_a, &args);
 }
 

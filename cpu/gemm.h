@@ -24,8 +24,9 @@ typedef struct gk_matmul_args {
   int trans_a, trans_b, accumulate;
   int dtype_a, dtype_b, dtype_c; // enum gk_dtype
   // With absmax, b holds the NF4 codes of a longer tensor, in which B starts at element b_first.
-  const float *absmax;
+  const void *absmax;
   int64_t b_first;
+  int dtype_absmax;
 } gk_matmul_args;
 
 // gk_matmul blocks until C is written. It needs GK_MATMUL_SCRATCH bytes of scratch a thread.

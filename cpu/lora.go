@@ -18,6 +18,8 @@ func (k *kernels) scale(o *device.Scale) bool {
 }
 
 func (k *kernels) dequantizeNF4(o *device.DequantizeNF4) bool {
-	args := C.gk_dequantize_nf4_args{codes: intsAt(o.Codes), absmax: floatsAt(o.Absmax), dst: o.Dst.Pointer(), n: C.int64_t(o.N)}
+	args := C.gk_dequantize_nf4_args{
+		codes: intsAt(o.Codes), absmax: o.Absmax.Pointer(), dst: o.Dst.Pointer(), n: C.int64_t(o.N), dtype_absmax: ctype(o.Absmax.Type),
+	}
 	return computed(o.Dst) && run(k, C.gk_op_dequantize_nf4, o.Dst.Type, &args)
 }

@@ -54,7 +54,7 @@ func (o *GroupedMatMul) Check() error {
 		c.tensor("B", o.B, false, n, o.A.Type)
 	} else {
 		c.tensor("B", o.B, false, (n+7)/8, I32)
-		c.tensor("Absmax", o.Absmax, false, (n+nf4Block-1)/nf4Block, F32)
+		c.tensor("Absmax", o.Absmax, false, (n+nf4Block-1)/nf4Block, F32, BF16)
 	}
 	c.tensor("C", o.C, false, o.M*o.N, o.A.Type)
 	return c.err()

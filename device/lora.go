@@ -47,7 +47,7 @@ var nf4Values = [16]float32{
 // the Absmax of its block of 64, computed in fp32 and then rounded to Dst's type.
 type DequantizeNF4 struct {
 	Codes  Tensor `op:"r"`          // [⌈N/8⌉] I32
-	Absmax Tensor `op:"r"`          // [⌈N/64⌉] F32
+	Absmax Tensor `op:"r"`          // [⌈N/64⌉] F32 or BF16
 	Dst    Tensor `op:"w" rows:"-"` // [N]
 
 	N int
@@ -58,7 +58,7 @@ func (o *DequantizeNF4) Check() error {
 	c := check(o)
 	c.positive("N", o.N)
 	c.tensor("Codes", o.Codes, false, (o.N+7)/8, I32)
-	c.tensor("Absmax", o.Absmax, false, (o.N+nf4Block-1)/nf4Block, F32)
+	c.tensor("Absmax", o.Absmax, false, (o.N+nf4Block-1)/nf4Block, F32, BF16)
 	c.tensor("Dst", o.Dst, false, o.N, F32, BF16, F64)
 	return c.err()
 }

@@ -11,7 +11,7 @@
 struct GroupedArgs {
   const void *a;
   const void *b;       // NF4 codes if absmax is set
-  const float *absmax; // or null
+  const void *absmax;  // or null
   const int *offsets;
   void *c;
   int m;
@@ -24,6 +24,7 @@ struct GroupedArgs {
   u32 vector_a; // every row of A is aligned to 16 bytes
   u32 vector_b; // the same for B, or every row of codes begins a word
   u32 vector_c; // C is aligned to 16 bytes, and n is a multiple of 8
+  u32 absmax_bf16;
 };
 
 // Tile is a block's part of the product: rows × cols of C, and a sum over `depth`.
@@ -56,7 +57,7 @@ template <int TILE> __device__ __forceinline__ Tile locate(const GroupedArgs &a,
 
 // decode_weight returns element i of an NF4 B.
 __device__ __forceinline__ float decode_weight(const GroupedArgs &a, const float *table, u64 i) {
-  return nf4_value(table, static_cast<const u32 *>(a.b)[i / 8], u32(i)) * a.absmax[i / 64];
+  return nf4_value(table, static_cast<const u32 *>(a.b)[i / 8], u32(i)) * widen_absmax(load_absmax(a.absmax, a.absmax_bf16, i), a.absmax_bf16);
 }
 
 // ---- bf16
@@ -155,7 +156,8 @@ template <bool TRANS_A, bool TRANS_B, bool NF4> __device__ __forceinline__ void 
   const Tile t = locate<TILE>(a, TRANS_A, TRANS_B);
   if (t.rows <= 0) return;
   if (NF4) fill_nf4_table(table);
-  const int warp = threadIdx.x / 32, top = warp % 2 * 64, left = warp / 2 * 32;
+  // Consecutive warps run on different tensor cores, so a tile of up to 64 rows still uses all four.
+  const int warp = threadIdx.x / 32, top = warp / 4 * 64, left = warp % 4 * 32;
   float sum[4][4][4] = {};
 #pragma unroll 1
   for (int k = 0; k < t.depth + STEP; k += STEP) {
@@ -163,8 +165,7 @@ template <bool TRANS_A, bool TRANS_B, bool NF4> __device__ __forceinline__ void 
     const bf16 *now_a = stages[1 - k / STEP % 2][0], *now_b = stages[1 - k / STEP % 2][1];
     cp_async_wait<0>();
     __syncthreads();
-    u32 codes[2] = {};
-    float absmax[2] = {};
+    u32 codes[2] = {}, absmax[2] = {};
     if (k < t.depth) {
       const A x(t.a, TRANS_A ? a.m : a.k, t.rows, k, t.depth);
       const B y(t.b, TRANS_B ? a.k : a.n, t.cols, k, t.depth);
@@ -175,7 +176,7 @@ template <bool TRANS_A, bool TRANS_B, bool NF4> __device__ __forceinline__ void 
       } else if (NF4) { // decoded after the MMAs, which hide the latency of these loads
 #pragma unroll
         for (int i = 0; i < 2; i++) {
-          if (y.has(i)) codes[i] = static_cast<const u32 *>(a.b)[u64(y.index(i)) / 8], absmax[i] = a.absmax[u64(y.index(i)) / 64];
+          if (y.has(i)) codes[i] = static_cast<const u32 *>(a.b)[u64(y.index(i)) / 8], absmax[i] = load_absmax(a.absmax, a.absmax_bf16, y.index(i));
         }
       } else {
         y.copy_async(next_b, a.b);
@@ -201,7 +202,7 @@ template <bool TRANS_A, bool TRANS_B, bool NF4> __device__ __forceinline__ void 
       for (int i = 0; i < 2; i++) {
         float weights[8];
 #pragma unroll
-        for (int j = 0; j < 8; j++) weights[j] = nf4_value(table, codes[i], j) * absmax[i];
+        for (int j = 0; j < 8; j++) weights[j] = nf4_value(table, codes[i], j) * widen_absmax(absmax[i], a.absmax_bf16);
         store(next_b + B::place(i), 0, weights);
       }
     }

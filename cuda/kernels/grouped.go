@@ -18,6 +18,7 @@ type groupedArgs struct {
 	m, n, k, groups            int32
 	transA, transB, accumulate uint32
 	vectorA, vectorB, vectorC  uint32
+	absmaxBF16                 uint32
 }
 
 func groupedMatMul(o *device.GroupedMatMul) ([]Launch, error) {
@@ -40,6 +41,7 @@ func groupedMatMul(o *device.GroupedMatMul) ([]Launch, error) {
 	l := launch1D(entryName("grouped"+form, o.A.Type), ceilDiv(o.N, tile), 256, packArgs(groupedArgs{
 		addr(o.A), addr(o.B), addr(o.Absmax), addr(o.Offsets), addr(o.C), int32(o.M), int32(o.N), int32(o.K), int32(o.Groups),
 		flag(o.TransA), flag(o.TransB), flag(o.Accumulate), aligned(o.A) & flag(strideA%8 == 0), vectorB, aligned(o.C) & flag(o.N%8 == 0),
+		flag(o.Absmax.Type == device.BF16),
 	}))
 	if l.Grid[1] = uint32(o.M/tile + o.Groups); o.TransA {
 		l.Grid[1], l.Grid[2] = ceilDiv(o.M, tile), uint32(o.Groups)

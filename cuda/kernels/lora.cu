@@ -10,10 +10,11 @@ struct ScaleArgs {
 
 struct DequantizeNF4Args {
   const u32 *codes;
-  const float *absmax;
+  const void *absmax;
   void *dst;
   i64 n;
   u32 vector; // dst is aligned to 16 bytes
+  u32 absmax_bf16;
 };
 
 // Scale multiplies x by a constant in place, reading and writing each element once.
@@ -29,7 +30,7 @@ template <typename T> struct Scale {
   }
 };
 
-// DequantizeNF4 reads 4.5 bits per weight. A thread's weights (at most 8) share one code word and one absmax scale.
+// DequantizeNF4 reads 4.25 or 4.5 bits per weight. A thread's weights (at most 8) share one code word and one absmax scale.
 template <typename T> struct DequantizeNF4 {
   const DequantizeNF4Args &a;
   const float *values;
@@ -37,7 +38,7 @@ template <typename T> struct DequantizeNF4 {
   template <int N> __device__ __forceinline__ void at(i64 i) const {
     const u64 first = u64(i) * N;
     const u32 word = a.codes[first / 8];
-    const float absmax = a.absmax[first / 64];
+    const float absmax = widen_absmax(load_absmax(a.absmax, a.absmax_bf16, first), a.absmax_bf16);
     float x[N];
 #pragma unroll
     for (int k = 0; k < N; k++) x[k] = nf4_value(values, word, u32(first) + k) * absmax;

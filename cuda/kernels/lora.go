@@ -19,7 +19,7 @@ type scaleArgs struct {
 type dequantizeNF4Args struct {
 	codes, absmax, dst uint64
 	n                  int64
-	vector             uint32
+	vector, absmaxBF16 uint32
 }
 
 func scale(o *device.Scale) ([]Launch, error) {
@@ -29,6 +29,6 @@ func scale(o *device.Scale) ([]Launch, error) {
 
 func dequantizeNF4(o *device.DequantizeNF4) ([]Launch, error) {
 	return []Launch{launch1D(entryName("dequantize_nf4", o.Dst.Type), vectorBlocks(o.N, o.Dst.Type), 256, packArgs(dequantizeNF4Args{
-		addr(o.Codes), addr(o.Absmax), addr(o.Dst), int64(o.N), aligned(o.Dst),
+		addr(o.Codes), addr(o.Absmax), addr(o.Dst), int64(o.N), aligned(o.Dst), flag(o.Absmax.Type == device.BF16),
 	}))}, nil
 }

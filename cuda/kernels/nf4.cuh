@@ -15,3 +15,10 @@ __device__ __forceinline__ void fill_nf4_table(float *table) {
 
 // nf4_value returns weight i, in units of its absmax. `word` holds its code.
 __device__ __forceinline__ float nf4_value(const float *table, u32 word, u32 i) { return table[word >> 4 * (i % 8 ^ 1) & 15]; }
+
+// load_absmax returns the stored bits of the absmax of weight i, and widen_absmax their value. They are separate, so
+// that other work can hide the load's latency.
+__device__ __forceinline__ u32 load_absmax(const void *absmax, u32 is_bf16, u64 i) {
+  return is_bf16 ? static_cast<const bf16 *>(absmax)[i / 64].bits : static_cast<const u32 *>(absmax)[i / 64];
+}
+__device__ __forceinline__ float widen_absmax(u32 bits, u32 is_bf16) { return __uint_as_float(bits << 16 * is_bf16); }

@@ -58,7 +58,7 @@ var survivors = []survivor{
 		[]linePattern{
 			{"experts.cu", "if (!a.normalize) sum ="},
 			{"experts.cu", "if (chosen[j] == e) counts = true"},
-			{"grouped.cu", "top = warp % 2 * 64"},
+			{"grouped.cu", "top = warp / 4 * 64"},
 			{"grouped.cu", "const bf16 *now_a ="},
 			{"grouped.cu", "if (row % 16 == 0) {"},
 			{"grouped.cu", "for (int k = 0; k < t.depth + STEP; k += STEP) {"},

@@ -18,11 +18,12 @@ func (g generator) scale() device.Op {
 
 func (g generator) dequantizeNF4() device.Op { return g.NF4(g.typ, g.count()) }
 
-// NF4 returns the dequantization of n random codes to typ.
+// NF4 returns the dequantization of n random codes to typ. Absmax has either of its types.
 func (m Memory) NF4(typ device.DType, n int) *device.DequantizeNF4 {
+	scales := []device.DType{device.F32, device.BF16}[m.rng.IntN(2)]
 	return &device.DequantizeNF4{
 		Codes:  m.Ints((n+7)/8, func(int) int { return int(int32(m.rng.Uint32())) }),
-		Absmax: m.Floats(device.F32, (n+63)/64, func(int) float64 { return m.rng.Float64() }),
+		Absmax: m.Floats(scales, (n+63)/64, func(int) float64 { return m.rng.Float64() }),
 		Dst:    m.Blank(typ, n), N: n,
 	}
 }
