@@ -52,6 +52,10 @@ func (m *costModel) of(s *fsdp.Step) (c cost) {
 		return m.collective(s.Axis, op.Data, 1)
 	case *collective.AllReduce:
 		return m.collective(s.Axis, op.Data, 2)
+	case *device.Embed:
+		if m.gpu() && m.onHost(op.Table) {
+			c.work[hostToDevice] = float64(op.Out.Bytes()) / m.hw.HostBandwidth.Value
+		}
 	case *device.Copy:
 		if upload := m.onHost(op.Src); m.gpu() && upload != m.onHost(op.Dst) {
 			link := deviceToHost
@@ -82,8 +86,8 @@ func (m *costModel) kernelSeconds(op device.Op) float64 {
 		if gemm.Accumulate {
 			work.Bytes += gemm.C.Bytes()
 		}
-		if m.gpu() && !gemm.TransA { // on average, half of an expert's last 64 rows are padding
-			work.FLOPs += 2 * 32 * int64(min(gemm.Groups, gemm.M)) * int64(gemm.N) * int64(gemm.K)
+		if m.gpu() && !gemm.TransA {
+			work.FLOPs = m.paddedFLOPs(gemm)
 		}
 	}
 	if attention, ok := op.(*device.AttentionBackward); ok && m.gpu() {
@@ -96,7 +100,7 @@ func (m *costModel) kernelSeconds(op device.Op) float64 {
 	}
 	arithmetic, memory := float64(work.FLOPs)/rate.Value, float64(work.Bytes)/m.hw.MemoryBandwidth.Value
 	if m.gpu() {
-		return max(arithmetic, memory)
+		return max(arithmetic, memory, m.deltaRuleSeconds(op))
 	}
 	return arithmetic + memory
 }

@@ -1,0 +1,91 @@
+package predict
+
+import (
+	"strings"
+
+	"github.com/gofsdp/gofsdp/device"
+)
+
+// This file prices the CUDA kernels that have too few thread blocks to reach the roofline.
+
+// assumedClock is a GPU's clock under load, in Hz.
+const assumedClock = 1.5e9
+
+// smCounts are the streaming multiprocessors of GPU models, from NVIDIA's data sheets.
+var smCounts = map[string]int{"L4": 58, "A10G": 80, "L40S": 142, "A100": 108, "H100": 132, "H200": 132}
+
+// sms returns the GPU's number of SMs. Like hardware.ForGPU, it treats an unknown model as an L4.
+func (m *costModel) sms() int {
+	name := strings.TrimPrefix(m.hw.GPU, "NVIDIA ")
+	if end := strings.IndexAny(name, " -"); end >= 0 {
+		name = name[:end]
+	}
+	if n, ok := smCounts[name]; ok {
+		return n
+	}
+	return smCounts["L4"]
+}
+
+func ceilDiv(a, b int) int { return (a + b - 1) / b }
+
+// paddedFLOPs returns the FLOPs of a grouped GEMM without TransA, whose warps compute 64 rows each.
+func (m *costModel) paddedFLOPs(o *device.GroupedMatMul) int64 {
+	const warpRows, tileColumns = 64, 128
+	rows, columns := o.M+warpRows/2*min(o.Groups, o.M), o.N // on average, half of an expert's last warp is padding
+	if o.Groups == 1 {
+		wave := tileColumns * m.sms() // SMs without a tile are idle
+		rows, columns = ceilDiv(o.M, warpRows)*warpRows, ceilDiv(o.N, wave)*wave
+	}
+	return 2 * int64(rows) * int64(columns) * int64(o.K)
+}
+
+// The instructions that a warp of each delta rule kernel issues per row, at head size 128 on sm_89.
+const (
+	forwardInstructions = 213
+	valuesInstructions  = 198
+	keysInstructions    = 410
+	// gatesCycles is the latency of a row in the last backward kernel, which has one warp per head.
+	gatesCycles = 130
+)
+
+// deltaRuleSeconds prices the delta rule's kernels, which use no tensor cores and run a sequence's
+// rows in order. It is 0 for other operations.
+func (m *costModel) deltaRuleSeconds(op device.Op) float64 {
+	const resident = 3 // blocks per SM
+	switch o := op.(type) {
+	case *device.DeltaRule:
+		return m.serialPass(o.SeqLen*forwardInstructions, o.Seqs*o.ValueHeads, o.KeySize, o.ValueSize, resident)
+	case *device.DeltaRuleDecode:
+		seqs := min(o.Rows, o.Slots)
+		return m.serialPass(ceilDiv(o.Rows, seqs)*forwardInstructions, seqs*o.ValueHeads, o.KeySize, o.ValueSize, resident)
+	case *device.DeltaRuleBackward:
+		heads, keysResident := o.Seqs*o.ValueHeads, resident
+		if o.QKV.Type != device.BF16 {
+			keysResident = 2
+		}
+		values := m.serialPass(o.SeqLen*valuesInstructions, heads, o.KeySize, o.ValueSize, resident)
+		keys := m.serialPass(o.SeqLen*keysInstructions, heads, o.ValueSize, o.KeySize, keysResident)
+		// The scratch is assumed to miss the L2 cache. It holds r, which is as large as U; dq and
+		// dk; and a state for every 64 rows.
+		inputs, r, dk := o.QKV.Bytes()+o.DOut.Bytes(), o.U.Bytes(), 4*int64(heads*o.SeqLen*o.KeySize)
+		states := dk * int64(o.ValueSize) / 64
+		transfer := func(bytes int64) float64 { return float64(bytes) / m.hw.MemoryBandwidth.Value }
+		rows, gates := transfer(2*(o.QKV.Bytes()+r+dk)), float64(o.SeqLen*gatesCycles)/assumedClock
+		return max(values, transfer(inputs+r)) + max(keys, transfer(2*(inputs+2*r+2*dk+states))) + rows + gates
+	}
+	return 0
+}
+
+// serialPass prices a kernel with one block for every 32 columns of each head's height × width state.
+// A block has one warp on each of its SM's schedulers, which issue one instruction per cycle, or half
+// as many for a lone warp. Blocks run in waves of resident per SM.
+func (m *costModel) serialPass(instructions, heads, height, width, resident int) float64 {
+	perSM := ceilDiv(heads*ceilDiv(width, 32), m.sms())
+	if perSM%resident == 1 {
+		perSM++
+	}
+	if height <= 32 { // larger ones are padded to 128
+		instructions /= 4
+	}
+	return float64(perSM*instructions) / assumedClock
+}
