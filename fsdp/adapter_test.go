@@ -197,30 +197,12 @@ func TestAdapterBF16MatchesF32AndIsIndependentOfSharding(t *testing.T) {
 }
 
 func TestAdapterDecodingMatchesMergedModel(t *testing.T) {
-	logits := func(o Options, weights map[string][]float32) (all []float32) {
-		world(t, o, nil, func(e *Engine) error {
-			if err := load(e, weights); err != nil {
-				return err
-			}
-			for _, tokens := range [][]int32{{7, 1, 60, 9, 2}, {8}} {
-				x, err := e.Extend([][]int32{tokens})
-				if err != nil {
-					return err
-				}
-				if e.Plan.Rank == 0 {
-					all = append(all, x...)
-				}
-			}
-			return nil
-		})
-		return all
-	}
 	for i, s := range []Strategy{NoShard, NoShard, FullShard, FullShard} {
 		plain := Options{Model: twoBlocks(i%2 == 0), Type: device.F32, Decoding: Decoding{Seqs: 1, CacheLen: 8, Prefill: 4}}
 		o := plain
 		o.Mesh, o.Strategy, o.Adapter = Mesh{1, 2}, s, everyFeature(o.Model, i%3 == 0)
 		weights := initialWeights(o)
-		if r := relative(logits(o, weights), logits(plain, merged(o, weights)), 0); r > 1e-5 {
+		if r := relative(decodeLogits(t, o, nil, weights), decodeLogits(t, plain, nil, merged(o, weights)), 0); r > 1e-5 {
 			t.Errorf("case %d: the logits are off by %.2g", i, r)
 		}
 	}

@@ -21,6 +21,19 @@ type Decoding struct {
 	GatherOnce bool
 }
 
+// gpuPrefillRows is the rows of a pass that keeps a GPU busy. On an L4, reading the weights bounds
+// GEMMs of fewer than about 200 rows, and attention has only one thread block per head and 128 rows.
+const gpuPrefillRows = 512
+
+// ForGPU returns d with prefill passes that are wide enough for a GPU, which may take a little
+// more memory. CPUs are faster with narrow ones, which have less padding.
+func (d Decoding) ForGPU() Decoding {
+	if d.Seqs > 0 {
+		d.Prefill = max(d.Prefill, min(gpuPrefillRows/d.Seqs, d.CacheLen))
+	}
+	return d
+}
+
 // generation is the part of a plan that generates text.
 type generation struct {
 	in     model.DecodeInputs // of the largest pass; the others use its first rows
@@ -107,6 +120,7 @@ func (p *Plan) addPass(name string, rows int) Program {
 	logits := p.gen.logits.Slice(0, wanted*int64(p.Model.Vocab))
 	prog := p.program(name, func(b *builder) {
 		b.upload(p.letterOf(in.IDs))
+		b.fuseNF4(rows)
 		p.decoder(rows, 1).Decode(b, in, p.gen.caches, p.Decoding.CacheLen, logits, b.enterForDecode)
 		b.download(logits)
 	})

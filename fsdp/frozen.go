@@ -28,20 +28,26 @@ type frozenUnit struct {
 // freeze adds the buffers of a frozen unit, placed as the strategy's weights. Only the blocks'
 // linears are quantized.
 func (p *Plan) freeze(u Unit) *frozenUnit {
-	f := &frozenUnit{Unit: u, placed: p.rows.params}
+	f, index := &frozenUnit{Unit: u, placed: p.rows.params}, u.Slots[0].Unit
+	// The lookup reads only one row per token, so it can do that across PCIe.
+	hostLookup := p.GPU && index == 0 && !p.Model.Tied && f.inPlace(p)
 	shard := func(name string, typ device.DType, weightsPerElement int) {
 		t := p.keep(u.Name+" "+name, Frozen, typ, p.held(u.Len/weightsPerElement, f.placed).len())
-		p.offload(p.Offload.parameters(), t)
+		p.offload(p.Offload.parameters() || hostLookup, t)
 		f.vectors = append(f.vectors, t)
 	}
-	if index := u.Slots[0].Unit; !p.Adapter.NF4 || index == 0 || index > p.Model.Layers {
+	if !p.Adapter.NF4 || index == 0 || index > p.Model.Layers {
 		shard("frozen weights", p.Type, 1)
 		return f
 	}
 	shard("NF4 codes", device.I32, codesPerWord)
-	shard("NF4 absmax", device.F32, nf4.BlockLen)
+	scales := device.F32
+	if p.Adapter.BF16Scales {
+		scales = device.BF16
+	}
+	shard("NF4 absmax", scales, nf4.BlockLen)
 	slots, length := slices.Clone(u.Slots), u.Len
-	for _, l := range p.Model.Linears(u.Slots[0].Unit - 1) {
+	for _, l := range p.Model.Linears(index - 1) {
 		if l.Quantize {
 			slots = slices.DeleteFunc(slots, func(s Slot) bool { return s.Name == l.Weight() })
 			length -= roundUp(p.slot(l.Weight()).Len(), paramAlign)
@@ -88,6 +94,26 @@ func (f *frozenUnit) weight(b *builder, s Slot) device.Tensor {
 	return w
 }
 
+// maxFusedRows is the largest generation pass that decodes NF4 inside its GEMMs. It is one tile of
+// the grouped kernel, so each weight is decoded once.
+const maxFusedRows = 128
+
+// fuseNF4 makes a generation pass of that many rows multiply by NF4 matrices directly, where that
+// is faster: dequantizing moves eight times the stored bytes. The fp32 kernel is too slow to gain.
+func (b *builder) fuseNF4(rows int) {
+	p := b.plan
+	if !p.GPU || p.Adapter == nil || !p.Adapter.NF4 || p.Type != device.BF16 || rows > maxFusedRows {
+		return
+	}
+	b.oneGroup = b.Value("group offsets", device.I32, 2)
+	for i, offset := range []int{0, rows} {
+		b.Emit("offsets", &device.Fill{Dst: b.oneGroup.Slice(int64(i), 1), N: 1, Value: float32(offset)})
+	}
+}
+
+// OneGroup implements model.quantizedEmitter.
+func (b *builder) OneGroup() device.Tensor { return b.oneGroup }
+
 // grad returns scratch memory, because the norm kernels always compute their weight's gradient.
 func (f *frozenUnit) grad(b *builder, s Slot) (device.Tensor, bool) {
 	return b.Value("discarded gradient", device.F32, s.Len()), false
@@ -133,28 +159,33 @@ func (f *frozenUnit) write(e *Engine, s Slot, first int, src []float32) error {
 		return nil
 	}
 	dst := f.locateOwned(e.Plan, s, first, len(src))
-	switch {
-	case len(dst) == 2:
-		words, absmax := make([]int32, dst[0].Len), make([]float32, dst[1].Len)
-		codes := unsafe.Slice((*byte)(unsafe.Pointer(&words[0])), dst[0].Bytes())
-		floats.InPieces(len(src), func(begin, end int) { // pieces are whole blocks
-			nf4.Quantize(codes[begin/2:], absmax[begin/nf4.BlockLen:], src[begin:end])
-		})
-		if err := e.upload(dst[0], func(staged device.Tensor, at int64) { copy(staged.I32(), words[at:]) }); err != nil {
-			return err
-		}
-		return e.write(dst[1], absmax)
-	case dst[0].Type == device.BF16:
-		return e.upload(dst[0], func(staged device.Tensor, at int64) {
-			bits := staged.BF16()
-			floats.InPieces(len(bits), func(begin, end int) {
-				for i, x := range src[at:][begin:end] {
-					bits[begin+i] = device.ToBF16(x)
-				}
-			})
-		})
+	if len(dst) == 1 {
+		return e.writeRounded(dst[0], src)
 	}
-	return e.write(dst[0], src)
+	words, absmax := make([]int32, dst[0].Len), make([]float32, dst[1].Len)
+	codes := unsafe.Slice((*byte)(unsafe.Pointer(&words[0])), dst[0].Bytes())
+	floats.InPieces(len(src), func(begin, end int) { // pieces are whole blocks
+		nf4.Quantize(codes[begin/2:], absmax[begin/nf4.BlockLen:], src[begin:end])
+	})
+	if err := e.upload(dst[0], func(staged device.Tensor, at int64) { copy(staged.I32(), words[at:]) }); err != nil {
+		return err
+	}
+	return e.writeRounded(dst[1], absmax)
+}
+
+// writeRounded is write for a tensor in fp32 or bf16.
+func (e *Engine) writeRounded(t device.Tensor, src []float32) error {
+	if t.Type == device.F32 {
+		return e.write(t, src)
+	}
+	return e.upload(t, func(staged device.Tensor, at int64) {
+		bits := staged.BF16()
+		floats.InPieces(len(bits), func(begin, end int) {
+			for i, x := range src[at:][begin:end] {
+				bits[begin+i] = device.ToBF16(x)
+			}
+		})
+	})
 }
 
 // forwardAccess lets trained token rows overwrite the embedding and the LM head.

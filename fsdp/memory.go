@@ -18,16 +18,17 @@ type MemoryRow struct {
 func (p *Plan) Memory() []MemoryRow {
 	var rows []MemoryRow
 	for _, k := range []Kind{Frozen, Parameters, ComputeCopy, Gradients, Moments, Snapshots, Inputs, Tables, Outputs, Caches, Mailbox} {
-		var n int64
-		var host bool
+		var bytes [device.Memories]int64
 		for _, b := range p.Buffers {
 			if b.Kind == k && b.Lasts && !b.transient {
-				n += align(b.Bytes)
-				host = b.In == device.Pinned // all of a kind lie together, or apart as ranks read them
+				bytes[b.In] += align(b.Bytes)
 			}
 		}
-		if n > 0 {
-			rows = append(rows, MemoryRow{k, n, host})
+		if n := bytes[device.Local] + bytes[device.Shared]; n > 0 {
+			rows = append(rows, MemoryRow{k, n, false})
+		}
+		if n := bytes[device.Pinned]; n > 0 {
+			rows = append(rows, MemoryRow{k, n, true})
 		}
 	}
 	var scratch int64

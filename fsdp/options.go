@@ -121,6 +121,9 @@ type Options struct {
 	Overlap bool
 	// Snapshot reserves host memory for a copy of the trainable weights; see Engine.SaveSnapshot.
 	Snapshot bool
+	// GPU adapts the plan of a frozen model to a GPU: a replicated, untied embedding stays in host
+	// memory, and small generation passes decode NF4 inside their GEMMs. Any device can run the result.
+	GPU bool
 }
 
 // headBytes bounds a chunk of logits: large enough that packing the head's

@@ -20,6 +20,8 @@ type builder struct {
 	stream   Stream // of the steps being emitted
 	rows     extent // of the steps being emitted; see OnRows
 
+	oneGroup device.Tensor // see fuseNF4
+
 	forwardLead int // prefetch depth beyond Prefetch, for the forward pass and the head
 
 	stale    map[int]bool            // units whose all-gather after the update is still due

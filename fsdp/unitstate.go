@@ -7,7 +7,7 @@ import "github.com/gofsdp/gofsdp/device"
 type unitState interface {
 	// shards returns this rank's persistent shard of each vector.
 	shards(p *Plan) []device.Tensor
-	// inPlace reports whether the shards are replicated in device memory, and so need no
+	// inPlace reports whether the shards are replicated where kernels read them, and so need no
 	// all-gather or copy.
 	inPlace(p *Plan) bool
 	// gather emits what makes the weights current, and sets b.weights unless they are present.

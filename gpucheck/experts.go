@@ -24,7 +24,7 @@ func (s Shape) timeExperts(ctx context.Context, c *check, g *gpu, l roofline) er
 		o := s.options(src.Config, s.Sequences[0])
 		if title != s.Model {
 			o.Adapter = adapter.NewSpec(o.Model, loraRank, 2*loraRank, nil)
-			o.Adapter.NF4 = true
+			o.Adapter.NF4, o.Adapter.BF16Scales = true, true
 		}
 		plan, err := fsdp.NewPlan(o)
 		if err != nil {

@@ -38,6 +38,11 @@ func shares(ctx context.Context, c *check) (err error) {
 			return err
 		}
 	}
+	for _, name := range c.quantized {
+		if err := timeNF4Decoding(ctx, c, g, name); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 

@@ -79,7 +79,8 @@ func (e engineCase) reference(s Shape, m model.Config) fsdp.Options {
 	o.MicroBatches, o.SharePrefixes = e.microBatches, e.sharePrefixes
 	if e.lora {
 		o.Adapter = adapter.NewSpec(m, 8, 16, nil)
-		o.Adapter.NF4 = e.nf4
+		o.Adapter.NF4, o.Adapter.BF16Scales = e.nf4, e.nf4
+		o.GPU, o.Model.Tied = true, m.Tied && e.nf4 // the case without NF4 reads its embedding from host memory
 	}
 	return o
 }

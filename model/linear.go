@@ -24,6 +24,9 @@ func adapters(e Emitter) *lora.Operands {
 type quantizedEmitter interface {
 	// NF4 returns a parameter's codes and absmax values, which are absent unless it is quantized.
 	NF4(param string) (codes, absmax device.Tensor)
+	// OneGroup returns the Offsets of a GroupedMatMul with all rows in one group. They are absent
+	// if dense matrices are to be dequantized instead.
+	OneGroup() device.Tensor
 }
 
 // linear emits a Linear and its adapter, if it has one.
@@ -88,11 +91,35 @@ func (l *linear) forward(c *call, x device.Tensor) device.Tensor {
 	if l.Bias {
 		op.Bias = c.Weight(l.Name + ".bias")
 	}
-	l.multiply(c, l.cut, l.Weight(), op)
+	if !l.fusedForward(c, op) {
+		l.multiply(c, l.cut, l.Weight(), op)
+	}
 	if m, ok := l.adapter(c); ok {
 		l.multiply(c, l.cut, m.B(), device.MatMul{A: l.u, C: op.C, N: l.Out, K: m.Rank, TransB: true, Accumulate: true})
 	}
 	return op.C
+}
+
+// fusedForward emits op as a GEMM that decodes a dense NF4 matrix as it reads it, if the emitter
+// asks for that. It reports whether it did.
+func (l *linear) fusedForward(c *call, op device.MatMul) bool {
+	q, ok := c.Emitter.(quantizedEmitter)
+	if !ok || l.Experts > 0 || q.OneGroup().Absent() {
+		return false
+	}
+	codes, absmax := q.NF4(l.Weight())
+	if absmax.Absent() {
+		return false
+	}
+	if l.Bias { // the grouped GEMM has none, but can add to it
+		zeros := l.value(c, ".zeros", device.I32, 1)
+		c.Emit(l.cut, &device.Fill{Dst: zeros, N: c.Rows()})
+		c.Emit(l.cut, &device.GatherRows{Src: op.Bias, Index: zeros, Dst: op.C, Rows: c.Rows(), Dim: l.Out, SrcRows: 1})
+	}
+	c.Emit(l.cut, &device.GroupedMatMul{
+		A: op.A, B: codes, Absmax: absmax, Offsets: q.OneGroup(), C: op.C, M: c.Rows(), N: op.N, K: op.K, Groups: 1, TransB: true, Accumulate: l.Bias,
+	})
+	return true
 }
 
 // lowRank emits u = scale·x·Aᵀ, [rows,rank], if there is an adapter.

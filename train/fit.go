@@ -50,3 +50,18 @@ func (a *Apart) Check(p *fsdp.Plan, info device.Info) error {
 	}
 	return nil
 }
+
+func isGPU(info device.Info) bool { return info.Kind == "cuda" }
+
+// widenPrefill returns plan with a GPU's wide prefill passes, or plan itself if they do not fit.
+func (p Place) widenPrefill(plan *fsdp.Plan, info device.Info) (*fsdp.Plan, error) {
+	o := plan.Options
+	if o.Decoding = o.Decoding.ForGPU(); !o.GPU || o.Decoding == plan.Decoding {
+		return plan, nil
+	}
+	wide, err := fsdp.NewPlan(o)
+	if err != nil || p.fit(wide, info) != nil {
+		return plan, err
+	}
+	return wide, nil
+}

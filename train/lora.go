@@ -20,6 +20,8 @@ type LoRA struct {
 	Base      string   `yaml:"base" default:"auto" enum:"auto,full,nf4" help:"How the frozen weights are held: full is train.precision, and nf4 quantizes the projections to 4 bits (QLoRA). auto is full, or for a model that is an adapter, what it was trained with."`
 	BaseModel string   `yaml:"base_model" default:"" help:"For a model that is an adapter: its base, in place of the one that it records. A directory, a Hub name or an s3:// URI."`
 	Merge     bool     `yaml:"merge" default:"true" help:"Besides adapter/, export the merged model/ if the disk has space for it."`
+
+	bf16Scales bool `yaml:"-"` // see lora.Spec; ResolveModel sets it
 }
 
 func (l LoRA) check() (errs []error) {
@@ -38,11 +40,13 @@ func (l LoRA) spec(cfg model.Config) *lora.Spec {
 	}
 	spec := adapter.NewSpec(cfg, l.Rank, cmp.Or(l.Alpha, 2*float64(l.Rank)), l.Targets)
 	spec.NF4 = l.Base == adapter.NF4
+	spec.BF16Scales = spec.NF4 && l.bf16Scales
 	return spec
 }
 
 // ResolveModel is model.Resolve for the model of a run, which may be an adapter. It then
 // returns the adapter's base, and sets s.LoRA to plan an adapter that is at least as large.
+// It also notes in s.LoRA whether the weights' type allows a smaller NF4 base.
 func (s *Settings) ResolveModel(name string) (model.Source, error) {
 	src, _, err := s.resolveModel(name)
 	return src, err
@@ -61,6 +65,7 @@ func (s *Settings) resolveModel(name string) (model.Source, *adapter.Adapter, er
 			err = s.LoRA.adopt(a, src.Config)
 		}
 	}
+	s.LoRA.bf16Scales = err == nil && hasBF16Scales(src, s.Weights == "fresh")
 	return src, a, err
 }
 

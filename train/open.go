@@ -45,21 +45,25 @@ func (in Inference) open(shape func(*fsdp.Options, *tokenizer.Tokenizer) error) 
 	if tok == nil {
 		return nil, fmt.Errorf("%s has no tokenizer.json", src.Dir)
 	}
-	o := fsdp.Options{Model: src.Config, Type: Settings{Precision: in.Precision}.Type()}
+	o := fsdp.Options{Model: src.Config, Type: Settings{Precision: in.Precision}.Type(), GPU: isGPU(in.Device.Info())}
 	if a != nil {
 		if o.Model = a.Config; len(a.Spec.Tensors(o.Model.Hidden)) > 0 {
 			o.Adapter = a.Spec
+			// An adapter that is not plain may replace matrices of the base.
+			o.Adapter.BF16Scales = a.Spec.NF4 && a.CheckPlain("") == nil && storedInBF16(src.Dir)
 		}
 	}
 	if err := shape(&o, tok); err != nil {
 		return nil, err
 	}
-	o.Decoding = widenPrefill(o.Decoding, in.Device.Info())
 	plan, err := fsdp.NewPlan(o)
 	if err != nil {
 		return nil, err
 	}
 	if err := in.Place.fit(plan, in.Device.Info()); err != nil {
+		return nil, err
+	}
+	if plan, err = in.Place.widenPrefill(plan, in.Device.Info()); err != nil {
 		return nil, err
 	}
 	e, err := fsdp.NewEngine(plan, in.Device, fsdp.Comms{})

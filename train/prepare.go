@@ -55,11 +55,11 @@ func (s Settings) NewPlan(cfg model.Config, seqLen int) (*fsdp.Plan, error) {
 // A micro-batch beyond what any device holds is refused before it is planned,
 // which would take minutes.
 func (s Settings) NewPlanOver(ranks, rank int, sharding fsdp.Sharding, cfg model.Config, seqLen int) (*fsdp.Plan, error) {
-	return Work{Train: s, Data: data.Settings{SequenceLength: seqLen}}.newPlan(ranks, rank, sharding, cfg)
+	return Work{Train: s, Data: data.Settings{SequenceLength: seqLen}}.newPlan(ranks, rank, sharding, cfg, false)
 }
 
 // newPlan is NewPlanOver for the sequences that w.Data describes.
-func (w Work) newPlan(ranks, rank int, sharding fsdp.Sharding, cfg model.Config) (*fsdp.Plan, error) {
+func (w Work) newPlan(ranks, rank int, sharding fsdp.Sharding, cfg model.Config, gpu bool) (*fsdp.Plan, error) {
 	// The full overlap restricts how an engine may be driven, so it must be asked for
 	// by name. Package runner resolves auto, which depends on the available memory.
 	if sharding.Overlap == "auto" {
@@ -69,7 +69,7 @@ func (w Work) newPlan(ranks, rank int, sharding fsdp.Sharding, cfg model.Config)
 	if err != nil {
 		return nil, err
 	}
-	o.SharePrefixes = o.SharePrefixes || w.Data.SharePrefixes
+	o.SharePrefixes, o.GPU = o.SharePrefixes || w.Data.SharePrefixes, gpu
 	return fsdp.NewPlan(o)
 }
 
@@ -139,18 +139,6 @@ const prefill = 64
 // Decoding returns the plan of generating one sequence of up to length tokens.
 func Decoding(length int) fsdp.Decoding {
 	return fsdp.Decoding{Seqs: 1, CacheLen: length, Prefill: min(prefill, length)}
-}
-
-// gpuPrefillRows is the rows of a pass that keeps a GPU busy. On an L4, reading the weights bounds
-// GEMMs of fewer than about 200 rows, and attention has only one thread block per head and 128 rows.
-const gpuPrefillRows = 512
-
-// widenPrefill gives a GPU passes of up to gpuPrefillRows. CPUs keep smaller ones, which have less padding.
-func widenPrefill(d fsdp.Decoding, info device.Info) fsdp.Decoding {
-	if info.Kind == "cuda" && d.Seqs > 0 {
-		d.Prefill = max(d.Prefill, min(gpuPrefillRows/d.Seqs, d.CacheLen))
-	}
-	return d
 }
 
 // CheckMemory returns an error where the plans of so many ranks, which share the

@@ -160,7 +160,7 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 			r = nil
 		}
 	}()
-	if r.Plan, err = w.newPlan(max(place.Ranks, 1), place.Rank, place.Sharding, src.Config); err != nil {
+	if r.Plan, err = w.newPlan(max(place.Ranks, 1), place.Rank, place.Sharding, src.Config, isGPU(info)); err != nil {
 		return r, err
 	}
 	if err := place.fit(r.Plan, info); err != nil {
@@ -206,7 +206,11 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	r.checkModelFiles(log)
 	r.checkStopTokens(log)
 	r.reportSteps(log)
-	return r, r.planAdapter(place, log)
+	if err := r.planAdapter(place, log); err != nil {
+		return r, err
+	}
+	r.Plan, err = place.widenPrefill(r.Plan, info)
+	return r, err
 }
 
 // checkPrompts finds the samples' prompts that could not be continued.

@@ -17,6 +17,9 @@ type Spec struct {
 	EmbedRows, HeadRows []int32
 
 	NF4 bool // the base's block projections are quantized
+	// BF16Scales holds NF4's absmax values in bf16. Each is the magnitude of a weight, so that is
+	// exact for a base that is stored in bf16.
+	BF16Scales bool
 }
 
 // Module is a projection with an adapter: y = xWᵀ + Scale·xAᵀBᵀ.

@@ -36,12 +36,13 @@ func Operations(dev device.Device, plan *fsdp.Plan) (r Result, err error) {
 		_, bytes := layOut(c.Op)
 		size = max(size, bytes)
 	}
+	hostTable := slices.ContainsFunc(plan.Memory(), func(r fsdp.MemoryRow) bool { return r.Kind == fsdp.Frozen && r.Host })
 	err = withWorkspace(dev, size, func(w *workspace) error {
 		for _, c := range cases {
 			bounds, want := memory.Bounds(c.Op), memory.Clone(c.Op)
 			want.Reference()
 			widen(bounds, want)
-			if err := w.compute(c.Op); err != nil {
+			if err := w.compute(c.Op, hostTable); err != nil {
 				r.add(describe(c.Op), err)
 				return errDeviceFailed
 			}
@@ -122,13 +123,17 @@ func layOut(op device.Op) (offsets map[device.Addr]int64, size int64) {
 }
 
 // compute runs op, whose operands are in host memory, on the device, and copies all of them back.
-func (w *workspace) compute(op device.Op) error {
+// With hostTable, an Embed reads its table from pinned memory.
+func (w *workspace) compute(op device.Op, hostTable bool) error {
 	offsets, size := layOut(op)
 	onDevice := device.Clone(op)
 	for _, o := range device.Operands(onDevice) {
 		offset := offsets[o.T.Addr]
 		copy(w.host.Host[offset:], opcheck.Bytes(*o.T))
 		*o.T = w.local.In(o.T.Type, offset, o.T.Len)
+	}
+	if o, ok := op.(*device.Embed); ok && hostTable {
+		onDevice.(*device.Embed).Table = w.host.In(o.Table.Type, offsets[o.Table.Addr], o.Table.Len)
 	}
 	if err := w.run(size, onDevice); err != nil {
 		return err

@@ -180,6 +180,29 @@ func TestCasesCoverExperts(t *testing.T) {
 	}
 }
 
+func TestCasesCoverDenseNF4Generation(t *testing.T) {
+	shape, _ := model.Builtin("qwen2.5-7b")
+	shape.Layers = 1
+	for _, narrow := range []bool{false, true} {
+		o := fsdp.Options{Model: shape, Type: device.BF16, GPU: true, Decoding: fsdp.Decoding{Seqs: 1, CacheLen: 256, Prefill: 256}}
+		o.Adapter = adapter.NewSpec(shape, 16, 32, nil)
+		o.Adapter.NF4, o.Adapter.BF16Scales = true, narrow
+		plan, err := fsdp.NewPlan(o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		tested := checkCoverage(t, rand.New(rand.NewPCG(1, 8)), plan)
+		if !slices.Contains(tested, "grouped_nt_nf4_bf16") || !slices.Contains(tested, "dequantize_nf4_bf16") {
+			t.Errorf("the cases launch only %v", tested)
+		}
+		dev := device.NewReference()
+		defer dev.Close()
+		if r, err := Operations(dev, plan); err != nil || len(r.Mismatches)+len(r.Untested) > 0 {
+			t.Errorf("got %+v and error %v", r, err)
+		}
+	}
+}
+
 func TestCasesCoverCompression(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 4))
 	src, err := model.Resolve("tiny")

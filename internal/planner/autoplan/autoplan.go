@@ -59,16 +59,25 @@ func Profile(s config.Scaling) (*hardware.Profile, error) {
 func options(cfg config.Config, shape model.Config) (fsdp.Options, error) {
 	o, err := cfg.Train.OptionsOver(cfg.Scaling.Workers, 0, cfg.Scaling.Layout(), shape, cfg.Data.SequenceLength)
 	o.SharePrefixes = o.SharePrefixes || cfg.Data.SharePrefixes
+	// If auto turns out to be a CPU, the total memory is the same.
+	o.GPU = cfg.Scaling.Device != hardware.CPU
 	if cfg.Scaling.Workers == 1 { // a single rank runs without prefetch, even if it offloads
 		o.Prefetch = 0
 	}
 	return o, err
 }
 
+// options returns the options of cfg, a variant of the problem's configuration, on its hardware.
+func (p Problem) options(cfg config.Config) (fsdp.Options, error) {
+	o, err := options(cfg, p.Model)
+	o.GPU = p.Hardware.Device == hardware.CUDA
+	return o, err
+}
+
 // Search returns the search over the problem's free settings.
 func (p Problem) Search() (predict.Search, error) {
 	s := p.Config.Scaling
-	base, err := options(p.Config, p.Model)
+	base, err := p.options(p.Config)
 	if s.Workers == 1 {
 		p.Free &^= predict.Schedule
 	}

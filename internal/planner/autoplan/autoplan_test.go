@@ -88,7 +88,7 @@ func TestSettingsReproduceChosenPlan(t *testing.T) {
 		}
 		for _, c := range all {
 			cfg, err := Apply(p.Config, Settings(c.Plan.Options, p.Free))
-			if got, _ := options(cfg, p.Model); err != nil || !reflect.DeepEqual(got, c.Plan.Options) {
+			if got, _ := p.options(cfg); err != nil || !reflect.DeepEqual(got, c.Plan.Options) {
 				t.Errorf("got %+v, %v; want %+v", got, err, c.Plan.Options)
 			}
 		}
@@ -143,7 +143,7 @@ func TestGenerationGathersOnceWhereTheWeightsFit(t *testing.T) {
 	if roomy.Settings[gatherKey] != "once" {
 		t.Errorf("with ample memory: %v", roomy.Settings)
 	}
-	o, _ := options(p.Config, p.Model)
+	o, _ := p.options(p.Config)
 	plan, err := fsdp.NewPlan(o)
 	if err != nil {
 		t.Fatal(err)

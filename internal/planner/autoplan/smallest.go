@@ -88,7 +88,7 @@ func (p Problem) Oversized(settings map[string]string) *fsdp.Plan {
 	if err != nil {
 		return nil
 	}
-	o, err := options(cfg, p.Model)
+	o, err := p.options(cfg)
 	if err != nil {
 		return nil
 	}
@@ -117,7 +117,7 @@ func (p Problem) LongestSequence() int {
 		for _, single := range []bool{false, true} { // the two results of Smallest
 			fits := func(plan func(fsdp.Options) (*fsdp.Plan, error), steps int) bool {
 				p.Config.Data.SequenceLength = steps * lengthStep
-				o, err := options(p.Config, p.Model)
+				o, err := p.options(p.Config)
 				if err != nil {
 					return false
 				}

@@ -23,6 +23,8 @@ type tuner struct {
 
 	activations *activationModel
 	tooLarge    []variant // the results of spendMemory whose full plans left no headroom
+
+	fellBack bool // no plan leaves headroom
 }
 
 func newTuner(s Search) *tuner {
@@ -123,6 +125,7 @@ func (t *tuner) fallBack() {
 	if t.best.Plan != nil {
 		return
 	}
+	t.fellBack = true
 	for level, base := range t.Free.Offloadings(t.Base) {
 		if level > 0 && (t.best.Fits || t.rival.Plan != nil) {
 			return
@@ -392,8 +395,22 @@ func (t *tuner) sketch(o fsdp.Options) Candidate {
 	return c
 }
 
-func (t *tuner) evaluate(plan func(fsdp.Options) (*fsdp.Plan, error), o fsdp.Options) Candidate {
+// withPrefill plans o with the prefill passes that a run would choose: on a GPU wide ones, unless
+// they do not fit. Before fallBack, a plan that is so close to the limit is rejected anyway.
+func (t *tuner) withPrefill(plan func(fsdp.Options) (*fsdp.Plan, error), o fsdp.Options) (*fsdp.Plan, error) {
+	if o.GPU {
+		o.Decoding = o.Decoding.ForGPU()
+	}
 	p, err := plan(o)
+	if narrow := t.Base.Decoding.Prefill; err == nil && t.fellBack && o.Decoding.Prefill > narrow && !t.Fits(p) {
+		o.Decoding.Prefill = narrow
+		return plan(o)
+	}
+	return p, err
+}
+
+func (t *tuner) evaluate(plan func(fsdp.Options) (*fsdp.Plan, error), o fsdp.Options) Candidate {
+	p, err := t.withPrefill(plan, o)
 	if err != nil {
 		t.err = cmp.Or(t.err, err)
 		return Candidate{}

@@ -179,7 +179,10 @@ func resolveModel(cfg *config.Config) (source model.Source, known bool, err erro
 	}
 	// The built-in shapes are named after their Hub models.
 	repository, _, _ := strings.Cut(strings.ToLower(name), "@")
-	source.Config, known = model.Builtin(strings.TrimSuffix(path.Base(repository), "-instruct"))
+	shape := strings.TrimSuffix(path.Base(repository), "-instruct")
+	if source.Config, known = model.Builtin(shape); known {
+		_, _ = cfg.Train.ResolveModel(shape) // sizes an NF4 base; the pods check the settings against the real model
+	}
 	return source, known, nil
 }
 

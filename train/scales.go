@@ -1,0 +1,64 @@
+package train
+
+import (
+	"cmp"
+	"encoding/json"
+	"os"
+	"path/filepath"
+
+	"github.com/gofsdp/gofsdp/internal/hfcache"
+	"github.com/gofsdp/gofsdp/model"
+	"github.com/gofsdp/gofsdp/safetensors"
+)
+
+// minStandInParams is the size from which a random NF4 base has its scales rounded to bf16. Such a
+// model only stands in for a pretrained one, so it must need the same memory. For a smaller one the
+// difference is under 160 MB, and it keeps its exact scales.
+const minStandInParams = 5e9
+
+// hasBF16Scales decides lora.Spec.BF16Scales for a model. Until the weights are downloaded, it
+// trusts config.json. A run asks again once it has them, so a wrong dtype there changes no bit.
+func hasBF16Scales(src model.Source, fresh bool) bool {
+	const bf16 = "bfloat16"
+	standIn := src.Config.NumParams() >= minStandInParams
+	switch {
+	case fresh || src.Dir == "":
+		return standIn
+	case src.HasWeights:
+		return storedInBF16(src.Dir)
+	case src.WeightsErr != nil:
+		return declaredType(src.Dir) == bf16
+	}
+	return standIn && cmp.Or(declaredType(src.Dir), bf16) == bf16
+}
+
+// storedInBF16 reports whether all matrices in a model's files are bf16.
+func storedInBF16(dir string) bool {
+	files, err := safetensors.OpenDir(dir)
+	if err != nil { // loading reports it
+		return false
+	}
+	defer files.Close()
+	for _, name := range files.Names() {
+		if t, _ := files.Tensor(name); len(t.Shape) > 1 && t.DType != safetensors.BF16 {
+			return false
+		}
+	}
+	return true
+}
+
+// declaredType returns the type of the decoder's weights according to config.json, or "".
+func declaredType(dir string) string {
+	type types struct {
+		DType      string `json:"dtype"`
+		TorchDType string `json:"torch_dtype"`
+	}
+	var config struct {
+		types
+		Text types `json:"text_config"`
+	}
+	if content, err := os.ReadFile(filepath.Join(dir, hfcache.ConfigFile)); err != nil || json.Unmarshal(content, &config) != nil {
+		return ""
+	}
+	return cmp.Or(config.Text.DType, config.Text.TorchDType, config.DType, config.TorchDType)
+}
