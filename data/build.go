@@ -25,6 +25,7 @@ type builder struct {
 	encoder   documentEncoder
 	template  *chat.Template // nil if there are no chats
 	key       [32]byte       // hash of all that the file depends on; file names are not part of it
+	replyKey  [32]byte       // replaces key if training per reply changes any token or mask; zero if chats are trained whole
 	endOfText int32
 	width     int
 	lengths   []int32 // decoded bytes of each id
@@ -82,6 +83,9 @@ func newBuilder(ctx context.Context, c *corpus, e documentEncoder, fingerprint [
 	}
 	b.key = c.correctedKey(sha256.Sum256(fmt.Appendf(nil, "gofsdp tokens %d\n%x %x %v %v%s",
 		exampleFormat, c.digest, template, c.settings.Loss == lossOnAll, c.settings.BadRows == skipBadRows, c.sourceSalt())))
+	if c.chats && c.settings.ChatRendering != wholeChats {
+		b.replyKey = sha256.Sum256(fmt.Appendf(nil, "gofsdp replies 1\n%x %x", b.key, c.replies.variables))
+	}
 	return b, nil
 }
 
@@ -127,13 +131,14 @@ func (b *builder) write(ctx context.Context, f *os.File) error {
 	var rejected error
 	err = b.encodeAll(ctx, func(x *batch) error {
 		for i, e := range x.entries {
-			if doc = (entry{doc.tokens + e.tokens, doc.bytes + e.bytes, cmp.Or(doc.first, e.first), e.branch}); x.docs[i].more {
+			if doc = (entry{doc.tokens + e.tokens, doc.bytes + e.bytes, cmp.Or(doc.first, e.first), e.branch, e.forks}); x.docs[i].more {
 				continue
 			}
 			if _, err := index.Write(doc.append(index.AvailableBuffer())); err != nil {
 				return err
 			}
-			h.documents, h.tokens, doc = h.documents+1, h.tokens+uint64(doc.tokens), entry{}
+			h.forked = h.forked || doc.forks > 0
+			h.documents, h.tokens, doc = h.documents+1, h.tokens+uint64(doc.words()), entry{}
 		}
 		h.maxID, rejected = max(h.maxID, uint32(x.maxID)), cmp.Or(rejected, x.rejected)
 		meter.add(x.size)
@@ -173,6 +178,9 @@ type batch struct {
 	omitted  omittedParts
 	scratch  []int32
 	replies  []chat.Span // token ranges in the current document
+	forks    []fork      // of the current document
+	tree     treeBuilder
+	text     prefixEncoder
 }
 
 const (
@@ -216,7 +224,7 @@ func (b *builder) encodeAll(ctx context.Context, take func(*batch) error) error 
 		}
 		return err
 	})
-	b.notes = notes{Format: notesFormat}
+	b.notes = notes{Format: notesFormat, ReplyKey: b.replyKey}
 	group.Go(func() error {
 		var ends endings
 		for x := range ordered {

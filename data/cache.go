@@ -38,10 +38,22 @@ func newCache(dir string, log func(string, ...any)) (cache, error) {
 	return cache{dir, orDiscard(log)}, nil
 }
 
-// tokens opens the token file of b's documents, or makes it. found tells that it
+// tokens is openOrBuild under the right key. Chats that are trained per reply keep the key of
+// their whole renderings unless one of them differs, which only tokenizing reveals.
+func (c cache) tokens(ctx context.Context, b *builder) (t *tokenFile, found bool, err error) {
+	if _, err := os.Stat(c.tokensPath(b.replyKey)); err != nil {
+		if t, found, err = c.openOrBuild(ctx, b); !errors.Is(err, errRepliesDiffer) {
+			return t, found, err
+		}
+	}
+	b.key = b.replyKey
+	return c.openOrBuild(ctx, b)
+}
+
+// openOrBuild opens the token file of b's documents, or makes it. found tells that it
 // was there. A damaged file is made anew. Of several processes that want the
 // same file one makes it while the others wait.
-func (c cache) tokens(ctx context.Context, b *builder) (t *tokenFile, found bool, err error) {
+func (c cache) openOrBuild(ctx context.Context, b *builder) (t *tokenFile, found bool, err error) {
 	key := b.key
 	path := c.tokensPath(key)
 	if t, err = c.open(ctx, b, c.log); t != nil || err != nil {

@@ -67,6 +67,8 @@ type Dataset struct {
 	packs   int
 	bounds  []int32 // pack k has bounds[k+1]-bounds[k] examples; nil for plain text
 
+	laterPieces int // of split trees, among docs
+
 	mu     sync.Mutex
 	recent []*epoch // most recently used first
 }
@@ -115,7 +117,7 @@ func newDataset(file *tokenFile, docs []int32, length int, seed uint64, shuffle 
 }
 
 // Documents is the number of documents, with the copies of a repeated source.
-func (d *Dataset) Documents() int { return len(d.docs) }
+func (d *Dataset) Documents() int { return len(d.docs) - d.laterPieces }
 
 // Tokens is the number of tokens of all documents, end-of-texts included.
 func (d *Dataset) Tokens() int64 { return d.tokens }
@@ -148,20 +150,27 @@ func (d *Dataset) TargetBytes() (n int64) {
 	return n
 }
 
-// window returns the range of a document's tokens that is used. A long example
-// loses its end. If that would leave no target, it loses the start of its prompt
-// first, until the answer fits or has half of the sequence. Of a preference pair, the
+// window returns the range of a document's tokens that is used. Of a preference pair, the
 // range is the prompt and the chosen answer.
 func (d *Dataset) window(doc int32) (from, to int64) {
 	if d.file.pairs {
 		chosen := d.shapeOf(d.file.entry(doc)).leaves[0]
 		return 0, chosen.from + chosen.rows + 1
 	}
+	if p := d.file.piece(doc); p.to > 0 {
+		return int64(p.from), int64(p.to)
+	}
 	n, limit := d.file.length(doc), int64(d.length)
 	if !d.file.examples || n <= limit {
 		return 0, n
 	}
-	if firstTarget := d.file.entry(doc).first; firstTarget >= limit {
+	return truncate(n, d.file.entry(doc).first, limit)
+}
+
+// truncate selects limit of a long example's n tokens. It loses its end. If that would leave no
+// target, it loses the start of its prompt first, until the answer fits or has half of the sequence.
+func truncate(n, firstTarget, limit int64) (from, to int64) {
+	if firstTarget >= limit {
 		from = min(n-limit, firstTarget-limit/2)
 	}
 	return from, from + limit

@@ -43,7 +43,9 @@ func (b *builder) encodeBatch(x *batch) error {
 		} else {
 			ids, err = b.encode(x, d)
 		}
-		if errors.Is(err, chat.ErrNoSpans) && d.rejected != nil {
+		if errors.Is(err, errRepliesDiffer) {
+			return err
+		} else if errors.Is(err, chat.ErrNoSpans) && d.rejected != nil {
 			return fmt.Errorf("data.chat_template: %w; set another template", err)
 		} else if errors.Is(err, chat.ErrNoSpans) {
 			return d.file.source.prefix().reword(fmt.Errorf("data.loss: %w; set data.loss to all", err))
@@ -53,8 +55,9 @@ func (b *builder) encodeBatch(x *batch) error {
 				return d.file.blame(err)
 			}
 			ids, x.rejected = append(ids[:0], b.endOfText), d.row.Bad(err)
+			x.replies, x.forks = x.replies[:0], nil
 		}
-		e := entry{tokens: int64(len(ids))}
+		e := entry{tokens: int64(len(ids)), forks: int64(len(x.forks))}
 		for _, flagged := range ids {
 			id := flagged &^ noLoss
 			if int(id) >= len(b.lengths) {
@@ -63,6 +66,9 @@ func (b *builder) encodeBatch(x *batch) error {
 			e.bytes += int64(b.lengths[id])
 			x.maxID = max(x.maxID, id)
 			x.ids = appendID(x.ids, flagged, b.width)
+		}
+		for _, f := range x.forks {
+			x.ids = appendID(appendID(x.ids, int32(f.at), b.width), int32(f.depth), b.width)
 		}
 		for _, reply := range x.replies {
 			b.addEnding(&x.endings, ids[reply.Start:reply.End])
@@ -91,10 +97,10 @@ func (b *builder) settingsOf(d *document) *Settings {
 }
 
 // encode returns a document's tokens in x.scratch, flagged with noLoss where
-// masked. It sets x.replies.
+// masked. It sets x.replies and x.forks.
 func (b *builder) encode(x *batch, d *document) ([]int32, error) {
 	ids, text, ended := x.scratch[:0], d.text, false
-	if x.replies = x.replies[:0]; !d.more {
+	if x.replies, x.forks = x.replies[:0], nil; !d.more {
 		text, ended = cutAfterEnd(text, b.corpus.endToken)
 	}
 	switch {
@@ -122,8 +128,7 @@ func (b *builder) encode(x *batch, d *document) ([]int32, error) {
 	return append(ids, b.endOfText), nil
 }
 
-// encodeChat tokenizes the rendered text as a whole, as transformers does. A
-// token is trained on if it overlaps an assistant span, or if all is set.
+// encodeChat tokenizes a chat. If all its tokens are trained on, it has no prompts, and is rendered whole.
 func (b *builder) encodeChat(x *batch, c chat.Conversation, all bool) ([]int32, error) {
 	rendering, err := b.template.Trace(c)
 	if err != nil {
@@ -137,11 +142,23 @@ func (b *builder) encodeChat(x *batch, c chat.Conversation, all bool) ([]int32, 
 	if longWord(text) >= 0 {
 		return nil, errLongWord
 	}
-	ids := b.encoder.Encode(x.scratch[:0], text)
+	var ids []int32
+	if all || b.corpus.settings.ChatRendering == wholeChats {
+		ids = b.encodeWhole(x, text, spans, all)
+	} else if ids, err = b.encodeReplies(x, &rendering, spans); err != nil {
+		return nil, err
+	}
 	if len(ids) == 0 {
 		return nil, errors.New("the chat template's output is empty")
 	}
 	x.omitted.add(rendering.Omitted())
+	return ids, nil
+}
+
+// encodeWhole tokenizes a rendered chat at once, as transformers does. A token is
+// trained on if it overlaps an assistant span, or if all is set.
+func (b *builder) encodeWhole(x *batch, text string, spans []chat.Span, all bool) []int32 {
+	ids := b.encoder.Encode(x.scratch[:0], text)
 	if !b.decodesTo(ids, text) {
 		b.normalizeSpans(text, spans)
 	}
@@ -161,7 +178,7 @@ func (b *builder) encodeChat(x *batch, c chat.Conversation, all bool) ([]int32, 
 		}
 		start = end
 	}
-	return ids, nil
+	return ids
 }
 
 func (b *builder) decodesTo(ids []int32, text string) bool {
@@ -201,11 +218,11 @@ func appendID(b []byte, id int32, width int) []byte {
 // with an empty answer or identical ones has no targets.
 func (b *builder) encodePair(x *batch, d *document) (ids []int32, first, branch int, err error) {
 	dropped := []int32{b.endOfText | noLoss, b.endOfText | noLoss}
-	if x.replies = x.replies[:0]; d.hasNoAnswer() || d.rejected.hasNoAnswer() {
+	if x.replies, x.forks = x.replies[:0], nil; d.hasNoAnswer() || d.rejected.hasNoAnswer() {
 		return dropped, 0, 0, nil
 	}
 	var sides, plain [2][]int32 // plain has no mask
-	batches, incomplete := [2]*batch{x, {}}, x.omitted.Chats
+	batches, before := [2]*batch{x, {}}, x.omitted
 	for i, side := range []document{*d, *d.rejected} {
 		if d.implicit { // the prompt may end inside a token
 			side.prompt, side.text = "", side.prompt+side.text
@@ -221,22 +238,29 @@ func (b *builder) encodePair(x *batch, d *document) (ids []int32, first, branch 
 			plain[i] = append(plain[i], id&^noLoss)
 		}
 	}
-	if x.omitted.Chats == incomplete { // a pair counts once
+	if x.omitted.Chats == before.Chats { // a pair counts once
 		x.omitted.merge(batches[1].omitted)
 	}
+	x.omitted.Unprompted = min(x.omitted.Unprompted+batches[1].omitted.Unprompted, before.Unprompted+1)
 	chosen, rejected := sides[0], sides[1]
 	first = commonPrefixLen(plain[0], plain[1])
 	if !d.implicit {
 		isTarget := func(id int32) bool { return id&noLoss == 0 }
 		first = min(first, slices.IndexFunc(chosen, isTarget), slices.IndexFunc(rejected, isTarget))
 	}
+	for _, f := range slices.Concat(x.forks, batches[1].forks) { // the sides share only the trunk of all their replies
+		first = min(first, int(f.depth)+1)
+	}
 	if first = max(first, 1); slices.Equal(plain[0], plain[1]) || first >= min(len(chosen), len(rejected)) {
-		x.replies = x.replies[:0]
+		x.replies, x.forks = x.replies[:0], nil
 		return dropped, 0, 0, nil
 	}
 	for i := range first {
 		chosen[i] |= noLoss
 		rejected[i] |= noLoss
+	}
+	for _, f := range batches[1].forks {
+		x.forks = append(x.forks, fork{f.at + int64(len(chosen)-first+1), f.depth})
 	}
 	return append(chosen, rejected[first-1:]...), first, len(chosen), nil
 }

@@ -139,7 +139,7 @@ func TestThinkBlockInEveryTurn(t *testing.T) {
 	}{
 		{"assistant:", thought, "assistant:[<think>R</think>Pong.", true},
 		{"assistant:<think>", thought, "assistant:<think>[R</think>Pong.", false},
-		{"assistant:", pingRow, "assistant:<think></think>[Pong.", false},
+		{"assistant:", pingRow, "assistant:[<think></think>Pong.", false},
 	} {
 		tok := baseTokenizer(t, turns+"{% if add_generation_prompt %}"+c.prompt+"{% endif %}")
 		d, _ := openLogged(t, rowSettings(t, "a.jsonl", c.row), Options{Tokenizer: tok})

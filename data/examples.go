@@ -24,7 +24,11 @@ func newExampleSet(file *tokenFile, docs []int32, s Settings, m mixture, encoder
 	d := &Dataset{file: file, docs: docs[:0], length: s.SequenceLength, seed: uint64(s.Seed), shuffle: shuffle}
 	for doc, e := range file.entries(docs) {
 		rules := m[m.rangeOf(doc)]
-		switch long := file.positions(e) > int64(d.length); {
+		switch long := file.positions(doc, e) > int64(d.length); {
+		case file.isLaterPiece(doc):
+			if !long || !rules.dropLong {
+				d.docs = append(d.docs, doc)
+			}
 		case e.tokens == 1 && rules.skipBad:
 			omitted.rejected++
 		case e.first == 0:
@@ -41,12 +45,13 @@ func newExampleSet(file *tokenFile, docs []int32, s Settings, m mixture, encoder
 	if shuffle {
 		d.docs = m.withCopies(d.docs)
 	}
+	d.laterPieces = len(d.docs) - file.countExamples(d.docs)
 	longest := 0
 	for doc := range file.entries(d.docs) {
 		d.tokens, longest = d.tokens+int64(d.size(doc)), max(longest, d.size(doc))
 	}
-	if s.SharePrefixes || file.pairs {
-		d.packAsTrees(s.maxNesting(file.pairs), encoder.Special)
+	if s.SharePrefixes || file.pairs || file.forked {
+		d.packAsTrees(s.maxNesting(file.header), encoder.Special)
 	} else {
 		d.packSeparately(longest)
 	}
@@ -74,6 +79,9 @@ func (d *Dataset) size(doc int32) int {
 	if d.file.pairs {
 		return int(d.shapeOf(d.file.entry(doc)).rows())
 	}
+	if p := d.file.piece(doc); p.to > 0 {
+		return int(p.history + p.to - p.from)
+	}
 	return int(min(d.file.length(doc), int64(d.length)))
 }
 
@@ -81,16 +89,16 @@ func (d *Dataset) size(doc int32) int {
 func (d *Dataset) targets(doc int32) (n int) {
 	if d.file.pairs {
 		l := d.shapeOf(d.file.entry(doc)).leaves[1]
-		n = d.countTargets(doc, l.from, l.from+l.rows+1)
+		n = d.file.countTargets(doc, l.from, l.from+l.rows+1)
 	}
 	from, to := d.window(doc)
-	return n + d.countTargets(doc, from, to)
+	return n + d.file.countTargets(doc, from, to)
 }
 
 // countTargets counts the targets among a document's tokens [from, to), of which the first is only an input.
-func (d *Dataset) countTargets(doc int32, from, to int64) (n int) {
+func (t *tokenFile) countTargets(doc int32, from, to int64) (n int) {
 	for i := from + 1; i < to; i++ {
-		if d.file.token(doc, i)&noLoss == 0 {
+		if t.token(doc, i)&noLoss == 0 {
 			n++
 		}
 	}
@@ -98,12 +106,22 @@ func (d *Dataset) countTargets(doc int32, from, to int64) (n int) {
 }
 
 // Examples is the number of chats or prompt/completion pairs in a pack, 0 for plain text.
+// A chat that is split counts where its first piece is.
 func (d *Dataset) Examples(epoch, pack int) int {
 	if d.bounds == nil {
 		return 0
 	}
-	k := d.epoch(epoch).pack(pack)
-	return int(d.bounds[k+1] - d.bounds[k])
+	e := d.epoch(epoch)
+	k := e.pack(pack)
+	n := int(d.bounds[k+1] - d.bounds[k])
+	if d.laterPieces > 0 {
+		for _, m := range d.packer.(*treePacker).slots(k) {
+			if d.file.isLaterPiece(e.docs[m]) {
+				n--
+			}
+		}
+	}
+	return n
 }
 
 func (p *examplePacker) order(number int) *epoch {

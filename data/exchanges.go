@@ -4,7 +4,7 @@ import "iter"
 
 // Exchanges yields the tokens of a prompt and of its reply for each example, in an order that
 // depends only on the seed. The reply is a chat's last trained one that fits in a sequence, or else
-// its first; of a preference pair it is the chosen one. The prompt is all that precedes it.
+// its first; of a preference pair it is the chosen one. The prompt is what it is trained after.
 //
 // Plain text has no prompts, and neither have examples that are trained on in full (data.loss:
 // all). A prompt that leaves no room in a sequence is skipped.
@@ -15,14 +15,14 @@ func (d *Dataset) Exchanges() iter.Seq2[[]int32, []int32] {
 		}
 		for _, doc := range d.shuffledDocs(0) {
 			from, to := d.lastReply(doc)
-			if from == 0 {
+			if from == 0 || d.file.isLaterPiece(doc) {
 				continue
 			}
-			ids := make([]int32, to)
-			for i := range ids {
-				ids[i] = d.file.token(doc, int64(i)) &^ noLoss
-			}
-			if !yield(ids[:from:from], ids[from:]) {
+			b := d.file.branches(doc)
+			prompt, reply := make([]int32, b.depth(from)), make([]int32, to-from)
+			b.copyAncestors(prompt, from)
+			d.file.copy(reply, doc, from)
+			if !yield(prompt, reply) {
 				return
 			}
 		}
@@ -36,12 +36,13 @@ func (d *Dataset) lastReply(doc int32) (from, to int64) {
 		end = d.file.entry(doc).branch
 	}
 	masked := func(i int64) bool { return d.file.token(doc, i)&noLoss != 0 }
-	for i := int64(1); i < min(end, limit) && masked(0); i++ {
+	b := d.file.branches(doc)
+	for i := int64(1); i < end && masked(0); i++ {
 		start := i
 		for i < end && !masked(i) {
 			i++
 		}
-		if i > start && (from == 0 || i <= limit) {
+		if i > start && b.depth(start) < limit && (from == 0 || b.depth(i-1) < limit) {
 			from, to = start, i
 		}
 	}

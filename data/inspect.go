@@ -32,11 +32,19 @@ func (d *Data) Inspect(w io.Writer, documents int) error {
 		if len(m) > 1 {
 			of = fmt.Sprint(" of source ", i)
 		}
-		for k := range min(max(documents, 0), len(docs)/rules.copies) {
-			doc := docs[k*rules.copies]
-			number := doc + 1
-			if i > 0 {
-				number -= m[i-1].end
+		next, number := int32(0), 0
+		if i > 0 {
+			next = m[i-1].end
+		}
+		for k, left := 0, documents; k < len(docs) && left > 0; k += rules.copies {
+			doc := docs[k]
+			if d.file.isLaterPiece(doc) {
+				continue
+			}
+			for left--; next <= doc; next++ {
+				if !d.file.isLaterPiece(next) {
+					number++
+				}
 			}
 			fmt.Fprintf(&b, "\n%s %d%s, %s:\n", shown.noun(), number, of, text.Count(int(d.file.length(doc)), "token"))
 			shown.writeMask(&b, doc)
@@ -63,15 +71,19 @@ func (d *Dataset) describe() string {
 	}
 	padding := max(0, 1-float64(d.tokens-d.saved)/float64(d.packs*d.length))
 	line := fmt.Sprintf("%s, %d tokens in %s of %d, %.1f%% padding",
-		text.Count(len(d.docs), d.noun()), d.tokens, text.Count(d.packs, "sequence"), d.length, 100*padding)
-	if d.SharesPrefixes() && (d.saved > 0 || !d.file.pairs) {
+		text.Count(d.Documents(), d.noun()), d.tokens, text.Count(d.packs, "sequence"), d.length, 100*padding)
+	if p, ok := d.packer.(*treePacker); ok && p.grouped && (d.saved > 0 || !d.file.pairs) {
 		line += fmt.Sprintf("\n  shared prefixes save %.1f%%: %d tokens are computed, with %.1f examples per sequence",
-			100*float64(d.saved)/float64(d.tokens), d.tokens-d.saved, float64(len(d.docs))/float64(d.packs))
+			100*float64(d.saved)/float64(d.tokens), d.tokens-d.saved, float64(d.Documents())/float64(d.packs))
+	}
+	if d.laterPieces > 0 {
+		line += fmt.Sprintf("\n  chats that exceed a sequence are split, and repeat their history %s; a longer data.sequence_length saves that", text.Count(d.laterPieces, "time"))
 	}
 	return line
 }
 
-// writeMask prints a document as runs of tokens that are treated the same.
+// writeMask prints a document as runs of tokens that are treated the same, and where its
+// branches start.
 func (d *Dataset) writeMask(b *strings.Builder, doc int32) {
 	const edge = 48 // tokens shown at each end of a long run
 	length := d.file.length(doc)
@@ -100,9 +112,19 @@ func (d *Dataset) writeMask(b *strings.Builder, doc int32) {
 		}
 		return decoded
 	}
+	tree, piece, branch := d.file.branches(doc), doc, int64(1)
 	for from, to := int64(0), int64(0); from < length; from = to {
+		if f := tree.start(branch); f.at == from {
+			where := ""
+			if d.file.continues(piece) && int64(d.file.piece(piece+1).from) == from {
+				piece, where = piece+1, ", which another sequence repeats"
+				first, end = d.window(piece)
+			}
+			fmt.Fprintf(b, "  back to the first %s of the context%s\n", text.Count(int(f.depth), "token"), where)
+			branch++
+		}
 		run := label(from)
-		for to < length && label(to) == run {
+		for to < tree.start(branch).at && label(to) == run {
 			to++
 		}
 		if run == "" {
@@ -123,12 +145,18 @@ func (t *tokenFile) writeHistogram(b *strings.Builder) {
 	bucket := func(length int64) int { return bits.Len64(uint64(length - 1)) }
 	var counts [64]int
 	shortest, longest, peak := t.length(0), t.length(0), 0
+	tokens, documents := int64(t.tokens), t.documents
 	for doc := range int32(t.documents) {
+		if t.isLaterPiece(doc) {
+			documents--
+			continue
+		}
 		n := t.length(doc)
+		tokens -= 2 * t.branches(doc).forks
 		counts[bucket(n)]++
 		shortest, longest, peak = min(shortest, n), max(longest, n), max(peak, counts[bucket(n)])
 	}
-	fmt.Fprintf(b, "\nlength in tokens, before truncation (min %d, mean %.1f, max %d):\n", shortest, float64(t.tokens)/float64(t.documents), longest)
+	fmt.Fprintf(b, "\nlength in tokens, before truncation (min %d, mean %.1f, max %d):\n", shortest, float64(tokens)/float64(documents), longest)
 	for i := bucket(shortest); i <= bucket(longest); i++ {
 		line := fmt.Sprintf("%15s %9d  %s", fmt.Sprint(1<<i/2+1, "-", 1<<i), counts[i], strings.Repeat("#", (counts[i]*barWidth+peak-1)/peak))
 		fmt.Fprintln(b, strings.TrimRight(line, " "))

@@ -89,13 +89,25 @@ func (m mixture) writeSalt(w io.Writer) {
 // plainMark is the entry.branch of plain text in a token file of examples.
 const plainMark = 1
 
-// cutText presents each plain text that exceeds a sequence as several documents that fit. A piece
-// ends with the first token of the next, so no target is lost. The file itself stays independent of
-// the sequence length.
-func (t *tokenFile) cutText(length int) error {
-	step := int64(length - 1)
+// cutLong presents each plain text or tree that exceeds a sequence as several documents that fit.
+// A piece of text ends with the first token of the next, so no target is lost. The file itself stays
+// independent of the sequence length.
+func (t *tokenFile) cutLong(length int) error {
+	step, hasLongTrees := int64(length-1), false
+	var tree []treePiece // of the last document
+	var released int64
 	pieces := func(doc int32) int64 {
-		if n := t.length(doc); n > int64(length) && t.entry(doc).branch == plainMark {
+		if at := t.starts[doc]*int64(t.width) + int64(doc)*indexEntry; max(at-released, released-at) > residentBytes {
+			released = at
+			t.release()
+		}
+		tree = tree[:0]
+		switch n := t.length(doc); {
+		case n <= int64(length):
+		case t.entry(doc).forks > 0:
+			tree, hasLongTrees = t.branches(doc).split(tree, int64(length)), true
+			return int64(len(tree))
+		case t.entry(doc).branch == plainMark:
 			return (n - 2 + step) / step
 		}
 		return 1
@@ -104,15 +116,22 @@ func (t *tokenFile) cutText(length int) error {
 	for doc := range int32(t.documents) {
 		total += pieces(doc)
 	}
-	if total == int64(t.documents) {
+	if total == int64(t.documents) && !hasLongTrees {
 		return nil
 	} else if total > math.MaxInt32 {
 		return errors.New("data.sequence_length: the text is cut into more than 2^31-1 pieces; raise it")
 	}
 	starts, origins := make([]int64, 0, total+1), make([]int32, 0, total)
+	if hasLongTrees {
+		t.pieces = make([]treePiece, total)
+	}
 	for doc := range int32(t.documents) {
 		for k := range pieces(doc) {
-			starts, origins = append(starts, t.starts[doc]+k*step), append(origins, doc)
+			start := t.starts[doc] + k*step
+			if len(tree) > 0 {
+				start, t.pieces[len(starts)] = t.starts[doc], tree[k]
+			}
+			starts, origins = append(starts, start), append(origins, doc)
 		}
 	}
 	t.starts, t.origins, t.documents = append(starts, int64(t.tokens)), origins, uint64(total)
@@ -137,7 +156,7 @@ func (d *Data) measureSources(sources []Source, log func(string, ...any)) (all [
 	var total int64
 	for i, source := range sources {
 		docs := d.mixture().part(d.Train.docs, i)
-		s := SourceStats{Name: cmp.Or(source.Name, strings.Join(source.Path, ", ")), Documents: len(docs), HeldOutDocuments: len(d.mixture().part(d.HeldOut.docs, i))}
+		s := SourceStats{Name: cmp.Or(source.Name, strings.Join(source.Path, ", ")), Documents: d.file.countExamples(docs), HeldOutDocuments: d.file.countExamples(d.mixture().part(d.HeldOut.docs, i))}
 		previous, targets := int32(-1), int64(0)
 		for doc, e := range d.file.entries(docs) {
 			if !d.file.examples {

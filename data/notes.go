@@ -17,7 +17,8 @@ import (
 // next to the token file, so that a cache hit reports the same.
 type notes struct {
 	Format     int
-	TokensSum  uint32 // of the token file that they describe
+	TokensSum  uint32   // of the token file that they describe
+	ReplyKey   [32]byte `json:",omitzero"` // see builder
 	StopTokens []int32
 	Omitted    omittedParts
 }
@@ -28,6 +29,8 @@ const notesFormat = 2
 type omittedParts struct {
 	Chats int
 	Parts map[string]int // chats by the description of a part
+
+	Unprompted int // chats with a reply that follows no generation prompt
 }
 
 func (o *omittedParts) add(parts []string) {
@@ -41,6 +44,7 @@ func (o *omittedParts) add(parts []string) {
 
 func (o *omittedParts) merge(other omittedParts) {
 	o.Chats += other.Chats
+	o.Unprompted += other.Unprompted
 	for _, part := range slices.Sorted(maps.Keys(other.Parts)) {
 		o.count(part, other.Parts[part])
 	}
@@ -60,6 +64,10 @@ func (o omittedParts) report(total int, log func(string, ...any)) {
 	for _, part := range slices.Sorted(maps.Keys(o.Parts)) {
 		log("warning: the chat template leaves out part of %d of %s: %s; see `gofsdp data inspect`, and if it matters, set data.chat_template or change the rows",
 			o.Parts[part], text.Count(total, "example"), part)
+	}
+	if o.Unprompted > 0 {
+		log("warning: in %d of %s, a reply cannot be trained after the prompt that generation gives it, because the chat template rejects that prompt or starts the reply otherwise; "+
+			"it is trained as the template prints it; see `gofsdp data inspect`, and check data.chat_template and the rows' chat_template_kwargs", o.Unprompted, text.Count(total, "example"))
 	}
 }
 
@@ -84,7 +92,7 @@ func (c cache) loadNotes(ctx context.Context, b *builder, t *tokenFile) (current
 	}
 	encoded, err := os.ReadFile(c.notesPath(b.key))
 	var saved notes
-	if err == nil && json.Unmarshal(encoded, &saved) == nil && saved.Format == notesFormat && saved.TokensSum == t.tokensSum {
+	if err == nil && json.Unmarshal(encoded, &saved) == nil && saved.Format == notesFormat && saved.TokensSum == t.tokensSum && saved.ReplyKey == b.replyKey {
 		b.notes = saved
 		return true, nil
 	}

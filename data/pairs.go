@@ -32,7 +32,7 @@ func (d *Dataset) shapeOf(e entry) pairShape {
 func (d *Dataset) answersDiffer(doc int32) bool {
 	var tokens [2][]byte
 	for i, l := range d.shapeOf(d.file.entry(doc)).leaves {
-		if d.countTargets(doc, l.from, l.from+l.rows+1) == 0 {
+		if d.file.countTargets(doc, l.from, l.from+l.rows+1) == 0 {
 			return false
 		}
 		tokens[i] = d.file.raw(doc, int32(l.from), int32(l.from+l.rows+1))
@@ -68,7 +68,7 @@ func (d *Dataset) AppendPairs(dst []Pair, epoch, pack int) []Pair {
 		pair.Index, _ = slices.BinarySearch(d.docs, doc)
 		pair.Branch = pair.Start + int(s.leaves[0].rows)
 		pair.End = pair.Branch + int(s.leaves[1].rows)
-		pair.ChosenTargets = d.countTargets(doc, s.trunk, s.trunk+s.leaves[0].rows+1)
+		pair.ChosenTargets = d.file.countTargets(doc, s.trunk, s.trunk+s.leaves[0].rows+1)
 		dst, at = append(dst, pair), pair.End
 	}
 	return dst

@@ -40,7 +40,7 @@ type groupFinder struct {
 	grouping
 	set       *Dataset
 	special   func(id int32) bool
-	shareable []int32 // by example: its positions before the first one with a target
+	shareable []int32 // by example: its positions before the first one with a target or a sibling
 	indexMask uint64
 
 	lastRead, mapped int64 // a byte offset in the token file; bytes mapped since the last release
@@ -60,7 +60,8 @@ func findGroups(d *Dataset, maxNesting int, special func(id int32) bool) groupin
 		if from == 0 { // the others have lost their start
 			keys = append(keys, uint64(len(f.rows)))
 		}
-		f.rows, f.shareable = append(f.rows, int32(to-from)), append(f.shareable, int32(e.first-1-from))
+		f.rows = append(f.rows, d.file.piece(doc).history+int32(to-from))
+		f.shareable = append(f.shareable, int32(min(e.first-1, d.file.branches(doc).trunk())-from))
 	}
 	if maxNesting > 0 && len(keys) > 1 {
 		f.split(keys, f.commonPrefix(keys, 0), 0, len(keys), maxNesting)

@@ -53,6 +53,8 @@ type findings struct {
 	SourceEnds   []int // stored documents up to the end of each source
 	Sources      []SourceStats
 
+	ThinkingOn, ThinkingOff int
+
 	mixture mixture // set by divide
 }
 
@@ -66,8 +68,13 @@ func (d *Data) StopTokens() []int32 { return slices.Clone(d.found().StopTokens) 
 func (d *Data) ChatTemplate() string { return d.found().ChatTemplate }
 
 // Corrections describes how the data is read otherwise than by earlier releases.
-// If there is none, the fingerprint is the one that those releases computed.
+// If there is none, the fingerprint is the one that those releases computed, unless
+// Settings.ChatRendering changes the tokens.
 func (d *Data) Corrections() []string { return slices.Clone(d.found().Corrections) }
+
+// ThinkingReplies counts the trained replies of the training split by their enable_thinking.
+// Both numbers are 0 unless the rows are chats and their template has that switch.
+func (d *Data) ThinkingReplies() (on, off int) { return d.found().ThinkingOn, d.found().ThinkingOff }
 
 // Stats tell what Prepare found and did.
 type Stats struct {
@@ -218,6 +225,7 @@ func (c cache) prepare(ctx context.Context, docs *corpus, e documentEncoder, fin
 	d.Stats.Cached, d.Stats.ScanTime, d.Stats.TokenTime = cached, scanned.Sub(began), time.Since(scanned)
 	d.TokenizerDigest, d.TemplateDigest = fmt.Sprintf("sha256:%x", fingerprint), b.templateDigest(docs.settings.Template)
 	d.findings = &findings{StopTokens: b.stopTokens(file), Corrections: docs.corrections.names, SourceEnds: docs.sourceEnds()}
+	d.findings.ThinkingOn, d.findings.ThinkingOff = docs.replies.thinkingOn, docs.replies.thinkingOff
 	d.Stats.Incomplete = b.notes.Omitted.Chats
 	b.notes.Omitted.report(d.Stats.Documents, c.log)
 	omitted, err := d.divide(docs.settings, e, docs.held)
@@ -234,8 +242,8 @@ func (c cache) prepare(ctx context.Context, docs *corpus, e documentEncoder, fin
 
 // divide creates the two datasets and the fingerprint.
 func (d *Data) divide(s Settings, e documentEncoder, heldOut bitset) (omitted omissions, err error) {
-	if len(s.Sources) > 0 && d.file.examples && !d.file.pairs {
-		if err := d.file.cutText(s.SequenceLength); err != nil {
+	if (len(s.Sources) > 0 || d.file.forked) && d.file.examples && !d.file.pairs {
+		if err := d.file.cutLong(s.SequenceLength); err != nil {
 			return omitted, err
 		}
 	}

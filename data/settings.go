@@ -31,8 +31,9 @@ const (
 	TokenizerTrain = "train"
 )
 
-// The values of Loss, LongRows and BadRows other than their defaults.
+// The values of ChatRendering, Loss, LongRows and BadRows other than their defaults.
 const (
+	wholeChats   = "whole"
 	lossOnAll    = "all"
 	dropLongRows = "drop"
 	skipBadRows  = "skip"
@@ -50,6 +51,7 @@ type Settings struct {
 	TextKey        string   `yaml:"text_key" default:"text" help:"Column that holds the text of plain-text rows."`
 	Template       Template `yaml:"template" help:"Jinja templates that build a document from any columns. They take precedence over rows."`
 	ChatTemplate   string   `yaml:"chat_template" help:"Chat template to train with and export: a Jinja file, or a model (directory or Hub name) whose template to use. Empty uses the model's own."`
+	ChatRendering  string   `yaml:"chat_rendering" default:"per_reply" enum:"per_reply,whole" help:"per_reply trains each reply of a chat after the prompt that generation gives it. whole renders a chat once, which differs if the template prints earlier turns otherwise, as those of thinking models do."`
 	System         string   `yaml:"system" help:"System prompt for chats that have none, also those of train.task. It makes prompt/completion rows chats."`
 	Loss           string   `yaml:"loss" default:"completion" enum:"completion,all" help:"Tokens of chats and prompt/completion pairs that the loss covers: assistant messages and completions with their end token, or all."`
 	LongRows       string   `yaml:"long_rows" default:"truncate" enum:"truncate,drop" help:"What to do with a chat or prompt/completion pair longer than sequence_length: cut its end (and the start of a prompt that leaves no room for the answer), or leave it out."`

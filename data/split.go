@@ -21,9 +21,39 @@ type summary struct {
 	lowest   float64 // smallest draw of a document that is not empty
 	examples bool    // pairs or chats rather than plain text
 	chats    bool
+	replies  replySummary
 	leaks    leaks
 	dropped  droppedBytes
 	digest   [32]byte // see digestOf
+}
+
+// replySummary describes the prompts of a corpus's replies.
+type replySummary struct {
+	thinkingOn, thinkingOff int // trained replies in the training split
+	// variables is a hash of all chat_template_kwargs. A document's hash lacks those that change
+	// only its generation prompts.
+	variables [32]byte
+}
+
+func (c *corpus) summarizeReplies(d *document, held bool) {
+	s := &c.replies
+	if len(d.chat.Variables) > 0 {
+		s.variables = sha256.Sum256(fmt.Appendf(nil, "%x %d %q", s.variables, c.stats.Documents, d.chat.Variables))
+	}
+	template, err := c.chat() // newBuilder reports the error
+	if err != nil || held || !template.SwitchesThinking() {
+		return
+	}
+	for i, m := range d.chat.Messages {
+		if m.Role != chat.Assistant || m.NoLoss {
+			continue
+		}
+		if mode := template.ReplyThinking(d.chat, i); mode == chat.ThinkingOn || mode == "" && m.HasReasoning() {
+			s.thinkingOn++
+		} else {
+			s.thinkingOff++
+		}
+	}
 }
 
 // droppedBytes counts the bytes of a corpus that the tokenizer has no token for.
@@ -107,7 +137,10 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 		if !held || !of.trainingOnly {
 			digest.Write(d.hash[:])
 		}
-		c.chats = c.chats || d.kind == conversation
+		if d.kind == conversation {
+			c.chats = true
+			c.summarizeReplies(d, held)
+		}
 		c.stats.Documents++
 		c.stats.TextBytes += size
 		size = 0

@@ -27,6 +27,7 @@ import (
 // Format 1 holds plain text. Format 2 holds examples: tokens are 4 bytes wide
 // and carry the noLoss flag, and a chat ends as its template ends it. It may also hold
 // plain text; see plainMark. Format 3 is format 2 for preference pairs; see pairs.go.
+// In both, a chat may be a tree; see forks.go. Earlier releases never compute such a file's key.
 //
 // The file is named by its key and verified in full when it is opened.
 const (
@@ -47,11 +48,17 @@ type entry struct {
 	bytes  int64 // decoded; for plain text without the final end-of-text
 	first  int64 // plain text: bytes of the first token; example: position of the first target, 0 if none
 	branch int64 // preference pair: where the chosen answer ends; stored in the high half of first
+	forks  int64 // of a tree; stored above the sizeBits of bytes
 }
+
+const sizeBits = 40
+
+// words is the document's size in the token section.
+func (e entry) words() int64 { return e.tokens + 2*e.forks }
 
 func (e entry) append(b []byte) []byte {
 	le := binary.LittleEndian
-	return le.AppendUint64(le.AppendUint64(le.AppendUint64(b, uint64(e.tokens)), uint64(e.bytes)), uint64(e.first|e.branch<<32))
+	return le.AppendUint64(le.AppendUint64(le.AppendUint64(b, uint64(e.tokens)), uint64(e.bytes|e.forks<<sizeBits)), uint64(e.first|e.branch<<32))
 }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -60,6 +67,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 type header struct {
 	examples  bool     // format 2 or 3
 	pairs     bool     // format 3
+	forked    bool     // a document is a tree
 	width     uint32   // bytes of a token: 2 or 4
 	documents uint64   // entries of the index
 	tokens    uint64   // of all documents, end-of-texts included
@@ -96,6 +104,9 @@ func (h header) append(b []byte) []byte {
 	b = append(b, h.key[:]...)
 	b = le.AppendUint32(b, h.tokensSum)
 	b = le.AppendUint32(b, h.indexSum)
+	if h.forked {
+		b = append(b, 1)
+	}
 	b = append(b, make([]byte, at+headerSize-4-len(b))...)
 	return le.AppendUint32(b, crc32.Checksum(b[at:], castagnoli))
 }
@@ -124,6 +135,7 @@ func readHeader(b []byte, size int64) (header, error) {
 		key:       [32]byte(b[40:]),
 		tokensSum: le.Uint32(b[72:]),
 		indexSum:  le.Uint32(b[76:]),
+		forked:    b[80] != 0,
 	}
 	switch {
 	case h.width != 2 && h.width != 4:
@@ -155,7 +167,8 @@ type tokenFile struct {
 	starts []int64 // start of each document in tokens, and the end of the last
 	index  []byte
 
-	origins []int32 // by document, the stored one that it is a piece of; nil unless cutText cut any
+	origins []int32     // by document, the stored one that it is a piece of; nil unless cutLong cut any
+	pieces  []treePiece // by document; nil unless it split a tree
 }
 
 // stored returns a document's number in the index.
@@ -166,7 +179,7 @@ func (t *tokenFile) stored(doc int32) int32 {
 	return t.origins[doc]
 }
 
-// continues reports whether the next document is a piece of the same text.
+// continues reports whether the next document is a piece of the same text or tree.
 func (t *tokenFile) continues(doc int32) bool {
 	return int(doc)+1 < len(t.origins) && t.origins[doc+1] == t.origins[doc]
 }
@@ -224,7 +237,7 @@ func (t *tokenFile) parse(ctx context.Context, b []byte) (err error) {
 	}
 	t.starts = make([]int64, t.documents+1)
 	for doc := range int32(t.documents) {
-		count := t.entry(doc).tokens
+		count := t.entry(doc).words()
 		if count <= 0 || count > int64(t.tokens)-t.starts[doc] {
 			return fmt.Errorf("%w: document %d has %d tokens", errDamaged, doc, count)
 		}
@@ -250,9 +263,14 @@ func (t *tokenFile) release() {
 	}
 }
 
-func (t *tokenFile) entry(doc int32) entry {
+func (t *tokenFile) storedEntry(doc int32) entry {
 	le, b := binary.LittleEndian, t.index[int(t.stored(doc))*indexEntry:]
-	e := entry{int64(le.Uint64(b)), int64(le.Uint64(b[8:])), int64(le.Uint32(b[16:])), int64(le.Uint32(b[20:]))}
+	size := le.Uint64(b[8:])
+	return entry{int64(le.Uint64(b)), int64(size & (1<<sizeBits - 1)), int64(le.Uint32(b[16:])), int64(le.Uint32(b[20:])), int64(size >> sizeBits)}
+}
+
+func (t *tokenFile) entry(doc int32) entry {
+	e := t.storedEntry(doc)
 	if t.origins != nil {
 		if e.tokens = t.length(doc); t.continues(doc) {
 			e.bytes = 0 // the last piece has those of the whole text
@@ -262,10 +280,12 @@ func (t *tokenFile) entry(doc int32) entry {
 }
 
 // positions is what an example needs of a sequence. The last token of each answer of a
-// preference pair is only a target.
-func (t *tokenFile) positions(e entry) int64 {
+// preference pair is only a target, and a tree can be split.
+func (t *tokenFile) positions(doc int32, e entry) int64 {
 	if t.pairs {
 		return e.tokens - 2
+	} else if e.forks > 0 {
+		return t.branches(doc).longestPath()
 	}
 	return e.tokens
 }
@@ -300,8 +320,14 @@ func (t *tokenFile) raw(doc, from, to int32) []byte {
 	return t.ids[(start+int64(from))*width : (start+int64(to))*width]
 }
 
-// length is the number of tokens of document doc, end-of-text included.
+// length is the number of tokens of document doc, end-of-text included. A piece of a tree
+// has that of the tree.
 func (t *tokenFile) length(doc int32) int64 {
+	if t.forked {
+		if e := t.storedEntry(doc); e.forks > 0 {
+			return e.tokens
+		}
+	}
 	n := t.starts[doc+1] - t.starts[doc]
 	if t.continues(doc) {
 		n++

@@ -7,26 +7,33 @@ import (
 	"github.com/gofsdp/gofsdp/internal/rowtree"
 )
 
-// treePacker packs examples as prefix trees, for Settings.SharePrefixes.
+// treePacker packs examples as prefix trees, for Settings.SharePrefixes, preference pairs and
+// chats that are trees themselves.
 //
 // A position has one target, so an example shares only the positions before its first
 // target. Those after its last target affect no loss, and are left out.
 type treePacker struct {
 	*Dataset
-	plan treePlan
+	plan    treePlan
+	grouped bool // examples may share prefixes
 }
 
 // maxNesting returns how many shared prefixes an example may have.
-func (s Settings) maxNesting(pairs bool) int {
+func (s Settings) maxNesting(file header) int {
 	switch {
 	case !s.SharePrefixes:
 		return 0
 	case !s.Recurrent:
 		return math.MaxInt
-	case pairs: // a pair's two answers branch once more
-		return rowtree.MaxDepth - 1
 	}
-	return rowtree.MaxDepth
+	levels := rowtree.MaxDepth
+	if file.pairs { // a pair's two answers branch once more
+		levels--
+	}
+	if file.forked {
+		levels -= maxForkNesting
+	}
+	return levels
 }
 
 // packAsTrees gives d a treePacker. With a maxNesting of 0, each example is a tree of its own.
@@ -45,7 +52,7 @@ func (d *Dataset) packAsTrees(maxNesting int, special func(id int32) bool) {
 			plan = flat
 		}
 	}
-	d.packer, d.bounds, d.saved = &treePacker{d, plan}, plan.bounds, d.tokens-plan.filled
+	d.packer, d.bounds, d.saved = &treePacker{d, plan, maxNesting > 0}, plan.bounds, d.tokens-plan.filled
 }
 
 // SharesPrefixes reports whether the packs are prefix trees, which need Pack.End.
@@ -99,23 +106,42 @@ func (p *treePacker) read(e *epoch, pack int, dst Pack) (filled int) {
 			filled = p.readPair(doc, shared, root, dst, filled)
 		} else {
 			from, to := p.neededRows(doc)
-			filled = p.readRows(doc, from+int64(shared), to, shared, root, dst, filled)
+			history := p.readHistory(doc, dst, filled)
+			filled = p.readRows(doc, from+int64(shared), to, shared+history, root, dst, filled+int(history))
 		}
 	}
 	dst.applyMask(filled)
 	return filled
 }
 
-// readRows writes the inputs [from, to) of a document at dst's position at, as a path that
+// readHistory writes what a piece of a split tree repeats at dst's position at, and returns its
+// length. Such a piece shares no prefix with other examples.
+func (d *Dataset) readHistory(doc int32, dst Pack, at int) int32 {
+	p := d.file.piece(doc)
+	if p.history > 0 {
+		d.file.branches(doc).copyAncestors(dst.IDs[at:][:p.history], int64(p.from))
+	}
+	for i := range int(p.history) {
+		dst.Targets[at+i], dst.Start[at+i], dst.Pos[at+i] = Masked, int32(at), int32(i)
+	}
+	return p.history
+}
+
+// readRows writes the inputs [from, to) of a document at dst's position at, as a subtree that
 // starts at a depth in the tree of root. It returns the next free position.
 func (d *Dataset) readRows(doc int32, from, to int64, depth, root int32, dst Pack, at int) int {
 	n := int(to - from)
 	d.file.copy(dst.IDs[at:at+n], doc, from)
 	d.file.copy(dst.Targets[at:at+n], doc, from+1)
-	for i := range n {
-		dst.Start[at+i], dst.Pos[at+i] = root, depth+int32(i)
+	b := d.file.branches(doc)
+	for k := b.find(from); from < to; k++ {
+		next := b.start(k + 1)
+		for ; from < min(to, next.at); from, at, depth = from+1, at+1, depth+1 {
+			dst.Start[at], dst.Pos[at] = root, depth
+		}
+		depth = int32(next.depth)
 	}
-	return at + n
+	return at
 }
 
 // setEnds derives End from Pos for the first n positions: a subtree ends at the next

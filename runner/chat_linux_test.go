@@ -200,3 +200,38 @@ func TestOldCheckpointExportStopsAtTemplateEnd(t *testing.T) {
 	editManifest(t, dir, func(m *trainstate.Manifest) { m.HasStopTokens = false })
 	wantStopTokens(t, exportCheckpoint(t, dir), "[256,257]")
 }
+
+func TestEarlierCheckpointResumesWithWholeChats(t *testing.T) {
+	testtier.Long(t)
+	const warning = "continues with data.chat_rendering: whole"
+	for template, differs := range map[string]bool{turnTemplate: false, strings.Replace(turnTemplate, "%}a:", "%}a:<think>", 1): true} {
+		cfg := chatConfig(t)
+		writeFile(t, "chat.jinja", template)
+		cfg.Data.ChatRendering = "whole"
+		first := mustTrain(t, cfg)
+		resume := func(name, from, allowed string) (Result, string, error) {
+			cfg.Data.ChatRendering, cfg.Run.Name, cfg.Run.Checkpoint.ResumeFrom, cfg.Run.Checkpoint.AllowChanges = "per_reply", name, from, allowed
+			var log strings.Builder
+			r, err := Train(t.Context(), cfg, Options{Stdout: &log})
+			return r, log.String(), err
+		}
+		earlier := filepath.Join(first.Dir, trainstate.Name(2))
+		_, _, err := resume("changed", earlier, "")
+		wantError(t, err, exit.Usage, `^data.chat_rendering: "per_reply" differs from "whole"`)
+
+		editManifest(t, earlier, func(m *trainstate.Manifest) { delete(m.Settings, chatRenderingKey) })
+		from := earlier
+		for _, name := range []string{"resumed", "resumed-again"} {
+			r, log, err := resume(name, from, "")
+			must(t, err)
+			if from = r.Dir; r.Record.Figures.HeldOutLoss != first.Record.Figures.HeldOutLoss || strings.Contains(log, warning) != differs {
+				t.Errorf("%s: held-out loss %v, want %v; log:\n%s", name, r.Record.Figures.HeldOutLoss, first.Record.Figures.HeldOutLoss, log)
+			}
+		}
+		r, log, err := resume("allowed", earlier, chatRenderingKey)
+		must(t, err)
+		if (r.Record.Data.Fingerprint != first.Record.Data.Fingerprint) != differs || strings.Contains(log, warning) {
+			t.Errorf("an allowed change gives %+v; log:\n%s", r.Record.Data, log)
+		}
+	}
+}

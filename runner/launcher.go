@@ -209,7 +209,7 @@ func (c *coordinator) collectShard(shard *savedShard) {
 	if !complete {
 		return
 	}
-	whole.Settings, whole.Auto, whole.Origin = trainingSettings(c.spec.Config), c.rec.Auto, trainstate.OriginOf(c.rec)
+	whole.Settings, whole.Auto, whole.Origin = c.spec.Resume.settingsToSave(&c.spec.Config), c.rec.Auto, trainstate.OriginOf(c.rec)
 	for name, commit := range c.rec.DatasetRevisions {
 		whole.Settings[revisionPrefix+name] = commit
 	}

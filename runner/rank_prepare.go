@@ -61,7 +61,7 @@ func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err erro
 			run.Close() // err matters more
 		}
 	}()
-	work := train.Work{Model: r.cfg.Model, Data: r.cfg.Data, Train: r.cfg.Train, Resuming: r.spec.Resume.Step > 0}
+	work := train.Work{Model: r.cfg.Model, Data: r.spec.Resume.dataSettings(r.cfg), Train: r.cfg.Train, Resuming: r.spec.Resume.Step > 0}
 	if a := r.spec.Resume.Adapter; a != nil {
 		work.TokenRows = a.TokenRows
 	}

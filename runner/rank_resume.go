@@ -28,6 +28,7 @@ func (r *rank) checkResume(ctx context.Context, run *train.Run, use modelUse) er
 	if err := r.checkResumedModel(run, use); err != nil {
 		return err
 	}
+	r.warnOfWholeChats(ctx, run)
 	switch t, steps := r.cfg.Train, r.cfg.Train.StepsOver(run.Data.Train); {
 	case from.Step > steps && t.Steps > 0:
 		return fmt.Errorf("train.steps: the run has %d steps, but %s is at step %d; raise it", steps, from.Dir, from.Step)
@@ -40,6 +41,42 @@ func (r *rank) checkResume(ctx context.Context, run *train.Run, use modelUse) er
 		return r.checkNewPairs(ctx, run)
 	}
 	return r.checkResumedData(ctx, run)
+}
+
+const chatRenderingKey, wholeChats = "data.chat_rendering", "whole"
+
+// keepsWholeChats reports whether a run continues a checkpoint from before data.chat_rendering, and
+// so renders chats whole although cfg has the default.
+func (p *resumePoint) keepsWholeChats(cfg *config.Config) bool {
+	_, saved := p.Settings[chatRenderingKey]
+	return p.Step > 0 && !saved && cfg.Data.ChatRendering != wholeChats && !changeAllowed(cfg, chatRenderingKey)
+}
+
+// dataSettings returns the settings with which a run that starts from p reads its data.
+func (p *resumePoint) dataSettings(cfg *config.Config) data.Settings {
+	s := cfg.Data
+	if p.keepsWholeChats(cfg) {
+		s.ChatRendering = wholeChats
+	}
+	return s
+}
+
+// settingsToSave returns the settings for the checkpoints of a run that starts from p.
+func (p *resumePoint) settingsToSave(cfg *config.Config) map[string]string {
+	settings := trainingSettings(*cfg)
+	if p.keepsWholeChats(cfg) {
+		delete(settings, chatRenderingKey) // so that they resume as p does
+	}
+	return settings
+}
+
+// warnOfWholeChats warns if keepsWholeChats makes a difference to the run's data.
+func (r *rank) warnOfWholeChats(ctx context.Context, run *train.Run) {
+	perReply := []change{{key: chatRenderingKey, was: "per_reply"}}
+	if r.spec.Resume.keepsWholeChats(r.cfg) && run.Data.Train.HasExamples() && !sameFiles(ctx, run, perReply, run.Data.Fingerprint) {
+		r.logf("warning: %s was trained on whole renderings of its chats, so the run continues with %s: whole, although this template then trains replies otherwise than they are generated; "+
+			"start a new run, or list %[2]s in run.checkpoint.allow_changes to continue per reply", r.spec.Resume.Dir, chatRenderingKey)
+	}
 }
 
 // allowsNewPairs reports whether a resumed DPO run may have to compute its reference again.
@@ -174,7 +211,9 @@ func sameFiles(ctx context.Context, run *train.Run, changes []change, fingerprin
 			b.Set(c.key + "=" + c.was)
 		}
 	}
-	d, err := data.Open(ctx, was.Data.ForRecurrentModel(run.Model.Config.Recurrent()), data.Options{Tokenizer: run.Data.Tokenizer, Vocab: run.Model.Config.Vocab})
+	task := run.Work.Train.Task
+	o := data.Options{Tokenizer: run.Data.Tokenizer, Vocab: run.Model.Config.Vocab, Task: data.TaskRows{Path: task.Path, Prompt: task.Prompt, Answer: task.Answer}}
+	d, err := data.Open(ctx, was.Data.ForRecurrentModel(run.Model.Config.Recurrent()), o)
 	if err != nil {
 		return false
 	}

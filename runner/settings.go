@@ -67,11 +67,14 @@ func (c change) ofReading() bool {
 var hubQuery = regexp.MustCompile(`(hf://[^\s?]+\?)\w+=[^\s\]]+`)
 
 // changesSince compares cfg with saved settings, in the order of the keys. A key that an
-// earlier release did not save had its default.
+// earlier release did not save had its default, except as keepsWholeChats says.
 func changesSince(cfg *config.Config, saved map[string]string) (all []change) {
 	var defaults config.Config
 	config.Bind(&defaults)
 	before, now := trainingSettings(defaults), trainingSettings(*cfg)
+	if before[chatRenderingKey] = now[chatRenderingKey]; changeAllowed(cfg, chatRenderingKey) {
+		before[chatRenderingKey] = wholeChats
+	}
 	maps.Copy(before, saved)
 	for _, key := range slices.Sorted(maps.Keys(now)) {
 		c := change{key, redact.Text(before[key]), now[key]}

@@ -31,6 +31,19 @@ func newBatchOf(set *data.Dataset, p *fsdp.Plan) (batch, error) {
 	return b, nil
 }
 
+// planTrees plans the run again if its chats have turned out to be trees.
+func (r *Run) planTrees(place Place) (err error) {
+	if r.Plan.SharePrefixes || !r.Data.Train.SharesPrefixes() {
+		return nil
+	}
+	w := r.Work
+	w.Data.SharePrefixes = true
+	if r.Plan, err = w.newPlan(max(place.Ranks, 1), place.Rank, place.Sharding, r.Model.Config); err != nil {
+		return err
+	}
+	return place.fit(r.Plan, r.info)
+}
+
 // pack returns sequence i in place.
 func (b batch) pack(i int) data.Pack {
 	from, to := i*b.length, (i+1)*b.length

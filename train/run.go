@@ -96,7 +96,9 @@ type Run struct {
 	task       *task.Task // nil: none
 	taskBefore *task.Outcome
 	samples    []heldOutPrompt
-	thinking   chat.Thinking // of the training data
+	thinking   chat.Thinking // of most of the training data
+
+	mixedThinking bool // the rest has the other mode
 
 	reference []float32 // see Reference
 	best      bestStep
@@ -178,6 +180,9 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	options := data.Options{Tokenizer: tok, Vocab: src.Config.Vocab, Index: w.DataIndex, Log: log}
 	options.Task = data.TaskRows{Path: w.Train.Task.Path, Prompt: w.Train.Task.Prompt, Answer: w.Train.Task.Answer}
 	if r.Data, err = data.Open(ctx, w.Data.ForRecurrentModel(src.Config.Recurrent()), options); err != nil {
+		return r, err
+	}
+	if err := r.planTrees(place); err != nil {
 		return r, err
 	}
 	if err := checkVocabulary(r.Data.Tokenizer, r.Data.MaxID, src.Config.Vocab); err != nil {

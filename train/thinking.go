@@ -17,35 +17,45 @@ var (
 	thinkOpening = regexp.MustCompile(`^<think>\n*(?:</think>\n*)?`)
 )
 
-// findThinking sets r.thinking to the mode of most think blocks in the training data. It stays
-// unset if there are none, or if the chat template has no switch.
+// findThinking sets r.thinking to the mode of most trained replies or, in data without chats, of
+// most think blocks. It stays unset if there are none, or if the chat template has no switch.
 func (r *Run) findThinking() {
+	on, off := r.Data.ThinkingReplies()
+	if on+off == 0 {
+		on, off = r.countThinkBlocks()
+	}
+	if r.mixedThinking = on > 0 && off > 0; off > on {
+		r.thinking = chat.ThinkingOff
+	} else if on > 0 {
+		r.thinking = chat.ThinkingOn
+	}
+}
+
+// countThinkBlocks samples the training data, which may be chats that are already rendered.
+func (r *Run) countThinkBlocks() (filled, empty int) {
 	tok, set := r.Data.Tokenizer, r.Data.Train
 	if tok == nil || r.Work.Data.Random() {
-		return
+		return 0, 0
 	}
 	if template, err := chat.LoadFrom(r.Work.Data.ChatTemplate, tok.Dir()); err != nil || !template.SwitchesThinking() {
-		return // chats have reported any error
+		return 0, 0 // chats have reported any error
 	}
 	pack := data.NewPack(set.Length())
 	pack.End = make([]int32, len(pack.IDs)) // shared prefixes need it
 	var text []byte
-	blocks, empty := 0, 0
+	blocks := 0
 	for i := range min(set.Packs(), thinkingPacks) {
 		set.Read(0, i, pack)
 		text = tok.Decode(text[:0], pack.IDs)
 		blocks, empty = blocks+bytes.Count(text, []byte("<think>")), empty+len(emptyThinkBlock.FindAllIndex(text, -1))
 	}
-	if 2*empty > blocks {
-		r.thinking = chat.ThinkingOff
-	} else if blocks > 0 {
-		r.thinking = chat.ThinkingOn
-	}
+	return blocks - empty, empty
 }
 
-// openingTokens returns the number of a reply's tokens that a generation prompt supplies.
+// openingTokens returns the number of a reply's tokens that a generation prompt supplies. Chats
+// that are trained per reply have none.
 func (r *Run) openingTokens(reply []int32) (n int) {
-	if r.thinking == "" {
+	if on, off := r.Data.ThinkingReplies(); r.thinking == "" || on+off > 0 && r.Work.Data.ChatRendering != "whole" {
 		return 0
 	}
 	tok := r.Data.Tokenizer
@@ -56,5 +66,5 @@ func (r *Run) openingTokens(reply []int32) (n int) {
 }
 
 // Thinking reports whether most of the trained replies have reasoning. known is false unless the
-// chat template has a switch for that, enable_thinking, and the data has think blocks.
+// chat template has a switch for that, enable_thinking, and the data has chats or think blocks.
 func (r *Run) Thinking() (on, known bool) { return r.thinking == chat.ThinkingOn, r.thinking != "" }

@@ -35,7 +35,8 @@ type Conversation struct {
 	Corrections []string // how the row is read otherwise than by earlier releases
 	Ignored     []string // parts of the row that look meaningful but have no effect
 
-	thinking Thinking // unless Variables set it
+	thinking     Thinking // unless Variables set it
+	pairThinking Thinking // of all replies, in a side of a preference pair
 }
 
 func (c *Conversation) correct(name string) { c.Corrections = addOnce(c.Corrections, name) }

@@ -10,7 +10,8 @@ import (
 	"github.com/tidwall/gjson"
 )
 
-// Omitted names the parts of the conversation that are missing from the text.
+// Omitted names the parts of the conversation that are missing from the text,
+// and from its replies if Replies has run.
 // It knows no template and few fields: it looks for the words of every content,
 // field and tool where the template would print them.
 func (r Rendering) Omitted() (parts []string) {
@@ -28,7 +29,7 @@ func (r Rendering) Omitted() (parts []string) {
 	}
 	var reply haystack // the last assistant turn, in which some templates print the results of its calls
 	for i, m := range r.c.Messages {
-		turn := r.Text[r.turns[i].Start:r.turns[i].End]
+		turn := r.Text[r.turns[i].Start:r.turns[i].End] + r.generated[i]
 		if m.Role == Assistant {
 			reply = haystack{text: turn}
 		}

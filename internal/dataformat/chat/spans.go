@@ -21,9 +21,13 @@ const boundary = "\xff"
 type Rendering struct {
 	Text string
 
-	t     *Template
-	c     Conversation
-	turns []Span // by message, the range that its iteration of the template's loop printed
+	t      *Template
+	c      Conversation
+	turns  []Span // by message, the range that its iteration of the template's loop printed
+	values values
+
+	continues bool           // c is the start of a longer conversation
+	generated map[int]string // by message, the targets from Replies that Text lacks
 }
 
 // Spans returns, in order, the span of each trained assistant message: from
@@ -33,9 +37,8 @@ type Rendering struct {
 // markers would be misled by markers typed in a message, and rendering prefixes
 // fails for templates such as Qwen3's, which treat the last message differently.
 func (r Rendering) Spans() ([]Span, error) {
-	t, c, text, turns := r.t, r.c, r.Text, r.turns
-	frame, err := t.framing()
-	if err != nil {
+	t, c := r.t, r.c
+	if _, err := t.framing(); err != nil {
 		return nil, err
 	}
 	var spans []Span
@@ -46,27 +49,41 @@ func (r Rendering) Spans() ([]Span, error) {
 		if m.callsTools() && !strings.Contains(t.source, "tool_calls") {
 			return nil, fmt.Errorf("message %d has tool calls, which the model's chat template would drop", i+1)
 		}
-		s := turns[i]
-		if s.Start == s.End {
+		if s := r.turns[i]; s.Start == s.End {
 			return nil, fmt.Errorf("the chat template does not print message %d", i+1)
 		}
-		s.Start += frame.headerLength(text[s.Start:s.End])
-		if strings.HasSuffix(text[s.Start:s.End], frame.separator) {
-			s.End -= len(frame.separator)
-		}
-		if text[s.End:] == t.special["eos_token"] {
-			s.End = len(text) // printed after the loop
-		}
-		spans = append(spans, s)
+		spans = append(spans, r.span(i))
 	}
 	slices.SortFunc(spans, func(a, b Span) int { return a.Start - b.Start })
 	return spans, nil
 }
 
+// span returns the span of assistant message i.
+func (r Rendering) span(i int) Span {
+	frame, _ := r.t.framing()
+	s := r.turns[i]
+	s.Start += frame.headerLength(r.Text[s.Start:s.End])
+	if strings.HasSuffix(r.Text[s.Start:s.End], frame.separator) {
+		s.End -= len(frame.separator)
+	}
+	if r.Text[s.End:] == r.t.special["eos_token"] && !(r.continues && frame.ended) {
+		s.End = len(r.Text) // printed after the loop
+	}
+	return s
+}
+
 // Trace renders a conversation for training, and notes where each message went.
 func (t *Template) Trace(c Conversation) (Rendering, error) {
-	owners := []int{-1}
-	marked, err := t.render(c, false, func(message int) string {
+	v, err := c.values()
+	if err != nil {
+		return Rendering{}, err
+	}
+	return t.trace(c, v, false)
+}
+
+func (t *Template) trace(c Conversation, v values, addGenerationPrompt bool) (Rendering, error) {
+	owners := append(make([]int, 0, 2*len(c.Messages)+3), -1)
+	marked, err := t.render(c, v, addGenerationPrompt, func(message int) string {
 		owners = append(owners, message)
 		return boundary
 	})
@@ -84,13 +101,14 @@ func (t *Template) Trace(c Conversation) (Rendering, error) {
 		}
 		at += len(part)
 	}
-	return Rendering{strings.Join(parts, ""), t, c, turns}, nil
+	return Rendering{Text: strings.Join(parts, ""), t: t, c: c, turns: turns, values: v}, nil
 }
 
 // framing is the part of an assistant turn that the model does not generate.
 type framing struct {
 	header    string // such as "<|im_start|>assistant\n"
 	separator string // whitespace after the end token
+	ended     bool   // the turn has an end token
 	prompted  int    // bytes of header that the generation prompt supplies; all if that is unknown
 }
 
@@ -145,7 +163,7 @@ func (t *Template) probeFraming() (framing, error) {
 		f.prompted = n
 	}
 	if token := strings.TrimRight(end, " \t\n"); token != "" {
-		f.separator = end[len(token):]
+		f.separator, f.ended = end[len(token):], true
 	}
 	return f, nil
 }

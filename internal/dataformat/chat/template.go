@@ -19,6 +19,8 @@ type Template struct {
 	compiled *jinja.Template
 	framing  func() (framing, error)
 	dialect  func() dialect
+	copying  func() *copyRules
+	outlines outlineCache
 	notes    []string
 	thinking Thinking // of the model's fine-tuning
 }
@@ -27,6 +29,7 @@ func newTemplate(source string, special map[string]string) (*Template, error) {
 	compiled, err := jinja.Compile(source)
 	t := &Template{source: source, special: special, compiled: compiled}
 	t.framing, t.dialect = sync.OnceValues(t.probeFraming), sync.OnceValue(t.probeDialect)
+	t.copying = sync.OnceValue(t.probeCopying)
 	return t, err
 }
 
@@ -46,26 +49,39 @@ func (t *Template) Digest() [32]byte {
 
 // Render returns the text that transformers' apply_chat_template returns.
 func (t *Template) Render(c Conversation, addGenerationPrompt bool) (string, error) {
-	return t.render(c, addGenerationPrompt, nil)
+	v, err := c.values()
+	if err != nil {
+		return "", err
+	}
+	return t.render(c, v, addGenerationPrompt, nil)
+}
+
+// values are a conversation's messages and tools in the template's types.
+type values struct {
+	messages []jinja.Value
+	indexOf  map[jinja.Value]int
+	tools    jinja.Value
+}
+
+func (c Conversation) values() (v values, err error) {
+	v = values{messages: make([]jinja.Value, len(c.Messages)), indexOf: make(map[jinja.Value]int, len(c.Messages))}
+	for i, m := range c.Messages {
+		if v.messages[i], err = m.value(); err != nil {
+			return v, err
+		}
+		v.indexOf[v.messages[i]] = i
+	}
+	v.tools, err = jinja.FromJSON(gjson.Parse(c.Tools))
+	return v, err
 }
 
 // render calls mark, if not nil, wherever a top-level loop moves on: with the
-// index of the next message, or -1 for anything else.
-func (t *Template) render(c Conversation, addGenerationPrompt bool, mark func(message int) string) (text string, err error) {
-	messages := make([]jinja.Value, len(c.Messages))
-	indexOf := make(map[jinja.Value]int, len(messages))
-	for i, m := range c.Messages {
-		if messages[i], err = m.value(); err != nil {
-			return "", err
-		}
-		indexOf[messages[i]] = i
-	}
+// index of the next message, or -1 for anything else. v may have more messages than c.
+func (t *Template) render(c Conversation, v values, addGenerationPrompt bool, mark func(message int) string) (text string, err error) {
+	n := len(c.Messages)
 	vars := map[string]jinja.Value{
-		"messages": jinja.NewList(messages), "documents": nil,
+		"messages": jinja.NewList(v.messages[:n:n]), "tools": v.tools, "documents": nil,
 		"add_generation_prompt": addGenerationPrompt,
-	}
-	if vars["tools"], err = jinja.FromJSON(gjson.Parse(c.Tools)); err != nil {
-		return "", err
 	}
 	for name, token := range t.special {
 		vars[name] = token
@@ -82,7 +98,7 @@ func (t *Template) render(c Conversation, addGenerationPrompt bool, mark func(me
 		if mark == nil {
 			return ""
 		}
-		if i, ok := indexOf[item]; ok {
+		if i, ok := v.indexOf[item]; ok {
 			return mark(i)
 		}
 		return mark(-1)

@@ -13,6 +13,9 @@ const thinkingVariable = "enable_thinking"
 // thinkingKey, in an export's tokenizer_config.json, records the Thinking of its training data.
 const thinkingKey = "gofsdp_enable_thinking"
 
+// The tags of a think block.
+const thinkStart, thinkEnd = "<think>", "</think>"
+
 // Thinking is a value of enable_thinking, as JSON. The zero value leaves the template's default.
 type Thinking string
 
@@ -27,6 +30,7 @@ type thinkingDialect struct {
 	switches bool     // enable_thinking changes the generation prompt
 	inText   Thinking // the value, if any, that changes a whole conversation, as in Qwen3.8's system text
 	repeats  bool     // a reply with a think block in its content gets a second one
+	strips   bool     // the think block in a reply's content is removed, even from the last reply
 }
 
 func (t *Template) probeThinking() (d thinkingDialect) {
@@ -38,6 +42,9 @@ func (t *Template) probeThinking() (d thinkingDialect) {
 		text, _ := t.Render(c, reply == "")
 		return text
 	}
+	withBlock := render("", "<think>\nPROBE1\n</think>\n\nPROBE2")
+	d.repeats = strings.Count(withBlock, thinkEnd) > 1
+	d.strips = strings.Contains(withBlock, "PROBE2") && !strings.Contains(withBlock, "PROBE1")
 	if d.switches = render(ThinkingOff, "") != render(ThinkingOn, ""); !d.switches {
 		return d
 	}
@@ -46,7 +53,6 @@ func (t *Template) probeThinking() (d thinkingDialect) {
 			d.inText = thinking
 		}
 	}
-	d.repeats = strings.Count(render("", "<think>\nR\n</think>\n\nA"), "</think>") > 1
 	return d
 }
 
@@ -76,16 +82,63 @@ func (t *Template) SwitchedPrompts(c Conversation) (off, on string) {
 }
 
 // HasReasoning reports whether a message has reasoning, in a field or in a think block.
-func (m Message) HasReasoning() bool {
-	block, _, found := strings.Cut(m.Content, "</think>")
-	return found && strings.TrimSpace(strings.Replace(block, "<think>", "", 1)) != "" ||
-		slices.ContainsFunc(reasoningNames, func(name string) bool { return strings.TrimSpace(gjson.Parse(m.field(name)).Str) != "" })
+func (m Message) HasReasoning() bool { return m.reasoning() != "" }
+
+func (m Message) reasoning() string {
+	for _, f := range m.Extra {
+		if slices.Contains(reasoningNames, f.Name) {
+			if text := strings.TrimSpace(gjson.Parse(f.JSON).Str); text != "" {
+				return text
+			}
+		}
+	}
+	if block, _, found := strings.Cut(m.Content, thinkEnd); found {
+		return strings.TrimSpace(strings.Replace(block, thinkStart, "", 1))
+	}
+	return ""
+}
+
+// ReplyThinking returns the mode in which message i is generated: the one that the conversation's
+// variables set, or else on if the message has reasoning. It is empty if the template has no
+// switch, or if the variables leave the choice to the template.
+func (t *Template) ReplyThinking(c Conversation, i int) Thinking {
+	if !t.SwitchesThinking() {
+		return ""
+	}
+	variables := Message{Extra: c.Variables}
+	switch set := Thinking(variables.field(thinkingVariable)); {
+	case set == ThinkingOn || set == ThinkingOff:
+		return set
+	case set != "" || variables.field("reasoning_effort") != "":
+		return ""
+	case c.pairThinking != "":
+		return c.pairThinking
+	case c.Messages[i].HasReasoning():
+		return ThinkingOn
+	}
+	return ThinkingOff
+}
+
+// matchPairThinking gives the sides of a pair one mode, because they must follow the same prompt.
+func matchPairThinking(sides []*Conversation) {
+	thinking := ThinkingOff
+	for _, c := range sides {
+		if slices.ContainsFunc(c.Messages, func(m Message) bool { return m.Role == Assistant && !m.NoLoss && m.HasReasoning() }) {
+			thinking = ThinkingOn
+		}
+	}
+	for _, c := range sides {
+		c.pairThinking = thinking
+	}
 }
 
 // MatchThinking turns thinking on for training if any reply in the conversations, such as the
 // sides of a pair, has reasoning, and otherwise off. Their prompts are then those of generation
 // in that mode. It reports whether the text differs from the template's default.
 func (t *Template) MatchThinking(conversations ...*Conversation) bool {
+	if len(conversations) > 1 {
+		matchPairThinking(conversations)
+	}
 	inText, thinking := t.dialect().thinking.inText, ThinkingOff
 	if inText == "" {
 		return false

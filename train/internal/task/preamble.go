@@ -45,7 +45,7 @@ func (t *Task) applyTemplate(o Options) error {
 			x.thinkPrompt = x.Prompt
 		}
 		x.Prompt += preamble
-		x.PromptIDs = t.tok.Encode(nil, x.Prompt)
+		x.PromptIDs = t.tok.Encode(x.PromptIDs, preamble) // separately, as in training
 	}
 	return nil
 }
@@ -71,6 +71,10 @@ func answerPreamble(template *chat.Template) string {
 	probe := []chat.Message{{Role: "user", Content: "question"}, {Role: chat.Assistant, Content: marker}}
 	prompt, promptErr := template.Render(chat.Conversation{Messages: probe[:1]}, true)
 	full, fullErr := template.Render(chat.Conversation{Messages: probe}, false)
+	if r, err := template.Trace(chat.Conversation{Messages: probe}); err == nil && !strings.HasPrefix(full, prompt) {
+		generated, _ := r.Reply(1) // it closes a think block that only the prompt has
+		full = generated.Text
+	}
 	reply, continues := strings.CutPrefix(full, prompt)
 	preamble, _, found := strings.Cut(reply, marker)
 	if promptErr != nil || fullErr != nil || !continues || !found || strings.TrimSpace(preamble) == "" {
