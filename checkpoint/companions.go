@@ -28,6 +28,7 @@ func (x *Export) companions() (companions, error) {
 	if err := json.Unmarshal(x.Config.JSON(), &config); err != nil {
 		return nil, fmt.Errorf("config.json: %w", err)
 	}
+	x.keepUnusedFields(config)
 	// The type that transformers 5 loads weights as, and 4 where it is asked for
 	// "auto"; both read this, the older, name.
 	config["torch_dtype"] = json.RawMessage(`"` + torchTypes[x.Type] + `"`)

@@ -75,7 +75,8 @@ type Export struct {
 	// Layout, from Weights.Layout, gives the export the tensor names and
 	// types of the files that it was trained from. If those are multimodal or have mtp tensors,
 	// Source is their directory: it supplies config.json, the processor files and the tensors
-	// outside the decoder, which are copied byte for byte.
+	// outside the decoder, which are copied byte for byte. Of any model, it supplies the
+	// fields that model.UnusedFields lists; without it, Base or From does.
 	Layout layout.Layout
 	Source string
 }
@@ -128,6 +129,8 @@ func (x *Export) validate() error {
 }
 
 func (x *Export) write(out sink) error {
+	x.useTextFamily()
+	x.transposeExperts()
 	// The small files come first: a source that cannot be read is found before
 	// gigabytes are written.
 	small, err := x.companions()
@@ -143,7 +146,7 @@ func (x *Export) write(out sink) error {
 			return err
 		}
 		defer source.Close()
-		if err := small.adoptSource(x.Source); err != nil {
+		if err := x.adoptSource(small); err != nil {
 			return err
 		}
 		copied = source.copied

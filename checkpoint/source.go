@@ -1,6 +1,7 @@
 package checkpoint
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -29,10 +30,13 @@ func (w *Weights) DigestLayout(ctx context.Context) (l layout.Layout, err error)
 	if l = w.layout; l.CopiedBytes() > 0 {
 		l.Digest, err = digest(ctx, w.copied)
 	}
+	if err == nil && w.misnamed != nil {
+		l.StoredDigest, err = digest(ctx, w.misnamed)
+	}
 	return l, err
 }
 
-// readLayout records the layout of a hybrid model, whose decoder is stored under prefix.
+// readLayout records the layout of a multimodal family's model, whose decoder is stored under prefix.
 func (w *Weights) readLayout(dir, prefix string) {
 	l := &w.layout
 	l.Multimodal = hfcache.IsMultimodal(dir)
@@ -45,7 +49,7 @@ func (w *Weights) readLayout(dir, prefix string) {
 			}
 		}
 	}
-	slices.SortFunc(w.copied, func(a, b safetensors.Tensor) int { return strings.Compare(a.Name, b.Name) })
+	w.renameCopied()
 	for _, t := range w.copied {
 		if layout.IsVision(t.Name) {
 			l.VisionBytes += int64(len(t.Data))
@@ -53,6 +57,22 @@ func (w *Weights) readLayout(dir, prefix string) {
 			l.MTPBytes += int64(len(t.Data))
 		}
 	}
+}
+
+// renameCopied gives the copied tensors their published names, where those are free, and sorts them.
+func (w *Weights) renameCopied() {
+	byName := func(a, b safetensors.Tensor) int { return strings.Compare(a.Name, b.Name) }
+	slices.SortFunc(w.copied, byName)
+	stored, taken := slices.Clone(w.copied), map[string]bool{}
+	for _, t := range stored {
+		taken[t.Name] = true
+	}
+	for i, t := range stored {
+		if name := layout.CopiedName(t.Name); !taken[name] {
+			w.copied[i].Name, taken[name], w.misnamed = name, true, stored
+		}
+	}
+	slices.SortFunc(w.copied, byName)
 }
 
 // openSource opens x.Source, and checks that it has the tensors that x.Layout describes.
@@ -114,9 +134,9 @@ func decoderConfig(content []byte) (config jsonObject, _ error) {
 }
 
 // keepTextOnlyConfig replaces config with source, decoded from content, if that describes the same
-// text-only Qwen3.5 model. Servers read fields that model.Config lacks, such as mrope_section.
+// text-only save of a multimodal model. Servers read fields that model.Config lacks, such as mrope_section.
 func (x *Export) keepTextOnlyConfig(config, source jsonObject, content []byte) {
-	if !isHybrid(x.Config) || !isUnset(source[textConfigKey]) {
+	if !x.Config.Packaging().Vision || !isUnset(source[textConfigKey]) {
 		return
 	}
 	parsed, err := model.ParseConfig(content, hfcache.ConfigFile)
@@ -136,13 +156,15 @@ func (x *Export) keepTextOnlyConfig(config, source jsonObject, content []byte) {
 			config[key] = value
 		}
 	}
+	x.dropMissingMTP(config)
 }
 
 func isUnset(value json.RawMessage) bool { return value == nil || string(value) == "null" }
 
-// adoptSource replaces config.json with that of the model in dir, which gets the export's type,
+// adoptSource replaces config.json with that of x.Source, which gets the export's type,
 // vocabulary size, tying, special tokens and mark, and adds that model's processor files.
-func (files companions) adoptSource(dir string) error {
+func (x *Export) adoptSource(files companions) error {
+	dir := x.Source
 	for _, name := range hfcache.ProcessorFiles {
 		content, err := readRegularFile(filepath.Join(dir, name))
 		if err == nil {
@@ -182,6 +204,12 @@ func (files companions) adoptSource(dir string) error {
 		}
 	}
 	text["vocab_size"] = ours["vocab_size"]
+	replace("vocab_size", ours["vocab_size"])
+	x.dropMissingMTP(outer)
+	x.dropMissingMTP(text)
+	if classes := outer["architectures"]; classes != nil { // PyTorch's FSDP2 renames the class that it wraps
+		outer["architectures"] = bytes.ReplaceAll(classes, []byte(`"FSDP`), []byte(`"`))
+	}
 	replace("tie_word_embeddings", ours["tie_word_embeddings"])
 	outer["torch_dtype"] = ours["torch_dtype"]
 	replace("torch_dtype", ours["torch_dtype"])

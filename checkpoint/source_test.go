@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/checkpoint"
+	"github.com/gofsdp/gofsdp/internal/floats"
+	"github.com/gofsdp/gofsdp/internal/layout"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/safetensors"
@@ -43,6 +45,15 @@ func hybridSource(t *testing.T, textOnly bool, edit func(name string, x *tensor)
 	return src
 }
 
+func vlSource(t *testing.T, modelType string) model.Source {
+	t.Helper()
+	dir := t.TempDir()
+	check(t, hubmodel.WriteVL(dir, modelType))
+	src, err := model.Resolve(dir)
+	check(t, err)
+	return src
+}
+
 func unedited(name string, _ *tensor) string { return name }
 
 func hybridExport(t *testing.T, src model.Source) checkpoint.Export {
@@ -67,6 +78,14 @@ func TestHybridExportKeepsSourceLayout(t *testing.T) {
 		"multimodal":        hybridSource(t, false, unedited),
 		"text-only, nested": hybridSource(t, true, unedited),
 		"text-only":         hybridSource(t, true, plainPrefix),
+		"without mtp": hybridSource(t, false, func(name string, _ *tensor) string {
+			if strings.HasPrefix(name, "mtp.") {
+				return ""
+			}
+			return name
+		}),
+		"Qwen3-VL":              vlSource(t, "qwen3_vl"),
+		"Qwen3-VL with experts": vlSource(t, "qwen3_vl_moe"),
 	} {
 		t.Run(name, func(t *testing.T) {
 			out := written(t, hybridExport(t, src))
@@ -113,5 +132,65 @@ func TestHybridTensorErrorsUseStoredNames(t *testing.T) {
 	says(t, err, mixer+"A_log is missing", mixer+"conv1d.weight", "[128 1 4]")
 	if lines := strings.Count(err.Error(), "\n"); lines != 2 {
 		t.Errorf("the error has %d lines after its first, want one for each tensor:\n%v", lines, err)
+	}
+}
+
+func TestExportRestoresPublishedTensorNames(t *testing.T) {
+	published := hybridSource(t, false, unedited)
+	for _, renames := range [][]string{
+		{"model.visual.", "model.language_model.visual."},
+		{"model.visual.", "model.language_model.visual.", "language_model.", "language_model.language_model.language_model."},
+		{"model.visual.", "visual.", "mtp.", "model.mtp."},
+	} {
+		x := hybridExport(t, hybridSource(t, false, func(name string, _ *tensor) string { return strings.NewReplacer(renames...).Replace(name) }))
+		out := written(t, x)
+		check(t, hubmodel.CheckExport(published.Dir, out))
+
+		released := x // a checkpoint of an earlier release has the digest of the stored names
+		released.Layout.Digest, released.Layout.StoredDigest = x.Layout.StoredDigest, ""
+		if released.Layout.Digest == "" || released.Layout.Digest == x.Layout.Digest {
+			t.Errorf("%q: the digests are %+v", renames, x.Layout)
+		}
+		written(t, released)
+		x.Source = out // a run's export can replace its source
+		written(t, x)
+	}
+}
+
+func TestUndeclaredQuantizationGetsOneError(t *testing.T) {
+	for old, name := range map[string]string{"proj.weight": "proj.qweight", "model.visual.": "vision_tower."} {
+		src := hybridSource(t, false, func(stored string, _ *tensor) string { return strings.Replace(stored, old, name, 1) })
+		_, err := checkpoint.OpenWeights(src.Dir, src.Config)
+		if says(t, err, name, "use the 16-bit model"); strings.Contains(err.Error(), "\n") {
+			t.Errorf("the error has several lines:\n%v", err)
+		}
+	}
+}
+
+func TestTransposedExpertsAreReadInAnyRange(t *testing.T) {
+	const param, in, out = "model.layers.1.mlp.experts.gate_up_proj", 64, 48
+	src := vlSource(t, "qwen3_vl_moe")
+	files, err := safetensors.OpenDir(src.Dir)
+	check(t, err)
+	defer files.Close()
+	stored, _ := files.Tensor(layout.Rename(param, true))
+	values := make([]float32, 6*in*out)
+	floats.Decode(values, stored.Data, stored.DType)
+	x := hybridExport(t, src)
+	for first, n := range map[int]int{0: len(values), 5: 3, 63: 2, in*out - 70: 2 * in * out, len(values) - 1: 1} {
+		got := make([]float32, n)
+		check(t, x.Weight(param, first, got))
+		for i := first; i < first+n; i++ {
+			if want := values[(i/(in*out)*in+i%in)*out+i/in%out]; got[i-first] != want {
+				t.Fatalf("reading from %d: element %d is %v, want %v", first, i, got[i-first], want)
+			}
+		}
+	}
+}
+
+func TestEstimateCountsVisionEncoderOfQwen3VL(t *testing.T) {
+	src := vlSource(t, "qwen3_vl")
+	if got, want := layout.Estimate(src), hybridExport(t, src).Layout.CopiedBytes(); got != want {
+		t.Errorf("estimated %d bytes, want %d", got, want)
 	}
 }

@@ -8,12 +8,14 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/gofsdp/gofsdp/internal/floats"
+	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/internal/layout"
 	"github.com/gofsdp/gofsdp/internal/progress"
 	"github.com/gofsdp/gofsdp/model"
@@ -23,18 +25,19 @@ import (
 // Weights are the open files of a Hugging Face directory, validated against a
 // model's configuration.
 type Weights struct {
-	dir     *safetensors.Dir
-	params  []model.Param                 // as they are stored
-	tensors map[string]safetensors.Tensor // by the names of params
-	parts   map[string][]model.Param      // by the model's parameter; see layout.Layout.Tensors
-	copied  []safetensors.Tensor          // those that are no part of the decoder, sorted by name
-	layout  layout.Layout
+	dir      *safetensors.Dir
+	params   []model.Param                 // as they are stored
+	tensors  map[string]safetensors.Tensor // by the names of params
+	parts    map[string][]model.Param      // by the model's parameter; see layout.Layout.Tensors
+	copied   []safetensors.Tensor          // those that are no part of the decoder, sorted by name
+	misnamed []safetensors.Tensor          // copied under the stored names, if any of those differs
+	layout   layout.Layout
 }
 
 // OpenWeights memory-maps the weights in dir and checks that they are exactly
 // the parameters of cfg, with the right shapes, as F32, BF16 or F16. Prefixes
 // that wrappers such as torch.compile add to names are ignored, and a tied matrix
-// may be stored under either name. A Qwen3.5 model may also have a vision encoder and mtp
+// may be stored under either name. A multimodal model may also have a vision encoder and mtp
 // tensors, which only exports use. Routed experts may be fused or separate. The error has a line for each mismatch.
 func OpenWeights(dir string, cfg model.Config) (*Weights, error) {
 	d, err := safetensors.OpenDir(dir)
@@ -42,27 +45,39 @@ func OpenWeights(dir string, cfg model.Config) (*Weights, error) {
 		return nil, fmt.Errorf("the weights of %s cannot be used:\n%w", dir, err)
 	}
 	w := &Weights{dir: d, tensors: map[string]safetensors.Tensor{}, parts: map[string][]model.Param{}}
-	w.layout.Fused = layout.FindFused(d.Names())
+	canonical, prefix := canonicalNames(d.Names())
+	w.layout.Fused, w.layout.Transposed = layout.FindFused(d.Names()), findTransposed(d, cfg, canonical)
 	for _, p := range cfg.Params() {
 		w.parts[p.Name] = w.layout.Tensors(p)
 		w.params = append(w.params, w.parts[p.Name]...)
 	}
 	// Unexpected tensors come first: they often explain the missing ones.
-	canonical, prefix := canonicalNames(d.Names())
 	errs := w.index(cfg, canonical)
 	if errs = append(errs, w.checkParams(dir, prefix)...); len(errs) > 0 {
+		if err := checkConverted(dir, d.Names()); err != nil {
+			return nil, errors.Join(err, d.Close())
+		}
 		if more := len(errs) - maxErrors; more > 0 {
 			errs = append(errs[:maxErrors], fmt.Errorf("and %d more", more))
 		}
 		return nil, errors.Join(fmt.Errorf("the weights of %s do not match its config.json:\n%w", dir, errors.Join(errs...)), d.Close())
 	}
-	if isHybrid(cfg) {
+	if cfg.Packaging().Vision {
 		w.readLayout(dir, prefix)
 	}
 	return w, nil
 }
 
-func isHybrid(cfg model.Config) bool { return cfg.DeltaNet != model.DeltaNet{} }
+// convertedTensor matches the tensors of GPTQ, AWQ, FP8, bitsandbytes and MLX, and MLX's vision encoder.
+var convertedTensor = regexp.MustCompile(`\.(qweight|scales|weight_scale(_inv)?|weight_packed|absmax|SCB)$|^vision_tower\.`)
+
+// checkConverted rejects weights in a format that their config.json does not declare.
+func checkConverted(dir string, names []string) error {
+	if i := slices.IndexFunc(names, convertedTensor.MatchString); i >= 0 {
+		return fmt.Errorf("the weights of %s are quantized or converted for MLX (tensor %s), which is not supported; %s", dir, names[i], hfcache.UnquantizedHint(dir))
+	}
+	return nil
+}
 
 // maxErrors bounds the report: another model's weights give hundreds of errors.
 const maxErrors = 20
@@ -77,7 +92,7 @@ func (w *Weights) index(cfg model.Config, canonical map[string]string) (errs []e
 		t, _ := w.dir.Tensor(stored)
 		name := canonical[stored]
 		switch first, duplicate := w.tensors[name]; {
-		case isHybrid(cfg) && layout.IsCopied(stored):
+		case cfg.Packaging().Vision && layout.IsCopied(stored):
 			t.Name = stripWrappers(stored)
 			w.copied = append(w.copied, t)
 		case duplicate:
@@ -143,6 +158,10 @@ func (w *Weights) Read(param string, first int, dst []float32) {
 	if len(parts) == 0 || first < 0 || first+len(dst) > len(parts)*parts[0].Len() {
 		panic(fmt.Sprintf("checkpoint: parameter %s is shorter than %d elements from %d on", param, len(dst), first))
 	}
+	if w.layout.IsTransposed(param) {
+		decodeTransposed(w.tensors[param], first, dst)
+		return
+	}
 	for each := parts[0].Len(); len(dst) > 0; {
 		n := min(len(dst), each-first%each)
 		decode(w.tensors[parts[first/each].Name], first%each, dst[:n])
@@ -207,6 +226,6 @@ func digest(ctx context.Context, tensors []safetensors.Tensor) (string, error) {
 
 // Close unmaps the files. A second call does nothing.
 func (w *Weights) Close() error {
-	w.tensors, w.parts, w.copied = nil, nil, nil
+	w.tensors, w.parts, w.copied, w.misnamed = nil, nil, nil, nil
 	return w.dir.Close()
 }

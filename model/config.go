@@ -164,7 +164,7 @@ func (c Config) JSON() []byte {
 	if of.mlpBias {
 		file.MLPBias = &no
 	}
-	if of.window == switched && !c.hybrid() {
+	if of.window == switched {
 		file.UseSlidingWindow = &no
 	}
 	if c.hybrid() {

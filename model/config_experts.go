@@ -17,7 +17,7 @@ type Experts struct {
 const maxExperts = 1 << 13
 
 // readExperts reads the fields of a mixture of experts.
-func readExperts(f *fields, c *Config) {
+func readExperts(f *fields, of family, c *Config) {
 	x := &c.Experts
 	if f.has("num_local_experts") { // transformers 5 saves this name
 		x.Count = f.integer("num_local_experts", 0)
@@ -29,23 +29,17 @@ func readExperts(f *fields, c *Config) {
 		x.Count = f.required("num_experts")
 	}
 	x.Chosen, x.Width = f.required("num_experts_per_tok"), f.required("moe_intermediate_size")
-	if c.hybrid() {
-		x.SharedWidth, x.Normalize = f.required("shared_expert_intermediate_size"), true
-		f.only("norm_topk_prob", "true", "this family always normalizes the experts' weights")
-	} else {
-		x.Normalize = f.boolean("norm_topk_prob", false)
-		refuseDenseLayers(f)
-	}
-	coefficient := f.number("router_aux_loss_coef", 0.001)
-	x.BalanceLoss = f.boolean("output_router_logits", false) && coefficient != 0
-	f.only("decoder_sparse_step", "1", "every block must have experts")
-	f.ignore("intermediate_size", "experts_implementation") // no block has a dense MLP
-}
-
-func refuseDenseLayers(f *fields) {
-	if layers := []int(nil); f.take("mlp_only_layers", "a list of integers", &layers) && len(layers) > 0 {
+	if of.hybrid {
+		x.SharedWidth = f.required("shared_expert_intermediate_size")
+	} else if layers := []int(nil); f.take("mlp_only_layers", "a list of integers", &layers) && len(layers) > 0 {
 		f.wrong("mlp_only_layers", "%v is not supported, only []", layers)
 	}
+	x.Normalize = of.normalized || f.boolean("norm_topk_prob", false)
+	f.ignoreValue("norm_topk_prob", "true")
+	coefficient := f.number("router_aux_loss_coef", 0.001)
+	x.BalanceLoss = f.boolean("output_router_logits", false) && coefficient != 0
+	f.onlyIf(!of.hybrid, "decoder_sparse_step", "1", "every block must have experts")
+	f.ignore("intermediate_size", "experts_implementation") // no block has a dense MLP
 }
 
 // checkFeedForward lists what is inconsistent in the sizes of the MLP or the experts.
@@ -57,7 +51,7 @@ func (c Config) checkFeedForward(of family) (mistakes []mistake) {
 		return value >= 1 && value <= limit
 	}
 	x := c.Experts
-	if of.experts && c.MLP != 0 || !of.experts && x != (Experts{}) || of.experts && (c.hybrid() && !x.Normalize || !c.hybrid() && x.SharedWidth != 0) {
+	if of.experts && c.MLP != 0 || !of.experts && x != (Experts{}) || of.experts && (of.normalized && !x.Normalize || !c.hybrid() && x.SharedWidth != 0) {
 		mistakes = append(mistakes, mistake{"model_type", fmt.Sprintf("a %s cannot have an MLP of width %d and the experts %+v", c.Family, c.MLP, x)})
 	}
 	if !of.experts {

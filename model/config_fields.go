@@ -9,6 +9,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 )
 
 // fields is a JSON object whose fields are taken one by one: what is left at the end was not known.
@@ -18,6 +19,9 @@ type fields struct {
 	where string // the path of the object within it, with a dot at the end
 	raw   map[string]json.RawMessage
 	errs  []error
+
+	// unused holds the paths, as keys from the file's top level, of fields that have no effect.
+	unused [][]string
 
 	// doubted are the paths of fields of which a mistake is known, or that follow from such a one.
 	doubted map[string]bool
@@ -85,9 +89,10 @@ func (f *fields) derived(key, from string) {
 	}
 }
 
-// adopt takes over the mistakes of an inner object.
+// adopt takes over the mistakes and unused fields of an inner object.
 func (f *fields) adopt(inner *fields) {
 	f.errs = append(f.errs, inner.errs...)
+	f.unused = append(f.unused, inner.unused...)
 	maps.Copy(f.doubted, inner.doubted)
 }
 
@@ -203,6 +208,23 @@ func (f *fields) only(key, supported, why string) {
 	f.wrong(key, "%s is not supported, only %s: %s", short([]byte(value)), supported, why)
 }
 
+// onlyIf is only for a field that transformers reads. If it does not, a value other than the
+// supported one is left for collectUnused.
+func (f *fields) onlyIf(read bool, key, supported, why string) {
+	if read {
+		f.only(key, supported, why)
+	} else {
+		f.ignoreValue(key, supported)
+	}
+}
+
+// ignoreValue takes a field if it has the given value, in compact JSON.
+func (f *fields) ignoreValue(key, value string) {
+	if short(f.raw[key]) == value {
+		f.ignore(key)
+	}
+}
+
 // ignore takes fields that change nothing.
 func (f *fields) ignore(keys ...string) {
 	for _, key := range keys {
@@ -216,11 +238,13 @@ func (f *fields) forget() { clear(f.raw) }
 // left lists the fields that nobody took, sorted.
 func (f *fields) left() []string { return slices.Sorted(maps.Keys(f.raw)) }
 
-// refuseUnknown refuses what is left and is not null.
-func (f *fields) refuseUnknown() {
+// collectUnused records the fields that are left and are not null.
+func (f *fields) collectUnused() {
 	for _, key := range f.left() {
 		if f.has(key) {
-			f.wrong(key, "%s: the field is unknown and might affect the model's outputs; remove it if it does not", short(f.raw[key]))
+			path := strings.Split(f.where, ".")
+			path[len(path)-1] = key
+			f.unused = append(f.unused, path)
 		}
 	}
 }

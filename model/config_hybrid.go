@@ -28,33 +28,12 @@ func (n DeltaNet) has(layer int) bool {
 	return n.Pattern != "" && n.Pattern[layer%len(n.Pattern)] == 'D'
 }
 
-// hybridBlock creates the sublayers of a Qwen3.5 block.
-func hybridBlock(c Config, layer int) (mixer, feedForward sublayer) {
+// defaultBlock creates attention, or DeltaNet where the pattern has it, and the MLP or the experts.
+func defaultBlock(c Config, layer int) (mixer, feedForward sublayer) {
 	if c.DeltaNet.has(layer) {
 		return newDeltaNet(c, layer), newFeedForward(c, layer)
 	}
 	return newAttention(c, layer), newFeedForward(c, layer)
-}
-
-// readTextConfig returns the decoder's part of a multimodal config.json, or nil if it is missing.
-// The outer tie_word_embeddings decides, as it does in transformers.
-func readTextConfig(outer *fields, multimodalType string) *fields {
-	if !outer.has("text_config") {
-		outer.wrong("text_config", "is missing: it has the decoder's settings in a %s model", multimodalType)
-	}
-	text := outer.object("text_config")
-	if text == nil {
-		return nil
-	}
-	if outer.has("tie_word_embeddings") {
-		text.raw["tie_word_embeddings"] = strconv.AppendBool(nil, outer.boolean("tie_word_embeddings", false))
-	}
-	outer.only("quantization_config", "null", "use the unquantized model, or remove the field if the weights are 16-bit, as after a merge")
-	outer.ignore("vision_config", "language_model_only", "hidden_size") // trainers copy hidden_size for DeepSpeed
-	ignoreHarmless(outer)
-	outer.refuseUnknown()
-	text.adopt(outer)
-	return text
 }
 
 // readDeltaNet reads the fields of a hybrid model. Its defaults are those of transformers.
@@ -64,9 +43,10 @@ func readDeltaNet(f *fields, c *Config) {
 		KeySize: f.integer("linear_key_head_dim", 128), ValueSize: f.integer("linear_value_head_dim", 128),
 	}
 	f.only("linear_conv_kernel_dim", strconv.Itoa(device.ConvWidth), "other widths are not implemented")
-	f.only("attn_output_gate", "true", "attention without its gate is not implemented")
-	f.only("output_gate_type", `"swish"`, "other gates are not implemented")
-	refuseDenseLayers(f)
+	f.only("number_of_conv_states", "1", "a block has one convolution")
+	f.ignoreValue("attn_output_gate", "true")
+	f.ignoreValue("output_gate_type", `"swish"`)
+	f.ignoreValue("mlp_only_layers", "[]")
 	for _, key := range f.left() {
 		// The state is always fp32, and multi-token prediction is not part of the decoder.
 		if key == "mamba_ssm_dtype" || key == "language_model_only" || strings.HasPrefix(key, "mtp_") {

@@ -1,37 +1,50 @@
 package model
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/hfcache"
 )
 
 // ParseConfig reads a config.json. It takes transformers 4's form and transformers 5's, and fills
-// in what transformers fills in. Whatever would change the model's numbers and is not supported is
-// refused by name and value; so is every field that it does not know, because a field that nobody
-// reads may be one that matters. The error joins all mistakes of the file, each beginning with name
-// (the file's, as the user knows it) and the field.
+// in what transformers fills in. A field that transformers reads for the model type and that is not
+// implemented is rejected by name and value. Other fields are accepted; see UnusedFields. The error
+// joins all mistakes of the file, each beginning with name (the file's, as the user knows it) and the field.
 //
 // Defaults: transformers 5.24, configuration_*.py of the families.
 func ParseConfig(text []byte, name string) (Config, error) {
+	c, _, err := parseConfig(text, name)
+	return c, err
+}
+
+// UnusedFields lists the fields of a valid config.json that neither transformers nor this package
+// reads, although other programs may. Each is a path of keys. Ordinary metadata is left out.
+func UnusedFields(text []byte) [][]string {
+	_, unused, _ := parseConfig(text, hfcache.ConfigFile)
+	return unused
+}
+
+func parseConfig(text []byte, name string) (_ Config, unused [][]string, _ error) {
 	if err := hfcache.CheckPlaceholder(text); err != nil {
-		return Config{}, fmt.Errorf("%s: %w", name, err)
+		return Config{}, nil, fmt.Errorf("%s: %w", name, err)
 	}
 	f, err := readFields(text, name, "")
 	if err != nil {
-		return Config{}, err
+		return Config{}, nil, err
 	}
 	c := Config{Family: f.text("model_type", "")}
-	if multimodalType := c.Family; (Config{Family: multimodalType + textSuffix}).hybrid() {
+	if decoder, _ := familyOf(c.Family + textSuffix); decoder.packaging.Vision {
 		outer := f
-		if f = readTextConfig(outer, multimodalType); f == nil {
-			return Config{}, errors.Join(outer.errs...)
+		if f = readTextConfig(outer, c.Family); f == nil {
+			return Config{}, nil, errors.Join(outer.errs...)
 		}
-		c.Family += textSuffix
-		f.only("model_type", `"`+c.Family+`"`, "that is the decoder of a "+multimodalType+" model")
+		f.only("model_type", `"`+decoder.name+`"`, "that is the decoder of a "+c.Family+" model")
+		c.Family = decoder.name
 	}
 	of, ok := familyOf(c.Family)
 	if !ok {
@@ -42,15 +55,15 @@ func ParseConfig(text []byte, name string) (Config, error) {
 		case !f.doubted["model_type"]:
 			f.wrong("model_type", "is missing: it names the family, %s", familyNames("or"))
 		}
-		return Config{}, errors.Join(f.errs...)
+		return Config{}, nil, errors.Join(f.errs...)
 	}
 	readSizes(f, of, &c)
-	rope := strings.TrimPrefix(readRope(f, &c), f.where)
+	rope := strings.TrimPrefix(readRope(f, of, &c), f.where)
 	if c.hybrid() {
 		readDeltaNet(f, &c)
 	}
 	refuseUnsupported(f, of, c)
-	f.refuseUnknown()
+	f.collectUnused()
 	for _, m := range c.check() {
 		if field, ok := strings.CutPrefix(m.field, "rope_scaling."); ok {
 			m.field = rope + field
@@ -60,9 +73,30 @@ func ParseConfig(text []byte, name string) (Config, error) {
 		}
 	}
 	if len(f.errs) > 0 {
-		return Config{}, errors.Join(f.errs...)
+		return Config{}, nil, errors.Join(f.errs...)
 	}
-	return c, nil
+	return c, f.unused, nil
+}
+
+// readTextConfig returns the decoder's part of a multimodal config.json, or nil if it is missing.
+// The outer tie_word_embeddings decides, as it does in transformers.
+func readTextConfig(outer *fields, multimodalType string) *fields {
+	if !outer.has("text_config") {
+		outer.wrong("text_config", "is missing: it has the decoder's settings in a %s model", multimodalType)
+	}
+	text := outer.object("text_config")
+	if text == nil {
+		return nil
+	}
+	if outer.has("tie_word_embeddings") {
+		text.raw["tie_word_embeddings"] = strconv.AppendBool(nil, outer.boolean("tie_word_embeddings", false))
+	}
+	refuseLoaderFields(outer)
+	outer.ignore("vision_config", "language_model_only", "hidden_size") // trainers copy hidden_size for DeepSpeed
+	ignoreHarmless(outer)
+	outer.collectUnused()
+	text.adopt(outer)
+	return text
 }
 
 func readSizes(f *fields, of family, c *Config) {
@@ -71,7 +105,7 @@ func readSizes(f *fields, of family, c *Config) {
 	c.Layers = f.required("num_hidden_layers")
 	c.Heads = f.required("num_attention_heads")
 	if of.experts {
-		readExperts(f, c)
+		readExperts(f, of, c)
 	} else {
 		c.MLP = f.required("intermediate_size")
 	}
@@ -104,9 +138,9 @@ func readSizes(f *fields, of family, c *Config) {
 
 // readRope reads transformers 4's rope_theta and rope_scaling and transformers 5's rope_parameters,
 // which holds both. What is said twice must agree. It returns the path of the object that it read.
-func readRope(f *fields, c *Config) string {
+func readRope(f *fields, of family, c *Config) string {
 	outer := f.has("rope_theta")
-	c.RopeTheta = f.number("rope_theta", 10000) // transformers' default of all families
+	c.RopeTheta = f.number("rope_theta", cmp.Or(of.ropeTheta, 10000))
 	if c.hybrid() {
 		readRotarySize(f, c, 0.25)
 	}
@@ -132,11 +166,17 @@ func readRope(f *fields, c *Config) string {
 	} else if older != kind {
 		rope.wrong("type", "%q differs from rope_type, %q", older, kind)
 	}
-	if c.hybrid() {
+	if of.packaging.Vision {
 		rope.ignore("mrope_section", "mrope_interleaved") // for text, all three position axes are equal
-		if rope.has("partial_rotary_factor") {
-			readRotarySize(rope, c, 0)
-		}
+	}
+	if of.hybrid && rope.has("partial_rotary_factor") {
+		readRotarySize(rope, c, 0)
+	}
+	for _, layerType := range []string{fullAttention, linearAttention} {
+		rope.only(layerType, "null", "all layers share one set of RoPE parameters")
+	}
+	if key := "original_max_position_embeddings"; f.has(key) && (kind == "llama3" || kind == "yarn") {
+		rope.raw[key] = strconv.AppendInt(nil, int64(f.integer(key, 1)), 10) // the outer value wins in transformers
 	}
 	rope.only("partial_rotary_factor", "1", "this family has no partial RoPE")
 	switch kind {
@@ -154,7 +194,7 @@ func readRope(f *fields, c *Config) string {
 		rope.wrong("rope_type", "%q is not supported, only default, llama3 and yarn", kind)
 		rope.forget() // the parameters of a kind that is refused are no mistakes of their own
 	}
-	rope.refuseUnknown()
+	rope.collectUnused()
 	f.adopt(rope)
 	return rope.where
 }
@@ -187,23 +227,24 @@ func readLayerTypes(f *fields, c Config, supported ...string) []string {
 func refuseUnsupported(f *fields, of family, c Config) {
 	f.only("hidden_act", `"silu"`, "the MLP is SwiGLU")
 	f.only("attention_dropout", "0", "dropout is not implemented")
-	f.only("use_sliding_window", "false", "sliding-window attention is not implemented")
-	f.only("mlp_bias", "false", "the MLP has no biases")
-	f.only("quantization_config", "null", "use the unquantized model, or remove the field if the weights are 16-bit, as after a merge")
+	f.onlyIf(of.window == switched, "use_sliding_window", "false", "sliding-window attention is not implemented")
+	f.onlyIf(of.mlpBias, "mlp_bias", "false", "the MLP has no biases")
+	refuseLoaderFields(f)
 	f.only("partial_rotary_factor", "1", "this family has no partial RoPE")
-	f.only("rope_interleaved", "false", "interleaved RoPE is not implemented")
-	f.only("use_mrope", "false", "multimodal RoPE is not implemented")
-	f.only("is_encoder_decoder", "false", "models must be decoder-only")
+	f.ignoreValue("rope_interleaved", "false")
+	f.ignoreValue("use_mrope", "false")
+	f.only("attention_chunk_size", "null", "chunked attention is not implemented")
+	f.only("kv_sharing_modes", "null", "layers cannot share keys and values")
 	f.only("add_cross_attention", "false", "models must be decoder-only")
 	f.only("chunk_size_feed_forward", "0", "MLP chunking is not implemented")
 	if of.qkvBias {
-		f.only("attention_bias", "true", "a "+of.name+" always has query, key and value biases")
+		f.ignoreValue("attention_bias", "true")
 	} else {
 		f.only("attention_bias", "false", "the attention's projections have no biases")
 	}
 	switch of.window {
-	case switched:
-		// Only the length of a window that use_sliding_window turns on.
+	case switched, layered:
+		// Only the length of a window that another field turns on.
 		f.ignore("sliding_window", "max_window_layers")
 	case absent:
 		f.only("sliding_window", "null", "sliding-window attention is not implemented")
@@ -214,6 +255,22 @@ func refuseUnsupported(f *fields, of family, c Config) {
 	}
 	f.only("is_causal", "true", "attention is causal")
 	ignoreHarmless(f)
+}
+
+// refuseLoaderFields rejects the fields with which a loader would pick other code, settings or weights.
+func refuseLoaderFields(f *fields) {
+	for _, key := range hfcache.QuantizationFields {
+		f.only(key, "null", "use the unquantized model, or remove the field if the weights are 16-bit, as after a merge")
+	}
+	for _, key := range []string{"text_config", "text_encoder", "decoder", "generator"} {
+		f.only(key, "null", "transformers would take the decoder's settings from it; remove the field if it is a leftover")
+	}
+	f.only("is_encoder_decoder", "false", "models must be decoder-only")
+	f.only("auto_map", "null", "a model's own code is not run; remove the field if the model works without trust_remote_code")
+	f.only("per_layer_config", "{}", "all layers share their settings")
+	f.only("fusion_config", "{}", "transformers' module fusions are not implemented")
+	f.only("configuration_files", "null", "copy the file that applies to config.json")
+	f.only("transformers_weights", "null", "give the weights their standard file names, and remove the field")
 }
 
 func ignoreHarmless(f *fields) {

@@ -65,6 +65,10 @@ func fromDir(name, dir string) (Source, error) {
 	if err != nil {
 		return Source{}, fmt.Errorf("model %q: %w", name, err)
 	}
+	if field, format := hfcache.Quantization(text); field != "" {
+		return Source{}, fmt.Errorf("model %q cannot be used:\n%s: %s: weights that are stored quantized (%s) are not supported; %s. Remove the field only if the weights are 16-bit, as after a merge",
+			name, path, field, format, hfcache.UnquantizedHint(dir))
+	}
 	src := Source{Name: name, Dir: dir}
 	if src.Config, err = ParseConfig(text, path); err != nil {
 		return Source{}, fmt.Errorf("model %q cannot be used:\n%w", name, err)

@@ -72,7 +72,7 @@ var sublayerKinds []sublayerKind
 func (c Config) sublayers(layer int) (mixer, feedForward sublayer) {
 	f, _ := familyOf(c.Family)
 	if f.block == nil {
-		return newAttention(c, layer), newFeedForward(c, layer)
+		return defaultBlock(c, layer)
 	}
 	return f.block(c, layer)
 }

@@ -135,16 +135,19 @@ func (r *Run) Layout() layout.Layout {
 	return r.layout
 }
 
-// checkModelFiles warns of a loss that is not computed, and of faults that copies of Qwen3.5 models often have.
+// checkModelFiles warns of a loss that is not computed, and of faults that copies of multimodal models often have.
 func (r *Run) checkModelFiles(log func(string, ...any)) {
 	if r.Model.Config.Experts.BalanceLoss {
 		log("warning: %s: output_router_logits asks for a load-balancing loss, which gofsdp does not compute; the report shows the busiest expert's load",
 			filepath.Join(r.Model.Dir, hfcache.ConfigFile))
 	}
+	if r.layout.Multimodal && r.layout.VisionBytes == 0 {
+		log("note: %s has no tensors of the vision encoder that its %s declares, so the export cannot read images", r.Model.Dir, hfcache.ConfigFile)
+	}
 	if warning := r.layout.ProcessorWarning(r.Model.Dir); warning != "" {
 		log("warning: %s", warning)
 	}
-	if tok := r.Data.Tokenizer; r.weights != nil && r.Model.Config.DeltaNet != (model.DeltaNet{}) && tok != nil && tok.Dir() != "" && tok.Pattern() == tokenizer.Qwen2 {
+	if tok := r.Data.Tokenizer; r.weights != nil && r.Model.Config.Packaging().MarksInWords && tok != nil && tok.Dir() != "" && tok.Pattern() == tokenizer.Qwen2 {
 		log("warning: %s has the pre-tokenizer pattern of Qwen2, which splits words at combining marks, as in Hindi and Thai, unlike that of Qwen3.5; copy the file from the original model",
 			filepath.Join(tok.Dir(), hfcache.TokenizerFile))
 	}
@@ -152,7 +155,7 @@ func (r *Run) checkModelFiles(log func(string, ...any)) {
 
 // newExport returns an export of the run, without its weights.
 func (r *Run) newExport() (checkpoint.Export, error) {
-	x := checkpoint.Export{Config: r.Model.Config, Layout: r.Layout(), Source: r.Model.Dir}
+	x := checkpoint.Export{Config: r.Model.Config, Layout: r.Layout()}
 	fresh := !r.loadsWeights()
 	if r.Resume != nil {
 		fresh = r.Resume.Fresh
@@ -165,12 +168,12 @@ func (r *Run) newExport() (checkpoint.Export, error) {
 	return x, err
 }
 
-// exportTokenizer selects the export's tokenizer files. Those of a model directory
+// exportTokenizer selects the export's config and tokenizer files. Those of a model directory
 // are copied. The export gets data.chat_template, and stops at every token that
 // ended a trained reply or document.
 func (r *Run) exportTokenizer(x *checkpoint.Export) (err error) {
 	tok := r.Data.Tokenizer
-	x.ChatTemplate = r.Data.ChatTemplate()
+	x.Source, x.ChatTemplate = r.Model.Dir, r.Data.ChatTemplate()
 	if on, known := r.Thinking(); known {
 		x.Thinking = &on
 	}

@@ -37,6 +37,13 @@ func IsAdapter(has func(file string) bool) bool {
 	return has(AdapterConfigFile) && !has(CheckpointShard) && !(has(ConfigFile) && (has(WeightsFile) || has(IndexFile)))
 }
 
+// IsNestedAdapterConfig reports whether a file of a model, by its slash-separated path, is the
+// configuration of an adapter in a subdirectory. A trainer's checkpoints do not count.
+func IsNestedAdapterConfig(file string) bool {
+	dir, name, _ := strings.Cut(file, "/")
+	return name == AdapterConfigFile && filepath.IsLocal(file) && !strings.HasPrefix(dir, "checkpoint") && !strings.HasSuffix(dir, "checkpoint")
+}
+
 // In returns a function that reports whether dir has a file.
 func In(dir string) func(file string) bool {
 	return func(file string) bool { return Exists(filepath.Join(dir, file)) }

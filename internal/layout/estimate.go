@@ -19,6 +19,8 @@ type visionConfig struct {
 	Frames    int64 `json:"temporal_patch_size"`
 	Merge     int64 `json:"spatial_merge_size"`
 	Positions int64 `json:"num_position_embeddings"`
+	// DeepStack lists the blocks that have a merger of their own, in Qwen3-VL.
+	DeepStack []int `json:"deepstack_visual_indexes"`
 }
 
 // largestVision is transformers' default, and the encoder of the 9B and 27B models.
@@ -28,7 +30,8 @@ func (v visionConfig) params(out int64) int64 {
 	linear := func(in, out int64) int64 { return (in + 1) * out }
 	h, merged := v.Hidden, v.Hidden*v.Merge*v.Merge
 	block := 4*h + linear(h, 3*h) + linear(h, h) + linear(h, v.MLP) + linear(v.MLP, h)
-	return linear(v.Channels*v.Frames*v.Patch*v.Patch, h) + v.Positions*h + v.Depth*block + 2*h + linear(merged, merged) + linear(merged, out)
+	merger := linear(merged, merged) + linear(merged, out)
+	return linear(v.Channels*v.Frames*v.Patch*v.Patch, h) + v.Positions*h + v.Depth*block + 2*h + merger + int64(len(v.DeepStack))*(2*merged+merger)
 }
 
 // mtpParams counts a projection of two hidden states, three norms, and blocks with gated attention.
@@ -44,7 +47,7 @@ func mtpParams(c model.Config, layers int64) int64 {
 // Estimate returns the bytes that an export of a pretrained model copies, in 16 bits, from its
 // config.json alone. Without a directory it assumes the largest published parts.
 func Estimate(src model.Source) int64 {
-	if src.Config.DeltaNet == (model.DeltaNet{}) {
+	if !src.Config.Packaging().Vision {
 		return 0
 	}
 	file := struct {
@@ -59,6 +62,9 @@ func Estimate(src model.Source) int64 {
 		return 0
 	} else if content, err := os.ReadFile(filepath.Join(src.Dir, hfcache.ConfigFile)); err == nil {
 		_ = json.Unmarshal(content, &file) // a size in another form keeps its default
+	}
+	if !src.Config.Packaging().MTP {
+		file.Text.MTPLayers = 0
 	}
 	return 2 * max(file.Vision.params(int64(src.Config.Hidden))+mtpParams(src.Config, file.Text.MTPLayers), 0)
 }

@@ -27,9 +27,18 @@ var separateExpert = regexp.MustCompile(`\.mlp\.experts\.\d+\.`)
 // IsSeparateExpert reports whether a tensor belongs to one routed expert alone.
 func IsSeparateExpert(name string) bool { return separateExpert.MatchString(name) }
 
+// IsTransposed reports whether a parameter's matrices are stored transposed.
+func (l Layout) IsTransposed(param string) bool {
+	_, fused, _ := strings.Cut(param, ".experts.")
+	return slices.Contains(l.Transposed, fused)
+}
+
 // Tensors returns the tensors that store a parameter, under the decoder's own names. They have
-// equal sizes, and the parameter is their concatenation.
+// equal sizes, and the parameter is their concatenation, unless it IsTransposed.
 func (l Layout) Tensors(p model.Param) []model.Param {
+	if l.IsTransposed(p.Name) {
+		p.Shape = []int{p.Shape[0], p.Shape[2], p.Shape[1]}
+	}
 	module, fused, ok := strings.Cut(p.Name, ".experts.")
 	if !ok || slices.Contains(l.Fused, fused) {
 		return []model.Param{p}

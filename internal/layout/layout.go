@@ -1,6 +1,6 @@
 // Package layout describes how a model's files differ from its decoder's parameter table,
-// so that an export can restore them. Experts may have a tensor each. The Hub's files of Qwen3.5 nest the decoder in a multimodal model, beside
-// a vision encoder and a multi-token prediction layer, and keep a few parameters in float32.
+// so that an export can restore them. Experts may have a tensor each. The Hub's files of Qwen3-VL and Qwen3.5 nest the decoder in a multimodal
+// model, beside a vision encoder. Qwen3.5's add a multi-token prediction layer, and keep a few parameters in float32.
 //
 // It must not know training or the network.
 package layout
@@ -29,12 +29,17 @@ type Layout struct {
 	// Fused lists the ExpertParams that are stored whole. Of the others, each routed expert has its
 	// own matrices. transformers writes both forms, even within one file.
 	Fused []string `json:"fused,omitempty"`
+	// Transposed lists those of Fused that are stored as [experts,in,out].
+	Transposed []string `json:"transposed,omitempty"`
 
 	// VisionBytes and MTPBytes are the sizes of the tensors that an export copies.
 	VisionBytes int64 `json:"vision_bytes,omitempty"`
 	MTPBytes    int64 `json:"mtp_bytes,omitempty"`
 	// Digest identifies those tensors. It is empty if they have not been read.
 	Digest string `json:"digest,omitempty"`
+	// StoredDigest is set if CopiedName renames any of them. It is their digest under the stored
+	// names, which checkpoints of earlier releases have as Digest.
+	StoredDigest string `json:"-"`
 }
 
 // CopiedBytes returns the size of the tensors that an export copies from its source.
@@ -46,7 +51,7 @@ func (l Layout) NeedsSource() bool { return l.Multimodal || l.CopiedBytes() > 0 
 // SameSource reports whether two layouts take the same from their sources. It ignores a missing digest.
 func (l Layout) SameSource(other Layout) bool {
 	return l.Multimodal == other.Multimodal && l.VisionBytes == other.VisionBytes && l.MTPBytes == other.MTPBytes &&
-		(l.Digest == other.Digest || l.Digest == "" || other.Digest == "")
+		(l.Digest == other.Digest || l.Digest == "" || other.Digest == "" || l.Digest == other.StoredDigest || l.StoredDigest == other.Digest)
 }
 
 // Copied names the parts that an export copies, or is empty if there are none.
@@ -101,3 +106,13 @@ func IsVision(name string) bool { return strings.Contains("."+name, ".visual.") 
 
 // IsCopied reports whether a tensor or module belongs to the vision encoder or the multi-token prediction layer.
 func IsCopied(name string) bool { return IsVision(name) || strings.Contains("."+name, ".mtp.") }
+
+// CopiedName returns the published name of a tensor that IsCopied. Some saves, such as those of
+// transformers 5.5, have other prefixes, under which no program loads the tensors.
+func CopiedName(stored string) string {
+	if _, rest, ok := strings.Cut("."+stored, ".visual."); ok {
+		return "model.visual." + rest
+	}
+	_, rest, _ := strings.Cut("."+stored, ".mtp.")
+	return "mtp." + rest
+}

@@ -1,4 +1,4 @@
-// Package hubmodel writes a small random Qwen3.5 model in the Hub's multimodal layout, which
+// Package hubmodel writes a small random Qwen3.5 or Qwen3-VL model in the Hub's multimodal layout, which
 // transformers loads too, and checks that an export has kept that layout.
 package hubmodel
 
@@ -66,6 +66,27 @@ func WriteExperts(dir, modelType string) error {
 		`"intermediate_size": 96`, experts+`, "shared_expert_intermediate_size": 16`).Replace(fmt.Sprintf(config, 4)), 2)
 }
 
+// WriteVL writes a qwen3_vl or, with fused and transposed experts, a qwen3_vl_moe.
+func WriteVL(dir, modelType string) error {
+	class, mlp := "Qwen3VL", `"intermediate_size": 96`
+	if modelType == "qwen3_vl_moe" {
+		class, mlp = "Qwen3VLMoe", experts
+	}
+	return write(dir, fmt.Sprintf(`{
+  "architectures": ["%[1]sForConditionalGeneration"], "model_type": "%[2]s", "tie_word_embeddings": false,
+  "image_token_id": 268, "video_token_id": 269, "vision_start_token_id": 270, "vision_end_token_id": 271,
+  "text_config": {
+    "model_type": "%[2]s_text", "vocab_size": 272, "eos_token_id": 257, "hidden_size": 64, "num_hidden_layers": 2, %[3]s,
+    "max_position_embeddings": 512, "num_attention_heads": 2, "num_key_value_heads": 1, "head_dim": 32,
+    "rope_scaling": {"rope_type": "default", "mrope_interleaved": true, "mrope_section": [6, 5, 5]}
+  },
+  "vision_config": {
+    "depth": 1, "hidden_size": 8, "intermediate_size": 16, "num_heads": 1, "patch_size": 2, "out_hidden_size": 64,
+    "num_position_embeddings": 4, "deepstack_visual_indexes": [0]
+  }
+}`, class, modelType, mlp), 2)
+}
+
 func write(dir, config string, side int) error {
 	vocabulary, err := tokenizerFile()
 	errs := []error{err, os.MkdirAll(dir, 0o777)}
@@ -104,7 +125,7 @@ func tokenizerFile() ([]byte, error) {
 	return json.Marshal(file)
 }
 
-// tensors lists the decoder and, for a Qwen3.5, the whole vision encoder and a part of the mtp layer.
+// tensors lists the decoder and, where the family has them, the vision encoder and a part of the mtp layer.
 func tensors(cfg model.Config, positions int64) (entries []safetensors.Entry) {
 	add := func(name string, shape ...int64) {
 		dtype := safetensors.BF16
@@ -113,14 +134,19 @@ func tensors(cfg model.Config, positions int64) (entries []safetensors.Entry) {
 		}
 		entries = append(entries, safetensors.Entry{Name: name, DType: dtype, Shape: shape})
 	}
-	files := layout.Layout{Nested: cfg.Recurrent(), Fused: layout.ExpertParams}
-	if files.Nested {
+	packaging := cfg.Packaging()
+	files := layout.Layout{Nested: packaging.Vision}
+	if packaging.Vision {
+		files.Fused = layout.ExpertParams
+	}
+	if packaging.TransposedExperts {
+		files.Transposed = layout.ExpertParams
+	}
+	if packaging.MTP {
 		add("mtp.fc.weight", 64, 128)
 		add("mtp.layers.0.input_layernorm.weight", 64)
-	} else {
-		files.Fused = nil
 	}
-	if files.Nested && cfg.Experts.Count > 0 {
+	if packaging.MTP && cfg.Experts.Count > 0 {
 		add("mtp.layers.0.mlp.experts.0.up_proj.weight", 24, 64)
 	}
 	for _, param := range cfg.Params() {
@@ -140,6 +166,10 @@ func tensors(cfg model.Config, positions int64) (entries []safetensors.Entry) {
 		"patch_embed.proj": {8, 3, 2, 2, 2}, "blocks.0.norm1": {8}, "blocks.0.norm2": {8},
 		"blocks.0.attn.qkv": {24, 8}, "blocks.0.attn.proj": {8, 8}, "blocks.0.mlp.linear_fc1": {16, 8}, "blocks.0.mlp.linear_fc2": {8, 16},
 		"merger.norm": {8}, "merger.linear_fc1": {32, 32}, "merger.linear_fc2": {64, 32},
+	}
+	if strings.HasPrefix(cfg.Family, "qwen3_vl") {
+		const merger = "deepstack_merger_list.0."
+		modules[merger+"norm"], modules[merger+"linear_fc1"], modules[merger+"linear_fc2"] = []int64{32}, []int64{32, 32}, []int64{64, 32}
 	}
 	for _, name := range slices.Sorted(maps.Keys(modules)) {
 		add("model.visual."+name+".weight", modules[name]...)
@@ -201,14 +231,16 @@ func CheckExport(source, export string) error {
 			errs = append(errs, fmt.Errorf("%s differs: %v %v, want %v %v", name, g.DType, g.Shape, w.DType, w.Shape))
 		}
 	}
-	if g, w := smallFiles(export), smallFiles(source); g != w {
+	hasMTP := slices.ContainsFunc(want.Names(), func(name string) bool { return strings.HasPrefix(name, "mtp.") })
+	if g, w := smallFiles(export, true), smallFiles(source, hasMTP); g != w {
 		errs = append(errs, fmt.Errorf("the settings are\n%s\nwant\n%s", g, w))
 	}
 	return errors.Join(errs...)
 }
 
 // smallFiles returns the processor file and the part of config.json that an export must keep.
-func smallFiles(dir string) string {
+// Without keepMTP, that declares no mtp layer.
+func smallFiles(dir string, keepMTP bool) string {
 	processor, _ := os.ReadFile(filepath.Join(dir, "preprocessor_config.json")) // a missing file compares as empty
 	content, _ := os.ReadFile(filepath.Join(dir, "config.json"))
 	var outer map[string]any
@@ -217,6 +249,11 @@ func smallFiles(dir string) string {
 	for _, key := range []string{"dtype", "torch_dtype", "eos_token_id", "_gofsdp_merged_adapter"} {
 		delete(outer, key)
 		delete(text, key)
+	}
+	for _, level := range []map[string]any{outer, text} {
+		if !keepMTP && level["mtp_num_hidden_layers"] != nil {
+			level["mtp_num_hidden_layers"] = 0
+		}
 	}
 	return fmt.Sprint(string(processor), outer)
 }
