@@ -134,7 +134,7 @@ func (l *LoRA) adopt(a *adapter.Adapter, cfg model.Config) error {
 		}
 	}
 	targets := adapter.ProjectionsOf(a.Spec)
-	if l.Rank != 0 && !slices.Contains(ranks, l.Rank) {
+	if l.Rank != 0 && l.Rank != a.Rank() && !slices.Contains(ranks, l.Rank) {
 		conflict("rank", l.Rank, ranks[0])
 	}
 	if l.Alpha != 0 && l.Alpha != a.Alpha() && !slices.Contains(alphas, l.Alpha) {

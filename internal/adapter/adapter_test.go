@@ -141,7 +141,10 @@ func TestConfigFields(t *testing.T) {
 		`{"peft_type": "IA3"}`:                      `peft_type: "IA3" is not supported`,
 		`{"task_type": "SEQ_CLS"}`:                  "task_type",
 		`{"use_dora": true}`:                        "use_dora: true is not supported",
-		`{"bias": "all"}`:                           "bias",
+		`{"lora_alpha": 0}`:                         "lora_alpha: 0 turns the adapter off",
+		`{"bias": "all"}`:                           "",
+		`{"bias": "lora_only"}`:                     "",
+		`{"bias": "some"}`:                          "bias",
 		`{"lora_bias": true}`:                       "lora_bias",
 		`{"fan_in_fan_out": true}`:                  "fan_in_fan_out",
 		`{"modules_to_save": ["lm_head"]}`:          "lm_head.weight is missing",
@@ -350,5 +353,40 @@ func TestInitializeHasPEFTsDistribution(t *testing.T) {
 	}
 	if !slices.Equal(tensors[m.B()], make([]float32, m.Out*m.Rank)) {
 		t.Error("B is not zero")
+	}
+}
+
+func TestBiasSettingIsRejectedOnlyWhereItTrainsBiases(t *testing.T) {
+	qwen2 := shape
+	qwen2.Family, qwen2.QKVBias = "qwen2", true
+	for c, rejected := range map[[2]string]bool{{"all", "o_proj"}: true, {"lora_only", "v_proj"}: true, {"lora_only", "o_proj"}: false} {
+		dir := writeAdapter(t, filepath.Join(t.TempDir(), "adapter"), NewSpec(shape, 2, 4, c[1:]), Base{Name: "base"})
+		editConfig(t, dir, `{"bias": "`+c[0]+`"}`)
+		f, err := OpenFolder(dir)
+		must(t, err)
+		if _, err := f.Open(qwen2); (err != nil) != rejected || rejected && !strings.Contains(err.Error(), "trains this model's query, key and value biases") {
+			t.Errorf("%q: got %v", c, err)
+		}
+	}
+}
+
+func TestWarningOfAdapterWithoutEffect(t *testing.T) {
+	spec := NewSpec(shape, 2, 4, nil)
+	for want, c := range map[string]struct {
+		tensors Tensors
+		config  string
+	}{
+		"":                     {randomTensors(spec), "{}"},
+		"alpha_pattern turns":  {randomTensors(spec), `{"alpha_pattern": {"q_proj": 0}}`},
+		"every lora_B is zero": {Initialize(spec, 1), "{}"},
+	} {
+		dir := filepath.Join(t.TempDir(), "adapter")
+		must(t, atomicfile.WriteNewDir("the adapter", dir, Export{Spec: spec, Tensors: c.tensors, Model: checkpoint.Export{Config: shape}}.Stream))
+		editConfig(t, dir, c.config)
+		f, err := OpenFolder(dir)
+		must(t, err)
+		if got := f.Warning(); !strings.Contains(got, want) || (got == "") != (want == "") {
+			t.Errorf("the warning is %q, want %q", got, want)
+		}
 	}
 }

@@ -85,6 +85,14 @@ func (f *Folder) useUnquantizedBase() {
 	}
 }
 
+// useEnclosingBase names the base of an adapter from verl's merger, which records none and writes
+// the adapter to lora_adapter/ in the base's directory.
+func (f *Folder) useEnclosingBase() {
+	if dir := absolute(f.Dir); f.Base.Name == "" && filepath.Base(dir) == "lora_adapter" && isModelDir(filepath.Dir(dir)) {
+		f.Base.Name = filepath.Dir(dir)
+	}
+}
+
 // QuantizedBase returns the 4-bit base that the adapter names, if Base replaces it, or else "".
 func (f *Folder) QuantizedBase() string { return f.quantizedBase }
 

@@ -17,20 +17,21 @@ import (
 
 // peftConfig holds the supported fields of adapter_config.json.
 type peftConfig struct {
-	base, revision       string
-	rank                 int
-	alpha, dropout       float64
-	rsLoRA               bool
-	rankPattern          patterns
-	alphaPattern         patterns
-	targets, excluded    selector
-	parameters           selector // target_parameters, which is always a list
-	saved                []string // modules_to_save
-	layers               []int
-	tokens               []int32            // the list form of trainable_token_indices
-	tokensByLayer        map[string][]int32 // its other form
-	peftType, taskType   string
-	bias, initialization json.RawMessage
+	base, revision     string
+	rank               int
+	alpha, dropout     float64
+	rsLoRA             bool
+	rankPattern        patterns
+	alphaPattern       patterns
+	targets, excluded  selector
+	parameters         selector // target_parameters, which is always a list
+	saved              []string // modules_to_save
+	layers             []int
+	tokens             []int32            // the list form of trainable_token_indices
+	tokensByLayer      map[string][]int32 // its other form
+	peftType, taskType string
+	bias               string
+	initialization     json.RawMessage
 }
 
 // ignoredFields do not affect a trained adapter's output.
@@ -99,8 +100,11 @@ func parseConfig(content []byte, path string) (*peftConfig, error) {
 	if c.taskType != "" && c.taskType != "CAUSAL_LM" {
 		bad("task_type", "%q is not supported; use an adapter of a causal language model", c.taskType)
 	}
-	if c.bias != nil && string(c.bias) != `"none"` {
-		bad("bias", "%s is not supported; %s", compact(c.bias), mergeFix)
+	if !slices.Contains([]string{"", "none", "all", "lora_only"}, c.bias) {
+		bad("bias", "%q is not one of none, all and lora_only", c.bias)
+	}
+	if c.alpha == 0 && len(c.alphaPattern) == 0 {
+		bad("lora_alpha", "0 turns the adapter off, so the model would be its base; set the value that it was trained with (verl's merger has written 0 in its place)")
 	}
 	if c.initialization != nil && !slices.Contains(plainInitializations, strings.ToLower(string(c.initialization))) {
 		bad("init_lora_weights", "%s is not supported, because it changes the base's weights; %s", compact(c.initialization), mergeFix)
@@ -153,7 +157,7 @@ func (c *peftConfig) fields() map[string]field {
 		"exclude_modules":         into(names, &c.excluded),
 		"modules_to_save":         into("a list of module names", &c.saved),
 		"trainable_token_indices": into("a list of token ids, or an object of such lists", &c.tokens, &c.tokensByLayer),
-		"bias":                    into("", &c.bias),
+		"bias":                    into("text", &c.bias),
 		"init_lora_weights":       into("", &c.initialization),
 		"layers_to_transform": {"a layer index or a list of them", func(value []byte) error {
 			if value[0] != '[' {
@@ -223,7 +227,10 @@ func (s selector) matches(module string) bool {
 }
 
 // hasSuffix reports whether suffix is the module's name, or its end after a dot.
-func hasSuffix(module, suffix string) bool { return strings.HasSuffix("."+module, "."+suffix) }
+func hasSuffix(module, suffix string) bool {
+	rest, ok := strings.CutSuffix(module, suffix)
+	return ok && (rest == "" || strings.HasSuffix(rest, "."))
+}
 
 // patterns override a value for some modules. They are in file order, since the first match wins.
 type patterns []pattern

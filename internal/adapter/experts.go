@@ -74,12 +74,9 @@ func (t fileTensor) fromFile(values []float32) []float32 {
 	return transpose(values, t.interleaved)
 }
 
-// checkExpertLayout rejects the two earlier layouts of adapters on experts.
+// checkExpertLayout rejects the transposed layout of adapters on experts.
 func (a *Adapter) checkExpertLayout(file *safetensors.File) error {
 	path := filepath.Join(a.Dir, hfcache.AdapterWeightsFile)
-	if i := slices.IndexFunc(file.Names(), layout.IsSeparateExpert); i >= 0 {
-		return fmt.Errorf("%s: tensor %s adapts a single expert, as under transformers 4, and only target_parameters is supported for experts; %s", path, file.Names()[i], mergeFix)
-	}
 	tensors := fileTensors(a.Spec, a.Config.Hidden, a.nested)
 	for i, m := range a.Spec.Modules {
 		t, _ := file.Tensor(tensors[2*i].stored)

@@ -3,6 +3,7 @@ package adapter
 import (
 	"crypto/sha256"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
@@ -15,6 +16,7 @@ import (
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/hfcache"
+	"github.com/gofsdp/gofsdp/internal/layout"
 	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -59,17 +61,55 @@ func TestExpertAdapterRoundTrip(t *testing.T) {
 	}
 }
 
-func TestEarlierLayoutsOfExpertAdaptersGetOneError(t *testing.T) {
+func TestTransposedExpertAdapterGetsOneError(t *testing.T) {
 	transposed := NewSpec(mixture(), 4, 8, nil)
 	for i, m := range transposed.Modules {
 		if m.Experts > 0 {
 			transposed.Modules[i].In, transposed.Modules[i].Out = m.Out, m.In
 		}
 	}
-	separate := &lora.Spec{Modules: []lora.Module{transposed.Modules[0], {Name: "model.layers.0.mlp.experts.3.up_proj", In: 12, Out: 7, Rank: 4, Scale: 2}}}
-	for want, spec := range map[string]*lora.Spec{"transposed layout of PEFT 0.18": transposed, "adapts a single expert": separate} {
-		if _, err := writeExpertAdapter(t, spec).Open(mixture()); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "\n") {
-			t.Errorf("got %v, want one line with %q", err, want)
+	const want = "transposed layout of PEFT 0.18"
+	if _, err := writeExpertAdapter(t, transposed).Open(mixture()); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "\n") {
+		t.Errorf("got %v, want one line with %q", err, want)
+	}
+}
+
+// Each case adapts a random subset of the experts' projections, with random ranks and scales, and a router.
+func TestPerExpertAdapterMergesLikeItsPairs(t *testing.T) {
+	cfg, random := mixture(), rand.New(rand.NewPCG(3, 4))
+	zeros := func(_ string, _ int, dst []float32) { clear(dst) }
+	for _, share := range []float64{1, 0.5, 0.1} {
+		const router = "model.layers.1.mlp.gate"
+		spec, names := &lora.Spec{Modules: []lora.Module{{Name: router, In: 12, Out: 5, Rank: 1, Scale: 1}}}, []string{router}
+		ranks, alphas := map[string]int{}, map[string]float64{}
+		for _, p := range cfg.Params() {
+			for _, part := range (layout.Layout{}).Tensors(p) {
+				if layout.IsSeparateExpert(part.Name) && random.Float64() < share {
+					m := lora.Module{Name: strings.TrimSuffix(part.Name, ".weight"), In: part.Shape[1], Out: part.Shape[0], Rank: 1 + random.IntN(3), Scale: 1 + random.Float64()}
+					spec.Modules, names, ranks[m.Name], alphas[m.Name] = append(spec.Modules, m), append(names, m.Name), m.Rank, Alpha(m)
+				}
+			}
+		}
+		dir := writeExpertAdapter(t, spec).Dir
+		editConfig(t, dir, string(encodeJSON(map[string]any{
+			"r": 1, "lora_alpha": 1, "target_modules": names, "target_parameters": nil, "rank_pattern": ranks, "alpha_pattern": alphas,
+		})))
+		f, err := OpenFolder(dir)
+		must(t, err)
+		a, err := f.Open(cfg)
+		must(t, err)
+		tensors, err := a.Load()
+		must(t, err)
+		stacked, separate := Merge(zeros, cfg, a.Spec, tensors), Merge(zeros, cfg, spec, randomTensors(spec))
+		for _, p := range cfg.Params() {
+			for i, part := range (layout.Layout{}).Tensors(p) {
+				got, want := make([]float32, part.Len()), make([]float32, part.Len())
+				stacked(p.Name, i*part.Len(), got)
+				separate(part.Name, 0, want)
+				if diff := cmp.Diff(want, got, cmpopts.EquateApprox(0, 1e-5)); diff != "" {
+					t.Fatalf("%s differs:\n%s", part.Name, diff)
+				}
+			}
 		}
 	}
 }

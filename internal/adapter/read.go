@@ -93,6 +93,7 @@ func OpenFolder(dir string) (*Folder, error) {
 	}
 	f.Base.Name, f.Base.Revision = c.base, c.revision
 	f.useUnquantizedBase()
+	f.useEnclosingBase()
 	return f, nil
 }
 
@@ -107,11 +108,11 @@ func (f *Folder) Dropout() float64 { return f.config.dropout }
 
 // Spec returns the adapters that the configuration alone describes for a model.
 func (f *Folder) Spec(cfg model.Config) (*lora.Spec, error) {
-	return f.spec(cfg, false, func(string) bool { return true })
+	return f.spec(cfg, contents{has: func(string) bool { return true }})
 }
 
-func (f *Folder) spec(cfg model.Config, nested bool, has func(tensor string) bool) (*lora.Spec, error) {
-	spec, errs := f.config.spec(cfg, nested, has)
+func (f *Folder) spec(cfg model.Config, file contents) (*lora.Spec, error) {
+	spec, errs := f.config.spec(cfg, file)
 	for i, err := range errs {
 		errs[i] = fmt.Errorf("%s: %w", filepath.Join(f.Dir, hfcache.AdapterConfigFile), err)
 	}
@@ -131,7 +132,8 @@ type Adapter struct {
 
 	base    model.Config
 	changes baseChanges
-	nested  bool // its tensors are named for a multimodal base
+	nested  bool                    // its tensors are named for a multimodal base
+	pairs   map[string][]expertPair // by the module of Spec that stacks them
 }
 
 // Open checks the folder's tensors against a base with the given architecture.
@@ -145,16 +147,20 @@ func (f *Folder) Open(cfg model.Config) (*Adapter, error) {
 		return nil, err
 	}
 	nested := slices.ContainsFunc(file.Names(), func(name string) bool { return strings.HasPrefix(name, tensorPrefix+layout.MultimodalPrefix) })
-	a := &Adapter{Folder: f, Config: cfg, base: cfg, nested: nested}
+	a := &Adapter{Folder: f, Config: cfg, base: cfg, nested: nested, pairs: map[string][]expertPair{}}
 	if err := a.readBaseChanges(file); err != nil {
 		return nil, fmt.Errorf("%s: %w", filepath.Join(f.Dir, hfcache.AdapterConfigFile), err)
 	}
-	a.Spec, err = f.spec(a.Config, nested, func(name string) bool {
+	names := contents{nested: nested, has: func(name string) bool {
 		_, ok := file.Tensor(storedName(name, nested))
 		return ok
-	})
-	if err != nil {
+	}}
+	names.perExpert = slices.ContainsFunc(file.Names(), func(name string) bool { return layout.IsSeparateExpert(name) && !layout.IsCopied(name) })
+	if a.Spec, err = f.spec(a.Config, names); err != nil {
 		return nil, err
+	}
+	for _, m := range a.Spec.Modules {
+		a.pairs[m.Name] = f.config.expertPairs(m, names)
 	}
 	if err := a.checkTensors(file); err != nil {
 		return nil, err
@@ -174,6 +180,36 @@ func (f *Folder) openWeights() (*safetensors.File, error) {
 	return nil, fmt.Errorf("%s is missing; download or copy it", path)
 }
 
+// Warning says why the adapter, or a part of it, leaves its base unchanged. It is "" otherwise.
+func (f *Folder) Warning() string {
+	if c := f.config; c.alpha == 0 || slices.ContainsFunc(c.alphaPattern, func(p pattern) bool { return p.value == 0 }) {
+		return filepath.Join(f.Dir, hfcache.AdapterConfigFile) + ": a 0 in lora_alpha or alpha_pattern turns the adapter off where it applies; set the value that it was trained with"
+	}
+	file, err := f.openWeights()
+	if err != nil {
+		return "" // Open reports it
+	}
+	defer file.Close()
+	zeros := false
+	for _, name := range file.Names() {
+		if strings.HasSuffix(name, ".lora_A.weight") {
+			continue
+		}
+		t, _ := file.Tensor(name)
+		if zeros = len(t.Data) > 0 && isZero(t); !zeros {
+			break
+		}
+	}
+	if !zeros {
+		return ""
+	}
+	return filepath.Join(f.Dir, hfcache.AdapterWeightsFile) + ": every lora_B is zero, as before training, so the model equals its base; if it was trained, save it again"
+}
+
+func isZero(t safetensors.Tensor) bool {
+	return !slices.ContainsFunc(t.Data, func(v byte) bool { return v != 0 })
+}
+
 // checkOutsideDecoder rejects adapters on a vision encoder or an mtp layer, unless they have no
 // effect. PEFT's all-linear adds them, and training on text leaves their B at zero.
 func (f *Folder) checkOutsideDecoder(file *safetensors.File) error {
@@ -183,7 +219,7 @@ func (f *Folder) checkOutsideDecoder(file *safetensors.File) error {
 		}
 		module, _, isLoRA := strings.Cut(name, ".lora_")
 		b, ok := file.Tensor(module + ".lora_B.weight")
-		if !isLoRA || !ok || slices.ContainsFunc(b.Data, func(v byte) bool { return v != 0 }) {
+		if !isLoRA || !ok || !isZero(b) {
 			return fmt.Errorf("%s: tensor %s changes the vision encoder or the mtp layer, and only adapters on the text decoder are supported; %s",
 				filepath.Join(f.Dir, hfcache.AdapterWeightsFile), name, mergeFix)
 		}
@@ -271,6 +307,11 @@ func (a *Adapter) Load() (Tensors, error) {
 		values[want.Name] = want.fromFile(values[want.Name])
 		if slices.ContainsFunc(values[want.Name], func(v float32) bool { return !(math.Abs(float64(v)) <= math.MaxFloat32) }) {
 			return nil, exit.User(fmt.Errorf("%s: tensor %s has values that are not finite; use an adapter from before its training diverged", filepath.Join(a.Dir, hfcache.AdapterWeightsFile), t.Name))
+		}
+	}
+	for _, m := range a.Spec.Modules {
+		if pairs := a.pairs[m.Name]; pairs != nil {
+			stackExperts(values, m, pairs)
 		}
 	}
 	return values, nil

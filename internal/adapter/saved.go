@@ -113,9 +113,19 @@ func (a *Adapter) expected() map[string][]int {
 	return shapes
 }
 
-// tensors lists the low-rank matrices and the token rows.
+// tensors lists the low-rank matrices and the token rows, as the file has them.
 func (a *Adapter) tensors() []fileTensor {
-	list := fileTensors(a.Spec, a.Config.Hidden, a.nested)
+	stored := *a.Spec
+	stored.Modules = nil
+	for _, m := range a.Spec.Modules {
+		if a.pairs[m.Name] == nil {
+			stored.Modules = append(stored.Modules, m)
+		}
+		for _, p := range a.pairs[m.Name] {
+			stored.Modules = append(stored.Modules, p.Module)
+		}
+	}
+	list := fileTensors(&stored, a.Config.Hidden, a.nested)
 	for _, m := range a.changes.updates {
 		right, left := updateTensors(m)
 		list = append(list, plainTensor(right, a.nested), plainTensor(left, a.nested))

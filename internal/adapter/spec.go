@@ -70,23 +70,42 @@ func rankError(module string, rank int) error {
 	return fmt.Errorf("r, rank_pattern: the rank of %s is %d, which is not between 1 and %d", module, rank, maxRank)
 }
 
-// spec returns the adapters that PEFT would add to a model. has reports whether the
-// adapter's file has a tensor, and nested whether PEFT saw the modules of a multimodal model.
-// Each error begins with a field.
-func (c *peftConfig) spec(cfg model.Config, nested bool, has func(tensor string) bool) (*lora.Spec, []error) {
+// contents is what the names of an adapter's tensors show of the model that PEFT saw.
+type contents struct {
+	has       func(tensor string) bool // by its name in a text-only model
+	nested    bool                     // the model was multimodal
+	perExpert bool                     // each expert had its own modules
+}
+
+// spec returns the adapters that PEFT would add to a model. Each error begins with a field.
+func (c *peftConfig) spec(cfg model.Config, file contents) (*lora.Spec, []error) {
 	var errs []error
-	spec := &lora.Spec{}
+	spec, nested := &lora.Spec{}, file.nested
+	trainsBiases := c.bias == "all" && cfg.QKVBias
 	for _, p := range projections(cfg) {
-		name := layout.Rename(p.Name, nested)
-		if weight := layout.Rename(p.Weight(), nested); c.parameters.matches(weight) {
-			name = weight
-		} else if isParameter(p.Module) || !c.selects(name, p.layer, has(p.A()) || has(p.B())) {
+		if pairs := c.expertPairs(p.Module, file); len(pairs) > 0 {
+			m, err := stackedModule(p.Module, pairs)
+			if err != nil {
+				return nil, []error{err}
+			}
+			spec.Modules = append(spec.Modules, m)
 			continue
 		}
+		name, stored := layout.Rename(p.Name, nested), file.has(p.A()) || file.has(p.B())
+		isModule := !isParameter(p.Module) || p.linear.Router && stored // a router is one under transformers 4
+		if weight := layout.Rename(p.Weight(), nested); c.parameters.matches(weight) {
+			name = weight
+		} else if !isModule || !c.selects(name, p.layer, stored) {
+			continue
+		}
+		trainsBiases = trainsBiases || c.bias == "lora_only" && p.linear.Bias
 		if p.Rank, p.Scale = c.hyperparameters(name); p.Rank < 1 || p.Rank > maxRank {
 			return nil, []error{rankError(name, p.Rank)}
 		}
 		spec.Modules = append(spec.Modules, p.Module)
+	}
+	if trainsBiases {
+		errs = append(errs, fmt.Errorf("bias: %q trains this model's query, key and value biases, which is not supported; %s", c.bias, mergeFix))
 	}
 	if len(spec.Modules) == 0 && !c.targets.matches(headModule) && !c.targets.matches(layout.Rename(embedModule, nested)) {
 		errs = append(errs, fmt.Errorf("target_modules: selects none of the model's projections (%s); check that the adapter belongs to this base", strings.Join(ProjectionsOf(NewSpec(cfg, 1, 1, nil)), ", ")))

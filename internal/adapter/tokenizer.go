@@ -13,7 +13,9 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/atomicfile"
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -76,9 +78,21 @@ func (files companions) setField(name, key string, value any) {
 	files[name] = encodeJSON(object)
 }
 
-func (files companions) hasTemplate() bool {
-	return files[templateFile] != nil || files["chat_template.json"] != nil || files.field(tokenizerConfigFile, "chat_template") != nil
+// template returns the chat template, or the JSON that holds it, or nil.
+func (files companions) template() []byte {
+	if source := files[templateFile]; source != nil {
+		return source
+	}
+	var source string
+	if value := files.field(tokenizerConfigFile, "chat_template"); json.Unmarshal(value, &source) == nil {
+		return []byte(source)
+	} else if value != nil {
+		return value
+	}
+	return files["chat_template.json"]
 }
+
+func (files companions) hasTemplate() bool { return files.template() != nil }
 
 // stops returns the first eos_token_id that is set in the generation settings and config.json.
 func (files companions) stops() (ids []int32) {
@@ -139,7 +153,8 @@ func combine(own, base companions) companions {
 }
 
 // TokenizerDir returns a directory with the adapter's tokenizer and generation files. Each is the
-// adapter's if it has one, and otherwise the base's. A mixture is written to the user's cache.
+// adapter's if it has one, and otherwise the base's. The stop tokens include the end of turn of a
+// template that the adapter brings. A mixture is written to the user's cache.
 func (f *Folder) TokenizerDir(base model.Source) (string, error) {
 	has := hfcache.In(f.Dir)
 	if !slices.ContainsFunc(hfcache.Companions, has) {
@@ -160,6 +175,42 @@ func (f *Folder) TokenizerDir(base model.Source) (string, error) {
 		return "", err
 	}
 	files := combine(own, fromBase)
+	dir, err := f.dirWith(files, own)
+	// gofsdp's own adapters list the tokens that they were trained to stop at.
+	foreign := !has(hfcache.AdapterBaseFile) || !bytes.Equal(own.template(), fromBase.template())
+	if err == nil && foreign && own.hasTemplate() && files.addEndOfTurn(dir, fromBase) {
+		return f.dirWith(files, own)
+	}
+	return dir, err
+}
+
+// addEndOfTurn adds the token with which the chat template ends a reply to the stop tokens, and
+// reports whether it was missing. dir holds the files.
+func (files companions) addEndOfTurn(dir string, base companions) bool {
+	template, err := chat.Load(dir)
+	if err != nil {
+		return false // the commands that need a template or a tokenizer report its errors
+	}
+	tok, err := tokenizer.Load(filepath.Join(dir, hfcache.TokenizerFile))
+	if err != nil {
+		return false
+	}
+	stops, ends := files.stops(), template.StopTokens(tok)
+	if stops == nil {
+		stops = base.stops()
+	}
+	if len(ends) == 0 || slices.Contains(stops, ends[0]) {
+		return false
+	}
+	if id, ok := tok.EndOfText(); ok && len(stops) == 0 && id != ends[0] {
+		stops = []int32{id} // readers take the first as the end of text
+	}
+	files.setField(generationConfigFile, "eos_token_id", append(stops, ends...))
+	return true
+}
+
+// dirWith returns a directory that has files. own are those in the adapter's.
+func (f *Folder) dirWith(files, own companions) (string, error) {
 	if maps.EqualFunc(files, own, bytes.Equal) {
 		return f.Dir, nil
 	}

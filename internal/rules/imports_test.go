@@ -105,7 +105,7 @@ var parts = map[string]part{
 	"internal/layout":            {[]string{"model"}, "it describes a model's files, and reads no weights"},
 	"internal/nf4":               {nil, "it is a number format"},
 	"internal/floats":            {[]string{"safetensors", "device"}, "it converts numbers, and knows no models"},
-	"internal/adapter":           {[]string{"checkpoint"}, "it is a file format, and knows no training"},
+	"internal/adapter":           {[]string{"checkpoint", "data"}, "it is a file format, and knows no training"},
 	"cmd/gofsdp/internal/export": {[]string{"internal/adapter", "internal/trainstate", "internal/remote/fetch", "internal/modelcard"}, "it converts stored weights, and opens no device"},
 	"internal/remote/mlflow":     {[]string{"record", "internal/remote/store"}, "it reads run directories, and knows no training"},
 	"internal/rss":               {nil, "any part may measure its memory"},
