@@ -33,6 +33,10 @@ func Base(ctx context.Context, f *adapter.Folder, cacheDir string, o hub.Options
 	if name, err = modelFiles(ctx, name, cacheDir, o); err != nil {
 		return "", f.BaseError(err)
 	}
+	noteUnused(name, true, o)
+	if warning := f.Warning(); warning != "" && o.Log != nil && !o.NoFileNotes {
+		o.Log("warning: %s", warning)
+	}
 	return name, nil
 }
 
@@ -41,9 +45,7 @@ func Base(ctx context.Context, f *adapter.Folder, cacheDir string, o hub.Options
 func withBase(ctx context.Context, name, chosen, cacheDir string, o hub.Options) (string, error) {
 	dir := adapter.Find(hfcache.AtRevision(name, o.Revision))
 	if dir == "" {
-		if has := hfcache.In(name); o.Log != nil && has(hfcache.AdapterConfigFile) && has(hfcache.AdapterWeightsFile) {
-			o.Log("warning: %s holds both a model and an adapter, and only the model is used; to use the adapter, move it to a directory of its own", name)
-		}
+		noteUnused(name, false, o)
 		return name, nil
 	}
 	f, err := adapter.OpenFolder(dir)

@@ -78,7 +78,7 @@ func modelObjects(ctx context.Context, uri string, weights bool) ([]store.Object
 	}
 	return slices.DeleteFunc(objects, func(o store.Object) bool {
 		isWeights := o.Name == hfcache.IndexFile || path.Dir(o.Name) == "." && path.Ext(o.Name) == ".safetensors"
-		return !(isMetadata(o.Name) || hfcache.IsNotice(o.Name) || weights && isWeights)
+		return !(isMetadata(o.Name) || hfcache.IsNotice(o.Name) || hfcache.IsNestedAdapterConfig(o.Name) || weights && isWeights)
 	}), nil
 }
 

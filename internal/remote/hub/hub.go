@@ -23,6 +23,9 @@ type Options struct {
 	Revision string               // from Pin; empty resolves the name's own revision
 	Weights  bool                 // false fetches only the config and tokenizer files
 	Log      func(string, ...any) // receives progress lines; may be nil
+
+	// NoFileNotes leaves out package fetch's notes on the model's files, which another call prints.
+	NoFileNotes bool
 }
 
 // Pin resolves a Hub name to the commit that all nodes of a run use, and returns
@@ -87,7 +90,7 @@ func fetch(ctx context.Context, repo hfcache.Repo, o Options) error {
 		_ = updateRef(repo, o) // a complete cache may be read-only
 		return nil
 	}
-	files, err := d.client.list(ctx, o.Revision, false)
+	files, err := d.client.list(ctx, o.Revision, true)
 	switch {
 	case err == nil:
 	case !unavailable(err):
@@ -106,7 +109,14 @@ func fetch(ctx context.Context, repo hfcache.Repo, o Options) error {
 		return err
 	}
 	_ = d.fetchNotices(ctx, files) // only an export needs them; it calls Notices, which tries again
-	if o.Weights && !hfcache.IsAdapter(listed(files)) {
+	for name, f := range files {
+		if hfcache.IsNestedAdapterConfig(name) {
+			_ = d.fetchFile(ctx, f) // only a warning needs it
+		}
+	}
+	config, _ := os.ReadFile(filepath.Join(repo.Snapshot(o.Revision), hfcache.ConfigFile))
+	quantization, _ := hfcache.Quantization(config) // such a model is rejected by its config.json
+	if o.Weights && !hfcache.IsAdapter(listed(files)) && quantization == "" {
 		if err := d.fetchWeights(ctx, files); err != nil {
 			return err
 		}
