@@ -38,7 +38,7 @@ func (r *Run) planTrees(place Place) (err error) {
 	}
 	w := r.Work
 	w.Data.SharePrefixes = true
-	if r.Plan, err = w.newPlan(max(place.Ranks, 1), place.Rank, place.Sharding, r.Model.Config); err != nil {
+	if r.Plan, err = w.newPlan(max(place.Ranks, 1), place.Rank, place.Sharding, r.Model.Config, isGPU(r.info)); err != nil {
 		return err
 	}
 	return place.fit(r.Plan, r.info)
