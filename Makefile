@@ -302,6 +302,10 @@ test-trl: need-go need-cc .venv/model/ready $(TRL_VENVS:%=%/ready) .cache/smollm
 bench-data: build .venv/model/ready ## Measure data preparation, and transformers on chats (network, Python, 6 GB)
 	.venv/model/bin/python bench/peers/prepare.py bin/gofsdp $(DATA_BENCH)
 
+.PHONY: bench-replies
+bench-replies: build ## Measure multi-turn chats as trees against one row per reply (network, Python)
+	$(PYTHON) bench/peers/replies.py bin/gofsdp $(ARGS)
+
 .PHONY: bench-checkpoint
 bench-checkpoint: build .venv/peers/ready ## Measure checkpoints against torch.distributed.checkpoint and the disk (Python, 6 GB of disk, 4 GB of /dev/shm)
 	.venv/peers/bin/python bench/peers/checkpoint.py bin/gofsdp $(ARGS)

@@ -29,8 +29,15 @@ def excerpt(length: int) -> str:
     return TEXT[start : start + length]
 
 
-def chat(tag: str) -> object:
-    turns = [("user", tag), ("assistant", ""), ("user", ""), ("assistant", "")]
+def thinking_template(directory: Path) -> str:
+    """Write a chat template of Qwen3.5's kind, and return its path."""
+    source, path = Path(__file__).parent / "../../internal/testutil/hubmodel/thinking.jinja", directory / "thinking.jinja"
+    path.write_text("{% set kind = 'latest' %}" + source.read_text())
+    return str(path)
+
+
+def chat(tag: str, replies: int = 2) -> object:
+    turns = [("user", tag), ("assistant", "")] + [("user", ""), ("assistant", "")] * (replies - 1)
     return {"messages": [{"role": role, "content": excerpt(random.randrange(20, 300)) + end} for role, end in turns]}
 
 
@@ -39,6 +46,8 @@ ROWS: dict[str, Callable[[str], object]] = {
     "short": lambda tag: {"text": excerpt(28) + tag},  # 50 bytes per line
     "long": lambda tag: {"text": excerpt(4000) + tag},
     "chat": chat,
+    "thinking-1": lambda tag: chat(tag, 1),  # turns without reasoning, with thinking_template
+    "thinking-10": lambda tag: chat(tag, 10),
 }
 
 
@@ -59,12 +68,14 @@ def write_files(directory: Path, kind: str, megabytes: int, files: int) -> int:
     return blocks * rows + sum(part.count(b"\n") for part in parts)
 
 
-def run_gofsdp(binary: str, model: str, directory: Path, as_sources: bool) -> tuple[float, float]:
+def run_gofsdp(binary: str, model: str, directory: Path, template: str, as_sources: bool) -> tuple[float, float]:
     """Return CPU seconds and peak resident megabytes."""
     with tempfile.TemporaryDirectory(dir=directory) as cache:
         paths = sorted(map(str, directory.glob("train*.jsonl")))
         data: dict[str, object] = {"sources": [{"path": path} for path in paths]} if as_sources else {"path": paths}
         data |= {"validation": [str(directory / "validation.jsonl")], "cache_dir": cache}
+        if template:
+            data["chat_template"] = template
         config = directory / "run.yaml"
         config.write_text(json.dumps({"model": model, "data": data}))
         with subprocess.Popen([binary, "data", "inspect", config], stdout=subprocess.DEVNULL) as process:
@@ -93,8 +104,9 @@ def measure(args: argparse.Namespace, kind: str, directory: Path) -> None:
     rows = write_files(directory, kind, args.megabytes, max(args.sources, 1))
     size = sum(path.stat().st_size for path in directory.iterdir()) / 1e6
     binaries = [args.binary, args.baseline] if args.baseline else [args.binary]
+    template = args.chat_template or (thinking_template(directory) if kind.startswith("thinking") else "")
     # The binaries take turns, so that a change in the machine's load affects both.
-    runs = [[run_gofsdp(binary, args.model, directory, args.sources > 0 and i == 0) for i, binary in enumerate(binaries)] for _ in range(args.runs)]
+    runs = [[run_gofsdp(b, args.model, directory, template, args.sources > 0 and i == 0) for i, b in enumerate(binaries)] for _ in range(args.runs)]
     rates = [size / min(run[i][0] for run in runs) for i in range(len(binaries))]
     peaks = [max(run[i][1] for run in runs) for i in range(len(binaries))]
     budget = MEMORY_BASE_MB + MEMORY_PER_ROW * rows / 1e6
@@ -113,6 +125,7 @@ def main() -> None:
     parser.add_argument("binary")
     parser.add_argument("--baseline", help="another gofsdp binary, to run on the same files")
     parser.add_argument("--model", default="HuggingFaceTB/SmolLM2-135M-Instruct")
+    parser.add_argument("--chat-template", help="data.chat_template for all chats")
     parser.add_argument("--megabytes", type=int, default=200, help="size of the training data")
     parser.add_argument("--sources", type=int, default=0, help="divide it into this many data.sources, which the baseline reads as data.path")
     parser.add_argument("--rows", choices=ROWS)
