@@ -114,11 +114,6 @@ func (c *corpus) question(d *document, t *tokenizer.Tokenizer) (Question, error)
 					q.Reply = full[len(prompt):]
 				}
 			}
-			if r, err := template.Trace(through); err == nil && q.Reply == "" { // the prompt may open a think block that the reply lacks
-				if reply, _ := r.Reply(i); reply.Text[:reply.Start] == q.Prompt {
-					q.Reply = reply.Text[reply.Start:]
-				}
-			}
 			q.HasReasoning = m.HasReasoning()
 			q.Chat, q.Answer, q.PromptIDs = true, m.Content, t.Encode(nil, q.Prompt)
 			return q, nil

@@ -94,7 +94,7 @@ func (c *Conversation) Send(ctx context.Context, message string, emit func([]byt
 	}
 	reply, err := c.decode(ctx, ids, emit)
 	if err == nil {
-		c.history = append(history, chat.Message{Role: chat.Assistant, Content: reply.Text, NoLoss: true})
+		c.history = append(history, chat.Message{Role: chat.Assistant, Content: c.template.HistoryText(text, reply.Text), NoLoss: true})
 	}
 	return reply, err
 }

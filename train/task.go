@@ -93,7 +93,7 @@ func (r *Run) loadTask(ctx context.Context, log func(string, ...any)) (err error
 		return nil
 	}
 	rows.Format, rows.Rows, rows.Include, rows.Template.Text = data.FormatAuto, "auto", nil, ""
-	if r.task, err = s.load(ctx, rows, r.Data.Tokenizer, r.Plan.Model.Vocab, r.Data.StopTokens(), r.thinking); err == nil {
+	if r.task, err = s.load(ctx, rows, r.Data.Tokenizer, r.Plan.Model.Vocab, r.Data.StopTokens(), r.trainedThinking()); err == nil {
 		err = r.task.CheckLength(r.Plan.SeqLen, "data.sequence_length")
 	}
 	if err != nil {

@@ -31,6 +31,14 @@ func (r *Run) findThinking() {
 	}
 }
 
+// trainedThinking is r.thinking, unless the data has both modes.
+func (r *Run) trainedThinking() chat.Thinking {
+	if r.mixedThinking {
+		return chat.ThinkingMixed
+	}
+	return r.thinking
+}
+
 // countThinkBlocks samples the training data, which may be chats that are already rendered.
 func (r *Run) countThinkBlocks() (filled, empty int) {
 	tok, set := r.Data.Tokenizer, r.Data.Train

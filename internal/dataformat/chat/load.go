@@ -21,15 +21,16 @@ const maxFileBytes = 64 << 20
 
 // modelFiles is what a model's files say about chats.
 type modelFiles struct {
-	source, path string            // the template and its file
-	special      map[string]string // bos_token and the like
-	thinking     Thinking
+	source, path  string            // the template and its file
+	special       map[string]string // bos_token and the like
+	thinking      Thinking
+	mixedThinking bool
 }
 
 // compile compiles a template for the model.
 func (m modelFiles) compile(source string) (*Template, error) {
 	t, err := newTemplate(source, m.special)
-	t.thinking = m.thinking
+	t.thinking, t.mixedThinking = m.thinking, m.mixedThinking
 	return t, err
 }
 
@@ -135,7 +136,7 @@ func (m *modelFiles) read(path string) error {
 	if filepath.Ext(path) == ".json" {
 		config := gjson.Parse(text)
 		if value := config.Get(thinkingKey); value.IsBool() {
-			m.thinking = Thinking(value.Raw)
+			m.thinking, m.mixedThinking = Thinking(value.Raw), config.Get(mixedThinkingKey).Bool()
 		}
 		text = parseConfig(config, m.special)
 	}

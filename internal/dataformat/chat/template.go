@@ -14,15 +14,16 @@ import (
 
 // Template is a model's chat template. It is safe for concurrent use.
 type Template struct {
-	source   string
-	special  map[string]string // bos_token and the like
-	compiled *jinja.Template
-	framing  func() (framing, error)
-	dialect  func() dialect
-	copying  func() *copyRules
-	outlines outlineCache
-	notes    []string
-	thinking Thinking // of the model's fine-tuning
+	source        string
+	special       map[string]string // bos_token and the like
+	compiled      *jinja.Template
+	framing       func() (framing, error)
+	dialect       func() dialect
+	copying       func() *copyRules
+	outlines      outlineCache
+	notes         []string
+	thinking      Thinking // of the model's fine-tuning
+	mixedThinking bool     // part of that had the other mode
 }
 
 func newTemplate(source string, special map[string]string) (*Template, error) {

@@ -10,8 +10,9 @@ import (
 // thinkingVariable turns a model's reasoning on or off in templates such as Qwen3's.
 const thinkingVariable = "enable_thinking"
 
-// thinkingKey, in an export's tokenizer_config.json, records the Thinking of its training data.
-const thinkingKey = "gofsdp_enable_thinking"
+// thinkingKey, in an export's tokenizer_config.json, records the Thinking of most of its training
+// data, and mixedThinkingKey whether the rest had the other mode.
+const thinkingKey, mixedThinkingKey = "gofsdp_enable_thinking", "gofsdp_mixed_thinking"
 
 // The tags of a think block.
 const thinkStart, thinkEnd = "<think>", "</think>"
@@ -23,6 +24,8 @@ type Thinking string
 const (
 	ThinkingOff Thinking = "false"
 	ThinkingOn  Thinking = "true"
+	// ThinkingMixed describes training in both modes. It is never passed to a template.
+	ThinkingMixed Thinking = "mixed"
 )
 
 // thinkingDialect is how a template treats reasoning.
@@ -60,7 +63,21 @@ func (t *Template) probeThinking() (d thinkingDialect) {
 func (t *Template) SwitchesThinking() bool { return t.dialect().thinking.switches }
 
 // Thinking returns how the model was fine-tuned, if its files record that.
-func (t *Template) Thinking() Thinking { return t.thinking }
+func (t *Template) Thinking() Thinking {
+	if t.mixedThinking {
+		return ThinkingMixed
+	}
+	return t.thinking
+}
+
+// HistoryText returns a generated reply as a chat's history keeps it. If the prompt opened a think
+// block that the template cannot handle in a message, that is the answer alone.
+func (t *Template) HistoryText(prompt, reply string) string {
+	if d := t.dialect(); len(d.reasoning) == 0 && !d.thinking.strips && strings.HasSuffix(strings.TrimSpace(prompt), thinkStart) {
+		return withoutThinkBlock(reply)
+	}
+	return reply
+}
 
 // Prompt is Render with the generation prompt, and with thinking as the model was fine-tuned,
 // unless the conversation's variables set it.

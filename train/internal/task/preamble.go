@@ -15,7 +15,7 @@ import (
 // its prompt stays as it is.
 //
 // If the template has a switch for thinking, that is set instead: as in training or, if that is
-// unknown, by whether the row has reasoning.
+// unknown or mixed, by whether the row has reasoning.
 func (t *Task) applyTemplate(o Options) error {
 	if !slices.ContainsFunc(t.examples, func(x example) bool { return x.Chat }) {
 		return nil
@@ -25,14 +25,14 @@ func (t *Task) applyTemplate(o Options) error {
 		return err
 	}
 	t.stops = slices.Concat(t.stops, template.StopTokens(t.tok))
-	preamble := answerPreamble(template)
+	preamble := answerPreamble(template, t.MultipleChoice())
 	afterThinking, _ := skipThinking(preamble)
-	hasThinkBlock := afterThinking != strings.TrimLeftFunc(preamble, unicode.IsSpace)
+	hasThinkBlock := afterThinking != strings.TrimLeftFunc(preamble, unicode.IsSpace) || strings.Contains(preamble, "</think>")
 	for i := range t.examples {
 		x := &t.examples[i]
 		if x.DirectPrompt != "" && !(t.MultipleChoice() && x.DirectPrompt == x.ThinkingPrompt) {
 			trained := cmp.Or(o.Trained, template.Thinking())
-			t.switchThinking(x, o.Think || trained == chat.ThinkingOn || trained == "" && x.HasReasoning)
+			t.switchThinking(x, o.Think || trained == chat.ThinkingOn || trained != chat.ThinkingOff && x.HasReasoning)
 			continue
 		}
 		if !x.Chat || strings.HasSuffix(x.Prompt, preamble) {
@@ -65,14 +65,14 @@ func (t *Task) switchThinking(x *example, think bool) {
 
 // answerPreamble finds the preamble in a probe chat. It returns "" if the template
 // rejects the probe, or if the preamble is whitespace, which belongs to the
-// answer's first token.
-func answerPreamble(template *chat.Template) string {
+// answer's first token. With closeBlock, it ends a think block that only the prompt has.
+func answerPreamble(template *chat.Template, closeBlock bool) string {
 	const marker = "PROBE-ANSWER"
 	probe := []chat.Message{{Role: "user", Content: "question"}, {Role: chat.Assistant, Content: marker}}
 	prompt, promptErr := template.Render(chat.Conversation{Messages: probe[:1]}, true)
 	full, fullErr := template.Render(chat.Conversation{Messages: probe}, false)
-	if r, err := template.Trace(chat.Conversation{Messages: probe}); err == nil && !strings.HasPrefix(full, prompt) {
-		generated, _ := r.Reply(1) // it closes a think block that only the prompt has
+	if r, err := template.Trace(chat.Conversation{Messages: probe}); closeBlock && err == nil && !strings.HasPrefix(full, prompt) {
+		generated, _ := r.Reply(1) // empty after an error
 		full = generated.Text
 	}
 	reply, continues := strings.CutPrefix(full, prompt)
