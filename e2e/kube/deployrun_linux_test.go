@@ -65,21 +65,52 @@ func (s *suite) pendingPods(t *testing.T) {
 	s.awaitNoPods(t, "gofsdp-run")
 }
 
-// chats runs the README's three commands with a small random Qwen3.5 on two CPU pods. The client
-// is killed before a first launch fails, while its retry trains, and while it fetches.
-func (s *suite) chats(t *testing.T) {
+// initChats runs init in a new ~/chats, for a small random Qwen3.5 in the directory source. It returns
+// the deploy run command for two CPU pods, and one of the chats.
+func (s *suite) initChats(t *testing.T) (command, source, question, answer string) {
+	s.run(t, "rm -rf ~/chats")
 	const model = "acme/Qwen3.5-tiny"
-	source := t.TempDir()
+	source = t.TempDir()
 	check(t, hubmodel.Write(source, 1500)) // 36 MB, so that a fetch can be interrupted
 	var hub hubtest.Hub
 	_, err := hub.Add(model, source, "")
 	check(t, err)
 	endpoint := "HF_ENDPOINT=" + s.serve(t, &hub)
 	home := "export " + endpoint + "; cd ~/chats\n"
-	question, answer := writeChats(t, s.laptop.Path("/root/chats/chats.jsonl"))
+	question, answer = writeChats(t, s.laptop.Path("/root/chats/chats.jsonl"))
 	writeFile(t, s.laptop.Path("/root/chats/private.txt"), "not an input")
 	t.Log(s.run(t, home+"gofsdp init run.yaml --model "+model+" --data chats.jsonl --set train.steps=600 --set train.lr=0.003 --set train.export_best=false --set train.patience=0 --set train.sample.tokens=8; cat run.yaml"))
-	command := home + "gofsdp deploy run run.yaml --ranks 2 --nodes 2 --set scaling.device=cpu --set scaling.threads=1 --set run.failure.max_failures=0 --env " + endpoint
+	command = home + "gofsdp deploy run run.yaml --ranks 2 --nodes 2 --set scaling.device=cpu --set scaling.threads=1 --set run.failure.max_failures=0 --env " + endpoint
+	return command, source, question, answer
+}
+
+// mainJob runs the README's three commands without an interruption.
+func (s *suite) mainJob(t *testing.T) {
+	needsFull(t)
+	command, _, question, answer := s.initChats(t)
+	client := s.start(t, command)
+	client.await(t, `starting the results server`)
+	s.expectNoWorkers(t)
+	expect(t, client.wait(t, 0), `(?s)Predicted job.*created RayJob.*the workers are gone.*fetching.*deleted RayJob`)
+	expect(t, s.run(t, "cat ~/chats/runs/*/config.yaml"), `final: never`)
+	if got := s.run(t, "gofsdp generate ~/chats/runs/*/model --chat -p '"+question+"'"); got != answer+"\n" {
+		t.Errorf("the model replies %q, want %q", got, answer)
+	}
+	s.awaitNoPods(t, "gofsdp-run")
+}
+
+func (s *suite) expectNoWorkers(t *testing.T) {
+	t.Helper()
+	if n := len(s.pods(t, "worker")); n > 0 {
+		t.Errorf("%d worker pods are left", n)
+	}
+}
+
+// chats runs the README's three commands with a small random Qwen3.5 on two CPU pods. The client
+// is killed before a first launch fails, while its retry trains, and while it fetches.
+func (s *suite) chats(t *testing.T) {
+	const home = "cd ~/chats\n"
+	command, source, question, answer := s.initChats(t)
 	if s.kuberay != oldestKubeRay { // with the Role's optional rules
 		s.run(t, `gofsdp deploy rbac | sed -E 's/^  # (- |  )/  \1/' | kubectl -n ray-train apply -f -`)
 		command += " --token-auth --network-policy"
@@ -123,7 +154,7 @@ func (s *suite) chats(t *testing.T) {
 	s.awaitRelease(t)
 	fetch := home + "gofsdp deploy fetch run.yaml"
 	check(t, head.LimitRate(10e6))
-	client = s.start(t, fetch)
+	client = s.start(t, home+"sed -i '$d' chats.jsonl; "+command)
 	waitFor(t, "a part of the weights", func() bool {
 		partial, _ := filepath.Glob(s.laptop.Path("/root/chats/runs/*/.partial/model/model.safetensors"))
 		if len(partial) == 0 {
@@ -133,6 +164,7 @@ func (s *suite) chats(t *testing.T) {
 		return err == nil && info.Size() > 1<<20
 	})
 	client.kill(t)
+	s.expectNoWorkers(t)
 	check(t, head.LimitRate(0))
 	s.run(t, home+"test ! -e runs/*/model")
 	original := s.run(t, "sha256sum </volumes/pods/*/tmp/ray/gofsdp/runs/*/model/model.safetensors")

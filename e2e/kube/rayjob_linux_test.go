@@ -30,7 +30,8 @@ func TestRayJob(t *testing.T) {
 	})
 	t.Run("ErrorsBeforeCreation", s.errorsBeforeCreation)
 	// The nodes hold one Ray cluster at a time.
-	_ = t.Run("GPUCheck", s.gpuCheck) && t.Run("PendingPods", s.pendingPods) && t.Run("Chats", s.chats) && t.Run("SimulatedGPUs", s.simulatedGPUs) &&
+	_ = t.Run("GPUCheck", s.gpuCheck) && t.Run("PendingPods", s.pendingPods) && t.Run("UnfitHead", s.unfitHead) && t.Run("RetryWithoutCheckpoints", s.retryWithoutCheckpoints) &&
+		t.Run("MainJob", s.mainJob) && t.Run("Chats", s.chats) && t.Run("SimulatedGPUs", s.simulatedGPUs) &&
 		t.Run("Recovery", s.recovery) && t.Run("UsedNameOnClaim", s.usedNameOnClaim) && t.Run("RejectedUploadWithoutClient", s.rejectedUploadWithoutClient) &&
 		t.Run("LostHeadWithS3", s.lostHeadWithS3)
 }

@@ -13,7 +13,7 @@ items:
     kind: Node
     metadata: {name: g6-12xlarge-a, labels: {role: gpu-worker, topology.kubernetes.io/zone: a}}
     status: &g6
-      capacity: {cpu: 47, memory: 178Gi, ephemeral-storage: 71Gi, pods: 110, nvidia.com/gpu: 4, vpc.amazonaws.com/efa: 1}
+      capacity: {cpu: 47, memory: 178Gi, ephemeral-storage: 179Gi, pods: 110, nvidia.com/gpu: 4, vpc.amazonaws.com/efa: 1}
       addresses: *kubelet
   - apiVersion: v1
     kind: Node

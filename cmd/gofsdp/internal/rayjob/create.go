@@ -128,6 +128,9 @@ func (s *session) create(ctx context.Context, r Request, m *manifest, warn io.Wr
 	if !r.Render.KeepCluster {
 		annotations[releaseAnnotation] = "true"
 	}
+	if r.noCheckpoints {
+		annotations[noCheckpointsAnnotation] = "true"
+	}
 	m.rayJob.SetAnnotations(annotations)
 	// A conflict is with this request's first attempt, or with another user's RayJob.
 	if err = s.kube.Create(ctx, kube.RayJobs, m.rayJob, false); err == nil || kube.StatusCode(err) == http.StatusConflict {

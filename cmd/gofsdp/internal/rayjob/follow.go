@@ -16,7 +16,6 @@ import (
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/bundle"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/inputs"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/submit"
-	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/provenance"
 	"github.com/gofsdp/gofsdp/internal/text"
@@ -39,6 +38,7 @@ type follower struct {
 	mismatch  error     // why the RayJob is not the one that was asked for, unless it is retried
 	forwarded bool      // the port-forward was announced
 	headSeen  time.Time // when the cluster last had a head pod
+	diskWait  diskWait
 	end       ending
 }
 
@@ -67,7 +67,7 @@ func (f *follower) start(ctx context.Context) (*head, []string, error) {
 	f.extendStartDeadline(ctx, false)
 	if reasons := f.pending(ctx); len(reasons) > 0 {
 		f.headSeen = time.Now()
-		return nil, reasons, nil
+		return nil, reasons, f.checkHeadDisk(ctx)
 	}
 	h, reasons, err := f.tryConnect(ctx)
 	if !errors.Is(err, errNoHead) {
@@ -127,9 +127,7 @@ func (f *follower) start(ctx context.Context) (*head, []string, error) {
 // submission returns the upload and the Ray job for a RayJob's config. Only the files that
 // the config names leave this machine.
 func submission(j *job, r Request) submit.Request {
-	text := []byte(j.configText())
-	cfg := new(config.Config)
-	config.Bind(cfg).Load("config", text)
+	text, cfg := []byte(j.configText()), j.config()
 	request := submit.Request{
 		Config: cfg, File: submit.ConfigFile{Name: "run.yaml", Text: text},
 		Files: bundle.Options{Binary: r.Binary, Target: j.binaryTarget(cfg), WorkingDir: ".", Only: inputs.Upload(cfg, "."), Exclude: r.Exclude},

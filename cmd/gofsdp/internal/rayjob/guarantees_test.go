@@ -43,6 +43,8 @@ func newUser(t *testing.T, storage string) *user {
 	u.write(".", "rows.jsonl", `{"text": "one"}`)
 	u.write(".", "gofsdp", string(bundletest.Program{}.Bytes()))
 	switch storage {
+	case "small head":
+		u.useSmallHeadNode()
 	case "claim":
 		u.options.VolumeClaim = "shared"
 	case "s3":
@@ -203,12 +205,12 @@ func TestFaultInjection(t *testing.T) {
 	const sample = 3 // cases per scenario
 	faults := []string{"401", "403", "429", "503", "lost", "killed"}
 	random := rand.New(rand.NewPCG(testtier.Seed(t), 0))
-	for _, s := range scenarios {
-		requests := 0
+	for _, s := range append([]scenario{{"small head", false, false}, {"small head", true, false}}, scenarios...) {
+		var requests []string
 		t.Run(fmt.Sprint(s, "/undisturbed"), func(t *testing.T) {
 			u, code := s.start(t)
 			u.intercept = func(w http.ResponseWriter, r *http.Request, serve http.HandlerFunc) {
-				requests++
+				requests = append(requests, r.URL.String())
 				serve(w, r)
 			}
 			u.expect(u.run(), code, `model: +runs/a/model\n`, `deleted RayJob`)
@@ -218,15 +220,33 @@ func TestFaultInjection(t *testing.T) {
 				t.Errorf("%d warnings about the operator", warned)
 			}
 		})
-		cases := random.Perm(requests * len(faults))
+		indices := withoutRepeatedPolls(requests)
+		cases := random.Perm(len(indices) * len(faults))
 		if os.Getenv("FULL") == "" {
 			cases = cases[:min(sample, len(cases))]
 		}
 		for _, c := range cases {
-			fault, index := faults[c%len(faults)], c/len(faults)
+			fault, index := faults[c%len(faults)], indices[c/len(faults)]
 			t.Run(fmt.Sprint(s, "/", fault, "/", index), func(t *testing.T) { testFault(t, s, fault, index) })
 		}
 	}
+}
+
+// withoutRepeatedPolls returns the indices of requests, except for the middle of the minute in
+// which the client repeats its check of the head.
+func withoutRepeatedPolls(requests []string) (indices []int) {
+	var checks []int
+	for i, r := range requests {
+		if strings.Contains(r, "/events?") {
+			checks = append(checks, i)
+		}
+	}
+	for i := range requests {
+		if n := len(checks); n < 10 || i <= checks[0] || i >= checks[n-3] {
+			indices = append(indices, i)
+		}
+	}
+	return indices
 }
 
 func testFault(t *testing.T, s scenario, fault string, index int) {

@@ -43,6 +43,8 @@ const (
 	// releaseAnnotation lets deploy fetch release an ended job's workers. Without deletion
 	// rules, the spec does not show whether the RayJob was created with --keep-cluster.
 	releaseAnnotation = "gofsdp-release-workers"
+	// noCheckpointsAnnotation means that deploy run has turned run.checkpoint.every: auto into off.
+	noCheckpointsAnnotation = "gofsdp-checkpoints-dropped"
 
 	gpuResource = "nvidia.com/gpu"
 )
@@ -71,7 +73,7 @@ func (j *job) asOwner() metav1.OwnerReference {
 
 // pods returns the label selector of the cluster's "head" or "worker" pods.
 func (j *job) pods(nodeType string) string {
-	return clusterLabel + "=" + j.Status.RayClusterName + ",ray.io/node-type=" + nodeType
+	return clusterLabel + "=" + j.Status.RayClusterName + "," + nodeTypeLabel + "=" + nodeType
 }
 
 func (j *job) String() string { return "RayJob " + j.Namespace + "/" + j.Name }
@@ -112,6 +114,13 @@ func (j *job) awaitsUpload() bool { return j.interactive() && j.Spec.JobId == ""
 // configText returns the embedded run config, or "" if gofsdp did not render the RayJob.
 func (j *job) configText() string {
 	return cmp.Or(j.Annotations[configAnnotation], j.runtimeEnv().Variables[configVariable])
+}
+
+// config parses the embedded run config, without the keys that this release does not know.
+func (j *job) config() *config.Config {
+	cfg := new(config.Config)
+	config.Bind(cfg).Load("config", []byte(j.configText()))
+	return cfg
 }
 
 type runtimeEnv struct {
@@ -160,8 +169,7 @@ func checkDirName(name string) error {
 
 // location reads only the two keys that it needs, so that it works for a RayJob of any release.
 func (j *job) location() location {
-	var cfg config.Config
-	config.Bind(&cfg).Load("config", []byte(j.configText()))
+	cfg := j.config()
 	l := location{storage: deploy.Options{}.StoragePath(cfg.Run.StoragePath), local: cfg.Run.Name, named: cfg.Run.Name != ""}
 	if !l.named {
 		l.local = strings.TrimPrefix(j.Name, "gofsdp-") + j.CreationTimestamp.UTC().Format("-20060102-150405")

@@ -7,15 +7,21 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/inputs"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/jobtime"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/kube"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/planreport"
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
+	"github.com/gofsdp/gofsdp/internal/remote/hub"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/text"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -31,23 +37,30 @@ type Request struct {
 	NoCheck bool     // do not read the model and data on this machine
 	Retry   bool     // submit a failed job again on its cluster
 
-	portable bool // the operator has rejected deletion rules
+	portable      bool // the operator has rejected deletion rules
+	autoFinal     bool // the user's run.checkpoint.final is auto
+	noCheckpoints bool // no node had the disk for a head with checkpoints
 }
 
 // Run creates the RayJob or attaches to it, follows it to its end and fetches the results.
 // It then deletes the RayJob, unless that would lose anything. The error has the run's exit
 // code. If ctx ends, the job keeps running. Warnings go to warn and the rest to out.
 func Run(ctx context.Context, r Request, out, warn io.Writer) error {
-	// A RayJob from deploy render has flags that this command may lack, so an error of
-	// rendering is not final until the cluster has been asked.
-	m, renderErr := render(ctx, r)
+	r.autoFinal = r.Config.Run.Checkpoint.Final == "auto"
+	return run(ctx, r, out, warn)
+}
+
+// run is Run for one RayJob. It calls itself to replace one that cannot start.
+func run(ctx context.Context, r Request, out, warn io.Writer) error {
 	s, err := open(Target{r.Render.Name, r.Render.Namespace, r.Kubeconfig, r.Context}, out)
 	if err == nil {
 		err = s.awaitName(ctx)
 	}
-	if s != nil {
-		s.fetchFlags = r.flags()
-	}
+	s.fetchFlags = r.flags()
+	r.resolveCheckpoints(s.job)
+	// A RayJob from deploy render has flags that this command may lack, so an error of
+	// rendering does not prevent attaching to it.
+	m, renderErr := render(ctx, r)
 	f := &follower{session: s, request: r}
 	switch {
 	case err == nil && s.job != nil && s.job.Annotations[creatorAnnotation] == "":
@@ -68,7 +81,7 @@ func Run(ctx context.Context, r Request, out, warn io.Writer) error {
 		}
 	}
 	if err == nil && r.Retry {
-		f.retry, err = m.job.configText(), submission(m.job, r).Check()
+		f.retry, err = r.retryConfig(m)
 	}
 	if err != nil {
 		return err
@@ -83,7 +96,9 @@ func Run(ctx context.Context, r Request, out, warn io.Writer) error {
 	}
 	for {
 		end, err := f.follow(ctx)
-		switch {
+		switch unfit, isUnfit := errors.AsType[*headDiskError](err); {
+		case isUnfit:
+			return s.replaceUnfitJob(ctx, r, m, unfit, warn)
 		case s.deleted && s.job.location().onS3() && s.job.started() && ctx.Err() == nil:
 			end.err = cmp.Or(end.err, err) // an operator can be set to delete RayJobs that have ended
 		case err != nil:
@@ -94,7 +109,7 @@ func Run(ctx context.Context, r Request, out, warn io.Writer) error {
 				return s.leave(ctx, err)
 			}
 			r.portable = true
-			return Run(ctx, r, out, warn)
+			return run(ctx, r, out, warn)
 		}
 		if err := s.finish(ctx, r, end); !errors.Is(err, errUploaded) {
 			return err
@@ -163,7 +178,35 @@ func (s *session) check(ctx context.Context, r Request, m *manifest, warn io.Wri
 	if err := checkLocal(ctx, r, m, warn); err != nil {
 		return nil, err
 	}
+	if estimate, err := r.estimate(ctx); err == nil {
+		s.printf("%s", estimate.Summary())
+	} else if ctx.Err() != nil {
+		return nil, ctx.Err()
+	} else {
+		s.printf("the job's time cannot be predicted on this machine: %v", err)
+	}
 	return m, s.checkName(ctx, r, m, warn) // last, since it may start a pod
+}
+
+// estimate predicts the job's time. Call it after render, which completes the config.
+func (r Request) estimate(ctx context.Context) (jobtime.Estimate, error) {
+	cfg := *r.Config
+	if cfg.Run.Checkpoint.Final == "auto" { // resolveCheckpoints has kept it
+		cfg.Run.Checkpoint.Final = "always"
+	}
+	if slices.ContainsFunc([]string{cfg.Model, inputs.BaseOf(&cfg), cfg.Data.ChatTemplate}, store.IsURI) {
+		if r.NoCheck {
+			return jobtime.Estimate{}, errors.New("--no-check skips the inputs on S3")
+		}
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, probeTimeout)
+		defer cancel()
+	}
+	if r.NoCheck {
+		ctx = hub.CacheOnly(ctx)
+	}
+	cfg.Data.CacheDir = "" // the configured one is in the pods
+	return planreport.EstimateJob(ctx, &cfg, r.Binding.Sources(), r.Render)
 }
 
 // checkLocal runs the checks that need no cluster.
@@ -193,6 +236,7 @@ func (f *follower) attach(ctx context.Context, m *manifest, warn io.Writer) (err
 	} else if err := f.compare(m, warn); err != nil {
 		return err
 	}
+	f.request.warnOfMissingCheckpoints(f.job, warn)
 	f.printf("attached to %v, created %s", f.job, f.job.CreationTimestamp.Format(time.DateTime))
 	return nil
 }

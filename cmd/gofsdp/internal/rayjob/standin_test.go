@@ -26,6 +26,7 @@ import (
 	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/results"
+	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/provenance"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/text"
@@ -45,21 +46,25 @@ type standIn struct {
 	dir string // has s3/BUCKET, claim/PATH and CLUSTER/PATH
 
 	// Settings.
-	oldOperator bool   // the CRD is that of KubeRay 1.4.0
-	gateOff     bool   // the operator's feature gate for deletion rules is off
-	rejectModel bool   // S3 rejects the launcher's last upload
-	failures    int    // of the next launches, after a checkpoint
-	denied      string // a resource that the user may not patch
-	noCapacity  bool   // no worker is scheduled
-	intercept   func(w http.ResponseWriter, r *http.Request, serve http.HandlerFunc)
+	oldOperator  bool     // the CRD is that of KubeRay 1.4.0
+	gateOff      bool     // the operator's feature gate for deletion rules is off
+	rejectModel  bool     // S3 rejects the launcher's last upload
+	failures     int      // of the next launches, after a checkpoint
+	denied       string   // a resource that the user may not patch
+	noCapacity   bool     // no worker is scheduled
+	headNodeDisk int64    // what the head's node can allocate; 0 means no limit
+	otherHead    bool     // another job's head has disk on that node
+	events       []string // the reasons of each object's events
+	intercept    func(w http.ResponseWriter, r *http.Request, serve http.HandlerFunc)
 
 	mu                 sync.Mutex
 	jobs               map[string]object
 	clusters           map[string]*fakeCluster
 	serial             int
-	workers            int    // the number of clusters with workers that were ever created
-	model              string // the content of the latest export
-	fetchedWithWorkers bool   // the model was transferred while its cluster had workers
+	workers            int                 // the number of clusters with workers that were ever created
+	model              string              // the content of the latest export
+	launched           []config.Checkpoint // the settings of each training job
+	fetchedWithWorkers bool                // the model was transferred while its cluster had workers
 	servers            sync.WaitGroup
 	ctx                context.Context
 }
@@ -67,11 +72,12 @@ type standIn struct {
 type object = map[string]any
 
 type fakeCluster struct {
-	name    string
-	owner   string
-	workers bool   // it has a worker group
-	group   object // that group's spec
-	jobs    map[string]*fakeJob
+	name     string
+	owner    string
+	workers  bool   // it has a worker group
+	group    object // that group's spec
+	headDisk int64
+	jobs     map[string]*fakeJob
 }
 
 // workerPods follows KubeRay's GetWorkerGroupDesiredReplicas.
@@ -212,7 +218,11 @@ func (c *standIn) serve(w http.ResponseWriter, r *http.Request) {
 		}
 		reply(object{"metadata": object{"name": name}, "spec": object{"workerGroupSpecs": groups}, "status": object{"head": object{"podName": name + "-head"}, "readyWorkerReplicas": cluster.workerPods()}})
 	case resource == "events":
-		reply(object{})
+		var events []object
+		for i, reason := range slices.Backward(c.events) {
+			events = append(events, object{"reason": reason, "lastTimestamp": epoch.Add(time.Duration(i) * time.Second)})
+		}
+		reply(object{"items": events})
 	case resource == "pods" && name == "":
 		reply(object{"items": c.pods(r.FormValue("labelSelector"))})
 	case resource == "pods" && podPort.MatchString(name) && c.clusters[podPort.FindStringSubmatch(name)[1]] != nil:
@@ -240,7 +250,14 @@ func (c *standIn) pods(selector string) (pods []object) {
 		}
 		pod := object{"spec": object{"nodeName": "node"}, "status": object{"conditions": []object{{"type": "Ready", "status": "True"}}}}
 		if !strings.HasSuffix(selector, "=worker") {
-			pods = append(pods, pod)
+			head := pod
+			if !c.headFits(cluster) {
+				head = object{
+					"metadata": object{"name": cluster.name + "-head", "labels": object{clusterLabel: cluster.name}}, "spec": podSpec("", cluster.headDisk),
+					"status": object{"conditions": []object{{"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": "0/1 nodes are available: 1 Insufficient ephemeral-storage."}}},
+				}
+			}
+			pods = append(pods, head)
 		}
 		if c.noCapacity {
 			pod = object{}
@@ -249,7 +266,18 @@ func (c *standIn) pods(selector string) (pods []object) {
 			pods = append(pods, slices.Repeat([]object{pod}, cluster.workerPods())...)
 		}
 	}
+	if c.otherHead && !strings.Contains(selector, clusterLabel) {
+		pods = append(pods, object{"spec": podSpec("node", 1<<30)})
+	}
 	return pods
+}
+
+func podSpec(node string, disk int64) object {
+	return object{"nodeName": node, "containers": []object{{"resources": object{"requests": object{"ephemeral-storage": fmt.Sprint(disk>>30, "Gi")}}}}}
+}
+
+func (c *standIn) headFits(cluster *fakeCluster) bool {
+	return c.headNodeDisk == 0 || cluster.headDisk <= c.headNodeDisk
 }
 
 func (c *standIn) createJob(w http.ResponseWriter, in object, dryRun bool) {
@@ -311,13 +339,14 @@ func (c *standIn) reconcile(ttlExpired bool) {
 			set(object{"jobDeploymentStatus": "ValidationFailed", "reason": "ValidationFailed", "message": "the feature gate must be enabled"})
 		case status == "":
 			cluster = &fakeCluster{name: name + "-" + string(j.UID), owner: name, workers: len(j.Spec.RayClusterSpec.WorkerGroupSpecs) > 0, jobs: map[string]*fakeJob{}}
+			cluster.headDisk = diskRequest(j.Spec.RayClusterSpec.HeadGroupSpec.Template.Spec).Value()
 			if c.clusters[cluster.name] = cluster; cluster.workers {
 				c.workers++
 				group := j.Spec.RayClusterSpec.WorkerGroupSpecs[0]
 				cluster.group = object{"replicas": group.Replicas, "minReplicas": group.MinReplicas}
 			}
 			set(object{"jobDeploymentStatus": "Initializing", "rayClusterName": cluster.name, "startTime": epoch})
-		case status == "Initializing" && c.noCapacity:
+		case status == "Initializing" && (c.noCapacity || !c.headFits(cluster)):
 		case status == "Initializing" && j.interactive():
 			set(object{"jobDeploymentStatus": "Waiting", "dashboardURL": "head"})
 		case status == "Initializing":
@@ -428,6 +457,8 @@ func (c *standIn) launch(cluster *fakeCluster, id string) {
 	j := convert[*job](c.jobs[cluster.owner])
 	l, rayJob := j.location(), &fakeJob{Job: ray.Job{Status: ray.Running}}
 	cluster.jobs[id] = rayJob
+	checkpoints := j.config().Run.Checkpoint
+	c.launched = append(c.launched, checkpoints)
 	exit := func(code int, line string) {
 		if rayJob.Status, rayJob.ExitCode, rayJob.log = ray.Failed, &code, rayJob.log+line+"\n"; code == 0 {
 			rayJob.Status = ray.Succeeded
@@ -450,7 +481,9 @@ func (c *standIn) launch(cluster *fakeCluster, id string) {
 		switch steps++; {
 		case steps == 1:
 			c.write(dir, "run.json", run)
-			c.write(dir, "checkpoint_000001/shard", "state")
+			if checkpoints.Every != "off" {
+				c.write(dir, "checkpoint_000001/shard", "state")
+			}
 		case steps != 3:
 		case cluster.workerPods() == 0:
 			exit(3, "no workers")

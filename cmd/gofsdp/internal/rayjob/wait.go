@@ -17,7 +17,8 @@ import (
 )
 
 const (
-	clusterLabel = "ray.io/cluster"
+	clusterLabel  = "ray.io/cluster"
+	nodeTypeLabel = "ray.io/node-type"
 
 	pollInterval = time.Second
 	// reminderInterval is how long a wait may print nothing.
