@@ -310,6 +310,10 @@ bench-replies: build ## Measure multi-turn chats as trees against one row per re
 bench-checkpoint: build .venv/peers/ready ## Measure checkpoints against torch.distributed.checkpoint and the disk (Python, 6 GB of disk, 4 GB of /dev/shm)
 	.venv/peers/bin/python bench/peers/checkpoint.py bin/gofsdp $(ARGS)
 
+.PHONY: bench-download
+bench-download: build ## Measure a 1 GB download from a local server that limits each connection; BASELINE=FILE compares with another gofsdp
+	go test ./internal/remote/hub -run '^$$' -bench Download -benchtime=1x -args -binary $(CURDIR)/bin/gofsdp -baseline '$(abspath $(BASELINE))' $(ARGS)
+
 .PHONY: fuzz
 fuzz: need-go need-cc ## Fuzz every target for FUZZTIME
 	tools/fuzz.sh $(FUZZTIME)
