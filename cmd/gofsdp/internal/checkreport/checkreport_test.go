@@ -34,8 +34,7 @@ func TestCollectSendsFilesWithoutCredentials(t *testing.T) {
 }
 
 func TestRunTimeout(t *testing.T) {
-	t.Chdir(t.TempDir()) // SIGQUIT may dump core
-	if err := run(t.Context(), 10*time.Millisecond, new(bytes.Buffer), "sleep", "600"); !strings.Contains(fmt.Sprint(err), "timed out") {
+	if err := run(t.Context(), 10*time.Millisecond, new(bytes.Buffer), t.TempDir(), "sleep", "600"); !strings.Contains(fmt.Sprint(err), "timed out") {
 		t.Errorf("got %v", err)
 	}
 }

@@ -35,7 +35,7 @@ const (
 
 var checkFiles = []string{"gpu-check.log", "gpu-check.md", ResultFile}
 
-// Collect runs doctor and gpu-check of the gofsdp at program. It writes the check's output
+// Collect runs doctor and gpu-check of the gofsdp at an absolute path. It writes the check's output
 // and then the files to out, also if the check crashes or hangs. The error has the check's
 // exit code.
 func Collect(ctx context.Context, program string, flags []string, within time.Duration, out io.Writer) error {
@@ -45,13 +45,13 @@ func Collect(ctx context.Context, program string, flags []string, within time.Du
 	}
 	defer os.RemoveAll(dir)
 	var doctor bytes.Buffer
-	if err := run(ctx, driverTimeout, &doctor, program, "doctor"); err != nil {
+	if err := run(ctx, driverTimeout, &doctor, dir, program, "doctor"); err != nil {
 		fmt.Fprintln(&doctor, "gofsdp doctor:", err)
 	}
 	if err := encodeFile(out, doctorFile, doctor.Bytes()); err != nil { // first, in case the check takes the pod down
 		return err
 	}
-	checkErr := run(ctx, within+driverTimeout, out, program, slices.Concat([]string{"gpu-check", "--out", dir, "--within", within.String()}, flags)...)
+	checkErr := run(ctx, within+driverTimeout, out, dir, program, slices.Concat([]string{"gpu-check", "--out", ".", "--within", within.String()}, flags)...)
 	for _, name := range checkFiles {
 		content, err := os.ReadFile(filepath.Join(dir, name))
 		if err == nil {
@@ -71,13 +71,13 @@ func Collect(ctx context.Context, program string, flags []string, within time.Du
 	return exit.WithCode(fmt.Errorf("gpu-check: %v", checkErr), code)
 }
 
-// run copies a program's output to out in whole lines, without credentials.
-func run(ctx context.Context, timeout time.Duration, out io.Writer, program string, args ...string) error {
+// run runs a program in dir, and copies its output to out in whole lines, without credentials.
+func run(ctx context.Context, timeout time.Duration, out io.Writer, dir, program string, args ...string) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("timed out after %v", timeout))
 	defer cancel()
 	r, w := io.Pipe()
 	cmd := exec.CommandContext(ctx, program, args...)
-	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = w, w, killDelay
+	cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = dir, w, w, killDelay
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGQUIT) } // Go prints its stacks
 	go func() { w.CloseWithError(cmd.Run()) }()
 	for lines := bufio.NewReader(r); ; {

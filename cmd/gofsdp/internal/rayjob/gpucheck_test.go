@@ -37,9 +37,10 @@ const passingCheck = `echo "loader: ok"; echo '{"parts": []}' >"$3/gpu-check.jso
 // newCheckUser runs the real collector on a gpu-check that is a shell script.
 func newCheckUser(t *testing.T, script string) *checkUser {
 	u := &checkUser{user: newUser(t, "head")}
-	check(t, os.WriteFile("script", []byte("#!/bin/sh\n[ $1 = doctor ] && exec echo 4 GPUs\n"+script), 0o755))
+	program := filepath.Join(u.dir, "script")
+	check(t, os.WriteFile(program, []byte("#!/bin/sh\n[ $1 = doctor ] && exec echo 4 GPUs\n"+script), 0o755))
 	var log strings.Builder
-	code := exit.Code(t.Context(), checkreport.Collect(t.Context(), "./script", nil, time.Minute, &log))
+	code := exit.Code(t.Context(), checkreport.Collect(t.Context(), program, nil, time.Minute, &log))
 	if u.end = (fakeJob{Job: ray.Job{Status: ray.Failed, ExitCode: &code}, log: log.String()}); code == 0 {
 		u.end.Status = ray.Succeeded
 	}
@@ -162,6 +163,9 @@ func TestGPUCheckOutcomes(t *testing.T) {
 func TestGPUCheckTimeouts(t *testing.T) {
 	testtier.Long(t)
 	for want, message := range map[int]string{exit.Hung: "did not end within", exit.NoResources: "did not start within"} {
+		if want == exit.NoResources && os.Getenv("FULL") == "" { // 30 minutes of polling
+			continue
+		}
 		u := newCheckUser(t, "echo")
 		u.end.Job, u.noCapacity = ray.Job{Status: ray.Running}, want == exit.NoResources
 		var deadline time.Duration
@@ -215,7 +219,7 @@ func TestGPUCheckRejectsBadFlags(t *testing.T) {
 	for want, change := range map[string]func(*GPUCheckRequest){
 		`--hardware: "cpu"`:   func(r *GPUCheckRequest) { r.Hardware = "cpu" },
 		`--gpus: must be 1`:   func(r *GPUCheckRequest) { r.GPUs = new(0) },
-		`--out: cannot write`: func(r *GPUCheckRequest) { r.Out = "script/x" },
+		`--out: cannot write`: func(r *GPUCheckRequest) { r.Out = "rows.jsonl/x" },
 		`--env: HF_TOKEN`:     func(r *GPUCheckRequest) { r.Render.Env = []string{"HF_TOKEN=abcdefgh"} },
 		`g6.xlarge has 1`: func(r *GPUCheckRequest) {
 			r.GPUs, r.Render.WorkerNodeSelector = new(2), "node.kubernetes.io/instance-type=g6.xlarge"
