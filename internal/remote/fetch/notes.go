@@ -35,7 +35,7 @@ func noteUnused(name string, isBase bool, o hub.Options) {
 	if isBase {
 		return
 	}
-	if has := hfcache.In(src.Dir); has(hfcache.AdapterConfigFile) && has(hfcache.AdapterWeightsFile) {
+	if src.HasWeights && hfcache.In(src.Dir)(hfcache.AdapterWeightsFile) { // a download from S3 lacks its configuration
 		o.Log("warning: %s holds both a model and an adapter, and only the model is used; to use the adapter, move it to a directory of its own", name)
 	}
 	configs, _ := fs.Glob(os.DirFS(src.Dir), "*/"+hfcache.AdapterConfigFile)

@@ -24,7 +24,7 @@ type Options struct {
 	Weights  bool                 // false fetches only the config and tokenizer files
 	Log      func(string, ...any) // receives progress lines; may be nil
 
-	// NoFileNotes leaves out package fetch's notes on the model's files, which another call prints.
+	// NoFileNotes leaves out the notes on the model's files, which another call prints.
 	NoFileNotes bool
 }
 
@@ -117,6 +117,9 @@ func fetch(ctx context.Context, repo hfcache.Repo, o Options) error {
 	config, _ := os.ReadFile(filepath.Join(repo.Snapshot(o.Revision), hfcache.ConfigFile))
 	quantization, _ := hfcache.Quantization(config) // such a model is rejected by its config.json
 	if o.Weights && !hfcache.IsAdapter(listed(files)) && quantization == "" {
+		if listed(files)(hfcache.AdapterWeightsFile) && o.Log != nil && !o.NoFileNotes {
+			o.Log("warning: %s holds both a model and an adapter, and only the model is downloaded; to use the adapter, copy it to a directory of its own", repo.ID)
+		}
 		if err := d.fetchWeights(ctx, files); err != nil {
 			return err
 		}
