@@ -117,6 +117,9 @@ func (r *rank) keepOrigin(use modelUse) {
 // A resumed run without adapters needs only its checkpoint.
 func (r *rank) architecture(ctx context.Context, work train.Work, s *train.Settings) (model.Config, error) {
 	if work.Resuming && (r.spec.Resume.Adapter == nil || !r.resumeNeedsWeights()) {
+		if r.spec.Resume.Adapter != nil {
+			_, _ = s.ResolveModel(hfcache.AtRevision(work.Model, work.Revision)) // sizes a random NF4 base; the model may be gone
+		}
 		return r.spec.Resume.Model, nil
 	}
 	name, err := fetch.ModelWithBase(ctx, work.Model, work.Train.LoRA.BaseModel, work.Data.CacheDir, hub.Options{Revision: work.Revision, Log: r.logf, NoFileNotes: true})
