@@ -14,7 +14,11 @@ func TestDequantizeNF4MatchesTheHostDecoder(t *testing.T) {
 	for _, n := range []int{1, 9, 64, 1001} {
 		op, want := m.NF4(F32, n), make([]float32, n)
 		op.Reference()
-		nf4.Dequantize(want, optest.Bytes(op.Codes), op.Absmax.F32())
+		absmax := make([]float32, op.Absmax.Len)
+		for i := range absmax {
+			absmax[i] = float32(optest.At(op.Absmax, i))
+		}
+		nf4.Dequantize(want, optest.Bytes(op.Codes), absmax)
 		if !slices.Equal(op.Dst.F32(), want) {
 			t.Errorf("%d weights: got %v, want %v", n, op.Dst.F32(), want)
 		}
