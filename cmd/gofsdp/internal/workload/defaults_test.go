@@ -42,6 +42,8 @@ func TestInstanceTypeSizesWorkers(t *testing.T) {
 		{"p5.48xlarge", "scaling.num_workers=16", "2 8 160 1706Gi 32"},
 		{"p5.48xlarge", "scaling.num_workers=8 scaling.nodes=2", "2 4 80 853Gi 16"},
 		{"p5.48xlarge", "scaling.device=cpu", "2 0 40 160Gi 0"},
+		// This sharding needs two pods.
+		{"p5.48xlarge", "train.precision=bf16 scaling.sharding.strategy=hybrid_full_shard scaling.sharding.compress.weights=int8", "2 4 80 853Gi 16"},
 	} {
 		inProject(t, map[string]string{"rates.json": fmt.Sprintf(`{"base": %q, "bf16_flops": 1e13}`, c.instance)})
 		for setting, o := range map[string]deploy.Options{
