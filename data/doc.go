@@ -10,7 +10,8 @@
 // Plain text is concatenated and cut at the sequence length. Examples, meaning
 // chats and prompt/completion pairs, are packed whole and carry a loss mask.
 // With Settings.SharePrefixes they are grouped by long prefixes (prefixgroups.go),
-// planned once (treeplan.go) and read as prefix trees (trees.go).
+// planned once (treeplan.go) and read as prefix trees (trees.go). A chat is
+// tokenized reply by reply (replies.go), and may be a tree itself (forks.go).
 //
 // Settings.Sources mixes datasets in one token file. Each is read with its own settings
 // (sources.go, mixcorpus.go), and repeated only when it is packed (mixture.go).

@@ -38,7 +38,8 @@ func (b *builder) encodeReplies(x *batch, r *chat.Rendering, spans []chat.Span) 
 	if unprompted {
 		x.omitted.Unprompted++
 	}
-	same = len(tree.forks) == 0 && tree.extendTo(text.encode(r.Text)) && same
+	// A chat that is one path gets the rest of its whole rendering, so that it can equal that.
+	same = len(tree.forks) == 0 && (len(spans) == 0 || !text.merged) && tree.extendTo(text.encode(r.Text)) && same
 	if b.key != b.replyKey && !same && (len(tree.forks) > 0 || !slices.Equal(tree.ids, b.encodeWhole(&batch{}, r.Text, spans, false))) {
 		return nil, errRepliesDiffer
 	}
@@ -54,6 +55,7 @@ type prefixEncoder struct {
 	ids   []int32
 	marks []tokenMark // of the special tokens in text
 
+	merged        bool // the last reply would have changed its prompt's tokens
 	saved, joined []int32
 }
 
@@ -91,11 +93,27 @@ func (e *prefixEncoder) encodeReply(r chat.Reply) (ids []int32, prompt int) {
 	prompt = len(e.encode(r.Text[:r.Start]))
 	settled := e.marks[len(e.marks)-1].tokens
 	e.saved = append(e.saved[:0], e.ids[settled:]...)
-	if ids = e.encode(r.Text); len(ids) >= prompt && slices.Equal(ids[settled:prompt], e.saved) {
+	keepsPrompt := func(text string) bool {
+		ids = e.encode(text)
+		return len(ids) >= prompt && slices.Equal(ids[settled:prompt], e.saved)
+	}
+	// With some templates every reply merges, which its first word shows at less cost.
+	if e.merged = e.merged && !keepsPrompt(r.Text[:firstWordEnd(r.Text, r.Start)]) || !keepsPrompt(r.Text); !e.merged {
 		return ids, prompt
 	}
 	e.joined = e.encoder.Encode(append(append(e.joined[:0], ids[:settled]...), e.saved...), r.Text[r.Start:])
 	return e.joined, prompt
+}
+
+// firstWordEnd returns the first offset after from that lies between a letter and a space, or else
+// the end of text. No token crosses it.
+func firstWordEnd(text string, from int) int {
+	for i := from + 1; i < len(text); i++ {
+		if text[i] == ' ' && 'a' <= text[i-1] && text[i-1] <= 'z' {
+			return i
+		}
+	}
+	return len(text)
 }
 
 // maxForkNesting is the most states that a recurrent model saves for one chat. Turns need one. A

@@ -43,6 +43,9 @@ func answerStart(content string) int {
 // findCall returns the submatch offsets of the first match in a message's answer that is not quoted as
 // Markdown code, or nil.
 func findCall(start *regexp.Regexp, content string) []int {
+	if !strings.Contains(content, "<") && !strings.Contains(content, "[TOOL_CALLS]") { // much faster than a pattern
+		return nil
+	}
 	from := answerStart(content)
 	ticks, counted := 0, from
 	for _, match := range start.FindAllStringSubmatchIndex(content[from:], -1) {

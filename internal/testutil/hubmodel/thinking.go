@@ -39,7 +39,7 @@ type Chat struct {
 func RandomChats(r *rand.Rand, n, turns int) (chats []Chat) {
 	pick := func(from ...string) string { return from[r.IntN(len(from))] }
 	text := func() string {
-		return pick("", "", "", "", "", "\n", " ") + pick("a", "Yes.", "e\u0301", "b\n\nc", "7 <", "x") + pick("", "", "!", "?", "z", " \n")
+		return pick("", "", "", "", "", "\n", " ") + pick("a", "Yes.", "e\u0301", "b\n\nc", "7 <", "x y") + pick("", "", "!", "?", "z", " \n")
 	}
 	for range n {
 		var c Chat
