@@ -26,6 +26,10 @@ type Question struct {
 	// row sets that. They are empty if the chat template has no such switch.
 	DirectPrompt, ThinkingPrompt string
 	HasReasoning                 bool // before the answer of a chat
+
+	// ToolCalls are those of the answer, as a JSON list of objects with "name" and "arguments", and
+	// Tools is the chat's JSON list of tool definitions. Each is empty if there are none.
+	ToolCalls, Tools string
 }
 
 // Questions streams the chats or prompt/completion rows of s.Path, read as in
@@ -114,7 +118,7 @@ func (c *corpus) question(d *document, t *tokenizer.Tokenizer) (Question, error)
 					q.Reply = full[len(prompt):]
 				}
 			}
-			q.HasReasoning = m.HasReasoning()
+			q.HasReasoning, q.ToolCalls, q.Tools = m.HasReasoning(), m.Calls(), d.chat.Tools
 			q.Chat, q.Answer, q.PromptIDs = true, m.Content, t.Encode(nil, q.Prompt)
 			return q, nil
 		}
