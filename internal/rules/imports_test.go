@@ -89,9 +89,10 @@ var parts = map[string]part{
 	"internal/dataformat/jinja": {[]string{"internal/dataformat/rows"}, "it renders templates, and knows no chats"},
 	"internal/dataformat/chat":  {[]string{"internal/dataformat/jinja"}, "it renders conversations as text, and knows no tokens"},
 
-	"internal/hfcache":    {nil, "it describes file layouts, and knows neither the network nor models"},
-	"train/internal/task": {[]string{"fsdp", "data", "record"}, "it scores answers, and knows no training"},
-	"internal/remote/hub": {[]string{"internal/hfcache", "internal/exit", "internal/progress"}, "it downloads files, and knows no model families"},
+	"internal/hfcache":      {nil, "it describes file layouts, and knows neither the network nor models"},
+	"train/internal/decode": {[]string{"fsdp"}, "it generates token ids, and knows no text or training"},
+	"train/internal/task":   {[]string{"train/internal/decode", "fsdp", "data", "record"}, "it scores answers, and knows no training"},
+	"internal/remote/hub":   {[]string{"internal/hfcache", "internal/exit", "internal/progress"}, "it downloads files, and knows no model families"},
 
 	"cmd/gofsdp/internal/checkreport": {nil, "it collects and archives files, and knows neither GPUs nor Kubernetes"},
 

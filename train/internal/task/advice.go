@@ -46,18 +46,18 @@ func (t *Task) advise(ctx context.Context, g *group, replies []reply, wrong []in
 	if thinking, differs := t.withoutEmptyThinkBlocks(sample); differs {
 		replies = t.generate(ctx, g, thinking, whole)
 		const text = "%d of %d sampled wrong answers are right if the prompt does not end with the template's empty think block; set %s"
-		if n := countRight(g, t.format, sample, replies); 2*n > len(sample) {
+		if n := countRight(t.format, sample, replies); 2*n > len(sample) {
 			return []string{fmt.Sprintf(text, n, len(sample), thinkSetting)}
 		}
-		if pattern, n := findPattern(g, sample, replies); pattern != nil {
+		if pattern, n := findPattern(sample, replies); pattern != nil {
 			fallback = []string{fmt.Sprintf(text+", and %s to '%s'", n, len(sample), thinkSetting, patternSetting, pattern)}
 		}
 	}
 	replies = t.generate(ctx, g, sample, whole)
-	if pattern, n := findPattern(g, sample, replies); pattern != nil {
+	if pattern, n := findPattern(sample, replies); pattern != nil {
 		return []string{fmt.Sprintf("%d of %d sampled wrong replies have the right answer among other text; set %s to '%s'", n, len(sample), patternSetting, pattern)}
 	}
-	unfinished := count(g, replies, func(_ int, r reply) bool { return r.cutOff != notCutOff })
+	unfinished := count(replies, func(_ int, r reply) bool { return r.cutOff != notCutOff })
 	if fallback == nil && 2*unfinished > len(sample) {
 		return []string{fmt.Sprintf("%d of %d sampled wrong replies do not end within %d tokens or the context length; if the model reasons before it answers, set %s and raise %s",
 			unfinished, len(sample), whole.maxTokens, patternSetting, maxTokensSetting)}
@@ -79,7 +79,7 @@ func (t *Task) withoutEmptyThinkBlocks(examples []example) (_ []example, differs
 // adviseOnLimits names the limits that cut off most of the wrong replies.
 func (t *Task) adviseOnLimits(g *group, replies []reply, wrong []int) (advice []string) {
 	cutOffAt := func(limit cutOff) int {
-		return count(g, wrong, func(_, i int) bool { return replies[i].cutOff == limit })
+		return count(wrong, func(_, i int) bool { return replies[i].cutOff == limit })
 	}
 	byTokens, byContext := cutOffAt(atTokenLimit), cutOffAt(atContextLength)
 	if 2*(byTokens+byContext) <= len(wrong) {
@@ -97,27 +97,26 @@ func (t *Task) adviseOnLimits(g *group, replies []reply, wrong []int) (advice []
 }
 
 // findPattern returns the first common pattern with which most replies are right, and their number.
-func findPattern(g *group, sample []example, replies []reply) (*regexp.Regexp, int) {
+func findPattern(sample []example, replies []reply) (*regexp.Regexp, int) {
 	for _, pattern := range commonPatterns {
-		if n := countRight(g, replyFormat{pattern: pattern}, sample, replies); 2*n > len(sample) {
+		if n := countRight(replyFormat{pattern: pattern}, sample, replies); 2*n > len(sample) {
 			return pattern, n
 		}
 	}
 	return nil, 0
 }
 
-func countRight(g *group, f replyFormat, sample []example, replies []reply) int {
-	return count(g, replies, func(k int, r reply) bool { return r.tokens > 0 && f.answer(r.text) == f.answer(sample[k].expected) })
+func countRight(f replyFormat, sample []example, replies []reply) int {
+	return count(replies, func(k int, r reply) bool { return r.tokens > 0 && f.answer(r.text) == f.answer(sample[k].expected) })
 }
 
-// count sums over all ranks the items that satisfy a condition. The condition must be
-// false for the empty reply, which stands for that of another rank.
-func count[T any](g *group, items []T, condition func(int, T) bool) int {
+// count returns the number of items that satisfy a condition.
+func count[T any](items []T, condition func(int, T) bool) int {
 	n := 0
 	for i, item := range items {
 		if condition(i, item) {
 			n++
 		}
 	}
-	return int(g.sum(float64(n)))
+	return n
 }

@@ -5,12 +5,12 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"math"
 	"slices"
 	"time"
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/exit"
-	"github.com/gofsdp/gofsdp/internal/progress"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -26,8 +26,7 @@ type Outcome struct {
 	correct []bool
 	wrong   []record.WrongAnswer
 	advice  []string
-	// replies are whole, and answers are what was compared. Both are empty for the
-	// examples of other ranks, and nil after DecodeOutcome.
+	// replies are whole, and answers are what was compared. Both are nil after DecodeOutcome.
 	replies, answers []reply
 }
 
@@ -37,7 +36,7 @@ type Outcome struct {
 func (t *Task) Evaluate(ctx context.Context, e *fsdp.Engine, advise bool, log func(string, ...any)) (*Outcome, error) {
 	g := &group{Engine: e, log: log, lastLog: time.Now()}
 	hash := float64(binary.LittleEndian.Uint32(t.Fingerprint()))
-	if g.any(g.broadcast(0, hash) != hash) {
+	if g.sum(math.Abs(g.broadcast(0, hash)-hash)) > 0 {
 		g.fail(errors.New("the task's examples differ between ranks; put the same file on every node"))
 	}
 	var replies, answers []reply
@@ -55,7 +54,7 @@ func (t *Task) Evaluate(ctx context.Context, e *fsdp.Engine, advise bool, log fu
 	o := &Outcome{correct: make([]bool, len(answers)), replies: replies, answers: answers}
 	var wrong []int
 	for i, a := range answers {
-		if o.correct[i] = g.any(a.owner == e.Plan.Rank && a.text == t.examples[i].Answer); !o.correct[i] {
+		if o.correct[i] = a.text == t.examples[i].Answer; !o.correct[i] {
 			wrong = append(wrong, i)
 		}
 	}
@@ -65,7 +64,7 @@ func (t *Task) Evaluate(ctx context.Context, e *fsdp.Engine, advise bool, log fu
 		x := t.examples[i]
 		o.wrong[k] = record.WrongAnswer{
 			Where: x.Where, Prompt: abbreviate(x.Prompt), Expected: abbreviate(x.Answer),
-			Got: g.broadcastText(answers[i].owner, abbreviate(answers[i].text)),
+			Got: abbreviate(answers[i].text),
 		}
 	}
 	if advise && !t.MultipleChoice() {
@@ -96,14 +95,6 @@ func (g *group) sum(x float64) (total float64) {
 	return total
 }
 
-// any reports whether the condition holds on some rank.
-func (g *group) any(condition bool) bool {
-	if condition {
-		return g.sum(1) > 0
-	}
-	return g.sum(0) > 0
-}
-
 func (g *group) broadcast(root int, x float64) float64 {
 	if g.Plan.Rank != root {
 		x = 0
@@ -111,24 +102,9 @@ func (g *group) broadcast(root int, x float64) float64 {
 	return g.sum(x)
 }
 
-func (g *group) broadcastText(root int, text string) string {
-	out := make([]byte, int(g.broadcast(root, float64(len(text)))))
-	copy(out, text)
-	for i, b := range out {
-		out[i] = byte(g.broadcast(root, float64(b)))
-	}
-	return string(out)
-}
-
-// proceed reports progress and returns whether all ranks go on.
-func (g *group) proceed(ctx context.Context, done, total int) bool {
-	progress.Tick(ctx)
+func (g *group) logProgress(done, total int) {
 	if time.Since(g.lastLog) >= logInterval {
-		g.log("task: %d%% evaluated", 100*done/total)
+		g.log("task: %d%% evaluated", 100*done/max(total, 1))
 		g.lastLog = time.Now()
 	}
-	if g.any(ctx.Err() != nil) {
-		g.fail(cmp.Or(ctx.Err(), context.Canceled))
-	}
-	return g.err == nil
 }

@@ -4,59 +4,44 @@ import (
 	"context"
 	"math"
 	"slices"
+
+	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 
-// Ranks take turns at runs of sorted prompts. Long runs keep common prefixes on one
-// rank, and many runs balance the work.
-const (
-	runsPerRank = 8
-	maxRun      = 64
-)
-
-// generate replies to examples by greedy decoding. The replies of other ranks are empty. A
-// rank that has finished keeps running forward passes, because the others gather its shard
-// of the weights.
+// generate replies to examples by greedy decoding. It is collective, and all ranks get all replies.
 func (t *Task) generate(ctx context.Context, g *group, examples []example, f replyFormat) []reply {
-	replies := make([]reply, len(examples))
-	var own []*reply
-	var prompts [][]int32
-	ranks := g.Plan.Mesh.Size()
-	run := min(max(len(examples)/(runsPerRank*ranks), 1), maxRun)
-	for k, i := range byPrompt(examples) {
-		if replies[i].owner = k / run % ranks; replies[i].owner == g.Plan.Rank {
-			replies[i].text = openThinkTag(examples[i].Prompt)
-			own, prompts = append(own, &replies[i]), append(prompts, examples[i].PromptIDs)
-		}
+	order, requests, replies := byPrompt(examples), make([]decode.Request, len(examples)), make([]reply, len(examples))
+	if g.err != nil {
+		return replies
 	}
-
-	generated, done, notFinite := make([]int, len(own)), 0, false
-	next := func(k int, logits []float32) (int32, bool) {
-		id, finite := Argmax(logits)
-		generated[k]++
-		switch {
-		case !finite:
-			notFinite = true
-		case t.tok.IsStop(id) || slices.Contains(t.stops, id):
-		case f.extend(own[k], t.tok.TokenBytes(id)):
-		case len(prompts[k])+generated[k] > g.Plan.Decoding.CacheLen:
-			own[k].cutOff = atContextLength
-		default:
-			return id, true
-		}
-		done++
-		return 0, false
+	for k, i := range order {
+		requests[k], replies[i].text = decode.Request{Prompt: examples[i].PromptIDs, MaxTokens: f.maxTokens}, openThinkTag(examples[i].Prompt)
 	}
-	proceed := func() bool {
-		if g.any(notFinite) {
+	generated, err := decode.Generator{
+		Engine: g.Engine,
+		IsStop: func(id int32) bool { return t.tok.IsStop(id) || slices.Contains(t.stops, id) },
+		OnToken: func(k int, id int32) bool {
+			r := &replies[order[k]]
+			return f.extend(r, t.tok.TokenBytes(id)) && r.cutOff == notCutOff
+		},
+		Proceed: func(finished []decode.Reply) (bool, error) {
+			g.logProgress(len(finished), len(requests))
+			return true, nil
+		},
+	}.RunSharded(ctx, requests)
+	g.fail(err)
+	for k, i := range order {
+		ids, prompt, r := generated[k].Content(), examples[i].Prompt, &replies[i]
+		*r = reply{text: openThinkTag(prompt) + string(t.tok.Decode(nil, ids)), tokens: len(ids)}
+		switch generated[k].Finish {
+		case decode.NotFinite:
 			g.fail(errNotFinite)
-		}
-		return g.proceed(ctx, done, max(len(own), 1))
-	}
-	g.fail(g.Generate(prompts, next, proceed))
-
-	for i, r := range replies {
-		if r.cutOff == notCutOff {
-			replies[i].text = dropUnusedTag(examples[i].Prompt, r.text)
+		case decode.Length:
+			r.cutOff = atTokenLimit
+		case decode.Context:
+			r.cutOff = atContextLength
+		default:
+			r.text = dropUnusedTag(prompt, r.text)
 		}
 	}
 	return replies

@@ -6,6 +6,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/progress"
+	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 
 // candidate is a prompt with one of its choices, placed in a packed sequence.
@@ -87,9 +89,13 @@ func (t *Task) choiceLosses(ctx context.Context, g *group) [][]float64 {
 		losses[i] = make([]float64, len(x.choices))
 	}
 	for round := range slices.Chunk(sequences, g.Plan.Mesh.Size()*seqs) {
-		if !g.proceed(ctx, done, len(sequences)) {
+		if progress.Tick(ctx); g.err == nil {
+			g.err = decode.Canceled(ctx, g.Engine)
+		}
+		if g.err != nil {
 			break
 		}
+		g.logProgress(done, len(sequences))
 		for s := range seqs {
 			part := func(all []int32) []int32 { return all[s*seqLen : (s+1)*seqLen] }
 			p := data.Pack{IDs: part(batch.IDs), Targets: part(batch.Targets), Start: part(batch.Start), Pos: part(batch.Pos)}

@@ -58,9 +58,8 @@ func dropUnusedTag(prompt, text string) string {
 	return text
 }
 
-// reply is the text generated for one example. Only the owning rank has the text.
+// reply is the text generated for one example.
 type reply struct {
-	owner        int
 	text         string
 	tokens       int
 	answerTokens int // those after the think block

@@ -1,0 +1,171 @@
+// Package decode generates token ids: it samples from an engine's logits, decides where each
+// reply ends, and divides prompts among ranks. It knows no text and no training.
+package decode
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/progress"
+)
+
+// Request is a prompt to continue.
+type Request struct {
+	Prompt    []int32
+	MaxTokens int // with 0, the prompt is not computed and may be empty
+	// Token i of the reply uses draw FirstDraw+i of Seed, whatever the batch and the rank.
+	Seed, FirstDraw uint64
+}
+
+// Reply is the continuation of a Request.
+type Reply struct {
+	IDs    []int32 // with the stop token, if there is one
+	Finish string  // empty until the reply has ended
+}
+
+// The values of Reply.Finish.
+const (
+	Stop      = "stop"       // at a stop token
+	Complete  = "complete"   // by Generator.OnToken
+	Length    = "length"     // at Request.MaxTokens
+	Context   = "context"    // the KV cache is full
+	NotFinite = "not_finite" // the logits were not finite; other replies continue
+)
+
+var finishCodes = []string{"", Stop, Complete, Length, Context, NotFinite}
+
+// Content returns the ids without the stop token.
+func (r Reply) Content() []int32 {
+	if r.Finish == Stop {
+		return r.IDs[:len(r.IDs)-1]
+	}
+	return r.IDs
+}
+
+// Generator continues prompts on an engine whose plan includes decoding.
+type Generator struct {
+	Engine  *fsdp.Engine
+	Sampler Sampler
+	IsStop  func(id int32) bool
+	// OnToken, if set, receives this rank's tokens, except stop tokens, and may end their reply.
+	OnToken func(request int, id int32) (complete bool)
+	// Proceed, if set, is called before each forward pass and at the end, with this rank's replies
+	// before the first unfinished one. False or an error ends generation; all ranks must agree on that.
+	Proceed func(finished []Reply) (bool, error)
+}
+
+// Run answers this rank's requests by continuous batching. It is collective, and ranks may pass
+// different requests, or none. If ctx ends on any rank, all return a context error.
+func (g Generator) Run(ctx context.Context, requests []Request) ([]Reply, error) {
+	replies := make([]Reply, len(requests))
+	var prompts [][]int32
+	var indexes []int // of prompts in requests
+	for i, q := range requests {
+		if q.MaxTokens > 0 {
+			prompts, indexes = append(prompts, q.Prompt), append(indexes, i)
+		} else {
+			replies[i].Finish = Length
+		}
+	}
+	next := func(k int, logits []float32) (int32, bool) {
+		i := indexes[k]
+		return g.Next(i, requests[i], &replies[i], logits)
+	}
+	var failure error
+	finished, more := 0, true
+	err := g.Engine.Generate(prompts, next, func() bool {
+		progress.Tick(ctx)
+		for finished < len(replies) && replies[finished].Finish != "" {
+			finished++
+		}
+		if g.Proceed != nil {
+			more, failure = g.Proceed(replies[:finished])
+		}
+		if failure == nil {
+			failure = Canceled(ctx, g.Engine)
+		}
+		return more && failure == nil
+	})
+	return replies, cmp.Or(err, failure)
+}
+
+// Next draws a token from logits and appends it to r, the reply to request number i. It returns
+// false if r has ended. It is for callers that run the forward passes themselves.
+func (g *Generator) Next(i int, q Request, r *Reply, logits []float32) (id int32, more bool) {
+	id, isFinite := g.Sampler.draw(logits, q.Seed, q.FirstDraw+uint64(len(r.IDs)))
+	if !isFinite {
+		r.Finish = NotFinite
+		return 0, false
+	}
+	switch r.IDs = append(r.IDs, id); {
+	case g.IsStop(id):
+		r.Finish = Stop
+	case g.OnToken != nil && g.OnToken(i, id):
+		r.Finish = Complete
+	case len(r.IDs) >= q.MaxTokens:
+		r.Finish = Length
+	case len(q.Prompt)+len(r.IDs) > g.Engine.Plan.Decoding.CacheLen: // the last token needs no position
+		r.Finish = Context
+	}
+	return id, r.Finish == ""
+}
+
+// Ranks take turns at runs of requests. Long runs keep the common prefixes of sorted prompts
+// on one rank, and many runs balance the work.
+const (
+	runsPerRank = 8
+	maxRun      = 64
+)
+
+// RunSharded is Run for requests that are identical on all ranks. Each rank answers a share of
+// them, and receives all replies. Proceed sees those of other ranks as finished and empty.
+func (g Generator) RunSharded(ctx context.Context, requests []Request) ([]Reply, error) {
+	e, own := g.Engine, make([]Request, len(requests))
+	run := min(max(len(requests)/(runsPerRank*e.Plan.Mesh.Size()), 1), maxRun)
+	isOwn := func(i int) bool { return i/run%e.Plan.Mesh.Size() == e.Plan.Rank }
+	for i, q := range requests {
+		if isOwn(i) {
+			own[i] = q
+		}
+	}
+	replies, err := g.Run(ctx, own)
+	for i := 0; err == nil && i < len(replies); i++ {
+		if progress.Tick(ctx); !isOwn(i) {
+			replies[i] = Reply{}
+		}
+		err = replies[i].broadcast(e)
+	}
+	return replies, err
+}
+
+// broadcast copies r from the one rank on which it is not zero to all others.
+func (r *Reply) broadcast(e *fsdp.Engine) error {
+	header := []float64{float64(len(r.IDs)), float64(slices.Index(finishCodes, r.Finish))}
+	if err := e.Sum(header); err != nil {
+		return err
+	}
+	ids := make([]float64, int(header[0]))
+	for i, id := range r.IDs {
+		ids[i] = float64(id)
+	}
+	err := e.Sum(ids)
+	r.IDs, r.Finish = r.IDs[:0], finishCodes[int(header[1])]
+	for _, id := range ids {
+		r.IDs = append(r.IDs, int32(id))
+	}
+	return err
+}
+
+// Canceled returns a context error on all ranks if ctx has ended on any. It is collective.
+func Canceled(ctx context.Context, e *fsdp.Engine) error {
+	var ended float64
+	if ctx.Err() != nil {
+		ended = 1
+	}
+	if ended, err := e.Total(ended); err != nil || ended == 0 {
+		return err
+	}
+	return cmp.Or(ctx.Err(), context.Canceled)
+}
