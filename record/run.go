@@ -87,6 +87,9 @@ type Data struct {
 	TemplateDigest   Value[string] `json:"template_digest"` // of the chat template and data.template
 	// SavedTokens are those of Tokens that data.share_prefixes does not compute.
 	SavedTokens Value[int64] `json:"saved_tokens,omitzero"`
+	// EnableThinking is the mode of the trained replies: "true", "false" or "mixed". It is empty if the
+	// chat template has no such switch.
+	EnableThinking string `json:"enable_thinking,omitempty"`
 
 	SkippedRows   int `json:"skipped_rows,omitempty"`   // malformed
 	TruncatedRows int `json:"truncated_rows,omitempty"` // cut at the sequence length

@@ -174,9 +174,7 @@ func (r *Run) newExport() (checkpoint.Export, error) {
 func (r *Run) exportTokenizer(x *checkpoint.Export) (err error) {
 	tok := r.Data.Tokenizer
 	x.Source, x.ChatTemplate = r.Model.Dir, r.Data.ChatTemplate()
-	if on, known := r.Thinking(); known {
-		x.Thinking = &on
-	}
+	r.exportThinking(x)
 	if tok != nil && !r.Work.Data.Random() {
 		if id, ok := tok.EndOfText(); ok {
 			x.StopTokens = []int32{id}

@@ -98,7 +98,8 @@ type Run struct {
 	samples    []heldOutPrompt
 	thinking   chat.Thinking // of most of the training data
 
-	mixedThinking bool // the rest has the other mode
+	mixedThinking    bool   // the rest has the other mode
+	exportedTemplate string // with the trained mode as its default; empty if that changes nothing
 
 	reference []float32 // see Reference
 	best      bestStep
@@ -424,7 +425,7 @@ func (r *Run) Describe(rec *record.Run) {
 		Documents:   record.Known(int64(d.Train.Documents())), Tokens: record.Known(d.Train.Tokens()),
 		HeldOutDocuments: record.Known(int64(d.HeldOut.Documents())), HeldOutTokens: record.Known(d.HeldOut.Tokens()),
 		SkippedRows: d.Stats.Skipped, TruncatedRows: d.Stats.Truncated, DroppedRows: d.Stats.Dropped,
-		IncompleteRows: d.Stats.Incomplete, MarkedWrongRows: d.Stats.MarkedWrong,
+		IncompleteRows: d.Stats.Incomplete, MarkedWrongRows: d.Stats.MarkedWrong, EnableThinking: r.recordedThinking(),
 		LeakedHeldOutRows: d.Stats.LeakedHeldOut, TaskRows: d.Stats.TaskRows, LeakedTaskRows: d.Stats.LeakedTask,
 	}
 	if d.Train.SharesPrefixes() && r.Work.Data.SharePrefixes {

@@ -2,8 +2,10 @@ package train
 
 import (
 	"bytes"
+	"cmp"
 	"regexp"
 
+	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 )
@@ -29,6 +31,34 @@ func (r *Run) findThinking() {
 	} else if on > 0 {
 		r.thinking = chat.ThinkingOn
 	}
+	if r.thinking == "" {
+		return
+	}
+	// The template is read now, because its files may be gone by the time of the export.
+	if template, err := chat.LoadFrom(r.Work.Data.ChatTemplate, r.Data.Tokenizer.Dir()); err == nil {
+		only := r.thinking
+		if r.mixedThinking {
+			only = ""
+		}
+		if source, changed := template.SourceDefaultingTo(only); changed || r.Data.ChatTemplate() != "" {
+			r.exportedTemplate = source
+		}
+	}
+}
+
+// exportThinking records the trained mode. If there is only one, it becomes the template's default.
+func (r *Run) exportThinking(x *checkpoint.Export) {
+	if on, known := r.Thinking(); known {
+		x.Thinking, x.ChatTemplate = &on, cmp.Or(r.exportedTemplate, x.ChatTemplate)
+	}
+}
+
+// recordedThinking returns record.Data.EnableThinking.
+func (r *Run) recordedThinking() string {
+	if r.mixedThinking {
+		return "mixed"
+	}
+	return string(r.thinking)
 }
 
 // trainedThinking is r.thinking, unless the data has both modes.

@@ -81,7 +81,24 @@ func (t *Training) describeData(settings map[string]string, r *record.Run) strin
 	if settings["data.system"] != "" {
 		out += " Chats without a system prompt were given one, which is not shown here."
 	}
+	if note := ThinkingNote(r.Data); note != "" {
+		out += "\n\nThinking: " + note + "."
+	}
 	return out + "\n"
+}
+
+// ThinkingNote says how to serve a model in the thinking mode of its data, or returns "" if it has none.
+func ThinkingNote(d record.Data) string {
+	const single = "the model was trained with `enable_thinking` set to %s, which is the default of its chat template"
+	switch d.EnableThinking {
+	case "true":
+		return fmt.Sprintf(single, "true")
+	case "false":
+		return fmt.Sprintf(single, "false") + "; llama.cpp overrides that default unless it gets `--reasoning off`"
+	case "mixed":
+		return "the model was trained with and without reasoning; choose with `enable_thinking` in its chat template"
+	}
+	return ""
 }
 
 // datasetCommit returns the commit to which a run resolved a dataset, or "". revision is empty or begins with @.

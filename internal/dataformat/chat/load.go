@@ -1,6 +1,7 @@
 package chat
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -29,8 +30,9 @@ type modelFiles struct {
 
 // compile compiles a template for the model.
 func (m modelFiles) compile(source string) (*Template, error) {
+	source, exported := cutDefault(source)
 	t, err := newTemplate(source, m.special)
-	t.thinking, t.mixedThinking = m.thinking, m.mixedThinking
+	t.thinking, t.mixedThinking, t.exportedDefault = cmp.Or(m.thinking, exported), m.mixedThinking, exported
 	return t, err
 }
 

@@ -24,6 +24,8 @@ type Template struct {
 	notes         []string
 	thinking      Thinking // of the model's fine-tuning
 	mixedThinking bool     // part of that had the other mode
+
+	exportedDefault Thinking // of the file's defaultLine, which source lacks
 }
 
 func newTemplate(source string, special map[string]string) (*Template, error) {

@@ -1,4 +1,4 @@
-"""Print the greedy reply of a multimodal Qwen3.5 model to one user message, with thinking off.
+"""Print the greedy reply of a multimodal Qwen3.5 model to one user message, in its default thinking mode.
 
 Usage: multimodal.py MODEL_DIR MESSAGE
 """
@@ -22,7 +22,7 @@ def reply(model: Any, directory: str, message: str, **options: Any) -> str:
     """Return the reply with its stop token. directory has the tokenizer."""
     tokenizer: Any = AutoTokenizer.from_pretrained(directory)
     chat = [{"role": "user", "content": message}]
-    ids = tokenizer.apply_chat_template(chat, add_generation_prompt=True, enable_thinking=False, return_tensors="pt")["input_ids"]
+    ids = tokenizer.apply_chat_template(chat, add_generation_prompt=True, return_tensors="pt")["input_ids"]
     output = model.generate(input_ids=ids, do_sample=False, max_new_tokens=24, **options)
     return str(tokenizer.decode(output[0, ids.shape[1] :]))
 
