@@ -49,6 +49,6 @@ type Reply struct {
 	Text   string `json:"text"`
 	Tokens int    `json:"tokens"` // without the stop token
 	// FinishReason is "stop" at a stop token, "length" at the token limit, "context" at the
-	// sequence length, or "not_finite" if the logits were not finite.
+	// sequence length, "time_limit" if the samples ran out of time, or "not_finite" if the logits were not finite.
 	FinishReason string `json:"finish_reason"`
 }

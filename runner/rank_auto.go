@@ -86,6 +86,9 @@ func (r *registeredRank) solve(ctx context.Context, work train.Work, place train
 		return nil, slowPlan, err
 	}
 	problem := autoplan.Problem{Config: cfg, Free: r.spec.Free, Model: architecture, Hardware: r.hardwareProfile(), Memory: memory}
+	if named := r.spec.Hardware; named != nil && named.Device != problem.Hardware.Device {
+		r.printf("ignoring scaling.hardware: %s is a %s profile, but this run uses %s\n", named.Name, named.Device, r.choice.Kind)
+	}
 	problem.Volume = sync.OnceValue(func() autoplan.Volume { return r.readVolume(ctx, work) })
 	defer debug.FreeOSMemory() // steps allocate nothing, so the search's garbage would stay resident
 	// A resumed run cannot change its precision, and a restarted one has already warned.
@@ -162,10 +165,8 @@ func (r *registeredRank) hardwareProfile() hardware.Profile {
 	if r.choice.GPUs != nil {
 		detected = hardware.ForGPU(r.backend.Device.Info().Name)
 	}
-	named := cmp.Or(r.spec.Hardware, &detected)
-	if named.Device != detected.Device {
-		r.printf("ignoring scaling.hardware: %s is a %s profile, but this run uses %s\n", named.Name, named.Device, r.choice.Kind)
-		return detected
+	if named := r.spec.Hardware; named != nil && named.Device == detected.Device {
+		return *named
 	}
-	return *named
+	return detected
 }

@@ -35,6 +35,7 @@ func (r *preparedRank) train(ctx context.Context, peakFLOPS float64, saver *save
 	}
 	if err == nil {
 		r.timePhase(progress.Samples)
+		r.limitSamples(peakFLOPS)
 		r.rec.HeldOutSamples, err = r.run.SampleBefore(ctx, r.printLine)
 	}
 	if errors.Is(err, context.Canceled) {
@@ -214,6 +215,7 @@ func (r *preparedRank) writeExports(sum train.Summary, finished bool) (where str
 func (r *preparedRank) assess(ctx context.Context, sum train.Summary) error {
 	r.reportPhase("evaluate")
 	r.timePhase(progress.Samples)
+	r.run.LimitSamples(sum.Seconds)
 	for _, prompt := range r.cfg.Train.Sample.Prompts {
 		r.printf("\n--- %q continued:\n%s", prompt, prompt)
 		var sample []byte
@@ -223,7 +225,9 @@ func (r *preparedRank) assess(ctx context.Context, sum train.Summary) error {
 		})
 		r.rec.Samples = append(r.rec.Samples, record.Sample{Prompt: prompt, Text: string(sample)})
 		r.printf("\n")
-		if err != nil {
+		if errors.Is(err, train.ErrSampleShortened) {
+			r.printf("samples: %v\n", err)
+		} else if err != nil {
 			return err
 		}
 	}

@@ -1,6 +1,7 @@
 package train
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,7 +21,8 @@ func Generate(ctx context.Context, e *fsdp.Engine, tok *tokenizer.Tokenizer, pro
 	if err != nil {
 		return err
 	}
-	return generate(ctx, e, tok, ids, nil, s, seed, emit)
+	_, err = generateReply(ctx, e, newSampler(tok, nil, s, seed), ids, emit)
+	return err
 }
 
 // Reply is the text that a model generated for one prompt.
@@ -37,12 +39,6 @@ const (
 	FinishContext = "context" // cut off at the context length
 )
 
-// generate also ends at stops, in addition to the tokenizer's stop tokens.
-func generate(ctx context.Context, e *fsdp.Engine, tok *tokenizer.Tokenizer, prompt, stops []int32, s Sample, seed uint64, emit func([]byte)) error {
-	_, err := generateReply(ctx, e, newSampler(tok, stops, s, seed), prompt, emit)
-	return err
-}
-
 func generateReply(ctx context.Context, e *fsdp.Engine, s sampler, prompt []int32, emit func([]byte)) (Reply, error) {
 	if s.maxTokens <= 0 {
 		return Reply{FinishReason: FinishLength}, nil
@@ -58,7 +54,9 @@ func generateReply(ctx context.Context, e *fsdp.Engine, s sampler, prompt []int3
 		if stop, err := wished(ctx, e); failure == nil && (err != nil || stop) {
 			failure = stopped(ctx, err)
 		}
-		return failure == nil
+		more, err := s.timer.allows(e)
+		failure = cmp.Or(failure, err)
+		return more && failure == nil
 	}
 	if err := e.Generate([][]int32{prompt}, next, proceed); err != nil {
 		return Reply{}, err

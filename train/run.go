@@ -93,10 +93,11 @@ type Run struct {
 	layout    layout.Layout       // of the weights' files
 	adapterRun
 
-	task       *task.Task // nil: none
-	taskBefore *task.Outcome
-	samples    []heldOutPrompt
-	thinking   chat.Thinking // of most of the training data
+	task         *task.Task // nil: none
+	taskBefore   *task.Outcome
+	samples      []heldOutPrompt
+	sampleTimers sampleTimers
+	thinking     chat.Thinking // of most of the training data
 
 	mixedThinking    bool   // the rest has the other mode
 	exportedTemplate string // with the trained mode as its default; empty if that changes nothing
@@ -273,7 +274,14 @@ func (r *Run) Generate(ctx context.Context, prompt string, emit func([]byte)) er
 	if err != nil {
 		return err
 	}
-	return generate(ctx, r.Engine, tok, ids, r.Data.StopTokens(), r.Work.Train.Sample, uint64(r.Work.Train.Seed), emit)
+	s := newSampler(tok, r.Data.StopTokens(), r.Work.Train.Sample, uint64(r.Work.Train.Seed))
+	s.timer = &r.sampleTimers.prompts
+	s.timer.resume()
+	reply, err := generateReply(ctx, r.Engine, s, ids, emit)
+	if err == nil && reply.FinishReason == "" {
+		return ErrSampleShortened
+	}
+	return err
 }
 
 // DiskBytes is what the run's directory will need at the least: the exports.

@@ -19,10 +19,11 @@ type sampler struct {
 	tok       *tokenizer.Tokenizer
 	stops     []int32 // in addition to the tokenizer's
 	maxTokens int
+	timer     *passTimer // for generateReply; may be nil
 }
 
 func newSampler(tok *tokenizer.Tokenizer, stops []int32, s Sample, seed uint64) sampler {
-	return sampler{chooser{temperature: s.Temperature, topP: s.TopP, seed: seed}, tok, stops, s.Tokens}
+	return sampler{chooser{temperature: s.Temperature, topP: s.TopP, seed: seed}, tok, stops, s.Tokens, nil}
 }
 
 // partialReply is a reply while it is generated.

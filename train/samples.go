@@ -1,23 +1,24 @@
 package train
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/progress"
 	"github.com/gofsdp/gofsdp/internal/redact"
+	"github.com/gofsdp/gofsdp/internal/samplelimit"
 	"github.com/gofsdp/gofsdp/record"
 )
 
 const (
 	// sampleBatch is the most held-out prompts that all ranks together answer at once. Each needs a KV cache.
-	sampleBatch = 4
-	// longReplyTokens bounds how far a long expected reply raises the limit of Sample.Tokens.
-	longReplyTokens = 256
+	sampleBatch     = 4
 	finishNotFinite = "not_finite"
 )
 
@@ -29,6 +30,24 @@ type heldOutPrompt struct {
 }
 
 func (p heldOutPrompt) digest() string { return record.Hash([]byte(p.Prompt)) }
+
+// tokenLimit returns the most tokens of the next reply, and the finish reason at that length.
+// A tuned reply gets no more than a base reply that ran out of time, so that they are comparable.
+func (p heldOutPrompt) tokenLimit() (int, string) {
+	if p.Base.FinishReason == finishTimeLimit && p.Base.Tokens < p.maxTokens {
+		return p.Base.Tokens, finishTimeLimit
+	}
+	return p.maxTokens, FinishLength
+}
+
+// matchLengths cuts the base reply to the length at which the tuned one ran out of time.
+func (p *heldOutPrompt) matchLengths(tok *tokenizer.Tokenizer) {
+	if n := p.Tuned.Tokens; p.Tuned.FinishReason == finishTimeLimit && 0 < n && n < p.Base.Tokens {
+		ids := tok.Encode(nil, p.Base.Text)
+		text := strings.ToValidUTF8(string(tok.Decode(nil, ids[:min(n, len(ids))])), "\uFFFD")
+		p.Base = record.Reply{Text: text, Tokens: n, FinishReason: finishTimeLimit}
+	}
+}
 
 // decoding returns the shape in which one of that many ranks answers its share of the held-out prompts.
 func (s Sample) decoding(length, ranks int) fsdp.Decoding {
@@ -60,7 +79,7 @@ func (r *Run) chooseSamples(log func(string, ...any)) {
 			reply = reply[:end]
 		}
 		sample := record.HeldOutSample{Prompt: decode(prompt), Expected: decode(reply)}
-		r.samples = append(r.samples, heldOutPrompt{sample, prompt, max(s.Tokens, min(2*len(reply), longReplyTokens))})
+		r.samples = append(r.samples, heldOutPrompt{sample, prompt, samplelimit.ReplyTokens(s.Tokens, len(reply))})
 		if len(r.samples) == s.HeldOut {
 			return
 		}
@@ -86,7 +105,7 @@ func (r *Run) chooseSamples(log func(string, ...any)) {
 func (r *Run) SampleBefore(ctx context.Context, log func(string, ...any)) ([]record.HeldOutSample, error) {
 	log = orDiscard(log)
 	if r.Resume == nil {
-		err := r.answerSamples(ctx, "before training", log, func(p *heldOutPrompt) *record.Reply { return &p.Base })
+		err := r.answerSamples(ctx, "before training", &r.sampleTimers.base, log, func(p *heldOutPrompt) *record.Reply { return &p.Base })
 		return r.recordedSamples(), err
 	}
 	var saved map[string]record.Reply
@@ -122,7 +141,10 @@ func (r *Run) BaseReplies() []byte {
 // SampleAfter adds the replies of the current weights to the result of SampleBefore, which it
 // still returns after an error. It is collective, and follows RestoreBest. log may be nil.
 func (r *Run) SampleAfter(ctx context.Context, log func(string, ...any)) ([]record.HeldOutSample, error) {
-	err := r.answerSamples(ctx, "after training, for the report", orDiscard(log), func(p *heldOutPrompt) *record.Reply { return &p.Tuned })
+	err := r.answerSamples(ctx, "after training, for the report", &r.sampleTimers.tuned, orDiscard(log), func(p *heldOutPrompt) *record.Reply { return &p.Tuned })
+	for i := range r.samples {
+		r.samples[i].matchLengths(r.Data.Tokenizer)
+	}
 	return r.recordedSamples(), err
 }
 
@@ -135,7 +157,7 @@ func (r *Run) recordedSamples() (all []record.HeldOutSample) {
 
 // answerSamples generates greedily, and stores each prompt's reply in its field on all ranks.
 // Prompt i is answered by rank i modulo their number.
-func (r *Run) answerSamples(ctx context.Context, when string, log func(string, ...any), field func(*heldOutPrompt) *record.Reply) error {
+func (r *Run) answerSamples(ctx context.Context, when string, timer *passTimer, log func(string, ...any), field func(*heldOutPrompt) *record.Reply) error {
 	if len(r.samples) == 0 {
 		return nil
 	}
@@ -143,36 +165,55 @@ func (r *Run) answerSamples(ctx context.Context, when string, log func(string, .
 	e, rank, ranks := r.Engine, r.Plan.Rank, r.Plan.Mesh.Size()
 	replies := make([]partialReply, len(r.samples))
 	var prompts [][]int32
+	var indexes []int // of prompts in r.samples
 	for i := rank; i < len(r.samples); i += ranks {
-		prompts, replies[i].room = append(prompts, r.samples[i].ids), e.Plan.Decoding.CacheLen-len(r.samples[i].ids)
+		if limit, _ := r.samples[i].tokenLimit(); limit > 0 {
+			prompts, indexes = append(prompts, r.samples[i].ids), append(indexes, i)
+			replies[i].room = e.Plan.Decoding.CacheLen - len(r.samples[i].ids)
+		}
 	}
 	greedy := newSampler(r.Data.Tokenizer, r.Data.StopTokens(), Sample{}, 0)
 	next := func(k int, logits []float32) (int32, bool) {
-		i := rank + k*ranks
-		greedy.maxTokens = r.samples[i].maxTokens
+		i := indexes[k]
+		limit, reason := r.samples[i].tokenLimit()
+		greedy.maxTokens = limit
 		id, more, err := greedy.next(&replies[i], logits, nil)
 		if err != nil { // the losses decide whether a run has diverged
 			replies[i].FinishReason = finishNotFinite
+		} else if replies[i].FinishReason == FinishLength {
+			replies[i].FinishReason = reason
 		}
 		return id, more
 	}
 	var failure error
-	proceed := func() bool {
+	proceed := func() (more bool) {
 		progress.Tick(ctx)
 		if stop, err := wished(ctx, e); err != nil || stop {
 			failure = stopped(ctx, err)
+			return false
 		}
-		return failure == nil
+		more, failure = timer.allows(e)
+		return more
 	}
+	timer.resume()
 	err := e.Generate(prompts, next, proceed)
 	if err == nil {
 		err = failure
 	}
+	shortened, longest := 0, 0
 	for i := 0; err == nil && i < len(replies); i++ {
-		err = broadcastReply(e, i%ranks, record.Reply(replies[i].finish()), field(&r.samples[i]))
+		reply := field(&r.samples[i])
+		replies[i].FinishReason = cmp.Or(replies[i].FinishReason, finishTimeLimit)
+		if err = broadcastReply(e, i%ranks, record.Reply(replies[i].finish()), reply); reply.FinishReason == finishTimeLimit {
+			shortened, longest = shortened+1, max(longest, reply.Tokens)
+		}
 	}
 	if err != nil {
 		return fmt.Errorf("train.sample.held_out: %w", err)
+	}
+	if shortened > 0 {
+		log("samples: shortened %d of %d replies to %s or fewer, because samples take at most %s; for whole replies, run gofsdp generate on the export",
+			shortened, len(replies), Number(longest, "token"), samplelimit.Rule)
 	}
 	return nil
 }

@@ -71,6 +71,8 @@ func newReplyCell(r record.Reply, limit int, ifAbsent string) replyCell {
 		}
 	case "length":
 		c.Note = fmt.Sprintf("cut off after %s; raise train.sample.tokens", tokens)
+	case "time_limit":
+		c.Note = fmt.Sprintf("shortened to %s by the time limit of samples; gofsdp generate gives the whole reply", tokens)
 	case "context":
 		c.Note = fmt.Sprintf("cut off after %s, at data.sequence_length", tokens)
 	default:

@@ -32,7 +32,7 @@ func newProblem(t *testing.T, yaml string, settings ...string) (Problem, *config
 		t.Fatal(err)
 	}
 	shape, _ := model.Builtin("tiny")
-	return Problem{cfg, Free(cfg, b.Sources()), shape, hardware.ForCPU(), Memory{Host: 8 << 30}}, b
+	return Problem{Config: cfg, Free: Free(cfg, b.Sources()), Model: shape, Hardware: hardware.ForCPU(), Memory: Memory{Host: 8 << 30}}, b
 }
 
 func solve(t *testing.T, p Problem, saved *record.Auto) *record.Auto {

@@ -10,7 +10,7 @@ import (
 
 // shortenedWeight bounds what a search pays for complete samples, as a multiple of their time limit.
 // At 1 it would never prefer them to shortened ones, and without a bound they could double a job.
-const shortenedWeight = 2
+const shortenedWeight = 3
 
 // GenerationTime is the predicted time of a run's task and samples, in seconds.
 type GenerationTime struct {

@@ -52,6 +52,8 @@ type Search struct {
 	// Generation returns the seconds that a full plan spends generating, divided by the run's
 	// steps. It is called only if that could change the choice. nil ranks by the step alone.
 	Generation func(Candidate) float64
+
+	rough bool // see Rough
 }
 
 // Candidate is a plan with its predicted step.
@@ -114,6 +116,20 @@ func (s Search) Best() (Candidate, error) {
 		return Candidate{}, err
 	}
 	return Choose(all), nil
+}
+
+// Rough is Best for a quick estimate. It compares only sketches, and plans just the winner in full,
+// which may then leave less headroom than Best requires.
+func (s Search) Rough() (Candidate, error) {
+	s.rough = true
+	c, err := s.Best()
+	if err != nil || !c.Fits {
+		return c, err
+	}
+	if c.Plan, err = fsdp.NewPlan(c.Plan.Options); err == nil {
+		c.Prediction = Replay(c.Plan, s.Hardware, s.RanksPerNode)
+	}
+	return c, err
 }
 
 // Choose returns the smallest candidate within 1% of the fastest that leaves memory

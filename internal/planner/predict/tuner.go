@@ -373,7 +373,12 @@ func (t *tuner) fit(evaluate func(fsdp.Options) Candidate, o fsdp.Options) (c Ca
 	return c
 }
 
-func (t *tuner) plan(o fsdp.Options) Candidate { return t.evaluate(fsdp.NewPlan, o) }
+func (t *tuner) plan(o fsdp.Options) Candidate {
+	if t.rough {
+		return t.evaluate(fsdp.Sketch, o)
+	}
+	return t.evaluate(fsdp.NewPlan, o)
+}
 
 // sketch evaluates each variant once, and notes those that need more memory.
 func (t *tuner) sketch(o fsdp.Options) Candidate {

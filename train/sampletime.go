@@ -1,0 +1,62 @@
+package train
+
+import (
+	"errors"
+	"time"
+
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/samplelimit"
+)
+
+// finishTimeLimit is the finish reason of a reply that LimitSamples has shortened.
+const finishTimeLimit = "time_limit"
+
+// ErrSampleShortened is the error of Run.Generate for a text that LimitSamples has cut off.
+// The run can continue.
+var ErrSampleShortened = errors.New("shortened, because samples take at most " + samplelimit.Rule)
+
+// sampleTimers time the rounds of samplelimit.Shares.
+type sampleTimers struct{ base, tuned, prompts passTimer }
+
+// LimitSamples limits SampleBefore, Generate and SampleAfter together to a tenth of
+// trainingSeconds, or one minute if that is more. All ranks call it with a prediction before
+// training, and with the measured time afterwards; their values may differ.
+func (r *Run) LimitSamples(trainingSeconds float64) {
+	t, prompts := &r.sampleTimers, len(r.Work.Train.Sample.Prompts)
+	s, least := samplelimit.Split(trainingSeconds, len(r.samples), prompts), samplelimit.Split(0, len(r.samples), prompts)
+	spent := t.base.spent
+	if r.Resume != nil { // an earlier attempt may have used its whole share
+		spent = s.Base
+	}
+	// Even after a prediction that was far too high, the tuned replies get their share of a minute.
+	t.base.limit, t.prompts.limit, t.tuned.limit = s.Base, s.Prompts, max(s.Base+s.Tuned-spent, least.Tuned)
+}
+
+// passTimer ends generation before the forward pass that would exceed a limit. Its times are in seconds.
+type passTimer struct {
+	limit       float64 // 0 means none
+	spent, pass float64 // in all passes, and in the last one
+	last        time.Time
+}
+
+// resume excludes the time since the last pass.
+func (t *passTimer) resume() { t.last = time.Time{} }
+
+// allows reports whether every rank has time for one more pass. It is collective, and is called
+// before each pass and after the last. A nil timer has no limit.
+func (t *passTimer) allows(e *fsdp.Engine) (bool, error) {
+	if t == nil || t.limit == 0 {
+		return true, nil
+	}
+	now := time.Now()
+	if !t.last.IsZero() {
+		t.pass = now.Sub(t.last).Seconds()
+		t.spent += t.pass
+	}
+	var late float64
+	if t.last = now; t.spent+t.pass > t.limit {
+		late = 1
+	}
+	late, err := e.Total(late)
+	return late == 0 && err == nil, err
+}
