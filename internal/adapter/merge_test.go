@@ -1,0 +1,27 @@
+package adapter
+
+import (
+	"testing"
+
+	"github.com/gofsdp/gofsdp/internal/lora"
+)
+
+// Merged weights keep their bits from release to release.
+func TestAddUpdateSumsInRankOrder(t *testing.T) {
+	for rank := 1; rank <= 9; rank++ {
+		m := lora.Module{Name: "m", In: 2100, Out: 3, Rank: rank, Scale: 2}
+		tensors := randomTensors(&lora.Spec{Modules: []lora.Module{m}})
+		a, b, got := tensors[m.A()], tensors[m.B()], make([]float32, m.In*m.Out)
+		addUpdate(got[:77], 0, m, a, b)
+		addUpdate(got[77:], 77, m, a, b)
+		for i := range got {
+			var sum float32
+			for k := range rank {
+				sum += b[i/m.In*rank+k] * a[k*m.In+i%m.In]
+			}
+			if got[i] != 2*sum {
+				t.Fatalf("rank %d: element %d is %g, want %g", rank, i, got[i], 2*sum)
+			}
+		}
+	}
+}
