@@ -2,11 +2,13 @@ package task
 
 import (
 	"context"
+	"math"
 	"slices"
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/progress"
+	"github.com/gofsdp/gofsdp/internal/rowtree"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 
@@ -41,21 +43,44 @@ func write(p data.Pack, sequence []candidate) {
 	}
 }
 
-// pack places all candidates in sequences of seqLen rows. With share, a candidate reuses
-// the rows of a common prefix, up to the prompt's last token, which has a target.
-func (t *Task) pack(seqLen int, share bool) (sequences [][]candidate) {
-	used := seqLen
+// fork is a row on the path to the newest candidate at which candidates branch.
+type fork struct {
+	shared int // the length of the path through that row
+	depth  int // of the nested forks from there down, in the branches before the newest
+}
+
+// addFork branches off the path after shared tokens. Depths are counted as by rowtree.Link: a
+// recurrent model keeps a fork's state until its last branch starts.
+func addFork(path []fork, shared int) (_ []fork, depth int) {
+	for len(path) > 0 && path[len(path)-1].shared > shared {
+		depth, path = max(depth, path[len(path)-1].depth), path[:len(path)-1]
+	}
+	return append(path, fork{shared, depth + 1}), depth + 1
+}
+
+// pack places all candidates in sequences of seqLen rows. A candidate reuses the rows of a common
+// prefix, up to the prompt's last token, which has a target. It starts a new tree if shared prefixes
+// would nest deeper than maxDepth, so 0 shares nothing.
+func (t *Task) pack(seqLen, maxDepth int) (sequences [][]candidate) {
+	used, depth := seqLen, 0
+	var forks []fork
 	var previous []int32
 	for _, i := range byPrompt(t.examples) {
 		x := t.examples[i]
 		shareable := x.PromptIDs[:len(x.PromptIDs)-1]
 		for k, choice := range x.choices {
 			c := candidate{example: i, index: k, prompt: x.PromptIDs, choice: choice.ids, offset: used}
-			for share && c.shared < min(len(previous), len(shareable)) && previous[c.shared] == shareable[c.shared] {
+			for c.shared < min(len(previous), len(shareable)) && previous[c.shared] == shareable[c.shared] {
 				c.shared++
+			}
+			if forks, depth = addFork(forks, c.shared); depth > maxDepth {
+				c.shared = 0
 			}
 			if used+c.length() > seqLen {
 				sequences, c.offset, c.shared = append(sequences, nil), 0, 0
+			}
+			if c.shared == 0 {
+				forks = forks[:0]
 			}
 			last := len(sequences) - 1
 			sequences[last], used, previous = append(sequences[last], c), c.offset+c.length(), shareable
@@ -80,10 +105,14 @@ func (t *Task) choose(ctx context.Context, g *group) []reply {
 // choiceLosses returns the negative log-likelihood of each example's choices.
 func (t *Task) choiceLosses(ctx context.Context, g *group) [][]float64 {
 	seqs, seqLen := g.Plan.Seqs, g.Plan.SeqLen
-	sequences, batch, done := t.pack(seqLen, g.Plan.SharePrefixes), data.NewPack(seqs*seqLen), 0
+	batch, maxDepth := data.NewPack(seqs*seqLen), 0
 	if g.Plan.SharePrefixes {
-		batch.End = make([]int32, seqs*seqLen)
+		batch.End, maxDepth = make([]int32, seqs*seqLen), math.MaxInt
+		if g.Plan.Model.Recurrent() {
+			maxDepth = rowtree.MaxDepth
+		}
 	}
+	sequences, done := t.pack(seqLen, maxDepth), 0
 	losses := make([][]float64, len(t.examples))
 	for i, x := range t.examples {
 		losses[i] = make([]float64, len(x.choices))

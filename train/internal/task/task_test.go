@@ -70,16 +70,16 @@ func TestChoicesArePackedWithOnlyTheChoiceAsTargets(t *testing.T) {
 		{Question: data.Question{PromptIDs: []int32{1, 5, 6}}, choices: []choice{{ids: []int32{7}}}},
 		{Question: data.Question{PromptIDs: []int32{1, 2, 3}}, choices: []choice{{ids: []int32{4, 5}}, {ids: []int32{6}}}},
 	}}
-	for share, want := range map[bool]string{
-		false: "[1 2 3 4 1 2 3 0] [-1 -1 4 5 -1 -1 6 -1] [0 0 0 0 4 4 4 7] [0 1 2 3 0 1 2 0] [4 4 4 4 7 7 7]",
-		true:  "[1 2 3 4 3 5 6 0] [-1 -1 4 5 6 -1 7 -1] [0 0 0 0 0 0 0 7] [0 1 2 3 2 1 2 0] [7 5 4 4 5 7 7]",
+	for depth, want := range map[int]string{
+		0: "[1 2 3 4 1 2 3 0] [-1 -1 4 5 -1 -1 6 -1] [0 0 0 0 4 4 4 7] [0 1 2 3 0 1 2 0] [4 4 4 4 7 7 7]",
+		2: "[1 2 3 4 3 5 6 0] [-1 -1 4 5 6 -1 7 -1] [0 0 0 0 0 0 0 7] [0 1 2 3 2 1 2 0] [7 5 4 4 5 7 7]",
 	} {
 		p := data.NewPack(8)
 		p.End = make([]int32, 8)
 		p.Pad(0, 0)
-		write(p, task.pack(8, share)[0])
+		write(p, task.pack(8, depth)[0])
 		if got := fmt.Sprint(p.IDs, p.Targets, p.Start, p.Pos, p.End[:7]); got != want {
-			t.Errorf("share %v: ids, targets, starts, positions and ends = %s, want %s", share, got, want)
+			t.Errorf("depth %d: ids, targets, starts, positions and ends = %s, want %s", depth, got, want)
 		}
 	}
 }
