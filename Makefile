@@ -302,6 +302,10 @@ test-trl: need-go need-cc .venv/model/ready $(TRL_VENVS:%=%/ready) .cache/smollm
 bench-data: build .venv/model/ready ## Measure data preparation, and transformers on chats (network, Python, 6 GB)
 	.venv/model/bin/python bench/peers/prepare.py bin/gofsdp $(DATA_BENCH)
 
+.PHONY: bench-sampling
+bench-sampling: need-go need-cc .cache/smollm2/ready ## Measure sampling against greedy generation on SmolLM2 (network once, Python)
+	GOFSDP_MODELS=$(CURDIR)/.cache go test ./train -run '^$$' -bench Sampling -benchtime=3x $(ARGS)
+
 .PHONY: bench-replies
 bench-replies: build ## Measure multi-turn chats as trees against one row per reply (network, Python)
 	$(PYTHON) bench/peers/replies.py bin/gofsdp $(ARGS)

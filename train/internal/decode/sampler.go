@@ -29,12 +29,43 @@ func (s *Sampler) draw(logits []float32, seed, n uint64) (id int32, isFinite boo
 			return 0, false
 		}
 	}
-	if isFinite = !math.IsInf(float64(best), 0); !isFinite || s.Temperature == 0 {
+	if isFinite = !math.IsInf(float64(best), 0); !isFinite || !(s.Temperature > 0) {
 		return id, isFinite
 	}
 	s.weights = slices.Grow(s.weights[:0], len(logits))[:len(logits)]
 	uniform := func(stream uint64) float64 { return float64(device.Random(seed, stream, n+1)>>11) / (1 << 53) }
+	if s.TopP >= 1 {
+		return s.fromAll(logits, best, uniform), true
+	}
 	return s.fromNucleus(logits, best, uniform(0)), true
+}
+
+// maxHalvings keeps a token's upper bound in fromAll a normal float64.
+const maxHalvings = 1000
+
+// fromAll draws from the whole vocabulary by rejection sampling, which is exact and needs neither
+// a sort nor an exponential per token. A token of weight 2^−x is proposed with weight 2^−⌊x⌋,
+// and accepted with the ratio of the two, so a draw takes fewer than two proposals on average.
+func (s *Sampler) fromAll(logits []float32, best float32, uniform func(stream uint64) float64) int32 {
+	scale := min(math.Log2E/s.Temperature, math.MaxFloat64)
+	halvings := func(l float32) (x float64, floor int64) {
+		if x = float64(best-l) * scale; x < maxHalvings {
+			return x, int64(x)
+		}
+		return x, maxHalvings
+	}
+	cumulative, sum := s.weights[:len(logits)], 0.0
+	for i, l := range logits {
+		_, floor := halvings(l)
+		sum += math.Float64frombits(uint64(1023-floor) << 52) // 2^−floor
+		cumulative[i] = sum
+	}
+	for stream := uint64(0); ; stream += 2 {
+		id, _ := slices.BinarySearch(cumulative, uniform(stream)*sum)
+		if x, floor := halvings(logits[id]); uniform(stream+1) < math.Exp2(float64(floor)-x) {
+			return int32(id)
+		}
+	}
 }
 
 // fromNucleus maps u in [0,1) to a token of the nucleus. best is the greatest logit.
