@@ -12,7 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/exit"
-	"github.com/gofsdp/gofsdp/internal/progress"
+	"github.com/gofsdp/gofsdp/train/internal/decode"
 	"github.com/gofsdp/gofsdp/train/internal/task"
 )
 
@@ -22,7 +22,6 @@ import (
 // sampling does not depend on batch. log receives lines for the user; it may be nil.
 func (in Inference) Answer(ctx context.Context, rows data.Settings, batch int, s Sample, seed uint64, log func(string, ...any), emit func(data.Question, Reply) error) (err error) {
 	var questions []data.Question
-	var prompts [][]int32
 	m, err := in.open(func(o *fsdp.Options, tok *tokenizer.Tokenizer) error {
 		longest := 0
 		for q, err := range task.Prompts(ctx, rows, tok) {
@@ -32,7 +31,7 @@ func (in Inference) Answer(ctx context.Context, rows data.Settings, batch int, s
 			if err := checkPrompt(tok, q.PromptIDs, o.Model.MaxPositions, o.Model.Vocab); err != nil {
 				return fmt.Errorf("%s: %w", q.Where, err)
 			}
-			questions, prompts, longest = append(questions, q), append(prompts, q.PromptIDs), max(longest, len(q.PromptIDs))
+			questions, longest = append(questions, q), max(longest, len(q.PromptIDs))
 		}
 		if len(questions) == 0 {
 			return errors.New("the dataset has no rows")
@@ -53,33 +52,21 @@ func (in Inference) Answer(ctx context.Context, rows data.Settings, batch int, s
 			orDiscard(log)("note: the prompts are continued as plain text; --chat sends them through the model's chat template")
 		}
 	}
-	sampler, replies := newSampler(m.Tokenizer, stops, s, seed), make([]partialReply, len(prompts))
-	for i, p := range prompts {
-		replies[i].room = m.Engine.Plan.Decoding.CacheLen - len(p)
+	requests := make([]decode.Request, len(questions))
+	for i, q := range questions {
+		requests[i] = decode.Request{Prompt: q.PromptIDs, MaxTokens: s.Tokens, Seed: device.Random(seed, 1, uint64(i))}
 	}
-	var failure error
-	next := func(i int, logits []float32) (int32, bool) {
-		sampler.seed, sampler.draws = device.Random(seed, 1, uint64(i)), uint64(replies[i].Tokens)
-		id, more, err := sampler.next(&replies[i], logits, nil)
-		if err != nil {
-			failure = fmt.Errorf("%s: %w", questions[i].Where, err)
+	g, emitted := newGenerator(m.Engine, m.Tokenizer, stops, s), 0
+	g.Proceed = func(finished []decode.Reply) (_ bool, err error) {
+		for ; err == nil && emitted < len(finished); emitted++ {
+			if err := finished[emitted].Err(); err != nil {
+				return false, fmt.Errorf("%s: %w", questions[emitted].Where, err)
+			}
+			err = emit(questions[emitted], g.text(finished[emitted]))
+			finished[emitted].IDs = nil // frees them
 		}
-		return id, more
+		return true, err
 	}
-	emitted := 0
-	proceed := func() bool {
-		progress.Tick(ctx)
-		for ; failure == nil && emitted < len(replies) && replies[emitted].FinishReason != ""; emitted++ {
-			failure = emit(questions[emitted], replies[emitted].finish())
-			replies[emitted] = partialReply{}
-		}
-		if failure == nil {
-			failure = ctx.Err()
-		}
-		return failure == nil
-	}
-	if err := m.Engine.Generate(prompts, next, proceed); err != nil {
-		return err
-	}
-	return failure
+	_, err = g.Run(ctx, requests)
+	return err
 }

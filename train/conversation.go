@@ -12,6 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/progress"
+	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 
 // minChatCache is the initial length of a conversation's KV cache. A cache for all of a
@@ -23,21 +24,22 @@ type Conversation struct {
 	in       Inference
 	model    *Ready // nil after Close or a failed reload
 	template *chat.Template
-	sampler  sampler
+	sample   Sample
+	seed     uint64
+	draws    uint64 // of seed, in earlier replies
 	history  []chat.Message
 	cached   []int32 // the tokens in the KV cache
 }
 
 // Chat loads the model for a conversation. system may be empty. The caller closes the result.
 func (in Inference) Chat(system string, s Sample, seed uint64) (*Conversation, error) {
-	c := &Conversation{in: in}
+	c := &Conversation{in: in, sample: s, seed: seed}
 	if system != "" {
 		c.history = []chat.Message{{Role: chat.System, Content: system}}
 	}
 	if err := c.load(minChatCache); err != nil {
 		return nil, err
 	}
-	c.sampler = newSampler(c.model.Tokenizer, c.template.StopTokens(c.model.Tokenizer), s, seed)
 	return c, nil
 }
 
@@ -86,7 +88,7 @@ func (c *Conversation) Send(ctx context.Context, message string, emit func([]byt
 	if err := checkPrompt(tok, ids, config.MaxPositions, config.Vocab); err != nil {
 		return Reply{}, exit.User(err)
 	}
-	need := len(ids) + min(c.sampler.maxTokens, config.MaxPositions-len(ids))
+	need := len(ids) + min(c.sample.Tokens, config.MaxPositions-len(ids))
 	if have := c.model.Engine.Plan.Decoding.CacheLen; need > have {
 		if err := c.load(max(need, 2*have)); err != nil {
 			return Reply{}, err
@@ -109,7 +111,9 @@ func (c *Conversation) decode(ctx context.Context, prompt []int32, emit func([]b
 		c.cached = nil
 	}
 	pending := slices.Clone(prompt[len(c.cached):])
-	reply := partialReply{room: e.Plan.Decoding.CacheLen - len(prompt)}
+	g := newGenerator(e, c.model.Tokenizer, c.template.StopTokens(c.model.Tokenizer), c.sample)
+	g.emitTo(emit)
+	request, reply := decode.Request{Prompt: prompt, MaxTokens: g.maxTokens, Seed: c.seed, FirstDraw: c.draws}, decode.Reply{}
 	for {
 		if progress.Tick(ctx); ctx.Err() != nil {
 			return Reply{}, ctx.Err()
@@ -122,9 +126,9 @@ func (c *Conversation) decode(ctx context.Context, prompt []int32, emit func([]b
 		if c.cached, pending = append(c.cached, pending[:n]...), pending[n:]; len(pending) > 0 {
 			continue
 		}
-		id, more, err := c.sampler.next(&reply, logits, emit)
-		if !more {
-			return reply.finish(), err
+		id, more := g.Next(0, request, &reply, logits)
+		if c.draws++; !more {
+			return g.text(reply), reply.Err()
 		}
 		pending = append(pending, id)
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 
 // Evaluation is what a model made of held-out text.
@@ -91,8 +92,8 @@ func forward(ctx context.Context, e *fsdp.Engine, set *data.Dataset, packs []dat
 	}
 	stride := e.Plan.Mesh.Size() * e.Plan.Seqs
 	for m := 0; m*stride < len(packs); m++ {
-		if stop, err := wished(ctx, e); err != nil || stop {
-			return stopped(ctx, err)
+		if err := decode.Canceled(ctx, e); err != nil {
+			return err
 		}
 		own := share(e.Plan, packs, m)
 		loss.batch(own)
@@ -103,17 +104,3 @@ func forward(ctx context.Context, e *fsdp.Engine, set *data.Dataset, packs []dat
 	}
 	return nil
 }
-
-// wished says whether ctx has ended, of any rank. All ranks call it alike and hear
-// the same, so that none waits for one that has left.
-func wished(ctx context.Context, e *fsdp.Engine) (bool, error) {
-	wish := 0.0
-	if ctx.Err() != nil {
-		wish = 1
-	}
-	wishes, err := e.Total(wish)
-	return wishes > 0, err
-}
-
-// stopped is the error of what ended because of an error, or else of a wish.
-func stopped(ctx context.Context, err error) error { return cmp.Or(err, ctx.Err(), context.Canceled) }

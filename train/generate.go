@@ -6,10 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/progress"
+	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 
 // Generate continues prompt by up to s.Tokens tokens, or until a stop token, and
@@ -21,7 +22,7 @@ func Generate(ctx context.Context, e *fsdp.Engine, tok *tokenizer.Tokenizer, pro
 	if err != nil {
 		return err
 	}
-	_, err = generateReply(ctx, e, newSampler(tok, nil, s, seed), ids, emit)
+	_, err = newGenerator(e, tok, nil, s).stream(ctx, ids, seed, emit)
 	return err
 }
 
@@ -34,34 +35,47 @@ type Reply struct {
 
 // The values of Reply.FinishReason.
 const (
-	FinishStop    = "stop"    // the model gave a stop token
-	FinishLength  = "length"  // cut off at Sample.Tokens
-	FinishContext = "context" // cut off at the context length
+	FinishStop    = decode.Stop    // the model gave a stop token
+	FinishLength  = decode.Length  // cut off at Sample.Tokens
+	FinishContext = decode.Context // cut off at the context length
 )
 
-func generateReply(ctx context.Context, e *fsdp.Engine, s sampler, prompt []int32, emit func([]byte)) (Reply, error) {
-	if s.maxTokens <= 0 {
-		return Reply{FinishReason: FinishLength}, nil
-	}
-	var failure error
-	reply := partialReply{room: e.Plan.Decoding.CacheLen - len(prompt)}
-	next := func(_ int, logits []float32) (id int32, more bool) {
-		progress.Tick(ctx)
-		id, more, failure = s.next(&reply, logits, emit)
-		return id, more
-	}
-	proceed := func() bool {
-		if stop, err := wished(ctx, e); failure == nil && (err != nil || stop) {
-			failure = stopped(ctx, err)
+// generator is a decode.Generator whose replies are text.
+type generator struct {
+	decode.Generator
+	tok       *tokenizer.Tokenizer
+	maxTokens int
+}
+
+// newGenerator ends replies at stops, in addition to the tokenizer's stop tokens.
+func newGenerator(e *fsdp.Engine, tok *tokenizer.Tokenizer, stops []int32, s Sample) *generator {
+	isStop := func(id int32) bool { return tok.IsStop(id) || slices.Contains(stops, id) }
+	return &generator{decode.Generator{Engine: e, Sampler: decode.Sampler{Temperature: s.Temperature, TopP: s.TopP}, IsStop: isStop}, tok, s.Tokens}
+}
+
+// emitTo passes the bytes of each token to emit, which may be nil.
+func (g *generator) emitTo(emit func([]byte)) {
+	g.OnToken = func(_ int, id int32) bool {
+		if emit != nil {
+			emit(g.tok.TokenBytes(id))
 		}
-		more, err := s.timer.allows(e)
-		failure = cmp.Or(failure, err)
-		return more && failure == nil
+		return false
 	}
-	if err := e.Generate([][]int32{prompt}, next, proceed); err != nil {
-		return Reply{}, err
-	}
-	return reply.finish(), failure
+}
+
+// stream answers one prompt on every rank.
+func (g *generator) stream(ctx context.Context, prompt []int32, seed uint64, emit func([]byte)) (Reply, error) {
+	g.emitTo(emit)
+	replies, err := g.Run(ctx, []decode.Request{{Prompt: prompt, MaxTokens: g.maxTokens, Seed: seed}})
+	return g.text(replies[0]), cmp.Or(err, replies[0].Err())
+}
+
+func (g *generator) text(r decode.Reply) Reply {
+	return Reply{Text: validText(g.tok, r.Content()), Tokens: len(r.Content()), FinishReason: r.Finish}
+}
+
+func validText(tok *tokenizer.Tokenizer, ids []int32) string {
+	return strings.ToValidUTF8(string(tok.Decode(nil, ids)), "\uFFFD")
 }
 
 // promptTokens encodes and checks a prompt. Without a BOS token, an empty prompt

@@ -89,7 +89,7 @@ func (in Inference) Complete(ctx context.Context, p Prompt, s Sample, seed uint6
 	if !p.Chat {
 		emit([]byte(p.Text))
 	}
-	return generateReply(ctx, m.Engine, newSampler(m.Tokenizer, stops, s, seed), ids, emit)
+	return newGenerator(m.Engine, m.Tokenizer, stops, s).stream(ctx, ids, seed, emit)
 }
 
 // Loss evaluates all of a dataset, and also returns the bytes of text that it

@@ -274,10 +274,9 @@ func (r *Run) Generate(ctx context.Context, prompt string, emit func([]byte)) er
 	if err != nil {
 		return err
 	}
-	s := newSampler(tok, r.Data.StopTokens(), r.Work.Train.Sample, uint64(r.Work.Train.Seed))
-	s.timer = &r.sampleTimers.prompts
-	s.timer.resume()
-	reply, err := generateReply(ctx, r.Engine, s, ids, emit)
+	g := newGenerator(r.Engine, tok, r.Data.StopTokens(), r.Work.Train.Sample)
+	r.sampleTimers.prompts.attach(g)
+	reply, err := g.stream(ctx, ids, uint64(r.Work.Train.Seed), emit)
 	if err == nil && reply.FinishReason == "" {
 		return ErrSampleShortened
 	}

@@ -6,21 +6,17 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/progress"
 	"github.com/gofsdp/gofsdp/internal/redact"
 	"github.com/gofsdp/gofsdp/internal/samplelimit"
 	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 
-const (
-	// sampleBatch is the most held-out prompts that all ranks together answer at once. Each needs a KV cache.
-	sampleBatch     = 4
-	finishNotFinite = "not_finite"
-)
+// sampleBatch is the most held-out prompts that all ranks together answer at once. Each needs a KV cache.
+const sampleBatch = 4
 
 // heldOutPrompt is one of the prompts of train.sample.held_out.
 type heldOutPrompt struct {
@@ -44,8 +40,7 @@ func (p heldOutPrompt) tokenLimit() (int, string) {
 func (p *heldOutPrompt) matchLengths(tok *tokenizer.Tokenizer) {
 	if n := p.Tuned.Tokens; p.Tuned.FinishReason == finishTimeLimit && 0 < n && n < p.Base.Tokens {
 		ids := tok.Encode(nil, p.Base.Text)
-		text := strings.ToValidUTF8(string(tok.Decode(nil, ids[:min(n, len(ids))])), "\uFFFD")
-		p.Base = record.Reply{Text: text, Tokens: n, FinishReason: finishTimeLimit}
+		p.Base = record.Reply{Text: validText(tok, ids[:min(n, len(ids))]), Tokens: n, FinishReason: finishTimeLimit}
 	}
 }
 
@@ -60,13 +55,6 @@ func (r *Run) chooseSamples(log func(string, ...any)) {
 	if s.HeldOut == 0 {
 		return
 	}
-	decode := func(ids []int32) string {
-		var text []byte
-		for _, id := range ids {
-			text = append(text, tok.TokenBytes(id)...)
-		}
-		return strings.ToValidUTF8(string(text), "\uFFFD")
-	}
 	stops := r.Data.StopTokens()
 	for prompt, reply := range set.Exchanges() {
 		if n := r.openingTokens(reply); len(prompt)+n < set.Length() {
@@ -78,7 +66,7 @@ func (r *Run) chooseSamples(log func(string, ...any)) {
 		if end := slices.IndexFunc(reply, func(id int32) bool { return tok.IsStop(id) || slices.Contains(stops, id) }); end >= 0 {
 			reply = reply[:end]
 		}
-		sample := record.HeldOutSample{Prompt: decode(prompt), Expected: decode(reply)}
+		sample := record.HeldOutSample{Prompt: validText(tok, prompt), Expected: validText(tok, reply)}
 		r.samples = append(r.samples, heldOutPrompt{sample, prompt, samplelimit.ReplyTokens(s.Tokens, len(reply))})
 		if len(r.samples) == s.HeldOut {
 			return
@@ -156,88 +144,37 @@ func (r *Run) recordedSamples() (all []record.HeldOutSample) {
 }
 
 // answerSamples generates greedily, and stores each prompt's reply in its field on all ranks.
-// Prompt i is answered by rank i modulo their number.
+// Logits that are not finite are no error, because the losses decide whether a run has diverged.
 func (r *Run) answerSamples(ctx context.Context, when string, timer *passTimer, log func(string, ...any), field func(*heldOutPrompt) *record.Reply) error {
 	if len(r.samples) == 0 {
 		return nil
 	}
 	log("samples: answering %s %s", Number(len(r.samples), "held-out prompt"), when)
-	e, rank, ranks := r.Engine, r.Plan.Rank, r.Plan.Mesh.Size()
-	replies := make([]partialReply, len(r.samples))
-	var prompts [][]int32
-	var indexes []int // of prompts in r.samples
-	for i := rank; i < len(r.samples); i += ranks {
-		if limit, _ := r.samples[i].tokenLimit(); limit > 0 {
-			prompts, indexes = append(prompts, r.samples[i].ids), append(indexes, i)
-			replies[i].room = e.Plan.Decoding.CacheLen - len(r.samples[i].ids)
-		}
+	requests := make([]decode.Request, len(r.samples))
+	for i, p := range r.samples {
+		limit, _ := p.tokenLimit()
+		requests[i] = decode.Request{Prompt: p.ids, MaxTokens: limit}
 	}
-	greedy := newSampler(r.Data.Tokenizer, r.Data.StopTokens(), Sample{}, 0)
-	next := func(k int, logits []float32) (int32, bool) {
-		i := indexes[k]
-		limit, reason := r.samples[i].tokenLimit()
-		greedy.maxTokens = limit
-		id, more, err := greedy.next(&replies[i], logits, nil)
-		if err != nil { // the losses decide whether a run has diverged
-			replies[i].FinishReason = finishNotFinite
-		} else if replies[i].FinishReason == FinishLength {
-			replies[i].FinishReason = reason
-		}
-		return id, more
-	}
-	var failure error
-	proceed := func() (more bool) {
-		progress.Tick(ctx)
-		if stop, err := wished(ctx, e); err != nil || stop {
-			failure = stopped(ctx, err)
-			return false
-		}
-		more, failure = timer.allows(e)
-		return more
-	}
-	timer.resume()
-	err := e.Generate(prompts, next, proceed)
-	if err == nil {
-		err = failure
-	}
-	shortened, longest := 0, 0
-	for i := 0; err == nil && i < len(replies); i++ {
-		reply := field(&r.samples[i])
-		replies[i].FinishReason = cmp.Or(replies[i].FinishReason, finishTimeLimit)
-		if err = broadcastReply(e, i%ranks, record.Reply(replies[i].finish()), reply); reply.FinishReason == finishTimeLimit {
-			shortened, longest = shortened+1, max(longest, reply.Tokens)
-		}
-	}
+	g := newGenerator(r.Engine, r.Data.Tokenizer, r.Data.StopTokens(), Sample{})
+	timer.attach(g)
+	replies, err := g.RunSharded(ctx, requests)
 	if err != nil {
 		return fmt.Errorf("train.sample.held_out: %w", err)
+	}
+	shortened, longest := 0, 0
+	for i, reply := range replies {
+		ids, reason := reply.Content(), cmp.Or(reply.Finish, finishTimeLimit)
+		if reason == FinishLength {
+			_, reason = r.samples[i].tokenLimit()
+		}
+		if reason == finishTimeLimit {
+			shortened, longest = shortened+1, max(longest, len(ids))
+		}
+		*field(&r.samples[i]) = record.Reply{Text: validText(g.tok, ids), Tokens: len(ids), FinishReason: reason}
 	}
 	if shortened > 0 {
 		log("samples: shortened %d of %d replies to %s or fewer, because samples take at most %s; for whole replies, run gofsdp generate on the export",
 			shortened, len(replies), Number(longest, "token"), samplelimit.Rule)
 	}
 	return nil
-}
-
-// broadcastReply stores the reply of rank root in dst on every rank.
-func broadcastReply(e *fsdp.Engine, root int, reply record.Reply, dst *record.Reply) error {
-	var encoded []byte
-	if e.Plan.Rank == root {
-		encoded, _ = json.Marshal(reply) // strings and integers always encode
-	}
-	n, err := e.Total(float64(len(encoded)))
-	if err != nil {
-		return err
-	}
-	values := make([]float64, int(n))
-	for i, b := range encoded {
-		values[i] = float64(b)
-	}
-	if err := e.Sum(values); err != nil {
-		return err
-	}
-	encoded = encoded[:0]
-	for _, v := range values {
-		encoded = append(encoded, byte(v))
-	}
-	return json.Unmarshal(encoded, dst)
 }

@@ -36,7 +36,7 @@ func TestNonFiniteSampleIsNoError(t *testing.T) {
 	if err := r.Engine.Refresh(); err != nil {
 		t.Fatal(err)
 	}
-	if got, err := r.SampleAfter(t.Context(), nil); err != nil || got[0].Tuned.FinishReason != finishNotFinite {
+	if got, err := r.SampleAfter(t.Context(), nil); err != nil || got[0].Tuned.FinishReason != "not_finite" {
 		t.Errorf("got %+v, %v", got, err)
 	}
 }

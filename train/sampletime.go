@@ -6,6 +6,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/samplelimit"
+	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 
 // finishTimeLimit is the finish reason of a reply that LimitSamples has shortened.
@@ -39,13 +40,15 @@ type passTimer struct {
 	last        time.Time
 }
 
-// resume excludes the time since the last pass.
-func (t *passTimer) resume() { t.last = time.Time{} }
+// attach makes t limit g. The time since the last pass does not count.
+func (t *passTimer) attach(g *generator) {
+	t.last, g.Proceed = time.Time{}, func([]decode.Reply) (bool, error) { return t.allows(g.Engine) }
+}
 
 // allows reports whether every rank has time for one more pass. It is collective, and is called
-// before each pass and after the last. A nil timer has no limit.
+// before each pass and after the last.
 func (t *passTimer) allows(e *fsdp.Engine) (bool, error) {
-	if t == nil || t.limit == 0 {
+	if t.limit == 0 {
 		return true, nil
 	}
 	now := time.Now()

@@ -5,9 +5,11 @@ package decode
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/progress"
 )
 
@@ -35,6 +37,17 @@ const (
 )
 
 var finishCodes = []string{"", Stop, Complete, Length, Context, NotFinite}
+
+// ErrNotFinite reports logits or losses that are not finite.
+var ErrNotFinite = exit.WithCause(errors.New("the model's output is not finite: its weights contain NaN or overflow"), exit.CauseNotFinite)
+
+// Err returns ErrNotFinite if that ended the reply.
+func (r Reply) Err() error {
+	if r.Finish == NotFinite {
+		return ErrNotFinite
+	}
+	return nil
+}
 
 // Content returns the ids without the stop token.
 func (r Reply) Content() []int32 {

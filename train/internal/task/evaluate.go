@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -18,8 +17,6 @@ const (
 	wrongSamples = 5
 	logInterval  = 15 * time.Second
 )
-
-var errNotFinite = exit.WithCause(errors.New("the model's output is not finite: its weights contain NaN or overflow"), exit.CauseNotFinite)
 
 // Outcome is which examples one model answered correctly.
 type Outcome struct {

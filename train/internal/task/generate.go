@@ -2,7 +2,6 @@ package task
 
 import (
 	"context"
-	"math"
 	"slices"
 
 	"github.com/gofsdp/gofsdp/train/internal/decode"
@@ -35,7 +34,7 @@ func (t *Task) generate(ctx context.Context, g *group, examples []example, f rep
 		*r = reply{text: openThinkTag(prompt) + string(t.tok.Decode(nil, ids)), tokens: len(ids)}
 		switch generated[k].Finish {
 		case decode.NotFinite:
-			g.fail(errNotFinite)
+			g.fail(decode.ErrNotFinite)
 		case decode.Length:
 			r.cutOff = atTokenLimit
 		case decode.Context:
@@ -57,20 +56,3 @@ func byPrompt(examples []example) []int {
 	slices.SortStableFunc(order, func(a, b int) int { return slices.Compare(examples[a].PromptIDs, examples[b].PromptIDs) })
 	return order
 }
-
-// Argmax returns the first of the greatest logits. It is not finite if that logit is
-// infinite, or any is NaN.
-func Argmax(logits []float32) (id int32, isFinite bool) {
-	best := float32(math.Inf(-1))
-	for i, l := range logits {
-		if l <= best {
-			continue
-		}
-		if id, best = int32(i), l; math.IsNaN(float64(l)) {
-			break
-		}
-	}
-	return id, finite(float64(best))
-}
-
-func finite(x float64) bool { return !math.IsNaN(x) && !math.IsInf(x, 0) }

@@ -143,8 +143,8 @@ func (t *Task) choiceLosses(ctx context.Context, g *group) [][]float64 {
 				for _, l := range g.Losses()[k%seqs*seqLen+c.offset:][:c.length()] {
 					loss += float64(l)
 				}
-				if loss = g.broadcast(k/seqs, loss); !finite(loss) {
-					g.fail(errNotFinite)
+				if loss = g.broadcast(k/seqs, loss); math.IsNaN(loss) || math.IsInf(loss, 0) {
+					g.fail(decode.ErrNotFinite)
 				}
 				losses[c.example][c.index] = loss
 			}

@@ -84,18 +84,6 @@ func TestChoicesArePackedWithOnlyTheChoiceAsTargets(t *testing.T) {
 	}
 }
 
-func TestArgmax(t *testing.T) {
-	nan, inf := float32(math.NaN()), float32(math.Inf(1))
-	if id, finite := Argmax([]float32{-inf, -2, 3, 3, 1}); id != 2 || !finite {
-		t.Errorf("Argmax = %d, %v; want 2, true", id, finite)
-	}
-	for _, logits := range [][]float32{{nan, 1}, {1, nan, 2}, {1, inf}, {-inf, -inf}} {
-		if _, finite := Argmax(logits); finite {
-			t.Errorf("Argmax(%v) is finite", logits)
-		}
-	}
-}
-
 func TestConfidenceIntervals(t *testing.T) {
 	before := slices.Concat(slices.Repeat([]bool{true}, 5), make([]bool, 95))
 	after := slices.Concat(make([]bool, 80), slices.Repeat([]bool{true}, 20))
