@@ -242,13 +242,14 @@ func (r *preparedRank) resume() (done func()) {
 		return err
 	}
 	r.run.Resume = &train.Resume{
-		Summary: r.spec.Resume.summary(), TaskBefore: m.TaskBefore, BaseReplies: m.BaseReplies, Best: m.Best, Layout: m.Layout, Fresh: r.rec.Model.Weights == "fresh",
+		Summary: r.spec.Resume.summary(), Layout: m.Layout, Fresh: r.rec.Model.Weights == "fresh",
 		HasComputeWeights: reader.Has(trainstate.States[fsdp.ComputeWeights] + r.run.Plan.Trainable()[0].Name),
 		Read: func(s fsdp.State, param string, first int, dst []float32) error {
 			return read(trainstate.States[s]+param, first, dst)
 		},
-		ReadReference: func(dst []float32) error { return read(trainstate.ReferenceTensor, 0, dst) },
-		NewPairs:      r.run.Data.Train.HasPairs() && m.DataFingerprint != r.run.Data.Fingerprint,
+	}
+	for _, c := range r.components() {
+		c.restore(m, read, r.run.Resume)
 	}
 	if r.run.Resume.NewPairs {
 		r.closeCheckpoint = done

@@ -1,12 +1,19 @@
 package runner
 
-import "github.com/gofsdp/gofsdp/internal/planner/predict"
+import (
+	"context"
+	"errors"
 
-// limitSamples limits the samples by the predicted time of training. The prediction is optimistic:
-// it uses peakFLOPS, the measured peak of all ranks or 0, and the fast end of the links' range.
-func (r *preparedRank) limitSamples(peakFLOPS float64) {
+	"github.com/gofsdp/gofsdp/internal/planner/predict"
+	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train"
+)
+
+// sampleBefore answers the held-out prompts, limited by the predicted time of training. The prediction is
+// optimistic: it uses peakFLOPS, the measured peak of all ranks or 0, and the fast end of the links' range.
+func (r *preparedRank) sampleBefore(ctx context.Context, peakFLOPS float64) (err error) {
 	if r.cfg.Train.Sample.HeldOut == 0 {
-		return // other samples follow training
+		return nil // other samples follow training
 	}
 	profile := r.hardwareProfile()
 	if peak := peakFLOPS / float64(r.start.World); peak > 0 {
@@ -14,4 +21,33 @@ func (r *preparedRank) limitSamples(peakFLOPS float64) {
 	}
 	step, _ := predict.Range(r.run.Plan, profile, r.start.LocalRanks)
 	r.run.LimitSamples(step * float64(r.run.Work.Train.StepsOver(r.run.Data.Train)))
+	r.rec.HeldOutSamples, err = r.run.SampleBefore(ctx, r.printLine)
+	return err
+}
+
+// sampleAfter continues train.sample.prompts, and answers the held-out prompts again.
+func (r *preparedRank) sampleAfter(ctx context.Context, sum train.Summary) error {
+	r.run.LimitSamples(sum.Seconds)
+	for _, prompt := range r.cfg.Train.Sample.Prompts {
+		r.printf("\n--- %q continued:\n%s", prompt, prompt)
+		var sample []byte
+		err := r.run.Generate(ctx, prompt, func(piece []byte) {
+			sample = append(sample, piece...)
+			r.printf("%s", piece)
+		})
+		r.rec.Samples = append(r.rec.Samples, record.Sample{Prompt: prompt, Text: string(sample)})
+		r.printf("\n")
+		if errors.Is(err, train.ErrSampleShortened) {
+			r.printf("samples: %v\n", err)
+		} else if err != nil {
+			return err
+		}
+	}
+	var err error
+	if r.rec.HeldOutSamples, err = r.run.SampleAfter(ctx, r.printLine); errors.Is(err, context.Canceled) {
+		return err
+	} else if err != nil { // the model is already exported
+		r.logf("warning: the report will have no tuned replies: %s", oneLine(err))
+	}
+	return nil
 }

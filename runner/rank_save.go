@@ -186,24 +186,30 @@ func (s *saver) save(sum train.Summary, async bool) error {
 	if async && s.staging == nil {
 		s.staging, _ = s.run.Engine.NewStateCopy() // without the memory, training waits for the write
 	}
-	best := s.run.Best() // the next evaluation changes it
+	saved := savedState{tensors: map[string][]float32{}, Manifest: trainstate.Manifest{
+		Step: sum.Steps, Tokens: sum.Tokens, Examples: sum.Examples, FLOPs: sum.FLOPs, Seconds: sum.Seconds,
+		Metrics: map[string]float64{"loss": sum.Loss}, DataFingerprint: s.run.Data.Fingerprint,
+	}}
+	for _, c := range s.components() {
+		c.save(&saved)
+	}
 	if async = async && s.staging != nil; async {
 		err = s.staging.Capture()
 	} else {
-		s.write(sum, best, s.run.Engine.ReadState, start, 0)
+		s.write(sum, saved, s.run.Engine.ReadState, start, 0)
 	}
 	if err == nil {
 		err = s.place.Meet() // a slow disk must not count against the next collective
 	}
 	if pause := time.Since(start); async && err == nil {
-		s.writing.Go(func() { s.write(sum, best, s.staging.Read, start, pause) })
+		s.writing.Go(func() { s.write(sum, saved, s.staging.Read, start, pause) })
 	}
 	now := time.Now()
 	s.lastStep, s.pause, s.clock.since, s.clock.stepEnded = sum.Steps, now.Sub(start), now, now
 	return err
 }
 
-func (s *saver) ranges() (all []trainstate.Range) {
+func (s *saver) ranges(saved savedState) (all []trainstate.Range) {
 	for _, state := range s.run.Plan.States() {
 		for _, p := range s.run.Plan.Trainable() {
 			if first, n := s.run.Engine.Exclusive(p.Name); n > 0 {
@@ -211,8 +217,10 @@ func (s *saver) ranges() (all []trainstate.Range) {
 			}
 		}
 	}
-	if n := len(s.run.Reference()); n > 0 && s.start.Rank == 0 {
-		all = append(all, trainstate.Range{Tensor: trainstate.ReferenceTensor, Len: n})
+	for _, name := range slices.Sorted(maps.Keys(saved.tensors)) {
+		if n := len(saved.tensors[name]); n > 0 && s.start.Rank == 0 {
+			all = append(all, trainstate.Range{Tensor: name, Len: n})
+		}
 	}
 	return all
 }
@@ -220,12 +228,12 @@ func (s *saver) ranges() (all []trainstate.Range) {
 // stateReader reads the engine's state, or a copy of it.
 type stateReader func(s fsdp.State, param string, first int, dst []float32) error
 
-func (s *saver) source(read stateReader) trainstate.Source {
+func (s *saver) source(saved savedState, read stateReader) trainstate.Source {
 	block := make([]float32, trainstate.BlockLen)
 	return func(tensor string, first, n int) ([]float32, error) {
 		s.watchdog.tick()
-		if tensor == trainstate.ReferenceTensor {
-			return s.run.Reference()[first : first+n], nil
+		if values, ok := saved.tensors[tensor]; ok {
+			return values[first : first+n], nil
 		}
 		state, param, _ := strings.Cut(tensor, "/")
 		return block[:n], read(fsdp.State(slices.Index(trainstate.States[:], state+"/")), param, first, block[:n])
@@ -234,16 +242,12 @@ func (s *saver) source(read stateReader) trainstate.Source {
 
 // write stores the rank's files and reports them. A failure costs only this checkpoint.
 // pause is 0 if training waits for the write.
-func (s *saver) write(sum train.Summary, best []byte, read stateReader, start time.Time, pause time.Duration) {
-	ranges, src := s.ranges(), s.source(read)
-	shard := savedShard{Manifest: trainstate.Manifest{
-		Step: sum.Steps, Tokens: sum.Tokens, Examples: sum.Examples, FLOPs: sum.FLOPs, Seconds: sum.Seconds,
-		Metrics: map[string]float64{"loss": sum.Loss}, DataFingerprint: s.run.Data.Fingerprint,
-	}}
-	shard.TaskBefore, shard.Best, shard.ChatTemplateDigest = s.run.TaskBefore(), best, chatTemplateDigest(s.run)
+func (s *saver) write(sum train.Summary, saved savedState, read stateReader, start time.Time, pause time.Duration) {
+	ranges, src := s.ranges(saved), s.source(saved, read)
+	shard := savedShard{Manifest: saved.Manifest}
 	shard.OnlyNewest, shard.Final = s.checkpoints == keepNewest, !sum.Interrupted && (sum.StoppedEarly || sum.Steps == s.run.Work.Train.StepsOver(s.run.Data.Train))
 	shard.Adapter, shard.ExportRounding, shard.Layout = adapterState(s.run), s.cfg.Train.ExportRounding, s.run.Layout()
-	shard.Corrections, shard.HasStopTokens, shard.BaseReplies = s.run.Data.Corrections(), true, s.run.BaseReplies()
+	shard.Corrections, shard.HasStopTokens, shard.ChatTemplateDigest = s.run.Data.Corrections(), true, chatTemplateDigest(s.run)
 	if sum.Evaluated == sum.Steps && sum.HeldOut.Targets > 0 && sum.Finite() {
 		shard.Metrics["eval_loss"] = sum.HeldOut.Loss
 	}

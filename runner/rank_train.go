@@ -29,16 +29,7 @@ func (r *preparedRank) train(ctx context.Context, peakFLOPS float64, saver *save
 	r.start = r.session.Start() // a local session has a directory only now
 	r.flight.arm(r.start.Dir)
 	r.printf("%s: %s; results in %s\n", r.run.Model.Name, r.run.Outline(), r.storage.location())
-	if err = r.computeReference(ctx); err == nil {
-		r.timePhase(progress.Evaluation)
-		err = r.run.EvaluateTaskBefore(ctx, r.printLine)
-	}
-	if err == nil {
-		r.timePhase(progress.Samples)
-		r.limitSamples(peakFLOPS)
-		r.rec.HeldOutSamples, err = r.run.SampleBefore(ctx, r.printLine)
-	}
-	if errors.Is(err, context.Canceled) {
+	if err = r.beforeTraining(ctx, peakFLOPS); errors.Is(err, context.Canceled) {
 		r.printf("stopped before the first step\n")
 		return stopCause(ctx)
 	} else if err != nil {
@@ -109,21 +100,6 @@ func (r *preparedRank) train(ctx context.Context, peakFLOPS float64, saver *save
 		err = errors.Join(err, r.rec.Task.Err())
 	}
 	return err
-}
-
-// computeReference runs and times the objective's reference pass, if it has one and the checkpoint lacks its result.
-func (r *preparedRank) computeReference(ctx context.Context) error {
-	if r.closeCheckpoint != nil {
-		defer r.closeCheckpoint()
-	} else if r.run.Resume != nil {
-		return nil
-	}
-	began := time.Now()
-	if err := r.run.ComputeReference(ctx, r.printLine); err != nil || r.run.Reference() == nil {
-		return err
-	}
-	r.rec.Figures.ReferenceSeconds = record.Known(time.Since(began).Seconds())
-	return r.send(event{Record: &r.rec})
 }
 
 func (r *rank) printLine(format string, args ...any) { r.printf(format+"\n", args...) }
@@ -214,34 +190,7 @@ func (r *preparedRank) writeExports(sum train.Summary, finished bool) (where str
 // compares with the baseline.
 func (r *preparedRank) assess(ctx context.Context, sum train.Summary) error {
 	r.reportPhase("evaluate")
-	r.timePhase(progress.Samples)
-	r.run.LimitSamples(sum.Seconds)
-	for _, prompt := range r.cfg.Train.Sample.Prompts {
-		r.printf("\n--- %q continued:\n%s", prompt, prompt)
-		var sample []byte
-		err := r.run.Generate(ctx, prompt, func(piece []byte) {
-			sample = append(sample, piece...)
-			r.printf("%s", piece)
-		})
-		r.rec.Samples = append(r.rec.Samples, record.Sample{Prompt: prompt, Text: string(sample)})
-		r.printf("\n")
-		if errors.Is(err, train.ErrSampleShortened) {
-			r.printf("samples: %v\n", err)
-		} else if err != nil {
-			return err
-		}
-	}
-	var err error
-	if r.rec.HeldOutSamples, err = r.run.SampleAfter(ctx, r.printLine); errors.Is(err, context.Canceled) {
-		return err
-	} else if err != nil { // the model is already exported
-		r.logf("warning: the report will have no tuned replies: %s", oneLine(err))
-	}
-	r.timePhase(progress.Evaluation)
-	if r.rec.Task, err = r.run.EvaluateTask(ctx, r.printLine); r.rec.Task != nil {
-		err = r.place.Meet() // a missed threshold must not abort a peer's last collective
-	}
-	if err != nil {
+	if err := r.afterExport(ctx, sum); err != nil {
 		return err
 	}
 	if r.rec.InfrastructureOnly {

@@ -1,0 +1,106 @@
+package runner
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/gofsdp/gofsdp/internal/progress"
+	"github.com/gofsdp/gofsdp/internal/trainstate"
+	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train"
+)
+
+// component is a part of a run that has state besides the weights and the optimizer.
+type component struct {
+	// before precedes the first step of every attempt, and after follows the export, in reverse
+	// order. Both are collective and may be nil. Their time is charged to phase.
+	phase  string
+	before func(ctx context.Context, peakFLOPS float64) error
+	after  func(context.Context, train.Summary) error
+
+	// save runs between steps. Training must not change what it stores, which is written later.
+	save    func(*savedState)
+	restore func(from *trainstate.Manifest, read tensorReader, to *train.Resume)
+}
+
+// savedState is what the components put in a checkpoint.
+type savedState struct {
+	trainstate.Manifest
+	tensors map[string][]float32 // by name; identical on all ranks
+}
+
+type tensorReader func(tensor string, first int, dst []float32) error
+
+func (r *preparedRank) components() []component {
+	return []component{
+		{ // DPO's reference log-probabilities
+			phase: progress.Training, before: r.computeReference,
+			save: func(s *savedState) { s.tensors[trainstate.ReferenceTensor] = r.run.Reference() },
+			restore: func(m *trainstate.Manifest, read tensorReader, to *train.Resume) {
+				to.ReadReference = func(dst []float32) error { return read(trainstate.ReferenceTensor, 0, dst) }
+				to.NewPairs = r.run.Data.Train.HasPairs() && m.DataFingerprint != r.run.Data.Fingerprint
+			},
+		},
+		{ // task accuracy
+			phase: progress.Evaluation, before: r.evaluateTaskBefore, after: r.evaluateTask,
+			save:    func(s *savedState) { s.TaskBefore = r.run.TaskBefore() },
+			restore: func(m *trainstate.Manifest, _ tensorReader, to *train.Resume) { to.TaskBefore = m.TaskBefore },
+		},
+		{ // sample replies
+			phase: progress.Samples, before: r.sampleBefore, after: r.sampleAfter,
+			save:    func(s *savedState) { s.BaseReplies = r.run.BaseReplies() },
+			restore: func(m *trainstate.Manifest, _ tensorReader, to *train.Resume) { to.BaseReplies = m.BaseReplies },
+		},
+		{ // the best step, whose weights are a state of the engine
+			save:    func(s *savedState) { s.Best = r.run.Best() },
+			restore: func(m *trainstate.Manifest, _ tensorReader, to *train.Resume) { to.Best = m.Best },
+		},
+	}
+}
+
+func (r *preparedRank) beforeTraining(ctx context.Context, peakFLOPS float64) (err error) {
+	for _, c := range r.components() {
+		if err == nil && c.before != nil {
+			r.timePhase(c.phase)
+			err = c.before(ctx, peakFLOPS)
+		}
+	}
+	return err
+}
+
+func (r *preparedRank) afterExport(ctx context.Context, sum train.Summary) (err error) {
+	for _, c := range slices.Backward(r.components()) {
+		if err == nil && c.after != nil {
+			r.timePhase(c.phase)
+			err = c.after(ctx, sum)
+		}
+	}
+	return err
+}
+
+// computeReference runs and times the objective's reference pass, if it has one and the checkpoint lacks its result.
+func (r *preparedRank) computeReference(ctx context.Context, _ float64) error {
+	if r.closeCheckpoint != nil {
+		defer r.closeCheckpoint()
+	} else if r.run.Resume != nil {
+		return nil
+	}
+	began := time.Now()
+	if err := r.run.ComputeReference(ctx, r.printLine); err != nil || r.run.Reference() == nil {
+		return err
+	}
+	r.rec.Figures.ReferenceSeconds = record.Known(time.Since(began).Seconds())
+	return r.send(event{Record: &r.rec})
+}
+
+func (r *preparedRank) evaluateTaskBefore(ctx context.Context, _ float64) error {
+	return r.run.EvaluateTaskBefore(ctx, r.printLine)
+}
+
+func (r *preparedRank) evaluateTask(ctx context.Context, _ train.Summary) (err error) {
+	if r.rec.Task, err = r.run.EvaluateTask(ctx, r.printLine); r.rec.Task != nil {
+		err = r.place.Meet() // a missed threshold must not abort a peer's last collective
+	}
+	return err
+}
