@@ -71,7 +71,7 @@ func (s *suite) retryWithoutCheckpoints(t *testing.T) {
 	expect(t, s.run(t, "cd ~/wide; gofsdp deploy fetch run.yaml"), `the workers are gone`)
 	s.expectNoWorkers(t)
 
-	expect(t, s.start(t, command+" --set train.steps=3 --retry").wait(t, 0), `for the workers to return`, `the workers are gone`, `model: +runs/`, `deleted RayJob`)
+	expect(t, s.start(t, command+" --set train.steps=3 --set run.checkpoint.allow_changes=train.steps --retry").wait(t, 0), `for the workers to return`, `the workers are gone`, `model: +runs/`, `deleted RayJob`)
 	expect(t, s.run(t, "cat ~/wide/runs/*/config.yaml"), `every: "?off`)
 	s.awaitNoPods(t, "gofsdp-run")
 }
