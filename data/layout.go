@@ -25,13 +25,14 @@ type layout struct {
 
 // decoder detects and decodes the layout of rows.
 type decoder struct {
-	settings  Settings
-	layouts   []layout // candidates, in order of precedence
-	columns   []string // all that may be used
-	templates rowTemplates
-	chat      func() (*chat.Template, error) // loads on first use
-	endToken  string                         // text of the end-of-text token, if known
-	wholeRows bool                           // the caller needs all columns of a row
+	settings   Settings
+	layouts    []layout // candidates, in order of precedence
+	columns    []string // all that may be used
+	templates  rowTemplates
+	chat       func() (*chat.Template, error) // loads on first use
+	endToken   string                         // text of the end-of-text token, if known
+	wholeRows  bool                           // the caller needs all columns of a row
+	unanswered bool                           // a row may lack its answer
 	corrections
 
 	cells        chat.Columns            // of the current row
@@ -218,6 +219,14 @@ func (x *decoder) text(d *document, column string) (string, error) {
 	return d.row.Text(column)
 }
 
+// answerText is text for a column that holds an answer.
+func (x *decoder) answerText(d *document, column string) (string, error) {
+	if x.unanswered && x.cells.Get(column).Type == gjson.Null {
+		return "", nil
+	}
+	return x.text(d, column)
+}
+
 // isDecoded reports whether v.Str is what rows.Row.Text would return.
 func isDecoded(v gjson.Result) bool {
 	return v.Type == gjson.String && (!strings.Contains(v.Str, "\uFFFD") || isRendered(v))
@@ -225,7 +234,7 @@ func isDecoded(v gjson.Result) bool {
 
 func (x *decoder) decodeColumns(d *document, promptColumn, completionColumn string) error {
 	prompt, promptErr := x.text(d, promptColumn)
-	completion, err := x.text(d, completionColumn)
+	completion, err := x.answerText(d, completionColumn)
 	x.setPair(d, prompt, completion)
 	return cmp.Or(promptErr, err)
 }

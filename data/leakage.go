@@ -178,7 +178,7 @@ func indexTask(ctx context.Context, s Settings, task TaskRows, templateDir strin
 		return x
 	}
 	c.log, x.files, x.words = orDiscard(nil), c.files, map[uint64]bool{}
-	c.expectAnswers()
+	c.expectQuestions(false)
 	numbers := map[string]int{}
 	add := func(d *document) {
 		n, known := numbers[d.row.Where()]

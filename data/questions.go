@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"iter"
 	"slices"
-	"strings"
 
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
@@ -36,6 +35,18 @@ type Question struct {
 // training. The columns prompt or question, with answer, are accepted too, and so are
 // preference pairs, whose chosen answer is the right one. An error ends the sequence.
 func Questions(ctx context.Context, s Settings, t *tokenizer.Tokenizer) iter.Seq2[Question, error] {
+	return QuestionReader{}.Read(ctx, s, t)
+}
+
+// QuestionReader is Questions with options.
+type QuestionReader struct {
+	Style chat.Style
+	// Unanswered also accepts rows without an answer, and chats that do not end with one.
+	Unanswered bool
+}
+
+// Read streams the questions of s.Path.
+func (r QuestionReader) Read(ctx context.Context, s Settings, t *tokenizer.Tokenizer) iter.Seq2[Question, error] {
 	s.Sources, s.Validation, s.MaxBytes, s.Holdout = nil, nil, 0, holdOutAll
 	if s.Template.Completion != "" {
 		s.Template.Chosen, s.Template.Rejected = "", ""
@@ -46,9 +57,9 @@ func Questions(ctx context.Context, s Settings, t *tokenizer.Tokenizer) iter.Seq
 			yield(Question{}, err)
 			return
 		}
-		c.expectAnswers()
+		c.expectQuestions(r.Unanswered)
 		err = c.each(ctx, func(d *document) error {
-			q, err := c.question(d, t)
+			q, err := r.question(c, d, t)
 			if err != nil {
 				return s.rejectRow(err)
 			}
@@ -63,14 +74,11 @@ func Questions(ctx context.Context, s Settings, t *tokenizer.Tokenizer) iter.Seq
 	}
 }
 
-// expectAnswers replaces the plain-text layout with those of common task files.
-func (x *decoder) expectAnswers() {
-	x.wholeRows = true
+// expectQuestions replaces the plain-text layout with those of common task files.
+func (x *decoder) expectQuestions(unanswered bool) {
+	x.wholeRows, x.unanswered = true, unanswered
 	x.layouts = slices.DeleteFunc(x.layouts, func(l layout) bool { return l.name == "text" })
-	for _, prompt := range []string{"prompt", "question"} {
-		l := layout{prompt + "_answer", []string{prompt, "answer"}, func(d *document) error { return x.decodeColumns(d, prompt, "answer") }}
-		x.layouts, x.columns = append(x.layouts, l), append(x.columns, l.columns...)
-	}
+	x.addTaskLayouts("answer")
 	for i, l := range x.layouts {
 		if l.name == "messages" || l.name == "sharegpt" { // their column may be the prompt of a pair
 			x.layouts[i].decode = func(d *document) error {
@@ -86,9 +94,28 @@ func (x *decoder) expectAnswers() {
 			x.layouts, x.columns = append(x.layouts, l), append(x.columns, l.columns...)
 		}
 	}
+	if unanswered {
+		x.addTaskLayouts()
+	}
 }
 
-func (c *corpus) question(d *document, t *tokenizer.Tokenizer) (Question, error) {
+// addTaskLayouts accepts a prompt or question column beside the given ones.
+func (x *decoder) addTaskLayouts(beside ...string) {
+	for _, prompt := range []string{"prompt", "question"} {
+		l := layout{prompt + "_answer", append([]string{prompt}, beside...), func(d *document) error { return x.decodeTaskRow(d, prompt) }}
+		x.layouts, x.columns = append(x.layouts, l), append(x.columns, l.columns...)
+	}
+}
+
+func (x *decoder) decodeTaskRow(d *document, prompt string) error {
+	if hasMessageKeys(chat.EmbeddedJSON(x.cells.Get(prompt)).Get("0")) {
+		return x.decodeMessages(d, prompt)
+	}
+	return x.decodeColumns(d, prompt, "answer")
+}
+
+// question is the one way from a row to its prompt. It uses the decoder and the rendering of training.
+func (r QuestionReader) question(c *corpus, d *document, t *tokenizer.Tokenizer) (Question, error) {
 	q := Question{Where: d.row.Where(), Row: d.row.JSON(), Prompt: d.prompt, Answer: d.text}
 	switch d.kind {
 	case plainText:
@@ -104,22 +131,22 @@ func (c *corpus) question(d *document, t *tokenizer.Tokenizer) (Question, error)
 	if err != nil {
 		return q, err
 	}
-	for i, m := range slices.Backward(d.chat.Messages) {
+	messages := d.chat.Messages
+	if r.Unanswered && messages[len(messages)-1].Role != chat.Assistant {
+		messages = append(messages, chat.Message{Role: chat.Assistant})
+	}
+	_, choices := c.cells.Find("choices")
+	r.Style.Choices = r.Style.Scored && !chat.IsEmpty(choices)
+	for i, m := range slices.Backward(messages) {
 		if m.Role == chat.Assistant {
-			before, through := d.chat, d.chat
-			before.Messages, through.Messages = d.chat.Messages[:i], d.chat.Messages[:i+1]
-			if q.Prompt, err = template.Prompt(before); err != nil {
+			d.chat.Messages = messages[:i+1]
+			split, err := template.Question(d.chat, r.Style)
+			if err != nil {
 				return q, d.row.Bad(err)
 			}
-			q.DirectPrompt, q.ThinkingPrompt = template.SwitchedPrompts(before)
-			full, _ := template.Render(through, false)
-			for _, prompt := range []string{q.ThinkingPrompt, q.Prompt} {
-				if prompt != "" && strings.HasPrefix(full, prompt) {
-					q.Reply = full[len(prompt):]
-				}
-			}
-			q.HasReasoning, q.ToolCalls, q.Tools = m.HasReasoning(), m.Calls(), d.chat.Tools
-			q.Chat, q.Answer, q.PromptIDs = true, m.Content, t.Encode(nil, q.Prompt)
+			q.Prompt, q.Reply, q.DirectPrompt, q.ThinkingPrompt = split.Prompt+split.Preamble, split.Reply, split.Direct, split.Thinking
+			q.PromptIDs = t.Encode(t.Encode(nil, split.Prompt), split.Preamble) // separately, as in training
+			q.Chat, q.Answer, q.HasReasoning, q.ToolCalls, q.Tools = true, m.Content, m.HasReasoning(), m.Calls(), d.chat.Tools
 			return q, nil
 		}
 	}

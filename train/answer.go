@@ -13,7 +13,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
-	"github.com/gofsdp/gofsdp/train/internal/task"
 )
 
 // Answer replies to every row of a dataset by continuous batching, up to batch rows at once.
@@ -24,7 +23,7 @@ func (in Inference) Answer(ctx context.Context, rows data.Settings, batch int, s
 	var questions []data.Question
 	m, err := in.open(func(o *fsdp.Options, tok *tokenizer.Tokenizer) error {
 		longest := 0
-		for q, err := range task.Prompts(ctx, rows, tok) {
+		for q, err := range (data.QuestionReader{Unanswered: true}).Read(ctx, rows, tok) {
 			if err != nil {
 				return err
 			}

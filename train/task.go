@@ -76,8 +76,9 @@ func (s TaskSettings) load(ctx context.Context, rows data.Settings, tok *tokeniz
 	if err != nil {
 		return nil, err
 	}
-	t, err := task.New(data.Questions(ctx, rows, tok), tok, task.Options{
-		Limit: s.Limit, ChatTemplate: rows.ChatTemplate, Stops: stops, Pattern: pattern, MaxNewTokens: s.MaxNewTokens, Think: s.Think, Trained: thinking,
+	reader := data.QuestionReader{Style: chat.Style{Trained: thinking, Scored: true, Think: s.Think}}
+	t, err := task.New(reader.Read(ctx, rows, tok), tok, task.Options{
+		Limit: s.Limit, ChatTemplate: rows.ChatTemplate, Stops: stops, Pattern: pattern, MaxNewTokens: s.MaxNewTokens, Think: s.Think,
 	})
 	if err != nil {
 		return nil, err

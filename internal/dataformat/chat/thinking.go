@@ -86,9 +86,9 @@ func (t *Template) Prompt(c Conversation) (string, error) {
 	return t.Render(c, true)
 }
 
-// SwitchedPrompts returns the prompt with thinking off and on. Both are empty if the template has
+// switchedPrompts returns the prompt with thinking off and on. Both are empty if the template has
 // no such switch.
-func (t *Template) SwitchedPrompts(c Conversation) (off, on string) {
+func (t *Template) switchedPrompts(c Conversation) (off, on string) {
 	if t.SwitchesThinking() {
 		c.thinking = ThinkingOff
 		off, _ = t.Render(c, true)

@@ -69,8 +69,8 @@ func (t *Task) advise(ctx context.Context, g *group, replies []reply, wrong []in
 func (t *Task) withoutEmptyThinkBlocks(examples []example) (_ []example, differs bool) {
 	examples = slices.Clone(examples)
 	for i, x := range examples {
-		if x.thinkPrompt != "" {
-			examples[i].Prompt, examples[i].PromptIDs, differs = x.thinkPrompt, t.tok.Encode(nil, x.thinkPrompt), true
+		if x.ThinkingPrompt != "" && x.ThinkingPrompt != x.Prompt {
+			examples[i].Prompt, examples[i].PromptIDs, differs = x.ThinkingPrompt, t.tok.Encode(nil, x.ThinkingPrompt), true
 		}
 	}
 	return examples, differs

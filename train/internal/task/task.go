@@ -52,8 +52,6 @@ type example struct {
 	answerLen int
 	// expected is the row's answer before the pattern is applied.
 	expected string
-	// thinkPrompt is the prompt without the template's empty think block; "" if it has none.
-	thinkPrompt string
 }
 
 // Options select a task's rows and how answers are generated.
@@ -66,8 +64,7 @@ type Options struct {
 
 	Pattern      *regexp.Regexp // extracts the answer from a reply and from a row; may be nil
 	MaxNewTokens int            // of a reply, with its reasoning; 0 derives it from the rows
-	Think        bool           // leave the template's empty think block out of prompts
-	Trained      chat.Thinking  // of the data that the model is being trained on, in place of what its files record
+	Think        bool           // the prompts leave room for reasoning
 }
 
 // New reads and tokenizes a task. It is multiple choice if the rows have a
@@ -103,8 +100,15 @@ func New(questions iter.Seq2[data.Question, error], tok *tokenizer.Tokenizer, o 
 	if t.MultipleChoice() && (o.Pattern != nil || o.MaxNewTokens > 0 || o.Think) {
 		return nil, errors.New("the rows have choices, which are scored without generating; leave out the answer pattern, the limit on new tokens and think")
 	}
-	if err := t.applyTemplate(o); err != nil || t.MultipleChoice() {
-		return t, err
+	if t.MultipleChoice() {
+		return t, nil
+	}
+	if t.HasChats() {
+		template, err := chat.LoadFrom(o.ChatTemplate, tok.Dir())
+		if err != nil {
+			return nil, err
+		}
+		t.stops = slices.Concat(t.stops, template.StopTokens(tok))
 	}
 	return t, t.readAnswers(o)
 }
@@ -149,6 +153,11 @@ var gsm8kAnswer = regexp.MustCompile(`\n#### .+\s*$`)
 // MultipleChoice reports whether Evaluate needs a plan with Eval. Otherwise it
 // needs one with Decoding.
 func (t *Task) MultipleChoice() bool { return t.answerForm != "" }
+
+// HasChats reports whether any prompt was rendered with the chat template.
+func (t *Task) HasChats() bool {
+	return slices.ContainsFunc(t.examples, func(x example) bool { return x.Chat })
+}
 
 // Length returns the longest sequence that Evaluate can use, in tokens.
 func (t *Task) Length() (n int) {

@@ -1,0 +1,81 @@
+package chat
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+)
+
+// Style selects the prompt of a Question. The zero value gives the one that a server renders.
+type Style struct {
+	Trained Thinking // of the data that the model is being trained on, in place of what its files record
+	Scored  bool     // the reply is compared with the answer, so the model reasons only if that does
+	Think   bool     // the model may reason in any case
+	Choices bool     // the answer must follow the prompt directly
+}
+
+// Question is a chat that is split before its last message.
+type Question struct {
+	Prompt string
+	// Preamble is template text that a scored prompt is extended with, such as an empty think block.
+	Preamble string
+	Reply    string // what the template prints after Prompt; may be empty
+	// Direct and Thinking are the prompt without and with room for reasoning. Each may be empty.
+	Direct, Thinking string
+}
+
+// Question splits a chat whose last message is the answer, which is empty if it is unknown.
+func (t *Template) Question(c Conversation, s Style) (q Question, err error) {
+	last, history, mode := len(c.Messages)-1, c, t.thinking
+	history.Messages = c.Messages[:last]
+	switch answer, trained := c.Messages[last], cmp.Or(s.Trained, t.Thinking()); {
+	case s.Choices:
+		mode = ThinkingOff
+	case s.Think:
+		mode = ThinkingOn
+	case trained == ThinkingOn || trained == ThinkingOff:
+		mode = trained
+	case s.Scored || trained == ThinkingMixed && (answer.Content != "" || answer.callsTools()):
+		mode = t.ReplyThinking(c, last)
+	}
+	var preamble string
+	if q.Prompt, preamble, err = t.trainedPrompt(history, mode); err != nil {
+		return q, err
+	}
+	q.Direct, q.Thinking = t.switchedPrompts(history)
+	full, _ := t.Render(c, false)
+	for _, prompt := range []string{q.Thinking, q.Prompt} {
+		if prompt != "" && strings.HasPrefix(full, prompt) {
+			q.Reply = full[len(prompt):]
+		}
+	}
+	switch isThinkBlock := strings.Contains(strings.ToLower(preamble), "/think"); {
+	case strings.TrimSpace(preamble) == "": // it belongs to the answer's first token
+	case s.Choices || s.Scored && q.Direct == "" && strings.HasPrefix(q.Reply, preamble) && !(s.Think && isThinkBlock):
+		if q.Preamble = preamble; isThinkBlock {
+			q.Thinking = q.Prompt
+		}
+	}
+	return q, nil
+}
+
+// trainedPrompt returns the prompt that training gives a reply to c, and the template's text between
+// that and an answer without reasoning. Where training has none, it is the generation prompt.
+func (t *Template) trainedPrompt(c Conversation, mode Thinking) (prompt, preamble string, err error) {
+	const marker = "PROBE-ANSWER"
+	c.thinking, c.pairThinking = mode, mode
+	probe := c
+	probe.Messages = append(slices.Clip(c.Messages), Message{Role: Assistant, Content: marker})
+	r, err := t.Trace(probe)
+	if err == nil {
+		_, err = r.Spans()
+	}
+	if err == nil && (mode != "" || !t.SwitchesThinking()) {
+		reply, _ := r.Reply(len(c.Messages)) // empty after an error
+		if preamble, _, found := strings.Cut(reply.Text[reply.Start:], marker); found && !reply.Unprompted {
+			return reply.Text[:reply.Start], preamble, nil
+		}
+	}
+	prompt, err = t.Render(c, true)
+	return prompt, "", err
+}
