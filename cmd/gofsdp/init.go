@@ -53,6 +53,7 @@ func (c *initCommand) writeStarter(a *app) error {
 	if err := c.write(a, cfg.YAML()); err != nil {
 		return err
 	}
+	cfg.NoteClusterJob()
 	if c.File == "-" {
 		return cfg.WriteNextSteps(a.err, "")
 	}

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/gofsdp/gofsdp/internal/adapter"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
@@ -34,9 +33,10 @@ const (
 // Job is a planned run with its surroundings. Sizes are in bytes.
 type Job struct {
 	autoplan.Problem
-	Chosen  predict.Candidate // a full plan
-	Cluster bool              // it runs as a RayJob, not on this machine
-	CPUs    int               // of a node
+	Chosen       predict.Candidate // a full plan
+	Cluster      bool              // it runs as a RayJob, not on this machine
+	KeepsWorkers bool              // during the fetch
+	CPUs         int               // of a node
 	// RAM is that of a node, or 0 if unknown. Its ranks take UsedRAM.
 	RAM, UsedRAM int64
 
@@ -81,7 +81,7 @@ func (e *estimator) add(name string, seconds float64, format string, args ...any
 	if seconds == 0 {
 		return
 	}
-	p := Phase{name, seconds, e.out.GPUs > 0 && name != Fetch, fmt.Sprintf(format, args...)}
+	p := Phase{name, seconds, e.out.GPUs > 0 && (name != Fetch || e.KeepsWorkers), fmt.Sprintf(format, args...)}
 	if e.out.Phases, e.out.Seconds = append(e.out.Phases, p), e.out.Seconds+seconds; p.HoldsGPUs {
 		e.out.GPUSeconds += seconds
 	}
@@ -174,7 +174,7 @@ func (e *estimator) evaluation(g autoplan.GenerationTime) {
 func (e *estimator) samples(g autoplan.GenerationTime) {
 	var parts []string
 	if n := e.volume.Samples.Count; n > 0 {
-		parts = append(parts, fmt.Sprintf("%s, twice, with up to %s", text.Count(n, "held-out prompt"), text.Count(g.ReplyTokens, "new token")))
+		parts = append(parts, fmt.Sprintf("%s, twice, with time for %s each", text.Count(n, "held-out prompt"), text.Count(g.ReplyTokens, "new token")))
 	}
 	if n := len(e.Config.Train.Sample.Prompts); n > 0 {
 		parts = append(parts, text.Count(n, "prompt")+" to continue")
@@ -227,12 +227,11 @@ func (e *estimator) checkpoints() {
 func (e *estimator) export() {
 	bytes, plan, what, cost := float64(e.ExportBytes), e.Chosen.Plan, "the model", exportCost
 	if plan.Adapter != nil {
-		if what = "the adapter"; e.ExportBytes > 4*adapter.TrainableParams(plan.Adapter, plan.Model) {
-			if what += " and the merged model"; plan.Adapter.NF4 {
-				cost = exportNF4Cost
-			}
-		} else if e.Config.Train.LoRA.Merge {
-			what += "; a head with more disk than AWS's example also exports the merged model"
+		what = "the adapter"
+	}
+	if plan.Adapter != nil && e.Config.Train.LoRA.Merge {
+		if what += " and, if the disk has room, the merged model"; plan.Adapter.NF4 {
+			cost = exportNF4Cost
 		}
 	}
 	seconds := max(bytes/e.out.rate(diskRate), bytes*e.out.rate(cost)/float64(e.CPUs))
@@ -250,15 +249,15 @@ func (e *estimator) deliver() {
 		e.out.Storage = Disk // there is no head
 		return
 	}
-	seconds := bytes / e.out.rate(fetchRate)
 	switch e.Results {
 	case S3:
 		e.out.HeadDisk = e.ExportBytes
 	case Head:
 		e.out.HeadDisk = e.PeakBytes
 	}
-	if e.Results != S3 {
-		seconds += read // the head hashes each file before it sends it
+	detail := "the export to this machine, after the workers are released"
+	if e.KeepsWorkers {
+		detail = "the export to this machine"
 	}
-	e.add(Fetch, seconds, "the export to this machine, after the workers are released")
+	e.add(Fetch, bytes/e.out.rate(fetchRate), "%s", detail)
 }

@@ -3,8 +3,10 @@ package planreport
 import (
 	"fmt"
 	"io"
+	"iter"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/jobtime"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 )
@@ -20,9 +22,9 @@ type compressionGain struct {
 
 // predictCompression tries the formats that the run's plan supports and has memory for. It compares
 // sketches, which are cheap and err alike.
-func (r *Report) predictCompression(search predict.Search) (gains []compressionGain) {
+func predictCompression(plan *fsdp.Plan, search predict.Search) (gains []compressionGain) {
 	step := func(c fsdp.Compression) (seconds float64, ok bool) {
-		o := r.plan.Options
+		o := plan.Options
 		o.Compress = c
 		sketch, err := fsdp.Sketch(o)
 		if err != nil || search.Fill(sketch) > 1 {
@@ -30,7 +32,7 @@ func (r *Report) predictCompression(search predict.Search) (gains []compressionG
 		}
 		return predict.Replay(sketch, search.Hardware, search.RanksPerNode).Step, true
 	}
-	now, fits := step(r.plan.Compress)
+	now, fits := step(plan.Compress)
 	try := func(c fsdp.Compression) bool {
 		seconds, ok := step(c)
 		if !ok || now/seconds < minCompressionGain {
@@ -45,13 +47,31 @@ func (r *Report) predictCompression(search predict.Search) (gains []compressionG
 		return true
 	}
 	switch {
-	case !fits || r.plan.Mesh.Size() == 1:
+	case !fits || plan.Mesh.Size() == 1:
 	case try(fsdp.Compression{Weights: "int8", Gradients: "int8"}):
 		try(fsdp.Compression{Weights: "int4", Gradients: "int8"})
 	default:
 		try(fsdp.Compression{Weights: "none", Gradients: "int8"})
 	}
 	return gains
+}
+
+// Compressed yields the job with each compression that speeds up its plan, from the mildest on,
+// and the assignments that select it.
+func Compressed(job jobtime.Job) iter.Seq2[[]string, jobtime.Job] {
+	return func(yield func([]string, jobtime.Job) bool) {
+		search, err := job.Search()
+		if err != nil {
+			return
+		}
+		for _, gain := range predictCompression(job.Chosen.Plan, search) {
+			faster := job
+			faster.Chosen.Prediction.Step /= gain.Speedup
+			if !yield(gain.Set, faster) {
+				return
+			}
+		}
+	}
 }
 
 func (r *Report) writeCompression(w io.Writer) {

@@ -12,12 +12,10 @@ import (
 	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/internal/layout"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/model"
 )
-
-// cpusPerGPU is what a worker pod of the published example requests.
-const cpusPerGPU = 10
 
 // EstimateJob predicts a RayJob by phase. cfg has been through workload.Render. It fails if the
 // model cannot be read on this machine, or the run does not fit its hardware profile.
@@ -27,25 +25,26 @@ func EstimateJob(ctx context.Context, cfg *config.Config, sources map[string]con
 		return jobtime.Estimate{}, err
 	}
 	r.OnCluster(o)
-	job, err := r.clusterJob()
+	job, err := r.clusterJob(predict.Search.Best)
 	if err != nil {
 		return jobtime.Estimate{}, err
 	}
 	return job.Estimate(), ctx.Err()
 }
 
-// ClusterJob plans the RayJob of EstimateJob for a caller that has read the model and the data.
-func ClusterJob(cfg config.Config, sources map[string]config.Source, src model.Source, v autoplan.Volume) (jobtime.Job, error) {
+// RoughJob plans the RayJob of EstimateJob with a quicker search, for a caller that has read the
+// model and the data.
+func RoughJob(cfg config.Config, sources map[string]config.Source, src model.Source, v autoplan.Volume) (jobtime.Job, error) {
 	r := newReport(cfg, sources, src, func() autoplan.Volume { return v })
 	r.OnCluster(deploy.Options{})
-	return r.clusterJob()
+	return r.clusterJob(predict.Search.Rough)
 }
 
 // OnCluster makes the report describe a RayJob with these options.
 func (r *Report) OnCluster(o deploy.Options) { r.cluster = &o }
 
-func (r *Report) clusterJob() (job jobtime.Job, err error) {
-	profile, err := workload.Profile(r.cfg.Scaling)
+func (r *Report) clusterJob(choose func(predict.Search) (predict.Candidate, error)) (job jobtime.Job, err error) {
+	profile, err := workload.Profile(r.cfg.Scaling, *r.cluster)
 	if err != nil {
 		return job, err
 	}
@@ -56,7 +55,7 @@ func (r *Report) clusterJob() (job jobtime.Job, err error) {
 	if err != nil {
 		return job, err
 	}
-	if r.chosen, err = search.Best(); err != nil {
+	if r.chosen, err = choose(search); err != nil {
 		return job, err
 	}
 	r.plan = r.chosen.Plan
@@ -74,8 +73,13 @@ func (r *Report) job() jobtime.Job {
 		RAM: cmp.Or(host.limit, r.problem.Hardware.HostMemory), UsedRAM: host.need, Source: jobtime.Disk, Results: jobtime.Disk,
 	}
 	if j.Cluster {
-		if j.CPUs = r.ranksPerNode() * cpusPerGPU; r.device.GPUs == nil {
-			j.CPUs = r.ranksPerNode() * max(r.cfg.Scaling.Threads, 1)
+		j.CPUs, j.KeepsWorkers = r.ranksPerNode()*max(r.cfg.Scaling.Threads, 1), r.cluster.KeepCluster || r.cluster.RayCluster != ""
+		if r.device.GPUs != nil {
+			instance, known := workload.Instance(r.cfg.Scaling, *r.cluster)
+			pod := instance.Share(r.ranksPerNode())
+			if j.CPUs = pod.CPUs; known || r.cfg.Scaling.Hardware == "" {
+				j.RAM = max(int64(pod.MemoryGiB)<<30, j.UsedRAM)
+			}
 		}
 		if j.Results = jobtime.Head; workload.ResultsOnVolume(r.cfg, *r.cluster) {
 			j.Results = jobtime.Claim
@@ -84,7 +88,7 @@ func (r *Report) job() jobtime.Job {
 	if store.IsURI(r.cfg.Run.StoragePath) {
 		j.Results = jobtime.S3
 	}
-	j.CheckpointBytes, j.ExportBytes, j.PeakBytes = workload.ResultSizes(*r.cfg, r.plan, src, j.Cluster && j.Results != jobtime.Claim)
+	j.CheckpointBytes, j.ExportBytes, j.PeakBytes = workload.ResultSizes(*r.cfg, r.plan, src)
 
 	switch {
 	case src.HasWeights && !j.Cluster: // any download is cached

@@ -76,7 +76,7 @@ func (r *Report) choosePlan() error {
 	for _, c := range all {
 		r.predictions = append(r.predictions, r.newPrediction(c))
 	}
-	r.compression = r.predictCompression(search)
+	r.compression = predictCompression(r.plan, search)
 	return nil
 }
 

@@ -5,6 +5,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/adapter"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/text"
 )
 
 const (
@@ -13,6 +14,9 @@ const (
 	maxUnquantizedParams = 40e9
 	// Above this size, a bf16 base is too large for each 24 GB GPU to hold a copy.
 	maxReplicatedParams = 9e9
+	// Above this size, a merged model takes over five minutes to export and fetch.
+	maxMergedParams = 3.5e9
+	mergeCommand    = "gofsdp checkpoint export runs/NAME merged --precision bf16"
 	// The default cluster is two g6.12xlarge. With the optimizer offloaded, each of their GPUs and its
 	// share of the RAM hold this many trained parameters.
 	defaultGPUs, maxTrainedParamsPerGPU = 8, 2.5e9
@@ -32,8 +36,16 @@ func (m *baseModel) gathersExperts() bool {
 	return m.Config.Experts.Count > 0 && m.Config.NumParams() > maxReplicatedParams
 }
 
+// defersMerge reports whether a run with adapters leaves the merge for later.
+func (c *Config) defersMerge() bool {
+	return c.model.Config.NumParams() > maxMergedParams && !c.fixed["train.lora.merge"]
+}
+
 // useLoRA changes the configuration to train adapters. asked is false if needsLoRA decided it.
 func (c *Config) useLoRA(asked bool) error {
+	if c.defersMerge() {
+		c.set("train.lora.merge", false, "saves exporting and fetching %s; to merge later: %s", text.Bytes(2*c.model.Config.NumParams()), mergeCommand)
+	}
 	switch m := c.model; {
 	case m.isAdapter: // it is trained further as it is
 		return nil

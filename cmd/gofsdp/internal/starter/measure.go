@@ -12,6 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/text"
 	"github.com/gofsdp/gofsdp/train"
@@ -131,7 +132,11 @@ func (c *Config) measure(ctx context.Context, m *baseModel, log func(string, ...
 	if d, err = r.pack(ctx, &s); err != nil {
 		return s, err
 	}
-	s.samples = countSamples(d.HeldOut)
+	sampled := c.cfg
+	if sampled.Data = r.settings; !c.fixed["train.sample.held_out"] {
+		sampled.Train.Sample.HeldOut = maxSamples
+	}
+	s.volume = autoplan.MeasureVolume(ctx, sampled, d)
 	if s.examples {
 		saving := 100 * float64(d.Train.SavedTokens()) / float64(d.Train.Tokens())
 		c.set("data.share_prefixes", true, "computes a common prefix once per sequence; saves %s%.0f%% of the tokens", s.about(), saving)
@@ -156,17 +161,6 @@ func (c *Config) measure(ctx context.Context, m *baseModel, log func(string, ...
 
 // maxSamples is the value of train.sample.held_out if the data has that many prompts.
 const maxSamples = 4
-
-// countSamples counts the distinct prompts of a dataset, up to maxSamples.
-func countSamples(set *data.Dataset) int {
-	seen := map[string]bool{}
-	for prompt := range set.Exchanges() {
-		if seen[fmt.Sprint(prompt)] = true; len(seen) == maxSamples {
-			break
-		}
-	}
-	return len(seen)
-}
 
 // pack opens the data with the survey's sizes and counts its sequences. It shortens
 // them if they hold more examples than estimated, as with many different prefixes.

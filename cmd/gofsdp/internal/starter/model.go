@@ -24,6 +24,7 @@ import (
 type baseModel struct {
 	model.Source
 	tokenizer  *tokenizer.Tokenizer // nil if it has none
+	local      string               // its name on this machine
 	pretrained bool
 	isAdapter  bool // Source is its base
 }
@@ -35,7 +36,7 @@ func openModel(ctx context.Context, name, base, cacheDir string, log func(string
 		return nil, err
 	}
 	src, tok, _, err := train.LoRA{BaseModel: base}.OpenModel(local, "fresh")
-	m := &baseModel{Source: src, tokenizer: tok, pretrained: remote || src.HasWeights}
+	m := &baseModel{Source: src, local: local, tokenizer: tok, pretrained: remote || src.HasWeights}
 	m.Name, m.isAdapter = name, adapter.Find(local) != ""
 	m.pretrained = m.pretrained || m.isAdapter
 	switch {

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/text"
 )
 
@@ -54,12 +55,12 @@ type survey struct {
 	prefix, own float64
 	answer      float64 // the mean number of trained tokens in an example
 
-	minLength int // the shortest sequence that holds all but the outliers
-	length    int // of a sequence
-	packs     int // training sequences per epoch
-	trained   int // documents in those
-	heldOut   int // held-out sequences
-	samples   int // distinct held-out prompts, up to maxSamples
+	minLength int             // the shortest sequence that holds all but the outliers
+	length    int             // of a sequence
+	packs     int             // training sequences per epoch
+	trained   int             // documents in those
+	heldOut   int             // held-out sequences
+	volume    autoplan.Volume // without the steps; of up to maxSamples samples, unless the user set their number
 
 	gathersExperts bool // see baseModel.gathersExperts
 

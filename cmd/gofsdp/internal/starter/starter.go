@@ -19,6 +19,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/hfcache"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/text"
 )
 
@@ -34,6 +35,7 @@ type Config struct {
 	todo    []string // what the user must fill in before training
 	chats   bool
 	model   *baseModel
+	volume  autoplan.Volume
 }
 
 // Options are the flags of gofsdp init.
@@ -70,6 +72,8 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (*Config, err
 	}
 	s.gathersExperts = m.gathersExperts()
 	c.chooseTraining(m, s)
+	c.volume = s.volume
+	c.volume.Steps = s.schedule().steps
 	c.choosePortable()
 	asked := m.isAdapter || o.LoRA || c.cfg.Train.LoRA.Rank > 0
 	adapters := asked || c.needsLoRA(m)
@@ -199,8 +203,8 @@ func (c *Config) chooseTraining(m *baseModel, s survey) {
 			c.set("train.patience", n, "stops after this many evaluations without a lower held-out loss")
 		}
 	}
-	if s.samples > 0 {
-		c.set("train.sample.held_out", s.samples, "prompts that the report shows answered before and after training")
+	if n := s.volume.Samples.Count; n > 0 {
+		c.set("train.sample.held_out", n, "prompts that the report shows answered before and after training")
 	}
 	c.summary = fmt.Sprintf("%s, %s of %d × %d tokens", s.count(s.documents), text.Count(r.steps, "step"), r.batch, s.length)
 }
@@ -229,6 +233,7 @@ func (c *Config) choosePortable() {
 	c.set("scaling.sharding.strategy", fsdp.AutoStrategy, "the fastest sharding and micro-batch that fit in memory")
 	c.set("scaling.sharding.reduce_dtype", "auto", "bf16 on GPUs, which halves gradient traffic")
 	c.set("scaling.nccl.require", "auto", "GPU nodes must use EFA; set any on a cluster without it")
+	c.set("run.checkpoint.final", "auto", "skips the last checkpoint where deploy run would delete it with the cluster")
 }
 
 // inputs returns the paths and names of what the run reads. Some may be empty.
@@ -273,6 +278,9 @@ func (c *Config) WriteNextSteps(w io.Writer, file string) error {
   gofsdp deploy run %[1]s    # or as a RayJob on Kubernetes
   gofsdp generate runs/NAME/%[3]s%[2]s -p 'Hello'
 `, shellWord(file), chat, c.result())
+		if c.result() == "adapter" && !c.cfg.Train.LoRA.Merge {
+			fmt.Fprintf(&b, "  %s  # merge the adapter into its base, without a GPU\n", mergeCommand)
+		}
 	}
 	_, err := io.WriteString(w, b.String())
 	return err

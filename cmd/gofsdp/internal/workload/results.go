@@ -14,13 +14,12 @@ import (
 const ExampleHeadRoom = exampleResults
 
 // ResultSizes returns the bytes of one checkpoint, of the exports, and of the run directory at
-// its largest. If the exports pass through the head, they omit a merged model for which the
-// published example has no room.
-func ResultSizes(cfg config.Config, plan *fsdp.Plan, source model.Source, throughHead bool) (checkpoint, export, peak int64) {
+// its largest. Unlike the head's disk request, they always include a merged model that cfg asks for.
+func ResultSizes(cfg config.Config, plan *fsdp.Plan, source model.Source) (checkpoint, export, peak int64) {
 	params, trainable, copied := plan.Model.NumParams(), adapter.TrainableParams(plan.Adapter, plan.Model), copiedBytes(&cfg, source)
 	checkpoint = trainstate.Size(len(plan.States()), trainable)
 	peak, export = resultBytes(&cfg, checkpoint, trainable, params, copied)
-	if lora := &cfg.Train.LoRA; lora.Rank > 0 && lora.Merge && !throughHead && export == 4*trainable {
+	if lora := &cfg.Train.LoRA; lora.Rank > 0 && lora.Merge && export == 4*trainable {
 		lora.Rank = 0
 		_, merged := resultBytes(&cfg, checkpoint, params, params, copied)
 		peak, export = peak+merged, export+merged
@@ -34,6 +33,15 @@ func ResultsOnVolume(cfg *config.Config, o deploy.Options) bool {
 }
 
 // Profile returns the hardware for which a RayJob is planned.
-func Profile(s config.Scaling) (hardware.Profile, error) {
+func Profile(s config.Scaling, o deploy.Options) (hardware.Profile, error) {
+	if i, known := Instance(s, o); known && s.Hardware == "" {
+		return i.Profile(), nil
+	}
 	return clusterProfile(s, s.Device != hardware.CPU)
+}
+
+// SetDefaultSize sets the ranks and nodes that cfg leaves open, as Render does. b is bound to cfg.
+func SetDefaultSize(cfg *config.Config, b *config.Binding, o deploy.Options) {
+	i, _ := Instance(cfg.Scaling, o)
+	setDefaultSize(cfg, b, i.GPUs)
 }

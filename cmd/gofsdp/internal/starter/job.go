@@ -1,0 +1,118 @@
+package starter
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/jobtime"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/planreport"
+	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/workload"
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/deploy"
+	"github.com/gofsdp/gofsdp/internal/adapter"
+	"github.com/gofsdp/gofsdp/internal/progress"
+	"github.com/gofsdp/gofsdp/internal/text"
+)
+
+// An alternative is a way to train that may be much faster, but changes the result.
+type alternative struct {
+	flags  string   // of init
+	set    []string // what the flags change in the job
+	caveat string
+	// minCompute is the least share of the run's compute that remains. It rules out most searches.
+	minCompute float64
+}
+
+// alternatives lists those that apply, from the mildest on.
+func (c *Config) alternatives() []alternative {
+	const (
+		nf4      = "train.lora.base=" + adapter.NF4
+		unproven = ", whose effect on quality is unmeasured"
+		// Adapters save the weights' gradients and any recomputation.
+		adapterCompute = 0.25
+	)
+	if l := c.cfg.Train.LoRA; l.Rank > 0 || c.model.isAdapter {
+		if l.Base == adapter.NF4 || c.model.isAdapter {
+			return nil
+		}
+		return []alternative{{"--set " + nf4, []string{nf4}, "a 4-bit base" + unproven, 0.5}}
+	}
+	if c.model.pretrained && !c.fixed["train.lora.rank"] { // --lora would not override a rank of 0
+		lora := []string{fmt.Sprint("train.lora.rank=", loraRank)}
+		if c.defersMerge() {
+			lora = append(lora, "train.lora.merge=false")
+		}
+		return []alternative{
+			{"--lora", lora, "adapters instead of all weights", adapterCompute},
+			{"--lora --set " + nf4, slices.Concat(lora, []string{nf4}), "adapters on a 4-bit base" + unproven, adapterCompute},
+		}
+	}
+	return nil
+}
+
+// clusterJob plans the job that deploy run would create from the file, after these assignments.
+func (c *Config) clusterJob(set ...string) (jobtime.Job, error) {
+	var cfg config.Config
+	b := config.Bind(&cfg)
+	b.Load("init", c.YAML())
+	for _, assignment := range set {
+		b.Set(assignment)
+	}
+	workload.SetDefaultSize(&cfg, b, deploy.Options{})
+	if err := b.Check(); err != nil {
+		return jobtime.Job{}, err
+	}
+	src, err := cfg.Train.ResolveModel(c.model.local)
+	if err != nil {
+		return jobtime.Job{}, err
+	}
+	return planreport.RoughJob(cfg, b.Sources(), src, c.volume)
+}
+
+// NoteClusterJob names what would keep the RayJob from starting, or more than halve its time.
+// A job that cannot be planned gets no note; gofsdp plan gives the reason.
+func (c *Config) NoteClusterJob() {
+	if len(c.todo) > 0 || c.result() == "adapter" && len(c.alternatives()) == 0 {
+		return
+	}
+	job, err := c.clusterJob()
+	if err != nil {
+		return
+	}
+	if job.Chosen.Plan.Adapter == nil && job.Results == jobtime.Head && c.cfg.Run.Checkpoint.Every != "off" && job.PeakBytes > workload.ExampleHeadRoom {
+		c.notes = append(c.notes, fmt.Sprintf("for deploy run, checkpoints and the model need %s on the head's disk, and AWS's example cluster has room for about %s; "+
+			"unless your head is larger, set run.storage_path to an S3 URI (s3://BUCKET/runs), repeat init with --lora, or set run.checkpoint.every: off",
+			text.Bytes(job.PeakBytes), text.Bytes(workload.ExampleHeadRoom)))
+	}
+	now := job.Estimate()
+	noteIfHalved := func(flags, caveat string, other jobtime.Job) bool {
+		then := other.Estimate()
+		if 2*then.Seconds >= now.Seconds {
+			return false
+		}
+		c.notes = append(c.notes, fmt.Sprintf("on %d × %s, the job is predicted to take %s (%.3g s per step), but %s (%.3g s per step) if you repeat init with %s, for %s",
+			job.Config.Scaling.Nodes, now.Hardware, jobtime.Format(now.Seconds), now.Step, jobtime.Format(then.Seconds), then.Step, flags, caveat))
+		return true
+	}
+	fixed := now.Phase(jobtime.ColdStart) + now.Phase(progress.Download) + now.Phase(progress.Load)
+	canHalve := func(compute float64) bool {
+		return 2*(fixed+compute*float64(c.volume.Steps)*job.Chosen.Prediction.Compute) < now.Seconds
+	}
+	for _, a := range c.alternatives() {
+		if !canHalve(a.minCompute) {
+			break
+		}
+		// A 4-bit base saves only the gathering of frozen weights.
+		if other, err := c.clusterJob(a.set...); err == nil && (noteIfHalved(a.flags, a.caveat, other) || other.Chosen.Prediction.Bottleneck() == "compute") {
+			break
+		}
+	}
+	if canHalve(1) && job.Chosen.Plan.Adapter == nil {
+		for set, other := range planreport.Compressed(job) {
+			if noteIfHalved("--set "+strings.Join(set, " --set "), "compressed collectives, which change results slightly", other) {
+				break
+			}
+		}
+	}
+}
