@@ -3,6 +3,7 @@ package fsdp
 import (
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 )
 
@@ -54,6 +55,12 @@ func (e *Engine) Generate(prompts [][]int32, next func(prompt int, logits []floa
 			if s.cached += len(c.tokens); s.cached < len(s.tokens) {
 				continue
 			}
+			// Attention multiplies masked values by zero, so a NaN in one prompt can reach its earlier
+			// positions, and from there every prompt that shares them. Try once more without sharing.
+			if math.IsNaN(float64(logits[k*vocab])) && !s.recomputed {
+				s.cached, s.recomputed = 0, true
+				continue
+			}
 			if id, more := next(s.prompt, logits[k*vocab:][:vocab]); more && s.cached < d.CacheLen {
 				s.tokens = append(s.tokens, id)
 			} else {
@@ -78,6 +85,7 @@ type sequence struct {
 	slot, prompt int
 	tokens       []int32 // the prompt, then what was generated
 	cached       int     // tokens whose keys and values are in the slot
+	recomputed   bool    // from its first token, after NaN logits
 	// While source is set, the sequence waits for it to compute their first shared tokens.
 	source *sequence
 	shared int
@@ -121,7 +129,7 @@ func (b *batcher) admit() {
 		} else if b.newest != nil && b.newest != s {
 			s.source, s.shared = b.newest, commonPrefix(b.newest.tokens, reusable)
 		}
-		s.prompt, s.tokens = b.started, append(s.tokens[:0], prompt...)
+		s.prompt, s.tokens, s.recomputed = b.started, append(s.tokens[:0], prompt...), false
 		b.inherit(s)
 		b.free, b.active, b.newest = b.free[1:], append(b.active, s), s
 	}
