@@ -31,6 +31,7 @@ type Reply struct {
 	Text         string // valid UTF-8
 	Tokens       int    // without the stop token
 	FinishReason string
+	Err          error // with FinishError: the row's place and what went wrong
 }
 
 // The values of Reply.FinishReason.
@@ -38,6 +39,7 @@ const (
 	FinishStop    = decode.Stop    // the model gave a stop token
 	FinishLength  = decode.Length  // cut off at Sample.Tokens
 	FinishContext = decode.Context // cut off at the context length
+	FinishError   = "error"        // Inference.Answer could not answer this row
 )
 
 // generator is a decode.Generator whose replies are text.

@@ -53,6 +53,15 @@ const template = `{% for m in messages %}{{ '<|im_start|>' + m.role + '\n' }}` +
 // which takes 16 × side² bytes and lets a test choose the size of the files.
 func Write(dir string, side int) error { return write(dir, fmt.Sprintf(config, side*side), side) }
 
+// WriteForGPU writes a dense qwen3 or qwen3_5 whose head sizes the GPU kernels support.
+func WriteForGPU(dir, modelType string) error {
+	if modelType == "qwen3" {
+		return write(dir, `{"model_type": "qwen3", "vocab_size": 272, "eos_token_id": 257, "hidden_size": 64, "intermediate_size": 96,
+			"num_hidden_layers": 2, "max_position_embeddings": 512, "num_attention_heads": 2, "num_key_value_heads": 1, "head_dim": 64}`, 0)
+	}
+	return write(dir, strings.NewReplacer(`_head_dim": 32`, `_head_dim": 128`, `"head_dim": 32`, `"head_dim": 64`, "[2, 1, 1]", "[4, 2, 2]").Replace(fmt.Sprintf(config, 4)), 2)
+}
+
 const experts = `"num_experts": 6, "num_experts_per_tok": 2, "moe_intermediate_size": 24`
 
 // WriteExperts writes a mixture of experts as the Hub has it: a qwen3_5_moe with fused experts, or

@@ -3,6 +3,7 @@ package answer
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -161,6 +162,7 @@ type rowReply struct {
 	Reply        string          `json:"reply"`
 	Tokens       int             `json:"tokens"`
 	FinishReason string          `json:"finish_reason"`
+	Error        string          `json:"error,omitempty"`
 	Row          json.RawMessage `json:"row"`
 }
 
@@ -169,11 +171,22 @@ func (g Generator) Dataset(ctx context.Context, rows data.Settings, batch int) e
 	out := json.NewEncoder(g.Out)
 	out.SetEscapeHTML(false)
 	total, finished := 0, map[string]int{}
+	var firstFailure error
 	err := g.Model.Answer(ctx, rows, batch, g.Sample, g.Seed, g.notef, func(q data.Question, r train.Reply) error {
 		total++
 		finished[r.FinishReason]++
-		return out.Encode(rowReply{q.Where, q.Prompt, q.Answer, r.Text, r.Tokens, r.FinishReason, json.RawMessage(q.Row)})
+		line := rowReply{Where: q.Where, Prompt: q.Prompt, Expected: q.Answer, Reply: r.Text, Tokens: r.Tokens, FinishReason: r.FinishReason}
+		if r.Err != nil {
+			line.Error, firstFailure = r.Err.Error(), cmp.Or(firstFailure, r.Err)
+		}
+		if row := []byte(q.Row); json.Valid(row) {
+			line.Row = row
+		}
+		return out.Encode(line)
 	})
+	if firstFailure != nil && err == nil {
+		g.notef(`warning: %d of %s could not be answered (finish_reason "error"); the first: %v`, finished[train.FinishError], text.Count(total, "row"), firstFailure)
+	}
 	for _, reason := range []string{train.FinishLength, train.FinishContext} {
 		if n := finished[reason]; n > 0 {
 			g.notef("note: %d of %s cut off %s", n, text.Count(total, "row"), g.limit(reason))

@@ -1,0 +1,136 @@
+package train
+
+import (
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
+	"github.com/gofsdp/gofsdp/model"
+	"github.com/gofsdp/gofsdp/train/internal/decode"
+)
+
+func answerPrompts(t *testing.T, in Inference, batch int, prompts ...string) (replies []Reply, err error) {
+	var rows []byte
+	for _, p := range prompts {
+		rows = fmt.Appendf(rows, "{\"prompt\": %q}\n", p)
+	}
+	path := filepath.Join(t.TempDir(), "rows.jsonl")
+	if err := os.WriteFile(path, rows, 0o666); err != nil {
+		t.Fatal(err)
+	}
+	sample := Sample{Tokens: 3, Temperature: 1, TopP: 1}
+	err = in.Answer(t.Context(), data.Settings{Path: []string{path}}, batch, sample, 1, nil, func(_ data.Question, r Reply) error {
+		replies = append(replies, r)
+		return nil
+	})
+	return replies, err
+}
+
+// corruptEmbedding writes a NaN into a token's embedding in a model from hubmodel.
+func corruptEmbedding(t *testing.T, dir string, token int) {
+	path := filepath.Join(dir, "model.safetensors")
+	content, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var header map[string]struct {
+		Shape   []int
+		Offsets [2]int `json:"data_offsets"`
+	}
+	start := 8 + int(binary.LittleEndian.Uint64(content))
+	err = json.Unmarshal(content[8:start], &header)
+	for name, x := range header {
+		if strings.Contains(name, "embed_tokens") {
+			copy(content[start+x.Offsets[0]+(x.Offsets[1]-x.Offsets[0])/x.Shape[0]*token:], "\xff\xff\xff\xff")
+		}
+	}
+	if err := errors.Join(err, os.WriteFile(path, content, 0o666)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// checkBadRowsAreIsolated puts good rows after bad ones, whose cache slots and prefixes they reuse.
+func checkBadRowsAreIsolated(t *testing.T, family, precision string, dev device.Device, batches ...int) {
+	in := Inference{Model: t.TempDir(), Precision: precision, Device: dev}
+	write := hubmodel.WriteForGPU
+	if strings.HasSuffix(family, "_moe") {
+		write = hubmodel.WriteExperts
+	}
+	noError(t, write(in.Model, family))
+	prompts := []string{"common start # and more", "common start a", strings.Repeat("x", 512), "common start b", "#####", "c", "common #", "common d"}
+	want, err := answerPrompts(t, in, 1, prompts...)
+	if err != nil || want[2].FinishReason != FinishError || !strings.Contains(want[2].Err.Error(), "rows.jsonl:3: the prompt has 512 tokens") {
+		t.Fatalf("got %+v, %v", want, err)
+	}
+	tok, err := tokenizer.Load(filepath.Join(in.Model, "tokenizer.json"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	corruptEmbedding(t, in.Model, int(tok.Encode(nil, "#")[0]))
+	for _, batch := range batches {
+		got, err := answerPrompts(t, in, batch, prompts...)
+		if err != nil || len(got) != len(prompts) {
+			t.Fatalf("batch %d: got %+v, %v", batch, got, err)
+		}
+		for i, p := range prompts {
+			bad := strings.Contains(p, "#")
+			if errors.Is(got[i].Err, decode.ErrNotFinite) != bad || !bad && got[i].Text != want[i].Text {
+				t.Errorf("batch %d, prompt %.20q: got %+v; with finite weights %+v", batch, p, got[i], want[i])
+			}
+		}
+	}
+	if _, err := answerPrompts(t, in, 2, "#", "a#"); !errors.Is(err, decode.ErrNotFinite) {
+		t.Errorf("all rows failed, but the error is %v", err)
+	}
+}
+
+func TestAnswerIsolatesBadRows(t *testing.T) {
+	for _, family := range []string{"qwen3", "qwen3_5", "qwen3_moe", "qwen3_5_moe"} {
+		for _, precision := range []string{"f32", "bf16"} {
+			t.Run(family+" "+precision, func(t *testing.T) {
+				checkBadRowsAreIsolated(t, family, precision, inferenceOnCPU(t, "").Device, 1, 3, 8)
+			})
+		}
+	}
+}
+
+type deviceWithMemory struct {
+	device.Device
+	memory int64
+}
+
+func (d deviceWithMemory) Info() device.Info {
+	info := d.Device.Info()
+	info.Memory = d.memory
+	return info
+}
+
+func TestAnswerFitsLongRowsInMemory(t *testing.T) {
+	in := inferenceOnCPU(t, t.TempDir())
+	if err := hubmodel.Write(in.Model, 2); err != nil {
+		t.Fatal(err)
+	}
+	prompts := []string{"a", strings.Repeat("x", 200), "b", strings.Repeat("x", 500)}
+	want, err := answerPrompts(t, in, 4, prompts...)
+	src, resolveErr := model.Resolve(in.Model)
+	plan, planErr := fsdp.NewPlan(fsdp.Options{Model: src.Config, Type: device.F32, Decoding: TaskSettings{Batch: 1}.decoding(300)})
+	if err := errors.Join(err, resolveErr, planErr); err != nil {
+		t.Fatal(err)
+	}
+	in.Device = deviceWithMemory{in.Device, plan.Bytes()}
+	got, err := answerPrompts(t, in, 4, prompts...)
+	if err != nil || !slices.Equal(got[:3], want[:3]) || !strings.Contains(fmt.Sprint(got[3].Err), "does not fit in memory") {
+		t.Errorf("got %+v, %v; want the first three of %+v", got, err, want)
+	}
+}
