@@ -3,13 +3,14 @@ package runner
 import "time"
 
 // clockCheckInterval is about the longest time between two looks at the checkpoint clock.
-const clockCheckInterval = 10 * time.Second
+const clockCheckInterval = 2 * time.Second
 
 // checkpointClock decides when a timed checkpoint is due.
 type checkpointClock struct {
 	since      time.Time // the end of the last save's pause, or the start of training
 	stepEnded  time.Time
-	step       time.Duration // the last step
+	step       time.Duration // the last step, or the recent mean if that is longer
+	meanStep   time.Duration // exponential moving average
 	evaluation time.Duration // the last periodic evaluation
 }
 
@@ -18,7 +19,8 @@ func (c *checkpointClock) observe(now time.Time, step time.Duration, evaluated b
 	if evaluated {
 		c.evaluation = max(now.Sub(c.stepEnded)-step, 0)
 	}
-	c.stepEnded, c.step = now, max(step, 1)
+	c.meanStep += (step - c.meanStep) / 16
+	c.stepEnded, c.step = now, max(step, c.meanStep, 1)
 }
 
 // stepsUntil returns 0 if period has passed, and otherwise the steps until the next look.

@@ -68,3 +68,21 @@ func TestAutoCheckpointsLimitPauses(t *testing.T) {
 		}
 	}
 }
+
+func TestCheckpointClockWithUnevenSteps(t *testing.T) {
+	for stallEvery := 2; stallEvery < 12; stallEvery++ {
+		var c checkpointClock
+		for step, nextCheck := 1, 1; nextCheck >= step; step++ {
+			took := 20 * time.Millisecond
+			if step > 100 && step%stallEvery == 0 {
+				took = 2 * time.Second
+			}
+			if c.observe(c.stepEnded.Add(took), took, false); step == nextCheck {
+				nextCheck += c.stepsUntil(4 * time.Minute)
+			}
+		}
+		if late := c.stepEnded.Sub(c.since) - 4*time.Minute; late > 4*time.Second {
+			t.Errorf("with a stall every %d steps, the save is %v late", stallEvery, late)
+		}
+	}
+}
