@@ -27,6 +27,7 @@ type TaskScore struct {
 	Wrong    []WrongAnswer `json:"wrong"`    // a sample
 	// Advice names the settings that explain most wrong answers, such as a token limit.
 	Advice []string `json:"advice,omitempty"`
+	TaskDetails
 }
 
 // TaskChange is the paired difference in accuracy that training made.

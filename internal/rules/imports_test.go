@@ -81,7 +81,7 @@ var parts = map[string]part{
 	"internal/modelcard":      {[]string{"record", "internal/layout"}, "it describes an export, and knows neither weights nor the network"},
 	"internal/provenance":     {[]string{"record"}, "it describes this process, and knows no training"},
 	"internal/redact":         {nil, "any part may remove credentials from text"},
-	"internal/report":         {[]string{"record", "internal/remote/store"}, "it reads run directories alone"},
+	"internal/report":         {[]string{"internal/score", "record", "internal/remote/store"}, "it reads run directories alone"},
 
 	"cmd/gofsdp/internal/benchcluster": {[]string{"cmd/gofsdp/internal/benchrun", "cmd/gofsdp/internal/submit", "internal/planner/hardware"}, "it benchmarks a Ray cluster, and parses no flags"},
 
@@ -91,7 +91,7 @@ var parts = map[string]part{
 
 	"internal/hfcache":      {nil, "it describes file layouts, and knows neither the network nor models"},
 	"train/internal/decode": {[]string{"fsdp"}, "it generates token ids, and knows no text or training"},
-	"train/internal/task":   {[]string{"train/internal/decode", "fsdp", "data", "record"}, "it scores answers, and knows no training"},
+	"train/internal/task":   {[]string{"internal/score", "train/internal/decode", "fsdp", "data", "record"}, "it scores answers, and knows no training"},
 	"internal/remote/hub":   {[]string{"internal/hfcache", "internal/exit", "internal/progress"}, "it downloads files, and knows no model families"},
 
 	"cmd/gofsdp/internal/checkreport": {nil, "it collects and archives files, and knows neither GPUs nor Kubernetes"},
@@ -127,6 +127,7 @@ var parts = map[string]part{
 	"internal/stats":               {nil, "every part may import it"},
 	"internal/exit":                {nil, "any part may attach an exit code to an error"},
 	"internal/samplelimit":         {nil, "training and the planner share it"},
+	"internal/score":               {[]string{"record", "internal/dataformat/chat"}, "it compares texts, and knows no model"},
 	"internal/progress":            {nil, "any part may report progress"},
 	"internal/testutil/testtier":   {nil, "it marks long tests and seeds random ones in any part"},
 }
@@ -164,7 +165,7 @@ var libraries = map[string]library{
 	"github.com/andybalholm/brotli":     {[]string{"internal/dataformat/rows"}, "data files are decompressed in one place"},
 	"github.com/pierrec/lz4/v4":         {[]string{"internal/dataformat/rows"}, "data files are decompressed in one place"},
 	"github.com/parquet-go/parquet-go":  {[]string{"internal/dataformat/rows"}, "data files are parsed in one place"},
-	"github.com/tidwall/gjson":          {[]string{"internal/dataformat/rows", "internal/dataformat/jinja", "internal/dataformat/chat", "data", "train/internal/task"}, "only rows need ordered JSON without reflection"},
+	"github.com/tidwall/gjson":          {[]string{"internal/dataformat/rows", "internal/dataformat/jinja", "internal/dataformat/chat", "data", "internal/score"}, "only rows need ordered JSON without reflection"},
 	"google.golang.org/protobuf":        {[]string{"record", "launcher"}, "only TensorBoard's events and the control plane's messages are protobuf"},
 	"google.golang.org/grpc":            {[]string{"launcher"}, "only the control plane is remote calls: tensors have transports of their own"},
 	"gonum.org/v1/gonum":                {[]string{"bench", "bench/report"}, "statistics are for the bench and for tests: its products are ten times slower than ours"},

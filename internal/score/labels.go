@@ -1,0 +1,81 @@
+package score
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/gofsdp/gofsdp/record"
+)
+
+const (
+	maxLabels     = 200
+	fewLabels     = 10 // up to this many, one repeated answer suffices
+	maxLabelRunes = 80
+	maxLabelWords = 6
+	maxConfusions = 5
+)
+
+// countLabels returns how often each answer occurs, or nil unless the answers are a small set of
+// short texts that repeat.
+func countLabels(answers []Answer) map[string]int {
+	counts := map[string]int{}
+	for _, a := range answers {
+		if counts[a.text]++; !a.isLabel() || len(counts) > maxLabels {
+			return nil
+		}
+	}
+	if n := len(counts); n < 2 || n == len(answers) || n > fewLabels && 2*n > len(answers) {
+		return nil
+	}
+	return counts
+}
+
+func (a Answer) isLabel() bool {
+	return a.Kind() == Text && a.text != "" && !strings.Contains(a.text, "\n") &&
+		utf8.RuneCountInString(a.text) <= maxLabelRunes && len(strings.Fields(a.text)) <= maxLabelWords
+}
+
+// scoreLabels returns nil unless the expected answers are labels.
+func scoreLabels(want, got []Answer) *record.LabelScore {
+	expected := countLabels(want)
+	if expected == nil {
+		return nil
+	}
+	s := &record.LabelScore{Labels: len(expected), Confusions: []record.Confusion{}}
+	predicted, correct, confused := map[string]int{}, map[string]int{}, map[[2]string]int{}
+	for i, w := range want {
+		reply := got[i].text
+		if predicted[reply]++; reply == w.text {
+			correct[reply]++
+		} else {
+			confused[[2]string{w.text, shorten(reply)}]++
+		}
+		if expected[reply] == 0 {
+			s.Unknown++
+		}
+	}
+	for _, label := range slices.Sorted(maps.Keys(expected)) { // a fixed order gives all ranks the same sum
+		s.MacroF1 += 2 * float64(correct[label]) / float64(expected[label]+predicted[label])
+	}
+	s.MacroF1 /= float64(len(expected))
+	for pair, n := range confused {
+		s.Confusions = append(s.Confusions, record.Confusion{Expected: pair[0], Got: pair[1], Count: n})
+	}
+	slices.SortFunc(s.Confusions, func(a, b record.Confusion) int {
+		return cmp.Or(b.Count-a.Count, cmp.Compare(a.Expected, b.Expected), cmp.Compare(a.Got, b.Got))
+	})
+	s.Confusions = s.Confusions[:min(len(s.Confusions), maxConfusions)]
+	return s
+}
+
+// shorten returns valid UTF-8 of about a label's maximum length.
+func shorten(text string) string {
+	runes := []rune(text)
+	if len(runes) > maxLabelRunes {
+		runes = append(runes[:maxLabelRunes], '…')
+	}
+	return string(runes)
+}
