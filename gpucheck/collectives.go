@@ -47,8 +47,8 @@ const collectiveTimeout = time.Minute
 // withRanks opens n GPUs, one per rank, creates NCCL communicators for groups, and calls f on all ranks concurrently.
 // Training uses a process per GPU, but one process is enough to check NCCL and the arguments passed to it.
 func (c *check) withRanks(ctx context.Context, library *nccl.Library, n int, groups [][]int, f func(ctx context.Context, rank int, g *gpu, comms []collective.Comm) error) (err error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
 	var gpus []*gpu
 	defer func() {
 		for _, g := range gpus {
@@ -70,7 +70,7 @@ func (c *check) withRanks(ctx context.Context, library *nccl.Library, n int, gro
 		gpus = append(gpus, g)
 	}
 	peers := newRendezvous(n)
-	return runRanks(n, func(rank int) (err error) {
+	err = runRanks(n, func(rank int) (err error) {
 		d, err := ncclDevice(gpus[rank].Device)
 		if err != nil {
 			return err
@@ -79,18 +79,25 @@ func (c *check) withRanks(ctx context.Context, library *nccl.Library, n int, gro
 			Run: "gpu-check", Deadline: collectiveTimeout, Device: d, Exchange: peers.exchange(rank),
 		})
 		if err != nil {
-			cancel() // so that the other ranks stop waiting for this one
+			cancel(err) // so that the other ranks stop waiting for this one
 			return err
 		}
+		// NCCL does not tell a rank that its peer has failed.
+		stop := context.AfterFunc(ctx, func() { joined.Abort(context.Cause(ctx)) })
 		defer func() {
+			defer stop()
 			if err != nil {
+				cancel(err)
 				joined.Abort(err)
-				cancel()
 			}
 			err = errors.Join(err, joined.Close())
 		}()
 		return f(ctx, rank, gpus[rank], joined.Comms)
 	})
+	if first := context.Cause(ctx); err != nil && first != nil {
+		return first // the other ranks' errors follow from it
+	}
+	return err
 }
 
 // collectives checks and times each kind of collective on n GPUs.
