@@ -16,10 +16,11 @@ import (
 // difference is under 160 MB, and it keeps its exact scales.
 const minStandInParams = 5e9
 
+const bfloat16 = "bfloat16" // as config.json names it
+
 // hasBF16Scales decides lora.Spec.BF16Scales for a model. Until the weights are downloaded, it
 // trusts config.json. A run asks again once it has them, so a wrong dtype there changes no bit.
 func hasBF16Scales(src model.Source, fresh bool) bool {
-	const bf16 = "bfloat16"
 	standIn := src.Config.NumParams() >= minStandInParams
 	switch {
 	case fresh || src.Dir == "":
@@ -27,16 +28,16 @@ func hasBF16Scales(src model.Source, fresh bool) bool {
 	case src.HasWeights:
 		return storedInBF16(src.Dir)
 	case src.WeightsErr != nil:
-		return declaredType(src.Dir) == bf16
+		return declaredType(src.Dir) == bfloat16
 	}
-	return standIn && cmp.Or(declaredType(src.Dir), bf16) == bf16
+	return standIn && cmp.Or(declaredType(src.Dir), bfloat16) == bfloat16
 }
 
 // storedInBF16 reports whether all matrices in a model's files are bf16.
 func storedInBF16(dir string) bool {
 	files, err := safetensors.OpenDir(dir)
-	if err != nil { // loading reports it
-		return false
+	if err != nil { // loading reports it, and plans assume that the files will be restored
+		return declaredType(dir) == bfloat16
 	}
 	defer files.Close()
 	for _, name := range files.Names() {
