@@ -41,6 +41,23 @@ func TestGroupedMatMulAtTileBoundaries(t *testing.T) {
 	}
 }
 
+// The shapes end within a thread's second chunk of B, with 16-byte and with scalar accesses.
+func TestGroupedMatMulWithBothScaleTypes(t *testing.T) {
+	rng := optest.Rand(t)
+	m := optest.NewMemory(t, rng)
+	for _, scales := range []device.DType{device.F32, device.BF16} {
+		for _, transB := range []bool{false, true} {
+			for _, shape := range [][2]int{{72, 24}, {67, 19}} {
+				op := m.GroupedMatMul(device.GroupedMatMul{TransB: transB}, device.BF16, []int{2}, shape[0], shape[1], true)
+				op.Absmax = m.Normal(scales, int(op.Absmax.Len), 1, 0.3)
+				if err := verify(m, rng, op, schedules[2]); err != nil {
+					t.Errorf("%s: %v", device.Format(op), err)
+				}
+			}
+		}
+	}
+}
+
 func TestRouteAcrossWarpsAndTies(t *testing.T) {
 	rng := optest.Rand(t)
 	m := optest.NewMemory(t, rng)

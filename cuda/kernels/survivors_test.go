@@ -32,7 +32,7 @@ var survivors = []survivor{
 	{
 		"one operand's padding meets zeros of the other, or belongs to results that are not stored",
 		[]mutate.Kind{mutate.ImmediateChanged},
-		[]linePattern{{"grouped.cu", "y.copy_elements(next_b,"}, {"grouped.cu", "to[along][across] ="}},
+		[]linePattern{{"grouped.cu", "y.copy_elements(next_b,"}, {"grouped.cu", "if (y.has(i)) codes[i] ="}, {"grouped.cu", "to[along][across] ="}},
 	},
 	{
 		"keys are distinct and far above 1, and a NaN's place among infinities does not matter, because all weights are then NaN",
