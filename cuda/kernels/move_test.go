@@ -19,6 +19,11 @@ func TestElementwiseKernelsHandlePartialLastBlock(t *testing.T) {
 	for _, n := range sizes {
 		for _, typ := range []device.DType{device.F32, device.BF16} {
 			normal := func() device.Tensor { return memory.Normal(typ, n, 0, 1) }
+			dequantize := func(scales device.DType) device.Op {
+				op := memory.NF4(typ, n)
+				op.Absmax = memory.Normal(scales, int(op.Absmax.Len), 1, 0.3)
+				return op
+			}
 			other := device.F32
 			if typ == other {
 				other = device.BF16
@@ -33,7 +38,8 @@ func TestElementwiseKernelsHandlePartialLastBlock(t *testing.T) {
 				&device.Copy{Src: normal(), Dst: memory.Blank(typ, n), N: n},
 				&device.Fill{Dst: memory.Blank(typ, n), N: n, Value: 0.1},
 				&device.Scale{X: normal(), N: n, Factor: 0.3},
-				memory.NF4(typ, n),
+				dequantize(typ),
+				dequantize(other),
 			} {
 				if err := verify(memory, rng, op, schedules[0]); err != nil {
 					t.Errorf("%s: %v", device.Format(op), err)

@@ -30,6 +30,11 @@ var arithmetic = []mutate.Kind{
 
 var survivors = []survivor{
 	{
+		"the compiler copies the scalar loop for fp32 scales, and there still multiplies the flag, which is zero",
+		[]mutate.Kind{mutate.ShiftChanged},
+		[]linePattern{{"grouped.cu", "* widen_absmax(load_absmax("}},
+	},
+	{
 		"one operand's padding meets zeros of the other, or belongs to results that are not stored",
 		[]mutate.Kind{mutate.ImmediateChanged},
 		[]linePattern{{"grouped.cu", "y.copy_elements(next_b,"}, {"grouped.cu", "if (y.has(i)) codes[i] ="}, {"grouped.cu", "to[along][across] ="}},
