@@ -102,6 +102,9 @@ func solveForCluster(t *testing.T, yaml []byte, shape model.Config) config.Confi
 		b.Set(assignment)
 	}
 	failOn(t, b.Check())
+	cfg.Train.Weights = "fresh"
+	_, err := cfg.Train.ResolveModel(cfg.Model) // decides the type of NF4's scales
+	failOn(t, err)
 	profile, err := autoplan.Profile(cfg.Scaling)
 	failOn(t, err)
 	overhead := func(mesh fsdp.Mesh) int64 {
@@ -118,7 +121,7 @@ func solveForCluster(t *testing.T, yaml []byte, shape model.Config) config.Confi
 	t.Log(autoplan.Format(auto.Settings))
 	cfg, err = autoplan.Apply(problem.Config, auto.Settings)
 	failOn(t, err)
-	cfg.Train.Weights, cfg.Train.Steps, cfg.Train.Warmup, cfg.Train.EvalFirst, cfg.Train.Sample.Tokens = "fresh", simulatedSteps, 1, false, 3
+	cfg.Train.Steps, cfg.Train.Warmup, cfg.Train.EvalFirst, cfg.Train.Sample.Tokens = simulatedSteps, 1, false, 3
 	return cfg
 }
 
