@@ -322,7 +322,11 @@ func (d *Data) checkTargets(docs *corpus, o omissions) error {
 	case o.tooLong > 0:
 		var longest int64
 		for doc := range int32(d.file.documents) {
-			longest = max(longest, d.file.length(doc))
+			if d.file.pairs {
+				longest = max(longest, d.file.length(doc))
+			} else {
+				longest = max(longest, d.file.branches(doc).longestPath())
+			}
 		}
 		return fmt.Errorf("data.sequence_length: too few examples fit in %d tokens; raise it (the longest has %d)", d.Train.length, longest)
 	case (noTraining || evalOnly) && d.file.pairs:

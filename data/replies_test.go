@@ -226,6 +226,17 @@ func TestLongChatCostsLinearTokensAndOneState(t *testing.T) {
 	}
 }
 
+func TestLengthOfChatWithLongReasoning(t *testing.T) {
+	row := turnsRow(slices.Repeat([]string{"q", strings.Repeat("x", 500) + "|a"}, 10)...)
+	s, o := chatSettings(t, "latest", row), qwenOptions(t)
+	s.SequenceLength = 8192
+	unsplit := mustOpen(t, s, o).Train
+	s.SequenceLength = int(slices.Max(slices.Collect(unsplit.Lengths())))
+	if d := mustOpen(t, s, o); s.SequenceLength > 1500 || d.Stats.Truncated > 0 || d.Train.Tokens() > unsplit.Tokens()*5/4 {
+		t.Errorf("a tree of %d tokens takes %d in sequences of %d: %+v", unsplit.Tokens(), d.Train.Tokens(), s.SequenceLength, d.Stats)
+	}
+}
+
 func TestDeeplyNestedForkStartsAtTheRoot(t *testing.T) {
 	var tree treeBuilder
 	for n := 6; n > 2; n-- { // each reply has a shorter prompt
@@ -261,7 +272,7 @@ func TestChatTreesAreSplitAndTruncated(t *testing.T) {
 	}
 	s.SequenceLength, s.LongRows = 52, dropLongRows
 	_, err := Open(t.Context(), s, o)
-	wantError(t, err, "too few examples fit")
+	wantError(t, err, "too few examples fit", "the longest has 55")
 }
 
 func TestChatTreesAmongSources(t *testing.T) {

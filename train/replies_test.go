@@ -23,7 +23,7 @@ var replyModels = map[string]string{
 }
 
 const replyModelSizes = `"vocab_size": 272, "hidden_size": 32, "intermediate_size": 32, "num_hidden_layers": 2, "num_attention_heads": 1,
-	"num_key_value_heads": 1, "head_dim": 32, "max_position_embeddings": 2048, "initializer_range": 0.1`
+	"num_key_value_heads": 1, "head_dim": 64, "max_position_embeddings": 2048, "initializer_range": 0.1`
 
 // checkReplyGradients compares one step over all chats, as trees on a new device, with one row per
 // reply on the CPU. The sequences just hold the longest row, so the longest tree is split.

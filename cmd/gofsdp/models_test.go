@@ -57,8 +57,11 @@ func serveHub(ts *testscript.TestScript, neg bool, args []string) {
 
 // writeQwen35 implements "qwen35 DIR", which writes a random model in the Hub's multimodal layout.
 func writeQwen35(ts *testscript.TestScript, neg bool, args []string) {
-	usage(ts, neg, args, 1, "qwen35 DIR")
+	usage(ts, neg, args, 1, "qwen35 DIR [TEMPLATE_KIND]")
 	ts.Check(hubmodel.Write(ts.MkAbs(args[0]), 4))
+	if len(args) > 1 { // one of hubmodel.ThinkingKinds
+		ts.Check(os.WriteFile(filepath.Join(ts.MkAbs(args[0]), "chat_template.jinja"), []byte(hubmodel.ThinkingTemplate(args[1])), 0o666))
+	}
 }
 
 // writeExperts implements "experts MODEL_TYPE DIR", which writes a random mixture of experts.

@@ -75,6 +75,7 @@ func newSurvey(d *data.Data, maxPositions int, fixed schedule) survey {
 	if s.pairs = d.Train.HasPairs(); s.examples {
 		n, saved := float64(d.Train.Documents()), float64(d.Train.SavedTokens())
 		s.prefix, s.own = saved/n, (float64(d.Train.Tokens())-saved)/n
+		s.tokens = max(s.tokens, d.Train.Tokens()+d.HeldOut.Tokens()) // a large tree has more than its length
 		s.answer = meanTargets(d.Train)
 		s.growForExamples(maxPositions)
 	}
