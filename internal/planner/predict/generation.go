@@ -2,6 +2,7 @@ package predict
 
 import (
 	"math"
+	"slices"
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
@@ -62,10 +63,19 @@ func (s Search) withGeneration(all []Candidate) ([]Candidate, error) {
 		return all, nil
 	}
 	s.Base.Decoding.GatherOnce = true
-	once, err := s.byStepTime()
+	var gathering []fsdp.Strategy
+	for _, c := range all {
+		if c.headroom && GathersPerToken(c.Plan) {
+			gathering = append(gathering, c.Plan.Strategy)
+		}
+	}
+	rival := Choose(all)
+	rival.cautious.Step, rival.generation = rival.cautious.Step+rival.generation, 0
+	once, err := s.byStepTime(gathering, rival)
 	price(once)
-	for i, c := range once {
-		if c.headroom && all[i].headroom && GathersPerToken(all[i].Plan) && c.beats(all[i]) {
+	for _, c := range once {
+		i := slices.IndexFunc(all, func(other Candidate) bool { return other.Plan.Strategy == c.Plan.Strategy })
+		if c.headroom && c.beats(all[i]) {
 			all[i] = c
 		}
 	}

@@ -158,21 +158,21 @@ func (s Search) PerStrategy() ([]Candidate, error) {
 		defer relaxGC()()
 	}
 	s.Free = s.Usable()
-	all, err := s.byStepTime()
+	all, err := s.byStepTime(s.strategies(), Candidate{})
 	if err != nil {
 		return nil, err
 	}
 	return s.withGeneration(all)
 }
 
-// byStepTime is PerStrategy without the cost of generation.
-func (s Search) byStepTime() ([]Candidate, error) {
+// byStepTime is PerStrategy without the cost of generation. It skips plans that cannot beat
+// rival, which may be zero.
+func (s Search) byStepTime(strategies []fsdp.Strategy, rival Candidate) ([]Candidate, error) {
 	var tuners []*tuner
-	for _, s.Base.Strategy = range s.strategies() {
+	for _, s.Base.Strategy = range strategies {
 		tuners = append(tuners, newTuner(s))
 	}
 	// A stage runs for all strategies at once, against the best of the earlier stages.
-	var rival Candidate
 	stage := func(run func(*tuner)) {
 		var wg sync.WaitGroup
 		for _, t := range tuners {
