@@ -63,6 +63,7 @@ func TestSamplesMatchGenerateAndLeaveTrainingUnchanged(t *testing.T) {
 	for _, settings := range [][]string{
 		nil,
 		{"scaling.num_workers=2", "scaling.sharding.strategy=full_shard", "data.share_prefixes=true"},
+		{"scaling.sharding.strategy=auto", "scaling.sharding.offload=parameters", "scaling.sharding.generation_gather=per_token"}, // the search reads the data
 		{"train.lora.rank=4", "train.lora.merge=true", "train.recompute=block"},
 	} {
 		got, want := mustTrain(t, configure(settings...)), mustTrain(t, configure(append(settings, "train.sample.held_out=0")...))

@@ -41,14 +41,14 @@ func initFromHub(t *testing.T, name string, o Options) (_ *Config, printed strin
 	if shape.Recurrent() {
 		var decoder map[string]any
 		must(t, json.Unmarshal(file, &decoder))
-		decoder["mtp_num_hidden_layers"] = 1
+		decoder["mtp_num_hidden_layers"], decoder["dtype"] = 1, "bfloat16"
 		file, _ = json.Marshal(map[string]any{
 			"model_type": strings.TrimSuffix(decoder["model_type"].(string), "_text"), "tie_word_embeddings": shape.Tied,
 			"text_config": decoder, "vision_config": struct{}{},
 		})
 	}
 	writeModel(t, "published", chatML)
-	writeFile(t, "published/config.json", strings.ReplaceAll(string(file), `"float32"`, `"bfloat16"`))
+	writeFile(t, "published/config.json", string(file))
 	writeFile(t, "published/model.safetensors", "never read")
 	var hub hubtest.Hub
 	o.Model, o.Data = "org/"+name, []string{"chats.jsonl"}
