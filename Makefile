@@ -286,7 +286,7 @@ test-huggingface: need-go need-cc .venv/model/ready ## Test model import and exp
 .PHONY: test-chat
 test-chat: need-go .venv/model/ready .venv/chat/ready ## Compare templates with Jinja2, and real models' with transformers (network, Python, 6 GB)
 	GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python GOFSDP_CHAT_TEMPLATES=$$(echo $(CURDIR)/.venv/chat/lib/*/site-packages/trl/chat_templates) \
-		$(GO_TEST) -count=1 -run 'Transformers|Jinja2|ModelTemplates' ./data ./internal/dataformat/chat ./internal/dataformat/jinja
+		$(GO_TEST) -count=1 -run 'Transformers|Jinja2|ModelTemplates' ./data ./internal/dataformat/chat ./internal/dataformat/jinja ./train/internal/task
 
 PEFT = $$(echo $(CURDIR)/.venv/lora/lib/*/site-packages)
 

@@ -36,6 +36,9 @@ func Parse(text string) Answer {
 	return a
 }
 
+// Verbatim returns an answer that is compared as text, whatever it contains.
+func Verbatim(text string) Answer { return Answer{text: text} }
+
 // Kind returns Calls, JSON or Text.
 func (a Answer) Kind() Kind {
 	switch {

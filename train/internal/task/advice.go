@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+
+	"github.com/gofsdp/gofsdp/internal/score"
 )
 
 // adviceSamples is the number of wrong examples that are answered again to find a cause.
@@ -27,13 +29,24 @@ var commonPatterns = []*regexp.Regexp{
 	regexp.MustCompile(`(?s)<answer>(.*?)</answer>`),
 	regexp.MustCompile(`(?im)answer(?: is:?|:)\s*(.+?)\.?$`),
 	regexp.MustCompile(`</[^<>]+>([^<]+)$`), // after a block with other tags than thinkTags
-	regexp.MustCompile(`(.+)\s*$`),          // the last line
-	regexp.MustCompile(`-?\d+(?:[.,]\d+)*`), // the last number
+	lastLine,
+	lastNumber,
+	enclosedJSON,
 }
+
+// These patterns select by position, and not by a marker that says where the answer is.
+var (
+	enclosedJSON = regexp.MustCompile(`(?s)[\[{].*[\]}]`)
+	lastLine     = regexp.MustCompile(`(.+)\s*$`)
+	lastNumber   = regexp.MustCompile(`-?\d+(?:[.,]\d+)*`)
+)
 
 // advise returns what to set if most wrong answers fail because of how they are read, and
 // not because of what the model knows. It is collective, and all ranks get the same result.
 func (t *Task) advise(ctx context.Context, g *group, replies []reply, wrong []int) []string {
+	if t.unprintedCalls && len(wrong) > 0 {
+		return []string{"the answers have tool calls that the chat template does not print, so training cannot teach them; set data.chat_template to one that does"}
+	}
 	if advice := t.adviseOnLimits(g, replies, wrong); advice != nil || 2*len(wrong) <= len(t.examples) {
 		return advice
 	}
@@ -49,12 +62,12 @@ func (t *Task) advise(ctx context.Context, g *group, replies []reply, wrong []in
 		if n := countRight(t.format, sample, replies); 2*n > len(sample) {
 			return []string{fmt.Sprintf(text, n, len(sample), thinkSetting)}
 		}
-		if pattern, n := findPattern(sample, replies); pattern != nil {
+		if pattern, n := t.findPattern(sample, replies); pattern != nil {
 			fallback = []string{fmt.Sprintf(text+", and %s to '%s'", n, len(sample), thinkSetting, patternSetting, pattern)}
 		}
 	}
 	replies = t.generate(ctx, g, sample, whole)
-	if pattern, n := findPattern(sample, replies); pattern != nil {
+	if pattern, n := t.findPattern(sample, replies); pattern != nil {
 		return []string{fmt.Sprintf("%d of %d sampled wrong replies have the right answer among other text; set %s to '%s'", n, len(sample), patternSetting, pattern)}
 	}
 	unfinished := count(replies, func(_ int, r reply) bool { return r.cutOff != notCutOff })
@@ -97,17 +110,33 @@ func (t *Task) adviseOnLimits(g *group, replies []reply, wrong []int) (advice []
 }
 
 // findPattern returns the first common pattern with which most replies are right, and their number.
-func findPattern(sample []example, replies []reply) (*regexp.Regexp, int) {
+func (t *Task) findPattern(sample []example, replies []reply) (*regexp.Regexp, int) {
 	for _, pattern := range commonPatterns {
-		if n := countRight(replyFormat{pattern: pattern}, sample, replies); 2*n > len(sample) {
+		if n := countRight(replyFormat{pattern: pattern, calls: t.format.calls}, sample, replies); 2*n > len(sample) && !t.discardsAnswers(pattern, replies) {
 			return pattern, n
 		}
 	}
 	return nil, 0
 }
 
+// discardsAnswers reports whether pattern could make wrong replies right, by dropping a part of JSON or
+// of a call. The last line or number of an expected text may be one field of many too, as in YAML or a date.
+func (t *Task) discardsAnswers(pattern *regexp.Regexp, replies []reply) bool {
+	discards := func(text string, structured bool) bool {
+		whole, part := replyFormat{}.answer(text), replyFormat{pattern: pattern}.answer(text)
+		want := parseAnswer(whole)
+		return (structured || want.Kind() != score.Text) && !score.Match(want, parseAnswer(part))
+	}
+	positional := pattern == enclosedJSON || pattern == lastLine || pattern == lastNumber
+	return slices.ContainsFunc(t.examples, func(x example) bool { return discards(x.expected, positional || x.ToolCalls != "") }) ||
+		slices.ContainsFunc(replies, func(r reply) bool { return discards(r.text, false) })
+}
+
 func countRight(f replyFormat, sample []example, replies []reply) int {
-	return count(replies, func(k int, r reply) bool { return r.tokens > 0 && f.answer(r.text) == f.answer(sample[k].expected) })
+	return count(replies, func(k int, r reply) bool {
+		f := f.forExample(sample[k])
+		return r.tokens > 0 && score.Match(parseAnswer(f.answer(sample[k].expected)), parseAnswer(f.answer(r.text)))
+	})
 }
 
 // count returns the number of items that satisfy a condition.

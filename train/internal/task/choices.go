@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 	"unicode"
+
+	"github.com/gofsdp/gofsdp/internal/score"
 )
 
 type choice struct {
@@ -102,6 +104,7 @@ func (t *Task) resolveAnswers() error {
 			x := &t.examples[i]
 			x.correct = index(*x)
 			x.Answer = x.choices[x.correct].text
+			x.want = score.Verbatim(x.Answer)
 		}
 		return nil
 	}

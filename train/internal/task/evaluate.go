@@ -6,7 +6,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"math"
-	"slices"
 	"time"
 
 	"github.com/gofsdp/gofsdp/fsdp"
@@ -23,6 +22,7 @@ type Outcome struct {
 	correct []bool
 	wrong   []record.WrongAnswer
 	advice  []string
+	details record.TaskDetails
 	// replies are whole, and answers are what was compared. Both are nil after DecodeOutcome.
 	replies, answers []reply
 }
@@ -36,22 +36,15 @@ func (t *Task) Evaluate(ctx context.Context, e *fsdp.Engine, advise bool, log fu
 	if g.sum(math.Abs(g.broadcast(0, hash)-hash)) > 0 {
 		g.fail(errors.New("the task's examples differ between ranks; put the same file on every node"))
 	}
-	var replies, answers []reply
+	var o *Outcome
 	if t.MultipleChoice() {
-		answers = t.choose(ctx, g)
-		replies = answers
+		o = t.compare(t.choose(ctx, g))
 	} else {
-		replies = t.generate(ctx, g, t.examples, t.format)
-		answers = slices.Clone(replies)
-		for i := range answers {
-			answers[i].text = t.format.answer(answers[i].text)
-		}
+		o = t.compare(t.generate(ctx, g, t.examples, t.format))
 	}
-
-	o := &Outcome{correct: make([]bool, len(answers)), replies: replies, answers: answers}
 	var wrong []int
-	for i, a := range answers {
-		if o.correct[i] = a.text == t.examples[i].Answer; !o.correct[i] {
+	for i, correct := range o.correct {
+		if !correct {
 			wrong = append(wrong, i)
 		}
 	}
@@ -61,11 +54,11 @@ func (t *Task) Evaluate(ctx context.Context, e *fsdp.Engine, advise bool, log fu
 		x := t.examples[i]
 		o.wrong[k] = record.WrongAnswer{
 			Where: x.Where, Prompt: abbreviate(x.Prompt), Expected: abbreviate(x.Answer),
-			Got: abbreviate(answers[i].text),
+			Got: abbreviate(o.answers[i].text),
 		}
 	}
 	if advise && !t.MultipleChoice() {
-		o.advice = t.advise(ctx, g, answers, wrong)
+		o.advice = t.advise(ctx, g, o.answers, wrong)
 	}
 	if g.err != nil {
 		return nil, g.err

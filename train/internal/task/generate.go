@@ -18,10 +18,10 @@ func (t *Task) generate(ctx context.Context, g *group, examples []example, f rep
 	}
 	generated, err := decode.Generator{
 		Engine: g.Engine,
-		IsStop: func(id int32) bool { return t.tok.IsStop(id) || slices.Contains(t.stops, id) },
+		IsStop: t.isStop,
 		OnToken: func(k int, id int32) bool {
 			r := &replies[order[k]]
-			return f.extend(r, t.tok.TokenBytes(id)) && r.cutOff == notCutOff
+			return f.forExample(examples[order[k]]).extend(r, t.tok.TokenBytes(id)) && r.cutOff == notCutOff
 		},
 		Proceed: func(finished []decode.Reply) (bool, error) {
 			g.logProgress(len(finished), len(requests))

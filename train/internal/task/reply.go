@@ -3,8 +3,11 @@ package task
 import (
 	"cmp"
 	"regexp"
+	"slices"
 	"strings"
 	"unicode"
+
+	"github.com/gofsdp/gofsdp/internal/score"
 )
 
 // thinkTags are the delimiters of the reasoning with which a reply may begin.
@@ -82,6 +85,28 @@ type replyFormat struct {
 	// maxAnswerTokens ends a reply that is longer than any right answer; 0 does not.
 	maxAnswerTokens int
 	maxTokens       int // with the think block
+
+	calls      bool // any reply may call a tool, also after other text
+	firstValue bool // the answer ends with the line on which its JSON is complete
+}
+
+// forExample returns the format of the replies to x. JSON and tool calls have no fixed layout, so
+// their length and lines do not end a reply.
+func (f replyFormat) forExample(x example) replyFormat {
+	if f.calls || x.structured() {
+		// After a plain prompt, a base model goes on with other text instead of a stop token.
+		f.firstValue = f.pattern == nil && !x.Chat && x.want.Kind() == score.JSON
+		f.firstLine, f.maxAnswerTokens = false, 0
+	}
+	return f
+}
+
+// cutAfterJSON returns the JSON at the start of text if a line break follows it, or else text.
+func cutAfterJSON(text string) (_ string, found bool) {
+	if n := score.JSONLength(text); n > 0 && strings.HasPrefix(strings.TrimLeft(text[n:], " \t\r"), "\n") {
+		return text[:n], true
+	}
+	return text, false
 }
 
 // extend adds a token's text to r, and reports whether generation ends.
@@ -95,6 +120,10 @@ func (f replyFormat) extend(r *reply, token []byte) (ended bool) {
 		r.answerTokens = 0
 	case f.firstLine && strings.Contains(rest, "\n"):
 		return true
+	case f.firstValue && slices.Contains(token, '\n'):
+		if _, complete := cutAfterJSON(rest); complete {
+			return true
+		}
 	case f.maxAnswerTokens > 0 && r.answerTokens >= f.maxAnswerTokens && !startsThinkTag(rest):
 		return true
 	}
@@ -110,6 +139,9 @@ func (f replyFormat) answer(text string) string {
 	text, thinking := skipThinking(text)
 	switch {
 	case thinking:
+	case f.firstValue:
+		text, _ = cutAfterJSON(text)
+	case f.calls && score.HasCall(text):
 	case f.firstLine:
 		text, _, _ = strings.Cut(text, "\n")
 	case f.pattern != nil:

@@ -5,7 +5,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"slices"
 
+	"github.com/gofsdp/gofsdp/internal/score"
 	"github.com/gofsdp/gofsdp/internal/text"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -21,6 +23,11 @@ func (t *Task) String() string {
 	}
 	if t.format.pattern != nil {
 		size += fmt.Sprintf(", answers extracted by '%s'", t.format.pattern)
+	}
+	for _, kind := range []score.Kind{score.JSON, score.Calls} {
+		if slices.ContainsFunc(t.examples, func(x example) bool { return x.want.Kind() == kind }) {
+			size += fmt.Sprintf(", %s compared by value", kind)
+		}
 	}
 	return "exact match by greedy generation, " + size
 }
@@ -65,6 +72,9 @@ func Print(r *record.Task, log func(string, ...any)) {
 	log("  majority-class baseline: %.1f%%", 100*r.MajorityBaseline)
 	if r.MinAccuracy > 0 && r.Err() == nil {
 		log("  passed: the required minimum is %.1f%%", 100*r.MinAccuracy)
+	}
+	for _, table := range score.TaskTables(r) {
+		table.Print(log)
 	}
 	for _, advice := range r.Score.Advice {
 		log("warning: %s", advice)

@@ -32,18 +32,19 @@ func pairedChange(before, after []bool) *record.TaskChange {
 func (t *Task) majorityBaseline() float64 {
 	byText, byPosition, best := map[string]int{}, map[int]int{}, 0
 	for _, x := range t.examples {
-		byText[x.Answer]++
+		key := x.want.Key()
+		byText[key]++
 		if t.MultipleChoice() {
 			byPosition[x.correct]++
 		}
-		best = max(best, byText[x.Answer], byPosition[x.correct])
+		best = max(best, byText[key], byPosition[x.correct])
 	}
 	return float64(best) / float64(len(t.examples))
 }
 
 // Score summarizes the outcome.
 func (o *Outcome) Score() record.TaskScore {
-	s := record.TaskScore{Wrong: o.wrong, Advice: o.advice}
+	s := record.TaskScore{Wrong: o.wrong, Advice: o.advice, TaskDetails: o.details}
 	for _, correct := range o.correct {
 		if correct {
 			s.Correct++

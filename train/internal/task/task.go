@@ -5,7 +5,6 @@
 package task
 
 import (
-	"cmp"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -18,6 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/score"
 )
 
 const (
@@ -42,6 +42,8 @@ type Task struct {
 	format     replyFormat // of exact match
 	// settings are the options that change a score without changing the examples.
 	settings string
+	// unprintedCalls is set if the chat template leaves out an answer's tool calls.
+	unprintedCalls bool
 }
 
 type example struct {
@@ -52,6 +54,7 @@ type example struct {
 	answerLen int
 	// expected is the row's answer before the pattern is applied.
 	expected string
+	want     score.Answer
 }
 
 // Options select a task's rows and how answers are generated.
@@ -76,7 +79,7 @@ func New(questions iter.Seq2[data.Question, error], tok *tokenizer.Tokenizer, o 
 		if err != nil {
 			return nil, err
 		}
-		if len(q.PromptIDs) == 0 || strings.TrimSpace(q.Answer) == "" {
+		if len(q.PromptIDs) == 0 || strings.TrimSpace(q.Answer) == "" && q.ToolCalls == "" {
 			return nil, fmt.Errorf("%s: the prompt or the answer is empty", q.Where)
 		}
 		t.rows++
@@ -112,43 +115,6 @@ func New(questions iter.Seq2[data.Question, error], tok *tokenizer.Tokenizer, o 
 	}
 	return t, t.readAnswers(o)
 }
-
-// readAnswers extracts the expected answers, and derives the format of replies from them.
-func (t *Task) readAnswers(o Options) error {
-	f := replyFormat{pattern: o.Pattern}
-	if f.pattern == nil && !slices.ContainsFunc(t.examples, func(x example) bool { return !gsm8kAnswer.MatchString(x.Answer) }) {
-		f.pattern = gsm8kPattern
-	}
-	longestAnswer, longestReply, multiline := 0, 0, false
-	for i := range t.examples {
-		x := &t.examples[i]
-		ids := t.tok.Encode(nil, x.Answer)
-		// Decoding applies the tokenizer's Unicode normalization, as in the output.
-		text := string(t.tok.Decode(nil, ids))
-		x.expected = dropUnusedTag(x.Prompt, openThinkTag(x.Prompt)+text)
-		if x.Answer, x.answerLen = f.answer(x.expected), len(ids); x.Answer == "" {
-			return fmt.Errorf("%s: the answer is empty after its think block or the answer pattern", x.Where)
-		}
-		if x.Answer != strings.TrimSpace(text) {
-			x.answerLen = len(t.tok.Encode(nil, x.Answer))
-		}
-		longestAnswer, multiline = max(longestAnswer, x.answerLen), multiline || strings.Contains(x.Answer, "\n")
-		longestReply = max(longestReply, max(len(ids), len(t.tok.Encode(nil, x.Reply)))-x.answerLen)
-		x.Reply = ""
-	}
-	f.firstLine = f.pattern == nil && !multiline
-	f.maxTokens = cmp.Or(o.MaxNewTokens, max(minReasoningTokens, 2*longestReply)+longestAnswer+answerSlack)
-	if f.pattern == nil && o.MaxNewTokens == 0 {
-		f.maxAnswerTokens = longestAnswer + answerSlack
-	}
-	if t.format = f; f.pattern != nil || o.MaxNewTokens > 0 {
-		t.settings = fmt.Sprint(f.pattern, o.MaxNewTokens)
-	}
-	return nil
-}
-
-// gsm8kAnswer matches steps that are followed by a line such as "#### 42".
-var gsm8kAnswer = regexp.MustCompile(`\n#### .+\s*$`)
 
 // MultipleChoice reports whether Evaluate needs a plan with Eval. Otherwise it
 // needs one with Decoding.

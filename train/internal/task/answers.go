@@ -1,0 +1,122 @@
+package task
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/score"
+)
+
+// structuredSlack multiplies the token limit for JSON and tool calls, which a reply may indent.
+const structuredSlack = 2
+
+// gsm8kAnswer matches steps that are followed by a line such as "#### 42".
+var gsm8kAnswer = regexp.MustCompile(`\n#### .+\s*$`)
+
+// readAnswers extracts the expected answers, and derives the format of replies from them.
+func (t *Task) readAnswers(o Options) error {
+	f := replyFormat{pattern: o.Pattern}
+	if f.pattern == nil && !slices.ContainsFunc(t.examples, func(x example) bool { return !gsm8kAnswer.MatchString(x.Answer) }) {
+		f.pattern = gsm8kPattern
+	}
+	f.calls = slices.ContainsFunc(t.examples, func(x example) bool {
+		return x.ToolCalls != "" || x.Tools != "" || score.HasCall(x.Answer)
+	})
+	longestAnswer, longestReply, multiline := 0, 0, false
+	for i := range t.examples {
+		x := &t.examples[i]
+		replyLen := max(len(t.tok.Encode(nil, x.Answer)), len(t.tok.Encode(nil, x.Reply)))
+		if err := t.readAnswer(x, f); err != nil {
+			return fmt.Errorf("%s: %w", x.Where, err)
+		}
+		if longestAnswer = max(longestAnswer, x.answerLen); x.structured() {
+			longestAnswer = max(longestAnswer, structuredSlack*x.answerLen)
+		}
+		longestReply, multiline = max(longestReply, replyLen-x.answerLen), multiline || strings.Contains(x.Answer, "\n")
+		x.Reply, x.Tools = "", ""
+	}
+	f.firstLine = f.pattern == nil && !multiline
+	f.maxTokens = cmp.Or(o.MaxNewTokens, max(minReasoningTokens, 2*longestReply)+longestAnswer+answerSlack)
+	if f.pattern == nil && o.MaxNewTokens == 0 {
+		f.maxAnswerTokens = longestAnswer + answerSlack
+	}
+	if t.format = f; f.pattern != nil || o.MaxNewTokens > 0 {
+		t.settings = fmt.Sprint(f.pattern, o.MaxNewTokens)
+	}
+	if f.calls || slices.ContainsFunc(t.examples, example.structured) {
+		t.settings += " by value" // a saved score from a comparison of text is not comparable
+	}
+	return nil
+}
+
+// readAnswer sets what the replies to x are compared with.
+func (t *Task) readAnswer(x *example, f replyFormat) (err error) {
+	if x.ToolCalls != "" {
+		printed := t.printedAnswer(x)
+		content, _ := skipThinking(t.normalize(x.Answer))
+		unprinted := x.Reply != "" && printed == strings.TrimSpace(content)
+		if t.unprintedCalls = t.unprintedCalls || unprinted; x.Reply == "" || unprinted || parseAnswer(printed).Kind() == score.Calls {
+			x.Answer = t.normalize(x.ToolCalls)
+			x.expected, x.answerLen = cmp.Or(printed, x.Answer), len(t.tok.Encode(nil, cmp.Or(printed, x.Answer)))
+			x.want, err = score.ParseCallList(x.Answer)
+			return err
+		}
+		x.Answer = printed // the template has its own form of calls
+	}
+	text := t.normalize(x.Answer)
+	x.expected, x.answerLen = dropUnusedTag(x.Prompt, openThinkTag(x.Prompt)+text), len(t.tok.Encode(nil, x.Answer))
+	if x.Answer = f.answer(x.expected); x.Answer == "" {
+		return errors.New("the answer is empty after its think block or the answer pattern")
+	}
+	if x.want = parseAnswer(x.Answer); x.Answer != strings.TrimSpace(text) {
+		x.answerLen = len(t.tok.Encode(nil, x.Answer))
+	}
+	return nil
+}
+
+// normalize applies the tokenizer's Unicode normalization, which generated text has too.
+func (t *Task) normalize(text string) string {
+	return string(t.tok.Decode(nil, t.tok.Encode(nil, text)))
+}
+
+// printedAnswer returns the chat template's rendering of the reply, between its reasoning and its stop token.
+func (t *Task) printedAnswer(x *example) string {
+	ids := t.tok.Encode(nil, x.Reply)
+	if end := slices.IndexFunc(ids, t.isStop); end >= 0 {
+		ids = ids[:end]
+	}
+	text, _ := skipThinking(dropUnusedTag(x.Prompt, openThinkTag(x.Prompt)+string(t.tok.Decode(nil, ids))))
+	return strings.TrimSpace(text)
+}
+
+func (t *Task) isStop(id int32) bool { return t.tok.IsStop(id) || slices.Contains(t.stops, id) }
+
+// structured reports whether the expected answer is JSON or tool calls.
+func (x example) structured() bool { return x.want.Kind() != score.Text || x.ToolCalls != "" }
+
+// parseAnswer parses the result of replyFormat.answer. A call in unfinished reasoning is only a draft.
+func parseAnswer(text string) score.Answer {
+	if _, thinking := skipThinking(text); thinking {
+		return score.Verbatim(text)
+	}
+	return score.Parse(text)
+}
+
+// compare scores the replies to all examples.
+func (t *Task) compare(replies []reply) *Outcome {
+	o := &Outcome{correct: make([]bool, len(replies)), replies: replies, answers: slices.Clone(replies)}
+	want, got := make([]score.Answer, len(replies)), make([]score.Answer, len(replies))
+	for i, x := range t.examples {
+		if want[i], got[i] = x.want, score.Verbatim(replies[i].text); !t.MultipleChoice() {
+			o.answers[i].text = t.format.forExample(x).answer(replies[i].text)
+			got[i] = parseAnswer(o.answers[i].text)
+		}
+		o.correct[i] = score.Match(want[i], got[i])
+	}
+	o.details = score.Summarize(want, got)
+	return o
+}
