@@ -286,6 +286,7 @@ func (d *Data) divide(s Settings, e documentEncoder, heldOut bitset) (omitted om
 		}
 	}
 	d.Train.encoder, d.HeldOut.encoder, d.held = e, e, &heldOut
+	d.HeldOut.mixture = m
 	d.Stats.TrainTokens, d.Stats.HeldOutTokens = d.Train.Tokens(), d.HeldOut.Tokens()
 	d.Fingerprint = fmt.Sprintf("%x", h.Sum(nil))
 	return omitted, nil

@@ -112,6 +112,12 @@ type DataSource struct {
 	HeldOutDocuments int     `json:"held_out_documents"`
 	TrainedTokens    int64   `json:"trained_tokens"` // that the loss covers in one epoch
 	Share            float64 `json:"share"`          // of those of all sources
+
+	// The losses of the initial and the exported weights, in nats per token; nil if not measured.
+	// Of preference pairs, they cover the chosen answers.
+	HeldOutTokens     int64    `json:"held_out_tokens,omitempty"`
+	HeldOutLossBefore *float64 `json:"held_out_loss_before,omitempty"`
+	HeldOutLoss       *float64 `json:"held_out_loss,omitempty"`
 }
 
 // Figures is what came out.

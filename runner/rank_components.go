@@ -52,6 +52,10 @@ func (r *preparedRank) components() []component {
 			save:    func(s *savedState) { s.BaseReplies = r.run.BaseReplies() },
 			restore: func(m *trainstate.Manifest, _ tensorReader, to *train.Resume) { to.BaseReplies = m.BaseReplies },
 		},
+		{ // the held-out loss by source
+			phase: progress.Evaluation, before: r.evaluateSourcesBefore, after: r.reportSources,
+			save: r.saveSources, restore: r.restoreSources,
+		},
 		{ // the best step, whose weights are a state of the engine
 			save:    func(s *savedState) { s.Best = r.run.Best() },
 			restore: func(m *trainstate.Manifest, _ tensorReader, to *train.Resume) { to.Best = m.Best },

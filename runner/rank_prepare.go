@@ -45,6 +45,8 @@ type preparedRank struct {
 	base        modelcard.Base // on rank 0
 
 	closeCheckpoint func() // set if the checkpoint is read after the reference pass
+
+	sourcesBefore initialLosses
 }
 
 // prepare downloads, tokenizes and validates the inputs. Each node's first rank does
@@ -117,7 +119,7 @@ func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err erro
 	if err := r.send(event{Record: &r.rec}); err != nil {
 		return nil, err
 	}
-	return &preparedRank{r, layout, run, all[0].Checkpoints, r.readBase(ctx, run), nil}, r.endPhase(ctx, "prepare")
+	return &preparedRank{r, layout, run, all[0].Checkpoints, r.readBase(ctx, run), nil, nil}, r.endPhase(ctx, "prepare")
 }
 
 func (r *registeredRank) newPlace() train.Place {

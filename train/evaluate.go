@@ -16,6 +16,8 @@ type Evaluation struct {
 	Targets     int64
 	BitsPerByte float64 // NaN where not all of the set was evaluated
 	Rewards     Rewards
+	// Sources has an entry for each of data.sources, or is nil. A pointer keeps Evaluation comparable.
+	Sources *[]SourceLoss
 }
 
 // Evaluate computes the loss of the first packs sequences of set, of all where
@@ -50,7 +52,9 @@ func evaluate(ctx context.Context, e *fsdp.Engine, set *data.Dataset, n int, los
 	terms := loss.terms(countTargets(set, packs))
 	loss.begin(packs, terms)
 	var sum float64
+	sources := make(sourceSums, 2*set.Sources())
 	err := forward(ctx, e, set, packs, loss, func(own []data.PackRef, _ int) {
+		sources.add(set, own, e.Losses())
 		if sum += loss.Add(e.Losses()); visit != nil {
 			visit(own, e.Losses())
 		}
@@ -64,7 +68,9 @@ func evaluate(ctx context.Context, e *fsdp.Engine, set *data.Dataset, n int, los
 	if err != nil {
 		return Evaluation{}, err
 	}
-	return loss.evaluation(sum, terms, len(packs)), nil
+	ev := loss.evaluation(sum, terms, len(packs))
+	ev.Sources, err = sources.reduce(e)
+	return ev, err
 }
 
 // firstPacks returns the first n packs of epoch 0, or all if n is 0.

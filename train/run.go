@@ -440,7 +440,9 @@ func (r *Run) Describe(rec *record.Run) {
 	}
 	var sources []record.DataSource
 	for _, s := range d.Sources() {
-		sources = append(sources, record.DataSource(s))
+		sources = append(sources, record.DataSource{
+			Name: s.Name, Documents: s.Documents, HeldOutDocuments: s.HeldOutDocuments, TrainedTokens: s.TrainedTokens, Share: s.Share,
+		})
 		rec.Data.Sources = &sources
 	}
 	rec.Seeds = map[string]uint64{"data": uint64(r.Work.Data.Seed), "train": uint64(r.Work.Train.Seed)}

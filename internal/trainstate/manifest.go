@@ -60,6 +60,8 @@ type Manifest struct {
 	Metrics map[string]float64 `json:"metrics"`
 	// TaskBefore is the task evaluation before step 1, if there was one.
 	TaskBefore json.RawMessage `json:"task_before,omitempty"`
+	// SourcesBefore is the held-out loss of each of data.sources before step 1.
+	SourcesBefore json.RawMessage `json:"sources_before,omitempty"`
 	// BaseReplies are the replies to held-out prompts before step 1, if there were any.
 	BaseReplies json.RawMessage `json:"base_replies,omitempty"`
 	// Settings are the config values that determine the result of training.
