@@ -41,6 +41,17 @@ func pageWithMarkup(t *testing.T) (page []byte, texts []string) {
 				Tuned: record.Reply{Text: text("tuned"), FinishReason: "stop"},
 			})
 		}
+		name := func(field string) string { // tables shorten longer names
+			texts = append(texts, field+"</td></table><img src=/image><script>body.remove()</script>&amp;")
+			return texts[len(texts)-1]
+		}
+		f.Task.Score.TaskDetails = record.TaskDetails{
+			Labels: &record.LabelScore{Labels: 3, MacroF1: 0.625, Confusions: []record.Confusion{{Expected: text("label"), Got: text("confusion"), Count: 4}}},
+			JSON:   &record.JSONScore{Examples: 8, Valid: 7, ValidRate: 0.875, Fields: []record.FieldScore{{Name: name("key"), Examples: 4, Correct: 1, Accuracy: 0.25}}},
+			Calls:  &record.CallScore{Expected: 9, Correct: 6, Missing: 3},
+		}
+		f.Task.Before = &record.TaskScore{TaskDetails: record.TaskDetails{Calls: &record.CallScore{Expected: 9, Missing: 9}}}
+		f.Data.Sources = &[]record.DataSource{{Name: name("source"), HeldOutTokens: 50, HeldOutLossBefore: new(1.5), HeldOutLoss: new(2.0)}, {Name: "small"}}
 		f.Task.Score.Wrong = []record.WrongAnswer{{Where: text("where"), Prompt: text("question"), Expected: text("expected"), Got: text("got")}}
 	})
 	r.Name = text("name")
@@ -91,6 +102,7 @@ func TestPageInChromium(t *testing.T) {
 		if diff := cmp.Diff(want, views[i]); diff != "" {
 			t.Errorf("view %d (-want +got):\n%s", i, diff)
 		}
+		wantText(t, views[i].Text, "macro F1\t0.625", "valid JSON\t87.5%", "(4 examples)\t25.0%", "missing\t9\t3", "1.5000\t2.0000\t+0.5000", "small (nothing held out)")
 		wantText(t, views[i].Text, append(texts, "cut off after 96 tokens", "19 GiB / 20 GiB", "Throughput and MFU", "from the checkpoint of step 10")...)
 	}
 }

@@ -25,6 +25,9 @@ type Report struct {
 	HeldOutSamples []record.HeldOutSample `json:"held_out_samples,omitempty"`
 	PhaseTimes     []record.Phase         `json:"phase_times,omitempty"` // of all attempts
 
+	Task    *record.Task         `json:"task,omitempty"`
+	Sources *[]record.DataSource `json:"sources,omitempty"`
+
 	run      *run
 	location string
 }
@@ -55,6 +58,7 @@ func baseName(location string) string {
 func newReport(r *run) *Report {
 	report := &Report{Entry: r.entry(), Failure: r.failure(), Claims: r.claims(), Results: r.results(), HeldOutSamples: r.HeldOutSamples, run: r, location: r.name}
 	report.PhaseTimes = r.phaseTimes()
+	report.Task, report.Sources = r.Task, r.Data.Sources
 	inputs := r.inputs()
 	for _, key := range inputs.keys() {
 		report.Inputs = append(report.Inputs, Input{key.group, key.name, inputs.value(key)})
@@ -137,6 +141,10 @@ func (r *Report) print(p *printer) {
 	}
 	learning, infrastructure := r.sections()
 	learning.print(p)
+	for _, table := range r.ScoreTables() {
+		p.heading(table.Title)
+		p.table(table.Header, table.Rows)
+	}
 	if replies := r.run.replyTable(terminalExcerpt); replies != nil {
 		replies.print(p)
 	}

@@ -103,18 +103,11 @@ func (r *run) learningResults() []Result {
 		all = append(all, Result{"held-out loss", loss, lossUnit, nil, r.exportedWeights() + ", all held-out data"})
 	}
 	all = append(all, r.rewardResults()...)
-	if t := r.Task; t != nil {
-		all = append(all, Result{"task accuracy", t.Score.Accuracy, "fraction", t.Score.Interval[:], "95% interval, " + text.Count(t.Examples, "example")})
-	}
+	all = append(all, r.taskResults()...)
 	if load, ok := r.Figures.BusiestExpertLoad.Get(); ok {
 		all = append(all, Result{"busiest expert", load, "ratio", nil, "its rows over the mean in its block, on rank 0"})
 	}
-	if r.Data.Sources != nil {
-		for i, s := range *r.Data.Sources {
-			all = append(all, Result{fmt.Sprint("share of source ", i), s.Share, "fraction", nil, "of the trained tokens: " + truncate(s.Name, 80)})
-		}
-	}
-	return all
+	return append(all, r.sourceResults()...)
 }
 
 func (r *run) performanceResults() []Result {
