@@ -48,13 +48,21 @@ func (files companions) setChatTemplate(source string) error {
 	return nil
 }
 
-func (files companions) setThinking(on bool) error {
-	settings, err := files.object(tokenizerConfigFile)
-	if err == nil {
-		settings[thinkingKey] = encodeJSON(on)
+// setTokenizerConfig applies Export.TokenizerConfig. Removing absent keys leaves the file as it is.
+func (files companions) setTokenizerConfig(values map[string]any) error {
+	for key, value := range values {
+		settings, err := files.object(tokenizerConfigFile)
+		if value == nil && settings[key] == nil {
+			continue
+		} else if err != nil {
+			return err
+		}
+		if settings[key] = encodeJSON(value); value == nil {
+			delete(settings, key)
+		}
 		files[tokenizerConfigFile] = encodeJSON(settings)
 	}
-	return err
+	return nil
 }
 
 // addStopTokens extends eos_token_id in generation_config.json, which transformers

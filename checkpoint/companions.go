@@ -51,7 +51,10 @@ func (x *Export) companions() (companions, error) {
 		err = files.setChatTemplate(x.ChatTemplate)
 	}
 	if err == nil && x.Thinking != nil {
-		err = files.setThinking(*x.Thinking)
+		err = files.setTokenizerConfig(map[string]any{thinkingKey: *x.Thinking})
+	}
+	if err == nil {
+		err = files.setTokenizerConfig(x.TokenizerConfig)
 	}
 	if err == nil && len(x.StopTokens) > 0 {
 		err = files.addStopTokens(config, x.StopTokens)

@@ -68,6 +68,8 @@ type Export struct {
 	// Thinking, if not nil, records in tokenizer_config.json whether the model was trained with
 	// reasoning. gofsdp's generation passes it to the chat template as enable_thinking.
 	Thinking *bool
+	// TokenizerConfig sets more keys of tokenizer_config.json. A nil value removes its key.
+	TokenizerConfig map[string]any
 
 	// Extra holds more files by base name, such as a model card and a license.
 	Extra map[string][]byte

@@ -1,6 +1,7 @@
 package data
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -137,6 +138,7 @@ type columnAudit struct {
 	ignored     map[string]int // rows by the description of a part
 	splits      splitCounts
 	classes     string // a label column with numbers above 1, whose 0 is a class like the others
+	inPython    string // a column that a template prints in Python's notation
 }
 
 const seemsWrong = "column %.40q, which seems to mark the answer as wrong"
@@ -281,6 +283,7 @@ func (c *corpus) reportColumns() (wrong int) {
 // reportAudits is reportColumns for the files that c's own decoder has read.
 func (c *corpus) reportAudits() (wrong int) {
 	total, label, ignored, unused := 0, "", map[string]int{}, map[string]bool{}
+	var inPython string
 	var splits splitCounts
 	var prompts promptCounts
 	for _, f := range c.files {
@@ -288,6 +291,7 @@ func (c *corpus) reportAudits() (wrong int) {
 		if a == nil {
 			continue
 		}
+		inPython = cmp.Or(inPython, a.inPython)
 		prompts.merge(&a.prompts, a.rows)
 		if total, wrong = total+a.rows, wrong+a.wrong; a.wrong > 0 {
 			label = a.label
@@ -313,6 +317,9 @@ func (c *corpus) reportAudits() (wrong int) {
 		include += `; plain pairs read "system" only with data.template.chat: true`
 	}
 	prompts.report(of, c.log)
+	if inPython != "" {
+		c.log("warning: data.template prints an object or list in Python's notation, such as {'a': None}; for JSON, use the filter tojson, as in {{ row[%.40q] | tojson }}", inPython)
+	}
 	if wrong > 0 {
 		c.log("warning: left out %d of %s whose column %q is false, which marks a wrong answer; to keep them, rename the column or set data.template", wrong, of, label)
 	}

@@ -29,6 +29,8 @@ type corpus struct {
 	summary   // of the last scan
 
 	missingBytes []byte // that the tokenizer has no token for
+	// onBadRow, if set, sees each skipped row, and ends the pass by returning false.
+	onBadRow func(rows.Row, error) bool
 }
 
 // newCorpus lists the files of s. templateDir holds the chat template, if any.
@@ -269,6 +271,10 @@ func (p *pass) readRows(f *file, in *rows.File, format string) error {
 				return err
 			}
 			f.skipped, f.firstSkipped = f.skipped+1, cmp.Or(f.firstSkipped, err)
+			if p.onBadRow != nil && !p.onBadRow(row, err) {
+				p.aborted = errStop
+				return errStop
+			}
 			continue
 		}
 		if err := p.reserve(f, d.size()); err != nil {
@@ -280,7 +286,7 @@ func (p *pass) readRows(f *file, in *rows.File, format string) error {
 			return err
 		}
 	}
-	if good == 0 {
+	if good == 0 && p.onBadRow == nil {
 		return f.firstSkipped
 	}
 	return nil

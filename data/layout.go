@@ -25,14 +25,15 @@ type layout struct {
 
 // decoder detects and decodes the layout of rows.
 type decoder struct {
-	settings   Settings
-	layouts    []layout // candidates, in order of precedence
-	columns    []string // all that may be used
-	templates  rowTemplates
-	chat       func() (*chat.Template, error) // loads on first use
-	endToken   string                         // text of the end-of-text token, if known
-	wholeRows  bool                           // the caller needs all columns of a row
-	unanswered bool                           // a row may lack its answer
+	settings     Settings
+	layouts      []layout // candidates, in order of precedence
+	columns      []string // all that may be used
+	templates    rowTemplates
+	chat         func() (*chat.Template, error) // loads on first use
+	endToken     string                         // text of the end-of-text token, if known
+	wholeRows    bool                           // the caller needs all columns of a row
+	unanswered   bool                           // a row may lack its answer
+	readsChoices bool                           // the caller uses the column "choices"
 	corrections
 
 	cells        chat.Columns            // of the current row
@@ -120,8 +121,11 @@ func newDecoder(s Settings, dir string) (*decoder, error) {
 		{"alpaca", []string{"instruction", "output"}, x.decodeAlpaca},
 	} {
 		if isAuto(s.Rows) || s.Rows == l.name {
-			x.layouts, x.columns = append(x.layouts, l), append(x.columns, l.columns...)
+			x.addLayout(l)
 		}
+	}
+	if s.Holdout == holdOutAll && isAuto(s.Rows) {
+		x.addTaskLayouts("answer")
 	}
 	return x, nil
 }
@@ -131,7 +135,7 @@ func (x *decoder) detect(row rows.Row) ([]layout, error) {
 	var found []layout
 	var expected []string
 	for _, l := range x.layouts {
-		if slices.ContainsFunc(found, func(other layout) bool { return other.name == l.name }) {
+		if slices.ContainsFunc(found, func(other layout) bool { return other.name == l.name || l.isTask() }) {
 			continue
 		}
 		if !slices.ContainsFunc(l.columns, func(c string) bool { return !row.Get(c).Exists() }) {
@@ -183,6 +187,9 @@ func (x *decoder) decodeMessages(d *document, columns ...string) (err error) {
 }
 
 func (x *decoder) decodePair(d *document) error {
+	if x.unanswered && x.cells.Get("completion").Type == gjson.Null {
+		return x.decodeTaskRow(d, "prompt")
+	}
 	if x.cells.Get("prompt").IsArray() {
 		return x.decodeMessages(d, "prompt", "completion")
 	}
@@ -219,12 +226,29 @@ func (x *decoder) text(d *document, column string) (string, error) {
 	return d.row.Text(column)
 }
 
-// answerText is text for a column that holds an answer.
+// answerText is text for a column that holds an answer, which may also be a JSON object or list.
 func (x *decoder) answerText(d *document, column string) (string, error) {
-	if x.unanswered && x.cells.Get(column).Type == gjson.Null {
+	switch v := x.cells.Get(column); {
+	case x.unanswered && v.Type == gjson.Null:
 		return "", nil
+	case v.Type == gjson.JSON && !slices.ContainsFunc(v.Array(), isMessage):
+		x.correct(chat.JSONAnswerCorrection)
+		return chat.JSONText(v)
 	}
 	return x.text(d, column)
+}
+
+// columnInPython returns a column whose list or object a row template has printed in the answer
+// as Python does, or "".
+func (x *decoder) columnInPython(d *document) string {
+	for _, start := range []string{"{'", "['"} {
+		for _, c := range x.cells {
+			if c.Value.Type == gjson.JSON && x.templateReads(c.Name) && strings.Contains(d.answer(), start) && !strings.Contains(d.row.JSON(), start) {
+				return strings.Clone(c.Name)
+			}
+		}
+	}
+	return ""
 }
 
 // isDecoded reports whether v.Str is what rows.Row.Text would return.
@@ -241,7 +265,10 @@ func (x *decoder) decodeColumns(d *document, promptColumn, completionColumn stri
 
 func (x *decoder) decodeTemplated(d *document) (err error) {
 	if x.templates.chosen != nil {
-		return x.decodePreference(d)
+		if err := x.decodePreference(d); err == nil || !x.unanswered || x.templates.prompt == nil {
+			return err
+		}
+		*d = document{file: d.file, row: d.row}
 	}
 	render := func(key string, t *jinja.Template) (text string) {
 		if err == nil {
@@ -253,15 +280,26 @@ func (x *decoder) decodeTemplated(d *document) (err error) {
 	}
 	if x.templates.text != nil {
 		d.text = render("text", x.templates.text)
-	} else {
-		x.setPair(d, render("prompt", x.templates.prompt), render("completion", x.templates.completion))
+		return err
 	}
+	prompt, completion := render("prompt", x.templates.prompt), ""
+	if err == nil && x.templates.completion != nil {
+		if completion = render("completion", x.templates.completion); x.unanswered {
+			err = nil // the row lacks the answer's columns
+		}
+	}
+	x.setPair(d, prompt, completion)
 	return err
 }
 
 func (x *decoder) setPair(d *document, prompt, completion string) {
 	if x.settings.Template.Chat {
 		d.kind, d.chat.Messages = conversation, exchange(prompt, completion)
+		for _, c := range x.cells {
+			if containsFold(chatOptionColumns, c.Name) && !chat.IsEmpty(c.Value) && !x.templateReads(c.Name) {
+				d.chat.Ignored = append(d.chat.Ignored, fmt.Sprintf("column %.40q, which is read only beside a list of messages", c.Name))
+			}
+		}
 	} else {
 		d.kind, d.prompt, d.text = promptCompletion, prompt, completion
 	}
@@ -275,7 +313,7 @@ var alpacaHeadings = map[string]string{chat.User: "### Instruction:\n", chat.Ass
 
 func (x *decoder) decodeAlpaca(d *document) error {
 	instruction, instructionErr := x.text(d, "instruction")
-	output, err := x.text(d, "output")
+	output, err := x.answerText(d, "output")
 	if err := cmp.Or(instructionErr, err); err != nil {
 		return err
 	}

@@ -166,13 +166,10 @@ func indexTask(ctx context.Context, s Settings, task TaskRows, templateDir strin
 	if len(task.Path) == 0 {
 		return x
 	}
+	asTask := task.Settings(ctx, s)
+	asTask.Holdout, asTask.MaxBytes, asTask.BadRows = holdOutAll, 0, skipBadRows
 	s.Path, s.Sources, s.Validation, s.Holdout, s.MaxBytes = task.Path, nil, nil, holdOutAll, 0
 	s.Format, s.Rows, s.Include, s.BadRows = FormatAuto, FormatAuto, nil, skipBadRows
-	asTask := s
-	asTask.Template = Template{Prompt: cmp.Or(task.Prompt, s.Template.Prompt), Completion: cmp.Or(task.Answer, s.Template.Completion), Chat: s.Template.Chat}
-	if task.Answer == "" {
-		asTask.Template.Chosen, asTask.Template.Rejected = s.Template.Chosen, s.Template.Rejected
-	}
 	c, err := newCorpus(ctx, asTask, templateDir, log)
 	if err != nil {
 		return x

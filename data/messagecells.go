@@ -70,6 +70,8 @@ func (x *decoder) messagesIn(column string, mayBeJSON bool) ([]gjson.Result, err
 	switch inString := v.Type == gjson.String; {
 	case len(messages) == 0, inString && !hasMessageKeys(messages[0]):
 		return nil, nil
+	case !inString && mayBeJSON && parsed.IsObject() && !wrapped && chat.RoleOf(parsed) == "" && !parsed.Get("content").Exists():
+		return nil, nil // a record
 	case inString && mayBeJSON && !slices.ContainsFunc(messages, isMessage):
 		if !python && !wrapped {
 			x.correct(textCorrection)

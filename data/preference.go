@@ -135,7 +135,7 @@ func (x *decoder) pairParts(d *document) (prompt pairPart, answers [2]pairPart, 
 			x.correct(textCorrection)
 		}
 		if answers[i].messages == nil && (brackets || !chat.IsEmpty(value) || !value.Exists()) {
-			if answers[i].text, err = x.text(d, column); err != nil {
+			if answers[i].text, err = x.answerText(d, column); err != nil {
 				return prompt, answers, err
 			}
 		}

@@ -98,6 +98,8 @@ type Stats struct {
 	LeakedHeldOut int `json:"leaked_held_out_rows,omitempty"` // held-out documents that also occur in training
 	TaskRows      int `json:"task_rows,omitempty"`            // of Options.Task
 	LeakedTask    int `json:"leaked_task_rows,omitempty"`     // those whose prompt occurs in training
+
+	PlainPrompts bool `json:"plain_prompts,omitempty"` // some prompts with answers are not chats
 }
 
 // Prepare reads, splits and tokenizes the files of s, or finds their tokens in

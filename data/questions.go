@@ -1,6 +1,7 @@
 package data
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/dataformat/rows"
 )
 
 // Question is an example split before its final answer, for task evaluation.
@@ -41,8 +43,10 @@ func Questions(ctx context.Context, s Settings, t *tokenizer.Tokenizer) iter.Seq
 // QuestionReader is Questions with options.
 type QuestionReader struct {
 	Style chat.Style
-	// Unanswered also accepts rows without an answer, and chats that do not end with one.
+	// Unanswered also accepts rows without an answer, and chats that do not end with one. A bad
+	// row then yields its error with Question.Where set, and the sequence continues.
 	Unanswered bool
+	Log        func(string, ...any) // receives the warnings about ignored columns; may be nil
 }
 
 // Read streams the questions of s.Path.
@@ -52,66 +56,43 @@ func (r QuestionReader) Read(ctx context.Context, s Settings, t *tokenizer.Token
 		s.Template.Chosen, s.Template.Rejected = "", ""
 	}
 	return func(yield func(Question, error) bool) {
+		s, yieldsBadRows := s, r.Unanswered && s.BadRows != skipBadRows
+		if yieldsBadRows {
+			s.BadRows = skipBadRows
+		}
 		c, err := newCorpus(ctx, s, t.Dir(), nil)
 		if err != nil {
 			yield(Question{}, err)
 			return
 		}
 		c.expectQuestions(r.Unanswered)
+		c.readsChoices = r.Style.Scored
+		if yieldsBadRows {
+			c.onBadRow = func(row rows.Row, err error) bool {
+				bad, _ := errors.AsType[*rows.BadRowError](err)
+				return yield(Question{Where: bad.Where, Row: cmp.Or(row.JSON(), "null")}, err)
+			}
+		}
 		err = c.each(ctx, func(d *document) error {
+			_, choices := c.cells.Find("choices")
+			r.Style.Choices = c.readsChoices && !chat.IsEmpty(choices)
 			q, err := r.question(c, d, t)
 			if err != nil {
-				return s.rejectRow(err)
+				if fatal := s.rejectRow(err); fatal != nil || !yieldsBadRows {
+					return fatal
+				}
 			}
-			if !yield(q, nil) {
+			if !yield(q, err) {
 				return errStop
 			}
 			return nil
 		})
 		if err != nil {
 			yield(Question{}, err)
+		} else if c.log = r.Log; r.Log != nil {
+			c.reportColumns()
 		}
 	}
-}
-
-// expectQuestions replaces the plain-text layout with those of common task files.
-func (x *decoder) expectQuestions(unanswered bool) {
-	x.wholeRows, x.unanswered = true, unanswered
-	x.layouts = slices.DeleteFunc(x.layouts, func(l layout) bool { return l.name == "text" })
-	x.addTaskLayouts("answer")
-	for i, l := range x.layouts {
-		if l.name == "messages" || l.name == "sharegpt" { // their column may be the prompt of a pair
-			x.layouts[i].decode = func(d *document) error {
-				if findPreference(x.cells, nil) != nil {
-					return x.decodePreference(d)
-				}
-				return l.decode(d)
-			}
-		}
-	}
-	for _, l := range x.pairLayouts() {
-		if l.columns[0] != "messages" { // that is a chat with the right answer
-			x.layouts, x.columns = append(x.layouts, l), append(x.columns, l.columns...)
-		}
-	}
-	if unanswered {
-		x.addTaskLayouts()
-	}
-}
-
-// addTaskLayouts accepts a prompt or question column beside the given ones.
-func (x *decoder) addTaskLayouts(beside ...string) {
-	for _, prompt := range []string{"prompt", "question"} {
-		l := layout{prompt + "_answer", append([]string{prompt}, beside...), func(d *document) error { return x.decodeTaskRow(d, prompt) }}
-		x.layouts, x.columns = append(x.layouts, l), append(x.columns, l.columns...)
-	}
-}
-
-func (x *decoder) decodeTaskRow(d *document, prompt string) error {
-	if hasMessageKeys(chat.EmbeddedJSON(x.cells.Get(prompt)).Get("0")) {
-		return x.decodeMessages(d, prompt)
-	}
-	return x.decodeColumns(d, prompt, "answer")
 }
 
 // question is the one way from a row to its prompt. It uses the decoder and the rendering of training.
@@ -135,8 +116,6 @@ func (r QuestionReader) question(c *corpus, d *document, t *tokenizer.Tokenizer)
 	if r.Unanswered && messages[len(messages)-1].Role != chat.Assistant {
 		messages = append(messages, chat.Message{Role: chat.Assistant})
 	}
-	_, choices := c.cells.Find("choices")
-	r.Style.Choices = r.Style.Scored && !chat.IsEmpty(choices)
 	for i, m := range slices.Backward(messages) {
 		if m.Role == chat.Assistant {
 			d.chat.Messages = messages[:i+1]

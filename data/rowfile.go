@@ -16,7 +16,7 @@ import (
 // optionalColumns returns the columns that a layout reads if they exist, in any case.
 func (l layout) optionalColumns() []string {
 	switch l.name {
-	case "messages", "sharegpt", "prompt_completion":
+	case "messages", "sharegpt", "prompt_completion", "prompt_answer", "question_answer":
 		return chat.OptionalColumns
 	case preferenceRows:
 		return slices.Concat(promptColumns, layout{name: "alpaca"}.optionalColumns())
@@ -25,6 +25,9 @@ func (l layout) optionalColumns() []string {
 	}
 	return nil
 }
+
+// chatOptionColumns are passed to the chat template beside the messages.
+var chatOptionColumns = []string{"tools", "functions", "chat_template_kwargs"}
 
 func containsFold(names []string, name string) bool {
 	return slices.ContainsFunc(names, func(n string) bool { return strings.EqualFold(n, name) })
@@ -95,9 +98,13 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 	var isChat bool // the current row
 	audit.read = func(column string) bool {
 		// The text of the other optional columns is looked for in each example.
-		whole := isChat && containsFold([]string{"tools", "functions", "chat_template_kwargs"}, column) ||
+		whole := isChat && containsFold(chatOptionColumns, column) ||
 			best.name == "alpaca" && strings.EqualFold(column, "history")
 		switch {
+		case p.readsChoices && strings.EqualFold(column, "choices"):
+			return true
+		case best.isTask(): // a column such as label says nothing about the answer
+			whole = whole || !slices.Contains([]columnRole{unknownColumn, contentColumn, mediaColumn}, roleOf(column))
 		case audit.templated:
 			whole = whole || p.templateReads(column) || p.templates.chosen != nil &&
 				(p.templates.prompt == nil && column == p.promptColumn || isChat && containsFold(chat.OptionalColumns, column))
@@ -117,9 +124,11 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 		for _, name := range d.chat.Corrections {
 			p.correct(name)
 		}
-		// In a task file, a column such as label says nothing about the answer.
-		if err != nil || strings.HasSuffix(best.name, "_answer") {
+		if err != nil {
 			return err
+		}
+		if audit.templated && audit.inPython == "" {
+			audit.inPython = p.columnInPython(d)
 		}
 		switch err = audit.check(p.cells, d); {
 		case err == errMarkedWrong:

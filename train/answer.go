@@ -26,7 +26,7 @@ import (
 func (in Inference) Answer(ctx context.Context, rows data.Settings, batch int, s Sample, seed uint64, log func(string, ...any), emit func(data.Question, Reply) error) (err error) {
 	var questions []inputRow
 	m, err := in.open(func(o *fsdp.Options, tok *tokenizer.Tokenizer) error {
-		for q, err := range (data.QuestionReader{Unanswered: true}).Read(ctx, rows, tok) {
+		for q, err := range (data.QuestionReader{Unanswered: true, Log: log}).Read(ctx, rows, tok) {
 			if err != nil && q.Where == "" {
 				return err
 			}
@@ -53,7 +53,7 @@ func (in Inference) Answer(ctx context.Context, rows data.Settings, batch int, s
 		if slices.ContainsFunc(questions, func(q inputRow) bool { return q.Chat }) {
 			stops = template.StopTokens(m.Tokenizer)
 		} else {
-			orDiscard(log)("note: the prompts are continued as plain text; --chat sends them through the model's chat template")
+			notePlainPrompts(rows, m.Tokenizer, "--chat", log)
 		}
 	}
 	requests := make([]decode.Request, len(questions))

@@ -117,6 +117,9 @@ func (in Inference) Loss(ctx context.Context, s data.Settings, log func(string, 
 	if err := checkVocabulary(m.Tokenizer, set.MaxID, m.Engine.Plan.Model.Vocab); err != nil {
 		return ev, 0, err
 	}
+	if set.Stats.PlainPrompts {
+		notePlainPrompts(s, m.Tokenizer, evalChatFlag, log)
+	}
 	ev, err = Evaluate(ctx, m.Engine, set.HeldOut, 0)
 	return ev, set.HeldOut.TargetBytes(), err
 }
@@ -131,7 +134,7 @@ func (in Inference) Task(ctx context.Context, s TaskSettings, rows data.Settings
 func (in Inference) TaskWithReplies(ctx context.Context, s TaskSettings, rows data.Settings, replies io.Writer, log func(string, ...any)) (result *record.Task, err error) {
 	var t *task.Task
 	m, err := in.open(func(o *fsdp.Options, tok *tokenizer.Tokenizer) (err error) {
-		if t, err = s.load(ctx, rows, tok, o.Model.Vocab, nil, ""); err != nil {
+		if t, err = s.load(ctx, rows, tok, o.Model.Vocab, nil, "", log); err != nil {
 			return err
 		}
 		if t.MultipleChoice() {
@@ -147,6 +150,9 @@ func (in Inference) TaskWithReplies(ctx context.Context, s TaskSettings, rows da
 	}
 	defer func() { err = errors.Join(err, m.Close()) }()
 	log = orDiscard(log)
+	if !t.HasChats() {
+		notePlainPrompts(rows, m.Tokenizer, evalChatFlag, log)
+	}
 	log("task: %v", t)
 	outcome, err := t.Evaluate(ctx, m.Engine, true, log)
 	if err != nil {

@@ -175,6 +175,7 @@ func (r *Run) exportTokenizer(x *checkpoint.Export) (err error) {
 	tok := r.Data.Tokenizer
 	x.Source, x.ChatTemplate = r.Model.Dir, r.Data.ChatTemplate()
 	r.exportThinking(x)
+	r.exportRowRecord(x)
 	if tok != nil && !r.Work.Data.Random() {
 		if id, ok := tok.EndOfText(); ok {
 			x.StopTokens = []int32{id}

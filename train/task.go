@@ -13,6 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/text"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train/internal/task"
 )
@@ -62,7 +63,7 @@ func (s TaskSettings) decoding(length int) fsdp.Decoding {
 
 // load reads the task's files with the row settings of rows. stops end an
 // answer, in addition to the model's stop tokens, and thinking is that of a run's data.
-func (s TaskSettings) load(ctx context.Context, rows data.Settings, tok *tokenizer.Tokenizer, vocab int, stops []int32, thinking chat.Thinking) (*task.Task, error) {
+func (s TaskSettings) load(ctx context.Context, rows data.Settings, tok *tokenizer.Tokenizer, vocab int, stops []int32, thinking chat.Thinking, log func(string, ...any)) (*task.Task, error) {
 	if tok == nil {
 		return nil, errors.New("task evaluation needs a tokenizer, and the model has none")
 	}
@@ -76,7 +77,7 @@ func (s TaskSettings) load(ctx context.Context, rows data.Settings, tok *tokeniz
 	if err != nil {
 		return nil, err
 	}
-	reader := data.QuestionReader{Style: chat.Style{Trained: thinking, Scored: true, Think: s.Think}}
+	reader := data.QuestionReader{Style: chat.Style{Trained: thinking, Scored: true, Think: s.Think}, Log: log}
 	t, err := task.New(reader.Read(ctx, rows, tok), tok, task.Options{
 		Limit: s.Limit, ChatTemplate: rows.ChatTemplate, Stops: stops, Pattern: pattern, MaxNewTokens: s.MaxNewTokens, Think: s.Think,
 	})
@@ -87,14 +88,19 @@ func (s TaskSettings) load(ctx context.Context, rows data.Settings, tok *tokeniz
 }
 
 // loadTask reads and checks the run's task, if it has one. The task shares the
-// training data's templates, but not its file format or filters.
+// templates of the training data or of its most similar source, but not its file format or filters.
 func (r *Run) loadTask(ctx context.Context, log func(string, ...any)) (err error) {
 	s, rows := r.Work.Train.Task, r.Work.Data
 	if !s.enabled() {
 		return nil
 	}
-	rows.Format, rows.Rows, rows.Include, rows.Template.Text = data.FormatAuto, "auto", nil, ""
-	if r.task, err = s.load(ctx, rows, r.Data.Tokenizer, r.Plan.Model.Vocab, r.Data.StopTokens(), r.trainedThinking()); err == nil {
+	rows = data.TaskRows{Path: s.Path, Prompt: s.Prompt, Answer: s.Answer}.Settings(ctx, rows)
+	warn := func(format string, args ...any) {
+		if warning, ok := strings.CutPrefix(format, text.WarningPrefix); ok {
+			log("warning: train.task.path: "+warning, args...)
+		}
+	}
+	if r.task, err = s.load(ctx, rows, r.Data.Tokenizer, r.Plan.Model.Vocab, r.Data.StopTokens(), r.trainedThinking(), warn); err == nil {
 		err = r.task.CheckLength(r.Plan.SeqLen, "data.sequence_length")
 	}
 	if err != nil {

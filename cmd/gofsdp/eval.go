@@ -21,7 +21,7 @@ type evalCommand struct {
 	dataFlags
 	Text           []string `arg:"" help:"Files, directories or globs to evaluate."`
 	CacheDir       string   `placeholder:"DIR" help:"Directory for tokenized data; empty uses gofsdp in the user's cache directory."`
-	SequenceLength int      `default:"0" help:"Context length for the loss; 0 uses 512, or the model's limit if that is less."`
+	SequenceLength int      `default:"0" help:"Context length for the loss; 0 uses that of the model's run, or else 512 or the model's limit if that is less."`
 
 	Task        bool    `help:"Measure accuracy on prompts and answers instead of the loss: multiple choice if the rows have a choices column, otherwise exact match."`
 	Limit       uint32  `placeholder:"N" help:"With --task: evaluate a fixed random sample of N rows."`
@@ -84,8 +84,12 @@ func (c *evalCommand) Run(a *app) error {
 		log = a.notef
 	}
 	return c.withModel(a, c.CacheDir, func(model train.Inference) error {
+		input := answer.Input{Args: c.Text, Set: c.Set, Rows: &rows, ForLoss: !c.Task, Log: a.notef}
 		if c.Task {
-			return c.printTask(a, model, rows, log)
+			input.Task = new(c.taskSettings(rows.Path))
+		}
+		if input.FollowTraining(a.ctx, c.Model, model); c.Task {
+			return c.printTask(a, model, *input.Task, rows, log)
 		}
 		ev, textBytes, err := model.Loss(a.ctx, rows, a.notef)
 		if err != nil {
@@ -98,9 +102,9 @@ func (c *evalCommand) Run(a *app) error {
 	})
 }
 
-func (c *evalCommand) printTask(a *app, model train.Inference, rows data.Settings, log func(string, ...any)) error {
+func (c *evalCommand) printTask(a *app, model train.Inference, task train.TaskSettings, rows data.Settings, log func(string, ...any)) error {
 	var replies bytes.Buffer // a failed evaluation must not replace the file
-	result, err := model.TaskWithReplies(a.ctx, c.taskSettings(rows.Path), rows, &replies, log)
+	result, err := model.TaskWithReplies(a.ctx, task, rows, &replies, log)
 	if err == nil && c.JSON {
 		err = json.NewEncoder(a.out).Encode(result)
 	}

@@ -131,12 +131,17 @@ func (c *generateCommand) answerDataset(a *app) error {
 	if err != nil {
 		return err
 	}
-	rows.System = cmp.Or(c.System, rows.System)
+	if c.System != "" {
+		rows.System, c.Set = c.System, append(c.Set, "data.system="+c.System)
+	}
 	if err := fetch.EvalData(a.ctx, &rows, a.notef); err != nil {
 		return a.textError(err)
 	}
 	batch := *cmp.Or(c.Batch, new(uint16(answer.DefaultBatch)))
-	return c.withGenerator(a, answer.LongTokens, func(g answer.Generator) error { return g.Dataset(a.ctx, rows, int(batch)) })
+	return c.withGenerator(a, answer.LongTokens, func(g answer.Generator) error {
+		answer.Input{Args: c.Input, Set: c.Set, Rows: &rows, Log: a.notef}.FollowTraining(a.ctx, c.Model, g.Model)
+		return g.Dataset(a.ctx, rows, int(batch))
+	})
 }
 
 func (c *generateCommand) withGenerator(a *app, defaultTokens int, use func(answer.Generator) error) error {

@@ -5,6 +5,8 @@ import (
 	"strings"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/gofsdp/gofsdp/internal/dataformat/jinja"
 )
 
 // Calls returns the tool calls of a normalized message as a JSON list of objects with "name" and
@@ -28,4 +30,24 @@ func (m Message) Calls() string {
 		return ""
 	}
 	return "[" + strings.Join(calls, ",") + "]"
+}
+
+// JSONAnswerCorrection names the reading of JSONText. Earlier releases rejected or skipped such rows.
+const JSONAnswerCorrection = "an answer that is an object or a list is trained as JSON"
+
+var toJSON, _ = jinja.CompileRow("{{ value | tojson }}") // valid
+
+// JSONText prints a value as the filter tojson does, so that its spacing does not depend on the file.
+func JSONText(v gjson.Result) (string, error) {
+	value, err := jinja.FromJSON(v)
+	if err != nil {
+		return "", err
+	}
+	return toJSON.Render(map[string]jinja.Value{"value": value}, nil)
+}
+
+// isRecord distinguishes an object that is an answer from one that wraps a message's text or calls.
+func isRecord(content gjson.Result) bool {
+	return content.IsObject() && !firstOf(content, "parts", toolCallsField).Exists() && content.Get("type").Str != "text" &&
+		!(content.Get("text").Exists() && len(content.Map()) == 1)
 }

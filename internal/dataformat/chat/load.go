@@ -138,7 +138,7 @@ func (m *modelFiles) read(path string) error {
 	if filepath.Ext(path) == ".json" {
 		config := gjson.Parse(text)
 		if value := config.Get(thinkingKey); value.IsBool() {
-			m.thinking, m.mixedThinking = Thinking(value.Raw), config.Get(mixedThinkingKey).Bool()
+			m.thinking, m.mixedThinking = Thinking(value.Raw), config.Get(MixedThinkingKey).Bool()
 		}
 		text = parseConfig(config, m.special)
 	}

@@ -81,6 +81,9 @@ func (c *Conversation) appendMessage(object gjson.Result, context bool) (err err
 		m.Content = content.Str
 	case content.IsArray():
 		err = c.readParts(&m, content)
+	case m.Role == Assistant && isRecord(content):
+		c.correct(JSONAnswerCorrection)
+		m.Content, err = JSONText(content)
 	case content.IsObject():
 		err = errors.New("the content is an object, not a string; write it as a JSON string")
 	case content.Exists() || !m.callsTools() && m.field(legacyCallField) == "":

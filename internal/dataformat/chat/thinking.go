@@ -11,8 +11,11 @@ import (
 const thinkingVariable = "enable_thinking"
 
 // thinkingKey, in an export's tokenizer_config.json, records the Thinking of most of its training
-// data, and mixedThinkingKey whether the rest had the other mode.
-const thinkingKey, mixedThinkingKey = "gofsdp_enable_thinking", "gofsdp_mixed_thinking"
+// data.
+const thinkingKey = "gofsdp_enable_thinking"
+
+// MixedThinkingKey, beside thinkingKey, records that the rest of the data had the other mode.
+const MixedThinkingKey = "gofsdp_mixed_thinking"
 
 // The tags of a think block.
 const thinkStart, thinkEnd = "<think>", "</think>"

@@ -91,9 +91,8 @@ func MeasureVolume(ctx context.Context, cfg config.Config, d *data.Data) Volume 
 
 // measureTask takes a reply to be as long as the expected one, unless the settings make room for more.
 func (v *Volume) measureTask(ctx context.Context, cfg config.Config, tok *tokenizer.Tokenizer) error {
-	task, s := cfg.Train.Task, cfg.Data
-	s.Path, s.Format, s.Rows, s.Include, s.Template.Text = task.Path, data.FormatAuto, "auto", nil, ""
-	s.Template.Prompt, s.Template.Completion = cmp.Or(task.Prompt, s.Template.Prompt), cmp.Or(task.Answer, s.Template.Completion)
+	task := cfg.Train.Task
+	s := data.TaskRows{Path: task.Path, Prompt: task.Prompt, Answer: task.Answer}.Settings(ctx, cfg.Data)
 	var rows, prompts, replies, choices int
 	var previous []int32
 	for q, err := range data.Questions(ctx, s, tok) {

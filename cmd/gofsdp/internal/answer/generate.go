@@ -175,7 +175,7 @@ func (g Generator) Dataset(ctx context.Context, rows data.Settings, batch int) e
 	err := g.Model.Answer(ctx, rows, batch, g.Sample, g.Seed, g.notef, func(q data.Question, r train.Reply) error {
 		total++
 		finished[r.FinishReason]++
-		line := rowReply{Where: q.Where, Prompt: q.Prompt, Expected: q.Answer, Reply: r.Text, Tokens: r.Tokens, FinishReason: r.FinishReason}
+		line := rowReply{Where: q.Where, Prompt: q.Prompt, Expected: cmp.Or(q.ToolCalls, q.Answer), Reply: r.Text, Tokens: r.Tokens, FinishReason: r.FinishReason}
 		if r.Err != nil {
 			line.Error, firstFailure = r.Err.Error(), cmp.Or(firstFailure, r.Err)
 		}

@@ -1,0 +1,212 @@
+package answer
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/adapter"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/rowrecord"
+	"github.com/gofsdp/gofsdp/train"
+)
+
+const chatKey = "data.template.chat"
+
+// Input is the dataset of eval or generate --input.
+type Input struct {
+	Args    []string            // the files as the user named them
+	Set     []string            // the KEY=VALUE settings of the flags
+	Rows    *data.Settings      // from those flags, with local paths
+	ForLoss bool                // the loss is evaluated, and nothing is generated
+	Task    *train.TaskSettings // from the flags of eval --task, or nil
+	Log     func(string, ...any)
+}
+
+// FollowTraining completes Rows and Task with the settings that the model was trained with, and
+// says which. Flags win. name is the model as the user named it.
+func (in Input) FollowTraining(ctx context.Context, name string, model train.Inference) {
+	src, a, err := adapter.Resolve(model.Model, model.Base)
+	if err != nil {
+		return // opening the model reports it
+	} else if a != nil {
+		src.Dir = a.Dir
+	}
+	record, recorded := rowrecord.Read(src.Dir)
+	var followed []string
+	from := "the model's files"
+	if run, file := in.findRun(ctx, name, record, recorded); run != nil {
+		followed, from = in.followRun(ctx, *run), fmt.Sprintf("%q", file)
+	} else if recorded {
+		followed = in.followRecord(record)
+	}
+	if len(followed) > 0 {
+		in.Log("note: reading the rows as in training, from %s: %s", from, strings.Join(followed, ", "))
+	}
+}
+
+// findRun returns the config of the run directory that holds the model, or nil. An export under
+// another name than the run's own must have the record of that config.
+func (in Input) findRun(ctx context.Context, name string, record rowrecord.Record, recorded bool) (_ *config.Config, file string) {
+	if !store.IsURI(name) {
+		resolved, err := filepath.EvalSymlinks(name)
+		if name = resolved; err != nil {
+			return nil, ""
+		} else if base := filepath.Base(name); base == "." || base == ".." {
+			name, _ = filepath.Abs(name)
+		}
+	}
+	dir, base := filepath.Split(strings.TrimRight(name, "/"))
+	file = dir + "config.yaml"
+	text, err := store.ReadFile(ctx, file)
+	if err == nil {
+		_, err = store.ReadFile(ctx, dir+"run.json")
+	}
+	if err != nil {
+		return nil, ""
+	}
+	var run config.Config
+	b := config.Bind(&run)
+	b.Set("data.chat_rendering=whole") // what a release without that key did
+	if b.Load(file, text); b.Check() != nil {
+		in.Log("warning: %q is not a valid config, so its settings are not used; gofsdp plan shows its mistakes", file)
+		return nil, ""
+	}
+	run.Data, _ = run.Train.DataSettings(run.Data) // checked above
+	if own := rowrecord.Of(run.Data); base == "model" || base == "adapter" || recorded && own.Chat == record.Chat && slices.Equal(own.Settings, record.Settings) {
+		return &run, file
+	}
+	return nil, ""
+}
+
+func (in Input) isExplicit(key string) bool {
+	return slices.ContainsFunc(in.Set, func(s string) bool { return strings.HasPrefix(s, key+"=") })
+}
+
+// mayChat is false if the flags ask for plain text.
+func (in Input) mayChat() bool {
+	return in.Rows.Template.Chat || !in.isExplicit(chatKey) && !in.isExplicit("data.text_key") && in.Rows.Template.Text == "" && in.Rows.Rows != "text"
+}
+
+// inherits reports whether a setting matters here, and the flags leave it open. Any flag that
+// selects columns replaces all such settings.
+func (in Input) inherits(f rowrecord.Field) bool {
+	ownLayout := slices.ContainsFunc(rowrecord.Fields(in.Rows), func(f rowrecord.Field) bool { return f.Layout && in.isExplicit(f.Key) })
+	return !in.isExplicit(f.Key) && !(f.Layout && ownLayout) && (in.ForLoss || !f.LossOnly) && (f.Key != "data.system" || in.mayChat())
+}
+
+func (in Input) followChat(chat bool) (followed []string) {
+	if !chat || in.Rows.Template.Chat || !in.mayChat() {
+		return nil
+	}
+	in.Rows.Template.Chat = true
+	return []string{chatKey + "=true"}
+}
+
+// followRecord serves a model outside its run directory.
+func (in Input) followRecord(record rowrecord.Record) (followed []string) {
+	var lacking []string
+	for _, f := range rowrecord.Fields(in.Rows) {
+		if slices.Contains(record.Settings, f.Key) && in.inherits(f) {
+			lacking = append(lacking, f.Key)
+		}
+	}
+	if record.Chat && record.Plain && !in.isExplicit(chatKey) {
+		lacking = append(lacking, chatKey+" (it differed between the sources)")
+	}
+	if lacking != nil {
+		in.Log("warning: the model was trained with settings that only its run's config.yaml holds: %s; give them with --set KEY=VALUE, or use the model in its run directory",
+			strings.Join(lacking, ", "))
+	}
+	return in.followChat(record.Chat)
+}
+
+func (in Input) followRun(ctx context.Context, run config.Config) (followed []string) {
+	task, rows := run.Train.Task, in.Rows
+	isTask := !in.ForLoss && sameFiles(task.Path, in.Args)
+	if !isTask && sameFiles(run.Data.Validation, in.Args) { // the data section reads it, and no source
+		run.Data.Path, run.Data.Sources = rows.Path, nil
+	}
+	r := in.reading(ctx, run)
+	if r.Source >= 0 {
+		followed = append(followed, fmt.Sprint("the settings of data.sources.", r.Source))
+	}
+	followed = append(followed, in.followChat(r.Settings.Template.Chat)...)
+	own := rowrecord.Fields(rows)
+	for i, f := range rowrecord.Fields(&r.Settings) {
+		if f.IsSet() && in.inherits(f) {
+			*own[i].Value, followed = *f.Value, append(followed, f.Key)
+		}
+	}
+	if rows.Format = r.Settings.Format; !in.isExplicit("data.include") {
+		rows.Include = r.Settings.Include
+	}
+	if in.ForLoss {
+		if !in.isExplicit("data.bad_rows") {
+			rows.BadRows = r.Settings.BadRows
+		}
+		inherit(&followed, "data.sequence_length", &rows.SequenceLength, run.Data.SequenceLength)
+	}
+	if in.Task != nil && isTask {
+		inherit(&followed, "train.task.limit", &in.Task.Limit, task.Limit)
+	}
+	if in.Task != nil && (isTask || !slices.Contains(r.Columns, "choices")) {
+		inherit(&followed, "train.task.answer_pattern", &in.Task.AnswerPattern, task.AnswerPattern)
+		inherit(&followed, "train.task.max_new_tokens", &in.Task.MaxNewTokens, task.MaxNewTokens)
+		inherit(&followed, "train.task.think", &in.Task.Think, task.Think)
+	}
+	return followed
+}
+
+// reading returns the run's way to read the files, and warns where that is not the way of training.
+func (in Input) reading(ctx context.Context, run config.Config) data.Reading {
+	paths, format := in.Rows.Path, in.Rows.Format
+	r := run.Data.ReadingOf(ctx, paths, format, in.ForLoss)
+	if t := run.Train.Task; !in.ForLoss && t.Prompt+t.Answer != "" {
+		// The task's templates also serve other files that have their columns, unless those are the data's.
+		s := data.TaskRows{Path: paths, Prompt: t.Prompt, Answer: t.Answer}.Settings(ctx, run.Data)
+		isData := sameFiles(run.Data.Path, in.Args) && !sameFiles(t.Path, in.Args) && r.Columns != nil
+		if asTask := s.ReadingOf(ctx, paths, format, in.Task != nil); !isData && !asTask.Detected && asTask.Columns != nil {
+			asTask.Source = r.Source
+			return asTask
+		}
+	}
+	hasTemplates := slices.ContainsFunc(rowrecord.Of(run.Data).Settings, func(key string) bool { return strings.HasPrefix(key, "data.template.") })
+	if r.Detected && hasTemplates && in.inherits(rowrecord.Field{Layout: true}) {
+		in.Log("warning: the run's data.template does not apply to these rows, so they are read without it; to format them as in training, give it with --set")
+	}
+	for i := 1; i < len(in.Args) && i < len(paths) && len(run.Data.Sources) > 1; i++ {
+		source := func(i int) int { return run.Data.ReadingOf(ctx, paths[i:i+1], format, in.ForLoss).Source }
+		if source(i) != source(0) {
+			in.Log("warning: %q and %q match different data.sources, but are read with the same settings; run the command once for each", paths[0], paths[i])
+			break
+		}
+	}
+	return r
+}
+
+// inherit gives a flag that was left out the run's value.
+func inherit[T comparable](followed *[]string, key string, flag *T, run T) {
+	if value := cmp.Or(*flag, run); value != *flag {
+		*flag, *followed = value, append(*followed, fmt.Sprintf("%s=%#v", key, value))
+	}
+}
+
+// sameFiles compares a run's paths with arguments. The run may have started in another directory, so
+// a path that does not exist here is compared with the end of the argument's.
+func sameFiles(configured, args []string) bool {
+	return slices.EqualFunc(configured, args, func(path, arg string) bool {
+		if info, err := os.Stat(path); err == nil {
+			other, err := os.Stat(arg)
+			return err == nil && os.SameFile(info, other)
+		}
+		absolute, _ := filepath.Abs(arg)
+		return path == arg || strings.HasSuffix(absolute, string(filepath.Separator)+filepath.Clean(path))
+	})
+}

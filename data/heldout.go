@@ -1,0 +1,61 @@
+package data
+
+import (
+	"context"
+	"iter"
+	"slices"
+	"strings"
+)
+
+// HeldOut streams the held-out rows of d that have a prompt and an answer, and are not longer than a
+// sequence. s are the settings with which d was opened, without a task. Question.Row is an empty object,
+// because the answers are generated whatever other columns a row has.
+func (r QuestionReader) HeldOut(ctx context.Context, s Settings, d *Data) iter.Seq2[Question, error] {
+	return func(yield func(Question, error) bool) {
+		if d.held == nil || !d.HeldOut.HasExamples() {
+			return
+		}
+		err := d.eachHeldOut(ctx, s, func(c *corpus, doc *document) error {
+			q, err := r.question(c, doc, d.Tokenizer) // preparing d has reported bad rows
+			if err != nil || len(q.PromptIDs) == 0 || strings.TrimSpace(q.Answer)+q.ToolCalls == "" ||
+				q.Chat && doc.chat.Messages[len(doc.chat.Messages)-1].NoLoss {
+				return nil
+			}
+			reply := max(len(d.Tokenizer.Encode(nil, strings.TrimSpace(q.Reply))), len(d.Tokenizer.Encode(nil, q.Answer)))
+			if q.Row = "{}"; len(q.PromptIDs)+reply <= s.SequenceLength && !yield(q, nil) {
+				return errStop
+			}
+			return nil
+		})
+		if err != nil {
+			yield(Question{}, err)
+		}
+	}
+}
+
+// eachHeldOut reads the files again, since the token cache has no messages or tool calls.
+func (d *Data) eachHeldOut(ctx context.Context, s Settings, visit func(*corpus, *document) error) error {
+	c, err := newCorpus(ctx, s, d.Tokenizer.Dir(), nil)
+	if err != nil {
+		return err
+	}
+	if len(s.Validation) > 0 {
+		c.files = slices.DeleteFunc(c.files, func(f file) bool { return !f.validation })
+		return c.each(ctx, func(doc *document) error { return visit(c, doc) })
+	}
+	if err := c.drawSamples(ctx); err != nil {
+		return err
+	}
+	// The split may have made two documents of a text file, so the numbers of its source are unknown after one.
+	var source *sourceReader
+	starts, next, known := append([]int{0}, d.found().SourceEnds...), 0, true
+	return c.each(ctx, func(doc *document) error {
+		if doc.file.source != source {
+			source, next, known = doc.file.source, starts[slices.Index(c.sources, doc.file.source)], true
+		}
+		if next, known = next+1, known && doc.row.JSON() != ""; known && d.held.has(next-1) {
+			return visit(c, doc)
+		}
+		return nil
+	})
+}

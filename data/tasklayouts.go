@@ -1,0 +1,82 @@
+package data
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+)
+
+// isTask reports whether only evaluation reads the layout.
+func (l layout) isTask() bool { return strings.HasSuffix(l.name, "_answer") }
+
+func (x *decoder) addLayout(l layout) {
+	x.layouts, x.columns = append(x.layouts, l), append(x.columns, l.columns...)
+}
+
+// expectQuestions replaces the plain-text layout with those of common task files.
+func (x *decoder) expectQuestions(unanswered bool) {
+	x.wholeRows, x.unanswered = true, unanswered
+	x.layouts = slices.DeleteFunc(x.layouts, func(l layout) bool { return l.name == "text" || l.isTask() })
+	x.addTaskLayouts("answer")
+	for i, l := range x.layouts {
+		if l.name == "messages" || l.name == "sharegpt" { // their column may be the prompt of a pair
+			x.layouts[i].decode = func(d *document) error {
+				if findPreference(x.cells, nil) != nil {
+					return x.decodePreference(d)
+				}
+				return l.decode(d)
+			}
+		}
+	}
+	for _, l := range x.pairLayouts() {
+		if l.columns[0] != "messages" { // that is a chat with the right answer
+			x.addLayout(l)
+		}
+	}
+	if unanswered {
+		x.addTaskLayouts()
+		x.addLayout(layout{"alpaca", []string{"instruction"}, x.decodeAlpaca})
+	}
+}
+
+// addTaskLayouts accepts a prompt or question column beside the given ones.
+func (x *decoder) addTaskLayouts(beside ...string) {
+	for _, prompt := range []string{"prompt", "question"} {
+		x.addLayout(layout{prompt + "_answer", append([]string{prompt}, beside...), func(d *document) error { return x.decodeTaskRow(d, prompt) }})
+	}
+}
+
+// decodeTaskRow reads a prompt and an answer, each of which is text or a list of messages.
+func (x *decoder) decodeTaskRow(d *document, prompt string) error {
+	answer := "answer"
+	if x.cells.Get("completion").Type != gjson.Null && x.cells.Get(answer).Type == gjson.Null {
+		answer = "completion"
+	}
+	history, _, err := parseCell(prompt, x.cells.Get(prompt))
+	if err != nil {
+		return err
+	} else if !history.IsArray() || !hasMessageKeys(history.Get("0")) {
+		return x.decodeColumns(d, prompt, answer)
+	}
+	reply, _, _ := parseCell(answer, x.cells.Get(answer))
+	messages := reply.Array()
+	if !slices.ContainsFunc(messages, isMessage) {
+		text, err := x.answerText(d, answer)
+		if err != nil {
+			return err
+		}
+		if messages = nil; text != "" || !x.unanswered {
+			messages = oneMessage(chat.Assistant, text)
+		}
+	}
+	cells := x.readPython(chat.AppendColumns(nil, d.row.WithoutPadding()))
+	if !cells.Get(prompt).IsArray() {
+		cells = append(cells, chat.Column{Name: prompt, Value: history})
+	}
+	d.kind = conversation
+	d.chat, err = chat.FromColumns(append(cells, listColumn(answer, messages)), prompt, answer)
+	return err
+}

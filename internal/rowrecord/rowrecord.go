@@ -1,0 +1,83 @@
+// Package rowrecord defines what an export records about the formatting of its training rows.
+// An export may be published, so the record holds no prompt text.
+package rowrecord
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/data"
+)
+
+// Key is the record's key in tokenizer_config.json.
+const Key = "gofsdp_rows"
+
+// Record describes the rows of a model's latest run. With data.sources, Chat and Plain may both be true.
+type Record struct {
+	Chat  bool `json:"chat"`            // prompts with answers became chats
+	Plain bool `json:"plain,omitempty"` // some were trained without the chat template
+	// Settings are the keys of Fields that were set, sorted. Only the run's config has their values.
+	Settings []string `json:"settings,omitempty"`
+}
+
+// Field is a setting that changes the tokens of a row, or which of them the loss covers.
+type Field struct {
+	Key      string
+	Value    *string
+	Default  string
+	Layout   bool // it selects the columns
+	LossOnly bool // it does not affect prompts
+}
+
+// IsSet reports whether the value is not the default.
+func (f Field) IsSet() bool { return *f.Value != "" && *f.Value != f.Default }
+
+// Fields returns those of s, always in the same order.
+func Fields(s *data.Settings) []Field {
+	return []Field{
+		{Key: "data.rows", Value: &s.Rows, Default: "auto", Layout: true},
+		{Key: "data.text_key", Value: &s.TextKey, Default: "text", Layout: true, LossOnly: true},
+		{Key: "data.template.text", Value: &s.Template.Text, Layout: true, LossOnly: true},
+		{Key: "data.template.prompt", Value: &s.Template.Prompt, Layout: true},
+		{Key: "data.template.completion", Value: &s.Template.Completion, Layout: true},
+		{Key: "data.template.chosen", Value: &s.Template.Chosen, Layout: true},
+		{Key: "data.template.rejected", Value: &s.Template.Rejected, Layout: true},
+		{Key: "data.system", Value: &s.System},
+		{Key: "data.loss", Value: &s.Loss, Default: "completion", LossOnly: true},
+		{Key: "data.chat_rendering", Value: &s.ChatRendering, Default: "per_reply", LossOnly: true},
+		{Key: "data.long_rows", Value: &s.LongRows, Default: "truncate", LossOnly: true},
+	}
+}
+
+// Of returns the record of a run's settings, without Plain, which depends on the rows.
+func Of(s data.Settings) (r Record) {
+	for i := range max(len(s.Sources), 1) {
+		own := s
+		if len(s.Sources) > 0 {
+			own = s.OfSource(i)
+		}
+		if own.Rows == "preference" { // evaluation detects pairs
+			own.Rows = ""
+		}
+		r.Chat = r.Chat || own.Template.Chat || own.System != ""
+		for _, f := range Fields(&own) {
+			if f.IsSet() && !slices.Contains(r.Settings, f.Key) {
+				r.Settings = append(r.Settings, f.Key)
+			}
+		}
+	}
+	slices.Sort(r.Settings)
+	return r
+}
+
+// Read returns the record of the model or adapter in dir. A malformed one counts as missing.
+func Read(dir string) (r Record, found bool) {
+	var config map[string]json.RawMessage
+	text, err := os.ReadFile(filepath.Join(dir, "tokenizer_config.json"))
+	if dir == "" || err != nil || json.Unmarshal(text, &config) != nil || json.Unmarshal(config[Key], &r) != nil {
+		return Record{}, false
+	}
+	return r, true
+}

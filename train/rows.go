@@ -1,0 +1,38 @@
+package train
+
+import (
+	"github.com/gofsdp/gofsdp/checkpoint"
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/rowrecord"
+)
+
+// exportRowRecord records how the rows were formatted, in place of the record of an earlier stage.
+func (r *Run) exportRowRecord(x *checkpoint.Export) {
+	if r.Data.Tokenizer == nil || r.Work.Data.Random() {
+		return
+	}
+	x.TokenizerConfig = map[string]any{rowrecord.Key: nil}
+	rows := rowrecord.Of(r.Work.Data)
+	if rows.Plain = r.Data.Stats.PlainPrompts; rows.Chat || rows.Plain || rows.Settings != nil {
+		x.TokenizerConfig[rowrecord.Key] = rows
+	}
+	if r.mixedThinking {
+		x.TokenizerConfig[chat.MixedThinkingKey] = true
+	} else if r.thinking != "" {
+		x.TokenizerConfig[chat.MixedThinkingKey] = nil
+	}
+}
+
+// evalChatFlag is the flag with which eval reads plain prompts as chats.
+const evalChatFlag = "--set data.template.chat=true"
+
+// notePlainPrompts names the flag that makes chats, if the model has a chat template and no record of
+// training without it.
+func notePlainPrompts(rows data.Settings, tok *tokenizer.Tokenizer, flag string, log func(string, ...any)) {
+	trained, _ := rowrecord.Read(tok.Dir())
+	if _, err := chat.LoadFrom(rows.ChatTemplate, tok.Dir()); err == nil && !trained.Plain && !rows.Template.Chat {
+		orDiscard(log)("note: the prompts are continued as plain text; %s sends them through the model's chat template", flag)
+	}
+}
