@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/progress"
 	"github.com/gofsdp/gofsdp/internal/trainstate"
 	"github.com/gofsdp/gofsdp/record"
@@ -98,7 +99,13 @@ func (r *preparedRank) computeReference(ctx context.Context, _ float64) error {
 	return r.send(event{Record: &r.rec})
 }
 
-func (r *preparedRank) evaluateTaskBefore(ctx context.Context, _ float64) error {
+func (r *preparedRank) evaluateTaskBefore(ctx context.Context, peakFLOPS float64) error {
+	if r.cfg.Train.Task.HeldOut {
+		seconds, profile := r.predictTraining(peakFLOPS)
+		if err := r.run.LimitTask(seconds, predict.NewGeneration(r.run.Plan, profile, r.start.LocalRanks).Seconds, r.printLine); err != nil {
+			return err
+		}
+	}
 	return r.run.EvaluateTaskBefore(ctx, r.printLine)
 }
 

@@ -4,23 +4,30 @@ import (
 	"context"
 	"errors"
 
+	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
 )
 
-// sampleBefore answers the held-out prompts, limited by the predicted time of training. The prediction is
+// predictTraining returns the seconds of all steps, and the hardware that they assume. The prediction is
 // optimistic: it uses peakFLOPS, the measured peak of all ranks or 0, and the fast end of the links' range.
-func (r *preparedRank) sampleBefore(ctx context.Context, peakFLOPS float64) (err error) {
-	if r.cfg.Train.Sample.HeldOut == 0 {
-		return nil // other samples follow training
-	}
+func (r *preparedRank) predictTraining(peakFLOPS float64) (float64, hardware.Profile) {
 	profile := r.hardwareProfile()
 	if peak := peakFLOPS / float64(r.start.World); peak > 0 {
 		profile.F32.Value, profile.BF16.Value = peak, peak
 	}
 	step, _ := predict.Range(r.run.Plan, profile, r.start.LocalRanks)
-	r.run.LimitSamples(step * float64(r.run.Work.Train.StepsOver(r.run.Data.Train)))
+	return step * float64(r.run.Work.Train.StepsOver(r.run.Data.Train)), profile
+}
+
+// sampleBefore answers the held-out prompts, limited by the predicted time of training.
+func (r *preparedRank) sampleBefore(ctx context.Context, peakFLOPS float64) (err error) {
+	if r.cfg.Train.Sample.HeldOut == 0 {
+		return nil // other samples follow training
+	}
+	seconds, _ := r.predictTraining(peakFLOPS)
+	r.run.LimitSamples(seconds)
 	r.rec.HeldOutSamples, err = r.run.SampleBefore(ctx, r.printLine)
 	return err
 }

@@ -25,6 +25,9 @@ type sampleTimers struct{ base, tuned, prompts passTimer }
 func (r *Run) LimitSamples(trainingSeconds float64) {
 	t, prompts := &r.sampleTimers, len(r.Work.Train.Sample.Prompts)
 	s, least := samplelimit.Split(trainingSeconds, len(r.samples), prompts), samplelimit.Split(0, len(r.samples), prompts)
+	if r.task != nil && r.Work.Train.Task.automatic() {
+		s, least = s.BesideTask(), least.BesideTask()
+	}
 	spent := t.base.spent
 	if r.Resume != nil { // an earlier attempt may have used its whole share
 		spent = s.Base

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"regexp"
 	"strings"
 
@@ -20,7 +21,7 @@ import (
 
 // TaskSettings configure the measurement of accuracy on prompts with known answers.
 type TaskSettings struct {
-	Path        []string `yaml:"path" default:"[]" help:"Files of prompts and answers; empty disables task evaluation. Rows with a choices column are scored by likelihood, others by exact match."`
+	Path        []string `yaml:"path" default:"[]" help:"Files of prompts and answers; empty disables task evaluation, unless held_out is set. Rows with a choices column are scored by likelihood, others by exact match."`
 	Prompt      string   `yaml:"prompt" default:"" help:"Jinja template of the prompt; empty uses data.template.prompt."`
 	Answer      string   `yaml:"answer" default:"" help:"Jinja template of the answer; empty uses data.template.completion."`
 	Limit       int      `yaml:"limit" default:"0" min:"0" help:"Evaluate a fixed random sample of this many rows; 0 evaluates all."`
@@ -31,6 +32,8 @@ type TaskSettings struct {
 	AnswerPattern string `yaml:"answer_pattern" default:"" help:"Regular expression that extracts the answer from a reply and from the expected text: its last match, or that match's group. Empty compares all text after a think block."`
 	MaxNewTokens  int    `yaml:"max_new_tokens" default:"0" min:"0" max:"1048576" help:"Maximum tokens of a reply, including its reasoning; 0 allows at least 256 for reasoning. Prompt and reply must also fit in data.sequence_length."`
 	Think         bool   `yaml:"think" default:"false" help:"Let the model reason even if it was trained without reasoning, for which templates such as Qwen3's add an empty think block."`
+
+	HeldOut bool `yaml:"held_out" default:"false" help:"If path is empty, evaluate the held-out rows: up to 1000, as many as fit the time limit of train.sample. With limit or min_accuracy, time does not reduce them."`
 }
 
 // Check returns the errors that can be found without reading a file. Each begins with its key.
@@ -53,7 +56,7 @@ func (s TaskSettings) pattern() (*regexp.Regexp, error) {
 	return pattern, nil
 }
 
-func (s TaskSettings) enabled() bool { return len(s.Path) > 0 }
+func (s TaskSettings) enabled() bool { return len(s.Path) > 0 || s.HeldOut }
 
 // decoding returns the shape of batched generation. The largest pass sets the
 // activations' memory, so it shrinks with the sequences.
@@ -73,18 +76,25 @@ func (s TaskSettings) load(ctx context.Context, rows data.Settings, tok *tokeniz
 	if pairs := rows.Template.Chosen != "" && s.Answer == ""; !pairs && (rows.Template.Prompt == "") != (rows.Template.Completion == "") {
 		return nil, errors.New("set both train.task.prompt and train.task.answer, or neither")
 	}
-	pattern, err := s.pattern()
-	if err != nil {
-		return nil, err
-	}
-	reader := data.QuestionReader{Style: chat.Style{Trained: thinking, Scored: true, Think: s.Think}, Log: log}
-	t, err := task.New(reader.Read(ctx, rows, tok), tok, task.Options{
-		Limit: s.Limit, ChatTemplate: rows.ChatTemplate, Stops: stops, Pattern: pattern, MaxNewTokens: s.MaxNewTokens, Think: s.Think,
-	})
+	t, err := s.newTask(s.reader(thinking, log).Read(ctx, rows, tok), rows, tok, stops)
 	if err != nil {
 		return nil, err
 	}
 	return t, checkVocabulary(tok, t.MaxID(), vocab)
+}
+
+func (s TaskSettings) reader(thinking chat.Thinking, log func(string, ...any)) data.QuestionReader {
+	return data.QuestionReader{Style: chat.Style{Trained: thinking, Scored: true, Think: s.Think}, Log: log}
+}
+
+func (s TaskSettings) newTask(questions iter.Seq2[data.Question, error], rows data.Settings, tok *tokenizer.Tokenizer, stops []int32) (*task.Task, error) {
+	pattern, err := s.pattern()
+	if err != nil {
+		return nil, err
+	}
+	return task.New(questions, tok, task.Options{
+		Limit: s.Limit, ChatTemplate: rows.ChatTemplate, Stops: stops, Pattern: pattern, MaxNewTokens: s.MaxNewTokens, Think: s.Think,
+	})
 }
 
 // loadTask reads and checks the run's task, if it has one. The task shares the
@@ -93,6 +103,8 @@ func (r *Run) loadTask(ctx context.Context, log func(string, ...any)) (err error
 	s, rows := r.Work.Train.Task, r.Work.Data
 	if !s.enabled() {
 		return nil
+	} else if s.usesHeldOut() {
+		return r.loadHeldOutTask(ctx, log)
 	}
 	rows = data.TaskRows{Path: s.Path, Prompt: s.Prompt, Answer: s.Answer}.Settings(ctx, rows)
 	warn := func(format string, args ...any) {
@@ -130,12 +142,12 @@ func (r *Run) EvaluateTaskBefore(ctx context.Context, log func(string, ...any)) 
 	return nil
 }
 
-// TaskBefore returns the result of EvaluateTaskBefore as JSON, or nil if there is none.
+// TaskBefore returns the results of LimitTask and EvaluateTaskBefore as JSON, or nil if there are none.
 func (r *Run) TaskBefore() []byte {
 	if r.taskBefore == nil {
-		return nil
+		return r.withHeldOutRows(nil)
 	}
-	return r.task.EncodeOutcome(r.taskBefore)
+	return r.withHeldOutRows(r.task.EncodeOutcome(r.taskBefore))
 }
 
 // EvaluateTask measures the task accuracy of the current weights and compares it
@@ -149,7 +161,7 @@ func (r *Run) EvaluateTask(ctx context.Context, log func(string, ...any)) (*reco
 }
 
 func (s TaskSettings) evaluate(ctx context.Context, t *task.Task, e *fsdp.Engine, before *task.Outcome, log func(string, ...any)) (*record.Task, error) {
-	after, err := t.Evaluate(ctx, e, true, log)
+	after, err := t.Evaluate(ctx, e, !s.automatic(), log) // advice generates more than the time limit counts
 	if err != nil {
 		return nil, err
 	}

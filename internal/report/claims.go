@@ -340,6 +340,8 @@ func (r *run) taskClaim() Claim {
 		return notTested.because("The model was trained on random tokens.").next("Set data.path and train.task.path.")
 	case t == nil && cmp.Or(r.config["train.task.path"], "[]") != "[]":
 		return notTested.because("The run did not reach its final task evaluation.").next(finishRun)
+	case t == nil && r.config["train.task.held_out"] == "true":
+		return notTested.because("No held-out row was scored.").next("See the run's output for the reason; train.task.limit scores that many rows whatever their time.")
 	case t == nil:
 		return notTested.because("No task was evaluated.").next("Set train.task.path to prompts with known answers.")
 	}

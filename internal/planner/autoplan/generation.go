@@ -18,6 +18,9 @@ type GenerationTime struct {
 	Samples     float64 // within their time limit
 	FullSamples float64 // if nothing shortened them
 	ReplyTokens int     // that a held-out reply may reach within the limit
+
+	HeldOutRows int     // of train.task.held_out, within the same limit
+	LeftOut     float64 // what its other rows would add to Task
 }
 
 // Generation predicts the task and the samples under a full plan.
@@ -42,7 +45,15 @@ func (p Problem) Generation(c predict.Candidate, v Volume) (t GenerationTime) {
 	for _, prompt := range settings.Sample.Prompts {
 		prompts += g.Seconds(1, len(prompt)/bytesPerToken+1, settings.Sample.Tokens)
 	}
-	limit := samplelimit.Split(float64(cmp.Or(v.Steps, AssumedSteps))*c.Prediction.Step, v.Samples.Count, len(settings.Sample.Prompts))
+	training := float64(cmp.Or(v.Steps, AssumedSteps)) * c.Prediction.Step
+	limit := samplelimit.Split(training, v.Samples.Count, len(settings.Sample.Prompts))
+	if h := v.HeldOutTask; h.Rows > 0 {
+		if t.HeldOutRows = h.Fit(training, ranks, g.Seconds); t.HeldOutRows > 0 && !h.Fixed {
+			limit = limit.BesideTask()
+		}
+		t.Task = h.Seconds(t.HeldOutRows, ranks, g.Seconds)
+		t.LeftOut = h.Seconds(h.Rows, ranks, g.Seconds) - t.Task
+	}
 	round := seconds(v.Samples)
 	t.FullSamples, t.Samples = 2*round+prompts, 2*min(round, limit.Base)+min(prompts, limit.Prompts)
 	t.ReplyTokens = sort.Search(v.Samples.ReplyTokens, func(n int) bool {
@@ -55,5 +66,5 @@ func (p Problem) Generation(c predict.Candidate, v Volume) (t GenerationTime) {
 func (p Problem) generationPerStep(c predict.Candidate) float64 {
 	v := p.Volume()
 	t, steps := p.Generation(c, v), float64(cmp.Or(v.Steps, AssumedSteps))
-	return (t.Task + min(t.FullSamples, shortenedWeight*samplelimit.Seconds(steps*c.Prediction.Step))) / steps
+	return (t.Task + min(t.FullSamples+t.LeftOut, shortenedWeight*samplelimit.Seconds(steps*c.Prediction.Step))) / steps
 }

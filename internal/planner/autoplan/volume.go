@@ -16,9 +16,10 @@ import (
 
 // Stand-ins for the sizes of data that was not read.
 const (
-	AssumedSteps    = 1000
-	assumedTaskRows = 1000
-	bytesPerToken   = 4
+	AssumedSteps        = 1000
+	assumedTaskRows     = 1000
+	assumedAnswerTokens = 32 // labels, JSON or tool calls
+	bytesPerToken       = 4
 	// reasoningTokens is a task's default room for reasoning.
 	reasoningTokens = 256
 )
@@ -29,6 +30,7 @@ type Volume struct {
 	TrainPacks, HeldOutPacks int // sequences
 	Samples                  Requests
 	Task                     Requests
+	HeldOutTask              samplelimit.Task // in place of Task
 	// TaskChoices is the mean number of choices in a row of the task; 0 if its answers are generated.
 	TaskChoices int
 	Measured    bool // false if the sizes are assumed
@@ -47,6 +49,9 @@ func AssumeVolume(cfg config.Config) Volume {
 	}
 	if len(t.Task.Path) > 0 {
 		v.Task = Requests{cmp.Or(t.Task.Limit, assumedTaskRows), prompt, cmp.Or(t.Task.MaxNewTokens, reasoningTokens)}
+	} else if h := &v.HeldOutTask; t.Task.HeldOut && !cfg.Data.Random() {
+		*h = t.HeldOutTaskSize(context.Background(), cfg.Data, nil)
+		h.Rows, h.Prompt, h.Reply = cmp.Or(t.Task.Limit, samplelimit.MaxTaskRows), prompt, cmp.Or(t.Task.MaxNewTokens, assumedAnswerTokens)
 	}
 	return v
 }
@@ -74,6 +79,9 @@ func ReadVolume(ctx context.Context, cfg config.Config) Volume {
 // MeasureVolume is ReadVolume for data that is already open.
 func MeasureVolume(ctx context.Context, cfg config.Config, d *data.Data) Volume {
 	v := Volume{Steps: cfg.Train.StepsOver(d.Train), TrainPacks: d.Train.Packs(), HeldOutPacks: d.HeldOut.Packs(), Measured: true}
+	if rows, err := cfg.Train.DataSettings(cfg.Data); err == nil {
+		v.HeldOutTask = cfg.Train.HeldOutTaskSize(ctx, rows, d)
+	}
 	// Samples are answered together, so the longest sets their time.
 	seen, s := map[string]bool{}, &v.Samples
 	for prompt, reply := range d.HeldOut.Exchanges() {

@@ -95,7 +95,7 @@ func New(questions iter.Seq2[data.Question, error], tok *tokenizer.Tokenizer, o 
 		}
 	}
 	if t.rows == 0 {
-		return nil, errors.New("the task has no rows")
+		return nil, ErrNoRows
 	}
 	if err := t.readChoices(); err != nil {
 		return nil, err

@@ -60,7 +60,7 @@ func (j Job) Estimate() Estimate {
 	v := j.Volume()
 	e := &estimator{Job: j, volume: v, steps: cmp.Or(v.Steps, autoplan.AssumedSteps)}
 	e.out = Estimate{Complete: v.Steps > 0, Storage: j.Results, Step: j.Chosen.Prediction.Step, Hardware: j.Hardware.Name}
-	e.out.measured = v.Measured || v.HeldOutPacks+v.Samples.Count+v.Task.Count == 0
+	e.out.measured = v.Measured || v.HeldOutPacks+v.Samples.Count+v.Task.Count+v.HeldOutTask.Rows == 0
 	if j.Hardware.Device == hardware.CUDA {
 		e.out.GPUs = j.Config.Scaling.Workers
 	}
@@ -166,6 +166,10 @@ func (e *estimator) evaluation(g autoplan.GenerationTime) {
 			part += " with replies of " + text.Count(task.ReplyTokens, "token")
 		}
 		parts = append(parts, part)
+	}
+	if h := e.volume.HeldOutTask; h.Rows > 0 {
+		parts = append(parts, fmt.Sprintf("%s to score %d of %s with replies of up to %s",
+			Format(g.Task), g.HeldOutRows, text.Count(h.Rows, "held-out row"), text.Count(h.Reply, "token")))
 	}
 	loss := float64(full)*e.forward(packs) + float64(periodic)*e.forward(min(cmp.Or(t.EvalPacks, packs), packs))
 	e.add(progress.Evaluation, loss+g.Task, "%s", strings.Join(parts, ", and "))

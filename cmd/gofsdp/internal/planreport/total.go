@@ -28,7 +28,7 @@ func readVolume(ctx context.Context, cfg config.Config) autoplan.Volume {
 		return slices.Concat(cfg.Data.TrainingPaths(), cfg.Data.Validation, cfg.Train.Task.Path)
 	}
 	t := cfg.Train
-	if t.Steps > 0 && t.Sample.HeldOut == 0 && len(t.Task.Path) == 0 || slices.ContainsFunc(paths(), store.IsURI) {
+	if t.Steps > 0 && t.Sample.HeldOut == 0 && len(t.Task.Path) == 0 && !t.Task.HeldOut || slices.ContainsFunc(paths(), store.IsURI) {
 		return autoplan.AssumeVolume(cfg)
 	}
 	if fetch.Data(hub.CacheOnly(ctx), &cfg.Data, &cfg.Train.Task.Path, func(string, ...any) {}) != nil || !smallAndLocal(paths()) {

@@ -132,9 +132,15 @@ func (c *Config) measure(ctx context.Context, m *baseModel, log func(string, ...
 	if d, err = r.pack(ctx, &s); err != nil {
 		return s, err
 	}
+	if !s.estimated {
+		c.chooseTask(ctx, r.settings, d)
+	}
 	sampled := c.cfg
 	if sampled.Data = r.settings; !c.fixed["train.sample.held_out"] {
 		sampled.Train.Sample.HeldOut = maxSamples
+	}
+	if s.pairs {
+		sampled.Train.Objective = dpo
 	}
 	s.volume = autoplan.MeasureVolume(ctx, sampled, d)
 	if s.examples {

@@ -1,0 +1,52 @@
+package starter
+
+import (
+	"context"
+	"iter"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/score"
+)
+
+const (
+	// classifiedRows is the number of answers of each split that decide their kind.
+	classifiedRows = 1000
+	// taskCacheTokens bounds the KV caches that the task adds to a rank's memory.
+	taskCacheTokens = 16 * 2048
+)
+
+// chooseTask turns on train.task.held_out if the answers of d can be compared exactly.
+func (c *Config) chooseTask(ctx context.Context, s data.Settings, d *data.Data) {
+	task := &c.cfg.Train.Task
+	if len(task.Path) > 0 || c.fixed["train.task.held_out"] {
+		return
+	}
+	var answers, calls []string
+	collect := func(questions iter.Seq2[data.Question, error], limit int) {
+		for q, err := range questions {
+			if limit--; err != nil || limit < 0 { // a source of plain text has no answers
+				return
+			}
+			answers, calls = append(answers, q.Answer), append(calls, q.ToolCalls)
+		}
+	}
+	if collect(data.QuestionReader{}.HeldOut(ctx, s, d), classifiedRows); answers == nil {
+		return
+	}
+	kind := score.Classify(answers, calls)
+	if kind == score.Text { // in a few rows, labels do not repeat
+		if len(s.Sources) == 0 {
+			collect(data.Questions(ctx, s, d.Tokenizer), classifiedRows)
+		}
+		for i := range s.Sources {
+			collect(data.Questions(ctx, s.OfSource(i), d.Tokenizer), classifiedRows/len(s.Sources))
+		}
+		if kind = score.Classify(answers, calls); kind != score.Labels {
+			return
+		}
+	}
+	c.set("train.task.held_out", true, "the answers are %s, so held-out rows are scored before and after training", kind)
+	if batch := max(taskCacheTokens/s.SequenceLength, 1); batch < task.Batch {
+		c.set("train.task.batch", batch, "replies at once; each needs a KV cache of a long sequence")
+	}
+}

@@ -1,0 +1,43 @@
+package samplelimit
+
+import "sort"
+
+// MaxTaskRows bounds train.task.held_out by default. The 95% interval is then within 3 points.
+const MaxTaskRows = 1000
+
+// taskShare is the part of Seconds that train.task.held_out may take beside samples.
+const taskShare = 0.5
+
+// BesideTask returns the shares that remain if train.task.held_out takes its own.
+func (s Shares) BesideTask() Shares {
+	const rest = 1 - taskShare
+	return Shares{rest * s.Base, rest * s.Tuned, rest * s.Prompts}
+}
+
+// Task is the size of train.task.held_out.
+type Task struct {
+	Rows int
+	// In tokens: the prefix of all prompts, the rest of a typical one, and the longest reply.
+	Shared, Prompt, Reply int
+	Rounds                int  // 2 with train.task.before
+	BesideSamples         bool // train.sample also takes time
+	Fixed                 bool // the user has chosen the rows, so none is left out
+}
+
+// GenerationCost predicts the seconds in which one rank answers that many prompts.
+type GenerationCost func(prompts, promptTokens, replyTokens int) float64
+
+// Seconds predicts all rounds of that many rows.
+func (t Task) Seconds(rows, ranks int, cost GenerationCost) float64 {
+	own := (rows + ranks - 1) / ranks
+	return float64(t.Rounds) * cost(own, t.Prompt+t.Shared/max(own, 1), t.Reply)
+}
+
+// Fit returns the number of rows that can be answered in full within the task's share of the time.
+func (t Task) Fit(trainingSeconds float64, ranks int, cost GenerationCost) int {
+	limit := Seconds(trainingSeconds)
+	if t.BesideSamples {
+		limit *= taskShare
+	}
+	return sort.Search(t.Rows, func(n int) bool { return !t.Fixed && t.Seconds(n+1, ranks, cost) > limit })
+}

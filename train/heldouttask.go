@@ -1,0 +1,122 @@
+package train
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+	"github.com/gofsdp/gofsdp/internal/samplelimit"
+	"github.com/gofsdp/gofsdp/train/internal/task"
+)
+
+// heldOutRowsKey, in the JSON of Run.TaskBefore, is the number of rows that LimitTask chose.
+const heldOutRowsKey = "held_out_rows"
+
+func (s TaskSettings) usesHeldOut() bool { return s.HeldOut && len(s.Path) == 0 }
+
+// automatic reports whether the run chooses the task's rows by the time that they take.
+func (s TaskSettings) automatic() bool { return s.usesHeldOut() && s.Limit == 0 && s.MinAccuracy == 0 }
+
+// loadHeldOut reads the held-out rows of d, which was opened with the settings rows.
+func (s TaskSettings) loadHeldOut(ctx context.Context, rows data.Settings, d *data.Data, thinking chat.Thinking) (*task.Task, error) {
+	if s.automatic() {
+		s.Limit = samplelimit.MaxTaskRows
+	}
+	t, err := s.newTask(s.reader(thinking, nil).HeldOut(ctx, rows, d), rows, d.Tokenizer, d.StopTokens())
+	if errors.Is(err, task.ErrNoRows) {
+		err = errors.New("no held-out row has a prompt and an answer within data.sequence_length; set data.holdout, data.validation or train.task.path")
+	}
+	return t, err
+}
+
+// loadHeldOutTask sets the run's task. An automatic one never stops the run.
+func (r *Run) loadHeldOutTask(ctx context.Context, log func(string, ...any)) error {
+	s := r.Work.Train.Task
+	t, err := s.loadHeldOut(ctx, r.Work.Data, r.Data, r.trainedThinking())
+	if err == nil {
+		err = cmp.Or(t.CheckLength(r.Plan.SeqLen, "data.sequence_length"), checkVocabulary(r.Data.Tokenizer, t.MaxID(), r.Plan.Model.Vocab))
+	}
+	switch {
+	case err == nil:
+		r.task = t
+		log("task on the held-out rows: %v", t)
+	case ctx.Err() != nil || !s.automatic():
+		return cmp.Or(ctx.Err(), fmt.Errorf("train.task.held_out: %w", err))
+	default:
+		log("warning: train.task.held_out is skipped: %v", err)
+	}
+	return nil
+}
+
+// HeldOutTaskSize describes train.task.held_out for planning. It has no rows if the run would have no such
+// task. d was opened with the settings rows; if it is nil, the caller fills in the sizes.
+func (s Settings) HeldOutTaskSize(ctx context.Context, rows data.Settings, d *data.Data) samplelimit.Task {
+	if d != nil && s.Task.usesHeldOut() {
+		if t, err := s.Task.loadHeldOut(ctx, rows, d, chat.ThinkingMixed); err == nil {
+			return s.taskSize(t)
+		}
+	}
+	return s.taskSize(nil)
+}
+
+func (s Settings) taskSize(t *task.Task) samplelimit.Task {
+	size := samplelimit.Task{Rounds: 1, BesideSamples: s.Sample.HeldOut+len(s.Sample.Prompts) > 0, Fixed: !s.Task.automatic()}
+	if s.Task.Before {
+		size.Rounds++
+	}
+	if t != nil {
+		size.Rows = t.Len()
+		size.Shared, size.Prompt, size.Reply = t.Sizes()
+	}
+	return size
+}
+
+// LimitTask leaves out rows of train.task.held_out until its predicted time fits the limit of LimitSamples.
+// It is collective, and is called once before EvaluateTaskBefore. Rank 0's predictions decide, and a
+// resumed run keeps the number that its checkpoint has. log may be nil.
+func (r *Run) LimitTask(trainingSeconds float64, cost samplelimit.GenerationCost, log func(string, ...any)) error {
+	if r.task == nil || !r.Work.Train.Task.automatic() {
+		return nil
+	}
+	all, rows := r.task.Len(), 0
+	if r.Plan.Rank == 0 {
+		rows = r.Work.Train.taskSize(r.task).Fit(trainingSeconds, r.Plan.Mesh.Size(), cost)
+		if r.Resume != nil {
+			_ = json.Unmarshal(jsonMembers(r.Resume.TaskBefore)[heldOutRowsKey], &rows) // absent if the run had no such task
+		}
+	}
+	agreed, err := r.Engine.Total(float64(rows))
+	if rows = max(int(agreed), 0); err != nil || rows >= all {
+		return err
+	}
+	orDiscard(log)("task: scoring %d of %s, because the task and the samples take at most %s; train.task.limit sets the number",
+		rows, Number(all, "held-out row"), samplelimit.Rule)
+	if r.task.Keep(rows); rows == 0 {
+		r.task = nil
+	}
+	return nil
+}
+
+// withHeldOutRows adds the choice of LimitTask to the JSON of an outcome, which may be nil.
+func (r *Run) withHeldOutRows(outcome []byte) []byte {
+	if !r.Work.Train.Task.automatic() {
+		return outcome
+	}
+	members := jsonMembers(outcome)
+	if members[heldOutRowsKey] = []byte("0"); r.task != nil {
+		members[heldOutRowsKey] = fmt.Append(nil, r.task.Len())
+	}
+	outcome, _ = json.Marshal(members) // they are valid JSON
+	return outcome
+}
+
+// jsonMembers returns an empty map for anything but an object.
+func jsonMembers(object []byte) map[string]json.RawMessage {
+	members := map[string]json.RawMessage{}
+	_ = json.Unmarshal(object, &members)
+	return members
+}

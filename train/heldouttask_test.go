@@ -1,0 +1,61 @@
+package train
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/fsdp"
+)
+
+func TestHeldOutTaskFitsTimeLimit(t *testing.T) {
+	w, rows := work(t), ""
+	for i := range 20 {
+		rows += fmt.Sprintf(`{"prompt":"n%d","completion":"y"}`+"\n", i)
+	}
+	var paths []string
+	for _, name := range []string{"a.jsonl", "b.jsonl"} {
+		paths = append(paths, filepath.Join(t.TempDir(), name))
+		if err := os.WriteFile(paths[len(paths)-1], []byte(rows), 0o666); err != nil {
+			t.Fatal(err)
+		}
+	}
+	w.Data.Path, w.Data.Validation, w.Data.Format, w.Data.VocabSize = paths[:1], paths[1:], "", 257
+	for name, c := range map[string]struct {
+		task          TaskSettings
+		samples, want int
+	}{
+		"two rounds":     {TaskSettings{Before: true}, 0, 8},
+		"one round":      {TaskSettings{}, 0, 16},
+		"beside samples": {TaskSettings{Before: true}, 1, 4},
+		"limit":          {TaskSettings{Limit: 19}, 0, 19},
+		"threshold":      {TaskSettings{MinAccuracy: 0.1}, 0, 20},
+		"own task":       {TaskSettings{Path: paths[1:]}, 0, 20},
+	} {
+		c.task.HeldOut, c.task.Batch = true, 4
+		w.Train.Task, w.Train.Sample.HeldOut = c.task, c.samples
+		var saved [2]*Resume
+		for _, secondsPerRow := range []float64{7, 0} { // the resumed attempt would have time for all
+			errs := onRanks(w, 2, fsdp.Sharding{Strategy: string(fsdp.FullShard)}, func(ctx context.Context, _ func(), r *Run) error {
+				rank := r.Plan.Rank
+				r.Resume = saved[rank]
+				cost := func(prompts, _, _ int) float64 { return secondsPerRow * float64(prompts*(1+rank)) }
+				if err := errors.Join(r.LimitTask(0, cost, nil), r.EvaluateTaskBefore(ctx, nil)); err != nil {
+					return err
+				}
+				saved[rank] = &Resume{TaskBefore: r.TaskBefore()}
+				result, err := r.EvaluateTask(ctx, nil)
+				if err == nil && (result.Examples != c.want || (result.Before != nil) != c.task.Before) {
+					t.Errorf("%s, %v s per row: got %+v, want %d examples", name, secondsPerRow, result, c.want)
+				}
+				return err
+			})
+			if err := errors.Join(errs...); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+}
