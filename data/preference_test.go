@@ -226,7 +226,7 @@ func TestQuestionsFromPreferencePairs(t *testing.T) {
 	const (
 		user    = `{"from":"human","value":"Q"}`
 		replies = `"chosen":{"from":"gpt","value":"yes"},"rejected":{"from":"gpt","value":"no"}}`
-		chat    = "<|im_start|>user\nQ<|im_end|>\n|yes"
+		chat    = "<|im_start|>user\nQ<|im_end|>\n<|im_start|>assistant\n|yes" // the template has no generation prompt, so it is the header, as in training
 	)
 	tok := baseTokenizer(t, turnTemplate)
 	for row, want := range map[string]string{

@@ -1,10 +1,13 @@
 package starter
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 func TestHeldOutTaskNeedsComparableAnswers(t *testing.T) {
 	enterTempDir(t)
-	writeModel(t, "model", chatML)
+	writeModel(t, "model", strings.Replace(chatML, "m.content", "(m.content or m.tool_calls | tojson)", 1))
 	labels := repeatRow(`{"prompt": "Ship %d?", "completion": "yes"}`, 30) + repeatRow(`{"prompt": "Boat %d?", "completion": "no"}`, 30)
 	for _, c := range []struct {
 		rows string
