@@ -181,7 +181,7 @@ func sameSettings(ts *testscript.TestScript, neg bool, args []string) {
 		b.Load(args[i], []byte(ts.ReadFile(args[i])))
 		ts.Check(b.Check())
 	}
-	if diff := cmp.Diff(c[0], c[1]); diff != "" {
+	if diff := cmp.Diff(c[0], c[1], cmp.AllowUnexported(c[0].Train.LoRA)); diff != "" {
 		ts.Fatalf("the settings of %s (-) and %s (+) differ:\n%s", args[0], args[1], diff)
 	}
 }
