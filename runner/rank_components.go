@@ -54,7 +54,7 @@ func (r *preparedRank) components() []component {
 			restore: func(m *trainstate.Manifest, _ tensorReader, to *train.Resume) { to.BaseReplies = m.BaseReplies },
 		},
 		{ // the held-out loss by source
-			phase: progress.Evaluation, before: r.evaluateSourcesBefore, after: r.reportSources,
+			phase: progress.Evaluation, after: r.reportSources,
 			save: r.saveSources, restore: r.restoreSources,
 		},
 		{ // the best step, whose weights are a state of the engine

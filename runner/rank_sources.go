@@ -22,22 +22,6 @@ func (l *initialLosses) Evaluated(step int, e train.Evaluation) error {
 	return nil
 }
 
-// evaluateSourcesBefore measures the initial losses, unless the training loop does.
-func (r *preparedRank) evaluateSourcesBefore(ctx context.Context, _ float64) error {
-	set := r.run.Data.HeldOut
-	if set.Sources() == 0 && len(r.run.Data.Sources()) > 1 {
-		r.printLine("note: there is no held-out loss by source, because data.validation replaces the sources' held-out rows")
-	}
-	if set.Sources() == 0 || set.Packs() == 0 || r.run.Resume != nil || r.run.Work.Train.EvalFirst {
-		return nil
-	}
-	e, err := r.run.Evaluate(ctx, 0)
-	if err != nil {
-		return err
-	}
-	return r.sourcesBefore.Evaluated(0, e)
-}
-
 func (r *preparedRank) saveSources(s *savedState) {
 	if r.sourcesBefore != nil {
 		s.SourcesBefore, _ = json.Marshal(r.sourcesBefore) // its numbers are finite
@@ -53,6 +37,9 @@ func (r *preparedRank) restoreSources(m *trainstate.Manifest, _ tensorReader, _ 
 
 // reportSources records and prints each source's loss with the initial and the exported weights.
 func (r *preparedRank) reportSources(_ context.Context, sum train.Summary) error {
+	if r.run.Data.HeldOut.Sources() == 0 && len(r.run.Data.Sources()) > 1 {
+		r.printLine("note: there is no held-out loss by source, because data.validation replaces the sources' held-out rows")
+	}
 	if sum.HeldOut.Sources == nil || r.rec.Data.Sources == nil {
 		return nil
 	}

@@ -264,6 +264,7 @@ func (r *Run) Train(ctx context.Context, report Reporter) (Summary, error) {
 		return Summary{}, err
 	}
 	j := Job{Settings: r.Work.Train, Engine: r.Engine, Device: r.dev, Train: r.Data.Train, HeldOut: r.Data.HeldOut, Report: report, trace: r.trace, run: r}
+	j.Settings.EvalFirst = j.Settings.EvalFirst || j.HeldOut.Sources() > 0 // forgetting shows only against the initial losses
 	return j.Run(ctx)
 }
 

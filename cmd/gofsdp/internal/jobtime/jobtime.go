@@ -150,7 +150,7 @@ func (e *estimator) training() {
 func (e *estimator) evaluation(g autoplan.GenerationTime) {
 	t, packs := e.Config.Train, e.volume.HeldOutPacks
 	full, periodic := 1, 0
-	if t.EvalFirst {
+	if d := e.Config.Data; t.EvalFirst || len(d.Sources) > 0 && len(d.Validation) == 0 {
 		full++
 	}
 	if t.EvalEvery > 0 {
