@@ -87,16 +87,15 @@ func (c *evalCommand) Run(a *app) error {
 		input := answer.Input{Args: c.Text, Set: c.Set, Rows: &rows, ForLoss: !c.Task, Log: a.notef}
 		if c.Task {
 			input.Task = new(c.taskSettings(rows.Path))
-		}
-		if input.FollowTraining(a.ctx, c.Model, model); c.Task {
+			input.FollowTraining(a.ctx, c.Model, model)
 			return c.printTask(a, model, *input.Task, rows, log)
 		}
-		ev, textBytes, err := model.Loss(a.ctx, rows, a.notef)
+		loss, err := input.Loss(a.ctx, c.Model, model)
 		if err != nil {
 			return err
 		}
-		if answer.PrintLoss(ev, textBytes, log); c.JSON {
-			return answer.WriteLossJSON(a.out, ev, textBytes)
+		if loss.Print(log); c.JSON {
+			return loss.WriteJSON(a.out)
 		}
 		return nil
 	})

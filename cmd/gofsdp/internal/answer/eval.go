@@ -1,14 +1,13 @@
 package answer
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
 	"math"
 	"os"
 	"path/filepath"
-
-	"github.com/gofsdp/gofsdp/train"
 )
 
 // lossReport is the output of eval --json without a task. A figure that is not finite is null.
@@ -18,6 +17,8 @@ type lossReport struct {
 	BitsPerByte *float64    `json:"bits_per_byte"`
 	Bytes       int64       `json:"bytes"`
 	Preference  *pairReport `json:"preference,omitempty"`
+
+	Sources []sourceReport `json:"sources,omitempty"`
 }
 
 type pairReport struct {
@@ -34,22 +35,27 @@ func finite(x float64) *float64 {
 	return &x
 }
 
-// PrintLoss reports an evaluation of textBytes bytes, one line per call of log.
-func PrintLoss(ev train.Evaluation, textBytes int64, log func(string, ...any)) {
-	log("loss %.4f nats a token over %d tokens, %.3f bits per byte over %d bytes", ev.Loss, ev.Targets, ev.BitsPerByte, textBytes)
-	if r := ev.Rewards; r.Pairs > 0 {
+// Print reports the loss, one line per call of log.
+func (l Loss) Print(log func(string, ...any)) {
+	log("loss %.4f nats a token over %d tokens, %.3f bits per byte over %d bytes", l.Loss, l.Targets, l.BitsPerByte, l.bytes)
+	if r := l.Rewards; r.Pairs > 0 {
 		log("that is of the chosen answers, which are the more likely in %.1f%% of %d pairs (logps/chosen %.3f, logps/rejected %.3f)",
 			100*r.Accuracy, r.Pairs, r.ChosenLogProb, r.RejectedLogProb)
 	}
+	for _, s := range l.sources {
+		log("  source %d: loss %.4f over %d tokens of %q", s.Source, *cmp.Or(s.Loss, new(math.NaN())), s.Tokens, s.Files)
+	}
 }
 
-// WriteLossJSON writes the figures of PrintLoss as one JSON object.
-func WriteLossJSON(w io.Writer, ev train.Evaluation, textBytes int64) error {
-	report := lossReport{Loss: finite(ev.Loss), Tokens: ev.Targets, BitsPerByte: finite(ev.BitsPerByte), Bytes: textBytes}
-	if r := ev.Rewards; r.Pairs > 0 {
+// WriteJSON writes the figures of Print as one JSON object.
+func (l Loss) WriteJSON(w io.Writer) error { return json.NewEncoder(w).Encode(l.report()) }
+
+func (l Loss) report() lossReport {
+	report := lossReport{Loss: finite(l.Loss), Tokens: l.Targets, BitsPerByte: finite(l.BitsPerByte), Bytes: l.bytes, Sources: l.sources}
+	if r := l.Rewards; r.Pairs > 0 {
 		report.Preference = &pairReport{r.Pairs, finite(r.Accuracy), finite(r.ChosenLogProb), finite(r.RejectedLogProb)}
 	}
-	return json.NewEncoder(w).Encode(report)
+	return report
 }
 
 // CheckOutput returns an error if path cannot name a file, or names one of the inputs.

@@ -1,0 +1,90 @@
+package answer
+
+import (
+	"context"
+	"math"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/internal/rowrecord"
+	"github.com/gofsdp/gofsdp/train"
+)
+
+// Loss is the result of eval without a task.
+type Loss struct {
+	train.Evaluation
+	bytes   int64 // of the text that was scored
+	sources []sourceReport
+}
+
+// sourceReport is the loss of the files that follow one of the run's data.sources.
+type sourceReport struct {
+	Source int      `json:"source"`
+	Files  []string `json:"files"`
+	lossReport
+}
+
+// Loss evaluates the files as the model was trained. Those of different data.sources are evaluated
+// separately, each with its own settings. name is the model as the user named it.
+func (in Input) Loss(ctx context.Context, name string, model train.Inference) (total Loss, err error) {
+	parts, sources := in.bySource(ctx, name)
+	if len(parts) < 2 {
+		return in.evaluate(ctx, name, model)
+	}
+	for i, part := range parts {
+		loss, err := part.evaluate(ctx, name, model)
+		if err != nil {
+			return total, err
+		}
+		total.add(loss)
+		total.sources = append(total.sources, sourceReport{sources[i], part.Args, loss.report()})
+	}
+	return total, nil
+}
+
+func (in Input) evaluate(ctx context.Context, name string, model train.Inference) (l Loss, err error) {
+	in.FollowTraining(ctx, name, model)
+	l.Evaluation, l.bytes, err = model.Loss(ctx, *in.Rows, in.Log)
+	return l, err
+}
+
+// bySource groups the files by the source of the model's run that they follow. It returns nothing
+// unless that run has several.
+func (in Input) bySource(ctx context.Context, name string) (parts []Input, sources []int) {
+	if len(in.Args) < 2 {
+		return nil, nil
+	}
+	quiet := Input{Log: func(string, ...any) {}} // FollowTraining warns
+	record, recorded := rowrecord.Read(name)
+	run, _ := quiet.findRun(ctx, name, record, recorded)
+	if run == nil || len(run.Data.Sources) < 2 || sameFiles(run.Data.Validation, in.Args) {
+		return nil, nil
+	}
+	if len(in.Args) != len(in.Rows.Path) { // a Hub dataset has several files
+		in.Args = in.Rows.Path
+	}
+	for i, path := range in.Rows.Path {
+		source := run.Data.ReadingOf(ctx, []string{path}, in.Rows.Format, true).Source
+		if !slices.Contains(sources, source) {
+			empty, rows := in, *in.Rows
+			empty.Args, empty.Rows, rows.Path = nil, &rows, nil
+			parts, sources = append(parts, empty), append(sources, source)
+		}
+		part := &parts[slices.Index(sources, source)]
+		part.Args, part.Rows.Path = append(part.Args, in.Args[i]), append(part.Rows.Path, path)
+	}
+	return parts, sources
+}
+
+// add includes the evaluation of other files.
+func (l *Loss) add(other Loss) {
+	nats := l.Loss*float64(l.Targets) + other.Loss*float64(other.Targets)
+	l.Targets, l.bytes = l.Targets+other.Targets, l.bytes+other.bytes
+	l.Loss, l.BitsPerByte = nats/float64(l.Targets), nats/math.Ln2/float64(l.bytes)
+
+	r, o := &l.Rewards, other.Rewards
+	r.Pairs += o.Pairs
+	weight := float64(o.Pairs) / float64(max(r.Pairs, 1))
+	r.Accuracy += weight * (o.Accuracy - r.Accuracy)
+	r.ChosenLogProb += weight * (o.ChosenLogProb - r.ChosenLogProb)
+	r.RejectedLogProb += weight * (o.RejectedLogProb - r.RejectedLogProb)
+}
