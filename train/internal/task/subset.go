@@ -31,7 +31,7 @@ func (t *Task) Sizes() (shared, prompt, reply int) {
 		for shared >= len(x.PromptIDs) || !slices.Equal(first[:shared], x.PromptIDs[:shared]) {
 			shared--
 		}
-		if total += len(x.PromptIDs); reply == 0 || x.HasReasoning || x.Prompt == x.ThinkingPrompt || openThinkTag(x.Prompt) != "" {
+		if total += len(x.PromptIDs); t.format.forExample(x).maxAnswerTokens == 0 || x.HasReasoning || x.Prompt == x.ThinkingPrompt || openThinkTag(x.Prompt) != "" {
 			reply = t.format.maxTokens
 		}
 	}
