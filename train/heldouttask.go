@@ -6,10 +6,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
+	"time"
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/samplelimit"
+	"github.com/gofsdp/gofsdp/train/internal/decode"
 	"github.com/gofsdp/gofsdp/train/internal/task"
 )
 
@@ -78,19 +81,28 @@ func (s Settings) taskSize(t *task.Task) samplelimit.Task {
 // LimitTask leaves out rows of train.task.held_out until its predicted time fits the limit of LimitSamples.
 // It is collective, and is called once before EvaluateTaskBefore. Rank 0's predictions decide, and a
 // resumed run keeps the number that its checkpoint has. log may be nil.
-func (r *Run) LimitTask(trainingSeconds float64, cost samplelimit.GenerationCost, log func(string, ...any)) error {
+func (r *Run) LimitTask(ctx context.Context, trainingSeconds float64, cost samplelimit.GenerationCost, log func(string, ...any)) error {
 	if r.task == nil || !r.Work.Train.Task.automatic() {
 		return nil
 	}
-	all, rows := r.task.Len(), 0
-	if r.Plan.Rank == 0 {
-		rows = r.Work.Train.taskSize(r.task).Fit(trainingSeconds, r.Plan.Mesh.Size(), cost)
-		if r.Resume != nil {
+	all, size, slowdown := r.task.Len(), r.Work.Train.taskSize(r.task), 1.0
+	fit := func() (int, error) {
+		rows, share := size.Fit(trainingSeconds, r.Plan.Mesh.Size(), func(n, prompt, reply int) float64 { return slowdown * cost(n, prompt, reply) })
+		if r.sampleTimers.taskShare = share; r.Plan.Rank > 0 {
+			rows = 0
+		} else if r.Resume != nil {
 			_ = json.Unmarshal(jsonMembers(r.Resume.TaskBefore)[heldOutRowsKey], &rows) // absent if the run had no such task
 		}
+		agreed, err := r.Engine.Total(float64(rows))
+		return max(int(agreed), 0), err
 	}
-	agreed, err := r.Engine.Total(float64(rows))
-	if rows = max(int(agreed), 0); err != nil || rows >= all {
+	rows, err := fit()
+	if err == nil && rows > 0 && r.Resume == nil {
+		if slowdown, err = r.measureSlowdown(ctx, cost); err == nil {
+			rows, err = fit()
+		}
+	}
+	if err != nil || rows >= all {
 		return err
 	}
 	orDiscard(log)("task: scoring %d of %s, because the task and the samples take at most %s; train.task.limit sets the number",
@@ -99,6 +111,26 @@ func (r *Run) LimitTask(trainingSeconds float64, cost samplelimit.GenerationCost
 		r.task = nil
 	}
 	return nil
+}
+
+// measureSlowdown returns how many times longer than predicted a decoding pass takes, and at least 1.
+// It is collective. The last of three passes counts, because the others include warm-up.
+func (r *Run) measureSlowdown(ctx context.Context, cost samplelimit.GenerationCost) (float64, error) {
+	const tokens = 3
+	var previous, last time.Time
+	g := decode.Generator{Engine: r.Engine, IsStop: func(int32) bool { return false }}
+	g.OnToken = func(request int, _ int32) bool {
+		if request == 0 {
+			previous, last = last, time.Now()
+		}
+		return false
+	}
+	_, err := g.Run(ctx, slices.Repeat([]decode.Request{{Prompt: []int32{0}, MaxTokens: tokens}}, r.Plan.Decoding.Seqs))
+	predicted := cost(1, 1, tokens) - cost(1, 1, tokens-1)
+	if predicted <= 0 || previous.IsZero() {
+		return 1, err
+	}
+	return max(last.Sub(previous).Seconds()/predicted, 1), err
 }
 
 // withHeldOutRows adds the choice of LimitTask to the JSON of an outcome, which may be nil.

@@ -43,7 +43,7 @@ func TestHeldOutTaskFitsTimeLimit(t *testing.T) {
 				rank := r.Plan.Rank
 				r.Resume = saved[rank]
 				cost := func(prompts, _, _ int) float64 { return secondsPerRow * float64(prompts*(1+rank)) }
-				if err := errors.Join(r.LimitTask(0, cost, nil), r.EvaluateTaskBefore(ctx, nil)); err != nil {
+				if err := errors.Join(r.LimitTask(ctx, 0, cost, nil), r.EvaluateTaskBefore(ctx, nil)); err != nil {
 					return err
 				}
 				saved[rank] = &Resume{TaskBefore: r.TaskBefore()}
@@ -56,6 +56,18 @@ func TestHeldOutTaskFitsTimeLimit(t *testing.T) {
 			if err := errors.Join(errs...); err != nil {
 				t.Fatal(err)
 			}
+		}
+	}
+}
+
+func TestSlowdownCorrectsOnlyOptimisticPredictions(t *testing.T) {
+	w := work(t)
+	w.Train.Sample.HeldOut = 1
+	r := open(t, w)
+	for pass, slower := range map[float64]bool{1e-15: true, 1e6: false} {
+		got, err := r.measureSlowdown(t.Context(), func(_, _, tokens int) float64 { return pass * float64(tokens) })
+		if err != nil || got < 1 || (got > 1) != slower {
+			t.Errorf("with a predicted pass of %g s: got %g, %v", pass, got, err)
 		}
 	}
 }

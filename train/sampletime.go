@@ -17,7 +17,10 @@ const finishTimeLimit = "time_limit"
 var ErrSampleShortened = errors.New("shortened, because samples take at most " + samplelimit.Rule)
 
 // sampleTimers time the rounds of samplelimit.Shares.
-type sampleTimers struct{ base, tuned, prompts passTimer }
+type sampleTimers struct {
+	base, tuned, prompts passTimer
+	taskShare            float64 // of the limit; see LimitTask
+}
 
 // LimitSamples limits SampleBefore, Generate and SampleAfter together to a tenth of
 // trainingSeconds, or one minute if that is more. All ranks call it with a prediction before
@@ -25,9 +28,7 @@ type sampleTimers struct{ base, tuned, prompts passTimer }
 func (r *Run) LimitSamples(trainingSeconds float64) {
 	t, prompts := &r.sampleTimers, len(r.Work.Train.Sample.Prompts)
 	s, least := samplelimit.Split(trainingSeconds, len(r.samples), prompts), samplelimit.Split(0, len(r.samples), prompts)
-	if r.task != nil && r.Work.Train.Task.automatic() {
-		s, least = s.BesideTask(), least.BesideTask()
-	}
+	s, least = s.BesideTask(t.taskShare), least.BesideTask(t.taskShare)
 	spent := t.base.spent
 	if r.Resume != nil { // an earlier attempt may have used its whole share
 		spent = s.Base

@@ -5,12 +5,9 @@ import "sort"
 // MaxTaskRows bounds train.task.held_out by default. The 95% interval is then within 3 points.
 const MaxTaskRows = 1000
 
-// taskShare is the part of Seconds that train.task.held_out may take beside samples.
-const taskShare = 0.5
-
-// BesideTask returns the shares that remain if train.task.held_out takes its own.
-func (s Shares) BesideTask() Shares {
-	const rest = 1 - taskShare
+// BesideTask returns the shares that remain if train.task.held_out takes that part of the time.
+func (s Shares) BesideTask(share float64) Shares {
+	rest := 1 - share
 	return Shares{rest * s.Base, rest * s.Tuned, rest * s.Prompts}
 }
 
@@ -33,11 +30,21 @@ func (t Task) Seconds(rows, ranks int, cost GenerationCost) float64 {
 	return float64(t.Rounds) * cost(own, t.Prompt+t.Shared/max(own, 1), t.Reply)
 }
 
-// Fit returns the number of rows that can be answered in full within the task's share of the time.
-func (t Task) Fit(trainingSeconds float64, ranks int, cost GenerationCost) int {
-	limit := Seconds(trainingSeconds)
-	if t.BesideSamples {
-		limit *= taskShare
+// Fit returns the number of rows that can be answered in full, and the share of the time limit that they
+// get. Beside samples that is half or, if no row fits in half, nine tenths, since samples can be shortened.
+func (t Task) Fit(trainingSeconds float64, ranks int, cost GenerationCost) (rows int, share float64) {
+	if t.Fixed {
+		return t.Rows, 0
 	}
-	return sort.Search(t.Rows, func(n int) bool { return !t.Fixed && t.Seconds(n+1, ranks, cost) > limit })
+	shares := []float64{1}
+	if t.BesideSamples {
+		shares = []float64{0.5, 0.9}
+	}
+	for _, share := range shares {
+		limit := share * Seconds(trainingSeconds)
+		if rows := sort.Search(t.Rows, func(n int) bool { return t.Seconds(n+1, ranks, cost) > limit }); rows > 0 {
+			return rows, share
+		}
+	}
+	return 0, 0
 }

@@ -48,9 +48,8 @@ func (p Problem) Generation(c predict.Candidate, v Volume) (t GenerationTime) {
 	training := float64(cmp.Or(v.Steps, AssumedSteps)) * c.Prediction.Step
 	limit := samplelimit.Split(training, v.Samples.Count, len(settings.Sample.Prompts))
 	if h := v.HeldOutTask; h.Rows > 0 {
-		if t.HeldOutRows = h.Fit(training, ranks, g.Seconds); t.HeldOutRows > 0 && !h.Fixed {
-			limit = limit.BesideTask()
-		}
+		rows, share := h.Fit(training, ranks, g.Seconds)
+		t.HeldOutRows, limit = rows, limit.BesideTask(share)
 		t.Task = h.Seconds(t.HeldOutRows, ranks, g.Seconds)
 		t.LeftOut = h.Seconds(h.Rows, ranks, g.Seconds) - t.Task
 	}

@@ -167,7 +167,9 @@ func (e *estimator) evaluation(g autoplan.GenerationTime) {
 		}
 		parts = append(parts, part)
 	}
-	if h := e.volume.HeldOutTask; h.Rows > 0 {
+	if h := e.volume.HeldOutTask; h.Rows > 0 && g.HeldOutRows == 0 {
+		parts = append(parts, fmt.Sprintf("no time to score held-out rows (train.task.limit: %d would add %s)", h.Rows, Format(g.LeftOut)))
+	} else if h.Rows > 0 {
 		parts = append(parts, fmt.Sprintf("%s to score %d of %s with replies of up to %s",
 			Format(g.Task), g.HeldOutRows, text.Count(h.Rows, "held-out row"), text.Count(h.Reply, "token")))
 	}
