@@ -58,6 +58,7 @@ func (x *Export) companions() (companions, error) {
 	}
 	if err == nil && len(x.StopTokens) > 0 {
 		err = files.addStopTokens(config, x.StopTokens)
+		files.keepTrainedStops(x.StopTokens)
 	}
 	files.addPadToken(config)
 	files[hfcache.ConfigFile] = encodeJSON(config)

@@ -14,6 +14,8 @@ const (
 	// endOfTextKey keeps the eos_token that endAtReply replaces. Package tokenizer goes on
 	// ending documents with it, so an export evaluates as its run did.
 	endOfTextKey = "gofsdp_end_of_text"
+	// trainedStopsKey keeps Export.StopTokens for later exports of a checkpoint or an adapter.
+	trainedStopsKey = "gofsdp_trained_stop_ids"
 )
 
 // tokenizerInfo is the part of a tokenizer.json that concerns special tokens.
@@ -91,17 +93,47 @@ func (files companions) addPadToken(config jsonObject) {
 
 // endAtReply makes the token that ends a reply the tokenizer's eos_token, as instruct models
 // have it. llama.cpp's converter reads no other stop token. stops are the tokens that ended
-// the training data; nil means those of the generation settings.
+// the training data; nil means those of keepTrainedStops, or else of the generation settings.
 //
 // Nothing changes if the template could render differently, or if the token is ambiguous.
 func (files companions) endAtReply(stops []int32) {
+	settings, err := files.object(tokenizerConfigFile)
+	if stops == nil {
+		stops = parseIDs(settings[trainedStopsKey])
+	}
+	if end := files.replyEnd(stops); end != "" && err == nil {
+		settings[endOfTextKey] = encodeJSON(cmp.Or(files.token(endOfTextKey), files.token("eos_token")))
+		files[tokenizerConfigFile] = encodeJSON(settings)
+		files.setToken("eos_token", end)
+	}
+}
+
+// keepTrainedStops records stops if the generation settings, which also have the stop tokens of
+// the base, would lead endAtReply to another token.
+func (files companions) keepTrainedStops(stops []int32) {
+	settings, err := files.object(tokenizerConfigFile)
+	switch {
+	case err != nil:
+		return
+	case files.replyEnd(stops) != files.replyEnd(nil):
+		settings[trainedStopsKey] = encodeJSON(stops)
+	case settings[trainedStopsKey] != nil: // of an earlier stage
+		delete(settings, trainedStopsKey)
+	default:
+		return
+	}
+	files[tokenizerConfigFile] = encodeJSON(settings)
+}
+
+// replyEnd returns the eos_token for endAtReply, or "" to keep the current one.
+func (files companions) replyEnd(stops []int32) string {
 	template := string(files["chat_template.jinja"])
 	if settings, _ := files.object(tokenizerConfigFile); template == "" {
 		_ = json.Unmarshal(settings["chat_template"], &template)
 	}
 	eos := files.token("eos_token")
 	if template == "" || strings.Contains(template, "eos_token") || strings.Contains(template, eos) {
-		return
+		return ""
 	}
 	if generation, _ := files.object(generationConfigFile); stops == nil {
 		stops = parseIDs(generation[stopKey])
@@ -114,11 +146,7 @@ func (files companions) endAtReply(stops []int32) {
 		}
 	}
 	if staysSpecial := t.special(func(_ int32, text string) bool { return text == eos }) != ""; !staysSpecial || len(ends) != 1 {
-		return
+		return ""
 	}
-	if settings, err := files.object(tokenizerConfigFile); err == nil {
-		settings[endOfTextKey] = encodeJSON(cmp.Or(files.token(endOfTextKey), eos))
-		files[tokenizerConfigFile] = encodeJSON(settings)
-		files.setToken("eos_token", ends[0])
-	}
+	return ends[0]
 }

@@ -72,6 +72,13 @@ func TestExportEndsAtReply(t *testing.T) {
 		if got := string(files["tokenizer_config.json"]); strings.Contains(got, "<end>") {
 			t.Errorf("%s: a checkpoint would get %s", name, got)
 		}
+		saved := map[string]string{}
+		for name, content := range files {
+			saved[name] = string(content)
+		}
+		if got, want := file(t, written(t, exportFrom(t, saved)), "tokenizer_config.json"), file(t, written(t, x), "tokenizer_config.json"); got != want {
+			t.Errorf("%s: the export of a checkpoint has %s, want %s", name, got, want)
+		}
 	}
 }
 

@@ -51,7 +51,7 @@ func (d *Data) Inspect(w io.Writer, documents int) error {
 		}
 	}
 	d.file.writeHistogram(&b)
-	_, err := io.WriteString(w, b.String())
+	_, err := io.WriteString(w, text.Safef("%s", &b))
 	return err
 }
 

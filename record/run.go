@@ -50,6 +50,9 @@ type Run struct {
 	// HeldOutSamples are those of train.sample.held_out.
 	HeldOutSamples []HeldOutSample `json:"held_out_samples,omitempty"`
 
+	Instabilities []Instability `json:"instabilities,omitempty"`
+	EarlierStages []Stage       `json:"earlier_stages,omitempty"` // oldest first
+
 	// DatasetRevisions has the commit of each Hub dataset, by OWNER/NAME@REVISION.
 	DatasetRevisions map[string]string `json:"dataset_revisions,omitempty"`
 

@@ -45,13 +45,12 @@ func (r *preparedRank) checkpointNotices() map[string][]byte {
 
 // describeTraining describes the weights that are about to be exported.
 func (r *preparedRank) describeTraining(sum train.Summary, finished bool) modelcard.Training {
-	cfg, rec := *r.cfg, r.rec
-	cfg.Train = r.run.Work.Train // with the rank and targets of a continued adapter
+	rec := r.rec
 	sum.Figures(&rec, 0, 0)
 	if rec.ExportedStep, rec.Resumable = sum.Steps, !finished; sum.Restored > 0 {
 		rec.ExportedStep = sum.Restored
 	}
-	return modelcard.Describe(trainingSettings(cfg), &rec)
+	return modelcard.Describe(r.cardSettings(), &rec)
 }
 
 // withCard adds the model card and the license files to an export.

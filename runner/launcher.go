@@ -39,6 +39,8 @@ type coordinator struct {
 	tracker     *mlflow.Tracker // nil unless run.mlflow is on
 	previous    *record.Run     // the record of a reopened run, until training starts
 
+	earlierMetrics []byte // of the run whose checkpoint the attempt loads
+
 	mu sync.Mutex // serializes handle: shards are reported in the background
 }
 
@@ -198,6 +200,7 @@ func (c *coordinator) startMetrics() (err error) {
 	if err == nil {
 		c.previous = nil
 		c.log.open(c.dir)
+		c.writeEarlierMetrics()
 		c.tracker.Follow(c.dir.Path())
 	}
 	return exit.User(err)
@@ -210,6 +213,7 @@ func (c *coordinator) collectShard(shard *savedShard) {
 		return
 	}
 	whole.Settings, whole.Auto, whole.Origin = c.spec.Resume.settingsToSave(&c.spec.Config), c.rec.Auto, trainstate.OriginOf(c.rec)
+	whole.Describe(c.rec)
 	for name, commit := range c.rec.DatasetRevisions {
 		whole.Settings[revisionPrefix+name] = commit
 	}

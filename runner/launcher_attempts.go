@@ -125,6 +125,7 @@ func (c *coordinator) runAttempt(ctx context.Context) (err error) {
 	if c.spec.Resume.Step > 0 {
 		c.attempt().CheckpointSeconds.Verify = time.Since(start).Seconds()
 	}
+	c.readEarlierMetrics(ctx)
 	c.inputErrors = map[int][]string{}
 	if c.dir != nil {
 		if err := c.dir.archive(number - 1); err != nil {

@@ -80,7 +80,7 @@ func (c *coordinator) writeReport(ctx context.Context) {
 	if err != nil {
 		c.warnf("report.html was not written: %s", oneLine(err))
 	} else if r.State == record.Succeeded { // otherwise the cause stays the last line
-		fmt.Fprintf(c.options.Stdout, "report: %s\n", c.location("report.html"))
+		fmt.Fprintln(c.options.Stdout, text.Safef("report: %s", c.location("report.html")))
 	}
 }
 

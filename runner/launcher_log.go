@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/internal/redact"
+	"github.com/gofsdp/gofsdp/internal/text"
 )
 
 // launcherLog prints the launcher's warnings and keeps them in logs/launcher.log, because a
@@ -22,7 +23,7 @@ type launcherLog struct {
 }
 
 func (l *launcherLog) warnf(format string, args ...any) {
-	line := "warning: " + fmt.Sprintf(format, args...) + "\n"
+	line := "warning: " + text.Safef(format, args...) + "\n"
 	io.WriteString(l.out, line)
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -15,6 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/progress"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/text"
 	"github.com/gofsdp/gofsdp/launcher"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -222,7 +223,7 @@ func (r *rank) send(e event) error {
 
 // printf prints on rank 0. A failed write fails the run at its end.
 func (r *rank) printf(format string, args ...any) {
-	_, err := fmt.Fprintf(r.out, format, args...)
+	_, err := fmt.Fprint(r.out, text.Safef(format, args...))
 	r.outErr = cmp.Or(r.outErr, err)
 }
 
@@ -244,5 +245,5 @@ func (r *rank) logf(format string, args ...any) {
 	if r.spec.Cluster {
 		format = fmt.Sprintf("node %d: %s", r.start.Node, format)
 	}
-	fmt.Fprintf(r.log, format+"\n", args...)
+	fmt.Fprintln(r.log, text.Safef(format, args...))
 }

@@ -35,6 +35,9 @@ type tensorReader func(tensor string, first int, dst []float32) error
 
 func (r *preparedRank) components() []component {
 	return []component{
+		{ // the check for an exploding loss
+			phase: progress.Evaluation, after: r.warnOfDamage, save: r.saveStability, restore: r.restoreStability,
+		},
 		{ // DPO's reference log-probabilities
 			phase: progress.Training, before: r.computeReference,
 			save: func(s *savedState) { s.tensors[trainstate.ReferenceTensor] = r.run.Reference() },
@@ -56,6 +59,10 @@ func (r *preparedRank) components() []component {
 		{ // the held-out loss by source
 			phase: progress.Evaluation, after: r.reportSources,
 			save: r.saveSources, restore: r.restoreSources,
+		},
+		{ // the stage of training
+			phase: progress.Evaluation, before: r.evaluateNewData, save: r.saveDerivedSettings,
+			restore: func(*trainstate.Manifest, tensorReader, *train.Resume) {}, // see earlierStages
 		},
 		{ // the best step, whose weights are a state of the engine
 			save:    func(s *savedState) { s.Best = r.run.Best() },

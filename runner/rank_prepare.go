@@ -12,6 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/dataformat/dataset"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/losswatch"
 	"github.com/gofsdp/gofsdp/internal/modelcard"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/progress"
@@ -43,6 +44,7 @@ type preparedRank struct {
 	run         *train.Run
 	checkpoints retention
 	base        modelcard.Base // on rank 0
+	losses      losswatch.Watch
 
 	closeCheckpoint func() // set if the checkpoint is read after the reference pass
 
@@ -96,6 +98,8 @@ func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err erro
 		if err != nil {
 			return nil, exit.User(err)
 		}
+		r.reportRemainingSteps(run)
+		r.rec.EarlierStages = r.earlierStages(run)
 	}
 	all, err := allGather(r.rank, "inputs", mine)
 	if err != nil {
@@ -119,7 +123,7 @@ func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err erro
 	if err := r.send(event{Record: &r.rec}); err != nil {
 		return nil, err
 	}
-	return &preparedRank{r, layout, run, all[0].Checkpoints, r.readBase(ctx, run), nil, nil}, r.endPhase(ctx, "prepare")
+	return &preparedRank{registeredRank: r, layout: layout, run: run, checkpoints: all[0].Checkpoints, base: r.readBase(ctx, run)}, r.endPhase(ctx, "prepare")
 }
 
 func (r *registeredRank) newPlace() train.Place {

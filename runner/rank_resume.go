@@ -29,11 +29,15 @@ func (r *rank) checkResume(ctx context.Context, run *train.Run, use modelUse) er
 		return err
 	}
 	r.warnOfWholeChats(ctx, run)
+	advice := ""
+	if from.hasOtherData(run) {
+		advice = "; " + r.secondStageAdvice()
+	}
 	switch t, steps := r.cfg.Train, r.cfg.Train.StepsOver(run.Data.Train); {
 	case from.Step > steps && t.Steps > 0:
-		return fmt.Errorf("train.steps: the run has %d steps, but %s is at step %d; raise it", steps, from.Dir, from.Step)
+		return fmt.Errorf("train.steps: the run has %d steps, but %s is at step %d; raise it%s", steps, from.Dir, from.Step, advice)
 	case from.Step > steps:
-		return fmt.Errorf("train.epochs: with this data, train.batch and data.sequence_length the run has %d steps, but %s is at step %d; raise train.epochs, and list it in run.checkpoint.allow_changes", steps, from.Dir, from.Step)
+		return fmt.Errorf("train.epochs: with this data, train.batch and data.sequence_length the run has %d steps, but %s is at step %d; raise train.epochs, and list it in run.checkpoint.allow_changes%s", steps, from.Dir, from.Step, advice)
 	}
 	if pairs := run.Data.Train.HasPairs(); pairs != (from.Settings["train.objective"] == "dpo") {
 		return fmt.Errorf("train.objective: a run cannot change to or from dpo, even with run.checkpoint.allow_changes; restore that of %s, or start a new run with model set to its export", from.Dir)
@@ -145,7 +149,7 @@ func (r *rank) checkResumedData(ctx context.Context, run *train.Run) error {
 	from := &r.spec.Resume
 	allowed := func(key string) bool { return changeAllowed(r.cfg, key) }
 	reject := func(key, what string) error {
-		return fmt.Errorf("%s: %s has changed since %s; restore it, or list %[1]s in run.checkpoint.allow_changes", key, what, from.Dir)
+		return fmt.Errorf("%s: %s has changed since %s; restore it, or list %[1]s in run.checkpoint.allow_changes to train only the steps after step %[4]d; %[5]s", key, what, from.Dir, from.Step, r.secondStageAdvice())
 	}
 	if from.ChatTemplateDigest != chatTemplateDigest(run) {
 		if allowed("data.chat_template") {

@@ -51,6 +51,7 @@ func (r *preparedRank) train(ctx context.Context, peakFLOPS float64, saver *save
 	if r.start.Rank == 0 {
 		reporters = append(reporters, eventReporter{r.session}, firstLossCheck{r}, console)
 	}
+	reporters = append(reporters, r.newStabilityCheck(console))
 	before := r.readEFACounters()
 	saver.attach(ctx, console, reporters)
 	sum, err := r.run.Train(ctx, reporters)
@@ -75,6 +76,12 @@ func (r *preparedRank) train(ctx context.Context, peakFLOPS float64, saver *save
 	}()
 	if saver.enabled() && r.inLockstep(err) {
 		err = errors.Join(err, saver.finish(ctx, sum, err != nil))
+	}
+	if isNotFinite(err) {
+		var restoreErr error
+		if sum, restoreErr = r.salvageBest(ctx, sum); restoreErr != nil {
+			return errors.Join(err, restoreErr)
+		}
 	}
 	if err == nil {
 		err = r.reportThroughput(sum, r.readEFACounters().since(before))
@@ -107,7 +114,7 @@ func (r *rank) printLine(format string, args ...any) { r.printf(format+"\n", arg
 // inLockstep reports whether all ranks can still run collectives after training ended
 // with err.
 func (r *rank) inLockstep(err error) bool {
-	return err == nil || r.start.World == 1 || errors.As(err, new(*train.NotFinite))
+	return err == nil || r.start.World == 1 || isNotFinite(err)
 }
 
 // export writes the model if training, which ended with err, left usable weights and
@@ -149,6 +156,8 @@ func (r *preparedRank) export(sum train.Summary, saver *saver, err error) error 
 		}
 	}
 	switch {
+	case err != nil && sum.Restored > 0 && r.rec.ExportedStep == sum.Restored:
+		r.printf("failed after step %d, and exported step %d; %s\n", sum.Steps, sum.Restored, where)
 	case err != nil && sum.Steps > 0:
 		r.printf("failed after step %d; %s\n", sum.Steps, where)
 	case err != nil:
@@ -162,7 +171,7 @@ func (r *preparedRank) export(sum train.Summary, saver *saver, err error) error 
 
 // writeExports writes the model or, for a LoRA run, the adapter first. It returns a phrase that
 // says where they are. An unfinished run is not merged, because that may take longer than
-// it has left to stop.
+// it has left to stop, unless it diverged and delivers its best step.
 func (r *preparedRank) writeExports(sum train.Summary, finished bool) (where string, _ error) {
 	if on, known := r.run.Thinking(); known {
 		r.printf("note: serve the model as it was trained, with enable_thinking set to %t in the chat template; gofsdp generate and eval do that\n", on)
@@ -175,7 +184,7 @@ func (r *preparedRank) writeExports(sum train.Summary, finished bool) (where str
 		if err := r.place.Meet(); err != nil { // the peers learn here of a failed commit
 			return "", err
 		}
-		merge, err := allGather(r.rank, "merge", finished && r.run.Work.Train.LoRA.Merge) // rank 0 has checked the disk
+		merge, err := allGather(r.rank, "merge", !sum.Interrupted && (finished || sum.Restored > 0) && r.run.Work.Train.LoRA.Merge) // rank 0 has checked the disk
 		if dirs, kind = exportDirs, modelcard.Merged; err != nil || !merge[0] {
 			return r.storage.describe([]exportDir{adapterDir}), err
 		}

@@ -126,7 +126,7 @@ func (r *Run) Best() []byte {
 	return state
 }
 
-// RestoreBest follows a Train that was not interrupted. It warns if the held-out loss rose. With
+// RestoreBest follows a Train that finished or diverged. It warns if the held-out loss rose. With
 // train.export_best it then restores the best step's weights and evaluates them, after which the
 // engine no longer holds a state to save or to train. It is collective. log may be nil.
 func (r *Run) RestoreBest(ctx context.Context, sum Summary, log func(string, ...any)) (Summary, error) {
@@ -141,7 +141,15 @@ func (r *Run) RestoreBest(ctx context.Context, sum Summary, log func(string, ...
 	if b.Initial > 0 && b.Initial < total(b.Losses) {
 		log("warning: the held-out loss was lowest before training, %.4f against %.4f at the best step; lower train.lr, or check the data", mean(b.Initial), mean(total(b.Losses)))
 	}
+	if sum.diverged && b.Saved {
+		log("training diverged, so step %d, the best, is exported (train.export_best)", b.Step)
+		return r.restoreSnapshot(ctx, sum, log)
+	}
 	if sum.Best == sum.Steps {
+		return sum, nil
+	}
+	if sum.diverged {
+		log("note: step %d had the lowest held-out loss, %.4f; with train.export_best, a run that diverges exports that step", b.Step, mean(total(b.Losses)))
 		return sum, nil
 	}
 	rose := fmt.Sprintf("the loss on %s rose from %.4f at step %d to %.4f at step %d",
@@ -151,6 +159,12 @@ func (r *Run) RestoreBest(ctx context.Context, sum Summary, log func(string, ...
 		return sum, nil
 	}
 	log("%s, so step %d is exported (train.export_best)", rose, b.Step)
+	return r.restoreSnapshot(ctx, sum, log)
+}
+
+// restoreSnapshot restores and evaluates the weights of the best step.
+func (r *Run) restoreSnapshot(ctx context.Context, sum Summary, log func(string, ...any)) (Summary, error) {
+	b := &r.best
 	err := r.Engine.RestoreSnapshot()
 	if err == nil {
 		sum.Restored, sum.Evaluated = b.Step, b.Step

@@ -72,6 +72,7 @@ type Rewards struct {
 	Chosen, Rejected               float64
 	Accuracy                       float64 // share of the pairs whose chosen answer has the higher reward
 	ChosenLogProb, RejectedLogProb float64
+	ChosenTokens                   float64 // length of the chosen answer
 }
 
 func (r Rewards) margin() float64 { return r.Chosen - r.Rejected }
@@ -216,7 +217,7 @@ func (l *dpoLoss) weigh(losses, weights []float32) {
 
 func (l *dpoLoss) rewards() Rewards {
 	s, n := l.sums, float64(l.numPairs)
-	return Rewards{l.numPairs, s[chosenReward] / n, s[rejectedReward] / n, s[correctPairs] / n, s[chosenLogProb] / n, s[rejectedLogProb] / n}
+	return Rewards{l.numPairs, s[chosenReward] / n, s[rejectedReward] / n, s[correctPairs] / n, s[chosenLogProb] / n, s[rejectedLogProb] / n, float64(l.chosenTargets) / n}
 }
 
 // evaluation counts only the chosen answers in Targets and BitsPerByte.

@@ -49,13 +49,15 @@ type Summary struct {
 	FLOPs       float64    // model FLOPs of the training steps
 
 	StoppedEarly bool // train.patience ended it
-	Best         int  // of a finished Run with held-out data: Steps, or an earlier step with a clearly lower loss
+	Best         int  // of a finished or diverged Run with held-out data: Steps, or an earlier step with a clearly lower loss
 	Restored     int  // the step whose weights Run.RestoreBest restored; 0 if none
+
+	diverged bool // a gradient or the held-out loss was not finite
 }
 
-// Finite says whether the last losses are numbers, and so the weights.
+// Finite says whether the last losses are numbers, and so the weights. Restored weights always are.
 func (s Summary) Finite() bool {
-	return finite(s.Loss) && (s.HeldOut.Targets == 0 || finite(s.HeldOut.Loss))
+	return s.Restored > 0 || finite(s.Loss) && (s.HeldOut.Targets == 0 || finite(s.HeldOut.Loss))
 }
 
 func finite(x float64) bool { return !math.IsNaN(x) && !math.IsInf(x, 0) }
@@ -103,6 +105,14 @@ func (e *NotFinite) Unwrap() error { return e.Where }
 // Interrupted. It returns a NotFinite error before the optimizer would have
 // used a gradient that is not finite.
 func (j *Job) Run(ctx context.Context) (Summary, error) {
+	sum, err := j.runSteps(ctx)
+	if sum.diverged = errors.As(err, new(*NotFinite)) || err != nil && !sum.Finite(); sum.diverged && j.run != nil {
+		sum.Best = j.run.best.Step
+	}
+	return sum, err
+}
+
+func (j *Job) runSteps(ctx context.Context) (Summary, error) {
 	var sum Summary
 	steps := j.Settings.StepsOver(j.Train)
 	l, err := newLoop(j, steps)

@@ -137,4 +137,4 @@ func (c *operationsCommand) settings() bench.Settings {
 }
 
 // say prints a progress line to standard error.
-func (a *app) say(format string, args ...any) { fmt.Fprintf(a.err, format+"\n", args...) }
+func (a *app) say(format string, args ...any) { a.notef(format, args...) }

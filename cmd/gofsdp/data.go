@@ -15,6 +15,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/remote/hub"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/text"
+	"github.com/gofsdp/gofsdp/train"
 )
 
 type dataCommand struct {
@@ -49,7 +51,7 @@ func (f dataFlags) dataSettings(paths []string) (data.Settings, error) {
 }
 
 // notef prints a line to standard error, which keeps standard output for the result.
-func (a *app) notef(format string, args ...any) { fmt.Fprintf(a.err, format+"\n", args...) }
+func (a *app) notef(format string, args ...any) { fmt.Fprintln(a.err, text.Safef(format, args...)) }
 
 type inspectCommand struct {
 	configured
@@ -76,12 +78,14 @@ func (c *inspectCommand) Run(a *app) error {
 	if err != nil {
 		return exit.User(err)
 	}
-	log := func(format string, args ...any) { a.printf(format+"\n", args...) }
+	log := func(format string, args ...any) { a.printf("%s\n", text.Safef(format, args...)) }
 	d, err := data.Open(a.ctx, cfg.Data.ForRecurrentModel(src.Config.Recurrent()), data.Options{Tokenizer: tok, Vocab: src.Config.Vocab, Log: log, Task: task})
 	if err != nil {
 		return cmp.Or(a.ctx.Err(), exit.User(err))
 	}
-	return errors.Join(d.Inspect(a.out, int(c.Examples)), d.Close())
+	cfg.Train.Task.Path = task.Path
+	rejected := train.Work{Model: cfg.Model, Data: cfg.Data, Train: cfg.Train}.CheckData(a.ctx, src, d, log)
+	return errors.Join(d.Inspect(a.out, int(c.Examples)), cmp.Or(a.ctx.Err(), exit.User(rejected)), d.Close())
 }
 
 type tokenizerCommand struct {

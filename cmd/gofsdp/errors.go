@@ -8,6 +8,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/hfcache"
+	"github.com/gofsdp/gofsdp/internal/text"
 )
 
 // mostLines bounds what is printed of one statement: that of a damaged file may
@@ -18,7 +19,7 @@ const mostLines = 16
 // what belongs to it indented below.
 func (a *app) complain(err error) {
 	for _, s := range exit.Messages(err, a.sources) {
-		lines := strings.Split(s, "\n")
+		lines := strings.Split(text.Safef("%s", s), "\n")
 		if more := len(lines) - mostLines; more > 1 {
 			lines = append(lines[:mostLines], fmt.Sprintf("and %d more", more))
 		}

@@ -21,7 +21,7 @@ type planCommand struct {
 	JSON        bool   `xor:"format" help:"Print the verdict and the predictions as JSON."`
 }
 
-// Run prints the plan, and fails if it does not fit.
+// Run prints the plan, and fails if it does not fit or its data is invalid.
 func (c *planCommand) Run(a *app) error {
 	flags := c.assignments()
 	if c.Hardware != "" {
@@ -51,7 +51,7 @@ func (c *planCommand) Run(a *app) error {
 		}
 	}
 	if c.JSON {
-		return errors.Join(report.WriteJSON(a.out), report.Err())
+		return errors.Join(report.WriteJSON(a.out), report.Err(), report.CheckData(a.ctx))
 	}
-	return errors.Join(report.Write(a.out, c.Ops), report.Err())
+	return errors.Join(report.Write(a.out, c.Ops), report.Err(), report.CheckData(a.ctx))
 }

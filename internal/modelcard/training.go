@@ -45,8 +45,9 @@ func Describe(settings map[string]string, r *record.Run) (t Training) {
 	if objective.MatchString(settings["train.objective"]) {
 		t.objective = settings["train.objective"]
 	}
+	earlier := t.describeEarlier(r.EarlierStages)
 	data := t.describeData(settings, r)
-	t.sections = "\n## Data\n\n" + data + "\n## Settings\n\n" + settingsTable(settings, r) + "\n## Results\n\n" + t.results(r)
+	t.sections = earlier + "\n## Data\n\n" + data + "\n## Settings\n\n" + settingsTable(settings, r) + "\n## Results\n\n" + t.results(r)
 	return t
 }
 
@@ -110,7 +111,7 @@ func datasetCommit(id, revision string, r *record.Run) string {
 }
 
 func settingsTable(settings map[string]string, r *record.Run) string {
-	table := "| gofsdp setting | Value |\n|---|---|\n"
+	shown := map[string]string{}
 	for _, key := range shownSettings {
 		value := strings.Join(list(settings[key]), " ")
 		if rank, _ := strconv.Atoi(settings["train.lora.rank"]); key == "train.lora.alpha" && value == "0" {
@@ -118,12 +119,22 @@ func settingsTable(settings map[string]string, r *record.Run) string {
 		}
 		unused := strings.HasPrefix(key, "train.dpo.") && settings["train.objective"] != "dpo" ||
 			strings.HasPrefix(key, "train.lora.") && r.Model.AdapterParameters == 0 ||
-			key == "train.epochs" && settings["train.steps"] != "0"
+			key == "train.epochs" && (settings["train.steps"] != "0" || resumedStep(r) > 0)
 		if !unused && value != "0" && value != "auto" && plainValue.MatchString(value) {
+			shown[key] = value
+		}
+	}
+	return formatSettings(shown) + "\nThe batch counts packed sequences.\n"
+}
+
+func formatSettings(settings map[string]string) string {
+	table := "| gofsdp setting | Value |\n|---|---|\n"
+	for _, key := range shownSettings {
+		if value, ok := settings[key]; ok {
 			table += fmt.Sprintf("| %s | %s |\n", code(key), code(value))
 		}
 	}
-	return table + "\nThe batch counts packed sequences.\n"
+	return table
 }
 
 func (t *Training) results(r *record.Run) string {
@@ -136,13 +147,13 @@ func (t *Training) results(r *record.Run) string {
 	default:
 		out += ", the last."
 	}
-	out += "\n\n"
+	out += "\n\n" + caveats(r)
 	if loss, ok := r.Figures.HeldOutLoss.Get(); ok {
 		unit := "token"
 		if t.objective == "dpo" {
 			unit = "pair"
 		}
-		if r.Resumable {
+		if r.Resumable && r.ExportedStep != r.BestStep {
 			unit += ", in a periodic evaluation that may cover only a part of the split"
 		}
 		out += fmt.Sprintf("- Held-out loss: %.4f nats per %s.%s\n", loss, unit, leakage(r.Data.LeakedHeldOutRows, "held-out example"))

@@ -16,6 +16,14 @@ func (r *run) exportedWeights() string {
 	return "final weights"
 }
 
+// salvageNote returns a sentence to append to the evidence, if a run that diverged exported its best step.
+func (r *run) salvageNote() string {
+	if r.BestStep == 0 || r.ExportedStep != r.BestStep {
+		return ""
+	}
+	return fmt.Sprintf(" Step %d, which had the lowest held-out loss, was exported.", r.BestStep)
+}
+
 // bestStepNote returns a sentence to append to the evidence, if the held-out loss rose.
 func (r *run) bestStepNote() string {
 	switch {

@@ -64,7 +64,7 @@ func (r *run) claims() (all []Claim) {
 		{"self_test", "GPU self-test", r.selfTestClaim},
 		{"transport", "Transport between nodes", r.transportClaim},
 		{"efficiency", "Efficiency", r.efficiencyClaim},
-		{"learning", "Learning on held-out data", r.learningClaim},
+		{"learning", "Learning on held-out data", r.stableLearningClaim},
 		{"recovery", "Recovery from a checkpoint", r.recoveryClaim},
 		{"task", "Task result", r.taskClaim},
 	} {
@@ -234,9 +234,11 @@ func (r *run) learningClaim() Claim {
 	case r.InfrastructureOnly:
 		return notTested.because("The tokens were random, so the loss says nothing about learning.").next("Set data.path to real data.")
 	case r.cause() == exit.CauseNotFinite:
-		return notShown.because("Training diverged.").next("Lower train.lr or raise train.warmup.")
+		return notShown.because("Training diverged.%s", r.salvageNote()).next("Lower train.lr or raise train.warmup.")
 	case r.damaged(metricsFile):
 		return unreadable(metricsFile)
+	case r.state() == record.Succeeded && r.lastDataChange().NewData && r.steps() <= r.lastDataChange().ResumedStep:
+		return notShown.because("The resumed run had no step left for its new data.").next("Start a second stage: set model to the earlier run's export, and do not resume.")
 	case r.steps() == 0:
 		return notTested.because("No step was completed.").next(finishRun)
 	case counted && heldOut == 0:
@@ -245,19 +247,23 @@ func (r *run) learningClaim() Claim {
 		return r.preferenceClaim()
 	}
 	var evidence []string
-	passed := true
-	evals, scope := r.fullEval, "all held-out data"
+	passed, improve := true, "Train longer if held-out loss is falling; otherwise tune train.lr or add data."
+	full, subset := r.currentEvaluations()
+	evals, scope := full, "all held-out data"
 	if len(evals) < 2 {
-		evals, scope = r.subsetEval, "a fixed held-out subset"
+		evals, scope = subset, "a fixed held-out subset"
 	}
 	if len(evals) >= 2 {
 		first, last := evals[0], evals.last()
-		if loss, ok := r.Figures.HeldOutLoss.Get(); ok && r.exportedBest() && len(r.fullEval) >= 2 {
+		if loss, ok := r.Figures.HeldOutLoss.Get(); ok && r.exportedBest() && len(full) >= 2 {
 			last = point{r.BestStep, loss}
 		} else if r.exportedBest() && r.BestStep > first.step {
 			last = evals[:len(evals)-len(evals.after(r.BestStep))].last()
 		}
 		passed = last.value < first.value*(1-minLossDrop)
+		if last.value > first.value*(1+minLossDrop) {
+			improve = "Lower train.lr, train for fewer steps, or add data."
+		}
 		evidence = append(evidence, fmt.Sprintf("Loss on %s went from %.4f at step %d to %.4f at step %d (threshold: %.0f%% lower).",
 			scope, first.value, first.step, last.value, last.step, 100*minLossDrop))
 	}
@@ -273,7 +279,7 @@ func (r *run) learningClaim() Claim {
 	}
 	if evidence == nil {
 		return notTested.because("The run did not evaluate the same held-out data twice.").
-			next("Set train.eval_first: true.")
+			next(r.evaluationAdvice())
 	}
 	leaked, note := leakage(r.Data.LeakedHeldOutRows, int(orZero(r.Data.HeldOutDocuments)), "held-out row")
 	evidence[len(evidence)-1] += r.bestStepNote() + note
@@ -281,7 +287,7 @@ func (r *run) learningClaim() Claim {
 	case leaked > maxLeakage:
 		return notShown.because("%s", strings.Join(evidence, " ")).next("Remove the held-out rows and their repeats from data.path.")
 	case !passed:
-		return notShown.because("%s", strings.Join(evidence, " ")).next("Train longer if held-out loss is falling; otherwise tune train.lr or add data.")
+		return notShown.because("%s", strings.Join(evidence, " ")).next(improve)
 	}
 	next := "Check the task result: a lower loss does not imply better answers."
 	if r.lossRose() && !r.exportedBest() {

@@ -156,10 +156,10 @@ func (d *Diff) checkWorkloads(a, b *run) (incomparable []string) {
 		warnSpeed("a run's workload is unknown")
 	}
 	if named(d.Inputs, "fingerprint", "tokenizer digest") != nil {
-		warn("Losses are not comparable: the data, its split or its tokenization differs.", "training loss", "held-out loss")
+		warn(lossesDiffer, "training loss", "held-out loss")
 	}
 	if named(d.Inputs, "task fingerprint") != nil {
-		warn("Task accuracy is not comparable: the examples or their tokenization differ.", "task accuracy")
+		warn(tasksDiffer, "task accuracy")
 	}
 	return incomparable
 }

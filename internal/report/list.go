@@ -34,6 +34,10 @@ type Entry struct {
 	HeldOutLoss  *float64          `json:"held_out_loss,omitempty"`
 	TaskAccuracy *float64          `json:"task_accuracy,omitempty"`
 	Settings     map[string]string `json:"settings,omitempty"` // those that differ among the listed runs
+	Warning      string            `json:"warning,omitempty"`  // of damaged weights
+	// Losses and accuracies are comparable only among runs with the same fingerprint.
+	DataFingerprint string `json:"data_fingerprint,omitempty"`
+	TaskFingerprint string `json:"task_fingerprint,omitempty"`
 }
 
 func (r *run) entry() Entry {
@@ -129,11 +133,12 @@ func readEntry(read store.ReadFunc, name string) Entry {
 		}
 	}
 	e := r.entry()
+	e.Warning = r.damageWarning()
 	if loss, ok := r.Figures.HeldOutLoss.Get(); ok {
-		e.HeldOutLoss = &loss
+		e.HeldOutLoss, e.DataFingerprint = &loss, orZero(r.Data.Fingerprint)
 	}
 	if r.Task != nil {
-		e.TaskAccuracy = &r.Task.Score.Accuracy
+		e.TaskAccuracy, e.TaskFingerprint = &r.Task.Score.Accuracy, r.Task.Fingerprint
 	}
 	if text, err := read(configFile); err == nil {
 		e.Settings, _ = parseConfig(text) // gofsdp report names the damage
@@ -214,4 +219,5 @@ func (l Listing) print(p *printer) {
 	p.table(append(header, "Note"), rows)
 	p.table([]string{"Run", "Settings that differ"}, settings)
 	p.table([]string{"Damaged file", "Problem"}, problems)
+	l.printWarnings(p)
 }

@@ -68,6 +68,11 @@ var metricColumns = [...]string{
 
 const requiredColumns = 5
 
+// optionalSeries returns the series of the optional columns, in their order.
+func (m *metrics) optionalSeries() []*series {
+	return []*series{&m.margin.training, &m.margin.heldOut, &m.accuracy.training, &m.accuracy.heldOut, &m.chosenLogProb.training, &m.chosenLogProb.heldOut, &m.lr, &m.gradNorm}
+}
+
 // parse keeps all valid rows and describes the others in its error. The file has no
 // quoted cells; splitting by line confines the damage of a stray quote to one row.
 func (m *metrics) parse(csv string, wantSteps int) error {
@@ -127,7 +132,7 @@ func (m *metrics) addRow(cells []string, columns [len(metricColumns)]int) bool {
 	}
 	add(&m.loss, loss)
 	add(&m.throughput, throughput)
-	for i, s := range []*series{&m.margin.training, &m.margin.heldOut, &m.accuracy.training, &m.accuracy.heldOut, &m.chosenLogProb.training, &m.chosenLogProb.heldOut, &m.lr, &m.gradNorm} {
+	for i, s := range m.optionalSeries() {
 		add(s, values[requiredColumns+i])
 	}
 	if math.IsNaN(bitsPerByte) {

@@ -63,6 +63,10 @@ func newReport(r *run) *Report {
 	for _, key := range inputs.keys() {
 		report.Inputs = append(report.Inputs, Input{key.group, key.name, inputs.value(key)})
 	}
+	if warning := r.damageWarning(); warning != "" {
+		report.Caveats = append(report.Caveats, warning)
+	}
+	report.Caveats = append(report.Caveats, r.stageNotes()...)
 	if r.state() == record.Running {
 		report.Caveats = append(report.Caveats, "The run is still in progress, or its launcher was killed.")
 	}

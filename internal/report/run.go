@@ -61,6 +61,7 @@ func readRun(read store.ReadFunc, name string) (*run, error) {
 	if a := r.lastAttempt(); r.state() == record.Running && lastPhase(a) == "train" {
 		r.Attempts[len(r.Attempts)-1].LastStep = max(a.LastStep, r.loss.last().step)
 	}
+	r.readEarlierMetrics(read)
 	text, err := read(configFile)
 	if err == nil {
 		r.config, err = parseConfig(text)

@@ -46,7 +46,7 @@ var parts = map[string]part{
 	"internal/selftest":         {[]string{"fsdp", "internal/opcheck"}, "it checks any device, and knows neither CUDA nor runs"},
 	"internal/opcheck":          {[]string{"device"}, "it compares any device with the references, and knows no plans"},
 	"internal/backend":          {[]string{"config", "train", "cpu", "cuda", "nccl", "collective", "launcher"}, "it opens devices and communicators, and knows no command line"},
-	"internal/trainstate":       {[]string{"checkpoint", "internal/remote/store", "data"}, "it is a file format, and knows no ranks"},
+	"internal/trainstate":       {[]string{"internal/losswatch", "checkpoint", "internal/remote/store", "data"}, "it is a file format, and knows no ranks"},
 	"internal/planner/autoplan": {[]string{"config", "internal/planner/predict"}, "it chooses settings, and probes no hardware"},
 	"internal/planner/hardware": {nil, "it is a file format and a table, and measures nothing"},
 	"internal/planner/predict":  {[]string{"fsdp", "internal/planner/hardware"}, "it prices plans, and knows neither configurations nor devices"},
@@ -78,10 +78,11 @@ var parts = map[string]part{
 	"internal/remote/store/s3test": {[]string{"internal/remote/store"}, "it runs an S3 server for tests"},
 
 	"runner/internal/metrics": {[]string{"train"}, "it serves a run's state, and controls nothing"},
-	"internal/modelcard":      {[]string{"record", "internal/layout"}, "it describes an export, and knows neither weights nor the network"},
+	"internal/losswatch":      {[]string{"record"}, "it judges a series of losses, and knows no engine"},
+	"internal/modelcard":      {[]string{"internal/losswatch", "record", "internal/layout"}, "it describes an export, and knows neither weights nor the network"},
 	"internal/provenance":     {[]string{"record"}, "it describes this process, and knows no training"},
 	"internal/redact":         {nil, "any part may remove credentials from text"},
-	"internal/report":         {[]string{"internal/score", "record", "internal/remote/store"}, "it reads run directories alone"},
+	"internal/report":         {[]string{"internal/losswatch", "internal/score", "record", "internal/remote/store"}, "it reads run directories alone"},
 
 	"cmd/gofsdp/internal/benchcluster": {[]string{"cmd/gofsdp/internal/benchrun", "cmd/gofsdp/internal/submit", "internal/planner/hardware"}, "it benchmarks a Ray cluster, and parses no flags"},
 

@@ -18,6 +18,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/floats"
 	"github.com/gofsdp/gofsdp/internal/layout"
+	"github.com/gofsdp/gofsdp/internal/losswatch"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/record"
@@ -86,6 +87,15 @@ type Manifest struct {
 	Best json.RawMessage `json:"best,omitempty"`
 	// Origin identifies the model that the run started from. Earlier releases did not save it.
 	Origin *Origin `json:"origin,omitempty"`
+
+	// Stability is the state of the check for an exploding loss.
+	Stability losswatch.Watch `json:"stability,omitzero"`
+
+	// These are for the model card; earlier releases did not save them. DerivedSettings are the
+	// values that the run used in place of Settings, such as the rank of a continued adapter.
+	Data            *record.Data      `json:"data,omitempty"`
+	EarlierStages   []record.Stage    `json:"earlier_stages,omitempty"`
+	DerivedSettings map[string]string `json:"derived_settings,omitempty"`
 
 	// Layout is that of the model's files, which an export restores.
 	Layout layout.Layout `json:"layout,omitzero"`

@@ -12,6 +12,8 @@ import (
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/samplelimit"
+	"github.com/gofsdp/gofsdp/model"
+	"github.com/gofsdp/gofsdp/train"
 )
 
 // Stand-ins for the sizes of data that was not read.
@@ -59,21 +61,39 @@ func AssumeVolume(cfg config.Config) Volume {
 // ReadVolume tokenizes a run's data into the cache that the run uses. The model and all paths of
 // cfg are local. If they cannot be read, it returns AssumeVolume and leaves the error to the run.
 func ReadVolume(ctx context.Context, cfg config.Config) Volume {
-	s, err := cfg.Train.DataSettings(cfg.Data)
-	if err != nil || s.Random() || s.Tokenizer == data.TokenizerTrain {
-		return AssumeVolume(cfg)
-	}
-	src, tok, _, err := cfg.Train.LoRA.OpenModel(cfg.Model, "fresh")
-	if err != nil || tok == nil && s.Tokenizer == data.TokenizerModel {
-		return AssumeVolume(cfg)
-	}
-	task := data.TaskRows{Path: cfg.Train.Task.Path, Prompt: cfg.Train.Task.Prompt, Answer: cfg.Train.Task.Answer}
-	d, err := data.Open(ctx, s.ForRecurrentModel(src.Config.Recurrent()), data.Options{Tokenizer: tok, Vocab: src.Config.Vocab, Task: task})
-	if err != nil {
+	_, d, _ := openData(ctx, &cfg)
+	if d == nil {
 		return AssumeVolume(cfg)
 	}
 	defer d.Close() // only read
 	return MeasureVolume(ctx, cfg, d)
+}
+
+// CheckData returns the error with which a run would reject the data or the task that ReadVolume reads.
+func CheckData(ctx context.Context, cfg config.Config) error {
+	src, d, err := openData(ctx, &cfg)
+	if d == nil {
+		return err
+	}
+	defer d.Close() // only read
+	return train.Work{Model: cfg.Model, Data: cfg.Data, Train: cfg.Train}.CheckData(ctx, src, d, nil)
+}
+
+// openData gives cfg the objective's row layout and opens its data. The data is nil, without an
+// error, if it is random or there is no tokenizer yet.
+func openData(ctx context.Context, cfg *config.Config) (src model.Source, d *data.Data, err error) {
+	if cfg.Data, err = cfg.Train.DataSettings(cfg.Data); err != nil || cfg.Data.Random() || cfg.Data.Tokenizer == data.TokenizerTrain {
+		return src, nil, err
+	}
+	src, tok, _, err := cfg.Train.LoRA.OpenModel(cfg.Model, "fresh")
+	if err != nil || tok == nil && cfg.Data.Tokenizer == data.TokenizerModel {
+		return src, nil, nil // a plan needs only the architecture
+	}
+	task := data.TaskRows{Path: cfg.Train.Task.Path, Prompt: cfg.Train.Task.Prompt, Answer: cfg.Train.Task.Answer}
+	if d, err = data.Open(ctx, cfg.Data.ForRecurrentModel(src.Config.Recurrent()), data.Options{Tokenizer: tok, Vocab: src.Config.Vocab, Task: task}); err != nil {
+		return src, nil, err
+	}
+	return src, d, nil
 }
 
 // MeasureVolume is ReadVolume for data that is already open.

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/adapter"
+	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/internal/layout"
 	"github.com/gofsdp/gofsdp/internal/modelcard"
@@ -30,7 +31,7 @@ func checkpointCard(ctx context.Context, kind modelcard.Kind, dir string, m *tra
 		o.warnOfLicense(err)
 	}
 	base.Layout = l
-	return modelcard.Files(kind, base, modelcard.Describe(m.Settings, rec))
+	return modelcard.Files(kind, base, modelcard.Describe(m.CardSettings(), rec))
 }
 
 // checkpointBase reads the license in a checkpoint. If that has none, as from an earlier release, it asks the Hub.
@@ -49,7 +50,7 @@ func checkpointBase(ctx context.Context, dir string, m *trainstate.Manifest, wei
 }
 
 // recordOf returns what is known of a step in a checkpoint. Only the run.json beside it has
-// the size of the data, and the results of the step that the run exported.
+// all results of the step that the run exported.
 func recordOf(ctx context.Context, dir string, m *trainstate.Manifest, step int) *record.Run {
 	run := readRecord(ctx, store.Join(dir, ".."))
 	if fingerprint, _ := run.Data.Fingerprint.Get(); fingerprint != m.DataFingerprint {
@@ -58,19 +59,19 @@ func recordOf(ctx context.Context, dir string, m *trainstate.Manifest, step int)
 	if m.Origin != nil {
 		run.Model = m.Origin.Model
 	}
-	if run.ExportedStep == step && !run.Resumable {
+	if run.ExportedStep == step && hasFinalExport(&run) {
 		return &run
 	}
-	rec := &record.Run{Model: run.Model, Data: run.Data, ExportedStep: step, Resumable: !m.Final, DatasetRevisions: map[string]string{}}
-	for key, commit := range m.Settings {
-		if name, ok := strings.CutPrefix(key, "hf://datasets/"); ok {
-			rec.DatasetRevisions[name] = commit
-		}
-	}
-	if loss, ok := m.Metrics["eval_loss"]; ok {
-		rec.Figures.HeldOutLoss = record.Known(loss)
+	rec := m.Record()
+	if rec.Model, rec.ExportedStep = run.Model, step; m.Data == nil {
+		rec.Data = run.Data
 	}
 	return rec
+}
+
+// hasFinalExport reports whether a run's export is its result: it finished, or diverged and exported its best step.
+func hasFinalExport(r *record.Run) bool {
+	return r.ExportedStep > 0 && (!r.Resumable || r.Outcome.Cause == exit.CauseNotFinite && r.ExportedStep == r.BestStep)
 }
 
 // readRecord returns the run.json of a run, or an empty record if it cannot be read.
@@ -109,7 +110,7 @@ func exportedTraining(ctx context.Context, run string) modelcard.Training {
 	step, finished := exportedStep(ctx, run)
 	if dirs, err := trainstate.Find(ctx, run); err == nil && finished {
 		if m, err := trainstate.Load(ctx, dirs[0]); err == nil {
-			return modelcard.Describe(m.Settings, recordOf(ctx, dirs[0], m, step))
+			return modelcard.Describe(m.CardSettings(), recordOf(ctx, dirs[0], m, step))
 		}
 	}
 	return modelcard.Training{}

@@ -60,6 +60,8 @@ func Write(ctx context.Context, path, out string, o Options) (source string, _ e
 	if exported, finished := exportedStep(ctx, path); finished && exported < step && exported == m.BestStep() {
 		state, step = trainstate.BestWeights, exported
 		o.Log("exporting step %d, the best, as the run did; name %s for step %d", step, source, m.Step)
+	} else if finished && m != nil && exported != step {
+		o.Log("warning: exporting step %d, because the newest checkpoint lacks step %d, which the run exported to %s", step, exported, store.Join(path, "model"))
 	}
 	isAdapter := m == nil || slices.ContainsFunc(m.Files, func(f trainstate.File) bool { return f.Name == hfcache.AdapterConfigFile })
 	switch {
@@ -172,7 +174,7 @@ func hasAdapter(ctx context.Context, dir string) bool {
 // exportedStep returns the step of a run's export, or 0 if it has none or its record cannot be read.
 func exportedStep(ctx context.Context, run string) (step int, finished bool) {
 	rec := readRecord(ctx, run)
-	return rec.ExportedStep, rec.ExportedStep > 0 && !rec.Resumable
+	return rec.ExportedStep, hasFinalExport(&rec)
 }
 
 func readAdapter(ctx context.Context, f *adapter.Folder, o Options) (x adapter.Export, a *adapter.Adapter, src model.Source, err error) {

@@ -26,7 +26,8 @@ import (
 // Report describes one rank's plan and the memory that it must fit in.
 type Report struct {
 	cfg     *config.Config
-	name    string // of the model
+	local   config.Config // with the downloads of the model and the chat template
+	name    string        // of the model
 	source  model.Source
 	cluster *deploy.Options // nil for a run on this machine
 	plan    *fsdp.Plan
@@ -117,7 +118,9 @@ func open(ctx context.Context, cfg *config.Config, sources map[string]config.Sou
 	}
 	local := planned
 	local.Model, local.Data.ChatTemplate = name, template
-	return newReport(planned, sources, src, sync.OnceValue(func() autoplan.Volume { return readVolume(ctx, local) })), nil
+	r := newReport(planned, sources, src, sync.OnceValue(func() autoplan.Volume { return readVolume(ctx, local) }))
+	r.local = local
+	return r, nil
 }
 
 func newReport(cfg config.Config, sources map[string]config.Source, src model.Source, volume func() autoplan.Volume) *Report {

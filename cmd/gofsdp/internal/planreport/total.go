@@ -2,6 +2,7 @@ package planreport
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"io/fs"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/jobtime"
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/remote/hub"
@@ -24,17 +26,33 @@ const maxCountedBytes = 256 << 20
 // readVolume measures data that is small, and local or in the Hub cache. The model and chat
 // template of cfg are local.
 func readVolume(ctx context.Context, cfg config.Config) autoplan.Volume {
-	paths := func() []string {
-		return slices.Concat(cfg.Data.TrainingPaths(), cfg.Data.Validation, cfg.Train.Task.Path)
-	}
-	t := cfg.Train
-	if t.Steps > 0 && t.Sample.HeldOut == 0 && len(t.Task.Path) == 0 && !t.Task.HeldOut || slices.ContainsFunc(paths(), store.IsURI) {
-		return autoplan.AssumeVolume(cfg)
-	}
-	if fetch.Data(hub.CacheOnly(ctx), &cfg.Data, &cfg.Train.Task.Path, func(string, ...any) {}) != nil || !smallAndLocal(paths()) {
+	if t := cfg.Train; t.Steps > 0 && t.Sample.HeldOut == 0 && len(t.Task.Path) == 0 && !t.Task.HeldOut || !findData(ctx, &cfg) {
 		return autoplan.AssumeVolume(cfg)
 	}
 	return autoplan.ReadVolume(ctx, cfg)
+}
+
+// findData replaces the Hub datasets of cfg by their cached files, and reports whether all data is then small and local.
+func findData(ctx context.Context, cfg *config.Config) bool {
+	paths := func() []string {
+		return slices.Concat(cfg.Data.TrainingPaths(), cfg.Data.Validation, cfg.Train.Task.Path)
+	}
+	return !slices.ContainsFunc(paths(), store.IsURI) &&
+		fetch.Data(hub.CacheOnly(ctx), &cfg.Data, &cfg.Train.Task.Path, func(string, ...any) {}) == nil && smallAndLocal(paths())
+}
+
+// CheckData returns the usage error with which the run would reject its data, if that is small and
+// local. A file that cannot be opened here is no error, because the run may be for another machine.
+func (r *Report) CheckData(ctx context.Context) error {
+	cfg := r.local
+	if !findData(ctx, &cfg) {
+		return nil
+	}
+	err := autoplan.CheckData(ctx, cfg)
+	if ctx.Err() != nil || errors.As(err, new(*fs.PathError)) {
+		return ctx.Err()
+	}
+	return exit.User(err)
 }
 
 // smallAndLocal reports whether paths are files or directories of at most maxCountedBytes in total.

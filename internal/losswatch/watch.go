@@ -1,0 +1,162 @@
+// Package losswatch detects training that damages a model while all numbers stay finite: an
+// exploding loss, or the collapse of DPO's chosen answers. docs/reports.md states the rules.
+package losswatch
+
+import (
+	"math"
+
+	"github.com/gofsdp/gofsdp/record"
+)
+
+// Losses are in nats per token.
+const (
+	// A loss is high above riseFactor times the normal loss plus a margin. The margin is at least
+	// minMargin, and covers what outlierExamples unpredictable examples would add.
+	riseFactor      = 1.5
+	minMargin       = 1.0
+	outlierExamples = 2
+	// No batch explains ceilingFactor times the initial loss, or that of a uniform guess.
+	ceilingFactor = 4
+	// A run has recovered at recoveryFactor times the normal loss plus recoveryMargin.
+	recoveryFactor, recoveryMargin = 1.1, 0.25
+
+	// Chosen answers have collapsed at twice the reference's loss plus collapseMargin, or after a rise of collapseRise.
+	collapseMargin, collapseRise = 0.5, 2.0
+
+	// A change must last for a tenth of the steps so far, within these limits, and for minExamples.
+	minSteps, maxSteps, minExamples = 3, 50, 32
+	maxBlockSteps                   = 256
+)
+
+// Sample is the loss of one batch or evaluation.
+type Sample struct {
+	Step     int // updates that the weights have had
+	Loss     float64
+	Examples int // chats, pairs, or sequences of plain text
+	// Reference is set with DPO: the reference model's loss on the same chosen answers.
+	Reference float64
+}
+
+// Watch follows the losses of one run. Its JSON is the state that a checkpoint keeps.
+type Watch struct {
+	Vocab int  `json:"-"`
+	DPO   bool `json:"-"`
+	Text  bool `json:"-"` // consecutive batches may come from one long document
+
+	Found       []record.Instability `json:"found,omitempty"`
+	FromHeldOut bool                 `json:"from_held_out,omitempty"` // an evaluation found the last one, so only an evaluation ends it
+	Level       level                `json:"level"`
+	Streak      window               `json:"streak"` // of the steps that contradict the current verdict
+}
+
+// window summarizes consecutive steps.
+type window struct {
+	Steps    int     `json:"steps"`
+	Examples int     `json:"examples"`
+	Sum      float64 `json:"sum"`
+	Max      float64 `json:"max"`
+}
+
+func (w *window) add(s Sample) {
+	*w = window{w.Steps + 1, w.Examples + s.Examples, w.Sum + s.Loss, max(w.Max, s.Loss)}
+}
+
+// level estimates the normal loss from blocks of 1, 2, 4 and more steps. It takes a block's highest
+// loss, so noisy batches raise the limit, and keeps the best block, so a slow rise does not.
+type level struct {
+	Steps   int     `json:"steps"`
+	Initial float64 `json:"initial"`
+	Normal  float64 `json:"normal"`
+	Limit   float64 `json:"limit"`
+	Block   window  `json:"block"`
+}
+
+func (l *level) add(s Sample, uniform float64) {
+	if l.Steps++; l.Steps == 1 {
+		l.Initial = max(l.Initial, s.Loss)
+	}
+	if l.Block.add(s); 2*l.Block.Steps <= l.Steps && l.Block.Steps < maxBlockSteps {
+		return
+	}
+	limit := riseFactor*l.Block.Max + max(minMargin, outlierExamples*uniform/float64(l.Block.Examples))
+	if l.Limit == 0 || limit < l.Limit {
+		l.Normal, l.Limit = l.Block.Max, limit
+	}
+	l.Block = window{}
+}
+
+// NewData forgets the normal loss, which says nothing about other data.
+func (w *Watch) NewData() { w.Level, w.Streak = level{}, window{} }
+
+func (w *Watch) uniform() float64 { return math.Log(float64(w.Vocab)) }
+func (w *Watch) ceiling() float64 { return ceilingFactor * max(w.uniform(), w.Level.Initial) }
+
+func (w *Watch) unstable() bool {
+	return len(w.Found) > 0 && w.Found[len(w.Found)-1].RecoveredStep == 0
+}
+
+func (s Sample) usable() bool {
+	return s.Examples > 0 && math.Abs(s.Loss)+math.Abs(s.Reference) <= math.MaxFloat32
+}
+
+func (s Sample) collapsed() bool {
+	return s.Loss-s.Reference > min(s.Reference+collapseMargin, collapseRise)
+}
+
+// Train observes a training batch. It reports whether the last entry of Found began or ended.
+func (w *Watch) Train(s Sample) bool {
+	if !s.usable() {
+		return false
+	}
+	w.Level.add(s, w.uniform())
+	high, extreme := s.collapsed(), false
+	if !w.DPO {
+		extreme = s.Loss > w.ceiling()
+		high = extreme || s.Loss > w.Level.Limit && (!w.Text || s.Loss > w.uniform()/2)
+	}
+	if high == w.unstable() || w.FromHeldOut {
+		w.Streak = window{}
+		return false
+	}
+	w.Streak.add(s)
+	streak := w.Streak
+	if !extreme && (streak.Examples < minExamples || streak.Steps < min(max(w.Level.Steps/10, minSteps), maxSteps)) {
+		return false
+	}
+	w.Streak = window{}
+	if !high && !w.DPO && streak.Sum/float64(streak.Steps) > recoveryFactor*w.Found[len(w.Found)-1].From+recoveryMargin {
+		return false
+	}
+	s.Step -= streak.Steps - 1
+	w.toggle(s)
+	return true
+}
+
+// HeldOut is Train for an evaluation. Overfitting also raises a supervised loss, so only an extreme one counts.
+func (w *Watch) HeldOut(s Sample) bool {
+	if !s.usable() {
+		return false
+	}
+	if w.Level.Steps == 0 {
+		w.Level.Initial = s.Loss
+	}
+	high := w.DPO && s.collapsed() || !w.DPO && s.Loss > w.ceiling()
+	if high == w.unstable() || !high && !w.FromHeldOut {
+		return false
+	}
+	w.FromHeldOut, w.Streak = high, window{}
+	w.toggle(s)
+	return true
+}
+
+// toggle begins an instability, or ends the current one.
+func (w *Watch) toggle(s Sample) {
+	switch {
+	case w.unstable():
+		w.Found[len(w.Found)-1].RecoveredStep = s.Step
+	case w.DPO:
+		w.Found = append(w.Found, record.Instability{Kind: Collapsed, Step: s.Step, From: max(s.Reference, 0), To: s.Loss})
+	default:
+		w.Found = append(w.Found, record.Instability{Kind: Exploded, Step: s.Step, From: w.Level.Normal, To: s.Loss})
+	}
+}

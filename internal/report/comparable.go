@@ -1,0 +1,46 @@
+package report
+
+import (
+	"slices"
+	"strings"
+)
+
+const (
+	lossesDiffer = "Losses are not comparable: the data, its split or its tokenization differs."
+	tasksDiffer  = "Task accuracy is not comparable: the examples or their tokenization differ."
+)
+
+// printWarnings names the results of a listing that would mislead.
+func (l Listing) printWarnings(p *printer) {
+	warnings := []string{
+		l.incomparable(lossesDiffer, func(e Entry) string { return e.DataFingerprint }),
+		l.incomparable(tasksDiffer, func(e Entry) string { return e.TaskFingerprint }),
+	}
+	for _, e := range l {
+		if e.Warning != "" {
+			warnings = append(warnings, e.Name+": "+e.Warning)
+		}
+	}
+	for _, warning := range warnings {
+		if warning != "" {
+			p.out.WriteByte('\n')
+			p.item("Warning", warning)
+		}
+	}
+}
+
+// incomparable returns the warning with the groups of runs that share a fingerprint, or "" if all known ones are equal.
+func (l Listing) incomparable(warning string, fingerprint func(Entry) string) string {
+	var seen, groups []string
+	for _, e := range l {
+		if i := slices.Index(seen, fingerprint(e)); i >= 0 {
+			groups[i] += ", " + e.Name
+		} else if fingerprint(e) != "" {
+			seen, groups = append(seen, fingerprint(e)), append(groups, e.Name)
+		}
+	}
+	if len(groups) < 2 {
+		return ""
+	}
+	return warning + " Compare only within these groups: (" + strings.Join(groups, "), (") + ")."
+}

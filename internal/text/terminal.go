@@ -1,0 +1,18 @@
+package text
+
+import (
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+)
+
+var terminalControls = regexp.MustCompile(`[^\P{Cc}\n\t]|[\x{202A}-\x{202E}\x{2066}-\x{2069}]`)
+
+// Safef is fmt.Sprintf for messages that may contain file names or data. It quotes control
+// characters and bidirectional overrides as Go does, except for line feeds and tabs.
+func Safef(format string, args ...any) string {
+	return terminalControls.ReplaceAllStringFunc(fmt.Sprintf(format, args...), func(control string) string {
+		return strings.Trim(strconv.QuoteToASCII(control), `"`)
+	})
+}

@@ -1,0 +1,46 @@
+package trainstate
+
+import (
+	"maps"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/record"
+)
+
+// Describe copies what a model card needs from the record of the checkpoint's run.
+func (m *Manifest) Describe(r *record.Run) {
+	data := r.Data
+	data.Sources = nil // their names are not redacted
+	m.Data, m.EarlierStages = &data, r.EarlierStages
+}
+
+// Record returns what the manifest alone says of its run, as if that had exported this step.
+func (m *Manifest) Record() *record.Run {
+	r := &record.Run{
+		ExportedStep: m.Step, Resumable: !m.Final, DatasetRevisions: map[string]string{},
+		EarlierStages: m.EarlierStages, Instabilities: m.Stability.Found,
+	}
+	if m.Origin != nil {
+		r.Model = m.Origin.Model
+	}
+	if m.Data != nil {
+		r.Data = *m.Data
+	}
+	for key, commit := range m.Settings {
+		if name, ok := strings.CutPrefix(key, "hf://datasets/"); ok {
+			r.DatasetRevisions[name] = commit
+		}
+	}
+	if loss, ok := m.Metrics["eval_loss"]; ok {
+		r.Figures.HeldOutLoss = record.Known(loss)
+	}
+	return r
+}
+
+// CardSettings returns the settings that were in effect.
+func (m *Manifest) CardSettings() map[string]string {
+	settings := map[string]string{}
+	maps.Copy(settings, m.Settings)
+	maps.Copy(settings, m.DerivedSettings)
+	return settings
+}

@@ -1,0 +1,100 @@
+package runner
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/losswatch"
+	"github.com/gofsdp/gofsdp/internal/progress"
+	"github.com/gofsdp/gofsdp/internal/trainstate"
+	"github.com/gofsdp/gofsdp/record"
+	"github.com/gofsdp/gofsdp/train"
+)
+
+// stabilityCheck reports an exploding loss or collapsing chosen answers as they happen. Every rank
+// runs it on the same losses, so any of them can supply a checkpoint's state.
+type stabilityCheck struct {
+	*preparedRank
+	console *train.Console
+}
+
+func (r *preparedRank) newStabilityCheck(console *train.Console) stabilityCheck {
+	set := r.run.Data.Train
+	r.losses.Vocab, r.losses.DPO, r.losses.Text = r.run.Model.Config.Vocab, set.HasPairs(), !set.HasExamples()
+	return stabilityCheck{r, console}
+}
+
+func (c stabilityCheck) Step(s train.StepReport) error {
+	if s.Targets > 0 && c.losses.Train(c.sample(s.Step-1, s.Loss, cmp.Or(s.Examples, c.run.Work.Train.Batch), s.Rewards)) {
+		return c.announce()
+	}
+	return nil
+}
+
+func (c stabilityCheck) Evaluated(step int, e train.Evaluation) error {
+	if c.losses.HeldOut(c.sample(step, e.Loss, c.run.Data.HeldOut.Documents(), e.Rewards)) {
+		return c.announce()
+	}
+	return nil
+}
+
+func (c stabilityCheck) sample(step int, loss float64, examples int, r train.Rewards) losswatch.Sample {
+	s := losswatch.Sample{Step: step, Loss: loss, Examples: examples}
+	if r.Pairs > 0 {
+		s.Loss, s.Reference = -r.ChosenLogProb/r.ChosenTokens, (r.Chosen/c.cfg.Train.DPO.Beta-r.ChosenLogProb)/r.ChosenTokens
+	}
+	return s
+}
+
+func (c stabilityCheck) announce() error {
+	c.rec.Instabilities = slices.Clone(c.losses.Found)
+	c.outErr = cmp.Or(c.outErr, c.console.End())
+	if last := c.losses.Found[len(c.losses.Found)-1]; last.RecoveredStep > 0 {
+		c.printf("note: training recovered after step %d\n", last.RecoveredStep)
+	} else {
+		c.printf("warning: %s; %s\n", losswatch.Describe(last), losswatch.Advice(last))
+	}
+	return c.send(event{Record: &c.rec})
+}
+
+func (r *preparedRank) saveStability(s *savedState) {
+	s.Stability = r.losses
+	s.Stability.Found = slices.Clone(r.losses.Found)
+}
+
+func (r *preparedRank) restoreStability(m *trainstate.Manifest, _ tensorReader, _ *train.Resume) {
+	r.losses, r.rec.Instabilities = m.Stability, m.Stability.Found
+	if r.losses.Found = slices.Clone(r.losses.Found); r.spec.Resume.hasOtherData(r.run) {
+		r.losses.NewData()
+	}
+}
+
+// warnOfDamage repeats the warning at the end of the output, if it applies to the export.
+func (r *preparedRank) warnOfDamage(_ context.Context, sum train.Summary) error {
+	r.rec.BestStep = sum.Best
+	if i, damaged := losswatch.Damage(&r.rec); damaged {
+		r.printf("warning: the exported weights are probably damaged, because %s; %s\n", losswatch.Describe(i), losswatch.Advice(i))
+	}
+	return nil
+}
+
+// isNotFinite reports whether a gradient or the held-out loss ended training, as they do on all ranks at once.
+func isNotFinite(err error) bool {
+	return err != nil && exit.Cause(exit.Failure, err) == exit.CauseNotFinite
+}
+
+// salvageBest prepares the export of a run that diverged. It is collective, and ignores a stop
+// request, because the best step may be in no checkpoint.
+func (r *preparedRank) salvageBest(ctx context.Context, sum train.Summary) (train.Summary, error) {
+	r.rec.Instabilities = append(slices.Clone(r.losses.Found), record.Instability{Kind: losswatch.NotFinite, Step: sum.Steps})
+	if sum.Best == 0 {
+		return sum, nil
+	}
+	r.timePhase(progress.Evaluation)
+	if err := r.place.Meet(); err != nil { // a peer's last save must not count against the next collective
+		return sum, err
+	}
+	return r.run.RestoreBest(context.WithoutCancel(ctx), sum, r.printLine)
+}
