@@ -24,6 +24,7 @@ type Report struct {
 
 	HeldOutSamples []record.HeldOutSample `json:"held_out_samples,omitempty"`
 	PhaseTimes     []record.Phase         `json:"phase_times,omitempty"` // of all attempts
+	EarlierStages  []string               `json:"earlier_stages,omitempty"`
 
 	Task    *record.Task         `json:"task,omitempty"`
 	Sources *[]record.DataSource `json:"sources,omitempty"`
@@ -57,6 +58,7 @@ func baseName(location string) string {
 
 func newReport(r *run) *Report {
 	report := &Report{Entry: r.entry(), Failure: r.failure(), Claims: r.claims(), Results: r.results(), HeldOutSamples: r.HeldOutSamples, run: r, location: r.name}
+	report.EarlierStages = r.stageNotes()
 	report.PhaseTimes = r.phaseTimes()
 	report.Task, report.Sources = r.Task, r.Data.Sources
 	inputs := r.inputs()
@@ -66,7 +68,6 @@ func newReport(r *run) *Report {
 	if warning := r.damageWarning(); warning != "" {
 		report.Caveats = append(report.Caveats, warning)
 	}
-	report.Caveats = append(report.Caveats, r.stageNotes()...)
 	if r.state() == record.Running {
 		report.Caveats = append(report.Caveats, "The run is still in progress, or its launcher was killed.")
 	}
@@ -136,6 +137,9 @@ func (r *Report) print(p *printer) {
 	if f := r.Failure; f != nil {
 		p.item("Error", f.Reason)
 		p.item("Next", f.Next)
+	}
+	for _, stage := range r.EarlierStages {
+		p.item("Earlier", stage)
 	}
 	for _, caveat := range r.Caveats {
 		p.item("Warning", caveat)

@@ -98,7 +98,8 @@ func (r *run) results() []Result {
 
 func (r *run) learningResults() []Result {
 	lossUnit := map[bool]string{false: "nats/token", true: "nats/pair"}[r.dpo]
-	all := median("training loss", lossUnit, r.loss[len(r.loss)*9/10:], 1)
+	losses := r.loss.after(r.lastDataChange().ResumedStep)
+	all := median("training loss", lossUnit, losses[len(losses)*9/10:], 1)
 	if loss, ok := r.Figures.HeldOutLoss.Get(); ok {
 		all = append(all, Result{"held-out loss", loss, lossUnit, nil, r.exportedWeights() + ", all held-out data"})
 	}

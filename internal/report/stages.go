@@ -114,7 +114,7 @@ func (r *run) stageNotes() (notes []string) {
 				settings = append(settings, key+"="+s.Settings[key])
 			}
 		}
-		note := fmt.Sprintf("Stage %d of %d came earlier (%s).", i+1, len(r.EarlierStages)+1, strings.Join(append(settings, s.Datasets...), ", "))
+		note := fmt.Sprintf("Stage %d of %d (%s).", i+1, len(r.EarlierStages)+1, strings.Join(append(settings, s.Datasets...), ", "))
 		for _, line := range s.Results {
 			note += strings.TrimPrefix(line, "-")
 		}

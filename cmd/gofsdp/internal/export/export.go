@@ -160,6 +160,9 @@ func newest(ctx context.Context, path string) (dir string, _ *trainstate.Manifes
 	if exported := store.Join(path, "adapter"); hasAdapter(ctx, exported) && (err != nil || finished || step >= m.Step) {
 		return exported, nil, rounding, nil
 	}
+	if err != nil && finished {
+		err = fmt.Errorf("%w; the run exported step %d to %s", err, step, store.Join(path, "model"))
+	}
 	return dir, m, rounding, err
 }
 
