@@ -67,13 +67,10 @@ func (s Settings) HeldOutTaskSize(ctx context.Context, rows data.Settings, d *da
 }
 
 func (s Settings) taskSize(t *task.Task) samplelimit.Task {
-	size := samplelimit.Task{Rounds: 1, BesideSamples: s.Sample.HeldOut+len(s.Sample.Prompts) > 0, Fixed: !s.Task.automatic()}
-	if s.Task.Before {
-		size.Rounds++
-	}
+	size := samplelimit.Task{Before: s.Task.Before, BesideSamples: s.Sample.HeldOut+len(s.Sample.Prompts) > 0, Fixed: !s.Task.automatic()}
 	if t != nil {
 		size.Rows = t.Len()
-		size.Shared, size.Prompt, size.Reply = t.Sizes()
+		size.Shared, size.Prompt, size.Reply, size.TunedReply = t.Sizes()
 	}
 	return size
 }

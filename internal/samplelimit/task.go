@@ -14,11 +14,12 @@ func (s Shares) BesideTask(share float64) Shares {
 // Task is the size of train.task.held_out.
 type Task struct {
 	Rows int
-	// In tokens: the prefix of all prompts, the rest of a typical one, and the longest reply.
-	Shared, Prompt, Reply int
-	Rounds                int  // 2 with train.task.before
-	BesideSamples         bool // train.sample also takes time
-	Fixed                 bool // the user has chosen the rows, so none is left out
+	// In tokens: the prefix of all prompts, the rest of a typical one, and the longest reply before and after training.
+	Shared, Prompt, Reply, TunedReply int
+
+	Before        bool // train.task.before
+	BesideSamples bool // train.sample also takes time
+	Fixed         bool // the user has chosen the rows, so none is left out
 }
 
 // GenerationCost predicts the seconds in which one rank answers that many prompts.
@@ -27,7 +28,12 @@ type GenerationCost func(prompts, promptTokens, replyTokens int) float64
 // Seconds predicts all rounds of that many rows.
 func (t Task) Seconds(rows, ranks int, cost GenerationCost) float64 {
 	own := (rows + ranks - 1) / ranks
-	return float64(t.Rounds) * cost(own, t.Prompt+t.Shared/max(own, 1), t.Reply)
+	prompt := t.Prompt + t.Shared/max(own, 1)
+	seconds := cost(own, prompt, t.TunedReply)
+	if t.Before {
+		seconds += cost(own, prompt, t.Reply)
+	}
+	return seconds
 }
 
 // Fit returns the number of rows that can be answered in full, and the share of the time limit that they

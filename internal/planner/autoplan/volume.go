@@ -53,7 +53,8 @@ func AssumeVolume(cfg config.Config) Volume {
 		v.Task = Requests{cmp.Or(t.Task.Limit, assumedTaskRows), prompt, cmp.Or(t.Task.MaxNewTokens, reasoningTokens)}
 	} else if h := &v.HeldOutTask; t.Task.HeldOut && !cfg.Data.Random() {
 		*h = t.HeldOutTaskSize(context.Background(), cfg.Data, nil)
-		h.Rows, h.Prompt, h.Reply = cmp.Or(t.Task.Limit, samplelimit.MaxTaskRows), prompt, cmp.Or(t.Task.MaxNewTokens, assumedAnswerTokens)
+		h.Rows, h.Prompt, h.Reply = cmp.Or(t.Task.Limit, samplelimit.MaxTaskRows), prompt, cmp.Or(t.Task.MaxNewTokens, reasoningTokens)
+		h.TunedReply = min(h.Reply, assumedAnswerTokens)
 	}
 	return v
 }
