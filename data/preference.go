@@ -83,6 +83,7 @@ func (x *decoder) decodePreference(d *document) error {
 		return fmt.Errorf("one of the columns %q and %q has messages, and the other has text; write both in the same form", answers[0].column, answers[1].column)
 	case d.kind == conversation:
 		x.maskCommonStart(d.chat.Messages, r.chat.Messages)
+		r.chat.Rejected = true
 		err = x.normalize(r)
 	case prompt.column == "":
 		n := commonPrefixLen([]byte(d.text), []byte(r.text))

@@ -31,6 +31,7 @@ type Conversation struct {
 	Messages  []Message
 	Tools     string  // JSON array of tool definitions, or empty
 	Variables []Field // further template variables, from chat_template_kwargs
+	Rejected  bool    // the rejected side of a preference pair, whose calls may be malformed
 
 	Corrections []string // how the row is read otherwise than by earlier releases
 	Ignored     []string // parts of the row that look meaningful but have no effect

@@ -133,14 +133,14 @@ func (c *Conversation) readCallMessage(m *Message, content gjson.Result) error {
 }
 
 // convertInlineCalls moves the calls in a reply's text to tool_calls, unless the template would print them
-// in the same form, or has no calls. A malformed call that is not trained on stays text.
+// in the same form, or has no calls. A malformed call that is masked or rejected stays text.
 func (d dialect) convertInlineCalls(c *Conversation, m *Message) error {
 	if d.printedCall == "" || !strings.ContainsAny(m.Content, "<[") {
 		return nil
 	}
 	x, err := parseInlineCalls(m.Content)
 	switch {
-	case err != nil && m.NoLoss:
+	case err != nil && (m.NoLoss || c.Rejected):
 	case err != nil:
 		c.correct(inlineCallsCorrection)
 		return fmt.Errorf(`%w; correct it, or give the message "weight": 0`, err)

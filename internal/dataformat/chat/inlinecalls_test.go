@@ -123,3 +123,11 @@ func TestMalformedAgentTraces(t *testing.T) {
 		}
 	}
 }
+
+func TestRejectedAnswerKeepsMalformedCall(t *testing.T) {
+	const truncated = `<tool_call>{"name": "l`
+	c := Conversation{Rejected: true, Messages: []Message{{Role: User, Content: "Q"}, {Role: Assistant, Content: truncated}}}
+	if err := xmlAgent.Normalize(&c); err != nil || c.Messages[1].Content != truncated || len(c.Corrections) > 0 {
+		t.Errorf("got %+v, %v; want the answer unchanged", c, err)
+	}
+}
