@@ -24,8 +24,11 @@ const (
 )
 
 var (
-	// jsonCallStart does not match prose that only mentions the tag.
-	jsonCallStart = regexp.MustCompile(`<tool_call>\s*(?:\[\s*)?\{\s*["']`)
+	// jsonCallStart does not match prose that only mentions the tag. It matches malformed calls with
+	// unquoted keys, or with newlines that were escaped twice, as in part of Hermes' dataset.
+	jsonCallStart = regexp.MustCompile(`<tool_call>(?:\s|\\[nr])*(?:\[\s*)?\{(?:\s|\\[nr])*(?:\\?["']|\w+\s*:)`)
+	// plainCall matches a block without markup, such as a Python call.
+	plainCall = regexp.MustCompile(`(?m)^<tool_call>[^<]*</tool_call>\s*$`)
 	// otherCallStart matches the calls of Qwen3-Coder, Glaive, Mistral and Llama.
 	otherCallStart = regexp.MustCompile(`(?m)(?:^|<tool_call>\s*)(<function=|<functioncall>|\[TOOL_CALLS\]|<\|python_tag\|>)`)
 )
@@ -47,12 +50,18 @@ func findCall(start *regexp.Regexp, content string) []int {
 		return nil
 	}
 	from := answerStart(content)
-	ticks, counted := 0, from
+	fences, ticks, counted := 0, 0, from
 	for _, match := range start.FindAllStringSubmatchIndex(content[from:], -1) {
 		for i := range match {
 			match[i] += from
 		}
-		if ticks, counted = ticks+strings.Count(content[counted:match[0]], "`"), match[0]; ticks%2 == 0 {
+		before := content[counted:match[0]]
+		fences += strings.Count(before, "```")
+		if at := strings.LastIndexByte(before, '\n'); at >= 0 { // a stray backtick quotes only the rest of its line
+			ticks, before = 0, before[at:]
+		}
+		ticks, counted = ticks+strings.Count(before, "`")-strings.Count(before, "```"), match[0]
+		if fences%2 == 0 && ticks%2 == 0 {
 			return match
 		}
 	}
@@ -96,6 +105,9 @@ func parseInlineCalls(content string) (x inlineCalls, err error) {
 		for _, call := range block.Array() {
 			if callName(call) == "" {
 				return x, errCall
+			}
+			if name := call.Get("name"); name.Exists() && len(call.Map()) == 1 { // Qwen3's template requires arguments
+				call = gjson.Parse(`{"name":` + name.Raw + `,"arguments":{}}`)
 			}
 			x.calls = append(x.calls, call.Raw)
 		}
@@ -147,6 +159,8 @@ func (d dialect) convertInlineCalls(c *Conversation, m *Message) error {
 	case x.calls == nil:
 		if at := findCall(otherCallStart, m.Content); at != nil && !strings.Contains(d.printedCall, m.Content[at[2]:at[3]]) {
 			c.ignore(unconvertedCalls, fmt.Sprintf(`a reply has calls as text with %q; write them as "tool_calls"`, m.Content[at[2]:at[3]]))
+		} else if (d.jsonCalls || strings.Contains(d.printedCall, "<function=")) && !c.Rejected && findCall(plainCall, m.Content) != nil {
+			c.ignore(unconvertedCalls, `a reply has a <tool_call> block without a JSON call; write the calls as "tool_calls"`)
 		}
 	case x.after == "" && x.repeat(m): // a log with both the raw and the parsed calls
 		m.Content = x.before

@@ -1,6 +1,7 @@
 package chat
 
 import (
+	"errors"
 	"strings"
 	"testing"
 )
@@ -36,6 +37,9 @@ func partsMessage(role string, parts ...string) string {
 
 // equivalentTraces maps a rendering by xmlAgent to rows that give it.
 var equivalentTraces = map[string][]string{
+	"<user>Q</s><assistant>Let`s see." + lsXML + "</s>": {
+		chatRow(textMessage(Assistant, "Let`s see.\n"+lsTagged)),
+	},
 	"<user>Q</s><assistant>" + lsXML + "</s>": {
 		chatRow(textMessage(Assistant, lsTagged)),
 		chatRow(textMessage(Assistant, strings.ReplaceAll(lsTagged, `"`, "'")+"\n")),
@@ -92,6 +96,8 @@ func TestAgentTracesThatStayText(t *testing.T) {
 		{xmlAgent, chatRow(textMessage(Assistant, "<think>Perhaps "+lsTagged+"</think>No.")), ""},
 		{xmlAgent, chatRow(textMessage(User, "<tool_response>a</tool_response>")), ""},
 		{xmlAgent, chatRow(`{"role": "assistant", "content": "<tool_call>{\"name", "weight": 0}`), ""},
+		{xmlAgent, chatRow(textMessage(Assistant, "Like this:\nwrite `"+lsTagged+"`")), ""},
+		{xmlAgent, chatRow(textMessage(Assistant, "<tool_call>\nls(dir=1)\n</tool_call>")), "without a JSON call"},
 		{jsonAgent, chatRow(textMessage(Assistant, lsXML)), "<function="},
 		{xmlAgent, chatRow(textMessage(Assistant, "<functioncall> "+lsCall)), "<functioncall>"},
 		{xmlAgent, chatRow(textMessage(Assistant, lsTagged+" Done.")), "continues after"},
@@ -107,6 +113,8 @@ func TestAgentTracesThatStayText(t *testing.T) {
 
 func TestMalformedAgentTraces(t *testing.T) {
 	for message, want := range map[string]string{
+		textMessage(Assistant, `<tool_call>\n`+lsCall+`\n</tool_call>`):               "not valid JSON",
+		textMessage(Assistant, `<tool_call>{name: ls}</tool_call>`):                   "not valid JSON",
 		textMessage(Assistant, `<tool_call>{"name": "ls", </tool_call>`):              "not valid JSON",
 		textMessage(Assistant, "<tool_call>"+lsCall):                                  "not followed by </tool_call>",
 		textMessage(Assistant, `<tool_call>{"arguments": {}}</tool_call>`):            "not a JSON object like",
@@ -129,5 +137,15 @@ func TestRejectedAnswerKeepsMalformedCall(t *testing.T) {
 	c := Conversation{Rejected: true, Messages: []Message{{Role: User, Content: "Q"}, {Role: Assistant, Content: truncated}}}
 	if err := xmlAgent.Normalize(&c); err != nil || c.Messages[1].Content != truncated || len(c.Corrections) > 0 {
 		t.Errorf("got %+v, %v; want the answer unchanged", c, err)
+	}
+}
+
+func TestCallNeedsNameButNoArguments(t *testing.T) {
+	c := must(readRow(jsonAgent, chatRow(textMessage(Assistant, `<tool_call>{"name": "ls"}</tool_call>`))))
+	if text, err := jsonAgent.Render(c, false); !strings.Contains(text, `{"name": "ls", "arguments": {}}`) {
+		t.Errorf("without arguments: got %s, %v", text, err)
+	}
+	if _, err := readRow(jsonAgent, chatRow(shareGPTCall(`{"arguments": {}}`))); !errors.Is(err, errCall) {
+		t.Errorf("without a name: got %v, want %v", err, errCall)
 	}
 }

@@ -163,6 +163,10 @@ func (d dialect) normalizeCalls(c *Conversation, m *Message) error {
 	}
 	if m.callsTools() {
 		calls, err := mapList(m.field(toolCallsField), d.normalizeCall)
+		unnamed := func(call gjson.Result) bool { return callName(call) == "" }
+		if d.jsonCalls && !m.NoLoss && !c.Rejected && slices.ContainsFunc(gjson.Parse(calls).Array(), unnamed) {
+			err = errCall // the template would print an empty name
+		}
 		if err != nil {
 			c.correct(callsCorrection)
 			return err
