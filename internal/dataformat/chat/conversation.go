@@ -1,6 +1,7 @@
 package chat
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -63,7 +64,12 @@ type Message struct {
 	Role, Content string
 	Extra         []Field // such as tool_calls and reasoning_content
 	NoLoss        bool    // context only, even if the assistant wrote it
+
+	number int // in the row, from 1; 0 if the message is not from a list
 }
+
+// messageNumber returns the position in the row of message i, which added, split or merged messages shift.
+func (c *Conversation) messageNumber(i int) int { return cmp.Or(c.Messages[i].number, i+1) }
 
 // Field is a named JSON value that is passed to the template.
 type Field struct{ Name, JSON string }
@@ -111,8 +117,12 @@ func FromColumns(all Columns, columns ...string) (c Conversation, err error) {
 		}
 		for _, item := range list.ForEach {
 			number++
+			first := len(c.Messages)
 			if err := c.appendMessage(item, i < len(columns)-1); err != nil {
 				return c, fmt.Errorf("message %d: %w", number, err)
+			}
+			for j := first; j < len(c.Messages); j++ {
+				c.Messages[j].number = number
 			}
 		}
 	}

@@ -208,7 +208,7 @@ func (d dialect) unwrapResults(c *Conversation) error {
 		}
 		blocks, closed := strings.CutSuffix(strings.TrimSpace(m.Content)[len(resultOpen):], resultClose)
 		if !closed {
-			return fmt.Errorf("message %d: the result starts with <tool_response> but does not end with </tool_response>; remove the tags, which the chat template adds", i+1)
+			return fmt.Errorf("message %d: the result starts with <tool_response> but does not end with </tool_response>; remove the tags, which the chat template adds", c.messageNumber(i))
 		}
 		for _, block := range resultBoundary.Split(blocks, -1) {
 			m.Content, m.Extra = strings.Trim(block, "\r\n"), slices.Clone(m.Extra)

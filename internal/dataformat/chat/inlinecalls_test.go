@@ -149,3 +149,11 @@ func TestCallNeedsNameButNoArguments(t *testing.T) {
 		t.Errorf("without a name: got %v, want %v", err, errCall)
 	}
 }
+
+func TestErrorsNumberMessagesAsTheRowDoes(t *testing.T) {
+	const result = `{"type": "tool_result", "content": "a"}`
+	row := chatRow(partsMessage(User, result, result)+","+textMessage(Assistant, `<tool_call>{"na`), `"system": "S"`)
+	if _, err := readRow(xmlAgent, row); err == nil || !strings.HasPrefix(err.Error(), "message 3: ") {
+		t.Errorf("got %v, want an error in message 3", err)
+	}
+}

@@ -91,7 +91,7 @@ func (t *Template) Normalize(c *Conversation) error {
 			err := d.convertInlineCalls(c, m)
 			d.splitReasoning(c, m)
 			if err = cmp.Or(err, d.normalizeCalls(c, m)); err != nil {
-				return fmt.Errorf("message %d: %w", i+1, err)
+				return fmt.Errorf("message %d: %w", c.messageNumber(i), err)
 			}
 		}
 	}

@@ -47,10 +47,10 @@ func (r Rendering) Spans() ([]Span, error) {
 			continue
 		}
 		if m.callsTools() && !strings.Contains(t.source, "tool_calls") {
-			return nil, fmt.Errorf("message %d has tool calls, which the model's chat template would drop", i+1)
+			return nil, fmt.Errorf("message %d has tool calls, which the model's chat template would drop", r.c.messageNumber(i))
 		}
 		if s := r.turns[i]; s.Start == s.End {
-			return nil, fmt.Errorf("the chat template does not print message %d", i+1)
+			return nil, fmt.Errorf("the chat template does not print message %d", r.c.messageNumber(i))
 		}
 		spans = append(spans, r.span(i))
 	}
