@@ -37,6 +37,13 @@ func partsMessage(role string, parts ...string) string {
 
 // equivalentTraces maps a rendering by xmlAgent to rows that give it.
 var equivalentTraces = map[string][]string{
+	"<user>Q</s><assistant>(List.)Wait." + lsXML + "</s>": {
+		chatRow(partsMessage(Assistant, `{"type": "thinking", "thinking": "List."}`) + "," + textMessage(Assistant, "Wait.") + "," + partsMessage(Assistant, lsPart)),
+	},
+	"<user>Q</s><assistant>" + lsXML + lsXML + "</s><tool><tool_response>a</tool_response></s><tool><tool_response>b</tool_response></s>": {
+		chatRow(partsMessage(Assistant, lsPart, strings.Replace(lsPart, "1", "2", 1)) + "," + partsMessage(User,
+			`{"type": "tool_result", "tool_use_id": "2", "content": "b"}`, `{"type": "tool_result", "tool_use_id": "1", "content": "a"}`)),
+	},
 	"<user>Q</s><assistant>Let`s see." + lsXML + "</s>": {
 		chatRow(textMessage(Assistant, "Let`s see.\n"+lsTagged)),
 	},

@@ -98,6 +98,7 @@ func (t *Template) Normalize(c *Conversation) error {
 	if err := d.unwrapResults(c); err != nil {
 		return err
 	}
+	d.mergeReasoning(c)
 	d.mergeCalls(c)
 	if c.Tools != "" && !areNormalTools(c.Tools) {
 		if tools, _ := mapList(c.Tools, d.normalizeTool); tools != c.Tools {
@@ -180,6 +181,27 @@ func (d dialect) normalizeCalls(c *Conversation, m *Message) error {
 		c.correct(callsCorrection)
 	}
 	return nil
+}
+
+// mergeReasoning moves a message that is only reasoning into the reply after it. Logs with one
+// message per content part would otherwise teach the model to stop without an answer.
+func (d dialect) mergeReasoning(c *Conversation) {
+	if len(d.reasoning) == 0 {
+		return
+	}
+	name, merged := d.reasoning[0], c.Messages[:0]
+	for i, m := range c.Messages {
+		if m.Role == Assistant && m.Content == "" && !m.callsTools() && gjson.Parse(m.field(name)).Str != "" && i+1 < len(c.Messages) {
+			next := &c.Messages[i+1]
+			if next.Role == Assistant && next.NoLoss == m.NoLoss && next.Content != "" && !next.HasReasoning() && m.HasReasoning() {
+				next.setField(name, m.field(name))
+				c.correct("reasoning and the reply after it are one turn")
+				continue
+			}
+		}
+		merged = append(merged, m)
+	}
+	c.Messages = merged
 }
 
 // mergeCalls moves a message that is only a call into the assistant message

@@ -78,7 +78,7 @@ func isResultPart(part gjson.Result) bool { return part.Get("type").Str == "tool
 // appendResults appends a tool message for each of Anthropic's tool_result parts, and then the rest of m.
 func (c *Conversation) appendResults(m Message, parts gjson.Result) error {
 	var others []string
-	for _, part := range parts.ForEach {
+	for _, part := range c.inCallOrder(parts.Array()) {
 		if !isResultPart(part) {
 			others = append(others, part.Raw)
 			continue
@@ -104,6 +104,24 @@ func (c *Conversation) appendResults(m Message, parts gjson.Result) error {
 		c.Messages = append(c.Messages, m)
 	}
 	return err
+}
+
+// inCallOrder sorts results like the calls of the last reply, with other parts first. Qwen's templates
+// print no ids, so only its position ties a result to its call.
+func (c *Conversation) inCallOrder(parts []gjson.Result) []gjson.Result {
+	if len(c.Messages) == 0 {
+		return parts
+	}
+	position := map[string]int{}
+	for i, call := range items(gjson.Parse(c.Messages[len(c.Messages)-1].field(toolCallsField))) {
+		if id := firstOf(call, "id", "function.id").Str; id != "" {
+			position[id] = i + 1
+		}
+	}
+	slices.SortStableFunc(parts, func(a, b gjson.Result) int {
+		return position[a.Get("tool_use_id").Str] - position[b.Get("tool_use_id").Str]
+	})
+	return parts
 }
 
 // hasResults reports whether the content of a user or tool message has tool_result parts.
