@@ -190,6 +190,24 @@ func (c *Conversation) asksForJSONCalls() bool {
 	return first.Role == System && strings.Contains(first.Content, callOpen) && !strings.Contains(first.Content, "<function=")
 }
 
+// dropRepeatedTools removes the tools that Hermes' system prompt already defines. The template would list
+// them again, with instructions for a format that may contradict the prompt's.
+func (d dialect) dropRepeatedTools(c *Conversation) {
+	if c.Tools == "" || d.printedCall == "" || !c.asksForJSONCalls() {
+		return
+	}
+	_, listed, _ := strings.Cut(c.Messages[0].Content, "<tools>")
+	missing := func(tool gjson.Result) bool {
+		name := callName(tool)
+		return name == "" || !strings.Contains(listed, `"`+name+`"`) && !strings.Contains(listed, "'"+name+"'")
+	}
+	if tools := items(gjson.Parse(c.Tools)); len(tools) > 0 && !slices.ContainsFunc(tools, missing) {
+		c.Tools = ""
+		c.correct("tools that the system prompt defines are not listed again")
+		c.ignore("column %q, because the system prompt defines the same tools", "tools")
+	}
+}
+
 // unwrapResults replaces each tool message of <tool_response> blocks with one message per block, if the
 // template has its own markup for results.
 func (d dialect) unwrapResults(c *Conversation) error {

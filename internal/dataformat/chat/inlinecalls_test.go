@@ -164,3 +164,17 @@ func TestErrorsNumberMessagesAsTheRowDoes(t *testing.T) {
 		t.Errorf("got %v, want an error in message 3", err)
 	}
 }
+
+func TestToolsInSystemPromptAreListedOnce(t *testing.T) {
+	for system, dropped := range map[string]bool{
+		"<tools>[" + skyTool + "]</tools> Use <tool_call> tags.": true,
+		"<tools>[{'name': 'sky'}]</tools> Use <tool_call> tags.": true,
+		"<tools>[{'name': 'sea'}]</tools> Use <tool_call> tags.": false,
+		"Call 'sky' in <tool_call> tags.":                        false,
+	} {
+		c := must(readRow(jsonAgent, chatRow(plainReply, `"system": `+quote(system), `"tools": [`+skyTool+`]`)))
+		if (c.Tools == "") != dropped || (len(c.Ignored) > 0) != dropped {
+			t.Errorf("%s: tools %q, warnings %q; want dropped = %t", system, c.Tools, c.Ignored, dropped)
+		}
+	}
+}

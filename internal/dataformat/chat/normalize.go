@@ -100,6 +100,7 @@ func (t *Template) Normalize(c *Conversation) error {
 	}
 	d.mergeReasoning(c)
 	d.mergeCalls(c)
+	d.dropRepeatedTools(c)
 	if c.Tools != "" && !areNormalTools(c.Tools) {
 		if tools, _ := mapList(c.Tools, d.normalizeTool); tools != c.Tools {
 			c.Tools = tools
