@@ -34,7 +34,7 @@ var parts = map[string]part{
 	"fsdp":       {[]string{"model", "collective", "device", "internal/nf4", "internal/floats"}, "the plan is pure and reaches devices through the seams: it knows no CUDA"},
 	"checkpoint": {[]string{"fsdp", "model", "collective", "safetensors", "record", "internal/floats", "internal/layout"}, "it stores layouts and names, and knows no training"},
 	"data":       {[]string{"record", "internal/dataformat/chat", "internal/dataformat/dataset", "internal/rowtree"}, "packs are a function of data and seed: they know no model and no rank"},
-	"train":      {[]string{"internal/samplelimit", "internal/adapter", "internal/optstep", "train/internal/task", "fsdp", "checkpoint", "data", "record"}, "the loop reaches hardware through the seams alone"},
+	"train":      {[]string{"internal/rowrecord", "internal/samplelimit", "internal/adapter", "internal/optstep", "train/internal/task", "fsdp", "checkpoint", "data", "record"}, "the loop reaches hardware through the seams alone"},
 	"launcher":   {[]string{"record"}, "it starts processes, and knows no tensors"},
 	"ray":        {[]string{"launcher"}, "it is one way to place agents"},
 	"config": {
@@ -97,7 +97,7 @@ var parts = map[string]part{
 
 	"cmd/gofsdp/internal/checkreport": {nil, "it collects and archives files, and knows neither GPUs nor Kubernetes"},
 
-	"cmd/gofsdp/internal/answer":     {[]string{"train"}, "it prints a model's output, and parses no flags"},
+	"cmd/gofsdp/internal/answer":     {[]string{"train", "config", "internal/remote/store"}, "it reads a run's config, prints a model's output, and parses no flags"},
 	"cmd/gofsdp/internal/benchrun":   {[]string{"bench/scenario", "internal/backend"}, "it starts benchmarks, and parses no flags"},
 	"cmd/gofsdp/internal/jobtime":    {[]string{"internal/planner/autoplan", "internal/trainstate", "internal/remote/hub"}, "it prices the phases of a job, and reads no files"},
 	"cmd/gofsdp/internal/planreport": {[]string{"cmd/gofsdp/internal/jobtime", "cmd/gofsdp/internal/workload", "internal/planner/autoplan", "internal/trainstate", "internal/backend", "internal/remote/fetch"}, "it describes a run, and starts none"},
@@ -127,6 +127,7 @@ var parts = map[string]part{
 	"internal/text":                {nil, "every part may import it"},
 	"internal/stats":               {nil, "every part may import it"},
 	"internal/exit":                {nil, "any part may attach an exit code to an error"},
+	"internal/rowrecord":           {[]string{"data"}, "exports and evaluation share it"},
 	"internal/samplelimit":         {nil, "training and the planner share it"},
 	"internal/score":               {[]string{"record", "internal/dataformat/chat"}, "it compares texts, and knows no model"},
 	"internal/progress":            {nil, "any part may report progress"},
