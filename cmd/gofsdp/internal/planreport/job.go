@@ -33,7 +33,7 @@ func EstimateJob(ctx context.Context, cfg *config.Config, sources map[string]con
 }
 
 // RoughJob plans the RayJob of EstimateJob with a quicker search, for a caller that has read the
-// model and the data.
+// model and the data. If the run does not fit, it returns the smallest job with the error.
 func RoughJob(cfg config.Config, sources map[string]config.Source, src model.Source, v autoplan.Volume) (jobtime.Job, error) {
 	r := newReport(cfg, sources, src, func() autoplan.Volume { return v })
 	r.OnCluster(deploy.Options{})

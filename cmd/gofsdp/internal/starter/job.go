@@ -70,14 +70,30 @@ func (c *Config) clusterJob(set ...string) (jobtime.Job, error) {
 	return planreport.RoughJob(cfg, b.Sources(), src, c.volume)
 }
 
+// noteMemoryShortage reports a job that fits in no plan, with the mildest alternative that does.
+func (c *Config) noteMemoryShortage(job jobtime.Job, shortage error) {
+	note := fmt.Sprintf("on %d × %s, %v", job.Config.Scaling.Nodes, job.Hardware.Name, shortage)
+	for _, a := range c.alternatives() {
+		if _, err := c.clusterJob(a.set...); err == nil {
+			note += fmt.Sprintf(". It fits if you repeat init with %s, for %s", a.flags, a.caveat)
+			break
+		}
+	}
+	c.notes = append(c.notes, note)
+}
+
 // NoteClusterJob names what would keep the RayJob from starting, or more than halve its time.
 // A job that cannot be planned gets no note; gofsdp plan gives the reason.
 func (c *Config) NoteClusterJob() {
-	if len(c.todo) > 0 || c.result() == "adapter" && len(c.alternatives()) == 0 {
+	defaultCluster := c.cfg.Scaling.Hardware == "" && !c.fixed["scaling.num_workers"]
+	if len(c.todo) > 0 || defaultCluster && c.result() == "adapter" && len(c.alternatives()) == 0 {
 		return
 	}
 	job, err := c.clusterJob()
 	if err != nil {
+		if job.Chosen.Plan != nil && !job.Chosen.Fits {
+			c.noteMemoryShortage(job, err)
+		}
 		return
 	}
 	if job.Chosen.Plan.Adapter == nil && job.Results == jobtime.Head && c.cfg.Run.Checkpoint.Every != "off" && job.PeakBytes > workload.ExampleHeadRoom {

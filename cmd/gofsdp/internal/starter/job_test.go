@@ -143,3 +143,16 @@ func TestInitNamesSettingThatHalvesJob(t *testing.T) {
 		}
 	}
 }
+
+func TestInitNotesJobThatDoesNotFit(t *testing.T) {
+	testtier.Long(t)
+	enterTempDir(t)
+	writeChats(t, 100, 290)
+	for name, flags := range map[string]string{"qwen3.5-4b": "--lora", "qwen3.5-27b": "--lora --set train.lora.base=nf4"} {
+		_, printed := initFromHub(t, name, Options{Set: []string{"scaling.hardware=g6.xlarge"}})
+		want := `on 1 × g6.xlarge, the run does not fit: it needs .* It fits if you repeat init with ` + flags + `,`
+		if !regexp.MustCompile(want).MatchString(printed) {
+			t.Errorf("%s: want %q in %s", name, want, printed)
+		}
+	}
+}
