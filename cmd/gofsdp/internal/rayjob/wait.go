@@ -5,15 +5,18 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/kube"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/progress"
+	"github.com/gofsdp/gofsdp/internal/thirdparty"
 )
 
 const (
@@ -28,6 +31,15 @@ const (
 	// operatorDelay is how long KubeRay may ignore a new RayJob before that is worth a line.
 	operatorDelay = 15 * time.Second
 )
+
+// workerPodProblem matches a reason of kube.PendingPods by the name that KubeRay gives a worker pod.
+var workerPodProblem = regexp.MustCompile(`^pod \S+-worker-\w+: `)
+
+// workerSizeFlags says what sets each request of a worker.
+var workerSizeFlags = map[corev1.ResourceName]string{
+	corev1.ResourceCPU: "--worker-cpu", corev1.ResourceMemory: "--worker-memory", corev1.ResourceEphemeralStorage: "--worker-disk",
+	gpuResource: "one per rank on its node", "vpc.amazonaws.com/efa": "--efa",
+}
 
 // await calls step with the current RayJob until it gives no reason to wait, and prints
 // each reason when it first appears. An error of step that has an exit code is final; others,
@@ -96,11 +108,38 @@ func (s *session) pending(ctx context.Context) []string {
 		return []string{"KubeRay is replacing the cluster to try again"}
 	case rayv1.JobDeploymentStatusInitializing:
 		if reasons := s.clusterProblems(ctx); len(reasons) > 0 {
-			return reasons
+			return append(reasons, s.workerSizeHint(reasons)...)
 		}
 		return []string{"for the cluster's pods"}
 	}
 	return nil
+}
+
+// workerSizeHint names the requests for which the scheduler has rejected a worker, and their flags.
+// The scheduler gives no amounts, and the nodes may be smaller than the assumed instance type.
+func (s *session) workerSizeHint(reasons []string) []string {
+	if !s.job.ownsCluster() {
+		return nil
+	}
+	var lacking []string
+	for _, group := range s.job.Spec.RayClusterSpec.WorkerGroupSpecs {
+		for _, container := range group.Template.Spec.Containers {
+			for name, amount := range container.Resources.Requests {
+				rejected := slices.ContainsFunc(reasons, func(reason string) bool {
+					return workerPodProblem.MatchString(reason) && thirdparty.SchedulerLacks(reason, string(name))
+				})
+				if flag := workerSizeFlags[name]; rejected && flag != "" {
+					lacking = append(lacking, fmt.Sprintf("%s: %v (%s)", name, &amount, flag))
+				}
+			}
+		}
+	}
+	if len(lacking) == 0 {
+		return nil
+	}
+	slices.Sort(lacking)
+	return []string{fmt.Sprintf("each worker requests %s; if no node is that large, start again with smaller requests or your nodes' instance type, after: %s",
+		strings.Join(lacking, ", "), s.command("delete"))}
 }
 
 // clusterProblems says which of the cluster's pods are missing or not ready, and why.

@@ -31,3 +31,15 @@ func TestSuspendedJobNamesResourcesForKueue(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+func TestUnschedulableWorkerNamesItsRequests(t *testing.T) {
+	s := &session{job: rendered(t, deploy.Options{Image: "image:1"}, "model=/image/model", "scaling.hardware=p5.48xlarge", "scaling.num_workers=16", "train.batch=16")}
+	const report = ": Unschedulable: 0/3 nodes are available: 2 Insufficient memory, 2 Insufficient vpc.amazonaws.com/efa"
+	hint := s.workerSizeHint([]string{"pod a-x7k2p-gpu-workers-worker-9qz4d" + report})
+	if len(hint) != 1 || !strings.Contains(hint[0], "requests memory: 1706Gi (--worker-memory), vpc.amazonaws.com/efa: 32 (--efa);") {
+		t.Errorf("the hint is %q", hint)
+	}
+	if hint := s.workerSizeHint([]string{"pod a-x7k2p-head-9qz4d" + report, "pod a-x7k2p-gpu-workers-worker-9qz4d: starting"}); hint != nil {
+		t.Errorf("only the head lacks a node, but the hint is %q", hint)
+	}
+}
