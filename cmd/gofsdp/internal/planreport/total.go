@@ -9,6 +9,9 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
+
+	"github.com/bmatcuk/doublestar/v4"
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/jobtime"
 	"github.com/gofsdp/gofsdp/config"
@@ -55,10 +58,10 @@ func (r *Report) CheckData(ctx context.Context) error {
 	return exit.User(err)
 }
 
-// smallAndLocal reports whether paths are files or directories of at most maxCountedBytes in total.
+// smallAndLocal reports whether paths are files, directories or globs of at most maxCountedBytes in total.
 func smallAndLocal(paths []string) bool {
 	var total int64
-	for _, path := range paths {
+	for _, path := range expandGlobs(paths) {
 		err := filepath.WalkDir(path, func(name string, _ fs.DirEntry, _ error) error {
 			info, err := os.Stat(name)
 			if err != nil {
@@ -74,6 +77,23 @@ func smallAndLocal(paths []string) bool {
 		}
 	}
 	return total <= maxCountedBytes
+}
+
+// expandGlobs replaces each pattern by its matches. One that has none is kept.
+func expandGlobs(paths []string) (expanded []string) {
+	for _, path := range paths {
+		var matches []string
+		if _, err := os.Stat(path); err != nil && strings.Contains(path, "**") { // as package data expands it
+			matches, _ = doublestar.FilepathGlob(path, doublestar.WithFilesOnly(), doublestar.WithNoFollow(), doublestar.WithNoHidden())
+		} else if err != nil {
+			matches, _ = filepath.Glob(path) // the config's check rejects malformed patterns
+		}
+		if len(matches) == 0 {
+			matches = []string{path}
+		}
+		expanded = append(expanded, matches...)
+	}
+	return expanded
 }
 
 // totalSeconds predicts the time of all optimizer steps; it is 0 if their number is unknown.
