@@ -173,7 +173,7 @@ func (r *preparedRank) export(sum train.Summary, saver *saver, err error) error 
 // says where they are. An unfinished run is not merged, because that may take longer than
 // it has left to stop, unless it diverged and delivers its best step.
 func (r *preparedRank) writeExports(sum train.Summary, finished bool) (where string, _ error) {
-	if on, known := r.run.Thinking(); known {
+	if on, known := r.run.Thinking(); known && r.rec.Data.EnableThinking != "mixed" {
 		r.printf("note: serve the model as it was trained, with enable_thinking set to %t in the chat template; gofsdp generate and eval do that\n", on)
 	}
 	dirs, kind, training := []exportDir{modelDir}, modelcard.Full, r.describeTraining(sum, finished)
