@@ -174,7 +174,7 @@ func (r *preparedRank) export(sum train.Summary, saver *saver, err error) error 
 // it has left to stop, unless it diverged and delivers its best step.
 func (r *preparedRank) writeExports(sum train.Summary, finished bool) (where string, _ error) {
 	if on, known := r.run.Thinking(); known && r.rec.Data.EnableThinking != "mixed" {
-		r.printf("note: serve the model as it was trained, with enable_thinking set to %t in the chat template; gofsdp generate and eval do that\n", on)
+		r.printf("note: the model was trained with enable_thinking set to %t, which is the default of its exported chat template\n", on)
 	}
 	dirs, kind, training := []exportDir{modelDir}, modelcard.Full, r.describeTraining(sum, finished)
 	if r.run.Plan.Adapter != nil {
