@@ -173,8 +173,8 @@ func (r *preparedRank) export(sum train.Summary, saver *saver, err error) error 
 // says where they are. An unfinished run is not merged, because that may take longer than
 // it has left to stop, unless it diverged and delivers its best step.
 func (r *preparedRank) writeExports(sum train.Summary, finished bool) (where string, _ error) {
-	if on, known := r.run.Thinking(); known && r.rec.Data.EnableThinking != "mixed" {
-		r.printf("note: the model was trained with enable_thinking set to %t, which is the default of its exported chat template\n", on)
+	if note := modelcard.ThinkingNote(r.rec.Data); note != "" {
+		r.printf("note: %s\n", note)
 	}
 	dirs, kind, training := []exportDir{modelDir}, modelcard.Full, r.describeTraining(sum, finished)
 	if r.run.Plan.Adapter != nil {

@@ -433,7 +433,7 @@ func (r *Run) Describe(rec *record.Run) {
 		Documents:   record.Known(int64(d.Train.Documents())), Tokens: record.Known(d.Train.Tokens()),
 		HeldOutDocuments: record.Known(int64(d.HeldOut.Documents())), HeldOutTokens: record.Known(d.HeldOut.Tokens()),
 		SkippedRows: d.Stats.Skipped, TruncatedRows: d.Stats.Truncated, DroppedRows: d.Stats.Dropped,
-		IncompleteRows: d.Stats.Incomplete, MarkedWrongRows: d.Stats.MarkedWrong, EnableThinking: r.recordedThinking(),
+		IncompleteRows: d.Stats.Incomplete, MarkedWrongRows: d.Stats.MarkedWrong, EnableThinking: string(r.trainedThinking()),
 		LeakedHeldOutRows: d.Stats.LeakedHeldOut, TaskRows: d.Stats.TaskRows, LeakedTaskRows: d.Stats.LeakedTask,
 	}
 	if d.Train.SharesPrefixes() && r.Work.Data.SharePrefixes {

@@ -53,14 +53,6 @@ func (r *Run) exportThinking(x *checkpoint.Export) {
 	}
 }
 
-// recordedThinking returns record.Data.EnableThinking.
-func (r *Run) recordedThinking() string {
-	if r.mixedThinking {
-		return "mixed"
-	}
-	return string(r.thinking)
-}
-
 // trainedThinking is r.thinking, unless the data has both modes.
 func (r *Run) trainedThinking() chat.Thinking {
 	if r.mixedThinking {
