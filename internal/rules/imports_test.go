@@ -160,7 +160,7 @@ var libraries = map[string]library{
 	"golang.org/x/text":                 {[]string{"data", "internal/dataformat/rows", "internal/dataformat/jinja"}, "only the tokenizer, the file readers and templates convert text"},
 	"golang.org/x/sync":                 {[]string{"data", "internal/trainstate", "internal/remote/hub", "internal/remote/store", "internal/remote/fetch", "internal/report"}, "it is for worker pools"},
 	"github.com/aws":                    {[]string{"internal/remote/store", "internal/remote/mlflow"}, "S3 is accessed in one place, and SageMaker's MLflow in another"},
-	"github.com/bmatcuk/doublestar/v4":  {[]string{"data", "internal/remote/fetch", "cmd/gofsdp/internal/bundle", "internal/dataformat/dataset", "cmd/gofsdp/internal/inputs", "cmd/gofsdp/internal/rayjob"}, "only data paths and exclusions are globs"},
+	"github.com/bmatcuk/doublestar/v4":  {[]string{"data", "internal/remote/fetch", "cmd/gofsdp/internal/bundle", "internal/dataformat/dataset", "cmd/gofsdp/internal/inputs", "cmd/gofsdp/internal/rayjob", "cmd/gofsdp/internal/planreport"}, "only data paths and exclusions are globs"},
 	"github.com/klauspost/compress":     {[]string{"internal/dataformat/rows", "cmd/gofsdp/internal/bundle"}, "data files are decompressed in one place, and uploads compressed in another"},
 	"github.com/apache/arrow-go/v18":    {[]string{"internal/dataformat/rows"}, "data files are parsed in one place"},
 	"github.com/google/flatbuffers":     {[]string{"internal/dataformat/rows"}, "Arrow's headers are checked before its reader allocates"},
