@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/score"
+	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 
 // adviceSamples is the number of wrong examples that are answered again to find a cause.
@@ -70,7 +71,7 @@ func (t *Task) advise(ctx context.Context, g *group, replies []reply, wrong []in
 	if pattern, n := t.findPattern(sample, replies); pattern != nil {
 		return []string{fmt.Sprintf("%d of %d sampled wrong replies have the right answer among other text; set %s to '%s'", n, len(sample), patternSetting, pattern)}
 	}
-	unfinished := count(replies, func(_ int, r reply) bool { return r.cutOff != notCutOff })
+	unfinished := count(replies, func(_ int, r reply) bool { return r.cutOff() })
 	if fallback == nil && 2*unfinished > len(sample) {
 		return []string{fmt.Sprintf("%d of %d sampled wrong replies do not end within %d tokens or the context length; if the model reasons before it answers, set %s and raise %s",
 			unfinished, len(sample), whole.maxTokens, patternSetting, maxTokensSetting)}
@@ -91,10 +92,10 @@ func (t *Task) withoutEmptyThinkBlocks(examples []example) (_ []example, differs
 
 // adviseOnLimits names the limits that cut off most of the wrong replies.
 func (t *Task) adviseOnLimits(g *group, replies []reply, wrong []int) (advice []string) {
-	cutOffAt := func(limit cutOff) int {
-		return count(wrong, func(_, i int) bool { return replies[i].cutOff == limit })
+	cutOffAt := func(limit string) int {
+		return count(wrong, func(_, i int) bool { return replies[i].finish == limit })
 	}
-	byTokens, byContext := cutOffAt(atTokenLimit), cutOffAt(atContextLength)
+	byTokens, byContext := cutOffAt(decode.Length), cutOffAt(decode.Context)
 	if 2*(byTokens+byContext) <= len(wrong) {
 		return nil
 	}

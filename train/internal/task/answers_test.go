@@ -25,8 +25,8 @@ func scoreReplies(task *Task, texts ...string) *Outcome {
 	replies := make([]reply, len(texts))
 	for i, text := range texts {
 		replies[i].text = openThinkTag(task.examples[i].Prompt)
-		for _, id := range task.tok.Encode(nil, text) {
-			if task.isStop(id) || task.format.forExample(task.examples[i]).extend(&replies[i], task.tok.TokenBytes(id)) {
+		for n, id := range task.tok.Encode(nil, text) {
+			if n == task.format.maxTokens || task.isStop(id) || task.format.forExample(task.examples[i]).extend(&replies[i], task.tok.TokenBytes(id)) {
 				break
 			}
 		}

@@ -20,8 +20,7 @@ func (t *Task) generate(ctx context.Context, g *group, examples []example, f rep
 		Engine: g.Engine,
 		IsStop: t.isStop,
 		OnToken: func(k int, id int32) bool {
-			r := &replies[order[k]]
-			return f.forExample(examples[order[k]]).extend(r, t.tok.TokenBytes(id)) && r.cutOff == notCutOff
+			return f.forExample(examples[order[k]]).extend(&replies[order[k]], t.tok.TokenBytes(id))
 		},
 		Proceed: func(finished []decode.Reply) (bool, error) {
 			g.logProgress(len(finished), len(requests))
@@ -31,15 +30,8 @@ func (t *Task) generate(ctx context.Context, g *group, examples []example, f rep
 	g.fail(err)
 	for k, i := range order {
 		ids, prompt, r := generated[k].Content(), examples[i].Prompt, &replies[i]
-		*r = reply{text: openThinkTag(prompt) + string(t.tok.Decode(nil, ids)), tokens: len(ids)}
-		switch generated[k].Finish {
-		case decode.NotFinite:
-			g.fail(decode.ErrNotFinite)
-		case decode.Length:
-			r.cutOff = atTokenLimit
-		case decode.Context:
-			r.cutOff = atContextLength
-		default:
+		*r = reply{text: openThinkTag(prompt) + string(t.tok.Decode(nil, ids)), tokens: len(ids), finish: generated[k].Finish}
+		if g.fail(generated[k].Err()); !r.cutOff() {
 			r.text = dropUnusedTag(prompt, r.text)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"unicode"
 
 	"github.com/gofsdp/gofsdp/internal/score"
+	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 
 // thinkTags are the delimiters of the reasoning with which a reply may begin.
@@ -65,18 +66,12 @@ func dropUnusedTag(prompt, text string) string {
 type reply struct {
 	text         string
 	tokens       int
-	answerTokens int // those after the think block
-	cutOff       cutOff
+	answerTokens int    // those after the think block
+	finish       string // as in decode.Reply
 }
 
-// cutOff is the limit that ended a reply before its answer was complete.
-type cutOff int
-
-const (
-	notCutOff cutOff = iota
-	atTokenLimit
-	atContextLength
-)
+// cutOff reports whether a limit ended the reply before its answer was complete.
+func (r reply) cutOff() bool { return r.finish == decode.Length || r.finish == decode.Context }
 
 // replyFormat decides where a reply ends and which part of it is the answer.
 type replyFormat struct {
@@ -109,11 +104,10 @@ func cutAfterJSON(text string) (_ string, found bool) {
 	return text, false
 }
 
-// extend adds a token's text to r, and reports whether generation ends.
-func (f replyFormat) extend(r *reply, token []byte) (ended bool) {
+// extend adds a token's text to r, and reports whether its answer is complete.
+func (f replyFormat) extend(r *reply, token []byte) (complete bool) {
 	_, wasThinking := skipThinking(r.text)
 	r.text += string(token)
-	r.tokens++
 	r.answerTokens++
 	switch rest, thinking := skipThinking(r.text); {
 	case thinking || wasThinking:
@@ -121,16 +115,11 @@ func (f replyFormat) extend(r *reply, token []byte) (ended bool) {
 	case f.firstLine && strings.Contains(rest, "\n"):
 		return true
 	case f.firstValue && slices.Contains(token, '\n'):
-		if _, complete := cutAfterJSON(rest); complete {
-			return true
-		}
+		_, complete = cutAfterJSON(rest)
 	case f.maxAnswerTokens > 0 && r.answerTokens >= f.maxAnswerTokens && !startsThinkTag(rest):
 		return true
 	}
-	if r.tokens >= f.maxTokens {
-		r.cutOff = atTokenLimit
-	}
-	return r.cutOff != notCutOff
+	return complete
 }
 
 // answer extracts the answer from a reply or from a row's expected text: the last match

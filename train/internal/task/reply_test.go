@@ -5,13 +5,16 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
 
 // readReply feeds text to the task's format in pieces of size bytes, until generation ends.
 func readReply(task *Task, text string, size int) (answer string, r reply) {
-	for len(text) > 0 {
+	for r.finish = decode.Length; len(text) > 0 && r.tokens < task.format.maxTokens; {
 		n := min(size, len(text))
-		if task.format.extend(&r, []byte(text[:n])) {
+		if r.tokens++; task.format.extend(&r, []byte(text[:n])) {
+			r.finish = decode.Complete
 			break
 		}
 		text = text[n:]
@@ -66,21 +69,21 @@ func TestReplyLimits(t *testing.T) {
 		limit    int
 		reply    string
 		tokens   int
-		cutOff   cutOff
+		finish   string
 	}{
-		{"42", 0, endless, 2 + answerSlack, notCutOff},
-		{"42", 0, "<think></think>" + endless, 15 + 2 + answerSlack, notCutOff},
-		{"42", 0, "<think>" + endless, minReasoningTokens + 2 + answerSlack, atTokenLimit},
-		{"<think>" + endless[:285] + "</think>42", 0, "<think>" + endless, 2*300 + 2 + answerSlack, atTokenLimit},
-		{"42", 20, endless, 20, atTokenLimit},
-		{"42", 1000, "<think>" + endless, 1000, atTokenLimit},
+		{"42", 0, endless, 2 + answerSlack, decode.Complete},
+		{"42", 0, "<think></think>" + endless, 15 + 2 + answerSlack, decode.Complete},
+		{"42", 0, "<think>" + endless, minReasoningTokens + 2 + answerSlack, decode.Length},
+		{"<think>" + endless[:285] + "</think>42", 0, "<think>" + endless, 2*300 + 2 + answerSlack, decode.Length},
+		{"42", 20, endless, 20, decode.Length},
+		{"42", 1000, "<think>" + endless, 1000, decode.Length},
 	} {
 		task, err := newTask(t, "{}", Options{MaxNewTokens: c.limit}, c.expected)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, r := readReply(task, c.reply, 1); r.tokens != c.tokens || r.cutOff != c.cutOff {
-			t.Errorf("limit %d, reply %.20q: %d tokens, cut-off %d; want %d, %d", c.limit, c.reply, r.tokens, r.cutOff, c.tokens, c.cutOff)
+		if _, r := readReply(task, c.reply, 1); r.tokens != c.tokens || r.finish != c.finish {
+			t.Errorf("limit %d, reply %.20q: %d tokens, finish %q; want %d, %q", c.limit, c.reply, r.tokens, r.finish, c.tokens, c.finish)
 		}
 	}
 }

@@ -98,7 +98,7 @@ func (t *Task) WriteReplies(w io.Writer, o *Outcome) error {
 	out.SetEscapeHTML(false)
 	for i, x := range t.examples {
 		r := o.replies[i]
-		if err := out.Encode(savedReply{x.Where, x.Prompt, x.Answer, r.text, o.answers[i].text, o.correct[i], r.cutOff != notCutOff}); err != nil {
+		if err := out.Encode(savedReply{x.Where, x.Prompt, x.Answer, r.text, o.answers[i].text, o.correct[i], r.cutOff()}); err != nil {
 			return err
 		}
 	}
