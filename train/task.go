@@ -157,15 +157,12 @@ func (r *Run) EvaluateTask(ctx context.Context, log func(string, ...any)) (*reco
 	if r.task == nil {
 		return nil, nil
 	}
-	return r.Work.Train.Task.evaluate(ctx, r.task, r.Engine, r.taskBefore, orDiscard(log))
-}
-
-func (s TaskSettings) evaluate(ctx context.Context, t *task.Task, e *fsdp.Engine, before *task.Outcome, log func(string, ...any)) (*record.Task, error) {
-	after, err := t.Evaluate(ctx, e, !s.automatic(), log) // advice generates more than the time limit counts
+	s, log := r.Work.Train.Task, orDiscard(log)
+	after, err := r.task.Evaluate(ctx, r.Engine, !s.automatic(), log) // advice generates more than the time limit counts
 	if err != nil {
 		return nil, err
 	}
-	result := t.Result(before, after, s.MinAccuracy)
+	result := r.task.Result(r.taskBefore, after, s.MinAccuracy)
 	task.Print(result, log)
 	return result, nil
 }
