@@ -313,7 +313,16 @@ func (s Settings) rejectRow(err error) error {
 	if s.BadRows == skipBadRows {
 		return nil
 	}
-	return fmt.Errorf("%w (to leave out such rows, set data.bad_rows to skip)", err)
+	return skippableError{err}
+}
+
+// skippableError is the error of a row that data.bad_rows could skip.
+type skippableError struct{ cause error }
+
+func (e skippableError) Unwrap() error { return e.cause }
+
+func (e skippableError) Error() string {
+	return e.cause.Error() + " (to leave out such rows, set data.bad_rows to skip)"
 }
 
 // logFormats reports what the last pass detected and skipped.

@@ -87,6 +87,9 @@ func (r QuestionReader) Read(ctx context.Context, s Settings, t *tokenizer.Token
 			}
 			return nil
 		})
+		if bad, ok := errors.AsType[skippableError](err); ok && r.Style.Scored {
+			err = fmt.Errorf("%w (correct or remove the row: a task skips none, because that would change its score)", bad.cause)
+		}
 		if err != nil {
 			yield(Question{}, err)
 		} else if c.log = r.Log; r.Log != nil {
