@@ -17,6 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/provenance"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/trainstate"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -185,7 +186,7 @@ func setAside(path, to string) error {
 }
 
 // reopen takes over the directory of an unfinished run with the same name, if there is one.
-func (c *coordinator) reopen() error {
+func (c *coordinator) reopen(ctx context.Context) error {
 	r := c.storage.local()
 	dir := &runDir{Dir: record.At(filepath.Join(r.StoragePath, r.Name))}
 	rec, err := dir.ReadRun()
@@ -197,11 +198,11 @@ func (c *coordinator) reopen() error {
 	}
 	if r.Name == "" || err != nil || !rec.Resumable {
 		dir.release()
-		return withOutcome(checkStorage(r), rec)
+		return withOutcome(ctx, dir.Path(), checkStorage(r), rec)
 	}
 	if repeatsFailure(rec) {
 		dir.release()
-		return withOutcome(fmt.Errorf("run directory %s: the same manifest would fail again: change the config and render it again, or remove %s from it to resume anyway",
+		return withOutcome(ctx, dir.Path(), fmt.Errorf("run directory %s: the same manifest would fail again: change the config and render it again, or remove %s from it to resume anyway",
 			dir.Path(), provenance.ManifestVariable), rec)
 	}
 	c.dir, c.previous = dir, rec
@@ -230,8 +231,8 @@ func sameManifest(rec *record.Run) bool {
 	return rendered && deployment.ManifestDigest == record.Known(digest)
 }
 
-// withOutcome adds a run's recorded outcome to the error that rejects it. Both may be nil.
-func withOutcome(err error, rec *record.Run) error {
+// withOutcome adds the recorded outcome of the run in dir to the error that rejects it. err and rec may be nil.
+func withOutcome(ctx context.Context, dir string, err error, rec *record.Run) error {
 	if err == nil || rec == nil {
 		return err
 	}
@@ -239,6 +240,9 @@ func withOutcome(err error, rec *record.Run) error {
 		record.Succeeded:   "succeeded (to train it for longer, pass it to --resume under another run.name)",
 		record.Failed:      "failed: " + rec.Outcome.Reason,
 		record.Interrupted: "was interrupted",
+	}
+	if saved, listErr := trainstate.List(ctx, dir); listErr == nil && len(saved) == 0 {
+		ended[record.Succeeded] = "succeeded (it has no checkpoint; to train it further, set model to its export under another run.name)"
 	}
 	if how, ok := ended[rec.Outcome.State]; ok {
 		return fmt.Errorf("%w; the previous launch of this run %s", err, how)

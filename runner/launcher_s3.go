@@ -118,7 +118,7 @@ func checkAvailable(ctx context.Context, uri string) error {
 	}
 	var rec record.Run
 	if json.Unmarshal(content, &rec) != nil || !rec.Resumable {
-		return withOutcome(fmt.Errorf("run directory %s: it exists and is not empty: choose another name (only an unfinished run can be resumed), or remove it", uri), &rec)
+		return withOutcome(ctx, uri, fmt.Errorf("run directory %s: it exists and is not empty: choose another name (only an unfinished run can be resumed), or remove it", uri), &rec)
 	}
 	return nil
 }

@@ -40,7 +40,7 @@ func (c *coordinator) openStorage(ctx context.Context, stop context.CancelCauseF
 		}
 	}
 	c.checkpoints = &checkpoints{storage: c.storage, cfg: &c.spec.Config, warnf: c.warnf, verifyData: !c.canRepeatAttempt()}
-	if err = relocate(c.storage, c.reopen()); err != nil {
+	if err = relocate(c.storage, c.reopen(ctx)); err != nil {
 		_, err = c.storage.close(ctx, Result{}, err)
 	}
 	return err
