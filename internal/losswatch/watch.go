@@ -99,8 +99,13 @@ func (s Sample) usable() bool {
 	return s.Examples > 0 && math.Abs(s.Loss)+math.Abs(s.Reference) <= math.MaxFloat32
 }
 
-func (s Sample) collapsed() bool {
-	return s.Loss-s.Reference > min(s.Reference+collapseMargin, collapseRise)
+// collapsed halves its limit after a collapse, so that a loss just below the limit is no recovery.
+func (w *Watch) collapsed(s Sample) bool {
+	limit := min(s.Reference+collapseMargin, collapseRise)
+	if w.unstable() {
+		limit /= 2
+	}
+	return s.Loss-s.Reference > limit
 }
 
 // Train observes a training batch. It reports whether the last entry of Found began or ended.
@@ -109,7 +114,7 @@ func (w *Watch) Train(s Sample) bool {
 		return false
 	}
 	w.Level.add(s, w.uniform())
-	high, extreme := s.collapsed(), false
+	high, extreme := w.collapsed(s), false
 	if !w.DPO {
 		extreme = s.Loss > w.ceiling()
 		high = extreme || s.Loss > w.Level.Limit && (!w.Text || s.Loss > w.uniform()/2)
@@ -140,7 +145,7 @@ func (w *Watch) HeldOut(s Sample) bool {
 	if w.Level.Steps == 0 {
 		w.Level.Initial = s.Loss
 	}
-	high := w.DPO && s.collapsed() || !w.DPO && s.Loss > w.ceiling()
+	high := w.DPO && w.collapsed(s) || !w.DPO && s.Loss > w.ceiling()
 	if high == w.unstable() || !high && !w.FromHeldOut {
 		return false
 	}

@@ -57,6 +57,8 @@ func TestInstabilitySteps(t *testing.T) {
 		"not finite":          {losses: []float64{1, math.Inf(1), math.NaN()}},
 		"a harder document":   {watch: Watch{Text: true}, losses: slices.Concat(flat(0.5, 20), flat(2.5, 20))},
 		"chosen collapse":     {watch: Watch{DPO: true}, losses: slices.Concat(flat(1, 5), flat(4, 5)), began: 5},
+		"chosen stay high":    {watch: Watch{DPO: true}, losses: slices.Concat(flat(0.004, 5), flat(0.9, 5), flat(0.4, 50)), began: 5},
+		"chosen recover":      {watch: Watch{DPO: true}, losses: slices.Concat(flat(1, 5), flat(4, 5), flat(1.5, 5)), began: 5, recovered: 10},
 		"chosen fall":         {watch: Watch{DPO: true}, losses: slices.Concat(flat(1, 5), flat(1.8, 50))},
 		"chosen fall, near 0": {watch: Watch{DPO: true}, losses: slices.Concat(flat(0.004, 5), flat(0.2, 50))},
 	} {
