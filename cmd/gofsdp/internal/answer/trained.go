@@ -17,7 +17,10 @@ import (
 	"github.com/gofsdp/gofsdp/train"
 )
 
-const chatKey = "data.template.chat"
+const (
+	chatKey           = "data.template.chat"
+	defaultLossLength = 512 // of train.Inference.Loss
+)
 
 // Input is the dataset of eval or generate --input.
 type Input struct {
@@ -130,6 +133,7 @@ func (in Input) followRecord(record rowrecord.Record) (followed []string) {
 func (in Input) followRun(ctx context.Context, run config.Config) (followed []string) {
 	task, rows := run.Train.Task, in.Rows
 	isTask := !in.ForLoss && sameFiles(task.Path, in.Args)
+	isRunData := in.areAmong(slices.Concat(run.Data.TrainingPaths(), run.Data.Validation))
 	if !isTask && sameFiles(run.Data.Validation, in.Args) { // the data section reads it, and no source
 		run.Data.Path, run.Data.Sources = rows.Path, nil
 	}
@@ -151,7 +155,11 @@ func (in Input) followRun(ctx context.Context, run config.Config) (followed []st
 		if !in.isExplicit("data.bad_rows") {
 			rows.BadRows = r.Settings.BadRows
 		}
-		inherit(&followed, "data.sequence_length", &rows.SequenceLength, run.Data.SequenceLength)
+		// Other files keep eval's default, so that models compare, unless that would cut examples which training keeps whole.
+		hasExamples := r.Columns != nil && !slices.Contains(r.Columns, r.Settings.TextKey) || r.Settings.Template.Completion != ""
+		if isRunData || hasExamples && run.Data.SequenceLength > defaultLossLength {
+			inherit(&followed, "data.sequence_length", &rows.SequenceLength, run.Data.SequenceLength)
+		}
 	}
 	if in.Task != nil && isTask {
 		inherit(&followed, "train.task.limit", &in.Task.Limit, task.Limit)
@@ -196,6 +204,16 @@ func inherit[T comparable](followed *[]string, key string, flag *T, run T) {
 	if value := cmp.Or(*flag, run); value != *flag {
 		*flag, *followed = value, append(*followed, fmt.Sprintf("%s=%#v", key, value))
 	}
+}
+
+// areAmong reports whether every argument is one of a run's paths, or matches one as a glob.
+func (in Input) areAmong(paths []string) bool {
+	return !slices.ContainsFunc(in.Args, func(arg string) bool {
+		return !slices.ContainsFunc(paths, func(path string) bool {
+			matches, _ := filepath.Match(path, arg) // a malformed pattern is a plain name
+			return matches || sameFiles([]string{path}, []string{arg})
+		})
+	})
 }
 
 // sameFiles compares a run's paths with arguments. The run may have started in another directory, so
