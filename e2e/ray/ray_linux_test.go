@@ -6,6 +6,7 @@ import (
 	"os"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -18,6 +19,8 @@ type suite struct {
 	*cluster
 	hub    hubtest.Hub
 	smolLM string // directory with the real model's files
+
+	weightDownloads atomic.Int32 // requests for the first range of SmolLM2's weights
 }
 
 // TestRay shares one cluster among its subtests, each of which can run alone.
@@ -74,8 +77,12 @@ func (s *suite) serveHub(t *testing.T) {
 	check(t, err)
 	slowNode := s.workers[1].IP + ":"
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if strings.HasPrefix(r.RemoteAddr, slowNode) && strings.HasSuffix(r.URL.Path, ".safetensors") {
-			w = &slowWriter{w, 60}
+		isWeights := strings.Contains(r.URL.Path, "SmolLM2") && strings.HasSuffix(r.URL.Path, ".safetensors")
+		part := r.Header.Get("Range")
+		if r.Method == http.MethodGet && isWeights && (part == "" || strings.HasPrefix(part, "bytes=0-")) {
+			if s.weightDownloads.Add(1); strings.HasPrefix(r.RemoteAddr, slowNode) {
+				w = &slowWriter{w, 60}
+			}
 		}
 		s.hub.ServeHTTP(w, r)
 	})}

@@ -50,7 +50,7 @@ func (s *suite) smolLM2WithSlowNode(t *testing.T) {
 	run := s.submit(t, "smollm.yaml")
 	run.expect(t, 0, `step 4/4`)
 	run.await(t, `\(avx`)
-	if n := s.hub.Downloads("model.safetensors"); n != 2 {
+	if n := s.weightDownloads.Load(); n != 2 {
 		t.Errorf("the weights were downloaded %d times, want once per worker", n)
 	}
 	python := s.network.Command(requireEnv(t, "GOFSDP_PYTHON"), "check_export.py", s.smolLM, s.head.Path(runDir(t)+"/model"), s.client.Path("/root/project/text.jsonl"))
