@@ -14,7 +14,7 @@ const (
 	maxLabels     = 200
 	fewLabels     = 10 // up to this many, one repeated answer suffices
 	maxLabelRunes = 80
-	maxLabelWords = 6
+	maxLabelWords = 6 // a quarter of the labels may have more
 	maxConfusions = 5
 )
 
@@ -27,7 +27,13 @@ func countLabels(answers []Answer) map[string]int {
 			return nil
 		}
 	}
-	if n := len(counts); n < 2 || n == len(answers) || n > fewLabels && 2*n > len(answers) {
+	long := 0
+	for label := range counts {
+		if len(strings.Fields(label)) > maxLabelWords {
+			long++
+		}
+	}
+	if n := len(counts); n < 2 || 4*long > n || n == len(answers) || n > fewLabels && 2*n > len(answers) {
 		return nil
 	}
 	return counts
@@ -35,7 +41,7 @@ func countLabels(answers []Answer) map[string]int {
 
 func (a Answer) isLabel() bool {
 	return a.Kind() == Text && a.text != "" && !strings.Contains(a.text, "\n") &&
-		utf8.RuneCountInString(a.text) <= maxLabelRunes && len(strings.Fields(a.text)) <= maxLabelWords
+		utf8.RuneCountInString(a.text) <= maxLabelRunes
 }
 
 // scoreLabels returns nil unless the expected answers are labels.

@@ -103,6 +103,8 @@ func TestMacroF1AndConfusions(t *testing.T) {
 func TestClassify(t *testing.T) {
 	for answers, want := range map[string]Kind{
 		"": Text, "a|b|c": Text, "a|a": Text, "a|a|two\nlines": Text, "a|a|one that has far too many words": Text,
+		"fee|fee|pin|lost card|the transfer did not reach the other account": Labels,
+
 		"a| a|b": Labels, "<think>x</think>a|a|b": Labels, "{}|[1]|none": JSON, "a|b|" + xmlCall("1"): Calls,
 	} {
 		if got := Classify(strings.Split(answers, "|"), nil); got != want {
