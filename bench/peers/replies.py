@@ -58,7 +58,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary", type=Path)
     parser.add_argument("--model", default="HuggingFaceTB/SmolLM2-135M-Instruct", help="a Hub name or an absolute path")
-    parser.add_argument("--chats", type=int, default=3)
+    parser.add_argument("--chats", type=int, default=6)
     parser.add_argument("--words", type=int, default=20, help="in each message")
     args = parser.parse_args()
     random.seed(0)
