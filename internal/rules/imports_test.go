@@ -129,6 +129,7 @@ var parts = map[string]part{
 	"internal/exit":                {nil, "any part may attach an exit code to an error"},
 	"internal/rowrecord":           {[]string{"data"}, "exports and evaluation share it"},
 	"internal/samplelimit":         {nil, "training and the planner share it"},
+	"internal/learningrate":        {nil, "init and training share it"},
 	"internal/score":               {[]string{"record", "internal/dataformat/chat"}, "it compares texts, and knows no model"},
 	"internal/progress":            {nil, "any part may report progress"},
 	"internal/testutil/testtier":   {nil, "it marks long tests and seeds random ones in any part"},

@@ -1,0 +1,43 @@
+// Package learningrate chooses the peak learning rate for supervised fine-tuning.
+// docs/learning-rate.md gives the rule, its sources and its limits.
+package learningrate
+
+import (
+	"math"
+	"strconv"
+)
+
+const (
+	// The anchor is the best rate of Qwen3.5-9B in tinker-cookbook's LoRA sweep, a long run.
+	anchorRate, anchorParameters, anchorAlpha = 3e-4, 9e9, 32
+	sizeExponent                              = 0.2
+	// Smaller models were not measured, and get the rate of this size.
+	minParameters = 1e8
+	// A short run on few targets underfits at the rate of a long run. Its increase halves at
+	// halfSteps steps, and again at halfTargets targets per step.
+	maxIncrease, halfSteps, halfTargets = 1.55, 100, 400
+	fullTrainingFactor                  = 0.1
+)
+
+// Run describes the fine-tuning of a pretrained model.
+type Run struct {
+	Parameters     int64 // of the whole model, with all experts
+	Steps          int
+	TargetsPerStep float64 // tokens that have a loss, on all ranks
+	LoRAAlpha      float64 // 0 for full training
+}
+
+// Supervised returns the rate with two significant digits. From 4B parameters up it is at most 1e-3.
+func Supervised(r Run) float64 {
+	size := math.Pow(anchorParameters/max(float64(r.Parameters), minParameters), sizeExponent)
+	shortness := 1 / (1 + float64(r.Steps)/halfSteps) / (1 + math.Pow(r.TargetsPerStep/halfTargets, 2))
+	rate := anchorRate * size * (1 + maxIncrease*size*shortness)
+	if r.LoRAAlpha == 0 {
+		rate *= fullTrainingFactor
+	} else {
+		// An adapter's update grows with alpha, and with the rate of each of its two matrices.
+		rate *= min(1, math.Sqrt(anchorAlpha/r.LoRAAlpha))
+	}
+	rounded, _ := strconv.ParseFloat(strconv.FormatFloat(rate, 'e', 1, 64), 64)
+	return rounded
+}
