@@ -228,11 +228,12 @@ func TestSharingIsSkippedWherePaddingCostsMore(t *testing.T) {
 // The rows are sorted by label, and the label decides how a question starts or is the whole question.
 func TestSharingKeepsSequencesMixed(t *testing.T) {
 	const labels, examples = 4, 1200
-	r := rand.New(rand.NewPCG(1, 2))
+	var r *rand.Rand
 	for name, question := range map[string]func(label string) string{
 		"openings": func(label string) string { return strings.Repeat(label, 30) + letters(r, 3, 12) },
 		"copies":   func(label string) string { return strings.Repeat(label, 60) },
 	} {
+		r = rand.New(rand.NewPCG(1, 2)) // for each case, because their order varies
 		d := openShared(t, repeatRows(examples, func(i int) string {
 			label := fmt.Sprint(i * labels / examples)
 			return chatLine("classify", question(label), label)

@@ -15,6 +15,8 @@ const (
 	riseFactor      = 1.5
 	minMargin       = 1.0
 	outlierExamples = 2
+	// Small batches can each hold a rare mistake by chance, so high steps must add up to this many.
+	streakOutliers = 12
 	// No batch explains ceilingFactor times the initial loss, or that of a uniform guess.
 	ceilingFactor = 4
 	// A run has recovered at recoveryFactor times the normal loss plus recoveryMargin.
@@ -128,8 +130,12 @@ func (w *Watch) Train(s Sample) bool {
 	if !extreme && (streak.Examples < minExamples || streak.Steps < min(max(w.Level.Steps/10, minSteps), maxSteps)) {
 		return false
 	}
+	mean := streak.Sum / float64(streak.Steps)
+	if high && !extreme && !w.DPO && (mean-w.Level.Normal)*float64(streak.Examples) < streakOutliers*w.uniform() {
+		return false
+	}
 	w.Streak = window{}
-	if !high && !w.DPO && streak.Sum/float64(streak.Steps) > recoveryFactor*w.Found[len(w.Found)-1].From+recoveryMargin {
+	if !high && !w.DPO && mean > recoveryFactor*w.Found[len(w.Found)-1].From+recoveryMargin {
 		return false
 	}
 	s.Step -= streak.Steps - 1

@@ -11,7 +11,7 @@ import (
 )
 
 func TestOrdinaryRunsAreStable(t *testing.T) {
-	rng := rand.New(rand.NewPCG(1, 2))
+	var rng *rand.Rand
 	mix := func(share, hard float64) func(int) float64 {
 		return func(int) float64 {
 			if rng.Float64() < share {
@@ -26,6 +26,7 @@ func TestOrdinaryRunsAreStable(t *testing.T) {
 		"two equal sources":       mix(0.5, 3),
 		"from scratch":            func(step int) float64 { return 2 + 9*math.Exp(-float64(step)/100) + rng.ExpFloat64() },
 	} {
+		rng = rand.New(rand.NewPCG(1, 2)) // for each case, because their order varies
 		for trial := range 200 {
 			w, batch := Watch{Vocab: 50000}, 1<<(trial%5)
 			for step := range 1000 {
@@ -54,6 +55,8 @@ func TestInstabilitySteps(t *testing.T) {
 		"recovered":           {losses: slices.Concat(flat(1, 5), flat(9, 5), flat(1, 5)), began: 5, recovered: 10},
 		"partly recovered":    {losses: slices.Concat(flat(0.01, 5), flat(9, 5), flat(0.8, 50)), began: 5},
 		"one spike":           {losses: []float64{1, 1, 1, 12, 1, 1}},
+		"a few mistakes":      {losses: slices.Concat(flat(0.001, 35), flat(1.9, 4), flat(0.001, 5))},
+		"lasting mistakes":    {losses: slices.Concat(flat(0.001, 35), flat(1.9, 10)), began: 35},
 		"not finite":          {losses: []float64{1, math.Inf(1), math.NaN()}},
 		"a harder document":   {watch: Watch{Text: true}, losses: slices.Concat(flat(0.5, 20), flat(2.5, 20))},
 		"chosen collapse":     {watch: Watch{DPO: true}, losses: slices.Concat(flat(1, 5), flat(4, 5)), began: 5},
