@@ -241,6 +241,7 @@ func (p *pass) readRows(f *file, in *rows.File, format string) error {
 	var d document
 	good, seen := 0, 0
 	f.skipped, f.firstSkipped = 0, nil
+	delete(p.audits, f.path)
 	defer func() {
 		for _, name := range in.Corrections() {
 			p.correct(name)
@@ -250,7 +251,8 @@ func (p *pass) readRows(f *file, in *rows.File, format string) error {
 		if seen++; (seen%pollRows == 1 || len(row.JSON()) > pieceBytes) && p.poll() != nil {
 			return p.aborted
 		}
-		if err == nil && decode == nil {
+		// Each row that awaits a reply has its own layout, so that no row can make the others fail.
+		if err == nil && (decode == nil || p.unanswered) {
 			if decode, err = p.chooseLayout(f, row, strings.TrimSpace(in.Compression+" "+format)); err != nil && p.settings.BadRows != skipBadRows {
 				return err
 			}

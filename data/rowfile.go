@@ -1,6 +1,7 @@
 package data
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -69,7 +70,7 @@ func (x *decoder) selectColumns(columns []string) (use, peek []string) {
 	return use, peek
 }
 
-// chooseLayout decides from a file's first row how its rows are read.
+// chooseLayout decides from a row, usually a file's first, how the rows from there on are read.
 func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*document) error, error) {
 	found, err := p.detect(row)
 	if p.settings.Rows != preferenceRows && (err != nil || found[0].name == "text" && roleOf(p.settings.TextKey) != chosenColumn) {
@@ -85,8 +86,8 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 		p.logOnce("warning: %s has both %s and %s columns; using %[2]s (set data.rows to choose)", f.path, best.name, found[1].name)
 	}
 	f.detected = fmt.Sprintf("%s with %s rows", format, best.name)
-	audit := &columnAudit{templated: best.name == "templated", roles: map[string]columnRole{}, ignored: map[string]int{}}
-	p.audits[f.path] = audit
+	audit := cmp.Or(p.audits[f.path], &columnAudit{templated: best.name == "templated", ignored: map[string]int{}})
+	p.audits[f.path], audit.roles = audit, map[string]columnRole{}
 	if best.name == "text" {
 		if keys := row.Keys(); len(keys) > 1 {
 			f.detected += fmt.Sprintf(" ("+text.OnlyColumn+"%q of %d is used)", best.columns[0], len(keys))
