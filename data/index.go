@@ -70,3 +70,24 @@ func (c cache) openIndex(ctx context.Context, s Settings, o Options) (*Data, err
 	}
 	return d, nil
 }
+
+// Repack opens the tokens of d again without reading the corpus. s must be the settings of d, except
+// for the sequence length. The caller closes the result, which is independent of d.
+func (d *Data) Repack(ctx context.Context, s Settings) (*Data, error) {
+	if d.cacheDir == "" {
+		return nil, errors.New("data.path: random tokens cannot be repacked")
+	}
+	file, err := openTokenFile(ctx, cache{dir: d.cacheDir}.tokensPath(d.file.key), d.file.key)
+	if err != nil {
+		return nil, fmt.Errorf("data.cache_dir: cannot open the prepared data: %w; do not clear the cache while a run starts", err)
+	}
+	other := *d
+	other.file, other.findings = file, new(*d.found())
+	omitted, err := other.divide(s, d.Tokenizer, *d.held)
+	if err != nil {
+		return nil, errors.Join(err, other.Close())
+	}
+	other.Stats.Truncated, other.Stats.Dropped = omitted.truncated, omitted.tooLong+omitted.noTargets
+	other.findings.Sources = other.measureSources(s.Sources, orDiscard(nil))
+	return &other, nil
+}

@@ -37,15 +37,16 @@ type Run struct {
 	Seeds      map[string]uint64 `json:"seeds"` // by use
 	Figures    Figures           `json:"figures"`
 
-	Resumable          bool        `json:"resumable,omitempty"`                 // training is unfinished, and the same run.name continues it
-	ExportedStep       int         `json:"exported_step,omitempty"`             // the step of the weights in the latest export
-	BestStep           int         `json:"best_step,omitempty"`                 // the last step, or an earlier one with a clearly lower held-out loss
-	SharedStorage      Value[bool] `json:"shared_storage,omitzero"`             // all nodes could write to the run directory
-	InfrastructureOnly bool        `json:"infrastructure_check_only,omitempty"` // the tokens were random
-	Auto               *Auto       `json:"auto,omitempty"`                      // of the latest attempt
-	SelfTest           *SelfTest   `json:"self_test,omitempty"`                 // of the latest attempt, on GPUs
-	Task               *Task       `json:"task,omitempty"`
-	Samples            []Sample    `json:"samples,omitempty"`
+	Resumable          bool              `json:"resumable,omitempty"`                 // training is unfinished, and the same run.name continues it
+	ExportedStep       int               `json:"exported_step,omitempty"`             // the step of the weights in the latest export
+	BestStep           int               `json:"best_step,omitempty"`                 // the last step, or an earlier one with a clearly lower held-out loss
+	SharedStorage      Value[bool]       `json:"shared_storage,omitzero"`             // all nodes could write to the run directory
+	InfrastructureOnly bool              `json:"infrastructure_check_only,omitempty"` // the tokens were random
+	Auto               *Auto             `json:"auto,omitempty"`                      // of the latest attempt
+	Derived            map[string]string `json:"derived_settings,omitempty"`          // by train.examples_per_step, by configuration key
+	SelfTest           *SelfTest         `json:"self_test,omitempty"`                 // of the latest attempt, on GPUs
+	Task               *Task             `json:"task,omitempty"`
+	Samples            []Sample          `json:"samples,omitempty"`
 
 	// HeldOutSamples are those of train.sample.held_out.
 	HeldOutSamples []HeldOutSample `json:"held_out_samples,omitempty"`

@@ -12,6 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 	"github.com/gofsdp/gofsdp/internal/remote/mlflow"
 	"github.com/gofsdp/gofsdp/internal/trainstate"
 	"github.com/gofsdp/gofsdp/record"
@@ -136,6 +137,9 @@ func (c *coordinator) handle(rank int, e event) error {
 	if e.Resolved != nil {
 		c.adoptTypes(e.Resolved)
 	}
+	if e.Derived != nil {
+		c.adoptDerived(e.Derived)
+	}
 	if e.Exported { // before anything writes run.json
 		c.storage.exported(e.Trained)
 	}
@@ -173,7 +177,7 @@ func (c *coordinator) adopt(r record.Run) {
 	own := c.rec
 	r.Format, r.Gofsdp, r.Command, r.Host, r.ConfigHash = own.Format, own.Gofsdp, own.Command, own.Host, own.ConfigHash
 	r.Started, r.Ended, r.Outcome, r.Attempts = own.Started, own.Ended, own.Outcome, own.Attempts
-	r.Note, r.BinaryDigest, r.Deployment = own.Note, own.BinaryDigest, own.Deployment
+	r.Note, r.BinaryDigest, r.Deployment, r.Derived = own.Note, own.BinaryDigest, own.Deployment, own.Derived
 	r.ExportedStep = cmp.Or(r.ExportedStep, own.ExportedStep)
 	r.Figures.ReferenceSeconds = cmp.Or(r.Figures.ReferenceSeconds, own.Figures.ReferenceSeconds) // a resume skips the pass
 	*c.rec = r
@@ -257,13 +261,22 @@ func (c *coordinator) adoptTypes(types map[string]string) {
 	c.configFile = autoplan.WriteTypes(c.configFile, types)
 }
 
+// adoptDerived is adoptTypes for the keys that train.examples_per_step leaves to the ranks.
+func (c *coordinator) adoptDerived(values stepsize.Values) {
+	s := c.spec
+	derived := values.Apply(s.Config)
+	s.Config.Train, s.Config.Data.SequenceLength, s.Omitted = derived.Train, derived.Data.SequenceLength, nil
+	s.YAML, c.configFile, c.rec.Derived = string(values.Write([]byte(s.YAML))), values.Write(c.configFile), values
+}
+
 // prepareAuto gives the ranks what only the launcher has: which keys the user left
 // unset, and the hardware profile.
 func (c *coordinator) prepareAuto() (err error) {
 	s := c.spec
 	s.Free, s.Unset = autoplan.Free(s.Config, c.sources), autoplan.Unset(s.Config, c.sources)
 	s.Advise = c.options.Ray == nil // submit and deploy warn on the client
-	c.configFile = autoplan.CommentOut(c.configFile, s.Free)
+	s.Omitted = stepsize.Omitted(s.Config, c.sources)
+	c.configFile = s.Omitted.CommentOut(autoplan.CommentOut(c.configFile, s.Free))
 	s.Hardware, err = autoplan.Profile(s.Config.Scaling)
 	return err
 }

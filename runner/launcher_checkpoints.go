@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
@@ -23,7 +22,7 @@ import (
 // checkpoints selects the checkpoint that an attempt loads, and commits those that it saves.
 type checkpoints struct {
 	storage    storage
-	cfg        *config.Config
+	spec       *spec
 	warnf      warner
 	verifyData bool // before loading, because the attempt cannot be repeated
 
@@ -37,7 +36,7 @@ type checkpoints struct {
 // restart means that the attempt repeats one with the same settings.
 func (k *checkpoints) choose(ctx context.Context, own []string, restart bool) (p resumePoint, err error) {
 	k.shards = map[int][]*savedShard{}
-	candidates, from := own, k.cfg.Run.Checkpoint.ResumeFrom
+	candidates, from := own, k.spec.Config.Run.Checkpoint.ResumeFrom
 	if len(own) == 0 && from != "" {
 		if candidates, err = trainstate.Find(ctx, from); err != nil {
 			return p, fmt.Errorf("run.checkpoint.resume_from: %w", cmp.Or(explainExport(ctx, from), err))
@@ -77,7 +76,7 @@ func explainExport(ctx context.Context, dir string) error {
 // checkOwn compares the run's own checkpoint with what the user asked for. A run cannot go
 // back in place: its later checkpoints, metrics and export would be lost.
 func (k *checkpoints) checkOwn(p *resumePoint, restart bool) error {
-	settings, run := k.cfg.Run.Checkpoint, parentOf(p.Dir)
+	settings, run := k.spec.Config.Run.Checkpoint, parentOf(p.Dir)
 	switch from := settings.ResumeFrom; {
 	case from == "" || sameDir(from, run) || sameDir(from, p.Dir):
 	case !sameDir(parentOf(from), run) && !sameDir(parentOf(parentOf(from)), run): // neither its checkpoint nor a file of one
@@ -127,7 +126,7 @@ func (k *checkpoints) firstIntact(ctx context.Context, dirs []string) (resumePoi
 				m.Origin = recordedOrigin(ctx, dir)
 			}
 			architecture, err := trainstate.Model(ctx, dir)
-			return resumePoint{Manifest: *m, Dir: dir, Model: architecture}, cmp.Or(err, compareSettings(k.cfg, m.Settings, dir, inputKeys...))
+			return resumePoint{Manifest: *m, Dir: dir, Model: architecture}, cmp.Or(err, k.spec.compareSettings(m.Settings, dir, inputKeys...))
 		case ctx.Err() != nil || errors.Is(err, trainstate.ErrNewerFormat) || store.IsRequestError(err): // not damage
 			return resumePoint{}, err
 		case i == len(dirs)-1:
@@ -169,7 +168,7 @@ func (k *checkpoints) commit(dir *runDir, attempt int, whole savedShard, metrics
 
 // prune deletes the checkpoints of a run that the settings do not keep.
 func (k *checkpoints) prune(run string, onlyNewest bool) {
-	keep := k.cfg.Run.Checkpoint
+	keep := k.spec.Config.Run.Checkpoint
 	if onlyNewest {
 		keep.NumToKeep, keep.ScoreAttribute = 1, "none"
 	}

@@ -267,5 +267,5 @@ func (c *coordinator) checkReopened(ctx context.Context, hasCheckpoint bool) err
 	}
 	var was config.Config
 	config.Bind(&was).LoadFile(c.dir.ConfigFile())
-	return compareSettings(&c.spec.Config, trainingSettings(was), c.dir.ConfigFile())
+	return c.spec.compareSettings(trainingSettings(was), c.dir.ConfigFile())
 }

@@ -39,7 +39,7 @@ func (c *coordinator) openStorage(ctx context.Context, stop context.CancelCauseF
 			return err
 		}
 	}
-	c.checkpoints = &checkpoints{storage: c.storage, cfg: &c.spec.Config, warnf: c.warnf, verifyData: !c.canRepeatAttempt()}
+	c.checkpoints = &checkpoints{storage: c.storage, spec: c.spec, warnf: c.warnf, verifyData: !c.canRepeatAttempt()}
 	if err = relocate(c.storage, c.reopen(ctx)); err != nil {
 		_, err = c.storage.close(ctx, Result{}, err)
 	}

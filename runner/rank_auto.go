@@ -7,6 +7,7 @@ import (
 	"runtime/debug"
 	"sync"
 
+	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
@@ -37,6 +38,9 @@ func (r *registeredRank) chooseSettings(ctx context.Context, work *train.Work, p
 	}
 	if place.Apart != nil {
 		memory.FlatGPUOverhead = r.choice.Limits(r.cfg.Scaling, fsdp.Mesh{Within: r.start.World}).Besides
+	}
+	if err := r.deriveSettings(ctx, work, memory); err != nil {
+		return l, err
 	}
 	r.rec.Auto, err = broadcast(r.rank, "settings", func() (auto *record.Auto, err error) {
 		auto, l.slowPlan, err = r.solve(ctx, *work, place, memory)
@@ -77,15 +81,18 @@ func (r *registeredRank) smallestMemory(place train.Place) (autoplan.Memory, err
 	return m, err
 }
 
+func (r *registeredRank) newProblem(ctx context.Context, cfg config.Config, work train.Work, memory autoplan.Memory) (autoplan.Problem, error) {
+	architecture, err := r.architecture(ctx, work, &cfg.Train)
+	return autoplan.Problem{Config: cfg, Free: r.spec.Free, Model: architecture, Hardware: r.hardwareProfile(), Memory: memory}, err
+}
+
 // solve makes the choice, and prints it if the strategy is auto or memory forced it.
 // It returns nil if the configuration stays as it is.
 func (r *registeredRank) solve(ctx context.Context, work train.Work, place train.Place, memory autoplan.Memory) (_ *record.Auto, slowPlan string, _ error) {
-	cfg := *r.cfg
-	architecture, err := r.architecture(ctx, work, &cfg.Train)
+	problem, err := r.newProblem(ctx, *r.cfg, work, memory)
 	if err != nil {
 		return nil, slowPlan, err
 	}
-	problem := autoplan.Problem{Config: cfg, Free: r.spec.Free, Model: architecture, Hardware: r.hardwareProfile(), Memory: memory}
 	if named := r.spec.Hardware; named != nil && named.Device != problem.Hardware.Device {
 		r.printf("ignoring scaling.hardware: %s is a %s profile, but this run uses %s\n", named.Name, named.Device, r.choice.Kind)
 	}
@@ -123,13 +130,21 @@ func (r *registeredRank) solve(ctx context.Context, work train.Work, place train
 // readVolume downloads and tokenizes the data ahead of prepareNode, which finds it cached and
 // reports any error.
 func (r *registeredRank) readVolume(ctx context.Context, work train.Work) autoplan.Volume {
-	cfg := *r.cfg
-	name, err := fetch.ModelWithBase(ctx, work.Model, cfg.Train.LoRA.BaseModel, cfg.Data.CacheDir, hub.Options{Revision: work.Revision, Log: r.logf})
-	if err != nil || fetch.PinnedData(ctx, &cfg.Data, &cfg.Train.Task.Path, r.rec.DatasetRevisions, r.logf) != nil {
+	cfg, err := r.fetchInputs(ctx, *r.cfg, work)
+	if err != nil {
 		return autoplan.AssumeVolume(cfg)
 	}
-	cfg.Model = hfcache.AtRevision(name, work.Revision)
 	return autoplan.ReadVolume(ctx, cfg)
+}
+
+// fetchInputs downloads all inputs but the weights, and returns cfg with their local names.
+func (r *registeredRank) fetchInputs(ctx context.Context, cfg config.Config, work train.Work) (config.Config, error) {
+	name, err := fetch.ModelWithBase(ctx, work.Model, cfg.Train.LoRA.BaseModel, cfg.Data.CacheDir, hub.Options{Revision: work.Revision, Log: r.logf, NoFileNotes: true})
+	if err == nil {
+		cfg.Model = hfcache.AtRevision(name, work.Revision)
+		err = fetch.PinnedData(ctx, &cfg.Data, &cfg.Train.Task.Path, r.rec.DatasetRevisions, r.logf)
+	}
+	return cfg, err
 }
 
 // checkFit makes the memory check of train.Check before any weights or data are downloaded,

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"reflect"
 	"slices"
 	"strings"
@@ -13,6 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
 	"github.com/gofsdp/gofsdp/internal/trainstate"
 	"github.com/gofsdp/gofsdp/record"
@@ -70,6 +72,9 @@ func (p *resumePoint) settingsToSave(cfg *config.Config) map[string]string {
 	settings := trainingSettings(*cfg)
 	if p.keepsWholeChats(cfg) {
 		delete(settings, chatRenderingKey) // so that they resume as p does
+	}
+	if cfg.Train.ExamplesPerStep > 0 { // a resume also keeps the derived keys that may change freely
+		maps.Copy(settings, stepsize.ValuesOf(*cfg))
 	}
 	return settings
 }

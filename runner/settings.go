@@ -16,7 +16,7 @@ import (
 
 // trainingKey matches the keys that decide what a run learns, as opposed to where it
 // runs and what it reports.
-var trainingKey = regexp.MustCompile(`^(model|scaling\.sharding\.(reduce_dtype|compress\..*)|data\..*|train\.(objective|dpo\..*|steps|epochs|batch|precision|lr|min_lr|schedule|warmup|decay_steps|clip|seed|optimizer\..*|lora\.(rank|alpha|targets|base)))$`)
+var trainingKey = regexp.MustCompile(`^(model|scaling\.sharding\.(reduce_dtype|compress\..*)|data\..*|train\.(objective|dpo\..*|steps|epochs|examples_per_step|batch|precision|lr|min_lr|schedule|warmup|decay_steps|clip|seed|optimizer\..*|lora\.(rank|alpha|targets|base)))$`)
 
 // inputKeys are the training keys that name files. A checkpoint identifies the contents of
 // those, so the ranks compare the contents and the names may change.
@@ -107,4 +107,9 @@ func compareSettings(cfg *config.Config, saved map[string]string, origin string,
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// compareSettings is the function of that name for a run whose omitted keys take their saved values.
+func (s *spec) compareSettings(saved map[string]string, origin string, skip ...string) error {
+	return compareSettings(new(s.Omitted.Select(saved).Apply(s.Config)), saved, origin, skip...)
 }

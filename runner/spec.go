@@ -16,6 +16,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
+	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 	"github.com/gofsdp/gofsdp/internal/provenance"
 	"github.com/gofsdp/gofsdp/internal/trainstate"
 	"github.com/gofsdp/gofsdp/launcher"
@@ -34,6 +35,7 @@ type spec struct {
 	Free     predict.Setting   // the settings that the ranks choose
 	Hardware *hardware.Profile // scaling.hardware; nil if unset
 	Unset    predict.Setting   // the settings that strategy: auto would choose
+	Omitted  stepsize.Keys     // the keys that the ranks derive from train.examples_per_step
 	Advise   bool              // rank 0 warns if another plan is much faster
 
 	Resume resumePoint
@@ -133,6 +135,7 @@ type event struct {
 	Node     *record.Node      `json:",omitempty"`
 	Record   *record.Run       `json:",omitempty"` // the ranks' part of run.json
 	Resolved map[string]string `json:",omitempty"` // the values that replace auto, by key
+	Derived  stepsize.Values   `json:",omitempty"` // of spec.Omitted
 	Started  bool              `json:",omitempty"` // all checks have passed and step 1 is next
 	Step     *train.StepReport `json:",omitempty"`
 	Eval     *evaluation       `json:",omitempty"`

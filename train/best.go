@@ -28,7 +28,7 @@ type bestStep struct {
 
 func (s Settings) checkBest() (errs []error) {
 	check := func(key string, set bool) {
-		if set && s.EvalEvery == 0 {
+		if set && s.EvalEvery == 0 && s.ExamplesPerStep == 0 { // a derived interval is checked later
 			errs = append(errs, fmt.Errorf("train.%s: has no effect, because train.eval_every is 0; set that to a number of steps, or remove the key", key))
 		}
 	}

@@ -231,14 +231,15 @@ func newLoop(j *Job, steps int) (l *loop, err error) {
 		return nil, errors.New("train.objective: preference pairs need dpo and its reference log-probabilities; use Run.Train")
 	}
 	p, ranks := j.Engine.Plan, j.Engine.Plan.Mesh.Size()
-	if j.Settings.Batch%(p.Seqs*ranks) != 0 {
+	sequences := j.Settings.paddedBatch(p.Seqs * ranks)
+	if sequences%(p.Seqs*ranks) != 0 {
 		return nil, fmt.Errorf("train.batch: %d sequences cannot be split into micro-batches of %d for %s", j.Settings.Batch, p.Seqs, Number(ranks, "rank"))
 	}
 	l = &loop{Job: j, steps: steps, loss: newObjective(j.run, j.Train), tokenFLOPs: p.ModelFLOPs(1, 0), targetFLOPs: p.ModelFLOPs(0, 1)}
 	if l.sampler, err = data.NewSampler(j.Train, j.Settings.Batch); err != nil {
 		return nil, err
 	}
-	l.stepper = optstep.Stepper{Engine: j.Engine, MicroBatches: j.Settings.Batch / p.Seqs / ranks, Clip: j.Settings.Clip, Batch: l.read, Phase: j.trace.phase, Loss: l.loss}
+	l.stepper = optstep.Stepper{Engine: j.Engine, MicroBatches: sequences / p.Seqs / ranks, Clip: j.Settings.Clip, Batch: l.read, Phase: j.trace.phase, Loss: l.loss}
 	if w, ok := l.loss.(interface {
 		weigh(losses, weights []float32)
 	}); ok {

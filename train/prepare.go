@@ -79,7 +79,7 @@ func (s Settings) OptionsOver(ranks, rank int, sharding fsdp.Sharding, cfg model
 	if err := s.CheckBatch(ranks); err != nil {
 		return o, err
 	}
-	s.Batch /= ranks
+	s.Batch = s.paddedBatch(ranks*max(s.MicroBatch, 1)) / ranks
 	if seqLen > cfg.MaxPositions {
 		return o, fmt.Errorf("data.sequence_length: %d tokens are more than the model's %d positions (max_position_embeddings)", seqLen, cfg.MaxPositions)
 	}
@@ -103,8 +103,9 @@ func (s Settings) OptionsOver(ranks, rank int, sharding fsdp.Sharding, cfg model
 }
 
 // CheckBatch returns an error if the batch does not divide into whole micro-batches
-// for this many ranks.
+// for this many ranks. With ExamplesPerStep, any batch is padded until it does.
 func (s Settings) CheckBatch(ranks int) error {
+	s.Batch = s.paddedBatch(ranks * max(s.MicroBatch, 1))
 	if s.Batch%ranks != 0 {
 		return fmt.Errorf("train.batch: %d sequences cannot be divided among %d ranks", s.Batch, ranks)
 	}
@@ -112,6 +113,14 @@ func (s Settings) CheckBatch(ranks int) error {
 		return fmt.Errorf("train.micro_batch: %d does not divide the %d sequences of a rank", s.MicroBatch, s.Batch)
 	}
 	return nil
+}
+
+// paddedBatch returns Batch, which ExamplesPerStep rounds up to a multiple of unit with empty sequences.
+func (s Settings) paddedBatch(unit int) int {
+	if s.ExamplesPerStep == 0 {
+		return s.Batch
+	}
+	return (s.Batch + unit - 1) / unit * unit
 }
 
 // CheckRows returns an error where a micro-batch is beyond what any device

@@ -9,8 +9,12 @@ import (
 
 // Settings are the training's part of the configuration.
 type Settings struct {
-	Steps      int    `yaml:"steps" default:"0" min:"0" help:"Number of optimizer steps; 0 derives it from epochs."`
-	Epochs     int    `yaml:"epochs" default:"1" min:"1" help:"Passes over the training data; used when steps is 0."`
+	Steps  int `yaml:"steps" default:"0" min:"0" help:"Number of optimizer steps; 0 derives it from epochs."`
+	Epochs int `yaml:"epochs" default:"1" min:"1" help:"Passes over the training data; used when steps is 0."`
+
+	// ExamplesPerStep is resolved by runner.Train. In this package it only allows a Batch that needs padding.
+	ExamplesPerStep int `yaml:"examples_per_step" default:"0" min:"0" max:"65536" help:"Chats or prompt/completion pairs per optimizer step; 0 disables it. Unless batch is set, the run chooses it for its ranks, and raises data.sequence_length as memory permits. It also derives those of lr, warmup, eval_every and patience that are not set."`
+
 	Batch      int    `yaml:"batch" default:"8" min:"1" help:"Global batch size: sequences per optimizer step, summed over all ranks."`
 	MicroBatch int    `yaml:"micro_batch" default:"0" min:"0" help:"Sequences per forward pass on each rank; must divide batch. Gradient accumulation covers the rest. 0 picks the largest size within 2,048 tokens or, with strategy: auto, the fastest that fits."`
 	Precision  string `yaml:"precision" default:"f32" enum:"f32,bf16,auto" help:"Compute precision of weights and activations (bf16 is mixed precision). auto is bf16 on GPUs and f32 on CPUs; a resumed run keeps what it had. Master weights, optimizer state and accumulated gradients are always f32."`
@@ -69,13 +73,16 @@ type Sample struct {
 func (s Settings) Check() []error {
 	errs := slices.Concat(s.LoRA.check(), s.checkDPO(), s.checkBest())
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
-	if s.MicroBatch > 0 && s.Batch%s.MicroBatch != 0 {
+	if s.ExamplesPerStep > 0 && s.isDPO() {
+		bad("train.examples_per_step: does not apply to train.objective: dpo; remove it, and set train.batch and train.lr")
+	}
+	if s.ExamplesPerStep == 0 && s.MicroBatch > 0 && s.Batch%s.MicroBatch != 0 {
 		bad("train.micro_batch: %d does not divide train.batch (%d)", s.MicroBatch, s.Batch)
 	}
 	if s.Steps > 0 && s.Warmup > s.Steps {
 		bad("train.warmup: %d warmup steps do not fit in a run of %d (train.steps)", s.Warmup, s.Steps)
 	}
-	if s.MinLR > s.LR {
+	if s.MinLR > s.LR && s.ExamplesPerStep == 0 { // a derived rate is checked later
 		bad("train.min_lr: %g is above train.lr (%g)", s.MinLR, s.LR)
 	}
 	if s.DecaySteps > 0 && s.Steps > 0 && s.Warmup+s.DecaySteps > s.Steps {

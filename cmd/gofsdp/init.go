@@ -50,10 +50,11 @@ func (c *initCommand) writeStarter(a *app) error {
 	if err != nil {
 		return err
 	}
+	defer cfg.Close()
 	if err := c.write(a, cfg.YAML()); err != nil {
 		return err
 	}
-	cfg.NoteClusterJob()
+	cfg.NoteClusterJob(a.ctx)
 	if c.File == "-" {
 		return cfg.WriteNextSteps(a.err, "")
 	}

@@ -48,9 +48,10 @@ var parts = map[string]part{
 	"internal/backend":          {[]string{"config", "train", "cpu", "cuda", "nccl", "collective", "launcher"}, "it opens devices and communicators, and knows no command line"},
 	"internal/trainstate":       {[]string{"internal/losswatch", "checkpoint", "internal/remote/store", "data"}, "it is a file format, and knows no ranks"},
 	"internal/planner/autoplan": {[]string{"config", "internal/planner/predict"}, "it chooses settings, and probes no hardware"},
+	"internal/planner/stepsize": {[]string{"internal/planner/autoplan", "internal/learningrate", "internal/remote/store"}, "it sizes steps for init, plan and the run alike"},
 	"internal/planner/hardware": {nil, "it is a file format and a table, and measures nothing"},
 	"internal/planner/predict":  {[]string{"fsdp", "internal/planner/hardware"}, "it prices plans, and knows neither configurations nor devices"},
-	"runner":                    {[]string{"internal/selftest", "internal/planner/autoplan", "internal/backend", "internal/remote/fetch", "internal/trainstate", "runner/internal/metrics", "internal/provenance", "doctor", "internal/report", "internal/remote/mlflow", "internal/modelcard"}, "it runs a configuration, and knows no flags, Ray or Kubernetes"},
+	"runner":                    {[]string{"internal/selftest", "internal/planner/stepsize", "internal/backend", "internal/remote/fetch", "internal/trainstate", "runner/internal/metrics", "internal/provenance", "doctor", "internal/report", "internal/remote/mlflow", "internal/modelcard"}, "it runs a configuration, and knows no flags, Ray or Kubernetes"},
 
 	"bench":          {[]string{"internal/opcheck", "internal/planner/predict", "config", "train", "cpu", "cuda", "nccl", "collective", "ray"}, "it measures everything but the command line"},
 	"bench/scenario": {[]string{"bench"}, "it compares programs, which it starts as commands, ours too"},
@@ -60,7 +61,7 @@ var parts = map[string]part{
 	"cmd/gofsdp":     {[]string{"runner", "cmd/gofsdp/internal/export", "cmd/gofsdp/internal/submit", "cmd/gofsdp/internal/benchcluster", "cmd/gofsdp/internal/benchrun", "cmd/gofsdp/internal/planreport", "cmd/gofsdp/internal/complete", "cmd/gofsdp/internal/workload", "internal/remote/hub", "gpucheck", "bench/report", "bench/scenario", "config", "deploy", "doctor", "launcher", "train", "cpu", "cuda", "nccl", "ray", "cmd/gofsdp/internal/rayjob", "cmd/gofsdp/internal/starter", "cmd/gofsdp/internal/answer"}, "the simulator is for tests"},
 
 	"cmd/gofsdp/internal/submit":    {[]string{"runner", "ray", "cmd/gofsdp/internal/bundle", "cmd/gofsdp/internal/inputs"}, "it connects a run to Ray, and parses no flags"},
-	"cmd/gofsdp/internal/workload":  {[]string{"internal/planner/autoplan", "deploy", "internal/trainstate", "internal/backend", "cmd/gofsdp/internal/bundle", "cmd/gofsdp/internal/inputs"}, "it describes a configuration to deploy, offline"},
+	"cmd/gofsdp/internal/workload":  {[]string{"internal/planner/stepsize", "deploy", "internal/trainstate", "internal/backend", "cmd/gofsdp/internal/bundle", "cmd/gofsdp/internal/inputs"}, "it describes a configuration to deploy, offline"},
 	"e2e/kube":                      {nil, "it has only tests"},
 	"e2e/ray":                       {nil, "it has only tests"},
 	"cmd/gofsdp/internal/bundle":    {[]string{"internal/dataformat/dataset"}, "it builds a zip archive, and knows neither Ray nor configurations"},

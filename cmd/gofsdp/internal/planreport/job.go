@@ -25,7 +25,7 @@ func EstimateJob(ctx context.Context, cfg *config.Config, sources map[string]con
 		return jobtime.Estimate{}, err
 	}
 	r.OnCluster(o)
-	job, err := r.clusterJob(predict.Search.Best)
+	job, err := r.clusterJob(ctx, r.deriveFromFiles, predict.Search.Best)
 	if err != nil {
 		return jobtime.Estimate{}, err
 	}
@@ -34,21 +34,25 @@ func EstimateJob(ctx context.Context, cfg *config.Config, sources map[string]con
 
 // RoughJob plans the RayJob of EstimateJob with a quicker search, for a caller that has read the
 // model and the data. If the run does not fit, it returns the smallest job with the error.
-func RoughJob(cfg config.Config, sources map[string]config.Source, src model.Source, v autoplan.Volume) (jobtime.Job, error) {
-	r := newReport(cfg, sources, src, func() autoplan.Volume { return v })
+func RoughJob(ctx context.Context, cfg config.Config, sources map[string]config.Source, src model.Source, v autoplan.Volume, derive Deriver) (jobtime.Job, error) {
+	r := newReport(cfg, sources, src)
+	r.problem.Volume = func() autoplan.Volume { return r.derived.Resize(v) }
 	r.OnCluster(deploy.Options{})
-	return r.clusterJob(predict.Search.Rough)
+	return r.clusterJob(ctx, derive, predict.Search.Rough)
 }
 
 // OnCluster makes the report describe a RayJob with these options.
 func (r *Report) OnCluster(o deploy.Options) { r.cluster = &o }
 
-func (r *Report) clusterJob(choose func(predict.Search) (predict.Candidate, error)) (job jobtime.Job, err error) {
+func (r *Report) clusterJob(ctx context.Context, derive Deriver, choose func(predict.Search) (predict.Candidate, error)) (job jobtime.Job, err error) {
 	profile, err := workload.Profile(r.cfg.Scaling, *r.cluster)
 	if err != nil {
 		return job, err
 	}
 	if err := r.setTarget(&profile, 0); err != nil {
+		return job, err
+	}
+	if err := r.deriveSettings(ctx, derive); err != nil {
 		return job, err
 	}
 	search, err := r.problem.Search()

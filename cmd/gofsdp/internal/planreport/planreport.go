@@ -4,6 +4,7 @@
 package planreport
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,6 +18,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
+	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/remote/hub"
 	"github.com/gofsdp/gofsdp/internal/text"
@@ -40,6 +42,9 @@ type Report struct {
 	download     int64         // bytes of weights that each node downloads
 	alternatives []alternative // if the run does not fit
 	longest      int           // then the longest sequence that would; 0 if none
+
+	omitted stepsize.Keys
+	derived stepsize.Choice // of omitted; zero if the data was not read
 
 	problem     autoplan.Problem
 	unset       predict.Setting
@@ -83,6 +88,9 @@ func New(ctx context.Context, cfg *config.Config, sources map[string]config.Sour
 	if gpus := r.device.GPUs; cfg.Scaling.Nodes > 1 || gpus != nil && (profile != nil || len(gpus.Report.Devices) == 0) {
 		r.OnCluster(deploy.Options{})
 	}
+	if err := r.deriveSettings(ctx, r.deriveFromFiles); err != nil {
+		return nil, cmp.Or(ctx.Err(), exit.User(err))
+	}
 	if err := r.choosePlan(); err != nil {
 		return nil, exit.User(err)
 	}
@@ -116,17 +124,16 @@ func open(ctx context.Context, cfg *config.Config, sources map[string]config.Sou
 	if err != nil {
 		return nil, err
 	}
-	local := planned
-	local.Model, local.Data.ChatTemplate = name, template
-	r := newReport(planned, sources, src, sync.OnceValue(func() autoplan.Volume { return readVolume(ctx, local) }))
-	r.local = local
+	r := newReport(planned, sources, src)
+	r.local.Model, r.local.Data.ChatTemplate = name, template
+	r.problem.Volume = sync.OnceValue(func() autoplan.Volume { return readVolume(ctx, r.local) })
 	return r, nil
 }
 
-func newReport(cfg config.Config, sources map[string]config.Source, src model.Source, volume func() autoplan.Volume) *Report {
-	r := &Report{name: cfg.Model, source: src, unset: autoplan.Unset(cfg, sources)}
+func newReport(cfg config.Config, sources map[string]config.Source, src model.Source) *Report {
+	r := &Report{name: cfg.Model, source: src, local: cfg, unset: autoplan.Unset(cfg, sources), omitted: stepsize.Omitted(cfg, sources)}
 	r.defaultSize = sources["scaling.num_workers"] == config.Source{} && sources["scaling.nodes"] == config.Source{}
-	r.problem = autoplan.Problem{Config: cfg, Free: autoplan.Free(cfg, sources), Model: src.Config, Volume: volume}
+	r.problem = autoplan.Problem{Config: cfg, Free: autoplan.Free(cfg, sources), Model: src.Config}
 	r.cfg = &r.problem.Config
 	return r
 }

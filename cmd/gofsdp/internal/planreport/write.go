@@ -53,7 +53,10 @@ func (r *Report) writeVerdict(w io.Writer) {
 	}
 }
 
-func (r *Report) microBatches() int { return r.cfg.Train.Batch / r.plan.Seqs / r.cfg.Scaling.Workers }
+func (r *Report) microBatches() int {
+	stride := r.plan.Seqs * r.cfg.Scaling.Workers
+	return (r.cfg.Train.Batch + stride - 1) / stride // the last one may be padded
+}
 
 func (r *Report) writeRun(w io.Writer) {
 	p, m, s := r.plan, r.plan.Model, r.cfg.Scaling
@@ -70,6 +73,7 @@ func (r *Report) writeRun(w io.Writer) {
 	}
 	fmt.Fprintf(w, "batch: %s of %d tokens, as %s of %d per rank; %.4g GFLOP per token\n",
 		text.Count(r.cfg.Train.Batch, "sequence"), p.SeqLen, text.Count(r.microBatches(), "micro-batch"), p.Seqs, p.ModelFLOPs(1, 1)/1e9)
+	r.writeDerived(w)
 	if chosen := autoplan.Format(autoplan.Settings(p.Options, r.problem.Free)); chosen != "" && r.predictions == nil {
 		fmt.Fprintf(w, "automatic settings: %s\n", chosen)
 	}

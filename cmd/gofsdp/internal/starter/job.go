@@ -1,6 +1,7 @@
 package starter
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -52,7 +53,7 @@ func (c *Config) alternatives() []alternative {
 }
 
 // clusterJob plans the job that deploy run would create from the file, after these assignments.
-func (c *Config) clusterJob(set ...string) (jobtime.Job, error) {
+func (c *Config) clusterJob(ctx context.Context, set ...string) (jobtime.Job, error) {
 	var cfg config.Config
 	b := config.Bind(&cfg)
 	b.Load("init", c.YAML())
@@ -67,14 +68,14 @@ func (c *Config) clusterJob(set ...string) (jobtime.Job, error) {
 	if err != nil {
 		return jobtime.Job{}, err
 	}
-	return planreport.RoughJob(cfg, b.Sources(), src, c.volume)
+	return planreport.RoughJob(ctx, cfg, b.Sources(), src, c.volume, c.deriveFor)
 }
 
 // noteMemoryShortage reports a job that fits in no plan, with the mildest alternative that does.
-func (c *Config) noteMemoryShortage(job jobtime.Job, shortage error) {
+func (c *Config) noteMemoryShortage(ctx context.Context, job jobtime.Job, shortage error) {
 	note := fmt.Sprintf("on %d × %s, %v", job.Config.Scaling.Nodes, job.Hardware.Name, shortage)
 	for _, a := range c.alternatives() {
-		if _, err := c.clusterJob(a.set...); err == nil {
+		if _, err := c.clusterJob(ctx, a.set...); err == nil {
 			note += fmt.Sprintf(". It fits if you repeat init with %s, for %s", a.flags, a.caveat)
 			break
 		}
@@ -84,15 +85,15 @@ func (c *Config) noteMemoryShortage(job jobtime.Job, shortage error) {
 
 // NoteClusterJob names what would keep the RayJob from starting, or more than halve its time.
 // A job that cannot be planned gets no note; gofsdp plan gives the reason.
-func (c *Config) NoteClusterJob() {
+func (c *Config) NoteClusterJob(ctx context.Context) {
 	defaultCluster := c.cfg.Scaling.Hardware == "" && !c.fixed["scaling.num_workers"]
 	if len(c.todo) > 0 || defaultCluster && c.result() == "adapter" && len(c.alternatives()) == 0 {
 		return
 	}
-	job, err := c.clusterJob()
+	job, err := c.clusterJob(ctx)
 	if err != nil {
 		if job.Chosen.Plan != nil && !job.Chosen.Fits {
-			c.noteMemoryShortage(job, err)
+			c.noteMemoryShortage(ctx, job, err)
 		}
 		return
 	}
@@ -113,14 +114,14 @@ func (c *Config) NoteClusterJob() {
 	}
 	fixed := now.Phase(jobtime.ColdStart) + now.Phase(progress.Download) + now.Phase(progress.Load)
 	canHalve := func(compute float64) bool {
-		return 2*(fixed+compute*float64(c.volume.Steps)*job.Chosen.Prediction.Compute) < now.Seconds
+		return 2*(fixed+compute*float64(job.Volume().Steps)*job.Chosen.Prediction.Compute) < now.Seconds
 	}
 	for _, a := range c.alternatives() {
 		if !canHalve(a.minCompute) {
 			break
 		}
 		// A 4-bit base saves only the gathering of frozen weights.
-		if other, err := c.clusterJob(a.set...); err == nil && (noteIfHalved(a.flags, a.caveat, other) || other.Chosen.Prediction.Bottleneck() == "compute") {
+		if other, err := c.clusterJob(ctx, a.set...); err == nil && (noteIfHalved(a.flags, a.caveat, other) || other.Chosen.Prediction.Bottleneck() == "compute") {
 			break
 		}
 	}

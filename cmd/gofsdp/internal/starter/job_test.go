@@ -60,7 +60,7 @@ func initFromHub(t *testing.T, name string, o Options) (_ *Config, printed strin
 	t.Setenv("HF_HUB_OFFLINE", "0")
 	c, err := New(t.Context(), o, func(string, ...any) {})
 	must(t, err)
-	c.NoteClusterJob()
+	c.NoteClusterJob(t.Context())
 	var out strings.Builder
 	must(t, c.WriteNextSteps(&out, "run.yaml"))
 	return c, out.String()

@@ -13,6 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/text"
 	"github.com/gofsdp/gofsdp/train"
@@ -105,7 +106,7 @@ func (c *Config) measure(ctx context.Context, m *baseModel, log func(string, ...
 	if c.fixed["train.objective"] {
 		r.objective = c.cfg.Train.Objective
 	}
-	defer func() { _ = os.RemoveAll(r.scratch) }() // a leftover in the temporary directory is harmless
+	defer func() { c.scratch = r.scratch }()
 	if err := fetch.Data(ctx, &r.settings, nil, log); err != nil {
 		return s, err
 	}
@@ -132,6 +133,11 @@ func (c *Config) measure(ctx context.Context, m *baseModel, log func(string, ...
 	if d, err = r.pack(ctx, &s); err != nil {
 		return s, err
 	}
+	if c.data = d; s.supervised() || !s.pairs && c.cfg.Train.ExamplesPerStep > 0 {
+		if c.examples, err = stepsize.NewExamples(d, r.settings.ForRecurrentModel(m.Config.Recurrent())); err != nil {
+			return s, exit.User(err)
+		}
+	}
 	if !s.estimated {
 		c.chooseTask(ctx, r.settings, d)
 	}
@@ -143,7 +149,9 @@ func (c *Config) measure(ctx context.Context, m *baseModel, log func(string, ...
 		sampled.Train.Objective = dpo
 	}
 	s.volume = autoplan.MeasureVolume(ctx, sampled, d)
-	if s.examples {
+	if s.supervised() { // the saving depends on the run's sequence length
+		c.set("data.share_prefixes", true, "computes a common prefix once per sequence; saves up to %.0f%% of the tokens", 100*s.prefix/(s.prefix+s.own))
+	} else if s.pairs {
 		saving := 100 * float64(d.Train.SavedTokens()) / float64(d.Train.Tokens())
 		c.set("data.share_prefixes", true, "computes a common prefix once per sequence; saves %s%.0f%% of the tokens", s.about(), saving)
 	}
@@ -162,14 +170,22 @@ func (c *Config) measure(ctx context.Context, m *baseModel, log func(string, ...
 	c.describeData(d, s)
 	c.set("data.sequence_length", s.length, "%s", s.lengthReason())
 	c.set("data.holdout", r.settings.Holdout, "keeps %s for evaluation", s.count(d.HeldOut.Documents()))
-	return s, d.Close()
+	return s, nil
+}
+
+// Close releases the data that New has read.
+func (c *Config) Close() {
+	if c.data != nil {
+		_ = c.data.Close() // only read
+	}
+	_ = os.RemoveAll(c.scratch) // a leftover in the temporary directory is harmless
 }
 
 // maxSamples is the value of train.sample.held_out if the data has that many prompts.
 const maxSamples = 4
 
 // pack opens the data with the survey's sizes and counts its sequences. It shortens
-// them if they hold more examples than estimated, as with many different prefixes.
+// them if they hold more pairs than estimated, as with many different prefixes.
 func (r *reader) pack(ctx context.Context, s *survey) (*data.Data, error) {
 	for ; ; s.length -= lengthUnit {
 		r.settings.SequenceLength = s.length
@@ -179,7 +195,7 @@ func (r *reader) pack(ctx context.Context, s *survey) (*data.Data, error) {
 			return nil, err
 		}
 		s.packs, s.trained, s.heldOut = d.Train.Packs(), d.Train.Documents(), d.HeldOut.Packs()
-		if !s.examples || s.length <= s.minLength || s.stepExamples(minBatch) <= maxStepExamples {
+		if !s.pairs || s.length <= s.minLength || s.stepExamples(minBatch) <= maxStepExamples {
 			for _, line := range lines {
 				r.logOnce("%s", line)
 			}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 	"github.com/gofsdp/gofsdp/internal/text"
 )
 
@@ -31,16 +32,12 @@ const (
 	minExampleSteps, minTextSteps = 30, 20
 	// More epochs overfit. Only supervised data of fewer than tinyDataset documents gets more.
 	maxEpochs, maxDPOEpochs, tinyDataset = 3, 2, 100
-	// The range of examples per step, as far as minBatch and minExampleSteps allow.
+	// The range of preference pairs per step, as far as minBatch and minExampleSteps allow.
 	minStepExamples, maxStepExamples = 16, 64
 	// Sequences grow beyond half of maxStepExamples only while the run keeps this many steps.
 	packedSteps = 100
 	// With a micro-batch of this size, computing a mixture of experts takes as long as gathering it in NF4.
 	expertTokensPerGPU = 8192
-
-	maxWarmup, maxEvalEvery = 100, 500
-	// Early stopping saves little in a shorter run.
-	minPatienceSteps = 100
 )
 
 // survey is the size of a dataset.
@@ -53,9 +50,9 @@ type survey struct {
 	lengths   []int64 // of the documents, ascending
 	// The mean example shares prefix tokens with others and adds own, in a long sequence.
 	prefix, own float64
-	answer      float64 // the mean number of trained tokens in an example
 
-	minLength int             // the shortest sequence that holds all but the outliers
+	needed    int             // the longest document that is no outlier
+	minLength int             // the shortest multiple of lengthUnit that holds it
 	length    int             // of a sequence
 	packs     int             // training sequences per epoch
 	trained   int             // documents in those
@@ -64,32 +61,28 @@ type survey struct {
 
 	gathersExperts bool // see baseModel.gathersExperts
 
-	unshared bool     // data.share_prefixes is set to false
-	fixed    schedule // the batch, epochs and steps that the user set, or 0
+	fixed schedule // the batch, epochs and steps that the user set, or 0
 }
 
 func newSurvey(d *data.Data, maxPositions int, fixed schedule) survey {
 	lengths := slices.AppendSeq(slices.Collect(d.Train.Lengths()), d.HeldOut.Lengths())
 	s := surveyOf(lengths, d.Train.HasExamples(), maxPositions)
-	s.fixed, s.unshared = fixed, !d.Train.SharesPrefixes()
+	s.fixed = fixed
 	if s.pairs = d.Train.HasPairs(); s.examples {
 		n, saved := float64(d.Train.Documents()), float64(d.Train.SavedTokens())
 		s.prefix, s.own = saved/n, (float64(d.Train.Tokens())-saved)/n
 		s.tokens = max(s.tokens, d.Train.Tokens()+d.HeldOut.Tokens()) // a large tree has more than its length
-		s.answer = meanTargets(d.Train)
-		s.growForExamples(maxPositions)
+	}
+	if s.pairs {
+		s.growForPairs(maxPositions)
+	} else if s.examples { // many ranks get small steps only from short sequences
+		s.length = min(s.length, (s.needed+stepsize.LengthUnit-1)/stepsize.LengthUnit*stepsize.LengthUnit)
 	}
 	return s
 }
 
-// meanTargets returns the mean number of trained tokens of the examples in the first shuffled sequences.
-func meanTargets(d *data.Dataset) float64 {
-	targets, examples := 0, 0
-	for pack := range min(d.Packs(), 1000) {
-		targets, examples = targets+d.Valid(0, pack), examples+d.Examples(0, pack)
-	}
-	return float64(targets) / float64(max(examples, 1))
-}
+// supervised reports whether the documents are examples whose steps chooseSteps sizes.
+func (s survey) supervised() bool { return s.examples && !s.pairs }
 
 // longer counts the documents that exceed a sequence.
 func (s survey) longer() int {
@@ -118,13 +111,13 @@ func surveyOf(lengths []int64, examples bool, maxPositions int) survey {
 		s.length *= 2
 	}
 	s.length = min(s.length, maxPositions, maxLength)
-	s.minLength = s.length
+	s.needed, s.minLength = need, s.length
 	return s
 }
 
-// growForExamples lengthens the sequences, which lowers the cost of a shared prefix and
+// growForPairs lengthens the sequences, which lowers the cost of a shared prefix and
 // of padding, while minBatch of them hold few enough examples.
-func (s *survey) growForExamples(maxPositions int) {
+func (s *survey) growForPairs(maxPositions int) {
 	perStep := min(max(s.documents*s.epochs()/packedSteps, maxStepExamples/2), maxStepExamples, s.documents/2)
 	perStep = min(perStep, int(float64(s.documents*s.epochs())*(1-s.holdout())/minExampleSteps))
 	limit := min(s.prefix+s.own*float64(perStep)/minBatch, s.prefix+packedLength, float64(min(maxPositions, longLength)))
@@ -134,14 +127,6 @@ func (s *survey) growForExamples(maxPositions int) {
 // stepExamples is the mean number of examples in a batch of sequences, once they are packed.
 func (s survey) stepExamples(batch int) float64 {
 	return float64(batch) * float64(s.trained) / float64(s.packs)
-}
-
-// singleSequence returns the length of a sequence that holds the examples of a whole
-// batch, and the factor by which that divides the tokens of a step.
-func (s survey) singleSequence(batch int) (length int, gain float64) {
-	tokens := float64(s.length) + s.own*s.stepExamples(batch-1)
-	length = int(math.Round(tokens/lengthUnit)) * lengthUnit
-	return length, float64(batch*s.length) / float64(max(length, s.length))
 }
 
 // wantsLargerBatch reports whether to double a batch.
@@ -208,6 +193,7 @@ type schedule struct {
 	repeated                                bool // there are extra epochs, for a minimum of steps
 }
 
+// schedule sizes the steps of plain text and preference pairs.
 func (s survey) schedule() schedule {
 	r := schedule{batch: minBatch, epochs: s.epochs()}
 	for s.wantsLargerBatch(r.batch) {
@@ -221,24 +207,13 @@ func (s survey) schedule() schedule {
 	if needed := min((minSteps*r.batch+s.packs-1)/s.packs, s.epochLimit()); needed > r.epochs {
 		r.epochs, r.repeated = needed, true
 	}
-	if r.steps = r.epochs * s.packs / r.batch; s.examples && !s.unshared && r.epochs*s.packs%r.batch > 0 {
+	if r.steps = r.epochs * s.packs / r.batch; s.examples && r.epochs*s.packs%r.batch > 0 {
 		r.steps++ // with shared prefixes, the last step is padded
 	}
 	r.steps = cmp.Or(s.fixed.steps, max(r.steps, 1))
-	r.warmup = min((r.steps+19)/20, maxWarmup)
-	r.evalEvery = min(max(r.steps/5, 1), maxEvalEvery)
+	r.warmup = stepsize.Warmup(r.steps)
+	r.evalEvery = stepsize.EvalEvery(r.steps)
 	return r
-}
-
-// patience returns the number of evaluations without improvement after which a run should stop:
-// those of one epoch, and at least two. It is 0 if stopping could save little. One epoch repeats
-// no example, so it does not overfit.
-func (r schedule) patience(packs, evalEvery int) int {
-	n := max((packs/r.batch+evalEvery-1)/evalEvery, 2)
-	if r.steps < minPatienceSteps || (n+1)*evalEvery >= r.steps {
-		return 0
-	}
-	return n
 }
 
 func (s survey) count(documents int) string {

@@ -18,10 +18,10 @@ func TestSizesAreValidForAnyDataset(t *testing.T) {
 		positions := []int{48, 2048, 131072}[random.IntN(3)]
 		s := surveyOf(lengths, random.IntN(2) == 0, positions)
 		if s.own = float64(s.tokens) / float64(s.documents); s.examples {
-			s.growForExamples(positions)
+			s.growForPairs(positions)
 		}
 		s.packs, s.trained = max(int(s.tokens)/s.length, 1), s.documents
-		s.pairs = s.examples && random.IntN(3) == 0
+		s.pairs = s.examples
 		r, epochLimit := s.schedule(), math.MaxInt
 		if s.pairs {
 			epochLimit = 2
@@ -61,18 +61,9 @@ func TestSequenceLength(t *testing.T) {
 }
 
 func TestLargeDatasetGetsOneEpochOfLargeSteps(t *testing.T) {
-	s := survey{examples: true, documents: 1e6, trained: 980_000, tokens: 5e8, length: 1024, packs: 490_000}
+	s := survey{examples: true, pairs: true, documents: 1e6, trained: 980_000, tokens: 5e8, length: 1024, packs: 490_000}
 	if got, want := s.schedule(), (schedule{batch: 32, epochs: 1, steps: 15313, warmup: 100, evalEvery: 500}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
-	}
-}
-
-func TestPatienceOnlyWhereItSavesTime(t *testing.T) {
-	for _, c := range []struct{ packs, epochs, want int }{{80, 3, 0}, {800, 3, 2}, {800, 1, 0}, {80_000, 1, 0}, {80_000, 3, 20}} {
-		r := survey{examples: true, packs: c.packs, trained: c.packs, fixed: schedule{batch: 8, epochs: c.epochs}}.schedule()
-		if got := r.patience(c.packs, r.evalEvery); got != c.want {
-			t.Errorf("%+v: got %d for %+v", c, got, r)
-		}
 	}
 }
 

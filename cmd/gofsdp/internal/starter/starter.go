@@ -20,6 +20,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 	"github.com/gofsdp/gofsdp/internal/text"
 )
 
@@ -36,7 +37,22 @@ type Config struct {
 	chats   bool
 	model   *baseModel
 	volume  autoplan.Volume
+	derived []string // comment lines with what the run derives from train.examples_per_step
+
+	data     *data.Data
+	examples *stepsize.Examples // of data, if it has supervised examples
+	scratch  string             // see reader.scratch
 }
+
+// Reasons that apply to any kind of data.
+const (
+	warmupReason   = "steps; avoids large first updates"
+	evalReason     = "steps; a rising held-out loss means overfitting"
+	bestReason     = "exports an earlier step if the last has a clearly higher held-out loss"
+	patienceReason = "stops after this many evaluations without a lower held-out loss"
+)
+
+var expertsReason = fmt.Sprintf("experts are fastest from %d tokens per GPU, as far as the data leaves %d steps", expertTokensPerGPU, packedSteps)
 
 // Options are the flags of gofsdp init.
 type Options struct {
@@ -49,8 +65,8 @@ type Options struct {
 }
 
 // New chooses the settings for training a model on a dataset. log receives progress lines
-// and the data's warnings.
-func New(ctx context.Context, o Options, log func(string, ...any)) (*Config, error) {
+// and the data's warnings. The caller closes the result.
+func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, err error) {
 	c := &Config{reasons: map[string]string{}, fixed: map[string]bool{}}
 	c.binding = config.Bind(&c.cfg)
 	if err := c.apply(o); err != nil {
@@ -66,6 +82,11 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (*Config, err
 		return nil, err
 	}
 	c.describeModel(m)
+	defer func() {
+		if err != nil {
+			c.Close()
+		}
+	}()
 	s, err := c.measure(ctx, m, log)
 	if err != nil {
 		return nil, err
@@ -73,15 +94,19 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (*Config, err
 	s.gathersExperts = m.gathersExperts()
 	c.chooseTraining(m, s)
 	c.volume = s.volume
-	c.volume.Steps = s.schedule().steps
 	c.choosePortable()
 	asked := m.isAdapter || o.LoRA || c.cfg.Train.LoRA.Rank > 0
 	adapters := asked || c.needsLoRA(m)
-	c.chooseRate(m, s, adapters)
 	if c.model = m; adapters {
 		if err := c.useLoRA(asked); err != nil {
 			return nil, err
 		}
+	}
+	if !s.supervised() {
+		c.chooseSchedule(s)
+		c.chooseRate(m, adapters)
+	} else if err := c.chooseSteps(ctx, s); err != nil {
+		return nil, cmp.Or(ctx.Err(), exit.User(err))
 	}
 	if len(c.todo) == 0 { // a value of --set may conflict with a chosen one
 		if err := c.binding.Check(); err != nil {
@@ -169,9 +194,35 @@ func (c *Config) describeModel(m *baseModel) {
 	}
 }
 
+// chooseTraining sets the keys that do not depend on the number of steps.
 func (c *Config) chooseTraining(m *baseModel, s survey) {
+	if m.pretrained {
+		c.set("train.baseline", "none", "a pretrained model is compared with step 0, not with a trigram model")
+		if s.supervised() {
+			c.set("train.init_stop_tokens", true, "helps a base model learn to end its replies")
+		}
+	}
+	if s.pairs {
+		c.chooseDPO(m)
+	} else if s.heldOut > 0 {
+		c.set("train.eval_first", true, "held-out loss before training, so that the report can show learning")
+	}
+	if n := s.volume.Samples.Count; n > 0 {
+		c.set("train.sample.held_out", n, "prompts that the report shows answered before and after training")
+	}
+}
+
+// chooseSchedule sets the batch and what depends on it, for plain text and preference pairs.
+func (c *Config) chooseSchedule(s survey) {
 	r := s.schedule()
-	c.chooseBatch(m, s, r.batch)
+	switch {
+	case s.gathersExperts:
+		c.set("train.batch", r.batch, "sequences per step; %s", expertsReason)
+	case s.pairs:
+		c.set("train.batch", r.batch, "sequences per step, with about %.0f examples; suits 1, 2, 4 or 8 ranks", s.stepExamples(r.batch))
+	default:
+		c.set("train.batch", r.batch, "sequences per step, over all ranks; suits 1, 2, 4 or 8")
+	}
 	switch steps := s.about() + text.Count(r.steps, "step"); {
 	case s.fixed.steps > 0:
 	case r.steps < minTextSteps:
@@ -181,49 +232,23 @@ func (c *Config) chooseTraining(m *baseModel, s survey) {
 	default:
 		c.set("train.epochs", r.epochs, "%s", steps)
 	}
-	if m.pretrained {
-		c.set("train.baseline", "none", "a pretrained model is compared with step 0, not with a trigram model")
-		if s.examples && !s.pairs {
-			c.set("train.init_stop_tokens", true, "helps a base model learn to end its replies")
-		}
-	}
-	c.set("train.warmup", r.warmup, "steps; avoids large first updates")
-	if s.pairs {
-		c.chooseDPO(m)
-	} else if s.heldOut > 0 {
-		c.set("train.eval_first", true, "held-out loss before training, so that the report can show learning")
-	}
+	c.set("train.warmup", r.warmup, warmupReason)
 	if s.heldOut > 0 {
-		c.set("train.eval_every", r.evalEvery, "steps; a rising held-out loss means overfitting")
+		c.set("train.eval_every", r.evalEvery, evalReason)
 	}
 	// One sequence gives no standard error, so any noise would decide between the steps.
 	if every := c.cfg.Train.EvalEvery; every > 0 && s.heldOut > 1 {
-		c.set("train.export_best", true, "exports an earlier step if the last has a clearly higher held-out loss")
-		if n := r.patience(s.packs, every); n > 0 {
-			c.set("train.patience", n, "stops after this many evaluations without a lower held-out loss")
+		c.set("train.export_best", true, bestReason)
+		if n := stepsize.Patience(r.steps, s.packs/r.batch, every); n > 0 {
+			c.set("train.patience", n, patienceReason)
 		}
 	}
-	if n := s.volume.Samples.Count; n > 0 {
-		c.set("train.sample.held_out", n, "prompts that the report shows answered before and after training")
-	}
-	c.summary = fmt.Sprintf("%s, %s of %d × %d tokens", s.count(s.documents), text.Count(r.steps, "step"), r.batch, s.length)
+	c.volume.Steps = r.steps
+	c.summarize(s, r.steps)
 }
 
-func (c *Config) chooseBatch(m *baseModel, s survey, batch int) {
-	if s.gathersExperts {
-		c.set("train.batch", batch, "sequences per step; experts are fastest from %d tokens per GPU, as far as the data leaves %d steps", expertTokensPerGPU, packedSteps)
-		return
-	}
-	if !s.examples {
-		c.set("train.batch", batch, "sequences per step, over all ranks; suits 1, 2, 4 or 8")
-		return
-	}
-	c.set("train.batch", batch, "sequences per step, with about %.0f examples; suits 1, 2, 4 or 8 ranks", s.stepExamples(batch))
-	length, gain := s.singleSequence(batch)
-	if gain >= 2 && s.prefix > packedLength/4 && length <= min(m.Config.MaxPositions, longLength) && !s.estimated && s.fixed.batch == 0 {
-		c.notes = append(c.notes, fmt.Sprintf("each of a step's %d sequences repeats a long prefix; on a single rank, "+
-			"train.batch: 1 with data.sequence_length: %d computes %.1f times fewer tokens for about the same steps", batch, length, gain))
-	}
+func (c *Config) summarize(s survey, steps int) {
+	c.summary = fmt.Sprintf("%s, %s of %d × %d tokens", s.count(s.documents), text.Count(steps, "step"), c.cfg.Train.Batch, s.length)
 }
 
 // choosePortable sets the values that adapt to the hardware.

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 )
 
 const header = "# Written by gofsdp init; \"gofsdp init -\" lists all keys. Paths are relative to the working directory.\n"
@@ -33,6 +34,11 @@ func (c *Config) YAML() []byte {
 			out = fmt.Appendf(out, "%-*s  # %s\n", commentColumn-2, line, reason)
 		} else if written[key] {
 			out = fmt.Appendln(out, line)
+		}
+		if key == stepsize.Key {
+			for _, comment := range c.derived {
+				out = fmt.Appendln(out, "  #", comment)
+			}
 		}
 	}
 	return out

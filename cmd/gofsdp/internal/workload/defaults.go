@@ -115,7 +115,7 @@ func forCluster(cfg *config.Config, b *config.Binding, o deploy.Options) (deploy
 		b.SetBy(defaultSource, fmt.Sprintf("%s=%d", nodesKey, fewestNodes(s.Workers, publishedGPUsPerNode)))
 		w, err = describe(cfg, b)
 	}
-	if err != nil && ranksUnset && b.Check() == nil && cfg.Train.Batch%s.Workers != 0 {
+	if err != nil && ranksUnset && b.Check() == nil && cfg.Train.ExamplesPerStep == 0 && cfg.Train.Batch%s.Workers != 0 {
 		err = fmt.Errorf("%w (the default for a RayJob); change the batch or set %s", err, ranksKey)
 	}
 	return w, err

@@ -8,6 +8,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
+	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 )
 
 // publishedHardware is the profile of the published example's nodes.
@@ -38,6 +39,7 @@ func SpeedWarning(cfg config.Config, sources map[string]config.Source, gpu bool)
 	if !known || err != nil || s.Layout().Over(s.Workers, &o) != nil {
 		return ""
 	}
+	cfg = stepsize.Omitted(cfg, sources).Assume(cfg).Apply(cfg)
 	p := autoplan.Problem{Config: autoplan.Resolve(cfg, gpu, nil), Model: source.Config, Hardware: profile}
 	if gpu {
 		p.Memory.GPU = profile.Memory

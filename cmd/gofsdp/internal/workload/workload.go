@@ -23,6 +23,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
+	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/trainstate"
 	"github.com/gofsdp/gofsdp/model"
@@ -85,6 +86,7 @@ func describe(cfg *config.Config, b *config.Binding) (deploy.Workload, error) {
 		return deploy.Workload{}, err
 	}
 	resolved := autoplan.Resolve(*cfg, cfg.Scaling.Device != "cpu", nil) // the embedded config keeps auto
+	resolved = stepsize.Omitted(*cfg, b.Sources()).Assume(*cfg).Apply(resolved)
 	s := resolved.Scaling
 	w := deploy.Workload{
 		Config:        marshal(b),

@@ -1,0 +1,121 @@
+package stepsize
+
+import (
+	"context"
+	"errors"
+	"math"
+
+	"github.com/gofsdp/gofsdp/data"
+)
+
+// LengthUnit is the resolution of a chosen sequence length, in tokens.
+const LengthUnit = 16
+
+// ErrPlainText rejects train.examples_per_step for data without examples.
+var ErrPlainText = errors.New(Key + ": the data has no chats or prompt/completion pairs; remove the key, and set train.batch and train.lr")
+
+// Examples measures how a dataset packs into sequences of any length.
+type Examples struct {
+	data     *data.Data
+	settings data.Settings
+	shortest packing
+	packings map[int]packing // by length
+}
+
+// packing is a dataset in sequences of one length.
+type packing struct {
+	length, packs, heldOutPacks int
+	examples, targets           float64 // per sequence
+	savedPerExample             float64 // tokens, by shared prefixes
+	padsLastStep                bool    // see train.Settings.StepsOver
+}
+
+// NewExamples measures d, which was opened with s and must stay open.
+func NewExamples(d *data.Data, s data.Settings) (*Examples, error) {
+	if !d.Train.HasExamples() {
+		return nil, ErrPlainText
+	}
+	e := &Examples{data: d, settings: s}
+	e.shortest = e.measure(d)
+	e.packings = map[int]packing{s.SequenceLength: e.shortest}
+	return e, nil
+}
+
+func (e *Examples) measure(d *data.Data) packing {
+	const sampledPacks = 1000
+	set := d.Train
+	// Plain text beside examples counts by its pieces, of which longer sequences have fewer.
+	examples := float64(max(set.Documents(), e.data.Train.Documents()))
+	sampled, targets := min(set.Packs(), sampledPacks), 0
+	for pack := range sampled {
+		targets += set.Valid(0, pack)
+	}
+	return packing{
+		length: set.Length(), packs: set.Packs(), heldOutPacks: d.HeldOut.Packs(), padsLastStep: set.SharesPrefixes(),
+		examples: examples / float64(set.Packs()), targets: float64(targets) / float64(sampled), savedPerExample: float64(set.SavedTokens()) / examples,
+	}
+}
+
+func (e *Examples) pack(ctx context.Context, length int) (packing, error) {
+	if p, ok := e.packings[length]; ok {
+		return p, nil
+	}
+	s := e.settings
+	s.SequenceLength = length
+	d, err := e.data.Repack(ctx, s)
+	if err != nil {
+		return packing{}, err
+	}
+	e.packings[length] = e.measure(d)
+	return e.packings[length], d.Close()
+}
+
+// longest returns the packing beyond which longer sequences cost memory and save little.
+func (e *Examples) longest(ctx context.Context, maxPositions int) (packing, error) {
+	const usualLimit, prefixesPerSequence = 4096, 4
+	bounded := func(length int) int {
+		return max(min(max(length, usualLimit)/LengthUnit*LengthUnit, maxPositions), e.shortest.length)
+	}
+	p, err := e.pack(ctx, bounded(2*e.shortest.length)) // holds two examples, so it reveals their prefix
+	if err != nil {
+		return p, err
+	}
+	return e.pack(ctx, bounded(int(prefixesPerSequence*p.savedPerExample)))
+}
+
+// tolerance is the relative error in the examples per step that is not worth another sequence or search.
+const tolerance = 0.03
+
+// nearest returns the packing, up to long, whose sequences hold closest to this many examples.
+func (e *Examples) nearest(ctx context.Context, examples float64, long packing) (packing, error) {
+	// With fewer sequences, a range of lengths gives the same number, and only the shortest wastes little.
+	const manyPacks = 200
+	short := e.shortest
+	total := long.examples * float64(long.packs)
+	wanted := max(int(math.Round(total/examples)), long.packs)
+	miss := func(p packing) float64 { return math.Abs(math.Log(p.examples / examples)) }
+	// Interpolation usually ends the search at once. Bisecting in every other round bounds it.
+	for round := 0; short.examples < examples && long.length-short.length > LengthUnit; round++ {
+		if wanted >= manyPacks && min(miss(short), miss(long)) < tolerance {
+			break
+		}
+		share := 0.5
+		if round%2 == 0 && long.examples > examples {
+			share = (examples - short.examples) / (long.examples - short.examples)
+		}
+		units := int(math.Round((float64(short.length) + share*float64(long.length-short.length)) / LengthUnit))
+		p, err := e.pack(ctx, LengthUnit*min(max(units, short.length/LengthUnit+1), (long.length-1)/LengthUnit))
+		if err != nil {
+			return p, err
+		}
+		if p.packs <= wanted {
+			long = p
+		} else {
+			short = p
+		}
+	}
+	if miss(short) <= miss(long) {
+		return short, nil
+	}
+	return long, nil
+}

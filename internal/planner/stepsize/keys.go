@@ -1,0 +1,138 @@
+package stepsize
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/config"
+)
+
+// Key turns the choice on. BatchKey and LengthKey are chosen together.
+const (
+	Key       = "train.examples_per_step"
+	BatchKey  = "train.batch"
+	LengthKey = "data.sequence_length"
+
+	rateKey     = "train.lr"
+	warmupKey   = "train.warmup"
+	evalKey     = "train.eval_every"
+	patienceKey = "train.patience"
+)
+
+// Keys are configuration keys that a run derives.
+type Keys []string
+
+var allKeys = Keys{BatchKey, LengthKey, rateKey, warmupKey, evalKey, patienceKey}
+
+// Has reports whether key is one of k.
+func (k Keys) Has(key string) bool { return slices.Contains(k, key) }
+
+// Without returns the keys that have no value in v.
+func (k Keys) Without(v Values) Keys {
+	return slices.DeleteFunc(slices.Clone(k), func(key string) bool { return v[key] != "" })
+}
+
+// Omitted returns the keys that cfg leaves to the run. sources tells a default from the same
+// value set explicitly; it is nil for a configuration built in Go.
+func Omitted(cfg config.Config, sources map[string]config.Source) (omitted Keys) {
+	if cfg.Train.ExamplesPerStep == 0 {
+		return nil
+	}
+	var defaults config.Config
+	config.Bind(&defaults)
+	values, initial := ValuesOf(cfg), ValuesOf(defaults)
+	for _, key := range allKeys {
+		decisive := key
+		if key == LengthKey { // a written length is the minimum
+			decisive = BatchKey
+		}
+		if values[decisive] == initial[decisive] && sources[decisive] == (config.Source{}) {
+			omitted = append(omitted, key)
+		}
+	}
+	return omitted
+}
+
+// Values are configuration values by key, in the syntax of --set.
+type Values map[string]string
+
+// ValuesOf returns the values of all keys that can be derived.
+func ValuesOf(cfg config.Config) Values {
+	t := cfg.Train
+	return Values{
+		BatchKey: strconv.Itoa(t.Batch), LengthKey: strconv.Itoa(cfg.Data.SequenceLength), rateKey: fmt.Sprint(t.LR),
+		warmupKey: strconv.Itoa(t.Warmup), evalKey: strconv.Itoa(t.EvalEvery), patienceKey: strconv.Itoa(t.Patience),
+	}
+}
+
+// Select returns those of values whose keys are in k.
+func (k Keys) Select(values map[string]string) Values {
+	selected := Values{}
+	for _, key := range k {
+		if value, ok := values[key]; ok {
+			selected[key] = value
+		}
+	}
+	return selected
+}
+
+// Assume returns the largest batch that a run may choose, with one example per sequence. It stands
+// in for data that was not read.
+func (k Keys) Assume(cfg config.Config) Values {
+	unit := cfg.Scaling.Workers * max(cfg.Train.MicroBatch, 1)
+	return k.Select(Values{BatchKey: strconv.Itoa((cfg.Train.ExamplesPerStep + unit - 1) / unit * unit)})
+}
+
+// Apply returns cfg with the values in place. It never lowers the sequence length.
+func (v Values) Apply(cfg config.Config) (out config.Config) {
+	b := config.Bind(&out)
+	out = cfg
+	for key, value := range v {
+		b.Set(key + "=" + value)
+	}
+	out.Data.SequenceLength = max(out.Data.SequenceLength, cfg.Data.SequenceLength)
+	return out
+}
+
+// String lists the values, such as "batch=1 sequence_length=256".
+func (v Values) String() string {
+	var words []string
+	for _, key := range allKeys {
+		if value, ok := v[key]; ok {
+			_, name, _ := strings.Cut(key, ".")
+			words = append(words, name+"="+value)
+		}
+	}
+	return strings.Join(words, " ")
+}
+
+// CommentOut disables the keys in the output of config.Binding.Marshal, which lists every key.
+// Loading that file would otherwise fix them at their defaults.
+func (k Keys) CommentOut(yaml []byte) []byte {
+	for _, key := range k {
+		if key != LengthKey {
+			yaml = lineOf(key).ReplaceAll(yaml, []byte("  # $1 is left to "+Key))
+		}
+	}
+	return yaml
+}
+
+// Write puts the values into the output of config.Binding.Marshal or of CommentOut.
+func (v Values) Write(yaml []byte) []byte {
+	for key, value := range v {
+		if !strings.Contains(value, ".") { // YAML 1.1 reads 1e-05 as text
+			value = strings.Replace(value, "e", ".0e", 1)
+		}
+		yaml = lineOf(key).ReplaceAll(yaml, []byte("  $1: "+value+"  # from "+Key))
+	}
+	return yaml
+}
+
+// lineOf matches the line of a key. No other top-level section has a key of its name.
+func lineOf(key string) *regexp.Regexp {
+	_, name, _ := strings.Cut(key, ".")
+	return regexp.MustCompile(`(?m)^  (?:# )?(` + name + `)[: ].*$`)
+}

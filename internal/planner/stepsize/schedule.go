@@ -1,0 +1,36 @@
+package stepsize
+
+import (
+	"math"
+	"strconv"
+)
+
+const (
+	maxWarmup, maxEvalEvery = 100, 500
+	// Early stopping saves little in a shorter run.
+	minPatienceSteps = 100
+)
+
+// Warmup returns train.warmup for a run of this many steps.
+func Warmup(steps int) int { return min((steps+19)/20, maxWarmup) }
+
+// EvalEvery returns train.eval_every for a run of this many steps.
+func EvalEvery(steps int) int { return min(max(steps/5, 1), maxEvalEvery) }
+
+// Patience returns the number of evaluations without improvement after which a run should stop:
+// those of one epoch, and at least two. It is 0 if stopping could save little. One epoch repeats
+// no example, so it does not overfit.
+func Patience(steps, stepsPerEpoch, evalEvery int) int {
+	n := max((stepsPerEpoch+evalEvery-1)/evalEvery, 2)
+	if steps < minPatienceSteps || (n+1)*evalEvery >= steps {
+		return 0
+	}
+	return n
+}
+
+// ScratchRate returns train.lr for a randomly initialized model, with one significant digit.
+func ScratchRate(parameters int64) float64 {
+	rate := min(max(3e-4*math.Sqrt(3e8/float64(parameters)), 3e-4), 3e-3)
+	rate, _ = strconv.ParseFloat(strconv.FormatFloat(rate, 'e', 0, 64), 64)
+	return rate
+}

@@ -1,0 +1,195 @@
+// Package stepsize implements train.examples_per_step. It chooses the batch and the sequence
+// length for a run's ranks and memory, and derives the settings that depend on the number of steps.
+package stepsize
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/adapter"
+	"github.com/gofsdp/gofsdp/internal/hfcache"
+	"github.com/gofsdp/gofsdp/internal/learningrate"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/planner/predict"
+	"github.com/gofsdp/gofsdp/internal/remote/store"
+	"github.com/gofsdp/gofsdp/internal/text"
+)
+
+// Run is a run whose omitted keys are to be derived. Without a memory size, it needs no hardware profile.
+type Run struct {
+	autoplan.Problem
+	Omitted    Keys
+	Pretrained bool
+}
+
+// Choice is the result for a Run.
+type Choice struct {
+	Values                   Values // of the omitted keys
+	Steps                    int
+	Examples                 float64 // in the mean step
+	TrainPacks, HeldOutPacks int
+}
+
+// String states the choice in a line.
+func (c Choice) String() string {
+	return fmt.Sprintf("%v (%s of about %s)", c.Values, text.Count(c.Steps, "step"), text.Count(max(int(math.Round(c.Examples)), 1), "example"))
+}
+
+// Resize returns v with the steps and sequences of the choice, unless that is the zero value.
+func (c Choice) Resize(v autoplan.Volume) autoplan.Volume {
+	if c.Steps > 0 {
+		v.Steps, v.TrainPacks, v.HeldOutPacks = c.Steps, c.TrainPacks, c.HeldOutPacks
+	}
+	return v
+}
+
+// ErrNoTokenizer is the error of Read for a model that is only an architecture.
+var ErrNoTokenizer = errors.New("data.tokenizer: the model has no tokenizer; give the path of a tokenizer.json, or train to make one")
+
+// Read tokenizes a run's data into the cache that the run uses, and derives the omitted keys. local
+// is p.Config with the model and all paths on this machine; the weights are not needed. log may be nil.
+func Read(ctx context.Context, p autoplan.Problem, omitted Keys, local config.Config, log func(string, ...any)) (Choice, error) {
+	src, tok, _, err := local.Train.LoRA.OpenModel(local.Model, "fresh")
+	if err != nil {
+		return Choice{}, err
+	}
+	if tok == nil && local.Data.Tokenizer == data.TokenizerModel && !local.Data.Random() {
+		return Choice{}, ErrNoTokenizer
+	}
+	s, task := local.Data.ForRecurrentModel(src.Config.Recurrent()), local.Train.Task
+	d, err := data.Open(ctx, s, data.Options{Tokenizer: tok, Vocab: src.Config.Vocab, Log: log, Task: data.TaskRows{Path: task.Path, Prompt: task.Prompt, Answer: task.Answer}})
+	if err != nil {
+		return Choice{}, err
+	}
+	defer d.Close() // only read
+	e, err := NewExamples(d, s)
+	if err != nil {
+		return Choice{}, err
+	}
+	name := p.Config.Model
+	hasWeights := src.HasWeights || store.IsURI(name) || hfcache.IsHubName(name) || adapter.Find(local.Model) != ""
+	return e.Choose(ctx, Run{p, omitted, hasWeights && local.Train.Weights != "fresh"})
+}
+
+// Choose derives the omitted keys of a run on these examples.
+func (e *Examples) Choose(ctx context.Context, r Run) (Choice, error) {
+	s, err := e.chooseShape(ctx, r)
+	if err != nil {
+		return Choice{}, err
+	}
+	cfg := s.apply(r.Config)
+	t, steps := &cfg.Train, s.steps(cfg)
+	if r.Omitted.Has(rateKey) {
+		t.LR = r.rate(steps, float64(s.batch)*s.targets)
+	}
+	if r.Omitted.Has(warmupKey) {
+		t.Warmup = min(Warmup(steps), max(steps-t.DecaySteps, 0))
+	}
+	if r.Omitted.Has(evalKey) {
+		t.EvalEvery = EvalEvery(steps)
+	}
+	// One sequence gives no standard error, so any noise would decide between the steps.
+	if r.Omitted.Has(patienceKey) && t.EvalEvery > 0 && s.heldOutPacks > 1 {
+		t.Patience = Patience(steps, s.packs/s.batch, t.EvalEvery)
+	}
+	return Choice{r.Omitted.Select(ValuesOf(cfg)), steps, float64(s.batch) * s.examples, s.packs, s.heldOutPacks}, Check(cfg)
+}
+
+// Check makes the checks that train.Settings.Check defers until all keys have their values.
+func Check(cfg config.Config) error {
+	cfg.Train.ExamplesPerStep, cfg.Train.MicroBatch = 0, 0
+	return errors.Join(cfg.Train.Check()...)
+}
+
+func (r Run) rate(steps int, targetsPerStep float64) float64 {
+	if !r.Pretrained {
+		return ScratchRate(r.Model.NumParams())
+	}
+	run := learningrate.Run{Parameters: r.Model.NumParams(), Steps: steps, TargetsPerStep: targetsPerStep}
+	if l := r.Config.Train.LoRA; l.Rank > 0 {
+		run.LoRAAlpha = cmp.Or(l.Alpha, float64(2*l.Rank))
+	}
+	return learningrate.Supervised(run)
+}
+
+// shape is the sequences of a step.
+type shape struct {
+	packing
+	batch int
+}
+
+func (s shape) apply(cfg config.Config) config.Config {
+	cfg.Train.Batch, cfg.Data.SequenceLength = s.batch, s.length
+	return cfg
+}
+
+// steps is train.Settings.StepsOver for a dataset that is no longer open.
+func (s shape) steps(cfg config.Config) int {
+	packs := cfg.Train.Epochs * s.packs
+	if s.padsLastStep {
+		packs += s.batch - 1
+	}
+	return cmp.Or(cfg.Train.Steps, max(packs/s.batch, 1))
+}
+
+// chooseShape returns the fewest sequences that hold a step's examples. If those do not fit in
+// memory, or only with recomputation or offloading, it doubles their number while that is faster.
+func (e *Examples) chooseShape(ctx context.Context, r Run) (shape, error) {
+	t := r.Config.Train
+	if !r.Omitted.Has(LengthKey) {
+		return shape{e.shortest, t.Batch}, nil
+	}
+	longest, err := e.longest(ctx, r.Model.MaxPositions)
+	if err != nil {
+		return shape{}, err
+	}
+	wanted := min(float64(t.ExamplesPerStep), longest.examples*float64(longest.packs)) // at most an epoch
+	if !r.Omitted.Has(BatchKey) {
+		p, err := e.nearest(ctx, wanted/float64(t.Batch), longest)
+		return shape{p, t.Batch}, err
+	}
+	unit := r.Config.Scaling.Workers * max(t.MicroBatch, 1)
+	maxBatch := unit * max(int(math.Round(wanted/e.shortest.examples/float64(unit))), 1)
+	batch := unit * int(math.Ceil((1-tolerance)*wanted/longest.examples/float64(unit)))
+	best, bestSeconds := shape{e.shortest, maxBatch}, math.Inf(1)
+	for last := false; !last; batch *= 2 {
+		s := shape{batch: min(batch, maxBatch)}
+		if s.packing, err = e.nearest(ctx, wanted/float64(s.batch), longest); err != nil {
+			return s, err
+		}
+		if r.Memory.GPU == 0 && r.Memory.Host == 0 || s == best {
+			return s, nil
+		}
+		seconds, tight, err := r.secondsPerExample(s)
+		if err != nil || seconds > bestSeconds {
+			return best, err
+		}
+		if seconds < bestSeconds {
+			best, bestSeconds = s, seconds
+		}
+		last = !tight || s.batch == maxBatch
+	}
+	return best, nil
+}
+
+// secondsPerExample predicts the speed of a shape; the result is +Inf if it does not fit.
+// tight reports whether memory limits that speed.
+func (r Run) secondsPerExample(s shape) (seconds float64, tight bool, _ error) {
+	r.Config, r.Volume = s.apply(r.Config), nil
+	search, err := r.Search()
+	if err != nil {
+		return 0, false, err
+	}
+	c, err := search.Rough()
+	if err != nil || !c.Fits {
+		return math.Inf(1), true, err
+	}
+	base, chosen := &search.Base, &c.Plan.Options
+	tight = chosen.Recompute != base.Recompute || chosen.RecomputeBlocks != base.RecomputeBlocks || predict.AddsOffloading(base, chosen)
+	return c.Prediction.Step / (float64(s.batch) * s.examples), tight, nil
+}
