@@ -48,6 +48,15 @@ type AllToAll struct {
 	Name string
 }
 
+// Shift passes Data one step around the ring of n ranks: rank r's Data arrives in Out of rank
+// (r+By) mod n. Data is unchanged.
+type Shift struct {
+	Data device.Tensor `op:"r"`
+	Out  device.Tensor `op:"w"` // has Data's type and length, and does not overlap it
+	By   int           // 1 or -1, and equal on all ranks, even if there are only two
+	Name string
+}
+
 // Broadcast copies Data from rank Root to all other ranks.
 type Broadcast struct {
 	Data device.Tensor `op:"rw"`
@@ -62,6 +71,7 @@ func (o *AllGather) collective() (string, string)     { return "all-gather", o.N
 func (o *ReduceScatter) collective() (string, string) { return "reduce-scatter", o.Name }
 func (o *AllReduce) collective() (string, string)     { return "all-reduce", o.Name }
 func (o *AllToAll) collective() (string, string)      { return "all-to-all", o.Name }
+func (o *Shift) collective() (string, string)         { return "shift", o.Name }
 func (o *Broadcast) collective() (string, string)     { return "broadcast", o.Name }
 func (o *Barrier) collective() (string, string)       { return "barrier", o.Name }
 
@@ -93,6 +103,17 @@ func (o *AllToAll) Check() error {
 }
 
 // Check implements device.Op.
+func (o *Shift) Check() error {
+	if o.By != 1 && o.By != -1 {
+		return fmt.Errorf("shift of %s: By is %d, want 1 or -1", o.Name, o.By)
+	}
+	if o.Out.Type != o.Data.Type || o.Out.Len != o.Data.Len {
+		return fmt.Errorf("shift of %s: %d elements of %s cannot receive %d elements of %s", o.Name, o.Out.Len, o.Out.Type, o.Data.Len, o.Data.Type)
+	}
+	return nil
+}
+
+// Check implements device.Op.
 func (o *Broadcast) Check() error { return nil }
 
 // Check implements device.Op.
@@ -116,6 +137,9 @@ func (o *AllReduce) Cost() device.Cost {
 func (o *AllToAll) Cost() device.Cost { return device.Cost{Bytes: o.Data.Bytes()} }
 
 // Cost implements device.Op.
+func (o *Shift) Cost() device.Cost { return device.Cost{Bytes: o.Data.Bytes()} }
+
+// Cost implements device.Op.
 func (o *Broadcast) Cost() device.Cost { return device.Cost{Bytes: o.Data.Bytes()} }
 
 // Cost implements device.Op.
@@ -134,6 +158,9 @@ func (o *AllReduce) Reference() { panic(unbound) }
 
 // Reference implements device.Op. It panics, because a collective runs only through Comm.Bind.
 func (o *AllToAll) Reference() { panic(unbound) }
+
+// Reference implements device.Op. It panics, because a collective runs only through Comm.Bind.
+func (o *Shift) Reference() { panic(unbound) }
 
 // Reference implements device.Op. It panics, because a collective runs only through Comm.Bind.
 func (o *Broadcast) Reference() { panic(unbound) }

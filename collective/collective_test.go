@@ -88,6 +88,11 @@ func newAllToAll(t reporter, dev device.Device, c Comm, size int, name string) *
 	return &AllToAll{Data: tensor(t, dev, c.Rank(), size), Out: out.In(device.F32, 0, int64(size)), Name: name}
 }
 
+// newShift returns a shift of size elements.
+func newShift(t reporter, dev device.Device, c Comm, size, by int, name string) *Shift {
+	return &Shift{Data: tensor(t, dev, c.Rank(), size), Out: tensor(t, dev, c.Size(), size), By: by, Name: name}
+}
+
 // opFactory creates a rank's collective of about size elements.
 type opFactory func(t reporter, dev device.Device, c Comm, size int, name string) Op
 
@@ -99,6 +104,9 @@ var failureCases = map[string]opFactory{
 	},
 	"all-to-all": func(t reporter, dev device.Device, c Comm, size int, name string) Op {
 		return newAllToAll(t, dev, c, size, name)
+	},
+	"shift": func(t reporter, dev device.Device, c Comm, size int, name string) Op {
+		return newShift(t, dev, c, size, 1, name)
 	},
 }
 
@@ -167,6 +175,7 @@ func checkAllCollectives(t reporter, r, n, size int, c Comm, dev device.Device, 
 		all, out := tensor(t, dev, r, size), tensor(t, dev, r, int(to-from))
 		half, one, own, whole := tensor(t, dev, r, size), tensor(t, dev, r, size), tensor(t, dev, r, size), tensor(t, dev, r, size)
 		exchange := newAllToAll(t, dev, c, size, "g")
+		forward, backward := newShift(t, dev, c, size, 1, "h"), newShift(t, dev, c, size, -1, "i")
 		length := int(exchange.Data.Len)
 		var exchanged []float32
 		for source := range n {
@@ -185,6 +194,9 @@ func checkAllCollectives(t reporter, r, n, size int, c Comm, dev device.Device, 
 			{&Barrier{Name: "f"}, one, rankValues(n-1, size)},
 			{exchange, exchange.Out, exchanged},
 			{exchange, exchange.Data, rankValues(r, length)},
+			{forward, forward.Out, rankValues((r+n-1)%n, size)},
+			{backward, backward.Out, rankValues((r+1)%n, size)},
+			{forward, forward.Data, rankValues(r, size)},
 		} {
 			ops, err := c.Bind(x.op)
 			if err != nil {

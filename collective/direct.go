@@ -51,6 +51,8 @@ func (m *directComm) steps(op Op, peers []publication) []device.Op {
 			r := (m.rank + i) % m.size
 			steps = append(steps, copyTensor(shardOf(peers[r].data, m.rank, m.size), shardOf(op.Out, r, m.size))...)
 		}
+	case *Shift:
+		steps = append(steps, copyTensor(peers[(m.rank-op.By+m.size)%m.size].data, op.Out)...)
 	case *Broadcast:
 		if m.rank != op.Root {
 			steps = append(steps, copyTensor(peers[op.Root].data, op.Data)...)

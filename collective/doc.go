@@ -1,7 +1,7 @@
 // Package collective defines the collective operations (all-gather,
-// reduce-scatter, all-reduce, all-to-all, broadcast, barrier) and implements them
-// for host memory: in process, over shared memory and over TCP. Package nccl
-// implements them for GPUs.
+// reduce-scatter, all-reduce, all-to-all, shift, broadcast, barrier) and
+// implements them for host memory: in process, over shared memory and over TCP.
+// Package nccl implements them for GPUs.
 //
 // A [Comm] binds a collective to device operations, which run asynchronously in
 // stream order. The transports here reduce in rank order, so their results are

@@ -91,6 +91,8 @@ func (b *hierarchicalBinding) bind() error {
 		b.allGather(op.Data, own)
 	case *AllToAll:
 		b.steps = append(b.steps, b.tcp.allToAll(op.Out, b.peers, b.intra.rank)...)
+	case *Shift:
+		b.steps = append(b.steps, b.tcp.shift(op, b.peers, b.intra.rank)...)
 	case *Broadcast:
 		b.broadcast(op)
 	default:

@@ -114,9 +114,14 @@ func validate(op Op, rank, size int) (signature string, err error) {
 		if full.Len%int64(size) != 0 {
 			return reject("cannot be split evenly over %d ranks", size)
 		}
-		if distance := int64(op.Out.Addr) - int64(full.Addr); max(distance, -distance) < full.Bytes() {
+		if overlap(full, op.Out) {
 			return reject("has an output that overlaps its input")
 		}
+	case *Shift:
+		if overlap(full, op.Out) {
+			return reject("has an output that overlaps its input")
+		}
+		signature += fmt.Sprintf(" by %d", op.By)
 	case *Broadcast:
 		if op.Root < 0 || op.Root >= size {
 			return reject("has root %d in a group of %d", op.Root, size)
@@ -127,6 +132,12 @@ func validate(op Op, rank, size int) (signature string, err error) {
 		return reject("has %d elements for group rank %d of %d, want %d", shardLen, rank, size, to-from)
 	}
 	return signature, nil
+}
+
+// overlap reports whether two tensors of the same size share memory.
+func overlap(a, b device.Tensor) bool {
+	distance := int64(b.Addr) - int64(a.Addr)
+	return max(distance, -distance) < a.Bytes()
 }
 
 // mismatchError reports that another rank bound a different collective.
@@ -144,6 +155,8 @@ func dataOf(op Op) device.Tensor {
 	case *AllReduce:
 		return op.Data
 	case *AllToAll:
+		return op.Data
+	case *Shift:
 		return op.Data
 	case *Broadcast:
 		return op.Data

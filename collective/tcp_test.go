@@ -116,6 +116,7 @@ func zeros(t testing.TB, dev device.Device, n int64) device.Tensor {
 func runAllCollectives(t reporter, dev device.Device, c Comm, s device.Stream, size int) (results []float32, err error) {
 	alloc := func(n int) device.Tensor { return tensor(t, dev, c.Rank(), n) }
 	exchange := newAllToAll(t, dev, c, size, "g")
+	forward, backward := newShift(t, dev, c, size, 1, "h"), newShift(t, dev, c, size, -1, "i")
 	from, to := Part(int64(size), c.Rank(), c.Size())
 	all, out, half, own, one := alloc(size), alloc(int(to-from)), alloc(size), alloc(size), alloc(size)
 	for _, x := range []struct {
@@ -129,6 +130,8 @@ func runAllCollectives(t reporter, dev device.Device, c Comm, s device.Stream, s
 		{&Broadcast{Data: one, Root: c.Size() - 1, Name: "e"}, one},
 		{&Barrier{Name: "f"}, one},
 		{exchange, exchange.Out},
+		{forward, forward.Out},
+		{backward, backward.Out},
 	} {
 		ops, err := c.Bind(x.op)
 		if err != nil {
@@ -206,7 +209,7 @@ func checkNoAllocations(t *testing.T, dev device.Device, stream device.Stream, c
 		&AllGather{Own: x.Slice(from, to-from), Data: x, Name: "x"},
 		&ReduceScatter{Data: x, Out: x.Slice(from, to-from), Name: "x"},
 		&AllReduce{Data: x, Name: "x"}, &Broadcast{Data: x, Name: "x"}, &Barrier{Name: "x"},
-		newAllToAll(t, dev, comm, 600_001, "x"),
+		newAllToAll(t, dev, comm, 600_001, "x"), newShift(t, dev, comm, 600_001, 1, "x"),
 	} {
 		ops, err := comm.Bind(op)
 		if err != nil {

@@ -161,6 +161,8 @@ func (b *tcpBinding) steps() (steps []device.Op, err error) {
 		return append(steps, b.last(b.allGather(op.Data, own))), nil
 	case *AllToAll:
 		return b.allToAll(op.Out, []publication{{data: op.Data}}, 0), nil
+	case *Shift:
+		return b.shift(op, []publication{{data: op.Data}}, 0), nil
 	case *Broadcast:
 		s := b.step()
 		for _, r := range b.others() {
@@ -229,6 +231,30 @@ func (b *tcpBinding) allToAll(out device.Tensor, local []publication, localRank 
 		steps = append(steps, copyTensor(shard(source.data, node, localRank), shard(out, node, i))...)
 		s = b.step()
 		s.do.wait = append(s.do.wait, received)
+	}
+	return append(steps, b.last(s))
+}
+
+// shift returns all steps of a shift, with local and localRank as in allToAll. On each node, one rank
+// receives from another node. That rank also sends the tensor that leaves its own node, straight from
+// the owner's memory. The other ranks copy from their local neighbor.
+//
+// Peers with no data for each other exchange empty frames, concurrently with the data. Otherwise a
+// hung rank would stall its neighbor one shift later, and a timeout could blame that neighbor.
+func (b *tcpBinding) shift(op *Shift, local []publication, localRank int) (steps []device.Op) {
+	node, nodes := b.comm.Rank(), b.comm.Size()
+	neighbor := localRank - op.By
+	source := local[(neighbor+len(local))%len(local)].data
+	sends, receives := make([]device.Tensor, nodes), make([]device.Tensor, nodes)
+	if nodes > 1 && (neighbor < 0 || neighbor == len(local)) {
+		sends[(node+op.By+nodes)%nodes], receives[(node-op.By+nodes)%nodes] = source, op.Out
+	} else {
+		steps = copyTensor(source, op.Out)
+	}
+	s, received := b.step(), newLatch(nodes)
+	for _, r := range b.others() {
+		b.receive(s, r, receives[r], received)
+		b.send(s, r, sends[r])
 	}
 	return append(steps, b.last(s))
 }

@@ -97,7 +97,7 @@ func (f *frameHeader) mismatch(got *[frameHeaderSize]byte) error {
 		f.length, f.part, f.number, kindName(f.kind), f.bindID)
 }
 
-var kinds = []string{"all-gather", "reduce-scatter", "all-reduce", "broadcast", "barrier", "all-to-all"}
+var kinds = []string{"all-gather", "reduce-scatter", "all-reduce", "broadcast", "barrier", "all-to-all", "shift"}
 
 func kindName(b byte) string {
 	if int(b) < len(kinds) {
