@@ -112,7 +112,7 @@ func (s Scaling) Check() []error {
 // several nodes: unless another one is given, each has a row.
 func (s Scaling) Layout() fsdp.Sharding {
 	spread := s.Sharding
-	if spread.Mesh == "" && s.Nodes > 1 {
+	if spread.Mesh == "" && s.Nodes > 1 && spread.Strategy != string(fsdp.Pipeline) {
 		spread.Mesh = fsdp.Mesh{Across: s.Nodes, Within: s.Workers / s.Nodes}.String()
 	}
 	return spread

@@ -44,7 +44,7 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 	}
 	gradients := func(sp spread) (list []span) {
 		for _, u := range p.trained {
-			list = append(list, p.span(p.gradient(u.index, p.held(u.Len, sp))))
+			list = append(list, p.span(p.gradient(u.index, p.held(u.Len, p.placementOf(u.index, sp)))))
 		}
 		return list
 	}
@@ -70,17 +70,17 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 			upload(w.weights)
 		}
 		if prog == &p.Micro[0] {
-			d.reads, d.writes = append(d.reads, pending...), slices.Concat(d.writes, p.staleWeights(), pending)
+			d.reads, d.writes = append(d.reads, pending...), slices.Concat(d.writes, p.staleWeights(prog), pending)
 		}
 		if p.gradientsAfter(prog) != p.rows.between {
 			d.mayWrite = append(d.mayWrite, grads...)
 		}
-		if p.rows.between.has(sharded) {
-			d.writes = append(d.writes, grads...)
-			break
-		}
-		// Persistent gradients keep the zeros in their padding, which Norm and Update read.
-		for _, u := range p.trained {
+		for i, u := range p.trained {
+			if u.rows.between.has(sharded) {
+				d.writes = append(d.writes, grads[i])
+				continue
+			}
+			// Persistent gradients keep the zeros in their padding, which Norm and Update read.
 			d.writes = append(d.writes, u.paramSpans(p, p.gradient(u.index, extent{0, u.Len}))...)
 			for _, g := range u.gaps() {
 				if !p.accumulates() {
@@ -89,7 +89,11 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 			}
 		}
 	case &p.Reduce:
-		d.reads, d.writes, d.mayWrite = grads, gradients(p.rows.end), grads
+		for i, reduced := range gradients(p.rows.end) {
+			if !p.hasOwner(p.trained[i].index) {
+				d.reads, d.writes, d.mayWrite = append(d.reads, grads[i]), append(d.writes, reduced), append(d.mayWrite, grads[i])
+			}
+		}
 	case &p.Norm:
 		for _, u := range p.trained {
 			d.reads = append(d.reads, p.span(p.finestGradient(u.index)))
@@ -108,9 +112,14 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 		}
 		upload(p.hyper)
 	case &p.Gather:
-		d.reads, d.writes = pending, append(p.staleWeights(), pending...)
+		d.reads, d.writes = pending, append(p.staleWeights(prog), pending...)
 	case &p.Refresh:
-		d.reads, d.writes = master, append(copies, pending...)
+		d.writes = append(copies, pending...)
+		for i, u := range p.trained {
+			if u.copies != 0 {
+				d.reads = append(d.reads, master[i])
+			}
+		}
 	case &p.Evaluation:
 		d.reads = append(weights(), inputs(p.in.IDs, p.in.Targets, p.in.Start, p.in.End, p.in.Links, p.in.Pos)...)
 		d.writes = []span{p.span(p.loss)}
@@ -137,19 +146,33 @@ func (p *Plan) requiredAccess(prog *Program) (d accessRules) {
 		}
 		for i, u := range p.trained {
 			if p.Whole != nil && prog == &p.Whole[u.index] {
-				d.reads, d.writes = master[i:i+1], []span{p.Buffers[u.whole-1].span()}
+				d.reads, d.writes = master[i:i+1], []span{p.Buffers[p.unsharded[u.index]-1].span()}
 			}
 		}
+	}
+	if p.usesRing() {
+		return p.ringAccess(prog, d)
 	}
 	return d
 }
 
-// staleWeights returns the compute weights that Update leaves out of date.
-func (p *Plan) staleWeights() (list []span) {
+// staleWeights returns the compute weights that Update leaves out of date, for Micro[0] or Gather.
+func (p *Plan) staleWeights(prog *Program) (list []span) {
 	for _, u := range p.trained {
-		for _, e := range p.held(u.Len, p.rows.params).without(p.held(u.Len, p.weightsAfterUpdate(u.index))) {
-			list = append(list, p.span(p.copied(u.index, e)))
+		if prog == &p.Micro[0] && p.chunksHead() && u.index == p.Model.HeadUnit() {
+			_, rest := p.headGathers()
+			list = append(list, p.remoteHeadSpans(rest)...)
+		} else {
+			list = append(list, u.staleSpans(p)...)
 		}
+	}
+	return list
+}
+
+// staleSpans returns the compute weights outside of weightsAfterUpdate.
+func (u *trainedUnit) staleSpans(p *Plan) (list []span) {
+	for _, e := range p.held(u.Len, u.rows.params).without(p.held(u.Len, p.weightsAfterUpdate(u.index))) {
+		list = append(list, p.span(p.copied(u.index, e)))
 	}
 	return list
 }
@@ -162,10 +185,10 @@ func (p *Plan) transientGradients(prog *Program) (found, left []device.Tensor) {
 		return nil, nil
 	}
 	for _, u := range p.trained {
-		between, end := p.gradient(u.index, p.held(u.Len, p.rows.between)), p.gradient(u.index, p.held(u.Len, p.rows.end))
+		between, end := p.gradient(u.index, p.held(u.Len, u.rows.between)), p.gradient(u.index, p.held(u.Len, u.rows.end))
 		switch prog {
 		case &p.Micro[0]:
-			left = append(left, p.gradient(u.index, p.held(u.Len, p.gradientsAfter(prog))))
+			left = append(left, p.gradient(u.index, p.held(u.Len, p.placementOf(u.index, p.gradientsAfter(prog)))))
 		case &p.Reduce:
 			found, left = append(found, between), append(left, end)
 		case &p.Norm, &p.Agree:

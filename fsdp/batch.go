@@ -49,6 +49,10 @@ func (p *Plan) batchBuffers() {
 	experts := p.Model.Layers * p.Model.Experts.Count
 	if p.Train && experts > 0 {
 		add(&p.in.Counted, "rows without padding", device.I32, rows)
+		if p.usesRing() {
+			add(&p.unorderedTargets, "targets in row order", device.I32, rows)
+			experts *= p.stages()
+		}
 	}
 	for i, t := range p.exchange("batch", Inputs, fields...) {
 		*places[i] = t

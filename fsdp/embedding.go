@@ -124,6 +124,9 @@ func (b *builder) addLookups(dx device.Tensor) {
 func (b *builder) gatherRows(cut, name string, t device.Tensor, sp spread) device.Tensor {
 	defer b.on(Gathering)() // the other all-gathers use the same communicators
 	p, n := b.plan, int(t.Len)
+	if p.usesRing() {
+		b.stream = Reducing // see ringBuilder.communicate
+	}
 	for _, a := range []Axis{Across, Within} {
 		if sp[a] == sharded {
 			n *= p.Mesh.Along(a)

@@ -110,7 +110,7 @@ func (f *Flight) NewEngine(p *Plan, dev device.Device, comms Comms) (e *Engine, 
 		}
 	}()
 	e = made
-	e.weights, e.loads = make([]float32, p.rowWeights.weights.Len), make([]int64, p.loads.Len)
+	e.weights, e.loads = make([]float32, p.rowWeights.weights.Len), make([]int64, p.Model.Layers*p.Model.Experts.Count)
 	for m, a := range p.Arenas {
 		if a.Bytes == 0 {
 			continue
@@ -256,7 +256,9 @@ func (e *Engine) run(p *Program) error {
 	switch plan := e.Plan; p {
 	case &plan.Update:
 		e.stale = true
-	case &plan.Micro[0], &plan.Gather, &plan.Refresh:
+	case &plan.Micro[0]:
+		e.stale = e.stale && plan.embeddingStaysSharded()
+	case &plan.Gather, &plan.Refresh:
 		e.stale = false
 	case &plan.Evaluation:
 		if err := e.GatherWeights(); err != nil {

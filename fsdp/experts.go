@@ -22,6 +22,9 @@ func (e *Engine) feedCounted(targets []int32) {
 	if p.in.Counted.Absent() {
 		return
 	}
+	if !p.unorderedTargets.Absent() {
+		copy(e.mail(p.unorderedTargets).I32(), targets)
+	}
 	counted, state := e.mail(p.in.Counted).I32(), int32(0)
 	for row, target := range slices.Backward(targets) {
 		if (row+1)%p.SeqLen == 0 {
@@ -36,9 +39,9 @@ func (e *Engine) feedCounted(targets []int32) {
 
 // addLoads adds the experts' rows in the last micro-batch to the totals.
 func (e *Engine) addLoads() {
-	if len(e.loads) > 0 {
+	if !e.Plan.loads.Absent() {
 		for i, rows := range e.mail(e.Plan.loads).I32() {
-			e.loads[i] += int64(rows)
+			e.loads[i%len(e.loads)] += int64(rows)
 		}
 	}
 }

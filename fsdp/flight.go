@@ -192,6 +192,10 @@ func collectiveName(op collective.Op) string {
 		return "reduce-scatter of " + op.Name
 	case *collective.AllToAll:
 		return "all-to-all of " + op.Name
+	case *collective.Shift:
+		return "shift of " + op.Name
+	case *collective.Broadcast:
+		return "broadcast of " + op.Name
 	case *collective.AllReduce:
 		return "all-reduce of " + op.Name
 	}

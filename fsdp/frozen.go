@@ -27,8 +27,12 @@ type frozenUnit struct {
 
 // freeze adds the buffers of a frozen unit, placed as the strategy's weights. Only the blocks'
 // linears are quantized.
-func (p *Plan) freeze(u Unit) *frozenUnit {
-	f, index := &frozenUnit{Unit: u, placed: p.rows.params}, u.Slots[0].Unit
+func (p *Plan) freeze(u Unit) unitState {
+	index := u.Slots[0].Unit
+	if p.isRemote(index) {
+		return remoteUnit{}
+	}
+	f := &frozenUnit{Unit: u, placed: p.rowsOf(index).params}
 	// The lookup reads only one row per token, so it can do that across PCIe.
 	hostLookup := p.GPU && index == 0 && !p.Model.Tied && f.inPlace(p)
 	shard := func(name string, typ device.DType, weightsPerElement int) {

@@ -43,7 +43,7 @@ func (p *Plan) keepsEmbedding() bool { return p.KeepWeights || p.Overlap && p.Mo
 // them while AdamW runs on the other units. Because Update waits for these all-gathers, a range of
 // several blocks is limited to the embedding's size.
 func (p *Plan) gatheredInUpdate() (first, last int) {
-	if !p.defersEmbedding() || p.rows.end == p.rows.params {
+	if p.usesRing() || !p.defersEmbedding() || p.rows.end == p.rows.params {
 		return 0, 0
 	}
 	return 1, max(1, min(p.Prefetch, p.embeddingInBlocks()))
@@ -52,6 +52,9 @@ func (p *Plan) gatheredInUpdate() (first, last int) {
 // weightsAfterUpdate returns the placement of the compute weights that are up to date in a unit
 // after Update. With Overlap, the next forward pass all-gathers the rest.
 func (p *Plan) weightsAfterUpdate(unit int) spread {
+	if p.usesRing() {
+		return p.ringWeightsAfterUpdate(unit)
+	}
 	if !p.Overlap || p.Offload.parameters() || p.Adapter != nil {
 		return p.rows.params
 	}
@@ -71,7 +74,7 @@ func (p *Plan) weightsAfterUpdate(unit int) spread {
 func (b *builder) markStale() {
 	b.stale = map[int]bool{}
 	for u := range b.plan.Units {
-		b.stale[u] = b.plan.weightsAfterUpdate(u) != b.plan.rows.params
+		b.stale[u] = b.plan.weightsAfterUpdate(u) != b.plan.rowsOf(u).params
 	}
 }
 
@@ -98,13 +101,18 @@ func (p *Plan) gatherDeferred(b *builder) {
 	}
 }
 
-// gatherMaster emits the all-gathers that unshard the master weights.
-func (u *trainedUnit) gatherMaster(b *builder) {
-	b.unit = u.index
-	whole := b.Value("unsharded weights", device.F32, u.Len)
+// gatherMaster emits the collectives that unshard a unit's master weights.
+func (b *builder) gatherMaster(unit int) {
+	b.unit = unit
+	whole := b.Value("unsharded weights", device.F32, b.plan.Units[unit].Len)
+	b.plan.unsharded[unit] = whole.Buf
+	if b.plan.hasOwner(unit) {
+		b.broadcastMaster(whole)
+		return
+	}
+	u := b.plan.trainedUnit(unit)
 	b.copyOrCast(b.part(whole, 0, b.plan.rows.end), u.state(b.plan, MasterWeights))
 	b.allGather(whole, u.Len, 0, b.plan.rows.end, spread{})
-	u.whole = whole.Buf
 }
 
 // leave releases the current unit's all-gathered weights, unless keep is set.
@@ -115,12 +123,15 @@ func (b *builder) leave(keep bool) {
 }
 
 // copyOrCast emits dst = src, rounded where dst is bf16.
-func (b *builder) copyOrCast(dst, src device.Tensor) {
+func (b *builder) copyOrCast(dst, src device.Tensor) { b.copyOrCastAs("gather", dst, src) }
+
+// copyOrCastAs is copyOrCast with the step's cut point.
+func (b *builder) copyOrCastAs(cut string, dst, src device.Tensor) {
 	if dst.Type == src.Type {
-		b.Emit("gather", &device.Copy{Src: src, Dst: dst, N: int(src.Len)})
+		b.Emit(cut, &device.Copy{Src: src, Dst: dst, N: int(src.Len)})
 		return
 	}
-	b.Emit("gather", &device.Cast{Src: src, Dst: dst, N: int(src.Len)})
+	b.Emit(cut, &device.Cast{Src: src, Dst: dst, N: int(src.Len)})
 }
 
 // allGather emits the all-gathers that change t's placement from one spread to another. t starts at
@@ -175,15 +186,15 @@ func (b *builder) copies() device.Tensor {
 // rank's shard from the master weights. It then all-gathers the other ranks' shards until the
 // placement is to.
 func (b *builder) align(copies, master device.Tensor, own bool, to spread) {
-	p, u := b.plan, b.plan.Units[b.unit]
-	has, need := p.held(u.Len, p.rows.end), p.held(u.Len, p.rows.params)
+	p, u := b.plan, b.plan.trainedUnit(b.unit)
+	has, need := p.held(u.Len, u.rows.end), p.held(u.Len, u.rows.params)
 	if own {
 		b.copyOrCast(copies.Slice(int64(has.from-need.from), int64(has.len())), master)
 	}
 	if p.Overlap {
 		defer b.on(Gathering)()
 	}
-	b.allGather(copies, u.Len, need.from, p.rows.end, to)
+	b.allGather(copies, u.Len, need.from, u.rows.end, to)
 	b.stored(p.copied(b.unit, need), copies)
 }
 

@@ -27,6 +27,11 @@ func (p *Plan) Hash() (uint64, error) {
 	shape, scaling := zero.Model, zero.Model.RopeScaling
 	shape.RopeScaling = nil // %+v would print the pointer's address
 	fmt.Fprintf(h, "%+v %+v\n", shape, scaling)
+	if zero.usesRing() { // rank 0 has no operations of the other stages' blocks
+		o := zero.Options
+		o.Model, o.Adapter = shape, nil
+		fmt.Fprintf(h, "%+v %+v\n", o, zero.Adapter)
+	}
 	for _, prog := range zero.Programs() {
 		fmt.Fprintln(h, prog.Name)
 		for _, s := range prog.Steps {

@@ -101,6 +101,7 @@ const (
 	FullShard       Strategy = "full_shard"        // FSDP, ZeRO-3
 	HybridShard     Strategy = "hybrid_shard"      // HSDP: sharded within a node, replicated across nodes
 	HybridFullShard Strategy = "hybrid_full_shard" // HFSDP: like HSDP, with optimizer state sharded over all ranks
+	Pipeline        Strategy = "pipeline"          // a circular pipeline: ranks own whole blocks, and activations move
 )
 
 // placement describes how a flat vector is distributed along one mesh axis, like a DTensor
@@ -108,9 +109,10 @@ const (
 type placement uint8
 
 const (
-	replicated placement = iota // each rank has the full vector
-	sharded                     // each rank has one contiguous shard
-	partial                     // each rank has a full-size term of a sum that is not yet reduced
+	replicated  placement = iota // each rank has the full vector
+	sharded                      // each rank has one contiguous shard
+	partial                      // each rank has a full-size term of a sum that is not yet reduced
+	singleOwner                  // one rank has the full vector, and the others nothing; see pipeline.go
 )
 
 // spread is a vector's placement along each mesh axis, indexed by Axis.
@@ -121,8 +123,8 @@ type spread [2]placement
 // master weights and the AdamW moments, which always share a placement.
 type strategy struct{ params, between, end spread }
 
-// strategies defines every Strategy. The planner works only from these placements and has no
-// per-strategy code.
+// strategies defines every Strategy. Plans follow from these placements alone, except that
+// Pipeline has its own schedule, and its row does not apply to the blocks.
 var strategies = func() map[Strategy]strategy {
 	const r, s, p = replicated, sharded, partial
 	return map[Strategy]strategy{ // each spread is {across nodes, within a node}
@@ -132,17 +134,19 @@ var strategies = func() map[Strategy]strategy {
 		FullShard:       {spread{s, s}, spread{s, s}, spread{s, s}},
 		HybridShard:     {spread{r, s}, spread{p, s}, spread{r, s}},
 		HybridFullShard: {spread{r, s}, spread{p, s}, spread{s, s}},
+		Pipeline:        {spread{r, r}, spread{s, s}, spread{s, s}},
 	}
 }()
 
-// Strategies lists all strategies, starting with the least sharded.
+// Strategies lists the data-parallel strategies, starting with the least sharded. They accept every
+// model and mesh, unlike Pipeline; see Options.CheckPipeline.
 func Strategies() []Strategy {
 	return []Strategy{NoShard, ShardOptimizer, ShardGradOp, FullShard, HybridShard, HybridFullShard}
 }
 
 func strategyNames() string {
 	var names []string
-	for _, s := range Strategies() {
+	for _, s := range append(Strategies(), Pipeline) {
 		names = append(names, string(s))
 	}
 	return strings.Join(names, ", ")

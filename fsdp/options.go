@@ -1,6 +1,7 @@
 package fsdp
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
@@ -189,7 +190,7 @@ func (o *Options) check() error {
 			break
 		}
 	}
-	if err := o.CheckCompression(); err != nil {
+	if err := cmp.Or(o.CheckPipeline(), o.CheckCompression()); err != nil {
 		bad("%w", err)
 	}
 	return errors.Join(append(errs, o.checkAdapter())...)

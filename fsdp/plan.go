@@ -107,14 +107,17 @@ type Plan struct {
 	slots   map[string]Slot
 	rows    strategy       // how things are spread on this mesh
 	states  []unitState    // by unit
-	trained []*trainedUnit // those that are not frozen
+	trained []*trainedUnit // those that are neither frozen nor remote
 	in      model.Inputs
 	loss    device.Tensor // [T] F32
-	loads   device.Tensor // [layers,experts] I32, if the plan trains a mixture of experts
+	loads   device.Tensor // [layers,experts] I32, if the plan trains a mixture of experts; in a ring, one term per stage
 	norms   device.Tensor // [units] F64
 	agreed  device.Tensor // F64; see Engine.agree
 	hyper   device.Tensor // [HyperLen] F32
 	gen     generation
+
+	unsharded        []device.Buf  // by unit: where Whole gathers to
+	unorderedTargets device.Tensor // [T] I32: the rows that count in the last block's loads, in a ring
 
 	positions int // rows of the RoPE tables
 
@@ -141,6 +144,9 @@ func NewPlan(o Options) (*Plan, error) {
 		if err := p.verify(prog); err != nil {
 			return nil, err
 		}
+	}
+	if err := p.verifyRing(); err != nil {
+		return nil, err
 	}
 	return p, nil
 }
@@ -185,11 +191,11 @@ func emitPlan(o Options, sketch bool) (*Plan, error) {
 		p.Refresh = p.program("refresh", p.refresh)
 	}
 	if p.rows.end.has(sharded) {
-		p.Whole = make([]Program, len(p.Units))
+		p.Whole, p.unsharded = make([]Program, len(p.Units)), make([]device.Buf, len(p.Units))
 		largest := 0
-		for _, u := range p.trained {
-			if !sketch || u.Len > largest { // the largest unit bounds the memory
-				p.Whole[u.index], largest = p.program("unshard "+u.Name, u.gatherMaster), max(largest, u.Len)
+		for i, u := range p.Units {
+			if !p.isFrozen(i) && (!sketch || u.Len > largest) { // the largest unit bounds the memory
+				p.Whole[i], largest = p.program("unshard "+u.Name, func(b *builder) { b.gatherMaster(i) }), max(largest, u.Len)
 			}
 		}
 	}
@@ -221,9 +227,9 @@ func (p *Plan) Programs() []*Program {
 	for i := range slices.Backward(p.gen.passes) {
 		list = append(list, p.passProgram(i))
 	}
-	for _, u := range p.trained {
-		if p.Whole != nil {
-			list = append(list, &p.Whole[u.index])
+	for i := range p.Whole {
+		if !p.isFrozen(i) {
+			list = append(list, &p.Whole[i])
 		}
 	}
 	return list

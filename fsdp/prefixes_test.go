@@ -120,6 +120,9 @@ func readGradients(e *Engine, grads map[string][]float32) error {
 		}
 		s := e.Plan.slot(param.Name)
 		first, n := e.Exclusive(param.Name)
+		if n == 0 {
+			continue
+		}
 		if err := e.read(e.Plan.gradient(s.Unit, extent{s.Off + first, s.Off + first + n}), grads[param.Name][first:first+n]); err != nil {
 			return err
 		}

@@ -107,6 +107,10 @@ func (p *Plan) decoder(seqs, seqLen int) *model.Decoder {
 func (p *Plan) micro(prog *Program) func(*builder) {
 	return func(b *builder) {
 		b.add, b.reduceTo = prog != &p.Micro[0], p.gradientsAfter(prog)
+		if p.usesRing() {
+			ringBuilder{builder: b}.microBatch()
+			return
+		}
 		if !b.add {
 			b.markStale()
 		}
@@ -156,6 +160,10 @@ func (p *Plan) micro(prog *Program) func(*builder) {
 }
 
 func (p *Plan) evaluation(b *builder) {
+	if p.usesRing() {
+		ringBuilder{builder: b}.evaluation()
+		return
+	}
 	d := p.decoder(p.Seqs, p.SeqLen)
 	b.upload(p.letterOf(p.in.IDs))
 	b.enter(0)
@@ -173,7 +181,7 @@ func (p *Plan) evaluation(b *builder) {
 
 // norm emits the squared norm of this rank's finest shard of each unit's gradient. A
 // rank holds that shard under every strategy, so the global norm has the same bits
-// under all of them. Padding is zero.
+// under all data-parallel ones. A pipeline's blocks count in full on their owners. Padding is zero.
 func (p *Plan) norm(b *builder) {
 	for i, u := range p.trained {
 		b.unit = u.index
@@ -187,7 +195,7 @@ func (p *Plan) norm(b *builder) {
 }
 
 func (p *Plan) finestGradient(unit int) device.Tensor {
-	return p.gradient(unit, p.held(p.Units[unit].Len, spread{sharded, sharded}))
+	return p.gradient(unit, p.held(p.Units[unit].Len, p.placementOf(unit, spread{sharded, sharded})))
 }
 
 // update emits AdamW over what of each unit's decayed range this rank holds,
@@ -197,13 +205,16 @@ func (p *Plan) update(b *builder) {
 	o := p.Optimizer
 	b.upload(p.hyper)
 	first, _ := p.gatheredInUpdate()
+	if p.usesRing() && !p.Model.Tied {
+		first = len(p.trained) - 1 // the tables go first, so that the blocks hide their all-gathers
+	}
 	for k := range p.trained {
 		u := p.trained[(first+k)%len(p.trained)]
 		b.unit = u.index
 		if p.offloaded(u.state(p, MasterWeights)) || p.offloaded(u.shard(p)) {
 			b.begin(u.index)
 		}
-		own := p.held(u.Len, p.rows.end)
+		own := p.held(u.Len, u.rows.end)
 		var state [3]device.Tensor
 		for s := range state {
 			state[s] = b.fetched(u.state(p, State(s)))
@@ -224,7 +235,7 @@ func (p *Plan) update(b *builder) {
 				Index: int64(r.from),
 			}
 			if p.Type == device.BF16 && u.copies != 0 && p.deltaBits() == 0 {
-				op.Copy, op.Stochastic = copies.Slice(int64(r.from-p.held(u.Len, p.rows.params).from), int64(n)), o.Stochastic
+				op.Copy, op.Stochastic = copies.Slice(int64(r.from-p.held(u.Len, u.rows.params).from), int64(n)), o.Stochastic
 				op.Seed = roundingSeed(p.Seed, u.Name)
 			}
 			b.Emit("update", op)
@@ -233,6 +244,7 @@ func (p *Plan) update(b *builder) {
 			b.sendDelta(state[0])
 		} else if u.copies != 0 {
 			b.align(copies, state[0], p.Type == device.F32, p.weightsAfterUpdate(u.index))
+			b.gatherHeadInUpdate()
 		}
 		for s := range state {
 			b.stored(u.state(p, State(s)), state[s])
@@ -245,7 +257,7 @@ func (p *Plan) update(b *builder) {
 func (p *Plan) refresh(b *builder) {
 	for _, u := range p.trained {
 		if b.unit = u.index; u.copies != 0 {
-			b.align(b.copies(), u.state(p, MasterWeights), true, p.rows.params)
+			b.align(b.copies(), u.state(p, MasterWeights), true, u.rows.params)
 			b.clearPendingDelta()
 		}
 	}
@@ -266,10 +278,10 @@ func (p *Plan) flat(buf device.Buf, typ device.DType, off, n int) device.Tensor 
 
 // gradient returns a range of a unit's gradient as it lasts.
 func (p *Plan) gradient(unit int, e extent) device.Tensor {
-	return p.flat(p.trainedUnit(unit).gradient, device.F32, e.from-p.held(p.Units[unit].Len, p.rows.between).from, e.len())
+	return p.flat(p.trainedUnit(unit).gradient, device.F32, e.from-p.held(p.Units[unit].Len, p.trainedUnit(unit).rows.between).from, e.len())
 }
 
 // copied returns a range of a unit's computing weights as they last.
 func (p *Plan) copied(unit int, e extent) device.Tensor {
-	return p.flat(p.trainedUnit(unit).copies, p.Type, e.from-p.held(p.Units[unit].Len, p.rows.params).from, e.len())
+	return p.flat(p.trainedUnit(unit).copies, p.Type, e.from-p.held(p.Units[unit].Len, p.trainedUnit(unit).rows.params).from, e.len())
 }

@@ -32,7 +32,7 @@ func (b *builder) gradient(unit int) device.Buf {
 	}
 	p, u := b.plan, b.plan.Units[unit]
 	buf := p.trainedUnit(unit).gradient
-	if p.rows.between.has(sharded) {
+	if p.rowsOf(unit).between.has(sharded) {
 		buf = b.Value("unsharded gradient", device.F32, u.Len).Buf
 	}
 	if !p.Buffers[buf-1].Lasts {
@@ -62,12 +62,12 @@ func (b *builder) reduceUnit() {
 func (p *Plan) reduce(b *builder) {
 	for _, u := range p.trained {
 		b.unit = u.index
-		b.sumAccumulated(p.rows.end)
+		b.sumAccumulated(u.rows.end)
 	}
 }
 
 func (b *builder) sumAccumulated(to spread) {
-	if from := b.plan.rows.between; from != to {
+	if from := b.plan.rowsOf(b.unit).between; from != to {
 		b.reduceGradient(b.accumulated(from), from, to, false)
 	}
 }
@@ -119,6 +119,11 @@ func (b *builder) reduceGradient(t device.Tensor, from, to spread, add bool) {
 		b.useAxisStream(a)
 		b.step(Step{Op: op, Unit: b.unit, Cut: "reduce", Axis: a})
 	}
+	b.accumulate(out, t, add)
+}
+
+// accumulate stores the reduced gradient t in out, or adds it there.
+func (b *builder) accumulate(out, t device.Tensor, add bool) {
 	switch {
 	case add:
 		if t.Type != out.Type {
@@ -126,7 +131,7 @@ func (b *builder) reduceGradient(t device.Tensor, from, to spread, add bool) {
 		}
 		b.Emit("reduce", &device.ReduceSum{Srcs: []device.Tensor{out, t}, Dst: out, N: int(out.Len)})
 	case t != out:
-		b.cast(t, out)
+		b.copyOrCastAs("reduce", out, t)
 	}
 }
 

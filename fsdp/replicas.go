@@ -52,7 +52,7 @@ func (p *Plan) replicatedWeights() map[string][]device.Tensor {
 	add := func(kind string, placed spread, tensors ...device.Tensor) {
 		shard, shards := 0, 1
 		for _, a := range []Axis{Within, Across} {
-			if placed[a] == sharded {
+			if placed[a] == sharded || placed[a] == singleOwner {
 				shard, shards = shard*p.Mesh.Along(a)+p.Mesh.At(p.Rank, a), shards*p.Mesh.Along(a)
 			}
 		}
@@ -76,9 +76,9 @@ func (p *Plan) replicatedWeights() map[string][]device.Tensor {
 	for _, state := range p.states {
 		switch u := state.(type) {
 		case *trainedUnit:
-			add("master weights", p.rows.end, parameters(u, u.state(p, MasterWeights), p.rows.end)...)
+			add("master weights", u.rows.end, parameters(u, u.state(p, MasterWeights), u.rows.end)...)
 			if u.copies != 0 {
-				add("compute weights", p.rows.params, parameters(u, u.shard(p), p.rows.params)...)
+				add("compute weights", u.rows.params, parameters(u, u.shard(p), u.rows.params)...)
 			}
 		case *frozenUnit:
 			var tensors []device.Tensor

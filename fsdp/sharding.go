@@ -1,6 +1,7 @@
 package fsdp
 
 import (
+	"cmp"
 	"fmt"
 	"strconv"
 	"strings"
@@ -11,8 +12,8 @@ import (
 // Sharding is the configuration section that controls how training is sharded over ranks. Except
 // for ReduceDType and Compress, it affects results only through summation order.
 type Sharding struct {
-	Mesh                string `yaml:"mesh" default:"" help:"Device mesh as AxB: A groups across nodes, each of B ranks within a node, such as 2x4. Empty uses nodes x ranks per node."`
-	Strategy            string `yaml:"strategy" default:"full_shard" enum:"auto,no_shard,shard_optimizer,shard_grad_op,full_shard,hybrid_shard,hybrid_full_shard" help:"Sharding strategy: no_shard is DDP, shard_optimizer ZeRO-1, shard_grad_op ZeRO-2 and full_shard FSDP (ZeRO-3). hybrid_shard (HSDP) shards within a node and replicates across nodes; hybrid_full_shard also shards optimizer state across nodes. auto picks the fastest that fits, along with train.micro_batch, train.recompute (with recompute_blocks, keep_attention_blocks and offload_activations), reshard_after_forward, keep_gathered, reduce_each_micro_batch, prefetch and, on GPUs, offload and mesh, unless those keys are set."`
+	Mesh                string `yaml:"mesh" default:"" help:"Device mesh as AxB: A groups across nodes, each of B ranks within a node, such as 2x4. Empty uses nodes x ranks per node, or 1 x ranks with strategy: pipeline, where B is the number of stages."`
+	Strategy            string `yaml:"strategy" default:"full_shard" enum:"auto,no_shard,shard_optimizer,shard_grad_op,full_shard,hybrid_shard,hybrid_full_shard,pipeline" help:"Sharding strategy: no_shard is DDP, shard_optimizer ZeRO-1, shard_grad_op ZeRO-2 and full_shard FSDP (ZeRO-3). hybrid_shard (HSDP) shards within a node and replicates across nodes; hybrid_full_shard also shards optimizer state across nodes. pipeline gives each rank whole blocks and sends activations instead of weights, which suits small steps on slow links. auto picks the fastest that fits, along with train.micro_batch, train.recompute (with recompute_blocks, keep_attention_blocks and offload_activations), reshard_after_forward, keep_gathered, reduce_each_micro_batch, prefetch and, on GPUs, offload and mesh, unless those keys are set."`
 	ReshardAfterForward bool   `yaml:"reshard_after_forward" default:"true" help:"Free unsharded weights after the forward pass and all-gather them again for the backward pass."`
 	Prefetch            int    `yaml:"prefetch" default:"1" min:"0" help:"Number of FSDP units (a transformer block, the embedding or the head) to all-gather ahead of use. With overlap: full, the forward pass may gather more into idle memory."`
 	Offload             string `yaml:"offload" default:"none" enum:"none,optimizer,parameters,all" help:"CPU offload: keep master weights and optimizer state (optimizer), compute weights (parameters) or both (all) in host memory. Only useful on GPUs."`
@@ -66,7 +67,7 @@ func (s Sharding) Over(ranks int, o *Options) error {
 	if s.ReduceDType == "bf16" {
 		o.ReduceType = device.BF16
 	}
-	return o.CheckCompression()
+	return cmp.Or(o.CheckPipeline(), o.CheckCompression())
 }
 
 // leanestStrategy returns the strategy that needs the least memory and supports o.Compress.

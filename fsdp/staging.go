@@ -34,6 +34,9 @@ func (p *Plan) exchange(name string, kind Kind, fields ...field) []device.Tensor
 		f.at = device.Tensor{Off: align(bytes), Type: f.typ, Len: int64(f.n)}
 		bytes = f.at.Off + f.at.Bytes()
 	}
+	if p.usesRing() && kind == Inputs {
+		bytes = align(bytes) // the fields stay aligned in ringBuilder.gatherInputs
+	}
 	buf := p.buffer(name, kind, bytes)
 	b := &p.Buffers[buf-1]
 	b.Lasts, b.fields = true, fields

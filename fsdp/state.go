@@ -51,6 +51,9 @@ func (e *Engine) Exclusive(param string) (first, n int) {
 	if p.isFrozen(s.Unit) {
 		return 0, 0
 	}
+	if p.hasOwner(s.Unit) {
+		return e.Owned(param)
+	}
 	return s.within(extent{start, start + size})
 }
 

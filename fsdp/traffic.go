@@ -11,7 +11,7 @@ import (
 
 // Traffic totals the collectives of one kind along one mesh axis in an optimizer step.
 type Traffic struct {
-	Kind  string // "AllGather", "ReduceScatter", "AllReduce", "AllToAll"
+	Kind  string // "AllGather", "ReduceScatter", "AllReduce", "AllToAll", "Shift"
 	Axis  Axis
 	Count int
 	Bytes int64 // received by each rank from its peers
@@ -43,8 +43,12 @@ func (p *Plan) Traffic(microBatches int) []Traffic {
 }
 
 // bytesReceived returns the bytes that a rank reads from its n−1 peers in a collective: one shard
-// from each, and twice that in an all-reduce, which reduces and then gathers.
+// from each, and twice that in an all-reduce, which reduces and then gathers. A shift receives one
+// full tensor.
 func bytesReceived(op collective.Op, n int) int64 {
+	if shift, ok := op.(*collective.Shift); ok {
+		return shift.Out.Bytes()
+	}
 	for _, o := range device.Operands(op) {
 		if o.Name == "Data" {
 			bytes := o.T.Bytes() / int64(n) * int64(n-1)

@@ -5,29 +5,33 @@ import "github.com/gofsdp/gofsdp/device"
 // trainedUnit is the unitState of parameters that the optimizer updates.
 type trainedUnit struct {
 	Unit
-	index int // in Plan.Units
+	index int      // in Plan.Units
+	rows  strategy // its placements
 
-	master, m, v              device.Buf    // placed as Plan.rows.end
+	master, m, v              device.Buf    // placed as rows.end
 	snapshot, computeSnapshot device.Buf    // like master, in host memory
 	copies                    device.Buf    // the compute weights, placed as rows.params; 0 if the master weights compute
 	gradient                  device.Buf    // placed as rows.between
-	whole                     device.Buf    // where Plan.Whole gathers to
 	pending                   device.Tensor // the weight delta that Update leaves to the next program
 }
 
 // addTrainedUnits adds the state of the units that have none yet. out is their offload setting.
 func (p *Plan) addTrainedUnits(out Offload) {
-	computes := p.rows.params != p.rows.end || p.Type != device.F32 && (!p.rows.params.has(sharded) || p.Optimizer.Stochastic)
-	// Where only one of two is offloaded, or what is gathered is smaller than the
-	// master weights, they are two buffers.
-	if out.optimizer() != out.parameters() || p.Type != device.F32 && out.parameters() {
-		computes = true
-	}
 	for i := len(p.states); i < len(p.Units); i++ {
-		u := &trainedUnit{Unit: p.Units[i], index: i}
-		u.master = p.offload(out.optimizer(), p.keep(u.Name+" weights", Parameters, device.F32, p.held(u.Len, p.rows.end).len()))
+		if p.isRemote(i) {
+			p.states = append(p.states, remoteUnit{})
+			continue
+		}
+		u := &trainedUnit{Unit: p.Units[i], index: i, rows: p.rowsOf(i)}
+		computes := u.rows.params != u.rows.end || p.Type != device.F32 && (!u.rows.params.has(sharded) || p.Optimizer.Stochastic)
+		// Where only one of two is offloaded, or what is gathered is smaller than the
+		// master weights, they are two buffers.
+		if out.optimizer() != out.parameters() || p.Type != device.F32 && out.parameters() {
+			computes = true
+		}
+		u.master = p.offload(out.optimizer(), p.keep(u.Name+" weights", Parameters, device.F32, p.held(u.Len, u.rows.end).len()))
 		if computes {
-			u.copies = p.offload(out.parameters(), p.keep(u.Name+" compute weights", ComputeCopy, p.Type, p.held(u.Len, p.rows.params).len()))
+			u.copies = p.offload(out.parameters(), p.keep(u.Name+" compute weights", ComputeCopy, p.Type, p.held(u.Len, u.rows.params).len()))
 		}
 		p.states, p.trained = append(p.states, u), append(p.trained, u)
 	}
@@ -35,11 +39,11 @@ func (p *Plan) addTrainedUnits(out Offload) {
 		return
 	}
 	for _, u := range p.trained {
-		n := p.held(u.Len, p.rows.end).len()
-		if bits := p.deltaBits(); bits > 0 && p.weightsAfterUpdate(u.index) != p.rows.params {
+		n := p.held(u.Len, u.rows.end).len()
+		if bits := p.deltaBits(); bits > 0 && p.weightsAfterUpdate(u.index) != u.rows.params {
 			u.pending = p.keep(u.Name+" pending delta", ComputeCopy, device.I32, device.QuantizedLen(n, bits))
 		}
-		u.gradient = p.keep(u.Name+" gradient", Gradients, device.F32, p.held(u.Len, p.rows.between).len()).Buf
+		u.gradient = p.keep(u.Name+" gradient", Gradients, device.F32, p.held(u.Len, u.rows.between).len()).Buf
 		p.Buffers[u.gradient-1].Lasts = p.accumulates()
 		u.m = p.offload(out.optimizer(), p.keep(u.Name+" first moment", Moments, device.F32, n))
 		u.v = p.offload(out.optimizer(), p.keep(u.Name+" second moment", Moments, device.F32, n))
@@ -54,7 +58,7 @@ func (p *Plan) addTrainedUnits(out Offload) {
 
 // state returns this rank's shard of any State but ComputeWeights.
 func (u *trainedUnit) state(p *Plan, s State) device.Tensor {
-	return p.flat([numStates]device.Buf{u.master, u.m, u.v, 0, u.snapshot, u.computeSnapshot}[s], device.F32, 0, p.held(u.Len, p.rows.end).len())
+	return p.flat([numStates]device.Buf{u.master, u.m, u.v, 0, u.snapshot, u.computeSnapshot}[s], device.F32, 0, p.held(u.Len, u.rows.end).len())
 }
 
 // shard returns this rank's shard of the compute weights.
@@ -62,20 +66,20 @@ func (u *trainedUnit) shard(p *Plan) device.Tensor {
 	if u.copies == 0 {
 		return u.state(p, MasterWeights)
 	}
-	return p.copied(u.index, p.held(u.Len, p.rows.params))
+	return p.copied(u.index, p.held(u.Len, u.rows.params))
 }
 
 func (u *trainedUnit) shards(p *Plan) []device.Tensor { return []device.Tensor{u.shard(p)} }
 
 func (u *trainedUnit) inPlace(p *Plan) bool {
-	return !p.rows.params.has(sharded) && !p.offloaded(u.shard(p))
+	return !u.rows.params.has(sharded) && !p.offloaded(u.shard(p))
 }
 
 func (u *trainedUnit) gather(b *builder) {
 	defer b.prefetching()()
 	b.gatherStale()
 	if p := b.plan; !u.inPlace(p) && b.weights[u.index] == nil {
-		b.weights[u.index] = []device.Tensor{b.unshard(u.shard(p), p.Type, u.Len, p.rows.params)}
+		b.weights[u.index] = []device.Tensor{b.unshard(u.shard(p), p.Type, u.Len, u.rows.params)}
 	}
 }
 
@@ -86,18 +90,18 @@ func (u *trainedUnit) locate(s Slot, vectors []device.Tensor) []device.Tensor {
 func (u *trainedUnit) weight(b *builder, s Slot) device.Tensor { return u.locate(s, b.vectors(s))[0] }
 
 func (u *trainedUnit) grad(b *builder, s Slot) (device.Tensor, bool) {
-	add := b.written[s.Name] || b.add && !b.plan.rows.between.has(sharded)
+	add := b.written[s.Name] || b.add && !u.rows.between.has(sharded)
 	b.written[s.Name] = true
 	return b.plan.flat(b.gradient(u.index), device.F32, s.Off, s.Len()), add
 }
 
 func (u *trainedUnit) owned(p *Plan, s Slot) (first, n int) {
-	return s.within(p.held(u.Len, p.rows.end))
+	return s.within(p.held(u.Len, u.rows.end))
 }
 
 // forwardAccess requires every parameter if the weights are replicated, and otherwise the whole shard.
 func (u *trainedUnit) forwardAccess(p *Plan) (reads, mayWrite []span) {
-	if p.rows.params.has(sharded) {
+	if u.rows.params.has(sharded) {
 		return []span{p.span(u.shard(p))}, nil
 	}
 	return u.paramSpans(p, u.shard(p)), nil

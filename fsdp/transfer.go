@@ -19,13 +19,16 @@ func (e *Engine) owned(state State, param string, first, count int) device.Tenso
 	p := e.Plan
 	e.mustOwn(param, first, count)
 	s := p.slot(param)
+	if p.isRemote(s.Unit) {
+		return device.Tensor{Type: device.F32} // count is 0
+	}
 	if p.isFrozen(s.Unit) {
 		panic("fsdp: " + param + " is frozen and has no master weights or moments")
 	}
 	u := p.trainedUnit(s.Unit)
-	shard, placed := u.shard(p), p.rows.params
+	shard, placed := u.shard(p), u.rows.params
 	if state != ComputeWeights {
-		shard, placed = u.state(p, state), p.rows.end
+		shard, placed = u.state(p, state), u.rows.end
 	}
 	return p.flat(shard.Buf, shard.Type, s.Off+first-p.held(u.Len, placed).from, count)
 }
@@ -66,10 +69,12 @@ func (e *Engine) Whole(unit int) error {
 // gives each parameter's offset in it. The vector is valid only until the engine runs another
 // program.
 func (e *Engine) ReadWhole(first int, dst []float32) error {
-	p, u := e.Plan, e.Plan.trainedUnit(e.gathered)
-	buf := u.master
+	p, u := e.Plan, e.Plan.Units[e.gathered]
+	var buf device.Buf
 	if len(p.Whole) > 0 {
-		buf = u.whole
+		buf = p.unsharded[e.gathered]
+	} else {
+		buf = p.trainedUnit(e.gathered).master
 	}
 	if err := e.read(p.flat(buf, device.F32, first, len(dst)), dst); err != nil {
 		return fmt.Errorf("fsdp: reading %s: %w", u.Name, err)

@@ -2,7 +2,7 @@ package fsdp
 
 import "github.com/gofsdp/gofsdp/device"
 
-// unitState is how a rank holds a unit from step to step: as a trainedUnit or as a frozenUnit.
+// unitState is how a rank holds a unit from step to step: as a trainedUnit, frozenUnit or remoteUnit.
 // The compute weights are one or more flat vectors, which are sharded and gathered in the same way.
 type unitState interface {
 	// shards returns this rank's persistent shard of each vector.
@@ -25,12 +25,9 @@ type unitState interface {
 }
 
 // isFrozen reports whether a unit lacks master weights, a gradient and moments.
-func (p *Plan) isFrozen(unit int) bool {
-	_, frozen := p.states[unit].(*frozenUnit)
-	return frozen
-}
+func (p *Plan) isFrozen(unit int) bool { return p.Adapter != nil && unit < len(p.Units)-1 }
 
-// trainedUnit returns the state of a unit that is not frozen.
+// trainedUnit returns the state of a unit that is neither frozen nor remote.
 func (p *Plan) trainedUnit(unit int) *trainedUnit { return p.states[unit].(*trainedUnit) }
 
 // vectors returns the unsharded compute weights of a parameter's unit.

@@ -45,7 +45,7 @@ type spread struct {
 	Ranks    *int    `placeholder:"N" help:"World size: the number of training processes, one per GPU (scaling.num_workers)."`
 	Nodes    *int    `placeholder:"N" help:"Number of nodes (scaling.nodes)."`
 	Mesh     *string `placeholder:"AxB" help:"Device mesh, across nodes x within a node, such as 2x4 (scaling.sharding.mesh)."`
-	Strategy *string `placeholder:"NAME" help:"Sharding strategy: auto, no_shard, shard_optimizer, shard_grad_op, full_shard, hybrid_shard or hybrid_full_shard (scaling.sharding.strategy)."`
+	Strategy *string `placeholder:"NAME" help:"Sharding strategy: auto, no_shard, shard_optimizer, shard_grad_op, full_shard, hybrid_shard, hybrid_full_shard or pipeline (scaling.sharding.strategy)."`
 }
 
 // assignment is what a flag sets.

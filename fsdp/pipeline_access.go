@@ -1,0 +1,60 @@
+package fsdp
+
+import "slices"
+
+// ringAccess adapts the verifier's rules for prog to one stage of a ring.
+func (p *Plan) ringAccess(prog *Program, d accessRules) accessRules {
+	micro := p.isMicroBatch(prog)
+	skipped := map[span]bool{}
+	if !p.stageAttends() {
+		skipped[p.span(p.in.Cos)], skipped[p.span(p.in.Sin)] = true, true
+	}
+	for _, s := range p.remoteAdapters() {
+		weights := p.trainedUnit(s.Unit).shard(p)
+		skipped[p.span(weights.Slice(int64(s.Off), int64(s.Len())))] = true
+		if micro && prog != &p.Micro[0] {
+			skipped[p.span(p.gradient(s.Unit, extent{s.Off, s.Off + s.Len()}))] = true
+		}
+	}
+	switch u := p.trained[0]; {
+	case prog == &p.Micro[0] && p.Adapter != nil: // one Fill zeroes several adapters
+		d.mayWrite = append(d.mayWrite, p.Buffers[u.gradient-1].span())
+	case micro && p.embeddingStaysSharded():
+		for _, s := range append(u.paramSpans(p, u.shard(p)), u.staleSpans(p)...) {
+			skipped[s] = true
+		}
+	case prog == &p.Update && p.chunksHead():
+		first, _ := p.headGathers()
+		d.writes = append(d.writes, p.remoteHeadSpans(first)...)
+	}
+	isSkipped := func(s span) bool { return skipped[s] }
+	if d.reads = slices.DeleteFunc(d.reads, isSkipped); micro {
+		d.writes = slices.DeleteFunc(d.writes, isSkipped)
+	}
+	return d
+}
+
+// isMicroBatch reports whether prog has a backward pass.
+func (p *Plan) isMicroBatch(prog *Program) bool {
+	return prog == &p.Micro[0] || prog == &p.Micro[1] || prog == &p.LastMicro
+}
+
+// stageAttends reports whether any of this stage's blocks has attention, and so reads the rotary tables.
+func (p *Plan) stageAttends() bool {
+	for l := p.stage(); l < p.Model.Layers; l += p.stages() {
+		if p.Model.Sublayers(l)[0].CacheWidth > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// remoteHeadSpans returns the range e of every other stage's shard of the head's compute weights.
+func (p *Plan) remoteHeadSpans(e extent) (list []span) {
+	for stage := range p.stages() {
+		if stage != p.stage() {
+			list = append(list, p.span(p.inShard(p.trainedUnit(p.Model.HeadUnit()).shard(p), stage, e)))
+		}
+	}
+	return list
+}

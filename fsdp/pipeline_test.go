@@ -1,0 +1,142 @@
+package fsdp
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
+	"github.com/gofsdp/gofsdp/model"
+)
+
+// withLayers returns c with that many blocks. A hybrid model repeats its pattern.
+func withLayers(c model.Config, layers int) model.Config {
+	if c.Layers = layers; c.DeltaNet.Pattern != "" {
+		c.DeltaNet.Pattern = strings.Repeat(c.DeltaNet.Pattern, layers)[:layers]
+	}
+	return c
+}
+
+// pipelineOptions returns an overlapped pipeline whose vocabulary is large enough for shardsLookup.
+func pipelineOptions(c model.Config, stages, layers int) Options {
+	o := Options{Model: withLayers(c, layers), Seqs: 1, SeqLen: 12, Mesh: Mesh{1, stages}, Strategy: Pipeline, Overlap: true, Prefetch: 1, MicroBatches: 1}
+	o.Model.Vocab = 4*stages*o.SeqLen + 3
+	return o
+}
+
+// onOneRank returns o for a single rank and any number of micro-batches.
+func onOneRank(o Options) Options {
+	o.Mesh, o.Strategy, o.Overlap, o.MicroBatches = Mesh{}, "", false, 0
+	return o
+}
+
+// randomPipeline returns a pipeline with random features. Consecutive seeds cover every model
+// family with and without adapters.
+func randomPipeline(seed, stages int) (Options, *rand.Rand) {
+	r := rand.New(rand.NewPCG(uint64(seed), uint64(stages)))
+	coin := func() bool { return r.IntN(2) == 0 }
+	qwen3, llama := small(false), small(false)
+	qwen3.Family, qwen3.QKVBias, qwen3.QKNorm, llama.Family, llama.QKVBias = "qwen3", false, true, "llama", false
+	c := []model.Config{small(false), qwen3, llama, hybrid("DA", false), mixture(false), mixture(true)}[seed/2%6]
+	c.Tied, c.InitStd = coin(), 0.1
+	o := pipelineOptions(c, stages, stages+r.IntN(4))
+	o.Seqs, o.SeqLen, o.HeadRows, o.MicroBatches = 1+r.IntN(2), 20+r.IntN(5), 7*r.IntN(3), 1+r.IntN(3)
+	o.Model.Vocab = 61 + min(r.IntN(3), 1)*4*stages*o.Seqs*o.SeqLen
+	o.Recompute, o.RecomputeBlocks, o.KeepAttention = recomputations[r.IntN(3)], r.IntN(3), r.IntN(3)
+	o.Overlap, o.Prefetch, o.LateReduce, o.KeepWeights = r.IntN(4) > 0, r.IntN(3), coin(), coin()
+	o.SharePrefixes, o.RowWeights, o.Snapshot, o.GPU, o.Eval = true, coin(), coin(), coin(), true
+	if coin() {
+		o.Offload = OffloadOptimizer
+	}
+	if seed%2 == 1 {
+		if o.Adapter = randomAdapter(r, o.Model); stages < 4 {
+			o.Mesh.Across = 1 + r.IntN(2)
+		}
+	}
+	return o, r
+}
+
+// stagePlans returns the training plan of every stage.
+func stagePlans(t *testing.T, o Options) (plans []*Plan) {
+	t.Helper()
+	for o.Rank = range o.stages() {
+		plans = append(plans, mustPlan(t, toTrain(o)))
+	}
+	return plans
+}
+
+// checkPipelineStep compares a step on prefix trees with one CPU rank's, and returns both.
+func checkPipelineStep(t *testing.T, r *rand.Rand, o Options, setup rankSetup) (got, want stepResult) {
+	t.Helper()
+	o.SharePrefixes = true
+	var f forest
+	for range o.Mesh.Size() * o.Seqs * o.MicroBatches {
+		f.add(randomExamples(r, o.SeqLen, o.Model.Vocab), o.SeqLen, true)
+	}
+	weights := initialWeights(o)
+	got, want = runStep(t, o, setup, weights, f.Batch), runStep(t, onOneRank(o), nil, weights, f.Batch)
+	got.check(t, want.losses, want.grads)
+	return got, want
+}
+
+func TestPipelineStepMatchesSingleRank(t *testing.T) {
+	for _, stages := range []int{2, 3, 8} {
+		for seed := range 12 {
+			if testing.Short() && (stages == 8 || seed%3 != stages%3) {
+				continue
+			}
+			t.Run(fmt.Sprintf("%d stages, seed %d", stages, seed), func(t *testing.T) {
+				o, r := randomPipeline(seed, stages)
+				got, want := checkPipelineStep(t, r, o, nil)
+				if !slices.Equal(got.losses, want.losses) || !slices.Equal(got.evaluated, want.evaluated) {
+					t.Error("the losses are not bitwise equal to one rank's")
+				}
+			})
+		}
+	}
+}
+
+func TestRandomPipelinePlansPassVerifier(t *testing.T) {
+	testtier.Long(t)
+	for seed := 12; seed < 84; seed++ {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			o, r := randomPipeline(seed, 2+seed/12%3)
+			types := []device.DType{device.F32, device.BF16}
+			o.Type, o.ReduceType = types[r.IntN(2)], types[r.IntN(2)]
+			stagePlans(t, o)
+			if _, err := Sketch(toTrain(o)); err != nil {
+				t.Error(err)
+			}
+			o.Rank = 1
+			mustPlan(t, o) // evaluation only
+		})
+	}
+}
+
+// Every step is clipped, so a norm that missed another stage's blocks would show.
+func TestPipelineTrainingMatchesSingleRank(t *testing.T) {
+	for i, c := range []struct{ stages, layers int }{{2, 2}, {2, 3}, {3, 4}, {8, 9}} {
+		for k, kind := range []string{"tied", "untied", "LoRA", "NF4"} {
+			if testing.Short() && c.layers != 3 {
+				continue
+			}
+			t.Run(fmt.Sprintf("%d blocks on %d stages, %s", c.layers, c.stages, kind), func(t *testing.T) {
+				o := pipelineOptions(small(k%2 == 0), c.stages, c.layers)
+				o.MicroBatches, o.LateReduce, o.Overlap = []int{2, 3, 2, 1}[i], i == 2, i > 0
+				if k >= 2 {
+					o.Adapter = everyFeature(o.Model, kind == "NF4")
+				}
+				steps, sequences := 3, c.stages*o.MicroBatches
+				got, want := trained(t, o, steps, sequences, nil), trained(t, onOneRank(o), steps, sequences, nil)
+				if near(t, "pipeline", got, want); slices.Min(want.norms) <= 0.5 {
+					t.Errorf("the norms %v are not all clipped", want.norms)
+				}
+				o.Offload, o.Recompute = OffloadOptimizer, RecomputeBlock
+				same(t, "with offload and recomputation", trained(t, o, steps, sequences, withDiscreteMemory(inProcess(o.Mesh))), got)
+			})
+		}
+	}
+}

@@ -1,0 +1,198 @@
+package fsdp
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/collective"
+	"github.com/gofsdp/gofsdp/device"
+)
+
+// verifyRing checks what verify cannot see in one stage's plan. Rank 0 does so for the whole ring.
+func (p *Plan) verifyRing() error {
+	if !p.usesRing() || p.Rank != 0 {
+		return nil
+	}
+	plans, o := []*Plan{p}, p.Options
+	for o.Rank = 1; o.Rank < p.stages(); o.Rank++ {
+		peer, err := emitPlan(o, false)
+		if err != nil {
+			return err
+		}
+		plans = append(plans, peer)
+	}
+	return verifyStages(plans)
+}
+
+// verifyStages checks that all stages run the same collectives, and the route of every micro-batch.
+func verifyStages(plans []*Plan) error {
+	want := plans[0].collectiveSequence()
+	for stage, p := range plans[1:] {
+		for i, got := range p.collectiveSequence() {
+			if got != want[i] {
+				return fmt.Errorf("fsdp: stage %d has %s where stage 0 has %s", 1+stage, got, want[i])
+			}
+		}
+	}
+	for k, prog := range plans[0].Programs() {
+		if slices.ContainsFunc(prog.Steps, func(s Step) bool { return s.Cut == shiftCut }) {
+			if err := verifyRoutes(plans, k); err != nil {
+				return fmt.Errorf("fsdp: program %s: %w", prog.Name, err)
+			}
+		}
+	}
+	return nil
+}
+
+// collectiveSequence describes the plan's programs and collectives in order, and ends with a sentinel.
+func (p *Plan) collectiveSequence() (list []string) {
+	for _, prog := range p.Programs() {
+		list = append(list, "the program "+prog.Name)
+		for _, s := range prog.Steps {
+			op, ok := s.Op.(collective.Op)
+			if !ok {
+				continue
+			}
+			t := device.Operands(op)[0].T
+			text := fmt.Sprintf("the %s (%v, %d x %v)", collectiveName(op), s.Axis, t.Len, t.Type)
+			if shift, ok := op.(*collective.Shift); ok {
+				text += fmt.Sprintf(" by %d", shift.By)
+			}
+			list = append(list, text)
+		}
+	}
+	return append(list, "the end of its plan")
+}
+
+// routeLabel says from which micro-batch an activation derives, and how far along its route. With L
+// blocks, stop 0 is the lookup, 1 to L are the blocks, L+1 is the head, and the backward pass returns
+// through the blocks to the lookup at 2L+2.
+type routeLabel struct {
+	home, stop int  // stop is −1 for the gathered inputs, which any block may read
+	sent       bool // it has left the stage of that stop
+}
+
+// routeTracer propagates routeLabels through one stage's program.
+type routeTracer struct {
+	plan    *Plan
+	steps   []Step // not yet traced
+	labels  map[device.Buf]routeLabel
+	inputs  *collective.AllGather // of ringBuilder.gatherInputs
+	reached []int                 // by home: the furthest stop on any stage
+}
+
+// verifyRoutes traces program k of all stages in lockstep, using only its data flow. Each micro-batch
+// must make all stops of its route in order, and no operation may mix two micro-batches.
+func verifyRoutes(plans []*Plan, k int) error {
+	n := len(plans)
+	tracers, reached := make([]routeTracer, n), make([]int, n)
+	for stage, p := range plans {
+		tracers[stage] = routeTracer{plan: p, steps: p.Programs()[k].Steps, labels: map[device.Buf]routeLabel{}, reached: reached}
+	}
+	for shifts := make([]*collective.Shift, n); ; {
+		for stage := range tracers {
+			var err error
+			if shifts[stage], err = tracers[stage].traceTick(); err != nil {
+				return fmt.Errorf("stage %d, %w", stage, err)
+			}
+		}
+		if shifts[0] == nil {
+			break
+		}
+		for stage, shift := range shifts {
+			label, ok := tracers[stage].labels[shift.Data.Buf]
+			if !ok {
+				return fmt.Errorf("stage %d sends no micro-batch in the %s", stage, collectiveName(shift))
+			}
+			to := (stage + n + shift.By) % n
+			tracers[to].labels[shifts[to].Out.Buf] = routeLabel{label.home, label.stop, true}
+		}
+	}
+	last := plans[0].lastStop(plans[0].Programs()[k])
+	if home := slices.IndexFunc(reached, func(stop int) bool { return stop != last }); home >= 0 {
+		return fmt.Errorf("the micro-batch of stage %d makes %d of its %d stops", home, reached[home]+1, last+1)
+	}
+	return nil
+}
+
+// lastStop returns the stop at which prog's routes end.
+func (p *Plan) lastStop(prog *Program) int {
+	switch head := p.Model.Layers + 1; {
+	case !p.isMicroBatch(prog):
+		return head
+	case p.Adapter == nil || len(p.Adapter.EmbedRows) > 0:
+		return 2 * head
+	default:
+		return 2*head - 1 - p.firstTrainedBlock()
+	}
+}
+
+// traceTick traces the steps up to the next shift, and returns it, or nil at the program's end.
+func (t *routeTracer) traceTick() (*collective.Shift, error) {
+	for len(t.steps) > 0 {
+		s := t.steps[0]
+		t.steps = t.steps[1:]
+		if shift, ok := s.Op.(*collective.Shift); ok {
+			return shift, nil
+		}
+		if gather, ok := s.Op.(*collective.AllGather); ok && s.Cut == batchCut {
+			t.inputs = gather
+		} else if s.Cut == loadsCut { // it carries all micro-batches' counts
+			continue
+		} else if err := t.trace(s); err != nil {
+			return nil, fmt.Errorf("%s, %s: %w", t.plan.Units[s.Unit].Name, s.Cut, err)
+		}
+	}
+	return nil, nil
+}
+
+// trace checks the labels of a step's inputs, and labels its outputs.
+func (t *routeTracer) trace(s Step) error {
+	var label routeLabel
+	operands, found := device.Operands(s.Op), false
+	for _, o := range operands {
+		switch in, ok := t.labelOf(*o.T); {
+		case !ok || o.Access&device.Read == 0:
+		case found && in.home != label.home:
+			return fmt.Errorf("it mixes the micro-batches of stages %d and %d", label.home, in.home)
+		case !found || in.stop > label.stop || in.stop == label.stop && in.sent:
+			label, found = in, true
+		}
+	}
+	if !found {
+		return nil
+	}
+	if label.stop >= 0 && (label.sent || !t.isStop(s, label)) {
+		if label = (routeLabel{home: label.home, stop: label.stop + 1}); !t.isStop(s, label) {
+			return fmt.Errorf("it is not the next stop, %d, of the micro-batch of stage %d", label.stop, label.home)
+		}
+	}
+	t.reached[label.home] = max(t.reached[label.home], label.stop)
+	for _, o := range operands {
+		if o.Access&device.Write != 0 && t.plan.Buffers[o.T.Buf-1].Kind == Activations {
+			t.labels[o.T.Buf] = label
+		}
+	}
+	return nil
+}
+
+// labelOf returns a tensor's label, unless it belongs to no micro-batch.
+func (t *routeTracer) labelOf(x device.Tensor) (routeLabel, bool) {
+	if t.inputs != nil && x.Buf == t.inputs.Data.Buf {
+		return routeLabel{home: int(x.Off / t.inputs.Own.Bytes()), stop: -1}, true
+	}
+	if t.plan.Buffers[x.Buf-1].Kind == Inputs {
+		return routeLabel{home: t.plan.stage()}, true
+	}
+	label, ok := t.labels[x.Buf]
+	return label, ok
+}
+
+// isStop reports whether a step of this stage belongs to the label's stop.
+func (t *routeTracer) isStop(s Step, label routeLabel) bool {
+	p := t.plan
+	if unit := min(label.stop, 2*p.Model.Layers+2-label.stop); p.hasOwner(unit) {
+		return s.Unit == unit
+	}
+	return !p.hasOwner(s.Unit) && label.home == p.stage()
+}
