@@ -4,7 +4,6 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
@@ -54,11 +53,7 @@ func (r *registeredRank) derive(ctx context.Context, work train.Work, memory aut
 	if err != nil {
 		return nil, err
 	}
-	choice, err := stepsize.Read(ctx, problem, omitted, local, func(format string, args ...any) {
-		if strings.Contains(format, "MB/s") { // only progress: prepareNode logs the rest, for the chosen length
-			r.logf(format, args...)
-		}
-	})
+	choice, err := stepsize.Read(ctx, problem, omitted, local, r.logf)
 	if err != nil {
 		return nil, err
 	}
@@ -75,9 +70,13 @@ func (r *rank) keptValues() stepsize.Values {
 	resized := changeAllowed(r.cfg, stepsize.BatchKey) || slices.ContainsFunc(changesSince(new(kept.Apply(*r.cfg)), saved), func(c change) bool {
 		return c.key == stepsize.Key || c.key == stepsize.LengthKey
 	})
+	stale := stepsize.Check(kept.Apply(*r.cfg)) != nil
 	maps.DeleteFunc(kept, func(key, _ string) bool {
 		if key == stepsize.BatchKey || key == stepsize.LengthKey {
 			return resized
+		}
+		if !trainingKey.MatchString(key) { // the interval and the patience must suit the written keys
+			return stale
 		}
 		return changeAllowed(r.cfg, key)
 	})

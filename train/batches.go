@@ -127,7 +127,11 @@ func (r *Run) reportSteps(log func(string, ...any)) {
 	if epochs := (enough*s.Batch + set.Packs() - 1) / set.Packs(); epochs <= maxEpochs {
 		fix = fmt.Sprintf("set train.epochs to %d for at least %d steps", epochs, enough)
 	}
-	if s.Batch > r.Plan.Mesh.Size() {
+	if examples := s.Batch * set.Documents() / set.Packs(); s.ExamplesPerStep > 1 && 4*examples <= 5*s.ExamplesPerStep {
+		fix = "lower train.examples_per_step, or " + fix
+	} else if s.ExamplesPerStep > 0 && s.Batch > 1 && s.Batch == r.Plan.Mesh.Size() {
+		fix = "use fewer ranks, or " + fix
+	} else if s.Batch > r.Plan.Mesh.Size() {
 		fix = "lower train.batch, or " + fix
 	} else if set.HasExamples() && 2*slices.Max(slices.Collect(set.Lengths())) <= int64(set.Length()) {
 		fix = "lower data.sequence_length, or " + fix

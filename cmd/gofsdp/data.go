@@ -12,6 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/remote/hub"
 	"github.com/gofsdp/gofsdp/internal/remote/store"
@@ -60,13 +61,14 @@ type inspectCommand struct {
 
 // Run prepares the data without loading the model's weights.
 func (c *inspectCommand) Run(a *app) error {
-	cfg, _, err := c.load(a)
+	cfg, b, err := c.load(a)
 	if err != nil {
 		return err
 	}
 	if cfg.Data, err = cfg.Train.DataSettings(cfg.Data); err != nil {
 		return exit.User(err)
 	}
+	written := *cfg
 	task := data.TaskRows{Path: cfg.Train.Task.Path, Prompt: cfg.Train.Task.Prompt, Answer: cfg.Train.Task.Answer}
 	if err := fetch.Data(a.ctx, &cfg.Data, &task.Path, a.notef); err != nil {
 		return err
@@ -79,11 +81,18 @@ func (c *inspectCommand) Run(a *app) error {
 		return exit.User(err)
 	}
 	log := func(format string, args ...any) { a.printf("%s\n", text.Safef(format, args...)) }
+	cfg.Train.Task.Path = task.Path
+	choice, err := stepsize.Preview(a.ctx, written, b.Sources(), *cfg, log)
+	if err != nil {
+		return cmp.Or(a.ctx.Err(), exit.User(err))
+	}
+	if *cfg = choice.Values.Apply(*cfg); choice.Values != nil {
+		log("on %s with enough memory, examples_per_step chooses %v", text.Count(cfg.Scaling.Workers, "rank"), choice)
+	}
 	d, err := data.Open(a.ctx, cfg.Data.ForRecurrentModel(src.Config.Recurrent()), data.Options{Tokenizer: tok, Vocab: src.Config.Vocab, Log: log, Task: task})
 	if err != nil {
 		return cmp.Or(a.ctx.Err(), exit.User(err))
 	}
-	cfg.Train.Task.Path = task.Path
 	rejected := train.Work{Model: cfg.Model, Data: cfg.Data, Train: cfg.Train}.CheckData(a.ctx, src, d, log)
 	return errors.Join(d.Inspect(a.out, int(c.Examples)), cmp.Or(a.ctx.Err(), exit.User(rejected)), d.Close())
 }

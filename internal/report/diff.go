@@ -106,10 +106,10 @@ func (r *run) resolveMicroBatch(value record.Value[string], defaults Defaults) r
 	batch, _ := strconv.Atoi(r.config["train.batch"])
 	seqLen, _ := strconv.Atoi(r.config["data.sequence_length"])
 	ranks := r.trainingAttempt().Ranks
-	if value != record.Known("0") || ranks < 1 || batch < ranks || seqLen < 1 {
+	if value != record.Known("0") || ranks < 1 || batch < 1 || seqLen < 1 {
 		return value
 	}
-	return record.Known(strconv.Itoa(defaults.MicroBatch(batch/ranks, seqLen)))
+	return record.Known(strconv.Itoa(defaults.MicroBatch((batch+ranks-1)/ranks, seqLen))) // a batch may be padded
 }
 
 // lookup also interprets an input's absence: an unset variable, or a configuration key

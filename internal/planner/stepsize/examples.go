@@ -27,6 +27,7 @@ type packing struct {
 	length, packs, heldOutPacks int
 	examples, targets           float64 // per sequence
 	savedPerExample             float64 // tokens, by shared prefixes
+	fill                        float64 // the share of positions that are not padding
 	padsLastStep                bool    // see train.Settings.StepsOver
 }
 
@@ -53,6 +54,7 @@ func (e *Examples) measure(d *data.Data) packing {
 	return packing{
 		length: set.Length(), packs: set.Packs(), heldOutPacks: d.HeldOut.Packs(), padsLastStep: set.SharesPrefixes(),
 		examples: examples / float64(set.Packs()), targets: float64(targets) / float64(sampled), savedPerExample: float64(set.SavedTokens()) / examples,
+		fill: float64(set.Tokens()-set.SavedTokens()) / float64(set.Packs()*set.Length()),
 	}
 }
 
@@ -83,12 +85,13 @@ func (e *Examples) longest(ctx context.Context, maxPositions int) (packing, erro
 	return e.pack(ctx, bounded(int(prefixesPerSequence*p.savedPerExample)))
 }
 
-// tolerance is the relative error in the examples per step that is not worth another sequence or search.
+// tolerance is the relative difference in examples, padding or time that is not worth another sequence or search.
 const tolerance = 0.03
 
 // nearest returns the packing, up to long, whose sequences hold closest to this many examples.
 func (e *Examples) nearest(ctx context.Context, examples float64, long packing) (packing, error) {
-	// With fewer sequences, a range of lengths gives the same number, and only the shortest wastes little.
+	// A range of lengths may give the same number of sequences, and the shortest has the least
+	// padding. With many sequences packing takes time, so a close and full one is enough.
 	const manyPacks = 200
 	short := e.shortest
 	total := long.examples * float64(long.packs)
@@ -96,8 +99,10 @@ func (e *Examples) nearest(ctx context.Context, examples float64, long packing) 
 	miss := func(p packing) float64 { return math.Abs(math.Log(p.examples / examples)) }
 	// Interpolation usually ends the search at once. Bisecting in every other round bounds it.
 	for round := 0; short.examples < examples && long.length-short.length > LengthUnit; round++ {
-		if wanted >= manyPacks && min(miss(short), miss(long)) < tolerance {
-			break
+		for _, p := range []packing{long, short} {
+			if wanted >= manyPacks && miss(p) < tolerance && p.fill > 1-tolerance {
+				return p, nil
+			}
 		}
 		share := 0.5
 		if round%2 == 0 && long.examples > examples {
@@ -114,8 +119,11 @@ func (e *Examples) nearest(ctx context.Context, examples float64, long packing) 
 			short = p
 		}
 	}
-	if miss(short) <= miss(long) {
+	switch {
+	case miss(long) < miss(short):
+		return long, nil
+	case short == e.shortest:
 		return short, nil
 	}
-	return long, nil
+	return e.nearest(ctx, short.examples, short)
 }

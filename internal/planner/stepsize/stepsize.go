@@ -8,9 +8,12 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/adapter"
 	"github.com/gofsdp/gofsdp/internal/hfcache"
 	"github.com/gofsdp/gofsdp/internal/learningrate"
@@ -25,6 +28,7 @@ type Run struct {
 	autoplan.Problem
 	Omitted    Keys
 	Pretrained bool
+	Adapter    string // the directory of the adapter that the run continues, or ""
 }
 
 // Choice is the result for a Run.
@@ -52,7 +56,8 @@ func (c Choice) Resize(v autoplan.Volume) autoplan.Volume {
 var ErrNoTokenizer = errors.New("data.tokenizer: the model has no tokenizer; give the path of a tokenizer.json, or train to make one")
 
 // Read tokenizes a run's data into the cache that the run uses, and derives the omitted keys. local
-// is p.Config with the model and all paths on this machine; the weights are not needed. log may be nil.
+// is p.Config with the model and all paths on this machine; the weights are not needed.
+// log, which may be nil, gets only progress: the other lines about the data depend on the chosen length.
 func Read(ctx context.Context, p autoplan.Problem, omitted Keys, local config.Config, log func(string, ...any)) (Choice, error) {
 	src, tok, _, err := local.Train.LoRA.OpenModel(local.Model, "fresh")
 	if err != nil {
@@ -62,7 +67,12 @@ func Read(ctx context.Context, p autoplan.Problem, omitted Keys, local config.Co
 		return Choice{}, ErrNoTokenizer
 	}
 	s, task := local.Data.ForRecurrentModel(src.Config.Recurrent()), local.Train.Task
-	d, err := data.Open(ctx, s, data.Options{Tokenizer: tok, Vocab: src.Config.Vocab, Log: log, Task: data.TaskRows{Path: task.Path, Prompt: task.Prompt, Answer: task.Answer}})
+	progress := func(format string, args ...any) {
+		if log != nil && strings.Contains(format, "MB/s") {
+			log(format, args...)
+		}
+	}
+	d, err := data.Open(ctx, s, data.Options{Tokenizer: tok, Vocab: src.Config.Vocab, Log: progress, Task: data.TaskRows{Path: task.Path, Prompt: task.Prompt, Answer: task.Answer}})
 	if err != nil {
 		return Choice{}, err
 	}
@@ -71,9 +81,19 @@ func Read(ctx context.Context, p autoplan.Problem, omitted Keys, local config.Co
 	if err != nil {
 		return Choice{}, err
 	}
-	name := p.Config.Model
-	hasWeights := src.HasWeights || store.IsURI(name) || hfcache.IsHubName(name) || adapter.Find(local.Model) != ""
-	return e.Choose(ctx, Run{p, omitted, hasWeights && local.Train.Weights != "fresh"})
+	p.Model = src.Config
+	r := Run{Problem: p, Omitted: omitted, Adapter: adapter.Find(local.Model)}
+	r.Pretrained = src.HasWeights || store.IsURI(p.Config.Model) || hfcache.IsHubName(p.Config.Model) || r.Adapter != ""
+	return e.Choose(ctx, r)
+}
+
+// Preview is Read for unlimited memory. The choice has no values if cfg omits no key.
+func Preview(ctx context.Context, cfg config.Config, sources map[string]config.Source, local config.Config, log func(string, ...any)) (Choice, error) {
+	omitted := Omitted(cfg, sources)
+	if len(omitted) == 0 {
+		return Choice{}, nil
+	}
+	return Read(ctx, autoplan.Problem{Config: cfg}, omitted, local, log)
 }
 
 // Choose derives the omitted keys of a run on these examples.
@@ -85,12 +105,14 @@ func (e *Examples) Choose(ctx context.Context, r Run) (Choice, error) {
 	cfg := s.apply(r.Config)
 	t, steps := &cfg.Train, s.steps(cfg)
 	if r.Omitted.Has(rateKey) {
-		t.LR = r.rate(steps, float64(s.batch)*s.targets)
+		if t.LR, err = r.rate(steps, float64(s.batch)*s.targets); err != nil {
+			return Choice{}, err
+		}
 	}
 	if r.Omitted.Has(warmupKey) {
 		t.Warmup = min(Warmup(steps), max(steps-t.DecaySteps, 0))
 	}
-	if r.Omitted.Has(evalKey) {
+	if r.Omitted.Has(evalKey) && (s.heldOutPacks > 0 || t.ExportBest || t.Patience > 0) {
 		t.EvalEvery = EvalEvery(steps)
 	}
 	// One sequence gives no standard error, so any noise would decide between the steps.
@@ -106,15 +128,22 @@ func Check(cfg config.Config) error {
 	return errors.Join(cfg.Train.Check()...)
 }
 
-func (r Run) rate(steps int, targetsPerStep float64) float64 {
-	if !r.Pretrained {
-		return ScratchRate(r.Model.NumParams())
+func (r Run) rate(steps int, targetsPerStep float64) (float64, error) {
+	if !r.Pretrained || r.Config.Train.Weights == "fresh" {
+		return ScratchRate(r.Model.NumParams()), nil
 	}
 	run := learningrate.Run{Parameters: r.Model.NumParams(), Steps: steps, TargetsPerStep: targetsPerStep}
 	if l := r.Config.Train.LoRA; l.Rank > 0 {
 		run.LoRAAlpha = cmp.Or(l.Alpha, float64(2*l.Rank))
 	}
-	return learningrate.Supervised(run)
+	if r.Adapter != "" {
+		folder, err := adapter.OpenFolder(r.Adapter)
+		if err != nil {
+			return 0, err
+		}
+		run.LoRAAlpha = folder.Alpha()
+	}
+	return learningrate.Supervised(run), nil
 }
 
 // shape is the sequences of a step.
@@ -162,11 +191,11 @@ func (e *Examples) chooseShape(ctx context.Context, r Run) (shape, error) {
 		if s.packing, err = e.nearest(ctx, wanted/float64(s.batch), longest); err != nil {
 			return s, err
 		}
-		if r.Memory.GPU == 0 && r.Memory.Host == 0 || s == best {
+		if r.Memory.GPU == 0 && r.Memory.Host == 0 || math.IsInf(bestSeconds, 1) && (s == best || r.fitsEasily(s)) {
 			return s, nil
 		}
-		seconds, tight, err := r.secondsPerExample(s)
-		if err != nil || seconds > bestSeconds {
+		seconds, tight, err := r.stepSeconds(s)
+		if err != nil || seconds > (1-tolerance)*bestSeconds {
 			return best, err
 		}
 		if seconds < bestSeconds {
@@ -177,9 +206,21 @@ func (e *Examples) chooseShape(ctx context.Context, r Run) (shape, error) {
 	return best, nil
 }
 
-// secondsPerExample predicts the speed of a shape; the result is +Inf if it does not fit.
-// tight reports whether memory limits that speed.
-func (r Run) secondsPerExample(s shape) (seconds float64, tight bool, _ error) {
+// fitsEasily reports whether a shape fits on GPUs, and is too short for them to gain from dividing
+// it. That saves a search, which takes seconds for a large model.
+func (r Run) fitsEasily(s shape) bool {
+	const shortSequence, safeFill = 1024, 0.85
+	r.Config = s.apply(r.Config)
+	search, err := r.Search()
+	return err == nil && r.Memory.GPU > 0 && s.length <= shortSequence && slices.ContainsFunc(search.Usable().Smallest(search.Base), func(o fsdp.Options) bool {
+		sketch, err := fsdp.Sketch(o)
+		return err == nil && search.Fill(sketch) <= safeFill
+	})
+}
+
+// stepSeconds predicts the step time of a shape; the result is +Inf if it does not fit.
+// tight reports whether memory limits its speed.
+func (r Run) stepSeconds(s shape) (seconds float64, tight bool, _ error) {
 	r.Config, r.Volume = s.apply(r.Config), nil
 	search, err := r.Search()
 	if err != nil {
@@ -191,5 +232,5 @@ func (r Run) secondsPerExample(s shape) (seconds float64, tight bool, _ error) {
 	}
 	base, chosen := &search.Base, &c.Plan.Options
 	tight = chosen.Recompute != base.Recompute || chosen.RecomputeBlocks != base.RecomputeBlocks || predict.AddsOffloading(base, chosen)
-	return c.Prediction.Step / (float64(s.batch) * s.examples), tight, nil
+	return c.Prediction.Step, tight, nil
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/hfcache"
+	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/remote/hub"
 	"github.com/gofsdp/gofsdp/internal/text"
@@ -164,7 +165,7 @@ func (s *session) readSecret(ctx context.Context, flag, name string) (*corev1.Se
 // checkData prepares the data as the ranks will, so that its errors and warnings come
 // before any node is allocated. It does nothing if an input is in the pods or in a bucket,
 // or is a Hub dataset, which may be large.
-func checkData(ctx context.Context, cfg *config.Config, out io.Writer) error {
+func checkData(ctx context.Context, cfg *config.Config, sources map[string]config.Source, out io.Writer) error {
 	w := train.Work{Model: cfg.Model, Data: cfg.Data, Train: cfg.Train}
 	paths := slices.Concat([]string{w.Model, w.Data.Tokenizer, w.Data.ChatTemplate}, w.Data.TrainingPaths(), w.Data.Validation, w.Train.Task.Path)
 	if slices.ContainsFunc(paths, func(p string) bool { return filepath.IsAbs(p) || strings.Contains(p, "://") }) {
@@ -175,6 +176,13 @@ func checkData(ctx context.Context, cfg *config.Config, out io.Writer) error {
 	if err := fetch.Data(ctx, &w.Data, &w.Train.Task.Path, nil); err != nil {
 		return cmp.Or(ctx.Err(), fmt.Errorf("%w; %s", err, skipChecksFix))
 	}
+	local := config.Config{Model: w.Model, Data: w.Data, Train: w.Train}
+	choice, err := stepsize.Preview(ctx, *cfg, sources, local, nil)
+	if err != nil {
+		return cmp.Or(ctx.Err(), exit.User(err))
+	}
+	local = choice.Values.Apply(local)
+	w.Data, w.Train = local.Data, local.Train
 	run, err := train.Check(ctx, w, train.Place{}, device.Info{}, func(format string, args ...any) {
 		if line := fmt.Sprintf(format, args...); strings.HasPrefix(line, text.WarningPrefix) {
 			fmt.Fprintln(out, line)

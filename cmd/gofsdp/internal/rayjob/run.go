@@ -219,7 +219,7 @@ func checkLocal(ctx context.Context, r Request, m *manifest, warn io.Writer) err
 	if err := request.Check(); err != nil || r.NoCheck {
 		return err
 	}
-	return checkData(ctx, r.Config, warn)
+	return checkData(ctx, r.Config, r.Binding.Sources(), warn)
 }
 
 // attach accepts an existing RayJob if it is the one that was asked for. With --retry, a

@@ -1,6 +1,7 @@
 package starter
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -18,13 +19,14 @@ func TestLongExamplesStayWhole(t *testing.T) {
 		writeFile(t, "rows.jsonl", repeatRow(row, 20))
 		c, err := New(t.Context(), Options{Model: "model", Data: []string{"rows.jsonl"}}, t.Logf)
 		must(t, err)
-		if length, reason := c.cfg.Data.SequenceLength, c.reasons["data.sequence_length"]; length != 10048 || !strings.HasPrefix(reason, "holds every example") {
+		want := map[string]int{"sft": 10016, dpo: 10048}[c.cfg.Train.Objective]
+		if length, reason := c.cfg.Data.SequenceLength, c.reasons["data.sequence_length"]; length != want || !strings.HasPrefix(reason, "holds every example") {
 			t.Errorf("the length is %d: %s", length, reason)
 		}
 		for memory, cluster := range map[int64]bool{1 << 20: true, 1 << 40: false} {
 			c.notes = nil
 			c.noteLongSequences(memory)
-			if len(c.notes) != 1 || !strings.Contains(c.notes[0], "10048 tokens needs") || strings.Contains(c.notes[0], "cluster") != cluster {
+			if len(c.notes) != 1 || !strings.Contains(c.notes[0], fmt.Sprint(want, " tokens needs")) || strings.Contains(c.notes[0], "cluster") != cluster {
 				t.Errorf("with %d bytes: %q", memory, c.notes)
 			}
 		}

@@ -122,6 +122,8 @@ func (c *Config) measure(ctx context.Context, m *baseModel, log func(string, ...
 	s = newSurvey(d, m.Config.MaxPositions, c.fixedSchedule())
 	if c.fixed["data.sequence_length"] {
 		s.length, s.minLength = c.cfg.Data.SequenceLength, c.cfg.Data.SequenceLength
+	} else if s.supervised() {
+		s.length = max(s.length, min(c.taskLength(ctx, r.settings, d), m.Config.MaxPositions))
 	}
 	if !c.fixed["data.holdout"] {
 		r.settings.Holdout = s.holdout()

@@ -21,6 +21,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/nccl"
@@ -62,6 +63,7 @@ func TestRealSizesOnSimulatedGPUs(t *testing.T) {
 				Set: append(strings.Fields(j.set), "data.cache_dir="+t.TempDir()),
 			}, t.Logf)
 			failOn(t, err)
+			written.Close()
 			simulateJob(t, solveForCluster(t, written.YAML(), shape))
 		})
 	}
@@ -116,6 +118,10 @@ func solveForCluster(t *testing.T, yaml []byte, shape model.Config) config.Confi
 		Config: autoplan.Resolve(cfg, true, nil), Free: autoplan.Free(cfg, b.Sources()), Model: shape, Hardware: *profile,
 		Memory: autoplan.Memory{GPU: profile.Memory, GPUOverhead: overhead(o.Mesh), FlatGPUOverhead: overhead(fsdp.Mesh{Within: simulatedRanks})},
 	}
+	choice, err := stepsize.Read(t.Context(), problem, stepsize.Omitted(cfg, b.Sources()), cfg, nil)
+	failOn(t, err)
+	t.Log(choice)
+	problem.Config = choice.Values.Apply(problem.Config)
 	auto, err := problem.Solve(nil)
 	failOn(t, err)
 	t.Log(autoplan.Format(auto.Settings))

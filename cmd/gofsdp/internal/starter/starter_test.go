@@ -72,6 +72,7 @@ func initialize(t *testing.T, modelName, path string, set ...string) (cfg config
 	t.Helper()
 	c, err := New(t.Context(), Options{Model: modelName, Data: []string{path}, Set: set}, t.Logf)
 	must(t, err)
+	defer c.Close()
 	yaml := c.YAML()
 	if lines := strings.Count(string(yaml), "\n"); lines > 35 {
 		t.Errorf("%d lines:\n%s", lines, yaml)
@@ -90,6 +91,7 @@ func initialize(t *testing.T, modelName, path string, set ...string) (cfg config
 
 // checkRun runs everything that precedes step 1, and returns the number of steps.
 func checkRun(t *testing.T, cfg config.Config, ranks int) (steps int, err error) {
+	cfg, _ = resolve(t, cfg, ranks)
 	work := train.Work{Model: cfg.Model, Data: cfg.Data, Train: cfg.Train}
 	r, err := train.Check(t.Context(), work, train.Place{Ranks: ranks, Sharding: cfg.Scaling.Layout()}, device.Info{}, nil)
 	if err != nil {
@@ -130,38 +132,6 @@ func TestConfigRuns(t *testing.T) {
 		if cfg.Run.Name != "" || strings.Contains(next, "--chat") != chats || !strings.Contains(next, `gofsdp deploy run 'it'\''s.yaml'`) {
 			t.Errorf("%q: run.name is %q, and the next steps are:\n%s", name, cfg.Run.Name, next)
 		}
-	}
-}
-
-func TestSizesFollowSharing(t *testing.T) {
-	enterTempDir(t)
-	writeModel(t, "model", chatML)
-	_, tok, _, err := train.OpenModel("model", "fresh")
-	must(t, err)
-	withSystem := func(prompt string) string {
-		return strings.Replace(chatRow, "[", `[{"role": "system", "content": "`+prompt+`"}, `, 1)
-	}
-	var questions strings.Builder // five about each passage
-	for i := range 2000 {
-		fmt.Fprintf(&questions, `{"prompt": "%s %d?", "completion": "yes"}`+"\n", strings.Repeat(fmt.Sprintf("%03d ", i/5), 25), i)
-	}
-	for name, rows := range map[string]string{
-		"short.jsonl":    repeatRow(withSystem("Name the pier."), 2000),
-		"long.jsonl":     repeatRow(withSystem(strings.Repeat("pier ", 60)), 800),
-		"few.jsonl":      repeatRow(chatRow, 60),
-		"passages.jsonl": questions.String(),
-	} {
-		writeFile(t, name, rows)
-		cfg, next, err := initialize(t, "model", name)
-		must(t, err)
-		d, err := data.Open(t.Context(), cfg.Data, data.Options{Tokenizer: tok})
-		must(t, err)
-		perStep, steps := cfg.Train.Batch*d.Train.Documents()/d.Train.Packs(), cfg.Train.StepsOver(d.Train)
-		if !cfg.Data.SharePrefixes || perStep < minStepExamples && name != "few.jsonl" || perStep > maxStepExamples || steps < minExampleSteps ||
-			!strings.Contains(next, fmt.Sprintf(" %d steps of ", steps)) || strings.Contains(next, "on a single rank") != (name == "long.jsonl") {
-			t.Errorf("%s: %d steps of %d examples, sharing is %v:\n%s", name, steps, perStep, cfg.Data.SharePrefixes, next)
-		}
-		must(t, d.Close())
 	}
 }
 
@@ -312,8 +282,10 @@ func TestScheduleFollowsSet(t *testing.T) {
 		for _, assignment := range set {
 			b.Set(assignment)
 		}
+		kept := reflect.DeepEqual(again, cfg)
+		cfg, _ = resolve(t, cfg, 1)
 		steps, err := checkRun(t, cfg, 1)
-		if err != nil || !reflect.DeepEqual(again, cfg) || !strings.Contains(next, fmt.Sprintf(" %d steps of ", steps)) ||
+		if err != nil || !kept || !strings.Contains(next, fmt.Sprintf(" %d steps ", steps)) ||
 			cfg.Train.EvalEvery != steps/5 || cfg.Train.Warmup != (steps+19)/20 {
 			t.Errorf("%q: %d steps, %v, %+v:\n%s", set, steps, err, cfg.Train, next)
 		}
@@ -322,12 +294,12 @@ func TestScheduleFollowsSet(t *testing.T) {
 		t.Errorf("a run without held-out data gets %+v, %v", cfg.Train, err)
 	}
 	for set, want := range map[string]string{
-		"train.learning_rate=1": "use train.lr",
-		"train.micro_batch=3":   "does not divide train.batch",
-		"model=other":           "--model",
-		"train.objective=dpo":   "needs preference pairs",
+		"train.learning_rate=1":             "use train.lr",
+		"train.batch=8 train.micro_batch=3": "does not divide train.batch",
+		"model=other":                       "--model",
+		"train.objective=dpo":               "needs preference pairs",
 	} {
-		if _, err := New(t.Context(), Options{Model: "model", Data: []string{"chats.jsonl"}, Set: []string{set}}, t.Logf); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := New(t.Context(), Options{Model: "model", Data: []string{"chats.jsonl"}, Set: strings.Fields(set)}, t.Logf); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", set, err, want)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/gofsdp/gofsdp/internal/adapter"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 	"github.com/gofsdp/gofsdp/internal/text"
@@ -14,6 +15,9 @@ import (
 
 // The usual range of train.examples_per_step.
 const smallStep, largeStep = 8, 128
+
+// minClusterSteps replaces minExampleSteps on the default cluster, whose steps are larger.
+const minClusterSteps = 20
 
 // examplesPerStep returns train.examples_per_step for supervised examples, and the reason.
 func (s survey) examplesPerStep() (int, string) {
@@ -40,16 +44,22 @@ func (c *Config) chooseSteps(ctx context.Context, s survey) error {
 	t := &c.cfg.Train
 	perStep, reason := s.examplesPerStep()
 	if !c.fixed[stepsize.BatchKey] {
-		c.set(stepsize.Key, perStep, "%s; the run derives these keys, unless you set them:", reason)
+		c.set(stepsize.Key, perStep, "%s; the run derives the keys below unless you set them", reason)
 	}
 	perStep = cmp.Or(t.ExamplesPerStep, perStep)
-	stepExamples := max(float64(min(perStep, s.trained)), s.stepExamples(s.fixed.batch))
-	switch needed := min(int(math.Ceil(minExampleSteps*stepExamples/float64(s.trained))), s.epochLimit()); {
+	visits := minExampleSteps * max(float64(min(perStep, s.trained)), s.stepExamples(s.fixed.batch))
+	if s.fixed.batch == 0 {
+		visits = max(visits, minClusterSteps*s.stepExamples(defaultGPUs))
+	}
+	switch needed := min(int(math.Ceil(visits/float64(s.trained))), s.epochLimit()); {
 	case s.fixed.steps > 0:
 	case needed > s.epochs():
 		c.set("train.epochs", needed, "fewer would learn little from so small a dataset")
 	default:
 		c.set("train.epochs", s.epochs(), "passes over the data; more tend to overfit")
+	}
+	if s.heldOut > 1 && (t.EvalEvery > 0 || !c.fixed["train.eval_every"]) {
+		c.set("train.export_best", true, bestReason)
 	}
 	if t.ExamplesPerStep == 0 {
 		return c.writeSteps(ctx, s, perStep)
@@ -63,7 +73,6 @@ func (c *Config) chooseSteps(ctx context.Context, s survey) error {
 		c.derived = append(c.derived, fmt.Sprintf("on %s: %v", text.Count(ranks, "rank"), choice))
 		if ranks == 1 {
 			c.summary = fmt.Sprintf("%s, %s on 1 rank", s.count(s.documents), text.Count(choice.Steps, "step"))
-			c.chooseBest(choice)
 		} else {
 			c.summary += fmt.Sprintf(", %d on %d", choice.Steps, ranks)
 		}
@@ -79,7 +88,7 @@ func (c *Config) writeSteps(ctx context.Context, s survey, perStep int) error {
 	}
 	var omitted stepsize.Keys
 	for key := range reasons {
-		if !c.fixed[key] && (key != "train.eval_every" || s.heldOut > 0) {
+		if !c.fixed[key] {
 			omitted = append(omitted, key)
 		}
 	}
@@ -94,7 +103,6 @@ func (c *Config) writeSteps(ctx context.Context, s survey, perStep int) error {
 			c.set(key, value, "%s", reasons[key])
 		}
 	}
-	c.chooseBest(choice)
 	c.volume = choice.Resize(c.volume)
 	c.summarize(s, choice.Steps)
 	return nil
@@ -104,22 +112,9 @@ func (c *Config) writeSteps(ctx context.Context, s survey, perStep int) error {
 func (c *Config) derive(ctx context.Context, perStep, ranks int, omitted stepsize.Keys) (stepsize.Choice, error) {
 	cfg := c.cfg
 	cfg.Train.ExamplesPerStep, cfg.Scaling.Workers = perStep, ranks
-	if c.model.isAdapter { // its alpha decides the rate
-		if _, err := cfg.Train.ResolveModel(c.model.local); err != nil {
-			return stepsize.Choice{}, err
-		}
-	}
 	return c.deriveFor(ctx, autoplan.Problem{Config: cfg, Model: c.model.Config}, omitted)
 }
 
 func (c *Config) deriveFor(ctx context.Context, p autoplan.Problem, omitted stepsize.Keys) (stepsize.Choice, error) {
-	return c.examples.Choose(ctx, stepsize.Run{Problem: p, Omitted: omitted, Pretrained: c.model.pretrained && p.Config.Train.Weights != "fresh"})
-}
-
-// chooseBest turns on train.export_best. One held-out sequence gives no standard error, so any
-// noise would decide between the steps.
-func (c *Config) chooseBest(choice stepsize.Choice) {
-	if choice.Values.Apply(c.cfg).Train.EvalEvery > 0 && choice.HeldOutPacks > 1 {
-		c.set("train.export_best", true, bestReason)
-	}
+	return c.examples.Choose(ctx, stepsize.Run{Problem: p, Omitted: omitted, Pretrained: c.model.pretrained, Adapter: adapter.Find(c.model.local)})
 }

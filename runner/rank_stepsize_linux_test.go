@@ -1,0 +1,127 @@
+package runner
+
+import (
+	"fmt"
+	"maps"
+	"math"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/exit"
+	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
+	"github.com/gofsdp/gofsdp/internal/trainstate"
+	"github.com/gofsdp/gofsdp/record"
+)
+
+// exampleRuns returns a function that trains on 36 chats in steps of 6, and returns what the run prints.
+func exampleRuns(t *testing.T) func(settings ...string) (Result, string, error) {
+	dir := newInputs(t)
+	t.Chdir(dir)
+	common := append(addChatInputs(t, dir), "model=./model", "data.cache_dir=cache", "data.holdout=0", "data.sequence_length=16", "data.share_prefixes=true",
+		"train.examples_per_step=6", "scaling.device=cpu", "scaling.threads=1", "run.checkpoint.num_to_keep=0")
+	var questions []string
+	for i := range 36 {
+		questions = append(questions, fmt.Sprintf("%c%02d", 'a'+i%26, i))
+	}
+	writeFile(t, "chats.jsonl", chatRows("a", questions...))
+	return func(settings ...string) (Result, string, error) {
+		var cfg config.Config
+		b := config.Bind(&cfg)
+		for _, assignment := range slices.Concat(common, settings) {
+			b.Set(assignment)
+		}
+		must(t, b.Check())
+		var out strings.Builder
+		r, err := Train(t.Context(), cfg, Options{Binding: b, Stdout: &out})
+		return r, out.String(), err
+	}
+}
+
+func finalLoss(t *testing.T, r Result) float64 {
+	saved, err := trainstate.List(t.Context(), r.Dir)
+	must(t, err)
+	m, err := trainstate.Load(t.Context(), slices.Max(saved))
+	must(t, err)
+	if m.Examples != 36 || m.Metrics["loss"] == 0 {
+		t.Fatalf("the run has trained %d examples, with the metrics %v", m.Examples, m.Metrics)
+	}
+	return m.Metrics["loss"]
+}
+
+func TestResumeKeepsDerivedSettings(t *testing.T) {
+	testtier.Medium(t)
+	run := exampleRuns(t)
+	for _, c := range []struct{ first, second []string }{
+		{nil, nil},
+		{nil, []string{"scaling.num_workers=3", "scaling.sharding.strategy=auto"}},
+		{[]string{"scaling.num_workers=3"}, []string{"scaling.num_workers=2"}},
+		{[]string{"scaling.num_workers=3"}, []string{"train.micro_batch=2"}},
+	} {
+		first, out, err := run(c.first...)
+		must(t, err)
+		derived := stepsize.Values(storedRecord(t, first).Derived)
+		wantMatch(t, out, "examples_per_step chose "+derived.String())
+		resumed, out, err := run(append(c.second, "run.checkpoint.resume_from="+filepath.Join(first.Dir, "checkpoint_000002"))...)
+		must(t, err)
+		wantMatch(t, out, "keeps the checkpoint's "+derived.String())
+		if c.second == nil && weightsOf(t, resumed) != weightsOf(t, first) {
+			t.Error("a resume on the same ranks gives other weights")
+		}
+		want, got := finalLoss(t, first), finalLoss(t, resumed)
+		if math.Abs(got-want) > 1e-5*want {
+			t.Errorf("%+v: padding has changed the last loss from %v to %v", c, want, got)
+		}
+	}
+}
+
+func TestWrittenValuesWinOverDerivedOnes(t *testing.T) {
+	run := exampleRuns(t)
+	r, _, err := run("train.lr=3e-4", "train.warmup=0", "scaling.num_workers=2") // both are the defaults
+	must(t, err)
+	var saved config.Config
+	b := config.Bind(&saved)
+	b.LoadFile(record.At(r.Dir).ConfigFile())
+	must(t, b.Check())
+	want := stepsize.Values{"train.lr": "0.0003", "train.warmup": "0"}
+	maps.Copy(want, r.Record.Derived)
+	if got := stepsize.ValuesOf(saved); len(r.Record.Derived) != 4 || !maps.Equal(got, want) || saved.Train.Batch != 2 || stepsize.Omitted(saved, b.Sources()) != nil {
+		t.Errorf("config.yaml has %v, and run.json %v", got, r.Record.Derived)
+	}
+	_, out, err := run("train.batch=8")
+	must(t, err)
+	wantMatch(t, out, `(?s)train.batch is set.* of 8 × 16 tokens`)
+}
+
+func TestResumeWithOtherStepSize(t *testing.T) {
+	run := exampleRuns(t)
+	first, _, err := run()
+	must(t, err)
+	resume := "run.checkpoint.resume_from=" + filepath.Join(first.Dir, "checkpoint_000002")
+	for _, change := range []string{"train.examples_per_step=3", "train.lr=3e-4", "data.sequence_length=100"} {
+		key, _, _ := strings.Cut(change, "=")
+		_, _, err := run(resume, change)
+		wantError(t, err, exit.Usage, "^"+key+": .* differs from")
+		r, _, err := run(resume, change, "run.checkpoint.allow_changes="+key)
+		must(t, err)
+		if resized := r.Record.Derived[stepsize.LengthKey] != first.Record.Derived[stepsize.LengthKey]; resized == (key == "train.lr") {
+			t.Errorf("%s gives %v after %v", change, r.Record.Derived, first.Record.Derived)
+		}
+	}
+}
+
+func TestExamplesPerStepRejectsBadSettings(t *testing.T) {
+	run := exampleRuns(t)
+	for settings, want := range map[string]string{
+		"data.path=src":                             "^train.examples_per_step: the data has no chats",
+		"data.path=missing.jsonl":                   "^data.path: ",
+		"train.min_lr=0.5":                          "^train.min_lr: 0.5 is above",
+		"train.export_best=true train.eval_every=0": "^train.export_best: has no effect",
+	} {
+		_, _, err := run(strings.Fields(settings)...)
+		wantError(t, err, exit.Usage, want)
+	}
+}
