@@ -22,9 +22,12 @@ import (
 )
 
 type networkFlags struct {
-	links, strategies, peers                string
+	links, strategies, peers, rows          string
 	model, precision, reduce, options, tcp  string
 	length, sequences, microBatches, rounds int
+	compile                                 bool
+
+	distinctTokens int // in the training data; 0 for a sixteenth of the vocabulary
 }
 
 func newNetworkFlags(set *flag.FlagSet) *networkFlags {
@@ -32,12 +35,14 @@ func newNetworkFlags(set *flag.FlagSet) *networkFlags {
 	set.StringVar(&f.links, "net.links", "half,equal,tenfold", "transfer times, relative to compute time")
 	set.StringVar(&f.strategies, "net.strategies", "no_shard,shard_optimizer,shard_grad_op,full_shard,auto", "the first sets the rate of the equal link; the last is paired with FSDP2")
 	set.StringVar(&f.peers, "net.peers", "sharded,replicated", "FSDP2 layouts to compare with")
+	set.StringVar(&f.rows, "net.rows", "lora,full", "rows of BenchmarkNetworkPipeline: JOB for its default rows, or JOB/ROW")
+	set.BoolVar(&f.compile, "net.compile", true, "use torch.compile")
 	set.StringVar(&f.model, "net.model", "bench-98m", "built-in model")
 	set.StringVar(&f.precision, "net.precision", "f32", "compute dtype")
 	set.StringVar(&f.reduce, "net.reduce", "f32", "gradient reduction dtype")
 	set.StringVar(&f.options, "net.options", "{}", "fields of fsdp.Options to override, as JSON")
 	set.StringVar(&f.tcp, "net.tcp", "cubic", "TCP congestion control")
-	set.IntVar(&f.length, "net.length", 512, "tokens per sequence")
+	set.IntVar(&f.length, "net.length", 0, "tokens per sequence (default 512; 128 in BenchmarkNetworkPipeline)")
 	set.IntVar(&f.sequences, "net.sequences", 1, "sequences per micro-batch")
 	set.IntVar(&f.microBatches, "net.micro-batches", 1, "micro-batches per step")
 	set.IntVar(&f.rounds, "net.rounds", 3, "timed steps per configuration and link; BenchmarkNetwork runs one on the tenfold link")
@@ -124,6 +129,7 @@ func newNetworkBenchmark(t testing.TB, f *networkFlags, out io.Writer) *networkB
 	parseList(t, "model", f.model, model.BuiltinNames()...)
 	parseList(t, "precision", f.precision, "f32", "bf16")
 	parseList(t, "reduce", f.reduce, "f32", "bf16")
+	f.length = cmp.Or(f.length, 512)
 	if min(f.length, f.sequences, f.microBatches, f.rounds) < 1 {
 		t.Fatal("-net.length, -net.sequences, -net.micro-batches and -net.rounds must be positive")
 	}
@@ -182,7 +188,7 @@ func (n *networkBenchmark) prepare() {
 	if n.precision == "bf16" || n.reduce == "bf16" {
 		n.tolerance = 2e-3
 	}
-	n.settings.Start, n.settings.Tokens = n.writeInputs(config, n.length)
+	n.settings.Start, n.settings.Tokens = n.writeInputs(config, n.length, cmp.Or(n.distinctTokens, config.Vocab/16))
 	n.gofsdp = n.startGofsdp()
 }
 
@@ -283,18 +289,29 @@ func (n *networkBenchmark) comparePyTorch(gofsdp *rankPair, link string, rate fl
 	if len(n.layouts) == 0 {
 		return
 	}
-	peer, s := n.startRanks("python", "/repo/bench/peers/network.py"), n.settings
+	peer := n.startPyTorch()
 	for _, layout := range n.layouts {
-		peer.load("FSDP2 "+layout, rankRequest{Task: map[string]any{
-			"layout": layout, "start": s.Start, "tokens": s.Tokens, "precision": n.precision, "reduce": n.reduce, "micro_batches": n.microBatches,
-			"work": map[string]int{"length": s.Length, "sequences": s.Sequences},
-			"optimizer": map[string]float64{
-				"lr": s.LR, "clip": s.Clip, "beta1": defaultOptimizer.Beta1, "beta2": defaultOptimizer.Beta2, "eps": defaultOptimizer.Eps, "weight_decay": defaultOptimizer.WeightDecay,
-			},
-		}})
+		peer.load("FSDP2 "+layout, rankRequest{Task: n.pytorchTask(layout)})
 		steps := n.alternate(link, rate, n.rounds, peer, gofsdp)
 		n.printf("=> %s, speedup over %s on the %s link: %s", gofsdp.name, peer.name, link, formatRatios(steps[0], steps[1]))
 	}
+}
+
+// pytorchTask describes the training to peers/network.py.
+func (n *networkBenchmark) pytorchTask(layout string) map[string]any {
+	s := n.settings
+	task := map[string]any{
+		"layout": layout, "compile": n.compile,
+		"start": s.Start, "tokens": s.Tokens, "precision": n.precision, "reduce": n.reduce, "micro_batches": n.microBatches,
+		"work": map[string]int{"length": s.Length, "sequences": s.Sequences},
+		"optimizer": map[string]float64{
+			"lr": s.LR, "clip": s.Clip, "beta1": defaultOptimizer.Beta1, "beta2": defaultOptimizer.Beta2, "eps": defaultOptimizer.Eps, "weight_decay": defaultOptimizer.WeightDecay,
+		},
+	}
+	if n.base.Adapter != nil {
+		task["adapter"] = n.writeAdapter(n.base.Model, n.base.Adapter)
+	}
+	return task
 }
 
 func (n *networkBenchmark) printf(format string, args ...any) {

@@ -3,6 +3,7 @@ package bench
 import (
 	"encoding/binary"
 	"encoding/json"
+	"io"
 	"math"
 	"os"
 	"path/filepath"
@@ -12,13 +13,21 @@ import (
 
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/adapter"
+	"github.com/gofsdp/gofsdp/internal/lora"
 	"github.com/gofsdp/gofsdp/internal/testutil/testcluster"
 	"github.com/gofsdp/gofsdp/model"
 )
 
+const (
+	linkMTU    = 9001         // as on EC2
+	frameBytes = linkMTU + 14 // with the Ethernet header
+)
+
 var (
-	twoNodes  = fsdp.Mesh{Across: 2, Within: 1}
-	nodeNames = []string{"node0", "node1"}
+	twoNodes    = fsdp.Mesh{Across: 2, Within: 1}
+	ringOfNodes = fsdp.Mesh{Across: 1, Within: 2}
+	nodeNames   = []string{"node0", "node1"}
 )
 
 // testbed is two nodes that share a directory, /shared, and a link of adjustable rate.
@@ -26,6 +35,7 @@ type testbed struct {
 	testing.TB
 	nodes  []*testcluster.Node
 	shared string
+	burst  int // of the rate limiter, in bytes; 0 for its default
 
 	losses    []float64 // reference loss per step, from the first configuration that reached the step
 	tolerance float64   // allowed relative difference from the reference loss
@@ -54,7 +64,7 @@ func newTestbed(t testing.TB, congestionControl string, withPyTorch bool) *testb
 	for _, name := range nodeNames {
 		node, err := network.AddNode(name, image)
 		b.check(err)
-		b.check(node.ConfigureLink(9001, congestionControl)) // EC2's MTU
+		b.check(node.ConfigureLink(linkMTU, congestionControl))
 		b.nodes = append(b.nodes, node)
 	}
 	return b
@@ -80,7 +90,7 @@ func (b *testbed) pytorchImage() testcluster.NodeOptions {
 
 // writeInputs writes the weights and tokens that all configurations start from,
 // and returns their paths on a node.
-func (b *testbed) writeInputs(c model.Config, length int) (weights, tokens string) {
+func (b *testbed) writeInputs(c model.Config, length, distinctTokens int) (weights, tokens string) {
 	params := map[string]model.Param{}
 	for _, p := range c.Params() {
 		params[p.Name] = p
@@ -91,10 +101,22 @@ func (b *testbed) writeInputs(c model.Config, length int) (weights, tokens strin
 	}
 	b.check(checkpoint.WriteHuggingFace(filepath.Join(b.shared, "model"), checkpoint.Export{Config: c, Weight: initialize}))
 	// With few distinct tokens the loss falls quickly, so a wrong update changes it.
-	data, err := binary.Append(nil, binary.LittleEndian, randomRows(256, length, c.Vocab/16).tokens)
+	data, err := binary.Append(nil, binary.LittleEndian, randomRows(256, length, distinctTokens).tokens)
 	b.check(err)
 	b.check(os.WriteFile(filepath.Join(b.shared, "tokens"), data, 0o644))
 	return "/shared/model", "/shared/tokens"
+}
+
+// initialAdapter returns the tensors that all LoRA configurations start from.
+func initialAdapter(spec *lora.Spec) adapter.Tensors { return adapter.Initialize(spec, 1) }
+
+// writeAdapter writes initialAdapter in PEFT's format, and returns its path on a node.
+func (b *testbed) writeAdapter(c model.Config, spec *lora.Spec) string {
+	dir := filepath.Join(b.shared, "adapter")
+	b.check(os.MkdirAll(dir, 0o755))
+	export := adapter.Export{Spec: spec, Tensors: initialAdapter(spec), Model: checkpoint.Export{Config: c}}
+	b.check(export.Stream(func(name string) (io.WriteCloser, error) { return os.Create(filepath.Join(dir, name)) }))
+	return "/shared/adapter"
 }
 
 func (b *testbed) sentBytes() (total int64) {
@@ -112,6 +134,7 @@ type rankPair struct {
 	pipes []jsonPipe
 	name  string // name of the current configuration
 	steps int    // steps run since the configuration was loaded
+	slot  int    // see rankRequest.Slot
 }
 
 func (b *testbed) startRanks(program, argument string) *rankPair {
@@ -140,7 +163,12 @@ func (b *testbed) startGofsdp() *rankPair {
 	return p
 }
 
+func (b *testbed) startPyTorch() *rankPair {
+	return b.startRanks("python", "/repo/bench/peers/network.py")
+}
+
 func (p *rankPair) call(request rankRequest) [2]rankReply {
+	request.Slot = p.slot
 	for _, pipe := range p.pipes {
 		p.check(pipe.Encode(request))
 	}
@@ -166,7 +194,11 @@ func (p *rankPair) load(name string, request rankRequest) {
 
 func (b *testbed) limitRate(rate float64) {
 	for _, node := range b.nodes {
-		b.check(node.LimitRate(rate))
+		if b.burst > 0 {
+			b.check(node.LimitRateAndBurst(rate, b.burst))
+		} else {
+			b.check(node.LimitRate(rate))
+		}
 	}
 }
 

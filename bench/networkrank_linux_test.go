@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strconv"
 	"testing"
 	"time"
@@ -21,6 +22,9 @@ import (
 
 // rankArgument makes the test binary a rank of the network benchmark.
 const rankArgument = "network-rank"
+
+// rankMeshes are the meshes for which a rank has communicators.
+var rankMeshes = Meshes{twoNodes, ringOfNodes}
 
 func TestMain(m *testing.M) {
 	if len(os.Args) != 3 || os.Args[1] != rankArgument {
@@ -38,6 +42,7 @@ type rankRequest struct {
 	Settings  *StepSettings  `json:"settings,omitempty"`  // with Options, restarts gofsdp's training
 	Options   *fsdp.Options  `json:"options,omitempty"`
 	Task      map[string]any `json:"task,omitempty"` // restarts PyTorch's training
+	Slot      int            `json:"slot"`           // selects one of the trainers that share a PyTorch process
 }
 
 type rankReply struct {
@@ -83,7 +88,7 @@ func serveRank(number string) error {
 	rank, err := backend.Choice{Kind: backend.CPU}.OpenRank(backend.RankOptions{
 		Scaling: config.Scaling{Threads: 1, ISA: backend.Auto},
 		Start:   launcher.Start{Rank: index, World: len(nodeNames), LocalRanks: 1, Hosts: nodeNames},
-		Groups:  twoNodes.Groups(), Timeout: 2 * time.Minute,
+		Groups:  rankMeshes.Groups(), Timeout: 2 * time.Minute,
 	})
 	if err != nil {
 		return err
@@ -125,10 +130,19 @@ func (t *trainer) restart(rank *backend.Rank, flight *fsdp.Flight, s *StepSettin
 	if err := errors.Join(errTokens, errPlan); err != nil {
 		return err
 	}
-	engine, err := flight.NewEngine(plan, rank.Device, twoNodes.Comms(rank.Comms))
+	engine, err := flight.NewEngine(plan, rank.Device, rankMeshes.comms(slices.Index(rankMeshes, o.Mesh), rank.Comms))
 	if err != nil {
 		return err
 	}
 	*t = *newTrainerOn(engine, tokens, o.MicroBatches, s.LR, s.Clip)
+	if o.Adapter != nil {
+		for name, values := range initialAdapter(o.Adapter) {
+			if first, n := engine.Owned(name); n > 0 {
+				if err := engine.WriteOwned(name, first, values[first:first+n]); err != nil {
+					return err
+				}
+			}
+		}
+	}
 	return s.setWeights(engine)
 }

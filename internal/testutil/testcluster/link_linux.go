@@ -20,11 +20,16 @@ func (n *Node) ConfigureLink(mtu int, congestionControl string) error {
 // LimitRate limits the node's outgoing traffic with a token bucket, or removes
 // the limit if bytesPerSecond is 0. Open connections survive the change.
 func (n *Node) LimitRate(bytesPerSecond float64) error {
+	// The bucket covers timer latency and holds at least two GSO packets.
+	return n.LimitRateAndBurst(bytesPerSecond, max(int(bytesPerSecond/1000), 128<<10))
+}
+
+// LimitRateAndBurst is LimitRate with a bucket of burst bytes, which an idle link
+// passes without delay. It must hold at least one frame.
+func (n *Node) LimitRateAndBurst(bytesPerSecond float64, burst int) error {
 	qdisc := "pfifo"
 	if bytesPerSecond > 0 {
-		// The bucket covers timer latency and holds at least two GSO packets.
-		burst := max(bytesPerSecond/1000, 128<<10)
-		qdisc = fmt.Sprintf("tbf rate %.0fbit burst %.0f limit 16m", 8*bytesPerSecond, burst)
+		qdisc = fmt.Sprintf("tbf rate %.0fbit burst %d limit 16m", 8*bytesPerSecond, burst)
 	}
 	return run(n.Command("tc", strings.Fields("qdisc replace dev eth0 root "+qdisc)...))
 }
