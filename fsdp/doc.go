@@ -8,6 +8,7 @@
 // [Flight] records an engine's most recent operations for diagnosing failures.
 //
 // With [Options].Adapter, the model is frozen and only LoRA adapters are trained.
+// With the [Pipeline] strategy, ranks own whole blocks and exchange activations.
 //
 // The package reaches hardware only through device.Device and collective.Comm.
 package fsdp

@@ -2,6 +2,7 @@ package fsdp
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/gofsdp/gofsdp/collective"
 	"github.com/gofsdp/gofsdp/device"
@@ -74,6 +75,20 @@ func (r ringBuilder) inChunks(all extent, emit func(chunk extent)) func(int) {
 			emit(e)
 		}
 	}
+}
+
+// lingerInTick is Plan.linger for a ring's micro-batch. A chunk's buffers keep their memory until
+// the tick ends, so that the block does not wait to reuse it.
+func (p *Plan) lingerInTick(prog *Program) []int {
+	until, end := make([]int, len(prog.Steps)), len(prog.Steps)-1
+	for i, s := range slices.Backward(prog.Steps) {
+		if until[i] = i; s.Cut == shiftCut || s.Stream == Computing && !p.hasOwner(s.Unit) {
+			end = i - 1
+		} else if s.Stream == Reducing {
+			until[i] = end
+		}
+	}
+	return until
 }
 
 // gatherHeadInUpdate emits the first chunk's all-gather, if the current unit is a chunked head.

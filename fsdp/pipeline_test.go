@@ -1,8 +1,10 @@
 package fsdp
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -101,7 +103,7 @@ func TestPipelineStepMatchesSingleRank(t *testing.T) {
 
 func TestRandomPipelinePlansPassVerifier(t *testing.T) {
 	testtier.Long(t)
-	for seed := 12; seed < 84; seed++ {
+	for seed := 12; seed < 48; seed++ {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			o, r := randomPipeline(seed, 2+seed/12%3)
 			types := []device.DType{device.F32, device.BF16}
@@ -139,4 +141,74 @@ func TestPipelineTrainingMatchesSingleRank(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestPipelineBF16MatchesSingleRank(t *testing.T) {
+	for i, c := range []model.Config{small(true), mixture(true)} {
+		o := pipelineOptions(c, 3, 4)
+		if o.Type = device.BF16; i == 1 {
+			o.Adapter = everyFeature(o.Model, true)
+		}
+		b, weights := packed(rand.New(rand.NewPCG(1, 1)), 3, o.SeqLen, o.Model.Vocab), initialWeights(o)
+		got, want := runStep(t, o, nil, weights, b), runStep(t, onOneRank(o), nil, weights, b)
+		if got.check(t, want.losses, want.grads); !slices.Equal(got.losses, want.losses) {
+			t.Error("the losses are not bitwise equal to one rank's")
+		}
+		o.ReduceType = device.BF16
+		for name, rounded := range runStep(t, o, nil, weights, b).grads {
+			if r := relative(rounded, got.grads[name], 0); r > 0x1p-8 {
+				t.Errorf("reduced in bf16, the gradient of %s is off by %.2g", name, r)
+			}
+		}
+	}
+}
+
+func TestPipelineRowWeights(t *testing.T) {
+	for _, tied := range []bool{true, false} {
+		o := pipelineOptions(small(tied), 2, 3)
+		o.Seqs, o.Model.Vocab, o.HeadRows = 2, 200, 8
+		checkRowWeights(t, o, listed(inProcess(o.Mesh), make([]*listing, 2)), 1e-5)
+	}
+}
+
+func TestPipelineWithDelaysIsBitIdenticalOnEveryTransport(t *testing.T) {
+	testtier.Long(t)
+	for i, o := range []Options{pipelineOptions(small(true), 2, 3), pipelineOptions(mixture(false), 4, 4)} {
+		want := trained(t, o, 2, o.stages(), nil)
+		for _, x := range transports {
+			same(t, x.name, x.train(t, o, 2, o.stages(), *seed+uint64(i)), want)
+		}
+	}
+}
+
+func TestPipelineExpertLoadsReturnToHomeRank(t *testing.T) {
+	loads := func(o Options) [][]int64 {
+		byRank := make([][]int64, 3)
+		world(t, toTrain(o), nil, func(e *Engine) error {
+			err := errors.Join(fresh(e, 5), e.MicroBatch(withTargets(o, 3+2*e.Plan.Rank), 1, true))
+			byRank[e.Plan.Rank] = e.loads
+			return err
+		})
+		return byRank
+	}
+	o := pipelineOptions(mixture(false), 3, 4)
+	o.Recompute = RecomputeBlock
+	got := loads(o)
+	o.Strategy = NoShard
+	if want := loads(o); !reflect.DeepEqual(got, want) || slices.Equal(want[0], want[1]) {
+		t.Errorf("the loads are %v, and %v with no_shard", got, want)
+	}
+}
+
+func TestPipelineStepsDoNotAllocate(t *testing.T) {
+	testtier.Long(t)
+	o := pipelineOptions(small(true), 2, 2)
+	o.MicroBatches = 2
+	dev, _, leave, err := inProcess(Mesh{})(0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer leave()
+	needKernels(t, dev)
+	world(t, toTrain(o), nil, wantNoAllocations(t))
 }

@@ -95,7 +95,7 @@ func (s Settings) OptionsOver(ranks, rank int, sharding fsdp.Sharding, cfg model
 		return o, fmt.Errorf("train.head_rows: %d cuts the %d tokens of a micro-batch into more than %d pieces; raise it, or set 0", s.HeadRows, rows, mostPieces)
 	}
 	if err := sharding.Over(ranks, &o); err != nil {
-		return o, err
+		return o, fmt.Errorf("scaling.sharding.%w", err)
 	}
 	o.Rank, o.MicroBatches = rank, s.Batch/o.Seqs
 	o.Overlap = ranks > 1 && (sharding.Overlap == "auto" || sharding.Overlap == "full")
