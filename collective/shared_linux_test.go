@@ -283,6 +283,9 @@ func init() {
 		}
 		return nil
 	}
+	roles["shift"] = func(p *process) error {
+		return errors.Join(checkShiftSequence(p, p.comm, p.dev, p.stream), checkShiftMismatch(p, p.comm, p.dev, 8, -1))
+	}
 	roles["mesh"] = func(p *process) error {
 		x := tensor(p, p.dev, p.rank, 1000)
 		for i := range x.F32() {
@@ -391,8 +394,8 @@ func init() {
 		return nil
 	}
 	roles["differ"] = func(p *process) error {
-		_, err := p.comm.Bind(&AllReduce{Data: tensor(p, p.dev, p.rank, 10+p.rank), Name: "x"})
-		if err == nil || !strings.Contains(err.Error(), "(10 of f32)") || !strings.Contains(err.Error(), "(11 of f32)") || !strings.Contains(err.Error(), "plans differ") {
+		_, err := p.comm.Bind(failureCases[os.Getenv(kindVariable)](p, p.dev, p.comm, 10+2*p.rank, "x"))
+		if err == nil || !strings.Contains(err.Error(), "(10 of f32)") || !strings.Contains(err.Error(), "(12 of f32)") || !strings.Contains(err.Error(), "plans differ") {
 			return fmt.Errorf("rank %d: %w", p.rank, err)
 		}
 		return nil
@@ -550,7 +553,15 @@ func TestSharedMemoryAbortReasonReachesAllRanks(t *testing.T) {
 }
 
 func TestSharedMemoryBindRejectsMismatchedCollectives(t *testing.T) {
-	mustSucceed(t, startRanks(t, "differ", 2, time.Minute)...)
+	forEachFailureCase(t, func(t *testing.T, kind string, _ opFactory) {
+		mustSucceed(t, startRanks(t, "differ", 2, time.Minute, kindVariable+"="+kind)...)
+	})
+}
+
+func TestSharedMemoryShift(t *testing.T) {
+	for _, n := range []int{2, 3} {
+		mustSucceed(t, startRanks(t, "shift", n, time.Minute)...)
+	}
 }
 
 func TestBindRejectsTensorOutsideSharedMemory(t *testing.T) {
