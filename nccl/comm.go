@@ -9,6 +9,7 @@ import "C"
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 	"unsafe"
@@ -39,10 +40,10 @@ type Comm struct {
 	signatures, hostSignatures, barrierBuffer device.Buffer
 	cStrings                                  [2]*C.char // the network and communicator names; NCCL may keep the pointers
 
-	bindMu         sync.Mutex // held while Bind runs its own collectives
-	stream         device.Stream
-	signatureOps   []device.Op
-	peersConnected bool // NCCL has made the point-to-point connections
+	bindMu       sync.Mutex // held while Bind runs its own collectives
+	stream       device.Stream
+	signatureOps []device.Op
+	connected    []int // operation.by of the all-to-all and shifts whose connections exist
 
 	callMu sync.Mutex // held during calls into NCCL
 
@@ -110,7 +111,8 @@ func (c *Comm) fail(o *operation, waited time.Duration, err error) error {
 }
 
 // Bind implements collective.Comm. An all-gather checks that every rank binds the same collective.
-// The first all-to-all also connects every pair of ranks.
+// The first all-to-all also connects every pair of ranks, and the first shift in each direction
+// connects the neighbors.
 func (c *Comm) Bind(op collective.Op) ([]device.Op, error) {
 	o, err := c.newOperation(op)
 	if err != nil {
@@ -132,26 +134,26 @@ func (c *Comm) Bind(op collective.Op) ([]device.Op, error) {
 			return nil, c.fail(o, 0, fmt.Errorf("collective mismatch: rank %d bound %s, but this rank bound %s; their plans differ", r, theirs, o.signature))
 		}
 	}
-	if _, ok := op.(*collective.AllToAll); ok && !c.peersConnected {
-		if err := c.connectPeers(); err != nil {
+	if o.pointToPoint() && !slices.Contains(c.connected, o.by) {
+		if err := c.connectPeers(o); err != nil {
 			return nil, fmt.Errorf("%s: bind %s: %w", c.where, o.signature, err)
 		}
-		c.peersConnected = true
+		c.connected = append(c.connected, o.by)
 	}
 	return []device.Op{o}, nil
 }
 
-// connectPeers runs an all-to-all of one element per rank, in the signature buffer. NCCL connects two
-// ranks at their first send or receive, even with NCCL_RUNTIME_CONNECT=0, and on all their channels
+// connectPeers runs o on one element per rank, in the signature buffer. NCCL connects a sender to a
+// receiver at their first transfer, even with NCCL_RUNTIME_CONNECT=0, and on all their channels
 // whatever the size (p2pTaskAppend in its enqueue.cc). That allocates GPU memory and blocks the device
 // thread until the peer arrives, so it must not happen in a step, while other communicators' kernels
 // are waiting. The watchdog applies the join timeout.
-func (c *Comm) connectPeers() error {
+func (c *Comm) connectPeers(o *operation) error {
 	n := int64(len(c.ranks))
 	words := c.signatures.In(device.I32, 0, 2*n)
 	c.stream.Launch(&operation{
-		comm: c, kind: "all-to-all", name: "connection warm-up", internal: true,
-		calls: c.allToAllCalls(words.Slice(0, n), words.Slice(n, n)),
+		comm: c, kind: o.kind, name: "connection warm-up", internal: true,
+		calls: o.pointToPointCalls(words.Slice(0, n), words.Slice(n, n)),
 	})
 	return c.stream.Sync()
 }

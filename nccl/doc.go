@@ -33,7 +33,8 @@
 //     (LaunchAll rejects it): the watchdog could not observe it there, and NCCL
 //     cannot destroy a communicator that a graph references.
 //   - Binding a communicator's first all-to-all connects every pair of its ranks,
-//     which allocates GPU memory. Bind it before the first step.
+//     and its first shift in each direction connects the neighbors. That allocates
+//     GPU memory, so bind them before the first step.
 //   - Abort unblocks only this rank. Its peers time out, see a network error, or
 //     are stopped by the launcher. If NCCL's abort itself hangs, Close returns an
 //     error after the timeout and the process must exit.

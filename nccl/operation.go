@@ -22,6 +22,7 @@ type operation struct {
 	op         collective.Op
 	kind, name string
 	signature  string // its kind, name, size and type, which must match on all ranks
+	by         int    // a shift's direction; 0 for other collectives
 	calls      []C.gofsdp_collective
 	internal   bool // one of Bind's own collectives, which get no sequence number
 }
@@ -54,7 +55,7 @@ func (c *Comm) newOperation(op collective.Op) (*operation, error) {
 	}
 	o := &operation{comm: c, op: op}
 	size := len(c.ranks)
-	var full, shard device.Tensor
+	var full, shard, out device.Tensor
 	root := -1
 	switch op := op.(type) {
 	case *collective.AllGather:
@@ -64,7 +65,9 @@ func (c *Comm) newOperation(op collective.Op) (*operation, error) {
 	case *collective.AllReduce:
 		o.kind, o.name, full = "all-reduce", op.Name, op.Data
 	case *collective.AllToAll:
-		o.kind, o.name, full = "all-to-all", op.Name, op.Data
+		o.kind, o.name, full, out = "all-to-all", op.Name, op.Data, op.Out
+	case *collective.Shift:
+		o.kind, o.name, full, out, o.by = "shift", op.Name, op.Data, op.Out, op.By
 	case *collective.Broadcast:
 		o.kind, o.name, full, root = "broadcast", op.Name, op.Data, op.Root
 	case *collective.Barrier:
@@ -86,19 +89,22 @@ func (c *Comm) newOperation(op collective.Op) (*operation, error) {
 		}
 		o.signature += fmt.Sprintf(" from group rank %d", root)
 	}
+	if o.kind == "shift" {
+		o.signature += fmt.Sprintf(" by %d", o.by)
+	}
 	if len(o.signature) >= signatureBytes {
 		h := fnv.New64a()
 		_, _ = h.Write([]byte(o.signature)) // never fails
 		o.signature = fmt.Sprintf("%s... %x", o.signature[:signatureBytes-32], h.Sum64())
 	}
-	if op, ok := op.(*collective.AllToAll); ok {
-		if full.Len%int64(size) != 0 {
+	if o.pointToPoint() {
+		if o.kind == "all-to-all" && full.Len%int64(size) != 0 {
 			return reject("has %d elements, which is not a multiple of %d ranks", full.Len, size)
 		}
-		if distance := int64(op.Out.Addr) - int64(full.Addr); max(distance, -distance) < full.Bytes() {
+		if distance := int64(out.Addr) - int64(full.Addr); max(distance, -distance) < full.Bytes() {
 			return reject("has an output that overlaps its input")
 		}
-		o.calls = c.allToAllCalls(op.Data, op.Out)
+		o.calls = o.pointToPointCalls(full, out)
 		return o, nil
 	}
 	from, to := collective.Part(full.Len, c.groupRank, size)
@@ -143,13 +149,29 @@ func (c *Comm) ncclCalls(kind string, full, shard device.Tensor, root int) (call
 	return calls
 }
 
-// allToAllCalls returns one send and one receive per rank, including this one, or no calls for an
-// empty tensor. NCCL has ncclAlltoAll only since 2.28.
-func (c *Comm) allToAllCalls(data, out device.Tensor) (calls []C.gofsdp_collective) {
-	n := data.Len / int64(len(c.ranks))
-	if n == 0 {
+// pointToPoint reports whether the collective consists of sends and receives.
+func (o *operation) pointToPoint() bool { return o.kind == "all-to-all" || o.kind == "shift" }
+
+// pointToPointCalls returns the calls of an all-to-all or a shift from data to out, or none for an
+// empty tensor. They must be launched as one group, because a send blocks until its peer receives.
+func (o *operation) pointToPointCalls(data, out device.Tensor) []C.gofsdp_collective {
+	if data.Len == 0 {
 		return nil
 	}
+	if o.kind == "all-to-all" {
+		return o.comm.allToAllCalls(data, out)
+	}
+	rank, size := o.comm.Rank(), o.comm.Size()
+	return []C.gofsdp_collective{
+		newCall(C.SEND, data, out, data.Len, (rank+o.by+size)%size),
+		newCall(C.RECV, data, out, data.Len, (rank-o.by+size)%size),
+	}
+}
+
+// allToAllCalls returns one send and one receive per rank, including this one. NCCL has ncclAlltoAll
+// only since 2.28.
+func (c *Comm) allToAllCalls(data, out device.Tensor) (calls []C.gofsdp_collective) {
+	n := data.Len / int64(len(c.ranks))
 	for peer := range c.ranks {
 		send, recv := data.Slice(int64(peer)*n, n), out.Slice(int64(peer)*n, n)
 		calls = append(calls, newCall(C.SEND, send, recv, n, peer), newCall(C.RECV, send, recv, n, peer))

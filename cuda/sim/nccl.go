@@ -28,10 +28,10 @@ import (
 //
 // These are unsupported and return ncclInvalidUsage: reductions other than sums, types other than int32,
 // float32, float64 and bfloat16, creating a communicator inside a group call, and sends and receives other
-// than one group call that forms an all-to-all.
+// than one group call that forms an all-to-all or a shift. Unlike in NCCL, a shift waits for all ranks.
 //
-// As in NCCL, a communicator's first all-to-all stays in progress on the host until all ranks have called it,
-// whatever NCCL_RUNTIME_CONNECT says. NCCL's own buffers take no simulated memory.
+// As in NCCL, a communicator's first send to a peer stays in progress on the host until the other ranks have
+// called too, whatever NCCL_RUNTIME_CONNECT says. NCCL's own buffers take no simulated memory.
 //
 // As in NCCL, two ranks are on the same GPU if their host and PCI address are equal. NCCL_HOSTID overrides
 // the host, so processes on one computer can act as several nodes.
@@ -175,7 +175,7 @@ type batch struct {
 	comms []*comm
 	err   error
 
-	allToAll *allToAll // the group's sends and receives, if any
+	transfers *transfers // the group's sends and receives, if any
 }
 
 // inNCCL runs an NCCL call under the machine's lock and converts its error to a result code.
@@ -457,8 +457,8 @@ func (m *Machine) groupEnd() error {
 	if b.err != nil {
 		return b.err
 	}
-	if b.allToAll != nil {
-		return b.launchAllToAll()
+	if b.transfers != nil {
+		return b.launchTransfers()
 	}
 	var result error
 	for n, c := range b.comms {

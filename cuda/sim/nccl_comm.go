@@ -26,7 +26,8 @@ type comm struct {
 	then      func() error    // the pending non-blocking call, which runs after those polls
 	finalized bool            // ncclCommFinalize has been called
 	tail      <-chan struct{} // closed when its latest collective has finished
-	connected chan struct{}   // closed when the point-to-point connections exist; nil before the first send
+	connected chan struct{}   // closed when the connections for distances exist; nil before the first send
+	distances []int           // how many places ahead the ranks are that this one has sent to
 
 	stopped      chan struct{} // closed when it has been aborted or destroyed
 	stop         sync.Once

@@ -15,7 +15,7 @@ type task struct {
 	Call  string
 	Count uint64
 	Type  int
-	Root  int // -1 if the collective has no root; in a round of an all-to-all, the distance to the receiver
+	Root  int // -1 if the collective has no root; in a round of sends and receives, the distance to the receiver
 
 	NoData bool `json:",omitempty"` // the ranks only meet; see Config.NoArithmetic
 }

@@ -8,6 +8,15 @@ import (
 	"github.com/gofsdp/gofsdp/cuda/sim"
 )
 
+// poll returns a rank's state after polling often enough to complete any non-blocking call that needs no peer.
+func (r *ncclRig) poll(rank int) int {
+	var state int32
+	for range 10 {
+		r.ncclOK(r.CommGetAsyncError(r.comms[rank], &state))
+	}
+	return int(state)
+}
+
 func TestNCCLFirstAllToAllWaitsForPeers(t *testing.T) {
 	r := ranks(t, 2, sim.Config{})
 	var data, out [2]uint64
@@ -24,16 +33,8 @@ func TestNCCLFirstAllToAllWaitsForPeers(t *testing.T) {
 		}
 		r.wantNCCL(r.GroupEnd(), sim.NCCLInProgress)
 	}
-	// Polling advances a non-blocking call, so this is enough for any call that needs no peer.
-	poll := func(k int) int {
-		var state int32
-		for range 10 {
-			r.ncclOK(r.CommGetAsyncError(r.comms[k], &state))
-		}
-		return int(state)
-	}
 	start(0)
-	r.wantNCCL(poll(0), sim.NCCLInProgress)
+	r.wantNCCL(r.poll(0), sim.NCCLInProgress)
 	start(1)
 	r.settled(1, sim.NCCLSuccess)
 	r.settled(0, sim.NCCLSuccess)
@@ -42,13 +43,41 @@ func TestNCCLFirstAllToAllWaitsForPeers(t *testing.T) {
 		r.expect(out[k], encode(i32, float64(k), float64(10+k)))
 	}
 	start(0)
-	r.wantNCCL(poll(0), sim.NCCLSuccess)
+	r.wantNCCL(r.poll(0), sim.NCCLSuccess)
 	start(1)
 	r.settled(1, sim.NCCLSuccess)
 	r.expect(out[1], encode(i32, 1, 11))
 }
 
-func TestNCCLRejectsTransfersOtherThanAllToAll(t *testing.T) {
+// Small transfers move their data even without arithmetic.
+func TestNCCLShiftConnectsEachDirection(t *testing.T) {
+	const n = 3
+	r := ranks(t, n, sim.Config{NoArithmetic: true})
+	for _, distance := range []int{1, n - 1} {
+		var out [n]uint64
+		for k := range n {
+			r.on(k)
+			data := r.upload(encode(i32, float64(10+k)))
+			out[k] = r.upload(make([]byte, 4))
+			r.ncclOK(r.GroupStart())
+			r.ncclOK(r.Send(data, 1, i32, (k+distance)%n, r.comms[k], r.stream))
+			r.ncclOK(r.Recv(out[k], 1, i32, (k-distance+n)%n, r.comms[k], r.stream))
+			r.wantNCCL(r.GroupEnd(), sim.NCCLInProgress)
+			if state := r.poll(k); k < n-1 {
+				r.wantNCCL(state, sim.NCCLInProgress)
+			}
+		}
+		for k := range n {
+			r.settled(k, sim.NCCLSuccess)
+		}
+		for k := range n {
+			r.on(k)
+			r.expect(out[k], encode(i32, float64(10+(k-distance+n)%n)))
+		}
+	}
+}
+
+func TestNCCLRejectsUnpairedTransfers(t *testing.T) {
 	r := ranks(t, 1, sim.Config{})
 	data, out, comm := r.upload(encode(i32, 1, 2)), r.upload(make([]byte, 8)), r.comms[0]
 	send := func() int { return r.Send(data, 1, i32, 0, comm, r.stream) }
