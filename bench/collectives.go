@@ -19,8 +19,8 @@ type CollectiveSettings struct {
 	Sizes   []int64 // full tensor sizes in bytes, multiples of 4
 	Threads int     // compute threads per rank; 0 for GPUs
 	Short   bool
-	// AllToAll adds the all-to-all collective, whose output buffer doubles the GPU memory needed.
-	AllToAll bool
+	// AllToAll and Shift add those collectives, whose output buffer doubles the GPU memory needed.
+	AllToAll, Shift bool
 
 	// Each case is repeated until Bytes bytes of tensors have passed through the collective,
 	// but at least Least and at most Most times. Warm untimed repetitions run first.
@@ -35,21 +35,21 @@ type CollectiveSettings struct {
 // FullCollectives returns the settings for real measurements of collectives.
 func FullCollectives(m Meshes) CollectiveSettings {
 	return CollectiveSettings{
-		Meshes: m, Sizes: []int64{1 << 20, 4 << 20, 16 << 20, 64 << 20, 256 << 20}, Threads: 1, AllToAll: true,
+		Meshes: m, Sizes: []int64{1 << 20, 4 << 20, 16 << 20, 64 << 20, 256 << 20}, Threads: 1, AllToAll: true, Shift: true,
 		Bytes: 4 << 30, Least: 20, Most: 500, Working: 256 << 20,
 	}
 }
 
 // ShortCollectives returns smoke-test settings that run every collective within seconds.
 func ShortCollectives(m Meshes) CollectiveSettings {
-	return CollectiveSettings{Meshes: m, Sizes: []int64{1 << 20, 4 << 20}, Threads: 1, Short: true, AllToAll: true, Least: 3, Most: 3, Working: 16 << 20}
+	return CollectiveSettings{Meshes: m, Sizes: []int64{1 << 20, 4 << 20}, Threads: 1, Short: true, AllToAll: true, Shift: true, Least: 3, Most: 3, Working: 16 << 20}
 }
 
 // collectiveKind describes how to benchmark one type of collective.
 type collectiveKind struct {
 	name string
-	// newOp returns the collective over x for one rank of a group. Only the all-to-all writes
-	// to out, which has x's length.
+	// newOp returns the collective over x for one rank of a group. Only the all-to-all and
+	// the shift write to out, which has x's length.
 	newOp func(x, out device.Tensor, rank, size int) collective.Op
 	// reads returns how many elements a rank reads from its peers for a tensor of length
 	// elements. It is nil for the barrier, which moves no data and so has no baseline copy.
@@ -83,9 +83,12 @@ var collectiveKinds = []collectiveKind{
 		n := x.Len - x.Len%int64(size) // shards must be equal
 		return &collective.AllToAll{Data: x.Slice(0, n), Out: out.Slice(0, n), Name: "bench"}
 	}, func(length int64, _, size int) int64 { return int64(size-1) * (length / int64(size)) }},
+	{shift, func(x, out device.Tensor, _, _ int) collective.Op {
+		return &collective.Shift{Data: x, Out: out, By: 1, Name: "bench"}
+	}, func(length int64, _, _ int) int64 { return length }},
 }
 
-const allToAll = "all-to-all"
+const allToAll, shift = "all-to-all", "shift"
 
 // elements returns how many f32 elements a rank reads from its peers, given the tensor's size in bytes.
 func (k *collectiveKind) elements(bytes int64, rank, size int) int64 {
@@ -118,7 +121,7 @@ func (s *CollectiveSettings) cases(f func(i, mesh int, k collectiveKind, size in
 			continue
 		}
 		for _, k := range collectiveKinds {
-			if k.name == allToAll && !s.AllToAll {
+			if k.name == allToAll && !s.AllToAll || k.name == shift && !s.Shift {
 				continue
 			}
 			sizes := s.Sizes
@@ -166,7 +169,7 @@ func (s *CollectiveSettings) Check(info device.Info) error {
 	}
 	need := 3 * s.working() * int64(s.Meshes.World())
 	if onGPU(info) {
-		if need = s.working(); s.AllToAll {
+		if need = s.working(); s.AllToAll || s.Shift {
 			need *= 2
 		}
 	}
@@ -195,7 +198,7 @@ func (s *CollectiveSettings) Measure(ctx context.Context, m *Member) (err error)
 		to *device.Buffer
 		in device.Memory
 	}{{&c.shared, device.Shared}, {&c.from, device.Local}, {&c.to, device.Local}} {
-		if c.gpu && (b.to == &c.from || b.to == &c.to && !s.AllToAll) {
+		if c.gpu && (b.to == &c.from || b.to == &c.to && !s.AllToAll && !s.Shift) {
 			continue
 		}
 		if *b.to, err = m.Device.Alloc(s.working(), b.in); err != nil {
@@ -224,7 +227,7 @@ type collector struct {
 	*CollectiveSettings
 	*Member
 	stream           device.Stream
-	shared, from, to device.Buffer // from and to serve the baseline copy; a GPU has only to, for all-to-all output
+	shared, from, to device.Buffer // from and to serve the baseline copy; a GPU has only to, for the output of all-to-all and shift
 	gpu              bool
 }
 
@@ -249,7 +252,7 @@ func (c *collector) measure(comm collective.Comm, k collectiveKind, size int64) 
 	var bound [][]device.Op
 	for at := int64(0); len(bound) == 0 || at+size <= c.Working && len(bound) < n; at += size {
 		var out device.Tensor
-		if k.name == allToAll {
+		if k.name == allToAll || k.name == shift {
 			out = c.to.In(device.F32, at, size/4)
 		}
 		ops, err := comm.Bind(k.newOp(c.shared.In(device.F32, at, size/4), out, comm.Rank(), comm.Size()))

@@ -24,6 +24,7 @@ func TestCollectiveElementsReadFromPeers(t *testing.T) {
 		{"all-reduce", 8, 4, []int64{12, 12, 12, 12}},
 		{"broadcast", 8, 2, []int64{0, 8}},
 		{"all-to-all", 7, 3, []int64{4, 4, 4}},
+		{"shift", 7, 3, []int64{7, 7, 7}},
 	} {
 		for r, want := range c.want {
 			got := kindOf(t, c.kind).reads(c.length, r, int(c.size))
@@ -46,7 +47,7 @@ func kindOf(t *testing.T, name string) collectiveKind {
 
 func TestBenchmarkCoversEveryCollectiveType(t *testing.T) {
 	x := device.Tensor{Type: device.F32, Len: 8}
-	for _, want := range []collective.Op{&collective.AllGather{}, &collective.ReduceScatter{}, &collective.AllReduce{}, &collective.AllToAll{}, &collective.Broadcast{}, &collective.Barrier{}} {
+	for _, want := range []collective.Op{&collective.AllGather{}, &collective.ReduceScatter{}, &collective.AllReduce{}, &collective.AllToAll{}, &collective.Shift{}, &collective.Broadcast{}, &collective.Barrier{}} {
 		found := false
 		for _, k := range collectiveKinds {
 			op := k.newOp(x, x, 1, 2)
@@ -64,7 +65,7 @@ func TestBenchmarkCoversEveryCollectiveType(t *testing.T) {
 func smallCollectives() CollectiveSettings {
 	return CollectiveSettings{
 		Meshes: Meshes{{Across: 1, Within: 1}, {Across: 1, Within: 2}, {Across: 1, Within: 3}},
-		Sizes:  []int64{64, 52}, Threads: 1, AllToAll: true, Bytes: 320, Least: 2, Most: 5, Working: 130,
+		Sizes:  []int64{64, 52}, Threads: 1, AllToAll: true, Shift: true, Bytes: 320, Least: 2, Most: 5, Working: 130,
 	}
 }
 
@@ -74,7 +75,7 @@ func TestCollectiveBenchmarkReportsEveryCaseOnEachMesh(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	const cases = 1 + 5*2 // per mesh: a barrier, and five collectives at two sizes
+	const cases = 1 + 6*2 // per mesh: a barrier, and six collectives at two sizes
 	if want := 2 * cases; len(list) != want {
 		t.Fatalf("%d results, want %d", len(list), want)
 	}
@@ -103,7 +104,7 @@ func TestCollectiveRepetitionsDependOnTensorSize(t *testing.T) {
 }
 
 func TestCollectiveAndCopyTimesUseSlowestRank(t *testing.T) {
-	s := CollectiveSettings{Meshes: Meshes{{Across: 1, Within: 2}}, Sizes: []int64{64}, Threads: 3, AllToAll: true, Least: 3, Most: 3}
+	s := CollectiveSettings{Meshes: Meshes{{Across: 1, Within: 2}}, Sizes: []int64{64}, Threads: 3, AllToAll: true, Shift: true, Least: 3, Most: 3}
 	reported := make([][]Sample, 2)
 	for i := range collectiveKinds {
 		reported[0] = append(reported[0], Sample{Case: i, Readings: []Reading{{Seconds: 4, Limit: 1}, {Seconds: 4, Limit: 2}, {Seconds: 8, Limit: 2}}})

@@ -107,7 +107,7 @@ func (c *check) collectives(ctx context.Context, n int) error {
 		return err
 	}
 	t := c.table(fmt.Sprintf("NCCL %s on %s", library.Version(), train.Number(n, "GPU")), Column{"collective", Text}, Column{"type", Text}, Column{"tensor", Byte}, Column{"time", Second}, Column{"algorithm bandwidth", Rate}, Column{"bus bandwidth", Rate})
-	t.Note = "Times are those of the slowest rank. Bus bandwidth follows nccl-tests: algorithm bandwidth × 2(n−1)/n for all-reduce and × (n−1)/n otherwise. Inputs are small integers, so sums must be exact."
+	t.Note = "Times are those of the slowest rank. Bus bandwidth follows nccl-tests: algorithm bandwidth × 2(n−1)/n for all-reduce, × 1 for shifts and × (n−1)/n otherwise. Inputs are small integers, so sums must be exact."
 	timings := make([][]timing, n) // by rank
 	err = c.withRanks(ctx, library, n, [][]int{allRanks(n)}, func(ctx context.Context, rank int, g *gpu, comms []collective.Comm) (err error) {
 		timings[rank], err = g.timeCollectives(ctx, comms[0], c.Collectives)
@@ -121,22 +121,13 @@ func (c *check) collectives(ctx context.Context, n int) error {
 		}
 		var bus any
 		if n > 1 {
-			rate := x.bytes / x.seconds * busFactor(x.kind, n)
+			rate := x.bytes / x.seconds * selftest.BusFactor(x.kind, n)
 			c.metric(fmt.Sprintf("%s %s %.0f", x.kind, x.typ, x.bytes), rate)
 			bus = rate
 		}
 		t.add(x.kind, x.typ.String(), x.bytes, x.seconds, x.bytes/x.seconds, bus)
 	}
 	return err
-}
-
-// busFactor converts algorithm bandwidth to bus bandwidth: the fraction of a tensor that each link carries.
-func busFactor(kind string, n int) float64 {
-	part := float64(n-1) / float64(n)
-	if kind == "all-reduce" {
-		part *= 2
-	}
-	return part
 }
 
 // timing is one rank's time for one collective.

@@ -13,6 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
+	"github.com/gofsdp/gofsdp/internal/selftest"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -69,12 +70,12 @@ func (e estimator) trainAlone(s Shape, steps int) float64 {
 	return e.train(plan.Options, steps)
 }
 
-// collectives estimates the seconds for four collectives in two data types. Each is verified once on the host, and each
+// collectives estimates the seconds for all collectives in two data types. Each is verified once on the host, and each
 // launch moves at most twice the tensor's size.
 func (e estimator) collectives(gpus int) float64 {
 	seconds := float64(gpus*openSeconds + connectSeconds)
 	for _, bytes := range e.Collectives {
-		seconds += 4 * 2 * float64(bytes) * (0.5/hostElements + (4+timedCollectives)*2/e.hw.IntraNode.Value)
+		seconds += float64(len(selftest.CollectiveKinds)) * 2 * float64(bytes) * (0.5/hostElements + (4+timedCollectives)*2/e.hw.IntraNode.Value)
 	}
 	return seconds
 }

@@ -18,6 +18,9 @@ const (
 	reduceScatter = "reduce-scatter"
 	allReduce     = "all-reduce"
 	allToAll      = "all-to-all"
+	// The two directions of a shift use different connections.
+	forwardShift  = "forward shift"
+	backwardShift = "backward shift"
 )
 
 // collectiveCase is a kind of collective with its type and mesh axis.
@@ -45,6 +48,11 @@ func collectivesOf(plan *fsdp.Plan) (cases []collectiveCase) {
 				c = collectiveCase{allReduce, op.Data.Type, s.Axis}
 			case *collective.AllToAll:
 				c = collectiveCase{allToAll, op.Data.Type, s.Axis}
+			case *collective.Shift:
+				c = collectiveCase{forwardShift, op.Data.Type, s.Axis}
+				if op.By < 0 {
+					c.kind = backwardShift
+				}
 			default:
 				continue
 			}
@@ -83,13 +91,30 @@ func Collectives(dev device.Device, plan *fsdp.Plan, comms fsdp.Comms, size int6
 }
 
 // CollectiveKinds lists the kinds that CheckCollective takes.
-var CollectiveKinds = []string{allGather, reduceScatter, allReduce, allToAll}
+var CollectiveKinds = []string{allGather, reduceScatter, allReduce, allToAll, forwardShift, backwardShift}
+
+// outOfPlace reports whether a kind of collective needs an output beside its input.
+func outOfPlace(kind string) bool {
+	return kind == allToAll || kind == forwardShift || kind == backwardShift
+}
+
+// BusFactor converts algorithm bandwidth to bus bandwidth, as nccl-tests does. It is the fraction of
+// a tensor that each link carries in a collective of n ranks.
+func BusFactor(kind string, n int) float64 {
+	switch kind {
+	case forwardShift, backwardShift:
+		return 1
+	case allReduce:
+		return 2 * float64(n-1) / float64(n)
+	}
+	return float64(n-1) / float64(n)
+}
 
 // CheckCollective runs one collective of about size bytes on stream, and requires exact results.
 // local and the pinned buffer host need twice that size. It returns the bound operations, which
 // may be launched again while local exists.
 func CheckCollective(stream device.Stream, local, host device.Buffer, comm collective.Comm, kind string, typ device.DType, size int64) ([]device.Op, error) {
-	if kind == allToAll {
+	if outOfPlace(kind) {
 		size *= 2
 	}
 	ops, mismatch, err := (&workspace{stream: stream, local: local, host: host}).communicate(kind, typ, comm, size)
@@ -97,7 +122,7 @@ func CheckCollective(stream device.Stream, local, host device.Buffer, comm colle
 }
 
 // communicate runs one collective on the first size bytes of the workspace, and checks this rank's
-// result. An all-to-all goes from their first half to the second, and the others run in place.
+// result. An out-of-place collective goes from their first half to the second.
 func (w *workspace) communicate(kind string, typ device.DType, comm collective.Comm, size int64) (ops []device.Op, mismatch, err error) {
 	rank, ranks := comm.Rank(), comm.Size()
 	each := int(size/typ.Size()) / ranks
@@ -123,6 +148,16 @@ func (w *workspace) communicate(kind string, typ device.DType, comm collective.C
 		op = &collective.AllToAll{Data: data.Slice(0, int64(from)), Out: data.Slice(int64(from), int64(from)), Name: name}
 		input = func(i int) int { return value(rank, i) }
 		want = func(i int) int { return value((i-from)/each, rank*each+i%each) }
+	case forwardShift, backwardShift:
+		by := 1
+		if kind == backwardShift {
+			by = -1
+		}
+		each = each * ranks / 2
+		from, to = each, 2*each
+		op = &collective.Shift{Data: data.Slice(0, int64(from)), Out: data.Slice(int64(from), int64(from)), By: by, Name: name}
+		input = func(i int) int { return value(rank, i) }
+		want = func(i int) int { return value((rank-by+ranks)%ranks, i-from) }
 	}
 
 	for i := range min(int(host.Len), period) {

@@ -39,7 +39,7 @@ func TestCheckCollectiveFindsMismatchBeyondFirstPeriod(t *testing.T) {
 			stream := dev.NewStream("compute")
 			for _, kind := range CollectiveKinds {
 				last := elements - 1 // of the last rank's result
-				if kind == allToAll {
+				if outOfPlace(kind) {
 					last += elements
 				}
 				corrupt := func() {

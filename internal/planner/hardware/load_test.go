@@ -34,6 +34,22 @@ func TestBaseSuppliesMissingRates(t *testing.T) {
 	}
 }
 
+func TestShiftRatesAreOptional(t *testing.T) {
+	want := ForCPU()
+	if data, err := want.Marshal(); err != nil || strings.Contains(string(data), "shift") {
+		t.Errorf("a profile without shift rates is written as %s, %v", data, err)
+	}
+	want.IntraNodeShift, want.InterNodeShift = Rate{5e9, true}, Rate{3e9, false}
+	want.IntraNodeShiftLatency, want.InterNodeShiftLatency = Rate{2e-5, true}, Rate{6e-5, true}
+	data, err := want.Marshal()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, err := parse(data, ""); err != nil || got != want {
+		t.Errorf("got %+v, %v; want %+v", got, err, want)
+	}
+}
+
 var badProfiles = map[string]string{
 	"":                  "line 1",
 	"{\n\"base\": cpu}": "line 2",
@@ -51,6 +67,10 @@ var badProfiles = map[string]string{
 	`{"base": "cpu", "inter_node_bandwidth": 4.2}`: "inter_node_bandwidth is 4.2; give it in B/s",
 	`{"base": "cpu", "inter_node_latency": 30}`:    "give it in seconds",
 	`{"base": "cpu", "f32_flops": {"rate": 1e12}}`: "f32_flops must be a number, or",
+
+	`{"base": "cpu", "link_contention": 2}`:              "link_contention is 2; give a share",
+	`{"base": "cpu", "inter_node_shift_bandwidth": 4.2}`: "inter_node_shift_bandwidth is 4.2; give it in B/s",
+	`{"base": "cpu", "intra_node_shift_latency": 30}`:    "intra_node_shift_latency is 30; give it in seconds",
 }
 
 func TestParseRejectsBadProfiles(t *testing.T) {

@@ -6,6 +6,7 @@ package hardware
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 )
 
 // Values of Profile.Device.
@@ -44,6 +45,13 @@ type Profile struct {
 	// the node is unavailable: 1 if the two never overlap. Whatever its value, the
 	// transfer's bytes also cross that link.
 	Contention Rate `json:"link_contention,omitzero"`
+	// The shift rates are those of a collective.Shift around the ranks of one node, and
+	// around all ranks of several nodes. A bandwidth is one rank's tensor size over the
+	// time of the shift. Each is the zero Rate if unknown.
+	IntraNodeShift        Rate `json:"intra_node_shift_bandwidth,omitzero"`
+	InterNodeShift        Rate `json:"inter_node_shift_bandwidth,omitzero"`
+	IntraNodeShiftLatency Rate `json:"intra_node_shift_latency,omitzero"`
+	InterNodeShiftLatency Rate `json:"inter_node_shift_latency,omitzero"`
 }
 
 // Rate is a figure that was either measured on the hardware or assumed.
@@ -59,7 +67,7 @@ type NamedRate struct {
 	unit string
 }
 
-// Rates lists the profile's rates in file order.
+// Rates lists the rates that every profile has, in file order.
 func (p *Profile) Rates() []NamedRate {
 	return []NamedRate{
 		{&p.F32, "f32_flops", "FLOP/s"},
@@ -73,12 +81,21 @@ func (p *Profile) Rates() []NamedRate {
 	}
 }
 
-// ShownRates is Rates with the contention, if the profile has one.
-func (p *Profile) ShownRates() []NamedRate {
-	if p.Contention == (Rate{}) {
-		return p.Rates()
+// optionalRates lists the rates that a profile may omit, in file order.
+func (p *Profile) optionalRates() []NamedRate {
+	return []NamedRate{
+		{&p.Contention, "link_contention", ""},
+		{&p.IntraNodeShift, "intra_node_shift_bandwidth", "B/s"},
+		{&p.InterNodeShift, "inter_node_shift_bandwidth", "B/s"},
+		{&p.IntraNodeShiftLatency, "intra_node_shift_latency", "s"},
+		{&p.InterNodeShiftLatency, "inter_node_shift_latency", "s"},
 	}
-	return append(p.Rates(), NamedRate{Rate: &p.Contention, Key: "link_contention"})
+}
+
+// ShownRates is Rates with the optional rates that the profile has.
+func (p *Profile) ShownRates() []NamedRate {
+	present := slices.DeleteFunc(p.optionalRates(), func(r NamedRate) bool { return *r.Rate == Rate{} })
+	return append(p.Rates(), present...)
 }
 
 // String formats the value with its unit, such as "4.2 GB/s".
@@ -114,14 +131,16 @@ func (p *Profile) validate() error {
 		return fmt.Errorf("memory is %d; give it in bytes", p.Memory)
 	case p.HostMemory != 0 && p.HostMemory < 1<<20:
 		return fmt.Errorf("host_memory is %d; give it in bytes", p.HostMemory)
-	case !(p.Contention.Value >= 0 && p.Contention.Value <= 1):
-		return fmt.Errorf("link_contention is %g; give a share between 0 and 1", p.Contention.Value)
 	case p.GPUs < 0:
 		return fmt.Errorf("gpus_per_node is %d; it cannot be negative", p.GPUs)
 	}
 	// The bounds catch values given in GB/s, TFLOP/s or microseconds.
-	for _, r := range p.Rates() {
+	for _, r := range p.ShownRates() {
 		switch {
+		case r.unit == "":
+			if !(r.Value >= 0 && r.Value <= 1) {
+				return fmt.Errorf("%s is %g; give a share between 0 and 1", r.Key, r.Value)
+			}
 		case r.unit == "s":
 			if !(r.Value >= 0 && r.Value < 1) {
 				return fmt.Errorf("%s is %g; give it in seconds, below 1, such as 30e-6", r.Key, r.Value)

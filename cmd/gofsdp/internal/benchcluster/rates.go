@@ -14,6 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/exit"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
+	"github.com/gofsdp/gofsdp/launcher"
 )
 
 // probeSize scales the measurements to a kind of device.
@@ -40,7 +41,7 @@ func (r *rank) measureRates() (s sample, err error) {
 		return s, exit.User(errors.New(why))
 	}
 	b, err := gpus.For(kind).OpenRank(backend.RankOptions{
-		Scaling: r.Scaling, Start: start, Groups: meshOf(start).Groups(), Ordinal: start.LocalRank, Timeout: collectiveTimeout,
+		Scaling: r.Scaling, Start: start, Groups: probeGroups(start), Ordinal: start.LocalRank, Timeout: collectiveTimeout,
 	})
 	if err != nil {
 		return s, err
@@ -78,7 +79,22 @@ func (r *rank) measureRates() (s sample, err error) {
 	if gpus != nil && within.comm != nil && across.comm != nil {
 		profile.Contention = p.measureContention(within, across)
 	}
+	if start.LocalRanks > 1 {
+		profile.IntraNodeShift, profile.IntraNodeShiftLatency = p.measureShift(within.comm, within.buffer)
+	}
+	if start.Nodes > 1 {
+		profile.InterNodeShift, profile.InterNodeShiftLatency = p.measureShift(b.Comms[len(b.Comms)-1], across.buffer)
+	}
 	return s, p.err
+}
+
+// probeGroups returns the mesh's process groups, followed on several nodes by the ring of all ranks.
+func probeGroups(start launcher.Start) [][]int {
+	mesh := meshOf(start)
+	if start.Nodes == 1 {
+		return mesh.Groups()
+	}
+	return append(mesh.Groups(), fsdp.Mesh{Across: 1, Within: mesh.Size()}.Groups()[0])
 }
 
 // probe times operations on all ranks at once, so that they compete for links, memory
@@ -199,6 +215,24 @@ func (p *probe) measureLink(comm collective.Comm, groups int, bandwidth, latency
 	hops := math.Ceil(math.Log2(float64(size))) // a profile holds the latency of two ranks
 	*latency = p.rate(p.seconds(p.transfer(l, smallShard)...) / 2 / hops)
 	return l
+}
+
+// measureShift measures shifts around comm's ranks, averaged over both directions. The large tensor
+// is a sixteenth of the buffer: on a GPU, about the activations of a small micro-batch.
+func (p *probe) measureShift(comm collective.Comm, buffer device.Buffer) (bandwidth, latency hardware.Rate) {
+	seconds := func(n int64) float64 {
+		if p.err != nil {
+			return 0
+		}
+		a, b := buffer.In(device.F32, 0, n), buffer.In(device.F32, 4*n, n)
+		var forward, backward []device.Op
+		if forward, p.err = comm.Bind(&collective.Shift{Data: a, Out: b, By: 1, Name: "probe"}); p.err == nil {
+			backward, p.err = comm.Bind(&collective.Shift{Data: b, Out: a, By: -1, Name: "probe"})
+		}
+		return p.seconds(slices.Concat(forward, backward)...) / 2
+	}
+	bytes := p.bytes / 16
+	return p.rate(float64(bytes) / seconds(bytes/4)), p.rate(seconds(smallShard))
 }
 
 // measureContention runs both axes at once, with transfers that alone take about equally long.

@@ -53,7 +53,7 @@ func nodeFiles(first launcher.Start) ([]*os.File, error) {
 	if err := json.Unmarshal(first.Config, &t); err != nil || t.Program != ratesProgram {
 		return nil, err
 	}
-	return backend.NodeFiles(t.Scaling, first, meshOf(first).Groups())
+	return backend.NodeFiles(t.Scaling, first, probeGroups(first))
 }
 
 func rankEnvironment(start launcher.Start, _ []string) ([]string, error) {

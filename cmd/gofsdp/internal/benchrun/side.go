@@ -123,7 +123,7 @@ func (s *side) collectives(ctx context.Context) ([]scenario.Case, error) {
 	w := s.Work
 	x := bench.FullCollectives(bench.Meshes{{Across: 1, Within: w.Ranks}})
 	x.Threads, x.Least, x.Most, x.Warm, x.Sizes = s.machine.Threads, w.Timed, w.Timed, w.Warm, nil
-	x.AllToAll = false // bench/peers/collectives.py has none to compare with
+	x.AllToAll, x.Shift = false, false // bench/peers/collectives.py has none to compare with
 	for _, mb := range w.Sizes {
 		x.Sizes = append(x.Sizes, mb<<20)
 	}
