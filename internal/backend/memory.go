@@ -29,7 +29,7 @@ const (
 	gpuProcess      = 600 << 20 // host memory of the driver and libraries
 )
 
-// GPU memory of the point-to-point connections that an all-to-all needs, from NCCL 2.29.
+// GPU memory of the point-to-point connections that an all-to-all or a shift needs, from NCCL 2.29.
 const (
 	// Per channel and peer on the same node: ncclBufferBytes to receive and a header to
 	// send, each rounded up to 2 MiB (src/transport/p2p.cc).
@@ -92,17 +92,19 @@ func (c Choice) GPUOverhead(s config.Scaling, mesh fsdp.Mesh) []Overhead {
 		}
 		rows = append(rows, Overhead{int64(comms) * each, text.Count(comms, "NCCL communicator"), kind == Sim})
 	}
-	if bytes := c.allToAllBytes(s, mesh); bytes > 0 {
-		rows = append(rows, Overhead{Bytes: bytes, Use: "NCCL buffers for all-to-all"})
+	if bytes, use := c.pointToPointBytes(s, mesh); bytes > 0 {
+		rows = append(rows, Overhead{Bytes: bytes, Use: "NCCL buffers for " + use})
 	}
 	return rows
 }
 
-// allToAllBytes estimates NCCL's point-to-point buffers. Only compressed gradients use them, on
-// each mesh axis's reduce communicator. The simulator allocates none.
-func (c Choice) allToAllBytes(s config.Scaling, mesh fsdp.Mesh) int64 {
-	if c.Kind != CUDA || cmp.Or(s.Sharding.Compress.Gradients, "none") == "none" {
-		return 0
+// pointToPointBytes estimates NCCL's point-to-point buffers on the rank that needs the most.
+// Compressed gradients use them on each mesh axis's reduce communicator, and a pipeline between the
+// neighbors of its ring. The simulator allocates none.
+func (c Choice) pointToPointBytes(s config.Scaling, mesh fsdp.Mesh) (bytes int64, use string) {
+	pipeline := s.Sharding.Strategy == string(fsdp.Pipeline)
+	if c.Kind != CUDA || !pipeline && cmp.Or(s.Sharding.Compress.Gradients, "none") == "none" {
+		return 0, ""
 	}
 	channels := int64(ncclChannels)
 	if major := c.major(); major == 9 || major == 10 {
@@ -114,10 +116,13 @@ func (c Choice) allToAllBytes(s config.Scaling, mesh fsdp.Mesh) int64 {
 	if within > perNode { // a flat mesh
 		perChannel += ncclNetworkBytes
 	}
+	if pipeline {
+		return channels * min(perChannel, ncclNeighbours*ncclPeerBytes), "shifts"
+	}
 	if mesh.Along(fsdp.Across) > 1 {
 		perChannel += ncclNetworkBytes
 	}
-	return channels * perChannel
+	return channels * perChannel, "all-to-all"
 }
 
 // Limits returns what is needed to check that a plan fits the GPUs; nil for the CPU.

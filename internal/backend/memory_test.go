@@ -39,3 +39,25 @@ func TestGPUOverheadOfAllToAll(t *testing.T) {
 		}
 	}
 }
+
+func TestGPUOverheadOfShifts(t *testing.T) {
+	for _, c := range []struct {
+		name    string
+		nodes   int
+		mesh    fsdp.Mesh
+		wantMiB int64
+	}{
+		{"one rank", 1, fsdp.Mesh{}, 0},
+		{"one neighbor", 1, fsdp.Mesh{Within: 2}, 8 * 12},
+		{"two local neighbors", 2, fsdp.Mesh{Within: 8}, 8 * 2 * 12},
+		{"a local and a remote neighbor", 2, fsdp.Mesh{Within: 4}, 8 * (12 + 4)},
+		{"a ring per node", 2, fsdp.Mesh{Across: 2, Within: 2}, 8 * 12},
+	} {
+		s, gpu := config.Scaling{Workers: c.mesh.Size(), Nodes: c.nodes}, ForProfile(CUDA, 8)
+		base := gpu.Limits(s, c.mesh).Besides
+		s.Sharding.Strategy = string(fsdp.Pipeline)
+		if got := gpu.Limits(s, c.mesh).Besides - base; got != c.wantMiB<<20 {
+			t.Errorf("%s: a pipeline adds %d MiB, want %d", c.name, got>>20, c.wantMiB)
+		}
+	}
+}
