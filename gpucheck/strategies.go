@@ -41,6 +41,7 @@ var engineCases = []engineCase{
 	{strategy: fsdp.FullShard, reduce: device.F32, microBatches: 1, recompute: fsdp.RecomputeBlock, lora: true, nf4: true},
 	{strategy: fsdp.ShardGradOp, microBatches: 1, compress: fsdp.Compression{Weights: "int8", Gradients: "int8"}},
 	{strategy: fsdp.ShardOptimizer, basicOverlap: true, reduce: device.BF16, microBatches: 1, compress: fsdp.Compression{Weights: "int4"}},
+	{strategy: fsdp.Pipeline, reduce: device.F32, microBatches: 1, lora: true},
 }
 
 // caseSteps is the number of training steps per engine case. The second step uses updated weights, and the third
@@ -75,6 +76,9 @@ func (e engineCase) String() string {
 
 // reference returns the options of a single rank that trains on the whole mesh's batch.
 func (e engineCase) reference(s Shape, m model.Config) fsdp.Options {
+	if e.strategy == fsdp.Pipeline {
+		m.Layers = max(m.Layers, checkMesh.Within) // every stage needs a block
+	}
 	o := s.options(m, checkMesh.Size())
 	o.MicroBatches, o.SharePrefixes = e.microBatches, e.sharePrefixes
 	if e.lora {

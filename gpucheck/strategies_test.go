@@ -21,7 +21,7 @@ func TestEngineCasesCoverEveryStrategyAndAreDocumented(t *testing.T) {
 			t.Errorf("README.md does not list %q", item)
 		}
 	}
-	for _, s := range fsdp.Strategies() {
+	for _, s := range append(fsdp.Strategies(), fsdp.Pipeline) {
 		if !covered[s] {
 			t.Errorf("no case has strategy %s", s)
 		}
