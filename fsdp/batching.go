@@ -45,6 +45,9 @@ func (e *Engine) Generate(prompts [][]int32, next func(prompt int, logits []floa
 		if err != nil || i < 0 {
 			return err
 		}
+		if err := e.copySlots(b.copies); err != nil {
+			return err
+		}
 		chunks := b.fill(e.Plan.gen.passes[i].rows)
 		logits, err := e.forward(i, chunks)
 		if err != nil {
@@ -100,6 +103,7 @@ type batcher struct {
 	active, free []*sequence // active in the order of their prompts
 	newest       *sequence
 	group        promptGroup // of newest, in a recurrent model
+	copies       []slotCopy  // that must precede the next pass
 }
 
 func newBatcher(e *Engine, prompts [][]int32) *batcher {
@@ -111,9 +115,10 @@ func newBatcher(e *Engine, prompts [][]int32) *batcher {
 	return b
 }
 
-// admit copies the prefixes that have become ready, and starts prompts in the free slots.
+// admit lists the copies of prefixes that have become ready, and starts prompts in the free slots.
 // The copies come first, because their source may have ended and lose its slot here.
 func (b *batcher) admit() {
+	b.copies = b.copies[:0]
 	b.snapshotPrefix()
 	for _, s := range b.active {
 		b.inherit(s)
@@ -122,7 +127,7 @@ func (b *batcher) admit() {
 		s, prompt := b.free[0], b.prompts[b.started]
 		reusable := prompt[:len(prompt)-1] // the last token is computed for its logits
 		s.cached = commonPrefix(s.tokens[:s.cached], reusable)
-		if len(b.engine.Plan.gen.states) > 0 {
+		if b.engine.Plan.Model.Recurrent() {
 			if !b.joinGroup(s) {
 				return
 			}
@@ -141,7 +146,7 @@ func (b *batcher) inherit(s *sequence) {
 		return
 	}
 	if ready := min(s.source.cached, s.shared); ready > s.cached {
-		b.engine.copyCache(s.slot, s.source.slot, s.cached, ready)
+		b.copies = append(b.copies, slotCopy{s.slot, s.source.slot, s.cached, ready})
 		s.cached = ready
 	}
 	if s.shared-s.cached < minSharedWait {

@@ -55,7 +55,7 @@ func batchedLogits(e *Engine, prompts [][]int32) ([][]float32, error) {
 func separateLogits(t *testing.T, o Options, prompts [][]int32) [][]float32 {
 	all := make([][]float32, len(prompts))
 	limit := o.Decoding.CacheLen
-	world(t, Options{Model: o.Model, Type: o.Type, Decoding: Decoding{Seqs: 1, CacheLen: limit, Prefill: limit}}, nil, func(e *Engine) error {
+	world(t, Options{Model: o.Model, Type: o.Type, Adapter: o.Adapter, Decoding: Decoding{Seqs: 1, CacheLen: limit, Prefill: limit}}, nil, func(e *Engine) error {
 		if err := fresh(e, 5); err != nil {
 			return err
 		}

@@ -38,7 +38,7 @@ func (d Decoding) ForGPU() Decoding {
 type generation struct {
 	in     model.DecodeInputs // of the largest pass; the others use its first rows
 	logits device.Tensor      // [Decoding.Seqs,Vocab] F32
-	caches []model.Cache      // by block, with a slot for each of Decoding.Seqs sequences
+	caches [][]model.Cache    // by home stage (one outside a ring) and block, with a slot for each of Decoding.Seqs sequences
 	cached []device.Tensor    // the keys and values in caches
 	states []device.Tensor    // the recurrent states in caches, which have one more slot for a shared prefix
 	passes []decodePass       // by ascending rows
@@ -68,25 +68,39 @@ func (p *Plan) decodeBuffers() {
 		ints("new token ids", rows), ints("new positions", rows), ints("cached rows", rows), ints("cache slots", rows), ints("last rows", d.Seqs))
 	p.gen.in = model.DecodeInputs{IDs: in[0], Pos: in[1], Cached: in[2], Slot: in[3], Last: in[4]}
 	p.gen.logits = p.exchange("logits", Outputs, field{name: "logits", typ: device.F32, n: d.Seqs * c.Vocab})[0]
-	keep := p.keep
+	if !p.usesRing() {
+		p.addCaches("")
+		return
+	}
+	for home := range p.stages() {
+		p.addCaches(fmt.Sprintf(" for stage %d", home))
+	}
+}
+
+// addCaches adds the caches of this rank's blocks for one rank's sequences. Their names end in suffix.
+func (p *Plan) addCaches(suffix string) {
+	d, caches, keep := p.Decoding, make([]model.Cache, p.Model.Layers), p.keep
 	if d.Transient {
 		keep = p.keepTransient
 	}
-	for l := range c.Layers {
-		var cache model.Cache
-		mixer := c.Sublayers(l)[0]
+	for l := range caches {
+		if p.isRemote(1 + l) {
+			continue
+		}
+		cache, mixer := &caches[l], p.Model.Sublayers(l)[0]
+		name := func(what string) string { return fmt.Sprintf("block %d %s%s", l, what, suffix) }
 		if mixer.State > 0 {
-			cache.Conv = keep(fmt.Sprintf("block %d convolution state", l), Caches, p.Type, (d.Seqs+1)*mixer.ConvState)
-			cache.State = keep(fmt.Sprintf("block %d recurrent state", l), Caches, device.F32, (d.Seqs+1)*mixer.State)
+			cache.Conv = keep(name("convolution state"), Caches, p.Type, (d.Seqs+1)*mixer.ConvState)
+			cache.State = keep(name("recurrent state"), Caches, device.F32, (d.Seqs+1)*mixer.State)
 			p.gen.states = append(p.gen.states, cache.Conv, cache.State)
 		}
 		if n := d.Seqs * d.CacheLen * mixer.CacheWidth; n > 0 {
-			cache.K = keep(fmt.Sprintf("block %d key cache", l), Caches, p.Type, n)
-			cache.V = keep(fmt.Sprintf("block %d value cache", l), Caches, p.Type, n)
+			cache.K = keep(name("key cache"), Caches, p.Type, n)
+			cache.V = keep(name("value cache"), Caches, p.Type, n)
 			p.gen.cached = append(p.gen.cached, cache.K, cache.V)
 		}
-		p.gen.caches = append(p.gen.caches, cache)
 	}
+	p.gen.caches = append(p.gen.caches, caches)
 }
 
 // decodePrograms emits Prefill, Decode and passes of other sizes, which limit the padding.
@@ -119,9 +133,13 @@ func (p *Plan) addPass(name string, rows int) Program {
 	}
 	logits := p.gen.logits.Slice(0, wanted*int64(p.Model.Vocab))
 	prog := p.program(name, func(b *builder) {
+		if p.usesRing() {
+			ringBuilder{builder: b}.decode(in, logits)
+			return
+		}
 		b.upload(p.letterOf(in.IDs))
 		b.fuseNF4(rows)
-		p.decoder(rows, 1).Decode(b, in, p.gen.caches, p.Decoding.CacheLen, logits, b.enterForDecode)
+		p.decoder(rows, 1).Decode(b, in, p.gen.caches[0], p.Decoding.CacheLen, logits, b.enterForDecode)
 		b.download(logits)
 	})
 	p.gen.passes = append(p.gen.passes, decodePass{prog, rows, in, logits})
@@ -180,22 +198,40 @@ func (e *Engine) forward(index int, chunks []chunk) ([]float32, error) {
 	return e.mail(pass.logits).F32(), err
 }
 
-// copyCache launches copies of the keys and values at positions [from,to) between two
-// slots. The next pass waits for them.
-func (e *Engine) copyCache(dst, src, from, to int) {
-	d := e.Plan.Decoding
-	for _, t := range e.Plan.gen.cached {
-		width := int(t.Len) / (d.Seqs * d.CacheLen)
-		n := (to - from) * width
-		rows := func(slot int) device.Tensor { return e.at(t.Slice(int64((slot*d.CacheLen+from)*width), int64(n))) }
-		e.queues[Computing].Launch(&device.Copy{Src: rows(src), Dst: rows(dst), N: n})
+// slotCopy copies a shared prefix between two cache slots: the keys and values at positions
+// [from,to), or the recurrent states if to is 0. Slot Decoding.Seqs is the states' spare one.
+type slotCopy struct{ dst, src, from, to int }
+
+// copySlots launches this rank's copies in order. The next pass waits for them. It is collective.
+func (e *Engine) copySlots(copies []slotCopy) error {
+	if e.Plan.usesRing() {
+		return e.copySlotsOnAllStages(copies)
 	}
+	for _, c := range copies {
+		e.launchSlotCopy(e.Plan.gen.caches[0], c)
+	}
+	return nil
 }
 
-// copyState launches copies of the recurrent states between two slots. Slot Decoding.Seqs is the spare one.
-func (e *Engine) copyState(dst, src int) {
-	for _, t := range e.Plan.gen.states {
-		n := t.Len / int64(e.Plan.Decoding.Seqs+1)
-		e.queues[Computing].Launch(&device.Copy{Src: e.at(t.Slice(int64(src)*n, n)), Dst: e.at(t.Slice(int64(dst)*n, n)), N: int(n)})
+func (e *Engine) launchSlotCopy(caches []model.Cache, c slotCopy) {
+	// launch copies the rows [from,to) of a slot of t, which is [slots,rows,width].
+	launch := func(t device.Tensor, slots, rows, from, to int) {
+		if t.Absent() {
+			return
+		}
+		width := int(t.Len) / (slots * rows)
+		n := (to - from) * width
+		in := func(slot int) device.Tensor { return e.at(t.Slice(int64((slot*rows+from)*width), int64(n))) }
+		e.queues[Computing].Launch(&device.Copy{Src: in(c.src), Dst: in(c.dst), N: n})
+	}
+	d := e.Plan.Decoding
+	for _, cache := range caches {
+		if c.to == 0 {
+			launch(cache.Conv, d.Seqs+1, 1, 0, 1)
+			launch(cache.State, d.Seqs+1, 1, 0, 1)
+		} else {
+			launch(cache.K, d.Seqs, d.CacheLen, c.from, c.to)
+			launch(cache.V, d.Seqs, d.CacheLen, c.from, c.to)
+		}
 	}
 }

@@ -69,8 +69,6 @@ func (o *Options) CheckPipeline() error {
 		return fmt.Errorf("strategy: pipeline needs a block for each of its %d stages, but the model has %d; use fewer ranks, or the strategy auto", o.stages(), layers)
 	case o.Adapter == nil && o.Mesh.Along(Across) > 1:
 		return fmt.Errorf("mesh: %v %s without LoRA, because the blocks' gradients would cross nodes; set it to 1x%d, or the strategy to auto", o.Mesh, conflict, o.Mesh.Size())
-	case o.usesRing() && o.Decoding.Seqs > 0:
-		return errors.New("strategy: pipeline cannot generate text; set the strategy to auto")
 	}
 	return nil
 }

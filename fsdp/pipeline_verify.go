@@ -68,7 +68,7 @@ func (p *Plan) collectiveSequence() (list []string) {
 // blocks, stop 0 is the lookup, 1 to L are the blocks, L+1 is the head, and the backward pass returns
 // through the blocks to the lookup at 2L+2.
 type routeLabel struct {
-	home, stop int  // stop is −1 for the gathered inputs, which any block may read
+	home, stop int  // stop is −1 for the gathered inputs and the caches, which any block may read
 	sent       bool // it has left the stage of that stop
 }
 
@@ -87,7 +87,7 @@ func verifyRoutes(plans []*Plan, k int) error {
 	n := len(plans)
 	tracers, reached := make([]routeTracer, n), make([]int, n)
 	for stage, p := range plans {
-		tracers[stage] = routeTracer{plan: p, steps: p.Programs()[k].Steps, labels: map[device.Buf]routeLabel{}, reached: reached}
+		tracers[stage] = routeTracer{plan: p, steps: p.Programs()[k].Steps, labels: p.cacheLabels(), reached: reached}
 	}
 	for shifts := make([]*collective.Shift, n); ; {
 		for stage := range tracers {

@@ -39,9 +39,9 @@ func (b *batcher) joinGroup(s *sequence) bool {
 		}
 	default:
 		if s.cached < g.prefix {
-			b.engine.copyCache(s.slot, b.newest.slot, s.cached, g.prefix)
+			b.copies = append(b.copies, slotCopy{s.slot, b.newest.slot, s.cached, g.prefix})
 		}
-		b.engine.copyState(s.slot, len(b.slots))
+		b.copies = append(b.copies, slotCopy{dst: s.slot, src: len(b.slots)})
 		s.cached = g.prefix
 	}
 	return true
@@ -50,7 +50,7 @@ func (b *batcher) joinGroup(s *sequence) bool {
 // snapshotPrefix saves the leader's states once it has computed its group's prefix.
 func (b *batcher) snapshotPrefix() {
 	if g := &b.group; g.leader != nil && g.leader.cached == g.prefix {
-		b.engine.copyState(len(b.slots), g.leader.slot)
+		b.copies = append(b.copies, slotCopy{dst: len(b.slots), src: g.leader.slot})
 		g.leader = nil
 	}
 }

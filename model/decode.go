@@ -32,17 +32,26 @@ type decoding struct {
 // Last. unit is called as each unit begins. A Recurrent model needs a ragged batch:
 // a SeqLen of 1, and in.Slot.
 func (d *Decoder) Decode(e Emitter, in DecodeInputs, caches []Cache, cacheLen int, logits device.Tensor, unit func(index int)) {
-	rows, wanted := d.Rows(), int(in.Last.Len)
-	rope := Inputs{IDs: in.IDs, Pos: in.Pos, Cos: in.Cos, Sin: in.Sin}
 	unit(0)
-	s := d.Embed(e, rope)
+	s := d.Embed(e, Inputs{IDs: in.IDs})
 	for l := range d.Layers {
 		unit(1 + l)
-		c := d.newCall(e, l, rope, Acts{})
-		c.decoding = &decoding{in, caches[l], cacheLen}
-		s = c.forward(l, s)
+		s = d.DecodeBlock(e, l, in, caches[l], cacheLen, s)
 	}
 	unit(d.HeadUnit())
+	d.DecodeHead(e, in, s, logits)
+}
+
+// DecodeBlock emits block l's part of Decode. It reads neither in.IDs nor in.Last.
+func (d *Decoder) DecodeBlock(e Emitter, l int, in DecodeInputs, cache Cache, cacheLen int, s Stream) Stream {
+	c := d.newCall(e, l, Inputs{Pos: in.Pos, Cos: in.Cos, Sin: in.Sin}, Acts{})
+	c.decoding = &decoding{in, cache, cacheLen}
+	return c.forward(l, s)
+}
+
+// DecodeHead emits the end of Decode: the final norm of s, and the logits of the rows in.Last.
+func (d *Decoder) DecodeHead(e Emitter, in DecodeInputs, s Stream, logits device.Tensor) {
+	rows, wanted := d.Rows(), int(in.Last.Len)
 	x, _, _ := d.norm(e, "head.norm", NormName, s, rows)
 	last := e.Value("head.last", d.Type, wanted*d.Hidden)
 	e.Emit("head.last", &device.GatherRows{Src: x, Index: in.Last, Dst: last, Rows: wanted, Dim: d.Hidden, SrcRows: rows})
