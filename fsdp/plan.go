@@ -123,6 +123,8 @@ type Plan struct {
 
 	spare []segment // while programs are emitted: the last one's segments, whose memory the next reuses
 
+	compared []*Plan // see Stages
+
 	adapters *lora.Operands
 
 	rowWeights rowWeightBuffers

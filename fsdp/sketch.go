@@ -9,8 +9,16 @@ import (
 // Sketch returns an optimistic outline of a training plan, several times faster than
 // NewPlan, for comparing many options. It cannot be run: buffers have no addresses, and
 // steps wait for their inputs but not for reused memory. Its arena sizes are lower
-// bounds, usually within 2% of the plan's.
+// bounds, usually within 2% of the plan's. For a Pipeline it outlines FullestPlan, from only
+// the stages that differ in their blocks.
 func Sketch(o Options) (*Plan, error) {
+	if o.usesRing() {
+		return fullestStage(o, o.distinctStages(), sketchRank)
+	}
+	return sketchRank(o)
+}
+
+func sketchRank(o Options) (*Plan, error) {
 	p, err := emitPlan(o, true)
 	if err != nil {
 		return nil, err

@@ -1,6 +1,7 @@
 package predict
 
 import (
+	"cmp"
 	"math/bits"
 
 	"github.com/gofsdp/gofsdp/collective"
@@ -52,6 +53,8 @@ func (m *costModel) of(s *fsdp.Step) (c cost) {
 		return m.collective(s.Axis, op.Data, 1)
 	case *collective.AllReduce:
 		return m.collective(s.Axis, op.Data, 2)
+	case *collective.Shift:
+		return m.shift(op.Data)
 	case *device.Embed:
 		if m.gpu() && m.onHost(op.Table) {
 			c.work[hostToDevice] = float64(op.Out.Bytes()) / m.hw.HostBandwidth.Value
@@ -129,6 +132,26 @@ func (m *costModel) collective(axis fsdp.Axis, data device.Tensor, passes float6
 		c.work[processor] = c.work[intraNode] + inter/float64(local)/m.hw.HostBandwidth.Value
 	}
 	c.latency = passes * (rounds(local)*m.hw.IntraNodeLatency.Value + rounds(nodes)*m.hw.InterNodeLatency.Value)
+	return c
+}
+
+// shift prices one hop around a pipeline's ring. Each rank sends one tensor, and one of them leaves
+// each node that the ring spans. A profile without shift rates gets those of the other collectives.
+func (m *costModel) shift(data device.Tensor) (c cost) {
+	hw, bytes := &m.hw, float64(data.Bytes())
+	if m.ranksPerNode > 1 {
+		c.work[intraNode] = bytes / cmp.Or(hw.IntraNodeShift, hw.IntraNode).Value
+		c.latency = cmp.Or(hw.IntraNodeShiftLatency, hw.IntraNodeLatency).Value
+	}
+	var sent float64 // to another node
+	if m.plan.Mesh.Along(fsdp.Within) > m.ranksPerNode {
+		sent = bytes
+		c.work[interNode] = sent / cmp.Or(hw.InterNodeShift, hw.InterNode).Value
+		c.latency = cmp.Or(hw.InterNodeShiftLatency.Value, c.latency+hw.InterNodeLatency.Value)
+	}
+	if !m.gpu() {
+		c.work[processor] = c.work[intraNode] + sent/hw.HostBandwidth.Value
+	}
 	return c
 }
 

@@ -19,9 +19,8 @@ type Generation struct {
 
 // NewGeneration prices the generation of a plan, which must have Decoding.
 func NewGeneration(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode int) Generation {
-	seconds := func(p *fsdp.Program) float64 {
-		return newTimeline(&costModel{plan: plan, hw: hw, ranksPerNode: ranksPerNode}, p.Steps).run().Step
-	}
+	m, stages := &costModel{plan: plan, hw: hw, ranksPerNode: ranksPerNode}, plan.Stages()
+	seconds := func(p *fsdp.Program) float64 { return m.replay(stages, p).Step }
 	g := Generation{Prefill: seconds(&plan.Prefill), Decode: seconds(&plan.Decode), shape: plan.Decoding}
 	for _, p := range plan.Programs() {
 		if p.Name == "gather for generation" {

@@ -20,6 +20,18 @@ type Prediction struct {
 	IntraNode float64 `json:"intra_node_seconds"`
 	InterNode float64 `json:"inter_node_seconds"`
 	Offload   float64 `json:"offload_seconds"` // the busier direction between GPU and host
+	// Idle is the mean time for which a pipeline's stage only waits for other stages: the bubble.
+	Idle float64 `json:"idle_seconds,omitempty"`
+}
+
+// add adds n times q.
+func (p *Prediction) add(q Prediction, n float64) {
+	p.Step += n * q.Step
+	p.Compute += n * q.Compute
+	p.IntraNode += n * q.IntraNode
+	p.InterNode += n * q.InterNode
+	p.Offload += n * q.Offload
+	p.Idle += n * q.Idle
 }
 
 // Bottleneck names the busiest resource.
@@ -36,10 +48,10 @@ func (p Prediction) Bottleneck() string {
 }
 
 // Replay predicts a steady-state step of plan.MicroBatches micro-batches (at least one).
-// All ranks run the same schedule, so it follows one rank and charges the node's
-// adapter for all ranksPerNode.
+// Data-parallel ranks run the same schedule, so it follows one rank and charges the node's
+// adapter for all ranksPerNode. For a pipeline it follows all of plan.Stages.
 func Replay(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode int) Prediction {
-	return (&costModel{plan: plan, hw: hw, ranksPerNode: ranksPerNode}).step()
+	return (&costModel{plan: plan, hw: hw, ranksPerNode: ranksPerNode}).step(plan.Stages())
 }
 
 // slowIntraNode scales an assumed rate within a node to the least that AWS's published
@@ -67,32 +79,31 @@ func Range(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode int) (low, high fl
 	if fast.gpu() && !hw.IntraNode.Measured {
 		slow.hw.IntraNode.Value *= slowIntraNode
 	}
-	return fast.step().Step, slow.step().Step
+	if fast.gpu() && !hw.IntraNodeShift.Measured {
+		slow.hw.IntraNodeShift.Value *= slowIntraNode
+	}
+	stages := plan.Stages()
+	return fast.step(stages).Step, slow.step(stages).Step
 }
 
 // Decode predicts the pass that generates one token for each sequence. The plan must have Decoding.
 func Decode(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode int) Prediction {
-	return newTimeline(&costModel{plan: plan, hw: hw, ranksPerNode: ranksPerNode}, plan.Decode.Steps).run()
+	return (&costModel{plan: plan, hw: hw, ranksPerNode: ranksPerNode}).replay(plan.Stages(), &plan.Decode)
 }
 
 // Evaluation predicts the forward pass of one micro-batch. The plan must have Eval, and not be a sketch.
 func Evaluation(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode int) Prediction {
-	return newTimeline(&costModel{plan: plan, hw: hw, ranksPerNode: ranksPerNode}, plan.Evaluation.Steps).run()
+	return (&costModel{plan: plan, hw: hw, ranksPerNode: ranksPerNode}).replay(plan.Stages(), &plan.Evaluation)
 }
 
-func (m *costModel) step() (total Prediction) {
+func (m *costModel) step(stages []*fsdp.Plan) (total Prediction) {
 	for prog, times := range m.plan.StepCounts(max(m.plan.MicroBatches, 1)) {
-		p, n := newTimeline(m, prog.Steps).run(), float64(times)
-		total.Step += n * p.Step
-		total.Compute += n * p.Compute
-		total.IntraNode += n * p.IntraNode
-		total.InterNode += n * p.InterNode
-		total.Offload += n * p.Offload
+		total.add(m.replay(stages, prog), float64(times))
 	}
 	return total
 }
 
-// timeline is a discrete-event simulation of one program.
+// timeline is a discrete-event simulation of one program on one rank.
 type timeline struct {
 	model   *costModel
 	steps   []fsdp.Step
@@ -101,14 +112,19 @@ type timeline struct {
 	// launchOrder holds the collectives that have not started, on GPUs. With
 	// NCCL_LAUNCH_ORDER_IMPLICIT each starts only after the previous one has started.
 	launchOrder []int
+	barrier     *barrier // nil unless the rank is a stage of a pipeline
 
-	now, compute float64
-	busy         [resources]float64
+	dt    float64 // the results of nextEvent
+	users [resources]float64
+
+	now, compute, idle float64
+	busy               [resources]float64
 }
 
 type stream struct {
 	queue   []int // unfinished steps
 	running bool  // queue[0] has started
+	blocked bool  // it waits at the barrier
 	left    cost  // of queue[0]
 }
 
@@ -140,10 +156,20 @@ func GathersPerToken(plan *fsdp.Plan) bool {
 // one can always run.
 func (t *timeline) run() Prediction {
 	for left := len(t.steps); left > 0; left -= t.advance() {
-		for t.startReady() {
-		}
+		t.startAll()
 	}
-	return Prediction{t.now, t.compute, t.busy[intraNode], t.busy[interNode], max(t.busy[hostToDevice], t.busy[deviceToHost])}
+	return t.result()
+}
+
+func (t *timeline) result() Prediction {
+	return Prediction{t.now, t.compute, t.busy[intraNode], t.busy[interNode], max(t.busy[hostToDevice], t.busy[deviceToHost]), t.idle}
+}
+
+// startAll starts every step that can run, and finds the next event.
+func (t *timeline) startAll() {
+	for t.startReady() {
+	}
+	t.dt, t.users = t.nextEvent()
 }
 
 // startReady starts the steps whose dependencies are met. It reports whether that
@@ -171,18 +197,22 @@ func (t *timeline) startReady() (again bool) {
 		if s.Stream == fsdp.Computing && !isCollective(s) {
 			t.compute += q.left.work[processor]
 		}
+		if t.barrier != nil && isCollective(s) {
+			t.barrier.arrive(t, s.Stream)
+		}
 	}
 	return again
 }
 
 // nextEvent returns the time until a running step ends its latency or its work on some
-// resource, and the number of steps that share each resource until then.
+// resource, and the number of steps that share each resource until then. The time is +Inf
+// if no step can progress.
 func (t *timeline) nextEvent() (dt float64, users [resources]float64) {
 	dt = math.Inf(1)
 	var least [resources]float64
 	for i := range t.streams {
 		switch q := &t.streams[i]; {
-		case !q.running:
+		case !q.running, q.blocked:
 		case q.left.latency > 0, q.left == cost{}:
 			dt = min(dt, q.left.latency)
 		default:
@@ -206,11 +236,11 @@ func (t *timeline) nextEvent() (dt float64, users [resources]float64) {
 
 // advance moves to the next event and returns the number of steps that finish there.
 func (t *timeline) advance() (finished int) {
-	dt, users := t.nextEvent()
+	dt, users := t.dt, t.users
 	t.now += dt
 	for i := range t.streams {
 		q := &t.streams[i]
-		if !q.running {
+		if !q.running || q.blocked {
 			continue
 		}
 		if q.left.latency > 0 {

@@ -75,7 +75,8 @@ func TestReplayOfBasicSchedule(t *testing.T) {
 	} {
 		for i, shape := range [][3]int{{1, 1, 128}, {1, 2, 2048}, {8, 2, 2048}} {
 			o.Strategy, o.MicroBatches, o.Seqs, o.SeqLen = strategy, shape[0], shape[1], shape[2]
-			if got := (&costModel{mustPlan(t, o), s.Hardware, 4, true}).step().Step; math.Abs(got-want[i]) > 0.1 {
+			p := mustPlan(t, o)
+			if got := (&costModel{p, s.Hardware, 4, true}).step(p.Stages()).Step; math.Abs(got-want[i]) > 0.1 {
 				t.Errorf("%s, %v: %.2f s, want %.1f", strategy, shape, got, want[i])
 			}
 		}

@@ -1,0 +1,99 @@
+package fsdp
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/gofsdp/gofsdp/device"
+)
+
+// The stages of a Pipeline differ in memory and time, so predictions and memory checks need the
+// plans of several ranks.
+
+// maxPlannedStages is the largest ring of which FullestPlan plans every stage. Each stage costs as
+// much as the plan of a data-parallel rank.
+const maxPlannedStages = 16
+
+// FullestPlan is NewPlan for memory checks and predictions. For a Pipeline it ignores o.Rank, and
+// returns the stage that needs the most device memory, with a host arena as large as any stage's.
+// That plan is not verified, and must not be run.
+func FullestPlan(o Options) (*Plan, error) {
+	if !o.usesRing() {
+		return NewPlan(o)
+	}
+	stages := o.distinctStages()
+	if o.stages() <= maxPlannedStages {
+		stages = stages[:0]
+		for stage := range o.stages() {
+			stages = append(stages, stage)
+		}
+	}
+	return fullestStage(o, stages, func(o Options) (*Plan, error) {
+		p, err := emitPlan(o, false)
+		if err == nil {
+			p.layOut()
+		}
+		return p, err
+	})
+}
+
+// Stages returns the plans that determine the time of a step: those that FullestPlan or Sketch
+// compared for a Pipeline, and otherwise p alone. For a Pipeline from NewPlan, each call plans them.
+func (p *Plan) Stages() []*Plan {
+	if !p.usesRing() {
+		return []*Plan{p}
+	}
+	if p.compared != nil {
+		return p.compared
+	}
+	fullest, err := FullestPlan(p.Options)
+	if err != nil {
+		panic(err) // NewPlan has accepted these options
+	}
+	return fullest.compared
+}
+
+// distinctStages returns stage 0, which starts first and recomputes the most, and the last stage
+// with each sequence of block types, which ends last and keeps the most activations.
+func (o *Options) distinctStages() []int {
+	last := map[string]int{}
+	for stage := range o.stages() {
+		var types []byte
+		for l := stage; l < o.Model.Layers; l += o.stages() {
+			s := o.Model.Sublayers(l)
+			types = fmt.Appendln(types, s[0].ContextFLOPs, s[0].SavedWidth, s[1].SavedWidth)
+		}
+		last[string(types)] = stage
+	}
+	return slices.Compact(append([]int{0}, slices.Sorted(maps.Values(last))...))
+}
+
+// fullestStage plans the given stages concurrently, and returns the result that FullestPlan describes.
+func fullestStage(o Options, stages []int, plan func(Options) (*Plan, error)) (*Plan, error) {
+	plans, errs := make([]*Plan, len(stages)), make([]error, len(stages))
+	var wg sync.WaitGroup
+	for i, stage := range stages {
+		own := o
+		own.Rank = stage
+		wg.Go(func() { plans[i], errs[i] = plan(own) })
+	}
+	wg.Wait()
+	if err := cmp.Or(errs...); err != nil {
+		return nil, err
+	}
+	fullest := *slices.MaxFunc(plans, func(a, b *Plan) int {
+		x, _ := a.Apart()
+		y, _ := b.Apart()
+		return cmp.Compare(x, y)
+	})
+	for _, p := range plans {
+		if host := p.Arenas[device.Pinned]; host.Bytes > fullest.Arenas[device.Pinned].Bytes {
+			fullest.Arenas[device.Pinned] = host
+		}
+	}
+	fullest.compared = plans
+	return &fullest, nil
+}

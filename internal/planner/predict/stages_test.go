@@ -1,0 +1,83 @@
+package predict
+
+import (
+	"math"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/collective"
+	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/planner/hardware"
+)
+
+func TestEachTickTakesItsSlowestStage(t *testing.T) {
+	hw := hardware.Profile{Device: hardware.CUDA}
+	hw.F32.Value, hw.MemoryBandwidth.Value, hw.IntraNode.Value = 1e9, 4, 8
+	m := &costModel{plan: &fsdp.Plan{Options: fsdp.Options{Mesh: fsdp.Mesh{Within: 2}}}, hw: hw, ranksPerNode: 2}
+	// stage runs a kernel of each duration, with a shift of 0.5 s between them.
+	stage := func(seconds ...int64) *timeline {
+		var steps []fsdp.Step
+		for i, n := range seconds {
+			kernel := fsdp.Step{Op: &device.Fill{Dst: device.Tensor{Type: device.F32, Len: n}}}
+			if i > 0 {
+				shift := &collective.Shift{Data: device.Tensor{Type: device.F32, Len: 1}}
+				steps, kernel.Waits = append(steps, fsdp.Step{Op: shift, Stream: fsdp.Reducing, Waits: []int{2*i - 2}}), []int{2*i - 1}
+			}
+			steps = append(steps, kernel)
+		}
+		return newTimeline(m, steps)
+	}
+	got := runStages([]*timeline{stage(3, 1, 1), stage(1, 4, 2)})
+	if math.Abs(got.Step-10)+math.Abs(got.Compute-6)+math.Abs(got.IntraNode-1)+math.Abs(got.Idle-3) > 1e-4 {
+		t.Errorf("got %+v, want 10 s: 6 of compute, 1 of shifts and 3 idle", got)
+	}
+}
+
+func TestShiftCost(t *testing.T) {
+	assumed := shallowSearch(t, 128, 1).Hardware
+	measured := assumed
+	measured.IntraNodeShift.Value, measured.IntraNodeShiftLatency.Value = 3e9, 2e-5
+	measured.InterNodeShift.Value, measured.InterNodeShiftLatency.Value = 1e9, 7e-5
+	steps := []fsdp.Step{{Op: &collective.Shift{Data: device.Tensor{Type: device.F32, Len: 1e6}}}}
+	for _, c := range []struct {
+		hw     hardware.Profile
+		stages int
+		want   float64
+	}{{assumed, 4, 1e-5 + 4e6/6e9}, {assumed, 8, 4e-5 + 4e6/4.2e9}, {measured, 4, 2e-5 + 4e6/3e9}, {measured, 8, 7e-5 + 4e6/1e9}} {
+		m := &costModel{plan: &fsdp.Plan{Options: fsdp.Options{Mesh: fsdp.Mesh{Across: 8 / c.stages, Within: c.stages}}}, hw: c.hw, ranksPerNode: 4}
+		if got := newTimeline(m, steps).run().Step; math.Abs(got/c.want-1) > 1e-9 {
+			t.Errorf("%d stages: %g s, want %g", c.stages, got, c.want)
+		}
+	}
+}
+
+func TestPipelinePredictionCoversAllStages(t *testing.T) {
+	s := newSearch(t, "qwen3.5-0.8b", "g6.12xlarge", 2048, 1)
+	o := s.Base
+	o.Strategy, o.Mesh, o.Offload, o.RecomputeBlocks = fsdp.Pipeline, fsdp.Mesh{Across: 1, Within: 5}, fsdp.OffloadOptimizer, 7
+	fullest, err := fsdp.FullestPlan(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var last *fsdp.Plan
+	var maxGPU, maxHost int64
+	for o.Rank = range 5 {
+		last = mustPlan(t, o)
+		gpu, host := last.Apart()
+		maxGPU, maxHost = max(maxGPU, gpu), max(maxHost, host)
+	}
+	if gpu, host := fullest.Apart(); gpu != maxGPU || host != maxHost || fullest.Rank == 0 {
+		t.Errorf("rank %d is the fullest with %d and %d bytes; want a later rank than 0, with %d and %d", fullest.Rank, gpu, host, maxGPU, maxHost)
+	}
+	want := Replay(fullest, s.Hardware, 5)
+	if got := Replay(last, s.Hardware, 5); got != want {
+		t.Errorf("the last rank predicts %+v, the fullest %+v", got, want)
+	}
+	sketch, err := fsdp.Sketch(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if share := float64(gpuBytes(sketch)) / float64(maxGPU); share < 0.97 || share > 1 {
+		t.Errorf("the sketch has %.3f of the fullest rank's memory", share)
+	}
+}
