@@ -49,19 +49,28 @@ func TestNCCLFirstAllToAllWaitsForPeers(t *testing.T) {
 	r.expect(out[1], encode(i32, 1, 11))
 }
 
-// Small transfers move their data even without arithmetic.
-func TestNCCLShiftConnectsEachDirection(t *testing.T) {
-	const n = 3
-	r := ranks(t, n, sim.Config{NoArithmetic: true})
+func TestNCCLShiftConnectsEachDirection(t *testing.T) { checkShifts(t, sim.Config{}) }
+
+func TestNoArithmeticSkipsLargeShifts(t *testing.T) { checkShifts(t, sim.Config{NoArithmetic: true}) }
+
+// checkShifts shifts a large tensor in both directions, and checks its first element.
+func checkShifts(t *testing.T, c sim.Config) {
+	const n, count = 3, 1 << 15
+	r := ranks(t, n, c)
+	alloc := func(first int) uint64 {
+		p := r.upload(make([]byte, 4*count))
+		r.ok(r.MemsetD32Async(p, uint32(first), 1, r.stream))
+		return p
+	}
 	for _, distance := range []int{1, n - 1} {
 		var out [n]uint64
 		for k := range n {
 			r.on(k)
-			data := r.upload(encode(i32, float64(10+k)))
-			out[k] = r.upload(make([]byte, 4))
+			data := alloc(10 + k)
+			out[k] = alloc(1)
 			r.ncclOK(r.GroupStart())
-			r.ncclOK(r.Send(data, 1, i32, (k+distance)%n, r.comms[k], r.stream))
-			r.ncclOK(r.Recv(out[k], 1, i32, (k-distance+n)%n, r.comms[k], r.stream))
+			r.ncclOK(r.Send(data, count, i32, (k+distance)%n, r.comms[k], r.stream))
+			r.ncclOK(r.Recv(out[k], count, i32, (k-distance+n)%n, r.comms[k], r.stream))
 			r.wantNCCL(r.GroupEnd(), sim.NCCLInProgress)
 			if state := r.poll(k); k < n-1 {
 				r.wantNCCL(state, sim.NCCLInProgress)
@@ -72,7 +81,11 @@ func TestNCCLShiftConnectsEachDirection(t *testing.T) {
 		}
 		for k := range n {
 			r.on(k)
-			r.expect(out[k], encode(i32, float64(10+(k-distance+n)%n)))
+			want := 10 + (k-distance+n)%n
+			if c.NoArithmetic {
+				want = 1
+			}
+			r.expect(out[k], encode(i32, float64(want)))
 		}
 	}
 }
