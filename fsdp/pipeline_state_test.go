@@ -91,9 +91,15 @@ func TestPipelineStateMovesBetweenStrategiesAndRankCounts(t *testing.T) {
 
 func TestPipelineExportsEveryUnitOnEveryRank(t *testing.T) {
 	o := pipelineOptions(small(false), 3, 4)
+	checkExport(t, o, withDiscreteMemory(inProcess(o.Mesh)))
+}
+
+// checkExport checks that every rank reads back all weights, which are offloaded, through Engine.Whole.
+func checkExport(t *testing.T, o Options, setup rankSetup) {
+	t.Helper()
 	o.Type, o.Offload = device.BF16, OffloadOptimizer
 	weights := initialWeights(o)
-	world(t, toTrain(o), withDiscreteMemory(inProcess(o.Mesh)), func(e *Engine) error {
+	world(t, toTrain(o), setup, func(e *Engine) error {
 		errs := []error{load(e, weights)}
 		for u, unit := range e.Plan.Units {
 			errs = append(errs, e.Whole(u))
