@@ -187,7 +187,7 @@ func (w *Work) checkCases(report func(key, format string, args ...any)) {
 				report(key+".mesh", "is %s, which has %d ranks; the case has %d", c.Mesh, m.Size(), w.ranksOf(c))
 			}
 		}
-		if names := append(fsdp.Strategies(), fsdp.AutoStrategy); !slices.Contains(names, fsdp.Strategy(c.Strategy)) {
+		if names := append(fsdp.Strategies(), fsdp.Pipeline, fsdp.AutoStrategy); !slices.Contains(names, fsdp.Strategy(c.Strategy)) {
 			report(key+".strategy", "is %q; write one of %v", c.Strategy, names)
 		}
 		if c.MicroBatches < 0 || c.MicroBatches > 1<<10 {
