@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/model"
 )
 
 func randomTokens(r *rand.Rand, n, vocab int) []int32 {
@@ -126,12 +125,12 @@ func TestGenerateWithUnevenRanks(t *testing.T) {
 }
 
 func TestGenerateComputesEachSystemPromptOnce(t *testing.T) {
-	checkSystemPromptsAreComputedOnce(t, twoBlocks(true))
+	checkSystemPromptsAreComputedOnce(t, Options{Model: twoBlocks(true)})
 }
 
-func checkSystemPromptsAreComputedOnce(t *testing.T, cfg model.Config) {
+func checkSystemPromptsAreComputedOnce(t *testing.T, o Options) {
 	const groups, questions, systemLen, questionLen = 3, 7, 30, 5
-	r := rand.New(rand.NewPCG(2, 27))
+	r, cfg := rand.New(rand.NewPCG(2, 27)), o.Model
 	var prompts [][]int32
 	for g := range int32(groups) {
 		system := append([]int32{g}, randomTokens(r, systemLen-1, cfg.Vocab)...)
@@ -141,7 +140,8 @@ func checkSystemPromptsAreComputedOnce(t *testing.T, cfg model.Config) {
 	}
 	for _, seqs := range []int{1, 4, 32} {
 		d := Decoding{Seqs: seqs, CacheLen: 40, Prefill: 8}
-		world(t, Options{Model: cfg, Type: device.F32, Decoding: d}, nil, func(e *Engine) error {
+		o.Type, o.Decoding = device.F32, d
+		world(t, o, nil, func(e *Engine) error {
 			// A pass writes the positions of its rows to the mailbox; padding is beyond the cache.
 			cached, computed := e.mail(e.Plan.gen.in.Cached).I32(), 0
 			err := e.Generate(prompts, func(int, []float32) (int32, bool) { return 0, false }, func() bool {

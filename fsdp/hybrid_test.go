@@ -159,5 +159,5 @@ func TestHybridGenerateIsBitIdenticalToSeparatePrompts(t *testing.T) {
 }
 
 func TestHybridGenerateComputesEachSystemPromptOnce(t *testing.T) {
-	checkSystemPromptsAreComputedOnce(t, hybrid("DA", true))
+	checkSystemPromptsAreComputedOnce(t, Options{Model: hybrid("DA", true)})
 }

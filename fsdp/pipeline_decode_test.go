@@ -49,6 +49,23 @@ func TestPipelineGeneratesBetweenSteps(t *testing.T) {
 	}
 }
 
+func TestPipelineComputesEachSystemPromptOnce(t *testing.T) {
+	checkSystemPromptsAreComputedOnce(t, pipelineOptions(small(true), 2, 3))
+	checkSystemPromptsAreComputedOnce(t, pipelineOptions(hybrid("DA", true), 2, 2))
+}
+
+// The compact base keeps its embedding in pinned memory.
+func TestPipelineExtendMatchesSingleRank(t *testing.T) {
+	o := pipelineOptions(small(false), 3, 4)
+	o.Type, o.Adapter, o.Decoding = device.BF16, everyFeature(o.Model, true), Decoding{Seqs: 1, CacheLen: 8, Prefill: 2}
+	weights := bf16Weights(o)
+	for _, o := range []Options{o, compact(o)} {
+		if !slices.Equal(decodeLogits(t, o, nil, weights), decodeLogits(t, onOneRank(o), nil, weights)) {
+			t.Errorf("GPU plan %v: the logits differ", o.GPU)
+		}
+	}
+}
+
 func TestVerifierRejectsAnotherStagesCache(t *testing.T) {
 	o := pipelineOptions(hybrid("DA", false), 2, 2)
 	o.Decoding = Decoding{Seqs: 1, CacheLen: 4, Prefill: 2}
