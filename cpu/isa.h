@@ -9,8 +9,4 @@ enum gk_isa {
   GK_AVX512BF16 = 3, // and the bf16 dot product
 };
 
-// gk_isa_detect is the highest level that this CPU and operating system support. A lower one may
-// always be used: ranks agree on the lowest among them.
-int gk_isa_detect(void);
-
 #endif

@@ -2,20 +2,18 @@
 
 package cpu
 
-// #include "isa.h"
-import "C"
-
 import syscpu "golang.org/x/sys/cpu"
 
 // Detect returns the highest level that this CPU and operating system support. Like the Go runtime, it
 // honors GODEBUG=cpu.avx512f=off and GODEBUG=cpu.avx2=off.
 func Detect() ISA {
-	level := ISA(C.gk_isa_detect())
-	switch {
-	case !syscpu.X86.HasAVX2:
+	switch x := &syscpu.X86; {
+	case !x.HasAVX2 || !x.HasFMA:
 		return Generic
-	case !syscpu.X86.HasAVX512F:
-		return min(level, AVX2)
+	case !x.HasAVX512F || !x.HasAVX512BW || !x.HasAVX512DQ || !x.HasAVX512VL:
+		return AVX2
+	case !x.HasAVX512BF16:
+		return AVX512
 	}
-	return level
+	return AVX512BF16
 }

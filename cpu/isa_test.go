@@ -6,9 +6,27 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 )
+
+func TestDetectMatchesCPUInfo(t *testing.T) {
+	info, err := os.ReadFile("/proc/cpuinfo")
+	if err != nil || strings.Contains(os.Getenv("GODEBUG"), "cpu.") {
+		t.Skip("needs Linux, and no CPU feature turned off")
+	}
+	flags, want := strings.Fields(string(info)), Generic
+	for _, level := range []string{"avx2 fma", "avx512f avx512bw avx512dq avx512vl", "avx512_bf16"} {
+		if slices.ContainsFunc(strings.Fields(level), func(flag string) bool { return !slices.Contains(flags, flag) }) {
+			break
+		}
+		want++
+	}
+	if got := Detect(); got != want {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
 
 // make test-avx2 depends on this.
 func TestDetectHonorsGODEBUG(t *testing.T) {

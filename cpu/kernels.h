@@ -12,7 +12,7 @@
 // gk_ctx is what every operation runs with. It belongs to one stream.
 typedef struct gk_ctx {
   gk_pool *pool;
-  int isa;   // enum gk_isa, at most gk_isa_detect()
+  int isa;   // enum gk_isa, at most the level that Detect returns
   void *own; // if set, a GEMM is part of a task: it runs on the calling thread, with this scratch
 } gk_ctx;
 
