@@ -1,6 +1,6 @@
-// Attention, forward. Scores are never stored: a tile of query rows meets a block of keys, softmax
-// runs along (Milakov and Gimelshein, arXiv 1805.02867: the sums so far are scaled down whenever a
-// larger score appears), and the next block follows.
+// Attention, forward. The score matrix is never materialized: each tile of query rows passes over the blocks of
+// keys with an online softmax (Milakov and Gimelshein, arXiv 1805.02867), which rescales the running sums whenever
+// the maximum grows.
 //
 // The query heads of one key-value head are the rows of one problem: row r is position r/group, head
 // r%group, so that a tile of rows covers few positions and little of the diagonal is wasted.
@@ -193,8 +193,8 @@ static memory_forward forward_memory(const gk_call *c, int thread, int padded) {
   return m;
 }
 
-// fetch_rows asks for rows [begin, end) of a tensor of queries, to read or to write. A tile's rows lie a few
-// here and a few there, which the hardware's prefetcher does not follow: waiting for them took 4 % of the backward.
+// fetch_rows prefetches query rows [begin, end) for reading or writing. A tile's rows are too scattered for the
+// hardware prefetcher, and the misses would cost 4% of the backward pass.
 INLINED void fetch_rows(const head *h, const void *tensor, int64_t begin, int64_t end) {
   for (int64_t row = begin; row < end && row < h->rows; row++)
     prefetch(at(tensor, h->type, query(h, row) * h->size), h->size * (h->type == GK_BF16 ? 2 : 4));
@@ -414,8 +414,8 @@ INLINED int continues(const gk_attention_args *o, int64_t seq) {
          o->cached[seq] == o->cached[seq - 1] + o->seq_len;
 }
 
-// forward_heads lets threads take heads, or every n-th tile of a head, until none is left. Which
-// thread computes a tile changes nothing in it.
+// forward_heads hands out heads, or every n-th tile of a head, to the threads. Results do not depend on which
+// thread computes a tile.
 static void forward_heads(const gk_call *c, int thread, int threads, int type) {
   const gk_attention_args *o = c->args;
   int64_t heads = o->seqs * o->kv_heads, rows = o->seq_len * (o->heads / o->kv_heads);

@@ -1,5 +1,5 @@
-// How threads share the backward of attention, by tiles of BACK_ROWS rows and blocks of KEYS keys. It is the
-// same for all kernels: who includes it has their head, memory_backward, load_tile, backward_block, store_dq and store_block.
+// Partitions attention's backward pass among threads, in tiles of BACK_ROWS rows and blocks of KEYS keys. The
+// including file must define head, memory_backward, load_tile, backward_block, store_dq and store_block.
 
 // backward_part computes a head: DQ of tiles [tile, tile_end), DK and DV of blocks [first, end).
 static void backward_part(const head *h, memory_backward *m, int64_t seq, int64_t kv_head, int64_t tile, int64_t tile_end,

@@ -1,5 +1,5 @@
-// What every attention kernel knows of its problem: one key-value head of one sequence, the query heads
-// that read it as the rows of one matrix, and which keys a row sees. Kernels include it after vec.h.
+// The subproblem that all attention kernels solve: one key-value head of one sequence, its query heads as the rows
+// of one matrix, and the mask. Include it after vec.h.
 #ifndef GK_ATTENTION_HEAD_H
 #define GK_ATTENTION_HEAD_H
 #include "ops.h"
@@ -145,7 +145,7 @@ INLINED head new_head(const gk_attention_args *o, int type, int64_t seq, int64_t
   return h;
 }
 
-// parts is into how many items a head is cut: one where there are heads enough for all threads.
+// parts returns the number of work items per head. It is 1 if there are enough heads for all threads.
 INLINED int64_t parts(int64_t heads, int64_t tiles, int threads) {
   if (heads % threads == 0 || heads >= 4 * threads) return 1;
   int64_t want = (4 * threads + heads - 1) / heads;

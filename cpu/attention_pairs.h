@@ -1,5 +1,5 @@
-// What attention by the bf16 dot product is made of. A product of two matrices takes k in pairs, two
-// bf16 in 32 bits: a pair of a's row is broadcast, b's pairs lie in panels of 32 columns, [pair][32].
+// Building blocks of attention with the bf16 dot-product instruction. A GEMM consumes k in pairs, two bf16 in 32
+// bits: a pair from a's row is broadcast, and b's pairs are packed in panels of 32 columns, [pair][32].
 //
 // So Q·Kᵀ and DOut·Vᵀ, whose k is the head, take rows of Q and DOut as they are and keys and values
 // transposed. P·V and S·K, whose k is the keys, take P and S rounded to bf16, and keys and values with
@@ -58,8 +58,8 @@ INLINED int64_t pairs_of(int64_t n) { return (n + 1) / 2; }
 // copy_row copies a row of an even size as pairs.
 INLINED void copy_row(uint32_t *dst, const void *src, int size) { memcpy(dst, src, (size_t)size * sizeof(gk_bf16)); }
 
-// fetch_rows asks for rows [begin, end) of a tensor of queries, to read or to write. A tile's rows lie a few
-// here and a few there, which the hardware's prefetcher does not follow, and waiting for them costs 5 % of all.
+// fetch_rows prefetches query rows [begin, end) for reading or writing. A tile's rows are too scattered for the
+// hardware prefetcher, and the misses would cost 5% of the time.
 INLINED void fetch_rows(const head *h, const void *tensor, int64_t begin, int64_t end) {
   for (int64_t row = begin; row < end && row < h->rows; row++) {
     const char *p = at(tensor, GK_BF16, query(h, row) * h->size);
@@ -102,7 +102,7 @@ static void pack_along(const head *h, const void *src, int64_t begin, uint32_t *
 // along_size is the pairs that pack_along writes.
 INLINED int64_t along_size(int padded) { return (padded + PANEL - 1) / PANEL * PANEL * (int64_t)(KEYS / 2); }
 
-// seen is which of 32 keys from `key` on a row that sees keys [first, end) sees, a bit each, apart from End.
+// seen returns a bit mask of the 32 keys from `key` on that are within [first, end). It ignores End.
 INLINED uint32_t seen(int64_t first, int64_t end, int64_t key) {
   int64_t lo = first - key, hi = end - key;
   uint32_t below = hi >= PANEL ? 0xffffffff : hi <= 0 ? 0 : (1u << hi) - 1;

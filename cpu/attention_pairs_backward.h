@@ -1,9 +1,9 @@
-// Attention by the bf16 dot product, backward: as attention_backward.h does it, but for the numbers, and
-// for scores, which never leave the registers: both products of 4 rows and 32 keys fill 16 sums, which
-// become P and S there. Both are rounded to bf16 when they meet the next matrix.
+// Attention with the bf16 dot product, backward. The algorithm is that of attention_backward.h, but scores stay in
+// registers: the two products of 4 rows and 32 keys fill 16 accumulators, which become P and S. Both are rounded to
+// bf16 for the next GEMM.
 //
-// Reached as attention_pairs_forward.h says: 71-76 % of the peak, 69-73 % out of the caches; twice as
-// fast as fp32 multiply-adds.
+// In the benchmark that attention_pairs_forward.h describes, it reaches 71–76% of peak, or 69–73% with cold caches.
+// That is twice as fast as with fp32 FMAs.
 
 enum {
   QUAD = 4,                // rows of scores at once
@@ -60,7 +60,7 @@ typedef struct {
   float *dk, *dv;
 } block;
 
-// packed_block packs a block where it is not; then its DK and DV are zero.
+// packed_block packs a block and zeroes its DK and DV, unless it is already packed.
 static block packed_block(const head *h, memory_backward *m, int64_t number) {
   int64_t slot = number % m->slots, across = KEYS * pairs_of(h->size), along = along_size(h->padded);
   block b;

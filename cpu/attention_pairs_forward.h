@@ -1,11 +1,10 @@
-// Attention by the bf16 dot product, forward: as attention.h does it, but for the numbers. Scores are
-// fp32 sums of exact products; weights are rounded to bf16 when they meet the values, after they
-// have been summed; Out is rounded once.
+// Attention with the bf16 dot product, forward. The algorithm is that of attention.h, with different rounding:
+// scores are fp32 sums of exact products, softmax weights are summed and then rounded to bf16 for the GEMM with the
+// values, and Out is rounded once.
 //
-// Reached on a Zen 5 core (525 GFLOP/s by the dot product) at two sequences of 512 and 12 heads of 64 on
-// 2: 63-67 % of that by the useful half of the scores, 61-63 % with all data out of the caches, and 70-74 %
-// at heads of 128; fp32 multiply-adds on the same data took 1.9 times as long. Of the time, scores
-// take a third at 95 % of the peak and values as much at 90 %, weights a fifth, the rest waits for rows.
+// On a Zen 5 core (peak 525 GFLOP/s), with two sequences of 512 and 12 query heads on 2 key-value heads, it reaches
+// 63–67% of peak at head size 64, counting only unmasked scores; 61–63% with cold caches; and 70–74% at head size
+// 128. That is 1.9 times as fast as with fp32 FMAs. Each GEMM takes a third of the time, and the softmax a fifth.
 
 enum {
   ROWS = 64,              // rows of a tile

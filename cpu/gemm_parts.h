@@ -1,4 +1,4 @@
-// What gemm.c's loops are made of: register tiles and packing, one set a level.
+// The building blocks of gemm.c: register tiles and packing routines for each instruction-set level.
 #ifndef GK_GEMM_PARTS_H
 #define GK_GEMM_PARTS_H
 

@@ -47,7 +47,7 @@ GK_INLINE TILE_TARGET void TILE_(run)(const gk_tile *t, int rows, int layout) {
     GK_UNROLL for (int j = 0; j < VECS; j++)
       c[i][j] = t->init_bf16 ? LOAD_BF16(from + j * LANES * 2) : LOAD(from + j * LANES * 4);
     if (WIDE) continue;
-    // The tile that is computed after this one: its lines arrive meanwhile.
+    // Prefetch the next tile.
     GK_UNROLL for (int j = 0; j < VECS * LANES * 4; j += 64)
       __builtin_prefetch(t->next + i * t->next_row + j, 1);
   }

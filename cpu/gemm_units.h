@@ -33,8 +33,8 @@ GK_INLINE uint32_t unit_at(const gk_pack *p, int64_t v, int64_t u) {
   return first | (uint32_t)second << 16;
 }
 
-// crowded says that vectors lie a multiple of 4 KiB apart, so that their lines share one set of the
-// first-level cache, which holds 8 to 12: then fewer rows are better read side by side.
+// crowded reports whether vectors are a multiple of 4 KiB apart. They then map to one set of the L1 cache, which
+// has 8 to 12 ways, so fewer rows should be read at a time.
 GK_INLINE int crowded(const gk_pack *p) { return p->stride % 4096 == 0; }
 
 #endif

@@ -47,8 +47,8 @@ INLINED float inverse_rms(float squares, int64_t n, float eps) {
 // gain_offset is what a norm adds to its weight. Adding −0 changes no bit.
 INLINED vf gain_offset(int unit_offset) { return v_set(unit_offset ? 1.0f : -0.0f); }
 
-// TOGETHER is how many rows (or blocks) are summed side by side where a lane's sum, one chain of adds, would
-// take longer than its numbers take from memory.
+// TOGETHER is the number of rows (or blocks) whose sums are interleaved, where a single dependency chain would be
+// latency-bound.
 enum { TOGETHER = 2 };
 
 INLINED void norm_rows(const gk_add_rms_norm_args *o, int type, int64_t row, int many) {
@@ -67,7 +67,7 @@ INLINED void norm_rows(const gk_add_rms_norm_args *o, int type, int64_t row, int
   }
   EACH_OF(many) squares[k] = v_set(0);
   for (int64_t i = 0; i < dim; i += LANES) {
-    // The rows that follow, in the order of memory.
+    // Prefetch the next rows in address order.
     if (many > 1) prefetch(at(o->x, type, (row + many) * dim + i * many), many * LANES * (type == GK_BF16 ? 2 : 4));
     EACH_OF(many) {
       vf s = v_ld(at(normed, type, (row + k) * dim), type, i, dim);
@@ -90,8 +90,8 @@ INLINED void norm_rows(const gk_add_rms_norm_args *o, int type, int64_t row, int
   }
 }
 
-// With a residual, and in fp32, memory takes longer than a row's sum, and one row after the other is best:
-// 85–95 % of its bandwidth. Without, two rows in bf16 reach 80 %, one 57 %.
+// With a residual, or in fp32, one row at a time is memory-bound, at 85–95% of the bandwidth. In bf16 without a
+// residual, one row reaches 57%, and two interleaved rows reach 80%.
 INLINED void add_rms_norm(const gk_call *c, int thread, int threads, int type) {
   const gk_add_rms_norm_args *o = c->args;
   int64_t begin, end;

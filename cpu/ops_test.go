@@ -110,9 +110,9 @@ func attention(m optest.Memory, typ device.DType, seqs, seqLen, heads, kvHeads, 
 	}
 }
 
-// Heads that are fewer than threads are cut, and what exceeds the scratch is packed again: both by other
-// code than the common case, with the same bits.
-func TestAttentionIsTheSameHoweverItIsCut(t *testing.T) {
+// Attention splits heads if there are fewer heads than threads, and repacks keys that exceed the scratch. Both
+// paths must give the same bits as the common one.
+func TestAttentionSplitHeadsAndRepackingAreBitIdentical(t *testing.T) {
 	testtier.Long(t)
 	rng := optest.Rand(t)
 	best := Detect()

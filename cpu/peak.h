@@ -1,4 +1,4 @@
-// The machine's limits, measured: what shares of peak are shares of.
+// Measurements of peak FLOP/s and memory bandwidth, the baselines of MFU and of the benchmarks.
 #ifndef GK_PEAK_H
 #define GK_PEAK_H
 

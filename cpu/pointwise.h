@@ -34,12 +34,11 @@ typedef struct {
 } gk_move_args;
 
 #ifdef GK_LEVEL
-// Elements that a thread takes together: whole pages' worth of lines, so that threads do not share them.
+// The unit of work of a thread, in elements. It spans whole pages, which avoids false sharing.
 enum { GRANULE = 1024 };
 
-// Rows of the table lie anywhere, and no prefetcher can guess which is next: lines of the row AHEAD are
-// asked for while this one is copied or added. That brings both directions from 30–50 % of the
-// memory's bandwidth to 70–80 %; the rest is the start of each row of one or two pages' worth.
+// Embedding rows are accessed at random, so the kernels prefetch AHEAD rows in advance. That raises the forward and
+// backward passes from 30–50% of the memory bandwidth to 70–80%.
 enum { LINE = 64, AHEAD = 4 };
 
 INLINED void embed(const gk_call *c, int thread, int threads, int type) {
@@ -106,8 +105,8 @@ INLINED void one_plus_exp_minus(vf *out, const vf *x) {
   EACH_STEP out[k] = v_add(v_set(1), out[k]);
 }
 
-// Both directions reach 85–90 % of the memory's bandwidth in bf16, where one vector at a time gave half of
-// that, and all of it in fp32.
+// The forward and backward passes saturate the memory bandwidth in fp32. In bf16 they reach 85–90% of it, twice as
+// much as with one vector per iteration.
 INLINED void swiglu(const gk_call *c, int thread, int threads, int type) {
   const gk_swiglu_args args = *(const gk_swiglu_args *)c->args; // a copy: no store can change it
   int64_t begin, end;

@@ -26,10 +26,9 @@ int gk_pool_threads(const gk_pool *pool);
 // is visible to the caller. It must not be called from inside a task.
 void gk_pool_run(gk_pool *pool, gk_task task, void *arg);
 
-// gk_pool_share runs every part of a task once too, but not each on a thread of its own: when the
-// caller has finished its part, it also runs those that no worker has begun. So a worker that comes
-// late, asleep or kept out by other processes, costs no more than its help. The task must not use
-// gk_pool_barrier; its `thread` is the number of the part, whose scratch it has to itself.
+// gk_pool_share is gk_pool_run with work stealing: after its own part, the caller runs the parts that no worker has
+// started, so a descheduled worker does not stall the task. The task must not use gk_pool_barrier. Its `thread` is
+// the index of the part, whose scratch it owns.
 void gk_pool_share(gk_pool *pool, gk_task task, void *arg);
 
 // gk_pool_barrier returns when every thread of the running task has called it. What was written

@@ -25,7 +25,8 @@ typedef struct {
   int dst_type;
 } gk_reduce_sum_args;
 
-// One vector in, one result out. The result of sum_squares is a double, of check_finite an int32_t.
+// Arguments of a reduction of one vector. The result of sum_squares is a double, and that of check_finite an
+// int32_t.
 typedef struct {
   const void *x;
   void *out;
@@ -67,7 +68,7 @@ INLINED void reduce_sum(const gk_call *c, int thread, int threads, int type) {
   const gk_reduce_sum_args *o = c->args;
   int64_t begin, end;
   gk_split(o->n, GRANULE, thread, threads, &begin, &end);
-  // Not in place: there the lines are read anyway.
+  // Non-temporal stores avoid reading dst into the cache. They gain nothing if dst is also a source.
   int streaming = o->dst_type == GK_F32 && past((float *)o->dst + begin, (end - begin) * 4);
   for (int64_t s = 0; s < o->count; s++) streaming = streaming && reduce_source(o, s) != o->dst;
   if (GK_LEVEL == 1) begin = reduce_chunks(*o, type, streaming, begin, end);
@@ -83,8 +84,8 @@ INLINED void reduce_sum(const gk_call *c, int thread, int threads, int type) {
   if (streaming) v_settle();
 }
 
-// ADDED rows are added to a sum before it is stored: sums that are loaded and stored for each row keep
-// bf16 at 70 % of the memory's bandwidth, four rows let it reach 80 %.
+// ADDED is the number of rows accumulated per load and store of the sums. In bf16, one row reaches 70% of the
+// memory bandwidth, and four reach 80%.
 enum { ADDED = 4 };
 
 // add_rows adds columns [begin, end) of `many` rows to sums.
@@ -92,7 +93,7 @@ INLINED void add_rows(float *sums, const gk_bias_backward_args *o, int type, int
                       int64_t end) {
   for (int64_t i = begin; i < end; i += STEP_LANES) {
     vf sum[STEP], x[STEP];
-    // The rows that follow, in the order of memory: no prefetcher keeps up with several short streams.
+    // Prefetch the next rows in address order: the hardware prefetcher cannot follow several short streams.
     if (many > 1) prefetch(at(o->dout, type, (row + many) * o->n + many * i), many * STEP_LANES * (type == GK_BF16 ? 2 : 4));
     v_lds(sum, STEP, sums, GK_F32, i - begin, i - begin + STEP_LANES);
     GK_UNROLL
@@ -167,14 +168,14 @@ INLINED vd vd_add_squares(vd s, vf x) {
 INLINED void vd_store(double *p, vd s) { memcpy(p, s.x, sizeof s.x); }
 #endif
 
-// block_squares sums the squares of `many` blocks from begin on, of which only a single one may be cut by
-// end. A lane's sum is one chain of adds: a single block's would take longer than its numbers take
-// from memory in bf16. Two side by side reach 85 % of the memory's bandwidth in both types.
+// block_squares sums the squares of `many` blocks from begin on. end may truncate a block only if many is 1. A
+// block's sum is one dependency chain per lane, which is latency-bound in bf16. Interleaving two blocks reaches 85%
+// of the memory bandwidth in both types.
 INLINED void block_squares(double *sums, int many, const void *x, int type, int64_t begin, int64_t end) {
   vd lanes[TOGETHER];
   EACH_OF(many) lanes[k] = vd_zero();
   for (int64_t i = begin; i < begin + GK_NORM_BLOCK && i < end; i += LANES) {
-    // The blocks that follow, in the order of memory: no prefetcher keeps up with several short streams.
+    // Prefetch the next blocks in address order: the hardware prefetcher cannot follow several short streams.
     if (many > 1) prefetch(at(x, type, begin + many * (GK_NORM_BLOCK + i - begin)), many * LANES * (type == GK_BF16 ? 2 : 4));
     EACH_OF(many) {
       int64_t from = i + k * GK_NORM_BLOCK;
@@ -189,8 +190,8 @@ INLINED void block_squares(double *sums, int many, const void *x, int type, int6
   }
 }
 
-// sum_squares goes over the vector in rounds of two phases: threads sum blocks, as many as their
-// scratch holds, then the first adds them in order.
+// sum_squares alternates two phases: the threads sum as many blocks as their scratch holds, then thread 0 adds
+// those partial sums in order.
 INLINED void sum_squares(const gk_call *c, int thread, int threads, int type) {
   const gk_vector_args *o = c->args;
   gk_pool *pool = c->ctx->pool;
@@ -219,7 +220,7 @@ INLINED void sum_squares(const gk_call *c, int thread, int threads, int type) {
   *(double *)o->out = total;
 }
 
-// check_finite multiplies by zero: only what is not finite leaves something else than zero.
+// check_finite multiplies by zero, which gives NaN exactly for infinities and NaNs.
 INLINED void check_finite(const gk_call *c, int thread, int threads, int type) {
   const gk_vector_args *o = c->args;
   if (c->phase == 0) {
@@ -236,16 +237,16 @@ INLINED void check_finite(const gk_call *c, int thread, int threads, int type) {
   *(int32_t *)o->out = flag;
 }
 
-// head_loss goes over a row three times: for the maximum, the exponentials and the gradient. A row comes
-// from memory once, asked for while the exponentials of the one before are computed, and stays in the
-// second cache with its own, which take the logits' place or, in bf16, lie in scratch.
+// head_loss makes three passes over a row: for the maximum, the exponentials and the gradient. Each row is
+// prefetched during the previous row's exponentials, and then stays in L2. The exponentials overwrite the logits in
+// fp32, and go to scratch in bf16.
 //
-// Exponentials are powers of two, 2^(y−high) of y = x·log₂e. That y is rounded is less than what x may be
-// off by, and any high will do that is near the largest, as sums, gradient and loss use the same.
+// Exponentials are computed as 2^(y−high), with y = x·log₂e. The rounding error of y is smaller than the error
+// already in x. high need only be near the maximum, because the sum, the gradient and the loss all use the same
+// value.
 //
-// In fp32 it exceeds a copy's bandwidth, as it works in place. In bf16 it reaches 75 %: 4 of its 8
-// cycles for sixteen logits are the exponential, for one of two units that multiply has 8 instructions
-// of it, and 4 go to and from the second cache for the maximum and the gradient.
+// In fp32 the kernel works in place and exceeds the bandwidth of a copy. In bf16 it reaches 75% of it: of 8 cycles
+// per sixteen logits, 4 go to the exponential, and 4 to L2 traffic for the maximum and the gradient.
 INLINED void head_loss(const gk_call *c, int thread, int threads, int type) {
   const gk_head_loss_args *o = c->args;
   const int64_t n = o->vocab, whole = n / LANES * LANES, steps = n / STEP_LANES * STEP_LANES;

@@ -114,7 +114,7 @@ INLINED vf v_scale(vf x, vf t, vf n) {
 }
 // v_scale_16ths is x·2^⌊n⌋ for the n of t = 1.5·2^19 + n, a number of sixteenths.
 INLINED vf v_scale_16ths(vf x, vf t, vf n) { return v_scale(x, t, n); }
-// v_look_up is the number of table that the last four bits of each lane of t name.
+// v_look_up indexes table with the low four bits of each lane of t.
 INLINED vf v_look_up(const float *table, vf t) {
   return _mm512_permutexvar_ps(_mm512_castps_si512(t), _mm512_loadu_ps(table));
 }
@@ -378,10 +378,9 @@ INLINED void v_st(void *p, int type, int64_t i, int64_t n, vf x) {
   else v_store_part(q, (int)(n - i), x);
 }
 
-// Where arithmetic rather than memory is the limit, a kernel takes STEP vectors at once, one instruction
-// after the other for all of them: chains that depend on nothing but themselves keep all units busy,
-// while the processor sees too few of them ahead if they follow each other. Half as many registers
-// hold only one.
+// A compute-bound kernel interleaves the instructions of STEP vectors. These independent dependency chains keep all
+// execution units busy; in sequence, too few of them would fit the out-of-order window. Levels with half as many
+// registers use one vector.
 #if GK_LEVEL == 2
 enum { STEP = 4 };
 #else
@@ -389,7 +388,7 @@ enum { STEP = 1 };
 #endif
 enum { STEP_LANES = STEP * LANES };
 
-// EACH_OF is a statement for each k of `many` vectors, which the compiler knows.
+// EACH_OF repeats a statement for k in [0, many). many must be a compile-time constant.
 #define EACH_OF(many) \
   GK_UNROLL           \
   for (int k = 0; k < (many); k++)
@@ -423,9 +422,9 @@ INLINED void v_sts(void *p, int many, int type, int64_t i, int64_t n, const vf *
   else EACH_OF(many) v_st(p, type, i + k * LANES, n, x[k]);
 }
 
-// What is larger than PAST bytes is written past the caches by v_store_past, to whole aligned lines: no
-// line is read before it is written, which is a third of a copy's traffic and two fifths of a sum's of two,
-// and the core's other work keeps its caches. v_settle ends such stores, before others are told.
+// Outputs larger than PAST bytes use v_store_past, a non-temporal store of a whole aligned cache line. It does not
+// read the line first, which saves a third of a copy's traffic, and it evicts nothing. Call v_settle, a store
+// fence, before another thread reads the output.
 enum { PAST = 4 << 20 };
 INLINED int past(const void *p, int64_t bytes) { return bytes >= PAST && (uintptr_t)p % 64 == 0; }
 INLINED void v_settle(void) {
@@ -434,7 +433,7 @@ INLINED void v_settle(void) {
 #endif
 }
 
-// prefetch asks for the lines of some bytes from p on.
+// prefetch prefetches the cache lines of a byte range that starts at p.
 INLINED void prefetch(const void *p, int64_t bytes) {
   for (int64_t b = 0; b < bytes; b += 64) __builtin_prefetch((const char *)p + b);
 }

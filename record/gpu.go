@@ -1,7 +1,7 @@
 package record
 
-// GPUs are those of a node, and the libraries by which its ranks compute on them:
-// the driver's and the libraries' own words, so that two runs can be compared.
+// GPUs lists a node's GPUs and NVIDIA libraries. Names and versions are recorded as the driver and the libraries
+// report them, so that runs can be compared.
 type GPUs struct {
 	Devices []GPU         `json:"devices"` // in the order in which ranks take them
 	Driver  LibraryFile   `json:"driver"`  // its release, such as "535.161.08"
@@ -11,7 +11,7 @@ type GPUs struct {
 	NCCL    LibraryFile   `json:"nccl"`
 }
 
-// GPU is one.
+// GPU describes one device.
 type GPU struct {
 	Name       string `json:"name"`
 	UUID       string `json:"uuid"`
@@ -21,8 +21,7 @@ type GPU struct {
 	Memory     int64  `json:"memory_bytes"`
 }
 
-// LibraryFile is which library was opened: its file, links followed, and its own
-// version.
+// LibraryFile is a loaded library: its path, with symbolic links resolved, and the version that it reports.
 type LibraryFile struct {
 	Path    Value[string] `json:"path"`
 	Version Value[string] `json:"version"`

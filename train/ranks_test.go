@@ -151,7 +151,7 @@ func TestOneRanksWishStopsAllAfterTheSameStep(t *testing.T) {
 		t.Fatal(err)
 	}
 	for rank, s := range sums {
-		// The wish is known with the step that follows it.
+		// The ranks agree on a stop request in the step after it.
 		if !s.Interrupted || s.Steps != 4 {
 			t.Errorf("rank %d: %+v", rank, s)
 		}

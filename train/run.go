@@ -35,22 +35,18 @@ type Work struct {
 	TokenRows []int32
 }
 
-// Place is which of a run's ranks this process is. The zero value is the only
-// one.
+// Place describes this process's rank within a run. The zero value is a run with a single rank.
 type Place struct {
 	Ranks, Rank int
 	Sharding    fsdp.Sharding
-	// Join opens the groups of the plan's mesh; it is called where there are
-	// several ranks.
+	// Join opens the communicators of the plan's mesh. It is called only if there are several ranks.
 	Join func(*fsdp.Plan) (fsdp.Comms, error)
-	// Meet returns when all ranks have called it, however long some take: it is
-	// for what a disk may hold up, which no collective should wait for. It may be
-	// nil where there is one rank.
+	// Meet is a barrier without a timeout, for disk I/O that could exceed a collective's timeout. It may be nil for a
+	// single rank.
 	Meet func() error
-	// Flight is the engine's recorder; nil: one that nobody reads.
+	// Flight is the engine's flight recorder. If it is nil, the engine uses a private one.
 	Flight *fsdp.Flight
-	// Apart is of a device whose memory is apart from the host's; nil: ranks share
-	// the memory of their devices.
+	// Apart describes a device with its own memory, such as a GPU. If it is nil, the ranks share host memory.
 	Apart *Apart
 	// HostRanks is the number of ranks that share this machine's memory; 0 means all.
 	HostRanks int

@@ -200,7 +200,7 @@ func TestMFUIsLeftOutIfPeakIsExceeded(t *testing.T) {
 	}
 }
 
-func TestALineThatWaitsToBeOverwrittenIsEndedWithTheRun(t *testing.T) {
+func TestConsoleEndTerminatesProgressLineOnce(t *testing.T) {
 	var b strings.Builder
 	c := Console{Out: &b, Terminal: true}
 	if err := errors.Join(c.Step(StepReport{Step: 1, Steps: 9, Tokens: 10, Seconds: 1}), c.End(), c.End()); err != nil {

@@ -14,15 +14,14 @@ import (
 	"github.com/gofsdp/gofsdp/cuda"
 )
 
-// testDriver is the files of the driver of package cuda's tests, and of a cuBLAS
-// and an NCCL of which only the version can be asked; in older one is of NCCL 2.26,
-// and others lack what is called.
+// testDriver holds the paths of fake libraries: the CUDA driver of package cuda's tests, and a cuBLAS and an NCCL
+// that only report their versions. older is NCCL 2.26; lackingBLAS and lackingNCCL lack required symbols.
 type testDriver struct{ driver, blas, nccl, older, lackingBLAS, lackingNCCL string }
 
-// driverControl is what it is told: the first numbers of its control file.
+// driverControl configures the fake driver. It is the header of the driver's control file.
 type driverControl struct{ Version, Init, Devices, Major int32 }
 
-// file is what the file holds: more than what the driver maps.
+// file returns the control file's contents, padded beyond the size that the driver maps.
 func (c driverControl) file() []byte {
 	var control bytes.Buffer
 	if err := binary.Write(&control, binary.LittleEndian, c); err != nil {
@@ -31,8 +30,7 @@ func (c driverControl) file() []byte {
 	return append(control.Bytes(), make([]byte, 2<<20-control.Len())...)
 }
 
-// newTestDriver compiles them, and a cuBLAS, and lets the program of this test find
-// them.
+// newTestDriver compiles the fake libraries and points gofsdp at them.
 func newTestDriver(t *testing.T) testDriver {
 	t.Helper()
 	if testing.Short() {
@@ -69,10 +67,10 @@ func newTestDriver(t *testing.T) testDriver {
 	return d
 }
 
-// is tells the driver what it is from now on.
+// is reconfigures the fake driver.
 func (d testDriver) is(t *testing.T, what driverControl) {
 	t.Helper()
-	// The library has the file mapped, so it stays the same one.
+	// The driver has mapped the file, so it must be rewritten in place.
 	f, err := os.OpenFile(d.driver+".control", os.O_CREATE|os.O_WRONLY, 0o644)
 	if err != nil {
 		t.Fatal(err)

@@ -125,7 +125,7 @@ func TestWhatWouldChangeTheResultIsRefusedByName(t *testing.T) {
 	}
 }
 
-func TestWhatDoesNotChangeTheResultIsAccepted(t *testing.T) {
+func TestParseAcceptsFieldsThatDoNotAffectEncoding(t *testing.T) {
 	want := parse(t, smallest()).Encode(nil, "abba abab 12")
 	for name, test := range map[string][]string{
 		"as it is":                     nil,
