@@ -7,6 +7,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/testutil/pairwise"
+	"github.com/gofsdp/gofsdp/model"
 )
 
 // variant is a training configuration: the plan options, the number of ranks and nodes, and the
@@ -30,8 +31,12 @@ var factors = []pairwise.Factor[variant]{
 	pairwise.Of("type", func(w *variant, x device.DType) { w.Type = x }, device.F32, device.BF16),
 	pairwise.Of("rounded at random", func(w *variant, x bool) { w.Optimizer.Stochastic = x }, false, true),
 	pairwise.Of("overlap", func(w *variant, x bool) { w.Overlap = x }, false, true),
-	pairwise.Of("tied", func(w *variant, x bool) { w.Model = twoBlocks(x) }, false, true),
+	pairwise.Of("block", func(w *variant, kind string) { w.Model = blockKinds[kind] }, "attention", "deltanet", "experts"),
+	pairwise.Of("tied", func(w *variant, x bool) { w.Model.Tied = x }, false, true), // after block, which sets the model
 }
+
+// blockKinds has a model of two blocks for each kind of block.
+var blockKinds = map[string]model.Config{"attention": twoBlocks(false), "deltanet": hybrid("DA", false), "experts": mixture(false)}
 
 // possible excludes variants that duplicate another or that no configuration file can express.
 func possible(w variant) bool {
@@ -90,10 +95,11 @@ func (all outcomeCache) of(t *testing.T, w variant, steps, sequences int) outcom
 
 // Every configuration matches a single rank within the tolerances of near, and is
 // bit-identical to any other with the same summation order. In fp32 whole runs are
-// compared; in bf16 each step is (see checkEachStep).
+// compared; in bf16 each step is (see checkEachStep). So is each step of DeltaNet, whose
+// tiny heads amplify rounding errors from step to step in fp32 too.
 //
-// FULL=1 runs all combinations for fewer steps, which takes an hour or two
-// (-timeout 3h); FULL=2/50 runs the second of fifty shards of them.
+// FULL=1 adds all combinations with attention blocks and runs fewer steps, which takes an hour or two (-timeout
+// 3h); FULL=2/50 runs the second of fifty shards of them.
 func TestShardingConfigurationsMatchSingleRank(t *testing.T) {
 	steps := 20 // the documented tolerances hold for this many steps
 	cases := pairwise.Cover(factors, possible, 0)
@@ -101,7 +107,8 @@ func TestShardingConfigurationsMatchSingleRank(t *testing.T) {
 		t.Errorf("%d cases are more than a test has time for", len(cases))
 	}
 	if full := os.Getenv("FULL"); full != "" {
-		steps, cases = 4, pairwise.Product(factors, possible)
+		withAttention := func(w variant) bool { return possible(w) && w.Model.Family == blockKinds["attention"].Family }
+		steps, cases = 4, append(cases, pairwise.Product(factors, withAttention)...)
 		var at, of int
 		if n, _ := fmt.Sscanf(full, "%d/%d", &at, &of); n == 2 {
 			all := cases
@@ -134,7 +141,7 @@ func TestShardingConfigurationsMatchSingleRank(t *testing.T) {
 			got, history := trainedWithHistory(t, o, steps, sequences)
 			same(t, "the baseline with the same summation order", got, known.of(t, c.It.baseline(), steps, sequences))
 			one := variant{Options: Options{Model: o.Model, Type: o.Type, Optimizer: o.Optimizer}, ranks: 1, nodes: 1, micros: 1}
-			if o.Type == device.BF16 {
+			if o.Type == device.BF16 || o.Model.DeltaNet.Pattern != "" {
 				single, _ := one.options()
 				single.Seqs, single.MicroBatches = sequences, 0
 				checkEachStep(t, single, got, history)

@@ -56,7 +56,7 @@ func checkBF16AdapterGradients(t *testing.T, c model.Config) {
 	onGPUs(t, 1, randomSimConfig(1, 0), cuda.Options{}, func(g *gpus) {
 		got := runStep(t, o, g.setup(t, o.Mesh), weights, b)
 		for name, want := range exact.grads {
-			if gpu, cpu := relative(got.grads[name], want, 0), relative(onCPU.grads[name], want, 0); gpu > 3*cpu {
+			if gpu, cpu := relative(got.grads[name], want, 0), relative(onCPU.grads[name], want, 0); gpu > 3*cpu || gpu > 0.1 {
 				t.Errorf("the gradient of %s is %.2g off fp32's, and %.2g on the CPU", name, gpu, cpu)
 			}
 		}
