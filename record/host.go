@@ -7,12 +7,14 @@ import (
 	"runtime/debug"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/gofsdp/gofsdp/internal/version"
 )
 
 // Build is which program ran, as the Go linker recorded it.
 type Build struct {
 	Version  Value[string] `json:"version"`  // of the module
-	Commit   Value[string] `json:"commit"`   // the full hash
+	Commit   Value[string] `json:"commit"`   // the full hash, or 12 digits after go install MODULE@COMMIT
 	Modified Value[bool]   `json:"modified"` // whether the working tree differed from it
 	Go       string        `json:"go"`       // the Go version
 }
@@ -42,6 +44,16 @@ func buildOf(info *debug.BuildInfo) Build {
 			b.Commit = Known(s.Value)
 		case "vcs.modified":
 			b.Modified = Known(s.Value == "true")
+		}
+	}
+	if info.Main.Path == version.Module {
+		own := version.Running(info)
+		if own.Modified {
+			own.Version += "+dirty"
+		}
+		b.Version = Known(own.Version)
+		if own.Commit != "" {
+			b.Commit = Known(own.Commit)
 		}
 	}
 	return b

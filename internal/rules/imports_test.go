@@ -113,6 +113,7 @@ var parts = map[string]part{
 	"internal/remote/mlflow":     {[]string{"record", "internal/remote/store"}, "it reads run directories, and knows no training"},
 	"internal/rss":               {nil, "any part may measure its memory"},
 	"internal/nvdriver":          {nil, "any part may read the kernel driver's release"},
+	"internal/version":           {nil, "any part may identify a build"},
 	"internal/diskspace":         {nil, "any part may measure free space"},
 	"internal/thirdparty":        {nil, "any part may interpret another program's message"},
 
@@ -137,7 +138,7 @@ var parts = map[string]part{
 }
 
 // utilityParts depend on the standard library only, and every part may import them.
-var utilityParts = []string{"internal/diskspace", "internal/nvdriver", "internal/rss", "internal/thirdparty", "internal/redact", "internal/hfcache", "internal/exit", "internal/progress", "internal/atomicfile", "internal/text", "internal/stats"}
+var utilityParts = []string{"internal/version", "internal/diskspace", "internal/nvdriver", "internal/rss", "internal/thirdparty", "internal/redact", "internal/hfcache", "internal/exit", "internal/progress", "internal/atomicfile", "internal/text", "internal/stats"}
 
 // testOnlyParts are imported by tests alone; the simulator also by what internal/backend has under its build tag.
 var testOnlyParts = []string{"internal/remote/store/s3test", "internal/testutil/testcluster", "internal/golden", "internal/optest", "internal/testutil/allocs", "internal/testutil/hubmodel", "internal/testutil/pairwise", "internal/rules", "internal/testutil/testtier", "cuda/sim"}
