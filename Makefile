@@ -3,6 +3,7 @@
 
 .DEFAULT_GOAL := help
 SHELL := bash
+ON_LINUX := $(filter Linux,$(shell uname -s))
 
 # Never download another Go toolchain during a build.
 export GOTOOLCHAIN := local
@@ -15,8 +16,8 @@ CC := $(firstword $(foreach c,gcc clang cc,$(if $(shell command -v $(c)),$(c))))
 endif
 export CC
 
-# Silence the deprecation warnings from go-nvml.
-export CGO_CFLAGS ?= -g -O2 -Wno-deprecated-declarations
+# Silence the deprecation warnings from go-nvml, and on macOS Clang's warnings of loops that it cannot unroll.
+export CGO_CFLAGS ?= -g -O2 -Wno-deprecated-declarations$(if $(ON_LINUX),, -Wno-pass-failed)
 
 ARGS ?=
 DEVICE ?=
@@ -28,6 +29,7 @@ MUTANTS ?= all
 PACKAGES ?= ./...
 PYTHON ?= python3
 UV ?=
+ZIG ?=
 TOOLS := .cache/tools
 
 # The commits of all releases.
@@ -56,6 +58,13 @@ help: ## List the targets
 build: need-go need-cc ## Build bin/gofsdp
 	@mkdir -p bin
 	go build -buildvcs=auto -o bin/ ./cmd/gofsdp
+
+.PHONY: build-linux
+build-linux: need-go $(if $(ZIG),,.venv/zig/ready) ## Build bin/gofsdp-linux-amd64, the cluster's binary, on any host (Python and network once, or ZIG=FILE)
+	@[ -z "$(ZIG)" ] || command -v "$(ZIG)" >/dev/null || { echo "ZIG=$(ZIG) is not a program; omit ZIG to install Zig with pip" >&2; exit 1; }
+	ZIG="$(or $(if $(findstring /,$(ZIG)),$(abspath $(ZIG)),$(ZIG)),$$(echo "$(CURDIR)"/.venv/zig/lib/python*/site-packages/ziglang/zig))" PATH="$(CURDIR)/tools/release:$$PATH" \
+		CC=zig-cc.sh CGO_ENABLED=1 CGO_CFLAGS='-O2 -Wno-deprecated-declarations' CGO_CPPFLAGS= CGO_LDFLAGS= GOOS=linux GOARCH=amd64 GOAMD64=v1 \
+		go build -buildvcs=auto -trimpath -ldflags='-s -w -buildid= -extldflags=-s' -o bin/gofsdp-linux-amd64 ./cmd/gofsdp
 
 .PHONY: train
 ifeq ($(DEVICE),sim)
@@ -86,8 +95,8 @@ bench-short: build ## Smoke-test the benchmarks, without PyTorch
 	bin/gofsdp bench run bench/scenarios/short.yaml --out .cache/bench
 
 .PHONY: bench-network
-bench-network: BENCH = Network|NetworkCompression
-bench-network: need-go need-cc .venv/model/ready ## Measure strategies and compression on a rate-limited link, against FSDP2 (root, iproute2, g++, Python)
+bench-network: BENCH = Network|NetworkCompression|NetworkPipeline
+bench-network: need-go need-cc .venv/model/ready ## Measure strategies, compression and the pipeline on a rate-limited link, against PyTorch (root, iproute2, g++, Python)
 	go test ./bench -timeout=0 -v -run '^$$' -bench '^Benchmark($(BENCH))$$' -benchtime=1x $(ARGS)
 
 .PHONY: bench-peers
@@ -221,12 +230,19 @@ witness-binary: need-go need-cc .cache/witness/libcuda.a ## Build that cross-che
 .cache/witness/libcuda.a: .venv/witness/ready cuda/witness/libcuda.sh
 	sh cuda/witness/libcuda.sh "$(WITNESS_HEADERS)" $(@D)
 
+IMAGE_PROGRAM := bin/gofsdp
+
 .PHONY: e2e-image
 e2e-image: build .venv/image/ready ## Test loading the real cuBLAS and NCCL from the AWS image's layout (630 MB once, Python; root or user namespaces)
 	@set -e; site=$$(echo $(CURDIR)/.venv/image/lib/python*/site-packages); \
-	GOFSDP_IMAGE_WHEELS="$$site" GOFSDP_IMAGE_PROGRAM=$(CURDIR)/bin/gofsdp $(GO_TEST) -count=1 -run 'Container' ./cmd/gofsdp; \
+	GOFSDP_IMAGE_WHEELS="$$site" GOFSDP_IMAGE_PROGRAM=$(CURDIR)/$(IMAGE_PROGRAM) $(GO_TEST) -count=1 -run 'Container' ./cmd/gofsdp; \
 	GOFSDP_LIBNCCL="$$site/nvidia/nccl/lib/libnccl.so.2" $(GO_TEST) -count=1 -run '^TestRealNCCL' ./nccl; \
 	GOFSDP_LIBCUBLAS="$$site/nvidia/cu13/lib/libcublas.so.13" $(GO_TEST) -count=1 -run '^TestReal(CuBLAS|NVIDIA)' ./cuda
+
+.PHONY: test-zig
+test-zig: build build-linux ## Test that the binary of build-linux trains, and finds the real cuBLAS and NCCL (needs as e2e-image)
+	tools/release/check-zig.sh
+	$(MAKE) --no-print-directory e2e-image IMAGE_PROGRAM=bin/gofsdp-linux-amd64
 
 .PHONY: e2e-ray
 e2e-ray: build build-sim .venv/ray/ready .venv/model/ready .cache/smollm2/ready ## Train and inject failures on a real three-node Ray cluster (root, iproute2, Python, network once)
@@ -365,12 +381,16 @@ bench-fetch: $(KUBE_TEST_NEEDS) ## Measure the memory of deploy run while it fet
 	@touch $@
 
 .PHONY: release
-release: need-go need-cc ## Build the reproducible linux/amd64 archive and its checksums in dist/
+release: need-go need-cc ## Build this platform's release archive and its checksum in dist/
 	tools/release/build.sh dist
 
 .PHONY: release-check
 release-check: need-go need-cc ## Check that the release of HEAD is reproducible and trains without Go
 	tools/release/check.sh
+
+.PHONY: release-draft
+release-draft: ## Upload the archives in dist/ as a draft GitHub release of HEAD's tag (gh, network)
+	tools/release/draft.sh
 
 # ---- on a machine with GPUs
 
@@ -400,7 +420,10 @@ gpu-check-nogpu: gpu-check-bundle ## Test that the bundle reports a missing GPU
 # ---- lint, formatting and generated files
 
 .PHONY: lint
-lint: lint-go lint-python ## Run all linters
+lint: lint-go lint-python lint-workflows ## Run all linters
+
+# Many functions have callers only on Linux, so other systems skip the checks for unused code.
+STATICCHECK := $(TOOLS)/staticcheck$(if $(ON_LINUX),, -checks inherit,-U1000)
 
 .PHONY: lint-go
 lint-go: need-go need-cc $(TOOLS)/built ## Run gofumpt, vet, staticcheck and deadcode, with and without build tags
@@ -408,13 +431,22 @@ lint-go: need-go need-cc $(TOOLS)/built ## Run gofumpt, vet, staticcheck and dea
 		echo "not formatted; run make fmt:"; echo "$$unformatted"; exit 1; fi
 	go vet ./...
 	go vet -tags $(TAGS) ./...
-	$(TOOLS)/staticcheck ./...
-	$(TOOLS)/staticcheck -tags $(TAGS) ./...
+	$(STATICCHECK) ./...
+	$(STATICCHECK) -tags $(TAGS) ./...
+ifneq ($(ON_LINUX),)
 	@# The simulator's functions are called from C, which deadcode does not see.
 	@# With -trimpath, cached cgo output carries the paths of whichever checkout built it first.
 	@set -e; dead=$$(GOFLAGS= PATH="$(CURDIR)/tools/lint:$$PATH" REAL_CC="$(CC)" CC=empty-c.sh $(TOOLS)/deadcode -test -tags $(TAGS) ./...); \
 		dead=$$(echo "$$dead" | sed '/^cuda\/sim\/[a-z_]*\.go:/d'); if [ -n "$$dead" ]; then \
 		echo "unreachable functions:"; echo "$$dead"; exit 1; fi
+endif
+
+.PHONY: lint-workflows
+lint-workflows: .cache/actionlint/actionlint ## Run actionlint on the GitHub workflows (network once)
+	$< .github/workflows/*.yml
+
+.cache/actionlint/actionlint: | need-go
+	GOOS= GOARCH= CGO_ENABLED=0 GOBIN="$(CURDIR)/$(@D)" go install github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
 
 .PHONY: docs
 docs: need-go need-cc ## Regenerate docs/commands.md and docs/configuration.md
@@ -503,6 +535,9 @@ endef
 
 .venv/ptxas/ready: PIP_INSTALL := --no-deps
 .venv/ptxas/ready: tools/kernels/ptxas13.txt
+	$(venv)
+
+.venv/zig/ready: tools/release/requirements.txt
 	$(venv)
 
 .venv/witness/ready: cuda/witness/requirements.txt

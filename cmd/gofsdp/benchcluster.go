@@ -13,7 +13,7 @@ type benchClusterCommand struct {
 	Set    []string `sep:"none" placeholder:"KEY=VALUE" help:"Override a key of the workload, such as data.sequence_length=2048. Repeatable."`
 	Rounds int      `default:"3" help:"Runs of each program on each network."`
 	Python string   `default:"python3" help:"Interpreter on the workers that has torch and transformers."`
-	Binary string   `placeholder:"FILE" help:"linux/amd64 build of gofsdp to run on the cluster (default: this program)."`
+	Binary string   `placeholder:"FILE" help:"linux/amd64 build of gofsdp to run on the cluster (default: this program, or else gofsdp-linux-amd64 beside it)."`
 	Env    []string `sep:"none" placeholder:"NAME=VALUE" help:"Environment variable for all processes; may be repeated. Every dashboard user can read it."`
 	Out    string   `default:"runs/bench-cluster" help:"Local directory for hardware.json and results.json."`
 }

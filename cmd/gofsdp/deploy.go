@@ -153,7 +153,7 @@ func (c *deployLintCommand) Run(a *app) (err error) {
 type deployPackageCommand struct {
 	WorkingDir string   `placeholder:"DIR" help:"Directory to include, without .git and runs. Relative model and data paths resolve inside it."`
 	Exclude    []string `sep:"none" placeholder:"PATH" help:"File, directory or pattern such as '*.log', relative to --working-dir, to leave out. Repeatable."`
-	Binary     string   `placeholder:"FILE" help:"linux/amd64 build of gofsdp to include (default: this program)."`
+	Binary     string   `placeholder:"FILE" help:"linux/amd64 build of gofsdp to include (default: this program, or else gofsdp-linux-amd64 beside it)."`
 	Out        string   `short:"o" xor:"destination" placeholder:"FILE" help:"Zip file to write (default: gofsdp-DIGEST.zip)."`
 	Upload     string   `xor:"destination" placeholder:"URL" help:"Upload to this Ray dashboard instead of writing a file."`
 }

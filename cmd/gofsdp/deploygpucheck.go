@@ -29,7 +29,7 @@ type deployGPUCheckCommand struct {
 	GPUs     *int   `name:"gpus" placeholder:"N" help:"GPUs of the worker (default: all of the instance type's)."`
 	remoteCheckFlags
 	Out    string `short:"o" default:"runs" placeholder:"DIR" help:"Local directory that receives the archive (default: runs)."`
-	Binary string `placeholder:"FILE" help:"linux/amd64 build of gofsdp to run on the cluster (default: this program)."`
+	Binary string `placeholder:"FILE" help:"linux/amd64 build of gofsdp to run on the cluster (default: this program, or else gofsdp-linux-amd64 beside it)."`
 
 	Name      string `default:"gofsdp-gpu-check" placeholder:"NAME" help:"Name of the RayJob (default: gofsdp-gpu-check)."`
 	Namespace string `short:"n" placeholder:"NAME" help:"Namespace (default: ray-train)."`

@@ -29,7 +29,7 @@ type kubeFlags struct {
 type fetchFlags struct {
 	Out         string `short:"o" default:"runs" placeholder:"DIR" help:"Local directory that receives the run directory (default: runs)."`
 	Checkpoints bool   `help:"Also fetch the checkpoints."`
-	Binary      string `placeholder:"FILE" help:"linux/amd64 build of gofsdp to run on the cluster (default: this program)."`
+	Binary      string `placeholder:"FILE" help:"linux/amd64 build of gofsdp to run on the cluster (default: this program, or else gofsdp-linux-amd64 beside it)."`
 }
 
 type deployRunCommand struct {

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Checks the release of the committed HEAD: two clones give the same archive, and both the
 # unpacked binary and one from go install train without Go and without the sources.
+# These two and a build from a source archive must report the same version, and the commit.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 work=$(mktemp -d)
@@ -14,7 +15,20 @@ cmp dist/SHA256SUMS again/SHA256SUMS
 (cd dist && sha256sum -c SHA256SUMS)
 tar -xzf dist/gofsdp-linux-amd64.tar.gz
 GOBIN=$work/installed go -C first install ./cmd/gofsdp
-rm -rf first second
+git -C first archive --prefix=source/ HEAD | tar -x
+go -C source build -o ../archived/ ./cmd/gofsdp
+want="gofsdp $(sed -n 's/^const source = "\(.*\)"$/\1/p' first/internal/version/version.go)
+commit $(git -C first rev-parse HEAD)"
+rm -rf first second source
+
+for dir in gofsdp-linux-amd64 installed archived; do
+	got=$("$dir/gofsdp" version)
+	if [[ $got != "$want"* ]]; then
+		printf '%s\n' "$dir/gofsdp reports" "$got" "instead of" "$want" >&2
+		exit 1
+	fi
+done
+echo "$want"
 
 sections=$(readelf --sections gofsdp-linux-amd64/gofsdp)
 if grep -E '\.(symtab|debug_)' <<<"$sections"; then

@@ -13,16 +13,19 @@ import (
 	"runtime/debug"
 	"slices"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/version"
 )
 
 const (
-	modulePath  = "github.com/gofsdp/gofsdp"
+	modulePath  = version.Module
 	glibcLoader = "/lib64/ld-linux-x86-64.so.2"
-	// awsGlibc is the minor version of glibc 2 in awsImage. tools/release/build.sh checks it too.
+	// awsGlibc is the minor version of glibc 2 in awsImage. The scripts in tools/release have it too.
 	awsGlibc = 34
 
-	binaryFix = "pass --binary with a build from make release, made on linux/amd64 with Debian 12 or older (a container will do). " +
-		"Cross-compiling with GOOS=linux turns cgo off, and such a build trains only on CPUs"
+	// siblingName is the output of make build-linux, which is looked for in the client's directory.
+	siblingName = "gofsdp-linux-amd64"
+	buildLinux  = "make build-linux in gofsdp's source tree"
 )
 
 // awsImage matches the default image's known releases, by tag or by digest alone.
@@ -41,38 +44,70 @@ type program struct {
 	glibc  int              // the minor version of glibc 2 that it needs, or 0
 }
 
-// findBinary checks that the program at path, or else this one, can run on the target. What
-// depends on an unknown part of the target is a warning.
+// client is the running program.
+type client struct {
+	path  string
+	build version.Build
+}
+
+// findBinary returns the program at path, or else this one or its sibling, and checks that it can
+// run on the target. What depends on an unknown part of the target is a warning.
 func findBinary(path string, target *Target) (_ file, warnings []string, err error) {
-	name, own := path, path == ""
-	if own {
-		name = fmt.Sprintf("this program (%s/%s)", runtime.GOOS, runtime.GOARCH)
-		path, err = os.Executable()
-	} else {
-		path, err = filepath.Abs(path)
+	self, err := os.Executable()
+	if err != nil && path == "" {
+		return file{}, nil, err
 	}
-	if err != nil {
+	info, _ := debug.ReadBuildInfo()
+	return client{self, version.Running(info)}.findBinary(path, target)
+}
+
+func (c client) findBinary(path string, target *Target) (file, []string, error) {
+	if path != "" {
+		if _, err := os.Stat(path); err != nil {
+			return file{}, nil, fmt.Errorf("--binary: %w", err)
+		}
+		return c.checkBinary(path, path, target, "run "+buildLinux+", and pass its bin/"+siblingName+" as --binary")
+	}
+	if resolved, err := filepath.EvalSymlinks(c.path); err == nil { // on macOS, os.Executable can return a link
+		c.path = resolved
+	}
+	dir := filepath.Dir(c.path)
+	fix := fmt.Sprintf("run %s, and keep its bin/%s in %s or pass it as --binary", buildLinux, siblingName, dir)
+	own, warnings, err := c.checkBinary(c.path, fmt.Sprintf("this program (%s/%s)", runtime.GOOS, runtime.GOARCH), target, fix)
+	sibling := filepath.Join(dir, siblingName)
+	if info, missing := os.Stat(sibling); (err != nil || len(warnings) > 0) && missing == nil && !info.IsDir() {
+		return c.checkBinary(sibling, sibling, target, fix)
+	}
+	return own, warnings, err
+}
+
+// checkBinary checks the program at path. Its messages begin with name and end with fix.
+func (c client) checkBinary(path, name string, target *Target, fix string) (_ file, warnings []string, err error) {
+	if path, err = filepath.Abs(path); err != nil {
 		return file{}, nil, err
 	}
 	info, err := os.Stat(path)
 	if err != nil {
-		return file{}, nil, fmt.Errorf("--binary: %w", err)
+		return file{}, nil, err
 	}
 	p, ok := readProgram(path, info)
 	var problem string
 	switch {
 	case !ok:
 		problem = "is not a linux/amd64 executable, so the cluster cannot run it"
-	case !own && !p.hasGofsdp():
+	case path != c.path && !p.hasGofsdp():
 		problem = "is not gofsdp: it has no Go build information that lists " + modulePath
 	default:
 		problem, warnings = p.check(target)
 	}
 	if problem != "" {
-		return file{}, nil, fmt.Errorf("%s %s; %s", name, problem, binaryFix)
+		return file{}, nil, fmt.Errorf("%s %s; %s", name, problem, fix)
+	}
+	if build := version.Recorded(p.build); path != c.path && build.Differs(c.build) {
+		warnings = append(warnings, fmt.Sprintf("was built from gofsdp %v, but this program from %v, so the cluster may read the config differently", build, c.build))
 	}
 	for i, warning := range warnings {
-		warnings[i] = fmt.Sprintf("%s %s; make release builds a binary without this limit", name, warning)
+		warnings[i] = fmt.Sprintf("%s %s; %s", name, warning, fix)
 	}
 	return file{path: path, size: info.Size(), mode: 0o755}, warnings, nil
 }

@@ -4,11 +4,13 @@ import (
 	"debug/elf"
 	"fmt"
 	"os"
+	"path/filepath"
 	"runtime"
 	"strings"
 	"testing"
 
 	"github.com/gofsdp/gofsdp/cmd/gofsdp/internal/bundle/bundletest"
+	"github.com/gofsdp/gofsdp/internal/version"
 )
 
 const defaultImage = "public.ecr.aws/deep-learning-containers/ray:train-ml-cuda-v1.1.0"
@@ -27,7 +29,7 @@ func TestBinaryMustSuitTarget(t *testing.T) {
 		{binary{}, nil, ""},
 		{binary{Setting: "-tags=sim"}, gpus, ""},
 		{binary{Setting: "-buildmode=pie"}, gpus, ""},
-		{binary{Modules: "mod\texample.com/trainer\tv1.0.0\t\ndep\t" + modulePath + "\tv0.1.0\th1:x"}, gpus, ""},
+		{binary{Modules: "mod\texample.com/trainer\tv1.0.0\t\ndep\t" + modulePath + "\t" + version.Running(nil).Version + "\th1:x"}, gpus, ""},
 		{binary{Modules: "mod\texample.com/other\tv1.0.0\t"}, nil, "error: b is not gofsdp"},
 		{binary{Machine: elf.EM_AARCH64}, nil, "error: b is not a linux/amd64"},
 		{binary{Setting: "GOOS=freebsd"}, nil, "error: b is not a linux/amd64"},
@@ -52,6 +54,47 @@ func TestBinaryMustSuitTarget(t *testing.T) {
 	}
 	if _, _, err := findBinary(write(t, "b", gofsdp[:len(gofsdp)-1]), nil); err == nil {
 		t.Error("a truncated binary was accepted")
+	}
+}
+
+func TestClientFindsSiblingBinary(t *testing.T) {
+	at := func(commit string) string {
+		return string(bundletest.Program{Setting: "vcs.revision=" + commit}.Bytes())
+	}
+	const machO = "\xcf\xfa\xed\xfe"
+	noCgo := string(bundletest.Program{Setting: "CGO_ENABLED=0"}.Bytes())
+	musl := string(bundletest.Program{Loader: "/lib/ld-musl-x86_64.so.1"}.Bytes())
+	for name, c := range map[string]struct{ own, sibling, flag, chosen, message string }{
+		"suitable client":           {at("aaa"), at("bbb"), "", "gofsdp", ""},
+		"Mac":                       {machO, at("aaa"), "", siblingName, ""},
+		"client without cgo":        {noCgo, at("aaa"), "", siblingName, ""},
+		"client with another libc":  {musl, at("aaa"), "", siblingName, ""},
+		"no sibling":                {machO, "", "", ".", "cannot run it; run make build-linux"},
+		"unsuitable sibling":        {machO, noCgo, "", ".", siblingName + " was built without cgo"},
+		"sibling of another commit": {machO, at("bbb"), "", siblingName, siblingName + " was built from gofsdp commit bbb, but this program from commit aaa"},
+		"sibling of unknown commit": {machO, gofsdp, "", siblingName, ""},
+		"flag of another commit":    {machO, at("aaa"), at("ccc"), "given", "given was built from gofsdp commit ccc"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Chdir(t.TempDir())
+			link, err := filepath.Abs("link")
+			check(t, err)
+			check(t, os.Symlink(write(t, "bin/gofsdp", c.own), link))
+			if c.sibling != "" {
+				write(t, "bin/"+siblingName, c.sibling)
+			}
+			if c.flag != "" {
+				c.flag = write(t, "given", c.flag)
+			}
+			got, warnings, err := client{link, version.Build{Commit: "aaa"}}.findBinary(c.flag, &Target{GPUs: true})
+			message := strings.Join(warnings, "\n")
+			if err != nil {
+				message = err.Error()
+			}
+			if filepath.Base(got.path) != c.chosen || !strings.Contains(message, c.message) || (message == "") != (c.message == "") {
+				t.Errorf("got %q and %q, want %q and %q", got.path, message, c.chosen, c.message)
+			}
+		})
 	}
 }
 

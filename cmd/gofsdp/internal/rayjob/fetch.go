@@ -35,7 +35,7 @@ const (
 type FetchOptions struct {
 	Out         string // the run directory is created in it
 	Checkpoints bool
-	Binary      string // a linux/amd64 gofsdp; empty means this program
+	Binary      string // a linux/amd64 gofsdp; empty means this program or its sibling
 }
 
 // flags returns the flags that differ from their defaults and apply to every fetch.
@@ -51,6 +51,11 @@ func (o FetchOptions) flags() (flags []string) {
 
 // check rejects options that would fail only after training.
 func (o FetchOptions) check() error {
+	_, err := bundle.New(bundle.Options{Binary: o.Binary})
+	return cmp.Or(o.checkOut(), exit.User(err))
+}
+
+func (o FetchOptions) checkOut() error {
 	if store.IsURI(o.Out) {
 		return exit.User(errors.New("--out: must be a local directory; to keep the results on S3, set run.storage_path"))
 	}
@@ -62,8 +67,34 @@ func (o FetchOptions) check() error {
 	if err != nil || !info.IsDir() || unix.Access(dir, unix.W_OK|unix.X_OK) != nil {
 		return exit.User(fmt.Errorf("--out: cannot write to %s; choose another directory for the results", o.Out))
 	}
-	_, err = bundle.New(bundle.Options{Binary: o.Binary})
-	return exit.User(err)
+	return nil
+}
+
+// checkServerBinary checks the binary of the results server. Results on S3 are fetched without one;
+// skipHead then reports that a head pod, which may have more, cannot be asked.
+func (s *session) checkServerBinary(ctx context.Context, binary string, state observation) (skipHead bool, _ error) {
+	upload, err := bundle.New(bundle.Options{Binary: binary, Target: new(bundle.Target)})
+	switch {
+	case !s.needsHead(state):
+		if err != nil && binary != "" {
+			s.printf("warning: --binary is not needed for results on S3, and would not work: %v", err)
+		}
+		return false, nil
+	case err == nil:
+		for _, warning := range upload.Warnings {
+			s.printf("warning: %s", warning)
+		}
+		return false, nil
+	case !s.job.location().onS3():
+		return false, exit.User(err)
+	case state.held:
+		return false, exit.User(fmt.Errorf("S3 has not accepted the model, and fetching it from the head pod needs a binary: %w", err))
+	}
+	if _, clusterErr := s.cluster(ctx); errors.Is(clusterErr, errNoCluster) {
+		return false, nil
+	}
+	s.printf("warning: the failed job's head pod may have results that S3 lacks, and fetching those needs a binary: %v", err)
+	return true, nil
 }
 
 // fetched is the outcome of a fetch.
@@ -92,7 +123,7 @@ func Fetch(ctx context.Context, t Target, o FetchOptions, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	if err := o.check(); err != nil {
+	if err := o.checkOut(); err != nil {
 		return err
 	}
 	s.fetchFlags = o.flags()
@@ -102,6 +133,9 @@ func Fetch(ctx context.Context, t Target, o FetchOptions, out io.Writer) error {
 	}
 	if j := s.job; state.ended && (j.Spec.ShutdownAfterJobFinishes || j.releasesWorkers() || j.Annotations[releaseAnnotation] != "") {
 		s.releaseWorkers(ctx)
+	}
+	if s.skipHead, err = s.checkServerBinary(ctx, o.Binary, state); err != nil {
+		return err
 	}
 	got, err := s.fetch(ctx, o, state)
 	if errors.Is(err, errUploaded) {
@@ -154,7 +188,7 @@ func (s *session) fetch(ctx context.Context, o FetchOptions, state observation) 
 	if state.succeeded && (got.run == nil || got.run.ExportedStep > 0 && !slices.ContainsFunc(got.files, results.File.IsExport)) {
 		return got, errors.New("the job succeeded, but its results are not there; the head pod may have been replaced, or the job was submitted with another run.name or run.storage_path")
 	}
-	got.complete = (state.ended || got.unstored) && (!got.resumable() || o.Checkpoints || s.job.location().durable())
+	got.complete = !s.skipHead && (state.ended || got.unstored) && (!got.resumable() || o.Checkpoints || s.job.location().durable())
 	if got.complete && !s.deleted {
 		// Without the note, deploy delete only asks for --force.
 		if err := s.patch(ctx, map[string]string{fetchedAnnotation: s.job.rayJobID()}, nil); err != nil && kube.StatusCode(err) != http.StatusNotFound {

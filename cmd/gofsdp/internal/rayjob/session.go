@@ -41,6 +41,7 @@ type session struct {
 	job  *job // as last read; nil until it exists
 
 	fetchFlags []string     // those that a later fetch needs as well
+	skipHead   bool         // fetch from S3 alone, because there is no binary for the results server
 	inputs     inputDigests // on this machine, for deploy run
 	deleted    bool         // the RayJob no longer exists
 	released   bool         // the cluster's workers are suspended or scaled to zero

@@ -20,11 +20,16 @@ type source struct {
 	close    func()
 }
 
+// needsHead reports whether the job may have results that are not on S3.
+func (s *session) needsHead(state observation) bool {
+	return !s.job.location().onS3() || state.held || state.ended && !state.succeeded
+}
+
 // openSource finds the job's files. The caller closes the result, also after an error.
 func (s *session) openSource(ctx context.Context, o FetchOptions, state observation) (src source, err error) {
 	src.close = func() {}
 	l := s.job.location()
-	if !l.onS3() || state.held || state.ended && !state.succeeded {
+	if s.needsHead(state) && !s.skipHead {
 		var server results.Remote
 		server, src.close, err = s.serve(ctx, o.Binary)
 		if src.Source = server; err == nil {
