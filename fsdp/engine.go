@@ -488,12 +488,15 @@ func (e *Engine) Update(h Hyper) error {
 // Locate runs a micro-batch again on a stream that can tell what it sees, such
 // as one of device.NaNFinder, and returns what the stream reports. Gradients
 // are spoilt.
+//
+// If stream has a method BeginCollective(), Locate calls it before each collective.
 func (e *Engine) Locate(b Batch, scale float32, first bool, stream device.Stream) error {
 	if err := e.feed(b, scale); err != nil {
 		return err
 	}
 	prog := e.micro(first)
 	e.flight.replay(stream)
+	counter, _ := stream.(interface{ BeginCollective() })
 	for i := range e.bound[prog].ops {
 		o := &e.bound[prog].ops[i]
 		if o.in(e.bucket) == nil {
@@ -506,6 +509,9 @@ func (e *Engine) Locate(b Batch, scale float32, first bool, stream device.Stream
 		}
 		if o.parts > 0 {
 			e.flight.rings[replays].launch(prog, o, e.bucket)
+			if _, ok := prog.Steps[o.step].Op.(collective.Op); ok && counter != nil {
+				counter.BeginCollective()
+			}
 		}
 		stream.Launch(o.in(e.bucket))
 	}

@@ -32,11 +32,11 @@ func (l *loop) locate(step int, scale float32) error {
 	p := l.Engine.Plan
 	first, least := -1, math.Inf(1)
 	for r := range p.Mesh.Size() {
-		place := 0
+		var position int64
 		if r == p.Rank && s.found != nil {
-			place = s.place
+			position = s.position()
 		}
-		at, err := l.Engine.Total(float64(place))
+		at, err := l.Engine.Total(float64(position))
 		if err != nil {
 			return fmt.Errorf("step %d: %w", step+1, err)
 		}
@@ -57,12 +57,25 @@ func (l *loop) locate(step int, scale float32) error {
 // a plain one.
 type search struct {
 	device.Stream
-	plain    device.Stream
-	found    error
-	place    int // of the operation that found it, among all that were launched, from 1
-	launched int
-	failed   error // otherwise
+	plain  device.Stream
+	found  error
+	failed error // otherwise
+
+	// Both counts stop at the finding.
+	collectives int64 // that have begun
+	launched    int64 // operations since the last collective began
 }
+
+// BeginCollective is called by fsdp.Engine.Locate.
+func (s *search) BeginCollective() {
+	if s.found == nil {
+		s.collectives, s.launched = s.collectives+1, 0
+	}
+}
+
+// position orders the ranks' findings, and is positive and exact as a float64. Ranks may run different
+// operations, but they run the same collectives, and only those pass a NaN to another rank.
+func (s *search) position() int64 { return s.collectives<<26 + s.launched }
 
 // Launch runs op.
 func (s *search) Launch(op device.Op) {
@@ -76,7 +89,7 @@ func (s *search) Launch(op device.Op) {
 	s.launched++
 	s.Stream.Launch(op)
 	if err := s.Stream.Sync(); errors.As(err, new(*device.NotFiniteError)) {
-		s.found, s.place = err, s.launched
+		s.found = err
 	} else {
 		s.failed = err
 	}
