@@ -40,8 +40,12 @@ func (a *Apart) Check(p *fsdp.Plan, info device.Info) error {
 	}
 	need, host := a.Needs(p)
 	if info.Memory > 0 && need > info.Memory {
-		return fmt.Errorf("each rank needs %s of GPU memory, including %s of overhead, but %s has %s: shard over more ranks, lower train.micro_batch or data.sequence_length, set train.recompute=block, train.offload_activations or scaling.sharding.offload, or use a smaller model (gofsdp plan shows the breakdown)",
-			Bytes(need), Bytes(a.Besides), info.Name, Bytes(info.Memory))
+		who := "each rank"
+		if isPipeline(p) {
+			who = fmt.Sprintf("stage %d of the pipeline", p.Mesh.At(p.Rank, fsdp.Within))
+		}
+		return fmt.Errorf("%s needs %s of GPU memory, including %s of overhead, but %s has %s: shard over more ranks, lower train.micro_batch or data.sequence_length, set train.recompute=block, train.offload_activations or scaling.sharding.offload, or use a smaller model (gofsdp plan shows the breakdown)",
+			who, Bytes(need), Bytes(a.Besides), info.Name, Bytes(info.Memory))
 	}
 	ranks := max(a.Ranks, 1)
 	if all := int64(ranks) * host; a.Host > 0 && all > a.Host {
@@ -54,14 +58,21 @@ func (a *Apart) Check(p *fsdp.Plan, info device.Info) error {
 func isGPU(info device.Info) bool { return info.Kind == "cuda" }
 
 // widenPrefill returns plan with a GPU's wide prefill passes, or plan itself if they do not fit.
+// The stages of a pipeline differ in memory but must choose the same width, so the fullest decides.
 func (p Place) widenPrefill(plan *fsdp.Plan, info device.Info) (*fsdp.Plan, error) {
 	o := plan.Options
 	if o.Decoding = o.Decoding.ForGPU(); !o.GPU || o.Decoding == plan.Decoding {
 		return plan, nil
 	}
-	wide, err := fsdp.NewPlan(o)
+	wide, err := fsdp.FullestPlan(o)
 	if err != nil || p.fit(wide, info) != nil {
 		return plan, err
 	}
+	if isPipeline(plan) {
+		return fsdp.NewPlan(o)
+	}
 	return wide, nil
 }
+
+// isPipeline reports whether ranks own different blocks.
+func isPipeline(p *fsdp.Plan) bool { return p.Strategy == fsdp.Pipeline && p.Mesh.Size() > 1 }

@@ -43,3 +43,26 @@ func TestPrefillIsWidenedOnlyOnGPUWithFreeMemory(t *testing.T) {
 		}
 	}
 }
+
+func TestPipelineStagesChooseTheSamePrefill(t *testing.T) {
+	shape, _ := model.Builtin("tiny")
+	shape.Layers = 3 // stage 0 has two of them
+	stage := func(rank int, d fsdp.Decoding) *fsdp.Plan {
+		p, err := fsdp.NewPlan(fsdp.Options{
+			Model: shape, Type: device.BF16, GPU: true, Decoding: d, Strategy: fsdp.Pipeline, Mesh: fsdp.Mesh{Across: 1, Within: 2}, Rank: rank,
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return p
+	}
+	fullest, _ := stage(0, Decoding(256).ForGPU()).Apart()
+	place := Place{Apart: &Apart{Lacks: func(device.Op) error { return nil }}}
+	for memory, want := range map[int64]int{fullest: 256, fullest - 1: 64} {
+		for rank := range 2 {
+			if p, err := place.widenPrefill(stage(rank, Decoding(256)), device.Info{Memory: memory}); err != nil || p.Decoding.Prefill != want || p.Rank != rank {
+				t.Errorf("rank %d with %d bytes: got %+v, %v, want a prefill of %d", rank, memory, p.Decoding, err, want)
+			}
+		}
+	}
+}

@@ -389,7 +389,9 @@ func (r *Run) wholeWeights() func(param string, first int, dst []float32) error 
 func (r *Run) Outline() string {
 	p, s := r.Plan, r.Work.Train
 	steps, of := s.StepsOver(r.Data.Train), ""
-	if p.Mesh.Size() > 1 {
+	if isPipeline(p) {
+		of = fmt.Sprint(" on rank ", p.Rank)
+	} else if p.Mesh.Size() > 1 {
 		of = " per rank"
 	}
 	adapters := ""
