@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"fmt"
 	"reflect"
 	"regexp"
@@ -79,7 +80,10 @@ func (c Config) Check() []error {
 	if c.Train.LoRA.Rank > 0 {
 		o.Adapter = new(lora.Spec)
 	}
-	if err := o.CheckCompression(); err != nil {
+	if c.Scaling.Sharding.Strategy == string(fsdp.Pipeline) { // that section rejects all compression
+		o = fsdp.Options{Strategy: fsdp.Pipeline, OffloadActivations: c.Train.OffloadActivations}
+	}
+	if err := cmp.Or(o.CheckPipeline(), o.CheckCompression()); err != nil {
 		errs = append(errs, fmt.Errorf("scaling.sharding.%w", err))
 	}
 	return errs
