@@ -14,29 +14,41 @@ const (
 // recomputation emits again the activations that a block did not keep.
 type recomputation func(e model.Emitter, layer int, in model.Inputs, a model.Acts) model.Acts
 
+// recomputeAroundCore is RecomputeBlock for a block that keeps its core's results.
+const recomputeAroundCore Recompute = "around core"
+
 // recomputations returns each block's recomputation, or nil if it keeps all activations.
+func (p *Plan) recomputations(d *model.Decoder) (list []recomputation) {
+	byKind := map[Recompute]recomputation{RecomputeBlock: d.RecomputeBlock, RecomputeSelective: d.RecomputeCheap, recomputeAroundCore: d.RecomputeAroundCore}
+	for _, kind := range p.recomputeKinds() {
+		list = append(list, byKind[kind])
+	}
+	return list
+}
+
+// recomputeKinds returns what each block recomputes, or "" for nothing.
 //
 // The first blocks are the ones to recompute whole: their backward pass comes last, when the
 // others have freed their activations. For the same reason, the last of them keep their core's
 // results. Attention goes before recurrent mixers, because its cost grows with the length.
-func (p *Plan) recomputations(d *model.Decoder) []recomputation {
-	list, first := make([]recomputation, p.Model.Layers), p.firstTrainedBlock()
+func (p *Plan) recomputeKinds() []Recompute {
+	list, first := make([]Recompute, p.Model.Layers), p.firstTrainedBlock()
 	end := first + min(p.RecomputeBlocks, len(list)-first)
 	if p.RecomputeBlocks == 0 && p.Recompute == RecomputeBlock {
 		end = len(list)
 	}
 	for l := first; l < len(list); l++ {
 		if l < end {
-			list[l] = d.RecomputeBlock
+			list[l] = RecomputeBlock
 		} else if p.Recompute == RecomputeSelective || p.Recompute == RecomputeBlock {
-			list[l] = d.RecomputeCheap
+			list[l] = RecomputeSelective
 		}
 	}
 	left := p.KeepAttention
 	for _, attends := range []bool{true, false} {
 		for l := end - 1; l >= first && left > 0; l-- {
 			if mixer := p.Model.Sublayers(l)[0]; mixer.CoreWidth > 0 && (mixer.ContextFLOPs > 0) == attends {
-				list[l], left = d.RecomputeAroundCore, left-1
+				list[l], left = recomputeAroundCore, left-1
 			}
 		}
 	}

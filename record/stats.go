@@ -20,6 +20,9 @@ type RankStats struct {
 	ComputeSeconds Value[float64] `json:"compute_seconds"`
 	HostMemory     Memory         `json:"host_memory"`         // measured as peak RSS
 	GPUMemory      Memory         `json:"gpu_memory,omitzero"` // measured by the driver; zero on CPUs
+	// Blocks describes the work of a pipeline's stage, and is empty under other strategies.
+	// ComputeSeconds is comparable only between ranks with equal Blocks.
+	Blocks string `json:"blocks,omitempty"`
 }
 
 // Memory compares a rank's planned memory, including estimated overhead, with its peak use.

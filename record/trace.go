@@ -58,6 +58,8 @@ type TraceStep struct {
 	Agree   float64 `json:"agree"`   // it is in a collective of its own, by which ranks agree
 	Host    float64 `json:"host"`    // the loop has launched nothing
 	Start   float64 `json:"start"`   // what it waited for is there and it has yet to begin
+	// Shift is the wait for a pipeline's activations or their gradients, which includes idle ticks.
+	Shift float64 `json:"shift,omitzero"`
 }
 
 // The phases of an event.
@@ -208,13 +210,13 @@ func (r TraceRank) Mean() (mean TraceStep) {
 		mean.Seconds += s.Seconds
 		for to, share := range map[*float64]float64{
 			&mean.Compute: s.Compute, &mean.Gather: s.Gather, &mean.Reduce: s.Reduce,
-			&mean.Agree: s.Agree, &mean.Host: s.Host, &mean.Start: s.Start,
+			&mean.Agree: s.Agree, &mean.Host: s.Host, &mean.Start: s.Start, &mean.Shift: s.Shift,
 		} {
 			*to += share * s.Seconds
 		}
 	}
 	if mean.Seconds > 0 {
-		for _, share := range []*float64{&mean.Compute, &mean.Gather, &mean.Reduce, &mean.Agree, &mean.Host, &mean.Start} {
+		for _, share := range []*float64{&mean.Compute, &mean.Gather, &mean.Reduce, &mean.Agree, &mean.Host, &mean.Start, &mean.Shift} {
 			*share /= mean.Seconds
 		}
 		mean.Seconds /= float64(len(r.Steps))

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"text/tabwriter"
 
@@ -109,12 +110,20 @@ func traceTable(t *record.Trace, path string) string {
 	}
 	fmt.Fprintf(&out, ": %s (open it at ui.perfetto.dev)\n", path)
 	w := tabwriter.NewWriter(&out, 0, 0, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprintf(w, "rank\tsteps\tseconds/step\tcompute\tall-gather wait\treduce wait\tall-reduce\thost\tlaunch\t\n")
+	shifts := slices.ContainsFunc(t.Ranks, func(r record.TraceRank) bool { return r.Mean().Shift > 0 })
+	fmt.Fprintf(w, "rank\tsteps\tseconds/step\tcompute\tall-gather wait\treduce wait\tall-reduce\thost\tlaunch\t")
+	if shifts {
+		fmt.Fprintf(w, "shift wait\t")
+	}
+	fmt.Fprintf(w, "\n")
 	for _, r := range t.Ranks {
 		s := r.Mean()
 		fmt.Fprintf(w, "%d\t%d\t%.4g\t", r.Rank, len(r.Steps), s.Seconds)
 		for _, share := range []float64{s.Compute, s.Gather, s.Reduce, s.Agree, s.Host, s.Start} {
 			fmt.Fprintf(w, "%.1f%%\t", 100*share)
+		}
+		if shifts {
+			fmt.Fprintf(w, "%.1f%%\t", 100*s.Shift)
 		}
 		fmt.Fprintf(w, "\n")
 	}

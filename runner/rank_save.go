@@ -23,7 +23,6 @@ type saver struct {
 	*preparedRank
 	console  *train.Console
 	staging  *fsdp.StateCopy // allocated at the first asynchronous save
-	async    bool            // the host has memory for the staging copy
 	writing  sync.WaitGroup
 	lastStep int // of the last checkpoint that was loaded or begun
 
@@ -38,14 +37,27 @@ type saver struct {
 func (r *preparedRank) newSaver() *saver {
 	s := &saver{preparedRank: r, lastStep: r.spec.Resume.Step, trained: r.spec.Resume.Seconds}
 	s.saveTime.Store(int64(trainstate.AssumedSaveTime(checkpointBytes(r.run))))
-	used, limit := r.run.Plan.Bytes()+r.choice.HostOverhead(r.cfg.Scaling), r.backend.Device.Info().Memory
-	if gpu := r.place.Apart; gpu != nil {
-		_, used = gpu.Needs(r.run.Plan)
+	return s
+}
+
+// stagingFits reports whether the host has memory for the staging copy. Ranks need not agree on it.
+func (s *saver) stagingFits() bool {
+	used, limit := s.run.Plan.Bytes()+s.choice.HostOverhead(s.cfg.Scaling), s.backend.Device.Info().Memory
+	if gpu := s.place.Apart; gpu != nil {
+		_, used = gpu.Needs(s.run.Plan)
 		limit = gpu.Host
 	}
-	used += checkpointBytes(r.run) / int64(r.start.World)
-	s.async = used*int64(r.place.HostRanks) <= limit/10*8 // leave room for the rest of the machine
-	return s
+	return (used+s.stagingBytes())*int64(s.place.HostRanks) <= limit/10*8 // leave room for the rest of the machine
+}
+
+// stagingBytes returns the size of this rank's staging copy. A pipeline's stages have unequal ones.
+func (s *saver) stagingBytes() int64 {
+	var params int64
+	for _, p := range s.run.Plan.Trainable() {
+		_, n := s.run.Engine.Exclusive(p.Name)
+		params += int64(n)
+	}
+	return trainstate.Size(len(s.run.Plan.States()), params)
 }
 
 func checkpointBytes(run *train.Run) int64 {
@@ -111,7 +123,7 @@ func (s *saver) afterStep(ctx context.Context, sum train.Summary, report train.R
 		}
 	}
 	defer s.timePhase(progress.Training)
-	return s.save(sum, s.async)
+	return s.save(sum, s.staging != nil || s.stagingFits())
 }
 
 // timeIsUp reports whether a timed checkpoint is due. It is collective, and rank 0's clock decides.

@@ -90,6 +90,7 @@ func (s *statsReporter) send() {
 	r := s.rank
 	stats := record.RankStats{
 		Rank: r.start.Rank, Node: r.start.Node, Steps: s.step.n, StepSeconds: s.step.value(), ComputeSeconds: s.compute.value(),
+		Blocks:     r.run.Plan.DescribeStage(),
 		HostMemory: record.Memory{Planned: r.run.Plan.Bytes() + r.choice.HostOverhead(r.cfg.Scaling), Measured: peakMemory()},
 	}
 	if gpu := r.place.Apart; gpu != nil {
@@ -98,7 +99,7 @@ func (s *statsReporter) send() {
 		stats.HostMemory.Planned += r.run.Plan.PeerWindows(s.Workers / s.Nodes) // RSS counts them
 	}
 	if s.saver.staging != nil {
-		stats.HostMemory.Planned += checkpointBytes(r.run) / int64(r.start.World)
+		stats.HostMemory.Planned += s.saver.stagingBytes()
 	}
 	if s.gpuPeak > 0 {
 		stats.GPUMemory.Measured = record.Known(s.gpuPeak)

@@ -3,7 +3,6 @@
 package runner
 
 import (
-	"encoding/binary"
 	"fmt"
 	"math"
 	"path/filepath"
@@ -76,13 +75,4 @@ func TestReshardingCover(t *testing.T) {
 			}
 		})
 	}
-}
-
-func exportedFloats(t *testing.T, r Result) []float32 {
-	file := []byte(weightsOf(t, r))
-	tensors := file[8+binary.LittleEndian.Uint64(file):]
-	values := make([]float32, len(tensors)/4)
-	_, err := binary.Decode(tensors, binary.LittleEndian, values)
-	must(t, err)
-	return values
 }

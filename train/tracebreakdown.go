@@ -51,7 +51,7 @@ func earlier(a, b time.Time) time.Time {
 // which then waits for another stream or does work of its own; or it waits for
 // another stream; or it is about to begin.
 func (p *part) shares(s span) record.TraceStep {
-	var compute, gather, reduce, agree, host, start time.Duration
+	var compute, gather, reduce, shift, agree, host, start time.Duration
 	streams := map[string]*fsdp.TracedStream{}
 	for i := range p.streams {
 		streams[p.streams[i].Name] = &p.streams[i]
@@ -63,7 +63,8 @@ func (p *part) shares(s span) record.TraceStep {
 		}
 		r := p.busy("reduce", from, to)
 		g := min(p.busy("gather", from, to), n-r)
-		reduce, gather, host = reduce+r, gather+g, host+n-r-g
+		sh := min(p.busy("shift", from, to), n-r-g)
+		reduce, gather, shift, host = reduce+r, gather+g, shift+sh, host+n-r-g-sh
 	}
 	free := s.begun
 	if computing := streams["compute"]; computing != nil {
@@ -76,9 +77,14 @@ func (p *part) shares(s span) record.TraceStep {
 			dep, from, until := p.wait(op, free)
 			if dep != nil {
 				waited := until.Sub(from)
-				if purpose(p.streams[dep.Stream].Name, dep.of(p.streams)) == "gather" {
+				switch purpose(p.streams[dep.Stream].Name, dep.of(p.streams)) {
+				case "gather":
 					gather += waited
-				} else {
+				case "shift": // it may have been queued behind a chunk of the LM head
+					r := p.busy("reduce", from, until)
+					g := min(p.busy("gather", from, until), waited-r)
+					reduce, gather, shift = reduce+r, gather+g, shift+waited-r-g
+				default:
 					reduce += waited
 				}
 			}
@@ -99,16 +105,21 @@ func (p *part) shares(s span) record.TraceStep {
 	share := func(d time.Duration) float64 { return d.Seconds() / seconds }
 	return record.TraceStep{
 		Step: s.step, Seconds: seconds, Compute: share(compute), Gather: share(gather), Reduce: share(reduce),
-		Agree: share(agree), Host: share(host), Start: share(start),
+		Agree: share(agree), Host: share(host), Start: share(start), Shift: share(shift),
 	}
 }
 
 // purpose returns the first word of the stream's name, except that all-gathers of
-// gradients count as "reduce".
+// gradients count as "reduce". A pipeline has its shifts and some all-gathers on the reduce stream.
 func purpose(stream string, op *fsdp.TracedOp) string {
 	kind, _, _ := strings.Cut(stream, " ")
-	if kind == "gather" && (op.Cut == "reduce" || op.Cut == "embed.rows") {
+	switch {
+	case kind == "gather" && (op.Cut == "reduce" || op.Cut == "embed.rows"):
 		return "reduce"
+	case kind == "reduce" && (op.Cut == "gather" || op.Cut == "batch.gather"):
+		return "gather"
+	case op.Cut == "shift":
+		return "shift"
 	}
 	return kind
 }

@@ -21,4 +21,13 @@ func TestTraceSharesFollowPurposeNotStream(t *testing.T) {
 	if got := p.shares(span{begun: at(0), end: at(10)}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
+
+	p = part{streams: []fsdp.TracedStream{
+		{Name: "compute", Ops: []fsdp.TracedOp{op("mlp.up", "", 0, 1), op("mlp.up", "", 6, 8, fsdp.TracedRef{Stream: 1, Op: 1})}},
+		{Name: "reduce", Ops: []fsdp.TracedOp{op("gather", "within", 0, 3), op("shift", "within", 3, 6), op("shift", "within", 8, 9), op("reduce.chunk", "within", 9, 10)}},
+	}}
+	want = record.TraceStep{Seconds: 10, Gather: 0.2, Compute: 0.3, Shift: 0.4, Reduce: 0.1}
+	if got := p.shares(span{begun: at(0), end: at(10)}); got != want {
+		t.Errorf("pipeline: got %+v, want %+v", got, want)
+	}
 }

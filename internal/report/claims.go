@@ -3,7 +3,6 @@ package report
 import (
 	"cmp"
 	"fmt"
-	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -206,21 +205,25 @@ func (r *run) efficiencyClaim() Claim {
 	}
 	speed := fmt.Sprintf("The median step ran at %.0f tokens/s, or %s MFU of the measured peak (threshold: %.0f%%).", rate, percent(mfu), 100*minMFU)
 	attempt := r.trainingAttempt()
-	limit := stragglerLimit(attempt.RankStats)
+	worst, unique := 0.0, 0
 	var slowest record.RankStats
 	for _, s := range attempt.RankStats {
-		if orZero(s.ComputeSeconds) > orZero(slowest.ComputeSeconds) {
-			slowest = s
+		if ratio := slowdown(s, attempt.RankStats); ratio > worst {
+			slowest, worst = s, ratio
+		} else if ratio == 0 && s.Blocks != "" && orZero(s.ComputeSeconds) > 0 {
+			unique++
 		}
 	}
-	switch compute := orZero(slowest.ComputeSeconds); {
-	case compute > limit:
-		return notShown.because("%s Rank %d is a straggler, with %.2f times the median compute time.", speed, slowest.Rank, compute/limit*stragglerRatio).
+	switch {
+	case worst > stragglerRatio:
+		return notShown.because("%s Rank %d is a straggler, with %.2f times the median compute time.", speed, slowest.Rank, worst).
 			next(r.advice("Check this machine", fmt.Sprint("Check node ", slowest.Node)) + " for throttling and competing processes.")
 	case mfu < minMFU:
 		return notShown.because("%s", speed).
 			next(r.advice("Close other programs, and profile with --trace 3.", "Profile with --trace 3, and compare strategies with gofsdp plan."))
-	case !math.IsInf(limit, 1):
+	case unique > 0:
+		speed += fmt.Sprintf(" The straggler check left out %s whose blocks differ from all others.", text.Count(unique, "pipeline stage"))
+	case worst > 0:
 		speed += " No rank is a straggler."
 	case attempt.Ranks > 1:
 		speed += " Compute time per rank was not recorded."

@@ -17,6 +17,16 @@ func slowNode(f *fixture) {
 	f.attempt.RankStats[2].ComputeSeconds, f.attempt.RankStats[3].ComputeSeconds = record.Known(7.0), record.Known(7.5)
 }
 
+// slowStages is slowNode in a pipeline whose ranks have these numbers of blocks.
+func slowStages(blocks ...string) func(*fixture) {
+	return func(f *fixture) {
+		slowNode(f)
+		for rank, n := range blocks {
+			f.attempt.RankStats[rank].Blocks = n + " attention"
+		}
+	}
+}
+
 func TestClaims(t *testing.T) {
 	for _, c := range reportWith(t).Claims {
 		if c.Status != shown {
@@ -51,6 +61,9 @@ func TestClaims(t *testing.T) {
 		{"efficiency", notShown, "threshold: 30%", func(f *fixture) { f.rate = 550 }},
 		{"efficiency", notShown, "underestimated", func(f *fixture) { f.rate = 2200 }},
 		{"efficiency", notShown, "Rank 3 is a straggler, with 1.50 times", slowNode},
+		{"efficiency", shown, "No rank is a straggler", slowStages("2", "2", "3", "3")},
+		{"efficiency", notShown, "Rank 2 is a straggler, with 1.40 times", slowStages("2", "2", "2", "3")},
+		{"efficiency", shown, "left out 2 pipeline stages", slowStages("2", "2", "3", "4")},
 		{"efficiency", shown, "per rank was not recorded", func(f *fixture) { f.attempt.RankStats = nil }},
 
 		{"learning", notTested, "random", func(f *fixture) { f.InfrastructureOnly = true }},

@@ -98,7 +98,6 @@ func (r *run) barCharts() []barChart {
 	host := barChart{Title: "Host memory", Value: "measured peak", Reference: "planned"}
 	gpu := barChart{Title: "GPU memory", Value: "measured peak", Reference: "planned"}
 	stats := r.trainingAttempt().RankStats
-	limit := stragglerLimit(stats)
 	for _, s := range stats {
 		label := fmt.Sprintf("rank %d", s.Rank)
 		host.addMemory(label, s.HostMemory)
@@ -107,7 +106,7 @@ func (r *run) barCharts() []barChart {
 		if b.Value > 0 {
 			b.Text = seconds(b.Value)
 		}
-		if b.Value > limit {
+		if slowdown(s, stats) > stragglerRatio {
 			b.Flag = "straggler"
 		}
 		if b.Reference > 0 {

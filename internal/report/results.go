@@ -139,19 +139,19 @@ func (r *run) performanceResults() []Result {
 	return all
 }
 
-// stragglerLimit returns the compute time per step above which a rank is a straggler,
-// or +Inf if fewer than two ranks were timed.
-func stragglerLimit(stats []record.RankStats) float64 {
+// slowdown returns a rank's compute time over the median of the ranks with the same work,
+// or 0 if fewer than two of those were timed.
+func slowdown(rank record.RankStats, stats []record.RankStats) float64 {
 	var times []float64
 	for _, s := range stats {
-		if t := orZero(s.ComputeSeconds); t > 0 {
+		if t := orZero(s.ComputeSeconds); t > 0 && s.Blocks == rank.Blocks {
 			times = append(times, t)
 		}
 	}
 	if len(times) < 2 {
-		return math.Inf(1)
+		return 0
 	}
 	slices.Sort(times)
 	// The lower median also finds a slow node that has half of all ranks.
-	return stragglerRatio * times[(len(times)-1)/2]
+	return orZero(rank.ComputeSeconds) / times[(len(times)-1)/2]
 }

@@ -1,0 +1,34 @@
+package fsdp
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// DescribeStage lists this rank's blocks by kind, such as "1 attention, 3 recurrent (recompute block)".
+// Stages with the same description have about the same work. It is empty unless the plan is a Pipeline.
+func (p *Plan) DescribeStage() string {
+	if !p.usesRing() {
+		return ""
+	}
+	counts, recompute, first := map[string]int{}, p.recomputeKinds(), p.firstTrainedBlock()
+	for layer := p.stage(); layer < p.Model.Layers; layer += p.stages() {
+		kind := "attention"
+		if p.Model.Sublayers(layer)[0].State > 0 {
+			kind = "recurrent"
+		}
+		if layer < first {
+			kind += " (forward only)"
+		} else if recompute[layer] != "" {
+			kind += fmt.Sprintf(" (recompute %s)", recompute[layer])
+		}
+		counts[kind]++
+	}
+	var parts []string
+	for _, kind := range slices.Sorted(maps.Keys(counts)) {
+		parts = append(parts, fmt.Sprint(counts[kind], " ", kind))
+	}
+	return strings.Join(parts, ", ")
+}
