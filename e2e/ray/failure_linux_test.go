@@ -44,10 +44,10 @@ func (s *suite) partition(t *testing.T) {
 	s.awaitNoProcesses(t, s.workers[1]) // with no help from Ray or the launcher
 }
 
-// replacedPod checks that a run restarted from its checkpoint on a new pod ends
+// replacedPod checks that a pipeline restarted from its checkpoint on a new pod ends
 // with the same bytes as an undisturbed run.
 func (s *suite) replacedPod(t *testing.T) {
-	flags := []string{"--ranks=2", "--set=scaling.device=cpu", "--set=scaling.threads=1", "--set=train.steps=400"}
+	flags := []string{"--ranks=2", "--set=scaling.device=cpu", "--set=scaling.threads=1", "--set=train.steps=400", "--strategy=pipeline"}
 	run := s.submit(t, "qwen.yaml", append(flags, "--set=run.checkpoint.every=50", "--set=run.failure.max_failures=1")...)
 	run.await(t, firstStep)
 	eventually(t, time.Minute, func() error {
