@@ -43,10 +43,11 @@ func TestHybridStrategiesOnSimulatedGPUsMatchOneCPU(t *testing.T) {
 }
 
 func TestHybridBF16AdapterGradientsOnSimulatedGPUAreAsAccurateAsOnCPU(t *testing.T) {
-	checkBF16AdapterGradients(t, hybridForGPUs())
+	checkBF16AdapterGradients(t, hybridForGPUs(), 0.1)
 }
 
-func checkBF16AdapterGradients(t *testing.T, c model.Config) {
+// checkBF16AdapterGradients bounds each gradient's relative error by three times the CPU's, and by limit.
+func checkBF16AdapterGradients(t *testing.T, c model.Config, limit float64) {
 	o := Options{Model: c, Seqs: 1, SeqLen: 40, Recompute: RecomputeBlock}
 	o.Adapter = everyFeature(o.Model, true)
 	b, weights := packed(rand.New(rand.NewPCG(2, 37)), 1, o.SeqLen, o.Model.Vocab), initialWeights(o)
@@ -56,7 +57,7 @@ func checkBF16AdapterGradients(t *testing.T, c model.Config) {
 	onGPUs(t, 1, randomSimConfig(1, 0), cuda.Options{}, func(g *gpus) {
 		got := runStep(t, o, g.setup(t, o.Mesh), weights, b)
 		for name, want := range exact.grads {
-			if gpu, cpu := relative(got.grads[name], want, 0), relative(onCPU.grads[name], want, 0); gpu > 3*cpu || gpu > 0.1 {
+			if gpu, cpu := relative(got.grads[name], want, 0), relative(onCPU.grads[name], want, 0); gpu > 3*cpu || gpu > limit {
 				t.Errorf("the gradient of %s is %.2g off fp32's, and %.2g on the CPU", name, gpu, cpu)
 			}
 		}
