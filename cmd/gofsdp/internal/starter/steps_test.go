@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/train"
 )
@@ -30,6 +31,7 @@ func withSystem(prompt string) string {
 }
 
 func TestStepsHoldTheirExamplesOnAnyRanks(t *testing.T) {
+	testtier.Long(t)
 	enterTempDir(t)
 	writeModel(t, "model", chatML)
 	writeFile(t, "thinking.jinja", strings.Replace(chatML, `assistant\n'`, `assistant\n<think>'`, 1))
