@@ -56,6 +56,20 @@ func (p *Plan) Stages() []*Plan {
 	return fullest.compared
 }
 
+// MaxSavedParams returns the most trainable parameters that one rank writes to a checkpoint.
+func (p *Plan) MaxSavedParams() int64 {
+	var divided int64
+	owned := make([]int64, p.stages())
+	for _, param := range p.Trainable() {
+		if s := p.slot(param.Name); p.hasOwner(s.Unit) {
+			owned[(s.Unit-1)%p.stages()] += int64(s.Len())
+		} else {
+			divided += int64(s.Len())
+		}
+	}
+	return divided/int64(p.Mesh.Size()) + slices.Max(owned)
+}
+
 // distinctStages returns stage 0, which starts first and recomputes the most, and the last stage
 // with each sequence of block types, which ends last and keeps the most activations.
 func (o *Options) distinctStages() []int {

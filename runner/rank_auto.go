@@ -38,6 +38,7 @@ func (r *registeredRank) chooseSettings(ctx context.Context, work *train.Work, p
 	}
 	if place.Apart != nil {
 		memory.FlatGPUOverhead = r.choice.Limits(r.cfg.Scaling, fsdp.Mesh{Within: r.start.World}).Besides
+		memory.PipelineGPUOverhead = r.choice.PipelineOverhead(r.cfg.Scaling)
 	}
 	if err := r.deriveSettings(ctx, work, memory); err != nil {
 		return l, err
@@ -57,7 +58,7 @@ func (r *registeredRank) chooseSettings(ctx context.Context, work *train.Work, p
 	chosen, mesh := cfg.Scaling.Sharding, meshOf(cfg.Scaling)
 	l.place.Sharding.Offload, l.place.Sharding.GenerationGather = chosen.Offload, chosen.GenerationGather // also for a single rank
 	if l.place.Apart != nil {
-		l.place.Apart.Besides = memory.GPUOverheadOn(mesh)
+		l.place.Apart.Besides = memory.GPUOverheadOn(mesh, fsdp.Strategy(chosen.Strategy))
 		r.backend.SetGroups(mesh.Groups())
 	}
 	return l, err
@@ -161,7 +162,7 @@ func (r *registeredRank) checkFit(problem autoplan.Problem, settings map[string]
 		if err := limits.Supports(plan); err != nil { // a shorter sequence would not help
 			return err
 		}
-		limits.Besides = problem.Memory.GPUOverheadOn(plan.Mesh)
+		limits.Besides = problem.Memory.GPUOverheadOn(plan.Mesh, plan.Strategy)
 		err = limits.Check(plan, info)
 	}
 	if err == nil {

@@ -125,6 +125,15 @@ func (c Choice) pointToPointBytes(s config.Scaling, mesh fsdp.Mesh) (bytes int64
 	return channels * perChannel, "all-to-all"
 }
 
+// PipelineOverhead returns what changing the strategy to pipeline adds to GPUOverhead.
+func (c Choice) PipelineOverhead(s config.Scaling) int64 {
+	ring := fsdp.Mesh{Within: s.Workers}
+	before, _ := c.pointToPointBytes(s, ring)
+	s.Sharding.Strategy = string(fsdp.Pipeline)
+	after, _ := c.pointToPointBytes(s, ring)
+	return after - before
+}
+
 // Limits returns what is needed to check that a plan fits the GPUs; nil for the CPU.
 func (c Choice) Limits(s config.Scaling, mesh fsdp.Mesh) *train.Apart {
 	if c.GPUs == nil {

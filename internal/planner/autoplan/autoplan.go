@@ -6,6 +6,7 @@ package autoplan
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/fsdp"
@@ -22,14 +23,20 @@ type Memory struct {
 	Host, HostOverhead int64
 	// FlatGPUOverhead replaces GPUOverhead on a mesh of one row, which has fewer communicators.
 	FlatGPUOverhead int64
+	// PipelineGPUOverhead is added to either if the strategy is the pipeline.
+	PipelineGPUOverhead int64
 }
 
 // GPUOverheadOn returns the GPU memory that a rank of the mesh needs beyond its plan.
-func (m Memory) GPUOverheadOn(mesh fsdp.Mesh) int64 {
+func (m Memory) GPUOverheadOn(mesh fsdp.Mesh, strategy fsdp.Strategy) int64 {
+	bytes := m.GPUOverhead
 	if mesh.Along(fsdp.Across) == 1 {
-		return cmp.Or(m.FlatGPUOverhead, m.GPUOverhead)
+		bytes = cmp.Or(m.FlatGPUOverhead, bytes)
 	}
-	return m.GPUOverhead
+	if strategy == fsdp.Pipeline {
+		bytes += m.PipelineGPUOverhead
+	}
+	return bytes
 }
 
 // Problem is a run whose free settings are to be chosen.
@@ -85,6 +92,7 @@ func (p Problem) Search() (predict.Search, error) {
 		p.Free &^= predict.MicroBatch | predict.HeadRows | predict.GatherOnce
 	}
 	search := predict.Search{Base: base, Free: p.Free, Hardware: p.Hardware, RanksPerNode: s.Workers / s.Nodes, Fill: p.fill}
+	search.PipelineMeshes = p.pipelineMeshes(base.Mesh)
 	if host := cmp.Or(p.Memory.Host, p.Hardware.HostMemory/int64(search.RanksPerNode)); host > 0 {
 		search.HostMemory = max(host-p.Memory.HostOverhead, 1)
 	}
@@ -106,7 +114,7 @@ func (p Problem) fill(plan *fsdp.Plan) float64 {
 		return share(plan.Bytes()+m.HostOverhead, m.Host)
 	}
 	gpu, host := plan.Apart()
-	return max(share(gpu+m.GPUOverheadOn(plan.Mesh), m.GPU), share(host+m.HostOverhead, m.Host))
+	return max(share(gpu+m.GPUOverheadOn(plan.Mesh, plan.Strategy), m.GPU), share(host+m.HostOverhead, m.Host))
 }
 
 func (p Problem) best() (predict.Candidate, error) {
@@ -157,11 +165,15 @@ func (p Problem) keep(saved *record.Auto) (c predict.Candidate, ok bool) {
 		}
 		settings[k.path] = k.in(defaults()) // earlier releases did not choose it
 	}
+	search, err := p.Search()
+	pipeline := settings[keys[0].path] == string(fsdp.Pipeline)
+	if err != nil || pipeline && !slices.ContainsFunc(search.PipelineMeshes, func(m fsdp.Mesh) bool { return m.String() == saved.Mesh }) {
+		return c, false
+	}
 	// CPU ranks have laid out their shared memory for the configured mesh.
-	if mesh, ok := saved.Settings[meshKey]; ok && p.Free.Has(predict.Mesh) && p.Hardware.Device == hardware.CUDA {
+	if mesh, ok := saved.Settings[meshKey]; ok && p.Free.Has(predict.Mesh) && (pipeline || p.Hardware.Device == hardware.CUDA) {
 		settings[meshKey] = mesh
 	}
-	var err error
 	if p.Config, err = Apply(p.Config, settings); err != nil {
 		return c, false
 	}

@@ -123,7 +123,7 @@ func Settings(o fsdp.Options, selected predict.Setting) map[string]string {
 			settings[k.path] = fmt.Sprint(k.value(&o))
 		}
 	}
-	if selected.Has(predict.Mesh) && o.Mesh.Along(fsdp.Across) == 1 {
+	if selected.Has(predict.Mesh) && (o.Mesh.Along(fsdp.Across) == 1 || o.Strategy == fsdp.Pipeline) {
 		settings[meshKey] = o.Mesh.String()
 	}
 	if selected.Has(predict.GatherOnce) && o.Decoding.GatherOnce {

@@ -19,7 +19,7 @@ func SmallestPlan(cfg config.Config, free predict.Setting, shape model.Config) (
 	}
 	var smallest *fsdp.Plan
 	for _, o := range free.Smallest(o) {
-		p, err := fsdp.NewPlan(o)
+		p, err := fsdp.FullestPlan(o)
 		if err != nil {
 			return nil, err
 		}
@@ -51,7 +51,7 @@ func SmallestPlanWithin(cfg config.Config, free predict.Setting, shape model.Con
 		for _, o := range free.Smallest(o) {
 			p, err := fsdp.Sketch(o)
 			if err == nil && onGPU(p) <= gpuBytes {
-				if p, err = fsdp.NewPlan(o); err == nil && onGPU(p) <= gpuBytes {
+				if p, err = fsdp.FullestPlan(o); err == nil && onGPU(p) <= gpuBytes {
 					return p, nil
 				}
 			}
@@ -66,7 +66,7 @@ func SmallestPlanWithin(cfg config.Config, free predict.Setting, shape model.Con
 	if closest == plain {
 		return plain, nil
 	}
-	return fsdp.NewPlan(closest.Options)
+	return fsdp.FullestPlan(closest.Options)
 }
 
 // OffloadReserve returns the RAM that a rank must have beyond its needs for a search of
@@ -95,7 +95,7 @@ func (p Problem) Oversized(settings map[string]string) *fsdp.Plan {
 	if sketch, err := fsdp.Sketch(o); err != nil || p.fill(sketch) <= certain {
 		return nil
 	}
-	if plan, err := fsdp.NewPlan(o); err == nil && p.fill(plan) > 1 {
+	if plan, err := fsdp.FullestPlan(o); err == nil && p.fill(plan) > 1 {
 		return plan
 	}
 	return nil
@@ -136,7 +136,7 @@ func (p Problem) LongestSequence() int {
 				continue
 			}
 			steps := longest + 1 + sort.Search(limit-longest-1, func(i int) bool { return !fits(fsdp.Sketch, longest+2+i) })
-			for steps > longest && !fits(fsdp.NewPlan, steps) {
+			for steps > longest && !fits(fsdp.FullestPlan, steps) {
 				steps--
 			}
 			longest = steps

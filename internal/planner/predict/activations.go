@@ -143,13 +143,21 @@ func (t *tuner) estimate(c Candidate, offload bool) (e estimate, ok bool) {
 	}
 	var best tradeoff
 	var bestWhole, bestKeep int
+	stride := blockStride(&p.Options)
+	// allowed reports whether the search may choose a count of n out of all blocks.
+	allowed := func(setting Setting, n, all, fixed int) bool {
+		if t.Free.Has(setting) {
+			return n%stride == 0 || n == all
+		}
+		return n == fixed
+	}
 	for whole := p.Model.Layers; whole >= 0; whole-- {
-		if !t.Free.Has(RecomputeBlocks) && whole != wholeBlocks(p.Options) {
+		if !allowed(RecomputeBlocks, whole, p.Model.Layers, wholeBlocks(p.Options)) {
 			continue
 		}
-		fixed := min(p.KeepAttention, m.cores(whole))
+		cores := m.cores(whole)
 		m.counts(whole, offload, func(keep int, sum tradeoff) {
-			if (t.Free.Has(KeepAttention) || keep == fixed) && sum.bytes <= limit && (!ok || sum.flops > best.flops) {
+			if allowed(KeepAttention, keep, cores, min(p.KeepAttention, cores)) && sum.bytes <= limit && (!ok || sum.flops > best.flops) {
 				best, bestWhole, bestKeep, ok = sum, whole, keep, true
 			}
 		})

@@ -50,14 +50,7 @@ func (s Search) withGeneration(all []Candidate) ([]Candidate, error) {
 	if s.Generation == nil || !fastest.headroom || !GathersPerToken(fastest.Plan) {
 		return all, nil
 	}
-	price := func(list []Candidate) {
-		for i, c := range list {
-			if c.headroom {
-				list[i].generation = s.Generation(c)
-			}
-		}
-	}
-	price(all)
+	s.priceGeneration(all)
 	if !s.Free.Has(GatherOnce) || !fastest.beats(Choose(all)) || !s.holdsUnshardedWeights(fastest.Plan) {
 		return all, nil
 	}
@@ -71,7 +64,7 @@ func (s Search) withGeneration(all []Candidate) ([]Candidate, error) {
 	rival := Choose(all)
 	rival.cautious.Step, rival.generation = rival.cautious.Step+rival.generation, 0
 	once, err := s.byStepTime(gathering, rival)
-	price(once)
+	s.priceGeneration(once)
 	for _, c := range once {
 		i := slices.IndexFunc(all, func(other Candidate) bool { return other.Plan.Strategy == c.Plan.Strategy })
 		if c.headroom && c.beats(all[i]) {
@@ -79,6 +72,15 @@ func (s Search) withGeneration(all []Candidate) ([]Candidate, error) {
 		}
 	}
 	return all, err
+}
+
+// priceGeneration adds generation to the rank of each candidate that leaves headroom.
+func (s Search) priceGeneration(list []Candidate) {
+	for i, c := range list {
+		if c.headroom && !c.CountsGeneration() {
+			list[i].generation = s.Generation(c)
+		}
+	}
 }
 
 // holdsUnshardedWeights reports whether a device has room for all weights of p, with nothing else.

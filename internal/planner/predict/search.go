@@ -52,11 +52,13 @@ type Search struct {
 	// Generation returns the seconds that a full plan spends generating, divided by the run's
 	// steps. It is called only if that could change the choice. nil ranks by the step alone.
 	Generation func(Candidate) float64
+	// PipelineMeshes are those on which a free Strategy may become fsdp.Pipeline, longest ring first.
+	PipelineMeshes []fsdp.Mesh
 
 	rough bool // see Rough
 }
 
-// Candidate is a plan with its predicted step.
+// Candidate is a plan with its predicted step. A pipeline's plan is that of its fullest rank.
 type Candidate struct {
 	Plan       *fsdp.Plan
 	Prediction Prediction
@@ -66,6 +68,8 @@ type Candidate struct {
 	headroom bool // it stays within gpuFill or cpuFill
 	offloads bool // the search changed Offload
 	sketched bool // Plan is a sketch
+
+	passedOver bool // a pipeline that gains too little; see Search.withPipeline
 
 	// cautious is Prediction, but with a slow host link if Search.distrustsHostLink. Offloaded
 	// weights cross that link in every pass, so a wrong rate costs much.
@@ -126,7 +130,7 @@ func (s Search) Rough() (Candidate, error) {
 	if err != nil || !c.Fits {
 		return c, err
 	}
-	if c.Plan, err = fsdp.NewPlan(c.Plan.Options); err == nil {
+	if c.Plan, err = fsdp.FullestPlan(c.Plan.Options); err == nil {
 		c.Prediction = Replay(c.Plan, s.Hardware, s.RanksPerNode)
 	}
 	return c, err
@@ -136,6 +140,7 @@ func (s Search) Rough() (Candidate, error) {
 // headroom, preferring those that generate without all-gathers. If none leaves headroom,
 // it returns the smallest, which may not fit.
 func Choose(all []Candidate) Candidate {
+	all = slices.DeleteFunc(slices.Clone(all), func(c Candidate) bool { return c.passedOver })
 	if safe := slices.DeleteFunc(slices.Clone(all), func(c Candidate) bool { return !c.headroom }); len(safe) > 0 {
 		all = slices.DeleteFunc(safe, slices.MinFunc(safe, byRank).beats)
 		if local := slices.DeleteFunc(slices.Clone(all), func(c Candidate) bool { return GathersPerToken(c.Plan) }); len(local) > 0 {
@@ -149,7 +154,7 @@ func Choose(all []Candidate) Candidate {
 
 // PerStrategy returns the fastest plan of each distinct strategy, or the strategy's
 // smallest plan if memory is short. It adds offloading or the flat mesh only where that
-// beats all other plans. The result of Choose is a full plan; one that does not fit may be a sketch.
+// beats all other plans. The result of Choose is a full plan; the others may be sketches.
 func (s Search) PerStrategy() ([]Candidate, error) {
 	if s.Fill == nil {
 		s.Fill = func(*fsdp.Plan) float64 { return 0 }
@@ -162,7 +167,10 @@ func (s Search) PerStrategy() ([]Candidate, error) {
 	if err != nil {
 		return nil, err
 	}
-	return s.withGeneration(all)
+	if all, err = s.withGeneration(all); err != nil {
+		return nil, err
+	}
+	return s.withPipeline(all)
 }
 
 // byStepTime is PerStrategy without the cost of generation. It skips plans that cannot beat

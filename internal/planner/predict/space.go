@@ -98,7 +98,7 @@ func (s Setting) offloads(o fsdp.Options) []fsdp.Offload {
 	}
 	return slices.DeleteFunc([]fsdp.Offload{o.Offload, fsdp.OffloadOptimizer, fsdp.OffloadParameters, fsdp.OffloadAll}, func(x fsdp.Offload) bool {
 		o.Offload = x
-		return o.CheckCompression() != nil
+		return o.CheckCompression() != nil || o.CheckPipeline() != nil
 	})
 }
 
@@ -136,7 +136,7 @@ func (s Search) leaner(o fsdp.Options) (list []fsdp.Options) {
 	return list
 }
 
-// strategies lists those that differ on the mesh and support the compression.
+// strategies lists the data-parallel ones that differ on the mesh and support the compression.
 func (s Search) strategies() []fsdp.Strategy {
 	return slices.DeleteFunc(s.distinctStrategies(), func(x fsdp.Strategy) bool {
 		s.Base.Strategy = x
@@ -166,7 +166,7 @@ func (s Search) distinctStrategies() []fsdp.Strategy {
 func (s Search) schedules() []fsdp.Options {
 	base := s.Base
 	list := []fsdp.Options{base}
-	if !slices.Contains([]fsdp.Strategy{fsdp.FullShard, fsdp.HybridShard, fsdp.HybridFullShard}, base.Strategy) {
+	if !slices.Contains([]fsdp.Strategy{fsdp.FullShard, fsdp.HybridShard, fsdp.HybridFullShard, fsdp.Pipeline}, base.Strategy) {
 		return list
 	}
 	if o := base; s.Free.Has(KeepWeights) && !o.KeepStepWeights {

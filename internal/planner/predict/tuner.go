@@ -28,7 +28,7 @@ type tuner struct {
 }
 
 func newTuner(s Search) *tuner {
-	return &tuner{Search: s, sketches: map[variant]Candidate{}, activations: newActivationModel(s.Base)}
+	return &tuner{Search: s.forPipeline(), sketches: map[variant]Candidate{}, activations: newActivationModel(s.Base)}
 }
 
 // variant identifies a combination of the settings that a tuner changes.
@@ -377,7 +377,7 @@ func (t *tuner) plan(o fsdp.Options) Candidate {
 	if t.rough {
 		return t.evaluate(fsdp.Sketch, o)
 	}
-	return t.evaluate(fsdp.NewPlan, o)
+	return t.evaluate(fsdp.FullestPlan, o)
 }
 
 // sketch evaluates each variant once, and notes those that need more memory.

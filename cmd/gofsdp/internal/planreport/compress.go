@@ -23,6 +23,9 @@ type compressionGain struct {
 // predictCompression tries the formats that the run's plan supports and has memory for. It compares
 // sketches, which are cheap and err alike.
 func predictCompression(plan *fsdp.Plan, search predict.Search) (gains []compressionGain) {
+	if plan.Strategy == fsdp.Pipeline { // it rejects compression
+		return nil
+	}
 	step := func(c fsdp.Compression) (seconds float64, ok bool) {
 		o := plan.Options
 		o.Compress = c

@@ -23,6 +23,8 @@ type jsonReport struct {
 	Available    int64         `json:"memory_available_bytes,omitempty"`
 	Fits         *bool         `json:"fits"` // nil if the memory size is unknown
 
+	Pipeline *pipelineSummary `json:"pipeline,omitempty"` // if that is the strategy
+
 	Trainable    int64         `json:"trainable_parameters"`
 	Download     int64         `json:"download_bytes,omitempty"` // of the weights, on each node
 	Alternatives []alternative `json:"alternatives,omitempty"`   // if the run does not fit
@@ -49,7 +51,7 @@ func (r *Report) WriteJSON(out io.Writer) error {
 		Model: r.name, Parameters: p.Model.NumParams(), Device: r.device.Kind, Mesh: p.Mesh.String(), Strategy: p.Strategy,
 		MicroBatch: p.Seqs, MicroBatches: p.MicroBatches, Needed: memory.need, Available: memory.limit, Predicted: r.predictions,
 		Trainable: r.trainable(), Download: r.download, Alternatives: r.alternatives, Compression: r.compression,
-		Steps: r.steps, TotalSeconds: r.totalSeconds(), Longest: r.longest, Derived: r.derived.Values,
+		Steps: r.steps, TotalSeconds: r.totalSeconds(), Longest: r.longest, Derived: r.derived.Values, Pipeline: r.pipeline(),
 	}
 	if memory.limit > 0 {
 		fits := r.Err() == nil

@@ -25,7 +25,7 @@ import (
 	"github.com/gofsdp/gofsdp/model"
 )
 
-// Report describes one rank's plan and the memory that it must fit in.
+// Report describes the fullest rank's plan and the memory that it must fit in.
 type Report struct {
 	cfg     *config.Config
 	local   config.Config // with the downloads of the model and the chat template
@@ -162,7 +162,7 @@ func (r *Report) hostBudget() *budget { return &r.budgets[len(r.budgets)-1] }
 // setNeeds enters the plan's memory in the budgets. It fails if GPUs cannot run the plan.
 func (r *Report) setNeeds() error {
 	perRank := r.plan.Bytes() + r.problem.Memory.HostOverhead
-	if limits := r.device.Limits(r.cfg.Scaling, r.plan.Mesh); limits != nil {
+	if limits := r.device.Limits(r.plannedScaling(), r.plan.Mesh); limits != nil {
 		if err := limits.Supports(r.plan); err != nil {
 			return err
 		}

@@ -23,13 +23,15 @@ type prediction struct {
 	predict.Prediction
 	// StepRange varies the link rates that are assumed; see predict.Range.
 	StepRange [2]float64 `json:"step_seconds_range"`
+	// IdleShare is the part of the step for which a pipeline's mean rank waits for other stages.
+	IdleShare float64 `json:"idle_share,omitempty"`
 	// DecodeSeconds is the pass that generates one token per sequence; 0 if the run generates nothing.
 	DecodeSeconds float64 `json:"decode_seconds,omitempty"`
 	// GenerationSeconds is the whole run's task and samples; 0 if the plan does not fit.
 	GenerationSeconds float64 `json:"generation_seconds,omitempty"`
 	TokensPerSecond   float64 `json:"tokens_per_second"`
 	Bottleneck        string  `json:"bottleneck"`
-	Memory            int64   `json:"memory_bytes"` // per rank, with overheads; GPU memory on GPUs
+	Memory            int64   `json:"memory_bytes"` // of the fullest rank, with overheads; GPU memory on GPUs
 	Fits              *bool   `json:"fits"`         // nil if the memory size is unknown
 }
 
@@ -62,8 +64,7 @@ func (r *Report) choosePlan() error {
 		}
 		return nil
 	case r.cfg.Scaling.Workers > 1:
-		search.Free |= predict.Strategy
-		others, err := search.PerStrategy()
+		others, err := r.otherStrategies()
 		if err != nil {
 			return err
 		}
@@ -78,6 +79,20 @@ func (r *Report) choosePlan() error {
 	}
 	r.compression = predictCompression(r.plan, search)
 	return nil
+}
+
+// otherStrategies predicts each strategy with the configured settings, on its default mesh unless one is set.
+func (r *Report) otherStrategies() ([]predict.Candidate, error) {
+	p := r.problem
+	p.Config.Scaling = dataParallel(p.Config.Scaling)
+	search, err := p.Search()
+	if err != nil {
+		return nil, err
+	}
+	if search.Free |= predict.Strategy; r.plan.Strategy == fsdp.Pipeline {
+		search.PipelineMeshes = nil
+	}
+	return search.PerStrategy()
 }
 
 // referenceNote states what the reference pass of DPO costs.
@@ -108,6 +123,7 @@ func (r *Report) newPrediction(c predict.Candidate) prediction {
 		Strategy: c.Plan.Strategy, Settings: autoplan.Settings(c.Plan.Options, r.problem.Free), Selected: c.Plan == r.plan,
 		Prediction: c.Prediction, Bottleneck: c.Prediction.Bottleneck(), Memory: c.Plan.Bytes() + m.HostOverhead,
 		TokensPerSecond: float64(r.cfg.Train.Batch) * float64(c.Plan.SeqLen) / c.Prediction.Step,
+		IdleShare:       c.Prediction.Idle / c.Prediction.Step,
 	}
 	p.StepRange[0], p.StepRange[1] = predict.Range(c.Plan, r.problem.Hardware, r.ranksPerNode())
 	if c.Plan.Decoding.Seqs > 0 {
@@ -119,7 +135,7 @@ func (r *Report) newPrediction(c predict.Candidate) prediction {
 	}
 	if r.device.GPUs != nil {
 		onGPU, _ := c.Plan.Apart()
-		p.Memory = onGPU + m.GPUOverheadOn(c.Plan.Mesh)
+		p.Memory = onGPU + m.GPUOverheadOn(c.Plan.Mesh, c.Plan.Strategy)
 	}
 	if r.budgets[0].limit > 0 {
 		p.Fits = &c.Fits
@@ -149,6 +165,7 @@ func (r *Report) writePredictions(w io.Writer) {
 	if free := r.problem.Free; r.auto() {
 		fmt.Fprintf(w, "* strategy: auto chooses %s\n", autoplan.Describe(autoplan.Settings(r.plan.Options, free), free))
 		r.writeRanking(w)
+		r.writePassedOver(w)
 	} else {
 		fmt.Fprintln(w, "* as configured; --strategy auto also tunes the micro-batch, recomputation and schedule")
 	}

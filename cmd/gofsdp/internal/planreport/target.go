@@ -16,7 +16,7 @@ import (
 // setTarget determines the device, rates and memory sizes to plan for: those of
 // profile or, if that is nil, this machine's. memory, unless 0, overrides the device's.
 func (r *Report) setTarget(profile *hardware.Profile, memory int64) (err error) {
-	s := r.cfg.Scaling
+	s := dataParallel(r.cfg.Scaling) // the pipeline's overhead is separate
 	if profile != nil {
 		err = r.targetProfile(*profile)
 	} else {
@@ -36,6 +36,7 @@ func (r *Report) setTarget(profile *hardware.Profile, memory int64) (err error) 
 	if limits := r.device.Limits(s, o.Mesh); limits != nil {
 		m.GPU, m.GPUOverhead = first.limit, limits.Besides
 		m.FlatGPUOverhead = r.device.Limits(s, fsdp.Mesh{Within: s.Workers}).Besides
+		m.PipelineGPUOverhead = r.device.PipelineOverhead(s)
 		var host budget
 		// This machine's RAM is a limit only if its GPUs are the ones being planned for.
 		if profile == nil && memory == 0 && first.limit > 0 {

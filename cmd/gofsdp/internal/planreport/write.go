@@ -70,6 +70,7 @@ func (r *Report) writeRun(w io.Writer) {
 	}
 	if s.Workers > 1 {
 		fmt.Fprintf(w, "%d ranks on %s, mesh %v, %s\n", s.Workers, text.Count(s.Nodes, "node"), p.Mesh, p.Strategy)
+		r.writePipeline(w)
 	}
 	fmt.Fprintf(w, "batch: %s of %d tokens, as %s of %d per rank; %.4g GFLOP per token\n",
 		text.Count(r.cfg.Train.Batch, "sequence"), p.SeqLen, text.Count(r.microBatches(), "micro-batch"), p.Seqs, p.ModelFLOPs(1, 1)/1e9)
@@ -80,9 +81,13 @@ func (r *Report) writeRun(w io.Writer) {
 }
 
 func (r *Report) writeMemory(w io.Writer) {
-	s := r.cfg.Scaling
+	s, rest := r.plannedScaling(), r.plan.Bytes()
 	row := func(bytes int64, use string) { fmt.Fprintf(w, "%15d  %9s  %s\n", bytes, text.Bytes(bytes), use) }
-	fmt.Fprintf(w, "\n%15s  %9s  memory per rank\n", "bytes", "")
+	scope := "per rank"
+	if p := r.pipeline(); p != nil {
+		scope = fmt.Sprintf("of rank %d, the fullest", p.FullestRank)
+	}
+	fmt.Fprintf(w, "\n%15s  %9s  memory %s\n", "bytes", "", scope)
 	for _, m := range r.plan.Memory() {
 		use := string(m.Kind)
 		if m.Kind == fsdp.Mailbox {
@@ -92,6 +97,10 @@ func (r *Report) writeMemory(w io.Writer) {
 			use += " (host)"
 		}
 		row(m.Bytes, use)
+		rest -= m.Bytes
+	}
+	if rest > 0 {
+		row(rest, "more on another rank (host)")
 	}
 	row(r.plan.Bytes(), "total buffers")
 	if r.device.GPUs != nil {
@@ -104,7 +113,7 @@ func (r *Report) writeMemory(w io.Writer) {
 	}
 	row(r.device.HostOverhead(s), "overhead: process (host, estimate)")
 	if r.cfg.Run.Checkpoint.Every != "off" {
-		row(trainstate.Size(len(r.plan.States()), r.trainable())/int64(s.Workers), "checkpoint staging (host, only if it fits)")
+		row(trainstate.Size(len(r.plan.States()), r.plan.MaxSavedParams()), "checkpoint staging (host, only if it fits)")
 	}
 	if peers := r.plan.PeerWindows(r.ranksPerNode()); peers > 0 && r.device.GPUs == nil && backend.SharesMemory(s.Transport) {
 		row(peers, "mapped from other ranks (in RSS, but no extra RAM)")

@@ -42,8 +42,9 @@ func SpeedWarning(cfg config.Config, sources map[string]config.Source, gpu bool)
 	cfg = stepsize.Omitted(cfg, sources).Assume(cfg).Apply(cfg)
 	p := autoplan.Problem{Config: autoplan.Resolve(cfg, gpu, nil), Model: source.Config, Hardware: profile}
 	if gpu {
-		p.Memory.GPU = profile.Memory
-		for _, overhead := range backend.ForProfile(profile.Device, profile.GPUMajor).GPUOverhead(s, o.Mesh) {
+		device := backend.ForProfile(profile.Device, profile.GPUMajor)
+		p.Memory.GPU, p.Memory.PipelineGPUOverhead = profile.Memory, device.PipelineOverhead(s)
+		for _, overhead := range device.GPUOverhead(s, o.Mesh) {
 			p.Memory.GPUOverhead += overhead.Bytes
 		}
 	} else {

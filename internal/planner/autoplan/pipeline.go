@@ -1,0 +1,27 @@
+package autoplan
+
+import (
+	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/planner/hardware"
+	"github.com/gofsdp/gofsdp/internal/planner/predict"
+)
+
+// pipelineMeshes lists the meshes on which a run that starts on the configured mesh can switch to
+// the pipeline, longest ring first.
+func (p Problem) pipelineMeshes(configured fsdp.Mesh) (meshes []fsdp.Mesh) {
+	s := p.Config.Scaling
+	if s.Workers == 1 {
+		return nil
+	}
+	if s.Sharding.Mesh != "" || s.Nodes == 1 {
+		return []fsdp.Mesh{configured}
+	}
+	// CPU ranks have laid out their shared memory for the configured groups. Nx1 and 1xN have the same.
+	if p.Hardware.Device == hardware.CUDA || s.Workers == s.Nodes {
+		meshes = append(meshes, fsdp.Mesh{Across: 1, Within: s.Workers})
+	}
+	if p.Free.Has(predict.Mesh) { // this is not the pipeline's default, so Settings must name it
+		meshes = append(meshes, configured)
+	}
+	return meshes
+}
