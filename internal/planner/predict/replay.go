@@ -4,6 +4,7 @@
 package predict
 
 import (
+	"cmp"
 	"math"
 	"slices"
 
@@ -66,9 +67,18 @@ func withSlowHostLink(hw hardware.Profile) hardware.Profile {
 	return hw
 }
 
+// slowShift halves the rate of shifts over a link unless it is measured, because NCCL gives a
+// send and its receive fewer channels than a collective.
+func slowShift(shift, link hardware.Rate) hardware.Rate {
+	if !shift.Measured {
+		shift.Value = cmp.Or(shift, link).Value / 2
+	}
+	return shift
+}
+
 // Range returns the step time of a GPU plan if its two links are independent, and if they
-// never overlap and those within a node and to the host are slow. It varies only what the
-// profile has not measured, and no other rate.
+// never overlap and shifts and the links within a node and to the host are slow. It varies only
+// what the profile has not measured, and no other rate.
 func Range(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode int) (low, high float64) {
 	fast := costModel{plan: plan, hw: hw, ranksPerNode: ranksPerNode}
 	slow := fast
@@ -79,8 +89,8 @@ func Range(plan *fsdp.Plan, hw hardware.Profile, ranksPerNode int) (low, high fl
 	if fast.gpu() && !hw.IntraNode.Measured {
 		slow.hw.IntraNode.Value *= slowIntraNode
 	}
-	if fast.gpu() && !hw.IntraNodeShift.Measured {
-		slow.hw.IntraNodeShift.Value *= slowIntraNode
+	if fast.gpu() {
+		slow.hw.IntraNodeShift, slow.hw.InterNodeShift = slowShift(hw.IntraNodeShift, hw.IntraNode), slowShift(hw.InterNodeShift, hw.InterNode)
 	}
 	stages := plan.Stages()
 	return fast.step(stages).Step, slow.step(stages).Step

@@ -34,8 +34,10 @@ func (r *Report) writePipeline(w io.Writer) {
 	if layers%p.Stages != 0 {
 		blocks = fmt.Sprintf("%d or %d blocks", layers/p.Stages, layers/p.Stages+1)
 	}
-	fmt.Fprintf(w, "pipeline: %d stages of %s, predicted to be idle for %.0f%% of a step; memory is that of the fullest rank, %d\n",
-		p.Stages, blocks, 100*p.IdleShare, p.FullestRank)
+	compute := r.chosen.Prediction.Compute / r.chosen.Prediction.Step
+	fmt.Fprintf(w, "pipeline: %d stages of %s; memory is that of rank %d, the fullest\n", p.Stages, blocks, p.FullestRank)
+	fmt.Fprintf(w, "predicted step of the mean rank: %.0f%% compute, %.0f%% waiting for transfers, %.0f%% idle\n",
+		100*compute, 100*max(1-compute-p.IdleShare, 0), 100*p.IdleShare)
 }
 
 // writePassedOver explains why strategy: auto did not choose a pipeline with a faster step.

@@ -16,7 +16,7 @@ func planPublished(t *testing.T, settings ...string) (report jsonReport) {
 	var cfg config.Config
 	b := config.Bind(&cfg)
 	b.LoadFile("../../../../deploy/examples/published.yaml")
-	for _, s := range append(settings, "model=qwen2.5-1.5b", "scaling.hardware=g6.12xlarge") {
+	for _, s := range append([]string{"model=qwen2.5-1.5b", "scaling.hardware=g6.12xlarge"}, settings...) {
 		b.Set(s)
 	}
 	must := func(err error) {
@@ -43,10 +43,13 @@ func predictPublished(t *testing.T, settings ...string) prediction {
 	return p
 }
 
-func TestPredictedStepOfPublishedExample(t *testing.T) {
+// dataParallelOnly keeps strategy: auto from the pipeline, which rejects this mesh without LoRA.
+const dataParallelOnly = "scaling.sharding.mesh=2x4"
+
+func TestPredictedDataParallelStepOfPublishedExample(t *testing.T) {
 	// Weights and gradients, 3.09 GB each, cross PCIe at least once: 2 × 3/4 × 3.09 / 6.
 	const floor = 0.77
-	p := predictPublished(t)
+	p := predictPublished(t, dataParallelOnly)
 	if p.Step > 1.1 || p.Step < floor {
 		t.Errorf("%.3f s per step, want %.2f to 1.1", p.Step, floor)
 	}
@@ -58,7 +61,7 @@ func TestPredictedStepOfPublishedExample(t *testing.T) {
 // The gain that plan shows is that of the run with those settings, and holds under every link model.
 func TestPredictedGainOfCompression(t *testing.T) {
 	testtier.Long(t)
-	plain, gains := predictPublished(t), planPublished(t).Compression
+	plain, gains := predictPublished(t, dataParallelOnly), planPublished(t, dataParallelOnly).Compression
 	if len(gains) != 2 {
 		t.Fatalf("plan shows %+v, want int8 and int4", gains)
 	}
