@@ -132,7 +132,7 @@ func (p *Plan) place() {
 			list := slices.Clone(lives)
 			slices.SortStableFunc(list, order)
 			for try := 0; try < tries && least > goal; try++ {
-				height, highest := stack(list)
+				height, highest := stack(list, try > 0)
 				if height < least {
 					least, best = height, slices.Clone(list)
 				}
@@ -165,30 +165,45 @@ func mostAlive(lives []life) (most int64) {
 }
 
 // stack gives each life in turn the lowest offset at which it overlaps no concurrent
-// one. It returns the total height and the index of the life that reaches it.
-func stack(lives []life) (height int64, highest int) {
+// one. It returns the total height and the index of the life that reaches it. again says that
+// one life has moved to the front since the last call, so that only its group can change.
+func stack(lives []life, again bool) (height int64, highest int) {
 	group, groups := independentGroups(lives)
-	placed := make([][]int32, groups) // indices of lives, sorted by offset
+	placed := make([]occupancy, groups)
 	for i := range lives {
-		l, others := &lives[i], placed[group[lives[i].first]]
-		l.off = 0
-		for _, j := range others {
-			q := &lives[j]
-			if q.last < l.first || l.last < q.first {
-				continue
-			}
-			if l.off+l.bytes <= q.off {
-				break
-			}
-			l.off = max(l.off, q.off+q.bytes)
+		l := &lives[i]
+		if g := group[l.first]; !again || g == group[lives[0].first] {
+			placed[g].add(l)
 		}
 		if top := l.off + l.bytes; top > height {
 			height, highest = top, i
 		}
-		at := sort.Search(len(others), func(k int) bool { return lives[others[k]].off > l.off })
-		placed[group[l.first]] = slices.Insert(others, at, int32(i))
 	}
 	return height, highest
+}
+
+// occupancy holds the lives that have been placed, sorted by offset.
+type occupancy []occupant
+
+type occupant struct {
+	first, last int32
+	span
+}
+
+// add gives l the lowest offset at which it overlaps no concurrent life.
+func (o *occupancy) add(l *life) {
+	others, first, last, bytes, off := *o, int32(l.first), int32(l.last), l.bytes, int64(0)
+	for i := range others {
+		q := &others[i]
+		if off+bytes <= q.from {
+			break
+		}
+		// This loop dominates planning, and a mask is much faster than an unpredictable branch.
+		disjoint := int64((q.last-first)|(last-q.first)) >> 63
+		off = max(off, q.to&^disjoint)
+	}
+	at := sort.Search(len(others), func(k int) bool { return others[k].from > off })
+	l.off, *o = off, slices.Insert(others, at, occupant{first, last, span{off, off + bytes}})
 }
 
 // independentGroups splits the steps wherever no buffer stays alive, as between most
