@@ -30,8 +30,8 @@ func (c *Config) needsLoRA(m *baseModel) bool {
 		float64(m.Config.NumParams()) > maxTrainedParamsPerGPU*float64(max(s.Workers, defaultGPUs))
 }
 
-// gathersExperts reports whether GPUs must gather a mixture of experts for each micro-batch. They
-// then move all weights to use a tenth of them, so few bytes and large micro-batches pay.
+// gathersExperts reports whether a mixture of experts is too large to replicate in bf16. Each micro-batch
+// gathers or, in a pipeline, reads all weights to use a tenth of them per token, so few bytes and large micro-batches pay.
 func (m *baseModel) gathersExperts() bool {
 	return m.Config.Experts.Count > 0 && m.Config.NumParams() > maxReplicatedParams
 }
@@ -62,7 +62,7 @@ func (c *Config) useLoRA(asked bool) error {
 	if c.model.Config.NumParams() > maxUnquantizedParams {
 		c.set("train.lora.base", adapter.NF4, "4-bit frozen weights (QLoRA), so that the model fits eight 24 GB GPUs")
 	} else if c.model.gathersExperts() {
-		c.set("train.lora.base", adapter.NF4, "4-bit frozen weights, whose effect on quality is unmeasured; full (bf16) is predicted to take 3 times as long or more on eight L4s")
+		c.set("train.lora.base", adapter.NF4, "4-bit frozen weights, whose effect on quality is unmeasured; full (bf16) also fits eight L4s, and gofsdp plan predicts its time")
 	}
 	return nil
 }

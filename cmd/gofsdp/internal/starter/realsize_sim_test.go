@@ -38,13 +38,19 @@ func TestRealSizesOnSimulatedGPUs(t *testing.T) {
 		lora  bool
 		set   string
 	}
-	jobs := []job{{shape: "qwen2.5-1.5b"}, {shape: "qwen3.5-9b", lora: true}, {shape: "qwen3.5-35b-a3b"}}
+	jobs := []job{
+		{shape: "qwen2.5-1.5b", set: "scaling.sharding.strategy=shard_grad_op"},
+		{shape: "qwen3.5-9b", lora: true},
+		{shape: "qwen3.5-27b", lora: true},
+		{shape: "qwen3.5-35b-a3b"},
+	}
 	if os.Getenv("FULL") != "" {
 		const short, long, nf4 = "data.sequence_length=2048", "data.sequence_length=32768", "train.lora.base=nf4"
 		jobs = append(jobs, []job{
 			{"qwen3.5-4b", false, ""},
 			{"qwen3.5-9b", false, ""},
-			{"qwen3.5-27b", true, ""},
+			{"qwen2.5-1.5b", false, ""},
+			{"qwen3.5-27b", true, "scaling.sharding.strategy=hybrid_full_shard train.recompute=block"},
 			{"qwen3.5-27b", true, nf4},
 			{"qwen3.5-0.8b", false, short},
 			{"qwen3-30b-a3b", true, short},
@@ -64,7 +70,11 @@ func TestRealSizesOnSimulatedGPUs(t *testing.T) {
 			}, t.Logf)
 			failOn(t, err)
 			written.Close()
-			simulateJob(t, solveForCluster(t, written.YAML(), shape))
+			cfg := solveForCluster(t, written.YAML(), shape)
+			if got := cfg.Scaling.Sharding.Strategy; j == (job{"qwen3.5-27b", true, ""}) && got != string(fsdp.Pipeline) {
+				t.Errorf("auto chose %s, want the pipeline", got)
+			}
+			simulateJob(t, cfg)
 		})
 	}
 }
@@ -118,13 +128,14 @@ func solveForCluster(t *testing.T, yaml []byte, shape model.Config) config.Confi
 		Config: autoplan.Resolve(cfg, true, nil), Free: autoplan.Free(cfg, b.Sources()), Model: shape, Hardware: *profile,
 		Memory: autoplan.Memory{GPU: profile.Memory, GPUOverhead: overhead(o.Mesh), FlatGPUOverhead: overhead(fsdp.Mesh{Within: simulatedRanks})},
 	}
+	problem.Memory.PipelineGPUOverhead = backend.ForProfile(profile.Device, profile.GPUMajor).PipelineOverhead(cfg.Scaling)
 	choice, err := stepsize.Read(t.Context(), problem, stepsize.Omitted(cfg, b.Sources()), cfg, nil)
 	failOn(t, err)
 	t.Log(choice)
 	problem.Config = choice.Values.Apply(problem.Config)
 	auto, err := problem.Solve(nil)
 	failOn(t, err)
-	t.Log(autoplan.Format(auto.Settings))
+	t.Log(autoplan.Describe(auto.Settings, problem.Free))
 	cfg, err = autoplan.Apply(problem.Config, auto.Settings)
 	failOn(t, err)
 	cfg.Train.Steps, cfg.Train.Warmup, cfg.Train.EvalFirst, cfg.Train.Sample.Tokens = simulatedSteps, 1, false, 3
