@@ -9,9 +9,9 @@ train:
     rank: 16 # each of a token's 8 experts gets rank 2
     alpha: 32
     targets: [all-linear]
-    base: nf4 # full (bf16) also fits, but is predicted to take about three times as long
+    base: nf4 # full (bf16) also fits, as a pipeline, and is predicted to be only a little slower
   epochs: 2
-  batch: 32 # 8,192 tokens per GPU, because a micro-batch of any size gathers all experts
+  batch: 32 # 8,192 tokens per GPU, because a micro-batch of any size reads all experts
   precision: bf16
   lr: 2e-4
   warmup: 10

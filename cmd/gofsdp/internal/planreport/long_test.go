@@ -74,9 +74,9 @@ func TestExpertsArePlannedToFit(t *testing.T) {
 		if err := errors.Join(nf4.Err(), bf16.Err()); err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
-		// init and the manual give the factor as 3.
+		// The manual gives the factor as 1.1, with bf16 in a pipeline.
 		step := nf4.chosen.Prediction.Step
-		if factor := bf16.chosen.Prediction.Step / step; 8192/step < 1300 || factor < 2.5 || factor > 3.6 {
+		if factor := bf16.chosen.Prediction.Step / step; 8192/step < 1300 || factor < 1 || factor > 1.2 {
 			t.Errorf("%s: a step takes %.2f s in NF4, and %.1f times as long in bf16", name, step, factor)
 		}
 	}

@@ -120,7 +120,10 @@ func TestInitNamesSettingThatHalvesJob(t *testing.T) {
 	enterTempDir(t)
 	writeChats(t, 2000, 290)
 	for name, set := range map[string][]string{"qwen3.5-4b": {"train.lora.rank=16", "train.lora.merge=false"}, "qwen3.5-27b": {"train.lora.base=nf4"}} {
-		c, printed := initFromHub(t, name, Options{})
+		if _, printed := initFromHub(t, name, Options{}); strings.Contains(printed, "predicted") {
+			t.Errorf("%s: nothing halves a pipeline's job, but init printed %s", name, printed)
+		}
+		c, printed := initFromHub(t, name, Options{Set: []string{"train.offload_activations=true"}}) // rules out the pipeline
 		t.Log(printed)
 		full, flags := c.cfg.Train.LoRA.Rank == 0, "--set "+set[0]
 		if full {

@@ -62,7 +62,7 @@ func (c *Config) useLoRA(asked bool) error {
 	if c.model.Config.NumParams() > maxUnquantizedParams {
 		c.set("train.lora.base", adapter.NF4, "4-bit frozen weights (QLoRA), so that the model fits eight 24 GB GPUs")
 	} else if c.model.gathersExperts() {
-		c.set("train.lora.base", adapter.NF4, "4-bit frozen weights, whose effect on quality is unmeasured; full (bf16) also fits eight L4s, and gofsdp plan predicts its time")
+		c.set("train.lora.base", adapter.NF4, "4-bit frozen weights, whose effect on quality is unmeasured; full (bf16) is predicted to be only a little slower on eight L4s, unless sequences are long")
 	}
 	return nil
 }
