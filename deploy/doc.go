@@ -32,7 +32,7 @@ type Workload struct {
 	// HostMemory and GPUMemory are the planned bytes per rank, or 0 if unknown.
 	HostMemory, GPUMemory int64
 	// Offload returns what replaces those two on GPUs whose memory is less than GPUMemory.
-	// It is nil unless the run can then move state to host memory by itself.
+	// It is nil unless the run can then move state to host memory, or change its strategy, by itself.
 	Offload func(gpuMemory int64) (gpuBytes, hostBytes int64)
 	// LongestSequence returns the largest sequence length with which a run that is too large for
 	// such a node would fit, or 0 if there is none. It may be nil.

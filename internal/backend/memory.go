@@ -107,7 +107,9 @@ func (c Choice) pointToPointBytes(s config.Scaling, mesh fsdp.Mesh) (bytes int64
 		return 0, ""
 	}
 	channels := int64(ncclChannels)
-	if major := c.major(); major == 9 || major == 10 {
+	// A pipeline is for slow links, so an unknown GPU is not assumed to have NVLink.
+	assumePCIe := pipeline && len(c.GPUs.Report.Devices) == 0
+	if major := c.major(); (major == 9 || major == 10) && !assumePCIe {
 		channels = ncclNVLinkChannels
 	}
 	perNode := max(s.Workers/max(s.Nodes, 1), 1)

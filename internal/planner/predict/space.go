@@ -56,7 +56,8 @@ func (s Setting) Smallest(o fsdp.Options) []fsdp.Options {
 	if s.Has(Prefetch) {
 		o.Prefetch = 0
 	}
-	o.Overlap = o.Overlap && !s.Has(Overlap)
+	// A pipeline's basic schedule needs more memory, because it exchanges whole tables instead of chunks.
+	o.Overlap = o.Overlap && (!s.Has(Overlap) || o.Strategy == fsdp.Pipeline)
 	if single, ok := s.singleMicroBatch(o); ok {
 		return []fsdp.Options{o, single}
 	}

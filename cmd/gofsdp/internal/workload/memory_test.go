@@ -96,6 +96,23 @@ func TestDeployAndProfilesAgreeOnGPUMemory(t *testing.T) {
 	}
 }
 
+func TestRenderAcceptsJobThatFitsOnlyAsPipeline(t *testing.T) {
+	testtier.Long(t)
+	const yaml = `
+model: qwen3.5-4b
+data: {path: [random], sequence_length: 640}
+train: {batch: 8, precision: bf16, recompute: block}
+scaling: {num_workers: 8, nodes: 2, hardware: small.json, sharding: {offload: none, reduce_dtype: bf16}}
+`
+	inProject(t, map[string]string{"small.json": `{"base": "g6.12xlarge", "memory": 15000000000}`})
+	for strategy, fits := range map[string]bool{"auto": true, "pipeline": true, "full_shard": false} {
+		m, err := render(yaml, deploy.Options{}, "scaling.sharding.strategy="+strategy)
+		if warnings := strings.Join(m.Warnings, "\n"); err != nil || strings.Contains(warnings, "GPU memory") == fits {
+			t.Errorf("%s: got %v and the warnings:\n%s", strategy, err, warnings)
+		}
+	}
+}
+
 // longConfig fits its GPUs only with offloaded activations, which take 11.8 GiB per rank.
 const longConfig = `
 model: qwen2.5-7b

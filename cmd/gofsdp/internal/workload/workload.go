@@ -123,7 +123,7 @@ func describe(cfg *config.Config, b *config.Binding) (deploy.Workload, error) {
 	w.CheckpointBytes = trainstate.Size(len(plan.States()), trainable)
 	w.ResultBytes, w.ExportBytes = resultBytes(&resolved, w.CheckpointBytes, trainable, shape.NumParams(), copiedBytes(cfg, source))
 	w.GPUMemory, w.HostMemory = backend.RankMemory(s, plan, w.GPU)
-	if free.Has(predict.Offload | predict.OffloadActivations) {
+	if free.Has(predict.Offload | predict.OffloadActivations | predict.Strategy) {
 		w.Offload = offloadedMemory(resolved, free, plan)
 	}
 	if w.GPU {
@@ -157,8 +157,25 @@ func offloadedMemory(cfg config.Config, free predict.Setting, plain *fsdp.Plan) 
 			plan = plain
 		}
 		gpuBytes, hostBytes = backend.RankMemory(cfg.Scaling, plan, true)
+		if gpuBytes > gpuMemory && free.Has(predict.Strategy) {
+			if gpu, host, ok := pipelineMemory(cfg, free, plain.Model); ok && gpu <= gpuMemory {
+				return gpu, host
+			}
+		}
 		return gpuBytes, hostBytes + autoplan.OffloadReserve(cfg, plan)
 	}
+}
+
+// pipelineMemory returns the least that the fullest rank of a pipeline needs, which can be less than
+// under full_shard. ok is false if the pipeline rejects the configuration.
+func pipelineMemory(cfg config.Config, free predict.Setting, shape model.Config) (gpuBytes, hostBytes int64, ok bool) {
+	cfg.Scaling.Sharding.Strategy = string(fsdp.Pipeline)
+	plan, err := autoplan.SmallestPlan(cfg, free, shape)
+	if err != nil {
+		return 0, 0, false
+	}
+	gpuBytes, hostBytes = backend.RankMemory(cfg.Scaling, plan, true)
+	return gpuBytes, hostBytes, true
 }
 
 // resolveModel finds a model's architecture if that needs no download. It is no error if
