@@ -40,12 +40,12 @@ func (a *Apart) Check(p *fsdp.Plan, info device.Info) error {
 	}
 	need, host := a.Needs(p)
 	if info.Memory > 0 && need > info.Memory {
-		who := "each rank"
+		who, offload := "each rank", ", train.offload_activations or scaling.sharding.offload"
 		if isPipeline(p) {
-			who = fmt.Sprintf("stage %d of the pipeline", p.Mesh.At(p.Rank, fsdp.Within))
+			who, offload = fmt.Sprintf("stage %d of the pipeline", p.Mesh.At(p.Rank, fsdp.Within)), " or scaling.sharding.offload=optimizer"
 		}
-		return fmt.Errorf("%s needs %s of GPU memory, including %s of overhead, but %s has %s: shard over more ranks, lower train.micro_batch or data.sequence_length, set train.recompute=block, train.offload_activations or scaling.sharding.offload, or use a smaller model (gofsdp plan shows the breakdown)",
-			who, Bytes(need), Bytes(a.Besides), info.Name, Bytes(info.Memory))
+		return fmt.Errorf("%s needs %s of GPU memory, including %s of overhead, but %s has %s: shard over more ranks, lower train.micro_batch or data.sequence_length, set train.recompute=block%s, or use a smaller model (gofsdp plan shows the breakdown)",
+			who, Bytes(need), Bytes(a.Besides), info.Name, Bytes(info.Memory), offload)
 	}
 	ranks := max(a.Ranks, 1)
 	if all := int64(ranks) * host; a.Host > 0 && all > a.Host {

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/fsdp"
 )
 
 // A GPU's plan counts against its own memory, and what is pinned against the host's.
@@ -53,5 +54,17 @@ func TestAPlanFitsADeviceWithMemoryOfItsOwnOrIsRefusedByWhatItLacks(t *testing.T
 				t.Errorf("%s: of the run: %v, want %v", name, again, err)
 			}
 		}
+	}
+}
+
+func TestPipelineMemoryErrorNamesStageAndAllowedSettings(t *testing.T) {
+	plan, err := work(t).Train.NewPlanOver(2, 1, sharded(fsdp.Pipeline), shape, 16)
+	if err != nil {
+		t.Fatal(err)
+	}
+	gpu := Apart{Lacks: func(device.Op) error { return nil }}
+	err = gpu.Check(plan, device.Info{Memory: 1})
+	if err == nil || !strings.HasPrefix(err.Error(), "stage 1 of the pipeline needs") || strings.Contains(err.Error(), "offload_activations") {
+		t.Errorf("got %v", err)
 	}
 }
