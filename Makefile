@@ -128,7 +128,7 @@ finetune-compare: build .venv/model/ready $(TRL_VENVS:%=%/ready) $(DATA)/train.c
 INSTRUCTIONS ?= .cache/alpaca_en_demo.json
 
 .PHONY: finetune-quality
-finetune-quality: build .venv/model/ready $(DATA)/train.csv $(DATA)/test.csv $(INSTRUCTIONS) ## Score the models that init's settings export (network, Python; 80 minutes on two cores, resumable)
+finetune-quality: build .venv/model/ready $(DATA)/train.csv $(DATA)/test.csv $(INSTRUCTIONS) ## Score the models that init's settings export (network, Python; over two hours on two cores, resumable)
 	HF_HUB_DISABLE_TELEMETRY=1 .venv/model/bin/python bench/finetune/quality.py $(DATA) $(INSTRUCTIONS) $(ARGS)
 
 .cache/alpaca_en_demo.json:

@@ -1,14 +1,18 @@
 """Scores the files that gofsdp exports with the settings of `gofsdp init`. README.md describes the method."""
 
 import argparse
+import csv
 import hashlib
 import json
 import os
+import random
+import re
 import subprocess
+import sys
 import threading
 import time
 from collections.abc import Callable
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor
 from importlib import metadata
 from pathlib import Path
 from typing import Any
@@ -20,10 +24,10 @@ from banking77 import Record
 from harness import ROOT, call
 
 BASE, INSTRUCT = "HuggingFaceTB/SmolLM2-135M", "HuggingFaceTB/SmolLM2-135M-Instruct"
+LARGE = "HuggingFaceTB/SmolLM2-1.7B-Instruct"
 INSTRUCTION_ROWS, INSTRUCTION_TEST_ROWS = 150, 100
-CHAT_ROWS = 1000
+LABEL_ROWS, LABEL_TEST_ROWS, LONG_PROMPT_ROWS = 300, 200, 1000
 PAIR_BYTES, TEST_PAIRS = 300_000, 100  # the bytes are data.max_bytes of examples/dpo.yaml
-EVALUATION_KEYS = ("eval_first", "eval_every", "export_best", "patience")
 
 # A row submits its runs, and returns a function that waits for them and summarizes them.
 Summary = Callable[[], Record]
@@ -47,19 +51,24 @@ class Quality:
         path = self.work / "init.yaml"
         call([self.args.gofsdp, "init", path, "--force", f"--model={model}", f"--data={data}", *flags])
         config: Record = yaml.safe_load(path.read_text())
-        config["train"].pop("sample", None)  # the report's samples take time, and do not change the weights
         return config
 
     def train(self, config: Record) -> Path:
         """Returns the run directory of a config. An interrupted run resumes."""
         name = digest(config)
-        path, run = self.work / f"{name}.yaml", self.work / name
-        if not (run / "finished").exists():
-            path.write_text(yaml.safe_dump(config))
-            place = {"run.storage_path": self.work, "run.name": name, "scaling.device": "cpu"}
-            flags = [f"--set={key}={value}" for key, value in place.items()]
-            output = call([self.args.gofsdp, "train", path, *flags, "--set=scaling.threads=1"])
-            (run / "finished").write_text(output)
+        path, run, log = self.work / f"{name}.yaml", self.work / name, self.work / f"{name}.log"
+        if (run / "finished").exists():
+            return run
+        path.write_text(yaml.safe_dump(config))
+        place = {"run.storage_path": self.work, "run.name": name, "scaling.device": "cpu", "scaling.threads": 1}
+        flags = [f"--set={key}={value}" for key, value in place.items()]
+        resumed = run.exists()
+        with log.open("w") as out:
+            process = subprocess.Popen([self.args.gofsdp, "train", path, *flags], stdout=out, stderr=out)
+            _, process.returncode, usage = os.wait4(process.pid, 0)
+        if process.returncode:
+            sys.exit(log.read_text())
+        (run / "finished").write_text("nan" if resumed else repr(usage.ru_utime + usage.ru_stime))  # CPU seconds
         return run
 
     def export(self, source: Path, out: Path, *flags: str) -> Path:
@@ -84,9 +93,7 @@ class Quality:
 
     def epochs(self) -> Summary:
         """Compares the loss of init's export with that of the last step of 1, 2 and 3 epochs."""
-        rows = json.loads(self.args.instructions.read_text(encoding="utf-8"))
-        rows = list({(row["instruction"], row["input"]): row for row in rows}.values())
-        train, test = rows[:INSTRUCTION_ROWS], [as_chat(row) for row in rows[-INSTRUCTION_TEST_ROWS:]]
+        train, test = self.instruction_rows()
         config = self.init(BASE, train)
         others = {n: self.init(BASE, train, f"--set=train.epochs={n}") for n in (3, 2, 1)}
 
@@ -98,7 +105,7 @@ class Quality:
             if other == config:
                 ours.result()
             else:  # evaluations take time, and do not change the weights
-                other = other | {"train": {k: v for k, v in other["train"].items() if k not in EVALUATION_KEYS}}
+                other = with_training(other, eval_first=False, eval_every=0, export_best=False, patience=0)
             run = self.train(other)
             model = run / "model"
             if (record := describe(run, other))["exported_step"] != record["steps"]:
@@ -114,45 +121,70 @@ class Quality:
 
         return summary
 
-    def rates(self, *flags: str) -> Summary:
-        """Compares the accuracy at init's learning rate with that at other multiples of it."""
-        train, test = (
-            banking77.convert(rows[:CHAT_ROWS], "chats", self.train_rows) for rows in (self.train_rows, self.test_rows)
-        )
-        task = banking77.write(self.work / f"{digest(test)}.jsonl", test)
-        config = self.init(INSTRUCT, train, *flags)
+    def sweep(self, config: Record, metric: str, score: Callable[[Path], float], factors: list[float]) -> Summary:
+        """Scores the export of a config, and those at other multiples of its learning rate."""
+        ours = self.pool.submit(lambda: score(self.train(config) / "model"))
 
-        def accuracy(factor: float) -> float:
-            lr = float(f"{config['train']['lr'] * factor:.3g}")
-            model = self.train(config | {"train": config["train"] | {"lr": lr}}) / "model"
-            command = [
-                self.args.gofsdp,
-                "eval",
-                model,
-                task,
-                "--task",
-                "--json",
-                "--device=cpu",
-                "--threads=1",
-                "--batch=64",
-            ]
-            return self.cached(
-                ["accuracy", str(model), test],
-                lambda: (
-                    json.loads(subprocess.run(command, capture_output=True, check=True).stdout)["score"]["correct"]
-                    / len(test)
-                ),
-            )
+        def scaled(factor: float) -> float:
+            ours.result()
+            lr = float(f"{describe(self.train(config), config)['lr'] * factor:.3g}")
+            return score(self.train(with_training(config, lr=lr, sample={}, task={})) / "model")
 
-        runs: dict[float, Future[float]] = {factor: self.pool.submit(accuracy, factor) for factor in self.args.factors}
+        runs = {factor: ours if factor == 1 else self.pool.submit(scaled, factor) for factor in factors}
 
         def summary() -> Record:
-            by_factor = {f"{factor:.2g}": run.result() for factor, run in runs.items()}
-            ours = by_factor["1"]
-            result = {"accuracy": ours, "accuracy_by_factor": by_factor, "below_best": max(by_factor.values()) - ours}
+            scores = {f"{factor:.2g}": run.result() for factor, run in runs.items()}
+            best = (min if metric == "loss" else max)(scores.values())
+            result: Record = {metric: ours.result(), "by_factor": scores}
+            if len(scores) > 1:
+                result["gap"] = abs(best - ours.result())
             return describe(self.train(config), config) | result
 
         return summary
+
+    def labels(self, model: str, *flags: str, ranks: int = 1) -> Summary:
+        """Sweeps the learning rate on labelled chats, with the steps of that many ranks."""
+        intents = random.Random(0).sample(sorted({row["category"] for row in self.train_rows}), self.args.intents)
+        train, test = (
+            banking77.convert([row for row in rows if row["category"] in intents][:count], "chats", rows)
+            for rows, count in ((self.train_rows, LABEL_ROWS), (self.test_rows, LABEL_TEST_ROWS))
+        )
+        config = self.init(model, train, *flags)
+        if ranks > 1:
+            comment = (self.work / "init.yaml").read_text()
+            [(batch, length)] = re.findall(rf"on {ranks} ranks: batch=(\d+) sequence_length=(\d+)", comment)
+            config["train"]["batch"], config["data"]["sequence_length"] = int(batch), int(length)
+        factors = self.args.large_factors if model == LARGE else self.args.factors
+        return self.sweep(config, "accuracy", lambda out: self.in_transformers(scoring.exact_match, out, test), factors)
+
+    def instruction_rows(self) -> tuple[list[Record], list[Record]]:
+        """Returns Alpaca rows for training, and chats for testing."""
+        rows = json.loads(self.args.instructions.read_text(encoding="utf-8"))
+        rows = list({(row["instruction"], row["input"]): row for row in rows}.values())
+        return rows[:INSTRUCTION_ROWS], [as_chat(row) for row in rows[-INSTRUCTION_TEST_ROWS:]]
+
+    def instructions(self, *flags: str) -> Summary:
+        """Sweeps the learning rate on long answers."""
+        train, test = self.instruction_rows()
+        config = self.init(INSTRUCT, train, *flags)
+        return self.sweep(
+            config, "loss", lambda out: self.in_transformers(scoring.reply_loss, out, test), self.args.factors
+        )
+
+    def long_prompt(self) -> Summary:
+        """Measures the accuracy and CPU time of a LoRA run with a long system prompt."""
+        train, test = (
+            banking77.convert(rows, "long-chats", self.train_rows)
+            for rows in (self.train_rows[:LONG_PROMPT_ROWS], self.test_rows[:LABEL_TEST_ROWS])
+        )
+        config = self.init(INSTRUCT, train, "--lora")
+
+        def measure() -> Record:
+            run = self.train(config)
+            accuracy = self.in_transformers(scoring.exact_match, run / "model", test)
+            return describe(run, config) | {"cpu_seconds": float((run / "finished").read_text()), "accuracy": accuracy}
+
+        return self.pool.submit(measure).result
 
     def rounding(self, *flags: str) -> Summary:
         """Compares DPO's gain on unseen pairs in bf16 files with that in an f32 file of the same step."""
@@ -181,8 +213,13 @@ class Quality:
 
 
 ROWS: dict[str, Callable[[Quality], Summary]] = {
-    "rates": Quality.rates,
-    "rates-lora": lambda quality: quality.rates("--lora"),
+    "labels": lambda quality: quality.labels(INSTRUCT),
+    "labels-lora": lambda quality: quality.labels(INSTRUCT, "--lora"),
+    "labels-lora-8": lambda quality: quality.labels(INSTRUCT, "--lora", ranks=8),
+    "labels-lora-1.7b": lambda quality: quality.labels(LARGE, "--lora"),
+    "instructions": Quality.instructions,
+    "instructions-lora": lambda quality: quality.instructions("--lora"),
+    "long-prompt": Quality.long_prompt,
     "epochs": Quality.epochs,
     "rounding": Quality.rounding,
     "rounding-lora": lambda quality: quality.rounding("--lora"),
@@ -191,6 +228,10 @@ ROWS: dict[str, Callable[[Quality], Summary]] = {
 
 def digest(value: object) -> str:
     return hashlib.sha256(json.dumps(value, sort_keys=True).encode()).hexdigest()[:12]
+
+
+def with_training(config: Record, **settings: object) -> Record:
+    return config | {"train": config["train"] | settings}
 
 
 def as_chat(row: Record) -> Record:
@@ -202,7 +243,9 @@ def as_chat(row: Record) -> Record:
 def describe(run: Path, config: Record) -> Record:
     record = json.loads((run / "run.json").read_text())
     settings = config | {"data": {key: value for key, value in config["data"].items() if key != "path"}}
-    return {"config": settings, "steps": record["figures"]["steps"], "exported_step": record["exported_step"]}
+    with (run / "progress.csv").open(newline="") as file:
+        lr = float(f"{max(float(row['lr'] or 0) for row in csv.DictReader(file)):.3g}")
+    return {"config": settings, "steps": record["figures"]["steps"], "exported_step": record["exported_step"], "lr": lr}
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -212,7 +255,9 @@ def parse_arguments() -> argparse.Namespace:
     add("instructions", type=Path, help="JSON array of at least 250 Alpaca rows")
     add("--rows", nargs="+", choices=ROWS, default=list(ROWS), help="comparisons to run")
     add("--factors", nargs="+", type=float, default=[1, 3, 1 / 3], help="multiples of the learning rate, including 1")
+    add("--large-factors", nargs="+", type=float, default=[1], help="the same for 1.7B, at 35 minutes each")
     add("--gofsdp", type=Path, default=ROOT / "bin/gofsdp", help="the binary to measure")
+    add("--intents", type=int, default=10, help="number of labels in the labels rows, up to 77")
     add("--jobs", type=int, default=os.cpu_count(), help="runs at a time; each takes one core and 4 GB")
     add("--work", type=Path, default=ROOT / ".cache/quality", help="keeps finished runs; delete it to start again")
     add("--out", type=Path, default=ROOT / "bench/finetune/results/quality.json", help="the JSON result")

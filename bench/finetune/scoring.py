@@ -1,10 +1,14 @@
 """Scores a model directory in transformers, on one thread in fp32, with the tokenizer and chat template that it holds."""
 
+import copy
+import os
 from typing import Any
 
 import torch
 import transformers
 from banking77 import Record
+
+BATCH = 16
 
 
 class Scorer:
@@ -14,12 +18,16 @@ class Scorer:
         self.tokenizer: Any = transformers.AutoTokenizer.from_pretrained(model)
         self.model: Any = transformers.AutoModelForCausalLM.from_pretrained(model, dtype=torch.float32)
 
-    def log_probabilities(self, messages: list[Record]) -> torch.Tensor:
-        """Returns the log-probability of each token of the last message, through the token that ends the turn."""
+    def encode(self, messages: list[Record]) -> tuple[torch.Tensor, torch.Tensor]:
+        """Returns the tokens of a chat, and those of its last message, through the token that ends the turn."""
         prompt = self.tokenizer.apply_chat_template(messages[:-1], add_generation_prompt=True, tokenize=False)
         text = self.tokenizer.apply_chat_template(messages, tokenize=False).removesuffix("\n")
         ids = torch.tensor(self.tokenizer.encode(text, add_special_tokens=False))
-        targets = ids[len(self.tokenizer.encode(prompt, add_special_tokens=False)) :]
+        return ids, ids[len(self.tokenizer.encode(prompt, add_special_tokens=False)) :]
+
+    def log_probabilities(self, messages: list[Record]) -> torch.Tensor:
+        """Returns the log-probability of each token of the last message."""
+        ids, targets = self.encode(messages)
         with torch.inference_mode():
             logits = self.model(input_ids=ids[None, :-1], logits_to_keep=len(targets), use_cache=False).logits[0]
             return -torch.nn.functional.cross_entropy(logits, targets, reduction="none")
@@ -29,6 +37,25 @@ def reply_loss(model: str, chats: list[Record]) -> float:
     """Returns the mean loss per token of the chats' replies."""
     scorer = Scorer(model)
     return -float(torch.cat([scorer.log_probabilities(chat["messages"]) for chat in chats]).mean())
+
+
+@torch.inference_mode()
+def exact_match(model: str, chats: list[Record]) -> float:
+    """Returns the share of replies that greedy decoding gives token for token. The chats share a system prompt."""
+    scorer = Scorer(model)
+    encoded = sorted((scorer.encode(chat["messages"]) for chat in chats), key=lambda pair: len(pair[0]))
+    shared = len(os.path.commonprefix([ids[: -len(targets) - 1].tolist() for ids, targets in encoded]))
+    prefix = scorer.model(input_ids=encoded[0][0][None, :shared], logits_to_keep=1, use_cache=True).cache
+    correct = 0
+    for first in range(0, len(encoded), BATCH):
+        batch, cache = encoded[first : first + BATCH], copy.deepcopy(prefix)
+        cache.batch_repeat_interleave(len(batch))
+        inputs = [ids[shared:-1] for ids, _ in batch]
+        padded = torch.nn.utils.rnn.pad_sequence(inputs, batch_first=True)
+        likeliest = scorer.model(input_ids=padded, cache=cache).logits.argmax(-1)
+        for row, ids, (_, targets) in zip(likeliest, inputs, batch, strict=True):
+            correct += torch.equal(row[len(ids) - len(targets) : len(ids)], targets)
+    return correct / len(chats)
 
 
 def pair_margin(model: str, pairs: list[Record]) -> float:
