@@ -26,6 +26,7 @@ from harness import ROOT, call
 BASE, INSTRUCT = "HuggingFaceTB/SmolLM2-135M", "HuggingFaceTB/SmolLM2-135M-Instruct"
 LARGE = "HuggingFaceTB/SmolLM2-1.7B-Instruct"
 INSTRUCTION_ROWS, INSTRUCTION_TEST_ROWS = 150, 100
+LONG_ANSWER_CHARACTERS = range(200, 1000)
 LABEL_ROWS, LABEL_TEST_ROWS, LONG_PROMPT_ROWS = 300, 200, 1000
 PAIR_BYTES, TEST_PAIRS = 300_000, 100  # the bytes are data.max_bytes of examples/dpo.yaml
 
@@ -157,15 +158,18 @@ class Quality:
         factors = self.args.large_factors if model == LARGE else self.args.factors
         return self.sweep(config, "accuracy", lambda out: self.in_transformers(scoring.exact_match, out, test), factors)
 
-    def instruction_rows(self) -> tuple[list[Record], list[Record]]:
+    def instruction_rows(self, answer_characters: range = range(sys.maxsize)) -> tuple[list[Record], list[Record]]:
         """Returns Alpaca rows for training, and chats for testing."""
         rows = json.loads(self.args.instructions.read_text(encoding="utf-8"))
         rows = list({(row["instruction"], row["input"]): row for row in rows}.values())
+        rows = [row for row in rows if len(row["output"]) in answer_characters]
+        if len(rows) < INSTRUCTION_ROWS + INSTRUCTION_TEST_ROWS:
+            sys.exit(f"{self.args.instructions} has only {len(rows)} usable rows; give a larger file")
         return rows[:INSTRUCTION_ROWS], [as_chat(row) for row in rows[-INSTRUCTION_TEST_ROWS:]]
 
     def instructions(self, *flags: str) -> Summary:
         """Sweeps the learning rate on long answers."""
-        train, test = self.instruction_rows()
+        train, test = self.instruction_rows(LONG_ANSWER_CHARACTERS)
         config = self.init(INSTRUCT, train, *flags)
         return self.sweep(
             config, "loss", lambda out: self.in_transformers(scoring.reply_loss, out, test), self.args.factors
