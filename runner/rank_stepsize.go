@@ -26,6 +26,9 @@ func (r *registeredRank) deriveSettings(ctx context.Context, work *train.Work, m
 	if batch, ranks := r.cfg.Train.Batch, r.start.World; batch%ranks != 0 {
 		r.printf("warning: a batch of %s does not divide among %d ranks, so each step is padded with empty ones; a new run without train.batch uses all ranks fully\n",
 			text.Count(batch, "sequence"), ranks)
+	} else if micro := r.cfg.Train.MicroBatch; micro > 0 && batch/ranks%micro != 0 {
+		r.printf("warning: train.micro_batch (%d) does not divide a rank's %s, so each step is padded with empty ones; set it to a divisor, or to 0\n",
+			micro, text.Count(batch/ranks, "sequence"))
 	}
 	if len(values) == 0 {
 		return nil

@@ -96,6 +96,19 @@ func TestWrittenValuesWinOverDerivedOnes(t *testing.T) {
 	wantMatch(t, out, `(?s)train.batch is set.* of 8 × 16 tokens`)
 }
 
+func TestLargeMicroBatchWarnings(t *testing.T) {
+	run := exampleRuns(t)
+	base, out, err := run("train.batch=6", "train.micro_batch=4")
+	must(t, err)
+	wantMatch(t, out, `warning: train.micro_batch \(4\) does not divide a rank's 6 sequences`)
+	_, out, err = run("model="+filepath.Join(base.Dir, "model"), "data.tokenizer=model", "train.micro_batch=12")
+	must(t, err)
+	wantMatch(t, out, "too few to learn; lower train.micro_batch")
+	if strings.Contains(out, "padded") {
+		t.Errorf("a derived batch needs no padding:\n%s", out)
+	}
+}
+
 func TestResumeWithOtherStepSize(t *testing.T) {
 	run := exampleRuns(t)
 	first, _, err := run()

@@ -131,6 +131,8 @@ func (r *Run) reportSteps(log func(string, ...any)) {
 		fix = "lower train.examples_per_step, or " + fix
 	} else if s.ExamplesPerStep > 0 && s.Batch > 1 && s.Batch == r.Plan.Mesh.Size() {
 		fix = "use fewer ranks, or " + fix
+	} else if s.ExamplesPerStep > 0 && s.MicroBatch > 1 && s.Batch == s.MicroBatch*r.Plan.Mesh.Size() {
+		fix = "lower train.micro_batch, or " + fix
 	} else if s.Batch > r.Plan.Mesh.Size() {
 		fix = "lower train.batch, or " + fix
 	} else if set.HasExamples() && 2*slices.Max(slices.Collect(set.Lengths())) <= int64(set.Length()) {
