@@ -1,5 +1,5 @@
-// Package learningrate chooses the peak learning rate for supervised fine-tuning.
-// docs/learning-rate.md gives the rule, its sources and its limits.
+// Package learningrate chooses the peak learning rate from sizes alone; it knows no config or data.
+// docs/learning-rate.md gives the supervised rule, its sources and its limits.
 package learningrate
 
 import (
@@ -38,6 +38,16 @@ func Supervised(r Run) float64 {
 		// An adapter's update grows with alpha, and with the rate of each of its two matrices.
 		rate *= min(1, math.Sqrt(anchorAlpha/r.LoRAAlpha))
 	}
-	rounded, _ := strconv.ParseFloat(strconv.FormatFloat(rate, 'e', 1, 64), 64)
+	return Round(rate, 2)
+}
+
+// FromScratch returns the rate for a randomly initialized model, with one significant digit.
+func FromScratch(parameters int64) float64 {
+	return Round(min(max(3e-4*math.Sqrt(3e8/float64(parameters)), 3e-4), 3e-3), 1)
+}
+
+// Round keeps this many significant digits of a rate.
+func Round(rate float64, digits int) float64 {
+	rounded, _ := strconv.ParseFloat(strconv.FormatFloat(rate, 'e', digits-1, 64), 64)
 	return rounded
 }

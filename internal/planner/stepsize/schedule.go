@@ -1,10 +1,5 @@
 package stepsize
 
-import (
-	"math"
-	"strconv"
-)
-
 const (
 	maxWarmup, maxEvalEvery = 100, 500
 	// Early stopping saves little in a shorter run.
@@ -26,11 +21,4 @@ func Patience(steps, stepsPerEpoch, evalEvery int) int {
 		return 0
 	}
 	return n
-}
-
-// ScratchRate returns train.lr for a randomly initialized model, with one significant digit.
-func ScratchRate(parameters int64) float64 {
-	rate := min(max(3e-4*math.Sqrt(3e8/float64(parameters)), 3e-4), 3e-3)
-	rate, _ = strconv.ParseFloat(strconv.FormatFloat(rate, 'e', 0, 64), 64)
-	return rate
 }

@@ -130,7 +130,7 @@ func Check(cfg config.Config) error {
 
 func (r Run) rate(steps int, targetsPerStep float64) (float64, error) {
 	if !r.Pretrained || r.Config.Train.Weights == "fresh" {
-		return ScratchRate(r.Model.NumParams()), nil
+		return learningrate.FromScratch(r.Model.NumParams()), nil
 	}
 	run := learningrate.Run{Parameters: r.Model.NumParams(), Steps: steps, TargetsPerStep: targetsPerStep}
 	if l := r.Config.Train.LoRA; l.Rank > 0 {

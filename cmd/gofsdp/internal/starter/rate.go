@@ -1,10 +1,6 @@
 package starter
 
-import (
-	"strconv"
-
-	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
-)
+import "github.com/gofsdp/gofsdp/internal/learningrate"
 
 const (
 	// Up to this size, adapters get a higher learning rate.
@@ -24,7 +20,7 @@ func (c *Config) chooseRate(m *baseModel, adapters bool) {
 		purpose = "training from scratch"
 	}
 	if c.cfg.Train.Objective == dpo {
-		rate, purpose = oneDigit(rate/dpoRateDivisor), "DPO of"
+		rate, purpose = learningrate.Round(rate/dpoRateDivisor, 1), "DPO of"
 	}
 	c.set("train.lr", rate, "for %s a model of this size; cosine decay", purpose)
 }
@@ -33,9 +29,9 @@ func (c *Config) chooseRate(m *baseModel, adapters bool) {
 // fine-tuning it passes through the 2e-5 of AWS's example for Qwen2.5-1.5B.
 func learningRate(parameters int64, pretrained bool) float64 {
 	if !pretrained {
-		return stepsize.ScratchRate(parameters)
+		return learningrate.FromScratch(parameters)
 	}
-	return oneDigit(min(max(2e-5*1.5e9/float64(parameters), 1e-5), 1e-4))
+	return learningrate.Round(min(max(2e-5*1.5e9/float64(parameters), 1e-5), 1e-4), 1)
 }
 
 func adapterRate(parameters int64) float64 {
@@ -43,10 +39,4 @@ func adapterRate(parameters int64) float64 {
 		return 5e-4
 	}
 	return 2e-4
-}
-
-// oneDigit rounds to one significant digit.
-func oneDigit(x float64) float64 {
-	x, _ = strconv.ParseFloat(strconv.FormatFloat(x, 'e', 0, 64), 64)
-	return x
 }
