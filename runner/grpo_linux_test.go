@@ -117,6 +117,13 @@ func TestGRPOOutputsLeadWithReward(t *testing.T) {
 	wantMatch(t, string(page), `(?s)\ngofsdp_eval_reward\{.*\ngofsdp_rewards_pattern_mean\{`)
 }
 
+func TestGRPOTiedRunRecordsZeroMFU(t *testing.T) {
+	r := mustTrain(t, grpoConfigs(t)("train.grpo.rewards=answer", "train.steps=2"))
+	if got := knownValue(t, storedRecord(t, r).Figures.ShareOfPeak); got != 0 {
+		t.Errorf("MFU = %v in a run that trained no token", got)
+	}
+}
+
 func TestGRPOKilledRunResumesBitIdentically(t *testing.T) {
 	testtier.Long(t)
 	// In the first attempt, the reward kills its rank once the checkpoint of step 2 exists.

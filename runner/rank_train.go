@@ -38,8 +38,7 @@ func (r *preparedRank) train(ctx context.Context, peakFLOPS float64, saver *save
 	r.timePhase(progress.Training)
 	r.traceSteps()
 
-	flops := r.run.Plan.ModelFLOPs(1, 1)
-	console := &train.Console{Out: r.out, Terminal: r.spec.Terminal, FLOPsPerToken: flops, PeakFLOPS: peakFLOPS}
+	console := &train.Console{Out: r.out, Terminal: r.spec.Terminal, PeakFLOPS: peakFLOPS}
 	if t := r.cfg.Train; t.Steps == 0 {
 		console.Epochs, console.EpochsPerStep = t.Epochs, r.run.EpochsPerStep()
 	}
@@ -64,7 +63,7 @@ func (r *preparedRank) train(ctx context.Context, peakFLOPS float64, saver *save
 	}
 	defer func() {
 		r.flight.dumpIfRelevant(err, true)
-		sum.Figures(&r.rec, flops, peakFLOPS)
+		sum.Figures(&r.rec, 0, peakFLOPS) // no estimate from tokens: a tied GRPO step has no FLOPs
 		if console.PeakFLOPS < peakFLOPS {
 			r.rec.Figures.ShareOfPeak = record.Unknown[float64]("a step was faster than the measured peak")
 		}
