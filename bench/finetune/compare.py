@@ -14,7 +14,7 @@ from pathlib import Path
 import accuracy
 import speed
 from banking77 import Record
-from harness import ROOT, Harness
+from harness import INDUCTOR_ENVIRONMENT, ROOT, Harness
 
 DEFAULT_ROWS = ["chats", "long-chats", "pairs", "task"]
 MEANINGS = {
@@ -43,7 +43,7 @@ def parse_arguments() -> argparse.Namespace:
     add = parser.add_argument_group("speed").add_argument
     add("--rounds", type=int, default=2, help="alternations of the two sides")
     add("--steps", type=int, default=0, help="timed steps per round; 0 is each row's default")
-    add("--micro-batches", type=int, default=2, help="of a PyTorch step to time; 0 times all")
+    add("--micro-batches", type=int, default=0, help="of a PyTorch step to time; 0 times all")
     add("--compile", choices=["auto", "on", "off"], default="auto", help="torch.compile; auto tries both")
     add("--long-tokens", type=int, default=4096, help="sequence length of the rows keep-attention and recompute-half")
     add("--task-model", type=Path, default=ROOT / ".cache/banking77-model", help="for the row task; trained if absent")
@@ -71,8 +71,7 @@ def restart_with_tuned_libraries() -> None:
         os.execv(sys.executable, [sys.executable, *sys.argv])
     os.environ.update(json.loads(os.environ.pop(marker)))
     os.environ.setdefault("HF_HUB_DISABLE_TELEMETRY", "1")
-    os.environ.setdefault("TORCHINDUCTOR_CACHE_DIR", str(ROOT / ".cache/peers/inductor"))
-    os.environ.setdefault("TORCHINDUCTOR_COMPILE_THREADS", "1")  # idle workers would compete with the timed steps
+    os.environ.update(INDUCTOR_ENVIRONMENT | dict(os.environ))
 
 
 def describe(name: str, row: Record) -> str:

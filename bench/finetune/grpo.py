@@ -3,19 +3,21 @@
 import argparse
 import csv
 import json
+import math
 import os
 import subprocess
 import sys
 import tempfile
 import time
 from importlib import metadata
+from itertools import pairwise
 from pathlib import Path
 from statistics import mean
 
 import grpo_peer
 import yaml
 from banking77 import Record
-from harness import ROOT, call, ratio
+from harness import INDUCTOR_ENVIRONMENT, ROOT, call, ratio
 from quality import Runs, describe, digest, with_training
 
 VARIANTS: dict[str, Record] = {"lora": {}, "full": {"lora": {}, "lr": 1e-5}}
@@ -46,6 +48,15 @@ def read_steps(run: Path) -> list[Record]:
         return [row for row in csv.DictReader(file) if row["reward"]]
 
 
+def warm_steps(trl_result: Record) -> list[Record]:
+    """Omits the first step, and any that triggered a compilation."""
+    return [step for before, step in pairwise(trl_result["steps"]) if step["graphs"] == before["graphs"]]
+
+
+def mean_seconds(trl_result: Record) -> float:
+    return float(mean([step["seconds"] for step in warm_steps(trl_result)] or [math.inf]))
+
+
 class Benchmark(Runs):
     def __init__(self, args: argparse.Namespace) -> None:
         super().__init__(args)
@@ -54,18 +65,25 @@ class Benchmark(Runs):
 
         original = dict(os.environ)
         tuned.tune(keep=True)
-        self.tuned_environment = dict(os.environ)
+        self.tuned_environment = INDUCTOR_ENVIRONMENT | dict(os.environ)
         os.environ.clear()
         os.environ.update(original)
 
     def train_trl(
-        self, run: Path, config: Record, threads: int, micro_batch: int, export: bool = False, keep_heap: bool = True
+        self,
+        run: Path,
+        config: Record,
+        threads: int,
+        micro_batch: int,
+        export: bool = False,
+        keep_heap: bool = True,
+        compiled: bool = False,
     ) -> Record:
         """Returns the result in the directory run, and trains if it has none. keep_heap trades memory for speed."""
         if not (run / "result.json").exists():
             run.mkdir(exist_ok=True)
             options = {"per_device_train_batch_size": micro_batch} | self.args.trl
-            job = {"config": config, "threads": threads, "options": options, "export": export}
+            job = {"config": config, "threads": threads, "options": options, "export": export, "compiled": compiled}
             (run / "job.json").write_text(json.dumps(job))
             environment = self.tuned_environment | ({} if keep_heap else {"GLIBC_TUNABLES": ""})
             with (run / "log").open("w") as log:
@@ -101,35 +119,42 @@ class Benchmark(Runs):
         before = self.score(example()["model"])
         return {"summary": {"before": before["reward"]} | means, "before": before, "runs": runs, "config": example(variant)}
 
-    def from_init(self, variant: str) -> Record:
-        """Scores the export of init's config, which gets only the model, the training rows and the rewards."""
+    def init_config(self, variant: str) -> Record:
+        """Returns the config of gofsdp init, which gets only the model, the training rows and the rewards."""
         task = example()
         flags = [f"--reward={spec}" for spec in task["train"]["grpo"]["rewards"]] + ["--lora"] * (variant == "lora")
-        config = self.init(task["model"], grpo_peer.read_rows(task["data"]["path"][0]), *flags)
+        config: Record = self.init(task["model"], grpo_peer.read_rows(task["data"]["path"][0]), *flags)
+        return config
+
+    def from_init(self, variant: str) -> Record:
+        """Scores the export of init's config."""
+        config = self.init_config(variant)
         run = self.train(config)
-        summary = {"before": self.score(task["model"]), "after": self.score(run / "model")}
+        summary = {"before": self.score(config["model"]), "after": self.score(run / "model")}
         return {"summary": summary, "run": describe(run, config), "steps": step_metrics(read_steps(run))}
 
     def speed(self, variant: str) -> Record:
-        """Times the example's first steps after a warm-up step, and measures peak RSS."""
-        config = with_training(without_evaluation(example(variant)), steps=1 + self.args.steps)
+        """Times the first steps of init's config after a warm-up step, and measures peak RSS."""
+        config = without_evaluation(self.init_config(variant))
+        config = with_training(config, steps=1 + self.args.steps, eval_every=0, export_best=False)
         with tempfile.TemporaryDirectory() as directory:
             work, threads = Path(directory), self.args.threads
             place = {
                 "run": {"storage_path": directory, "name": "run", "checkpoint": {"every": "off"}},
-                "scaling": {"device": "cpu", "threads": threads},
+                "scaling": config["scaling"] | {"device": "cpu", "threads": threads},
             }
             (work / "run.yaml").write_text(yaml.safe_dump(config | place))
             call([self.args.gofsdp, "train", work / "run.yaml"])
             record, ours = json.loads((work / "run/run.json").read_text()), read_steps(work / "run")[1:]
             trials = {n: self.train_trl(work / f"trl-{n}", config, threads, n) for n in self.args.micro_batches}
-            seconds = {n: mean(step["seconds"] for step in trials[n]["steps"][1:]) for n in trials}
+            seconds = {n: mean_seconds(trials[n]) for n in trials}
             best = min(seconds, key=seconds.__getitem__)
-            fast, short = trials[best], with_training(config, steps=MEMORY_STEPS)
+            compiled = self.train_trl(work / "compiled", config, threads, best, compiled=True)
+            fast, short = min(trials[best], compiled, key=mean_seconds), with_training(config, steps=MEMORY_STEPS)
             small = self.train_trl(work / "small", short, threads, best, keep_heap=False)
-        steps = {"gofsdp": step_metrics(ours), "trl": step_metrics(fast["steps"][1:])}
+        steps = {"gofsdp": step_metrics(ours), "trl": step_metrics(warm_steps(fast))}
         steps["gofsdp"]["seconds"] = [float(step["step_time"]) for step in ours]
-        steps["trl"]["seconds"] = [step["seconds"] for step in fast["steps"][1:]]
+        steps["trl"]["seconds"] = [step["seconds"] for step in warm_steps(fast)]
         peaks = {
             "gofsdp": record["figures"]["peak_memory_bytes"],
             "trl": fast["peak_memory_bytes"],
@@ -140,6 +165,7 @@ class Benchmark(Runs):
             "memory_ratio": peaks["gofsdp"] / min(peaks["trl"], peaks["trl_default_allocator"]),
             "steps_per_second": {name: 1 / mean(steps[name]["seconds"]) for name in steps},
             "trl_seconds_by_micro_batch": seconds,
+            "trl_seconds_compiled": mean_seconds(compiled),
             "peak_memory_bytes": peaks,
             "tied_groups": {name: mean(steps[name]["frac_reward_zero_std"]) for name in steps},
             "mean_length": {name: mean(steps[name]["completions/mean_length"]) for name in steps},

@@ -15,7 +15,7 @@ import torch
 import transformers
 from banking77 import Record
 from harness import ROOT
-from peer import peak_memory
+from peer import compiled_graphs, peak_memory
 from scoring import Scorer
 
 SCORING_BATCH = 25
@@ -71,26 +71,33 @@ class StepLog(transformers.TrainerCallback):
 
     def on_log(self, *args: Any, logs: Record, **kwargs: Any) -> None:
         if "reward" in logs:
-            self.steps.append(logs | {"seconds": self.seconds})
+            self.steps.append(logs | {"seconds": self.seconds, "graphs": compiled_graphs()})
 
 
-def train(directory: Path, config: Record, threads: int, options: Record, export: bool) -> Record:
+def compile_training_pass(block: Any) -> None:
+    """Generation stays eager, as TRL has it: the KV cache would make each block compile separately."""
+    eager, compiled = block.forward, torch.compile(block.forward, dynamic=True)
+    block.forward = lambda *args, **kwargs: (compiled if torch.is_grad_enabled() else eager)(*args, **kwargs)
+
+
+def train(directory: Path, config: Record, threads: int, options: Record, export: bool, compiled: bool) -> Record:
     """options overrides the arguments of GRPOConfig. The export is directory/model, merged and in fp32."""
     import datasets
     import peft
     import trl
 
     torch.set_num_threads(threads)
-    transformers.set_seed(config["data"]["seed"])
+    seed = config["data"].get("seed", 0)
+    transformers.set_seed(seed)
     settings, options, log = config["train"], TUNED | options, StepLog()
     grpo, lora, adam = settings["grpo"], settings.get("lora"), settings["optimizer"]
     completions = grpo["prompts_per_step"] * grpo["num_generations"]
     args = trl.GRPOConfig(
         output_dir=str(directory), use_cpu=True, report_to=[], save_strategy="no", disable_tqdm=True, logging_steps=1,
-        seed=config["data"]["seed"], max_steps=settings["steps"], learning_rate=float(settings["lr"]),
+        seed=seed, max_steps=settings["steps"], learning_rate=float(settings["lr"]),
         lr_scheduler_type=settings["schedule"], adam_beta2=adam["beta2"], weight_decay=adam["weight_decay"],
         gradient_accumulation_steps=completions // options["per_device_train_batch_size"],
-        **{key: grpo[key] for key in ("num_generations", "max_completion_length", "reward_weights")}, **options,
+        **{key: grpo.get(key) for key in ("num_generations", "max_completion_length", "reward_weights")}, **options,
     )  # fmt: skip
     trainer = trl.GRPOTrainer(
         model=config["model"],
@@ -100,6 +107,9 @@ def train(directory: Path, config: Record, threads: int, options: Record, export
         peft_config=peft.LoraConfig("CAUSAL_LM", r=lora["rank"], lora_alpha=lora["alpha"], target_modules="all-linear") if lora else None,
         callbacks=[log],
     )
+    if compiled:
+        for block in trainer.model.get_decoder().layers:
+            compile_training_pass(block)
     trainer.train()
     result = {"steps": log.steps, "peak_memory_bytes": peak_memory(), "options": options}
     if export:

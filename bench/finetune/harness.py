@@ -20,6 +20,10 @@ ROOT = Path(__file__).resolve().parents[2]
 CONFIG = ROOT / "examples/banking77.yaml"
 MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"
 LORA_RANK, LORA_ALPHA = 16, 32
+INDUCTOR_ENVIRONMENT = {
+    "TORCHINDUCTOR_CACHE_DIR": str(ROOT / ".cache/peers/inductor"),
+    "TORCHINDUCTOR_COMPILE_THREADS": "1",  # idle workers would compete with the timed steps
+}
 
 # A job is a data format, under the key "form", and overrides of the settings in CONFIG.
 # With the key "init", a list of flags, the config that gofsdp init writes replaces CONFIG.

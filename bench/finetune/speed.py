@@ -14,6 +14,9 @@ from harness import CHATS, LORA, PAIRS, TEXT, UNSHARED, Harness, Job, Run, compa
 from peer import Example, Peer, micro_batches
 
 TASK_MODEL_STEPS = 24  # enough training for the model's replies to be as short as an intent label
+INIT_CHATS: Job = {"form": "chats", "init": []}
+INIT_LORA: Job = {"form": "chats", "init": ["--lora"]}
+NO_SHARING: Job = {"data.share_prefixes": False}
 
 
 class Speed:
@@ -128,14 +131,14 @@ class Speed:
 
 
 ROWS: dict[str, Callable[[Speed], Record]] = {
-    "chats": lambda speed: speed.against_pytorch({"form": "chats", "init": []}, 2),
-    "chats-unshared": lambda speed: speed.against_pytorch(UNSHARED, 2),
-    "long-chats": lambda speed: speed.against_pytorch({"form": "long-chats", "init": []}, 2),
+    "chats": lambda speed: speed.against_pytorch(INIT_CHATS, 2),
+    "chats-unshared": lambda speed: speed.against_pytorch(INIT_CHATS | NO_SHARING, 2),
+    "long-chats": lambda speed: speed.against_pytorch(INIT_CHATS | {"form": "long-chats"}, 2),
     "pairs": lambda speed: speed.against_pytorch(PAIRS, 3, peer_steps=2),
     "task": Speed.task,
     "text": Speed.text,
-    "lora": lambda speed: speed.against_pytorch({"form": "chats", "init": ["--lora"]}, 2),
-    "lora-unshared": lambda speed: speed.against_pytorch(UNSHARED | LORA, 2),
+    "lora": lambda speed: speed.against_pytorch(INIT_LORA, 2),
+    "lora-unshared": lambda speed: speed.against_pytorch(INIT_LORA | NO_SHARING, 2),
     "lora-memory": Speed.memory,
     "nf4": Speed.nf4,
     "dpo": lambda speed: dpo.speed(speed.harness),
