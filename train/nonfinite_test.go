@@ -81,7 +81,7 @@ func TestPipelineNaNNamesBlockAndRank(t *testing.T) {
 	}
 }
 
-func TestOneRanksWishStopsAllInTheSameEvaluation(t *testing.T) {
+func TestStopRequestStopsAllRanksInSameEvaluation(t *testing.T) {
 	w := work(t)
 	w.Train.EvalEvery = 3
 	sums, saw, errs, _ := together(t, w, 2, sharded(fsdp.FullShard), nil, func(rank int, cancel func()) *seen {

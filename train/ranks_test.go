@@ -138,7 +138,7 @@ func TestRanksTrainAndEvaluateAsOneDoes(t *testing.T) {
 	}
 }
 
-func TestOneRanksWishStopsAllAfterTheSameStep(t *testing.T) {
+func TestStopRequestStopsAllRanksAfterSameStep(t *testing.T) {
 	w := work(t)
 	sums, _, errs, _ := together(t, w, 2, sharded(fsdp.FullShard), nil, func(rank int, cancel func()) *seen {
 		return &seen{stop: func(step int) {

@@ -57,7 +57,7 @@ const (
 	afterSplit   = `{"type":"ByteLevel","add_prefix_space":false,"trim_offsets":true,"use_regex":false}`
 )
 
-func TestWhatWouldChangeTheResultIsRefusedByName(t *testing.T) {
+func TestParseRejectsFieldsThatAffectEncoding(t *testing.T) {
 	for name, test := range map[string]struct{ old, new, want string }{
 		"another version":             {`"version":"1.0"`, `"version":"2.0"`, `version: "2.0": expected "1.0"`},
 		"no version":                  {`"version":"1.0",`, ``, `version: missing`},
