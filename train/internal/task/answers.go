@@ -115,17 +115,3 @@ func (t *Task) answerIn(x example, r reply) (text string, got score.Answer) {
 	}
 	return text, got
 }
-
-// compare scores the replies to all examples.
-func (t *Task) compare(replies []reply) *Outcome {
-	o := &Outcome{correct: make([]bool, len(replies)), replies: replies, answers: slices.Clone(replies)}
-	want, got := make([]score.Answer, len(replies)), make([]score.Answer, len(replies))
-	for i, x := range t.examples {
-		if want[i], got[i] = x.want, score.Verbatim(replies[i].text); !t.MultipleChoice() {
-			o.answers[i].text, got[i] = t.answerIn(x, replies[i])
-		}
-		o.correct[i] = score.Match(want[i], got[i])
-	}
-	o.details = score.Summarize(want, got)
-	return o
-}

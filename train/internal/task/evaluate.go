@@ -6,9 +6,11 @@ import (
 	"encoding/binary"
 	"errors"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/training/score"
 	"github.com/gofsdp/gofsdp/record"
 )
 
@@ -64,6 +66,20 @@ func (t *Task) Evaluate(ctx context.Context, e *fsdp.Engine, advise bool, log fu
 		return nil, g.err
 	}
 	return o, nil
+}
+
+// compare scores the replies to all examples.
+func (t *Task) compare(replies []reply) *Outcome {
+	o := &Outcome{correct: make([]bool, len(replies)), replies: replies, answers: slices.Clone(replies)}
+	want, got := make([]score.Answer, len(replies)), make([]score.Answer, len(replies))
+	for i, x := range t.examples {
+		if want[i], got[i] = x.want, score.Verbatim(replies[i].text); !t.MultipleChoice() {
+			o.answers[i].text, got[i] = t.answerIn(x, replies[i])
+		}
+		o.correct[i] = score.Match(want[i], got[i])
+	}
+	o.details = score.Summarize(want, got)
+	return o
 }
 
 // group exchanges small values between ranks with the engine's scalar all-reduce,
