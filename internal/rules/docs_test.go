@@ -62,11 +62,15 @@ func TestDocLinksResolve(t *testing.T) {
 	}
 }
 
-func TestReadmeListsEveryDocPage(t *testing.T) {
+func TestManualIndexListsEveryPage(t *testing.T) {
+	const index = "docs/README.md"
 	pages := markdownPages(t)
+	if !strings.Contains(pages["README.md"], "]("+index+")") {
+		t.Errorf("README.md does not link to %s", index)
+	}
 	for name := range pages {
-		if path.Dir(name) == "docs" && !strings.Contains(pages["README.md"], "]("+name+")") {
-			t.Errorf("README.md does not link to %s", name)
+		if page, ok := strings.CutPrefix(name, "docs/"); ok && name != index && !strings.Contains(pages[index], "]("+page+")") {
+			t.Errorf("%s does not link to %s", index, page)
 		}
 	}
 }
