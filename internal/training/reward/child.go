@@ -39,9 +39,13 @@ const (
 
 // request loads a function if it has a Module, and otherwise calls it.
 type request struct {
-	Function string   `json:"function"` // FILE.py:FUNCTION
-	Module   string   `json:"module"`
-	Path     []string `json:"path"` // directories to import from
+	Function string `json:"function"` // FILE.py:FUNCTION
+	Module   string `json:"module"`
+	// Ambiguous says that another reward's file has the same module name.
+	Ambiguous bool `json:"ambiguous"`
+	// Path and LastPath are the directories to import from before and after the installed packages.
+	Path     []string `json:"path"`
+	LastPath []string `json:"last_path"`
 
 	Seed  uint64       `json:"seed"`
 	Rank  int          `json:"rank"`
@@ -49,13 +53,16 @@ type request struct {
 	Run   Run          `json:"run"`
 	Batch []Completion `json:"batch"`
 	Quiet bool         `json:"quiet"` // print no traceback
+	// GroundTruths has a JSON value for each completion if the function has verl's signature.
+	GroundTruths []string `json:"ground_truths"`
 }
 
 type response struct {
-	Values  []*float64
-	Warning string
-	Error   *functionError
-	Exit    string // from the supervisor: how the worker ended
+	Values     []*float64
+	Parameters []string // of a function that was loaded
+	Warning    string
+	Error      *functionError
+	Exit       string // from the supervisor: how the worker ended
 }
 
 // functionError is an exception or a wrong result. The child remains usable.

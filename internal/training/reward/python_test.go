@@ -226,3 +226,55 @@ func TestPythonIgnoresUnnamedModules(t *testing.T) {
 		t.Errorf("got %s", got)
 	}
 }
+
+// A spawned process imports a function by its module's name, which here belongs to another module.
+func TestSpawnedPoolImportsRewardFile(t *testing.T) {
+	testtier.Long(t)
+	const pooled = `
+import concurrent.futures, multiprocessing, os
+def grade(_): return value if os.path.basename(__file__) == name else -1
+def f(completions):
+    with concurrent.futures.ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
+        return list(pool.map(grade, completions))
+`
+	files, specs := map[string]string{}, []string{}
+	for i, file := range []string{"code.py", "lib/math.py", "v1.0.py", "a/r.py", "b/r.py"} {
+		files[file], specs = fmt.Sprintf("value, name = %d, %q", i, filepath.Base(file))+pooled, append(specs, file+":f")
+	}
+	enterProject(t, files)
+	scratch := t.TempDir()
+	t.Setenv("TMPDIR", scratch)
+	s := open(t, Options{}, specs...)
+	if got := scoresOf(t, s, 0, twoGroups[:1]); got != "[[0] [1] [2] [3] [4]]" {
+		t.Errorf("got %s", got)
+	}
+	s.Close()
+	if left, _ := filepath.Glob(scratch + "/gofsdp-*"); left != nil {
+		t.Errorf("%s was not removed", left)
+	}
+}
+
+func TestLocalFilesDoNotHideInstalledPackages(t *testing.T) {
+	const f = "\ndef f(**_): return [value]"
+	const tolerant = "try: from checker import value\nexcept ImportError: value = 0"
+	enterProject(t, map[string]string{
+		"site-packages/checker.py": "value = 1",
+		"pkg/__init__.py":          "", "pkg/checker.py": "", "pkg/sibling.py": "", "pkg/r.py": "import sibling\n" + tolerant + f,
+		"wrapper/checker.py": tolerant + f, "wrapper/r.py": tolerant + f,
+		"script/checker.py": "value = 2", "script/r.py": tolerant + f, "script/broken.py": "from checker import absent" + f,
+	})
+	installed, err := filepath.Abs("site-packages")
+	check(t, err)
+	// Unlike PYTHONPATH, this puts the directory after the standard library, where installed packages are.
+	writeFiles(t, map[string]string{"site/sitecustomize.py": fmt.Sprintf("import sys; sys.path.append(%q)", installed)})
+	t.Setenv("PYTHONPATH", filepath.Join(installed, "../site"))
+	for file, want := range map[string]string{"pkg/r.py": "[[1]]", "wrapper/checker.py": "[[1]]", "wrapper/r.py": "[[1]]", "script/r.py": "[[2]]"} {
+		var log strings.Builder
+		s := open(t, Options{Log: func(format string, args ...any) { fmt.Fprintf(&log, format, args...) }}, file+":f")
+		if got := scoresOf(t, s, 0, twoGroups[:1]); got != want || strings.Contains(log.String(), "hides the installed package checker") != (want == "[[2]]") {
+			t.Errorf("%s: got %s and the warnings %q, want %s", file, got, &log, want)
+		}
+	}
+	_, err = Open(t.Context(), Options{Specs: []string{"script/broken.py:f"}, Output: io.Discard})
+	wantError(t, err, "ImportError: .*script/checker.py hides the installed package checker; rename")
+}

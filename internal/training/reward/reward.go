@@ -56,6 +56,9 @@ type Completion struct {
 	Row    string  `json:"row"`    // all columns, as a JSON object
 	Text   string  `json:"text"`   // without special tokens
 	IDs    []int32 `json:"ids"`    // with the stop token
+	// Rendered is the prompt as the model saw it, and Answer the expected answer as data inspect shows it.
+	Rendered string `json:"-"`
+	Answer   string `json:"-"`
 	// Correct is the task scorer's verdict, or nil if the row has no expected answer.
 	Correct *bool `json:"-"`
 }
@@ -97,12 +100,22 @@ func (s *Set) add(ctx context.Context, entry string) error {
 			return fmt.Errorf("%s needs python3 on the PATH of every node; install it, or use a built-in reward: %w", entry, err)
 		}
 	}
-	_, module := moduleOf(".", spec.File)
-	load := request{Function: entry, Module: module, Path: importPath(".", spec.File, s.options.Files), Seed: s.options.Seed}
-	if _, err := s.python.call(ctx, load, max(s.options.Timeout, minImportTimeout)); err != nil {
+	load := request{Function: entry, Ambiguous: hasNamesake(spec.File, s.options.Specs), Seed: s.options.Seed}
+	_, load.Module = moduleOf(".", spec.File)
+	load.Path, load.LastPath = splitImportPath(entry, spec.File, s.options.Files)
+	result, err := s.python.call(ctx, load, max(s.options.Timeout, minImportTimeout))
+	if err != nil {
 		return fmt.Errorf("cannot load %s: %w", entry, err)
 	}
+	s.specs[len(s.specs)-1].parameters = result.Parameters
+	s.logWarning(entry, result)
 	return nil
+}
+
+func (s *Set) logWarning(function string, result response) {
+	if result.Warning != "" && s.options.Log != nil {
+		s.options.Log(text.WarningPrefix+"reward %s %s", function, result.Warning)
+	}
 }
 
 // Names returns the rewards' names for metrics.
@@ -132,13 +145,11 @@ func (s *Set) Score(ctx context.Context, step int, batch []Completion) ([][]floa
 			continue
 		}
 		r := request{Function: s.options.Specs[i], Seed: s.options.Seed, Rank: s.options.Rank, Step: step, Run: s.run, Batch: batch}
-		result, err := s.python.call(ctx, r, s.options.Timeout)
+		result, err := s.call(ctx, spec, r)
 		if err != nil {
-			return nil, fmt.Errorf("reward %s failed on %s: %w", r.Function, describeRows(s.isolate(ctx, r, err)), err)
+			return nil, fmt.Errorf("reward %s failed on %s: %w", r.Function, describeRows(s.isolate(ctx, spec, r, err)), err)
 		}
-		if result.Warning != "" && s.options.Log != nil {
-			s.options.Log(text.WarningPrefix+"reward %s %s", r.Function, result.Warning)
-		}
+		s.logWarning(r.Function, result)
 		for _, v := range result.Values {
 			values[i] = append(values[i], *cmp.Or(v, new(math.NaN())))
 		}
@@ -146,10 +157,20 @@ func (s *Set) Score(ctx context.Context, step int, batch []Completion) ([][]floa
 	return values, nil
 }
 
+// call scores a request's batch with a loaded Python function.
+func (s *Set) call(ctx context.Context, spec Spec, r request) (response, error) {
+	if spec.hasVerlSignature() {
+		for _, c := range r.Batch {
+			r.GroundTruths = append(r.GroundTruths, c.groundTruth())
+		}
+	}
+	return s.python.call(ctx, r, s.options.Timeout)
+}
+
 // isolate returns the part of a request's batch that caused err. An exception does not
 // identify a completion, so the function is called again on each group, and then on each
 // member of the first group that fails in the same way. The search has one timeout in total.
-func (s *Set) isolate(ctx context.Context, r request, err error) []Completion {
+func (s *Set) isolate(ctx context.Context, spec Spec, r request, err error) []Completion {
 	failure, ok := errors.AsType[*functionError](err)
 	if !ok {
 		return r.Batch
@@ -163,7 +184,7 @@ func (s *Set) isolate(ctx context.Context, r request, err error) []Completion {
 	firstFailing := func(parts [][]Completion) []Completion {
 		retry := r
 		for _, retry.Batch = range parts {
-			_, err := s.python.call(ctx, retry, s.options.Timeout)
+			_, err := s.call(ctx, spec, retry)
 			if again, ok := errors.AsType[*functionError](err); ok && again.Signature == failure.Signature {
 				return retry.Batch
 			}

@@ -2,6 +2,7 @@ package reward
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"fmt"
 	"io"
@@ -114,6 +115,53 @@ func importPath(dir, file string, files []string) []string {
 		}
 	}
 	return slices.Compact(path)
+}
+
+// splitImportPath divides importPath into the directories that precede the installed packages and those
+// that follow them. As for a script, local modules win, with two exceptions. A package's own folder comes
+// last, since Python would not search it at all. So does a folder with a module that imports its own name,
+// as verl's math_verify.py does, which can only mean the installed package.
+func splitImportPath(spec, file string, files []string) (first, last []string) {
+	var late []string
+	if root, _ := moduleOf(".", file); root != filepath.Dir(file) {
+		late = append(late, filepath.Dir(file))
+	}
+	for _, source := range Sources(".", []string{spec}, files) {
+		if importsOwnName(source) {
+			late = append(late, filepath.Dir(source))
+		}
+	}
+	for _, dir := range importPath(".", file, files) {
+		if slices.Contains(late, dir) {
+			last = append(last, dir)
+		} else {
+			first = append(first, dir)
+		}
+	}
+	return first, last
+}
+
+func importsOwnName(file string) bool {
+	source, _ := os.ReadFile(file) // CheckSource reports a missing file
+	own := strings.TrimSuffix(filepath.Base(file), ".py")
+	for _, statement := range importStatement.FindAllStringSubmatch(string(source), -1) {
+		for module := range strings.SplitSeq(cmp.Or(statement[1], statement[2]), ",") {
+			if words := strings.Fields(module); len(words) > 0 && strings.HasPrefix(words[0]+".", own+".") {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// hasNamesake reports whether another reward's file has the same module name as file.
+func hasNamesake(file string, specs []string) bool {
+	root, module := moduleOf(".", file)
+	return slices.ContainsFunc(specs, func(spec string) bool {
+		s, _ := Parse(spec)
+		otherRoot, other := moduleOf(".", s.File)
+		return s.Kind == Python && other == module && otherRoot != root
+	})
 }
 
 // Digest identifies the contents of the rewards' sources and of train.grpo.reward_files,

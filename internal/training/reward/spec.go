@@ -35,7 +35,8 @@ type Spec struct {
 	File string // of a Python function, as written
 
 	pattern    *regexp.Regexp
-	freeTokens int // the longest completion without a length penalty; negative for the default
+	freeTokens int      // the longest completion without a length penalty; negative for the default
+	parameters []string // of a Python function, once it is loaded
 }
 
 // Parse reads one reward. It does no I/O.

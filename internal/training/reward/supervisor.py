@@ -10,6 +10,7 @@ import contextlib
 import json
 import os
 import select
+import shutil
 import signal
 import sys
 
@@ -57,8 +58,8 @@ def watch(worker: int) -> None:
             os.kill(worker, signal.SIGUSR2)
 
 
-def supervise(worker: int) -> None:
-    """Watches the worker, then kills everything that it started, and this process."""
+def supervise(worker: int, scratch: str) -> None:
+    """Watches the worker, then kills everything that it started, removes its directory, and kills this process."""
     try:
         with contextlib.suppress(BrokenPipeError):
             watch(worker)
@@ -68,17 +69,19 @@ def supervise(worker: int) -> None:
                     os.kill(pid, signal.SIGKILL)
             os.wait()
     finally:
+        shutil.rmtree(scratch, ignore_errors=True)
         os.killpg(0, signal.SIGKILL)
 
 
 def main() -> None:
     os.set_inheritable(LIFELINE, False)
     prctl(PR_SET_CHILD_SUBREAPER, 1)  # orphans stay in this process's tree
+    scratch = os.path.abspath(os.path.join(os.environ.get("TMPDIR") or "/tmp", f"gofsdp-reward-{os.urandom(8).hex()}"))
     if (worker := os.fork()) == 0:
         prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
-        os.execv(sys.executable, [sys.executable, *sys.argv[1:]])
+        os.execv(sys.executable, [sys.executable, *sys.argv[1:], scratch])
     signal.signal(signal.SIGTERM, signal.SIG_IGN)  # see survive_sigterm in worker.py
-    supervise(worker)
+    supervise(worker, scratch)
 
 
 if __name__ == "__main__":

@@ -1,12 +1,14 @@
 """Loads reward functions, and calls them as TRL's GRPOTrainer or verl does. child.go defines the messages.
 
-Functions run on the main thread, which signal.alarm needs.
+Functions run on the main thread, which signal.alarm needs. The argument is a path at which the worker may
+create a directory, which the supervisor removes.
 """
 
 from __future__ import annotations
 
 import faulthandler
 import functools
+import importlib.machinery
 import importlib.util
 import inspect
 import json
@@ -23,6 +25,11 @@ from typing import Any
 
 REQUESTS, RESPONSES = 3, 4
 MAX_FLOAT32 = 3.4e38
+ALIAS = """import importlib.util, sys
+spec = importlib.util.spec_from_file_location(__name__, {!a})
+sys.modules[__name__] = module = importlib.util.module_from_spec(spec)
+spec.loader.exec_module(module)
+"""
 
 
 class RewardError(Exception):
@@ -38,28 +45,46 @@ def seed_generators(request: dict[str, Any]) -> None:
         sys.modules["torch"].default_generator.manual_seed(seed)
 
 
-def extend_import_path(directories: list[str]) -> None:
-    """Adds directories between the standard library, which they must not shadow, and the installed packages."""
+def extend_import_path(first: list[str], last: list[str]) -> None:
+    """Adds directories before and after the installed packages. None of them shadows the standard library."""
     stdlib = os.path.dirname(random.__file__)
     end = 1 + max(i for i, entry in enumerate(sys.path) if entry == stdlib or entry.endswith("lib-dynload"))
-    sys.path[end:end] = directories
+    sys.path[end:end] = first
+    sys.path += last
 
 
-def import_file(path: str, name: str) -> ModuleType:
-    """Imports a file once, under its own name unless another module has that."""
+def import_file(path: str, name: str, ambiguous: bool) -> ModuleType:
+    """Imports a file once, under its own name unless another module has that.
+
+    An alias is a file on the import path, so that the processes of a spawned pool can import it too.
+    """
     try:
         spec = importlib.util.find_spec(name)
     except (ImportError, ValueError):
         spec = None
-    if spec and spec.origin and os.path.realpath(spec.origin) == path:
-        return importlib.import_module(name)
-    name = f"gofsdp_reward_{abs(hash(path))}"
-    if name not in sys.modules:
-        spec = importlib.util.spec_from_file_location(name, path)
-        assert spec and spec.loader
-        sys.modules[name] = importlib.util.module_from_spec(spec)
-        spec.loader.exec_module(sys.modules[name])
-    return sys.modules[name]
+    if ambiguous or not (spec and spec.origin and os.path.realpath(spec.origin) == path):
+        name, directory = f"gofsdp_reward_{abs(hash(path))}", sys.argv[1]
+        if directory not in sys.path:
+            os.mkdir(directory, 0o700)
+            sys.path.append(directory)
+        with open(os.path.join(directory, name + ".py"), "w") as alias:
+            alias.write(ALIAS.format(path))
+        importlib.invalidate_caches()
+    return importlib.import_module(name)
+
+
+def describe_hidden_packages(directories: list[str]) -> str:
+    """Names the modules in directories that were imported in place of installed packages."""
+    installed = [entry for entry in sys.path if os.path.basename(entry) in ("site-packages", "dist-packages")]
+    hiding = []
+    for directory in dict.fromkeys(directories):
+        for name, module in list(sys.modules.items()):
+            file = os.path.join(directory, name + ".py")
+            if "." not in name and os.path.isfile(file) and getattr(module, "__file__", None) == file:
+                spec = importlib.machinery.PathFinder.find_spec(name, installed)
+                if spec and spec.origin and spec.origin != file:
+                    hiding.append(f"{file} hides the installed package {name}; rename the file if you need that package")
+    return "; ".join(hiding)
 
 
 def to_number(value: Any) -> float | None:
@@ -82,17 +107,29 @@ class Worker:
         self.used_loggers = False
         self.index: int | None = None  # of the completion being handled, for errors
 
-    def load(self, request: dict[str, Any]) -> None:
+    def resolve(self, paths: list[str] | None) -> list[str]:
+        return [os.path.realpath(os.path.join(self.directory, path)) for path in paths or []]
+
+    def load(self, request: dict[str, Any]) -> dict[str, Any]:
         file, _, name = request["function"].rpartition(":")
-        path, *directories = (os.path.realpath(os.path.join(self.directory, p)) for p in [file, *request["path"]])
-        extend_import_path(directories)
-        function = functools.reduce(getattr, name.split("."), import_file(path, request["module"]))
+        path, *first = self.resolve([file, *(request["path"] or [])])
+        extend_import_path(first, self.resolve(request["last_path"]))
+        try:
+            module = import_file(path, request["module"], request["ambiguous"])
+        except (ImportError, AttributeError) as error:
+            if hidden := describe_hidden_packages(first):
+                raise RewardError("{}; {}", describe_exception(error, request), hidden) from error
+            raise
+        function = functools.reduce(getattr, name.split("."), module)
         is_model = "torch" in sys.modules and isinstance(function, sys.modules["torch"].nn.Module)
         if is_model or isinstance(function, str):
             raise RewardError("{} is not a function, and reward models are not supported", name)
         if inspect.isclass(function) or not callable(function):
             raise RewardError("{} is {}; name a function or a callable instance", name, reprlib.repr(function))
         self.functions[request["function"]] = function
+        names = [*inspect.signature(function).parameters, *inspect.signature(function, follow_wrapped=False).parameters]
+        hidden = describe_hidden_packages(first)
+        return {"parameters": names, "warning": hidden and f"may import the wrong module: {hidden}"}
 
     def invoke(self, function: Any, arguments: dict[str, Any]) -> Any:
         """Calls a function with the keyword arguments that it accepts, and awaits its result."""
@@ -148,11 +185,11 @@ class Worker:
             raise RewardError("it returned a list of length {} for {} completions", len(values), len(batch))
         return values
 
-    def score_verl(self, function: Any, text: str, row: dict[str, Any]) -> Any:
+    def score_verl(self, function: Any, text: str, ground_truth: str, row: dict[str, Any]) -> Any:
         arguments = {
             "data_source": row.get("data_source"),
             "solution_str": text,
-            "ground_truth": (row.get("reward_model") or row).get("ground_truth", row.get("answer")),
+            "ground_truth": json.loads(ground_truth),
             "extra_info": row.get("extra_info") or {},
         }
         result = self.invoke(function, arguments)
@@ -161,13 +198,12 @@ class Worker:
     def score(self, request: dict[str, Any]) -> dict[str, Any]:
         function, batch, warned = self.functions[request["function"]], request["batch"], self.used_loggers
         rows = [json.loads(c["row"] or "{}") for c in batch]
-        names = {*inspect.signature(function).parameters, *inspect.signature(function, follow_wrapped=False).parameters}
-        is_verl = "solution_str" in names and "completions" not in names
-        results = [] if is_verl else self.score_trl(function, request, rows)
+        truths = request["ground_truths"]  # only for verl's signature
+        results = [] if truths else self.score_trl(function, request, rows)
         response: dict[str, Any] = {"values": []}
         for i, row in enumerate(rows):
             self.index = i
-            value = self.score_verl(function, batch[i]["text"], row) if is_verl else results[i]
+            value = self.score_verl(function, batch[i]["text"], truths[i], row) if truths else results[i]
             response["values"].append(to_number(value))
         if self.used_loggers and not warned:
             response["warning"] = "calls log_metric or log_extra, whose values are not recorded; use a reward of weight 0"
@@ -177,10 +213,7 @@ class Worker:
         self.index = None
         try:
             seed_generators(request)
-            if not request["module"]:
-                return self.score(request)
-            self.load(request)
-            return {}
+            return self.load(request) if request["module"] else self.score(request)
         except RewardError as error:
             signature, message = error.args[0], str.format(*error.args)
         except BaseException as error:  # including SystemExit
