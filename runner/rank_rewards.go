@@ -17,7 +17,7 @@ import (
 
 // describeRewards returns the record of rewards whose files have that digest. It is empty without GRPO.
 func describeRewards(s train.Settings, digest string) record.GRPO {
-	if !s.IsGRPO() {
+	if !s.UsesRewards() {
 		return record.GRPO{}
 	}
 	g := s.GRPO
@@ -53,7 +53,7 @@ func (r *preparedRank) restoreRewards(m *trainstate.Manifest, _ tensorReader, to
 // evaluateNewRewards replaces the initial evaluation that restoreRewards dropped.
 func (r *preparedRank) evaluateNewRewards(ctx context.Context, _ float64) error {
 	step := r.spec.Resume.Step
-	if !r.cfg.Train.IsGRPO() || step == 0 || r.rec.GRPO.Before != nil || !r.hasHeldOut() {
+	if !r.cfg.Train.UsesRewards() || step == 0 || r.rec.GRPO.Before != nil || !r.hasHeldOut() {
 		return nil
 	}
 	e, err := r.run.Evaluate(ctx, 0)

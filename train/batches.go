@@ -33,7 +33,7 @@ func newBatchOf(set *data.Dataset, p *fsdp.Plan) (batch, error) {
 
 // planForData plans the run again if its chats have turned out to be trees, or for the length of its prompts.
 func (r *Run) planForData(place Place) (err error) {
-	if r.Work.Train.IsGRPO() {
+	if r.Work.Train.Generates() {
 		r.Work.Train.GRPO.LongestPrompt = r.Data.Prompts.Longest
 	} else if r.Plan.SharePrefixes || !r.Data.Train.SharesPrefixes() {
 		return nil
@@ -97,53 +97,50 @@ func (s Settings) StepsOver(set *data.Dataset) int {
 	return max(s.Epochs*set.Packs()/s.Batch, 1)
 }
 
-// Steps returns the number of steps of the run.
-func (r *Run) Steps() int {
-	if r.Work.Train.IsGRPO() {
-		return r.Work.Train.StepsOverPrompts(len(r.Data.Prompts.Train))
+// datasetSize is the size of a run over a stored dataset.
+func datasetSize(s Settings, d *data.Data) runSize {
+	return runSize{
+		steps: s.StepsOver(d.Train), epochsPerStep: float64(s.Batch) / float64(d.Train.Packs()), heldOut: d.HeldOut.Packs(),
+		batch: fmt.Sprint(s.Batch, " sequences"), shape: fmt.Sprintf("%d × %d tokens", s.Batch, d.Train.Length()),
 	}
-	return r.Work.Train.StepsOver(r.Data.Train)
 }
+
+func (r *Run) size() runSize { return r.Work.Train.objective().size(r.Work.Train, r.Data) }
+
+// Steps returns the number of steps of the run.
+func (r *Run) Steps() int { return r.size().steps }
 
 // EpochsPerStep returns the share of the training data that one step reads.
-func (r *Run) EpochsPerStep() float64 {
-	if r.Work.Train.IsGRPO() {
-		return float64(r.Work.Train.GRPO.PromptsPerStep) / float64(len(r.Data.Prompts.Train))
+func (r *Run) EpochsPerStep() float64 { return r.size().epochsPerStep }
+
+// minFineTuneSteps is the length under which a fine-tune is likely a mistake. Half of it
+// is enough if a step has at most smallStep examples, because the dataset is then small.
+const minFineTuneSteps, smallStep = 20, 64
+
+// adviseEpochs returns the advice of an objective on a stored dataset, which tends to overfit beyond maxEpochs.
+func adviseEpochs(maxEpochs int) func(Work, *data.Data, *fsdp.Plan, bool, func(string, ...any)) {
+	return func(w Work, d *data.Data, p *fsdp.Plan, pretrained bool, log func(string, ...any)) {
+		set := d.Train
+		if set.SharesPrefixes() && w.Data.SharePrefixes {
+			log("data: shared prefixes save %.1f%% of the tokens; a step has about %.0f examples",
+				100*float64(set.SavedTokens())/float64(set.Tokens()), float64(w.Train.Batch)*float64(set.Documents())/float64(set.Packs()))
+		} else if w.Data.SharePrefixes {
+			log("data: data.share_prefixes has no effect on plain text")
+		}
+		if pretrained {
+			w.Train.warnOfFewSteps(set, p.Mesh.Size(), maxEpochs, log)
+		}
 	}
-	return float64(r.Work.Train.Batch) / float64(r.Data.Train.Packs())
 }
 
-const (
-	// minFineTuneSteps is the length under which a fine-tune is likely a mistake. Half of it
-	// is enough if a step has at most smallStep examples, because the dataset is then small.
-	minFineTuneSteps, smallStep = 20, 64
-	// More epochs than these tend to overfit, so they are never advised.
-	maxAdvisedEpochs, maxAdvisedDPOEpochs = 3, 2
-)
-
-// reportSteps logs what sharing saves, and warns of epochs that leave few steps.
-func (r *Run) reportSteps(log func(string, ...any)) {
-	set, s := r.Data.Train, r.Work.Train
-	if s.IsGRPO() {
-		r.reportPromptSteps(log)
-		return
-	}
-	if set.SharesPrefixes() && r.Work.Data.SharePrefixes {
-		log("data: shared prefixes save %.1f%% of the tokens; a step has about %.0f examples",
-			100*float64(set.SavedTokens())/float64(set.Tokens()), float64(s.Batch)*float64(set.Documents())/float64(set.Packs()))
-	} else if r.Work.Data.SharePrefixes {
-		log("data: data.share_prefixes has no effect on plain text")
-	}
+// warnOfFewSteps warns of epochs that leave a fine-tune few steps.
+func (s Settings) warnOfFewSteps(set *data.Dataset, ranks, maxEpochs int, log func(string, ...any)) {
 	steps, enough := s.StepsOver(set), minFineTuneSteps
 	if set.HasExamples() && s.Batch*set.Documents() <= smallStep*set.Packs() {
 		enough /= 2
 	}
-	if r.weights == nil || s.Steps > 0 || steps >= enough {
+	if s.Steps > 0 || steps >= enough {
 		return
-	}
-	maxEpochs := maxAdvisedEpochs
-	if s.isDPO() {
-		maxEpochs = maxAdvisedDPOEpochs
 	}
 	fix := "add data, since many epochs would overfit"
 	if epochs := (enough*s.Batch + set.Packs() - 1) / set.Packs(); epochs <= maxEpochs {
@@ -151,11 +148,11 @@ func (r *Run) reportSteps(log func(string, ...any)) {
 	}
 	if examples := s.Batch * set.Documents() / set.Packs(); s.ExamplesPerStep > 1 && 4*examples <= 5*s.ExamplesPerStep {
 		fix = "lower train.examples_per_step, or " + fix
-	} else if s.ExamplesPerStep > 0 && s.Batch > 1 && s.Batch == r.Plan.Mesh.Size() {
+	} else if s.ExamplesPerStep > 0 && s.Batch > 1 && s.Batch == ranks {
 		fix = "use fewer ranks, or " + fix
-	} else if s.ExamplesPerStep > 0 && s.MicroBatch > 1 && s.Batch == s.MicroBatch*r.Plan.Mesh.Size() {
+	} else if s.ExamplesPerStep > 0 && s.MicroBatch > 1 && s.Batch == s.MicroBatch*ranks {
 		fix = "lower train.micro_batch, or " + fix
-	} else if s.Batch > r.Plan.Mesh.Size() {
+	} else if s.Batch > ranks {
 		fix = "lower train.batch, or " + fix
 	} else if set.HasExamples() && 2*slices.Max(slices.Collect(set.Lengths())) <= int64(set.Length()) {
 		fix = "lower data.sequence_length, or " + fix

@@ -2,7 +2,6 @@ package train
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/data"
@@ -27,7 +26,7 @@ type stepSize struct{ microBatches, terms int }
 
 // datasetSource is the batchSource of a stored dataset. It allocates only where an epoch begins.
 type datasetSource struct {
-	objective
+	packLoss
 	job          *Job
 	sampler      *data.Sampler
 	buffer       batch
@@ -39,23 +38,20 @@ type datasetSource struct {
 	targets, examples int            // in packs
 }
 
-func newDatasetSource(j *Job) (d *datasetSource, err error) {
-	if j.run == nil && j.Train.HasPairs() {
-		return nil, errors.New("train.objective: preference pairs need dpo and its reference log-probabilities; use Run.Train")
-	}
+func newDatasetSource(j *Job, loss packLoss) (d *datasetSource, err error) {
 	p, ranks := j.Engine.Plan, j.Engine.Plan.Mesh.Size()
 	sequences := j.Settings.paddedBatch(p.Seqs * ranks)
 	if sequences%(p.Seqs*ranks) != 0 {
 		return nil, fmt.Errorf("train.batch: %d sequences cannot be split into micro-batches of %d for %s", j.Settings.Batch, p.Seqs, Number(ranks, "rank"))
 	}
 	d = &datasetSource{
-		objective: newObjective(j.run, j.Train), job: j, microBatches: sequences / p.Seqs / ranks,
+		packLoss: loss, job: j, microBatches: sequences / p.Seqs / ranks,
 		tokenFLOPs: p.ModelFLOPs(1, 0), targetFLOPs: p.ModelFLOPs(0, 1),
 	}
 	if d.sampler, err = data.NewSampler(j.Train, j.Settings.Batch); err != nil {
 		return nil, err
 	}
-	if w, ok := d.objective.(interface {
+	if w, ok := loss.(interface {
 		weigh(losses, weights []float32)
 	}); ok {
 		j.Engine.SetRowWeights(w.weigh)

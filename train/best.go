@@ -1,6 +1,7 @@
 package train
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -11,12 +12,12 @@ import (
 )
 
 // bestStep tracks the evaluated step with the lowest loss. All steps are compared on the
-// sequences of a periodic evaluation, and all ranks hold the same values. With GRPO a span is a
-// prompt, and its loss is the negated reward.
+// observations of a periodic evaluation, and all ranks hold the same values. A score that should
+// rise, such as a reward, is negated.
 type bestStep struct {
 	Sequences string    `json:"sequences"` // identifies them
 	Step      int       `json:"step"`      // 0 until a step was evaluated
-	Losses    []float64 `json:"losses"`    // at Step, summed by span
+	Losses    []float64 `json:"losses"`    // at Step, summed by observation
 	Saved     bool      `json:"saved"`     // the engine's snapshot holds the weights of Step
 	Evaluated int       `json:"evaluated"` // the last step that was compared
 	Stale     int       `json:"stale"`     // evaluations since Step
@@ -24,8 +25,7 @@ type bestStep struct {
 
 	HasInitial bool `json:"has_initial,omitempty"` // Initial is valid even if it is 0, as a reward can be
 
-	spans         [][]lossSpan // by sequence
-	terms, latest []float64    // by span: the loss's terms, and its sum at Evaluated
+	terms, latest []float64 // by observation: the loss's terms, and its sum at Evaluated
 }
 
 func (s Settings) checkBest() (errs []error) {
@@ -39,25 +39,22 @@ func (s Settings) checkBest() (errs []error) {
 	return errs
 }
 
-// startBest begins to track the best step, or continues from a checkpoint with the same held-out data.
-func (r *Run) startBest() {
-	spans, terms := r.heldOutSpans()
-	if r.Work.Train.IsGRPO() {
-		terms = slices.Repeat([]float64{1}, len(r.heldOutPrompts(r.Work.Train.EvalPacks)))
-	}
-	r.best = bestStep{Sequences: fmt.Sprintf("%d of %s", len(terms), r.Data.Fingerprint)}
+// newBestStep begins to track the best step, or continues from a checkpoint with the same held-out data.
+// terms is from trainer.observations, and snapshot says whether the engine can keep a step's weights.
+func newBestStep(terms []float64, fingerprint string, from *Resume, snapshot bool) bestStep {
+	b := bestStep{Sequences: fmt.Sprintf("%d of %s", len(terms), fingerprint)}
 	var saved bestStep
-	if r.Resume != nil && json.Unmarshal(r.Resume.Best, &saved) == nil && saved.Sequences == r.best.Sequences && (saved.Saved || !r.Plan.Snapshot) {
-		r.best, r.best.Saved = saved, saved.Saved && r.Plan.Snapshot
+	if from != nil && json.Unmarshal(from.Best, &saved) == nil && saved.Sequences == b.Sequences && (saved.Saved || !snapshot) {
+		b, b.Saved = saved, saved.Saved && snapshot
 	}
-	r.best.spans, r.best.terms = spans, terms
+	b.terms = terms
+	return b
 }
 
 // observe compares a step's losses with the best ones. They are NaN if no prompt got a reward,
 // which is worse than any reward. It is collective.
-func (r *Run) observe(step int, losses []float64) error {
-	b := &r.best
-	if err := r.Engine.Sum(losses); err != nil { // exact, since one rank has each sequence
+func (b *bestStep) observe(e *fsdp.Engine, step int, losses []float64) error {
+	if err := e.Sum(losses); err != nil { // exact, since one rank has each sequence
 		return err
 	}
 	again := step == b.Evaluated
@@ -69,9 +66,9 @@ func (r *Run) observe(step int, losses []float64) error {
 	case b.Step > 0 && !(total(losses) < total(b.Losses)):
 		b.Stale++
 	default:
-		b.Step, b.Losses, b.Stale, b.Saved = step, losses, 0, r.Plan.Snapshot
+		b.Step, b.Losses, b.Stale, b.Saved = step, losses, 0, e.Plan.Snapshot
 		if b.Saved {
-			return r.Engine.SaveSnapshot()
+			return e.SaveSnapshot()
 		}
 	}
 	return nil
@@ -102,10 +99,8 @@ func (b *bestStep) chosen() int {
 	return b.Evaluated
 }
 
-// outOfPatience reports whether train.patience ends the run.
-func (r *Run) outOfPatience() bool {
-	return r.Work.Train.Patience > 0 && r.best.Stale >= r.Work.Train.Patience
-}
+// outOfPatience reports whether that value of train.patience ends the run.
+func (b *bestStep) outOfPatience(patience int) bool { return patience > 0 && b.Stale >= patience }
 
 // Best returns what a checkpoint keeps of the best step besides its weights; see Resume.Best.
 func (r *Run) Best() []byte {
@@ -124,10 +119,12 @@ func (r *Run) RestoreBest(ctx context.Context, sum Summary, log func(string, ...
 	if sum.Best == 0 {
 		return sum, nil
 	}
-	measure, better, best, worsened, unit := "loss", "lower", "lowest", "rose", Number(len(b.spans), "held-out sequence")
+	score, compared := r.Work.Train.objective().score, r.size().heldOut
+	measure, unit := score.name, Number(min(cmp.Or(r.Work.Train.EvalPacks, compared), compared), score.unit)
+	better, best, worsened := "lower", "lowest", "rose"
 	mean := func(sum float64) float64 { return sum / total(b.terms) }
-	if r.Work.Train.IsGRPO() {
-		measure, better, best, worsened, unit = "reward", "higher", "highest", "fell", Number(len(b.terms), "held-out prompt")
+	if score.higherIsBetter {
+		better, best, worsened = "higher", "highest", "fell"
 		mean = func(sum float64) float64 { return (0 - sum) / total(b.terms) } // not -0
 	}
 	if sum.StoppedEarly {
@@ -165,7 +162,7 @@ func (r *Run) restoreSnapshot(ctx context.Context, sum Summary, log func(string,
 	b := &r.best
 	err := r.Engine.RestoreSnapshot()
 	if err == nil {
-		sum.Restored, sum.Evaluated, r.grpo.step = b.Step, b.Step, b.Step
+		sum.Restored, sum.Evaluated, r.step = b.Step, b.Step, b.Step
 		sum.HeldOut, err = r.Evaluate(ctx, 0)
 	}
 	if sum.Interrupted = isCanceled(err); sum.Interrupted {

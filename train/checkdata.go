@@ -5,7 +5,6 @@ import (
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/data"
-	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -15,18 +14,17 @@ func (w Work) CheckData(ctx context.Context, src model.Source, d *data.Data, log
 	if err := checkVocabulary(d.Tokenizer, d.MaxID, src.Config.Vocab); err != nil {
 		return fmt.Errorf("data.tokenizer: %w", err)
 	}
-	r := &Run{Work: w, Model: src, Data: d, Plan: &fsdp.Plan{Options: fsdp.Options{Model: src.Config, SeqLen: w.Data.SequenceLength}}}
-	if err := r.checkAnswers(); err != nil || len(w.Train.Task.Path) == 0 {
+	if err := newGrader(w.Train, d).checkAnswers(); err != nil || len(w.Train.Task.Path) == 0 {
 		return err
 	}
-	r.findThinking()
-	return r.loadTask(ctx, orDiscard(log))
+	_, err := w.loadTask(ctx, d, src.Config.Vocab, findThinking(w.Data, d).trained(), orDiscard(log))
+	return err
 }
 
 // TryRewards returns the error that Run.OpenRewards would find with the prompts of d. It runs the code
 // that the settings name.
 func (w Work) TryRewards(ctx context.Context, d *data.Data) error {
-	r := &Run{Work: w, Data: d, Plan: new(fsdp.Plan)}
-	defer func() { r.grpo.rewards.Close() }()
-	return r.OpenRewards(ctx, nil)
+	g := newGrader(w.Train, d)
+	defer g.close()
+	return g.open(ctx, 0, nil)
 }

@@ -1,12 +1,10 @@
 package train
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"math"
 	"slices"
-	"time"
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
@@ -26,44 +24,47 @@ const (
 	preferenceRows = "preference" // of data.rows
 )
 
-func (s Settings) isDPO() bool { return s.Objective == objectiveDPO }
+// dpoObjective is Direct Preference Optimization.
+var dpoObjective = objective{
+	name:  objectiveDPO,
+	pairs: true,
+	score: heldOutLoss,
+	check: Settings.checkDPO,
+	rows: func(_ Settings, d data.Settings) data.Settings {
+		if d.Rows == "" || d.Rows == data.FormatAuto {
+			d.Rows = preferenceRows
+		}
+		return d
+	},
+	plan:    func(_ Settings, o *fsdp.Options, _ int) { o.SharePrefixes, o.RowWeights = true, true },
+	size:    datasetSize,
+	advise:  adviseEpochs(2),
+	columns: dpoColumns,
+	start: func(r *Run) trainer {
+		return newDatasetTrainer(r.Work.Train, r.Engine, r.Data.HeldOut, func(set *data.Dataset) packLoss {
+			return &dpoLoss{DPO: r.Work.Train.DPO, set: set, reference: r.reference.of(set)}
+		})
+	},
+}
 
-func (s Settings) checkDPO() (errs []error) {
-	unused := "has no effect, because train.objective is sft; set that to dpo, or remove the key"
+func (s Settings) checkDPO(selected bool) (errs []error) {
+	unused := "has no effect, because train.objective is " + s.objective().name + "; set that to dpo, or remove the key"
 	if s.IsGRPO() {
 		unused = "does not apply to train.objective: grpo, which has no KL term and no supervised term; remove the key"
 	}
-	if s.isDPO() && !(s.DPO.Beta > 0) {
+	if selected && !(s.DPO.Beta > 0) {
 		errs = append(errs, fmt.Errorf("train.dpo.beta: %g would leave nothing to learn; use a positive value, such as %g", s.DPO.Beta, defaultBeta))
 	}
-	if !s.isDPO() && s.DPO.Beta != 0 && s.DPO.Beta != defaultBeta {
+	if !selected && s.DPO.Beta != 0 && s.DPO.Beta != defaultBeta {
 		errs = append(errs, errors.New("train.dpo.beta: "+unused))
 	}
-	if !s.isDPO() && s.DPO.SFTWeight != 0 {
+	if !selected && s.DPO.SFTWeight != 0 {
 		errs = append(errs, errors.New("train.dpo.sft_weight: "+unused))
 	}
+	if selected && s.ExamplesPerStep > 0 {
+		errs = append(errs, errors.New("train.examples_per_step: does not apply to train.objective: dpo; remove it, and set train.batch and train.lr"))
+	}
 	return errs
-}
-
-// DataSettings returns d with the row layout that the objective needs. Each error begins with its key.
-func (s Settings) DataSettings(d data.Settings) (data.Settings, error) {
-	d = s.withRowLayout(d)
-	for i, source := range d.Sources {
-		if !s.isDPO() && source.Template.Chosen != "" {
-			return d, fmt.Errorf("data.sources.%d.template.chosen: preference pairs need train.objective: dpo", i)
-		} else if !s.isDPO() && source.Rows == preferenceRows {
-			return d, fmt.Errorf("data.sources.%d.rows: preference pairs need train.objective: dpo", i)
-		}
-	}
-	switch {
-	case !s.isDPO() && d.Template.Chosen != "":
-		return d, errors.New("data.template.chosen: preference pairs need train.objective: dpo")
-	case !s.isDPO() && d.Rows == preferenceRows:
-		return d, errors.New("data.rows: preference pairs need train.objective: dpo")
-	case s.isDPO() && d.Rows != preferenceRows:
-		return d, fmt.Errorf("data.rows: %s rows are not preference pairs; remove the key, or set train.objective to sft", d.Rows)
-	}
-	return d, nil
 }
 
 // Rewards are means over preference pairs. An answer's reward is beta times its log-probability
@@ -99,7 +100,7 @@ func (r Rewards) progress() string {
 	return fmt.Sprintf("  rewards/margins %.3f  rewards/accuracies %.3f", r.margin(), r.Accuracy)
 }
 
-// dpoLoss is the objective dpo: Direct Preference Optimization (Rafailov et al., arXiv 2305.18290),
+// dpoLoss is the loss of Direct Preference Optimization (Rafailov et al., arXiv 2305.18290),
 // plus an optional supervised loss on the chosen answers. Its terms are pairs.
 type dpoLoss struct {
 	DPO
@@ -123,23 +124,12 @@ const (
 	numSums
 )
 
-func (*dpoLoss) columns() []string {
+func dpoColumns(Settings) []string {
 	all := slices.Concat(columns, rewardColumns[:])
 	for _, name := range rewardColumns {
 		all = append(all, "eval_"+name)
 	}
 	return all
-}
-
-func (*dpoLoss) plan(o *fsdp.Options) { o.SharePrefixes, o.RowWeights = true, true }
-
-// bind needs the result of ComputeReference.
-func (*dpoLoss) bind(r *Run, set *data.Dataset) objective {
-	l := &dpoLoss{DPO: r.Work.Train.DPO, set: set, reference: r.reference}
-	if set != r.Data.Train {
-		l.reference = r.reference[2*r.Data.Train.Documents():]
-	}
-	return l
 }
 
 func (*dpoLoss) terms(_, pairs int) int { return pairs }
@@ -228,74 +218,4 @@ func (l *dpoLoss) evaluation(sum float64, pairs, packs int) Evaluation {
 		ev.Rewards = l.rewards()
 	}
 	return ev
-}
-
-// Reference returns the log-probabilities of the answers under the initial weights, which a
-// checkpoint must keep: the chosen and the rejected answer's, for the training and then the
-// held-out pairs. It is nil unless ComputeReference has run for DPO.
-func (r *Run) Reference() []float32 { return r.reference }
-
-// referenceInterval is the time between two progress lines of the reference pass.
-const referenceInterval = 10 * time.Second
-
-// ComputeReference runs the initial weights over all preference pairs, if the objective is DPO.
-// In a resumed run, Start has loaded the result instead, except with Resume.NewPairs. It is
-// collective; Train calls it unless the caller has. log receives the progress and may be nil.
-func (r *Run) ComputeReference(ctx context.Context, log func(string, ...any)) error {
-	if !r.Work.Train.isDPO() || r.reference != nil {
-		return nil
-	}
-	train, heldOut := r.Data.Train, r.Data.HeldOut
-	pairs := train.Documents() + heldOut.Documents()
-	log = orDiscard(log)
-	log("reference: computing the log-probabilities of %s with the initial weights", Number(pairs, "pair"))
-	if used := r.Work.Train.StepsOver(train) * r.Work.Train.Batch; used < train.Packs()/2 {
-		log("reference: train.steps uses only %d of the %d training sequences; data.max_bytes limits the pairs, and so shortens this pass", used, train.Packs())
-	}
-	began, logged := time.Now(), time.Now()
-	// Two sums for each pair, and then its count: the copies of a repeated pair have one index.
-	sums, done, all := make([]float64, 3*pairs), 0, train.Packs()+heldOut.Packs()
-	counts := sums[2*pairs:]
-	for i, set := range []*data.Dataset{train, heldOut} {
-		l, first := &dpoLoss{set: set}, i*train.Documents()
-		err := forward(ctx, r.Engine, set, firstPacks(set, 0), l, func(_ []data.PackRef, packs int) {
-			for _, p := range l.pairs {
-				for side, logProb := range pairLogProbs(p, r.Engine.Losses()) {
-					sums[2*(first+p.Index)+side] += float64(logProb)
-				}
-				counts[first+p.Index]++
-			}
-			if done += packs; time.Since(logged) >= referenceInterval && done < all {
-				logged = time.Now()
-				log("reference: %d%%  left %s", 100*done/all, short(time.Since(began).Seconds()*float64(all-done)/float64(done)))
-			}
-		})
-		if err != nil {
-			return err
-		}
-	}
-	if err := r.Engine.Sum(sums); err != nil { // exact, since one rank has each copy of a pair
-		return err
-	}
-	r.reference = make([]float32, 2*pairs)
-	for i := range r.reference {
-		r.reference[i] = float32(sums[i] / max(counts[i/2], 1))
-	}
-	log("reference: took %s", short(time.Since(began).Seconds()))
-	if r.Resume != nil {
-		return r.replaceInitialWeights()
-	}
-	return nil
-}
-
-// restoreReference loads the reference of a resumed DPO run, whose weights are no longer the initial ones.
-func (r *Run) restoreReference() error {
-	if !r.Work.Train.isDPO() || r.Resume.NewPairs {
-		return nil
-	}
-	if r.Resume.ReadReference == nil {
-		return errors.New("train.objective: dpo cannot resume without its reference log-probabilities; set Resume.ReadReference")
-	}
-	r.reference = make([]float32, 2*(r.Data.Train.Documents()+r.Data.HeldOut.Documents()))
-	return r.Resume.ReadReference(r.reference)
 }

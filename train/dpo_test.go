@@ -123,7 +123,7 @@ func TestDPOIgnoresRanksMicroBatchesAndSharing(t *testing.T) {
 func TestDPOStepDoesNotAllocate(t *testing.T) {
 	r := openOn(t, pairWork(t), cpuDevice(t))
 	noError(t, r.ComputeReference(t.Context(), nil))
-	l, err := newLoop(&Job{Settings: r.Work.Train, Engine: r.Engine, Train: r.Data.Train, run: r}, 1)
+	l, err := newLoop(&Job{Settings: r.Work.Train, Engine: r.Engine, Train: r.Data.Train, HeldOut: r.Data.HeldOut, run: r})
 	noError(t, err)
 	runtime.GC()
 	if n := testing.AllocsPerRun(20, func() {

@@ -44,18 +44,15 @@ func Evaluate(ctx context.Context, e *fsdp.Engine, set *data.Dataset, packs int)
 
 // Evaluate is the function Evaluate for the held-out data and the run's objective.
 func (r *Run) Evaluate(ctx context.Context, packs int) (Evaluation, error) {
-	if r.Work.Train.IsGRPO() {
-		return r.evaluateRewards(ctx, r.grpo.step, packs, nil)
-	}
 	if err := r.ComputeReference(ctx, nil); err != nil {
 		return Evaluation{}, err
 	}
-	return evaluate(ctx, r.Engine, r.Data.HeldOut, packs, newObjective(r, r.Data.HeldOut), nil)
+	return r.trainer.evaluate(ctx, r.step, packs, nil)
 }
 
-// evaluate is Evaluate for an objective that is bound to set. visit, unless it is nil, receives
+// evaluate is Evaluate for any loss on set. visit, unless it is nil, receives
 // each of this rank's micro-batches with its rows' losses.
-func evaluate(ctx context.Context, e *fsdp.Engine, set *data.Dataset, n int, loss objective, visit func([]data.PackRef, []float32)) (Evaluation, error) {
+func evaluate(ctx context.Context, e *fsdp.Engine, set *data.Dataset, n int, loss packLoss, visit func([]data.PackRef, []float32)) (Evaluation, error) {
 	packs := firstPacks(set, n)
 	terms := loss.terms(countTargets(set, packs))
 	loss.begin(packs, terms)
@@ -99,7 +96,7 @@ func bitsPerByte(nats float64, set *data.Dataset, packs int) float64 {
 
 // forward runs the forward pass on this rank's share of packs. After each micro-batch it calls
 // visit with this rank's packs and the number of packs that all ranks ran.
-func forward(ctx context.Context, e *fsdp.Engine, set *data.Dataset, packs []data.PackRef, loss objective, visit func(own []data.PackRef, packs int)) error {
+func forward(ctx context.Context, e *fsdp.Engine, set *data.Dataset, packs []data.PackRef, loss packLoss, visit func(own []data.PackRef, packs int)) error {
 	b, err := newBatchOf(set, e.Plan)
 	if err != nil {
 		return err

@@ -24,7 +24,7 @@ func TestGRPOBestStepAndSamplesFollowReward(t *testing.T) {
 	s.Steps, s.EvalEvery, s.EvalPacks, s.Patience, s.ExportBest, s.Sample.HeldOut = 100, 15, 5, 2, true, 3
 	var log strings.Builder
 	r := openOn(t, w, cpuDevice(t))
-	r.grpo.afterSampling = func(step int, _ []decode.Request, replies []decode.Reply) {
+	grpoOf(r).afterSampling = func(step int, _ []decode.Request, replies []decode.Reply) {
 		for i := range replies {
 			replies[i] = decode.Reply{IDs: r.Data.Tokenizer.Encode(nil, []string{"AAA", "ooo"}[i%2]), Finish: decode.Length}
 		}
@@ -103,7 +103,7 @@ func TestGRPOAnswerReward(t *testing.T) {
 	noError(t, os.WriteFile(w.Data.Validation[0], []byte(`{"prompt":[{"role":"user","content":"why"}]}`), 0o666))
 	r := openOn(t, w, cpuDevice(t))
 	stop, _ := r.Data.Tokenizer.EndOfText()
-	r.grpo.afterSampling = func(_ int, _ []decode.Request, replies []decode.Reply) {
+	grpoOf(r).afterSampling = func(_ int, _ []decode.Request, replies []decode.Reply) {
 		for i := range replies {
 			replies[i] = decode.Reply{IDs: append(r.Data.Tokenizer.Encode(nil, []string{"o", "x"}[i%2]), stop), Finish: decode.Stop}
 		}

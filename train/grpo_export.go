@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/gofsdp/gofsdp/checkpoint"
+	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/numformat/floats"
 	"github.com/gofsdp/gofsdp/safetensors"
@@ -14,16 +16,17 @@ import (
 // last use. It is collective. The result is zero for other objectives, without held-out prompts, and for
 // an adapter merged with an NF4 base, which the engine cannot hold.
 func (r *Run) EvaluateExport(ctx context.Context, sum Summary) (_ Evaluation, err error) {
-	s, spec := r.Work.Train, r.Plan.Adapter
-	switch {
-	case len(r.heldOutPrompts(0)) == 0 || spec != nil && spec.NF4 && s.LoRA.Merge:
+	switch s := r.Work.Train; {
+	case !s.objective().evaluatesExport || r.size().heldOut == 0 || s.LoRA.mergesNF4():
 		return Evaluation{}, nil
-	case s.Export != "bf16" || spec != nil && !s.LoRA.Merge: // nothing is rounded
+	case !s.EvaluatesExport(): // nothing is rounded
 		return sum.HeldOut, nil
-	case spec == nil:
-		err = r.roundWeights()
-	default:
-		err = r.mergeIntoEngine()
+	}
+	rounding := exportRounder{r.Layout(), r.exportsStochastically()}
+	if r.Plan.Adapter == nil {
+		err = rounding.roundWeights(r.Engine, r.tick)
+	} else {
+		err = r.mergeIntoEngine(rounding)
 	}
 	if err == nil {
 		err = r.barrier()
@@ -37,38 +40,49 @@ func (r *Run) EvaluateExport(ctx context.Context, sum Summary) (_ Evaluation, er
 	return r.Evaluate(ctx, 0)
 }
 
-// roundLikeExport replaces a parameter's values, from element first on, by those of a bf16 export.
-func (r *Run) roundLikeExport(param string, first int, values []float32) {
-	if r.Layout().KeepsF32(param) {
+// roundsExport reports whether the export has other values than the engine.
+func (s Settings) roundsExport() bool {
+	return s.Export == "bf16" && (s.LoRA.Rank == 0 || s.LoRA.Merge)
+}
+
+// exportRounder rounds weights as an export does.
+type exportRounder struct {
+	layout     checkpoint.Layout
+	stochastic bool
+}
+
+// round replaces a parameter's values, from element first on, by those of the export.
+func (x exportRounder) round(param string, first int, values []float32) {
+	if x.layout.KeepsF32(param) {
 		return
 	}
 	encoded := make([]byte, 2*len(values))
-	floats.EncodeWeights(encoded, values, safetensors.BF16, r.exportsStochastically(), param, first)
+	floats.EncodeWeights(encoded, values, safetensors.BF16, x.stochastic, param, first)
 	floats.Decode(values, encoded, safetensors.BF16)
 }
 
-// roundWeights applies roundLikeExport to this rank's master weights.
-func (r *Run) roundWeights() error {
+// roundWeights rounds this rank's master weights.
+func (x exportRounder) roundWeights(e *fsdp.Engine, tick func()) error {
 	buffer := make([]float32, pieceLen)
-	for _, p := range r.Plan.Trainable() {
-		begin, n := r.Engine.Owned(p.Name)
+	for _, p := range e.Plan.Trainable() {
+		begin, n := e.Owned(p.Name)
 		for first := begin; first < begin+n; first += pieceLen {
 			values := buffer[:min(pieceLen, begin+n-first)]
-			if err := r.Engine.ReadOwned(p.Name, first, values); err != nil {
+			if err := e.ReadOwned(p.Name, first, values); err != nil {
 				return err
 			}
-			r.roundLikeExport(p.Name, first, values)
-			if err := r.Engine.WriteOwned(p.Name, first, values); err != nil {
+			x.round(p.Name, first, values)
+			if err := e.WriteOwned(p.Name, first, values); err != nil {
 				return err
 			}
-			r.tick()
+			tick()
 		}
 	}
 	return nil
 }
 
 // mergeIntoEngine replaces the frozen weights by those of the merged export, and zeroes the adapter's update.
-func (r *Run) mergeIntoEngine() error {
+func (r *Run) mergeIntoEngine(x exportRounder) error {
 	tensors, err := r.gatherAdapter(true)
 	if err != nil {
 		return err
@@ -77,7 +91,7 @@ func (r *Run) mergeIntoEngine() error {
 		merged := adapter.Merge(base, r.Model.Config, r.Plan.Adapter, tensors)
 		return writeShards(r.Engine, r.Model.Config.Params(), func(param string, first int, dst []float32) {
 			merged(param, first, dst)
-			r.roundLikeExport(param, first, dst)
+			x.round(param, first, dst)
 		}, r.tick)
 	})
 	if err != nil {

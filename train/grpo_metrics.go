@@ -26,6 +26,15 @@ func (g GRPO) MetricNames() (steps, evaluations []string) {
 	return slices.Concat(names, []string{"frac_reward_zero_std", "entropy", logProbGapMetric, "num_tokens", "step_time", "generation_time", "reward_time"}), names
 }
 
+func grpoColumns(s Settings) []string {
+	steps, evals := s.GRPO.MetricNames()
+	all := slices.Concat(columns[:1], steps, columns[1:slices.Index(columns, "eval_loss")], []string{"eval_prompts"})
+	for _, name := range evals {
+		all = append(all, "eval_"+name)
+	}
+	return all
+}
+
 // metrics returns what steps and evaluations both report. names are those of the reward functions.
 func (s scores) metrics(names []string) record.Metrics {
 	m := record.Metrics{"completions/clipped_ratio": 1 - total(s.stopped)/float64(len(s.stopped))}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
@@ -42,19 +43,19 @@ type scores struct {
 // score calls the reward functions on this rank's replies, which are in the order of ownIndexes, and
 // returns the results of all ranks. step counts completed steps. It is collective, and all ranks
 // get a RewardError, decode.ErrNotFinite or a context error together.
-func (r *Run) score(ctx context.Context, step int, prompts []*data.Prompt, groupSize int, replies []decode.Reply) (scores, error) {
-	own, batch, notFinite := r.ownIndexes(len(prompts), groupSize), make([]reward.Completion, len(replies)), 0.0
+func (g *grader) score(ctx context.Context, e *fsdp.Engine, step int, prompts []*data.Prompt, groupSize int, replies []decode.Reply) (scores, error) {
+	own, batch, notFinite := ownIndexes(e.Plan, len(prompts), groupSize), make([]reward.Completion, len(replies)), 0.0
 	for k, reply := range replies {
-		if batch[k] = r.completion(prompts[own[k]/groupSize], reply); reply.Err() != nil {
+		if batch[k] = g.completion(prompts[own[k]/groupSize], reply); reply.Err() != nil {
 			notFinite++
 		}
 	}
-	if notFinite, err := r.Engine.Total(notFinite); err != nil || notFinite > 0 {
+	if notFinite, err := e.Total(notFinite); err != nil || notFinite > 0 {
 		return scores{}, cmp.Or(err, decode.ErrNotFinite)
 	}
 	var values [][]float64
-	err := r.awaitRewards(ctx, step, func(ctx context.Context) (err error) {
-		values, err = r.grpo.rewards.Score(ctx, step, batch)
+	err := awaitRewards(ctx, e, step, func(ctx context.Context) (err error) {
+		values, err = g.rewards.Score(ctx, step, batch)
 		return err
 	})
 	if err != nil {
@@ -72,7 +73,7 @@ func (r *Run) score(ctx context.Context, step int, prompts []*data.Prompt, group
 			s.byFunction[f][i] = values[f][k]
 		}
 	}
-	if err := r.Engine.Sum(table); err != nil { // exact, since one rank has each completion
+	if err := e.Sum(table); err != nil { // exact, since one rank has each completion
 		return scores{}, fmt.Errorf("exchanging rewards: %w", err)
 	}
 	row := make([]float64, len(values))
@@ -80,7 +81,7 @@ func (r *Run) score(ctx context.Context, step int, prompts []*data.Prompt, group
 		for f := range row {
 			row[f] = s.byFunction[f][i]
 		}
-		s.rewards = append(s.rewards, rollout.Reward(row, r.Work.Train.GRPO.RewardWeights))
+		s.rewards = append(s.rewards, rollout.Reward(row, g.settings.GRPO.RewardWeights))
 	}
 	return s, nil
 }
@@ -98,7 +99,7 @@ const (
 
 // awaitRewards runs call in the background until it has returned on all ranks, or failed on any. The
 // ranks exchange their states meanwhile, so a slow call causes no collective timeout, and a lost rank still does.
-func (r *Run) awaitRewards(ctx context.Context, step int, call func(context.Context) error) error {
+func awaitRewards(ctx context.Context, e *fsdp.Engine, step int, call func(context.Context) error) error {
 	var failure error
 	done := make(chan struct{})
 	calling, cancel := context.WithCancel(ctx)
@@ -107,8 +108,8 @@ func (r *Run) awaitRewards(ctx context.Context, step int, call func(context.Cont
 		defer close(done)
 		failure = call(calling)
 	}()
-	for rank := r.Plan.Rank; ; progress.Tick(ctx) {
-		states := make([]float64, r.Plan.Mesh.Size())
+	for rank := e.Plan.Rank; ; progress.Tick(ctx) {
+		states := make([]float64, e.Plan.Mesh.Size())
 		select {
 		case <-done:
 			if failure != nil {
@@ -120,7 +121,7 @@ func (r *Run) awaitRewards(ctx context.Context, step int, call func(context.Cont
 		if ctx.Err() != nil {
 			states[rank] = rewardsCanceled
 		}
-		if err := r.Engine.Sum(states); err != nil {
+		if err := e.Sum(states); err != nil {
 			return fmt.Errorf("waiting for rewards: %w", err)
 		}
 		switch slices.Max(states) {

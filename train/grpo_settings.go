@@ -39,22 +39,22 @@ const (
 	grpoPrefill = 8
 )
 
-// IsGRPO reports whether the objective is grpo.
+// IsGRPO reports whether the objective is grpo. To learn what an objective does, ask Generates or UsesRewards.
 func (s Settings) IsGRPO() bool { return s.Objective == objectiveGRPO }
 
 // isSet reports whether v is neither its key's default nor, as in settings built in Go, zero.
 func isSet[T comparable](v, byDefault T) bool { return v != byDefault && v != *new(T) }
 
-func (s Settings) checkGRPO() (errs []error) {
+func (s Settings) checkGRPO(selected bool) (errs []error) {
 	g := s.GRPO
 	reject := func(wrong bool, key, format string, args ...any) {
 		if wrong {
 			errs = append(errs, fmt.Errorf("train."+key+": "+format, args...))
 		}
 	}
-	if !s.IsGRPO() {
+	if !selected {
 		unused := func(key string, set bool) {
-			reject(set, "grpo."+key, "has no effect, because train.objective is %s; set that to grpo, or remove the key", cmp.Or(s.Objective, "sft"))
+			reject(set, "grpo."+key, "has no effect, because train.objective is %s; set that to grpo, or remove the key", s.objective().name)
 		}
 		unused("rewards", len(g.Rewards) > 0)
 		unused("reward_weights", len(g.RewardWeights) > 0)

@@ -39,9 +39,11 @@ func grpoWork(t *testing.T) Work {
 	return w
 }
 
+func grpoOf(r *Run) *grpoTrainer { return r.trainer.(*grpoTrainer) }
+
 // tieGroups makes the groups whose prompts match repeat their first completion.
 func tieGroups(r *Run, matches func(step int, prompt []int32) bool) {
-	r.grpo.afterSampling = func(step int, requests []decode.Request, replies []decode.Reply) {
+	grpoOf(r).afterSampling = func(step int, requests []decode.Request, replies []decode.Reply) {
 		for i, q := range requests {
 			if matches(step, q.Prompt) {
 				replies[i] = replies[i-i%r.Work.Train.GRPO.NumGenerations]
@@ -131,7 +133,7 @@ func TestGRPOSampledLogProbsEqualTrained(t *testing.T) {
 		var saw seen
 		r := openOn(t, w, cpuDevice(t))
 		offset := []float32{0, 0, 0.25} // by step; the last shows that the metric detects a gap
-		r.grpo.afterSampling = func(step int, _ []decode.Request, replies []decode.Reply) {
+		grpoOf(r).afterSampling = func(step int, _ []decode.Request, replies []decode.Reply) {
 			for _, reply := range replies {
 				for i := range reply.LogProbs {
 					reply.LogProbs[i] += offset[step]
@@ -173,7 +175,7 @@ func TestGRPOCompletionsHaveDistinctSeeds(t *testing.T) {
 	w, seeds := grpoWork(t), map[uint64]bool{}
 	for _, w.Train.Seed = range []int64{0, 1, 0} {
 		r := openOn(t, w, cpuDevice(t))
-		r.grpo.afterSampling = func(_ int, requests []decode.Request, _ []decode.Reply) {
+		grpoOf(r).afterSampling = func(_ int, requests []decode.Request, _ []decode.Reply) {
 			for _, q := range requests {
 				seeds[q.Seed] = true
 			}

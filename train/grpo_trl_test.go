@@ -35,7 +35,7 @@ func recordGRPO(t *testing.T, w Work, adapterDir, dir string) (got grpoResult) {
 	r, completions := openOn(t, w, cpuDevice(t)), make([][][]int32, s.Steps)
 	stop, _ := r.Data.Tokenizer.EndOfText()
 	got.Prompts = make([][][]int32, s.Steps)
-	r.grpo.afterSampling = func(step int, requests []decode.Request, replies []decode.Reply) {
+	grpoOf(r).afterSampling = func(step int, requests []decode.Request, replies []decode.Reply) {
 		for i := range replies {
 			// The toy model rarely stops. Replacing only a last token keeps the entropies valid.
 			switch reply, n := &replies[i], 1+i%s.GRPO.NumGenerations; {
@@ -56,8 +56,8 @@ func recordGRPO(t *testing.T, w Work, adapterDir, dir string) (got grpoResult) {
 		if step == 1 { // the first moment is (1-beta1)·gradient
 			got.Gradients = readStates(t, r, fsdp.FirstMoment, float32(1/(1-s.Optimizer.Beta1)))
 		}
-		got.Advantages = append(got.Advantages, slices.Clone(r.grpo.source.advantages))
-		for _, p := range r.grpo.source.prompts {
+		got.Advantages = append(got.Advantages, slices.Clone(grpoOf(r).advantages))
+		for _, p := range r.Data.Prompts.Step(step-1, s.GRPO.PromptsPerStep) {
 			rows = append(rows, json.RawMessage(p.Row))
 		}
 	}}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/training/samplelimit"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
@@ -36,23 +37,21 @@ func (s TaskSettings) loadHeldOut(ctx context.Context, rows data.Settings, d *da
 	return t, err
 }
 
-// loadHeldOutTask sets the run's task. An automatic one never stops the run.
-func (r *Run) loadHeldOutTask(ctx context.Context, log func(string, ...any)) error {
-	s := r.Work.Train.Task
-	t, err := s.loadHeldOut(ctx, r.Work.Data, r.Data, r.trainedThinking())
+// heldOutTask is loadHeldOut with a run's checks. An automatic task never stops the run, and is nil instead.
+func (s TaskSettings) heldOutTask(ctx context.Context, rows data.Settings, d *data.Data, vocab int, thinking chat.Thinking, log func(string, ...any)) (*task.Task, error) {
+	t, err := s.loadHeldOut(ctx, rows, d, thinking)
 	if err == nil {
-		err = cmp.Or(t.CheckLength(r.Plan.SeqLen, "data.sequence_length"), checkVocabulary(r.Data.Tokenizer, t.MaxID(), r.Plan.Model.Vocab))
+		err = cmp.Or(t.CheckLength(rows.SequenceLength, "data.sequence_length"), checkVocabulary(d.Tokenizer, t.MaxID(), vocab))
 	}
 	switch {
 	case err == nil:
-		r.task = t
 		log("task on the held-out rows: %v", t)
+		return t, nil
 	case ctx.Err() != nil || !s.automatic():
-		return cmp.Or(ctx.Err(), fmt.Errorf("train.task.held_out: %w", err))
-	default:
-		log("warning: train.task.held_out is skipped: %v", err)
+		return nil, cmp.Or(ctx.Err(), fmt.Errorf("train.task.held_out: %w", err))
 	}
-	return nil
+	log("warning: train.task.held_out is skipped: %v", err)
+	return nil, nil
 }
 
 // TaskSize is the result of Settings.HeldOutTaskSize.
@@ -91,51 +90,58 @@ func (s Settings) taskSize(t *task.Task) samplelimit.Task {
 // It is collective, and is called once before EvaluateTaskBefore. Rank 0's predictions decide, and a
 // resumed run keeps the number that its checkpoint has. cost predicts the seconds in which one rank
 // answers that many prompts. log may be nil.
-func (r *Run) LimitTask(ctx context.Context, trainingSeconds float64, cost func(prompts, promptTokens, replyTokens int) float64, log func(string, ...any)) error {
-	if r.task == nil || !r.Work.Train.Task.automatic() {
-		return nil
+func (r *Run) LimitTask(ctx context.Context, trainingSeconds float64, cost func(prompts, promptTokens, replyTokens int) float64, log func(string, ...any)) (err error) {
+	if r.task.rows != nil && r.task.automatic() {
+		r.samples.timers.taskShare, err = r.task.fit(ctx, r.Engine, r.Resume, r.Work.Train.taskSize(r.task.rows), trainingSeconds, cost, orDiscard(log))
 	}
-	all, size, slowdown := r.task.Len(), r.Work.Train.taskSize(r.task), 1.0
-	fit := func() (int, error) {
-		rows, share := size.Fit(trainingSeconds, r.Plan.Mesh.Size(), func(n, prompt, reply int) float64 { return slowdown * cost(n, prompt, reply) })
-		if r.sampleTimers.taskShare = share; r.Plan.Rank > 0 {
+	return err
+}
+
+// fit is Run.LimitTask for an automatic task of that size. It returns the task's share of the time limit.
+func (t *taskEvaluation) fit(ctx context.Context, e *fsdp.Engine, from *Resume, size samplelimit.Task, trainingSeconds float64,
+	cost samplelimit.GenerationCost, log func(string, ...any),
+) (share float64, err error) {
+	all, slowdown := t.rows.Len(), 1.0
+	fit := func() (rows int, err error) {
+		rows, share = size.Fit(trainingSeconds, e.Plan.Mesh.Size(), func(n, prompt, reply int) float64 { return slowdown * cost(n, prompt, reply) })
+		if e.Plan.Rank > 0 {
 			rows = 0
-		} else if r.Resume != nil {
-			_ = json.Unmarshal(jsonMembers(r.Resume.TaskBefore)[heldOutRowsKey], &rows) // absent if the run had no such task
+		} else if from != nil {
+			_ = json.Unmarshal(jsonMembers(from.TaskBefore)[heldOutRowsKey], &rows) // absent if the run had no such task
 		}
-		agreed, err := r.Engine.Total(float64(rows))
+		agreed, err := e.Total(float64(rows))
 		return max(int(agreed), 0), err
 	}
 	rows, err := fit()
-	if err == nil && rows > 0 && r.Resume == nil {
-		if slowdown, err = r.measureSlowdown(ctx, cost); err == nil {
+	if err == nil && rows > 0 && from == nil {
+		if slowdown, err = measureSlowdown(ctx, e, cost); err == nil {
 			rows, err = fit()
 		}
 	}
 	if err != nil || rows >= all {
-		return err
+		return share, err
 	}
-	orDiscard(log)("task: scoring %d of %s, because the task and the samples take at most %s; train.task.limit sets the number",
+	log("task: scoring %d of %s, because the task and the samples take at most %s; train.task.limit sets the number",
 		rows, Number(all, "held-out row"), samplelimit.Rule)
-	if r.task.Keep(rows); rows == 0 {
-		r.task = nil
+	if t.rows.Keep(rows); rows == 0 {
+		t.rows = nil
 	}
-	return nil
+	return share, nil
 }
 
 // measureSlowdown returns how many times longer than predicted a decoding pass takes, and at least 1.
 // It is collective. The last of three passes counts, because the others include warm-up.
-func (r *Run) measureSlowdown(ctx context.Context, cost samplelimit.GenerationCost) (float64, error) {
+func measureSlowdown(ctx context.Context, e *fsdp.Engine, cost samplelimit.GenerationCost) (float64, error) {
 	const tokens = 3
 	var previous, last time.Time
-	g := decode.Generator{Engine: r.Engine, IsStop: func(int32) bool { return false }}
+	g := decode.Generator{Engine: e, IsStop: func(int32) bool { return false }}
 	g.OnToken = func(request int, _ int32) bool {
 		if request == 0 {
 			previous, last = last, time.Now()
 		}
 		return false
 	}
-	_, err := g.Run(ctx, slices.Repeat([]decode.Request{{Prompt: []int32{0}, MaxTokens: tokens}}, r.Plan.Decoding.Seqs))
+	_, err := g.Run(ctx, slices.Repeat([]decode.Request{{Prompt: []int32{0}, MaxTokens: tokens}}, e.Plan.Decoding.Seqs))
 	predicted := cost(1, 1, tokens) - cost(1, 1, tokens-1)
 	if predicted <= 0 || previous.IsZero() {
 		return 1, err
@@ -144,13 +150,13 @@ func (r *Run) measureSlowdown(ctx context.Context, cost samplelimit.GenerationCo
 }
 
 // withHeldOutRows adds the choice of LimitTask to the JSON of an outcome, which may be nil.
-func (r *Run) withHeldOutRows(outcome []byte) []byte {
-	if !r.Work.Train.Task.automatic() {
+func (t *taskEvaluation) withHeldOutRows(outcome []byte) []byte {
+	if !t.automatic() {
 		return outcome
 	}
 	members := jsonMembers(outcome)
-	if members[heldOutRowsKey] = []byte("0"); r.task != nil {
-		members[heldOutRowsKey] = fmt.Append(nil, r.task.Len())
+	if members[heldOutRowsKey] = []byte("0"); t.rows != nil {
+		members[heldOutRowsKey] = fmt.Append(nil, t.rows.Len())
 	}
 	outcome, _ = json.Marshal(members) // they are valid JSON
 	return outcome

@@ -65,7 +65,7 @@ func TestSlowdownCorrectsOnlyOptimisticPredictions(t *testing.T) {
 	w.Train.Sample.HeldOut = 1
 	r := open(t, w)
 	for pass, slower := range map[float64]bool{1e-15: true, 1e6: false} {
-		got, err := r.measureSlowdown(t.Context(), func(_, _, tokens int) float64 { return pass * float64(tokens) })
+		got, err := measureSlowdown(t.Context(), r.Engine, func(_, _, tokens int) float64 { return pass * float64(tokens) })
 		if err != nil || got < 1 || (got > 1) != slower {
 			t.Errorf("with a predicted pass of %g s: got %g, %v", pass, got, err)
 		}

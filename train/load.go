@@ -22,7 +22,7 @@ func (r *Run) Start(place Place, dev device.Device) (err error) {
 		return err
 	}
 	if r.Resume != nil {
-		r.grpo.step = r.Resume.Summary.Steps
+		r.step = r.Resume.Summary.Steps
 	}
 	var comms fsdp.Comms
 	if place.Ranks > 1 {
@@ -46,7 +46,8 @@ func (r *Run) Start(place Place, dev device.Device) (err error) {
 	if err := r.barrier(); err != nil {
 		return err
 	}
-	r.startBest()
+	r.trainer = r.Work.Train.objective().start(r)
+	r.best = newBestStep(r.trainer.observations(), r.Data.Fingerprint, r.Resume, r.Plan.Snapshot)
 	if err := r.Engine.Refresh(); err != nil || !r.restoresAtStart() {
 		return err
 	}
@@ -129,8 +130,8 @@ func (r *Run) ModelDigests(ctx context.Context) (architecture, weights string, e
 
 // TaskDigest identifies the rows of train.task, and is empty without a task.
 func (r *Run) TaskDigest() string {
-	if r.task == nil {
+	if r.task.rows == nil {
 		return ""
 	}
-	return hex.EncodeToString(r.task.Fingerprint())
+	return hex.EncodeToString(r.task.rows.Fingerprint())
 }

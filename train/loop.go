@@ -80,6 +80,9 @@ type Job struct {
 
 	trace *trace // nil: none
 	run   *Run   // for Resume and AfterStep; may be nil
+
+	trainer trainer // set by bind
+	size    runSize
 }
 
 // NotFinite is the error of a run whose gradient became NaN or infinite. All of
@@ -124,18 +127,15 @@ func (j *Job) Run(ctx context.Context) (Summary, error) {
 
 func (j *Job) runSteps(ctx context.Context) (Summary, error) {
 	var sum Summary
-	if j.Settings.IsGRPO() && j.run == nil {
-		return sum, errors.New("train.objective: grpo needs prompts and reward functions; use Run.Train")
-	}
-	steps := j.numSteps()
-	l, err := newLoop(j, steps)
+	l, err := newLoop(j)
 	if err != nil {
 		return sum, err
 	}
+	steps := l.steps
 	defer j.trace.close()
 	run := cmp.Or(j.run, &Run{})
 	if run.Resume != nil {
-		if sum = run.Resume.Summary; !j.Settings.IsGRPO() {
+		if sum = run.Resume.Summary; !j.Settings.Generates() {
 			sum.backfill(j.Train, j.Engine.Plan)
 		}
 	}
@@ -153,13 +153,13 @@ func (j *Job) runSteps(ctx context.Context) (Summary, error) {
 			return sum, err
 		}
 	}
-	for step := sum.Steps; step < steps && !run.outOfPatience(); step++ {
+	for step := sum.Steps; step < steps && !run.best.outOfPatience(j.Settings.Patience); step++ {
 		if sum.Interrupted || j.alone() && ctx.Err() != nil {
 			sum.Interrupted = true
 			return sum, nil
 		}
 		r, stop, err := l.step(ctx, step)
-		if j.Settings.IsGRPO() && isCanceled(err) {
+		if j.Settings.Generates() && isCanceled(err) {
 			sum.Interrupted = true
 			return sum, j.Engine.GatherWeights()
 		} else if err != nil {
@@ -167,6 +167,7 @@ func (j *Job) runSteps(ctx context.Context) (Summary, error) {
 		}
 		sum.Interrupted = stop && step+1 < steps
 		sum.add(r)
+		run.step = r.Step
 		if err := j.Report.Step(r); err != nil {
 			return sum, err
 		}
@@ -182,7 +183,7 @@ func (j *Job) runSteps(ctx context.Context) (Summary, error) {
 				return sum, err
 			}
 		}
-		if run.AfterStep != nil && !sum.Interrupted && step+1 < steps && !run.outOfPatience() {
+		if run.AfterStep != nil && !sum.Interrupted && step+1 < steps && !run.best.outOfPatience(j.Settings.Patience) {
 			if err := run.AfterStep(sum); err != nil {
 				return sum, err
 			}
@@ -198,16 +199,25 @@ func (j *Job) runSteps(ctx context.Context) (Summary, error) {
 	return sum, err
 }
 
-func (j *Job) numSteps() int {
-	if j.Settings.IsGRPO() {
-		return j.run.Steps()
+// bind takes the trainer and the size from the run. A Job without a Run is supervised.
+func (j *Job) bind() error {
+	switch o := j.Settings.objective(); {
+	case j.run != nil:
+		j.trainer, j.size = j.run.trainer, j.run.size()
+	case o.generates:
+		return fmt.Errorf("train.objective: %s needs prompts and reward functions; use Run.Train", o.name)
+	case j.Train.HasPairs():
+		return errors.New("train.objective: preference pairs need dpo and its reference log-probabilities; use Run.Train")
+	default:
+		j.trainer = &datasetTrainer{engine: j.Engine, heldOut: j.HeldOut, newLoss: newSupervised}
+		j.size = runSize{steps: j.Settings.StepsOver(j.Train), heldOut: j.HeldOut.Packs()}
 	}
-	return j.Settings.StepsOver(j.Train)
+	return nil
 }
 
 // coversHeldOut reports whether ev is of all held-out data.
 func (j *Job) coversHeldOut(ev Evaluation) bool {
-	return ev.BitsPerByte > 0 || ev.Prompts > 0 && ev.Prompts == len(j.run.heldOutPrompts(0))
+	return ev.BitsPerByte > 0 || ev.Prompts > 0 && ev.Prompts == j.size.heldOut
 }
 
 func isCanceled(err error) bool {
@@ -219,13 +229,17 @@ func isCanceled(err error) bool {
 func (j *Job) alone() bool { return j.Engine.Plan.Mesh.Size() == 1 }
 
 func (j *Job) evaluate(ctx context.Context, step, packs int, sum *Summary) error {
-	if j.HeldOut.Packs() == 0 && (j.run == nil || !j.run.hasHeldOut()) {
+	if j.size.heldOut == 0 {
 		return nil // no validation set
 	}
 	j.trace.phase("evaluate")
-	ev, losses, err := j.measure(ctx, step, packs)
+	var losses []float64
+	if j.run != nil {
+		losses = make([]float64, len(j.run.best.terms))
+	}
+	ev, err := j.trainer.evaluate(ctx, step, packs, losses)
 	if err == nil && j.run != nil && finite(ev.Loss) {
-		err = j.run.observe(step, losses)
+		err = j.run.best.observe(j.Engine, step, losses)
 	}
 	if isCanceled(err) {
 		sum.Interrupted = true
@@ -239,24 +253,10 @@ func (j *Job) evaluate(ctx context.Context, step, packs int, sum *Summary) error
 		return err
 	}
 	what := "held-out loss"
-	if j.Settings.IsGRPO() {
+	if j.Settings.Generates() {
 		what = "model's output"
 	}
 	return exit.WithCause(fmt.Errorf("step %d: the %s is not finite: training diverged; lower train.lr or raise train.warmup", step, what), exit.CauseNotFinite)
-}
-
-// measure evaluates the first n held-out sequences or prompts. losses is for Run.observe.
-func (j *Job) measure(ctx context.Context, step, n int) (ev Evaluation, losses []float64, err error) {
-	var visit func([]data.PackRef, []float32)
-	if j.run != nil {
-		if losses = make([]float64, len(j.run.best.terms)); j.Settings.IsGRPO() {
-			ev, err = j.run.evaluateRewards(ctx, step, n, losses)
-			return ev, losses, err
-		}
-		visit = j.run.sequenceLosses(losses)
-	}
-	ev, err = evaluate(ctx, j.Engine, j.HeldOut, n, newObjective(j.run, j.HeldOut), visit)
-	return ev, losses, err
 }
 
 // loop is what lasts from step to step.
@@ -267,11 +267,12 @@ type loop struct {
 	stepper optstep.Stepper
 }
 
-func newLoop(j *Job, steps int) (l *loop, err error) {
-	l = &loop{Job: j, steps: steps}
-	if j.Settings.IsGRPO() {
-		l.source = newRolloutSource(j.run)
-	} else if l.source, err = newDatasetSource(j); err != nil {
+func newLoop(j *Job) (l *loop, err error) {
+	if err := j.bind(); err != nil {
+		return nil, err
+	}
+	l = &loop{Job: j, steps: j.size.steps}
+	if l.source, err = j.trainer.source(j); err != nil {
 		return nil, err
 	}
 	read := func(_, m int) fsdp.Batch { return l.source.microBatch(m) }

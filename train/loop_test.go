@@ -254,7 +254,7 @@ func TestANaNThatOneSequenceMeetsIsLocatedInItsMicroBatch(t *testing.T) {
 			token = int(b.IDs[half+i])
 		}
 	}
-	l, err := newLoop(&Job{Settings: w.Train, Engine: r.Engine, Device: r.dev, Train: r.Data.Train}, 12)
+	l, err := newLoop(&Job{Settings: w.Train, Engine: r.Engine, Device: r.dev, Train: r.Data.Train, HeldOut: r.Data.HeldOut})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -372,7 +372,8 @@ func TestAStepAllocatesNothingAndMemoryDoesNotGrow(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer r.Close()
-	l, err := newLoop(&Job{Settings: r.Work.Train, Engine: r.Engine, Device: dev, Train: r.Data.Train}, 200)
+	r.Work.Train.Steps = 200
+	l, err := newLoop(&Job{Settings: r.Work.Train, Engine: r.Engine, Device: dev, Train: r.Data.Train, HeldOut: r.Data.HeldOut})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -44,6 +44,9 @@ func (l LoRA) spec(cfg model.Config) *lora.Spec {
 	return spec
 }
 
+// mergesNF4 reports whether the export is an adapter merged with a quantized base.
+func (l LoRA) mergesNF4() bool { return l.Rank > 0 && l.Merge && l.Base == adapter.NF4 }
+
 // ResolveModel is model.Resolve for the model of a run, which may be an adapter. It then
 // returns the adapter's base, and sets s.LoRA to plan an adapter that is at least as large.
 // It also notes in s.LoRA whether the weights' type allows a smaller NF4 base.

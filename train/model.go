@@ -176,7 +176,7 @@ func (r *Run) newExport() (checkpoint.Export, error) {
 func (r *Run) exportTokenizer(x *checkpoint.Export) (err error) {
 	tok := r.Data.Tokenizer
 	x.Source, x.ChatTemplate = r.Model.Dir, r.Data.ChatTemplate()
-	r.exportThinking(x)
+	r.thinking.export(x)
 	r.exportRowRecord(x)
 	if tok != nil && !r.Work.Data.Random() {
 		if id, ok := tok.EndOfText(); ok {

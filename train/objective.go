@@ -1,43 +1,93 @@
 package train
 
 import (
-	"cmp"
+	"context"
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/training/optstep"
 )
 
-// objective is a training loss: a mean over terms, such as targets or pairs. Only columns, plan,
-// terms and bind work before bind. The methods that a step calls must not allocate. A loss that plans
-// RowWeights also has a method weigh, for fsdp.Engine.SetRowWeights.
-type objective interface {
+// objective describes one value of train.objective. Other code reads its fields, and never its name.
+type objective struct {
+	name string
+
+	pairs           bool // its rows are preference pairs, which need reference log-probabilities
+	generates       bool // see Settings.Generates
+	usesRewards     bool // see Settings.UsesRewards
+	evaluatesExport bool // its updates are so small that rounding can undo them; see Settings.EvaluatesExport
+	score           heldOutScore
+
+	// check validates the objective's own keys, which must be unset unless it is selected. It may be nil.
+	check func(s Settings, selected bool) []error
+	// rows returns d with the objective's row layout. If it is nil, d decides.
+	rows func(s Settings, d data.Settings) data.Settings
+	// plan sets what the objective needs of the engine on one of that many ranks. It may be nil.
+	plan func(s Settings, o *fsdp.Options, ranks int)
+	// size counts the steps of a run over d.
+	size func(s Settings, d *data.Data) runSize
+	// advise warns of settings with which a run may learn little. pretrained says that it loads weights.
+	advise func(w Work, d *data.Data, p *fsdp.Plan, pretrained bool, log func(string, ...any))
 	// columns returns the header of progress.csv.
-	columns() []string
-	// plan sets what the loss needs of the engine.
-	plan(*fsdp.Options)
-	// bind returns the loss on the run's training or held-out set.
-	bind(r *Run, set *data.Dataset) objective
-	// terms returns the number of terms in packs with that many targets and examples.
-	terms(targets, examples int) int
-	// begin starts a step or an evaluation of these packs, over all ranks.
-	begin(packs []data.PackRef, terms int)
-	// batch starts a micro-batch. Its first sequences are packs, and the rest are padding.
-	batch(packs []data.PackRef)
-	optstep.Loss
-	// rewards returns the metrics of a completed step.
-	rewards() Rewards
-	// evaluation returns the result of the set's first packs, given their summed loss and their terms.
-	evaluation(sum float64, terms, packs int) Evaluation
+	columns func(s Settings) []string
+	// start returns the trainer of a run that has its engine.
+	start func(r *Run) trainer
 }
 
-// objectives has an entry for each value of train.objective that reads a stored dataset; for grpo, see rolloutSource.
-var objectives = map[string]objective{"sft": supervised{}, objectiveDPO: &dpoLoss{}}
+// objectives has a row for each value of train.objective, and the default comes first.
+var objectives []*objective
 
-// objectiveNamed returns an unbound objective. The default is the supervised one.
-func objectiveNamed(name string) objective { return cmp.Or(objectives[name], objectives["sft"]) }
+// The rows' functions look up the table, so an initializer would be a cycle.
+func init() { objectives = []*objective{&sftObjective, &dpoObjective, &grpoObjective} }
 
-// newObjective returns a run's loss on one of its sets. A Job without a Run is supervised.
-func newObjective(r *Run, set *data.Dataset) objective {
-	return objectiveNamed(cmp.Or(r, &Run{}).Work.Train.Objective).bind(r, set)
+func (s Settings) objective() *objective {
+	for _, o := range objectives {
+		if o.name == s.Objective {
+			return o
+		}
+	}
+	return objectives[0]
+}
+
+// Generates reports whether the objective trains on completions that it samples in each step, as
+// s.GRPO describes. Its rows are then prompts, and Batch does not apply.
+func (s Settings) Generates() bool { return s.objective().generates }
+
+// UsesRewards reports whether the objective calls reward functions. Its held-out score is then
+// their mean, and its training loss says nothing about the model.
+func (s Settings) UsesRewards() bool { return s.objective().usesRewards }
+
+// EvaluatesExport reports whether Run.EvaluateExport evaluates the held-out data again, if there is any.
+// That needs an export that is rounded, and that the engine can hold, unlike one merged with an NF4 base.
+func (s Settings) EvaluatesExport() bool {
+	return s.objective().evaluatesExport && s.roundsExport() && !s.LoRA.mergesNF4()
+}
+
+// heldOutScore is the measure by which steps are compared.
+type heldOutScore struct {
+	name           string
+	unit           string // what a periodic evaluation has train.eval_packs of
+	higherIsBetter bool   // Evaluation.Loss is the negated score
+}
+
+var heldOutLoss = heldOutScore{name: "loss", unit: "held-out sequence"}
+
+// runSize is the size of a run and of its steps.
+type runSize struct {
+	steps         int
+	epochsPerStep float64
+	batch, shape  string // of a step, such as "8 sequences" and "8 × 512 tokens"
+	heldOut       int    // sequences or prompts
+}
+
+// trainer is an objective at work on the data and the engine of one run.
+type trainer interface {
+	// source returns the batches of a job's steps.
+	source(j *Job) (batchSource, error)
+	// observations returns the number of loss terms in each part of a periodic evaluation. Steps
+	// are compared part by part, which gives a standard error.
+	observations() []float64
+	// evaluate measures the first n held-out sequences or prompts, or all if n is 0, with the weights
+	// after that many steps. It is collective. losses, unless it is nil, receives the summed loss of each
+	// of this rank's observations.
+	evaluate(ctx context.Context, step, n int, losses []float64) (Evaluation, error)
 }

@@ -2,6 +2,8 @@ package train
 
 import (
 	"context"
+	"errors"
+	"fmt"
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/data/tokenizer"
@@ -24,13 +26,31 @@ func openHeldOut(ctx context.Context, s data.Settings, cfg model.Config, tok *to
 	return data.PrepareHeldOut(ctx, s.ForRecurrentModel(cfg.Recurrent()), tok, log)
 }
 
+// DataSettings returns d with the row layout that the objective needs. Each error begins with its key.
+func (s Settings) DataSettings(d data.Settings) (data.Settings, error) {
+	d, pairs := s.withRowLayout(d), s.objective().pairs
+	for i, source := range d.Sources {
+		if !pairs && source.Template.Chosen != "" {
+			return d, fmt.Errorf("data.sources.%d.template.chosen: preference pairs need train.objective: dpo", i)
+		} else if !pairs && source.Rows == preferenceRows {
+			return d, fmt.Errorf("data.sources.%d.rows: preference pairs need train.objective: dpo", i)
+		}
+	}
+	switch {
+	case !pairs && d.Template.Chosen != "":
+		return d, errors.New("data.template.chosen: preference pairs need train.objective: dpo")
+	case !pairs && d.Rows == preferenceRows:
+		return d, errors.New("data.rows: preference pairs need train.objective: dpo")
+	case pairs && d.Rows != preferenceRows:
+		return d, fmt.Errorf("data.rows: %s rows are not preference pairs; remove the key, or set train.objective to sft", d.Rows)
+	}
+	return d, nil
+}
+
 // withRowLayout is DataSettings without its checks.
 func (s Settings) withRowLayout(d data.Settings) data.Settings {
-	if s.IsGRPO() {
-		return d.ForPrompts(s.GRPO.MaxCompletionLength, s.GRPO.EnableThinking)
-	}
-	if s.isDPO() && (d.Rows == "" || d.Rows == data.FormatAuto) {
-		d.Rows = preferenceRows
+	if rows := s.objective().rows; rows != nil {
+		return rows(s, d)
 	}
 	return d
 }

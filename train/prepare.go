@@ -33,15 +33,15 @@ func (s Settings) planOptions(cfg model.Config, seqLen, ranks int) fsdp.Options 
 		Recompute: fsdp.Recompute(s.Recompute), Optimizer: s.Optimizer, Seed: uint64(s.Seed), Adapter: s.LoRA.spec(cfg),
 		Snapshot: s.ExportBest, RecomputeBlocks: s.RecomputeBlocks, KeepAttention: s.KeepAttentionBlocks, OffloadActivations: s.OffloadActivations,
 	}
-	objectiveNamed(s.Objective).plan(&o)
-	if s.IsGRPO() {
-		s.planGRPO(&o, ranks)
-	} else if s.Task.enabled() {
+	if s.Task.enabled() {
 		o.Decoding = s.Task.decoding(min(seqLen, cfg.MaxPositions))
 	} else if s.Sample.HeldOut > 0 {
 		o.Decoding = s.Sample.decoding(min(seqLen, cfg.MaxPositions), ranks)
 	} else if len(s.Sample.Prompts) > 0 {
 		o.Decoding = Decoding(min(seqLen, cfg.MaxPositions))
+	}
+	if plan := s.objective().plan; plan != nil {
+		plan(s, &o, ranks)
 	}
 	return o
 }
@@ -108,7 +108,7 @@ func (s Settings) OptionsOver(ranks, rank int, sharding fsdp.Sharding, cfg model
 // CheckBatch returns an error if the batch does not divide into whole micro-batches
 // for this many ranks. With ExamplesPerStep, any batch is padded until it does, as are GRPO's steps.
 func (s Settings) CheckBatch(ranks int) error {
-	if s.IsGRPO() {
+	if s.Generates() {
 		return nil
 	}
 	s.Batch = s.paddedBatch(ranks * max(s.MicroBatch, 1))

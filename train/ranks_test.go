@@ -188,7 +188,7 @@ func TestAStepOfSeveralRanksAllocatesNothing(t *testing.T) {
 	w.Train.MicroBatch = 1
 	var allocated []uint64 // by round, of all ranks: they are one process
 	errs := onRanks(w, 2, sharded(fsdp.FullShard), func(_ context.Context, _ func(), r *Run) error {
-		l, err := newLoop(&Job{Settings: w.Train, Engine: r.Engine, Device: r.dev, Train: r.Data.Train}, 200)
+		l, err := newLoop(&Job{Settings: w.Train, Engine: r.Engine, Device: r.dev, Train: r.Data.Train, HeldOut: r.Data.HeldOut})
 		if err != nil {
 			return err
 		}

@@ -21,17 +21,10 @@ func columnsFor(config any) []string {
 	tree, _ := config.(map[string]any)
 	section, _ := tree["train"].(map[string]any)
 	name, _ := section["objective"].(string)
-	if name != objectiveGRPO {
-		return objectiveNamed(name).columns()
-	}
 	grpo, _ := section["grpo"].(map[string]any)
 	rewards, _ := grpo["rewards"].([]string)
-	steps, evals := GRPO{Rewards: rewards}.MetricNames()
-	all := slices.Concat(columns[:1], steps, columns[1:slices.Index(columns, "eval_loss")], []string{"eval_prompts"})
-	for _, name := range evals {
-		all = append(all, "eval_"+name)
-	}
-	return all
+	s := Settings{Objective: name, GRPO: GRPO{Rewards: rewards}}
+	return s.objective().columns(s)
 }
 
 // grpoHeader returns the columns of a GRPO run's progress.csv, and nil for any other content.
@@ -123,7 +116,7 @@ func CheckMetrics(dir *record.Dir) error {
 	header := columns
 	content, _ := os.ReadFile(dir.ProgressFile())
 	for _, o := range objectives {
-		if c := o.columns(); len(c) > len(header) && bytes.HasPrefix(content, []byte(strings.Join(c, ","))) {
+		if c := o.columns(Settings{}); len(c) > len(header) && bytes.HasPrefix(content, []byte(strings.Join(c, ","))) {
 			header = c
 		}
 	}

@@ -104,7 +104,7 @@ func (r *Run) restoreOptimizer() error {
 			return err
 		}
 	}
-	if err := r.restoreReference(); err != nil {
+	if err := r.reference.restore(r.Resume); err != nil {
 		return err
 	}
 	return r.barrier()

@@ -18,9 +18,9 @@ func (r *Run) exportRowRecord(x *checkpoint.Export) {
 	if rows.Plain = r.Data.Stats.PlainPrompts; rows.Chat || rows.Plain || rows.Settings != nil || rows.CompletionLength > 0 {
 		x.TokenizerConfig[rowrecord.Key] = rows
 	}
-	if r.mixedThinking {
+	if r.thinking.mixed {
 		x.TokenizerConfig[chat.MixedThinkingKey] = true
-	} else if r.thinking != "" {
+	} else if r.thinking.most != "" {
 		x.TokenizerConfig[chat.MixedThinkingKey] = nil
 	}
 }

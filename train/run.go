@@ -12,10 +12,8 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
-	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/record"
-	"github.com/gofsdp/gofsdp/train/internal/task"
 )
 
 // Work is what a run does, wherever it runs.
@@ -90,18 +88,15 @@ type Run struct {
 	layout    checkpoint.Layout   // of the weights' files
 	adapterRun
 
-	task         *task.Task // nil: none
-	taskBefore   *task.Outcome
-	samples      []heldOutPrompt
-	sampleTimers sampleTimers
-	thinking     chat.Thinking // of most of the training data
+	thinking  thinkingMode
+	task      taskEvaluation
+	samples   sampleSet
+	grader    *grader    // nil unless the objective uses rewards
+	reference *reference // nil unless it reads preference pairs
 
-	mixedThinking    bool   // the rest has the other mode
-	exportedTemplate string // with the trained mode as its default; empty if that changes nothing
-
-	reference []float32 // see Reference
-	best      bestStep
-	grpo      grpoRun
+	trainer trainer // set by Start
+	best    bestStep
+	step    int // of the engine's weights
 }
 
 // Open prepares a run on dev, as Check does, takes its memory and sets the
@@ -168,7 +163,7 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	if r.Plan, err = w.newPlan(max(place.Ranks, 1), place.Rank, place.Sharding, src.Config, isGPU(info)); err != nil {
 		return r, err
 	}
-	if err := place.fit(r.Plan, info); err != nil && !w.Train.IsGRPO() { // whose caches shrink in planForData
+	if err := place.fit(r.Plan, info); err != nil && !w.Train.Generates() { // whose caches shrink in planForData
 		return r, err
 	}
 	if w.Data.Tokenizer == data.TokenizerModel && tok == nil && !random {
@@ -192,66 +187,50 @@ func Check(ctx context.Context, w Work, place Place, info device.Info, log func(
 	if w.Train.Baseline == "beat" && !random && r.Data.HeldOut.Packs() == 0 {
 		return r, errors.New("train.baseline: beat needs held-out data; set data.holdout or data.validation")
 	}
-	if (w.Train.ExportBest || w.Train.Patience > 0) && !r.hasHeldOut() {
+	if (w.Train.ExportBest || w.Train.Patience > 0) && r.size().heldOut == 0 {
 		log("warning: train.export_best and train.patience have no effect without held-out data; set data.holdout or data.validation")
 	}
-	if err = errors.Join(r.checkPrompts(r.Plan), r.checkSteps(), r.checkAnswers()); err != nil {
+	objective := w.Train.objective()
+	if r.grader = newGrader(r.Work.Train, r.Data); objective.pairs {
+		r.reference = newReference(r.Data)
+	}
+	r.samples = sampleSet{Sample: w.Train.Sample, data: r.Data, grader: r.grader}
+	if err = errors.Join(r.samples.checkPrompts(w.Model, r.Plan), w.Train.checkSteps(r.size()), r.grader.checkAnswers()); err != nil {
 		return r, err
 	}
-	if _, err := data.NewSampler(r.Data.Train, w.Train.Batch); err != nil && !w.Train.IsGRPO() {
+	if _, err := data.NewSampler(r.Data.Train, w.Train.Batch); err != nil && !w.Train.Generates() {
 		return r, err
 	}
-	r.findThinking()
-	if err := r.loadTask(ctx, log); err != nil {
+	r.thinking = findThinking(w.Data, r.Data)
+	if r.task, err = w.loadTask(ctx, r.Data, src.Config.Vocab, r.thinking.trained(), log); err != nil {
 		return r, err
 	}
-	r.chooseSamples(log)
+	r.samples.choose(w, r.thinking, log)
 	if !w.Resuming {
 		log("weights: %s", r.weightsOrigin())
 	}
 	r.checkModelFiles(log)
 	r.checkStopTokens(log)
-	r.reportSteps(log)
 	if err := r.planAdapter(place, log); err != nil {
 		return r, err
 	}
-	r.warnOfHighGRPORate(log)
+	objective.advise(r.Work, r.Data, r.Plan, r.weights != nil, log)
 	r.Plan, err = place.widenPrefill(r.Plan, info)
 	return r, err
 }
 
-func (r *Run) hasHeldOut() bool { return r.Data.HeldOut.Packs()+len(r.heldOutPrompts(0)) > 0 }
-
-// checkPrompts finds the samples' prompts that could not be continued.
-func (r *Run) checkPrompts(p *fsdp.Plan) error {
-	if r.Data.Tokenizer == nil && len(r.Work.Train.Sample.Prompts) > 0 {
-		return fmt.Errorf("train.sample.prompts: the model %s has no tokenizer and data.path is random; set the prompts to []", r.Work.Model)
-	}
-	var errs []error
-	for i, prompt := range r.Work.Train.Sample.Prompts {
-		if _, err := promptTokens(r.Data.Tokenizer, prompt, p.Decoding.CacheLen, p.Model.Vocab); err != nil {
-			errs = append(errs, fmt.Errorf("train.sample.prompts: entry %d: %w", i+1, err))
-		}
-	}
-	return errors.Join(errs...)
-}
-
 // checkSteps checks a schedule whose length the text decides.
-func (r *Run) checkSteps() error {
-	s, size := r.Work.Train, fmt.Sprint(r.Work.Train.Batch, " sequences")
-	if s.IsGRPO() {
-		size = s.GRPO.describeStep()
-	}
-	if steps := r.Steps(); s.Warmup+s.DecaySteps > steps {
+func (s Settings) checkSteps(size runSize) error {
+	if s.Warmup+s.DecaySteps > size.steps {
 		return fmt.Errorf("train.warmup: warm-up (%d) and decay (train.decay_steps: %d) are longer than the run, whose epochs (train.epochs: %d) hold %d steps of %s",
-			s.Warmup, s.DecaySteps, s.Epochs, steps, size)
+			s.Warmup, s.DecaySteps, s.Epochs, size.steps, size.batch)
 	}
 	return nil
 }
 
 // Close gives back what Open took. The device stays open.
 func (r *Run) Close() error {
-	r.grpo.rewards.Close()
+	r.grader.close()
 	var errs []error
 	if r.Engine != nil {
 		errs = append(errs, r.Engine.Close())
@@ -270,7 +249,7 @@ func (r *Run) Train(ctx context.Context, report Reporter) (Summary, error) {
 		return Summary{}, err
 	}
 	j := Job{Settings: r.Work.Train, Engine: r.Engine, Device: r.dev, Train: r.Data.Train, HeldOut: r.Data.HeldOut, Report: report, trace: r.trace, run: r}
-	j.Settings.EvalFirst = j.Settings.EvalFirst || j.HeldOut.Sources() > 0 || j.Settings.IsGRPO() // forgetting and rewards mean little without their initial values
+	j.Settings.EvalFirst = j.Settings.EvalFirst || j.HeldOut.Sources() > 0 || j.Settings.UsesRewards() // forgetting and rewards mean little without their initial values
 	return j.Run(ctx)
 }
 
@@ -282,7 +261,7 @@ func (r *Run) Generate(ctx context.Context, prompt string, emit func([]byte)) er
 		return err
 	}
 	g := newGenerator(r.Engine, tok, r.Data.StopTokens(), r.Work.Train.Sample)
-	r.sampleTimers.prompts.attach(g)
+	r.samples.timers.prompts.attach(g)
 	reply, err := g.stream(ctx, ids, uint64(r.Work.Train.Seed), emit)
 	if err == nil && reply.FinishReason == "" {
 		return ErrSampleShortened
@@ -398,10 +377,7 @@ func (r *Run) wholeWeights() func(param string, first int, dst []float32) error 
 // Outline says in a line what the run does.
 func (r *Run) Outline() string {
 	p, s := r.Plan, r.Work.Train
-	size, of := fmt.Sprintf("%d × %d tokens", s.Batch, p.SeqLen), ""
-	if s.IsGRPO() {
-		size = s.GRPO.describeStep()
-	}
+	size, of := r.size(), ""
 	if isPipeline(p) {
 		of = fmt.Sprint(" on rank ", p.Rank)
 	} else if p.Mesh.Size() > 1 {
@@ -412,7 +388,7 @@ func (r *Run) Outline() string {
 		adapters = fmt.Sprintf(" (%s in adapters%s)", count(float64(r.TrainableParams())), map[bool]string{true: ", on an NF4 base"}[p.Adapter.NF4])
 	}
 	return fmt.Sprintf("%s parameters%s in %s, %s of %s, %s of memory%s, %s",
-		count(float64(p.Model.NumParams())), adapters, s.Precision, Number(r.Steps(), "step"), size, Bytes(p.Bytes()), of, r.place())
+		count(float64(p.Model.NumParams())), adapters, s.Precision, Number(size.steps, "step"), size.shape, Bytes(p.Bytes()), of, r.place())
 }
 
 func (r *Run) place() string {
@@ -444,7 +420,7 @@ func (r *Run) Describe(rec *record.Run) {
 		Documents:   record.Known(int64(d.Train.Documents())), Tokens: record.Known(d.Train.Tokens()),
 		HeldOutDocuments: record.Known(int64(d.HeldOut.Documents())), HeldOutTokens: record.Known(d.HeldOut.Tokens()),
 		SkippedRows: d.Stats.Skipped, TruncatedRows: d.Stats.Truncated, DroppedRows: d.Stats.Dropped,
-		IncompleteRows: d.Stats.Incomplete, MarkedWrongRows: d.Stats.MarkedWrong, EnableThinking: string(r.trainedThinking()),
+		IncompleteRows: d.Stats.Incomplete, MarkedWrongRows: d.Stats.MarkedWrong, EnableThinking: string(r.thinking.trained()),
 		LeakedHeldOutRows: d.Stats.LeakedHeldOut, TaskRows: d.Stats.TaskRows, LeakedTaskRows: d.Stats.LeakedTask,
 	}
 	if p := d.Prompts; p != nil {

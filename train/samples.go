@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -51,27 +52,50 @@ func (s Sample) decoding(length, ranks int) fsdp.Decoding {
 	return TaskSettings{Batch: (min(s.HeldOut, sampleBatch) + ranks - 1) / ranks}.decoding(length)
 }
 
-// chooseSamples takes the first distinct held-out prompts, and warns if there are too few.
-func (r *Run) chooseSamples(log func(string, ...any)) {
-	s, tok, set := r.Work.Train.Sample, r.Data.Tokenizer, r.Data.HeldOut
+// sampleSet owns the held-out prompts of train.sample, their replies, and the time that all samples may take.
+type sampleSet struct {
+	Sample
+	data    *data.Data
+	grader  *grader // nil: replies get no reward
+	heldOut []heldOutPrompt
+	timers  sampleTimers
+}
+
+// checkPrompts finds the samples' prompts that could not be continued.
+func (s *sampleSet) checkPrompts(model string, p *fsdp.Plan) error {
+	if s.data.Tokenizer == nil && len(s.Prompts) > 0 {
+		return fmt.Errorf("train.sample.prompts: the model %s has no tokenizer and data.path is random; set the prompts to []", model)
+	}
+	var errs []error
+	for i, prompt := range s.Prompts {
+		if _, err := promptTokens(s.data.Tokenizer, prompt, p.Decoding.CacheLen, p.Model.Vocab); err != nil {
+			errs = append(errs, fmt.Errorf("train.sample.prompts: entry %d: %w", i+1, err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// choose takes the first distinct held-out prompts, and warns if there are too few.
+func (s *sampleSet) choose(w Work, thinking thinkingMode, log func(string, ...any)) {
+	tok, set := s.data.Tokenizer, s.data.HeldOut
 	if s.HeldOut == 0 {
 		return
 	}
 	isChosen := func(prompt []int32) bool {
-		return slices.ContainsFunc(r.samples, func(p heldOutPrompt) bool { return slices.Equal(p.ids, prompt) })
+		return slices.ContainsFunc(s.heldOut, func(p heldOutPrompt) bool { return slices.Equal(p.ids, prompt) })
 	}
-	for _, p := range r.heldOutPrompts(0) {
+	for _, p := range heldOutPrompts(s.data, 0) {
 		if isChosen(p.PromptIDs) {
 			continue
 		}
 		sample := record.HeldOutSample{Prompt: validText(tok, p.PromptIDs), Expected: p.Answer + p.ToolCalls}
-		if r.samples = append(r.samples, heldOutPrompt{sample, p.PromptIDs, r.Work.Train.GRPO.MaxCompletionLength, p}); len(r.samples) == s.HeldOut {
+		if s.heldOut = append(s.heldOut, heldOutPrompt{sample, p.PromptIDs, w.Train.GRPO.MaxCompletionLength, p}); len(s.heldOut) == s.HeldOut {
 			return
 		}
 	}
-	stops := r.Data.StopTokens()
+	stops := s.data.StopTokens()
 	for prompt, reply := range set.Exchanges() {
-		if n := r.openingTokens(reply); len(prompt)+n < set.Length() {
+		if n := thinking.openingTokens(tok, reply); len(prompt)+n < set.Length() {
 			prompt, reply = slices.Concat(prompt, reply[:n]), reply[n:]
 		}
 		if isChosen(prompt) {
@@ -81,20 +105,20 @@ func (r *Run) chooseSamples(log func(string, ...any)) {
 			reply = reply[:end]
 		}
 		sample := record.HeldOutSample{Prompt: validText(tok, prompt), Expected: validText(tok, reply)}
-		r.samples = append(r.samples, heldOutPrompt{sample, prompt, samplelimit.ReplyTokens(s.Tokens, len(reply)), nil})
-		if len(r.samples) == s.HeldOut {
+		s.heldOut = append(s.heldOut, heldOutPrompt{sample, prompt, samplelimit.ReplyTokens(s.Tokens, len(reply)), nil})
+		if len(s.heldOut) == s.HeldOut {
 			return
 		}
 	}
 	const noEffect = "warning: train.sample.held_out has no effect"
 	switch {
-	case len(r.samples) > 0:
-		log("train.sample.held_out is %d, but the held-out data has only %s", s.HeldOut, Number(len(r.samples), "distinct prompt"))
+	case len(s.heldOut) > 0:
+		log("train.sample.held_out is %d, but the held-out data has only %s", s.HeldOut, Number(len(s.heldOut), "distinct prompt"))
 	case set.Packs() == 0:
 		log("%s without held-out data; set data.holdout or data.validation", noEffect)
 	case !set.HasExamples():
 		log("%s on plain text, which has no prompts; set train.sample.prompts instead", noEffect)
-	case r.Work.Data.Loss == "all":
+	case w.Data.Loss == "all":
 		log("%s with data.loss: all, which does not separate prompts from replies; run gofsdp generate --input on the export instead", noEffect)
 	default:
 		log("%s, because every held-out prompt is empty or fills a sequence; check the data, or raise data.sequence_length", noEffect)
@@ -105,23 +129,28 @@ func (r *Run) chooseSamples(log func(string, ...any)) {
 // them. It is collective, and is called before Train. A resumed run takes the replies from its
 // checkpoint. log may be nil.
 func (r *Run) SampleBefore(ctx context.Context, log func(string, ...any)) ([]record.HeldOutSample, error) {
-	log = orDiscard(log)
+	s, log := &r.samples, orDiscard(log)
 	if r.Resume == nil {
-		err := r.answerSamples(ctx, "before training", &r.sampleTimers.base, log, func(p *heldOutPrompt) *record.Reply { return &p.Base })
-		return r.recordedSamples(), err
+		err := s.answer(ctx, r.Engine, r.step, "before training", &s.timers.base, log, func(p *heldOutPrompt) *record.Reply { return &p.Base })
+		return s.recorded(), err
 	}
+	s.restoreBase(r.Resume.BaseReplies, log)
+	return s.recorded(), nil
+}
+
+// restoreBase takes the replies before training from the result of Run.BaseReplies.
+func (s *sampleSet) restoreBase(encoded []byte, log func(string, ...any)) {
 	var saved map[string]record.Reply
-	_ = json.Unmarshal(r.Resume.BaseReplies, &saved) // a checkpoint may have none
+	_ = json.Unmarshal(encoded, &saved) // a checkpoint may have none
 	missing := 0
-	for i, p := range r.samples {
-		if r.samples[i].Base = saved[p.digest()]; r.samples[i].Base.FinishReason == "" {
+	for i, p := range s.heldOut {
+		if s.heldOut[i].Base = saved[p.digest()]; s.heldOut[i].Base.FinishReason == "" {
 			missing++
 		}
 	}
 	if missing > 0 {
-		log("samples: the checkpoint has no reply from before training for %d of %s", missing, Number(len(r.samples), "held-out prompt"))
+		log("samples: the checkpoint has no reply from before training for %d of %s", missing, Number(len(s.heldOut), "held-out prompt"))
 	}
-	return r.recordedSamples(), nil
 }
 
 // BaseReplies returns what a checkpoint keeps of SampleBefore as JSON, or nil if there is nothing.
@@ -129,11 +158,11 @@ func (r *Run) BaseReplies() []byte {
 	if r.Resume != nil {
 		return r.Resume.BaseReplies // also those that this attempt does not show
 	}
-	if len(r.samples) == 0 {
+	if len(r.samples.heldOut) == 0 {
 		return nil
 	}
 	byDigest := map[string]record.Reply{}
-	for _, p := range r.samples {
+	for _, p := range r.samples.heldOut {
 		byDigest[p.digest()] = p.Base
 	}
 	encoded, _ := json.Marshal(byDigest) // its numbers are finite, so they always encode
@@ -143,33 +172,34 @@ func (r *Run) BaseReplies() []byte {
 // SampleAfter adds the replies of the current weights to the result of SampleBefore, which it
 // still returns after an error. It is collective, and follows RestoreBest. log may be nil.
 func (r *Run) SampleAfter(ctx context.Context, log func(string, ...any)) ([]record.HeldOutSample, error) {
-	err := r.answerSamples(ctx, "after training, for the report", &r.sampleTimers.tuned, orDiscard(log), func(p *heldOutPrompt) *record.Reply { return &p.Tuned })
-	for i := range r.samples {
-		r.samples[i].matchLengths(r.Data.Tokenizer)
+	s := &r.samples
+	err := s.answer(ctx, r.Engine, r.step, "after training, for the report", &s.timers.tuned, orDiscard(log), func(p *heldOutPrompt) *record.Reply { return &p.Tuned })
+	for i := range s.heldOut {
+		s.heldOut[i].matchLengths(r.Data.Tokenizer)
 	}
-	return r.recordedSamples(), err
+	return s.recorded(), err
 }
 
-func (r *Run) recordedSamples() (all []record.HeldOutSample) {
-	for _, p := range r.samples {
+func (s *sampleSet) recorded() (all []record.HeldOutSample) {
+	for _, p := range s.heldOut {
 		all = append(all, p.HeldOutSample)
 	}
 	return all
 }
 
-// answerSamples generates greedily, and stores each prompt's reply in its field on all ranks.
+// answer generates greedily with the weights after step, and stores each prompt's reply in its field on all ranks.
 // Logits that are not finite are no error, because the losses decide whether a run has diverged.
-func (r *Run) answerSamples(ctx context.Context, when string, timer *passTimer, log func(string, ...any), field func(*heldOutPrompt) *record.Reply) error {
-	if len(r.samples) == 0 {
+func (s *sampleSet) answer(ctx context.Context, e *fsdp.Engine, step int, when string, timer *passTimer, log func(string, ...any), field func(*heldOutPrompt) *record.Reply) error {
+	if len(s.heldOut) == 0 {
 		return nil
 	}
-	log("samples: answering %s %s", Number(len(r.samples), "held-out prompt"), when)
-	requests := make([]decode.Request, len(r.samples))
-	for i, p := range r.samples {
+	log("samples: answering %s %s", Number(len(s.heldOut), "held-out prompt"), when)
+	requests := make([]decode.Request, len(s.heldOut))
+	for i, p := range s.heldOut {
 		limit, _ := p.tokenLimit()
 		requests[i] = decode.Request{Prompt: p.ids, MaxTokens: limit}
 	}
-	g := newGenerator(r.Engine, r.Data.Tokenizer, r.Data.StopTokens(), Sample{})
+	g := newGenerator(e, s.data.Tokenizer, s.data.StopTokens(), Sample{})
 	timer.attach(g)
 	replies, err := g.RunSharded(ctx, requests)
 	if err != nil {
@@ -179,16 +209,42 @@ func (r *Run) answerSamples(ctx context.Context, when string, timer *passTimer, 
 	for i, reply := range replies {
 		ids, reason := reply.Content(), cmp.Or(reply.Finish, finishTimeLimit)
 		if reason == FinishLength {
-			_, reason = r.samples[i].tokenLimit()
+			_, reason = s.heldOut[i].tokenLimit()
 		}
 		if reason == finishTimeLimit {
 			shortened, longest = shortened+1, max(longest, len(ids))
 		}
-		*field(&r.samples[i]) = record.Reply{Text: validText(g.tok, ids), Tokens: len(ids), FinishReason: reason}
+		*field(&s.heldOut[i]) = record.Reply{Text: validText(g.tok, ids), Tokens: len(ids), FinishReason: reason}
 	}
 	if shortened > 0 {
 		log("samples: shortened %d of %d replies to %s or fewer, because samples take at most %s; for whole replies, run gofsdp generate on the export",
 			shortened, len(replies), Number(longest, "token"), samplelimit.Rule)
 	}
-	return r.scoreSamples(ctx, replies, field)
+	return s.score(ctx, e, step, replies, field)
+}
+
+// score stores the reward of each reply in its field, unless a time
+// limit has shortened it. All ranks pass all replies.
+func (s *sampleSet) score(ctx context.Context, e *fsdp.Engine, step int, replies []decode.Reply, field func(*heldOutPrompt) *record.Reply) error {
+	var prompts []*data.Prompt
+	var indexes []int // of prompts in s.heldOut
+	for i, p := range s.heldOut {
+		if reason := field(&p).FinishReason; p.row != nil && (reason == FinishStop || reason == FinishLength) {
+			prompts, indexes = append(prompts, p.row), append(indexes, i)
+		}
+	}
+	if len(prompts) == 0 || s.grader == nil {
+		return nil
+	}
+	var own []decode.Reply
+	for _, k := range ownIndexes(e.Plan, len(prompts), 1) {
+		own = append(own, replies[indexes[k]])
+	}
+	scores, err := s.grader.score(ctx, e, step, prompts, 1, own)
+	for k, value := range scores.rewards {
+		if finite(value) {
+			field(&s.heldOut[indexes[k]]).Reward = &value
+		}
+	}
+	return err
 }

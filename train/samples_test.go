@@ -24,7 +24,7 @@ func TestNonFiniteSampleIsNoError(t *testing.T) {
 	w := work(t)
 	w.Train.Sample = Sample{HeldOut: 1}
 	r := open(t, w)
-	r.samples = []heldOutPrompt{{ids: []int32{1, 2}, maxTokens: 3}}
+	r.samples.heldOut = []heldOutPrompt{{ids: []int32{1, 2}, maxTokens: 3}}
 	fillNaN := func(_ string, _ int, dst []float32) {
 		for i := range dst {
 			dst[i] = float32(math.NaN())

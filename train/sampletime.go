@@ -26,11 +26,15 @@ type sampleTimers struct {
 // trainingSeconds, or one minute if that is more. All ranks call it with a prediction before
 // training, and with the measured time afterwards; their values may differ.
 func (r *Run) LimitSamples(trainingSeconds float64) {
-	t, prompts := &r.sampleTimers, len(r.Work.Train.Sample.Prompts)
-	s, least := samplelimit.Split(trainingSeconds, len(r.samples), prompts), samplelimit.Split(0, len(r.samples), prompts)
+	r.samples.timers.limit(trainingSeconds, len(r.samples.heldOut), len(r.samples.Prompts), r.Resume != nil)
+}
+
+// limit divides the time among that many held-out prompts and prompts to continue.
+func (t *sampleTimers) limit(trainingSeconds float64, heldOut, prompts int, resumed bool) {
+	s, least := samplelimit.Split(trainingSeconds, heldOut, prompts), samplelimit.Split(0, heldOut, prompts)
 	s, least = s.BesideTask(t.taskShare), least.BesideTask(t.taskShare)
 	spent := t.base.spent
-	if r.Resume != nil { // an earlier attempt may have used its whole share
+	if resumed { // an earlier attempt may have used its whole share
 		spent = s.Base
 	}
 	// Even after a prediction that was far too high, the tuned replies get their share of a minute.

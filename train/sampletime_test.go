@@ -16,7 +16,7 @@ import (
 // withHourPerPass makes each generation pass appear to take an hour, so real time does not matter.
 func withHourPerPass(ctx context.Context, r *Run) context.Context {
 	return progress.With(ctx, func() {
-		for _, t := range []*passTimer{&r.sampleTimers.base, &r.sampleTimers.tuned, &r.sampleTimers.prompts} {
+		for _, t := range []*passTimer{&r.samples.timers.base, &r.samples.timers.tuned, &r.samples.timers.prompts} {
 			if !t.last.IsZero() {
 				t.last = t.last.Add(-time.Hour)
 			}
@@ -44,7 +44,7 @@ func TestSampleTimeLimitFollowsSlowestRank(t *testing.T) {
 			if r.Plan.Rank == 1 {
 				ctx = withHourPerPass(ctx, r)
 			}
-			r.samples = []heldOutPrompt{{ids: []int32{70, 71}, maxTokens: 6}, {ids: slices.Repeat([]int32{72}, r.Plan.Decoding.Prefill+1), maxTokens: 6}}
+			r.samples.heldOut = []heldOutPrompt{{ids: []int32{70, 71}, maxTokens: 6}, {ids: slices.Repeat([]int32{72}, r.Plan.Decoding.Prefill+1), maxTokens: 6}}
 			var printed strings.Builder
 			log := func(format string, args ...any) { fmt.Fprintf(&printed, format, args...) }
 			r.LimitSamples(c.predicted * hour)
@@ -58,7 +58,7 @@ func TestSampleTimeLimitFollowsSlowestRank(t *testing.T) {
 					t.Errorf("%s, rank %d: got %+v, want two replies of %d tokens (%s)", c.name, r.Plan.Rank, s, c.tokens[i], c.reason)
 				}
 			}
-			if spent := (r.sampleTimers.base.spent + r.sampleTimers.tuned.spent) / hour; spent > c.measured/10 {
+			if spent := (r.samples.timers.base.spent + r.samples.timers.tuned.spent) / hour; spent > c.measured/10 {
 				t.Errorf("%s: the samples took %.1f hours", c.name, spent)
 			}
 			if strings.Contains(printed.String(), "shortened 2 of 2") != (c.reason == finishTimeLimit) {

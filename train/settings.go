@@ -2,7 +2,6 @@ package train
 
 import (
 	"fmt"
-	"slices"
 
 	"github.com/gofsdp/gofsdp/fsdp"
 )
@@ -72,12 +71,15 @@ type Sample struct {
 // Check returns what is wrong with values that are right by themselves. Each
 // error begins with its key.
 func (s Settings) Check() []error {
-	errs := slices.Concat(s.LoRA.check(), s.checkDPO(), s.checkGRPO(), s.checkBest())
-	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
-	if s.ExamplesPerStep > 0 && s.isDPO() {
-		bad("train.examples_per_step: does not apply to train.objective: dpo; remove it, and set train.batch and train.lr")
+	errs := s.LoRA.check()
+	for _, o := range objectives {
+		if o.check != nil {
+			errs = append(errs, o.check(s, o == s.objective())...)
+		}
 	}
-	if s.ExamplesPerStep == 0 && !s.IsGRPO() && s.MicroBatch > 0 && s.Batch%s.MicroBatch != 0 {
+	errs = append(errs, s.checkBest()...)
+	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
+	if s.ExamplesPerStep == 0 && !s.Generates() && s.MicroBatch > 0 && s.Batch%s.MicroBatch != 0 {
 		bad("train.micro_batch: %d does not divide train.batch (%d)", s.MicroBatch, s.Batch)
 	}
 	if s.Steps > 0 && s.Warmup > s.Steps {
@@ -112,7 +114,7 @@ const autoRows = 2048
 // Micro returns the sequences of a micro-batch: the setting, or the largest
 // divisor of Batch whose tokens stay within autoRows. For GRPO it is one, which needs the least padding.
 func (s Settings) Micro(seqLen int) int {
-	if s.MicroBatch > 0 || s.IsGRPO() {
+	if s.MicroBatch > 0 || s.Generates() {
 		return max(s.MicroBatch, 1)
 	}
 	n := min(max(autoRows/seqLen, 1), s.Batch)

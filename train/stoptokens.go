@@ -65,7 +65,7 @@ func (c rowCopies) apply(h head, first int, values []float32) {
 // checkStopTokens finds untrained tokens that end the data's replies. It plans their
 // initialization if train.init_stop_tokens is set, and warns otherwise.
 func (r *Run) checkStopTokens(log func(string, ...any)) {
-	if r.weights == nil || len(r.Data.StopTokens()) == 0 || r.Work.Resuming && !r.Work.Train.isDPO() {
+	if r.weights == nil || len(r.Data.StopTokens()) == 0 || r.Work.Resuming && !r.Work.Train.objective().pairs {
 		return
 	} else if r.Work.Resuming { // only for the reference model of Resume.NewPairs
 		log = orDiscard(nil)
@@ -81,7 +81,7 @@ func (r *Run) checkStopTokens(log func(string, ...any)) {
 			if r.Work.Train.InitStopTokens {
 				r.rowCopies[id] = source
 				log("weights: %s is untrained, so it starts from the LM head's row of %s", tok.TokenBytes(id), tok.TokenBytes(source))
-			} else if r.Work.Train.IsGRPO() {
+			} else if r.Work.Train.Generates() {
 				log("warning: the model was not pretrained on %s, which ends the replies, so it may never sample it; use an instruct model, or begin with supervised training", tok.TokenBytes(id))
 			} else if r.Plan.Adapter == nil { // a LoRA run trains the row
 				log("warning: the model was not pretrained on %s, which ends the replies, so it may not learn to stop reliably; set train.init_stop_tokens to true", tok.TokenBytes(id))
@@ -105,7 +105,7 @@ func (r *Run) hasTrainedRow(id int32) bool {
 // some servers reject adapters with token rows.
 func (r *Run) untrainedTokens(log func(string, ...any)) (ids []int32) {
 	h, tok := head{r.weights, r.Model.Config}, r.Data.Tokenizer
-	if r.weights == nil || tok == nil || r.Work.Data.Random() || r.Work.Train.IsGRPO() {
+	if r.weights == nil || tok == nil || r.Work.Data.Random() || r.Work.Train.Generates() {
 		return nil
 	}
 	read, predicted := usedTokens(r.Data.Train, h.config.Vocab)

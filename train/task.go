@@ -99,14 +99,22 @@ func (s TaskSettings) newTask(questions iter.Seq2[data.Question, error], rows da
 	})
 }
 
+// taskEvaluation is a run's task, with its outcome before training.
+type taskEvaluation struct {
+	TaskSettings
+	rows   *task.Task    // nil: none
+	before *task.Outcome // nil: not measured
+}
+
 // loadTask reads and checks the run's task, if it has one. The task shares the
 // templates of the training data or of its most similar source, but not its file format or filters.
-func (r *Run) loadTask(ctx context.Context, log func(string, ...any)) (err error) {
-	s, rows := r.Work.Train.Task, r.Work.Data
-	if !s.enabled() {
-		return nil
+func (w Work) loadTask(ctx context.Context, d *data.Data, vocab int, thinking chat.Thinking, log func(string, ...any)) (t taskEvaluation, err error) {
+	s, rows := w.Train.Task, w.Data
+	if t.TaskSettings = s; !s.enabled() {
+		return t, nil
 	} else if s.usesHeldOut() {
-		return r.loadHeldOutTask(ctx, log)
+		t.rows, err = s.heldOutTask(ctx, rows, d, vocab, thinking, log)
+		return t, err
 	}
 	rows = data.TaskRows{Path: s.Path, Prompt: s.Prompt, Answer: s.Answer}.Settings(ctx, rows)
 	warn := func(format string, args ...any) {
@@ -114,57 +122,64 @@ func (r *Run) loadTask(ctx context.Context, log func(string, ...any)) (err error
 			log("warning: train.task.path: "+warning, args...)
 		}
 	}
-	if r.task, err = s.load(ctx, rows, r.Data.Tokenizer, r.Plan.Model.Vocab, r.Data.StopTokens(), r.trainedThinking(), warn); err == nil {
-		err = r.task.CheckLength(r.Plan.SeqLen, "data.sequence_length")
+	if t.rows, err = s.load(ctx, rows, d.Tokenizer, vocab, d.StopTokens(), thinking, warn); err == nil {
+		err = t.rows.CheckLength(w.Data.SequenceLength, "data.sequence_length")
 	}
 	if err != nil {
-		return cmp.Or(ctx.Err(), exit.Reword(err, func(m string) string { return "train.task.path: " + strings.TrimPrefix(m, "data.path: ") }))
+		return t, cmp.Or(ctx.Err(), exit.Reword(err, func(m string) string { return "train.task.path: " + strings.TrimPrefix(m, "data.path: ") }))
 	}
-	log("task: %v", r.task)
-	return nil
+	log("task: %v", t.rows)
+	return t, nil
 }
 
 // EvaluateTaskBefore measures the task accuracy of the initial weights, if the
 // settings ask for it. It is collective, and is called before Train. log
 // receives lines for the user; it may be nil. A resumed run reports the saved result.
-func (r *Run) EvaluateTaskBefore(ctx context.Context, log func(string, ...any)) (err error) {
-	if r.task == nil || !r.Work.Train.Task.Before {
+func (r *Run) EvaluateTaskBefore(ctx context.Context, log func(string, ...any)) error {
+	return r.task.evaluateBefore(ctx, r.Engine, r.Resume, orDiscard(log))
+}
+
+func (t *taskEvaluation) evaluateBefore(ctx context.Context, e *fsdp.Engine, from *Resume, log func(string, ...any)) (err error) {
+	if t.rows == nil || !t.Before {
 		return nil
 	}
-	log = orDiscard(log)
-	if r.Resume != nil {
-		if r.taskBefore = r.task.DecodeOutcome(r.Resume.TaskBefore); r.taskBefore == nil {
+	if from != nil {
+		if t.before = t.rows.DecodeOutcome(from.TaskBefore); t.before == nil {
 			log("task: the checkpoint has no accuracy before training for these examples")
 			return nil
 		}
-	} else if r.taskBefore, err = r.task.Evaluate(ctx, r.Engine, false, log); err != nil {
+	} else if t.before, err = t.rows.Evaluate(ctx, e, false, log); err != nil {
 		return err
 	}
-	log("task accuracy before training: %v", r.taskBefore)
+	log("task accuracy before training: %v", t.before)
 	return nil
 }
 
 // TaskBefore returns the results of LimitTask and EvaluateTaskBefore as JSON, or nil if there are none.
 func (r *Run) TaskBefore() []byte {
-	if r.taskBefore == nil {
-		return r.withHeldOutRows(nil)
+	t := &r.task
+	if t.before == nil {
+		return t.withHeldOutRows(nil)
 	}
-	return r.withHeldOutRows(r.task.EncodeOutcome(r.taskBefore))
+	return t.withHeldOutRows(t.rows.EncodeOutcome(t.before))
 }
 
 // EvaluateTask measures the task accuracy of the current weights and compares it
 // with that of EvaluateTaskBefore. It is collective, and every rank gets the same
 // result: nil if the run has no task. The result's Err applies the threshold.
 func (r *Run) EvaluateTask(ctx context.Context, log func(string, ...any)) (*record.Task, error) {
-	if r.task == nil {
+	return r.task.evaluateAfter(ctx, r.Engine, orDiscard(log))
+}
+
+func (t *taskEvaluation) evaluateAfter(ctx context.Context, e *fsdp.Engine, log func(string, ...any)) (*record.Task, error) {
+	if t.rows == nil {
 		return nil, nil
 	}
-	s, log := r.Work.Train.Task, orDiscard(log)
-	after, err := r.task.Evaluate(ctx, r.Engine, !s.automatic(), log) // advice generates more than the time limit counts
+	after, err := t.rows.Evaluate(ctx, e, !t.automatic(), log) // advice generates more than the time limit counts
 	if err != nil {
 		return nil, err
 	}
-	result := r.task.Result(r.taskBefore, after, s.MinAccuracy)
+	result := t.rows.Result(t.before, after, t.MinAccuracy)
 	task.Print(result, log)
 	return result, nil
 }

@@ -106,7 +106,8 @@ func TestTaskCancellationReachesAllRanks(t *testing.T) {
 func TestTaskMustBeIdenticalOnAllRanks(t *testing.T) {
 	errs := onRanks(taskWork(t, ""), 3, sharded(fsdp.FullShard), func(ctx context.Context, _ func(), r *Run) error {
 		r.Work.Train.Task.Limit = 7 - r.Plan.Rank/2
-		if err := r.loadTask(ctx, t.Logf); err != nil {
+		var err error
+		if r.task, err = r.Work.loadTask(ctx, r.Data, r.Plan.Model.Vocab, "", t.Logf); err != nil {
 			return err
 		}
 		if _, err := r.EvaluateTask(ctx, nil); err == nil || !strings.Contains(err.Error(), "differ between ranks") {

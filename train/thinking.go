@@ -7,6 +7,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/checkpoint"
 	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 )
 
@@ -19,55 +20,66 @@ var (
 	thinkOpening = regexp.MustCompile(`^<think>\n*(?:</think>\n*)?`)
 )
 
-// findThinking sets r.thinking to the mode of most trained replies or, in data without chats, of
-// most think blocks. It stays unset if there are none, or if the chat template has no switch.
-func (r *Run) findThinking() {
-	on, off := r.Data.ThinkingReplies()
+// thinkingMode is the reasoning mode of a run's training data.
+type thinkingMode struct {
+	most     chat.Thinking // of most trained replies or, in data without chats, of most think blocks
+	mixed    bool          // the rest has the other mode
+	template string        // for the export, with the trained mode as its default; empty if that changes nothing
+	inReply  bool          // a stored reply includes what a generation prompt supplies
+}
+
+// findThinking returns the zero value if d has no think blocks, or if the chat template has no switch.
+// d was opened with the settings rows.
+func findThinking(rows data.Settings, d *data.Data) (m thinkingMode) {
+	on, off := d.ThinkingReplies()
+	perReply := on+off > 0 && rows.ChatRendering != "whole"
 	if on+off == 0 {
-		on, off = r.countThinkBlocks()
+		on, off = countThinkBlocks(rows, d)
 	}
-	if r.mixedThinking = on > 0 && off > 0; off > on {
-		r.thinking = chat.ThinkingOff
+	if m.mixed = on > 0 && off > 0; off > on {
+		m.most = chat.ThinkingOff
 	} else if on > 0 {
-		r.thinking = chat.ThinkingOn
+		m.most = chat.ThinkingOn
 	}
-	if r.thinking == "" {
-		return
+	if m.most == "" {
+		return m
 	}
+	m.inReply = !perReply
 	// The template is read now, because its files may be gone by the time of the export.
-	if template, err := chat.LoadFrom(r.Work.Data.ChatTemplate, r.Data.Tokenizer.Dir()); err == nil {
-		only := r.thinking
-		if r.mixedThinking {
+	if template, err := chat.LoadFrom(rows.ChatTemplate, d.Tokenizer.Dir()); err == nil {
+		only := m.most
+		if m.mixed {
 			only = ""
 		}
-		if source, changed := template.SourceDefaultingTo(only); changed || r.Data.ChatTemplate() != "" {
-			r.exportedTemplate = source
+		if source, changed := template.SourceDefaultingTo(only); changed || d.ChatTemplate() != "" {
+			m.template = source
 		}
 	}
+	return m
 }
 
-// exportThinking records the trained mode. If there is only one, it becomes the template's default.
-func (r *Run) exportThinking(x *checkpoint.Export) {
-	if on, known := r.Thinking(); known {
-		x.Thinking, x.ChatTemplate = &on, cmp.Or(r.exportedTemplate, x.ChatTemplate)
+// export records the trained mode. If there is only one, it becomes the template's default.
+func (m thinkingMode) export(x *checkpoint.Export) {
+	if m.most != "" {
+		x.Thinking, x.ChatTemplate = new(m.most == chat.ThinkingOn), cmp.Or(m.template, x.ChatTemplate)
 	}
 }
 
-// trainedThinking is r.thinking, unless the data has both modes.
-func (r *Run) trainedThinking() chat.Thinking {
-	if r.mixedThinking {
+// trained is m.most, unless the data has both modes.
+func (m thinkingMode) trained() chat.Thinking {
+	if m.mixed {
 		return chat.ThinkingMixed
 	}
-	return r.thinking
+	return m.most
 }
 
 // countThinkBlocks samples the training data, which may be chats that are already rendered.
-func (r *Run) countThinkBlocks() (filled, empty int) {
-	tok, set := r.Data.Tokenizer, r.Data.Train
-	if tok == nil || r.Work.Data.Random() {
+func countThinkBlocks(rows data.Settings, d *data.Data) (filled, empty int) {
+	tok, set := d.Tokenizer, d.Train
+	if tok == nil || rows.Random() {
 		return 0, 0
 	}
-	if template, err := chat.LoadFrom(r.Work.Data.ChatTemplate, tok.Dir()); err != nil || !template.SwitchesThinking() {
+	if template, err := chat.LoadFrom(rows.ChatTemplate, tok.Dir()); err != nil || !template.SwitchesThinking() {
 		return 0, 0 // chats have reported any error
 	}
 	pack := data.NewPack(set.Length())
@@ -84,11 +96,10 @@ func (r *Run) countThinkBlocks() (filled, empty int) {
 
 // openingTokens returns the number of a reply's tokens that a generation prompt supplies. Chats
 // that are trained per reply have none.
-func (r *Run) openingTokens(reply []int32) (n int) {
-	if on, off := r.Data.ThinkingReplies(); r.thinking == "" || on+off > 0 && r.Work.Data.ChatRendering != "whole" {
+func (m thinkingMode) openingTokens(tok *tokenizer.Tokenizer, reply []int32) (n int) {
+	if !m.inReply {
 		return 0
 	}
-	tok := r.Data.Tokenizer
 	for left := len(thinkOpening.Find(tok.Decode(nil, reply))); n < len(reply) && len(tok.TokenBytes(reply[n])) <= left; n++ {
 		left -= len(tok.TokenBytes(reply[n]))
 	}
@@ -97,4 +108,6 @@ func (r *Run) openingTokens(reply []int32) (n int) {
 
 // Thinking reports whether most of the trained replies have reasoning. known is false unless the
 // chat template has a switch for that, enable_thinking, and the data has chats or think blocks.
-func (r *Run) Thinking() (on, known bool) { return r.thinking == chat.ThinkingOn, r.thinking != "" }
+func (r *Run) Thinking() (on, known bool) {
+	return r.thinking.most == chat.ThinkingOn, r.thinking.most != ""
+}

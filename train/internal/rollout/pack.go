@@ -20,15 +20,20 @@ type Group struct {
 
 // Completion is one sampled reply.
 type Completion struct {
-	IDs       []int32   // with the stop token, if one was sampled
-	LogProbs  []float32 // of IDs when they were sampled; optional
-	Advantage float64
+	IDs      []int32   // with the stop token, if one was sampled
+	LogProbs []float32 // of IDs when they were sampled; optional
+	Weights  []float32 // of each token's cross-entropy, such as the completion's advantage
+}
+
+// Trained reports whether any token has a weight.
+func (c Completion) Trained() bool {
+	return slices.ContainsFunc(c.Weights, func(w float32) bool { return w != 0 })
 }
 
 // MicroBatch is a batch for a plan with SharePrefixes and KnownRowWeights.
 type MicroBatch struct {
 	fsdp.Batch
-	Weights  []float32 // by row: the summed advantages of the completions that contain its target
+	Weights  []float32 // by row: its target's weights, summed over the completions that contain it
 	LogProbs []float32 // by row: of its target when it was sampled
 }
 
@@ -62,7 +67,7 @@ func (s Shape) Empty() MicroBatch {
 // saved states for; see sortDepthFirst. The prompts' common prefix takes one more.
 const maxLeaves = 1 << (rowtree.MaxDepth - 1)
 
-// Pack lays groups out as prefix trees, and omits completions whose advantage is 0. A tree's trunk is
+// Pack lays groups out as prefix trees, and omits completions that are not Trained. A tree's trunk is
 // the prompt without its last token. Completions also share the rows of their common prefixes, which
 // leaves the gradient unchanged because it is linear in the weights. The trees of a sequence share the
 // prefix that all prompts have in common, such as a system prompt.
@@ -74,7 +79,7 @@ func (s Shape) Pack(groups []Group) ([]MicroBatch, error) {
 		if len(g.Prompt) == 0 {
 			return nil, errors.New("a prompt has no tokens")
 		}
-		trained := slices.DeleteFunc(slices.Clone(g.Completions), func(c Completion) bool { return c.Advantage == 0 || len(c.IDs) == 0 })
+		trained := slices.DeleteFunc(slices.Clone(g.Completions), func(c Completion) bool { return !c.Trained() })
 		for len(trained) > 0 {
 			leaves := trained[:min(len(trained), maxLeaves)]
 			sortDepthFirst(leaves, 0)
@@ -213,7 +218,7 @@ func (p *packer) addTree(prompt []int32, leaves []Completion, rows int) {
 		}
 		for k, row := range path[trunk:] {
 			m.Targets[row] = c.IDs[k]
-			m.Weights[row] += float32(c.Advantage)
+			m.Weights[row] += c.Weights[k]
 			if c.LogProbs != nil {
 				m.LogProbs[row] = c.LogProbs[k]
 			}

@@ -47,8 +47,8 @@ func checkPack(t *testing.T, s Shape, groups ...Group) []MicroBatch {
 	want := map[string]float32{}
 	for _, g := range groups {
 		for _, c := range g.Completions {
-			for n := 1; n <= len(c.IDs) && c.Advantage != 0; n++ {
-				want[fmt.Sprint(slices.Concat(g.Prompt, c.IDs[:n]))] += float32(c.Advantage)
+			for n := 1; n <= len(c.IDs) && c.Trained(); n++ {
+				want[fmt.Sprint(slices.Concat(g.Prompt, c.IDs[:n]))] += c.Weights[n-1]
 			}
 		}
 	}
@@ -76,7 +76,9 @@ func TestPackMatchesSeparateCompletions(t *testing.T) {
 		for i := range groups {
 			groups[i].Prompt = tokens(promptLen)
 			for range size {
-				groups[i].Completions = append(groups[i].Completions, Completion{IDs: tokens(completionLen), Advantage: float64(r.IntN(9) - 4)})
+				c := weighted(float32(r.IntN(9)-4), tokens(completionLen)...)
+				c.Weights[len(c.IDs)-1] *= 2 // weights may differ by token
+				groups[i].Completions = append(groups[i].Completions, c)
 			}
 		}
 		s := Shape{1 + r.IntN(2), promptLen + completionLen - 1 + r.IntN(40)}
@@ -90,7 +92,7 @@ func TestPackMatchesSeparateCompletions(t *testing.T) {
 func TestPackSharesRowsAndSkipsTies(t *testing.T) {
 	tied := Group{[]int32{1, 2}, []Completion{{IDs: []int32{3}}, {IDs: []int32{4}}}}
 	g := Group{[]int32{1, 2, 3}, []Completion{
-		{[]int32{4, 5}, []float32{-1, -2}, 1}, {[]int32{7}, []float32{-3}, -3}, {[]int32{4, 6}, []float32{-1, -4}, 2},
+		{[]int32{4, 5}, []float32{-1, -2}, []float32{1, 1}}, {[]int32{7}, []float32{-3}, []float32{-3}}, {[]int32{4, 6}, []float32{-1, -4}, []float32{2, 2}},
 	}}
 	m := checkPack(t, Shape{1, 7}, tied, g)[0]
 	if want := []int32{1, 2, 3, 3, 4, 4, 0}; !slices.Equal(m.IDs, want) {
@@ -116,10 +118,15 @@ func TestPackSharesRowsAndSkipsTies(t *testing.T) {
 func TestPackLimitsSavedStates(t *testing.T) {
 	comb, binary := Group{Prompt: []int32{5, 6}}, Group{Prompt: []int32{5, 7, 8}}
 	for i := range 20 {
-		comb.Completions = append(comb.Completions, Completion{IDs: append(make([]int32, i), 1), Advantage: 1})
+		comb.Completions = append(comb.Completions, weighted(1, append(make([]int32, i), 1)...))
 	}
 	for i := range 512 {
-		binary.Completions = append(binary.Completions, Completion{IDs: []rune(fmt.Sprintf("%09b", i)), Advantage: 1})
+		binary.Completions = append(binary.Completions, weighted(1, []rune(fmt.Sprintf("%09b", i))...))
 	}
 	checkPack(t, Shape{1, 1100}, comb, binary)
+}
+
+// weighted returns a completion whose tokens all have that weight.
+func weighted(weight float32, ids ...int32) Completion {
+	return Completion{IDs: ids, Weights: slices.Repeat([]float32{weight}, len(ids))}
 }

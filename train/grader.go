@@ -1,0 +1,87 @@
+package train
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/data"
+	"github.com/gofsdp/gofsdp/internal/training/reward"
+	"github.com/gofsdp/gofsdp/train/internal/decode"
+	"github.com/gofsdp/gofsdp/train/internal/task"
+)
+
+// grader owns a run's reward functions, and scores replies with them. A run without rewards has a nil one.
+type grader struct {
+	settings Settings
+	data     *data.Data
+	rewards  *reward.Set  // nil before open
+	scorer   *task.Scorer // nil unless a reward compares answers
+}
+
+func newGrader(s Settings, d *data.Data) *grader {
+	if !s.UsesRewards() {
+		return nil
+	}
+	return &grader{settings: s, data: d}
+}
+
+func (g *grader) close() {
+	if g != nil {
+		g.rewards.Close()
+	}
+}
+
+// checkAnswers builds the scorer of the reward "answer", if the run has that reward.
+func (g *grader) checkAnswers() error {
+	if g == nil || !slices.Contains(g.settings.GRPO.Rewards, string(reward.Answer)) {
+		return nil
+	}
+	s, prompts := g.settings, g.data.Prompts
+	if !slices.ContainsFunc(prompts.Train, (*data.Prompt).HasAnswer) {
+		return errors.New("train.grpo.rewards: answer needs expected answers, but no training row has one; add a column named answer, or set data.template.prompt and data.template.completion")
+	}
+	pattern, err := s.Task.pattern()
+	if err == nil {
+		g.scorer, err = task.NewScorer(prompts, g.data.Tokenizer, task.Options{Pattern: pattern, Stops: g.data.StopTokens()})
+	}
+	return err
+}
+
+// OpenRewards loads the reward functions of a checked GRPO run, which runs the code that its settings
+// name, and tries them on a training row. Start calls it unless the caller has. It is not collective,
+// and does nothing for other objectives. log may be nil.
+func (r *Run) OpenRewards(ctx context.Context, log func(string, ...any)) error {
+	return r.grader.open(ctx, r.Plan.Rank, log)
+}
+
+// open is Run.OpenRewards on that rank.
+func (g *grader) open(ctx context.Context, rank int, log func(string, ...any)) (err error) {
+	if g == nil || g.rewards != nil {
+		return nil
+	}
+	s, size := g.settings.GRPO, g.settings.objective().size(g.settings, g.data)
+	g.rewards, err = reward.Open(ctx, reward.Options{
+		Specs: s.Rewards, Files: s.RewardFiles, Timeout: s.RewardTimeout, MaxCompletionLength: s.MaxCompletionLength,
+		Seed: uint64(g.settings.Seed), Rank: rank, Log: log,
+	})
+	if err != nil {
+		return err
+	}
+	g.rewards.Describe(reward.Run{Steps: size.steps, StepsPerEpoch: 1 / size.epochsPerStep, Columns: g.data.Prompts.Columns()})
+	p := g.data.Prompts.Train[0]
+	trial := decode.Reply{IDs: g.data.Tokenizer.Encode(nil, cmp.Or(p.Answer, "This is a trial.")), Finish: decode.Complete}
+	return g.rewards.Try(ctx, slices.Repeat([]reward.Completion{g.completion(p, trial)}, s.NumGenerations)...)
+}
+
+// completion returns a reply as reward functions receive it.
+func (g *grader) completion(p *data.Prompt, reply decode.Reply) reward.Completion {
+	tok := g.data.Tokenizer
+	text := validText(tok, slices.DeleteFunc(slices.Clone(reply.Content()), tok.Special))
+	c := reward.Completion{Where: p.Where, Prompt: p.Input, Row: p.Row, Text: text, IDs: reply.IDs}
+	if g.scorer != nil {
+		c.Correct = g.scorer.Correct(p, reply)
+	}
+	return c
+}
