@@ -37,12 +37,30 @@ func Supervised(r Run) float64 {
 	} else {
 		rate *= alphaFactor(r.LoRAAlpha)
 	}
-	return Round(rate, 2)
+	return round(rate, 2)
 }
 
 // alphaFactor lowers the rate for a large alpha. An adapter's update grows with alpha, and with the
 // rate of each of its two matrices.
 func alphaFactor(alpha float64) float64 { return min(1, math.Sqrt(anchorAlpha/alpha)) }
+
+// Text returns the rate for full fine-tuning on plain text, with one significant digit. It passes
+// through the 2e-5 of AWS's example for Qwen2.5-1.5B.
+func Text(parameters int64) float64 {
+	return round(min(max(2e-5*1.5e9/float64(parameters), 1e-5), 1e-4), 1)
+}
+
+// TextLoRA returns the rate for adapters on plain text.
+func TextLoRA(parameters int64) float64 {
+	if parameters <= 1e9 {
+		return 5e-4
+	}
+	return 2e-4
+}
+
+// DPO returns the rate for preference pairs, given the same run's rate on plain text. For a 1.5B model
+// that is TRL's default, 1e-6.
+func DPO(textRate float64) float64 { return round(textRate/20, 1) }
 
 // GRPO returns the rate for training on rewards, with two significant digits. loraAlpha is 0 for full
 // training. The rate is a power law from 1e-5, at which TRL trains a 135M model, to the 1e-6 of verl's
@@ -53,16 +71,16 @@ func GRPO(parameters int64, loraAlpha float64) float64 {
 	if loraAlpha > 0 {
 		rate *= adapterFactor * alphaFactor(loraAlpha)
 	}
-	return Round(rate, 2)
+	return round(rate, 2)
 }
 
 // FromScratch returns the rate for a randomly initialized model, with one significant digit.
 func FromScratch(parameters int64) float64 {
-	return Round(min(max(3e-4*math.Sqrt(3e8/float64(parameters)), 3e-4), 3e-3), 1)
+	return round(min(max(3e-4*math.Sqrt(3e8/float64(parameters)), 3e-4), 3e-3), 1)
 }
 
-// Round keeps this many significant digits of a rate.
-func Round(rate float64, digits int) float64 {
+// round keeps this many significant digits of a rate.
+func round(rate float64, digits int) float64 {
 	rounded, _ := strconv.ParseFloat(strconv.FormatFloat(rate, 'e', digits-1, 64), 64)
 	return rounded
 }

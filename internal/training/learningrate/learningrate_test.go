@@ -50,3 +50,11 @@ func TestGRPO(t *testing.T) {
 		}
 	}
 }
+
+func TestText(t *testing.T) {
+	for parameters, want := range map[int64]float64{135e6: 1e-4, 494e6: 6e-5, 1544e6: 2e-5, 7616e6: 1e-5} {
+		if got := Text(parameters); got != want {
+			t.Errorf("%d parameters: got %g, want %g", parameters, got, want)
+		}
+	}
+}

@@ -13,17 +13,12 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
-	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
-	"github.com/gofsdp/gofsdp/internal/training/learningrate"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
 )
 
 // The limits of a GRPO run; docs/init.md gives the reasons.
 const (
-	maxPromptsPerStep                           = 64
-	minGRPOSteps, targetGRPOSteps, maxGRPOSteps = 50, 200, 500
-	maxGRPOEpochs                               = 10
 	// Each held-out prompt costs a generated reply in every evaluation.
 	maxPromptHoldout, maxHeldOutPrompts, evalPrompts = 0.15, 256, 128
 
@@ -33,6 +28,8 @@ const (
 	maxGroupTokens = 2048
 	// Models below this size get no room for reasoning unless the data asks for it.
 	minReasoningParams = 3e8
+	// Models below this size get room for a short explanation.
+	smallModelParams = 1e9
 )
 
 // measurePrompts is measure for GRPO.
@@ -163,48 +160,4 @@ func (c *Config) completionLength(m *baseModel, d *data.Data, prompts []*data.Pr
 		}
 	}
 	return tokens, reason
-}
-
-// chooseGRPOSteps sets the size and number of steps, and the evaluations.
-func (c *Config) chooseGRPOSteps(p *data.Prompts) {
-	t, prompts, perStep := &c.cfg.Train, len(p.Train), minBatch
-	for perStep < maxPromptsPerStep && 2*perStep*targetGRPOSteps <= prompts {
-		perStep *= 2
-	}
-	c.set("train.grpo.prompts_per_step", roundUp(perStep, max(c.cfg.Scaling.Workers, 1)), "over all ranks; a multiple of the ranks keeps them busy")
-	c.set("train.grpo.num_generations", t.GRPO.NumGenerations, "replies per prompt; raise it if most groups tie")
-	switch perStep = t.GRPO.PromptsPerStep; {
-	case t.Steps > 0 || c.fixed["train.epochs"]:
-	case prompts/perStep > maxGRPOSteps:
-		c.set("train.steps", maxGRPOSteps, "less than one epoch; raise it if the held-out reward still rises")
-	default:
-		c.set("train.epochs", min((minGRPOSteps*perStep+prompts-1)/prompts, maxGRPOEpochs), "each samples new replies; raise it if the held-out reward still rises")
-	}
-	steps := t.StepsOverPrompts(prompts)
-	c.summary = fmt.Sprintf("%s, %s of %d prompts × %d completions", text.Count(c.data.Stats.Documents, "prompt"), text.Count(steps, "step"), perStep, t.GRPO.NumGenerations)
-	if len(p.HeldOut) == 0 {
-		return
-	}
-	c.set("train.eval_first", true, "held-out reward before training, so that the report can show learning")
-	c.set("train.eval_every", stepsize.EvalEvery(steps), "steps")
-	c.set("train.eval_packs", min(len(p.HeldOut), evalPrompts), "held-out prompts in each of those evaluations")
-	c.set("train.sample.held_out", min(len(p.HeldOut), maxSamples), samplesReason)
-	if t.EvalEvery > 0 && len(p.HeldOut) > 1 {
-		c.set("train.export_best", true, "exports an earlier step if the last has a clearly lower held-out reward")
-	}
-}
-
-// chooseGRPOOptimizer follows useLoRA, whose alpha changes the rate.
-func (c *Config) chooseGRPOOptimizer(m *baseModel, adapters bool) {
-	alpha, purpose := 0.0, "GRPO of"
-	if adapters {
-		alpha, purpose = cmp.Or(c.cfg.Train.LoRA.Alpha, 2*loraRank), "GRPO with adapters on"
-	}
-	c.set("train.lr", learningrate.GRPO(m.Config.NumParams(), alpha), "for %s a model of this size", purpose)
-	c.set("train.schedule", "linear", "as in TRL")
-	c.set("train.optimizer.beta2", 0.999, "as in TRL")
-	c.set("train.optimizer.weight_decay", 0, "as in TRL")
-	if !m.pretrained {
-		c.notes = append(c.notes, "GRPO reinforces only replies that the model already gives sometimes, so one without weights learns little")
-	}
 }

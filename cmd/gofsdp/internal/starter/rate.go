@@ -1,42 +1,38 @@
 package starter
 
-import "github.com/gofsdp/gofsdp/internal/training/learningrate"
+import (
+	"cmp"
 
-const (
-	// Up to this size, adapters get a higher learning rate.
-	smallModelParams = 1e9
-	// dpoRateDivisor turns the fine-tuning rate of a 1.5B model into TRL's default for DPO, 1e-6.
-	dpoRateDivisor = 20
+	"github.com/gofsdp/gofsdp/internal/training/learningrate"
 )
 
 // chooseRate sets train.lr for plain text and preference pairs.
 func (c *Config) chooseRate(m *baseModel, adapters bool) {
 	parameters := m.Config.NumParams()
-	rate, purpose := learningRate(parameters, m.pretrained), "fine-tuning"
+	rate, purpose := learningrate.Text(parameters), "fine-tuning"
 	switch {
 	case adapters:
-		rate, purpose = adapterRate(parameters), "adapters on"
+		rate, purpose = learningrate.TextLoRA(parameters), "adapters on"
 	case !m.pretrained:
-		purpose = "training from scratch"
+		rate, purpose = learningrate.FromScratch(parameters), "training from scratch"
 	}
 	if c.cfg.Train.Objective == dpo {
-		rate, purpose = learningrate.Round(rate/dpoRateDivisor, 1), "DPO of"
+		rate, purpose = learningrate.DPO(rate), "DPO of"
 	}
 	c.set("train.lr", rate, "for %s a model of this size; cosine decay", purpose)
 }
 
-// learningRate falls with the model's size, and has one significant digit. For
-// fine-tuning it passes through the 2e-5 of AWS's example for Qwen2.5-1.5B.
-func learningRate(parameters int64, pretrained bool) float64 {
-	if !pretrained {
-		return learningrate.FromScratch(parameters)
+// chooseGRPOOptimizer follows useLoRA, whose alpha changes the rate.
+func (c *Config) chooseGRPOOptimizer(m *baseModel, adapters bool) {
+	alpha, purpose := 0.0, "GRPO of"
+	if adapters {
+		alpha, purpose = cmp.Or(c.cfg.Train.LoRA.Alpha, 2*loraRank), "GRPO with adapters on"
 	}
-	return learningrate.Round(min(max(2e-5*1.5e9/float64(parameters), 1e-5), 1e-4), 1)
-}
-
-func adapterRate(parameters int64) float64 {
-	if parameters <= smallModelParams {
-		return 5e-4
+	c.set("train.lr", learningrate.GRPO(m.Config.NumParams(), alpha), "for %s a model of this size", purpose)
+	c.set("train.schedule", "linear", "as in TRL")
+	c.set("train.optimizer.beta2", 0.999, "as in TRL")
+	c.set("train.optimizer.weight_decay", 0, "as in TRL")
+	if !m.pretrained {
+		c.notes = append(c.notes, "GRPO reinforces only replies that the model already gives sometimes, so one without weights learns little")
 	}
-	return 2e-4
 }

@@ -1,9 +1,7 @@
 package starter
 
 import (
-	"cmp"
 	"fmt"
-	"math"
 	"slices"
 
 	"github.com/gofsdp/gofsdp/data"
@@ -19,25 +17,6 @@ const (
 	maxTextLength = 2048    // longer text continues in the next sequence
 	longLength    = 8192    // only long examples take a sequence beyond this
 	maxLength     = 1 << 20 // the most that a micro-batch holds
-)
-
-// Limits of the batch and the schedule.
-const (
-	minBatch      = 8 // divides among 1, 2, 4 or 8 ranks
-	maxStepTokens = 32768
-	// A step grows beyond minBatch short sequences only while the run keeps this many.
-	targetSteps = 300
-	// A small dataset gets smaller steps, and then more epochs, to reach this many steps.
-	// Plain text overfits sooner, because the loss covers all of it.
-	minExampleSteps, minTextSteps = 30, 20
-	// More epochs overfit. Only supervised data of fewer than tinyDataset documents gets more.
-	maxEpochs, maxDPOEpochs, tinyDataset = 3, 2, 100
-	// The range of preference pairs per step, as far as minBatch and minExampleSteps allow.
-	minStepExamples, maxStepExamples = 16, 64
-	// Sequences grow beyond half of maxStepExamples only while the run keeps this many steps.
-	packedSteps = 100
-	// With a micro-batch of this size, computing a mixture of experts takes as long as gathering it in NF4.
-	expertTokensPerGPU = 8192
 )
 
 // survey is the size of a dataset.
@@ -129,50 +108,6 @@ func (s survey) stepExamples(batch int) float64 {
 	return float64(batch) * float64(s.trained) / float64(s.packs)
 }
 
-// wantsLargerBatch reports whether to double a batch.
-func (s survey) wantsLargerBatch(batch int) bool {
-	if s.gathersExperts && batch*s.length < defaultGPUs*expertTokensPerGPU && 2*batch*packedSteps <= s.epochs()*s.packs {
-		return true
-	}
-	leavesSteps := 2*batch*s.length <= s.stepTokens()
-	if !s.examples {
-		return leavesSteps
-	}
-	tooSmall := s.stepExamples(batch) < minStepExamples && 2*batch*minExampleSteps <= s.epochs()*s.packs
-	return tooSmall || leavesSteps && s.stepExamples(2*batch) <= maxStepExamples
-}
-
-// epochs is the usual number of passes: fewer over more data.
-func (s survey) epochs() int {
-	switch {
-	case s.fixed.epochs > 0:
-		return s.fixed.epochs
-	case s.tokens >= 20e6, s.pairs: // DPO overfits after one
-		return 1
-	case s.tokens >= 5e6:
-		return 2
-	}
-	return maxEpochs
-}
-
-// epochLimit bounds the repetition of a small dataset.
-func (s survey) epochLimit() int {
-	switch {
-	case s.fixed.epochs > 0:
-		return s.fixed.epochs
-	case s.pairs:
-		return maxDPOEpochs
-	case s.documents >= tinyDataset:
-		return maxEpochs
-	}
-	return math.MaxInt
-}
-
-// stepTokens is the largest step that leaves targetSteps.
-func (s survey) stepTokens() int {
-	return int(min(s.tokens*int64(s.epochs())/targetSteps, maxStepTokens))
-}
-
 // holdout is larger for small datasets, so that the held-out loss rests on more than a row or two.
 func (s survey) holdout() float64 {
 	units := int64(s.documents)
@@ -186,34 +121,6 @@ func (s survey) holdout() float64 {
 		return 0.05
 	}
 	return 0.02
-}
-
-type schedule struct {
-	batch, epochs, steps, warmup, evalEvery int
-	repeated                                bool // there are extra epochs, for a minimum of steps
-}
-
-// schedule sizes the steps of plain text and preference pairs.
-func (s survey) schedule() schedule {
-	r := schedule{batch: minBatch, epochs: s.epochs()}
-	for s.wantsLargerBatch(r.batch) {
-		r.batch *= 2
-	}
-	r.batch = cmp.Or(s.fixed.batch, r.batch)
-	minSteps := minTextSteps
-	if s.examples {
-		minSteps = minExampleSteps
-	}
-	if needed := min((minSteps*r.batch+s.packs-1)/s.packs, s.epochLimit()); needed > r.epochs {
-		r.epochs, r.repeated = needed, true
-	}
-	if r.steps = r.epochs * s.packs / r.batch; s.examples && r.epochs*s.packs%r.batch > 0 {
-		r.steps++ // with shared prefixes, the last step is padded
-	}
-	r.steps = cmp.Or(s.fixed.steps, max(r.steps, 1))
-	r.warmup = stepsize.Warmup(r.steps)
-	r.evalEvery = stepsize.EvalEvery(r.steps)
-	return r
 }
 
 func (s survey) count(documents int) string {

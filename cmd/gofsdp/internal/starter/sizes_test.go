@@ -66,11 +66,3 @@ func TestLargeDatasetGetsOneEpochOfLargeSteps(t *testing.T) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }
-
-func TestLearningRate(t *testing.T) {
-	for parameters, want := range map[int64]float64{135e6: 1e-4, 494e6: 6e-5, 1544e6: 2e-5, 7616e6: 1e-5} {
-		if got := learningRate(parameters, true); got != want {
-			t.Errorf("%d parameters: got %g, want %g", parameters, got, want)
-		}
-	}
-}

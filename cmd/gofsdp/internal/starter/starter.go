@@ -227,45 +227,6 @@ func (c *Config) chooseTraining(m *baseModel, s survey) {
 	}
 }
 
-// chooseSchedule sets the batch and what depends on it, for plain text and preference pairs.
-func (c *Config) chooseSchedule(s survey) {
-	r := s.schedule()
-	switch {
-	case s.gathersExperts:
-		c.set("train.batch", r.batch, "sequences per step; %s", expertsReason)
-	case s.pairs:
-		c.set("train.batch", r.batch, "sequences per step, with about %.0f examples; suits 1, 2, 4 or 8 ranks", s.stepExamples(r.batch))
-	default:
-		c.set("train.batch", r.batch, "sequences per step, over all ranks; suits 1, 2, 4 or 8")
-	}
-	switch steps := s.about() + text.Count(r.steps, "step"); {
-	case s.fixed.steps > 0:
-	case r.steps < minTextSteps:
-		c.set("train.epochs", r.epochs, "%s; more epochs would overfit", steps)
-	case r.repeated:
-		c.set("train.epochs", r.epochs, "%s; fewer would learn little from so small a dataset", steps)
-	default:
-		c.set("train.epochs", r.epochs, "%s", steps)
-	}
-	c.set("train.warmup", r.warmup, warmupReason)
-	if s.heldOut > 0 {
-		c.set("train.eval_every", r.evalEvery, evalReason)
-	}
-	// One sequence gives no standard error, so any noise would decide between the steps.
-	if every := c.cfg.Train.EvalEvery; every > 0 && s.heldOut > 1 {
-		c.set("train.export_best", true, bestReason)
-		if n := stepsize.Patience(r.steps, s.packs/r.batch, every); n > 0 {
-			c.set("train.patience", n, patienceReason)
-		}
-	}
-	c.volume.Steps = r.steps
-	c.summarize(s, r.steps)
-}
-
-func (c *Config) summarize(s survey, steps int) {
-	c.summary = fmt.Sprintf("%s, %s of %d × %d tokens", s.count(s.documents), text.Count(steps, "step"), c.cfg.Train.Batch, s.length)
-}
-
 // choosePortable sets the values that adapt to the hardware.
 func (c *Config) choosePortable() {
 	c.set("train.precision", "auto", "bf16 on GPUs, f32 on CPUs")

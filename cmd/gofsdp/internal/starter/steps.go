@@ -7,36 +7,12 @@ import (
 	"math"
 	"slices"
 
+	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 )
-
-// The usual range of train.examples_per_step.
-const smallStep, largeStep = 8, 128
-
-// minClusterSteps replaces minExampleSteps on the default cluster, whose steps are larger.
-const minClusterSteps = 20
-
-// examplesPerStep returns train.examples_per_step for supervised examples, and the reason.
-func (s survey) examplesPerStep() (int, string) {
-	visits := float64(s.trained * s.epochs())
-	n, reason := float64(smallStep), "small steps give many updates"
-	raise := func(to float64, why string) {
-		if to = math.Floor(to); to > n {
-			n, reason = to, why
-		}
-	}
-	raise(min(visits/targetSteps, largeStep, maxStepTokens/s.own), "more data allows larger steps, which keep GPUs busy")
-	// The prefix is at most half of a step's tokens, and two fifths if enough steps remain.
-	half := math.Ceil(s.prefix / s.own)
-	raise(max(min(half, visits/minExampleSteps), min(1.5*half, visits/packedSteps)), "spreads the cost of the shared prefix")
-	if s.gathersExperts {
-		raise(min(defaultGPUs*expertTokensPerGPU/s.own, visits/packedSteps), expertsReason)
-	}
-	return int(n), reason
-}
 
 // chooseSteps sets the step size and the epochs for supervised examples. It leaves the keys that
 // depend on the ranks to the run, unless --set has fixed the batch.
@@ -117,4 +93,70 @@ func (c *Config) derive(ctx context.Context, perStep, ranks int, omitted stepsiz
 
 func (c *Config) deriveFor(ctx context.Context, p autoplan.Problem, omitted stepsize.Keys) (stepsize.Choice, error) {
 	return c.examples.Choose(ctx, stepsize.Run{Problem: p, Omitted: omitted, Pretrained: c.model.pretrained, Adapter: adapter.Find(c.model.local)})
+}
+
+// chooseSchedule sets the batch and what depends on it, for plain text and preference pairs.
+func (c *Config) chooseSchedule(s survey) {
+	r := s.schedule()
+	switch {
+	case s.gathersExperts:
+		c.set("train.batch", r.batch, "sequences per step; %s", expertsReason)
+	case s.pairs:
+		c.set("train.batch", r.batch, "sequences per step, with about %.0f examples; suits 1, 2, 4 or 8 ranks", s.stepExamples(r.batch))
+	default:
+		c.set("train.batch", r.batch, "sequences per step, over all ranks; suits 1, 2, 4 or 8")
+	}
+	switch steps := s.about() + text.Count(r.steps, "step"); {
+	case s.fixed.steps > 0:
+	case r.steps < minTextSteps:
+		c.set("train.epochs", r.epochs, "%s; more epochs would overfit", steps)
+	case r.repeated:
+		c.set("train.epochs", r.epochs, "%s; fewer would learn little from so small a dataset", steps)
+	default:
+		c.set("train.epochs", r.epochs, "%s", steps)
+	}
+	c.set("train.warmup", r.warmup, warmupReason)
+	if s.heldOut > 0 {
+		c.set("train.eval_every", r.evalEvery, evalReason)
+	}
+	// One sequence gives no standard error, so any noise would decide between the steps.
+	if every := c.cfg.Train.EvalEvery; every > 0 && s.heldOut > 1 {
+		c.set("train.export_best", true, bestReason)
+		if n := stepsize.Patience(r.steps, s.packs/r.batch, every); n > 0 {
+			c.set("train.patience", n, patienceReason)
+		}
+	}
+	c.volume.Steps = r.steps
+	c.summarize(s, r.steps)
+}
+
+func (c *Config) summarize(s survey, steps int) {
+	c.summary = fmt.Sprintf("%s, %s of %d × %d tokens", s.count(s.documents), text.Count(steps, "step"), c.cfg.Train.Batch, s.length)
+}
+
+// chooseGRPOSteps sets the size and number of steps, and the evaluations.
+func (c *Config) chooseGRPOSteps(p *data.Prompts) {
+	t, prompts := &c.cfg.Train, len(p.Train)
+	c.set("train.grpo.prompts_per_step", promptsPerStep(prompts, c.cfg.Scaling.Workers), "over all ranks; a multiple of the ranks keeps them busy")
+	c.set("train.grpo.num_generations", t.GRPO.NumGenerations, "replies per prompt; raise it if most groups tie")
+	perStep := t.GRPO.PromptsPerStep
+	switch {
+	case t.Steps > 0 || c.fixed["train.epochs"]:
+	case prompts/perStep > maxGRPOSteps:
+		c.set("train.steps", maxGRPOSteps, "less than one epoch; raise it if the held-out reward still rises")
+	default:
+		c.set("train.epochs", min((minGRPOSteps*perStep+prompts-1)/prompts, maxGRPOEpochs), "each samples new replies; raise it if the held-out reward still rises")
+	}
+	steps := t.StepsOverPrompts(prompts)
+	c.summary = fmt.Sprintf("%s, %s of %d prompts × %d completions", text.Count(c.data.Stats.Documents, "prompt"), text.Count(steps, "step"), perStep, t.GRPO.NumGenerations)
+	if len(p.HeldOut) == 0 {
+		return
+	}
+	c.set("train.eval_first", true, "held-out reward before training, so that the report can show learning")
+	c.set("train.eval_every", stepsize.EvalEvery(steps), "steps")
+	c.set("train.eval_packs", min(len(p.HeldOut), evalPrompts), "held-out prompts in each of those evaluations")
+	c.set("train.sample.held_out", min(len(p.HeldOut), maxSamples), samplesReason)
+	if t.EvalEvery > 0 && len(p.HeldOut) > 1 {
+		c.set("train.export_best", true, "exports an earlier step if the last has a clearly lower held-out reward")
+	}
 }
