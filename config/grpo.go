@@ -42,7 +42,7 @@ func (b *Binding) grpoEquivalentOf(section, name string) string {
 
 // checkGRPO returns the keys of other sections that conflict with train.objective: grpo.
 func (c Config) checkGRPO() (errs []error) {
-	if !c.Train.IsGRPO() {
+	if !c.Train.Generates() {
 		return nil
 	}
 	if n := c.Train.GRPO.MaxCompletionLength; n >= c.Data.SequenceLength {

@@ -103,7 +103,7 @@ func (r *registeredRank) solve(ctx context.Context, work train.Work, place train
 	if r.spec.Advise && !work.Resuming && r.start.Attempt == 0 {
 		slowPlan = problem.SpeedWarning(r.spec.Unset)
 	}
-	if !r.spec.Free.Has(predict.Strategy) && !work.Train.IsGRPO() && r.choice.GPUs == nil && r.start.World == 1 {
+	if !r.spec.Free.Has(predict.Strategy) && !work.Train.Generates() && r.choice.GPUs == nil && r.start.World == 1 {
 		return nil, slowPlan, r.checkFit(problem, nil, place)
 	}
 	auto, err := problem.Solve(r.spec.Resume.Auto)

@@ -43,7 +43,7 @@ func (r *rank) checkResume(ctx context.Context, run *train.Run, use modelUse) er
 		return fmt.Errorf("train.steps: the run has %d steps, but %s is at step %d; raise it%s", steps, from.Dir, from.Step, advice)
 	case from.Step > steps:
 		sizes := ", train.batch and data.sequence_length"
-		if t.IsGRPO() {
+		if t.Generates() {
 			sizes = " and train.grpo.prompts_per_step"
 		}
 		return fmt.Errorf("train.epochs: with this data%s the run has %d steps, but %s is at step %d; raise train.epochs, and list it in run.checkpoint.allow_changes%s", sizes, steps, from.Dir, from.Step, advice)

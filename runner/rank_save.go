@@ -76,7 +76,7 @@ func (s *saver) attach(ctx context.Context, console *train.Console, report train
 	s.run.AfterStep = func(sum train.Summary) error { return s.afterStep(ctx, sum, report) }
 	if s.cfg.Run.Checkpoint.ScoreAttribute == "eval_loss" && !s.scored() {
 		s.printf("warning: run.checkpoint.checkpoint_score_attribute: there is no held-out data for eval_loss, so the newest checkpoints are kept; set data.holdout or data.validation\n")
-	} else if s.cfg.Run.Checkpoint.ScoreAttribute == "loss" && s.cfg.Train.IsGRPO() {
+	} else if s.cfg.Run.Checkpoint.ScoreAttribute == "loss" && s.cfg.Train.UsesRewards() {
 		s.printf("warning: run.checkpoint.checkpoint_score_attribute: the loss of GRPO says nothing about a checkpoint; use eval_loss, which is the negated held-out reward\n")
 	}
 }
@@ -172,7 +172,7 @@ func (s *saver) finish(ctx context.Context, sum train.Summary, failure error) (e
 	}
 	// The final evaluation covers all sequences, and a stop has no time for that many.
 	// With GRPO, a stop has no time to generate, and may have killed the reward functions.
-	if s.scored() && s.cfg.Train.EvalPacks > 0 && (finished || !s.cfg.Train.IsGRPO()) {
+	if s.scored() && s.cfg.Train.EvalPacks > 0 && (finished || !s.cfg.Train.Generates()) {
 		s.timePhase(progress.Evaluation)
 		if err := s.score(context.WithoutCancel(ctx), &sum); err != nil {
 			return errors.Join(err, s.finish(ctx, sum, err))
@@ -267,7 +267,7 @@ func (s *saver) write(sum train.Summary, saved savedState, read stateReader, sta
 	shard.OnlyNewest, shard.Final = s.checkpoints == keepNewest, !sum.Interrupted && (sum.StoppedEarly || sum.Steps == s.run.Steps())
 	shard.Adapter, shard.ExportRounding, shard.Layout = adapterState(s.run), s.cfg.Train.ExportRounding, s.run.Layout()
 	shard.Corrections, shard.HasStopTokens, shard.ChatTemplateDigest = s.run.Data.Corrections(), true, chatTemplateDigest(s.run)
-	noReward := s.cfg.Train.IsGRPO() && sum.HeldOut.HeldOutReward(sum.Steps) == nil
+	noReward := s.cfg.Train.UsesRewards() && sum.HeldOut.HeldOutReward(sum.Steps) == nil
 	if sum.Evaluated == sum.Steps && sum.HeldOut.Targets > 0 && sum.Finite() && !noReward {
 		shard.Metrics["eval_loss"] = sum.HeldOut.Loss
 	}

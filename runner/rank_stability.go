@@ -21,7 +21,7 @@ type stabilityCheck struct {
 }
 
 func (r *preparedRank) newStabilityCheck(console *train.Console) train.Reporter {
-	if r.cfg.Train.IsGRPO() { // its loss says nothing about the model
+	if r.cfg.Train.UsesRewards() { // its loss says nothing about the model
 		return r.newRewardCheck(console)
 	}
 	set := r.run.Data.Train

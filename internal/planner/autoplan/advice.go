@@ -52,7 +52,7 @@ type alternative struct {
 
 // fastestStep searches without regard to tasks and samples, so only GRPO's generation counts.
 func (p Problem) fastestStep(unset predict.Setting) (predict.Candidate, error) {
-	if p.Free = searched(p.Config, unset); !p.Config.Train.IsGRPO() {
+	if p.Free = searched(p.Config, unset); !p.Config.Train.Generates() {
 		p.Free, p.Volume = p.Free&^predict.GatherOnce, nil
 	}
 	return p.best()
@@ -106,7 +106,7 @@ func (p Problem) SpeedWarning(unset predict.Setting) string {
 
 // Warnings joins GatherWarning and SpeedWarning, for a caller that has no plan.
 func (p Problem) Warnings(unset predict.Setting) string {
-	if !p.Config.Train.IsGRPO() {
+	if !p.Config.Train.Generates() {
 		return p.SpeedWarning(unset)
 	}
 	current, err := p.fastestStep(unset)

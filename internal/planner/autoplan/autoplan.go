@@ -77,7 +77,7 @@ func options(cfg config.Config, shape model.Config) (fsdp.Options, error) {
 
 // options returns the options of cfg, a variant of the problem's configuration, on its hardware.
 func (p Problem) options(cfg config.Config) (fsdp.Options, error) {
-	if cfg.Train.IsGRPO() {
+	if cfg.Train.Generates() {
 		cfg.Train.GRPO.LongestPrompt = p.prompts().LongestTokens
 	}
 	o, err := options(cfg, p.Model)
@@ -192,7 +192,7 @@ func (p Problem) keep(saved *record.Auto) (c predict.Candidate, ok bool) {
 		settings[slotsKey] = slots
 	}
 	// A saved copy of the weights stays even if it no longer leaves headroom.
-	if gather, ok := saved.Settings[gatherKey]; ok && p.Free.Has(predict.GatherOnce) && p.Config.Train.IsGRPO() {
+	if gather, ok := saved.Settings[gatherKey]; ok && p.Free.Has(predict.GatherOnce) && p.Config.Train.Generates() {
 		settings[gatherKey] = gather
 	}
 	if p.Config, err = Apply(p.Config, settings); err != nil {

@@ -50,7 +50,7 @@ func (p Problem) prompts() Prompts {
 // Rollout returns the generation in a GRPO step, or the zero value for another objective. Only a
 // run knows the lengths of its completions, so they are taken to be uniform up to the limit.
 func (p Problem) Rollout() predict.Rollout {
-	if !p.Config.Train.IsGRPO() {
+	if !p.Config.Train.Generates() {
 		return predict.Rollout{}
 	}
 	g, ranks := p.Config.Train.GRPO, p.Config.Scaling.Workers
@@ -70,7 +70,7 @@ func (p Problem) RewardSeconds(plan *fsdp.Plan, prompts int) float64 {
 // GatherWarning gives the remedy if the plan of a GRPO run gathers its weights for every token,
 // and otherwise returns "". cfg is the configuration before Apply.
 func GatherWarning(cfg config.Config, plan *fsdp.Plan) string {
-	if !cfg.Train.IsGRPO() || !predict.GathersPerToken(plan) {
+	if !cfg.Train.Generates() || !predict.GathersPerToken(plan) {
 		return ""
 	}
 	const warning = "GRPO gathers the weights for every generated token, which makes its steps many times slower: "

@@ -100,7 +100,7 @@ func Unset(cfg config.Config, sources map[string]config.Source) (unset predict.S
 	if cfg.Scaling.Sharding.GenerationGather == auto {
 		unset |= predict.GatherOnce
 	}
-	if cfg.Train.IsGRPO() && cfg.Train.GRPO.GenerationBatch == 0 {
+	if cfg.Train.Generates() && cfg.Train.GRPO.GenerationBatch == 0 {
 		unset |= predict.Slots
 	}
 	return unset | predict.Strategy

@@ -114,7 +114,7 @@ func (p Problem) LongestSequence() int {
 	}
 	free, longest, limit := search.Usable(), 0, (p.Config.Data.SequenceLength-1)/lengthStep
 	prompt := 0
-	if p.Config.Train.IsGRPO() {
+	if p.Config.Train.Generates() {
 		prompt = p.prompts().LongestTokens
 	}
 	// Most offloading comes first, so that one sketch rules out most of the other variants.
@@ -147,7 +147,7 @@ func (p Problem) LongestSequence() int {
 			longest = steps
 		}
 	}
-	if t := p.Config.Train; t.IsGRPO() && longest*lengthStep < prompt+t.GRPO.MaxCompletionLength {
+	if t := p.Config.Train; t.Generates() && longest*lengthStep < prompt+t.GRPO.MaxCompletionLength {
 		return 0
 	}
 	return longest * lengthStep

@@ -50,7 +50,7 @@ func AssumeVolume(cfg config.Config) Volume {
 		v.HeldOutPacks = int(float64(v.TrainPacks) * cfg.Data.Holdout)
 		v.Samples = Requests{t.Sample.HeldOut, prompt, max(t.Sample.Tokens, samplelimit.LongReplyTokens)}
 	}
-	if t.IsGRPO() {
+	if t.Generates() {
 		v.setPrompts(cfg, assumePrompts(cfg))
 	}
 	if len(t.Task.Path) > 0 {

@@ -22,7 +22,7 @@ type grpoSummary struct {
 
 // grpo returns nil for another objective.
 func (r *Report) grpo() *grpoSummary {
-	if !r.cfg.Train.IsGRPO() {
+	if !r.cfg.Train.Generates() {
 		return nil
 	}
 	d, p := r.plan.Decoding, r.chosen.Prediction

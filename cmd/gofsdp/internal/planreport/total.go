@@ -29,7 +29,7 @@ const maxCountedBytes = 256 << 20
 // readVolume measures data that is small, and local or in the Hub cache. The model and chat
 // template of cfg are local.
 func readVolume(ctx context.Context, cfg config.Config) autoplan.Volume {
-	if t := cfg.Train; t.Steps > 0 && !t.IsGRPO() && t.Sample.HeldOut == 0 && len(t.Task.Path) == 0 && !t.Task.HeldOut || !findData(ctx, &cfg) {
+	if t := cfg.Train; t.Steps > 0 && !t.Generates() && t.Sample.HeldOut == 0 && len(t.Task.Path) == 0 && !t.Task.HeldOut || !findData(ctx, &cfg) {
 		return autoplan.AssumeVolume(cfg)
 	}
 	return autoplan.ReadVolume(ctx, cfg)
@@ -109,7 +109,7 @@ func (r *Report) writeTotal(w io.Writer) {
 			jobtime.Format(autoplan.AssumedSteps*r.chosen.Prediction.Step), autoplan.AssumedSteps, profile)
 	} else {
 		scope := "of training alone"
-		if r.cfg.Train.IsGRPO() {
+		if r.cfg.Train.Generates() {
 			scope = "of their generation and training alone"
 		}
 		fmt.Fprintf(w, "Predicted time: %s for %s (hardware profile %s), %s\n",

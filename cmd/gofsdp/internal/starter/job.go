@@ -103,7 +103,7 @@ func (c *Config) NoteClusterJob(ctx context.Context) {
 			text.Bytes(job.PeakBytes), text.Bytes(workload.ExampleHeadRoom)))
 	}
 	now, gain := job.Estimate(), 2.0
-	if c.cfg.Train.IsGRPO() { // its jobs take hours, so a third is worth a note
+	if c.cfg.Train.Generates() { // its jobs take hours, so a third is worth a note
 		gain = 1.5
 	}
 	noteIfFaster := func(flags, caveat string, other jobtime.Job) bool {

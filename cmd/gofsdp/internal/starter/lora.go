@@ -61,7 +61,7 @@ func (c *Config) useLoRA(asked bool) error {
 	c.set("train.lora.targets", "["+adapter.AllLinear+"]", "all projections of each block")
 	if c.model.Config.NumParams() > maxUnquantizedParams {
 		c.set("train.lora.base", adapter.NF4, "4-bit frozen weights (QLoRA), so that the model fits eight 24 GB GPUs")
-	} else if c.model.gathersExperts() && c.cfg.Train.IsGRPO() {
+	} else if c.model.gathersExperts() && c.cfg.Train.Generates() {
 		c.set("train.lora.base", adapter.NF4, "4-bit frozen weights, whose effect on quality is unmeasured; full (bf16) is predicted to generate several times slower")
 	} else if c.model.gathersExperts() {
 		c.set("train.lora.base", adapter.NF4, "4-bit frozen weights, whose effect on quality is unmeasured; full (bf16) is predicted to be only a little slower on eight L4s, unless sequences are long")

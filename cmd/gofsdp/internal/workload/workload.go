@@ -114,10 +114,10 @@ func describe(cfg *config.Config, b *config.Binding) (deploy.Workload, error) {
 	free := autoplan.Free(*cfg, b.Sources())
 	if !w.GPU {
 		free = 0
-		if gather := &resolved.Scaling.Sharding.GenerationGather; resolved.Train.IsGRPO() && *gather == "auto" {
+		if gather := &resolved.Scaling.Sharding.GenerationGather; resolved.Train.Generates() && *gather == "auto" {
 			*gather = "once"
 		}
-	} else if resolved.Train.IsGRPO() { // the data is not read, so take the smallest KV caches
+	} else if resolved.Train.Generates() { // the data is not read, so take the smallest KV caches
 		resolved.Train.GRPO.LongestPrompt = 1
 	}
 	plan, err := autoplan.SmallestPlan(resolved, free, shape)
