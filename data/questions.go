@@ -30,7 +30,7 @@ type Question struct {
 	HasReasoning                 bool // before the answer of a chat
 
 	// ToolCalls are those of the answer, as a JSON list of objects with "name" and "arguments", and
-	// Tools is the chat's JSON list of tool definitions. Each is empty if there are none.
+	// Tools is the chat's JSON list of tool definitions, or the <tools> of its system message. Each is empty if there are none.
 	ToolCalls, Tools string
 }
 
@@ -56,6 +56,9 @@ type QuestionReader struct {
 	// row then yields its error with Question.Where set, and the sequence continues.
 	Unanswered bool
 	Log        func(string, ...any) // receives the warnings about ignored columns; may be nil
+	// ToolTurns also yields a question for each earlier reply of a chat that calls a tool or could have
+	// called one. Its prompt is the chat's own history, and Where gives the reply's number.
+	ToolTurns bool
 
 	hasChoices bool // the current row is a multiple-choice question
 }
@@ -87,14 +90,15 @@ func (r QuestionReader) Read(ctx context.Context, s Settings, t *tokenizer.Token
 		err = c.each(ctx, func(d *document) error {
 			_, choices := c.cells.Find("choices")
 			r.hasChoices = c.readsChoices && !chat.IsEmpty(choices)
-			q, err := r.question(c, d, t)
-			if err != nil {
-				if fatal := s.rejectRow(err); fatal != nil || !yieldsBadRows {
-					return fatal
+			for q, err := range r.questions(c, d, t) {
+				if err != nil {
+					if fatal := s.rejectRow(err); fatal != nil || !yieldsBadRows {
+						return fatal
+					}
 				}
-			}
-			if !yield(q, err) {
-				return errStop
+				if !yield(q, err) {
+					return errStop
+				}
 			}
 			return nil
 		})
@@ -105,6 +109,28 @@ func (r QuestionReader) Read(ctx context.Context, s Settings, t *tokenizer.Token
 			yield(Question{}, err)
 		} else if c.log = r.Log; r.Log != nil {
 			c.reportColumns()
+		}
+	}
+}
+
+// questions yields the questions of a row. During each, d's chat ends with that question's answer.
+func (r QuestionReader) questions(c *corpus, d *document, t *tokenizer.Tokenizer) iter.Seq2[Question, error] {
+	return func(yield func(Question, error) bool) {
+		var turns []chat.Turn
+		if r.ToolTurns && d.kind != plainText && d.kind != promptCompletion && !r.hasChoices && !c.settings.promptsOnly() {
+			turns = d.chat.ToolTurns()
+		}
+		if len(turns) < 2 {
+			yield(r.question(c, d, t))
+			return
+		}
+		messages := d.chat.Messages
+		for _, turn := range turns {
+			d.chat.Messages = messages[:turn.Message+1]
+			q, err := r.question(c, d, t)
+			if q.Where = fmt.Sprintf("%s, reply %d", q.Where, turn.Number); !yield(q, err) {
+				return
+			}
 		}
 	}
 }
@@ -142,7 +168,7 @@ func (r QuestionReader) question(c *corpus, d *document, t *tokenizer.Tokenizer)
 			}
 			q.Prompt, q.Reply, q.DirectPrompt, q.ThinkingPrompt = split.Prompt+split.Preamble, split.Reply, split.Direct, split.Thinking
 			q.PromptIDs = t.Encode(t.Encode(nil, split.Prompt), split.Preamble) // separately, as in training
-			q.Chat, q.Answer, q.HasReasoning, q.ToolCalls, q.Tools = true, m.Content, m.HasReasoning(), m.Calls(), d.chat.Tools
+			q.Chat, q.Answer, q.HasReasoning, q.ToolCalls, q.Tools = true, m.Content, m.HasReasoning(), m.Calls(), d.chat.OfferedTools()
 			return q, nil
 		}
 	}

@@ -85,7 +85,7 @@ func (s TaskSettings) load(ctx context.Context, rows data.Settings, tok *tokeniz
 }
 
 func (s TaskSettings) reader(thinking chat.Thinking, log func(string, ...any)) data.QuestionReader {
-	return data.QuestionReader{TrainedThinking: string(thinking), Scored: true, Think: s.Think, Log: log}
+	return data.QuestionReader{TrainedThinking: string(thinking), Scored: true, ToolTurns: true, Think: s.Think, Log: log}
 }
 
 func (s TaskSettings) newTask(questions iter.Seq2[data.Question, error], rows data.Settings, tok *tokenizer.Tokenizer, stops []int32) (*task.Task, error) {

@@ -2,8 +2,11 @@ package chat
 
 import (
 	"cmp"
+	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/tidwall/gjson"
 )
 
 // Style selects the prompt of a Question. The zero value gives the one that a server renders.
@@ -57,6 +60,49 @@ func (t *Template) Question(c Conversation, s Style) (q Question, err error) {
 		}
 	}
 	return q, nil
+}
+
+// systemTools matches the definitions that Hermes' format lists in the system message.
+var systemTools = regexp.MustCompile(`(?s)<tools>\s*((?:\[\s*)?\{.*?)\s*</tools>`)
+
+// OfferedTools returns the definitions of the tools that the assistant may call, or "" if there are none.
+func (c Conversation) OfferedTools() string {
+	if !IsEmpty(gjson.Parse(c.Tools)) {
+		return c.Tools
+	}
+	if len(c.Messages) > 0 && c.Messages[0].Role == System {
+		if match := systemTools.FindStringSubmatch(c.Messages[0].Content); match != nil {
+			return match[1]
+		}
+	}
+	return ""
+}
+
+// Turn is an assistant message of a chat.
+type Turn struct {
+	Message int // index into Conversation.Messages
+	Number  int // among the assistant's messages, from 1
+}
+
+// ToolTurns returns the last assistant message, after each earlier one that shows whether a model uses
+// tools correctly: it answers a user, is trained on, and has a call or text in place of one.
+func (c Conversation) ToolTurns() (turns []Turn) {
+	var last Turn
+	asked, offered := false, c.OfferedTools() != ""
+	for i, m := range c.Messages {
+		if asked = asked || m.Role == User; m.Role != Assistant {
+			continue
+		}
+		last = Turn{i, last.Number + 1}
+		answer := strings.TrimSpace(m.Content[answerStart(m.Content):])
+		if asked && !m.NoLoss && (m.Calls() != "" || strings.Contains(answer, callOpen) || offered && answer != "") {
+			turns = append(turns, last)
+		}
+	}
+	if last.Number > 0 && !slices.Contains(turns, last) {
+		turns = append(turns, last)
+	}
+	return turns
 }
 
 // trainedPrompt returns the prompt that training gives a reply to c, and the template's text between
