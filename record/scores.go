@@ -1,10 +1,40 @@
 package record
 
 // TaskDetails are the scores that depend on the kind of a task's answers. Those that do not apply are nil.
+// Each Baseline is the score of the best constant reply.
 type TaskDetails struct {
 	Labels *LabelScore `json:"labels,omitempty"`
 	JSON   *JSONScore  `json:"json,omitempty"`
 	Calls  *CallScore  `json:"tool_calls,omitempty"`
+	Lists  *ListScore  `json:"lists,omitempty"`
+	Text   *TextScore  `json:"text,omitempty"`
+	// Repeated is set if nearly all replies are equal although the expected answers differ.
+	Repeated *RepeatedReply `json:"repeated_reply,omitempty"`
+}
+
+// TextScore covers the examples whose expected answer is free text.
+type TextScore struct {
+	Examples int     `json:"examples"`
+	ChrF     float64 `json:"chrf"` // of the corpus, from 0 to 100, with sacreBLEU's defaults
+	Baseline float64 `json:"baseline"`
+}
+
+// ListScore counts the items of the lists in all answers, in any order.
+type ListScore struct {
+	Examples  int     `json:"examples"`
+	Expected  int     `json:"expected"`
+	Predicted int     `json:"predicted"`
+	Correct   int     `json:"correct"`
+	Precision float64 `json:"precision"`
+	Recall    float64 `json:"recall"`
+	F1        float64 `json:"f1"`
+	Baseline  float64 `json:"baseline"` // of F1
+}
+
+// RepeatedReply is a reply that a model gave to Count examples.
+type RepeatedReply struct {
+	Text  string `json:"text"`
+	Count int    `json:"count"`
 }
 
 // LabelScore describes a task whose answers are a small set of labels.
@@ -13,6 +43,7 @@ type LabelScore struct {
 	MacroF1    float64     `json:"macro_f1"`   // the unweighted mean over those
 	Unknown    int         `json:"unknown"`    // replies that are none of them
 	Confusions []Confusion `json:"confusions"` // the most frequent
+	Baseline   float64     `json:"baseline"`   // of MacroF1
 }
 
 // Confusion counts one wrong reply to one label.
@@ -29,6 +60,8 @@ type JSONScore struct {
 	ValidRate     float64      `json:"valid_rate"`
 	Fields        []FieldScore `json:"fields"` // the most frequent
 	OmittedFields int          `json:"omitted_fields,omitempty"`
+	FieldAccuracy float64      `json:"field_accuracy"` // over all fields of all examples
+	Baseline      float64      `json:"baseline"`       // of FieldAccuracy
 }
 
 // FieldScore covers the examples whose expected answer has a field.
@@ -48,4 +81,9 @@ type CallScore struct {
 	Malformed      int `json:"malformed"`
 	Missing        int `json:"missing"`
 	Extra          int `json:"extra"` // beyond the number that an example expects
+
+	Baseline float64 `json:"baseline"` // of Correct / Expected
+	// NoCallExpected counts the examples that offer tools but expect text, and NoCallCorrect the replies that are text.
+	NoCallExpected int `json:"no_call_expected"`
+	NoCallCorrect  int `json:"no_call_correct"`
 }

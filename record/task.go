@@ -17,6 +17,22 @@ type Task struct {
 	Score            TaskScore   `json:"score"`            // of the final weights
 	Change           *TaskChange `json:"change,omitempty"`
 	MinAccuracy      float64     `json:"min_accuracy,omitempty"`
+
+	DistinctPrompts int `json:"distinct_prompts,omitempty"` // among the examples; 0 in older records
+	// Graded is set if the answers are sentences or lists, which a good reply need not match exactly.
+	Graded *GradedScore `json:"graded,omitempty"`
+}
+
+// GradedScore is the main score of a task with partial credit. Its intervals are at 95%, by a
+// jackknife over the distinct prompts, and are nil if those are too few.
+type GradedScore struct {
+	Metric   string      `json:"metric"` // "chrF" or "item F1"
+	Value    float64     `json:"value"`
+	Interval *[2]float64 `json:"interval,omitempty"`
+	Baseline float64     `json:"baseline"` // of the best constant reply
+	Before   *float64    `json:"before,omitempty"`
+	// ChangeInterval is that of the paired difference, Value - Before.
+	ChangeInterval *[2]float64 `json:"change_interval,omitempty"`
 }
 
 // TaskScore is one model's accuracy on a task.
@@ -36,6 +52,8 @@ type TaskChange struct {
 	Interval   [2]float64 `json:"interval"`  // 95%, Agresti-Min
 	Improved   int        `json:"improved"`  // examples that went from wrong to right
 	Regressed  int        `json:"regressed"` // and from right to wrong
+	// SameReplies is set if training changed no reply.
+	SameReplies bool `json:"same_replies,omitempty"`
 }
 
 // WrongAnswer is an example that the model failed.

@@ -5,6 +5,13 @@ import "sort"
 // MaxTaskRows bounds train.task.held_out by default. The 95% interval is then within 3 points.
 const MaxTaskRows = 1000
 
+const (
+	// MinTaskRows are scored whatever their time if the answers are short, since the loss
+	// cannot show that a model gives one reply to everything.
+	MinTaskRows      = 20
+	shortReplyTokens = 128
+)
+
 // BesideTask returns the shares that remain if train.task.held_out takes that part of the time.
 func (s Shares) BesideTask(share float64) Shares {
 	rest := 1 - share
@@ -14,7 +21,7 @@ func (s Shares) BesideTask(share float64) Shares {
 // Task is the size of train.task.held_out.
 type Task struct {
 	Rows int
-	// In tokens: the prefix of all prompts, the rest of a typical one, and the longest reply before and after training.
+	// In tokens: the prefix of all prompts, the rest of a typical one, and a typical reply before and after training.
 	Shared, Prompt, Reply, TunedReply int
 
 	Before        bool // train.task.before
@@ -38,9 +45,14 @@ func (t Task) Seconds(rows, ranks int, cost GenerationCost) float64 {
 
 // Fit returns the number of rows that can be answered in full, and the share of the time limit that they
 // get. Beside samples that is half or, if no row fits in half, nine tenths, since samples can be shortened.
+// MinTaskRows may exceed that share.
 func (t Task) Fit(trainingSeconds float64, ranks int, cost GenerationCost) (rows int, share float64) {
 	if t.Fixed {
 		return t.Rows, 0
+	}
+	least := 0
+	if t.TunedReply <= shortReplyTokens {
+		least = min(t.Rows, MinTaskRows)
 	}
 	shares := []float64{1}
 	if t.BesideSamples {
@@ -48,8 +60,8 @@ func (t Task) Fit(trainingSeconds float64, ranks int, cost GenerationCost) (rows
 	}
 	for _, share := range shares {
 		limit := share * Seconds(trainingSeconds)
-		if rows := sort.Search(t.Rows, func(n int) bool { return t.Seconds(n+1, ranks, cost) > limit }); rows > 0 {
-			return rows, share
+		if rows := sort.Search(t.Rows, func(n int) bool { return t.Seconds(n+1, ranks, cost) > limit }); max(rows, least) > 0 {
+			return max(rows, least), share
 		}
 	}
 	return 0, 0

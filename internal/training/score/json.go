@@ -3,7 +3,7 @@ package score
 import (
 	"cmp"
 	"encoding/json"
-	"maps"
+	"fmt"
 	"reflect"
 	"slices"
 	"strconv"
@@ -133,9 +133,14 @@ func scoreJSON(want, got []Answer) *record.JSONScore {
 	if s.Examples == 0 {
 		return nil
 	}
-	all := slices.SortedFunc(maps.Values(fields), func(a, b record.FieldScore) int {
-		return cmp.Or(b.Examples-a.Examples, cmp.Compare(a.Name, b.Name))
-	})
+	var all []record.FieldScore
+	var expected, correct, constant int
+	for _, f := range fields {
+		_, mostFrequent := MostFrequent(f.values)
+		all, expected, correct, constant = append(all, f.FieldScore), expected+f.Examples, correct+f.Correct, constant+mostFrequent
+	}
+	slices.SortFunc(all, func(a, b record.FieldScore) int { return cmp.Or(b.Examples-a.Examples, cmp.Compare(a.Name, b.Name)) })
+	s.FieldAccuracy, s.Baseline = ratio(correct, expected), ratio(constant, expected)
 	s.ValidRate = float64(s.Valid) / float64(s.Examples)
 	s.Fields = append([]record.FieldScore{}, all[:min(len(all), maxFields)]...)
 	s.OmittedFields = len(all) - len(s.Fields)
@@ -157,7 +162,10 @@ func columns(array any) map[string]any {
 }
 
 // fieldCounts is keyed by a field's path, such as address.city.
-type fieldCounts map[string]record.FieldScore
+type fieldCounts map[string]struct {
+	record.FieldScore
+	values []string // the expected ones
+}
 
 func (c fieldCounts) add(prefix string, want map[string]any, got any) {
 	object, _ := got.(map[string]any)
@@ -176,6 +184,7 @@ func (c fieldCounts) add(prefix string, want map[string]any, got any) {
 			f.Correct++
 		}
 		f.Name, f.Accuracy = path, float64(f.Correct)/float64(f.Examples)
+		f.values = append(f.values, fmt.Sprintf("%#v", expected))
 		c[path] = f
 	}
 }

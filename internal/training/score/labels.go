@@ -65,6 +65,7 @@ func scoreLabels(want, got []Answer) *record.LabelScore {
 	}
 	for _, label := range slices.Sorted(maps.Keys(expected)) { // a fixed order gives all ranks the same sum
 		s.MacroF1 += 2 * float64(correct[label]) / float64(expected[label]+predicted[label])
+		s.Baseline = max(s.Baseline, ratio(2*expected[label], expected[label]+len(want))/float64(len(expected)))
 	}
 	s.MacroF1 /= float64(len(expected))
 	for pair, n := range confused {

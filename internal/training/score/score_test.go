@@ -88,7 +88,7 @@ func TestJSONFieldRates(t *testing.T) {
 	s := scoreJSON(
 		parseAll(`{"a":{"b":1},"a.b":2,"n":null}`, `{"a":{"b":1}}`, `[{"x":1,"y":2},{"x":3}]`, `{}`, "text"),
 		parseAll(`{"a":{"b":1},"a.b":3,"other":1}`, `{"a":{"b":1}`, `[{"x":1},{"x":3,"y":2}]`, `[]`, "{}"))
-	if got, want := fmt.Sprint(*s), `{4 3 0.75 [{a.b 2 1 0.5} {"a.b" 1 0 0} {[].x 1 1 1} {[].y 1 0 0} {n 1 0 0}] 0}`; got != want {
+	if got, want := fmt.Sprint(*s), `{4 3 0.75 [{a.b 2 1 0.5} {"a.b" 1 0 0} {[].x 1 1 1} {[].y 1 0 0} {n 1 0 0}] 0 0.3333333333333333 1}`; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
@@ -105,7 +105,7 @@ func TestClassify(t *testing.T) {
 		"": Text, "a|b|c": Text, "a|a": Text, "a|a|two\nlines": Text, "a|a|one that has far too many words": Text,
 		"fee|fee|pin|lost card|the transfer did not reach the other account": Labels,
 
-		"a| a|b": Labels, "<think>x</think>a|a|b": Labels, "{}|[1]|none": JSON, "a|b|" + xmlCall("1"): Calls,
+		"a| a|b": Labels, "<think>x</think>a|a|b": Labels, "{}|[1]|none": JSON, "[]|[1]|['a']": Lists, "a|b|" + xmlCall("1"): Calls,
 	} {
 		if got := Classify(strings.Split(answers, "|"), nil); got != want {
 			t.Errorf("%q: got %s, want %s", answers, got, want)

@@ -1,14 +1,42 @@
 package score
 
 import (
+	"fmt"
 	"strings"
+	"unicode"
 
 	"github.com/gofsdp/gofsdp/record"
 )
 
-// Summarize returns the scores that apply to the expected answers. got[i] is the reply for want[i].
+// Summarize returns the scores of labels, JSON and tool calls that apply to the expected answers.
+// got[i] is the reply for want[i].
 func Summarize(want, got []Answer) record.TaskDetails {
-	return record.TaskDetails{Labels: scoreLabels(want, got), JSON: scoreJSON(want, got), Calls: scoreCalls(want, got)}
+	d := record.TaskDetails{Labels: scoreLabels(want, got), JSON: scoreJSON(want, got), Calls: scoreCalls(want, got)}
+	if d.Calls != nil {
+		d.Calls.Baseline = ratio(constantCalls(want), d.Calls.Expected)
+	}
+	return d
+}
+
+// constantCalls returns the most correct calls of a constant reply that is one of the expected answers.
+func constantCalls(want []Answer) (best int) {
+	key := func(c call) string { return fmt.Sprintf("%#v", c) }
+	examples := map[string]int{} // in which a call is expected
+	for _, w := range want {
+		for _, c := range w.calls {
+			examples[key(c)]++
+		}
+	}
+	for _, w := range want {
+		correct, counted := 0, map[string]bool{}
+		for _, c := range w.calls {
+			if k := key(c); !counted[k] {
+				correct, counted[k] = correct+examples[k], true
+			}
+		}
+		best = max(best, correct)
+	}
+	return best
 }
 
 // Kind is the form of an answer or of a set of answers.
@@ -18,13 +46,14 @@ type Kind string
 const (
 	Text   Kind = "free text"
 	Labels Kind = "labels"
+	Lists  Kind = "lists"
 	JSON   Kind = "JSON"
 	Calls  Kind = "tool calls"
 )
 
 // Classify returns the kind of a dataset's expected answers. toolCalls is nil, or has an entry for
-// each answer that is empty unless the answer has calls beside its text. A quarter of the answers
-// suffices for Calls, because such datasets also teach when not to call.
+// each answer that is empty unless the answer has calls beside its text. A tenth of the answers
+// suffices for Calls, because a transcript has more turns without a call than with one.
 func Classify(answers, toolCalls []string) Kind {
 	parsed, kinds := make([]Answer, len(answers)), map[Kind]int{}
 	for i, text := range answers {
@@ -36,15 +65,53 @@ func Classify(answers, toolCalls []string) Kind {
 			continue
 		}
 		parsed[i] = Parse(text)
-		kinds[parsed[i].Kind()]++
+		if kinds[parsed[i].Kind()]++; parsed[i].IsList() {
+			kinds[Lists]++
+		}
 	}
 	switch {
-	case kinds[Calls] > 0 && 4*kinds[Calls] >= len(answers):
+	case kinds[Calls] > 0 && 10*kinds[Calls] >= len(answers):
 		return Calls
+	case 4*kinds[Lists] > 3*len(answers):
+		return Lists
 	case 2*kinds[JSON] > len(answers):
 		return JSON
 	case countLabels(parsed) != nil:
 		return Labels
 	}
 	return Text
+}
+
+// IsFreeText reports whether chrF applies to a set of expected texts: they are not labels, and most have words.
+func IsFreeText(texts []string) bool {
+	answers, worded := make([]Answer, len(texts)), 0
+	for i, text := range texts {
+		if answers[i] = Verbatim(text); strings.ContainsFunc(text, unicode.IsLetter) {
+			worded++
+		}
+	}
+	return 2*worded > len(texts) && countLabels(answers) == nil
+}
+
+// IsSentence reports whether text is too long to be a name or a term, which a reply should match exactly.
+func IsSentence(text string) bool {
+	const minWords, lettersPerWord = 4, 2
+	unspaced := 0 // letters of scripts that do not separate words
+	for _, r := range text {
+		if unicode.In(r, unicode.Han, unicode.Hiragana, unicode.Katakana, unicode.Thai, unicode.Lao, unicode.Khmer, unicode.Myanmar) {
+			unspaced++
+		}
+	}
+	return len(strings.Fields(text))+unspaced/lettersPerWord >= minWords
+}
+
+// MostFrequent returns the text that occurs most often, and its count.
+func MostFrequent(texts []string) (top string, count int) {
+	counts := map[string]int{}
+	for _, text := range texts {
+		if counts[text]++; counts[text] > count {
+			top, count = text, counts[text]
+		}
+	}
+	return top, count
 }

@@ -68,8 +68,16 @@ func TaskTables(t *record.Task) (tables []Table) {
 		}
 		tables = append(tables, beforeAndAfter(title, "metric", before.JSON, s, jsonRows))
 	}
+	if s := after.Lists; s != nil {
+		title := fmt.Sprintf("List items, %d expected in %s; F1 of the best constant reply is %s", s.Expected, text.Count(s.Examples, "example"), Format(ItemF1, s.Baseline))
+		tables = append(tables, beforeAndAfter(title, "metric", before.Lists, s, listRows))
+	}
 	if s := after.Calls; s != nil {
 		tables = append(tables, beforeAndAfter(fmt.Sprintf("Tool calls, %d expected", s.Expected), "calls", before.Calls, s, callRows))
+	}
+	if s := after.Text; s != nil {
+		title := fmt.Sprintf("Free text in %s; chrF of the best constant reply is %s", text.Count(s.Examples, "example"), Format(ChrF, s.Baseline))
+		tables = append(tables, beforeAndAfter(title, "metric", before.Text, s, textRows))
 	}
 	return tables
 }
@@ -102,8 +110,14 @@ func jsonRows(s *record.JSONScore) [][]string {
 	return rows
 }
 
+func listRows(s *record.ListScore) [][]string {
+	return [][]string{{"precision", Format(ItemF1, s.Precision)}, {"recall", Format(ItemF1, s.Recall)}, {"F1", Format(ItemF1, s.F1)}}
+}
+
+func textRows(s *record.TextScore) [][]string { return [][]string{{ChrF, Format(ChrF, s.ChrF)}} }
+
 func callRows(s *record.CallScore) [][]string {
-	return [][]string{
+	rows := [][]string{
 		{"correct", strconv.Itoa(s.Correct)},
 		{"wrong arguments", strconv.Itoa(s.WrongArguments)},
 		{"wrong name", strconv.Itoa(s.WrongName)},
@@ -111,6 +125,10 @@ func callRows(s *record.CallScore) [][]string {
 		{"missing", strconv.Itoa(s.Missing)},
 		{"extra", strconv.Itoa(s.Extra)},
 	}
+	if s.NoCallExpected > 0 {
+		rows = append(rows, []string{fmt.Sprintf("no call, in %s without one", text.Count(s.NoCallExpected, "example")), strconv.Itoa(s.NoCallCorrect)})
+	}
+	return rows
 }
 
 // SourceTables returns the table of held-out losses by source, or nothing if no source has one.

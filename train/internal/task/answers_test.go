@@ -25,7 +25,7 @@ func scoreReplies(task *Task, texts ...string) *Outcome {
 	for i, text := range texts {
 		replies[i].text = openThinkTag(task.examples[i].Prompt)
 		for n, id := range task.tok.Encode(nil, text) {
-			if n == task.format.maxTokens || task.isStop(id) || task.format.forExample(task.examples[i]).extend(&replies[i], task.tok.TokenBytes(id)) {
+			if n == task.format.maxTokens || task.isStop(id) || task.generationFormat(task.format, task.examples[i]).extend(&replies[i], task.tok.TokenBytes(id)) {
 				break
 			}
 		}

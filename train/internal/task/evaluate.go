@@ -25,6 +25,9 @@ type Outcome struct {
 	wrong   []record.WrongAnswer
 	advice  []string
 	details record.TaskDetails
+	digest  []byte // of all replies
+	// influence is how much the task's graded score falls without each example; nil if it has none.
+	influence []float32
 	// replies are whole, and answers are what was compared. Both are nil after DecodeOutcome.
 	replies, answers []reply
 }
@@ -59,7 +62,9 @@ func (t *Task) Evaluate(ctx context.Context, e *fsdp.Engine, advise bool, log fu
 			Got: abbreviate(o.answers[i].text),
 		}
 	}
-	if advise && !t.MultipleChoice() {
+	if advise && t.graded == score.ChrF { // no setting makes a sentence match exactly
+		o.advice = t.adviseOnLimits(g, o.answers, wrong)
+	} else if advise && !t.MultipleChoice() {
 		o.advice = t.advise(ctx, g, o.answers, wrong)
 	}
 	if g.err != nil {
@@ -76,9 +81,12 @@ func (t *Task) compare(replies []reply) *Outcome {
 		if want[i], got[i] = x.want, score.Verbatim(replies[i].text); !t.MultipleChoice() {
 			o.answers[i].text, got[i] = t.answerIn(x, replies[i])
 		}
-		o.correct[i] = score.Match(want[i], got[i])
+		if o.correct[i] = score.Match(want[i], got[i]); x.freeText && x.Chat && !o.correct[i] {
+			o.answers[i].text = replyFormat{}.answer(replies[i].text) // chrF reads beyond the first line
+			got[i] = parseAnswer(o.answers[i].text)
+		}
 	}
-	o.details = score.Summarize(want, got)
+	t.summarize(o, want, got)
 	return o
 }
 

@@ -20,7 +20,7 @@ func (t *Task) generate(ctx context.Context, g *group, examples []example, f rep
 		Engine: g.Engine,
 		IsStop: t.isStop,
 		OnToken: func(k int, id int32) bool {
-			return f.forExample(examples[order[k]]).extend(&replies[order[k]], t.tok.TokenBytes(id))
+			return t.generationFormat(f, examples[order[k]]).extend(&replies[order[k]], t.tok.TokenBytes(id))
 		},
 		Proceed: func(finished []decode.Reply) (bool, error) {
 			g.logProgress(len(finished), len(requests))

@@ -1,6 +1,7 @@
 package task
 
 import (
+	"bytes"
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
@@ -29,6 +30,9 @@ func (t *Task) String() string {
 			size += fmt.Sprintf(", %s compared by value", kind)
 		}
 	}
+	if t.graded != "" {
+		size += ", also scored by " + t.graded
+	}
 	return "exact match by greedy generation, " + size
 }
 
@@ -43,12 +47,24 @@ func (t *Task) Result(before, after *Outcome, minAccuracy float64) *record.Task 
 	}
 	if before != nil {
 		r.Before, r.Change = new(before.Score()), pairedChange(before.correct, after.correct)
+		r.Change.SameReplies = before.digest != nil && bytes.Equal(before.digest, after.digest)
 	}
+	_, r.DistinctPrompts = t.promptGroups()
+	r.Graded = t.gradedScore(r, before, after)
 	return r
 }
 
-// String formats the accuracy with its confidence interval.
-func (o *Outcome) String() string { return formatScore(o.Score(), len(o.correct)) }
+// String formats the accuracy with its confidence interval, and the scores with partial credit.
+func (o *Outcome) String() string {
+	line := formatScore(o.Score(), len(o.correct))
+	if s := o.details.Lists; s != nil {
+		line += fmt.Sprintf("; %s %s", score.ItemF1, score.Format(score.ItemF1, s.F1))
+	}
+	if s := o.details.Text; s != nil {
+		line += fmt.Sprintf("; %s %s", score.ChrF, score.Format(score.ChrF, s.ChrF))
+	}
+	return line
+}
 
 func formatScore(s record.TaskScore, examples int) string {
 	return fmt.Sprintf("%.1f%% (%d of %d; 95%% CI %.1f to %.1f)", 100*s.Accuracy, s.Correct, examples, 100*s.Interval[0], 100*s.Interval[1])
@@ -70,11 +86,17 @@ func Print(r *record.Task, log func(string, ...any)) {
 			100*c.Difference, 100*c.Interval[0], 100*c.Interval[1], c.Improved, c.Regressed)
 	}
 	log("  majority-class baseline: %.1f%%", 100*r.MajorityBaseline)
+	if r.DistinctPrompts > 0 && r.DistinctPrompts < r.Examples {
+		log("  the examples have %s", text.Count(r.DistinctPrompts, "distinct prompt"))
+	}
 	if r.MinAccuracy > 0 && r.Err() == nil {
 		log("  passed: the required minimum is %.1f%%", 100*r.MinAccuracy)
 	}
 	for _, table := range score.TaskTables(r) {
 		table.Print(log)
+	}
+	if r.Score.Repeated != nil {
+		log("warning: %s; if the model was trained, balance the answers in its data, add rows or train longer", score.DescribeRepetition(r.Score.Repeated, r.Examples))
 	}
 	for _, advice := range r.Score.Advice {
 		log("warning: %s", advice)

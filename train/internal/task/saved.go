@@ -12,18 +12,20 @@ type savedOutcome struct {
 	Fingerprint []byte               `json:"fingerprint"`
 	Correct     []byte               `json:"correct"` // one bit per example
 	Wrong       []record.WrongAnswer `json:"wrong"`
+	Replies     []byte               `json:"replies_digest,omitempty"`
+	Influence   []float32            `json:"influence,omitempty"`
 	record.TaskDetails
 }
 
 // EncodeOutcome returns an outcome of this task as JSON.
 func (t *Task) EncodeOutcome(o *Outcome) []byte {
-	s := savedOutcome{t.Fingerprint(), make([]byte, (len(o.correct)+7)/8), o.wrong, o.details}
+	s := savedOutcome{t.Fingerprint(), make([]byte, (len(o.correct)+7)/8), o.wrong, o.digest, o.influence, o.details}
 	for i, correct := range o.correct {
 		if correct {
 			s.Correct[i/8] |= 1 << (i % 8)
 		}
 	}
-	encoded, _ := json.Marshal(s) // bytes and strings always encode
+	encoded, _ := json.Marshal(s) // its numbers are finite
 	return encoded
 }
 
@@ -34,7 +36,7 @@ func (t *Task) DecodeOutcome(encoded []byte) *Outcome {
 	if json.Unmarshal(encoded, &s) != nil || !bytes.Equal(s.Fingerprint, t.Fingerprint()) || 8*len(s.Correct) < len(t.examples) {
 		return nil
 	}
-	o := &Outcome{correct: make([]bool, len(t.examples)), wrong: s.Wrong, details: s.TaskDetails}
+	o := &Outcome{correct: make([]bool, len(t.examples)), wrong: s.Wrong, digest: s.Replies, influence: s.Influence, details: s.TaskDetails}
 	for i := range o.correct {
 		o.correct[i] = s.Correct[i/8]>>(i%8)&1 == 1
 	}

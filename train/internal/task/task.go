@@ -37,6 +37,9 @@ type Task struct {
 	examples []example
 	rows     int // in the files, before sampling
 
+	graded        string // score.ChrF or score.ItemF1 if it suits the answers better than accuracy
+	typicalAnswer int    // tokens; set by LimitReplies
+
 	answerForm string      // how answers name a choice; empty for exact match
 	format     replyFormat // of exact match
 	// settings are the options that change a score without changing the examples.
@@ -48,8 +51,9 @@ type Task struct {
 
 type example struct {
 	data.Question
-	choices []choice
-	correct int // index into choices
+	choices  []choice
+	correct  int  // index into choices
+	freeText bool // chrF covers it
 	// answerLen is the tokens of the answer, or of the longest choice.
 	answerLen int
 	// expected is the row's answer before the pattern is applied.
@@ -115,7 +119,11 @@ func New(questions iter.Seq2[data.Question, error], tok *tokenizer.Tokenizer, o 
 		}
 		t.stops = slices.Concat(t.stops, template.StopTokens(tok))
 	}
-	return t, t.readAnswers(o)
+	if err := t.readAnswers(o); err != nil {
+		return nil, err
+	}
+	t.chooseScores()
+	return t, nil
 }
 
 // MultipleChoice reports whether Evaluate needs a plan with Eval. Otherwise it

@@ -1,0 +1,153 @@
+package score
+
+import (
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/gofsdp/gofsdp/record"
+)
+
+// chrF is the character n-gram F-score of Popović (2015). The parameters are sacreBLEU's defaults.
+const (
+	chrfOrder = 6
+	chrfBeta  = 2
+	// maxConstantReplies bounds the expected texts that are tried as a constant reply.
+	maxConstantReplies = 16
+)
+
+// ngrams holds a text's sorted character n-grams of each order, without whitespace.
+type ngrams [chrfOrder][]string
+
+func newNgrams(text string) (g ngrams) {
+	text = strings.Map(func(r rune) rune {
+		if unicode.IsSpace(r) || 0x1c <= r && r <= 0x1f { // as Python's str.split
+			return -1
+		}
+		return r
+	}, text[:min(len(text), maxBytes)])
+	var starts []int
+	for i := range text {
+		starts = append(starts, i)
+	}
+	starts = append(starts, len(text))
+	for n := range g {
+		for i := n + 1; i < len(starts); i++ {
+			g[n] = append(g[n], text[starts[i-n-1]:starts[i]])
+		}
+		slices.Sort(g[n])
+	}
+	return g
+}
+
+// overlap counts the items of expected answers, of replies, and of both.
+type overlap struct{ expected, got, common int }
+
+// newOverlap compares two sorted multisets.
+func newOverlap(want, got []string) overlap {
+	o := overlap{expected: len(want), got: len(got)}
+	for len(want) > 0 && len(got) > 0 {
+		switch order := strings.Compare(want[0], got[0]); {
+		case order < 0:
+			want = want[1:]
+		case order > 0:
+			got = got[1:]
+		default:
+			want, got, o.common = want[1:], got[1:], o.common+1
+		}
+	}
+	return o
+}
+
+// add returns o + sign*p.
+func (o overlap) add(sign int, p overlap) overlap {
+	return overlap{o.expected + sign*p.expected, o.got + sign*p.got, o.common + sign*p.common}
+}
+
+// chrfCounts has an overlap for each order of n-grams.
+type chrfCounts [chrfOrder]overlap
+
+func newChrfCounts(want, got ngrams) (c chrfCounts) {
+	for n := range c {
+		if len(want[n]) > 0 { // sacreBLEU skips an order that the reference is too short for
+			c[n] = newOverlap(want[n], got[n])
+		}
+	}
+	return c
+}
+
+func (c chrfCounts) add(sign int, d chrfCounts) chrfCounts {
+	for n := range c {
+		c[n] = c[n].add(sign, d[n])
+	}
+	return c
+}
+
+// score returns chrF, from 0 to 100.
+func (c chrfCounts) score() float64 {
+	var precision, recall, orders float64
+	for _, o := range c {
+		if o.expected > 0 && o.got > 0 {
+			precision, recall, orders = precision+ratio(o.common, o.got), recall+ratio(o.common, o.expected), orders+1
+		}
+	}
+	if precision == 0 {
+		return 0
+	}
+	const weight = chrfBeta * chrfBeta
+	return 100 * (1 + weight) * precision * recall / (weight*precision + recall) / orders
+}
+
+// ratio returns 0 for an empty denominator.
+func ratio(a, b int) float64 { return float64(a) / float64(max(b, 1)) }
+
+// CompareTexts returns the corpus-level chrF of the examples whose expected text is not empty, or
+// nil if there are none. influence[i] is how much the score falls without example i.
+func CompareTexts(want, got []string) (_ *record.TextScore, influence []float64) {
+	var scored []int
+	var replies []string
+	for i := range want {
+		if want[i] != "" {
+			scored, replies = append(scored, i), append(replies, got[i])
+		}
+	}
+	if scored == nil {
+		return nil, nil
+	}
+	// The constant replies are some of the expected texts, and the model's own if it repeats one.
+	// An expected text is not scored on its own row, which would dominate a small task.
+	type constant struct {
+		ngrams
+		row   int
+		total chrfCounts
+	}
+	constants := make([]constant, min(len(scored), maxConstantReplies))
+	for k := range constants {
+		row := scored[k*len(scored)/len(constants)]
+		constants[k] = constant{ngrams: newNgrams(want[row]), row: row}
+	}
+	if reply, count := MostFrequent(replies); count > 1 {
+		constants = append(constants, constant{ngrams: newNgrams(reply), row: -1})
+	}
+	var total chrfCounts
+	counts := make([]chrfCounts, len(want))
+	for _, i := range scored {
+		reference := newNgrams(want[i])
+		counts[i] = newChrfCounts(reference, newNgrams(got[i]))
+		total = total.add(1, counts[i])
+		for k, c := range constants {
+			if c.row != i {
+				constants[k].total = c.total.add(1, newChrfCounts(reference, c.ngrams))
+			}
+		}
+	}
+	s := &record.TextScore{Examples: len(scored), ChrF: total.score()}
+	for _, c := range constants {
+		s.Baseline = max(s.Baseline, c.total.score())
+	}
+	influence = make([]float64, len(want))
+	for _, i := range scored {
+		influence[i] = s.ChrF - total.add(-1, counts[i]).score()
+	}
+	return s, influence
+}

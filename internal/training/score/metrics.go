@@ -1,0 +1,61 @@
+package score
+
+import (
+	"fmt"
+
+	"github.com/gofsdp/gofsdp/record"
+)
+
+// Metric is one of a task's scores, beside that of the best constant reply.
+type Metric struct {
+	Name            string
+	Value, Baseline float64
+	Examples        int // that it covers
+}
+
+// The names of the metrics whose values are not percentages.
+const (
+	ChrF    = "chrF"
+	ItemF1  = "item F1"
+	MacroF1 = "macro F1"
+)
+
+// Metrics returns the scores in s that a constant reply cannot raise above their baseline. s is a score of t.
+func Metrics(t *record.Task, s record.TaskScore) []Metric {
+	all := []Metric{{"accuracy", s.Accuracy, t.MajorityBaseline, t.Examples}}
+	if d := s.Labels; d != nil {
+		all = append(all, Metric{MacroF1, d.MacroF1, d.Baseline, t.Examples})
+	}
+	if d := s.JSON; d != nil && len(d.Fields) > 0 {
+		all = append(all, Metric{"field accuracy", d.FieldAccuracy, d.Baseline, d.Examples})
+	}
+	if d := s.Calls; d != nil && d.Expected > 0 {
+		all = append(all, Metric{"call accuracy", ratio(d.Correct, d.Expected), d.Baseline, t.Examples})
+	}
+	if d := s.Lists; d != nil {
+		all = append(all, Metric{ItemF1, d.F1, d.Baseline, d.Examples})
+	}
+	if d := s.Text; d != nil {
+		all = append(all, Metric{ChrF, d.ChrF, d.Baseline, d.Examples})
+	}
+	return all
+}
+
+// BeatsBaseline reports whether the value exceeds the baseline by more than a rounding error.
+func (m Metric) BeatsBaseline() bool { return m.Value > m.Baseline+1e-9 }
+
+// Format prints a value of the named metric in its usual notation.
+func Format(metric string, value float64) string {
+	switch metric {
+	case ChrF:
+		return fmt.Sprintf("%.1f", value)
+	case ItemF1, MacroF1:
+		return fmt.Sprintf("%.3f", value)
+	}
+	return fmt.Sprintf("%.1f%%", 100*value)
+}
+
+// DescribeRepetition returns a clause about the reply that a model gave to nearly all of a task's examples.
+func DescribeRepetition(r *record.RepeatedReply, examples int) string {
+	return fmt.Sprintf("%d of %d replies are %q, although the expected answers differ", r.Count, examples, r.Text)
+}

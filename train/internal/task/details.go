@@ -1,0 +1,89 @@
+package task
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/training/score"
+	"github.com/gofsdp/gofsdp/record"
+)
+
+const (
+	// repeatedShare is the part of the replies that must be equal for a warning.
+	repeatedShare = 0.9
+	minRepeated   = 3
+)
+
+// chooseScores marks the examples that chrF covers, and selects the score with partial credit, if
+// one suits most answers. It runs before Keep, since labels do not repeat in a few rows.
+func (t *Task) chooseScores() {
+	if t.format.pattern != nil {
+		return
+	}
+	var texts []string
+	lists, sentences, calls := 0, 0, false
+	for i := range t.examples {
+		switch x := &t.examples[i]; {
+		case x.want.Kind() == score.Calls || x.ToolCalls != "":
+			calls = true
+		case x.want.IsList():
+			lists++
+		case x.want.Kind() == score.Text:
+			if texts, x.freeText = append(texts, x.Answer), true; score.IsSentence(x.Answer) {
+				sentences++
+			}
+		}
+	}
+	if !score.IsFreeText(texts) {
+		for i := range t.examples {
+			t.examples[i].freeText = false
+		}
+		sentences = 0
+	}
+	switch {
+	case calls:
+	case 2*lists > len(t.examples):
+		t.graded = score.ItemF1
+	case 2*sentences > len(t.examples):
+		t.graded = score.ChrF
+	}
+}
+
+// summarize sets the scores besides the accuracy. got[i] is o.answers[i], parsed.
+func (t *Task) summarize(o *Outcome, want, got []score.Answer) {
+	references, texts, digest := make([]string, len(want)), make([]string, len(want)), sha256.New()
+	for i, x := range t.examples {
+		if texts[i] = o.answers[i].text; x.freeText {
+			references[i] = x.Answer
+		}
+		fmt.Fprintf(digest, "%q", o.replies[i].text)
+	}
+	o.details, o.digest = score.Summarize(want, got), digest.Sum(nil)
+	influence := map[string][]float64{}
+	o.details.Lists, influence[score.ItemF1] = score.CompareLists(want, got)
+	o.details.Text, influence[score.ChrF] = score.CompareTexts(references, texts)
+	for _, x := range influence[t.graded] {
+		o.influence = append(o.influence, float32(x))
+	}
+	o.details.Repeated = repeatedReply(o, want, got)
+}
+
+// repeatedReply returns nil unless nearly all replies are equal, also most of those to other expected answers.
+func repeatedReply(o *Outcome, want, got []score.Answer) *record.RepeatedReply {
+	keys, expected := make([]string, len(got)), map[string]bool{}
+	for i := range got {
+		keys[i], expected[want[i].Key()] = got[i].Key(), true
+	}
+	top, n := score.MostFrequent(keys)
+	if n < minRepeated || float64(n) < repeatedShare*float64(len(keys)) || len(expected) < 2 {
+		return nil
+	}
+	wronglyRepeated := count(keys, func(i int, key string) bool { return key == top && !o.correct[i] })
+	for i, key := range keys {
+		if key == top && wronglyRepeated > len(keys)-n {
+			return &record.RepeatedReply{Text: abbreviate(strings.ToValidUTF8(o.answers[i].text, "\uFFFD")), Count: n}
+		}
+	}
+	return nil
+}

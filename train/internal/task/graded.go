@@ -1,0 +1,82 @@
+package task
+
+import (
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/internal/base/stats"
+	"github.com/gofsdp/gofsdp/internal/training/score"
+	"github.com/gofsdp/gofsdp/record"
+)
+
+// minJackknifePrompts is the number of distinct prompts below which a graded score has no interval.
+const minJackknifePrompts = 5
+
+// promptGroups numbers the distinct prompts, and returns each example's number.
+func (t *Task) promptGroups() (group []int, groups int) {
+	numbers := map[string]int{}
+	for _, x := range t.examples {
+		key := fmt.Sprint(x.PromptIDs, x.choices)
+		if _, known := numbers[key]; !known {
+			numbers[key] = len(numbers)
+		}
+		group = append(group, numbers[key])
+	}
+	return group, len(numbers)
+}
+
+// gradedScore returns the main score of r, the record of these outcomes, if it has partial credit. before may be nil.
+func (t *Task) gradedScore(r *record.Task, before, after *Outcome) *record.GradedScore {
+	find := func(s record.TaskScore) (score.Metric, bool) {
+		all := score.Metrics(r, s)
+		if i := slices.IndexFunc(all, func(m score.Metric) bool { return m.Name == t.graded }); i >= 0 {
+			return all[i], true
+		}
+		return score.Metric{}, false
+	}
+	m, ok := find(r.Score)
+	if !ok {
+		return nil
+	}
+	g := &record.GradedScore{Metric: m.Name, Value: m.Value, Baseline: m.Baseline, Interval: t.jackknife(m.Value, after.influence)}
+	if g.Interval != nil {
+		best := map[string]float64{score.ChrF: 100, score.ItemF1: 1}[m.Name]
+		g.Interval = &[2]float64{max(g.Interval[0], 0), min(g.Interval[1], best)}
+	}
+	if before == nil || len(before.influence) != len(after.influence) { // an older checkpoint has none
+		return g
+	}
+	if initial, ok := find(*r.Before); ok {
+		paired := slices.Clone(after.influence)
+		for i := range paired {
+			paired[i] -= before.influence[i]
+		}
+		g.Before, g.ChangeInterval = &initial.Value, t.jackknife(m.Value-initial.Value, paired)
+	}
+	return g
+}
+
+// jackknife returns the 95% interval of a statistic, given how much it falls without each example.
+// Examples with the same prompt are left out together. It returns nil for too few prompts.
+func (t *Task) jackknife(value float64, influence []float32) *[2]float64 {
+	group, groups := t.promptGroups()
+	if groups < minJackknifePrompts {
+		return nil
+	}
+	n, sums := float64(groups), make([]float64, groups)
+	var mean, squares float64
+	for i, x := range influence {
+		sums[group[i]] += float64(x)
+		mean += float64(x) / n
+	}
+	for _, x := range sums {
+		squares += (x - mean) * (x - mean)
+	}
+	// The Cornish-Fisher expansion of Student's t quantile (Abramowitz and Stegun, 26.7.5).
+	const z = stats.Z95
+	df := n - 1
+	quantile := z + (z*z*z+z)/(4*df) + (5*z*z*z*z*z+16*z*z*z+3*z)/(96*df*df)
+	half := quantile * math.Sqrt(squares*df/n)
+	return &[2]float64{value - half, value + half}
+}
