@@ -15,24 +15,39 @@ import (
 const columns = 90
 
 // Marshal writes all values as YAML, in the order of the structs. Loading it gives the same values.
-func (b *Binding) Marshal() []byte {
-	return b.write(nil, func(f *field) reflect.Value { return f.target }, nil)
-}
+func (b *Binding) Marshal() []byte { return b.MarshalNotes(nil) }
 
 // MarshalSources is Marshal with the source of each value that is not the default behind it.
 func (b *Binding) MarshalSources() []byte {
-	return b.write(nil, func(f *field) reflect.Value { return f.target }, func(f *field) string {
-		if f.source == (Source{}) {
-			return ""
+	notes := map[string]Note{}
+	for key, source := range b.Sources() {
+		if source != (Source{}) {
+			notes[key] = Note{Comment: source.String()}
 		}
-		return oneLine(f.source.String())
-	})
+	}
+	return b.MarshalNotes(notes)
+}
+
+// A Note annotates the line of a key.
+type Note struct {
+	Comment string // follows the value
+	// Unset turns the line into a comment, so that loading it leaves the key unset. Comment, if
+	// any, then replaces the value. It does not apply to sections or to keys inside lists.
+	Unset bool
+}
+
+// MarshalNotes is Marshal with notes, by key.
+func (b *Binding) MarshalNotes(notes map[string]Note) []byte {
+	return b.write(nil, func(f *field) reflect.Value { return f.target }, notes)
 }
 
 // Template writes the defaults, each below a comment of its help, its choices and its limits: the
 // file that a user starts from. What was loaded does not change it.
-func (b *Binding) Template() []byte {
-	return b.write(describeField, func(f *field) reflect.Value { return f.initial }, nil)
+func (b *Binding) Template() []byte { return b.TemplateNotes(nil) }
+
+// TemplateNotes is Template with notes, by key.
+func (b *Binding) TemplateNotes(notes map[string]Note) []byte {
+	return b.write(describeField, func(f *field) reflect.Value { return f.initial }, notes)
 }
 
 // describeField is the help of f and what its limits say, as sentences.
@@ -57,14 +72,14 @@ func describeField(f *field) string {
 	return strings.TrimSpace(strings.Join(parts, " "))
 }
 
-// write writes the tree: above each key what above says of it, behind its value what behind says.
-func (b *Binding) write(above func(*field) string, value func(*field) reflect.Value, behind func(*field) string) []byte {
+// write writes the tree: above each key what above says of it, and its note.
+func (b *Binding) write(above func(*field) string, value func(*field) reflect.Value, notes map[string]Note) []byte {
 	var out bytes.Buffer
 	commentOf := func(f *field) string {
-		if behind == nil || behind(f) == "" {
+		if notes[f.key].Comment == "" {
 			return ""
 		}
-		return "  # " + behind(f)
+		return "  # " + oneLine(notes[f.key].Comment)
 	}
 	var section func(f *field, depth int)
 	section = func(s *field, depth int) {
@@ -83,6 +98,14 @@ func (b *Binding) write(above func(*field) string, value func(*field) reflect.Va
 			}
 			v := value(f)
 			line, comment := indent+f.name+": "+f.kind.print(v), commentOf(f)
+			if note := notes[f.key]; note.Unset {
+				rest := ": " + f.kind.print(v)
+				if note.Comment != "" {
+					rest = " " + oneLine(note.Comment)
+				}
+				fmt.Fprintf(&out, "%s# %s%s\n", indent, f.name, rest)
+				continue
+			}
 			if f.hasEntries() && v.Len() > 0 {
 				fmt.Fprintf(&out, "%s%s:%s\n", indent, f.name, comment)
 				for _, entry := range f.children() {
