@@ -126,7 +126,7 @@ func (b *builder) write(ctx context.Context, f *os.File) error {
 	tokensSum, indexSum := crc32.New(castagnoli), crc32.New(castagnoli)
 	tokens, index := io.MultiWriter(f, tokensSum), bufio.NewWriterSize(io.MultiWriter(spill, indexSum), 64<<10)
 	h := header{examples: b.corpus.examples, pairs: b.corpus.settings.Rows == preferenceRows, width: uint32(b.width), key: b.key, endOfText: uint32(b.endOfText), maxID: uint32(b.endOfText)}
-	meter := newMeter("tokenized", b.corpus.stats.TextBytes, b.corpus.log)
+	meter := newMeter(ctx, "tokenized", b.corpus.stats.TextBytes, b.corpus.log)
 	var doc entry // sum of the current document's pieces
 	var rejected error
 	err = b.encodeAll(ctx, func(x *batch) error {

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/gofsdp/gofsdp/internal/base/progress"
 )
 
 // someTexts are n different documents, one of them empty.
@@ -255,13 +257,17 @@ func (endless) EndOfText() (int32, bool) { return 0, false }
 func (narrow) VocabSize() int            { return pairsEnd + 1 }
 
 func TestALongTokenisationTellsItsProgress(t *testing.T) {
-	l := new(lines)
-	m := newMeter("tokenized", 400e6, l.log)
-	m.add(300e6)
-	m.last, m.start = m.last.Add(-meterEvery), m.start.Add(-1000*time.Second)
-	m.add(100e6)
-	m.add(0)
-	if got, want := l.String(), "data: tokenized 400 of 400 MB of text, 0.4 MB/s"; got != want {
-		t.Errorf("said %q, want %q", got, want)
+	shared, separate, other := new(lines), new(lines), new(lines)
+	for l, m := range map[*lines]*meter{
+		shared:   newMeter(t.Context(), "tokenized", 400e6, shared.log),
+		separate: newMeter(progress.WithLog(t.Context(), separate.log), "tokenized", 400e6, other.log),
+	} {
+		m.add(300e6)
+		m.last, m.start = m.last.Add(-meterEvery), m.start.Add(-1000*time.Second)
+		m.add(100e6)
+		m.add(0)
+		if got, want := l.String(), "data: tokenized 400 of 400 MB of text, 0.4 MB/s"; got != want || other.String() != "" {
+			t.Errorf("said %q and elsewhere %q, want %q", got, other, want)
+		}
 	}
 }

@@ -1,8 +1,11 @@
 package data
 
 import (
+	"context"
 	"fmt"
 	"time"
+
+	"github.com/gofsdp/gofsdp/internal/base/progress"
 )
 
 // meterEvery is the interval between two progress lines.
@@ -17,9 +20,9 @@ type meter struct {
 	log         func(string, ...any)
 }
 
-func newMeter(verb string, total int64, log func(string, ...any)) *meter {
+func newMeter(ctx context.Context, verb string, total int64, log func(string, ...any)) *meter {
 	now := time.Now()
-	return &meter{verb: verb, total: total, start: now, last: now, log: log}
+	return &meter{verb: verb, total: total, start: now, last: now, log: progress.Log(ctx, log)}
 }
 
 func (m *meter) add(n int64) {

@@ -96,7 +96,7 @@ func (c *corpus) drawSamples(ctx context.Context) error {
 		if s.config.Limit == 0 || s.lastRow > 0 {
 			continue
 		}
-		alone, meter := *c, newMeter("sampled", 0, c.log)
+		alone, meter := *c, newMeter(ctx, "sampled", 0, c.log)
 		alone.files = s.files
 		var usable bitset
 		remaining, last := 0, 0

@@ -89,7 +89,7 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 	for _, s := range c.sources {
 		s.scanned = sourceCounts{}
 	}
-	digest, meter := sha256.New(), newMeter("read", 0, c.log)
+	digest, meter := sha256.New(), newMeter(ctx, "read", 0, c.log)
 	digest.Write(of.prefix)
 	holdsOut := c.threshold > 0 || slices.ContainsFunc(c.files, func(f file) bool { return f.validation || f.tailAt > 0 })
 	check := &leakCheck{task: c.task, active: c.threshold != holdOutAll && (holdsOut || c.task.rows != nil)}

@@ -22,6 +22,21 @@ func Tick(ctx context.Context) {
 	}
 }
 
+type logKey struct{}
+
+// WithLog returns a context whose progress lines go to log, apart from the work's other lines.
+func WithLog(ctx context.Context, log func(string, ...any)) context.Context {
+	return context.WithValue(ctx, logKey{}, log)
+}
+
+// Log returns the destination of progress lines: that of WithLog, or fallback if there is none.
+func Log(ctx context.Context, fallback func(string, ...any)) func(string, ...any) {
+	if log, _ := ctx.Value(logKey{}).(func(string, ...any)); log != nil {
+		return log
+	}
+	return fallback
+}
+
 // Sleep waits for d or until ctx ends, and returns ctx.Err(). It does not tick.
 func Sleep(ctx context.Context, d time.Duration) error {
 	select {

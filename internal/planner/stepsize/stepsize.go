@@ -9,12 +9,12 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strings"
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
+	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
@@ -67,12 +67,7 @@ func Read(ctx context.Context, p autoplan.Problem, omitted Keys, local config.Co
 	if tok == nil && local.Data.Tokenizer == data.TokenizerModel && !local.Data.Random() {
 		return Choice{}, ErrNoTokenizer
 	}
-	progress := func(format string, args ...any) {
-		if log != nil && strings.Contains(format, "MB/s") {
-			log(format, args...)
-		}
-	}
-	d, err := train.Work{Data: local.Data, Train: local.Train}.OpenData(ctx, src.Config, tok, progress)
+	d, err := train.Work{Data: local.Data, Train: local.Train}.OpenData(progress.WithLog(ctx, log), src.Config, tok, nil)
 	if err != nil {
 		return Choice{}, err
 	}
