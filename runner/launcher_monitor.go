@@ -67,10 +67,10 @@ func (c *coordinator) track(e event) {
 		a.LastStep, m.state.Step, m.state.StepEnded = e.Step.Step, *e.Step, now
 		m.state.Steps++
 		m.state.Tokens += e.Step.Tokens
-	case e.Eval != nil && e.Eval.Metrics != nil:
-		m.state.EvalMetrics = *e.Eval.Metrics
 	case e.Eval != nil:
-		m.state.EvalLoss, m.state.EvalRewards = record.Known(e.Eval.decode().Loss), e.Eval.Rewards
+		if m.state.EvalMetrics = e.Eval.Metrics; e.Eval.Prompts == 0 {
+			m.state.EvalLoss = record.Known(e.Eval.decode().Loss)
+		}
 	case e.Stats != nil:
 		if i, found := slices.BinarySearchFunc(a.RankStats, e.Stats.Rank, func(s record.RankStats, rank int) int { return s.Rank - rank }); found {
 			a.RankStats[i] = *e.Stats

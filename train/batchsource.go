@@ -17,7 +17,7 @@ type batchSource interface {
 	// A replay after a NaN asks for each again.
 	microBatch(m int) fsdp.Batch
 	optstep.Loss
-	// describe returns r with the counts and metrics of the completed step.
+	// describe returns r with the counts and metrics of the completed step. The next call may reuse r.Metrics.
 	describe(r StepReport) StepReport
 }
 
@@ -81,6 +81,5 @@ func (d *datasetSource) microBatch(m int) fsdp.Batch {
 func (d *datasetSource) describe(r StepReport) StepReport {
 	r.Tokens, r.Targets, r.Examples = int64(d.job.Settings.Batch*d.job.Train.Length()), d.targets, d.examples
 	r.FLOPs = d.tokenFLOPs*float64(r.Tokens) + d.targetFLOPs*float64(r.Targets)
-	r.Rewards = d.rewards()
-	return r
+	return d.packLoss.describe(r)
 }

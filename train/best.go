@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"math"
-	"slices"
 
 	"github.com/gofsdp/gofsdp/fsdp"
 )
@@ -171,11 +170,4 @@ func (r *Run) restoreSnapshot(ctx context.Context, sum Summary, log func(string,
 		log("%s", sum.HeldOut.line(b.Step))
 	}
 	return sum, err
-}
-
-// resumedStates returns the optimizer states that a resume reads.
-func (r *Run) resumedStates() []fsdp.State {
-	return slices.DeleteFunc(r.Plan.States(), func(s fsdp.State) bool {
-		return s == r.resumedWeights() || s == fsdp.ComputeWeights || s >= fsdp.SnapshotWeights && !r.best.Saved
-	})
 }

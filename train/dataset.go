@@ -19,8 +19,8 @@ type packLoss interface {
 	// batch starts a micro-batch. Its first sequences are packs, and the rest are padding.
 	batch(packs []data.PackRef)
 	optstep.Loss
-	// rewards returns the metrics of a completed step.
-	rewards() Rewards
+	// describe returns r with the loss's own metrics of a completed step.
+	describe(r StepReport) StepReport
 	// evaluation returns the result of the set's first packs, given their summed loss and their terms.
 	evaluation(sum float64, terms, packs int) Evaluation
 }

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"slices"
 
 	"github.com/gofsdp/gofsdp/data"
 	"github.com/gofsdp/gofsdp/fsdp"
@@ -39,7 +38,7 @@ var dpoObjective = objective{
 	plan:    func(_ Settings, o *fsdp.Options, _ int) { o.SharePrefixes, o.RowWeights = true, true },
 	size:    datasetSize,
 	advise:  adviseEpochs(2),
-	columns: dpoColumns,
+	columns: func(Settings) []string { return lossColumns(dpoMetrics[:]...) },
 	start: func(r *Run) trainer {
 		return newDatasetTrainer(r.Work.Train, r.Engine, r.Data.HeldOut, func(set *data.Dataset) packLoss {
 			return &dpoLoss{DPO: r.Work.Train.DPO, set: set, reference: r.reference.of(set)}
@@ -77,27 +76,26 @@ type Rewards struct {
 	ChosenTokens                   float64 // length of the chosen answer
 }
 
-func (r Rewards) margin() float64 { return r.Chosen - r.Rejected }
+// TRL's names of DPO's metrics.
+const (
+	chosenMetric          = "rewards/chosen"
+	rejectedMetric        = "rewards/rejected"
+	marginMetric          = "rewards/margins"
+	accuracyMetric        = "rewards/accuracies"
+	chosenLogProbMetric   = "logps/chosen"
+	rejectedLogProbMetric = "logps/rejected"
+)
 
-// rewardColumns are TRL's names of the metrics.
-var rewardColumns = [...]string{"rewards/chosen", "rewards/rejected", "rewards/margins", "rewards/accuracies", "logps/chosen", "logps/rejected"}
+var dpoMetrics = [...]string{chosenMetric, rejectedMetric, marginMetric, accuracyMetric, chosenLogProbMetric, rejectedLogProbMetric}
 
 // AddTo adds the metrics to m, if there are any, under TRL's names with a prefix. It returns m.
 func (r Rewards) AddTo(m record.Metrics, prefix string) record.Metrics {
 	if r.Pairs > 0 {
-		for i, v := range [len(rewardColumns)]float64{r.Chosen, r.Rejected, r.margin(), r.Accuracy, r.ChosenLogProb, r.RejectedLogProb} {
-			m[prefix+rewardColumns[i]] = v
+		for i, v := range [len(dpoMetrics)]float64{r.Chosen, r.Rejected, r.Chosen - r.Rejected, r.Accuracy, r.ChosenLogProb, r.RejectedLogProb} {
+			m[prefix+dpoMetrics[i]] = v
 		}
 	}
 	return m
-}
-
-// progress is the rewards' part of a progress line.
-func (r Rewards) progress() string {
-	if r.Pairs == 0 {
-		return ""
-	}
-	return fmt.Sprintf("  rewards/margins %.3f  rewards/accuracies %.3f", r.margin(), r.Accuracy)
 }
 
 // dpoLoss is the loss of Direct Preference Optimization (Rafailov et al., arXiv 2305.18290),
@@ -110,6 +108,7 @@ type dpoLoss struct {
 	numPairs, chosenTargets int     // of the step or evaluation
 	sftScale                float64 // multiplies a chosen answer's summed cross-entropy
 	sums                    [numSums]float64
+	metrics                 record.Metrics // reused by each step
 
 	pairs []data.Pair // of the micro-batch, with positions in its rows
 }
@@ -123,14 +122,6 @@ const (
 	rejectedLogProb
 	numSums
 )
-
-func dpoColumns(Settings) []string {
-	all := slices.Concat(columns, rewardColumns[:])
-	for _, name := range rewardColumns {
-		all = append(all, "eval_"+name)
-	}
-	return all
-}
 
 func (*dpoLoss) terms(_, pairs int) int { return pairs }
 
@@ -206,16 +197,31 @@ func (l *dpoLoss) weigh(losses, weights []float32) {
 	}
 }
 
-func (l *dpoLoss) rewards() Rewards {
-	s, n := l.sums, float64(l.numPairs)
-	return Rewards{l.numPairs, s[chosenReward] / n, s[rejectedReward] / n, s[correctPairs] / n, s[chosenLogProb] / n, s[rejectedLogProb] / n, float64(l.chosenTargets) / n}
+// measure computes the metrics of a step or an evaluation, and returns them in both forms.
+func (l *dpoLoss) measure() (*record.Metrics, Rewards) {
+	if l.metrics == nil {
+		l.metrics = record.Metrics{}
+	}
+	m, s, n := l.metrics, l.sums, float64(l.numPairs)
+	m[chosenMetric], m[rejectedMetric], m[accuracyMetric] = s[chosenReward]/n, s[rejectedReward]/n, s[correctPairs]/n
+	m[marginMetric] = m[chosenMetric] - m[rejectedMetric]
+	m[chosenLogProbMetric], m[rejectedLogProbMetric] = s[chosenLogProb]/n, s[rejectedLogProb]/n
+	return &l.metrics, Rewards{
+		Pairs: l.numPairs, Chosen: m[chosenMetric], Rejected: m[rejectedMetric], Accuracy: m[accuracyMetric],
+		ChosenLogProb: m[chosenLogProbMetric], RejectedLogProb: m[rejectedLogProbMetric], ChosenTokens: float64(l.chosenTargets) / n,
+	}
+}
+
+func (l *dpoLoss) describe(r StepReport) StepReport {
+	r.Metrics, r.Rewards = l.measure()
+	return r
 }
 
 // evaluation counts only the chosen answers in Targets and BitsPerByte.
 func (l *dpoLoss) evaluation(sum float64, pairs, packs int) Evaluation {
 	ev := Evaluation{Loss: sum / float64(pairs), Targets: int64(l.chosenTargets), BitsPerByte: bitsPerByte(-l.sums[chosenLogProb], l.set, packs)}
 	if finite(ev.Loss) { // reports travel as JSON, which has no NaN
-		ev.Rewards = l.rewards()
+		ev.Metrics, ev.Rewards = l.measure()
 	}
 	return ev
 }

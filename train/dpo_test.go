@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"math/rand/v2"
 	"os"
@@ -16,6 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
+	"github.com/gofsdp/gofsdp/record"
 )
 
 const testPairs = 14
@@ -117,6 +119,17 @@ func TestDPOIgnoresRanksMicroBatchesAndSharing(t *testing.T) {
 		shared := whole
 		shared.Data.SharePrefixes, shared.Train.MicroBatch = true, 3
 		check("shared prefixes", whole, shared, 3, sharded(fsdp.FullShard))
+	}
+}
+
+func TestDPORewardsMatchMetrics(t *testing.T) {
+	var saw seen
+	sum, err := openOn(t, pairWork(t), cpuDevice(t)).Train(t.Context(), &saw)
+	noError(t, err)
+	for _, s := range append(saw.steps, StepReport{Rewards: sum.HeldOut.Rewards, Metrics: sum.HeldOut.Metrics}) {
+		if want := s.Rewards.AddTo(record.Metrics{}, ""); len(want) != len(dpoMetrics) || !maps.Equal(*s.Metrics, want) {
+			t.Errorf("step %d has the metrics %v, but its Rewards are %v", s.Step, *s.Metrics, want)
+		}
 	}
 }
 

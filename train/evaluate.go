@@ -16,10 +16,10 @@ type Evaluation struct {
 	Loss        float64 // nats per target or, with DPO, per pair
 	Targets     int64
 	BitsPerByte float64 // NaN where not all of the set was evaluated
-	Rewards     Rewards
+	Rewards     Rewards // DPO's Metrics as a struct
 	// Sources has an entry for each of data.sources, or is nil. A pointer keeps Evaluation comparable.
 	Sources *[]SourceLoss
-	// Metrics is as in StepReport, for one greedy reply to each of Prompts held-out prompts. With GRPO,
+	// Metrics is as in StepReport. With GRPO, it is of one greedy reply to each of Prompts held-out prompts,
 	// Loss is the negated mean reward, Targets counts the replies' tokens, and BitsPerByte is 0 or NaN.
 	Metrics *record.Metrics `json:",omitzero"`
 	Prompts int             `json:",omitzero"`

@@ -30,9 +30,17 @@ func (s *Summary) backfill(set *data.Dataset, p *fsdp.Plan) {
 	}
 }
 
+// hasMetric reports whether m, which may be nil, has a value of that name.
+func hasMetric(m *record.Metrics, name string) (ok bool) {
+	if m != nil {
+		_, ok = (*m)[name]
+	}
+	return ok
+}
+
 // HeldOutReward returns the record of a GRPO evaluation after that step, or nil if it has no reward.
 func (e Evaluation) HeldOutReward(step int) *record.HeldOutReward {
-	if _, ok := (*cmp.Or(e.Metrics, &record.Metrics{}))["reward"]; !ok {
+	if !hasMetric(e.Metrics, "reward") {
 		return nil
 	}
 	return &record.HeldOutReward{Step: step, Prompts: e.Prompts, Metrics: *e.Metrics}
@@ -62,10 +70,10 @@ func (s Summary) Figures(rec *record.Run, flops, peak float64) {
 	}
 	if after := s.HeldOut.HeldOutReward(s.Evaluated); after != nil {
 		rec.GRPO.After, f.HeldOutReward = after, record.Known(after.Metrics["reward"])
-	} else if s.HeldOut.Metrics == nil {
+	} else if s.HeldOut.Prompts == 0 {
 		f.HeldOutLoss, f.BitsPerByte = record.Known(s.HeldOut.Loss), record.Known(s.HeldOut.BitsPerByte)
-		if r := s.HeldOut.Rewards; r.Pairs > 0 {
-			f.HeldOutRewardMargin, f.HeldOutRewardAccuracy = record.Known(r.margin()), record.Known(r.Accuracy)
+		if m := s.HeldOut.Metrics; hasMetric(m, marginMetric) {
+			f.HeldOutRewardMargin, f.HeldOutRewardAccuracy = record.Known((*m)[marginMetric]), record.Known((*m)[accuracyMetric])
 		}
 	}
 }

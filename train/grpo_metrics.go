@@ -28,7 +28,7 @@ func (g GRPO) MetricNames() (steps, evaluations []string) {
 
 func grpoColumns(s Settings) []string {
 	steps, evals := s.GRPO.MetricNames()
-	all := slices.Concat(columns[:1], steps, columns[1:slices.Index(columns, "eval_loss")], []string{"eval_prompts"})
+	all := slices.Concat(stepColumns[:1], steps, stepColumns[1:], []string{"eval_prompts"})
 	for _, name := range evals {
 		all = append(all, "eval_"+name)
 	}

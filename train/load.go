@@ -51,7 +51,7 @@ func (r *Run) Start(place Place, dev device.Device) (err error) {
 	if err := r.Engine.Refresh(); err != nil || !r.restoresAtStart() {
 		return err
 	}
-	return r.restoreOptimizer()
+	return r.finishResume()
 }
 
 // setWeights sets this rank's part of all weights. A checkpoint has only the trainable ones.
@@ -63,7 +63,7 @@ func (r *Run) setWeights() error {
 		}
 	}
 	if r.restoresAtStart() {
-		return r.restore(fsdp.MasterWeights, r.resumedWeights())
+		return r.restorer().weights()
 	}
 	if r.Plan.Adapter != nil {
 		tensors, err := r.initialAdapter()

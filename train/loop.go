@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"strings"
 	"time"
@@ -35,11 +36,11 @@ type StepReport struct {
 	Seconds     float64
 	Examples    int     // chats or pairs of this step; 0 for plain text
 	FLOPs       float64 // model FLOPs of this step
-	Rewards     Rewards `json:",omitzero"` // before the update
+	Rewards     Rewards `json:",omitzero"` // DPO's Metrics as a struct
 	// With GRPO, Examples and Targets count completions and their tokens, Tokens adds a prompt for each,
 	// and FLOPs leaves out generation.
-	// Metrics has GRPO's metrics under TRL's names, without those that are undefined. It is nil for
-	// other objectives. A pointer keeps StepReport comparable.
+	// Metrics has the objective's own metrics before the update, under TRL's names and without those that
+	// are undefined. It is nil if the objective has none, like sft. A pointer keeps StepReport comparable.
 	Metrics *record.Metrics `json:",omitzero"`
 }
 
@@ -167,7 +168,9 @@ func (j *Job) runSteps(ctx context.Context) (Summary, error) {
 		}
 		sum.Interrupted = stop && step+1 < steps
 		sum.add(r)
-		run.step = r.Step
+		if run.step = r.Step; r.Metrics != nil {
+			r.Metrics = new(maps.Clone(*r.Metrics)) // the reporter may keep it
+		}
 		if err := j.Report.Step(r); err != nil {
 			return sum, err
 		}

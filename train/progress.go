@@ -52,7 +52,8 @@ func (c *Console) Step(r StepReport) error {
 	}
 	c.steps++
 	c.seconds += r.Seconds
-	if r.Metrics == nil { // a GRPO step has no FLOPs if all its groups tie
+	generated := hasMetric(r.Metrics, "completions/mean_length")
+	if !generated { // a GRPO step has no FLOPs if all its groups tie
 		r.FLOPs = cmp.Or(r.FLOPs, float64(r.Tokens)*c.FLOPsPerToken)
 	}
 	c.recent.add(r)
@@ -72,15 +73,15 @@ func (c *Console) Step(r StepReport) error {
 	}
 	c.printed = now
 	line := fmt.Sprintf("step %*d/%d  ", digits(r.Steps), r.Step, r.Steps)
-	if r.Metrics != nil {
+	if generated {
 		line += rewardProgress(*r.Metrics, !c.Terminal || last) // a line that wraps cannot be overwritten
 	} else {
-		line += fmt.Sprintf("loss %.4f%s", r.Loss, r.Rewards.progress())
+		line += fmt.Sprintf("loss %.4f%s", r.Loss, lossProgress(r.Metrics))
 	}
 	if c.Epochs > 0 { // the last step may be padded
 		line += fmt.Sprintf("  epoch %.1f/%d", min(float64(r.Step)*c.EpochsPerStep, float64(c.Epochs)), c.Epochs)
 	}
-	if r.Metrics == nil {
+	if !generated {
 		line += c.throughput()
 	} else if !c.Terminal {
 		line += fmt.Sprintf("  %.3g s/step", c.seconds/float64(c.steps))
@@ -105,6 +106,16 @@ func (c *Console) throughput() string {
 	}
 	if c.PeakFLOPS > 0 {
 		line += fmt.Sprintf("  %.0f%% of peak", 100*c.recent.flops/c.recent.seconds/c.PeakFLOPS)
+	}
+	return line
+}
+
+// lossProgress formats the metrics that a line shows beside the loss.
+func lossProgress(m *record.Metrics) (line string) {
+	for _, name := range []string{marginMetric, accuracyMetric} {
+		if hasMetric(m, name) {
+			line += fmt.Sprintf("  %s %.3f", name, (*m)[name])
+		}
 	}
 	return line
 }
@@ -135,10 +146,10 @@ func rewardProgress(m record.Metrics, byFunction bool) string {
 func (c *Console) Evaluated(step int, e Evaluation) error { return c.print(e.line(step), true) }
 
 func (e Evaluation) line(step int) string {
-	if e.Metrics != nil {
+	if e.Prompts > 0 {
 		return fmt.Sprintf("step %d  held-out %s  on %s", step, rewardProgress(*e.Metrics, true), Number(e.Prompts, "prompt"))
 	}
-	line := fmt.Sprintf("step %d  held-out loss %.4f%s", step, e.Loss, e.Rewards.progress())
+	line := fmt.Sprintf("step %d  held-out loss %.4f%s", step, e.Loss, lossProgress(e.Metrics))
 	if !math.IsNaN(e.BitsPerByte) {
 		line += fmt.Sprintf("  %.3f bits per byte", e.BitsPerByte)
 	}

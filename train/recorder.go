@@ -1,7 +1,6 @@
 package train
 
 import (
-	"bytes"
 	"errors"
 	"maps"
 	"math"
@@ -13,8 +12,17 @@ import (
 	"github.com/gofsdp/gofsdp/record"
 )
 
-// columns are those of progress.csv, whose other metrics stay empty in a line.
-var columns = []string{"step", "loss", "grad_norm", "lr", "tokens", "tokens_per_second", "time_total_s", "eval_loss", "eval_bits_per_byte"}
+// stepColumns are the columns that progress.csv has with every objective.
+var stepColumns = []string{"step", "loss", "grad_norm", "lr", "tokens", "tokens_per_second", "time_total_s"}
+
+// lossColumns returns the columns of an objective that evaluates its loss, and has these further metrics.
+func lossColumns(metrics ...string) []string {
+	all := slices.Concat(stepColumns, []string{"eval_loss", "eval_bits_per_byte"}, metrics)
+	for _, name := range metrics {
+		all = append(all, "eval_"+name)
+	}
+	return all
+}
 
 // columnsFor returns the columns for a configuration, given as nested maps by key.
 func columnsFor(config any) []string {
@@ -27,24 +35,29 @@ func columnsFor(config any) []string {
 	return s.objective().columns(s)
 }
 
-// grpoHeader returns the columns of a GRPO run's progress.csv, and nil for any other content.
-func grpoHeader(content []byte) []string {
-	if header, _, whole := bytes.Cut(content, []byte("\n")); whole && bytes.HasPrefix(header, []byte("step,reward,")) {
-		return strings.Split(string(header), ",")
+// readProgress returns the columns and the rows of dir's progress.csv. header is nil unless a Recorder wrote it.
+func readProgress(dir *record.Dir) (header []string, rows string) {
+	content, _ := os.ReadFile(dir.ProgressFile()) // RewindProgress reports the error
+	line, rows, complete := strings.Cut(string(content), "\n")
+	header = strings.Split(line, ",")
+	if !complete || header[0] != stepColumns[0] || len(missingColumns(header, stepColumns)) > 0 {
+		return nil, ""
 	}
-	return nil
+	return header, rows
 }
 
-// widenProgress adds the columns of new reward functions to dir's progress.csv, and returns all columns.
+func missingColumns(header, needed []string) []string {
+	return slices.DeleteFunc(slices.Clone(needed), func(c string) bool { return slices.Contains(header, c) })
+}
+
+// widenProgress adds missing columns, such as those of a new reward function, to dir's progress.csv, and returns all columns.
 func widenProgress(dir *record.Dir, needed []string) ([]string, error) {
-	content, _ := os.ReadFile(dir.ProgressFile()) // RewindProgress reports the error
-	header := grpoHeader(content)
-	added := slices.DeleteFunc(needed, func(c string) bool { return slices.Contains(header, c) })
+	header, rows := readProgress(dir)
+	added := missingColumns(header, needed)
 	all := slices.Concat(header, added)
 	if header == nil || len(added) == 0 {
 		return all, nil
 	}
-	_, rows, _ := strings.Cut(string(content), "\n")
 	rows = strings.ReplaceAll(rows, "\n", strings.Repeat(",", len(added))+"\n")
 	return all, record.WriteFileAtomic(dir.ProgressFile(), []byte(strings.Join(all, ",")+"\n"+rows), 0o666)
 }
@@ -63,8 +76,8 @@ type Recorder struct {
 	last            record.Metrics
 }
 
-// NewRecorder creates the files in dir. config goes into result.json. To record the rewards of
-// DPO or GRPO, it must be the configuration as nested maps, with train.objective.
+// NewRecorder creates the files in dir. config goes into result.json. To record an objective's
+// own metrics, it must be the configuration as nested maps, with train.objective.
 func NewRecorder(dir *record.Dir, began time.Time, config any) (*Recorder, error) {
 	r := &Recorder{began: began, last: record.Metrics{}}
 	var err error
@@ -113,15 +126,9 @@ func ResumeRecorder(dir *record.Dir, began time.Time, config any, done Summary) 
 // CheckMetrics returns an error if ResumeRecorder could not continue dir's metrics.
 func CheckMetrics(dir *record.Dir) error {
 	keep := func(record.Metrics) error { return nil }
-	header := columns
-	content, _ := os.ReadFile(dir.ProgressFile())
-	for _, o := range objectives {
-		if c := o.columns(Settings{}); len(c) > len(header) && bytes.HasPrefix(content, []byte(strings.Join(c, ","))) {
-			header = c
-		}
-	}
-	if own := grpoHeader(content); own != nil {
-		header = own
+	header, _ := readProgress(dir)
+	if header == nil {
+		header = lossColumns()
 	}
 	p, err := dir.RewindProgress(math.MaxInt, keep, header...)
 	if err != nil {
@@ -137,9 +144,7 @@ func (r *Recorder) Sync() error { return r.progress.Sync() }
 func (r *Recorder) Step(s StepReport) error {
 	r.tokens += s.Tokens
 	r.step = s.Step
-	m := s.Rewards.AddTo(record.Metrics{
-		"loss": s.Loss, "grad_norm": s.Norm, "lr": s.LR, "tokens": float64(r.tokens), "tokens_per_second": float64(s.Tokens) / s.Seconds,
-	}, "")
+	m := record.Metrics{"loss": s.Loss, "grad_norm": s.Norm, "lr": s.LR, "tokens": float64(r.tokens), "tokens_per_second": float64(s.Tokens) / s.Seconds}
 	if s.Metrics != nil {
 		maps.Copy(m, *s.Metrics)
 	}
@@ -148,16 +153,16 @@ func (r *Recorder) Step(s StepReport) error {
 
 // Evaluated implements Reporter.
 func (r *Recorder) Evaluated(step int, e Evaluation) error {
+	m := record.Metrics{}
+	if e.Prompts > 0 {
+		m["eval_prompts"] = float64(e.Prompts)
+	} else if m["eval_loss"] = e.Loss; !math.IsNaN(e.BitsPerByte) {
+		m["eval_bits_per_byte"] = e.BitsPerByte
+	}
 	if e.Metrics != nil {
-		m := record.Metrics{"eval_prompts": float64(e.Prompts)}
 		for name, value := range *e.Metrics {
 			m["eval_"+name] = value
 		}
-		return r.write(m, true)
-	}
-	m := e.Rewards.AddTo(record.Metrics{"eval_loss": e.Loss}, "eval_")
-	if !math.IsNaN(e.BitsPerByte) {
-		m["eval_bits_per_byte"] = e.BitsPerByte
 	}
 	return r.write(m, true)
 }

@@ -34,9 +34,18 @@ type Resume struct {
 // restoresAtStart reports whether Start loads the saved state.
 func (r *Run) restoresAtStart() bool { return r.Resume != nil && !r.Resume.NewPairs }
 
+// restorer loads the state of a checkpoint into an engine.
+type restorer struct {
+	*Resume
+	engine *fsdp.Engine
+	tick   func()
+}
+
+func (r *Run) restorer() restorer { return restorer{r.Resume, r.Engine, r.tick} }
+
 // replaceInitialWeights loads the saved state into a started run. It is collective.
 func (r *Run) replaceInitialWeights() error {
-	if err := r.restore(fsdp.MasterWeights, r.resumedWeights()); err != nil {
+	if err := r.restorer().weights(); err != nil {
 		return err
 	}
 	if err := r.barrier(); err != nil {
@@ -45,13 +54,27 @@ func (r *Run) replaceInitialWeights() error {
 	if err := r.Engine.Refresh(); err != nil {
 		return err
 	}
-	return r.restoreOptimizer()
+	return r.finishResume()
 }
 
+// finishResume restores the rest once the compute weights are in place. It is collective.
+func (r *Run) finishResume() error {
+	if err := r.restorer().optimizer(r.best.Saved); err != nil {
+		return err
+	}
+	if err := r.reference.restore(r.Resume); err != nil {
+		return err
+	}
+	return r.barrier()
+}
+
+// weights loads this rank's part of the master weights.
+func (r restorer) weights() error { return r.restore(fsdp.MasterWeights, r.resumedWeights()) }
+
 // restore loads this rank's part of a saved state into the state s.
-func (r *Run) restore(s, saved fsdp.State) error {
+func (r restorer) restore(s, saved fsdp.State) error {
 	buffer := make([]float32, pieceLen)
-	for _, p := range r.Plan.Trainable() {
+	for _, p := range r.engine.Plan.Trainable() {
 		if err := r.restoreTensor(s, saved, p.Name, buffer); err != nil {
 			return err
 		}
@@ -60,25 +83,25 @@ func (r *Run) restore(s, saved fsdp.State) error {
 }
 
 // resumedWeights returns the saved state from which Refresh derives the compute weights.
-func (r *Run) resumedWeights() fsdp.State {
-	if r.Resume.HasComputeWeights && slices.Contains(r.Plan.States(), fsdp.ComputeWeights) {
+func (r restorer) resumedWeights() fsdp.State {
+	if r.HasComputeWeights && slices.Contains(r.engine.Plan.States(), fsdp.ComputeWeights) {
 		return fsdp.ComputeWeights
 	}
 	return fsdp.MasterWeights
 }
 
 // restoreTensor reads into the engine's memory, or through buffer if that is on a GPU.
-func (r *Run) restoreTensor(s, saved fsdp.State, param string, buffer []float32) error {
-	first, n := r.Engine.Owned(param)
-	inPlace := r.Engine.HostState(s, param)
+func (r restorer) restoreTensor(s, saved fsdp.State, param string, buffer []float32) error {
+	first, n := r.engine.Owned(param)
+	inPlace := r.engine.HostState(s, param)
 	for at := 0; at < n; at += len(buffer) {
 		values := buffer[:min(len(buffer), n-at)]
 		if inPlace != nil {
 			values = inPlace[at : at+len(values)]
 		}
-		err := r.Resume.Read(saved, param, first+at, values)
+		err := r.Read(saved, param, first+at, values)
 		if err == nil && inPlace == nil {
-			err = r.Engine.WriteState(s, param, first+at, values)
+			err = r.engine.WriteState(s, param, first+at, values)
 		}
 		if err != nil {
 			return err
@@ -88,45 +111,45 @@ func (r *Run) restoreTensor(s, saved fsdp.State, param string, buffer []float32)
 	return nil
 }
 
-// restoreOptimizer completes a resume once the compute weights are in place. It is collective.
-func (r *Run) restoreOptimizer() error {
-	if r.Plan.Optimizer.Stochastic {
+// optimizer loads the optimizer's state and, with snapshot, the weights of the best step. It is collective.
+func (r restorer) optimizer(snapshot bool) error {
+	if r.engine.Plan.Optimizer.Stochastic {
 		if err := r.replayRounding(); err != nil {
 			return err
 		}
 	}
-	for _, s := range r.resumedStates() {
+	for _, s := range r.engine.Plan.States() {
+		if s == r.resumedWeights() || s == fsdp.ComputeWeights || s >= fsdp.SnapshotWeights && !snapshot {
+			continue
+		}
 		saved := s
-		if s == fsdp.SnapshotComputeWeights && !r.Resume.HasComputeWeights { // the checkpoint is not compressed
+		if s == fsdp.SnapshotComputeWeights && !r.HasComputeWeights { // the checkpoint is not compressed
 			saved = fsdp.SnapshotWeights
 		}
 		if err := r.restore(s, saved); err != nil {
 			return err
 		}
 	}
-	if err := r.reference.restore(r.Resume); err != nil {
-		return err
-	}
-	return r.barrier()
+	return nil
 }
 
 // replayRounding recreates the stochastically rounded bf16 weights, which are not saved.
 // They depend only on the master weights and the step number, so repeating the last
 // update with a zero gradient and learning rate gives the same bits.
-func (r *Run) replayRounding() error {
-	b := newBatch(r.Plan.Seqs, r.Plan.SeqLen)
-	for i := range r.Plan.Seqs {
+func (r restorer) replayRounding() error {
+	b := newBatch(r.engine.Plan.Seqs, r.engine.Plan.SeqLen)
+	for i := range r.engine.Plan.Seqs {
 		b.pack(i).Pad(0, 0)
 	}
-	for m := range r.Plan.MicroBatches {
-		if err := r.Engine.MicroBatch(b.Batch, 1, m == 0); err != nil {
+	for m := range r.engine.Plan.MicroBatches {
+		if err := r.engine.MicroBatch(b.Batch, 1, m == 0); err != nil {
 			return err
 		}
 	}
-	if _, err := r.Engine.Agree(0, false); err != nil {
+	if _, err := r.engine.Agree(0, false); err != nil {
 		return err
 	}
-	return r.Engine.Update(fsdp.Hyper{Step: r.Resume.Summary.Steps})
+	return r.engine.Update(fsdp.Hyper{Step: r.Summary.Steps})
 }
 
 // Companions returns the files that a checkpoint has beside its tensors, by name: those of an

@@ -11,7 +11,7 @@ var sftObjective = objective{
 	score:   heldOutLoss,
 	size:    datasetSize,
 	advise:  adviseEpochs(3),
-	columns: func(Settings) []string { return columns },
+	columns: func(Settings) []string { return lossColumns() },
 	start: func(r *Run) trainer {
 		return newDatasetTrainer(r.Work.Train, r.Engine, r.Data.HeldOut, newSupervised)
 	},
@@ -25,10 +25,10 @@ type supervised struct {
 
 func newSupervised(set *data.Dataset) packLoss { return supervised{set: set} }
 
-func (supervised) terms(targets, _ int) int  { return targets }
-func (supervised) begin([]data.PackRef, int) {}
-func (supervised) batch([]data.PackRef)      {}
-func (supervised) rewards() Rewards          { return Rewards{} }
+func (supervised) terms(targets, _ int) int         { return targets }
+func (supervised) begin([]data.PackRef, int)        {}
+func (supervised) batch([]data.PackRef)             {}
+func (supervised) describe(r StepReport) StepReport { return r }
 
 func (s supervised) evaluation(sum float64, targets, packs int) Evaluation {
 	return Evaluation{Loss: sum / float64(targets), Targets: int64(targets), BitsPerByte: bitsPerByte(sum, s.set, packs)}

@@ -27,8 +27,7 @@ type State struct {
 	Step          train.StepReport // the latest
 	StepEnded     time.Time
 	EvalLoss      record.Value[float64]
-	EvalRewards   train.Rewards
-	EvalMetrics   record.Metrics // of GRPO
+	EvalMetrics   *record.Metrics // the objective's own
 	RankStats     []record.RankStats
 }
 
@@ -92,12 +91,9 @@ func (s *Server) collect(out chan<- prometheus.Metric) {
 	if loss, ok := state.EvalLoss.Get(); ok {
 		emit("eval_loss", "Latest held-out loss in nats per token or, with DPO, per pair.", loss, nil)
 	}
-	for name, value := range state.EvalRewards.AddTo(state.Step.Rewards.AddTo(record.Metrics{}, ""), "eval_") {
-		emit(strings.ReplaceAll(name, "/", "_"), "Latest "+name+" of DPO, a mean over pairs.", value, nil)
-	}
-	for prefix, metrics := range map[string]record.Metrics{"": *cmp.Or(state.Step.Metrics, &record.Metrics{}), "eval_": state.EvalMetrics} {
-		for name, value := range metrics {
-			emit(prefix+strings.NewReplacer("/", "_", ".", ":").Replace(name), "Latest "+prefix+name+" of GRPO.", value, nil)
+	for prefix, metrics := range map[string]*record.Metrics{"": state.Step.Metrics, "eval_": state.EvalMetrics} {
+		for name, value := range *cmp.Or(metrics, &record.Metrics{}) {
+			emit(prefix+strings.NewReplacer("/", "_", ".", ":").Replace(name), "Latest "+prefix+name+" of the objective.", value, nil)
 		}
 	}
 	for _, r := range state.RankStats {
