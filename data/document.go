@@ -34,6 +34,8 @@ type document struct {
 	implicit    bool // prompt is the common prefix of the pair's two texts
 	emptyPrompt bool // if implicit: the row has a column for the prompt
 
+	untrained     bool // the row's layout is not for supervised training, so its prompt need not match that
+	rendered      bool // QuestionReader.question has found the prompt to be rendered already
 	usesVariables bool // chat.Variables change the text
 
 	continued, more bool // pieces precede, follow

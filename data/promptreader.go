@@ -28,6 +28,7 @@ type promptReader struct {
 	tooLong   []*Prompt // that data.long_rows does not drop
 	// Prompts by their thinking mode: the run's, or the one that their row sets.
 	runModes, rowModes map[chat.Thinking]int
+	hasRendered        bool // a row's prompt was already rendered
 }
 
 type promptRow struct {
@@ -64,7 +65,11 @@ func preparePrompts(ctx context.Context, c *corpus, t *tokenizer.Tokenizer, toke
 		}
 	}
 	d.TokenizerDigest, d.TemplateDigest = fmt.Sprintf("sha256:%x", tokenizerDigest), b.templateDigest(s.Template)
+	if r.hasRendered {
+		d.findings.Corrections = []string{renderedCorrection}
+	}
 	d.summarizePrompts()
+	r.dropHeldOutCopies(d)
 	d.Stats.ScanTime = time.Since(began)
 	return d, nil
 }
@@ -84,6 +89,33 @@ func (d *Data) summarizePrompts() {
 	d.Stats.TrainTokens, d.Stats.TrainBytes = add(p.Train)
 	d.Stats.HeldOutTokens, d.Stats.HeldOutBytes = add(p.HeldOut)
 	d.Stats.TextBytes, d.Fingerprint = d.Stats.TrainBytes+d.Stats.HeldOutBytes, fmt.Sprintf("%x", h.Sum(nil))
+}
+
+// dropHeldOutCopies keeps one row of each held-out prompt. Copies get the same greedy reply, so they would
+// only narrow the intervals. It follows the fingerprint, because the files are read as before.
+func (r *promptReader) dropHeldOutCopies(d *Data) {
+	type identity struct {
+		words uint64
+		tools string
+	}
+	identities, seen := map[*Prompt]identity{}, map[identity]bool{}
+	for _, row := range r.rows {
+		if r.isHeldOut(row) {
+			identities[row.Prompt] = identity{row.words, row.Tools}
+		}
+	}
+	var distinct []*Prompt
+	for _, p := range d.Prompts.HeldOut {
+		if id := identities[p]; seen[id] {
+			d.Stats.HeldOutTokens -= int64(len(p.PromptIDs))
+		} else {
+			seen[id], distinct = true, append(distinct, p)
+		}
+	}
+	if rows := len(d.Prompts.HeldOut); len(distinct) < rows {
+		r.log("data: the %d held-out rows have %s; each is evaluated once", rows, text.Count(len(distinct), "distinct prompt"))
+	}
+	d.Prompts.HeldOut = distinct
 }
 
 // read makes one pass over the files, and reports what it left out.
@@ -138,6 +170,7 @@ func (r *promptReader) render(d *document, s *Settings) (promptRow, error) {
 	if err != nil {
 		return promptRow{}, err
 	}
+	r.noteRendered(d, q)
 	input, words, empty := string(rows.AppendString(nil, d.prompt)), wordHash{}.with(d.prompt), strings.TrimSpace(d.prompt) == ""
 	if q.Chat {
 		history := d.chat.Messages[:len(d.chat.Messages)-1]

@@ -22,7 +22,7 @@ type Prompt struct {
 // Prompts are the rows of data that was opened with Settings.ForPrompts. No prompt is in both splits.
 type Prompts struct {
 	Train   []*Prompt // in file order, with the copies of a repeated source; never empty
-	HeldOut []*Prompt // shuffled, so that the first few are a fair sample
+	HeldOut []*Prompt // distinct and shuffled, so that the first few are a fair sample
 	Longest int       // tokens of the longest prompt in either split
 
 	seed uint64

@@ -129,7 +129,7 @@ func TestPromptSplitsAreDisjoint(t *testing.T) {
 		holdout          float64
 		validation       string
 		minHeld, maxHeld int
-	}{{0, "", 0, 0}, {0.3, "", 16, 44}, {1e-9, "", 2, 2}, {1 - 1e-9, "", 2, 2}, {0.3, numbered(`{"question":"q%d"}`, 5), 5, 5}} {
+	}{{0, "", 0, 0}, {0.3, "", 8, 22}, {1e-9, "", 1, 1}, {1 - 1e-9, "", 1, 1}, {0.3, numbered(`{"question":"q%d"}`, 5), 5, 5}} {
 		s := rowSettings(t, "a.jsonl", rows).ForPrompts(8, "auto")
 		if s.Holdout = c.holdout; c.validation != "" {
 			s.Validation = rowSettings(t, "b.jsonl", c.validation).Path

@@ -148,6 +148,9 @@ func (r QuestionReader) question(c *corpus, d *document, t *tokenizer.Tokenizer)
 		q.PromptIDs = t.EncodeDocument(nil, q.Prompt)
 		return q, nil
 	}
+	if readRendered(c, d, t, &q) {
+		return q, nil
+	}
 	template, err := c.chat()
 	if err != nil {
 		return q, err

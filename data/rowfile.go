@@ -121,7 +121,7 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 		p.cells = chat.AppendColumns(p.cells[:0], d.row)
 		err := best.decode(d)
 		if err == nil && p.wholeRows {
-			err = p.addAnswer(d)
+			d.untrained, err = best.isTask() || p.settings.promptsOnly(), p.addAnswer(d)
 		}
 		if isChat = d.kind == conversation; err == nil && isChat {
 			err = p.normalize(d)

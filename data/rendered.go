@@ -1,0 +1,93 @@
+package data
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/dataformat/chat"
+)
+
+const renderedCorrection = "a prompt that is already rendered is not templated again"
+
+var (
+	// plainDialogue is R1-Zero's prompt for base models, which opens the assistant's reasoning.
+	plainDialogue = regexp.MustCompile(`(?s)(^|\s)User: .*\sAssistant:[^\n]*\s*<think>\s*$`)
+	// otherRendering is a chat in the markup of any common template.
+	otherRendering = regexp.MustCompile(`(?is)^\s*<[|｜].*[|｜]>?assistant(\n|<\||[|｜]>)`)
+)
+
+// onlyUserMessage returns the text of a chat's one user message, if nothing but system messages precede
+// it and nothing but the answer follows.
+func onlyUserMessage(messages []chat.Message) (content string, answer chat.Message, ok bool) {
+	if n := len(messages); n > 0 && messages[n-1].Role == chat.Assistant {
+		messages, answer = messages[:n-1], messages[n-1]
+	}
+	i := slices.IndexFunc(messages, func(m chat.Message) bool { return m.Role != chat.System })
+	if i < 0 || i != len(messages)-1 || messages[i].Role != chat.User {
+		return "", answer, false
+	}
+	return messages[i].Content, answer, true
+}
+
+// readRendered completes q if d's user message holds a whole prompt up to the assistant's turn, as TinyZero's
+// rows do. The chat template would wrap that in a second chat.
+func readRendered(c *corpus, d *document, t *tokenizer.Tokenizer, q *Question) bool {
+	content, answer, ok := onlyUserMessage(d.chat.Messages)
+	if !ok || !d.untrained {
+		return false
+	}
+	template, err := c.chat()
+	switch {
+	case strings.Contains(content, "<think>") && plainDialogue.MatchString(content):
+		q.PromptIDs = t.EncodeDocument(nil, content)
+	case err == nil && isRenderedChat(content, template, t):
+		q.PromptIDs = t.Encode(nil, content)
+	default:
+		return false
+	}
+	q.Prompt, q.Chat, q.Answer, q.ToolCalls = content, err == nil, answer.Content, answer.Calls()
+	if n := len(d.chat.Messages); d.chat.Messages[n-1].Role != chat.Assistant { // as question leaves any chat
+		d.chat.Messages = append(d.chat.Messages, chat.Message{Role: chat.Assistant})
+	}
+	d.prompt, d.rendered = content, true
+	return true
+}
+
+// isRenderedChat reports whether content begins with a control token and ends inside an assistant's turn of
+// the template. A question that only quotes a chat does neither.
+func isRenderedChat(content string, template *chat.Template, t *tokenizer.Tokenizer) bool {
+	content = strings.TrimSpace(content)
+	if !strings.HasPrefix(content, "<") && !strings.HasPrefix(content, "[") || !t.Added(t.Encode(nil, content)[0]) {
+		return false
+	}
+	const probe = "PROBE-QUESTION"
+	text, _ := template.Render(chat.Conversation{Messages: []chat.Message{{Role: chat.User, Content: probe}}}, true) // empty after an error
+	_, header, _ := strings.Cut(text, probe)
+	header, _, _ = strings.Cut(header, "<think>")
+	header = strings.TrimSpace(header)
+	i := strings.LastIndex(content, header)
+	if header == "" || i < 0 {
+		return false
+	}
+	return !slices.ContainsFunc(t.Encode(nil, content[i+len(header):]), func(id int32) bool {
+		return t.Special(id) && !strings.Contains(string(t.TokenBytes(id)), "think")
+	})
+}
+
+// noteRendered tells the user how a prompt that was already rendered is treated.
+func (r *promptReader) noteRendered(d *document, q Question) {
+	about := d.file.source.prefix()
+	if !d.rendered {
+		if content, _, _ := onlyUserMessage(d.chat.Messages); otherRendering.MatchString(content) {
+			r.logOnce(about, "warning: the user message of %s looks like a rendered chat, but not like a prompt of this model's template, which wraps it again; give the plain messages instead", q.Where)
+		}
+		return
+	}
+	r.hasRendered = true
+	r.logOnce(about, "data: prompts that are already rendered get no chat template; the first is %s", q.Where)
+	if d.chat.Messages[0].Role == chat.System || d.chat.Tools != "" {
+		r.logOnce(about, "warning: the prompt of %s is already rendered, so it gets no system message or tools; put them into its text", q.Where)
+	}
+}
