@@ -4,8 +4,8 @@ package record
 type GRPO struct {
 	Rewards []string `json:"rewards"`                // the functions' names in the metrics
 	Digest  string   `json:"files_digest,omitempty"` // of their code and train.grpo.reward_files
-	// Fingerprint identifies the functions, their weights and the length limit. Rewards are
-	// comparable only where it is equal.
+	// Fingerprint identifies the functions, their weights, the length limit and the scorer of the
+	// reward "answer". Rewards are comparable only where it is equal.
 	Fingerprint string `json:"fingerprint"`
 
 	// Before is of the initial weights, or of the checkpoint at which the data or the rewards changed.
@@ -15,6 +15,7 @@ type GRPO struct {
 	Exported *HeldOutReward `json:"exported,omitempty"`
 
 	Warnings []RewardWarning `json:"warnings,omitempty"`
+	Varied   []string        `json:"varied,omitempty"` // the functions that have given two different scores in training
 }
 
 // HeldOutReward is the result of one greedy reply to each held-out prompt.
@@ -22,11 +23,26 @@ type HeldOutReward struct {
 	Step    int     `json:"step"`
 	Prompts int     `json:"prompts"`
 	Metrics Metrics `json:"metrics"` // by TRL's names, without eval_; always has "reward"
+
+	Replies *HeldOutReplies `json:"replies,omitempty"` // nil in records of v0.5.0
+}
+
+// HeldOutReplies is what a claim of learning needs to know about an evaluation, beyond its means.
+type HeldOutReplies struct {
+	Scored           int            `json:"scored"` // prompts to which any function gave a score
+	ScoredByFunction map[string]int `json:"scored_by_function"`
+	Digest           string         `json:"digest"` // equal if all replies are
+	// SampleRewards has the rewards of the first scored replies, by a hash of the prompt's position and the reply.
+	SampleRewards map[string]float64 `json:"sample_rewards,omitempty"`
+	// ConstantAnswer is the mean of the reward "answer" that the best constant reply would earn.
+	// It is 0 without that reward, and 1 if one answer is right for all prompts.
+	ConstantAnswer float64 `json:"constant_answer,omitempty"`
 }
 
 // RewardWarning says that the rewards gave training little to learn from.
 type RewardWarning struct {
-	Kind    string `json:"kind"` // "cut_off", "unscored", "all_wrong", "all_right" or "tied"
-	Step    int    `json:"step"`
-	Message string `json:"message"` // with the remedy; its wording may change
+	Kind     string `json:"kind"`               // "cut_off", "unscored", "all_wrong", "all_right" or "tied"; with Function, "constant" or "no_score"
+	Function string `json:"function,omitempty"` // one of GRPO.Rewards
+	Step     int    `json:"step"`
+	Message  string `json:"message"` // with the remedy; its wording may change
 }

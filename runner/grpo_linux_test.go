@@ -233,7 +233,7 @@ func TestGRPOWarnsOnce(t *testing.T) {
 	for reward, remedy := range map[string]string{"answer": "add easier prompts", `["pattern:(?s).*"]`: "use harder prompts or"} {
 		r, out, err := trainWithOutput(t, configure("train.grpo.rewards="+reward))
 		must(t, err)
-		if w := r.Record.GRPO.Warnings; len(w) != 2 || w[0].Step != 2 || w[1].Step != 2 || strings.Count(out, remedy) != 1 || strings.Count(out, "max_completion_length above 2") != 1 {
+		if w := r.Record.GRPO.Warnings; len(w) != 3 || w[0].Step != 2 || w[2].Step != 2 || strings.Count(out, "never varied") != 1 || strings.Count(out, remedy) != 1 || strings.Count(out, "max_completion_length above 2") != 1 {
 			t.Errorf("%s: recorded %+v, and printed:\n%s", reward, w, out)
 		}
 		wantMatch(t, readFile(t, r.Dir, "report.html"), remedy)
@@ -282,5 +282,42 @@ func TestGRPOInterruptDuringRewardIsNoFailure(t *testing.T) {
 	wantError(t, err, exit.Interrupted, "canceled")
 	if a := mustTrain(t, cfg).Record.Attempts; len(a) != 2 || a[1].ResumedStep != 3 {
 		t.Errorf("attempts: %+v", a)
+	}
+}
+
+// A pattern that varies keeps the groups from tying, so only the check of each function can tell.
+func TestGRPOWarnsOfIdleFunctions(t *testing.T) {
+	testtier.Long(t)
+	file := strings.TrimSuffix(strings.TrimPrefix(writeReward(t, t.TempDir(), "pass"), "train.grpo.rewards="), ":low_ids")
+	writeFile(t, file, `def zero(completions, line, **_): return [0] * len(line)
+def none(solution_str, ground_truth): return None
+def late(completions, trainer_state, **_): return [trainer_state.global_step > 4] * len(completions)
+`)
+	rewards := fmt.Sprintf(`train.grpo.rewards=["pattern:.*[a-z].*", "pattern:<think>", "%s:zero", "%[1]s:none", "%[1]s:late"]`, file)
+	configure := grpoConfigs(t, rewards, "train.lr=1e-12", "train.export_best=false", "data.holdout=0.5")
+	var digests []string
+	for _, ranks := range []string{"1", "2"} {
+		r, out, err := trainWithOutput(t, configure("scaling.num_workers="+ranks))
+		must(t, err)
+		wantMatch(t, out, `warning: the reward zero never varied: it gave 0 .*prompts.jsonl:\d+: prompts\[i\] = .*completions\[i\] = .*answer\[i\] = "unreachable", line\[i\] = \d+\n`)
+		wantMatch(t, out, `(?s)warning: the reward late never varied.*note: the reward late gave a new score at step 6`)
+		g := storedRecord(t, r).GRPO
+		var warned []string
+		for _, w := range g.Warnings {
+			if w.Function != "" {
+				warned = append(warned, fmt.Sprint(w.Function, " ", w.Kind, " ", w.Step))
+			}
+		}
+		if got, want := strings.Join(warned, ", "), "pattern_2 constant 4, zero constant 4, none no_score 4"; got != want || strings.Count(out, "the reward zero never") != 1 {
+			t.Errorf("%s ranks: recorded %q, want %s; printed:\n%s", ranks, got, want, out)
+		}
+		if n := g.After.Replies.ScoredByFunction; n["none"] != 0 || n["zero"] != g.After.Prompts {
+			t.Errorf("%s ranks: scored %v of %d prompts", ranks, n, g.After.Prompts)
+		}
+		wantMatch(t, readFile(t, r.Dir, "report.html"), `(?s)the reward none never gave a score.*ground_truth = .*No reply changed`)
+		digests = append(digests, g.Before.Replies.Digest)
+	}
+	if digests[0] != digests[1] {
+		t.Errorf("the digests of the initial replies are %q on 1 and 2 ranks", digests)
 	}
 }

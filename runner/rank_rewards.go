@@ -43,10 +43,16 @@ func (r *preparedRank) restoreRewards(m *trainstate.Manifest, _ tensorReader, to
 	if changeAllowed(r.cfg, rewardsKey) {
 		digest = r.rec.GRPO.Digest
 	}
-	if describeRewards(r.cfg.Train, digest).Fingerprint != m.GRPO.Fingerprint {
+	const restart = "so the checkpoint is evaluated again, and earlier scores and the best step are not compared with new ones"
+	switch was, g := m.GRPO, &r.rec.GRPO; {
+	case describeRewards(r.cfg.Train, digest).Fingerprint != was.Fingerprint:
 		to.Best = nil
-	} else if !r.spec.Resume.hasOtherData(r.run) {
-		r.rec.GRPO.Before, r.rec.GRPO.Warnings = m.GRPO.Before, m.GRPO.Warnings
+	case r.spec.Resume.hasOtherData(r.run):
+	case was.Before != nil && was.Before.Prompts != len(r.run.Data.Prompts.HeldOut): // v0.5.0 evaluated every copy
+		to.Best = nil
+		r.printf("note: each held-out prompt now counts once, %s\n", restart)
+	default:
+		g.Before, g.Warnings, g.Varied = was.Before, was.Warnings, was.Varied
 	}
 }
 
@@ -96,8 +102,9 @@ func (r *preparedRank) summarizeRewards(ctx context.Context, sum train.Summary) 
 // and records the initial evaluation.
 type rewardCheck struct {
 	*preparedRank
-	console *train.Console
-	watch   losswatch.RewardWatch
+	console   *train.Console
+	watch     losswatch.RewardWatch
+	functions losswatch.FunctionWatch
 }
 
 func (r *preparedRank) newRewardCheck(console *train.Console) *rewardCheck {
@@ -108,19 +115,32 @@ func (r *preparedRank) newRewardCheck(console *train.Console) *rewardCheck {
 			score = "rewards/" + name + "/mean"
 		}
 	}
-	return &rewardCheck{r, console, losswatch.RewardWatch{Groups: g.PromptsPerStep, MaxLength: g.MaxCompletionLength, Score: score}}
+	return &rewardCheck{
+		preparedRank: r, console: console,
+		watch:     losswatch.RewardWatch{Groups: g.PromptsPerStep, MaxLength: g.MaxCompletionLength, Score: score},
+		functions: losswatch.FunctionWatch{Groups: g.PromptsPerStep, Satisfied: reward.Satisfied(g.Rewards)},
+	}
 }
 
-func (c *rewardCheck) Step(s train.StepReport) (err error) {
+func (c *rewardCheck) Step(s train.StepReport) error {
+	g := &c.rec.GRPO
+	found, withdrawn := c.functions.Step(g, s.Step, s.Steps, *s.Metrics, *s.RewardInputs)
 	for _, w := range c.watch.Step(s.Step, s.Steps, *s.Metrics) {
-		if g := &c.rec.GRPO; !slices.ContainsFunc(g.Warnings, func(given record.RewardWarning) bool { return given.Kind == w.Kind }) {
-			g.Warnings = append(slices.Clip(g.Warnings), w)
-			c.outErr = cmp.Or(c.outErr, c.console.End())
-			c.printf("warning: %s\n", w.Message)
-			err = c.send(event{Record: &c.rec})
+		if !slices.ContainsFunc(g.Warnings, func(given record.RewardWarning) bool { return given.Kind == w.Kind }) {
+			g.Warnings, found = append(slices.Clip(g.Warnings), w), append(found, w)
 		}
 	}
-	return err
+	if found == nil && withdrawn == nil {
+		return nil
+	}
+	c.outErr = cmp.Or(c.outErr, c.console.End())
+	for _, name := range withdrawn {
+		c.printf("note: the reward %s gave a new score at step %d, so the warning about it no longer applies\n", name, s.Step)
+	}
+	for _, w := range found {
+		c.printf("warning: %s\n", w.Message)
+	}
+	return c.send(event{Record: &c.rec})
 }
 
 func (c *rewardCheck) Evaluated(step int, e train.Evaluation) error {

@@ -21,8 +21,9 @@ type Evaluation struct {
 	Sources *[]SourceLoss
 	// Metrics is as in StepReport. With GRPO, it is of one greedy reply to each of Prompts held-out prompts,
 	// Loss is the negated mean reward, Targets counts the replies' tokens, and BitsPerByte is 0 or NaN.
-	Metrics *record.Metrics `json:",omitzero"`
-	Prompts int             `json:",omitzero"`
+	Metrics *record.Metrics        `json:",omitzero"`
+	Prompts int                    `json:",omitzero"`
+	Replies *record.HeldOutReplies `json:",omitzero"` // only if those are all held-out prompts
 }
 
 // Evaluate computes the loss of the first packs sequences of set, of all where

@@ -79,9 +79,18 @@ func (g *grader) open(ctx context.Context, rank int, log func(string, ...any)) (
 func (g *grader) completion(p *data.Prompt, reply decode.Reply) reward.Completion {
 	tok := g.data.Tokenizer
 	text := validText(tok, slices.DeleteFunc(slices.Clone(reply.Content()), tok.Special))
-	c := reward.Completion{Where: p.Where, Prompt: p.Input, Row: p.Row, Text: text, IDs: reply.IDs}
+	c := reward.Completion{Where: p.Where, Prompt: p.Input, Row: p.Row, Text: text, IDs: reply.IDs, Rendered: p.Prompt, Answer: cmp.Or(p.Answer, p.ToolCalls)}
 	if g.scorer != nil {
 		c.Correct = g.scorer.Correct(p, reply)
 	}
 	return c
+}
+
+// describeInputs returns a completion as each reward function receives it, by the function's name.
+func (g *grader) describeInputs(p *data.Prompt, reply decode.Reply) map[string]string {
+	c, inputs := g.completion(p, reply), map[string]string{}
+	for i, name := range g.rewards.Names() {
+		inputs[name] = g.rewards.DescribeInput(i, c)
+	}
+	return inputs
 }

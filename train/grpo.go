@@ -45,6 +45,7 @@ type grpoTrainer struct {
 	// The last training step, over all ranks.
 	scores     scores
 	advantages []float64
+	inputs     map[string]string // for StepReport.RewardInputs
 }
 
 func (t *grpoTrainer) source(j *Job) (batchSource, error) {
@@ -57,21 +58,28 @@ func (t *grpoTrainer) weigh(ctx context.Context, step int, prompts []*data.Promp
 		return nil, 0, err
 	}
 	t.advantages = rollout.Advantages(t.scores.rewards, t.NumGenerations, t.ScaleRewards)
-	for k, i := range ownIndexes(t.engine.Plan, len(prompts), t.NumGenerations) {
+	own, best := ownIndexes(t.engine.Plan, len(prompts), t.NumGenerations), 0
+	for k, i := range own {
 		weights = append(weights, slices.Repeat([]float32{float32(t.advantages[i])}, len(replies[k].IDs)))
+		if t.scores.rewards[i] > t.scores.rewards[own[best]] {
+			best = k
+		}
+	}
+	if t.engine.Plan.Rank == 0 { // the reply that the other functions prefer shows best why one does not pay
+		t.inputs = t.grader.describeInputs(prompts[own[best]/t.NumGenerations], replies[best])
 	}
 	return weights, int(total(t.scores.lengths)), nil
 }
 
 // report returns TRL's loss. All probability ratios are 1, so that is the negated mean advantage per token.
-func (t *grpoTrainer) report() (loss float64, m record.Metrics) {
+func (t *grpoTrainer) report() (loss float64, m record.Metrics, inputs map[string]string) {
 	generated := total(t.scores.lengths)
 	for i, advantage := range t.advantages {
 		loss -= advantage * t.scores.lengths[i] / generated
 	}
 	m = t.scores.metrics(t.grader.rewards.Names())
 	m["frac_reward_zero_std"] = t.scores.tiedShare(t.NumGenerations)
-	return loss, m
+	return loss, m, t.inputs
 }
 
 // rolloutSize is the size of a run that samples its batches.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"math"
 	"slices"
 
@@ -54,6 +55,46 @@ func (t *grpoTrainer) evaluate(ctx context.Context, step, n int, losses []float6
 	ev := Evaluation{Loss: -(*m)["reward"], Targets: int64(total(s.lengths)), Prompts: len(prompts), Metrics: m}
 	if len(prompts) < len(t.data.Prompts.HeldOut) {
 		ev.BitsPerByte = math.NaN()
+		return ev, nil
 	}
-	return ev, nil
+	ev.Replies, err = t.summarizeReplies(prompts, replies, s)
+	return ev, err
+}
+
+// maxSampleRewards limits the size of record.HeldOutReplies.SampleRewards.
+const maxSampleRewards = 32
+
+// summarizeReplies describes an evaluation of which this rank generated replies. It is collective.
+func (t *grpoTrainer) summarizeReplies(prompts []*data.Prompt, replies []decode.Reply, s scores) (*record.HeldOutReplies, error) {
+	var scored []int
+	for i, value := range s.rewards {
+		if finite(value) {
+			scored = append(scored, i)
+		}
+	}
+	sample := scored[:min(len(scored), maxSampleRewards)]
+	hashes := make([]float64, len(sample)+1) // the last is the sum of all; 32-bit terms keep it exact
+	for k, i := range ownIndexes(t.engine.Plan, len(prompts), 1) {
+		hash := float64(crc32.ChecksumIEEE(fmt.Append(nil, i, replies[k].IDs)))
+		if j := slices.Index(sample, i); j >= 0 {
+			hashes[j] = hash
+		}
+		hashes[len(sample)] += hash
+	}
+	if err := t.engine.Sum(hashes); err != nil {
+		return nil, fmt.Errorf("exchanging the hashes of replies: %w", err)
+	}
+	summary := &record.HeldOutReplies{
+		Scored: len(scored), ScoredByFunction: map[string]int{}, Digest: fmt.Sprintf("%x", uint64(hashes[len(sample)])), SampleRewards: map[string]float64{},
+	}
+	for j, i := range sample {
+		summary.SampleRewards[fmt.Sprintf("%08x", uint64(hashes[j]))] = s.rewards[i]
+	}
+	for f, name := range t.grader.rewards.Names() {
+		summary.ScoredByFunction[name] = len(slices.DeleteFunc(slices.Clone(s.byFunction[f]), math.IsNaN))
+	}
+	if t.grader.scorer != nil {
+		summary.ConstantAnswer = t.grader.scorer.BestConstant(prompts)
+	}
+	return summary, nil
 }

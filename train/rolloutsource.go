@@ -20,8 +20,8 @@ type rolloutScorer interface {
 	// weigh returns a weight for each token of this rank's replies, and the number of tokens on all
 	// ranks. It is collective.
 	weigh(ctx context.Context, step int, prompts []*data.Prompt, replies []decode.Reply) (weights [][]float32, tokens int, err error)
-	// report returns the loss and the metrics of the last call of weigh.
-	report() (loss float64, m record.Metrics)
+	// report returns the loss, the metrics and StepReport.RewardInputs of the last call of weigh.
+	report() (loss float64, m record.Metrics, inputs map[string]string)
 }
 
 // rolloutSource is the batchSource of an objective that generates: it samples completions with the current
@@ -134,10 +134,10 @@ func (s *rolloutSource) describe(r StepReport) StepReport {
 	r.FLOPs = s.policy.engine.Plan.ModelFLOPs(s.sums[trainedPromptTokens]+s.sums[trainedTargets], s.sums[trainedTargets])
 	s.tokens += r.Tokens
 
-	loss, m := s.scorer.report()
+	loss, m, inputs := s.scorer.report()
 	m["entropy"], m[logProbGapMetric] = s.sums[entropySum]/float64(s.generated), s.sums[logProbGapSum]/s.sums[trainedTargets]
 	m["num_tokens"] = float64(s.tokens)
 	m["step_time"], m["generation_time"], m["reward_time"] = r.Seconds, s.generating.Seconds(), s.scoring.Seconds()
-	r.Loss, r.Metrics = loss, finiteMetrics(m)
+	r.Loss, r.Metrics, r.RewardInputs = loss, finiteMetrics(m), &inputs
 	return r
 }

@@ -192,7 +192,11 @@ func rewardResults(r *record.Run, reward float64) string {
 		}
 		return out
 	}
-	out := fmt.Sprintf("- Held-out reward (greedy replies to %s): %s.%s\n", text.Count(g.After.Prompts, "prompt"), change("reward"), leakage(r.Data.LeakedHeldOutRows, "held-out prompt"))
+	prompts := g.After.Prompts
+	if g.After.Replies != nil {
+		prompts = g.After.Replies.Scored
+	}
+	out := fmt.Sprintf("- Held-out reward (greedy replies to %s): %s.%s\n", text.Count(prompts, "prompt"), change("reward"), leakage(r.Data.LeakedHeldOutRows, "held-out prompt"))
 	for _, name := range g.Rewards {
 		metric := "rewards/" + name + "/mean"
 		if _, ok := g.After.Metrics[metric]; ok && plainValue.MatchString(name) {

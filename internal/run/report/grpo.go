@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/gofsdp/gofsdp/internal/base/stats"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/record"
 )
@@ -54,17 +53,13 @@ func (r *run) grpoCharts() (charts []chart) {
 	return charts
 }
 
-// rewardError returns half the width of the mean reward's 95% interval.
-func rewardError(e *record.HeldOutReward) float64 {
-	return stats.Z95 * e.Metrics["reward_std"] / math.Sqrt(float64(max(e.Prompts, 1)))
-}
-
 func (r *run) grpoResults() (all []Result) {
 	g := r.GRPO
 	heldOut := func(name, weights string, e *record.HeldOutReward) {
 		if e != nil {
-			mean, half := e.Metrics["reward"], rewardError(e)
-			all = append(all, Result{name, mean, "reward", []float64{mean - half, mean + half}, weights + "; 95% interval, " + text.Count(e.Prompts, "held-out prompt")})
+			total := totalReward(e)
+			mean, half := total.mean, total.margin()
+			all = append(all, Result{name, mean, "reward", []float64{mean - half, mean + half}, weights + "; 95% interval, " + text.Count(total.prompts, "held-out prompt")})
 		}
 	}
 	heldOut("eval_reward", r.exportedWeights(), g.After)
@@ -92,34 +87,6 @@ func (r *run) grpoResults() (all []Result) {
 		}
 	}
 	return all
-}
-
-// rewardClaim is the learning claim of a GRPO run. Its interval treats the two evaluations as
-// independent, which is conservative, since they share their prompts.
-func (r *run) rewardClaim() Claim {
-	before, after := r.GRPO.Before, cmp.Or(r.GRPO.Exported, r.GRPO.After)
-	switch {
-	case after == nil && r.state() != record.Succeeded:
-		return notTested.because("The run did not reach its final evaluation of the held-out prompts.").next(finishRun)
-	case after == nil || before == nil || after.Prompts < 2:
-		return notTested.because("Too few held-out prompts had a reward before and after training.").next("Hold out more prompts, and check that the rewards score them.")
-	}
-	from, to, half := before.Metrics["reward"], after.Metrics["reward"], math.Hypot(rewardError(before), rewardError(after))
-	leaked, note := leakage(r.Data.LeakedHeldOutRows, after.Prompts, "held-out prompt")
-	status, next := shown, "Read the replies: a model can raise a reward in ways that you did not intend."
-	switch {
-	case leaked > maxLeakage:
-		status, next = notShown, "Remove the held-out prompts and their repeats from data.path."
-	case to-from > half:
-	case len(r.GRPO.Warnings) > 0:
-		status, next = notShown, "Follow the warning at the top of this report."
-	case to-from < -half:
-		status, next = notShown, "Lower train.lr, and read the replies."
-	default:
-		status, next = notShown, "Hold out more prompts, train longer, or tune train.lr."
-	}
-	return status.because("The mean reward on %s went from %.4f at step %d to %.4f at step %d (95%% interval of the change: %+.4f to %+.4f).%s",
-		text.Count(after.Prompts, "held-out prompt"), from, before.Step, to, after.Step, to-from-half, to-from+half, r.bestStepNote()+note).next(next)
 }
 
 // grpoEfficiencyClaim divides the time of the steps. Generation is bound by memory bandwidth, so MFU has no threshold.

@@ -37,3 +37,18 @@ func (s Spec) scoreBuiltin(c Completion, maxLength int) float64 {
 }
 
 func isJSON(text string) bool { return score.Parse(text).Kind() == score.JSON }
+
+// Satisfied returns, by name, the score at which a built-in reward stays as long as all replies are
+// good. A pattern that even an empty reply matches has none, since it may be unable to fail.
+func Satisfied(specs []string) map[string]float64 {
+	scores := map[string]float64{}
+	for i, name := range Names(specs) {
+		switch s, _ := Parse(specs[i]); {
+		case s.Kind == Length:
+			scores[name] = 0
+		case s.Kind == Answer, s.Kind == JSON, s.Kind == Pattern && !s.pattern.MatchString(""):
+			scores[name] = 1
+		}
+	}
+	return scores
+}

@@ -1,0 +1,69 @@
+package losswatch
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/record"
+)
+
+// FunctionWatch detects reward functions that have never varied or never given a score. RewardWatch
+// misses those as long as another function breaks the ties.
+type FunctionWatch struct {
+	Groups int // per step
+	// Satisfied has the score at which a function is expected to stay while replies are good, such
+	// as a length penalty's 0. Other functions have no entry.
+	Satisfied map[string]float64
+
+	groups int
+	first  map[string]float64 // each function's first score
+}
+
+// Step adds a step's metrics, and updates g.Varied and g.Warnings. It returns the new warnings, and the
+// functions whose warning it has withdrawn because it no longer holds. inputs has an example of each
+// function's arguments.
+func (w *FunctionWatch) Step(g *record.GRPO, step, steps int, m record.Metrics, inputs map[string]string) (found []record.RewardWarning, withdrawn []string) {
+	if w.groups += w.Groups; w.first == nil {
+		w.first = map[string]float64{}
+	}
+	for _, name := range g.Rewards {
+		if slices.Contains(g.Varied, name) {
+			continue
+		}
+		varied := w.observe(name, m)
+		value, scored := w.first[name]
+		if varied {
+			g.Varied = append(slices.Clip(g.Varied), name)
+		}
+		if i := slices.IndexFunc(g.Warnings, func(given record.RewardWarning) bool { return given.Function == name }); i >= 0 {
+			if !varied && !(scored && g.Warnings[i].Kind == "no_score") {
+				continue
+			}
+			g.Warnings, withdrawn = slices.Delete(slices.Clone(g.Warnings), i, i+1), append(withdrawn, name)
+		}
+		if best, ok := w.Satisfied[name]; varied || ok && scored && value == best || w.groups < min(firstWindow, steps*w.Groups) {
+			continue
+		}
+		kind, finding := "constant", fmt.Sprintf("never varied: it gave %g to every reply that it scored", value)
+		if !scored {
+			kind, finding = "no_score", "never gave a score: it was None for every reply"
+		}
+		found = append(found, record.RewardWarning{Kind: kind, Function: name, Step: step, Message: fmt.Sprintf(
+			"the reward %s %s in %d groups, so it teaches nothing; check that it can tell good replies from bad ones in the form that it receives, as for %s",
+			name, finding, w.groups, inputs[name])})
+	}
+	g.Warnings = append(slices.Clip(g.Warnings), found...)
+	return found, withdrawn
+}
+
+// observe reports whether a function's scores in a step differ from each other or from its first.
+func (w *FunctionWatch) observe(name string, m record.Metrics) bool {
+	mean, scored := m["rewards/"+name+"/mean"]
+	if !scored {
+		return false
+	}
+	if _, ok := w.first[name]; !ok {
+		w.first[name] = mean
+	}
+	return m["rewards/"+name+"/std"] > 0 || mean != w.first[name]
+}

@@ -1,0 +1,139 @@
+package report
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/internal/base/stats"
+	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/record"
+)
+
+const (
+	// minClaimPrompts is the fewest with which a sign test can reach 95%. On fewer, equal rewards would
+	// give an interval of width 0 by chance.
+	minClaimPrompts = 6
+	roundingError   = 1e-9
+	answerReward    = "answer"
+)
+
+// meanReward is the mean of a reward over the held-out prompts that it scored.
+type meanReward struct {
+	mean, std float64
+	prompts   int
+}
+
+// margin returns half the width of the mean's 95% interval.
+func (m meanReward) margin() float64 {
+	return stats.Z95 * m.std / math.Sqrt(float64(max(m.prompts, 1)))
+}
+
+// changeMargin is margin for the change from m to after. It treats the two evaluations as independent,
+// which is conservative, since they share their prompts.
+func (m meanReward) changeMargin(after meanReward) float64 {
+	return math.Hypot(m.margin(), after.margin())
+}
+
+func totalReward(e *record.HeldOutReward) meanReward {
+	m := meanReward{e.Metrics["reward"], e.Metrics["reward_std"], e.Prompts}
+	if e.Replies != nil {
+		m.prompts = e.Replies.Scored
+	}
+	return m
+}
+
+func functionReward(e *record.HeldOutReward, name string) (_ meanReward, scored bool) {
+	mean, scored := e.Metrics["rewards/"+name+"/mean"]
+	m := meanReward{mean, e.Metrics["rewards/"+name+"/std"], e.Prompts}
+	if e.Replies != nil {
+		m.prompts = e.Replies.ScoredByFunction[name]
+	}
+	return m, scored
+}
+
+// rewardClaim is the learning claim of a GRPO run.
+func (r *run) rewardClaim() Claim {
+	before, after := r.GRPO.Before, cmp.Or(r.GRPO.Exported, r.GRPO.After)
+	switch {
+	case after == nil && r.state() != record.Succeeded:
+		return notTested.because("The run did not reach its final evaluation of the held-out prompts.").next(finishRun)
+	case after == nil || before == nil || min(totalReward(before).prompts, totalReward(after).prompts) < 2:
+		return notTested.because("Too few held-out prompts had a reward before and after training.").next("Hold out more prompts, and check that the rewards score them.")
+	}
+	from, to := totalReward(before), totalReward(after)
+	gain, margin, prompts := to.mean-from.mean, from.changeMargin(to), min(from.prompts, to.prompts)
+	evidence := fmt.Sprintf("The mean reward on %s went from %.4f at step %d to %.4f at step %d (95%% interval of the change: %+.4f to %+.4f).",
+		text.Count(prompts, "held-out prompt"), from.mean, before.Step, to.mean, after.Step, gain-margin, gain+margin)
+	if prompts < after.Prompts {
+		evidence += fmt.Sprintf(" The other %d had no score.", after.Prompts-prompts)
+	}
+	fallen, fallNote := r.fallenRewards(before, after)
+	unchanged, drift := compareReplies(before.Replies, after.Replies)
+	leaked, leakNote := leakage(r.Data.LeakedHeldOutRows, after.Prompts, "held-out prompt")
+	evidence += fallNote + r.bestStepNote() + leakNote
+	withhold := func(reason, next string) Claim { return notShown.because("%s%s", evidence, reason).next(next) }
+	const stepDependent = "Use a reward that does not depend on the step, or compare functions that do not."
+	switch answer, _ := functionReward(after, answerReward); {
+	case leaked > maxLeakage:
+		return withhold("", "Remove the held-out prompts and their repeats from data.path.")
+	case unchanged && gain > margin+roundingError:
+		return withhold(" No reply changed.", stepDependent)
+	case gain <= margin:
+		return r.noGain(evidence, gain < -margin, unchanged)
+	case slices.Contains(fallen, answerReward):
+		return withhold("", "Read the replies: the model earns the other rewards with wrong answers. Lower their weights in train.grpo.reward_weights, or make them stricter.")
+	case drift > roundingError && gain-drift <= margin+roundingError:
+		return withhold(fmt.Sprintf(" Replies that did not change gained %.4f too.", drift), stepDependent)
+	case prompts < minClaimPrompts:
+		return withhold(fmt.Sprintf(" A claim needs %d prompts.", minClaimPrompts), "Hold out more distinct prompts, and check that the rewards score them.")
+	case after.Replies != nil && 0 < after.Replies.ConstantAnswer && after.Replies.ConstantAnswer < 1 && answer.mean <= after.Replies.ConstantAnswer+roundingError:
+		return withhold(fmt.Sprintf(" The reward answer is %.4f, no better than the %.4f of the best constant reply.", answer.mean, after.Replies.ConstantAnswer),
+			"Read the replies: the model may ignore the prompt. Train longer, or balance the expected answers.")
+	}
+	return shown.because("%s", evidence).next("Read the replies: a model can raise a reward in ways that you did not intend.")
+}
+
+// noGain is the claim of a run whose reward did not clearly rise.
+func (r *run) noGain(evidence string, fell, unchanged bool) Claim {
+	c := notShown.because("%s", evidence)
+	if unchanged {
+		c.Evidence += " No reply changed."
+	}
+	switch {
+	case len(r.GRPO.Warnings) > 0:
+		return c.next("Follow the warning at the top of this report.")
+	case fell && !unchanged:
+		return c.next("Lower train.lr, and read the replies.")
+	}
+	return c.next("Hold out more prompts, train longer, or tune train.lr.")
+}
+
+// fallenRewards returns the functions whose mean clearly fell, and a sentence on each.
+func (r *run) fallenRewards(before, after *record.HeldOutReward) (names []string, note string) {
+	for _, name := range r.GRPO.Rewards {
+		from, scoredBefore := functionReward(before, name)
+		to, scoredAfter := functionReward(after, name)
+		if scoredBefore && scoredAfter && from.mean-to.mean > from.changeMargin(to)+roundingError {
+			names, note = append(names, name), note+fmt.Sprintf(" The reward %s fell from %.4f to %.4f.", name, from.mean, to.mean)
+		}
+	}
+	return names, note
+}
+
+// compareReplies reports whether two evaluations had the same replies. drift is the mean gain of the
+// sampled replies that did not change, which is not the model's doing.
+func compareReplies(before, after *record.HeldOutReplies) (unchanged bool, drift float64) {
+	if before == nil || after == nil {
+		return false, 0
+	}
+	same := 0
+	for _, reply := range slices.Sorted(maps.Keys(after.SampleRewards)) {
+		if was, ok := before.SampleRewards[reply]; ok {
+			same, drift = same+1, drift+after.SampleRewards[reply]-was
+		}
+	}
+	return before.Digest == after.Digest, drift / float64(max(same, 1))
+}
