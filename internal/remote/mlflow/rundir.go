@@ -131,10 +131,21 @@ func (d *runDir) finalMetrics(ended time.Time) (all []metric) {
 		}
 	}
 	if t := d.Task; t != nil {
-		all = append(all, metric{"task_accuracy", t.Score.Accuracy, ended.UnixMilli(), step})
+		all = append(all, taskMetrics(t.Score, ended.UnixMilli(), step)...)
 		if t.Before != nil {
-			all = append(all, metric{"task_accuracy", t.Before.Accuracy, d.Started.UnixMilli(), 0})
+			all = append(all, taskMetrics(*t.Before, d.Started.UnixMilli(), 0)...)
 		}
+	}
+	return all
+}
+
+func taskMetrics(s record.TaskScore, timestamp, step int64) []metric {
+	all := []metric{{"task_accuracy", s.Accuracy, timestamp, step}}
+	if s.Text != nil {
+		all = append(all, metric{"task_chrf", s.Text.ChrF, timestamp, step})
+	}
+	if s.Lists != nil {
+		all = append(all, metric{"task_item_f1", s.Lists.F1, timestamp, step})
 	}
 	return all
 }

@@ -290,11 +290,17 @@ func (r *run) learningClaim() Claim {
 	}
 	leaked, note := leakage(r.Data.LeakedHeldOutRows, int(orZero(r.Data.HeldOutDocuments)), "held-out row")
 	evidence[len(evidence)-1] += r.bestStepNote() + note
+	replies, refuted := r.judgeReplies()
+	if replies != "" {
+		evidence = append(evidence, replies)
+	}
 	switch {
 	case leaked > maxLeakage:
 		return notShown.because("%s", strings.Join(evidence, " ")).next("Remove the held-out rows and their repeats from data.path.")
 	case !passed:
 		return notShown.because("%s", strings.Join(evidence, " ")).next(improve)
+	case refuted != "":
+		return notShown.because("%s", strings.Join(evidence, " ")).next(refuted)
 	}
 	next := "Check the task result: a lower loss does not imply better answers."
 	if r.lossRose() && !r.exportedBest() {
@@ -344,44 +350,4 @@ func (r *run) recoveryClaim() Claim {
 		return notShown.because("%s %s", c.Evidence, failed).next("Check the space and permissions of run.storage_path, and read logs/launcher.log.")
 	}
 	return c
-}
-
-func (r *run) taskClaim() Claim {
-	t := r.Task
-	switch {
-	case r.InfrastructureOnly:
-		return notTested.because("The model was trained on random tokens.").next("Set data.path and train.task.path.")
-	case t == nil && cmp.Or(r.config["train.task.path"], "[]") != "[]":
-		return notTested.because("The run did not reach its final task evaluation.").next(finishRun)
-	case t == nil && r.config["train.task.held_out"] == "true":
-		return notTested.because("No held-out row was scored.").next("See the run's output for the reason; train.task.limit scores that many rows whatever their time.")
-	case t == nil:
-		return notTested.because("No task was evaluated.").next("Set train.task.path to prompts with known answers.")
-	}
-	score := fmt.Sprintf("Accuracy is %s on %s (95%% interval: %s to %s; majority baseline: %s).", percent(t.Score.Accuracy),
-		text.Count(t.Examples, "example"), percent(t.Score.Interval[0]), percent(t.Score.Interval[1]), percent(t.MajorityBaseline))
-	if c := t.Change; c != nil {
-		score += fmt.Sprintf(" Training changed it by %+.1f points (%+.1f to %+.1f).", 100*c.Difference, 100*c.Interval[0], 100*c.Interval[1])
-	} else {
-		score += " It was not measured before training, so the effect of training is unknown."
-	}
-	// A claim has to hold even if every leaked row was answered from memory.
-	leaked, note := leakage(r.Data.LeakedTaskRows, r.Data.TaskRows, "task row")
-	score += note
-	improve, guard := "Read the wrong answers; train longer, or evaluate more examples.", "Guard later runs with train.task.min_accuracy."
-	if len(t.Score.Advice) > 0 {
-		improve = strings.Join(t.Score.Advice, ". ") + "."
-		guard = improve
-	}
-	switch {
-	case leaked > maxLeakage:
-		return notShown.because("%s", score).next(strings.Join(append([]string{"Remove the task's rows from data.path"}, t.Score.Advice...), ". ") + ".")
-	case t.Err() != nil:
-		return notShown.because("%s The required minimum is %s.", score, percent(t.MinAccuracy)).next(improve)
-	case t.Score.Interval[0]-leaked <= t.MajorityBaseline:
-		return notShown.because("%s The accuracy is not significantly above the baseline.", score).next(improve)
-	case t.Change != nil && t.Change.Interval[0]-leaked <= 0:
-		return notShown.because("%s That is no significant improvement.", score).next(improve)
-	}
-	return shown.because("%s", score).next(guard)
 }

@@ -167,7 +167,10 @@ func (d *Diff) checkWorkloads(a, b *run) (incomparable []string) {
 		warn(lossesDiffer, "training loss", "held-out loss")
 	}
 	if named(d.Inputs, "task fingerprint") != nil {
-		warn(tasksDiffer, "task accuracy")
+		warn(tasksDiffer)
+		for _, result := range a.taskResults() {
+			incomparable = append(incomparable, result.Name)
+		}
 	}
 	return incomparable
 }

@@ -25,6 +25,15 @@ func (r *run) taskResults() []Result {
 	if s := t.Score.JSON; s != nil {
 		all = append(all, Result{"valid JSON", s.ValidRate, "fraction", nil, "of " + text.Count(s.Examples, "example")})
 	}
+	if s := t.Score.Lists; s != nil {
+		all = append(all, Result{score.ItemF1, s.F1, "ratio", nil, fmt.Sprintf("of %d expected items; precision %.3f, recall %.3f", s.Expected, s.Precision, s.Recall)})
+	}
+	if s := t.Score.Text; s != nil {
+		all = append(all, Result{score.ChrF, s.ChrF, "score", nil, "0 to 100, " + text.Count(s.Examples, "example")})
+	}
+	if s := t.Score.Calls; s != nil && s.NoCallExpected > 0 {
+		all = append(all, Result{"correct without a call", float64(s.NoCallCorrect) / float64(s.NoCallExpected), "fraction", nil, fmt.Sprintf("of %d that expect text", s.NoCallExpected)})
+	}
 	if s := t.Score.Calls; s != nil && s.Expected > 0 {
 		all = append(all, Result{"correct tool calls", float64(s.Correct) / float64(s.Expected), "fraction", nil, fmt.Sprintf("of %d expected; %d extra", s.Expected, s.Extra)})
 	}

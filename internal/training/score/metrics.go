@@ -44,6 +44,14 @@ func Metrics(t *record.Task, s record.TaskScore) []Metric {
 // BeatsBaseline reports whether the value exceeds the baseline by more than a rounding error.
 func (m Metric) BeatsBaseline() bool { return m.Value > m.Baseline+1e-9 }
 
+// Maximum returns the best value of the named metric.
+func Maximum(metric string) float64 {
+	if metric == ChrF {
+		return 100
+	}
+	return 1
+}
+
 // Format prints a value of the named metric in its usual notation.
 func Format(metric string, value float64) string {
 	switch metric {
@@ -55,7 +63,26 @@ func Format(metric string, value float64) string {
 	return fmt.Sprintf("%.1f%%", 100*value)
 }
 
+// MinRepeated is the number of equal replies below which chance explains them.
+const MinRepeated = 3
+
 // DescribeRepetition returns a clause about the reply that a model gave to nearly all of a task's examples.
 func DescribeRepetition(r *record.RepeatedReply, examples int) string {
 	return fmt.Sprintf("%d of %d replies are %q, although the expected answers differ", r.Count, examples, r.Text)
+}
+
+// RepeatedSample returns the tuned reply of several samples if all have the same complete one
+// although their expected answers differ, and otherwise nil.
+func RepeatedSample(samples []record.HeldOutSample) *record.RepeatedReply {
+	differ := false
+	for _, s := range samples {
+		if s.Tuned.FinishReason != "stop" || s.Tuned.Text != samples[0].Tuned.Text {
+			return nil
+		}
+		differ = differ || s.Expected != samples[0].Expected
+	}
+	if !differ || len(samples) < MinRepeated {
+		return nil
+	}
+	return &record.RepeatedReply{Text: shorten(samples[0].Tuned.Text), Count: len(samples)}
 }

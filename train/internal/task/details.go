@@ -9,11 +9,8 @@ import (
 	"github.com/gofsdp/gofsdp/record"
 )
 
-const (
-	// repeatedShare is the part of the replies that must be equal for a warning.
-	repeatedShare = 0.9
-	minRepeated   = 3
-)
+// repeatedShare is the part of the replies that must be equal for a warning.
+const repeatedShare = 0.9
 
 // chooseScores marks the examples that chrF covers, and selects the score with partial credit, if
 // one suits most answers. It runs before Keep, since labels do not repeat in a few rows.
@@ -76,7 +73,7 @@ func repeatedReply(o *Outcome, want, got []score.Answer) *record.RepeatedReply {
 		keys[i], expected[want[i].Key()] = got[i].Key(), true
 	}
 	top, n := score.MostFrequent(keys)
-	if n < minRepeated || float64(n) < repeatedShare*float64(len(keys)) || len(expected) < 2 {
+	if n < score.MinRepeated || float64(n) < repeatedShare*float64(len(keys)) || len(expected) < 2 {
 		return nil
 	}
 	wronglyRepeated := count(keys, func(i int, key string) bool { return key == top && !o.correct[i] })

@@ -41,8 +41,7 @@ func (t *Task) gradedScore(r *record.Task, before, after *Outcome) *record.Grade
 	}
 	g := &record.GradedScore{Metric: m.Name, Value: m.Value, Baseline: m.Baseline, Interval: t.jackknife(m.Value, after.influence)}
 	if g.Interval != nil {
-		best := map[string]float64{score.ChrF: 100, score.ItemF1: 1}[m.Name]
-		g.Interval = &[2]float64{max(g.Interval[0], 0), min(g.Interval[1], best)}
+		g.Interval = &[2]float64{max(g.Interval[0], 0), min(g.Interval[1], score.Maximum(m.Name))}
 	}
 	if before == nil || len(before.influence) != len(after.influence) { // an older checkpoint has none
 		return g
