@@ -33,6 +33,8 @@ func (s TaskSettings) loadHeldOut(ctx context.Context, rows data.Settings, d *da
 	t, err := s.newTask(s.reader(thinking, nil).HeldOut(ctx, rows, d), rows, d.Tokenizer, d.StopTokens())
 	if errors.Is(err, task.ErrNoRows) {
 		err = errors.New("no held-out row has a prompt and an answer within data.sequence_length; set data.holdout, data.validation or train.task.path")
+	} else if err == nil && s.automatic() {
+		t.LimitReplies()
 	}
 	return t, err
 }
@@ -59,7 +61,7 @@ type TaskSize struct {
 	Rows              int
 	Shared            int // tokens of the prefix of all prompts
 	Prompt            int // further tokens of a typical prompt
-	Reply, TunedReply int // tokens of the longest reply, before and after training
+	Reply, TunedReply int // tokens of a typical reply, before and after training
 
 	Before        bool // the task is also evaluated before training
 	BesideSamples bool // it shares its time limit with train.sample

@@ -9,11 +9,12 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/training/samplelimit"
 )
 
 func TestHeldOutTaskFitsTimeLimit(t *testing.T) {
 	w, rows := work(t), ""
-	for i := range 20 {
+	for i := range 60 {
 		rows += fmt.Sprintf(`{"prompt":"n%d","completion":"y"}`+"\n", i)
 	}
 	var paths []string
@@ -28,17 +29,17 @@ func TestHeldOutTaskFitsTimeLimit(t *testing.T) {
 		task          TaskSettings
 		samples, want int
 	}{
-		"two rounds":     {TaskSettings{Before: true}, 0, 8},
-		"one round":      {TaskSettings{}, 0, 16},
-		"beside samples": {TaskSettings{Before: true}, 1, 4},
+		"two rounds":     {TaskSettings{Before: true}, 0, 28},
+		"one round":      {TaskSettings{}, 0, 56},
+		"beside samples": {TaskSettings{Before: true}, 1, samplelimit.MinTaskRows}, // the time suffices for 14
 		"limit":          {TaskSettings{Limit: 19}, 0, 19},
-		"threshold":      {TaskSettings{MinAccuracy: 0.1}, 0, 20},
-		"own task":       {TaskSettings{Path: paths[1:]}, 0, 20},
+		"threshold":      {TaskSettings{MinAccuracy: 0.1}, 0, 60},
+		"own task":       {TaskSettings{Path: paths[1:]}, 0, 60},
 	} {
 		c.task.HeldOut, c.task.Batch = true, 4
 		w.Train.Task, w.Train.Sample.HeldOut = c.task, c.samples
 		var saved [2]*Resume
-		for _, secondsPerRow := range []float64{7, 0} { // the resumed attempt would have time for all
+		for _, secondsPerRow := range []float64{2.1, 0} { // the resumed attempt would have time for all
 			errs := onRanks(w, 2, fsdp.Sharding{Strategy: string(fsdp.FullShard)}, func(ctx context.Context, _ func(), r *Run) error {
 				rank := r.Plan.Rank
 				r.Resume = saved[rank]

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
 
 	"github.com/gofsdp/gofsdp/data"
@@ -13,6 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/redact"
 	"github.com/gofsdp/gofsdp/internal/training/samplelimit"
+	"github.com/gofsdp/gofsdp/internal/training/score"
 	"github.com/gofsdp/gofsdp/record"
 	"github.com/gofsdp/gofsdp/train/internal/decode"
 )
@@ -75,41 +77,38 @@ func (s *sampleSet) checkPrompts(model string, p *fsdp.Plan) error {
 	return errors.Join(errs...)
 }
 
-// choose takes the first distinct held-out prompts, and warns if there are too few.
+// candidates yields the held-out prompts with their expected replies.
+func (s *sampleSet) candidates(w Work, thinking thinkingMode) iter.Seq[heldOutPrompt] {
+	return func(yield func(heldOutPrompt) bool) {
+		tok, set, stops := s.data.Tokenizer, s.data.HeldOut, s.data.StopTokens()
+		for _, p := range heldOutPrompts(s.data, 0) {
+			sample := record.HeldOutSample{Prompt: validText(tok, p.PromptIDs), Expected: p.Answer + p.ToolCalls}
+			if !yield(heldOutPrompt{sample, p.PromptIDs, w.Train.GRPO.MaxCompletionLength, p}) {
+				return
+			}
+		}
+		for prompt, reply := range set.Exchanges() {
+			if n := thinking.openingTokens(tok, reply); len(prompt)+n < set.Length() {
+				prompt, reply = slices.Concat(prompt, reply[:n]), reply[n:]
+			}
+			if end := slices.IndexFunc(reply, func(id int32) bool { return tok.IsStop(id) || slices.Contains(stops, id) }); end >= 0 {
+				reply = reply[:end]
+			}
+			sample := record.HeldOutSample{Prompt: validText(tok, prompt), Expected: validText(tok, reply)}
+			if !yield(heldOutPrompt{sample, prompt, samplelimit.ReplyTokens(s.Tokens, len(reply)), nil}) {
+				return
+			}
+		}
+	}
+}
+
+// choose takes distinct held-out prompts whose expected answers differ, and warns if there are too few prompts.
 func (s *sampleSet) choose(w Work, thinking thinkingMode, log func(string, ...any)) {
-	tok, set := s.data.Tokenizer, s.data.HeldOut
-	if s.HeldOut == 0 {
+	s.heldOut = samplelimit.Choose(s.candidates(w, thinking), s.HeldOut, func(p heldOutPrompt) (string, string) { return fmt.Sprint(p.ids), p.Expected })
+	if len(s.heldOut) == s.HeldOut {
 		return
 	}
-	isChosen := func(prompt []int32) bool {
-		return slices.ContainsFunc(s.heldOut, func(p heldOutPrompt) bool { return slices.Equal(p.ids, prompt) })
-	}
-	for _, p := range heldOutPrompts(s.data, 0) {
-		if isChosen(p.PromptIDs) {
-			continue
-		}
-		sample := record.HeldOutSample{Prompt: validText(tok, p.PromptIDs), Expected: p.Answer + p.ToolCalls}
-		if s.heldOut = append(s.heldOut, heldOutPrompt{sample, p.PromptIDs, w.Train.GRPO.MaxCompletionLength, p}); len(s.heldOut) == s.HeldOut {
-			return
-		}
-	}
-	stops := s.data.StopTokens()
-	for prompt, reply := range set.Exchanges() {
-		if n := thinking.openingTokens(tok, reply); len(prompt)+n < set.Length() {
-			prompt, reply = slices.Concat(prompt, reply[:n]), reply[n:]
-		}
-		if isChosen(prompt) {
-			continue
-		}
-		if end := slices.IndexFunc(reply, func(id int32) bool { return tok.IsStop(id) || slices.Contains(stops, id) }); end >= 0 {
-			reply = reply[:end]
-		}
-		sample := record.HeldOutSample{Prompt: validText(tok, prompt), Expected: validText(tok, reply)}
-		s.heldOut = append(s.heldOut, heldOutPrompt{sample, prompt, samplelimit.ReplyTokens(s.Tokens, len(reply)), nil})
-		if len(s.heldOut) == s.HeldOut {
-			return
-		}
-	}
+	set := s.data.HeldOut
 	const noEffect = "warning: train.sample.held_out has no effect"
 	switch {
 	case len(s.heldOut) > 0:
@@ -176,6 +175,9 @@ func (r *Run) SampleAfter(ctx context.Context, log func(string, ...any)) ([]reco
 	err := s.answer(ctx, r.Engine, r.step, "after training, for the report", &s.timers.tuned, orDiscard(log), func(p *heldOutPrompt) *record.Reply { return &p.Tuned })
 	for i := range s.heldOut {
 		s.heldOut[i].matchLengths(r.Data.Tokenizer)
+	}
+	if reply := score.RepeatedSample(s.recorded()); reply != nil && r.task.rows == nil { // a task warns on more rows
+		orDiscard(log)("warning: samples: %s; set train.task.held_out to score more rows", score.DescribeRepetition(reply, reply.Count))
 	}
 	return s.recorded(), err
 }

@@ -21,6 +21,7 @@ const (
 	AssumedSteps        = 1000
 	assumedTaskRows     = 1000
 	assumedAnswerTokens = 32 // labels, JSON or tool calls
+	assumedReplyTokens  = 96 // of an untrained model, which runs to the limit for such answers
 	bytesPerToken       = 4
 	// reasoningTokens is a task's default room for reasoning.
 	reasoningTokens = 256
@@ -57,7 +58,10 @@ func AssumeVolume(cfg config.Config) Volume {
 		v.Task = Requests{cmp.Or(t.Task.Limit, assumedTaskRows), prompt, cmp.Or(t.Task.MaxNewTokens, reasoningTokens)}
 	} else if h := &v.HeldOutTask; t.Task.HeldOut && !cfg.Data.Random() {
 		*h = samplelimit.Task(t.HeldOutTaskSize(context.Background(), cfg.Data, nil))
-		h.Rows, h.Prompt, h.Reply = cmp.Or(t.Task.Limit, samplelimit.MaxTaskRows), prompt, cmp.Or(t.Task.MaxNewTokens, reasoningTokens)
+		h.Rows, h.Prompt, h.Reply = cmp.Or(t.Task.Limit, samplelimit.MaxTaskRows), prompt, cmp.Or(t.Task.MaxNewTokens, assumedReplyTokens)
+		if t.Task.Think || t.IsGRPO() {
+			h.Reply = cmp.Or(t.Task.MaxNewTokens, reasoningTokens)
+		}
 		h.TunedReply = min(h.Reply, assumedAnswerTokens)
 	}
 	return v
@@ -107,13 +111,13 @@ func MeasureVolume(ctx context.Context, cfg config.Config, d *data.Data) Volume 
 		v.HeldOutTask = samplelimit.Task(cfg.Train.HeldOutTaskSize(ctx, rows, d))
 	}
 	// Samples are answered together, so the longest sets their time.
-	seen, s := map[string]bool{}, &v.Samples
-	for prompt, reply := range d.HeldOut.Exchanges() {
-		if s.Count == cfg.Train.Sample.HeldOut {
-			break
-		}
-		seen[fmt.Sprint(prompt)] = true
-		*s = Requests{len(seen), max(s.PromptTokens, len(prompt)), max(s.ReplyTokens, samplelimit.ReplyTokens(cfg.Train.Sample.Tokens, len(reply)))}
+	type exchange struct{ prompt, reply []int32 }
+	exchanges := func(yield func(exchange) bool) {
+		d.HeldOut.Exchanges()(func(prompt, reply []int32) bool { return yield(exchange{prompt, reply}) })
+	}
+	s := &v.Samples
+	for _, x := range samplelimit.Choose(exchanges, cfg.Train.Sample.HeldOut, func(x exchange) (string, string) { return fmt.Sprint(x.prompt), fmt.Sprint(x.reply) }) {
+		*s = Requests{s.Count + 1, max(s.PromptTokens, len(x.prompt)), max(s.ReplyTokens, samplelimit.ReplyTokens(cfg.Train.Sample.Tokens, len(x.reply)))}
 	}
 	if d.Prompts != nil {
 		v.Steps = cfg.Train.StepsOverPrompts(len(d.Prompts.Train))

@@ -141,7 +141,7 @@ func (c *Config) measure(ctx context.Context, m *baseModel, log func(string, ...
 		}
 	}
 	if !s.estimated {
-		c.chooseTask(ctx, r.settings, d)
+		c.chooseTask(ctx, r.settings, d, s.supervised())
 	}
 	sampled := c.cfg
 	if sampled.Data = r.settings; !c.fixed["train.sample.held_out"] {

@@ -17,8 +17,9 @@ const (
 	taskCacheTokens = 16 * 2048
 )
 
-// chooseTask turns on train.task.held_out if the answers of d can be compared exactly.
-func (c *Config) chooseTask(ctx context.Context, s data.Settings, d *data.Data) {
+// chooseTask turns on train.task.held_out if d has answers. Free text is scored only if the model
+// is to imitate it, which a supervised run does.
+func (c *Config) chooseTask(ctx context.Context, s data.Settings, d *data.Data, supervised bool) {
 	task := &c.cfg.Train.Task
 	if len(task.Path) > 0 || c.fixed["train.task.held_out"] {
 		return
@@ -32,7 +33,7 @@ func (c *Config) chooseTask(ctx context.Context, s data.Settings, d *data.Data) 
 			answers, calls = append(answers, q.Answer), append(calls, q.ToolCalls)
 		}
 	}
-	if collect(data.QuestionReader{}.HeldOut(ctx, s, d), classifiedRows); answers == nil {
+	if collect(data.QuestionReader{ToolTurns: true}.HeldOut(ctx, s, d), classifiedRows); answers == nil {
 		return
 	}
 	kind := score.Classify(answers, calls)
@@ -43,7 +44,9 @@ func (c *Config) chooseTask(ctx context.Context, s data.Settings, d *data.Data) 
 		for i := range s.Sources {
 			collect(data.Questions(ctx, s.OfSource(i), d.Tokenizer), classifiedRows/len(s.Sources))
 		}
-		if kind = score.Classify(answers, calls); kind != score.Labels {
+		if score.Classify(answers, calls) == score.Labels {
+			kind = score.Labels
+		} else if !supervised {
 			return
 		}
 	}

@@ -5,27 +5,34 @@ import (
 	"testing"
 )
 
-func TestHeldOutTaskNeedsComparableAnswers(t *testing.T) {
+func TestHeldOutTaskNeedsAnswers(t *testing.T) {
 	enterTempDir(t)
 	writeModel(t, "model", strings.Replace(chatML, "m.content", "(m.content or m.tool_calls | tojson)", 1))
 	labels := repeatRow(`{"prompt": "Ship %d?", "completion": "yes"}`, 30) + repeatRow(`{"prompt": "Boat %d?", "completion": "no"}`, 30)
 	for _, c := range []struct {
 		rows string
 		set  []string
-		want bool
+		want string // the kind of answers, if the task is on
 	}{
-		{labels, nil, true},
-		{labels, []string{"data.holdout=0"}, false},
-		{labels, []string{"train.task.held_out=false"}, false},
-		{labels, []string{"train.task.path=own.jsonl"}, false},
-		{repeatRow(`{"prompt": "Ship %d?", "completion": {"pier": %[1]d}}`, 60), nil, true},
-		{repeatRow(`{"messages": [{"role": "user", "content": "Ship %d?"}, {"role": "assistant", "content": null, "tool_calls": [{"name": "f"}]}]}`, 60), nil, true},
-		{repeatRow(chatRow, 60), nil, false},
-		{repeatRow(`{"text": "Ship %d is at the pier."}`, 60), nil, false},
+		{labels, nil, "labels"},
+		{labels, []string{"data.holdout=0"}, ""},
+		{labels, []string{"train.task.held_out=false"}, ""},
+		{labels, []string{"train.task.path=own.jsonl"}, ""},
+		{repeatRow(`{"prompt": "Ship %d?", "completion": {"pier": %[1]d}}`, 60), nil, "JSON"},
+		{repeatRow(`{"messages": [{"role": "user", "content": "Ship %d?"}, {"role": "assistant", "content": null, "tool_calls": [{"name": "f"}]}]}`, 60), nil, "tool calls"},
+		{repeatRow(`{"messages": [{"role": "user", "content": "Ship %d?"}, {"role": "assistant", "content": null, "tool_calls": [{"name": "f"}]},`+
+			`{"role": "tool", "content": "3"}, {"role": "assistant", "content": "Ship %[1]d is at pier 3."}]}`, 60), nil, "tool calls"},
+		{repeatRow(`{"prompt": "Ship %d?", "completion": "[%[1]d]"}`, 60), nil, "lists"},
+		{repeatRow(chatRow, 60), nil, "free text"},
+		{repeatRow(`{"prompt": "Ship %d?", "chosen": "It is at pier %[1]d.", "rejected": "No."}`, 60), nil, ""},
+		{repeatRow(`{"text": "Ship %d is at the pier."}`, 60), nil, ""},
 	} {
 		writeFile(t, "rows.jsonl", c.rows)
-		if cfg, _, err := initialize(t, "model", "rows.jsonl", c.set...); err != nil || cfg.Train.Task.HeldOut != c.want {
-			t.Errorf("%.70s with %v: held_out is not %v (%v)", c.rows, c.set, c.want, err)
+		written, err := New(t.Context(), Options{Model: "model", Data: []string{"rows.jsonl"}, Set: c.set}, t.Logf)
+		must(t, err)
+		if yaml := string(written.YAML()); strings.Contains(yaml, "held_out: true") != (c.want != "") || c.want != "" && !strings.Contains(yaml, "the answers are "+c.want) {
+			t.Errorf("%.70s with %v: want a task for %q, got\n%s", c.rows, c.set, c.want, yaml)
 		}
+		written.Close()
 	}
 }
