@@ -11,7 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
-	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
+	"github.com/gofsdp/gofsdp/internal/planner/derive"
 	"github.com/gofsdp/gofsdp/internal/remote/mlflow"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
@@ -25,7 +25,7 @@ type coordinator struct {
 	options    Options
 	spec       *spec
 	sources    map[string]config.Source
-	configFile []byte
+	configFile *derive.File
 	log        launcherLog
 	warnf      warner
 
@@ -63,14 +63,14 @@ func newCoordinator(cfg config.Config, o Options) (*coordinator, error) {
 	defaultDeadline := s.Config.Run.Processes.Deadline
 	cfg.Run.Checkpoint.Final = cmp.Or(cfg.Run.Checkpoint.Final, s.Config.Run.Checkpoint.Final) // Go code may predate the field
 	s.Config = cfg
-	c.configFile = b.Marshal()
+	var fileSources map[string]config.Source // nil if the caller has changed cfg since loading it
+	yaml := b.Marshal()
 	if o.Binding != nil {
-		c.sources = o.Binding.Sources()
-		if bytes.Equal(o.Binding.Marshal(), c.configFile) {
-			c.configFile = o.Binding.MarshalSources()
+		if c.sources = o.Binding.Sources(); bytes.Equal(o.Binding.Marshal(), yaml) {
+			fileSources = c.sources
 		}
 	}
-	b.Load("config", b.Marshal()) // applies the limits to values set in Go
+	b.Load("config", yaml) // applies the limits to values set in Go
 	if err := b.Check(); err != nil {
 		return nil, err
 	}
@@ -80,13 +80,17 @@ func newCoordinator(cfg config.Config, o Options) (*coordinator, error) {
 		p.CollectiveTimeout = cmp.Or(p.CollectiveTimeout, clusterCollectiveTimeout)
 		p.KillGrace = cmp.Or(p.KillGrace, clusterKillGrace)
 	}
-	s.YAML, s.Terminal = string(b.Marshal()), o.Terminal && c.inProcess()
+	s.Terminal, s.Advise = o.Terminal && c.inProcess(), o.Ray == nil // submit and deploy warn on the client
+	s.Open = derive.FindOpen(s.Config, c.sources)
+	c.configFile = derive.NewFile(cfg, fileSources, s.Open)
+	var profileErr error
+	s.Hardware, profileErr = autoplan.Profile(scaling)
 
 	hostRanks := scaling.Workers
 	if s.Cluster {
 		hostRanks /= scaling.Nodes
 	}
-	if err := cmp.Or(backend.CheckHost(scaling, hostRanks), cfg.Train.CheckBatch(scaling.Workers), checkMinNodes(cfg), c.prepareAuto()); err != nil {
+	if err := cmp.Or(backend.CheckHost(scaling, hostRanks), cfg.Train.CheckBatch(scaling.Workers), checkMinNodes(cfg), profileErr); err != nil {
 		return nil, err
 	}
 	return c, nil
@@ -107,7 +111,7 @@ func (c *coordinator) createDir() (err error) {
 }
 
 func (c *coordinator) writeConfig() error {
-	hash, err := c.dir.WriteConfig(c.configFile)
+	hash, err := c.dir.WriteConfig(c.configFile.Marshal())
 	if err != nil {
 		return exit.User(err)
 	}
@@ -134,10 +138,7 @@ func (c *coordinator) handle(rank int, e event) error {
 	if e.Record != nil {
 		c.adopt(*e.Record)
 	}
-	if e.Resolved != nil {
-		c.adoptTypes(e.Resolved)
-	}
-	if e.Derived != nil {
+	if !e.Derived.IsZero() {
 		c.adoptDerived(e.Derived)
 	}
 	if e.Exported { // before anything writes run.json
@@ -252,31 +253,11 @@ func (c *coordinator) reporters() (all train.Reporters) {
 	return all
 }
 
-// adoptTypes puts the ranks' choice into config.yaml, the checkpoints and later attempts.
-func (c *coordinator) adoptTypes(types map[string]string) {
-	s := c.spec
-	resolved := autoplan.Resolve(s.Config, false, types)
-	s.Config.Train.Precision, s.Config.Scaling.Sharding.ReduceDType = resolved.Train.Precision, resolved.Scaling.Sharding.ReduceDType
-	s.YAML = string(autoplan.WriteTypes([]byte(s.YAML), types))
-	c.configFile = autoplan.WriteTypes(c.configFile, types)
-}
-
-// adoptDerived is adoptTypes for the keys that train.examples_per_step leaves to the ranks.
-func (c *coordinator) adoptDerived(values stepsize.Values) {
-	s := c.spec
-	derived := values.Apply(s.Config)
-	s.Config.Train, s.Config.Data.SequenceLength, s.Omitted = derived.Train, derived.Data.SequenceLength, nil
-	s.YAML, c.configFile, c.rec.Derived = string(values.Write([]byte(s.YAML))), values.Write(c.configFile), values
-}
-
-// prepareAuto gives the ranks what only the launcher has: which keys the user left
-// unset, and the hardware profile.
-func (c *coordinator) prepareAuto() (err error) {
-	s := c.spec
-	s.Free, s.Unset = autoplan.Free(s.Config, c.sources), autoplan.Unset(s.Config, c.sources)
-	s.Advise = c.options.Ray == nil // submit and deploy warn on the client
-	s.Omitted = stepsize.Omitted(s.Config, c.sources)
-	c.configFile = s.Omitted.CommentOut(autoplan.CommentOut(c.configFile, s.Free))
-	s.Hardware, err = autoplan.Profile(s.Config.Scaling)
-	return err
+// adoptDerived puts the ranks' values into config.yaml, the checkpoints and later attempts.
+func (c *coordinator) adoptDerived(v derive.Values) {
+	v.Set(&c.spec.Config)
+	c.configFile.Set(v)
+	if len(v.Steps) > 0 {
+		c.spec.Open.Omitted, c.rec.Derived = nil, v.Steps
+	}
 }

@@ -97,9 +97,7 @@ func checkMinNodes(cfg config.Config) error {
 func (c *coordinator) shrink() bool {
 	cfg, ok := fewerNodes(c.spec.Config)
 	if ok {
-		b := config.Bind(&c.spec.Config)
 		c.spec.Config = cfg
-		c.spec.YAML = string(b.Marshal())
 	}
 	return ok
 }

@@ -146,7 +146,7 @@ func (c *coordinator) job() (job launcher.Job, err error) {
 	if !s.Cluster {
 		s.Binary = new(provenance.ThisBinary())
 	}
-	job.Config, err = json.Marshal(s)
+	job.Config, err = s.encode()
 	return job, err
 }
 

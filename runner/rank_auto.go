@@ -28,10 +28,6 @@ type layout struct {
 // chooseSettings fills in the free settings of work and place. Rank 0 chooses for all
 // ranks, within the memory of the smallest.
 func (r *registeredRank) chooseSettings(ctx context.Context, work *train.Work, place train.Place) (l layout, err error) {
-	if l.place = place; place.Sharding.Overlap == "auto" {
-		l.place.Sharding.Overlap = "full" // unless the search finds memory short
-	}
-	l.place.Sharding.GenerationGather = r.cfg.Scaling.Sharding.GenerationGather
 	memory, err := r.smallestMemory(place)
 	if err != nil {
 		return l, err
@@ -43,6 +39,13 @@ func (r *registeredRank) chooseSettings(ctx context.Context, work *train.Work, p
 	if err := r.deriveSettings(ctx, work, memory); err != nil {
 		return l, err
 	}
+	if r.cfg.Scaling.Workers > 1 {
+		place.Sharding = r.cfg.Scaling.Layout() // with the derived reduce_dtype
+	}
+	if l.place = place; place.Sharding.Overlap == "auto" {
+		l.place.Sharding.Overlap = "full" // unless the search finds memory short
+	}
+	l.place.Sharding.GenerationGather = r.cfg.Scaling.Sharding.GenerationGather
 	r.rec.Auto, err = broadcast(r.rank, "settings", func() (auto *record.Auto, err error) {
 		auto, l.slowPlan, err = r.solve(ctx, *work, place, memory)
 		return auto, err
@@ -84,7 +87,7 @@ func (r *registeredRank) smallestMemory(place train.Place) (autoplan.Memory, err
 
 func (r *registeredRank) newProblem(ctx context.Context, cfg config.Config, work train.Work, memory autoplan.Memory) (autoplan.Problem, error) {
 	architecture, err := r.architecture(ctx, work, &cfg.Train)
-	return autoplan.Problem{Config: cfg, Free: r.spec.Free, Model: architecture, Hardware: r.hardwareProfile(), Memory: memory}, err
+	return autoplan.Problem{Config: cfg, Free: r.spec.Open.Free, Model: architecture, Hardware: r.hardwareProfile(), Memory: memory}, err
 }
 
 // solve makes the choice, and prints it if the strategy is auto or memory forced it.
@@ -101,9 +104,9 @@ func (r *registeredRank) solve(ctx context.Context, work train.Work, place train
 	defer debug.FreeOSMemory() // steps allocate nothing, so the search's garbage would stay resident
 	// A resumed run cannot change its precision, and a restarted one has already warned.
 	if r.spec.Advise && !work.Resuming && r.start.Attempt == 0 {
-		slowPlan = problem.SpeedWarning(r.spec.Unset)
+		slowPlan = problem.SpeedWarning(r.spec.Open.Unset)
 	}
-	if !r.spec.Free.Has(predict.Strategy) && !work.Train.Generates() && r.choice.GPUs == nil && r.start.World == 1 {
+	if !r.spec.Open.Free.Has(predict.Strategy) && !work.Train.Generates() && r.choice.GPUs == nil && r.start.World == 1 {
 		return nil, slowPlan, r.checkFit(problem, nil, place)
 	}
 	auto, err := problem.Solve(r.spec.Resume.Auto)
@@ -113,8 +116,8 @@ func (r *registeredRank) solve(ctx context.Context, work train.Work, place train
 	if err != nil {
 		return nil, slowPlan, err
 	}
-	concessions, choice := autoplan.Concessions(auto.Settings), autoplan.Describe(auto.Settings, r.spec.Free)
-	switch fixed := !r.spec.Free.Has(predict.Strategy); {
+	concessions, choice := autoplan.Concessions(auto.Settings), autoplan.Describe(auto.Settings, r.spec.Open.Free)
+	switch fixed := !r.spec.Open.Free.Has(predict.Strategy); {
 	case fixed && autoplan.Format(auto.Settings) == "":
 		return nil, slowPlan, nil
 	case fixed && concessions == "": // recorded, but not worth a line

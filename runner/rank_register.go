@@ -3,13 +3,11 @@ package runner
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"os"
 	"slices"
 
 	"github.com/gofsdp/gofsdp/doctor"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/internal/run/provenance"
 	"github.com/gofsdp/gofsdp/record"
@@ -61,9 +59,6 @@ func (r *rank) register() (*registeredRank, error) {
 	}
 	choice := gpus.For(n.Device)
 	scaling.ISA = n.ISA
-	if err := r.resolveTypes(choice.GPUs != nil); err != nil {
-		return nil, err
-	}
 	opened, err := r.session.openDevice(choice, backend.RankOptions{
 		Scaling: scaling, Start: start, Groups: meshOf(scaling).Groups(), Ordinal: slot.Ordinal, Timeout: cmp.Or(p.CollectiveTimeout, p.Deadline),
 	})
@@ -127,19 +122,4 @@ func (r *rank) negotiate(all []registration) (n backend.Negotiated, nodeNames []
 		r.printf("%s\n", note)
 	}
 	return n, nodeNames, nil
-}
-
-// resolveTypes replaces auto in the rank's configuration once the device is known, and
-// reports the result to the launcher.
-func (r *rank) resolveTypes(gpu bool) error {
-	kept := maps.Clone(r.spec.Resume.Settings)
-	maps.DeleteFunc(kept, func(key, _ string) bool { return changeAllowed(r.cfg, key) })
-	cfg := autoplan.Resolve(*r.cfg, gpu, kept)
-	types := autoplan.Types(cfg)
-	changed := !maps.Equal(types, autoplan.Types(*r.cfg))
-	r.cfg = &cfg
-	if !changed {
-		return nil
-	}
-	return r.send(event{Resolved: types})
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/redact"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/planner/derive"
 	"github.com/gofsdp/gofsdp/internal/training/reward"
 )
 
@@ -63,9 +64,7 @@ func pathKey(cfg *config.Config) string {
 	return "data.path"
 }
 
-func changeAllowed(cfg *config.Config, key string) bool {
-	return slices.Contains(strings.Fields(strings.ReplaceAll(cfg.Run.Checkpoint.AllowChanges, ",", " ")), key)
-}
+func changeAllowed(cfg *config.Config, key string) bool { return derive.MayChange(cfg, key) }
 
 // revisionPrefix marks the entries of a checkpoint's settings that are commits of Hub datasets.
 const revisionPrefix = "hf://datasets/"
@@ -126,5 +125,5 @@ func compareSettings(cfg *config.Config, saved map[string]string, origin string,
 
 // compareSettings is the function of that name for a run whose omitted keys take their saved values.
 func (s *spec) compareSettings(saved map[string]string, origin string, skip ...string) error {
-	return compareSettings(new(s.Omitted.Select(saved).Apply(s.Config)), saved, origin, skip...)
+	return compareSettings(new(s.Open.Omitted.Select(saved).Apply(s.Config)), saved, origin, skip...)
 }

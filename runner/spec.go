@@ -13,9 +13,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/planner/derive"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
-	"github.com/gofsdp/gofsdp/internal/planner/predict"
-	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/internal/run/provenance"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
@@ -28,14 +27,12 @@ import (
 // spec is what the launcher sends to every agent and rank.
 type spec struct {
 	Config   config.Config `json:"-"`
-	YAML     string        // Config as it is sent: JSON cannot hold every float
+	YAML     string        // Config as encode sends it: JSON cannot hold every float
 	Cluster  bool          // the nodes are other machines
 	Terminal bool
 
-	Free     predict.Setting   // the settings that the ranks choose
+	Open     derive.Open       // the settings that the ranks choose
 	Hardware *hardware.Profile // scaling.hardware; nil if unset
-	Unset    predict.Setting   // the settings that strategy: auto would choose
-	Omitted  stepsize.Keys     // the keys that the ranks derive from train.examples_per_step
 	Advise   bool              // rank 0 warns if another plan is much faster
 
 	Resume resumePoint
@@ -64,6 +61,14 @@ type resumePoint struct {
 
 func (p *resumePoint) summary() train.Summary {
 	return train.Summary{Steps: p.Step, Tokens: p.Tokens, Examples: p.Examples, FLOPs: p.FLOPs, Seconds: p.Seconds, Loss: p.Metrics["loss"]}
+}
+
+func (s *spec) encode() ([]byte, error) {
+	sent := *s
+	b := config.Bind(&sent.Config)
+	sent.Config = s.Config
+	sent.YAML = string(b.Marshal())
+	return json.Marshal(sent)
 }
 
 func decodeSpec(start launcher.Start) (*spec, error) {
@@ -136,8 +141,7 @@ type event struct {
 	Stats    *record.RankStats `json:",omitempty"`
 	Node     *record.Node      `json:",omitempty"`
 	Record   *record.Run       `json:",omitempty"` // the ranks' part of run.json
-	Resolved map[string]string `json:",omitempty"` // the values that replace auto, by key
-	Derived  stepsize.Values   `json:",omitempty"` // of spec.Omitted
+	Derived  derive.Values     `json:",omitzero"`
 	Started  bool              `json:",omitempty"` // all checks have passed and step 1 is next
 	Step     *train.StepReport `json:",omitempty"`
 	Eval     *evaluation       `json:",omitempty"`

@@ -49,9 +49,10 @@ var parts = map[string]part{
 	"internal/run/trainstate":   {[]string{"internal/run/losswatch", "checkpoint", "internal/remote/store", "data"}, "it is a file format, and knows no ranks"},
 	"internal/planner/autoplan": {[]string{"config", "internal/planner/predict"}, "it chooses settings, and probes no hardware"},
 	"internal/planner/stepsize": {[]string{"internal/planner/autoplan", "internal/training/learningrate", "internal/remote/store"}, "it sizes steps for init, plan and the run alike"},
+	"internal/planner/derive":   {[]string{"internal/planner/stepsize"}, "it derives settings for the run, plan and deploy alike, and probes no hardware"},
 	"internal/planner/hardware": {nil, "it is a file format and a table, and measures nothing"},
 	"internal/planner/predict":  {[]string{"fsdp", "internal/planner/hardware"}, "it prices plans, and knows neither configurations nor devices"},
-	"runner":                    {[]string{"internal/run/selftest", "internal/planner/stepsize", "internal/run/backend", "internal/remote/fetch", "internal/run/trainstate", "runner/internal/metrics", "internal/run/provenance", "doctor", "internal/run/report", "internal/remote/mlflow", "internal/run/modelcard"}, "it runs a configuration, and knows no flags, Ray or Kubernetes"},
+	"runner":                    {[]string{"internal/run/selftest", "internal/planner/derive", "internal/run/backend", "internal/remote/fetch", "internal/run/trainstate", "runner/internal/metrics", "internal/run/provenance", "doctor", "internal/run/report", "internal/remote/mlflow", "internal/run/modelcard"}, "it runs a configuration, and knows no flags, Ray or Kubernetes"},
 
 	"bench":          {[]string{"internal/opcheck", "internal/planner/predict", "config", "train", "cpu", "cuda", "nccl", "collective", "ray"}, "it measures everything but the command line"},
 	"bench/scenario": {[]string{"bench"}, "it compares programs, which it starts as commands, ours too"},
@@ -61,7 +62,7 @@ var parts = map[string]part{
 	"cmd/gofsdp":     {[]string{"runner", "cmd/gofsdp/internal/export", "cmd/gofsdp/internal/submit", "cmd/gofsdp/internal/benchcluster", "cmd/gofsdp/internal/benchrun", "cmd/gofsdp/internal/planreport", "cmd/gofsdp/internal/complete", "cmd/gofsdp/internal/workload", "internal/remote/hub", "gpucheck", "bench/report", "bench/scenario", "config", "deploy", "doctor", "launcher", "train", "cpu", "cuda", "nccl", "ray", "cmd/gofsdp/internal/rayjob", "cmd/gofsdp/internal/starter", "cmd/gofsdp/internal/answer"}, "the simulator is for tests"},
 
 	"cmd/gofsdp/internal/submit":    {[]string{"runner", "ray", "cmd/gofsdp/internal/bundle", "cmd/gofsdp/internal/inputs"}, "it connects a run to Ray, and parses no flags"},
-	"cmd/gofsdp/internal/workload":  {[]string{"internal/planner/stepsize", "deploy", "internal/run/trainstate", "internal/run/backend", "cmd/gofsdp/internal/bundle", "cmd/gofsdp/internal/inputs"}, "it describes a configuration to deploy, offline"},
+	"cmd/gofsdp/internal/workload":  {[]string{"internal/planner/derive", "deploy", "internal/run/trainstate", "internal/run/backend", "cmd/gofsdp/internal/bundle", "cmd/gofsdp/internal/inputs"}, "it describes a configuration to deploy, offline"},
 	"e2e/kube":                      {nil, "it has only tests"},
 	"e2e/ray":                       {nil, "it has only tests"},
 	"cmd/gofsdp/internal/bundle":    {[]string{"internal/dataformat/dataset"}, "it builds a zip archive, and knows neither Ray nor configurations"},

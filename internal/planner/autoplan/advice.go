@@ -26,7 +26,7 @@ const (
 // configuration fixes to the search.
 type change struct{ key, value string }
 
-var bf16Reductions = change{reduceKey, "bf16"}
+var bf16Reductions = change{ReduceKey, "bf16"}
 
 // changes lists those that apply. Lower precision is proposed only on GPUs, like auto.
 func (p Problem) changes(unset predict.Setting) (list []change) {
@@ -36,7 +36,7 @@ func (p Problem) changes(unset predict.Setting) (list []change) {
 			list = append(list, c)
 		}
 	}
-	add(gpu && p.Config.Train.Precision != "bf16", change{precisionKey, "bf16"})
+	add(gpu && p.Config.Train.Precision != "bf16", change{PrecisionKey, "bf16"})
 	add(gpu && p.Config.Scaling.Workers > 1 && sharding.ReduceDType != "bf16", bf16Reductions)
 	add(sharding.Strategy != fsdp.AutoStrategy, change{keys[0].path, fsdp.AutoStrategy})
 	add(slices.ContainsFunc(keys, func(k key) bool { return !unset.Has(k.setting) }), change{})

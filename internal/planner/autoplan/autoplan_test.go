@@ -67,7 +67,11 @@ func TestExplicitSettingsAreNotFree(t *testing.T) {
 		"scaling.min_nodes=1":                           predict.Mesh,
 	} {
 		p, b := newProblem(t, testYAML, setting)
-		saved, _ := newProblem(t, string(CommentOut(b.MarshalSources(), p.Free)))
+		notes := map[string]config.Note{}
+		for _, key := range OpenIfAbsent(p.Free) {
+			notes[key] = config.Note{Unset: true}
+		}
+		saved, _ := newProblem(t, string(b.MarshalNotes(notes)))
 		if open.Free&^p.Free != fixed || saved.Free != p.Free {
 			t.Errorf("%s fixes %b, and %b after saving; want %b", setting, open.Free&^p.Free, open.Free&^saved.Free, fixed)
 		}

@@ -3,7 +3,6 @@ package autoplan
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/config"
@@ -199,26 +198,23 @@ func Describe(settings map[string]string, free predict.Setting) string {
 	return text
 }
 
-// CommentOut disables the free keys in the output of config.Binding.Marshal, which lists
-// every key. Loading that file would otherwise fix them at their defaults.
-func CommentOut(yaml []byte, free predict.Setting) []byte {
-	return replaceLines(yaml, free, "$1# $2 is left to strategy: auto")
+// OpenIfAbsent returns the keys of the selected settings that a search chooses only if the
+// configuration does not list them.
+func OpenIfAbsent(selected predict.Setting) (paths []string) {
+	for _, k := range keys {
+		if (selected & openIfAbsent).Has(k.setting) {
+			paths = append(paths, k.path)
+		}
+	}
+	return paths
 }
 
 // Template is config.Binding.Template with the keys commented out that would otherwise
 // restrict strategy: auto.
 func Template() []byte {
-	return replaceLines(config.Bind(new(config.Config)).Template(), openIfAbsent, "$1# $2: $3")
-}
-
-// replaceLines rewrites the lines of the selected keys that are open only if absent. In
-// replacement, $1 is the indentation, $2 the key and $3 the value.
-func replaceLines(yaml []byte, selected predict.Setting, replacement string) []byte {
-	for _, k := range keys {
-		if (selected & openIfAbsent).Has(k.setting) {
-			line := regexp.MustCompile(`(?m)^( +)(` + k.name() + `): (.*)$`)
-			yaml = line.ReplaceAll(yaml, []byte(replacement))
-		}
+	notes := map[string]config.Note{}
+	for _, key := range OpenIfAbsent(openIfAbsent) {
+		notes[key] = config.Note{Unset: true}
 	}
-	return yaml
+	return config.Bind(new(config.Config)).TemplateNotes(notes)
 }

@@ -2,15 +2,14 @@ package autoplan
 
 import (
 	"cmp"
-	"regexp"
 
 	"github.com/gofsdp/gofsdp/config"
 )
 
 // The keys whose value auto depends on the device, other than scaling.nccl.require.
 const (
-	precisionKey = "train.precision"
-	reduceKey    = "scaling.sharding.reduce_dtype"
+	PrecisionKey = "train.precision"
+	ReduceKey    = "scaling.sharding.reduce_dtype"
 )
 
 const auto = "auto"
@@ -27,10 +26,10 @@ func Resolve(cfg config.Config, gpu bool, kept map[string]string) config.Config 
 		return otherwise
 	}
 	if *precision == auto {
-		*precision = cmp.Or(kept[precisionKey], onGPU("bf16", "f32"))
+		*precision = cmp.Or(kept[PrecisionKey], onGPU("bf16", "f32"))
 	}
 	if *reduce == auto {
-		*reduce = cmp.Or(kept[reduceKey], onGPU(*precision, "f32"))
+		*reduce = cmp.Or(kept[ReduceKey], onGPU(*precision, "f32"))
 	}
 	if nccl.Require == auto {
 		nccl.Require = onGPU(nccl.On(cfg.Scaling.Nodes).Require, "any")
@@ -38,24 +37,7 @@ func Resolve(cfg config.Config, gpu bool, kept map[string]string) config.Config 
 	return cfg
 }
 
-// Types returns the data types that Resolve chooses, by key.
-func Types(cfg config.Config) map[string]string {
-	return map[string]string{precisionKey: cfg.Train.Precision, reduceKey: cfg.Scaling.Sharding.ReduceDType}
-}
-
 // KeepsSaved reports whether a key with this value takes its value from a resumed run.
 func KeepsSaved(key, value string) bool {
-	return value == auto && (key == precisionKey || key == reduceKey)
-}
-
-// WriteTypes replaces auto with the result of Types in the output of config.Binding.Marshal.
-func WriteTypes(yaml []byte, types map[string]string) []byte {
-	for key, value := range types {
-		if !regexp.MustCompile(`^\w+$`).MatchString(value) {
-			continue // a checkpoint's text must not add keys
-		}
-		line := regexp.MustCompile(`(?m)^( +` + lastName(key) + `): auto(?:  #( .*))?$`)
-		yaml = line.ReplaceAll(yaml, []byte("$1: "+value+"  # from auto$2"))
-	}
-	return yaml
+	return value == auto && (key == PrecisionKey || key == ReduceKey)
 }

@@ -21,24 +21,14 @@ func TestResolve(t *testing.T) {
 		"one GPU node":      {set: "scaling.nodes=1", gpu: true, want: "bf16 bf16 any"},
 		"f32 on GPUs":       {set: "train.precision=f32", gpu: true, want: "f32 f32 efa"},
 		"bf16 on CPUs":      {set: "train.precision=bf16", want: "bf16 f32 any"},
-		"resumed on GPUs":   {gpu: true, kept: map[string]string{precisionKey: "f32", reduceKey: "f32"}, want: "f32 f32 efa"},
-		"resumed on CPUs":   {kept: map[string]string{precisionKey: "bf16", reduceKey: "bf16"}, want: "bf16 bf16 any"},
-		"explicit, resumed": {set: "train.precision=f32", kept: map[string]string{precisionKey: "bf16"}, want: "f32 f32 any"},
+		"resumed on GPUs":   {gpu: true, kept: map[string]string{PrecisionKey: "f32", ReduceKey: "f32"}, want: "f32 f32 efa"},
+		"resumed on CPUs":   {kept: map[string]string{PrecisionKey: "bf16", ReduceKey: "bf16"}, want: "bf16 bf16 any"},
+		"explicit, resumed": {set: "train.precision=f32", kept: map[string]string{PrecisionKey: "bf16"}, want: "f32 f32 any"},
 	} {
 		p, _ := newProblem(t, testYAML, append(allAuto[:3:3], strings.Fields(c.set)...)...)
 		cfg := Resolve(p.Config, c.gpu, c.kept)
 		if got := cfg.Train.Precision + " " + cfg.Scaling.Sharding.ReduceDType + " " + cfg.Scaling.NCCL.Require; got != c.want {
 			t.Errorf("%s: got %s, want %s", name, got, c.want)
-		}
-	}
-}
-
-func TestWriteTypes(t *testing.T) {
-	p, b := newProblem(t, testYAML, allAuto...)
-	for _, yaml := range [][]byte{b.Marshal(), b.MarshalSources()} {
-		got, _ := newProblem(t, string(WriteTypes(yaml, Types(Resolve(p.Config, true, nil)))))
-		if s := got.Config.Scaling; got.Config.Train.Precision != "bf16" || s.Sharding.ReduceDType != "bf16" || s.Sharding.Strategy != "auto" {
-			t.Errorf("got %+v", got.Config)
 		}
 	}
 }

@@ -2,7 +2,7 @@ package stepsize
 
 import (
 	"fmt"
-	"regexp"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -68,8 +68,7 @@ func ValuesOf(cfg config.Config) Values {
 	}
 }
 
-// Select returns those of values whose keys are in k. It omits any that is not a number,
-// because Write would put a checkpoint's text into the config.
+// Select returns those of values whose keys are in k. It omits any that is not a number.
 func (k Keys) Select(values map[string]string) Values {
 	selected := Values{}
 	for _, key := range k {
@@ -78,6 +77,26 @@ func (k Keys) Select(values map[string]string) Values {
 		}
 	}
 	return selected
+}
+
+// Kept returns the values of k that a run with cfg takes from its checkpoint's settings.
+// mayChange reports whether the user lets a key differ from those.
+func (k Keys) Kept(cfg config.Config, saved map[string]string, mayChange func(key string) bool) Values {
+	kept := k.Select(saved)
+	cfg = kept.Apply(cfg)
+	// The launcher rejects any of these changes that is not allowed.
+	resized := mayChange(BatchKey) || saved[Key] != strconv.Itoa(cfg.Train.ExamplesPerStep) || saved[LengthKey] != strconv.Itoa(cfg.Data.SequenceLength)
+	stale := Check(cfg) != nil
+	maps.DeleteFunc(kept, func(key, _ string) bool {
+		switch key {
+		case BatchKey, LengthKey:
+			return resized
+		case evalKey, patienceKey: // they may change freely, but must suit the written keys
+			return stale
+		}
+		return mayChange(key)
+	})
+	return kept
 }
 
 // Assume returns the largest batch that a run may choose, with one example per sequence. It stands
@@ -108,32 +127,4 @@ func (v Values) String() string {
 		}
 	}
 	return strings.Join(words, " ")
-}
-
-// CommentOut disables the keys in the output of config.Binding.Marshal, which lists every key.
-// Loading that file would otherwise fix them at their defaults.
-func (k Keys) CommentOut(yaml []byte) []byte {
-	for _, key := range k {
-		if key != LengthKey {
-			yaml = lineOf(key).ReplaceAll(yaml, []byte("  # $1 is left to "+Key))
-		}
-	}
-	return yaml
-}
-
-// Write puts the values into the output of config.Binding.Marshal or of CommentOut.
-func (v Values) Write(yaml []byte) []byte {
-	for key, value := range v {
-		if !strings.Contains(value, ".") { // YAML 1.1 reads 1e-05 as text
-			value = strings.Replace(value, "e", ".0e", 1)
-		}
-		yaml = lineOf(key).ReplaceAll(yaml, []byte("  $1: "+value+"  # from "+Key))
-	}
-	return yaml
-}
-
-// lineOf matches the line of a key. No other top-level section has a key of its name.
-func lineOf(key string) *regexp.Regexp {
-	_, name, _ := strings.Cut(key, ".")
-	return regexp.MustCompile(`(?m)^  (?:# )?(` + name + `)[: ].*$`)
 }

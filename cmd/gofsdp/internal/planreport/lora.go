@@ -78,8 +78,8 @@ func (r *Report) tryAlternative(other Report, name string, set []string) bool {
 	if !plan() {
 		return false
 	}
-	if !a.Fits && !r.auto() && r.unset.Has(predict.MicroBatch|predict.Recompute|predict.Offload) {
-		other.cfg.Scaling.Sharding.Strategy, other.problem.Free = "auto", r.unset|predict.Strategy
+	if !a.Fits && !r.auto() && r.open.Unset.Has(predict.MicroBatch|predict.Recompute|predict.Offload) {
+		other.cfg.Scaling.Sharding.Strategy, other.problem.Free = "auto", r.open.Unset|predict.Strategy
 		a.Set = append(set[:len(set):len(set)], "scaling.sharding.strategy=auto")
 		plan()
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/planner/derive"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
@@ -43,11 +44,10 @@ type Report struct {
 	alternatives []alternative // if the run does not fit
 	longest      int           // then the longest sequence that would; 0 if none
 
-	omitted stepsize.Keys
-	derived stepsize.Choice // of omitted; zero if the data was not read
+	open    derive.Open
+	derived stepsize.Choice // of open.Omitted; zero if the data was not read
 
 	problem     autoplan.Problem
-	unset       predict.Setting
 	chosen      predict.Candidate // plan, with its prediction
 	predictions []prediction      // nil without a profile or strategy: auto
 	compression []compressionGain
@@ -131,9 +131,9 @@ func open(ctx context.Context, cfg *config.Config, sources map[string]config.Sou
 }
 
 func newReport(cfg config.Config, sources map[string]config.Source, src model.Source) *Report {
-	r := &Report{name: cfg.Model, source: src, local: cfg, unset: autoplan.Unset(cfg, sources), omitted: stepsize.Omitted(cfg, sources)}
+	r := &Report{name: cfg.Model, source: src, local: cfg, open: derive.FindOpen(cfg, sources)}
 	r.defaultSize = sources["scaling.num_workers"] == config.Source{} && sources["scaling.nodes"] == config.Source{}
-	r.problem = autoplan.Problem{Config: cfg, Free: autoplan.Free(cfg, sources), Model: src.Config}
+	r.problem = autoplan.Problem{Config: cfg, Free: r.open.Free, Model: src.Config}
 	r.cfg = &r.problem.Config
 	return r
 }
@@ -149,7 +149,7 @@ func (r *Report) SizeWarning(ranks, nodes int) string {
 }
 
 // SpeedWarning names the keys to set for a much faster plan, or returns "".
-func (r *Report) SpeedWarning() string { return r.problem.SpeedWarningFor(r.chosen, r.unset) }
+func (r *Report) SpeedWarning() string { return r.problem.SpeedWarningFor(r.chosen, r.open.Unset) }
 
 // UnusedWarning names a setting that has no effect in the plan, or returns "".
 func (r *Report) UnusedWarning() string { return autoplan.UnusedWarning(r.plan) }

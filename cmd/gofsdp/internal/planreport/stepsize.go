@@ -7,7 +7,9 @@ import (
 	"io"
 	"io/fs"
 
+	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/planner/derive"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 )
 
@@ -16,18 +18,20 @@ import (
 type Deriver func(context.Context, autoplan.Problem, stepsize.Keys) (stepsize.Choice, error)
 
 // deriveSettings puts the run's choice into the configuration. It follows setTarget.
-func (r *Report) deriveSettings(ctx context.Context, derive Deriver) (err error) {
-	if len(r.omitted) == 0 {
-		return nil
-	}
-	if r.derived, err = derive(ctx, r.problem, r.omitted); err != nil {
+func (r *Report) deriveSettings(ctx context.Context, choose Deriver) error {
+	derived, err := derive.Settings(derive.Request{
+		Config: *r.cfg, Open: r.open, GPU: r.device.GPUs != nil,
+		Choose: func(cfg config.Config, omitted stepsize.Keys) (stepsize.Choice, error) {
+			p := r.problem
+			p.Config = cfg
+			return choose(ctx, p, omitted)
+		},
+	})
+	if err != nil {
 		return err
 	}
-	values := r.derived.Values
-	if values == nil {
-		values = r.omitted.Assume(*r.cfg)
-	}
-	*r.cfg, r.local = values.Apply(*r.cfg), values.Apply(r.local)
+	*r.cfg, r.derived = derived.Config, derived.Choice
+	derived.Values.Set(&r.local)
 	return nil
 }
 
@@ -49,9 +53,9 @@ func (r *Report) writeDerived(w io.Writer) {
 	switch {
 	case r.derived.Values != nil:
 		fmt.Fprintf(w, "examples_per_step chooses %v\n", r.derived)
-	case r.omitted.Has(stepsize.BatchKey):
+	case r.open.Omitted.Has(stepsize.BatchKey):
 		fmt.Fprintln(w, "examples_per_step: the data was not read, so this is the largest possible step, with one example per sequence; the run derives its batch and schedule")
-	case len(r.omitted) > 0:
+	case len(r.open.Omitted) > 0:
 		fmt.Fprintln(w, "examples_per_step: the data was not read; the run derives its schedule")
 	}
 }

@@ -8,7 +8,6 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 )
@@ -45,7 +44,6 @@ func (r *Report) setTarget(profile *hardware.Profile, memory int64) (err error) 
 		r.budgets = append(r.budgets, host)
 	}
 	m.Host, m.HostOverhead = r.hostBudget().limit/int64(r.ranksPerNode()), r.device.HostOverhead(s)
-	*r.cfg = autoplan.Resolve(*r.cfg, r.device.GPUs != nil, nil)
 	return nil
 }
 

@@ -6,8 +6,8 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/planner/derive"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
-	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 )
 
@@ -39,8 +39,12 @@ func SpeedWarning(cfg config.Config, sources map[string]config.Source, gpu bool)
 	if !known || err != nil || s.Layout().Over(s.Workers, &o) != nil {
 		return ""
 	}
-	cfg = stepsize.Omitted(cfg, sources).Assume(cfg).Apply(cfg)
-	p := autoplan.Problem{Config: autoplan.Resolve(cfg, gpu, nil), Model: source.Config, Hardware: profile}
+	open := derive.FindOpen(cfg, sources)
+	derived, err := derive.Settings(derive.Request{Config: cfg, Open: open, GPU: gpu})
+	if err != nil {
+		return ""
+	}
+	p := autoplan.Problem{Config: derived.Config, Model: source.Config, Hardware: profile}
 	if gpu {
 		device := backend.ForProfile(profile.Device, profile.GPUMajor)
 		p.Memory.GPU, p.Memory.PipelineGPUOverhead = profile.Memory, device.PipelineOverhead(s)
@@ -50,5 +54,5 @@ func SpeedWarning(cfg config.Config, sources map[string]config.Source, gpu bool)
 	} else {
 		p.Memory.Host = profile.Memory / int64(s.Workers/s.Nodes)
 	}
-	return p.Warnings(autoplan.Unset(cfg, sources))
+	return p.Warnings(open.Unset)
 }

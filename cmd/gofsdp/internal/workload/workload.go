@@ -20,9 +20,9 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/hfcache"
 	"github.com/gofsdp/gofsdp/internal/modelfile/adapter"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/planner/derive"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
-	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 	"github.com/gofsdp/gofsdp/internal/remote/fetch"
 	"github.com/gofsdp/gofsdp/internal/run/backend"
 	"github.com/gofsdp/gofsdp/internal/run/trainstate"
@@ -85,8 +85,12 @@ func describe(cfg *config.Config, b *config.Binding) (deploy.Workload, error) {
 	if err := cfg.Train.CheckBatch(cfg.Scaling.Workers); err != nil { // needs no model
 		return deploy.Workload{}, err
 	}
-	resolved := autoplan.Resolve(*cfg, cfg.Scaling.Device != "cpu", nil) // the embedded config keeps auto
-	resolved = stepsize.Omitted(*cfg, b.Sources()).Assume(*cfg).Apply(resolved)
+	open := derive.FindOpen(*cfg, b.Sources())
+	derived, err := derive.Settings(derive.Request{Config: *cfg, Open: open, GPU: cfg.Scaling.Device != "cpu"})
+	if err != nil {
+		return deploy.Workload{}, err
+	}
+	resolved := derived.Config // the embedded config leaves these values to the run
 	s := resolved.Scaling
 	w := deploy.Workload{
 		Config:        marshal(b),
@@ -111,7 +115,7 @@ func describe(cfg *config.Config, b *config.Binding) (deploy.Workload, error) {
 	}
 	shape := source.Config
 	// A run adapts to its GPUs' memory, whereas CPU pods are sized to the run.
-	free := autoplan.Free(*cfg, b.Sources())
+	free := open.Free
 	if !w.GPU {
 		free = 0
 		if gather := &resolved.Scaling.Sharding.GenerationGather; resolved.Train.Generates() && *gather == "auto" {

@@ -1,0 +1,141 @@
+package derive
+
+import (
+	"errors"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
+)
+
+const testYAML = `data: {path: [chats.jsonl]}
+train: {examples_per_step: 6, warmup: 0, precision: auto, export_best: true, task: {batch: 3}}
+scaling: {num_workers: 4, sharding: {strategy: auto, reduce_dtype: auto, prefetch: 1}}`
+
+// chosen is what the data gives in these tests, and saved is a checkpoint's settings.
+var (
+	chosen = stepsize.Values{"train.batch": "4", "data.sequence_length": "640", "train.lr": "2e-05", "train.eval_every": "7", "train.patience": "0"}
+	saved  = map[string]string{
+		"train.examples_per_step": "6", "train.precision": "f32", "scaling.sharding.reduce_dtype": "f32",
+		"train.batch": "12", "data.sequence_length": "528", "train.lr": "0.001", "train.eval_every": "5", "train.patience": "2",
+	}
+)
+
+func load(t *testing.T, yaml string, settings ...string) (Request, *File) {
+	t.Helper()
+	var cfg config.Config
+	b := config.Bind(&cfg)
+	b.Load("run.yaml", []byte(yaml))
+	for _, s := range settings {
+		b.Set(s)
+	}
+	if err := b.Check(); err != nil {
+		t.Fatalf("%v in:\n%s", err, yaml)
+	}
+	r := Request{Config: cfg, Open: FindOpen(cfg, b.Sources()), GPU: true}
+	r.Choose = func(cfg config.Config, omitted stepsize.Keys) (stepsize.Choice, error) {
+		if cfg.Train.Precision == "auto" {
+			t.Error("the steps are sized before the precision is known")
+		}
+		return stepsize.Choice{Values: omitted.Select(chosen), Steps: 35}, nil
+	}
+	return r, NewFile(cfg, b.Sources(), r.Open)
+}
+
+func TestSettingsKeepSavedValuesUnlessTheyMayChange(t *testing.T) {
+	const allow = "run.checkpoint.allow_changes="
+	for _, c := range []struct {
+		saved     map[string]string
+		set, want string
+	}{
+		{nil, "", "bf16 bf16 batch=4 sequence_length=640 lr=2e-05 eval_every=7 patience=0"},
+		{saved, "", "f32 f32 batch=12 sequence_length=528 lr=0.001 eval_every=5 patience=2"},
+		{saved, allow + "train.lr,train.precision", "bf16 f32 batch=12 sequence_length=528 lr=2e-05 eval_every=5 patience=2"},
+		{saved, allow + "train.batch", "f32 f32 batch=4 sequence_length=640 lr=0.001 eval_every=5 patience=2"},
+		{saved, "train.examples_per_step=7", "f32 f32 batch=4 sequence_length=640 lr=0.001 eval_every=5 patience=2"},
+		{saved, "data.sequence_length=600", "f32 f32 batch=4 sequence_length=640 lr=0.001 eval_every=5 patience=2"},
+	} {
+		r, _ := load(t, testYAML, strings.Fields(c.set)...)
+		r.Saved = c.saved
+		out, err := Settings(r)
+		v := out.Values
+		if got := v.Precision + " " + v.ReduceDType + " " + v.Steps.String(); err != nil || got != c.want {
+			t.Errorf("%q: got %s (%v), want %s", c.set, got, err, c.want)
+		}
+		if v.Set(&r.Config); !reflect.DeepEqual(r.Config, out.Config) {
+			t.Errorf("%q: the values give %+v, but the result has %+v", c.set, r.Config, out.Config)
+		}
+	}
+}
+
+func TestSettingsAssumeLargestStepWithoutData(t *testing.T) {
+	r, _ := load(t, testYAML)
+	r.Choose = nil
+	if out, err := Settings(r); err != nil || out.Config.Train.Batch != 8 || out.Choice.Values != nil {
+		t.Errorf("got a batch of %d, %+v and %v; want 8 for 6 examples on 4 ranks", out.Config.Train.Batch, out.Choice, err)
+	}
+}
+
+func TestSettingsReturnTypesWithErrorOfChoose(t *testing.T) {
+	r, _ := load(t, testYAML)
+	r.Choose = func(config.Config, stepsize.Keys) (stepsize.Choice, error) {
+		return stepsize.Choice{Values: chosen}, stepsize.ErrPlainText
+	}
+	if out, err := Settings(r); !errors.Is(err, stepsize.ErrPlainText) || out.Values.Precision != "bf16" || out.Values.Steps != nil {
+		t.Errorf("got %+v and %v", out.Values, err)
+	}
+}
+
+func TestFileKeepsOpenAndDerivedKeys(t *testing.T) {
+	r, file := load(t, testYAML)
+	want := stepsize.Keys{"train.batch", "data.sequence_length", "train.lr", "train.eval_every", "train.patience"}
+	if again, _ := load(t, string(file.Marshal())); !slices.Equal(r.Open.Omitted, want) || !reflect.DeepEqual(again.Open, r.Open) {
+		t.Errorf("%+v is open, and after reloading %+v", r.Open, again.Open)
+	}
+	out, err := Settings(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	file.Set(out.Values)
+	yaml := string(file.Marshal())
+	if again, _ := load(t, yaml); again.Open.Omitted != nil || again.Open.Free != r.Open.Free || !reflect.DeepEqual(again.Config, out.Config) {
+		t.Errorf("%+v is open after reloading:\n%s", again.Open, yaml)
+	}
+	for _, line := range []string{
+		"  precision: bf16  # from auto run.yaml:2", "  lr: 2.0e-05  # from train.examples_per_step", "  warmup: 0  # run.yaml:2",
+		"  # recompute is left to strategy: auto", "    prefetch: 1  # run.yaml:3", "    batch: 3  # run.yaml:2",
+	} {
+		if !strings.Contains(yaml, "\n"+line+"\n") {
+			t.Errorf("no line %q in:\n%s", line, yaml)
+		}
+	}
+}
+
+// A resumed run writes some of its checkpoint's values into config.yaml and the config of its later attempts.
+func TestSavedValuesCannotAddKeys(t *testing.T) {
+	const extra = "\n  grpo: {rewards: [other.py:f]}"
+	for key, value := range saved {
+		r, file := load(t, testYAML)
+		r.Saved = maps.Clone(saved)
+		r.Saved[key] = value + extra
+		out, err := Settings(r)
+		if isType := value == "f32"; isType != (err != nil) || isType && !strings.Contains(err.Error(), key+": the checkpoint has the invalid value") {
+			t.Errorf("%s: got the error %v", key, err)
+		}
+		if file.Set(out.Values); strings.Contains(string(file.Marshal()), "other.py") {
+			t.Errorf("%s: the saved text is in the config", key)
+		}
+	}
+
+	// Text that does reach the file stays one value or one comment.
+	r, _ := load(t, testYAML)
+	file := NewFile(r.Config, map[string]config.Source{"train.warmup": {Name: "run.yaml" + extra}}, r.Open)
+	file.Set(Values{Precision: "f32" + extra, Steps: stepsize.Values{"train.lr": "0.1" + extra}})
+	if yaml := string(file.Marshal()); strings.Contains(yaml, extra) {
+		t.Errorf("the text adds a key:\n%s", yaml)
+	}
+}

@@ -1,0 +1,56 @@
+package derive
+
+import (
+	"strings"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
+)
+
+// File is a run's config.yaml. It lists every key, with the origin of each value that is not the
+// default. Keys that are still open are comments, because loading them would fix them at their defaults.
+type File struct {
+	cfg   config.Config
+	notes map[string]config.Note
+}
+
+// NewFile starts the file of a configuration as the user gave it. sources may be nil.
+func NewFile(cfg config.Config, sources map[string]config.Source, open Open) *File {
+	f := &File{cfg, map[string]config.Note{}}
+	for key, source := range sources {
+		if source != (config.Source{}) {
+			f.notes[key] = config.Note{Comment: source.String()}
+		}
+	}
+	for _, key := range autoplan.OpenIfAbsent(open.Free) {
+		f.notes[key] = config.Note{Unset: true, Comment: "is left to strategy: auto"}
+	}
+	for _, key := range open.Omitted {
+		if key != stepsize.LengthKey { // its value is the minimum
+			f.notes[key] = config.Note{Unset: true, Comment: "is left to " + stepsize.Key}
+		}
+	}
+	return f
+}
+
+// Set records derived values. Each may be set once.
+func (f *File) Set(v Values) {
+	v.Set(&f.cfg)
+	for key, value := range map[string]string{autoplan.PrecisionKey: v.Precision, autoplan.ReduceKey: v.ReduceDType} {
+		if value != "" {
+			f.notes[key] = config.Note{Comment: strings.TrimSpace("from auto " + f.notes[key].Comment)}
+		}
+	}
+	for key := range v.Steps {
+		f.notes[key] = config.Note{Comment: "from " + stepsize.Key}
+	}
+}
+
+// Marshal returns the file's YAML.
+func (f *File) Marshal() []byte {
+	var cfg config.Config
+	b := config.Bind(&cfg)
+	cfg = f.cfg
+	return b.MarshalNotes(f.notes)
+}

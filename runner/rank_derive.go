@@ -1,0 +1,69 @@
+package runner
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/planner/derive"
+	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
+	"github.com/gofsdp/gofsdp/train"
+)
+
+// deriveSettings fills in the data types and the keys that train.examples_per_step leaves to the run,
+// in work and in the rank's configuration. Rank 0 reads the data for all ranks, and reports the
+// values to the launcher.
+func (r *registeredRank) deriveSettings(ctx context.Context, work *train.Work, memory autoplan.Memory) error {
+	sizesSteps := r.cfg.Train.ExamplesPerStep > 0
+	if sizesSteps && !r.spec.Open.Omitted.Has(stepsize.BatchKey) && !work.Resuming && r.start.Attempt == 0 {
+		r.printf("note: train.batch is set, so train.examples_per_step does not size the steps\n")
+	}
+	derived, err := derive.Settings(derive.Request{
+		Config: *r.cfg, Open: r.spec.Open, GPU: r.choice.GPUs != nil, Saved: r.spec.Resume.Settings,
+		Choose: func(cfg config.Config, omitted stepsize.Keys) (stepsize.Choice, error) {
+			return broadcast(r.rank, "step size", func() (stepsize.Choice, error) { return r.chooseStepSize(ctx, cfg, omitted, *work, memory) })
+		},
+	})
+	if len(derived.Kept) > 0 {
+		r.printf("examples_per_step keeps the checkpoint's %v\n", derived.Kept)
+	}
+	if derived.Choice.Values != nil {
+		r.printf("examples_per_step chose %v\n", derived.Choice)
+	}
+	if !derived.Values.IsZero() { // also after an error, for the record of the failed run
+		err = cmp.Or(err, r.send(event{Derived: derived.Values}))
+	}
+	if err != nil {
+		return err
+	}
+	r.cfg = &derived.Config
+	work.Train, work.Data.SequenceLength = r.cfg.Train, r.cfg.Data.SequenceLength
+	if sizesSteps {
+		r.warnOfPaddedSteps()
+	}
+	return nil
+}
+
+func (r *registeredRank) chooseStepSize(ctx context.Context, cfg config.Config, omitted stepsize.Keys, work train.Work, memory autoplan.Memory) (stepsize.Choice, error) {
+	problem, err := r.newProblem(ctx, cfg, work, memory)
+	if err != nil {
+		return stepsize.Choice{}, err
+	}
+	local, err := r.fetchInputs(ctx, cfg, work)
+	if err != nil {
+		return stepsize.Choice{}, err
+	}
+	return stepsize.Read(ctx, problem, omitted, local, r.logf)
+}
+
+func (r *rank) warnOfPaddedSteps() {
+	if batch, ranks := r.cfg.Train.Batch, r.start.World; batch%ranks != 0 {
+		r.printf("warning: a batch of %s does not divide among %d ranks, so each step is padded with empty ones; a new run without train.batch uses all ranks fully\n",
+			text.Count(batch, "sequence"), ranks)
+	} else if micro := r.cfg.Train.MicroBatch; micro > 0 && batch/ranks%micro != 0 {
+		r.printf("warning: train.micro_batch (%d) does not divide a rank's %s, so each step is padded with empty ones; set it to a divisor, or to 0\n",
+			micro, text.Count(batch/ranks, "sequence"))
+	}
+}
