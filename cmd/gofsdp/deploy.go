@@ -36,51 +36,51 @@ type deployRenderCommand struct {
 
 // renderFlags has the fields of deploy.Options.
 type renderFlags struct {
-	Name      string `placeholder:"NAME" help:"Name of the RayJob (default: from the config's file name)."`
-	Namespace string `short:"n" placeholder:"NAME" help:"Namespace (default: ray-train)."`
+	Name      string `group:"cluster" placeholder:"NAME" help:"Name of the RayJob (default: from the config's file name)."`
+	Namespace string `group:"cluster" short:"n" placeholder:"NAME" help:"Namespace (default: ray-train)."`
 
-	Package    string `placeholder:"URL" help:"Zip from gofsdp deploy package: an https://, s3:// or gcs:// URL, or its path on the volume. By default the RayJob waits for an upload from this machine."`
-	BinaryPath string `placeholder:"PATH" help:"Path of the gofsdp binary on the volume, instead of --package."`
-	Sidecar    bool   `help:"Submit from the head pod (SidecarMode), so that a lost head is retried. Needs KubeRay 1.5, and --package or --binary-path."`
+	Package    string `group:"upload" placeholder:"URL" help:"Zip from gofsdp deploy package: an https://, s3:// or gcs:// URL, or its path on the volume. By default the RayJob waits for an upload from this machine."`
+	BinaryPath string `group:"upload" placeholder:"PATH" help:"Path of the gofsdp binary on the volume, instead of --package."`
+	Sidecar    bool   `group:"failures" help:"Submit from the head pod (SidecarMode), so that a lost head is retried. Needs KubeRay 1.5, and --package or --binary-path."`
 
-	ActiveDeadline time.Duration `placeholder:"DURATION" help:"Fail the job after this time, such as 12h (default: no limit)."`
+	ActiveDeadline time.Duration `group:"failures" placeholder:"DURATION" help:"Fail the job after this time, such as 12h (default: no limit)."`
 
 	Arguments []string `kong:"-"`
 	Attended  bool     `kong:"-"`
 
-	RayCluster string `placeholder:"NAME" help:"Run on this existing RayCluster instead of creating one."`
+	RayCluster string `group:"cluster" placeholder:"NAME" help:"Run on this existing RayCluster instead of creating one."`
 
-	Image          string   `placeholder:"IMAGE" help:"Container image, or a sha256: digest of the default one (default: AWS's ray:train-ml-cuda-v1.1.0)."`
-	RayVersion     string   `placeholder:"VERSION" help:"Ray version in the image (default: from its tag, or 2.58.0)."`
-	ServiceAccount string   `placeholder:"NAME" help:"Service account of the pods."`
-	HFTokenSecret  string   `name:"hf-token-secret" placeholder:"NAME" help:"Secret with the key HF_TOKEN, for gated models."`
-	MLflowSecret   string   `name:"mlflow-secret" placeholder:"NAME" help:"Secret whose MLFLOW_ keys become the head's environment, for run.mlflow."`
-	Env            []string `sep:"none" placeholder:"NAME=VALUE" help:"Environment variable for all pods. Repeatable. Credentials are rejected."`
+	Image          string   `group:"container" placeholder:"IMAGE" help:"Container image, or a sha256: digest of the default one (default: AWS's ray:train-ml-cuda-v1.1.0)."`
+	RayVersion     string   `group:"container" placeholder:"VERSION" help:"Ray version in the image (default: from its tag, or 2.58.0)."`
+	ServiceAccount string   `group:"container" placeholder:"NAME" help:"Service account of the pods."`
+	HFTokenSecret  string   `group:"container" name:"hf-token-secret" placeholder:"NAME" help:"Secret with the key HF_TOKEN, for gated models."`
+	MLflowSecret   string   `group:"container" name:"mlflow-secret" placeholder:"NAME" help:"Secret whose MLFLOW_ keys become the head's environment, for run.mlflow."`
+	Env            []string `group:"container" sep:"none" placeholder:"NAME=VALUE" help:"Environment variable for all pods. Repeatable. Credentials are rejected."`
 
-	TokenAuth     bool     `help:"Require a token for Ray's dashboard and API. Needs KubeRay 1.5.1 and Ray 2.52."`
-	NetworkPolicy bool     `help:"Add a NetworkPolicy that admits only the job's pods and the KubeRay operator."`
-	AllowFrom     []string `placeholder:"SOURCE" help:"CIDR or namespace that --network-policy also admits. Repeatable."`
+	TokenAuth     bool     `group:"security" help:"Require a token for Ray's dashboard and API. Needs KubeRay 1.5.1 and Ray 2.52."`
+	NetworkPolicy bool     `group:"security" help:"Add a NetworkPolicy that admits only the job's pods and the KubeRay operator."`
+	AllowFrom     []string `group:"security" placeholder:"SOURCE" help:"CIDR or namespace that --network-policy also admits. Repeatable."`
 
-	VolumeClaim string `placeholder:"NAME" help:"ReadWriteMany PersistentVolumeClaim for the results. The cluster is then deleted when the job ends."`
-	MountPath   string `placeholder:"DIR" help:"Where the pods mount the claim (default: /fsx)."`
-	KeepCluster bool   `help:"Keep the cluster after the job even with --volume-claim or s3:// storage."`
-	Queue       string `placeholder:"NAME" help:"Kueue LocalQueue. Needs --package or --binary-path, and --volume-claim or s3:// storage."`
+	VolumeClaim string `group:"storage" placeholder:"NAME" help:"ReadWriteMany PersistentVolumeClaim for the results. The cluster is then deleted when the job ends."`
+	MountPath   string `group:"storage" placeholder:"DIR" help:"Where the pods mount the claim (default: /fsx)."`
+	KeepCluster bool   `group:"storage" help:"Keep the cluster after the job even with --volume-claim or s3:// storage."`
+	Queue       string `group:"resources" placeholder:"NAME" help:"Kueue LocalQueue. Needs --package or --binary-path, and --volume-claim or s3:// storage."`
 
-	ReleaseWorkers bool `help:"Delete the workers when the job ends or does not start, even if the head keeps the results. Needs KubeRay 1.6; deploy run detects that."`
+	ReleaseWorkers bool `group:"storage" help:"Delete the workers when the job ends or does not start, even if the head keeps the results. Needs KubeRay 1.6; deploy run detects that."`
 
-	BackoffLimit *int32 `placeholder:"N" help:"Retries of a failed job on a new cluster (default: 2 with --package or --binary-path and durable storage)."`
+	BackoffLimit *int32 `group:"failures" placeholder:"N" help:"Retries of a failed job on a new cluster (default: 2 with --package or --binary-path and durable storage)."`
 
-	WorkerCPU          string `name:"worker-cpu" placeholder:"N" help:"CPUs per worker pod (default: its GPUs' share of the instance type, 10 per rank on g6.12xlarge; at least the threads of its CPU ranks)."`
-	WorkerMemory       string `placeholder:"SIZE" help:"Memory per worker pod (default: its GPUs' share of the instance type, 40Gi per rank on g6.12xlarge)."`
-	HeadDisk           string `placeholder:"SIZE" help:"Ephemeral storage that the head requests, or 0 (default: what the checkpoints and the exported model need)."`
-	WorkerDisk         string `placeholder:"SIZE" help:"Ephemeral storage that each worker pod requests, or 0 (default: what downloads and token caches need)."`
-	EFA                *int   `name:"efa" placeholder:"N" help:"EFA adapters per worker pod (default: its GPUs' share of the instance type on several nodes, otherwise 0)."`
-	HeadNodeSelector   string `placeholder:"LABELS" help:"Node labels for the head, as KEY=VALUE,... or none (default: role=system)."`
-	WorkerNodeSelector string `placeholder:"LABELS" help:"Node labels for the workers, or none (default for GPUs: role=gpu-worker)."`
+	WorkerCPU          string `group:"resources" name:"worker-cpu" placeholder:"N" help:"CPUs per worker pod (default: its GPUs' share of the instance type, 10 per rank on g6.12xlarge; at least the threads of its CPU ranks)."`
+	WorkerMemory       string `group:"resources" placeholder:"SIZE" help:"Memory per worker pod (default: its GPUs' share of the instance type, 40Gi per rank on g6.12xlarge)."`
+	HeadDisk           string `group:"resources" placeholder:"SIZE" help:"Ephemeral storage that the head requests, or 0 (default: what the checkpoints and the exported model need)."`
+	WorkerDisk         string `group:"resources" placeholder:"SIZE" help:"Ephemeral storage that each worker pod requests, or 0 (default: what downloads and token caches need)."`
+	EFA                *int   `group:"resources" name:"efa" placeholder:"N" help:"EFA adapters per worker pod (default: its GPUs' share of the instance type on several nodes, otherwise 0)."`
+	HeadNodeSelector   string `group:"resources" placeholder:"LABELS" help:"Node labels for the head, as KEY=VALUE,... or none (default: role=system)."`
+	WorkerNodeSelector string `group:"resources" placeholder:"LABELS" help:"Node labels for the workers, or none (default for GPUs: role=gpu-worker)."`
 
-	Tolerations []string `name:"toleration" placeholder:"TAINT" help:"Taint that all pods tolerate, as KEY[=VALUE][:EFFECT]. Repeatable."`
+	Tolerations []string `group:"resources" name:"toleration" placeholder:"TAINT" help:"Taint that all pods tolerate, as KEY[=VALUE][:EFFECT]. Repeatable."`
 
-	Spot bool `help:"The workers may get Spot nodes: let Karpenter evict them, so that they save a checkpoint on a notice. Implied by a node selector for Spot."`
+	Spot bool `group:"resources" help:"The workers may get Spot nodes: let Karpenter evict them, so that they save a checkpoint on a notice. Implied by a node selector for Spot."`
 }
 
 // Run prints the manifest, then warnings and instructions.

@@ -25,31 +25,31 @@ func (f remoteCheckFlags) flags() []string {
 }
 
 type deployGPUCheckCommand struct {
-	Hardware string `placeholder:"TYPE" help:"Instance type that the worker is sized for and prefers, such as p5.48xlarge (default: the selected one, or the size of g6.12xlarge)."`
-	GPUs     *int   `name:"gpus" placeholder:"N" help:"GPUs of the worker (default: all of the instance type's)."`
+	Hardware string `group:"resources" placeholder:"TYPE" help:"Instance type that the worker is sized for and prefers, such as p5.48xlarge (default: the selected one, or the size of g6.12xlarge)."`
+	GPUs     *int   `group:"resources" name:"gpus" placeholder:"N" help:"GPUs of the worker (default: all of the instance type's)."`
 	remoteCheckFlags
-	Out    string `short:"o" default:"runs" placeholder:"DIR" help:"Local directory that receives the archive (default: runs)."`
-	Binary string `placeholder:"FILE" help:"linux/amd64 build of gofsdp to run on the cluster (default: this program, or else gofsdp-linux-amd64 beside it)."`
+	Out    string `group:"storage" short:"o" default:"runs" placeholder:"DIR" help:"Local directory that receives the archive (default: runs)."`
+	Binary string `group:"upload" placeholder:"FILE" help:"linux/amd64 build of gofsdp to run on the cluster (default: this program, or else gofsdp-linux-amd64 beside it)."`
 
-	Name      string `default:"gofsdp-gpu-check" placeholder:"NAME" help:"Name of the RayJob (default: gofsdp-gpu-check)."`
-	Namespace string `short:"n" placeholder:"NAME" help:"Namespace (default: ray-train)."`
+	Name      string `group:"cluster" default:"gofsdp-gpu-check" placeholder:"NAME" help:"Name of the RayJob (default: gofsdp-gpu-check)."`
+	Namespace string `group:"cluster" short:"n" placeholder:"NAME" help:"Namespace (default: ray-train)."`
 	kubeFlags
 
-	Image              string   `placeholder:"IMAGE" help:"Container image (default: that of deploy run)."`
-	RayVersion         string   `placeholder:"VERSION" help:"Ray version in the image (default: from its tag)."`
-	ServiceAccount     string   `placeholder:"NAME" help:"Service account of the pods."`
-	Env                []string `sep:"none" placeholder:"NAME=VALUE" help:"Environment variable for all pods. Repeatable. Credentials are rejected."`
-	TokenAuth          bool     `help:"Require a token for Ray's dashboard and API. Needs KubeRay 1.5.1 and Ray 2.52."`
-	NetworkPolicy      bool     `help:"Add a NetworkPolicy that admits only the job's pods and the KubeRay operator."`
-	AllowFrom          []string `placeholder:"SOURCE" help:"CIDR or namespace that --network-policy also admits. Repeatable."`
-	Queue              string   `placeholder:"NAME" help:"Kueue LocalQueue."`
-	WorkerCPU          string   `name:"worker-cpu" placeholder:"N" help:"CPUs of the worker (default: its GPUs' share of the instance type)."`
-	WorkerMemory       string   `placeholder:"SIZE" help:"Memory of the worker (default: its GPUs' share of the instance type)."`
-	WorkerDisk         string   `placeholder:"SIZE" help:"Ephemeral storage that the worker requests, or 0 (default: 10Gi)."`
-	EFA                *int     `name:"efa" placeholder:"N" help:"EFA adapters of the worker, for doctor to inspect (default: 0)."`
-	HeadNodeSelector   string   `placeholder:"LABELS" help:"Node labels for the head, as KEY=VALUE,... or none (default: role=system)."`
-	WorkerNodeSelector string   `placeholder:"LABELS" help:"Node labels for the worker, or none (default: role=gpu-worker)."`
-	Tolerations        []string `name:"toleration" placeholder:"TAINT" help:"Taint that all pods tolerate, as KEY[=VALUE][:EFFECT]. Repeatable."`
+	Image              string   `group:"container" placeholder:"IMAGE" help:"Container image (default: that of deploy run)."`
+	RayVersion         string   `group:"container" placeholder:"VERSION" help:"Ray version in the image (default: from its tag)."`
+	ServiceAccount     string   `group:"container" placeholder:"NAME" help:"Service account of the pods."`
+	Env                []string `group:"container" sep:"none" placeholder:"NAME=VALUE" help:"Environment variable for all pods. Repeatable. Credentials are rejected."`
+	TokenAuth          bool     `group:"security" help:"Require a token for Ray's dashboard and API. Needs KubeRay 1.5.1 and Ray 2.52."`
+	NetworkPolicy      bool     `group:"security" help:"Add a NetworkPolicy that admits only the job's pods and the KubeRay operator."`
+	AllowFrom          []string `group:"security" placeholder:"SOURCE" help:"CIDR or namespace that --network-policy also admits. Repeatable."`
+	Queue              string   `group:"resources" placeholder:"NAME" help:"Kueue LocalQueue."`
+	WorkerCPU          string   `group:"resources" name:"worker-cpu" placeholder:"N" help:"CPUs of the worker (default: its GPUs' share of the instance type)."`
+	WorkerMemory       string   `group:"resources" placeholder:"SIZE" help:"Memory of the worker (default: its GPUs' share of the instance type)."`
+	WorkerDisk         string   `group:"resources" placeholder:"SIZE" help:"Ephemeral storage that the worker requests, or 0 (default: 10Gi)."`
+	EFA                *int     `group:"resources" name:"efa" placeholder:"N" help:"EFA adapters of the worker, for doctor to inspect (default: 0)."`
+	HeadNodeSelector   string   `group:"resources" placeholder:"LABELS" help:"Node labels for the head, as KEY=VALUE,... or none (default: role=system)."`
+	WorkerNodeSelector string   `group:"resources" placeholder:"LABELS" help:"Node labels for the worker, or none (default: role=gpu-worker)."`
+	Tolerations        []string `group:"resources" name:"toleration" placeholder:"TAINT" help:"Taint that all pods tolerate, as KEY[=VALUE][:EFFECT]. Repeatable."`
 }
 
 // Run exits with the check's exit code.

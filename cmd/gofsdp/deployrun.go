@@ -21,15 +21,15 @@ type deployJobCommands struct {
 }
 
 type kubeFlags struct {
-	Kubeconfig string `placeholder:"FILE" help:"Kubeconfig file (default: KUBECONFIG, or ~/.kube/config)."`
-	Context    string `placeholder:"NAME" help:"Kubeconfig context (default: the current one)."`
+	Kubeconfig string `group:"cluster" placeholder:"FILE" help:"Kubeconfig file (default: KUBECONFIG, or ~/.kube/config)."`
+	Context    string `group:"cluster" placeholder:"NAME" help:"Kubeconfig context (default: the current one)."`
 }
 
 // fetchFlags has the fields of rayjob.FetchOptions.
 type fetchFlags struct {
-	Out         string `short:"o" default:"runs" placeholder:"DIR" help:"Local directory that receives the run directory (default: runs)."`
-	Checkpoints bool   `help:"Also fetch the checkpoints."`
-	Binary      string `placeholder:"FILE" help:"linux/amd64 build of gofsdp to run on the cluster (default: this program, or else gofsdp-linux-amd64 beside it)."`
+	Out         string `group:"storage" short:"o" default:"runs" placeholder:"DIR" help:"Local directory that receives the run directory (default: runs)."`
+	Checkpoints bool   `group:"storage" help:"Also fetch the checkpoints."`
+	Binary      string `group:"upload" placeholder:"FILE" help:"linux/amd64 build of gofsdp to run on the cluster (default: this program, or else gofsdp-linux-amd64 beside it)."`
 }
 
 type deployRunCommand struct {
@@ -38,9 +38,9 @@ type deployRunCommand struct {
 	renderFlags
 	kubeFlags
 	fetchFlags
-	Exclude []string `sep:"none" placeholder:"PATTERN" help:"Files below the config's inputs to leave out of the upload. Repeatable."`
-	NoCheck bool     `help:"Do not check the model, the data and run.name from this machine first."`
-	Retry   bool     `help:"Submit a failed job again on the cluster that was kept, where it resumes."`
+	Exclude []string `group:"upload" sep:"none" placeholder:"PATTERN" help:"Files below the config's inputs to leave out of the upload. Repeatable."`
+	NoCheck bool     `group:"upload" help:"Do not check the model, the data and run.name from this machine first."`
+	Retry   bool     `group:"failures" help:"Submit a failed job again on the cluster that was kept, where it resumes."`
 }
 
 // Run exits with the run's exit code.
@@ -62,7 +62,7 @@ func (c *deployRunCommand) Run(a *app) error {
 // rayJobFlags name an existing RayJob.
 type rayJobFlags struct {
 	Name      string `arg:"" help:"Name of the RayJob, or the config file that it is named after."`
-	Namespace string `short:"n" placeholder:"NAME" help:"Namespace (default: ray-train)."`
+	Namespace string `group:"cluster" short:"n" placeholder:"NAME" help:"Namespace (default: ray-train)."`
 	kubeFlags
 }
 
@@ -90,7 +90,7 @@ func (c *deployFetchCommand) Run(a *app) error {
 
 type deployDeleteCommand struct {
 	rayJobFlags
-	Force bool `help:"Delete it even if its results exist only on the head pod."`
+	Force bool `group:"storage" help:"Delete it even if its results exist only on the head pod."`
 }
 
 // Run deletes the RayJob.

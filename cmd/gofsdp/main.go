@@ -18,37 +18,43 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 )
 
-// commands is the command line. Its flags are frozen by a test.
+// commands is the command line. Its flags are frozen by a test. The help lists the
+// commands and their groups in the order of these fields.
 type commands struct {
-	Train    trainCommand    `cmd:"" help:"Train or fine-tune a model."`
-	Submit   submitCommand   `cmd:"" help:"Train on a Ray cluster."`
-	Job      jobCommand      `cmd:"" help:"Inspect or stop a submitted Ray job."`
-	Launch   launchCommand   `cmd:"" help:"Train as the entrypoint of a Ray job or RayJob."`
-	Plan     planCommand     `cmd:"" help:"Check whether a run fits in memory, and predict its speed."`
-	Init     initCommand     `cmd:"" help:"Write a configuration: a short one for --model and --data, or one with all defaults."`
-	Config   configCommand   `cmd:"" help:"Inspect the configuration format."`
-	Generate generateCommand `cmd:"" help:"Continue a prompt, hold a conversation, or answer every row of a dataset."`
-	Eval     evalCommand     `cmd:"" help:"Measure a model's loss on a dataset, or its accuracy on a task."`
-	Report   reportCommand   `cmd:"" help:"Summarize what a run showed, and write its report.html."`
-	Diff     diffCommand     `cmd:"" help:"List the inputs and results that differ between two runs."`
-	Runs     runsCommand     `cmd:"" help:"List runs with their results and the settings that differ."`
-	Deploy   deployCommand   `cmd:"" help:"Run on Kubernetes as a KubeRay RayJob."`
-	Data     dataCommand     `cmd:"" help:"Prepare data."`
-	Bench    benchCommand    `cmd:"" help:"Run benchmarks."`
-	Doctor   doctorCommand   `cmd:"" help:"Check this machine's hardware, drivers and libraries, and suggest fixes."`
-	GPUCheck gpuCheckCommand `cmd:"" name:"gpu-check" help:"Run GPU correctness and performance checks."`
-	Flight   flightCommand   `cmd:"" help:"Show what each rank was doing when a run failed (flight recorder)."`
-	Version  versionCommand  `cmd:"" help:"Print the version."`
+	Init     initCommand     `cmd:"" group:"start" help:"Write a configuration: a short one for --model and --data, or one with all defaults."`
+	Train    trainCommand    `cmd:"" group:"start" help:"Train or fine-tune a model."`
+	Generate generateCommand `cmd:"" group:"start" help:"Continue a prompt, hold a conversation, or answer every row of a dataset."`
 
-	Checkpoint  checkpointCommand `cmd:"" help:"List, verify and export checkpoints."`
-	Completion  completionCommand `cmd:"" help:"Print a shell completion script. Load it with: source <(gofsdp completion bash)"`
-	VersionFlag versionFlag       `name:"version" help:"Print the version."`
+	Plan   planCommand   `cmd:"" group:"prepare" help:"Check whether a run fits in memory, and predict its speed."`
+	Data   dataCommand   `cmd:"" group:"prepare" help:"Prepare data."`
+	Config configCommand `cmd:"" group:"prepare" help:"Inspect the configuration format."`
 
-	// What the launcher starts.
-	Agent agentCommand `cmd:"" help:"Join this machine to a run started with train --manual."`
-	Rank  rankCommand  `cmd:"" hidden:"" help:"Run one rank; started by an agent."`
+	Eval       evalCommand       `cmd:"" group:"results" help:"Measure a model's loss on a dataset, or its accuracy on a task."`
+	Report     reportCommand     `cmd:"" group:"results" help:"Summarize what a run showed, and write its report.html."`
+	Diff       diffCommand       `cmd:"" group:"results" help:"List the inputs and results that differ between two runs."`
+	Runs       runsCommand       `cmd:"" group:"results" help:"List runs with their results and the settings that differ."`
+	Checkpoint checkpointCommand `cmd:"" group:"results" help:"List, verify and export checkpoints."`
 
-	ServeResults serveResultsCommand `cmd:"" hidden:"" help:"Serve a run directory; started by deploy fetch."`
+	Deploy deployCommand `cmd:"" group:"kubernetes" help:"Run on Kubernetes as a KubeRay RayJob."`
+
+	Submit submitCommand `cmd:"" group:"ray" help:"Train on a Ray cluster."`
+	Job    jobCommand    `cmd:"" group:"ray" help:"Inspect or stop a submitted Ray job."`
+
+	Doctor   doctorCommand   `cmd:"" group:"diagnose" help:"Check this machine's hardware, drivers and libraries, and suggest fixes."`
+	GPUCheck gpuCheckCommand `cmd:"" group:"diagnose" name:"gpu-check" help:"Run GPU correctness and performance checks."`
+	Flight   flightCommand   `cmd:"" group:"diagnose" help:"Show what each rank was doing when a run failed (flight recorder)."`
+
+	Bench benchCommand `cmd:"" group:"bench" help:"Run benchmarks."`
+
+	Completion completionCommand `cmd:"" group:"other" help:"Print a shell completion script. Load it with: source <(gofsdp completion bash)"`
+	Version    versionCommand    `cmd:"" group:"other" help:"Print the version."`
+
+	Launch       launchCommand       `cmd:"" group:"internal" help:"Train as the entrypoint of a Ray job or RayJob."`
+	Agent        agentCommand        `cmd:"" group:"internal" help:"Join this machine to a run started with train --manual."`
+	Rank         rankCommand         `cmd:"" group:"internal" hidden:"" help:"Run one rank; started by an agent."`
+	ServeResults serveResultsCommand `cmd:"" group:"internal" hidden:"" help:"Serve a run directory; started by deploy fetch."`
+
+	VersionFlag versionFlag `name:"version" help:"Print the version."`
 }
 
 // app is what sub-commands run with.
@@ -105,8 +111,8 @@ func run(args []string, stdout, stderr io.Writer) int {
 
 // newParser returns the parser of the command line.
 func newParser(options ...kong.Option) *kong.Kong {
-	return kong.Must(&commands{}, append(options, kong.Name("gofsdp"),
-		kong.Description("Train Qwen and Llama models with fully sharded data parallelism (FSDP)."))...)
+	return kong.Must(&commands{}, append(options, kong.Name("gofsdp"), kong.Description(description),
+		helpGroups, kong.HelpOptions{Compact: true, FlagsLast: true})...)
 }
 
 // usageError says what is wrong with a command line, and where to look.

@@ -50,46 +50,83 @@ func codeSpan(s string) string {
 
 // minSharedFlags is the number of an earlier command's flags from which a section refers to
 // that command instead of repeating them.
-const minSharedFlags = 5
+const minSharedFlags = 3
 
-// commandReference renders an index and one section per visible command.
+// byGroup divides items by the heading of their group, in the order of the help: items without
+// a group come first, under the heading "", and then the groups in order of appearance.
+func byGroup[T any](items []T, groupOf func(T) *kong.Group) (headings []string, members map[string][]T) {
+	headings, members = []string{""}, map[string][]T{}
+	for _, item := range items {
+		heading := ""
+		if group := groupOf(item); group != nil {
+			heading = strings.TrimSuffix(group.Title, ":")
+		}
+		if !slices.Contains(headings, heading) {
+			headings = append(headings, heading)
+		}
+		members[heading] = append(members[heading], item)
+	}
+	return slices.DeleteFunc(headings, func(heading string) bool { return members[heading] == nil }), members
+}
+
+// commandReference renders an index and one section per visible command, by group.
 func commandReference(root *kong.Node) string {
 	var index, sections strings.Builder
-	index.WriteString("\n| Command | Description |\n|---|---|\n")
-	firstUse := map[string]string{} // by a flag's table row: a link to the first command that has it
-	for _, command := range root.Leaves(true) {
-		name, help := command.Path(), escapeMarkdown(command.Help)
-		link := fmt.Sprintf("[%s](#%s)", name, strings.ReplaceAll(name, " ", "-"))
-		fmt.Fprintf(&index, "| %s | %s |\n", link, help)
-		fmt.Fprintf(&sections, "\n## %s\n\n%s\n\n    gofsdp %s\n", name, help, command.Summary())
-
-		var rows []string
-		for _, arg := range command.Positional {
-			rows = append(rows, argumentRow(arg.Summary(), arg))
+	index.WriteString("\n| Group | Commands |\n|---|---|\n")
+	firstUse := map[string]string{}
+	headings, commands := byGroup(root.Leaves(true), (*kong.Node).ClosestGroup)
+	for _, heading := range headings {
+		fmt.Fprintf(&sections, "\n## %s\n", heading)
+		var links []string
+		for _, command := range commands[heading] {
+			links = append(links, commandLink(command))
+			fmt.Fprintf(&sections, "\n### %s\n\n%s\n\n    gofsdp %s\n", command.Path(), escapeMarkdown(command.Help), command.Summary())
+			sections.WriteString(argumentReference(command, root, firstUse))
 		}
-		flags := visibleFlags(command, root)
-		shared := map[string][]string{} // flag names, by the link to an earlier command
-		for _, flag := range flags {
-			if earlier, ok := firstUse[flagRow(flag)]; ok {
-				shared[earlier] = append(shared[earlier], codeSpan("--"+flag.Name))
-			}
-		}
-		maps.DeleteFunc(shared, func(_ string, names []string) bool { return len(names) < minSharedFlags })
-		for _, flag := range flags {
-			if row := flagRow(flag); shared[firstUse[row]] == nil {
-				rows = append(rows, row)
-				firstUse[row] = cmp.Or(firstUse[row], link)
-			}
-		}
-
-		if len(rows) > 0 {
-			sections.WriteString("\n| Argument | Default | Description |\n|---|---|---|\n" + strings.Join(rows, ""))
-		}
-		for _, earlier := range slices.Sorted(maps.Keys(shared)) {
-			fmt.Fprintf(&sections, "\nAs in %s: %s.\n", earlier, strings.Join(shared[earlier], ", "))
-		}
+		fmt.Fprintf(&index, "| %s | %s |\n", heading, strings.Join(links, ", "))
 	}
 	return index.String() + sections.String()
+}
+
+func commandLink(command *kong.Node) string {
+	return fmt.Sprintf("[%s](#%s)", command.Path(), strings.ReplaceAll(command.Path(), " ", "-"))
+}
+
+// argumentReference renders a command's arguments and flags. firstUse maps a flag's table row to
+// a link to the first command that has it, and receives this command's new rows.
+func argumentReference(command, root *kong.Node, firstUse map[string]string) string {
+	flags := visibleFlags(command, root)
+	shared := map[string][]string{} // flag names, by the link to an earlier command
+	for _, flag := range flags {
+		if earlier, ok := firstUse[flagRow(flag)]; ok {
+			shared[earlier] = append(shared[earlier], codeSpan("--"+flag.Name))
+		}
+	}
+	maps.DeleteFunc(shared, func(_ string, names []string) bool { return len(names) < minSharedFlags })
+	flags = slices.DeleteFunc(flags, func(flag *kong.Flag) bool { return shared[firstUse[flagRow(flag)]] != nil })
+
+	var out strings.Builder
+	if len(command.Positional)+len(flags) > 0 {
+		out.WriteString("\n| Argument | Description |\n|---|---|\n")
+	}
+	for _, arg := range command.Positional {
+		out.WriteString(argumentRow(arg.Summary(), arg))
+	}
+	headings, members := byGroup(flags, func(flag *kong.Flag) *kong.Group { return flag.Group })
+	for _, heading := range headings {
+		if heading != "" {
+			fmt.Fprintf(&out, "| **%s** | |\n", heading)
+		}
+		for _, flag := range members[heading] {
+			row := flagRow(flag)
+			out.WriteString(row)
+			firstUse[row] = cmp.Or(firstUse[row], commandLink(command))
+		}
+	}
+	for _, earlier := range slices.Sorted(maps.Keys(shared)) {
+		fmt.Fprintf(&out, "\nAs in %s: %s.\n", earlier, strings.Join(shared[earlier], ", "))
+	}
+	return out.String()
 }
 
 // visibleFlags returns the flags of a command and of its parents below root.
@@ -110,7 +147,33 @@ func flagRow(flag *kong.Flag) string {
 }
 
 func argumentRow(name string, v *kong.Value) string {
-	return fmt.Sprintf("| %s | %s | %s |\n", codeSpan(name), codeSpan(v.Default), escapeMarkdown(v.Help))
+	help := escapeMarkdown(v.Help)
+	if v.Default != "" && !strings.Contains(v.Help, "(default: "+v.Default+")") {
+		help += " Default: " + codeSpan(v.Default) + "."
+	}
+	return fmt.Sprintf("| %s | %s |\n", codeSpan(name), help)
+}
+
+// expertKeys are the keys that the reference marks, because gofsdp chooses their values or a
+// simpler key covers their usual purpose.
+var expertKeys = []string{
+	"train.head_rows", "train.recompute_blocks", "train.keep_attention_blocks", "train.offload_activations",
+	"train.export_rounding", "train.optimizer.stochastic_rounding", "train.grpo.generation_batch",
+	"scaling.graphs", "scaling.transport", "scaling.bind_cores", "scaling.isa",
+	"scaling.sharding.reshard_after_forward", "scaling.sharding.prefetch", "scaling.sharding.reduce_each_micro_batch",
+	"scaling.sharding.keep_gathered", "scaling.sharding.overlap", "scaling.sharding.generation_gather",
+	"run.checkpoint.checkpoint_score_attribute", "run.checkpoint.checkpoint_score_order",
+	"run.processes.heartbeat_timeout", "run.processes.collective_timeout", "run.processes.kill_grace",
+	"run.processes.listen", "run.processes.advertise", "run.processes.interface",
+}
+
+func TestExpertKeysExist(t *testing.T) {
+	keys := config.Bind(new(config.Config)).Keys()
+	for _, key := range expertKeys {
+		if !slices.Contains(keys, key) {
+			t.Errorf("expertKeys has the unknown key %s", key)
+		}
+	}
 }
 
 // sectionReference renders the keys of a settings struct, then its subsections.
@@ -127,6 +190,9 @@ func sectionReference(prefix string, section reflect.Type) string {
 		case field.Type.Kind() == reflect.Struct:
 			fmt.Fprintf(&subsections, "\n## %s\n\n%s\n%s", key, help, sectionReference(key+".", field.Type))
 		default:
+			if slices.Contains(expertKeys, key) {
+				help = "*Expert.* " + help
+			}
 			if enum := tag("enum"); enum != "" {
 				help += " One of " + strings.ReplaceAll(codeSpan(enum), ",", "`, `") + "."
 			}

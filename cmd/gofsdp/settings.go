@@ -35,17 +35,17 @@ type configured struct {
 
 // changed are the flags that change what a configuration says.
 type changed struct {
-	Set     []string `sep:"none" placeholder:"KEY=VALUE" help:"Override a configuration key, such as train.lr=1e-3. Repeatable."`
-	Cluster string   `placeholder:"FILE" help:"Replace the scaling and run sections with those in this file."`
+	Set     []string `group:"config" sep:"none" placeholder:"KEY=VALUE" help:"Override a configuration key, such as train.lr=1e-3. Repeatable."`
+	Cluster string   `group:"config" placeholder:"FILE" help:"Replace the scaling and run sections with those in this file."`
 }
 
 // spread are the flags of whoever spreads work over ranks; they stand for keys
 // of the configuration. A nil one is not given.
 type spread struct {
-	Ranks    *int    `placeholder:"N" help:"World size: the number of training processes, one per GPU (scaling.num_workers)."`
-	Nodes    *int    `placeholder:"N" help:"Number of nodes (scaling.nodes)."`
-	Mesh     *string `placeholder:"AxB" help:"Device mesh, across nodes x within a node, such as 2x4 (scaling.sharding.mesh)."`
-	Strategy *string `placeholder:"NAME" help:"Sharding strategy: auto, no_shard, shard_optimizer, shard_grad_op, full_shard, hybrid_shard, hybrid_full_shard or pipeline (scaling.sharding.strategy)."`
+	Ranks    *int    `group:"config" placeholder:"N" help:"World size: the number of training processes, one per GPU (scaling.num_workers)."`
+	Nodes    *int    `group:"config" placeholder:"N" help:"Number of nodes (scaling.nodes)."`
+	Mesh     *string `group:"config" placeholder:"AxB" help:"Device mesh, across nodes x within a node, such as 2x4 (scaling.sharding.mesh)."`
+	Strategy *string `group:"config" placeholder:"NAME" help:"Sharding strategy: auto, no_shard, shard_optimizer, shard_grad_op, full_shard, hybrid_shard, hybrid_full_shard or pipeline (scaling.sharding.strategy)."`
 }
 
 // assignment is what a flag sets.
