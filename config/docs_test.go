@@ -4,12 +4,14 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"reflect"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/model"
 )
 
 var (
@@ -41,7 +43,7 @@ func readFiles(t *testing.T, patterns ...string) map[string]string {
 
 func TestDocExamplesAreValidConfigs(t *testing.T) {
 	examples := map[string]string{}
-	for name, page := range readFiles(t, "../README.md", "../docs/*.md") {
+	for name, page := range readFiles(t, "../README.md", "../docs/*.md", "../docs/recipes/*.md") {
 		for i, block := range yamlBlock.FindAllStringSubmatch(page, -1) {
 			examples[fmt.Sprintf("%s, YAML block %d", name, i+1)] = block[1]
 		}
@@ -67,11 +69,32 @@ func TestDocExamplesAreValidConfigs(t *testing.T) {
 	}
 }
 
+// The help abbreviates: after "qwen3-0.6b", "-4b" stands for qwen3-4b.
+func TestModelHelpListsEveryBuiltinShape(t *testing.T) {
+	field, _ := reflect.TypeFor[config.Config]().FieldByName("Model")
+	_, list, _ := strings.Cut(field.Tag.Get("help"), "(")
+	var got []string
+	family := ""
+	for _, name := range strings.FieldsFunc(strings.TrimSuffix(list, ")."), func(r rune) bool { return strings.ContainsRune(",; ", r) }) {
+		if strings.HasPrefix(name, "-") {
+			name = family + name
+		}
+		family, _, _ = strings.Cut(name, "-")
+		got = append(got, name)
+	}
+	want := slices.DeleteFunc(model.BuiltinNames(), func(name string) bool { return strings.HasPrefix(name, "bench-") })
+	slices.Sort(got)
+	slices.Sort(want)
+	if !slices.Equal(got, want) {
+		t.Errorf("the help of model lists %q, want %q", got, want)
+	}
+}
+
 func TestDocsMentionOnlyExistingKeys(t *testing.T) {
 	b := config.Bind(new(config.Config))
 	b.Set("data.sources=[{}, {}]")
 	keys := b.Keys()
-	for name, page := range readFiles(t, "../*.md", "../docs/*.md") {
+	for name, page := range readFiles(t, "../*.md", "../docs/*.md", "../docs/recipes/*.md") {
 		for _, m := range keyMention.FindAllStringSubmatch(page, -1) {
 			exists := slices.ContainsFunc(keys, func(key string) bool { return strings.HasPrefix(key+".", m[1]+".") })
 			if !exists && !fileName.MatchString(m[1]) {

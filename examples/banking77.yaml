@@ -1,5 +1,5 @@
 # Fine-tunes SmolLM2 to name the intent of a bank customer's question.
-# Run it with "make finetune"; docs/tutorial.md explains it.
+# Run it with "make finetune"; examples/README.md explains it.
 # Data: BANKING77 by PolyAI (Casanueva et al., 2020), CC BY 4.0.
 model: HuggingFaceTB/SmolLM2-135M-Instruct
 data:

@@ -32,7 +32,7 @@ def declare_float32(base: str) -> None:
 
 def run_examples(run: str) -> None:
     """Print each example's output after its page. One that defines `model` also gives RUN.loss."""
-    for page in [ROOT / "README.md", *sorted(ROOT.glob("docs/*.md"))]:
+    for page in [ROOT / "README.md", *sorted(ROOT.glob("docs/**/*.md"))]:
         for source in re.findall(r"^```python\n(.*?)^```", page.read_text(), re.DOTALL | re.MULTILINE):
             if "runs/NAME" not in source:  # it loads no export
                 continue
