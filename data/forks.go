@@ -66,7 +66,8 @@ func (b branches) trunk() int64 {
 	return n
 }
 
-// copyAncestors fills dst, which has that token's depth, with the path to a token, without flags.
+// copyAncestors copies the ancestors of the token at index at to dst, without the noLoss flag.
+// The length of dst must be the token's depth.
 func (b branches) copyAncestors(dst []int32, at int64) {
 	for k, rest := b.find(at), dst; len(rest) > 0; k-- {
 		if f := b.start(k); f.depth < int64(len(rest)) {

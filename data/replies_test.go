@@ -215,7 +215,7 @@ func TestChatTreesEqualOneRowPerReply(t *testing.T) {
 	}
 }
 
-func TestLongChatCostsLinearTokensAndOneState(t *testing.T) {
+func TestLongChatTreeHasLinearSizeAndOneRecurrentState(t *testing.T) {
 	s, o := chatSettings(t, "latest", turnsRow(slices.Repeat([]string{"q", strings.Repeat("a", 60)}, 50)...)), qwenOptions(t)
 	s.SequenceLength = 8192
 	d := mustOpen(t, s, o)

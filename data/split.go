@@ -27,11 +27,11 @@ type summary struct {
 	digest   [32]byte // see digestOf
 }
 
-// replySummary describes the prompts of a corpus's replies.
+// replySummary records the settings with which a corpus's generation prompts are rendered.
 type replySummary struct {
-	thinkingOn, thinkingOff int // trained replies in the training split
-	// variables is a hash of all chat_template_kwargs. A document's hash lacks those that change
-	// only its generation prompts.
+	thinkingOn, thinkingOff int // trained replies of the training split, by thinking mode
+	// variables is a hash of all chat_template_kwargs. It is needed because a document's hash omits
+	// the kwargs that change only its generation prompts.
 	variables [32]byte
 }
 

@@ -161,7 +161,7 @@ func TestCallNeedsNameButNoArguments(t *testing.T) {
 	}
 }
 
-func TestErrorsNumberMessagesAsTheRowDoes(t *testing.T) {
+func TestErrorUsesMessageNumberBeforeConversion(t *testing.T) {
 	const result = `{"type": "tool_result", "content": "a"}`
 	row := chatRow(partsMessage(User, result, result)+","+textMessage(Assistant, `<tool_call>{"na`), `"system": "S"`)
 	if _, err := readRow(xmlAgent, row); err == nil || !strings.HasPrefix(err.Error(), "message 3: ") {

@@ -183,7 +183,7 @@ func (r *Rendering) fillOutline(visit func(Reply)) bool {
 	return r.t.outlineOf(key, c).fill(contents, r.Text, visit)
 }
 
-// copyRules say which contents a template copies without reacting to them.
+// copyRules describe the message contents that a template prints unchanged, apart from trimming.
 type copyRules struct {
 	copies             bool     // ordinary text of any length
 	keepsSpaces, trims bool     // what it does with whitespace around the text in all places

@@ -53,7 +53,7 @@ func stackedModule(m lora.Module, pairs []expertPair) (lora.Module, error) {
 	return m, nil
 }
 
-// stackExperts replaces the matrices of m's pairs in values with those of m.
+// stackExperts replaces the per-expert A and B matrices in values with one stacked A and B for m.
 func stackExperts(values Tensors, m lora.Module, pairs []expertPair) {
 	a, b := make([]float32, m.Experts*m.Rank*m.In), make([]float32, m.Experts*m.Out*m.Rank)
 	for _, p := range pairs {
